@@ -16,27 +16,27 @@ pub fn monotonic() -> Instant {
 }
 
 /// Time that has passed since `moment`; zero when it is in the future.
-pub fn since(moment: Instant) -> Duration {
-    monotonic().saturating_duration_since(moment)
+pub fn since(start: Instant) -> Duration {
+    monotonic().saturating_duration_since(start)
 }
 
 /// Waits until `at`; returns at once when it has passed.
-pub async fn sleep_until(at: Instant) {
-    tokio::time::sleep_until(at.into()).await;
+pub async fn sleep_until(deadline: Instant) {
+    tokio::time::sleep_until(deadline.into()).await;
 }
 
 /// Waits for `time`. Only for the pace of a poll or a load, never in place of a condition.
-pub async fn pause(time: Duration) {
+pub async fn sleep(time: Duration) {
     tokio::time::sleep(time).await;
 }
 
-/// As [`pause`], for clean-up outside the async runtime, where no other task has to run.
-pub fn block(time: Duration) {
+/// As [`sleep`], for clean-up outside the async runtime, where no other task has to run.
+pub fn sleep_blocking(time: Duration) {
     std::thread::park_timeout(time);
 }
 
 /// Wall time as RFC 3339 in UTC, whole seconds, for reports.
-pub fn wall_text() -> String {
+pub fn now_rfc3339() -> String {
     jiff::Timestamp::now()
         .strftime("%Y-%m-%dT%H:%M:%SZ")
         .to_string()

@@ -12,9 +12,10 @@ use serde::Deserialize;
 
 /// A running cluster behind its front door.
 #[derive(Clone, Deserialize)]
-pub struct Cluster {
+pub struct ClusterInfo {
     /// URL of the front door, with the context path (`/cas`), without a slash at the end.
-    pub front: String,
+    #[serde(rename = "front")]
+    pub proxy_url: String,
     /// A user who may sign in.
     pub username: String,
     /// That user's password.
@@ -26,12 +27,12 @@ pub struct Cluster {
     #[serde(default)]
     pub ca_file: Option<PathBuf>,
     /// The nodes, in the order of their names.
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<NodeInfo>,
 }
 
 /// One node of the cluster.
 #[derive(Debug, Clone, Deserialize)]
-pub struct Node {
+pub struct NodeInfo {
     /// Stable name of the node.
     pub name: String,
     /// URL of the node itself, with the context path.
@@ -51,17 +52,17 @@ fn zero_for_null<'de, D: serde::Deserializer<'de>>(pid: D) -> Result<u32, D::Err
     Ok(Option::deserialize(pid)?.unwrap_or_default())
 }
 
-impl fmt::Debug for Cluster {
+impl fmt::Debug for ClusterInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster")
-            .field("front", &self.front)
+        f.debug_struct("ClusterInfo")
+            .field("proxy_url", &self.proxy_url)
             .field("username", &self.username)
             .field("nodes", &self.nodes)
             .finish_non_exhaustive()
     }
 }
 
-impl Cluster {
+impl ClusterInfo {
     /// Reads and checks `file`.
     ///
     /// # Errors
@@ -76,7 +77,7 @@ impl Cluster {
         let mut cluster: Self = serde_json::from_str(&text)
             .with_context(|| format!("{} does not describe a cluster", file.display()))?;
         cluster
-            .check()
+            .normalize()
             .with_context(|| format!("in {}", file.display()))?;
         Ok(cluster)
     }
@@ -85,11 +86,11 @@ impl Cluster {
     ///
     /// # Errors
     /// When `url` cannot be used.
-    pub fn at(url: &str) -> anyhow::Result<Self> {
-        let mut front = url.to_owned();
-        trim_url("url", &mut front)?;
+    pub fn from_url(url: &str) -> anyhow::Result<Self> {
+        let mut proxy_url = url.to_owned();
+        normalize_url("url", &mut proxy_url)?;
         Ok(Self {
-            front,
+            proxy_url,
             username: String::new(),
             password: String::new(),
             principal: None,
@@ -103,15 +104,15 @@ impl Cluster {
         self.principal.as_deref().unwrap_or(&self.username)
     }
 
-    fn check(&mut self) -> anyhow::Result<()> {
-        trim_url("front", &mut self.front)?;
+    fn normalize(&mut self) -> anyhow::Result<()> {
+        normalize_url("front", &mut self.proxy_url)?;
         if self.nodes.is_empty() {
             bail!("nodes: the list is empty");
         }
         for node in &mut self.nodes {
-            trim_url("nodes.url", &mut node.url)?;
+            normalize_url("nodes.url", &mut node.url)?;
             if !node.ops_url.is_empty() {
-                trim_url("nodes.ops_url", &mut node.ops_url)?;
+                normalize_url("nodes.ops_url", &mut node.ops_url)?;
             }
         }
         Ok(())
@@ -120,13 +121,13 @@ impl Cluster {
     /// The node at `index`, counted round robin.
     ///
     /// # Panics
-    /// Never for a cluster that was read: `check` refuses one without nodes. One from [`Cluster::at`] has none.
-    pub fn node(&self, index: usize) -> &Node {
+    /// Never for a cluster that was read: `check` refuses one without nodes. One from [`ClusterInfo::from_url`] has none.
+    pub fn node(&self, index: usize) -> &NodeInfo {
         &self.nodes[index % self.nodes.len()]
     }
 }
 
-fn trim_url(field: &str, url: &mut String) -> anyhow::Result<()> {
+fn normalize_url(field: &str, url: &mut String) -> anyhow::Result<()> {
     while url.ends_with('/') {
         url.pop();
     }
@@ -143,14 +144,14 @@ fn trim_url(field: &str, url: &mut String) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> anyhow::Result<Cluster> {
-        let mut cluster: Cluster = serde_json::from_str(text)?;
-        cluster.check()?;
+    fn parse(text: &str) -> anyhow::Result<ClusterInfo> {
+        let mut cluster: ClusterInfo = serde_json::from_str(text)?;
+        cluster.normalize()?;
         Ok(cluster)
     }
 
     #[test]
-    fn reads_what_the_demo_writes_and_hides_the_password() {
+    fn parses_demo_output_and_redacts_the_password() {
         let cluster = parse(
             r#"{"front":"https://localhost:8443/cas/","username":"casuser","password":"secret-word",
             "wrong_password":"x","app":"http://127.0.0.1:1/","ca_file":"/d/ca.pem","nodes":[
@@ -158,13 +159,13 @@ mod tests {
              "admin_socket":"/d/admin.sock","pid":7,"config":"/d/castor.toml"}]}"#,
         )
         .unwrap();
-        assert_eq!(cluster.front, "https://localhost:8443/cas");
+        assert_eq!(cluster.proxy_url, "https://localhost:8443/cas");
         assert_eq!(cluster.node(5).name, "node1");
         assert!(!format!("{cluster:?}").contains("secret-word"));
     }
 
     #[test]
-    fn says_which_field_is_wrong() {
+    fn error_names_the_invalid_field() {
         let error = parse(r#"{"front":"ftp://x/cas","username":"u","password":"p","nodes":[]}"#)
             .unwrap_err();
         assert!(error.to_string().starts_with("front:"), "{error}");

@@ -12,7 +12,7 @@ use crate::clock;
 /// What a reader needs to judge or repeat a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Environment {
+pub struct RunEnvironment {
     /// Start of the run, UTC.
     pub time: String,
     /// Command line as given, with masked passwords.
@@ -34,22 +34,23 @@ pub struct Environment {
     pub seed: u64,
 }
 
-impl Environment {
+impl RunEnvironment {
     /// Collects the values.
-    pub fn find(seed: u64) -> Self {
-        let cpuinfo = read("/proc/cpuinfo");
-        let kernel = read("/proc/sys/kernel/osrelease");
-        let system = field(&read("/etc/os-release"), "PRETTY_NAME=").replace('"', "");
+    pub fn detect(seed: u64) -> Self {
+        let cpuinfo = read_or_unknown("/proc/cpuinfo");
+        let kernel = read_or_unknown("/proc/sys/kernel/osrelease");
+        let system =
+            find_field(&read_or_unknown("/etc/os-release"), "PRETTY_NAME=").replace('"', "");
         Self {
-            time: clock::wall_text(),
-            command: command(std::env::args()),
-            commit: commit(),
+            time: clock::now_rfc3339(),
+            command: format_command_line(std::env::args()),
+            commit: current_commit(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            processor: field(&cpuinfo, "model name")
+            processor: find_field(&cpuinfo, "model name")
                 .trim_start_matches([' ', '\t', ':'])
                 .into(),
             processors: std::thread::available_parallelism().map_or(1, usize::from),
-            memory_mib: field(&read("/proc/meminfo"), "MemTotal:")
+            memory_mib: find_field(&read_or_unknown("/proc/meminfo"), "MemTotal:")
                 .split_whitespace()
                 .next()
                 .and_then(|kib| kib.parse::<u64>().ok())
@@ -61,7 +62,7 @@ impl Environment {
 }
 
 /// The command as a person would type it, without the program's folder.
-fn command(arguments: impl Iterator<Item = String>) -> String {
+fn format_command_line(arguments: impl Iterator<Item = String>) -> String {
     let mut words: Vec<String> = Vec::new();
     for argument in arguments {
         let secret = words.last().is_some_and(|last| is_secret(last));
@@ -82,20 +83,22 @@ fn command(arguments: impl Iterator<Item = String>) -> String {
 
 fn is_secret(option: &str) -> bool {
     let name = option.strip_prefix("--").unwrap_or_default();
-    ["password", "token"].iter().any(|end| name.ends_with(end))
+    ["password", "token"]
+        .iter()
+        .any(|suffix| name.ends_with(suffix))
 }
 
-fn read(path: &str) -> String {
+fn read_or_unknown(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|_| "unknown".to_owned())
 }
 
-fn field(text: &str, key: &str) -> String {
+fn find_field(text: &str, key: &str) -> String {
     text.lines()
         .find_map(|line| line.strip_prefix(key))
         .map_or_else(|| "unknown".to_owned(), |value| value.trim().to_owned())
 }
 
-fn commit() -> String {
+fn current_commit() -> String {
     let git = |arguments: &[&str]| {
         let output = Command::new("git").args(arguments).output().ok()?;
         let text = String::from_utf8(output.stdout).ok()?;
@@ -117,10 +120,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_line_shows_no_password() {
+    fn command_line_masks_secrets() {
         let line = "/opt/bin/castor-loadtest swarm --password hunter2 --admin-token=abc --seed 7";
         let words = line.split(' ').map(str::to_owned);
-        let shown = "castor-loadtest swarm --password *** --admin-token=*** --seed 7";
-        assert_eq!(command(words), shown);
+        let expected = "castor-loadtest swarm --password *** --admin-token=*** --seed 7";
+        assert_eq!(format_command_line(words), expected);
     }
 }

@@ -1,7 +1,7 @@
 //! Latencies from a microsecond to a minute, with three digits of precision.
 //!
 //! Promises: recording never fails; longer times count as a minute; a percentile of too few answers is
-//! not a number ([`answers_for`]). Does not: correct for coordinated omission afterwards; open-loop runs
+//! not a number ([`min_samples`]). Does not: correct for coordinated omission afterwards; open-loop runs
 //! measure from the moment a request was due ([`crate::schedule`]).
 
 use std::time::Duration;
@@ -12,16 +12,16 @@ use serde::ser::{Serialize, SerializeStruct, Serializer};
 use crate::run::UNKNOWN;
 use crate::run::build::{as_f64, as_u64};
 
-const MICROS_MAX: u64 = 60_000_000;
+const MAX_MICROS: u64 = 60_000_000;
 
 /// The percentiles that a record keeps.
-const CURVE: [f64; 12] = [
+const CURVE_PERCENTILES: [f64; 12] = [
     50.0, 75.0, 90.0, 95.0, 97.5, 99.0, 99.5, 99.75, 99.9, 99.95, 99.99, 100.0,
 ];
 
 /// The number of answers that a percentile needs, so that at least one is beyond it. With fewer, it
 /// would only be the slowest answer.
-pub fn answers_for(percentile: f64) -> u64 {
+pub fn min_samples(percentile: f64) -> u64 {
     if percentile >= 100.0 {
         return 1;
     }
@@ -29,37 +29,37 @@ pub fn answers_for(percentile: f64) -> u64 {
 }
 
 /// The percentiles that people see.
-const SHOWN: [f64; 5] = [50.0, 90.0, 99.0, 99.9, 100.0];
+const SUMMARY_PERCENTILES: [f64; 5] = [50.0, 90.0, 99.0, 99.9, 100.0];
 
 /// Latencies of one kind of request.
 #[derive(Debug, Clone)]
-pub struct Latencies(Histogram<u64>);
+pub struct LatencyHistogram(Histogram<u64>);
 
-impl Default for Latencies {
+impl Default for LatencyHistogram {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Latencies {
+impl LatencyHistogram {
     /// None yet.
     #[expect(
         clippy::expect_used,
         reason = "constant bounds that the library accepts"
     )]
     pub fn new() -> Self {
-        Self(Histogram::new_with_bounds(1, MICROS_MAX, 3).expect("valid bounds"))
+        Self(Histogram::new_with_bounds(1, MAX_MICROS, 3).expect("valid bounds"))
     }
 
     /// Adds one.
     pub fn record(&mut self, time: Duration) {
-        let micros = u64::try_from(time.as_micros()).unwrap_or(MICROS_MAX);
+        let micros = u64::try_from(time.as_micros()).unwrap_or(MAX_MICROS);
         self.0.saturating_record(micros);
     }
 
     /// Adds the same time `count` times.
     pub fn record_many(&mut self, time: Duration, count: u64) {
-        let micros = u64::try_from(time.as_micros()).unwrap_or(MICROS_MAX);
+        let micros = u64::try_from(time.as_micros()).unwrap_or(MAX_MICROS);
         self.0.saturating_record_n(micros, count);
     }
 
@@ -80,9 +80,9 @@ impl Latencies {
     }
 
     /// The time, in milliseconds, within which this percentage was answered; 100 for the slowest answer.
-    /// With fewer answers than [`answers_for`] requires, the result is not a number.
+    /// With fewer answers than [`min_samples`] requires, the result is not a number.
     pub fn percentile_ms(&self, percentile: f64) -> f64 {
-        if self.0.len() < answers_for(percentile) {
+        if self.0.len() < min_samples(percentile) {
             return f64::NAN;
         }
         if percentile >= 100.0 {
@@ -93,33 +93,35 @@ impl Latencies {
 
     /// Percentiles and milliseconds for a plot, the slowest as 100.
     pub fn curve(&self) -> Vec<(f64, f64)> {
-        let curve = CURVE.map(|percentile| (percentile, self.percentile_ms(percentile)));
-        let known = curve.into_iter().filter(|(_, value)| value.is_finite());
-        known.collect()
+        let curve =
+            CURVE_PERCENTILES.map(|percentile| (percentile, self.percentile_ms(percentile)));
+        let finite = curve.into_iter().filter(|(_, value)| value.is_finite());
+        finite.collect()
     }
 }
 
 /// The percentiles in milliseconds; those with too few answers are not a number, in JSON null.
-impl Serialize for Latencies {
+impl Serialize for LatencyHistogram {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mean = match self.0.is_empty() {
             true => f64::NAN,
             false => self.0.mean().round() / 1000.0,
         };
-        let mut figures = serializer.serialize_struct("Latencies", 2 + SHOWN.len())?;
+        let mut figures =
+            serializer.serialize_struct("Latencies", 2 + SUMMARY_PERCENTILES.len())?;
         figures.serialize_field("count", &self.count())?;
         figures.serialize_field("mean_ms", &mean)?;
         let names = ["p50_ms", "p90_ms", "p99_ms", "p999_ms", "max_ms"];
-        for (name, percentile) in names.into_iter().zip(SHOWN) {
+        for (name, percentile) in names.into_iter().zip(SUMMARY_PERCENTILES) {
             figures.serialize_field(name, &self.percentile_ms(percentile))?;
         }
         figures.end()
     }
 }
 
-impl std::fmt::Display for Latencies {
+impl std::fmt::Display for LatencyHistogram {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let [p50, p90, p99, p999, max] = SHOWN.map(|percentile| {
+        let [p50, p90, p99, p999, max] = SUMMARY_PERCENTILES.map(|percentile| {
             let ms = self.percentile_ms(percentile);
             match ms.is_finite() {
                 true => format!("{ms:.2}"),
@@ -142,10 +144,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_percentile_needs_an_answer_beyond_it() {
-        let mut latencies = Latencies::new();
+    fn percentile_needs_enough_samples() {
+        let mut latencies = LatencyHistogram::new();
         assert!(latencies.percentile_ms(100.0).is_nan());
-        for (percentile, answers) in [
+        for (percentile, samples) in [
             (50.0, 2),
             (90.0, 10),
             (97.5, 40),
@@ -154,9 +156,9 @@ mod tests {
             (99.99, 10_000),
             (100.0, 1),
         ] {
-            assert_eq!(answers_for(percentile), answers);
+            assert_eq!(min_samples(percentile), samples);
             latencies.clear();
-            latencies.record_many(Duration::from_millis(3), answers - 1);
+            latencies.record_many(Duration::from_millis(3), samples - 1);
             assert!(latencies.percentile_ms(percentile).is_nan());
             latencies.record(Duration::from_millis(3));
             assert!((latencies.percentile_ms(percentile) - 3.0).abs() < 0.01);
@@ -164,21 +166,23 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_a_dash_and_null() {
-        let mut latencies = Latencies::new();
+    fn unknown_percentile_is_a_dash_or_null() {
+        let mut latencies = LatencyHistogram::new();
         latencies.record_many(Duration::from_millis(3), 99);
-        let p = latencies;
+        let histogram = latencies;
         assert!(
-            p.to_string()
+            histogram
+                .to_string()
                 .contains("p99        –  p99.9        –  max     3.00"),
-            "{p}"
+            "{histogram}"
         );
         assert_eq!(
-            serde_json::to_value(&p).unwrap()["p99_ms"],
+            serde_json::to_value(&histogram).unwrap()["p99_ms"],
             serde_json::Value::Null
         );
         assert!(
-            p.curve()
+            histogram
+                .curve()
                 .iter()
                 .all(|(percentile, _)| *percentile < 99.0 || *percentile > 99.99)
         );
@@ -186,13 +190,13 @@ mod tests {
 
     #[test]
     fn figures_are_in_milliseconds() {
-        let mut latencies = Latencies::new();
+        let mut latencies = LatencyHistogram::new();
         for ms in 1..=100 {
             latencies.record(Duration::from_millis(ms));
         }
         latencies.record(Duration::from_secs(3600));
         assert_eq!(latencies.count(), 101);
-        let [median, slowest] = [50.0, 100.0].map(|at| latencies.percentile_ms(at));
+        let [median, slowest] = [50.0, 100.0].map(|percentile| latencies.percentile_ms(percentile));
         assert!((50.0..52.0).contains(&median), "{latencies}");
         assert!((59_000.0..61_000.0).contains(&slowest), "{latencies}");
     }

@@ -1,6 +1,6 @@
 //! What users notice of a fault: failed requests, login forms despite a session, and lost cookies.
 //!
-//! The loads record [`Event`]s, and [`Impact`] counts them. An event belongs to the period in which its request was sent. Nothing
+//! The loads record [`ImpactEvent`]s, and [`UserImpact`] counts them. An event belongs to the period in which its request was sent. Nothing
 //! here decides whether a run fails.
 
 use std::collections::BTreeMap;
@@ -10,17 +10,17 @@ use std::time::{Duration, Instant};
 use http::header;
 use serde::Serialize;
 
-use crate::cas::validation::Validation;
+use crate::cas::validation::ValidationResponse;
 use crate::clock;
-use crate::http::Answer;
+use crate::http::HttpResponse;
 
 /// The time that a cluster has to notice a cut.
-pub const FIRST_SECONDS: Duration = Duration::from_secs(8);
+pub const DETECTION_PERIOD: Duration = Duration::from_secs(8);
 
 /// The kind of login that a request belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Protocol {
+pub enum LoginProtocol {
     /// CAS, with a password or a session.
     Cas,
     /// The authorization code flow of OIDC.
@@ -35,7 +35,7 @@ pub enum Protocol {
 
 /// A request within a login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum LoginStep {
     /// The browser asks for a ticket, an authorization code or an assertion.
     Authorization,
     /// The browser posts the password.
@@ -54,7 +54,7 @@ pub enum Step {
 
 /// What came back for a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reply {
+pub enum ReplyKind {
     /// A node answered with this status.
     Status(u16),
     /// nginx answered with this status, because its connection to the node broke or timed out.
@@ -67,18 +67,18 @@ pub enum Reply {
 
 /// A request and its reply.
 #[derive(Debug, Clone, Copy)]
-pub struct Exchange {
+pub struct HttpExchange {
     /// When the request was sent.
     pub sent: Instant,
     /// Whether it was a POST.
     pub is_post: bool,
     /// The reply.
-    pub reply: Reply,
+    pub reply: ReplyKind,
 }
 
 /// What a request meant for the user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Effect {
+pub enum UserEffect {
     /// The service has the user: the login is complete.
     Served,
     /// The response removed the session cookie.
@@ -88,26 +88,26 @@ pub enum Effect {
     /// An authorization code gave tokens a second time. The history has the same for service tickets.
     AcceptedTwice,
     /// The request failed.
-    Failed(Step),
+    Failed(LoginStep),
 }
 
 /// One effect, with its request.
 #[derive(Debug, Clone, Copy)]
-pub struct Event {
+pub struct ImpactEvent {
     /// The kind of login.
-    pub protocol: Protocol,
+    pub protocol: LoginProtocol,
     /// The request.
-    pub exchange: Exchange,
+    pub exchange: HttpExchange,
     /// What it meant.
-    pub effect: Effect,
+    pub effect: UserEffect,
     /// When that was known.
     pub ended: Instant,
 }
 
 /// The counts of one fault.
 #[derive(Debug, Default, Serialize)]
-pub struct Impact {
-    /// The [`FIRST_SECONDS`] of the fault.
+pub struct UserImpact {
+    /// The [`DETECTION_PERIOD`] of the fault.
     pub first_8s: ImpactCounts,
     /// The rest of the fault, and the recovery from it.
     pub later: ImpactCounts,
@@ -125,17 +125,17 @@ pub struct ImpactCounts {
     /// Correct TOTP codes that a node refused or could not check. They are failed requests, too.
     pub refused_codes: u64,
     /// Failed requests.
-    pub failed: BTreeMap<Protocol, u64>,
+    pub failed: BTreeMap<LoginProtocol, u64>,
     /// Complete logins.
-    pub served: BTreeMap<Protocol, u64>,
+    pub served: BTreeMap<LoginProtocol, u64>,
 }
 
-impl Reply {
+impl ReplyKind {
     /// Classifies an answer that came through nginx.
-    pub fn of(answer: &Answer) -> Self {
-        let content_type = answer.headers.get(header::CONTENT_TYPE);
+    pub fn from_response(response: &HttpResponse) -> Self {
+        let content_type = response.headers.get(header::CONTENT_TYPE);
         let is_text = content_type.is_some_and(|value| value == "text/plain");
-        match answer.status.as_u16() {
+        match response.status.as_u16() {
             status @ (502 | 504) => Self::ProxyError(status),
             // The shipped configuration turns 502 into a 503 of plain text.
             503 if is_text => Self::ProxyError(503),
@@ -144,30 +144,30 @@ impl Reply {
     }
 
     /// Classifies the answer to a validation.
-    pub fn of_validation(answer: &Validation) -> Self {
-        match answer {
-            Validation::Success { .. } => Self::Status(200),
-            Validation::Refused { .. } | Validation::Odd(_) => Self::Refusal,
-            Validation::Unavailable(status) => Self::Status(*status),
-            Validation::Failed(_) => Self::Missing,
+    pub fn from_validation(response: &ValidationResponse) -> Self {
+        match response {
+            ValidationResponse::Success { .. } => Self::Status(200),
+            ValidationResponse::Refused { .. } | ValidationResponse::Unexpected(_) => Self::Refusal,
+            ValidationResponse::Unavailable(status) => Self::Status(*status),
+            ValidationResponse::Failed(_) => Self::Missing,
         }
     }
 }
 
-impl Exchange {
+impl HttpExchange {
     /// A request that is sent now.
     pub fn begin(is_post: bool) -> Self {
         Self {
             sent: clock::monotonic(),
             is_post,
-            reply: Reply::Missing,
+            reply: ReplyKind::Missing,
         }
     }
 }
 
-impl Event {
+impl ImpactEvent {
     /// An effect that is known now.
-    pub fn new(protocol: Protocol, exchange: Exchange, effect: Effect) -> Self {
+    pub fn new(protocol: LoginProtocol, exchange: HttpExchange, effect: UserEffect) -> Self {
         Self {
             protocol,
             exchange,
@@ -177,17 +177,17 @@ impl Event {
     }
 
     /// Whether the request was sent before the first seconds of a fault were over.
-    pub fn is_early(&self, fault_began: Instant) -> bool {
-        self.exchange.sent < fault_began + FIRST_SECONDS
+    pub fn is_in_detection_period(&self, fault_start: Instant) -> bool {
+        self.exchange.sent < fault_start + DETECTION_PERIOD
     }
 }
 
-impl Impact {
+impl UserImpact {
     /// Counts the events of a fault.
-    pub fn count(events: &[Event], fault_began: Instant) -> Self {
+    pub fn from_events(events: &[ImpactEvent], fault_start: Instant) -> Self {
         let mut impact = Self::default();
         for event in events {
-            match event.is_early(fault_began) {
+            match event.is_in_detection_period(fault_start) {
                 true => impact.first_8s.add(event),
                 false => impact.later.add(event),
             }
@@ -207,19 +207,19 @@ impl ImpactCounts {
         self.failed.values().sum()
     }
 
-    fn add(&mut self, event: &Event) {
+    fn add(&mut self, event: &ImpactEvent) {
         // Every protocol that ran appears in both maps, also with 0.
         let served = self.served.entry(event.protocol).or_default();
         let failed = self.failed.entry(event.protocol).or_default();
         match event.effect {
-            Effect::Served => *served += 1,
-            Effect::LostCookie => self.lost_cookies += 1,
-            Effect::LoginAgain => self.asked_to_log_in += 1,
-            Effect::AcceptedTwice => self.accepted_twice += 1,
-            Effect::Failed(step) => {
+            UserEffect::Served => *served += 1,
+            UserEffect::LostCookie => self.lost_cookies += 1,
+            UserEffect::LoginAgain => self.asked_to_log_in += 1,
+            UserEffect::AcceptedTwice => self.accepted_twice += 1,
+            UserEffect::Failed(step) => {
                 *failed += 1;
-                let is_from_node = matches!(event.exchange.reply, Reply::Status(_));
-                self.refused_codes += u64::from(step == Step::Code && is_from_node);
+                let is_from_node = matches!(event.exchange.reply, ReplyKind::Status(_));
+                self.refused_codes += u64::from(step == LoginStep::Code && is_from_node);
             }
         }
     }
@@ -227,7 +227,7 @@ impl ImpactCounts {
 
 impl fmt::Display for ImpactCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let list = |counts: &BTreeMap<Protocol, u64>| {
+        let list = |counts: &BTreeMap<LoginProtocol, u64>| {
             let parts = counts.iter().map(|(name, count)| format!("{name} {count}"));
             parts.collect::<Vec<_>>().join(", ")
         };
@@ -243,7 +243,7 @@ impl fmt::Display for ImpactCounts {
     }
 }
 
-impl fmt::Display for Protocol {
+impl fmt::Display for LoginProtocol {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Cas => "CAS",
@@ -255,22 +255,24 @@ impl fmt::Display for Protocol {
     }
 }
 
-impl fmt::Display for Event {
+impl fmt::Display for ImpactEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.protocol)?;
         match (self.effect, self.exchange.reply) {
-            (Effect::Served, _) => f.write_str("login succeeded"),
-            (Effect::LostCookie, _) => f.write_str("cookie of a live session removed"),
-            (Effect::LoginAgain, _) => f.write_str("asked to log in again"),
-            (Effect::AcceptedTwice, _) => f.write_str("authorization code accepted twice"),
-            (Effect::Failed(step), Reply::Status(status)) => {
+            (UserEffect::Served, _) => f.write_str("login succeeded"),
+            (UserEffect::LostCookie, _) => f.write_str("cookie of a live session removed"),
+            (UserEffect::LoginAgain, _) => f.write_str("asked to log in again"),
+            (UserEffect::AcceptedTwice, _) => f.write_str("authorization code accepted twice"),
+            (UserEffect::Failed(step), ReplyKind::Status(status)) => {
                 write!(f, "{step:?} request failed with {status}")
             }
-            (Effect::Failed(step), Reply::ProxyError(status)) => {
+            (UserEffect::Failed(step), ReplyKind::ProxyError(status)) => {
                 write!(f, "{step:?} request failed with {status} from nginx")
             }
-            (Effect::Failed(step), Reply::Refusal) => write!(f, "{step:?} request refused"),
-            (Effect::Failed(step), Reply::Missing) => write!(f, "{step:?} request not answered"),
+            (UserEffect::Failed(step), ReplyKind::Refusal) => write!(f, "{step:?} request refused"),
+            (UserEffect::Failed(step), ReplyKind::Missing) => {
+                write!(f, "{step:?} request not answered")
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Remembers issued tickets, to notice one that is issued twice.
 //!
-//! Promises: limited memory: only the last [`ISSUED_MAX`] tickets are known, as hashes. Does not:
+//! Promises: limited memory: only the last [`MAX_TRACKED_TICKETS`] tickets are known, as hashes. Does not:
 //! keep a ticket.
 
 use std::collections::{HashSet, VecDeque};
@@ -10,44 +10,44 @@ use std::sync::{Arc, Mutex};
 use crate::lock::lock;
 
 /// Tickets remembered.
-pub const ISSUED_MAX: usize = 1_000_000;
+pub const MAX_TRACKED_TICKETS: usize = 1_000_000;
 
 /// The last tickets.
-pub struct Recent {
+pub struct RecentTickets {
     hasher: RandomState,
-    known: HashSet<u64>,
+    hashes: HashSet<u64>,
     order: VecDeque<u64>,
-    most: usize,
+    capacity: usize,
 }
 
-impl Default for Recent {
+impl Default for RecentTickets {
     fn default() -> Self {
-        Self::of(ISSUED_MAX)
+        Self::with_capacity(MAX_TRACKED_TICKETS)
     }
 }
 
-impl Recent {
+impl RecentTickets {
     /// The last `most` tickets.
-    pub fn of(most: usize) -> Self {
+    pub fn with_capacity(capacity: usize) -> Self {
         Self {
             hasher: RandomState::new(),
-            known: HashSet::new(),
+            hashes: HashSet::new(),
             order: VecDeque::new(),
-            most,
+            capacity,
         }
     }
 
     /// False when this ticket is among the last ones.
-    pub fn is_new(&mut self, ticket: &str) -> bool {
+    pub fn insert(&mut self, ticket: &str) -> bool {
         let hash = self.hasher.hash_one(ticket);
-        if !self.known.insert(hash) {
+        if !self.hashes.insert(hash) {
             return false;
         }
         self.order.push_back(hash);
-        if self.order.len() > self.most
-            && let Some(first) = self.order.pop_front()
+        if self.order.len() > self.capacity
+            && let Some(oldest) = self.order.pop_front()
         {
-            self.known.remove(&first);
+            self.hashes.remove(&oldest);
         }
         true
     }
@@ -55,12 +55,12 @@ impl Recent {
 
 /// The same, shared by workers.
 #[derive(Clone, Default)]
-pub struct Issued(Arc<Mutex<Recent>>);
+pub struct IssuedTickets(Arc<Mutex<RecentTickets>>);
 
-impl Issued {
+impl IssuedTickets {
     /// False when this ticket is among the last ones.
-    pub fn is_new(&self, ticket: &str) -> bool {
-        lock(&self.0).is_new(ticket)
+    pub fn insert(&self, ticket: &str) -> bool {
+        lock(&self.0).insert(ticket)
     }
 }
 
@@ -69,11 +69,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_tickets_are_known_and_no_more_are_kept() {
-        let mut recent = Recent::of(2);
-        assert!(recent.is_new("ST-1") && recent.is_new("ST-2") && !recent.is_new("ST-1"));
-        assert!(recent.is_new("ST-3") && !recent.is_new("ST-2"));
-        assert!(recent.is_new("ST-1"), "the oldest is forgotten");
-        assert!(recent.known.len() <= 2 && recent.order.len() <= 2);
+    fn oldest_ticket_is_evicted() {
+        let mut recent = RecentTickets::with_capacity(2);
+        assert!(recent.insert("ST-1") && recent.insert("ST-2") && !recent.insert("ST-1"));
+        assert!(recent.insert("ST-3") && !recent.insert("ST-2"));
+        assert!(recent.insert("ST-1"), "the oldest is forgotten");
+        assert!(recent.hashes.len() <= 2 && recent.order.len() <= 2);
     }
 }

@@ -6,6 +6,6 @@
 /// `label`.
 pub(crate) fn values(page: &str, name: &str, label: &str) -> impl Iterator<Item = f64> {
     let lines = page.lines();
-    let ours = lines.filter(move |line| line.starts_with(name) && line.contains(label));
-    ours.filter_map(|line| line.rsplit(' ').next()?.parse().ok())
+    let matching = lines.filter(move |line| line.starts_with(name) && line.contains(label));
+    matching.filter_map(|line| line.rsplit(' ').next()?.parse().ok())
 }

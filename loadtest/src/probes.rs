@@ -2,7 +2,7 @@
 //! service, an expired ticket, one that was never issued, a cookie after signing out.
 //!
 //! Promises: open loop at a fixed rate, at the front door and directly at the nodes; at most
-//! [`LATER_MAX`] attempts wait for their time. Does not: judge; the history does.
+//! [`MAX_EXPIRING_TICKETS`] attempts wait for their time. Does not: judge; the history does.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -10,78 +10,78 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
-use crate::cas::TicketAnswer;
+use crate::cas::TicketResponse;
 use crate::clock;
-use crate::lab::Lab;
+use crate::harness::Harness;
 use crate::lock::lock;
-use crate::person::{Person, SignIn, SignOut, validate};
-use crate::rng::Rng;
-use crate::schedule::Schedule;
+use crate::rng::SplitMix64;
+use crate::schedule::RequestSchedule;
+use crate::virtual_user::{LoginResponse, LogoutResponse, VirtualUser, validate};
 
 /// Attempts that may wait for their time.
-const LATER_MAX: usize = 4096;
+const MAX_EXPIRING_TICKETS: usize = 4096;
 /// Used tickets and signed-out people that are kept for further attempts.
-const REMEMBERED: usize = 256;
+const MAX_RETAINED: usize = 256;
 /// Enough to keep the rate while some nodes do not answer.
 const WORKERS: usize = 32;
 
 /// The settings of the attempts.
 #[derive(Debug, Clone, Copy)]
-pub struct Plan {
+pub struct ProbePlan {
     /// Attempts per second.
     pub per_second: f64,
     /// Time after which a ticket has certainly expired.
-    pub late_after: Duration,
+    pub expired_after: Duration,
     /// Seed of choices.
     pub seed: u64,
 }
 
 /// Running probes.
-pub struct Probes {
-    shared: Arc<Shared>,
+pub struct NegativeProbes {
+    shared: Arc<ProbeContext>,
     workers: JoinSet<()>,
 }
 
-struct Shared {
-    lab: Lab,
-    plan: Plan,
-    turns: Schedule,
-    memory: Mutex<Memory>,
+struct ProbeContext {
+    harness: Harness,
+    plan: ProbePlan,
+    schedule: RequestSchedule,
+    state: Mutex<ProbeState>,
 }
 
-struct Memory {
-    rng: Rng,
-    late: VecDeque<(Instant, Ticket)>,
-    used: VecDeque<Ticket>,
-    signed_out: VecDeque<Person>,
+struct ProbeState {
+    rng: SplitMix64,
+    expiring: VecDeque<(Instant, ProbeTicket)>,
+    used: VecDeque<ProbeTicket>,
+    logged_out: VecDeque<VirtualUser>,
 }
 
 #[derive(Clone)]
-struct Ticket {
+struct ProbeTicket {
     service: String,
     id: String,
 }
 
-impl Probes {
+impl NegativeProbes {
     /// Starts `count` attempts.
-    pub fn start(lab: &Lab, plan: Plan, count: u64) -> Self {
-        let shared = Arc::new(Shared {
-            lab: lab.clone(),
+    pub fn start(harness: &Harness, plan: ProbePlan, count: u64) -> Self {
+        let shared = Arc::new(ProbeContext {
+            harness: harness.clone(),
             plan,
-            turns: Schedule::new(count, Some(plan.per_second)),
-            memory: Mutex::new(Memory {
-                rng: Rng::new(plan.seed),
-                late: VecDeque::new(),
+            schedule: RequestSchedule::new(count, Some(plan.per_second)),
+            state: Mutex::new(ProbeState {
+                rng: SplitMix64::new(plan.seed),
+                expiring: VecDeque::new(),
                 used: VecDeque::new(),
-                signed_out: VecDeque::new(),
+                logged_out: VecDeque::new(),
             }),
         });
         let mut workers = JoinSet::new();
         for _ in 0..WORKERS {
             let shared = Arc::clone(&shared);
             workers.spawn(async move {
-                while let Some(turn) = shared.turns.turn().await {
-                    shared.attempt(turn.index).await;
+                while let Some(slot) = shared.schedule.next_slot().await {
+                    shared.attempt(slot.index).await;
                 }
             });
         }
@@ -91,8 +91,8 @@ impl Probes {
     /// Waits until all attempts are made.
     pub async fn finish(mut self) {
         while self.workers.join_next().await.is_some() {}
-        let late = std::mem::take(&mut lock(&self.shared.memory).late);
-        for (due, ticket) in late {
+        let expiring = std::mem::take(&mut lock(&self.shared.state).expiring);
+        for (due, ticket) in expiring {
             clock::sleep_until(due).await;
             self.shared.validate(&ticket).await;
         }
@@ -100,45 +100,45 @@ impl Probes {
 
     /// Starts no further attempts; running ones are finished.
     pub async fn stop(mut self) {
-        self.shared.turns.stop();
+        self.shared.schedule.stop();
         while self.workers.join_next().await.is_some() {}
     }
 }
 
-impl Shared {
+impl ProbeContext {
     /// The front door or one of the nodes.
-    fn door(&self) -> String {
-        let count = u64::try_from(self.lab.cluster.nodes.len()).unwrap_or(1);
-        let at = lock(&self.memory).rng.next_u64() % (count + 1);
-        let node = usize::try_from(at).unwrap_or(0).checked_sub(1);
+    fn random_endpoint(&self) -> String {
+        let count = u64::try_from(self.harness.cluster.nodes.len()).unwrap_or(1);
+        let position = lock(&self.state).rng.next_u64() % (count + 1);
+        let node = usize::try_from(position).unwrap_or(0).checked_sub(1);
         node.map_or_else(
-            || self.lab.cluster.front.clone(),
-            |node| self.lab.cluster.node(node).url.clone(),
+            || self.harness.cluster.proxy_url.clone(),
+            |node| self.harness.cluster.node(node).url.clone(),
         )
     }
 
-    async fn validate(&self, ticket: &Ticket) {
-        let door = self.door();
-        validate(&self.lab, &door, &ticket.service, &ticket.id).await;
+    async fn validate(&self, ticket: &ProbeTicket) {
+        let endpoint = self.random_endpoint();
+        validate(&self.harness, &endpoint, &ticket.service, &ticket.id).await;
     }
 
     async fn attempt(&self, index: u64) {
-        self.late().await;
-        self.again().await;
-        let Some(mut person) = self.sign_in().await else {
+        self.validate_expired().await;
+        self.replay_old_credentials().await;
+        let Some(mut user) = self.login().await else {
             return;
         };
-        let Some(ticket) = self.ticket(&mut person, index).await else {
+        let Some(ticket) = self.request_ticket(&mut user, index).await else {
             return;
         };
         match index % 5 {
             0 => {
                 self.validate(&ticket).await;
                 self.validate(&ticket).await;
-                self.remember(ticket);
+                self.retain_used(ticket);
             }
             1 => {
-                let other = Ticket {
+                let other = ProbeTicket {
                     service: format!("{}/other", ticket.service),
                     id: ticket.id.clone(),
                 };
@@ -147,7 +147,7 @@ impl Shared {
             }
             2 => {
                 let id = self.forge(&ticket.id);
-                let forged = Ticket {
+                let forged = ProbeTicket {
                     id,
                     ..ticket.clone()
                 };
@@ -155,27 +155,27 @@ impl Shared {
                 self.validate(&ticket).await;
             }
             3 => {
-                let due = clock::monotonic() + self.plan.late_after;
-                let mut memory = lock(&self.memory);
-                if memory.late.len() < LATER_MAX {
-                    memory.late.push_back((due, ticket));
+                let due = clock::monotonic() + self.plan.expired_after;
+                let mut state = lock(&self.state);
+                if state.expiring.len() < MAX_EXPIRING_TICKETS {
+                    state.expiring.push_back((due, ticket));
                 }
             }
-            _ => self.sign_out(person, index).await,
+            _ => self.probe_logout(user, index).await,
         }
     }
 
     /// Tickets that have expired by now.
-    async fn late(&self) {
+    async fn validate_expired(&self) {
         let now = clock::monotonic();
         let due = {
-            let mut memory = lock(&self.memory);
-            let count = memory
-                .late
+            let mut state = lock(&self.state);
+            let count = state
+                .expiring
                 .iter()
                 .take_while(|(due, _)| *due <= now)
                 .count();
-            memory.late.drain(..count).collect::<Vec<_>>()
+            state.expiring.drain(..count).collect::<Vec<_>>()
         };
         for (_, ticket) in due {
             self.validate(&ticket).await;
@@ -183,80 +183,82 @@ impl Shared {
     }
 
     /// A ticket that was used long ago, and a person who signed out long ago.
-    async fn again(&self) {
-        let (ticket, person) = {
-            let mut memory = lock(&self.memory);
-            let (a, b) = (memory.rng.next_u64(), memory.rng.next_u64());
+    async fn replay_old_credentials(&self) {
+        let (ticket, user) = {
+            let mut state = lock(&self.state);
+            let (a, b) = (state.rng.next_u64(), state.rng.next_u64());
             let pick = |number: u64, count: usize| {
                 let count = u64::try_from(count).ok()?;
                 usize::try_from(number.checked_rem(count)?).ok()
             };
-            let used = pick(a, memory.used.len());
-            let out = pick(b, memory.signed_out.len());
+            let used = pick(a, state.used.len());
+            let logged_out = pick(b, state.logged_out.len());
             (
-                used.and_then(|at| memory.used.get(at).cloned()),
-                out.and_then(|at| memory.signed_out.get(at).cloned()),
+                used.and_then(|position| state.used.get(position).cloned()),
+                logged_out.and_then(|position| state.logged_out.get(position).cloned()),
             )
         };
         if let Some(ticket) = ticket {
             self.validate(&ticket).await;
         }
-        if let Some(mut person) = person {
-            let door = self.door();
-            person.ticket(&door, &self.lab.service(0)).await;
+        if let Some(mut user) = user {
+            let endpoint = self.random_endpoint();
+            user.request_ticket(&endpoint, &self.harness.service(0))
+                .await;
         }
     }
 
-    fn remember(&self, ticket: Ticket) {
-        let mut memory = lock(&self.memory);
-        memory.used.push_back(ticket);
-        if memory.used.len() > REMEMBERED {
-            memory.used.pop_front();
+    fn retain_used(&self, ticket: ProbeTicket) {
+        let mut state = lock(&self.state);
+        state.used.push_back(ticket);
+        if state.used.len() > MAX_RETAINED {
+            state.used.pop_front();
         }
     }
 
-    async fn sign_in(&self) -> Option<Person> {
-        let mut person = Person::new(&self.lab);
-        let done = self.lab.try_sign_in(&mut person).await;
-        matches!(done, SignIn::Done).then_some(person)
+    async fn login(&self) -> Option<VirtualUser> {
+        let mut user = VirtualUser::new(&self.harness);
+        let response = self.harness.try_login(&mut user).await;
+        matches!(response, LoginResponse::Success).then_some(user)
     }
 
-    async fn ticket(&self, person: &mut Person, index: u64) -> Option<Ticket> {
-        let (door, service) = (self.door(), self.lab.service(index));
-        match person.ticket(&door, &service).await {
-            TicketAnswer::Ticket(id) => Some(Ticket { service, id }),
+    async fn request_ticket(&self, user: &mut VirtualUser, index: u64) -> Option<ProbeTicket> {
+        let (endpoint, service) = (self.random_endpoint(), self.harness.service(index));
+        match user.request_ticket(&endpoint, &service).await {
+            TicketResponse::Ticket(id) => Some(ProbeTicket { service, id }),
             _ => None,
         }
     }
 
     /// The same id with one character of its random part changed.
     fn forge(&self, id: &str) -> String {
-        let from = id.splitn(3, '-').take(2).map(|part| part.len() + 1).sum();
-        let count = u64::try_from(id.len().saturating_sub(from)).unwrap_or(0);
-        let number = lock(&self.memory).rng.next_u64();
-        let at = from + usize::try_from(number.checked_rem(count).unwrap_or(0)).unwrap_or(0);
+        let prefix_len = id.splitn(3, '-').take(2).map(|part| part.len() + 1).sum();
+        let count = u64::try_from(id.len().saturating_sub(prefix_len)).unwrap_or(0);
+        let number = lock(&self.state).rng.next_u64();
+        let position =
+            prefix_len + usize::try_from(number.checked_rem(count).unwrap_or(0)).unwrap_or(0);
         let change = |(index, c): (usize, char)| match c {
-            _ if index != at => c,
+            _ if index != position => c,
             'a' => 'b',
             _ => 'a',
         };
         id.char_indices().map(change).collect()
     }
 
-    /// Signs out and asks at once at every URL; and again later, through [`Shared::again`].
-    async fn sign_out(&self, mut person: Person, index: u64) {
-        let door = self.door();
-        if !matches!(person.sign_out(&door).await, SignOut::Done) {
+    /// Signs out and asks at once at every URL; and again later, through [`ProbeContext::replay_old_credentials`].
+    async fn probe_logout(&self, mut user: VirtualUser, index: u64) {
+        let endpoint = self.random_endpoint();
+        if !matches!(user.logout(&endpoint).await, LogoutResponse::Success) {
             return;
         }
-        let service = self.lab.service(index);
-        for node in &self.lab.cluster.nodes {
-            person.ticket(&node.url, &service).await;
+        let service = self.harness.service(index);
+        for node in &self.harness.cluster.nodes {
+            user.request_ticket(&node.url, &service).await;
         }
-        let mut memory = lock(&self.memory);
-        memory.signed_out.push_back(person);
-        if memory.signed_out.len() > REMEMBERED {
-            memory.signed_out.pop_front();
+        let mut state = lock(&self.state);
+        state.logged_out.push_back(user);
+        if state.logged_out.len() > MAX_RETAINED {
+            state.logged_out.pop_front();
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::run::build::as_f64;
 
 /// Processor time and memory of a process.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Used {
+pub struct ProcessUsage {
     /// Processor seconds since it started.
     pub cpu_s: f64,
     /// Resident bytes.
@@ -15,14 +15,14 @@ pub struct Used {
 }
 
 /// The values of the process with this id; no process has the id 0.
-pub fn used(pid: u32) -> Option<Used> {
+pub fn read_usage(pid: u32) -> Option<ProcessUsage> {
     if pid == 0 {
         return None;
     }
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let [ticks, pages] = ticks_and_pages(&stat)?;
+    let [ticks, pages] = parse_stat(&stat)?;
     let per_second = rustix::param::clock_ticks_per_second().max(1);
-    Some(Used {
+    Some(ProcessUsage {
         cpu_s: as_f64(ticks) / as_f64(per_second),
         resident: as_f64(pages) * as_f64(rustix::param::page_size() as u64),
     })
@@ -30,10 +30,10 @@ pub fn used(pid: u32) -> Option<Used> {
 
 /// `utime` and `stime` of proc(5) together, and `rss`: fields 14, 15 and 24. The name in brackets may
 /// contain any character.
-fn ticks_and_pages(stat: &str) -> Option<[u64; 2]> {
+fn parse_stat(stat: &str) -> Option<[u64; 2]> {
     let (_, fields) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = fields.split_whitespace().collect();
-    let number = |at: usize| fields.get(at)?.parse::<u64>().ok();
+    let number = |index: usize| fields.get(index)?.parse::<u64>().ok();
     Some([number(11)?.checked_add(number(12)?)?, number(21)?])
 }
 
@@ -42,16 +42,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_and_memory_are_found_behind_any_name() {
+    fn stat_is_parsed_despite_parentheses_in_the_name() {
         let stat = "7 (a b) c) S 1 7 7 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 4 0 5 1000 77 184";
-        assert_eq!(ticks_and_pages(stat), Some([300, 77]));
-        assert_eq!(ticks_and_pages("7 (a"), None);
+        assert_eq!(parse_stat(stat), Some([300, 77]));
+        assert_eq!(parse_stat("7 (a"), None);
     }
 
     #[test]
-    fn a_process_of_this_machine_can_be_read() {
-        let own = used(std::process::id()).unwrap();
-        assert!(own.resident > 1e5, "{own:?}");
-        assert_eq!(used(0), None);
+    fn reads_own_process() {
+        let usage = read_usage(std::process::id()).unwrap();
+        assert!(usage.resident > 1e5, "{usage:?}");
+        assert_eq!(read_usage(0), None);
     }
 }

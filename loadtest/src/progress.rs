@@ -13,75 +13,78 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::clock;
 use crate::lock::lock;
-use crate::run::build::{as_f64, per};
+use crate::run::build::{as_f64, rate_over};
 
-const LINE_EVERY: Duration = Duration::from_secs(5);
-const DRAW_EVERY: Duration = Duration::from_millis(200);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+const DRAW_INTERVAL: Duration = Duration::from_millis(200);
 /// The bar counts in thousandths of the phase.
-const WHOLE: u64 = 1_000;
+const BAR_LENGTH: u64 = 1_000;
 
 /// Progress of one phase.
-pub struct Progress {
+pub struct ProgressReporter {
     name: String,
-    end: End,
-    began: Instant,
+    length: PhaseLength,
+    started: Instant,
     done: AtomicU64,
-    wrong: AtomicU64,
+    failures: AtomicU64,
     bar: Option<ProgressBar>,
-    shown: Mutex<Shown>,
+    last_update: Mutex<LastUpdate>,
 }
 
 /// The end of a phase.
 #[derive(Debug, Clone, Copy)]
-enum End {
+enum PhaseLength {
     Steps(u64),
     Time(Duration),
 }
 
 /// The contents of the last line.
-struct Shown {
+struct LastUpdate {
     at: Instant,
     done: u64,
 }
 
 /// What a line is made of.
-struct Now {
-    end: End,
+struct ProgressSnapshot {
+    length: PhaseLength,
     elapsed: Duration,
     done: u64,
-    wrong: u64,
+    failures: u64,
     /// Steps a second since the last line.
     rate: f64,
 }
 
-impl Progress {
+impl ProgressReporter {
     /// Starts a phase of `total` steps.
     pub fn new(name: &str, total: u64) -> Self {
-        Self::start(name, End::Steps(total))
+        Self::start(name, PhaseLength::Steps(total))
     }
 
     /// Starts a phase that takes `time`; steps are only used for the rate.
     pub fn timed(name: &str, time: Duration) -> Self {
-        Self::start(name, End::Time(time))
+        Self::start(name, PhaseLength::Time(time))
     }
 
-    fn start(name: &str, end: End) -> Self {
+    fn start(name: &str, length: PhaseLength) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
-            let bar = ProgressBar::with_draw_target(Some(WHOLE), ProgressDrawTarget::stderr());
+            let bar = ProgressBar::with_draw_target(Some(BAR_LENGTH), ProgressDrawTarget::stderr());
             let style = ProgressStyle::with_template("{prefix:18} {bar:32} {msg}");
             bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
             bar.set_prefix(name.to_owned());
             bar
         });
-        let began = clock::monotonic();
+        let started = clock::monotonic();
         Self {
             name: name.to_owned(),
-            end,
-            began,
+            length,
+            started,
             done: AtomicU64::new(0),
-            wrong: AtomicU64::new(0),
+            failures: AtomicU64::new(0),
             bar,
-            shown: Mutex::new(Shown { at: began, done: 0 }),
+            last_update: Mutex::new(LastUpdate {
+                at: started,
+                done: 0,
+            }),
         }
     }
 
@@ -91,62 +94,65 @@ impl Progress {
         self.refresh();
     }
 
-    /// Adds `steps`, which the next [`Progress::refresh`] shows.
+    /// Adds `steps`, which the next [`ProgressReporter::refresh`] shows.
     pub fn advance(&self, steps: u64) {
         self.done.fetch_add(steps, Ordering::Relaxed);
     }
 
     /// Adds `wrong` wrong answers.
-    pub fn wrong(&self, wrong: u64) {
-        self.wrong.fetch_add(wrong, Ordering::Relaxed);
+    pub fn add_failures(&self, failures: u64) {
+        self.failures.fetch_add(failures, Ordering::Relaxed);
     }
 
     /// Shows the progress when it is due. For runs in which there may be no step for a long time.
     pub fn refresh(&self) {
         // Another thread has the lock and writes the line.
-        let Ok(mut shown) = self.shown.try_lock() else {
+        let Ok(mut last_update) = self.last_update.try_lock() else {
             return;
         };
-        let every = if self.bar.is_some() {
-            DRAW_EVERY
+        let interval = if self.bar.is_some() {
+            DRAW_INTERVAL
         } else {
-            LINE_EVERY
+            LOG_INTERVAL
         };
         let at = clock::monotonic();
-        let passed = at.duration_since(shown.at);
-        if passed < every {
+        let elapsed = at.duration_since(last_update.at);
+        if elapsed < interval {
             return;
         }
-        let now = self.now(at, &shown);
-        *shown = Shown { at, done: now.done };
+        let snapshot = self.snapshot(at, &last_update);
+        *last_update = LastUpdate {
+            at,
+            done: snapshot.done,
+        };
         match &self.bar {
             Some(bar) => {
-                bar.set_position(now.thousandths());
-                bar.set_message(now.text());
+                bar.set_position(snapshot.thousandths());
+                bar.set_message(snapshot.text());
             }
-            None => say(&format!("{}: {}", self.name, now.text())),
+            None => print_status(&format!("{}: {}", self.name, snapshot.text())),
         }
     }
 
-    fn now(&self, at: Instant, shown: &Shown) -> Now {
+    fn snapshot(&self, at: Instant, last_update: &LastUpdate) -> ProgressSnapshot {
         let done = self.done.load(Ordering::Relaxed);
-        Now {
-            end: self.end,
-            elapsed: at.duration_since(self.began),
+        ProgressSnapshot {
+            length: self.length,
+            elapsed: at.duration_since(self.started),
             done,
-            wrong: self.wrong.load(Ordering::Relaxed),
-            rate: per(
-                done - shown.done.min(done),
-                at.duration_since(shown.at).as_secs_f64(),
+            failures: self.failures.load(Ordering::Relaxed),
+            rate: rate_over(
+                done - last_update.done.min(done),
+                at.duration_since(last_update.at).as_secs_f64(),
             ),
         }
     }
 
     /// Prints a permanent line above the bar.
-    pub fn say(&self, line: &str) {
+    pub fn println(&self, line: &str) {
         match &self.bar {
             Some(bar) => bar.println(line),
-            None => say(line),
+            None => print_status(line),
         }
     }
 
@@ -155,60 +161,61 @@ impl Progress {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
         }
-        let shown = lock(&self.shown);
-        let now = self.now(clock::monotonic(), &shown);
-        let wrong = now.wrong_text();
-        say(&format!("{}: {} done{wrong}", self.name, now.done));
+        let last_update = lock(&self.last_update);
+        let snapshot = self.snapshot(clock::monotonic(), &last_update);
+        let failures = snapshot.failures_text();
+        print_status(&format!("{}: {} done{failures}", self.name, snapshot.done));
     }
 }
 
-impl Now {
+impl ProgressSnapshot {
     fn text(&self) -> String {
-        let done = match self.end {
-            End::Steps(total) => format!("{}/{total}", self.done),
-            End::Time(_) => self.done.to_string(),
+        let done = match self.length {
+            PhaseLength::Steps(total) => format!("{}/{total}", self.done),
+            PhaseLength::Time(_) => self.done.to_string(),
         };
-        let left = self
-            .left()
-            .map_or_else(|| "-".to_owned(), |left| short(left.as_secs()));
-        let wrong = self.wrong_text();
-        format!("{done}, {:.0}/s{wrong}, {left} left", self.rate)
+        let remaining = self.remaining().map_or_else(
+            || "-".to_owned(),
+            |remaining| format_duration(remaining.as_secs()),
+        );
+        let failures = self.failures_text();
+        format!("{done}, {:.0}/s{failures}, {remaining} left", self.rate)
     }
 
-    fn wrong_text(&self) -> String {
-        match self.wrong {
+    fn failures_text(&self) -> String {
+        match self.failures {
             0 => String::new(),
-            wrong => format!(", {wrong} WRONG"),
+            failures => format!(", {failures} WRONG"),
         }
     }
 
     /// From the mean rate so far; unknown before the first step.
-    fn left(&self) -> Option<Duration> {
-        match self.end {
-            End::Time(time) => Some(time.saturating_sub(self.elapsed)),
-            End::Steps(total) => {
-                let mean = per(self.done, self.elapsed.as_secs_f64());
-                let left = as_f64(total.saturating_sub(self.done)) / mean;
-                Duration::try_from_secs_f64(left).ok()
+    fn remaining(&self) -> Option<Duration> {
+        match self.length {
+            PhaseLength::Time(time) => Some(time.saturating_sub(self.elapsed)),
+            PhaseLength::Steps(total) => {
+                let mean = rate_over(self.done, self.elapsed.as_secs_f64());
+                let remaining = as_f64(total.saturating_sub(self.done)) / mean;
+                Duration::try_from_secs_f64(remaining).ok()
             }
         }
     }
 
     fn thousandths(&self) -> u64 {
-        let part = match self.end {
-            End::Steps(total) => self.done.saturating_mul(WHOLE) / total.max(1),
-            End::Time(time) => {
-                let whole = time.as_millis().max(1);
-                let part = self.elapsed.as_millis() * u128::from(WHOLE) / whole;
-                u64::try_from(part).unwrap_or(WHOLE)
+        let part = match self.length {
+            PhaseLength::Steps(total) => self.done.saturating_mul(BAR_LENGTH) / total.max(1),
+            PhaseLength::Time(time) => {
+                let total_ms = time.as_millis().max(1);
+                let part = self.elapsed.as_millis() * u128::from(BAR_LENGTH) / total_ms;
+                u64::try_from(part).unwrap_or(BAR_LENGTH)
             }
         };
-        part.min(WHOLE)
+        part.min(BAR_LENGTH)
     }
 }
 
 /// `12s`, `3m05s`, `2h07m`.
-fn short(seconds: u64) -> String {
+fn format_duration(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),
         60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
@@ -217,7 +224,7 @@ fn short(seconds: u64) -> String {
 }
 
 /// A plain line on standard error.
-pub fn say(line: &str) {
+pub fn print_status(line: &str) {
     // A closed terminal must not end a run.
     let _ = writeln!(std::io::stderr(), "{line}");
 }
@@ -226,30 +233,36 @@ pub fn say(line: &str) {
 mod tests {
     use super::*;
 
-    fn now(end: End, done: u64, wrong: u64) -> Now {
-        Now {
-            end,
+    fn snapshot_after_10s(length: PhaseLength, done: u64, failures: u64) -> ProgressSnapshot {
+        ProgressSnapshot {
+            length,
             elapsed: Duration::from_secs(10),
             done,
-            wrong,
+            failures,
             rate: 123.4,
         }
     }
 
     #[test]
-    fn a_line_has_rate_errors_and_the_time_left() {
-        let steps = now(End::Steps(4_000), 1_000, 0);
+    fn line_shows_rate_failures_and_remaining_time() {
+        let steps = snapshot_after_10s(PhaseLength::Steps(4_000), 1_000, 0);
         assert_eq!(steps.text(), "1000/4000, 123/s, 30s left");
         assert_eq!(steps.thousandths(), 250);
-        let time = now(End::Time(Duration::from_secs(135)), 7, 2);
+        let time = snapshot_after_10s(PhaseLength::Time(Duration::from_secs(135)), 7, 2);
         assert_eq!(time.text(), "7, 123/s, 2 WRONG, 2m05s left");
         assert_eq!(time.thousandths(), 74);
     }
 
     #[test]
-    fn before_the_first_step_nobody_knows_what_is_left() {
-        assert_eq!(now(End::Steps(5), 0, 0).text(), "0/5, 123/s, - left");
-        assert_eq!(now(End::Steps(0), 0, 0).thousandths(), 0);
-        assert_eq!(short(7_620), "2h07m");
+    fn remaining_time_is_unknown_before_the_first_step() {
+        assert_eq!(
+            snapshot_after_10s(PhaseLength::Steps(5), 0, 0).text(),
+            "0/5, 123/s, - left"
+        );
+        assert_eq!(
+            snapshot_after_10s(PhaseLength::Steps(0), 0, 0).thousandths(),
+            0
+        );
+        assert_eq!(format_duration(7_620), "2h07m");
     }
 }

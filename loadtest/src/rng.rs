@@ -5,9 +5,9 @@
 
 /// A sequence of random numbers, fixed by its seed.
 #[derive(Debug, Clone)]
-pub struct Rng(u64);
+pub struct SplitMix64(u64);
 
-impl Rng {
+impl SplitMix64 {
     /// Starts the sequence of `seed`.
     pub fn new(seed: u64) -> Self {
         Self(seed)
@@ -24,13 +24,13 @@ impl Rng {
 
     /// Uniform from 0 to below 1.
     #[expect(clippy::cast_precision_loss, reason = "53 bits fit exactly")]
-    pub fn unit(&mut self) -> f64 {
+    pub fn next_f64(&mut self) -> f64 {
         (self.next_u64() >> 11) as f64 / (1u64 << 53) as f64
     }
 
     /// Uniform from `low` to below `high`.
     pub fn between(&mut self, low: f64, high: f64) -> f64 {
-        low + (high - low) * self.unit()
+        low + (high - low) * self.next_f64()
     }
 
     /// Uniform from 0 to below `count`; 0 when that is 0.
@@ -50,21 +50,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn draws_stay_in_their_range_and_reach_all_of_it() {
-        let mut rng = Rng::new(3);
+    fn samples_cover_their_range() {
+        let mut rng = SplitMix64::new(3);
         let draws: Vec<f64> = (0..1000).map(|_| rng.between(5.0, 15.0)).collect();
         assert!(draws.iter().all(|draw| (5.0..15.0).contains(draw)));
         assert!(draws.iter().any(|draw| *draw < 5.2) && draws.iter().any(|draw| *draw > 14.8));
-        let mut seen = [0; 9];
-        (0..900).for_each(|_| seen[rng.below(9)] += 1);
-        assert!(seen.iter().all(|times| *times > 60), "{seen:?}");
+        let mut counts = [0; 9];
+        (0..900).for_each(|_| counts[rng.below(9)] += 1);
+        assert!(counts.iter().all(|count| *count > 60), "{counts:?}");
         assert_eq!(rng.below(0), 0);
     }
 
     #[test]
     fn same_seed_gives_same_request_ids() {
         let ids = |seed| {
-            let mut rng = Rng::new(seed);
+            let mut rng = SplitMix64::new(seed);
             (0..3).map(|_| rng.request_id()).collect::<Vec<_>>()
         };
         assert_eq!(ids(7), ids(7));

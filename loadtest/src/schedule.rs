@@ -10,30 +10,30 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::run::build::as_f64;
-use crate::stop::Stop;
+use crate::stop::StopSignal;
 
 /// A shared schedule; workers take turns from it.
 #[derive(Debug)]
-pub struct Schedule {
+pub struct RequestSchedule {
     start: Instant,
     per_second: Option<f64>,
     limit: u64,
     next: AtomicU64,
-    stopped: Stop,
+    stopped: StopSignal,
     /// The end of the whole run.
-    run: Stop,
+    run_stop: StopSignal,
 }
 
 /// One request that is now due.
 #[derive(Debug, Clone, Copy)]
-pub struct Turn {
+pub struct ScheduleSlot {
     /// Number of the request, from 0.
     pub index: u64,
     /// Moment from which its latency counts.
     pub due: Instant,
 }
 
-impl Schedule {
+impl RequestSchedule {
     /// `limit` requests: `per_second` of them each second, or as many as the workers can send.
     pub fn new(limit: u64, per_second: Option<f64>) -> Self {
         Self {
@@ -41,34 +41,34 @@ impl Schedule {
             per_second,
             limit,
             next: AtomicU64::new(0),
-            stopped: Stop::new(),
-            run: Stop::new(),
+            stopped: StopSignal::new(),
+            run_stop: StopSignal::new(),
         }
     }
 
     /// Also ends with the run.
-    pub fn until(mut self, run: &Stop) -> Self {
-        self.run = run.clone();
+    pub fn with_stop(mut self, run_stop: &StopSignal) -> Self {
+        self.run_stop = run_stop.clone();
         self
     }
 
     /// Waits for the next request that is due; `None` when there are no more.
-    pub async fn turn(&self) -> Option<Turn> {
+    pub async fn next_slot(&self) -> Option<ScheduleSlot> {
         let index = self.next.fetch_add(1, Ordering::Relaxed);
         if index >= self.limit || self.is_stopped() {
             return None;
         }
         let Some(per_second) = self.per_second else {
-            return Some(Turn {
+            return Some(ScheduleSlot {
                 index,
                 due: clock::monotonic(),
             });
         };
-        let due = self.start + offset(index, per_second);
+        let due = self.start + slot_offset(index, per_second);
         tokio::select! {
-            () = clock::sleep_until(due) => Some(Turn { index, due }),
+            () = clock::sleep_until(due) => Some(ScheduleSlot { index, due }),
             () = self.stopped.wait() => None,
-            () = self.run.wait() => None,
+            () = self.run_stop.wait() => None,
         }
     }
 
@@ -78,12 +78,12 @@ impl Schedule {
     }
 
     fn is_stopped(&self) -> bool {
-        self.stopped.is_set() || self.run.is_set()
+        self.stopped.is_set() || self.run_stop.is_set()
     }
 }
 
 /// The time from the first request until number `index` is due.
-pub(crate) fn offset(index: u64, per_second: f64) -> Duration {
+pub(crate) fn slot_offset(index: u64, per_second: f64) -> Duration {
     Duration::try_from_secs_f64(as_f64(index) / per_second).unwrap_or(Duration::MAX / 4)
 }
 
@@ -92,27 +92,27 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_late_worker_still_measures_from_the_due_moment() {
-        let schedule = Schedule::new(2, Some(1000.0));
-        let first = schedule.turn().await.unwrap();
-        let second = schedule.turn().await.unwrap();
+    async fn slots_follow_the_schedule() {
+        let schedule = RequestSchedule::new(2, Some(1000.0));
+        let first = schedule.next_slot().await.unwrap();
+        let second = schedule.next_slot().await.unwrap();
         assert_eq!(second.due - first.due, Duration::from_millis(1));
-        assert!(schedule.turn().await.is_none());
+        assert!(schedule.next_slot().await.is_none());
     }
 
     #[tokio::test]
-    async fn stop_wakes_those_that_wait() {
-        let schedule = Schedule::new(u64::MAX, Some(0.001));
-        assert!(schedule.turn().await.is_some());
-        let (turn, ()) = tokio::join!(schedule.turn(), async { schedule.stop() });
-        assert!(turn.is_none());
+    async fn stop_wakes_waiting_workers() {
+        let schedule = RequestSchedule::new(u64::MAX, Some(0.001));
+        assert!(schedule.next_slot().await.is_some());
+        let (slot, ()) = tokio::join!(schedule.next_slot(), async { schedule.stop() });
+        assert!(slot.is_none());
     }
 
     #[tokio::test]
-    async fn stop_ends_it() {
-        let schedule = Schedule::new(u64::MAX, None);
-        assert!(schedule.turn().await.is_some());
+    async fn stop_ends_the_schedule() {
+        let schedule = RequestSchedule::new(u64::MAX, None);
+        assert!(schedule.next_slot().await.is_some());
         schedule.stop();
-        assert!(schedule.turn().await.is_none());
+        assert!(schedule.next_slot().await.is_none());
     }
 }

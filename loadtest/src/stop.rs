@@ -6,18 +6,18 @@
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::progress::say;
-use crate::run::Ended;
+use crate::progress::print_status;
+use crate::run::RunCompletion;
 
 /// Exit code after a second interrupt.
-const SECOND: i32 = 130;
+const INTERRUPTED_EXIT_CODE: i32 = 130;
 
 /// Whether a run has to end. Cheap to clone; clones share the flag.
 #[derive(Debug, Clone, Default)]
-pub struct Stop(watch::Sender<bool>);
+pub struct StopSignal(watch::Sender<bool>);
 
-impl Stop {
-    /// A flag that only [`Stop::set`] sets.
+impl StopSignal {
+    /// A flag that only [`StopSignal::set`] sets.
     pub fn new() -> Self {
         Self::default()
     }
@@ -30,22 +30,22 @@ impl Stop {
         let stop = Self::new();
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
-        let set = stop.clone();
+        let flag = stop.clone();
         tokio::spawn(async move {
             loop {
                 tokio::select! {
                     _ = interrupt.recv() => {}
                     _ = terminate.recv() => {}
                 }
-                if set.is_set() {
-                    say("interrupted twice: stopped without writing anything");
-                    std::process::exit(SECOND);
+                if flag.is_set() {
+                    print_status("interrupted twice: stopped without writing anything");
+                    std::process::exit(INTERRUPTED_EXIT_CODE);
                 }
-                say(
+                print_status(
                     "interrupted: ending the run and reporting what was measured so far. Press Ctrl-C again to stop \
                      at once",
                 );
-                set.set();
+                flag.set();
             }
         });
         Ok(stop)
@@ -69,11 +69,11 @@ impl Stop {
     }
 
     /// The value for the record.
-    pub fn ended(&self) -> Ended {
+    pub fn completion(&self) -> RunCompletion {
         if self.is_set() {
-            Ended::Interrupted
+            RunCompletion::Interrupted
         } else {
-            Ended::Whole
+            RunCompletion::Complete
         }
     }
 }
@@ -83,12 +83,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn those_that_wait_are_woken_whenever_it_is_set() {
-        let stop = Stop::new();
-        assert_eq!(stop.ended(), Ended::Whole);
+    async fn set_wakes_current_and_later_waiters() {
+        let stop = StopSignal::new();
+        assert_eq!(stop.completion(), RunCompletion::Complete);
         let other = stop.clone();
         let ((), ()) = tokio::join!(stop.wait(), async move { other.set() });
         stop.wait().await;
-        assert_eq!(stop.ended(), Ended::Interrupted);
+        assert_eq!(stop.completion(), RunCompletion::Interrupted);
     }
 }

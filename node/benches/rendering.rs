@@ -6,18 +6,18 @@
 
 use std::hint::black_box;
 
-use castor_cas::outcome::{AuthenticationFacts, Outcome, Success};
+use castor_cas::outcome::{AuthenticationFacts, ValidationOutcome, ValidationSuccess};
 use castor_cas::response::{json, plain, xml};
 use castor_config::Config;
-use castor_web::Look;
-use castor_web::language::LanguageWishes;
-use castor_web::pages::{Failure, LoginPage, Page};
+use castor_web::PageRenderer;
+use castor_web::language::LanguagePreferences;
+use castor_web::pages::{LoginFailure, LoginPage, Page};
 use criterion::{Criterion, criterion_group, criterion_main};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-fn login(failure: Option<Failure>) -> Page {
+fn login_page(failure: Option<LoginFailure>) -> Page {
     Page::Login(Box::new(LoginPage {
         // As long as a sealed login flow.
         execution: "abcDEF0123456789".repeat(16),
@@ -29,14 +29,14 @@ fn login(failure: Option<Failure>) -> Page {
     }))
 }
 
-fn success() -> Outcome {
-    let attribute = |at: u32| {
+fn success() -> ValidationOutcome {
+    let attribute = |index: u32| {
         (
-            format!("attribute-{at}"),
+            format!("attribute-{index}"),
             vec!["mlee7@example.org".to_owned()],
         )
     };
-    Outcome::Success(Box::new(Success {
+    ValidationOutcome::Success(Box::new(ValidationSuccess {
         user: "mlee7".into(),
         attributes: (0..10).map(attribute).collect(),
         facts: Some(AuthenticationFacts {
@@ -51,23 +51,28 @@ fn success() -> Outcome {
 
 fn rendering(criterion: &mut Criterion) {
     let web = Config::defaults().unwrap().web;
-    let look = Look::build(&web, "/cas").unwrap();
-    let wanted = LanguageWishes {
+    let theme = PageRenderer::build(&web, "/cas").unwrap();
+    let languages = LanguagePreferences {
         locale: None,
         accept_language: Some("de-CH,de;q=0.9,en;q=0.8"),
     };
     for (name, page) in [
-        ("page/login", login(None)),
-        ("page/login again", login(Some(Failure::Credentials))),
+        ("page/login", login_page(None)),
+        (
+            "page/login again",
+            login_page(Some(LoginFailure::Credentials)),
+        ),
     ] {
-        criterion.bench_function(name, |b| b.iter(|| look.render(black_box(&page), &wanted)));
+        criterion.bench_function(name, |b| {
+            b.iter(|| theme.render(black_box(&page), &languages))
+        });
     }
     let outcome = success();
     criterion.bench_function("validation/XML, ten attributes", |b| {
         b.iter(|| xml::write(black_box(&outcome)))
     });
     criterion.bench_function("validation/JSON, ten attributes", |b| {
-        b.iter(|| json::write(black_box(&outcome), json::Single::List))
+        b.iter(|| json::write(black_box(&outcome), json::SingleValueStyle::List))
     });
     criterion.bench_function("validation/plain text", |b| {
         b.iter(|| plain::write(black_box(&outcome)))

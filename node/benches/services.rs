@@ -8,8 +8,8 @@
 
 use std::hint::black_box;
 
-use castor_services::definition::{RegisteredService, Report};
-use castor_services::registry::Snapshot;
+use castor_services::definition::{DefinitionReport, RegisteredService};
+use castor_services::registry::RegistrySnapshot;
 use castor_util::clock;
 
 #[global_allocator]
@@ -18,9 +18,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Rounds of which the median counts.
 const ROUNDS: usize = 41;
 /// Searches in a round.
-const SEARCHES: usize = 2_000;
+const SEARCHES_PER_ROUND: usize = 2_000;
 /// How much more many definitions may cost.
-const MOST: f64 = 2.0;
+const MAX_RATIO: f64 = 2.0;
 
 /// One definition of the kinds that institutions have.
 fn definition(id: u64, order: u64, pattern: &str) -> RegisteredService {
@@ -29,7 +29,7 @@ fn definition(id: u64, order: u64, pattern: &str) -> RegisteredService {
         "id": id, "name": format!("Application {id}"), "evaluationOrder": order,
         "serviceId": pattern,
     });
-    RegisteredService::read(&text.to_string(), &mut Report::default()).unwrap()
+    RegisteredService::parse(&text.to_string(), &mut DefinitionReport::default()).unwrap()
 }
 
 fn pattern(n: u64) -> String {
@@ -42,20 +42,20 @@ fn pattern(n: u64) -> String {
     }
 }
 
-fn set(count: u64) -> (Snapshot, f64) {
+fn build_registry(count: u64) -> (RegistrySnapshot, f64) {
     let mut services: Vec<RegisteredService> = (0..count - 1)
         .map(|n| definition(n, 10, &pattern(n)))
         .collect();
-    let all = r"^https://([^/]+\.)?example\.edu(:\d+)?/.*";
-    services.push(definition(count, 9000, all));
-    let began = clock::monotonic();
-    let snapshot = Snapshot::new(services);
-    (snapshot, began.elapsed().as_secs_f64() * 1e3)
+    let catch_all = r"^https://([^/]+\.)?example\.edu(:\d+)?/.*";
+    services.push(definition(count, 9000, catch_all));
+    let started_at = clock::monotonic();
+    let snapshot = RegistrySnapshot::new(services);
+    (snapshot, started_at.elapsed().as_secs_f64() * 1e3)
 }
 
 /// URLs of a kind, spread over a set.
 fn urls(kind: &str, count: u64) -> Vec<String> {
-    let of = |n: u64| match kind {
+    let url_for = |n: u64| match kind {
         "one of the definitions" => match n % 5 {
             2 => format!("https://portal.example.edu/app{n}/start?lang=en"),
             _ => format!("https://app{n}.example.edu/start?lang=en&x=y"),
@@ -66,49 +66,49 @@ fn urls(kind: &str, count: u64) -> Vec<String> {
     // Every kind of pattern equally often, in every set.
     let rounds = (count - 1) / 5;
     (0..50)
-        .map(|at| of(at * rounds / 50 * 5 + at % 5))
+        .map(|index| url_for(index * rounds / 50 * 5 + index % 5))
         .collect()
 }
 
 /// Nanoseconds of one search.
-fn round(snapshot: &Snapshot, urls: &[String]) -> f64 {
-    let began = clock::monotonic();
-    for at in 0..SEARCHES {
-        black_box(snapshot.search(black_box(&urls[at % urls.len()])).found);
+fn time_round(snapshot: &RegistrySnapshot, urls: &[String]) -> f64 {
+    let started_at = clock::monotonic();
+    for index in 0..SEARCHES_PER_ROUND {
+        black_box(snapshot.search(black_box(&urls[index % urls.len()])).found);
     }
-    began.elapsed().as_secs_f64() * 1e9 / SEARCHES as f64
+    started_at.elapsed().as_secs_f64() * 1e9 / SEARCHES_PER_ROUND as f64
 }
 
-fn median(mut figures: Vec<f64>) -> f64 {
-    figures.sort_by(f64::total_cmp);
-    figures[figures.len() / 2]
+fn median(mut samples: Vec<f64>) -> f64 {
+    samples.sort_by(f64::total_cmp);
+    samples[samples.len() / 2]
 }
 
 fn main() {
-    let mut number = std::env::args().filter_map(|arg| arg.parse::<u64>().ok());
-    let many = number.next().unwrap_or(1000).max(20);
-    let ((small, _), (large, built)) = (set(10), set(many));
-    println!("{many} definitions: index built in {built:.1} ms");
+    let mut arguments = std::env::args().filter_map(|arg| arg.parse::<u64>().ok());
+    let count = arguments.next().unwrap_or(1000).max(20);
+    let ((small, _), (large, build_ms)) = (build_registry(10), build_registry(count));
+    println!("{count} definitions: index built in {build_ms:.1} ms");
     let mut worst: f64 = 0.0;
     for kind in ["one of the definitions", "the last, for all", "none"] {
-        let (few, lots) = (urls(kind, 10), urls(kind, many));
-        let tried = lots.iter().map(|url| large.search(url).tried).max();
-        let (mut of_few, mut of_lots) = (Vec::new(), Vec::new());
+        let (small_urls, large_urls) = (urls(kind, 10), urls(kind, count));
+        let tried = large_urls.iter().map(|url| large.search(url).tried).max();
+        let (mut small_ns, mut large_ns) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            of_few.push(round(&small, &few));
-            of_lots.push(round(&large, &lots));
+            small_ns.push(time_round(&small, &small_urls));
+            large_ns.push(time_round(&large, &large_urls));
         }
-        let (of_few, of_lots) = (median(of_few), median(of_lots));
-        let ratio = of_lots / of_few;
+        let (small_ns, large_ns) = (median(small_ns), median(large_ns));
+        let ratio = large_ns / small_ns;
         worst = worst.max(ratio);
         println!(
-            "{kind}: 10 definitions {of_few:.0} ns, {many} definitions {of_lots:.0} ns, \
+            "{kind}: 10 definitions {small_ns:.0} ns, {count} definitions {large_ns:.0} ns, \
              ratio {ratio:.2}, at most {} tried",
             tried.unwrap_or(0)
         );
     }
-    if worst > MOST {
-        println!("more than {MOST} times as much");
+    if worst > MAX_RATIO {
+        println!("more than {MAX_RATIO} times as much");
         std::process::exit(1);
     }
 }

@@ -1,6 +1,6 @@
 //! The table of all paths on the listener for people and applications.
 //!
-//! An unknown path is looked up a second time in its usual spelling ([`respelt`]). Known paths are not slowed down by
+//! An unknown path is looked up a second time in its usual spelling ([`canonicalize`]). Known paths are not slowed down by
 //! that.
 
 use std::convert::Infallible;
@@ -19,9 +19,9 @@ use tower::{Service as _, ServiceExt as _, service_fn};
 
 use castor_ops::server::Peer;
 use castor_ops::server::{RequestMetrics, observe};
-use castor_sso::sign_in::request::{Respelt, identify, not_found};
+use castor_sso::sign_in::request::{PathRewritten, not_found, request_middleware};
 use castor_sso::sign_in::{Sso, assets, login};
-use castor_web::paths::{ASSETS, LOGIN, respelt};
+use castor_web::paths::{ASSETS, LOGIN, canonicalize};
 
 /// The router of the CAS listener. `others` has the pages for operators and the endpoints of the protocols,
 /// `probes` the health paths for proxies.
@@ -29,11 +29,11 @@ pub fn router(
     sso: &Arc<Sso>,
     metrics: RequestMetrics,
     body_limit: DefaultBodyLimit,
-    others: Router,
+    extra: Router,
     probes: Router,
 ) -> Router {
     let prefix = sso.prefix();
-    let at = |path: &str| format!("{prefix}{path}");
+    let prefixed = |path: &str| format!("{prefix}{path}");
     let login_page = format!("{prefix}{LOGIN}");
     // Keeps the query, because it may name the application that the person wants to open.
     let home = move |RawQuery(query): RawQuery| {
@@ -44,38 +44,43 @@ pub fn router(
         async move { Redirect::temporary(&target) }
     };
     let mut router = Router::new()
-        .route(&at(LOGIN), get(login::request).post(login::accept::submit))
-        .route(&at(ASSETS), get(assets::get));
+        .route(
+            &prefixed(LOGIN),
+            get(login::handle_get).post(login::accept::handle_post),
+        )
+        .route(&prefixed(ASSETS), get(assets::get));
     if !prefix.is_empty() {
         router = router.route(prefix, get(home.clone()));
     }
-    let common = Common {
+    let state = MiddlewareState {
         sso: Arc::clone(sso),
         metrics: metrics.clone(),
         body_limit,
     };
     let router = router
         .route(
-            &at(castor_web::paths::DUO),
-            get(login::duo::answer).head(|| async { StatusCode::METHOD_NOT_ALLOWED }),
+            &prefixed(castor_web::paths::DUO),
+            get(login::duo::handle_callback).head(|| async { StatusCode::METHOD_NOT_ALLOWED }),
         )
-        .route(&at("/"), get(home))
+        .route(&prefixed("/"), get(home))
         .fallback(not_found)
         .with_state(Arc::clone(sso))
         .merge(login::upstream::router(sso))
-        .merge(others)
+        .merge(extra)
         .layer(layer_fn(move |route: Route| {
-            let common = common.clone();
-            service_fn(move |request| around(common.clone(), request, route.clone()))
+            let state = state.clone();
+            service_fn(move |request| middleware(state.clone(), request, route.clone()))
         }))
         .merge(probes.layer(from_fn_with_state(metrics, observe)));
-    let (prefix, usual) = (prefix.to_owned(), router.clone());
-    router.fallback(move |request: Request| usual.clone().oneshot(as_usual(&prefix, request)))
+    let (prefix, inner) = (prefix.to_owned(), router.clone());
+    router.fallback(move |request: Request| {
+        inner.clone().oneshot(normalize_request(&prefix, request))
+    })
 }
 
 /// What all routes but the probes have in common.
 #[derive(Clone)]
-struct Common {
+struct MiddlewareState {
     sso: Arc<Sso>,
     metrics: RequestMetrics,
     body_limit: DefaultBodyLimit,
@@ -83,16 +88,16 @@ struct Common {
 
 /// The only middleware. Each further layer would box the request's future and clone the route again, and so would
 /// `from_fn`.
-async fn around(
-    common: Common,
+async fn middleware(
+    state: MiddlewareState,
     mut request: Request,
     mut route: Route,
 ) -> Result<Response, Infallible> {
-    let observation = common.metrics.start(&request);
+    let observation = state.metrics.start(&request);
     if !request.body().is_end_stream() {
-        common.body_limit.apply(&mut request);
+        state.body_limit.apply(&mut request);
     }
-    let response = match is_plain_from_stranger(&common.sso, &request) {
+    let response = match is_untrusted_plain_http(&state.sso, &request) {
         true => (
             StatusCode::FORBIDDEN,
             "Plain HTTP is accepted only from http.trusted_proxies.\n",
@@ -100,14 +105,14 @@ async fn around(
             .into_response(),
         false => {
             let handler = |request| async move { route.call(request).await.into_response() };
-            identify(&common.sso, request, observation.started(), handler).await
+            request_middleware(&state.sso, request, observation.started(), handler).await
         }
     };
     observation.finish(&response);
     Ok(response)
 }
 
-fn is_plain_from_stranger(sso: &Sso, request: &Request) -> bool {
+fn is_untrusted_plain_http(sso: &Sso, request: &Request) -> bool {
     let plain = request.extensions().get::<Peer>().filter(|peer| !peer.tls);
     plain.and_then(Peer::ip).is_some_and(|ip| {
         let http = &sso.config.load().http;
@@ -117,21 +122,21 @@ fn is_plain_from_stranger(sso: &Sso, request: &Request) -> bool {
 
 /// The request with its path in the usual spelling, if there is one. The login form is accepted only at the exact path,
 /// because proxies limit the number of sign-ins there.
-fn as_usual(prefix: &str, mut request: Request) -> Request {
+fn normalize_request(prefix: &str, mut request: Request) -> Request {
     let uri = request.uri();
-    let Some(path) = respelt(prefix, uri.path()) else {
+    let Some(path) = canonicalize(prefix, uri.path()) else {
         return request;
     };
     if request.method() == Method::POST && path.ends_with(LOGIN) {
         return request;
     }
-    let usual = match uri.query() {
+    let normalized = match uri.query() {
         Some(query) => format!("{path}?{query}"),
         None => path,
     };
-    if let Ok(usual) = usual.parse::<Uri>() {
-        *request.uri_mut() = usual;
-        request.extensions_mut().insert(Respelt);
+    if let Ok(normalized) = normalized.parse::<Uri>() {
+        *request.uri_mut() = normalized;
+        request.extensions_mut().insert(PathRewritten);
     }
     request
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use crate::app::{App, AppError};
-use castor_commands::{Done, Failure};
-use castor_config::{self as config, Loaded, Sources};
+use castor_commands::{CommandError, CommandResult};
+use castor_config::{self as config, ConfigSources, LoadedConfig};
 use castor_ops::capacity::MemoryBudget;
 use castor_ops::lifecycle::Signals;
 use castor_ops::logging::{self, Logging};
-use castor_preflight::problem::Problem;
+use castor_preflight::problem::StartupProblem;
 use castor_preflight::{self as preflight, problem};
 use castor_util::clock::{Clock, Rng};
 
@@ -19,75 +19,75 @@ use castor_util::clock::{Clock, Rng};
     clippy::disallowed_methods,
     reason = "nothing tells when a file is complete"
 )]
-fn second_look() {
+fn pause_before_retry() {
     std::thread::sleep(Duration::from_secs(1));
 }
 
 /// A service manager does not start a node again after exit code 2. So it is only for what a person has to mend.
-fn not_started(problems: &[Problem]) -> Failure {
-    let says = problem::lines(problems);
-    match problems.iter().all(|problem| problem.may_pass) {
-        true => Failure::Failed(anyhow::anyhow!(says)),
-        false => Failure::Usage(says),
+fn startup_failure(problems: &[StartupProblem]) -> CommandError {
+    let message = problem::format_lines(problems);
+    match problems.iter().all(|problem| problem.transient) {
+        true => CommandError::Failed(anyhow::anyhow!(message)),
+        false => CommandError::Usage(message),
     }
 }
 
 /// How long a node that exits waits for its last log lines.
-const LOG_WAIT: Duration = Duration::from_secs(2);
+const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs one node until it gets SIGTERM.
 ///
 /// # Errors
 /// Why it did not start, or how it ended.
-pub fn run(sources: Sources) -> Done {
+pub fn run(sources: ConfigSources) -> CommandResult {
     let loaded = config::load(&sources);
-    let loaded = loaded.map_err(|error| not_started(&problem::of_configuration(&error)))?;
+    let loaded = loaded.map_err(|error| startup_failure(&problem::from_config_error(&error)))?;
     // Started before the files are read, so that their warnings are logged.
     let logging = logging::start(&loaded.config.log).context("logging")?;
-    let done = serve(loaded, logging.clone());
-    match (logging.queue().drain(LOG_WAIT), done) {
+    let result = serve(loaded, logging.clone());
+    match (logging.queue().drain(LOG_FLUSH_TIMEOUT), result) {
         // The reason cannot be printed either, and the service manager must see the exit.
-        (false, Err(Failure::Usage(_))) => Err(Failure::Usage(String::new())),
-        (false, Err(_)) => Err(Failure::Failed(anyhow::anyhow!(""))),
-        (_, done) => done,
+        (false, Err(CommandError::Usage(_))) => Err(CommandError::Usage(String::new())),
+        (false, Err(_)) => Err(CommandError::Failed(anyhow::anyhow!(""))),
+        (_, result) => result,
     }
 }
 
-fn serve(loaded: Loaded, logging: Logging) -> Done {
-    small_pages();
+fn serve(loaded: LoadedConfig, logging: Logging) -> CommandResult {
+    disable_huge_pages();
     let (clock, rng) = (Clock::system(), Rng::system());
-    let checked = preflight::check(loaded.clone(), &clock, &rng).or_else(|_| {
-        second_look();
+    let inputs = preflight::check(loaded.clone(), &clock, &rng).or_else(|_| {
+        pause_before_retry();
         preflight::check(loaded, &clock, &rng)
     });
-    let checked = checked.map_err(|problems| not_started(&problems))?;
-    for warning in preflight::warnings(&checked.loaded) {
+    let inputs = inputs.map_err(|problems| startup_failure(&problems))?;
+    for warning in preflight::warnings(&inputs.loaded) {
         tracing::warn!("{warning}");
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    runtime.worker_threads(MemoryBudget::of_process(&checked.loaded.config).request_threads);
+    runtime.worker_threads(MemoryBudget::for_process(&inputs.loaded.config).request_threads);
     let runtime = runtime.enable_all().build().context("the runtime")?;
-    let done = runtime.block_on(async {
+    let result = runtime.block_on(async {
         // Taken first, because a signal during the start must not kill a node that has already
         // bound its ports.
         let signals = Signals::listen().map_err(|error| {
             AppError::Failed(format!("cannot install signal handlers: {error}"))
         })?;
-        let app = App::start(checked, Some(logging), clock, rng).await?;
+        let app = App::start(inputs, Some(logging), clock, rng).await?;
         app.run(signals).await
     });
     // Tasks that wait for a blocking operation must not delay the exit.
     runtime.shutdown_background();
-    done.map_err(|error| match error {
-        AppError::Configuration(_) => Failure::Usage(error.to_string()),
-        AppError::Failed(says) => Failure::Failed(anyhow::anyhow!(says)),
+    result.map_err(|error| match error {
+        AppError::Configuration(_) => CommandError::Usage(error.to_string()),
+        AppError::Failed(message) => CommandError::Failed(anyhow::anyhow!(message)),
     })
 }
 
 /// Switches off huge pages, which some kernels use unasked. For each of them the kernel moves other pages
 /// away and clears 2 MiB: an empty node that filled itself spent a third of its time on that, and used a
 /// seventh more memory.
-fn small_pages() {
+fn disable_huge_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%error, "cannot switch off huge pages");
     }

@@ -19,19 +19,20 @@ use castor_proto::hello::ClusterTag;
 use castor_proto::ids::{Incarnation, NodeName};
 use castor_proto::message::{Lane, PeerMessage};
 use castor_proto::seal::aead;
-use castor_proto::seal::sign::{self, Domain};
+use castor_proto::seal::sign::{self, SignatureDomain};
 use castor_proto::seal::{
-    ClusterKey, Expected, KeyId, KeyRing, NodeSigner, Outgoing, open_envelope, seal_envelope,
+    ClusterKey, ExpectedHeader, KeyId, KeyRing, NodeSigner, OutgoingEnvelope, open_envelope,
+    seal_envelope,
 };
 use castor_proto::ticket::{
-    BodyFacts, IdKeys, IdParts, Payload, Principal, Tgt, TicketBody, TicketId, TicketKind,
+    BodySummary, IdKeys, IdParts, Payload, Principal, Tgt, TicketBody, TicketId, TicketKind,
 };
 use castor_proto::version::CURRENT;
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, aead::AeadInOut as _};
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 
 /// Sessions in a batch.
-const BATCHES: [usize; 5] = [1, 8, 16, 64, 512];
+const BATCH_SIZES: [usize; 5] = [1, 8, 16, 64, 512];
 
 fn node(name: &str) -> NodeName {
     NodeName::parse(name).unwrap()
@@ -48,11 +49,11 @@ fn body(sequence: u64) -> TicketBody {
         random: "AbCdEfGhIjKlMnOpQrStUvWxYz0",
         nodes: &[&node("node-a")],
     };
-    let person = format!("user{sequence:07}");
-    let attribute = |at: u64| {
+    let user = format!("user{sequence:07}");
+    let attribute = |index: u64| {
         (
-            format!("attribute-{at}"),
-            vec![format!("{person}@example.org")],
+            format!("attribute-{index}"),
+            vec![format!("{user}@example.org")],
         )
     };
     TicketBody {
@@ -66,7 +67,7 @@ fn body(sequence: u64) -> TicketBody {
         payload: Payload::Tgt(Tgt {
             principal: Principal {
                 attributes: (0..10).map(attribute).collect(),
-                id: person.clone(),
+                id: user.clone(),
             },
             authenticated_at: 1_800_000_000_000,
             handler: "bench".into(),
@@ -109,19 +110,19 @@ fn tickets(criterion: &mut Criterion) {
         b.iter(|| TicketBody::decode(black_box(&bytes)).unwrap());
     });
     criterion.bench_function("ticket/judge a session without copying it", |b| {
-        b.iter(|| BodyFacts::of(black_box(&bytes)).unwrap());
+        b.iter(|| BodySummary::decode(black_box(&bytes)).unwrap());
     });
     criterion.bench_function("entry/join a new session", |b| {
         let bottom = Entry::bottom(entry.key, entry.kind, entry.hard_expiry);
         b.iter_batched_ref(
             || bottom.clone(),
-            |held| held.join(black_box(&entry)),
+            |stored| stored.join(black_box(&entry)),
             BatchSize::SmallInput,
         );
     });
     criterion.bench_function("entry/join what is there", |b| {
-        let mut held = entry.clone();
-        b.iter(|| held.join(black_box(&entry)));
+        let mut stored = entry.clone();
+        b.iter(|| stored.join(black_box(&entry)));
     });
     criterion.bench_function("entry/digest of the state", |b| {
         b.iter(|| black_box(&entry).state_digest(&[3; 32]));
@@ -129,14 +130,14 @@ fn tickets(criterion: &mut Criterion) {
 }
 
 fn batches(criterion: &mut Criterion) {
-    for (what, encodes) in [("encode", true), ("decode", false)] {
-        let mut group = criterion.benchmark_group(format!("batch/{what}"));
-        for sessions in BATCHES {
+    for (operation, is_encode) in [("encode", true), ("decode", false)] {
+        let mut group = criterion.benchmark_group(format!("batch/{operation}"));
+        for sessions in BATCH_SIZES {
             let messages = batch(sessions);
             let bytes = codec::encode(&messages);
             group.throughput(Throughput::Elements(sessions as u64));
             group.bench_function(BenchmarkId::from_parameter(sessions), |b| {
-                b.iter(|| match encodes {
+                b.iter(|| match is_encode {
                     true => codec::encode(black_box(&messages)).len(),
                     false => codec::decode::<Vec<PeerMessage>>(black_box(&bytes))
                         .unwrap()
@@ -151,8 +152,8 @@ fn envelopes(criterion: &mut Criterion) {
     let ring = KeyRing::new(None, ClusterKey::new(KeyId(1), [1; 32].into(), 0), None).unwrap();
     let signer = NodeSigner::from_seed(&[2; 32]).unwrap();
     let (sender, receiver) = (node("node-a"), node("node-b"));
-    let (cluster, incarnation) = (ClusterTag::of("bench"), Incarnation([4; 16]));
-    let outgoing = Outgoing {
+    let (cluster, incarnation) = (ClusterTag::from_name("bench"), Incarnation([4; 16]));
+    let outgoing = OutgoingEnvelope {
         version: CURRENT,
         cluster,
         sender: &sender,
@@ -164,7 +165,7 @@ fn envelopes(criterion: &mut Criterion) {
         link: &[0; 32],
         signed: true,
     };
-    let expected = Expected {
+    let expected = ExpectedHeader {
         cluster,
         sender: &sender,
         incarnation,
@@ -173,7 +174,7 @@ fn envelopes(criterion: &mut Criterion) {
         link: &[0; 32],
     };
     let mut group = criterion.benchmark_group("envelope");
-    for sessions in BATCHES {
+    for sessions in BATCH_SIZES {
         let payload = codec::encode(&batch(sessions));
         let sealed = seal_envelope(&ring, &signer, &outgoing, &payload).unwrap();
         group.throughput(Throughput::Bytes(payload.len() as u64));
@@ -190,19 +191,30 @@ fn envelopes(criterion: &mut Criterion) {
     }
     group.finish();
     let (digest, key) = ([6; 32], signer.public_key());
-    let signature = signer.sign(Domain::Envelope, &digest).unwrap();
+    let signature = signer.sign(SignatureDomain::Envelope, &digest).unwrap();
     criterion.bench_function("signature/sign, whatever the batch", |b| {
-        b.iter(|| signer.sign(Domain::Envelope, black_box(&digest)).unwrap());
+        b.iter(|| {
+            signer
+                .sign(SignatureDomain::Envelope, black_box(&digest))
+                .unwrap()
+        });
     });
     criterion.bench_function("signature/verify, whatever the batch", |b| {
-        b.iter(|| sign::verify(&key, Domain::Envelope, black_box(&digest), &signature));
+        b.iter(|| {
+            sign::verify(
+                &key,
+                SignatureDomain::Envelope,
+                black_box(&digest),
+                &signature,
+            )
+        });
     });
 }
 
 /// The cipher of batches beside the crate that has all of it.
 fn ciphers(criterion: &mut Criterion) {
     let (key, nonce, header) = ([1; 32], [2; 24], [3; 120]);
-    let whole = XChaCha20Poly1305::new(&key.into());
+    let reference = XChaCha20Poly1305::new(&key.into());
     let mut group = criterion.benchmark_group("cipher");
     for bytes in [200_usize, 500, 1_000, 2_000, 256 << 10] {
         let mut buffer = vec![4; bytes];
@@ -213,7 +225,7 @@ fn ciphers(criterion: &mut Criterion) {
         group.bench_function(BenchmarkId::new("chacha20poly1305", bytes), |b| {
             b.iter(|| {
                 let buffer = black_box(buffer.as_mut_slice()).into();
-                whole
+                reference
                     .encrypt_inout_detached(&nonce.into(), &header, buffer)
                     .unwrap()
             });

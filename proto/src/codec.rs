@@ -5,7 +5,7 @@
 //! `testdata/` fix the format, and a test compares it with bincode itself, so another implementation can take
 //! over without a change of the wire.
 //!
-//! Promises: [`decode`] returns for every input, refuses bytes after the value, reads at most [`DECODE_MAX`]
+//! Promises: [`decode`] returns for every input, refuses bytes after the value, reads at most [`MAX_DECODE_BYTES`]
 //! bytes, and lets no encoded length claim more memory than that. Both limits are part of the configuration's
 //! type, so no caller can forget them. There is no schema evolution: a changed type needs a new wire version.
 //! Later releases add data to ticket bodies with [`crate::fields`].
@@ -21,11 +21,11 @@ use wincode::len::BincodeLen;
 pub use wincode::{SchemaRead, SchemaWrite};
 
 use crate::error::DecodeError;
-use crate::limits::DECODE_MAX;
+use crate::limits::MAX_DECODE_BYTES;
 
 /// The configuration for reading, with both limits.
 pub type ReadConfig =
-    Configuration<true, DECODE_MAX, BincodeLen, LittleEndian, VarInt, u32, DECODE_MAX>;
+    Configuration<true, MAX_DECODE_BYTES, BincodeLen, LittleEndian, VarInt, u32, MAX_DECODE_BYTES>;
 
 /// The configuration for writing. It has no limits and so cannot fail; whoever makes a value keeps it small
 /// enough.
@@ -47,9 +47,9 @@ impl<T: for<'de> SchemaRead<'de, ReadConfig, Dst = T>> Decode for T {}
 /// empty, and no message decodes from that.
 #[must_use]
 pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
-    let written = serialize(value, WriteConfig::new());
-    debug_assert!(written.is_ok(), "the unlimited configuration does not fail");
-    written.unwrap_or_default()
+    let result = serialize(value, WriteConfig::new());
+    debug_assert!(result.is_ok(), "the unlimited configuration does not fail");
+    result.unwrap_or_default()
 }
 
 /// The bytes before the encoded elements of a list. With the elements they are the [`encode`]d list.
@@ -67,10 +67,10 @@ impl<'a, T: SchemaRead<'a, ReadConfig, Dst = T>> DecodeBorrowed<'a> for T {}
 /// # Errors
 /// Those of [`decode`].
 pub fn decode_borrowed<'a, T: DecodeBorrowed<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
-    if bytes.len() > DECODE_MAX {
+    if bytes.len() > MAX_DECODE_BYTES {
         return Err(DecodeError::TooLarge);
     }
-    deserialize_exact::<T, ReadConfig>(bytes, ReadConfig::new()).map_err(translate)
+    deserialize_exact::<T, ReadConfig>(bytes, ReadConfig::new()).map_err(to_decode_error)
 }
 
 /// Like [`decode_borrowed`], for a value with more bytes behind it. Returns the value and these bytes.
@@ -80,12 +80,12 @@ pub fn decode_borrowed<'a, T: DecodeBorrowed<'a>>(bytes: &'a [u8]) -> Result<T, 
 pub fn decode_first<'a, T: DecodeBorrowed<'a>>(
     bytes: &'a [u8],
 ) -> Result<(T, &'a [u8]), DecodeError> {
-    if bytes.len() > DECODE_MAX {
+    if bytes.len() > MAX_DECODE_BYTES {
         return Err(DecodeError::TooLarge);
     }
-    let mut behind = bytes;
-    let value = <T as SchemaRead<'a, ReadConfig>>::get(&mut behind).map_err(translate)?;
-    Ok((value, behind))
+    let mut rest = bytes;
+    let value = <T as SchemaRead<'a, ReadConfig>>::get(&mut rest).map_err(to_decode_error)?;
+    Ok((value, rest))
 }
 
 /// Decodes exactly one value from all of `bytes`.
@@ -98,7 +98,7 @@ pub fn decode<T: Decode>(bytes: &[u8]) -> Result<T, DecodeError> {
 }
 
 /// Keeps the serializer's error type out of this crate's interface.
-fn translate(error: ReadError) -> DecodeError {
+fn to_decode_error(error: ReadError) -> DecodeError {
     match error {
         ReadError::Io(_) => DecodeError::Truncated,
         ReadError::TrailingBytes => DecodeError::Trailing,
@@ -113,7 +113,7 @@ fn translate(error: ReadError) -> DecodeError {
         }
         ReadError::InvalidBoolEncoding(_) => DecodeError::Invalid("a bool beyond 1"),
         ReadError::PointerSizedReadError => DecodeError::Invalid("a number beyond 64 bits"),
-        ReadError::InvalidValue(what) | ReadError::Custom(what) => DecodeError::Invalid(what),
+        ReadError::InvalidValue(detail) | ReadError::Custom(detail) => DecodeError::Invalid(detail),
         ReadError::UnalignedPointerRead => DecodeError::Invalid("an unaligned view"),
     }
 }
@@ -143,14 +143,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encoded_decodes_to_itself() {
+    fn values_round_trip() {
         for sample in samples() {
             assert_eq!(decode::<Sample>(&encode(&sample)), Ok(sample));
         }
     }
 
     #[test]
-    fn a_list_put_together_from_elements_is_the_list() {
+    fn list_prefix_plus_elements_equals_encoded_list() {
         for count in [0, 1, 4, 250, 251, 70_000] {
             let list: Vec<Sample> = samples().into_iter().cycle().take(count).collect();
             let elements: Vec<Vec<u8>> = list.iter().map(encode).collect();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn every_truncation_and_every_trailing_byte_is_refused() {
+    fn truncated_and_trailing_bytes_are_rejected() {
         for sample in samples() {
             let mut bytes = encode(&sample);
             for cut in 0..bytes.len() {
@@ -175,9 +175,9 @@ mod tests {
     }
 
     #[test]
-    fn a_huge_length_is_refused_before_allocation() {
+    fn huge_length_is_rejected_before_allocation() {
         // Tag 1 (Text), then a length as a 64-bit varint (marker 253).
-        for length in [u64::MAX, 1 << 40, DECODE_MAX as u64 + 1] {
+        for length in [u64::MAX, 1 << 40, MAX_DECODE_BYTES as u64 + 1] {
             let mut bytes = vec![1, 253];
             bytes.extend_from_slice(&length.to_le_bytes());
             assert_eq!(
@@ -188,8 +188,8 @@ mod tests {
     }
 
     #[test]
-    fn more_bytes_than_a_payload_may_have_are_refused_unread() {
-        let bytes = vec![0; DECODE_MAX + 1];
+    fn oversized_input_is_rejected_without_parsing() {
+        let bytes = vec![0; MAX_DECODE_BYTES + 1];
         assert_eq!(decode::<Sample>(&bytes), Err(DecodeError::TooLarge));
     }
 }

@@ -82,11 +82,11 @@ pub struct Entry {
     pub body: Option<Arc<[u8]>>,
     /// Last use; 0 when unknown.
     pub last_used: TicketTime,
-    /// Visited services, sorted by key, at most [`limits::SERVICES_MAX`].
+    /// Visited services, sorted by key, at most [`limits::MAX_VISITED_SERVICES`].
     pub services: Vec<(ServiceKey, ServiceUse)>,
-    /// A map whose values only grow, sorted by key, with at most [`limits::SERVICES_MAX`] items. A session has
+    /// A map whose values only grow, sorted by key, with at most [`limits::MAX_VISITED_SERVICES`] items. A session has
     /// [`Entry::pending_logouts`] in it, and an OAuth grant its [`Entry::refresh_state`]. Use these accessors.
-    pub told: Vec<(ServiceKey, TicketTime)>,
+    pub watermarks: Vec<(ServiceKey, TicketTime)>,
     /// Never changes once it is set.
     pub destroyed: Option<DestroyReason>,
     /// The claim that consumed a service or proxy ticket (rule 9). Never changes once it is set.
@@ -103,14 +103,14 @@ pub struct RefreshState {
 }
 
 impl RefreshState {
-    /// The keys in [`Entry::told`].
+    /// The keys in [`Entry::watermarks`].
     const NUMBER: ServiceKey = ServiceKey(0);
     const SINCE: ServiceKey = ServiceKey(1);
 }
 
 /// A [`ServiceUse`] that borrows its texts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, SchemaWrite)]
-pub struct UseRef<'a> {
+pub struct ServiceUseRef<'a> {
     /// As [`ServiceUse::stamp`].
     pub stamp: TicketTime,
     /// As [`ServiceUse::ticket`].
@@ -134,9 +134,9 @@ pub struct EntryRef<'a> {
     /// As [`Entry::last_used`].
     pub last_used: TicketTime,
     /// As [`Entry::services`].
-    pub services: Vec<(ServiceKey, UseRef<'a>)>,
-    /// As [`Entry::told`].
-    pub told: Vec<(ServiceKey, TicketTime)>,
+    pub services: Vec<(ServiceKey, ServiceUseRef<'a>)>,
+    /// As [`Entry::watermarks`].
+    pub watermarks: Vec<(ServiceKey, TicketTime)>,
     /// As [`Entry::destroyed`].
     pub destroyed: Option<DestroyReason>,
     /// As [`Entry::decided`].
@@ -152,11 +152,11 @@ impl std::fmt::Debug for EntryRef<'_> {
 impl EntryRef<'_> {
     /// As [`Entry::state_digest`].
     pub fn state_digest(&self, digest_key: &[u8; 32]) -> u128 {
-        digest_of(&codec::encode(self), digest_key)
+        keyed_digest(&codec::encode(self), digest_key)
     }
 }
 
-fn digest_of(state: &[u8], digest_key: &[u8; 32]) -> u128 {
+fn keyed_digest(state: &[u8], digest_key: &[u8; 32]) -> u128 {
     let digest = blake3::keyed_hash(digest_key, state);
     let mut half = [0u8; 16];
     half.copy_from_slice(&digest.as_bytes()[..16]);
@@ -165,73 +165,84 @@ fn digest_of(state: &[u8], digest_key: &[u8; 32]) -> u128 {
 
 /// What happened to a value that was offered to a bounded map.
 #[derive(PartialEq, Eq)]
-enum Slot {
+enum SlotUpdate {
     /// It was there already.
-    Known,
+    Unchanged,
     /// It was added.
-    Taken,
+    Stored,
     /// It was added, and an older value was removed.
     Displaced,
     /// The map is full, and everything in it is newer.
     Refused,
 }
 
-/// Joins one value into a sorted map that keeps the [`limits::SERVICES_MAX`] greatest values. The result does
+/// Joins one value into a sorted map that keeps the [`limits::MAX_VISITED_SERVICES`] greatest values. The result does
 /// not depend on the order of joining.
-fn join_slot<V: Ord + Clone>(map: &mut Vec<(ServiceKey, V)>, key: ServiceKey, value: &V) -> Slot {
+fn join_slot<V: Ord + Clone>(
+    map: &mut Vec<(ServiceKey, V)>,
+    key: ServiceKey,
+    value: &V,
+) -> SlotUpdate {
     match map.binary_search_by_key(&key, |(key, _)| *key) {
-        Ok(at) => match map.get_mut(at) {
+        Ok(index) => match map.get_mut(index) {
             Some((_, ours)) if *value > *ours => {
                 *ours = value.clone();
-                Slot::Taken
+                SlotUpdate::Stored
             }
-            _ => Slot::Known,
+            _ => SlotUpdate::Unchanged,
         },
-        Err(at) if map.len() < limits::SERVICES_MAX => {
+        Err(index) if map.len() < limits::MAX_VISITED_SERVICES => {
             // Each of very many tickets has few services, and doubling the capacity would reserve room
             // for four.
             map.reserve_exact(1);
-            map.insert(at, (key, value.clone()));
-            Slot::Taken
+            map.insert(index, (key, value.clone()));
+            SlotUpdate::Stored
         }
-        Err(at) => {
-            let least = (0..map.len()).min_by(|a, b| match (map.get(*a), map.get(*b)) {
+        Err(index) => {
+            let smallest = (0..map.len()).min_by(|a, b| match (map.get(*a), map.get(*b)) {
                 (Some(a), Some(b)) => (&a.1, a.0).cmp(&(&b.1, b.0)),
                 _ => std::cmp::Ordering::Equal,
             });
-            let Some(least) = least else {
-                return Slot::Refused;
+            let Some(smallest) = smallest else {
+                return SlotUpdate::Refused;
             };
-            if map.get(least).is_some_and(|(k, v)| (v, *k) < (value, key)) {
-                map.insert(at, (key, value.clone()));
-                map.remove(if least < at { least } else { least + 1 });
-                Slot::Displaced
+            if map
+                .get(smallest)
+                .is_some_and(|(k, v)| (v, *k) < (value, key))
+            {
+                map.insert(index, (key, value.clone()));
+                map.remove(if smallest < index {
+                    smallest
+                } else {
+                    smallest + 1
+                });
+                SlotUpdate::Displaced
             } else {
-                Slot::Refused
+                SlotUpdate::Refused
             }
         }
     }
 }
 
-/// Joins one bounded list, sorted by key, into another: the rule for [`Entry::services`] and [`Entry::told`],
+/// Joins one bounded list, sorted by key, into another: the rule for [`Entry::services`] and [`Entry::watermarks`],
 /// in whatever form a store keeps their values. Returns how many values were removed.
 pub fn join_list<V: Ord + Clone>(
     ours: &mut Vec<(ServiceKey, V)>,
     theirs: &[(ServiceKey, V)],
-    done: &mut Joined,
+    effects: &mut JoinEffects,
 ) -> usize {
     let mut displaced = 0;
     for (key, value) in theirs {
         let outcome = join_slot(ours, *key, value);
-        done.changed |= outcome == Slot::Taken || outcome == Slot::Displaced;
-        displaced += usize::from(outcome == Slot::Displaced);
+        effects.changed |= outcome == SlotUpdate::Stored || outcome == SlotUpdate::Displaced;
+        displaced += usize::from(outcome == SlotUpdate::Displaced);
     }
     displaced
 }
 
 /// What a join changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Joined {
+pub struct JoinEffects {
     /// The entry is different now.
     pub changed: bool,
     /// The ticket is destroyed now and was not before.
@@ -252,7 +263,7 @@ impl std::fmt::Debug for Entry {
             .field("body", &self.body.as_ref().map(|body| body.len()))
             .field("last_used", &self.last_used)
             .field("services", &self.services)
-            .field("told", &self.told)
+            .field("told", &self.watermarks)
             .field("destroyed", &self.destroyed)
             .field("decided", &self.decided)
             .finish()
@@ -269,7 +280,7 @@ impl Entry {
             body: None,
             last_used: 0,
             services: Vec::new(),
-            told: Vec::new(),
+            watermarks: Vec::new(),
             destroyed: None,
             decided: None,
         }
@@ -277,7 +288,7 @@ impl Entry {
 
     /// The visits of a session for which no logout request has been sent (rule 15b).
     pub fn pending_logouts(&self) -> impl Iterator<Item = &(ServiceKey, ServiceUse)> {
-        let is_sent = |key, stamp| self.told_at(key).is_some_and(|sent| sent >= stamp);
+        let is_sent = |key, stamp| self.watermark(key).is_some_and(|sent| sent >= stamp);
         self.services
             .iter()
             .filter(move |(key, visit)| !is_sent(*key, visit.stamp))
@@ -287,56 +298,59 @@ impl Entry {
     pub fn set_logouts_sent(&mut self, mut sent: Vec<(ServiceKey, TicketTime)>) {
         sent.sort_unstable();
         sent.dedup_by_key(|(key, _)| *key);
-        self.told = sent;
+        self.watermarks = sent;
     }
 
     /// The newest refresh token of an OAuth grant.
     pub fn refresh_state(&self) -> RefreshState {
         RefreshState {
-            number: self.told_at(RefreshState::NUMBER).unwrap_or(0),
-            since: self.told_at(RefreshState::SINCE).unwrap_or(0),
+            number: self.watermark(RefreshState::NUMBER).unwrap_or(0),
+            since: self.watermark(RefreshState::SINCE).unwrap_or(0),
         }
     }
 
     /// Records a rotation of the refresh token.
     pub fn set_refresh_state(&mut self, state: RefreshState) {
-        self.told = vec![
+        self.watermarks = vec![
             (RefreshState::NUMBER, state.number),
             (RefreshState::SINCE, state.since),
         ];
     }
 
-    fn told_at(&self, key: ServiceKey) -> Option<u64> {
-        let at = self.told.binary_search_by_key(&key, |(key, _)| *key).ok()?;
-        self.told.get(at).map(|(_, value)| *value)
+    fn watermark(&self, key: ServiceKey) -> Option<u64> {
+        let index = self
+            .watermarks
+            .binary_search_by_key(&key, |(key, _)| *key)
+            .ok()?;
+        self.watermarks.get(index).map(|(_, value)| *value)
     }
 
     /// Adds what `other` knows about the same ticket. Commutative, associative and idempotent.
     ///
     /// Does nothing if `other` is about another ticket.
-    pub fn join(&mut self, other: &Self) -> Joined {
+    pub fn join(&mut self, other: &Self) -> JoinEffects {
         if self.key != other.key {
-            return Joined::default();
+            return JoinEffects::default();
         }
-        let mut done = self.join_fields(other);
-        done.services_dropped = join_list(&mut self.services, &other.services, &mut done);
-        join_list(&mut self.told, &other.told, &mut done);
-        done
+        let mut effects = self.join_fields(other);
+        effects.services_dropped = join_list(&mut self.services, &other.services, &mut effects);
+        join_list(&mut self.watermarks, &other.watermarks, &mut effects);
+        effects
     }
 
     /// Like [`Entry::join`], without the lists of services.
-    pub fn join_fields(&mut self, other: &Self) -> Joined {
-        let mut done = Joined::default();
+    pub fn join_fields(&mut self, other: &Self) -> JoinEffects {
+        let mut effects = JoinEffects::default();
         if self.key != other.key {
-            return done;
+            return effects;
         }
         if other.hard_expiry > self.hard_expiry {
             self.hard_expiry = other.hard_expiry;
-            done.changed = true;
+            effects.changed = true;
         }
         if other.kind < self.kind {
             self.kind = other.kind;
-            done.changed = true;
+            effects.changed = true;
         }
         // An id has one body for ever. If two bodies should differ all the same, the smaller one wins on
         // every node.
@@ -344,37 +358,37 @@ impl Entry {
             && self.body.as_ref().is_none_or(|ours| theirs < ours)
         {
             self.body = Some(Arc::clone(theirs));
-            done.changed = true;
+            effects.changed = true;
         }
         if other.last_used > self.last_used {
             self.last_used = other.last_used;
-            done.changed = true;
+            effects.changed = true;
         }
-        self.join_sticky(other, &mut done);
-        done
+        self.join_sticky(other, &mut effects);
+        effects
     }
 
-    fn join_sticky(&mut self, other: &Self, done: &mut Joined) {
+    fn join_sticky(&mut self, other: &Self, effects: &mut JoinEffects) {
         if let Some(theirs) = other.destroyed
             && self.destroyed.is_none_or(|ours| theirs < ours)
         {
-            done.newly_destroyed = self.destroyed.is_none();
+            effects.newly_destroyed = self.destroyed.is_none();
             self.destroyed = Some(theirs);
-            done.changed = true;
+            effects.changed = true;
         }
         if let Some(theirs) = other.decided {
             match self.decided {
                 Some(ours) if ours == theirs => {}
                 Some(ours) => {
-                    done.decided_conflict = true;
+                    effects.decided_conflict = true;
                     if theirs < ours {
                         self.decided = Some(theirs);
-                        done.changed = true;
+                        effects.changed = true;
                     }
                 }
                 None => {
                     self.decided = Some(theirs);
-                    done.changed = true;
+                    effects.changed = true;
                 }
             }
         }
@@ -383,7 +397,7 @@ impl Entry {
     /// The digest of the whole state (rule 19). Equal entries have equal digests on every node, and the
     /// digest of a shard is the XOR of those of its entries.
     pub fn state_digest(&self, digest_key: &[u8; 32]) -> u128 {
-        digest_of(&codec::encode(self), digest_key)
+        keyed_digest(&codec::encode(self), digest_key)
     }
 
     /// Approximate size in a message, in bytes. An entry in the store takes less.
@@ -393,26 +407,28 @@ impl Entry {
             .iter()
             .map(|(_, s)| 96 + s.ticket.len() + s.url.len())
             .sum();
-        160 + self.body.as_ref().map_or(0, |body| body.len() + 16) + services + self.told.len() * 32
+        160 + self.body.as_ref().map_or(0, |body| body.len() + 16)
+            + services
+            + self.watermarks.len() * 32
     }
 
     /// Whether a decoded entry keeps the limits that can be checked without other data.
-    pub fn check(&self) -> bool {
-        let within = |moment: TicketTime| moment <= limits::WALL_MAX;
-        within(self.hard_expiry)
-            && within(self.last_used)
-            && self.services.iter().all(|(_, s)| within(s.stamp))
-            && self.told.iter().all(|(_, stamp)| within(*stamp))
-            && self.services.len() <= limits::SERVICES_MAX
-            && self.told.len() <= limits::SERVICES_MAX
+    pub fn is_valid(&self) -> bool {
+        let in_range = |time: TicketTime| time <= limits::MAX_WALL_MS;
+        in_range(self.hard_expiry)
+            && in_range(self.last_used)
+            && self.services.iter().all(|(_, s)| in_range(s.stamp))
+            && self.watermarks.iter().all(|(_, stamp)| in_range(*stamp))
+            && self.services.len() <= limits::MAX_VISITED_SERVICES
+            && self.watermarks.len() <= limits::MAX_VISITED_SERVICES
             && self
                 .body
                 .as_ref()
-                .is_none_or(|body| body.len() <= limits::TICKET_BODY_MAX)
+                .is_none_or(|body| body.len() <= limits::MAX_TICKET_BODY_BYTES)
             && is_sorted(&self.services)
-            && is_sorted(&self.told)
+            && is_sorted(&self.watermarks)
             && self.services.iter().all(|(_, s)| {
-                s.url.len() <= limits::SERVICE_URL_MAX
+                s.url.len() <= limits::MAX_SERVICE_URL_BYTES
                     && s.ticket.len() <= crate::ticket::TicketId::MAX
             })
     }

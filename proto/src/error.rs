@@ -27,7 +27,7 @@ pub enum DecodeError {
     Invalid(&'static str),
     /// Well-formed, but against a rule for this type.
     #[error("breaks a rule of its kind")]
-    Rule,
+    Constraint,
 }
 
 /// Why bytes on a stream are not a frame.
@@ -151,7 +151,7 @@ pub enum SealError {
 /// gets the same answer in every case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum ValueError {
+pub enum SealedValueError {
     /// Not base64url, too short, or too long.
     #[error("not a sealed value")]
     Malformed,
@@ -176,7 +176,7 @@ pub enum KeyRingError {
         problem: &'static str,
     },
     /// The file is longer than any ring.
-    #[error("the file is longer than {max} bytes", max = limits::KEY_FILE_MAX)]
+    #[error("the file is longer than {max} bytes", max = limits::MAX_KEY_FILE_BYTES)]
     TooLong,
     /// No line has the role `current`.
     #[error(
@@ -186,13 +186,13 @@ pub enum KeyRingError {
     NoCurrent,
     /// Two lines have the same role.
     #[error("two keys have the role `{0}`")]
-    TwoOfRole(&'static str),
+    DuplicateRole(&'static str),
     /// Two lines have the same id.
     #[error("two keys have the id {0:08x}")]
-    TwoOfId(u32),
+    DuplicateId(u32),
 }
 
 /// Why bytes are not an Ed25519 key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not an Ed25519 private key")]
-pub struct KeyRejected;
+pub struct InvalidSigningKeyError;

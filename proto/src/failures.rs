@@ -27,14 +27,14 @@ pub struct FailureKey {
 impl std::fmt::Debug for FailureKey {
     /// Shows the kind only, because addresses are personal data.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let by = self.user.map_or("address", |_| "user and address");
-        write!(f, "FailureKey({by})")
+        let scope = self.user.map_or("address", |_| "user and address");
+        write!(f, "FailureKey({scope})")
     }
 }
 
 /// Which counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
-pub struct FailureCell {
+pub struct FailureCounterId {
     /// Minutes since the Unix epoch. The first field, so that the oldest counters sort first.
     pub minute: u32,
     /// Who failed.
@@ -45,7 +45,7 @@ pub struct FailureCell {
 
 /// The value of a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub struct Failed {
+pub struct FailureCount {
     /// Failures in this minute, as counted by this process.
     pub count: u32,
     /// How many of them are forgiven.
@@ -54,7 +54,7 @@ pub struct Failed {
     pub last: WallMs,
 }
 
-impl Failed {
+impl FailureCount {
     /// Joins the value that another node has for the same counter. Returns whether it changed.
     pub fn join(&mut self, other: &Self) -> bool {
         let before = *self;
@@ -66,26 +66,26 @@ impl Failed {
 
     /// Failures that are not forgiven.
     #[must_use]
-    pub fn standing(&self) -> u32 {
+    pub fn outstanding(&self) -> u32 {
         self.count.saturating_sub(self.forgiven)
     }
 }
 
 /// A counter and its value.
-pub type Counter = (FailureCell, Failed);
+pub type FailureCounter = (FailureCounterId, FailureCount);
 
 /// The minute that a moment belongs to.
 #[must_use]
-pub fn minute_of(moment: WallMs) -> u32 {
-    u32::try_from(moment / MINUTE_MS).unwrap_or(u32::MAX)
+pub fn minute_of(time: WallMs) -> u32 {
+    u32::try_from(time / MINUTE_MS).unwrap_or(u32::MAX)
 }
 
-pub(crate) fn check(counters: &[Counter]) -> bool {
-    let fits = |(cell, failed): &Counter| {
-        failed.last <= limits::WALL_MAX
-            && failed.count > 0
-            && failed.forgiven <= failed.count
-            && cell.minute == minute_of(failed.last)
+pub(crate) fn are_valid(counters: &[FailureCounter]) -> bool {
+    let is_valid = |(id, value): &FailureCounter| {
+        value.last <= limits::MAX_WALL_MS
+            && value.count > 0
+            && value.forgiven <= value.count
+            && id.minute == minute_of(value.last)
     };
-    counters.len() <= limits::FAILURES_MAX && counters.iter().all(fits)
+    counters.len() <= limits::MAX_FAILURE_COUNTERS && counters.iter().all(is_valid)
 }

@@ -9,10 +9,10 @@ use crate::codec::{self, SchemaRead, SchemaWrite};
 use crate::error::DecodeError;
 
 /// Maximum number of fields in one value.
-pub const FIELDS_MAX: usize = 32;
+pub const MAX_FIELDS: usize = 32;
 
 /// Maximum length of a field's content, in bytes.
-pub const FIELD_MAX: usize = 4 << 10;
+pub const MAX_FIELD_BYTES: usize = 4 << 10;
 
 /// The byte before the fields. 1 stands for a value without any.
 const VERSION: u8 = 2;
@@ -26,7 +26,7 @@ pub const KNOWN: &[u16] = &[OFFLINE];
 
 /// One field.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub struct Field {
+pub struct ExtensionField {
     /// Its number, which is never used for anything else.
     pub number: u16,
     /// Whether software that does not know this field must not use the value.
@@ -37,16 +37,16 @@ pub struct Field {
 
 /// The fields of one value, sorted by number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Fields(Vec<Field>);
+pub struct Fields(Vec<ExtensionField>);
 
 /// Why a value cannot have these fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FieldError {
-    /// More than [`FIELDS_MAX`].
-    #[error("more than {FIELDS_MAX} fields")]
+    /// More than [`MAX_FIELDS`].
+    #[error("more than {MAX_FIELDS} fields")]
     TooMany,
-    /// One is longer than [`FIELD_MAX`].
-    #[error("field {0} is longer than {FIELD_MAX} bytes")]
+    /// One is longer than [`MAX_FIELD_BYTES`].
+    #[error("field {0} is longer than {MAX_FIELD_BYTES} bytes")]
     TooLong(u16),
     /// Two fields have the same number.
     #[error("field {0} is there twice")]
@@ -64,10 +64,10 @@ impl Fields {
     ///
     /// # Errors
     /// [`FieldError::TooMany`], [`FieldError::TooLong`] or [`FieldError::Repeated`].
-    pub fn new(mut fields: Vec<Field>) -> Result<Self, FieldError> {
+    pub fn new(mut fields: Vec<ExtensionField>) -> Result<Self, FieldError> {
         fields.sort_by_key(|field| field.number);
         let fields = Self(fields);
-        fields.check()?;
+        fields.validate()?;
         Ok(fields)
     }
 
@@ -80,17 +80,19 @@ impl Fields {
     /// The content of a field; `None` if it is absent.
     #[must_use]
     pub fn get(&self, number: u16) -> Option<&[u8]> {
-        let at = self.0.binary_search_by_key(&number, |field| field.number);
-        at.ok()
-            .and_then(|at| self.0.get(at))
+        let index = self.0.binary_search_by_key(&number, |field| field.number);
+        index
+            .ok()
+            .and_then(|index| self.0.get(index))
             .map(|field| field.content.as_slice())
     }
 
     /// Whether `known` contains every field that must be understood.
     #[must_use]
     pub fn are_understood(&self, known: &[u16]) -> bool {
-        let foreign = |field: &&Field| field.essential && !known.contains(&field.number);
-        !self.0.iter().any(|field| foreign(&field))
+        let is_unknown_essential =
+            |field: &&ExtensionField| field.essential && !known.contains(&field.number);
+        !self.0.iter().any(|field| is_unknown_essential(&field))
     }
 
     /// The bytes that stand behind the value; none if there are no fields.
@@ -108,33 +110,37 @@ impl Fields {
     ///
     /// # Errors
     /// The bytes are not fields as [`Fields::encode`] writes them.
-    pub fn decode(behind: &[u8]) -> Result<Self, DecodeError> {
-        let Some((version, behind)) = behind.split_first() else {
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let Some((version, bytes)) = bytes.split_first() else {
             return Ok(Self::default());
         };
         if *version != VERSION {
             return Err(DecodeError::Trailing);
         }
-        let fields = Self(codec::decode(behind)?);
-        match fields.check() {
+        let fields = Self(codec::decode(bytes)?);
+        match fields.validate() {
             Ok(()) if !fields.is_empty() => Ok(fields),
-            _ => Err(DecodeError::Rule),
+            _ => Err(DecodeError::Constraint),
         }
     }
 
-    fn check(&self) -> Result<(), FieldError> {
-        if self.0.len() > FIELDS_MAX {
+    fn validate(&self) -> Result<(), FieldError> {
+        if self.0.len() > MAX_FIELDS {
             return Err(FieldError::TooMany);
         }
-        if let Some(long) = self.0.iter().find(|field| field.content.len() > FIELD_MAX) {
+        if let Some(long) = self
+            .0
+            .iter()
+            .find(|field| field.content.len() > MAX_FIELD_BYTES)
+        {
             return Err(FieldError::TooLong(long.number));
         }
         let mut pairs = self.0.windows(2);
-        let falls = pairs.find_map(|pair| match pair {
+        let out_of_order = pairs.find_map(|pair| match pair {
             [a, b] if a.number >= b.number => Some(b.number),
             _ => None,
         });
-        falls.map_or(Ok(()), |number| Err(FieldError::Repeated(number)))
+        out_of_order.map_or(Ok(()), |number| Err(FieldError::Repeated(number)))
     }
 }
 
@@ -142,8 +148,8 @@ impl Fields {
 mod tests {
     use super::*;
 
-    fn field(number: u16, essential: bool, content: &[u8]) -> Field {
-        Field {
+    fn field(number: u16, essential: bool, content: &[u8]) -> ExtensionField {
+        ExtensionField {
             number,
             essential,
             content: content.to_vec(),
@@ -151,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_come_back_and_none_take_no_room() {
+    fn fields_round_trip_and_empty_set_encodes_to_nothing() {
         let fields = Fields::new(vec![field(9, false, b"nine"), field(2, true, b"")]).unwrap();
         assert_eq!(Fields::decode(&fields.encode()), Ok(fields.clone()));
         assert_eq!(fields.get(9), Some(&b"nine"[..]));
@@ -161,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_field_that_must_be_understood_keeps_anybody_out() {
+    fn only_unknown_essential_fields_are_rejected() {
         let optional = Fields::new(vec![field(9, false, b"")]).unwrap();
         let essential = Fields::new(vec![field(2, true, b""), field(9, false, b"")]).unwrap();
         assert!(optional.are_understood(&[]));
@@ -170,27 +176,27 @@ mod tests {
     }
 
     #[test]
-    fn too_many_too_long_and_repeated_ones_are_refused_when_made_and_when_read() {
-        let one = |number| field(number, false, b"x");
-        let many: Vec<Field> = (0..=FIELDS_MAX as u16).map(one).collect();
-        let long = vec![field(7, false, &vec![0; FIELD_MAX + 1])];
-        let twice = vec![one(4), one(1), one(4)];
+    fn limits_are_enforced_on_creation_and_decoding() {
+        let numbered = |number| field(number, false, b"x");
+        let many: Vec<ExtensionField> = (0..=MAX_FIELDS as u16).map(numbered).collect();
+        let long = vec![field(7, false, &vec![0; MAX_FIELD_BYTES + 1])];
+        let duplicates = vec![numbered(4), numbered(1), numbered(4)];
         let bad = [
             (many, FieldError::TooMany),
             (long, FieldError::TooLong(7)),
-            (twice, FieldError::Repeated(4)),
+            (duplicates, FieldError::Repeated(4)),
         ];
         for (fields, error) in bad {
             assert_eq!(Fields::new(fields.clone()), Err(error));
             assert_eq!(
                 Fields::decode(&Fields(fields).encode()),
-                Err(DecodeError::Rule)
+                Err(DecodeError::Constraint)
             );
         }
-        let unsorted = Fields(vec![one(2), one(1)]);
+        let unsorted = Fields(vec![numbered(2), numbered(1)]);
         assert!(Fields::decode(&unsorted.encode()).is_err());
-        let none = [vec![VERSION], codec::encode(&Vec::<Field>::new())].concat();
-        for bytes in [&none[..], &[VERSION], &[1, 0], &[3, 1, 1, 0, 0]] {
+        let empty_list = [vec![VERSION], codec::encode(&Vec::<ExtensionField>::new())].concat();
+        for bytes in [&empty_list[..], &[VERSION], &[1, 0], &[3, 1, 1, 0, 0]] {
             assert!(Fields::decode(bytes).is_err(), "{bytes:?}");
         }
     }

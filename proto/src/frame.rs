@@ -26,7 +26,7 @@ pub const HEADER_BYTES: usize = 12;
 pub enum FrameKind {
     /// The first frame of a link, with the caller's name ([`crate::hello::Hello`]).
     Hello = 1,
-    /// The answer to it ([`crate::hello::HelloAnswer`]).
+    /// The answer to it ([`crate::hello::HelloResponse`]).
     HelloAnswer = 2,
     /// A sealed batch of messages ([`crate::seal`]).
     Envelope = 3,
@@ -56,11 +56,11 @@ impl FrameKind {
 
     /// Maximum length of a payload of this kind, in bytes.
     #[must_use]
-    pub fn bytes_max(self) -> usize {
+    pub fn max_payload_bytes(self) -> usize {
         match self {
-            Self::Hello | Self::HelloAnswer => limits::HELLO_MAX,
-            Self::Envelope | Self::Question => limits::FRAME_MAX,
-            Self::Gossip => limits::GOSSIP_MAX,
+            Self::Hello | Self::HelloAnswer => limits::MAX_HELLO_BYTES,
+            Self::Envelope | Self::Question => limits::MAX_FRAME_BYTES,
+            Self::Gossip => limits::MAX_GOSSIP_BYTES,
             Self::Probe => 0,
         }
     }
@@ -71,7 +71,7 @@ impl FrameKind {
 pub struct Frame {
     /// What the payload is.
     pub kind: FrameKind,
-    /// The payload, at most [`FrameKind::bytes_max`] bytes.
+    /// The payload, at most [`FrameKind::max_payload_bytes`] bytes.
     pub payload: Vec<u8>,
 }
 
@@ -81,10 +81,10 @@ pub struct Frame {
 /// [`FrameError::Oversize`] when no receiver would accept it.
 pub fn header(kind: FrameKind, payload_len: usize) -> Result<[u8; HEADER_BYTES], FrameError> {
     let len = u32::try_from(payload_len).unwrap_or(u32::MAX);
-    if payload_len > kind.bytes_max() {
+    if payload_len > kind.max_payload_bytes() {
         return Err(FrameError::Oversize {
             len,
-            max: kind.bytes_max(),
+            max: kind.max_payload_bytes(),
         });
     }
     let mut header = [0; HEADER_BYTES];
@@ -124,10 +124,10 @@ pub fn parse_header(bytes: &[u8; HEADER_BYTES]) -> Result<(FrameKind, usize), Fr
     let kind = FrameKind::from_number(number).ok_or(FrameError::Kind(number))?;
     let len = u32::from_le_bytes([n0, n1, n2, n3]);
     match usize::try_from(len) {
-        Ok(bytes) if bytes <= kind.bytes_max() => Ok((kind, bytes)),
+        Ok(bytes) if bytes <= kind.max_payload_bytes() => Ok((kind, bytes)),
         _ => Err(FrameError::Oversize {
             len,
-            max: kind.bytes_max(),
+            max: kind.max_payload_bytes(),
         }),
     }
 }
@@ -150,9 +150,9 @@ impl FrameDecoder {
 
     /// Adds the next piece of the stream. First call [`Self::next_frame`] until it returns `None`, or memory
     /// grows with every piece.
-    pub fn push(&mut self, piece: &[u8]) {
+    pub fn push(&mut self, chunk: &[u8]) {
         if self.failed.is_none() {
-            self.buffer.extend_from_slice(piece);
+            self.buffer.extend_from_slice(chunk);
         }
     }
 
@@ -210,47 +210,47 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_survive_any_cutting_of_the_stream(
+        fn frames_decode_from_any_chunking(
             frames in prop::collection::vec((kind(), prop::collection::vec(any::<u8>(), 0..300)), 0..6),
-            pieces in prop::collection::vec(1usize..40, 1..80),
+            chunk_sizes in prop::collection::vec(1usize..40, 1..80),
         ) {
             let mut stream = Vec::new();
             for (kind, payload) in &frames {
                 stream.extend(encode(*kind, payload).unwrap());
             }
             let mut decoder = FrameDecoder::new();
-            let mut seen = Vec::new();
+            let mut decoded = Vec::new();
             let mut rest = stream.as_slice();
-            let mut sizes = pieces.iter().cycle();
+            let mut sizes = chunk_sizes.iter().cycle();
             while !rest.is_empty() {
-                let (piece, tail) = rest.split_at((*sizes.next().unwrap()).min(rest.len()));
+                let (chunk, tail) = rest.split_at((*sizes.next().unwrap()).min(rest.len()));
                 rest = tail;
-                decoder.push(piece);
+                decoder.push(chunk);
                 while let Some(frame) = decoder.next_frame().unwrap() {
-                    seen.push((frame.kind, frame.payload));
+                    decoded.push((frame.kind, frame.payload));
                 }
             }
             prop_assert_eq!(decoder.finish(), Ok(()));
-            prop_assert_eq!(seen, frames);
+            prop_assert_eq!(decoded, frames);
         }
 
         #[test]
-        fn arbitrary_bytes_never_panic_and_never_pass_the_limit(
+        fn arbitrary_bytes_never_panic_or_exceed_limit(
             bytes in prop::collection::vec(any::<u8>(), 0..200),
         ) {
             let mut decoder = FrameDecoder::new();
             decoder.push(&bytes);
             while let Ok(Some(frame)) = decoder.next_frame() {
-                prop_assert!(frame.payload.len() <= frame.kind.bytes_max());
+                prop_assert!(frame.payload.len() <= frame.kind.max_payload_bytes());
             }
         }
 
         #[test]
-        fn a_changed_header_byte_is_refused_or_changes_only_kind_or_length(
-            at in 0usize..6, flip in 1u8..=255,
+        fn corrupt_magic_or_layout_is_rejected(
+            index in 0usize..6, flip in 1u8..=255,
         ) {
             let mut bytes = encode(FrameKind::Envelope, b"payload").unwrap();
-            bytes[at] ^= flip;
+            bytes[index] ^= flip;
             let mut decoder = FrameDecoder::new();
             decoder.push(&bytes);
             prop_assert!(decoder.next_frame().is_err());
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_that_announces_4_gib_is_refused_at_its_header() {
+    fn oversized_frame_is_rejected_at_header() {
         for kind in [1u16, 2, 3, 4, 5] {
             let mut bytes = MAGIC.to_vec();
             bytes.extend_from_slice(&LAYOUT.to_le_bytes());
@@ -266,26 +266,22 @@ mod tests {
             bytes.extend_from_slice(&u32::MAX.to_le_bytes());
             let mut decoder = FrameDecoder::new();
             decoder.push(&bytes);
-            let refused = decoder.next_frame().unwrap_err();
+            let error = decoder.next_frame().unwrap_err();
             assert!(
-                matches!(refused, FrameError::Oversize { len: u32::MAX, .. }),
-                "{refused}"
+                matches!(error, FrameError::Oversize { len: u32::MAX, .. }),
+                "{error}"
             );
             assert!(
                 decoder.buffer.capacity() <= bytes.len(),
                 "nothing is set aside for it"
             );
             decoder.push(&[0; 1000]);
-            assert_eq!(
-                decoder.next_frame(),
-                Err(refused),
-                "the stream stays refused"
-            );
+            assert_eq!(decoder.next_frame(), Err(error), "the stream stays refused");
         }
     }
 
     #[test]
-    fn a_stream_that_ends_inside_a_frame_is_truncated() {
+    fn stream_ending_inside_frame_is_truncated() {
         let bytes = encode(FrameKind::Gossip, b"abc").unwrap();
         for cut in 1..bytes.len() {
             let mut decoder = FrameDecoder::new();
@@ -296,8 +292,8 @@ mod tests {
     }
 
     #[test]
-    fn what_no_receiver_accepts_is_not_sent() {
-        assert!(encode(FrameKind::Hello, &vec![0; limits::HELLO_MAX + 1]).is_err());
-        assert!(header(FrameKind::Envelope, limits::FRAME_MAX).is_ok());
+    fn oversized_frame_cannot_be_encoded() {
+        assert!(encode(FrameKind::Hello, &vec![0; limits::MAX_HELLO_BYTES + 1]).is_err());
+        assert!(header(FrameKind::Envelope, limits::MAX_FRAME_BYTES).is_ok());
     }
 }

@@ -19,7 +19,7 @@ pub struct ClusterTag(pub [u8; 16]);
 impl ClusterTag {
     /// The tag of the cluster with this name.
     #[must_use]
-    pub fn of(cluster: &str) -> Self {
+    pub fn from_name(cluster: &str) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key("castor 2026 cluster tag v1");
         hasher.update(cluster.as_bytes());
         let mut tag = [0; 16];
@@ -55,16 +55,16 @@ pub struct Hello {
 
 /// The answer to a hello.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub enum HelloAnswer {
+pub enum HelloResponse {
     /// The link is up.
-    Accepted(Accepted),
+    Accepted(HelloAccepted),
     /// The link will be closed. The refusal says why, and what helps.
-    Refused(Refusal),
+    Refused(HelloRefusal),
 }
 
 /// What the answering node says about itself when it accepts.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub struct Accepted {
+pub struct HelloAccepted {
     /// The answering node's name; must be in its certificate.
     pub node: NodeName,
     /// Its incarnation.
@@ -80,7 +80,7 @@ pub struct Accepted {
 /// Why a hello was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, SchemaRead, SchemaWrite)]
 #[non_exhaustive]
-pub enum Refusal {
+pub enum HelloRefusal {
     /// The caller belongs to another cluster.
     #[error("this node belongs to another cluster")]
     OtherCluster,
@@ -103,16 +103,16 @@ pub enum Refusal {
     Banned,
     /// The certificate does not contain the name in the hello.
     #[error("the certificate was not issued for this node name")]
-    NotYourName,
+    NameNotInCertificate,
     /// The caller has reached itself.
     #[error("this is the calling node itself")]
-    Yourself,
+    SelfConnection,
     /// A field is longer than allowed.
     #[error("the hello is malformed")]
     Malformed,
 }
 
-impl Refusal {
+impl HelloRefusal {
     /// The word under which the refusing side counts it.
     #[must_use]
     pub fn reason(&self) -> &'static str {
@@ -122,8 +122,8 @@ impl Refusal {
             Self::NoCommonVersion(_) => "version",
             Self::NoCommonKey => "unknown_key",
             Self::Banned => "banned",
-            Self::NotYourName => "sender",
-            Self::Yourself => "yourself",
+            Self::NameNotInCertificate => "sender",
+            Self::SelfConnection => "yourself",
             Self::Malformed => "hello",
         }
     }
@@ -133,17 +133,17 @@ impl Hello {
     /// Whether every field is within its limit.
     #[must_use]
     pub fn is_bounded(&self) -> bool {
-        self.node.check()
-            && self.keys.len() <= limits::KEYS_MAX
-            && self.advertise.len() <= limits::ADDRESS_MAX
+        self.node.is_valid()
+            && self.keys.len() <= limits::MAX_RING_KEYS
+            && self.advertise.len() <= limits::MAX_ADDRESS_BYTES
     }
 }
 
-impl Accepted {
+impl HelloAccepted {
     /// Whether every field is within its limit.
     #[must_use]
     pub fn is_bounded(&self) -> bool {
-        self.node.check() && self.advertise.len() <= limits::ADDRESS_MAX
+        self.node.is_valid() && self.advertise.len() <= limits::MAX_ADDRESS_BYTES
     }
 }
 
@@ -153,15 +153,18 @@ mod tests {
     use crate::codec;
 
     #[test]
-    fn clusters_of_different_names_have_different_tags() {
-        assert_ne!(ClusterTag::of("blue"), ClusterTag::of("green"));
-        assert_eq!(ClusterTag::of("blue"), ClusterTag::of("blue"));
+    fn tags_differ_between_cluster_names() {
+        assert_ne!(
+            ClusterTag::from_name("blue"),
+            ClusterTag::from_name("green")
+        );
+        assert_eq!(ClusterTag::from_name("blue"), ClusterTag::from_name("blue"));
     }
 
     #[test]
-    fn oversized_and_misspelt_fields_are_noticed() {
+    fn oversized_and_invalid_fields_are_detected() {
         let good = Hello {
-            cluster: ClusterTag::of("c"),
+            cluster: ClusterTag::from_name("c"),
             node: NodeName::parse("n1").unwrap(),
             incarnation: Incarnation([1; 16]),
             wire: VersionRange::SUPPORTED,
@@ -190,7 +193,7 @@ mod tests {
         }
         assert!(
             !Hello {
-                keys: vec![0; limits::KEYS_MAX + 1],
+                keys: vec![0; limits::MAX_RING_KEYS + 1],
                 ..good.clone()
             }
             .is_bounded()

@@ -31,7 +31,7 @@ impl NodeName {
 
     /// Checks a name.
     pub fn parse(name: &str) -> Result<Self, NodeNameError> {
-        if Self::is_valid(name) {
+        if Self::is_valid_name(name) {
             Ok(Self(Arc::new(name.to_owned())))
         } else {
             Err(NodeNameError)
@@ -39,8 +39,8 @@ impl NodeName {
     }
 
     /// Whether this name, which may come from the wire, follows the rules.
-    pub fn check(&self) -> bool {
-        Self::is_valid(&self.0)
+    pub fn is_valid(&self) -> bool {
+        Self::is_valid_name(&self.0)
     }
 
     /// The name as text.
@@ -48,7 +48,7 @@ impl NodeName {
         &self.0
     }
 
-    fn is_valid(name: &str) -> bool {
+    fn is_valid_name(name: &str) -> bool {
         let bytes = name.as_bytes();
         (1..=Self::MAX).contains(&bytes.len())
             && bytes.first().is_some_and(u8::is_ascii_alphanumeric)
@@ -174,8 +174,11 @@ mod tests {
 
     #[test]
     fn incarnations_print_and_parse() {
-        let one = Incarnation([7; 16]);
-        assert_eq!(Incarnation::parse(&one.to_string()), Some(one));
+        let incarnation = Incarnation([7; 16]);
+        assert_eq!(
+            Incarnation::parse(&incarnation.to_string()),
+            Some(incarnation)
+        );
         assert_eq!(Incarnation::parse("07"), None);
         assert_eq!(Incarnation::parse(&"zz".repeat(16)), None);
         // `from_str_radix` alone would take a sign.

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use crate::codec::{SchemaRead, SchemaWrite};
 use crate::delta::{Entry, ServiceKey, ServiceUse};
-use crate::failures::{self, Counter};
+use crate::failures::{self, FailureCounter};
 use crate::ids::{Ballot, ClaimId, Member, WallMs};
 use crate::limits;
-use crate::rounds::{Digested, DigestsWanted, Position};
+use crate::rounds::{DigestQuery, DigestResponse, ReplicationPosition};
 use crate::ticket::{TicketKey, TicketKind};
 
 /// The phase of a node's life.
@@ -29,7 +29,7 @@ pub enum Phase {
 
 /// Why a member does not vote on a ticket or store it (rule 5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
-pub enum Refusal {
+pub enum VoteRefusal {
     /// The view does not contain this member with its present incarnation.
     NotInView,
     /// The ticket ended more than the tolerance ago, by its clock.
@@ -65,12 +65,12 @@ pub enum Vote {
     /// learned of the decision, in milliseconds.
     Decided(ClaimId, u64),
     /// The member does not vote.
-    Refused(Refusal),
+    Refused(VoteRefusal),
 }
 
 /// A question to a member of the view (rule 6).
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub enum Ask {
+pub enum VoteRequest {
     /// To the issuer: take this claim for ballot 0.
     Open(ClaimId),
     /// Promise this ballot.
@@ -84,7 +84,7 @@ pub type BucketPairs = (u8, u32, Vec<(TicketKey, u128)>);
 
 /// One level of a comparison, as nodes of wire version 2 ask it (rule 19).
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub enum Compare {
+pub enum DigestComparison {
     /// The digest of each of the 256 shards, counted from this bucket on.
     Shards(u32, Vec<u128>),
     /// Digests of the expiry buckets of some shards.
@@ -160,7 +160,7 @@ pub enum PeerMessage {
         /// Connects the answer with the question.
         rpc: u64,
         /// Why the ticket is not stored; absent if it is.
-        refused: Option<Refusal>,
+        refused: Option<VoteRefusal>,
     },
     /// A question of the consensus about a ticket. It brings the body for members that do not have it.
     Ask {
@@ -171,7 +171,7 @@ pub enum PeerMessage {
         /// The encoded body, if the asking node has it.
         body: Option<Arc<[u8]>>,
         /// The question.
-        ask: Ask,
+        ask: VoteRequest,
     },
     /// Answer to `Ask`.
     Answer {
@@ -231,14 +231,14 @@ pub enum PeerMessage {
         /// Connects the answer with the question.
         rpc: u64,
         /// The digests of the asking node.
-        mine: Compare,
+        digests: DigestComparison,
     },
     /// Answer to `CompareRequest`.
     CompareReply {
         /// Connects the answer with the question.
         rpc: u64,
         /// The digests of the answering node where they differ.
-        theirs: Compare,
+        digests: DigestComparison,
     },
     /// Asks for these entries.
     EntriesRequest {
@@ -270,21 +270,21 @@ pub enum PeerMessage {
         /// Connects the answer with the question.
         rpc: u64,
         /// Which digests are wanted.
-        asked: DigestsWanted,
+        query: DigestQuery,
     },
     /// Answer to `RoundRequest`.
     RoundReply {
         /// Connects the answer with the question.
         rpc: u64,
         /// How far the answering node had applied all streams at that moment.
-        position: Position,
+        position: ReplicationPosition,
         /// The digests of the answering node.
-        digests: Digested,
+        digests: DigestResponse,
     },
     /// Counters of failed sign-ins, the sender's own or those of others (rule 25). There is no answer.
     Failures {
         /// The counters with the values that the sender has.
-        counters: Vec<Counter>,
+        counters: Vec<FailureCounter>,
     },
 }
 
@@ -300,7 +300,7 @@ pub enum Lane {
 }
 
 /// How many streams the fast lane has.
-pub const FAST_PARTS: usize = 16;
+pub const FAST_LANE_STREAMS: usize = 16;
 
 impl Lane {
     /// Every lane, in wire order.
@@ -308,20 +308,20 @@ impl Lane {
 
     /// How many streams carry this lane. A lost packet delays what follows on the same stream, so independent
     /// questions use different ones.
-    pub fn parts(self) -> usize {
+    pub fn stream_count(self) -> usize {
         match self {
-            Self::Fast => FAST_PARTS,
+            Self::Fast => FAST_LANE_STREAMS,
             Self::Stream | Self::Bulk => 1,
         }
     }
 }
 
 /// The tags of messages that are signed.
-const SIGNED: [u8; 4] = [4, 12, 14, 18];
+const SIGNED_TAGS: [u8; 4] = [4, 12, 14, 18];
 
 /// Like [`PeerMessage::is_signed`], for an encoded message.
 pub fn is_signed(encoded: &[u8]) -> bool {
-    encoded.first().is_some_and(|tag| SIGNED.contains(tag))
+    encoded.first().is_some_and(|tag| SIGNED_TAGS.contains(tag))
 }
 
 impl PeerMessage {
@@ -368,22 +368,22 @@ impl PeerMessage {
     }
 
     /// Whether a decoded message keeps the limits that can be checked without other data.
-    pub fn check(&self) -> bool {
-        let seq = |number: &u64| *number <= limits::SEQUENCE_MAX;
-        let wall = |moment: &WallMs| *moment <= limits::WALL_MAX;
+    pub fn is_valid(&self) -> bool {
+        let valid_seq = |number: &u64| *number <= limits::MAX_SEQUENCE;
+        let valid_time = |time: &WallMs| *time <= limits::MAX_WALL_MS;
         match self {
-            Self::Ping { sent, .. } => seq(sent),
+            Self::Ping { sent, .. } => valid_seq(sent),
             Self::Pong {
-                sent, wall: own, ..
-            } => seq(sent) && wall(own),
-            Self::Subscribe { have, .. } => seq(have),
-            Self::StreamStart { next, head, .. } => seq(next) && seq(head),
+                sent, wall: time, ..
+            } => valid_seq(sent) && valid_time(time),
+            Self::Subscribe { have, .. } => valid_seq(have),
+            Self::StreamStart { next, head, .. } => valid_seq(next) && valid_seq(head),
             Self::Deltas {
                 first,
                 head,
                 entries,
-            } => *first > 0 && seq(first) && seq(head) && check_entries(entries),
-            Self::DeltasAck { applied, services } => seq(applied) && check_visited(services),
+            } => *first > 0 && valid_seq(first) && valid_seq(head) && check_entries(entries),
+            Self::DeltasAck { applied, services } => valid_seq(applied) && check_visited(services),
             Self::Entries { entries, .. }
             | Self::ShardPart {
                 entries: Some(entries),
@@ -391,28 +391,32 @@ impl PeerMessage {
             } => check_entries(entries),
             Self::Found {
                 entry: Some(entry), ..
-            } => entry.check(),
-            Self::Store { body, .. } => body.len() <= limits::TICKET_BODY_MAX,
+            } => entry.is_valid(),
+            Self::Store { body, .. } => body.len() <= limits::MAX_TICKET_BODY_BYTES,
             Self::Ask { body, ask, .. } => {
-                let fits = |body: &Arc<[u8]>| body.len() <= limits::TICKET_BODY_MAX;
-                body.as_ref().is_none_or(fits) && ask.check()
+                let in_limits = |body: &Arc<[u8]>| body.len() <= limits::MAX_TICKET_BODY_BYTES;
+                body.as_ref().is_none_or(in_limits) && ask.is_valid()
             }
-            Self::Answer { vote, .. } => vote.check(),
-            Self::Decided { hard_expiry, .. } => wall(hard_expiry),
-            Self::EntriesRequest { keys, .. } => keys.len() <= limits::BATCH_DELTAS_MAX,
+            Self::Answer { vote, .. } => vote.is_valid(),
+            Self::Decided { hard_expiry, .. } => valid_time(hard_expiry),
+            Self::EntriesRequest { keys, .. } => keys.len() <= limits::MAX_BATCH_DELTAS,
             Self::ShardRequest { vector, .. } => {
-                let fits = |(member, at): &(Member, u64)| member.node.check() && seq(at);
-                vector.len() <= limits::MEMBERS_MAX && vector.iter().all(fits)
+                let in_limits = |(member, sequence): &(Member, u64)| {
+                    member.node.is_valid() && valid_seq(sequence)
+                };
+                vector.len() <= limits::MAX_MEMBERS && vector.iter().all(in_limits)
             }
-            Self::CompareRequest { mine: compare, .. }
+            Self::CompareRequest {
+                digests: compare, ..
+            }
             | Self::CompareReply {
-                theirs: compare, ..
-            } => compare.check(),
-            Self::RoundRequest { asked, .. } => asked.check(),
+                digests: compare, ..
+            } => compare.is_valid(),
+            Self::RoundRequest { query, .. } => query.is_valid(),
             Self::RoundReply {
                 position, digests, ..
-            } => position.check() && digests.check(),
-            Self::Failures { counters } => failures::check(counters),
+            } => position.is_valid() && digests.is_valid(),
+            Self::Failures { counters } => failures::are_valid(counters),
             Self::Stored { .. }
             | Self::Find { .. }
             | Self::Found { entry: None, .. }
@@ -438,49 +442,51 @@ impl std::fmt::Debug for PeerMessage {
 }
 
 fn check_entries(entries: &[Entry]) -> bool {
-    entries.len() <= limits::BATCH_DELTAS_MAX && entries.iter().all(Entry::check)
+    entries.len() <= limits::MAX_BATCH_DELTAS && entries.iter().all(Entry::is_valid)
 }
 
 fn check_visited(visited: &[(TicketKey, Vec<(ServiceKey, ServiceUse)>)]) -> bool {
-    let fits = |(_, service): &(ServiceKey, ServiceUse)| {
-        service.stamp <= limits::WALL_MAX
-            && service.url.len() <= limits::SERVICE_URL_MAX
+    let in_limits = |(_, service): &(ServiceKey, ServiceUse)| {
+        service.stamp <= limits::MAX_WALL_MS
+            && service.url.len() <= limits::MAX_SERVICE_URL_BYTES
             && service.ticket.len() <= crate::ticket::TicketId::MAX
     };
-    visited.len() <= limits::BATCH_DELTAS_MAX
-        && visited
-            .iter()
-            .all(|(_, list)| list.len() <= limits::SERVICES_MAX && list.iter().all(fits))
+    visited.len() <= limits::MAX_BATCH_DELTAS
+        && visited.iter().all(|(_, list)| {
+            list.len() <= limits::MAX_VISITED_SERVICES && list.iter().all(in_limits)
+        })
 }
 
-impl Ask {
-    fn check(&self) -> bool {
+impl VoteRequest {
+    fn is_valid(&self) -> bool {
         match self {
             Self::Open(_) => true,
-            Self::Prepare(ballot) | Self::Accept(ballot, _) => ballot.round <= limits::ROUND_MAX,
+            Self::Prepare(ballot) | Self::Accept(ballot, _) => {
+                ballot.round <= limits::MAX_BALLOT_ROUND
+            }
         }
     }
 }
 
 impl Vote {
-    fn check(&self) -> bool {
-        let low = |ballot: &Ballot| ballot.round <= limits::ROUND_MAX;
+    fn is_valid(&self) -> bool {
+        let in_range = |ballot: &Ballot| ballot.round <= limits::MAX_BALLOT_ROUND;
         match self {
             Self::Promise(ballot, reported) => {
-                low(ballot) && reported.as_ref().is_none_or(|(ballot, _)| low(ballot))
+                in_range(ballot) && reported.as_ref().is_none_or(|(ballot, _)| in_range(ballot))
             }
-            Self::Accepted(ballot) | Self::Outbid(ballot) => low(ballot),
+            Self::Accepted(ballot) | Self::Outbid(ballot) => in_range(ballot),
             Self::Value { .. } | Self::Decided(..) | Self::Refused(_) => true,
         }
     }
 }
 
-impl Compare {
-    fn check(&self) -> bool {
+impl DigestComparison {
+    fn is_valid(&self) -> bool {
         match self {
             Self::Shards(_, shards) => shards.len() == 256,
             Self::Buckets(shards) => shards.len() <= 256,
-            Self::Entries(buckets) => buckets.len() <= limits::COMPARE_BUCKETS_MAX,
+            Self::Entries(buckets) => buckets.len() <= limits::MAX_COMPARE_BUCKETS,
         }
     }
 }

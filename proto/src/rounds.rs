@@ -12,7 +12,7 @@ use crate::ticket::TicketKey;
 
 /// How far a node has applied all streams.
 #[derive(Debug, Clone, PartialEq, Eq, Default, SchemaRead, SchemaWrite)]
-pub struct Position {
+pub struct ReplicationPosition {
     /// The node itself with the head of its own stream, then every other member that it knows by a link or by
     /// gossip or has lost within a minute, with how much of that stream it has applied. A stream with an open
     /// gap is left out.
@@ -21,23 +21,24 @@ pub struct Position {
     pub quiet_ms: u64,
 }
 
-impl Position {
+impl ReplicationPosition {
     /// How far this member's stream is applied; `None` if it is not in the list.
-    pub fn of(&self, member: &Member) -> Option<u64> {
-        let place = self.vector.iter().find(|(named, _)| named == member)?;
-        Some(place.1)
+    pub fn applied(&self, member: &Member) -> Option<u64> {
+        let entry = self.vector.iter().find(|(other, _)| other == member)?;
+        Some(entry.1)
     }
 
-    pub(crate) fn check(&self) -> bool {
-        let fits =
-            |(member, at): &(Member, u64)| member.node.check() && *at <= limits::SEQUENCE_MAX;
-        self.vector.len() <= limits::MEMBERS_MAX && self.vector.iter().all(fits)
+    pub(crate) fn is_valid(&self) -> bool {
+        let in_limits = |(member, sequence): &(Member, u64)| {
+            member.node.is_valid() && *sequence <= limits::MAX_SEQUENCE
+        };
+        self.vector.len() <= limits::MAX_MEMBERS && self.vector.iter().all(in_limits)
     }
 }
 
 /// The buckets of a shard, from a first one on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub struct ShardFrom {
+pub struct ShardCursor {
     /// Which shard.
     pub shard: u8,
     /// The first bucket.
@@ -46,7 +47,7 @@ pub struct ShardFrom {
 
 /// The tickets of a bucket, from a first one on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub struct BucketFrom {
+pub struct BucketCursor {
     /// Which shard.
     pub shard: u8,
     /// Which bucket.
@@ -57,13 +58,13 @@ pub struct BucketFrom {
 
 /// Which digests are wanted.
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub enum DigestsWanted {
+pub enum DigestQuery {
     /// Those of all 256 shards, counted from this bucket on.
     Shards(u32),
     /// Those of the buckets of these shards.
-    Buckets(Vec<ShardFrom>),
+    Buckets(Vec<ShardCursor>),
     /// Those of the tickets in these buckets.
-    Pairs(Vec<BucketFrom>),
+    Pairs(Vec<BucketCursor>),
     /// Those of these tickets.
     States(Vec<TicketKey>),
 }
@@ -72,7 +73,7 @@ pub enum DigestsWanted {
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct BucketDigests {
     /// Where they belong.
-    pub of: ShardFrom,
+    pub cursor: ShardCursor,
     /// The digests.
     pub digests: Vec<(u32, u128)>,
     /// Whether the shard has more buckets after these.
@@ -83,7 +84,7 @@ pub struct BucketDigests {
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct TicketDigests {
     /// Where they belong.
-    pub of: BucketFrom,
+    pub cursor: BucketCursor,
     /// The digests.
     pub digests: Vec<(TicketKey, u128)>,
     /// Whether the bucket has more tickets after these.
@@ -92,7 +93,7 @@ pub struct TicketDigests {
 
 /// The digests of the answering node. They may be incomplete; the asking node then asks for the rest.
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub enum Digested {
+pub enum DigestResponse {
     /// The first bucket that was counted, which is not below the requested one, and the digests of the 256
     /// shards.
     Shards(u32, Vec<u128>),
@@ -105,39 +106,39 @@ pub enum Digested {
     States(Vec<u128>),
 }
 
-impl DigestsWanted {
-    pub(crate) fn check(&self) -> bool {
+impl DigestQuery {
+    pub(crate) fn is_valid(&self) -> bool {
         match self {
             Self::Shards(_) => true,
-            Self::Buckets(parts) => parts.len() <= limits::DIGEST_PARTS_MAX,
-            Self::Pairs(parts) => parts.len() <= limits::DIGEST_PARTS_MAX,
-            Self::States(keys) => keys.len() <= limits::DIGEST_KEYS_MAX,
+            Self::Buckets(parts) => parts.len() <= limits::MAX_DIGEST_PARTS,
+            Self::Pairs(parts) => parts.len() <= limits::MAX_DIGEST_PARTS,
+            Self::States(keys) => keys.len() <= limits::MAX_DIGEST_KEYS,
         }
     }
 }
 
-impl Digested {
-    pub(crate) fn check(&self) -> bool {
+impl DigestResponse {
+    pub(crate) fn is_valid(&self) -> bool {
         match self {
             Self::Shards(_, shards) => shards.len() == 256,
             Self::Buckets(parts) => {
-                let told: usize = parts.iter().map(|part| part.digests.len()).sum();
-                parts.len() <= limits::DIGEST_PARTS_MAX
-                    && told <= limits::DIGEST_BUCKETS_MAX
-                    && parts.iter().all(|part| is_rising(&part.digests))
+                let total: usize = parts.iter().map(|part| part.digests.len()).sum();
+                parts.len() <= limits::MAX_DIGEST_PARTS
+                    && total <= limits::MAX_DIGEST_BUCKETS
+                    && parts.iter().all(|part| is_strictly_sorted(&part.digests))
             }
             Self::Pairs(parts) => {
-                let told: usize = parts.iter().map(|part| part.digests.len()).sum();
-                parts.len() <= limits::DIGEST_PARTS_MAX
-                    && told <= limits::DIGEST_PAIRS_MAX
-                    && parts.iter().all(|part| is_rising(&part.digests))
+                let total: usize = parts.iter().map(|part| part.digests.len()).sum();
+                parts.len() <= limits::MAX_DIGEST_PARTS
+                    && total <= limits::MAX_DIGEST_PAIRS
+                    && parts.iter().all(|part| is_strictly_sorted(&part.digests))
             }
-            Self::States(digests) => digests.len() <= limits::DIGEST_KEYS_MAX,
+            Self::States(digests) => digests.len() <= limits::MAX_DIGEST_KEYS,
         }
     }
 }
 
-fn is_rising<K: Ord>(digests: &[(K, u128)]) -> bool {
+fn is_strictly_sorted<K: Ord>(digests: &[(K, u128)]) -> bool {
     digests.windows(2).all(|pair| match pair {
         [a, b] => a.0 < b.0,
         _ => true,

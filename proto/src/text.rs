@@ -20,7 +20,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bytes_are_split_as_by_the_standard_library(text in "[a;]{0,80}") {
+        fn split_bytes_matches_slice_split(text in "[a;]{0,80}") {
             let expected = text.as_bytes().split(|byte| *byte == b';');
             prop_assert!(super::split_bytes(text.as_bytes(), b';').eq(expected));
         }

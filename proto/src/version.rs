@@ -129,25 +129,25 @@ mod tests {
     fn ranges_without_overlap_do_not_agree() {
         let future = VersionRange { min: 7, max: 9 };
         assert_eq!(VersionRange::SUPPORTED.negotiate(future), None);
-        let upside_down = VersionRange { min: 9, max: 1 };
-        assert_eq!(VersionRange::SUPPORTED.negotiate(upside_down), None);
+        let inverted = VersionRange { min: 9, max: 1 };
+        assert_eq!(VersionRange::SUPPORTED.negotiate(inverted), None);
     }
 
     #[test]
-    fn a_node_held_at_the_oldest_version_agrees_on_it_with_everybody() {
+    fn node_capped_at_oldest_version_negotiates_it() {
         for cap in [0, 1, 2] {
-            let held = VersionRange::capped(Some(cap));
-            for other in [VersionRange::SUPPORTED, held] {
-                assert_eq!(held.negotiate(other), Some(MIN_SUPPORTED));
-                assert_eq!(other.negotiate(held), Some(MIN_SUPPORTED));
+            let capped = VersionRange::capped(Some(cap));
+            for other in [VersionRange::SUPPORTED, capped] {
+                assert_eq!(capped.negotiate(other), Some(MIN_SUPPORTED));
+                assert_eq!(other.negotiate(capped), Some(MIN_SUPPORTED));
             }
-            assert_eq!(held.newest(), MIN_SUPPORTED);
+            assert_eq!(capped.newest(), MIN_SUPPORTED);
         }
         assert_eq!(VersionRange::SUPPORTED.newest(), CURRENT);
     }
 
     #[test]
-    fn a_cap_above_the_newest_version_changes_nothing() {
+    fn cap_above_newest_version_has_no_effect() {
         assert_eq!(VersionRange::capped(Some(99)), VersionRange::SUPPORTED);
         assert_eq!(VersionRange::capped(None), VersionRange::SUPPORTED);
     }

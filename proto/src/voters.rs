@@ -4,7 +4,7 @@
 
 use crate::codec::{SchemaRead, SchemaWrite};
 use crate::ids::{Ballot, Member, NodeName, WallMs};
-use crate::limits::VIEW_MAX;
+use crate::limits::MAX_VIEW_SIZE;
 
 /// A set of voter names, sorted and without duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, SchemaRead, SchemaWrite)]
@@ -39,9 +39,9 @@ impl VoterSet {
 
     /// Whether this set, which may come from the wire, can be the voters of a cluster.
     pub fn is_valid(&self) -> bool {
-        (1..=VIEW_MAX).contains(&self.0.len())
+        (1..=MAX_VIEW_SIZE).contains(&self.0.len())
             && self.0.is_sorted_by(|a, b| a < b)
-            && self.0.iter().all(NodeName::check)
+            && self.0.iter().all(NodeName::is_valid)
     }
 }
 

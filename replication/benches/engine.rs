@@ -17,10 +17,10 @@ use std::hint::black_box;
 
 use castor_proto::ids::ClaimId;
 use castor_proto::ticket::{Payload, St, TicketKey};
-use castor_replication::engine::{ClaimOutcome, Command, Input, NewSingleUse, Reply};
+use castor_replication::engine::{ClaimOutcome, Command, Input, NewSingleUseTicket, Reply};
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
 
-use common::{Alone, at, resident, session};
+use common::{SingleNode, now_at, resident_bytes, session};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -30,85 +30,87 @@ const SESSIONS: u64 = 1_000_000;
 
 /// Their life in milliseconds: long, because the measurements let hours pass. They never become
 /// idle.
-const LONG: u64 = 90 * 86_400_000;
+const LONG_LIFETIME_MS: u64 = 90 * 86_400_000;
 
 /// Sessions that end at the same moment.
-const ENDING: u64 = 512;
+const EXPIRING_SESSIONS: u64 = 512;
 
 /// The life of those sessions, in milliseconds.
-const SHORT: u64 = 1_000;
+const SHORT_LIFETIME_MS: u64 = 1_000;
 
-fn create(node: &mut Alone, number: u64, life_ms: u64) -> TicketKey {
-    let mut new = session(number);
-    (new.life_ms, new.idle_ms) = (life_ms, 0);
-    node.create(new)
+fn create(node: &mut SingleNode, number: u64, lifetime_ms: u64) -> TicketKey {
+    let mut request = session(number);
+    (request.lifetime_ms, request.idle_ms) = (lifetime_ms, 0);
+    node.create(request)
 }
 
-fn issue(node: &mut Alone, root: TicketKey) -> TicketKey {
-    let new = NewSingleUse {
+fn issue(node: &mut SingleNode, root: TicketKey) -> TicketKey {
+    let request = NewSingleUseTicket {
         ancestors: vec![root],
-        life_ms: 10_000,
+        lifetime_ms: 10_000,
         payload: Payload::St(St {
             service: "https://app.example.org/login/cas".to_owned(),
             registered_service: 7,
             from_new_login: true,
         }),
     };
-    let Reply::Issued(Ok(issued)) = node.ask(Command::Issue(Box::new(new))) else {
+    let Reply::Issued(Ok(issued)) = node.execute(Command::Issue(Box::new(request))) else {
         panic!("not issued");
     };
     issued.body.key()
 }
 
-fn claim(node: &mut Alone, key: TicketKey) {
+fn claim(node: &mut SingleNode, key: TicketKey) {
     let command = Command::Claim {
         key,
         hints: Vec::new(),
         unresolved_hint: false,
         claim: ClaimId([7; 16]),
     };
-    let Reply::Claimed(ClaimOutcome::Won(_)) = node.ask(command) else {
+    let Reply::Claimed(ClaimOutcome::Won(_)) = node.execute(command) else {
         panic!("not won");
     };
 }
 
 /// Lets time pass until the sessions that have ended are forgotten.
-fn expire(node: &mut Alone, sessions: usize) {
+fn expire(node: &mut SingleNode, sessions: usize) {
     while node.store.len() > sessions {
         node.mono += 10_000;
-        node.engine.handle(at(node.mono), Input::Tick);
+        node.engine.handle(now_at(node.mono), Input::Tick);
         while node.engine.poll().is_some() {}
     }
 }
 
 fn engine(criterion: &mut Criterion) {
-    let mut node = Alone::start();
-    let before = resident();
-    let keys: Vec<TicketKey> = (0..SESSIONS).map(|n| create(&mut node, n, LONG)).collect();
-    let own = size_of::<TicketKey>() as u64;
+    let mut node = SingleNode::start();
+    let before = resident_bytes();
+    let keys: Vec<TicketKey> = (0..SESSIONS)
+        .map(|n| create(&mut node, n, LONG_LIFETIME_MS))
+        .collect();
+    let key_bytes = size_of::<TicketKey>() as u64;
     println!(
         "resident with the program's allocator: {} bytes a session",
-        (resident() - before) / SESSIONS - own
+        (resident_bytes() - before) / SESSIONS - key_bytes
     );
     let mut next = 0_usize;
     // Far from each other in memory, as the sessions of real requests are.
-    let mut some = || {
+    let mut next_key = || {
         next = (next + 7_919) % keys.len();
         keys[next]
     };
     let store = node.store.clone();
     criterion.bench_function("store/read one of 1,000,000 sessions", |bencher| {
-        bencher.iter(|| black_box(store.find(&some())).is_some());
+        bencher.iter(|| black_box(store.find(&next_key())).is_some());
     });
     let node = RefCell::new(node);
-    let alone = || node.borrow_mut();
+    let node_mut = || node.borrow_mut();
     criterion.bench_function("engine/issue a service ticket", |bencher| {
-        bencher.iter(|| issue(&mut alone(), some()));
+        bencher.iter(|| issue(&mut node_mut(), next_key()));
     });
     criterion.bench_function("engine/issue and claim a service ticket", |bencher| {
         bencher.iter(|| {
-            let mut node = alone();
-            let ticket = issue(&mut node, some());
+            let mut node = node_mut();
+            let ticket = issue(&mut node, next_key());
             claim(&mut node, ticket);
         });
     });
@@ -116,19 +118,19 @@ fn engine(criterion: &mut Criterion) {
     criterion.bench_function("engine/forget 512 sessions that end", |bencher| {
         bencher.iter_batched(
             || {
-                let mut node = alone();
-                let held = node.store.len();
-                for number in 0..ENDING {
-                    create(&mut node, number, SHORT);
+                let mut node = node_mut();
+                let baseline = node.store.len();
+                for number in 0..EXPIRING_SESSIONS {
+                    create(&mut node, number, SHORT_LIFETIME_MS);
                 }
                 // Up to just before the moment at which they may be forgotten.
-                node.mono += (SHORT + 3_900) * 1_000;
-                let ends = node.mono;
-                node.engine.handle(at(ends), Input::Tick);
+                node.mono += (SHORT_LIFETIME_MS + 3_900) * 1_000;
+                let now = node.mono;
+                node.engine.handle(now_at(now), Input::Tick);
                 while node.engine.poll().is_some() {}
-                held
+                baseline
             },
-            |held| expire(&mut alone(), held),
+            |baseline| expire(&mut node_mut(), baseline),
             BatchSize::PerIteration,
         );
     });
@@ -136,7 +138,7 @@ fn engine(criterion: &mut Criterion) {
         let mut number = 0;
         bencher.iter(|| {
             number += 1;
-            create(&mut alone(), number, LONG)
+            create(&mut node_mut(), number, LONG_LIFETIME_MS)
         });
     });
 }

@@ -16,58 +16,58 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use castor_proto::ids::NodeName;
-use castor_replication::driver::pki::Authority;
+use castor_replication::driver::pki::CertificateAuthority;
 use castor_replication::driver::tls::IdentityPem;
-use castor_replication::driver::{Clock, Cluster, Handle, Readiness, wall_ms};
+use castor_replication::driver::{Clock, Cluster, Readiness, ReplicationHandle, wall_ms};
 use tokio::task::JoinSet;
 
-use cluster::{CLUSTER, cpu_time, until};
+use cluster::{CLUSTER, cpu_time, wait_until};
 use session::session;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Creations under way at the same moment.
-const AT_ONCE: u64 = 128;
+const CONCURRENCY: u64 = 128;
 
 /// How often the third node is started and filled.
-const TIMES: usize = 3;
+const REPETITIONS: usize = 3;
 
 /// The number of people who have these sessions.
-const PEOPLE: u64 = 100_000;
+const USERS: u64 = 100_000;
 
-struct Site {
-    authority: Authority,
+struct BenchCluster {
+    ca: CertificateAuthority,
     seeds: Vec<String>,
 }
 
-impl Site {
+impl BenchCluster {
     fn new() -> Self {
         Self {
-            authority: Authority::create(CLUSTER, wall_ms(), 1).unwrap(),
+            ca: CertificateAuthority::create(CLUSTER, wall_ms(), 1).unwrap(),
             seeds: Vec::new(),
         }
     }
 
     async fn start(&mut self, name: &str) -> Cluster {
         let node = NodeName::parse(name).unwrap();
-        let pem = self.authority.issue_node(&node, wall_ms(), 1).unwrap();
+        let pem = self.ca.issue_node(&node, wall_ms(), 1).unwrap();
         let identity = IdentityPem {
             certificate: pem.certificate.as_bytes(),
             key: pem.key.as_bytes(),
-            authority: self.authority.certificate_pem().as_bytes(),
+            ca: self.ca.certificate_pem().as_bytes(),
         };
         cluster::start(node, &identity, self.seeds.clone()).await
     }
 
     /// Starts a node and measures until it is ready.
     async fn measure(&mut self, name: &str, sessions: u64) -> Cluster {
-        let own = [std::process::id()];
-        let (clock, busy) = (Clock::new(), cpu_time(&own));
-        let began = clock.mono();
+        let pids = [std::process::id()];
+        let (clock, cpu) = (Clock::new(), cpu_time(&pids));
+        let start = clock.mono();
         let node = self.start(name).await;
-        ready(&node).await;
-        let (took, busy) = (clock.mono() - began, cpu_time(&own) - busy);
+        wait_ready(&node).await;
+        let (elapsed, cpu) = (clock.mono() - start, cpu_time(&pids) - cpu);
         assert_eq!(
             node.handle().store().len() as u64,
             sessions,
@@ -76,22 +76,22 @@ impl Site {
         println!(
             "{name}: {sessions} sessions from {} donors in {:.2} s, {:.2} s of CPU, {:.1} us each",
             self.seeds.len(),
-            took as f64 / 1e6,
-            busy as f64 / 1e6,
-            busy as f64 / sessions as f64,
+            elapsed as f64 / 1e6,
+            cpu as f64 / 1e6,
+            cpu as f64 / sessions as f64,
         );
         node
     }
 }
 
-async fn ready(node: &Cluster) {
-    until(async || node.handle().readiness() == Readiness::Ready).await;
+async fn wait_ready(node: &Cluster) {
+    wait_until(async || node.handle().readiness() == Readiness::Ready).await;
 }
 
-async fn create(handle: &Handle, sessions: u64) {
+async fn create(handle: &ReplicationHandle, sessions: u64) {
     let next = Arc::new(AtomicU64::new(0));
     let mut workers = JoinSet::new();
-    for _ in 0..AT_ONCE {
+    for _ in 0..CONCURRENCY {
         let (handle, next) = (handle.clone(), Arc::clone(&next));
         workers.spawn(async move {
             loop {
@@ -99,7 +99,7 @@ async fn create(handle: &Handle, sessions: u64) {
                 if number >= sessions {
                     return;
                 }
-                handle.create(session(number % PEOPLE)).await.unwrap();
+                handle.create(session(number % USERS)).await.unwrap();
             }
         });
     }
@@ -112,22 +112,22 @@ async fn main() {
     rustix::thread::disable_transparent_huge_pages(true).unwrap();
     let number = |text: String| text.parse::<u64>().ok();
     let sessions = std::env::args().find_map(number).unwrap_or(1_000_000);
-    let mut site = Site::new();
-    let first = site.start("node-a").await;
-    site.seeds.push(first.advertise().to_string());
-    ready(&first).await;
+    let mut bench = BenchCluster::new();
+    let first = bench.start("node-a").await;
+    bench.seeds.push(first.advertise().to_string());
+    wait_ready(&first).await;
     let clock = Clock::new();
-    let began = clock.mono();
+    let start = clock.mono();
     create(first.handle(), sessions).await;
     println!(
         "created {sessions} sessions in {:.2} s",
-        (clock.mono() - began) as f64 / 1e6
+        (clock.mono() - start) as f64 / 1e6
     );
-    let second = site.measure("node-b", sessions).await;
-    site.seeds.push(second.advertise().to_string());
-    for time in 0..TIMES {
-        let third = site
-            .measure(&format!("node-{}", ["c", "d", "e"][time]), sessions)
+    let second = bench.measure("node-b", sessions).await;
+    bench.seeds.push(second.advertise().to_string());
+    for run in 0..REPETITIONS {
+        let third = bench
+            .measure(&format!("node-{}", ["c", "d", "e"][run]), sessions)
             .await;
         third.shutdown().await;
     }

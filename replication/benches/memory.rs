@@ -16,43 +16,43 @@ mod common;
 
 use castor_proto::fields::Fields;
 use castor_proto::ticket::{Payload, Pgt, Principal, TicketKey};
-use castor_replication::engine::NewReusable;
+use castor_replication::engine::NewReusableTicket;
 use peak_alloc::PeakAlloc;
 
-use common::{Alone, resident, session, visit};
+use common::{SingleNode, resident_bytes, session, visit};
 
 #[global_allocator]
-static COUNTED: PeakAlloc = PeakAlloc;
+static ALLOCATOR: PeakAlloc = PeakAlloc;
 
-struct Before {
-    counted: usize,
+struct MemoryBaseline {
+    allocated: usize,
     resident: u64,
 }
 
-impl Before {
+impl MemoryBaseline {
     fn now() -> Self {
         Self {
-            counted: COUNTED.current_usage(),
-            resident: resident(),
+            allocated: ALLOCATOR.current_usage(),
+            resident: resident_bytes(),
         }
     }
 
-    fn say(&self, what: &str, sessions: u64) {
-        let counted = COUNTED.current_usage().saturating_sub(self.counted) as u64;
-        let resident = resident().saturating_sub(self.resident);
+    fn print_growth(&self, label: &str, sessions: u64) {
+        let allocated = ALLOCATOR.current_usage().saturating_sub(self.allocated) as u64;
+        let resident = resident_bytes().saturating_sub(self.resident);
         println!(
-            "{what}: {} bytes a session counted, {} resident",
-            counted / sessions,
+            "{label}: {} bytes a session counted, {} resident",
+            allocated / sessions,
             resident / sessions
         );
     }
 }
 
 /// What an application with refresh tokens has in a session.
-fn refreshed(session: TicketKey) -> NewReusable {
-    NewReusable {
+fn refresh_grant(session: TicketKey) -> NewReusableTicket {
+    NewReusableTicket {
         id: None,
-        life_ms: 3_600_000,
+        lifetime_ms: 3_600_000,
         idle_ms: 0,
         ancestors: vec![session],
         payload: Payload::Pgt(Pgt {
@@ -68,28 +68,28 @@ fn refreshed(session: TicketKey) -> NewReusable {
 fn main() {
     let number = |text: String| text.parse::<u64>().ok();
     let sessions = std::env::args().find_map(number).unwrap_or(1_000_000);
-    let people = (sessions / 10).max(1);
-    let mut node = Alone::start();
-    println!("empty: {} KiB resident", resident() >> 10);
-    let (start, mut keys) = (Before::now(), Vec::with_capacity(sessions as usize));
+    let users = (sessions / 10).max(1);
+    let mut node = SingleNode::start();
+    println!("empty: {} KiB resident", resident_bytes() >> 10);
+    let (start, mut keys) = (MemoryBaseline::now(), Vec::with_capacity(sessions as usize));
     for number in 0..sessions {
-        keys.push(node.create(session(number % people)));
+        keys.push(node.create(session(number % users)));
     }
-    let own = size_of::<TicketKey>() as u64;
-    println!("of that, {own} bytes are this bench's own list of keys");
-    start.say("a session with ten attributes", sessions);
+    let key_bytes = size_of::<TicketKey>() as u64;
+    println!("of that, {key_bytes} bytes are this bench's own list of keys");
+    start.print_growth("a session with ten attributes", sessions);
     for key in &keys {
-        for which in 0..5 {
-            visit(&mut node, *key, which..which + 1);
+        for service in 0..5 {
+            visit(&mut node, *key, service..service + 1);
         }
     }
-    start.say("the same after five applications", sessions);
+    start.print_growth("the same after five applications", sessions);
     for key in &keys {
         for _ in 0..5 {
-            node.create(refreshed(*key));
+            node.create(refresh_grant(*key));
         }
     }
-    start.say("the same with a refresh token for each of them", sessions);
+    start.print_growth("the same with a refresh token for each of them", sessions);
     println!(
         "the engine's own estimate: {} bytes a session",
         node.store.gauges().bytes() as u64 / sessions

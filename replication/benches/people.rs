@@ -15,83 +15,96 @@ mod common;
 
 use castor_proto::delta::DestroyReason;
 use castor_proto::ticket::{TicketKey, TicketKind};
-use castor_replication::engine::{Command, Reply, Store};
+use castor_replication::engine::{Command, Reply, TicketStore};
 
-use common::{Alone, person, resident, session};
+use common::{SingleNode, resident_bytes, session, user_name};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Number of sessions that are ended, and of people who are looked up.
-const SOME: u64 = 100_000;
+const SAMPLE_SIZE: u64 = 100_000;
 
 /// How often each of these people is looked up.
-const TIMES: u64 = 10;
+const REPETITIONS: u64 = 10;
 
 /// CPU time of this process, which has one thread, in nanoseconds.
-fn busy() -> u64 {
+fn cpu_time_ns() -> u64 {
     let stat = std::fs::read_to_string("/proc/self/schedstat").unwrap();
     stat.split_whitespace().next().unwrap().parse().unwrap()
 }
 
-fn say(what: &str, count: u64, began: u64) {
-    let each = (busy() - began) as f64 / count as f64;
-    println!("{what}: {each:.0} ns each of {count}");
+fn print_timing(label: &str, count: u64, start: u64) {
+    let each = (cpu_time_ns() - start) as f64 / count as f64;
+    println!("{label}: {each:.0} ns each of {count}");
 }
 
-fn look_up(store: &Store, sessions: u64, people: u64) {
-    let names: Vec<String> = (0..SOME).map(|at| person(at * 7 % people)).collect();
-    let began = busy();
-    let mut many = 0;
-    for _ in 0..TIMES {
-        let has_many = |name: &&String| store.may_have_more_sessions(name, 9);
-        many += names.iter().filter(has_many).count();
+fn look_up(store: &TicketStore, sessions: u64, users: u64) {
+    let names: Vec<String> = (0..SAMPLE_SIZE)
+        .map(|index| user_name(index * 7 % users))
+        .collect();
+    let start = cpu_time_ns();
+    let mut over_limit = 0;
+    for _ in 0..REPETITIONS {
+        let is_over_limit = |name: &&String| store.may_have_more_sessions(name, 9);
+        over_limit += names.iter().filter(is_over_limit).count();
     }
-    say("has a person ten sessions", SOME * TIMES, began);
-    let began = busy();
+    print_timing(
+        "has a person ten sessions",
+        SAMPLE_SIZE * REPETITIONS,
+        start,
+    );
+    let start = cpu_time_ns();
     let mut listed = 0;
-    for _ in 0..TIMES {
+    for _ in 0..REPETITIONS {
         listed += names
             .iter()
             .map(|n| store.sessions_of(n).len())
             .sum::<usize>();
     }
-    say("list a person's ten sessions", SOME * TIMES, began);
+    print_timing(
+        "list a person's ten sessions",
+        SAMPLE_SIZE * REPETITIONS,
+        start,
+    );
     if sessions.is_multiple_of(10) {
-        assert_eq!((many * 10, listed as u64), (listed, SOME * TIMES * 10));
+        assert_eq!(
+            (over_limit * 10, listed as u64),
+            (listed, SAMPLE_SIZE * REPETITIONS * 10)
+        );
     }
 }
 
 fn main() {
     let number = |text: String| text.parse::<u64>().ok();
     let sessions = std::env::args().find_map(number).unwrap_or(1_000_000);
-    let before = resident();
-    let mut node = Alone::start();
-    let people = (sessions / 10).max(1);
+    let before = resident_bytes();
+    let mut node = SingleNode::start();
+    let users = (sessions / 10).max(1);
     let mut keys: Vec<TicketKey> = Vec::new();
-    let began = busy();
+    let start = cpu_time_ns();
     for number in 0..sessions {
-        let key = node.create(session(number % people));
-        if (keys.len() as u64) < SOME {
+        let key = node.create(session(number % users));
+        if (keys.len() as u64) < SAMPLE_SIZE {
             keys.push(key);
         }
     }
-    say("create a session", sessions, began);
-    let each = resident().saturating_sub(before) / sessions;
+    print_timing("create a session", sessions, start);
+    let each = resident_bytes().saturating_sub(before) / sessions;
     println!("  resident: {each} bytes a session; counted: {} bytes", {
         node.store.gauges().bytes() as u64 / sessions
     });
-    look_up(&node.store, sessions, people);
-    let began = busy();
+    look_up(&node.store, sessions, users);
+    let start = cpu_time_ns();
     let count = keys.len() as u64;
     for key in keys {
-        let end = Command::Destroy {
+        let destroy = Command::Destroy {
             key,
             kind: TicketKind::Tgt,
             hard_expiry: node.mono + 1,
             reason: DestroyReason::Logout,
         };
-        assert!(matches!(node.ask(end), Reply::Destroyed(_)));
+        assert!(matches!(node.execute(destroy), Reply::Destroyed(_)));
     }
-    say("end a session", count, began);
+    print_timing("end a session", count, start);
 }

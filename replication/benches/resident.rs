@@ -18,99 +18,102 @@ mod common;
 
 use castor_proto::ticket::TicketKey;
 
-use common::{Alone, resident, session, visit};
+use common::{SingleNode, resident_bytes, session, visit};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The time that [`Alone`] lets pass with each command, in microseconds.
-const STEP: u64 = 20;
+/// The time that [`SingleNode`] lets pass with each command, in microseconds.
+const MICROS_PER_COMMAND: u64 = 20;
 
 /// Applications that a session visits in its life.
-const VISITED: u64 = 5;
+const SERVICES_PER_SESSION: u64 = 5;
 
-fn create(node: &mut Alone, number: u64, life_ms: u64) -> TicketKey {
-    let mut new = session(number);
-    new.life_ms = life_ms;
-    node.create(new)
+fn create(node: &mut SingleNode, number: u64, lifetime_ms: u64) -> TicketKey {
+    let mut request = session(number);
+    request.lifetime_ms = lifetime_ms;
+    node.create(request)
 }
 
 /// `own` is the number of bytes per session that this bench itself uses.
-fn say(node: &Alone, what: &str, before: u64, own: usize) {
+fn print_usage(node: &SingleNode, label: &str, before: u64, overhead: usize) {
     let sessions = node.store.len() as u64;
     println!(
-        "{what}: {} bytes a session resident, {} by the engine's estimate; {sessions} sessions",
-        (resident() - before) / sessions - own as u64,
+        "{label}: {} bytes a session resident, {} by the engine's estimate; {sessions} sessions",
+        (resident_bytes() - before) / sessions - overhead as u64,
         node.store.gauges().bytes() as u64 / sessions
     );
 }
 
-fn at_once(sessions: u64) {
-    let mut node = Alone::start();
-    println!("empty: {} KiB resident", resident() >> 10);
-    let (before, people) = (resident(), (sessions / 10).max(1));
+fn measure_bulk(sessions: u64) {
+    let mut node = SingleNode::start();
+    println!("empty: {} KiB resident", resident_bytes() >> 10);
+    let (before, users) = (resident_bytes(), (sessions / 10).max(1));
     let mut keys = Vec::with_capacity(sessions as usize);
     for number in 0..sessions {
-        keys.push(create(&mut node, number % people, 28_800_000));
+        keys.push(create(&mut node, number % users, 28_800_000));
     }
-    let own = size_of::<TicketKey>();
-    say(&node, "no application", before, own);
+    let overhead = size_of::<TicketKey>();
+    print_usage(&node, "no application", before, overhead);
     for key in &keys {
-        for which in 0..VISITED {
-            visit(&mut node, *key, which..which + 1);
+        for service in 0..SERVICES_PER_SESSION {
+            visit(&mut node, *key, service..service + 1);
         }
     }
-    say(&node, "five applications", before, own);
+    print_usage(&node, "five applications", before, overhead);
 }
 
-fn in_a_flow(sessions: u64) {
-    let mut node = Alone::start();
-    let (before, people) = (resident(), (sessions / 10).max(1));
+fn measure_churn(sessions: u64) {
+    let mut node = SingleNode::start();
+    let (before, users) = (resident_bytes(), (sessions / 10).max(1));
     let mut random = 1_u64;
-    let mut some = |below: u64| {
+    let mut random_below = |below: u64| {
         random = random.wrapping_mul(6_364_136_223_846_793_005);
         random = random.wrapping_add(1);
         (random >> 33) % below
     };
-    let mean_ms = sessions * (1 + VISITED) * STEP / 1_000;
+    let mean_ms = sessions * (1 + SERVICES_PER_SESSION) * MICROS_PER_COMMAND / 1_000;
     // A session visits applications here only while it is one of the latest; some of these have
     // ended.
     let mut latest: Vec<(TicketKey, u64)> = Vec::with_capacity(sessions as usize);
-    let (mut visits, mut begun) = (0, 0);
+    let (mut visits, mut created) = (0, 0);
     for number in 0..3 * sessions {
-        let life = 1 + some(2 * mean_ms);
-        let new = (create(&mut node, number % people, life), 0);
+        let lifetime = 1 + random_below(2 * mean_ms);
+        let entry = (create(&mut node, number % users, lifetime), 0);
         match latest.get_mut((number % sessions) as usize) {
-            Some(place) => *place = new,
-            None => latest.push(new),
+            Some(slot) => *slot = entry,
+            None => latest.push(entry),
         }
-        begun += 1;
-        for _ in 0..VISITED {
-            let at = some(latest.len() as u64) as usize;
-            let (key, visited) = latest[at];
-            if visited < VISITED {
+        created += 1;
+        for _ in 0..SERVICES_PER_SESSION {
+            let index = random_below(latest.len() as u64) as usize;
+            let (key, visited) = latest[index];
+            if visited < SERVICES_PER_SESSION {
                 visit(&mut node, key, visited..visited + 1);
-                latest[at].1 += 1;
+                latest[index].1 += 1;
                 visits += 1;
             }
         }
     }
-    println!("in a flow, {} visits in ten sessions", visits * 10 / begun);
-    let own = latest.len() * size_of::<(TicketKey, u64)>() / node.store.len();
-    say(&node, "in a flow", before, own);
+    println!(
+        "in a flow, {} visits in ten sessions",
+        visits * 10 / created
+    );
+    let overhead = latest.len() * size_of::<(TicketKey, u64)>() / node.store.len();
+    print_usage(&node, "in a flow", before, overhead);
 }
 
 fn main() {
     let number = |text: String| text.parse::<u64>().ok();
     let sessions = std::env::args().find_map(number).unwrap_or(1_000_000);
     if std::env::args().any(|argument| argument == "flow") {
-        return in_a_flow(sessions);
+        return measure_churn(sessions);
     }
-    at_once(sessions);
-    let mut other = std::process::Command::new(std::env::current_exe().unwrap());
-    let done = other
+    measure_bulk(sessions);
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    let status = child
         .args(["flow", &sessions.to_string()])
         .status()
         .unwrap();
-    assert!(done.success());
+    assert!(status.success());
 }

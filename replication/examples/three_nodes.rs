@@ -14,10 +14,12 @@ use castor_proto::message::Phase;
 use castor_proto::seal::keyring::{ClusterKey, KeyId, KeyRing};
 use castor_proto::ticket::{Payload, Principal, St, Tgt};
 use castor_proto::version::VersionRange;
-use castor_replication::driver::pki::Authority;
+use castor_replication::driver::pki::CertificateAuthority;
 use castor_replication::driver::tls::{IdentityPem, NodeIdentity};
-use castor_replication::driver::{Cluster, Handle, LookUp, Settings, entropy, wall_ms};
-use castor_replication::engine::{ClaimOutcome, NewReusable, NewSingleUse};
+use castor_replication::driver::{
+    Cluster, ReplicationHandle, ReplicationSettings, TicketLookup, fill_random, wall_ms,
+};
+use castor_replication::engine::{ClaimOutcome, NewReusableTicket, NewSingleUseTicket};
 
 const CLUSTER: &str = "example";
 
@@ -30,10 +32,13 @@ async fn main() -> Result<()> {
     println!("A: ada logged in; {} peers have the session", session.acked);
     let session = session.body;
 
-    ensure!(matches!(b.look_up(&session.id).await, LookUp::Live(_)));
-    let ticket = NewSingleUse {
+    ensure!(matches!(
+        b.look_up(&session.id).await,
+        TicketLookup::Live(_)
+    ));
+    let ticket = NewSingleUseTicket {
         ancestors: vec![session.key()],
-        life_ms: 10_000,
+        lifetime_ms: 10_000,
         payload: Payload::St(St {
             service: "https://app.example.org/".into(),
             registered_service: 1,
@@ -59,16 +64,19 @@ async fn main() -> Result<()> {
         "C: ada logged out; services for single logout: {}",
         logout.services.len()
     );
-    ensure!(matches!(b.look_up(&session.id).await, LookUp::Destroyed));
+    ensure!(matches!(
+        b.look_up(&session.id).await,
+        TicketLookup::Destroyed
+    ));
     println!("B: the session has ended");
     Ok(())
 }
 
 /// Starts three nodes with one CA and one key ring. Each has the earlier ones as seeds.
 async fn start_cluster() -> Result<Vec<Cluster>> {
-    let ca = Authority::create(CLUSTER, wall_ms(), 1)?;
+    let ca = CertificateAuthority::create(CLUSTER, wall_ms(), 1)?;
     let mut secret = [0; 32];
-    entropy(&mut secret)?;
+    fill_random(&mut secret)?;
     let key = ClusterKey::new(KeyId(1), secret.into(), wall_ms());
     let keyring = Arc::new(KeyRing::new(None, key, None)?);
     let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -79,9 +87,9 @@ async fn start_cluster() -> Result<Vec<Cluster>> {
         let pem = IdentityPem {
             certificate: issued.certificate.as_bytes(),
             key: issued.key.as_bytes(),
-            authority: ca.certificate_pem().as_bytes(),
+            ca: ca.certificate_pem().as_bytes(),
         };
-        let settings = Settings {
+        let settings = ReplicationSettings {
             identity: NodeIdentity::from_pem(&pem, CLUSTER, &node, wall_ms())?.into(),
             node,
             listen: any_port,
@@ -103,7 +111,7 @@ async fn start_cluster() -> Result<Vec<Cluster>> {
     Ok(nodes)
 }
 
-async fn wait_for_peers(node: &Handle) -> Result<()> {
+async fn wait_for_peers(node: &ReplicationHandle) -> Result<()> {
     loop {
         let status = node.status().await?;
         let ready = status
@@ -117,10 +125,10 @@ async fn wait_for_peers(node: &Handle) -> Result<()> {
     }
 }
 
-fn new_session(user: &str) -> NewReusable {
-    NewReusable {
+fn new_session(user: &str) -> NewReusableTicket {
+    NewReusableTicket {
         id: None,
-        life_ms: 8 * 3_600_000,
+        lifetime_ms: 8 * 3_600_000,
         idle_ms: 2 * 3_600_000,
         ancestors: Vec::new(),
         payload: Payload::Tgt(Tgt {
@@ -139,6 +147,6 @@ fn new_session(user: &str) -> NewReusable {
 }
 
 #[test]
-fn the_example_runs() -> Result<()> {
+fn example_runs() -> Result<()> {
     main()
 }

@@ -3,22 +3,22 @@
 //! It replicates CAS tickets and is no general store. This crate, `castor-engine` and `castor-proto` are internal to
 //! Castor: they are not published and have no stable API.
 //!
-//! [`engine`] has the algorithms, without I/O: time, random numbers and messages are arguments. [`driver`] gives it QUIC,
-//! gossip and a clock. Requests use a [`driver::Handle`].
+//! [`build_engine`] has the algorithms, without I/O: time, random numbers and messages are arguments. [`driver`] gives it QUIC,
+//! gossip and a clock. Requests use a [`driver::ReplicationHandle`].
 //!
 //! # The life of one ticket
 //!
-//! 1. **Login at node A.** [`Handle::create`](driver::Handle::create) joins the session into A's store and appends it to
+//! 1. **Login at node A.** [`ReplicationHandle::create`](driver::ReplicationHandle::create) joins the session into A's store and appends it to
 //!    A's stream. It returns when B and C have acknowledged the delta, or after one second.
-//! 2. **Redirect at node B.** [`Handle::look_up`](driver::Handle::look_up) reads the session from B's own memory.
-//!    [`Handle::issue`](driver::Handle::issue) chooses a view of three nodes, and returns when two have the service ticket.
-//! 3. **Validation at node C.** [`Handle::claim`](driver::Handle::claim) runs Paxos in that view, usually in one round
+//! 2. **Redirect at node B.** [`ReplicationHandle::look_up`](driver::ReplicationHandle::look_up) reads the session from B's own memory.
+//!    [`ReplicationHandle::issue`](driver::ReplicationHandle::issue) chooses a view of three nodes, and returns when two have the service ticket.
+//! 3. **Validation at node C.** [`ReplicationHandle::claim`](driver::ReplicationHandle::claim) runs Paxos in that view, usually in one round
 //!    trip. One claim wins, and every other one is refused, at any node.
-//! 4. **Logout at any node.** [`Handle::destroy`](driver::Handle::destroy) streams a tombstone. It ends every ticket of the
+//! 4. **Logout at any node.** [`ReplicationHandle::destroy`](driver::ReplicationHandle::destroy) streams a tombstone. It ends every ticket of the
 //!    session, and returns the services for single logout.
 //! 5. **Expiry.** Each node deletes tickets and tombstones by ticket time, without a message.
 //!
-//! Anti-entropy repairs what a stream has missed, and a restarted node bootstraps from its peers. The page of [`engine`]
+//! Anti-entropy repairs what a stream has missed, and a restarted node bootstraps from its peers. The page of [`build_engine`]
 //! lists the module of each algorithm, with consensus and membership.
 //!
 //! `cargo run -p castor-replication --example three_nodes` does steps 1 to 4 with three nodes on loopback.

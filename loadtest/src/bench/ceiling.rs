@@ -13,30 +13,30 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Args, value_parser};
 
-use super::constant::Answers;
-use super::load::target::{Target, Way};
-use super::load::{Effort, Measured, Operation, Plan};
-use super::saturate::{Step, report_overload, round, step, table};
-use super::stand_in::StandIns;
-use super::usage::{self, Group};
-use super::{Bed, Goal, share, want};
+use super::baseline::BaselineServers;
+use super::constant::CannedResponses;
+use super::load::target::{LoadTarget, RequestRoute};
+use super::load::{LoadOperation, LoadOptions, LoadPlan, LoadResult};
+use super::saturate::{LoadStep, report_overload, round, run_step, steps_table};
+use super::usage::{self, ProcessGroup};
+use super::{BenchContext, Threshold, check_baseline_share, check_threshold};
 use crate::clock;
-use crate::progress::Progress;
-use crate::run::{Kind, Run};
-use crate::stop::Stop;
+use crate::progress::ProgressReporter;
+use crate::run::{RunKind, RunRecord};
+use crate::stop::StopSignal;
 
-const WARM: Duration = Duration::from_secs(1);
+const WARMUP: Duration = Duration::from_secs(1);
 /// Issue and validation through nginx: share of the ceiling, requests per second, and the 99th
 /// percentile of validations at half that load, in ms.
-const SHARE: f64 = 0.5;
-const REQUESTS: f64 = 10_000.0;
-const P99_MS: f64 = 10.0;
+const MIN_SHARE: f64 = 0.5;
+const MIN_REQUEST_RATE: f64 = 10_000.0;
+const MAX_P99_MS: f64 = 10.0;
 /// Share of a bare server's rate that one node reaches without nginx.
-const SHARE_DIRECT: f64 = 0.7;
+const MIN_DIRECT_SHARE: f64 = 0.7;
 
 /// What to do.
 #[derive(Debug, Args)]
-pub struct Settings {
+pub struct CeilingOptions {
     /// The cluster's nginx configuration, also used in front of an equal number of bare servers.
     /// Without it, the load goes directly to the first node
     #[arg(long, value_name = "FILE")]
@@ -50,207 +50,253 @@ pub struct Settings {
 }
 
 /// Both sides of a comparison.
-struct Sides {
-    cluster: Arc<Target>,
-    cluster_groups: Vec<Group>,
-    constant: Arc<Target>,
-    constant_groups: Vec<Group>,
+struct ComparisonTargets {
+    cluster: Arc<LoadTarget>,
+    cluster_groups: Vec<ProcessGroup>,
+    baseline: Arc<LoadTarget>,
+    baseline_groups: Vec<ProcessGroup>,
 }
 
 /// The results of both sides.
 #[derive(Default)]
-struct Both {
-    cluster: Measured,
-    constant: Measured,
-    steps: Vec<Step>,
+struct ComparisonResults {
+    cluster: LoadResult,
+    baseline: LoadResult,
+    steps: Vec<LoadStep>,
     /// The error that ended the rounds early.
-    broke: Option<anyhow::Error>,
+    error: Option<anyhow::Error>,
 }
 
 /// Compares.
 ///
 /// # Errors
 /// When the cluster is not healthy, or the stand-ins cannot be started.
-pub async fn run(bed: &Bed, settings: &Settings, effort: Effort) -> anyhow::Result<Run> {
-    let began = clock::monotonic();
-    let (lab, stop) = (&bed.lab, &bed.lab.stop);
-    let way = match settings.nginx {
-        Some(_) => Way::Front,
-        None => Way::Nodes,
+pub async fn run(
+    context: &BenchContext,
+    options: &CeilingOptions,
+    load_options: LoadOptions,
+) -> anyhow::Result<RunRecord> {
+    let started = clock::monotonic();
+    let (harness, stop) = (&context.harness, &context.harness.stop);
+    let route = match options.nginx {
+        Some(_) => RequestRoute::Proxy,
+        None => RequestRoute::Nodes,
     };
-    let cluster = Target::cluster(lab, way, effort.connections).await?;
-    let answers = Answers::of(&cluster).await?;
-    let stand_ins = StandIns::start(
-        &std::path::absolute(&settings.folder)?,
-        &answers,
-        &lab.cluster,
-        settings.nginx.as_deref(),
+    let cluster = LoadTarget::for_cluster(harness, route, load_options.connections).await?;
+    let responses = CannedResponses::capture(&cluster).await?;
+    let servers = BaselineServers::start(
+        &std::path::absolute(&options.folder)?,
+        &responses,
+        &harness.cluster,
+        options.nginx.as_deref(),
     )
     .await?;
-    let doors = match &stand_ins.front {
-        Some(front) => vec![front.clone()],
-        None => stand_ins.urls.clone(),
+    let base_urls = match &servers.proxy_url {
+        Some(proxy_url) => vec![proxy_url.clone()],
+        None => servers.urls.clone(),
     };
-    let mut constant_groups = vec![usage::own()];
-    constant_groups.extend(stand_ins.groups());
-    let sides = Sides {
-        constant: Target::constant(&cluster, doors),
+    let mut baseline_groups = vec![usage::generator_group()];
+    baseline_groups.extend(servers.groups());
+    let targets = ComparisonTargets {
+        baseline: LoadTarget::for_baseline(&cluster, base_urls),
         cluster,
-        cluster_groups: bed.groups.clone(),
-        constant_groups,
+        cluster_groups: context.groups.clone(),
+        baseline_groups,
     };
-    let title = match way {
-        Way::Front => "Issue and validation against the ceiling of nginx",
-        Way::Nodes => "One node against a bare handler",
+    let title = match route {
+        RequestRoute::Proxy => "Issue and validation against the ceiling of nginx",
+        RequestRoute::Nodes => "One node against a bare handler",
     };
-    let mut run = Run::new(Kind::Bench, title, bed.environment.clone());
-    let rounds = settings.rounds.max(1);
-    let progress = Arc::new(match way {
-        Way::Front => {
-            let half = WARM + effort.time * 2;
-            Progress::timed("ceiling", (WARM + effort.time) * 2 * rounds + half)
+    let mut run = RunRecord::new(RunKind::Bench, title, context.environment.clone());
+    let rounds = options.rounds.max(1);
+    let progress = Arc::new(match route {
+        RequestRoute::Proxy => {
+            let half_load = WARMUP + load_options.time * 2;
+            ProgressReporter::timed(
+                "ceiling",
+                (WARMUP + load_options.time) * 2 * rounds + half_load,
+            )
         }
-        Way::Nodes => Progress::timed("bare server", (WARM + effort.time) * 4 * rounds),
+        RequestRoute::Nodes => {
+            ProgressReporter::timed("bare server", (WARMUP + load_options.time) * 4 * rounds)
+        }
     });
-    match way {
-        Way::Front => through_nginx(&mut run, &sides, (rounds, effort), &progress, stop).await,
-        Way::Nodes => straight(&mut run, &sides, (rounds, effort), &progress, stop).await,
+    match route {
+        RequestRoute::Proxy => {
+            compare_through_nginx(&mut run, &targets, (rounds, load_options), &progress, stop).await
+        }
+        RequestRoute::Nodes => {
+            compare_direct(&mut run, &targets, (rounds, load_options), &progress, stop).await
+        }
     }
-    stand_ins.stop().await;
+    servers.stop().await;
     progress.finish();
-    run.lasted_s = clock::since(began).as_secs_f64();
+    run.duration_secs = clock::since(started).as_secs_f64();
     Ok(run)
 }
 
-async fn through_nginx(
-    run: &mut Run,
-    sides: &Sides,
-    (count, effort): (u32, Effort),
-    progress: &Arc<Progress>,
-    stop: &Stop,
+async fn compare_through_nginx(
+    run: &mut RunRecord,
+    targets: &ComparisonTargets,
+    (count, load_options): (u32, LoadOptions),
+    progress: &Arc<ProgressReporter>,
+    stop: &StopSignal,
 ) {
-    let mut plan = effort.plan(Operation::Pair, WARM, progress);
-    let mut both = rounds(sides, &plan, count, stop).await;
-    plan.rate = Some((both.cluster.rate() / 2.0).max(1.0));
-    plan.time = effort.time * 2;
-    let mut half = None;
-    if both.broke.is_none() && !stop.is_set() {
-        match step(&sides.cluster, &plan, &sides.cluster_groups, stop).await {
-            Ok(done) => half = Some(done),
-            Err(error) => both.broke = Some(error),
+    let mut plan = load_options.plan(LoadOperation::Pair, WARMUP, progress);
+    let mut results = run_rounds(targets, &plan, count, stop).await;
+    plan.rate = Some((results.cluster.rate() / 2.0).max(1.0));
+    plan.duration = load_options.time * 2;
+    let mut half_load = None;
+    if results.error.is_none() && !stop.is_set() {
+        match run_step(&targets.cluster, &plan, &targets.cluster_groups, stop).await {
+            Ok(result) => half_load = Some(result),
+            Err(error) => results.error = Some(error),
         }
     }
-    ended(run, &both, stop);
-    let requests = both.cluster.rate() * 2.0;
-    run.figure("issue_validate_requests", round(requests, 1), "1/s");
-    let ceiling = both.constant.rate() * 2.0;
-    run.figure("ceiling_requests", round(ceiling, 1), "1/s");
-    share(run, "issue_validate_of_ceiling", requests, ceiling, SHARE);
-    let least = Goal::AtLeast(REQUESTS);
-    want(run, "issue_validate_requests", requests, least);
-    judged(run, &both, half.as_ref().map(|half| &half.measured));
-    run.latency("pair, at most", &both.cluster.whole);
-    if let Some(half) = &half {
-        at_half_load(run, half);
+    record_completion(run, &results, stop);
+    let requests = results.cluster.rate() * 2.0;
+    run.add_figure("issue_validate_requests", round(requests, 1), "1/s");
+    let ceiling = results.baseline.rate() * 2.0;
+    run.add_figure("ceiling_requests", round(ceiling, 1), "1/s");
+    check_baseline_share(
+        run,
+        "issue_validate_of_ceiling",
+        requests,
+        ceiling,
+        MIN_SHARE,
+    );
+    let threshold = Threshold::AtLeast(MIN_REQUEST_RATE);
+    check_threshold(run, "issue_validate_requests", requests, threshold);
+    record_verdict(
+        run,
+        &results,
+        half_load.as_ref().map(|half_load| &half_load.result),
+    );
+    run.add_latency("pair, at most", &results.cluster.total);
+    if let Some(half_load) = &half_load {
+        record_half_load(run, half_load);
     }
-    let mut steps = both.steps;
-    steps.extend(half);
-    run.tables.push(table("Rounds", &steps, Operation::Pair));
+    let mut steps = results.steps;
+    steps.extend(half_load);
+    run.tables
+        .push(steps_table("Rounds", &steps, LoadOperation::Pair));
 }
 
-fn at_half_load(run: &mut Run, half: &Step) {
-    let p99 = half.measured.validate.percentile_ms(99.0);
+fn record_half_load(run: &mut RunRecord, half_load: &LoadStep) {
+    let p99 = half_load.result.validate.percentile_ms(99.0);
     if p99.is_finite() {
-        run.figure("validate_p99_at_half_load", p99, "ms");
+        run.add_figure("validate_p99_at_half_load", p99, "ms");
     }
-    let most = Goal::AtMost(P99_MS);
-    want(run, "validate_p99_at_half_load", p99, most);
-    let asked = half.measured.asked.percentile_ms(99.0);
-    run.figure("validate_p99_from_its_ticket_at_half_load", asked, "ms");
-    report_overload(run, half);
-    run.latency("issue, half load", &half.measured.issue);
-    run.latency("validate, half load", &half.measured.validate);
-    run.latency("validate from its ticket, half load", &half.measured.asked);
+    let threshold = Threshold::AtMost(MAX_P99_MS);
+    check_threshold(run, "validate_p99_at_half_load", p99, threshold);
+    let uncorrected = half_load.result.validate_uncorrected.percentile_ms(99.0);
+    run.add_figure(
+        "validate_p99_from_its_ticket_at_half_load",
+        uncorrected,
+        "ms",
+    );
+    report_overload(run, half_load);
+    run.add_latency("issue, half load", &half_load.result.issue);
+    run.add_latency("validate, half load", &half_load.result.validate);
+    run.add_latency(
+        "validate from its ticket, half load",
+        &half_load.result.validate_uncorrected,
+    );
 }
 
-async fn straight(
-    run: &mut Run,
-    sides: &Sides,
-    (count, effort): (u32, Effort),
-    progress: &Arc<Progress>,
-    stop: &Stop,
+async fn compare_direct(
+    run: &mut RunRecord,
+    targets: &ComparisonTargets,
+    (count, load_options): (u32, LoadOptions),
+    progress: &Arc<ProgressReporter>,
+    stop: &StopSignal,
 ) {
-    for operation in [Operation::Issue, Operation::Validate] {
-        let plan = effort.plan(operation, WARM, progress);
-        let both = rounds(sides, &plan, count, stop).await;
-        ended(run, &both, stop);
+    for operation in [LoadOperation::Issue, LoadOperation::Validate] {
+        let plan = load_options.plan(operation, WARMUP, progress);
+        let results = run_rounds(targets, &plan, count, stop).await;
+        record_completion(run, &results, stop);
         let name = operation.name();
-        let rate = both.cluster.rate();
-        run.figure(&format!("{name}_requests"), round(rate, 1), "1/s");
-        let bare = both.constant.rate();
-        run.figure(&format!("{name}_bare_axum_requests"), round(bare, 1), "1/s");
-        let of = format!("{name}_of_bare_axum");
-        share(run, &of, rate, bare, SHARE_DIRECT);
-        judged(run, &both, None);
-        run.latency(name, &both.cluster.whole);
-        run.latency(&format!("{name}, bare axum"), &both.constant.whole);
-        run.tables.push(table(name, &both.steps, operation));
-        if both.broke.is_some() {
+        let rate = results.cluster.rate();
+        run.add_figure(&format!("{name}_requests"), round(rate, 1), "1/s");
+        let baseline = results.baseline.rate();
+        run.add_figure(
+            &format!("{name}_bare_axum_requests"),
+            round(baseline, 1),
+            "1/s",
+        );
+        let figure = format!("{name}_of_bare_axum");
+        check_baseline_share(run, &figure, rate, baseline, MIN_DIRECT_SHARE);
+        record_verdict(run, &results, None);
+        run.add_latency(name, &results.cluster.total);
+        run.add_latency(&format!("{name}, bare axum"), &results.baseline.total);
+        run.tables
+            .push(steps_table(name, &results.steps, operation));
+        if results.error.is_some() {
             return;
         }
     }
 }
 
-fn ended(run: &mut Run, both: &Both, stop: &Stop) {
-    run.ended = stop.ended();
-    if let Some(error) = &both.broke {
-        run.broke_off(error);
+fn record_completion(run: &mut RunRecord, results: &ComparisonResults, stop: &StopSignal) {
+    run.ended = stop.completion();
+    if let Some(error) = &results.error {
+        run.record_abort(error);
     }
 }
 
-async fn rounds(sides: &Sides, plan: &Plan, count: u32, stop: &Stop) -> Both {
-    let mut both = Both::default();
+async fn run_rounds(
+    targets: &ComparisonTargets,
+    plan: &LoadPlan,
+    count: u32,
+    stop: &StopSignal,
+) -> ComparisonResults {
+    let mut results = ComparisonResults::default();
     for _ in 0..count.max(1) {
         if stop.is_set() {
             break;
         }
-        if let Err(error) = one_round(&mut both, sides, plan, stop).await {
-            both.broke = Some(error);
+        if let Err(error) = run_round(&mut results, targets, plan, stop).await {
+            results.error = Some(error);
             break;
         }
     }
-    both
+    results
 }
 
-async fn one_round(both: &mut Both, sides: &Sides, plan: &Plan, stop: &Stop) -> anyhow::Result<()> {
-    let cluster = step(&sides.cluster, plan, &sides.cluster_groups, stop).await?;
-    let rate = cluster.measured.rate();
-    both.cluster.append(&cluster.measured);
-    both.steps.push(cluster);
+async fn run_round(
+    results: &mut ComparisonResults,
+    targets: &ComparisonTargets,
+    plan: &LoadPlan,
+    stop: &StopSignal,
+) -> anyhow::Result<()> {
+    let cluster = run_step(&targets.cluster, plan, &targets.cluster_groups, stop).await?;
+    let rate = cluster.result.rate();
+    results.cluster.append(&cluster.result);
+    results.steps.push(cluster);
     if stop.is_set() {
         return Ok(());
     }
-    let constant = step(&sides.constant, plan, &sides.constant_groups, stop).await?;
+    let baseline = run_step(&targets.baseline, plan, &targets.baseline_groups, stop).await?;
     if let Some(progress) = &plan.progress {
-        progress.say(&format!(
+        progress.println(&format!(
             "{}: {rate:.0}/s, constant answers {:.0}/s",
             plan.operation.name(),
-            constant.measured.rate()
+            baseline.result.rate()
         ));
     }
-    both.constant.append(&constant.measured);
-    both.steps.push(constant);
+    results.baseline.append(&baseline.result);
+    results.steps.push(baseline);
     Ok(())
 }
 
-fn judged(run: &mut Run, both: &Both, also: Option<&Measured>) {
-    let mut tally = both.cluster.tally.clone();
-    tally.merge(both.constant.tally.clone());
-    if let Some(also) = also {
-        tally.merge(also.tally.clone());
+fn record_verdict(run: &mut RunRecord, results: &ComparisonResults, extra: Option<&LoadResult>) {
+    let mut tally = results.cluster.tally.clone();
+    tally.merge(results.baseline.tally.clone());
+    if let Some(extra) = extra {
+        tally.merge(extra.tally.clone());
     }
-    let verdict: crate::run::Verdict = (&tally).into();
-    run.verdict.judged += verdict.judged;
+    let verdict: crate::run::RunVerdict = (&tally).into();
+    run.verdict.verified += verdict.verified;
     run.verdict.wrong += verdict.wrong;
     run.verdict.kinds.extend(verdict.kinds);
     run.verdict.examples.extend(verdict.examples);
@@ -260,7 +306,7 @@ fn judged(run: &mut Run, both: &Both, also: Option<&Measured>) {
 ///
 /// # Errors
 /// When nginx does not run there.
-pub fn nginx_pid(configuration: &std::path::Path) -> anyhow::Result<u32> {
+pub fn read_nginx_pid(configuration: &std::path::Path) -> anyhow::Result<u32> {
     let file = configuration.with_file_name("nginx.pid");
     let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
     text.trim().parse().context("nginx.pid")

@@ -17,26 +17,26 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use serde::{Deserialize, Serialize};
 
-use super::load::target::{Target, path_of};
+use super::load::target::{LoadTarget, context_path};
 use crate::cas;
 use crate::http::encode;
-use crate::http::lean::Reply;
-use crate::stop::Stop;
+use crate::http::raw::RawResponse;
+use crate::stop::StopSignal;
 
 /// The answers to return.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Answers {
+pub struct CannedResponses {
     /// Path of the server, such as `/cas`.
     pub path: String,
     /// The answer to a ticket request.
-    pub issue: Answer,
+    pub issue: CannedResponse,
     /// The answer to a validation.
-    pub validate: Answer,
+    pub validate: CannedResponse,
 }
 
 /// One answer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Answer {
+pub struct CannedResponse {
     /// Status.
     pub status: u16,
     /// Headers in their order.
@@ -46,39 +46,40 @@ pub struct Answer {
 }
 
 /// Headers that hyper writes itself.
-const OF_HYPER: [&str; 4] = ["date", "content-length", "connection", "transfer-encoding"];
+const HYPER_HEADERS: [&str; 4] = ["date", "content-length", "connection", "transfer-encoding"];
 
-impl Answers {
+impl CannedResponses {
     /// Takes a ticket at the first node of `target` and validates it, and keeps both answers.
     ///
     /// # Errors
     /// When one of them cannot be obtained.
-    pub async fn of(target: &Target) -> anyhow::Result<Self> {
-        let base = &target.lab.cluster.node(0).url;
+    pub async fn capture(target: &LoadTarget) -> anyhow::Result<Self> {
+        let base = &target.harness.cluster.node(0).url;
         let service = target.services.first().context("no service")?;
-        let mut lean = target.client.lean(base)?;
-        let path = path_of(base).to_owned();
-        let host = lean.authority();
+        let mut connection = target.client.raw_connection(base)?;
+        let path = context_path(base).to_owned();
+        let host = connection.authority();
         let encoded = encode(service);
         let cookie = target.cookies.first().context("no user is logged in")?;
-        let mut validated = None;
+        let mut responses = None;
         // Only the first validation of a session says that it is new.
         for _ in 0..2 {
             let request = format!(
                 "GET {path}/login?service={encoded} HTTP/1.1\r\nHost: {host}\r\nCookie: {cookie}\r\n\r\n"
             );
-            let issue = Answer::of(&lean.exchange(request.as_bytes()).await?);
+            let issue = CannedResponse::from_raw(&connection.exchange(request.as_bytes()).await?);
             let ticket = issue
                 .header("location")
-                .and_then(|location| cas::ticket_in(location, service))
+                .and_then(|location| cas::extract_ticket(location, service))
                 .context("no ticket to use as a sample")?;
             let request = format!(
                 "GET {path}/serviceValidate?service={encoded}&ticket={ticket} HTTP/1.1\r\nHost: {host}\r\n\r\n"
             );
-            let validate = Answer::of(&lean.exchange(request.as_bytes()).await?);
-            validated = Some((issue, validate));
+            let validate =
+                CannedResponse::from_raw(&connection.exchange(request.as_bytes()).await?);
+            responses = Some((issue, validate));
         }
-        let (issue, validate) = validated.context("no answers")?;
+        let (issue, validate) = responses.context("no answers")?;
         Ok(Self {
             path,
             issue,
@@ -87,31 +88,31 @@ impl Answers {
     }
 }
 
-impl From<&crate::http::Answer> for Answer {
-    fn from(answer: &crate::http::Answer) -> Self {
-        let headers = answer.headers.iter();
+impl From<&crate::http::HttpResponse> for CannedResponse {
+    fn from(response: &crate::http::HttpResponse) -> Self {
+        let headers = response.headers.iter();
         let headers = headers.map(|(name, value)| (name.as_str(), value.to_str()));
         let headers =
             headers.filter_map(|(name, value)| Some((name.to_owned(), value.ok()?.to_owned())));
         Self {
-            status: answer.status.as_u16(),
+            status: response.status.as_u16(),
             headers: headers
-                .filter(|(name, _)| !OF_HYPER.contains(&name.as_str()))
+                .filter(|(name, _)| !HYPER_HEADERS.contains(&name.as_str()))
                 .collect(),
-            body: answer.text().into_owned(),
+            body: response.text().into_owned(),
         }
     }
 }
 
-impl Answer {
-    fn of(reply: &Reply<'_>) -> Self {
+impl CannedResponse {
+    fn from_raw(reply: &RawResponse<'_>) -> Self {
         let head = String::from_utf8_lossy(reply.head);
         let headers = head
             .lines()
             .skip(1)
             .filter_map(|line| line.split_once(':'))
             .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
-            .filter(|(name, _)| !OF_HYPER.contains(&name.as_str()))
+            .filter(|(name, _)| !HYPER_HEADERS.contains(&name.as_str()))
             .collect();
         Self {
             status: reply.status,
@@ -125,7 +126,7 @@ impl Answer {
         headers.find_map(|(key, value)| (key == name).then_some(value.as_str()))
     }
 
-    fn ready(&self) -> anyhow::Result<Response<Bytes>> {
+    fn to_response(&self) -> anyhow::Result<Response<Bytes>> {
         let mut response = Response::new(Bytes::from(self.body.clone()));
         *response.status_mut() = StatusCode::from_u16(self.status)?;
         for (name, value) in &self.headers {
@@ -140,18 +141,21 @@ impl Answer {
 ///
 /// # Errors
 /// When the file cannot be used or the address is taken.
-pub async fn serve(file: &Path, listen: SocketAddr, stop: &Stop) -> anyhow::Result<()> {
+pub async fn serve(file: &Path, listen: SocketAddr, stop: &StopSignal) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
-    let answers: Answers =
+    let responses: CannedResponses =
         serde_json::from_str(&text).with_context(|| file.display().to_string())?;
-    let (issue, validate) = (answers.issue.ready()?, answers.validate.ready()?);
+    let (issue, validate) = (
+        responses.issue.to_response()?,
+        responses.validate.to_response()?,
+    );
     let router = Router::new()
         .route(
-            &format!("{}/login", answers.path),
+            &format!("{}/login", responses.path),
             get(async move || issue.clone().map(Body::from)),
         )
         .route(
-            &format!("{}/serviceValidate", answers.path),
+            &format!("{}/serviceValidate", responses.path),
             get(async move || validate.clone().map(Body::from)),
         );
     let listener = tokio::net::TcpListener::bind(listen)

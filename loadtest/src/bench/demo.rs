@@ -13,31 +13,31 @@ use anyhow::{Context, bail};
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
-use super::stand_in::signal;
+use super::baseline::send_signal;
 use crate::clock;
-use crate::cluster::Cluster;
-use crate::lab::Lab;
-use crate::stop::Stop;
+use crate::cluster::ClusterInfo;
+use crate::harness::Harness;
+use crate::stop::StopSignal;
 
 /// Longest time until it is ready.
-const READY: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Longest time until it has stopped.
-const END: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bytes of its output that an error shows.
-const SHOWN: usize = 2_000;
+const MAX_LOG_TAIL_CHARS: usize = 2_000;
 /// Longest time of a request.
-const TIMEOUT: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The applications that people visit, and their number.
-const SERVICE: &str = "http://127.0.0.1/castor-loadtest/app{n}";
-const SERVICES: usize = 5;
+const SERVICE_PATTERN: &str = "http://127.0.0.1/castor-loadtest/app{n}";
+const SERVICE_COUNT: usize = 5;
 
 /// A running cluster.
-pub struct Demo {
+pub struct DemoCluster {
     child: Child,
     folder: PathBuf,
 }
 
-impl Demo {
+impl DemoCluster {
     /// Starts `nodes` nodes behind nginx with these additional arguments, and waits until they are ready.
     ///
     /// # Errors
@@ -46,7 +46,7 @@ impl Demo {
         program: &Path,
         folder: PathBuf,
         nodes: usize,
-        additional: &[&OsStr],
+        extra_args: &[&OsStr],
     ) -> anyhow::Result<Self> {
         std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
         let log = folder.join("output.log");
@@ -55,7 +55,7 @@ impl Demo {
         command.arg("demo").arg("--dir").arg(folder.join("demo"));
         command.args(["--nodes", &nodes.to_string()]);
         command.args(["--set", "authn.throttle.enabled=false"]);
-        command.args(additional);
+        command.args(extra_args);
         command.stdin(Stdio::null()).stdout(file.try_clone()?);
         command.stderr(file).process_group(0);
         let child = command.spawn().inspect_err(|_| {
@@ -63,22 +63,22 @@ impl Demo {
         });
         let child = child.with_context(|| format!("cannot start {}", program.display()))?;
         let mut demo = Self { child, folder };
-        let deadline = clock::monotonic() + READY;
-        while !demo.cluster().exists() {
-            let ended = demo.child.try_wait()?;
-            if ended.is_some() || clock::monotonic() > deadline {
-                let said = std::fs::read_to_string(&log).unwrap_or_default();
-                let tail: Vec<char> = said.chars().rev().take(SHOWN).collect();
+        let deadline = clock::monotonic() + START_TIMEOUT;
+        while !demo.cluster_file().exists() {
+            let exit_status = demo.child.try_wait()?;
+            if exit_status.is_some() || clock::monotonic() > deadline {
+                let output = std::fs::read_to_string(&log).unwrap_or_default();
+                let tail: Vec<char> = output.chars().rev().take(MAX_LOG_TAIL_CHARS).collect();
                 let tail: String = tail.into_iter().rev().collect();
                 bail!("{nodes} nodes did not start; last output:\n{tail}");
             }
-            clock::pause(Duration::from_millis(50)).await;
+            clock::sleep(Duration::from_millis(50)).await;
         }
         Ok(demo)
     }
 
     /// The file in which it describes itself.
-    fn cluster(&self) -> PathBuf {
+    fn cluster_file(&self) -> PathBuf {
         self.folder.join("demo/cluster.json")
     }
 
@@ -86,32 +86,32 @@ impl Demo {
     ///
     /// # Errors
     /// When its file cannot be used.
-    pub fn lab(&self, stop: &Stop) -> anyhow::Result<Lab> {
-        lab_of(Cluster::read(&self.cluster())?, stop)
+    pub fn harness(&self, stop: &StopSignal) -> anyhow::Result<Harness> {
+        build_harness(ClusterInfo::read(&self.cluster_file())?, stop)
     }
 
     /// Configuration of its nginx.
-    pub fn nginx(&self) -> PathBuf {
+    pub fn nginx_config(&self) -> PathBuf {
         self.folder.join("demo/nginx/nginx.conf")
     }
 
     /// Stops it and removes its folder.
     pub async fn stop(mut self) {
-        signal(&self.child, Signal::TERM);
-        let _ = tokio::time::timeout(END, self.child.wait()).await;
+        send_signal(&self.child, Signal::TERM);
+        let _ = tokio::time::timeout(STOP_TIMEOUT, self.child.wait()).await;
     }
 }
 
 /// What a bench needs to visit a cluster that it has started; `stop` ends the run.
-pub(super) fn lab_of(cluster: Cluster, stop: &Stop) -> anyhow::Result<Lab> {
-    let mut lab = Lab::of(cluster, TIMEOUT, SERVICE, SERVICES)?;
-    lab.stop = stop.clone();
-    Ok(lab)
+pub(super) fn build_harness(cluster: ClusterInfo, stop: &StopSignal) -> anyhow::Result<Harness> {
+    let mut harness = Harness::new(cluster, REQUEST_TIMEOUT, SERVICE_PATTERN, SERVICE_COUNT)?;
+    harness.stop = stop.clone();
+    Ok(harness)
 }
 
-impl Drop for Demo {
+impl Drop for DemoCluster {
     fn drop(&mut self) {
-        signal(&self.child, Signal::TERM);
+        send_signal(&self.child, Signal::TERM);
         let _ = std::fs::remove_dir_all(&self.folder);
     }
 }

@@ -12,28 +12,28 @@ use anyhow::{Context, bail};
 use clap::{Args, value_parser};
 use tokio::process::Command;
 
-use super::demo::Demo;
-use super::folder::Own;
+use super::demo::DemoCluster;
 use super::saturate::round;
-use super::{Goal, compare, ended, want};
+use super::scratch_dir::ScratchDir;
+use super::{Threshold, check_threshold, record_end, record_ratio};
 use crate::clock;
-use crate::environment::Environment;
-use crate::faults::visits::Visits;
-use crate::judge::Tally;
-use crate::lab::Lab;
-use crate::person::Person;
-use crate::progress::Progress;
-use crate::run::{Kind, Run};
-use crate::stop::Stop;
-use crate::totp::{self, PASSWORD, apps_file, users_file};
+use crate::environment::RunEnvironment;
+use crate::faults::visits::VisitStats;
+use crate::harness::Harness;
+use crate::progress::ProgressReporter;
+use crate::run::{RunKind, RunRecord};
+use crate::stop::StopSignal;
+use crate::totp::{self, PASSWORD, authenticators_file, users_file};
+use crate::verify::ResponseTally;
+use crate::virtual_user::VirtualUser;
 
 const NODES: usize = 3;
 /// How many times as long a sign-in with a code may take.
-const LONGER: f64 = 1.667;
+const MAX_SLOWDOWN: f64 = 1.667;
 
 /// What to do.
 #[derive(Debug, Args)]
-pub struct Settings {
+pub struct MfaBenchOptions {
     /// Binary for castor demo
     #[arg(long, value_name = "FILE", default_value = "target/release/castor")]
     pub castor: PathBuf,
@@ -47,9 +47,9 @@ pub struct Settings {
 
 /// Sign-ins of each kind.
 #[derive(Default)]
-struct Kinds {
-    password: Visits,
-    code: Visits,
+struct LoginResults {
+    password: VisitStats,
+    code: VisitStats,
 }
 
 /// Runs it.
@@ -57,90 +57,101 @@ struct Kinds {
 /// # Errors
 /// When the cluster does not start, is not healthy or does not take the apps.
 pub async fn run(
-    settings: &Settings,
-    stop: &Stop,
-    environment: Environment,
-) -> anyhow::Result<Run> {
-    let castor = std::path::absolute(&settings.castor)?;
-    let folder = Own::make(&std::path::absolute(&settings.folder)?, "factors")?;
+    options: &MfaBenchOptions,
+    stop: &StopSignal,
+    environment: RunEnvironment,
+) -> anyhow::Result<RunRecord> {
+    let castor = std::path::absolute(&options.castor)?;
+    let folder = ScratchDir::create(&std::path::absolute(&options.folder)?, "factors")?;
     let write = |name: &str, text: String| {
         let file = folder.path().join(name);
-        let written = std::fs::write(&file, text);
-        written.with_context(|| file.display().to_string())?;
+        let result = std::fs::write(&file, text);
+        result.with_context(|| file.display().to_string())?;
         anyhow::Ok(file)
     };
-    let users = write("users.toml", users_file(settings.count))?;
-    let apps = write("apps.json", apps_file(settings.count))?;
-    let additional = [
+    let users = write("users.toml", users_file(options.count))?;
+    let authenticators = write("apps.json", authenticators_file(options.count))?;
+    let extra_args = [
         "--users".as_ref(),
         users.as_os_str(),
         "--set".as_ref(),
-        totp::DEMAND.as_ref(),
+        totp::REQUIRE_MFA_SETTING.as_ref(),
     ];
-    let demo = Demo::start(&castor, folder.path().join("cluster"), NODES, &additional).await?;
-    let began = clock::monotonic();
-    let measured = async {
-        let lab = demo.lab(stop)?;
-        lab.preflight().await?;
-        import(&castor, &apps, &lab).await?;
-        anyhow::Ok(measure(&lab, settings.count).await)
+    let demo =
+        DemoCluster::start(&castor, folder.path().join("cluster"), NODES, &extra_args).await?;
+    let started = clock::monotonic();
+    let result = async {
+        let harness = demo.harness(stop)?;
+        harness.preflight().await?;
+        import_authenticators(&castor, &authenticators, &harness).await?;
+        anyhow::Ok(measure(&harness, options.count).await)
     };
-    let measured = measured.await;
-    let mut run = Run::new(Kind::Bench, "Logins with a second factor", environment);
-    ended(&mut run, began, stop);
+    let result = result.await;
+    let mut run = RunRecord::new(RunKind::Bench, "Logins with a second factor", environment);
+    record_end(&mut run, started, stop);
     demo.stop().await;
-    describe(&mut run, &measured?);
+    record_results(&mut run, &result?);
     Ok(run)
 }
 
-async fn import(castor: &Path, apps: &Path, lab: &Lab) -> anyhow::Result<()> {
-    let config = lab.cluster.node(0).config.as_ref();
+async fn import_authenticators(
+    castor: &Path,
+    authenticators: &Path,
+    harness: &Harness,
+) -> anyhow::Result<()> {
+    let config = harness.cluster.node(0).config.as_ref();
     let config = config.context("the cluster names no configuration file")?;
     let mut command = Command::new(castor);
-    command.args(["factors", "import"]).arg(apps);
+    command.args(["factors", "import"]).arg(authenticators);
     command.arg("--config").arg(config).kill_on_drop(true);
-    let done = command.output().await.context("castor factors import")?;
-    if !done.status.success() {
-        let said = String::from_utf8_lossy(&done.stderr);
-        bail!("castor factors import: {}", said.trim());
+    let output = command.output().await.context("castor factors import")?;
+    if !output.status.success() {
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("castor factors import: {}", stderr.trim());
     }
     Ok(())
 }
 
-async fn measure(lab: &Lab, count: u64) -> Kinds {
-    let mut kinds = Kinds::default();
-    let progress = Progress::new("logging in", count);
+async fn measure(harness: &Harness, count: u64) -> LoginResults {
+    let mut results = LoginResults::default();
+    let progress = ProgressReporter::new("logging in", count);
     for number in 0..count {
-        if lab.stop.is_set() {
+        if harness.stop.is_set() {
             break;
         }
-        let service = lab.service(number);
-        let of = |kind| lab.with_user(format!("{kind}{number}"), PASSWORD);
-        kinds.password.visit(&of("password"), &service).await;
-        let lab = of("code");
-        let began = clock::monotonic();
-        let answer = Person::new(&lab)
-            .sign_in_with_code(&lab.cluster.front, &service, totp::current_code)
+        let service = harness.service(number);
+        let harness_for = |kind| harness.with_user(format!("{kind}{number}"), PASSWORD);
+        results
+            .password
+            .visit(&harness_for("password"), &service)
             .await;
-        kinds.code.arrive(&lab, &service, began, answer).await;
+        let harness = harness_for("code");
+        let started = clock::monotonic();
+        let response = VirtualUser::new(&harness)
+            .login_with_code(&harness.cluster.proxy_url, &service, totp::current_code)
+            .await;
+        results
+            .code
+            .complete_visit(&harness, &service, started, response)
+            .await;
         progress.tick();
     }
     progress.finish();
-    kinds
+    results
 }
 
-fn describe(run: &mut Run, kinds: &Kinds) {
-    let mut tally = Tally::default();
-    for visits in [&kinds.password, &kinds.code] {
+fn record_results(run: &mut RunRecord, results: &LoginResults) {
+    let mut tally = ResponseTally::default();
+    for visits in [&results.password, &results.code] {
         tally.merge(visits.tally.clone());
     }
     run.verdict = (&tally).into();
     let [password, code] =
-        [&kinds.password, &kinds.code].map(|visits| visits.sign_in.percentile_ms(50.0));
-    run.figure("sign_in_with_password", round(password, 1), "ms");
+        [&results.password, &results.code].map(|visits| visits.sign_in.percentile_ms(50.0));
+    run.add_figure("sign_in_with_password", round(password, 1), "ms");
     let name = "sign_in_with_code";
-    compare(run, (name, "ms"), code, code / password);
-    want(run, name, code / password, Goal::AtMost(LONGER));
-    run.latency("login, password alone", &kinds.password.sign_in);
-    run.latency("login, password and code", &kinds.code.sign_in);
+    record_ratio(run, (name, "ms"), code, code / password);
+    check_threshold(run, name, code / password, Threshold::AtMost(MAX_SLOWDOWN));
+    run.add_latency("login, password alone", &results.password.sign_in);
+    run.add_latency("login, password and code", &results.code.sign_in);
 }

@@ -13,31 +13,33 @@ use argon2::{Algorithm, Argon2, Block, Params, Version};
 use clap::builder::TypedValueParser as _;
 use clap::{Args, value_parser};
 
-use super::load::target::{Target, Way};
-use super::load::{Operation, Plan};
-use super::saturate::{Step, report_overload, round, step, table};
-use super::usage::Group;
-use super::{Bed, Goal, compare, ended, share, want};
+use super::load::target::{LoadTarget, RequestRoute};
+use super::load::{LoadOperation, LoadPlan};
+use super::saturate::{LoadStep, report_overload, round, run_step, steps_table};
+use super::usage::ProcessGroup;
+use super::{
+    BenchContext, Threshold, check_baseline_share, check_threshold, record_end, record_ratio,
+};
 use crate::clock;
-use crate::judge::Tally;
-use crate::progress::Progress;
-use crate::run::{Kind, Run};
-use crate::stop::Stop;
+use crate::progress::ProgressReporter;
+use crate::run::{RunKind, RunRecord};
+use crate::stop::StopSignal;
+use crate::verify::ResponseTally;
 
-const WARM: Duration = Duration::from_secs(1);
+const WARMUP: Duration = Duration::from_secs(1);
 /// Number of connections that validate.
-const VALIDATORS: usize = 16;
+const VALIDATION_CONNECTIONS: usize = 16;
 /// Wanted shares of the bare rate, alone and with validations, and how many times slower
 /// validations may become.
-const ALONE: f64 = 0.75;
-const BESIDE: f64 = 0.5;
-const SLOWER: f64 = 5.0;
+const MIN_SHARE_ALONE: f64 = 0.75;
+const MIN_SHARE_MIXED: f64 = 0.5;
+const MAX_VALIDATION_SLOWDOWN: f64 = 5.0;
 
 /// What to do.
 #[derive(Debug, Args)]
-pub struct Settings {
+pub struct LoginBenchOptions {
     /// Cost of the user's Argon2id hash: KiB of memory, passes, lanes
-    #[arg(long, value_name = "M,T,P", default_value = "19456,2,1", value_parser = cost)]
+    #[arg(long, value_name = "M,T,P", default_value = "19456,2,1", value_parser = parse_cost)]
     pub cost: (u32, u32, u32),
     /// Pairs (ticket issue and validation) per second, alongside the logins
     #[arg(long, value_name = "N", default_value_t = 500.0)]
@@ -47,9 +49,9 @@ pub struct Settings {
     pub logins: usize,
 }
 
-fn cost(text: &str) -> Result<(u32, u32, u32), String> {
-    let parts: Result<Vec<u32>, _> = text.split(',').map(str::parse).collect();
-    match parts.as_deref() {
+fn parse_cost(text: &str) -> Result<(u32, u32, u32), String> {
+    let numbers: Result<Vec<u32>, _> = text.split(',').map(str::parse).collect();
+    match numbers.as_deref() {
         Ok([memory, passes, lanes]) => Ok((*memory, *passes, *lanes)),
         _ => Err("three numbers, such as 19456,2,1".to_owned()),
     }
@@ -57,152 +59,180 @@ fn cost(text: &str) -> Result<(u32, u32, u32), String> {
 
 /// The results; after an error, those up to that point.
 #[derive(Default)]
-struct Parts {
+struct LoginBenchResults {
     /// Hashes per second, before and after the logins.
-    bare: Vec<f64>,
+    hash_rates: Vec<f64>,
     /// Logins, alone and with validations.
-    logins: Vec<Step>,
+    logins: Vec<LoadStep>,
     /// Validations, alone and with logins.
-    pairs: Vec<Step>,
+    pairs: Vec<LoadStep>,
 }
 
 /// Compares.
 ///
 /// # Errors
 /// When the cluster is not healthy or the cost cannot be used; nothing was measured then.
-pub async fn run(bed: &Bed, settings: &Settings, time: Duration) -> anyhow::Result<Run> {
-    let began = clock::monotonic();
-    let (lab, stop) = (&bed.lab, &bed.lab.stop);
-    let target = Target::cluster(lab, Way::Front, VALIDATORS).await?;
-    let mut run = Run::new(Kind::Bench, "Password logins", bed.environment.clone());
-    let progress = Arc::new(Progress::timed("logins", time * 4 + WARM * 3));
-    let mut parts = Parts {
-        bare: vec![bare(settings.cost, time / 2).await?],
-        ..Parts::default()
+pub async fn run(
+    context: &BenchContext,
+    options: &LoginBenchOptions,
+    time: Duration,
+) -> anyhow::Result<RunRecord> {
+    let started = clock::monotonic();
+    let (harness, stop) = (&context.harness, &context.harness.stop);
+    let target =
+        LoadTarget::for_cluster(harness, RequestRoute::Proxy, VALIDATION_CONNECTIONS).await?;
+    let mut run = RunRecord::new(
+        RunKind::Bench,
+        "Password logins",
+        context.environment.clone(),
+    );
+    let progress = Arc::new(ProgressReporter::timed("logins", time * 4 + WARMUP * 3));
+    let mut results = LoginBenchResults {
+        hash_rates: vec![measure_hash_rate(options.cost, time / 2).await?],
+        ..LoginBenchResults::default()
     };
-    let done = measure(
-        &mut parts,
+    let outcome = measure(
+        &mut results,
         &target,
-        (settings, time),
-        &bed.groups,
+        (options, time),
+        &context.groups,
         (&progress, stop),
     )
     .await;
     progress.finish();
-    ended(&mut run, began, stop);
-    if let Err(error) = done {
-        run.broke_off(&error);
+    record_end(&mut run, started, stop);
+    if let Err(error) = outcome {
+        run.record_abort(&error);
     }
-    describe(&mut run, &parts);
+    record_results(&mut run, &results);
     Ok(run)
 }
 
 async fn measure(
-    parts: &mut Parts,
-    target: &Arc<Target>,
-    (settings, time): (&Settings, Duration),
-    groups: &[Group],
-    (progress, stop): (&Arc<Progress>, &Stop),
+    results: &mut LoginBenchResults,
+    target: &Arc<LoadTarget>,
+    (options, duration): (&LoginBenchOptions, Duration),
+    groups: &[ProcessGroup],
+    (progress, stop): (&Arc<ProgressReporter>, &StopSignal),
 ) -> anyhow::Result<()> {
-    let plan = |operation, connections, rate| Plan {
+    let plan = |operation, connections, rate| LoadPlan {
         operation,
         connections,
         rate,
-        warm: WARM,
-        time,
+        warmup: WARMUP,
+        duration,
         replay_every: 0,
         progress: Some(Arc::clone(progress)),
     };
-    let logins = plan(Operation::Login, settings.logins, None);
-    let pairs = plan(Operation::Pair, VALIDATORS, Some(settings.validations));
-    let alone = step(target, &logins, groups, stop).await?;
-    parts.logins.push(alone);
-    if stop.is_set() {
-        return Ok(());
-    }
-    let quiet = step(target, &pairs, groups, stop).await?;
-    parts.pairs.push(quiet);
-    if stop.is_set() {
-        return Ok(());
-    }
-    let (beside, slowed) = tokio::join!(
-        step(target, &logins, groups, stop),
-        step(target, &pairs, groups, stop)
+    let logins = plan(LoadOperation::Login, options.logins, None);
+    let pairs = plan(
+        LoadOperation::Pair,
+        VALIDATION_CONNECTIONS,
+        Some(options.validations),
     );
-    parts.logins.push(beside?);
-    parts.pairs.push(slowed?);
+    let logins_alone = run_step(target, &logins, groups, stop).await?;
+    results.logins.push(logins_alone);
+    if stop.is_set() {
+        return Ok(());
+    }
+    let pairs_alone = run_step(target, &pairs, groups, stop).await?;
+    results.pairs.push(pairs_alone);
+    if stop.is_set() {
+        return Ok(());
+    }
+    let (mixed_logins, mixed_pairs) = tokio::join!(
+        run_step(target, &logins, groups, stop),
+        run_step(target, &pairs, groups, stop)
+    );
+    results.logins.push(mixed_logins?);
+    results.pairs.push(mixed_pairs?);
     if !stop.is_set() {
-        let after = bare(settings.cost, time / 2).await?;
-        parts.bare.push(after);
+        let after = measure_hash_rate(options.cost, duration / 2).await?;
+        results.hash_rates.push(after);
     }
     Ok(())
 }
 
-fn describe(run: &mut Run, parts: &Parts) {
-    let count = u32::try_from(parts.bare.len()).unwrap_or(1);
-    let bare = parts.bare.iter().sum::<f64>() / f64::from(count.max(1));
+fn record_results(run: &mut RunRecord, results: &LoginBenchResults) {
+    let count = u32::try_from(results.hash_rates.len()).unwrap_or(1);
+    let hash_rate = results.hash_rates.iter().sum::<f64>() / f64::from(count.max(1));
     let rate = |number: usize| {
-        let step = parts.logins.get(number);
-        step.map_or(f64::NAN, |step| step.measured.rate())
+        let step = results.logins.get(number);
+        step.map_or(f64::NAN, |step| step.result.rate())
     };
     let p99 = |number: usize| {
-        let step = parts.pairs.get(number);
-        step.map_or(f64::NAN, |step| step.measured.validate.percentile_ms(99.0))
+        let step = results.pairs.get(number);
+        step.map_or(f64::NAN, |step| step.result.validate.percentile_ms(99.0))
     };
-    run.figure("bare_argon2", round(bare, 1), "1/s");
-    share(run, "logins_of_bare_argon2", rate(0), bare, ALONE);
+    run.add_figure("bare_argon2", round(hash_rate, 1), "1/s");
+    check_baseline_share(
+        run,
+        "logins_of_bare_argon2",
+        rate(0),
+        hash_rate,
+        MIN_SHARE_ALONE,
+    );
     let name = "logins_with_validations_of_bare_argon2";
-    share(run, name, rate(1), bare, BESIDE);
-    let (own, with) = (p99(0), p99(1));
-    run.figure("validate_p99_alone", own, "ms");
+    check_baseline_share(run, name, rate(1), hash_rate, MIN_SHARE_MIXED);
+    let (alone, mixed) = (p99(0), p99(1));
+    run.add_figure("validate_p99_alone", alone, "ms");
     let name = "validate_p99_with_logins";
-    compare(run, (name, "ms"), with, with / own);
-    want(run, name, with / own, Goal::AtMost(SLOWER));
-    let mut tally = Tally::default();
-    for part in parts.logins.iter().chain(&parts.pairs) {
-        tally.merge(part.measured.tally.clone());
+    record_ratio(run, (name, "ms"), mixed, mixed / alone);
+    check_threshold(
+        run,
+        name,
+        mixed / alone,
+        Threshold::AtMost(MAX_VALIDATION_SLOWDOWN),
+    );
+    let mut tally = ResponseTally::default();
+    for part in results.logins.iter().chain(&results.pairs) {
+        tally.merge(part.result.tally.clone());
     }
     let failures = std::mem::take(&mut run.verdict.failures);
     run.verdict = (&tally).into();
     run.verdict.failures = failures;
-    for (step, beside) in parts.logins.iter().zip(["", ", with validations"]) {
-        run.latency(&format!("login{beside}"), &step.measured.whole);
+    for (step, suffix) in results.logins.iter().zip(["", ", with validations"]) {
+        run.add_latency(&format!("login{suffix}"), &step.result.total);
     }
-    for (step, beside) in parts.pairs.iter().zip(["", ", with logins"]) {
-        run.latency(&format!("validate{beside}"), &step.measured.validate);
-        let name = format!("validate from its ticket{beside}");
-        run.latency(&name, &step.measured.asked);
+    for (step, suffix) in results.pairs.iter().zip(["", ", with logins"]) {
+        run.add_latency(&format!("validate{suffix}"), &step.result.validate);
+        let name = format!("validate from its ticket{suffix}");
+        run.add_latency(&name, &step.result.validate_uncorrected);
         report_overload(run, step);
     }
     let logins = "Logins: alone, with validations";
     run.tables
-        .push(table(logins, &parts.logins, Operation::Login));
+        .push(steps_table(logins, &results.logins, LoadOperation::Login));
     let pairs = "Pairs: alone, with logins";
-    run.tables.push(table(pairs, &parts.pairs, Operation::Pair));
+    run.tables
+        .push(steps_table(pairs, &results.pairs, LoadOperation::Pair));
 }
 
 /// Hashes per second on all processors together.
-async fn bare((memory, passes, lanes): (u32, u32, u32), time: Duration) -> anyhow::Result<f64> {
+async fn measure_hash_rate(
+    (memory, passes, lanes): (u32, u32, u32),
+    time: Duration,
+) -> anyhow::Result<f64> {
     let params = Params::new(memory, passes, lanes, Some(32))
         .map_err(|error| anyhow::anyhow!("--cost: {error}"))?;
     let argon = Arc::new(Argon2::new(Algorithm::Argon2id, Version::V0x13, params));
     let until = clock::monotonic() + time;
-    let began = clock::monotonic();
+    let started = clock::monotonic();
     let threads: Vec<_> = (0..std::thread::available_parallelism().map_or(1, usize::from))
         .map(|_| {
             let argon = Arc::clone(&argon);
-            tokio::task::spawn_blocking(move || hashes(&argon, until))
+            tokio::task::spawn_blocking(move || hash_until(&argon, until))
         })
         .collect();
     let mut count = 0;
     for thread in threads {
         count += thread.await.context("a thread ended")??;
     }
-    let seconds = clock::since(began).as_secs_f64();
+    let seconds = clock::since(started).as_secs_f64();
     Ok(f64::from(count) / seconds)
 }
 
-fn hashes(argon: &Argon2<'_>, until: Instant) -> anyhow::Result<u32> {
+fn hash_until(argon: &Argon2<'_>, until: Instant) -> anyhow::Result<u32> {
     let mut memory = vec![Block::default(); argon.params().block_count()];
     let mut out = [0; 32];
     let mut count = 0;
@@ -220,11 +250,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_bare_rate_follows_the_cost() {
+    async fn hash_rate_falls_with_cost() {
         let time = Duration::from_millis(100);
-        let cheap = bare((64, 1, 1), time).await.unwrap();
-        let dear = bare((4096, 2, 1), time).await.unwrap();
-        assert!(cheap > dear, "{cheap} {dear}");
-        assert!(bare((1, 1, 1), time).await.is_err());
+        let cheap = measure_hash_rate((64, 1, 1), time).await.unwrap();
+        let expensive = measure_hash_rate((4096, 2, 1), time).await.unwrap();
+        assert!(cheap > expensive, "{cheap} {expensive}");
+        assert!(measure_hash_rate((1, 1, 1), time).await.is_err());
     }
 }

@@ -15,30 +15,30 @@ use clap::builder::TypedValueParser as _;
 use clap::{Args, value_parser};
 use serde::Serialize;
 
-use super::Outcome;
-use super::load::target::Way;
+use super::BenchOutcome;
+use super::load::target::RequestRoute;
 use super::saturate::round;
 use crate::cas;
 use crate::clock;
-use crate::environment::Environment;
-use crate::histogram::Latencies;
-use crate::issued::Issued;
-use crate::judge::{self, Mistake, Released, Tally};
-use crate::lab::Lab;
-use crate::person::{Person, validate};
-use crate::progress::Progress;
-use crate::run::build::{as_f64, per};
-use crate::run::rates::PerSecond;
-use crate::run::{Run, Table};
-use crate::schedule::Schedule;
+use crate::environment::RunEnvironment;
+use crate::harness::Harness;
+use crate::histogram::LatencyHistogram;
+use crate::issued::IssuedTickets;
+use crate::progress::ProgressReporter;
+use crate::run::build::{as_f64, rate_over};
+use crate::run::rates::PerSecondCounter;
+use crate::run::{ReportTable, RunRecord};
+use crate::schedule::RequestSchedule;
+use crate::verify::{self, ExpectedAttributes, FailureKind, ResponseTally};
+use crate::virtual_user::{VirtualUser, validate};
 
 /// Share of a rate that must be completed, and the extra time for the last answers.
-const KEPT: f64 = 0.98;
-const PATIENCE_S: f64 = 0.25;
+const MIN_COMPLETED_SHARE: f64 = 0.98;
+const GRACE_SECS: f64 = 0.25;
 
 /// What to do.
 #[derive(Debug, Clone, Args)]
-pub struct Plan {
+pub struct PairsOptions {
     /// Number of pairs of a ticket and its validation
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = value_parser!(u64).range(1..))]
     pub count: u64,
@@ -59,45 +59,45 @@ pub struct Plan {
     pub replay_every: u64,
 }
 
-impl Plan {
-    fn route(&self) -> Way {
+impl PairsOptions {
+    fn route(&self) -> RequestRoute {
         match self.nodes {
-            true => Way::Nodes,
-            false => Way::Front,
+            true => RequestRoute::Nodes,
+            false => RequestRoute::Proxy,
         }
     }
 }
 
 /// What was measured.
 #[derive(Debug, Default, Serialize)]
-pub struct Details {
-    route: Way,
+pub struct PairsDetails {
+    route: RequestRoute,
     pairs: u64,
     pairs_per_second: f64,
     concurrency: usize,
     rate: Option<f64>,
     replayed: u64,
-    issue: Latencies,
-    validate: Latencies,
-    pair: Latencies,
+    issue: LatencyHistogram,
+    validate: LatencyHistogram,
+    pair: LatencyHistogram,
     issuers: BTreeMap<String, u64>,
     #[serde(skip)]
-    per_second: PerSecond,
+    per_second: PerSecondCounter,
     #[serde(skip)]
     seconds: f64,
 }
 
 /// The shared state of all workers.
 #[derive(Clone, Default)]
-struct SharedByWorkers {
-    issued: Issued,
-    released: Arc<Released>,
+struct SharedChecks {
+    issued: IssuedTickets,
+    attributes: Arc<ExpectedAttributes>,
 }
 
 #[derive(Default)]
-struct Worker {
-    tally: Tally,
-    done: Details,
+struct PairsWorker {
+    tally: ResponseTally,
+    details: PairsDetails,
 }
 
 /// Runs the plan.
@@ -105,142 +105,148 @@ struct Worker {
 /// # Errors
 /// When the cluster is not healthy before the run; wrong answers are in the outcome.
 pub async fn run(
-    lab: &Lab,
-    plan: &Plan,
-    environment: Environment,
-) -> anyhow::Result<Outcome<Details>> {
-    lab.preflight().await?;
-    let people = lab.sign_in_many(plan.concurrency.max(1)).await?;
-    let progress = Arc::new(Progress::new("pairs", plan.count));
-    let schedule = Arc::new(Schedule::new(plan.count, plan.rate).until(&lab.stop));
-    let known = SharedByWorkers::default();
+    harness: &Harness,
+    plan: &PairsOptions,
+    environment: RunEnvironment,
+) -> anyhow::Result<BenchOutcome<PairsDetails>> {
+    harness.preflight().await?;
+    let users = harness.create_sessions(plan.concurrency.max(1)).await?;
+    let progress = Arc::new(ProgressReporter::new("pairs", plan.count));
+    let schedule = Arc::new(RequestSchedule::new(plan.count, plan.rate).with_stop(&harness.stop));
+    let checks = SharedChecks::default();
     let started = clock::monotonic();
     let mut workers = tokio::task::JoinSet::new();
-    for mut person in people {
-        let (lab, plan, known) = (lab.clone(), plan.clone(), known.clone());
+    for mut user in users {
+        let (harness, plan, checks) = (harness.clone(), plan.clone(), checks.clone());
         let (schedule, progress) = (Arc::clone(&schedule), Arc::clone(&progress));
         workers.spawn(async move {
-            let mut worker = Worker::default();
-            while let Some(turn) = schedule.turn().await {
-                let (pairs, wrong) = (worker.done.pairs, worker.tally.wrong());
+            let mut worker = PairsWorker::default();
+            while let Some(slot) = schedule.next_slot().await {
+                let (pairs, wrong) = (worker.details.pairs, worker.tally.failure_count());
                 worker
-                    .pair(&lab, &plan, &mut person, turn.index, turn.due, &known)
+                    .run_pair(&harness, &plan, &mut user, slot.index, slot.due, &checks)
                     .await;
-                if worker.done.pairs > pairs {
-                    let after = clock::since(started);
-                    worker.done.per_second.hit(after);
+                if worker.details.pairs > pairs {
+                    let elapsed = clock::since(started);
+                    worker.details.per_second.record(elapsed);
                 }
-                progress.wrong(worker.tally.wrong() - wrong);
+                progress.add_failures(worker.tally.failure_count() - wrong);
                 progress.tick();
             }
             worker
         });
     }
-    let mut all = Worker::default();
+    let mut total = PairsWorker::default();
     while let Some(worker) = workers.join_next().await {
-        all.merge(worker.context("a worker ended")?);
+        total.merge(worker.context("a worker ended")?);
     }
     let seconds = clock::since(started).as_secs_f64();
     progress.finish();
-    Ok(all.outcome(lab, plan, seconds, environment))
+    Ok(total.into_outcome(harness, plan, seconds, environment))
 }
 
 /// The base URLs for issue, validation and replay number `index`.
-fn bases(lab: &Lab, route: Way, index: u64) -> [&str; 3] {
-    let nodes = u64::try_from(lab.cluster.nodes.len()).unwrap_or(1);
-    let at = |step: u64| match route {
-        Way::Front => lab.cluster.front.as_str(),
-        Way::Nodes => {
+fn select_base_urls(harness: &Harness, route: RequestRoute, index: u64) -> [&str; 3] {
+    let nodes = u64::try_from(harness.cluster.nodes.len()).unwrap_or(1);
+    let url_at = |step: u64| match route {
+        RequestRoute::Proxy => harness.cluster.proxy_url.as_str(),
+        RequestRoute::Nodes => {
             // Every ordered pair of different nodes is used in turn.
-            let other = if nodes > 1 {
+            let offset = if nodes > 1 {
                 step * (1 + index / nodes % (nodes - 1))
             } else {
                 0
             };
-            let number = usize::try_from((index + other) % nodes).unwrap_or(0);
-            lab.cluster.node(number).url.as_str()
+            let number = usize::try_from((index + offset) % nodes).unwrap_or(0);
+            harness.cluster.node(number).url.as_str()
         }
     };
-    [at(0), at(1), at(2)]
+    [url_at(0), url_at(1), url_at(2)]
 }
 
-impl Worker {
-    async fn pair(
+impl PairsWorker {
+    async fn run_pair(
         &mut self,
-        lab: &Lab,
-        plan: &Plan,
-        person: &mut Person,
+        harness: &Harness,
+        plan: &PairsOptions,
+        user: &mut VirtualUser,
         index: u64,
         due: Instant,
-        known: &SharedByWorkers,
+        checks: &SharedChecks,
     ) {
-        let [issue_at, validate_at, replay_at] = bases(lab, plan.route(), index);
-        let service = lab.service(index);
-        let answer = person.ticket(issue_at, &service).await;
-        let answered = clock::monotonic();
-        self.done.issue.record(answered.duration_since(due));
-        let Some(ticket) = judge::ticket(&mut self.tally, answer) else {
+        let [issue_at, validate_at, replay_at] = select_base_urls(harness, plan.route(), index);
+        let service = harness.service(index);
+        let response = user.request_ticket(issue_at, &service).await;
+        let issued_at = clock::monotonic();
+        self.details.issue.record(issued_at.duration_since(due));
+        let Some(ticket) = verify::ticket(&mut self.tally, response) else {
             return;
         };
-        if !known.issued.is_new(&ticket) {
+        if !checks.issued.insert(&ticket) {
             self.tally
-                .mistake(Mistake::IssuedTwice, || cas::mask(&ticket));
+                .record_failure(FailureKind::IssuedTwice, || cas::mask(&ticket));
         }
         if let Some(tag) = cas::issuer_tag(&ticket) {
-            *self.done.issuers.entry(tag.to_owned()).or_default() += 1;
+            *self.details.issuers.entry(tag.to_owned()).or_default() += 1;
         }
-        let answer = validate(lab, validate_at, &service, &ticket).await;
+        let response = validate(harness, validate_at, &service, &ticket).await;
         let now = clock::monotonic();
-        self.done.validate.record(now.duration_since(answered));
-        self.done.pair.record(now.duration_since(due));
-        if !judge::validation(&mut self.tally, &answer, &ticket, lab.cluster.principal())
-            || !known.released.are_right(&mut self.tally, &answer, &ticket)
+        self.details.validate.record(now.duration_since(issued_at));
+        self.details.pair.record(now.duration_since(due));
+        if !verify::validation(
+            &mut self.tally,
+            &response,
+            &ticket,
+            harness.cluster.principal(),
+        ) || !checks
+            .attributes
+            .verify(&mut self.tally, &response, &ticket)
         {
             return;
         }
-        self.done.pairs += 1;
+        self.details.pairs += 1;
         if plan.replay_every > 0 && index.is_multiple_of(plan.replay_every) {
-            let again = validate(lab, replay_at, &service, &ticket).await;
-            judge::replay(&mut self.tally, &again, &ticket);
-            self.done.replayed += 1;
+            let replay = validate(harness, replay_at, &service, &ticket).await;
+            verify::replay(&mut self.tally, &replay, &ticket);
+            self.details.replayed += 1;
         }
     }
 
     fn merge(&mut self, other: Self) {
         self.tally.merge(other.tally);
-        let (all, other) = (&mut self.done, other.done);
-        all.issue.merge(&other.issue);
-        all.validate.merge(&other.validate);
-        all.pair.merge(&other.pair);
-        all.pairs += other.pairs;
-        all.replayed += other.replayed;
-        all.per_second.merge(&other.per_second);
+        let (total, other) = (&mut self.details, other.details);
+        total.issue.merge(&other.issue);
+        total.validate.merge(&other.validate);
+        total.pair.merge(&other.pair);
+        total.pairs += other.pairs;
+        total.replayed += other.replayed;
+        total.per_second.merge(&other.per_second);
         for (tag, count) in other.issuers {
-            *all.issuers.entry(tag).or_default() += count;
+            *total.issuers.entry(tag).or_default() += count;
         }
     }
 
-    fn outcome(
+    fn into_outcome(
         self,
-        lab: &Lab,
-        plan: &Plan,
+        harness: &Harness,
+        plan: &PairsOptions,
         seconds: f64,
-        environment: Environment,
-    ) -> Outcome<Details> {
-        let pairs = self.done.pairs;
-        let whole = pairs == plan.count || lab.stop.is_set();
-        Outcome {
+        environment: RunEnvironment,
+    ) -> BenchOutcome<PairsDetails> {
+        let pairs = self.details.pairs;
+        let is_complete = pairs == plan.count || harness.stop.is_set();
+        BenchOutcome {
             bench: "pairs",
-            passed: self.tally.wrong() == 0 && whole,
-            ended: lab.stop.ended(),
+            passed: self.tally.failure_count() == 0 && is_complete,
+            ended: harness.stop.completion(),
             seconds,
-            details: Details {
+            details: PairsDetails {
                 route: plan.route(),
-                pairs_per_second: round(per(pairs, seconds), 1),
+                pairs_per_second: round(rate_over(pairs, seconds), 1),
                 concurrency: plan.concurrency,
                 rate: plan.rate,
                 seconds,
-                ..self.done
+                ..self.details
             },
             tally: self.tally,
             environment,
@@ -248,48 +254,48 @@ impl Worker {
     }
 }
 
-impl super::Details for Details {
+impl super::BenchDetails for PairsDetails {
     fn title(&self) -> String {
         format!("Tickets issued and validated, {}", self.route.description())
     }
 
-    fn fill(&self, run: &mut Run) {
-        run.figure("pairs_per_second", self.pairs_per_second, "1/s")
-            .count("pairs", self.pairs)
-            .count("tried_twice", self.replayed)
-            .figure("issue_p99", self.issue.percentile_ms(99.0), "ms")
-            .figure("validate_p99", self.validate.percentile_ms(99.0), "ms")
-            .latency("issue", &self.issue)
-            .latency("validate", &self.validate)
-            .latency("pair", &self.pair);
-        let lasted = Duration::try_from_secs_f64(self.seconds).unwrap_or_default();
-        run.sampled("pairs", "1/s", self.per_second.points(lasted));
-        let mut issuers = Table::new("Tickets by node", &["issuer", "tickets"]);
+    fn add_to_record(&self, run: &mut RunRecord) {
+        run.add_figure("pairs_per_second", self.pairs_per_second, "1/s")
+            .add_count("pairs", self.pairs)
+            .add_count("tried_twice", self.replayed)
+            .add_figure("issue_p99", self.issue.percentile_ms(99.0), "ms")
+            .add_figure("validate_p99", self.validate.percentile_ms(99.0), "ms")
+            .add_latency("issue", &self.issue)
+            .add_latency("validate", &self.validate)
+            .add_latency("pair", &self.pair);
+        let duration = Duration::try_from_secs_f64(self.seconds).unwrap_or_default();
+        run.add_series("pairs", "1/s", self.per_second.points(duration));
+        let mut issuers = ReportTable::new("Tickets by node", &["issuer", "tickets"]);
         for (tag, count) in &self.issuers {
-            issuers.row([tag.as_str().into(), (*count).into()]);
+            issuers.add_row([tag.as_str().into(), (*count).into()]);
         }
         run.tables.push(issuers);
         if let Some(rate) = self.rate
-            && self.seconds > as_f64(self.issue.count()) / (KEPT * rate) + PATIENCE_S
+            && self.seconds > as_f64(self.issue.count()) / (MIN_COMPLETED_SHARE * rate) + GRACE_SECS
         {
-            run.short(format!(
+            run.note_shortfall(format!(
                 "completed {}/s of the scheduled {rate}/s: the server or this machine is too slow for {} workers",
                 self.pairs_per_second, self.concurrency
             ));
         }
-        run.note(match self.rate {
+        run.add_note(match self.rate {
             Some(rate) => format!("Open loop: {rate} pairs a second were due; a latency counts from the moment a pair was due."),
             None => format!("Closed loop: {} workers, each with one request at a time.", self.concurrency),
         });
     }
 }
 
-impl fmt::Display for Details {
+impl fmt::Display for PairsDetails {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let way = self.route.description();
+        let route = self.route.description();
         writeln!(
             f,
-            "{} pairs {way}, {} at a time: {} pairs/s; {} tickets tried twice",
+            "{} pairs {route}, {} at a time: {} pairs/s; {} tickets tried twice",
             self.pairs, self.concurrency, self.pairs_per_second, self.replayed
         )?;
         writeln!(f, "  issue     {}", self.issue)?;

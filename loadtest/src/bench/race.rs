@@ -14,34 +14,34 @@ use anyhow::Context;
 use serde::Serialize;
 use tokio::sync::Barrier;
 
-use super::Outcome;
-use crate::cas::{self, validation::Validation};
+use super::BenchOutcome;
+use crate::cas::{self, validation::ValidationResponse};
 use crate::clock;
-use crate::cluster::Node;
-use crate::environment::Environment;
-use crate::histogram::Latencies;
-use crate::judge::{self, Mistake, Tally};
-use crate::lab::Lab;
-use crate::person::{Person, validate_on};
-use crate::progress::Progress;
-use crate::run::{Run, Table};
-use crate::schedule::Schedule;
+use crate::cluster::NodeInfo;
+use crate::environment::RunEnvironment;
+use crate::harness::Harness;
+use crate::histogram::LatencyHistogram;
+use crate::progress::ProgressReporter;
+use crate::run::{ReportTable, RunRecord};
+use crate::schedule::RequestSchedule;
+use crate::verify::{self, FailureKind, ResponseTally};
+use crate::virtual_user::{VirtualUser, validate_on_connection};
 
 /// What was measured.
 #[derive(Debug, Default, Serialize)]
-pub struct Details {
+pub struct RaceDetails {
     races: u64,
     concurrency: usize,
     winners: BTreeMap<String, u64>,
     won_by_issuer: u64,
     /// Time from the release to the last answer.
-    decided: Latencies,
+    decided: LatencyHistogram,
 }
 
 #[derive(Default)]
-struct Worker {
-    tally: Tally,
-    done: Details,
+struct RaceWorker {
+    tally: ResponseTally,
+    details: RaceDetails,
 }
 
 /// Races `count` tickets, `concurrency` of them at a time.
@@ -49,86 +49,99 @@ struct Worker {
 /// # Errors
 /// When the cluster is not healthy before the run; wrong answers are in the outcome.
 pub async fn run(
-    lab: &Lab,
+    harness: &Harness,
     count: u64,
     concurrency: usize,
-    environment: Environment,
-) -> anyhow::Result<Outcome<Details>> {
-    lab.preflight().await?;
-    let people = lab.sign_in_many(concurrency.max(1)).await?;
-    let progress = Arc::new(Progress::new("races", count));
-    let schedule = Arc::new(Schedule::new(count, None).until(&lab.stop));
+    environment: RunEnvironment,
+) -> anyhow::Result<BenchOutcome<RaceDetails>> {
+    harness.preflight().await?;
+    let users = harness.create_sessions(concurrency.max(1)).await?;
+    let progress = Arc::new(ProgressReporter::new("races", count));
+    let schedule = Arc::new(RequestSchedule::new(count, None).with_stop(&harness.stop));
     let started = clock::monotonic();
     let mut workers = tokio::task::JoinSet::new();
-    for mut person in people {
-        let (lab, schedule, progress) = (lab.clone(), Arc::clone(&schedule), Arc::clone(&progress));
+    for mut user in users {
+        let (harness, schedule, progress) = (
+            harness.clone(),
+            Arc::clone(&schedule),
+            Arc::clone(&progress),
+        );
         workers.spawn(async move {
-            let mut worker = Worker::default();
-            while let Some(turn) = schedule.turn().await {
-                let wrong = worker.tally.wrong();
-                worker.race(&lab, &mut person, turn.index).await;
-                progress.wrong(worker.tally.wrong() - wrong);
+            let mut worker = RaceWorker::default();
+            while let Some(slot) = schedule.next_slot().await {
+                let wrong = worker.tally.failure_count();
+                worker.race(&harness, &mut user, slot.index).await;
+                progress.add_failures(worker.tally.failure_count() - wrong);
                 progress.tick();
             }
             worker
         });
     }
-    let mut all = Worker::default();
+    let mut total = RaceWorker::default();
     while let Some(worker) = workers.join_next().await {
-        all.merge(worker.context("a worker ended")?);
+        total.merge(worker.context("a worker ended")?);
     }
     let seconds = clock::since(started).as_secs_f64();
     progress.finish();
-    Ok(Outcome {
+    Ok(BenchOutcome {
         bench: "race",
-        passed: all.tally.wrong() == 0 && (all.done.races == count || lab.stop.is_set()),
-        ended: lab.stop.ended(),
+        passed: total.tally.failure_count() == 0
+            && (total.details.races == count || harness.stop.is_set()),
+        ended: harness.stop.completion(),
         seconds,
-        details: Details {
+        details: RaceDetails {
             concurrency,
-            ..all.done
+            ..total.details
         },
-        tally: all.tally,
+        tally: total.tally,
         environment,
     })
 }
 
-impl Worker {
-    async fn race(&mut self, lab: &Lab, person: &mut Person, index: u64) {
-        let service = lab.service(index);
-        let nodes = lab.cluster.nodes.len();
+impl RaceWorker {
+    async fn race(&mut self, harness: &Harness, user: &mut VirtualUser, index: u64) {
+        let service = harness.service(index);
+        let nodes = harness.cluster.nodes.len();
         let issuer = usize::try_from(index).unwrap_or(0) % nodes;
-        let answer = person.ticket(&lab.cluster.node(issuer).url, &service).await;
-        let Some(ticket) = judge::ticket(&mut self.tally, answer) else {
+        let response = user
+            .request_ticket(&harness.cluster.node(issuer).url, &service)
+            .await;
+        let Some(ticket) = verify::ticket(&mut self.tally, response) else {
             return;
         };
-        let all: Vec<&Node> = lab.cluster.nodes.iter().collect();
-        let (answers, time) = match validate_at(lab, &all, &service, &ticket).await {
-            Ok(answered) => answered,
-            Err(error) => {
-                self.tally
-                    .mistake(Mistake::Unanswered, || format!("{error:#}"));
-                return;
-            }
-        };
-        self.done.decided.record(time);
-        let winner = judge::race(&mut self.tally, &answers, &ticket, lab.cluster.principal());
+        let all_nodes: Vec<&NodeInfo> = harness.cluster.nodes.iter().collect();
+        let (responses, time) =
+            match validate_concurrently(harness, &all_nodes, &service, &ticket).await {
+                Ok(result) => result,
+                Err(error) => {
+                    self.tally
+                        .record_failure(FailureKind::NoResponse, || format!("{error:#}"));
+                    return;
+                }
+            };
+        self.details.decided.record(time);
+        let winner = verify::race(
+            &mut self.tally,
+            &responses,
+            &ticket,
+            harness.cluster.principal(),
+        );
         if let Some(winner) = winner {
-            self.done.races += 1;
-            self.done.won_by_issuer += u64::from(winner == issuer);
-            let winner = lab.cluster.node(winner).name.clone();
-            *self.done.winners.entry(winner).or_default() += 1;
+            self.details.races += 1;
+            self.details.won_by_issuer += u64::from(winner == issuer);
+            let winner = harness.cluster.node(winner).name.clone();
+            *self.details.winners.entry(winner).or_default() += 1;
         }
     }
 
     fn merge(&mut self, other: Self) {
         self.tally.merge(other.tally);
-        let (all, other) = (&mut self.done, other.done);
-        all.races += other.races;
-        all.won_by_issuer += other.won_by_issuer;
-        all.decided.merge(&other.decided);
+        let (total, other) = (&mut self.details, other.details);
+        total.races += other.races;
+        total.won_by_issuer += other.won_by_issuer;
+        total.decided.merge(&other.decided);
         for (name, count) in other.winners {
-            *all.winners.entry(name).or_default() += count;
+            *total.winners.entry(name).or_default() += count;
         }
     }
 }
@@ -138,54 +151,55 @@ impl Worker {
 ///
 /// # Errors
 /// When a node does not accept a connection; then nothing was released.
-pub async fn validate_at(
-    lab: &Lab,
-    nodes: &[&Node],
+pub async fn validate_concurrently(
+    harness: &Harness,
+    nodes: &[&NodeInfo],
     service: &str,
     ticket: &str,
-) -> anyhow::Result<(Vec<Validation>, Duration)> {
+) -> anyhow::Result<(Vec<ValidationResponse>, Duration)> {
     let barrier = Arc::new(Barrier::new(nodes.len()));
     let mut leases = Vec::new();
     for node in nodes {
         let url = cas::validate_url(&node.url, service, ticket);
-        let lease = lab.client.lease(&url).await;
+        let lease = harness.client.lease(&url).await;
         leases.push((node, lease.with_context(|| node.name.clone())?));
     }
-    let mut runners = Vec::new();
+    let mut tasks = Vec::new();
     for (node, lease) in leases {
-        let (lab, barrier) = (lab.clone(), Arc::clone(&barrier));
+        let (harness, barrier) = (harness.clone(), Arc::clone(&barrier));
         let (base, service, ticket) = (node.url.clone(), service.to_owned(), ticket.to_owned());
-        runners.push(tokio::spawn(async move {
+        tasks.push(tokio::spawn(async move {
             barrier.wait().await;
-            let released = clock::monotonic();
-            let answer = validate_on(&lab, lease, [&base, &service, &ticket], None).await;
-            (answer, clock::since(released))
+            let started = clock::monotonic();
+            let response =
+                validate_on_connection(&harness, lease, [&base, &service, &ticket], None).await;
+            (response, clock::since(started))
         }));
     }
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let mut slowest = Duration::ZERO;
-    for runner in runners {
-        let (answer, time) = runner.await.context("a runner ended")?;
-        answers.push(answer);
+    for task in tasks {
+        let (response, time) = task.await.context("a runner ended")?;
+        responses.push(response);
         slowest = slowest.max(time);
     }
-    Ok((answers, slowest))
+    Ok((responses, slowest))
 }
 
-impl super::Details for Details {
+impl super::BenchDetails for RaceDetails {
     fn title(&self) -> String {
         "One ticket at all nodes at the same moment".to_owned()
     }
 
-    fn fill(&self, run: &mut Run) {
-        run.count("races_with_one_winner", self.races)
-            .figure("decided_p99", self.decided.percentile_ms(99.0), "ms")
-            .latency("decided", &self.decided);
-        let mut winners = Table::new("Who won", &["node", "races"]);
+    fn add_to_record(&self, run: &mut RunRecord) {
+        run.add_count("races_with_one_winner", self.races)
+            .add_figure("decided_p99", self.decided.percentile_ms(99.0), "ms")
+            .add_latency("decided", &self.decided);
+        let mut winners = ReportTable::new("Who won", &["node", "races"]);
         for (name, count) in &self.winners {
-            winners.row([name.as_str().into(), (*count).into()]);
+            winners.add_row([name.as_str().into(), (*count).into()]);
         }
-        winners.row([
+        winners.add_row([
             "the issuer, whoever it was".into(),
             self.won_by_issuer.into(),
         ]);
@@ -193,7 +207,7 @@ impl super::Details for Details {
     }
 }
 
-impl fmt::Display for Details {
+impl fmt::Display for RaceDetails {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,

@@ -12,20 +12,20 @@ use std::fmt;
 use http::{HeaderName, HeaderValue};
 use serde::Serialize;
 
-use super::Outcome;
-use crate::cas::validation::Validation;
+use super::BenchOutcome;
+use crate::cas::validation::ValidationResponse;
 use crate::clock;
-use crate::environment::Environment;
-use crate::judge::{self, Tally};
-use crate::lab::Lab;
-use crate::person::{Person, validate_on};
-use crate::progress::Progress;
-use crate::rng::Rng;
-use crate::run::Run;
+use crate::environment::RunEnvironment;
+use crate::harness::Harness;
+use crate::progress::ProgressReporter;
+use crate::rng::SplitMix64;
+use crate::run::RunRecord;
+use crate::verify::{self, ResponseTally};
+use crate::virtual_user::{VirtualUser, validate_on_connection};
 
 /// What was measured.
 #[derive(Debug, Serialize)]
-pub struct Details {
+pub struct ResendDetails {
     header: String,
     tickets: u64,
     one_success: u64,
@@ -38,124 +38,129 @@ pub struct Details {
 /// # Errors
 /// When the header name is invalid, or the cluster is not healthy before the run.
 pub async fn run(
-    lab: &Lab,
+    harness: &Harness,
     header: &str,
     count: u64,
     control: u64,
-    environment: Environment,
-) -> anyhow::Result<Outcome<Details>> {
+    environment: RunEnvironment,
+) -> anyhow::Result<BenchOutcome<ResendDetails>> {
     let name: HeaderName = header.parse()?;
-    lab.preflight().await?;
-    let mut people = lab.sign_in_many(1).await?;
-    let mut rng = Rng::new(environment.seed);
-    let mut tally = Tally::default();
-    let (mut one_success, mut both) = (0, 0);
+    harness.preflight().await?;
+    let mut users = harness.create_sessions(1).await?;
+    let mut rng = SplitMix64::new(environment.seed);
+    let mut tally = ResponseTally::default();
+    let (mut one_success, mut both_succeeded) = (0, 0);
     let started = clock::monotonic();
-    let progress = Progress::new("forged pairs", count + control);
-    let front = [lab.cluster.front.as_str(), lab.cluster.front.as_str()];
-    let nodes = [
-        lab.cluster.node(0).url.as_str(),
-        lab.cluster.node(1).url.as_str(),
+    let progress = ProgressReporter::new("forged pairs", count + control);
+    let proxy = [
+        harness.cluster.proxy_url.as_str(),
+        harness.cluster.proxy_url.as_str(),
     ];
-    for person in &mut people {
+    let nodes = [
+        harness.cluster.node(0).url.as_str(),
+        harness.cluster.node(1).url.as_str(),
+    ];
+    for user in &mut users {
         for index in 0..count + control {
-            if lab.stop.is_set() {
+            if harness.stop.is_set() {
                 break;
             }
-            let through = if index < count { front } else { nodes };
-            let forged = HeaderValue::from_str(&rng.request_id())?;
-            let pair = Pair {
-                lab,
-                name: &name,
-                forged,
-                together: index % 2 == 0,
+            let urls = if index < count { proxy } else { nodes };
+            let request_id = HeaderValue::from_str(&rng.request_id())?;
+            let pair = ForgedPair {
+                harness,
+                header: &name,
+                request_id,
+                concurrent: index % 2 == 0,
             };
-            let sent = pair.send(person, through, index, &mut tally).await;
-            if let Some((ticket, answers)) = sent {
+            let sent = pair.send(user, urls, index, &mut tally).await;
+            if let Some((ticket, responses)) = sent {
                 if index < count {
-                    let user = lab.cluster.principal();
-                    one_success +=
-                        u64::from(judge::race(&mut tally, &answers, &ticket, user).is_some());
+                    let principal = harness.cluster.principal();
+                    one_success += u64::from(
+                        verify::race(&mut tally, &responses, &ticket, principal).is_some(),
+                    );
                 } else {
-                    let succeeded = |a: &Validation| matches!(a, Validation::Success { .. });
-                    both += u64::from(answers.iter().all(succeeded));
+                    let succeeded =
+                        |a: &ValidationResponse| matches!(a, ValidationResponse::Success { .. });
+                    both_succeeded += u64::from(responses.iter().all(succeeded));
                 }
             }
             progress.tick();
         }
     }
     progress.finish();
-    Ok(Outcome {
+    Ok(BenchOutcome {
         bench: "resend",
-        passed: tally.wrong() == 0 && (one_success == count || lab.stop.is_set()),
-        ended: lab.stop.ended(),
+        passed: tally.failure_count() == 0 && (one_success == count || harness.stop.is_set()),
+        ended: harness.stop.completion(),
         seconds: clock::since(started).as_secs_f64(),
-        details: Details {
+        details: ResendDetails {
             header: header.to_owned(),
             tickets: count,
             one_success,
             control_tickets: control,
-            control_both_succeed: both,
+            control_both_succeed: both_succeeded,
         },
         tally,
         environment,
     })
 }
 
-struct Pair<'a> {
-    lab: &'a Lab,
-    name: &'a HeaderName,
-    forged: HeaderValue,
-    together: bool,
+struct ForgedPair<'a> {
+    harness: &'a Harness,
+    header: &'a HeaderName,
+    request_id: HeaderValue,
+    concurrent: bool,
 }
 
-impl Pair<'_> {
+impl ForgedPair<'_> {
     /// Issues a ticket and validates it at both URLs with the same forged id.
     async fn send(
         &self,
-        person: &mut Person,
-        doors: [&str; 2],
+        user: &mut VirtualUser,
+        urls: [&str; 2],
         index: u64,
-        tally: &mut Tally,
-    ) -> Option<(String, [Validation; 2])> {
-        let service = self.lab.service(index);
-        let answer = person.ticket(doors[0], &service).await;
-        let ticket = judge::ticket(tally, answer)?;
-        let first = self.validate([doors[0], &service, &ticket]);
-        let second = self.validate([doors[1], &service, &ticket]);
-        let answers = if self.together {
+        tally: &mut ResponseTally,
+    ) -> Option<(String, [ValidationResponse; 2])> {
+        let service = self.harness.service(index);
+        let response = user.request_ticket(urls[0], &service).await;
+        let ticket = verify::ticket(tally, response)?;
+        let first = self.validate([urls[0], &service, &ticket]);
+        let second = self.validate([urls[1], &service, &ticket]);
+        let responses = if self.concurrent {
             let (first, second) = tokio::join!(first, second);
             [first, second]
         } else {
             [first.await, second.await]
         };
-        Some((ticket, answers))
+        Some((ticket, responses))
     }
 
-    async fn validate(&self, what: [&str; 3]) -> Validation {
-        let lease = match self.lab.client.lease(what[0]).await {
+    async fn validate(&self, params: [&str; 3]) -> ValidationResponse {
+        let lease = match self.harness.client.lease(params[0]).await {
             Ok(lease) => lease,
-            Err(error) => return Validation::Failed(error),
+            Err(error) => return ValidationResponse::Failed(error),
         };
-        let extra = Some((self.name.clone(), self.forged.clone()));
-        validate_on(self.lab, lease, what, extra).await
+        let extra = Some((self.header.clone(), self.request_id.clone()));
+        validate_on_connection(self.harness, lease, params, extra).await
     }
 }
 
-impl super::Details for Details {
+impl super::BenchDetails for ResendDetails {
     fn title(&self) -> String {
         format!("One forged {} twice through the reverse proxy", self.header)
     }
 
-    fn fill(&self, run: &mut Run) {
-        run.count("tickets", self.tickets)
-            .count("with_one_success", self.one_success)
-            .count("control_tickets", self.control_tickets)
-            .count("control_both_succeed", self.control_both_succeed);
+    fn add_to_record(&self, run: &mut RunRecord) {
+        run.add_count("tickets", self.tickets)
+            .add_count("with_one_success", self.one_success)
+            .add_count("control_tickets", self.control_tickets)
+            .add_count("control_both_succeed", self.control_both_succeed);
     }
 }
 
-impl fmt::Display for Details {
+impl fmt::Display for ResendDetails {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,

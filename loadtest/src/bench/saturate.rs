@@ -5,7 +5,7 @@
 //! rising shares of that rate (open loop), except for operations that need preparation, which would
 //! be part of the rate. The knee is the last step before the first overloaded one. A step is
 //! overloaded when fewer than 98 % of the due operations were completed, or the 99th percentile is
-//! above [`BEND`] times that of the first step and above [`BENT_MS`].
+//! above [`OVERLOAD_LATENCY_FACTOR`] times that of the first step and above [`OVERLOAD_MIN_P99_MS`].
 //!
 //! Promises: every answer is judged, and one wrong answer fails the run; measurements from before an
 //! error are kept. Does not: compare ([`super::ceiling`]).
@@ -15,35 +15,35 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::load::target::{Target, Way};
-use super::load::{self, Effort, Measured, Operation, Plan};
-use super::usage::{self, Group};
-use super::{Bed, ended};
+use super::load::target::{LoadTarget, RequestRoute};
+use super::load::{self, LoadOperation, LoadOptions, LoadPlan, LoadResult};
+use super::usage::{self, ProcessGroup};
+use super::{BenchContext, record_end};
 use crate::clock;
-use crate::histogram::answers_for;
-use crate::progress::Progress;
-use crate::run::{Cell, Kind, Log, Mark, Plot, Run, Style, Table};
-use crate::stop::Stop;
+use crate::histogram::min_samples;
+use crate::progress::ProgressReporter;
+use crate::run::{LineStyle, LogAxes, Plot, PlotMark, ReportTable, RunKind, RunRecord, TableCell};
+use crate::stop::StopSignal;
 
 /// A step with this many times the latency of the first one is overloaded.
-const BEND: f64 = 5.0;
+const OVERLOAD_LATENCY_FACTOR: f64 = 5.0;
 /// With a 99th percentile below this, a step is never overloaded.
-const BENT_MS: f64 = 5.0;
+const OVERLOAD_MIN_P99_MS: f64 = 5.0;
 /// Share of the due operations that must be completed.
-pub(super) const DONE: f64 = 0.98;
+pub(super) const MIN_COMPLETED_SHARE: f64 = 0.98;
 /// Share of a processor from which on a generator with one thread is overloaded.
-const BUSY: f64 = 0.9;
-const WARM: Duration = Duration::from_secs(1);
-const SHOWN_EVERY: Duration = Duration::from_millis(200);
+const GENERATOR_BUSY_CPU: f64 = 0.9;
+const WARMUP: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Shares of the closed loop's rate.
-const SHARES: [f64; 10] = [0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.8, 0.9, 1.0];
+const RATE_STEPS: [f64; 10] = [0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.8, 0.9, 1.0];
 
 /// What to do.
 #[derive(Debug, Args)]
-pub struct Settings {
+pub struct SaturateOptions {
     /// What to measure
-    #[arg(long, value_name = "NAME", value_enum, default_value_t = Operation::Pair)]
-    pub operation: Operation,
+    #[arg(long, value_name = "NAME", value_enum, default_value_t = LoadOperation::Pair)]
+    pub operation: LoadOperation,
     /// Issue at one node and validate at the next. Needs --cluster; --url is then the reverse proxy
     #[arg(long)]
     pub nodes: bool,
@@ -56,48 +56,48 @@ pub struct Settings {
 }
 
 /// One step with its cost.
-pub(super) struct Step {
+pub(super) struct LoadStep {
     pub(super) name: String,
-    pub(super) offered: Option<f64>,
-    pub(super) measured: Measured,
+    pub(super) offered_rate: Option<f64>,
+    pub(super) result: LoadResult,
     /// Processors in use, for each group.
-    pub(super) processors: Vec<(String, f64)>,
+    pub(super) cpu_usage: Vec<(String, f64)>,
 }
 
 /// Runs one load and measures the processors meanwhile.
-pub(super) async fn step(
-    target: &Arc<Target>,
-    plan: &Plan,
-    groups: &[Group],
-    stop: &Stop,
-) -> anyhow::Result<Step> {
-    let before: Vec<Duration> = groups.iter().map(Group::spent).collect();
-    let began = clock::monotonic();
-    let measured = tokio::select! {
+pub(super) async fn run_step(
+    target: &Arc<LoadTarget>,
+    plan: &LoadPlan,
+    groups: &[ProcessGroup],
+    stop: &StopSignal,
+) -> anyhow::Result<LoadStep> {
+    let before: Vec<Duration> = groups.iter().map(ProcessGroup::cpu_time).collect();
+    let started = clock::monotonic();
+    let result = tokio::select! {
         measured = load::run(target, plan, stop) => measured?,
-        () = shown(plan.progress.as_deref()) => anyhow::bail!("the progress ended"),
+        () = refresh_progress(plan.progress.as_deref()) => anyhow::bail!("the progress ended"),
     };
-    let seconds = clock::since(began).as_secs_f64();
-    let processors = groups
+    let seconds = clock::since(started).as_secs_f64();
+    let cpu_usage = groups
         .iter()
         .zip(before)
         .map(|(group, before)| {
-            let spent = group.spent().saturating_sub(before).as_secs_f64();
-            (group.name.clone(), spent / seconds)
+            let cpu_seconds = group.cpu_time().saturating_sub(before).as_secs_f64();
+            (group.name.clone(), cpu_seconds / seconds)
         })
         .collect();
-    Ok(Step {
+    Ok(LoadStep {
         name: target.name.clone(),
-        offered: plan.rate,
-        measured,
-        processors,
+        offered_rate: plan.rate,
+        result,
+        cpu_usage,
     })
 }
 
 /// Shows the progress of a load; never ends.
-async fn shown(progress: Option<&Progress>) {
+async fn refresh_progress(progress: Option<&ProgressReporter>) {
     loop {
-        clock::pause(SHOWN_EVERY).await;
+        clock::sleep(PROGRESS_INTERVAL).await;
         if let Some(progress) = progress {
             progress.refresh();
         }
@@ -108,234 +108,247 @@ async fn shown(progress: Option<&Progress>) {
 ///
 /// # Errors
 /// When the cluster is not healthy before the run; wrong answers are in the record.
-pub async fn run(bed: &Bed, settings: &Settings, effort: Effort) -> anyhow::Result<Run> {
-    let began = clock::monotonic();
-    let (lab, stop) = (&bed.lab, &bed.lab.stop);
-    let way = match settings.nodes {
-        true => Way::Nodes,
-        false => Way::Front,
+pub async fn run(
+    context: &BenchContext,
+    options: &SaturateOptions,
+    load_options: LoadOptions,
+) -> anyhow::Result<RunRecord> {
+    let started = clock::monotonic();
+    let (harness, stop) = (&context.harness, &context.harness.stop);
+    let route = match options.nodes {
+        true => RequestRoute::Nodes,
+        false => RequestRoute::Proxy,
     };
-    let target = Target::cluster(lab, way, effort.connections).await?;
-    let once = settings.most || settings.rate.is_some();
-    let rises = !once && !settings.operation.is_prepared();
-    let shares: &[f64] = if rises { &SHARES } else { &[] };
-    let parts = u32::try_from(1 + shares.len()).unwrap_or(1);
-    let name = format!("saturate {}", settings.operation.name());
-    let progress = Arc::new(Progress::timed(&name, (WARM + effort.time) * parts));
-    let mut plan = effort.plan(settings.operation, WARM, &progress);
-    plan.rate = settings.rate;
-    let mut steps = vec![step(&target, &plan, &bed.groups, stop).await?];
-    let most = steps.first().map_or(0.0, |step| step.measured.rate());
-    let mut broke = None;
+    let target = LoadTarget::for_cluster(harness, route, load_options.connections).await?;
+    let single_step = options.most || options.rate.is_some();
+    let has_ramp = !single_step && !options.operation.needs_setup();
+    let shares: &[f64] = if has_ramp { &RATE_STEPS } else { &[] };
+    let step_count = u32::try_from(1 + shares.len()).unwrap_or(1);
+    let name = format!("saturate {}", options.operation.name());
+    let progress = Arc::new(ProgressReporter::timed(
+        &name,
+        (WARMUP + load_options.time) * step_count,
+    ));
+    let mut plan = load_options.plan(options.operation, WARMUP, &progress);
+    plan.rate = options.rate;
+    let mut steps = vec![run_step(&target, &plan, &context.groups, stop).await?];
+    let max_rate = steps.first().map_or(0.0, |step| step.result.rate());
+    let mut abort_error = None;
     for share in shares {
         if stop.is_set() {
             break;
         }
-        plan.rate = Some((most * share).max(1.0));
-        match step(&target, &plan, &bed.groups, stop).await {
+        plan.rate = Some((max_rate * share).max(1.0));
+        match run_step(&target, &plan, &context.groups, stop).await {
             Ok(next) => {
-                progress.say(&line(&next));
+                progress.println(&format_step(&next));
                 steps.push(next);
             }
             Err(error) => {
-                broke = Some(error);
+                abort_error = Some(error);
                 break;
             }
         }
     }
     progress.finish();
-    let title = format!("Saturation: {}", settings.operation.name());
-    let mut run = Run::new(Kind::Bench, title, bed.environment.clone());
-    ended(&mut run, began, stop);
-    describe(&mut run, settings, &steps);
-    if lab.history.is_on() {
-        run.note("Every call was recorded, which slows the generator down: without --history the rate may be higher");
+    let title = format!("Saturation: {}", options.operation.name());
+    let mut run = RunRecord::new(RunKind::Bench, title, context.environment.clone());
+    record_end(&mut run, started, stop);
+    record_results(&mut run, options, &steps);
+    if harness.history.is_enabled() {
+        run.add_note("Every call was recorded, which slows the generator down: without --history the rate may be higher");
     }
-    if let Some(error) = broke {
-        run.broke_off(&error);
+    if let Some(error) = abort_error {
+        run.record_abort(&error);
     }
     Ok(run)
 }
 
 /// Reports a load that did not keep its rate: its latencies are then those of an overloaded server
 /// or generator.
-pub(super) fn report_overload(run: &mut Run, step: &Step) {
-    let Some(offered) = step.offered else {
+pub(super) fn report_overload(run: &mut RunRecord, step: &LoadStep) {
+    let Some(offered) = step.offered_rate else {
         return;
     };
-    let rate = step.measured.rate();
-    if rate < DONE * offered {
-        run.short(format!(
+    let rate = step.result.rate();
+    if rate < MIN_COMPLETED_SHARE * offered {
+        run.note_shortfall(format!(
             "{rate:.1}/s of {offered:.1}/s that were due were done; {} were never sent, and count as long as they \
              waited. {}",
-            step.measured.unsent,
-            cause(step)
+            step.result.unsent,
+            describe_bottleneck(step)
         ));
     }
 }
 
 /// Which side was too slow: a load runs on one thread, so it can use only one processor.
-fn cause(step: &Step) -> String {
-    let mut used = step.processors.iter();
-    let used = used.find_map(|(name, used)| (name == usage::OWN).then_some(*used));
-    match used {
-        Some(used) if used >= BUSY => {
-            format!("The generator is overloaded: it used {used:.2} of the one CPU it can use")
+fn describe_bottleneck(step: &LoadStep) -> String {
+    let mut cpus = step.cpu_usage.iter();
+    let cpus = cpus.find_map(|(name, cpus)| (name == usage::GENERATOR_GROUP).then_some(*cpus));
+    match cpus {
+        Some(cpus) if cpus >= GENERATOR_BUSY_CPU => {
+            format!("The generator is overloaded: it used {cpus:.2} of the one CPU it can use")
         }
-        Some(used) => format!(
-            "The generator used {used:.2} of the one CPU it can use: the server, or too few \
+        Some(cpus) => format!(
+            "The generator used {cpus:.2} of the one CPU it can use: the server, or too few \
              --connections, was the limit"
         ),
         None => "The generator's CPU use is unknown".to_owned(),
     }
 }
 
-fn line(step: &Step) -> String {
+fn format_step(step: &LoadStep) -> String {
     format!(
         "{:>9.0} due/s: {:>9.1} done/s  {}",
-        step.offered.unwrap_or_default(),
-        step.measured.rate(),
-        step.measured.whole
+        step.offered_rate.unwrap_or_default(),
+        step.result.rate(),
+        step.result.total
     )
 }
 
 /// The last step before the first overloaded one. For a step with too few answers for a 99th percentile,
 /// only the completed share counts.
-fn knee(steps: &[Step]) -> Option<&Step> {
-    let p99 = |step: &Step| step.measured.whole.percentile_ms(99.0);
+fn find_knee(steps: &[LoadStep]) -> Option<&LoadStep> {
+    let p99 = |step: &LoadStep| step.result.total.percentile_ms(99.0);
     let first = steps.iter().map(p99).find(|p99| p99.is_finite())?;
-    let straight = |step: &&Step| {
+    let healthy = |step: &&LoadStep| {
         let p99 = p99(step);
-        let offered = step.offered.unwrap_or_default();
-        let fast = p99.is_nan() || p99 <= BENT_MS || p99 <= BEND * first;
-        step.measured.rate() >= DONE * offered && fast
+        let offered = step.offered_rate.unwrap_or_default();
+        let fast =
+            p99.is_nan() || p99 <= OVERLOAD_MIN_P99_MS || p99 <= OVERLOAD_LATENCY_FACTOR * first;
+        step.result.rate() >= MIN_COMPLETED_SHARE * offered && fast
     };
-    let straight = steps.iter().take_while(straight);
-    straight.filter(|step| p99(step).is_finite()).last()
+    let healthy = steps.iter().take_while(healthy);
+    healthy.filter(|step| p99(step).is_finite()).last()
 }
 
-fn describe(run: &mut Run, settings: &Settings, steps: &[Step]) {
-    let mut tally = crate::judge::Tally::default();
+fn record_results(run: &mut RunRecord, options: &SaturateOptions, steps: &[LoadStep]) {
+    let mut tally = crate::verify::ResponseTally::default();
     for step in steps {
-        tally.merge(step.measured.tally.clone());
+        tally.merge(step.result.tally.clone());
     }
     run.verdict = (&tally).into();
-    let Some((first, rising)) = steps.split_first() else {
+    let Some((first, ramp)) = steps.split_first() else {
         return;
     };
-    let name = settings.operation.name();
-    run.figure(&format!("{name}_rate"), first.measured.rate(), "1/s");
-    if steps.iter().all(|step| step.measured.whole.count() == 0) {
-        run.failed("nothing was measured: no operation was due and answered within the time");
+    let name = options.operation.name();
+    run.add_figure(&format!("{name}_rate"), first.result.rate(), "1/s");
+    if steps.iter().all(|step| step.result.total.count() == 0) {
+        run.fail("nothing was measured: no operation was due and answered within the time");
     }
-    if settings.rate.is_some() {
+    if options.rate.is_some() {
         report_overload(run, first);
-    } else if settings.operation.is_prepared() {
-        run.note(
+    } else if options.operation.needs_setup() {
+        run.add_note(
             "This operation has no steps at rising rates, because making its tickets or sessions would be part of \
              the rate. For the latency of validations at rising rates use the operation pair",
         );
     }
-    let requests = settings.operation.requests();
+    let requests = options.operation.request_count();
     if requests > 1.0 {
-        let rate = first.measured.rate() * requests;
-        run.figure(&format!("{name}_requests"), rate, "1/s");
+        let rate = first.result.rate() * requests;
+        run.add_figure(&format!("{name}_requests"), rate, "1/s");
     }
-    if let Some(knee) = knee(rising) {
+    if let Some(knee) = find_knee(ramp) {
         let note = format!(
-            "the last step before p99 is above {BENT_MS} ms and {BEND} times that of the first, or \
+            "the last step before p99 is above {OVERLOAD_MIN_P99_MS} ms and {OVERLOAD_LATENCY_FACTOR} times that of the first, or \
              less than 98 % is done"
         );
-        run.figure_with(&format!("{name}_knee"), knee.measured.rate(), "1/s", &note);
-        let p99 = knee.measured.whole.percentile_ms(99.0);
-        run.figure(&format!("{name}_knee_p99"), p99, "ms");
+        run.add_figure_with_note(&format!("{name}_knee"), knee.result.rate(), "1/s", &note);
+        let p99 = knee.result.total.percentile_ms(99.0);
+        run.add_figure(&format!("{name}_knee_p99"), p99, "ms");
     }
-    let few = |step: &&Step| step.measured.whole.count() < answers_for(99.0);
-    let few = rising.iter().filter(few).count();
-    if few > 0 {
-        run.short(format!(
-            "{few} of {} steps have fewer than {} answers, too few for a 99th percentile, and cannot be the knee: \
+    let undersampled = |step: &&LoadStep| step.result.total.count() < min_samples(99.0);
+    let undersampled = ramp.iter().filter(undersampled).count();
+    if undersampled > 0 {
+        run.note_shortfall(format!(
+            "{undersampled} of {} steps have fewer than {} answers, too few for a 99th percentile, and cannot be the knee: \
              give --time more seconds",
-            rising.len(),
-            answers_for(99.0)
+            ramp.len(),
+            min_samples(99.0)
         ));
     }
     for step in steps {
-        let at = step
-            .offered
+        let label = step
+            .offered_rate
             .map_or_else(|| "at most".to_owned(), |rate| format!("{rate:.0}/s"));
-        run.latency(&format!("{name}, {at}"), &step.measured.whole);
-        if settings.operation == Operation::Pair {
-            run.latency(&format!("issue, {at}"), &step.measured.issue);
-            run.latency(&format!("validate, {at}"), &step.measured.validate);
-            if step.offered.is_some() {
-                let name = format!("validate from its ticket, {at}");
-                run.latency(&name, &step.measured.asked);
+        run.add_latency(&format!("{name}, {label}"), &step.result.total);
+        if options.operation == LoadOperation::Pair {
+            run.add_latency(&format!("issue, {label}"), &step.result.issue);
+            run.add_latency(&format!("validate, {label}"), &step.result.validate);
+            if step.offered_rate.is_some() {
+                let name = format!("validate from its ticket, {label}");
+                run.add_latency(&name, &step.result.validate_uncorrected);
             }
         }
     }
-    run.tables.push(table("Steps", steps, settings.operation));
-    if !rising.is_empty() {
-        run.plots.push(plot(rising));
+    run.tables
+        .push(steps_table("Steps", steps, options.operation));
+    if !ramp.is_empty() {
+        run.plots.push(latency_plot(ramp));
     }
 }
 
 /// A table of steps: rates, latencies, processors.
-pub(super) fn table(title: &str, steps: &[Step], operation: Operation) -> Table {
+pub(super) fn steps_table(
+    title: &str,
+    steps: &[LoadStep],
+    operation: LoadOperation,
+) -> ReportTable {
     let mut columns = vec![
         "load", "due/s", "done/s", "p50 ms", "p90 ms", "p99 ms", "p99.9 ms",
     ];
     let groups: Vec<String> = steps
         .first()
-        .map(|step| step.processors.iter().map(|(name, _)| name.clone()))
+        .map(|step| step.cpu_usage.iter().map(|(name, _)| name.clone()))
         .into_iter()
         .flatten()
         .map(|name| format!("{name}, CPUs"))
         .collect();
     columns.extend(groups.iter().map(String::as_str));
     columns.push("CPU µs per request");
-    let mut table = Table::new(title, &columns);
+    let mut table = ReportTable::new(title, &columns);
     for step in steps {
-        let at = |percentile| round(step.measured.whole.percentile_ms(percentile), 3);
-        let rate = step.measured.rate();
-        let mut row: Vec<Cell> = vec![
+        let latency = |percentile| round(step.result.total.percentile_ms(percentile), 3);
+        let rate = step.result.rate();
+        let mut row: Vec<TableCell> = vec![
             step.name.as_str().into(),
-            step.offered.map(|rate| round(rate, 1)).into(),
+            step.offered_rate.map(|rate| round(rate, 1)).into(),
             round(rate, 1).into(),
-            at(50.0).into(),
-            at(90.0).into(),
-            at(99.0).into(),
-            at(99.9).into(),
+            latency(50.0).into(),
+            latency(90.0).into(),
+            latency(99.0).into(),
+            latency(99.9).into(),
         ];
-        let all: f64 = step.processors.iter().map(|(_, used)| used).sum();
+        let total_cpus: f64 = step.cpu_usage.iter().map(|(_, cpus)| cpus).sum();
         row.extend(
-            step.processors
+            step.cpu_usage
                 .iter()
-                .map(|(_, used)| round(*used, 3).into()),
+                .map(|(_, cpus)| round(*cpus, 3).into()),
         );
-        let requests = rate * operation.requests();
-        row.push(round(all / requests * 1e6, 1).into());
-        table.row(row);
+        let requests = rate * operation.request_count();
+        row.push(round(total_cpus / requests * 1e6, 1).into());
+        table.add_row(row);
     }
     table
 }
 
-fn plot(rising: &[Step]) -> Plot {
-    let mut plot = Plot::new("Latency at rising rates", "operations/s", "ms").with_log(Log::Y);
+fn latency_plot(ramp: &[LoadStep]) -> Plot {
+    let mut plot = Plot::new("Latency at rising rates", "operations/s", "ms").with_log(LogAxes::Y);
     for percentile in [50.0, 99.0, 99.9] {
-        let points = rising
+        let points = ramp
             .iter()
             .map(|step| {
                 (
-                    step.measured.rate(),
-                    step.measured.whole.percentile_ms(percentile),
+                    step.result.rate(),
+                    step.result.total.percentile_ms(percentile),
                 )
             })
             .collect();
-        plot.line(&format!("p{percentile}"), Style::Line, points);
+        plot.add_line(&format!("p{percentile}"), LineStyle::Line, points);
     }
-    if let Some(knee) = knee(rising) {
-        plot.marks.push(Mark::at(knee.measured.rate(), "knee"));
+    if let Some(knee) = find_knee(ramp) {
+        plot.marks.push(PlotMark::new(knee.result.rate(), "knee"));
     }
     plot
 }
@@ -350,75 +363,91 @@ pub(super) fn round(number: f64, digits: i32) -> f64 {
 mod tests {
     use super::*;
 
-    fn at(offered: f64, done: u64, p99_ms: u64) -> Step {
-        let mut measured = Measured {
+    fn step_at(offered: f64, completed: u64, p99_ms: u64) -> LoadStep {
+        let mut result = LoadResult {
             seconds: 1.0,
-            operations: done,
-            ..Measured::default()
+            operations: completed,
+            ..LoadResult::default()
         };
-        let answers = answers_for(99.0);
+        let responses = min_samples(99.0);
         let time = Duration::from_millis(p99_ms);
-        measured.whole.record_many(time, answers);
-        Step {
+        result.total.record_many(time, responses);
+        LoadStep {
             name: String::new(),
-            offered: Some(offered),
-            measured,
-            processors: Vec::new(),
+            offered_rate: Some(offered),
+            result,
+            cpu_usage: Vec::new(),
         }
     }
 
-    fn described(steps: &[Step], rate: Option<f64>) -> Run {
-        let settings = Settings {
-            operation: Operation::Pair,
+    fn record_for(steps: &[LoadStep], rate: Option<f64>) -> RunRecord {
+        let options = SaturateOptions {
+            operation: LoadOperation::Pair,
             nodes: false,
             rate,
             most: false,
         };
-        let mut run = Run::new(Kind::Bench, "a", crate::environment::Environment::default());
-        describe(&mut run, &settings, steps);
+        let mut run = RunRecord::new(
+            RunKind::Bench,
+            "a",
+            crate::environment::RunEnvironment::default(),
+        );
+        record_results(&mut run, &options, steps);
         run
     }
 
     #[test]
-    fn a_rate_that_was_not_kept_is_noted_and_nothing_measured_fails() {
-        let short = described(&[at(100.0, 50, 2)], Some(100.0));
-        let noted = |run: &Run| run.notes.iter().any(|note| note.starts_with("short: "));
-        assert!(noted(&short) && short.verdict.failures.is_empty());
-        assert!(!noted(&described(&[at(100.0, 100, 2)], Some(100.0))));
-        let mut none = at(0.1, 0, 2);
-        none.measured = Measured::default();
-        assert!(!described(&[none], Some(0.1)).verdict.passed());
+    fn missed_rate_is_noted_and_empty_run_fails() {
+        let short = record_for(&[step_at(100.0, 50, 2)], Some(100.0));
+        let has_shortfall =
+            |run: &RunRecord| run.notes.iter().any(|note| note.starts_with("short: "));
+        assert!(has_shortfall(&short) && short.verdict.failures.is_empty());
+        assert!(!has_shortfall(&record_for(
+            &[step_at(100.0, 100, 2)],
+            Some(100.0)
+        )));
+        let mut none = step_at(0.1, 0, 2);
+        none.result = LoadResult::default();
+        assert!(!record_for(&[none], Some(0.1)).verdict.passed());
     }
 
     #[test]
-    fn the_knee_is_the_last_step_before_the_first_that_is_bent() {
-        let rate = |steps: &[Step]| knee(steps).and_then(|step| step.offered);
-        let slow = [at(100.0, 100, 2), at(200.0, 200, 4), at(300.0, 300, 30)];
+    fn knee_is_the_last_step_before_overload() {
+        let rate = |steps: &[LoadStep]| find_knee(steps).and_then(|step| step.offered_rate);
+        let slow = [
+            step_at(100.0, 100, 2),
+            step_at(200.0, 200, 4),
+            step_at(300.0, 300, 30),
+        ];
         assert_eq!(rate(&slow), Some(200.0));
-        let short = [at(100.0, 100, 2), at(200.0, 150, 2), at(300.0, 300, 2)];
+        let short = [
+            step_at(100.0, 100, 2),
+            step_at(200.0, 150, 2),
+            step_at(300.0, 300, 2),
+        ];
         assert_eq!(rate(&short), Some(100.0));
-        assert_eq!(rate(&[at(100.0, 90, 2)]), None);
+        assert_eq!(rate(&[step_at(100.0, 90, 2)]), None);
         assert_eq!(rate(&[]), None);
     }
 
     #[test]
-    fn a_step_with_too_few_answers_is_no_knee() {
-        let few = |offered: f64| {
-            let mut step = at(offered, 50, 2);
-            step.measured.whole.clear();
-            step.measured
-                .whole
+    fn undersampled_step_is_not_the_knee() {
+        let undersampled = |offered: f64| {
+            let mut step = step_at(offered, 50, 2);
+            step.result.total.clear();
+            step.result
+                .total
                 .record_many(Duration::from_millis(900), 50);
             step
         };
-        let steps = [at(50.0, 50, 2), few(50.0)];
-        let offered = knee(&steps).map(|step| step.measured.whole.count());
-        assert_eq!(offered, Some(answers_for(99.0)));
-        assert!(knee(&[few(50.0), few(50.0)]).is_none());
-        let run = described(&[at(50.0, 50, 2), few(50.0)], None);
-        let says = |part: &str| run.notes.iter().any(|note| note.contains(part));
+        let steps = [step_at(50.0, 50, 2), undersampled(50.0)];
+        let offered = find_knee(&steps).map(|step| step.result.total.count());
+        assert_eq!(offered, Some(min_samples(99.0)));
+        assert!(find_knee(&[undersampled(50.0), undersampled(50.0)]).is_none());
+        let run = record_for(&[step_at(50.0, 50, 2), undersampled(50.0)], None);
+        let has_note = |part: &str| run.notes.iter().any(|note| note.contains(part));
         assert!(
-            says("1 of 1 steps have fewer than 100 answers"),
+            has_note("1 of 1 steps have fewer than 100 answers"),
             "{:?}",
             run.notes
         );

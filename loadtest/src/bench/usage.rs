@@ -7,18 +7,18 @@ use std::time::Duration;
 use crate::process;
 
 /// Name of this process in tables.
-pub const OWN: &str = "generator";
+pub const GENERATOR_GROUP: &str = "generator";
 
 /// A group of processes.
 #[derive(Debug, Clone, Default)]
-pub struct Group {
+pub struct ProcessGroup {
     /// Name in tables.
     pub name: String,
     /// Process ids.
     pub pids: Vec<u32>,
 }
 
-impl Group {
+impl ProcessGroup {
     /// Processes under a name.
     pub fn new(name: &str, pids: impl IntoIterator<Item = u32>) -> Self {
         Self {
@@ -28,7 +28,7 @@ impl Group {
     }
 
     /// The process with this id and its children, such as nginx and its workers.
-    pub fn tree(name: &str, pid: u32) -> Self {
+    pub fn with_children(name: &str, pid: u32) -> Self {
         let file = format!("/proc/{pid}/task/{pid}/children");
         let children = std::fs::read_to_string(file).unwrap_or_default();
         let children = children.split_whitespace().filter_map(|c| c.parse().ok());
@@ -36,15 +36,15 @@ impl Group {
     }
 
     /// Processor time so far, in user and kernel.
-    pub fn spent(&self) -> Duration {
-        let used = self.pids.iter().filter_map(|pid| process::used(*pid));
-        Duration::from_secs_f64(used.map(|used| used.cpu_s).sum())
+    pub fn cpu_time(&self) -> Duration {
+        let usage = self.pids.iter().filter_map(|pid| process::read_usage(*pid));
+        Duration::from_secs_f64(usage.map(|usage| usage.cpu_s).sum())
     }
 }
 
 /// This process.
-pub fn own() -> Group {
-    Group::new(OWN, [std::process::id()])
+pub fn generator_group() -> ProcessGroup {
+    ProcessGroup::new(GENERATOR_GROUP, [std::process::id()])
 }
 
 #[cfg(test)]
@@ -52,7 +52,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_gone_used_nothing() {
-        assert_eq!(Group::new("gone", [u32::MAX]).spent(), Duration::ZERO);
+    fn missing_process_has_no_cpu_time() {
+        assert_eq!(
+            ProcessGroup::new("gone", [u32::MAX]).cpu_time(),
+            Duration::ZERO
+        );
     }
 }

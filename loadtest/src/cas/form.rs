@@ -5,10 +5,10 @@
 
 use html5gum::{StartTag, Token, Tokenizer};
 
-use crate::http::Origin;
+use crate::http::UrlOrigin;
 
 /// Name of the field for a one-time code.
-const CODE: &str = "code";
+const CODE_FIELD: &str = "code";
 
 /// A login form: its target, and the hidden fields to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,57 +35,59 @@ pub struct CodeForm {
 }
 
 /// The first form of `page` that asks for a password.
-pub fn find(page: &str) -> Option<LoginForm> {
-    first(page, Draft::finish)
+pub fn find_login(page: &str) -> Option<LoginForm> {
+    find_form(page, FormBuilder::into_login_form)
 }
 
 /// The first form of `page` that asks for a code, and for no password.
 pub fn find_code(page: &str) -> Option<CodeForm> {
-    first(page, Draft::finish_code)
+    find_form(page, FormBuilder::into_code_form)
 }
 
 /// The value of the first hidden input called `name` in a form of `page`.
 pub fn find_hidden(page: &str, name: &str) -> Option<String> {
-    first(page, |draft| {
-        let field = draft.hidden.into_iter().find(|(field, _)| field == name);
+    find_form(page, |builder| {
+        let field = builder.hidden.into_iter().find(|(field, _)| field == name);
         field.map(|(_, value)| value)
     })
 }
 
 /// The first form of `page` that `read` accepts.
-fn first<T>(page: &str, read: impl Fn(Draft) -> Option<T>) -> Option<T> {
-    let mut current: Option<Draft> = None;
+fn find_form<T>(page: &str, convert: impl Fn(FormBuilder) -> Option<T>) -> Option<T> {
+    let mut current: Option<FormBuilder> = None;
     for Ok(token) in Tokenizer::new(page) {
         match token {
             Token::StartTag(tag) if tag.name == b"form" => {
-                current = Some(Draft {
+                current = Some(FormBuilder {
                     action: attribute(&tag, "action").unwrap_or_default(),
-                    ..Draft::default()
+                    ..FormBuilder::default()
                 });
             }
             Token::StartTag(tag) if tag.name == b"input" => {
-                current.iter_mut().for_each(|draft| draft.input(&tag));
+                current
+                    .iter_mut()
+                    .for_each(|builder| builder.add_input(&tag));
             }
             Token::EndTag(tag) if tag.name == b"form" => {
-                if let Some(form) = current.take().and_then(&read) {
+                if let Some(form) = current.take().and_then(&convert) {
                     return Some(form);
                 }
             }
             _ => {}
         }
     }
-    current.and_then(read)
+    current.and_then(convert)
 }
 
 /// The URL to which a form is sent.
 ///
 /// # Errors
 /// When this is on another server than the page: the password must not go there.
-pub fn destination(page_url: &str, action: &str) -> Result<String, String> {
+pub fn submit_url(page_url: &str, action: &str) -> Result<String, String> {
     let url = resolve(page_url, action);
-    let origin = |url: &str| Origin::of(&url.to_ascii_lowercase()).ok();
-    let to = origin(&url);
-    if to.is_some() && to == origin(page_url) {
+    let origin = |url: &str| UrlOrigin::parse(&url.to_ascii_lowercase()).ok();
+    let target = origin(&url);
+    if target.is_some() && target == origin(page_url) {
         return Ok(url);
     }
     let host = url.split(['?', '#']).next().unwrap_or_default();
@@ -106,10 +108,10 @@ pub fn resolve(page_url: &str, action: &str) -> String {
         let scheme = page_url.split_once("//").map_or("", |(scheme, _)| scheme);
         return format!("{scheme}{action}");
     }
-    let path_at = page_url.find("://").map_or(0, |at| at + 3);
-    let origin_end = page_url[path_at..]
+    let authority_start = page_url.find("://").map_or(0, |at| at + 3);
+    let origin_end = page_url[authority_start..]
         .find('/')
-        .map_or(page_url.len(), |at| path_at + at);
+        .map_or(page_url.len(), |at| authority_start + at);
     let path_end = page_url.find('?').unwrap_or(page_url.len());
     if action.starts_with('/') {
         return format!("{}{action}", &page_url[..origin_end]);
@@ -120,22 +122,22 @@ pub fn resolve(page_url: &str, action: &str) -> String {
     let directory_end = page_url[..path_end]
         .rfind('/')
         .map_or(origin_end, |at| at + 1);
-    if directory_end <= path_at {
+    if directory_end <= authority_start {
         return format!("{page_url}/{action}");
     }
     format!("{}{action}", &page_url[..directory_end])
 }
 
 #[derive(Default)]
-struct Draft {
+struct FormBuilder {
     action: String,
     hidden: Vec<(String, String)>,
-    text: Option<String>,
-    password: Option<String>,
+    text_field: Option<String>,
+    password_field: Option<String>,
 }
 
-impl Draft {
-    fn input(&mut self, tag: &StartTag<()>) {
+impl FormBuilder {
+    fn add_input(&mut self, tag: &StartTag<()>) {
         let Some(name) = attribute(tag, "name") else {
             return;
         };
@@ -145,24 +147,24 @@ impl Draft {
                 let value = attribute(tag, "value").unwrap_or_default();
                 self.hidden.push((name, value));
             }
-            "password" => self.password = self.password.take().or(Some(name)),
-            "" | "text" | "email" => self.text = self.text.take().or(Some(name)),
+            "password" => self.password_field = self.password_field.take().or(Some(name)),
+            "" | "text" | "email" => self.text_field = self.text_field.take().or(Some(name)),
             _ => {}
         }
     }
 
-    fn finish(self) -> Option<LoginForm> {
+    fn into_login_form(self) -> Option<LoginForm> {
         Some(LoginForm {
             action: self.action,
             hidden: self.hidden,
-            username_field: self.text?,
-            password_field: self.password?,
+            username_field: self.text_field?,
+            password_field: self.password_field?,
         })
     }
 
-    fn finish_code(self) -> Option<CodeForm> {
-        let code_field = self.text.filter(|name| name == CODE)?;
-        self.password.is_none().then_some(CodeForm {
+    fn into_code_form(self) -> Option<CodeForm> {
+        let code_field = self.text_field.filter(|name| name == CODE_FIELD)?;
+        self.password_field.is_none().then_some(CodeForm {
             action: self.action,
             hidden: self.hidden,
             code_field,
@@ -188,7 +190,7 @@ mod tests {
             <input type="text" id="username" name="username" required>
             <input name="password" type="password" autocomplete="off">
             <input type="checkbox" name="rememberMe" value="true"></FORM>"#;
-        let form = find(page).unwrap();
+        let form = find_login(page).unwrap();
         assert_eq!(form.action, "login?service=a&x=1");
         let expected = [("execution", "e1/+"), ("_eventId", "submit")];
         let expected: Vec<_> = expected
@@ -204,7 +206,7 @@ mod tests {
 
     /// The page of a second factor has a form for a key before that for a code, and one for recovery codes behind it.
     #[test]
-    fn a_code_goes_into_the_first_form_that_asks_for_one() {
+    fn finds_the_first_code_form() {
         let page = r#"<form action="login"><input type=hidden name=answer></form>
             <form action="login?service=a"><input name="code" type="text">
             <input type="checkbox" name="rememberBrowser"><input type=hidden name=attempt value=7></form>
@@ -212,7 +214,7 @@ mod tests {
         let form = find_code(page).unwrap();
         assert_eq!(form.action, "login?service=a");
         assert_eq!(form.hidden, [("attempt".to_owned(), "7".to_owned())]);
-        assert_eq!(find(page), None);
+        assert_eq!(find_login(page), None);
         assert_eq!(
             find_code("<form><input name=code><input name=p type=password>"),
             None
@@ -221,10 +223,10 @@ mod tests {
 
     #[test]
     fn no_form_without_a_password() {
-        assert_eq!(find("<form><input type=hidden name=a></form>"), None);
-        assert_eq!(find("<"), None);
-        assert_eq!(find("<input ="), None);
-        assert_eq!(find("<form =x='"), None);
+        assert_eq!(find_login("<form><input type=hidden name=a></form>"), None);
+        assert_eq!(find_login("<"), None);
+        assert_eq!(find_login("<input ="), None);
+        assert_eq!(find_login("<form =x='"), None);
     }
 
     #[test]
@@ -240,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_goes_to_the_server_of_the_page_alone() {
+    fn password_is_sent_to_the_same_origin_only() {
         let page = "https://sso.example.org/cas/login";
         for action in [
             "",
@@ -248,7 +250,7 @@ mod tests {
             "/cas/login",
             "https://SSO.example.org:443/cas/login",
         ] {
-            assert!(destination(page, action).is_ok(), "{action}");
+            assert!(submit_url(page, action).is_ok(), "{action}");
         }
         for action in [
             "https://evil.example.org/login",
@@ -257,7 +259,7 @@ mod tests {
             "https://sso.example.org:8443/cas/login",
             "https://sso.example.org@evil.example.org/login",
         ] {
-            assert!(destination(page, action).is_err(), "{action}");
+            assert!(submit_url(page, action).is_err(), "{action}");
         }
     }
 }

@@ -1,64 +1,67 @@
 //! Reads the answers of a CAS server as clients do.
 //!
 //! Promises: an answer is either understood completely or reported as odd with the reason. Does
-//! not: send anything ([`crate::person`]) or judge ([`crate::judge`]).
+//! not: send anything ([`crate::virtual_user`]) or judge ([`crate::judge`]).
 
 pub mod form;
 pub mod validation;
 
-use crate::http::{Answer, CallError, encode};
+use crate::http::{CallError, HttpResponse, encode};
 
 /// The answer to a request for a service ticket with an SSO cookie.
 #[derive(Debug)]
-pub enum TicketAnswer {
+pub enum TicketResponse {
     /// Redirect to the service with this ticket.
     Ticket(String),
     /// The login form: the server does not know the session.
-    Form,
+    LoginForm,
     /// 5xx: the server cannot answer now.
     Unavailable(u16),
     /// Anything else that answered.
-    Odd(String),
+    Unexpected(String),
     /// No answer.
     Failed(CallError),
 }
 
 /// Reads the answer to `GET /login?service=…`.
-pub fn read_ticket_answer(answer: Result<Answer, CallError>, service: &str) -> TicketAnswer {
-    match answer {
-        Ok(answer) => {
-            let status = answer.status.as_u16();
-            ticket_answer(status, answer.location(), &answer.body, service)
+pub fn parse_ticket_response(
+    response: Result<HttpResponse, CallError>,
+    service: &str,
+) -> TicketResponse {
+    match response {
+        Ok(response) => {
+            let status = response.status.as_u16();
+            parse_ticket_parts(status, response.location(), &response.body, service)
         }
-        Err(error) => TicketAnswer::Failed(error),
+        Err(error) => TicketResponse::Failed(error),
     }
 }
 
 /// The same, from the parts of the answer that matter.
-pub(crate) fn ticket_answer(
+pub(crate) fn parse_ticket_parts(
     status: u16,
     location: Option<&str>,
     body: &[u8],
     service: &str,
-) -> TicketAnswer {
-    let odd = match (status, location) {
+) -> TicketResponse {
+    let problem = match (status, location) {
         (301..=303, None) => "redirect without Location".to_owned(),
-        (301..=303, Some(location)) => match ticket_in(location, service) {
-            Some(ticket) => return TicketAnswer::Ticket(ticket.to_owned()),
+        (301..=303, Some(location)) => match extract_ticket(location, service) {
+            Some(ticket) => return TicketResponse::Ticket(ticket.to_owned()),
             None => "redirect elsewhere than to the service with a ticket".to_owned(),
         },
-        (200, _) if form::find(&String::from_utf8_lossy(body)).is_some() => {
-            return TicketAnswer::Form;
+        (200, _) if form::find_login(&String::from_utf8_lossy(body)).is_some() => {
+            return TicketResponse::LoginForm;
         }
         (200, _) => "200 with a page that is not the login form".to_owned(),
-        (500..=599, _) => return TicketAnswer::Unavailable(status),
+        (500..=599, _) => return TicketResponse::Unavailable(status),
         _ => format!("status {status}"),
     };
-    TicketAnswer::Odd(odd)
+    TicketResponse::Unexpected(problem)
 }
 
 /// The ticket in a redirect to `service`, when `location` is exactly that.
-pub fn ticket_in<'a>(location: &'a str, service: &str) -> Option<&'a str> {
+pub fn extract_ticket<'a>(location: &'a str, service: &str) -> Option<&'a str> {
     let separator = if service.contains('?') { '&' } else { '?' };
     let ticket = location
         .strip_prefix(service)?
@@ -78,11 +81,11 @@ pub fn login_url(base: &str, service: &str) -> String {
 
 /// URL that validates `ticket` for `service`.
 pub fn validate_url(base: &str, service: &str, ticket: &str) -> String {
-    validate_at(&format!("{base}/serviceValidate"), service, ticket)
+    validate_url_at(&format!("{base}/serviceValidate"), service, ticket)
 }
 
 /// URL that validates `ticket` for `service` at this endpoint.
-pub fn validate_at(endpoint: &str, service: &str, ticket: &str) -> String {
+pub fn validate_url_at(endpoint: &str, service: &str, ticket: &str) -> String {
     format!(
         "{endpoint}?service={}&ticket={}",
         encode(service),
@@ -115,21 +118,30 @@ mod tests {
 
     #[test]
     fn ticket_is_taken_only_from_a_redirect_to_the_service() {
-        let at = "http://127.0.0.1/app";
+        let service = "http://127.0.0.1/app";
         assert_eq!(
-            ticket_in("http://127.0.0.1/app?ticket=ST-1-a-b", at),
+            extract_ticket("http://127.0.0.1/app?ticket=ST-1-a-b", service),
             Some("ST-1-a-b")
         );
         assert_eq!(
-            ticket_in(
+            extract_ticket(
                 "http://127.0.0.1/app?x=1&ticket=ST-1-a",
-                &format!("{at}?x=1")
+                &format!("{service}?x=1")
             ),
             Some("ST-1-a")
         );
-        assert_eq!(ticket_in("http://evil/app?ticket=ST-1-a", at), None);
-        assert_eq!(ticket_in("http://127.0.0.1/app?ticket=ST-1_a", at), None);
-        assert_eq!(ticket_in("http://127.0.0.1/app?ticket=TGT-1-a", at), None);
+        assert_eq!(
+            extract_ticket("http://evil/app?ticket=ST-1-a", service),
+            None
+        );
+        assert_eq!(
+            extract_ticket("http://127.0.0.1/app?ticket=ST-1_a", service),
+            None
+        );
+        assert_eq!(
+            extract_ticket("http://127.0.0.1/app?ticket=TGT-1-a", service),
+            None
+        );
     }
 
     #[test]

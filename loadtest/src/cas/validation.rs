@@ -11,7 +11,7 @@ use quick_xml::events::Event;
 use quick_xml::name::ResolveResult;
 use quick_xml::reader::NsReader;
 
-use crate::http::{Answer, CallError};
+use crate::http::{CallError, HttpResponse};
 
 const NAMESPACE: &str = "http://www.yale.edu/tp/cas";
 
@@ -21,7 +21,7 @@ pub type Attributes = Vec<(String, String)>;
 
 /// The outcome of one validation.
 #[derive(Debug)]
-pub enum Validation {
+pub enum ValidationResponse {
     /// The ticket was accepted.
     Success {
         /// The user, exactly as written.
@@ -37,42 +37,42 @@ pub enum Validation {
     /// 5xx: the server cannot answer now.
     Unavailable(u16),
     /// Anything else that answered.
-    Odd(String),
+    Unexpected(String),
     /// No answer.
     Failed(CallError),
 }
 
-impl fmt::Display for Validation {
+impl fmt::Display for ValidationResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Success { user, .. } => write!(f, "success for {user}"),
             Self::Refused { code } => write!(f, "refused, {code}"),
             Self::Unavailable(status) => write!(f, "status {status}"),
-            Self::Odd(what) => write!(f, "malformed answer: {what}"),
+            Self::Unexpected(message) => write!(f, "malformed answer: {message}"),
             Self::Failed(error) => write!(f, "{error}"),
         }
     }
 }
 
 /// Reads the answer to a validation.
-pub fn read(answer: Result<Answer, CallError>) -> Validation {
-    match answer {
-        Ok(answer) => read_parts(answer.status.as_u16(), &answer.body),
-        Err(error) => Validation::Failed(error),
+pub fn from_response(response: Result<HttpResponse, CallError>) -> ValidationResponse {
+    match response {
+        Ok(response) => from_parts(response.status.as_u16(), &response.body),
+        Err(error) => ValidationResponse::Failed(error),
     }
 }
 
 /// The same, from the parts of the answer that matter.
-pub(crate) fn read_parts(status: u16, body: &[u8]) -> Validation {
+pub(crate) fn from_parts(status: u16, body: &[u8]) -> ValidationResponse {
     match status {
-        200 => parse(body).unwrap_or_else(Validation::Odd),
-        status @ 500..=599 => Validation::Unavailable(status),
-        status => Validation::Odd(format!("status {status}")),
+        200 => parse(body).unwrap_or_else(ValidationResponse::Unexpected),
+        status @ 500..=599 => ValidationResponse::Unavailable(status),
+        status => ValidationResponse::Unexpected(format!("status {status}")),
     }
 }
 
 #[derive(Default)]
-struct Seen {
+struct ResponseParser {
     path: Vec<String>,
     successes: usize,
     failures: usize,
@@ -87,41 +87,45 @@ struct Seen {
 ///
 /// # Errors
 /// What is wrong with it.
-pub fn parse(body: &[u8]) -> Result<Validation, String> {
+pub fn parse(body: &[u8]) -> Result<ValidationResponse, String> {
     let text = std::str::from_utf8(body).map_err(|_| "not UTF-8".to_owned())?;
     let mut reader = NsReader::from_str(text);
-    let mut seen = Seen::default();
+    let mut parser = ResponseParser::default();
     loop {
         let (namespace, event) = reader
             .read_resolved_event()
             .map_err(|error| format!("not XML: {error}"))?;
-        let ours = matches!(namespace, ResolveResult::Bound(n) if n.as_ref() == NAMESPACE);
+        let is_cas = matches!(namespace, ResolveResult::Bound(n) if n.as_ref() == NAMESPACE);
         match event {
             Event::Start(tag) => {
-                seen.open(ours, tag.local_name().as_ref(), code_of(&tag)?);
+                parser.open(is_cas, tag.local_name().as_ref(), code_attribute(&tag)?);
             }
             Event::Empty(tag) => {
-                seen.open(ours, tag.local_name().as_ref(), code_of(&tag)?);
-                seen.close();
+                parser.open(is_cas, tag.local_name().as_ref(), code_attribute(&tag)?);
+                parser.close();
             }
-            Event::End(_) => seen.close(),
-            Event::Text(part) => seen.text.push_str(&part),
-            Event::CData(part) => seen.text.push_str(&part),
-            Event::GeneralRef(reference) => seen.text.push(resolve(&reference)?),
+            Event::End(_) => parser.close(),
+            Event::Text(part) => parser.text.push_str(&part),
+            Event::CData(part) => parser.text.push_str(&part),
+            Event::GeneralRef(reference) => parser.text.push(resolve_entity(&reference)?),
             Event::DocType(_) => return Err("a document type, which is not allowed".to_owned()),
             Event::Eof => break,
             _ => {}
         }
     }
-    seen.finish()
+    parser.finish()
 }
 
-impl Seen {
-    fn open(&mut self, ours: bool, name: &str, code: String) {
-        let name = if ours { name.to_owned() } else { String::new() };
+impl ResponseParser {
+    fn open(&mut self, is_cas: bool, name: &str, code: String) {
+        let name = if is_cas {
+            name.to_owned()
+        } else {
+            String::new()
+        };
         self.path.push(name);
         self.text.clear();
-        match self.place().as_slice() {
+        match self.current_path().as_slice() {
             ["serviceResponse", "authenticationSuccess"] => self.successes += 1,
             ["serviceResponse", "authenticationFailure"] => {
                 self.failures += 1;
@@ -133,7 +137,7 @@ impl Seen {
 
     fn close(&mut self) {
         let text = std::mem::take(&mut self.text);
-        match self.place().as_slice() {
+        match self.current_path().as_slice() {
             ["serviceResponse", "authenticationSuccess", "user"] => self.user = Some(text),
             ["serviceResponse", "authenticationFailure"] => self.reason = text,
             [
@@ -150,16 +154,16 @@ impl Seen {
         self.path.pop();
     }
 
-    fn place(&self) -> Vec<&str> {
+    fn current_path(&self) -> Vec<&str> {
         self.path.iter().map(String::as_str).collect()
     }
 
-    fn finish(self) -> Result<Validation, String> {
+    fn finish(self) -> Result<ValidationResponse, String> {
         if !self.path.is_empty() {
             return Err("the document ends within an element".to_owned());
         }
         match (self.successes, self.failures, self.user) {
-            (1, 0, Some(user)) => Ok(Validation::Success {
+            (1, 0, Some(user)) => Ok(ValidationResponse::Success {
                 user,
                 attributes: self.attributes,
             }),
@@ -167,13 +171,15 @@ impl Seen {
             (0, 1, _) if self.reason.trim().is_empty() => {
                 Err("a failure without a text, which clients take for a success".to_owned())
             }
-            (0, 1, _) => Ok(Validation::Refused { code: self.code }),
-            (s, f, _) => Err(format!("{s} successes and {f} failures in one answer")),
+            (0, 1, _) => Ok(ValidationResponse::Refused { code: self.code }),
+            (successes, failures, _) => Err(format!(
+                "{successes} successes and {failures} failures in one answer"
+            )),
         }
     }
 }
 
-fn code_of(tag: &quick_xml::events::BytesStart<'_>) -> Result<String, String> {
+fn code_attribute(tag: &quick_xml::events::BytesStart<'_>) -> Result<String, String> {
     for attribute in tag.attributes() {
         let attribute = attribute.map_err(|error| format!("not XML: {error}"))?;
         if attribute.key.as_ref() == "code" {
@@ -183,15 +189,15 @@ fn code_of(tag: &quick_xml::events::BytesStart<'_>) -> Result<String, String> {
     Ok(String::new())
 }
 
-fn resolve(reference: &quick_xml::events::BytesRef<'_>) -> Result<char, String> {
+fn resolve_entity(reference: &quick_xml::events::BytesRef<'_>) -> Result<char, String> {
     if let Some(c) = reference
         .resolve_char_ref()
         .map_err(|error| error.to_string())?
     {
         return Ok(c);
     }
-    let known = resolve_xml_entity(reference).and_then(|text| text.chars().next());
-    known.ok_or_else(|| "an entity that XML does not know".to_owned())
+    let entity = resolve_xml_entity(reference).and_then(|text| text.chars().next());
+    entity.ok_or_else(|| "an entity that XML does not know".to_owned())
 }
 
 #[cfg(test)]
@@ -212,7 +218,7 @@ mod tests {
              <cas:mail>a@b</cas:mail></cas:attributes></cas:authenticationSuccess>",
         );
         match parse(success.as_bytes()) {
-            Ok(Validation::Success { user, attributes }) => {
+            Ok(ValidationResponse::Success { user, attributes }) => {
                 assert_eq!(user, "o'neil & co");
                 assert_eq!(attributes, [("mail".to_owned(), "a@b".to_owned())]);
             }
@@ -222,13 +228,13 @@ mod tests {
             "<cas:authenticationFailure code=\"INVALID_TICKET\">not recognized</cas:authenticationFailure>",
         );
         match parse(failure.as_bytes()) {
-            Ok(Validation::Refused { code }) => assert_eq!(code, "INVALID_TICKET"),
+            Ok(ValidationResponse::Refused { code }) => assert_eq!(code, "INVALID_TICKET"),
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn refuses_what_is_neither() {
+    fn rejects_malformed_responses() {
         for body in [
             "",
             "hello",

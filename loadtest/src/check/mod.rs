@@ -1,14 +1,14 @@
 //! `check`: checks whether a history keeps the promises of a CAS cluster.
 //!
 //! The modules: [`read`] (lines of a file), [`windows`] (when there were faults), [`single_use`]
-//! (one ticket), [`facts`] (issued tickets: the first pass), [`rules`] (the answers: the second
+//! (one ticket), [`index`] (issued tickets: the first pass), [`rules`] (the answers: the second
 //! pass), [`verdict`] (the result).
 //!
 //! Promises: linear time; the file is read twice and never held in memory; each ticket and session
-//! takes about 250 bytes, and there are at most [`Limits::entries_max`] of them. A call without an
+//! takes about 250 bytes, and there are at most [`CheckLimits::entries_max`] of them. A call without an
 //! answer never counts against the server. Does not: need the lines in any order.
 
-pub mod facts;
+pub mod index;
 pub mod read;
 pub mod rules;
 pub mod single_use;
@@ -19,31 +19,31 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Command, FromArgMatches as _};
-pub use read::BadHistory;
-pub use verdict::Verdict;
+pub use read::HistoryError;
+pub use verdict::CheckVerdict;
 
-use crate::cli::time;
+use crate::cli::parsers;
 
 /// What is promised, and what is forgiven.
 #[derive(Debug, Clone, Args)]
-pub struct Limits {
+pub struct CheckLimits {
     /// Service ticket lifetime. Defaults to the history's, or 10s
-    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", value_parser = parsers::duration)]
     pub ticket_life: Option<Duration>,
     /// Maximum session lifetime. Defaults to the history's, or 8h
-    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", value_parser = parsers::duration)]
     pub session_life: Option<Duration>,
     /// Maximum clock skew
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parsers::duration)]
     pub clock_tolerance: Duration,
     /// Bound of B1: time until every node must have a new session
-    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parsers::duration)]
     pub visible_within: Duration,
     /// Bound of B2: time until a logout must take effect on every node
-    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parsers::duration)]
     pub logout_within: Duration,
     /// Bound of B1 and B2 after a fault
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parsers::duration)]
     pub healed_within: Duration,
     /// Bound of B3: sessions that may be lost
     #[arg(long, value_name = "N", default_value_t = 0)]
@@ -57,32 +57,32 @@ pub struct Limits {
 }
 
 /// The limits of a command without options.
-impl Default for Limits {
+impl Default for CheckLimits {
     fn default() -> Self {
-        let none = Self::augment_args(Command::new("check")).get_matches_from(["check"]);
-        Self::from_arg_matches(&none).unwrap_or_else(|error| error.exit())
+        let matches = Self::augment_args(Command::new("check")).get_matches_from(["check"]);
+        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
 }
 
 /// Ticket and session lives of a CAS server with default settings.
-pub const TICKET_LIFE: Duration = Duration::from_secs(10);
+pub const DEFAULT_TICKET_LIFETIME: Duration = Duration::from_secs(10);
 /// As above.
-pub const SESSION_LIFE: Duration = Duration::from_secs(8 * 3600);
+pub const DEFAULT_SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3600);
 
 /// Checks `file`.
 ///
 /// # Errors
 /// When it cannot be read, with the line and what is wrong there.
-pub fn run(file: &Path, limits: &Limits) -> Result<Verdict, BadHistory> {
-    let facts = facts::Facts::gather(file, limits)?;
-    let mut rules = rules::Rules::new(facts, limits);
-    for line in read::Lines::open(file)? {
+pub fn run(file: &Path, limits: &CheckLimits) -> Result<CheckVerdict, HistoryError> {
+    let index = index::HistoryIndex::build(file, limits)?;
+    let mut checker = rules::RuleChecker::new(index, limits);
+    for line in read::HistoryReader::open(file)? {
         let (number, line) = line?;
-        rules
+        checker
             .check(number, &line)
-            .map_err(|what| BadHistory::at(file, number, what))?;
+            .map_err(|message| HistoryError::at_line(file, number, message))?;
     }
-    Ok(rules.finish(file))
+    Ok(checker.finish(file))
 }
 
 /// Whole microseconds.

@@ -1,6 +1,6 @@
 //! Reads a history line by line.
 //!
-//! Promises: holds one line at a time, of at most [`LINE_BYTES_MAX`]; the lines must be numbered
+//! Promises: holds one line at a time, of at most [`MAX_LINE_BYTES`]; the lines must be numbered
 //! without gaps, from the header to the end line. An error names the file, the line and the
 //! mistake. Does not: judge.
 
@@ -8,67 +8,67 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-use crate::history::Line;
+use crate::history::HistoryLine;
 
 /// Longest line, in bytes.
-pub const LINE_BYTES_MAX: usize = 64 * 1024;
+pub const MAX_LINE_BYTES: usize = 64 * 1024;
 
 /// A history that cannot be checked.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct BadHistory(String);
+pub struct HistoryError(String);
 
-impl BadHistory {
-    pub(super) fn at(file: &Path, line: u64, what: impl std::fmt::Display) -> Self {
-        Self(format!("{}:{line}: {what}", file.display()))
+impl HistoryError {
+    pub(super) fn at_line(file: &Path, line: u64, message: impl std::fmt::Display) -> Self {
+        Self(format!("{}:{line}: {message}", file.display()))
     }
 }
 
 /// The lines of a file, with their numbers from 1.
-pub struct Lines {
+pub struct HistoryReader {
     file: PathBuf,
     input: BufReader<File>,
     number: u64,
-    state: State,
-    text: Vec<u8>,
+    state: ReaderState,
+    buffer: Vec<u8>,
 }
 
 #[derive(PartialEq, Eq)]
-enum State {
+enum ReaderState {
     Start,
-    Inside,
+    Body,
     Ended,
     Done,
 }
 
-impl Lines {
+impl HistoryReader {
     /// Opens `file`.
     ///
     /// # Errors
     /// When it cannot be opened.
-    pub fn open(file: &Path) -> Result<Self, BadHistory> {
-        let bad = |error| BadHistory(format!("{}: {error}", file.display()));
-        let input = File::open(file).map_err(bad)?;
+    pub fn open(file: &Path) -> Result<Self, HistoryError> {
+        let to_error = |error| HistoryError(format!("{}: {error}", file.display()));
+        let input = File::open(file).map_err(to_error)?;
         Ok(Self {
             file: file.to_owned(),
             input: BufReader::with_capacity(1 << 18, input),
             number: 0,
-            state: State::Start,
-            text: Vec::new(),
+            state: ReaderState::Start,
+            buffer: Vec::new(),
         })
     }
 
-    fn read(&mut self) -> Result<Option<Line>, String> {
-        self.text.clear();
-        let bound = u64::try_from(LINE_BYTES_MAX).unwrap_or(u64::MAX);
-        let read = (&mut self.input)
-            .take(bound)
-            .read_until(b'\n', &mut self.text)
+    fn read_line(&mut self) -> Result<Option<HistoryLine>, String> {
+        self.buffer.clear();
+        let limit = u64::try_from(MAX_LINE_BYTES).unwrap_or(u64::MAX);
+        let length = (&mut self.input)
+            .take(limit)
+            .read_until(b'\n', &mut self.buffer)
             .map_err(|error| error.to_string())?;
-        if read == 0 {
+        if length == 0 {
             return match self.state {
-                State::Ended => Ok(None),
-                State::Start => Err("the file is empty".to_owned()),
+                ReaderState::Ended => Ok(None),
+                ReaderState::Start => Err("the file is empty".to_owned()),
                 _ => Err(
                     "the history ends here without its last line: the run was cut off, \
                      or the file was"
@@ -76,15 +76,15 @@ impl Lines {
                 ),
             };
         }
-        if self.text.last() != Some(&b'\n') {
-            return Err(if read >= LINE_BYTES_MAX {
-                format!("longer than {LINE_BYTES_MAX} bytes")
+        if self.buffer.last() != Some(&b'\n') {
+            return Err(if length >= MAX_LINE_BYTES {
+                format!("longer than {MAX_LINE_BYTES} bytes")
             } else {
                 "the file ends within this line".to_owned()
             });
         }
-        let text = std::str::from_utf8(&self.text).map_err(|_| "not UTF-8".to_owned())?;
-        let (number, line) = Line::read(text.trim_end())?;
+        let text = std::str::from_utf8(&self.buffer).map_err(|_| "not UTF-8".to_owned())?;
+        let (number, line) = HistoryLine::parse(text.trim_end())?;
         if number != self.number {
             return Err(format!(
                 "\"i\" is {number}, not {}: lines are missing or twice here",
@@ -92,34 +92,36 @@ impl Lines {
             ));
         }
         self.state = match (&self.state, &line) {
-            (State::Start, Line::Header(_)) => State::Inside,
-            (State::Start, _) => return Err("the first line must be the header".to_owned()),
-            (State::Inside, Line::Header(_)) => return Err("a second header".to_owned()),
-            (State::Inside, Line::End) => State::Ended,
-            (State::Inside, _) => State::Inside,
-            (State::Ended | State::Done, _) => return Err("a line after the end".to_owned()),
+            (ReaderState::Start, HistoryLine::Header(_)) => ReaderState::Body,
+            (ReaderState::Start, _) => return Err("the first line must be the header".to_owned()),
+            (ReaderState::Body, HistoryLine::Header(_)) => return Err("a second header".to_owned()),
+            (ReaderState::Body, HistoryLine::End) => ReaderState::Ended,
+            (ReaderState::Body, _) => ReaderState::Body,
+            (ReaderState::Ended | ReaderState::Done, _) => {
+                return Err("a line after the end".to_owned());
+            }
         };
         Ok(Some(line))
     }
 }
 
-impl Iterator for Lines {
-    type Item = Result<(u64, Line), BadHistory>;
+impl Iterator for HistoryReader {
+    type Item = Result<(u64, HistoryLine), HistoryError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.state == State::Done {
+        if self.state == ReaderState::Done {
             return None;
         }
         self.number += 1;
-        match self.read() {
+        match self.read_line() {
             Ok(Some(line)) => Some(Ok((self.number, line))),
             Ok(None) => {
-                self.state = State::Done;
+                self.state = ReaderState::Done;
                 None
             }
-            Err(what) => {
-                self.state = State::Done;
-                Some(Err(BadHistory::at(&self.file, self.number, what)))
+            Err(message) => {
+                self.state = ReaderState::Done;
+                Some(Err(HistoryError::at_line(&self.file, self.number, message)))
             }
         }
     }

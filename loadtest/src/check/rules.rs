@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
-use super::facts::{Facts, Id};
-use super::verdict::{Bounded, Fault, Rule, Verdict};
-use super::{Limits, micros};
-use crate::history::{FRONT, Line, Op, Out, RecordedCall};
+use super::index::{HistoryIndex, Symbol};
+use super::verdict::{BoundedRuleStats, CheckVerdict, FaultValidations, SafetyRule};
+use super::{CheckLimits, micros};
+use crate::history::{CallOp, CallOutcome, HistoryLine, PROXY_ENDPOINT, RecordedCall};
 
 /// Name of the time without faults.
-const CALM: &str = "no fault";
+const NO_FAULT_LABEL: &str = "no fault";
 
-struct Micros {
+struct BoundsMicros {
     tolerance: u64,
     visible: u64,
     logout: u64,
@@ -23,55 +23,55 @@ struct Micros {
 
 /// Moments with their lines.
 #[derive(Clone, Copy)]
-struct AfterOut {
+struct PostLogoutResponses {
     /// End of the first refusal.
-    refused: (u64, u64),
+    first_refusal: (u64, u64),
     /// Beginning of the last call that returned a ticket.
-    ticket: Option<(u64, u64)>,
+    last_ticket: Option<(u64, u64)>,
 }
 
-impl Default for AfterOut {
+impl Default for PostLogoutResponses {
     fn default() -> Self {
         Self {
-            refused: (u64::MAX, 0),
-            ticket: None,
+            first_refusal: (u64::MAX, 0),
+            last_ticket: None,
         }
     }
 }
 
 /// The state of the rules.
-pub(super) struct Rules {
-    facts: Facts,
-    limits: Limits,
-    bounds: Micros,
-    verdict: Verdict,
+pub(super) struct RuleChecker {
+    index: HistoryIndex,
+    limits: CheckLimits,
+    bounds: BoundsMicros,
+    verdict: CheckVerdict,
     /// For each process that may still call, the end of its last call; `None` after an unknown
     /// outcome.
     processes: HashMap<u64, Option<u64>>,
     /// First digest of attributes for each session and service, with its line.
-    attributes: HashMap<(Id, Id), (String, u64)>,
+    attributes: HashMap<(Symbol, Symbol), (String, u64)>,
     /// For each node, its answers about a session after its sign-out had begun.
-    after_out: HashMap<(Id, String), AfterOut>,
+    post_logout: HashMap<(Symbol, String), PostLogoutResponses>,
     /// Sessions that were refused when they should have been known, with the end of the refusal and
     /// the line.
-    invisible: HashMap<Id, (u64, u64)>,
+    invisible: HashMap<Symbol, (u64, u64)>,
 }
 
-impl Rules {
-    pub(super) fn new(facts: Facts, limits: &Limits) -> Self {
+impl RuleChecker {
+    pub(super) fn new(index: HistoryIndex, limits: &CheckLimits) -> Self {
         Self {
-            facts,
-            bounds: Micros {
+            index,
+            bounds: BoundsMicros {
                 tolerance: micros(limits.clock_tolerance),
                 visible: micros(limits.visible_within),
                 logout: micros(limits.logout_within),
                 healed: micros(limits.healed_within),
             },
             limits: limits.clone(),
-            verdict: Verdict::default(),
+            verdict: CheckVerdict::default(),
             processes: HashMap::new(),
             attributes: HashMap::new(),
-            after_out: HashMap::new(),
+            post_logout: HashMap::new(),
             invisible: HashMap::new(),
         }
     }
@@ -80,30 +80,32 @@ impl Rules {
     ///
     /// # Errors
     /// When it contradicts the lines before it.
-    pub(super) fn check(&mut self, number: u64, line: &Line) -> Result<(), String> {
-        let Line::Call(call) = line else {
+    pub(super) fn check(&mut self, number: u64, line: &HistoryLine) -> Result<(), String> {
+        let HistoryLine::Call(call) = line else {
             return Ok(());
         };
-        self.one_at_a_time(call)?;
-        self.verdict.count(call);
+        self.check_process_order(call)?;
+        self.verdict.record_call(call);
         match &call.op {
-            Op::Issue { session, .. } => self.issue(number, call, session),
-            Op::Validate { ticket, service } => self.validate(number, call, ticket, service),
-            Op::Login { .. } | Op::Logout { .. } | Op::Probe => {}
+            CallOp::Issue { session, .. } => self.check_issue(number, call, session),
+            CallOp::Validate { ticket, service } => {
+                self.check_validation(number, call, ticket, service)
+            }
+            CallOp::Login { .. } | CallOp::Logout { .. } | CallOp::Probe => {}
         }
         Ok(())
     }
 
-    fn one_at_a_time(&mut self, call: &RecordedCall) -> Result<(), String> {
+    fn check_process_order(&mut self, call: &RecordedCall) -> Result<(), String> {
         let last = self.processes.entry(call.process).or_insert(Some(0));
         match *last {
             None => Err(format!(
                 "process {} calls again after an unknown outcome",
                 call.process
             )),
-            Some(last) if call.began < last => Err(format!(
+            Some(last) if call.started < last => Err(format!(
                 "process {} begins at {} before its last call ended at {last}",
-                call.process, call.began
+                call.process, call.started
             )),
             Some(_) => {
                 *last = call.ended;
@@ -112,80 +114,98 @@ impl Rules {
         }
     }
 
-    fn issue(&mut self, number: u64, call: &RecordedCall, name: &str) {
-        let Some(id) = self.facts.session_ids.get(name) else {
+    fn check_issue(&mut self, number: u64, call: &RecordedCall, name: &str) {
+        let Some(id) = self.index.session_ids.get(name) else {
             return;
         };
-        let (Some(session), Some(ended)) = (self.facts.sessions.get(id as usize), call.ended)
+        let (Some(session), Some(ended)) = (self.index.sessions.get(id as usize), call.ended)
         else {
             return;
         };
-        if ended > session.out_began {
-            let door = self.after_out.entry((id, call.at.clone())).or_default();
+        if ended > session.logout_started {
+            let responses = self
+                .post_logout
+                .entry((id, call.endpoint.clone()))
+                .or_default();
             // When a sign-out got no answer, a refusal shows that it was done. A refusal during a fault does
             // not: a node that lost all its peers while it filled itself starts alone and knows no session.
-            let tells = ended > session.out_acknowledged
-                || self.facts.windows.at(ended, self.bounds.healed).is_none();
-            match call.out {
-                Out::Ok(_) => door.ticket = door.ticket.max(Some((call.began, number))),
-                _ if tells => door.refused = door.refused.min((ended, number)),
+            let confirms_logout = ended > session.logout_acknowledged
+                || self
+                    .index
+                    .windows
+                    .active_at(ended, self.bounds.healed)
+                    .is_none();
+            match call.outcome {
+                CallOutcome::Ok(_) => {
+                    responses.last_ticket = responses.last_ticket.max(Some((call.started, number)))
+                }
+                _ if confirms_logout => {
+                    responses.first_refusal = responses.first_refusal.min((ended, number))
+                }
                 _ => {}
             }
         }
         // Sessions that the node may not know yet, or must have forgotten.
-        if call.began > session.out_acknowledged {
-            self.verdict.b2.looked();
-        } else if ended > session.acknowledged && ended <= session.out_began {
-            self.verdict.b1.looked();
+        if call.started > session.logout_acknowledged {
+            self.verdict.b2.record_check();
+        } else if ended > session.acknowledged && ended <= session.logout_started {
+            self.verdict.b1.record_check();
         }
-        match &call.out {
-            Out::Ok(_) => {
-                let end = session
+        match &call.outcome {
+            CallOutcome::Ok(_) => {
+                let expiry = session
                     .acknowledged
-                    .saturating_add(self.facts.session_life)
+                    .saturating_add(self.index.session_lifetime)
                     .saturating_add(self.bounds.tolerance);
-                if call.began > end {
-                    let says = || format!("line {number}: a ticket of an expired session");
-                    self.verdict.broken(Rule::S3, says);
+                if call.started > expiry {
+                    let message = || format!("line {number}: a ticket of an expired session");
+                    self.verdict.record_violation(SafetyRule::S3, message);
                 }
-                let (out, bounds) = (session.out_acknowledged, &self.bounds);
-                let windows = &self.facts.windows;
-                if call.began > out
-                    && !windows.had_time(out, call.began, bounds.logout, bounds.healed)
+                let (logged_out, bounds) = (session.logout_acknowledged, &self.bounds);
+                let windows = &self.index.windows;
+                if call.started > logged_out
+                    && !windows.bound_elapsed(
+                        logged_out,
+                        call.started,
+                        bounds.logout,
+                        bounds.healed,
+                    )
                 {
-                    self.verdict.b2.seen(call.began - out);
+                    self.verdict
+                        .b2
+                        .record_within_bound(call.started - logged_out);
                 }
             }
-            Out::Fail(_) if ended <= session.out_began => {
-                self.refused(number, call.began, ended, id);
+            CallOutcome::Fail(_) if ended <= session.logout_started => {
+                self.check_unknown_session(number, call.started, ended, id);
             }
             _ => {}
         }
     }
 
     /// A session without a sign-out was unknown at some node.
-    fn refused(&mut self, number: u64, began: u64, ended: u64, id: Id) {
-        let session = &self.facts.sessions[id as usize];
+    fn check_unknown_session(&mut self, number: u64, started: u64, ended: u64, id: Symbol) {
+        let session = &self.index.sessions[id as usize];
         let alive_until = session
             .acknowledged
-            .saturating_add(self.facts.session_life)
+            .saturating_add(self.index.session_lifetime)
             .saturating_sub(self.bounds.tolerance);
         if ended <= session.acknowledged || ended >= alive_until {
             return;
         }
-        let windows = &self.facts.windows;
+        let windows = &self.index.windows;
         let (visible, healed) = (self.bounds.visible, self.bounds.healed);
-        if !windows.had_time(session.acknowledged, began, visible, healed) {
-            let late = began.saturating_sub(session.acknowledged);
-            self.verdict.b1.seen(late);
+        if !windows.bound_elapsed(session.acknowledged, started, visible, healed) {
+            let delay = started.saturating_sub(session.acknowledged);
+            self.verdict.b1.record_within_bound(delay);
             return;
         }
         if session.last_ticket.is_some_and(|last| last > ended) {
-            let says = || {
-                let name = self.facts.session_name(id);
+            let message = || {
+                let name = self.index.session_name(id);
                 format!("line {number}: session {name} is not known here, and later it is")
             };
-            self.verdict.b1.broken(says);
+            self.verdict.b1.record_violation(message);
             return;
         }
         let last = self.invisible.entry(id).or_insert((ended, number));
@@ -194,84 +214,94 @@ impl Rules {
         }
     }
 
-    fn validate(&mut self, number: u64, call: &RecordedCall, name: &str, service: &str) {
-        let label = self.facts.windows.at(call.began, self.bounds.healed);
-        let label = label.unwrap_or(CALM).to_owned();
-        let Some(id) = self.facts.ticket_ids.get(name) else {
-            if let Out::Ok(_) = call.out {
-                let says = || format!("line {number}: ticket {name} was never issued");
-                self.verdict.broken(Rule::S2, says);
+    fn check_validation(&mut self, number: u64, call: &RecordedCall, name: &str, service: &str) {
+        let label = self
+            .index
+            .windows
+            .active_at(call.started, self.bounds.healed);
+        let label = label.unwrap_or(NO_FAULT_LABEL).to_owned();
+        let Some(id) = self.index.ticket_ids.get(name) else {
+            if let CallOutcome::Ok(_) = call.outcome {
+                let message = || format!("line {number}: ticket {name} was never issued");
+                self.verdict.record_violation(SafetyRule::S2, message);
             }
             return;
         };
-        let wanted = self.facts.texts.get(service);
-        let ticket = &mut self.facts.tickets[id as usize];
-        let right_service = wanted == Some(ticket.service);
-        let alive_until = ticket.began.saturating_add(self.facts.ticket_life);
+        let service_id = self.index.strings.get(service);
+        let ticket = &mut self.index.tickets[id as usize];
+        let service_matches = service_id == Some(ticket.service);
+        let alive_until = ticket.started.saturating_add(self.index.ticket_lifetime);
         let alive_until = alive_until.saturating_sub(self.bounds.tolerance);
-        let session = &self.facts.sessions[ticket.session as usize];
-        let in_time = |at: u64| at < alive_until && at <= session.out_began;
+        let session = &self.index.sessions[ticket.session as usize];
+        let in_time = |at: u64| at < alive_until && at <= session.logout_started;
         let fault = self.verdict.b4.entry(label).or_default();
-        match (&call.out, call.ended) {
-            (Out::Ok(user), Some(ended)) => {
+        match (&call.outcome, call.ended) {
+            (CallOutcome::Ok(user), Some(ended)) => {
                 fault.validations += 1;
-                ticket.single_use.success(call.began);
+                ticket.single_use.record_success(call.started);
                 let first = std::mem::replace(&mut ticket.success_line, number);
-                self.success(number, call, id, user, ended);
+                self.check_successful_validation(number, call, id, user, ended);
                 if first > 0 {
-                    let says = || {
-                        let name = self.facts.ticket_name(id);
+                    let message = || {
+                        let name = self.index.ticket_name(id);
                         format!("lines {first} and {number}: ticket {name} was validated twice")
                     };
-                    self.verdict.broken(Rule::S1, says);
-                } else if !right_service {
-                    let says = || format!("line {number}: validated for another service");
-                    self.verdict.broken(Rule::S2, says);
+                    self.verdict.record_violation(SafetyRule::S1, message);
+                } else if !service_matches {
+                    let message = || format!("line {number}: validated for another service");
+                    self.verdict.record_violation(SafetyRule::S2, message);
                 }
             }
-            (Out::Fail(_), Some(ended)) if right_service => {
+            (CallOutcome::Fail(_), Some(ended)) if service_matches => {
                 fault.validations += 1;
                 if in_time(ended) {
-                    ticket.single_use.refused(ended);
+                    ticket.single_use.record_refusal(ended);
                 }
             }
-            (Out::Unknown, _) => {
+            (CallOutcome::Unknown, _) => {
                 fault.validations += 1;
                 fault.unanswered += 1;
-                ticket.single_use.open(call.began);
+                ticket.single_use.record_possible_use(call.started);
             }
             // An attempt for another service uses the ticket up.
-            _ => ticket.single_use.open(call.began),
+            _ => ticket.single_use.record_possible_use(call.started),
         }
     }
 
-    fn success(&mut self, number: u64, call: &RecordedCall, id: Id, user: &str, ended: u64) {
-        let ticket = &self.facts.tickets[id as usize];
-        if ticket.began > ended {
-            let says = || format!("line {number}: validated before it was issued");
-            self.verdict.broken(Rule::S2, says);
+    fn check_successful_validation(
+        &mut self,
+        number: u64,
+        call: &RecordedCall,
+        id: Symbol,
+        user: &str,
+        ended: u64,
+    ) {
+        let ticket = &self.index.tickets[id as usize];
+        if ticket.started > ended {
+            let message = || format!("line {number}: validated before it was issued");
+            self.verdict.record_violation(SafetyRule::S2, message);
         }
-        let end = ticket
+        let expiry = ticket
             .ended
-            .saturating_add(self.facts.ticket_life)
+            .saturating_add(self.index.ticket_lifetime)
             .saturating_add(self.bounds.tolerance);
-        if call.began > end {
-            let late = call.began.saturating_sub(ticket.ended) / 1000;
-            let says = || {
+        if call.started > expiry {
+            let delay = call.started.saturating_sub(ticket.ended) / 1000;
+            let message = || {
                 format!(
-                    "line {number}: validated {late} ms after line {}",
+                    "line {number}: validated {delay} ms after line {}",
                     ticket.line
                 )
             };
-            self.verdict.broken(Rule::S3, says);
+            self.verdict.record_violation(SafetyRule::S3, message);
         }
-        let session = &self.facts.sessions[ticket.session as usize];
-        if self.facts.texts.get(user) != session.user {
-            let says = || {
-                let name = self.facts.session_name(ticket.session);
+        let session = &self.index.sessions[ticket.session as usize];
+        if self.index.strings.get(user) != session.user {
+            let message = || {
+                let name = self.index.session_name(ticket.session);
                 format!("line {number}: a ticket of session {name} names {user}")
             };
-            self.verdict.broken(Rule::S5, says);
+            self.verdict.record_violation(SafetyRule::S5, message);
         }
         if let Some(digest) = &call.attributes {
             let key = (ticket.session, ticket.service);
@@ -280,92 +310,98 @@ impl Rules {
                 .entry(key)
                 .or_insert_with(|| (digest.clone(), number));
             if first.0 != *digest {
-                let says = || format!("lines {} and {number}: other attributes", first.1);
-                self.verdict.broken(Rule::S5, says);
+                let message = || format!("lines {} and {number}: other attributes", first.1);
+                self.verdict.record_violation(SafetyRule::S5, message);
             }
         }
     }
 
     /// Judges the rules that need the whole history.
-    pub(super) fn finish(mut self, file: &Path) -> Verdict {
-        for (number, id) in std::mem::take(&mut self.facts.issued_twice) {
-            let line = self.facts.tickets[id as usize].line;
-            let says = || format!("lines {line} and {number}: the same ticket was issued twice");
-            self.verdict.broken(Rule::S2, says);
+    pub(super) fn finish(mut self, file: &Path) -> CheckVerdict {
+        for (number, id) in std::mem::take(&mut self.index.issued_twice) {
+            let line = self.index.tickets[id as usize].line;
+            let message = || format!("lines {line} and {number}: the same ticket was issued twice");
+            self.verdict.record_violation(SafetyRule::S2, message);
         }
-        self.signed_out();
+        self.check_logouts();
         let mut invisible: Vec<_> = std::mem::take(&mut self.invisible).into_iter().collect();
-        let never = |(id, _): &&(Id, _)| self.facts.sessions[*id as usize].last_ticket.is_none();
-        let lost = invisible.iter().filter(never).count();
-        let worked = self.facts.sessions.iter();
-        let worked = worked.filter(|session| session.last_ticket.is_some());
-        self.verdict.b3.looked_at = u64::try_from(worked.count() + lost).unwrap_or(u64::MAX);
+        let never_used =
+            |(id, _): &&(Symbol, _)| self.index.sessions[*id as usize].last_ticket.is_none();
+        let lost = invisible.iter().filter(never_used).count();
+        let used = self.index.sessions.iter();
+        let used = used.filter(|session| session.last_ticket.is_some());
+        self.verdict.b3.checked = u64::try_from(used.count() + lost).unwrap_or(u64::MAX);
         invisible.sort_unstable();
         for (id, (_, number)) in invisible {
-            let says = || {
-                let name = self.facts.session_name(id);
+            let message = || {
+                let name = self.index.session_name(id);
                 format!("line {number}: session {name} was lost without a logout")
             };
-            self.verdict.b3.broken(says);
+            self.verdict.b3.record_violation(message);
         }
-        self.false_refusals();
-        self.verdict.tickets = self.facts.ticket_ids.len();
-        self.verdict.sessions = self.facts.session_ids.len();
-        self.verdict.conclude(file, &self.limits);
+        self.check_false_refusals();
+        self.verdict.tickets = self.index.ticket_ids.len();
+        self.verdict.sessions = self.index.session_ids.len();
+        self.verdict.finalize(file, &self.limits);
         self.verdict
     }
 
     /// Tickets after a sign-out: at one node never after a refusal, elsewhere only within the
     /// limit.
-    fn signed_out(&mut self) {
-        let mut anywhere: BTreeMap<Id, AfterOut> = BTreeMap::new();
-        for ((id, door), said) in &self.after_out {
-            let all = anywhere.entry(*id).or_default();
-            all.refused = all.refused.min(said.refused);
-            all.ticket = all.ticket.max(said.ticket);
+    fn check_logouts(&mut self) {
+        let mut by_session: BTreeMap<Symbol, PostLogoutResponses> = BTreeMap::new();
+        for ((id, endpoint), responses) in &self.post_logout {
+            let merged = by_session.entry(*id).or_default();
+            merged.first_refusal = merged.first_refusal.min(responses.first_refusal);
+            merged.last_ticket = merged.last_ticket.max(responses.last_ticket);
             // The front door is not one node: it may ask another one that does not know of the
             // sign-out yet.
-            if let Some((began, line)) = said.ticket.filter(|_| door != FRONT)
-                && began > said.refused.0
+            if let Some((started, line)) =
+                responses.last_ticket.filter(|_| endpoint != PROXY_ENDPOINT)
+                && started > responses.first_refusal.0
             {
-                let first = said.refused.1;
-                let says = || format!("lines {first} and {line}: {door} undid a logout");
-                self.verdict.broken(Rule::S4, says);
+                let first = responses.first_refusal.1;
+                let message = || format!("lines {first} and {line}: {endpoint} undid a logout");
+                self.verdict.record_violation(SafetyRule::S4, message);
             }
         }
-        for (id, said) in anywhere {
-            let session = &self.facts.sessions[id as usize];
-            let since = session.out_acknowledged.min(said.refused.0);
+        for (id, responses) in by_session {
+            let session = &self.index.sessions[id as usize];
+            let since = session.logout_acknowledged.min(responses.first_refusal.0);
             let (windows, bound, healed) =
-                (&self.facts.windows, self.bounds.logout, self.bounds.healed);
-            let late = said.ticket.filter(|(began, _)| {
-                *began > since && windows.had_time(since, *began, bound, healed)
+                (&self.index.windows, self.bounds.logout, self.bounds.healed);
+            let late_ticket = responses.last_ticket.filter(|(started, _)| {
+                *started > since && windows.bound_elapsed(since, *started, bound, healed)
             });
-            if let Some((began, line)) = late {
-                let ms = (began - since) / 1000;
-                let name = self.facts.session_name(id);
-                let says = || format!("line {line}: session {name} works {ms} ms after its logout");
+            if let Some((started, line)) = late_ticket {
+                let ms = (started - since) / 1000;
+                let name = self.index.session_name(id);
+                let message =
+                    || format!("line {line}: session {name} works {ms} ms after its logout");
                 self.verdict.b2.beyond += 1;
-                self.verdict.broken(Rule::S4, says);
+                self.verdict.record_violation(SafetyRule::S4, message);
             }
         }
     }
 
-    fn false_refusals(&mut self) {
-        for (index, ticket) in self.facts.tickets.iter().enumerate() {
-            let Some(at) = ticket.single_use.refused_unused() else {
+    fn check_false_refusals(&mut self) {
+        for (index, ticket) in self.index.tickets.iter().enumerate() {
+            let Some(at) = ticket.single_use.false_refusal_time() else {
                 continue;
             };
-            let label = self.facts.windows.at(at, self.bounds.healed);
-            let fault = self.verdict.b4.entry(label.unwrap_or(CALM).to_owned());
-            let fault: &mut Fault = fault.or_default();
+            let label = self.index.windows.active_at(at, self.bounds.healed);
+            let fault = self
+                .verdict
+                .b4
+                .entry(label.unwrap_or(NO_FAULT_LABEL).to_owned());
+            let fault: &mut FaultValidations = fault.or_default();
             fault.refused += 1;
-            fault.calm = label.is_none();
-            if self.verdict.refused_examples.len() < Bounded::EXAMPLES_MAX {
-                let id = Id::try_from(index).unwrap_or(Id::MAX);
-                let name = self.facts.ticket_name(id);
-                let says = format!("line {}: ticket {name} was refused unused", ticket.line);
-                self.verdict.refused_examples.push(says);
+            fault.fault_free = label.is_none();
+            if self.verdict.refused_examples.len() < BoundedRuleStats::MAX_EXAMPLES {
+                let id = Symbol::try_from(index).unwrap_or(Symbol::MAX);
+                let name = self.index.ticket_name(id);
+                let message = format!("line {}: ticket {name} was refused unused", ticket.line);
+                self.verdict.refused_examples.push(message);
             }
         }
     }

@@ -6,39 +6,39 @@
 
 /// One ticket's validations.
 #[derive(Debug, Clone, Copy)]
-pub struct SingleUse {
+pub struct SingleUseTracker {
     successes: u32,
-    success_began: u64,
-    open_began: u64,
-    refusal_ended: u64,
+    first_success_start: u64,
+    first_possible_use: u64,
+    first_refusal_end: u64,
 }
 
-impl Default for SingleUse {
+impl Default for SingleUseTracker {
     fn default() -> Self {
         Self {
             successes: 0,
-            success_began: u64::MAX,
-            open_began: u64::MAX,
-            refusal_ended: u64::MAX,
+            first_success_start: u64::MAX,
+            first_possible_use: u64::MAX,
+            first_refusal_end: u64::MAX,
         }
     }
 }
 
-impl SingleUse {
+impl SingleUseTracker {
     /// A validation that succeeded.
-    pub fn success(&mut self, began: u64) {
+    pub fn record_success(&mut self, started: u64) {
         self.successes = self.successes.saturating_add(1);
-        self.success_began = self.success_began.min(began);
+        self.first_success_start = self.first_success_start.min(started);
     }
 
     /// A call that may have used the ticket at any time since it began.
-    pub fn open(&mut self, began: u64) {
-        self.open_began = self.open_began.min(began);
+    pub fn record_possible_use(&mut self, started: u64) {
+        self.first_possible_use = self.first_possible_use.min(started);
     }
 
     /// A refused validation of a ticket that was still valid when the answer came.
-    pub fn refused(&mut self, ended: u64) {
-        self.refusal_ended = self.refusal_ended.min(ended);
+    pub fn record_refusal(&mut self, ended: u64) {
+        self.first_refusal_end = self.first_refusal_end.min(ended);
     }
 
     /// How often it was validated.
@@ -47,12 +47,12 @@ impl SingleUse {
     }
 
     /// When it was refused although no call that could have used it had begun.
-    pub fn refused_unused(&self) -> Option<u64> {
+    pub fn false_refusal_time(&self) -> Option<u64> {
         let used_since = if self.successes > 0 {
-            self.success_began
+            self.first_success_start
         } else {
-            self.open_began
+            self.first_possible_use
         };
-        (self.refusal_ended < used_since).then_some(self.refusal_ended)
+        (self.first_refusal_end < used_since).then_some(self.first_refusal_end)
     }
 }

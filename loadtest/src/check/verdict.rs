@@ -9,12 +9,12 @@ use std::path::Path;
 
 use serde::Serialize;
 
-use super::Limits;
-use crate::history::{Out, RecordedCall};
+use super::CheckLimits;
+use crate::history::{CallOutcome, RecordedCall};
 
 /// The rules that must hold without exception.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub enum Rule {
+pub enum SafetyRule {
     /// A ticket is validated at most once.
     S1,
     /// Every validated ticket was issued before, once, for this service.
@@ -27,10 +27,10 @@ pub enum Rule {
     S5,
 }
 
-impl Rule {
+impl SafetyRule {
     const ALL: [Self; 5] = [Self::S1, Self::S2, Self::S3, Self::S4, Self::S5];
 
-    fn says(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::S1 => "a ticket is validated at most once",
             Self::S2 => "a validated ticket was issued, for this service",
@@ -43,9 +43,10 @@ impl Rule {
 
 /// How often something happened that is allowed within a limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Bounded {
+pub struct BoundedRuleStats {
     /// Answers, or sessions, that could have shown it; with 0 the history says nothing about the rule.
-    pub looked_at: u64,
+    #[serde(rename = "looked_at")]
+    pub checked: u64,
     /// How often it happened within the limit; `None` when nothing was checked, and for a rule without a time
     /// limit.
     pub within: Option<u64>,
@@ -57,33 +58,33 @@ pub struct Bounded {
     pub examples: Vec<String>,
 }
 
-impl Bounded {
+impl BoundedRuleStats {
     /// Examples kept of each rule.
-    pub(super) const EXAMPLES_MAX: usize = 10;
+    pub(super) const MAX_EXAMPLES: usize = 10;
 
     /// Counts an answer that could show it.
-    pub(super) fn looked(&mut self) {
-        self.looked_at += 1;
+    pub(super) fn record_check(&mut self) {
+        self.checked += 1;
         self.within.get_or_insert(0);
     }
 
     /// Counts an answer that showed it, `late` after the beginning of the limit.
-    pub(super) fn seen(&mut self, late: u64) {
+    pub(super) fn record_within_bound(&mut self, delay: u64) {
         *self.within.get_or_insert(0) += 1;
-        self.longest_us = self.longest_us.max(Some(late));
+        self.longest_us = self.longest_us.max(Some(delay));
     }
 
-    pub(super) fn broken(&mut self, says: impl FnOnce() -> String) {
+    pub(super) fn record_violation(&mut self, message: impl FnOnce() -> String) {
         self.beyond += 1;
-        if self.examples.len() < Self::EXAMPLES_MAX {
-            self.examples.push(says());
+        if self.examples.len() < Self::MAX_EXAMPLES {
+            self.examples.push(message());
         }
     }
 }
 
 /// Validations during one fault, or shortly after it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Fault {
+pub struct FaultValidations {
     /// Validations of issued tickets.
     pub validations: u64,
     /// Calls without an answer.
@@ -92,12 +93,12 @@ pub struct Fault {
     pub refused: u64,
     /// There was no fault.
     #[serde(skip)]
-    pub(super) calm: bool,
+    pub(super) fault_free: bool,
 }
 
 /// The result.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Verdict {
+pub struct CheckVerdict {
     /// Whether every S rule was kept and every B rule is within its limit.
     pub passed: bool,
     /// The history.
@@ -111,107 +112,113 @@ pub struct Verdict {
     /// Sessions acknowledged.
     pub sessions: usize,
     /// How often each S rule was broken; all must be 0.
-    pub safety: BTreeMap<Rule, u64>,
+    pub safety: BTreeMap<SafetyRule, u64>,
     /// Some examples.
-    pub examples: BTreeMap<Rule, Vec<String>>,
+    pub examples: BTreeMap<SafetyRule, Vec<String>>,
     /// B1: sessions that were not known yet; those beyond the limit were known later.
-    pub b1: Bounded,
+    pub b1: BoundedRuleStats,
     /// B2: tickets issued after an acknowledged sign-out; sessions with one beyond the limit also break S4.
-    pub b2: Bounded,
+    pub b2: BoundedRuleStats,
     /// B3: acknowledged sessions lost.
-    pub b3: Bounded,
+    pub b3: BoundedRuleStats,
     /// B4: validations by fault.
-    pub b4: BTreeMap<String, Fault>,
+    pub b4: BTreeMap<String, FaultValidations>,
     /// Some of the valid tickets that were refused.
     pub refused_examples: Vec<String>,
     /// What is wrong, in words; empty when it passed.
     pub failures: Vec<String>,
 }
 
-impl Verdict {
+impl CheckVerdict {
     /// How often `rule` was broken.
-    pub fn broken_times(&self, rule: Rule) -> u64 {
+    pub fn violation_count(&self, rule: SafetyRule) -> u64 {
         self.safety.get(&rule).copied().unwrap_or(0)
     }
 
     /// Refused valid tickets in total.
-    pub fn refused(&self) -> u64 {
+    pub fn false_refusals(&self) -> u64 {
         self.b4.values().map(|fault| fault.refused).sum()
     }
 
     /// All calls.
-    pub fn operations(&self) -> u64 {
+    pub fn call_count(&self) -> u64 {
         self.calls.values().sum()
     }
 
-    pub(super) fn count(&mut self, call: &RecordedCall) {
+    pub(super) fn record_call(&mut self, call: &RecordedCall) {
         *self.calls.entry(call.op.name()).or_default() += 1;
-        self.unknown += u64::from(call.out == Out::Unknown);
+        self.unknown += u64::from(call.outcome == CallOutcome::Unknown);
     }
 
-    pub(super) fn broken(&mut self, rule: Rule, says: impl FnOnce() -> String) {
+    pub(super) fn record_violation(&mut self, rule: SafetyRule, message: impl FnOnce() -> String) {
         *self.safety.entry(rule).or_default() += 1;
         let examples = self.examples.entry(rule).or_default();
-        if examples.len() < Bounded::EXAMPLES_MAX {
-            examples.push(says());
+        if examples.len() < BoundedRuleStats::MAX_EXAMPLES {
+            examples.push(message());
         }
     }
 
-    pub(super) fn conclude(&mut self, file: &Path, limits: &Limits) {
+    pub(super) fn finalize(&mut self, file: &Path, limits: &CheckLimits) {
         self.file = file.display().to_string();
-        for rule in Rule::ALL {
-            let times = *self.safety.entry(rule).or_default();
-            if times > 0 {
-                let says = format!("{rule:?} broken {times} times: {}", rule.says());
-                self.failures.push(says);
+        for rule in SafetyRule::ALL {
+            let count = *self.safety.entry(rule).or_default();
+            if count > 0 {
+                let message = format!("{rule:?} broken {count} times: {}", rule.description());
+                self.failures.push(message);
             }
         }
         if self.b1.beyond > 0 {
-            let times = self.b1.beyond;
-            let says = format!("B1: a session was not visible in time, {times} times");
-            self.failures.push(says);
+            let count = self.b1.beyond;
+            let message = format!("B1: a session was not visible in time, {count} times");
+            self.failures.push(message);
         }
         let lost = self.b3.beyond;
         if lost > limits.lost_max {
-            let says = format!("B3: {lost} sessions lost, allowed are {}", limits.lost_max);
-            self.failures.push(says);
+            let message = format!("B3: {lost} sessions lost, allowed are {}", limits.lost_max);
+            self.failures.push(message);
         }
-        let calm: u64 = self.b4.values().filter(|f| f.calm).map(|f| f.refused).sum();
-        let faulty = self.refused() - calm;
-        if calm > 0 {
-            let says = format!("B4: {calm} live tickets refused without a fault");
-            self.failures.push(says);
+        let without_fault: u64 = self
+            .b4
+            .values()
+            .filter(|f| f.fault_free)
+            .map(|f| f.refused)
+            .sum();
+        let during_faults = self.false_refusals() - without_fault;
+        if without_fault > 0 {
+            let message = format!("B4: {without_fault} live tickets refused without a fault");
+            self.failures.push(message);
         }
-        if faulty > limits.refused_max {
-            let most = limits.refused_max;
-            let says = format!("B4: {faulty} live tickets refused in faults, allowed are {most}");
-            self.failures.push(says);
+        if during_faults > limits.refused_max {
+            let max = limits.refused_max;
+            let message =
+                format!("B4: {during_faults} live tickets refused in faults, allowed are {max}");
+            self.failures.push(message);
         }
-        if self.operations() == 0 {
+        if self.call_count() == 0 {
             self.failures.push("no call was recorded".to_owned());
         }
         self.passed = self.failures.is_empty();
     }
 
     /// The result for people.
-    pub fn text(&self) -> String {
+    pub fn to_text(&self) -> String {
         let calls: Vec<String> = self.calls.iter().map(|(f, n)| format!("{n} {f}")).collect();
         let mut text = format!(
             "{}: {} calls ({}), {} without an answer; {} sessions, {} tickets\n",
             self.file,
-            self.operations(),
+            self.call_count(),
             calls.join(", "),
             self.unknown,
             self.sessions,
             self.tickets
         );
-        for (rule, times) in &self.safety {
-            let _ = writeln!(text, "  {rule:?}  {times:>6}  {}", rule.says());
+        for (rule, count) in &self.safety {
+            let _ = writeln!(text, "  {rule:?}  {count:>6}  {}", rule.description());
             for example in self.examples.get(rule).into_iter().flatten() {
                 let _ = writeln!(text, "              {example}");
             }
         }
-        self.bounded(&mut text);
+        self.write_bounded_rules(&mut text);
         for failure in &self.failures {
             let _ = writeln!(text, "{failure}");
         }
@@ -219,7 +226,7 @@ impl Verdict {
         text
     }
 
-    fn bounded(&self, text: &mut String) {
+    fn write_bounded_rules(&self, text: &mut String) {
         let rows = [
             ("B1", &self.b1, "sessions not visible in time"),
             (
@@ -229,13 +236,13 @@ impl Verdict {
             ),
             ("B3", &self.b3, "sessions lost"),
         ];
-        for (name, rule, says) in rows {
-            let _ = write!(text, "  {name}  {:>6}  {says}", rule.beyond);
+        for (name, rule, description) in rows {
+            let _ = write!(text, "  {name}  {:>6}  {description}", rule.beyond);
             if let (Some(within), Some(longest)) = (rule.within, rule.longest_us) {
                 let longest = longest / 1000;
                 let _ = write!(text, "; {within} within the bound, longest {longest} ms");
             }
-            if rule.looked_at == 0 {
+            if rule.checked == 0 {
                 text.push_str("; nothing was asked that could show it");
             }
             text.push('\n');
@@ -243,7 +250,11 @@ impl Verdict {
                 let _ = writeln!(text, "              {example}");
             }
         }
-        let _ = writeln!(text, "  B4  {:>6}  live tickets refused", self.refused());
+        let _ = writeln!(
+            text,
+            "  B4  {:>6}  live tickets refused",
+            self.false_refusals()
+        );
         for (name, fault) in &self.b4 {
             let (refused, unanswered) = (fault.refused, fault.unanswered);
             let _ = writeln!(

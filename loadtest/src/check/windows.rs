@@ -5,81 +5,81 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::Phase;
+use crate::history::FaultPhase;
 
 /// The faults of a history.
 #[derive(Debug, Default)]
-pub struct Windows {
+pub struct FaultWindows {
     open: BTreeMap<String, u64>,
-    spans: Vec<Span>,
+    spans: Vec<FaultSpan>,
     /// Latest end among this span and those before it.
-    reach: Vec<u64>,
+    max_ends: Vec<u64>,
     /// Merges overlapping intervals.
     merged: Vec<(u64, u64)>,
 }
 
 #[derive(Debug)]
-struct Span {
+struct FaultSpan {
     name: String,
-    began: u64,
+    started: u64,
     ended: u64,
 }
 
-impl Windows {
+impl FaultWindows {
     /// Takes a nemesis line.
     ///
     /// # Errors
     /// When a fault begins twice or ends without having begun.
-    pub fn add(&mut self, name: &str, phase: Phase, at: u64) -> Result<(), String> {
+    pub fn add(&mut self, name: &str, phase: FaultPhase, at: u64) -> Result<(), String> {
         match (phase, self.open.remove(name)) {
-            (Phase::Begin, None) => {
+            (FaultPhase::Begin, None) => {
                 self.open.insert(name.to_owned(), at);
                 Ok(())
             }
-            (Phase::End, Some(began)) if began <= at => {
-                self.spans.push(Span {
+            (FaultPhase::End, Some(started)) if started <= at => {
+                self.spans.push(FaultSpan {
                     name: name.to_owned(),
-                    began,
+                    started,
                     ended: at,
                 });
                 Ok(())
             }
-            (Phase::Begin, Some(_)) => Err(format!("{name:?} begins twice")),
-            (Phase::End, Some(_)) => Err(format!("{name:?} ends before it begins")),
-            (Phase::End, None) => Err(format!("{name:?} ends without having begun")),
+            (FaultPhase::Begin, Some(_)) => Err(format!("{name:?} begins twice")),
+            (FaultPhase::End, Some(_)) => Err(format!("{name:?} ends before it begins")),
+            (FaultPhase::End, None) => Err(format!("{name:?} ends without having begun")),
         }
     }
 
     /// Called after the last line; a fault without an end lasts for ever.
     pub fn close(&mut self) {
-        for (name, began) in std::mem::take(&mut self.open) {
-            self.spans.push(Span {
+        for (name, started) in std::mem::take(&mut self.open) {
+            self.spans.push(FaultSpan {
                 name,
-                began,
+                started,
                 ended: u64::MAX,
             });
         }
-        self.spans.sort_by_key(|span| span.began);
-        let mut reach = 0;
+        self.spans.sort_by_key(|span| span.started);
+        let mut max_end = 0;
         for span in &self.spans {
-            reach = reach.max(span.ended);
-            self.reach.push(reach);
+            max_end = max_end.max(span.ended);
+            self.max_ends.push(max_end);
             match self.merged.last_mut() {
-                Some(last) if last.1 >= span.began => last.1 = last.1.max(span.ended),
-                _ => self.merged.push((span.began, span.ended)),
+                Some(last) if last.1 >= span.started => last.1 = last.1.max(span.ended),
+                _ => self.merged.push((span.started, span.ended)),
             }
         }
     }
 
     /// The fault that was active at `at`, or had ended at most `after` before; if there are
     /// several, the one that began last.
-    pub fn at(&self, at: u64, after: u64) -> Option<&str> {
-        let count = self.spans.partition_point(|span| span.began <= at);
-        for (span, reach) in self.spans.iter().zip(&self.reach).take(count).rev() {
-            if span.ended.saturating_add(after) >= at {
+    pub fn active_at(&self, at: u64, grace: u64) -> Option<&str> {
+        let count = self.spans.partition_point(|span| span.started <= at);
+        for (span, max_end) in self.spans.iter().zip(&self.max_ends).take(count).rev() {
+            if span.ended.saturating_add(grace) >= at {
                 return Some(&span.name);
             }
-            if reach.saturating_add(after) < at {
+            if max_end.saturating_add(grace) < at {
                 return None;
             }
         }
@@ -88,14 +88,14 @@ impl Windows {
 
     /// Whether there was, between `from` and `to`, a time without faults of more than `calm`, or of
     /// more than `healed` after a fault.
-    pub fn had_time(&self, from: u64, to: u64, calm: u64, healed: u64) -> bool {
-        let (mut since, mut bound) = (from, calm);
+    pub fn bound_elapsed(&self, from: u64, to: u64, normal: u64, healed: u64) -> bool {
+        let (mut since, mut bound) = (from, normal);
         let first = self.merged.partition_point(|(_, ended)| *ended <= from);
-        for (began, ended) in self.merged.iter().skip(first) {
-            if *began >= to {
+        for (started, ended) in self.merged.iter().skip(first) {
+            if *started >= to {
                 break;
             }
-            if began.saturating_sub(since) > bound {
+            if started.saturating_sub(since) > bound {
                 return true;
             }
             (since, bound) = (*ended, healed);
@@ -108,12 +108,12 @@ impl Windows {
 mod tests {
     use super::*;
 
-    fn windows(spans: &[(&str, u64, u64)]) -> Windows {
-        let mut windows = Windows::default();
-        for (name, began, ended) in spans {
-            windows.add(name, Phase::Begin, *began).unwrap();
+    fn windows(spans: &[(&str, u64, u64)]) -> FaultWindows {
+        let mut windows = FaultWindows::default();
+        for (name, started, ended) in spans {
+            windows.add(name, FaultPhase::Begin, *started).unwrap();
             if *ended < u64::MAX {
-                windows.add(name, Phase::End, *ended).unwrap();
+                windows.add(name, FaultPhase::End, *ended).unwrap();
             }
         }
         windows.close();
@@ -121,37 +121,37 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_fault_that_is_still_felt() {
+    fn most_recent_active_fault_is_reported() {
         let faults = windows(&[
             ("long", 10, 100),
             ("short", 20, 30),
             ("last", 200, u64::MAX),
         ]);
-        assert_eq!(faults.at(9, 5), None);
-        assert_eq!(faults.at(25, 5), Some("short"));
-        assert_eq!(faults.at(35, 5), Some("short"));
-        assert_eq!(faults.at(36, 5), Some("long"));
-        assert_eq!(faults.at(106, 5), None);
-        assert_eq!(faults.at(1_000_000, 5), Some("last"));
+        assert_eq!(faults.active_at(9, 5), None);
+        assert_eq!(faults.active_at(25, 5), Some("short"));
+        assert_eq!(faults.active_at(35, 5), Some("short"));
+        assert_eq!(faults.active_at(36, 5), Some("long"));
+        assert_eq!(faults.active_at(106, 5), None);
+        assert_eq!(faults.active_at(1_000_000, 5), Some("last"));
     }
 
     #[test]
-    fn a_bound_needs_its_time_without_faults() {
+    fn bound_elapses_only_without_faults() {
         let faults = windows(&[("cut", 100, 200), ("kill", 150, 220)]);
-        assert!(!faults.had_time(50, 60, 10, 40));
-        assert!(faults.had_time(50, 61, 10, 40));
+        assert!(!faults.bound_elapsed(50, 60, 10, 40));
+        assert!(faults.bound_elapsed(50, 61, 10, 40));
         // The limit `calm` applies before the first fault, `healed` after it.
-        assert!(faults.had_time(80, 120, 10, 40));
-        assert!(!faults.had_time(95, 260, 10, 40));
-        assert!(faults.had_time(95, 261, 10, 40));
-        assert!(!faults.had_time(110, 215, 10, 40));
+        assert!(faults.bound_elapsed(80, 120, 10, 40));
+        assert!(!faults.bound_elapsed(95, 260, 10, 40));
+        assert!(faults.bound_elapsed(95, 261, 10, 40));
+        assert!(!faults.bound_elapsed(110, 215, 10, 40));
     }
 
     #[test]
-    fn begin_and_end_must_fit() {
-        let mut faults = Windows::default();
-        assert!(faults.add("cut", Phase::End, 5).is_err());
-        faults.add("cut", Phase::Begin, 5).unwrap();
-        assert!(faults.add("cut", Phase::Begin, 6).is_err());
+    fn begin_and_end_must_match() {
+        let mut faults = FaultWindows::default();
+        assert!(faults.add("cut", FaultPhase::End, 5).is_err());
+        faults.add("cut", FaultPhase::Begin, 5).unwrap();
+        assert!(faults.add("cut", FaultPhase::Begin, 6).is_err());
     }
 }

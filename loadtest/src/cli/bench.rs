@@ -10,20 +10,22 @@ use clap::Subcommand;
 use super::saturate::{
     self, CeilingArgs, ConstantArgs, FactorsArgs, GrowthArgs, LoginsArgs, SaturateArgs, TokensArgs,
 };
-use super::{Common, close, finish, open, positive, record};
+use super::{
+    CommonArgs, check_positive, close_history, open_cluster, report_outcome, start_history,
+};
 use crate::bench::{pairs, race, resend};
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Bench {
+pub(super) enum BenchCommand {
     /// Issue tickets on one node and validate each at once on another
     #[command(
         after_help = "Examples:\n  castor-loadtest bench pairs --cluster castor-demo/cluster.json --count 10000\n  castor-loadtest bench pairs --nodes --rate 200 --count 2000 --json"
     )]
     Pairs {
         #[command(flatten)]
-        common: Common,
+        common: CommonArgs,
         #[command(flatten)]
-        plan: pairs::Plan,
+        plan: pairs::PairsOptions,
         /// Record every call in FILE, for castor-loadtest check
         #[arg(long, value_name = "FILE")]
         history: Option<PathBuf>,
@@ -67,7 +69,7 @@ pub(super) enum Bench {
     )]
     Race {
         #[command(flatten)]
-        common: Common,
+        common: CommonArgs,
         /// Tickets to race
         #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
         count: u64,
@@ -84,7 +86,7 @@ pub(super) enum Bench {
     )]
     Resend {
         #[command(flatten)]
-        common: Common,
+        common: CommonArgs,
         /// Tickets to try
         #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..))]
         count: u64,
@@ -97,51 +99,53 @@ pub(super) enum Bench {
     },
 }
 
-pub(super) async fn run(bench: Bench) -> anyhow::Result<bool> {
+pub(super) async fn run(bench: BenchCommand) -> anyhow::Result<bool> {
     match bench {
-        Bench::Pairs {
+        BenchCommand::Pairs {
             common,
             plan,
             history,
         } => {
-            let (mut lab, environment) = open(&common)?;
-            plan.rate.map(|rate| positive("rate", rate)).transpose()?;
-            let recorder = record(&mut lab, history.as_deref())?;
-            let outcome = pairs::run(&lab, &plan, environment).await?;
-            let passed = finish(&outcome, &common.output);
-            close(recorder, history.as_deref())?;
+            let (mut harness, environment) = open_cluster(&common)?;
+            plan.rate
+                .map(|rate| check_positive("rate", rate))
+                .transpose()?;
+            let recorder = start_history(&mut harness, history.as_deref())?;
+            let outcome = pairs::run(&harness, &plan, environment).await?;
+            let passed = report_outcome(&outcome, &common.output);
+            close_history(recorder, history.as_deref())?;
             passed
         }
-        Bench::Saturate(arguments) => saturate::saturate(arguments).await,
-        Bench::Ceiling(arguments) => saturate::ceiling(arguments).await,
-        Bench::Logins(arguments) => saturate::logins(arguments).await,
-        Bench::Factors(arguments) => saturate::factors(arguments).await,
-        Bench::Tokens(arguments) => saturate::tokens(arguments).await,
-        Bench::Growth(arguments) => saturate::growth(arguments).await,
-        Bench::Constant(arguments) => saturate::constant(arguments).await,
-        Bench::Race {
+        BenchCommand::Saturate(arguments) => saturate::saturate(arguments).await,
+        BenchCommand::Ceiling(arguments) => saturate::ceiling(arguments).await,
+        BenchCommand::Logins(arguments) => saturate::logins(arguments).await,
+        BenchCommand::Factors(arguments) => saturate::factors(arguments).await,
+        BenchCommand::Tokens(arguments) => saturate::tokens(arguments).await,
+        BenchCommand::Growth(arguments) => saturate::growth(arguments).await,
+        BenchCommand::Constant(arguments) => saturate::constant(arguments).await,
+        BenchCommand::Race {
             common,
             count,
             concurrency,
             history,
         } => {
-            let (mut lab, environment) = open(&common)?;
-            let recorder = record(&mut lab, history.as_deref())?;
-            let outcome = race::run(&lab, count, usize::from(concurrency), environment).await?;
+            let (mut harness, environment) = open_cluster(&common)?;
+            let recorder = start_history(&mut harness, history.as_deref())?;
+            let outcome = race::run(&harness, count, usize::from(concurrency), environment).await?;
             // Even when the history cannot be written, the result is shown.
-            let passed = finish(&outcome, &common.output);
-            close(recorder, history.as_deref())?;
+            let passed = report_outcome(&outcome, &common.output);
+            close_history(recorder, history.as_deref())?;
             passed
         }
-        Bench::Resend {
+        BenchCommand::Resend {
             common,
             count,
             control,
             header,
         } => {
-            let (lab, environment) = open(&common)?;
-            finish(
-                &resend::run(&lab, &header, count, control, environment).await?,
+            let (harness, environment) = open_cluster(&common)?;
+            report_outcome(
+                &resend::run(&harness, &header, count, control, environment).await?,
                 &common.output,
             )
         }

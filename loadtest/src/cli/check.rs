@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::check::{self, Limits};
+use crate::check::{self, CheckLimits};
 
 #[derive(Debug, Args)]
 #[command(
@@ -19,7 +19,7 @@ pub(super) struct CheckArgs {
     #[arg(value_name = "HISTORY.jsonl")]
     history: PathBuf,
     #[command(flatten)]
-    limits: Limits,
+    limits: CheckLimits,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -30,7 +30,7 @@ pub(super) fn run(arguments: &CheckArgs) -> anyhow::Result<bool> {
     if arguments.json {
         println!("{}", serde_json::to_string_pretty(&verdict)?);
     } else {
-        print!("{}", verdict.text());
+        print!("{}", verdict.to_text());
     }
     Ok(verdict.passed)
 }

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::Usage;
-use crate::progress::say;
-use crate::run::{Cell, Run};
+use super::UsageError;
+use crate::progress::print_status;
+use crate::run::{RunRecord, TableCell};
 use crate::swarm::day_record;
-use crate::swarm::scenario::read_small;
+use crate::swarm::scenario::read_limited;
 
 /// Largest report, in bytes.
-const AUDIT_MAX: u64 = 64 << 20;
+const MAX_AUDIT_REPORT_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
@@ -35,25 +35,25 @@ pub(super) struct CompareArgs {
 }
 
 pub(super) fn run(arguments: &CompareArgs) -> anyhow::Result<bool> {
-    let run = Run::read(&arguments.record).map_err(Usage)?;
-    let audit = read_small(&arguments.audit, AUDIT_MAX).map_err(Usage)?;
-    let (table, warnings, same) = day_record::compare(&run, &audit).map_err(Usage)?;
+    let run = RunRecord::read(&arguments.record).map_err(UsageError)?;
+    let audit = read_limited(&arguments.audit, MAX_AUDIT_REPORT_BYTES).map_err(UsageError)?;
+    let (table, warnings, same) = day_record::compare(&run, &audit).map_err(UsageError)?;
     println!("{}\n", table.title);
     print_row(&table.columns);
     for row in &table.rows {
-        print_row(&row.iter().map(text).collect::<Vec<_>>());
+        print_row(&row.iter().map(format_cell).collect::<Vec<_>>());
     }
     for warning in warnings {
-        say(&format!("audit report: {warning}"));
+        print_status(&format!("audit report: {warning}"));
     }
     println!("{}", if same { "the same" } else { "DIFFERENT" });
     Ok(same)
 }
 
-fn text(cell: &Cell) -> String {
+fn format_cell(cell: &TableCell) -> String {
     match cell {
-        Cell::Number(number) => number.to_string(),
-        Cell::Text(text) => text.clone(),
+        TableCell::Number(number) => number.to_string(),
+        TableCell::Text(text) => text.clone(),
     }
 }
 

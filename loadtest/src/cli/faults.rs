@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum as _};
 
-use super::output::Output;
+use super::output::OutputArgs;
 use super::site::SiteArgs;
-use super::{Common, close, open, positive, record};
-use crate::faults::{self, report::Report};
+use super::{CommonArgs, check_positive, close_history, open_cluster, start_history};
+use crate::faults::{self, report::FaultReport};
 use crate::nemesis::Nemesis;
 
 #[derive(Debug, Args)]
-pub(super) struct FaultArgs {
+pub(super) struct RunningClusterArgs {
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
     #[command(flatten)]
-    plan: faults::Plan,
+    plan: faults::FaultOptions,
     /// Write PREFIX.json (the record of the run), PREFIX.md and PREFIX.html
     #[arg(long, value_name = "PREFIX")]
     report: Option<PathBuf>,
@@ -33,40 +33,40 @@ pub(super) struct FaultArgs {
 #[command(
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true,
-    after_help = after()
+    after_help = after_help_text()
 )]
 pub(super) struct FaultsArgs {
     #[command(subcommand)]
-    pub(super) running: Option<Faults>,
+    pub(super) running: Option<FaultsCommand>,
     #[command(flatten)]
     pub(super) site: SiteArgs,
     #[command(flatten)]
-    pub(super) output: Output,
+    pub(super) output: OutputArgs,
 }
 
-fn after() -> String {
-    let all = Nemesis::value_variants().iter().map(|nemesis| {
-        let (name, does) = nemesis.name_and_help();
-        format!("  {name:17} {does}\n")
+fn after_help_text() -> String {
+    let lines = Nemesis::value_variants().iter().map(|nemesis| {
+        let (name, help) = nemesis.name_and_help();
+        format!("  {name:17} {help}\n")
     });
     format!(
         "Faults for a cluster of its own, in network namespaces (as root):\n{}\nExamples:\n  castor-loadtest faults \
          all --castor target/release/castor --history histories\n  castor-loadtest faults isolate split --nodes 5 \
          --duration 30s --seed 7\n\nkill, stop and refill work on a running cluster instead: castor-loadtest faults \
          kill --help",
-        all.collect::<String>()
+        lines.collect::<String>()
     )
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Faults {
+pub(super) enum FaultsCommand {
     /// kill -9 each node in turn and start it again, then all but one
     #[command(
         after_help = "Example:\n  castor-loadtest faults kill --cluster castor-demo/cluster.json \\\n      --castor target/release/castor --report kill"
     )]
     Kill {
         #[command(flatten)]
-        faults: FaultArgs,
+        faults: RunningClusterArgs,
     },
     /// SIGSTOP each node in turn; the others must stay ready
     #[command(
@@ -74,7 +74,7 @@ pub(super) enum Faults {
     )]
     Stop {
         #[command(flatten)]
-        faults: FaultArgs,
+        faults: RunningClusterArgs,
         /// Seconds for which each node is stopped
         #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=600))]
         seconds: u64,
@@ -86,7 +86,7 @@ pub(super) enum Faults {
     )]
     Refill {
         #[command(flatten)]
-        faults: FaultArgs,
+        faults: RunningClusterArgs,
         /// Deadline for a restarted node to have all sessions and be ready
         #[arg(long, value_name = "SECONDS", default_value_t = 5.0)]
         within: f64,
@@ -96,50 +96,50 @@ pub(super) enum Faults {
     },
 }
 
-pub(super) async fn run(command: Faults) -> anyhow::Result<bool> {
-    let (Faults::Kill { faults: arguments }
-    | Faults::Stop {
+pub(super) async fn run(command: FaultsCommand) -> anyhow::Result<bool> {
+    let (FaultsCommand::Kill { faults: arguments }
+    | FaultsCommand::Stop {
         faults: arguments, ..
     }
-    | Faults::Refill {
+    | FaultsCommand::Refill {
         faults: arguments, ..
     }) = &command;
-    let (mut lab, environment) = open(&arguments.common)?;
-    let recorder = record(&mut lab, arguments.history.as_deref())?;
-    let plan = faults::Plan {
+    let (mut harness, environment) = open_cluster(&arguments.common)?;
+    let recorder = start_history(&mut harness, arguments.history.as_deref())?;
+    let plan = faults::FaultOptions {
         seed: environment.seed,
         ..arguments.plan.clone()
     };
-    positive("rate", plan.pairs_per_second)?;
-    positive("sign-ins", plan.sign_ins_per_second)?;
+    check_positive("rate", plan.pairs_per_second)?;
+    check_positive("sign-ins", plan.sign_ins_per_second)?;
     let report = match &command {
-        Faults::Kill { .. } => faults::kill::run(&lab, &plan, environment).await?,
-        Faults::Stop { seconds, .. } => {
-            let stopped = Duration::from_secs(*seconds);
-            faults::stop::run(&lab, &plan, stopped, environment).await?
+        FaultsCommand::Kill { .. } => faults::kill::run(&harness, &plan, environment).await?,
+        FaultsCommand::Stop { seconds, .. } => {
+            let pause = Duration::from_secs(*seconds);
+            faults::stop::run(&harness, &plan, pause, environment).await?
         }
-        Faults::Refill { within, times, .. } => {
-            let within = Duration::from_secs_f64(positive("within", *within)?);
-            let wanted = faults::refill::FillLimits {
-                within,
-                times: *times,
+        FaultsCommand::Refill { within, times, .. } => {
+            let max_duration = Duration::from_secs_f64(check_positive("within", *within)?);
+            let limits = faults::refill::BootstrapLimits {
+                max_duration,
+                repetitions: *times,
             };
-            faults::refill::run(&lab, &plan, wanted, environment).await?
+            faults::refill::run(&harness, &plan, limits, environment).await?
         }
     };
-    close(recorder, arguments.history.as_deref())?;
-    show(&report, arguments)?;
+    close_history(recorder, arguments.history.as_deref())?;
+    output_report(&report, arguments)?;
     Ok(report.passed)
 }
 
-fn show(report: &Report, arguments: &FaultArgs) -> anyhow::Result<()> {
+fn output_report(report: &FaultReport, arguments: &RunningClusterArgs) -> anyhow::Result<()> {
     if let Some(prefix) = &arguments.report {
         report.write(prefix)?;
     }
     let output = &arguments.common.output;
     if !output.prints_json() {
-        return output.finish(&report.record()).map(|_| ());
+        return output.finish(&report.to_record()).map(|_| ());
     }
     println!("{}", serde_json::to_string_pretty(report)?);
-    output.write(&report.record())
+    output.write(&report.to_record())
 }

@@ -2,23 +2,23 @@
 //! usage or files, 3 when the server was not ready for the run.
 //!
 //! The modules: [`mod@bench`], [`faults`] (and [`site`], its other form), [`check`], [`swarm`] and
-//! [`trials`], [`compare`], [`beside`] and [`report`]; [`output`] prints and writes the record of
-//! every run, [`time`] parses durations.
+//! [`trials`], [`compare`], [`side_by_side`] and [`report`]; [`output`] prints and writes the record of
+//! every run, [`parsers`] parses durations.
 //!
 //! Promises: standard output has only the result; progress goes to standard error. Does not:
 //! measure.
 
 mod bench;
-mod beside;
 mod check;
 mod compare;
 mod faults;
 mod output;
+pub(crate) mod parsers;
 mod report;
 mod saturate;
+mod side_by_side;
 mod site;
 mod swarm;
-pub(crate) mod time;
 mod trials;
 
 use std::path::{Path, PathBuf};
@@ -28,18 +28,18 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::{Args, Parser, Subcommand};
 
-use crate::bench::{Details, Outcome};
-use crate::check::BadHistory;
-use crate::environment::Environment;
-use crate::history::{Header, Recorder};
-use crate::lab::{Lab, Unhealthy};
-use crate::server::Whom;
-use crate::stop::Stop;
-use crate::{clock, progress::say};
-use output::Output;
+use crate::bench::{BenchDetails, BenchOutcome};
+use crate::check::HistoryError;
+use crate::environment::RunEnvironment;
+use crate::harness::{Harness, UnhealthyError};
+use crate::history::{HistoryHeader, HistoryRecorder};
+use crate::server::ServerSelection;
+use crate::stop::StopSignal;
+use crate::{clock, progress::print_status};
+use output::OutputArgs;
 
 /// Where castor demo puts the description of its cluster.
-const CLUSTER: &str = "castor-demo/cluster.json";
+const DEFAULT_CLUSTER_FILE: &str = "castor-demo/cluster.json";
 
 /// Generates load on a CAS cluster, optionally injects faults, and verifies every response.
 #[derive(Debug, Parser)]
@@ -53,7 +53,7 @@ struct Cli {
 enum Command {
     /// Benchmark a healthy cluster
     #[command(subcommand)]
-    Bench(bench::Bench),
+    Bench(bench::BenchCommand),
     /// Inject faults under load, into a new cluster or a running one
     Faults(Box<faults::FaultsArgs>),
     /// Verify the history of a run
@@ -64,7 +64,7 @@ enum Command {
     Compare(compare::CompareArgs),
     /// Compare two servers before a migration: does every service get the same user name and
     /// attributes?
-    SideBySide(beside::BesideArgs),
+    SideBySide(side_by_side::SideBySideArgs),
     /// Repeat the six trials of Lafayette College and print their tables beside the measured ones
     Trials(Box<trials::TrialsArgs>),
     /// Turn records of runs into a page with plots, or into Markdown
@@ -72,9 +72,9 @@ enum Command {
 }
 
 #[derive(Debug, Args)]
-struct Common {
+struct CommonArgs {
     /// Cluster file, as written by castor demo
-    #[arg(long, value_name = "FILE", default_value = CLUSTER)]
+    #[arg(long, value_name = "FILE", default_value = DEFAULT_CLUSTER_FILE)]
     cluster: PathBuf,
     /// Service URLs to get tickets for; the n in braces becomes a number
     #[arg(
@@ -96,7 +96,7 @@ struct Common {
     #[arg(long)]
     i_own_this_target: bool,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
 /// Runs the program.
@@ -105,23 +105,23 @@ pub fn main() -> ExitCode {
     if let Command::Faults(arguments) = &cli.command
         && arguments.running.is_none()
     {
-        return done(site::run(&arguments.site, &arguments.output));
+        return to_exit_code(site::run(&arguments.site, &arguments.output));
     }
-    if let Command::Bench(bench::Bench::Growth(arguments)) = &cli.command
+    if let Command::Bench(bench::BenchCommand::Growth(arguments)) = &cli.command
         && arguments.has_namespaces()
     {
-        return done(arguments.in_namespaces());
+        return to_exit_code(arguments.run_in_namespaces());
     }
     let runtime = match tokio::runtime::Runtime::new().context("no runtime") {
         Ok(runtime) => runtime,
-        Err(error) => return done(Err(error)),
+        Err(error) => return to_exit_code(Err(error)),
     };
     let result = runtime.block_on(async {
         match cli.command {
             Command::Bench(command) => bench::run(command).await,
             Command::Faults(arguments) => match arguments.running {
                 Some(command) => faults::run(command).await,
-                None => Err(Usage(anyhow::anyhow!(
+                None => Err(UsageError(anyhow::anyhow!(
                     "name a fault: see castor-loadtest faults --help"
                 ))
                 .into()),
@@ -129,21 +129,21 @@ pub fn main() -> ExitCode {
             Command::Check(arguments) => check::run(&arguments),
             Command::Swarm(arguments) => swarm::run(*arguments).await,
             Command::Compare(arguments) => compare::run(&arguments),
-            Command::SideBySide(arguments) => beside::run(&arguments).await,
+            Command::SideBySide(arguments) => side_by_side::run(&arguments).await,
             Command::Trials(arguments) => trials::run(*arguments).await,
             Command::Report(arguments) => report::run(&arguments),
         }
     });
-    done(result)
+    to_exit_code(result)
 }
 
-fn done(result: anyhow::Result<bool>) -> ExitCode {
+fn to_exit_code(result: anyhow::Result<bool>) -> ExitCode {
     match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(error) => {
-            say(&format!("castor-loadtest: {error:#}"));
-            ExitCode::from(code_of(&error))
+            print_status(&format!("castor-loadtest: {error:#}"));
+            ExitCode::from(error_exit_code(&error))
         }
     }
 }
@@ -151,75 +151,86 @@ fn done(result: anyhow::Result<bool>) -> ExitCode {
 /// A file or an argument that cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:#}")]
-struct Usage(anyhow::Error);
+struct UsageError(anyhow::Error);
 
-fn code_of(error: &anyhow::Error) -> u8 {
-    if error.is::<Usage>() || error.is::<BadHistory>() {
+fn error_exit_code(error: &anyhow::Error) -> u8 {
+    if error.is::<UsageError>() || error.is::<HistoryError>() {
         2
-    } else if error.is::<Unhealthy>() {
+    } else if error.is::<UnhealthyError>() {
         3
     } else {
         1
     }
 }
 
-fn open(common: &Common) -> anyhow::Result<(Lab, Environment)> {
-    let whom = Whom {
+fn open_cluster(common: &CommonArgs) -> anyhow::Result<(Harness, RunEnvironment)> {
+    let selection = ServerSelection {
         cluster: Some(common.cluster.clone()),
-        mine: common.i_own_this_target,
-        ..Whom::default()
+        ownership_confirmed: common.i_own_this_target,
+        ..ServerSelection::default()
     };
-    open_at(common, &whom)
+    open_server(common, &selection)
 }
 
-/// As [`open`], of the server that `whom` says.
-fn open_at(common: &Common, whom: &Whom) -> anyhow::Result<(Lab, Environment)> {
+/// As [`open_cluster`], of the server that `whom` says.
+fn open_server(
+    common: &CommonArgs,
+    selection: &ServerSelection,
+) -> anyhow::Result<(Harness, RunEnvironment)> {
     let timeout = Duration::from_secs(common.timeout.clamp(1, 600));
     let services = usize::from(common.services);
-    let cluster = whom.with_one_account().map_err(Usage)?;
-    let mut lab = Lab::of(cluster, timeout, &common.service, services).map_err(Usage)?;
-    lab.stop = Stop::on_signals()?;
+    let cluster = selection.resolve_with_first_account().map_err(UsageError)?;
+    let mut harness =
+        Harness::new(cluster, timeout, &common.service, services).map_err(UsageError)?;
+    harness.stop = StopSignal::on_signals()?;
     let seed = common.seed.unwrap_or_else(clock::fresh_seed);
-    Ok((lab, Environment::find(seed)))
+    Ok((harness, RunEnvironment::detect(seed)))
 }
 
-fn positive(name: &str, rate: f64) -> anyhow::Result<f64> {
+fn check_positive(name: &str, rate: f64) -> anyhow::Result<f64> {
     if rate.is_finite() && rate > 0.0 && rate <= 1e6 {
         return Ok(rate);
     }
-    Err(Usage(anyhow::anyhow!(
+    Err(UsageError(anyhow::anyhow!(
         "--{name} must be above 0 and at most 1000000"
     ))
     .into())
 }
 
-fn finish<D: Details>(outcome: &Outcome<D>, output: &Output) -> anyhow::Result<bool> {
-    let record = outcome.record();
+fn report_outcome<D: BenchDetails>(
+    outcome: &BenchOutcome<D>,
+    output: &OutputArgs,
+) -> anyhow::Result<bool> {
+    let record = outcome.to_record();
     outcome.print(&record, output.prints_json())?;
     output.write(&record)?;
     Ok(record.verdict.passed())
 }
 
 /// Records the calls of `lab` in `file`, if there is one.
-fn record(lab: &mut Lab, file: Option<&Path>) -> anyhow::Result<Option<Recorder>> {
+fn start_history(
+    harness: &mut Harness,
+    file: Option<&Path>,
+) -> anyhow::Result<Option<HistoryRecorder>> {
     let Some(file) = file else {
         return Ok(None);
     };
-    let recorder = Recorder::create(file, &lab.cluster, Header::default()).map_err(Usage)?;
-    lab.history = recorder.history();
+    let recorder = HistoryRecorder::create(file, &harness.cluster, HistoryHeader::default())
+        .map_err(UsageError)?;
+    harness.history = recorder.history();
     Ok(Some(recorder))
 }
 
 /// Ends a history and prints its path.
-fn close(recorder: Option<Recorder>, file: Option<&Path>) -> anyhow::Result<()> {
+fn close_history(recorder: Option<HistoryRecorder>, file: Option<&Path>) -> anyhow::Result<()> {
     let (Some(recorder), Some(file)) = (recorder, file) else {
         return Ok(());
     };
-    let written = recorder.close()?;
-    say(&format!(
+    let stats = recorder.close()?;
+    print_status(&format!(
         "history: {} lines; the queue was full {} times; castor-loadtest check {}",
-        written.lines,
-        written.stalls,
+        stats.lines,
+        stats.stalls,
         file.display()
     ));
     Ok(())

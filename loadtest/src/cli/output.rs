@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use clap::Args;
 
-use crate::history::Recorder;
-use crate::lab::Lab;
-use crate::progress::say;
+use crate::harness::Harness;
+use crate::history::HistoryRecorder;
+use crate::progress::print_status;
 use crate::report;
-use crate::run::Run;
-use crate::run::file::write_whole;
+use crate::run::RunRecord;
+use crate::run::file::write_atomically;
 
 /// Where the record and the reports go.
 #[derive(Debug, Clone, Default, Args)]
-pub(super) struct Output {
+pub(super) struct OutputArgs {
     /// Write the record of the run to FILE, for castor-loadtest report. Without FILE, print the
     /// result as JSON
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
@@ -32,37 +32,41 @@ pub(super) struct Output {
 
 /// The same, and the history.
 #[derive(Debug, Args)]
-pub(super) struct WithHistory {
+pub(super) struct HistoryOutputArgs {
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
     /// Record every call in FILE, for castor-loadtest check
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
 }
 
-impl WithHistory {
+impl HistoryOutputArgs {
     /// Starts the history, when one is wanted.
-    pub(super) fn start(&self, lab: &mut Lab) -> anyhow::Result<Option<Recorder>> {
-        super::record(lab, self.history.as_deref())
+    pub(super) fn start(&self, harness: &mut Harness) -> anyhow::Result<Option<HistoryRecorder>> {
+        super::start_history(harness, self.history.as_deref())
     }
 
     /// Ends the history, prints the record and writes it; returns whether the run passed. When one
     /// file cannot be written, the others still are, and the result is shown.
-    pub(super) fn finish(&self, run: &Run, history: Option<Recorder>) -> anyhow::Result<bool> {
+    pub(super) fn finish(
+        &self,
+        run: &RunRecord,
+        history: Option<HistoryRecorder>,
+    ) -> anyhow::Result<bool> {
         let passed = self.output.finish(run);
-        super::close(history, self.history.as_deref())?;
+        super::close_history(history, self.history.as_deref())?;
         passed
     }
 }
 
-impl Output {
+impl OutputArgs {
     /// Whether standard output is to be JSON.
     pub(super) fn prints_json(&self) -> bool {
         self.json.as_deref() == Some(Path::new("-"))
     }
 
     /// The file of the record, when one is to be written.
-    pub(super) fn file(&self) -> Option<&Path> {
+    pub(super) fn record_file(&self) -> Option<&Path> {
         self.json.as_deref().filter(|file| *file != Path::new("-"))
     }
 
@@ -71,12 +75,12 @@ impl Output {
     ///
     /// # Errors
     /// When a file cannot be written; the others are.
-    pub(super) fn finish(&self, run: &Run) -> anyhow::Result<bool> {
+    pub(super) fn finish(&self, run: &RunRecord) -> anyhow::Result<bool> {
         if self.prints_json() {
             println!("{}", serde_json::to_string_pretty(run)?);
         } else {
-            print!("{}", report::markdown(std::slice::from_ref(run)));
-            print!("\n{}", report::closing(run));
+            print!("{}", report::render_markdown(std::slice::from_ref(run)));
+            print!("\n{}", report::render_footer(run));
         }
         self.write(run)?;
         Ok(run.verdict.passed())
@@ -86,21 +90,21 @@ impl Output {
     ///
     /// # Errors
     /// When one cannot be written; the others are.
-    pub(super) fn write(&self, run: &Run) -> anyhow::Result<()> {
+    pub(super) fn write(&self, run: &RunRecord) -> anyhow::Result<()> {
         let runs = std::slice::from_ref(run);
         let mut errors = Vec::new();
-        let mut done = |file: &Path, written: anyhow::Result<()>| match written {
-            Ok(()) => say(&format!("written: {}", file.display())),
+        let mut log_result = |file: &Path, result: anyhow::Result<()>| match result {
+            Ok(()) => print_status(&format!("written: {}", file.display())),
             Err(error) => errors.push(format!("{error:#}")),
         };
-        if let Some(file) = self.file() {
-            done(file, run.save(file));
+        if let Some(file) = self.record_file() {
+            log_result(file, run.save(file));
         }
         if let Some(file) = &self.html {
-            done(file, write_whole(file, &report::page(runs)));
+            log_result(file, write_atomically(file, &report::render_page(runs)));
         }
         if let Some(file) = &self.markdown {
-            done(file, write_whole(file, &report::markdown(runs)));
+            log_result(file, write_atomically(file, &report::render_markdown(runs)));
         }
         if errors.is_empty() {
             return Ok(());

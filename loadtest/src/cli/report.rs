@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use clap::Args;
 
-use super::Usage;
-use crate::progress::say;
+use super::UsageError;
+use crate::progress::print_status;
 use crate::report;
-use crate::run::Run;
-use crate::run::file::write_whole;
+use crate::run::RunRecord;
+use crate::run::file::write_atomically;
 
 /// Records on one page.
-const RUNS_MAX: usize = 100;
+const MAX_RUNS_PER_PAGE: usize = 100;
 
 #[derive(Debug, Args)]
 #[command(
@@ -36,30 +36,36 @@ pub(super) struct ReportArgs {
 }
 
 pub(super) fn run(arguments: &ReportArgs) -> anyhow::Result<bool> {
-    let runs = read(&arguments.records).map_err(Usage)?;
-    for (file, text) in [
-        (&arguments.html, report::page as fn(&[Run]) -> String),
-        (&arguments.markdown, report::markdown),
+    let runs = read_records(&arguments.records).map_err(UsageError)?;
+    for (file, render) in [
+        (
+            &arguments.html,
+            report::render_page as fn(&[RunRecord]) -> String,
+        ),
+        (&arguments.markdown, report::render_markdown),
     ] {
         if let Some(file) = file {
-            write(file, &text(&runs))?;
+            write_report(file, &render(&runs))?;
         }
     }
     if arguments.html.is_none() && arguments.markdown.is_none() {
-        print!("{}", report::markdown(&runs));
+        print!("{}", report::render_markdown(&runs));
     }
     Ok(true)
 }
 
-fn read(files: &[PathBuf]) -> anyhow::Result<Vec<Run>> {
-    if files.len() > RUNS_MAX {
-        bail!("{} records; at most {RUNS_MAX} fit on a page", files.len());
+fn read_records(files: &[PathBuf]) -> anyhow::Result<Vec<RunRecord>> {
+    if files.len() > MAX_RUNS_PER_PAGE {
+        bail!(
+            "{} records; at most {MAX_RUNS_PER_PAGE} fit on a page",
+            files.len()
+        );
     }
-    files.iter().map(|file| Run::read(file)).collect()
+    files.iter().map(|file| RunRecord::read(file)).collect()
 }
 
-fn write(file: &Path, text: &str) -> anyhow::Result<()> {
-    write_whole(file, text)?;
-    say(&format!("written: {}", file.display()));
+fn write_report(file: &Path, text: &str) -> anyhow::Result<()> {
+    write_atomically(file, text)?;
+    print_status(&format!("written: {}", file.display()));
     Ok(())
 }

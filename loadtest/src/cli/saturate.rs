@@ -10,37 +10,40 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use clap::Args;
 
-use super::output::Output;
-use super::site::Folder;
-use super::{CLUSTER, Common, Usage, close, open, open_at, positive, record};
-use crate::bench::load::Effort;
-use crate::bench::usage::{self, Group};
-use crate::bench::{Bed, ceiling, constant, factors, growth, hashing, saturate, tokens};
+use super::output::OutputArgs;
+use super::site::SiteDir;
+use super::{
+    CommonArgs, DEFAULT_CLUSTER_FILE, UsageError, check_positive, close_history, open_cluster,
+    open_server, start_history,
+};
+use crate::bench::load::LoadOptions;
+use crate::bench::usage::{self, ProcessGroup};
+use crate::bench::{BenchContext, ceiling, constant, factors, growth, hashing, saturate, tokens};
 use crate::clock;
-use crate::environment::Environment;
-use crate::lab::Lab;
-use crate::run::Run;
-use crate::server::{Named, Whom};
-use crate::site::Hosts;
-use crate::stop::Stop;
+use crate::environment::RunEnvironment;
+use crate::harness::Harness;
+use crate::run::RunRecord;
+use crate::server::{ServerArgs, ServerSelection};
+use crate::site::VirtualHosts;
+use crate::stop::StopSignal;
 
 /// What the commands here share.
 #[derive(Debug, Args)]
-pub(super) struct Load {
+pub(super) struct LoadArgs {
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
     #[command(flatten)]
-    effort: Effort,
+    options: LoadOptions,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct SaturateArgs {
     #[command(flatten)]
-    load: Load,
+    load: LoadArgs,
     #[command(flatten)]
-    settings: saturate::Settings,
+    settings: saturate::SaturateOptions,
     #[command(flatten)]
-    server: Named,
+    server: ServerArgs,
     /// Record every call in FILE, for castor-loadtest check
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
@@ -48,17 +51,17 @@ pub(super) struct SaturateArgs {
 
 impl SaturateArgs {
     /// The server: a URL needs no description of a cluster, unless one is named.
-    fn whom(&self) -> anyhow::Result<Whom> {
+    fn server_selection(&self) -> anyhow::Result<ServerSelection> {
         let common = &self.load.common;
-        let named = common.cluster != Path::new(CLUSTER);
-        let cluster = (named || self.server.url.is_none()).then(|| common.cluster.clone());
+        let is_explicit = common.cluster != Path::new(DEFAULT_CLUSTER_FILE);
+        let cluster = (is_explicit || self.server.url.is_none()).then(|| common.cluster.clone());
         if self.settings.nodes && cluster.is_none() {
             bail!("--nodes needs a --cluster FILE that names the nodes");
         }
-        Ok(Whom {
-            named: self.server.clone(),
+        Ok(ServerSelection {
+            overrides: self.server.clone(),
             cluster,
-            mine: common.i_own_this_target,
+            ownership_confirmed: common.i_own_this_target,
         })
     }
 }
@@ -66,41 +69,41 @@ impl SaturateArgs {
 #[derive(Debug, Args)]
 pub(super) struct CeilingArgs {
     #[command(flatten)]
-    load: Load,
+    load: LoadArgs,
     #[command(flatten)]
-    settings: ceiling::Settings,
+    settings: ceiling::CeilingOptions,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct LoginsArgs {
     #[command(flatten)]
-    load: Load,
+    load: LoadArgs,
     #[command(flatten)]
-    settings: hashing::Settings,
+    settings: hashing::LoginBenchOptions,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct FactorsArgs {
     #[command(flatten)]
-    settings: factors::Settings,
+    settings: factors::MfaBenchOptions,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct TokensArgs {
     #[command(flatten)]
-    settings: tokens::Settings,
+    settings: tokens::TokenBenchOptions,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct GrowthArgs {
     #[command(flatten)]
-    settings: growth::Settings,
+    settings: growth::GrowthOptions,
     #[command(flatten)]
-    output: Output,
+    output: OutputArgs,
 }
 
 #[derive(Debug, Args)]
@@ -114,79 +117,79 @@ pub(super) struct ConstantArgs {
 }
 
 /// Opens the target and finds the processes whose CPU time is counted.
-fn ready(load: &Load) -> anyhow::Result<Bed> {
-    let (lab, environment) = open(&load.common)?;
-    Ok(Bed {
-        groups: groups(&lab, Some(&load.common.cluster)),
-        lab,
+fn open_context(load: &LoadArgs) -> anyhow::Result<BenchContext> {
+    let (harness, environment) = open_cluster(&load.common)?;
+    Ok(BenchContext {
+        groups: process_groups(&harness, Some(&load.common.cluster)),
+        harness,
         environment,
     })
 }
 
 /// This program, the nodes that run on this machine, and the nginx of a demo whose files are next to
 /// its description.
-fn groups(lab: &Lab, cluster: Option<&Path>) -> Vec<Group> {
-    let mut groups = vec![usage::own()];
-    let servers = Group::new("servers", lab.cluster.nodes.iter().map(|node| node.pid));
+fn process_groups(harness: &Harness, cluster: Option<&Path>) -> Vec<ProcessGroup> {
+    let mut groups = vec![usage::generator_group()];
+    let servers = ProcessGroup::new("servers", harness.cluster.nodes.iter().map(|node| node.pid));
     if !servers.pids.is_empty() {
         groups.push(servers);
     }
     let nginx = cluster.map(|file| file.with_file_name("nginx/nginx.conf"));
-    if let Some(Ok(pid)) = nginx.map(|file| ceiling::nginx_pid(&file)) {
-        groups.push(Group::tree("nginx", pid));
+    if let Some(Ok(pid)) = nginx.map(|file| ceiling::read_nginx_pid(&file)) {
+        groups.push(ProcessGroup::with_children("nginx", pid));
     }
     groups
 }
 
 pub(super) async fn saturate(arguments: SaturateArgs) -> anyhow::Result<bool> {
     let (load, settings) = (&arguments.load, &arguments.settings);
-    let whom = arguments.whom().map_err(Usage)?;
-    let (mut lab, environment) = open_at(&load.common, &whom)?;
-    let recorder = record(&mut lab, arguments.history.as_deref())?;
-    let rate = settings.rate.map(|rate| positive("rate", rate));
+    let selection = arguments.server_selection().map_err(UsageError)?;
+    let (mut harness, environment) = open_server(&load.common, &selection)?;
+    let recorder = start_history(&mut harness, arguments.history.as_deref())?;
+    let rate = settings.rate.map(|rate| check_positive("rate", rate));
     rate.transpose()?;
-    let bed = Bed {
-        groups: groups(&lab, whom.cluster.as_deref()),
-        lab,
+    let context = BenchContext {
+        groups: process_groups(&harness, selection.cluster.as_deref()),
+        harness,
         environment,
     };
-    let run = saturate::run(&bed, settings, load.effort).await?;
-    let passed = end(run, &load.common.output);
-    close(recorder, arguments.history.as_deref())?;
+    let run = saturate::run(&context, settings, load.options).await?;
+    let passed = finish_run(run, &load.common.output);
+    close_history(recorder, arguments.history.as_deref())?;
     passed
 }
 
 pub(super) async fn ceiling(arguments: CeilingArgs) -> anyhow::Result<bool> {
     let load = &arguments.load;
-    let run = ceiling::run(&ready(load)?, &arguments.settings, load.effort).await?;
-    end(run, &load.common.output)
+    let run = ceiling::run(&open_context(load)?, &arguments.settings, load.options).await?;
+    finish_run(run, &load.common.output)
 }
 
 pub(super) async fn logins(arguments: LoginsArgs) -> anyhow::Result<bool> {
     let (load, settings) = (&arguments.load, &arguments.settings);
-    let bed = ready(load)?;
-    positive("validations", settings.validations)?;
-    let run = hashing::run(&bed, settings, load.effort.time).await?;
-    end(run, &load.common.output)
+    let context = open_context(load)?;
+    check_positive("validations", settings.validations)?;
+    let run = hashing::run(&context, settings, load.options.time).await?;
+    finish_run(run, &load.common.output)
 }
 
 pub(super) async fn factors(arguments: FactorsArgs) -> anyhow::Result<bool> {
-    let (stop, environment) = (Stop::on_signals()?, unseeded());
+    let (stop, environment) = (StopSignal::on_signals()?, detect_environment());
     let run = factors::run(&arguments.settings, &stop, environment).await?;
-    end(run, &arguments.output)
+    finish_run(run, &arguments.output)
 }
 
 pub(super) async fn tokens(arguments: TokensArgs) -> anyhow::Result<bool> {
-    let (stop, environment) = (Stop::on_signals()?, unseeded());
+    let (stop, environment) = (StopSignal::on_signals()?, detect_environment());
     let run = tokens::run(&arguments.settings, &stop, environment).await?;
-    end(run, &arguments.output)
+    finish_run(run, &arguments.output)
 }
 
 pub(super) async fn growth(arguments: GrowthArgs) -> anyhow::Result<bool> {
-    arguments.check()?;
-    let (stop, environment) = (Stop::on_signals()?, unseeded());
+    arguments.validate()?;
+    let (stop, environment) = (StopSignal::on_signals()?, detect_environment());
     let run = growth::run(&arguments.settings, &stop, environment, None).await?;
-    end(run, &arguments.output)
+    finish_run(run, &arguments.output)
 }
 
 impl GrowthArgs {
@@ -195,46 +198,46 @@ impl GrowthArgs {
     }
 
     /// Runs it outside any async runtime: a new thread is in the network namespace of the thread that started it.
-    pub(super) fn in_namespaces(&self) -> anyhow::Result<bool> {
-        self.check()?;
-        let (settings, environment) = (&self.settings, unseeded());
-        let folder = Folder::make()?;
-        let most = settings.nodes.iter().copied().max().unwrap_or(1);
-        let hosts = Hosts::make(most, clock::fresh_seed())?;
+    pub(super) fn run_in_namespaces(&self) -> anyhow::Result<bool> {
+        self.validate()?;
+        let (settings, environment) = (&self.settings, detect_environment());
+        let folder = SiteDir::create()?;
+        let max_nodes = settings.nodes.iter().copied().max().unwrap_or(1);
+        let hosts = VirtualHosts::create(max_nodes, clock::fresh_seed())?;
         hosts.enter()?;
         let run = tokio::runtime::Runtime::new()?.block_on(async {
             let site = Some((&hosts, folder.path()));
-            growth::run(settings, &Stop::on_signals()?, environment, site).await
+            growth::run(settings, &StopSignal::on_signals()?, environment, site).await
         })?;
-        end(run, &self.output)
+        finish_run(run, &self.output)
     }
 
-    fn check(&self) -> anyhow::Result<()> {
+    fn validate(&self) -> anyhow::Result<()> {
         let settings = &self.settings;
         for (name, rate) in [
             ("rate", Some(settings.rate)),
             ("rate-per-node", settings.rate_per_node),
             ("sign-ins-per-node", settings.sign_ins_per_node),
         ] {
-            rate.map(|rate| positive(name, rate)).transpose()?;
+            rate.map(|rate| check_positive(name, rate)).transpose()?;
         }
         Ok(())
     }
 }
 
 pub(super) async fn constant(arguments: ConstantArgs) -> anyhow::Result<bool> {
-    let stop = Stop::on_signals()?;
+    let stop = StopSignal::on_signals()?;
     constant::serve(&arguments.answers, arguments.listen, &stop).await?;
     Ok(true)
 }
 
 /// The environment of a bench without random choices. Every record has a seed.
-fn unseeded() -> Environment {
-    Environment::find(clock::fresh_seed())
+fn detect_environment() -> RunEnvironment {
+    RunEnvironment::detect(clock::fresh_seed())
 }
 
-fn end(mut run: Run, output: &Output) -> anyhow::Result<bool> {
-    run.must_be_judged();
-    run.bound();
+fn finish_run(mut run: RunRecord, output: &OutputArgs) -> anyhow::Result<bool> {
+    run.require_verified_responses();
+    run.enforce_limits();
     output.finish(&run)
 }

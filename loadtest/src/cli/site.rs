@@ -10,15 +10,15 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, ValueEnum as _};
 
-use super::output::Output;
+use super::output::OutputArgs;
 use crate::clock;
-use crate::environment::Environment;
-use crate::nemesis::report::Report;
-use crate::nemesis::{Nemesis, Plan, run};
-use crate::report::closing;
-use crate::run::Ended;
-use crate::site::{Hosts, leftovers};
-use crate::stop::Stop;
+use crate::environment::RunEnvironment;
+use crate::nemesis::report::NemesisReport;
+use crate::nemesis::{Nemesis, NemesisOptions, run};
+use crate::report::render_footer;
+use crate::run::RunCompletion;
+use crate::site::{VirtualHosts, leftovers};
+use crate::stop::StopSignal;
 
 #[derive(Debug, Args)]
 pub(super) struct SiteArgs {
@@ -26,20 +26,22 @@ pub(super) struct SiteArgs {
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     #[command(flatten)]
-    plan: Plan,
+    plan: NemesisOptions,
 }
 
 impl SiteArgs {
-    fn plan(&self) -> anyhow::Result<Plan> {
+    fn plan(&self) -> anyhow::Result<NemesisOptions> {
         let mut plan = self.plan.clone();
         for name in &self.names {
             match Nemesis::from_str(name, false) {
                 Ok(nemesis) => plan.names.push(nemesis),
                 Err(_) if name == "all" => plan.names.extend(Nemesis::value_variants()),
                 Err(_) => {
-                    let all = Nemesis::value_variants().iter().map(|one| one.name());
-                    let all = all.collect::<Vec<_>>().join(", ");
-                    bail!("there is no fault {name:?}; there are all, {all}");
+                    let names = Nemesis::value_variants()
+                        .iter()
+                        .map(|nemesis| nemesis.name());
+                    let names = names.collect::<Vec<_>>().join(", ");
+                    bail!("there is no fault {name:?}; there are all, {names}");
                 }
             }
         }
@@ -48,9 +50,9 @@ impl SiteArgs {
             plan.castor = castor;
         }
         plan.seed.get_or_insert_with(clock::fresh_seed);
-        super::positive("rate", plan.rate)?;
+        super::check_positive("rate", plan.rate)?;
         plan.races
-            .map(|rate| super::positive("races", rate))
+            .map(|rate| super::check_positive("races", rate))
             .transpose()?;
         Ok(plan)
     }
@@ -58,88 +60,93 @@ impl SiteArgs {
 
 /// Runs it outside any async runtime: a new thread is in the network namespace of the thread that
 /// started it.
-pub(super) fn run(arguments: &SiteArgs, output: &Output) -> anyhow::Result<bool> {
-    let plan = arguments.plan().map_err(super::Usage)?;
+pub(super) fn run(arguments: &SiteArgs, output: &OutputArgs) -> anyhow::Result<bool> {
+    let plan = arguments.plan().map_err(super::UsageError)?;
     let seed = plan.seed.unwrap_or_default();
-    let environment = Environment::find(seed);
-    let dir = Folder::make()?;
-    let hosts = Hosts::make(plan.nodes + 1, seed)?;
+    let environment = RunEnvironment::detect(seed);
+    let dir = SiteDir::create()?;
+    let hosts = VirtualHosts::create(plan.nodes + 1, seed)?;
     hosts.enter()?;
     let runtime = tokio::runtime::Runtime::new().context("no runtime")?;
-    let began = clock::monotonic();
-    let report = Mutex::new(Report::new(environment));
-    let ended = runtime.block_on(async {
-        let stop = Stop::on_signals()?;
+    let started = clock::monotonic();
+    let report = Mutex::new(NemesisReport::new(environment));
+    let completion = runtime.block_on(async {
+        let stop = StopSignal::on_signals()?;
         tokio::select! {
-            done = run::all(&hosts, &plan, &dir.0, &report) => done?,
+            result = run::run_all(&hosts, &plan, &dir.0, &report) => result?,
             () = stop.wait() => {}
         }
-        anyhow::Ok(stop.ended())
+        anyhow::Ok(stop.completion())
     });
-    let lasted = clock::since(began);
+    let duration = clock::since(started);
     drop(runtime);
     drop(hosts);
     drop(dir);
     let mut report = report.into_inner().unwrap_or_else(PoisonError::into_inner);
-    report.ended = ended.as_ref().copied().unwrap_or(Ended::Interrupted);
-    show(&report, ended, lasted, output)
+    report.ended = completion
+        .as_ref()
+        .copied()
+        .unwrap_or(RunCompletion::Interrupted);
+    output_report(&report, completion, duration, output)
 }
 
 /// The results so far are shown even when the run was not completed.
-fn show(
-    report: &Report,
-    ended: anyhow::Result<Ended>,
-    lasted: Duration,
-    output: &Output,
+fn output_report(
+    report: &NemesisReport,
+    completion: anyhow::Result<RunCompletion>,
+    duration: Duration,
+    output: &OutputArgs,
 ) -> anyhow::Result<bool> {
     if report.outcomes.is_empty() {
-        match ended? {
-            Ended::Whole => bail!("nothing was run"),
-            Ended::Interrupted => bail!("interrupted; the cluster and its files are removed"),
+        match completion? {
+            RunCompletion::Complete => bail!("nothing was run"),
+            RunCompletion::Interrupted => {
+                bail!("interrupted; the cluster and its files are removed")
+            }
         }
     }
-    let record = report.record(lasted);
+    let record = report.to_record(duration);
     if output.prints_json() {
         println!("{}", serde_json::to_string_pretty(report)?);
     } else {
         for outcome in &report.outcomes {
-            print!("{}", outcome.text());
+            print!("{}", outcome.to_text());
         }
-        print!("{}", closing(&record));
-        println!("{}", report.last_line());
+        print!("{}", render_footer(&record));
+        println!("{}", report.summary_line());
     }
     output.write(&record)?;
-    ended?;
+    completion?;
     Ok(report.passed)
 }
 
 /// The folder of this run.
-pub(super) struct Folder(PathBuf);
+pub(super) struct SiteDir(PathBuf);
 
-impl Folder {
+impl SiteDir {
     pub(super) fn path(&self) -> &Path {
         &self.0
     }
 
-    pub(super) fn make() -> anyhow::Result<Self> {
-        let path = leftovers::folder(std::process::id());
+    pub(super) fn create() -> anyhow::Result<Self> {
+        let path = leftovers::run_dir(std::process::id());
         std::fs::create_dir(&path).with_context(|| format!("cannot make {}", path.display()))?;
-        private(&path)?;
+        restrict_permissions(&path)?;
         Ok(Self(path))
     }
 }
 
 /// nginx's workers run as `nobody` and must be able to enter the folder; keys have their own modes.
-fn private(path: &Path) -> anyhow::Result<()> {
+fn restrict_permissions(path: &Path) -> anyhow::Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     let mode = std::fs::Permissions::from_mode(0o711);
     std::fs::set_permissions(path, mode).with_context(|| path.display().to_string())
 }
 
-impl Drop for Folder {
+impl Drop for SiteDir {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            crate::progress::say(&format!("cannot remove {}: {error}", self.0.display()));
+            crate::progress::print_status(&format!("cannot remove {}: {error}", self.0.display()));
         }
     }
 }

@@ -6,15 +6,15 @@
 use anyhow::bail;
 use clap::Args;
 
-use super::Usage;
-use super::output::WithHistory;
+use super::UsageError;
+use super::output::HistoryOutputArgs;
 use crate::clock;
-use crate::environment::Environment;
-use crate::stop::Stop;
+use crate::environment::RunEnvironment;
+use crate::stop::StopSignal;
 use crate::swarm::record;
-use crate::swarm::run::{self, Plan};
-use crate::swarm::scenario::{Scenario, name_of};
-use crate::swarm::target::{Options, Target};
+use crate::swarm::run::{self, SwarmPlan};
+use crate::swarm::scenario::{SwarmScenario, scenario_name};
+use crate::swarm::target::{SwarmTarget, SwarmTargetArgs};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -56,19 +56,19 @@ pub(super) struct SwarmArgs {
     #[arg(long)]
     model: bool,
     #[command(flatten)]
-    target: Options,
+    target: SwarmTargetArgs,
     #[command(flatten)]
-    output: WithHistory,
+    output: HistoryOutputArgs,
 }
 
 impl SwarmArgs {
-    fn scenario(&self) -> anyhow::Result<Scenario> {
-        let mut population = match Scenario::open(&self.scenario)? {
-            Scenario::Population(population) => population,
+    fn scenario(&self) -> anyhow::Result<SwarmScenario> {
+        let mut population = match SwarmScenario::load(&self.scenario)? {
+            SwarmScenario::Population(population) => population,
             day if self.users.or(self.minutes.map(|_| 0)).is_none() && !self.model => {
                 return Ok(day);
             }
-            Scenario::Day(_) => {
+            SwarmScenario::Day(_) => {
                 bail!(
                     "{} simulates a whole day, and does not support --users, --minutes or --model",
                     self.scenario
@@ -78,45 +78,45 @@ impl SwarmArgs {
         population.users = self.users.unwrap_or(population.users);
         population.hatch_rate = self.hatch_rate.unwrap_or(population.hatch_rate);
         population.minutes = self.minutes.unwrap_or(population.minutes);
-        population.check()?;
-        Ok(Scenario::Population(population))
+        population.validate()?;
+        Ok(SwarmScenario::Population(population))
     }
 }
 
 pub(super) async fn run(arguments: SwarmArgs) -> anyhow::Result<bool> {
-    let scenario = arguments.scenario().map_err(Usage)?;
-    let time_scale = scale(arguments.time_scale)?;
+    let scenario = arguments.scenario().map_err(UsageError)?;
+    let time_scale = check_time_scale(arguments.time_scale)?;
     let seed = arguments.seed.unwrap_or_else(clock::fresh_seed);
-    let environment = Environment::find(seed);
-    if let (true, Scenario::Population(population)) = (arguments.model, &scenario) {
-        let model = record::of_model(population, seed, environment);
+    let environment = RunEnvironment::detect(seed);
+    if let (true, SwarmScenario::Population(population)) = (arguments.model, &scenario) {
+        let model = record::build_for_model(population, seed, environment);
         return arguments.output.finish(&model, None);
     }
-    let mut target = open(&arguments.target, scenario.services())?;
-    let history = arguments.output.start(&mut target.lab)?;
-    let plan = Plan {
-        name: name_of(&arguments.scenario),
+    let mut target = open_target(&arguments.target, scenario.services())?;
+    let history = arguments.output.start(&mut target.harness)?;
+    let plan = SwarmPlan {
+        name: scenario_name(&arguments.scenario),
         replay_share: arguments.target.replay,
         scenario,
         seed,
         time_scale,
     };
-    let stop = Stop::on_signals()?;
+    let stop = StopSignal::on_signals()?;
     let (_, outcome) = run::run(plan, target, &stop).await?;
     arguments
         .output
-        .finish(&record::of(&outcome, environment), history)
+        .finish(&record::build(&outcome, environment), history)
 }
 
 /// The target, if the files can be used and it may get load.
-pub(super) fn open(options: &Options, services: u16) -> anyhow::Result<Target> {
-    Ok(Target::open(options, usize::from(services)).map_err(Usage)?)
+pub(super) fn open_target(options: &SwarmTargetArgs, services: u16) -> anyhow::Result<SwarmTarget> {
+    Ok(SwarmTarget::open(options, usize::from(services)).map_err(UsageError)?)
 }
 
 /// A time scale in range.
-pub(super) fn scale(scale: f64) -> anyhow::Result<f64> {
+pub(super) fn check_time_scale(scale: f64) -> anyhow::Result<f64> {
     if scale.is_finite() && (0.01..=10_000.0).contains(&scale) {
         return Ok(scale);
     }
-    Err(Usage(anyhow::anyhow!("--time-scale must be 0.01 to 10000")).into())
+    Err(UsageError(anyhow::anyhow!("--time-scale must be 0.01 to 10000")).into())
 }

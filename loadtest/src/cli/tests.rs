@@ -4,17 +4,17 @@
 
 use clap::{Arg, Args as _, Command, CommandFactory as _, ValueEnum as _};
 
-use super::{Cli, Common};
+use super::{Cli, CommonArgs};
 use crate::nemesis::Nemesis;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/loadtest.md");
 
 #[test]
-fn the_reference_page_is_current() {
-    let common = rows(&Common::augment_args(Command::new("common")));
+fn reference_page_is_current() {
+    let common = option_rows(&CommonArgs::augment_args(Command::new("common")));
     let mut tables = vec![
-        ("common options".to_owned(), options(&common)),
-        ("names of faults".to_owned(), faults()),
+        ("common options".to_owned(), options_table(&common)),
+        ("names of faults".to_owned(), faults_table()),
     ];
     add_commands(&Cli::command(), "castor-loadtest", &common, &mut tables);
     let page = std::fs::read_to_string(PAGE).unwrap();
@@ -44,31 +44,34 @@ fn add_commands(
     common: &[String],
     tables: &mut Vec<(String, String)>,
 ) {
-    let mut own = rows(command);
-    if common.iter().all(|row| own.contains(row)) {
-        own.retain(|row| !common.contains(row));
+    let mut rows = option_rows(command);
+    if common.iter().all(|row| rows.contains(row)) {
+        rows.retain(|row| !common.contains(row));
     }
-    if !own.is_empty() {
-        tables.push((name.to_owned(), options(&own)));
+    if !rows.is_empty() {
+        tables.push((name.to_owned(), options_table(&rows)));
     }
-    for below in command.get_subcommands().filter(|it| !it.is_hide_set()) {
-        let name = format!("{name} {}", below.get_name());
-        add_commands(below, &name, common, tables);
+    for subcommand in command
+        .get_subcommands()
+        .filter(|subcommand| !subcommand.is_hide_set())
+    {
+        let name = format!("{name} {}", subcommand.get_name());
+        add_commands(subcommand, &name, common, tables);
     }
 }
 
-fn options(rows: &[String]) -> String {
+fn options_table(rows: &[String]) -> String {
     format!(
         "| option | default | meaning |\n|---|---|---|\n{}",
         rows.concat()
     )
 }
 
-fn rows(command: &Command) -> Vec<String> {
-    command.get_arguments().filter_map(row).collect()
+fn option_rows(command: &Command) -> Vec<String> {
+    command.get_arguments().filter_map(option_row).collect()
 }
 
-fn row(arg: &Arg) -> Option<String> {
+fn option_row(arg: &Arg) -> Option<String> {
     let mut usage = format!("--{}", arg.get_long()?);
     let mut meaning = arg.get_help().unwrap().to_string();
     if arg.get_action().takes_values() {
@@ -84,7 +87,7 @@ fn row(arg: &Arg) -> Option<String> {
     Some(format!("| `{usage}` | {default} | {meaning} |\n"))
 }
 
-fn faults() -> String {
+fn faults_table() -> String {
     let mut table = "| name | fault |\n|---|---|\n| `all` | all of these |\n".to_owned();
     for fault in Nemesis::value_variants() {
         let value = fault.to_possible_value().unwrap();

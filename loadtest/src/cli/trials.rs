@@ -5,15 +5,15 @@
 use anyhow::bail;
 use clap::Args;
 
-use super::output::WithHistory;
-use super::swarm::{open, scale};
-use super::{Usage, positive};
+use super::output::HistoryOutputArgs;
+use super::swarm::{check_time_scale, open_target};
+use super::{UsageError, check_positive};
 use crate::clock;
-use crate::environment::Environment;
-use crate::stop::Stop;
-use crate::swarm::target::Options;
-use crate::trials::published::{TRIALS, Trial};
-use crate::trials::{self, Trials, tables};
+use crate::environment::RunEnvironment;
+use crate::stop::StopSignal;
+use crate::swarm::target::SwarmTargetArgs;
+use crate::trials::published::{PublishedTrial, TRIALS};
+use crate::trials::{self, TrialsPlan, tables};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -43,13 +43,13 @@ pub(super) struct TrialsArgs {
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
     #[command(flatten)]
-    target: Options,
+    target: SwarmTargetArgs,
     #[command(flatten)]
-    output: WithHistory,
+    output: HistoryOutputArgs,
 }
 
 impl TrialsArgs {
-    fn trials(&self) -> anyhow::Result<Vec<Trial>> {
+    fn selected_trials(&self) -> anyhow::Result<Vec<PublishedTrial>> {
         for name in &self.only {
             if !TRIALS.iter().any(|trial| trial.name == name) {
                 bail!(
@@ -58,37 +58,38 @@ impl TrialsArgs {
                 );
             }
         }
-        let wanted =
-            |trial: &Trial| self.only.is_empty() || self.only.iter().any(|name| name == trial.name);
-        Ok(TRIALS.into_iter().filter(wanted).collect())
+        let is_selected = |trial: &PublishedTrial| {
+            self.only.is_empty() || self.only.iter().any(|name| name == trial.name)
+        };
+        Ok(TRIALS.into_iter().filter(is_selected).collect())
     }
 }
 
 pub(super) async fn run(arguments: TrialsArgs) -> anyhow::Result<bool> {
-    let plan = Trials {
-        trials: arguments.trials().map_err(Usage)?,
-        minutes_at_most: match arguments.minutes_at_most {
-            Some(minutes) => Some(positive("minutes-at-most", minutes)?),
+    let plan = TrialsPlan {
+        trials: arguments.selected_trials().map_err(UsageError)?,
+        max_minutes: match arguments.minutes_at_most {
+            Some(minutes) => Some(check_positive("minutes-at-most", minutes)?),
             None => None,
         },
         seed: arguments.seed.unwrap_or_else(clock::fresh_seed),
-        time_scale: scale(arguments.time_scale)?,
+        time_scale: check_time_scale(arguments.time_scale)?,
         replay_share: arguments.target.replay,
     };
-    let within = positive("within", arguments.within)?;
+    let tolerance = check_positive("within", arguments.within)?;
     let services = match plan.trials.first() {
         Some(trial) => {
-            trials::population(trial, plan.minutes_at_most)
-                .map_err(Usage)?
+            trials::build_population(trial, plan.max_minutes)
+                .map_err(UsageError)?
                 .services
         }
         None => 1,
     };
-    let environment = Environment::find(plan.seed);
-    let mut target = open(&arguments.target, services)?;
-    let history = arguments.output.start(&mut target.lab)?;
-    let stop = Stop::on_signals()?;
-    let tried = trials::run(&plan, target, &stop).await?;
-    let record = tables::record(&tried, within, stop.is_set(), environment);
+    let environment = RunEnvironment::detect(plan.seed);
+    let mut target = open_target(&arguments.target, services)?;
+    let history = arguments.output.start(&mut target.harness)?;
+    let stop = StopSignal::on_signals()?;
+    let results = trials::run(&plan, target, &stop).await?;
+    let record = tables::build_record(&results, tolerance, stop.is_set(), environment);
     arguments.output.finish(&record, history)
 }

@@ -7,57 +7,61 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-use super::Plan;
-use super::ground::Ground;
-use super::report::{Report, Step, millis};
+use super::FaultOptions;
+use super::report::{FaultReport, FaultStep, millis};
+use super::runner::FaultRunner;
 use crate::clock;
-use crate::environment::Environment;
-use crate::history::Phase;
-use crate::lab::Lab;
+use crate::environment::RunEnvironment;
+use crate::harness::Harness;
+use crate::history::FaultPhase;
 
 /// Longest wait for a first sign-in before the step has failed.
-const SIGN_IN_GIVE_UP: Duration = Duration::from_secs(30);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the plan.
 ///
 /// # Errors
 /// When the cluster is not healthy before the run, or a node cannot be killed or started.
-pub async fn run(lab: &Lab, plan: &Plan, environment: Environment) -> anyhow::Result<Report> {
-    let few = "this test needs at least two nodes (castor demo --nodes 3)";
-    let mut ground = Ground::open(lab, plan, 2, few).await?;
-    let done = all_steps(&mut ground).await;
-    ground.close("faults kill", done, environment).await
+pub async fn run(
+    harness: &Harness,
+    plan: &FaultOptions,
+    environment: RunEnvironment,
+) -> anyhow::Result<FaultReport> {
+    let too_few_message = "this test needs at least two nodes (castor demo --nodes 3)";
+    let mut runner = FaultRunner::start(harness, plan, 2, too_few_message).await?;
+    let result = run_steps(&mut runner).await;
+    runner.finish("faults kill", result, environment).await
 }
 
-async fn all_steps(ground: &mut Ground<'_>) -> anyhow::Result<()> {
-    ground.calm().await;
-    let count = ground.processes.len();
-    let each = (0..count).map(|victim| vec![victim]);
+async fn run_steps(runner: &mut FaultRunner<'_>) -> anyhow::Result<()> {
+    runner.run_baseline().await;
+    let count = runner.processes.len();
+    let single_nodes = (0..count).map(|victim| vec![victim]);
     let all_but_one = (count > 2).then(|| (0..count - 1).collect());
-    for victims in each.chain(all_but_one) {
-        if ground.lab.stop.is_set() {
+    for victims in single_nodes.chain(all_but_one) {
+        if runner.harness.stop.is_set() {
             break;
         }
-        kill_and_restart(ground, &victims).await?;
+        kill_and_restart(runner, &victims).await?;
     }
     Ok(())
 }
 
-async fn kill_and_restart(ground: &mut Ground<'_>, victims: &[usize]) -> anyhow::Result<()> {
-    let nemesis = ground.kill(victims, SIGN_IN_GIVE_UP, true).await?;
-    let (lab, plan) = (ground.lab, ground.plan);
+async fn kill_and_restart(runner: &mut FaultRunner<'_>, victims: &[usize]) -> anyhow::Result<()> {
+    let nemesis = runner.kill(victims, LOGIN_TIMEOUT, true).await?;
+    let (harness, plan) = (runner.harness, runner.plan);
     let mut slowest = Duration::ZERO;
-    for at in victims {
-        let process = &mut ground.processes[*at];
-        let ready = process.restart(lab, &plan.castor, plan.ready_within);
+    for index in victims {
+        let process = &mut runner.processes[*index];
+        let ready = process.restart(harness, &plan.castor, plan.ready_within);
         slowest = slowest.max(ready.await.with_context(|| format!("after {nemesis}"))?);
     }
-    ground.load.nemesis(&nemesis, Phase::End);
-    ground.observe(clock::monotonic()).await;
-    let checked = ground.check(&[]).await;
-    let name = format!("{} started again", ground.names(victims));
-    let mut step = Step::new(name, ground.load.window(), checked);
+    runner.load.mark_fault(&nemesis, FaultPhase::End);
+    runner.observe(clock::monotonic()).await;
+    let check = runner.check_sessions(&[]).await;
+    let name = format!("{} started again", runner.node_names(victims));
+    let mut step = FaultStep::new(name, runner.load.take_window(), check);
     step.ready_after_ms = Some(millis(slowest));
-    ground.push(step.judge());
+    runner.record_step(step.evaluate());
     Ok(())
 }

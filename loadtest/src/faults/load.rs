@@ -1,8 +1,8 @@
 //! The constant load during faults: pairs and sign-ins through the front door.
 //!
 //! Promises: open loop at a fixed rate; every acknowledged sign-in is remembered and checked later;
-//! the results of clients are collected per interval ([`Load::window`]). Does not: keep more than
-//! [`SESSIONS_MAX`] sessions.
+//! the results of clients are collected per interval ([`BackgroundLoad::take_window`]). Does not: keep more than
+//! [`MAX_SESSIONS`] sessions.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -10,120 +10,120 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
-use super::Plan;
-use super::course::Course;
-use crate::cas::{self, TicketAnswer};
+use super::FaultOptions;
+use super::timeline::FaultTimeline;
+use crate::cas::{self, TicketResponse};
 use crate::clock;
-use crate::histogram::Latencies;
-use crate::history::Phase;
-use crate::impact::{Effect, Event, Exchange, Protocol, Reply, Step};
-use crate::issued::Issued;
-use crate::judge::{self, Mistake, Tally};
-use crate::lab::Lab;
+use crate::harness::Harness;
+use crate::histogram::LatencyHistogram;
+use crate::history::FaultPhase;
+use crate::impact::{HttpExchange, ImpactEvent, LoginProtocol, LoginStep, ReplyKind, UserEffect};
+use crate::issued::IssuedTickets;
 use crate::lock::lock;
-use crate::person::{Person, validate};
-use crate::probes::{self, Probes};
-use crate::schedule::{Schedule, Turn};
+use crate::probes::{self, NegativeProbes};
+use crate::schedule::{RequestSchedule, ScheduleSlot};
+use crate::verify::{self, FailureKind, ResponseTally};
+use crate::virtual_user::{VirtualUser, validate};
 
 /// Most sessions remembered; further sign-ins are judged but not checked later.
-const SESSIONS_MAX: usize = 100_000;
+const MAX_SESSIONS: usize = 100_000;
 /// Workers of each kind: enough to keep the rate even when each request takes its whole time-out.
 const PAIR_WORKERS: usize = 256;
-const SIGN_IN_WORKERS: usize = 64;
+const LOGIN_WORKERS: usize = 64;
 
 /// Rate of attempts at what must not work. They are made only when a history is written, because
 /// only there they are judged.
 const PROBES_PER_SECOND: f64 = 2.0;
 /// Time after which a ticket has certainly expired: ten seconds, the tolerance of clocks, and a
 /// little more.
-const PROBE_LATE: Duration = Duration::from_millis(12_500);
+const EXPIRED_TICKET_AGE: Duration = Duration::from_millis(12_500);
 
 /// A running load.
-pub struct Load {
-    shared: Arc<Shared>,
+pub struct BackgroundLoad {
+    shared: Arc<LoadState>,
     workers: JoinSet<()>,
-    probes: Option<Probes>,
+    probes: Option<NegativeProbes>,
 }
 
-struct Shared {
-    lab: Lab,
-    sessions: Mutex<Vec<Person>>,
-    seen: Mutex<Window>,
-    issued: Issued,
-    pairs: Schedule,
-    sign_ins: Schedule,
-    course: Arc<Course>,
+struct LoadState {
+    harness: Harness,
+    sessions: Mutex<Vec<VirtualUser>>,
+    window: Mutex<LoadWindow>,
+    issued: IssuedTickets,
+    pairs: RequestSchedule,
+    logins: RequestSchedule,
+    timeline: Arc<FaultTimeline>,
 }
 
 /// The results of clients in one interval.
 #[derive(Debug, Default, Serialize)]
-pub struct Window {
+pub struct LoadWindow {
     /// Judged answers.
-    pub tally: Tally,
+    pub tally: ResponseTally,
     /// Pairs with right answers.
     pub pairs: u64,
     /// Successful sign-ins.
     pub sign_ins: u64,
     /// Time of a pair, from the moment it was due.
-    pub pair_time: Latencies,
+    pub pair_time: LatencyHistogram,
     /// Times at which failed sign-ins began.
     #[serde(skip)]
-    pub failed_sign_ins: Vec<Instant>,
+    pub failed_logins: Vec<Instant>,
     /// What users noticed, and when.
     #[serde(skip)]
-    pub events: Vec<Event>,
+    pub events: Vec<ImpactEvent>,
 }
 
-impl Window {
+impl LoadWindow {
     /// Adds the results at another front door.
     pub fn merge(&mut self, other: Self) {
         self.tally.merge(other.tally);
         self.pairs += other.pairs;
         self.sign_ins += other.sign_ins;
         self.pair_time.merge(&other.pair_time);
-        self.failed_sign_ins.extend(other.failed_sign_ins);
+        self.failed_logins.extend(other.failed_logins);
         self.events.extend(other.events);
     }
 }
 
-impl Load {
+impl BackgroundLoad {
     /// Starts the load over these sessions.
-    pub fn start(lab: &Lab, plan: &Plan, sessions: Vec<Person>) -> Self {
-        let shared = Arc::new(Shared {
-            lab: lab.clone(),
+    pub fn start(harness: &Harness, plan: &FaultOptions, sessions: Vec<VirtualUser>) -> Self {
+        let shared = Arc::new(LoadState {
+            harness: harness.clone(),
             sessions: Mutex::new(sessions),
-            seen: Mutex::default(),
-            issued: Issued::default(),
-            pairs: Schedule::new(u64::MAX, Some(plan.pairs_per_second)),
-            sign_ins: Schedule::new(u64::MAX, Some(plan.sign_ins_per_second)),
-            course: Arc::default(),
+            window: Mutex::default(),
+            issued: IssuedTickets::default(),
+            pairs: RequestSchedule::new(u64::MAX, Some(plan.pairs_per_second)),
+            logins: RequestSchedule::new(u64::MAX, Some(plan.sign_ins_per_second)),
+            timeline: Arc::default(),
         });
         let mut workers = JoinSet::new();
         for _ in 0..PAIR_WORKERS {
             let shared = Arc::clone(&shared);
             workers.spawn(async move {
-                while let Some(turn) = shared.pairs.turn().await {
-                    let right = shared.pair(turn).await;
-                    let took = clock::since(turn.due);
-                    shared.course.pair(right, took);
+                while let Some(slot) = shared.pairs.next_slot().await {
+                    let is_correct = shared.run_pair(slot).await;
+                    let latency = clock::since(slot.due);
+                    shared.timeline.record_pair(is_correct, latency);
                 }
             });
         }
-        for _ in 0..SIGN_IN_WORKERS {
+        for _ in 0..LOGIN_WORKERS {
             let shared = Arc::clone(&shared);
             workers.spawn(async move {
-                while shared.sign_ins.turn().await.is_some() {
-                    shared.sign_in().await;
+                while shared.logins.next_slot().await.is_some() {
+                    shared.run_login().await;
                 }
             });
         }
-        let probes = lab.history.is_on().then(|| {
-            let plan = probes::Plan {
+        let probes = harness.history.is_enabled().then(|| {
+            let plan = probes::ProbePlan {
                 per_second: PROBES_PER_SECOND,
-                late_after: PROBE_LATE,
+                expired_after: EXPIRED_TICKET_AGE,
                 seed: plan.seed,
             };
-            Probes::start(lab, plan, u64::MAX)
+            NegativeProbes::start(harness, plan, u64::MAX)
         });
         Self {
             shared,
@@ -133,120 +133,124 @@ impl Load {
     }
 
     /// The results since the last call.
-    pub fn window(&self) -> Window {
-        std::mem::take(&mut *lock(&self.shared.seen))
+    pub fn take_window(&self) -> LoadWindow {
+        std::mem::take(&mut *lock(&self.shared.window))
     }
 
     /// The course of the run so far.
-    pub fn course(&self) -> Arc<Course> {
-        Arc::clone(&self.shared.course)
+    pub fn timeline(&self) -> Arc<FaultTimeline> {
+        Arc::clone(&self.shared.timeline)
     }
 
     /// Notes the beginning or end of a fault in the history and in the course.
-    pub fn nemesis(&self, what: &str, phase: Phase) {
-        self.shared.lab.history.nemesis(what, phase);
-        self.shared.course.mark(what, phase);
+    pub fn mark_fault(&self, fault: &str, phase: FaultPhase) {
+        self.shared.harness.history.mark_fault(fault, phase);
+        self.shared.timeline.mark_fault(fault, phase);
     }
 
     /// The sessions acknowledged so far.
-    pub fn sessions(&self) -> Vec<Person> {
+    pub fn sessions(&self) -> Vec<VirtualUser> {
         lock(&self.shared.sessions).clone()
     }
 
     /// Sends no further requests.
-    pub fn end(&self) {
+    pub fn stop_sending(&self) {
         self.shared.pairs.stop();
-        self.shared.sign_ins.stop();
+        self.shared.logins.stop();
     }
 
     /// Ends the load; requests under way are finished.
-    pub async fn stop(mut self) -> Window {
-        self.end();
+    pub async fn stop(mut self) -> LoadWindow {
+        self.stop_sending();
         if let Some(probes) = self.probes.take() {
             probes.stop().await;
         }
         while self.workers.join_next().await.is_some() {}
-        self.shared.course.end();
-        self.window()
+        self.shared.timeline.finish();
+        self.take_window()
     }
 }
 
-impl Shared {
-    fn pick(&self, index: u64) -> Option<Person> {
+impl LoadState {
+    fn pick_session(&self, index: u64) -> Option<VirtualUser> {
         let sessions = lock(&self.sessions);
         let count = u64::try_from(sessions.len()).ok()?;
-        let at = usize::try_from(index.checked_rem(count)?).ok()?;
-        sessions.get(at).cloned()
+        let position = usize::try_from(index.checked_rem(count)?).ok()?;
+        sessions.get(position).cloned()
     }
 
     /// Whether a ticket was issued and validated.
-    async fn pair(&self, turn: Turn) -> bool {
-        let Some(mut person) = self.pick(turn.index) else {
+    async fn run_pair(&self, slot: ScheduleSlot) -> bool {
+        let Some(mut user) = self.pick_session(slot.index) else {
             return false;
         };
-        let front = &self.lab.cluster.front;
-        let service = self.lab.service(turn.index);
-        let answer = person.ticket(front, &service).await;
-        if !person.has_session_cookie() {
-            self.record(person.last_exchange(), Effect::LostCookie);
+        let proxy_url = &self.harness.cluster.proxy_url;
+        let service = self.harness.service(slot.index);
+        let response = user.request_ticket(proxy_url, &service).await;
+        if !user.has_session_cookie() {
+            self.record(user.last_exchange(), UserEffect::LostCookie);
         }
-        match answer {
-            TicketAnswer::Ticket(_) => {}
-            TicketAnswer::Form => self.record(person.last_exchange(), Effect::LoginAgain),
-            _ => self.record(person.last_exchange(), Effect::Failed(Step::Authorization)),
+        match response {
+            TicketResponse::Ticket(_) => {}
+            TicketResponse::LoginForm => self.record(user.last_exchange(), UserEffect::LoginAgain),
+            _ => self.record(
+                user.last_exchange(),
+                UserEffect::Failed(LoginStep::Authorization),
+            ),
         }
-        let Some(ticket) = judge::ticket(&mut lock(&self.seen).tally, answer) else {
+        let Some(ticket) = verify::ticket(&mut lock(&self.window).tally, response) else {
             return false;
         };
-        if !self.issued.is_new(&ticket) {
-            lock(&self.seen)
+        if !self.issued.insert(&ticket) {
+            lock(&self.window)
                 .tally
-                .mistake(Mistake::IssuedTwice, || cas::mask(&ticket));
+                .record_failure(FailureKind::IssuedTwice, || cas::mask(&ticket));
         }
-        let mut exchange = Exchange::begin(false);
-        let answer = validate(&self.lab, front, &service, &ticket).await;
-        exchange.reply = Reply::of_validation(&answer);
-        let took = clock::since(turn.due);
-        let mut seen = lock(&self.seen);
-        seen.pair_time.record(took);
-        let user = self.lab.cluster.principal();
-        let right = judge::validation(&mut seen.tally, &answer, &ticket, user);
-        seen.pairs += u64::from(right);
-        let effect = match right {
-            true => Effect::Served,
-            false => Effect::Failed(Step::Validation),
+        let mut exchange = HttpExchange::begin(false);
+        let response = validate(&self.harness, proxy_url, &service, &ticket).await;
+        exchange.reply = ReplyKind::from_validation(&response);
+        let latency = clock::since(slot.due);
+        let mut window = lock(&self.window);
+        window.pair_time.record(latency);
+        let principal = self.harness.cluster.principal();
+        let is_correct = verify::validation(&mut window.tally, &response, &ticket, principal);
+        window.pairs += u64::from(is_correct);
+        let effect = match is_correct {
+            true => UserEffect::Served,
+            false => UserEffect::Failed(LoginStep::Validation),
         };
-        seen.events
-            .push(Event::new(Protocol::Cas, exchange, effect));
-        right
+        window
+            .events
+            .push(ImpactEvent::new(LoginProtocol::Cas, exchange, effect));
+        is_correct
     }
 
-    fn record(&self, exchange: Exchange, effect: Effect) {
-        let event = Event::new(Protocol::Cas, exchange, effect);
-        lock(&self.seen).events.push(event);
+    fn record(&self, exchange: HttpExchange, effect: UserEffect) {
+        let event = ImpactEvent::new(LoginProtocol::Cas, exchange, effect);
+        lock(&self.window).events.push(event);
     }
 
-    async fn sign_in(&self) {
-        let began = clock::monotonic();
-        let mut person = Person::new(&self.lab);
-        let answer = self.lab.try_sign_in(&mut person).await;
-        let mut seen = lock(&self.seen);
-        if judge::sign_in(&mut seen.tally, answer) {
-            seen.sign_ins += 1;
-            self.course.sign_in();
+    async fn run_login(&self) {
+        let started = clock::monotonic();
+        let mut user = VirtualUser::new(&self.harness);
+        let response = self.harness.try_login(&mut user).await;
+        let mut window = lock(&self.window);
+        if verify::login(&mut window.tally, response) {
+            window.sign_ins += 1;
+            self.timeline.record_login();
             let mut sessions = lock(&self.sessions);
-            if sessions.len() < SESSIONS_MAX {
-                sessions.push(person);
+            if sessions.len() < MAX_SESSIONS {
+                sessions.push(user);
             }
         } else {
-            seen.failed_sign_ins.push(began);
-            let exchange = person.last_exchange();
+            window.failed_logins.push(started);
+            let exchange = user.last_exchange();
             let step = match exchange.is_post {
-                true => Step::Password,
-                false => Step::Authorization,
+                true => LoginStep::Password,
+                false => LoginStep::Authorization,
             };
-            let event = Event::new(Protocol::Cas, exchange, Effect::Failed(step));
-            seen.events.push(event);
+            let event = ImpactEvent::new(LoginProtocol::Cas, exchange, UserEffect::Failed(step));
+            window.events.push(event);
         }
     }
 }

@@ -12,15 +12,15 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::until_ready;
-use crate::cluster::Node;
-use crate::lab::Lab;
+use super::wait_until_ready;
+use crate::cluster::NodeInfo;
+use crate::harness::Harness;
 
 /// What is known of a node's process.
 #[derive(Debug, Clone)]
 pub struct NodeProcess {
     /// The node as the cluster file describes it.
-    pub node: Node,
+    pub node: NodeInfo,
     /// The present process id.
     pub pid: u32,
 }
@@ -30,12 +30,12 @@ impl NodeProcess {
     ///
     /// # Errors
     /// When the process id does not belong to that node, with what to do.
-    pub fn find(node: &Node) -> anyhow::Result<Self> {
+    pub fn find(node: &NodeInfo) -> anyhow::Result<Self> {
         let process = Self {
             node: node.clone(),
             pid: node.pid,
         };
-        process.verify().with_context(|| {
+        process.verified_pid().with_context(|| {
             format!(
                 "{}: cluster.json is older than the process; start the cluster again",
                 node.name
@@ -54,14 +54,14 @@ impl NodeProcess {
         }
     }
 
-    fn verify(&self) -> anyhow::Result<Pid> {
+    fn verified_pid(&self) -> anyhow::Result<Pid> {
         let config = self.config()?.to_string_lossy().into_owned();
         let command = std::fs::read(format!("/proc/{}/cmdline", self.pid))
             .with_context(|| format!("no process {}", self.pid))?;
-        let named = command
+        let has_config = command
             .split(|byte| *byte == 0)
             .any(|argument| argument == config.as_bytes());
-        if !named {
+        if !has_config {
             bail!("process {} does not run {config}", self.pid);
         }
         let raw = i32::try_from(self.pid).context("process id out of range")?;
@@ -69,7 +69,7 @@ impl NodeProcess {
     }
 
     fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        let pid = self.verify()?;
+        let pid = self.verified_pid()?;
         kill_process(pid, signal).with_context(|| format!("signal to {}", self.node.name))
     }
 
@@ -85,9 +85,9 @@ impl NodeProcess {
     ///
     /// # Errors
     /// When the process is not that node's.
-    pub fn stop(&self) -> anyhow::Result<Stopped<'_>> {
+    pub fn pause(&self) -> anyhow::Result<PauseGuard<'_>> {
         self.signal(Signal::STOP)?;
-        Ok(Stopped { process: self })
+        Ok(PauseGuard { process: self })
     }
 
     /// Starts the node again and waits until it is ready; the time that took.
@@ -96,15 +96,15 @@ impl NodeProcess {
     /// When it cannot be started or is not ready within `bound`; the error names the log.
     pub async fn restart(
         &mut self,
-        lab: &Lab,
+        harness: &Harness,
         castor: &Path,
-        bound: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<Duration> {
         let log = self.spawn(castor)?;
-        match until_ready(lab, &self.node.ops_url, bound).await {
+        match wait_until_ready(harness, &self.node.ops_url, timeout).await {
             Some(time) => Ok(time),
             None => bail!(
-                "{} is not ready after {bound:?}: see {}",
+                "{} is not ready after {timeout:?}: see {}",
                 self.node.name,
                 log.display()
             ),
@@ -147,14 +147,14 @@ impl NodeProcess {
 
 /// A node that does not run until this is dropped.
 #[derive(Debug)]
-pub struct Stopped<'a> {
+pub struct PauseGuard<'a> {
     process: &'a NodeProcess,
 }
 
-impl Drop for Stopped<'_> {
+impl Drop for PauseGuard<'_> {
     fn drop(&mut self) {
         if let Err(error) = self.process.signal(Signal::CONT) {
-            crate::progress::say(&format!(
+            crate::progress::print_status(&format!(
                 "cannot continue {}: {error:#}",
                 self.process.node.name
             ));

@@ -11,75 +11,85 @@ use std::sync::{Arc, Mutex};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
-use crate::bench::race::validate_at;
-use crate::cas::TicketAnswer;
-use crate::cas::validation::Validation;
-use crate::cluster::Node;
-use crate::lab::Lab;
+use crate::bench::race::validate_concurrently;
+use crate::cas::TicketResponse;
+use crate::cas::validation::ValidationResponse;
+use crate::cluster::NodeInfo;
+use crate::harness::Harness;
 use crate::lock::lock;
-use crate::person::Person;
-use crate::schedule::{Schedule, Turn};
+use crate::schedule::{RequestSchedule, ScheduleSlot};
+use crate::virtual_user::VirtualUser;
 
 /// Enough to keep the rate while some nodes are slow.
 const WORKERS: usize = 192;
 
 /// The results of the races.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Ended {
+pub struct RaceCounts {
     /// One of the two was accepted.
     pub won: u64,
     /// Both were accepted.
-    pub twice: u64,
+    #[serde(rename = "twice")]
+    pub accepted_twice: u64,
     /// Both were refused, although no other request had the ticket.
     pub refused: u64,
     /// None was accepted, and at least one had no answer or 5xx.
     pub undecided: u64,
     /// There was no ticket, or no connection to one of the nodes.
-    pub not_begun: u64,
+    #[serde(rename = "not_begun")]
+    pub not_started: u64,
     /// Races in which one request had to be accepted: without a fault, or between nodes that it does
     /// not affect.
-    pub due: u64,
+    #[serde(rename = "due")]
+    pub required: u64,
     /// Undecided races and those that could not begin, among these.
-    pub unexcused: u64,
+    #[serde(rename = "unexcused")]
+    pub required_failures: u64,
 }
 
 /// Running races.
-pub struct Races {
-    shared: Arc<Shared>,
+pub struct RaceLoad {
+    shared: Arc<RaceState>,
     workers: JoinSet<()>,
 }
 
-struct Shared {
-    lab: Lab,
-    people: Vec<Person>,
-    turns: Schedule,
+struct RaceState {
+    harness: Harness,
+    users: Vec<VirtualUser>,
+    schedule: RequestSchedule,
     /// Nodes that the fault affects.
-    touched: Vec<usize>,
-    faulty: AtomicBool,
-    ended: Mutex<Ended>,
+    affected_nodes: Vec<usize>,
+    fault_active: AtomicBool,
+    counts: Mutex<RaceCounts>,
 }
 
-impl Races {
+impl RaceLoad {
     /// Starts this many races a second, with tickets of these people; a later fault affects these
     /// nodes.
-    pub fn start(lab: &Lab, per_second: f64, people: Vec<Person>, touched: Vec<usize>) -> Self {
-        let shared = Arc::new(Shared {
-            lab: lab.clone(),
-            people,
-            turns: Schedule::new(u64::MAX, Some(per_second)),
-            touched,
-            faulty: AtomicBool::new(false),
-            ended: Mutex::default(),
+    pub fn start(
+        harness: &Harness,
+        per_second: f64,
+        users: Vec<VirtualUser>,
+        affected_nodes: Vec<usize>,
+    ) -> Self {
+        let shared = Arc::new(RaceState {
+            harness: harness.clone(),
+            users,
+            schedule: RequestSchedule::new(u64::MAX, Some(per_second)),
+            affected_nodes,
+            fault_active: AtomicBool::new(false),
+            counts: Mutex::default(),
         });
         let mut workers = JoinSet::new();
         for _ in 0..WORKERS {
             let shared = Arc::clone(&shared);
             workers.spawn(async move {
-                while let Some(turn) = shared.turns.turn().await {
-                    let before = shared.is_faulty();
-                    let ended = shared.race(turn).await;
-                    let excused = (before || shared.is_faulty()) && shared.is_touched(turn.index);
-                    lock(&shared.ended).count(ended.as_deref(), excused);
+                while let Some(slot) = shared.schedule.next_slot().await {
+                    let was_active = shared.is_fault_active();
+                    let responses = shared.race(slot).await;
+                    let may_fail = (was_active || shared.is_fault_active())
+                        && shared.involves_affected_node(slot.index);
+                    lock(&shared.counts).record(responses.as_deref(), may_fail);
                 }
             });
         }
@@ -87,71 +97,75 @@ impl Races {
     }
 
     /// Sets whether the fault is active.
-    pub fn faulty(&self, faulty: bool) {
-        self.shared.faulty.store(faulty, Ordering::Relaxed);
+    pub fn set_fault_active(&self, active: bool) {
+        self.shared.fault_active.store(active, Ordering::Relaxed);
     }
 
     /// Ends the races; those under way are finished.
-    pub async fn stop(mut self) -> Ended {
-        self.shared.turns.stop();
+    pub async fn stop(mut self) -> RaceCounts {
+        self.shared.schedule.stop();
         while self.workers.join_next().await.is_some() {}
-        lock(&self.shared.ended).clone()
+        lock(&self.shared.counts).clone()
     }
 }
 
 /// The nodes of race `index` among `nodes`: the issuer, and the two that validate.
-fn places(index: u64, nodes: usize) -> [usize; 3] {
+fn race_nodes(index: u64, nodes: usize) -> [usize; 3] {
     // Thirty nodes have 26,100 different races. Steps of a prime reach each of them, and a short run gets a mixture.
     let index = usize::try_from(index.wrapping_mul(7_919)).unwrap_or(0);
-    let (issuer, turn) = (index % nodes, index / nodes);
-    let first = turn % nodes;
-    let second = first + 1 + turn / nodes % (nodes - 1);
+    let (issuer, round) = (index % nodes, index / nodes);
+    let first = round % nodes;
+    let second = first + 1 + round / nodes % (nodes - 1);
     [issuer, first, second % nodes]
 }
 
-impl Shared {
-    fn is_faulty(&self) -> bool {
-        self.faulty.load(Ordering::Relaxed)
+impl RaceState {
+    fn is_fault_active(&self) -> bool {
+        self.fault_active.load(Ordering::Relaxed)
     }
 
-    fn is_touched(&self, index: u64) -> bool {
-        let places = places(index, self.lab.cluster.nodes.len());
-        places.iter().any(|node| self.touched.contains(node))
+    fn involves_affected_node(&self, index: u64) -> bool {
+        let nodes = race_nodes(index, self.harness.cluster.nodes.len());
+        nodes.iter().any(|node| self.affected_nodes.contains(node))
     }
 
     /// `None` for a race that could not begin.
-    async fn race(&self, turn: Turn) -> Option<Vec<Validation>> {
-        let cluster = &self.lab.cluster;
-        let at = turn.index % u64::try_from(self.people.len()).ok()?.max(1);
-        let mut person = self.people.get(usize::try_from(at).ok()?)?.clone();
-        let [issuer, first, second] = places(turn.index, cluster.nodes.len());
-        let service = self.lab.service(turn.index);
-        let answer = person.ticket(&cluster.node(issuer).url, &service).await;
-        let TicketAnswer::Ticket(ticket) = answer else {
+    async fn race(&self, slot: ScheduleSlot) -> Option<Vec<ValidationResponse>> {
+        let cluster = &self.harness.cluster;
+        let position = slot.index % u64::try_from(self.users.len()).ok()?.max(1);
+        let mut user = self.users.get(usize::try_from(position).ok()?)?.clone();
+        let [issuer, first, second] = race_nodes(slot.index, cluster.nodes.len());
+        let service = self.harness.service(slot.index);
+        let response = user
+            .request_ticket(&cluster.node(issuer).url, &service)
+            .await;
+        let TicketResponse::Ticket(ticket) = response else {
             return None;
         };
-        let two: [&Node; 2] = [cluster.node(first), cluster.node(second)];
-        let raced = validate_at(&self.lab, &two, &service, &ticket).await;
-        raced.ok().map(|(answers, _)| answers)
+        let validators: [&NodeInfo; 2] = [cluster.node(first), cluster.node(second)];
+        let result = validate_concurrently(&self.harness, &validators, &service, &ticket).await;
+        result.ok().map(|(responses, _)| responses)
     }
 }
 
-impl Ended {
+impl RaceCounts {
     /// Counts a race with its two answers, if it began.
-    fn count(&mut self, answers: Option<&[Validation]>, excused: bool) {
-        let before = self.undecided + self.not_begun;
-        let valid = |answer: &&Validation| matches!(answer, Validation::Success { .. });
-        let refused = |answer: &Validation| matches!(answer, Validation::Refused { .. });
-        match answers.map(|all| (all.iter().filter(valid).count(), all)) {
-            None => self.not_begun += 1,
+    fn record(&mut self, responses: Option<&[ValidationResponse]>, may_fail: bool) {
+        let before = self.undecided + self.not_started;
+        let valid =
+            |response: &&ValidationResponse| matches!(response, ValidationResponse::Success { .. });
+        let refused =
+            |response: &ValidationResponse| matches!(response, ValidationResponse::Refused { .. });
+        match responses.map(|all| (all.iter().filter(valid).count(), all)) {
+            None => self.not_started += 1,
             Some((0, all)) if all.iter().all(refused) => self.refused += 1,
             Some((0, _)) => self.undecided += 1,
             Some((1, _)) => self.won += 1,
-            Some(_) => self.twice += 1,
+            Some(_) => self.accepted_twice += 1,
         }
-        if !excused {
-            self.due += 1;
-            self.unexcused += self.undecided + self.not_begun - before;
+        if !may_fail {
+            self.required += 1;
+            self.required_failures += self.undecided + self.not_started - before;
         }
     }
 }
@@ -165,27 +179,37 @@ mod tests {
     #[test]
     fn every_issuer_meets_every_pair_of_different_nodes() {
         for nodes in 2..=5 {
-            let all: BTreeSet<[usize; 3]> = (0..1_000).map(|index| places(index, nodes)).collect();
+            let all: BTreeSet<[usize; 3]> =
+                (0..1_000).map(|index| race_nodes(index, nodes)).collect();
             assert_eq!(all.len(), nodes * nodes * (nodes - 1));
             assert!(all.iter().all(|[_, first, second]| first != second));
-            assert!(all.iter().flatten().all(|at| *at < nodes));
+            assert!(all.iter().flatten().all(|position| *position < nodes));
         }
     }
 
     #[test]
-    fn a_race_that_nobody_wins_is_excused_by_the_fault_alone() {
-        let refused = || Validation::Refused {
+    fn race_without_winner_is_tolerated_only_during_a_fault() {
+        let refused = || ValidationResponse::Refused {
             code: "INVALID_TICKET".to_owned(),
         };
-        let mut ended = Ended::default();
-        ended.count(None, true);
-        ended.count(Some(&[Validation::Unavailable(503), refused()]), true);
-        assert_eq!((ended.due, ended.unexcused), (0, 0));
-        ended.count(None, false);
-        ended.count(Some(&[Validation::Unavailable(503), refused()]), false);
-        assert_eq!((ended.due, ended.unexcused), (2, 2));
-        ended.count(Some(&[refused(), refused()]), false);
-        assert_eq!((ended.due, ended.unexcused), (3, 2));
-        assert_eq!((ended.not_begun, ended.undecided, ended.refused), (2, 2, 1));
+        let mut counts = RaceCounts::default();
+        counts.record(None, true);
+        counts.record(
+            Some(&[ValidationResponse::Unavailable(503), refused()]),
+            true,
+        );
+        assert_eq!((counts.required, counts.required_failures), (0, 0));
+        counts.record(None, false);
+        counts.record(
+            Some(&[ValidationResponse::Unavailable(503), refused()]),
+            false,
+        );
+        assert_eq!((counts.required, counts.required_failures), (2, 2));
+        counts.record(Some(&[refused(), refused()]), false);
+        assert_eq!((counts.required, counts.required_failures), (3, 2));
+        assert_eq!(
+            (counts.not_started, counts.undecided, counts.refused),
+            (2, 2, 1)
+        );
     }
 }

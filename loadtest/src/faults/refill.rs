@@ -13,52 +13,52 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use serde_json::Value;
 
-use super::Plan;
-use super::ground::Ground;
-use super::report::{Report, Step, millis};
+use super::FaultOptions;
+use super::report::{FaultReport, FaultStep, millis};
+use super::runner::FaultRunner;
 use crate::clock;
-use crate::cluster::Node;
-use crate::environment::Environment;
-use crate::history::Phase;
+use crate::cluster::NodeInfo;
+use crate::environment::RunEnvironment;
+use crate::harness::Harness;
+use crate::history::FaultPhase;
 use crate::http::HttpRequest;
-use crate::lab::Lab;
-use crate::progress::say;
+use crate::progress::print_status;
 
 /// Pause between two requests to `/ready`.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Pause between two requests to `/status`.
-const STATUS_EVERY: Duration = Duration::from_millis(100);
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A source is killed when the filling node has this many of its 256 shards.
-const KILL_AT: u64 = 64;
+const KILL_DONOR_AT_SHARDS: u64 = 64;
 /// A fill that takes this long must have shown its progress.
-const TELLS_AFTER: Duration = Duration::from_secs(1);
+const PROGRESS_REQUIRED_AFTER: Duration = Duration::from_secs(1);
 
 /// The requirements for every fill.
 #[derive(Debug, Clone, Copy)]
-pub struct FillLimits {
+pub struct BootstrapLimits {
     /// Longest time from the start of the process until it is ready.
-    pub within: Duration,
+    pub max_duration: Duration,
     /// Fills from all other nodes.
-    pub times: u32,
+    pub repetitions: u32,
 }
 
 /// The observations during a start.
 #[derive(Default)]
-struct Filled {
-    took: Duration,
+struct BootstrapResult {
+    duration: Duration,
     /// Sessions that the node held when it became ready.
-    held: u64,
+    sessions: u64,
     /// Different values of the progress in `/status`.
-    told: usize,
+    progress_updates: usize,
     /// Some of the output of `castor status` in that time.
-    said: Option<String>,
+    status_line: Option<String>,
     /// Whether a source was killed in that time.
     donor_died: bool,
 }
 
-struct Run<'a> {
-    ground: Ground<'a>,
-    wanted: FillLimits,
+struct RefillTest<'a> {
+    runner: FaultRunner<'a>,
+    limits: BootstrapLimits,
 }
 
 /// Runs the plan.
@@ -66,31 +66,33 @@ struct Run<'a> {
 /// # Errors
 /// When the cluster is not healthy before the run, or a node cannot be killed or started.
 pub async fn run(
-    lab: &Lab,
-    plan: &Plan,
-    wanted: FillLimits,
-    environment: Environment,
-) -> anyhow::Result<Report> {
-    let few = "this test needs at least three nodes (castor demo)";
-    let mut ground = Ground::open(lab, plan, 3, few).await?;
-    ground.which = |_| "of users".to_owned();
-    let mut run = Run { ground, wanted };
-    let done = run.all_steps().await;
-    run.ground.close("faults refill", done, environment).await
+    harness: &Harness,
+    plan: &FaultOptions,
+    limits: BootstrapLimits,
+    environment: RunEnvironment,
+) -> anyhow::Result<FaultReport> {
+    let too_few_message = "this test needs at least three nodes (castor demo)";
+    let mut runner = FaultRunner::start(harness, plan, 3, too_few_message).await?;
+    runner.describe_scope = |_| "of users".to_owned();
+    let mut run = RefillTest { runner, limits };
+    let result = run.run_steps().await;
+    run.runner
+        .finish("faults refill", result, environment)
+        .await
 }
 
-impl Run<'_> {
-    async fn all_steps(&mut self) -> anyhow::Result<()> {
-        let last = self.ground.processes.len() - 1;
-        let stop = self.ground.lab.stop.clone();
-        self.ground.calm().await;
-        for _ in 0..self.wanted.times {
+impl RefillTest<'_> {
+    async fn run_steps(&mut self) -> anyhow::Result<()> {
+        let last = self.runner.processes.len() - 1;
+        let stop = self.runner.harness.stop.clone();
+        self.runner.run_baseline().await;
+        for _ in 0..self.limits.repetitions {
             if stop.is_set() {
                 return Ok(());
             }
             self.kill(&[last]).await?;
-            let filled = self.start(last, None).await?;
-            self.filled(last, &[], &filled).await;
+            let bootstrap = self.start(last, None).await?;
+            self.record_bootstrap(last, &[], &bootstrap).await;
         }
         if stop.is_set() {
             return Ok(());
@@ -98,155 +100,171 @@ impl Run<'_> {
         // All except the first: the next one has a single source, the others have more and more.
         let others: Vec<usize> = (1..=last).rev().collect();
         self.kill(&others).await?;
-        for (started, at) in others.iter().enumerate() {
-            let filled = self.start(*at, None).await?;
+        for (started, index) in others.iter().enumerate() {
+            let bootstrap = self.start(*index, None).await?;
             let still_dead = others.get(started + 1..).unwrap_or_default();
-            self.filled(*at, still_dead, &filled).await;
+            self.record_bootstrap(*index, still_dead, &bootstrap).await;
         }
         if stop.is_set() {
             return Ok(());
         }
         self.kill(&[last]).await?;
-        let filled = self.start(last, Some(1)).await?;
-        self.filled(last, &[1], &filled).await;
-        let again = self.start(1, None).await?;
-        self.filled(1, &[], &again).await;
+        let bootstrap = self.start(last, Some(1)).await?;
+        self.record_bootstrap(last, &[1], &bootstrap).await;
+        let donor_bootstrap = self.start(1, None).await?;
+        self.record_bootstrap(1, &[], &donor_bootstrap).await;
         Ok(())
     }
 
     async fn kill(&mut self, victims: &[usize]) -> anyhow::Result<()> {
-        let within = self.ground.plan.ready_within;
-        self.ground.kill(victims, within, false).await.map(|_| ())
+        let limit = self.runner.plan.ready_within;
+        self.runner.kill(victims, limit, false).await.map(|_| ())
     }
 
     /// Starts a node and watches it until it is ready; `donor` is killed meanwhile.
-    async fn start(&mut self, at: usize, donor: Option<usize>) -> anyhow::Result<Filled> {
+    async fn start(
+        &mut self,
+        index: usize,
+        donor: Option<usize>,
+    ) -> anyhow::Result<BootstrapResult> {
         let expected = self
-            .held(0)
+            .session_count(0)
             .await
             .context("the first node does not report its number of sessions")?;
-        let node = self.ground.processes[at].node.clone();
+        let node = self.runner.processes[index].node.clone();
         let ready = format!("{}/ready", node.ops_url);
         let nemesis = format!("start {}", node.name);
-        self.ground.load.nemesis(&nemesis, Phase::Begin);
-        let began = clock::monotonic();
-        self.ground.processes[at].spawn(&self.ground.plan.castor)?;
-        let mut seen = Filled::default();
-        let (mut next_status, mut last) = (began, 0);
+        self.runner.load.mark_fault(&nemesis, FaultPhase::Begin);
+        let started = clock::monotonic();
+        self.runner.processes[index].spawn(&self.runner.plan.castor)?;
+        let mut result = BootstrapResult::default();
+        let (mut next_status, mut last) = (started, 0);
         loop {
-            if self.ground.lab.client.page(&ready).await.is_some() {
-                seen.took = clock::since(began);
+            if self.runner.harness.client.fetch_ok(&ready).await.is_some() {
+                result.duration = clock::since(started);
                 break;
             }
             let now = clock::monotonic();
-            if now.duration_since(began) > self.ground.plan.ready_within {
+            if now.duration_since(started) > self.runner.plan.ready_within {
                 bail!(
                     "{} is not ready after {:?}",
                     node.name,
-                    self.ground.plan.ready_within
+                    self.runner.plan.ready_within
                 );
             }
             if now >= next_status {
-                next_status = now + STATUS_EVERY;
+                next_status = now + STATUS_POLL_INTERVAL;
                 let (shards, entries) = self.progress(&node).await;
-                seen.told += usize::from(entries > last);
+                result.progress_updates += usize::from(entries > last);
                 last = last.max(entries);
-                if entries > 0 && seen.said.is_none() {
-                    seen.said = said(&self.ground.plan.castor, &node).await;
+                if entries > 0 && result.status_line.is_none() {
+                    result.status_line = read_status_line(&self.runner.plan.castor, &node).await;
                 }
-                if let Some(donor) = donor.filter(|_| !seen.donor_died && shards >= KILL_AT) {
-                    self.ground.processes[donor].kill()?;
-                    seen.donor_died = true;
-                    say(&format!(
+                if let Some(donor) =
+                    donor.filter(|_| !result.donor_died && shards >= KILL_DONOR_AT_SHARDS)
+                {
+                    self.runner.processes[donor].kill()?;
+                    result.donor_died = true;
+                    print_status(&format!(
                         "{} killed at {shards} of 256 shards",
-                        self.ground.names(&[donor])
+                        self.runner.node_names(&[donor])
                     ));
                 }
             }
-            clock::pause(LOOK_EVERY).await;
+            clock::sleep(READY_POLL_INTERVAL).await;
         }
-        self.ground.load.nemesis(&nemesis, Phase::End);
-        seen.held = self
-            .held(at)
+        self.runner.load.mark_fault(&nemesis, FaultPhase::End);
+        result.sessions = self
+            .session_count(index)
             .await
             .context("a ready node does not report its number of sessions")?;
         // Sessions that were signed out meanwhile are missing in both.
-        let expected = expected.min(self.held(0).await.unwrap_or(expected));
-        say(&format!(
+        let expected = expected.min(self.session_count(0).await.unwrap_or(expected));
+        print_status(&format!(
             "{} ready after {} ms with {} of {expected} sessions; {}",
             node.name,
-            millis(seen.took),
-            seen.held,
-            seen.said
+            millis(result.duration),
+            result.sessions,
+            result
+                .status_line
                 .as_deref()
                 .unwrap_or("castor status was not asked in time"),
         ));
-        if seen.held < expected {
+        if result.sessions < expected {
             bail!("{} reported ready too early", node.name);
         }
-        if donor.is_some() && !seen.donor_died {
+        if donor.is_some() && !result.donor_died {
             bail!(
                 "{} finished its initial sync before a source could be killed",
                 node.name
             );
         }
-        Ok(seen)
+        Ok(result)
     }
 
     /// Shards and entries, as the filling node reports them.
-    async fn progress(&self, node: &Node) -> (u64, u64) {
-        let status = status(self.ground.lab, node).await.unwrap_or_default();
+    async fn progress(&self, node: &NodeInfo) -> (u64, u64) {
+        let status = fetch_status(self.runner.harness, node)
+            .await
+            .unwrap_or_default();
         let number = |key: &str| status["bootstrap"][key].as_u64().unwrap_or(0);
         (number("shards"), number("entries"))
     }
 
     /// Sessions at a node.
-    async fn held(&self, at: usize) -> Option<u64> {
-        let status = status(self.ground.lab, &self.ground.processes[at].node).await?;
+    async fn session_count(&self, index: usize) -> Option<u64> {
+        let status = fetch_status(self.runner.harness, &self.runner.processes[index].node).await?;
         status["tickets"]["tgt"].as_u64()
     }
 
-    async fn filled(&mut self, at: usize, dead: &[usize], filled: &Filled) {
-        self.ground.observe(clock::monotonic()).await;
-        let checked = self.ground.check(dead).await;
-        let donors = self.ground.processes.len() - 1 - dead.len();
+    async fn record_bootstrap(
+        &mut self,
+        index: usize,
+        dead: &[usize],
+        bootstrap: &BootstrapResult,
+    ) {
+        self.runner.observe(clock::monotonic()).await;
+        let check = self.runner.check_sessions(dead).await;
+        let donors = self.runner.processes.len() - 1 - dead.len();
         let name = format!(
             "{} synced {} sessions from {donors}{}",
-            self.ground.processes[at].node.name,
-            filled.held,
-            if filled.donor_died {
+            self.runner.processes[index].node.name,
+            bootstrap.sessions,
+            if bootstrap.donor_died {
                 " after a source died"
             } else {
                 ""
             },
         );
-        let mut step = Step::new(name, self.ground.load.window(), checked);
-        step.ready_after_ms = Some(millis(filled.took));
-        if filled.donor_died {
-            step.allowed = self.ground.allowed(self.ground.processes.len());
+        let mut step = FaultStep::new(name, self.runner.load.take_window(), check);
+        step.ready_after_ms = Some(millis(bootstrap.duration));
+        if bootstrap.donor_died {
+            step.budget = self.runner.error_budget(self.runner.processes.len());
         }
-        let mut step = step.judge();
-        if filled.took > self.wanted.within {
-            let (took, within) = (millis(filled.took), millis(self.wanted.within));
-            let says = format!("ready after {took} ms instead of {within} ms");
-            step.failures.push(says);
+        let mut step = step.evaluate();
+        if bootstrap.duration > self.limits.max_duration {
+            let (elapsed, limit) = (millis(bootstrap.duration), millis(self.limits.max_duration));
+            let message = format!("ready after {elapsed} ms instead of {limit} ms");
+            step.failures.push(message);
         }
-        if filled.took > TELLS_AFTER && (filled.told < 2 || filled.said.is_none()) {
-            let says = "/status or castor status did not show the progress";
-            step.failures.push(says.to_owned());
+        if bootstrap.duration > PROGRESS_REQUIRED_AFTER
+            && (bootstrap.progress_updates < 2 || bootstrap.status_line.is_none())
+        {
+            let message = "/status or castor status did not show the progress";
+            step.failures.push(message.to_owned());
         }
-        self.ground.push(step);
+        self.runner.record_step(step);
     }
 }
 
-async fn status(lab: &Lab, node: &Node) -> Option<Value> {
+async fn fetch_status(harness: &Harness, node: &NodeInfo) -> Option<Value> {
     let call = HttpRequest::get(format!("{}/status", node.ops_url));
-    let answer = lab.client.call(call).await.ok()?;
-    serde_json::from_slice(&answer.body).ok()
+    let response = harness.client.call(call).await.ok()?;
+    serde_json::from_slice(&response.body).ok()
 }
 
 /// The line of `castor status` about a node that fills itself.
-async fn said(castor: &Path, node: &Node) -> Option<String> {
+async fn read_status_line(castor: &Path, node: &NodeInfo) -> Option<String> {
     let mut command = tokio::process::Command::new(castor);
     command
         .arg("status")

@@ -9,23 +9,24 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use super::course::Course;
-use super::load::Window;
-use super::sessions::Checked;
-use super::{Plan, SIGN_IN_BOUND};
-use crate::environment::Environment;
-use crate::judge::{Mistake, Tally};
+use super::load::LoadWindow;
+use super::sessions::SessionCheck;
+use super::timeline::FaultTimeline;
+use super::{FaultOptions, MAX_LOGIN_OUTAGE};
+use crate::environment::RunEnvironment;
 use crate::report;
 use crate::run::build::as_f64;
-use crate::run::file::write_whole;
-use crate::run::{Cell, Ended, Kind, Run, Table, Verdict};
+use crate::run::file::write_atomically;
+use crate::run::{ReportTable, RunCompletion, RunKind, RunRecord, RunVerdict, TableCell};
+use crate::verify::{FailureKind, ResponseTally};
 
 /// How many answers may be missing or refused in a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Allowed {
+pub enum ErrorBudget {
     /// None: there is no fault.
-    Nothing,
+    #[serde(rename = "nothing")]
+    NoFault,
     /// At most [`MINORITY_PERCENT`]: less than half of the nodes do not answer.
     Minority,
     /// At most [`MAJORITY_PERCENT`]: half of the nodes or more were killed, and no ticket can be
@@ -38,11 +39,11 @@ pub const MINORITY_PERCENT: u64 = 5;
 /// Most answers, in percent, that may be missing or refused after a majority was killed.
 pub const MAJORITY_PERCENT: u64 = 50;
 
-impl Allowed {
+impl ErrorBudget {
     /// Percent of all answers.
     pub fn percent(self) -> u64 {
         match self {
-            Self::Nothing => 0,
+            Self::NoFault => 0,
             Self::Minority => MINORITY_PERCENT,
             Self::Majority => MAJORITY_PERCENT,
         }
@@ -51,7 +52,7 @@ impl Allowed {
 
 /// One step of a run.
 #[derive(Debug, Serialize)]
-pub struct Step {
+pub struct FaultStep {
     /// The fault.
     pub name: String,
     /// Milliseconds until a sign-in that began after the fault was acknowledged.
@@ -62,78 +63,83 @@ pub struct Step {
     /// Milliseconds until the started node was ready.
     pub ready_after_ms: Option<u64>,
     /// The results of clients.
-    pub seen: Window,
+    #[serde(rename = "seen")]
+    pub window: LoadWindow,
     /// Sessions checked at the end of the step.
-    pub checked: Checked,
+    #[serde(rename = "checked")]
+    pub session_check: SessionCheck,
     /// Readiness probes of the nodes that were not touched.
     pub ready_probes: u64,
     /// Probes without the answer 200.
     pub ready_failures: u64,
     /// The allowance of this step.
-    pub allowed: Allowed,
+    #[serde(rename = "allowed")]
+    pub budget: ErrorBudget,
     /// Whether untouched nodes had to be asked for their readiness.
     pub probed: bool,
     /// What went wrong, in words; empty when the step passed.
     pub failures: Vec<String>,
 }
 
-impl Step {
+impl FaultStep {
     /// A step with what is known at its end.
-    pub fn new(name: impl Into<String>, seen: Window, checked: Checked) -> Self {
+    pub fn new(name: impl Into<String>, window: LoadWindow, session_check: SessionCheck) -> Self {
         Self {
             name: name.into(),
             sign_in_after_ms: None,
             sign_ins_failed_until_ms: 0,
             ready_after_ms: None,
-            seen,
-            checked,
+            window,
+            session_check,
             ready_probes: 0,
             ready_failures: 0,
-            allowed: Allowed::Nothing,
+            budget: ErrorBudget::NoFault,
             probed: false,
             failures: Vec::new(),
         }
     }
 
     /// Notes when sign-ins worked again after a loss at `since`; they must within
-    /// [`SIGN_IN_BOUND`].
-    pub fn sign_ins(&mut self, since: Instant, first: Option<Duration>) {
+    /// [`MAX_LOGIN_OUTAGE`].
+    pub fn record_login_recovery(&mut self, since: Instant, first: Option<Duration>) {
         self.sign_in_after_ms = first.map(millis);
-        let last = self.seen.failed_sign_ins.iter().max();
-        let until = last.map_or(Duration::ZERO, |at| at.saturating_duration_since(since));
+        let last = self.window.failed_logins.iter().max();
+        let until = last.map_or(Duration::ZERO, |percentile| {
+            percentile.saturating_duration_since(since)
+        });
         self.sign_ins_failed_until_ms = millis(until);
-        if first.is_none_or(|time| time > SIGN_IN_BOUND) || until > SIGN_IN_BOUND {
+        if first.is_none_or(|time| time > MAX_LOGIN_OUTAGE) || until > MAX_LOGIN_OUTAGE {
             self.failures.push(format!(
-                "new logins did not work {SIGN_IN_BOUND:?} after the loss"
+                "new logins did not work {MAX_LOGIN_OUTAGE:?} after the loss"
             ));
         }
     }
 
     /// Checks the conditions that apply to every step.
-    pub fn judge(mut self) -> Self {
-        if !self.checked.all_alive() {
+    pub fn evaluate(mut self) -> Self {
+        if !self.session_check.all_alive() {
             self.failures.push(format!(
                 "{} sessions lost, {} unsettled",
-                self.checked.lost, self.checked.unsettled
+                self.session_check.lost, self.session_check.unsettled
             ));
         }
-        let refused = self.seen.tally.count(Mistake::Refused);
-        if refused > 0 && self.allowed != Allowed::Majority {
+        let refused = self.window.tally.count(FailureKind::Refused);
+        if refused > 0 && self.budget != ErrorBudget::Majority {
             self.failures.push(format!(
                 "{refused} live tickets refused although a majority was up"
             ));
         }
-        let other = self.seen.tally.false_answers() - refused;
+        let other = self.window.tally.incorrect_count() - refused;
         if other > 0 {
             self.failures.push(format!(
                 "false answers: {}",
-                self.seen.tally.mistakes_text()
+                self.window.tally.failure_summary()
             ));
         }
-        self.judge_amount();
+        self.check_availability();
         if self.probed && self.ready_probes == 0 {
-            let says = "no untouched node was asked whether it is ready";
-            self.failures.push(says.to_owned());
+            let message = "no untouched node was asked whether it is ready";
+            self.failures.push(message.to_owned());
         }
         if self.ready_failures > 0 {
             self.failures.push(format!(
@@ -146,19 +152,19 @@ impl Step {
 
     /// A cluster that answers nothing gives no false answer either, so some requests must have
     /// succeeded.
-    fn judge_amount(&mut self) {
-        if self.seen.pairs == 0 {
+    fn check_availability(&mut self) {
+        if self.window.pairs == 0 {
             self.failures
                 .push("no pair of ticket and validation succeeded".to_owned());
         }
-        let tally = &self.seen.tally;
-        let missing = tally.count(Mistake::Unavailable) + tally.count(Mistake::Unanswered);
-        let short = missing + tally.count(Mistake::Refused);
-        let asked = tally.right + tally.wrong();
-        let percent = self.allowed.percent();
-        if short * 100 > asked * percent {
+        let tally = &self.window.tally;
+        let missing = tally.count(FailureKind::Unavailable) + tally.count(FailureKind::NoResponse);
+        let failed = missing + tally.count(FailureKind::Refused);
+        let total = tally.correct + tally.failure_count();
+        let percent = self.budget.percent();
+        if failed * 100 > total * percent {
             self.failures.push(format!(
-                "{short} of {asked} answers refused a live ticket, were 5xx or did not come; \
+                "{failed} of {total} answers refused a live ticket, were 5xx or did not come; \
                  allowed are {percent} %"
             ));
         }
@@ -167,7 +173,7 @@ impl Step {
 
 /// A whole run.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct FaultReport {
     /// Name of the run.
     pub run: &'static str,
     /// Whether every step passed.
@@ -177,24 +183,24 @@ pub struct Report {
     /// The environment of the run.
     pub sign_ins_per_second: f64,
     /// The steps in their order.
-    pub steps: Vec<Step>,
+    pub steps: Vec<FaultStep>,
     /// Where and how.
-    pub environment: Environment,
+    pub environment: RunEnvironment,
     /// How it ended.
-    pub ended: Ended,
+    pub ended: RunCompletion,
     /// How it went over time.
     #[serde(skip)]
-    course: Arc<Course>,
+    timeline: Arc<FaultTimeline>,
 }
 
-impl Report {
+impl FaultReport {
     /// Puts the steps together, with how it went over time; the load has ended.
     pub fn new(
         run: &'static str,
-        plan: &Plan,
-        steps: Vec<Step>,
-        environment: Environment,
-        (course, ended): (Arc<Course>, Ended),
+        plan: &FaultOptions,
+        steps: Vec<FaultStep>,
+        environment: RunEnvironment,
+        (timeline, ended): (Arc<FaultTimeline>, RunCompletion),
     ) -> Self {
         Self {
             run,
@@ -204,36 +210,36 @@ impl Report {
             steps,
             environment,
             ended,
-            course,
+            timeline,
         }
     }
 
     /// The report for people.
     pub fn markdown(&self) -> String {
-        report::markdown(&[self.record()])
+        report::render_markdown(&[self.to_record()])
     }
 
     /// The record of the run.
-    pub fn record(&self) -> Run {
+    pub fn to_record(&self) -> RunRecord {
         let title = match self.run {
             "faults kill" => "Nodes killed and started again under load",
             "faults stop" => "Nodes stopped under load",
             "faults refill" => "Initial sync of killed nodes under load",
             other => other,
         };
-        let mut run = Run::new(Kind::Faults, title, self.environment.clone());
+        let mut run = RunRecord::new(RunKind::Faults, title, self.environment.clone());
         run.ended = self.ended;
-        self.course.fill(&mut run);
+        self.timeline.add_to_record(&mut run);
         run.verdict = self.verdict();
-        self.figures(&mut run);
-        run.tables.push(self.table());
-        run.note(format!(
+        self.add_figures(&mut run);
+        run.tables.push(self.steps_table());
+        run.add_note(format!(
             "Constant load through the reverse proxy: {} pairs (a ticket issued and validated) \
              and {} logins a second, open loop. After each step, every acknowledged session is \
              checked at every running node.",
             self.pairs_per_second, self.sign_ins_per_second
         ))
-        .note(format!(
+        .add_note(format!(
             "Of all answers in a step, this many may refuse a live ticket, be 5xx or not come: none \
              while nothing is broken, {MINORITY_PERCENT} % while fewer than half of the nodes are \
              gone, {MAJORITY_PERCENT} % after half or more were killed. Refusals are allowed in \
@@ -243,45 +249,46 @@ impl Report {
     }
 
     /// Mistakes in a step that passed are within its allowance.
-    fn verdict(&self) -> Verdict {
-        let mut all = Tally::default();
-        let mut forgiven = 0;
+    fn verdict(&self) -> RunVerdict {
+        let mut tally = ResponseTally::default();
+        let mut tolerated = 0;
         let mut failures = Vec::new();
         for step in &self.steps {
-            all.merge(step.seen.tally.clone());
+            tally.merge(step.window.tally.clone());
             if step.failures.is_empty() {
-                forgiven += step.seen.tally.wrong();
+                tolerated += step.window.tally.failure_count();
             }
-            let says = step.failures.iter();
-            failures.extend(says.map(|failure| format!("{}: {failure}", step.name)));
+            let message = step.failures.iter();
+            failures.extend(message.map(|failure| format!("{}: {failure}", step.name)));
         }
-        Verdict {
-            forgiven,
+        RunVerdict {
+            tolerated,
             failures,
-            ..Verdict::from(&all)
+            ..RunVerdict::from(&tally)
         }
     }
 
-    fn figures(&self, run: &mut Run) {
-        let sum = |of: fn(&Step) -> u64| self.steps.iter().map(of).sum::<u64>();
-        let slowest = |of: fn(&Step) -> Option<u64>| self.steps.iter().filter_map(of).max();
-        run.count("sessions_lost", sum(|step| step.checked.gone()))
-            .count("pairs_right", sum(|step| step.seen.pairs))
-            .count("sign_ins_right", sum(|step| step.seen.sign_ins));
-        let sign_in = slowest(|step| step.sign_in_after_ms);
+    fn add_figures(&self, run: &mut RunRecord) {
+        let sum = |field: fn(&FaultStep) -> u64| self.steps.iter().map(field).sum::<u64>();
+        let slowest =
+            |field: fn(&FaultStep) -> Option<u64>| self.steps.iter().filter_map(field).max();
+        run.add_count("sessions_lost", sum(|step| step.session_check.missing()))
+            .add_count("pairs_right", sum(|step| step.window.pairs))
+            .add_count("sign_ins_right", sum(|step| step.window.sign_ins));
+        let login = slowest(|step| step.sign_in_after_ms);
         let ready = slowest(|step| step.ready_after_ms);
         for (name, ms) in [
-            ("first_sign_in_after_a_loss", sign_in),
+            ("first_sign_in_after_a_loss", login),
             ("slowest_start_until_ready", ready),
         ] {
             if let Some(ms) = ms {
-                run.figure(name, as_f64(ms), "ms");
+                run.add_figure(name, as_f64(ms), "ms");
             }
         }
         let probes = sum(|step| step.ready_probes);
         if probes > 0 {
             let failed = as_f64(sum(|step| step.ready_failures));
-            run.figure_with(
+            run.add_figure_with_note(
                 "readiness_probes_failed",
                 failed,
                 "",
@@ -290,21 +297,22 @@ impl Report {
         }
     }
 
-    fn table(&self) -> Table {
-        Table::of("Steps", &self.steps, |step| {
-            let tally = &step.seen.tally;
-            let pair = |at| Cell::from(step.seen.pair_time.percentile_ms(at));
+    fn steps_table(&self) -> ReportTable {
+        ReportTable::from_items("Steps", &self.steps, |step| {
+            let tally = &step.window.tally;
+            let pair =
+                |percentile| TableCell::from(step.window.pair_time.percentile_ms(percentile));
             let failing = step.sign_ins_failed_until_ms;
             [
                 ("step", step.name.as_str().into()),
-                ("sessions checked", step.checked.sessions.into()),
-                ("at nodes", step.checked.nodes.len().into()),
-                ("lost", step.checked.gone().into()),
-                ("tickets refused", tally.count(Mistake::Refused).into()),
-                ("5xx", tally.count(Mistake::Unavailable).into()),
-                ("no answer", tally.count(Mistake::Unanswered).into()),
-                ("allowed, %", step.allowed.percent().into()),
-                ("pairs right", step.seen.pairs.into()),
+                ("sessions checked", step.session_check.sessions.into()),
+                ("at nodes", step.session_check.nodes.len().into()),
+                ("lost", step.session_check.missing().into()),
+                ("tickets refused", tally.count(FailureKind::Refused).into()),
+                ("5xx", tally.count(FailureKind::Unavailable).into()),
+                ("no answer", tally.count(FailureKind::NoResponse).into()),
+                ("allowed, %", step.budget.percent().into()),
+                ("pairs right", step.window.pairs.into()),
                 ("pair p50, ms", pair(50.0)),
                 ("pair p99, ms", pair(99.0)),
                 ("slowest, ms", pair(100.0)),
@@ -320,15 +328,16 @@ impl Report {
     /// # Errors
     /// When a file cannot be written.
     pub fn write(&self, prefix: &Path) -> anyhow::Result<()> {
-        let named = |extension: &str| {
+        let with_suffix = |extension: &str| {
             let mut file = prefix.as_os_str().to_owned();
             file.push(extension);
             PathBuf::from(file)
         };
-        let runs = [self.record()];
-        runs.iter().try_for_each(|run| run.save(&named(".json")))?;
-        write_whole(&named(".md"), &report::markdown(&runs))?;
-        write_whole(&named(".html"), &report::page(&runs))
+        let runs = [self.to_record()];
+        runs.iter()
+            .try_for_each(|run| run.save(&with_suffix(".json")))?;
+        write_atomically(&with_suffix(".md"), &report::render_markdown(&runs))?;
+        write_atomically(&with_suffix(".html"), &report::render_page(&runs))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Checks that acknowledged sessions still give service tickets.
 //!
 //! Promises: every session is checked at every given node; the login form means that it is lost;
-//! after an error the check is repeated for up to [`SETTLE`] and then counted as unsettled, never
+//! after an error the check is repeated for up to [`RETRY_TIMEOUT`] and then counted as unsettled, never
 //! as alive. Does not: use the front door, where one node could answer for another.
 
 use std::sync::Arc;
@@ -9,21 +9,21 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::PROBE_EVERY;
-use crate::cas::TicketAnswer;
-use crate::cluster::Node;
-use crate::lab::Lab;
-use crate::person::Person;
-use crate::{clock, crowd};
+use super::PROBE_INTERVAL;
+use crate::cas::TicketResponse;
+use crate::cluster::NodeInfo;
+use crate::harness::Harness;
+use crate::virtual_user::VirtualUser;
+use crate::{clock, concurrent};
 
 /// How long a node that answers with errors is asked again.
-pub const SETTLE: Duration = Duration::from_secs(10);
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Sessions that are checked at the same moment.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 
 /// Result of a check.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Checked {
+pub struct SessionCheck {
     /// Nodes asked.
     pub nodes: Vec<String>,
     /// Sessions checked.
@@ -32,42 +32,46 @@ pub struct Checked {
     pub alive: usize,
     /// Answers with the login form: the session is lost at that node.
     pub lost: usize,
-    /// Neither a ticket nor the form within [`SETTLE`].
+    /// Neither a ticket nor the form within [`RETRY_TIMEOUT`].
     pub unsettled: usize,
 }
 
-impl Checked {
+impl SessionCheck {
     /// Whether every session is alive on every node.
     pub fn all_alive(&self) -> bool {
         self.lost == 0 && self.unsettled == 0 && self.alive == self.sessions * self.nodes.len()
     }
 
     /// The sessions that are lost, and those whose state is unknown.
-    pub fn gone(&self) -> u64 {
+    pub fn missing(&self) -> u64 {
         (self.lost + self.unsettled) as u64
     }
 }
 
-enum State {
+enum SessionStatus {
     Alive,
     Lost,
     Unsettled,
 }
 
 /// Asks for every session at every one of `nodes`.
-pub async fn check(lab: &Lab, sessions: Vec<Person>, nodes: &[&Node]) -> Checked {
-    let mut checked = Checked {
+pub async fn check(
+    harness: &Harness,
+    sessions: Vec<VirtualUser>,
+    nodes: &[&NodeInfo],
+) -> SessionCheck {
+    let mut result = SessionCheck {
         nodes: nodes.iter().map(|node| node.name.clone()).collect(),
         sessions: sessions.len(),
-        ..Checked::default()
+        ..SessionCheck::default()
     };
     let urls: Arc<[String]> = nodes.iter().map(|node| node.url.clone()).collect();
-    let states = crowd::each(AT_ONCE, sessions, |person| {
-        let (lab, urls) = (lab.clone(), Arc::clone(&urls));
+    let states = concurrent::try_map(CONCURRENCY, sessions, |user| {
+        let (harness, urls) = (harness.clone(), Arc::clone(&urls));
         async move {
             let mut states = Vec::with_capacity(urls.len());
             for url in urls.iter() {
-                states.push(ask(&lab, person.clone(), url).await);
+                states.push(probe_session(&harness, user.clone(), url).await);
             }
             Ok(states)
         }
@@ -75,22 +79,22 @@ pub async fn check(lab: &Lab, sessions: Vec<Person>, nodes: &[&Node]) -> Checked
     // When the state of some sessions is unknown, not all are known to be alive.
     for state in states.await.unwrap_or_default().into_iter().flatten() {
         match state {
-            State::Alive => checked.alive += 1,
-            State::Lost => checked.lost += 1,
-            State::Unsettled => checked.unsettled += 1,
+            SessionStatus::Alive => result.alive += 1,
+            SessionStatus::Lost => result.lost += 1,
+            SessionStatus::Unsettled => result.unsettled += 1,
         }
     }
-    checked
+    result
 }
 
-async fn ask(lab: &Lab, mut person: Person, url: &str) -> State {
-    let deadline = clock::monotonic() + SETTLE;
+async fn probe_session(harness: &Harness, mut user: VirtualUser, url: &str) -> SessionStatus {
+    let deadline = clock::monotonic() + RETRY_TIMEOUT;
     loop {
-        match person.ticket(url, &lab.service(0)).await {
-            TicketAnswer::Ticket(_) => return State::Alive,
-            TicketAnswer::Form => return State::Lost,
-            _ if clock::monotonic() >= deadline => return State::Unsettled,
-            _ => clock::pause(PROBE_EVERY).await,
+        match user.request_ticket(url, &harness.service(0)).await {
+            TicketResponse::Ticket(_) => return SessionStatus::Alive,
+            TicketResponse::LoginForm => return SessionStatus::Lost,
+            _ if clock::monotonic() >= deadline => return SessionStatus::Unsettled,
+            _ => clock::sleep(PROBE_INTERVAL).await,
         }
     }
 }

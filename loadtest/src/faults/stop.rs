@@ -9,102 +9,110 @@ use std::time::Duration;
 use anyhow::Context;
 use tokio::task::JoinSet;
 
-use super::ground::Ground;
-use super::report::{Allowed, Report, Step, millis};
-use super::{PROBE_EVERY, Plan, first_sign_in, until_ready};
+use super::report::{ErrorBudget, FaultReport, FaultStep, millis};
+use super::runner::FaultRunner;
+use super::{FaultOptions, PROBE_INTERVAL, time_to_first_login, wait_until_ready};
 use crate::clock;
-use crate::cluster::Node;
-use crate::environment::Environment;
-use crate::history::Phase;
-use crate::lab::Lab;
-use crate::progress::say;
-use crate::stop::Stop;
+use crate::cluster::NodeInfo;
+use crate::environment::RunEnvironment;
+use crate::harness::Harness;
+use crate::history::FaultPhase;
+use crate::progress::print_status;
+use crate::stop::StopSignal;
 
 /// Runs the plan; each node is stopped for `stopped`.
 ///
 /// # Errors
 /// When the cluster is not healthy before the run, or a node does not come back.
 pub async fn run(
-    lab: &Lab,
-    plan: &Plan,
-    stopped: Duration,
-    environment: Environment,
-) -> anyhow::Result<Report> {
-    let few = "this test needs at least two nodes (castor demo --nodes 3)";
-    let mut ground = Ground::open(lab, plan, 2, few).await?;
-    let done = all_steps(&mut ground, stopped).await;
-    ground.close("faults stop", done, environment).await
+    harness: &Harness,
+    plan: &FaultOptions,
+    pause: Duration,
+    environment: RunEnvironment,
+) -> anyhow::Result<FaultReport> {
+    let too_few_message = "this test needs at least two nodes (castor demo --nodes 3)";
+    let mut runner = FaultRunner::start(harness, plan, 2, too_few_message).await?;
+    let result = run_steps(&mut runner, pause).await;
+    runner.finish("faults stop", result, environment).await
 }
 
-async fn all_steps(ground: &mut Ground<'_>, stopped: Duration) -> anyhow::Result<()> {
-    for at in 0..ground.processes.len() {
-        if ground.lab.stop.is_set() {
+async fn run_steps(runner: &mut FaultRunner<'_>, pause: Duration) -> anyhow::Result<()> {
+    for index in 0..runner.processes.len() {
+        if runner.harness.stop.is_set() {
             break;
         }
-        let step = step(ground, at, stopped).await?;
-        say(&format!(
+        let step = pause_node(runner, index, pause).await?;
+        print_status(&format!(
             "{}: {} of {} readiness probes failed, {} sessions lost; seen by clients: {}",
             step.name,
             step.ready_failures,
             step.ready_probes,
-            step.checked.gone(),
-            step.seen.tally.mistakes_text()
+            step.session_check.missing(),
+            step.window.tally.failure_summary()
         ));
-        ground.steps.push(step);
+        runner.steps.push(step);
     }
     Ok(())
 }
 
-async fn step(ground: &Ground<'_>, at: usize, stopped: Duration) -> anyhow::Result<Step> {
-    let (lab, load, process) = (ground.lab, &ground.load, &ground.processes[at]);
+async fn pause_node(
+    runner: &FaultRunner<'_>,
+    index: usize,
+    pause: Duration,
+) -> anyhow::Result<FaultStep> {
+    let (harness, load, process) = (runner.harness, &runner.load, &runner.processes[index]);
     let name = &process.node.name;
-    let others = lab.cluster.nodes.iter().filter(|node| node.name != *name);
-    let watch = Watch::start(lab, others);
-    load.window();
+    let others = harness
+        .cluster
+        .nodes
+        .iter()
+        .filter(|node| node.name != *name);
+    let monitor = ReadinessMonitor::start(harness, others);
+    load.take_window();
     let nemesis = format!("stop {name}");
-    load.nemesis(&nemesis, Phase::Begin);
-    let guard = process.stop()?;
-    let since = clock::monotonic();
-    let first = first_sign_in(lab, since, stopped).await;
-    clock::sleep_until(since + stopped).await;
+    load.mark_fault(&nemesis, FaultPhase::Begin);
+    let guard = process.pause()?;
+    let paused_at = clock::monotonic();
+    let first_login = time_to_first_login(harness, paused_at, pause).await;
+    clock::sleep_until(paused_at + pause).await;
     drop(guard);
-    let ready = until_ready(lab, &process.node.ops_url, ground.plan.ready_within)
+    let ready = wait_until_ready(harness, &process.node.ops_url, runner.plan.ready_within)
         .await
         .with_context(|| format!("{name} did not become ready again"))?;
-    load.nemesis(&nemesis, Phase::End);
-    ground.observe(clock::monotonic()).await;
-    let (probes, failures) = watch.stop().await;
-    let checked = ground.check(&[]).await;
-    let name = format!("{name} stopped for {} s", stopped.as_secs());
-    let mut step = Step::new(name, load.window(), checked);
-    step.allowed = Allowed::Minority;
+    load.mark_fault(&nemesis, FaultPhase::End);
+    runner.observe(clock::monotonic()).await;
+    let (probes, failures) = monitor.stop().await;
+    let check = runner.check_sessions(&[]).await;
+    let name = format!("{name} stopped for {} s", pause.as_secs());
+    let mut step = FaultStep::new(name, load.take_window(), check);
+    step.budget = ErrorBudget::Minority;
     step.probed = true;
     step.ready_probes = probes;
     step.ready_failures = failures;
     step.ready_after_ms = Some(millis(ready));
-    step.sign_ins(since, first);
-    Ok(step.judge())
+    step.record_login_recovery(paused_at, first_login);
+    Ok(step.evaluate())
 }
 
 /// Asks nodes whether they are ready, again and again.
-struct Watch {
-    done: Stop,
+struct ReadinessMonitor {
+    done: StopSignal,
     workers: JoinSet<(u64, u64)>,
 }
 
-impl Watch {
-    fn start<'a>(lab: &Lab, nodes: impl Iterator<Item = &'a Node>) -> Self {
-        let done = Stop::new();
+impl ReadinessMonitor {
+    fn start<'a>(harness: &Harness, nodes: impl Iterator<Item = &'a NodeInfo>) -> Self {
+        let done = StopSignal::new();
         let mut workers = JoinSet::new();
         for node in nodes {
             let url = format!("{}/ready", node.ops_url);
-            let (client, done) = (lab.client.clone(), done.clone());
+            let (client, done) = (harness.client.clone(), done.clone());
             workers.spawn(async move {
                 let (mut probes, mut failures) = (0, 0);
                 while !done.is_set() {
-                    failures += u64::from(client.page(&url).await.is_none());
+                    failures += u64::from(client.fetch_ok(&url).await.is_none());
                     probes += 1;
-                    clock::pause(PROBE_EVERY).await;
+                    clock::sleep(PROBE_INTERVAL).await;
                 }
                 (probes, failures)
             });
@@ -115,8 +123,8 @@ impl Watch {
     /// Probes, and those that failed.
     async fn stop(self) -> (u64, u64) {
         self.done.set();
-        let all = self.workers.join_all().await.into_iter();
-        all.fold((0, 0), |(a, b), (probes, failures)| {
+        let counts = self.workers.join_all().await.into_iter();
+        counts.fold((0, 0), |(a, b), (probes, failures)| {
             (a + probes, b + failures)
         })
     }

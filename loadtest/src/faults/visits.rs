@@ -7,72 +7,78 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use crate::cas::read_ticket_answer;
+use crate::cas::parse_ticket_response;
 use crate::clock;
-use crate::histogram::Latencies;
-use crate::history::History;
-use crate::http::Answer;
-use crate::judge::{self, Tally};
-use crate::lab::Lab;
-use crate::person::{Person, SignIn, validate};
+use crate::harness::Harness;
+use crate::histogram::LatencyHistogram;
+use crate::history::HistoryHandle;
+use crate::http::HttpResponse;
+use crate::verify::{self, ResponseTally};
+use crate::virtual_user::{LoginResponse, VirtualUser, validate};
 
 /// The results of visits.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Visits {
+pub struct VisitStats {
     /// Judged answers.
-    pub tally: Tally,
+    pub tally: ResponseTally,
     /// From asking for the page until the ticket is there.
-    pub sign_in: Latencies,
+    pub sign_in: LatencyHistogram,
     /// Validation of the ticket.
-    pub validation: Latencies,
+    pub validation: LatencyHistogram,
 }
 
 /// Visits applications for this long.
-pub async fn measure(lab: &Lab, lasts: Duration) -> Visits {
-    let mut lab = lab.clone();
-    lab.history = History::default();
-    let began = clock::monotonic();
-    let mut seen = Visits::default();
+pub async fn measure(harness: &Harness, duration: Duration) -> VisitStats {
+    let mut harness = harness.clone();
+    harness.history = HistoryHandle::default();
+    let started = clock::monotonic();
+    let mut stats = VisitStats::default();
     let mut index = 0;
-    while clock::since(began) < lasts && !lab.stop.is_set() {
-        seen.visit(&lab, &lab.service(index)).await;
+    while clock::since(started) < duration && !harness.stop.is_set() {
+        stats.visit(&harness, &harness.service(index)).await;
         index += 1;
     }
-    seen
+    stats
 }
 
-impl Visits {
+impl VisitStats {
     /// The cluster's user signs in for `service` with the password alone.
-    pub(crate) async fn visit(&mut self, lab: &Lab, service: &str) {
-        let began = clock::monotonic();
-        let front = &lab.cluster.front;
-        let answer = Person::new(lab).sign_in_for(front, service).await;
-        self.arrive(lab, service, began, answer).await;
+    pub(crate) async fn visit(&mut self, harness: &Harness, service: &str) {
+        let started = clock::monotonic();
+        let proxy_url = &harness.cluster.proxy_url;
+        let response = VirtualUser::new(harness)
+            .login_for_service(proxy_url, service)
+            .await;
+        self.complete_visit(harness, service, started, response)
+            .await;
     }
 
     /// Judges the answer to a sign-in since `began`, and validates the ticket in it.
-    pub(crate) async fn arrive(
+    pub(crate) async fn complete_visit(
         &mut self,
-        lab: &Lab,
+        harness: &Harness,
         service: &str,
-        began: Instant,
-        answer: Result<Answer, SignIn>,
+        started: Instant,
+        response: Result<HttpResponse, LoginResponse>,
     ) {
-        let ticket = match answer {
-            Ok(answer) => judge::ticket(&mut self.tally, read_ticket_answer(Ok(answer), service)),
+        let ticket = match response {
+            Ok(response) => verify::ticket(
+                &mut self.tally,
+                parse_ticket_response(Ok(response), service),
+            ),
             Err(other) => {
-                judge::sign_in(&mut self.tally, other);
+                verify::login(&mut self.tally, other);
                 None
             }
         };
         let Some(ticket) = ticket else {
             return;
         };
-        self.sign_in.record(clock::since(began));
-        let began = clock::monotonic();
-        let answer = validate(lab, &lab.cluster.front, service, &ticket).await;
-        self.validation.record(clock::since(began));
-        let user = lab.cluster.principal();
-        judge::validation(&mut self.tally, &answer, &ticket, user);
+        self.sign_in.record(clock::since(started));
+        let started = clock::monotonic();
+        let response = validate(harness, &harness.cluster.proxy_url, service, &ticket).await;
+        self.validation.record(clock::since(started));
+        let user = harness.cluster.principal();
+        verify::validation(&mut self.tally, &response, &ticket, user);
     }
 }

@@ -6,13 +6,13 @@
 use serde::{Deserialize, Serialize};
 
 /// Version of the format, in the first line.
-pub const FORMAT: u32 = 1;
+pub const FORMAT_VERSION: u32 = 1;
 
 /// One line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Line {
+pub enum HistoryLine {
     /// The first line.
-    Header(Header),
+    Header(HistoryHeader),
     /// A call that ended, or was given up.
     Call(RecordedCall),
     /// The beginning or end of a fault.
@@ -20,7 +20,7 @@ pub enum Line {
         /// The fault; beginning and end have the same name.
         name: String,
         /// Beginning or end.
-        phase: Phase,
+        phase: FaultPhase,
         /// Microseconds since the start.
         at: u64,
     },
@@ -31,9 +31,10 @@ pub enum Line {
 /// The settings of the server that the checker needs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Header {
+pub struct HistoryHeader {
     /// Names of the URLs that calls go to.
-    pub doors: Vec<String>,
+    #[serde(rename = "doors")]
+    pub endpoints: Vec<String>,
     /// How long a service ticket lives, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ticket_life_ms: Option<u64>,
@@ -48,22 +49,22 @@ pub struct RecordedCall {
     /// The caller: each makes one call at a time, and none after an unknown outcome.
     pub process: u64,
     /// Door it went to: a node's name, or `front`.
-    pub at: String,
+    pub endpoint: String,
     /// The request.
-    pub op: Op,
+    pub op: CallOp,
     /// Beginning, in microseconds since the start.
-    pub began: u64,
+    pub started: u64,
     /// End; absent when the outcome is unknown.
     pub ended: Option<u64>,
     /// What came back.
-    pub out: Out,
+    pub outcome: CallOutcome,
     /// Digest of the attributes a validation released.
     pub attributes: Option<String>,
 }
 
 /// The kinds of requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Op {
+pub enum CallOp {
     /// Sign in; `ok:SESSION`.
     Login {
         /// User name.
@@ -94,7 +95,7 @@ pub enum Op {
 
 /// The kinds of answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Out {
+pub enum CallOutcome {
     /// Success, with its result.
     Ok(String),
     /// Refused, with the reason.
@@ -106,7 +107,7 @@ pub enum Out {
 /// Begin or end of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Phase {
+pub enum FaultPhase {
     /// The fault begins.
     Begin,
     /// The fault was removed, and the nodes that it affected are ready again.
@@ -116,12 +117,12 @@ pub enum Phase {
 /// The line as it is written.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Raw {
+struct RawLine {
     i: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    about: Option<Header>,
+    #[serde(rename = "about", skip_serializing_if = "Option::is_none")]
+    header: Option<HistoryHeader>,
     #[serde(rename = "proc", skip_serializing_if = "Option::is_none")]
     process: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -129,7 +130,7 @@ struct Raw {
     #[serde(skip_serializing_if = "Option::is_none")]
     f: Option<String>,
     #[serde(rename = "in", skip_serializing_if = "Option::is_none")]
-    input: Option<Input>,
+    input: Option<RawInput>,
     #[serde(skip_serializing_if = "Option::is_none")]
     t0: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -141,7 +142,7 @@ struct Raw {
     #[serde(skip_serializing_if = "Option::is_none")]
     nemesis: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    phase: Option<Phase>,
+    phase: Option<FaultPhase>,
     #[serde(skip_serializing_if = "Option::is_none")]
     t: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -150,7 +151,7 @@ struct Raw {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Input {
+struct RawInput {
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -161,22 +162,22 @@ struct Input {
     ticket: Option<String>,
 }
 
-impl Line {
+impl HistoryLine {
     /// The line as text, numbered `number`, without its end.
     ///
     /// # Errors
     /// None for what this crate makes.
-    pub fn write(&self, number: u64) -> serde_json::Result<String> {
-        let mut raw = Raw {
+    pub fn to_json(&self, number: u64) -> serde_json::Result<String> {
+        let mut raw = RawLine {
             i: number,
-            ..Raw::default()
+            ..RawLine::default()
         };
         match self {
             Self::Header(header) => {
-                raw.history = Some(FORMAT);
-                raw.about = Some(header.clone());
+                raw.history = Some(FORMAT_VERSION);
+                raw.header = Some(header.clone());
             }
-            Self::Call(call) => call.fill(&mut raw),
+            Self::Call(call) => call.write_to(&mut raw),
             Self::Nemesis { name, phase, at } => {
                 raw.nemesis = Some(name.clone());
                 raw.phase = Some(*phase);
@@ -191,17 +192,19 @@ impl Line {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub fn read(text: &str) -> Result<(u64, Self), String> {
-        let raw: Raw = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    pub fn parse(text: &str) -> Result<(u64, Self), String> {
+        let raw: RawLine = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let number = raw.i;
         let line = match (&raw.history, &raw.f, &raw.nemesis, &raw.end) {
-            (Some(FORMAT), None, None, None) => {
-                Self::Header(raw.about.ok_or("the first line lacks \"about\"")?)
+            (Some(FORMAT_VERSION), None, None, None) => {
+                Self::Header(raw.header.ok_or("the first line lacks \"about\"")?)
             }
             (Some(other), None, None, None) => {
-                return Err(format!("format {other}, this program reads {FORMAT}"));
+                return Err(format!(
+                    "format {other}, this program reads {FORMAT_VERSION}"
+                ));
             }
-            (None, Some(_), None, None) => Self::Call(RecordedCall::read(raw)?),
+            (None, Some(_), None, None) => Self::Call(RecordedCall::from_raw(raw)?),
             (None, None, Some(_), None) => Self::Nemesis {
                 name: raw.nemesis.unwrap_or_default(),
                 phase: raw
@@ -222,85 +225,85 @@ impl Line {
 }
 
 impl RecordedCall {
-    fn fill(&self, raw: &mut Raw) {
-        let mut input = Input::default();
+    fn write_to(&self, raw: &mut RawLine) {
+        let mut input = RawInput::default();
         raw.f = Some(self.op.name().to_owned());
         match &self.op {
-            Op::Login { user } => input.user = Some(user.clone()),
-            Op::Issue { session, service } => {
+            CallOp::Login { user } => input.user = Some(user.clone()),
+            CallOp::Issue { session, service } => {
                 input.session = Some(session.clone());
                 input.service = Some(service.clone());
             }
-            Op::Validate { ticket, service } => {
+            CallOp::Validate { ticket, service } => {
                 input.ticket = Some(ticket.clone());
                 input.service = Some(service.clone());
             }
-            Op::Logout { session } => input.session = Some(session.clone()),
-            Op::Probe => {}
+            CallOp::Logout { session } => input.session = Some(session.clone()),
+            CallOp::Probe => {}
         }
         raw.process = Some(self.process);
-        raw.node = Some(self.at.clone());
+        raw.node = Some(self.endpoint.clone());
         raw.input = Some(input);
-        raw.t0 = Some(self.began);
+        raw.t0 = Some(self.started);
         raw.t1 = self.ended;
-        raw.out = Some(self.out.text());
+        raw.out = Some(self.outcome.encode());
         raw.attributes.clone_from(&self.attributes);
     }
 
-    fn read(raw: Raw) -> Result<Self, String> {
+    fn from_raw(raw: RawLine) -> Result<Self, String> {
         let f = raw.f.unwrap_or_default();
         let input = raw.input.unwrap_or_default();
-        let need = |what: Option<String>, name: &str| {
-            what.ok_or_else(|| format!("{f} needs \"in\": {{\"{name}\": …}}"))
+        let require = |value: Option<String>, name: &str| {
+            value.ok_or_else(|| format!("{f} needs \"in\": {{\"{name}\": …}}"))
         };
         let op = match f.as_str() {
-            "login" => Op::Login {
-                user: need(input.user, "user")?,
+            "login" => CallOp::Login {
+                user: require(input.user, "user")?,
             },
-            "issue" => Op::Issue {
-                session: need(input.session, "session")?,
-                service: need(input.service, "service")?,
+            "issue" => CallOp::Issue {
+                session: require(input.session, "session")?,
+                service: require(input.service, "service")?,
             },
-            "validate" => Op::Validate {
-                ticket: need(input.ticket, "ticket")?,
-                service: need(input.service, "service")?,
+            "validate" => CallOp::Validate {
+                ticket: require(input.ticket, "ticket")?,
+                service: require(input.service, "service")?,
             },
-            "logout" => Op::Logout {
-                session: need(input.session, "session")?,
+            "logout" => CallOp::Logout {
+                session: require(input.session, "session")?,
             },
-            "probe" => Op::Probe,
+            "probe" => CallOp::Probe,
             other => {
                 return Err(format!(
                     "\"f\" is {other:?}; it must be login, issue, validate, logout or probe"
                 ));
             }
         };
-        let out = Out::read(&raw.out.ok_or("a call needs \"out\"")?)?;
-        let began = raw.t0.ok_or("a call needs \"t0\"")?;
-        match (raw.t1, &out) {
-            (None, Out::Unknown) => {}
+        let outcome = CallOutcome::parse(&raw.out.ok_or("a call needs \"out\"")?)?;
+        let started = raw.t0.ok_or("a call needs \"t0\"")?;
+        match (raw.t1, &outcome) {
+            (None, CallOutcome::Unknown) => {}
             (None, _) => return Err("an answer needs \"t1\", the moment it came".to_owned()),
-            (Some(_), Out::Unknown) => {
+            (Some(_), CallOutcome::Unknown) => {
                 return Err("an unknown outcome has no \"t1\": it may happen later".to_owned());
             }
-            (Some(ended), _) if ended < began => {
-                return Err(format!("it ended ({ended}) before it began ({began})"));
+            (Some(ended), _) if ended < started => {
+                return Err(format!("it ended ({ended}) before it began ({started})"));
             }
             (Some(_), _) => {}
         }
         Ok(Self {
             process: raw.process.ok_or("a call needs \"proc\"")?,
-            at: raw.node.ok_or("a call needs \"node\"")?,
+            endpoint: raw.node.ok_or("a call needs \"node\"")?,
             op,
-            began,
+            started,
             ended: raw.t1,
-            out,
+            outcome,
             attributes: raw.attributes,
         })
     }
 }
 
-impl Op {
+impl CallOp {
     /// Name in the file.
     pub fn name(&self) -> &'static str {
         match self {
@@ -313,8 +316,8 @@ impl Op {
     }
 }
 
-impl Out {
-    fn text(&self) -> String {
+impl CallOutcome {
+    fn encode(&self) -> String {
         match self {
             Self::Ok(value) if value.is_empty() => "ok".to_owned(),
             Self::Ok(value) => format!("ok:{value}"),
@@ -323,7 +326,7 @@ impl Out {
         }
     }
 
-    fn read(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, String> {
         let (kind, value) = text.split_once(':').unwrap_or((text, ""));
         match kind {
             "ok" => Ok(Self::Ok(value.to_owned())),
@@ -340,59 +343,66 @@ impl Out {
 mod tests {
     use super::*;
 
-    fn call(op: Op, out: Out) -> Line {
-        let ended = (out != Out::Unknown).then_some(9);
-        Line::Call(RecordedCall {
+    fn call(op: CallOp, outcome: CallOutcome) -> HistoryLine {
+        let ended = (outcome != CallOutcome::Unknown).then_some(9);
+        HistoryLine::Call(RecordedCall {
             process: 3,
-            at: "node1".into(),
+            endpoint: "node1".into(),
             op,
-            began: 7,
+            started: 7,
             ended,
-            out,
+            outcome,
             attributes: None,
         })
     }
 
     #[test]
-    fn every_line_reads_back() {
+    fn lines_round_trip() {
         let text = |text: &str| text.to_owned();
         let service = text("http://127.0.0.1/a?b=\"c\"");
         let session = text("s1");
         let lines = [
-            Line::Header(Header {
-                doors: vec![text("front"), text("node1")],
+            HistoryLine::Header(HistoryHeader {
+                endpoints: vec![text("front"), text("node1")],
                 ticket_life_ms: Some(10_000),
                 session_life_ms: None,
             }),
-            call(Op::Login { user: text("ada") }, Out::Ok(session.clone())),
             call(
-                Op::Issue {
+                CallOp::Login { user: text("ada") },
+                CallOutcome::Ok(session.clone()),
+            ),
+            call(
+                CallOp::Issue {
                     session: session.clone(),
                     service: service.clone(),
                 },
-                Out::Ok(text("ST-1~a:b")),
+                CallOutcome::Ok(text("ST-1~a:b")),
             ),
             call(
-                Op::Validate {
+                CallOp::Validate {
                     ticket: text("ST-1~a:b"),
                     service,
                 },
-                Out::Fail(text("INVALID_TICKET")),
+                CallOutcome::Fail(text("INVALID_TICKET")),
             ),
-            call(Op::Logout { session }, Out::Unknown),
-            call(Op::Probe, Out::Ok(String::new())),
-            Line::Nemesis {
+            call(CallOp::Logout { session }, CallOutcome::Unknown),
+            call(CallOp::Probe, CallOutcome::Ok(String::new())),
+            HistoryLine::Nemesis {
                 name: text("cut node1"),
-                phase: Phase::End,
+                phase: FaultPhase::End,
                 at: 4,
             },
-            Line::End,
+            HistoryLine::End,
         ];
         for (line, number) in lines.iter().zip(1..) {
-            let text = line.write(number).unwrap();
-            assert_eq!(Line::read(&text).unwrap(), (number, line.clone()), "{text}");
+            let text = line.to_json(number).unwrap();
+            assert_eq!(
+                HistoryLine::parse(&text).unwrap(),
+                (number, line.clone()),
+                "{text}"
+            );
         }
-        let text = lines[4].write(5).unwrap();
+        let text = lines[4].to_json(5).unwrap();
         let expected = r#"{"i":5,"proc":3,"node":"node1","f":"logout","in":{"session":"s1"},"t0":7,"out":"unknown"}"#;
         assert_eq!(
             text, expected,
@@ -401,8 +411,8 @@ mod tests {
     }
 
     #[test]
-    fn says_what_is_wrong() {
-        for (text, says) in [
+    fn parse_errors_name_the_problem() {
+        for (text, expected) in [
             ("{", "EOF"),
             (r#"{"i":1}"#, "exactly one of"),
             (r#"{"i":1,"history":2}"#, "format 2"),
@@ -430,8 +440,8 @@ mod tests {
             ),
             (r#"{"i":1,"nemesis":"kill","t":1}"#, "needs \"phase\""),
         ] {
-            let error = Line::read(text).unwrap_err();
-            assert!(error.contains(says), "{text}: {error}");
+            let error = HistoryLine::parse(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

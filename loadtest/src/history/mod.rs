@@ -2,15 +2,15 @@
 //! line.
 //!
 //! The modules: [`mod@line`] (one line, read and written), [`recorder`] (a queue and a file),
-//! [`names`] (the names of tickets in a file that may be kept).
+//! [`pseudonyms`] (the names of tickets in a file that may be kept).
 //!
 //! Promises: a call without an answer is `unknown`, never a failure; an incomplete history can be
 //! recognised; its contents are not enough to use a ticket or a session. Does not: judge
 //! ([`crate::check`]).
 
 pub mod line;
-mod names;
+mod pseudonyms;
 pub mod recorder;
 
-pub use line::{Header, Line, Op, Out, Phase, RecordedCall};
-pub use recorder::{FRONT, History, Pending, Recorder, Written};
+pub use line::{CallOp, CallOutcome, FaultPhase, HistoryHeader, HistoryLine, RecordedCall};
+pub use recorder::{HistoryHandle, HistoryRecorder, PROXY_ENDPOINT, PendingCall, RecorderStats};

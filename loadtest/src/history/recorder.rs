@@ -1,6 +1,6 @@
 //! Writes the history of a run while it happens.
 //!
-//! Promises: no line is lost: when the queue of [`QUEUE_LINES`] is full, callers wait and the waits
+//! Promises: no line is lost: when the queue of [`QUEUE_CAPACITY`] is full, callers wait and the waits
 //! are counted; when the file cannot be written, closing it fails the run. A call that is dropped
 //! half-way is written as unknown. The number of a process with an unknown outcome is never used
 //! again. Does not: slow down a run without a history.
@@ -17,61 +17,65 @@ use std::time::Instant;
 
 use anyhow::Context;
 
-use super::line::{Header, Line, Op, Out, Phase, RecordedCall};
-use super::names::Names;
+use super::line::{CallOp, CallOutcome, FaultPhase, HistoryHeader, HistoryLine, RecordedCall};
+use super::pseudonyms::Pseudonymizer;
 use crate::cas::validation::Attributes;
 use crate::clock;
-use crate::cluster::Cluster;
+use crate::cluster::ClusterInfo;
 use crate::lock::lock;
 
 /// Lines that may wait to be written.
-pub const QUEUE_LINES: usize = 65_536;
+pub const QUEUE_CAPACITY: usize = 65_536;
 /// Name of the front door.
-pub const FRONT: &str = "front";
+pub const PROXY_ENDPOINT: &str = "front";
 
 /// Records calls; the default records nothing. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct History(Option<Arc<Inner>>);
+pub struct HistoryHandle(Option<Arc<RecorderState>>);
 
-struct Inner {
+struct RecorderState {
     start: Instant,
-    queue: SyncSender<Line>,
+    queue: SyncSender<HistoryLine>,
     stalls: AtomicU64,
     sessions: AtomicU64,
-    processes: Mutex<Processes>,
-    doors: BTreeMap<String, String>,
-    names: Names,
+    processes: Mutex<ProcessPool>,
+    endpoints: BTreeMap<String, String>,
+    pseudonyms: Pseudonymizer,
 }
 
 /// Process numbers; a free one may be used by the next call.
 #[derive(Default)]
-struct Processes {
+struct ProcessPool {
     next: u64,
     free: Vec<u64>,
 }
 
 /// A history that is being written.
-pub struct Recorder {
-    history: History,
+pub struct HistoryRecorder {
+    history: HistoryHandle,
     file: PathBuf,
     writer: JoinHandle<std::io::Result<u64>>,
 }
 
 /// The numbers of a finished history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Written {
+pub struct RecorderStats {
     /// Lines in the file.
     pub lines: u64,
     /// How often a caller had to wait for the queue.
     pub stalls: u64,
 }
 
-impl Recorder {
+impl HistoryRecorder {
     /// Starts a history of calls to `cluster` in `file`, which is replaced.
     ///
     /// # Errors
     /// When the file cannot be made.
-    pub fn create(file: &Path, cluster: &Cluster, lives: Header) -> anyhow::Result<Self> {
+    pub fn create(
+        file: &Path,
+        cluster: &ClusterInfo,
+        lifetimes: HistoryHeader,
+    ) -> anyhow::Result<Self> {
         if let Some(folder) = file
             .parent()
             .filter(|folder| !folder.as_os_str().is_empty())
@@ -81,30 +85,31 @@ impl Recorder {
         }
         let output =
             File::create(file).with_context(|| format!("cannot write {}", file.display()))?;
-        let (queue, lines) = sync_channel(QUEUE_LINES);
-        let mut doors = BTreeMap::from([(cluster.front.clone(), FRONT.to_owned())]);
+        let (queue, lines) = sync_channel(QUEUE_CAPACITY);
+        let mut endpoints =
+            BTreeMap::from([(cluster.proxy_url.clone(), PROXY_ENDPOINT.to_owned())]);
         for node in &cluster.nodes {
-            doors.insert(node.url.clone(), node.name.clone());
-            doors.insert(node.ops_url.clone(), node.name.clone());
+            endpoints.insert(node.url.clone(), node.name.clone());
+            endpoints.insert(node.ops_url.clone(), node.name.clone());
         }
-        let mut header = lives;
-        header.doors = vec![FRONT.to_owned()];
+        let mut header = lifetimes;
+        header.endpoints = vec![PROXY_ENDPOINT.to_owned()];
         header
-            .doors
+            .endpoints
             .extend(cluster.nodes.iter().map(|node| node.name.clone()));
         let writer = std::thread::Builder::new()
             .name("history".to_owned())
-            .spawn(move || write(BufWriter::new(output), Line::Header(header), &lines))
+            .spawn(move || write_lines(BufWriter::new(output), HistoryLine::Header(header), &lines))
             .context("cannot start the writer of the history")?;
         Ok(Self {
-            history: History(Some(Arc::new(Inner {
+            history: HistoryHandle(Some(Arc::new(RecorderState {
                 start: clock::monotonic(),
                 queue,
                 stalls: AtomicU64::new(0),
                 sessions: AtomicU64::new(0),
                 processes: Mutex::default(),
-                doors,
-                names: Names::default(),
+                endpoints,
+                pseudonyms: Pseudonymizer::default(),
             }))),
             file: file.to_owned(),
             writer,
@@ -112,7 +117,7 @@ impl Recorder {
     }
 
     /// The recorder for calls.
-    pub fn history(&self) -> History {
+    pub fn history(&self) -> HistoryHandle {
         self.history.clone()
     }
 
@@ -121,28 +126,32 @@ impl Recorder {
     ///
     /// # Errors
     /// When not every line could be written.
-    pub fn close(self) -> anyhow::Result<Written> {
-        self.history.put(Line::End);
+    pub fn close(self) -> anyhow::Result<RecorderStats> {
+        self.history.enqueue(HistoryLine::End);
         let stalls = self.history.0.as_ref();
         let stalls = stalls.map_or(0, |inner| inner.stalls.load(Ordering::Relaxed));
-        let says = || format!("cannot write {}", self.file.display());
+        let message = || format!("cannot write {}", self.file.display());
         match self.writer.join() {
-            Ok(lines) => Ok(Written {
-                lines: lines.with_context(says)?,
+            Ok(lines) => Ok(RecorderStats {
+                lines: lines.with_context(message)?,
                 stalls,
             }),
-            Err(_) => anyhow::bail!("{}: the writer ended", says()),
+            Err(_) => anyhow::bail!("{}: the writer ended", message()),
         }
     }
 }
 
-fn write(mut file: BufWriter<File>, header: Line, lines: &Receiver<Line>) -> std::io::Result<u64> {
+fn write_lines(
+    mut file: BufWriter<File>,
+    header: HistoryLine,
+    lines: &Receiver<HistoryLine>,
+) -> std::io::Result<u64> {
     let mut line = header;
     for number in 1.. {
-        let mut text = line.write(number)?;
+        let mut text = line.to_json(number)?;
         text.push('\n');
         file.write_all(text.as_bytes())?;
-        if line == Line::End {
+        if line == HistoryLine::End {
             file.flush()?;
             return Ok(number);
         }
@@ -155,19 +164,19 @@ fn write(mut file: BufWriter<File>, header: Line, lines: &Receiver<Line>) -> std
     Err(std::io::Error::other("the history was not closed"))
 }
 
-impl History {
+impl HistoryHandle {
     /// Whether calls are recorded.
-    pub fn is_on(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
 
-    fn now(&self) -> u64 {
-        let since = |inner: &Arc<Inner>| clock::since(inner.start);
+    fn now_micros(&self) -> u64 {
+        let since = |inner: &Arc<RecorderState>| clock::since(inner.start);
         let time = self.0.as_ref().map(since).unwrap_or_default();
         u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
     }
 
-    fn put(&self, line: Line) {
+    fn enqueue(&self, line: HistoryLine) {
         let Some(inner) = &self.0 else {
             return;
         };
@@ -182,54 +191,54 @@ impl History {
     }
 
     /// A call to the URL `base` begins; `op` describes the request.
-    pub fn begin(&self, base: &str, op: impl FnOnce() -> Op) -> Pending {
+    pub fn begin(&self, base: &str, op: impl FnOnce() -> CallOp) -> PendingCall {
         let Some(inner) = &self.0 else {
-            return Pending(None);
+            return PendingCall(None);
         };
         // What is no node is a front door, of which a cluster may have several.
-        let front = || FRONT.to_owned();
+        let proxy = || PROXY_ENDPOINT.to_owned();
         let call = RecordedCall {
-            process: inner.process(),
-            at: inner.doors.get(base).cloned().unwrap_or_else(front),
+            process: inner.acquire_process(),
+            endpoint: inner.endpoints.get(base).cloned().unwrap_or_else(proxy),
             op: op(),
-            began: self.now(),
+            started: self.now_micros(),
             ended: None,
-            out: Out::Unknown,
+            outcome: CallOutcome::Unknown,
             attributes: None,
         };
-        Pending(Some((self.clone(), call)))
+        PendingCall(Some((self.clone(), call)))
     }
 
     /// Records the beginning or end of a fault.
-    pub fn nemesis(&self, name: &str, phase: Phase) {
-        self.put(Line::Nemesis {
+    pub fn mark_fault(&self, name: &str, phase: FaultPhase) {
+        self.enqueue(HistoryLine::Nemesis {
             name: name.to_owned(),
             phase,
-            at: self.now(),
+            at: self.now_micros(),
         });
     }
 
     /// A name for a session that was just acknowledged.
     pub fn new_session(&self) -> String {
-        let count = |inner: &Arc<Inner>| inner.sessions.fetch_add(1, Ordering::Relaxed) + 1;
+        let count = |inner: &Arc<RecorderState>| inner.sessions.fetch_add(1, Ordering::Relaxed) + 1;
         format!("s{}", self.0.as_ref().map_or(0, count))
     }
 
     /// The name of `ticket` in the history.
-    pub fn ticket(&self, ticket: &str) -> String {
-        let name = |inner: &Arc<Inner>| inner.names.ticket(ticket);
+    pub fn ticket_pseudonym(&self, ticket: &str) -> String {
+        let name = |inner: &Arc<RecorderState>| inner.pseudonyms.ticket(ticket);
         self.0.as_ref().map(name).unwrap_or_default()
     }
 
     /// Digest of `attributes`.
-    pub fn attributes(&self, attributes: &Attributes) -> Option<String> {
-        let digest = |inner: &Arc<Inner>| inner.names.attributes(attributes);
+    pub fn attributes_digest(&self, attributes: &Attributes) -> Option<String> {
+        let digest = |inner: &Arc<RecorderState>| inner.pseudonyms.attributes(attributes);
         self.0.as_ref().map(digest)
     }
 }
 
-impl Inner {
-    fn process(&self) -> u64 {
+impl RecorderState {
+    fn acquire_process(&self) -> u64 {
         let mut processes = lock(&self.processes);
         processes.free.pop().unwrap_or_else(|| {
             processes.next += 1;
@@ -240,35 +249,38 @@ impl Inner {
 
 /// A call that has not ended; if it is dropped, its outcome is unknown.
 #[must_use]
-pub struct Pending(Option<(History, RecordedCall)>);
+pub struct PendingCall(Option<(HistoryHandle, RecordedCall)>);
 
-impl Pending {
+impl PendingCall {
     /// The call ended.
-    pub fn end(self, out: impl FnOnce(&History) -> Out) {
-        self.end_with(|history| (out(history), None));
+    pub fn end(self, outcome: impl FnOnce(&HistoryHandle) -> CallOutcome) {
+        self.end_with(|history| (outcome(history), None));
     }
 
     /// The call ended, and released attributes.
-    pub fn end_with(mut self, out: impl FnOnce(&History) -> (Out, Option<String>)) {
+    pub fn end_with(
+        mut self,
+        outcome: impl FnOnce(&HistoryHandle) -> (CallOutcome, Option<String>),
+    ) {
         let Some((history, mut call)) = self.0.take() else {
             return;
         };
-        let now = history.now();
-        (call.out, call.attributes) = out(&history);
-        call.ended = (call.out != Out::Unknown).then_some(now);
-        let done = call.ended.map(|_| call.process);
-        history.put(Line::Call(call));
+        let now = history.now_micros();
+        (call.outcome, call.attributes) = outcome(&history);
+        call.ended = (call.outcome != CallOutcome::Unknown).then_some(now);
+        let freed_process = call.ended.map(|_| call.process);
+        history.enqueue(HistoryLine::Call(call));
         // Only now may another call use this number, because its line must come later.
-        if let (Some(inner), Some(process)) = (&history.0, done) {
+        if let (Some(inner), Some(process)) = (&history.0, freed_process) {
             lock(&inner.processes).free.push(process);
         }
     }
 }
 
-impl Drop for Pending {
+impl Drop for PendingCall {
     fn drop(&mut self) {
         if let Some((history, call)) = self.0.take() {
-            history.put(Line::Call(call));
+            history.enqueue(HistoryLine::Call(call));
         }
     }
 }

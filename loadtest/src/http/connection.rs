@@ -21,18 +21,18 @@ use super::{CallError, Sender};
 
 /// Scheme, host and port of a URL.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Origin {
+pub struct UrlOrigin {
     tls: bool,
     host: String,
     port: u16,
 }
 
-impl Origin {
+impl UrlOrigin {
     /// The origin of an absolute `url`.
     ///
     /// # Errors
     /// [`CallError::Url`] when it is not an absolute http or https URL.
-    pub fn of(url: &str) -> Result<Self, CallError> {
+    pub fn parse(url: &str) -> Result<Self, CallError> {
         let parsed: Uri = url
             .parse()
             .map_err(|error| CallError::Url(format!("{url}: {error}")))?;
@@ -72,19 +72,19 @@ impl Origin {
 }
 
 /// An open connection, with TLS or without, before the first request.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
 
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for S {}
 
 /// Connects, with TLS when the origin needs it.
 pub(super) async fn connect(
-    origin: &Origin,
+    origin: &UrlOrigin,
     tls: &Arc<ClientConfig>,
-    from: Option<IpAddr>,
-) -> Result<Box<dyn Stream>, CallError> {
-    let stream = match from {
+    local_addr: Option<IpAddr>,
+) -> Result<Box<dyn Transport>, CallError> {
+    let stream = match local_addr {
         None => TcpStream::connect((origin.bare_host(), origin.port)).await,
-        Some(from) => connect_from(origin, from).await,
+        Some(local_addr) => connect_from(origin, local_addr).await,
     };
     let stream = stream.map_err(|error| CallError::Connect(error.to_string()))?;
     // Small requests must not wait until the previous one is acknowledged.
@@ -104,11 +104,11 @@ pub(super) async fn connect(
 }
 
 pub(super) async fn open(
-    origin: &Origin,
+    origin: &UrlOrigin,
     tls: &Arc<ClientConfig>,
-    from: Option<IpAddr>,
+    local_addr: Option<IpAddr>,
 ) -> Result<Sender, CallError> {
-    let stream = connect(origin, tls, from).await?;
+    let stream = connect(origin, tls, local_addr).await?;
     let (sender, connection) = http1::handshake::<_, Full<Bytes>>(TokioIo::new(stream))
         .await
         .map_err(|error| CallError::Connect(error.to_string()))?;
@@ -120,25 +120,25 @@ pub(super) async fn open(
 }
 
 /// The addresses of the origin, only of the same kind as `from`.
-async fn connect_from(origin: &Origin, from: IpAddr) -> std::io::Result<TcpStream> {
-    let mut last = std::io::Error::new(
+async fn connect_from(origin: &UrlOrigin, local_addr: IpAddr) -> std::io::Result<TcpStream> {
+    let mut last_error = std::io::Error::new(
         std::io::ErrorKind::AddrNotAvailable,
-        format!("the server has no address that can be reached from {from}"),
+        format!("the server has no address that can be reached from {local_addr}"),
     );
     let addresses = tokio::net::lookup_host((origin.bare_host(), origin.port)).await?;
-    for to in addresses.filter(|to| to.is_ipv4() == from.is_ipv4()) {
-        let socket = if to.is_ipv4() {
+    for address in addresses.filter(|address| address.is_ipv4() == local_addr.is_ipv4()) {
+        let socket = if address.is_ipv4() {
             TcpSocket::new_v4()?
         } else {
             TcpSocket::new_v6()?
         };
-        socket.bind(SocketAddr::new(from, 0))?;
-        match socket.connect(to).await {
+        socket.bind(SocketAddr::new(local_addr, 0))?;
+        match socket.connect(address).await {
             Ok(stream) => return Ok(stream),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 #[cfg(test)]
@@ -146,13 +146,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn origin_keeps_what_makes_two_servers_different() {
-        let authority = |url: &str| Origin::of(url).map(|origin| origin.authority());
+    fn origin_is_scheme_host_and_port() {
+        let authority = |url: &str| UrlOrigin::parse(url).map(|origin| origin.authority());
         assert_eq!(authority("https://h/cas").unwrap(), "h");
         assert_eq!(authority("http://h:443/").unwrap(), "h:443");
         assert_eq!(authority("https://[::1]:8443/x?y").unwrap(), "[::1]:8443");
         assert_eq!(
-            Origin::of("https://[::1]:8443/").unwrap().bare_host(),
+            UrlOrigin::parse("https://[::1]:8443/").unwrap().bare_host(),
             "::1"
         );
         assert!(authority("ftp://h/").is_err());

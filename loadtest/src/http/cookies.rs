@@ -1,17 +1,17 @@
 //! A cookie jar for one server.
 //!
 //! Promises: treats names, paths, removal (`Max-Age=0`, an `Expires` in the past) and `Secure` as a
-//! browser does; keeps at most [`COOKIES_MAX`] cookies. Does not: separate cookies of several
+//! browser does; keeps at most [`MAX_COOKIES`] cookies. Does not: separate cookies of several
 //! hosts; a simulated person has one jar per CAS server.
 
 use http::{HeaderMap, HeaderValue, header};
 
 /// Most cookies kept; more are ignored.
-const COOKIES_MAX: usize = 32;
+const MAX_COOKIES: usize = 32;
 
 /// Cookies of one simulated person. `Debug` shows names only.
 #[derive(Clone, Default)]
-pub struct Jar {
+pub struct CookieJar {
     cookies: Vec<Cookie>,
 }
 
@@ -23,7 +23,7 @@ struct Cookie {
     secure: bool,
 }
 
-impl std::fmt::Debug for Jar {
+impl std::fmt::Debug for CookieJar {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list()
             .entries(self.cookies.iter().map(|cookie| &cookie.name))
@@ -31,14 +31,16 @@ impl std::fmt::Debug for Jar {
     }
 }
 
-impl Jar {
+impl CookieJar {
     /// Takes over the `Set-Cookie` headers of an answer to a request for `path`.
     pub fn store(&mut self, headers: &HeaderMap, path: &str) {
         for header in headers.get_all(header::SET_COOKIE) {
-            if let Some((cookie, removed)) = header.to_str().ok().and_then(|h| parse(h, path)) {
+            if let Some((cookie, removed)) =
+                header.to_str().ok().and_then(|h| parse_set_cookie(h, path))
+            {
                 self.cookies
                     .retain(|old| old.name != cookie.name || old.path != cookie.path);
-                if !removed && self.cookies.len() < COOKIES_MAX {
+                if !removed && self.cookies.len() < MAX_COOKIES {
                     self.cookies.push(cookie);
                 }
             }
@@ -48,26 +50,26 @@ impl Jar {
     /// The `Cookie` header for a request, if any cookie applies. `trusted` is true for HTTPS and,
     /// as in browsers, for loopback.
     pub fn header(&self, path: &str, trusted: bool) -> Option<HeaderValue> {
-        let sent: Vec<String> = self
+        let pairs: Vec<String> = self
             .cookies
             .iter()
             .filter(|cookie| path_matches(path, &cookie.path) && (trusted || !cookie.secure))
             .map(|cookie| format!("{}={}", cookie.name, cookie.value))
             .collect();
-        if sent.is_empty() {
+        if pairs.is_empty() {
             None
         } else {
-            HeaderValue::from_str(&sent.join("; ")).ok()
+            HeaderValue::from_str(&pairs.join("; ")).ok()
         }
     }
 
     /// Whether a cookie of this name is there.
-    pub fn has(&self, name: &str) -> bool {
+    pub fn contains(&self, name: &str) -> bool {
         self.cookies.iter().any(|cookie| cookie.name == name)
     }
 }
 
-fn parse(header: &str, request_path: &str) -> Option<(Cookie, bool)> {
+fn parse_set_cookie(header: &str, request_path: &str) -> Option<(Cookie, bool)> {
     let mut parts = header.split(';').map(str::trim);
     let (name, value) = parts.next()?.split_once('=')?;
     let directory = request_path
@@ -84,14 +86,14 @@ fn parse(header: &str, request_path: &str) -> Option<(Cookie, bool)> {
         secure: false,
     };
     let mut removed = false;
-    let mut aged = false;
+    let mut has_max_age = false;
     for part in parts {
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
         match key.to_ascii_lowercase().as_str() {
             "path" if value.starts_with('/') => value.clone_into(&mut cookie.path),
             "secure" => cookie.secure = true,
             "max-age" => {
-                aged = true;
+                has_max_age = true;
                 removed = value
                     .trim()
                     .parse::<i64>()
@@ -99,7 +101,7 @@ fn parse(header: &str, request_path: &str) -> Option<(Cookie, bool)> {
             }
             // Servers write the epoch to remove a cookie; other dates are ignored, because Max-Age
             // decides.
-            "expires" if !aged => removed = value.contains("1970"),
+            "expires" if !has_max_age => removed = value.contains("1970"),
             _ => {}
         }
     }
@@ -121,18 +123,18 @@ fn path_matches(request: &str, cookie: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn jar(lines: &[&str]) -> Jar {
+    fn jar(lines: &[&str]) -> CookieJar {
         let mut headers = HeaderMap::new();
         for line in lines {
             headers.append(header::SET_COOKIE, HeaderValue::from_str(line).unwrap());
         }
-        let mut jar = Jar::default();
+        let mut jar = CookieJar::default();
         jar.store(&headers, "/cas/login");
         jar
     }
 
     #[test]
-    fn sends_where_the_path_fits_and_secure_only_where_trusted() {
+    fn honors_path_and_secure() {
         let jar = jar(&["TGC=abc=d; Path=/cas; Secure; HttpOnly", "plain=1"]);
         assert_eq!(
             jar.header("/cas/login", true).unwrap(),
@@ -152,6 +154,6 @@ mod tests {
             HeaderValue::from_static("TGC=; Path=/cas; Max-Age=0"),
         );
         jar.store(&headers, "/cas/logout");
-        assert!(!jar.has("TGC"));
+        assert!(!jar.contains("TGC"));
     }
 }

@@ -1,12 +1,12 @@
 //! A small HTTP/1.1 client with a pool of connections, TLS and limits for time and size.
 //!
 //! Promises: follows no redirect and repeats no request that may have reached the server; an answer
-//! larger than [`BODY_BYTES_MAX`] or later than the time-out is an error. Does not: keep cookies
+//! larger than [`MAX_BODY_BYTES`] or later than the time-out is an error. Does not: keep cookies
 //! ([`cookies`]) or know what CAS is.
 
 mod connection;
 pub mod cookies;
-pub mod lean;
+pub mod raw;
 mod tls;
 
 use std::collections::BTreeMap;
@@ -21,14 +21,14 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::SendRequest;
 use rustls::ClientConfig;
 
-pub use connection::Origin;
+pub use connection::UrlOrigin;
 
 use crate::lock::lock;
 
 /// Largest answer that is read, in bytes.
-pub const BODY_BYTES_MAX: usize = 1 << 20;
+pub const MAX_BODY_BYTES: usize = 1 << 20;
 /// Idle connections kept to one origin.
-const IDLE_MAX: usize = 512;
+const MAX_IDLE_PER_ORIGIN: usize = 512;
 
 type Sender = SendRequest<Full<Bytes>>;
 
@@ -92,7 +92,7 @@ impl HttpRequest {
 
 /// A whole answer.
 #[derive(Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     /// Status.
     pub status: StatusCode,
     /// Headers.
@@ -101,7 +101,7 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-impl Answer {
+impl HttpResponse {
     /// The body as text, with replacement characters where it is not UTF-8.
     pub fn text(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(&self.body)
@@ -117,21 +117,21 @@ impl Answer {
 
 /// A client with a pool of connections; clones share the pool.
 #[derive(Clone)]
-pub struct Client {
+pub struct HttpClient {
     tls: Arc<ClientConfig>,
     timeout: Duration,
     /// Address that connections come from; chosen by the system when absent.
-    from: Option<IpAddr>,
-    idle: Arc<Mutex<BTreeMap<Origin, Vec<Sender>>>>,
+    local_addr: Option<IpAddr>,
+    idle: Arc<Mutex<BTreeMap<UrlOrigin, Vec<Sender>>>>,
 }
 
 /// A connection taken out of the pool, ready to send at once.
-pub struct Lease {
+pub struct LeasedConnection {
     sender: Sender,
     reused: bool,
 }
 
-impl Client {
+impl HttpClient {
     /// A client that trusts `ca_file` and gives each call `timeout`.
     ///
     /// # Errors
@@ -140,15 +140,15 @@ impl Client {
         Ok(Self {
             tls: tls::client_config(ca_file)?,
             timeout,
-            from: None,
+            local_addr: None,
             idle: Arc::default(),
         })
     }
 
     /// Another client with the same settings and no connection yet, whose connections come from `from`.
-    pub fn another(&self, from: Option<IpAddr>) -> Self {
+    pub fn with_new_pool(&self, local_addr: Option<IpAddr>) -> Self {
         Self {
-            from,
+            local_addr,
             idle: Arc::default(),
             ..self.clone()
         }
@@ -161,17 +161,17 @@ impl Client {
         tls.resumption = rustls::client::Resumption::disabled();
         Self {
             tls: Arc::new(tls),
-            ..self.another(self.from)
+            ..self.with_new_pool(self.local_addr)
         }
     }
 
-    /// A separate connection for `url`, without the pool and without hyper: [`lean`].
+    /// A separate connection for `url`, without the pool and without hyper: [`raw_connection`].
     ///
     /// # Errors
     /// [`CallError::Url`].
-    pub fn lean(&self, url: &str) -> Result<lean::Lean, CallError> {
-        let (origin, tls) = (Origin::of(url)?, Arc::clone(&self.tls));
-        Ok(lean::Lean::new(origin, tls, self.timeout))
+    pub fn raw_connection(&self, url: &str) -> Result<raw::RawConnection, CallError> {
+        let (origin, tls) = (UrlOrigin::parse(url)?, Arc::clone(&self.tls));
+        Ok(raw::RawConnection::new(origin, tls, self.timeout))
     }
 
     /// Time a request may take.
@@ -180,69 +180,77 @@ impl Client {
     }
 
     /// The page at `url`, if it arrives in time with status 200.
-    pub async fn page(&self, url: &str) -> Option<Answer> {
-        let answer = self.call(HttpRequest::get(url)).await.ok()?;
-        (answer.status == StatusCode::OK).then_some(answer)
+    pub async fn fetch_ok(&self, url: &str) -> Option<HttpResponse> {
+        let response = self.call(HttpRequest::get(url)).await.ok()?;
+        (response.status == StatusCode::OK).then_some(response)
     }
 
     /// Sends `call` and reads the whole answer.
     ///
     /// # Errors
     /// [`CallError`]; after `Broken` and `Timeout` the server may have done the work.
-    pub async fn call(&self, call: HttpRequest) -> Result<Answer, CallError> {
+    pub async fn call(&self, call: HttpRequest) -> Result<HttpResponse, CallError> {
         let work = async {
-            let lease = self.open(&call.url).await?;
+            let lease = self.acquire(&call.url).await?;
             self.exchange(lease, call).await
         };
-        self.in_time(work).await
+        self.with_timeout(work).await
     }
 
-    /// Opens or takes a connection for `url`, so that a later [`Client::send`] costs no handshake.
+    /// Opens or takes a connection for `url`, so that a later [`HttpClient::send`] costs no handshake.
     ///
     /// # Errors
     /// [`CallError`] when there is no connection in time.
-    pub async fn lease(&self, url: &str) -> Result<Lease, CallError> {
-        self.in_time(self.open(url)).await
+    pub async fn lease(&self, url: &str) -> Result<LeasedConnection, CallError> {
+        self.with_timeout(self.acquire(url)).await
     }
 
     /// Sends `call` on a connection leased before.
     ///
     /// # Errors
-    /// As [`Client::call`].
-    pub async fn send(&self, lease: Lease, call: HttpRequest) -> Result<Answer, CallError> {
-        self.in_time(self.exchange(lease, call)).await
+    /// As [`HttpClient::call`].
+    pub async fn send(
+        &self,
+        lease: LeasedConnection,
+        call: HttpRequest,
+    ) -> Result<HttpResponse, CallError> {
+        self.with_timeout(self.exchange(lease, call)).await
     }
 
-    async fn in_time<T>(
+    async fn with_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, CallError> {
-        let done = tokio::time::timeout(self.timeout, work).await;
-        done.unwrap_or(Err(CallError::Timeout))
+        let result = tokio::time::timeout(self.timeout, work).await;
+        result.unwrap_or(Err(CallError::Timeout))
     }
 
-    async fn open(&self, url: &str) -> Result<Lease, CallError> {
-        let origin = Origin::of(url)?;
+    async fn acquire(&self, url: &str) -> Result<LeasedConnection, CallError> {
+        let origin = UrlOrigin::parse(url)?;
         let idle = || lock(&self.idle).get_mut(&origin).and_then(Vec::pop);
         while let Some(sender) = idle() {
             if sender.is_ready() {
-                return Ok(Lease {
+                return Ok(LeasedConnection {
                     sender,
                     reused: true,
                 });
             }
         }
-        let sender = connection::open(&origin, &self.tls, self.from).await?;
-        Ok(Lease {
+        let sender = connection::open(&origin, &self.tls, self.local_addr).await?;
+        Ok(LeasedConnection {
             sender,
             reused: false,
         })
     }
 
-    async fn exchange(&self, lease: Lease, call: HttpRequest) -> Result<Answer, CallError> {
-        let origin = Origin::of(&call.url)?;
-        let mut request = build(&origin, call)?;
-        let Lease {
+    async fn exchange(
+        &self,
+        lease: LeasedConnection,
+        call: HttpRequest,
+    ) -> Result<HttpResponse, CallError> {
+        let origin = UrlOrigin::parse(&call.url)?;
+        let mut request = build_request(&origin, call)?;
+        let LeasedConnection {
             mut sender,
             mut reused,
         } = lease;
@@ -256,13 +264,13 @@ impl Client {
                         return Err(CallError::Broken(error.into_error().to_string()));
                     };
                     request = unsent;
-                    sender = connection::open(&origin, &self.tls, self.from).await?;
+                    sender = connection::open(&origin, &self.tls, self.local_addr).await?;
                     reused = false;
                 }
             }
         };
         let (parts, body) = response.into_parts();
-        let body = Limited::new(body, BODY_BYTES_MAX)
+        let body = Limited::new(body, MAX_BODY_BYTES)
             .collect()
             .await
             .map_err(|error| CallError::Broken(error.to_string()))?
@@ -270,11 +278,11 @@ impl Client {
         if sender.ready().await.is_ok() {
             let mut idle = lock(&self.idle);
             let senders = idle.entry(origin).or_default();
-            if senders.len() < IDLE_MAX {
+            if senders.len() < MAX_IDLE_PER_ORIGIN {
                 senders.push(sender);
             }
         }
-        Ok(Answer {
+        Ok(HttpResponse {
             status: parts.status,
             headers: parts.headers,
             body,
@@ -282,7 +290,7 @@ impl Client {
     }
 }
 
-fn build(origin: &Origin, call: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
+fn build_request(origin: &UrlOrigin, call: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
     let url: Uri = call
         .url
         .parse()

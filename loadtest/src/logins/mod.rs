@@ -14,31 +14,31 @@ use anyhow::bail;
 use tokio::task::JoinSet;
 
 use crate::clock;
-use crate::history::History;
-use crate::impact::{Effect, Event, Protocol};
-use crate::lab::Lab;
+use crate::harness::Harness;
+use crate::history::HistoryHandle;
+use crate::impact::{ImpactEvent, LoginProtocol, UserEffect};
 use crate::lock::lock;
-use crate::person::Person;
-use crate::schedule::Schedule;
-use crate::site::Site;
+use crate::schedule::RequestSchedule;
+use crate::site::TestSite;
 use crate::site::files::node_name;
 use crate::totp;
-use oidc::App;
-use saml::Binding;
-use visit::{Flow, User, Visit};
+use crate::virtual_user::VirtualUser;
+use oidc::TestOidcClient;
+use saml::RequestBinding;
+use visit::{LoginFlow, LoginUser, LoginVisit};
 
 const VOTERS: usize = 3;
 /// Of this many OIDC or SAML visits, one is by a user without a session.
 const NEW_USER_EVERY: u64 = 3;
 /// Most sessions remembered.
-const SESSIONS_MAX: usize = 10_000;
+const MAX_SESSIONS: usize = 10_000;
 /// Workers for each login per second: enough to keep the rate when every visit waits for a timeout.
 const WORKERS_PER_LOGIN: u32 = 16;
 /// A code works once, so a user logs in again only after this many seconds.
-const TOTP_USER_RESTS_S: u64 = totp::STEP + 5;
+const TOTP_COOLDOWN_SECS: u64 = totp::STEP_SECS + 5;
 /// Longest time until every node serves every kind of login after the setup.
-const SERVES_WITHIN: Duration = Duration::from_secs(30);
-const PROBE_EVERY: Duration = Duration::from_millis(100);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The size of the load.
 #[derive(Debug, Clone, Copy)]
@@ -50,19 +50,19 @@ pub(crate) struct LoginPlan {
 }
 
 /// A running load at one proxy.
-pub(crate) struct Logins {
-    shared: Arc<SharedLogins>,
+pub(crate) struct LoginLoad {
+    shared: Arc<LoginLoadState>,
     workers: JoinSet<()>,
 }
 
-struct SharedLogins {
-    lab: Lab,
+struct LoginLoadState {
+    harness: Harness,
     plan: LoginPlan,
-    flows: Vec<Flow>,
-    turns: Schedule,
+    flows: Vec<LoginFlow>,
+    schedule: RequestSchedule,
     /// Users whose login was acknowledged.
-    users: Mutex<Vec<User>>,
-    events: Mutex<Vec<Event>>,
+    users: Mutex<Vec<LoginUser>>,
+    events: Mutex<Vec<ImpactEvent>>,
 }
 
 impl LoginPlan {
@@ -72,14 +72,17 @@ impl LoginPlan {
     }
 
     /// Writes the users, and gives the nodes on the first `hosts` hosts their settings, before they start.
-    pub(crate) fn configure(self, site: &mut Site<'_>, hosts: usize) -> anyhow::Result<()> {
+    pub(crate) fn configure(self, site: &mut TestSite<'_>, hosts: usize) -> anyhow::Result<()> {
         site.add_users(self.user_count())?;
-        let mut settings = vec![format!("http.public_url={}", Site::front_url(Site::FRONT))];
+        let mut settings = vec![format!(
+            "http.public_url={}",
+            TestSite::proxy_url(TestSite::PROXY_PORT)
+        )];
         if self.has_mfa() {
             let voters: Vec<String> = (0..VOTERS).map(node_name).collect();
             settings.extend([
                 format!("factors.voters={}", voters.join(",")),
-                totp::DEMAND.to_owned(),
+                totp::REQUIRE_MFA_SETTING.to_owned(),
                 // Only the nodes of a new demo vote on codes at once. Others wait for up to 66 s.
                 format!("node.demo_folder={}", site.path("")),
             ]);
@@ -91,39 +94,49 @@ impl LoginPlan {
     }
 
     /// Gives the running cluster its keys, services and TOTP apps, and waits until every node serves every flow.
-    pub(crate) async fn register(self, site: &Site<'_>, lab: &Lab) -> anyhow::Result<()> {
-        site.ask(0, &["oidc", "keys", "init"])?;
-        site.ask(0, &["saml", "keys", "init", "--bits", "2048"])?;
-        let client = site.write("client.json", &App::REFRESHING.definition())?;
-        site.ask(0, &["services", "put", &client])?;
+    pub(crate) async fn register(
+        self,
+        site: &TestSite<'_>,
+        harness: &Harness,
+    ) -> anyhow::Result<()> {
+        site.run_admin_command(0, &["oidc", "keys", "init"])?;
+        site.run_admin_command(0, &["saml", "keys", "init", "--bits", "2048"])?;
+        let client = site.write("client.json", &TestOidcClient::REFRESHING.definition())?;
+        site.run_admin_command(0, &["services", "put", &client])?;
         let provider = site.write("provider.xml", &saml::metadata())?;
-        site.ask(0, &["saml", "add", &provider])?;
+        site.run_admin_command(0, &["saml", "add", &provider])?;
         if self.has_mfa() {
-            let apps = site.write("apps.json", &totp::apps_file(self.user_count()))?;
-            site.ask(0, &["factors", "import", &apps])?;
+            let authenticators =
+                site.write("apps.json", &totp::authenticators_file(self.user_count()))?;
+            site.run_admin_command(0, &["factors", "import", &authenticators])?;
         }
         // The last users are kept for this, one for each node.
-        for (node, number) in lab.cluster.nodes.iter().zip((0..self.user_count()).rev()) {
-            for flow in self.flows(Protocol::Mfa) {
-                until_served(&lab.at(node.url.clone()), flow, number).await?;
+        for (node, number) in harness
+            .cluster
+            .nodes
+            .iter()
+            .zip((0..self.user_count()).rev())
+        {
+            for flow in self.flows(LoginProtocol::Mfa) {
+                wait_until_served(&harness.with_proxy(node.url.clone()), flow, number).await?;
             }
         }
         Ok(())
     }
 
-    fn flows(self, mfa: Protocol) -> Vec<Flow> {
+    fn flows(self, mfa: LoginProtocol) -> Vec<LoginFlow> {
         let mut flows = vec![
-            Flow::Oidc,
-            Flow::Saml(Binding::Redirect),
-            Flow::Saml(Binding::Post),
+            LoginFlow::Oidc,
+            LoginFlow::Saml(RequestBinding::Redirect),
+            LoginFlow::Saml(RequestBinding::Post),
         ];
-        flows.extend(self.has_mfa().then_some(Flow::Totp(mfa)));
+        flows.extend(self.has_mfa().then_some(LoginFlow::Totp(mfa)));
         flows
     }
 
     /// Users of each kind for one of the two proxies that a site may have.
     fn users_per_proxy(self) -> u64 {
-        u64::from(self.per_second) * TOTP_USER_RESTS_S
+        u64::from(self.per_second) * TOTP_COOLDOWN_SECS
     }
 
     fn user_count(self) -> u64 {
@@ -131,18 +144,18 @@ impl LoginPlan {
     }
 }
 
-impl Logins {
+impl LoginLoad {
     /// Starts the load at the front of `lab`. Logins with TOTP are counted under `mfa`.
-    pub(crate) fn start(lab: &Lab, plan: LoginPlan, mfa: Protocol) -> Self {
+    pub(crate) fn start(harness: &Harness, plan: LoginPlan, mfa: LoginProtocol) -> Self {
         let flows = plan.flows(mfa);
         let per_second: u32 = flows.iter().map(|_| plan.per_second).sum();
-        let mut lab = lab.clone();
-        lab.history = History::default();
-        let shared = Arc::new(SharedLogins {
-            lab,
+        let mut harness = harness.clone();
+        harness.history = HistoryHandle::default();
+        let shared = Arc::new(LoginLoadState {
+            harness,
             plan,
             flows,
-            turns: Schedule::new(u64::MAX, Some(per_second.into())),
+            schedule: RequestSchedule::new(u64::MAX, Some(per_second.into())),
             users: Mutex::default(),
             events: Mutex::default(),
         });
@@ -150,8 +163,8 @@ impl Logins {
         for _ in 0..per_second * WORKERS_PER_LOGIN {
             let shared = Arc::clone(&shared);
             workers.spawn(async move {
-                while let Some(turn) = shared.turns.turn().await {
-                    shared.visit(turn.index).await;
+                while let Some(slot) = shared.schedule.next_slot().await {
+                    shared.visit(slot.index).await;
                 }
             });
         }
@@ -159,79 +172,85 @@ impl Logins {
     }
 
     /// Returns the events since the last call.
-    pub(crate) fn take_events(&self) -> Vec<Event> {
+    pub(crate) fn take_events(&self) -> Vec<ImpactEvent> {
         std::mem::take(&mut *lock(&self.shared.events))
     }
 
     /// The sessions acknowledged so far.
-    pub(crate) fn sessions(&self) -> Vec<Person> {
+    pub(crate) fn sessions(&self) -> Vec<VirtualUser> {
         let users = lock(&self.shared.users);
         users.iter().map(|user| user.browser.clone()).collect()
     }
 
     /// Begins no further visits.
-    pub(crate) fn end(&self) {
-        self.shared.turns.stop();
+    pub(crate) fn stop_sending(&self) {
+        self.shared.schedule.stop();
     }
 
     /// Ends the load, waits for the visits under way, and returns the last events.
-    pub(crate) async fn stop(mut self) -> Vec<Event> {
-        self.end();
+    pub(crate) async fn stop(mut self) -> Vec<ImpactEvent> {
+        self.stop_sending();
         while self.workers.join_next().await.is_some() {}
         self.take_events()
     }
 }
 
-impl SharedLogins {
+impl LoginLoadState {
     async fn visit(&self, index: u64) {
         let flows = self.flows.len() as u64;
         let (flow, round) = (self.flows[(index % flows) as usize], index / flows);
-        let is_new = matches!(flow, Flow::Totp(_)) || round.is_multiple_of(NEW_USER_EVERY);
+        let is_new = matches!(flow, LoginFlow::Totp(_)) || round.is_multiple_of(NEW_USER_EVERY);
         let returning = self.pick_user(index).filter(|_| !is_new);
         let is_new = returning.is_none();
         // The two proxies have different users, or they would send the same code.
-        let is_second_proxy = flow == Flow::Totp(Protocol::MfaWithoutQuorum);
+        let is_second_proxy = flow == LoginFlow::Totp(LoginProtocol::MfaWithoutQuorum);
         let count = self.plan.users_per_proxy();
         let number = round % count + u64::from(is_second_proxy) * count;
-        let mut user = returning.unwrap_or_else(|| User::new(&self.lab, user_name(flow, number)));
-        let events = Visit::run(&self.lab, flow, &mut user, index).await;
-        let is_served = events.iter().all(|event| event.effect == Effect::Served);
+        let mut user =
+            returning.unwrap_or_else(|| LoginUser::new(&self.harness, user_name(flow, number)));
+        let events = LoginVisit::run(&self.harness, flow, &mut user, index).await;
+        let is_served = events
+            .iter()
+            .all(|event| event.effect == UserEffect::Served);
         lock(&self.events).extend(events);
         let mut users = lock(&self.users);
-        if is_new && is_served && users.len() < SESSIONS_MAX {
+        if is_new && is_served && users.len() < MAX_SESSIONS {
             users.push(user);
         }
     }
 
     /// A copy of a user with a session. The original keeps its cookie, whatever happens to the copy.
-    fn pick_user(&self, index: u64) -> Option<User> {
+    fn pick_user(&self, index: u64) -> Option<LoginUser> {
         let users = lock(&self.users);
-        let at = usize::try_from(index).ok()?.checked_rem(users.len())?;
-        users.get(at).cloned()
+        let position = usize::try_from(index).ok()?.checked_rem(users.len())?;
+        users.get(position).cloned()
     }
 }
 
-fn user_name(flow: Flow, number: u64) -> String {
+fn user_name(flow: LoginFlow, number: u64) -> String {
     match flow {
-        Flow::Totp(_) => format!("code{number}"),
-        Flow::Oidc | Flow::Saml(_) => format!("password{number}"),
+        LoginFlow::Totp(_) => format!("code{number}"),
+        LoginFlow::Oidc | LoginFlow::Saml(_) => format!("password{number}"),
     }
 }
 
-async fn until_served(lab: &Lab, flow: Flow, number: u64) -> anyhow::Result<()> {
-    let deadline = clock::monotonic() + SERVES_WITHIN;
+async fn wait_until_served(harness: &Harness, flow: LoginFlow, number: u64) -> anyhow::Result<()> {
+    let deadline = clock::monotonic() + SETUP_TIMEOUT;
     loop {
-        let mut user = User::new(lab, user_name(flow, number));
-        let events = Visit::run(lab, flow, &mut user, number).await;
-        match events.iter().find(|event| event.effect != Effect::Served) {
+        let mut user = LoginUser::new(harness, user_name(flow, number));
+        let events = LoginVisit::run(harness, flow, &mut user, number).await;
+        match events
+            .iter()
+            .find(|event| event.effect != UserEffect::Served)
+        {
             None => return Ok(()),
             Some(event) if clock::monotonic() > deadline => {
                 bail!(
                     "{} does not serve after the setup: {event}",
-                    lab.cluster.front
+                    harness.cluster.proxy_url
                 );
             }
-            Some(_) => clock::pause(PROBE_EVERY).await,
+            Some(_) => clock::sleep(PROBE_INTERVAL).await,
         }
     }
 }

@@ -3,14 +3,14 @@
 use http::{HeaderValue, header};
 use serde_json::{Value, json};
 
-use crate::http::{Answer, HttpRequest, encode};
+use crate::http::{HttpRequest, HttpResponse, encode};
 
 const REDIRECT_URI: &str = "http://127.0.0.1/castor-loadtest/tokens";
 const SECRET: &str = "OnlyForThisMeasurement4711";
 
 /// An application.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct App {
+pub(crate) struct TestOidcClient {
     pub(crate) client_id: &'static str,
     id: u32,
     /// How its tokens are signed.
@@ -18,7 +18,7 @@ pub(crate) struct App {
     gets_refresh_tokens: bool,
 }
 
-impl App {
+impl TestOidcClient {
     pub(crate) const RSA: Self = Self {
         client_id: "loadtest-rsa",
         id: 991_001,
@@ -54,7 +54,7 @@ impl App {
     }
 
     /// What the browser asks for.
-    pub(crate) fn request(self, base: &str) -> String {
+    pub(crate) fn authorization_url(self, base: &str) -> String {
         let (client_id, uri) = (self.client_id, encode(REDIRECT_URI));
         format!(
             "{base}/oidc/oidcAuthorize?client_id={client_id}&redirect_uri={uri}&response_type=code&scope=openid%20email"
@@ -62,7 +62,7 @@ impl App {
     }
 
     /// The code in the address to which the browser is sent.
-    pub(crate) fn code_in(location: &str) -> Option<String> {
+    pub(crate) fn extract_code(location: &str) -> Option<String> {
         let query = location.strip_prefix(REDIRECT_URI)?.strip_prefix('?')?;
         let code = query
             .split('&')
@@ -70,47 +70,47 @@ impl App {
         code.map(str::to_owned)
     }
 
-    fn post(self, url: String, fields: &[(&str, &str)]) -> HttpRequest {
-        let own = [("client_id", self.client_id), ("client_secret", SECRET)];
-        let fields = own.iter().chain(fields);
+    fn authenticated_post(self, url: String, fields: &[(&str, &str)]) -> HttpRequest {
+        let credentials = [("client_id", self.client_id), ("client_secret", SECRET)];
+        let fields = credentials.iter().chain(fields);
         let fields = fields.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         HttpRequest::post_form(url, &fields.collect::<Vec<_>>())
     }
 
-    pub(crate) fn exchange(self, base: &str, code: &str) -> HttpRequest {
+    pub(crate) fn token_request(self, base: &str, code: &str) -> HttpRequest {
         let url = format!("{base}/oidc/oidcAccessToken");
         let fields = [
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", REDIRECT_URI),
         ];
-        self.post(url, &fields)
+        self.authenticated_post(url, &fields)
     }
 
-    pub(crate) fn refresh(self, base: &str, token: &str) -> HttpRequest {
+    pub(crate) fn refresh_request(self, base: &str, token: &str) -> HttpRequest {
         let fields = [("grant_type", "refresh_token"), ("refresh_token", token)];
-        self.post(format!("{base}/oidc/oidcAccessToken"), &fields)
+        self.authenticated_post(format!("{base}/oidc/oidcAccessToken"), &fields)
     }
 
-    pub(crate) fn introspection(self, base: &str, token: &str) -> HttpRequest {
-        self.post(format!("{base}/oidc/introspect"), &[("token", token)])
+    pub(crate) fn introspection_request(self, base: &str, token: &str) -> HttpRequest {
+        self.authenticated_post(format!("{base}/oidc/introspect"), &[("token", token)])
     }
 
-    pub(crate) fn userinfo(base: &str, token: &str) -> HttpRequest {
-        let mut call = HttpRequest::get(format!("{base}/oidc/oidcProfile"));
+    pub(crate) fn userinfo_request(base: &str, token: &str) -> HttpRequest {
+        let mut request = HttpRequest::get(format!("{base}/oidc/oidcProfile"));
         if let Ok(value) = HeaderValue::try_from(format!("Bearer {token}")) {
-            call.headers.insert(header::AUTHORIZATION, value);
+            request.headers.insert(header::AUTHORIZATION, value);
         }
-        call
+        request
     }
 
-    pub(crate) fn access_token(answer: &Answer) -> Option<String> {
-        Self::field(answer, "access_token")
+    pub(crate) fn access_token(response: &HttpResponse) -> Option<String> {
+        Self::json_field(response, "access_token")
     }
 
     /// A text field of a JSON response.
-    pub(crate) fn field(answer: &Answer, name: &str) -> Option<String> {
-        let body: Value = serde_json::from_slice(&answer.body).ok()?;
+    pub(crate) fn json_field(response: &HttpResponse, name: &str) -> Option<String> {
+        let body: Value = serde_json::from_slice(&response.body).ok()?;
         body.get(name)?.as_str().map(str::to_owned)
     }
 }

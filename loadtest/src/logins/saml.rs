@@ -7,14 +7,14 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::cas::form;
 use crate::clock;
-use crate::http::{Answer, HttpRequest, encode};
+use crate::http::{HttpRequest, HttpResponse, encode};
 
 const ENTITY_ID: &str = "https://sp.castor.test/metadata";
-const CONSUMER: &str = "https://sp.castor.test/acs";
+const ACS_URL: &str = "https://sp.castor.test/acs";
 
 /// How the browser carries a request to the IdP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Binding {
+pub(super) enum RequestBinding {
     Redirect,
     Post,
 }
@@ -23,7 +23,7 @@ pub(super) fn metadata() -> String {
     format!(
         r#"<EntityDescriptor xmlns="urn:oasis:names:tc:SAML:2.0:metadata" entityID="{ENTITY_ID}">
   <SPSSODescriptor protocolSupportEnumeration="urn:oasis:names:tc:SAML:2.0:protocol">
-    <AssertionConsumerService index="0" Binding="urn:oasis:names:tc:SAML:2.0:bindings:HTTP-POST" Location="{CONSUMER}"/>
+    <AssertionConsumerService index="0" Binding="urn:oasis:names:tc:SAML:2.0:bindings:HTTP-POST" Location="{ACS_URL}"/>
   </SPSSODescriptor>
 </EntityDescriptor>
 "#
@@ -31,21 +31,21 @@ pub(super) fn metadata() -> String {
 }
 
 /// An `AuthnRequest` with this `id` for the IdP at `base`.
-pub(super) fn request(base: &str, binding: Binding, id: &str) -> HttpRequest {
-    let now = clock::wall_text();
+pub(super) fn authn_request(base: &str, binding: RequestBinding, id: &str) -> HttpRequest {
+    let now = clock::now_rfc3339();
     let xml = format!(
         r#"<AuthnRequest xmlns="urn:oasis:names:tc:SAML:2.0:protocol" ID="{id}" Version="2.0" IssueInstant="{now}">
   <Issuer xmlns="urn:oasis:names:tc:SAML:2.0:assertion">{ENTITY_ID}</Issuer>
 </AuthnRequest>"#
     );
     match binding {
-        Binding::Redirect => {
+        RequestBinding::Redirect => {
             let message = encode(&STANDARD.encode(deflate(xml.as_bytes())));
             HttpRequest::get(format!(
                 "{base}/idp/profile/SAML2/Redirect/SSO?SAMLRequest={message}"
             ))
         }
-        Binding::Post => HttpRequest::post_form(
+        RequestBinding::Post => HttpRequest::post_form(
             format!("{base}/idp/profile/SAML2/POST/SSO"),
             &[("SAMLRequest".to_owned(), STANDARD.encode(xml))],
         ),
@@ -53,7 +53,7 @@ pub(super) fn request(base: &str, binding: Binding, id: &str) -> HttpRequest {
 }
 
 /// Whether `page` posts a successful response to the request `id`.
-pub(super) fn is_success(page: &Answer, id: &str) -> bool {
+pub(super) fn is_success(page: &HttpResponse, id: &str) -> bool {
     let response = form::find_hidden(&page.text(), "SAMLResponse").unwrap_or_default();
     let response = STANDARD.decode(response).unwrap_or_default();
     let xml = String::from_utf8_lossy(&response);

@@ -1,40 +1,42 @@
 //! What users may notice of each fault.
 //!
-//! No fault may remove the cookie of a live session or make a code work twice. The rest depends on the [`Tolerance`] of the fault.
+//! No fault may remove the cookie of a live session or make a code work twice. The rest depends on the [`ImpactTolerance`] of the fault.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::{Nemesis, Plan};
-use crate::impact::{Effect, Event, FIRST_SECONDS, Protocol, Reply, Step};
+use super::{Nemesis, NemesisOptions};
+use crate::impact::{
+    DETECTION_PERIOD, ImpactEvent, LoginProtocol, LoginStep, ReplyKind, UserEffect,
+};
 use crate::logins::LoginPlan;
 
 /// The failed requests and login forms that a fault may cause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Tolerance {
+enum ImpactTolerance {
     /// None.
     Nothing,
     /// Passwords and codes that nginx sent to a node that was gone. nginx must not send those again.
     OpenConnections,
     /// Any, in the first seconds.
-    FirstSeconds,
+    DetectionPeriod,
     /// Any. They are only counted.
     Anything,
 }
 
 /// The rules for one run.
-pub(super) struct Expectation {
+pub(super) struct ImpactExpectation {
     nemesis: Nemesis,
-    tolerance: Tolerance,
+    tolerance: ImpactTolerance,
     duration: Duration,
     /// The protocols in which a login must succeed, so that a run without load cannot pass.
-    protocols: Vec<Protocol>,
+    protocols: Vec<LoginProtocol>,
 }
 
-impl Tolerance {
-    fn of(nemesis: Nemesis, nodes: usize) -> Self {
+impl ImpactTolerance {
+    fn for_nemesis(nemesis: Nemesis, nodes: usize) -> Self {
         match nemesis {
-            _ if nemesis.failed_percent_max() == Some(0) => Self::Nothing,
+            _ if nemesis.max_failed_percent() == Some(0) => Self::Nothing,
             // One node of two is no majority.
             _ if nodes < 3 => Self::Anything,
             Nemesis::NewNodeFirewall => Self::Nothing,
@@ -42,90 +44,102 @@ impl Tolerance {
                 Self::OpenConnections
             }
             Nemesis::Split | Nemesis::OneWay | Nemesis::CutPair | Nemesis::RestartCut => {
-                Self::FirstSeconds
+                Self::DetectionPeriod
             }
             _ => Self::Anything,
         }
     }
 }
 
-impl Expectation {
-    pub(super) fn new(nemesis: Nemesis, plan: &Plan, logins: Option<LoginPlan>) -> Self {
-        let mut protocols = vec![Protocol::Cas];
+impl ImpactExpectation {
+    pub(super) fn new(nemesis: Nemesis, plan: &NemesisOptions, logins: Option<LoginPlan>) -> Self {
+        let mut protocols = vec![LoginProtocol::Cas];
         if logins.is_some() {
-            protocols.extend([Protocol::Oidc, Protocol::Saml]);
+            protocols.extend([LoginProtocol::Oidc, LoginProtocol::Saml]);
         }
         if logins.is_some_and(LoginPlan::has_mfa) && nemesis != Nemesis::LoseActive {
-            protocols.push(Protocol::Mfa);
+            protocols.push(LoginProtocol::Mfa);
         }
         Self {
             nemesis,
-            tolerance: Tolerance::of(nemesis, plan.nodes),
+            tolerance: ImpactTolerance::for_nemesis(nemesis, plan.nodes),
             duration: plan.duration,
             protocols,
         }
     }
 
     /// Whether an event is counted at all, if the observation of the fault ended at `end`.
-    pub(super) fn applies_to(&self, event: &Event, end: Instant) -> bool {
+    pub(super) fn applies_to(&self, event: &ImpactEvent, end: Instant) -> bool {
         match event.effect {
             // A session that all nodes have forgotten is not live.
-            Effect::LostCookie => !self.nemesis.forgets(),
-            Effect::AcceptedTwice => true,
+            UserEffect::LostCookie => !self.nemesis.loses_all_sessions(),
+            UserEffect::AcceptedTwice => true,
             _ => event.exchange.sent < end,
         }
     }
 
     /// Returns one line for each kind of violation, among the events `before` the fault and those `since` it began.
-    pub(super) fn check(&self, before: &[Event], since: &[Event], began: Instant) -> Vec<String> {
+    pub(super) fn check(
+        &self,
+        before: &[ImpactEvent],
+        since: &[ImpactEvent],
+        fault_start: Instant,
+    ) -> Vec<String> {
         let mut lines = Vec::new();
-        if let Some(event) = before.iter().find(|event| event.effect != Effect::Served) {
+        if let Some(event) = before
+            .iter()
+            .find(|event| event.effect != UserEffect::Served)
+        {
             lines.push(format!("before the fault: {event}"));
         }
         let mut violations: BTreeMap<String, Vec<Duration>> = BTreeMap::new();
-        for event in since.iter().filter(|event| !self.allows(event, began)) {
-            let sent = event.exchange.sent.saturating_duration_since(began);
+        for event in since
+            .iter()
+            .filter(|event| !self.allows(event, fault_start))
+        {
+            let sent = event.exchange.sent.saturating_duration_since(fault_start);
             violations.entry(format!("{event}")).or_default().push(sent);
         }
-        for (what, times) in violations {
+        for (message, times) in violations {
             let [first, last] = [times.iter().min(), times.iter().max()]
                 .map(|time| time.map_or(0.0, Duration::as_secs_f64));
             lines.push(format!(
-                "{what}: {} times, from {first:.1} s to {last:.1} s",
+                "{message}: {} times, from {first:.1} s to {last:.1} s",
                 times.len()
             ));
         }
         for protocol in &self.protocols {
-            let is_served =
-                |event: &Event| event.protocol == *protocol && event.effect == Effect::Served;
-            if self.tolerance != Tolerance::Anything && !since.iter().any(is_served) {
+            let is_served = |event: &ImpactEvent| {
+                event.protocol == *protocol && event.effect == UserEffect::Served
+            };
+            if self.tolerance != ImpactTolerance::Anything && !since.iter().any(is_served) {
                 lines.push(format!("{protocol}: no login succeeded"));
             }
         }
         lines
     }
 
-    fn allows(&self, event: &Event, began: Instant) -> bool {
-        let lacks_quorum = event.protocol == Protocol::MfaWithoutQuorum;
+    fn allows(&self, event: &ImpactEvent, fault_start: Instant) -> bool {
+        let lacks_quorum = event.protocol == LoginProtocol::MfaWithoutQuorum;
         match (event.effect, event.exchange.reply) {
-            (Effect::LostCookie | Effect::AcceptedTwice, _) => false,
-            (Effect::Served, _) if lacks_quorum => {
-                !(began + FIRST_SECONDS..began + self.duration).contains(&event.ended)
-            }
-            (Effect::Served, _) => true,
-            (Effect::Failed(Step::Code), Reply::Status(_)) if lacks_quorum => true,
-            (Effect::Failed(_), Reply::Missing) if self.nemesis.reloads_front() => true,
+            (UserEffect::LostCookie | UserEffect::AcceptedTwice, _) => false,
+            (UserEffect::Served, _) if lacks_quorum => !(fault_start + DETECTION_PERIOD
+                ..fault_start + self.duration)
+                .contains(&event.ended),
+            (UserEffect::Served, _) => true,
+            (UserEffect::Failed(LoginStep::Code), ReplyKind::Status(_)) if lacks_quorum => true,
+            (UserEffect::Failed(_), ReplyKind::Missing) if self.nemesis.reloads_proxy() => true,
             (effect, reply) => match self.tolerance {
-                Tolerance::Nothing => false,
-                Tolerance::OpenConnections => matches!(
+                ImpactTolerance::Nothing => false,
+                ImpactTolerance::OpenConnections => matches!(
                     (effect, reply),
                     (
-                        Effect::Failed(Step::Password | Step::Code),
-                        Reply::ProxyError(_)
+                        UserEffect::Failed(LoginStep::Password | LoginStep::Code),
+                        ReplyKind::ProxyError(_)
                     )
                 ),
-                Tolerance::FirstSeconds => event.is_early(began),
-                Tolerance::Anything => true,
+                ImpactTolerance::DetectionPeriod => event.is_in_detection_period(fault_start),
+                ImpactTolerance::Anything => true,
             },
         }
     }
@@ -137,46 +151,52 @@ mod tests {
 
     use super::*;
     use crate::clock;
-    use crate::impact::Exchange;
+    use crate::impact::HttpExchange;
 
-    const UNAVAILABLE: Reply = Reply::Status(503);
+    const UNAVAILABLE: ReplyKind = ReplyKind::Status(503);
 
     /// Whether a run of 20 s with three nodes passes with this one event.
     fn passes(
         nemesis: Nemesis,
         second: u64,
-        protocol: Protocol,
-        effect: Effect,
-        reply: Reply,
+        protocol: LoginProtocol,
+        effect: UserEffect,
+        reply: ReplyKind,
     ) -> bool {
-        let expectation = Expectation {
+        let expectation = ImpactExpectation {
             nemesis,
-            tolerance: Tolerance::of(nemesis, 3),
+            tolerance: ImpactTolerance::for_nemesis(nemesis, 3),
             duration: Duration::from_secs(20),
             protocols: Vec::new(),
         };
-        let began = clock::monotonic();
-        let sent = began + Duration::from_secs(second);
-        let exchange = Exchange {
+        let fault_start = clock::monotonic();
+        let sent = fault_start + Duration::from_secs(second);
+        let exchange = HttpExchange {
             sent,
             is_post: true,
             reply,
         };
-        let event = Event {
+        let event = ImpactEvent {
             protocol,
             exchange,
             effect,
             ended: sent,
         };
-        expectation.check(&[], &[event], began).is_empty()
+        expectation.check(&[], &[event], fault_start).is_empty()
     }
 
     #[test]
     fn no_fault_may_remove_a_cookie_or_accept_a_code_twice() {
         for nemesis in Nemesis::value_variants() {
-            for effect in [Effect::LostCookie, Effect::AcceptedTwice] {
+            for effect in [UserEffect::LostCookie, UserEffect::AcceptedTwice] {
                 assert!(
-                    !passes(*nemesis, 0, Protocol::Oidc, effect, Reply::Status(200)),
+                    !passes(
+                        *nemesis,
+                        0,
+                        LoginProtocol::Oidc,
+                        effect,
+                        ReplyKind::Status(200)
+                    ),
                     "{nemesis:?}"
                 );
             }
@@ -184,11 +204,17 @@ mod tests {
     }
 
     #[test]
-    fn cut_may_be_noticed_only_in_its_first_seconds() {
+    fn partition_is_visible_only_in_the_detection_period() {
         for nemesis in [Nemesis::Split, Nemesis::CutPair, Nemesis::RestartCut] {
-            for effect in [Effect::LoginAgain, Effect::Failed(Step::Token)] {
-                assert!(passes(nemesis, 7, Protocol::Oidc, effect, UNAVAILABLE));
-                assert!(!passes(nemesis, 8, Protocol::Oidc, effect, UNAVAILABLE));
+            for effect in [UserEffect::LoginAgain, UserEffect::Failed(LoginStep::Token)] {
+                assert!(passes(nemesis, 7, LoginProtocol::Oidc, effect, UNAVAILABLE));
+                assert!(!passes(
+                    nemesis,
+                    8,
+                    LoginProtocol::Oidc,
+                    effect,
+                    UNAVAILABLE
+                ));
             }
         }
     }
@@ -199,37 +225,52 @@ mod tests {
             passes(
                 Nemesis::PowerOff,
                 0,
-                Protocol::Mfa,
-                Effect::Failed(step),
+                LoginProtocol::Mfa,
+                UserEffect::Failed(step),
                 reply,
             )
         };
-        assert!(may_fail(Step::Password, Reply::ProxyError(504)));
-        assert!(may_fail(Step::Code, Reply::ProxyError(504)));
-        assert!(!may_fail(Step::Code, UNAVAILABLE));
-        assert!(!may_fail(Step::Authorization, Reply::ProxyError(504)));
+        assert!(may_fail(LoginStep::Password, ReplyKind::ProxyError(504)));
+        assert!(may_fail(LoginStep::Code, ReplyKind::ProxyError(504)));
+        assert!(!may_fail(LoginStep::Code, UNAVAILABLE));
+        assert!(!may_fail(
+            LoginStep::Authorization,
+            ReplyKind::ProxyError(504)
+        ));
     }
 
     #[test]
-    fn codes_work_with_the_quorum_and_only_with_it() {
-        let (refused, ok) = (Effect::Failed(Step::Code), Reply::Status(200));
-        let minority = Protocol::MfaWithoutQuorum;
+    fn totp_requires_the_quorum() {
+        let (refused, ok) = (UserEffect::Failed(LoginStep::Code), ReplyKind::Status(200));
+        let minority = LoginProtocol::MfaWithoutQuorum;
         assert!(!passes(
             Nemesis::RollingRestart,
             0,
-            Protocol::Mfa,
+            LoginProtocol::Mfa,
             refused,
             UNAVAILABLE
         ));
         assert!(!passes(
             Nemesis::CutLine,
             10,
-            Protocol::Mfa,
+            LoginProtocol::Mfa,
             refused,
             UNAVAILABLE
         ));
         assert!(passes(Nemesis::CutLine, 10, minority, refused, UNAVAILABLE));
-        assert!(!passes(Nemesis::CutLine, 10, minority, Effect::Served, ok));
-        assert!(passes(Nemesis::CutLine, 21, minority, Effect::Served, ok));
+        assert!(!passes(
+            Nemesis::CutLine,
+            10,
+            minority,
+            UserEffect::Served,
+            ok
+        ));
+        assert!(passes(
+            Nemesis::CutLine,
+            21,
+            minority,
+            UserEffect::Served,
+            ok
+        ));
     }
 }

@@ -1,7 +1,7 @@
 //! Injects faults into clusters of its own while people sign in: each fault into a new cluster,
 //! under load through nginx, with a history that is judged.
 //!
-//! The modules: [`inject`] (the faults), [`sites`] (those of two sites), [`upgrade`] (the longest of them), [`ready`] (which
+//! The modules: [`inject`] (the faults), [`two_sites`] (those of two sites), [`upgrade`] (the longest of them), [`readiness`] (which
 //! nodes are ready meanwhile), `expectation` (what users may notice), [`run`] (one run), [`report`] (the results).
 //!
 //! Promises: load and history begin before the fault and continue after it; in every connected group
@@ -10,10 +10,10 @@
 
 mod expectation;
 pub mod inject;
-pub mod ready;
+pub mod readiness;
 pub mod report;
 pub mod run;
-pub mod sites;
+pub mod two_sites;
 mod upgrade;
 
 use std::path::PathBuf;
@@ -22,13 +22,13 @@ use std::time::Duration;
 use clap::builder::TypedValueParser as _;
 use clap::{Args, ValueEnum, value_parser};
 
-use crate::cli::time;
+use crate::cli::parsers;
 use crate::logins::LoginPlan;
-use crate::site::NODES_MAX;
+use crate::site::MAX_NODES;
 
 /// What to do.
 #[derive(Debug, Clone, Args)]
-pub struct Plan {
+pub struct NemesisOptions {
     /// Which ones, in this order.
     #[arg(skip)]
     pub names: Vec<Nemesis>,
@@ -39,19 +39,19 @@ pub struct Plan {
     #[arg(long, value_name = "FILE")]
     pub before: Option<PathBuf>,
     /// Duration of each fault. Partitions are checked from 8 s on, so use more
-    #[arg(long, value_name = "TIME", default_value = "20s", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", default_value = "20s", value_parser = parsers::duration)]
     pub duration: Duration,
     /// One-way delay between two sites
-    #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = parsers::duration)]
     pub line: Duration,
     /// Cluster size, at most 30. Two sites need four or five
-    #[arg(long, value_name = "N", default_value = "3", value_parser = value_parser!(u16).range(2..=NODES_MAX).map(usize::from))]
+    #[arg(long, value_name = "N", default_value = "3", value_parser = value_parser!(u16).range(2..=MAX_NODES).map(usize::from))]
     pub nodes: usize,
     /// Repetitions of start-together
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(1..=1000))]
     pub starts: u32,
     /// Sessions created before each fault
-    #[arg(long, value_name = "N", default_value = "40", value_parser = time::sessions())]
+    #[arg(long, value_name = "N", default_value = "40", value_parser = parsers::sessions())]
     pub sessions: usize,
     /// Pairs (ticket issue and validation) per second
     #[arg(long, value_name = "N", default_value_t = 30.0)]
@@ -71,7 +71,7 @@ pub struct Plan {
     pub history: Option<PathBuf>,
 }
 
-impl Plan {
+impl NemesisOptions {
     /// The load beside CAS. An upgrade has none, because the earliest release has only CAS. `slow-line` has none, because
     /// it measures a login with a real password hash.
     fn login_plan(&self, nemesis: Nemesis) -> Option<LoginPlan> {
@@ -150,8 +150,8 @@ impl Nemesis {
     /// Name on the command line and in reports, and what it does.
     pub fn name_and_help(self) -> (String, String) {
         let value = self.to_possible_value().unwrap_or_default();
-        let says = value.get_help().map(ToString::to_string);
-        (value.get_name().to_owned(), says.unwrap_or_default())
+        let help = value.get_help().map(ToString::to_string);
+        (value.get_name().to_owned(), help.unwrap_or_default())
     }
 
     /// Name on the command line and in reports.
@@ -160,7 +160,7 @@ impl Nemesis {
     }
 
     /// The smallest number of nodes for this fault.
-    pub fn nodes_min(self) -> usize {
+    pub fn min_nodes(self) -> usize {
         match self {
             Self::KillTwo | Self::Split | Self::CutPair => 3,
             _ if self.has_sites() => 4,
@@ -170,7 +170,7 @@ impl Nemesis {
 
     /// Whether valid tickets may be refused: half of the nodes or more are gone at once, or no
     /// connected group has a majority. Refusals are counted nevertheless.
-    pub fn may_refuse(self, nodes: usize) -> bool {
+    pub fn may_refuse_tickets(self, nodes: usize) -> bool {
         match self {
             Self::KillTwo | Self::StartTogether => nodes <= 4,
             _ => nodes <= 2,
@@ -178,7 +178,7 @@ impl Nemesis {
     }
 
     /// How many of a hundred requests through nginx may fail; `None` when they are only counted.
-    pub fn failed_percent_max(self) -> Option<u64> {
+    pub fn max_failed_percent(self) -> Option<u64> {
         match self {
             Self::RollingRestart | Self::RollingUpgrade | Self::AddRemove | Self::DiskFull => {
                 Some(0)
@@ -191,7 +191,7 @@ impl Nemesis {
 
     /// Whether nginx reads a new configuration: it then closes idle connections to clients, which
     /// may be sending at that moment. A browser repeats the request, the load generator does not.
-    pub fn reloads_front(self) -> bool {
+    pub fn reloads_proxy(self) -> bool {
         self == Self::AddRemove
     }
 
@@ -201,13 +201,13 @@ impl Nemesis {
     }
 
     /// Whether all nodes lose their memory at once.
-    pub fn forgets(self) -> bool {
+    pub fn loses_all_sessions(self) -> bool {
         self == Self::StartTogether
     }
 
     /// The nodes that it affects: while the fault lasts, a race with one of these may end without an
     /// accepted request.
-    pub fn touches(self, nodes: usize) -> Vec<usize> {
+    pub fn affected_nodes(self, nodes: usize) -> Vec<usize> {
         match self {
             Self::SlowLossy | Self::DiskFull | Self::SlowLine | Self::NewNodeFirewall => Vec::new(),
             Self::RollingRestart
@@ -223,12 +223,12 @@ impl Nemesis {
     }
 
     /// Whether the affected nodes are as before when it is over: members with their sessions.
-    pub fn restores(self) -> bool {
+    pub fn restores_nodes(self) -> bool {
         !matches!(self, Self::AddRemove | Self::StartTogether)
     }
 
     /// Whether frames must have been lost.
-    pub fn breaks_network(self) -> bool {
+    pub fn drops_frames(self) -> bool {
         matches!(
             self,
             Self::Isolate

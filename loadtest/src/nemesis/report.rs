@@ -8,20 +8,20 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::sites::Line;
-use crate::check::Verdict;
-use crate::check::verdict::Rule;
-use crate::environment::Environment;
-use crate::faults::course::Course;
-use crate::faults::races::Ended;
-use crate::histogram::Latencies;
-use crate::impact::Impact;
+use super::two_sites::LinkDelaySample;
+use crate::check::CheckVerdict;
+use crate::check::verdict::SafetyRule;
+use crate::environment::RunEnvironment;
+use crate::faults::races::RaceCounts;
+use crate::faults::timeline::FaultTimeline;
+use crate::histogram::LatencyHistogram;
+use crate::impact::UserImpact;
 use crate::report::number;
-use crate::run::{self, Kind, Run, Table};
+use crate::run::{self, ReportTable, RunKind, RunRecord};
 
 /// The result of one fault.
 #[derive(Debug, Serialize)]
-pub struct Outcome {
+pub struct NemesisOutcome {
     /// Its name.
     pub nemesis: String,
     /// Nodes of the cluster.
@@ -31,52 +31,59 @@ pub struct Outcome {
     /// What went wrong.
     pub failures: Vec<String>,
     /// Answers to the load during the fault, right and wrong ones.
-    pub answers: u64,
+    #[serde(rename = "answers")]
+    pub responses: u64,
     /// The mistakes in these.
-    pub clients: String,
+    #[serde(rename = "clients")]
+    pub errors_during: String,
     /// Mistakes in answers after the fault.
-    pub clients_after: String,
+    #[serde(rename = "clients_after")]
+    pub errors_after: String,
     /// Time for a ticket and its validation together during the fault.
-    pub pair_time: Latencies,
+    pub pair_time: LatencyHistogram,
     /// Acknowledged sessions that were lost although a node survived.
-    pub lost: u64,
+    #[serde(rename = "lost")]
+    pub lost_sessions: u64,
     /// Right answers to them.
-    pub right: u64,
+    #[serde(rename = "right")]
+    pub correct: u64,
     /// Longest time in which a connected group of nodes had no ready one, in milliseconds.
     pub not_ready_ms: u64,
     /// Time from the end of the fault until all nodes formed one cluster again, in milliseconds.
     pub converged_ms: Option<u64>,
     /// The results of the races, if there were any.
-    pub races: Option<Ended>,
+    pub races: Option<RaceCounts>,
     /// What visits took over the line between two sites, if they were measured.
-    pub lines: Vec<Line>,
+    #[serde(rename = "lines")]
+    pub link_samples: Vec<LinkDelaySample>,
     /// What users noticed, in all protocols.
-    pub impact: Impact,
+    pub impact: UserImpact,
     /// The result of checking the history.
-    pub verdict: Verdict,
+    pub verdict: CheckVerdict,
     /// How it went over time.
     #[serde(skip)]
-    pub course: Arc<Course>,
+    pub timeline: Arc<FaultTimeline>,
 }
 
 /// The results of all runs.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct NemesisReport {
     /// Whether all passed.
     pub passed: bool,
     /// How it ended.
-    pub ended: run::Ended,
+    pub ended: run::RunCompletion,
     /// The runs.
-    pub outcomes: Vec<Outcome>,
+    pub outcomes: Vec<NemesisOutcome>,
     /// The environment of the run.
-    pub environment: Environment,
+    pub environment: RunEnvironment,
 }
 
-impl Outcome {
+impl NemesisOutcome {
     /// One line, and the mistakes below it.
-    pub fn text(&self) -> String {
+    pub fn to_text(&self) -> String {
         let verdict = &self.verdict;
-        let pair = |at| number::value(self.pair_time.percentile_ms(at).round());
+        let pair_latency =
+            |percentile| number::format_value(self.pair_time.percentile_ms(percentile).round());
         let converged = self
             .converged_ms
             .map_or(run::UNKNOWN.to_owned(), |ms| ms.to_string());
@@ -86,19 +93,19 @@ impl Outcome {
              wrong: {}, pairs p50 {} p99 {} max {} ms; after it wrong: {}{}\n",
             self.nemesis,
             self.nodes,
-            verdict.operations(),
+            verdict.call_count(),
             verdict.unknown,
-            double(verdict),
-            verdict.refused(),
-            self.lost,
+            double_validations(verdict),
+            verdict.false_refusals(),
+            self.lost_sessions,
             self.not_ready_ms,
-            self.right,
-            self.answers,
-            self.clients,
-            pair(50.0),
-            pair(99.0),
-            pair(100.0),
-            self.clients_after,
+            self.correct,
+            self.responses,
+            self.errors_during,
+            pair_latency(50.0),
+            pair_latency(99.0),
+            pair_latency(100.0),
+            self.errors_after,
             if self.passed { "" } else { "  FAILED" },
         );
         text.push_str(&format!(
@@ -110,20 +117,20 @@ impl Outcome {
                 "    races: {} won, {} won twice, {} refused at both nodes, {} undecided, {} not begun; \
                  {} of {} without excuse\n",
                 races.won,
-                races.twice,
+                races.accepted_twice,
                 races.refused,
                 races.undecided,
-                races.not_begun,
-                races.unexcused,
-                races.due,
+                races.not_started,
+                races.required_failures,
+                races.required,
             ));
         }
-        for (name, times) in self.visits() {
+        for (name, latencies) in self.visit_latencies() {
             text.push_str(&format!(
                 "    {name}: {} times, p50 {} p99 {} ms\n",
-                times.count(),
-                number::value(times.percentile_ms(50.0)),
-                number::value(times.percentile_ms(99.0)),
+                latencies.count(),
+                number::format_value(latencies.percentile_ms(50.0)),
+                number::format_value(latencies.percentile_ms(99.0)),
             ));
         }
         for failure in &self.failures {
@@ -133,97 +140,102 @@ impl Outcome {
     }
 
     /// Both steps of the visits, with the delay of the line.
-    fn visits(&self) -> impl Iterator<Item = (String, &Latencies)> {
-        self.lines.iter().flat_map(|Line { delay_ms, visits }| {
-            [
-                ("login for a service", &visits.sign_in),
-                ("validation", &visits.validation),
-            ]
-            .map(|(step, times)| (format!("{step}, line of {delay_ms} ms"), times))
-        })
+    fn visit_latencies(&self) -> impl Iterator<Item = (String, &LatencyHistogram)> {
+        self.link_samples
+            .iter()
+            .flat_map(|LinkDelaySample { delay_ms, visits }| {
+                [
+                    ("login for a service", &visits.sign_in),
+                    ("validation", &visits.validation),
+                ]
+                .map(|(step, latencies)| (format!("{step}, line of {delay_ms} ms"), latencies))
+            })
     }
 }
 
-impl Report {
+impl NemesisReport {
     /// Nothing was run yet.
-    pub fn new(environment: Environment) -> Self {
+    pub fn new(environment: RunEnvironment) -> Self {
         Self {
             passed: true,
-            ended: run::Ended::Whole,
+            ended: run::RunCompletion::Complete,
             outcomes: Vec::new(),
             environment,
         }
     }
 
     /// Adds a nemesis.
-    pub fn push(&mut self, outcome: Outcome) {
+    pub fn push(&mut self, outcome: NemesisOutcome) {
         self.passed &= outcome.passed;
         self.outcomes.push(outcome);
     }
 
     /// The record of the run.
-    pub fn record(&self, lasted: Duration) -> Run {
+    pub fn to_record(&self, duration: Duration) -> RunRecord {
         let title = "Faults on clusters in network namespaces";
-        let mut run = Run::new(Kind::Faults, title, self.environment.clone());
+        let mut run = RunRecord::new(RunKind::Faults, title, self.environment.clone());
         run.ended = self.ended;
-        run.lasted_s = lasted.as_secs_f64();
+        run.duration_secs = duration.as_secs_f64();
         run.verdict = self.verdict();
-        run.count("nemeses", self.outcomes.len() as u64)
-            .count("operations", self.sum(Verdict::operations))
-            .count("double_validations", self.sum(double))
-            .count("false_refusals", self.sum(Verdict::refused))
-            .count("lost_sessions", self.lost())
-            .count("lost_cookies", self.lost_cookies());
+        run.add_count("nemeses", self.outcomes.len() as u64)
+            .add_count("operations", self.sum(CheckVerdict::call_count))
+            .add_count("double_validations", self.sum(double_validations))
+            .add_count("false_refusals", self.sum(CheckVerdict::false_refusals))
+            .add_count("lost_sessions", self.lost_sessions())
+            .add_count("lost_cookies", self.lost_cookies());
         run.tables.push(self.table());
-        run.note(format!(
+        run.add_note(format!(
             "The histories were verified by the rules of castor-loadtest check: {} operations, of \
              which {} got no response or a 5xx, as is possible during faults.",
-            self.sum(Verdict::operations),
+            self.sum(CheckVerdict::call_count),
             self.sum(|verdict| verdict.unknown)
         ));
         for outcome in &self.outcomes {
-            let pair = format!("{}, in the fault", outcome.nemesis);
-            run.latency(&pair, &outcome.pair_time);
-            for (name, times) in outcome.visits() {
-                run.latency(&name, times);
+            let label = format!("{}, in the fault", outcome.nemesis);
+            run.add_latency(&label, &outcome.pair_time);
+            for (name, latencies) in outcome.visit_latencies() {
+                run.add_latency(&name, latencies);
             }
             let title = format!("{}, {} nodes", outcome.nemesis, outcome.nodes);
-            run.plots.push(outcome.course.plot(&title));
+            run.plots.push(outcome.timeline.plot(&title));
         }
         run
     }
 
     /// The results of clients show what the fault made fail, the histories what must never happen.
-    fn verdict(&self) -> run::Verdict {
+    fn verdict(&self) -> run::RunVerdict {
         let failed = self.outcomes.iter().flat_map(|outcome| {
-            let says = outcome.failures.iter();
-            says.map(|failure| format!("{}: {failure}", outcome.nemesis))
+            let messages = outcome.failures.iter();
+            messages.map(|failure| format!("{}: {failure}", outcome.nemesis))
         });
-        run::Verdict {
-            judged: self.sum(|verdict| verdict.operations().saturating_sub(verdict.unknown)),
-            wrong: self.sum(double) + self.lost(),
-            forgiven: 0,
+        run::RunVerdict {
+            verified: self.sum(|verdict| verdict.call_count().saturating_sub(verdict.unknown)),
+            wrong: self.sum(double_validations) + self.lost_sessions(),
+            tolerated: 0,
             kinds: vec![
-                ("ticket validated twice".to_owned(), self.sum(double)),
-                ("acknowledged session lost".to_owned(), self.lost()),
+                (
+                    "ticket validated twice".to_owned(),
+                    self.sum(double_validations),
+                ),
+                ("acknowledged session lost".to_owned(), self.lost_sessions()),
             ],
             examples: Vec::new(),
             failures: failed.collect(),
         }
     }
 
-    fn table(&self) -> Table {
-        Table::of("Faults", &self.outcomes, |outcome| {
+    fn table(&self) -> ReportTable {
+        ReportTable::from_items("Faults", &self.outcomes, |outcome| {
             let verdict = &outcome.verdict;
-            let Impact { first_8s, later } = &outcome.impact;
+            let UserImpact { first_8s, later } = &outcome.impact;
             let passed = if outcome.passed { "passed" } else { "FAILED" };
             [
                 ("fault", outcome.nemesis.as_str().into()),
                 ("nodes", outcome.nodes.into()),
-                ("operations", verdict.operations().into()),
-                ("validated twice", double(verdict).into()),
-                ("refused", verdict.refused().into()),
-                ("sessions lost", outcome.lost.into()),
+                ("operations", verdict.call_count().into()),
+                ("validated twice", double_validations(verdict).into()),
+                ("refused", verdict.false_refusals().into()),
+                ("sessions lost", outcome.lost_sessions.into()),
                 ("cookies lost", outcome.impact.lost_cookies().into()),
                 ("failed, first 8 s", first_8s.failed_total().into()),
                 ("failed later", later.failed_total().into()),
@@ -234,34 +246,37 @@ impl Report {
                 ("asked to log in later", later.asked_to_log_in.into()),
                 ("not ready, ms", outcome.not_ready_ms.into()),
                 ("one cluster after, ms", outcome.converged_ms.into()),
-                ("answers in the fault", outcome.answers.into()),
-                ("wrong in the fault", outcome.clients.as_str().into()),
+                ("answers in the fault", outcome.responses.into()),
+                ("wrong in the fault", outcome.errors_during.as_str().into()),
                 (
                     "pair p99 in the fault, ms",
                     outcome.pair_time.percentile_ms(99.0).into(),
                 ),
-                ("wrong after it", outcome.clients_after.as_str().into()),
+                ("wrong after it", outcome.errors_after.as_str().into()),
                 ("", passed.into()),
             ]
         })
     }
 
-    fn sum(&self, of: fn(&Verdict) -> u64) -> u64 {
+    fn sum(&self, field: fn(&CheckVerdict) -> u64) -> u64 {
         let verdicts = self.outcomes.iter().map(|outcome| &outcome.verdict);
-        verdicts.map(of).sum()
+        verdicts.map(field).sum()
     }
 
-    fn lost(&self) -> u64 {
-        self.outcomes.iter().map(|outcome| outcome.lost).sum()
+    fn lost_sessions(&self) -> u64 {
+        self.outcomes
+            .iter()
+            .map(|outcome| outcome.lost_sessions)
+            .sum()
     }
 
     fn lost_cookies(&self) -> u64 {
         let impacts = self.outcomes.iter().map(|outcome| &outcome.impact);
-        impacts.map(Impact::lost_cookies).sum()
+        impacts.map(UserImpact::lost_cookies).sum()
     }
 
     /// The last line.
-    pub fn last_line(&self) -> String {
+    pub fn summary_line(&self) -> String {
         let failed = self
             .outcomes
             .iter()
@@ -271,15 +286,15 @@ impl Report {
             "{} nemeses, {failed} failed: {} operations, {} double validations, {} false refusals, \
              {} lost sessions, {} lost cookies",
             self.outcomes.len(),
-            self.sum(Verdict::operations),
-            self.sum(double),
-            self.sum(Verdict::refused),
-            self.lost(),
+            self.sum(CheckVerdict::call_count),
+            self.sum(double_validations),
+            self.sum(CheckVerdict::false_refusals),
+            self.lost_sessions(),
             self.lost_cookies(),
         )
     }
 }
 
-fn double(verdict: &Verdict) -> u64 {
-    verdict.broken_times(Rule::S1)
+fn double_validations(verdict: &CheckVerdict) -> u64 {
+    verdict.violation_count(SafetyRule::S1)
 }

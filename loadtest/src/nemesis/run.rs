@@ -10,210 +10,227 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-use super::expectation::Expectation;
-use super::inject::{Injection, prepare};
-use super::ready::Watch;
-use super::report::{Outcome, Report};
-use super::sites::{self, Line, Loads};
-use super::upgrade::until_equal;
-use super::{Nemesis, Plan};
-use crate::check::{self, Limits};
+use super::expectation::ImpactExpectation;
+use super::inject::{FaultInjector, prepare};
+use super::readiness::ReadinessWatcher;
+use super::report::{NemesisOutcome, NemesisReport};
+use super::two_sites::{self, LinkDelaySample, ProxyLoads};
+use super::upgrade::wait_for_equal_ticket_counts;
+use super::{Nemesis, NemesisOptions};
+use crate::check::{self, CheckLimits};
 use crate::clock;
-use crate::faults::course::Course;
-use crate::faults::load::Window;
-use crate::faults::races::{Ended, Races};
+use crate::faults::load::LoadWindow;
+use crate::faults::races::{RaceCounts, RaceLoad};
 use crate::faults::report::millis;
+use crate::faults::timeline::FaultTimeline;
 use crate::faults::{self, sessions};
-use crate::history::{Header, Phase, Recorder};
-use crate::impact::{Event, Impact};
-use crate::judge::Mistake;
-use crate::lab::Lab;
+use crate::harness::Harness;
+use crate::history::{FaultPhase, HistoryHeader, HistoryRecorder};
+use crate::impact::{ImpactEvent, UserImpact};
 use crate::lock::lock;
 use crate::logins::LoginPlan;
-use crate::progress::say;
-use crate::site::cluster::READY_WITHIN;
+use crate::progress::print_status;
+use crate::site::cluster::READY_TIMEOUT;
 use crate::site::files::node_name;
-use crate::site::{Hosts, Site};
+use crate::site::{TestSite, VirtualHosts};
+use crate::verify::FailureKind;
 
 /// Longest time after a fault until all nodes form one cluster again.
-pub const CONVERGED_WITHIN: Duration = Duration::from_secs(10);
+pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time in which a connected group may have no ready node.
-pub const NOT_READY_MAX: Duration = Duration::from_secs(1);
-const BEFORE: Duration = Duration::from_secs(3);
+pub const MAX_READINESS_GAP: Duration = Duration::from_secs(1);
+const BASELINE_TIME: Duration = Duration::from_secs(3);
 /// Longer than the checker's tolerance after a fault, so that lasting mistakes show.
-const AFTER: Duration = Duration::from_secs(7);
+const RECOVERY_TIME: Duration = Duration::from_secs(7);
 /// Longest time until somebody uses an application again after all sessions were lost.
-const AGAIN_WITHIN: Duration = Duration::from_secs(30);
+const RELOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Of a hundred races without an excuse, this many may end without an accepted request, and
-/// [`LEFT_OVER`] more.
-const UNWON_PERCENT_MAX: u64 = 2;
+/// [`IN_FLIGHT_RACES`] more.
+const MAX_UNDECIDED_PERCENT: u64 = 2;
 /// Races that are under way when the fault begins or ends, or use a connection that it has closed.
-const LEFT_OVER: u64 = 3;
-const SERVICE: &str = "http://127.0.0.1/castor-loadtest/app{n}";
-const TICKET_LIFE_MS: u64 = 10_000;
-const SESSION_LIFE_MS: u64 = 8 * 3_600_000;
+const IN_FLIGHT_RACES: u64 = 3;
+const SERVICE_PATTERN: &str = "http://127.0.0.1/castor-loadtest/app{n}";
+const TICKET_LIFETIME_MS: u64 = 10_000;
+const SESSION_LIFETIME_MS: u64 = 8 * 3_600_000;
 
 /// Runs all of `plan` in `hosts`, with files in `dir`; each result goes into `report` at once, so that
 /// it is not lost when the run is stopped.
 ///
 /// # Errors
 /// When a cluster cannot be created at all; mistakes during a fault are in the report.
-pub async fn all(
-    hosts: &Hosts,
-    plan: &Plan,
+pub async fn run_all(
+    hosts: &VirtualHosts,
+    plan: &NemesisOptions,
     dir: &Path,
-    report: &Mutex<Report>,
+    report: &Mutex<NemesisReport>,
 ) -> anyhow::Result<()> {
     for nemesis in &plan.names {
-        let (name, does) = nemesis.name_and_help();
-        if plan.nodes < nemesis.nodes_min() {
-            say(&format!("{name} needs {} nodes", nemesis.nodes_min()));
+        let (name, help) = nemesis.name_and_help();
+        if plan.nodes < nemesis.min_nodes() {
+            print_status(&format!("{name} needs {} nodes", nemesis.min_nodes()));
             continue;
         }
         if *nemesis == Nemesis::RollingUpgrade && plan.before.is_none() {
-            say(&format!(
+            print_status(&format!(
                 "{name} needs --before, the binary of another release"
             ));
             continue;
         }
-        say(&format!("{name}: {does}"));
-        let outcome = one(hosts, plan, *nemesis, &dir.join(&name)).await;
+        print_status(&format!("{name}: {help}"));
+        let outcome = run_one(hosts, plan, *nemesis, &dir.join(&name)).await;
         let outcome = outcome.context(name)?;
-        say(outcome.text().trim_end());
+        print_status(outcome.to_text().trim_end());
         lock(report).push(outcome);
     }
     Ok(())
 }
 
-async fn one(hosts: &Hosts, plan: &Plan, nemesis: Nemesis, dir: &Path) -> anyhow::Result<Outcome> {
+async fn run_one(
+    hosts: &VirtualHosts,
+    plan: &NemesisOptions,
+    nemesis: Nemesis,
+    dir: &Path,
+) -> anyhow::Result<NemesisOutcome> {
     hosts.switch().heal();
     let spare = usize::from(nemesis.needs_spare_host());
     let counts = [plan.nodes + spare, plan.nodes];
-    let mut site = Site::make(
+    let mut site = TestSite::create(
         hosts,
         dir,
         &plan.castor,
         counts,
         plan.seed.unwrap_or_default(),
     )?;
-    let outcome = match bring_up(&mut site, plan, nemesis).await {
-        Ok(()) => in_site(&mut site, plan, nemesis, dir).await,
+    let outcome = match start_cluster(&mut site, plan, nemesis).await {
+        Ok(()) => run_on_site(&mut site, plan, nemesis, dir).await,
         Err(error) => Err(error),
     };
-    keep_logs(plan, nemesis, dir, counts[0]);
+    save_logs(plan, nemesis, dir, counts[0]);
     site.stop().await;
     outcome
 }
 
-async fn in_site(
-    site: &mut Site<'_>,
-    plan: &Plan,
+async fn run_on_site(
+    site: &mut TestSite<'_>,
+    plan: &NemesisOptions,
     nemesis: Nemesis,
     dir: &Path,
-) -> anyhow::Result<Outcome> {
+) -> anyhow::Result<NemesisOutcome> {
     let members: Vec<usize> = (0..plan.nodes).collect();
-    let mut lab = Lab::of(site.cluster(plan.nodes), CALL_TIMEOUT, SERVICE, 3)?;
-    let (logins, formed) = form_cluster(site, plan, nemesis, &lab).await?;
+    let mut harness = Harness::new(site.cluster(plan.nodes), CALL_TIMEOUT, SERVICE_PATTERN, 3)?;
+    let (logins, formed) = form_cluster(site, plan, nemesis, &harness).await?;
     let file = history_file(plan, nemesis, dir);
-    let recorder = record_history(&mut lab, &file)?;
-    let (load, people) = Loads::start(&lab, plan, nemesis, &load_plan(plan), logins).await?;
-    let race = |per_second| Races::start(&lab, per_second, people, nemesis.touches(plan.nodes));
-    let races = plan.races.map(race);
-    let faulty = |is: bool| races.iter().for_each(|races| races.faulty(is));
-    let watch = Watch::start(&lab.cluster)?;
-    clock::pause(BEFORE).await;
-    let calm = load.window();
-
-    let began = clock::monotonic();
-    load.begin(&lab.history, &nemesis.name());
-    faulty(true);
-    let mut injection = Injection {
-        site: &mut *site,
-        watch: &watch,
-        plan,
-        lab: &lab,
-        lines: Vec::new(),
+    let recorder = record_history(&mut harness, &file)?;
+    let (load, users) =
+        ProxyLoads::start(&harness, plan, nemesis, &load_plan(plan), logins).await?;
+    let race = |per_second| {
+        RaceLoad::start(
+            &harness,
+            per_second,
+            users,
+            nemesis.affected_nodes(plan.nodes),
+        )
     };
-    let injected = injection.inject(nemesis).await;
-    let lines = injection.lines;
-    let ended = clock::monotonic();
-    let converged = until_converged(site, &members).await;
-    let converged_ms = converged.is_ok().then(|| millis(clock::since(ended)));
-    faulty(converged.is_err() || !nemesis.restores());
-    let not_ready = watch.longest_gap();
-    load.mark(&lab.history, &nemesis.name(), Phase::End);
-    let during = load.window();
+    let races = plan.races.map(race);
+    let set_fault = |active: bool| {
+        races
+            .iter()
+            .for_each(|races| races.set_fault_active(active))
+    };
+    let readiness = ReadinessWatcher::start(&harness.cluster)?;
+    clock::sleep(BASELINE_TIME).await;
+    let before = load.take_window();
 
-    let mut after = calm_again(nemesis, &load).await;
+    let started = clock::monotonic();
+    load.begin_fault(&harness.history, &nemesis.name());
+    set_fault(true);
+    let mut injector = FaultInjector {
+        site: &mut *site,
+        readiness: &readiness,
+        plan,
+        harness: &harness,
+        link_samples: Vec::new(),
+    };
+    let injected = injector.inject(nemesis).await;
+    let link_samples = injector.link_samples;
+    let ended = clock::monotonic();
+    let converged = wait_until_converged(site, &members).await;
+    let converged_ms = converged.is_ok().then(|| millis(clock::since(ended)));
+    set_fault(converged.is_err() || !nemesis.restores_nodes());
+    let readiness_gap = readiness.longest_gap();
+    load.mark_fault(&harness.history, &nemesis.name(), FaultPhase::End);
+    let during = load.take_window();
+
+    let mut after = observe_recovery(nemesis, &load).await;
     let recovered = clock::monotonic();
     let primary = check_primary_ports(site, &members).await;
-    let checked = still_there(nemesis, &lab, &load).await;
-    let races = stopped(races).await;
-    let course = load.course();
+    let sessions = check_surviving_sessions(nemesis, &harness, &load).await;
+    let races = stop_races(races).await;
+    let timeline = load.timeline();
     after.merge(load.stop().await);
-    drop(watch);
+    drop(readiness);
     recorder.close()?;
     let equal = match nemesis {
-        Nemesis::RollingUpgrade => until_equal(site, &members).await,
+        Nemesis::RollingUpgrade => wait_for_equal_ticket_counts(site, &members).await,
         _ => Ok(()),
     };
 
-    let seen = Seen {
+    let observed = Observations {
         results: vec![formed, injected, converged, primary, equal],
-        observed: began..recovered,
-        calm,
+        period: started..recovered,
+        before,
         during,
         after,
-        checked,
-        not_ready,
+        sessions,
+        readiness_gap,
         converged_ms,
         races,
-        course,
-        lines,
+        timeline,
+        link_samples,
     };
-    let expectation = Expectation::new(nemesis, plan, logins);
-    Judged::new(nemesis, plan.nodes).outcome(&seen, &expectation, &file)
+    let expectation = ImpactExpectation::new(nemesis, plan, logins);
+    OutcomeEvaluator::new(nemesis, plan.nodes).evaluate(&observed, &expectation, &file)
 }
 
 /// Waits until the nodes are one cluster, and sets it up for the logins. Nodes that do not find each other fail the run, but
 /// get the CAS load, which shows what that does to users.
 async fn form_cluster(
-    site: &Site<'_>,
-    plan: &Plan,
+    site: &TestSite<'_>,
+    plan: &NemesisOptions,
     nemesis: Nemesis,
-    lab: &Lab,
+    harness: &Harness,
 ) -> anyhow::Result<(Option<LoginPlan>, anyhow::Result<()>)> {
     let members: Vec<usize> = (0..plan.nodes).collect();
-    let formed = until_converged(site, &members).await;
+    let formed = wait_until_converged(site, &members).await;
     let logins = plan.login_plan(nemesis).filter(|_| formed.is_ok());
     if let Some(logins) = logins {
-        logins.register(site, lab).await?;
+        logins.register(site, harness).await?;
     }
     Ok((logins, formed.context("before the fault")))
 }
 
-fn record_history(lab: &mut Lab, file: &Path) -> anyhow::Result<Recorder> {
-    let lives = Header {
-        ticket_life_ms: Some(TICKET_LIFE_MS),
-        session_life_ms: Some(SESSION_LIFE_MS),
-        ..Header::default()
+fn record_history(harness: &mut Harness, file: &Path) -> anyhow::Result<HistoryRecorder> {
+    let lifetimes = HistoryHeader {
+        ticket_life_ms: Some(TICKET_LIFETIME_MS),
+        session_life_ms: Some(SESSION_LIFETIME_MS),
+        ..HistoryHeader::default()
     };
-    let recorder = Recorder::create(file, &lab.cluster, lives)?;
-    lab.history = recorder.history();
+    let recorder = HistoryRecorder::create(file, &harness.cluster, lifetimes)?;
+    harness.history = recorder.history();
     Ok(recorder)
 }
 
 /// nginx hides a node that never opens its primary port again, so no request would show it.
-async fn check_primary_ports(site: &mut Site<'_>, members: &[usize]) -> anyhow::Result<()> {
-    let deadline = clock::monotonic() + CONVERGED_WITHIN;
+async fn check_primary_ports(site: &mut TestSite<'_>, members: &[usize]) -> anyhow::Result<()> {
+    let deadline = clock::monotonic() + CONVERGENCE_TIMEOUT;
     for index in members {
         let is_open = |status: serde_json::Value| status["primary"] == true;
         while site.has_primary_port(*index)? && !site.status(*index).await.is_ok_and(is_open) {
             if clock::monotonic() > deadline {
                 bail!("{} keeps its primary port closed", node_name(*index));
             }
-            clock::pause(Duration::from_millis(50)).await;
+            clock::sleep(Duration::from_millis(50)).await;
         }
     }
     Ok(())
@@ -221,48 +238,56 @@ async fn check_primary_ports(site: &mut Site<'_>, members: &[usize]) -> anyhow::
 
 /// The first results after a fault. If it has ended all sessions, somebody has signed in again by then. Only the CAS load
 /// goes on afterwards.
-async fn calm_again(nemesis: Nemesis, load: &Loads) -> Window {
-    clock::pause(AFTER).await;
-    let mut after = load.window();
-    let limit = clock::monotonic() + AGAIN_WITHIN;
-    while nemesis.forgets() && after.pairs == 0 && clock::monotonic() < limit {
-        clock::pause(Duration::from_secs(1)).await;
-        after.merge(load.window());
+async fn observe_recovery(nemesis: Nemesis, load: &ProxyLoads) -> LoadWindow {
+    clock::sleep(RECOVERY_TIME).await;
+    let mut after = load.take_window();
+    let deadline = clock::monotonic() + RELOGIN_TIMEOUT;
+    while nemesis.loses_all_sessions() && after.pairs == 0 && clock::monotonic() < deadline {
+        clock::sleep(Duration::from_secs(1)).await;
+        after.merge(load.take_window());
     }
-    load.end_logins();
+    load.stop_logins();
     after
 }
 
-async fn stopped(races: Option<Races>) -> Option<Ended> {
+async fn stop_races(races: Option<RaceLoad>) -> Option<RaceCounts> {
     Some(races?.stop().await)
 }
 
 /// Looks for the sessions on every node, unless the fault has ended them.
-async fn still_there(nemesis: Nemesis, lab: &Lab, load: &Loads) -> sessions::Checked {
-    if nemesis.forgets() {
-        return sessions::Checked::default();
+async fn check_surviving_sessions(
+    nemesis: Nemesis,
+    harness: &Harness,
+    load: &ProxyLoads,
+) -> sessions::SessionCheck {
+    if nemesis.loses_all_sessions() {
+        return sessions::SessionCheck::default();
     }
-    let nodes: Vec<_> = lab.cluster.nodes.iter().collect();
-    sessions::check(lab, load.sessions(), &nodes).await
+    let nodes: Vec<_> = harness.cluster.nodes.iter().collect();
+    sessions::check(harness, load.sessions(), &nodes).await
 }
 
 /// The results of a run besides its history.
-struct Seen {
+struct Observations {
     results: Vec<anyhow::Result<()>>,
     /// From the beginning of the fault until the check of all sessions, which is a heavy load of its own.
-    observed: Range<Instant>,
-    calm: Window,
-    during: Window,
-    after: Window,
-    checked: sessions::Checked,
-    not_ready: Duration,
+    period: Range<Instant>,
+    before: LoadWindow,
+    during: LoadWindow,
+    after: LoadWindow,
+    sessions: sessions::SessionCheck,
+    readiness_gap: Duration,
     converged_ms: Option<u64>,
-    races: Option<Ended>,
-    course: Arc<Course>,
-    lines: Vec<Line>,
+    races: Option<RaceCounts>,
+    timeline: Arc<FaultTimeline>,
+    link_samples: Vec<LinkDelaySample>,
 }
 
-async fn bring_up(site: &mut Site<'_>, plan: &Plan, nemesis: Nemesis) -> anyhow::Result<()> {
+async fn start_cluster(
+    site: &mut TestSite<'_>,
+    plan: &NemesisOptions,
+    nemesis: Nemesis,
+) -> anyhow::Result<()> {
     let members: &[usize] = &Vec::from_iter(0..plan.nodes);
     prepare(plan, nemesis, site)?;
     let hosts = plan.nodes + usize::from(nemesis.needs_spare_host());
@@ -273,27 +298,27 @@ async fn bring_up(site: &mut Site<'_>, plan: &Plan, nemesis: Nemesis) -> anyhow:
         site.start(*index)?;
     }
     for index in members {
-        site.until_ready(*index, READY_WITHIN).await?;
+        site.wait_until_ready(*index, READY_TIMEOUT).await?;
     }
     if nemesis.has_sites() {
-        sites::until_known(site, plan.nodes).await?;
-        return sites::fronts(site, plan.nodes).await;
+        two_sites::wait_until_zones_known(site, plan.nodes).await?;
+        return two_sites::start_proxies(site, plan.nodes).await;
     }
     match nemesis {
         // nginx has the new node from the start, because a reload would close the connections of clients.
-        Nemesis::NewNodeFirewall => site.front(&(0..hosts).collect::<Vec<_>>())?,
-        _ => site.front(members)?,
+        Nemesis::NewNodeFirewall => site.start_proxy(&(0..hosts).collect::<Vec<_>>())?,
+        _ => site.start_proxy(members)?,
     }
-    site.until_front(Site::FRONT).await
+    site.wait_for_proxy(TestSite::PROXY_PORT).await
 }
 
-struct Judged {
+struct OutcomeEvaluator {
     nemesis: Nemesis,
     nodes: usize,
     failures: Vec<String>,
 }
 
-impl Judged {
+impl OutcomeEvaluator {
     fn new(nemesis: Nemesis, nodes: usize) -> Self {
         Self {
             nemesis,
@@ -302,146 +327,160 @@ impl Judged {
         }
     }
 
-    fn outcome(
+    fn evaluate(
         mut self,
-        seen: &Seen,
-        expectation: &Expectation,
+        observed: &Observations,
+        expectation: &ImpactExpectation,
         file: &Path,
-    ) -> anyhow::Result<Outcome> {
-        let errors = seen.results.iter().filter_map(|step| step.as_ref().err());
+    ) -> anyhow::Result<NemesisOutcome> {
+        let errors = observed
+            .results
+            .iter()
+            .filter_map(|step| step.as_ref().err());
         self.failures
             .extend(errors.map(|error| format!("{error:#}")));
-        self.load(seen);
-        let impact = self.judge_impact(seen, expectation);
-        self.lost(&seen.checked);
-        self.races(seen.races.as_ref());
-        self.visits(&seen.lines);
-        let verdict = self.history(file)?;
-        if seen.not_ready > NOT_READY_MAX {
+        self.check_load(observed);
+        let impact = self.check_impact(observed, expectation);
+        self.check_sessions(&observed.sessions);
+        self.check_races(observed.races.as_ref());
+        self.check_visits(&observed.link_samples);
+        let verdict = self.check_history(file)?;
+        if observed.readiness_gap > MAX_READINESS_GAP {
             self.fail("a connected group of nodes had none that was ready");
         }
-        let windows = [&seen.calm, &seen.during, &seen.after];
+        let windows = [&observed.before, &observed.during, &observed.after];
         let lost = verdict.b3.beyond;
-        Ok(Outcome {
+        Ok(NemesisOutcome {
             nemesis: self.nemesis.name(),
             nodes: self.nodes,
-            lost: if self.nemesis.forgets() { 0 } else { lost },
+            lost_sessions: if self.nemesis.loses_all_sessions() {
+                0
+            } else {
+                lost
+            },
             passed: self.failures.is_empty(),
             failures: self.failures,
-            answers: seen.during.tally.right + seen.during.tally.wrong(),
-            clients: seen.during.tally.mistakes_text(),
-            clients_after: seen.after.tally.mistakes_text(),
-            pair_time: seen.during.pair_time.clone(),
-            right: windows.iter().map(|window| window.tally.right).sum(),
-            not_ready_ms: millis(seen.not_ready),
-            converged_ms: seen.converged_ms,
-            races: seen.races.clone(),
-            lines: seen.lines.clone(),
+            responses: observed.during.tally.correct + observed.during.tally.failure_count(),
+            errors_during: observed.during.tally.failure_summary(),
+            errors_after: observed.after.tally.failure_summary(),
+            pair_time: observed.during.pair_time.clone(),
+            correct: windows.iter().map(|window| window.tally.correct).sum(),
+            not_ready_ms: millis(observed.readiness_gap),
+            converged_ms: observed.converged_ms,
+            races: observed.races.clone(),
+            link_samples: observed.link_samples.clone(),
             impact,
             verdict,
-            course: Arc::clone(&seen.course),
+            timeline: Arc::clone(&observed.timeline),
         })
     }
 
-    fn fail(&mut self, says: impl Into<String>) {
-        self.failures.push(says.into());
+    fn fail(&mut self, message: impl Into<String>) {
+        self.failures.push(message.into());
     }
 
-    fn load(&mut self, seen: &Seen) {
-        let (calm, during, after) = (&seen.calm, &seen.during, &seen.after);
-        if calm.tally.wrong() > 0 {
-            self.fail(format!("before the fault: {}", calm.tally.mistakes_text()));
+    fn check_load(&mut self, observed: &Observations) {
+        let (before, during, after) = (&observed.before, &observed.during, &observed.after);
+        if before.tally.failure_count() > 0 {
+            self.fail(format!(
+                "before the fault: {}",
+                before.tally.failure_summary()
+            ));
         }
-        let forgiven = match self.nemesis.reloads_front() {
-            true => during.tally.count(Mistake::Unanswered),
+        let tolerated = match self.nemesis.reloads_proxy() {
+            true => during.tally.count(FailureKind::NoResponse),
             false => 0,
         };
-        let answers = during.tally.right + during.tally.wrong();
-        let may_fail = self.nemesis.failed_percent_max();
-        let may_fail = may_fail.map(|percent| answers * percent / 100 + forgiven);
-        if may_fail.is_some_and(|most| during.tally.wrong() > most) {
+        let responses = during.tally.correct + during.tally.failure_count();
+        let budget = self.nemesis.max_failed_percent();
+        let budget = budget.map(|percent| responses * percent / 100 + tolerated);
+        if budget.is_some_and(|max| during.tally.failure_count() > max) {
             self.fail(format!(
-                "of {answers} requests failed: {}",
-                during.tally.mistakes_text()
+                "of {responses} requests failed: {}",
+                during.tally.failure_summary()
             ));
             self.failures.extend(during.tally.examples.iter().cloned());
         }
-        for window in [calm, after] {
+        for window in [before, after] {
             if window.pairs == 0 {
                 self.fail("no pair succeeded before or after the fault");
             }
         }
-        if during.pairs == 0 && !self.nemesis.forgets() {
+        if during.pairs == 0 && !self.nemesis.loses_all_sessions() {
             self.fail("no pair succeeded during the fault");
         }
     }
 
-    fn judge_impact(&mut self, seen: &Seen, expectation: &Expectation) -> Impact {
-        let since_fault = seen.during.events.iter().chain(&seen.after.events);
-        let applies = |event: &&Event| expectation.applies_to(event, seen.observed.end);
-        let events: Vec<Event> = since_fault.filter(applies).copied().collect();
-        let violations = expectation.check(&seen.calm.events, &events, seen.observed.start);
+    fn check_impact(
+        &mut self,
+        observed: &Observations,
+        expectation: &ImpactExpectation,
+    ) -> UserImpact {
+        let since_fault = observed.during.events.iter().chain(&observed.after.events);
+        let applies = |event: &&ImpactEvent| expectation.applies_to(event, observed.period.end);
+        let events: Vec<ImpactEvent> = since_fault.filter(applies).copied().collect();
+        let violations = expectation.check(&observed.before.events, &events, observed.period.start);
         self.failures.extend(violations);
-        Impact::count(&events, seen.observed.start)
+        UserImpact::from_events(&events, observed.period.start)
     }
 
-    fn races(&mut self, races: Option<&Ended>) {
+    fn check_races(&mut self, races: Option<&RaceCounts>) {
         let Some(races) = races else {
             return;
         };
         if races.won == 0 {
             self.fail("no race was won");
         }
-        if races.twice > 0 {
-            self.fail(format!("{} races were won twice", races.twice));
+        if races.accepted_twice > 0 {
+            self.fail(format!("{} races were won twice", races.accepted_twice));
         }
-        if races.refused > 0 && !self.nemesis.may_refuse(self.nodes) {
+        if races.refused > 0 && !self.nemesis.may_refuse_tickets(self.nodes) {
             self.fail(format!("in {} races both were refused", races.refused));
         }
-        if races.unexcused > unwon_max(races.due) {
+        if races.required_failures > max_undecided_races(races.required) {
             self.fail(format!(
                 "of {} races that the fault does not touch {} were undecided or not begun",
-                races.due, races.unexcused
+                races.required, races.required_failures
             ));
         }
     }
 
-    fn visits(&mut self, lines: &[Line]) {
-        for line in lines {
-            let tally = &line.visits.tally;
-            if tally.wrong() > 0 || tally.right == 0 {
-                let (right, wrong) = (tally.right, tally.mistakes_text());
-                let delay = line.delay_ms;
+    fn check_visits(&mut self, link_samples: &[LinkDelaySample]) {
+        for sample in link_samples {
+            let tally = &sample.visits.tally;
+            if tally.failure_count() > 0 || tally.correct == 0 {
+                let (correct, wrong) = (tally.correct, tally.failure_summary());
+                let delay = sample.delay_ms;
                 self.fail(format!(
-                    "visits with a line of {delay} ms: {right} answers right, wrong: {wrong}"
+                    "visits with a line of {delay} ms: {correct} answers right, wrong: {wrong}"
                 ));
             }
         }
     }
 
-    fn lost(&mut self, checked: &sessions::Checked) {
-        if !checked.all_alive() {
-            let (lost, unsettled) = (checked.lost, checked.unsettled);
+    fn check_sessions(&mut self, result: &sessions::SessionCheck) {
+        if !result.all_alive() {
+            let (lost, unsettled) = (result.lost, result.unsettled);
             self.fail(format!(
                 "at the end {lost} sessions lost, {unsettled} not settled"
             ));
         }
     }
 
-    fn history(&mut self, file: &Path) -> anyhow::Result<check::Verdict> {
-        let many = u64::MAX;
-        let limits = Limits {
-            refused_max: if self.nemesis.may_refuse(self.nodes) {
-                many
+    fn check_history(&mut self, file: &Path) -> anyhow::Result<check::CheckVerdict> {
+        let unlimited = u64::MAX;
+        let limits = CheckLimits {
+            refused_max: if self.nemesis.may_refuse_tickets(self.nodes) {
+                unlimited
             } else {
                 0
             },
             lost_max: if self.nemesis == Nemesis::StartTogether {
-                many
+                unlimited
             } else {
                 0
             },
-            ..Limits::default()
+            ..CheckLimits::default()
         };
         let verdict = check::run(file, &limits)?;
         if !verdict.passed {
@@ -457,77 +496,81 @@ impl Judged {
 
 /// How many of this many races without an excuse may end without an accepted request
 /// (docs/internals/claims.md).
-fn unwon_max(due: u64) -> u64 {
-    due * UNWON_PERCENT_MAX / 100 + LEFT_OVER
+fn max_undecided_races(required: u64) -> u64 {
+    required * MAX_UNDECIDED_PERCENT / 100 + IN_FLIGHT_RACES
 }
 
 /// Waits until each of `members` reports that it and all others are ready, and knows as many.
 ///
 /// # Errors
 /// When that takes too long, with what they say.
-pub(crate) async fn until_converged(site: &Site<'_>, members: &[usize]) -> anyhow::Result<()> {
-    let deadline = clock::monotonic() + CONVERGED_WITHIN;
+pub(crate) async fn wait_until_converged(
+    site: &TestSite<'_>,
+    members: &[usize],
+) -> anyhow::Result<()> {
+    let deadline = clock::monotonic() + CONVERGENCE_TIMEOUT;
     loop {
-        let mut says = Vec::new();
+        let mut problems = Vec::new();
         for index in members {
             match site.status(*index).await {
-                Ok(status) if is_whole(&status, members.len()) => {}
-                Ok(status) => says.push(status["members"].to_string()),
-                Err(error) => says.push(format!("{error:#}")),
+                Ok(status) if sees_all_members(&status, members.len()) => {}
+                Ok(status) => problems.push(status["members"].to_string()),
+                Err(error) => problems.push(format!("{error:#}")),
             }
         }
-        if says.is_empty() {
+        if problems.is_empty() {
             return Ok(());
         }
         if clock::monotonic() > deadline {
             bail!(
-                "not one cluster after {CONVERGED_WITHIN:?}: {}",
-                says.join("; ")
+                "not one cluster after {CONVERGENCE_TIMEOUT:?}: {}",
+                problems.join("; ")
             );
         }
-        clock::pause(Duration::from_millis(50)).await;
+        clock::sleep(Duration::from_millis(50)).await;
     }
 }
 
 /// `members` in the answer has the other nodes; a node that has left may still be among them.
-fn is_whole(status: &serde_json::Value, members: usize) -> bool {
+fn sees_all_members(status: &serde_json::Value, members: usize) -> bool {
     let others = status["members"].as_array().into_iter().flatten();
-    let near = |other: &&serde_json::Value| other["state"] == "ready" && other["link"] == true;
-    status["state"] == "ready" && others.filter(near).count() + 1 == members
+    let is_connected =
+        |other: &&serde_json::Value| other["state"] == "ready" && other["link"] == true;
+    status["state"] == "ready" && others.filter(is_connected).count() + 1 == members
 }
 
-fn load_plan(plan: &Plan) -> faults::Plan {
-    faults::Plan {
+fn load_plan(plan: &NemesisOptions) -> faults::FaultOptions {
+    faults::FaultOptions {
         castor: plan.castor.clone(),
         sessions: plan.sessions,
         pairs_per_second: plan.rate,
         sign_ins_per_second: 2.0,
-        observe: AFTER,
-        ready_within: READY_WITHIN,
+        observe: RECOVERY_TIME,
+        ready_within: READY_TIMEOUT,
         seed: plan.seed.unwrap_or_default(),
     }
 }
 
-fn history_file(plan: &Plan, nemesis: Nemesis, dir: &Path) -> PathBuf {
+fn history_file(plan: &NemesisOptions, nemesis: Nemesis, dir: &Path) -> PathBuf {
     let folder = plan.history.as_deref().unwrap_or(dir);
     folder.join(format!("{}.jsonl", nemesis.name()))
 }
 
 /// Copies the logs of the nodes and of nginx next to the histories, if there is a folder for them.
-fn keep_logs(plan: &Plan, nemesis: Nemesis, dir: &Path, count: usize) {
+fn save_logs(plan: &NemesisOptions, nemesis: Nemesis, dir: &Path, count: usize) {
     let Some(folder) = &plan.history else {
         return;
     };
     for index in 0..count {
         let node = node_name(index);
         let log = dir.join(&node).join("castor.log");
-        let kept = folder.join(format!("{}-{node}.log", nemesis.name()));
+        let destination = folder.join(format!("{}-{node}.log", nemesis.name()));
         // A node that was never started has no log.
-        let _ = std::fs::copy(log, kept);
+        let _ = std::fs::copy(log, destination);
     }
     for log in ["access", "error"] {
-        let kept = folder.join(format!("{}-nginx-{log}.log", nemesis.name()));
-        let _ = std::fs::copy(dir.join(format!("nginx/logs/{log}.log")), kept);
+        let destination = folder.join(format!("{}-nginx-{log}.log", nemesis.name()));
+        let _ = std::fs::copy(dir.join(format!("nginx/logs/{log}.log")), destination);
     }
 }
 
@@ -537,34 +580,34 @@ mod tests {
 
     use super::*;
 
-    fn judged(nemesis: Nemesis, races: &Ended) -> Vec<String> {
-        let mut judged = Judged::new(nemesis, 3);
-        judged.races(Some(races));
-        judged.failures
+    fn race_failures(nemesis: Nemesis, races: &RaceCounts) -> Vec<String> {
+        let mut evaluator = OutcomeEvaluator::new(nemesis, 3);
+        evaluator.check_races(Some(races));
+        evaluator.failures
     }
 
     #[test]
     fn races_without_a_winner_are_bounded() {
-        let mut races = Ended {
+        let mut races = RaceCounts {
             won: 1_000,
-            not_begun: 900,
-            due: 1_000,
-            unexcused: 23,
-            ..Ended::default()
+            not_started: 900,
+            required: 1_000,
+            required_failures: 23,
+            ..RaceCounts::default()
         };
-        assert!(judged(Nemesis::KillOne, &races).is_empty());
-        races.unexcused += 1;
-        assert_eq!(judged(Nemesis::KillOne, &races).len(), 1);
+        assert!(race_failures(Nemesis::KillOne, &races).is_empty());
+        races.required_failures += 1;
+        assert_eq!(race_failures(Nemesis::KillOne, &races).len(), 1);
     }
 
     #[test]
-    fn no_fault_excuses_every_race() {
+    fn no_fault_exempts_every_race() {
         for nemesis in Nemesis::value_variants() {
-            for nodes in nemesis.nodes_min()..=5 {
-                let touched = nemesis.touches(nodes);
-                assert!(touched.iter().all(|node| *node < nodes), "{nemesis:?}");
-                let later = nemesis.restores() || nemesis.forgets();
-                assert!(later || touched.len() < nodes, "{nemesis:?}");
+            for nodes in nemesis.min_nodes()..=5 {
+                let affected = nemesis.affected_nodes(nodes);
+                assert!(affected.iter().all(|node| *node < nodes), "{nemesis:?}");
+                let recovers = nemesis.restores_nodes() || nemesis.loses_all_sessions();
+                assert!(recovers || affected.len() < nodes, "{nemesis:?}");
             }
         }
     }

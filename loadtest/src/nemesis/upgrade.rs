@@ -10,90 +10,95 @@ use anyhow::{Context, bail};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::inject::Injection;
-use super::run::{CONVERGED_WITHIN, until_converged};
+use super::inject::FaultInjector;
+use super::run::{CONVERGENCE_TIMEOUT, wait_until_converged};
 use crate::clock;
-use crate::progress::say;
-use crate::rng::Rng;
-use crate::site::Site;
-use crate::site::cluster::READY_WITHIN;
+use crate::progress::print_status;
+use crate::rng::SplitMix64;
+use crate::site::TestSite;
+use crate::site::cluster::READY_TIMEOUT;
 use crate::site::files::node_name;
 
 /// Used tickets are forgotten after their life of ten seconds, at each node at its own time.
-const EQUAL_WITHIN: Duration = Duration::from_secs(30);
-const PROBE_EVERY: Duration = Duration::from_millis(100);
+const TICKET_COUNT_TIMEOUT: Duration = Duration::from_secs(30);
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// What a node logs about one whose release it does not take.
-const REMEDY: &str = "upgrade the cluster one release at a time";
+const VERSION_MISMATCH_HINT: &str = "upgrade the cluster one release at a time";
 
-impl Injection<'_, '_> {
+impl FaultInjector<'_, '_> {
     /// All nodes run the previous release before, and this one afterwards.
     pub(super) async fn rolling_upgrade(&mut self) -> anyhow::Result<()> {
         let seed = self.plan.seed.unwrap_or_default();
-        let mut rng = Rng::new(seed);
-        let before = self.plan.before.clone();
-        let old_wire = said(self.site, 0, "wire").await?;
+        let mut rng = SplitMix64::new(seed);
+        let previous_binary = self.plan.before.clone();
+        let old_wire = fetch_status_field(self.site, 0, "wire").await?;
         let passes = [
             ("this release", None),
-            ("the previous release", before.clone()),
+            ("the previous release", previous_binary.clone()),
             ("this release again", None),
         ];
         let steps = u32::try_from(passes.len() * self.plan.nodes)?;
         for (name, program) in passes {
-            let order = shuffled(self.all(), &mut rng);
+            let order = shuffle(self.all_nodes(), &mut rng);
             let nodes: Vec<String> = order.iter().map(|index| node_name(*index)).collect();
-            say(&format!(
+            print_status(&format!(
                 "to {name}: {} (seed {seed})",
                 nodes.join(", then ")
             ));
             for index in order {
                 self.site.node(index)?.program.clone_from(&program);
                 self.restart(index).await?;
-                clock::pause(self.plan.duration / steps).await;
+                clock::sleep(self.plan.duration / steps).await;
             }
         }
-        let all = self.all();
-        until_converged(self.site, &all).await?;
+        let members = self.all_nodes();
+        wait_until_converged(self.site, &members).await?;
         self.site
-            .ask(rng.below(all.len()), &["upgrade", "finish"])?;
-        until_same(self.site, &all, "upgrade", CONVERGED_WITHIN).await?;
-        let upgrade = said(self.site, 0, "upgrade").await?;
+            .run_admin_command(rng.below(members.len()), &["upgrade", "finish"])?;
+        wait_for_equal_status(self.site, &members, "upgrade", CONVERGENCE_TIMEOUT).await?;
+        let upgrade = fetch_status_field(self.site, 0, "upgrade").await?;
         if upgrade != "finished" {
             bail!("the upgrade is {upgrade} after its end");
         }
-        if said(self.site, 0, "wire").await? == old_wire {
-            say("both releases have the same wire version, so neither refuses the other");
+        if fetch_status_field(self.site, 0, "wire").await? == old_wire {
+            print_status("both releases have the same wire version, so neither refuses the other");
             return Ok(());
         }
-        self.go_back_too_late(rng.below(all.len()), before).await
+        self.check_rollback_is_refused(rng.below(members.len()), previous_binary)
+            .await
     }
 
     /// Starts a node with the previous release, which must end; the others must not notice.
-    async fn go_back_too_late(
+    async fn check_rollback_is_refused(
         &mut self,
         victim: usize,
-        before: Option<PathBuf>,
+        previous_binary: Option<PathBuf>,
     ) -> anyhow::Result<()> {
-        let others = self.all_but(&[victim]);
+        let others = self.all_nodes_except(&[victim]);
         let name = node_name(victim);
-        self.watch.expect(std::slice::from_ref(&others));
-        let processes = self.incarnations(&others).await?;
-        self.end(&[victim], Signal::TERM).await?;
-        self.site.node(victim)?.program = before;
+        self.readiness.set_groups(std::slice::from_ref(&others));
+        let incarnations = self.incarnations(&others).await?;
+        self.terminate(&[victim], Signal::TERM).await?;
+        self.site.node(victim)?.program = previous_binary;
         self.site.start(victim)?;
-        let status = self.site.process(victim)?.ended(READY_WITHIN).await;
+        let status = self
+            .site
+            .process(victim)?
+            .wait_for_exit(READY_TIMEOUT)
+            .await;
         let status = status.context("the previous release is not refused after the upgrade")?;
         if status.success() {
             bail!("{name} was refused, but exited successfully");
         }
-        let mut told = false;
+        let mut is_logged = false;
         for index in &others {
             let log = std::fs::read_to_string(self.site.process(*index)?.log())?;
-            told |= log.contains(REMEDY);
+            is_logged |= log.contains(VERSION_MISMATCH_HINT);
         }
-        if !told {
-            bail!("{name} was refused, and no other node logged {REMEDY:?}");
+        if !is_logged {
+            bail!("{name} was refused, and no other node logged {VERSION_MISMATCH_HINT:?}");
         }
-        if self.incarnations(&others).await? != processes {
+        if self.incarnations(&others).await? != incarnations {
             bail!("{name} was refused, and another node started again");
         }
         self.site.node(victim)?.program = None;
@@ -101,15 +106,15 @@ impl Injection<'_, '_> {
     }
 
     async fn incarnations(&self, nodes: &[usize]) -> anyhow::Result<Vec<Value>> {
-        let mut all = Vec::new();
+        let mut incarnations = Vec::new();
         for index in nodes {
-            all.push(said(self.site, *index, "incarnation").await?);
+            incarnations.push(fetch_status_field(self.site, *index, "incarnation").await?);
         }
-        Ok(all)
+        Ok(incarnations)
     }
 }
 
-fn shuffled(mut nodes: Vec<usize>, rng: &mut Rng) -> Vec<usize> {
+fn shuffle(mut nodes: Vec<usize>, rng: &mut SplitMix64) -> Vec<usize> {
     for last in (1..nodes.len()).rev() {
         nodes.swap(last, rng.below(last + 1));
     }
@@ -120,41 +125,48 @@ fn shuffled(mut nodes: Vec<usize>, rng: &mut Rng) -> Vec<usize> {
 ///
 /// # Errors
 /// When they still differ after a while, with the numbers.
-pub(super) async fn until_equal(site: &Site<'_>, nodes: &[usize]) -> anyhow::Result<()> {
-    until_same(site, nodes, "tickets", EQUAL_WITHIN).await
+pub(super) async fn wait_for_equal_ticket_counts(
+    site: &TestSite<'_>,
+    nodes: &[usize],
+) -> anyhow::Result<()> {
+    wait_for_equal_status(site, nodes, "tickets", TICKET_COUNT_TIMEOUT).await
 }
 
 /// Waits until a field of the status is the same at all of `nodes`.
-async fn until_same(
-    site: &Site<'_>,
+async fn wait_for_equal_status(
+    site: &TestSite<'_>,
     nodes: &[usize],
     field: &str,
-    bound: Duration,
+    timeout: Duration,
 ) -> anyhow::Result<()> {
-    let deadline = clock::monotonic() + bound;
+    let deadline = clock::monotonic() + timeout;
     loop {
         let mut values = Vec::new();
         for index in nodes {
-            values.push(said(site, *index, field).await?);
+            values.push(fetch_status_field(site, *index, field).await?);
         }
         if values.windows(2).all(|pair| pair[0] == pair[1]) {
             return Ok(());
         }
         if clock::monotonic() > deadline {
-            bail!("after {bound:?} the nodes differ in {field}: {values:?}");
+            bail!("after {timeout:?} the nodes differ in {field}: {values:?}");
         }
-        clock::pause(PROBE_EVERY).await;
+        clock::sleep(PROBE_INTERVAL).await;
     }
 }
 
 /// A field of the status of node `index`, which may be busy for a while.
-async fn said(site: &Site<'_>, index: usize, field: &str) -> anyhow::Result<Value> {
-    let deadline = clock::monotonic() + CONVERGED_WITHIN;
+async fn fetch_status_field(
+    site: &TestSite<'_>,
+    index: usize,
+    field: &str,
+) -> anyhow::Result<Value> {
+    let deadline = clock::monotonic() + CONVERGENCE_TIMEOUT;
     loop {
         match site.status(index).await {
             Ok(mut status) => return Ok(status[field].take()),
             Err(error) if clock::monotonic() > deadline => return Err(error),
-            Err(_) => clock::pause(PROBE_EVERY).await,
+            Err(_) => clock::sleep(PROBE_INTERVAL).await,
         }
     }
 }
@@ -164,8 +176,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_seed_decides_the_order_and_no_node_is_left_out() {
-        let order = |seed| shuffled((0..5).collect(), &mut Rng::new(seed));
+    fn shuffle_is_a_seeded_permutation() {
+        let order = |seed| shuffle((0..5).collect(), &mut SplitMix64::new(seed));
         assert_eq!(order(7), order(7));
         let orders: std::collections::BTreeSet<_> = (0..50).map(order).collect();
         assert!(orders.len() > 20, "{orders:?}");

@@ -6,9 +6,9 @@
 use std::fmt;
 
 /// A text inside an element or a quoted attribute.
-pub struct Html<'a>(pub &'a str);
+pub struct HtmlEscaped<'a>(pub &'a str);
 
-impl fmt::Display for Html<'_> {
+impl fmt::Display for HtmlEscaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use fmt::Write as _;
         for c in self.0.chars().map(printable) {
@@ -28,39 +28,39 @@ impl fmt::Display for Html<'_> {
 /// A text inside a line or a cell of Markdown, or at the beginning of a line.
 pub fn markdown(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    if begins_a_block(text) {
+    if starts_block(text) {
         out.push('\\');
     }
-    let mut before = None;
+    let mut previous = None;
     let mut rest = text.chars().map(printable).peekable();
     while let Some(c) = rest.next() {
-        let within_a_word = |c: Option<char>| c.is_some_and(char::is_alphanumeric);
+        let is_word_char = |c: Option<char>| c.is_some_and(char::is_alphanumeric);
         match c {
             '<' => out.push_str("&lt;"),
             '&' => out.push_str("&amp;"),
             // Inside a word this character has no effect in Markdown, and the names of figures stay
             // readable.
-            '_' if within_a_word(before) && within_a_word(rest.peek().copied()) => out.push(c),
+            '_' if is_word_char(previous) && is_word_char(rest.peek().copied()) => out.push(c),
             '\\' | '`' | '*' | '_' | '[' | ']' | '|' => {
                 out.push('\\');
                 out.push(c);
             }
             _ => out.push(c),
         }
-        before = Some(c);
+        previous = Some(c);
     }
     out
 }
 
 /// Whether Markdown would take a line of this text for a heading, a quotation, a list item or a
 /// rule.
-fn begins_a_block(text: &str) -> bool {
-    let line = |mark: char| text.len() > 2 && text.trim_end().chars().all(|c| c == mark);
+fn starts_block(text: &str) -> bool {
+    let is_rule = |mark: char| text.len() > 2 && text.trim_end().chars().all(|c| c == mark);
     let Some(mark @ ('#' | '>' | '-' | '+' | '=')) = text.chars().next() else {
         return false;
     };
     let rest = text.trim_start_matches(mark);
-    matches!(mark, '#' | '>') || rest.starts_with(' ') || line(mark)
+    matches!(mark, '#' | '>') || rest.starts_with(' ') || is_rule(mark)
 }
 
 /// A text inside a code span of Markdown; backticks are replaced.
@@ -74,9 +74,9 @@ pub fn code(text: &str) -> String {
 /// Replaces characters that move the cursor, change the direction of writing or are not allowed in
 /// XML by spaces.
 fn printable(c: char) -> char {
-    let turns =
+    let is_bidi =
         matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    if c.is_control() || turns || matches!(c, '\u{fffe}' | '\u{ffff}') {
+    if c.is_control() || is_bidi || matches!(c, '\u{fffe}' | '\u{ffff}') {
         ' '
     } else {
         c
@@ -91,7 +91,7 @@ mod tests {
     fn markup_becomes_text() {
         let hostile = "<b a=\"1\" c='2'>&\u{1b}[31m\u{202e}";
         assert_eq!(
-            Html(hostile).to_string(),
+            HtmlEscaped(hostile).to_string(),
             "&lt;b a=&quot;1&quot; c=&#39;2&#39;&gt;&amp; [31m "
         );
         assert_eq!(

@@ -11,28 +11,28 @@ use std::fmt::Write as _;
 
 use minijinja::{Value, context};
 
-use super::scale::Scale;
-use super::template::{fill, markup};
-use crate::run::{Line, Mark, Style};
+use super::scale::AxisScale;
+use super::template::{render_template, trusted_markup};
+use crate::run::{LineStyle, PlotLine, PlotMark};
 
-const PLOT: &str = include_str!("plot.html");
+const PLOT_TEMPLATE: &str = include_str!("plot.html");
 /// Parts of the horizontal axis; the lowest and the highest point of each are drawn.
 const BUCKETS: usize = 600;
 /// Points of a line that show their values under the mouse.
-const TIPS_MAX: usize = 60;
+const MAX_TOOLTIPS: usize = 60;
 /// A line with at most this many points shows each of them.
-const SHOWN_MAX: usize = 24;
+const MAX_MARKED_POINTS: usize = 24;
 /// Single points drawn of one line.
-const DOTS_MAX: usize = 1_500;
+const MAX_DOTS: usize = 1_500;
 /// Samples that are this many times further apart than usual are not connected.
-const GAP: f64 = 3.5;
+const GAP_FACTOR: f64 = 3.5;
 /// Colours in the style sheet.
-pub const COLOURS: usize = 8;
+pub const COLOR_COUNT: usize = 8;
 /// Width in which joined lines are written.
-const WIDTH: f64 = 1_000.0;
+const PATH_WIDTH: f64 = 1_000.0;
 
 /// The contents of a plot.
-pub struct Frame<'a> {
+pub struct PlotFrame<'a> {
     /// Its title.
     pub title: &'a str,
     /// Name and unit of the vertical axis.
@@ -40,34 +40,34 @@ pub struct Frame<'a> {
     /// Name and unit of the horizontal axis; its labels are left out when empty.
     pub x_title: String,
     /// Horizontal axis.
-    pub x: Scale,
+    pub x: AxisScale,
     /// Vertical axis.
-    pub y: Scale,
+    pub y: AxisScale,
     /// Height of the plot area in pixels.
     pub height: f64,
     /// Lines and points.
-    pub lines: &'a [Line],
+    pub lines: &'a [PlotLine],
     /// Events that are marked.
-    pub marks: &'a [Mark],
+    pub marks: &'a [PlotMark],
     /// Whether a line is interrupted where samples are missing.
     pub gaps: bool,
     /// Whether this plot shows the numbers of the marks.
     pub numbered: bool,
     /// The text that a point shows.
-    pub says: &'a dyn Fn(&Line, (f64, f64)) -> String,
+    pub tooltip: &'a dyn Fn(&PlotLine, (f64, f64)) -> String,
 }
 
-impl Frame<'_> {
+impl PlotFrame<'_> {
     /// Appends the plot to `page`.
     pub fn draw(&self, page: &mut String) {
         let bottom = if self.x_title.is_empty() { 6.0 } else { 26.0 };
         let y = self.y.ticks.iter().map(|tick| {
-            let y = self.height * (1.0 - tick.at);
+            let y = self.height * (1.0 - tick.position);
             let (at, text) = (format!("{y:.1}"), format!("{:.1}", y + 4.0));
             context! { at, text, label => tick.label.clone() }
         });
         let x = self.x.ticks.iter().map(|tick| {
-            let at = format!("{:.2}", tick.at * 100.0);
+            let at = format!("{:.2}", tick.position * 100.0);
             context! { at, label => tick.label.clone() }
         });
         let lines = self.lines.iter().enumerate();
@@ -82,38 +82,41 @@ impl Frame<'_> {
             below => (self.height + 18.0).to_string(),
             y => y.collect::<Vec<_>>(),
             x => x.collect::<Vec<_>>(),
-            marks => self.marks(),
-            lines => lines.map(|(number, line)| self.line(number, line)).collect::<Vec<_>>(),
+            marks => self.mark_contexts(),
+            lines => lines.map(|(number, line)| self.line_context(number, line)).collect::<Vec<_>>(),
         };
-        page.push_str(&fill(PLOT, values));
+        page.push_str(&render_template(PLOT_TEMPLATE, values));
     }
 
     /// The plot in one sentence, for people who cannot see it.
     fn summary(&self) -> String {
         let mut text = format!("{}, {}", self.title, self.y_title);
-        for line in self.lines.iter().take(COLOURS) {
+        for line in self.lines.iter().take(COLOR_COUNT) {
             let values = || line.points.iter().map(|(_, y)| *y);
             let low = values().fold(f64::INFINITY, f64::min);
             let high = values().fold(f64::NEG_INFINITY, f64::max);
             if low <= high {
-                let (low, high) = (super::number::value(low), super::number::value(high));
+                let (low, high) = (
+                    super::number::format_value(low),
+                    super::number::format_value(high),
+                );
                 let _ = write!(text, "; {} from {low} to {high}", line.name);
             }
         }
         text
     }
 
-    fn marks(&self) -> Vec<Value> {
-        let mut free = f64::NEG_INFINITY;
-        let there = self.marks.iter().zip(1..);
-        let there = there.filter(|(mark, _)| self.x.holds(mark.x));
-        let shown = there.map(|(mark, number)| {
-            let x = self.x.at(mark.x) * 100.0;
-            let width = mark.until.map(|until| self.x.at(until) * 100.0 - x);
+    fn mark_contexts(&self) -> Vec<Value> {
+        let mut next_free_x = f64::NEG_INFINITY;
+        let visible = self.marks.iter().zip(1..);
+        let visible = visible.filter(|(mark, _)| self.x.contains(mark.x));
+        let contexts = visible.map(|(mark, number)| {
+            let x = self.x.position(mark.x) * 100.0;
+            let width = mark.until.map(|until| self.x.position(until) * 100.0 - x);
             // Where numbers would overlap, the list below and the tooltips have to do.
-            let numbered = self.numbered && x >= free;
+            let numbered = self.numbered && x >= next_free_x;
             if numbered {
-                free = x + 2.6;
+                next_free_x = x + 2.6;
             }
             context! {
                 x => format!("{x:.2}"),
@@ -122,78 +125,86 @@ impl Frame<'_> {
                 text => mark.text.clone(),
             }
         });
-        shown.collect()
+        contexts.collect()
     }
 
-    fn line(&self, number: usize, line: &Line) -> Value {
-        let dots = line.style == Style::Dots;
-        let (path, area) = self.joined(line);
+    fn line_context(&self, number: usize, line: &PlotLine) -> Value {
+        let dots = line.style == LineStyle::Dots;
+        let (path, area) = self.build_paths(line);
         let (shape, points) = match shows_points(line) {
             true if dots => {
-                let every = line.points.len().div_ceil(DOTS_MAX).max(1);
-                let some = line.points.iter().step_by(every).copied();
-                (marker(number), some.collect())
+                let stride = line.points.len().div_ceil(MAX_DOTS).max(1);
+                let sample = line.points.iter().step_by(stride).copied();
+                (marker(number), sample.collect())
             }
             true => (marker(number), line.points.clone()),
-            false => ("<circle class=\"tip\" r=\"5\"/>", tips(&line.points)),
+            false => (
+                "<circle class=\"tip\" r=\"5\"/>",
+                tooltip_points(&line.points),
+            ),
         };
-        let points = points.into_iter().filter(|(x, _)| self.x.holds(*x));
+        let points = points.into_iter().filter(|(x, _)| self.x.contains(*x));
         let points = points.map(|point| {
             context! {
-                x => format!("{:.2}", self.x.at(point.0) * 100.0),
-                y => format!("{:.1}", self.height * (1.0 - self.y.at(point.1))),
-                says => (self.says)(line, point),
+                x => format!("{:.2}", self.x.position(point.0) * 100.0),
+                y => format!("{:.1}", self.height * (1.0 - self.y.position(point.1))),
+                says => (self.tooltip)(line, point),
             }
         });
-        let alone = self.lines.len() == 1 && line.style == Style::Line;
+        let is_only_line = self.lines.len() == 1 && line.style == LineStyle::Line;
         context! {
             name => line.name.clone(),
-            class => class(number, line.style),
-            marker => shows_points(line).then(|| markup(marker(number))),
+            class => css_class(number, line.style),
+            marker => shows_points(line).then(|| trusted_markup(marker(number))),
             path => (!dots).then_some(path),
-            area => alone.then_some(area),
-            shape => markup(shape),
+            area => is_only_line.then_some(area),
+            shape => trusted_markup(shape),
             points => points.collect::<Vec<_>>(),
         }
     }
 
     /// The parts of a line as one path, and the areas below them.
-    fn joined(&self, line: &Line) -> (String, String) {
+    fn build_paths(&self, line: &PlotLine) -> (String, String) {
         let height = self.height;
         let (mut path, mut area) = (String::new(), String::new());
-        for piece in pieces(&line.points, self.gaps) {
-            let points = self.thinned(piece);
+        for segment in split_at_gaps(&line.points, self.gaps) {
+            let points = self.downsample(segment);
             let (Some(first), Some(last)) = (points.first(), points.last()) else {
                 continue;
             };
-            let mut joined = String::new();
+            let mut segment_path = String::new();
             for (index, (x, y)) in points.iter().enumerate() {
-                let letter = if index == 0 { 'M' } else { 'L' };
-                let _ = write!(joined, "{letter}{x:.1} {y:.1}");
+                let command = if index == 0 { 'M' } else { 'L' };
+                let _ = write!(segment_path, "{command}{x:.1} {y:.1}");
             }
             if points.len() == 1 {
                 // A single point would be invisible.
-                joined.push_str("h.1");
+                segment_path.push_str("h.1");
             }
             let (from, to) = (first.0, last.0);
-            let _ = write!(area, "{joined}L{to:.1} {height}L{from:.1} {height}Z");
-            path.push_str(&joined);
+            let _ = write!(area, "{segment_path}L{to:.1} {height}L{from:.1} {height}Z");
+            path.push_str(&segment_path);
         }
         (path, area)
     }
 
     /// Positions of the points; when there are too many, the lowest and the highest of each bucket.
-    fn thinned(&self, points: &[(f64, f64)]) -> Vec<(f64, f64)> {
-        let placed = points
+    fn downsample(&self, points: &[(f64, f64)]) -> Vec<(f64, f64)> {
+        let positions = points
             .iter()
-            .filter(|(x, _)| self.x.holds(*x))
-            .map(|(x, y)| (self.x.at(*x) * WIDTH, self.height * (1.0 - self.y.at(*y))));
-        let placed: Vec<(f64, f64)> = placed.collect();
-        if placed.len() <= 2 * BUCKETS {
-            return placed;
+            .filter(|(x, _)| self.x.contains(*x))
+            .map(|(x, y)| {
+                (
+                    self.x.position(*x) * PATH_WIDTH,
+                    self.height * (1.0 - self.y.position(*y)),
+                )
+            });
+        let positions: Vec<(f64, f64)> = positions.collect();
+        if positions.len() <= 2 * BUCKETS {
+            return positions;
         }
         let mut kept = Vec::with_capacity(2 * BUCKETS + 2);
-        for bucket in placed.chunks(placed.len().div_ceil(BUCKETS)) {
+        for bucket in positions.chunks(positions.len().div_ceil(BUCKETS)) {
             let by_height = |a: &&(f64, f64), b: &&(f64, f64)| a.1.total_cmp(&b.1);
             let (Some(top), Some(low)) = (
                 bucket.iter().min_by(by_height),
@@ -201,59 +212,61 @@ impl Frame<'_> {
             ) else {
                 continue;
             };
-            let (one, other) = if top.0 <= low.0 {
+            let (left, right) = if top.0 <= low.0 {
                 (top, low)
             } else {
                 (low, top)
             };
-            kept.extend([*one, *other]);
+            kept.extend([*left, *right]);
         }
         kept
     }
 }
 
 /// The parts of the line: a part ends where the next sample comes much later than usual.
-fn pieces(points: &[(f64, f64)], gaps: bool) -> Vec<&[(f64, f64)]> {
-    let apart = |pair: &[(f64, f64)]| match pair {
+fn split_at_gaps(points: &[(f64, f64)], gaps: bool) -> Vec<&[(f64, f64)]> {
+    let spacing = |pair: &[(f64, f64)]| match pair {
         [(a, _), (b, _)] => b - a,
         _ => 0.0,
     };
-    let mut usual: Vec<f64> = points.windows(2).map(apart).collect();
-    let middle = usual.len() / 2;
-    if !gaps || usual.len() < 8 {
+    let mut spacings: Vec<f64> = points.windows(2).map(spacing).collect();
+    let middle = spacings.len() / 2;
+    if !gaps || spacings.len() < 8 {
         return vec![points];
     }
-    let (_, usual, _) = usual.select_nth_unstable_by(middle, f64::total_cmp);
-    let longest = *usual * GAP;
-    points.chunk_by(|(a, _), (b, _)| b - a <= longest).collect()
+    let (_, spacings, _) = spacings.select_nth_unstable_by(middle, f64::total_cmp);
+    let max_spacing = *spacings * GAP_FACTOR;
+    points
+        .chunk_by(|(a, _), (b, _)| b - a <= max_spacing)
+        .collect()
 }
 
-fn shows_points(line: &Line) -> bool {
+fn shows_points(line: &PlotLine) -> bool {
     match line.style {
-        Style::Dots => true,
-        Style::Line => line.points.len() <= SHOWN_MAX,
-        Style::Dashed => false,
+        LineStyle::Dots => true,
+        LineStyle::Line => line.points.len() <= MAX_MARKED_POINTS,
+        LineStyle::Dashed => false,
     }
 }
 
 /// Some of the points at equal distances, and the highest.
-fn tips(points: &[(f64, f64)]) -> Vec<(f64, f64)> {
-    let every = points.len().div_ceil(TIPS_MAX).max(1);
+fn tooltip_points(points: &[(f64, f64)]) -> Vec<(f64, f64)> {
+    let stride = points.len().div_ceil(MAX_TOOLTIPS).max(1);
     let highest = points.iter().max_by(|a, b| a.1.total_cmp(&b.1));
-    let even = points.iter().step_by(every);
-    even.chain(highest).copied().collect()
+    let sample = points.iter().step_by(stride);
+    sample.chain(highest).copied().collect()
 }
 
-fn class(number: usize, style: Style) -> String {
+fn css_class(number: usize, style: LineStyle) -> String {
     let style = match style {
-        Style::Dashed => " dashed",
+        LineStyle::Dashed => " dashed",
         // So that both of two equal measurements are visible.
-        Style::Dots if number > 0 => " hollow",
+        LineStyle::Dots if number > 0 => " hollow",
         // Colours repeat; a repeated one is drawn with short dashes.
-        _ if number >= COLOURS => " again",
+        _ if number >= COLOR_COUNT => " again",
         _ => "",
     };
-    format!("c{}{style}", number % COLOURS)
+    format!("c{}{style}", number % COLOR_COUNT)
 }
 
 /// A different shape for each of four successive lines, for people who cannot see the colours.
@@ -270,43 +283,49 @@ fn marker(number: usize) -> &'static str {
 mod tests {
     use super::*;
 
-    fn frame<'a>(lines: &'a [Line], says: &'a dyn Fn(&Line, (f64, f64)) -> String) -> Frame<'a> {
-        Frame {
+    fn frame<'a>(
+        lines: &'a [PlotLine],
+        tooltip: &'a dyn Fn(&PlotLine, (f64, f64)) -> String,
+    ) -> PlotFrame<'a> {
+        PlotFrame {
             title: "t",
             y_title: "y",
             x_title: "x".to_owned(),
-            x: Scale::time(100_000.0, 6.0),
-            y: Scale::amount([0.0, 100.0].into_iter(), 5.0),
+            x: AxisScale::time(100_000.0, 6.0),
+            y: AxisScale::zero_based([0.0, 100.0].into_iter(), 5.0),
             height: 200.0,
             lines,
             marks: &[],
             gaps: true,
             numbered: true,
-            says,
+            tooltip,
         }
     }
 
     #[test]
-    fn a_line_ends_where_samples_are_missing() {
+    fn line_breaks_at_missing_samples() {
         let seconds = (0..20).chain(40..60).map(|s| (f64::from(s), 1.0));
         let points: Vec<_> = seconds.collect();
-        let lengths: Vec<_> = pieces(&points, true).iter().map(|p| p.len()).collect();
+        let lengths: Vec<_> = split_at_gaps(&points, true)
+            .iter()
+            .map(|p| p.len())
+            .collect();
         assert_eq!(lengths, [20, 20]);
-        assert_eq!(pieces(&points, false).len(), 1);
+        assert_eq!(split_at_gaps(&points, false).len(), 1);
     }
 
     #[test]
-    fn a_peak_of_one_sample_is_drawn() {
+    fn downsampling_keeps_peaks() {
         let mut points: Vec<_> = (0..50_000).map(|s| (f64::from(s) * 2.0, 1.0)).collect();
         points[31_337].1 = 100.0;
-        let lines = [Line {
+        let lines = [PlotLine {
             name: "n1".to_owned(),
             points,
-            style: Style::Line,
+            style: LineStyle::Line,
         }];
-        let says = |_: &Line, (x, y): (f64, f64)| format!("at {x}: {y}");
-        let frame = frame(&lines, &says);
-        let drawn = frame.thinned(&lines[0].points);
+        let tooltip = |_: &PlotLine, (x, y): (f64, f64)| format!("at {x}: {y}");
+        let frame = frame(&lines, &tooltip);
+        let drawn = frame.downsample(&lines[0].points);
         assert!(drawn.len() <= 2 * BUCKETS, "{}", drawn.len());
         assert!(drawn.iter().any(|(_, y)| *y == 0.0));
         let mut page = String::new();
@@ -316,11 +335,11 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_outside_is_not_drawn_at_the_edge() {
-        let lines = [Line {
+    fn points_outside_the_axis_are_omitted() {
+        let lines = [PlotLine {
             name: "n1".to_owned(),
             points: vec![(-1.0, 5.0), (1e9, 5.0)],
-            style: Style::Dots,
+            style: LineStyle::Dots,
         }];
         let mut page = String::new();
         frame(&lines, &|_, _| "tip".to_owned()).draw(&mut page);

@@ -5,82 +5,84 @@
 
 use std::fmt::Write as _;
 
-use super::{escape, number, words};
-use crate::run::{Cell, Run, Series};
+use super::{escape, number, wording};
+use crate::run::{RunRecord, TableCell, TimeSeries};
 
 /// Number of block characters in a row.
-const BLOCKS: usize = 48;
+const SPARKLINE_WIDTH: usize = 48;
 
 /// The summary of the runs.
-pub fn markdown(runs: &[Run]) -> String {
+pub fn render_markdown(runs: &[RunRecord]) -> String {
     let mut text = String::new();
     for (index, run) in runs.iter().enumerate() {
         if index > 0 {
             text.push('\n');
         }
-        one(run, &mut text);
+        write_run(run, &mut text);
     }
     text
 }
 
-fn one(run: &Run, text: &mut String) {
+fn write_run(run: &RunRecord, text: &mut String) {
     let _ = writeln!(
         text,
         "# {}\n\n**{}.** {}",
         escape::markdown(&run.title),
-        words::badge(run),
-        escape::markdown(&words::verdict(run))
+        wording::badge(run),
+        escape::markdown(&wording::describe_verdict(run))
     );
-    list("", &run.verdict.failures, text);
-    list("Examples:", &run.verdict.examples, text);
+    write_list("", &run.verdict.failures, text);
+    write_list("Examples:", &run.verdict.examples, text);
     if !run.figures.is_empty() {
         let rows = run.figures.iter().map(|figure| {
-            let value = number::value(figure.value);
+            let value = number::format_value(figure.value);
             let value = format!("{value} {}", figure.unit);
             vec![figure.name.clone(), value]
         });
-        table("", &["figure", "value"], rows, text);
+        write_table("", &["figure", "value"], rows, text);
         // Below the table, because a sentence in a column would make it wider than a window.
-        let noted = run.figures.iter().filter(|figure| !figure.note.is_empty());
-        let notes: Vec<String> = noted
+        let annotated = run.figures.iter().filter(|figure| !figure.note.is_empty());
+        let notes: Vec<String> = annotated
             .map(|figure| format!("{}: {}", figure.name, figure.note))
             .collect();
-        list("", &notes, text);
+        write_list("", &notes, text);
     }
     if !run.latencies.is_empty() {
         let mut columns = vec!["latency", "answers"];
-        columns.extend(words::PERCENTILES.map(|(_, name)| name));
+        columns.extend(wording::PERCENTILES.map(|(_, name)| name));
         let rows = run.latencies.iter().map(|latency| {
-            let name = format!("{}, {}", words::name(&latency.name), latency.unit);
-            let mut row = vec![name, number::count(latency.count)];
-            for (wanted, _) in words::PERCENTILES {
-                row.push(words::cell(&words::percentile(latency, wanted).into()));
+            let name = format!("{}, {}", wording::display_name(&latency.name), latency.unit);
+            let mut row = vec![name, number::format_count(latency.count)];
+            for (percentile, _) in wording::PERCENTILES {
+                row.push(wording::format_cell(
+                    &wording::percentile(latency, percentile).into(),
+                ));
             }
             row
         });
-        table("", &columns, rows, text);
-        if let Some(why) = words::too_few(run) {
-            let _ = writeln!(text, "\n{}", escape::markdown(&why));
+        write_table("", &columns, rows, text);
+        if let Some(reason) = wording::undersampled_note(run) {
+            let _ = writeln!(text, "\n{}", escape::markdown(&reason));
         }
     }
-    for one in &run.tables {
-        let columns: Vec<&str> = one.columns.iter().map(String::as_str).collect();
-        let rows = one
+    for table in &run.tables {
+        let columns: Vec<&str> = table.columns.iter().map(String::as_str).collect();
+        let rows = table
             .rows
             .iter()
-            .map(|row| row.iter().map(words::cell).collect());
-        table(&one.title, &columns, rows, text);
+            .map(|row| row.iter().map(wording::format_cell).collect());
+        write_table(&table.title, &columns, rows, text);
     }
-    let rows = run.series.iter().filter_map(blocks);
-    table("Over time", &["series", "", "highest"], rows, text);
-    list("Notes:", &run.notes, text);
-    let rows = words::circumstances(run).into_iter();
+    let rows = run.series.iter().filter_map(sparkline_row);
+    write_table("Over time", &["series", "", "highest"], rows, text);
+    write_list("Notes:", &run.notes, text);
+    let rows = wording::environment_rows(run).into_iter();
     let rows = rows.map(|(name, value)| vec![name.to_owned(), value]);
-    table("", &["where and how", ""], rows, text);
+    write_table("", &["where and how", ""], rows, text);
     let _ = writeln!(text, "\n`{}`", escape::code(&run.command));
 }
 
-fn list(head: &str, items: &[String], text: &mut String) {
+fn write_list(head: &str, items: &[String], text: &mut String) {
     if items.is_empty() {
         return;
     }
@@ -93,24 +95,24 @@ fn list(head: &str, items: &[String], text: &mut String) {
     }
 }
 
-fn table(
+fn write_table(
     title: &str,
     columns: &[&str],
     rows: impl Iterator<Item = Vec<String>>,
     text: &mut String,
 ) {
-    let escaped = |cells: Vec<String>| -> Vec<String> {
+    let escape_row = |cells: Vec<String>| -> Vec<String> {
         let cells = cells.iter().map(|cell| escape::markdown(cell.trim()));
         cells.collect()
     };
-    let head = escaped(columns.iter().map(|&column| column.to_owned()).collect());
-    let rows: Vec<Vec<String>> = rows.map(escaped).collect();
+    let head = escape_row(columns.iter().map(|&column| column.to_owned()).collect());
+    let rows: Vec<Vec<String>> = rows.map(escape_row).collect();
     if rows.is_empty() {
         return;
     }
     let widths: Vec<usize> = (0..head.len())
-        .map(|at| {
-            let cells = rows.iter().chain([&head]).filter_map(|row| row.get(at));
+        .map(|index| {
+            let cells = rows.iter().chain([&head]).filter_map(|row| row.get(index));
             cells
                 .map(|cell| cell.chars().count())
                 .max()
@@ -122,26 +124,27 @@ fn table(
         let _ = writeln!(text, "\n## {}", escape::markdown(title));
     }
     text.push('\n');
-    line(&head, &widths, text);
+    write_row(&head, &widths, text);
     let rule: Vec<String> = widths.iter().map(|width| "-".repeat(*width)).collect();
-    line(&rule, &widths, text);
+    write_row(&rule, &widths, text);
     for row in &rows {
-        line(row, &widths, text);
+        write_row(row, &widths, text);
     }
 }
 
-fn line(cells: &[String], widths: &[usize], text: &mut String) {
+fn write_row(cells: &[String], widths: &[usize], text: &mut String) {
     for (cell, width) in cells.iter().zip(widths) {
         let pad = width.saturating_sub(cell.chars().count());
-        let number = cell.starts_with(|c: char| c.is_ascii_digit()) && !cell.contains([' ', ':']);
-        let (before, after) = if number { (pad, 0) } else { (0, pad) };
+        let is_number =
+            cell.starts_with(|c: char| c.is_ascii_digit()) && !cell.contains([' ', ':']);
+        let (before, after) = if is_number { (pad, 0) } else { (0, pad) };
         let _ = write!(text, "| {}{cell}{} ", " ".repeat(before), " ".repeat(after));
     }
     text.push_str("|\n");
 }
 
 /// Name, course and highest value of a series.
-fn blocks(series: &Series) -> Option<Vec<String>> {
+fn sparkline_row(series: &TimeSeries) -> Option<Vec<String>> {
     const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let high = series.points.iter().map(|(_, y)| *y).fold(0.0, f64::max);
     if high <= 0.0 {
@@ -149,7 +152,7 @@ fn blocks(series: &Series) -> Option<Vec<String>> {
     }
     let row: String = series
         .points
-        .chunks(series.points.len().div_ceil(BLOCKS))
+        .chunks(series.points.len().div_ceil(SPARKLINE_WIDTH))
         .map(|chunk| {
             let (sum, count) = chunk
                 .iter()
@@ -165,9 +168,9 @@ fn blocks(series: &Series) -> Option<Vec<String>> {
         Some(panel) => format!("{panel}, {}", series.name),
         None => series.name.clone(),
     };
-    let high = words::cell(&Cell::Number(high));
+    let high = wording::format_cell(&TableCell::Number(high));
     Some(vec![
-        words::name(&name),
+        wording::display_name(&name),
         row,
         format!("{high} {}", series.unit),
     ])

@@ -1,7 +1,7 @@
 //! Records of runs as one page for a browser, and as Markdown.
 //!
 //! The modules: `page` (the HTML page), `template` (how its markup is filled), `markdown` (the summary), `plots` (the choice of
-//! plots), [`frame`] (how a plot is drawn), [`scale`] (axes and ticks), [`number`] and [`words`] (texts for both), `closing` (the
+//! plots), [`frame`] (how a plot is drawn), [`scale`] (axes and ticks), [`number`] and [`wording`] (texts for both), `closing` (the
 //! last lines on a terminal), [`escape`] (so that texts of a record cannot become markup).
 //!
 //! The plots are drawn here, because plot libraries use fixed colours, fixed widths and letters
@@ -11,8 +11,8 @@
 //! Promises: a page is complete in itself, without scripts, network or fonts; no text of a record
 //! can add markup. Does not: judge; the record contains its verdict.
 
-mod closing;
 pub mod escape;
+mod footer;
 pub mod frame;
 pub mod markdown;
 pub mod number;
@@ -20,8 +20,8 @@ pub mod page;
 pub mod plots;
 pub mod scale;
 mod template;
-pub mod words;
+pub mod wording;
 
-pub use closing::closing;
-pub use markdown::markdown;
-pub use page::page;
+pub use footer::render_footer;
+pub use markdown::render_markdown;
+pub use page::render_page;

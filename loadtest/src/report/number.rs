@@ -6,44 +6,44 @@
 use crate::run::UNKNOWN;
 
 /// A value in a table or a tooltip.
-pub fn value(number: f64) -> String {
-    let size = number.abs();
+pub fn format_value(number: f64) -> String {
+    let magnitude = number.abs();
     if !number.is_finite() {
         return UNKNOWN.to_owned();
     }
-    if size >= 1e15 {
+    if magnitude >= 1e15 {
         return format!("{number:e}");
     }
-    if number.fract() == 0.0 || size >= 1_000.0 {
-        return grouped(&format!("{number:.0}"));
+    if number.fract() == 0.0 || magnitude >= 1_000.0 {
+        return group_thousands(&format!("{number:.0}"));
     }
-    let places = match size {
-        _ if size >= 100.0 => 1,
-        _ if size >= 10.0 => 2,
-        _ if size >= 1.0 => 3,
-        _ if size >= 0.1 => 3,
-        _ if size >= 0.01 => 4,
+    let places = match magnitude {
+        _ if magnitude >= 100.0 => 1,
+        _ if magnitude >= 10.0 => 2,
+        _ if magnitude >= 1.0 => 3,
+        _ if magnitude >= 0.1 => 3,
+        _ if magnitude >= 0.01 => 4,
         _ => 6,
     };
     let text = format!("{number:.places$}");
     let text = text.trim_end_matches('0').trim_end_matches('.');
     match text {
-        "" | "-" | "-0" | "0" if size > 0.0 => format!("{number:.2e}"),
+        "" | "-" | "-0" | "0" if magnitude > 0.0 => format!("{number:.2e}"),
         // A number that was rounded up to a thousand has a comma, too.
-        text => grouped(text),
+        text => group_thousands(text),
     }
 }
 
 /// A count.
-pub fn count(number: u64) -> String {
-    grouped(&number.to_string())
+pub fn format_count(number: u64) -> String {
+    group_thousands(&number.to_string())
 }
 
 /// The label of a tick, when ticks are `step` apart.
-pub fn tick(number: f64, step: f64) -> String {
+pub fn format_tick(number: f64, step: f64) -> String {
     let (scaled, step, suffix) = match number.abs().max(step.abs()) {
-        size if size >= 1e9 => (number / 1e9, step / 1e9, " G"),
-        size if size >= 1e6 => (number / 1e6, step / 1e6, " M"),
+        magnitude if magnitude >= 1e9 => (number / 1e9, step / 1e9, " G"),
+        magnitude if magnitude >= 1e6 => (number / 1e6, step / 1e6, " M"),
         _ => (number, step, ""),
     };
     if scaled == 0.0 {
@@ -56,13 +56,13 @@ pub fn tick(number: f64, step: f64) -> String {
             (whole - whole.round()).abs() < 1e-6
         })
         .unwrap_or(6);
-    format!("{}{suffix}", grouped(&format!("{scaled:.places$}")))
+    format!("{}{suffix}", group_thousands(&format!("{scaled:.places$}")))
 }
 
 /// A duration.
-pub fn seconds(seconds: f64) -> String {
+pub fn format_seconds(seconds: f64) -> String {
     if seconds < 60.0 {
-        return format!("{} s", value((seconds * 10.0).round() / 10.0));
+        return format!("{} s", format_value((seconds * 10.0).round() / 10.0));
     }
     let whole = seconds.round();
     let (hours, minutes, rest) = (
@@ -72,7 +72,7 @@ pub fn seconds(seconds: f64) -> String {
     );
     let mut text = Vec::new();
     if hours > 0.0 {
-        text.push(format!("{} h", value(hours)));
+        text.push(format!("{} h", format_value(hours)));
     }
     if minutes > 0.0 {
         text.push(format!("{minutes} min"));
@@ -84,15 +84,15 @@ pub fn seconds(seconds: f64) -> String {
 }
 
 /// Commas between thousands.
-fn grouped(digits: &str) -> String {
+fn group_thousands(digits: &str) -> String {
     let (sign, digits) = match digits.strip_prefix('-') {
         Some(digits) => ("-", digits),
         None => ("", digits),
     };
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let mut text = String::from(sign);
-    for (at, digit) in whole.chars().enumerate() {
-        if at > 0 && (whole.len() - at).is_multiple_of(3) {
+    for (index, digit) in whole.chars().enumerate() {
+        if index > 0 && (whole.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_have_the_digits_that_are_of_use() {
+    fn values_are_rounded_by_magnitude() {
         for (number, text) in [
             (0.0, "0"),
             (10_234.4, "10,234"),
@@ -125,17 +125,17 @@ mod tests {
             (0.000_000_4, "4.00e-7"),
             (f64::NAN, UNKNOWN),
         ] {
-            assert_eq!(value(number), text);
+            assert_eq!(format_value(number), text);
         }
     }
 
     #[test]
-    fn ticks_have_the_places_of_their_step() {
-        assert_eq!(tick(2.5, 2.5), "2.5");
-        assert_eq!(tick(5.0, 2.5), "5.0");
-        assert_eq!(tick(12_000.0, 2_000.0), "12,000");
-        assert_eq!(tick(1_500_000.0, 500_000.0), "1.5 M");
-        assert_eq!(tick(0.0, 0.1), "0");
+    fn tick_precision_follows_the_step() {
+        assert_eq!(format_tick(2.5, 2.5), "2.5");
+        assert_eq!(format_tick(5.0, 2.5), "5.0");
+        assert_eq!(format_tick(12_000.0, 2_000.0), "12,000");
+        assert_eq!(format_tick(1_500_000.0, 500_000.0), "1.5 M");
+        assert_eq!(format_tick(0.0, 0.1), "0");
     }
 
     #[test]
@@ -146,7 +146,7 @@ mod tests {
             (7_260.0, "2 h 1 min"),
             (3_600.0, "1 h"),
         ] {
-            assert_eq!(seconds(time), text);
+            assert_eq!(format_seconds(time), text);
         }
     }
 }

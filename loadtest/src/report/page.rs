@@ -5,154 +5,165 @@
 
 use minijinja::{Value, context};
 
-use super::template::{fill, markup};
-use super::words::Sight;
-use super::{number, plots, words};
-use crate::run::{Cell, Figure, Run, Table};
+use super::template::{render_template, trusted_markup};
+use super::wording::VerdictClass;
+use super::{number, plots, wording};
+use crate::run::{Figure, ReportTable, RunRecord, TableCell};
 
-const PAGE: &str = include_str!("page.html");
+const PAGE_TEMPLATE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
 /// Tables with more columns than this do not fit on a phone: their rows become cards there, up to this many
 /// rows; a longer table can be scrolled sideways.
 const NARROW_COLUMNS: usize = 4;
-const CARDS_MAX: usize = 200;
+const MAX_CARD_ROWS: usize = 200;
 /// Figures shown as tiles; with several runs, all are in their table.
-const TILES_MAX: usize = 24;
+const MAX_TILES: usize = 24;
 
 /// The page.
-pub fn page(runs: &[Run]) -> String {
+pub fn render_page(runs: &[RunRecord]) -> String {
     let title = match runs {
         [run] => run.title.as_str(),
         _ => "Runs of castor-loadtest",
     };
     let values = context! {
         title,
-        style => markup(STYLE),
-        side_by_side => side_by_side(runs),
-        runs => runs.iter().map(section).collect::<Vec<_>>(),
+        style => trusted_markup(STYLE),
+        side_by_side => comparison_table(runs),
+        runs => runs.iter().map(run_context).collect::<Vec<_>>(),
         version => env!("CARGO_PKG_VERSION"),
     };
-    fill(PAGE, values)
+    render_template(PAGE_TEMPLATE, values)
 }
 
 /// The figures that several runs have in common.
-fn side_by_side(runs: &[Run]) -> Option<Value> {
+fn comparison_table(runs: &[RunRecord]) -> Option<Value> {
     let mut names: Vec<(&str, &str)> = Vec::new();
     for figure in runs.iter().flat_map(|run| &run.figures) {
         let name = (figure.name.as_str(), figure.unit.as_str());
-        let having = runs.iter().filter(|run| find(run, name).is_some()).count();
-        if having > 1 && !names.contains(&name) && names.len() < TILES_MAX {
+        let occurrences = runs
+            .iter()
+            .filter(|run| find_figure(run, name).is_some())
+            .count();
+        if occurrences > 1 && !names.contains(&name) && names.len() < MAX_TILES {
             names.push(name);
         }
     }
     let mut columns = vec!["figure"];
     columns.extend(runs.iter().map(|run| run.title.as_str()));
-    let mut table = Table::new("Side by side", &columns);
+    let mut table = ReportTable::new("Side by side", &columns);
     for name in names {
         let label = match name.1 {
-            "" => words::name(name.0),
-            unit => format!("{}, {unit}", words::name(name.0)),
+            "" => wording::display_name(name.0),
+            unit => format!("{}, {unit}", wording::display_name(name.0)),
         };
-        let values = runs.iter().map(|run| Cell::from(find(run, name)));
-        table.row(std::iter::once(Cell::Text(label)).chain(values));
+        let values = runs
+            .iter()
+            .map(|run| TableCell::from(find_figure(run, name)));
+        table.add_row(std::iter::once(TableCell::Text(label)).chain(values));
     }
-    (!table.rows.is_empty()).then(|| self::table(&table))
+    (!table.rows.is_empty()).then(|| table_context(&table))
 }
 
-fn find(run: &Run, name: (&str, &str)) -> Option<f64> {
+fn find_figure(run: &RunRecord, name: (&str, &str)) -> Option<f64> {
     let mut figures = run.figures.iter();
     let found = figures.find(|figure| (figure.name.as_str(), figure.unit.as_str()) == name);
     found.map(|figure| figure.value)
 }
 
 /// A run as the page shows it.
-fn section(run: &Run) -> Value {
-    let (sight, sign) = match words::sight(run) {
-        Sight::Good => ("good", "M5 13l5 5 9-11"),
-        Sight::Bad => ("bad", "M6 6l12 12M18 6L6 18"),
-        Sight::Unsure => ("unsure", "M12 6v8M12 17.5v.5"),
+fn run_context(run: &RunRecord) -> Value {
+    let (sight, sign) = match wording::classify(run) {
+        VerdictClass::Passed => ("good", "M5 13l5 5 9-11"),
+        VerdictClass::Failed => ("bad", "M6 6l12 12M18 6L6 18"),
+        VerdictClass::Inconclusive => ("unsure", "M12 6v8M12 17.5v.5"),
     };
     context! {
         sight,
         sign,
         kind => run.kind.title(),
         title => run.title.clone(),
-        badge => words::badge(run),
-        began => words::time(&run.began),
-        verdict => words::verdict(run),
+        badge => wording::badge(run),
+        began => wording::format_timestamp(&run.began),
+        verdict => wording::describe_verdict(run),
         failures => run.verdict.failures.clone(),
         examples => run.verdict.examples.clone(),
-        figures => run.figures.iter().take(TILES_MAX).map(tile).collect::<Vec<_>>(),
-        further => run.figures.get(TILES_MAX..).and_then(further),
-        plots => drawn(|page| plots::own(run, page)),
-        curves => drawn(|page| plots::latencies(run, page)),
-        latencies => latencies(run),
-        too_few => words::too_few(run),
-        series => drawn(|page| plots::series(run, page)),
-        tables => run.tables.iter().map(table).collect::<Vec<_>>(),
+        figures => run.figures.iter().take(MAX_TILES).map(tile_context).collect::<Vec<_>>(),
+        further => run.figures.get(MAX_TILES..).and_then(extra_figures_table),
+        plots => capture_markup(|page| plots::draw_plots(run, page)),
+        curves => capture_markup(|page| plots::draw_latencies(run, page)),
+        latencies => latency_table(run),
+        too_few => wording::undersampled_note(run),
+        series => capture_markup(|page| plots::draw_series(run, page)),
+        tables => run.tables.iter().map(table_context).collect::<Vec<_>>(),
         notes => run.notes.clone(),
-        circumstances => words::circumstances(run),
+        circumstances => wording::environment_rows(run),
         command => run.command.clone(),
     }
 }
 
-fn drawn(draw: impl FnOnce(&mut String)) -> Value {
+fn capture_markup(draw: impl FnOnce(&mut String)) -> Value {
     let mut page = String::new();
     draw(&mut page);
-    markup(page)
+    trusted_markup(page)
 }
 
-fn tile(figure: &Figure) -> Value {
+fn tile_context(figure: &Figure) -> Value {
     context! {
-        name => words::name(&figure.name),
-        value => number::value(figure.value),
+        name => wording::display_name(&figure.name),
+        value => number::format_value(figure.value),
         unit => figure.unit.clone(),
         note => figure.note.clone(),
     }
 }
 
 /// The figures that are not tiles.
-fn further(figures: &[Figure]) -> Option<Value> {
-    let mut rest = Table::new("Further figures", &["figure", "value", "unit", "remark"]);
+fn extra_figures_table(figures: &[Figure]) -> Option<Value> {
+    let mut table = ReportTable::new("Further figures", &["figure", "value", "unit", "remark"]);
     for figure in figures {
-        rest.row([
-            words::name(&figure.name).into(),
+        table.add_row([
+            wording::display_name(&figure.name).into(),
             figure.value.into(),
             figure.unit.clone().into(),
             figure.note.clone().into(),
         ]);
     }
-    (!figures.is_empty()).then(|| table(&rest))
+    (!figures.is_empty()).then(|| table_context(&table))
 }
 
-fn latencies(run: &Run) -> Option<Value> {
+fn latency_table(run: &RunRecord) -> Option<Value> {
     let mut columns = vec!["request", "answers"];
-    columns.extend(words::PERCENTILES.map(|(_, name)| name));
+    columns.extend(wording::PERCENTILES.map(|(_, name)| name));
     columns.push("unit");
-    let mut shown = Table::new("Latencies", &columns);
+    let mut table = ReportTable::new("Latencies", &columns);
     for latency in &run.latencies {
-        let mut row = vec![words::name(&latency.name).into(), latency.count.into()];
-        row.extend(words::PERCENTILES.map(|(at, _)| words::percentile(latency, at).into()));
+        let mut row = vec![
+            wording::display_name(&latency.name).into(),
+            latency.count.into(),
+        ];
+        row.extend(
+            wording::PERCENTILES
+                .map(|(percentile, _)| wording::percentile(latency, percentile).into()),
+        );
         row.push(latency.unit.as_str().into());
-        shown.row(row);
+        table.add_row(row);
     }
-    (!run.latencies.is_empty()).then(|| table(&shown))
+    (!run.latencies.is_empty()).then(|| table_context(&table))
 }
 
-fn table(table: &Table) -> Value {
-    let heads = table.columns.iter().enumerate().map(|(at, name)| {
+fn table_context(table: &ReportTable) -> Value {
+    let headings = table.columns.iter().enumerate().map(|(column, name)| {
         // Columns with numbers are aligned to the right.
-        let mut cells = table.rows.iter().filter_map(|row| row.get(at));
-        context! { name, number => cells.any(|cell| matches!(cell, Cell::Number(_))) }
+        let mut cells = table.rows.iter().filter_map(|row| row.get(column));
+        context! { name, number => cells.any(|cell| matches!(cell, TableCell::Number(_))) }
     });
-    let cells = |row: &Vec<Cell>| -> Vec<String> {
+    let cells = |row: &Vec<TableCell>| -> Vec<String> {
         let cells = row.iter().take(table.columns.len());
-        cells.map(words::cell).collect()
+        cells.map(wording::format_cell).collect()
     };
     context! {
         title => table.title.clone(),
-        cards => table.columns.len() > NARROW_COLUMNS && table.rows.len() <= CARDS_MAX,
-        heads => heads.collect::<Vec<_>>(),
+        cards => table.columns.len() > NARROW_COLUMNS && table.rows.len() <= MAX_CARD_ROWS,
+        heads => headings.collect::<Vec<_>>(),
         rows => table.rows.iter().map(cells).collect::<Vec<_>>(),
     }
 }

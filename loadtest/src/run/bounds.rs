@@ -1,157 +1,186 @@
 //! Limits the size of a record, and removes values that are not numbers.
 //!
-//! Promises: after [`Run::bound`] a record is within the limits below and every number in it is
+//! Promises: after [`RunRecord::enforce_limits`] a record is within the limits below and every number in it is
 //! finite; a series that is too long is thinned evenly and keeps its ends, everything else is cut
 //! off with a note. Does not: refuse a record; the reader does that by the size of the file.
 
-use super::{Cell, Mark, Run, UNKNOWN};
+use super::{PlotMark, RunRecord, TableCell, UNKNOWN};
 
 /// Numbers in a record.
-pub const FIGURES_MAX: usize = 1_000;
+pub const MAX_FIGURES: usize = 1_000;
 /// Tables, plots, latencies, series and notes, each.
-pub const PARTS_MAX: usize = 200;
+pub const MAX_SECTIONS: usize = 200;
 /// Columns of a table, lines of a plot, kinds and examples of a verdict.
-pub const PIECES_MAX: usize = 64;
+pub const MAX_SECTION_ITEMS: usize = 64;
 /// Rows of a table.
-pub const ROWS_MAX: usize = 5_000;
+pub const MAX_ROWS: usize = 5_000;
 /// Points of a series or of a line.
-pub const POINTS_MAX: usize = 50_000;
+pub const MAX_POINTS: usize = 50_000;
 /// Marks on an axis.
-pub const MARKS_MAX: usize = 500;
+pub const MAX_MARKS: usize = 500;
 /// Bytes of a text.
-pub const TEXT_MAX: usize = 4_096;
+pub const MAX_TEXT_BYTES: usize = 4_096;
 
-impl Run {
+impl RunRecord {
     /// Cuts off what exceeds the limits, and removes numbers that are not finite.
-    pub fn bound(&mut self) {
-        let mut cut = Vec::new();
+    pub fn enforce_limits(&mut self) {
+        let mut notes = Vec::new();
         self.figures.retain(|figure| figure.value.is_finite());
-        shorten(&mut self.figures, FIGURES_MAX, "figures", &mut cut);
-        shorten(&mut self.tables, PARTS_MAX, "tables", &mut cut);
-        shorten(&mut self.plots, PARTS_MAX, "plots", &mut cut);
-        shorten(&mut self.latencies, PARTS_MAX, "latencies", &mut cut);
-        shorten(&mut self.series, PARTS_MAX, "series", &mut cut);
-        self.tables(&mut cut);
+        truncate_list(&mut self.figures, MAX_FIGURES, "figures", &mut notes);
+        truncate_list(&mut self.tables, MAX_SECTIONS, "tables", &mut notes);
+        truncate_list(&mut self.plots, MAX_SECTIONS, "plots", &mut notes);
+        truncate_list(&mut self.latencies, MAX_SECTIONS, "latencies", &mut notes);
+        truncate_list(&mut self.series, MAX_SECTIONS, "series", &mut notes);
+        self.limit_tables(&mut notes);
         for plot in &mut self.plots {
-            shorten(&mut plot.lines, PIECES_MAX, "lines of a plot", &mut cut);
+            truncate_list(
+                &mut plot.lines,
+                MAX_SECTION_ITEMS,
+                "lines of a plot",
+                &mut notes,
+            );
             for line in &mut plot.lines {
-                points(&mut line.points);
+                limit_points(&mut line.points);
             }
-            marks(&mut plot.marks, &mut cut);
+            limit_marks(&mut plot.marks, &mut notes);
         }
         for latency in &mut self.latencies {
             latency
                 .percentiles
                 .retain(|(p, _)| (0.0..=100.0).contains(p));
-            points(&mut latency.percentiles);
-            latency.percentiles.truncate(PIECES_MAX);
+            limit_points(&mut latency.percentiles);
+            latency.percentiles.truncate(MAX_SECTION_ITEMS);
         }
         for series in &mut self.series {
-            points(&mut series.points);
+            limit_points(&mut series.points);
         }
-        marks(&mut self.marks, &mut cut);
-        for number in [&mut self.time_scale, &mut self.lasted_s] {
+        limit_marks(&mut self.marks, &mut notes);
+        for number in [&mut self.time_scale, &mut self.duration_secs] {
             if !number.is_finite() {
                 *number = 0.0;
             }
         }
         let verdict = &mut self.verdict;
-        shorten(&mut verdict.kinds, PIECES_MAX, "kinds", &mut cut);
-        shorten(&mut verdict.examples, PIECES_MAX, "examples", &mut cut);
-        shorten(&mut verdict.failures, PIECES_MAX, "failures", &mut cut);
-        self.notes.truncate(PARTS_MAX);
-        self.notes.extend(cut);
-        self.notes.truncate(PARTS_MAX + PIECES_MAX);
-        self.texts();
+        truncate_list(&mut verdict.kinds, MAX_SECTION_ITEMS, "kinds", &mut notes);
+        truncate_list(
+            &mut verdict.examples,
+            MAX_SECTION_ITEMS,
+            "examples",
+            &mut notes,
+        );
+        truncate_list(
+            &mut verdict.failures,
+            MAX_SECTION_ITEMS,
+            "failures",
+            &mut notes,
+        );
+        self.notes.truncate(MAX_SECTIONS);
+        self.notes.extend(notes);
+        self.notes.truncate(MAX_SECTIONS + MAX_SECTION_ITEMS);
+        self.limit_texts();
     }
 
-    fn tables(&mut self, cut: &mut Vec<String>) {
+    fn limit_tables(&mut self, notes: &mut Vec<String>) {
         for table in &mut self.tables {
-            shorten(&mut table.columns, PIECES_MAX, "columns of a table", cut);
-            shorten(&mut table.rows, ROWS_MAX, "rows of a table", cut);
+            truncate_list(
+                &mut table.columns,
+                MAX_SECTION_ITEMS,
+                "columns of a table",
+                notes,
+            );
+            truncate_list(&mut table.rows, MAX_ROWS, "rows of a table", notes);
             for row in &mut table.rows {
-                row.resize(table.columns.len(), Cell::Text(String::new()));
+                row.resize(table.columns.len(), TableCell::Text(String::new()));
                 for cell in row {
-                    if matches!(cell, Cell::Number(number) if !number.is_finite()) {
-                        *cell = Cell::Text(UNKNOWN.to_owned());
+                    if matches!(cell, TableCell::Number(number) if !number.is_finite()) {
+                        *cell = TableCell::Text(UNKNOWN.to_owned());
                     }
                 }
             }
         }
     }
 
-    fn texts(&mut self) {
+    fn limit_texts(&mut self) {
         let head = [&mut self.title, &mut self.command, &mut self.began];
-        head.into_iter().for_each(text);
-        self.notes.iter_mut().for_each(text);
+        head.into_iter().for_each(truncate_text);
+        self.notes.iter_mut().for_each(truncate_text);
         for figure in &mut self.figures {
             [&mut figure.name, &mut figure.unit, &mut figure.note]
                 .into_iter()
-                .for_each(text);
+                .for_each(truncate_text);
         }
         for table in &mut self.tables {
-            text(&mut table.title);
-            table.columns.iter_mut().for_each(text);
+            truncate_text(&mut table.title);
+            table.columns.iter_mut().for_each(truncate_text);
             for cell in table.rows.iter_mut().flatten() {
-                if let Cell::Text(words) = cell {
-                    text(words);
+                if let TableCell::Text(content) = cell {
+                    truncate_text(content);
                 }
             }
         }
         for plot in &mut self.plots {
             [&mut plot.title, &mut plot.x, &mut plot.y]
                 .into_iter()
-                .for_each(text);
-            plot.lines.iter_mut().for_each(|line| text(&mut line.name));
-            plot.marks.iter_mut().for_each(|mark| text(&mut mark.text));
+                .for_each(truncate_text);
+            plot.lines
+                .iter_mut()
+                .for_each(|line| truncate_text(&mut line.name));
+            plot.marks
+                .iter_mut()
+                .for_each(|mark| truncate_text(&mut mark.text));
         }
         for latency in &mut self.latencies {
             [&mut latency.name, &mut latency.unit]
                 .into_iter()
-                .for_each(text);
+                .for_each(truncate_text);
         }
         for series in &mut self.series {
             [&mut series.name, &mut series.unit]
                 .into_iter()
-                .for_each(text);
-            series.panel.iter_mut().for_each(text);
+                .for_each(truncate_text);
+            series.panel.iter_mut().for_each(truncate_text);
         }
-        self.marks.iter_mut().for_each(|mark| text(&mut mark.text));
+        self.marks
+            .iter_mut()
+            .for_each(|mark| truncate_text(&mut mark.text));
         let verdict = &mut self.verdict;
-        verdict.kinds.iter_mut().for_each(|(kind, _)| text(kind));
-        verdict.examples.iter_mut().for_each(text);
-        verdict.failures.iter_mut().for_each(text);
+        verdict
+            .kinds
+            .iter_mut()
+            .for_each(|(kind, _)| truncate_text(kind));
+        verdict.examples.iter_mut().for_each(truncate_text);
+        verdict.failures.iter_mut().for_each(truncate_text);
     }
 }
 
-fn shorten<T>(list: &mut Vec<T>, most: usize, what: &str, cut: &mut Vec<String>) {
-    if list.len() > most {
-        cut.push(format!("only {most} of {} {what} are kept", list.len()));
-        list.truncate(most);
+fn truncate_list<T>(list: &mut Vec<T>, max: usize, label: &str, notes: &mut Vec<String>) {
+    if list.len() > max {
+        notes.push(format!("only {max} of {} {label} are kept", list.len()));
+        list.truncate(max);
     }
 }
 
-fn text(text: &mut String) {
-    if text.len() > TEXT_MAX {
-        text.truncate(text.floor_char_boundary(TEXT_MAX));
+fn truncate_text(text: &mut String) {
+    if text.len() > MAX_TEXT_BYTES {
+        text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
         text.push('…');
     }
 }
 
-fn marks(marks: &mut Vec<Mark>, cut: &mut Vec<String>) {
+fn limit_marks(marks: &mut Vec<PlotMark>, notes: &mut Vec<String>) {
     marks.retain(|mark| mark.x.is_finite() && mark.until.is_none_or(f64::is_finite));
-    shorten(marks, MARKS_MAX, "marks", cut);
+    truncate_list(marks, MAX_MARKS, "marks", notes);
 }
 
 /// Removes points that are not finite, and every second point as long as there are too many.
-fn points(points: &mut Vec<(f64, f64)>) {
+fn limit_points(points: &mut Vec<(f64, f64)>) {
     points.retain(|(x, y)| x.is_finite() && y.is_finite());
-    while points.len() > POINTS_MAX {
+    while points.len() > MAX_POINTS {
         let last = points.len() - 1;
-        let mut at = 0;
+        let mut index = 0;
         points.retain(|_| {
-            let keep = at % 2 == 0 || at == last;
-            at += 1;
+            let keep = index % 2 == 0 || index == last;
+            index += 1;
             keep
         });
     }
@@ -160,37 +189,41 @@ fn points(points: &mut Vec<(f64, f64)>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::environment::Environment;
-    use crate::run::{Kind, Table};
+    use crate::environment::RunEnvironment;
+    use crate::run::{ReportTable, RunKind};
 
     #[test]
-    fn a_series_that_is_too_long_is_thinned_and_keeps_its_ends() {
-        let mut run = Run::new(Kind::Soak, "long", Environment::default());
+    fn long_series_is_downsampled_and_keeps_its_ends() {
+        let mut run = RunRecord::new(RunKind::Soak, "long", RunEnvironment::default());
         let long = (0..180_000_u32).map(|s| (f64::from(s), f64::NAN.max(f64::from(s))));
-        run.sampled("requests", "1/s", long.collect());
-        run.bound();
+        run.add_series("requests", "1/s", long.collect());
+        run.enforce_limits();
         let points = &run.series[0].points;
-        assert!((POINTS_MAX / 2..=POINTS_MAX).contains(&points.len()));
+        assert!((MAX_POINTS / 2..=MAX_POINTS).contains(&points.len()));
         assert!(points.first() == Some(&(0.0, 0.0)));
         assert!(points.last() == Some(&(179_999.0, 179_999.0)));
     }
 
     #[test]
-    fn nothing_that_is_no_number_is_left() {
-        let mut run = Run::new(Kind::Bench, "x".repeat(10_000), Environment::default());
-        run.sampled("s", "", vec![(0.0, f64::INFINITY), (1.0, 1.0)]);
-        run.marks.push(Mark::at(f64::NAN, "never"));
-        let mut table = Table::new("t", &["a", "b"]);
-        table.rows.push(vec![Cell::Number(f64::NAN)]);
+    fn non_finite_numbers_are_removed() {
+        let mut run = RunRecord::new(
+            RunKind::Bench,
+            "x".repeat(10_000),
+            RunEnvironment::default(),
+        );
+        run.add_series("s", "", vec![(0.0, f64::INFINITY), (1.0, 1.0)]);
+        run.marks.push(PlotMark::new(f64::NAN, "never"));
+        let mut table = ReportTable::new("t", &["a", "b"]);
+        table.rows.push(vec![TableCell::Number(f64::NAN)]);
         run.tables.push(table);
         run.notes = vec![String::new(); 1_000];
-        run.bound();
+        run.enforce_limits();
         assert_eq!(run.series[0].points, [(1.0, 1.0)]);
         assert!(run.marks.is_empty() && run.title.len() < 5_000);
         assert_eq!(run.tables[0].rows[0].len(), 2);
-        assert!(run.notes.len() <= PARTS_MAX);
+        assert!(run.notes.len() <= MAX_SECTIONS);
         let text = serde_json::to_string(&run).unwrap();
         assert!(!text.contains("null"), "{text}");
-        assert_eq!(serde_json::from_str::<Run>(&text).unwrap(), run);
+        assert_eq!(serde_json::from_str::<RunRecord>(&text).unwrap(), run);
     }
 }

@@ -4,26 +4,27 @@
 //! always be written. Does not: measure.
 
 use super::{
-    Cell, Ended, FORMAT, Figure, Kind, Latency, Line, Log, Mark, Plot, Run, SHORT, Series, Style,
-    Table, UNKNOWN, Verdict,
+    Figure, LatencySummary, LineStyle, LogAxes, Plot, PlotLine, PlotMark, RECORD_FORMAT,
+    ReportTable, RunCompletion, RunKind, RunRecord, RunVerdict, SHORTFALL_PREFIX, TableCell,
+    TimeSeries, UNKNOWN,
 };
-use crate::environment::Environment;
-use crate::histogram::Latencies;
-use crate::judge::Tally;
+use crate::environment::RunEnvironment;
+use crate::histogram::LatencyHistogram;
+use crate::verify::ResponseTally;
 
-impl Run {
+impl RunRecord {
     /// A run without results; `began`, `command` and `seed` are taken from `environment`.
-    pub fn new(kind: Kind, title: impl Into<String>, environment: Environment) -> Self {
+    pub fn new(kind: RunKind, title: impl Into<String>, environment: RunEnvironment) -> Self {
         Self {
-            format: FORMAT,
+            format: RECORD_FORMAT,
             kind,
             title: title.into(),
             command: environment.command.clone(),
             seed: environment.seed,
             time_scale: 1.0,
             began: environment.time.clone(),
-            lasted_s: 0.0,
-            ended: Ended::Whole,
+            duration_secs: 0.0,
+            ended: RunCompletion::Complete,
             environment,
             figures: Vec::new(),
             tables: Vec::new(),
@@ -31,18 +32,24 @@ impl Run {
             latencies: Vec::new(),
             series: Vec::new(),
             marks: Vec::new(),
-            verdict: Verdict::default(),
+            verdict: RunVerdict::default(),
             notes: Vec::new(),
         }
     }
 
     /// Adds a number. A value that is not a number is left out with a note.
-    pub fn figure(&mut self, name: &str, value: f64, unit: &str) -> &mut Self {
-        self.figure_with(name, value, unit, "")
+    pub fn add_figure(&mut self, name: &str, value: f64, unit: &str) -> &mut Self {
+        self.add_figure_with_note(name, value, unit, "")
     }
 
     /// Adds a number with a remark.
-    pub fn figure_with(&mut self, name: &str, value: f64, unit: &str, note: &str) -> &mut Self {
+    pub fn add_figure_with_note(
+        &mut self,
+        name: &str,
+        value: f64,
+        unit: &str,
+        note: &str,
+    ) -> &mut Self {
         if value.is_finite() {
             self.figures.push(Figure {
                 name: name.to_owned(),
@@ -57,14 +64,14 @@ impl Run {
     }
 
     /// Adds a count.
-    pub fn count(&mut self, name: &str, count: u64) -> &mut Self {
-        self.figure(name, as_f64(count), "")
+    pub fn add_count(&mut self, name: &str, count: u64) -> &mut Self {
+        self.add_figure(name, as_f64(count), "")
     }
 
     /// Adds the latencies of one kind of request, if there are any.
-    pub fn latency(&mut self, name: &str, latencies: &Latencies) -> &mut Self {
+    pub fn add_latency(&mut self, name: &str, latencies: &LatencyHistogram) -> &mut Self {
         if latencies.count() > 0 {
-            self.latencies.push(Latency {
+            self.latencies.push(LatencySummary {
                 name: name.to_owned(),
                 count: latencies.count(),
                 unit: "ms".to_owned(),
@@ -75,8 +82,8 @@ impl Run {
     }
 
     /// Adds a series in a frame of its own.
-    pub fn sampled(&mut self, name: &str, unit: &str, points: Vec<(f64, f64)>) -> &mut Self {
-        self.series.push(Series {
+    pub fn add_series(&mut self, name: &str, unit: &str, points: Vec<(f64, f64)>) -> &mut Self {
+        self.series.push(TimeSeries {
             name: name.to_owned(),
             unit: unit.to_owned(),
             panel: None,
@@ -86,14 +93,14 @@ impl Run {
     }
 
     /// Adds a series to the frame `panel`, which several series share.
-    pub fn sampled_in(
+    pub fn add_panel_series(
         &mut self,
         panel: &str,
         name: &str,
         unit: &str,
         points: Vec<(f64, f64)>,
     ) -> &mut Self {
-        self.series.push(Series {
+        self.series.push(TimeSeries {
             name: name.to_owned(),
             unit: unit.to_owned(),
             panel: Some(panel.to_owned()),
@@ -103,39 +110,39 @@ impl Run {
     }
 
     /// Adds a remark.
-    pub fn note(&mut self, note: impl Into<String>) -> &mut Self {
+    pub fn add_note(&mut self, note: impl Into<String>) -> &mut Self {
         self.notes.push(note.into());
         self
     }
 
     /// Notes a target that was not reached, although no answer was wrong; the last lines of the
     /// output repeat it.
-    pub fn short(&mut self, what: impl std::fmt::Display) -> &mut Self {
-        self.note(format!("{SHORT}{what}"))
+    pub fn note_shortfall(&mut self, message: impl std::fmt::Display) -> &mut Self {
+        self.add_note(format!("{SHORTFALL_PREFIX}{message}"))
     }
 
     /// Notes that an error ended the run; earlier measurements are kept.
-    pub fn broke_off(&mut self, error: &anyhow::Error) -> &mut Self {
-        self.ended = Ended::Interrupted;
-        self.failed(format!("ended by an error: {error:#}"))
+    pub fn record_abort(&mut self, error: &anyhow::Error) -> &mut Self {
+        self.ended = RunCompletion::Interrupted;
+        self.fail(format!("ended by an error: {error:#}"))
     }
 
     /// A run without a judged answer proves nothing, and has not passed.
-    pub fn must_be_judged(&mut self) -> &mut Self {
-        if self.verdict.judged == 0 && self.verdict.failures.is_empty() {
-            self.failed("nothing was measured: no response was checked");
+    pub fn require_verified_responses(&mut self) -> &mut Self {
+        if self.verdict.verified == 0 && self.verdict.failures.is_empty() {
+            self.fail("nothing was measured: no response was checked");
         }
         self
     }
 
     /// Notes why the run failed.
-    pub fn failed(&mut self, why: impl Into<String>) -> &mut Self {
-        self.verdict.failures.push(why.into());
+    pub fn fail(&mut self, reason: impl Into<String>) -> &mut Self {
+        self.verdict.failures.push(reason.into());
         self
     }
 }
 
-impl Table {
+impl ReportTable {
     /// A table without rows.
     pub fn new(title: impl Into<String>, columns: &[&str]) -> Self {
         Self {
@@ -146,24 +153,24 @@ impl Table {
     }
 
     /// A table with a row for each of `items`; each cell comes with the heading of its column.
-    pub fn of<T, const N: usize>(
+    pub fn from_items<T, const N: usize>(
         title: impl Into<String>,
         items: impl IntoIterator<Item = T>,
-        row: impl Fn(T) -> [(&'static str, Cell); N],
+        row: impl Fn(T) -> [(&'static str, TableCell); N],
     ) -> Self {
         let mut table = Self::new(title, &[]);
         for item in items {
-            let (heads, cells): (Vec<_>, Vec<_>) = row(item).into_iter().unzip();
-            table.columns = heads.into_iter().map(str::to_owned).collect();
+            let (headings, cells): (Vec<_>, Vec<_>) = row(item).into_iter().unzip();
+            table.columns = headings.into_iter().map(str::to_owned).collect();
             table.rows.push(cells);
         }
         table
     }
 
     /// Adds a row, cut or filled to the number of columns.
-    pub fn row(&mut self, cells: impl IntoIterator<Item = Cell>) -> &mut Self {
-        let mut row: Vec<Cell> = cells.into_iter().take(self.columns.len()).collect();
-        row.resize(self.columns.len(), Cell::Text(String::new()));
+    pub fn add_row(&mut self, cells: impl IntoIterator<Item = TableCell>) -> &mut Self {
+        let mut row: Vec<TableCell> = cells.into_iter().take(self.columns.len()).collect();
+        row.resize(self.columns.len(), TableCell::Text(String::new()));
         self.rows.push(row);
         self
     }
@@ -176,21 +183,21 @@ impl Plot {
             title: title.into(),
             x: x.to_owned(),
             y: y.to_owned(),
-            log: Log::None,
+            log: LogAxes::None,
             lines: Vec::new(),
             marks: Vec::new(),
         }
     }
 
     /// Makes axes logarithmic.
-    pub fn with_log(mut self, log: Log) -> Self {
+    pub fn with_log(mut self, log: LogAxes) -> Self {
         self.log = log;
         self
     }
 
     /// Adds a line.
-    pub fn line(&mut self, name: &str, style: Style, points: Vec<(f64, f64)>) -> &mut Self {
-        self.lines.push(Line {
+    pub fn add_line(&mut self, name: &str, style: LineStyle, points: Vec<(f64, f64)>) -> &mut Self {
+        self.lines.push(PlotLine {
             name: name.to_owned(),
             points,
             style,
@@ -199,9 +206,9 @@ impl Plot {
     }
 }
 
-impl Mark {
+impl PlotMark {
     /// A mark at one moment.
-    pub fn at(x: f64, text: impl Into<String>) -> Self {
+    pub fn new(x: f64, text: impl Into<String>) -> Self {
         Self {
             x,
             until: None,
@@ -210,7 +217,7 @@ impl Mark {
     }
 }
 
-impl From<f64> for Cell {
+impl From<f64> for TableCell {
     fn from(number: f64) -> Self {
         if number.is_finite() {
             Self::Number(number)
@@ -220,13 +227,13 @@ impl From<f64> for Cell {
     }
 }
 
-impl From<u64> for Cell {
+impl From<u64> for TableCell {
     fn from(number: u64) -> Self {
         Self::Number(as_f64(number))
     }
 }
 
-impl From<usize> for Cell {
+impl From<usize> for TableCell {
     fn from(number: usize) -> Self {
         Self::Number(as_f64(number as u64))
     }
@@ -249,7 +256,7 @@ pub fn as_u64(number: f64) -> u64 {
 }
 
 /// The rate of `count` in `time`; zero when there was no time.
-pub fn per(count: u64, time: f64) -> f64 {
+pub fn rate_over(count: u64, time: f64) -> f64 {
     if time > 0.0 {
         as_f64(count) / time
     } else {
@@ -257,34 +264,34 @@ pub fn per(count: u64, time: f64) -> f64 {
     }
 }
 
-impl From<&str> for Cell {
+impl From<&str> for TableCell {
     fn from(text: &str) -> Self {
         Self::Text(text.to_owned())
     }
 }
 
-impl From<String> for Cell {
+impl From<String> for TableCell {
     fn from(text: String) -> Self {
         Self::Text(text)
     }
 }
 
-impl<T: Into<Self>> From<Option<T>> for Cell {
+impl<T: Into<Self>> From<Option<T>> for TableCell {
     fn from(number: Option<T>) -> Self {
         number.map_or_else(|| Self::Text(UNKNOWN.to_owned()), Into::into)
     }
 }
 
-impl From<&Tally> for Verdict {
-    fn from(tally: &Tally) -> Self {
+impl From<&ResponseTally> for RunVerdict {
+    fn from(tally: &ResponseTally) -> Self {
         Self {
-            judged: tally.right + tally.wrong(),
-            wrong: tally.wrong(),
-            forgiven: 0,
+            verified: tally.correct + tally.failure_count(),
+            wrong: tally.failure_count(),
+            tolerated: 0,
             kinds: tally
-                .mistakes
+                .failures
                 .iter()
-                .map(|(mistake, count)| (mistake.title().to_owned(), *count))
+                .map(|(kind, count)| (kind.label().to_owned(), *count))
                 .collect(),
             examples: tally.examples.clone(),
             failures: Vec::new(),
@@ -297,25 +304,26 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::judge::Mistake;
+    use crate::verify::FailureKind;
 
     #[test]
-    fn what_is_no_number_is_noted_and_not_kept() {
-        let mut run = Run::new(Kind::Bench, "a", Environment::default());
-        run.figure("rate", f64::NAN, "1/s").figure("count", 2.0, "");
+    fn non_finite_figure_becomes_a_note() {
+        let mut run = RunRecord::new(RunKind::Bench, "a", RunEnvironment::default());
+        run.add_figure("rate", f64::NAN, "1/s")
+            .add_figure("count", 2.0, "");
         assert_eq!(run.figures.len(), 1);
         assert_eq!(run.notes, ["rate could not be measured"]);
     }
 
     #[test]
     fn latencies_keep_their_count_and_slowest() {
-        let mut latencies = Latencies::new();
+        let mut latencies = LatencyHistogram::new();
         for ms in 1..=1000 {
             latencies.record(Duration::from_millis(ms));
         }
-        let mut run = Run::new(Kind::Bench, "a", Environment::default());
-        run.latency("validate", &latencies)
-            .latency("never", &Latencies::new());
+        let mut run = RunRecord::new(RunKind::Bench, "a", RunEnvironment::default());
+        run.add_latency("validate", &latencies)
+            .add_latency("never", &LatencyHistogram::new());
         let [latency] = run.latencies.as_slice() else {
             panic!("{:?}", run.latencies);
         };
@@ -325,22 +333,24 @@ mod tests {
     }
 
     #[test]
-    fn a_verdict_has_every_sin_of_the_tally() {
-        let mut tally = Tally::default();
-        tally.right();
-        tally.mistake(Mistake::ValidatedTwice, || "ST-1".to_owned());
-        let verdict = Verdict::from(&tally);
-        assert_eq!((verdict.judged, verdict.wrong), (2, 1));
+    fn verdict_includes_every_failure_kind() {
+        let mut tally = ResponseTally::default();
+        tally.record_correct();
+        tally.record_failure(FailureKind::ValidatedTwice, || "ST-1".to_owned());
+        let verdict = RunVerdict::from(&tally);
+        assert_eq!((verdict.verified, verdict.wrong), (2, 1));
         assert_eq!(verdict.kinds, [("validated twice".to_owned(), 1)]);
         assert!(!verdict.passed());
     }
 
     #[test]
-    fn rows_are_as_long_as_their_heads() {
-        let mut table = Table::new("t", &["a", "b"]);
-        table
-            .row([1.0.into()])
-            .row([Cell::from("x"), Cell::from(7_u64), Cell::from(Some(1.0))]);
+    fn rows_match_the_column_count() {
+        let mut table = ReportTable::new("t", &["a", "b"]);
+        table.add_row([1.0.into()]).add_row([
+            TableCell::from("x"),
+            TableCell::from(7_u64),
+            TableCell::from(Some(1.0)),
+        ]);
         assert!(table.rows.iter().all(|row| row.len() == 2));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Promises: a file is written completely or stays as it was, because the text goes to a temporary file next to it,
 //! which is then renamed. A device or a pipe is written to directly; a symbolic link stays, and the file behind it is
-//! written. On a failure, the message names the file and says what to do, and [`Run::save`] keeps the record in the
+//! written. On a failure, the message names the file and says what to do, and [`RunRecord::save`] keeps the record in the
 //! folder for temporary files if possible. Reading has a limit. Does not: lock; when two programs write the same file,
 //! the last one wins.
 
@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow, bail};
 use serde::Deserialize;
 
-use super::{FORMAT, Run};
+use super::{RECORD_FORMAT, RunRecord};
 
 /// Largest record that is read, in bytes.
-pub const FILE_MAX: u64 = 256 * 1024 * 1024;
+pub const MAX_RECORD_BYTES: u64 = 256 * 1024 * 1024;
 
-impl Run {
+impl RunRecord {
     /// Writes the record; on a failure it is kept in the folder for temporary files.
     ///
     /// # Errors
@@ -29,18 +29,18 @@ impl Run {
             return Ok(());
         };
         let name = format!("castor-loadtest-{}.json", std::process::id());
-        let kept = std::env::temp_dir().join(name);
-        Err(match self.write(&kept) {
-            Ok(()) => error.context(format!("the record is in {} instead", kept.display())),
+        let fallback = std::env::temp_dir().join(name);
+        Err(match self.write(&fallback) {
+            Ok(()) => error.context(format!("the record is in {} instead", fallback.display())),
             Err(_) => error,
         })
     }
 
     fn write(&self, file: &Path) -> anyhow::Result<()> {
         let mut run = self.clone();
-        run.bound();
+        run.enforce_limits();
         let text = serde_json::to_string(&run).context("the record is not JSON")?;
-        write_whole(file, &(text + "\n"))
+        write_atomically(file, &(text + "\n"))
     }
 
     /// Reads a record.
@@ -49,16 +49,16 @@ impl Run {
     /// When there is none, or this program cannot read it: the file, the place, and the reason.
     pub fn read(file: &Path) -> anyhow::Result<Self> {
         let name = file.display();
-        let opened = File::open(file).with_context(|| format!("cannot open {name}"))?;
+        let input = File::open(file).with_context(|| format!("cannot open {name}"))?;
         let mut text = String::new();
-        opened
-            .take(FILE_MAX + 1)
+        input
+            .take(MAX_RECORD_BYTES + 1)
             .read_to_string(&mut text)
             .with_context(|| format!("cannot read {name}"))?;
-        if text.len() as u64 > FILE_MAX {
+        if text.len() as u64 > MAX_RECORD_BYTES {
             bail!(
                 "{name} is larger than {} MiB, so it is not the record of a run",
-                FILE_MAX >> 20
+                MAX_RECORD_BYTES >> 20
             );
         }
         Self::parse(&text).with_context(|| format!("{name} is not the record of a run"))
@@ -70,19 +70,19 @@ impl Run {
     /// The place of the mistake, and the reason.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
         #[derive(Deserialize)]
-        struct Head {
+        struct VersionHeader {
             format: Option<u32>,
         }
-        let head: Head = serde_json::from_str(text)?;
+        let head: VersionHeader = serde_json::from_str(text)?;
         match head.format {
-            Some(FORMAT) => {}
+            Some(RECORD_FORMAT) => {}
             Some(other) => bail!(
-                "its format is {other}; this program reads {FORMAT}. Use the castor-loadtest that wrote it"
+                "its format is {other}; this program reads {RECORD_FORMAT}. Use the castor-loadtest that wrote it"
             ),
             None => bail!("it has no \"format\""),
         }
         let mut run: Self = serde_json::from_str(text)?;
-        run.bound();
+        run.enforce_limits();
         Ok(run)
     }
 }
@@ -91,7 +91,7 @@ impl Run {
 ///
 /// # Errors
 /// When it cannot be written; the contents of `file` are then unchanged.
-pub fn write_whole(file: &Path, text: &str) -> anyhow::Result<()> {
+pub fn write_atomically(file: &Path, text: &str) -> anyhow::Result<()> {
     let attempt = || -> std::io::Result<()> {
         let folder = file
             .parent()
@@ -100,19 +100,19 @@ pub fn write_whole(file: &Path, text: &str) -> anyhow::Result<()> {
             std::fs::create_dir_all(folder)?;
         }
         // A rename would replace a device, or a symbolic link, by a file.
-        let there = std::fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
-        if std::fs::metadata(&there).is_ok_and(|data| !data.is_file()) {
-            let mut output = File::options().write(true).open(&there)?;
+        let target = std::fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
+        if std::fs::metadata(&target).is_ok_and(|data| !data.is_file()) {
+            let mut output = File::options().write(true).open(&target)?;
             output.write_all(text.as_bytes())?;
             return output.flush();
         }
-        let beside = beside(&there);
-        let written = put(&beside, text).and_then(|()| std::fs::rename(&beside, &there));
-        if written.is_err() {
+        let temp = temp_path(&target);
+        let result = write_and_sync(&temp, text).and_then(|()| std::fs::rename(&temp, &target));
+        if result.is_err() {
             // An incomplete file would only use up the space that is missing.
-            let _ = std::fs::remove_file(&beside);
+            let _ = std::fs::remove_file(&temp);
         }
-        written
+        result
     };
     attempt().map_err(|error| {
         anyhow!(
@@ -123,13 +123,13 @@ pub fn write_whole(file: &Path, text: &str) -> anyhow::Result<()> {
     })
 }
 
-fn put(file: &Path, text: &str) -> std::io::Result<()> {
+fn write_and_sync(file: &Path, text: &str) -> std::io::Result<()> {
     let mut output = File::create(file)?;
     output.write_all(text.as_bytes())?;
     output.sync_all()
 }
 
-fn beside(file: &Path) -> PathBuf {
+fn temp_path(file: &Path) -> PathBuf {
     let mut name = std::ffi::OsString::from(".");
     name.push(file.file_name().unwrap_or_default());
     name.push(format!(".{}.part", std::process::id()));
@@ -139,53 +139,53 @@ fn beside(file: &Path) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::environment::Environment;
-    use crate::run::{Kind, Mark, Plot, Style};
+    use crate::environment::RunEnvironment;
+    use crate::run::{LineStyle, Plot, PlotMark, RunKind};
 
-    fn sample() -> Run {
-        let mut run = Run::new(Kind::Bench, "sample", Environment::default());
-        run.figure("pairs", 12.5, "1/s");
+    fn sample() -> RunRecord {
+        let mut run = RunRecord::new(RunKind::Bench, "sample", RunEnvironment::default());
+        run.add_figure("pairs", 12.5, "1/s");
         let mut plot = Plot::new("p", "s", "1/s");
-        plot.line("n1", Style::Dashed, vec![(0.0, 1.0)]);
+        plot.add_line("n1", LineStyle::Dashed, vec![(0.0, 1.0)]);
         let until = Some(2.0);
-        plot.marks.push(Mark {
+        plot.marks.push(PlotMark {
             until,
-            ..Mark::at(1.0, "kill n1")
+            ..PlotMark::new(1.0, "kill n1")
         });
         run.plots.push(plot);
         run
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn record_round_trips() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("new/run.json");
         sample().save(&file).unwrap();
-        assert_eq!(Run::read(&file).unwrap(), sample());
-        let left: Vec<_> = std::fs::read_dir(folder.path().join("new"))
+        assert_eq!(RunRecord::read(&file).unwrap(), sample());
+        let entries: Vec<_> = std::fs::read_dir(folder.path().join("new"))
             .unwrap()
             .collect();
-        assert_eq!(left.len(), 1, "{left:?}");
+        assert_eq!(entries.len(), 1, "{entries:?}");
     }
 
     #[test]
-    fn a_full_disk_leaves_what_was_there() {
+    fn failed_write_keeps_the_old_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("run.json");
         std::fs::write(&file, "old").unwrap();
         // A folder has the name of the temporary file, so that writing fails as on a full disk.
-        std::fs::create_dir(beside(&file)).unwrap();
+        std::fs::create_dir(temp_path(&file)).unwrap();
         let error = format!("{:#}", sample().save(&file).unwrap_err());
         assert!(error.contains("run.json") && error.contains("name another file"));
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "old");
-        let instead = error.split(" instead").next().unwrap();
-        let kept = PathBuf::from(instead.trim_start_matches("the record is in "));
-        assert_eq!(Run::read(&kept).unwrap(), sample());
-        std::fs::remove_file(kept).unwrap();
+        let prefix = error.split(" instead").next().unwrap();
+        let fallback = PathBuf::from(prefix.trim_start_matches("the record is in "));
+        assert_eq!(RunRecord::read(&fallback).unwrap(), sample());
+        std::fs::remove_file(fallback).unwrap();
     }
 
     #[test]
-    fn devices_and_links_stay_what_they_are() {
+    fn devices_and_symlinks_are_not_replaced() {
         let folder = tempfile::tempdir().unwrap();
         let link = |name: &str, to: &Path| {
             let link = folder.path().join(name);
@@ -193,21 +193,21 @@ mod tests {
             link
         };
         let full = link("full", Path::new("/dev/full"));
-        let error = write_whole(&full, "text").unwrap_err().to_string();
+        let error = write_atomically(&full, "text").unwrap_err().to_string();
         assert!(error.contains("No space left"), "{error}");
-        write_whole(&link("null", Path::new("/dev/null")), "text").unwrap();
+        write_atomically(&link("null", Path::new("/dev/null")), "text").unwrap();
         assert!(!std::fs::metadata(&full).unwrap().is_file());
         let file = folder.path().join("run.json");
         std::fs::write(&file, "old").unwrap();
         let linked = link("latest.json", &file);
-        write_whole(&linked, "new").unwrap();
+        write_atomically(&linked, "new").unwrap();
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "new");
         assert!(std::fs::symlink_metadata(&linked).unwrap().is_symlink());
     }
 
     #[test]
-    fn what_is_no_record_is_refused_with_a_reason() {
-        for (text, why) in [
+    fn invalid_record_is_rejected_with_a_reason() {
+        for (text, reason) in [
             ("", "EOF"),
             ("{}", "no \"format\""),
             ("[1]", "invalid"),
@@ -215,19 +215,19 @@ mod tests {
             (r#"{"format":1}"#, "missing field `kind`"),
             (r#"{"format":1,"kind":"dance"}"#, "unknown variant `dance`"),
         ] {
-            let error = format!("{:#}", Run::parse(text).unwrap_err());
-            assert!(error.contains(why), "{text}: {error}");
+            let error = format!("{:#}", RunRecord::parse(text).unwrap_err());
+            assert!(error.contains(reason), "{text}: {error}");
         }
         let folder = tempfile::tempdir().unwrap();
-        let error = Run::read(&folder.path().join("none.json")).unwrap_err();
+        let error = RunRecord::read(&folder.path().join("none.json")).unwrap_err();
         assert!(format!("{error:#}").contains("none.json"));
     }
 
     #[test]
-    fn fields_that_may_be_absent_are_so() {
+    fn optional_fields_default_and_unknown_fields_are_ignored() {
         let text = r#"{"format":1,"kind":"swarm","title":"t","command":"c","seed":1,"began":"b",
             "lasted_s":1,"environment":{},"verdict":{"judged":1,"wrong":0},"later":"ignored"}"#;
-        let run = Run::parse(text).unwrap();
+        let run = RunRecord::parse(text).unwrap();
         assert!(run.verdict.passed() && run.time_scale == 1.0);
     }
 }

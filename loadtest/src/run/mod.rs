@@ -14,22 +14,22 @@ pub mod rates;
 
 use serde::{Deserialize, Serialize};
 
-use crate::environment::Environment;
+use crate::environment::RunEnvironment;
 
 /// The format that this program writes and reads.
-pub const FORMAT: u32 = 1;
+pub const RECORD_FORMAT: u32 = 1;
 
 /// Text before the ratio in the remark of a figure that was compared.
-pub const RATIO: &str = "ratio ";
+pub const RATIO_PREFIX: &str = "ratio ";
 /// Text in place of an unknown number.
 pub const UNKNOWN: &str = "–";
 /// Text before a note about a target that was not reached: a rate, or a figure.
-pub const SHORT: &str = "short: ";
+pub const SHORTFALL_PREFIX: &str = "short: ";
 
 /// The kind of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum RunKind {
     /// A population of people.
     Swarm,
     /// The six published trials.
@@ -44,7 +44,7 @@ pub enum Kind {
     Faults,
 }
 
-impl Kind {
+impl RunKind {
     /// Name for people.
     pub fn title(self) -> &'static str {
         match self {
@@ -61,21 +61,22 @@ impl Kind {
 /// How a run ended.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Ended {
+pub enum RunCompletion {
     /// As planned.
     #[default]
-    Whole,
+    #[serde(rename = "whole")]
+    Complete,
     /// By Ctrl-C or by an error: the figures are those of the part that ran.
     Interrupted,
 }
 
 /// A complete run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Run {
-    /// [`FORMAT`].
+pub struct RunRecord {
+    /// [`RECORD_FORMAT`].
     pub format: u32,
     /// The kind of run.
-    pub kind: Kind,
+    pub kind: RunKind,
     /// One line for people.
     pub title: String,
     /// The command line.
@@ -88,32 +89,33 @@ pub struct Run {
     /// Beginning, RFC 3339 in UTC.
     pub began: String,
     /// Seconds from beginning to end.
-    pub lasted_s: f64,
+    #[serde(rename = "lasted_s")]
+    pub duration_secs: f64,
     /// How it ended.
     #[serde(default)]
-    pub ended: Ended,
+    pub ended: RunCompletion,
     /// Machine, commit and versions.
-    pub environment: Environment,
+    pub environment: RunEnvironment,
     /// The most important results.
     #[serde(default)]
     pub figures: Vec<Figure>,
     /// Tables.
     #[serde(default)]
-    pub tables: Vec<Table>,
+    pub tables: Vec<ReportTable>,
     /// Plots.
     #[serde(default)]
     pub plots: Vec<Plot>,
     /// Latencies.
     #[serde(default)]
-    pub latencies: Vec<Latency>,
+    pub latencies: Vec<LatencySummary>,
     /// Values sampled over time.
     #[serde(default)]
-    pub series: Vec<Series>,
+    pub series: Vec<TimeSeries>,
     /// Events with their second; drawn in all series.
     #[serde(default)]
-    pub marks: Vec<Mark>,
+    pub marks: Vec<PlotMark>,
     /// The judgement.
-    pub verdict: Verdict,
+    pub verdict: RunVerdict,
     /// Remarks.
     #[serde(default)]
     pub notes: Vec<String>,
@@ -140,19 +142,19 @@ pub struct Figure {
 
 /// A table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Table {
+pub struct ReportTable {
     /// Its title.
     pub title: String,
     /// Headings of the columns, with their units.
     pub columns: Vec<String>,
     /// Rows, as long as `columns`.
-    pub rows: Vec<Vec<Cell>>,
+    pub rows: Vec<Vec<TableCell>>,
 }
 
 /// A cell of a table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum Cell {
+pub enum TableCell {
     /// A number.
     Number(f64),
     /// Text.
@@ -170,18 +172,18 @@ pub struct Plot {
     pub y: String,
     /// Whether each axis is logarithmic.
     #[serde(default)]
-    pub log: Log,
+    pub log: LogAxes,
     /// The lines.
-    pub lines: Vec<Line>,
+    pub lines: Vec<PlotLine>,
     /// Marked moments or positions on the horizontal axis.
     #[serde(default)]
-    pub marks: Vec<Mark>,
+    pub marks: Vec<PlotMark>,
 }
 
 /// Which axes are logarithmic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Log {
+pub enum LogAxes {
     /// None.
     #[default]
     None,
@@ -195,20 +197,20 @@ pub enum Log {
 
 /// A line of a plot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Line {
+pub struct PlotLine {
     /// Name in the legend.
     pub name: String,
     /// Points, x and y.
     pub points: Vec<(f64, f64)>,
     /// How it is drawn.
     #[serde(default)]
-    pub style: Style,
+    pub style: LineStyle,
 }
 
 /// How a line is drawn.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Style {
+pub enum LineStyle {
     /// Joined.
     #[default]
     Line,
@@ -220,7 +222,7 @@ pub enum Style {
 
 /// A position or an interval on the horizontal axis.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct PlotMark {
     /// The position.
     pub x: f64,
     /// The end of the interval; absent for a single moment.
@@ -232,7 +234,7 @@ pub struct Mark {
 
 /// Latencies of one kind of request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Latency {
+pub struct LatencySummary {
     /// Kind of request.
     pub name: String,
     /// How many were measured.
@@ -245,7 +247,7 @@ pub struct Latency {
 
 /// A value sampled during the run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Series {
+pub struct TimeSeries {
     /// Name.
     pub name: String,
     /// Unit.
@@ -260,14 +262,15 @@ pub struct Series {
 
 /// The judgement.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Verdict {
+pub struct RunVerdict {
     /// Answers that were judged.
-    pub judged: u64,
+    #[serde(rename = "judged")]
+    pub verified: u64,
     /// Those that were wrong.
     pub wrong: u64,
     /// How many wrong answers the run allows, as `faults` does while nodes are dead.
-    #[serde(default)]
-    pub forgiven: u64,
+    #[serde(rename = "forgiven", default)]
+    pub tolerated: u64,
     /// The mistakes, and how often each happened.
     #[serde(default)]
     pub kinds: Vec<(String, u64)>,
@@ -280,9 +283,9 @@ pub struct Verdict {
     pub failures: Vec<String>,
 }
 
-impl Verdict {
+impl RunVerdict {
     /// Whether the run passed: exit code 0.
     pub fn passed(&self) -> bool {
-        self.failures.is_empty() && self.wrong <= self.forgiven
+        self.failures.is_empty() && self.wrong <= self.tolerated
     }
 }

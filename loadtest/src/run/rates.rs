@@ -1,17 +1,17 @@
 //! Counts how often something happens in each second of a run.
 //!
 //! Promises: counting costs a worker one addition; the counters of all workers can be added.
-//! Limited memory: events after [`SECONDS_MAX`] count in the last second. Does not: read a clock.
+//! Limited memory: events after [`MAX_SECONDS`] count in the last second. Does not: read a clock.
 
 use std::time::Duration;
 
-use super::bounds::POINTS_MAX;
+use super::bounds::MAX_POINTS;
 
 /// Seconds that are counted separately.
-pub const SECONDS_MAX: usize = POINTS_MAX;
+pub const MAX_SECONDS: usize = MAX_POINTS;
 
 /// The element at `index` of a list, which grows to hold it.
-pub(crate) fn grown<T: Clone + Default>(list: &mut Vec<T>, index: usize) -> &mut T {
+pub(crate) fn entry_or_grow<T: Clone + Default>(list: &mut Vec<T>, index: usize) -> &mut T {
     if list.len() <= index {
         list.resize(index + 1, T::default());
     }
@@ -20,14 +20,14 @@ pub(crate) fn grown<T: Clone + Default>(list: &mut Vec<T>, index: usize) -> &mut
 
 /// Counts by second.
 #[derive(Debug, Clone, Default)]
-pub struct PerSecond(Vec<u64>);
+pub struct PerSecondCounter(Vec<u64>);
 
-impl PerSecond {
+impl PerSecondCounter {
     /// Counts an event this long after the beginning.
-    pub fn hit(&mut self, after: Duration) {
-        let second = usize::try_from(after.as_secs()).unwrap_or(SECONDS_MAX);
-        let second = second.min(SECONDS_MAX - 1);
-        *grown(&mut self.0, second) += 1;
+    pub fn record(&mut self, elapsed: Duration) {
+        let second = usize::try_from(elapsed.as_secs()).unwrap_or(MAX_SECONDS);
+        let second = second.min(MAX_SECONDS - 1);
+        *entry_or_grow(&mut self.0, second) += 1;
     }
 
     /// Adds the counts of another worker.
@@ -35,23 +35,23 @@ impl PerSecond {
         if self.0.len() < other.0.len() {
             self.0.resize(other.0.len(), 0);
         }
-        for (count, more) in self.0.iter_mut().zip(&other.0) {
-            *count += more;
+        for (count, added) in self.0.iter_mut().zip(&other.0) {
+            *count += added;
         }
     }
 
     /// The middle of each second and its count; the last, incomplete second is scaled to a whole
     /// one.
     #[expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
-    pub fn points(&self, lasted: Duration) -> Vec<(f64, f64)> {
+    pub fn points(&self, duration: Duration) -> Vec<(f64, f64)> {
         // Seconds without events count, too, even at the end.
-        let length = usize::try_from(lasted.as_secs()).unwrap_or(SECONDS_MAX) + 1;
-        let quiet = std::iter::repeat(&0);
-        let counts = self.0.iter().chain(quiet).take(length.min(SECONDS_MAX));
-        let lasted = lasted.as_secs_f64();
+        let length = usize::try_from(duration.as_secs()).unwrap_or(MAX_SECONDS) + 1;
+        let zeros = std::iter::repeat(&0);
+        let counts = self.0.iter().chain(zeros).take(length.min(MAX_SECONDS));
+        let duration = duration.as_secs_f64();
         let seconds = counts.enumerate().map(|(second, count)| {
             let begin = second as f64;
-            let length = (lasted - begin).clamp(0.0, 1.0);
+            let length = (duration - begin).clamp(0.0, 1.0);
             (begin + length / 2.0, *count as f64, length)
         });
         seconds
@@ -67,17 +67,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_of_all_workers_add_up() {
-        let (mut one, mut other) = (PerSecond::default(), PerSecond::default());
-        one.hit(Duration::from_millis(10));
-        other.hit(Duration::from_millis(999));
-        other.hit(Duration::from_millis(2_100));
-        one.merge(&other);
-        let points = one.points(Duration::from_millis(2_500));
+    fn counters_of_workers_are_merged() {
+        let (mut first, mut other) = (PerSecondCounter::default(), PerSecondCounter::default());
+        first.record(Duration::from_millis(10));
+        other.record(Duration::from_millis(999));
+        other.record(Duration::from_millis(2_100));
+        first.merge(&other);
+        let points = first.points(Duration::from_millis(2_500));
         assert_eq!(points, [(0.5, 2.0), (1.5, 0.0), (2.25, 2.0)]);
-        let quiet = PerSecond::default().points(Duration::from_secs(2));
+        let quiet = PerSecondCounter::default().points(Duration::from_secs(2));
         assert_eq!(quiet, [(0.5, 0.0), (1.5, 0.0)]);
-        other.hit(Duration::MAX);
+        other.record(Duration::MAX);
         assert_eq!(other.points(Duration::from_secs(3)).len(), 3);
     }
 }

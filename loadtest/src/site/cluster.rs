@@ -12,89 +12,91 @@ use anyhow::{Context, bail};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use rustix::process::Signal;
 
-use super::files::{Files, HTTP, OPS, PRIMARY, USER, front_folder, node_name, run};
-use super::hosts::{FIRST_NODE, FRONT, Hosts, PREFIX, address};
-use super::leftovers::GROUPS;
+use super::files::{
+    HTTP_PORT, OPS_PORT, PRIMARY_PORT, SiteFiles, TEST_USER, node_name, proxy_folder, run_castor,
+};
+use super::hosts::{FIRST_NODE_HOST, NAME_PREFIX, PROXY_HOST, VirtualHosts, address};
+use super::leftovers::MEMORY_CGROUP_DIR;
 use super::log_pipe::LogPipe;
 use super::name_servers::NameServers;
-use super::processes::{Process, Program};
-use super::switch::Switch;
+use super::processes::{HostProcess, ProcessSpec};
+use super::switch::VirtualSwitch;
 use crate::clock;
-use crate::cluster::{Cluster, Node};
-use crate::http::{Client, HttpRequest};
-use crate::progress::say;
-use crate::rng::Rng;
+use crate::cluster::{ClusterInfo, NodeInfo};
+use crate::http::{HttpClient, HttpRequest};
+use crate::progress::print_status;
+use crate::rng::SplitMix64;
 use crate::totp;
 
 /// Longest time until a node is ready.
-pub const READY_WITHIN: Duration = Duration::from_secs(60);
-const PROBE_EVERY: Duration = Duration::from_millis(50);
+pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// Size of the disk on which each node writes its audit file.
-const DISK: &str = "size=1m";
+const AUDIT_DISK_OPTIONS: &str = "size=1m";
 /// Keys that earlier releases refuse, as `castor config reference` lists them.
 const STATE_FOLDER: &str = "state_folder";
 const PRIMARY_LISTEN: &str = "primary_listen";
 
 /// A running site.
-pub struct Site<'a> {
-    hosts: &'a Hosts,
-    files: Files,
+pub struct TestSite<'a> {
+    hosts: &'a VirtualHosts,
+    files: SiteFiles,
     castor: PathBuf,
     password: String,
     /// The nodes; those that are not members are not started.
     nodes: Vec<SiteNode>,
     /// nginx, by the port of its host.
-    fronts: BTreeMap<usize, Process>,
+    proxies: BTreeMap<usize, HostProcess>,
     mounts: Vec<PathBuf>,
-    groups: Vec<PathBuf>,
-    client: Client,
+    cgroups: Vec<PathBuf>,
+    client: HttpClient,
     /// The output of `config reference` for each program.
-    references: BTreeMap<PathBuf, String>,
+    config_references: BTreeMap<PathBuf, String>,
     name_servers: Option<NameServers>,
 }
 
 /// A node of the site.
 #[derive(Default)]
 pub struct SiteNode {
-    process: Option<Process>,
+    process: Option<HostProcess>,
     /// Environment for its next start.
     pub environment: Vec<(String, String)>,
     /// Configuration keys for its next start, as `--set` takes them.
     pub settings: Vec<String>,
     /// Control group for its next start.
-    pub group: Option<PathBuf>,
+    pub cgroup: Option<PathBuf>,
     /// The program for its next start, when that differs from the others'.
     pub program: Option<PathBuf>,
     /// The pipe that gets its output, if a file does not.
     log_pipe: Option<LogPipe>,
 }
 
-impl<'a> Site<'a> {
+impl<'a> TestSite<'a> {
     /// Creates the files for `count` nodes, of which `members` name each other as seeds; starts
     /// nothing.
     ///
     /// # Errors
     /// When the product's commands fail, or a disk cannot be mounted.
-    pub fn make(
-        hosts: &'a Hosts,
+    pub fn create(
+        hosts: &'a VirtualHosts,
         dir: &Path,
         castor: &Path,
         [count, members]: [usize; 2],
         seed: u64,
     ) -> anyhow::Result<Self> {
-        let password = Rng::new(seed).request_id();
-        let files = Files::make(dir, castor, &password, count, members)?;
+        let password = SplitMix64::new(seed).request_id();
+        let files = SiteFiles::create(dir, castor, &password, count, members)?;
         let web_ca = dir.join("web-ca.pem");
         let mut site = Self {
             hosts,
             castor: castor.to_owned(),
             password,
             nodes: (0..count).map(|_| SiteNode::default()).collect(),
-            fronts: BTreeMap::new(),
+            proxies: BTreeMap::new(),
             mounts: Vec::new(),
-            groups: Vec::new(),
-            client: Client::new(Some(&web_ca), Duration::from_secs(1))?,
-            references: BTreeMap::new(),
+            cgroups: Vec::new(),
+            client: HttpClient::new(Some(&web_ca), Duration::from_secs(1))?,
+            config_references: BTreeMap::new(),
             name_servers: None,
             files,
         };
@@ -102,7 +104,7 @@ impl<'a> Site<'a> {
             let disk = site.audit_folder(index);
             std::fs::create_dir_all(&disk)
                 .with_context(|| format!("cannot make {}", disk.display()))?;
-            let options = std::ffi::CString::new(DISK)?;
+            let options = std::ffi::CString::new(AUDIT_DISK_OPTIONS)?;
             mount(
                 "tmpfs",
                 &disk,
@@ -122,25 +124,26 @@ impl<'a> Site<'a> {
     }
 
     /// A path in the site's folder.
-    pub fn path(&self, inside: &str) -> String {
-        self.files.path(inside)
+    pub fn path(&self, relative: &str) -> String {
+        self.files.path(relative)
     }
 
     /// Adds `count` users with a TOTP app and as many without, before the nodes start. The site's own user gets their
     /// password, because hashing a real one takes more processor time than all the rest of a load.
     pub(crate) fn add_users(&mut self, count: u64) -> anyhow::Result<()> {
         totp::PASSWORD.clone_into(&mut self.password);
-        self.files.write_users(totp::HASH, &totp::users_file(count))
+        self.files
+            .write_users(totp::PASSWORD_HASH, &totp::users_file(count))
     }
 
     /// Writes a file into the site's folder, and returns its path.
-    pub(crate) fn write(&self, inside: &str, text: &str) -> anyhow::Result<String> {
-        self.files.write(inside, text)?;
-        Ok(self.path(inside))
+    pub(crate) fn write(&self, relative: &str, text: &str) -> anyhow::Result<String> {
+        self.files.write(relative, text)?;
+        Ok(self.path(relative))
     }
 
     /// The switch.
-    pub fn switch(&self) -> &Switch {
+    pub fn switch(&self) -> &VirtualSwitch {
         self.hosts.switch()
     }
 
@@ -149,22 +152,25 @@ impl<'a> Site<'a> {
     /// # Errors
     /// When there is none.
     pub fn node(&mut self, index: usize) -> anyhow::Result<&mut SiteNode> {
-        let none = || format!("there is no {}", node_name(index));
-        self.nodes.get_mut(index).with_context(none)
+        let message = || format!("there is no {}", node_name(index));
+        self.nodes.get_mut(index).with_context(message)
     }
 
     /// The cluster in the form that all commands use.
-    pub fn cluster(&self, members: usize) -> Cluster {
-        let node = |index: usize| Node {
+    pub fn cluster(&self, members: usize) -> ClusterInfo {
+        let node = |index: usize| NodeInfo {
             name: node_name(index),
-            url: format!("https://{}:{HTTP}/cas", address(FIRST_NODE + index)),
+            url: format!(
+                "https://{}:{HTTP_PORT}/cas",
+                address(FIRST_NODE_HOST + index)
+            ),
             ops_url: ops_url(index),
             pid: 0,
             config: None,
         };
-        Cluster {
-            front: Self::front_url(FRONT),
-            username: USER.to_owned(),
+        ClusterInfo {
+            proxy_url: Self::proxy_url(PROXY_HOST),
+            username: TEST_USER.to_owned(),
             password: self.password.clone(),
             principal: None,
             ca_file: Some(self.files.dir.join("web-ca.pem")),
@@ -179,17 +185,17 @@ impl<'a> Site<'a> {
     pub fn start(&mut self, index: usize) -> anyhow::Result<()> {
         let name = node_name(index);
         let config = self.files.path(&format!("{name}/castor.toml"));
-        let host = self.hosts.name(FIRST_NODE + index).to_owned();
+        let host = self.hosts.name(FIRST_NODE_HOST + index).to_owned();
         let log = self.files.dir.join(&name).join("castor.log");
         let castor = self.program(index)?;
         let mut command = vec![castor.display().to_string()];
         command.extend(["serve", "--config", &config].map(str::to_owned));
-        if self.knows_key(index, STATE_FOLDER)? {
+        if self.supports_setting(index, STATE_FOLDER)? {
             let state = self.files.path(&format!("{name}/state"));
             command.extend(["--set".to_owned(), format!("node.state_folder={state}")]);
         }
         if self.has_primary_port(index)? {
-            let listen = socket_address(index, PRIMARY);
+            let listen = socket_address(index, PRIMARY_PORT);
             command.extend(["--set".to_owned(), format!("http.primary_listen={listen}")]);
         }
         let etc = self.name_servers.as_ref().map(NameServers::etc);
@@ -197,7 +203,7 @@ impl<'a> Site<'a> {
         for setting in &node.settings {
             command.extend(["--set".to_owned(), setting.clone()]);
         }
-        let program = Program {
+        let program = ProcessSpec {
             name,
             host,
             command,
@@ -205,66 +211,73 @@ impl<'a> Site<'a> {
             log,
             pipe: node.log_pipe.as_ref().map(LogPipe::path),
             etc,
-            at_our_end: "KILL",
-            join: node.group.as_ref().map(|group| group.join("cgroup.procs")),
+            parent_death_signal: "KILL",
+            cgroup_procs: node
+                .cgroup
+                .as_ref()
+                .map(|cgroup| cgroup.join("cgroup.procs")),
         };
         node.process = Some(program.start()?);
         Ok(())
     }
 
     fn program(&mut self, index: usize) -> anyhow::Result<PathBuf> {
-        let own = self.node(index)?.program.clone();
-        Ok(own.unwrap_or_else(|| self.castor.clone()))
+        let custom = self.node(index)?.program.clone();
+        Ok(custom.unwrap_or_else(|| self.castor.clone()))
     }
 
     /// Whether the program of node `index` has `http.primary_listen`.
     pub(crate) fn has_primary_port(&mut self, index: usize) -> anyhow::Result<bool> {
-        self.knows_key(index, PRIMARY_LISTEN)
+        self.supports_setting(index, PRIMARY_LISTEN)
     }
 
-    fn knows_key(&mut self, index: usize, key: &str) -> anyhow::Result<bool> {
+    fn supports_setting(&mut self, index: usize, setting: &str) -> anyhow::Result<bool> {
         let castor = self.program(index)?;
-        if let Some(reference) = self.references.get(&castor) {
-            return Ok(reference.contains(key));
+        if let Some(reference) = self.config_references.get(&castor) {
+            return Ok(reference.contains(setting));
         }
-        let reference = run(&castor, &["config", "reference"], "")?;
-        let knows = reference.contains(key);
-        self.references.insert(castor, reference);
-        Ok(knows)
+        let reference = run_castor(&castor, &["config", "reference"], "")?;
+        let is_supported = reference.contains(setting);
+        self.config_references.insert(castor, reference);
+        Ok(is_supported)
     }
 
     /// Waits until node `index` is ready; returns how long that took.
     ///
     /// # Errors
     /// When it ends or is not ready within `bound`, with its log.
-    pub async fn until_ready(&mut self, index: usize, bound: Duration) -> anyhow::Result<Duration> {
-        let began = clock::monotonic();
+    pub async fn wait_until_ready(
+        &mut self,
+        index: usize,
+        timeout: Duration,
+    ) -> anyhow::Result<Duration> {
+        let started = clock::monotonic();
         while !self.is_ready(index).await {
-            let late = clock::since(began) > bound;
+            let timed_out = clock::since(started) > timeout;
             let process = self.process(index)?;
-            if process.has_ended() || late {
-                let what = if late { "is not ready" } else { "ended" };
+            if process.has_exited() || timed_out {
+                let state = if timed_out { "is not ready" } else { "ended" };
                 let log = std::fs::read_to_string(process.log()).unwrap_or_default();
                 let lines: Vec<&str> = log.lines().rev().take(5).collect();
-                bail!("{} {what}; its last lines: {lines:#?}", node_name(index));
+                bail!("{} {state}; its last lines: {lines:#?}", node_name(index));
             }
-            clock::pause(PROBE_EVERY).await;
+            clock::sleep(PROBE_INTERVAL).await;
         }
-        Ok(clock::since(began))
+        Ok(clock::since(started))
     }
 
     /// Whether node `index` reports that it is ready.
     pub async fn is_ready(&self, index: usize) -> bool {
         let ready = format!("{}/ready", ops_url(index));
-        self.client.page(&ready).await.is_some()
+        self.client.fetch_ok(&ready).await.is_some()
     }
 
     /// Whether node `index` answers on a new connection.
     ///
     /// # Errors
     /// Never once the site was made.
-    pub async fn takes_connections(&self, index: usize) -> anyhow::Result<bool> {
-        let client = Client::new(None, Duration::from_secs(1))?;
+    pub async fn accepts_connections(&self, index: usize) -> anyhow::Result<bool> {
+        let client = HttpClient::new(None, Duration::from_secs(1))?;
         let url = format!("{}/ready", ops_url(index));
         Ok(client.call(HttpRequest::get(url)).await.is_ok())
     }
@@ -274,18 +287,18 @@ impl<'a> Site<'a> {
     /// # Errors
     /// When it does not answer, or not in JSON.
     pub async fn status(&self, index: usize) -> anyhow::Result<serde_json::Value> {
-        let answer = self
+        let response = self
             .client
             .call(HttpRequest::get(format!("{}/status", ops_url(index))))
             .await?;
-        Ok(serde_json::from_slice(&answer.body)?)
+        Ok(serde_json::from_slice(&response.body)?)
     }
 
     /// Runs a command of this release that asks node `index`; what it printed.
     ///
     /// # Errors
     /// When it fails, with what it said.
-    pub fn ask(&self, index: usize, command: &[&str]) -> anyhow::Result<String> {
+    pub fn run_admin_command(&self, index: usize, command: &[&str]) -> anyhow::Result<String> {
         let socket = self.files.path(&format!("{}/admin.sock", node_name(index)));
         let command = [command, &["--socket", &socket]].concat();
         self.files.castor(&command, "")
@@ -295,7 +308,7 @@ impl<'a> Site<'a> {
     ///
     /// # Errors
     /// When it was not started.
-    pub fn process(&mut self, index: usize) -> anyhow::Result<&mut Process> {
+    pub fn process(&mut self, index: usize) -> anyhow::Result<&mut HostProcess> {
         let process = self.node(index)?.process.as_mut();
         process.with_context(|| format!("{} was not started", node_name(index)))
     }
@@ -304,36 +317,38 @@ impl<'a> Site<'a> {
     ///
     /// # Errors
     /// When it cannot be started.
-    pub fn front(&mut self, members: &[usize]) -> anyhow::Result<()> {
-        self.front_at(FRONT, members, &[])
+    pub fn start_proxy(&mut self, members: &[usize]) -> anyhow::Result<()> {
+        self.start_proxy_at(PROXY_HOST, members, &[])
     }
 
     /// The same on the host at `port`; the nodes `others` are asked only when `members` fail.
     ///
     /// # Errors
     /// When it cannot be started.
-    pub fn front_at(
+    pub fn start_proxy_at(
         &mut self,
         port: usize,
         members: &[usize],
-        others: &[usize],
+        backups: &[usize],
     ) -> anyhow::Result<()> {
         let mut primary = Vec::new();
         for index in members {
             let has_port = self.has_primary_port(*index)?;
             primary.push(socket_address(
                 *index,
-                if has_port { PRIMARY } else { HTTP },
+                if has_port { PRIMARY_PORT } else { HTTP_PORT },
             ));
         }
-        let all = members.iter().chain(others);
-        let backup: Vec<_> = all.map(|index| socket_address(*index, HTTP)).collect();
-        self.files.nginx(port, &primary, &backup)?;
-        if let Some(nginx) = self.fronts.get(&port) {
+        let all_nodes = members.iter().chain(backups);
+        let backup: Vec<_> = all_nodes
+            .map(|index| socket_address(*index, HTTP_PORT))
+            .collect();
+        self.files.write_nginx_config(port, &primary, &backup)?;
+        if let Some(nginx) = self.proxies.get(&port) {
             return nginx.signal(Signal::HUP);
         }
-        let folder = self.files.path(&front_folder(port));
-        let file = |inside: &str| format!("{folder}/{inside}");
+        let folder = self.files.path(&proxy_folder(port));
+        let file = |relative: &str| format!("{folder}/{relative}");
         let (config, errors) = (file("nginx.conf"), file("logs/error.log"));
         let command = [
             "nginx",
@@ -346,7 +361,7 @@ impl<'a> Site<'a> {
             "-g",
             "daemon off;",
         ];
-        let program = Program {
+        let program = ProcessSpec {
             name: "nginx".to_owned(),
             host: self.hosts.name(port).to_owned(),
             command: command.map(str::to_owned).to_vec(),
@@ -355,10 +370,10 @@ impl<'a> Site<'a> {
             pipe: None,
             etc: None,
             // If it were killed, its workers would keep running.
-            at_our_end: "TERM",
-            join: None,
+            parent_death_signal: "TERM",
+            cgroup_procs: None,
         };
-        self.fronts.insert(port, program.start()?);
+        self.proxies.insert(port, program.start()?);
         Ok(())
     }
 
@@ -366,15 +381,15 @@ impl<'a> Site<'a> {
     ///
     /// # Errors
     /// When it does not in time.
-    pub async fn until_front(&mut self, port: usize) -> anyhow::Result<()> {
-        let url = format!("{}/login", Self::front_url(port));
+    pub async fn wait_for_proxy(&mut self, port: usize) -> anyhow::Result<()> {
+        let url = format!("{}/login", Self::proxy_url(port));
         for _ in 0..200 {
-            if self.client.page(&url).await.is_some() {
+            if self.client.fetch_ok(&url).await.is_some() {
                 return Ok(());
             }
-            clock::pause(PROBE_EVERY).await;
+            clock::sleep(PROBE_INTERVAL).await;
         }
-        let log = self.files.dir.join(front_folder(port));
+        let log = self.files.dir.join(proxy_folder(port));
         let log = std::fs::read_to_string(log.join("logs/error.log"));
         bail!("nginx does not serve {url}: {}", log.unwrap_or_default());
     }
@@ -384,13 +399,13 @@ impl<'a> Site<'a> {
     /// # Errors
     /// When the machine has no such control groups, or refuses.
     pub fn limit_memory(&mut self, index: usize, bytes: u64) -> anyhow::Result<()> {
-        let name = format!("{PREFIX}{}-{}", std::process::id(), node_name(index));
-        let group = Path::new(GROUPS).join(name);
-        std::fs::create_dir(&group)
-            .with_context(|| format!("cannot make the control group {}", group.display()))?;
-        self.groups.push(group.clone());
-        std::fs::write(group.join("memory.limit_in_bytes"), bytes.to_string())?;
-        self.node(index)?.group = Some(group);
+        let name = format!("{NAME_PREFIX}{}-{}", std::process::id(), node_name(index));
+        let cgroup = Path::new(MEMORY_CGROUP_DIR).join(name);
+        std::fs::create_dir(&cgroup)
+            .with_context(|| format!("cannot make the control group {}", cgroup.display()))?;
+        self.cgroups.push(cgroup.clone());
+        std::fs::write(cgroup.join("memory.limit_in_bytes"), bytes.to_string())?;
+        self.node(index)?.cgroup = Some(cgroup);
         Ok(())
     }
 
@@ -431,13 +446,13 @@ impl<'a> Site<'a> {
             .nodes
             .iter_mut()
             .filter_map(|node| node.process.as_mut());
-        for process in nodes.chain(self.fronts.values_mut()) {
+        for process in nodes.chain(self.proxies.values_mut()) {
             // nginx's master stops its workers only on TERM.
             let _ = process.signal(Signal::CONT);
             let _ = process.signal(Signal::TERM);
         }
-        for nginx in self.fronts.values_mut() {
-            let _ = nginx.ended(Duration::from_secs(3)).await;
+        for nginx in self.proxies.values_mut() {
+            let _ = nginx.wait_for_exit(Duration::from_secs(3)).await;
         }
         for node in &mut self.nodes {
             if let Some(process) = &mut node.process {
@@ -448,15 +463,15 @@ impl<'a> Site<'a> {
 
     /// Ports on the switch: those of the client, of nginx and of these nodes.
     pub fn ports(nodes: &[usize]) -> Vec<usize> {
-        nodes.iter().map(|index| FIRST_NODE + index).collect()
+        nodes.iter().map(|index| FIRST_NODE_HOST + index).collect()
     }
 
     /// Port of nginx.
-    pub const FRONT: usize = FRONT;
+    pub const PROXY_PORT: usize = PROXY_HOST;
 
     /// Port of node `index`.
     pub fn port(index: usize) -> usize {
-        FIRST_NODE + index
+        FIRST_NODE_HOST + index
     }
 
     /// Address of the host at `port`.
@@ -465,50 +480,50 @@ impl<'a> Site<'a> {
     }
 
     /// URL of Castor behind nginx on the host at `port`.
-    pub fn front_url(port: usize) -> String {
-        format!("https://{}:{HTTP}/cas", address(port))
+    pub fn proxy_url(port: usize) -> String {
+        format!("https://{}:{HTTP_PORT}/cas", address(port))
     }
 }
 
-impl Drop for Site<'_> {
+impl Drop for TestSite<'_> {
     fn drop(&mut self) {
         // Children die when their handles are dropped, but nginx's workers only when nginx is asked
         // to stop.
         self.nodes.clear();
-        for mut nginx in std::mem::take(&mut self.fronts).into_values() {
+        for mut nginx in std::mem::take(&mut self.proxies).into_values() {
             let _ = nginx.signal(Signal::TERM);
             let deadline = clock::monotonic() + Duration::from_secs(3);
-            while !nginx.has_ended() && clock::monotonic() < deadline {
-                clock::block(PROBE_EVERY);
+            while !nginx.has_exited() && clock::monotonic() < deadline {
+                clock::sleep_blocking(PROBE_INTERVAL);
             }
         }
         for disk in &self.mounts {
             if let Err(error) = unmount(disk, UnmountFlags::DETACH) {
-                say(&format!("cannot unmount {}: {error}", disk.display()));
+                print_status(&format!("cannot unmount {}: {error}", disk.display()));
             }
         }
-        for group in &self.groups {
-            remove_group(group);
+        for cgroup in &self.cgroups {
+            remove_cgroup(cgroup);
         }
     }
 }
 
 /// A control group can be removed only after its last process is gone, which takes a moment.
-fn remove_group(group: &Path) {
+fn remove_cgroup(cgroup: &Path) {
     let deadline = clock::monotonic() + Duration::from_secs(3);
-    while let Err(error) = std::fs::remove_dir(group) {
+    while let Err(error) = std::fs::remove_dir(cgroup) {
         if clock::monotonic() > deadline {
-            say(&format!("cannot remove {}: {error}", group.display()));
+            print_status(&format!("cannot remove {}: {error}", cgroup.display()));
             return;
         }
-        clock::block(PROBE_EVERY);
+        clock::sleep_blocking(PROBE_INTERVAL);
     }
 }
 
 fn socket_address(index: usize, port: u16) -> SocketAddrV4 {
-    SocketAddrV4::new(address(FIRST_NODE + index), port)
+    SocketAddrV4::new(address(FIRST_NODE_HOST + index), port)
 }
 
 fn ops_url(index: usize) -> String {
-    format!("http://{}:{OPS}", address(FIRST_NODE + index))
+    format!("http://{}:{OPS_PORT}", address(FIRST_NODE_HOST + index))
 }

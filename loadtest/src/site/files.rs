@@ -14,22 +14,22 @@ use anyhow::{Context, bail};
 use minijinja::{Environment, context};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
-use super::hosts::{FIRST_NODE, FRONT, address};
+use super::hosts::{FIRST_NODE_HOST, PROXY_HOST, address};
 
 /// Port of the nodes and of nginx.
-pub const HTTP: u16 = 8443;
+pub const HTTP_PORT: u16 = 8443;
 /// Port of the nodes' operations listener.
-pub const OPS: u16 = 8444;
+pub const OPS_PORT: u16 = 8444;
 /// Port of the cluster network.
-pub(super) const CLUSTER: u16 = 8445;
+pub(super) const CLUSTER_PORT: u16 = 8445;
 /// Port of `http.primary_listen`.
-pub(super) const PRIMARY: u16 = 8446;
+pub(super) const PRIMARY_PORT: u16 = 8446;
 /// User who may sign in.
-pub const USER: &str = "casuser";
+pub const TEST_USER: &str = "casuser";
 /// The name in the site's web certificate.
-const HOST: &str = "castor-lab";
-const NGINX: &str = include_str!("../../../node/demo/nginx.conf");
-const SERVICE: &str = r#"{
+const HOST_NAME: &str = "castor-lab";
+const NGINX_TEMPLATE: &str = include_str!("../../../node/demo/nginx.conf");
+const SERVICE_DEFINITION: &str = r#"{
   "@class": "org.apereo.cas.services.CasRegisteredService",
   "serviceId": "^http://127\\.0\\.0\\.1/.*$",
   "name": "Applications of the load generator",
@@ -43,7 +43,7 @@ const SERVICE: &str = r#"{
 
 /// The folder of a site.
 #[derive(Debug, Clone)]
-pub struct Files {
+pub struct SiteFiles {
     /// The folder.
     pub dir: PathBuf,
     castor: PathBuf,
@@ -55,19 +55,19 @@ pub fn node_name(index: usize) -> String {
 }
 
 /// Folder of nginx on the host at `port`.
-pub fn front_folder(port: usize) -> String {
+pub fn proxy_folder(port: usize) -> String {
     match port {
-        FRONT => "nginx".to_owned(),
+        PROXY_HOST => "nginx".to_owned(),
         other => format!("nginx{other}"),
     }
 }
 
-impl Files {
+impl SiteFiles {
     /// Creates everything for `count` nodes, of which the first `seeds` name each other as seeds.
     ///
     /// # Errors
     /// When a command of the product fails or a file cannot be written.
-    pub fn make(
+    pub fn create(
         dir: &Path,
         castor: &Path,
         password: &str,
@@ -78,130 +78,134 @@ impl Files {
             dir: dir.to_owned(),
             castor: castor.to_owned(),
         };
-        files.folder("services")?;
+        files.create_dir("services")?;
         let pki = files.path("pki");
         files.castor(&["pki", "init", "--cluster", "lab", "--dir", &pki], "")?;
         let hash = files.castor(&["password", "hash"], password)?;
         files.write_users(hash.trim(), "")?;
-        files.write("services/Load-1.json", SERVICE)?;
-        files.web_certificate(count)?;
+        files.write("services/Load-1.json", SERVICE_DEFINITION)?;
+        files.write_web_certificate(count)?;
         for index in 0..count {
             let name = node_name(index);
             let out = files.path(&name);
             files.castor(&["pki", "issue", &name, "--dir", &pki, "--out", &out], "")?;
             files.write(
                 &format!("{name}/castor.toml"),
-                &files.configuration(index, seeds),
+                &files.node_config(index, seeds),
             )?;
         }
         Ok(files)
     }
 
-    /// Writes the users file: [`USER`] with this password hash, and the entries of `others`.
+    /// Writes the users file: [`TEST_USER`] with this password hash, and the entries of `others`.
     pub(super) fn write_users(&self, hash: &str, others: &str) -> anyhow::Result<()> {
         let text = format!(
-            "[[user]]\nname = \"{USER}\"\npassword = \"{hash}\"\n[user.attributes]\n\
+            "[[user]]\nname = \"{TEST_USER}\"\npassword = \"{hash}\"\n[user.attributes]\n\
              mail = [\"casuser@example.org\"]\ndisplayName = [\"Casey User\"]\n{others}"
         );
         self.write("users.toml", &text)
     }
 
     /// A path in the folder.
-    pub fn path(&self, inside: &str) -> String {
-        self.dir.join(inside).display().to_string()
+    pub fn path(&self, relative: &str) -> String {
+        self.dir.join(relative).display().to_string()
     }
 
     /// Writes nginx.conf for the host at `port`. nginx asks the `backup` addresses only when the `primary` ones fail.
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn nginx(
+    pub fn write_nginx_config(
         &self,
         port: usize,
         primary: &[SocketAddrV4],
         backup: &[SocketAddrV4],
     ) -> anyhow::Result<()> {
-        let folder = front_folder(port);
-        let inside = |name: &str| format!("{folder}/{name}");
-        self.folder(&inside("logs"))?;
-        self.folder(&inside("temp"))?;
-        let as_text =
-            |all: &[SocketAddrV4]| all.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let folder = proxy_folder(port);
+        let relative = |name: &str| format!("{folder}/{name}");
+        self.create_dir(&relative("logs"))?;
+        self.create_dir(&relative("temp"))?;
+        let as_text = |addresses: &[SocketAddrV4]| {
+            addresses
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+        };
         let values = context! {
-            pid => self.path(&inside("nginx.pid")),
-            logs => self.path(&inside("logs")),
-            temp => self.path(&inside("temp")),
+            pid => self.path(&relative("nginx.pid")),
+            logs => self.path(&relative("logs")),
+            temp => self.path(&relative("temp")),
             primary => as_text(primary),
             nodes => as_text(backup),
-            listen => [format!("{}:{HTTP}", address(port))],
-            host => HOST,
+            listen => [format!("{}:{HTTP_PORT}", address(port))],
+            host => HOST_NAME,
             prefix => "/cas",
             certificate => self.path("web.pem"),
             key => self.path("web.key"),
             ca => self.path("web-ca.pem"),
         };
-        let text = Environment::new().render_str(NGINX, values)?;
-        self.write(&inside("nginx.conf"), &text)
+        let text = Environment::new().render_str(NGINX_TEMPLATE, values)?;
+        self.write(&relative("nginx.conf"), &text)
     }
 
-    pub(super) fn folder(&self, inside: &str) -> anyhow::Result<()> {
-        let folder = self.dir.join(inside);
+    pub(super) fn create_dir(&self, relative: &str) -> anyhow::Result<()> {
+        let folder = self.dir.join(relative);
         std::fs::create_dir_all(&folder)
             .with_context(|| format!("cannot make {}", folder.display()))
     }
 
-    pub(super) fn write(&self, inside: &str, text: &str) -> anyhow::Result<()> {
-        let path = self.dir.join(inside);
-        let says = || format!("cannot write {}", path.display());
+    pub(super) fn write(&self, relative: &str, text: &str) -> anyhow::Result<()> {
+        let path = self.dir.join(relative);
+        let message = || format!("cannot write {}", path.display());
         let mut file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)
             .mode(0o600)
             .open(&path)
-            .with_context(says)?;
-        file.write_all(text.as_bytes()).with_context(says)
+            .with_context(message)?;
+        file.write_all(text.as_bytes()).with_context(message)
     }
 
     pub(super) fn castor(&self, arguments: &[&str], input: &str) -> anyhow::Result<String> {
-        run(&self.castor, arguments, input)
+        run_castor(&self.castor, arguments, input)
     }
 
     /// One certificate for nginx and all nodes, with all their addresses.
-    fn web_certificate(&self, count: usize) -> anyhow::Result<()> {
-        let mut authority = CertificateParams::default();
-        authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    fn write_web_certificate(&self, count: usize) -> anyhow::Result<()> {
+        let mut ca = CertificateParams::default();
+        ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         let name = "Authority of a castor-loadtest site";
-        authority.distinguished_name.push(DnType::CommonName, name);
+        ca.distinguished_name.push(DnType::CommonName, name);
         let key = KeyPair::generate()?;
-        self.write("web-ca.pem", &authority.self_signed(&key)?.pem())?;
-        let issuer = Issuer::new(authority, key);
-        let mut names = vec![HOST.to_owned()];
-        names.extend((FRONT..FIRST_NODE + count).map(|port| address(port).to_string()));
+        self.write("web-ca.pem", &ca.self_signed(&key)?.pem())?;
+        let issuer = Issuer::new(ca, key);
+        let mut names = vec![HOST_NAME.to_owned()];
+        names.extend((PROXY_HOST..FIRST_NODE_HOST + count).map(|port| address(port).to_string()));
         let key = KeyPair::generate()?;
         let certificate = CertificateParams::new(names)?.signed_by(&key, &issuer)?;
         self.write("web.pem", &certificate.pem())?;
         self.write("web.key", &key.serialize_pem())
     }
 
-    fn configuration(&self, index: usize, seeds: usize) -> String {
-        let (name, own) = (node_name(index), address(FIRST_NODE + index));
+    fn node_config(&self, index: usize, seeds: usize) -> String {
+        let (name, node_ip) = (node_name(index), address(FIRST_NODE_HOST + index));
         let seeds: Vec<String> = (0..seeds)
-            .map(|seed| format!("\"{}:{CLUSTER}\"", address(FIRST_NODE + seed)))
+            .map(|seed| format!("\"{}:{CLUSTER_PORT}\"", address(FIRST_NODE_HOST + seed)))
             .collect();
-        let network = network(own);
+        let network = subnet(node_ip);
         format!(
-            "[node]\nname = \"{name}\"\n\n[http]\nlisten = \"{own}:{HTTP}\"\n\
+            "[node]\nname = \"{name}\"\n\n[http]\nlisten = \"{node_ip}:{HTTP_PORT}\"\n\
              trusted_proxies = [\"{front}\"]\nrequest_id_header = \"Castor-Request-Id\"\n\n\
              [http.tls]\ncertificate = \"{web}.pem\"\nkey = \"{web}.key\"\n\n\
-             [ops]\nlisten = \"{own}:{OPS}\"\nallow = [\"{network}\"]\n\
+             [ops]\nlisten = \"{node_ip}:{OPS_PORT}\"\nallow = [\"{network}\"]\n\
              admin_socket = \"{node}/admin.sock\"\n\n\
-             [cluster]\nname = \"lab\"\nlisten = \"{own}:{CLUSTER}\"\nseeds = [{seeds}]\n\
+             [cluster]\nname = \"lab\"\nlisten = \"{node_ip}:{CLUSTER_PORT}\"\nseeds = [{seeds}]\n\
              ca_file = \"{pki}/ca.pem\"\ncertificate = \"{node}/node.pem\"\n\
              key = \"{node}/node.key\"\nkeyring_file = \"{pki}/keyring\"\n\n\
              [authn.file]\npath = \"{users}\"\n\n[authn.throttle]\nenabled = false\n\n[services]\nfolder = \"{services}\"\n\n\
              [audit]\noutput = \"file\"\nfile = \"{node}/audit/audit.log\"\n",
-            front = address(FRONT),
+            front = address(PROXY_HOST),
             web = self.path("web"),
             node = self.path(&name),
             seeds = seeds.join(", "),
@@ -213,28 +217,28 @@ impl Files {
 }
 
 /// What a command of the program prints.
-pub(super) fn run(castor: &Path, arguments: &[&str], input: &str) -> anyhow::Result<String> {
-    let says = || format!("cannot run {} (see --castor)", castor.display());
+pub(super) fn run_castor(castor: &Path, arguments: &[&str], input: &str) -> anyhow::Result<String> {
+    let message = || format!("cannot run {} (see --castor)", castor.display());
     let mut child = Command::new(castor)
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .with_context(says)?;
+        .with_context(message)?;
     if let Some(mut stdin) = child.stdin.take() {
         // A command that does not read its input may have closed it.
         let _ = writeln!(stdin, "{input}");
     }
-    let output = child.wait_with_output().with_context(says)?;
+    let output = child.wait_with_output().with_context(message)?;
     if !output.status.success() {
-        let why = String::from_utf8_lossy(&output.stderr);
-        bail!("castor {} failed: {}", arguments.join(" "), why.trim());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("castor {} failed: {}", arguments.join(" "), stderr.trim());
     }
     String::from_utf8(output.stdout).context("castor did not print text")
 }
 
-fn network(own: Ipv4Addr) -> String {
-    let [a, b, c, _] = own.octets();
+fn subnet(node_ip: Ipv4Addr) -> String {
+    let [a, b, c, _] = node_ip.octets();
     format!("{a}.{b}.{c}.0/24")
 }

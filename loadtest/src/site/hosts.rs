@@ -16,24 +16,24 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tappers::{Interface, Tap};
 
 use super::leftovers;
-use super::switch::Switch;
-use crate::progress::say;
+use super::switch::VirtualSwitch;
+use crate::progress::print_status;
 
 /// Beginning of the names of everything that is created.
-pub(super) const PREFIX: &str = "castor-lab-";
+pub(super) const NAME_PREFIX: &str = "castor-lab-";
 /// Port of the load generator's host.
-pub const CLIENT: usize = 0;
+pub const CLIENT_HOST: usize = 0;
 /// Port of nginx's host.
-pub const FRONT: usize = 1;
+pub const PROXY_HOST: usize = 1;
 /// Port of the first node's host.
-pub const FIRST_NODE: usize = 2;
+pub const FIRST_NODE_HOST: usize = 2;
 /// The kernel has one table of neighbours for all namespaces, and by default begins to drop entries at this number.
-const NEIGHBOURS_MAX: usize = 512;
+const MAX_NEIGHBORS: usize = 512;
 
 /// The hosts and the switch. The switch is dropped first: its devices end with it, and the namespaces are then
 /// unused.
-pub struct Hosts {
-    switch: Switch,
+pub struct VirtualHosts {
+    switch: VirtualSwitch,
     names: Namespaces,
 }
 
@@ -45,37 +45,37 @@ pub fn address(port: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, u8::try_from(port + 1).unwrap_or(u8::MAX))
 }
 
-impl Hosts {
+impl VirtualHosts {
     /// Creates hosts for the load generator, nginx and `nodes` nodes.
     ///
     /// # Errors
     /// Without root, `/dev/net/tun` or the program `ip`, and when the kernel refuses.
-    pub fn make(nodes: usize, seed: u64) -> anyhow::Result<Self> {
-        needs()?;
-        leftovers::remove()?;
-        let process = std::process::id();
+    pub fn create(nodes: usize, seed: u64) -> anyhow::Result<Self> {
+        check_prerequisites()?;
+        leftovers::remove_all()?;
+        let pid = std::process::id();
         let mut names = Namespaces(Vec::new());
         let mut taps = Vec::new();
-        for port in 0..FIRST_NODE + nodes {
+        for port in 0..FIRST_NODE_HOST + nodes {
             let name = match port {
-                CLIENT => format!("{PREFIX}{process}-client"),
-                FRONT => format!("{PREFIX}{process}-front"),
-                node => format!("{PREFIX}{process}-node{}", node + 1 - FIRST_NODE),
+                CLIENT_HOST => format!("{NAME_PREFIX}{pid}-client"),
+                PROXY_HOST => format!("{NAME_PREFIX}{pid}-front"),
+                node => format!("{NAME_PREFIX}{pid}-node{}", node + 1 - FIRST_NODE_HOST),
             };
-            ip(&["netns", "add", &name])?;
+            run_ip(&["netns", "add", &name])?;
             names.0.push(name.clone());
-            taps.push(tap_in(&name)?);
+            taps.push(create_tap(&name)?);
             let mac = mac(port);
             let address = format!("{}/24", address(port));
-            ip(&["-n", &name, "link", "set", "lo", "up"])?;
-            ip(&["-n", &name, "link", "set", "eth0", "address", &mac])?;
-            ip(&["-n", &name, "addr", "add", &address, "dev", "eth0"])?;
-            ip(&["-n", &name, "link", "set", "eth0", "up"])?;
+            run_ip(&["-n", &name, "link", "set", "lo", "up"])?;
+            run_ip(&["-n", &name, "link", "set", "eth0", "address", &mac])?;
+            run_ip(&["-n", &name, "addr", "add", &address, "dev", "eth0"])?;
+            run_ip(&["-n", &name, "link", "set", "eth0", "up"])?;
         }
-        if names.0.len().pow(2) > NEIGHBOURS_MAX {
-            introduce(&names.0)?;
+        if names.0.len().pow(2) > MAX_NEIGHBORS {
+            add_static_neighbors(&names.0)?;
         }
-        let switch = Switch::start(taps, seed)?;
+        let switch = VirtualSwitch::start(taps, seed)?;
         Ok(Self { switch, names })
     }
 
@@ -85,18 +85,18 @@ impl Hosts {
     }
 
     /// The switch between them.
-    pub fn switch(&self) -> &Switch {
+    pub fn switch(&self) -> &VirtualSwitch {
         &self.switch
     }
 
     /// Binds a non-blocking UDP socket to `udp_port` on the host at `port`.
     pub(super) fn bind_udp(&self, port: usize, udp_port: u16) -> anyhow::Result<UdpSocket> {
-        let bound = run_in(self.name(port), move || {
+        let result = run_in_namespace(self.name(port), move || {
             let socket = UdpSocket::bind((address(port), udp_port))?;
             socket.set_nonblocking(true)?;
             Ok(socket)
         });
-        bound.with_context(|| format!("cannot bind UDP port {udp_port} in {}", self.name(port)))
+        result.with_context(|| format!("cannot bind UDP port {udp_port} in {}", self.name(port)))
     }
 
     /// Moves this thread, and the threads that it starts from now on, into the load generator's
@@ -105,15 +105,15 @@ impl Hosts {
     /// # Errors
     /// When the kernel refuses.
     pub fn enter(&self) -> anyhow::Result<()> {
-        enter(self.name(CLIENT))
+        enter_namespace(self.name(CLIENT_HOST))
     }
 }
 
 impl Drop for Namespaces {
     fn drop(&mut self) {
         for name in &self.0 {
-            if let Err(error) = ip(&["netns", "del", name]) {
-                say(&format!("{error:#}"));
+            if let Err(error) = run_ip(&["netns", "del", name]) {
+                print_status(&format!("{error:#}"));
             }
         }
     }
@@ -124,13 +124,13 @@ fn mac(port: usize) -> String {
 }
 
 /// Tells each host the hardware addresses of all others. Permanent entries do not count against the kernel's limit.
-fn introduce(names: &[String]) -> anyhow::Result<()> {
-    for (own, name) in names.iter().enumerate() {
+fn add_static_neighbors(names: &[String]) -> anyhow::Result<()> {
+    for (own_port, name) in names.iter().enumerate() {
         let mut ip = Command::new("ip");
         ip.args(["-n", name, "-batch", "-"]).stdin(Stdio::piped());
         let mut ip = ip.spawn().context("cannot run ip")?;
         let mut input = ip.stdin.take().context("ip takes no input")?;
-        for port in (0..names.len()).filter(|port| *port != own) {
+        for port in (0..names.len()).filter(|port| *port != own_port) {
             let (address, mac) = (address(port), mac(port));
             writeln!(
                 input,
@@ -145,7 +145,7 @@ fn introduce(names: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn needs() -> anyhow::Result<()> {
+fn check_prerequisites() -> anyhow::Result<()> {
     if !rustix::process::geteuid().is_root() {
         bail!("network namespaces need root: run this as root, in a virtual machine if you like");
     }
@@ -154,23 +154,23 @@ fn needs() -> anyhow::Result<()> {
         .write(true)
         .open("/dev/net/tun")
         .context("/dev/net/tun, which the hosts' network devices need, cannot be opened")?;
-    let tried = Command::new("ip").arg("-V").output();
-    tried.context("the program ip is missing: install it (Debian: apt-get install iproute2)")?;
+    let version = Command::new("ip").arg("-V").output();
+    version.context("the program ip is missing: install it (Debian: apt-get install iproute2)")?;
     Ok(())
 }
 
 /// Runs `ip`.
-pub(super) fn ip(arguments: &[&str]) -> anyhow::Result<()> {
+pub(super) fn run_ip(arguments: &[&str]) -> anyhow::Result<()> {
     let output = Command::new("ip").args(arguments).output();
     let output = output.context("cannot run ip")?;
     if output.status.success() {
         return Ok(());
     }
-    let says = String::from_utf8_lossy(&output.stderr);
-    bail!("ip {}: {}", arguments.join(" "), says.trim());
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    bail!("ip {}: {}", arguments.join(" "), stderr.trim());
 }
 
-fn enter(name: &str) -> anyhow::Result<()> {
+fn enter_namespace(name: &str) -> anyhow::Result<()> {
     let file = Path::new("/run/netns").join(name);
     let file = File::open(&file).with_context(|| format!("cannot open {}", file.display()))?;
     move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))
@@ -178,22 +178,22 @@ fn enter(name: &str) -> anyhow::Result<()> {
 }
 
 /// Creates a device `eth0` in the namespace `name`, which this program reads and writes.
-fn tap_in(name: &str) -> anyhow::Result<Tap> {
-    let made = run_in(name, || {
+fn create_tap(name: &str) -> anyhow::Result<Tap> {
+    let result = run_in_namespace(name, || {
         let mut tap = Tap::new_named(Interface::new("eth0")?)?;
         tap.set_nonblocking(true)?;
         Ok(tap)
     });
-    made.with_context(|| format!("cannot make a TAP device in {name}"))
+    result.with_context(|| format!("cannot make a TAP device in {name}"))
 }
 
 /// Runs `work` in a thread of its own, because a device or socket belongs to the namespace of the thread that creates it.
-fn run_in<T: Send + 'static>(
+fn run_in_namespace<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
 ) -> anyhow::Result<T> {
     let name = name.to_owned();
-    match std::thread::spawn(move || enter(&name).and_then(|()| work())).join() {
+    match std::thread::spawn(move || enter_namespace(&name).and_then(|()| work())).join() {
         Ok(result) => result,
         Err(_) => bail!("the thread panicked"),
     }

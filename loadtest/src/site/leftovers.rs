@@ -8,49 +8,50 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use rustix::mount::{UnmountFlags, unmount};
 
-use super::hosts::{PREFIX, ip};
-use crate::progress::say;
+use super::hosts::{NAME_PREFIX, run_ip};
+use crate::progress::print_status;
 
-const NAMESPACES: &str = "/run/netns";
+const NETNS_DIR: &str = "/run/netns";
 /// The folder for control groups of memory, in version 1 of control groups.
-pub(super) const GROUPS: &str = "/sys/fs/cgroup/memory";
+pub(super) const MEMORY_CGROUP_DIR: &str = "/sys/fs/cgroup/memory";
 
 /// The folder of the run of process `process`.
-pub fn folder(process: u32) -> PathBuf {
-    std::env::temp_dir().join(format!("{PREFIX}{process}"))
+pub fn run_dir(pid: u32) -> PathBuf {
+    std::env::temp_dir().join(format!("{NAME_PREFIX}{pid}"))
 }
 
 /// Removes all of it.
 ///
 /// # Errors
 /// When something cannot be removed.
-pub(super) fn remove() -> anyhow::Result<()> {
-    for mount in mounts()? {
-        let unmounted = unmount(&mount, UnmountFlags::DETACH);
-        if mounts()?.contains(&mount) {
-            unmounted.with_context(|| format!("cannot unmount {}", mount.display()))?;
+pub(super) fn remove_all() -> anyhow::Result<()> {
+    for mount in leftover_mounts()? {
+        let result = unmount(&mount, UnmountFlags::DETACH);
+        if leftover_mounts()?.contains(&mount) {
+            result.with_context(|| format!("cannot unmount {}", mount.display()))?;
         }
     }
-    for path in left_in(&std::env::temp_dir()) {
-        gone(std::fs::remove_dir_all(&path)).with_context(|| path.display().to_string())?;
-        say(&format!("removed {}, left by a killed run", path.display()));
+    for path in find_leftovers(&std::env::temp_dir()) {
+        ignore_not_found(std::fs::remove_dir_all(&path))
+            .with_context(|| path.display().to_string())?;
+        print_status(&format!("removed {}, left by a killed run", path.display()));
     }
-    for path in left_in(Path::new(GROUPS)) {
-        gone(std::fs::remove_dir(&path)).with_context(|| path.display().to_string())?;
+    for path in find_leftovers(Path::new(MEMORY_CGROUP_DIR)) {
+        ignore_not_found(std::fs::remove_dir(&path)).with_context(|| path.display().to_string())?;
     }
-    for path in left_in(Path::new(NAMESPACES)) {
+    for path in find_leftovers(Path::new(NETNS_DIR)) {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let removed = ip(&["netns", "del", &name]);
+        let result = run_ip(&["netns", "del", &name]);
         if path.exists() {
-            removed?;
+            result?;
         }
     }
     Ok(())
 }
 
 /// Another run may remove the same thing at the same moment.
-fn gone(removed: std::io::Result<()>) -> std::io::Result<()> {
-    match removed {
+fn ignore_not_found(result: std::io::Result<()>) -> std::io::Result<()> {
+    match result {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         other => other,
     }
@@ -58,35 +59,35 @@ fn gone(removed: std::io::Result<()>) -> std::io::Result<()> {
 
 /// Entries of `folder` that a dead process of this program created; none when the folder does not
 /// exist.
-fn left_in(folder: &Path) -> Vec<PathBuf> {
+fn find_leftovers(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let paths = entries.map(|entry| entry.path());
     paths
         .filter(|path| {
             path.file_name()
-                .is_some_and(|name| is_left(&name.to_string_lossy()))
+                .is_some_and(|name| is_leftover(&name.to_string_lossy()))
         })
         .collect()
 }
 
-fn is_left(name: &str) -> bool {
-    let process = name
-        .strip_prefix(PREFIX)
+fn is_leftover(name: &str) -> bool {
+    let pid = name
+        .strip_prefix(NAME_PREFIX)
         .and_then(|rest| rest.split('-').next());
-    let process = process.and_then(|number| number.parse::<u32>().ok());
-    process.is_some_and(|process| !Path::new(&format!("/proc/{process}")).exists())
+    let pid = pid.and_then(|number| number.parse::<u32>().ok());
+    pid.is_some_and(|pid| !Path::new(&format!("/proc/{pid}")).exists())
 }
 
-fn mounts() -> anyhow::Result<Vec<PathBuf>> {
-    let all = std::fs::read_to_string("/proc/self/mounts").context("/proc/self/mounts")?;
+fn leftover_mounts() -> anyhow::Result<Vec<PathBuf>> {
+    let table = std::fs::read_to_string("/proc/self/mounts").context("/proc/self/mounts")?;
     let temp = std::env::temp_dir();
-    let places = all.lines().filter_map(|line| line.split(' ').nth(1));
-    let ours = |place: &&str| {
-        let inside = Path::new(place).strip_prefix(&temp).ok();
-        let first = inside.and_then(|inside| inside.components().next());
-        first.is_some_and(|first| is_left(&first.as_os_str().to_string_lossy()))
+    let mount_points = table.lines().filter_map(|line| line.split(' ').nth(1));
+    let is_stale = |mount_point: &&str| {
+        let relative = Path::new(mount_point).strip_prefix(&temp).ok();
+        let first = relative.and_then(|relative| relative.components().next());
+        first.is_some_and(|first| is_leftover(&first.as_os_str().to_string_lossy()))
     };
-    Ok(places.filter(ours).map(PathBuf::from).collect())
+    Ok(mount_points.filter(is_stale).map(PathBuf::from).collect())
 }
 
 #[cfg(test)]
@@ -94,19 +95,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_dead_process_made_is_ours_to_remove() {
-        let alive = format!("{PREFIX}{}-node1", std::process::id());
-        assert!(!is_left(&alive));
+    fn only_resources_of_dead_processes_are_leftovers() {
+        let alive = format!("{NAME_PREFIX}{}-node1", std::process::id());
+        assert!(!is_leftover(&alive));
         // Larger than any process id.
-        assert!(is_left(&format!("{PREFIX}4194305-node1")));
-        assert!(is_left(&format!("{PREFIX}4194305")));
+        assert!(is_leftover(&format!("{NAME_PREFIX}4194305-node1")));
+        assert!(is_leftover(&format!("{NAME_PREFIX}4194305")));
         for other in [
             "castor-lab-",
             "castor-lab-x-node1",
             "castor-4194305",
             "lab-4194305",
         ] {
-            assert!(!is_left(other), "{other}");
+            assert!(!is_leftover(other), "{other}");
         }
     }
 }

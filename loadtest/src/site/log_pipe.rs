@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use crate::clock;
 use crate::lock::lock;
 
-const READ_EVERY: Duration = Duration::from_millis(20);
+const READ_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A named pipe and its reader, which ends when this is dropped.
 pub(crate) struct LogPipe {
@@ -46,7 +46,7 @@ impl LogPipe {
         let (mut task, shared) = (JoinSet::new(), Arc::clone(&reader));
         task.spawn(async move {
             loop {
-                clock::pause(READ_EVERY).await;
+                clock::sleep(READ_INTERVAL).await;
                 let mut reader = lock(&shared);
                 if !reader.is_stalled {
                     reader.drain();
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn stalled_pipe_takes_no_line_until_it_is_drained() {
+    async fn stalled_pipe_blocks_until_drained() {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("castor.log");
         let pipe = LogPipe::create(&log).unwrap();

@@ -18,8 +18,8 @@ pub mod processes;
 mod sessions;
 pub mod switch;
 
-pub use cluster::Site;
-pub use hosts::Hosts;
+pub use cluster::TestSite;
+pub use hosts::VirtualHosts;
 
 /// Most nodes of a cluster.
-pub const NODES_MAX: i64 = 30;
+pub const MAX_NODES: i64 = 30;

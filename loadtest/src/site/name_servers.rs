@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use tokio::task::JoinSet;
 
-use super::files::{CLUSTER, Files, node_name};
-use super::hosts::{CLIENT, FIRST_NODE, FRONT, Hosts, address};
+use super::files::{CLUSTER_PORT, SiteFiles, node_name};
+use super::hosts::{CLIENT_HOST, FIRST_NODE_HOST, PROXY_HOST, VirtualHosts, address};
 
 const DNS_PORT: u16 = 53;
 const HEADER_BYTES: usize = 12;
@@ -21,23 +21,27 @@ pub(super) struct NameServers {
     silent: UdpSocket,
     etc: PathBuf,
     nodes: usize,
-    _working: JoinSet<()>,
+    _responder: JoinSet<()>,
 }
 
 impl NameServers {
     /// Starts both for a cluster of `nodes`, and writes the files for the resolver.
-    pub(super) fn start(hosts: &Hosts, files: &Files, nodes: usize) -> anyhow::Result<Self> {
-        let (first, second) = (address(FRONT), address(CLIENT));
-        files.folder("etc")?;
+    pub(super) fn start(
+        hosts: &VirtualHosts,
+        files: &SiteFiles,
+        nodes: usize,
+    ) -> anyhow::Result<Self> {
+        let (first, second) = (address(PROXY_HOST), address(CLIENT_HOST));
+        files.create_dir("etc")?;
         files.write(
             "etc/resolv.conf",
             &format!("nameserver {first}\nnameserver {second}\n"),
         )?;
         // Other sources, such as systemd-resolved, would ask the name servers of the machine.
         files.write("etc/nsswitch.conf", "hosts: files dns\n")?;
-        let socket = tokio::net::UdpSocket::from_std(hosts.bind_udp(CLIENT, DNS_PORT)?)?;
-        let mut working = JoinSet::new();
-        working.spawn(async move {
+        let socket = tokio::net::UdpSocket::from_std(hosts.bind_udp(CLIENT_HOST, DNS_PORT)?)?;
+        let mut responder = JoinSet::new();
+        responder.spawn(async move {
             let mut query = [0; 512];
             while let Ok((length, client)) = socket.recv_from(&mut query).await {
                 if let Some(response) = respond(&query[..length], nodes) {
@@ -47,10 +51,10 @@ impl NameServers {
             }
         });
         Ok(Self {
-            silent: hosts.bind_udp(FRONT, DNS_PORT)?,
+            silent: hosts.bind_udp(PROXY_HOST, DNS_PORT)?,
             etc: files.dir.join("etc"),
             nodes,
-            _working: working,
+            _responder: responder,
         })
     }
 
@@ -61,7 +65,7 @@ impl NameServers {
 
     /// `cluster.seeds` with the names of all nodes.
     pub(super) fn seeds_setting(&self) -> String {
-        let seeds = (0..self.nodes).map(|index| format!("{}:{CLUSTER}", host_name(index)));
+        let seeds = (0..self.nodes).map(|index| format!("{}:{CLUSTER_PORT}", host_name(index)));
         format!("cluster.seeds={}", seeds.collect::<Vec<_>>().join(","))
     }
 
@@ -78,20 +82,22 @@ fn host_name(index: usize) -> String {
 /// The response to a query with one question (RFC 1035, 4.1).
 fn respond(query: &[u8], nodes: usize) -> Option<Vec<u8>> {
     let mut labels = Vec::new();
-    let mut at = HEADER_BYTES;
-    while let length @ 1.. = usize::from(*query.get(at)?) {
-        labels.push(String::from_utf8_lossy(query.get(at + 1..=at + length)?));
-        at += length + 1;
+    let mut offset = HEADER_BYTES;
+    while let length @ 1.. = usize::from(*query.get(offset)?) {
+        labels.push(String::from_utf8_lossy(
+            query.get(offset + 1..=offset + length)?,
+        ));
+        offset += length + 1;
     }
     // The root label, the type and the class end the question.
-    let question = query.get(HEADER_BYTES..at + 5)?;
+    let question = query.get(HEADER_BYTES..offset + 5)?;
     let name = labels.join(".");
     let node = (0..nodes).find(|index| host_name(*index).eq_ignore_ascii_case(&name));
     let record: Option<Ipv4Addr> = node
-        .filter(|_| query[at + 1..at + 3] == TYPE_A)
-        .map(|index| address(FIRST_NODE + index));
+        .filter(|_| query[offset + 1..offset + 3] == TYPE_A)
+        .map(|index| address(FIRST_NODE_HOST + index));
     let code = if node.is_some() { 0 } else { NXDOMAIN };
-    let answers = u8::from(record.is_some());
+    let answer_count = u8::from(record.is_some());
     // The id of the query, the flags QR, AA, RD and RA, and the numbers of records.
     let mut response = vec![
         query[0],
@@ -101,7 +107,7 @@ fn respond(query: &[u8], nodes: usize) -> Option<Vec<u8>> {
         0,
         1,
         0,
-        answers,
+        answer_count,
         0,
         0,
         0,
@@ -126,7 +132,7 @@ mod tests {
     fn only_names_of_nodes_are_resolved() {
         let response = respond(QUERY, 3).unwrap();
         assert!(response.starts_with(b"id"));
-        assert!(response.ends_with(&address(FIRST_NODE + 1).octets()));
+        assert!(response.ends_with(&address(FIRST_NODE_HOST + 1).octets()));
         assert_eq!(respond(QUERY, 1).unwrap()[3] & 0xf, NXDOMAIN);
     }
 

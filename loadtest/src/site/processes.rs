@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 
 /// The settings of a program on a host.
 #[derive(Debug, Clone)]
-pub struct Program {
+pub struct ProcessSpec {
     /// Its name in messages.
     pub name: String,
     /// Namespace of its host.
@@ -30,33 +30,33 @@ pub struct Program {
     /// Folder with files that replace those of `/etc`, for this program only.
     pub etc: Option<PathBuf>,
     /// Signal it gets when this program is killed.
-    pub at_our_end: &'static str,
+    pub parent_death_signal: &'static str,
     /// File that gets its process id before it starts, such as that of a control group.
-    pub join: Option<PathBuf>,
+    pub cgroup_procs: Option<PathBuf>,
 }
 
 /// A running program.
 #[derive(Debug)]
-pub struct Process {
+pub struct HostProcess {
     name: String,
     child: Child,
     log: PathBuf,
 }
 
-impl Program {
+impl ProcessSpec {
     /// Starts it.
     ///
     /// # Errors
     /// When it cannot be started.
-    pub fn start(&self) -> anyhow::Result<Process> {
+    pub fn start(&self) -> anyhow::Result<HostProcess> {
         let output = self.pipe.as_ref().unwrap_or(&self.log);
         let log = File::options().create(true).append(true).open(output);
         let log = log.with_context(|| format!("cannot write {}", output.display()))?;
         // ip replaces itself by setpriv, and that by the program, so the process id stays the same.
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.host]);
-        command.args(["setpriv", "--pdeathsig", self.at_our_end]);
-        if let Some(group) = &self.join {
+        command.args(["setpriv", "--pdeathsig", self.parent_death_signal]);
+        if let Some(group) = &self.cgroup_procs {
             let script = "echo $$ >\"$0\" && exec \"$@\"";
             command.args(["sh", "-c", script]).arg(group);
         }
@@ -84,7 +84,7 @@ impl Program {
             .kill_on_drop(true);
         let child = command.spawn();
         let child = child.with_context(|| format!("cannot start {}", self.name))?;
-        Ok(Process {
+        Ok(HostProcess {
             name: self.name.clone(),
             child,
             log: self.log.clone(),
@@ -92,7 +92,7 @@ impl Program {
     }
 }
 
-impl Process {
+impl HostProcess {
     /// Sends a signal.
     ///
     /// # Errors
@@ -116,15 +116,15 @@ impl Process {
     ///
     /// # Errors
     /// When it does not within `bound`.
-    pub async fn ended(&mut self, bound: Duration) -> anyhow::Result<ExitStatus> {
-        match tokio::time::timeout(bound, self.child.wait()).await {
+    pub async fn wait_for_exit(&mut self, timeout: Duration) -> anyhow::Result<ExitStatus> {
+        match tokio::time::timeout(timeout, self.child.wait()).await {
             Ok(status) => Ok(status?),
-            Err(_) => bail!("{} still runs after {bound:?}", self.name),
+            Err(_) => bail!("{} still runs after {timeout:?}", self.name),
         }
     }
 
     /// Whether it ended by itself.
-    pub fn has_ended(&mut self) -> bool {
+    pub fn has_exited(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 

@@ -8,24 +8,24 @@ use anyhow::{Context, bail};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-use super::Site;
+use super::TestSite;
 use super::files::node_name;
-use crate::stop::Stop;
+use crate::stop::StopSignal;
 
 /// Sessions for each request, and the longest time for them.
-const STEP: u64 = 2_000;
-const STEP_TIME: Duration = Duration::from_secs(60);
+const BATCH_SIZE: u64 = 2_000;
+const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bytes of an answer that are read.
-const ANSWER_MAX: u64 = 4_096;
+const MAX_RESPONSE_BYTES: u64 = 4_096;
 
-impl Site<'_> {
+impl TestSite<'_> {
     /// Lets the first node make synthetic sessions from its next start on. It does so only in a folder with the mark of a demo.
     ///
     /// # Errors
     /// When the mark cannot be written.
     pub fn allow_synthetic_sessions(&mut self) -> anyhow::Result<()> {
-        let mark = self.path("demo.json");
-        std::fs::write(&mark, r#"{"version": 1, "nodes": []}"#).context(mark)?;
+        let marker = self.path("demo.json");
+        std::fs::write(&marker, r#"{"version": 1, "nodes": []}"#).context(marker)?;
         let setting = format!("node.demo_folder={}", self.path(""));
         self.node(0)?.settings.push(setting);
         Ok(())
@@ -35,23 +35,28 @@ impl Site<'_> {
     ///
     /// # Errors
     /// When the node refuses or does not answer.
-    pub async fn make_sessions(&self, count: u64, stop: &Stop) -> anyhow::Result<()> {
+    pub async fn create_synthetic_sessions(
+        &self,
+        count: u64,
+        stop: &StopSignal,
+    ) -> anyhow::Result<()> {
         let socket = self.path(&format!("{}/admin.sock", node_name(0)));
         let mut from = 0;
         while from < count && !stop.is_set() {
-            let step = STEP.min(count - from);
-            let answer = tokio::time::timeout(STEP_TIME, fill(&socket, from, step)).await;
-            let answer = answer.context("the first node makes no sessions")??;
-            if !answer.starts_with("HTTP/1.1 200") {
-                bail!("the first node makes no sessions: {answer}");
+            let batch = BATCH_SIZE.min(count - from);
+            let response =
+                tokio::time::timeout(BATCH_TIMEOUT, request_batch(&socket, from, batch)).await;
+            let response = response.context("the first node makes no sessions")??;
+            if !response.starts_with("HTTP/1.1 200") {
+                bail!("the first node makes no sessions: {response}");
             }
-            from += step;
+            from += batch;
         }
         Ok(())
     }
 }
 
-async fn fill(socket: &str, from: u64, count: u64) -> std::io::Result<String> {
+async fn request_batch(socket: &str, from: u64, count: u64) -> std::io::Result<String> {
     let body = format!("from={from}&count={count}");
     let request = format!(
         "POST /admin/v1/demo/fill HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
@@ -60,7 +65,10 @@ async fn fill(socket: &str, from: u64, count: u64) -> std::io::Result<String> {
     );
     let mut stream = UnixStream::connect(socket).await?;
     stream.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.take(ANSWER_MAX).read_to_string(&mut answer).await?;
-    Ok(answer)
+    let mut response = String::new();
+    stream
+        .take(MAX_RESPONSE_BYTES)
+        .read_to_string(&mut response)
+        .await?;
+    Ok(response)
 }

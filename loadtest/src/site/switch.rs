@@ -2,7 +2,7 @@
 //! two ports has its own delay, jitter, loss and cut.
 //!
 //! Promises: random choices come from one seed, so that the same frames are treated in the same
-//! way; at most [`WAITING_MAX`] frames wait, and further ones are dropped and counted. Does not:
+//! way; at most [`MAX_QUEUED_FRAMES`] frames wait, and further ones are dropped and counted. Does not:
 //! limit the rate or change frames.
 
 use std::cmp::Reverse;
@@ -18,20 +18,20 @@ use tappers::Tap;
 
 use crate::clock;
 use crate::lock::lock;
-use crate::rng::Rng;
+use crate::rng::SplitMix64;
 
 /// Frames that may be on their way.
-pub const WAITING_MAX: usize = 100_000;
+pub const MAX_QUEUED_FRAMES: usize = 100_000;
 /// Longest frame; TAP devices have an MTU of 1500.
-const FRAME_BYTES_MAX: usize = 2048;
+const MAX_FRAME_BYTES: usize = 2048;
 /// Longest time until the switch notices that it has to stop.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const MAX_POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// Frames taken from one port before the next port has its turn.
 const BURST: usize = 64;
 
 /// One direction between two ports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Link {
+pub struct LinkConditions {
     /// Whether the link is cut.
     pub cut: bool,
     /// Delay.
@@ -39,12 +39,12 @@ pub struct Link {
     /// Largest additional random delay.
     pub jitter: Duration,
     /// Lost frames, in thousandths.
-    pub loss: u16,
+    pub loss_per_mille: u16,
 }
 
 /// Counters of the switch.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct SwitchCounters {
     /// Lost at random or cut.
     pub lost: AtomicU64,
     /// Dropped because too many were waiting.
@@ -52,40 +52,43 @@ pub struct Counts {
 }
 
 /// A running switch.
-pub struct Switch {
-    table: Arc<Mutex<Vec<Vec<Link>>>>,
-    counts: Arc<Counts>,
+pub struct VirtualSwitch {
+    links: Arc<Mutex<Vec<Vec<LinkConditions>>>>,
+    counts: Arc<SwitchCounters>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Switch {
+impl VirtualSwitch {
     /// Connects `taps`; port `n` is the host whose MAC address ends in `n`.
     ///
     /// # Errors
     /// When no thread can be started.
     pub fn start(taps: Vec<Tap>, seed: u64) -> anyhow::Result<Self> {
         let ports = taps.len();
-        let table = Arc::new(Mutex::new(vec![vec![Link::default(); ports]; ports]));
-        let counts = Arc::new(Counts::default());
+        let links = Arc::new(Mutex::new(vec![
+            vec![LinkConditions::default(); ports];
+            ports
+        ]));
+        let counts = Arc::new(SwitchCounters::default());
         let stop = Arc::new(AtomicBool::new(false));
-        let mut running = Running {
+        let mut worker = SwitchThread {
             taps,
-            fate: Fate {
-                rng: Rng::new(seed),
-                table: Arc::clone(&table),
+            scheduler: FrameScheduler {
+                rng: SplitMix64::new(seed),
+                links: Arc::clone(&links),
                 counts: Arc::clone(&counts),
-                waiting: BinaryHeap::new(),
-                number: 0,
+                queue: BinaryHeap::new(),
+                sequence: 0,
             },
             stop: Arc::clone(&stop),
         };
         let thread = std::thread::Builder::new()
             .name("switch".to_owned())
-            .spawn(move || running.run())
+            .spawn(move || worker.run())
             .context("cannot start the switch")?;
         Ok(Self {
-            table,
+            links,
             counts,
             stop,
             thread: Some(thread),
@@ -93,11 +96,11 @@ impl Switch {
     }
 
     /// Changes the links from each of `from` to each of `to`, one way.
-    pub fn change(&self, from: &[usize], to: &[usize], change: impl Fn(&mut Link)) {
-        let mut table = lock(&self.table);
+    pub fn update_links(&self, from: &[usize], to: &[usize], change: impl Fn(&mut LinkConditions)) {
+        let mut links = lock(&self.links);
         for a in from {
             for b in to {
-                if let Some(link) = table.get_mut(*a).and_then(|row| row.get_mut(*b)) {
+                if let Some(link) = links.get_mut(*a).and_then(|row| row.get_mut(*b)) {
                     change(link);
                 }
             }
@@ -106,18 +109,18 @@ impl Switch {
 
     /// Resets all links.
     pub fn heal(&self) {
-        for row in lock(&self.table).iter_mut() {
-            row.fill(Link::default());
+        for row in lock(&self.links).iter_mut() {
+            row.fill(LinkConditions::default());
         }
     }
 
     /// The counters so far.
-    pub fn counts(&self) -> &Counts {
+    pub fn counters(&self) -> &SwitchCounters {
         &self.counts
     }
 }
 
-impl Drop for Switch {
+impl Drop for VirtualSwitch {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
@@ -128,21 +131,21 @@ impl Drop for Switch {
 }
 
 /// A frame on its way: its arrival time, its number, its port.
-type Waiting = Reverse<(Instant, u64, usize, Arc<[u8]>)>;
+type QueuedFrame = Reverse<(Instant, u64, usize, Arc<[u8]>)>;
 
 /// Decides what happens to each frame, without access to the devices.
-struct Fate {
-    rng: Rng,
-    table: Arc<Mutex<Vec<Vec<Link>>>>,
-    counts: Arc<Counts>,
-    waiting: BinaryHeap<Waiting>,
-    number: u64,
+struct FrameScheduler {
+    rng: SplitMix64,
+    links: Arc<Mutex<Vec<Vec<LinkConditions>>>>,
+    counts: Arc<SwitchCounters>,
+    queue: BinaryHeap<QueuedFrame>,
+    sequence: u64,
 }
 
-impl Fate {
+impl FrameScheduler {
     /// Takes a frame that came from `port`.
     fn forward(&mut self, port: usize, frame: &[u8], now: Instant) {
-        let ports = lock(&self.table).len();
+        let ports = lock(&self.links).len();
         let Some(&[first, .., last]) = frame.get(..6) else {
             return;
         };
@@ -157,28 +160,28 @@ impl Fate {
     }
 
     fn send(&mut self, from: usize, to: usize, frame: &Arc<[u8]>, now: Instant) {
-        let link = lock(&self.table)
+        let link = lock(&self.links)
             .get(from)
             .and_then(|row| row.get(to))
             .copied();
         let link = link.unwrap_or_default();
-        if link.cut || self.chance(link.loss) {
+        if link.cut || self.chance(link.loss_per_mille) {
             self.counts.lost.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        if self.waiting.len() >= WAITING_MAX {
+        if self.queue.len() >= MAX_QUEUED_FRAMES {
             self.counts.overflow.fetch_add(1, Ordering::Relaxed);
             return;
         }
         let jitter = u64::try_from(link.jitter.as_micros()).unwrap_or(u64::MAX);
-        let more = match jitter {
+        let extra = match jitter {
             0 => 0,
-            most => self.rng.next_u64() % most,
+            max => self.rng.next_u64() % max,
         };
-        self.number += 1;
-        let at = now + link.delay + Duration::from_micros(more);
-        let waiting = (at, self.number, to, Arc::clone(frame));
-        self.waiting.push(Reverse(waiting));
+        self.sequence += 1;
+        let arrival = now + link.delay + Duration::from_micros(extra);
+        let queued = (arrival, self.sequence, to, Arc::clone(frame));
+        self.queue.push(Reverse(queued));
     }
 
     fn chance(&mut self, thousandths: u16) -> bool {
@@ -186,37 +189,37 @@ impl Fate {
     }
 
     /// The next frame that has arrived by `now`.
-    fn arrived(&mut self, now: Instant) -> Option<(usize, Arc<[u8]>)> {
-        let Reverse((at, ..)) = self.waiting.peek()?;
-        if *at > now {
+    fn pop_due(&mut self, now: Instant) -> Option<(usize, Arc<[u8]>)> {
+        let Reverse((arrival, ..)) = self.queue.peek()?;
+        if *arrival > now {
             return None;
         }
-        let Reverse((_, _, port, frame)) = self.waiting.pop()?;
+        let Reverse((_, _, port, frame)) = self.queue.pop()?;
         Some((port, frame))
     }
 
-    fn until_next(&self, now: Instant) -> Duration {
-        let next = self.waiting.peek().map(|Reverse((at, ..))| *at);
-        next.map_or(LOOK_EVERY, |at| {
-            at.saturating_duration_since(now).min(LOOK_EVERY)
+    fn poll_timeout(&self, now: Instant) -> Duration {
+        let next = self.queue.peek().map(|Reverse((arrival, ..))| *arrival);
+        next.map_or(MAX_POLL_TIMEOUT, |arrival| {
+            arrival.saturating_duration_since(now).min(MAX_POLL_TIMEOUT)
         })
     }
 }
 
-struct Running {
+struct SwitchThread {
     taps: Vec<Tap>,
-    fate: Fate,
+    scheduler: FrameScheduler,
     stop: Arc<AtomicBool>,
 }
 
-impl Running {
+impl SwitchThread {
     fn run(&mut self) {
         // A real network does not wait for a processor. Among thirty busy nodes this thread would, and the devices would drop
         // frames. Linux changes only the calling thread; where it refuses, small sites still work.
         let _ = rustix::process::setpriority_process(None, -20);
-        let mut frame = vec![0; FRAME_BYTES_MAX];
+        let mut frame = vec![0; MAX_FRAME_BYTES];
         while !self.stop.load(Ordering::Relaxed) {
-            let timeout = Timespec::try_from(self.fate.until_next(clock::monotonic()));
+            let timeout = Timespec::try_from(self.scheduler.poll_timeout(clock::monotonic()));
             let mut ready: Vec<PollFd<'_>> = self
                 .taps
                 .iter()
@@ -238,11 +241,11 @@ impl Running {
                     let Ok(length) = tap.recv(&mut frame) else {
                         break;
                     };
-                    self.fate
+                    self.scheduler
                         .forward(port, frame.get(..length).unwrap_or_default(), now);
                 }
             }
-            while let Some((port, frame)) = self.fate.arrived(clock::monotonic()) {
+            while let Some((port, frame)) = self.scheduler.pop_due(clock::monotonic()) {
                 // A device that is down drops frames, like an unplugged cable.
                 let _ = self.taps.get(port).map(|tap| tap.send(&frame));
             }
@@ -254,13 +257,13 @@ impl Running {
 mod tests {
     use super::*;
 
-    fn fate(seed: u64, link: Link) -> Fate {
-        Fate {
-            rng: Rng::new(seed),
-            table: Arc::new(Mutex::new(vec![vec![link; 3]; 3])),
+    fn new_scheduler(seed: u64, link: LinkConditions) -> FrameScheduler {
+        FrameScheduler {
+            rng: SplitMix64::new(seed),
+            links: Arc::new(Mutex::new(vec![vec![link; 3]; 3])),
             counts: Arc::default(),
-            waiting: BinaryHeap::new(),
-            number: 0,
+            queue: BinaryHeap::new(),
+            sequence: 0,
         }
     }
 
@@ -269,55 +272,65 @@ mod tests {
     }
 
     /// Numbers of the frames that arrive at port 1, in their order.
-    fn arrivals(fate: &mut Fate, start: Instant) -> Vec<u8> {
+    fn arrivals(scheduler: &mut FrameScheduler, start: Instant) -> Vec<u8> {
         for number in 0..100 {
-            let at = start + Duration::from_millis(u64::from(number));
-            fate.forward(0, &frame(1, number), at);
+            let arrival = start + Duration::from_millis(u64::from(number));
+            scheduler.forward(0, &frame(1, number), arrival);
         }
         let end = start + Duration::from_secs(10);
-        let arrived = std::iter::from_fn(|| fate.arrived(end));
+        let arrived = std::iter::from_fn(|| scheduler.pop_due(end));
         arrived.map(|(_, frame)| *frame.last().unwrap()).collect()
     }
 
     #[test]
-    fn the_same_seed_gives_the_same_fate() {
-        let link = Link {
+    fn same_seed_gives_same_deliveries() {
+        let link = LinkConditions {
             delay: Duration::from_millis(20),
             jitter: Duration::from_millis(10),
-            loss: 100,
-            ..Link::default()
+            loss_per_mille: 100,
+            ..LinkConditions::default()
         };
         let start = clock::monotonic();
-        let first = arrivals(&mut fate(7, link), start);
-        assert_eq!(first, arrivals(&mut fate(7, link), start));
-        assert_ne!(first, arrivals(&mut fate(8, link), start));
+        let first = arrivals(&mut new_scheduler(7, link), start);
+        assert_eq!(first, arrivals(&mut new_scheduler(7, link), start));
+        assert_ne!(first, arrivals(&mut new_scheduler(8, link), start));
         assert!(!first.is_sorted(), "nothing overtook anything");
         assert!(first.len() < 100, "nothing was lost");
     }
 
     #[test]
     fn frames_wait_for_their_delay_and_cuts_are_one_way() {
-        let mut fate = fate(7, Link::default());
+        let mut scheduler = new_scheduler(7, LinkConditions::default());
         let start = clock::monotonic();
-        lock(&fate.table)[0][1].delay = Duration::from_millis(5);
-        lock(&fate.table)[2][0].cut = true;
-        fate.forward(0, &frame(1, 1), start);
-        fate.forward(2, &frame(0, 2), start);
-        fate.forward(0, &frame(2, 3), start);
-        assert_eq!(fate.arrived(start).unwrap().0, 2);
-        assert!(fate.arrived(start + Duration::from_millis(4)).is_none());
-        assert_eq!(fate.arrived(start + Duration::from_millis(5)).unwrap().0, 1);
-        assert_eq!(fate.counts.lost.load(Ordering::Relaxed), 1);
+        lock(&scheduler.links)[0][1].delay = Duration::from_millis(5);
+        lock(&scheduler.links)[2][0].cut = true;
+        scheduler.forward(0, &frame(1, 1), start);
+        scheduler.forward(2, &frame(0, 2), start);
+        scheduler.forward(0, &frame(2, 3), start);
+        assert_eq!(scheduler.pop_due(start).unwrap().0, 2);
+        assert!(
+            scheduler
+                .pop_due(start + Duration::from_millis(4))
+                .is_none()
+        );
+        assert_eq!(
+            scheduler
+                .pop_due(start + Duration::from_millis(5))
+                .unwrap()
+                .0,
+            1
+        );
+        assert_eq!(scheduler.counts.lost.load(Ordering::Relaxed), 1);
     }
 
     #[test]
-    fn a_broadcast_reaches_all_but_its_sender_and_nonsense_nobody() {
-        let mut fate = fate(7, Link::default());
+    fn broadcast_skips_the_sender_and_invalid_frames_are_dropped() {
+        let mut scheduler = new_scheduler(7, LinkConditions::default());
         let start = clock::monotonic();
-        fate.forward(1, &[255; 20], start);
-        fate.forward(1, &frame(9, 1), start);
-        fate.forward(1, &[2, 0], start);
-        let ports: Vec<usize> = std::iter::from_fn(|| fate.arrived(start))
+        scheduler.forward(1, &[255; 20], start);
+        scheduler.forward(1, &frame(9, 1), start);
+        scheduler.forward(1, &[2, 0], start);
+        let ports: Vec<usize> = std::iter::from_fn(|| scheduler.pop_due(start))
             .map(|(p, _)| p)
             .collect();
         assert_eq!(ports, [0, 2]);

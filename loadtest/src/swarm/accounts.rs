@@ -8,16 +8,16 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use serde::Deserialize;
 
-use super::scenario::read_small;
+use super::scenario::read_limited;
 use crate::cas::validation::Attributes;
 
-const FILE_MAX: u64 = 16 << 20;
-const ACCOUNTS_MAX: usize = 100_000;
+const MAX_FILE_BYTES: u64 = 16 << 20;
+const MAX_ACCOUNTS: usize = 100_000;
 
 /// One account.
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Account {
+pub struct TestAccount {
     /// User name to sign in with.
     pub user: String,
     /// Its password.
@@ -30,9 +30,9 @@ pub struct Account {
     pub attributes: BTreeMap<String, Vec<String>>,
 }
 
-impl std::fmt::Debug for Account {
+impl std::fmt::Debug for TestAccount {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Account")
+        f.debug_struct("TestAccount")
             .field("user", &self.user)
             .finish_non_exhaustive()
     }
@@ -40,11 +40,11 @@ impl std::fmt::Debug for Account {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Document {
-    account: Vec<Account>,
+struct AccountsFile {
+    account: Vec<TestAccount>,
 }
 
-impl Account {
+impl TestAccount {
     /// An account with only a name and a password.
     pub fn new(user: &str, password: &str) -> Self {
         Self {
@@ -70,18 +70,18 @@ impl Account {
     }
 
     /// The first attribute that was not released with its expected values.
-    pub fn missing<'a>(&'a self, released: &Attributes) -> Option<&'a str> {
-        let wrong = |(name, values): &(&'a String, &'a Vec<String>)| {
-            let got = released.iter().filter(|(key, _)| key == *name);
-            let mut got: Vec<&String> = got.map(|(_, value)| value).collect();
-            let mut wanted: Vec<&String> = values.iter().collect();
-            got.sort();
-            wanted.sort();
-            got != wanted
+    pub fn find_mismatched_attribute<'a>(&'a self, released: &Attributes) -> Option<&'a str> {
+        let differs = |(name, values): &(&'a String, &'a Vec<String>)| {
+            let actual = released.iter().filter(|(key, _)| key == *name);
+            let mut actual: Vec<&String> = actual.map(|(_, value)| value).collect();
+            let mut expected: Vec<&String> = values.iter().collect();
+            actual.sort();
+            expected.sort();
+            actual != expected
         };
         self.attributes
             .iter()
-            .find(wrong)
+            .find(differs)
             .map(|(name, _)| name.as_str())
     }
 }
@@ -91,14 +91,14 @@ impl Account {
 /// # Errors
 /// When the file cannot be read, has another format, or contains no account; the message contains
 /// no password.
-pub fn read(file: &Path) -> anyhow::Result<Vec<Account>> {
-    let text = read_small(file, FILE_MAX)?;
+pub fn read(file: &Path) -> anyhow::Result<Vec<TestAccount>> {
+    let text = read_limited(file, MAX_FILE_BYTES)?;
     parse(&text).with_context(|| format!("in {}", file.display()))
 }
 
-fn parse(text: &str) -> anyhow::Result<Vec<Account>> {
+fn parse(text: &str) -> anyhow::Result<Vec<TestAccount>> {
     // The error of the TOML parser shows the line, which may contain a password.
-    let document: Document = toml::from_str(text).map_err(|error| {
+    let document: AccountsFile = toml::from_str(text).map_err(|error| {
         let before = error
             .span()
             .map_or("", |span| text.get(..span.start).unwrap_or(""));
@@ -108,8 +108,8 @@ fn parse(text: &str) -> anyhow::Result<Vec<Account>> {
             error.message()
         )
     })?;
-    if document.account.is_empty() || document.account.len() > ACCOUNTS_MAX {
-        bail!("there must be 1 to {ACCOUNTS_MAX} [[account]] tables");
+    if document.account.is_empty() || document.account.len() > MAX_ACCOUNTS {
+        bail!("there must be 1 to {MAX_ACCOUNTS} [[account]] tables");
     }
     Ok(document.account)
 }
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn accounts_say_what_must_be_released() {
+    fn released_attributes_must_match() {
         let accounts = parse(
             "[[account]]\nuser = 'ada'\npassword = 'secret-word'\n\
              attributes = { mail = ['a@x'], group = ['b', 'c'] }\n",
@@ -132,14 +132,20 @@ mod tests {
                 .map(|(n, v)| ((*n).into(), (*v).into()))
                 .collect()
         };
-        let right = [("group", "c"), ("mail", "a@x"), ("group", "b"), ("x", "y")];
-        assert_eq!(account.missing(&pairs(&right)), None);
-        assert_eq!(account.missing(&pairs(&right[..3][1..])), Some("group"));
-        assert_eq!(account.missing(&pairs(&[("mail", "b@x")])), Some("group"));
+        let released = [("group", "c"), ("mail", "a@x"), ("group", "b"), ("x", "y")];
+        assert_eq!(account.find_mismatched_attribute(&pairs(&released)), None);
+        assert_eq!(
+            account.find_mismatched_attribute(&pairs(&released[..3][1..])),
+            Some("group")
+        );
+        assert_eq!(
+            account.find_mismatched_attribute(&pairs(&[("mail", "b@x")])),
+            Some("group")
+        );
     }
 
     #[test]
-    fn a_mistake_names_its_line_and_no_password() {
+    fn parse_error_has_the_line_but_no_password() {
         let text = "[[account]]\nuser = 'ada'\npassword = secret-word\n";
         let error = format!("{:#}", parse(text).unwrap_err());
         assert!(

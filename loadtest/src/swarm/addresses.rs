@@ -8,21 +8,21 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
 /// Most addresses in a range.
-const COUNT_MAX: u32 = 65_536;
+const MAX_RANGE_SIZE: u32 = 65_536;
 
 /// A range of IPv4 addresses, or the system's choice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Addresses {
+pub enum SourceAddresses {
     /// The system's choice.
     Any,
     /// From the first to the last, both inclusive.
     Range(Ipv4Addr, Ipv4Addr),
 }
 
-impl Addresses {
+impl SourceAddresses {
     /// The address of user or application number `index`; after the last address the first one
     /// follows.
-    pub fn at(self, index: u32) -> Option<IpAddr> {
+    pub fn select(self, index: u32) -> Option<IpAddr> {
         match self {
             Self::Any => None,
             Self::Range(first, last) => {
@@ -34,7 +34,7 @@ impl Addresses {
     }
 }
 
-impl FromStr for Addresses {
+impl FromStr for SourceAddresses {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -48,16 +48,16 @@ impl FromStr for Addresses {
                 .map_err(|_| format!("{part:?} is not an IPv4 address; write FIRST-LAST, or any"))
         };
         let (first, last) = (read(first)?, read(last)?);
-        if first > last || u32::from(last) - u32::from(first) >= COUNT_MAX {
+        if first > last || u32::from(last) - u32::from(first) >= MAX_RANGE_SIZE {
             return Err(format!(
-                "a range goes from a lower to a higher address and has at most {COUNT_MAX} addresses"
+                "a range goes from a lower to a higher address and has at most {MAX_RANGE_SIZE} addresses"
             ));
         }
         Ok(Self::Range(first, last))
     }
 }
 
-impl fmt::Display for Addresses {
+impl fmt::Display for SourceAddresses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Any => f.write_str("any"),
@@ -71,16 +71,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_counted_round() {
-        let range: Addresses = "127.0.0.2-127.0.0.4".parse().unwrap();
-        let at = |index| range.at(index).unwrap().to_string();
+    fn range_wraps_around() {
+        let range: SourceAddresses = "127.0.0.2-127.0.0.4".parse().unwrap();
+        let address = |index| range.select(index).unwrap().to_string();
         assert_eq!(
-            [at(0), at(2), at(3)],
+            [address(0), address(2), address(3)],
             ["127.0.0.2", "127.0.0.4", "127.0.0.2"]
         );
-        assert_eq!("any".parse::<Addresses>().unwrap().at(1), None);
-        for wrong in ["127.0.0.9-127.0.0.1", "0.0.0.0-255.255.255.255", "::1", ""] {
-            assert!(wrong.parse::<Addresses>().is_err(), "{wrong}");
+        assert_eq!("any".parse::<SourceAddresses>().unwrap().select(1), None);
+        for invalid in ["127.0.0.9-127.0.0.1", "0.0.0.0-255.255.255.255", "::1", ""] {
+            assert!(invalid.parse::<SourceAddresses>().is_err(), "{invalid}");
         }
     }
 }

@@ -1,64 +1,64 @@
 //! Counts events by kind and by minute of the population's time.
 //!
-//! Promises: each event counts once, in the given minute; there are at most [`MINUTES_KEPT`]
+//! Promises: each event counts once, in the given minute; there are at most [`MAX_BUCKETS`]
 //! minutes, and later events count in the last one. Does not: judge.
 
 use std::ops::AddAssign;
 
 use serde::Serialize;
 
-use super::scenario::MINUTES_MAX;
+use super::scenario::MAX_MINUTES;
 use crate::run::build::{as_f64, as_u64};
-use crate::run::rates::grown;
+use crate::run::rates::entry_or_grow;
 
 /// Minutes that are counted separately.
-const MINUTES_KEPT: usize = MINUTES_MAX as usize;
+const MAX_BUCKETS: usize = MAX_MINUTES as usize;
 
 /// Numbers of events.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub struct Counts {
+pub struct EventCounts {
     /// Sessions that began: TICKET_GRANTING_TICKET_CREATED.
-    pub sign_ins: u64,
+    pub logins: u64,
     /// Sign-ins with a wrong password, refused: AUTHENTICATION_FAILED.
-    pub refused: u64,
+    pub failed_logins: u64,
     /// Tickets: SERVICE_TICKET_CREATED.
     pub tickets: u64,
     /// Tickets that were validated: SERVICE_TICKET_VALIDATED.
     pub validations: u64,
     /// Sessions that were ended: TICKET_GRANTING_TICKET_DESTROYED.
-    pub sign_outs: u64,
+    pub logouts: u64,
     /// Passwords that a program checked without a session; like sessions, they are
     /// AUTHENTICATION_SUCCESS.
-    pub checks: u64,
+    pub password_checks: u64,
     /// Tickets that were refused, as expected: SERVICE_TICKET_NOT_CREATED.
-    pub not_created: u64,
+    pub denied_tickets: u64,
     /// Used tickets that were refused: SERVICE_TICKET_VALIDATE_FAILED.
     pub replays: u64,
     /// HTTP requests.
     pub requests: u64,
 }
 
-impl Counts {
+impl EventCounts {
     /// Events as the Lafayette trials count them.
     pub fn events(&self) -> u64 {
-        self.sign_ins + self.tickets + self.validations
+        self.logins + self.tickets + self.validations
     }
 
     /// Sessions that began, minus those that were ended.
     pub fn net_sessions(&self) -> f64 {
-        as_f64(self.sign_ins) - as_f64(self.sign_outs)
+        as_f64(self.logins) - as_f64(self.logouts)
     }
 }
 
-impl AddAssign for Counts {
+impl AddAssign for EventCounts {
     fn add_assign(&mut self, other: Self) {
-        self.sign_ins += other.sign_ins;
-        self.refused += other.refused;
+        self.logins += other.logins;
+        self.failed_logins += other.failed_logins;
         self.tickets += other.tickets;
         self.validations += other.validations;
-        self.sign_outs += other.sign_outs;
-        self.checks += other.checks;
-        self.not_created += other.not_created;
+        self.logouts += other.logouts;
+        self.password_checks += other.password_checks;
+        self.denied_tickets += other.denied_tickets;
         self.replays += other.replays;
         self.requests += other.requests;
     }
@@ -66,26 +66,28 @@ impl AddAssign for Counts {
 
 /// Counts of each minute.
 #[derive(Debug, Clone, Default)]
-pub struct Minutes(Vec<Counts>);
+pub struct MinuteCounts(Vec<EventCounts>);
 
-impl Minutes {
+impl MinuteCounts {
     /// Adds the events at second `at`.
-    pub fn add(&mut self, at: f64, counts: Counts) {
-        let minute = usize::try_from(as_u64(at / 60.0)).unwrap_or(MINUTES_KEPT);
-        let minute = minute.min(MINUTES_KEPT - 1);
-        *grown(&mut self.0, minute) += counts;
+    pub fn record(&mut self, at: f64, counts: EventCounts) {
+        let minute = usize::try_from(as_u64(at / 60.0)).unwrap_or(MAX_BUCKETS);
+        let minute = minute.min(MAX_BUCKETS - 1);
+        *entry_or_grow(&mut self.0, minute) += counts;
     }
 
     /// All minutes together.
-    pub fn total(&self) -> Counts {
-        self.0.iter().fold(Counts::default(), |mut sum, minute| {
-            sum += *minute;
-            sum
-        })
+    pub fn total(&self) -> EventCounts {
+        self.0
+            .iter()
+            .fold(EventCounts::default(), |mut sum, minute| {
+                sum += *minute;
+                sum
+            })
     }
 
     /// Minute by minute.
-    pub fn all(&self) -> &[Counts] {
+    pub fn as_slice(&self) -> &[EventCounts] {
         &self.0
     }
 }
@@ -96,19 +98,19 @@ mod tests {
 
     #[test]
     fn minutes_add_up_to_the_total() {
-        let mut minutes = Minutes::default();
-        let ticket = Counts {
+        let mut minutes = MinuteCounts::default();
+        let ticket = EventCounts {
             tickets: 1,
             requests: 1,
-            ..Counts::default()
+            ..EventCounts::default()
         };
         for at in [0.0, 59.9, 60.0, 150.0] {
-            minutes.add(at, ticket);
+            minutes.record(at, ticket);
         }
-        let by_minute: Vec<u64> = minutes.all().iter().map(Counts::events).collect();
+        let by_minute: Vec<u64> = minutes.as_slice().iter().map(EventCounts::events).collect();
         assert_eq!(by_minute, [2, 1, 1]);
         assert_eq!(minutes.total().tickets, 4);
-        minutes.add(f64::MAX, ticket);
-        assert_eq!(minutes.all().len(), MINUTES_KEPT);
+        minutes.record(f64::MAX, ticket);
+        assert_eq!(minutes.as_slice().len(), MAX_BUCKETS);
     }
 }

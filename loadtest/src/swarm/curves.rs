@@ -5,27 +5,28 @@
 use std::collections::BTreeMap;
 
 use super::gauge::cpu_between;
-use super::run::{Outcome, Sample};
-use crate::run::build::per;
-use crate::run::{Mark, Run};
+use super::run::{SwarmOutcome, SwarmSample};
+use crate::run::build::rate_over;
+use crate::run::{PlotMark, RunRecord};
 
 const MIB: f64 = 1_048_576.0;
 
 /// Requests, processor, memory, latencies and lag over time.
 #[derive(Default)]
-pub struct Curves {
+pub struct SeriesBuilder {
     requests: Vec<(f64, f64)>,
     cores: Vec<(f64, f64)>,
     memory: BTreeMap<String, Vec<(f64, f64)>>,
     latencies: BTreeMap<&'static str, Vec<(f64, f64)>>,
     lag: BTreeMap<String, Vec<(f64, f64)>>,
-    marks: Vec<Mark>,
+    marks: Vec<PlotMark>,
 }
 
-impl Curves {
+impl SeriesBuilder {
     /// Adds a run that began `offset` seconds after the beginning.
-    pub fn add(&mut self, outcome: &Outcome, offset: f64) {
-        self.marks.push(Mark::at(offset, outcome.plan.name.clone()));
+    pub fn add_run(&mut self, outcome: &SwarmOutcome, offset: f64) {
+        self.marks
+            .push(PlotMark::new(offset, outcome.plan.name.clone()));
         self.add_slices(outcome, offset);
         for pair in outcome.samples.windows(2) {
             let [before, after] = pair else { continue };
@@ -35,13 +36,13 @@ impl Curves {
             }
             let at = offset + after.at;
             let requests = after.counts.requests.saturating_sub(before.counts.requests);
-            self.requests.push((at, per(requests, time)));
-            if let Some(used) = cpu_between(&before.nodes, &after.nodes) {
-                self.cores.push((at, used / time));
+            self.requests.push((at, rate_over(requests, time)));
+            if let Some(cpu_seconds) = cpu_between(&before.nodes, &after.nodes) {
+                self.cores.push((at, cpu_seconds / time));
             }
         }
         for (number, name) in outcome.nodes.iter().enumerate() {
-            let resident = |sample: &Sample| {
+            let resident = |sample: &SwarmSample| {
                 let reading = (*sample.nodes.get(number)?)?;
                 Some((offset + sample.at, reading.resident / MIB))
             };
@@ -50,21 +51,21 @@ impl Curves {
         }
     }
 
-    fn add_slices(&mut self, outcome: &Outcome, offset: f64) {
+    fn add_slices(&mut self, outcome: &SwarmOutcome, offset: f64) {
         for sample in &outcome.samples {
             let Some(slice) = &sample.slice else {
                 continue;
             };
             let at = offset + sample.at;
-            for (names, fast) in [
+            for (names, percentiles) in [
                 (["ticket p50", "ticket p99", "ticket slowest"], slice.ticket),
                 (
                     ["validate p50", "validate p99", "validate slowest"],
                     slice.validate,
                 ),
             ] {
-                let known = names.into_iter().zip(fast.into_iter().flatten());
-                for (name, ms) in known.filter(|(_, ms)| ms.is_finite()) {
+                let values = names.into_iter().zip(percentiles.into_iter().flatten());
+                for (name, ms) in values.filter(|(_, ms)| ms.is_finite()) {
                     self.latencies.entry(name).or_default().push((at, ms));
                 }
             }
@@ -76,20 +77,20 @@ impl Curves {
     }
 
     /// Puts the curves into a record.
-    pub fn put(self, run: &mut Run) {
-        run.sampled("requests", "1/s", self.requests);
+    pub fn add_to_record(self, run: &mut RunRecord) {
+        run.add_series("requests", "1/s", self.requests);
         if !self.cores.is_empty() {
-            run.sampled("CPU of all nodes", "cores", self.cores);
+            run.add_series("CPU of all nodes", "cores", self.cores);
         }
         for (name, points) in self.latencies {
-            run.sampled_in("latency", name, "ms", points);
+            run.add_panel_series("latency", name, "ms", points);
         }
         for (name, points) in self.lag {
-            run.sampled_in("replication lag", &name, "ms", points);
+            run.add_panel_series("replication lag", &name, "ms", points);
         }
         for (name, points) in self.memory {
             if !points.is_empty() {
-                run.sampled_in("memory", &name, "MiB", points);
+                run.add_panel_series("memory", &name, "MiB", points);
             }
         }
         if self.marks.len() > 1 {

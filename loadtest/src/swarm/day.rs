@@ -7,22 +7,22 @@
 use anyhow::bail;
 use serde::Deserialize;
 
-use super::scenario::within;
-use crate::rng::Rng;
+use super::scenario::check_range;
+use crate::rng::SplitMix64;
 use crate::run::build::as_f64;
 
 /// Hours of a day.
 pub const HOURS: usize = 24;
-const HOUR_S: f64 = 3600.0;
+const HOUR_SECS: f64 = 3600.0;
 /// Seconds of a day.
-pub const DAY_S: f64 = 86_400.0;
+pub const DAY_SECS: f64 = 86_400.0;
 /// Most events of one kind.
-const EVENTS_MAX: u64 = 10_000_000;
+const MAX_EVENTS: u64 = 10_000_000;
 
 /// A day.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Day {
+pub struct DayScenario {
     /// Its description, in a sentence.
     pub about: String,
     /// Number of accounts that are used.
@@ -34,13 +34,13 @@ pub struct Day {
     /// Minutes during which a session requests its tickets.
     pub session_minutes: f64,
     /// Events of the day.
-    pub events: Events,
+    pub events: AuditEventCounts,
 }
 
 /// The nine numbers, by their names in the audit record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Events {
+pub struct AuditEventCounts {
     /// AUTHENTICATION_EVENT_TRIGGERED.
     pub authentication_triggered: u64,
     /// AUTHENTICATION_SUCCESS.
@@ -61,7 +61,7 @@ pub struct Events {
     pub ticket_granting_ticket_destroyed: u64,
 }
 
-impl Events {
+impl AuditEventCounts {
     /// Name in the audit record and count, in the order of the publication.
     pub fn rows(&self) -> [(&'static str, u64); 9] {
         [
@@ -95,26 +95,26 @@ impl Events {
 
 /// The purpose of a ticket request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum TicketUse {
     /// It is never validated.
-    Left,
+    Unused,
     /// It is validated.
     Validated,
     /// It is validated twice.
-    Again,
+    Replayed,
     /// The ticket is refused, because this person may not use the application.
-    Refused,
+    Denied,
 }
 
 /// A ticket of a session.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Ticket {
+pub struct PlannedTicket {
     /// Seconds since midnight.
     pub at: f64,
     /// The application.
     pub service: usize,
     /// What happens to it.
-    pub fate: Fate,
+    pub usage: TicketUse,
 }
 
 /// One visit of a person or a program.
@@ -125,31 +125,31 @@ pub struct PlannedVisit {
     /// The account.
     pub account: usize,
     /// What happens.
-    pub kind: Kind,
+    pub kind: VisitKind,
 }
 
 /// The kinds of visits.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Kind {
+pub enum VisitKind {
     /// A sign-in with a wrong password, and nothing else.
-    Wrong,
+    WrongPassword,
     /// A program checks a password; no session begins.
-    Check,
+    PasswordCheck,
     /// A session.
     Session {
         /// The tickets, in the order in which they are requested.
-        tickets: Vec<Ticket>,
+        tickets: Vec<PlannedTicket>,
         /// The time of the sign-out, if there is one.
-        signs_out: Option<f64>,
+        logout_at: Option<f64>,
     },
 }
 
-impl Day {
+impl DayScenario {
     /// Whether every value is in range, and one day can have these numbers.
     ///
     /// # Errors
     /// The first mistake.
-    pub fn check(&self) -> anyhow::Result<()> {
+    pub fn validate(&self) -> anyhow::Result<()> {
         if self.accounts == 0 || self.services == 0 {
             bail!("accounts and services must be at least 1");
         }
@@ -160,21 +160,21 @@ impl Day {
             );
         }
         for share in &self.curve {
-            within("curve", *share, 0.0, 1e6)?;
+            check_range("curve", *share, 0.0, 1e6)?;
         }
         if self.curve.iter().sum::<f64>() <= 0.0 {
             bail!("curve: at least one share must be above 0");
         }
-        within("session_minutes", self.session_minutes, 0.0, 24.0 * 60.0)?;
+        check_range("session_minutes", self.session_minutes, 0.0, 24.0 * 60.0)?;
         let events = &self.events;
         for (name, count) in events.rows() {
-            if count > EVENTS_MAX {
-                bail!("{name} is {count}, at most {EVENTS_MAX}");
+            if count > MAX_EVENTS {
+                bail!("{name} is {count}, at most {MAX_EVENTS}");
             }
         }
         let sessions = events.ticket_granting_ticket_created;
         let tickets = events.service_ticket_created;
-        for (what, fewer, more) in [
+        for (relation, fewer, more) in [
             (
                 "sessions than logins",
                 sessions,
@@ -197,7 +197,7 @@ impl Day {
             ),
         ] {
             if fewer > more {
-                bail!("events: there cannot be more {what}");
+                bail!("events: there cannot be more {relation}");
             }
         }
         if sessions == 0 && tickets + events.service_ticket_not_created > 0 {
@@ -207,193 +207,197 @@ impl Day {
     }
 
     /// The number of visits.
-    pub fn visits(&self) -> u64 {
+    pub fn visit_count(&self) -> u64 {
         self.events.authentication_success + self.events.authentication_failed
     }
 
     /// The visits, in the order in which they begin.
     pub fn plan(&self, seed: u64) -> impl Iterator<Item = PlannedVisit> + '_ {
-        let mut rng = Rng::new(seed);
-        let all = self.visits();
-        (0..all).map(move |number| {
+        let mut rng = SplitMix64::new(seed);
+        let total = self.visit_count();
+        (0..total).map(move |number| {
             // Spread evenly under the curve, each at a random position in its share.
-            let at = self.time((as_f64(number) + rng.unit()) / as_f64(all));
+            let at = self.start_time((as_f64(number) + rng.next_f64()) / as_f64(total));
             let account = rng.below(usize::from(self.accounts));
-            let kind = self.kind(number, at, &mut rng);
+            let kind = self.plan_visit(number, at, &mut rng);
             PlannedVisit { at, account, kind }
         })
     }
 
-    fn kind(&self, number: u64, at: f64, rng: &mut Rng) -> Kind {
+    fn plan_visit(&self, number: u64, at: f64, rng: &mut SplitMix64) -> VisitKind {
         let events = &self.events;
-        let (all, sessions) = (self.visits(), events.ticket_granting_ticket_created);
-        let Some(session) = nth(number, sessions, all) else {
-            let others = number - share_before(number, sessions, all);
-            let wrong = nth(others, events.authentication_failed, all - sessions);
+        let (total, sessions) = (self.visit_count(), events.ticket_granting_ticket_created);
+        let Some(session) = selection_index(number, sessions, total) else {
+            let others = number - selected_before(number, sessions, total);
+            let wrong = selection_index(others, events.authentication_failed, total - sessions);
             return if wrong.is_some() {
-                Kind::Wrong
+                VisitKind::WrongPassword
             } else {
-                Kind::Check
+                VisitKind::PasswordCheck
             };
         };
         let span = self.session_minutes * 60.0;
         // A session in the last half hour is shorter, so that everything happens before midnight.
-        let span = span.min(DAY_S - at);
-        let wanted = events.service_ticket_created + events.service_ticket_not_created;
-        let first = share_before(session, wanted, sessions);
-        let last = share_before(session + 1, wanted, sessions);
-        let mut times: Vec<f64> = (first..last).map(|_| at + span * rng.unit()).collect();
+        let span = span.min(DAY_SECS - at);
+        let requested = events.service_ticket_created + events.service_ticket_not_created;
+        let first = selected_before(session, requested, sessions);
+        let last = selected_before(session + 1, requested, sessions);
+        let mut times: Vec<f64> = (first..last).map(|_| at + span * rng.next_f64()).collect();
         times.sort_by(f64::total_cmp);
-        let tickets = (first..last).zip(times).map(|(ticket, at)| Ticket {
+        let tickets = (first..last).zip(times).map(|(ticket, at)| PlannedTicket {
             at,
             service: rng.below(usize::from(self.services)),
-            fate: self.fate(ticket, wanted),
+            usage: self.ticket_use(ticket, requested),
         });
         let tickets = tickets.collect();
-        let signs_out = nth(session, events.ticket_granting_ticket_destroyed, sessions);
-        Kind::Session {
+        let logout = selection_index(session, events.ticket_granting_ticket_destroyed, sessions);
+        VisitKind::Session {
             tickets,
-            signs_out: signs_out.map(|_| at + span),
+            logout_at: logout.map(|_| at + span),
         }
     }
 
-    fn fate(&self, ticket: u64, wanted: u64) -> Fate {
+    fn ticket_use(&self, ticket: u64, requested: u64) -> TicketUse {
         let events = &self.events;
         let created = events.service_ticket_created;
-        let Some(created_number) = nth(ticket, created, wanted) else {
-            return Fate::Refused;
+        let Some(created_number) = selection_index(ticket, created, requested) else {
+            return TicketUse::Denied;
         };
         let validated = events.service_ticket_validated;
-        let Some(validated_number) = nth(created_number, validated, created) else {
-            return Fate::Left;
+        let Some(validated_number) = selection_index(created_number, validated, created) else {
+            return TicketUse::Unused;
         };
-        match nth(
+        match selection_index(
             validated_number,
             events.service_ticket_validate_failed,
             validated,
         ) {
-            Some(_) => Fate::Again,
-            None => Fate::Validated,
+            Some(_) => TicketUse::Replayed,
+            None => TicketUse::Validated,
         }
     }
 
     /// The second of the day before which this share of the sessions has begun.
-    fn time(&self, share: f64) -> f64 {
-        let all: f64 = self.curve.iter().sum();
-        let mut left = share * all;
+    fn start_time(&self, share: f64) -> f64 {
+        let total: f64 = self.curve.iter().sum();
+        let mut remaining = share * total;
         let mut hour = 0.0;
         for part in &self.curve {
-            if left < *part {
-                return (hour + left / part) * HOUR_S;
+            if remaining < *part {
+                return (hour + remaining / part) * HOUR_SECS;
             }
-            left -= part;
+            remaining -= part;
             hour += 1.0;
         }
-        DAY_S
+        DAY_SECS
     }
 }
 
 /// When `some` are spread evenly over `all`: how many of them are among the first `number`.
-fn share_before(number: u64, some: u64, all: u64) -> u64 {
-    let wide = u128::from(number) * u128::from(some) / u128::from(all.max(1));
+fn selected_before(number: u64, selected: u64, total: u64) -> u64 {
+    let wide = u128::from(number) * u128::from(selected) / u128::from(total.max(1));
     u64::try_from(wide).unwrap_or(u64::MAX)
 }
 
 /// When `some` are spread evenly over `all`: which of them is number `number` of all; `None` when it is
 /// none of them.
-fn nth(number: u64, some: u64, all: u64) -> Option<u64> {
-    let before = share_before(number, some, all);
-    (share_before(number + 1, some, all) > before).then_some(before)
+fn selection_index(number: u64, selected: u64, total: u64) -> Option<u64> {
+    let before = selected_before(number, selected, total);
+    (selected_before(number + 1, selected, total) > before).then_some(before)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::swarm::scenario::Scenario;
+    use crate::swarm::scenario::SwarmScenario;
 
-    fn new_school() -> Day {
-        match Scenario::open("new_school").unwrap() {
-            Scenario::Day(day) => day,
-            Scenario::Population(_) => panic!("a population"),
+    fn new_school() -> DayScenario {
+        match SwarmScenario::load("new_school").unwrap() {
+            SwarmScenario::Day(day) => day,
+            SwarmScenario::Population(_) => panic!("a population"),
         }
     }
 
     /// The numbers of events in the plan, counted as a server would.
-    fn count(day: &Day, seed: u64) -> Events {
-        let mut seen = Events::default();
+    fn count_events(day: &DayScenario, seed: u64) -> AuditEventCounts {
+        let mut counts = AuditEventCounts::default();
         for visit in day.plan(seed) {
             match visit.kind {
-                Kind::Wrong => seen.authentication_failed += 1,
-                Kind::Check => seen.authentication_success += 1,
-                Kind::Session { tickets, signs_out } => {
-                    seen.authentication_success += 1;
-                    seen.ticket_granting_ticket_created += 1;
-                    seen.ticket_granting_ticket_destroyed += u64::from(signs_out.is_some());
+                VisitKind::WrongPassword => counts.authentication_failed += 1,
+                VisitKind::PasswordCheck => counts.authentication_success += 1,
+                VisitKind::Session {
+                    tickets,
+                    logout_at: logout,
+                } => {
+                    counts.authentication_success += 1;
+                    counts.ticket_granting_ticket_created += 1;
+                    counts.ticket_granting_ticket_destroyed += u64::from(logout.is_some());
                     for ticket in tickets {
-                        match ticket.fate {
-                            Fate::Refused => seen.service_ticket_not_created += 1,
-                            fate => {
-                                seen.service_ticket_created += 1;
-                                seen.service_ticket_validated += u64::from(fate != Fate::Left);
-                                seen.service_ticket_validate_failed +=
-                                    u64::from(fate == Fate::Again);
+                        match ticket.usage {
+                            TicketUse::Denied => counts.service_ticket_not_created += 1,
+                            usage => {
+                                counts.service_ticket_created += 1;
+                                counts.service_ticket_validated +=
+                                    u64::from(usage != TicketUse::Unused);
+                                counts.service_ticket_validate_failed +=
+                                    u64::from(usage == TicketUse::Replayed);
                             }
                         }
                     }
                 }
             }
         }
-        seen
+        counts
     }
 
     #[test]
-    fn the_published_counts_come_out_exactly_whatever_the_seed() {
+    fn published_counts_are_exact_for_any_seed() {
         let day = new_school();
         for seed in [1, 2] {
-            let seen = count(&day, seed);
-            let wanted = Events {
+            let counts = count_events(&day, seed);
+            let expected = AuditEventCounts {
                 authentication_triggered: 0,
                 ..day.events
             };
-            assert_eq!(seen, wanted);
+            assert_eq!(counts, expected);
         }
     }
 
     #[test]
-    fn the_day_follows_its_curve_in_order() {
+    fn visits_are_ordered_and_follow_the_curve() {
         let day = new_school();
         let mut hours = [0.0; HOURS];
         let mut before = 0.0;
         for visit in day.plan(3) {
-            assert!(visit.at >= before && visit.at < DAY_S);
+            assert!(visit.at >= before && visit.at < DAY_SECS);
             before = visit.at;
-            let hour = (0..HOURS).rfind(|hour| visit.at >= *hour as f64 * HOUR_S);
+            let hour = (0..HOURS).rfind(|hour| visit.at >= *hour as f64 * HOUR_SECS);
             hours[hour.unwrap()] += 1.0;
-            if let Kind::Session { tickets, signs_out } = visit.kind {
+            if let VisitKind::Session {
+                tickets,
+                logout_at: logout,
+            } = visit.kind
+            {
                 let times = tickets.iter().map(|ticket| ticket.at);
-                let times: Vec<f64> = [visit.at]
-                    .into_iter()
-                    .chain(times)
-                    .chain(signs_out)
-                    .collect();
-                assert!(times.is_sorted() && times.iter().all(|at| *at <= DAY_S));
+                let times: Vec<f64> = [visit.at].into_iter().chain(times).chain(logout).collect();
+                assert!(times.is_sorted() && times.iter().all(|at| *at <= DAY_SECS));
                 assert!(times.last().unwrap() - visit.at <= day.session_minutes * 60.0 + 1e-6);
             }
         }
-        let (all, sum): (f64, f64) = (as_f64(day.visits()), day.curve.iter().sum());
+        let (total, sum): (f64, f64) = (as_f64(day.visit_count()), day.curve.iter().sum());
         for (hour, share) in hours.iter().zip(&day.curve) {
-            assert!((hour / all - share / sum).abs() < 0.001);
+            assert!((hour / total - share / sum).abs() < 0.001);
         }
     }
 
     #[test]
-    fn counts_that_cannot_be_are_refused() {
+    fn inconsistent_counts_are_rejected() {
         let mut day = new_school();
         day.events.service_ticket_validated = day.events.service_ticket_created + 1;
-        let error = day.check().unwrap_err().to_string();
+        let error = day.validate().unwrap_err().to_string();
         assert!(error.contains("validations than tickets"), "{error}");
         day = new_school();
         day.curve.pop();
-        assert!(day.check().unwrap_err().to_string().contains("24"));
+        assert!(day.validate().unwrap_err().to_string().contains("24"));
     }
 }

@@ -7,98 +7,103 @@
 use anyhow::Context;
 use serde::Deserialize;
 
-use super::counts::Counts;
-use super::day::{Day, Events, HOURS};
-use super::record::{common, off, round};
-use super::run::Outcome;
-use crate::environment::Environment;
+use super::counts::EventCounts;
+use super::day::{AuditEventCounts, DayScenario, HOURS};
+use super::record::{add_common_results, deviation_percent, round};
+use super::run::SwarmOutcome;
+use crate::environment::RunEnvironment;
 use crate::run::build::as_f64;
-use crate::run::{Cell, Kind, Plot, Run, Style, Table};
+use crate::run::{LineStyle, Plot, ReportTable, RunKind, RunRecord, TableCell};
 
 /// The counts as the load saw them.
-impl From<Counts> for Events {
-    fn from(seen: Counts) -> Self {
+impl From<EventCounts> for AuditEventCounts {
+    fn from(observed: EventCounts) -> Self {
         Self {
-            authentication_triggered: seen.sign_ins + seen.refused + seen.checks,
-            authentication_success: seen.sign_ins + seen.checks,
-            authentication_failed: seen.refused,
-            service_ticket_created: seen.tickets,
-            service_ticket_not_created: seen.not_created,
-            service_ticket_validated: seen.validations,
-            service_ticket_validate_failed: seen.replays,
-            ticket_granting_ticket_created: seen.sign_ins,
-            ticket_granting_ticket_destroyed: seen.sign_outs,
+            authentication_triggered: observed.logins
+                + observed.failed_logins
+                + observed.password_checks,
+            authentication_success: observed.logins + observed.password_checks,
+            authentication_failed: observed.failed_logins,
+            service_ticket_created: observed.tickets,
+            service_ticket_not_created: observed.denied_tickets,
+            service_ticket_validated: observed.validations,
+            service_ticket_validate_failed: observed.replays,
+            ticket_granting_ticket_created: observed.logins,
+            ticket_granting_ticket_destroyed: observed.logouts,
         }
     }
 }
 
 /// The record of a day.
-pub fn of(outcome: &Outcome, day: &Day, environment: Environment) -> Run {
+pub fn build(outcome: &SwarmOutcome, day: &DayScenario, environment: RunEnvironment) -> RunRecord {
     let title = format!(
         "{}: a day at time scale {}",
         outcome.plan.name, outcome.plan.time_scale
     );
-    let mut run = Run::new(Kind::Swarm, title, environment);
-    run.note(day.about.clone());
-    run.note(
+    let mut run = RunRecord::new(RunKind::Swarm, title, environment);
+    run.add_note(day.about.clone());
+    run.add_note(
         "AUTHENTICATION_EVENT_TRIGGERED is one for each form or password that was sent; Apereo \
          CAS, whose count is published, records about three for each login.",
     );
-    let seen = Events::from(outcome.everything());
-    let rows = day.events.rows().into_iter().zip(seen.rows());
-    let rows = rows.map(|((name, published), (_, seen))| (name, published, seen));
-    run.tables.push(Table::of(
+    let observed = AuditEventCounts::from(outcome.total_counts());
+    let rows = day.events.rows().into_iter().zip(observed.rows());
+    let rows = rows.map(|((name, published), (_, observed))| (name, published, observed));
+    run.tables.push(ReportTable::from_items(
         "A day's events",
         rows,
-        |(name, published, seen)| {
+        |(name, published, observed)| {
             [
                 ("event", name.into()),
                 ("published, per day", published.into()),
-                ("seen by the load", seen.into()),
-                ("off, %", round(off(as_f64(seen), as_f64(published))).into()),
+                ("seen by the load", observed.into()),
+                (
+                    "off, %",
+                    round(deviation_percent(as_f64(observed), as_f64(published))).into(),
+                ),
             ]
         },
     ));
-    common(&mut run, outcome);
-    run.plots.push(hours(outcome, day));
+    add_common_results(&mut run, outcome);
+    run.plots.push(hourly_plot(outcome, day));
     run
 }
 
-fn hours(outcome: &Outcome, day: &Day) -> Plot {
+fn hourly_plot(outcome: &SwarmOutcome, day: &DayScenario) -> Plot {
     let mut plot = Plot::new("Logins in each hour of the day", "hour", "logins");
     let mut by_hour = [0; HOURS];
-    for (minute, counts) in outcome.seen.minutes.all().iter().enumerate() {
+    for (minute, counts) in outcome.stats.minutes.as_slice().iter().enumerate() {
         if let Some(hour) = by_hour.get_mut(minute / 60) {
-            *hour += counts.sign_ins;
+            *hour += counts.logins;
         }
     }
     let sum: f64 = day.curve.iter().sum();
-    let all = as_f64(day.events.ticket_granting_ticket_created);
-    let wanted = day.curve.iter().map(|share| share / sum * all);
+    let total = as_f64(day.events.ticket_granting_ticket_created);
+    let expected = day.curve.iter().map(|share| share / sum * total);
     let axis = || (0..).map(f64::from);
-    plot.line(
+    plot.add_line(
         "measured",
-        Style::Dots,
+        LineStyle::Dots,
         axis().zip(by_hour.map(as_f64)).collect(),
     );
-    plot.line(
+    plot.add_line(
         "curve of the scenario",
-        Style::Dashed,
-        axis().zip(wanted).collect(),
+        LineStyle::Dashed,
+        axis().zip(expected).collect(),
     );
     plot
 }
 
 /// The parts of the output of `castor audit report --json` that are needed.
 #[derive(Deserialize)]
-struct Audit {
-    events: Vec<Row>,
+struct AuditReport {
+    events: Vec<AuditRow>,
     #[serde(default)]
     warnings: Vec<serde_json::Value>,
 }
 
 #[derive(Deserialize)]
-struct Row {
+struct AuditRow {
     action: String,
     total: u64,
 }
@@ -108,24 +113,25 @@ struct Row {
 ///
 /// # Errors
 /// When one of them lacks these numbers.
-pub fn compare(run: &Run, audit: &str) -> anyhow::Result<(Table, Vec<String>, bool)> {
-    let audit: Audit = serde_json::from_str(audit)
+pub fn compare(run: &RunRecord, audit: &str) -> anyhow::Result<(ReportTable, Vec<String>, bool)> {
+    let audit: AuditReport = serde_json::from_str(audit)
         .context("this is not what castor audit report --json writes")?;
     let columns = ["event", "seen by the load", "audit log", "difference"];
-    let mut table = Table::new("The load's events in the server's audit log", &columns);
+    let mut table = ReportTable::new("The load's events in the server's audit log", &columns);
     let mut same = true;
-    for (name, _) in Events::default().rows() {
-        let seen = run.figures.iter().find(|figure| figure.name == name);
-        let seen = seen.with_context(|| format!("the record of the run has no figure {name}"))?;
-        let there = audit.events.iter().find(|row| row.action == name);
-        let there = there.with_context(|| format!("the audit report has no {name}"))?;
-        let difference = as_f64(there.total) - seen.value;
+    for (name, _) in AuditEventCounts::default().rows() {
+        let observed = run.figures.iter().find(|figure| figure.name == name);
+        let observed =
+            observed.with_context(|| format!("the record of the run has no figure {name}"))?;
+        let audited = audit.events.iter().find(|row| row.action == name);
+        let audited = audited.with_context(|| format!("the audit report has no {name}"))?;
+        let difference = as_f64(audited.total) - observed.value;
         same &= difference.abs() < 0.5;
-        table.row([
-            Cell::from(name),
-            Cell::from(seen.value),
-            Cell::from(there.total),
-            Cell::from(difference),
+        table.add_row([
+            TableCell::from(name),
+            TableCell::from(observed.value),
+            TableCell::from(audited.total),
+            TableCell::from(difference),
         ]);
     }
     let warnings = audit.warnings.iter().map(|warning| match warning {
@@ -139,28 +145,28 @@ pub fn compare(run: &Run, audit: &str) -> anyhow::Result<(Table, Vec<String>, bo
 mod tests {
     use super::*;
 
-    fn audit(of_one: u64) -> String {
-        let rows: Vec<_> = Events::default()
+    fn audit_report(total: u64) -> String {
+        let rows: Vec<_> = AuditEventCounts::default()
             .rows()
             .iter()
-            .map(|(name, _)| serde_json::json!({"name": "n", "action": name, "total": of_one, "per_day": 1.5}))
+            .map(|(name, _)| serde_json::json!({"name": "n", "action": name, "total": total, "per_day": 1.5}))
             .collect();
         serde_json::json!({"from": "a", "events": rows, "warnings": ["n2 was silent"]}).to_string()
     }
 
     #[test]
-    fn an_audit_record_is_the_same_or_not() {
-        let mut run = Run::new(Kind::Swarm, "a day", Environment::default());
-        for (name, _) in Events::default().rows() {
-            run.figure(name, 7.0, "");
+    fn differences_from_the_audit_report_are_detected() {
+        let mut run = RunRecord::new(RunKind::Swarm, "a day", RunEnvironment::default());
+        for (name, _) in AuditEventCounts::default().rows() {
+            run.add_figure(name, 7.0, "");
         }
-        let (table, warnings, same) = compare(&run, &audit(7)).unwrap();
+        let (table, warnings, same) = compare(&run, &audit_report(7)).unwrap();
         assert!(same && table.rows.len() == 9);
         assert_eq!(warnings, ["n2 was silent"]);
-        assert!(!compare(&run, &audit(8)).unwrap().2);
+        assert!(!compare(&run, &audit_report(8)).unwrap().2);
         assert!(compare(&run, "{}").is_err());
         run.figures.pop();
-        let error = compare(&run, &audit(7)).unwrap_err().to_string();
+        let error = compare(&run, &audit_report(7)).unwrap_err().to_string();
         assert!(
             error.contains("TICKET_GRANTING_TICKET_DESTROYED"),
             "{error}"

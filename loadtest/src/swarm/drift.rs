@@ -6,9 +6,9 @@
 //! latencies with too few answers. Does not: judge.
 
 use super::record::round;
-use super::run::Outcome;
-use crate::histogram::{Latencies, answers_for};
-use crate::run::{Run, Table};
+use super::run::SwarmOutcome;
+use crate::histogram::{LatencyHistogram, min_samples};
+use crate::run::{ReportTable, RunRecord};
 
 /// Parts of a run.
 pub const QUARTERS: usize = 4;
@@ -16,18 +16,18 @@ const MIB: f64 = 1_048_576.0;
 
 /// Latencies in each quarter of a run.
 #[derive(Default)]
-pub struct Quarters([Latencies; QUARTERS]);
+pub struct QuarterLatencies([LatencyHistogram; QUARTERS]);
 
-impl Quarters {
+impl QuarterLatencies {
     /// The quarter of a moment, given as a share of the run's time.
-    pub fn at(&mut self, share: f64) -> Option<&mut Latencies> {
-        self.0.get_mut(quarter(share))
+    pub fn histogram_at(&mut self, share: f64) -> Option<&mut LatencyHistogram> {
+        self.0.get_mut(quarter_index(share))
     }
 
     /// Whether the quarter has enough answers for a comparison.
-    fn enough(&self, quarter: usize) -> bool {
+    fn has_enough_samples(&self, quarter: usize) -> bool {
         let latencies = self.0.get(quarter);
-        latencies.is_some_and(|latencies| latencies.count() >= answers_for(99.0))
+        latencies.is_some_and(|latencies| latencies.count() >= min_samples(99.0))
     }
 
     fn percentile_ms(&self, quarter: usize, percentile: f64) -> f64 {
@@ -37,62 +37,66 @@ impl Quarters {
 }
 
 /// Events after the end count in the last quarter.
-fn quarter(share: f64) -> usize {
+fn quarter_index(share: f64) -> usize {
     (0..QUARTERS - 1)
         .find(|part| share < (part + 1) as f64 / QUARTERS as f64)
         .unwrap_or(QUARTERS - 1)
 }
 
 /// Adds a table of the quarters, and the ratio of the last to the second.
-pub fn put(run: &mut Run, outcome: &Outcome) {
-    if outcome.early.is_some() {
+pub fn add_to_record(run: &mut RunRecord, outcome: &SwarmOutcome) {
+    if outcome.early_stop.is_some() {
         return;
     }
-    let memory = memory(outcome);
+    let memory = mean_memory(outcome);
     let title = "Drift during the run";
     let rows = memory.iter().enumerate();
-    run.tables
-        .push(Table::of(title, rows, |(number, resident)| {
-            let at = |percentile| round(outcome.seen.quarters.percentile_ms(number, percentile));
+    run.tables.push(ReportTable::from_items(
+        title,
+        rows,
+        |(number, resident)| {
+            let latency =
+                |percentile| round(outcome.stats.quarters.percentile_ms(number, percentile));
             [
                 ("quarter", (number + 1).into()),
-                ("validation p50, ms", at(50.0).into()),
-                ("p99, ms", at(99.0).into()),
+                ("validation p50, ms", latency(50.0).into()),
+                ("p99, ms", latency(99.0).into()),
                 (
                     "memory of the largest node, MiB",
                     resident.map(round).into(),
                 ),
             ]
-        }));
-    let quarters = &outcome.seen.quarters;
-    if quarters.enough(1) && quarters.enough(QUARTERS - 1) {
+        },
+    ));
+    let quarters = &outcome.stats.quarters;
+    if quarters.has_enough_samples(1) && quarters.has_enough_samples(QUARTERS - 1) {
         for (name, percentile) in [
             ("drift_of_validate_p50", 50.0),
             ("drift_of_validate_p99", 99.0),
         ] {
-            let of = |quarter| quarters.percentile_ms(quarter, percentile);
-            ratio(run, name, of(QUARTERS - 1), of(1));
+            let latency_in = |quarter| quarters.percentile_ms(quarter, percentile);
+            add_ratio(run, name, latency_in(QUARTERS - 1), latency_in(1));
         }
     } else {
-        run.note(format!(
+        run.add_note(format!(
             "Latency drift is not reported: it needs {} validations in the second quarter and in the last",
-            answers_for(99.0)
+            min_samples(99.0)
         ));
     }
     if let [_, Some(second), _, Some(last)] = memory {
-        ratio(run, "drift_of_memory", last, second);
+        add_ratio(run, "drift_of_memory", last, second);
     }
 }
 
-fn ratio(run: &mut Run, name: &str, last: f64, second: f64) {
+fn add_ratio(run: &mut RunRecord, name: &str, last: f64, second: f64) {
     if second > 0.0 {
         let note = "the last quarter of the run, divided by the second";
-        run.figure_with(name, (last / second * 1000.0).round() / 1000.0, "", note);
+        run.add_figure_with_note(name, (last / second * 1000.0).round() / 1000.0, "", note);
     }
 }
 
 /// The mean resident memory of the largest node, in each quarter.
-fn memory(outcome: &Outcome) -> [Option<f64>; QUARTERS] {
+fn mean_memory(outcome: &SwarmOutcome) -> [Option<f64>; QUARTERS] {
     let mut sums = [(0.0, 0_u32); QUARTERS];
     for sample in &outcome.samples {
         let nodes = sample
@@ -100,12 +104,12 @@ fn memory(outcome: &Outcome) -> [Option<f64>; QUARTERS] {
             .iter()
             .flatten()
             .map(|reading| reading.resident);
-        let most = nodes.fold(0.0, f64::max);
+        let largest = nodes.fold(0.0, f64::max);
         let share = sample.at / outcome.seconds.max(f64::MIN_POSITIVE);
-        if let Some((sum, count)) = sums.get_mut(quarter(share))
-            && most > 0.0
+        if let Some((sum, count)) = sums.get_mut(quarter_index(share))
+            && largest > 0.0
         {
-            *sum += most / MIB;
+            *sum += largest / MIB;
             *count += 1;
         }
     }
@@ -117,19 +121,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quarter_with_few_answers_is_not_compared() {
-        let mut quarters = Quarters::default();
-        let second = quarters.at(0.3).unwrap();
+    fn undersampled_quarter_is_not_compared() {
+        let mut quarters = QuarterLatencies::default();
+        let second = quarters.histogram_at(0.3).unwrap();
         second.record_many(std::time::Duration::from_millis(3), 99);
-        assert!(!quarters.enough(1) && quarters.percentile_ms(1, 99.0).is_nan());
-        let second = quarters.at(0.3).unwrap();
+        assert!(!quarters.has_enough_samples(1) && quarters.percentile_ms(1, 99.0).is_nan());
+        let second = quarters.histogram_at(0.3).unwrap();
         second.record(std::time::Duration::from_millis(3));
-        assert!(quarters.enough(1) && !quarters.enough(3));
+        assert!(quarters.has_enough_samples(1) && !quarters.has_enough_samples(3));
     }
 
     #[test]
-    fn each_moment_is_in_its_quarter() {
-        let found = [0.0, 0.249, 0.25, 0.5, 0.76, 1.0, 7.0].map(quarter);
-        assert_eq!(found, [0, 0, 1, 2, 3, 3, 3]);
+    fn time_maps_to_its_quarter() {
+        let indices = [0.0, 0.249, 0.25, 0.5, 0.76, 1.0, 7.0].map(quarter_index);
+        assert_eq!(indices, [0, 0, 1, 2, 3, 3, 3]);
     }
 }

@@ -6,71 +6,72 @@
 //! measurement.
 
 use super::slices::largest_lag;
-use crate::cluster::Node;
-use crate::http::Client;
-use crate::lab::Lab;
+use crate::cluster::NodeInfo;
+use crate::harness::Harness;
+use crate::http::HttpClient;
 use crate::metrics;
-use crate::process::{self, Used};
+use crate::process::{self, ProcessUsage};
 
 /// CPU seconds of password hashes, as Castor reports them.
-const HASHING: &str = "castor_authn_hash_cpu_seconds_total ";
+const HASHING_METRIC: &str = "castor_authn_hash_cpu_seconds_total ";
 
 /// The nodes that can be measured.
-pub struct Gauges {
-    nodes: Vec<Source>,
+pub struct NodeGauges {
+    nodes: Vec<GaugeSource>,
     /// Names and Prometheus pages of the nodes that have one.
-    pages: Vec<(String, String)>,
+    metrics_urls: Vec<(String, String)>,
     /// Whether these are the pages of all nodes whose CPU time is known.
-    whole: bool,
-    client: Client,
+    covers_all_nodes: bool,
+    client: HttpClient,
 }
 
-struct Source {
+struct GaugeSource {
     name: String,
     /// The process id; 0 when unknown.
     pid: u32,
     /// Its Prometheus page, used when there is no such process: on another machine, or after a
     /// restart.
-    page: String,
+    metrics_url: String,
 }
 
-impl Gauges {
+impl NodeGauges {
     /// The given processes and pages; without any, the nodes of the cluster.
-    pub fn new(lab: &Lab, pids: &[u32], pages: &[String]) -> Self {
+    pub fn new(harness: &Harness, pids: &[u32], urls: &[String]) -> Self {
         let mut nodes = Vec::new();
         for (number, pid) in (1..).zip(pids) {
-            nodes.push(Source {
+            nodes.push(GaugeSource {
                 name: format!("process {number}"),
                 pid: *pid,
-                page: String::new(),
+                metrics_url: String::new(),
             });
         }
-        let name = |(number, page): (usize, &String)| (format!("node {number}"), page.clone());
-        let mut told: Vec<_> = (1..).zip(pages).map(name).collect();
-        nodes.extend(told.iter().map(|(name, page)| Source {
+        let name = |(number, url): (usize, &String)| (format!("node {number}"), url.clone());
+        let mut endpoints: Vec<_> = (1..).zip(urls).map(name).collect();
+        nodes.extend(endpoints.iter().map(|(name, url)| GaugeSource {
             name: name.clone(),
             pid: 0,
-            page: page.clone(),
+            metrics_url: url.clone(),
         }));
-        let known = &lab.cluster.nodes;
-        let page = |node: &Node| format!("{}/metrics", node.ops_url);
-        if told.is_empty() {
-            let there = known.iter().filter(|node| !node.ops_url.is_empty());
-            told.extend(there.map(|node| (node.name.clone(), page(node))));
+        let cluster_nodes = &harness.cluster.nodes;
+        let url = |node: &NodeInfo| format!("{}/metrics", node.ops_url);
+        if endpoints.is_empty() {
+            let with_metrics = cluster_nodes.iter().filter(|node| !node.ops_url.is_empty());
+            endpoints.extend(with_metrics.map(|node| (node.name.clone(), url(node))));
         }
-        let whole = !pages.is_empty() || (pids.is_empty() && told.len() == known.len());
+        let covers_all_nodes =
+            !urls.is_empty() || (pids.is_empty() && endpoints.len() == cluster_nodes.len());
         if nodes.is_empty() {
-            nodes.extend(known.iter().map(|node| Source {
+            nodes.extend(cluster_nodes.iter().map(|node| GaugeSource {
                 name: node.name.clone(),
                 pid: node.pid,
-                page: page(node),
+                metrics_url: url(node),
             }));
         }
         Self {
             nodes,
-            pages: told,
-            whole,
-            client: lab.client.another(None),
+            metrics_urls: endpoints,
+            covers_all_nodes,
+            client: harness.client.with_new_pool(None),
         }
     }
 
@@ -81,19 +82,22 @@ impl Gauges {
 
     /// CPU seconds that each node has spent on password hashes; `None` when one of them does not report
     /// it.
-    pub async fn hashing(&self) -> Option<Vec<f64>> {
-        let mut nodes = Vec::with_capacity(self.pages.len());
-        for (_, url) in self.pages.iter().filter(|_| self.whole) {
-            nodes.push(value(&self.client.page(url).await?.text(), HASHING)?);
+    pub async fn hashing_cpu(&self) -> Option<Vec<f64>> {
+        let mut nodes = Vec::with_capacity(self.metrics_urls.len());
+        for (_, url) in self.metrics_urls.iter().filter(|_| self.covers_all_nodes) {
+            nodes.push(metric_value(
+                &self.client.fetch_ok(url).await?.text(),
+                HASHING_METRIC,
+            )?);
         }
         (!nodes.is_empty()).then_some(nodes)
     }
 
     /// The lag of each node that reports it, in seconds.
     pub async fn lags(&self) -> Vec<(String, f64)> {
-        let mut lags = Vec::with_capacity(self.pages.len());
-        for (name, url) in &self.pages {
-            let page = self.client.page(url).await;
+        let mut lags = Vec::with_capacity(self.metrics_urls.len());
+        for (name, url) in &self.metrics_urls {
+            let page = self.client.fetch_ok(url).await;
             let lag = page.and_then(|page| largest_lag(&page.text()));
             lags.extend(lag.map(|lag| (name.clone(), lag)));
         }
@@ -101,14 +105,14 @@ impl Gauges {
     }
 
     /// One reading of each node.
-    pub async fn read(&self) -> Vec<Option<Used>> {
+    pub async fn read(&self) -> Vec<Option<ProcessUsage>> {
         let mut readings = Vec::with_capacity(self.nodes.len());
         for node in &self.nodes {
-            readings.push(match process::used(node.pid) {
+            readings.push(match process::read_usage(node.pid) {
                 Some(reading) => Some(reading),
                 None => {
-                    let answer = self.client.page(&node.page).await;
-                    answer.and_then(|answer| page(&answer.text()))
+                    let response = self.client.fetch_ok(&node.metrics_url).await;
+                    response.and_then(|response| parse_usage(&response.text()))
                 }
             });
         }
@@ -117,24 +121,26 @@ impl Gauges {
 }
 
 /// Sum over the nodes that could be read both times.
-pub fn cpu_between(before: &[Option<Used>], after: &[Option<Used>]) -> Option<f64> {
-    let used: Vec<f64> = before
+pub fn cpu_between(before: &[Option<ProcessUsage>], after: &[Option<ProcessUsage>]) -> Option<f64> {
+    let deltas: Vec<f64> = before
         .iter()
         .zip(after)
-        .filter_map(|(before, after)| Some(grown((*before)?.cpu_s, (*after)?.cpu_s)))
+        .filter_map(|(before, after)| Some(counter_increase((*before)?.cpu_s, (*after)?.cpu_s)))
         .collect();
-    (!used.is_empty()).then(|| used.iter().sum())
+    (!deltas.is_empty()).then(|| deltas.iter().sum())
 }
 
 /// The increase of counters of the same nodes, together.
-pub fn grown_together(before: &[f64], after: &[f64]) -> f64 {
+pub fn total_increase(before: &[f64], after: &[f64]) -> f64 {
     let nodes = before.iter().zip(after);
-    nodes.map(|(before, after)| grown(*before, *after)).sum()
+    nodes
+        .map(|(before, after)| counter_increase(*before, *after))
+        .sum()
 }
 
 /// The increase of one counter. A counter that is lower than before belongs to a restarted process, so
 /// its whole value is the increase.
-fn grown(before: f64, after: f64) -> f64 {
+fn counter_increase(before: f64, after: f64) -> f64 {
     if after < before {
         after
     } else {
@@ -142,14 +148,14 @@ fn grown(before: f64, after: f64) -> f64 {
     }
 }
 
-fn page(text: &str) -> Option<Used> {
-    Some(Used {
-        cpu_s: value(text, "process_cpu_seconds_total ")?,
-        resident: value(text, "process_resident_memory_bytes ").unwrap_or(0.0),
+fn parse_usage(text: &str) -> Option<ProcessUsage> {
+    Some(ProcessUsage {
+        cpu_s: metric_value(text, "process_cpu_seconds_total ")?,
+        resident: metric_value(text, "process_resident_memory_bytes ").unwrap_or(0.0),
     })
 }
 
-fn value(text: &str, name: &str) -> Option<f64> {
+fn metric_value(text: &str, name: &str) -> Option<f64> {
     metrics::values(text, name, "").next()
 }
 
@@ -158,17 +164,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_prometheus_writes() {
+    fn parses_process_metrics() {
         let text = "# HELP x\nprocess_cpu_seconds_total 12.5\nprocess_resident_memory_bytes 4e6\n";
-        let reading = page(text).unwrap();
+        let reading = parse_usage(text).unwrap();
         assert_eq!((reading.cpu_s, reading.resident), (12.5, 4e6));
-        assert_eq!(page("process_open_fds 3"), None);
+        assert_eq!(parse_usage("process_open_fds 3"), None);
     }
 
     #[test]
-    fn a_node_that_tells_nothing_is_left_out() {
+    fn node_without_readings_is_skipped() {
         let reading = |cpu_s| {
-            Some(Used {
+            Some(ProcessUsage {
                 cpu_s,
                 resident: 1.0,
             })
@@ -182,18 +188,18 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_started_again_hides_nothing_of_the_others() {
+    fn restarted_node_does_not_reduce_the_total() {
         let (before, after) = ([100.0, 40.0, 7.0], [110.0, 3.0, 7.0]);
-        assert_eq!(grown_together(&before, &after), 13.0);
+        assert_eq!(total_increase(&before, &after), 13.0);
         let readings = |seconds: [f64; 3]| {
             seconds.map(|cpu_s| {
-                Some(Used {
+                Some(ProcessUsage {
                     cpu_s,
                     resident: 1.0,
                 })
             })
         };
-        let used = cpu_between(&readings(before), &readings(after));
-        assert_eq!(used, Some(13.0));
+        let deltas = cpu_between(&readings(before), &readings(after));
+        assert_eq!(deltas, Some(13.0));
     }
 }

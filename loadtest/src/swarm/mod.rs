@@ -12,24 +12,24 @@
 
 pub mod accounts;
 pub mod addresses;
+mod context;
 pub mod counts;
 pub mod curves;
 pub mod day;
 pub mod day_record;
 pub mod drift;
 pub mod gauge;
-mod life;
 pub mod model;
 pub mod population;
 pub mod preflight;
 pub mod record;
 pub mod run;
 pub mod scenario;
-pub mod seen;
 pub mod slices;
+pub mod stats;
 mod steps;
 pub mod target;
+mod user_task;
 mod visits;
-mod world;
 
-pub use world::Early;
+pub use context::EarlyStop;

@@ -6,13 +6,13 @@
 //! the load, and faster population time does not distort it. Does not: send requests.
 
 use super::scenario::Population;
-use crate::rng::Rng;
+use crate::rng::SplitMix64;
 
 /// The kinds of steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Act {
+pub enum UserAction {
     /// A life begins: sign in.
-    SignIn {
+    Login {
         /// The account.
         account: usize,
         /// Whether the password is wrong; the life then ends at once.
@@ -24,7 +24,7 @@ pub enum Act {
         service: usize,
     },
     /// The life ends.
-    Die {
+    EndSession {
         /// Whether the user signs out.
         log_out: bool,
     },
@@ -32,40 +32,46 @@ pub enum Act {
 
 /// A step and its time.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Step {
+pub struct UserStep {
     /// Seconds since the population began.
     pub at: f64,
     /// The step.
-    pub act: Act,
+    pub action: UserAction,
 }
 
 /// One user in all lives.
 #[derive(Debug, Clone)]
-pub struct User {
-    rng: Rng,
+pub struct UserModel {
+    rng: SplitMix64,
     /// Number of the class, the same in all lives.
     class: usize,
-    state: State,
+    state: UserState,
     /// Time of the last step.
     now: f64,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum State {
-    Unborn { at: f64 },
-    Alive { next: f64, dies: f64, log_out: bool },
+enum UserState {
+    LoggedOut {
+        at: f64,
+    },
+    LoggedIn {
+        next_ticket: f64,
+        ends_at: f64,
+        log_out: bool,
+    },
 }
 
-impl User {
+impl UserModel {
     /// User number `index` of the population with this seed.
     pub fn new(population: &Population, seed: u64, index: u32) -> Self {
         // Users with neighbouring numbers must not have similar random numbers.
-        let mut rng = Rng::new(Rng::new(seed).next_u64() ^ u64::from(index));
-        let mut rng = Rng::new(rng.next_u64());
+        let mut rng = SplitMix64::new(SplitMix64::new(seed).next_u64() ^ u64::from(index));
+        let mut rng = SplitMix64::new(rng.next_u64());
         Self {
             class: draw_class(population, &mut rng),
             rng,
-            state: State::Unborn {
+            state: UserState::LoggedOut {
                 at: f64::from(index) / population.hatch_rate,
             },
             now: 0.0,
@@ -73,31 +79,33 @@ impl User {
     }
 
     /// The next step; never earlier than the previous one.
-    pub fn step(&mut self, population: &Population) -> Step {
+    pub fn next_step(&mut self, population: &Population) -> UserStep {
         let step = match self.state {
-            State::Unborn { at } => self.be_born(population, at),
-            State::Alive {
-                next,
-                dies,
+            UserState::LoggedOut { at } => self.start_session(population, at),
+            UserState::LoggedIn {
+                next_ticket,
+                ends_at,
                 log_out,
-            } if next < dies => {
-                self.state = State::Alive {
-                    next: next + self.wait(population),
-                    dies,
+            } if next_ticket < ends_at => {
+                self.state = UserState::LoggedIn {
+                    next_ticket: next_ticket + self.think_time(population),
+                    ends_at,
                     log_out,
                 };
-                Step {
-                    at: next,
-                    act: Act::Ticket {
+                UserStep {
+                    at: next_ticket,
+                    action: UserAction::Ticket {
                         service: self.rng.below(usize::from(population.services)),
                     },
                 }
             }
-            State::Alive { dies, log_out, .. } => {
-                self.state = State::Unborn { at: dies };
-                Step {
-                    at: dies,
-                    act: Act::Die { log_out },
+            UserState::LoggedIn {
+                ends_at, log_out, ..
+            } => {
+                self.state = UserState::LoggedOut { at: ends_at };
+                UserStep {
+                    at: ends_at,
+                    action: UserAction::EndSession { log_out },
                 }
             }
         };
@@ -107,46 +115,49 @@ impl User {
 
     /// The last step failed unexpectedly: the life ends there, and the next one begins after a pause,
     /// so that a server that answers nothing does not get endless requests.
-    pub fn failed(&mut self, population: &Population) {
-        self.state = State::Unborn {
-            at: self.now + self.wait(population),
+    pub fn abort_session(&mut self, population: &Population) {
+        self.state = UserState::LoggedOut {
+            at: self.now + self.think_time(population),
         };
     }
 
-    fn be_born(&mut self, population: &Population, at: f64) -> Step {
+    fn start_session(&mut self, population: &Population, at: f64) -> UserStep {
         let account = self.rng.below(usize::from(population.accounts));
-        let wrong_password = self.rng.unit() < population.wrong_password;
+        let wrong_password = self.rng.next_f64() < population.wrong_password;
         if !wrong_password {
             let spread = population.life_spread;
-            let life = population.classes.get(self.class).map_or(1.0, |c| c.life);
-            let life = life * self.rng.between(1.0 - spread, 1.0 + spread);
-            self.state = State::Alive {
-                next: at + self.wait(population),
-                dies: at + life,
-                log_out: self.rng.unit() < population.log_out,
+            let lifetime = population
+                .classes
+                .get(self.class)
+                .map_or(1.0, |c| c.session_secs);
+            let lifetime = lifetime * self.rng.between(1.0 - spread, 1.0 + spread);
+            self.state = UserState::LoggedIn {
+                next_ticket: at + self.think_time(population),
+                ends_at: at + lifetime,
+                log_out: self.rng.next_f64() < population.log_out,
             };
         }
-        Step {
+        UserStep {
             at,
-            act: Act::SignIn {
+            action: UserAction::Login {
                 account,
                 wrong_password,
             },
         }
     }
 
-    fn wait(&mut self, population: &Population) -> f64 {
-        let [least, most] = population.wait;
-        self.rng.between(least, most)
+    fn think_time(&mut self, population: &Population) -> f64 {
+        let [min, max] = population.wait;
+        self.rng.between(min, max)
     }
 }
 
-fn draw_class(population: &Population, rng: &mut Rng) -> usize {
-    let all: f64 = population.classes.iter().map(|class| class.share).sum();
-    let mut left = rng.between(0.0, all);
+fn draw_class(population: &Population, rng: &mut SplitMix64) -> usize {
+    let total: f64 = population.classes.iter().map(|class| class.share).sum();
+    let mut remaining = rng.between(0.0, total);
     for (number, class) in population.classes.iter().enumerate() {
-        left -= class.share;
-        if left < 0.0 {
+        remaining -= class.share;
+        if remaining < 0.0 {
             return number;
         }
     }
@@ -156,57 +167,62 @@ fn draw_class(population: &Population, rng: &mut Rng) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::swarm::scenario::Scenario;
+    use crate::swarm::scenario::SwarmScenario;
 
     fn lafayette() -> Population {
-        Scenario::open("lafayette").unwrap().population().unwrap()
+        SwarmScenario::load("lafayette")
+            .unwrap()
+            .into_population()
+            .unwrap()
     }
 
-    fn steps(population: &Population, seed: u64, index: u32, count: usize) -> Vec<Step> {
-        let mut user = User::new(population, seed, index);
-        (0..count).map(|_| user.step(population)).collect()
+    fn steps(population: &Population, seed: u64, index: u32, count: usize) -> Vec<UserStep> {
+        let mut user = UserModel::new(population, seed, index);
+        (0..count).map(|_| user.next_step(population)).collect()
     }
 
     #[test]
-    fn the_same_seed_gives_the_same_lives() {
+    fn same_seed_gives_same_steps() {
         let population = lafayette();
-        let some = steps(&population, 7, 3, 500);
-        assert_eq!(some, steps(&population, 7, 3, 500));
-        assert_ne!(some, steps(&population, 8, 3, 500));
-        assert_ne!(some, steps(&population, 7, 4, 500));
+        let first = steps(&population, 7, 3, 500);
+        assert_eq!(first, steps(&population, 7, 3, 500));
+        assert_ne!(first, steps(&population, 8, 3, 500));
+        assert_ne!(first, steps(&population, 7, 4, 500));
     }
 
     #[test]
-    fn a_life_is_a_sign_in_tickets_after_waits_and_a_death() {
+    fn session_is_a_login_then_tickets_then_an_end() {
         let population = lafayette();
         for index in 0..200 {
             let steps = steps(&population, 11, index, 400);
             assert!((steps[0].at - f64::from(index) / 10.0).abs() < 1e-9);
             for pair in steps.windows(2) {
                 let wait = pair[1].at - pair[0].at;
-                match (pair[0].act, pair[1].act) {
+                match (pair[0].action, pair[1].action) {
                     (
-                        Act::SignIn {
+                        UserAction::Login {
                             wrong_password: true,
                             ..
                         }
-                        | Act::Die { .. },
-                        Act::SignIn { account, .. },
+                        | UserAction::EndSession { .. },
+                        UserAction::Login { account, .. },
                     ) => {
                         assert!(account < 9);
                         assert!(wait.abs() < 1e-9, "born again at once, not after {wait} s");
                     }
                     (
-                        Act::SignIn {
+                        UserAction::Login {
                             wrong_password: false,
                             ..
                         }
-                        | Act::Ticket { .. },
-                        Act::Ticket { service },
+                        | UserAction::Ticket { .. },
+                        UserAction::Ticket { service },
                     ) => {
                         assert!((5.0..15.0).contains(&wait) && service < 3, "{wait}");
                     }
-                    (Act::Ticket { .. }, Act::Die { .. }) => assert!((0.0..15.0).contains(&wait)),
+                    (UserAction::Ticket { .. }, UserAction::EndSession { .. }) => {
+                        assert!((0.0..15.0).contains(&wait))
+                    }
                     other => panic!("{other:?}"),
                 }
             }
@@ -214,34 +230,34 @@ mod tests {
     }
 
     #[test]
-    fn lives_have_the_length_of_their_class_all_over_again() {
+    fn session_lengths_match_the_user_class() {
         let population = lafayette();
         for index in 0..50 {
-            let mut user = User::new(&population, 5, index);
-            let mean = population.classes[user.class].life;
-            let mut born = 0.0;
+            let mut user = UserModel::new(&population, 5, index);
+            let mean = population.classes[user.class].session_secs;
+            let mut logged_in_at = 0.0;
             for _ in 0..3000 {
-                let step = user.step(&population);
-                match step.act {
-                    Act::SignIn { .. } => born = step.at,
-                    Act::Die { .. } => {
-                        let share = (step.at - born) / mean;
+                let step = user.next_step(&population);
+                match step.action {
+                    UserAction::Login { .. } => logged_in_at = step.at,
+                    UserAction::EndSession { .. } => {
+                        let share = (step.at - logged_in_at) / mean;
                         assert!((0.85..1.15).contains(&share), "{share}");
                     }
-                    Act::Ticket { .. } => {}
+                    UserAction::Ticket { .. } => {}
                 }
             }
         }
     }
 
     #[test]
-    fn who_fails_is_born_again_after_a_wait() {
+    fn failed_user_logs_in_again_after_a_pause() {
         let population = lafayette();
-        let mut user = User::new(&population, 1, 0);
-        let first = user.step(&population);
-        user.failed(&population);
-        let second = user.step(&population);
-        assert!(matches!(second.act, Act::SignIn { .. }));
+        let mut user = UserModel::new(&population, 1, 0);
+        let first = user.next_step(&population);
+        user.abort_session(&population);
+        let second = user.next_step(&population);
+        assert!(matches!(second.action, UserAction::Login { .. }));
         assert!((5.0..15.0).contains(&(second.at - first.at)));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Why: otherwise a missing part would show in the middle of a run, as wrong answers of a correct server. Promises:
 //! checks the login form, also for each application; that an invented ticket is refused; that each account can sign in
-//! and out, up to [`ACCOUNTS_MAX`]; and, where the scenario needs it, that passwords can be checked and that an
+//! and out, up to [`MAX_CHECKED_ACCOUNTS`]; and, where the scenario needs it, that passwords can be checked and that an
 //! application refuses. Each kind of failure has its own message with what to do: no answer, a server error, no login
 //! page, throttling, wrong passwords. Returns what was done, because it is in the server's audit record. Does not:
 //! judge; the first missing part ends it.
@@ -11,47 +11,47 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
 
-use super::counts::Counts;
-use super::scenario::Scenario;
-use super::target::Target;
-use crate::cas::TicketAnswer;
-use crate::cas::validation::Validation;
-use crate::crowd;
-use crate::lab::Unhealthy;
-use crate::person::{SignIn, SignOut};
-use crate::stop::Stop;
+use super::counts::EventCounts;
+use super::scenario::SwarmScenario;
+use super::target::SwarmTarget;
+use crate::cas::TicketResponse;
+use crate::cas::validation::ValidationResponse;
+use crate::concurrent;
+use crate::harness::UnhealthyError;
+use crate::stop::StopSignal;
+use crate::virtual_user::{LoginResponse, LogoutResponse};
 
 /// Accounts that are tried; when there are more, these are spread evenly over them.
-pub const ACCOUNTS_MAX: usize = 100;
+pub const MAX_CHECKED_ACCOUNTS: usize = 100;
 /// Sign-ins under way at the same moment.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 /// Accounts that a message lists.
-const NAMED_MAX: usize = 5;
+const MAX_LISTED_ACCOUNTS: usize = 5;
 
 /// The requirements of a scenario.
 #[derive(Debug, Clone, Copy)]
-pub struct Needs {
+pub struct ScenarioRequirements {
     accounts: usize,
     services: usize,
     /// Passwords are checked by the REST protocol.
-    checks: bool,
+    password_checks: bool,
     /// An application must refuse everybody.
-    refusals: bool,
+    denied_service: bool,
 }
 
-impl Needs {
+impl ScenarioRequirements {
     /// The requirements of this scenario.
-    pub fn of(scenario: &Scenario) -> Self {
+    pub fn from_scenario(scenario: &SwarmScenario) -> Self {
         let day = match scenario {
-            Scenario::Day(day) => Some(&day.events),
-            Scenario::Population(_) => None,
+            SwarmScenario::Day(day) => Some(&day.events),
+            SwarmScenario::Population(_) => None,
         };
         Self {
             accounts: usize::from(scenario.accounts()),
             services: usize::from(scenario.services()),
-            checks: day
+            password_checks: day
                 .is_some_and(|day| day.authentication_success > day.ticket_granting_ticket_created),
-            refusals: day.is_some_and(|day| day.service_ticket_not_created > 0),
+            denied_service: day.is_some_and(|day| day.service_ticket_not_created > 0),
         }
     }
 }
@@ -59,147 +59,170 @@ impl Needs {
 /// Checks everything; returns what was done.
 ///
 /// # Errors
-/// [`Unhealthy`], with the missing part and what to do; or when it was interrupted.
-pub async fn look(target: &Target, needs: Needs, stop: &Stop) -> anyhow::Result<Counts> {
+/// [`UnhealthyError`], with the missing part and what to do; or when it was interrupted.
+pub async fn check(
+    target: &SwarmTarget,
+    requirements: ScenarioRequirements,
+    stop: &StopSignal,
+) -> anyhow::Result<EventCounts> {
     tokio::select! {
-        done = all(target, needs) => done,
+        result = run_checks(target, requirements) => result,
         () = stop.wait() => bail!("interrupted before anything was measured"),
     }
 }
 
-async fn all(target: &Target, needs: Needs) -> anyhow::Result<Counts> {
-    let client = target.lab.client.another(target.browsers.at(0));
-    target.lab.look_at_forms(&client, needs.services).await?;
-    made_up_ticket(target).await?;
-    let mut done = Counts {
+async fn run_checks(
+    target: &SwarmTarget,
+    requirements: ScenarioRequirements,
+) -> anyhow::Result<EventCounts> {
+    let client = target
+        .harness
+        .client
+        .with_new_pool(target.browser_addresses.select(0));
+    target
+        .harness
+        .check_login_forms(&client, requirements.services)
+        .await?;
+    check_forged_ticket(target).await?;
+    let mut counts = EventCounts {
         replays: 1,
-        ..accounts(target, needs.accounts).await?
+        ..check_accounts(target, requirements.accounts).await?
     };
-    if needs.refusals {
-        done += refusal(target).await?;
+    if requirements.denied_service {
+        counts += check_denied_service(target).await?;
     }
-    if needs.checks {
-        done += checks(target).await?;
+    if requirements.password_checks {
+        counts += check_rest_endpoints(target).await?;
     }
-    Ok(done)
+    Ok(counts)
 }
 
-async fn made_up_ticket(target: &Target) -> anyhow::Result<()> {
-    let front = &target.lab.cluster.front;
-    let applications = target.applications(1);
-    let application = applications.first().context("no service")?;
-    let what = match application.validate(front, "ST-1-nobody").await {
-        Validation::Refused { .. } => return Ok(()),
-        Validation::Unavailable(status) => SignIn::Unavailable(status).advice(),
-        Validation::Failed(error) => SignIn::Failed(error).advice(),
-        answer => format!(
-            "{answer}, with protocol version {}. For a server without /p3/serviceValidate, use --protocol 2",
+async fn check_forged_ticket(target: &SwarmTarget) -> anyhow::Result<()> {
+    let proxy_url = &target.harness.cluster.proxy_url;
+    let services = target.service_clients(1);
+    let service = services.first().context("no service")?;
+    let message = match service.validate(proxy_url, "ST-1-nobody").await {
+        ValidationResponse::Refused { .. } => return Ok(()),
+        ValidationResponse::Unavailable(status) => {
+            LoginResponse::Unavailable(status).message_with_hint()
+        }
+        ValidationResponse::Failed(error) => LoginResponse::Failed(error).message_with_hint(),
+        response => format!(
+            "{response}, with protocol version {}. For a server without /p3/serviceValidate, use --protocol 2",
             target.protocol
         ),
     };
-    bail!(Unhealthy(format!(
-        "{front}: wrong answer to a forged ticket: {what}"
+    bail!(UnhealthyError(format!(
+        "{proxy_url}: wrong answer to a forged ticket: {message}"
     )))
 }
 
 /// Signs in and out with each account.
-async fn accounts(target: &Target, wanted: usize) -> anyhow::Result<Counts> {
-    let accounts = target.accounts.len().min(wanted.max(1));
-    let tried = accounts.min(ACCOUNTS_MAX);
+async fn check_accounts(target: &SwarmTarget, required: usize) -> anyhow::Result<EventCounts> {
+    let accounts = target.accounts.len().min(required.max(1));
+    let sample_size = accounts.min(MAX_CHECKED_ACCOUNTS);
     // Spread evenly over the accounts that the run uses.
-    let chosen = (0..tried).filter_map(|number| target.accounts.get(number * accounts / tried));
-    let all = crowd::each(AT_ONCE, (0..).zip(chosen), |(index, account)| {
+    let sample =
+        (0..sample_size).filter_map(|number| target.accounts.get(number * accounts / sample_size));
+    let results = concurrent::try_map(CONCURRENCY, (0..).zip(sample), |(index, account)| {
         let (user, password) = (account.user.clone(), account.password(false));
-        let (mut person, front) = (target.browser(index), target.lab.cluster.front.clone());
+        let (mut browser, proxy_url) = (
+            target.new_browser(index),
+            target.harness.cluster.proxy_url.clone(),
+        );
         async move {
-            Ok(match person.sign_in(&front, &user, &password).await {
-                SignIn::Done => Ok(person.sign_out(&front).await),
-                other => Err((other.remedy(), format!("{user}: {other}"))),
+            Ok(match browser.login(&proxy_url, &user, &password).await {
+                LoginResponse::Success => Ok(browser.logout(&proxy_url).await),
+                other => Err((other.hint(), format!("{user}: {other}"))),
             })
         }
     });
-    let mut done = Counts::default();
+    let mut counts = EventCounts::default();
     // Accounts that cannot sign in, grouped by what to do.
     let mut failed: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for one in all.await? {
-        match one {
-            Ok(out) => {
-                done.sign_ins += 1;
-                done.sign_outs += u64::from(matches!(out, SignOut::Done));
+    for result in results.await? {
+        match result {
+            Ok(logout) => {
+                counts.logins += 1;
+                counts.logouts += u64::from(matches!(logout, LogoutResponse::Success));
             }
-            Err((remedy, what)) => failed.entry(remedy).or_default().push(what),
+            Err((hint, message)) => failed.entry(hint).or_default().push(message),
         }
     }
     if failed.is_empty() {
-        return Ok(done);
+        return Ok(counts);
     }
-    let causes = failed.into_iter().map(|(remedy, mut accounts)| {
+    let causes = failed.into_iter().map(|(hint, mut accounts)| {
         accounts.sort();
         let count = accounts.len();
-        accounts.truncate(NAMED_MAX);
+        accounts.truncate(MAX_LISTED_ACCOUNTS);
         let accounts = accounts.join("; ");
-        format!("{count} of {tried} accounts cannot log in ({accounts}). {remedy}")
+        format!("{count} of {sample_size} accounts cannot log in ({accounts}). {hint}")
     });
     let causes: Vec<String> = causes.collect();
-    bail!(Unhealthy(format!(
+    bail!(UnhealthyError(format!(
         "{}: {}",
-        target.lab.cluster.front,
+        target.harness.cluster.proxy_url,
         causes.join(". ")
     )))
 }
 
 /// The application that refuses everybody must refuse, and no other one.
-async fn refusal(target: &Target) -> anyhow::Result<Counts> {
-    let front = &target.lab.cluster.front;
+async fn check_denied_service(target: &SwarmTarget) -> anyhow::Result<EventCounts> {
+    let proxy_url = &target.harness.cluster.proxy_url;
     let account = target.accounts.first().context("no account")?;
-    let mut person = target.browser(0);
-    let answer = person
-        .sign_in(front, &account.user, &account.password(false))
+    let mut browser = target.new_browser(0);
+    let response = browser
+        .login(proxy_url, &account.user, &account.password(false))
         .await;
-    if !matches!(answer, SignIn::Done) {
-        bail!(Unhealthy(format!(
-            "{front}: {} cannot log in: {}",
+    if !matches!(response, LoginResponse::Success) {
+        bail!(UnhealthyError(format!(
+            "{proxy_url}: {} cannot log in: {}",
             account.user,
-            answer.advice()
+            response.message_with_hint()
         )));
     }
-    let asked = person.ticket(front, &target.refused).await;
-    let out = person.sign_out(front).await;
-    if !matches!(asked, TicketAnswer::Odd(_)) {
-        bail!(Unhealthy(format!(
-            "{front}: the scenario needs a registered service that denies all users, and {} did \
+    let ticket = browser
+        .request_ticket(proxy_url, &target.denied_service)
+        .await;
+    let logout = browser.logout(proxy_url).await;
+    if !matches!(ticket, TicketResponse::Unexpected(_)) {
+        bail!(UnhealthyError(format!(
+            "{proxy_url}: the scenario needs a registered service that denies all users, and {} did \
              not deny {}: change its definition, or give another service with --refused-service",
-            target.refused, account.user
+            target.denied_service, account.user
         )));
     }
-    Ok(Counts {
-        sign_ins: 1,
-        sign_outs: u64::from(matches!(out, SignOut::Done)),
-        not_created: 1,
-        ..Counts::default()
+    Ok(EventCounts {
+        logins: 1,
+        logouts: u64::from(matches!(logout, LogoutResponse::Success)),
+        denied_tickets: 1,
+        ..EventCounts::default()
     })
 }
 
 /// Checks that passwords can be checked at every URL where the run will do it.
-async fn checks(target: &Target) -> anyhow::Result<Counts> {
+async fn check_rest_endpoints(target: &SwarmTarget) -> anyhow::Result<EventCounts> {
     let account = target.accounts.first().context("no account")?;
-    let applications = target.applications(1);
-    let application = applications.first().context("no service")?;
-    let mut done = Counts::default();
-    for door in &target.replay_at {
+    let services = target.service_clients(1);
+    let service = services.first().context("no service")?;
+    let mut counts = EventCounts::default();
+    for base_url in &target.replay_urls {
         let password = account.password(false);
-        let answer = application.check(door, &account.user, &password).await;
-        if !matches!(answer, SignIn::Done) {
+        let response = service
+            .check_password(base_url, &account.user, &password)
+            .await;
+        if !matches!(response, LoginResponse::Success) {
             // An odd answer already says what to do: the protocol is missing.
-            let what = match answer {
-                SignIn::Odd(what) => what,
-                other => other.advice(),
+            let message = match response {
+                LoginResponse::Unexpected(message) => message,
+                other => other.message_with_hint(),
             };
-            bail!(Unhealthy(format!(
-                "{door}: the scenario checks passwords by the REST protocol: {what}"
+            bail!(UnhealthyError(format!(
+                "{base_url}: the scenario checks passwords by the REST protocol: {message}"
             )));
         }
-        done.checks += 1;
+        counts.password_checks += 1;
     }
-    Ok(done)
+    Ok(counts)
 }

@@ -3,120 +3,133 @@
 //! Promises: contains all measurements even when the run ended early, next to the predictions of
 //! the model. Does not: draw.
 
-use super::counts::{Counts, Minutes};
-use super::curves::Curves;
-use super::day::Events;
-use super::run::Outcome;
-use super::scenario::{Population, Scenario};
-use super::world::Early;
+use super::context::EarlyStop;
+use super::counts::{EventCounts, MinuteCounts};
+use super::curves::SeriesBuilder;
+use super::day::AuditEventCounts;
+use super::run::SwarmOutcome;
+use super::scenario::{Population, SwarmScenario};
 use super::{day_record, drift, model};
-use crate::environment::Environment;
-use crate::run::build::{as_f64, per};
-use crate::run::{Ended, Kind, Plot, Run, Style, Table, Verdict};
+use crate::environment::RunEnvironment;
+use crate::run::build::{as_f64, rate_over};
+use crate::run::{LineStyle, Plot, ReportTable, RunCompletion, RunKind, RunRecord, RunVerdict};
 
 /// The record of one run.
-pub fn of(outcome: &Outcome, environment: Environment) -> Run {
+pub fn build(outcome: &SwarmOutcome, environment: RunEnvironment) -> RunRecord {
     match &outcome.plan.scenario {
-        Scenario::Population(population) => of_population(outcome, population, environment),
-        Scenario::Day(day) => day_record::of(outcome, day, environment),
+        SwarmScenario::Population(population) => {
+            build_for_population(outcome, population, environment)
+        }
+        SwarmScenario::Day(day) => day_record::build(outcome, day, environment),
     }
 }
 
-fn of_population(outcome: &Outcome, population: &Population, environment: Environment) -> Run {
+fn build_for_population(
+    outcome: &SwarmOutcome,
+    population: &Population,
+    environment: RunEnvironment,
+) -> RunRecord {
     let title = format!(
         "{}: {} users, {} minutes at time scale {}",
         outcome.plan.name, population.users, population.minutes, outcome.plan.time_scale
     );
-    let mut run = Run::new(Kind::Swarm, title, environment);
-    run.note(population.about.clone());
+    let mut run = RunRecord::new(RunKind::Swarm, title, environment);
+    run.add_note(population.about.clone());
     let model = model::predict(population, outcome.plan.seed);
-    counts(&mut run, outcome, &model);
-    run.figure("events_per_minute", outcome.events_per_minute(), "1/min");
-    run.figure("net_sessions_per_minute", outcome.net_per_minute(), "1/min");
-    expected(&mut run, outcome, population);
-    common(&mut run, outcome);
-    plot(&mut run, outcome, &model);
+    add_event_table(&mut run, outcome, &model);
+    run.add_figure("events_per_minute", outcome.events_per_minute(), "1/min");
+    run.add_figure("net_sessions_per_minute", outcome.net_per_minute(), "1/min");
+    add_published_comparison(&mut run, outcome, population);
+    add_common_results(&mut run, outcome);
+    add_event_plot(&mut run, outcome, &model);
     run
 }
 
 /// The common part of the records of all scenarios.
-pub(super) fn common(run: &mut Run, outcome: &Outcome) {
-    head(run, &[outcome]);
-    let requests = outcome.everything().requests;
-    run.figure("requests", per(requests, outcome.seconds), "1/s");
-    usage(run, outcome);
-    let before = outcome.before;
-    run.note(format!(
+pub(super) fn add_common_results(run: &mut RunRecord, outcome: &SwarmOutcome) {
+    add_verdict(run, &[outcome]);
+    let requests = outcome.total_counts().requests;
+    run.add_figure("requests", rate_over(requests, outcome.seconds), "1/s");
+    add_cpu_usage(run, outcome);
+    let preflight = outcome.preflight;
+    run.add_note(format!(
         "The preflight check made {} logins with {} logouts, {} password checks, {} refused \
          ticket requests and {} refused validations. They appear in the audit log and in the \
          counts by audit action, but in no other figure.",
-        before.sign_ins, before.sign_outs, before.checks, before.not_created, before.replays
+        preflight.logins,
+        preflight.logouts,
+        preflight.password_checks,
+        preflight.denied_tickets,
+        preflight.replays
     ));
-    let mut all = outcome.everything();
-    all += before;
-    for (name, count) in Events::from(all).rows() {
-        run.figure(name, as_f64(count), "");
+    let mut total = outcome.total_counts();
+    total += preflight;
+    for (name, count) in AuditEventCounts::from(total).rows() {
+        run.add_figure(name, as_f64(count), "");
     }
-    latencies(run, outcome, "");
-    drift::put(run, outcome);
-    let mut curves = Curves::default();
-    curves.add(outcome, 0.0);
-    curves.put(run);
+    add_latencies(run, outcome, "");
+    drift::add_to_record(run, outcome);
+    let mut curves = SeriesBuilder::default();
+    curves.add_run(outcome, 0.0);
+    curves.add_to_record(run);
 }
 
 /// The common part of all records of populations: how the run ended, and the judgement.
-pub fn head(run: &mut Run, outcomes: &[&Outcome]) {
-    let mut tally = crate::judge::Tally::default();
-    let (mut replayed, mut cut_short) = (0, 0);
+pub fn add_verdict(run: &mut RunRecord, outcomes: &[&SwarmOutcome]) {
+    let mut tally = crate::verify::ResponseTally::default();
+    let (mut replayed, mut aborted) = (0, 0);
     for outcome in outcomes {
         run.time_scale = outcome.plan.time_scale;
-        run.lasted_s += outcome.seconds;
-        replayed += outcome.seen.replayed;
-        cut_short += outcome.seen.cut_short;
-        tally.merge(outcome.seen.tally.clone());
-        late(run, outcome);
+        run.duration_secs += outcome.seconds;
+        replayed += outcome.stats.replayed;
+        aborted += outcome.stats.aborted_sessions;
+        tally.merge(outcome.stats.tally.clone());
+        note_generator_lag(run, outcome);
     }
-    run.verdict = Verdict::from(&tally);
-    few_accounts(run, outcomes);
-    run.must_be_judged();
+    run.verdict = RunVerdict::from(&tally);
+    note_missing_accounts(run, outcomes);
+    run.require_verified_responses();
     for outcome in outcomes {
-        match &outcome.early {
+        match &outcome.early_stop {
             None => continue,
-            Some(Early::Interrupted) => {
-                run.note("interrupted: the figures are of the part that ran")
+            Some(EarlyStop::Interrupted) => {
+                run.add_note("interrupted: the figures are of the part that ran")
             }
-            Some(Early::Hopeless(why)) => run.failed(format!("given up: {why}")),
+            Some(EarlyStop::Aborted(reason)) => run.fail(format!("given up: {reason}")),
         };
-        run.ended = Ended::Interrupted;
+        run.ended = RunCompletion::Interrupted;
     }
-    run.figure("tickets_tried_again", as_f64(replayed), "");
-    run.figure("lives_cut_short", as_f64(cut_short), "");
-    run.figure(
+    run.add_figure("tickets_tried_again", as_f64(replayed), "");
+    run.add_figure("lives_cut_short", as_f64(aborted), "");
+    run.add_figure(
         "sessions_lost",
-        as_f64(tally.count(crate::judge::Mistake::SessionLost)),
+        as_f64(tally.count(crate::verify::FailureKind::SessionLost)),
         "",
     );
 }
 
 /// Notes, in the title too, when there are fewer accounts than the scenario has.
-fn few_accounts(run: &mut Run, outcomes: &[&Outcome]) {
-    let wanted = |one: &Outcome| usize::from(one.plan.scenario.accounts());
-    if let Some(few) = outcomes.iter().find(|one| one.accounts < wanted(one)) {
-        let of = format!(
+fn note_missing_accounts(run: &mut RunRecord, outcomes: &[&SwarmOutcome]) {
+    let required = |outcome: &SwarmOutcome| usize::from(outcome.plan.scenario.accounts());
+    if let Some(lacking) = outcomes
+        .iter()
+        .find(|outcome| outcome.accounts < required(outcome))
+    {
+        let summary = format!(
             "{} of the scenario's {} accounts",
-            few.accounts,
-            wanted(few)
+            lacking.accounts,
+            required(lacking)
         );
-        run.title = format!("{}, {of}", run.title);
-        run.note(format!("{of}: --accounts gives the others"));
+        run.title = format!("{}, {summary}", run.title);
+        run.add_note(format!("{summary}: --accounts gives the others"));
     }
 }
 
 /// A slow load generator reduces the load and makes the server look slow.
-fn late(run: &mut Run, outcome: &Outcome) {
-    let missed = outcome.seen.too_late.events();
+fn note_generator_lag(run: &mut RunRecord, outcome: &SwarmOutcome) {
+    let missed = outcome.stats.after_end.events();
     if missed > 0 {
-        run.figure(
+        run.add_figure(
             &format!(
                 "events_after_the_end_{}",
                 outcome.plan.name.replace(' ', "_")
@@ -125,9 +138,9 @@ fn late(run: &mut Run, outcome: &Outcome) {
             "",
         );
     }
-    let p99 = outcome.seen.late.percentile_ms(99.0) / 1000.0 * outcome.plan.time_scale;
-    if p99 > outcome.plan.scenario.patience() {
-        run.short(format!(
+    let p99 = outcome.stats.start_delay.percentile_ms(99.0) / 1000.0 * outcome.plan.time_scale;
+    if p99 > outcome.plan.scenario.max_step_delay() {
+        run.note_shortfall(format!(
             "{}: 1 % of the steps began {p99:.1} s late in simulated time: the server or this \
              machine is too slow for this time scale",
             outcome.plan.name
@@ -135,179 +148,206 @@ fn late(run: &mut Run, outcome: &Outcome) {
     }
 }
 
-fn counts(run: &mut Run, outcome: &Outcome, model: &Minutes) {
-    let (seen, model) = (outcome.seen.minutes.total(), model.total());
-    let whole = outcome.plan.scenario.minutes();
-    let rows = rows(&seen, &model);
-    run.tables
-        .push(Table::of("What happened", rows, |(name, count, model)| {
+fn add_event_table(run: &mut RunRecord, outcome: &SwarmOutcome, model: &MinuteCounts) {
+    let (observed, model) = (outcome.stats.minutes.total(), model.total());
+    let planned_minutes = outcome.plan.scenario.minutes();
+    let rows = event_rows(&observed, &model);
+    run.tables.push(ReportTable::from_items(
+        "What happened",
+        rows,
+        |(name, count, model)| {
             [
                 ("event", name.into()),
                 ("count", count.into()),
-                ("per minute", round(per(count, outcome.minutes)).into()),
-                ("model, per minute", round(per(model, whole)).into()),
+                (
+                    "per minute",
+                    round(rate_over(count, outcome.minutes)).into(),
+                ),
+                (
+                    "model, per minute",
+                    round(rate_over(model, planned_minutes)).into(),
+                ),
             ]
-        }));
+        },
+    ));
 }
 
 /// Name, count and the model's count of each kind of event.
-pub fn rows(seen: &Counts, model: &Counts) -> [(&'static str, u64, u64); 6] {
+pub fn event_rows(observed: &EventCounts, model: &EventCounts) -> [(&'static str, u64, u64); 6] {
     [
         (
             "TICKET_GRANTING_TICKET_CREATED",
-            seen.sign_ins,
-            model.sign_ins,
+            observed.logins,
+            model.logins,
         ),
-        ("SERVICE_TICKET_CREATED", seen.tickets, model.tickets),
+        ("SERVICE_TICKET_CREATED", observed.tickets, model.tickets),
         (
             "SERVICE_TICKET_VALIDATED",
-            seen.validations,
+            observed.validations,
             model.validations,
         ),
         (
             "TICKET_GRANTING_TICKET_DESTROYED",
-            seen.sign_outs,
-            model.sign_outs,
+            observed.logouts,
+            model.logouts,
         ),
-        ("AUTHENTICATION_FAILED", seen.refused, model.refused),
-        ("HTTP requests", seen.requests, model.requests),
+        (
+            "AUTHENTICATION_FAILED",
+            observed.failed_logins,
+            model.failed_logins,
+        ),
+        ("HTTP requests", observed.requests, model.requests),
     ]
 }
 
 /// Compares with the figures in the scenario's source.
-fn expected(run: &mut Run, outcome: &Outcome, population: &Population) {
+fn add_published_comparison(run: &mut RunRecord, outcome: &SwarmOutcome, population: &Population) {
     let Some(expect) = population.expect else {
         return;
     };
-    let total = outcome.seen.minutes.total();
+    let total = outcome.stats.minutes.total();
     let rows = [
         (
             "requests per second",
             expect.requests_per_second,
-            per(total.requests, outcome.minutes) / 60.0,
+            rate_over(total.requests, outcome.minutes) / 60.0,
         ),
         (
             "authentications per hour",
             expect.authentications_per_hour,
-            per(total.validations, outcome.minutes) * 60.0,
+            rate_over(total.validations, outcome.minutes) * 60.0,
         ),
     ];
     let title = "Compared with the published figures, in simulated time";
-    run.tables
-        .push(Table::of(title, rows, |(name, source, measured)| {
+    run.tables.push(ReportTable::from_items(
+        title,
+        rows,
+        |(name, published, measured)| {
             [
                 ("", name.into()),
-                ("source", source.into()),
+                ("source", published.into()),
                 ("measured", round(measured).into()),
-                ("off, %", round(off(measured, source)).into()),
+                (
+                    "off, %",
+                    round(deviation_percent(measured, published)).into(),
+                ),
             ]
-        }));
+        },
+    ));
 }
 
 /// The deviation of `measured` in per cent.
-pub fn off(measured: f64, source: f64) -> f64 {
-    (measured / source - 1.0) * 100.0
+pub fn deviation_percent(measured: f64, published: f64) -> f64 {
+    (measured / published - 1.0) * 100.0
 }
 
-fn usage(run: &mut Run, outcome: &Outcome) {
-    let used = outcome.cpu_seconds();
-    let (Some(used), Some(share)) = (used, outcome.percent_of_a_core(used)) else {
-        run.note(
+fn add_cpu_usage(run: &mut RunRecord, outcome: &SwarmOutcome) {
+    let cpu_seconds = outcome.cpu_seconds();
+    let (Some(cpu_seconds), Some(share)) = (cpu_seconds, outcome.percent_of_a_core(cpu_seconds))
+    else {
+        run.add_note(
             "the CPU time of the nodes is not known: name them with --cluster, --pid or --metrics",
         );
         return;
     };
-    run.figure("cpu_of_nodes", used, "s");
-    run.figure_with(
+    run.add_figure("cpu_of_nodes", cpu_seconds, "s");
+    run.add_figure_with_note(
         "core_share_of_population_time",
         share,
         "%",
         "CPU time of all nodes, divided by simulated time. In compressed time, concurrent work is cheaper and idle use is lower: measure at scale 1 for the share of a core in real time",
     );
-    hashing(run, outcome);
+    add_hashing_usage(run, outcome);
 }
 
 /// CPU time without password hashes: their cost depends on a setting of the server.
-fn hashing(run: &mut Run, outcome: &Outcome) {
-    let (Some(hashing), Some(rest)) = (outcome.hashing, outcome.cpu_without_hashing()) else {
-        run.note("the share of password hashing is not known: no page of --metrics has it");
+fn add_hashing_usage(run: &mut RunRecord, outcome: &SwarmOutcome) {
+    let (Some(hashing), Some(rest)) = (outcome.hashing_cpu, outcome.cpu_without_hashing()) else {
+        run.add_note("the share of password hashing is not known: no page of --metrics has it");
         return;
     };
-    run.figure("cpu_of_password_hashing", hashing, "s");
-    run.figure("cpu_without_hashing", rest, "s");
-    for (name, used) in [
+    run.add_figure("cpu_of_password_hashing", hashing, "s");
+    run.add_figure("cpu_without_hashing", rest, "s");
+    for (name, cpu_seconds) in [
         ("core_share_of_hashing", hashing),
         ("core_share_without_hashing", rest),
     ] {
-        if let Some(share) = outcome.percent_of_a_core(Some(used)) {
-            run.figure(name, share, "%");
+        if let Some(share) = outcome.percent_of_a_core(Some(cpu_seconds)) {
+            run.add_figure(name, share, "%");
         }
     }
 }
 
 /// The latencies, with a prefix in their names.
-pub fn latencies(run: &mut Run, outcome: &Outcome, prefix: &str) {
-    let seen = &outcome.seen;
+pub fn add_latencies(run: &mut RunRecord, outcome: &SwarmOutcome, prefix: &str) {
+    let observed = &outcome.stats;
     for (name, latencies) in [
-        ("log in (page and form)", &seen.sign_in),
-        ("ticket", &seen.ticket),
-        ("validate", &seen.validate),
-        ("log out", &seen.sign_out),
-        ("lateness of the generator", &seen.late),
+        ("log in (page and form)", &observed.login),
+        ("ticket", &observed.ticket),
+        ("validate", &observed.validate),
+        ("log out", &observed.logout),
+        ("lateness of the generator", &observed.start_delay),
     ] {
-        run.latency(&format!("{prefix}{name}"), latencies);
+        run.add_latency(&format!("{prefix}{name}"), latencies);
     }
 }
 
-fn plot(run: &mut Run, outcome: &Outcome, model: &Minutes) {
+fn add_event_plot(run: &mut RunRecord, outcome: &SwarmOutcome, model: &MinuteCounts) {
     let title = "Events per simulated minute";
     let mut plot = Plot::new(title, "minute", "events");
-    let points = |minutes: &Minutes| -> Vec<(f64, f64)> {
-        let events = minutes.all().iter().map(|counts| as_f64(counts.events()));
+    let points = |minutes: &MinuteCounts| -> Vec<(f64, f64)> {
+        let events = minutes
+            .as_slice()
+            .iter()
+            .map(|counts| as_f64(counts.events()));
         (0..).map(f64::from).zip(events).collect()
     };
-    plot.line("measured", Style::Line, points(&outcome.seen.minutes));
-    plot.line("model", Style::Dashed, points(model));
+    plot.add_line("measured", LineStyle::Line, points(&outcome.stats.minutes));
+    plot.add_line("model", LineStyle::Dashed, points(model));
     run.plots.push(plot);
 }
 
 /// The record of the model alone, for people who want to know what a population would do.
-pub fn of_model(population: &Population, seed: u64, environment: Environment) -> Run {
+pub fn build_for_model(
+    population: &Population,
+    seed: u64,
+    environment: RunEnvironment,
+) -> RunRecord {
     let title = format!(
         "model of {} users for {} minutes, no server asked",
         population.users, population.minutes
     );
-    let mut run = Run::new(Kind::Swarm, title, environment);
-    run.note(population.about.clone());
+    let mut run = RunRecord::new(RunKind::Swarm, title, environment);
+    run.add_note(population.about.clone());
     let model = model::predict(population, seed);
     let total = model.total();
     let user_minutes = f64::from(population.users) * population.minutes;
-    let (minutes, rows) = (population.minutes, rows(&total, &total));
-    run.tables.push(Table::of(
+    let (minutes, rows) = (population.minutes, event_rows(&total, &total));
+    run.tables.push(ReportTable::from_items(
         "What the model says",
         rows,
         |(name, count, _)| {
-            let each = round(per(count, user_minutes));
+            let per_user = round(rate_over(count, user_minutes));
             [
                 ("event", name.into()),
                 ("count", count.into()),
-                ("per minute", round(per(count, minutes)).into()),
-                ("per user and minute", each.into()),
+                ("per minute", round(rate_over(count, minutes)).into()),
+                ("per user and minute", per_user.into()),
             ]
         },
     ));
-    run.figure(
+    run.add_figure(
         "events_per_minute",
-        per(total.events(), population.minutes),
+        rate_over(total.events(), population.minutes),
         "1/min",
     );
-    run.figure(
+    run.add_figure(
         "events_per_user_and_minute",
-        per(total.events(), user_minutes),
+        rate_over(total.events(), user_minutes),
         "1/min",
     );
     let net = total.net_sessions() / population.minutes;
-    run.figure("net_sessions_per_minute", net, "1/min");
+    run.add_figure("net_sessions_per_minute", net, "1/min");
     run
 }
 

@@ -9,32 +9,32 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-use super::counts::Counts;
-use super::gauge::{cpu_between, grown_together};
-use super::preflight::Needs;
-use super::scenario::Scenario;
-use super::seen::Seen;
-use super::slices::Slice;
-use super::target::Target;
-use super::world::{Early, World};
-use super::{life, preflight, slices, steps, visits};
-use crate::process::Used;
-use crate::progress::Progress;
-use crate::run::bounds::POINTS_MAX;
-use crate::run::build::per;
-use crate::stop::Stop;
-use crate::{clock, crowd};
+use super::context::{EarlyStop, SwarmContext};
+use super::counts::EventCounts;
+use super::gauge::{cpu_between, total_increase};
+use super::preflight::ScenarioRequirements;
+use super::scenario::SwarmScenario;
+use super::slices::TimeSlice;
+use super::stats::SwarmStats;
+use super::target::SwarmTarget;
+use super::{preflight, slices, steps, user_task, visits};
+use crate::process::ProcessUsage;
+use crate::progress::ProgressReporter;
+use crate::run::bounds::MAX_POINTS;
+use crate::run::build::rate_over;
+use crate::stop::StopSignal;
+use crate::{clock, concurrent};
 
 /// Old tickets that are tried at the same time when the run has ended.
-const LAST_REPLAYS_AT_ONCE: usize = 8;
+const FINAL_REPLAY_CONCURRENCY: usize = 8;
 
 /// The settings of a run.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct SwarmPlan {
     /// Name for people.
     pub name: String,
     /// The behaviour of users.
-    pub scenario: Scenario,
+    pub scenario: SwarmScenario,
     /// Seed of all choices.
     pub seed: u64,
     /// How many times faster than the clock the population's time runs.
@@ -44,59 +44,59 @@ pub struct Plan {
 }
 
 /// The result of a run.
-pub struct Outcome {
+pub struct SwarmOutcome {
     /// The settings.
-    pub plan: Plan,
+    pub plan: SwarmPlan,
     /// CPU seconds of all nodes for password hashes, if every node reports them.
-    pub hashing: Option<f64>,
+    pub hashing_cpu: Option<f64>,
     /// The requests before the run that checked whether the server has what the scenario needs.
-    pub before: Counts,
+    pub preflight: EventCounts,
     /// The observations of the users.
-    pub seen: Seen,
+    pub stats: SwarmStats,
     /// Duration in minutes of the population's time.
     pub minutes: f64,
     /// Seconds on the clock.
     pub seconds: f64,
     /// Why it ended early.
-    pub early: Option<Early>,
+    pub early_stop: Option<EarlyStop>,
     /// Number of available accounts.
     pub accounts: usize,
     /// Names of the nodes whose CPU time and memory are known.
     pub nodes: Vec<String>,
     /// The samples.
-    pub samples: Vec<Sample>,
+    pub samples: Vec<SwarmSample>,
 }
 
 /// One sample.
 #[derive(Debug, Clone)]
-pub struct Sample {
+pub struct SwarmSample {
     /// Seconds on the clock since the beginning.
     pub at: f64,
     /// The events until then.
-    pub counts: Counts,
+    pub counts: EventCounts,
     /// What the nodes had used until then.
-    pub nodes: Vec<Option<Used>>,
+    pub nodes: Vec<Option<ProcessUsage>>,
     /// The values since the last slice, if one ends here.
-    pub slice: Option<Slice>,
+    pub slice: Option<TimeSlice>,
 }
 
-impl Outcome {
+impl SwarmOutcome {
     /// All events, including those that came too late.
-    pub fn everything(&self) -> Counts {
-        let mut all = self.seen.minutes.total();
-        all += self.seen.too_late;
-        all
+    pub fn total_counts(&self) -> EventCounts {
+        let mut total = self.stats.minutes.total();
+        total += self.stats.after_end;
+        total
     }
 
     /// Events in each minute of the population.
     pub fn events_per_minute(&self) -> f64 {
-        per(self.seen.minutes.total().events(), self.minutes)
+        rate_over(self.stats.minutes.total().events(), self.minutes)
     }
 
     /// Net sessions in each minute of the population.
     pub fn net_per_minute(&self) -> f64 {
         if self.minutes > 0.0 {
-            self.seen.minutes.total().net_sessions() / self.minutes
+            self.stats.minutes.total().net_sessions() / self.minutes
         } else {
             0.0
         }
@@ -110,15 +110,16 @@ impl Outcome {
 
     /// CPU seconds of all nodes, without password hashes.
     pub fn cpu_without_hashing(&self) -> Option<f64> {
-        let (all, hashing) = self.cpu_seconds().zip(self.hashing)?;
-        Some((all - hashing).max(0.0))
+        let (total, hashing) = self.cpu_seconds().zip(self.hashing_cpu)?;
+        Some((total - hashing).max(0.0))
     }
 
     /// `used` CPU seconds for each 100 seconds of the population.
-    pub fn percent_of_a_core(&self, used: Option<f64>) -> Option<f64> {
-        let lived = self.minutes * 60.0;
-        used.filter(|_| lived > 0.0)
-            .map(|used| used / lived * 100.0)
+    pub fn percent_of_a_core(&self, cpu_seconds: Option<f64>) -> Option<f64> {
+        let simulated = self.minutes * 60.0;
+        cpu_seconds
+            .filter(|_| simulated > 0.0)
+            .map(|cpu_seconds| cpu_seconds / simulated * 100.0)
     }
 }
 
@@ -126,68 +127,77 @@ impl Outcome {
 ///
 /// # Errors
 /// When the target cannot be used; no user has started then.
-pub async fn run(plan: Plan, target: Target, stop: &Stop) -> anyhow::Result<(Target, Outcome)> {
-    let before = preflight::look(&target, Needs::of(&plan.scenario), stop).await?;
-    let world = Arc::new(World::new(&plan, target));
-    let real = Duration::try_from_secs_f64(world.ends_at / plan.time_scale)
+pub async fn run(
+    plan: SwarmPlan,
+    target: SwarmTarget,
+    stop: &StopSignal,
+) -> anyhow::Result<(SwarmTarget, SwarmOutcome)> {
+    let preflight = preflight::check(
+        &target,
+        ScenarioRequirements::from_scenario(&plan.scenario),
+        stop,
+    )
+    .await?;
+    let context = Arc::new(SwarmContext::new(&plan, target));
+    let real_time = Duration::try_from_secs_f64(context.ends_at / plan.time_scale)
         .context("the run is too long")?;
-    let progress = Progress::timed(&plan.name, real);
-    let hashed = world.target.gauges.hashing().await;
-    let first = world.target.gauges.read().await;
-    let mut samples = vec![Sample {
+    let progress = ProgressReporter::timed(&plan.name, real_time);
+    let hashing_before = context.target.gauges.hashing_cpu().await;
+    let first = context.target.gauges.read().await;
+    let mut samples = vec![SwarmSample {
         at: 0.0,
-        counts: Counts::default(),
+        counts: EventCounts::default(),
         nodes: first,
         slice: None,
     }];
     let mut users = tokio::task::JoinSet::new();
     match &plan.scenario {
-        Scenario::Population(population) => {
+        SwarmScenario::Population(population) => {
             let population = Arc::new(population.clone());
             for index in 0..population.users {
-                let (world, population) = (Arc::clone(&world), Arc::clone(&population));
-                users.spawn(life::live(world, population, index));
+                let (context, population) = (Arc::clone(&context), Arc::clone(&population));
+                users.spawn(user_task::run_user(context, population, index));
             }
         }
-        Scenario::Day(day) => {
-            users.spawn(visits::all(Arc::clone(&world), day.clone()));
+        SwarmScenario::Day(day) => {
+            users.spawn(visits::run_day(Arc::clone(&context), day.clone()));
         }
     }
-    let all = async { while users.join_next().await.is_some() {} };
+    let users_done = async { while users.join_next().await.is_some() {} };
     tokio::select! {
-        () = all => {}
-        () = watch(&world, plan.time_scale, &progress, &mut samples) => {}
-        () = stop.wait() => world.stop(Early::Interrupted),
+        () = users_done => {}
+        () = sample_periodically(&context, plan.time_scale, &progress, &mut samples) => {}
+        () = stop.wait() => context.stop(EarlyStop::Interrupted),
     }
     // Users in the middle of a request wait for its answer, as long as a request may take.
     while users.join_next().await.is_some() {}
-    let lived = (world.now() / 60.0).min(plan.scenario.minutes());
-    let last = sample(&world, plan.time_scale, true).await;
-    let hashing = hashed.zip(world.target.gauges.hashing().await);
-    let shown = samples.last().map_or(0, |sample| sample.counts.requests);
-    progress.advance(last.counts.requests.saturating_sub(shown));
+    let simulated = (context.now() / 60.0).min(plan.scenario.minutes());
+    let last = take_sample(&context, plan.time_scale, true).await;
+    let hashing = hashing_before.zip(context.target.gauges.hashing_cpu().await);
+    let reported = samples.last().map_or(0, |sample| sample.counts.requests);
+    progress.advance(last.counts.requests.saturating_sub(reported));
     samples.push(last);
-    let early = world.stopped();
-    if !matches!(early, Some(Early::Hopeless(_))) {
-        last_replays(&world).await;
+    let early_stop = context.stop_reason();
+    if !matches!(early_stop, Some(EarlyStop::Aborted(_))) {
+        replay_retained_tickets(&context).await;
     }
     progress.finish();
     let seconds = samples.last().map_or(0.0, |sample| sample.at);
-    let nodes = world.target.gauges.names();
-    let world = Arc::into_inner(world).context("somebody still uses the world")?;
-    let (target, seen) = world.end();
-    let outcome = Outcome {
-        minutes: if early.is_some() {
-            lived
+    let nodes = context.target.gauges.names();
+    let context = Arc::into_inner(context).context("somebody still uses the world")?;
+    let (target, stats) = context.into_parts();
+    let outcome = SwarmOutcome {
+        minutes: if early_stop.is_some() {
+            simulated
         } else {
             plan.scenario.minutes()
         },
         plan,
-        hashing: hashing.map(|(before, after)| grown_together(&before, &after)),
-        before,
-        seen,
+        hashing_cpu: hashing.map(|(before, after)| total_increase(&before, &after)),
+        preflight,
+        stats,
         seconds,
-        early,
+        early_stop,
         accounts: target.accounts.len(),
         nodes,
         samples,
@@ -196,55 +206,60 @@ pub async fn run(plan: Plan, target: Target, stop: &Stop) -> anyhow::Result<(Tar
 }
 
 /// Takes a sample once a second, or as often as a record has space for; never ends.
-async fn watch(world: &World, scale: f64, progress: &Progress, samples: &mut Vec<Sample>) {
-    let real = world.ends_at / scale;
-    let most = f64::from(u32::try_from(POINTS_MAX / 2).unwrap_or(u32::MAX));
-    let every = (real / most).max(1.0);
-    let length = slices::length(real);
-    let mut sliced = 0.0;
-    let mut shown = (0, 0);
+async fn sample_periodically(
+    context: &SwarmContext,
+    scale: f64,
+    progress: &ProgressReporter,
+    samples: &mut Vec<SwarmSample>,
+) {
+    let real_time = context.ends_at / scale;
+    let max_samples = f64::from(u32::try_from(MAX_POINTS / 2).unwrap_or(u32::MAX));
+    let interval = (real_time / max_samples).max(1.0);
+    let length = slices::length(real_time);
+    let mut slice_start = 0.0;
+    let mut reported = (0, 0);
     loop {
-        clock::pause(Duration::from_secs_f64(every)).await;
-        let whole = world.now() / scale - sliced >= length;
-        let now = sample(world, scale, whole).await;
-        if whole {
-            sliced = now.at;
+        clock::sleep(Duration::from_secs_f64(interval)).await;
+        let ends_slice = context.now() / scale - slice_start >= length;
+        let current = take_sample(context, scale, ends_slice).await;
+        if ends_slice {
+            slice_start = current.at;
         }
-        let wrong = world.note(|seen| seen.tally.wrong());
-        progress.advance(now.counts.requests.saturating_sub(shown.0));
-        progress.wrong(wrong.saturating_sub(shown.1));
+        let wrong = context.with_stats(|stats| stats.tally.failure_count());
+        progress.advance(current.counts.requests.saturating_sub(reported.0));
+        progress.add_failures(wrong.saturating_sub(reported.1));
         progress.refresh();
-        shown = (now.counts.requests, wrong);
-        samples.push(now);
+        reported = (current.counts.requests, wrong);
+        samples.push(current);
     }
 }
 
 /// One sample, with the slice that ends here.
-async fn sample(world: &World, scale: f64, slice: bool) -> Sample {
+async fn take_sample(context: &SwarmContext, scale: f64, slice: bool) -> SwarmSample {
     let lag = if slice {
-        world.target.gauges.lags().await
+        context.target.gauges.lags().await
     } else {
         Vec::new()
     };
-    let nodes = world.target.gauges.read().await;
-    Sample {
-        at: world.now() / scale,
-        counts: world.note(|seen| seen.minutes.total()),
+    let nodes = context.target.gauges.read().await;
+    SwarmSample {
+        at: context.now() / scale,
+        counts: context.with_stats(|stats| stats.minutes.total()),
         nodes,
-        slice: slice.then(|| world.note(|seen| seen.lately.next_slice(lag))),
+        slice: slice.then(|| context.with_stats(|stats| stats.current_slice.next_slice(lag))),
     }
 }
 
 /// Tries every old ticket at the nodes once more.
-async fn last_replays(world: &Arc<World>) {
-    let old = world.note(Seen::take_old);
-    let tried = crowd::each(LAST_REPLAYS_AT_ONCE, old, |old| {
-        let world = Arc::clone(world);
+async fn replay_retained_tickets(context: &Arc<SwarmContext>) {
+    let used = context.with_stats(SwarmStats::take_retained);
+    let replays = concurrent::try_map(FINAL_REPLAY_CONCURRENCY, used, |used| {
+        let context = Arc::clone(context);
         async move {
-            steps::replay(&world, &old).await;
+            steps::replay(&context, &used).await;
             Ok(())
         }
     });
     // The tasks cannot fail; wrong answers are judged.
-    let _ = tried.await;
+    let _ = replays.await;
 }

@@ -3,66 +3,66 @@
 //! Promises: a slice has only values since the previous one; nodes that do not report their lag are left
 //! out. Does not: judge.
 
-use crate::histogram::Latencies;
+use crate::histogram::LatencyHistogram;
 use crate::metrics;
 
 /// Longest slice in seconds, and the number of slices in a short run.
-const LONGEST_S: f64 = 5.0;
-const PARTS: f64 = 100.0;
+const MAX_SLICE_SECS: f64 = 5.0;
+const TARGET_SLICE_COUNT: f64 = 100.0;
 /// Age of the oldest change that a peer has not acknowledged, as Castor reports it.
-const LAG: &str = "castor_replication_lag_seconds{";
+const LAG_METRIC: &str = "castor_replication_lag_seconds{";
 
 /// The percentiles in a slice; 100 is the slowest answer.
 pub const PERCENTILES: [f64; 3] = [50.0, 99.0, 100.0];
 /// The values at [`PERCENTILES`] in milliseconds; not a number when a slice has too few answers.
-pub type Fast = [f64; 3];
+pub type SlicePercentiles = [f64; 3];
 
 /// One slice.
 #[derive(Debug, Clone, Default)]
-pub struct Slice {
+pub struct TimeSlice {
     /// Requests for a ticket; `None` when there was none.
-    pub ticket: Option<Fast>,
+    pub ticket: Option<SlicePercentiles>,
     /// Validations.
-    pub validate: Option<Fast>,
+    pub validate: Option<SlicePercentiles>,
     /// Name of each node that reports it, and the largest lag to one of its peers, in seconds.
     pub lag: Vec<(String, f64)>,
 }
 
 /// The latencies since the last slice.
 #[derive(Default)]
-pub struct Lately {
+pub struct SliceLatencies {
     /// Requests for a ticket.
-    pub ticket: Latencies,
+    pub ticket: LatencyHistogram,
     /// Validations.
-    pub validate: Latencies,
+    pub validate: LatencyHistogram,
 }
 
-impl Lately {
+impl SliceLatencies {
     /// Ends a slice and begins the next.
-    pub fn next_slice(&mut self, lag: Vec<(String, f64)>) -> Slice {
-        Slice {
-            ticket: percentiles(&mut self.ticket),
-            validate: percentiles(&mut self.validate),
+    pub fn next_slice(&mut self, lag: Vec<(String, f64)>) -> TimeSlice {
+        TimeSlice {
+            ticket: take_percentiles(&mut self.ticket),
+            validate: take_percentiles(&mut self.validate),
             lag,
         }
     }
 }
 
-fn percentiles(latencies: &mut Latencies) -> Option<Fast> {
-    let there = latencies.count() > 0;
-    let fast = PERCENTILES.map(|percentile| latencies.percentile_ms(percentile));
+fn take_percentiles(latencies: &mut LatencyHistogram) -> Option<SlicePercentiles> {
+    let has_samples = latencies.count() > 0;
+    let values = PERCENTILES.map(|percentile| latencies.percentile_ms(percentile));
     latencies.clear();
-    there.then_some(fast)
+    has_samples.then_some(values)
 }
 
 /// The length of a slice in seconds, for a run of `real` seconds.
-pub fn length(real: f64) -> f64 {
-    (real / PARTS).clamp(1.0, LONGEST_S)
+pub fn length(run_secs: f64) -> f64 {
+    (run_secs / TARGET_SLICE_COUNT).clamp(1.0, MAX_SLICE_SECS)
 }
 
 /// The largest lag on a Prometheus page.
 pub(super) fn largest_lag(page: &str) -> Option<f64> {
-    let lags = metrics::values(page, LAG, "");
+    let lags = metrics::values(page, LAG_METRIC, "");
     lags.filter(|lag| lag.is_finite()).reduce(f64::max)
 }
 
@@ -73,10 +73,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slice_holds_what_came_since_the_last_one() {
-        let mut lately = Lately::default();
-        lately.validate.record(Duration::from_millis(7));
-        let slice = lately.next_slice(Vec::new());
+    fn slice_holds_only_new_samples() {
+        let mut current = SliceLatencies::default();
+        current.validate.record(Duration::from_millis(7));
+        let slice = current.next_slice(Vec::new());
         assert!(slice.ticket.is_none());
         assert!(
             slice
@@ -85,11 +85,11 @@ mod tests {
                     && p99.is_nan()
                     && (6.9..7.1).contains(&slowest))
         );
-        assert!(lately.next_slice(Vec::new()).validate.is_none());
+        assert!(current.next_slice(Vec::new()).validate.is_none());
     }
 
     #[test]
-    fn the_lag_of_a_node_is_the_largest_to_a_peer() {
+    fn node_lag_is_the_maximum_over_its_peers() {
         let page = "# TYPE castor_replication_lag_seconds gauge\n\
             castor_replication_lag_seconds{peer=\"a\"} 0\n\
             castor_replication_lag_seconds{peer=\"b\"} 2.5e-1\n";

@@ -7,60 +7,60 @@
 
 use std::collections::BTreeMap;
 
-use super::model::SIGN_IN_REQUESTS;
-use super::seen::{Old, Seen};
-use super::world::World;
+use super::context::SwarmContext;
+use super::model::LOGIN_REQUESTS;
+use super::stats::{SwarmStats, UsedTicket};
 use crate::cas;
-use crate::cas::TicketAnswer;
-use crate::cas::validation::{Attributes, Validation};
+use crate::cas::TicketResponse;
+use crate::cas::validation::{Attributes, ValidationResponse};
 use crate::clock;
-use crate::judge::{self, Mistake};
-use crate::person::Person;
+use crate::verify::{self, FailureKind};
+use crate::virtual_user::VirtualUser;
 
 /// One life: a browser with its cookies.
-pub(super) struct Life {
-    person: Person,
+pub(super) struct UserSession {
+    browser: VirtualUser,
     account: usize,
     /// The attributes released to each application; they must not change within a session.
     released: BTreeMap<usize, Attributes>,
 }
 
 /// Whether the session is gone.
-pub(super) struct Lost;
+pub(super) struct SessionLost;
 
 /// A new life, if the sign-in was acknowledged.
-pub(super) async fn sign_in(
-    world: &World,
+pub(super) async fn login(
+    context: &SwarmContext,
     index: u32,
     at: f64,
     account: usize,
-    wrong: bool,
-) -> Option<Life> {
-    let due = world.due(at);
-    let number = account % world.target.accounts.len().max(1);
-    let account = world.target.accounts.get(number)?;
-    let mut person = world.target.browser(index);
-    let front = &world.target.lab.cluster.front;
-    let answer = person
-        .sign_in(front, &account.user, &account.password(wrong))
+    wrong_password: bool,
+) -> Option<UserSession> {
+    let due = context.begin_step(at);
+    let account_index = account % context.target.accounts.len().max(1);
+    let account = context.target.accounts.get(account_index)?;
+    let mut browser = context.target.new_browser(index);
+    let proxy_url = &context.target.harness.cluster.proxy_url;
+    let response = browser
+        .login(proxy_url, &account.user, &account.password(wrong_password))
         .await;
-    let took = clock::since(due);
-    let right = world.judged(|seen| {
-        seen.sign_in.record(took);
-        let right = if wrong {
-            judge::refusal(&mut seen.tally, answer)
+    let latency = clock::since(due);
+    let is_correct = context.record_response(|stats| {
+        stats.login.record(latency);
+        let is_correct = if wrong_password {
+            verify::wrong_password(&mut stats.tally, response)
         } else {
-            judge::sign_in(&mut seen.tally, answer)
+            verify::login(&mut stats.tally, response)
         };
-        world.count(seen, SIGN_IN_REQUESTS, |counts| {
-            counts.sign_ins = u64::from(right && !wrong);
-            counts.refused = u64::from(right && wrong);
+        context.count_events(stats, LOGIN_REQUESTS, |counts| {
+            counts.logins = u64::from(is_correct && !wrong_password);
+            counts.failed_logins = u64::from(is_correct && wrong_password);
         });
-        right
+        is_correct
     });
-    (right && !wrong).then(|| Life {
-        person,
-        account: number,
+    (is_correct && !wrong_password).then(|| UserSession {
+        browser,
+        account: account_index,
         released: BTreeMap::new(),
     })
 }
@@ -68,139 +68,159 @@ pub(super) async fn sign_in(
 /// Requests a ticket and has it validated, unless it is to stay unused; returns the ticket if it was used
 /// correctly.
 pub(super) async fn visit(
-    world: &World,
-    life: &mut Life,
+    context: &SwarmContext,
+    session: &mut UserSession,
     at: f64,
     service: usize,
-    left: bool,
-) -> Result<Option<Old>, Lost> {
-    let ticket = ask(world, life, at, service).await?;
-    let Some(ticket) = ticket.filter(|_| !left) else {
+    leave_unused: bool,
+) -> Result<Option<UsedTicket>, SessionLost> {
+    let ticket = request_ticket(context, session, at, service).await?;
+    let Some(ticket) = ticket.filter(|_| !leave_unused) else {
         return Ok(None);
     };
-    let right = validate(world, life, &ticket, service).await;
-    Ok(right.then_some(Old { ticket, service }))
+    let is_correct = validate(context, session, &ticket, service).await;
+    Ok(is_correct.then_some(UsedTicket { ticket, service }))
 }
 
 /// Requests a ticket; `None` after an error.
-async fn ask(
-    world: &World,
-    life: &mut Life,
+async fn request_ticket(
+    context: &SwarmContext,
+    session: &mut UserSession,
     at: f64,
     service: usize,
-) -> Result<Option<String>, Lost> {
-    let due = world.due(at);
-    let front = &world.target.lab.cluster.front;
-    let Some(application) = world.applications.get(service) else {
+) -> Result<Option<String>, SessionLost> {
+    let due = context.begin_step(at);
+    let proxy_url = &context.target.harness.cluster.proxy_url;
+    let Some(client) = context.services.get(service) else {
         return Ok(None);
     };
-    let answer = life.person.ticket(front, &application.service).await;
-    let lost = matches!(answer, TicketAnswer::Form);
-    let took = clock::since(due);
+    let response = session
+        .browser
+        .request_ticket(proxy_url, &client.service)
+        .await;
+    let lost = matches!(response, TicketResponse::LoginForm);
+    let latency = clock::since(due);
     let mut ticket = None;
-    world.judged(|seen| {
-        seen.ticket.record(took);
-        seen.lately.ticket.record(took);
-        ticket = judge::ticket(&mut seen.tally, answer);
-        world.count(seen, 1, |counts| {
+    context.record_response(|stats| {
+        stats.ticket.record(latency);
+        stats.current_slice.ticket.record(latency);
+        ticket = verify::ticket(&mut stats.tally, response);
+        context.count_events(stats, 1, |counts| {
             counts.tickets = u64::from(ticket.is_some())
         });
         if let Some(ticket) = &ticket
-            && !seen.issued.is_new(ticket)
+            && !stats.issued.insert(ticket)
         {
-            seen.tally
-                .mistake(Mistake::IssuedTwice, || cas::mask(ticket));
+            stats
+                .tally
+                .record_failure(FailureKind::IssuedTwice, || cas::mask(ticket));
         }
         ticket.is_some()
     });
     match lost {
-        true => Err(Lost),
+        true => Err(SessionLost),
         false => Ok(ticket),
     }
 }
 
 /// Requests a ticket for an application that this person may not use: it must be refused.
-pub(super) async fn ask_in_vain(world: &World, life: &mut Life, at: f64, service: &str) {
-    let due = world.due(at);
-    let front = &world.target.lab.cluster.front;
-    let answer = life.person.ticket(front, service).await;
-    let took = clock::since(due);
-    world.judged(|seen| {
-        seen.ticket.record(took);
-        seen.lately.ticket.record(took);
-        let refused = matches!(&answer, TicketAnswer::Odd(_));
+pub(super) async fn request_denied_ticket(
+    context: &SwarmContext,
+    session: &mut UserSession,
+    at: f64,
+    service: &str,
+) {
+    let due = context.begin_step(at);
+    let proxy_url = &context.target.harness.cluster.proxy_url;
+    let response = session.browser.request_ticket(proxy_url, service).await;
+    let latency = clock::since(due);
+    context.record_response(|stats| {
+        stats.ticket.record(latency);
+        stats.current_slice.ticket.record(latency);
+        let refused = matches!(&response, TicketResponse::Unexpected(_));
         if refused {
-            seen.tally.right();
-        } else if let TicketAnswer::Ticket(_) = answer {
-            seen.tally.mistake(Mistake::Malformed, || {
+            stats.tally.record_correct();
+        } else if let TicketResponse::Ticket(_) = response {
+            stats.tally.record_failure(FailureKind::Malformed, || {
                 format!(
                     "{service} must be registered and deny all accounts, but a ticket was issued"
                 )
             });
         } else {
-            judge::ticket(&mut seen.tally, answer);
+            verify::ticket(&mut stats.tally, response);
         }
-        world.count(seen, 1, |counts| counts.not_created = u64::from(refused));
+        context.count_events(stats, 1, |counts| {
+            counts.denied_tickets = u64::from(refused)
+        });
         refused
     });
 }
 
 /// The application validates a ticket; returns whether user and attributes are right.
-async fn validate(world: &World, life: &mut Life, ticket: &str, service: usize) -> bool {
-    let asked = clock::monotonic();
-    let Some(application) = world.applications.get(service) else {
+async fn validate(
+    context: &SwarmContext,
+    session: &mut UserSession,
+    ticket: &str,
+    service: usize,
+) -> bool {
+    let started = clock::monotonic();
+    let Some(client) = context.services.get(service) else {
         return false;
     };
-    let front = &world.target.lab.cluster.front;
-    let answer = application.validate(front, ticket).await;
-    let took = clock::since(asked);
-    world.judged(|seen| {
-        seen.validate.record(took);
-        seen.lately.validate.record(took);
-        if let Some(quarter) = seen.quarters.at(world.now() / world.ends_at) {
-            quarter.record(took);
+    let proxy_url = &context.target.harness.cluster.proxy_url;
+    let response = client.validate(proxy_url, ticket).await;
+    let latency = clock::since(started);
+    context.record_response(|stats| {
+        stats.validate.record(latency);
+        stats.current_slice.validate.record(latency);
+        if let Some(quarter) = stats.quarters.histogram_at(context.now() / context.ends_at) {
+            quarter.record(latency);
         }
-        let right = judge_validation(world, life, seen, &answer, ticket, service);
-        world.count(seen, 1, |counts| counts.validations = u64::from(right));
-        right
+        let is_correct = verify_validation(context, session, stats, &response, ticket, service);
+        context.count_events(stats, 1, |counts| {
+            counts.validations = u64::from(is_correct)
+        });
+        is_correct
     })
 }
 
 /// Whether the ticket was validated for the right user with the right attributes.
-fn judge_validation(
-    world: &World,
-    life: &mut Life,
-    seen: &mut Seen,
-    answer: &Validation,
+fn verify_validation(
+    context: &SwarmContext,
+    session: &mut UserSession,
+    stats: &mut SwarmStats,
+    response: &ValidationResponse,
     ticket: &str,
     service: usize,
 ) -> bool {
-    let Some(account) = world.target.accounts.get(life.account) else {
+    let Some(account) = context.target.accounts.get(session.account) else {
         return false;
     };
-    if !judge::validation(&mut seen.tally, answer, ticket, account.principal()) {
+    if !verify::validation(&mut stats.tally, response, ticket, account.principal()) {
         return false;
     }
-    let Validation::Success { attributes, .. } = answer else {
+    let ValidationResponse::Success { attributes, .. } = response else {
         return false;
     };
     let mut attributes = attributes.clone();
     attributes.sort();
-    let wrong = match account.missing(&attributes) {
+    let mismatch = match account.find_mismatched_attribute(&attributes) {
         Some(name) => Some(format!("{name} differs from the accounts file")),
-        None => match life.released.get(&service) {
+        None => match session.released.get(&service) {
             Some(before) if *before != attributes => {
                 Some("the attributes changed during the session".to_owned())
             }
             _ => None,
         },
     };
-    life.released.entry(service).or_insert(attributes);
-    match wrong {
-        Some(wrong) => {
-            seen.tally.mistake(Mistake::WrongAttributes, || {
-                format!("{}: {wrong}", cas::mask(ticket))
-            });
+    session.released.entry(service).or_insert(attributes);
+    match mismatch {
+        Some(mismatch) => {
+            stats
+                .tally
+                .record_failure(FailureKind::WrongAttributes, || {
+                    format!("{}: {mismatch}", cas::mask(ticket))
+                });
             false
         }
         None => true,
@@ -208,53 +228,59 @@ fn judge_validation(
 }
 
 /// Tries a used ticket once more, at the next node.
-pub(super) async fn replay(world: &World, old: &Old) {
-    let (Some(application), Some(door)) = (world.applications.get(old.service), world.next_door())
+pub(super) async fn replay(context: &SwarmContext, used: &UsedTicket) {
+    let (Some(client), Some(base_url)) =
+        (context.services.get(used.service), context.next_node_url())
     else {
         return;
     };
-    let answer = application.validate(door, &old.ticket).await;
-    world.note(|seen| {
-        let before = seen.tally.wrong();
-        judge::replay(&mut seen.tally, &answer, &old.ticket);
-        seen.replayed += 1;
-        let refused = seen.tally.wrong() == before;
-        world.count(seen, 0, |counts| counts.replays = u64::from(refused));
+    let response = client.validate(base_url, &used.ticket).await;
+    context.with_stats(|stats| {
+        let before = stats.tally.failure_count();
+        verify::replay(&mut stats.tally, &response, &used.ticket);
+        stats.replayed += 1;
+        let refused = stats.tally.failure_count() == before;
+        context.count_events(stats, 0, |counts| counts.replays = u64::from(refused));
     });
 }
 
 /// Signs out.
-pub(super) async fn sign_out(world: &World, life: &Life, at: f64) {
-    let due = world.due(at);
-    let answer = life.person.sign_out(&world.target.lab.cluster.front).await;
-    let took = clock::since(due);
-    world.judged(|seen| {
-        seen.sign_out.record(took);
-        let right = judge::sign_out(&mut seen.tally, answer);
-        world.count(seen, 1, |counts| counts.sign_outs = u64::from(right));
-        right
+pub(super) async fn logout(context: &SwarmContext, session: &UserSession, at: f64) {
+    let due = context.begin_step(at);
+    let response = session
+        .browser
+        .logout(&context.target.harness.cluster.proxy_url)
+        .await;
+    let latency = clock::since(due);
+    context.record_response(|stats| {
+        stats.logout.record(latency);
+        let is_correct = verify::logout(&mut stats.tally, response);
+        context.count_events(stats, 1, |counts| counts.logouts = u64::from(is_correct));
+        is_correct
     });
 }
 
 /// A program checks a password by `POST /v1/users`, where no session begins.
-pub(super) async fn check(world: &World, at: f64, account: usize) {
-    let due = world.due(at);
-    let number = account % world.target.accounts.len().max(1);
-    let (Some(account), Some(door), Some(application)) = (
-        world.target.accounts.get(number),
-        world.next_door(),
-        world.applications.first(),
+pub(super) async fn check_password(context: &SwarmContext, at: f64, account: usize) {
+    let due = context.begin_step(at);
+    let account_index = account % context.target.accounts.len().max(1);
+    let (Some(account), Some(base_url), Some(client)) = (
+        context.target.accounts.get(account_index),
+        context.next_node_url(),
+        context.services.first(),
     ) else {
         return;
     };
-    let answer = application
-        .check(door, &account.user, &account.password(false))
+    let response = client
+        .check_password(base_url, &account.user, &account.password(false))
         .await;
-    let took = clock::since(due);
-    world.judged(|seen| {
-        seen.sign_in.record(took);
-        let right = judge::sign_in(&mut seen.tally, answer);
-        world.count(seen, 1, |counts| counts.checks = u64::from(right));
-        right
+    let latency = clock::since(due);
+    context.record_response(|stats| {
+        stats.login.record(latency);
+        let is_correct = verify::login(&mut stats.tally, response);
+        context.count_events(stats, 1, |counts| {
+            counts.password_checks = u64::from(is_correct)
+        });
+        is_correct
     });
 }

@@ -9,22 +9,22 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::{Args, value_parser};
 
-use super::accounts::Account;
-use super::addresses::Addresses;
-use super::gauge::Gauges;
-use crate::cas::validation::Validation;
-use crate::cli::time::seconds;
+use super::accounts::TestAccount;
+use super::addresses::SourceAddresses;
+use super::gauge::NodeGauges;
+use crate::cas::validation::ValidationResponse;
+use crate::cli::parsers::seconds;
+use crate::harness::Harness;
 use crate::http::HttpRequest;
-use crate::lab::Lab;
-use crate::person::{self, SignIn};
-use crate::server::{Named, Whom};
-use crate::whose::may_load;
+use crate::ownership::check_target_allowed;
+use crate::server::{ServerArgs, ServerSelection};
+use crate::virtual_user::{self, LoginResponse};
 
 /// How to reach a target.
 #[derive(Debug, Clone, Args)]
-pub struct Options {
+pub struct SwarmTargetArgs {
     #[command(flatten)]
-    pub named: Named,
+    pub server: ServerArgs,
     /// Cluster file, as written by castor demo
     #[arg(long, value_name = "FILE")]
     pub cluster: Option<PathBuf>,
@@ -47,10 +47,10 @@ pub struct Options {
     pub timeout: Duration,
     /// Source addresses of the browsers, FIRST-LAST, or any. On loopback, 127.0.1.1-127.0.1.250
     #[arg(long, value_name = "RANGE")]
-    pub browsers_from: Option<Addresses>,
+    pub browsers_from: Option<SourceAddresses>,
     /// Source addresses of the services. On loopback, 127.0.2.1-127.0.2.250
     #[arg(long, value_name = "RANGE")]
-    pub applications_from: Option<Addresses>,
+    pub applications_from: Option<SourceAddresses>,
     /// URL of a node for replays. Can be repeated. Defaults to the cluster's nodes
     #[arg(long, value_name = "URL")]
     pub node: Vec<String>,
@@ -74,129 +74,134 @@ pub struct Options {
 }
 
 /// A checked target.
-pub struct Target {
+pub struct SwarmTarget {
     /// The server, a client for people, and the history.
-    pub lab: Lab,
+    pub harness: Harness,
     /// The accounts that sign in.
-    pub accounts: Vec<Account>,
+    pub accounts: Vec<TestAccount>,
     /// Source addresses of the browsers.
-    pub browsers: Addresses,
+    pub browser_addresses: SourceAddresses,
     /// Nodes at which old tickets are tried again.
-    pub replay_at: Vec<String>,
+    pub replay_urls: Vec<String>,
     /// An application that refuses everybody.
-    pub refused: String,
+    pub denied_service: String,
     /// Measures the nodes and their lag.
-    pub gauges: Gauges,
-    applications: Addresses,
+    pub gauges: NodeGauges,
+    service_addresses: SourceAddresses,
     /// Version of the protocol that applications use for validations.
     pub protocol: u8,
 }
 
-impl Target {
+impl SwarmTarget {
     /// Reads the files and checks the target without sending a request.
     ///
     /// # Errors
     /// When a file cannot be used, or the target is on another machine and the owner has not
     /// confirmed it.
-    pub fn open(options: &Options, services: usize) -> anyhow::Result<Self> {
-        let mine = options.i_own_this_target;
-        let whom = Whom {
-            named: options.named.clone(),
+    pub fn open(options: &SwarmTargetArgs, services: usize) -> anyhow::Result<Self> {
+        let ownership_confirmed = options.i_own_this_target;
+        let selection = ServerSelection {
+            overrides: options.server.clone(),
             cluster: options.cluster.clone(),
-            mine,
+            ownership_confirmed,
         };
-        let (cluster, accounts) = whom.open()?;
+        let (cluster, accounts) = selection.resolve()?;
         if !(0.0..=1.0).contains(&options.replay) {
             bail!("--replay must be 0 to 1");
         }
         // Without a confirmation the target is on loopback, where there are enough addresses.
-        let range = |given: Option<Addresses>, net: u8| match given {
-            Some(given) => given,
-            None if mine => Addresses::Any,
-            None => Addresses::Range([127, 0, net, 1].into(), [127, 0, net, 250].into()),
+        let range = |configured: Option<SourceAddresses>, net: u8| match configured {
+            Some(configured) => configured,
+            None if ownership_confirmed => SourceAddresses::Any,
+            None => SourceAddresses::Range([127, 0, net, 1].into(), [127, 0, net, 250].into()),
         };
-        let mut replay_at = options.node.clone();
-        if replay_at.is_empty() {
-            replay_at = cluster.nodes.iter().map(|node| node.url.clone()).collect();
+        let mut replay_urls = options.node.clone();
+        if replay_urls.is_empty() {
+            replay_urls = cluster.nodes.iter().map(|node| node.url.clone()).collect();
         }
-        for url in replay_at.iter().chain(&options.metrics) {
-            may_load(url, mine)?;
+        for url in replay_urls.iter().chain(&options.metrics) {
+            check_target_allowed(url, ownership_confirmed)?;
         }
-        if replay_at.is_empty() {
-            replay_at.push(cluster.front.clone());
+        if replay_urls.is_empty() {
+            replay_urls.push(cluster.proxy_url.clone());
         }
-        let mut lab = Lab::of(cluster, options.timeout, &options.service, services)?;
-        let gauges = Gauges::new(&lab, &options.pid, &options.metrics);
-        lab.client = lab.client.without_resumption();
+        let mut harness = Harness::new(cluster, options.timeout, &options.service, services)?;
+        let gauges = NodeGauges::new(&harness, &options.pid, &options.metrics);
+        harness.client = harness.client.without_resumption();
         Ok(Self {
-            lab,
+            harness,
             accounts,
-            browsers: range(options.browsers_from, 1),
-            replay_at,
-            refused: options.refused_service.clone(),
+            browser_addresses: range(options.browsers_from, 1),
+            replay_urls,
+            denied_service: options.refused_service.clone(),
             gauges,
-            applications: range(options.applications_from, 2),
+            service_addresses: range(options.applications_from, 2),
             protocol: options.protocol,
         })
     }
 
     /// The browser of a new person: no cookies, no connections.
-    pub fn browser(&self, index: u32) -> person::Person {
-        let mut lab = self.lab.clone();
-        lab.client = lab.client.another(self.browsers.at(index));
-        person::Person::new(&lab)
+    pub fn new_browser(&self, index: u32) -> virtual_user::VirtualUser {
+        let mut harness = self.harness.clone();
+        harness.client = harness
+            .client
+            .with_new_pool(self.browser_addresses.select(index));
+        virtual_user::VirtualUser::new(&harness)
     }
 
     /// The applications, each with its own connections.
-    pub fn applications(&self, count: u16) -> Vec<Application> {
-        let application = |index: u16| {
-            let mut lab = self.lab.clone();
-            lab.client = lab.client.another(self.applications.at(u32::from(index)));
-            Application {
-                service: lab.service(u64::from(index)),
-                lab,
+    pub fn service_clients(&self, count: u16) -> Vec<ServiceClient> {
+        let client = |index: u16| {
+            let mut harness = self.harness.clone();
+            harness.client = harness
+                .client
+                .with_new_pool(self.service_addresses.select(u32::from(index)));
+            ServiceClient {
+                service: harness.service(u64::from(index)),
+                harness,
                 protocol: self.protocol,
             }
         };
-        (0..count).map(application).collect()
+        (0..count).map(client).collect()
     }
 }
 
 /// An application, which validates tickets for its URL.
-pub struct Application {
-    lab: Lab,
+pub struct ServiceClient {
+    harness: Harness,
     protocol: u8,
     /// Its URL.
     pub service: String,
 }
 
-impl Application {
+impl ServiceClient {
     /// Checks a password at the door `base` by the REST protocol, where no session begins.
-    pub async fn check(&self, base: &str, user: &str, password: &str) -> SignIn {
+    pub async fn check_password(&self, base: &str, user: &str, password: &str) -> LoginResponse {
         let fields = [("username", user), ("password", password)];
         let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let call = HttpRequest::post_form(format!("{base}/v1/users"), &fields);
-        match self.lab.client.call(call).await {
-            Ok(answer) => match answer.status.as_u16() {
-                200 => SignIn::Done,
-                401 => SignIn::WrongPassword,
-                status @ (423 | 429) => person::throttled(status, &answer),
-                status @ 500..=599 => SignIn::Unavailable(status),
-                status => SignIn::Odd(format!(
+        let request = HttpRequest::post_form(format!("{base}/v1/users"), &fields);
+        match self.harness.client.call(request).await {
+            Ok(response) => match response.status.as_u16() {
+                200 => LoginResponse::Success,
+                401 => LoginResponse::WrongPassword,
+                status @ (423 | 429) => virtual_user::parse_throttled(status, &response),
+                status @ 500..=599 => LoginResponse::Unavailable(status),
+                status => LoginResponse::Unexpected(format!(
                     "status {status} to POST /v1/users; in Castor it needs http.rest = true"
                 )),
             },
-            Err(error) => SignIn::Failed(error),
+            Err(error) => LoginResponse::Failed(error),
         }
     }
 
     /// Validates `ticket` at the door `base`.
-    pub async fn validate(&self, base: &str, ticket: &str) -> Validation {
+    pub async fn validate(&self, base: &str, ticket: &str) -> ValidationResponse {
         // From version 3 on, every server releases attributes.
         let endpoint = match self.protocol {
             2 => "serviceValidate",
             _ => "p3/serviceValidate",
         };
-        person::validate_by(endpoint, &self.lab, [base, &self.service, ticket]).await
+        virtual_user::validate_at_endpoint(endpoint, &self.harness, [base, &self.service, ticket])
+            .await
     }
 }

@@ -1,74 +1,79 @@
 //! Runs a day against a server: every visit begins at its time, however many there are already.
 //!
-//! Promises: at most [`AT_ONCE_MAX`] visits at the same time; further ones wait, which shows as delay.
+//! Promises: at most [`MAX_CONCURRENT_VISITS`] visits at the same time; further ones wait, which shows as delay.
 //! Does not: choose the visits ([`super::day`]).
 
 use std::sync::Arc;
 
-use super::day::{Day, Fate, Kind, PlannedVisit, Ticket};
-use super::steps::{self, Life};
-use super::world::World;
+use super::context::SwarmContext;
+use super::day::{DayScenario, PlannedTicket, PlannedVisit, TicketUse, VisitKind};
+use super::steps::{self, UserSession};
 
 /// Most visits at the same time.
-const AT_ONCE_MAX: usize = 20_000;
+const MAX_CONCURRENT_VISITS: usize = 20_000;
 
 /// All visits of the day.
-pub(super) async fn all(world: Arc<World>, day: Day) {
+pub(super) async fn run_day(context: Arc<SwarmContext>, day: DayScenario) {
     let mut visits = tokio::task::JoinSet::new();
-    for (index, visit) in (0..).zip(day.plan(world.seed)) {
-        if !world.wait(visit.at).await {
+    for (index, visit) in (0..).zip(day.plan(context.seed)) {
+        if !context.wait_until(visit.at).await {
             break;
         }
         while visits.try_join_next().is_some() {}
-        if visits.len() >= AT_ONCE_MAX {
+        if visits.len() >= MAX_CONCURRENT_VISITS {
             visits.join_next().await;
         }
-        visits.spawn(one(Arc::clone(&world), visit, index));
+        visits.spawn(run_visit(Arc::clone(&context), visit, index));
     }
     while visits.join_next().await.is_some() {}
 }
 
-async fn one(world: Arc<World>, visit: PlannedVisit, index: u32) {
+async fn run_visit(context: Arc<SwarmContext>, visit: PlannedVisit, index: u32) {
     match visit.kind {
-        Kind::Wrong => {
-            steps::sign_in(&world, index, visit.at, visit.account, true).await;
+        VisitKind::WrongPassword => {
+            steps::login(&context, index, visit.at, visit.account, true).await;
         }
-        Kind::Check => steps::check(&world, visit.at, visit.account).await,
-        Kind::Session { tickets, signs_out } => {
-            let life = steps::sign_in(&world, index, visit.at, visit.account, false).await;
-            let Some(mut life) = life else {
-                return world.note(|seen| seen.cut_short += 1);
+        VisitKind::PasswordCheck => steps::check_password(&context, visit.at, visit.account).await,
+        VisitKind::Session { tickets, logout_at } => {
+            let session = steps::login(&context, index, visit.at, visit.account, false).await;
+            let Some(mut session) = session else {
+                return context.with_stats(|stats| stats.aborted_sessions += 1);
             };
             for ticket in tickets {
-                if !world.wait(ticket.at).await {
+                if !context.wait_until(ticket.at).await {
                     return;
                 }
-                if !turn(&world, &mut life, &ticket).await {
-                    return world.note(|seen| seen.cut_short += 1);
+                if !use_ticket(&context, &mut session, &ticket).await {
+                    return context.with_stats(|stats| stats.aborted_sessions += 1);
                 }
             }
-            if let Some(at) = signs_out
-                && world.wait(at).await
+            if let Some(at) = logout_at
+                && context.wait_until(at).await
             {
-                steps::sign_out(&world, &life, at).await;
+                steps::logout(&context, &session, at).await;
             }
         }
     }
 }
 
 /// Requests a ticket and does with it what the plan says; returns false when the session is gone.
-async fn turn(world: &World, life: &mut Life, ticket: &Ticket) -> bool {
+async fn use_ticket(
+    context: &SwarmContext,
+    session: &mut UserSession,
+    ticket: &PlannedTicket,
+) -> bool {
     let service = ticket.service;
-    if ticket.fate == Fate::Refused {
-        steps::ask_in_vain(world, life, ticket.at, &world.target.refused).await;
+    if ticket.usage == TicketUse::Denied {
+        steps::request_denied_ticket(context, session, ticket.at, &context.target.denied_service)
+            .await;
         return true;
     }
-    let left = ticket.fate == Fate::Left;
-    let Ok(used) = steps::visit(world, life, ticket.at, service, left).await else {
+    let leave_unused = ticket.usage == TicketUse::Unused;
+    let Ok(used) = steps::visit(context, session, ticket.at, service, leave_unused).await else {
         return false;
     };
-    if let Some(used) = used.filter(|_| ticket.fate == Fate::Again) {
-        steps::replay(world, &used).await;
+    if let Some(used) = used.filter(|_| ticket.usage == TicketUse::Replayed) {
+        steps::replay(context, &used).await;
     }
     true
 }

@@ -10,19 +10,19 @@ pub mod published;
 pub mod regression;
 pub mod tables;
 
-use crate::stop::Stop;
-use crate::swarm::run::{self, Outcome, Plan};
-use crate::swarm::scenario::{Population, Scenario};
-use crate::swarm::target::Target;
-use published::Trial;
+use crate::stop::StopSignal;
+use crate::swarm::run::{self, SwarmOutcome, SwarmPlan};
+use crate::swarm::scenario::{Population, SwarmScenario};
+use crate::swarm::target::SwarmTarget;
+use published::PublishedTrial;
 
 /// The settings.
 #[derive(Debug, Clone)]
-pub struct Trials {
+pub struct TrialsPlan {
     /// The trials, in order.
-    pub trials: Vec<Trial>,
+    pub trials: Vec<PublishedTrial>,
     /// Most minutes of the population in each trial.
-    pub minutes_at_most: Option<f64>,
+    pub max_minutes: Option<f64>,
     /// Seed of all choices.
     pub seed: u64,
     /// How many times faster than the clock.
@@ -32,22 +32,25 @@ pub struct Trials {
 }
 
 /// A trial and its result.
-pub struct Tried {
+pub struct TrialResult {
     /// As published.
-    pub trial: Trial,
+    pub trial: PublishedTrial,
     /// As measured.
-    pub outcome: Outcome,
+    pub outcome: SwarmOutcome,
 }
 
 /// The population of a trial.
 ///
 /// # Errors
 /// When the built-in scenario cannot be read, which a test excludes.
-pub fn population(trial: &Trial, minutes_at_most: Option<f64>) -> anyhow::Result<Population> {
-    let mut population = Scenario::open("lafayette")?.population()?;
+pub fn build_population(
+    trial: &PublishedTrial,
+    max_minutes: Option<f64>,
+) -> anyhow::Result<Population> {
+    let mut population = SwarmScenario::load("lafayette")?.into_population()?;
     population.users = trial.users;
-    population.minutes = trial.minutes.min(minutes_at_most.unwrap_or(f64::INFINITY));
-    population.check()?;
+    population.minutes = trial.minutes.min(max_minutes.unwrap_or(f64::INFINITY));
+    population.validate()?;
     Ok(population)
 }
 
@@ -55,35 +58,39 @@ pub fn population(trial: &Trial, minutes_at_most: Option<f64>) -> anyhow::Result
 ///
 /// # Errors
 /// When the target cannot be used before the first trial.
-pub async fn run(trials: &Trials, mut target: Target, stop: &Stop) -> anyhow::Result<Vec<Tried>> {
-    let mut done = Vec::new();
+pub async fn run(
+    trials: &TrialsPlan,
+    mut target: SwarmTarget,
+    stop: &StopSignal,
+) -> anyhow::Result<Vec<TrialResult>> {
+    let mut results = Vec::new();
     for trial in &trials.trials {
-        let plan = Plan {
+        let plan = SwarmPlan {
             name: format!("trial {}", trial.name),
-            scenario: Scenario::Population(population(trial, trials.minutes_at_most)?),
+            scenario: SwarmScenario::Population(build_population(trial, trials.max_minutes)?),
             seed: trials.seed,
             time_scale: trials.time_scale,
             replay_share: trials.replay_share,
         };
-        let (back, outcome) = match run::run(plan, target, stop).await {
-            Ok(done) => done,
+        let (reused_target, outcome) = match run::run(plan, target, stop).await {
+            Ok(results) => results,
             // Earlier measurements are kept.
-            Err(error) if !done.is_empty() => {
-                crate::progress::say(&format!("trial {}: {error:#}", trial.name));
+            Err(error) if !results.is_empty() => {
+                crate::progress::print_status(&format!("trial {}: {error:#}", trial.name));
                 stop.set();
-                return Ok(done);
+                return Ok(results);
             }
             Err(error) => return Err(error),
         };
-        target = back;
-        let early = outcome.early.is_some();
-        done.push(Tried {
+        target = reused_target;
+        let stopped_early = outcome.early_stop.is_some();
+        results.push(TrialResult {
             trial: *trial,
             outcome,
         });
-        if early || stop.is_set() {
+        if stopped_early || stop.is_set() {
             break;
         }
     }
-    Ok(done)
+    Ok(results)
 }

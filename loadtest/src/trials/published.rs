@@ -7,7 +7,7 @@
 
 /// One trial.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Trial {
+pub struct PublishedTrial {
     /// Its number.
     pub name: &'static str,
     /// Users at the same time.
@@ -21,7 +21,7 @@ pub struct Trial {
 }
 
 /// The trials.
-pub const TRIALS: [Trial; 6] = [
+pub const TRIALS: [PublishedTrial; 6] = [
     trial("01", 150, 434.0, 1800.11, 73.5),
     trial("02", 50, 480.0, 600.46, 27.4),
     trial("03", 175, 28.0, 2095.36, 82.9),
@@ -30,8 +30,14 @@ pub const TRIALS: [Trial; 6] = [
     trial("06", 250, 15.0, 2996.53, 124.6),
 ];
 
-const fn trial(name: &'static str, users: u32, minutes: f64, events: f64, net: f64) -> Trial {
-    Trial {
+const fn trial(
+    name: &'static str,
+    users: u32,
+    minutes: f64,
+    events: f64,
+    net: f64,
+) -> PublishedTrial {
+    PublishedTrial {
         name,
         users,
         minutes,
@@ -62,15 +68,15 @@ pub const PREDICTED: [(u32, f64); 15] = [
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::trials::regression::Line;
+    use crate::trials::regression::RegressionLine;
 
     #[test]
-    fn the_published_prediction_is_the_line_through_the_published_rates() {
+    fn published_prediction_fits_the_published_rates() {
         let points = TRIALS.map(|trial| (f64::from(trial.users), trial.events));
-        let line = Line::through(&points).unwrap();
+        let line = RegressionLine::fit(&points).unwrap();
         for (users, predicted) in PREDICTED {
-            let ours = line.at(f64::from(users));
-            assert!((ours - predicted).abs() < 0.02, "{users}: {ours}");
+            let fitted = line.predict(f64::from(users));
+            assert!((fitted - predicted).abs() < 0.02, "{users}: {fitted}");
         }
     }
 }

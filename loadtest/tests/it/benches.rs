@@ -1,14 +1,14 @@
 //! Tests that the benches pass a correct server and find each mistake by its own rule.
 
 use castor_loadtest::bench::{pairs, race, resend};
-use castor_loadtest::judge::{Mistake, Tally};
+use castor_loadtest::verify::{FailureKind, ResponseTally};
 
-use crate::fake_cas::Defect;
-use crate::setup::{DEFECTS, Setup, each, environment};
+use crate::fake_cas::ServerDefect;
+use crate::setup::{DEFECTS, FakeCluster, environment, for_each_case};
 
-async fn pairs(defects: &[Defect], nodes: bool) -> (bool, Tally) {
-    let setup = Setup::new(defects).await;
-    let plan = pairs::Plan {
+async fn run_pairs(defects: &[ServerDefect], nodes: bool) -> (bool, ResponseTally) {
+    let setup = FakeCluster::new(defects).await;
+    let plan = pairs::PairsOptions {
         count: 60,
         concurrency: 4,
         front: false,
@@ -16,24 +16,26 @@ async fn pairs(defects: &[Defect], nodes: bool) -> (bool, Tally) {
         rate: None,
         replay_every: 3,
     };
-    let outcome = pairs::run(&setup.lab(), &plan, environment())
+    let outcome = pairs::run(&setup.harness(), &plan, environment())
         .await
         .unwrap();
     (outcome.passed, outcome.tally)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_honest_server_passes_every_bench() {
+async fn correct_server_passes_every_bench() {
     for nodes in [false, true] {
-        let (passed, tally) = pairs(&[], nodes).await;
+        let (passed, tally) = run_pairs(&[], nodes).await;
         assert!(passed, "{tally:?}");
         // 60 issues, 60 validations, 20 repeated validations, and nothing else.
-        assert_eq!((tally.right, tally.wrong()), (140, 0));
+        assert_eq!((tally.correct, tally.failure_count()), (140, 0));
     }
-    let setup = Setup::new(&[]).await;
-    let outcome = race::run(&setup.lab(), 50, 2, environment()).await.unwrap();
+    let setup = FakeCluster::new(&[]).await;
+    let outcome = race::run(&setup.harness(), 50, 2, environment())
+        .await
+        .unwrap();
     assert!(outcome.passed, "{:?}", outcome.tally);
-    let outcome = resend::run(&setup.lab(), "Castor-Request-Id", 20, 10, environment())
+    let outcome = resend::run(&setup.harness(), "Castor-Request-Id", 20, 10, environment())
         .await
         .unwrap();
     assert!(outcome.passed, "{:?}", outcome.tally);
@@ -45,30 +47,35 @@ async fn an_honest_server_passes_every_bench() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pairs_catch_each_sin_by_its_rule() {
-    each(DEFECTS, |(defect, verdict)| async move {
-        let (passed, tally) = pairs(&[defect], true).await;
+async fn pairs_detects_each_defect() {
+    for_each_case(DEFECTS, |(defect, expected)| async move {
+        let (passed, tally) = run_pairs(&[defect], true).await;
         assert!(!passed, "{defect:?} passed");
-        assert!(tally.count(verdict) > 0, "{defect:?}: {tally:?}");
+        assert!(tally.count(expected) > 0, "{defect:?}: {tally:?}");
         let text = format!("{:?}", tally.examples);
-        let whole = format!("p{}x", std::process::id());
-        assert!(!text.contains(&whole), "a whole ticket: {text}");
+        let unmasked = format!("p{}x", std::process::id());
+        assert!(!text.contains(&unmasked), "a whole ticket: {text}");
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_race_catches_two_winners_and_none() {
-    for (defect, verdict) in [
-        (Defect::ValidatesTwice, Mistake::ValidatedTwice),
-        (Defect::RefusesLiveTickets, Mistake::NeverValidated),
-        (Defect::WrongUser, Mistake::WrongUser),
+async fn race_detects_zero_or_two_winners() {
+    for (defect, expected) in [
+        (ServerDefect::ValidatesTwice, FailureKind::ValidatedTwice),
+        (
+            ServerDefect::RefusesLiveTickets,
+            FailureKind::NeverValidated,
+        ),
+        (ServerDefect::WrongUser, FailureKind::WrongUser),
     ] {
-        let setup = Setup::new(&[defect]).await;
-        let outcome = race::run(&setup.lab(), 30, 1, environment()).await.unwrap();
+        let setup = FakeCluster::new(&[defect]).await;
+        let outcome = race::run(&setup.harness(), 30, 1, environment())
+            .await
+            .unwrap();
         assert!(!outcome.passed, "{defect:?} passed");
         assert!(
-            outcome.tally.count(verdict) > 0,
+            outcome.tally.count(expected) > 0,
             "{defect:?}: {:?}",
             outcome.tally
         );
@@ -76,11 +83,11 @@ async fn a_race_catches_two_winners_and_none() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_front_that_believes_clients_is_caught() {
-    let setup = Setup::new(&[Defect::BelievesClients]).await;
-    let outcome = resend::run(&setup.lab(), "Castor-Request-Id", 10, 0, environment())
+async fn resend_detects_a_proxy_that_trusts_clients() {
+    let setup = FakeCluster::new(&[ServerDefect::TrustsClientRequestId]).await;
+    let outcome = resend::run(&setup.harness(), "Castor-Request-Id", 10, 0, environment())
         .await
         .unwrap();
     assert!(!outcome.passed);
-    assert_eq!(outcome.tally.count(Mistake::ValidatedTwice), 10);
+    assert_eq!(outcome.tally.count(FailureKind::ValidatedTwice), 10);
 }

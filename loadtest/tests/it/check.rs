@@ -6,44 +6,44 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use castor_loadtest::bench::{pairs, race};
-use castor_loadtest::check::verdict::Rule;
-use castor_loadtest::check::{self, Limits, Verdict};
-use castor_loadtest::history::{Header, Line, Phase, Recorder};
-use castor_loadtest::probes::{Plan, Probes};
+use castor_loadtest::check::verdict::SafetyRule;
+use castor_loadtest::check::{self, CheckLimits, CheckVerdict};
+use castor_loadtest::history::{FaultPhase, HistoryHeader, HistoryLine, HistoryRecorder};
+use castor_loadtest::probes::{NegativeProbes, ProbePlan};
 
-use crate::fake_cas::{Defect, SHORT_LIFE};
-use crate::setup::{Setup, each, environment};
+use crate::fake_cas::{SHORT_LIFETIME, ServerDefect};
+use crate::setup::{FakeCluster, environment, for_each_case};
 
 const TOLERANCE: Duration = Duration::from_millis(100);
 
-fn limits() -> Limits {
-    Limits {
+fn limits() -> CheckLimits {
+    CheckLimits {
         clock_tolerance: TOLERANCE,
         visible_within: Duration::from_millis(1),
         logout_within: Duration::from_millis(1),
-        ..Limits::default()
+        ..CheckLimits::default()
     }
 }
 
 /// A server with these mistakes, used by pairs, races and probes, and its history.
-struct Run {
+struct RecordedRun {
     /// The folder of the history, deleted with this value.
-    _setup: Setup,
+    _setup: FakeCluster,
     file: PathBuf,
 }
 
-impl Run {
-    async fn new(defects: &[Defect], probing: bool) -> Self {
-        let setup = Setup::with_life(defects, SHORT_LIFE).await;
+impl RecordedRun {
+    async fn new(defects: &[ServerDefect], probing: bool) -> Self {
+        let setup = FakeCluster::with_ticket_lifetime(defects, SHORT_LIFETIME).await;
         let file = setup.folder.path().join("history.jsonl");
-        let mut lab = setup.lab();
-        let lives = Header {
-            ticket_life_ms: u64::try_from(SHORT_LIFE.as_millis()).ok(),
-            ..Header::default()
+        let mut harness = setup.harness();
+        let lifetimes = HistoryHeader {
+            ticket_life_ms: u64::try_from(SHORT_LIFETIME.as_millis()).ok(),
+            ..HistoryHeader::default()
         };
-        let recorder = Recorder::create(&file, &lab.cluster, lives).unwrap();
-        lab.history = recorder.history();
-        let plan = pairs::Plan {
+        let recorder = HistoryRecorder::create(&file, &harness.cluster, lifetimes).unwrap();
+        harness.history = recorder.history();
+        let plan = pairs::PairsOptions {
             count: 60,
             concurrency: 4,
             front: false,
@@ -51,15 +51,15 @@ impl Run {
             rate: Some(100.0),
             replay_every: 3,
         };
-        pairs::run(&lab, &plan, environment()).await.unwrap();
+        pairs::run(&harness, &plan, environment()).await.unwrap();
         if probing {
-            race::run(&lab, 20, 1, environment()).await.unwrap();
-            let plan = Plan {
+            race::run(&harness, 20, 1, environment()).await.unwrap();
+            let plan = ProbePlan {
                 per_second: 200.0,
-                late_after: SHORT_LIFE + 3 * TOLERANCE,
+                expired_after: SHORT_LIFETIME + 3 * TOLERANCE,
                 seed: 7,
             };
-            Probes::start(&lab, plan, 60).finish().await;
+            NegativeProbes::start(&harness, plan, 60).finish().await;
         }
         recorder.close().unwrap();
         Self {
@@ -68,32 +68,32 @@ impl Run {
         }
     }
 
-    fn check(&self) -> Verdict {
+    fn check(&self) -> CheckVerdict {
         check::run(&self.file, &limits()).unwrap()
     }
 }
 
-fn broken(verdict: &Verdict) -> BTreeSet<String> {
-    let safety = verdict.safety.iter().filter(|(_, times)| **times > 0);
-    let mut broken: BTreeSet<String> = safety.map(|(rule, _)| format!("{rule:?}")).collect();
+fn violated_rules(verdict: &CheckVerdict) -> BTreeSet<String> {
+    let safety = verdict.safety.iter().filter(|(_, count)| **count > 0);
+    let mut violated: BTreeSet<String> = safety.map(|(rule, _)| format!("{rule:?}")).collect();
     let bounded = [
         ("B1", verdict.b1.beyond),
         ("B3", verdict.b3.beyond),
-        ("B4", verdict.refused()),
+        ("B4", verdict.false_refusals()),
     ];
-    let beyond = bounded.iter().filter(|(_, times)| *times > 0);
-    broken.extend(beyond.map(|(name, _)| (*name).to_owned()));
-    assert_eq!(verdict.passed, broken.is_empty(), "{}", verdict.text());
-    broken
+    let beyond = bounded.iter().filter(|(_, count)| *count > 0);
+    violated.extend(beyond.map(|(name, _)| (*name).to_owned()));
+    assert_eq!(verdict.passed, violated.is_empty(), "{}", verdict.to_text());
+    violated
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_honest_history_passes() {
-    let run = Run::new(&[], true).await;
+async fn correct_history_passes() {
+    let run = RecordedRun::new(&[], true).await;
     let verdict = run.check();
-    assert!(broken(&verdict).is_empty(), "{}", verdict.text());
-    for f in ["login", "issue", "validate", "logout"] {
-        assert!(verdict.calls[f] >= 10, "{f}: {}", verdict.text());
+    assert!(violated_rules(&verdict).is_empty(), "{}", verdict.to_text());
+    for op in ["login", "issue", "validate", "logout"] {
+        assert!(verdict.calls[op] >= 10, "{op}: {}", verdict.to_text());
     }
     assert_eq!(verdict.unknown, 0);
     let text = std::fs::read_to_string(&run.file).unwrap();
@@ -105,35 +105,46 @@ async fn an_honest_history_passes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_sin_breaks_its_own_rule_and_no_other() {
+async fn each_defect_violates_exactly_one_rule() {
     let cases = [
-        (Defect::ValidatesTwice, "S1", true),
-        (Defect::WrongService, "S2", true),
-        (Defect::TicketsNeverDie, "S3", true),
-        (Defect::Resurrects, "S4", true),
-        (Defect::IgnoresLogout, "S4", true),
-        (Defect::WrongUser, "S5", true),
-        (Defect::WrongAttributes, "S5", true),
-        (Defect::SlowToSee, "B1", false),
-        (Defect::ForgetsSessions, "B3", false),
-        (Defect::RefusesLiveTickets, "B4", true),
+        (ServerDefect::ValidatesTwice, "S1", true),
+        (ServerDefect::WrongService, "S2", true),
+        (ServerDefect::TicketsNeverExpire, "S3", true),
+        (ServerDefect::Resurrects, "S4", true),
+        (ServerDefect::IgnoresLogout, "S4", true),
+        (ServerDefect::WrongUser, "S5", true),
+        (ServerDefect::WrongAttributes, "S5", true),
+        (ServerDefect::DelayedSessions, "B1", false),
+        (ServerDefect::ForgetsSessions, "B3", false),
+        (ServerDefect::RefusesLiveTickets, "B4", true),
     ];
-    each(cases, |(defect, rule, probing)| async move {
-        let verdict = Run::new(&[defect], probing).await.check();
+    for_each_case(cases, |(defect, rule, probing)| async move {
+        let verdict = RecordedRun::new(&[defect], probing).await.check();
         let expected = BTreeSet::from([rule.to_owned()]);
-        assert_eq!(broken(&verdict), expected, "{defect:?}: {}", verdict.text());
+        assert_eq!(
+            violated_rules(&verdict),
+            expected,
+            "{defect:?}: {}",
+            verdict.to_text()
+        );
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_answer_is_no_failure() {
-    let verdict = Run::new(&[Defect::Unavailable], true).await.check();
-    assert!(verdict.passed && verdict.unknown > 10, "{}", verdict.text());
+async fn missing_response_is_not_a_violation() {
+    let verdict = RecordedRun::new(&[ServerDefect::Unavailable], true)
+        .await
+        .check();
+    assert!(
+        verdict.passed && verdict.unknown > 10,
+        "{}",
+        verdict.to_text()
+    );
 }
 
 /// A history written by hand; header, end and line numbers are added.
-fn write(folder: &Path, lines: &[&str]) -> PathBuf {
+fn write_history(folder: &Path, lines: &[&str]) -> PathBuf {
     let file = folder.join("by-hand.jsonl");
     let mut text = r#"{"i":1,"history":1,"about":{"doors":["n1","n2"]}}"#.to_owned();
     text.push('\n');
@@ -148,120 +159,147 @@ fn write(folder: &Path, lines: &[&str]) -> PathBuf {
 const LOGIN: &str =
     r#""proc":1,"node":"n1","f":"login","in":{"user":"a"},"t0":0,"t1":1000,"out":"ok:s1""#;
 
-fn issue(process: u32, node: &str, t0: u64, out: &str) -> String {
+fn issue_line(process: u32, node: &str, t0: u64, outcome: &str) -> String {
     format!(
-        r#""proc":{process},"node":"{node}","f":"issue","in":{{"session":"s1","service":"x"}},"t0":{t0},"t1":{},"out":"{out}""#,
+        r#""proc":{process},"node":"{node}","f":"issue","in":{{"session":"s1","service":"x"}},"t0":{t0},"t1":{},"out":"{outcome}""#,
         t0 + 1000
     )
 }
 
-fn logout(t0: u64) -> String {
+fn logout_line(t0: u64) -> String {
     format!(
         r#""proc":8,"node":"n1","f":"logout","in":{{"session":"s1"}},"t0":{t0},"t1":{},"out":"ok""#,
         t0 + 1000
     )
 }
 
-fn check_by_hand(lines: &[&str]) -> Verdict {
+fn check_lines(lines: &[&str]) -> CheckVerdict {
     let folder = tempfile::tempdir().unwrap();
-    check::run(&write(folder.path(), lines), &Limits::default()).unwrap()
+    check::run(
+        &write_history(folder.path(), lines),
+        &CheckLimits::default(),
+    )
+    .unwrap()
 }
 
 #[test]
-fn what_was_not_looked_at_is_not_within_a_bound() {
+fn untested_rule_is_not_reported_as_within_bounds() {
     let second = 1_000_000;
-    let json = |verdict: &Verdict| serde_json::to_value(verdict).unwrap();
-    let nothing = check_by_hand(&[LOGIN]);
+    let json = |verdict: &CheckVerdict| serde_json::to_value(verdict).unwrap();
+    let login_only = check_lines(&[LOGIN]);
     for rule in ["b1", "b2", "b3"] {
-        let bounded = &json(&nothing)[rule];
+        let bounded = &json(&login_only)[rule];
         assert_eq!(bounded["looked_at"], 0, "{rule}");
         assert!(bounded["within"].is_null() && bounded["longest_us"].is_null());
     }
     assert!(
-        nothing
-            .text()
+        login_only
+            .to_text()
             .contains("nothing was asked that could show it")
     );
     // A ticket, a sign-out at 2 s, then a refusal, in time, and one more ticket far too late.
-    let before = issue(2, "n1", second, "ok:t1");
-    let out = logout(2 * second);
-    let knew = issue(2, "n1", 3 * second, "fail:form");
-    let asked = json(&check_by_hand(&[LOGIN, &before, &out, &knew]));
-    let expect =
-        |rule: &str, looked_at: u64, within: Option<u64>, beyond: u64, seen: &serde_json::Value| {
-            let of = &seen[rule];
-            assert_eq!(of["looked_at"], looked_at, "{rule}: {of}");
-            assert_eq!(of["within"], serde_json::json!(within), "{rule}: {of}");
-            assert_eq!(of["beyond"], beyond, "{rule}: {of}");
-        };
-    expect("b1", 1, Some(0), 0, &asked);
-    expect("b2", 1, Some(0), 0, &asked);
-    expect("b3", 1, None, 0, &asked);
-    let late = issue(2, "n2", 9 * second, "ok:t2");
-    let late = json(&check_by_hand(&[LOGIN, &before, &out, &late]));
+    let before = issue_line(2, "n1", second, "ok:t1");
+    let logged_out = logout_line(2 * second);
+    let refusal = issue_line(2, "n1", 3 * second, "fail:form");
+    let timely = json(&check_lines(&[LOGIN, &before, &logged_out, &refusal]));
+    let expect = |rule: &str,
+                  checked: u64,
+                  within: Option<u64>,
+                  beyond: u64,
+                  verdict: &serde_json::Value| {
+        let stats = &verdict[rule];
+        assert_eq!(stats["looked_at"], checked, "{rule}: {stats}");
+        assert_eq!(
+            stats["within"],
+            serde_json::json!(within),
+            "{rule}: {stats}"
+        );
+        assert_eq!(stats["beyond"], beyond, "{rule}: {stats}");
+    };
+    expect("b1", 1, Some(0), 0, &timely);
+    expect("b2", 1, Some(0), 0, &timely);
+    expect("b3", 1, None, 0, &timely);
+    let late = issue_line(2, "n2", 9 * second, "ok:t2");
+    let late = json(&check_lines(&[LOGIN, &before, &logged_out, &late]));
     expect("b2", 1, Some(0), 1, &late);
 }
 
 #[test]
-fn a_fault_excuses_what_it_can_have_caused_and_no_more() {
+fn fault_relaxes_only_the_bounded_rules() {
     let second = 1_000_000;
     let begin = r#""nemesis":"cut n2","phase":"begin","t":1500000"#;
     let end = r#""nemesis":"cut n2","phase":"end","t":4000000"#;
     // Signed out at 2 s; n2, which is cut off, still issues a ticket at 3 s, and at 10 s.
-    let out = logout(2 * second);
-    let cut_off = issue(2, "n2", 3 * second, "ok:t1");
-    let healed = issue(2, "n2", 10 * second, "ok:t2");
-    let excused = check_by_hand(&[LOGIN, begin, &out, &cut_off, end]);
+    let logged_out = logout_line(2 * second);
+    let cut_off = issue_line(2, "n2", 3 * second, "ok:t1");
+    let healed = issue_line(2, "n2", 10 * second, "ok:t2");
+    let tolerated = check_lines(&[LOGIN, begin, &logged_out, &cut_off, end]);
     assert!(
-        excused.passed && excused.b2.within == Some(1),
+        tolerated.passed && tolerated.b2.within == Some(1),
         "{}",
-        excused.text()
+        tolerated.to_text()
     );
-    let late = check_by_hand(&[LOGIN, begin, &out, &cut_off, end, &healed]);
-    assert_eq!(late.broken_times(Rule::S4), 1, "{}", late.text());
+    let late = check_lines(&[LOGIN, begin, &logged_out, &cut_off, end, &healed]);
+    assert_eq!(
+        late.violation_count(SafetyRule::S4),
+        1,
+        "{}",
+        late.to_text()
+    );
     // A session that n2 itself has refused must never work there again, cut off or not.
-    let knew = issue(2, "n2", 2 * second + 500_000, "fail:form");
-    let back = check_by_hand(&[LOGIN, begin, &out, &knew, &cut_off, end]);
-    assert_eq!(back.broken_times(Rule::S4), 1, "{}", back.text());
+    let refusal = issue_line(2, "n2", 2 * second + 500_000, "fail:form");
+    let revived = check_lines(&[LOGIN, begin, &logged_out, &refusal, &cut_off, end]);
+    assert_eq!(
+        revived.violation_count(SafetyRule::S4),
+        1,
+        "{}",
+        revived.to_text()
+    );
     // When a sign-out got no answer, a refusal during a fault does not show that it was done: the node may have
     // started alone, without any session. A refusal without a fault does.
-    let unanswered = out.replace(r#""t1":2001000,"out":"ok""#, r#""out":"unknown""#);
-    assert_ne!(unanswered, out);
-    let lines = [LOGIN, begin, &unanswered, &knew, &cut_off, end];
-    let cold = check_by_hand(&lines);
-    assert!(cold.passed, "{}", cold.text());
-    let told = check_by_hand(&[LOGIN, &unanswered, &knew, &cut_off]);
-    assert_eq!(told.broken_times(Rule::S4), 1, "{}", told.text());
+    let unanswered = logged_out.replace(r#""t1":2001000,"out":"ok""#, r#""out":"unknown""#);
+    assert_ne!(unanswered, logged_out);
+    let lines = [LOGIN, begin, &unanswered, &refusal, &cut_off, end];
+    let cold = check_lines(&lines);
+    assert!(cold.passed, "{}", cold.to_text());
+    let confirmed = check_lines(&[LOGIN, &unanswered, &refusal, &cut_off]);
+    assert_eq!(
+        confirmed.violation_count(SafetyRule::S4),
+        1,
+        "{}",
+        confirmed.to_text()
+    );
     // A ticket that is refused during a fault is counted separately, with its own limit.
-    let ticket = issue(2, "n1", 2 * second, "ok:t3");
+    let ticket = issue_line(2, "n1", 2 * second, "ok:t3");
     let refused = r#""proc":4,"node":"n2","f":"validate","in":{"ticket":"t3","service":"x"},"t0":2100000,"t1":2200000,"out":"fail:INVALID_TICKET""#;
     let lines = [LOGIN, begin, ticket.as_str(), refused, end];
-    let verdict = check_by_hand(&lines);
-    assert_eq!(verdict.b4["cut n2"].refused, 1, "{}", verdict.text());
+    let verdict = check_lines(&lines);
+    assert_eq!(verdict.b4["cut n2"].refused, 1, "{}", verdict.to_text());
     assert!(!verdict.passed);
     let folder = tempfile::tempdir().unwrap();
-    let forgiving = Limits {
+    let lenient = CheckLimits {
         refused_max: 1,
-        ..Limits::default()
+        ..CheckLimits::default()
     };
     assert!(
-        check::run(&write(folder.path(), &lines), &forgiving)
+        check::run(&write_history(folder.path(), &lines), &lenient)
             .unwrap()
             .passed
     );
 }
 
 #[test]
-fn a_bad_line_is_named_with_what_is_wrong() {
+fn malformed_history_error_has_line_and_reason() {
     let folder = tempfile::tempdir().unwrap();
-    let says = |file: &Path, limits: &Limits| check::run(file, limits).unwrap_err().to_string();
-    let limits = Limits::default();
-    let orphan = issue(2, "n1", 5, "ok:t1");
+    let error_for =
+        |file: &Path, limits: &CheckLimits| check::run(file, limits).unwrap_err().to_string();
+    let limits = CheckLimits::default();
+    let orphan = issue_line(2, "n1", 5, "ok:t1");
     let unknown = r#""proc":2,"node":"n1","f":"probe","t0":5,"out":"unknown""#;
     let again = r#""proc":2,"node":"n1","f":"probe","t0":9,"t1":10,"out":"ok""#;
     let overlap = r#""proc":1,"node":"n1","f":"probe","t0":9,"t1":10,"out":"ok""#;
     let ends = r#""nemesis":"cut","phase":"end","t":5"#;
-    for (lines, line, what) in [
+    for (lines, line, expected) in [
         (vec![orphan.as_str()], 2, "login is not in the history"),
         (vec![LOGIN, unknown, again], 4, "process 2 calls again"),
         (vec![LOGIN, overlap], 3, "before its last call ended"),
@@ -269,57 +307,68 @@ fn a_bad_line_is_named_with_what_is_wrong() {
         (vec![ends], 2, "ends without having begun"),
         (vec![LOGIN, "\"f\":\"jump\""], 3, "\"f\" is \"jump\""),
     ] {
-        let file = write(folder.path(), &lines);
-        let error = says(&file, &limits);
-        let place = format!("{}:{line}: ", file.display());
-        assert!(error.starts_with(&place) && error.contains(what), "{error}");
+        let file = write_history(folder.path(), &lines);
+        let error = error_for(&file, &limits);
+        let location = format!("{}:{line}: ", file.display());
+        assert!(
+            error.starts_with(&location) && error.contains(expected),
+            "{error}"
+        );
     }
-    let file = write(folder.path(), &[LOGIN, again]);
+    let file = write_history(folder.path(), &[LOGIN, again]);
     let text = std::fs::read_to_string(&file).unwrap();
-    let tell = |text: &str| {
+    let error_for_text = |text: &str| {
         std::fs::write(&file, text).unwrap();
-        says(&file, &limits)
+        error_for(&file, &limits)
     };
     let lines: Vec<&str> = text.lines().collect();
-    assert!(tell(&text[..text.len() - 15]).contains(":4: the file ends within"));
-    assert!(tell(&format!("{}\n", lines[..3].join("\n"))).contains("without its last line"));
+    assert!(error_for_text(&text[..text.len() - 15]).contains(":4: the file ends within"));
     assert!(
-        tell(&format!("{}\n{}\n{}\n", lines[0], lines[2], lines[3])).contains("lines are missing")
+        error_for_text(&format!("{}\n", lines[..3].join("\n"))).contains("without its last line")
     );
-    assert!(tell(&lines[1].repeat(900)).contains("longer than"));
-    assert!(tell("").contains("empty"));
-    let few = Limits {
+    assert!(
+        error_for_text(&format!("{}\n{}\n{}\n", lines[0], lines[2], lines[3]))
+            .contains("lines are missing")
+    );
+    assert!(error_for_text(&lines[1].repeat(900)).contains("longer than"));
+    assert!(error_for_text("").contains("empty"));
+    let tiny = CheckLimits {
         entries_max: 0,
-        ..Limits::default()
+        ..CheckLimits::default()
     };
-    assert!(says(&write(folder.path(), &[LOGIN]), &few).contains("--entries-max"));
-    assert!(says(&folder.path().join("none"), &limits).contains("none"));
+    assert!(error_for(&write_history(folder.path(), &[LOGIN]), &tiny).contains("--entries-max"));
+    assert!(error_for(&folder.path().join("none"), &limits).contains("none"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recorder_says_when_it_could_not_write() {
-    let setup = Setup::new(&[]).await;
-    let lab = setup.lab();
-    let recorder = Recorder::create(Path::new("/dev/full"), &lab.cluster, Header::default());
+async fn recorder_reports_write_errors() {
+    let setup = FakeCluster::new(&[]).await;
+    let harness = setup.harness();
+    let recorder = HistoryRecorder::create(
+        Path::new("/dev/full"),
+        &harness.cluster,
+        HistoryHeader::default(),
+    );
     let recorder = recorder.unwrap();
-    recorder.history().nemesis("none", Phase::Begin);
+    recorder.history().mark_fault("none", FaultPhase::Begin);
     let error = format!("{:#}", recorder.close().unwrap_err());
     assert!(error.contains("/dev/full"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_queue_makes_callers_wait_and_loses_nothing() {
-    let setup = Setup::new(&[]).await;
-    let lab = setup.lab();
+async fn full_queue_blocks_without_losing_lines() {
+    let setup = FakeCluster::new(&[]).await;
+    let harness = setup.harness();
     let file = setup.folder.path().join("many.jsonl");
-    let recorder = Recorder::create(&file, &lab.cluster, Header::default()).unwrap();
+    let recorder =
+        HistoryRecorder::create(&file, &harness.cluster, HistoryHeader::default()).unwrap();
     let history = recorder.history();
     let writers: Vec<_> = (0..4)
         .map(|_| {
             let history = history.clone();
             std::thread::spawn(move || {
                 for _ in 0..100_000 {
-                    history.nemesis("x", Phase::Begin);
+                    history.mark_fault("x", FaultPhase::Begin);
                 }
             })
         })
@@ -327,10 +376,13 @@ async fn a_full_queue_makes_callers_wait_and_loses_nothing() {
     for writer in writers {
         writer.join().unwrap();
     }
-    let written = recorder.close().unwrap();
-    assert_eq!(written.lines, 400_002);
-    assert!(written.stalls > 0, "{written:?}: the queue was never full");
+    let stats = recorder.close().unwrap();
+    assert_eq!(stats.lines, 400_002);
+    assert!(stats.stalls > 0, "{stats:?}: the queue was never full");
     let text = std::fs::read_to_string(&file).unwrap();
     let last = text.lines().last().unwrap();
-    assert_eq!(Line::read(last).unwrap(), (400_002, Line::End));
+    assert_eq!(
+        HistoryLine::parse(last).unwrap(),
+        (400_002, HistoryLine::End)
+    );
 }

@@ -13,17 +13,17 @@ use std::time::Duration;
 
 use axum::extract::{Form, State};
 use axum::response::{IntoResponse, Response};
-use castor_loadtest::http::{Client, HttpRequest};
+use castor_loadtest::http::{HttpClient, HttpRequest};
 use http::{HeaderMap, Method, StatusCode, Uri, header};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 
 pub const USER: &str = "casuser";
 pub const PASSWORD: &str = "right";
-pub const LOCKED: &str = "locked";
+pub const LOCKED_USER: &str = "locked";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Defect {
+pub enum ServerDefect {
     /// Checks and consumes a ticket in two steps, without coordination.
     ValidatesTwice,
     /// Every fifth validation returns another person.
@@ -39,7 +39,7 @@ pub enum Defect {
     /// Success elements without the CAS namespace.
     NoNamespace,
     /// The front door accepts a request id that the client made up.
-    BelievesClients,
+    TrustsClientRequestId,
     /// Knows nothing from before its own start.
     ForgetsOnRestart,
     /// 503 to every fifth validation.
@@ -51,11 +51,11 @@ pub enum Defect {
     /// Every fifth validation returns other attributes.
     WrongAttributes,
     /// Tickets work for ever.
-    TicketsNeverDie,
+    TicketsNeverExpire,
     /// Every third session is gone after its first ticket.
     ForgetsSessions,
     /// A session is known only some time after the sign-in.
-    SlowToSee,
+    DelayedSessions,
     /// A signed-out session is refused once, and then works again.
     Resurrects,
     /// Acknowledges a sign-out without doing it.
@@ -69,65 +69,65 @@ pub enum Defect {
     /// Knows only applications whose URL ends with `refused`.
     NoServices,
     /// Refuses nothing.
-    RefusesNobody,
+    NeverDeniesAccess,
     /// No defect: has no REST protocol.
     NoRest,
     /// Every password is right.
-    AcceptsAnything,
+    AcceptsAnyPassword,
     /// The form is sent to another server.
     PostsElsewhere,
     /// Validations are never answered.
     Hangs,
-    /// A validation takes at least [`SLOW`].
+    /// A validation takes at least [`DELAY`].
     SlowValidations,
     /// No defect: wrong passwords are answered with 200 and the form, as older servers do.
     RefusesWithForm,
     /// No defect: a sign-in is answered with 303 and no page.
-    RedirectsSignIns,
-    /// No defect: [`LOCKED`] has used too many wrong passwords.
+    RedirectsLogins,
+    /// No defect: [`LOCKED_USER`] has used too many wrong passwords.
     Throttles,
     /// 500 to every sign-in.
-    BreaksSignIns,
+    BreaksLogins,
     /// Sign-ins are never answered.
-    HangsSignIns,
+    HangsLogins,
     /// No defect: a password alone is not enough to sign in.
-    AsksForMore,
+    RequiresMfa,
 }
 
 /// Validity of a ticket here.
-pub const TICKET_LIFE: Duration = Duration::from_secs(60);
+pub const TICKET_LIFETIME: Duration = Duration::from_secs(60);
 /// A short validity, for tests that wait until a ticket has expired.
-pub const SHORT_LIFE: Duration = Duration::from_secs(2);
-const SLOW: Duration = Duration::from_millis(150);
+pub const SHORT_LIFETIME: Duration = Duration::from_secs(2);
+const DELAY: Duration = Duration::from_millis(150);
 
 /// The settings of a server; the nodes of fault tests read them from their configuration file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Settings {
+pub struct FakeCasConfig {
     pub tag: String,
     pub address: SocketAddr,
     pub state: PathBuf,
-    pub defects: Vec<Defect>,
+    pub defects: Vec<ServerDefect>,
     /// Whether the header with the request id is used.
     pub trusts_proxy: bool,
     /// `/ready` is 200 only while these servers answer.
-    pub ready_needs: Vec<String>,
+    pub readiness_dependencies: Vec<String>,
     /// Validity of a ticket.
-    pub ticket_life: Duration,
+    pub ticket_lifetime: Duration,
 }
 
 /// A field of a form, or of the query of a page.
 type Fields = BTreeMap<String, String>;
 
 pub struct FakeCas {
-    settings: Settings,
+    settings: FakeCasConfig,
     counter: AtomicU64,
     /// Reads the metrics.
-    looks: AtomicU64,
-    client: Client,
+    scrapes: AtomicU64,
+    client: HttpClient,
 }
 
 /// Binds a port and serves for as long as the runtime lives; returns the address.
-pub async fn start(mut settings: Settings) -> SocketAddr {
+pub async fn start(mut settings: FakeCasConfig) -> SocketAddr {
     for folder in ["sessions", "ended", "tickets", "used"] {
         std::fs::create_dir_all(settings.state.join(folder)).unwrap();
     }
@@ -138,107 +138,109 @@ pub async fn start(mut settings: Settings) -> SocketAddr {
     let server = Arc::new(FakeCas {
         settings,
         counter: AtomicU64::new(0),
-        looks: AtomicU64::new(0),
-        client: Client::new(None, Duration::from_millis(300)).unwrap(),
+        scrapes: AtomicU64::new(0),
+        client: HttpClient::new(None, Duration::from_millis(300)).unwrap(),
     });
-    let pages = axum::Router::new().fallback(FakeCas::answer);
-    let pages = pages.with_state(server);
-    tokio::spawn(async { axum::serve(listener, pages).await });
+    let router = axum::Router::new().fallback(FakeCas::handle);
+    let router = router.with_state(server);
+    tokio::spawn(async { axum::serve(listener, router).await });
     address
 }
 
-fn page(status: StatusCode, body: impl IntoResponse) -> Response {
+fn respond(status: StatusCode, body: impl IntoResponse) -> Response {
     (status, body).into_response()
 }
 
-fn session_of(headers: &HeaderMap) -> Option<&str> {
+fn session_cookie(headers: &HeaderMap) -> Option<&str> {
     let cookie = headers.get(header::COOKIE)?.to_str().ok()?;
     cookie.strip_prefix("TGC=")
 }
 
-fn is(fields: &Fields, name: &str, value: &str) -> bool {
-    fields.get(name).is_some_and(|got| got == value)
+fn has_field(fields: &Fields, name: &str, value: &str) -> bool {
+    fields.get(name).is_some_and(|actual| actual == value)
 }
 
 impl FakeCas {
-    fn has(&self, defect: Defect) -> bool {
+    fn has(&self, defect: ServerDefect) -> bool {
         self.settings.defects.contains(&defect)
     }
 
-    fn every(&self, nth: u64) -> bool {
+    fn is_every_nth(&self, nth: u64) -> bool {
         self.counter
             .fetch_add(1, Ordering::Relaxed)
             .is_multiple_of(nth)
     }
 
-    async fn answer(
+    async fn handle(
         State(this): State<Arc<Self>>,
         method: Method,
         uri: Uri,
         headers: HeaderMap,
         Form(fields): Form<Fields>,
     ) -> Response {
-        let late =
-            this.has(Defect::BreaksLater) && this.counter.fetch_add(1, Ordering::Relaxed) > 100;
-        if late || this.has(Defect::Broken) {
-            return page(StatusCode::INTERNAL_SERVER_ERROR, "");
+        let has_broken = this.has(ServerDefect::BreaksLater)
+            && this.counter.fetch_add(1, Ordering::Relaxed) > 100;
+        if has_broken || this.has(ServerDefect::Broken) {
+            return respond(StatusCode::INTERNAL_SERVER_ERROR, "");
         }
         match (method, uri.path()) {
             (Method::GET, "/ready") => this.ready().await,
-            (Method::GET, "/metrics") => page(StatusCode::OK, this.metrics()),
-            (Method::GET, "/cas/login") => this.requestor(&fields, &headers),
+            (Method::GET, "/metrics") => respond(StatusCode::OK, this.metrics()),
+            (Method::GET, "/cas/login") => this.login_page(&fields, &headers),
             (Method::POST, "/cas/login") => {
-                if this.has(Defect::HangsSignIns) {
+                if this.has(ServerDefect::HangsLogins) {
                     std::future::pending::<()>().await;
                 }
-                this.acceptor(&fields)
+                this.submit_login(&fields)
             }
-            (Method::POST, "/cas/v1/users") if !this.has(Defect::NoRest) => {
-                match is(&fields, "username", USER) && is(&fields, "password", PASSWORD) {
-                    true => page(StatusCode::OK, "{}"),
-                    false => page(StatusCode::UNAUTHORIZED, ""),
+            (Method::POST, "/cas/v1/users") if !this.has(ServerDefect::NoRest) => {
+                match has_field(&fields, "username", USER)
+                    && has_field(&fields, "password", PASSWORD)
+                {
+                    true => respond(StatusCode::OK, "{}"),
+                    false => respond(StatusCode::UNAUTHORIZED, ""),
                 }
             }
             (Method::GET, "/cas/logout") => this.logout(&headers),
             (Method::GET, "/cas/serviceValidate" | "/cas/p3/serviceValidate") => {
-                if this.has(Defect::Hangs) {
+                if this.has(ServerDefect::Hangs) {
                     std::future::pending::<()>().await;
                 }
-                if this.has(Defect::SlowValidations) {
-                    castor_loadtest::clock::pause(SLOW).await;
+                if this.has(ServerDefect::SlowValidations) {
+                    castor_loadtest::clock::sleep(DELAY).await;
                 }
                 this.validate(&fields, &headers)
             }
-            _ => page(StatusCode::NOT_FOUND, ""),
+            _ => respond(StatusCode::NOT_FOUND, ""),
         }
     }
 
     /// Each reading adds four seconds of CPU time, a quarter of them for hashes.
     fn metrics(&self) -> String {
-        let looks = self.looks.fetch_add(1, Ordering::Relaxed);
+        let scrapes = self.scrapes.fetch_add(1, Ordering::Relaxed);
         format!(
             "castor_replication_lag_seconds{{peer=\"other\"}} 0.25\nprocess_cpu_seconds_total {}\n\
-             castor_authn_hash_cpu_seconds_total {looks}\n",
-            looks * 4
+             castor_authn_hash_cpu_seconds_total {scrapes}\n",
+            scrapes * 4
         )
     }
 
     async fn ready(&self) -> Response {
-        for url in &self.settings.ready_needs {
+        for url in &self.settings.readiness_dependencies {
             if self.client.call(HttpRequest::get(url)).await.is_err() {
-                return page(StatusCode::SERVICE_UNAVAILABLE, "peer gone");
+                return respond(StatusCode::SERVICE_UNAVAILABLE, "peer gone");
             }
         }
-        page(StatusCode::OK, "ready")
+        respond(StatusCode::OK, "ready")
     }
 
     fn form(&self) -> Response {
-        let action = if self.has(Defect::PostsElsewhere) {
+        let action = if self.has(ServerDefect::PostsElsewhere) {
             "http://127.0.0.1:9/cas/login"
         } else {
             "login"
         };
-        page(
+        respond(
             StatusCode::OK,
             format!(
                 "<form method=post id=fm1 action='{action}'><input value='e&#49;s1' type=hidden \
@@ -248,31 +250,31 @@ impl FakeCas {
         )
     }
 
-    fn requestor(&self, query: &Fields, headers: &HeaderMap) -> Response {
-        let session = session_of(headers);
-        let known = session.is_some_and(|session| self.knows(session));
-        let lost = self.has(Defect::LosesSessions) && known && self.every(7);
-        if self.has(Defect::NoForm) {
-            return page(
+    fn login_page(&self, query: &Fields, headers: &HeaderMap) -> Response {
+        let session = session_cookie(headers);
+        let has_session = session.is_some_and(|session| self.is_session_valid(session));
+        let lost = self.has(ServerDefect::LosesSessions) && has_session && self.is_every_nth(7);
+        if self.has(ServerDefect::NoForm) {
+            return respond(
                 StatusCode::OK,
                 "<h1>Welcome</h1><form><input name=q></form>",
             );
         }
-        if self.has(Defect::NoServices)
+        if self.has(ServerDefect::NoServices)
             && query
                 .get("service")
                 .is_some_and(|service| !service.ends_with("refused"))
         {
-            return page(StatusCode::FORBIDDEN, "no such application");
+            return respond(StatusCode::FORBIDDEN, "no such application");
         }
-        let (Some(service), true, false) = (query.get("service"), known, lost) else {
+        let (Some(service), true, false) = (query.get("service"), has_session, lost) else {
             return self.form();
         };
-        if service.ends_with("refused") && !self.has(Defect::RefusesNobody) {
-            return page(StatusCode::FORBIDDEN, "not for you");
+        if service.ends_with("refused") && !self.has(ServerDefect::NeverDeniesAccess) {
+            return respond(StatusCode::FORBIDDEN, "not for you");
         }
         let sequence = self.counter.fetch_add(1, Ordering::Relaxed);
-        let sequence = if self.has(Defect::IssuesTwice) {
+        let sequence = if self.has(ServerDefect::IssuesTwice) {
             0
         } else {
             sequence
@@ -288,65 +290,70 @@ impl FakeCas {
         let _ = std::fs::remove_file(state.join("used").join(&ticket));
         let separator = if service.contains('?') { '&' } else { '?' };
         let location = format!("{service}{separator}ticket={ticket}");
-        page(StatusCode::FOUND, [(header::LOCATION, location)])
+        respond(StatusCode::FOUND, [(header::LOCATION, location)])
     }
 
     fn logout(&self, headers: &HeaderMap) -> Response {
-        if let Some(session) = session_of(headers).filter(|_| !self.has(Defect::IgnoresLogout)) {
+        if let Some(session) =
+            session_cookie(headers).filter(|_| !self.has(ServerDefect::IgnoresLogout))
+        {
             std::fs::write(self.settings.state.join("ended").join(session), "").unwrap();
         }
-        page(StatusCode::OK, "signed out")
+        respond(StatusCode::OK, "signed out")
     }
 
-    fn knows(&self, session: &str) -> bool {
+    fn is_session_valid(&self, session: &str) -> bool {
         let ended = self.settings.state.join("ended").join(session);
         if ended.exists() {
-            if self.has(Defect::Resurrects) {
+            if self.has(ServerDefect::Resurrects) {
                 let _ = std::fs::remove_file(ended);
             }
             return false;
         }
-        let made = |path: PathBuf| {
+        let modified = |path: PathBuf| {
             std::fs::metadata(path)
                 .and_then(|data| data.modified())
                 .ok()
         };
         let state = &self.settings.state;
-        let Some(signed_in) = made(state.join("sessions").join(session)) else {
+        let Some(logged_in) = modified(state.join("sessions").join(session)) else {
             return false;
         };
-        if self.has(Defect::SlowToSee) && signed_in.elapsed().unwrap_or_default() < SLOW {
+        if self.has(ServerDefect::DelayedSessions)
+            && logged_in.elapsed().unwrap_or_default() < DELAY
+        {
             return false;
         }
-        if self.has(Defect::ForgetsSessions) && self.every(3) {
+        if self.has(ServerDefect::ForgetsSessions) && self.is_every_nth(3) {
             std::fs::remove_file(state.join("sessions").join(session)).unwrap();
         }
-        let started = made(state.join(format!("started-{}", self.settings.tag)));
-        !self.has(Defect::ForgetsOnRestart) || started.is_some_and(|started| started < signed_in)
+        let started = modified(state.join(format!("started-{}", self.settings.tag)));
+        !self.has(ServerDefect::ForgetsOnRestart)
+            || started.is_some_and(|started| started < logged_in)
     }
 
-    fn acceptor(&self, fields: &Fields) -> Response {
-        let is = |name, value| is(fields, name, value);
-        if !is("execution", "e1s1") || !is("_eventId", "submit") {
+    fn submit_login(&self, fields: &Fields) -> Response {
+        let has = |name, value| has_field(fields, name, value);
+        if !has("execution", "e1s1") || !has("_eventId", "submit") {
             return self.form();
         }
-        if self.has(Defect::BreaksSignIns) {
-            return page(StatusCode::INTERNAL_SERVER_ERROR, "");
+        if self.has(ServerDefect::BreaksLogins) {
+            return respond(StatusCode::INTERNAL_SERVER_ERROR, "");
         }
-        if self.has(Defect::AsksForMore) {
-            return page(StatusCode::OK, "<form><input name=code></form>");
+        if self.has(ServerDefect::RequiresMfa) {
+            return respond(StatusCode::OK, "<form><input name=code></form>");
         }
-        if self.has(Defect::Throttles) && is("username", LOCKED) {
-            let later = [(header::RETRY_AFTER, "30")];
-            return page(StatusCode::LOCKED, (later, "later"));
+        if self.has(ServerDefect::Throttles) && has("username", LOCKED_USER) {
+            let retry_after = [(header::RETRY_AFTER, "30")];
+            return respond(StatusCode::LOCKED, (retry_after, "later"));
         }
-        let right = is("username", USER) && is("password", PASSWORD);
-        if !right && !self.has(Defect::AcceptsAnything) {
-            let mut answer = self.form();
-            if !self.has(Defect::RefusesWithForm) {
-                *answer.status_mut() = StatusCode::UNAUTHORIZED;
+        let is_valid = has("username", USER) && has("password", PASSWORD);
+        if !is_valid && !self.has(ServerDefect::AcceptsAnyPassword) {
+            let mut response = self.form();
+            if !self.has(ServerDefect::RefusesWithForm) {
+                *response.status_mut() = StatusCode::UNAUTHORIZED;
             }
-            return answer;
+            return response;
         }
         let session = format!(
             "TGT-{}-{}-{}",
@@ -355,30 +362,33 @@ impl FakeCas {
             self.settings.address.port()
         );
         std::fs::write(self.settings.state.join("sessions").join(&session), USER).unwrap();
-        let status = match self.has(Defect::RedirectsSignIns) {
+        let status = match self.has(ServerDefect::RedirectsLogins) {
             true => StatusCode::SEE_OTHER,
             false => StatusCode::OK,
         };
         let cookie = format!("TGC={session}; Path=/cas; Secure; HttpOnly");
-        page(status, ([(header::SET_COOKIE, cookie)], "signed in"))
+        respond(status, ([(header::SET_COOKIE, cookie)], "signed in"))
     }
 
     fn validate(&self, query: &Fields, headers: &HeaderMap) -> Response {
-        if self.has(Defect::NeverValidates) || (self.has(Defect::Unavailable) && self.every(5)) {
-            return page(StatusCode::SERVICE_UNAVAILABLE, "");
+        if self.has(ServerDefect::NeverValidates)
+            || (self.has(ServerDefect::Unavailable) && self.is_every_nth(5))
+        {
+            return respond(StatusCode::SERVICE_UNAVAILABLE, "");
         }
         let empty = String::new();
         let ticket = query.get("ticket").unwrap_or(&empty);
         let service = query.get("service").unwrap_or(&empty);
-        let believed = self.settings.trusts_proxy || self.has(Defect::BelievesClients);
+        let is_trusted =
+            self.settings.trusts_proxy || self.has(ServerDefect::TrustsClientRequestId);
         let claim = headers
             .get("castor-request-id")
-            .filter(|_| believed)
+            .filter(|_| is_trusted)
             .and_then(|value| value.to_str().ok());
         if !self.consume(ticket, service, claim)
-            || (self.has(Defect::RefusesLiveTickets) && self.every(5))
+            || (self.has(ServerDefect::RefusesLiveTickets) && self.is_every_nth(5))
         {
-            let text = if self.has(Defect::SilentFailure) {
+            let text = if self.has(ServerDefect::SilentFailure) {
                 ""
             } else {
                 "not recognized"
@@ -387,12 +397,12 @@ impl FakeCas {
                 "<cas:authenticationFailure code=\"INVALID_TICKET\">{text}</cas:authenticationFailure>"
             ));
         }
-        let user = if self.has(Defect::WrongUser) && self.every(5) {
+        let user = if self.has(ServerDefect::WrongUser) && self.is_every_nth(5) {
             "mallory"
         } else {
             USER
         };
-        let mail = if self.has(Defect::WrongAttributes) && self.every(5) {
+        let mail = if self.has(ServerDefect::WrongAttributes) && self.is_every_nth(5) {
             "m@example.org"
         } else {
             "c@example.org"
@@ -401,10 +411,10 @@ impl FakeCas {
             "<cas:authenticationSuccess><cas:user>{user}</cas:user><cas:attributes>\
              <cas:isFromNewLogin>{}</cas:isFromNewLogin><cas:mail>{mail}</cas:mail>\
              </cas:attributes></cas:authenticationSuccess>",
-            self.every(2)
+            self.is_every_nth(2)
         ));
-        if self.has(Defect::NoNamespace) {
-            return page(
+        if self.has(ServerDefect::NoNamespace) {
+            return respond(
                 StatusCode::OK,
                 "<serviceResponse><authenticationSuccess><user>casuser</user>\
                  </authenticationSuccess></serviceResponse>",
@@ -416,15 +426,17 @@ impl FakeCas {
     /// True once per ticket, and again for the claim that succeeded.
     fn consume(&self, ticket: &str, service: &str, claim: Option<&str>) -> bool {
         let live = self.settings.state.join("tickets").join(ticket);
-        let other = |issued_for| issued_for != service && !self.has(Defect::WrongService);
-        if std::fs::read_to_string(&live).is_ok_and(other) {
+        let is_wrong_service =
+            |issued_for| issued_for != service && !self.has(ServerDefect::WrongService);
+        if std::fs::read_to_string(&live).is_ok_and(is_wrong_service) {
             return false;
         }
-        let made = std::fs::metadata(&live).and_then(|data| data.modified());
-        let age = made.map(|made| made.elapsed().unwrap_or_default());
-        let is_alive = |age| age < self.settings.ticket_life || self.has(Defect::TicketsNeverDie);
+        let modified = std::fs::metadata(&live).and_then(|data| data.modified());
+        let age = modified.map(|modified| modified.elapsed().unwrap_or_default());
+        let is_alive =
+            |age| age < self.settings.ticket_lifetime || self.has(ServerDefect::TicketsNeverExpire);
         let alive = age.is_ok_and(is_alive);
-        if self.has(Defect::ValidatesTwice) {
+        if self.has(ServerDefect::ValidatesTwice) {
             return alive;
         }
         let used = self.settings.state.join("used").join(ticket);
@@ -452,7 +464,7 @@ impl FakeCas {
 }
 
 fn xml(inner: &str) -> Response {
-    page(
+    respond(
         StatusCode::OK,
         format!(
             "<cas:serviceResponse xmlns:cas='http://www.yale.edu/tp/cas'>\n{inner}\n</cas:serviceResponse>\n"

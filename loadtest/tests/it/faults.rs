@@ -9,24 +9,24 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use castor_loadtest::check::{self, Limits, Verdict};
-use castor_loadtest::faults::{Plan, kill, report::Report, stop};
-use castor_loadtest::history::{Header, Recorder};
-use castor_loadtest::http::Client;
-use castor_loadtest::judge::Mistake;
-use castor_loadtest::run::Run;
+use castor_loadtest::check::{self, CheckLimits, CheckVerdict};
+use castor_loadtest::faults::{FaultOptions, kill, report::FaultReport, stop};
+use castor_loadtest::history::{HistoryHeader, HistoryRecorder};
+use castor_loadtest::http::HttpClient;
+use castor_loadtest::run::RunRecord;
+use castor_loadtest::verify::FailureKind;
 use serde_json::json;
 
-use crate::fake_cas::{Defect, PASSWORD, Settings, TICKET_LIFE, start};
-use crate::setup::{environment, lab, write_cluster};
+use crate::fake_cas::{FakeCasConfig, PASSWORD, ServerDefect, TICKET_LIFETIME, start};
+use crate::setup::{environment, open_harness, write_cluster};
 
-const SETTINGS: &str = "FAKE_CAS_SETTINGS";
+const CONFIG_ENV: &str = "FAKE_CAS_SETTINGS";
 
 /// Not a test: the code of a node process.
 #[test]
 #[ignore = "a node of the fault tests, started by them"]
 fn a_node() {
-    let Ok(file) = std::env::var(SETTINGS) else {
+    let Ok(file) = std::env::var(CONFIG_ENV) else {
         return;
     };
     let settings = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
@@ -36,31 +36,32 @@ fn a_node() {
     });
 }
 
-struct Cluster {
+struct ProcessCluster {
     folder: tempfile::TempDir,
     file: PathBuf,
     castor: PathBuf,
     children: Vec<Child>,
 }
 
-impl Cluster {
+impl ProcessCluster {
     /// Three processes, and a front door in this process, with one state folder.
-    async fn start(defects: &[Defect], ready_needs_peers: bool) -> Self {
+    async fn start(defects: &[ServerDefect], ready_needs_peers: bool) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let castor = folder.path().join("castor");
         let test = std::env::current_exe().unwrap();
         let script = format!(
-            "#!/bin/sh\n# serve --config FILE\nexport {SETTINGS}=\"$3\"\n\
+            "#!/bin/sh\n# serve --config FILE\nexport {CONFIG_ENV}=\"$3\"\n\
              exec {} a_node --ignored \"$3\"\n",
             test.display()
         );
         std::fs::write(&castor, script).unwrap();
         std::fs::set_permissions(&castor, std::fs::Permissions::from_mode(0o755)).unwrap();
         let addresses: Vec<SocketAddr> = {
-            let held: Vec<_> = (0..3)
+            let listeners: Vec<_> = (0..3)
                 .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
                 .collect();
-            held.iter()
+            listeners
+                .iter()
                 .map(|listener| listener.local_addr().unwrap())
                 .collect()
         };
@@ -73,39 +74,43 @@ impl Cluster {
         let mut nodes = Vec::new();
         for (index, address) in addresses.iter().enumerate() {
             let peers = addresses.iter().filter(|peer| *peer != address);
-            let needs: Vec<_> = peers
+            let dependencies: Vec<_> = peers
                 .map(|peer| format!("http://{peer}/cas/login"))
                 .collect();
-            let settings = Settings {
+            let settings = FakeCasConfig {
                 tag: format!("nod{index}"),
                 address: *address,
                 state: cluster.folder.path().join("state"),
                 defects: defects.to_vec(),
                 trusts_proxy: true,
-                ready_needs: if ready_needs_peers { needs } else { Vec::new() },
-                ticket_life: TICKET_LIFE,
+                readiness_dependencies: if ready_needs_peers {
+                    dependencies
+                } else {
+                    Vec::new()
+                },
+                ticket_lifetime: TICKET_LIFETIME,
             };
-            nodes.push(cluster.node(&settings));
+            nodes.push(cluster.spawn_node(&settings));
         }
         // The front door shares the folder, but does not forget anything when its nodes do.
-        let at_the_front = [Defect::Unavailable, Defect::NeverValidates];
-        let front = start(Settings {
+        let proxy_defects = [ServerDefect::Unavailable, ServerDefect::NeverValidates];
+        let proxy = start(FakeCasConfig {
             tag: "ffff".into(),
             address: "127.0.0.1:0".parse().unwrap(),
             state: cluster.folder.path().join("state"),
             defects: defects
                 .iter()
                 .copied()
-                .filter(|defect| at_the_front.contains(defect))
+                .filter(|defect| proxy_defects.contains(defect))
                 .collect(),
             trusts_proxy: false,
-            ready_needs: Vec::new(),
-            ticket_life: TICKET_LIFE,
+            readiness_dependencies: Vec::new(),
+            ticket_lifetime: TICKET_LIFETIME,
         })
         .await;
         write_cluster(
             &cluster.file,
-            &format!("http://{front}/cas"),
+            &format!("http://{proxy}/cas"),
             PASSWORD,
             &nodes,
         );
@@ -113,7 +118,7 @@ impl Cluster {
         cluster
     }
 
-    fn node(&mut self, settings: &Settings) -> serde_json::Value {
+    fn spawn_node(&mut self, settings: &FakeCasConfig) -> serde_json::Value {
         let config = self.folder.path().join(format!("{}.json", settings.tag));
         std::fs::write(&config, serde_json::to_vec(settings).unwrap()).unwrap();
         let child = Command::new(&self.castor)
@@ -133,7 +138,7 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
+impl Drop for ProcessCluster {
     fn drop(&mut self) {
         for child in &mut self.children {
             let _ = child.kill();
@@ -154,11 +159,11 @@ impl Drop for Cluster {
 }
 
 async fn wait_ready(addresses: &[SocketAddr]) {
-    let client = Client::new(None, Duration::from_secs(1)).unwrap();
+    let client = HttpClient::new(None, Duration::from_secs(1)).unwrap();
     for address in addresses {
         let page = format!("http://{address}/ready");
         let ready = async {
-            while client.page(&page).await.is_none() {
+            while client.fetch_ok(&page).await.is_none() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
@@ -168,8 +173,8 @@ async fn wait_ready(addresses: &[SocketAddr]) {
     }
 }
 
-fn plan(castor: &Path) -> Plan {
-    Plan {
+fn fault_options(castor: &Path) -> FaultOptions {
+    FaultOptions {
         castor: castor.to_owned(),
         sessions: 10,
         pairs_per_second: 100.0,
@@ -181,44 +186,44 @@ fn plan(castor: &Path) -> Plan {
 }
 
 /// Stops each node for a second.
-async fn stopped(cluster: &Cluster) -> Report {
-    let (lab, plan) = (lab(&cluster.file), plan(&cluster.castor));
+async fn run_stop(cluster: &ProcessCluster) -> FaultReport {
+    let (harness, plan) = (open_harness(&cluster.file), fault_options(&cluster.castor));
     let second = Duration::from_secs(1);
-    let report = stop::run(&lab, &plan, second, environment());
+    let report = stop::run(&harness, &plan, second, environment());
     report.await.unwrap()
 }
 
 /// The report, and the checker's result for the same run.
-async fn kill_with_history(cluster: &Cluster) -> (Report, Verdict) {
+async fn kill_with_history(cluster: &ProcessCluster) -> (FaultReport, CheckVerdict) {
     let file = cluster.folder.path().join("history.jsonl");
-    let mut lab = lab(&cluster.file);
+    let mut harness = open_harness(&cluster.file);
     // On a busy machine the run takes longer than the usual ten seconds of a ticket.
-    let lives = Header {
-        ticket_life_ms: u64::try_from(TICKET_LIFE.as_millis()).ok(),
-        ..Header::default()
+    let lifetimes = HistoryHeader {
+        ticket_life_ms: u64::try_from(TICKET_LIFETIME.as_millis()).ok(),
+        ..HistoryHeader::default()
     };
-    let recorder = Recorder::create(&file, &lab.cluster, lives).unwrap();
-    lab.history = recorder.history();
-    let plan = plan(&cluster.castor);
-    let report = kill::run(&lab, &plan, environment()).await.unwrap();
+    let recorder = HistoryRecorder::create(&file, &harness.cluster, lifetimes).unwrap();
+    harness.history = recorder.history();
+    let plan = fault_options(&cluster.castor);
+    let report = kill::run(&harness, &plan, environment()).await.unwrap();
     recorder.close().unwrap();
-    let limits = Limits {
+    let limits = CheckLimits {
         healed_within: Duration::from_millis(100),
         visible_within: Duration::from_millis(100),
-        ..Limits::default()
+        ..CheckLimits::default()
     };
     (report, check::run(&file, &limits).unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_passes_a_cluster_that_keeps_its_sessions() {
-    let cluster = Cluster::start(&[], false).await;
+    let cluster = ProcessCluster::start(&[], false).await;
     let (report, verdict) = kill_with_history(&cluster).await;
-    assert!(verdict.passed, "{}", verdict.text());
+    assert!(verdict.passed, "{}", verdict.to_text());
     assert!(
         verdict.b4.contains_key("kill -9 nod0 and nod1"),
         "{}",
-        verdict.text()
+        verdict.to_text()
     );
     let names: Vec<&str> = report.steps.iter().map(|step| step.name.as_str()).collect();
     assert!(report.passed, "{}", report.markdown());
@@ -228,18 +233,18 @@ async fn kill_passes_a_cluster_that_keeps_its_sessions() {
         "calm, three times kill and start, two of three: {names:?}"
     );
     let last = &report.steps[8];
-    assert_eq!(last.checked.nodes.len(), 3);
+    assert_eq!(last.session_check.nodes.len(), 3);
     assert!(
-        last.checked.sessions > 10,
+        last.session_check.sessions > 10,
         "sign-ins of the load are checked too"
     );
-    assert_eq!(report.steps[7].checked.nodes, ["nod2"]);
+    assert_eq!(report.steps[7].session_check.nodes, ["nod2"]);
     let prefix = cluster.folder.path().join("reports/kill");
     report.write(&prefix).unwrap();
     let text = std::fs::read_to_string(prefix.with_extension("md")).unwrap();
     assert!(text.contains("| kill -9 nod0 and nod1 "), "{text}");
     assert_eq!(text, report.markdown());
-    let record = Run::read(&prefix.with_extension("json")).unwrap();
+    let record = RunRecord::read(&prefix.with_extension("json")).unwrap();
     let marks: Vec<&str> = record.marks.iter().map(|mark| mark.text.as_str()).collect();
     assert_eq!(marks.len(), 4, "{marks:?}");
     assert!(record.marks.iter().all(|mark| mark.until.is_some()));
@@ -248,16 +253,16 @@ async fn kill_passes_a_cluster_that_keeps_its_sessions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kill_catches_a_cluster_that_forgets() {
-    let cluster = Cluster::start(&[Defect::ForgetsOnRestart], false).await;
+async fn kill_detects_lost_sessions() {
+    let cluster = ProcessCluster::start(&[ServerDefect::ForgetsOnRestart], false).await;
     let (report, verdict) = kill_with_history(&cluster).await;
     // One node knows the session and the other does not, long after the sign-in.
-    assert!(verdict.b1.beyond > 0, "{}", verdict.text());
-    let safe = verdict.safety.values().all(|times| *times == 0);
-    assert!(safe, "{}", verdict.text());
+    assert!(verdict.b1.beyond > 0, "{}", verdict.to_text());
+    let safe = verdict.safety.values().all(|count| *count == 0);
+    assert!(safe, "{}", verdict.to_text());
     assert!(!report.passed);
     assert!(
-        report.steps.iter().any(|step| step.checked.lost > 0),
+        report.steps.iter().any(|step| step.session_check.lost > 0),
         "{}",
         report.markdown()
     );
@@ -266,20 +271,22 @@ async fn kill_catches_a_cluster_that_forgets() {
         report
             .steps
             .iter()
-            .all(|step| step.seen.tally.count(Mistake::SessionLost) == 0)
+            .all(|step| step.window.tally.count(FailureKind::SessionLost) == 0)
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_validates_nothing_fails_every_step() {
-    let cluster = Cluster::start(&[Defect::NeverValidates], false).await;
-    let (lab_, plan_) = (lab(&cluster.file), plan(&cluster.castor));
-    let killed = kill::run(&lab_, &plan_, environment()).await.unwrap();
-    let failures = |report: &Report, says: &str| {
-        let of_step = |step: &castor_loadtest::faults::report::Step| {
-            step.failures.iter().any(|failure| failure.contains(says))
+async fn cluster_that_never_validates_fails_every_step() {
+    let cluster = ProcessCluster::start(&[ServerDefect::NeverValidates], false).await;
+    let (harness, options) = (open_harness(&cluster.file), fault_options(&cluster.castor));
+    let killed = kill::run(&harness, &options, environment()).await.unwrap();
+    let failures = |report: &FaultReport, message: &str| {
+        let has_failure = |step: &castor_loadtest::faults::report::FaultStep| {
+            step.failures
+                .iter()
+                .any(|failure| failure.contains(message))
         };
-        report.steps.iter().filter(|step| of_step(step)).count()
+        report.steps.iter().filter(|step| has_failure(step)).count()
     };
     assert!(!killed.passed);
     assert_eq!(failures(&killed, "no pair of ticket"), 9);
@@ -291,26 +298,26 @@ async fn a_cluster_that_validates_nothing_fails_every_step() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_error_in_five_is_too_much_with_and_without_a_fault() {
-    let cluster = Cluster::start(&[Defect::Unavailable], false).await;
-    let report = stopped(&cluster).await;
+async fn one_error_in_five_exceeds_the_budget() {
+    let cluster = ProcessCluster::start(&[ServerDefect::Unavailable], false).await;
+    let report = run_stop(&cluster).await;
     assert!(!report.passed);
     for step in &report.steps {
-        assert!(step.seen.pairs > 0 && step.failures[0].contains("allowed are 5 %"));
+        assert!(step.window.pairs > 0 && step.failures[0].contains("allowed are 5 %"));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stop_watches_the_readiness_of_the_others() {
-    let honest = Cluster::start(&[], false).await;
-    let report = stopped(&honest).await;
+async fn stop_checks_the_readiness_of_other_nodes() {
+    let healthy = ProcessCluster::start(&[], false).await;
+    let report = run_stop(&healthy).await;
     assert!(report.passed, "{}", report.markdown());
     // Each of the two other nodes at least once; the exact number depends on how busy the machine
     // is.
     assert!(report.steps.iter().all(|step| step.ready_probes >= 2));
 
-    let defective = Cluster::start(&[], true).await;
-    let report = stopped(&defective).await;
+    let defective = ProcessCluster::start(&[], true).await;
+    let report = run_stop(&defective).await;
     assert!(!report.passed);
     assert!(
         report.steps.iter().all(|step| step.ready_failures > 0),
@@ -320,13 +327,18 @@ async fn stop_watches_the_readiness_of_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_of_somebody_else_is_never_hit() {
-    let cluster = Cluster::start(&[], false).await;
+async fn unrelated_process_is_never_signaled() {
+    let cluster = ProcessCluster::start(&[], false).await;
     let text = std::fs::read_to_string(&cluster.file).unwrap();
-    let mut wrong: serde_json::Value = serde_json::from_str(&text).unwrap();
-    wrong["nodes"][0]["pid"] = json!(std::process::id());
-    std::fs::write(&cluster.file, wrong.to_string()).unwrap();
-    let error = kill::run(&lab(&cluster.file), &plan(&cluster.castor), environment()).await;
+    let mut tampered: serde_json::Value = serde_json::from_str(&text).unwrap();
+    tampered["nodes"][0]["pid"] = json!(std::process::id());
+    std::fs::write(&cluster.file, tampered.to_string()).unwrap();
+    let error = kill::run(
+        &open_harness(&cluster.file),
+        &fault_options(&cluster.castor),
+        environment(),
+    )
+    .await;
     let error = format!("{:#}", error.unwrap_err());
     assert!(error.contains("does not run"), "{error}");
 }

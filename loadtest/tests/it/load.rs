@@ -5,173 +5,199 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_loadtest::bench::load::target::{Target, Way};
-use castor_loadtest::bench::load::{self, Measured, Operation, Plan};
+use castor_loadtest::bench::load::target::{LoadTarget, RequestRoute};
+use castor_loadtest::bench::load::{self, LoadOperation, LoadPlan, LoadResult};
 use castor_loadtest::clock;
-use castor_loadtest::cluster::Cluster;
-use castor_loadtest::judge::Mistake;
-use castor_loadtest::lab::Lab;
-use castor_loadtest::stop::Stop;
+use castor_loadtest::cluster::ClusterInfo;
+use castor_loadtest::harness::Harness;
+use castor_loadtest::stop::StopSignal;
+use castor_loadtest::verify::FailureKind;
 use clap::ValueEnum as _;
 
-use crate::fake_cas::{Defect, PASSWORD, USER};
-use crate::setup::{DEFECTS, Setup, account, each, run};
+use crate::fake_cas::{PASSWORD, ServerDefect, USER};
+use crate::setup::{DEFECTS, FakeCluster, account_entry, for_each_case, run};
 
-fn plan(operation: Operation, rate: Option<f64>) -> Plan {
-    Plan {
+fn plan(operation: LoadOperation, rate: Option<f64>) -> LoadPlan {
+    LoadPlan {
         operation,
         connections: 3,
         rate,
-        warm: Duration::ZERO,
-        time: Duration::from_millis(400),
+        warmup: Duration::ZERO,
+        duration: Duration::from_millis(400),
         replay_every: 3,
         progress: None,
     }
 }
 
-async fn start_target(defects: &[Defect], way: Way) -> (Setup, Arc<Target>) {
-    let setup = Setup::new(defects).await;
-    let target = Target::cluster(&setup.lab(), way, 3).await.unwrap();
+async fn start_target(
+    defects: &[ServerDefect],
+    route: RequestRoute,
+) -> (FakeCluster, Arc<LoadTarget>) {
+    let setup = FakeCluster::new(defects).await;
+    let target = LoadTarget::for_cluster(&setup.harness(), route, 3)
+        .await
+        .unwrap();
     (setup, target)
 }
 
 /// Doubles the time of a load until it has a wrong answer or enough operations, so that a slow machine does the same work.
-async fn measure(defects: &[Defect], operation: Operation, way: Way, enough: u64) -> Measured {
-    let (_setup, target) = start_target(defects, way).await;
+async fn measure(
+    defects: &[ServerDefect],
+    operation: LoadOperation,
+    route: RequestRoute,
+    min_operations: u64,
+) -> LoadResult {
+    let (_setup, target) = start_target(defects, route).await;
     let mut plan = plan(operation, None);
     loop {
-        let measured = load::run(&target, &plan, &Stop::new()).await.unwrap();
-        if measured.tally.wrong() > 0 || measured.operations >= enough {
-            return measured;
+        let result = load::run(&target, &plan, &StopSignal::new()).await.unwrap();
+        if result.tally.failure_count() > 0 || result.operations >= min_operations {
+            return result;
         }
-        plan.time *= 2;
-        assert!(plan.time.as_secs() < 60, "{:?}", measured.tally);
+        plan.duration *= 2;
+        assert!(plan.duration.as_secs() < 60, "{:?}", result.tally);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_honest_server_passes_every_operation() {
-    let all = Operation::value_variants().iter();
-    let cases = all.flat_map(|operation| [(*operation, Way::Front), (*operation, Way::Nodes)]);
-    each(cases, |(operation, way)| async move {
+async fn correct_server_passes_every_operation() {
+    let operations = LoadOperation::value_variants().iter();
+    let cases = operations.flat_map(|operation| {
+        [
+            (*operation, RequestRoute::Proxy),
+            (*operation, RequestRoute::Nodes),
+        ]
+    });
+    for_each_case(cases, |(operation, route)| async move {
         // On a very busy machine tickets expire, which is no mistake of the server.
-        let measured = measure(&[Defect::TicketsNeverDie], operation, way, 1).await;
-        assert_eq!(measured.tally.wrong(), 0, "{:?}", measured.tally);
-        assert!(measured.operations > 0, "{operation:?} {way:?}");
-        assert!(measured.whole.count() >= measured.operations);
+        let result = measure(&[ServerDefect::TicketsNeverExpire], operation, route, 1).await;
+        assert_eq!(result.tally.failure_count(), 0, "{:?}", result.tally);
+        assert!(result.operations > 0, "{operation:?} {route:?}");
+        assert!(result.total.count() >= result.operations);
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_sin_is_caught_by_its_rule() {
-    each(DEFECTS, |(defect, verdict)| async move {
-        let measured = measure(&[defect], Operation::Pair, Way::Nodes, 30).await;
-        let count = measured.tally.count(verdict);
-        assert!(count > 0, "{defect:?}: {:?}", measured.tally);
+async fn each_defect_is_detected() {
+    for_each_case(DEFECTS, |(defect, expected)| async move {
+        let result = measure(&[defect], LoadOperation::Pair, RequestRoute::Nodes, 30).await;
+        let count = result.tally.count(expected);
+        assert!(count > 0, "{defect:?}: {:?}", result.tally);
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn at_a_rate_as_many_are_done_as_are_due() {
-    let (_setup, target) = start_target(&[Defect::TicketsNeverDie], Way::Front).await;
-    let mut plan = plan(Operation::Pair, Some(10.0));
-    plan.time = Duration::from_secs(2);
-    let measured = load::run(&target, &plan, &Stop::new()).await.unwrap();
-    assert_eq!(measured.tally.wrong(), 0, "{:?}", measured.tally);
+async fn fixed_rate_runs_every_scheduled_operation() {
+    let (_setup, target) =
+        start_target(&[ServerDefect::TicketsNeverExpire], RequestRoute::Proxy).await;
+    let mut plan = plan(LoadOperation::Pair, Some(10.0));
+    plan.duration = Duration::from_secs(2);
+    let result = load::run(&target, &plan, &StopSignal::new()).await.unwrap();
+    assert_eq!(result.tally.failure_count(), 0, "{:?}", result.tally);
     // 20 are due within 2 s; on a busy machine many are answered later.
     assert!(
-        (1..=20).contains(&measured.operations),
+        (1..=20).contains(&result.operations),
         "{}",
-        measured.operations
+        result.operations
     );
-    assert_eq!(measured.whole.count(), 20);
+    assert_eq!(result.total.count(), 20);
 }
 
 /// A load with one connection and its own time-out.
-async fn alone(defect: Defect, plan: Plan, patience: Duration, stop: &Stop) -> Measured {
-    let setup = Setup::new(&[defect, Defect::TicketsNeverDie]).await;
+async fn run_with_timeout(
+    defect: ServerDefect,
+    plan: LoadPlan,
+    timeout: Duration,
+    stop: &StopSignal,
+) -> LoadResult {
+    let setup = FakeCluster::new(&[defect, ServerDefect::TicketsNeverExpire]).await;
     let service = "http://127.0.0.1/app{n}";
-    let cluster = Cluster::read(&setup.cluster).unwrap();
-    let lab = Lab::of(cluster, patience, service, 1).unwrap();
-    let target = Target::cluster(&lab, Way::Front, 1).await.unwrap();
+    let cluster = ClusterInfo::read(&setup.cluster).unwrap();
+    let harness = Harness::new(cluster, timeout, service, 1).unwrap();
+    let target = LoadTarget::for_cluster(&harness, RequestRoute::Proxy, 1)
+        .await
+        .unwrap();
     load::run(&target, &plan, stop).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_due_and_waited_counts_as_long_as_it_waited() {
-    let mut slow = plan(Operation::Pair, Some(50.0));
+async fn unsent_operations_are_recorded_with_their_wait() {
+    let mut slow = plan(LoadOperation::Pair, Some(50.0));
     slow.connections = 1;
-    let patience = Duration::from_secs(20);
-    let measured = alone(
-        Defect::SlowValidations,
+    let timeout = Duration::from_secs(20);
+    let result = run_with_timeout(
+        ServerDefect::SlowValidations,
         slow.clone(),
-        patience,
-        &Stop::new(),
+        timeout,
+        &StopSignal::new(),
     )
     .await;
-    assert_eq!(measured.tally.wrong(), 0, "{:?}", measured.tally);
+    assert_eq!(result.tally.failure_count(), 0, "{:?}", result.tally);
     // 20 are due within 400 ms, and each takes at least 150 ms of the one connection.
-    assert_eq!(
-        (measured.whole.count(), measured.validate.count()),
-        (20, 20)
-    );
-    assert!(measured.unsent >= 17 && measured.asked.count() <= 3);
-    assert_eq!(measured.unsent + measured.asked.count(), 20);
-    let patience = Duration::from_secs(1);
-    let measured = alone(Defect::Hangs, slow, patience, &Stop::new()).await;
-    assert_eq!(measured.validate.count(), 20);
-    assert!(measured.tally.count(Mistake::Unanswered) > 0 || measured.unsent == 20);
+    assert_eq!((result.total.count(), result.validate.count()), (20, 20));
+    assert!(result.unsent >= 17 && result.validate_uncorrected.count() <= 3);
+    assert_eq!(result.unsent + result.validate_uncorrected.count(), 20);
+    let timeout = Duration::from_secs(1);
+    let result = run_with_timeout(ServerDefect::Hangs, slow, timeout, &StopSignal::new()).await;
+    assert_eq!(result.validate.count(), 20);
+    assert!(result.tally.count(FailureKind::NoResponse) > 0 || result.unsent == 20);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_does_not_answer_holds_no_load_up() {
-    each([None, Some(50.0)], |rate| async move {
-        let plan = plan(Operation::Validate, rate);
-        let patience = Duration::from_secs(1);
-        let measured = alone(Defect::Hangs, plan.clone(), patience, &Stop::new()).await;
-        assert_eq!(measured.operations, 0);
-        assert!(measured.tally.count(Mistake::Unanswered) > 0, "{rate:?}");
+async fn unresponsive_server_does_not_block_the_load() {
+    for_each_case([None, Some(50.0)], |rate| async move {
+        let plan = plan(LoadOperation::Validate, rate);
+        let timeout = Duration::from_secs(1);
+        let result = run_with_timeout(
+            ServerDefect::Hangs,
+            plan.clone(),
+            timeout,
+            &StopSignal::new(),
+        )
+        .await;
+        assert_eq!(result.operations, 0);
+        assert!(result.tally.count(FailureKind::NoResponse) > 0, "{rate:?}");
         // When the run is ended, it does not wait for answers.
-        let stop = Stop::new();
-        let patience = Duration::from_secs(600);
-        let load = alone(Defect::Hangs, plan, patience, &stop);
-        let (measured, ()) = tokio::join!(load, async {
-            clock::pause(Duration::from_millis(100)).await;
+        let stop = StopSignal::new();
+        let timeout = Duration::from_secs(600);
+        let load = run_with_timeout(ServerDefect::Hangs, plan, timeout, &stop);
+        let (result, ()) = tokio::join!(load, async {
+            clock::sleep(Duration::from_millis(100)).await;
             stop.set();
         });
-        assert_eq!(measured.operations, 0);
+        assert_eq!(result.operations, 0);
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sign_outs_are_measured_without_the_sign_ins_before_them() {
-    let began = clock::monotonic();
-    let measured = measure(&[], Operation::Logout, Way::Front, 1).await;
-    let all = clock::since(began);
-    assert_eq!(measured.tally.wrong(), 0, "{:?}", measured.tally);
-    assert!(measured.operations > 0);
+async fn logout_measurement_excludes_logins() {
+    let started = clock::monotonic();
+    let result = measure(&[], LoadOperation::Logout, RequestRoute::Proxy, 1).await;
+    let elapsed = clock::since(started);
+    assert_eq!(result.tally.failure_count(), 0, "{:?}", result.tally);
+    assert!(result.operations > 0);
     // Two rounds of sign-ins take a second and a half each.
-    assert!(measured.seconds + 3.0 <= all.as_secs_f64());
+    assert!(result.seconds + 3.0 <= elapsed.as_secs_f64());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_is_compared_with_constant_answers() {
-    let setup = Setup::new(&[Defect::TicketsNeverDie]).await;
+async fn ceiling_compares_with_a_baseline_server() {
+    let setup = FakeCluster::new(&[ServerDefect::TicketsNeverExpire]).await;
     let (record, folder) = (setup.path("record.json"), setup.path("constant"));
-    let theirs = setup.folder.path().join("constant/letter");
-    std::fs::create_dir_all(theirs.parent().unwrap()).unwrap();
-    std::fs::write(&theirs, "dear").unwrap();
+    let existing = setup.folder.path().join("constant/letter");
+    std::fs::create_dir_all(existing.parent().unwrap()).unwrap();
+    std::fs::write(&existing, "dear").unwrap();
     let ceiling = "bench ceiling --time 1 --rounds 1 --connections 2 --cluster";
     let cluster = setup.path("cluster.json");
-    let more = [cluster.as_str(), "--folder", &folder, "--json", &record];
-    let done = run(0, ceiling, &more).await;
-    let says = done.out;
+    let extra_args = [cluster.as_str(), "--folder", &folder, "--json", &record];
+    let output = run(0, ceiling, &extra_args).await;
+    let stdout = output.stdout;
     for name in ["issue_of_bare_axum: ", "validate_of_bare_axum: "] {
-        let line = says.lines().find(|line| line.starts_with(name));
-        let line = line.unwrap_or_else(|| panic!("{name}: {says}"));
+        let line = stdout.lines().find(|line| line.starts_with(name));
+        let line = line.unwrap_or_else(|| panic!("{name}: {stdout}"));
         let ratio: f64 = line.rsplit(' ').next().unwrap().parse().unwrap();
         assert!(line.contains(" ratio ") && ratio > 0.0, "{line}");
     }
@@ -180,35 +206,39 @@ async fn a_server_is_compared_with_constant_answers() {
     assert_eq!(record["kind"], "bench");
     assert_eq!(record["verdict"]["wrong"], 0);
     let folder = std::fs::read_dir(folder).unwrap();
-    let left: Vec<_> = folder.map(|entry| entry.unwrap().path()).collect();
-    assert_eq!(left, [theirs], "what was there before stays, nothing else");
+    let remaining: Vec<_> = folder.map(|entry| entry.unwrap().path()).collect();
+    assert_eq!(
+        remaining,
+        [existing],
+        "what was there before stays, nothing else"
+    );
 }
 
 /// A server of which only URL and accounts are known.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_server_is_saturated_and_its_history_is_judged() {
+async fn saturate_by_url_writes_a_checkable_history() {
     let cases = [
-        (Defect::TicketsNeverDie, "pair", 0),
-        (Defect::TicketsNeverDie, "issue", 0),
-        (Defect::TicketsNeverDie, "validate", 0),
-        (Defect::TicketsNeverDie, "logout", 0),
-        (Defect::ValidatesTwice, "pair", 1),
+        (ServerDefect::TicketsNeverExpire, "pair", 0),
+        (ServerDefect::TicketsNeverExpire, "issue", 0),
+        (ServerDefect::TicketsNeverExpire, "validate", 0),
+        (ServerDefect::TicketsNeverExpire, "logout", 0),
+        (ServerDefect::ValidatesTwice, "pair", 1),
     ];
-    each(cases, |(defect, operation, code)| async move {
-        let setup = Setup::new(&[defect]).await;
+    for_each_case(cases, |(defect, operation, code)| async move {
+        let setup = FakeCluster::new(&[defect]).await;
         let (history, accounts) = (setup.path("saturate.jsonl"), setup.path("accounts.toml"));
-        std::fs::write(&accounts, account(USER, PASSWORD)).unwrap();
-        let front = setup.lab().cluster.front.clone();
+        std::fs::write(&accounts, account_entry(USER, PASSWORD)).unwrap();
+        let proxy_url = setup.harness().cluster.proxy_url.clone();
         let line = "bench saturate --time 1 --rate 30 --connections 3 --replay-every 5 --operation";
-        let server = [operation, "--url", &front, "--accounts", &accounts];
+        let server = [operation, "--url", &proxy_url, "--accounts", &accounts];
         run(
             code,
             line,
             &[&server[..], &["--history", &history]].concat(),
         )
         .await;
-        let checked = run(code, "check --json", &[&history]).await;
-        let verdict: serde_json::Value = serde_json::from_str(&checked.out).unwrap();
+        let output = run(code, "check --json", &[&history]).await;
+        let verdict: serde_json::Value = serde_json::from_str(&output.stdout).unwrap();
         let call = operation.replace("pair", "validate");
         assert!(verdict["calls"][&call].as_u64() > Some(20), "{verdict}");
         assert_eq!(verdict["safety"]["S1"].as_u64() > Some(0), code == 1);
@@ -217,31 +247,31 @@ async fn any_server_is_saturated_and_its_history_is_judged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_most_alone_is_one_step() {
-    let setup = Setup::new(&[Defect::TicketsNeverDie]).await;
+async fn most_flag_runs_a_single_step() {
+    let setup = FakeCluster::new(&[ServerDefect::TicketsNeverExpire]).await;
     let (cluster, record) = (setup.path("cluster.json"), setup.path("most.json"));
     let line = "bench saturate --most --time 1 --connections 3 --cluster";
-    let done = run(0, line, &[&cluster, "--json", &record]).await;
-    assert!(done.out.contains("pair_rate"), "{}", done.out);
+    let output = run(0, line, &[&cluster, "--json", &record]).await;
+    assert!(output.stdout.contains("pair_rate"), "{}", output.stdout);
     let record: serde_json::Value =
         serde_json::from_str(&std::fs::read_to_string(&record).unwrap()).unwrap();
     assert_eq!(record["tables"][0]["rows"].as_array().unwrap().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_cannot_be_asked_is_wrong_usage() {
-    let setup = Setup::new(&[]).await;
-    let front = setup.lab().cluster.front.clone();
+async fn incomplete_target_is_a_usage_error() {
+    let setup = FakeCluster::new(&[]).await;
+    let proxy_url = setup.harness().cluster.proxy_url.clone();
     let cluster = setup.path("cluster.json");
-    for (more, word) in [
-        (&["--url", &front][..], "--accounts"),
-        (&["--url", &front, "--nodes"], "--nodes"),
+    for (extra_args, expected) in [
+        (&["--url", &proxy_url][..], "--accounts"),
+        (&["--url", &proxy_url, "--nodes"], "--nodes"),
         (
             &["--url", "https://192.0.2.1/cas", "--cluster", &cluster],
             "--i-own-this-target",
         ),
     ] {
-        let done = run(2, "bench saturate", more).await;
-        assert!(done.err.contains(word), "{done:?}");
+        let output = run(2, "bench saturate", extra_args).await;
+        assert!(output.stderr.contains(expected), "{output:?}");
     }
 }

@@ -11,14 +11,14 @@
 )]
 
 mod benches;
-mod beside;
 mod check;
+mod cli;
 mod fake_cas;
 mod faults;
 mod load;
 mod oracle;
-mod program;
 mod report;
 mod setup;
+mod side_by_side;
 mod swarm;
-mod swarm_program;
+mod swarm_cli;

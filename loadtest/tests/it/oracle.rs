@@ -6,118 +6,122 @@
 //! at any time. The rule looks at four moments, so four calls are enough to show every possible
 //! mistake.
 
-use castor_loadtest::check::single_use::SingleUse;
+use castor_loadtest::check::single_use::SingleUseTracker;
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 
-const CALLS_MAX: u32 = 4;
+const MAX_CALLS: u32 = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Cell {
+struct TicketSpec {
     used: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Ask {
+enum TicketOp {
     Validate,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Answer {
+enum TicketResult {
     Success,
     Refused,
 }
 
-impl SequentialSpec for Cell {
-    type Op = Ask;
-    type Ret = Answer;
+impl SequentialSpec for TicketSpec {
+    type Op = TicketOp;
+    type Ret = TicketResult;
 
-    fn invoke(&mut self, Ask::Validate: &Ask) -> Answer {
+    fn invoke(&mut self, TicketOp::Validate: &TicketOp) -> TicketResult {
         if std::mem::replace(&mut self.used, true) {
-            Answer::Refused
+            TicketResult::Refused
         } else {
-            Answer::Success
+            TicketResult::Success
         }
     }
 }
 
 /// One call: its beginning, and its end with the answer if there was one.
 struct TimedCall {
-    began: u64,
+    started: u64,
     ended: Option<(u64, bool)>,
 }
 
 /// All ways to assign these moments to the beginnings and ends of calls.
-fn pairings(moments: &[u64]) -> Vec<Vec<(u64, u64)>> {
-    let Some((first, others)) = moments.split_first() else {
+fn pairings(times: &[u64]) -> Vec<Vec<(u64, u64)>> {
+    let Some((first, others)) = times.split_first() else {
         return vec![Vec::new()];
     };
-    let mut all = Vec::new();
-    for at in 0..others.len() {
+    let mut result = Vec::new();
+    for index in 0..others.len() {
         let mut rest = others.to_vec();
-        let call = (*first, rest.remove(at));
-        all.extend(pairings(&rest).into_iter().map(|mut calls| {
+        let call = (*first, rest.remove(index));
+        result.extend(pairings(&rest).into_iter().map(|mut calls| {
             calls.push(call);
             calls
         }));
     }
-    all
+    result
 }
 
 /// The calls with one combination of answers: a base-3 number with one digit for each call.
-fn answered(pairs: &[(u64, u64)], mut answers: u32) -> Vec<TimedCall> {
-    let call = |(began, end): &(u64, u64)| {
-        let answer = answers % 3;
-        answers /= 3;
+fn with_outcomes(pairs: &[(u64, u64)], mut outcomes: u32) -> Vec<TimedCall> {
+    let call = |(started, end): &(u64, u64)| {
+        let outcome = outcomes % 3;
+        outcomes /= 3;
         TimedCall {
-            began: *began,
-            ended: (answer > 0).then_some((*end, answer == 1)),
+            started: *started,
+            ended: (outcome > 0).then_some((*end, outcome == 1)),
         }
     };
     pairs.iter().map(call).collect()
 }
 
-fn tester_says(calls: &[TimedCall]) -> bool {
-    let mut tester = LinearizabilityTester::new(Cell { used: false });
-    for moment in 0..2 * calls.len() as u64 {
+fn is_linearizable(calls: &[TimedCall]) -> bool {
+    let mut tester = LinearizabilityTester::new(TicketSpec { used: false });
+    for time in 0..2 * calls.len() as u64 {
         for (process, call) in calls.iter().enumerate() {
-            if call.began == moment {
-                tester.on_invoke(process, Ask::Validate).unwrap();
+            if call.started == time {
+                tester.on_invoke(process, TicketOp::Validate).unwrap();
             }
-            if let Some((_, success)) = call.ended.filter(|(ended, _)| *ended == moment) {
-                let answer = if success {
-                    Answer::Success
+            if let Some((_, success)) = call.ended.filter(|(ended, _)| *ended == time) {
+                let outcome = if success {
+                    TicketResult::Success
                 } else {
-                    Answer::Refused
+                    TicketResult::Refused
                 };
-                tester.on_return(process, answer).unwrap();
+                tester.on_return(process, outcome).unwrap();
             }
         }
     }
     tester.is_consistent()
 }
 
-fn rule_says(calls: &[TimedCall]) -> bool {
-    let mut rule = SingleUse::default();
+fn passes_single_use_rule(calls: &[TimedCall]) -> bool {
+    let mut rule = SingleUseTracker::default();
     for call in calls {
         match call.ended {
-            None => rule.open(call.began),
-            Some((_, true)) => rule.success(call.began),
-            Some((ended, false)) => rule.refused(ended),
+            None => rule.record_possible_use(call.started),
+            Some((_, true)) => rule.record_success(call.started),
+            Some((ended, false)) => rule.record_refusal(ended),
         }
     }
-    rule.successes() <= 1 && rule.refused_unused().is_none()
+    rule.successes() <= 1 && rule.false_refusal_time().is_none()
 }
 
 #[test]
-fn the_rule_agrees_with_a_tester_that_tries_every_order() {
+fn single_use_rule_matches_the_linearizability_tester() {
     let (mut histories, mut consistent) = (0, 0);
-    for count in 1..=CALLS_MAX {
-        let moments: Vec<u64> = (0..2 * u64::from(count)).collect();
-        for pairs in pairings(&moments) {
-            for answers in 0..3_u32.pow(count) {
-                let calls = answered(&pairs, answers);
-                let expected = tester_says(&calls);
-                assert_eq!(rule_says(&calls), expected, "{pairs:?}, answers {answers}");
+    for count in 1..=MAX_CALLS {
+        let times: Vec<u64> = (0..2 * u64::from(count)).collect();
+        for pairs in pairings(&times) {
+            for outcomes in 0..3_u32.pow(count) {
+                let calls = with_outcomes(&pairs, outcomes);
+                let expected = is_linearizable(&calls);
+                assert_eq!(
+                    passes_single_use_rule(&calls),
+                    expected,
+                    "{pairs:?}, answers {outcomes}"
+                );
                 histories += 1;
                 consistent += u32::from(expected);
             }

@@ -4,23 +4,26 @@
 use std::process::Command;
 use std::sync::Arc;
 
-use castor_loadtest::judge::Mistake;
-use castor_loadtest::stop::Stop;
-use castor_loadtest::swarm::Early;
-use castor_loadtest::swarm::day::Events;
-use castor_loadtest::swarm::gauge::Gauges;
+use castor_loadtest::stop::StopSignal;
+use castor_loadtest::swarm::EarlyStop;
+use castor_loadtest::swarm::day::AuditEventCounts;
+use castor_loadtest::swarm::gauge::NodeGauges;
 use castor_loadtest::swarm::model;
-use castor_loadtest::swarm::run::{Outcome, Plan, run};
-use castor_loadtest::swarm::scenario::{Population, Scenario};
-use castor_loadtest::swarm::target::{Options, Target};
+use castor_loadtest::swarm::run::{SwarmOutcome, SwarmPlan, run};
+use castor_loadtest::swarm::scenario::{Population, SwarmScenario};
+use castor_loadtest::swarm::target::{SwarmTarget, SwarmTargetArgs};
+use castor_loadtest::verify::FailureKind;
 use clap::{Args as _, FromArgMatches as _};
 
-use crate::fake_cas::Defect;
-use crate::setup::{Setup, each, environment, until_there};
+use crate::fake_cas::ServerDefect;
+use crate::setup::{FakeCluster, environment, for_each_case, wait_for_files};
 
 /// The Lafayette population, but small, with short lives and more wrong passwords.
 fn population() -> Population {
-    let mut population = Scenario::open("lafayette").unwrap().population().unwrap();
+    let mut population = SwarmScenario::load("lafayette")
+        .unwrap()
+        .into_population()
+        .unwrap();
     population.users = 12;
     population.minutes = 4.0;
     population.log_out = 0.5;
@@ -29,45 +32,45 @@ fn population() -> Population {
     population
 }
 
-fn plan(replay_share: f64) -> Plan {
-    Plan {
+fn plan(replay_share: f64) -> SwarmPlan {
+    SwarmPlan {
         name: "small".to_owned(),
-        scenario: Scenario::Population(population()),
+        scenario: SwarmScenario::Population(population()),
         seed: 7,
         time_scale: 120.0,
         replay_share,
     }
 }
 
-fn target(setup: &Setup) -> Target {
-    let (cluster, own) = (setup.path("cluster.json"), std::process::id());
+fn target(setup: &FakeCluster) -> SwarmTarget {
+    let (cluster, own_pid) = (setup.path("cluster.json"), std::process::id());
     let line = format!(
         "swarm --cluster {cluster} --service http://127.0.0.1/app{{n}}?a=1 --timeout 5 \
-         --refused-service http://127.0.0.1/refused --pid {own}"
+         --refused-service http://127.0.0.1/refused --pid {own_pid}"
     );
-    let options = Options::augment_args(clap::Command::new("swarm"));
+    let options = SwarmTargetArgs::augment_args(clap::Command::new("swarm"));
     let options = options.get_matches_from(line.split(' '));
-    Target::open(&Options::from_arg_matches(&options).unwrap(), 3).unwrap()
+    SwarmTarget::open(&SwarmTargetArgs::from_arg_matches(&options).unwrap(), 3).unwrap()
 }
 
-async fn outcome(defects: &[Defect], replay_share: f64) -> Outcome {
-    let setup = Setup::new(defects).await;
+async fn run_with_defects(defects: &[ServerDefect], replay_share: f64) -> SwarmOutcome {
+    let setup = FakeCluster::new(defects).await;
     let target = target(&setup);
-    run(plan(replay_share), target, &Stop::new())
+    run(plan(replay_share), target, &StopSignal::new())
         .await
         .unwrap()
         .1
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_started_again_is_still_measured() {
-    let setup = Setup::new(&[]).await;
+async fn restarted_node_is_still_measured() {
+    let setup = FakeCluster::new(&[]).await;
     let mut process = Command::new("sleep").arg("60").spawn().unwrap();
-    let mut lab = setup.lab();
-    for node in &mut Arc::make_mut(&mut lab.cluster).nodes {
+    let mut harness = setup.harness();
+    for node in &mut Arc::make_mut(&mut harness.cluster).nodes {
         node.pid = process.id();
     }
-    let gauges = Gauges::new(&lab, &[], &[]);
+    let gauges = NodeGauges::new(&harness, &[], &[]);
     process.kill().unwrap();
     process.wait().unwrap();
     let readings = gauges.read().await;
@@ -75,94 +78,115 @@ async fn a_node_that_was_started_again_is_still_measured() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_honest_server_sees_exactly_what_the_model_says() {
+async fn correct_server_matches_the_model() {
     // Differences of other CAS servers are no mistakes.
-    for dialect in [
+    for quirks in [
         &[][..],
-        &[Defect::RefusesWithForm, Defect::RedirectsSignIns],
+        &[ServerDefect::RefusesWithForm, ServerDefect::RedirectsLogins],
     ] {
-        let outcome = outcome(dialect, 0.3).await;
-        let seen = &outcome.seen;
-        assert_eq!(seen.tally.wrong(), 0, "{:?}", seen.tally);
+        let outcome = run_with_defects(quirks, 0.3).await;
+        let stats = &outcome.stats;
+        assert_eq!(stats.tally.failure_count(), 0, "{:?}", stats.tally);
         let model = model::predict(&population(), 7);
-        let mut total = seen.minutes.total();
-        total += seen.too_late;
-        assert_eq!(total.replays, seen.replayed);
+        let mut total = stats.minutes.total();
+        total += stats.after_end;
+        assert_eq!(total.replays, stats.replayed);
         total.replays = 0;
         assert_eq!(total, model.total());
-        assert!(model.total().refused > 0 && model.total().sign_outs > 0);
-        assert!(seen.replayed > 20, "{}", seen.replayed);
-        assert_eq!((outcome.early.as_ref(), seen.cut_short), (None, 0));
+        assert!(model.total().failed_logins > 0 && model.total().logouts > 0);
+        assert!(stats.replayed > 20, "{}", stats.replayed);
+        assert_eq!(
+            (outcome.early_stop.as_ref(), stats.aborted_sessions),
+            (None, 0)
+        );
         assert!(outcome.cpu_seconds().unwrap() > 0.0);
-        let record = castor_loadtest::swarm::record::of(&outcome, environment());
-        assert!(record.verdict.passed() && record.verdict.judged > 500);
+        let record = castor_loadtest::swarm::record::build(&outcome, environment());
+        assert!(record.verdict.passed() && record.verdict.verified > 500);
         let text = serde_json::to_string(&record).unwrap();
         assert!(!text.contains("ST-"), "a ticket in the record");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_sin_is_found_by_its_rule() {
+async fn each_defect_is_detected() {
     let cases = [
-        (Defect::WrongUser, Mistake::WrongUser),
-        (Defect::WrongAttributes, Mistake::WrongAttributes),
-        (Defect::RefusesLiveTickets, Mistake::Refused),
-        (Defect::LosesSessions, Mistake::SessionLost),
-        (Defect::IssuesTwice, Mistake::IssuedTwice),
-        (Defect::NoNamespace, Mistake::Malformed),
-        (Defect::Unavailable, Mistake::Unavailable),
-        (Defect::AcceptsAnything, Mistake::PasswordAccepted),
+        (ServerDefect::WrongUser, FailureKind::WrongUser),
+        (ServerDefect::WrongAttributes, FailureKind::WrongAttributes),
+        (ServerDefect::RefusesLiveTickets, FailureKind::Refused),
+        (ServerDefect::LosesSessions, FailureKind::SessionLost),
+        (ServerDefect::IssuesTwice, FailureKind::IssuedTwice),
+        (ServerDefect::NoNamespace, FailureKind::Malformed),
+        (ServerDefect::Unavailable, FailureKind::Unavailable),
+        (
+            ServerDefect::AcceptsAnyPassword,
+            FailureKind::PasswordAccepted,
+        ),
     ];
-    each(cases, |(defect, verdict)| async move {
-        let setup = Setup::new(&[defect]).await;
+    for_each_case(cases, |(defect, expected)| async move {
+        let setup = FakeCluster::new(&[defect]).await;
         let target = target(&setup);
-        let stop = Stop::new();
+        let stop = StopSignal::new();
         let Ok((_, outcome)) = run(plan(0.3), target, &stop).await else {
             // When the first answers are wrong already, the run does not begin.
             assert!(
-                matches!(defect, Defect::NoNamespace | Defect::Unavailable),
+                matches!(
+                    defect,
+                    ServerDefect::NoNamespace | ServerDefect::Unavailable
+                ),
                 "{defect:?}"
             );
             return;
         };
-        let tally = &outcome.seen.tally;
-        assert!(tally.count(verdict) > 0, "{defect:?}: {tally:?}");
-        let record = castor_loadtest::swarm::record::of(&outcome, environment());
+        let tally = &outcome.stats.tally;
+        assert!(tally.count(expected) > 0, "{defect:?}: {tally:?}");
+        let record = castor_loadtest::swarm::record::build(&outcome, environment());
         assert!(!record.verdict.passed(), "{defect:?} passed");
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_used_ticket_that_works_again_is_found() {
-    let outcome = outcome(&[Defect::ValidatesTwice, Defect::TicketsNeverDie], 0.5).await;
-    let tally = &outcome.seen.tally;
-    assert!(tally.count(Mistake::ValidatedTwice) > 0, "{tally:?}");
+async fn accepted_replay_is_detected() {
+    let outcome = run_with_defects(
+        &[
+            ServerDefect::ValidatesTwice,
+            ServerDefect::TicketsNeverExpire,
+        ],
+        0.5,
+    )
+    .await;
+    let tally = &outcome.stats.tally;
+    assert!(tally.count(FailureKind::ValidatedTwice) > 0, "{tally:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_interrupt_ends_the_run_and_what_was_seen_is_kept() {
-    let setup = Setup::new(&[Defect::TicketsNeverDie]).await;
+async fn interrupt_keeps_the_results_so_far() {
+    let setup = FakeCluster::new(&[ServerDefect::TicketsNeverExpire]).await;
     let target = target(&setup);
-    let stop = Stop::new();
+    let stop = StopSignal::new();
     let mut plan = plan(0.1);
     let mut long = population();
     long.minutes = 400.0;
-    plan.scenario = Scenario::Population(long);
+    plan.scenario = SwarmScenario::Population(long);
     let (outcome, ()) = tokio::join!(run(plan, target, &stop), async {
-        until_there(&setup.folder.path().join("state/tickets"), 20).await;
+        wait_for_files(&setup.folder.path().join("state/tickets"), 20).await;
         stop.set();
     });
     let (_, outcome) = outcome.unwrap();
-    assert_eq!(outcome.early, Some(Early::Interrupted));
-    assert_eq!(outcome.seen.tally.wrong(), 0, "{:?}", outcome.seen.tally);
+    assert_eq!(outcome.early_stop, Some(EarlyStop::Interrupted));
+    assert_eq!(
+        outcome.stats.tally.failure_count(),
+        0,
+        "{:?}",
+        outcome.stats.tally
+    );
     assert!(outcome.minutes > 0.05 && outcome.minutes < 300.0);
-    assert!(outcome.seen.minutes.total().events() > 10);
+    assert!(outcome.stats.minutes.total().events() > 10);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_day_makes_exactly_its_events() {
-    let Scenario::Day(mut day) = Scenario::open("new_school").unwrap() else {
+async fn day_produces_exactly_its_events() {
+    let SwarmScenario::Day(mut day) = SwarmScenario::load("new_school").unwrap() else {
         panic!("new_school is a day");
     };
     let events = &mut day.events;
@@ -174,30 +198,35 @@ async fn a_day_makes_exactly_its_events() {
     events.service_ticket_validated = 55;
     events.service_ticket_validate_failed = 7;
     events.ticket_granting_ticket_destroyed = 23;
-    day.check().unwrap();
-    let wanted = day.events;
-    let setup = Setup::new(&[Defect::TicketsNeverDie]).await;
-    let plan = Plan {
-        scenario: Scenario::Day(day),
+    day.validate().unwrap();
+    let expected = day.events;
+    let setup = FakeCluster::new(&[ServerDefect::TicketsNeverExpire]).await;
+    let plan = SwarmPlan {
+        scenario: SwarmScenario::Day(day),
         time_scale: 30_000.0,
         ..plan(0.0)
     };
     let target = target(&setup);
-    let (_, outcome) = run(plan, target, &Stop::new()).await.unwrap();
-    assert_eq!(outcome.seen.tally.wrong(), 0, "{:?}", outcome.seen.tally);
-    let mut seen = Events::from(outcome.everything());
-    assert_eq!(seen.authentication_triggered, 60 + 9);
-    seen.authentication_triggered = wanted.authentication_triggered;
-    assert_eq!(seen, wanted);
+    let (_, outcome) = run(plan, target, &StopSignal::new()).await.unwrap();
+    assert_eq!(
+        outcome.stats.tally.failure_count(),
+        0,
+        "{:?}",
+        outcome.stats.tally
+    );
+    let mut observed = AuditEventCounts::from(outcome.total_counts());
+    assert_eq!(observed.authentication_triggered, 60 + 9);
+    observed.authentication_triggered = expected.authentication_triggered;
+    assert_eq!(observed, expected);
     // Before the run: each account once, and once more to be refused; a password check at each of three URLs.
-    let mut all = outcome.everything();
-    all += outcome.before;
-    let all = Events::from(all);
-    assert_eq!(all.service_ticket_validate_failed, 7 + 1);
-    assert_eq!(all.service_ticket_not_created, 4 + 1);
-    assert_eq!(all.ticket_granting_ticket_created, 50 + 1 + 1);
-    assert_eq!(all.authentication_success, 60 + 1 + 1 + 3);
-    let record = castor_loadtest::swarm::record::of(&outcome, environment());
+    let mut total = outcome.total_counts();
+    total += outcome.preflight;
+    let total = AuditEventCounts::from(total);
+    assert_eq!(total.service_ticket_validate_failed, 7 + 1);
+    assert_eq!(total.service_ticket_not_created, 4 + 1);
+    assert_eq!(total.ticket_granting_ticket_created, 50 + 1 + 1);
+    assert_eq!(total.authentication_success, 60 + 1 + 1 + 3);
+    let record = castor_loadtest::swarm::record::build(&outcome, environment());
     assert!(record.verdict.passed());
     assert_eq!(record.tables[0].rows.len(), 9);
 }

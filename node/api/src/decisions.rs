@@ -6,30 +6,30 @@ use serde::{Deserialize, Serialize};
 
 /// What was decided about one attribute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Decision {
+pub struct ReleaseDecision {
     /// Its name; `*` for all that the metadata would decide about.
     pub attribute: String,
     /// Whether the application gets it.
     pub released: bool,
-    pub rule: Rule,
+    pub rule: ReleaseRule,
     /// What the rule is about, such as the category.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
 }
 
-/// Declares the rules, each with its word for scripts and its text, in which `{detail}` stands for [`Decision::detail`].
+/// Declares the rules, each with its word for scripts and its text, in which `{detail}` stands for [`ReleaseDecision::detail`].
 macro_rules! rules {
     ($($Rule:ident = $name:literal: $says:literal,)+) => {
         /// The reason for a decision.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-        pub enum Rule {
+        pub enum ReleaseRule {
             $(#[doc = $says] #[serde(rename = $name)] $Rule,)+
             /// One of a later release.
             #[serde(other, rename = "other")]
             Other,
         }
 
-        impl Rule {
+        impl ReleaseRule {
             /// Every rule of this release.
             pub const ALL: &'static [Self] = &[$(Self::$Rule,)+];
 
@@ -38,7 +38,7 @@ macro_rules! rules {
                 match self { $(Self::$Rule => $name,)+ Self::Other => "other" }
             }
 
-            fn says(self) -> &'static str {
+            fn message(self) -> &'static str {
                 match self { $(Self::$Rule => $says,)+ Self::Other => "{detail}" }
             }
         }
@@ -74,9 +74,9 @@ rules! {
     NoMetadata = "no_metadata": "the policy needs the SP's metadata, which is not available",
 }
 
-impl Decision {
+impl ReleaseDecision {
     /// An attribute that the application gets.
-    pub fn released(attribute: &str, rule: Rule, detail: &str) -> Self {
+    pub fn released(attribute: &str, rule: ReleaseRule, detail: &str) -> Self {
         Self {
             attribute: attribute.to_owned(),
             released: true,
@@ -86,7 +86,7 @@ impl Decision {
     }
 
     /// An attribute that it does not get.
-    pub fn held_back(attribute: &str, rule: Rule, detail: &str) -> Self {
+    pub fn withheld(attribute: &str, rule: ReleaseRule, detail: &str) -> Self {
         Self {
             released: false,
             ..Self::released(attribute, rule, detail)
@@ -94,23 +94,23 @@ impl Decision {
     }
 
     /// Whether the application may miss something because of it.
-    pub fn may_hinder(&self) -> bool {
+    pub fn may_affect_service(&self) -> bool {
         match self.rule {
-            Rule::ForeignScope => true,
-            Rule::NotRequired | Rule::Stricter => false,
+            ReleaseRule::ForeignScope => true,
+            ReleaseRule::NotRequired | ReleaseRule::Stricter => false,
             _ => !self.released,
         }
     }
 }
 
-impl fmt::Display for Decision {
+impl fmt::Display for ReleaseDecision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let outcome = match (self.rule, self.released) {
-            (Rule::ForeignScope, _) => "warning about",
+            (ReleaseRule::ForeignScope, _) => "warning about",
             (_, true) => "released",
             (_, false) => "held back",
         };
-        let says = self.rule.says().replace("{detail}", &self.detail);
-        write!(f, "{outcome} {}: {says}", self.attribute)
+        let reason = self.rule.message().replace("{detail}", &self.detail);
+        write!(f, "{outcome} {}: {reason}", self.attribute)
     }
 }

@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 /// `GET /admin/v1/factors`: who has which second factor.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct People<P = Person> {
-    pub people: Vec<P>,
+pub struct MfaUserList<P = MfaUser> {
+    #[serde(rename = "people")]
+    pub users: Vec<P>,
     /// How many there are in all.
     pub total: usize,
     /// How many records the node cannot open.
@@ -18,25 +19,29 @@ pub struct People<P = Person> {
 /// Somebody with a second factor, or without.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Person {
+pub struct MfaUser {
     pub user: String,
     /// How many are left.
     pub recovery_codes: usize,
     pub remembered_browsers: usize,
     /// Whether codes are refused after too many wrong ones.
-    pub codes_off: bool,
+    #[serde(rename = "codes_off")]
+    pub codes_locked: bool,
     /// The end of the pass for the next factor.
-    pub pass_until: Option<String>,
+    #[serde(rename = "pass_until")]
+    pub bypass_until: Option<String>,
     /// Whether nothing but a pass lets the person set up the next factor.
-    pub needs_pass: bool,
-    pub day_pass: Option<DayPass>,
+    #[serde(rename = "needs_pass")]
+    pub needs_bypass_code: bool,
+    #[serde(rename = "day_pass")]
+    pub day_bypass: Option<DayBypassInfo>,
     /// Who has asked for a reset that a second operator must confirm.
     pub reset_wanted_by: Option<String>,
-    pub keys: Vec<Thing>,
-    pub apps: Vec<Thing>,
+    pub keys: Vec<AuthenticatorSummary>,
+    pub apps: Vec<AuthenticatorSummary>,
     /// Whether somebody has this name; `null` if Castor cannot tell. Only of a single person.
     #[serde(
-        deserialize_with = "crate::given",
+        deserialize_with = "crate::deserialize_some",
         skip_serializing_if = "Option::is_none"
     )]
     pub known: Option<Option<bool>>,
@@ -45,7 +50,7 @@ pub struct Person {
 /// An app or a security key.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Thing {
+pub struct AuthenticatorSummary {
     pub name: String,
     pub since: String,
     /// Whether it signs in without a password.
@@ -56,7 +61,7 @@ pub struct Thing {
 /// A pass that works in place of a second factor for some hours.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct DayPass {
+pub struct DayBypassInfo {
     pub until: String,
     pub uses: u32,
     pub given_by: String,
@@ -65,28 +70,30 @@ pub struct DayPass {
 /// `POST /admin/v1/factors/reset`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Reset {
+pub struct MfaResetResponse {
     pub reset: bool,
     #[serde(flatten)]
-    pub waits: Option<Waits>,
+    pub pending: Option<ApprovalRequired>,
     #[serde(flatten)]
-    pub done: Option<Removed>,
+    pub completed: Option<CompletedMfaReset>,
 }
 
 /// Nothing has happened: a second operator has to ask for the same.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Waits {
+pub struct ApprovalRequired {
     /// Who has asked first.
-    pub wanted_by: String,
+    #[serde(rename = "wanted_by")]
+    pub requested_by: String,
     /// Who has asked now.
-    pub you: String,
+    #[serde(rename = "you")]
+    pub current_operator: String,
 }
 
 /// The second factors of a person are gone.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Removed {
+pub struct CompletedMfaReset {
     #[serde(flatten)]
-    pub pass: Pass,
+    pub bypass: BypassCodeInfo,
     /// Where the person sets up the next factor.
     #[serde(default)]
     pub account: Option<String>,
@@ -100,30 +107,31 @@ pub struct Removed {
 
 /// What a person types in place of a code.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Pass {
+pub struct BypassCodeInfo {
     pub user: String,
-    pub pass: String,
+    #[serde(rename = "pass")]
+    pub code: String,
     pub until: String,
 }
 
 /// `POST /admin/v1/factors/pass`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Lent {
+pub struct BypassCodeResponse {
     /// Absent if somebody wanted to end a pass.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub given: Option<bool>,
+    #[serde(rename = "given", skip_serializing_if = "Option::is_none")]
+    pub issued: Option<bool>,
     #[serde(flatten)]
-    pub waits: Option<Waits>,
+    pub pending: Option<ApprovalRequired>,
     #[serde(flatten)]
-    pub pass: Option<Pass>,
+    pub bypass: Option<BypassCodeInfo>,
     #[serde(flatten)]
-    pub ended: Option<PassEnded>,
+    pub revocation: Option<BypassRevocation>,
 }
 
 /// What became of the wish to end a pass for a day.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct PassEnded {
+pub struct BypassRevocation {
     /// Whether there was one.
     pub ended: bool,
     /// How many sessions have ended with it. A node of the previous release does not say it.
@@ -137,10 +145,12 @@ pub struct PassEnded {
 /// What was taken from another server, or from the file of a maker.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Imported {
-    pub taken: usize,
+pub struct FactorImportResult {
+    #[serde(rename = "taken")]
+    pub imported: usize,
     /// People or tokens that are here already.
-    pub known: Vec<String>,
+    #[serde(rename = "known")]
+    pub existing: Vec<String>,
     /// What cannot be taken, and why.
     pub refused: Vec<String>,
 }
@@ -148,9 +158,11 @@ pub struct Imported {
 /// `GET /admin/v1/factors/owners`: whose factors are under a name that is not theirs.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Owners {
-    pub people: Vec<Owned>,
-    pub looked_at: usize,
+pub struct OwnershipReport {
+    #[serde(rename = "people")]
+    pub users: Vec<OwnershipEntry>,
+    #[serde(rename = "looked_at")]
+    pub checked: usize,
     /// How many of those people each source has. People of whom that is not known have an empty one.
     pub sources: BTreeMap<String, usize>,
     /// Where the next part begins; `None` after the last one.
@@ -160,9 +172,9 @@ pub struct Owners {
 /// Factors under a name.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Owned {
+pub struct OwnershipEntry {
     pub user: String,
-    pub owner: Owner,
+    pub owner: OwnerStatus,
     /// The source that knew the person.
     pub source: String,
 }
@@ -170,7 +182,7 @@ pub struct Owned {
 /// Who has the name under which factors are.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Owner {
+pub enum OwnerStatus {
     /// The person who registered them, as far as anybody can tell.
     #[default]
     Same,
@@ -183,43 +195,44 @@ pub enum Owner {
     /// Nobody. The one who registered them may have another name, because no id is known.
     GoneWithoutId,
     /// Nobody, but this node does not ask the source that knew the person.
-    Unasked(String),
+    #[serde(rename = "unasked")]
+    SourceNotConfigured(String),
 }
 
 /// `POST /admin/v1/factors/clean`: the people whose factors are gone.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Cleaned {
+pub struct FactorsCleaned {
     pub removed: Vec<String>,
 }
 
 /// `POST /admin/v1/factors/rebind`: the people whose factors have another id now.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Rebound {
+pub struct FactorsRebound {
     pub rebound: Vec<String>,
 }
 
 /// `POST /admin/v1/factors/move`: the old name, and the new one.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Moved {
+pub struct FactorsMoved {
     pub from: String,
     pub to: String,
 }
 
 /// Why a name may be mistyped: nobody with this name has a second factor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Doubt {
+pub enum MfaUserError {
     /// It is in no source of accounts.
     #[error("no such user")]
-    Nobody,
+    NoSuchUser,
     /// Not every source of accounts can be asked for it.
     #[error(
         "no user with this name has a second factor or a session, and not every directory can be \
          searched"
     )]
-    Unknown,
+    Unverifiable,
     /// Somebody else may be meant.
     #[error("has no second factor to remove")]
     NoFactor,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// `GET /admin/v1/saml/metadata`
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct OwnMetadata {
+pub struct IdpMetadataResponse {
     /// The document, as `/idp/metadata` has it.
     pub text: String,
     /// The entity categories to which a definition releases attributes.
@@ -19,17 +19,17 @@ pub struct OwnMetadata {
 /// `POST /admin/v1/saml/metadata/copies`. Without `url`, the node asks the MDQ servers of its definitions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct CopyQuery {
+pub struct FederationCopyQuery {
     /// The file of a federation, or its MDQ server with `{0}` for the entity id.
     pub url: Option<String>,
     /// The certificates, as PEM, of which one must have signed what `url` has.
     pub certificates: Option<String>,
 }
 
-/// The answer to a [`CopyQuery`].
+/// The answer to a [`FederationCopyQuery`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Copies {
+pub struct FederationCopies {
     pub copies: Vec<FederationCopy>,
 }
 

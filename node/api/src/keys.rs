@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 /// `GET /admin/v1/keys`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Keys {
-    pub keys: Vec<Key>,
+pub struct ClusterKeyList {
+    pub keys: Vec<ClusterKeyInfo>,
 }
 
 /// A key by its public id.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Key {
+pub struct ClusterKeyInfo {
     pub id: String,
     pub role: String,
     pub created: String,
@@ -23,14 +23,14 @@ pub struct Key {
 /// `GET /admin/v1/keys/export`: the keys themselves.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Ring {
+pub struct KeyRingExport {
     pub ring: String,
 }
 
 /// `POST /admin/v1/keys/install`, `use`, `rotate` and `remove`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Changed {
+pub struct KeyRingChanged {
     pub key: String,
     /// Old keys that a rotation has removed.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -31,13 +31,15 @@ use serde::{Deserialize, Deserializer, Serialize};
 /// Why a node does not do what it was asked for.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ErrorAnswer {
+pub struct ErrorResponse {
     pub error: Option<String>,
 }
 
 /// Reads `null` as `Some(None)`.
-fn given<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Option<T>, D::Error> {
-    T::deserialize(from).map(Some)
+fn deserialize_some<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
 }
 
 #[cfg(test)]

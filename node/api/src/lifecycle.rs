@@ -5,12 +5,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 /// The longest time for which an operator can allow MFA without the quorum.
-pub const WITHOUT_QUORUM_MAX: Duration = Duration::from_secs(24 * 3_600);
+pub const MAX_QUORUM_OVERRIDE: Duration = Duration::from_secs(24 * 3_600);
 
 /// `GET` and `POST /admin/v1/factors/without-quorum`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct WithoutQuorum {
+pub struct QuorumOverrideStatus {
     pub node: String,
     /// `factors.accept_without_quorum`.
     pub setting: bool,
@@ -21,7 +21,7 @@ pub struct WithoutQuorum {
 /// `POST /admin/v1/drain`, `resume` and `start-alone`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct State {
+pub struct NodeStateResponse {
     /// The present one.
     pub state: String,
 }
@@ -29,7 +29,7 @@ pub struct State {
 /// `POST /admin/v1/shutdown`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Stopping {
+pub struct ShutdownResponse {
     /// The nodes that stop.
     pub stopping: Vec<String>,
 }
@@ -37,7 +37,7 @@ pub struct Stopping {
 /// `POST /admin/v1/upgrade/finish`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Upgrade {
+pub struct UpgradeResponse {
     /// How far it has come.
     pub upgrade: String,
 }

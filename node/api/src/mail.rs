@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// `POST /admin/v1/mail/test`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Sent {
+pub struct TestMailResponse {
     pub sent: bool,
     pub address: String,
     /// The mail server that has taken it.

@@ -2,19 +2,19 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::status::Member;
+use crate::status::MemberStatus;
 
 /// `GET /admin/v1/members`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Members {
-    pub members: Vec<Member>,
+pub struct MemberList {
+    pub members: Vec<MemberStatus>,
 }
 
 /// `POST /admin/v1/members/remove`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Removed {
+pub struct MemberRemoved {
     /// Name of the node.
     pub removed: String,
     pub incarnation: String,
@@ -23,7 +23,7 @@ pub struct Removed {
 /// `POST /admin/v1/members/ban` and `unban`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Judged {
+pub struct BanResponse {
     pub node: String,
     pub banned: bool,
     pub was_member: bool,

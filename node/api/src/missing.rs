@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 /// `GET /admin/v1/missing` and `POST /admin/v1/missing/confirm`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Everywhere {
-    pub nodes: Vec<OfNode>,
+pub struct ClusterMissingEntries {
+    pub nodes: Vec<NodeMissingEntries>,
     /// The nodes that do not answer.
     pub silent_nodes: Vec<String>,
 }
@@ -14,29 +14,33 @@ pub struct Everywhere {
 /// What one node misses.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct OfNode {
+pub struct NodeMissingEntries {
     pub node: String,
     /// Whether something has just been confirmed there.
     pub confirmed: bool,
-    pub missing: Vec<Missing>,
+    pub missing: Vec<MissingEntries>,
 }
 
 /// Entries that are missing from a list.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Missing {
-    /// [`PEOPLE`] or [`DEFINITIONS`]
-    pub what: String,
+pub struct MissingEntries {
+    /// [`USERS`] or [`DEFINITIONS`]
+    #[serde(rename = "what")]
+    pub kind: String,
     /// The file or folder.
-    pub place: String,
+    #[serde(rename = "place")]
+    pub path: String,
     pub missing: usize,
     /// How many there were.
-    pub of: usize,
+    #[serde(rename = "of")]
+    pub total: usize,
     /// The first names.
     pub names: Vec<String>,
     /// Tells whether the same is missing on other nodes.
-    pub mark: String,
+    #[serde(rename = "mark")]
+    pub fingerprint: String,
 }
 
-pub const PEOPLE: &str = "people";
+pub const USERS: &str = "people";
 pub const DEFINITIONS: &str = "definitions";

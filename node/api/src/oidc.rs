@@ -37,7 +37,7 @@ pub struct NewOidcKey {
 /// The body of a request about one key.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NamedOidcKey {
+pub struct OidcKeyRequest {
     /// Its name.
     pub kid: String,
 }
@@ -47,7 +47,7 @@ pub struct NamedOidcKey {
 #[serde(default)]
 pub struct OidcProvider {
     /// Absent until `http.public_url` or `oidc.issuer` is set.
-    pub addresses: Option<OidcAddresses>,
+    pub addresses: Option<OidcEndpoints>,
     /// Whether a key signs.
     pub signs: bool,
 }
@@ -55,7 +55,7 @@ pub struct OidcProvider {
 /// What the provider calls itself, and its addresses, under the names that the discovery document has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct OidcAddresses {
+pub struct OidcEndpoints {
     /// Applications compare it letter by letter.
     pub issuer: String,
     /// Where browsers bring requests.

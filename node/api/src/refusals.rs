@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::decisions::Decision;
+use crate::decisions::ReleaseDecision;
 
 /// Selects refusals; a refusal must match every given field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,13 +29,14 @@ pub struct RefusalQuery {
 /// Why a request was refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Refusal {
+pub struct RefusalRecord {
     /// UTC, with milliseconds.
     pub when: String,
     /// The node on which it happened.
     pub node: String,
     /// The user, if known.
-    pub person: Option<String>,
+    #[serde(rename = "person")]
+    pub user: Option<String>,
     /// URL of the application, as asked.
     pub application: Option<String>,
     /// The URL for which the ticket was issued, if it is another one.
@@ -48,7 +49,8 @@ pub struct Refusal {
     /// The reason, one word for scripts.
     pub reason: String,
     /// What happened and what to do, in plain English.
-    pub says: String,
+    #[serde(rename = "says")]
+    pub explanation: String,
     /// The access rule that has refused the user, in English. A node of an earlier release does not record it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<String>,
@@ -66,15 +68,15 @@ pub struct Refusal {
     pub mask: Option<String>,
     /// Why a SAML application got each attribute, or did not.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub decisions: Vec<Decision>,
+    pub decisions: Vec<ReleaseDecision>,
 }
 
 /// What a search has found.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Refusals {
+pub struct RefusalList {
     /// The newest first.
-    pub refusals: Vec<Refusal>,
+    pub refusals: Vec<RefusalRecord>,
     /// Whether there are more.
     pub more: bool,
     /// The nodes that did not answer; their refusals are missing.

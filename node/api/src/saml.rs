@@ -2,22 +2,22 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::decisions::Decision;
+use crate::decisions::ReleaseDecision;
 
 /// `GET /admin/v1/saml`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Report {
+pub struct SamlReport {
     /// `None` while nobody can sign in.
     pub entity_id: Option<String>,
-    pub applications: Vec<Application>,
-    pub keys: Vec<Key>,
+    pub applications: Vec<ServiceProviderInfo>,
+    pub keys: Vec<SamlKeyInfo>,
 }
 
 /// An application, or metadata that nobody can read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Application {
+pub struct ServiceProviderInfo {
     pub entity_id: Option<String>,
     /// Where its metadata is from.
     pub source: Option<String>,
@@ -40,18 +40,19 @@ pub struct Application {
 /// A key of the identity provider.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Key {
+pub struct SamlKeyInfo {
     pub id: String,
-    pub state: KeyState,
+    pub state: SamlKeyState,
     pub kind: String,
-    pub ends: String,
+    #[serde(rename = "ends")]
+    pub expires: String,
     pub fingerprint: String,
 }
 
 /// What a key is used for at the moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum KeyState {
+pub enum SamlKeyState {
     /// It signs.
     Active,
     /// Applications can learn it.
@@ -62,24 +63,24 @@ pub enum KeyState {
 /// `POST /admin/v1/saml/keys`, `activate` and `retire`: the ids of the keys that have changed.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Changed {
+pub struct SamlKeysChanged {
     pub keys: Vec<String>,
 }
 
 /// `POST /admin/v1/saml/trial`: what an application would be told of a person.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct SamlTrial {
+pub struct SamlPreview {
     /// `None` if the application is not set up.
-    pub name_id: Option<NameId>,
+    pub name_id: Option<NameIdPreview>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attributes: Option<Vec<(String, Vec<String>)>>,
     /// Why each attribute is there or is not.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub decisions: Vec<Decision>,
+    pub decisions: Vec<ReleaseDecision>,
     /// The ids of the definitions that cover the entity id, but whose metadata does not have it.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub passed_over: Vec<i64>,
+    #[serde(rename = "passed_over", skip_serializing_if = "Vec::is_empty")]
+    pub skipped_definitions: Vec<i64>,
     /// Why the assertion is not encrypted although the service has a key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
@@ -87,7 +88,7 @@ pub struct SamlTrial {
 
 /// The name of a person in a SAML response, if the request wants no special one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NameId {
+pub struct NameIdPreview {
     /// Its format, a URN.
     pub format: String,
     /// The name; `None` if each session has another one.
@@ -97,7 +98,7 @@ pub struct NameId {
     pub stored: Option<String>,
 }
 
-impl NameId {
+impl NameIdPreview {
     /// The last part of the format, such as `persistent`.
     pub fn short_format(&self) -> &str {
         self.format.rsplit(':').next().unwrap_or_default()
@@ -107,7 +108,7 @@ impl NameId {
 /// `POST /admin/v1/saml/name-ids`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Imported {
+pub struct NameIdsImported {
     /// How many names.
     pub changed: usize,
 }

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 /// `GET /admin/v1/sessions`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Sessions {
-    pub sessions: Vec<Session>,
+pub struct SessionList {
+    pub sessions: Vec<SessionInfo>,
     /// Whether there are more.
     pub more: bool,
 }
@@ -14,7 +14,7 @@ pub struct Sessions {
 /// A session: in a list with the number of visited applications, and by itself with what is known of them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Session<S = usize> {
+pub struct SessionInfo<S = usize> {
     pub handle: String,
     pub user: String,
     /// Where the person signed in from.
@@ -40,7 +40,7 @@ pub struct Session<S = usize> {
 
 /// An application that somebody has visited.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Visited {
+pub struct VisitedServiceInfo {
     pub url: String,
     pub last_ticket: String,
 }
@@ -48,13 +48,13 @@ pub struct Visited {
 /// `POST /admin/v1/sessions/end`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Ended {
+pub struct SessionsEnded {
     pub ended: usize,
     /// How many of these not every node has confirmed.
     pub unconfirmed: usize,
     /// Whether there are more.
     pub more: bool,
     /// Whether somebody has the name. Only of a search by name that has found nothing.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub known: Option<bool>,
+    #[serde(rename = "known", skip_serializing_if = "Option::is_none")]
+    pub user_exists: Option<bool>,
 }

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 /// `GET /status` and `GET /admin/v1/status`. A node that is overloaded leaves out most of it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Status {
+pub struct NodeStatus {
     pub node: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<Option<String>>,
@@ -35,7 +35,7 @@ pub struct Status {
     pub primary: Option<bool>,
     /// The seeds that have never answered this node, or not for a long time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub seeds: Option<Vec<Seed>>,
+    pub seeds: Option<Vec<UnreachableSeedInfo>>,
     /// The nodes that each node reaches. A node that cannot be heard, not even through others, is absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reaches: Option<BTreeMap<String, Vec<String>>>,
@@ -43,7 +43,7 @@ pub struct Status {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mfa_quorum: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub voters: Option<Voters>,
+    pub voters: Option<VoterListStatus>,
     /// The nodes with each join token, if they differ.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tokens: BTreeMap<String, Vec<String>>,
@@ -69,14 +69,14 @@ pub struct Status {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_limit_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub head: Option<Point>,
+    pub head: Option<StreamPosition>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub bootstrap: Option<Bootstrap>,
+    pub bootstrap: Option<BootstrapInfo>,
     /// Why the node cannot say more.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// The other nodes.
-    pub members: Vec<Member>,
+    pub members: Vec<MemberStatus>,
     /// What the node does without, because of a mistake in a file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub degraded: Option<Vec<String>>,
@@ -85,34 +85,38 @@ pub struct Status {
     pub differences: Option<Vec<String>>,
 }
 
-impl Status {
+impl NodeStatus {
     /// [`Self::tokens`] as a sentence.
     pub fn describe_tokens(&self) -> Option<String> {
-        let each: Vec<String> = self
+        let groups: Vec<String> = self
             .tokens
             .iter()
             .map(|(token, nodes)| format!("{token} on {}", nodes.join(", ")))
             .collect();
-        (!each.is_empty())
-            .then(|| format!("The nodes have different join tokens: {}.", each.join("; ")))
+        (!groups.is_empty()).then(|| {
+            format!(
+                "The nodes have different join tokens: {}.",
+                groups.join("; ")
+            )
+        })
     }
 
     /// The asked node among the members.
-    pub fn own(&self) -> Member {
-        Member {
+    pub fn local_member(&self) -> MemberStatus {
+        MemberStatus {
             node: self.node.clone(),
             incarnation: Some(self.incarnation.clone()),
             state: self.state.clone(),
             is_self: Some(true),
-            ..Member::default()
+            ..MemberStatus::default()
         }
     }
 
     /// The members that this node does not reach. If it knows none, the seeds that have not answered.
-    pub fn missing(&self) -> Vec<&str> {
-        let members = self.members.iter().filter(|it| it.link == Some(false));
-        let members: Vec<&str> = members.map(|it| it.node.as_str()).collect();
-        let seeds = self.seeds.iter().flatten().map(|it| it.seed.as_str());
+    pub fn unreachable_peers(&self) -> Vec<&str> {
+        let members = self.members.iter().filter(|peer| peer.link == Some(false));
+        let members: Vec<&str> = members.map(|peer| peer.node.as_str()).collect();
+        let seeds = self.seeds.iter().flatten().map(|peer| peer.seed.as_str());
         if members.is_empty() {
             seeds.collect()
         } else {
@@ -121,16 +125,17 @@ impl Status {
     }
 
     /// Who reaches whom: a row for each node, with a cell for each node in the same order.
-    pub fn matrix(&self) -> Vec<(&str, Vec<Link>)> {
-        let others = self.members.iter().map(|it| it.node.as_str());
-        let mut nodes: Vec<&str> = others.chain([self.node.as_str()]).collect();
-        nodes.sort_by_key(|node| order(node));
-        let link = |from: &str, to: &str| match self.reaches.as_ref().and_then(|it| it.get(from)) {
-            _ if from == to => Link::Same,
-            Some(reached) if reached.iter().any(|node| node == to) => Link::Up,
-            Some(_) => Link::Down,
-            None => Link::Unknown,
-        };
+    pub fn link_matrix(&self) -> Vec<(&str, Vec<LinkStatus>)> {
+        let peers = self.members.iter().map(|entry| entry.node.as_str());
+        let mut nodes: Vec<&str> = peers.chain([self.node.as_str()]).collect();
+        nodes.sort_by_key(|node| node_sort_key(node));
+        let link =
+            |from: &str, to: &str| match self.reaches.as_ref().and_then(|entry| entry.get(from)) {
+                _ if from == to => LinkStatus::Same,
+                Some(reached) if reached.iter().any(|node| node == to) => LinkStatus::Up,
+                Some(_) => LinkStatus::Down,
+                None => LinkStatus::Unknown,
+            };
         let row = |from| nodes.iter().map(|to| link(from, to)).collect();
         nodes.iter().map(|from| (*from, row(from))).collect()
     }
@@ -139,7 +144,7 @@ impl Status {
 /// `GET /admin/v1/voters` and `POST /admin/v1/voters/recover`
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Voters {
+pub struct VoterListStatus {
     /// The list in force.
     pub names: Vec<String>,
     /// `null` while the node has no list.
@@ -149,7 +154,7 @@ pub struct Voters {
     pub blocked: Option<BlockedChange>,
 }
 
-impl Voters {
+impl VoterListStatus {
     /// Whether the node has a target, and it is not the list in force.
     pub fn differs_from_target(&self) -> bool {
         !self.target.is_empty() && self.target != self.names
@@ -171,9 +176,9 @@ pub struct BlockedChange {
     pub remedy: String,
 }
 
-/// A cell of [`Status::matrix`].
+/// A cell of [`NodeStatus::link_matrix`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Link {
+pub enum LinkStatus {
     /// Both are the same node.
     Same,
     Up,
@@ -185,7 +190,7 @@ pub enum Link {
 /// A seed that has not answered.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Seed {
+pub struct UnreachableSeedInfo {
     /// As it is configured.
     pub seed: String,
     /// `silent`, `unresolved` or `refused`.
@@ -197,7 +202,7 @@ pub struct Seed {
 /// How far a node has got that fills itself from its peers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Bootstrap {
+pub struct BootstrapInfo {
     pub done: bool,
     pub shards: usize,
     pub entries: u64,
@@ -209,9 +214,9 @@ pub struct Bootstrap {
     pub blocked: Option<String>,
 }
 
-impl Bootstrap {
+impl BootstrapInfo {
     /// What ends the wait of [`Self::blocked`].
-    pub fn advise(&self) -> &'static str {
+    pub fn remedy(&self) -> &'static str {
         match self.blocked.as_deref() {
             Some("memory") => "Raise the limit, and restart the node",
             _ => {
@@ -236,7 +241,7 @@ impl Bootstrap {
 /// A position in a stream, and when it was reached, in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Point {
+pub struct StreamPosition {
     pub sequence: u64,
     pub at_ms: Option<u64>,
 }
@@ -244,7 +249,7 @@ pub struct Point {
 /// A node, as another one sees it. Of itself and of a banned node, a node says less.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Member {
+pub struct MemberStatus {
     pub node: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<Option<String>>,
@@ -268,9 +273,9 @@ pub struct Member {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backlog_deltas: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub acknowledged: Option<Point>,
+    pub acknowledged: Option<StreamPosition>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub applied: Option<Point>,
+    pub applied: Option<StreamPosition>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub head_known: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -280,7 +285,7 @@ pub struct Member {
 }
 
 /// Sorts names of nodes as people count: `cas2` comes before `cas10`.
-pub fn order(node: &str) -> (&str, usize, &str) {
+pub fn node_sort_key(node: &str) -> (&str, usize, &str) {
     let stem = node.trim_end_matches(|c: char| c.is_ascii_digit());
     (stem, node.len(), node)
 }
@@ -291,6 +296,6 @@ pub fn order(node: &str) -> (&str, usize, &str) {
 pub struct BriefStatus {
     pub node: Option<String>,
     /// What the socket serves, if it is not everything.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub only: Option<String>,
+    #[serde(rename = "only", skip_serializing_if = "Option::is_none")]
+    pub scope: Option<String>,
 }

@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 /// `GET /admin/v1/throttles`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Throttles {
+pub struct ThrottleList {
     /// Whether passwords count, too, and not only codes of second factors.
     pub enabled: Option<bool>,
-    pub throttles: Vec<Throttle>,
+    pub throttles: Vec<ThrottleInfo>,
     /// Whether there are more.
     pub more: bool,
 }
@@ -16,7 +16,7 @@ pub struct Throttles {
 /// The failures of a person, an address, or both.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Throttle {
+pub struct ThrottleInfo {
     pub handle: String,
     /// What is counted.
     pub by: String,
@@ -31,7 +31,7 @@ pub struct Throttle {
 /// `POST /admin/v1/throttles/clear`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Cleared {
+pub struct ThrottlesCleared {
     /// How many.
     pub cleared: usize,
 }

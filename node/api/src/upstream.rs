@@ -17,9 +17,11 @@ pub struct UpstreamState {
     /// Why they could not be fetched at the last attempt, or do not count now.
     pub problem: Option<String>,
     /// When the last of its certificates ends.
-    pub certificate_ends: Option<u64>,
+    #[serde(rename = "certificate_ends")]
+    pub certificate_expires: Option<u64>,
     /// When the certificate of Castor's key for it ends.
-    pub own_certificate_ends: Option<u64>,
+    #[serde(rename = "own_certificate_ends")]
+    pub own_certificate_expires: Option<u64>,
     /// When somebody last signed in there.
     pub last_success: Option<u64>,
     /// When a sign-in last failed, and why. It names nobody.
@@ -41,7 +43,7 @@ pub struct UpstreamList {
 /// `POST /admin/v1/upstreams/trial`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct TrialAnswer {
+pub struct UpstreamTrialResponse {
     /// `None` as long as no node has the result.
     pub trial: Option<UpstreamTrial>,
 }

@@ -13,12 +13,12 @@ use castor_util::boxed;
 use moka::future::Cache;
 use tokio::sync::Semaphore;
 
-use super::{Authenticator, Chain, Rejection, Verdict};
+use super::{Authenticator, AuthenticatorChain, AuthnRejection, HandlerOutcome};
 
 /// A user's logins cause one search of the other sources in this time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
-const CHECKED_MAX: u64 = 100_000;
-const CONCURRENT_CHECKS_MAX: usize = 2;
+const MAX_CACHED_CHECKS: u64 = 100_000;
+const MAX_CONCURRENT_CHECKS: usize = 2;
 
 /// Whether an account may use its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub enum NameCheck {
 
 /// Who has a name that differs from a user's name only in case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Namesake {
+pub enum CaseVariantOwner {
     /// It is another spelling of the user's own name.
     SameAccount,
     /// Another account has it.
@@ -55,36 +55,39 @@ impl Default for ConflictLog {
     fn default() -> Self {
         Self {
             has_conflict: Cache::builder()
-                .max_capacity(CHECKED_MAX)
+                .max_capacity(MAX_CACHED_CHECKS)
                 .time_to_live(CHECK_INTERVAL)
                 .build(),
-            permits: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_CHECKS)),
         }
     }
 }
 
-impl Chain {
+impl AuthenticatorChain {
     /// Finds out whether the name in a stored document is that of `user`.
     #[boxed]
-    pub async fn find_namesake(&self, stored: &str, user: &UserName) -> Namesake {
-        let mut result = Namesake::NotFound;
+    pub async fn find_case_variant_owner(&self, stored: &str, user: &UserName) -> CaseVariantOwner {
+        let mut result = CaseVariantOwner::NotFound;
         for source in self.handlers.load().iter() {
-            match source.admit(stored).await {
+            match source.check_account(stored).await {
                 // An earlier source that does not answer may have the name.
-                Verdict::Accepted(account, _) if account.name == *user => {
-                    return if result == Namesake::NotFound {
-                        Namesake::SameAccount
+                HandlerOutcome::Accepted(account, _) if account.name == *user => {
+                    return if result == CaseVariantOwner::NotFound {
+                        CaseVariantOwner::SameAccount
                     } else {
                         result
                     };
                 }
-                Verdict::Rejected(Rejection::UnknownUser) if !source.misses(stored) => {}
-                Verdict::Rejected(Rejection::UnknownUser)
-                | Verdict::Busy
-                | Verdict::Unavailable(_) => result = Namesake::Unavailable,
+                HandlerOutcome::Rejected(AuthnRejection::UnknownUser)
+                    if !source.is_bulk_removed(stored) => {}
+                HandlerOutcome::Rejected(AuthnRejection::UnknownUser)
+                | HandlerOutcome::Busy
+                | HandlerOutcome::Unavailable(_) => result = CaseVariantOwner::Unavailable,
                 // The user's own account is active, so a disabled one is another.
-                Verdict::Accepted(..) | Verdict::Rejected(_) | Verdict::Told(_) => {
-                    return Namesake::OtherAccount;
+                HandlerOutcome::Accepted(..)
+                | HandlerOutcome::Rejected(_)
+                | HandlerOutcome::Restricted(_) => {
+                    return CaseVariantOwner::OtherAccount;
                 }
             }
         }
@@ -110,13 +113,13 @@ impl Chain {
 
     /// Logs that a login was refused because of its name, and keeps the name for `castor doctor`.
     #[boxed]
-    pub(crate) async fn report_refusal(
+    pub(crate) async fn report_rejected_name(
         &self,
         user: &UserName,
         source: &'static str,
         stored_name: Option<&str>,
     ) {
-        log_refusal(source, stored_name);
+        log_rejected_name(source, stored_name);
         self.conflicts
             .has_conflict
             .insert((user.clone(), source), true)
@@ -158,24 +161,28 @@ impl Chain {
 pub async fn check_name(
     sources: &[&dyn Authenticator],
     position: usize,
-    typed: &str,
+    entered: &str,
     name: &UserName,
     stored_name: Option<&str>,
 ) -> NameCheck {
     let name = normalize_name(name.as_str());
-    let is_changed = stored_name.is_some_and(|stored| stored != name);
+    let was_normalized = stored_name.is_some_and(|stored| stored != name);
     for (index, source) in sources.iter().enumerate() {
         let is_taken = if index == position {
-            if !is_changed || is_equivalent(typed, &name) {
+            if !was_normalized || is_equivalent(entered, &name) {
                 continue;
             }
-            match source.admit(&name).await {
-                Verdict::Accepted(_, owner) => Some(owner.stored_name.as_deref() != stored_name),
-                Verdict::Rejected(_) | Verdict::Told(_) => Some(true),
-                Verdict::Busy | Verdict::Unavailable(_) => return NameCheck::Unavailable,
+            match source.check_account(&name).await {
+                HandlerOutcome::Accepted(_, owner) => {
+                    Some(owner.stored_name.as_deref() != stored_name)
+                }
+                HandlerOutcome::Rejected(_) | HandlerOutcome::Restricted(_) => Some(true),
+                HandlerOutcome::Busy | HandlerOutcome::Unavailable(_) => {
+                    return NameCheck::Unavailable;
+                }
             }
-        } else if is_changed || (index < position && typed != name) {
-            source.knows(&name).await
+        } else if was_normalized || (index < position && entered != name) {
+            source.has_user(&name).await
         } else {
             // An earlier source was asked for this name already, and a later one has a lower priority.
             continue;
@@ -195,19 +202,19 @@ pub async fn find_sources(
     name: &str,
     except: Option<&str>,
 ) -> Vec<&'static str> {
-    let mut found = Vec::new();
+    let mut names = Vec::new();
     for source in sources {
         if Some(source.name()) != except
-            && source.finds_names()
-            && source.has_name(name).await == Some(true)
+            && source.supports_lookup()
+            && source.is_name_taken(name).await == Some(true)
         {
-            found.push(source.name());
+            names.push(source.name());
         }
     }
-    found
+    names
 }
 
-fn log_refusal(handler: &str, stored_name: Option<&str>) {
+fn log_rejected_name(handler: &str, stored_name: Option<&str>) {
     if stored_name.is_some_and(|name| normalize_name(name) != name) {
         // Log reference: logins/normalized-name | The stored name has surrounding white space, or is not in Unicode NFC | Correct
         // the name in its source

@@ -4,17 +4,17 @@ use std::fmt;
 
 use zeroize::Zeroizing;
 
-use castor_config::Authn;
-use castor_user::{InvalidUserName, TypedName};
+use castor_config::AuthnConfig;
+use castor_user::{TypedName, UserNameError};
 
-pub use castor_user::name::USERNAME_MAX;
+pub use castor_user::name::MAX_USERNAME_BYTES;
 
 /// Longest password, in bytes.
-pub const PASSWORD_MAX: usize = 1024;
+pub const MAX_PASSWORD_BYTES: usize = 1024;
 
 /// A user name and a password; the password is wiped from memory when dropped.
 #[derive(Clone)]
-pub struct Credential {
+pub struct PasswordCredential {
     username: TypedName,
     password: Zeroizing<String>,
 }
@@ -33,15 +33,15 @@ pub enum CredentialError {
     Malformed,
 }
 
-impl Credential {
-    /// Checks what a person typed or a program sent. The user name is the one that [`Authn::parse_typed_name`] says.
+impl PasswordCredential {
+    /// Checks what a person typed or a program sent. The user name is the one that [`AuthnConfig::parse_typed_name`] says.
     ///
     /// # Errors
-    /// As [`Credential::new`].
-    pub fn typed(
+    /// As [`PasswordCredential::new`].
+    pub fn from_input(
         username: &str,
         password: &str,
-        settings: &Authn,
+        settings: &AuthnConfig,
     ) -> Result<Self, CredentialError> {
         let mut credential = Self::new(username, password)?;
         credential.username = settings.parse_typed_name(credential.username.as_str());
@@ -58,11 +58,11 @@ impl Credential {
             return Err(CredentialError::Missing);
         }
         username.validate().map_err(|error| match error {
-            InvalidUserName::Empty => CredentialError::Missing,
-            InvalidUserName::TooLong => CredentialError::TooLong,
-            InvalidUserName::ControlCharacter => CredentialError::Malformed,
+            UserNameError::Empty => CredentialError::Missing,
+            UserNameError::TooLong => CredentialError::TooLong,
+            UserNameError::ControlCharacter => CredentialError::Malformed,
         })?;
-        if password.len() > PASSWORD_MAX {
+        if password.len() > MAX_PASSWORD_BYTES {
             return Err(CredentialError::TooLong);
         }
         Ok(Self {
@@ -82,9 +82,9 @@ impl Credential {
     }
 }
 
-impl fmt::Debug for Credential {
+impl fmt::Debug for PasswordCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Credential(..)")
+        f.write_str("PasswordCredential(..)")
     }
 }
 
@@ -93,8 +93,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bounds_and_debug() {
-        assert_eq!(Credential::new(" mlee7 ", "x").unwrap().username(), "mlee7");
+    fn enforces_limits_and_redacts_debug() {
+        assert_eq!(
+            PasswordCredential::new(" mlee7 ", "x").unwrap().username(),
+            "mlee7"
+        );
         for (username, password, error) in [
             ("", "x", CredentialError::Missing),
             ("  ", "x", CredentialError::Missing),
@@ -103,12 +106,15 @@ mod tests {
             ("a", &*"x".repeat(1025), CredentialError::TooLong),
             ("a\0b", "x", CredentialError::Malformed),
         ] {
-            assert_eq!(Credential::new(username, password).unwrap_err(), error);
+            assert_eq!(
+                PasswordCredential::new(username, password).unwrap_err(),
+                error
+            );
         }
-        let shown = format!("{:?}", Credential::new("mlee7", "secret").unwrap());
+        let debug = format!("{:?}", PasswordCredential::new("mlee7", "secret").unwrap());
         assert!(
-            !shown.contains("secret") && !shown.contains("mlee7"),
-            "{shown}"
+            !debug.contains("secret") && !debug.contains("mlee7"),
+            "{debug}"
         );
     }
 }

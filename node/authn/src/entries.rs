@@ -6,26 +6,26 @@
 use serde::Deserialize;
 use toml::Spanned;
 
-use castor_config::SESSION_ATTRIBUTES_MAX;
+use castor_config::MAX_SESSION_ATTRIBUTE_BYTES;
 use castor_user::attributes::Attributes;
-use castor_util::text::look_alike;
+use castor_util::text::look_alike_hint;
 
 /// Most mistakes that are reported.
-const MISTAKES_MAX: usize = 100;
+const MAX_REPORTED_ERRORS: usize = 100;
 
 /// The beginning of every password hash in a users file.
-const HASH_BEGINS: &str = "$argon2";
+const HASH_PREFIX: &str = "$argon2";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Document {
+struct RawUsersFile {
     #[serde(default)]
-    user: Vec<Written>,
+    user: Vec<RawUser>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct RawUser {
     name: Spanned<String>,
     password: Spanned<String>,
     #[serde(default)]
@@ -36,7 +36,7 @@ struct Written {
 }
 
 /// One user, as in the file.
-pub(super) struct Entry {
+pub(super) struct UserEntry {
     pub(super) line: usize,
     pub(super) name: String,
     pub(super) password_line: usize,
@@ -51,112 +51,112 @@ pub(super) struct Entry {
 
 /// A mistake and its line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Mistake {
+pub(super) struct UserEntryError {
     pub(super) line: usize,
-    pub(super) says: String,
+    pub(super) message: String,
 }
 
-impl std::fmt::Display for Mistake {
+impl std::fmt::Display for UserEntryError {
     /// Leaves out values, because the text appears where personal data must not.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let says = match self.says.split_once("string \"") {
+        let message = match self.message.split_once("string \"") {
             // The hash may be the value of the wrong key.
-            _ if self.says.contains(HASH_BEGINS) => {
+            _ if self.message.contains(HASH_PREFIX) => {
                 "a password hash is in the wrong place".to_owned()
             }
             Some((before, rest)) => {
                 let after = rest.rsplit_once('"').map_or("", |(_, after)| after);
                 format!("{before}a string{after}")
             }
-            None => self.says.clone(),
+            None => self.message.clone(),
         };
-        write!(f, "line {}: {says}", self.line)
+        write!(f, "line {}: {message}", self.line)
     }
 }
 
 /// The user of an entry that cannot be read.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Spoilt {
+pub(super) struct InvalidEntry {
     pub(super) name: String,
     /// The entry may disable the user.
-    pub(super) disables: bool,
+    pub(super) may_disable: bool,
 }
 
 /// The content of a users file.
 #[derive(Default)]
-pub(super) struct Entries {
-    pub(super) good: Vec<Entry>,
-    pub(super) spoilt: Vec<Spoilt>,
-    pub(super) mistakes: Vec<Mistake>,
+pub(super) struct ParsedEntries {
+    pub(super) valid: Vec<UserEntry>,
+    pub(super) invalid: Vec<InvalidEntry>,
+    pub(super) errors: Vec<UserEntryError>,
     /// At least one entry cannot be read and does not show its user, or the file ends in the middle of its last line: it may be cut
     /// off there.
-    pub(super) has_nameless: bool,
+    pub(super) has_unidentified: bool,
     /// The first line of the last entry, if the file ends before this entry is complete.
     pub(super) truncated_at: Option<usize>,
 }
 
 /// Reads every entry that can be read.
-pub(super) fn read(text: &str) -> Entries {
-    let mut entries = Entries::default();
-    let mut may_be_missplit = false;
+pub(super) fn parse_entries(text: &str) -> ParsedEntries {
+    let mut entries = ParsedEntries::default();
+    let mut may_be_split_wrongly = false;
     // One entry at a time: the syntax tree of a whole file takes many times its size.
-    let blocks = blocks(text);
+    let blocks = split_blocks(text);
     let last = blocks.len().saturating_sub(1);
     for (index, (line, block)) in blocks.into_iter().enumerate() {
-        let Err(mistake) = entries.add(block, line) else {
+        let Err(error) = entries.parse_block(block, line) else {
             continue;
         };
         let is_incomplete = ["missing field", "unclosed"]
             .iter()
-            .any(|says| mistake.says.starts_with(says));
+            .any(|prefix| error.message.starts_with(prefix));
         if index == last && (is_incomplete || !text.ends_with('\n')) {
             entries.truncated_at = Some(line);
         }
-        if entries.mistakes.len() < MISTAKES_MAX {
-            entries.mistakes.push(mistake);
+        if entries.errors.len() < MAX_REPORTED_ERRORS {
+            entries.errors.push(error);
         }
-        let spoilt = spoilt(block);
-        let is_named = |one: &Spoilt| !one.name.contains(char::REPLACEMENT_CHARACTER);
-        entries.has_nameless |=
-            entries.truncated_at.is_some() || !spoilt.as_ref().is_some_and(is_named);
-        entries.spoilt.extend(spoilt);
-        may_be_missplit |=
+        let invalid = identify_invalid_entry(block);
+        let is_named = |entry: &InvalidEntry| !entry.name.contains(char::REPLACEMENT_CHARACTER);
+        entries.has_unidentified |=
+            entries.truncated_at.is_some() || !invalid.as_ref().is_some_and(is_named);
+        entries.invalid.extend(invalid);
+        may_be_split_wrongly |=
             block.contains("\"\"\"") || block.contains("'''") || !block.starts_with("[[user]]");
     }
     // A line of a multi-line string can look like a table, and a table of attributes can be written in unusual ways.
-    let mut whole = Entries::default();
-    if may_be_missplit && whole.add(text, 1).is_ok() {
+    let mut whole = ParsedEntries::default();
+    if may_be_split_wrongly && whole.parse_block(text, 1).is_ok() {
         return whole;
     }
     entries
 }
 
-impl Entries {
+impl ParsedEntries {
     /// Adds all users of a part that starts at line `first`, or none of them.
-    fn add(&mut self, text: &str, first: usize) -> Result<(), Mistake> {
+    fn parse_block(&mut self, text: &str, first_line: usize) -> Result<(), UserEntryError> {
         let line_ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
-        let line_of = |offset: usize| first + line_ends.partition_point(|end| *end < offset);
+        let line_of = |offset: usize| first_line + line_ends.partition_point(|end| *end < offset);
         if let Some(at) = text.find(char::REPLACEMENT_CHARACTER) {
-            return Err(Mistake {
+            return Err(UserEntryError {
                 line: line_of(at),
-                says: "is not UTF-8: save the file as UTF-8".to_owned(),
+                message: "is not UTF-8: save the file as UTF-8".to_owned(),
             });
         }
-        let document: Document = toml::from_str(text).map_err(|error| {
+        let document: RawUsersFile = toml::from_str(text).map_err(|error| {
             let line = line_of(error.span().map_or(0, |span| span.start));
-            let hint = look_alike(text.lines().nth(line - first).unwrap_or_default());
-            let says = format!("{}{hint}", error.message().trim());
-            Mistake { line, says }
+            let hint = look_alike_hint(text.lines().nth(line - first_line).unwrap_or_default());
+            let message = format!("{}{hint}", error.message().trim());
+            UserEntryError { line, message }
         })?;
-        self.good
-            .extend(document.user.into_iter().map(|user| Entry {
+        self.valid
+            .extend(document.user.into_iter().map(|user| UserEntry {
                 line: line_of(user.name.span().start),
                 name: user.name.into_inner(),
                 password_line: line_of(user.password.span().start),
                 password: user.password.into_inner(),
                 has_misplaced_disabled: user.attributes.get("disabled")
                     == Some(&toml::Value::Boolean(true)),
-                attributes: attributes(user.attributes),
+                attributes: parse_attributes(user.attributes),
                 id: user.id,
                 disabled: user.disabled,
             }));
@@ -165,29 +165,32 @@ impl Entries {
 }
 
 /// The attributes of a user, as written in a file.
-fn attributes(table: toml::map::Map<String, toml::Value>) -> Result<Attributes, String> {
-    let mut out = Vec::with_capacity(table.len());
+fn parse_attributes(table: toml::map::Map<String, toml::Value>) -> Result<Attributes, String> {
+    let mut attributes = Vec::with_capacity(table.len());
     let mut bytes = 0;
     for (name, value) in table {
         if name.is_empty() {
             return Err("a name is empty".into());
         }
         let values = match value {
-            toml::Value::Array(items) => items.iter().map(scalar).collect::<Option<Vec<_>>>(),
-            one => scalar(&one).map(|text| vec![text]),
+            toml::Value::Array(items) => items
+                .iter()
+                .map(scalar_to_string)
+                .collect::<Option<Vec<_>>>(),
+            value => scalar_to_string(&value).map(|text| vec![text]),
         };
         let values =
             values.ok_or_else(|| format!("{name} must be a string or a list of strings"))?;
         bytes += name.len() + values.iter().map(String::len).sum::<usize>();
-        if bytes > SESSION_ATTRIBUTES_MAX {
-            return Err(format!("more than {SESSION_ATTRIBUTES_MAX} bytes"));
+        if bytes > MAX_SESSION_ATTRIBUTE_BYTES {
+            return Err(format!("more than {MAX_SESSION_ATTRIBUTE_BYTES} bytes"));
         }
-        out.push((name, values));
+        attributes.push((name, values));
     }
-    Ok(out)
+    Ok(attributes)
 }
 
-fn scalar(value: &toml::Value) -> Option<String> {
+fn scalar_to_string(value: &toml::Value) -> Option<String> {
     match value {
         toml::Value::String(text) => Some(text.clone()),
         toml::Value::Integer(number) => Some(number.to_string()),
@@ -200,24 +203,24 @@ fn scalar(value: &toml::Value) -> Option<String> {
 }
 
 /// Splits a text at each table that is not part of a user; each part comes with the number of its first line.
-fn blocks(text: &str) -> Vec<(usize, &str)> {
+fn split_blocks(text: &str) -> Vec<(usize, &str)> {
     let mut blocks = Vec::new();
-    let (mut begin, mut first, mut at) = (0, 1, 0);
-    for (line, written) in (1..).zip(text.split_inclusive('\n')) {
-        let header = written.trim_start();
-        let is_part = header.trim_start_matches(['[', ' ']).starts_with("user.");
-        if header.starts_with('[') && !is_part && at > begin {
-            blocks.push((first, text.get(begin..at).unwrap_or_default()));
-            (begin, first) = (at, line);
+    let (mut start, mut first_line, mut offset) = (0, 1, 0);
+    for (line, content) in (1..).zip(text.split_inclusive('\n')) {
+        let header = content.trim_start();
+        let is_subtable = header.trim_start_matches(['[', ' ']).starts_with("user.");
+        if header.starts_with('[') && !is_subtable && offset > start {
+            blocks.push((first_line, text.get(start..offset).unwrap_or_default()));
+            (start, first_line) = (offset, line);
         }
-        at += written.len();
+        offset += content.len();
     }
-    blocks.push((first, text.get(begin..).unwrap_or_default()));
+    blocks.push((first_line, text.get(start..).unwrap_or_default()));
     blocks
 }
 
 /// Whether a value is another way to write `false`, by an author who does not know TOML.
-fn says_no(value: &str) -> bool {
+fn is_falsy(value: &str) -> bool {
     let value = value.to_lowercase();
     // A truncated file can end within the word.
     ["no", "off", "0", "nein"].contains(&value.as_str())
@@ -225,7 +228,7 @@ fn says_no(value: &str) -> bool {
 }
 
 /// The user of an entry that cannot be read, if the text shows the name.
-fn spoilt(block: &str) -> Option<Spoilt> {
+fn identify_invalid_entry(block: &str) -> Option<InvalidEntry> {
     let value = |key: &str| {
         let mut lines = block.lines();
         lines.find_map(|line| {
@@ -235,13 +238,13 @@ fn spoilt(block: &str) -> Option<Spoilt> {
                 .strip_prefix('=')
         })
     };
-    let bare = |text: &str| {
+    let unquote = |text: &str| {
         let text = text.split('#').next().unwrap_or_default().trim();
         text.trim_matches(['"', '\'']).trim().to_owned()
     };
-    Some(Spoilt {
-        name: value("name").map(bare)?,
-        disables: value("disabled").is_some_and(|value| !says_no(&bare(value))),
+    Some(InvalidEntry {
+        name: value("name").map(unquote)?,
+        may_disable: value("disabled").is_some_and(|value| !is_falsy(&unquote(value))),
     })
 }
 
@@ -249,22 +252,22 @@ fn spoilt(block: &str) -> Option<Spoilt> {
 mod tests {
     use super::*;
 
-    const GOOD: &str =
+    const VALID_ENTRY: &str =
         "[[user]]\nname = \"a\"\npassword = \"x\"\n[user.attributes]\nmail = \"a@b\"\n";
 
-    fn parsed(text: &str) -> (Vec<String>, Vec<(String, bool)>, Vec<String>) {
-        let entries = read(text);
-        let spoilt = entries.spoilt.into_iter().map(|s| (s.name, s.disables));
+    fn summarize(text: &str) -> (Vec<String>, Vec<(String, bool)>, Vec<String>) {
+        let entries = parse_entries(text);
+        let invalid = entries.invalid.into_iter().map(|s| (s.name, s.may_disable));
         (
-            entries.good.into_iter().map(|entry| entry.name).collect(),
-            spoilt.collect(),
-            entries.mistakes.iter().map(ToString::to_string).collect(),
+            entries.valid.into_iter().map(|entry| entry.name).collect(),
+            invalid.collect(),
+            entries.errors.iter().map(ToString::to_string).collect(),
         )
     }
 
     #[test]
-    fn a_mistake_costs_the_entry_in_which_it_is() {
-        for (wrong, name, disables, says) in [
+    fn error_affects_only_its_entry() {
+        for (broken, name, disables, prefix) in [
             (
                 "name = \"b\npassword = \"x\"\n",
                 Some("b"),
@@ -303,46 +306,54 @@ mod tests {
                 "line 7: is not UTF-8",
             ),
         ] {
-            let text = format!("{GOOD}[[user]]\n{wrong}{}", GOOD.replace("\"a\"", "\"c\""));
-            let (good, spoilt, mistakes) = parsed(&text);
-            assert_eq!(good, ["a", "c"], "{wrong}");
+            let text = format!(
+                "{VALID_ENTRY}[[user]]\n{broken}{}",
+                VALID_ENTRY.replace("\"a\"", "\"c\"")
+            );
+            let (valid, invalid, errors) = summarize(&text);
+            assert_eq!(valid, ["a", "c"], "{broken}");
             let expected = name.map(|name| (name.to_owned(), disables));
-            assert_eq!(spoilt, Vec::from_iter(expected), "{wrong}");
+            assert_eq!(invalid, Vec::from_iter(expected), "{broken}");
             assert!(
-                mistakes.len() == 1 && mistakes[0].starts_with(says),
-                "{wrong}: {mistakes:?}"
+                errors.len() == 1 && errors[0].starts_with(prefix),
+                "{broken}: {errors:?}"
             );
         }
     }
 
     #[test]
-    fn tables_of_others_cost_no_user() {
-        let (good, spoilt, mistakes) = parsed(&format!("{GOOD}[users]\nb = 1\n"));
+    fn unknown_tables_do_not_affect_users() {
+        let (valid, invalid, errors) = summarize(&format!("{VALID_ENTRY}[users]\nb = 1\n"));
         assert_eq!(
-            (good.len(), spoilt.len(), mistakes.len()),
+            (valid.len(), invalid.len(), errors.len()),
             (1, 0, 1),
-            "{mistakes:?}"
+            "{errors:?}"
         );
-        let (good, _, mistakes) = parsed(&format!("x = 1\n{GOOD}"));
-        assert_eq!((good.len(), mistakes.len()), (1, 1), "{mistakes:?}");
+        let (valid, _, errors) = summarize(&format!("x = 1\n{VALID_ENTRY}"));
+        assert_eq!((valid.len(), errors.len()), (1, 1), "{errors:?}");
     }
 
     #[test]
-    fn values_are_not_repeated() {
+    fn errors_do_not_quote_values() {
         let text = "[[user]]\nname = \"a\"\npassword = \"x\"\ndisabled = \"Zoe\"\n";
-        let says = parsed(text).2.join("");
-        assert!(says.contains("a string") && !says.contains("Zoe"), "{says}");
+        let message = summarize(text).2.join("");
+        assert!(
+            message.contains("a string") && !message.contains("Zoe"),
+            "{message}"
+        );
     }
 
     #[test]
-    fn a_multi_line_string_is_not_split() {
-        let (good, _, mistakes) = parsed(&format!("{GOOD}note = \"\"\"\n[x]\n\"\"\"\n{GOOD}"));
-        assert_eq!((good.len(), mistakes.len()), (2, 0), "{mistakes:?}");
+    fn multi_line_string_is_not_split() {
+        let (valid, _, errors) = summarize(&format!(
+            "{VALID_ENTRY}note = \"\"\"\n[x]\n\"\"\"\n{VALID_ENTRY}"
+        ));
+        assert_eq!((valid.len(), errors.len()), (2, 0), "{errors:?}");
     }
 
     #[test]
-    fn lines_are_right_in_a_long_file() {
-        let entries = read(&GOOD.repeat(20_000));
-        assert_eq!(entries.good.last().unwrap().password_line, 99_998);
+    fn line_numbers_are_correct_in_large_file() {
+        let entries = parse_entries(&VALID_ENTRY.repeat(20_000));
+        assert_eq!(entries.valid.last().unwrap().password_line, 99_998);
     }
 }

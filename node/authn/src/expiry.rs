@@ -9,28 +9,29 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-use super::{ExpiryWarning, PasswordVersion, Rejection};
+use super::{AuthnRejection, ExpiryWarning, PasswordVersion};
 
 /// Attributes with the expiry of a password: FreeIPA's, and the one that Active Directory computes from all its
 /// policies.
-pub(super) const ATTRIBUTES: [&str; 2] = [
+pub(super) const PASSWORD_EXPIRY_ATTRS: [&str; 2] = [
     "krbPasswordExpiration",
     "msDS-UserPasswordExpiryTimeComputed",
 ];
 
 /// Attributes with the end of an account: FreeIPA's, Active Directory's, and that of Unix accounts.
-pub(super) const ENDS: [&str; 3] = ["krbPrincipalExpiration", "accountExpires", "shadowExpire"];
+pub(super) const ACCOUNT_EXPIRY_ATTRS: [&str; 3] =
+    ["krbPrincipalExpiration", "accountExpires", "shadowExpire"];
 
 /// Attributes and values of a password that an administrator has set, and that its owner must change: of OpenLDAP, of Active
 /// Directory, and of 389 Directory Server.
-pub(super) const RESETS: [(&str, &str); 3] = [
+pub(super) const RESET_MARKERS: [(&str, &str); 3] = [
     ("pwdReset", "TRUE"),
     ("pwdLastSet", "0"),
     ("passwordExpirationTime", "19700101000000Z"),
 ];
 
 /// Attributes that show a lockout: in Active Directory, OpenLDAP, 389 Directory Server and eDirectory.
-pub(super) const LOCKS: [&str; 4] = [
+pub(super) const LOCKOUT_ATTRS: [&str; 4] = [
     "msDS-User-Account-Control-Computed",
     "pwdAccountLockedTime",
     "accountUnlockTime",
@@ -41,7 +42,7 @@ const UF_LOCKOUT: u32 = 0x10;
 
 /// Attributes with the time of the last password change: of OpenLDAP, Active Directory, FreeIPA, 389 Directory Server, Samba and
 /// Unix accounts.
-const CHANGE_TIMES: [&str; 6] = [
+const CHANGE_TIME_ATTRS: [&str; 6] = [
     "pwdChangedTime",
     "pwdLastSet",
     "krbLastPwdChange",
@@ -51,126 +52,140 @@ const CHANGE_TIMES: [&str; 6] = [
 ];
 
 /// Seconds from 1601, the epoch of Active Directory, to 1970.
-const SINCE_1601: i64 = 11_644_473_600;
+const FILETIME_OFFSET_SECS: i64 = 11_644_473_600;
 
 /// The attributes that this module reads. A directory returns most of them only on request.
-pub(super) fn list_attributes() -> BTreeSet<&'static str> {
-    let resets = RESETS.map(|(name, _)| name);
-    BTreeSet::from_iter([&ATTRIBUTES[..], &ENDS, &LOCKS, &CHANGE_TIMES, &resets].concat())
+pub(super) fn required_attributes() -> BTreeSet<&'static str> {
+    let resets = RESET_MARKERS.map(|(name, _)| name);
+    BTreeSet::from_iter(
+        [
+            &PASSWORD_EXPIRY_ATTRS[..],
+            &ACCOUNT_EXPIRY_ATTRS,
+            &LOCKOUT_ATTRS,
+            &CHANGE_TIME_ATTRS,
+            &resets,
+        ]
+        .concat(),
+    )
 }
 
 /// Whether a user with the right password has to change it first. FreeIPA accepts an expired password, so this checks
 /// the entry. Active Directory refuses it by itself, and its entry may be older than the password.
-pub fn must_change(entry: &Entry, notice: Option<ExpiryWarning>, now: Timestamp) -> bool {
-    let is_over = |text| free_ipa(text).is_some_and(|end| end <= now);
+pub fn must_change(entry: &Entry, warning: Option<ExpiryWarning>, now: Timestamp) -> bool {
+    let is_expired = |text| parse_generalized_time(text).is_some_and(|expiry| expiry <= now);
     // A user with grace sign-ins left is not asked, because each attempt would use one up.
-    !matches!(notice, Some(ExpiryWarning::GraceLogins(_)))
-        && entry.text(ATTRIBUTES[0]).is_some_and(is_over)
+    !matches!(warning, Some(ExpiryWarning::GraceLogins(_)))
+        && entry.text(PASSWORD_EXPIRY_ATTRS[0]).is_some_and(is_expired)
 }
 
 /// An entry without a change time has a version too, because the first change may add one.
 pub(super) fn password_version(entry: &Entry) -> PasswordVersion {
-    PasswordVersion::of(CHANGE_TIMES.map(|name| entry.text(name).unwrap_or_default()))
+    PasswordVersion::from_values(CHANGE_TIME_ATTRS.map(|name| entry.text(name).unwrap_or_default()))
 }
 
 /// The notice for a user whose password expires soon.
-pub(super) fn notice(
+pub(super) fn expiry_warning(
     entry: &Entry,
-    told: Option<ExpiryWarning>,
+    from_bind: Option<ExpiryWarning>,
     warn_before: Duration,
     now: Timestamp,
 ) -> Option<ExpiryWarning> {
-    let in_entry = || {
-        let left = end(entry)?.duration_since(now).as_secs();
-        u64::try_from(left).ok().map(ExpiryWarning::ExpiresIn)
+    let from_entry = || {
+        let remaining = password_expiry(entry)?.duration_since(now).as_secs();
+        u64::try_from(remaining).ok().map(ExpiryWarning::ExpiresIn)
     };
-    let is_near = |notice: &ExpiryWarning| match notice {
+    let is_near = |warning: &ExpiryWarning| match warning {
         ExpiryWarning::ExpiresIn(seconds) => *seconds < warn_before.as_secs(),
         ExpiryWarning::GraceLogins(_) => true,
     };
-    told.or_else(in_entry).filter(is_near)
+    from_bind.or_else(from_entry).filter(is_near)
 }
 
-fn free_ipa(text: &str) -> Option<Timestamp> {
-    let end = DateTime::strptime("%Y%m%d%H%M%SZ", text).ok()?;
-    end.to_zoned(TimeZone::UTC).ok().map(|end| end.timestamp())
+fn parse_generalized_time(text: &str) -> Option<Timestamp> {
+    let time = DateTime::strptime("%Y%m%d%H%M%SZ", text).ok()?;
+    time.to_zoned(TimeZone::UTC)
+        .ok()
+        .map(|time| time.timestamp())
 }
 
-fn end(entry: &Entry) -> Option<Timestamp> {
-    let [of_free_ipa, active_directory] = ATTRIBUTES;
-    if let Some(text) = entry.text(of_free_ipa) {
-        return free_ipa(text);
+fn password_expiry(entry: &Entry) -> Option<Timestamp> {
+    let [ipa, active_directory] = PASSWORD_EXPIRY_ATTRS;
+    if let Some(text) = entry.text(ipa) {
+        return parse_generalized_time(text);
     }
-    since_1601(entry.text(active_directory)?)
+    parse_filetime(entry.text(active_directory)?)
 }
 
 /// A time as Active Directory writes it; `None` for never.
-fn since_1601(text: &str) -> Option<Timestamp> {
+fn parse_filetime(text: &str) -> Option<Timestamp> {
     // The highest number means never, and is too large for a date.
-    let steps: i64 = text.parse().ok()?;
-    let seconds = steps / 10_000_000 - SINCE_1601;
+    let ticks: i64 = text.parse().ok()?;
+    let seconds = ticks / 10_000_000 - FILETIME_OFFSET_SECS;
     Timestamp::from_second(seconds)
         .ok()
-        .filter(|_| (1..i64::MAX).contains(&steps))
+        .filter(|_| (1..i64::MAX).contains(&ticks))
 }
 
 /// Whether the entry alone says that the password must be changed.
 pub(super) fn is_reset(entry: &Entry, now: Timestamp) -> bool {
-    let says = |(name, value): &(&str, &str)| {
+    let has_marker = |(name, value): &(&str, &str)| {
         entry
             .text(name)
             .is_some_and(|text| text.eq_ignore_ascii_case(value))
     };
-    RESETS.iter().any(says) || must_change(entry, None, now)
+    RESET_MARKERS.iter().any(has_marker) || must_change(entry, None, now)
 }
 
 /// Why the directory would refuse the right password, as far as the entry shows it.
-pub(super) fn find_password_problem(entry: &Entry, now: Timestamp) -> Option<Rejection> {
-    let [flags, locked_since, locked_until, intruder] = LOCKS.map(|name| entry.text(name));
+pub(super) fn find_password_problem(entry: &Entry, now: Timestamp) -> Option<AuthnRejection> {
+    let [flags, locked_since, locked_until, intruder] = LOCKOUT_ATTRS.map(|name| entry.text(name));
     let flags: u32 = flags.and_then(|text| text.parse().ok()).unwrap_or(0);
     // The epoch stands for a lockout without an end.
-    let is_pending = |end| end > now || end == Timestamp::UNIX_EPOCH;
+    let is_locked = |time| time > now || time == Timestamp::UNIX_EPOCH;
     if flags & UF_LOCKOUT != 0
         || locked_since.is_some()
-        || locked_until.and_then(free_ipa).is_some_and(is_pending)
+        || locked_until
+            .and_then(parse_generalized_time)
+            .is_some_and(is_locked)
         || intruder.is_some_and(|text| text.eq_ignore_ascii_case("true"))
     {
-        return Some(Rejection::Locked);
+        return Some(AuthnRejection::Locked);
     }
     if is_reset(entry, now) {
-        return Some(Rejection::MustChange);
+        return Some(AuthnRejection::MustChange);
     }
-    let end = end(entry).or_else(|| free_ipa(entry.text("passwordExpirationTime")?))?;
-    (end <= now).then_some(Rejection::PasswordExpired)
+    let time = password_expiry(entry)
+        .or_else(|| parse_generalized_time(entry.text("passwordExpirationTime")?))?;
+    (time <= now).then_some(AuthnRejection::PasswordExpired)
 }
 
 /// The notice for somebody who types no password. One that has expired does so in 0 seconds.
-pub(super) fn notice_without_bind(
+pub(super) fn expiry_warning_without_bind(
     entry: &Entry,
     warn_before: Duration,
     now: Timestamp,
 ) -> Option<ExpiryWarning> {
-    let is_over = end(entry).is_some_and(|end| end <= now);
-    notice(
+    let is_expired = password_expiry(entry).is_some_and(|expiry| expiry <= now);
+    expiry_warning(
         entry,
-        is_over.then_some(ExpiryWarning::ExpiresIn(0)),
+        is_expired.then_some(ExpiryWarning::ExpiresIn(0)),
         warn_before,
         now,
     )
 }
 
 /// Whether the account has ended.
-pub(super) fn has_ended(entry: &Entry, now: Timestamp) -> bool {
-    let [of_free_ipa, active_directory, of_unix] = ENDS.map(|name| entry.text(name));
-    let days = of_unix
+pub(super) fn is_account_expired(entry: &Entry, now: Timestamp) -> bool {
+    let [ipa, active_directory, unix] = ACCOUNT_EXPIRY_ATTRS.map(|name| entry.text(name));
+    let days = unix
         .and_then(|text| text.parse::<i64>().ok())
         .filter(|days| *days > 0);
-    let ends = [
-        of_free_ipa.and_then(free_ipa),
-        active_directory.and_then(since_1601),
+    let expiries = [
+        ipa.and_then(parse_generalized_time),
+        active_directory.and_then(parse_filetime),
         days.and_then(|days| Timestamp::from_second(days.checked_mul(86_400)?).ok()),
     ];
-    ends.into_iter().flatten().any(|end| end <= now)
+    expiries.into_iter().flatten().any(|expiry| expiry <= now)
 }
 
 #[cfg(test)]
@@ -185,17 +200,21 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_shows_why_its_password_does_not_work() {
-        use Rejection::{Locked, MustChange, PasswordExpired};
-        let now = free_ipa("20260101000000Z").unwrap();
+    fn detects_password_problems() {
+        use AuthnRejection::{Locked, MustChange, PasswordExpired};
+        let now = parse_generalized_time("20260101000000Z").unwrap();
         for (name, value, problem) in [
-            (LOCKS[0], "16", Some(Locked)),
-            (LOCKS[0], "0", None),
+            (LOCKOUT_ATTRS[0], "16", Some(Locked)),
+            (LOCKOUT_ATTRS[0], "0", None),
             ("pwdAccountLockedTime", "20251231235900Z", Some(Locked)),
             ("accountUnlockTime", "20260101001000Z", Some(Locked)),
             ("accountUnlockTime", "20251231235900Z", None),
             ("pwdReset", "TRUE", Some(MustChange)),
-            (ATTRIBUTES[1], "130000000000000000", Some(PasswordExpired)),
+            (
+                PASSWORD_EXPIRY_ATTRS[1],
+                "130000000000000000",
+                Some(PasswordExpired),
+            ),
             ("passwordExpirationTime", "20270101000000Z", None),
         ] {
             assert_eq!(
@@ -207,15 +226,15 @@ mod tests {
     }
 
     #[test]
-    fn directories_write_the_same_end_in_their_ways() {
+    fn parses_freeipa_and_active_directory_expiry() {
         // 2026-12-20 15:00:00 UTC.
-        let end = Timestamp::from_second(1_797_778_800).unwrap();
+        let expiry = Timestamp::from_second(1_797_778_800).unwrap();
         for entry in [
             entry("krbPasswordExpiration", "20261220150000Z"),
             entry("msDS-UserPasswordExpiryTimeComputed", "134422524000000000"),
         ] {
-            let at = |seconds| Timestamp::from_second(end.as_second() + seconds).unwrap();
-            let is_free_ipa = entry.text(ATTRIBUTES[0]).is_some();
+            let at = |seconds| Timestamp::from_second(expiry.as_second() + seconds).unwrap();
+            let is_free_ipa = entry.text(PASSWORD_EXPIRY_ATTRS[0]).is_some();
             assert_eq!(must_change(&entry, None, at(0)), is_free_ipa);
             assert!(!must_change(&entry, None, at(-1)));
             assert!(!must_change(
@@ -224,36 +243,40 @@ mod tests {
                 at(0)
             ));
             let week = Duration::from_secs(7 * 86_400);
-            let told = |now| notice(&entry, None, week, now);
-            assert_eq!(told(at(-3600)), Some(ExpiryWarning::ExpiresIn(3600)));
-            assert_eq!(told(at(-8 * 86_400)), None);
+            let warning_at = |now| expiry_warning(&entry, None, week, now);
+            assert_eq!(warning_at(at(-3600)), Some(ExpiryWarning::ExpiresIn(3600)));
+            assert_eq!(warning_at(at(-8 * 86_400)), None);
         }
     }
 
     #[test]
-    fn an_account_ends_on_its_day() {
+    fn account_expires_at_its_expiry_time() {
         // 2026-12-20 15:00:00 UTC.
-        let end = Timestamp::from_second(1_797_778_800).unwrap();
-        let before = Timestamp::from_second(end.as_second() - 1).unwrap();
-        for (name, value, ends) in [
+        let expiry = Timestamp::from_second(1_797_778_800).unwrap();
+        let before = Timestamp::from_second(expiry.as_second() - 1).unwrap();
+        for (name, value, expires) in [
             ("krbPrincipalExpiration", "20261220150000Z", true),
             ("accountExpires", "134422524000000000", true),
             ("accountExpires", "0", false),
             ("accountExpires", "9223372036854775807", false),
         ] {
             let entry = entry(name, value);
-            assert_eq!(has_ended(&entry, end), ends, "{name} {value}");
-            assert!(!has_ended(&entry, before), "{name} {value}");
+            assert_eq!(
+                is_account_expired(&entry, expiry),
+                expires,
+                "{name} {value}"
+            );
+            assert!(!is_account_expired(&entry, before), "{name} {value}");
         }
     }
 
     #[test]
-    fn a_password_without_an_end_is_none_that_ended() {
+    fn never_expiring_password_is_not_expired() {
         let now = Timestamp::from_second(1_797_778_800).unwrap();
         for never in ["0", "9223372036854775807", "-1", "x"] {
             let entry = entry("msDS-UserPasswordExpiryTimeComputed", never);
             assert!(!must_change(&entry, None, now), "{never}");
-            assert_eq!(notice(&entry, None, Duration::MAX, now), None);
+            assert_eq!(expiry_warning(&entry, None, Duration::MAX, now), None);
         }
     }
 }

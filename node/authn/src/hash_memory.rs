@@ -3,45 +3,45 @@
 use std::sync::{Condvar, Mutex, PoisonError};
 
 /// A blocking semaphore of bytes.
-pub(crate) struct HashMemory {
+pub(crate) struct HashMemoryLimiter {
     limit: u64,
     /// Held by the thread that waits, so that cheap checks cannot starve an expensive one.
-    turn: Mutex<()>,
+    queue: Mutex<()>,
     used: Mutex<u64>,
     released: Condvar,
 }
 
 /// Releases its bytes when it is dropped.
-pub(crate) struct Lease<'a>(&'a HashMemory, u64);
+pub(crate) struct MemoryLease<'a>(&'a HashMemoryLimiter, u64);
 
-impl HashMemory {
+impl HashMemoryLimiter {
     pub(crate) fn new(limit: u64) -> Self {
         Self {
             limit,
-            turn: Mutex::default(),
+            queue: Mutex::default(),
             used: Mutex::default(),
             released: Condvar::new(),
         }
     }
 
     /// Returns `None` instead of waiting.
-    pub(crate) fn try_lease(&self, bytes: u64) -> Option<Lease<'_>> {
-        let _turn = self.turn.try_lock().ok()?;
+    pub(crate) fn try_lease(&self, bytes: u64) -> Option<MemoryLease<'_>> {
+        let _queue = self.queue.try_lock().ok()?;
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
         self.fits(*used, bytes).then(|| {
             *used += bytes;
-            Lease(self, bytes)
+            MemoryLease(self, bytes)
         })
     }
 
-    pub(crate) fn lease(&self, bytes: u64) -> Lease<'_> {
-        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn lease(&self, bytes: u64) -> MemoryLease<'_> {
+        let _queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         let used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
         *self
             .released
             .wait_while(used, |used| !self.fits(*used, bytes))
             .unwrap_or_else(PoisonError::into_inner) += bytes;
-        Lease(self, bytes)
+        MemoryLease(self, bytes)
     }
 
     /// A check above the limit runs alone.
@@ -50,7 +50,7 @@ impl HashMemory {
     }
 }
 
-impl Drop for Lease<'_> {
+impl Drop for MemoryLease<'_> {
     fn drop(&mut self) {
         *self.0.used.lock().unwrap_or_else(PoisonError::into_inner) -= self.1;
         self.0.released.notify_all();
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn checks_share_the_limit_and_a_larger_one_runs_alone() {
-        let memory = HashMemory::new(40);
+        let memory = HashMemoryLimiter::new(40);
         let held = [memory.lease(19), memory.lease(19)];
         assert!(memory.try_lease(19).is_none());
         std::thread::scope(|scope| {

@@ -1,8 +1,8 @@
 //! Authentication: checks user names and passwords.
 //!
-//! - [`Chain`]: the configured handlers, asked in order; other modules call only this
+//! - [`AuthenticatorChain`]: the configured handlers, asked in order; other modules call only this
 //! - [`Authenticator`]: the trait of a handler
-//! - [`Chain::admit`]: whether somebody may sign in now who types no password
+//! - [`AuthenticatorChain::check_by_name`]: whether somebody may sign in now who types no password
 //! - [`expiry`]: when a password expires
 //! - [`mod@file`]: users from a TOML file
 //! - [`ldap`]: users of a directory
@@ -10,7 +10,7 @@
 //! - [`attributes`]: attributes from further sources
 //! - [`costs`]: the time that the refusal of an unknown name takes
 //! - [`password`]: Argon2id on a few threads of low priority
-//! - [`spelling`]: makes names and passwords independent of the keyboard
+//! - [`unicode`]: makes names and passwords independent of the keyboard
 //! - [`throttle`]: slows down clients whose sign-ins fail, counted for the whole cluster
 //!
 //! A wrong password, an unknown user and a disabled account get the same text; only the audit record has the reason.
@@ -18,7 +18,7 @@
 //! handlers, all refusals are delayed to the same moments instead. Only a user with the right password learns what is
 //! wrong with the account.
 
-mod admission;
+mod account_check;
 
 pub mod attributes;
 pub mod conflicts;
@@ -28,15 +28,15 @@ mod entries;
 pub mod expiry;
 pub mod file;
 mod hash_memory;
-mod in_force;
 pub mod ldap;
+mod outcome;
 pub mod password;
 mod password_version;
-mod pools;
-pub mod spelling;
+mod pool_metrics;
+mod reloadable;
 pub mod sql;
 pub mod throttle;
-mod verdict;
+pub mod unicode;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -52,24 +52,26 @@ use castor_user::{Account, AccountId, UserName};
 use castor_util::boxed;
 use castor_util::clock;
 
-pub use admission::{AccountState, Admission, Admitted, Trace};
-use attributes::{Source, Sources};
+pub use account_check::{AccountCheck, AccountState, AccountTrace, ActiveAccount};
+use attributes::{AttributeResolver, AttributeResolvers};
 pub use castor_ldap::PasswordViolation;
 pub use castor_ldap::state::ExpiryWarning;
 use conflicts::{ConflictLog, NameCheck, check_name};
-pub use credential::Credential;
-pub use in_force::{Entries, InForce};
+pub use credential::PasswordCredential;
+pub use outcome::{
+    AccountDetails, AuthnOutcome, AuthnRejection, HandlerOutcome, PasswordChangeOutcome,
+};
 pub use password_version::PasswordVersion;
+pub use reloadable::{ReloadableIter, ReloadableList};
 pub use throttle::{Throttle, Throttled};
-pub use verdict::{AccountDetails, Decision, NewPassword, Rejection, Verdict};
 
 /// With several handlers, refusals are sent at multiples of this time. A hash or an answer of a directory is usually
 /// faster.
-const REFUSED_AFTER: Duration = Duration::from_millis(700);
+const REJECTION_DELAY_STEP: Duration = Duration::from_millis(700);
 
 /// How long it is remembered who has signed in, and for how many people.
-const IDENTITY_LIFE: Duration = Duration::from_secs(60);
-const IDENTITIES_MAX: u64 = 100_000;
+const ACCOUNT_ID_CACHE_TTL: Duration = Duration::from_secs(60);
+const ACCOUNT_ID_CACHE_SIZE: u64 = 100_000;
 
 /// A boxed future, so that handlers can be trait objects.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -80,41 +82,48 @@ pub trait Authenticator: Send + Sync {
     fn name(&self) -> &'static str;
 
     /// Checks a credential. Takes about the same time for an unknown user.
-    fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Verdict>;
+    fn authenticate<'a>(
+        &'a self,
+        credential: &'a PasswordCredential,
+    ) -> BoxFuture<'a, HandlerOutcome>;
 
     /// Takes as long as a wrong password, after no handler has known the name.
-    fn imitate_check<'a>(&'a self, _credential: &'a Credential) -> BoxFuture<'a, ()> {
+    fn simulate_check<'a>(&'a self, _credential: &'a PasswordCredential) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
 
     /// Whether the user with this name may sign in now, without a password check. The name is that of a session, or one that
     /// somebody has typed.
-    fn admit<'a>(&'a self, _username: &'a str) -> BoxFuture<'a, Verdict> {
-        Box::pin(async { Verdict::Rejected(Rejection::UnknownUser) })
+    fn check_account<'a>(&'a self, _username: &'a str) -> BoxFuture<'a, HandlerOutcome> {
+        Box::pin(async { HandlerOutcome::Rejected(AuthnRejection::UnknownUser) })
     }
 
     /// What is left here of somebody with this name and this id; `None` if the source does not answer.
-    fn trace<'a>(&'a self, _username: &'a str, _id: &'a str) -> BoxFuture<'a, Option<Trace>> {
-        Box::pin(async { Some(Trace::default()) })
+    fn trace_account<'a>(
+        &'a self,
+        _username: &'a str,
+        _id: &'a str,
+    ) -> BoxFuture<'a, Option<AccountTrace>> {
+        Box::pin(async { Some(AccountTrace::default()) })
     }
 
     /// Whether this handler can say without a password that nobody has a name.
-    fn finds_names(&self) -> bool {
+    fn supports_lookup(&self) -> bool {
         true
     }
 
     /// Whether this handler has the name, even if the user cannot sign in; `None` if the source does not answer.
-    fn knows<'a>(&'a self, _username: &'a str) -> BoxFuture<'a, Option<bool>> {
+    fn has_user<'a>(&'a self, _username: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async { Some(false) })
     }
 
     /// The same for any spelling of the name, and for people whom a filter leaves out.
-    fn has_name<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
-        self.knows(username)
+    fn is_name_taken<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
+        self.has_user(username)
     }
 
     /// Whether the user with this name went from here with so many others that the source may be incomplete.
-    fn misses(&self, _username: &str) -> bool {
+    fn is_bulk_removed(&self, _username: &str) -> bool {
         false
     }
 
@@ -124,32 +133,37 @@ pub trait Authenticator: Send + Sync {
     }
 
     /// Whether users can change an expired password here.
-    fn changes_passwords(&self) -> bool {
+    fn supports_password_change(&self) -> bool {
         false
     }
 
     /// Changes the password after one check of the old one; `None` if the handler does not have the name.
     fn change_password<'a>(
         &'a self,
-        credential: &'a Credential,
-        _new: &'a Zeroizing<String>,
-    ) -> BoxFuture<'a, Option<NewPassword>> {
-        Box::pin(self.refuse_change(credential))
+        credential: &'a PasswordCredential,
+        _new_password: &'a Zeroizing<String>,
+    ) -> BoxFuture<'a, Option<PasswordChangeOutcome>> {
+        Box::pin(self.reject_password_change(credential))
     }
 
     /// Answers that passwords cannot be changed here, but only to a user with the right password.
-    fn refuse_change<'a>(
+    fn reject_password_change<'a>(
         &'a self,
-        credential: &'a Credential,
-    ) -> BoxFuture<'a, Option<NewPassword>> {
+        credential: &'a PasswordCredential,
+    ) -> BoxFuture<'a, Option<PasswordChangeOutcome>> {
         Box::pin(async move {
             match self.authenticate(credential).await {
-                Verdict::Rejected(Rejection::UnknownUser) => None,
-                Verdict::Rejected(_) | Verdict::Told(Rejection::Locked) => {
-                    Some(NewPassword::Refused)
+                HandlerOutcome::Rejected(AuthnRejection::UnknownUser) => None,
+                HandlerOutcome::Rejected(_)
+                | HandlerOutcome::Restricted(AuthnRejection::Locked) => {
+                    Some(PasswordChangeOutcome::Rejected)
                 }
-                Verdict::Accepted(..) | Verdict::Told(_) => Some(NewPassword::NotHere),
-                Verdict::Busy | Verdict::Unavailable(_) => Some(NewPassword::NotNow),
+                HandlerOutcome::Accepted(..) | HandlerOutcome::Restricted(_) => {
+                    Some(PasswordChangeOutcome::Unsupported)
+                }
+                HandlerOutcome::Busy | HandlerOutcome::Unavailable(_) => {
+                    Some(PasswordChangeOutcome::Unavailable)
+                }
             }
         })
     }
@@ -168,16 +182,16 @@ pub trait Authenticator: Send + Sync {
 
 /// The handlers in the order in which they are asked; cheap to clone.
 #[derive(Clone)]
-pub struct Chain {
-    handlers: InForce<dyn Authenticator>,
-    sources: Sources,
+pub struct AuthenticatorChain {
+    handlers: ReloadableList<dyn Authenticator>,
+    attribute_sources: AttributeResolvers,
     attempts: IntCounterVec,
     /// What tells people from others, since their last sign-in: it saves a search.
-    identities: Cache<UserName, AccountId>,
+    account_ids: Cache<UserName, AccountId>,
     conflicts: ConflictLog,
 }
 
-impl std::fmt::Debug for Chain {
+impl std::fmt::Debug for AuthenticatorChain {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list()
             .entries(self.handlers.iter().map(|h| h.name()))
@@ -185,12 +199,12 @@ impl std::fmt::Debug for Chain {
     }
 }
 
-impl Chain {
+impl AuthenticatorChain {
     /// The name of a handler, as it has it itself.
-    pub fn handler(&self, name: &str) -> Option<&'static str> {
+    pub fn find_handler_name(&self, name: &str) -> Option<&'static str> {
         let names = self.handlers.iter().map(|handler| handler.name());
-        let mut names = names.chain([castor_config::upstream::HANDLER]);
-        names.find(|known| *known == name)
+        let mut names = names.chain([castor_config::upstream::UPSTREAM_HANDLER]);
+        names.find(|candidate| *candidate == name)
     }
 
     /// Counts sign-ins in `metrics`.
@@ -198,8 +212,8 @@ impl Chain {
     /// # Errors
     /// The metric is registered already.
     pub fn new(
-        handlers: impl Into<InForce<dyn Authenticator>>,
-        sources: impl Into<InForce<Source>>,
+        handlers: impl Into<ReloadableList<dyn Authenticator>>,
+        sources: impl Into<ReloadableList<AttributeResolver>>,
         metrics: &Registry,
     ) -> Result<Self, prometheus::Error> {
         let handlers = handlers.into();
@@ -213,168 +227,177 @@ impl Chain {
         }
         Ok(Self {
             handlers,
-            sources: Sources::new(sources.into(), metrics)?,
+            attribute_sources: AttributeResolvers::new(sources.into(), metrics)?,
             attempts,
             conflicts: ConflictLog::default(),
-            identities: Cache::builder()
-                .max_capacity(IDENTITIES_MAX)
-                .time_to_live(IDENTITY_LIFE)
+            account_ids: Cache::builder()
+                .max_capacity(ACCOUNT_ID_CACHE_SIZE)
+                .time_to_live(ACCOUNT_ID_CACHE_TTL)
                 .build(),
         })
     }
 
     /// All handlers, in the order in which they are asked.
-    pub fn handlers(&self) -> &InForce<dyn Authenticator> {
+    pub fn handlers(&self) -> &ReloadableList<dyn Authenticator> {
         &self.handlers
     }
 
     /// Whether a name that nobody has may be unknown only because a source is incomplete.
-    pub fn misses(&self, username: &str) -> bool {
-        self.handlers.iter().any(|one| one.misses(username))
+    pub fn is_bulk_removed(&self, username: &str) -> bool {
+        self.handlers.iter().any(|h| h.is_bulk_removed(username))
     }
 
     /// Asks handler after handler until one knows the user.
     #[boxed]
-    pub async fn authenticate(&self, credential: &Credential) -> Decision {
-        let began = clock::timer_now();
-        let decision = self.decide(credential).await;
-        if decision == Decision::Rejected(Rejection::UnknownUser) {
+    pub async fn authenticate(&self, credential: &PasswordCredential) -> AuthnOutcome {
+        let started = clock::timer_now();
+        let decision = self.run_handlers(credential).await;
+        if decision == AuthnOutcome::Rejected(AuthnRejection::UnknownUser) {
             for handler in &self.handlers {
-                handler.imitate_check(credential).await;
+                handler.simulate_check(credential).await;
             }
         }
-        if matches!(decision, Decision::Rejected(_)) {
-            self.even_out(began).await;
+        if matches!(decision, AuthnOutcome::Rejected(_)) {
+            self.delay_rejection(started).await;
         }
         decision
     }
 
     /// Whether users of a handler can change their password here.
-    pub fn changes_passwords(&self, handler: &str) -> bool {
+    pub fn supports_password_change(&self, handler: &str) -> bool {
         let mut handlers = self.handlers.iter();
-        handlers.any(|one| one.name() == handler && one.changes_passwords())
+        handlers.any(|h| h.name() == handler && h.supports_password_change())
     }
 
     /// Changes a password at the first handler that has the name; the others see neither password.
     #[boxed]
     pub async fn change_password(
         &self,
-        credential: &Credential,
-        new: &Zeroizing<String>,
-    ) -> NewPassword {
-        let began = clock::timer_now();
-        let mut changed = NewPassword::Refused;
+        credential: &PasswordCredential,
+        new_password: &Zeroizing<String>,
+    ) -> PasswordChangeOutcome {
+        let started = clock::timer_now();
+        let mut outcome = PasswordChangeOutcome::Rejected;
         for handler in &self.handlers {
-            match handler.change_password(credential, new).await {
+            match handler.change_password(credential, new_password).await {
                 None => {}
-                Some(NewPassword::NotNow) if handler.is_optional() => changed = NewPassword::NotNow,
-                Some(answer) => {
-                    changed = answer;
+                Some(PasswordChangeOutcome::Unavailable) if handler.is_optional() => {
+                    outcome = PasswordChangeOutcome::Unavailable
+                }
+                Some(result) => {
+                    outcome = result;
                     break;
                 }
             }
         }
-        if changed == NewPassword::Refused {
-            self.even_out(began).await;
+        if outcome == PasswordChangeOutcome::Rejected {
+            self.delay_rejection(started).await;
         }
-        changed
+        outcome
     }
 
     /// Delays a refusal, because its time would show which handler has the name.
-    async fn even_out(&self, began: tokio::time::Instant) {
+    async fn delay_rejection(&self, started: tokio::time::Instant) {
         if self.handlers.len() > 1 {
-            let steps = began.elapsed().as_millis() / REFUSED_AFTER.as_millis() + 1;
+            let steps = started.elapsed().as_millis() / REJECTION_DELAY_STEP.as_millis() + 1;
             let steps = u32::try_from(steps).unwrap_or(u32::MAX);
-            tokio::time::sleep_until(began + REFUSED_AFTER * steps).await;
+            tokio::time::sleep_until(started + REJECTION_DELAY_STEP * steps).await;
         }
     }
 
-    async fn decide(&self, credential: &Credential) -> Decision {
-        let mut undecided = None;
+    async fn run_handlers(&self, credential: &PasswordCredential) -> AuthnOutcome {
+        let mut outage = None;
         // A reload may replace the list meanwhile.
         let handlers = self.handlers.load();
-        for (place, handler) in handlers.iter().enumerate() {
+        for (index, handler) in handlers.iter().enumerate() {
             let verdict = handler.authenticate(credential).await;
             self.attempts
-                .with_label_values(&[handler.name(), verdict.outcome()])
+                .with_label_values(&[handler.name(), verdict.metric_label()])
                 .inc();
             let cause = match verdict {
-                Verdict::Accepted(principal, known) => {
+                HandlerOutcome::Accepted(principal, details) => {
                     let sources: Vec<_> = handlers.iter().map(Arc::as_ref).collect();
                     return match check_name(
                         &sources,
-                        place,
+                        index,
                         credential.username(),
                         &principal.name,
-                        known.stored_name.as_deref(),
+                        details.stored_name.as_deref(),
                     )
                     .await
                     {
                         NameCheck::Free => {
                             self.report_conflict(&principal.name, handler.name());
                             let name = principal.name.clone();
-                            self.identities.insert(name, known.identity.clone()).await;
-                            self.accepted(principal, handler.name(), known).await
+                            self.account_ids
+                                .insert(name, details.account_id.clone())
+                                .await;
+                            self.accept_with_attributes(principal, handler.name(), details)
+                                .await
                         }
                         NameCheck::Taken => {
-                            self.report_refusal(
+                            self.report_rejected_name(
                                 &principal.name,
                                 handler.name(),
-                                known.stored_name.as_deref(),
+                                details.stored_name.as_deref(),
                             )
                             .await;
-                            Decision::Rejected(Rejection::Ambiguous)
+                            AuthnOutcome::Rejected(AuthnRejection::Ambiguous)
                         }
-                        NameCheck::Unavailable => {
-                            Decision::NotNow("an earlier directory does not answer".to_owned())
-                        }
+                        NameCheck::Unavailable => AuthnOutcome::Unavailable(
+                            "an earlier directory does not answer".to_owned(),
+                        ),
                     };
                 }
-                Verdict::Rejected(Rejection::UnknownUser) => continue,
-                Verdict::Rejected(rejection) => return Decision::Rejected(rejection),
-                Verdict::Told(rejection) => {
-                    let is_old = matches!(
+                HandlerOutcome::Rejected(AuthnRejection::UnknownUser) => continue,
+                HandlerOutcome::Rejected(rejection) => return AuthnOutcome::Rejected(rejection),
+                HandlerOutcome::Restricted(rejection) => {
+                    let needs_change = matches!(
                         rejection,
-                        Rejection::PasswordExpired | Rejection::MustChange
+                        AuthnRejection::PasswordExpired | AuthnRejection::MustChange
                     );
-                    return Decision::Told {
+                    return AuthnOutcome::Restricted {
                         rejection,
-                        can_change: is_old && handler.changes_passwords(),
+                        can_change: needs_change && handler.supports_password_change(),
                     };
                 }
-                Verdict::Busy => "too many logins are waiting".to_owned(),
-                Verdict::Unavailable(cause) => cause,
+                HandlerOutcome::Busy => "too many logins are waiting".to_owned(),
+                HandlerOutcome::Unavailable(cause) => cause,
             };
             // The name may exist here, and the next handler may have another person with the same name.
             if !handler.is_optional() {
-                return Decision::NotNow(cause);
+                return AuthnOutcome::Unavailable(cause);
             }
-            undecided = Some(cause);
+            outage = Some(cause);
         }
-        match undecided {
-            Some(cause) => Decision::NotNow(cause),
-            None => Decision::Rejected(Rejection::UnknownUser),
+        match outage {
+            Some(cause) => AuthnOutcome::Unavailable(cause),
+            None => AuthnOutcome::Rejected(AuthnRejection::UnknownUser),
         }
     }
 }
 
-impl Chain {
-    async fn accepted(
+impl AuthenticatorChain {
+    async fn accept_with_attributes(
         &self,
         mut principal: Account,
         handler: &'static str,
         details: AccountDetails,
-    ) -> Decision {
-        match self.sources.complete(&mut principal, handler).await {
-            Some(without) => Decision::Accepted {
+    ) -> AuthnOutcome {
+        match self
+            .attribute_sources
+            .add_all(&mut principal, handler)
+            .await
+        {
+            Some(incomplete_sources) => AuthnOutcome::Accepted {
                 principal,
                 handler,
-                notice: details.notice,
-                identity: details.identity,
-                password: details.password,
-                without,
+                expiry_warning: details.expiry_warning,
+                account_id: details.account_id,
+                password_version: details.password_version,
+                incomplete_sources,
             },
-            None => Decision::NotNow("an attribute source does not answer".to_owned()),
+            None => AuthnOutcome::Unavailable("an attribute source does not answer".to_owned()),
         }
     }
 }
@@ -384,22 +407,22 @@ mod tests {
     use super::*;
 
     /// A handler that gives one fixed answer for `admin`.
-    struct Fixed(&'static str, Verdict);
+    struct StubHandler(&'static str, HandlerOutcome);
 
-    impl Authenticator for Fixed {
+    impl Authenticator for StubHandler {
         fn name(&self) -> &'static str {
             self.0
         }
 
-        fn authenticate<'a>(&'a self, _: &'a Credential) -> BoxFuture<'a, Verdict> {
+        fn authenticate<'a>(&'a self, _: &'a PasswordCredential) -> BoxFuture<'a, HandlerOutcome> {
             Box::pin(async { self.1.clone() })
         }
 
-        fn admit<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Verdict> {
+        fn check_account<'a>(&'a self, _: &'a str) -> BoxFuture<'a, HandlerOutcome> {
             Box::pin(async { self.1.clone() })
         }
 
-        fn knows<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
+        fn has_user<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
             Box::pin(async move { Some(username == "admin") })
         }
 
@@ -408,166 +431,198 @@ mod tests {
         }
     }
 
-    fn silent() -> Verdict {
-        Verdict::Unavailable("silent".to_owned())
+    fn unavailable() -> HandlerOutcome {
+        HandlerOutcome::Unavailable("silent".to_owned())
     }
 
-    async fn decide(verdicts: Vec<Verdict>) -> Decision {
-        decide_with(["first", "second"], verdicts).await
+    async fn authenticate(verdicts: Vec<HandlerOutcome>) -> AuthnOutcome {
+        authenticate_with(["first", "second"], verdicts).await
     }
 
-    async fn decide_with(names: [&'static str; 2], verdicts: Vec<Verdict>) -> Decision {
-        let credential = Credential::new("user", "password").unwrap();
+    async fn authenticate_with(
+        names: [&'static str; 2],
+        verdicts: Vec<HandlerOutcome>,
+    ) -> AuthnOutcome {
+        let credential = PasswordCredential::new("user", "password").unwrap();
         chain(names, verdicts).authenticate(&credential).await
     }
 
-    fn chain(names: [&'static str; 2], verdicts: Vec<Verdict>) -> Chain {
+    fn chain(names: [&'static str; 2], verdicts: Vec<HandlerOutcome>) -> AuthenticatorChain {
         let handlers: Vec<_> = verdicts
             .into_iter()
             .zip(names)
-            .map(|(verdict, name)| Arc::new(Fixed(name, verdict)) as Arc<dyn Authenticator>)
+            .map(|(verdict, name)| Arc::new(StubHandler(name, verdict)) as Arc<dyn Authenticator>)
             .collect();
-        Chain::new(handlers, vec![], &Registry::new()).unwrap()
+        AuthenticatorChain::new(handlers, vec![], &Registry::new()).unwrap()
     }
 
     #[tokio::test]
-    async fn the_first_handler_that_knows_the_user_decides() {
-        let person = Account {
+    async fn first_handler_with_the_user_decides() {
+        let account = Account {
             name: UserName::from_stored("user"),
             ..Account::default()
         };
-        let unknown = || Verdict::Rejected(Rejection::UnknownUser);
-        let wrong = || Verdict::Rejected(Rejection::WrongPassword);
-        let accepted = Decision::Accepted {
-            principal: person.clone(),
+        let unknown = || HandlerOutcome::Rejected(AuthnRejection::UnknownUser);
+        let wrong = || HandlerOutcome::Rejected(AuthnRejection::WrongPassword);
+        let accepted = AuthnOutcome::Accepted {
+            principal: account.clone(),
             handler: "second",
-            notice: None,
-            without: vec![],
-            identity: AccountId::Unknown,
-            password: None,
+            expiry_warning: None,
+            incomplete_sources: vec![],
+            account_id: AccountId::Unknown,
+            password_version: None,
         };
-        let yes = || Verdict::Accepted(person.clone(), AccountDetails::default());
-        assert_eq!(decide(vec![unknown(), yes()]).await, accepted);
+        let accept = || HandlerOutcome::Accepted(account.clone(), AccountDetails::default());
+        assert_eq!(authenticate(vec![unknown(), accept()]).await, accepted);
         assert_eq!(
-            decide(vec![wrong(), yes()]).await,
-            Decision::Rejected(Rejection::WrongPassword)
+            authenticate(vec![wrong(), accept()]).await,
+            AuthnOutcome::Rejected(AuthnRejection::WrongPassword)
         );
-        let busy = || Decision::NotNow("too many logins are waiting".to_owned());
-        for (away, not_now) in [
-            (silent(), Decision::NotNow("silent".to_owned())),
-            (Verdict::Busy, busy()),
+        let busy = || AuthnOutcome::Unavailable("too many logins are waiting".to_owned());
+        for (failure, expected) in [
+            (
+                unavailable(),
+                AuthnOutcome::Unavailable("silent".to_owned()),
+            ),
+            (HandlerOutcome::Busy, busy()),
         ] {
-            assert_eq!(decide(vec![away.clone(), yes()]).await, not_now);
+            assert_eq!(
+                authenticate(vec![failure.clone(), accept()]).await,
+                expected
+            );
             let names = ["optional", "second"];
-            assert_eq!(decide_with(names, vec![away, yes()]).await, accepted);
+            assert_eq!(
+                authenticate_with(names, vec![failure, accept()]).await,
+                accepted
+            );
         }
-        assert_eq!(decide(vec![Verdict::Busy, unknown()]).await, busy());
         assert_eq!(
-            decide(vec![]).await,
-            Decision::Rejected(Rejection::UnknownUser)
+            authenticate(vec![HandlerOutcome::Busy, unknown()]).await,
+            busy()
+        );
+        assert_eq!(
+            authenticate(vec![]).await,
+            AuthnOutcome::Rejected(AuthnRejection::UnknownUser)
         );
     }
 
     #[tokio::test]
-    async fn a_silent_source_is_not_one_that_knows_nobody() {
-        let person = Account {
+    async fn outage_is_not_treated_as_unknown_user() {
+        let account = Account {
             name: UserName::from_stored("user"),
             attributes: vec![("mail".into(), vec!["u@example.edu".into()])].into(),
         };
-        let known = AccountDetails {
-            identity: AccountId::new("second", "4711"),
-            notice: None,
+        let details = AccountDetails {
+            account_id: AccountId::new("second", "4711"),
+            expiry_warning: None,
             ..AccountDetails::default()
         };
-        let yes = || Verdict::Accepted(person.clone(), known.clone());
-        let unknown = || Verdict::Rejected(Rejection::UnknownUser);
-        let disabled = || Verdict::Rejected(Rejection::Disabled);
-        let admitted = Admission::Yes(Box::new(Admitted {
-            principal: person.clone(),
-            details: known.clone(),
+        let accept = || HandlerOutcome::Accepted(account.clone(), details.clone());
+        let unknown = || HandlerOutcome::Rejected(AuthnRejection::UnknownUser);
+        let disabled = || HandlerOutcome::Rejected(AuthnRejection::Disabled);
+        let active = AccountCheck::Allowed(Box::new(ActiveAccount {
+            principal: account.clone(),
+            details: details.clone(),
             handler: "second",
-            without: vec![],
+            incomplete_sources: vec![],
         }));
-        let no = Admission::No;
+        let denied = AccountCheck::Denied;
         for (names, verdicts, expected) in [
             (
                 ["first", "second"],
-                vec![unknown(), yes()],
-                admitted.clone(),
-            ),
-            (["optional", "second"], vec![silent(), yes()], admitted),
-            (
-                ["first", "second"],
-                vec![silent(), yes()],
-                Admission::NotNow,
+                vec![unknown(), accept()],
+                active.clone(),
             ),
             (
                 ["optional", "second"],
-                vec![silent(), unknown()],
-                Admission::NotNow,
+                vec![unavailable(), accept()],
+                active,
             ),
             (
                 ["first", "second"],
-                vec![disabled(), yes()],
-                no(Rejection::Disabled),
+                vec![unavailable(), accept()],
+                AccountCheck::Unavailable,
+            ),
+            (
+                ["optional", "second"],
+                vec![unavailable(), unknown()],
+                AccountCheck::Unavailable,
+            ),
+            (
+                ["first", "second"],
+                vec![disabled(), accept()],
+                denied(AuthnRejection::Disabled),
             ),
             (
                 ["first", "second"],
                 vec![unknown(), unknown()],
-                no(Rejection::UnknownUser),
+                denied(AuthnRejection::UnknownUser),
             ),
         ] {
             let chain = chain(names, verdicts);
-            assert_eq!(chain.admit("user").await, expected, "{names:?}");
+            assert_eq!(chain.check_by_name("user").await, expected, "{names:?}");
         }
     }
 
     #[tokio::test]
-    async fn nobody_gets_the_name_of_somebody_in_an_earlier_handler() {
+    async fn rejects_name_taken_in_earlier_handler() {
         let admin = Account {
             name: UserName::from_stored("admin"),
             ..Account::default()
         };
-        let admin = Verdict::Accepted(admin, AccountDetails::default());
-        let unknown = Verdict::Rejected(Rejection::UnknownUser);
+        let admin = HandlerOutcome::Accepted(admin, AccountDetails::default());
+        let unknown = HandlerOutcome::Rejected(AuthnRejection::UnknownUser);
         assert_eq!(
-            decide(vec![unknown, admin]).await,
-            Decision::Rejected(Rejection::Ambiguous)
+            authenticate(vec![unknown, admin]).await,
+            AuthnOutcome::Rejected(AuthnRejection::Ambiguous)
         );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_old_password_tells_that_it_cannot_be_changed() {
-        let person = Account {
+    async fn unsupported_change_is_disclosed_only_with_correct_password() {
+        let account = Account {
             name: UserName::from_stored("user"),
             ..Account::default()
         };
-        let unknown = || Verdict::Rejected(Rejection::UnknownUser);
-        let credential = Credential::new("user", "old").unwrap();
-        let new = Zeroizing::new("new".to_owned());
+        let unknown = || HandlerOutcome::Rejected(AuthnRejection::UnknownUser);
+        let credential = PasswordCredential::new("user", "old").unwrap();
+        let new_password = Zeroizing::new("new".to_owned());
         for (second, expected) in [
             (
-                Verdict::Accepted(person, AccountDetails::default()),
-                NewPassword::NotHere,
+                HandlerOutcome::Accepted(account, AccountDetails::default()),
+                PasswordChangeOutcome::Unsupported,
             ),
-            (Verdict::Told(Rejection::MustChange), NewPassword::NotHere),
-            (Verdict::Told(Rejection::Locked), NewPassword::Refused),
             (
-                Verdict::Rejected(Rejection::WrongPassword),
-                NewPassword::Refused,
+                HandlerOutcome::Restricted(AuthnRejection::MustChange),
+                PasswordChangeOutcome::Unsupported,
             ),
-            (unknown(), NewPassword::Refused),
-            (silent(), NewPassword::NotNow),
+            (
+                HandlerOutcome::Restricted(AuthnRejection::Locked),
+                PasswordChangeOutcome::Rejected,
+            ),
+            (
+                HandlerOutcome::Rejected(AuthnRejection::WrongPassword),
+                PasswordChangeOutcome::Rejected,
+            ),
+            (unknown(), PasswordChangeOutcome::Rejected),
+            (unavailable(), PasswordChangeOutcome::Unavailable),
         ] {
             let handlers: Vec<Arc<dyn Authenticator>> = vec![
-                Arc::new(Fixed("first", unknown())),
-                Arc::new(Fixed("second", second)),
+                Arc::new(StubHandler("first", unknown())),
+                Arc::new(StubHandler("second", second)),
             ];
-            let chain = Chain::new(handlers, vec![], &Registry::new()).unwrap();
-            let began = clock::timer_now();
-            assert_eq!(chain.change_password(&credential, &new).await, expected);
-            let waited = began.elapsed() >= REFUSED_AFTER;
-            assert_eq!(waited, expected == NewPassword::Refused, "{expected:?}");
+            let chain = AuthenticatorChain::new(handlers, vec![], &Registry::new()).unwrap();
+            let started = clock::timer_now();
+            assert_eq!(
+                chain.change_password(&credential, &new_password).await,
+                expected
+            );
+            let waited = started.elapsed() >= REJECTION_DELAY_STEP;
+            assert_eq!(
+                waited,
+                expected == PasswordChangeOutcome::Rejected,
+                "{expected:?}"
+            );
         }
     }
 }

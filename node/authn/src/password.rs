@@ -23,34 +23,34 @@ use tokio::sync::oneshot;
 use zeroize::Zeroizing;
 
 use crate::PasswordVersion;
-use crate::hash_memory::HashMemory;
+use crate::hash_memory::HashMemoryLimiter;
 use castor_util::clock::{self, Rng};
 
 /// Default cost: 19 MiB, 2 passes, 1 lane.
-pub const DEFAULT_COST: Cost = Cost {
+pub const DEFAULT_COST: Argon2Cost = Argon2Cost {
     memory_kib: 19 * 1024,
     passes: 2,
     lanes: 1,
 };
 
 /// Most memory for one hash, in KiB: a users file must not be able to exhaust the node.
-pub const MEMORY_KIB_MAX: u32 = 256 * 1024;
+pub const MAX_MEMORY_KIB: u32 = 256 * 1024;
 /// Most passes.
-pub const PASSES_MAX: u32 = 16;
+pub const MAX_PASSES: u32 = 16;
 /// Most lanes.
-pub const LANES_MAX: u32 = 8;
+pub const MAX_LANES: u32 = 8;
 /// Nice value of the threads, so that threads that serve requests come first.
-const NICE: i32 = 10;
+const WORKER_NICE: i32 = 10;
 /// Most threads; `authn.password.threads` has the same range.
-const THREADS_MAX: usize = 64;
+const MAX_THREADS: usize = 64;
 /// Most checks that can ever wait; `authn.password.queue` has the same range.
-const QUEUE_MAX: usize = 10_000;
+const MAX_QUEUE_LEN: usize = 10_000;
 const SALT_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
 
 /// The cost of an Argon2id hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Cost {
+pub struct Argon2Cost {
     /// Memory in KiB.
     pub memory_kib: u32,
     /// Passes over the memory.
@@ -59,9 +59,9 @@ pub struct Cost {
     pub lanes: u32,
 }
 
-impl Cost {
+impl Argon2Cost {
     pub(super) fn is_too_high(self) -> bool {
-        self.memory_kib > MEMORY_KIB_MAX || self.passes > PASSES_MAX || self.lanes > LANES_MAX
+        self.memory_kib > MAX_MEMORY_KIB || self.passes > MAX_PASSES || self.lanes > MAX_LANES
     }
 }
 
@@ -73,19 +73,19 @@ pub enum HashError {
     Malformed,
     /// Another algorithm or version.
     #[error("is not an argon2id hash of version 19; make one with `castor password hash`")]
-    Algorithm,
+    UnsupportedAlgorithm,
     /// The cost is above the limits.
     #[error(
-        "has cost parameters that are too high: the limits are m={MEMORY_KIB_MAX}, \
-         t={PASSES_MAX}, p={LANES_MAX}"
+        "has cost parameters that are too high: the limits are m={MAX_MEMORY_KIB}, \
+         t={MAX_PASSES}, p={MAX_LANES}"
     )]
-    Cost,
+    CostTooHigh,
 }
 
 /// A hash that the threads of a [`HashPool`] can check.
-pub trait Verifier: Send + Sync + 'static {
+pub trait PasswordVerifier: Send + Sync + 'static {
     /// Whether a password matches. `memory` is for Argon2, and may contain old data.
-    fn verify_in(&self, password: &[u8], memory: &mut Vec<Block>) -> bool;
+    fn verify_with_memory(&self, password: &[u8], memory: &mut Vec<Block>) -> bool;
 
     /// The memory of one check, in KiB.
     fn memory_kib(&self) -> u64;
@@ -94,7 +94,7 @@ pub trait Verifier: Send + Sync + 'static {
 /// A stored hash, parsed and checked.
 #[derive(Clone)]
 pub struct StoredHash {
-    cost: Cost,
+    cost: Argon2Cost,
     salt: Vec<u8>,
     hash: Vec<u8>,
 }
@@ -108,7 +108,7 @@ impl std::fmt::Debug for StoredHash {
 impl StoredHash {
     /// Changes with the hash.
     pub(crate) fn version(&self) -> PasswordVersion {
-        PasswordVersion::of([&self.hash])
+        PasswordVersion::from_values([&self.hash])
     }
 
     /// Reads `$argon2id$v=19$m=..,t=..,p=..$salt$hash`.
@@ -118,16 +118,16 @@ impl StoredHash {
     pub fn parse(text: &str) -> Result<Self, HashError> {
         let phc = PasswordHash::new(text).map_err(|_| HashError::Malformed)?;
         if phc.algorithm.as_str() != "argon2id" || phc.version != Some(19) {
-            return Err(HashError::Algorithm);
+            return Err(HashError::UnsupportedAlgorithm);
         }
         let params = Params::try_from(&phc).map_err(|_| HashError::Malformed)?;
-        let cost = Cost {
+        let cost = Argon2Cost {
             memory_kib: params.m_cost(),
             passes: params.t_cost(),
             lanes: params.p_cost(),
         };
         if cost.is_too_high() {
-            return Err(HashError::Cost);
+            return Err(HashError::CostTooHigh);
         }
         let (Some(salt), Some(hash)) = (phc.salt, phc.hash) else {
             return Err(HashError::Malformed);
@@ -143,7 +143,7 @@ impl StoredHash {
     }
 
     /// A hash that no password matches, at a given cost; passwords of unknown users are compared with it.
-    pub fn dummy(cost: Cost, rng: &Rng) -> Self {
+    pub fn dummy(cost: Argon2Cost, rng: &Rng) -> Self {
         Self {
             cost,
             salt: rng.bytes::<SALT_BYTES>().to_vec(),
@@ -152,22 +152,22 @@ impl StoredHash {
     }
 
     /// Its cost.
-    pub fn cost(&self) -> Cost {
+    pub fn cost(&self) -> Argon2Cost {
         self.cost
     }
 
     /// Whether a password matches this hash. Slow; see [`HashPool`].
     pub fn verify(&self, password: &[u8]) -> bool {
-        self.verify_in(password, &mut Vec::new())
+        self.verify_with_memory(password, &mut Vec::new())
     }
 }
 
-impl Verifier for StoredHash {
+impl PasswordVerifier for StoredHash {
     fn memory_kib(&self) -> u64 {
         self.cost.memory_kib.into()
     }
 
-    fn verify_in(&self, password: &[u8], memory: &mut Vec<Block>) -> bool {
+    fn verify_with_memory(&self, password: &[u8], memory: &mut Vec<Block>) -> bool {
         let mut out = Zeroizing::new(vec![0u8; self.hash.len()]);
         compute(self.cost, password, &self.salt, &mut out, memory).is_ok()
             && bool::from(out.ct_eq(&self.hash))
@@ -175,7 +175,7 @@ impl Verifier for StoredHash {
 }
 
 fn compute(
-    cost: Cost,
+    cost: Argon2Cost,
     password: &[u8],
     salt: &[u8],
     out: &mut [u8],
@@ -188,32 +188,32 @@ fn compute(
 }
 
 /// A key that only this passphrase gives.
-pub fn key_of(passphrase: &str, salt: &[u8]) -> Option<Zeroizing<[u8; HASH_BYTES]>> {
+pub fn derive_key(passphrase: &str, salt: &[u8]) -> Option<Zeroizing<[u8; HASH_BYTES]>> {
     let mut key = Zeroizing::new([0; HASH_BYTES]);
-    let cost = Cost {
+    let cost = Argon2Cost {
         memory_kib: 64 << 10,
         passes: 3,
         lanes: 1,
     };
-    let made = compute(
+    let result = compute(
         cost,
         passphrase.as_bytes(),
         salt,
         key.as_mut_slice(),
         &mut Vec::new(),
     );
-    made.ok().map(|()| key)
+    result.ok().map(|()| key)
 }
 
 /// Hashes a password for the users file, as a PHC string.
 ///
 /// # Errors
 /// Argon2 does not allow the cost.
-pub fn hash(password: &str, cost: Cost, rng: &Rng) -> Result<String, HashError> {
+pub fn hash(password: &str, cost: Argon2Cost, rng: &Rng) -> Result<String, HashError> {
     let salt = rng.bytes::<SALT_BYTES>();
     let mut out = [0u8; HASH_BYTES];
     compute(cost, password.as_bytes(), &salt, &mut out, &mut Vec::new())
-        .map_err(|_| HashError::Cost)?;
+        .map_err(|_| HashError::CostTooHigh)?;
     Ok(format!(
         "$argon2id$v=19$m={},t={},p={}${}${}",
         cost.memory_kib,
@@ -224,26 +224,26 @@ pub fn hash(password: &str, cost: Cost, rng: &Rng) -> Result<String, HashError> 
     ))
 }
 
-struct Job {
-    stored: Arc<dyn Verifier>,
+struct HashJob {
+    stored: Arc<dyn PasswordVerifier>,
     password: Zeroizing<String>,
-    answer: oneshot::Sender<bool>,
+    reply: oneshot::Sender<bool>,
 }
 
 /// The queue is full, or the threads are gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("too many logins are waiting for a password check")]
-pub struct Busy;
+pub struct HashPoolBusyError;
 
 /// The threads that check passwords.
 pub struct HashPool {
     /// The queue to the threads; `None` if the calling thread does the work.
-    queue: Option<SyncSender<Job>>,
+    queue: Option<SyncSender<HashJob>>,
     /// Checks that wait for a thread, and how many may.
     waiting: Arc<AtomicUsize>,
-    waiting_max: AtomicUsize,
+    max_waiting: AtomicUsize,
     /// Processor time of all hashes, in seconds.
-    spent: Counter,
+    cpu_time: Counter,
 }
 
 impl std::fmt::Debug for HashPool {
@@ -259,82 +259,86 @@ impl HashPool {
     /// # Errors
     /// The system cannot start a thread.
     pub fn start(threads: usize, queue: usize) -> std::io::Result<Self> {
-        Self::start_within(threads, queue, u64::MAX)
+        Self::start_with_memory_limit(threads, queue, u64::MAX)
     }
 
     /// The same, with a limit on the memory of all concurrent checks, in bytes.
     ///
     /// # Errors
     /// The system cannot start a thread.
-    pub fn start_within(threads: usize, queue: usize, memory: u64) -> std::io::Result<Self> {
-        let budget = Arc::new(HashMemory::new(memory));
-        let (sender, receiver) = sync_channel(QUEUE_MAX);
+    pub fn start_with_memory_limit(
+        threads: usize,
+        queue: usize,
+        memory: u64,
+    ) -> std::io::Result<Self> {
+        let budget = Arc::new(HashMemoryLimiter::new(memory));
+        let (sender, receiver) = sync_channel(MAX_QUEUE_LEN);
         let waiting = Arc::new(AtomicUsize::new(0));
-        let spent = spent();
+        let cpu_time = new_cpu_counter();
         let receiver = Arc::new(Mutex::new(receiver));
-        for index in 0..threads.clamp(1, THREADS_MAX) {
-            let (receiver, spent) = (Arc::clone(&receiver), spent.clone());
+        for index in 0..threads.clamp(1, MAX_THREADS) {
+            let (receiver, cpu_time) = (Arc::clone(&receiver), cpu_time.clone());
             let (waiting, budget) = (Arc::clone(&waiting), Arc::clone(&budget));
             Builder::new()
                 .name(format!("password-{index}"))
-                .spawn(move || work(&receiver, &waiting, &spent, &budget))?;
+                .spawn(move || run_worker(&receiver, &waiting, &cpu_time, &budget))?;
         }
         Ok(Self {
             queue: Some(sender),
             waiting,
-            waiting_max: AtomicUsize::new(queue),
-            spent,
+            max_waiting: AtomicUsize::new(queue),
+            cpu_time,
         })
     }
 
     /// Checks on the calling thread and blocks it. For simulations, whose clock would not wait for another thread.
-    pub fn in_place() -> Self {
+    pub fn inline() -> Self {
         Self {
             queue: None,
             waiting: Arc::default(),
-            waiting_max: AtomicUsize::new(0),
-            spent: spent(),
+            max_waiting: AtomicUsize::new(0),
+            cpu_time: new_cpu_counter(),
         }
     }
 
     /// Lets this many checks wait for a thread from now on.
-    pub fn set_queue(&self, queue: usize) {
-        self.waiting_max.store(queue, Ordering::Relaxed);
+    pub fn set_queue_limit(&self, limit: usize) {
+        self.max_waiting.store(limit, Ordering::Relaxed);
     }
 
     /// Processor time of all hashes, in seconds: `castor_authn_hash_cpu_seconds_total`.
-    pub fn spent(&self) -> &Counter {
-        &self.spent
+    pub fn cpu_time(&self) -> &Counter {
+        &self.cpu_time
     }
 
     /// Whether a password matches a hash.
     ///
     /// # Errors
-    /// [`Busy`] at once if the queue is full.
+    /// [`HashPoolBusyError`] at once if the queue is full.
     pub async fn verify(
         &self,
-        stored: Arc<impl Verifier>,
+        stored: Arc<impl PasswordVerifier>,
         password: Zeroizing<String>,
-    ) -> Result<bool, Busy> {
+    ) -> Result<bool, HashPoolBusyError> {
         let Some(queue) = &self.queue else {
             let password = password.as_bytes();
-            return Ok(measured(&self.spent, || {
-                stored.verify_in(password, &mut Vec::new())
+            return Ok(measure_cpu(&self.cpu_time, || {
+                stored.verify_with_memory(password, &mut Vec::new())
             }));
         };
-        let (answer, answered) = oneshot::channel();
-        let job = Job {
+        let (reply, result) = oneshot::channel();
+        let job = HashJob {
             stored,
             password,
-            answer,
+            reply,
         };
-        let most = self.waiting_max.load(Ordering::Relaxed);
-        let before = self.waiting.fetch_add(1, Ordering::Relaxed);
-        if before >= most || queue.try_send(job).is_err() {
+        let limit = self.max_waiting.load(Ordering::Relaxed);
+        let queued = self.waiting.fetch_add(1, Ordering::Relaxed);
+        if queued >= limit || queue.try_send(job).is_err() {
             self.waiting.fetch_sub(1, Ordering::Relaxed);
-            return Err(Busy);
+            return Err(HashPoolBusyError);
         }
-        answered.await.map_err(|_| Busy)
+        result.await.map_err(|_| HashPoolBusyError)
     }
 }
 
@@ -342,7 +346,7 @@ impl HashPool {
     clippy::expect_used,
     reason = "a constant name that the library accepts"
 )]
-fn spent() -> Counter {
+fn new_cpu_counter() -> Counter {
     Counter::new(
         "castor_authn_hash_cpu_seconds_total",
         "CPU time for password hashing; part of `process_cpu_seconds_total`.",
@@ -351,16 +355,21 @@ fn spent() -> Counter {
 }
 
 /// Adds the processor time of `work` on this thread, without the time for which the thread waits.
-fn measured<T>(spent: &Counter, work: impl FnOnce() -> T) -> T {
-    let before = clock::thread_cpu();
-    let done = work();
-    spent.inc_by(clock::thread_cpu().saturating_sub(before).as_secs_f64());
-    done
+fn measure_cpu<T>(cpu_time: &Counter, work: impl FnOnce() -> T) -> T {
+    let start = clock::thread_cpu();
+    let result = work();
+    cpu_time.inc_by(clock::thread_cpu().saturating_sub(start).as_secs_f64());
+    result
 }
 
-fn work(jobs: &Mutex<Receiver<Job>>, waiting: &AtomicUsize, spent: &Counter, budget: &HashMemory) {
+fn run_worker(
+    jobs: &Mutex<Receiver<HashJob>>,
+    waiting: &AtomicUsize,
+    cpu_time: &Counter,
+    budget: &HashMemoryLimiter,
+) {
     // On Linux each thread has its own nice value. If it cannot be lowered, only fairness suffers.
-    if let Err(error) = rustix::process::setpriority_process(None, NICE) {
+    if let Err(error) = rustix::process::setpriority_process(None, WORKER_NICE) {
         // Log reference: logins/priority | The system does not allow a lower priority | None. Validations may be slower during a login peak
         tracing::warn!(%error, "password threads run at normal priority");
     }
@@ -381,7 +390,7 @@ fn work(jobs: &Mutex<Receiver<Job>>, waiting: &AtomicUsize, spent: &Counter, bud
         };
         let Ok(job) = job else { return };
         waiting.fetch_sub(1, Ordering::Relaxed);
-        if !job.answer.is_closed() {
+        if !job.reply.is_closed() {
             let bytes = job.stored.memory_kib() << 10;
             let lease = budget.try_lease(bytes);
             if lease.is_none() || (memory.len() * Block::SIZE) as u64 != bytes {
@@ -389,13 +398,15 @@ fn work(jobs: &Mutex<Receiver<Job>>, waiting: &AtomicUsize, spent: &Counter, bud
             }
             let _lease = lease.unwrap_or_else(|| budget.lease(bytes));
             let password = job.password.as_bytes();
-            let fits = measured(spent, || job.stored.verify_in(password, &mut memory));
+            let is_valid = measure_cpu(cpu_time, || {
+                job.stored.verify_with_memory(password, &mut memory)
+            });
             // The next thread may allocate as soon as the lease ends.
             if memory.len() > DEFAULT_COST.memory_kib as usize {
                 memory = Vec::new();
             }
             // The caller may have gone away and need no answer.
-            let _ = job.answer.send(fits);
+            let _ = job.reply.send(is_valid);
         }
     }
 }
@@ -405,7 +416,7 @@ pub(crate) mod tests {
     use super::*;
 
     /// A cost that is low enough for tests.
-    pub(crate) const CHEAP: Cost = Cost {
+    pub(crate) const CHEAP: Argon2Cost = Argon2Cost {
         memory_kib: 64,
         passes: 1,
         lanes: 1,
@@ -422,7 +433,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_hash_of_the_reference_implementation_verifies() {
+    fn verifies_reference_implementation_hash() {
         // argon2 (reference C implementation): password "password", salt "somesalt", m=65536, t=2.
         let text = "$argon2id$v=19$m=65536,t=2,p=1$c29tZXNhbHQ$\
                     CTFhFdXPJO1aFaMaO6Mm5c8y7cJHAph8ArZWb2GRPPc";
@@ -432,20 +443,26 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn other_hashes_are_refused() {
-        let good = hash("x", CHEAP, &Rng::seeded(1)).unwrap();
+    fn rejects_unsupported_hashes() {
+        let valid = hash("x", CHEAP, &Rng::seeded(1)).unwrap();
         for (text, error) in [
             ("plain".to_owned(), HashError::Malformed),
             (
                 "$2y$10$abcdefghijklmnopqrstuv".to_owned(),
                 HashError::Malformed,
             ),
-            (good.replace("argon2id", "argon2i"), HashError::Algorithm),
-            (good.replace("v=19", "v=16"), HashError::Algorithm),
-            (good.replace("m=64", "m=99999999"), HashError::Cost),
-            (good.replace("t=1", "t=99"), HashError::Cost),
             (
-                good.rsplit_once('$').unwrap().0.to_owned(),
+                valid.replace("argon2id", "argon2i"),
+                HashError::UnsupportedAlgorithm,
+            ),
+            (
+                valid.replace("v=19", "v=16"),
+                HashError::UnsupportedAlgorithm,
+            ),
+            (valid.replace("m=64", "m=99999999"), HashError::CostTooHigh),
+            (valid.replace("t=1", "t=99"), HashError::CostTooHigh),
+            (
+                valid.rsplit_once('$').unwrap().0.to_owned(),
                 HashError::Malformed,
             ),
         ] {
@@ -454,9 +471,9 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_queue_is_told_at_once_and_the_rest_is_answered() {
+    async fn full_queue_fails_fast_and_queued_checks_complete() {
         let pool = Arc::new(HashPool::start(1, 1).unwrap());
-        let slow = Cost {
+        let slow = Argon2Cost {
             memory_kib: 64 * 1024,
             passes: 1,
             lanes: 1,
@@ -472,11 +489,11 @@ pub(crate) mod tests {
         let mut answered = 0;
         for check in checks {
             match check.await.unwrap() {
-                Ok(fits) => {
-                    assert!(!fits);
+                Ok(is_valid) => {
+                    assert!(!is_valid);
                     answered += 1;
                 }
-                Err(Busy) => busy += 1,
+                Err(HashPoolBusyError) => busy += 1,
             }
         }
         assert!(
@@ -487,17 +504,17 @@ pub(crate) mod tests {
 
     #[test]
     fn threads_run_at_low_priority() {
-        let (sender, receiver) = sync_channel::<Job>(1);
+        let (sender, receiver) = sync_channel::<HashJob>(1);
         let handle = std::thread::spawn(move || {
-            work(
+            run_worker(
                 &Mutex::new(receiver),
                 &AtomicUsize::new(1),
-                &spent(),
-                &HashMemory::new(u64::MAX),
+                &new_cpu_counter(),
+                &HashMemoryLimiter::new(u64::MAX),
             );
             rustix::process::getpriority_process(None).unwrap()
         });
         drop(sender);
-        assert_eq!(handle.join().unwrap(), NICE);
+        assert_eq!(handle.join().unwrap(), WORKER_NICE);
     }
 }

@@ -10,7 +10,7 @@ pub struct PasswordVersion(u32);
 
 impl PasswordVersion {
     /// The version that these values stand for.
-    pub fn of(values: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+    pub fn from_values(values: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key("castor 2026 password version v1");
         for value in values {
             hasher.update(value.as_ref()).update(&[0]);

@@ -10,7 +10,9 @@ use castor_services::ResponseType;
 use castor_services::service_url::ServiceUrl;
 use castor_sso::gate::IssuedTicket;
 use castor_sso::sign_in::request::RequestContext;
-use castor_sso::sign_in::target::{LoginRefusal, NoTicket, Onward, Protocol, Target};
+use castor_sso::sign_in::target::{
+    LoginRefusal, LoginTarget, NoTicketReason, ProtocolAdapter, ServiceResponder,
+};
 use castor_web::flow::FlowState;
 use castor_web::headers;
 
@@ -24,25 +26,25 @@ struct TicketDelivery {
     url: ServiceUrl,
     response: ResponseType,
     /// Whether the ticket has the parameter names of SAML 1.1 instead of those of CAS.
-    by_target: bool,
+    is_saml1: bool,
 }
 
-impl Protocol for CasProtocol {
-    fn target(
+impl ProtocolAdapter for CasProtocol {
+    fn find_target(
         &self,
         context: &RequestContext<'_>,
         flow: &FlowState,
-    ) -> Option<Result<Target, LoginRefusal>> {
+    ) -> Option<Result<LoginTarget, LoginRefusal>> {
         let service = flow.service.as_deref()?;
-        Some(target(context, flow, service))
+        Some(resolve_target(context, flow, service))
     }
 }
 
-fn target(
+fn resolve_target(
     context: &RequestContext<'_>,
     flow: &FlowState,
     service: &str,
-) -> Result<Target, LoginRefusal> {
+) -> Result<LoginTarget, LoginRefusal> {
     let url = ServiceUrl::parse(service)
         .map_err(|error| LoginRefusal::Malformed(format!("the service URL is refused: {error}")))?;
     let found = match context.find_site(&url) {
@@ -53,39 +55,41 @@ fn target(
             .map(|registered| (url, registered)),
         site => site,
     };
-    let Some((url, registered)) = found else {
-        return Err(context.not_registered(service));
+    let Some((url, service)) = found else {
+        return Err(context.refuse_unregistered(service));
     };
     let response = flow
         .method
         .as_deref()
         .and_then(ResponseType::parse)
-        .or(registered.response_type)
+        .or(service.response_type)
         .unwrap_or(ResponseType::Redirect);
-    Ok(Target {
+    Ok(LoginTarget {
         address: url.as_str().to_owned(),
-        registered,
+        service,
         renew: false,
-        onward: Arc::new(TicketDelivery {
+        responder: Arc::new(TicketDelivery {
             url,
             response,
-            by_target: flow.by_target,
+            is_saml1: flow.is_saml1,
         }),
     })
 }
 
-impl Onward for TicketDelivery {
+impl ServiceResponder for TicketDelivery {
     /// Sends the ticket by a redirect, in a form, or in headers.
-    fn send(&self, context: &RequestContext<'_>, ticket: &IssuedTicket<'_>) -> Response {
+    fn send_ticket(&self, context: &RequestContext<'_>, ticket: &IssuedTicket<'_>) -> Response {
         let registered = ticket.authorized.user().service();
-        let instead = registered.redirect_url.as_deref();
+        let redirect_url = registered.redirect_url.as_deref();
         let fields = self.parameters(ticket.id.as_str());
         match self.response {
-            ResponseType::Redirect => context.redirect(&self.url.redirect_with(instead, &fields)),
+            ResponseType::Redirect => {
+                context.redirect(&self.url.redirect_with(redirect_url, &fields))
+            }
             ResponseType::Post => {
-                let action = instead.unwrap_or(self.url.as_str());
+                let action = redirect_url.unwrap_or(self.url.as_str());
                 let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-                context.post_page(
+                context.auto_post_page(
                     action,
                     &registered.name,
                     fields.into_iter().map(owned).collect(),
@@ -95,7 +99,7 @@ impl Onward for TicketDelivery {
         }
     }
 
-    fn send_back(&self, context: &RequestContext<'_>, _: NoTicket) -> Response {
+    fn send_without_ticket(&self, context: &RequestContext<'_>, _: NoTicketReason) -> Response {
         context.redirect(&self.url.redirect())
     }
 }
@@ -103,7 +107,7 @@ impl Onward for TicketDelivery {
 impl TicketDelivery {
     /// Parameters with the ticket; those of SAML 1.1 if the request named the service as `TARGET`.
     fn parameters<'a>(&'a self, ticket: &'a str) -> Vec<(&'a str, &'a str)> {
-        if self.by_target {
+        if self.is_saml1 {
             vec![("SAMLart", ticket), ("TARGET", self.url.as_str())]
         } else {
             vec![("ticket", ticket)]
@@ -112,16 +116,16 @@ impl TicketDelivery {
 
     fn send_headers(&self, context: &RequestContext<'_>, ticket: &str) -> Response {
         let mut response = Response::new(Body::empty());
-        let out = response.headers_mut();
+        let response_headers = response.headers_mut();
         for (name, value) in [
             ("service", self.url.redirect().as_str()),
             ("ticket", ticket),
         ] {
             if let Ok(value) = HeaderValue::try_from(value) {
-                out.insert(HeaderName::from_static(name), value);
+                response_headers.insert(HeaderName::from_static(name), value);
             }
         }
-        headers::of_any(out, context.client.https);
+        headers::add_private_headers(response_headers, context.client.https);
         response
     }
 }

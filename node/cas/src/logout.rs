@@ -2,42 +2,42 @@
 //!
 //! The sealed cookie is enough, even if it is bound to another address or browser, so that users can log out after
 //! their address has changed. A request that the browser makes by itself, such as a prefetch, ends nothing
-//! ([`purpose`]). `url` of CAS 2 is ignored. `service` is followed only if it is registered and the configuration
+//! ([`prefetch`]). `url` of CAS 2 is ignored. `service` is followed only if it is registered and the configuration
 //! allows it, because otherwise a link to this page could lead users to any site.
 
 use axum::response::Response;
 use http::{Method, StatusCode};
 
 use castor_services::service_url::ServiceUrl;
-use castor_sso::sign_in::front_logout::Last;
-use castor_sso::sign_in::logout::PROOF;
+use castor_sso::sign_in::front_logout::LogoutDestination;
+use castor_sso::sign_in::logout::PROOF_PARAMETER;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
-use castor_web::cookies::Presented;
+use castor_web::cookies::SessionCookie;
 use castor_web::form::{self, Form};
-use castor_web::origin::Origin;
-use castor_web::pages::ErrorKind;
-use castor_web::purpose;
+use castor_web::origin::FormOrigin;
+use castor_web::pages::ErrorPageKind;
+use castor_web::prefetch;
 
 /// Answers `/logout`.
 pub(crate) async fn logout(request: HttpRequest) -> Response {
     let context = request.context();
-    if !context.sso.serves() {
-        return context.error(ErrorKind::Unready);
+    if !context.sso.is_serving() {
+        return context.error(ErrorPageKind::NotReady);
     }
-    let presented = context.presented();
+    let cookie = context.read_session_cookie();
     let query = request.head.uri.query();
-    if !purpose::is_meant(&request.head.method, &request.head.headers) {
-        return answer_prefetch(&context, &request.head.method, query);
+    if !prefetch::is_intentional(&request.head.method, &request.head.headers) {
+        return respond_to_prefetch(&context, &request.head.method, query);
     }
-    if must_confirm(&context, &request.head.method, query, &presented) {
-        return context.ask_whether_to_sign_out(query);
+    if must_confirm(&context, &request.head.method, query, &cookie) {
+        return context.confirm_logout(query);
     }
-    let (asked_by, answer) = context.asked_by(query).unzip();
-    let last = answer.flatten().or_else(|| {
+    let (requester, requested) = context.logout_requester(query).unzip();
+    let destination = requested.flatten().or_else(|| {
         let url = find_return_url(&context, query)?;
-        Some(Last::Url(url.redirect()))
+        Some(LogoutDestination::Url(url.redirect()))
     });
-    context.sign_out(asked_by, last).await
+    context.log_out(requester, destination).await
 }
 
 /// Whether to ask before logout: if configured, if there is a session, and unless Castor's own form has
@@ -46,17 +46,22 @@ fn must_confirm(
     context: &RequestContext<'_>,
     method: &Method,
     query: Option<&str>,
-    presented: &Presented,
+    cookie: &SessionCookie,
 ) -> bool {
-    let written = form::only(query.unwrap_or_default().as_bytes(), PROOF);
-    let answered = *method == Method::POST && context.origin_of(written.as_deref()) == Origin::Own;
-    context.sso.config.load().logout.confirm && presented.held().is_some() && !answered
+    let token = form::find_single(query.unwrap_or_default().as_bytes(), PROOF_PARAMETER);
+    let is_confirmed =
+        *method == Method::POST && context.check_origin(token.as_deref()) == FormOrigin::Own;
+    context.sso.config.load().logout.confirm && cookie.id_for_logout().is_some() && !is_confirmed
 }
 
 /// Answers a request that the browser made by itself. A user who sees the page can log out from it. After a
 /// prefetch, the status 403 makes the browser ask again when the user really opens the page.
-fn answer_prefetch(context: &RequestContext<'_>, method: &Method, query: Option<&str>) -> Response {
-    let mut response = context.ask_whether_to_sign_out(query);
+fn respond_to_prefetch(
+    context: &RequestContext<'_>,
+    method: &Method,
+    query: Option<&str>,
+) -> Response {
+    let mut response = context.confirm_logout(query);
     if *method != Method::HEAD {
         *response.status_mut() = StatusCode::FORBIDDEN;
     }
@@ -66,16 +71,18 @@ fn answer_prefetch(context: &RequestContext<'_>, method: &Method, query: Option<
 /// Where the browser goes after logout. A malformed query does not prevent logout.
 fn find_return_url(context: &RequestContext<'_>, query: Option<&str>) -> Option<ServiceUrl> {
     let config = context.sso.config.load();
-    let otherwise = || ServiceUrl::parse(config.logout.redirect_url.as_deref()?).ok();
+    let default = || ServiceUrl::parse(config.logout.redirect_url.as_deref()?).ok();
     if !config.logout.follow_service_redirects {
-        return otherwise();
+        return default();
     }
-    find_registered_url(context, query).or_else(otherwise)
+    find_registered_url(context, query).or_else(default)
 }
 
 fn find_registered_url(context: &RequestContext<'_>, query: Option<&str>) -> Option<ServiceUrl> {
     let query = Form::parse(query?.as_bytes()).ok()?;
-    let url = ServiceUrl::parse(query.one("service").ok()??).ok()?;
+    let url = ServiceUrl::parse(query.single("service").ok()??).ok()?;
     let registered = context.sso.services.cas_service(&url)?;
-    registered.is_open(&context.access_request()).then_some(url)
+    registered
+        .allows_request(&context.access_request())
+        .then_some(url)
 }

@@ -1,11 +1,11 @@
 //! The result of a validation, independent of its format.
 
-use castor_cluster::tickets::Refusal;
-use castor_ops::audit::Reason;
+use castor_cluster::tickets::TicketRejection;
+use castor_ops::audit::RefusalReason;
 
 /// The error codes of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Code {
+pub enum CasErrorCode {
     /// A parameter is missing, repeated or unreadable.
     InvalidRequest,
     /// The ticket is unknown, expired, used, of another kind, or not from a new login.
@@ -22,7 +22,7 @@ pub enum Code {
     InternalError,
 }
 
-impl Code {
+impl CasErrorCode {
     /// The code as sent.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -48,7 +48,7 @@ pub struct AuthenticationFacts {
 
 /// The content of a successful answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Success {
+pub struct ValidationSuccess {
     /// The user name.
     pub user: String,
     /// Released attributes, in order.
@@ -65,142 +65,162 @@ pub struct Success {
 
 /// A refusal. The text is never blank, because some clients decide by it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct CasFailure {
     /// The error code.
-    pub code: Code,
+    pub code: CasErrorCode,
     /// The text for users.
     pub text: String,
     /// A more detailed reason, for the audit record only, because clients must not learn which things exist.
-    pub why: Option<String>,
+    pub detail: Option<String>,
     /// The reason for the support desk.
-    pub class: Reason,
+    pub reason: RefusalReason,
 }
 
-impl Failure {
-    fn because(self, why: impl Into<String>) -> Self {
+impl CasFailure {
+    fn with_detail(self, detail: impl Into<String>) -> Self {
         Self {
-            why: Some(why.into()),
+            detail: Some(detail.into()),
             ..self
         }
     }
 
     /// The reason for the audit record.
-    pub fn reason(&self) -> &str {
-        self.why.as_deref().unwrap_or(&self.text)
+    pub fn audit_text(&self) -> &str {
+        self.detail.as_deref().unwrap_or(&self.text)
     }
 }
 
 /// The result of a validation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ValidationOutcome {
     /// The ticket is valid.
-    Success(Box<Success>),
+    Success(Box<ValidationSuccess>),
     /// The ticket is refused.
-    Failure(Failure),
+    Failure(CasFailure),
 }
 
-impl Outcome {
-    fn failure(code: Code, class: Reason, text: impl Into<String>) -> Self {
-        Self::Failure(Failure {
+impl ValidationOutcome {
+    fn failure(code: CasErrorCode, reason: RefusalReason, text: impl Into<String>) -> Self {
+        Self::Failure(CasFailure {
             code,
             text: text.into(),
-            why: None,
-            class,
+            detail: None,
+            reason,
         })
     }
 
     /// Adds a reason for the audit record.
     #[must_use]
-    pub fn because(self, why: impl Into<String>) -> Self {
+    pub fn with_detail(self, detail: impl Into<String>) -> Self {
         match self {
             Self::Success(_) => self,
-            Self::Failure(failure) => Self::Failure(failure.because(why)),
+            Self::Failure(failure) => Self::Failure(failure.with_detail(detail)),
         }
     }
 
     /// Parameters are missing.
     pub fn missing_parameters() -> Self {
         let text = "'service' and 'ticket' parameters are both required";
-        Self::failure(Code::InvalidRequest, Reason::MalformedRequest, text)
+        Self::failure(
+            CasErrorCode::InvalidRequest,
+            RefusalReason::MalformedRequest,
+            text,
+        )
     }
 
     /// A SAML validation without a service.
     pub fn missing_target() -> Self {
         let text = "The parameter 'TARGET' is required";
-        Self::failure(Code::InvalidRequest, Reason::MalformedRequest, text)
+        Self::failure(
+            CasErrorCode::InvalidRequest,
+            RefusalReason::MalformedRequest,
+            text,
+        )
     }
 
     /// Parameters that cannot be parsed.
-    pub fn bad_request(says: impl std::fmt::Display) -> Self {
-        let text = format!("The request is malformed: {says}");
-        Self::failure(Code::InvalidRequest, Reason::MalformedRequest, text)
+    pub fn bad_request(error: impl std::fmt::Display) -> Self {
+        let text = format!("The request is malformed: {error}");
+        Self::failure(
+            CasErrorCode::InvalidRequest,
+            RefusalReason::MalformedRequest,
+            text,
+        )
     }
 
     /// The ticket is not valid. The text repeats the beginning of what was sent, so that administrators can find it in
     /// logs.
     pub fn not_recognized(ticket: &str) -> Self {
-        let shown: String = ticket.chars().take(64).collect();
-        let text = format!("Ticket '{shown}' not recognized");
-        Self::failure(Code::InvalidTicket, Reason::UnknownTicket, text)
-            .because("invalid ticket format")
+        let excerpt: String = ticket.chars().take(64).collect();
+        let text = format!("Ticket '{excerpt}' not recognized");
+        Self::failure(
+            CasErrorCode::InvalidTicket,
+            RefusalReason::UnknownTicket,
+            text,
+        )
+        .with_detail("invalid ticket format")
     }
 
     /// Why the ticket is refused, in the terms of the protocol.
-    pub fn refused(ticket: &str, refusal: Refusal) -> Self {
-        let class = match refusal {
-            Refusal::Unknown => Reason::UnknownTicket,
-            Refusal::Forgotten => Reason::ForgottenTicket,
-            Refusal::Used => Reason::UsedTicket,
-            Refusal::Expired => Reason::ExpiredTicket,
-            Refusal::SessionEnded => Reason::SessionEnded,
+    pub fn refused(ticket: &str, refusal: TicketRejection) -> Self {
+        let reason = match refusal {
+            TicketRejection::Unknown => RefusalReason::UnknownTicket,
+            TicketRejection::Forgotten => RefusalReason::ForgottenTicket,
+            TicketRejection::AlreadyUsed => RefusalReason::UsedTicket,
+            TicketRejection::Expired => RefusalReason::ExpiredTicket,
+            TicketRejection::SessionEnded => RefusalReason::SessionEnded,
         };
         // The text must not show whether a guessed id ever existed.
-        let refused = Self::not_recognized(ticket).because(refusal.as_str());
-        refused.classed(class)
+        let outcome = Self::not_recognized(ticket).with_detail(refusal.as_str());
+        outcome.with_reason(reason)
     }
 
-    fn classed(self, class: Reason) -> Self {
+    fn with_reason(self, reason: RefusalReason) -> Self {
         match self {
             Self::Success(_) => self,
-            Self::Failure(failure) => Self::Failure(Failure { class, ..failure }),
+            Self::Failure(failure) => Self::Failure(CasFailure { reason, ..failure }),
         }
     }
 
     /// A ticket of a kind that this endpoint does not validate.
     pub fn wrong_kind(ticket: &str) -> Self {
-        let shown: String = ticket.chars().take(64).collect();
+        let excerpt: String = ticket.chars().take(64).collect();
         let text = format!(
-            "Ticket '{shown}' cannot be validated here; a proxy ticket is at /proxyValidate"
+            "Ticket '{excerpt}' cannot be validated here; a proxy ticket is at /proxyValidate"
         );
-        Self::failure(Code::InvalidTicket, Reason::WrongKind, text)
-            .because("this endpoint does not validate this ticket type")
+        Self::failure(CasErrorCode::InvalidTicket, RefusalReason::WrongKind, text)
+            .with_detail("this endpoint does not validate this ticket type")
     }
 
     /// The service requires fresh credentials.
     pub fn not_from_new_login(ticket: &str) -> Self {
-        let shown: String = ticket.chars().take(64).collect();
-        let text = format!("Ticket '{shown}' was not issued on presentation of credentials");
-        Self::failure(Code::InvalidTicket, Reason::NotFresh, text)
-            .because("`renew` requires a ticket from a new login")
+        let excerpt: String = ticket.chars().take(64).collect();
+        let text = format!("Ticket '{excerpt}' was not issued on presentation of credentials");
+        Self::failure(CasErrorCode::InvalidTicket, RefusalReason::NotFresh, text)
+            .with_detail("`renew` requires a ticket from a new login")
     }
 
     /// The ticket was issued for another service, and is used up.
-    pub fn other_service() -> Self {
+    pub fn service_mismatch() -> Self {
         let text = "The ticket was issued for another service than the one supplied";
-        Self::failure(Code::InvalidService, Reason::OtherApplication, text)
+        Self::failure(
+            CasErrorCode::InvalidService,
+            RefusalReason::ServiceMismatch,
+            text,
+        )
     }
 
     /// The service is not registered, or the user may not use it.
-    pub fn unauthorized(class: Reason) -> Self {
+    pub fn unauthorized(reason: RefusalReason) -> Self {
         let text = "The service is not authorized to use CAS";
-        Self::failure(Code::UnauthorizedService, class, text)
+        Self::failure(CasErrorCode::UnauthorizedService, reason, text)
     }
 
     /// The URL for the proxy-granting ticket did not accept it. The service ticket is used up.
     pub fn invalid_proxy_callback() -> Self {
         Self::failure(
-            Code::InvalidProxyCallback,
-            Reason::CallbackFailed,
+            CasErrorCode::InvalidProxyCallback,
+            RefusalReason::CallbackFailed,
             "The proxy callback URL could not be reached over verified TLS, or did not accept",
         )
     }
@@ -208,8 +228,8 @@ impl Outcome {
     /// The URL for the proxy-granting ticket is ambiguous. The service ticket is used up.
     pub fn malformed_proxy_callback() -> Self {
         Self::failure(
-            Code::InvalidProxyCallback,
-            Reason::CallbackRefused,
+            CasErrorCode::InvalidProxyCallback,
+            RefusalReason::CallbackRefused,
             "The proxy callback URL is malformed, or has `.` or `..` in its path",
         )
     }
@@ -217,8 +237,8 @@ impl Outcome {
     /// No decision is possible now.
     pub fn undecided() -> Self {
         Self::failure(
-            Code::InternalError,
-            Reason::NotNow,
+            CasErrorCode::InternalError,
+            RefusalReason::Unavailable,
             "The ticket cannot be validated at the moment; try again",
         )
     }
@@ -230,45 +250,53 @@ pub enum ProxyOutcome {
     /// The proxy ticket.
     Success(String),
     /// The request is refused.
-    Failure(Failure),
+    Failure(CasFailure),
 }
 
 impl ProxyOutcome {
-    fn failure(code: Code, class: Reason, text: impl Into<String>) -> Self {
-        Self::Failure(Failure {
+    fn failure(code: CasErrorCode, reason: RefusalReason, text: impl Into<String>) -> Self {
+        Self::Failure(CasFailure {
             code,
             text: text.into(),
-            why: None,
-            class,
+            detail: None,
+            reason,
         })
     }
 
     /// Adds a reason for the audit record.
     #[must_use]
-    pub fn because(self, why: impl Into<String>) -> Self {
+    pub fn with_detail(self, detail: impl Into<String>) -> Self {
         match self {
             Self::Success(_) => self,
-            Self::Failure(failure) => Self::Failure(failure.because(why)),
+            Self::Failure(failure) => Self::Failure(failure.with_detail(detail)),
         }
     }
 
     /// Parameters are missing.
     pub fn missing_parameters() -> Self {
         let text = "'pgt' and 'targetService' parameters are both required";
-        Self::failure(Code::InvalidRequest, Reason::MalformedRequest, text)
+        Self::failure(
+            CasErrorCode::InvalidRequest,
+            RefusalReason::MalformedRequest,
+            text,
+        )
     }
 
     /// Parameters that cannot be parsed.
-    pub fn bad_request(says: impl std::fmt::Display) -> Self {
-        let text = format!("The request is malformed: {says}");
-        Self::failure(Code::InvalidRequest, Reason::MalformedRequest, text)
+    pub fn bad_request(error: impl std::fmt::Display) -> Self {
+        let text = format!("The request is malformed: {error}");
+        Self::failure(
+            CasErrorCode::InvalidRequest,
+            RefusalReason::MalformedRequest,
+            text,
+        )
     }
 
     /// The proxy-granting ticket is unknown. The text does not repeat what was sent, because it may be a credential.
     pub fn not_recognized() -> Self {
         Self::failure(
-            Code::InvalidTicket,
-            Reason::UnknownProxy,
+            CasErrorCode::InvalidTicket,
+            RefusalReason::UnknownProxy,
             "The proxy-granting ticket is not recognized",
         )
     }
@@ -276,17 +304,17 @@ impl ProxyOutcome {
     /// The service may not use proxy tickets.
     pub fn may_not_proxy() -> Self {
         Self::failure(
-            Code::UnauthorizedServiceProxy,
-            Reason::MayNotProxy,
+            CasErrorCode::UnauthorizedServiceProxy,
+            RefusalReason::MayNotProxy,
             "The application is not authorized to proxy",
         )
     }
 
     /// The target is not registered, or the user may not use it.
-    pub fn unauthorized(class: Reason) -> Self {
+    pub fn unauthorized(reason: RefusalReason) -> Self {
         Self::failure(
-            Code::UnauthorizedService,
-            class,
+            CasErrorCode::UnauthorizedService,
+            reason,
             "The target service is not authorized to use CAS",
         )
     }
@@ -294,8 +322,8 @@ impl ProxyOutcome {
     /// No decision is possible now.
     pub fn undecided() -> Self {
         Self::failure(
-            Code::InternalError,
-            Reason::NotNow,
+            CasErrorCode::InternalError,
+            RefusalReason::Unavailable,
             "No proxy ticket can be issued at the moment; try again",
         )
     }

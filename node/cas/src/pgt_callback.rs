@@ -12,8 +12,8 @@ use castor_proto::ticket::TicketId;
 use http::StatusCode;
 
 use castor_cluster::tickets::{ClaimRequest, TicketError};
-use castor_ops::audit::{Action, Reason, Why};
-use castor_ops::outbound::{CallError, OutboundRequest, Purpose, Reach, Target};
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
+use castor_ops::outbound::{CallError, CallPurpose, CallTarget, NetworkScope, OutboundRequest};
 use castor_services::RegisteredService;
 use castor_services::service_url::{ServiceUrl, ServiceUrlError};
 use castor_sso::gate::{self, Authorized, ConsumedTicket};
@@ -22,10 +22,10 @@ use castor_url::Url;
 use castor_web::form;
 
 /// Longest callback URL, as received.
-const CALLBACK_MAX: usize = 2048;
+const MAX_CALLBACK_URL_BYTES: usize = 2048;
 
 /// Most proxies in one chain.
-pub(crate) const CHAIN_MAX: usize = 8;
+pub(crate) const MAX_PROXY_CHAIN: usize = 8;
 
 /// Longest time from the request of a validation to the end of its callback, even if `outbound.timeout` is longer. The
 /// proxy in front waits three seconds for a validation. After that it would ask another node, for which the ticket is
@@ -34,10 +34,11 @@ const CALLBACK_TIME: Duration = Duration::from_millis(2_500);
 
 /// Statuses by which a service accepts the ticket. A redirect is not one of them, because it may lead to another
 /// service.
-const TAKEN: [StatusCode; 3] = [StatusCode::OK, StatusCode::ACCEPTED, StatusCode::NO_CONTENT];
+const SUCCESS_STATUSES: [StatusCode; 3] =
+    [StatusCode::OK, StatusCode::ACCEPTED, StatusCode::NO_CONTENT];
 
 /// The result of a delivery.
-pub(crate) enum Delivery {
+pub(crate) enum PgtDelivery {
     /// The service has the ticket, under this PGTIOU.
     Delivered(TicketId),
     /// The policy does not allow the URL.
@@ -47,7 +48,7 @@ pub(crate) enum Delivery {
     /// The service did not accept the ticket.
     Failed,
     /// No ticket can be created now; another node may be able to.
-    NotNow,
+    Unavailable,
 }
 
 /// Creates a proxy-granting ticket and delivers it to a URL.
@@ -57,68 +58,69 @@ pub(crate) async fn deliver_pgt(
     ticket: &ConsumedTicket,
     authorized: &Authorized<'_>,
     proxies: &[String],
-    received: &str,
-) -> Delivery {
+    pgt_url: &str,
+) -> PgtDelivery {
     // The fragment of a URL is never sent, so it must not affect the decision.
-    let url = received.split('#').next().unwrap_or(received);
-    let (who, registered) = (authorized.user().name(), authorized.user().service());
-    let not_created = |why: &str| {
+    let url = pgt_url.split('#').next().unwrap_or(pgt_url);
+    let (user, service) = (authorized.user().name(), authorized.user().service());
+    let not_created = |cause: &str| {
         context.audit(
-            Action::ProxyGrantingTicketNotCreated,
-            Some(who.as_str()),
-            format!("{why}: {}", host_of(url)),
+            AuditAction::ProxyGrantingTicketNotCreated,
+            Some(user.as_str()),
+            format!("{cause}: {}", redact_url(url)),
         );
     };
-    if let Err(refused) = permit(registered, proxies, url) {
+    if let Err(refusal) = check_policy(service, proxies, url) {
         // Log reference: tickets/pgt-callback | The definition does not allow the callback, or the callback did not respond | See
         // [Proxying](http.md#proxying)
         tracing::warn!(
-            service = registered.id,
-            callback = %host_of(url),
-            "no proxy-granting ticket: {refused}"
+            service = service.id,
+            callback = %redact_url(url),
+            "no proxy-granting ticket: {refusal}"
         );
-        return match refused {
+        return match refusal {
             // The validation succeeds without the ticket, so only this event tells of it.
             CallbackRefusal::Policy => {
-                let why = Why::new(Reason::CallbackRefused, Some(&host_of(url)));
-                let what = format!("{refused}: {}", host_of(url));
-                let action = Action::ProxyGrantingTicketNotCreated;
-                context.audit_refusal(action, Some(who.as_str()), what, why);
-                Delivery::NotAllowed
+                let cause =
+                    RefusalDetails::new(RefusalReason::CallbackRefused, Some(&redact_url(url)));
+                let message = format!("{refusal}: {}", redact_url(url));
+                let action = AuditAction::ProxyGrantingTicketNotCreated;
+                context.audit_refusal(action, Some(user.as_str()), message, cause);
+                PgtDelivery::NotAllowed
             }
             CallbackRefusal::Malformed(_) => {
-                not_created(&refused.to_string());
-                Delivery::Malformed
+                not_created(&refusal.to_string());
+                PgtDelivery::Malformed
             }
         };
     }
-    let made = match gate::create_proxy_grant(context, claim, ticket, authorized, url).await {
-        Ok(made) => made,
+    let pgt = match gate::create_proxy_grant(context, claim, ticket, authorized, url).await {
+        Ok(pgt) => pgt,
         Err(error) => {
             not_created(&error.to_string());
             return match error {
                 TicketError::SessionEnded
                 | TicketError::TooLarge
                 | TicketError::Field(_)
-                | TicketError::TooMany => Delivery::Failed,
-                TicketError::Full | TicketError::NotNow => Delivery::NotNow,
+                | TicketError::SessionLimit => PgtDelivery::Failed,
+                TicketError::Full | TicketError::Unavailable => PgtDelivery::Unavailable,
             };
         }
     };
-    let whole = with_ids(url, made.iou.as_str(), made.id.as_str());
-    if let Err(error) = call_back(context, &whole, registered.proxy.names_host(url)).await {
+    let full_url = append_ticket_parameters(url, pgt.iou.as_str(), pgt.id.as_str());
+    if let Err(error) = send_callback(context, &full_url, service.proxy.pins_host(url)).await {
         // Log reference: tickets/pgt-callback
-        tracing::warn!(service = registered.id, %error, "proxy-granting ticket not delivered");
+        tracing::warn!(service = service.id, %error, "proxy-granting ticket not delivered");
         not_created(&error.to_string());
-        gate::revoke_proxy_grant(context, &made.id).await;
-        return Delivery::Failed;
+        gate::revoke_proxy_grant(context, &pgt.id).await;
+        return PgtDelivery::Failed;
     }
     context.audit(
-        Action::ProxyGrantingTicketCreated,
-        Some(who.as_str()),
-        format!("{} for {}", made.id.masked(), host_of(url)),
+        AuditAction::ProxyGrantingTicketCreated,
+        Some(user.as_str()),
+        format!("{} for {}", pgt.id.masked(), redact_url(url)),
     );
-    Delivery::Delivered(made.iou)
+    PgtDelivery::Delivered(pgt.iou)
 }
 
 /// Why a service has not accepted its ticket.
@@ -132,26 +134,30 @@ enum CallbackError {
     Status(StatusCode),
 }
 
-async fn call_back(
+async fn send_callback(
     context: &RequestContext<'_>,
     url: &str,
-    named: bool,
+    is_named_host: bool,
 ) -> Result<(), CallbackError> {
-    let call = OutboundRequest {
-        purpose: Purpose::ProxyCallback,
-        target: Target::parse(url)?,
-        reach: if named { Reach::Named } else { Reach::Public },
-        plain: false,
-        posted: None,
-        answer_max: 0,
+    let request = OutboundRequest {
+        purpose: CallPurpose::ProxyCallback,
+        target: CallTarget::parse(url)?,
+        scope: if is_named_host {
+            NetworkScope::AllowPrivate
+        } else {
+            NetworkScope::Public
+        },
+        allow_http: false,
+        body: None,
+        max_response_bytes: 0,
     };
-    let left = CALLBACK_TIME.saturating_sub(context.client.began.elapsed());
-    let answer = tokio::time::timeout(left, context.sso.outbound.call(call)).await;
-    let answer = answer.map_err(|_| CallbackError::Timeout)??;
-    if TAKEN.contains(&answer.status) {
+    let remaining = CALLBACK_TIME.saturating_sub(context.client.started.elapsed());
+    let response = tokio::time::timeout(remaining, context.sso.outbound.call(request)).await;
+    let response = response.map_err(|_| CallbackError::Timeout)??;
+    if SUCCESS_STATUSES.contains(&response.status) {
         Ok(())
     } else {
-        Err(CallbackError::Status(answer.status))
+        Err(CallbackError::Status(response.status))
     }
 }
 
@@ -165,23 +171,23 @@ enum CallbackRefusal {
 }
 
 /// Whether a URL may get a proxy-granting ticket for a service.
-fn permit(
-    registered: &RegisteredService,
+fn check_policy(
+    service: &RegisteredService,
     proxies: &[String],
     url: &str,
 ) -> Result<(), CallbackRefusal> {
     let https = url
         .get(..8)
         .is_some_and(|scheme| scheme.eq_ignore_ascii_case("https://"));
-    let may = https
-        && url.len() <= CALLBACK_MAX
-        && proxies.len() < CHAIN_MAX
-        && registered.proxy.may_proxy();
-    if !may {
+    let is_eligible = https
+        && url.len() <= MAX_CALLBACK_URL_BYTES
+        && proxies.len() < MAX_PROXY_CHAIN
+        && service.proxy.may_proxy();
+    if !is_eligible {
         return Err(CallbackRefusal::Policy);
     }
     ServiceUrl::parse(url).map_err(CallbackRefusal::Malformed)?;
-    if registered.proxy.allows(url) {
+    if service.proxy.allows(url) {
         Ok(())
     } else {
         Err(CallbackRefusal::Policy)
@@ -189,15 +195,15 @@ fn permit(
 }
 
 /// The URL with the ticket and its PGTIOU, without a fragment.
-fn with_ids(url: &str, iou: &str, id: &str) -> String {
+fn append_ticket_parameters(url: &str, iou: &str, id: &str) -> String {
     let bare = url.split('#').next().unwrap_or(url);
-    let joint = if bare.contains('?') { '&' } else { '?' };
+    let separator = if bare.contains('?') { '&' } else { '?' };
     let (iou, id) = (form::encode(iou), form::encode(id));
-    format!("{bare}{joint}pgtIou={iou}&pgtId={id}")
+    format!("{bare}{separator}pgtIou={iou}&pgtId={id}")
 }
 
 /// The part of a callback URL that may appear in logs: no user name, password, path or query.
-fn host_of(url: &str) -> String {
+fn redact_url(url: &str) -> String {
     let printable = url.split(char::is_control).next().unwrap_or_default();
     if let Some(url) = Url::parse(printable) {
         return url.root();
@@ -213,25 +219,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn logs_have_no_path() {
-        assert_eq!(host_of("https://a.edu/x?pgt=1"), "https://a.edu");
-        assert_eq!(host_of("https://a.edu"), "https://a.edu");
-        assert_eq!(host_of("nonsense/x"), "nonsense");
-        assert_eq!(host_of("https://u:secret@a.edu/x"), "https://a.edu");
-        assert_eq!(host_of("u:secret@a.edu/x"), "a.edu");
-        assert_eq!(host_of("https://a.edu\r\nX: y"), "https://a.edu");
+    fn redacted_url_has_only_scheme_and_host() {
+        assert_eq!(redact_url("https://a.edu/x?pgt=1"), "https://a.edu");
+        assert_eq!(redact_url("https://a.edu"), "https://a.edu");
+        assert_eq!(redact_url("nonsense/x"), "nonsense");
+        assert_eq!(redact_url("https://u:secret@a.edu/x"), "https://a.edu");
+        assert_eq!(redact_url("u:secret@a.edu/x"), "a.edu");
+        assert_eq!(redact_url("https://a.edu\r\nX: y"), "https://a.edu");
     }
 
     #[test]
-    fn what_is_added_stands_in_the_query() {
+    fn parameters_are_appended_to_the_query() {
         let added = "pgtIou=PGTIOU-1-a&pgtId=PGT-1-b";
-        for (url, begins) in [
+        for (url, prefix) in [
             ("https://a.edu/pgt", "https://a.edu/pgt?"),
             ("https://a.edu/pgt?x=1", "https://a.edu/pgt?x=1&"),
             ("https://a.edu/pgt#a?b", "https://a.edu/pgt?"),
         ] {
-            let whole = with_ids(url, "PGTIOU-1-a", "PGT-1-b");
-            assert_eq!(whole, format!("{begins}{added}"), "{url}");
+            let full_url = append_ticket_parameters(url, "PGTIOU-1-a", "PGT-1-b");
+            assert_eq!(full_url, format!("{prefix}{added}"), "{url}");
         }
     }
 }

@@ -7,11 +7,11 @@ use castor_proto::ticket::{TicketId, TicketKind};
 use crate::outcome::ProxyOutcome;
 use crate::response::respond_proxy;
 use crate::response::select_format;
-use crate::validation::short;
+use crate::validation::truncate_url;
 use castor_cluster::tickets::TicketError;
-use castor_ops::audit::{Action, Reason, Why};
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::service_url::ServiceUrl;
-use castor_sso::gate::{self, Denial, Destination, HookStop, ProxyGrant};
+use castor_sso::gate::{self, Denial, HookStop, ProxyGrant, TicketDestination};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, log_ticket};
 use castor_web::form::Form;
 
@@ -22,43 +22,43 @@ pub(crate) async fn get(request: HttpRequest) -> Response {
     let format = select_format(&request, &query);
     let outcome = match query {
         Ok(form) => issue_proxy_ticket(&context, &form).await,
-        Err(error) => malformed_proxy(&context, ProxyOutcome::bad_request(error)),
+        Err(error) => audit_malformed(&context, ProxyOutcome::bad_request(error)),
     };
     respond_proxy(&outcome, format, context.client.https)
 }
 
 async fn issue_proxy_ticket(context: &RequestContext<'_>, form: &Form) -> ProxyOutcome {
-    if !context.sso.serves() {
+    if !context.sso.is_serving() {
         return ProxyOutcome::undecided();
     }
-    let (pgt, target) = match (form.one("pgt"), form.one("targetService")) {
+    let (pgt, target) = match (form.single("pgt"), form.single("targetService")) {
         (Ok(Some(pgt)), Ok(Some(target))) => (pgt, target),
         (Err(error), _) | (_, Err(error)) => {
-            return malformed_proxy(context, ProxyOutcome::bad_request(error));
+            return audit_malformed(context, ProxyOutcome::bad_request(error));
         }
-        _ => return malformed_proxy(context, ProxyOutcome::missing_parameters()),
+        _ => return audit_malformed(context, ProxyOutcome::missing_parameters()),
     };
     let id = match TicketId::parse(pgt) {
         Ok(id) if id.kind() == Some(TicketKind::Pgt) => id,
-        _ => return no_proxy_ticket(context, None, target, ProxyOutcome::not_recognized()),
+        _ => return audit_failure(context, None, target, ProxyOutcome::not_recognized()),
     };
     log_ticket(&id.masked());
     let grant = match gate::find_proxy_grant(context, &id).await {
         Ok(grant) => grant,
-        Err(denial) => return no_proxy_ticket(context, None, target, to_outcome(&denial)),
+        Err(denial) => return audit_failure(context, None, target, to_outcome(&denial)),
     };
-    let who = Some(grant.user_name());
+    let user = Some(grant.user_name());
     match exchange(context, &grant, target).await {
         Ok(ticket) => {
             log_ticket(&ticket.masked());
             context.audit(
-                Action::ProxyTicketCreated,
-                who,
+                AuditAction::ProxyTicketCreated,
+                user,
                 format!("{} for {target}", ticket.masked()),
             );
             ProxyOutcome::Success(ticket.as_str().to_owned())
         }
-        Err(outcome) => no_proxy_ticket(context, who, target, outcome),
+        Err(outcome) => audit_failure(context, user, target, outcome),
     }
 }
 
@@ -72,15 +72,16 @@ async fn exchange(
         .check_holder(context)
         .map_err(|denial| to_outcome(&denial))?;
     let url = ServiceUrl::parse(target).map_err(|error| {
-        ProxyOutcome::unauthorized(Reason::MalformedRequest).because(error.to_string())
+        ProxyOutcome::unauthorized(RefusalReason::MalformedRequest).with_detail(error.to_string())
     })?;
     let service = &context.sso.services.cas_service(&url).ok_or_else(|| {
-        ProxyOutcome::unauthorized(Reason::NotRegistered).because("no service definition matches")
+        ProxyOutcome::unauthorized(RefusalReason::NotRegistered)
+            .with_detail("no service definition matches")
     })?;
     grant
         .issue(
             context,
-            Destination {
+            TicketDestination {
                 address: target,
                 service,
             },
@@ -93,35 +94,35 @@ fn to_outcome(denial: &Denial) -> ProxyOutcome {
     match denial {
         Denial::Cluster(TicketError::SessionEnded) => ProxyOutcome::not_recognized(),
         Denial::Cluster(_) | Denial::Hook(HookStop::Failed(_)) => {
-            ProxyOutcome::undecided().because(denial.to_string())
+            ProxyOutcome::undecided().with_detail(denial.to_string())
         }
         Denial::NotPermitted(_) => ProxyOutcome::may_not_proxy(),
-        Denial::GenerationEnded => ProxyOutcome::may_not_proxy().because(denial.to_string()),
-        _ => ProxyOutcome::unauthorized(denial.reason()).because(denial.to_string()),
+        Denial::GenerationEnded => ProxyOutcome::may_not_proxy().with_detail(denial.to_string()),
+        _ => ProxyOutcome::unauthorized(denial.reason()).with_detail(denial.to_string()),
     }
 }
 
 /// Records a malformed request, without its content.
-fn malformed_proxy(context: &RequestContext<'_>, outcome: ProxyOutcome) -> ProxyOutcome {
+fn audit_malformed(context: &RequestContext<'_>, outcome: ProxyOutcome) -> ProxyOutcome {
     if let ProxyOutcome::Failure(failure) = &outcome {
-        let what = format!("{}: {}", failure.code.as_str(), failure.text);
-        let why = Why::new(failure.class, None);
-        context.audit_refusal(Action::ProxyTicketNotCreated, None, what, why);
+        let message = format!("{}: {}", failure.code.as_str(), failure.text);
+        let details = RefusalDetails::new(failure.reason, None);
+        context.audit_refusal(AuditAction::ProxyTicketNotCreated, None, message, details);
     }
     outcome
 }
 
-fn no_proxy_ticket(
+fn audit_failure(
     context: &RequestContext<'_>,
-    who: Option<&str>,
+    user: Option<&str>,
     target: &str,
     outcome: ProxyOutcome,
 ) -> ProxyOutcome {
     if let ProxyOutcome::Failure(failure) = &outcome {
-        let (code, text) = (failure.code.as_str(), failure.reason());
-        let what = format!("{code}: {}: {text}", short(target));
-        let why = Why::new(failure.class, Some(target));
-        context.audit_refusal(Action::ProxyTicketNotCreated, who, what, why);
+        let (code, text) = (failure.code.as_str(), failure.audit_text());
+        let message = format!("{code}: {}: {text}", truncate_url(target));
+        let details = RefusalDetails::new(failure.reason, Some(target));
+        context.audit_refusal(AuditAction::ProxyTicketNotCreated, user, message, details);
     }
     outcome
 }

@@ -2,17 +2,17 @@
 
 use axum::response::Response;
 
-use crate::service_validate::answer;
+use crate::service_validate::handle_validation;
 use crate::validation::TicketKinds;
 use castor_sso::sign_in::request::HttpRequest;
 use castor_web::paths::{P3_PROXY_VALIDATE, PROXY_VALIDATE};
 
 /// Answers `GET /proxyValidate`.
 pub(crate) async fn get(request: HttpRequest) -> Response {
-    answer(PROXY_VALIDATE, TicketKinds::Proxied, request).await
+    handle_validation(PROXY_VALIDATE, TicketKinds::ServiceOrProxy, request).await
 }
 
 /// Answers `GET /p3/proxyValidate`.
 pub(crate) async fn get_p3(request: HttpRequest) -> Response {
-    answer(P3_PROXY_VALIDATE, TicketKinds::Proxied, request).await
+    handle_validation(P3_PROXY_VALIDATE, TicketKinds::ServiceOrProxy, request).await
 }

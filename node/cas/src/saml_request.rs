@@ -9,11 +9,11 @@ use quick_xml::name::ResolveResult;
 use quick_xml::reader::NsReader;
 
 /// Largest request, in bytes; clients send about 600.
-pub const REQUEST_MAX: usize = 16 * 1024;
+pub const MAX_REQUEST_BYTES: usize = 16 * 1024;
 /// Greatest depth of an element.
-const DEPTH_MAX: usize = 16;
+const MAX_DEPTH: usize = 16;
 /// Longest `RequestID`.
-const ID_MAX: usize = 256;
+const MAX_REQUEST_ID_BYTES: usize = 256;
 
 const PROTOCOL: &str = "urn:oasis:names:tc:SAML:1.0:protocol";
 
@@ -50,33 +50,33 @@ pub enum SamlRequestError {
 ///
 /// # Errors
 /// [`SamlRequestError`].
-pub fn read(body: &[u8]) -> Result<SamlRequest, SamlRequestError> {
-    if body.len() > REQUEST_MAX {
+pub fn parse(body: &[u8]) -> Result<SamlRequest, SamlRequestError> {
+    if body.len() > MAX_REQUEST_BYTES {
         return Err(SamlRequestError::TooLarge);
     }
     let text = std::str::from_utf8(body).map_err(|_| SamlRequestError::NotUtf8)?;
     let mut reader = NsReader::from_str(text.trim_start_matches('\u{feff}'));
-    let mut seen = Seen::default();
+    let mut state = ParserState::default();
     loop {
         let (namespace, event) = reader
             .read_resolved_event()
             .map_err(|_| SamlRequestError::Malformed)?;
-        let ours = matches!(namespace, ResolveResult::Bound(name) if name.0 == PROTOCOL);
+        let is_saml = matches!(namespace, ResolveResult::Bound(name) if name.0 == PROTOCOL);
         match event {
-            Event::Start(tag) => seen.open(ours, &tag)?,
+            Event::Start(tag) => state.open(is_saml, &tag)?,
             Event::Empty(tag) => {
-                seen.open(ours, &tag)?;
-                seen.close()?;
+                state.open(is_saml, &tag)?;
+                state.close()?;
             }
-            Event::End(_) => seen.close()?,
-            Event::Text(part) => seen.text(&part),
-            Event::CData(part) => seen.text(&part),
+            Event::End(_) => state.close()?,
+            Event::Text(part) => state.text(&part),
+            Event::CData(part) => state.text(&part),
             Event::GeneralRef(reference) => {
-                let c = resolve(&reference)?;
-                seen.text(c.encode_utf8(&mut [0; 4]));
+                let c = resolve_entity(&reference)?;
+                state.text(c.encode_utf8(&mut [0; 4]));
             }
             Event::DocType(_) => return Err(SamlRequestError::Forbidden),
-            Event::Eof => return seen.finish(),
+            Event::Eof => return state.finish(),
             Event::Decl(_) | Event::PI(_) | Event::Comment(_) => {}
         }
     }
@@ -84,36 +84,36 @@ pub fn read(body: &[u8]) -> Result<SamlRequest, SamlRequestError> {
 
 /// The state of the parser.
 #[derive(Default)]
-struct Seen {
+struct ParserState {
     depth: usize,
     id: Option<String>,
     /// Depth of the open artifact, and its text so far.
-    open: Option<(usize, String)>,
+    open_artifact: Option<(usize, String)>,
     artifact: Option<String>,
 }
 
-impl Seen {
-    fn open(&mut self, ours: bool, tag: &BytesStart<'_>) -> Result<(), SamlRequestError> {
+impl ParserState {
+    fn open(&mut self, is_saml: bool, tag: &BytesStart<'_>) -> Result<(), SamlRequestError> {
         self.depth += 1;
-        if self.depth > DEPTH_MAX {
+        if self.depth > MAX_DEPTH {
             return Err(SamlRequestError::TooLarge);
         }
-        if !ours {
+        if !is_saml {
             return Ok(());
         }
         match tag.local_name().as_ref() {
             "Request" => self.id = request_id(tag)?,
-            "AssertionArtifact" if self.open.is_some() || self.artifact.is_some() => {
+            "AssertionArtifact" if self.open_artifact.is_some() || self.artifact.is_some() => {
                 return Err(SamlRequestError::Artifact);
             }
-            "AssertionArtifact" => self.open = Some((self.depth, String::new())),
+            "AssertionArtifact" => self.open_artifact = Some((self.depth, String::new())),
             _ => {}
         }
         Ok(())
     }
 
     fn text(&mut self, part: &str) {
-        if let Some((depth, text)) = &mut self.open
+        if let Some((depth, text)) = &mut self.open_artifact
             && *depth == self.depth
         {
             text.push_str(part);
@@ -121,11 +121,11 @@ impl Seen {
     }
 
     fn close(&mut self) -> Result<(), SamlRequestError> {
-        if let Some((depth, text)) = self.open.take() {
+        if let Some((depth, text)) = self.open_artifact.take() {
             if depth == self.depth {
                 self.artifact = Some(text.trim().to_owned());
             } else {
-                self.open = Some((depth, text));
+                self.open_artifact = Some((depth, text));
             }
         }
         self.depth = self
@@ -152,16 +152,18 @@ fn request_id(tag: &BytesStart<'_>) -> Result<Option<String>, SamlRequestError> 
         let attribute = attribute.map_err(|_| SamlRequestError::Malformed)?;
         if attribute.key.as_ref() == "RequestID" {
             let id = attribute.value.into_owned();
-            let plain = id
+            let is_safe = id
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | ':'));
-            return Ok(Some(id).filter(|id| !id.is_empty() && id.len() <= ID_MAX && plain));
+            return Ok(
+                Some(id).filter(|id| !id.is_empty() && id.len() <= MAX_REQUEST_ID_BYTES && is_safe)
+            );
         }
     }
     Ok(None)
 }
 
-fn resolve(reference: &BytesRef<'_>) -> Result<char, SamlRequestError> {
+fn resolve_entity(reference: &BytesRef<'_>) -> Result<char, SamlRequestError> {
     if let Some(c) = reference
         .resolve_char_ref()
         .map_err(|_| SamlRequestError::Malformed)?
@@ -192,8 +194,8 @@ mod tests {
     }
 
     #[test]
-    fn requests_as_clients_write_them() {
-        let read = |request: &str| read(envelope(request).as_bytes()).unwrap();
+    fn common_client_formats_are_parsed() {
+        let read = |request: &str| parse(envelope(request).as_bytes()).unwrap();
         let prefixed = read(
             "<samlp:Request xmlns:samlp=\"urn:oasis:names:tc:SAML:1.0:protocol\" \
              MajorVersion=\"1\" MinorVersion=\"1\" RequestID=\"_192.168.16.51.1024506224022\" \
@@ -210,20 +212,20 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_is_refused() {
+    fn invalid_requests_are_rejected() {
         use SamlRequestError as E;
         let artifact = |inner: &str| {
             envelope(&format!(
                 "<p:Request xmlns:p=\"{PROTOCOL}\">{inner}</p:Request>"
             ))
         };
-        let one = "<p:AssertionArtifact>ST-1</p:AssertionArtifact>";
+        let element = "<p:AssertionArtifact>ST-1</p:AssertionArtifact>";
         for (body, expected) in [
             (String::new(), E::Artifact),
             ("nonsense".to_owned(), E::Artifact),
             (artifact(""), E::Artifact),
             (artifact("<p:AssertionArtifact/>"), E::Artifact),
-            (artifact(&one.repeat(2)), E::Artifact),
+            (artifact(&element.repeat(2)), E::Artifact),
             (
                 artifact("<AssertionArtifact>ST-1</AssertionArtifact>"),
                 E::Artifact,
@@ -233,21 +235,21 @@ mod tests {
                 E::Forbidden,
             ),
             (
-                format!("<!DOCTYPE x [<!ENTITY x \"y\">]>{}", artifact(one)),
+                format!("<!DOCTYPE x [<!ENTITY x \"y\">]>{}", artifact(element)),
                 E::Forbidden,
             ),
             (artifact("<p:AssertionArtifact>ST-1"), E::Malformed),
-            (format!("{}<", artifact(one)), E::Malformed),
+            (format!("{}<", artifact(element)), E::Malformed),
             ("<a>".repeat(17), E::TooLarge),
-            (" ".repeat(REQUEST_MAX + 1), E::TooLarge),
+            (" ".repeat(MAX_REQUEST_BYTES + 1), E::TooLarge),
         ] {
-            assert_eq!(read(body.as_bytes()), Err(expected), "{body:.200}");
+            assert_eq!(parse(body.as_bytes()), Err(expected), "{body:.200}");
         }
-        assert_eq!(read(&[0xff]), Err(E::NotUtf8));
+        assert_eq!(parse(&[0xff]), Err(E::NotUtf8));
     }
 
     #[test]
-    fn an_id_that_could_break_the_answer_is_left_out() {
+    fn unsafe_request_id_is_dropped() {
         for id in [
             "a\u{22}b".replace('"', "&quot;"),
             "x".repeat(257),
@@ -257,14 +259,14 @@ mod tests {
                 "<p:Request xmlns:p=\"{PROTOCOL}\" RequestID=\"{id}\">\
                  <p:AssertionArtifact>ST-1</p:AssertionArtifact></p:Request>"
             );
-            assert_eq!(read(envelope(&request).as_bytes()).unwrap().id, None);
+            assert_eq!(parse(envelope(&request).as_bytes()).unwrap().id, None);
         }
     }
 
     proptest! {
         #[test]
-        fn reading_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
-            let _ = read(&bytes);
+        fn parsing_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
+            let _ = parse(&bytes);
         }
     }
 }

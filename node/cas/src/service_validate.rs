@@ -7,22 +7,22 @@ use axum::response::Response;
 use crate::response::respond;
 use crate::response::select_format;
 use crate::validation::validate;
-use crate::validation::{TicketKinds, Validation};
+use crate::validation::{TicketKinds, ValidationRequest};
 use castor_sso::sign_in::request::HttpRequest;
 use castor_web::paths::{P3_SERVICE_VALIDATE, SERVICE_VALIDATE};
 
 /// Answers `GET /serviceValidate`.
 pub(crate) async fn get(request: HttpRequest) -> Response {
-    answer(SERVICE_VALIDATE, TicketKinds::Service, request).await
+    handle_validation(SERVICE_VALIDATE, TicketKinds::Service, request).await
 }
 
 /// Answers `GET /p3/serviceValidate`.
 pub(crate) async fn get_p3(request: HttpRequest) -> Response {
-    answer(P3_SERVICE_VALIDATE, TicketKinds::Service, request).await
+    handle_validation(P3_SERVICE_VALIDATE, TicketKinds::Service, request).await
 }
 
 /// A validation of CAS 2 or 3.
-pub(crate) async fn answer(
+pub(crate) async fn handle_validation(
     endpoint: &'static str,
     accepts: TicketKinds,
     request: HttpRequest,
@@ -30,7 +30,7 @@ pub(crate) async fn answer(
     let context = request.context();
     let query = request.query();
     let format = select_format(&request, &query);
-    let read = Validation::read(endpoint, accepts, &query);
-    let outcome = validate(&context, read).await;
+    let parsed = ValidationRequest::parse(endpoint, accepts, &query);
+    let outcome = validate(&context, parsed).await;
     respond(&outcome, format, context.client.https)
 }

@@ -2,9 +2,9 @@
 
 use axum::response::Response;
 
-use crate::response::{Format, respond};
+use crate::response::{ResponseFormat, respond};
 use crate::validation::validate;
-use crate::validation::{TicketKinds, Validation};
+use crate::validation::{TicketKinds, ValidationRequest};
 use castor_sso::sign_in::request::HttpRequest;
 use castor_web::paths::VALIDATE;
 
@@ -12,12 +12,12 @@ use castor_web::paths::VALIDATE;
 pub(crate) async fn get(request: HttpRequest) -> Response {
     let context = request.context();
     let query = request.query();
-    let read = Validation::read(VALIDATE, TicketKinds::Service, &query);
+    let parsed = ValidationRequest::parse(VALIDATE, TicketKinds::Service, &query);
     // CAS 1 has no proxy tickets.
-    let read = read.map(|validation| Validation {
+    let parsed = parsed.map(|validation| ValidationRequest {
         pgt_url: None,
         ..validation
     });
-    let outcome = validate(&context, read).await;
-    respond(&outcome, Format::Plain, context.client.https)
+    let outcome = validate(&context, parsed).await;
+    respond(&outcome, ResponseFormat::Plain, context.client.https)
 }

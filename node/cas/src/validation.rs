@@ -12,20 +12,20 @@ use std::sync::Arc;
 
 use castor_proto::ticket::{Payload, TicketId};
 
-use crate::outcome::{AuthenticationFacts, Outcome, Success};
-use crate::pgt_callback::Delivery;
+use crate::outcome::{AuthenticationFacts, ValidationOutcome, ValidationSuccess};
+use crate::pgt_callback::PgtDelivery;
 use crate::pgt_callback::deliver_pgt;
-use castor_cluster::tickets::{ClaimRequest, Recalled};
-use castor_ops::audit::{Action, Reason, Why};
+use castor_cluster::tickets::{ClaimRequest, TicketDetails};
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
 use castor_services::service_url::{self, ServiceUrl};
-use castor_sso::gate::{self, ConsumedTicket, NotConsumed};
+use castor_sso::gate::{self, ConsumeTicketError, ConsumedTicket};
 use castor_sso::sign_in::request::{RequestContext, log_ticket};
 use castor_util::clock;
 use castor_web::form::{Form, FormError};
 
 /// Most characters of a URL in the audit event of a refusal.
-const URL_CHARS_MAX: usize = 900;
+const MAX_AUDIT_URL_CHARS: usize = 900;
 
 /// Which tickets an endpoint accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,12 +33,12 @@ pub(crate) enum TicketKinds {
     /// Service tickets.
     Service,
     /// Service and proxy tickets.
-    Proxied,
+    ServiceOrProxy,
 }
 
 /// The parsed parameters of a validation.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Validation<'a> {
+pub(crate) struct ValidationRequest<'a> {
     /// Path of the endpoint below the prefix.
     pub(crate) endpoint: &'static str,
     /// Which tickets it accepts.
@@ -55,19 +55,19 @@ pub(crate) struct Validation<'a> {
     pub(crate) renew: bool,
 }
 
-impl<'a> Validation<'a> {
+impl<'a> ValidationRequest<'a> {
     /// Parses the query of a validation; an error result if it is malformed.
-    pub(crate) fn read(
+    pub(crate) fn parse(
         endpoint: &'static str,
         accepts: TicketKinds,
         query: &'a Result<Form, FormError>,
-    ) -> Result<Self, Outcome> {
-        let form = query.as_ref().map_err(Outcome::bad_request)?;
-        let one = |name| form.one(name).map_err(Outcome::bad_request);
-        let (service, ticket) = (one("service")?, one("ticket")?);
-        let (pgt_url, format) = (one("pgtUrl")?, one("format")?);
+    ) -> Result<Self, ValidationOutcome> {
+        let form = query.as_ref().map_err(ValidationOutcome::bad_request)?;
+        let parameter = |name| form.single(name).map_err(ValidationOutcome::bad_request);
+        let (service, ticket) = (parameter("service")?, parameter("ticket")?);
+        let (pgt_url, format) = (parameter("pgtUrl")?, parameter("format")?);
         let (Some(service), Some(ticket)) = (service, ticket) else {
-            return Err(Outcome::missing_parameters());
+            return Err(ValidationOutcome::missing_parameters());
         };
         Ok(Self {
             endpoint,
@@ -76,7 +76,7 @@ impl<'a> Validation<'a> {
             ticket,
             pgt_url,
             format,
-            renew: form.says_yes("renew"),
+            renew: form.is_truthy("renew"),
         })
     }
 
@@ -102,14 +102,14 @@ struct TicketContent<'a> {
 }
 
 impl<'a> TicketContent<'a> {
-    fn of(payload: &'a Payload, accepts: TicketKinds) -> Option<Self> {
+    fn from_payload(payload: &'a Payload, accepts: TicketKinds) -> Option<Self> {
         match payload {
             Payload::St(st) => Some(Self {
                 service: &st.service,
                 from_new_login: st.from_new_login,
                 proxies: &[],
             }),
-            Payload::Pt(pt) if accepts == TicketKinds::Proxied => Some(Self {
+            Payload::Pt(pt) if accepts == TicketKinds::ServiceOrProxy => Some(Self {
                 service: &pt.service,
                 from_new_login: pt.from_new_login,
                 proxies: &pt.proxies,
@@ -123,59 +123,72 @@ impl<'a> TicketContent<'a> {
 /// the proxy asks another node.
 pub(crate) async fn validate(
     context: &RequestContext<'_>,
-    read: Result<Validation<'_>, Outcome>,
-) -> Outcome {
-    if !context.sso.serves() {
-        return Outcome::undecided();
+    parsed: Result<ValidationRequest<'_>, ValidationOutcome>,
+) -> ValidationOutcome {
+    if !context.sso.is_serving() {
+        return ValidationOutcome::undecided();
     }
-    match read {
+    match parsed {
         Ok(validation) => validate_and_record(context, &validation).await,
         Err(outcome) => {
             // The log does not get the value, because it can be anything.
-            if let Outcome::Failure(failure) = &outcome {
-                let what = format!("{}: {}", failure.code.as_str(), failure.text);
-                let why = Why::new(failure.class, None);
-                context.audit_refusal(Action::ServiceTicketValidateFailed, None, what, why);
+            if let ValidationOutcome::Failure(failure) = &outcome {
+                let message = format!("{}: {}", failure.code.as_str(), failure.text);
+                let details = RefusalDetails::new(failure.reason, None);
+                context.audit_refusal(
+                    AuditAction::ServiceTicketValidateFailed,
+                    None,
+                    message,
+                    details,
+                );
             }
             outcome
         }
     }
 }
 
-async fn validate_and_record(context: &RequestContext<'_>, validation: &Validation<'_>) -> Outcome {
+async fn validate_and_record(
+    context: &RequestContext<'_>,
+    validation: &ValidationRequest<'_>,
+) -> ValidationOutcome {
     let id = TicketId::parse(validation.ticket);
-    let shown = match &id {
+    let masked = match &id {
         Ok(id) => id.masked(),
         Err(_) => "a malformed ticket".to_owned(),
     };
-    log_ticket(&shown);
-    let (outcome, about) = match &id {
+    log_ticket(&masked);
+    let (outcome, info) = match &id {
         Ok(id) => consume_and_check(context, validation, id).await,
-        Err(_) => (Outcome::not_recognized(validation.ticket), None),
+        Err(_) => (ValidationOutcome::not_recognized(validation.ticket), None),
     };
     let service = validation.service;
-    let who = about.as_ref().and_then(|about| about.person.as_deref());
+    let user = info.as_ref().and_then(|info| info.user.as_deref());
     match &outcome {
-        Outcome::Success(_) => context.audit(
-            Action::ServiceTicketValidated,
-            who,
-            [&shown, " for ", service].concat(),
+        ValidationOutcome::Success(_) => context.audit(
+            AuditAction::ServiceTicketValidated,
+            user,
+            [&masked, " for ", service].concat(),
         ),
-        Outcome::Failure(failure) => {
-            let (code, text) = (failure.code.as_str(), failure.reason());
-            let what = format!("{code}: {shown} for {}: {text}", short(service));
-            let other = about.as_ref().map(|about| about.service.as_str());
-            let why = Why {
-                issued_for: other
-                    .filter(|other| !service_url::is_same(other, service))
+        ValidationOutcome::Failure(failure) => {
+            let (code, text) = (failure.code.as_str(), failure.audit_text());
+            let message = format!("{code}: {masked} for {}: {text}", truncate_url(service));
+            let ticket_service = info.as_ref().map(|info| info.service.as_str());
+            let details = RefusalDetails {
+                issued_for: ticket_service
+                    .filter(|ticket_service| !service_url::is_same_service(ticket_service, service))
                     .map(str::to_owned),
-                ticket: id.is_ok().then_some(shown),
-                age_ms: about
+                ticket: id.is_ok().then_some(masked),
+                age_ms: info
                     .as_ref()
-                    .map(|about| context.sso.replica.now().saturating_sub(about.created)),
-                ..Why::new(failure.class, Some(service))
+                    .map(|info| context.sso.replica.now().saturating_sub(info.created)),
+                ..RefusalDetails::new(failure.reason, Some(service))
             };
-            context.audit_refusal(Action::ServiceTicketValidateFailed, who, what, why);
+            context.audit_refusal(
+                AuditAction::ServiceTicketValidateFailed,
+                user,
+                message,
+                details,
+            );
         }
     }
     outcome
@@ -184,15 +197,15 @@ async fn validate_and_record(context: &RequestContext<'_>, validation: &Validati
 /// Consumes the ticket, then checks it. Also returns what is known about the ticket.
 async fn consume_and_check(
     context: &RequestContext<'_>,
-    validation: &Validation<'_>,
+    validation: &ValidationRequest<'_>,
     id: &TicketId,
-) -> (Outcome, Option<Recalled>) {
+) -> (ValidationOutcome, Option<TicketDetails>) {
     let claim = validation.claim(&context.client.request_id, id);
     match gate::consume(context, &claim).await {
-        Err(NotConsumed::Refused(refusal, about)) => {
-            (Outcome::refused(validation.ticket, refusal), about)
+        Err(ConsumeTicketError::Refused(refusal, info)) => {
+            (ValidationOutcome::refused(validation.ticket, refusal), info)
         }
-        Err(NotConsumed::Undecided) => (Outcome::undecided(), None),
+        Err(ConsumeTicketError::Undecided) => (ValidationOutcome::undecided(), None),
         Ok(ticket) => (
             check_ticket(context, validation, &claim, &ticket).await,
             Some(ticket.describe()),
@@ -202,40 +215,44 @@ async fn consume_and_check(
 
 async fn check_ticket(
     context: &RequestContext<'_>,
-    validation: &Validation<'_>,
+    validation: &ValidationRequest<'_>,
     claim: &ClaimRequest<'_>,
     ticket: &ConsumedTicket,
-) -> Outcome {
-    let Some(content) = TicketContent::of(ticket.payload(), validation.accepts) else {
-        return Outcome::wrong_kind(validation.ticket);
+) -> ValidationOutcome {
+    let Some(content) = TicketContent::from_payload(ticket.payload(), validation.accepts) else {
+        return ValidationOutcome::wrong_kind(validation.ticket);
     };
-    if !service_url::is_same(content.service, validation.service) {
-        return Outcome::other_service().because(format!("issued for {}", short(content.service)));
+    if !service_url::is_same_service(content.service, validation.service) {
+        return ValidationOutcome::service_mismatch()
+            .with_detail(format!("issued for {}", truncate_url(content.service)));
     }
     if validation.renew && !content.from_new_login {
-        return Outcome::not_from_new_login(validation.ticket);
+        return ValidationOutcome::not_from_new_login(validation.ticket);
     }
     let Some((service, url)) = find_service(context, &content, validation) else {
-        return Outcome::unauthorized(Reason::NotRegistered)
-            .because("no service definition matches");
+        return ValidationOutcome::unauthorized(RefusalReason::NotRegistered)
+            .with_detail("no service definition matches");
     };
     let authorized = match ticket.authorize(context, service) {
         Ok(authorized) => authorized,
-        Err(denial) => return Outcome::unauthorized(denial.reason()).because(denial.to_string()),
+        Err(denial) => {
+            return ValidationOutcome::unauthorized(denial.reason())
+                .with_detail(denial.to_string());
+        }
     };
     let Some(released) = authorized.user().release(&url) else {
-        return Outcome::unauthorized(Reason::NoUserName)
-            .because("the user has no user name for this service");
+        return ValidationOutcome::unauthorized(RefusalReason::NoUserName)
+            .with_detail("the user has no user name for this service");
     };
     let pgt_iou = match validation.pgt_url {
         None => None,
         Some(url) => {
             match deliver_pgt(context, claim, ticket, &authorized, content.proxies, url).await {
-                Delivery::Delivered(iou) => Some(iou.as_str().to_owned()),
-                Delivery::NotAllowed => None,
-                Delivery::Malformed => return Outcome::malformed_proxy_callback(),
-                Delivery::Failed => return Outcome::invalid_proxy_callback(),
-                Delivery::NotNow => return Outcome::undecided(),
+                PgtDelivery::Delivered(iou) => Some(iou.as_str().to_owned()),
+                PgtDelivery::NotAllowed => None,
+                PgtDelivery::Malformed => return ValidationOutcome::malformed_proxy_callback(),
+                PgtDelivery::Failed => return ValidationOutcome::invalid_proxy_callback(),
+                PgtDelivery::Unavailable => return ValidationOutcome::undecided(),
             }
         }
     };
@@ -243,7 +260,7 @@ async fn check_ticket(
         long_term: authorized.is_remembered(),
         new_login: content.from_new_login,
     });
-    Outcome::Success(Box::new(Success {
+    ValidationOutcome::Success(Box::new(ValidationSuccess {
         user: released.user,
         attributes: released.attributes,
         facts,
@@ -258,20 +275,20 @@ async fn check_ticket(
 fn find_service(
     context: &RequestContext<'_>,
     content: &TicketContent<'_>,
-    validation: &Validation<'_>,
+    validation: &ValidationRequest<'_>,
 ) -> Option<(Arc<RegisteredService>, String)> {
     let url = ServiceUrl::parse(content.service).ok()?;
-    let registered = context.sso.services.cas_service(&url)?;
+    let service = context.sso.services.cas_service(&url)?;
     if validation.service != content.service {
         let presented = ServiceUrl::parse(validation.service).ok()?;
-        (context.sso.services.cas_service(&presented)?.id == registered.id).then_some(())?;
+        (context.sso.services.cas_service(&presented)?.id == service.id).then_some(())?;
     }
-    Some((registered, url.matchable().into_owned()))
+    Some((service, url.matchable().into_owned()))
 }
 
 /// Cuts a URL so that two of them fit into one audit event.
-pub(crate) fn short(url: &str) -> &str {
-    let end = url.char_indices().nth(URL_CHARS_MAX);
+pub(crate) fn truncate_url(url: &str) -> &str {
+    let end = url.char_indices().nth(MAX_AUDIT_URL_CHARS);
     end.map_or(url, |(end, _)| url.get(..end).unwrap_or_default())
 }
 

@@ -7,39 +7,40 @@ use std::time::Duration;
 
 use castor_proto::ids::NodeName;
 use castor_proto::message::Phase;
-use castor_replication::driver::{Handle, Notes, of_part};
-use castor_replication::engine::Status;
+use castor_replication::driver::{GossipNotes, ReplicationHandle, notes_in_namespace};
+use castor_replication::engine::EngineStatus;
 use castor_util::clock::timer_now;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// If no node starts or serves for this long, the whole cluster is being removed.
-const DESERTED_MAX: Duration = Duration::from_secs(30);
+const NO_SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(30);
 
-const PART: &str = "stopping";
+const GOSSIP_PREFIX: &str = "stopping";
 /// By then, the nodes that were stopped at the same time have announced it.
-const GOSSIP_TIME: Duration = Duration::from_secs(1);
+const GOSSIP_DELAY: Duration = Duration::from_secs(1);
 
 /// Tells the peers not to rely on this node. Its phase shows that only after `http.drain_delay`.
-pub fn announce_stop(handle: &Handle) {
+pub fn announce_stop(handle: &ReplicationHandle) {
     // Cannot fail: it is short.
-    let _ = handle
-        .board()
-        .publish(PART, &Notes::from([("soon".to_owned(), "1".to_owned())]));
+    let _ = handle.board().publish(
+        GOSSIP_PREFIX,
+        &GossipNotes::from([("soon".to_owned(), "1".to_owned())]),
+    );
 }
 
 /// The status, in which peers that have announced their stop are draining.
-async fn read_status(handle: &Handle) -> Option<Status> {
+async fn read_status(handle: &ReplicationHandle) -> Option<EngineStatus> {
     let mut status = handle.status().await.ok()?;
-    let others = handle.board().others();
+    let peer_notes = handle.board().peer_notes();
     for peer in status
         .peers
         .iter_mut()
         .filter(|peer| peer.phase == Some(Phase::Ready))
     {
-        if others
+        if peer_notes
             .borrow()
             .get(&peer.node)
-            .is_some_and(|notes| of_part(notes, PART).next().is_some())
+            .is_some_and(|notes| notes_in_namespace(notes, GOSSIP_PREFIX).next().is_some())
         {
             peer.phase = Some(Phase::Draining);
         }
@@ -48,12 +49,12 @@ async fn read_status(handle: &Handle) -> Option<Status> {
 }
 
 /// Returns when this node can exit, or after `limit`.
-pub async fn wait(handle: &Handle, limit: Duration) {
+pub async fn wait(handle: &ReplicationHandle, limit: Duration) {
     if limit.is_zero() {
         return;
     }
-    tokio::time::sleep(GOSSIP_TIME).await;
-    let (began, mut successor_seen) = (timer_now(), timer_now());
+    tokio::time::sleep(GOSSIP_DELAY).await;
+    let (started, mut successor_seen) = (timer_now(), timer_now());
     let mut is_logged = false;
     while let Some(status) = read_status(handle).await
         && is_needed(&status)
@@ -71,7 +72,7 @@ pub async fn wait(handle: &Handle, limit: Duration) {
         {
             successor_seen = timer_now();
         }
-        if began.elapsed() > limit || successor_seen.elapsed() > DESERTED_MAX {
+        if started.elapsed() > limit || successor_seen.elapsed() > NO_SUCCESSOR_TIMEOUT {
             // Log reference: cluster/handover | Too many nodes were stopped at once, or the others do not start | None if the
             // cluster is being removed. Otherwise run `castor status` on a remaining node
             tracing::warn!("stopping although no other node has taken over");
@@ -81,7 +82,7 @@ pub async fn wait(handle: &Handle, limit: Duration) {
     }
 }
 
-fn is_needed(status: &Status) -> bool {
+fn is_needed(status: &EngineStatus) -> bool {
     let me = &status.me.node;
     let outlasts_me = |name: &NodeName| {
         let peer = status

@@ -6,22 +6,22 @@
 use std::time::Duration;
 
 use castor_proto::ids::{Member, NodeName};
-use castor_replication::driver::Handle;
-use castor_replication::engine::Removal;
+use castor_replication::driver::ReplicationHandle;
+use castor_replication::engine::MemberRemoval;
 
-use crate::questions::Questions;
+use crate::peer_query::PeerQueries;
 
-const ABOUT: &str = "leave";
+const LEAVE_TOPIC: &str = "leave";
 /// A voter leaves only once it is no longer one. Older releases would remove it at once, so this is another subject.
-const RETIRE: &str = "retire";
+const RETIRE_TOPIC: &str = "retire";
 const TIMEOUT: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Longer than the longest `cluster.drain_timeout`, for which open requests may keep the process running.
-const STOP_MAX: Duration = Duration::from_secs(660);
+const MAX_STOP_TIME: Duration = Duration::from_secs(660);
 
 /// Tells the peers that this node will not come back, unless they lack some of its changes. Open tickets do not matter: an
 /// abandoned MFA page outlives any drain.
-pub async fn announce(questions: &Questions, handle: &Handle) {
+pub async fn announce(queries: &PeerQueries, handle: &ReplicationHandle) {
     if !handle.status().await.is_ok_and(|status| {
         status
             .peers
@@ -30,25 +30,25 @@ pub async fn announce(questions: &Questions, handle: &Handle) {
     }) {
         return;
     }
-    let subject = if is_voter(handle, handle.node()) {
-        RETIRE
+    let topic = if is_voter(handle, handle.node()) {
+        RETIRE_TOPIC
     } else {
-        ABOUT
+        LEAVE_TOPIC
     };
-    let answers = questions.ask_all::<bool>(subject, &(), TIMEOUT).await;
-    let confirmed = answers
+    let responses = queries.query_all::<bool>(topic, &(), TIMEOUT).await;
+    let confirmed = responses
         .into_values()
-        .any(|answer| matches!(answer, Ok(true)));
-    if subject == ABOUT {
+        .any(|response| matches!(response, Ok(true)));
+    if topic == LEAVE_TOPIC {
         tracing::info!(confirmed, "leaving the cluster");
     }
 }
 
 /// Answers the announcements of peers from now on.
-pub fn answer(questions: &Questions, handle: &Handle) {
-    for (subject, limit) in [(ABOUT, STOP_MAX), (RETIRE, Duration::MAX)] {
+pub fn register_handlers(queries: &PeerQueries, handle: &ReplicationHandle) {
+    for (topic, limit) in [(LEAVE_TOPIC, MAX_STOP_TIME), (RETIRE_TOPIC, Duration::MAX)] {
         let handle = handle.clone();
-        questions.answer(subject, move |from, (): ()| {
+        queries.register(topic, move |from, (): ()| {
             let handle = handle.clone();
             async move {
                 let Some(Some(leaving)) = find_member(&handle, &from).await else {
@@ -65,7 +65,7 @@ pub fn answer(questions: &Questions, handle: &Handle) {
 }
 
 /// Whether a node is in the list in force or in the target.
-fn is_voter(handle: &Handle, node: &NodeName) -> bool {
+fn is_voter(handle: &ReplicationHandle, node: &NodeName) -> bool {
     let voters = &handle.reachability().voters;
     voters.target.contains(node)
         || voters
@@ -75,7 +75,7 @@ fn is_voter(handle: &Handle, node: &NodeName) -> bool {
 }
 
 /// The process that has this name; `None` if replication does not answer.
-async fn find_member(handle: &Handle, node: &NodeName) -> Option<Option<Member>> {
+async fn find_member(handle: &ReplicationHandle, node: &NodeName) -> Option<Option<Member>> {
     let mut peers = handle.status().await.ok()?.peers.into_iter();
     Some(
         peers
@@ -84,7 +84,7 @@ async fn find_member(handle: &Handle, node: &NodeName) -> Option<Option<Member>>
     )
 }
 
-async fn remove_when_gone(handle: Handle, leaving: Member) {
+async fn remove_when_gone(handle: ReplicationHandle, leaving: Member) {
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     loop {
         checks.tick().await;
@@ -95,7 +95,7 @@ async fn remove_when_gone(handle: Handle, leaving: Member) {
             None => continue,
         }
         if !is_voter(&handle, &leaving.node)
-            && let Ok(Removal::Done(_)) = handle.remove_member(leaving.node.clone()).await
+            && let Ok(MemberRemoval::Done(_)) = handle.remove_member(leaving.node.clone()).await
         {
             return;
         }

@@ -4,7 +4,7 @@
 //! - [`handover`]: keeps a drained node running while the cluster needs it
 //! - [`keys`]: the cluster's keys, changed while it runs, and the banned nodes
 //! - [`leave`]: lets a node leave the cluster when it stops
-//! - [`questions`]: what nodes ask each other
+//! - [`peer_query`]: what nodes ask each other
 //! - [`snapshot`]: keeps the sessions while the whole cluster is stopped
 //! - [`tickets`]: the interface to replication
 //! - [`vote_recovery`]: lets a voter that has restarted vote again
@@ -14,7 +14,7 @@ pub mod documents;
 pub mod handover;
 pub mod keys;
 pub mod leave;
-pub mod questions;
+pub mod peer_query;
 pub mod snapshot;
 #[doc(hidden)]
 pub mod testing;

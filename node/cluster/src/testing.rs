@@ -12,63 +12,69 @@ use std::time::Duration;
 use castor_proto::ids::NodeName;
 use castor_proto::seal::keyring::{ClusterKey, KeyId, KeyRing};
 use castor_proto::version::VersionRange;
-use castor_replication::driver::pki::Authority;
+use castor_replication::driver::pki::CertificateAuthority;
 use castor_replication::driver::tls::{IdentityPem, NodeIdentity};
-use castor_replication::driver::{Cluster, Notes, Readiness, Settings, of_part};
+use castor_replication::driver::{
+    Cluster, GossipNotes, Readiness, ReplicationSettings, notes_in_namespace,
+};
 use prometheus::Registry;
 use zeroize::Zeroizing;
 
-use crate::documents::{self, Change, Documents, SAML_KEY};
-use crate::keys::{self, Keeper, Stored};
-use crate::questions::Questions;
-use castor_config::{Config, Live};
+use crate::documents::{self, DocumentChange, Documents, SAML_KEY};
+use crate::keys::{self, KeyManager, StoredClusterKeys};
+use crate::peer_query::PeerQueries;
+use castor_config::{Config, LiveConfig};
 use castor_util::clock::{Clock, Rng};
 
 /// The nodes of one cluster.
-pub struct Site {
+pub struct TestCluster {
     name: &'static str,
-    authority: Authority,
+    ca: CertificateAuthority,
     ring: KeyRing,
     pub(crate) seeds: Vec<String>,
 }
 
 /// A node without HTTP.
-pub struct Node {
+pub struct TestClusterNode {
     pub cluster: Cluster,
     pub documents: Documents,
-    pub keeper: Keeper,
-    pub questions: Questions,
+    pub key_manager: KeyManager,
+    pub queries: PeerQueries,
 }
 
-impl Site {
+impl TestCluster {
     pub fn new(name: &'static str, key: u32) -> Self {
         let now = Clock::system().wall_ms();
         let key = ClusterKey::new(KeyId(key), Zeroizing::new([key as u8; 32]), now);
         Self {
             name,
-            authority: Authority::create(name, now, 1).unwrap(),
+            ca: CertificateAuthority::create(name, now, 1).unwrap(),
             ring: KeyRing::new(None, key, None).unwrap(),
             seeds: Vec::new(),
         }
     }
 
     /// Starts a node with what its folder has.
-    pub async fn start(&mut self, name: &str, folder: &Path) -> Node {
+    pub async fn start(&mut self, name: &str, folder: &Path) -> TestClusterNode {
         let node = NodeName::parse(name).unwrap();
         let now = Clock::system().wall_ms();
-        let pem = self.authority.issue_node(&node, now, 1).unwrap();
+        let pem = self.ca.issue_node(&node, now, 1).unwrap();
         let pem = IdentityPem {
             certificate: pem.certificate.as_bytes(),
             key: pem.key.as_bytes(),
-            authority: self.authority.certificate_pem().as_bytes(),
+            ca: self.ca.certificate_pem().as_bytes(),
         };
         let mut config = Config::defaults().unwrap();
         config.node.state_folder = folder.join(name);
-        let keys =
-            Stored::open(&config, &self.ring, &castor_proto::seal::Lineage::default()).unwrap();
+        let keys = StoredClusterKeys::open(
+            &config,
+            &self.ring,
+            &castor_proto::seal::KeyLineage::default(),
+        )
+        .unwrap();
         let address = SocketAddr::from(([127, 0, 0, 1], 0));
         let registry = Registry::new();
-        let cluster = Cluster::start(Settings {
+        let cluster = Cluster::start(ReplicationSettings {
             identity: Arc::new(NodeIdentity::from_pem(&pem, self.name, &node, now).unwrap()),
             node,
             listen: address,
@@ -82,38 +88,38 @@ impl Site {
         let cluster = cluster.await.unwrap();
         self.seeds.push(cluster.advertise().to_string());
         let handle = cluster.handle().clone();
-        let questions = Questions::new(handle.clone(), Some(Arc::clone(cluster.present())));
+        let queries = PeerQueries::new(handle.clone(), Some(Arc::clone(cluster.network())));
         let state = &config.node.state_folder;
-        let stored = documents::Stored::open(state, self.name, now).unwrap();
-        let parts = documents::Parts {
+        let stored = documents::LocalDocuments::open(state, self.name, now).unwrap();
+        let deps = documents::DocumentsDeps {
             stored,
             handle: handle.clone(),
-            questions: questions.clone(),
+            queries: queries.clone(),
             rng: Rng::system(),
-            transition_check: Arc::new(|_| documents::Transitions::new()),
+            transition_check: Arc::new(|_| documents::ServiceTransitions::new()),
         };
-        let documents = Documents::start(parts, &registry).unwrap();
-        documents.judge_by(SAML_KEY, Arc::new(judge));
-        questions.open();
-        let parts = keys::Parts {
+        let documents = Documents::start(deps, &registry).unwrap();
+        documents.set_validator(SAML_KEY, Arc::new(validate_plaintext));
+        queries.start();
+        let deps = keys::KeyManagerDeps {
             handle,
-            live: Live::new(config),
+            live: LiveConfig::new(config),
             rng: Rng::system(),
             documents: Some(documents.clone()),
         };
-        let keeper = Keeper::start(keys, parts, &registry).unwrap();
-        Node {
+        let key_manager = KeyManager::start(keys, deps, &registry).unwrap();
+        TestClusterNode {
             cluster,
             documents,
-            keeper,
-            questions,
+            key_manager,
+            queries,
         }
     }
 }
 
 /// It sees what the author wrote.
-fn judge(changes: &[Change]) -> Result<Vec<String>, String> {
-    let is_plain = |change: &Change| {
+fn validate_plaintext(changes: &[DocumentChange]) -> Result<Vec<String>, String> {
+    let is_plain = |change: &DocumentChange| {
         change
             .content
             .as_deref()
@@ -126,29 +132,30 @@ fn judge(changes: &[Change]) -> Result<Vec<String>, String> {
     }
 }
 
-pub async fn until(what: &str, done: impl Fn() -> bool) {
+pub async fn wait_until(description: &str, done: impl Fn() -> bool) {
     let wait = async {
         while !done() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let waited = tokio::time::timeout(Duration::from_secs(30), wait).await;
-    waited.unwrap_or_else(|_| panic!("{what}"));
+    let result = tokio::time::timeout(Duration::from_secs(30), wait).await;
+    result.unwrap_or_else(|_| panic!("{description}"));
 }
 
-impl Node {
-    pub async fn is_ready(&self) {
+impl TestClusterNode {
+    pub async fn wait_until_ready(&self) {
         let handle = self.cluster.handle();
-        until("ready", || handle.readiness() == Readiness::Ready).await;
-        self.documents.caught_up().await;
+        wait_until("ready", || handle.readiness() == Readiness::Ready).await;
+        self.documents.wait_until_caught_up().await;
     }
 
     /// Whether it has learnt that another node keeps documents.
-    pub fn knows_another(&self) -> bool {
-        let others = self.cluster.handle().board().others();
-        let others = others.borrow();
-        let keeps =
-            |notes: &Notes| of_part(notes, "answers").any(|(about, _)| about == "documents");
-        others.values().any(keeps)
+    pub fn has_document_peer(&self) -> bool {
+        let peer_notes = self.cluster.handle().board().peer_notes();
+        let peer_notes = peer_notes.borrow();
+        let has_documents = |notes: &GossipNotes| {
+            notes_in_namespace(notes, "answers").any(|(topic, _)| topic == "documents")
+        };
+        peer_notes.values().any(has_documents)
     }
 }

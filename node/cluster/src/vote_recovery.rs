@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use castor_proto::codec;
 use castor_proto::ids::{NodeName, WallMs};
-use castor_replication::driver::Handle;
-use castor_replication::engine::{Code, Once, Value, VoteReport};
+use castor_replication::driver::ReplicationHandle;
+use castor_replication::engine::{Code, OneTimeToken, Value, VoteReport};
 use serde::{Deserialize, Serialize};
 
-use crate::questions::Questions;
+use crate::peer_query::PeerQueries;
 
-const ABOUT: &str = "votes";
+const TOPIC: &str = "votes";
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Time between two rounds while this node does not vote, and while it does.
-const WHILE_SILENT: Duration = Duration::from_millis(200);
-const WHILE_VOTING: Duration = Duration::from_secs(1);
+const RECOVERY_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A [`VoteReport`] on the wire.
 #[derive(Serialize, Deserialize)]
@@ -32,8 +32,8 @@ impl WireReport {
         let (mut codes, mut values) = (Vec::new(), Vec::new());
         for once in report.voted {
             match once {
-                Once::Code(Code { of, step }) => codes.push((of, step)),
-                Once::Value(Value { of, since, until }) => values.push((of, since, until)),
+                OneTimeToken::Code(Code { of, step }) => codes.push((of, step)),
+                OneTimeToken::Value(Value { of, since, until }) => values.push((of, since, until)),
             }
         }
         Self {
@@ -47,8 +47,8 @@ impl WireReport {
     }
 
     fn decode(self) -> Option<VoteReport> {
-        let code = |(of, step)| Once::Code(Code { of, step });
-        let value = |(of, since, until)| Once::Value(Value { of, since, until });
+        let code = |(of, step)| OneTimeToken::Code(Code { of, step });
+        let value = |(of, since, until)| OneTimeToken::Value(Value { of, since, until });
         let codes = self.codes.into_iter().map(code);
         Some(VoteReport {
             to: codec::decode(&self.to).ok()?,
@@ -61,38 +61,40 @@ impl WireReport {
 }
 
 /// Answers the other voters from now on.
-pub fn answer(questions: &Questions, handle: &Handle) {
+pub fn register_handler(queries: &PeerQueries, handle: &ReplicationHandle) {
     let handle = handle.clone();
-    questions.answer(ABOUT, move |from, (): ()| {
+    queries.register(TOPIC, move |from, (): ()| {
         let handle = handle.clone();
         async move { handle.report_votes(from).await.map(WireReport::encode) }
     });
 }
 
 /// Fetches the reports that this node wants, until it is aborted.
-pub async fn follow(questions: Questions, handle: Handle) {
+pub async fn run(queries: PeerQueries, handle: ReplicationHandle) {
     loop {
         let status = handle.status().await.ok();
-        let is_silent = status.as_ref().and_then(|it| it.votes_in_ms) > Some(0);
-        let mut wanted = status.map(|it| it.wanted_reports).unwrap_or_default();
-        if !wanted.is_empty() {
-            let answering = questions.nodes(ABOUT);
-            wanted.retain(|node| answering.contains(node));
-            fetch(&questions, &handle, wanted).await;
+        let is_recovering = status.as_ref().and_then(|status| status.voting_delay_ms) > Some(0);
+        let mut pending = status
+            .map(|status| status.wanted_reports)
+            .unwrap_or_default();
+        if !pending.is_empty() {
+            let supporting = queries.peers_supporting(TOPIC);
+            pending.retain(|node| supporting.contains(node));
+            fetch_reports(&queries, &handle, pending).await;
         }
-        tokio::time::sleep(if is_silent {
-            WHILE_SILENT
+        tokio::time::sleep(if is_recovering {
+            RECOVERY_INTERVAL
         } else {
-            WHILE_VOTING
+            POLL_INTERVAL
         })
         .await;
     }
 }
 
-async fn fetch(questions: &Questions, handle: &Handle, voters: Vec<NodeName>) {
-    let answers = questions.ask_each::<Option<WireReport>>(voters, ABOUT, &(), TIMEOUT);
-    for (from, answer) in answers.await {
-        if let Some(report) = answer.ok().flatten().and_then(WireReport::decode) {
+async fn fetch_reports(queries: &PeerQueries, handle: &ReplicationHandle, voters: Vec<NodeName>) {
+    let responses = queries.query_each::<Option<WireReport>>(voters, TOPIC, &(), TIMEOUT);
+    for (from, response) in responses.await {
+        if let Some(report) = response.ok().flatten().and_then(WireReport::decode) {
             // A report that is not taken is asked for again.
             let _ = handle.recover_votes(from, report).await;
         }
@@ -106,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_arrives_as_it_was_sent() {
+    fn report_round_trips() {
         let (of, step, since, until) = (u128::MAX, 60_000_000, 1, 2);
         let report = VoteReport {
             to: Member {
@@ -117,12 +119,12 @@ mod tests {
             horizon: 3,
             deleted: (4, 5),
             voted: vec![
-                Once::Code(Code { of, step }),
-                Once::Value(Value { of, since, until }),
+                OneTimeToken::Code(Code { of, step }),
+                OneTimeToken::Value(Value { of, since, until }),
             ],
         };
         let json = serde_json::to_vec(&WireReport::encode(report.clone())).unwrap();
-        let read: WireReport = serde_json::from_slice(&json).unwrap();
-        assert_eq!(read.decode(), Some(report));
+        let decoded: WireReport = serde_json::from_slice(&json).unwrap();
+        assert_eq!(decoded.decode(), Some(report));
     }
 }

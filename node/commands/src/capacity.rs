@@ -2,11 +2,11 @@
 
 use clap::Args;
 
-use super::client::{Client, NodeArgs, read_answer};
-use super::table::{self, Column, cell, harmless};
-use super::{Done, Failure, print, print_json};
-use castor_api::capacity::words::percent;
-use castor_api::capacity::{Advice, Figure, NodePeaks, Peak, Source};
+use super::client::{AdminClient, NodeArgs, parse_response};
+use super::table::{self, Column, cell, sanitize};
+use super::{CommandError, CommandResult, print, print_json};
+use castor_api::capacity::phrases::percent;
+use castor_api::capacity::{CapacityAdvice, CapacityMetric, HistoryStatus, MetricPeak, NodePeaks};
 
 /// Reports whether the cluster has the right number of nodes. Exits with 3 if action is needed.
 ///
@@ -28,91 +28,107 @@ pub(super) struct CapacityArgs {
     json: bool,
 }
 
-pub(super) fn run(args: &CapacityArgs) -> Done {
-    let answer = Client::new(&args.node)?.get("/admin/v1/capacity")?;
-    let advice: Advice = read_answer(&answer)?;
+pub(super) fn run(args: &CapacityArgs) -> CommandResult {
+    let response = AdminClient::new(&args.node)?.get("/admin/v1/capacity")?;
+    let advice: CapacityAdvice = parse_response(&response)?;
     if args.json {
-        print_json(&answer)?;
+        print_json(&response)?;
     } else {
-        print(&describe(&advice))?;
+        print(&render_text(&advice))?;
     }
     match advice.needs_action {
-        true => Err(Failure::NotHealthy),
+        true => Err(CommandError::Unhealthy),
         false => Ok(()),
     }
 }
 
-fn describe(advice: &Advice) -> String {
-    let lines = |all: &[String]| all.iter().map(|line| harmless(line) + "\n").collect();
+fn render_text(advice: &CapacityAdvice) -> String {
+    let lines = |texts: &[String]| texts.iter().map(|line| sanitize(line) + "\n").collect();
     let parts: [String; 4] = [
         lines(&advice.sentences),
-        peaks(&advice.peaks),
-        nodes(&advice.nodes),
+        peaks_table(&advice.peaks),
+        nodes_table(&advice.nodes),
         lines(&advice.basis),
     ];
     parts.join("\n")
 }
 
-fn peaks(peaks: &[Peak]) -> String {
-    let columns: [Column<Peak>; 5] = [
-        ("FIGURE", |one| label(one.figure).to_owned()),
-        ("PEAK", |one| amount(one.figure, one.peak)),
-        ("LIMIT", |one| {
-            let is_estimate = matches!(one.figure, Figure::SignIns | Figure::Tickets);
-            let about = if is_estimate { "about " } else { "" };
+fn peaks_table(peaks: &[MetricPeak]) -> String {
+    let columns: [Column<MetricPeak>; 5] = [
+        ("FIGURE", |row| metric_label(row.metric).to_owned()),
+        ("PEAK", |row| format_value(row.metric, row.peak)),
+        ("LIMIT", |row| {
+            let is_estimate = matches!(
+                row.metric,
+                CapacityMetric::SignIns | CapacityMetric::Tickets
+            );
+            let prefix = if is_estimate { "about " } else { "" };
             cell(
-                one.limit
-                    .map(|limit| format!("{about}{}", amount(one.figure, limit))),
+                row.limit
+                    .map(|limit| format!("{prefix}{}", format_value(row.metric, limit))),
             )
         }),
-        ("USED", |one| {
-            cell(one.share.map(|share| format!("{} %", percent(share))))
+        ("USED", |row| {
+            cell(row.utilization.map(|share| format!("{} %", percent(share))))
         }),
-        ("HOUR (UTC)", |one| cell(one.hour())),
+        ("HOUR (UTC)", |row| cell(row.format_hour())),
     ];
-    table::of(&columns, peaks)
+    table::render(&columns, peaks)
 }
 
-fn nodes(nodes: &[NodePeaks]) -> String {
+fn nodes_table(nodes: &[NodePeaks]) -> String {
     let mut columns: Vec<Column<NodePeaks>> = vec![
-        ("NODE", |one| harmless(&one.node)),
-        ("HISTORY", |one| match (one.source, one.hours) {
-            (Source::Measured, hours @ 0..48) => format!("{hours} h"),
-            (Source::Measured, hours) => format!("{} d", (hours + 12) / 24),
-            (Source::OlderRelease, _) => "older release".to_owned(),
-            (Source::NoAnswer, _) => "no answer".to_owned(),
+        ("NODE", |row| sanitize(&row.node)),
+        ("HISTORY", |row| match (row.source, row.hours) {
+            (HistoryStatus::Measured, hours @ 0..48) => format!("{hours} h"),
+            (HistoryStatus::Measured, hours) => format!("{} d", (hours + 12) / 24),
+            (HistoryStatus::OlderRelease, _) => "older release".to_owned(),
+            (HistoryStatus::NoAnswer, _) => "no answer".to_owned(),
         }),
-        ("PROCESSORS", |one| {
-            part(Figure::Processor, one.processor.zip(one.processor_limit))
+        ("PROCESSORS", |row| {
+            format_usage(
+                CapacityMetric::Processor,
+                row.processor.zip(row.processor_limit),
+            )
         }),
-        ("MEMORY MiB", |one| {
-            part(Figure::Memory, one.memory.zip(one.memory_limit))
+        ("MEMORY MiB", |row| {
+            format_usage(CapacityMetric::Memory, row.memory.zip(row.memory_limit))
         }),
     ];
-    if nodes.iter().any(|one| one.zone.is_some()) {
-        columns.insert(1, ("ZONE", |one| harmless(&cell(&one.zone))));
+    if nodes.iter().any(|row| row.zone.is_some()) {
+        columns.insert(1, ("ZONE", |row| sanitize(&cell(&row.zone))));
     }
-    table::of(&columns, nodes)
+    table::render(&columns, nodes)
 }
 
-fn label(figure: Figure) -> &'static str {
-    match figure {
-        Figure::SignIns => "logins per minute",
-        Figure::Tickets => "tickets per minute",
-        Figure::Sessions => "sessions",
-        Figure::Processor => "CPUs of all nodes",
-        Figure::Memory => "memory of a node, MiB",
-        Figure::TicketMemory => "memory of all tickets, MiB",
-        Figure::Unknown => "(of a later release)",
+fn metric_label(metric: CapacityMetric) -> &'static str {
+    match metric {
+        CapacityMetric::SignIns => "logins per minute",
+        CapacityMetric::Tickets => "tickets per minute",
+        CapacityMetric::Sessions => "sessions",
+        CapacityMetric::Processor => "CPUs of all nodes",
+        CapacityMetric::Memory => "memory of a node, MiB",
+        CapacityMetric::TicketMemory => "memory of all tickets, MiB",
+        CapacityMetric::Unknown => "(of a later release)",
     }
 }
 
-fn amount(figure: Figure, value: f64) -> String {
-    let digits = if figure == Figure::Processor { 2 } else { 0 };
+fn format_value(metric: CapacityMetric, value: f64) -> String {
+    let digits = if metric == CapacityMetric::Processor {
+        2
+    } else {
+        0
+    };
     format!("{value:.digits$}")
 }
 
-fn part(figure: Figure, peak_and_limit: Option<(f64, f64)>) -> String {
-    let text = |(peak, limit)| format!("{} of {}", amount(figure, peak), amount(figure, limit));
+fn format_usage(metric: CapacityMetric, peak_and_limit: Option<(f64, f64)>) -> String {
+    let text = |(peak, limit)| {
+        format!(
+            "{} of {}",
+            format_value(metric, peak),
+            format_value(metric, limit)
+        )
+    };
     cell(peak_and_limit.map(text))
 }

@@ -14,15 +14,15 @@ use serde_json::Value;
 use tokio::net::UnixStream;
 
 use super::http::send;
-use super::{Failure, say};
-use castor_api::ErrorAnswer;
+use super::{CommandError, print_stderr};
+use castor_api::ErrorResponse;
 use castor_api::status::BriefStatus;
-use castor_config::{self as config, DEFAULT_ADMIN_SOCKET, Sources};
+use castor_config::{self as config, ConfigSources, DEFAULT_ADMIN_SOCKET};
 
 /// Largest answer that is read: a backup of all documents fits.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// Time for one answer; ending many sessions takes a while.
-const ANSWER_TIME: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 const FORM: &str = "application/x-www-form-urlencoded";
 const JSON: &str = "application/json";
 /// Names the socket as it does for the node itself.
@@ -43,23 +43,23 @@ pub(super) struct NodeArgs {
 impl NodeArgs {
     /// The node with this socket, or with this configuration unless it is the default one.
     pub(super) fn new(socket: Option<PathBuf>, config: PathBuf) -> Self {
-        let is_named = socket.is_none() && config != Path::new(config::DEFAULT_FILE);
+        let is_explicit = socket.is_none() && config != Path::new(config::DEFAULT_FILE);
         Self {
             socket,
-            config: is_named.then_some(config),
+            config: is_explicit.then_some(config),
         }
     }
 }
 
 /// A node that answers.
-pub(super) struct Client {
+pub(super) struct AdminClient {
     socket: PathBuf,
     runtime: tokio::runtime::Runtime,
 }
 
 /// The socket that was named, or that of the configuration that was named; else the one of the
 /// environment, and at last the default, without reading any configuration.
-fn socket(node: &NodeArgs, variable: Option<OsString>) -> Result<PathBuf, Failure> {
+fn resolve_socket(node: &NodeArgs, variable: Option<OsString>) -> Result<PathBuf, CommandError> {
     if let Some(socket) = &node.socket {
         return Ok(socket.clone());
     }
@@ -67,23 +67,25 @@ fn socket(node: &NodeArgs, variable: Option<OsString>) -> Result<PathBuf, Failur
         let variable = variable.filter(|path| !path.is_empty());
         return Ok(variable.map_or_else(|| DEFAULT_ADMIN_SOCKET.into(), PathBuf::from));
     };
-    let sources = Sources {
+    let sources = ConfigSources {
         file: Some(file.clone()),
         // Whoever asks may sit on a machine whose name is no node's.
         set: vec!["node.name=any".to_owned()],
         // The file of a container is complete only with its environment.
         ..match std::env::var_os(config::FILE_VARIABLE) {
-            Some(own) if *file == own => Sources::with_environment(None, Vec::new()),
-            _ => Sources::default(),
+            Some(env_file) if *file == env_file => {
+                ConfigSources::with_environment(None, Vec::new())
+            }
+            _ => ConfigSources::default(),
         }
     };
-    let loaded = config::load(&sources).map_err(|error| Failure::Usage(error.to_string()))?;
+    let loaded = config::load(&sources).map_err(|error| CommandError::Usage(error.to_string()))?;
     Ok(loaded.config.ops.admin_socket)
 }
 
-impl Client {
-    pub(super) fn new(node: &NodeArgs) -> Result<Self, Failure> {
-        let socket = socket(node, std::env::var_os(SOCKET_VARIABLE))?;
+impl AdminClient {
+    pub(super) fn new(node: &NodeArgs) -> Result<Self, CommandError> {
+        let socket = resolve_socket(node, std::env::var_os(SOCKET_VARIABLE))?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -92,12 +94,12 @@ impl Client {
 
     /// Asks for something.
     pub(super) fn get(&self, path: &str) -> anyhow::Result<Value> {
-        self.get_within(path, ANSWER_TIME)
+        self.get_with_timeout(path, RESPONSE_TIMEOUT)
     }
 
     /// Asks for something that must not take long.
-    pub(super) fn get_within(&self, path: &str, limit: Duration) -> anyhow::Result<Value> {
-        self.ask(Method::GET, path, String::new(), limit)
+    pub(super) fn get_with_timeout(&self, path: &str, timeout: Duration) -> anyhow::Result<Value> {
+        self.request_form(Method::GET, path, String::new(), timeout)
     }
 
     /// For other work of the same command.
@@ -108,71 +110,71 @@ impl Client {
     /// Changes something, and says first which node is asked: the socket may be one that nobody named. `form` is what a form
     /// would send.
     pub(super) fn post(&self, path: &str, form: String) -> anyhow::Result<Value> {
-        self.post_within(path, form, ANSWER_TIME)
+        self.post_with_timeout(path, form, RESPONSE_TIMEOUT)
     }
 
     /// The same for something that takes longer.
-    pub(super) fn post_within(
+    pub(super) fn post_with_timeout(
         &self,
         path: &str,
         form: String,
-        limit: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<Value> {
-        self.name_node()?;
-        self.ask(Method::POST, path, form, limit)
+        self.announce_node()?;
+        self.request_form(Method::POST, path, form, timeout)
     }
 
     /// The same with JSON instead of a form.
     pub(super) fn post_json(&self, path: &str, value: &impl Serialize) -> anyhow::Result<Value> {
-        self.name_node()?;
+        self.announce_node()?;
         self.send_json(path, value)
     }
 
     /// The same when the node was named before.
     pub(super) fn send_json(&self, path: &str, value: &impl Serialize) -> anyhow::Result<Value> {
-        self.send_json_within(path, value, ANSWER_TIME)
+        self.send_json_with_timeout(path, value, RESPONSE_TIMEOUT)
     }
 
     /// The same for something that must not take long.
-    pub(super) fn send_json_within(
+    pub(super) fn send_json_with_timeout(
         &self,
         path: &str,
         value: &impl Serialize,
-        limit: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<Value> {
         let body = serde_json::to_string(value)?;
-        self.ask_with(Method::POST, path, (JSON, body), limit)
+        self.request(Method::POST, path, (JSON, body), timeout)
     }
 
     /// Says which node is asked.
-    pub(super) fn name_node(&self) -> anyhow::Result<()> {
+    pub(super) fn announce_node(&self) -> anyhow::Result<()> {
         let status = self.get("/admin/v1/status")?;
-        let BriefStatus { node, .. } = read_answer(&status)?;
+        let BriefStatus { node, .. } = parse_response(&status)?;
         let node = node.as_deref().unwrap_or("a node");
-        say(&format!("asking {node} at {}", self.socket.display()));
+        print_stderr(&format!("asking {node} at {}", self.socket.display()));
         Ok(())
     }
 
-    fn ask(
+    fn request_form(
         &self,
         method: Method,
         path: &str,
         form: String,
-        limit: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<Value> {
-        self.ask_with(method, path, (FORM, form), limit)
+        self.request(method, path, (FORM, form), timeout)
     }
 
-    fn ask_with(
+    fn request(
         &self,
         method: Method,
         path: &str,
         body: (&'static str, String),
-        limit: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<Value> {
-        let answer = self.exchange(method, path, body);
+        let response = self.exchange(method, path, body);
         self.runtime
-            .block_on(async { tokio::time::timeout(limit, answer).await })
+            .block_on(async { tokio::time::timeout(timeout, response).await })
             .with_context(|| format!("{} does not answer", self.socket.display()))?
     }
 
@@ -180,7 +182,7 @@ impl Client {
         &self,
         method: Method,
         path: &str,
-        (kind, body): (&'static str, String),
+        (content_type, body): (&'static str, String),
     ) -> anyhow::Result<Value> {
         let stream = UnixStream::connect(&self.socket).await.with_context(|| {
             format!(
@@ -193,36 +195,36 @@ impl Client {
             .method(method)
             .uri(path)
             .header(header::HOST, "castor")
-            .header(header::CONTENT_TYPE, kind)
+            .header(header::CONTENT_TYPE, content_type)
             .body(Full::new(Bytes::from(body)))?;
-        let answered = send(stream, request, ANSWER_BYTES_MAX).await?;
-        let (code, body) = (answered.status, answered.body);
-        let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let response = send(stream, request, MAX_RESPONSE_BYTES).await?;
+        let (code, body) = (response.status, response.body);
+        let json: Value = serde_json::from_slice(&body).unwrap_or_default();
         if code != StatusCode::OK {
-            let refused: ErrorAnswer = read_answer(&answer).unwrap_or_default();
-            match refused.error {
-                Some(says) => bail!("{says}"),
-                None if code == StatusCode::NOT_FOUND => return Err(Older.into()),
+            let failure: ErrorResponse = parse_response(&json).unwrap_or_default();
+            match failure.error {
+                Some(message) => bail!("{message}"),
+                None if code == StatusCode::NOT_FOUND => return Err(UnsupportedByNodeError.into()),
                 None => bail!("{code}: {}", String::from_utf8_lossy(&body).trim()),
             }
         }
-        Ok(answer)
+        Ok(json)
     }
 }
 
 /// Reads an answer, which `--json` shows as it came.
-pub(super) fn read_answer<'a, T: Deserialize<'a>>(answer: &'a Value) -> anyhow::Result<T> {
-    T::deserialize(answer)
+pub(super) fn parse_response<'a, T: Deserialize<'a>>(response: &'a Value) -> anyhow::Result<T> {
+    T::deserialize(response)
         .context("that node runs another release: use the `castor` binary of that node")
 }
 
 /// The node is of a release before this command.
 #[derive(Debug, thiserror::Error)]
 #[error("that node's release does not know this command: ask a newer node")]
-pub(super) struct Older;
+pub(super) struct UnsupportedByNodeError;
 
 /// Name and value pairs as a query or form.
-pub(super) fn encode(pairs: &[(&str, Option<String>)]) -> String {
+pub(super) fn encode_form(pairs: &[(&str, Option<String>)]) -> String {
     let set = percent_encoding::NON_ALPHANUMERIC;
     let pairs = pairs.iter().filter_map(|(name, value)| {
         let value = percent_encoding::utf8_percent_encode(value.as_deref()?, set);
@@ -236,16 +238,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_socket_is_found_without_a_configuration_and_the_environment_gives_way() {
-        let none = NodeArgs {
+    fn socket_options_take_precedence_over_environment() {
+        let no_args = NodeArgs {
             socket: None,
             config: None,
         };
         let variable = || Some(OsString::from("/env.sock"));
-        let found = |node: &NodeArgs, variable| socket(node, variable).unwrap();
-        assert_eq!(found(&none, None), PathBuf::from("/run/castor/admin.sock"));
-        assert_eq!(found(&none, Some(OsString::new())), found(&none, None));
-        assert_eq!(found(&none, variable()), PathBuf::from("/env.sock"));
+        let resolve = |node: &NodeArgs, variable| resolve_socket(node, variable).unwrap();
+        assert_eq!(
+            resolve(&no_args, None),
+            PathBuf::from("/run/castor/admin.sock")
+        );
+        assert_eq!(
+            resolve(&no_args, Some(OsString::new())),
+            resolve(&no_args, None)
+        );
+        assert_eq!(resolve(&no_args, variable()), PathBuf::from("/env.sock"));
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("castor.toml");
         // A name that no node may have, as a host can.
@@ -256,18 +264,18 @@ mod tests {
         .unwrap();
         let config = NodeArgs {
             config: Some(file),
-            ..none.clone()
+            ..no_args.clone()
         };
-        assert_eq!(found(&config, variable()), PathBuf::from("/file.sock"));
+        assert_eq!(resolve(&config, variable()), PathBuf::from("/file.sock"));
         let option = NodeArgs {
             socket: Some("/option.sock".into()),
-            ..none
+            ..no_args
         };
-        assert_eq!(found(&option, variable()), PathBuf::from("/option.sock"));
+        assert_eq!(resolve(&option, variable()), PathBuf::from("/option.sock"));
     }
 
     #[test]
-    fn the_default_socket_is_the_configurations() {
+    fn default_socket_matches_config_default() {
         let config = config::Config::defaults().unwrap();
         assert_eq!(config.ops.admin_socket, PathBuf::from(DEFAULT_ADMIN_SOCKET));
     }

@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::client::{Client, NodeArgs, read_answer};
+use super::client::{AdminClient, NodeArgs, parse_response};
 use super::services::metadata;
-use super::source::{SourceArgs, checked};
-use super::{Done, Failure, confirm, import, print, print_json, say};
-use castor_api::settings::Running;
+use super::source::{ConfigSourceArgs, load_and_check};
+use super::{CommandError, CommandResult, confirm, import, print, print_json, print_stderr};
+use castor_api::settings::RunningConfig;
 use castor_config::{self as config, reference};
 use castor_preflight as preflight;
 use castor_services::file;
 use castor_util::clock::{Clock, Rng};
-use castor_util::words::count_of;
+use castor_util::formatting::pluralize;
 
 /// Checks, shows and explains the configuration.
 #[derive(Debug, Args)]
@@ -30,7 +30,7 @@ enum ConfigCommand {
     #[command(after_help = "Example:\n  castor config check --config ./castor.toml")]
     Check {
         #[command(flatten)]
-        source: SourceArgs,
+        source: ConfigSourceArgs,
     },
     /// Shows the value and the source of every setting. Secrets are hidden.
     #[command(
@@ -42,7 +42,7 @@ enum ConfigCommand {
     )]
     Show {
         #[command(flatten)]
-        source: SourceArgs,
+        source: ConfigSourceArgs,
         /// Queries the running node for its effective values.
         #[arg(long, conflicts_with = "set")]
         running: bool,
@@ -74,34 +74,38 @@ enum ConfigCommand {
         line, or not supported. A file with no Apereo CAS properties is rejected, also with exit \
         code 1."
     )]
-    Import(import::ImportArgs),
+    Import(import::ImportConfigArgs),
 }
 
-fn show_running(node: &NodeArgs, json: bool) -> Done {
-    let answer = Client::new(node)?.get("/admin/v1/config")?;
-    let running: Running<reference::Shown> = read_answer(&answer)?;
-    for line in &running.left_out {
-        say(&format!("warning: not in effect: {line}"));
+fn show_running(node: &NodeArgs, json: bool) -> CommandResult {
+    let response = AdminClient::new(node)?.get("/admin/v1/config")?;
+    let running: RunningConfig<reference::EffectiveSetting> = parse_response(&response)?;
+    for line in &running.rejected {
+        print_stderr(&format!("warning: not in effect: {line}"));
     }
     if json {
-        return print_json(&read_answer::<Running<Value>>(&answer)?.settings);
+        return print_json(&parse_response::<RunningConfig<Value>>(&response)?.settings);
     }
     let settings = running.settings.iter();
-    print(&settings.map(reference::Shown::line).collect::<String>())
+    print(
+        &settings
+            .map(reference::EffectiveSetting::format_line)
+            .collect::<String>(),
+    )
 }
 
 /// The SAML applications of a folder that nobody can sign in to, because of their metadata.
-fn without_metadata(folder: &Path) -> Vec<String> {
-    let files = file::examine(folder).files.into_iter();
-    let told = files.filter_map(|one| {
-        let says = metadata::problem(one.service.as_ref()?)?;
-        Some(format!("{}: {says}", one.path.display()))
+fn metadata_warnings(folder: &Path) -> Vec<String> {
+    let files = file::scan_folder(folder).files.into_iter();
+    let problems = files.filter_map(|entry| {
+        let message = metadata::find_problem(entry.service.as_ref()?)?;
+        Some(format!("{}: {message}", entry.path.display()))
     });
-    told.collect()
+    problems.collect()
 }
 
 /// The services that get the default look, because the settings lack their theme.
-fn unknown_themes(checked: &preflight::Checked) -> Vec<String> {
+fn theme_warnings(checked: &preflight::NodeInputs) -> Vec<String> {
     let themes = checked.loaded.config.web.themes.as_ref();
     let services = checked.services.registry().snapshot();
     let unknown = services.iter().filter_map(|service| {
@@ -112,37 +116,37 @@ fn unknown_themes(checked: &preflight::Checked) -> Vec<String> {
     unknown.collect()
 }
 
-pub(super) fn run(args: ConfigArgs) -> Done {
+pub(super) fn run(args: ConfigArgs) -> CommandResult {
     match args.command {
         ConfigCommand::Check { source } => {
             let file = source.config.display().to_string();
-            let checked = checked(&source.sources(), &Clock::system(), &Rng::system())?;
+            let checked = load_and_check(&source.into_sources(), &Clock::system(), &Rng::system())?;
             for warning in preflight::warnings(&checked.loaded) {
-                say(&format!("warning: {warning}"));
+                print_stderr(&format!("warning: {warning}"));
             }
-            for warning in unknown_themes(&checked) {
-                say(&format!("warning: {warning}"));
+            for warning in theme_warnings(&checked) {
+                print_stderr(&format!("warning: {warning}"));
             }
             // One application that has gone must not keep a node from being installed.
-            let closed = without_metadata(checked.services.path());
-            for says in &closed {
-                say(&format!("warning: {says}"));
+            let unusable = metadata_warnings(checked.services.path());
+            for message in &unusable {
+                print_stderr(&format!("warning: {message}"));
             }
-            let left_out = checked.left_out();
-            if !left_out.is_empty() {
-                let says = left_out.into_iter().map(|(_, says)| says);
-                let says = says.collect::<Vec<_>>().join("\n");
-                let rest = "a node starts without these parts and reports that it is degraded";
-                return Err(Failure::Usage(format!("{says}\n{rest}")));
+            let skipped = checked.skipped_entries();
+            if !skipped.is_empty() {
+                let message = skipped.into_iter().map(|(_, message)| message);
+                let message = message.collect::<Vec<_>>().join("\n");
+                let note = "a node starts without these parts and reports that it is degraded";
+                return Err(CommandError::Usage(format!("{message}\n{note}")));
             }
-            let verdict = match closed.len() {
+            let summary = match unusable.len() {
                 0 => "no errors".to_owned(),
-                closed => format!(
+                unusable => format!(
                     "logins to {} are refused",
-                    count_of(closed, "service", "services")
+                    pluralize(unusable, "service", "services")
                 ),
             };
-            print(&format!("{file}: {verdict}, for node {}\n", checked.node))
+            print(&format!("{file}: {summary}, for node {}\n", checked.node))
         }
         ConfigCommand::Show {
             source,
@@ -154,17 +158,17 @@ pub(super) fn run(args: ConfigArgs) -> Done {
             show_running(&node, json)
         }
         ConfigCommand::Show { source, json, .. } => {
-            let loaded = config::load(&source.sources())
-                .map_err(|error| Failure::Usage(error.to_string()))?;
+            let loaded = config::load(&source.into_sources())
+                .map_err(|error| CommandError::Usage(error.to_string()))?;
             if json {
-                print_json(&reference::Shown::all(&loaded.resolved))
+                print_json(&reference::EffectiveSetting::list(&loaded.resolved))
             } else {
-                print(&reference::show(&loaded.resolved))
+                print(&reference::render_effective(&loaded.resolved))
             }
         }
         ConfigCommand::Confirm(args) => confirm::run(&args),
         ConfigCommand::Import(args) => import::run(&args),
-        ConfigCommand::Reference { markdown: true } => print(&reference::as_markdown()),
-        ConfigCommand::Reference { markdown: false } => print(&reference::as_toml()),
+        ConfigCommand::Reference { markdown: true } => print(&reference::render_markdown()),
+        ConfigCommand::Reference { markdown: false } => print(&reference::render_toml()),
     }
 }

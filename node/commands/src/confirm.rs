@@ -7,11 +7,13 @@ use anyhow::anyhow;
 use clap::Args;
 use serde_json::json;
 
-use super::client::{Client, NodeArgs, read_answer};
-use super::replacing;
-use super::table::harmless;
-use super::{Done, Failure, print, print_json, say};
-use castor_api::missing::{DEFINITIONS, Everywhere, Missing, OfNode, PEOPLE};
+use super::client::{AdminClient, NodeArgs, parse_response};
+use super::preview;
+use super::table::sanitize;
+use super::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::missing::{
+    ClusterMissingEntries, DEFINITIONS, MissingEntries, NodeMissingEntries, USERS,
+};
 
 /// Confirms that users or service definitions missing from their files were removed on purpose.
 #[derive(Debug, Args)]
@@ -41,12 +43,12 @@ pub(super) struct ConfirmArgs {
     json: bool,
 }
 
-fn line(missing: &Missing) -> String {
-    let Missing {
-        what,
-        place,
+fn format_missing(missing: &MissingEntries) -> String {
+    let MissingEntries {
+        kind,
+        path: location,
         missing,
-        of,
+        total,
         names,
         ..
     } = missing;
@@ -57,14 +59,14 @@ fn line(missing: &Missing) -> String {
         String::new()
     };
     let names = names.join(", ");
-    harmless(&format!(
-        "{missing} of {of} {what} are missing from {place}: {names}{more}"
+    sanitize(&format!(
+        "{missing} of {total} {kind} are missing from {location}: {names}{more}"
     ))
 }
 
-fn tell_silent(found: &Everywhere) {
-    for node in &found.silent_nodes {
-        say(&format!(
+fn warn_unresponsive_nodes(report: &ClusterMissingEntries) {
+    for node in &report.silent_nodes {
+        print_stderr(&format!(
             "{node} does not answer: run the command again when it does"
         ));
     }
@@ -72,50 +74,59 @@ fn tell_silent(found: &Everywhere) {
 
 impl ConfirmArgs {
     /// Whether the command is about `people` or `definitions`.
-    fn is_about(&self, what: &str) -> bool {
+    fn includes_kind(&self, kind: &str) -> bool {
         match (self.people, self.definitions) {
-            (true, _) => what == PEOPLE,
-            (_, true) => what == DEFINITIONS,
+            (true, _) => kind == USERS,
+            (_, true) => kind == DEFINITIONS,
             _ => true,
         }
     }
 }
 
 /// What is missing, a line for each list of entries, by `people` and `definitions`.
-fn lines_of(nodes: &[OfNode], args: &ConfirmArgs) -> BTreeMap<String, Vec<String>> {
+fn lines_by_kind(
+    nodes: &[NodeMissingEntries],
+    args: &ConfirmArgs,
+) -> BTreeMap<String, Vec<String>> {
     // Most nodes have the same files.
     let mut lines: BTreeMap<(&str, String), Vec<&str>> = BTreeMap::new();
-    for told in nodes {
-        for one in told.missing.iter().filter(|one| args.is_about(&one.what)) {
-            let found = lines.entry((&one.what, line(one))).or_default();
-            found.push(&told.node);
+    for node in nodes {
+        for entry in node
+            .missing
+            .iter()
+            .filter(|entry| args.includes_kind(&entry.kind))
+        {
+            let node_names = lines
+                .entry((&entry.kind, format_missing(entry)))
+                .or_default();
+            node_names.push(&node.node);
         }
     }
-    let mut by_what: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for ((what, line), nodes) in lines {
+    let mut by_kind: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for ((kind, line), nodes) in lines {
         let line = format!("{}: {line}", nodes.join(", "));
-        by_what.entry(what.to_owned()).or_default().push(line);
+        by_kind.entry(kind.to_owned()).or_default().push(line);
     }
-    by_what
+    by_kind
 }
 
 /// Asks for one kind after the other, and returns those that were confirmed.
-fn confirmed(
+fn prompt_for_kinds(
     lines: &BTreeMap<String, Vec<String>>,
     args: &ConfirmArgs,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, CommandError> {
     if !std::io::stdin().is_terminal() {
         // All of it belongs into the one answer.
-        replacing::confirm(
+        preview::confirm(
             &lines.values().flatten().cloned().collect::<Vec<_>>(),
             args.yes,
         )?;
         return Ok(lines.keys().cloned().collect());
     }
     let mut confirmed = Vec::new();
-    for (what, lines) in lines {
-        if replacing::ask(lines, args.yes)? {
-            confirmed.push(what.clone());
+    for (kind, lines) in lines {
+        if preview::prompt_yes_no(lines, args.yes)? {
+            confirmed.push(kind.clone());
         }
     }
     match confirmed.is_empty() {
@@ -124,37 +135,43 @@ fn confirmed(
     }
 }
 
-pub(super) fn run(args: &ConfirmArgs) -> Done {
-    let client = Client::new(&args.node)?;
-    let answer = client.get("/admin/v1/missing")?;
-    let found: Everywhere = read_answer(&answer)?;
-    let lines = lines_of(&found.nodes, args);
+pub(super) fn run(args: &ConfirmArgs) -> CommandResult {
+    let client = AdminClient::new(&args.node)?;
+    let response = client.get("/admin/v1/missing")?;
+    let report: ClusterMissingEntries = parse_response(&response)?;
+    let lines = lines_by_kind(&report.nodes, args);
     if lines.is_empty() {
-        tell_silent(&found);
+        warn_unresponsive_nodes(&report);
         return match (args.json, args.people, args.definitions) {
-            (true, ..) => print_json(&answer),
+            (true, ..) => print_json(&response),
             (_, true, _) => print("no users are missing\n"),
             (_, _, true) => print("no definitions are missing\n"),
             _ => print("nothing is missing\n"),
         };
     }
-    let confirmed = confirmed(&lines, args)?;
-    let all = found.nodes.iter().flat_map(|told| &told.missing);
-    let marks: BTreeMap<&str, String> = all
-        .filter(|one| confirmed.contains(&one.what))
-        .map(|one| (one.mark.as_str(), format!("{} {}", one.missing, one.what)))
+    let confirmed = prompt_for_kinds(&lines, args)?;
+    let entries = report.nodes.iter().flat_map(|result| &result.missing);
+    let fingerprints: BTreeMap<&str, String> = entries
+        .filter(|entry| confirmed.contains(&entry.kind))
+        .map(|entry| {
+            (
+                entry.fingerprint.as_str(),
+                format!("{} {}", entry.missing, entry.kind),
+            )
+        })
         .collect();
-    let says: Vec<&str> = marks.values().map(String::as_str).collect();
-    let seen = json!({ "marks": marks.keys().collect::<Vec<_>>(), "says": says.join(", ") });
-    let answer = client.send_json("/admin/v1/missing/confirm", &seen)?;
+    let summaries: Vec<&str> = fingerprints.values().map(String::as_str).collect();
+    let request =
+        json!({ "marks": fingerprints.keys().collect::<Vec<_>>(), "says": summaries.join(", ") });
+    let response = client.send_json("/admin/v1/missing/confirm", &request)?;
     if args.json {
-        print_json(&answer)?;
+        print_json(&response)?;
     }
-    let told: Everywhere = read_answer(&answer)?;
-    tell_silent(&told);
-    let done = told.nodes.iter().filter(|told| told.confirmed);
-    let done: Vec<&str> = done.map(|told| told.node.as_str()).collect();
-    if done.is_empty() {
+    let result: ClusterMissingEntries = parse_response(&response)?;
+    warn_unresponsive_nodes(&result);
+    let confirmed_nodes = result.nodes.iter().filter(|result| result.confirmed);
+    let confirmed_nodes: Vec<&str> = confirmed_nodes.map(|result| result.node.as_str()).collect();
+    if confirmed_nodes.is_empty() {
         return Err(anyhow!(
             "the missing entries have changed in the meantime: run the command again"
         )
@@ -163,7 +180,7 @@ pub(super) fn run(args: &ConfirmArgs) -> Done {
     if args.json {
         return Ok(());
     }
-    print(&format!("confirmed on {}\n", done.join(", ")))
+    print(&format!("confirmed on {}\n", confirmed_nodes.join(", ")))
 }
 
 #[cfg(test)]
@@ -179,31 +196,31 @@ mod tests {
     }
 
     #[test]
-    fn people_and_definitions_are_confirmed_by_themselves() {
-        let missing = |what: &str| Missing {
-            what: what.to_owned(),
+    fn users_and_definitions_can_be_confirmed_separately() {
+        let missing = |kind: &str| MissingEntries {
+            kind: kind.to_owned(),
             missing: 7,
-            of: 9,
+            total: 9,
             names: vec!["a".to_owned()],
-            ..Missing::default()
+            ..MissingEntries::default()
         };
-        let nodes = ["cas1", "cas2"].map(|node| OfNode {
+        let nodes = ["cas1", "cas2"].map(|node| NodeMissingEntries {
             node: node.to_owned(),
             confirmed: false,
-            missing: vec![missing(PEOPLE), missing(DEFINITIONS)],
+            missing: vec![missing(USERS), missing(DEFINITIONS)],
         });
-        for (options, about) in [
-            (vec![], vec![DEFINITIONS, PEOPLE]),
-            (vec!["--people"], vec![PEOPLE]),
+        for (options, kinds) in [
+            (vec![], vec![DEFINITIONS, USERS]),
+            (vec!["--people"], vec![USERS]),
             (vec!["--definitions"], vec![DEFINITIONS]),
         ] {
             let options = ["confirm", "--yes"].into_iter().chain(options);
             let args = Command::try_parse_from(options).unwrap().args;
-            let lines = lines_of(&nodes, &args);
-            assert_eq!(lines.keys().collect::<Vec<_>>(), about);
+            let lines = lines_by_kind(&nodes, &args);
+            assert_eq!(lines.keys().collect::<Vec<_>>(), kinds);
             assert!(lines.values().all(|lines| lines.len() == 1), "{lines:?}");
-            assert!(lines[about[0]][0].starts_with("cas1, cas2: 7 of 9"));
-            assert_eq!(confirmed(&lines, &args).unwrap(), about);
+            assert!(lines[kinds[0]][0].starts_with("cas1, cas2: 7 of 9"));
+            assert_eq!(prompt_for_kinds(&lines, &args).unwrap(), kinds);
         }
     }
 }

@@ -12,10 +12,10 @@ const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Lines in which the separator is looked for.
 const SAMPLE_LINES: usize = 100;
 /// Appended as a last row. The library accepts an open quote at the end, and then this row is missing.
-const END: &str = "\n\0";
+const SENTINEL: &str = "\n\0";
 
 /// A row that is not empty.
-pub(crate) struct Row {
+pub(crate) struct CsvRow {
     /// Where it begins, counted from 1.
     pub(crate) line: usize,
     /// Without blanks at their ends. They may be secrets.
@@ -24,28 +24,28 @@ pub(crate) struct Row {
 
 /// The line of a row with a quote that never closes.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Error {
+pub(crate) enum CsvError {
     #[error("line {0} has a quote that is never closed: close or remove it")]
-    OpenQuote(usize),
+    UnclosedQuote(usize),
 }
 
 /// The rows of a text.
-pub(crate) fn read(text: &str) -> Result<impl Iterator<Item = Row>, Error> {
+pub(crate) fn parse(text: &str) -> Result<impl Iterator<Item = CsvRow>, CsvError> {
     let declared = declared_separator(text);
     let separator = declared.unwrap_or_else(|| guess_separator(text));
     if let Some((line, last)) = records(text, separator).last()
-        && !is_end(&last)
+        && !is_sentinel(&last)
     {
-        return Err(Error::OpenQuote(line));
+        return Err(CsvError::UnclosedQuote(line));
     }
     let records = records(text, separator).skip(usize::from(declared.is_some()));
     let rows = records
-        .filter(|(_, record)| !is_end(record))
+        .filter(|(_, record)| !is_sentinel(record))
         .map(move |(line, record)| {
             let cells = record.iter().map(str::trim);
             let cells = cells.filter(|cell| separator != b' ' || !cell.is_empty());
             let cells = cells.map(|cell| Zeroizing::new(cell.to_owned())).collect();
-            Row { line, cells }
+            CsvRow { line, cells }
         });
     Ok(rows.filter(|row| row.cells.iter().any(|cell| !cell.is_empty())))
 }
@@ -68,8 +68,8 @@ fn guess_separator(text: &str) -> u8 {
                 .map(|part| part.matches(char::from(*separator)).count())
                 .sum::<usize>()
         });
-        counts.fold((0, 0), |(lines, all), count| {
-            (lines + count.min(1), all + count)
+        counts.fold((0, 0), |(lines, total), count| {
+            (lines + count.min(1), total + count)
         })
     };
     let best = SEPARATORS.into_iter().rev().max_by_key(score);
@@ -81,30 +81,32 @@ fn records(text: &str, separator: u8) -> impl Iterator<Item = (usize, csv::Strin
         .has_headers(false)
         .flexible(true)
         .delimiter(separator)
-        .from_reader(text.as_bytes().chain(END.as_bytes()));
-    let (mut line, mut counted) = (1, 0);
+        .from_reader(text.as_bytes().chain(SENTINEL.as_bytes()));
+    let (mut line, mut scanned) = (1, 0);
     // Text in memory with an ASCII separator has no errors of input or encoding.
     reader
         .into_records()
         .map_while(Result::ok)
         .map(move |record| {
             // The library's position is before the line ends that precede a record.
-            let at = record
+            let position = record
                 .position()
-                .and_then(|at| usize::try_from(at.byte()).ok());
-            let rest = at.and_then(|at| text.get(at..)).unwrap_or_default();
+                .and_then(|position| usize::try_from(position.byte()).ok());
+            let rest = position
+                .and_then(|position| text.get(position..))
+                .unwrap_or_default();
             let start = text.len() - rest.trim_start_matches(['\r', '\n']).len();
             line += text
-                .get(counted..start)
+                .get(scanned..start)
                 .unwrap_or_default()
                 .matches('\n')
                 .count();
-            counted = start;
+            scanned = start;
             (line, record)
         })
 }
 
-fn is_end(record: &csv::StringRecord) -> bool {
+fn is_sentinel(record: &csv::StringRecord) -> bool {
     record.len() == 1 && record.get(0) == Some("\0")
 }
 
@@ -113,14 +115,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_keep_their_cells_and_lines() {
+    fn rows_have_correct_cells_and_line_numbers() {
         for (text, line, second) in [
             ("a,b\nc,d", 2, "d"),
             ("sep=;\r\na;b\r\n\r\nc;d,e,f\r\n", 4, "d,e,f"),
             ("a;\"b\nb\"\nc;\"d,\"\",e,f\"\n;\n", 3, "d,\",e,f"),
             ("a  b\nc   d\n", 2, "d"),
         ] {
-            let rows: Vec<Row> = read(text).unwrap().collect();
+            let rows: Vec<CsvRow> = parse(text).unwrap().collect();
             assert_eq!(rows.len(), 2, "{text}");
             assert_eq!(
                 (rows[1].line, rows[1].cells[1].as_str()),
@@ -131,7 +133,10 @@ mod tests {
     }
 
     #[test]
-    fn an_open_quote_hides_no_rows() {
-        assert_eq!(read("a,b\nc,\"d\ne,f\n").err(), Some(Error::OpenQuote(2)));
+    fn unclosed_quote_is_an_error() {
+        assert_eq!(
+            parse("a,b\nc,\"d\ne,f\n").err(),
+            Some(CsvError::UnclosedQuote(2))
+        );
     }
 }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use anyhow::bail;
-use castor_proto::limits::NODES_MAX;
+use castor_proto::limits::MAX_NODES;
 
 /// A local demo cluster.
 #[derive(Debug, Clone, clap::Args)]
@@ -21,7 +21,7 @@ use castor_proto::limits::NODES_MAX;
 pub struct DemoArgs {
     /// Number of nodes, at most 30. Defaults to three on the first run, and to the previous number
     /// after that
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=MAX_NODES as i64))]
     pub nodes: Option<u8>,
     /// Directory for all files of the demo
     #[arg(long, value_name = "DIR", default_value = "castor-demo")]
@@ -57,7 +57,7 @@ pub struct DemoArgs {
 }
 
 /// Keys that the demo decides about itself, with what to use instead.
-const OWN_KEYS: [(&str, &str); 18] = [
+const MANAGED_SETTINGS: [(&str, &str); 18] = [
     ("node.name", ""),
     ("node.demo_folder", ""),
     ("http.listen", "use --listen for the reverse proxy"),
@@ -83,16 +83,18 @@ impl DemoArgs {
     ///
     /// # Errors
     /// One line with the argument and the remedy.
-    pub fn check(&self) -> anyhow::Result<()> {
+    pub fn validate(&self) -> anyhow::Result<()> {
         for set in &self.set {
             let key = set.split('=').next().unwrap_or_default().trim();
-            if let Some((key, instead)) = OWN_KEYS.iter().find(|(own, _)| *own == key) {
-                let instead = if instead.is_empty() {
+            if let Some((key, advice)) =
+                MANAGED_SETTINGS.iter().find(|(managed, _)| *managed == key)
+            {
+                let advice = if advice.is_empty() {
                     "leave it out"
                 } else {
-                    instead
+                    advice
                 };
-                bail!("--set {key}: the demo manages this setting itself; {instead}");
+                bail!("--set {key}: the demo manages this setting itself; {advice}");
             }
         }
         if let Some(host) = &self.host
@@ -127,7 +129,7 @@ impl DemoArgs {
     pub fn host_in_url(&self) -> String {
         let host = self.host_name();
         match host.parse::<IpAddr>() {
-            Ok(IpAddr::V6(six)) => format!("[{six}]"),
+            Ok(IpAddr::V6(ipv6)) => format!("[{ipv6}]"),
             _ => host,
         }
     }
@@ -142,7 +144,7 @@ impl DemoArgs {
     }
 
     /// Whether the nodes speak HTTPS themselves.
-    pub fn nodes_speak_tls(&self) -> bool {
+    pub fn nodes_serve_tls(&self) -> bool {
         self.tls || self.no_nginx
     }
 }
@@ -164,27 +166,27 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Program {
+    struct TestCli {
         #[command(flatten)]
         demo: DemoArgs,
     }
 
-    fn check(arguments: &[&str]) -> Result<(), String> {
-        let all = std::iter::once(&"demo").chain(arguments);
-        let program = Program::try_parse_from(all).map_err(|error| error.to_string())?;
-        program.demo.check().map_err(|error| error.to_string())
+    fn validate_args(arguments: &[&str]) -> Result<(), String> {
+        let argv = std::iter::once(&"demo").chain(arguments);
+        let cli = TestCli::try_parse_from(argv).map_err(|error| error.to_string())?;
+        cli.demo.validate().map_err(|error| error.to_string())
     }
 
     #[test]
-    fn contradictions_are_found_before_anything_is_written() {
-        assert_eq!(check(&[]), Ok(()));
-        assert_eq!(check(&["--nodes", "30"]), Ok(()));
-        assert_eq!(check(&["--set", "tickets.st.life=20s"]), Ok(()));
+    fn conflicting_arguments_are_rejected() {
+        assert_eq!(validate_args(&[]), Ok(()));
+        assert_eq!(validate_args(&["--nodes", "30"]), Ok(()));
+        assert_eq!(validate_args(&["--set", "tickets.st.life=20s"]), Ok(()));
         assert_eq!(
-            check(&["--listen", "0.0.0.0", "--host", "sso.example.org"]),
+            validate_args(&["--listen", "0.0.0.0", "--host", "sso.example.org"]),
             Ok(())
         );
-        for (arguments, part) in [
+        for (arguments, expected) in [
             (&["--set", "node.name=x"][..], "leave it out"),
             (&["--set", "services.folder = x"], "--services"),
             (&["--listen", "0.0.0.0"], "--host"),
@@ -193,8 +195,8 @@ mod tests {
             (&["--nodes", "31"], "1..=30"),
             (&["--listen", "localhost"], "localhost"),
         ] {
-            let error = check(arguments).unwrap_err();
-            assert!(error.contains(part), "{arguments:?}: {error}");
+            let error = validate_args(arguments).unwrap_err();
+            assert!(error.contains(expected), "{arguments:?}: {error}");
         }
     }
 }

@@ -6,185 +6,226 @@ use std::ops::Deref;
 use anyhow::{Context as _, anyhow};
 use serde_json::{Map, Value};
 
-use super::client::{Client, Older, read_answer};
-use super::table::{harmless, table};
-use super::{Done, print, print_json, say};
-use castor_api::documents::{Change, Changed, Documents, Judged, Shown, Versions};
-use castor_util::words::count_of;
+use super::client::{AdminClient, UnsupportedByNodeError, parse_response};
+use super::table::{format_table, sanitize};
+use super::{CommandResult, print, print_json, print_stderr};
+use castor_api::documents::{
+    ChangePreview, DocumentChangeRequest, DocumentHistory, DocumentList, DocumentVersionInfo,
+    DocumentsChanged,
+};
+use castor_util::formatting::pluralize;
 
 /// A kind of documents.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Kind {
+pub(super) struct DocumentCollection {
     /// Its place in the administration API.
     pub(super) path: &'static str,
-    pub(super) one: &'static str,
-    pub(super) many: &'static str,
+    pub(super) singular: &'static str,
+    pub(super) plural: &'static str,
     /// What a version is shown by: the fields that have changed, or the whole value.
     pub(super) has_fields: bool,
 }
 
 /// The definitions among the documents of the cluster.
-pub(super) const SERVICES: Kind = Kind {
+pub(super) const SERVICES: DocumentCollection = DocumentCollection {
     path: "services",
-    one: "definition",
-    many: "definitions",
+    singular: "definition",
+    plural: "definitions",
     has_fields: true,
 };
 
-impl Kind {
-    fn shows(self) -> &'static str {
+impl DocumentCollection {
+    fn history_heading(self) -> &'static str {
         if self.has_fields { "CHANGED" } else { "VALUE" }
     }
 }
 
-fn place(kind: Kind, key: &str) -> String {
+fn document_path(kind: DocumentCollection, key: &str) -> String {
     let key = percent_encoding::utf8_percent_encode(key, percent_encoding::NON_ALPHANUMERIC);
     format!("/admin/v1/documents/{}/{key}", kind.path)
 }
 
 /// A version, and the same as the node has sent it.
 #[derive(Debug)]
-pub(super) struct Sent {
+pub(super) struct FetchedVersion {
     pub(super) json: Value,
-    shown: Shown,
+    parsed: DocumentVersionInfo,
 }
 
-impl Deref for Sent {
-    type Target = Shown;
+impl Deref for FetchedVersion {
+    type Target = DocumentVersionInfo;
 
-    fn deref(&self) -> &Shown {
-        &self.shown
+    fn deref(&self) -> &DocumentVersionInfo {
+        &self.parsed
     }
 }
 
-fn sent(all: Vec<Value>) -> anyhow::Result<Vec<Sent>> {
-    let sent = all.into_iter().map(|json| {
-        let shown = read_answer(&json)?;
-        Ok(Sent { json, shown })
+fn parse_versions(values: Vec<Value>) -> anyhow::Result<Vec<FetchedVersion>> {
+    let versions = values.into_iter().map(|json| {
+        let parsed = parse_response(&json)?;
+        Ok(FetchedVersion { json, parsed })
     });
-    sent.collect()
+    versions.collect()
 }
 
 /// All that are not deleted.
-pub(super) fn all(client: &Client, kind: Kind) -> anyhow::Result<Vec<Sent>> {
-    let answer = client.get(&format!("/admin/v1/documents/{}", kind.path))?;
-    let found: Documents<Value> = read_answer(&answer)?;
-    if !found.differing_nodes.is_empty() {
-        let differing = found.differing_nodes.join(", ");
-        say(&format!(
+pub(super) fn fetch_all(
+    client: &AdminClient,
+    kind: DocumentCollection,
+) -> anyhow::Result<Vec<FetchedVersion>> {
+    let response = client.get(&format!("/admin/v1/documents/{}", kind.path))?;
+    let listing: DocumentList<Value> = parse_response(&response)?;
+    if !listing.differing_nodes.is_empty() {
+        let differing = listing.differing_nodes.join(", ");
+        print_stderr(&format!(
             "{differing}: stored documents currently differ from this node's"
         ));
     }
-    let documents = sent(found.documents)?;
-    for one in &documents {
-        if let Some(lost) = &one.overtook {
-            let [key, who, by] = [&one.key, &lost.by, &one.by].map(|text| harmless(text));
-            say(&format!(
-                "{} {key}: {who} changed it at the same time as {by}, and that change was \
+    let documents = parse_versions(listing.documents)?;
+    for document in &documents {
+        if let Some(overwritten) = &document.superseded {
+            let [key, overwritten_author, author] =
+                [&document.key, &overwritten.author, &document.author].map(|text| sanitize(text));
+            print_stderr(&format!(
+                "{} {key}: {overwritten_author} changed it at the same time as {author}, and that change was \
                  overwritten: see its history",
-                kind.one,
+                kind.singular,
             ));
         }
     }
     Ok(documents)
 }
 
-fn told_versions(client: &Client, kind: Kind, key: &str) -> anyhow::Result<Value> {
-    let answer = client.get(&place(kind, key));
-    answer.with_context(|| format!("{} {key}", kind.one))
+fn fetch_versions_json(
+    client: &AdminClient,
+    kind: DocumentCollection,
+    key: &str,
+) -> anyhow::Result<Value> {
+    let response = client.get(&document_path(kind, key));
+    response.with_context(|| format!("{} {key}", kind.singular))
 }
 
 /// The versions of one, the latest first.
-pub(super) fn versions(client: &Client, kind: Kind, key: &str) -> anyhow::Result<Vec<Sent>> {
-    let answer = told_versions(client, kind, key)?;
-    sent(read_answer::<Versions<Value>>(&answer)?.versions)
+pub(super) fn fetch_versions(
+    client: &AdminClient,
+    kind: DocumentCollection,
+    key: &str,
+) -> anyhow::Result<Vec<FetchedVersion>> {
+    let response = fetch_versions_json(client, kind, key)?;
+    parse_versions(parse_response::<DocumentHistory<Value>>(&response)?.versions)
 }
 
 /// The version in force, or the deletion.
-pub(super) fn latest(client: &Client, kind: Kind, key: &str) -> anyhow::Result<Sent> {
-    let latest = versions(client, kind, key)?.into_iter().next();
-    latest.with_context(|| format!("there is no {} {key}", kind.one))
+pub(super) fn fetch_latest(
+    client: &AdminClient,
+    kind: DocumentCollection,
+    key: &str,
+) -> anyhow::Result<FetchedVersion> {
+    let latest = fetch_versions(client, kind, key)?.into_iter().next();
+    latest.with_context(|| format!("there is no {} {key}", kind.singular))
 }
 
 /// Changes some. Says which nodes get it later, and what their judges note.
-pub(super) fn send(client: &Client, kind: Kind, changes: &[Change]) -> anyhow::Result<Value> {
-    let answer = client.post_json(&format!("/admin/v1/documents/{}", kind.path), &changes)?;
-    let done: Changed = read_answer(&answer)?;
-    if !done.missing.is_empty() {
-        say(&format!(
+pub(super) fn submit_changes(
+    client: &AdminClient,
+    kind: DocumentCollection,
+    changes: &[DocumentChangeRequest],
+) -> anyhow::Result<Value> {
+    let response = client.post_json(&format!("/admin/v1/documents/{}", kind.path), &changes)?;
+    let result: DocumentsChanged = parse_response(&response)?;
+    if !result.missing.is_empty() {
+        print_stderr(&format!(
             "{}: gets the change as soon as it can be reached",
-            done.missing.join(", ")
+            result.missing.join(", ")
         ));
-    } else if done.nodes.is_empty() && !done.changed.is_empty() {
-        say("saved on this node only: it has no peers");
+    } else if result.nodes.is_empty() && !result.changed.is_empty() {
+        print_stderr("saved on this node only: it has no peers");
     }
-    done.notes.iter().for_each(|note| say(&harmless(note)));
-    Ok(answer)
+    result
+        .notes
+        .iter()
+        .for_each(|note| print_stderr(&sanitize(note)));
+    Ok(response)
 }
 
 /// Why a node would refuse these changes. One of an older release cannot tell.
-pub(super) fn refusal(
-    client: &Client,
-    kind: Kind,
-    changes: &[Change],
+pub(super) fn preview_rejection(
+    client: &AdminClient,
+    kind: DocumentCollection,
+    changes: &[DocumentChangeRequest],
 ) -> anyhow::Result<Option<String>> {
     let path = format!("/admin/v1/preview/documents/{}", kind.path);
     match client.post_json(&path, &changes) {
-        Ok(answer) => Ok(read_answer::<Judged>(&answer)?.refused),
-        Err(error) if error.is::<Older>() => Ok(None),
+        Ok(response) => Ok(parse_response::<ChangePreview>(&response)?.refused),
+        Err(error) if error.is::<UnsupportedByNodeError>() => Ok(None),
         Err(error) => Err(error),
     }
 }
 
 /// Changes some, and says how many have changed.
-pub(super) fn change(client: &Client, kind: Kind, changes: &[Change], json: bool) -> Done {
-    let answer = send(client, kind, changes)?;
+pub(super) fn apply_changes(
+    client: &AdminClient,
+    kind: DocumentCollection,
+    changes: &[DocumentChangeRequest],
+    json: bool,
+) -> CommandResult {
+    let response = submit_changes(client, kind, changes)?;
     if json {
-        return print_json(&answer);
+        return print_json(&response);
     }
-    let done: Changed = read_answer(&answer)?;
-    let changed = done.changed.len();
-    let same = done.asked.saturating_sub(changed);
-    let mut says = count_of(changed, kind.one, kind.many) + " changed";
-    if same > 0 {
-        says.push_str(&format!(", {same} unchanged"));
+    let result: DocumentsChanged = parse_response(&response)?;
+    let changed = result.changed.len();
+    let unchanged = result.requested.saturating_sub(changed);
+    let mut summary = pluralize(changed, kind.singular, kind.plural) + " changed";
+    if unchanged > 0 {
+        summary.push_str(&format!(", {unchanged} unchanged"));
     }
-    print(&format!("{says}\n"))
+    print(&format!("{summary}\n"))
 }
 
 /// Prints the versions of one.
-pub(super) fn history(client: &Client, kind: Kind, key: &str, json: bool) -> Done {
-    let answer = told_versions(client, kind, key)?;
+pub(super) fn print_history(
+    client: &AdminClient,
+    kind: DocumentCollection,
+    key: &str,
+    json: bool,
+) -> CommandResult {
+    let response = fetch_versions_json(client, kind, key)?;
     if json {
-        return print_json(&answer);
+        return print_json(&response);
     }
-    let Versions { versions } = read_answer::<Versions>(&answer)?;
+    let DocumentHistory { versions } = parse_response::<DocumentHistory>(&response)?;
     let mut rows = vec![
-        ["VERSION", "WHEN", "WHO", kind.shows()]
+        ["VERSION", "WHEN", "WHO", kind.history_heading()]
             .map(str::to_owned)
             .to_vec(),
     ];
-    for (place, version) in versions.iter().enumerate() {
-        let Shown {
+    for (index, version) in versions.iter().enumerate() {
+        let DocumentVersionInfo {
             version: number,
-            when,
-            by,
+            created_at,
+            author,
             content,
             ..
         } = version;
-        let before = versions.get(place + 1);
+        let before = versions.get(index + 1);
         let before = before.and_then(|before| before.content.as_deref());
         let change = match content {
-            Some(value) if !kind.has_fields => short(value),
-            after => difference(before, after.as_deref()),
+            Some(value) if !kind.has_fields => truncate_value(value),
+            after => summarize_change(before, after.as_deref()),
         };
-        rows.push(vec![harmless(number), harmless(when), harmless(by), change]);
+        rows.push(vec![
+            sanitize(number),
+            sanitize(created_at),
+            sanitize(author),
+            change,
+        ]);
     }
-    print(&table(&rows))
+    print(&format_table(&rows))
 }
 
 /// The names of the fields that changed, or what happened to the whole.
-fn difference(before: Option<&str>, after: Option<&str>) -> String {
+fn summarize_change(before: Option<&str>, after: Option<&str>) -> String {
     let (before, after) = match (before, after) {
         (_, None) => return "deleted".to_owned(),
         (None, _) => return "new".to_owned(),
@@ -192,7 +233,7 @@ fn difference(before: Option<&str>, after: Option<&str>) -> String {
     };
     let parse = |text: &str| serde_json::from_str::<Map<String, Value>>(text).ok();
     let (Some(old), Some(new)) = (parse(before), parse(after)) else {
-        return short(after);
+        return truncate_value(after);
     };
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let changed = names
@@ -207,27 +248,33 @@ fn difference(before: Option<&str>, after: Option<&str>) -> String {
 }
 
 /// Makes an earlier version the latest again.
-pub(super) fn restore(client: &Client, kind: Kind, key: &str, version: &str, json: bool) -> Done {
-    let versions = versions(client, kind, key)?;
-    let wanted = versions.iter().find(|one| one.version == version);
-    let wanted = wanted.ok_or_else(|| {
+pub(super) fn restore(
+    client: &AdminClient,
+    kind: DocumentCollection,
+    key: &str,
+    version: &str,
+    json: bool,
+) -> CommandResult {
+    let versions = fetch_versions(client, kind, key)?;
+    let target = versions.iter().find(|document| document.version == version);
+    let target = target.ok_or_else(|| {
         anyhow!(
             "{} {key} has no version {version}; castor {} history {key} shows them",
-            kind.one,
+            kind.singular,
             kind.path
         )
     })?;
-    let change = Change {
+    let change = DocumentChangeRequest {
         key: key.to_owned(),
-        content: wanted.content.clone(),
-        seen: versions.first().map(|latest| latest.version.clone()),
+        content: target.content.clone(),
+        expected_version: versions.first().map(|latest| latest.version.clone()),
     };
-    self::change(client, kind, &[change], json)
+    apply_changes(client, kind, &[change], json)
 }
 
 /// A value that fits into a table.
-fn short(value: &str) -> String {
-    let text = harmless(value);
+fn truncate_value(value: &str) -> String {
+    let text = sanitize(value);
     match text.char_indices().nth(60) {
         Some((end, _)) => format!("{}...", text.get(..end).unwrap_or_default()),
         None => text,

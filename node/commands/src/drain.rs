@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use super::client::{Client, NodeArgs, read_answer};
-use super::{Done, print, print_json, say};
-use castor_api::lifecycle::{State, Stopping};
+use super::client::{AdminClient, NodeArgs, parse_response};
+use super::{CommandResult, print, print_json, print_stderr};
+use castor_api::lifecycle::{NodeStateResponse, ShutdownResponse};
 
 /// Takes a node out of service: it finishes open requests and accepts no new logins.
 #[derive(Debug, Args)]
@@ -40,26 +40,26 @@ pub(super) struct ShutdownArgs {
     json: bool,
 }
 
-pub(super) fn shutdown(args: &ShutdownArgs) -> Done {
-    let answer = Client::new(&args.node)?.post("/admin/v1/shutdown", String::new())?;
+pub(super) fn shutdown(args: &ShutdownArgs) -> CommandResult {
+    let response = AdminClient::new(&args.node)?.post("/admin/v1/shutdown", String::new())?;
     if args.json {
-        return print_json(&answer);
+        return print_json(&response);
     }
-    let Stopping { stopping } = read_answer(&answer)?;
-    say(&format!("stopping {}", stopping.join(", ")));
+    let ShutdownResponse { stopping } = parse_response(&response)?;
+    print_stderr(&format!("stopping {}", stopping.join(", ")));
     Ok(())
 }
 
-pub(super) fn drain(args: &DrainArgs) -> Done {
-    change(&args.node, "/admin/v1/drain")
+pub(super) fn drain(args: &DrainArgs) -> CommandResult {
+    change_state(&args.node, "/admin/v1/drain")
 }
 
-pub(super) fn resume(args: &ResumeArgs) -> Done {
-    change(&args.node, "/admin/v1/resume")
+pub(super) fn resume(args: &ResumeArgs) -> CommandResult {
+    change_state(&args.node, "/admin/v1/resume")
 }
 
-fn change(node: &NodeArgs, path: &str) -> Done {
-    let answer = Client::new(node)?.post(path, String::new())?;
-    let State { state } = read_answer(&answer)?;
+fn change_state(node: &NodeArgs, path: &str) -> CommandResult {
+    let response = AdminClient::new(node)?.post(path, String::new())?;
+    let NodeStateResponse { state } = parse_response(&response)?;
     print(&format!("{state}\n"))
 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
-use castor_api::status::Status;
+use castor_api::status::NodeStatus;
 use clap::Args;
 use serde_json::json;
 
-use super::client::{Client, NodeArgs, read_answer};
-use super::{Done, print, print_json};
+use super::client::{AdminClient, NodeArgs, parse_response};
+use super::{CommandResult, print, print_json};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,9 +26,9 @@ pub(super) struct HealthArgs {
     json: bool,
 }
 
-pub(super) fn run(args: &HealthArgs) -> Done {
-    let answer = Client::new(&args.node)?.get_within("/admin/v1/status", TIMEOUT)?;
-    let Status { node, state, .. } = read_answer(&answer)?;
+pub(super) fn run(args: &HealthArgs) -> CommandResult {
+    let response = AdminClient::new(&args.node)?.get_with_timeout("/admin/v1/status", TIMEOUT)?;
+    let NodeStatus { node, state, .. } = parse_response(&response)?;
     match args.json {
         true => print_json(&json!({ "node": node, "state": state }))?,
         false => print(&format!("{node} is {state}\n"))?,

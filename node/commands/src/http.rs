@@ -10,11 +10,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 
 /// Largest head of an answer: a redirect repeats the address of the application.
-const HEAD_MAX: usize = 64 << 10;
+const MAX_HEADER_BYTES: usize = 64 << 10;
 
 /// A whole answer.
 #[derive(Debug)]
-pub struct Answer {
+pub struct BufferedResponse {
     /// The status.
     pub status: StatusCode,
     /// The headers.
@@ -30,21 +30,21 @@ pub struct Answer {
 pub async fn send<S>(
     stream: S,
     request: Request<Full<Bytes>>,
-    body_max: usize,
-) -> anyhow::Result<Answer>
+    max_body_bytes: usize,
+) -> anyhow::Result<BufferedResponse>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (mut sender, connection) = http1::Builder::new()
-        .max_buf_size(HEAD_MAX)
+        .max_buf_size(MAX_HEADER_BYTES)
         .handshake(TokioIo::new(stream))
         .await?;
     // Its errors reach the request; dropping the set ends the task.
     let mut driver = JoinSet::new();
     driver.spawn(async move { drop(connection.await) });
     let (head, body) = sender.send_request(request).await?.into_parts();
-    match Limited::new(body, body_max).collect().await {
-        Ok(body) => Ok(Answer {
+    match Limited::new(body, max_body_bytes).collect().await {
+        Ok(body) => Ok(BufferedResponse {
             status: head.status,
             headers: head.headers,
             body: body.to_bytes(),

@@ -2,11 +2,11 @@
 
 use clap::{Args, Subcommand};
 
-use super::client::{Client, NodeArgs, encode, read_answer};
+use super::client::{AdminClient, NodeArgs, encode_form, parse_response};
 use super::table::{self, Column, cell};
-use super::{Done, print, print_json, say};
-use castor_api::keys::{Changed, Key, Keys, Ring};
-use castor_util::words::count_of;
+use super::{CommandResult, print, print_json, print_stderr};
+use castor_api::keys::{ClusterKeyInfo, ClusterKeyList, KeyRingChanged, KeyRingExport};
+use castor_util::formatting::pluralize;
 
 /// Shows the cluster key ring, and rotates its keys on all nodes without downtime.
 #[derive(Debug, Args)]
@@ -16,7 +16,7 @@ pub(super) struct KeysArgs {
 }
 
 #[derive(Debug, Args)]
-struct NodeAndFormat {
+struct KeyRingCommonArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -28,26 +28,26 @@ struct NodeAndFormat {
 enum KeysCommand {
     /// Lists the ids of the keys that this node uses. The keys themselves are never shown.
     #[command(after_help = "Example:\n  castor keys list --json")]
-    List(NodeAndFormat),
+    List(KeyRingCommonArgs),
     /// Rotates to a new key on all nodes, and removes old keys that no session needs.
     #[command(after_help = "Example:\n  castor keys rotate\n\n\
         No user is logged out. The command combines `install` and `use`, and can be run again if \
         it was interrupted. All members must be running. Exit codes: 0 all nodes use the new \
         key, 1 the rotation is incomplete (the reason is printed), 2 usage error.")]
-    Rotate(NodeAndFormat),
+    Rotate(KeyRingCommonArgs),
     /// Encrypts new and changed signing keys, MFA factors and consents with a new data key.
     #[command(
         after_help = "Example:\n  castor keys rotate && castor keys rotate-data-key\n\n\
         A ban, `castor keys remove --force` and the replacement of the join token do this by themselves. Existing secrets keep \
         their key until they change. Nodes of a release before 0.3 still encrypt with the first data key."
     )]
-    RotateDataKey(NodeAndFormat),
+    RotateDataKey(KeyRingCommonArgs),
     /// Generates a new key and distributes it to all nodes, without using it for encryption yet.
     #[command(after_help = "Example:\n  castor keys install && castor keys use")]
-    Install(NodeAndFormat),
+    Install(KeyRingCommonArgs),
     /// Makes all nodes encrypt with the installed key. Older keys are still used for decryption.
     #[command(after_help = "Example:\n  castor keys install && castor keys use")]
-    Use(NodeAndFormat),
+    Use(KeyRingCommonArgs),
     /// Removes an old key from all nodes.
     #[command(
         after_help = "Examples:\n  castor keys remove 3f2a9c01\n  castor keys remove 3f2a9c01 --force\n\n\
@@ -63,7 +63,7 @@ enum KeysCommand {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: KeyRingCommonArgs,
     },
     /// Prints the current key ring file, for a new node or a node that has missed too many
     /// rotations.
@@ -78,72 +78,75 @@ enum KeysCommand {
     },
 }
 
-pub(super) fn run(args: &KeysArgs) -> Done {
-    let change = |asked: &NodeAndFormat, path: &str, form: String, says: &str| {
-        let answer = Client::new(&asked.node)?.post(path, form)?;
-        if asked.json {
-            return print_json(&answer);
+pub(super) fn run(args: &KeysArgs) -> CommandResult {
+    let change = |common: &KeyRingCommonArgs, path: &str, form: String, message: &str| {
+        let response = AdminClient::new(&common.node)?.post(path, form)?;
+        if common.json {
+            return print_json(&response);
         }
-        let done: Changed = read_answer(&answer)?;
-        say(&format!("{says} {}", done.key));
-        if let Some(sessions) = done.sessions.filter(|count| *count > 0) {
-            say(&format!(
+        let result: KeyRingChanged = parse_response(&response)?;
+        print_stderr(&format!("{message} {}", result.key));
+        if let Some(sessions) = result.sessions.filter(|count| *count > 0) {
+            print_stderr(&format!(
                 "ended {}",
-                count_of(sessions, "session", "sessions")
+                pluralize(sessions, "session", "sessions")
             ));
         }
-        for old in done.removed.iter().flatten() {
-            say(&format!("removed the old key {old}"));
+        for old in result.removed.iter().flatten() {
+            print_stderr(&format!("removed the old key {old}"));
         }
         Ok(())
     };
     match &args.command {
-        KeysCommand::List(asked) => list(asked),
-        KeysCommand::Rotate(asked) => change(
-            asked,
+        KeysCommand::List(common) => list(common),
+        KeysCommand::Rotate(common) => change(
+            common,
             "/admin/v1/keys/rotate",
             String::new(),
             "all nodes now use the key",
         ),
-        KeysCommand::RotateDataKey(asked) => change(
-            asked,
+        KeysCommand::RotateDataKey(common) => change(
+            common,
             "/admin/v1/keys/rotate-data-key",
             String::new(),
             "secrets are now encrypted with the data key",
         ),
-        KeysCommand::Install(asked) => change(
-            asked,
+        KeysCommand::Install(common) => change(
+            common,
             "/admin/v1/keys/install",
             String::new(),
             "all nodes have the key",
         ),
-        KeysCommand::Use(asked) => change(
-            asked,
+        KeysCommand::Use(common) => change(
+            common,
             "/admin/v1/keys/use",
             String::new(),
             "all nodes now use the key",
         ),
-        KeysCommand::Remove { id, force, asked } => {
-            let form = encode(&[("id", Some(id.clone())), ("force", Some(force.to_string()))]);
-            change(asked, "/admin/v1/keys/remove", form, "removed the key")
+        KeysCommand::Remove { id, force, common } => {
+            let form = encode_form(&[("id", Some(id.clone())), ("force", Some(force.to_string()))]);
+            change(common, "/admin/v1/keys/remove", form, "removed the key")
         }
         KeysCommand::Export { node } => {
-            let answer = Client::new(node)?.get("/admin/v1/keys/export")?;
-            print(&read_answer::<Ring>(&answer)?.ring)
+            let response = AdminClient::new(node)?.get("/admin/v1/keys/export")?;
+            print(&parse_response::<KeyRingExport>(&response)?.ring)
         }
     }
 }
 
-fn list(asked: &NodeAndFormat) -> Done {
-    let answer = Client::new(&asked.node)?.get("/admin/v1/keys")?;
-    if asked.json {
-        return print_json(&answer);
+fn list(common: &KeyRingCommonArgs) -> CommandResult {
+    let response = AdminClient::new(&common.node)?.get("/admin/v1/keys")?;
+    if common.json {
+        return print_json(&response);
     }
-    let columns: [Column<Key>; 4] = [
-        ("ID", |one| cell(&one.id)),
-        ("ROLE", |one| cell(&one.role)),
-        ("CREATED", |one| cell(&one.created)),
-        ("USED SINCE", |one| cell(&one.used)),
+    let columns: [Column<ClusterKeyInfo>; 4] = [
+        ("ID", |key| cell(&key.id)),
+        ("ROLE", |key| cell(&key.role)),
+        ("CREATED", |key| cell(&key.created)),
+        ("USED SINCE", |key| cell(&key.used)),
     ];
-    print(&table::of(&columns, &read_answer::<Keys>(&answer)?.keys))
+    print(&table::render(
+        &columns,
+        &parse_response::<ClusterKeyList>(&response)?.keys,
+    ))
 }

@@ -27,10 +27,10 @@ mod oidc;
 mod outage;
 mod password;
 mod pki;
+mod preview;
 #[cfg(test)]
 mod reference;
 mod renewal;
-mod replacing;
 pub mod saml;
 mod services;
 mod sessions;
@@ -47,8 +47,8 @@ mod voters;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
-use castor_config::Sources;
-use castor_ops::metrics::{VERSION, build, revision};
+use castor_config::ConfigSources;
+use castor_ops::metrics::{VERSION, build_kind, revision};
 use clap::{Parser, Subcommand};
 
 /// An SSO server (CAS, SAML 2, OIDC) that is its own highly available cluster.
@@ -58,7 +58,7 @@ use clap::{Parser, Subcommand};
     after_help = "Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 cluster not \
                         healthy."
 )]
-struct Castor {
+struct Cli {
     #[command(subcommand)]
     command: Command,
 }
@@ -102,52 +102,57 @@ enum Command {
 
 /// How a command ended.
 #[derive(Debug)]
-pub enum Failure {
+pub enum CommandError {
     /// Exit code 1.
     Failed(anyhow::Error),
     /// Exit code 2; one line for each problem.
     Usage(String),
     /// Exit code 3; what there is to say has been said.
-    NotHealthy,
+    Unhealthy,
 }
 
-impl From<anyhow::Error> for Failure {
+impl From<anyhow::Error> for CommandError {
     fn from(error: anyhow::Error) -> Self {
         Self::Failed(error)
     }
 }
 
-impl From<std::io::Error> for Failure {
+impl From<std::io::Error> for CommandError {
     fn from(error: std::io::Error) -> Self {
         Self::Failed(error.into())
     }
 }
 
 /// Nothing, or how the command failed.
-pub type Done = Result<(), Failure>;
+pub type CommandResult = Result<(), CommandError>;
 
 /// The commands that are programs of their own.
 #[derive(Clone, Copy, Debug)]
-pub struct Programs {
+pub struct EntryPoints {
     /// Runs a node.
-    pub serve: fn(Sources) -> Done,
+    pub serve: fn(ConfigSources) -> CommandResult,
     /// Runs a cluster to try things with.
-    pub demo: fn(demo::DemoArgs) -> Done,
+    pub demo: fn(demo::DemoArgs) -> CommandResult,
 }
 
 /// What `--version` prints after the name. Scripts take the version as the second word of one line.
 fn long_version() -> &'static str {
-    static TEXT: LazyLock<String> =
-        LazyLock::new(|| format!("{VERSION} (revision {}, {} build)", revision(), build()));
+    static TEXT: LazyLock<String> = LazyLock::new(|| {
+        format!(
+            "{VERSION} (revision {}, {} build)",
+            revision(),
+            build_kind()
+        )
+    });
     &TEXT
 }
 
 /// Runs the command of this process.
-pub fn main(programs: Programs) -> ExitCode {
+pub fn main(entry_points: EntryPoints) -> ExitCode {
     // clap itself exits with 2 for wrong usage and 0 for help.
-    let done = match Castor::parse().command {
-        Command::Serve(args) => (programs.serve)(args.source.sources()),
-        Command::Demo(args) => (programs.demo)(args),
+    let result = match Cli::parse().command {
+        Command::Serve(args) => (entry_points.serve)(args.source.into_sources()),
+        Command::Demo(args) => (entry_points.demo)(args),
         Command::Setup(args) => setup::run(&args),
         Command::Config(args) => config::run(args),
         Command::Pki(args) => pki::run(&args),
@@ -179,22 +184,22 @@ pub fn main(programs: Programs) -> ExitCode {
         Command::Password(args) => password::run(&args),
         Command::Manual(args) => manual::run(&args),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Failure::Failed(error)) => {
-            say(&format!("{error:#}"));
+        Err(CommandError::Failed(error)) => {
+            print_stderr(&format!("{error:#}"));
             ExitCode::from(1)
         }
-        Err(Failure::Usage(says)) => {
-            say(&says);
+        Err(CommandError::Usage(message)) => {
+            print_stderr(&message);
             ExitCode::from(2)
         }
-        Err(Failure::NotHealthy) => ExitCode::from(3),
+        Err(CommandError::Unhealthy) => ExitCode::from(3),
     }
 }
 
 /// Prints to standard output; a reader that went away (`castor … | head`) is no failure.
-fn print(text: &str) -> Done {
+fn print(text: &str) -> CommandResult {
     use std::io::Write as _;
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
@@ -204,7 +209,7 @@ fn print(text: &str) -> Done {
 }
 
 /// Prints lines to standard error, each with the program's name.
-fn say(text: &str) {
+fn print_stderr(text: &str) {
     use std::io::Write as _;
     for line in text.lines() {
         // Nobody left to tell.
@@ -213,7 +218,7 @@ fn say(text: &str) {
 }
 
 /// Prints JSON for scripts.
-fn print_json(value: &impl serde::Serialize) -> Done {
+fn print_json(value: &impl serde::Serialize) -> CommandResult {
     let text = serde_json::to_string_pretty(value).map_err(anyhow::Error::from)?;
     print(&format!("{text}\n"))
 }

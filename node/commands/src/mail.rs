@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::client::{Client, NodeArgs, encode, read_answer};
-use super::table::harmless;
-use super::{Done, print, print_json};
-use castor_api::mail::Sent;
+use super::client::{AdminClient, NodeArgs, encode_form, parse_response};
+use super::table::sanitize;
+use super::{CommandResult, print, print_json};
+use castor_api::mail::TestMailResponse;
 
 /// A mail server may look at a mail for ten minutes before it answers.
-const PATIENCE: Duration = Duration::from_secs(11 * 60);
+const SEND_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 
 /// Tests the email that notifies users about their second factors.
 #[derive(Debug, Args)]
@@ -39,21 +39,22 @@ enum MailCommand {
     },
 }
 
-pub(super) fn run(args: &MailArgs) -> Done {
+pub(super) fn run(args: &MailArgs) -> CommandResult {
     let MailCommand::Test {
         address,
         node,
         json,
     } = &args.command;
-    let form = encode(&[("address", Some(address.clone()))]);
-    let answer = Client::new(node)?.post_within("/admin/v1/mail/test", form, PATIENCE)?;
+    let form = encode_form(&[("address", Some(address.clone()))]);
+    let response =
+        AdminClient::new(node)?.post_with_timeout("/admin/v1/mail/test", form, SEND_TIMEOUT)?;
     if *json {
-        return print_json(&answer);
+        return print_json(&response);
     }
-    let Sent { server, .. } = read_answer(&answer)?;
+    let TestMailResponse { server, .. } = parse_response(&response)?;
     print(&format!(
         "{} accepted an email to {}\n",
-        harmless(server.as_deref().unwrap_or("the mail server")),
-        harmless(address)
+        sanitize(server.as_deref().unwrap_or("the mail server")),
+        sanitize(address)
     ))
 }

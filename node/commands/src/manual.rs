@@ -10,7 +10,7 @@ use clap_complete::aot::{Shell, generate_to};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
 
-use super::{Castor, Done};
+use super::{Cli, CommandResult};
 
 /// Writes man pages and shell completions for bash, zsh and fish.
 #[derive(Debug, Args)]
@@ -21,56 +21,56 @@ pub(super) struct ManualArgs {
     dir: PathBuf,
 }
 
-pub(super) fn run(args: &ManualArgs) -> Done {
+pub(super) fn run(args: &ManualArgs) -> CommandResult {
     let folder = |name: &str| {
         let folder = args.dir.join(name);
         std::fs::create_dir_all(&folder)
             .with_context(|| format!("cannot create {}", folder.display()))?;
         anyhow::Ok(folder)
     };
-    let mut castor = shown();
-    for (shell, place) in [
+    let mut castor = visible_command();
+    for (shell, directory) in [
         (Shell::Bash, "bash-completion/completions"),
         (Shell::Zsh, "zsh/site-functions"),
         (Shell::Fish, "fish/vendor_completions.d"),
     ] {
-        let place = folder(place)?;
-        let made = generate_to(shell, &mut castor, "castor", &place)?;
+        let directory = folder(directory)?;
+        let generated = generate_to(shell, &mut castor, "castor", &directory)?;
         if shell == Shell::Bash {
             // bash looks for a file with the name of the command.
-            std::fs::rename(made, place.join("castor"))?;
+            std::fs::rename(generated, directory.join("castor"))?;
         }
     }
-    let mut castor = shown().disable_help_subcommand(true);
+    let mut castor = visible_command().disable_help_subcommand(true);
     castor.build();
-    pages(&castor, &folder("man/man1")?)?;
+    write_pages(&castor, &folder("man/man1")?)?;
     Ok(())
 }
 
 /// The program without the commands that its help hides, which the completions would offer.
-fn shown() -> Command {
-    let castor = Castor::command();
-    let shown = castor.get_subcommands().filter(|sub| !sub.is_hide_set());
+fn visible_command() -> Command {
+    let castor = Cli::command();
+    let visible = castor.get_subcommands().filter(|sub| !sub.is_hide_set());
     Command::new("castor")
         .version(env!("CARGO_PKG_VERSION"))
         .about(castor.get_about().cloned().unwrap_or_default())
         .after_help(castor.get_after_help().cloned().unwrap_or_default())
         .subcommand_required(true)
-        .subcommands(shown.cloned())
+        .subcommands(visible.cloned())
 }
 
 /// Writes the pages of a command and of those below it.
-fn pages(command: &Command, folder: &Path) -> std::io::Result<()> {
+fn write_pages(command: &Command, folder: &Path) -> std::io::Result<()> {
     let name = command
         .get_display_name()
         .unwrap_or_else(|| command.get_name());
-    std::fs::write(folder.join(format!("{name}.1")), page(command)?)?;
+    std::fs::write(folder.join(format!("{name}.1")), render_page(command)?)?;
     command
         .get_subcommands()
-        .try_for_each(|sub| pages(sub, folder))
+        .try_for_each(|sub| write_pages(sub, folder))
 }
 
-fn page(command: &Command) -> std::io::Result<Vec<u8>> {
+fn render_page(command: &Command) -> std::io::Result<Vec<u8>> {
     let man = Man::new(command.clone())
         .source(concat!("castor ", env!("CARGO_PKG_VERSION")))
         .manual("Castor");
@@ -83,24 +83,24 @@ fn page(command: &Command) -> std::io::Result<Vec<u8>> {
     if command.has_subcommands() {
         man.render_subcommands_section(&mut page)?;
     }
-    let after = command.get_after_help().map(ToString::to_string);
-    notes(&after.unwrap_or_default()).to_writer(&mut page)?;
+    let after_help = command.get_after_help().map(ToString::to_string);
+    render_after_help(&after_help.unwrap_or_default()).to_writer(&mut page)?;
     Ok(page)
 }
 
 /// What stands below the options in the help. The library would make running text of it.
-fn notes(text: &str) -> Roff {
+fn render_after_help(text: &str) -> Roff {
     let mut roff = Roff::new();
     let mut section = "";
     for line in text.lines() {
         let is_example = line.starts_with(' ');
-        let belongs_to = match line {
+        let line_section = match line {
             _ if is_example || line.is_empty() => section,
             _ if line.starts_with("Example") => "EXAMPLES",
             _ => "NOTES",
         };
-        if belongs_to != section {
-            section = belongs_to;
+        if line_section != section {
+            section = line_section;
             roff.control("SH", [section]);
         }
         match line {
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_keep_the_lines_of_examples() {
+    fn man_pages_preserve_example_lines() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().to_owned();
         run(&ManualArgs { dir: dir.clone() }).unwrap();

@@ -2,11 +2,11 @@
 
 use clap::{Args, Subcommand};
 
-use super::client::{Client, NodeArgs, encode, read_answer};
+use super::client::{AdminClient, NodeArgs, encode_form, parse_response};
 use super::table::{self, Column, cell};
-use super::{Done, Failure, print, print_json, say};
-use castor_api::members::{Judged, Members};
-use castor_api::status::{Member, order};
+use super::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::members::{BanResponse, MemberList};
+use castor_api::status::{MemberStatus, node_sort_key};
 use castor_proto::ids::NodeName;
 
 /// Lists cluster members, removes decommissioned nodes, and bans nodes that must not rejoin.
@@ -78,23 +78,23 @@ enum MembersCommand {
     },
 }
 
-pub(super) fn run(args: &MembersArgs) -> Done {
+pub(super) fn run(args: &MembersArgs) -> CommandResult {
     match &args.command {
         MembersCommand::List { node, json } => list(node, *json),
         MembersCommand::Remove { name, node, json } => {
-            let says = "is removed; the other nodes will follow within seconds";
-            change("remove", name, node, *json, says).map(drop)
+            let message = "is removed; the other nodes will follow within seconds";
+            change_member("remove", name, node, *json, message).map(drop)
         }
         MembersCommand::Ban { name, node, json } => {
-            let answer = change("ban", name, node, *json, "is banned")?;
-            let done: Judged = read_answer(&answer)?;
-            if !done.was_member {
-                say(&format!(
+            let response = change_member("ban", name, node, *json, "is banned")?;
+            let result: BanResponse = parse_response(&response)?;
+            if !result.was_member {
+                print_stderr(&format!(
                     "no member is called {name}: castor members list shows all names"
                 ));
             }
-            if done.key.is_none() {
-                say(
+            if result.key.is_none() {
+                print_stderr(
                     "nodes of the older release still accept it, and it has the cluster's key: \
                      run castor upgrade finish, and then castor keys rotate",
                 );
@@ -102,41 +102,41 @@ pub(super) fn run(args: &MembersArgs) -> Done {
             Ok(())
         }
         MembersCommand::Unban { name, node, json } => {
-            let says = "may join again; it needs the current keys: castor keys export";
-            change("unban", name, node, *json, says).map(drop)
+            let message = "may join again; it needs the current keys: castor keys export";
+            change_member("unban", name, node, *json, message).map(drop)
         }
     }
 }
 
-fn change(
-    what: &str,
+fn change_member(
+    action: &str,
     name: &str,
     node: &NodeArgs,
     json: bool,
-    says: &str,
-) -> Result<serde_json::Value, Failure> {
-    NodeName::parse(name).map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
-    let form = encode(&[("node", Some(name.to_owned()))]);
-    let answer = Client::new(node)?.post(&format!("/admin/v1/members/{what}"), form)?;
+    message: &str,
+) -> Result<serde_json::Value, CommandError> {
+    NodeName::parse(name).map_err(|error| CommandError::Usage(format!("{name}: {error}")))?;
+    let form = encode_form(&[("node", Some(name.to_owned()))]);
+    let response = AdminClient::new(node)?.post(&format!("/admin/v1/members/{action}"), form)?;
     if json {
-        print_json(&answer)?;
+        print_json(&response)?;
     } else {
-        say(&format!("{name} {says}"));
+        print_stderr(&format!("{name} {message}"));
     }
-    Ok(answer)
+    Ok(response)
 }
 
-fn list(node: &NodeArgs, json: bool) -> Done {
-    let answer = Client::new(node)?.get("/admin/v1/members")?;
+fn list(node: &NodeArgs, json: bool) -> CommandResult {
+    let response = AdminClient::new(node)?.get("/admin/v1/members")?;
     if json {
-        return print_json(&answer);
+        return print_json(&response);
     }
-    let columns: [Column<Member>; 3] = [
-        ("NODE", |one| cell(&one.node)),
-        ("STATE", |one| cell(&one.state)),
-        ("INCARNATION", |one| cell(&one.incarnation)),
+    let columns: [Column<MemberStatus>; 3] = [
+        ("NODE", |member| cell(&member.node)),
+        ("STATE", |member| cell(&member.state)),
+        ("INCARNATION", |member| cell(&member.incarnation)),
     ];
-    let mut members = read_answer::<Members>(&answer)?.members;
-    members.sort_by(|one, other| order(&one.node).cmp(&order(&other.node)));
-    print(&table::of(&columns, &members))
+    let mut members = parse_response::<MemberList>(&response)?.members;
+    members.sort_by(|member, other| node_sort_key(&member.node).cmp(&node_sort_key(&other.node)));
+    print(&table::render(&columns, &members))
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::client::{Client, NodeArgs, read_answer};
-use super::{Done, Failure, print, print_json};
-use castor_api::lifecycle::{State, WITHOUT_QUORUM_MAX, WithoutQuorum};
-use castor_config::types::Period;
-use castor_config::value::Value as _;
+use super::client::{AdminClient, NodeArgs, parse_response};
+use super::{CommandError, CommandResult, print, print_json};
+use castor_api::lifecycle::{MAX_QUORUM_OVERRIDE, NodeStateResponse, QuorumOverrideStatus};
+use castor_config::types::ConfigDuration;
+use castor_config::value::SettingValue as _;
 
 /// Lets a waiting node become ready without its peers, for disaster recovery.
 ///
@@ -28,16 +28,16 @@ pub(super) struct StartAloneArgs {
     json: bool,
 }
 
-pub(super) fn start_alone(args: &StartAloneArgs) -> Done {
-    let answer = Client::new(&args.node)?.post("/admin/v1/start-alone", String::new())?;
-    let State { state } = read_answer(&answer)?;
+pub(super) fn start_alone(args: &StartAloneArgs) -> CommandResult {
+    let response = AdminClient::new(&args.node)?.post("/admin/v1/start-alone", String::new())?;
+    let NodeStateResponse { state } = parse_response(&response)?;
     match args.json {
-        true => print_json(&answer)?,
+        true => print_json(&response)?,
         false => print(&format!("{state}\n"))?,
     }
     match state.as_str() {
         "ready" | "draining" => Ok(()),
-        _ => Err(Failure::NotHealthy),
+        _ => Err(CommandError::Unhealthy),
     }
 }
 
@@ -67,32 +67,37 @@ pub(super) struct WithoutQuorumArgs {
 
 #[derive(Debug, thiserror::Error)]
 #[error("expected a time from 1s to 24h, such as 4h")]
-struct InvalidTime;
+struct InvalidDurationError;
 
-fn parse_time(text: &str) -> Result<Duration, InvalidTime> {
-    match Period::from_toml(&text.into(), Path::new("")) {
-        Ok(Period(time)) if (Duration::from_secs(1)..=WITHOUT_QUORUM_MAX).contains(&time) => {
+fn parse_time(text: &str) -> Result<Duration, InvalidDurationError> {
+    match ConfigDuration::from_toml(&text.into(), Path::new("")) {
+        Ok(ConfigDuration(time))
+            if (Duration::from_secs(1)..=MAX_QUORUM_OVERRIDE).contains(&time) =>
+        {
             Ok(time)
         }
-        _ => Err(InvalidTime),
+        _ => Err(InvalidDurationError),
     }
 }
 
-pub(super) fn without_quorum(args: &WithoutQuorumArgs) -> Done {
-    let (client, path) = (Client::new(&args.node)?, "/admin/v1/factors/without-quorum");
-    let answer = match args.time.or(args.off.then_some(Duration::ZERO)) {
+pub(super) fn without_quorum(args: &WithoutQuorumArgs) -> CommandResult {
+    let (client, path) = (
+        AdminClient::new(&args.node)?,
+        "/admin/v1/factors/without-quorum",
+    );
+    let response = match args.time.or(args.off.then_some(Duration::ZERO)) {
         Some(time) => client.post(path, format!("seconds={}", time.as_secs()))?,
         None => client.get(path)?,
     };
     if args.json {
-        return print_json(&answer);
+        return print_json(&response);
     }
-    let now: WithoutQuorum = read_answer(&answer)?;
+    let status: QuorumOverrideStatus = parse_response(&response)?;
     let accepts = "accepts TOTP codes and passkeys without the MFA quorum";
-    let state = match now.seconds_left.div_ceil(60) {
-        _ if now.setting => format!("{accepts}, because factors.accept_without_quorum is set"),
+    let state = match status.seconds_left.div_ceil(60) {
+        _ if status.setting => format!("{accepts}, because factors.accept_without_quorum is set"),
         0 => "needs the MFA quorum for TOTP codes and passkeys".to_owned(),
         minutes => format!("{accepts} for {minutes} min"),
     };
-    print(&format!("{} {state}\n", now.node))
+    print(&format!("{} {state}\n", status.node))
 }

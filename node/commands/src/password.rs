@@ -10,13 +10,13 @@ use clap::{Args, Subcommand};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
 
-use super::{Done, Failure, print};
+use super::{CommandError, CommandResult, print};
 use castor_authn::password::{DEFAULT_COST, hash};
-use castor_authn::spelling::composed_secret;
+use castor_authn::unicode::to_nfc_secret;
 use castor_util::clock::Rng;
 
 /// Longest line that is read.
-const LINE_BYTES_MAX: u64 = 4096;
+const MAX_LINE_BYTES: u64 = 4096;
 
 /// Generates password hashes.
 #[derive(Debug, Args)]
@@ -33,7 +33,7 @@ enum PasswordCommand {
     Hash,
 }
 
-pub(super) fn run(args: &PasswordArgs) -> Done {
+pub(super) fn run(args: &PasswordArgs) -> CommandResult {
     let PasswordCommand::Hash = args.command;
     let hash = hash(&read_new()?, DEFAULT_COST, &Rng::system()).context("cannot hash")?;
     print(&format!("{hash}\n"))
@@ -41,53 +41,53 @@ pub(super) fn run(args: &PasswordArgs) -> Done {
 
 /// Reads a password for a user to be made: twice on a terminal, and in the Unicode form that most devices send, whatever this
 /// one sends.
-pub(super) fn read_new() -> Result<Zeroizing<String>, Failure> {
+pub(super) fn read_new() -> Result<Zeroizing<String>, CommandError> {
     let password = if std::io::stdin().is_terminal() {
-        let first = ask("Password: ")?;
-        if *first != *ask("Again: ")? {
-            return Err(Failure::Usage("the two passwords differ".to_owned()));
+        let first = prompt_hidden("Password: ")?;
+        if *first != *prompt_hidden("Again: ")? {
+            return Err(CommandError::Usage("the two passwords differ".to_owned()));
         }
         first
     } else {
         read_line()?
     };
     if password.is_empty() {
-        return Err(Failure::Usage("the password is empty".to_owned()));
+        return Err(CommandError::Usage("the password is empty".to_owned()));
     }
-    Ok(composed_secret(&password))
+    Ok(to_nfc_secret(&password))
 }
 
 /// Reads an existing password, which need not be repeated.
-pub(super) fn read() -> Result<Zeroizing<String>, Failure> {
+pub(super) fn read() -> Result<Zeroizing<String>, CommandError> {
     if std::io::stdin().is_terminal() {
-        ask("Password: ")
+        prompt_hidden("Password: ")
     } else {
         read_line()
     }
 }
 
 /// Asks on the terminal, without echo.
-fn ask(prompt: &str) -> Result<Zeroizing<String>, Failure> {
+fn prompt_hidden(prompt: &str) -> Result<Zeroizing<String>, CommandError> {
     let terminal = std::io::stdin();
-    let before = tcgetattr(&terminal).map_err(std::io::Error::from)?;
-    let mut silent = before.clone();
-    silent.local_modes.remove(LocalModes::ECHO);
-    silent.local_modes.insert(LocalModes::ECHONL);
+    let original = tcgetattr(&terminal).map_err(std::io::Error::from)?;
+    let mut no_echo = original.clone();
+    no_echo.local_modes.remove(LocalModes::ECHO);
+    no_echo.local_modes.insert(LocalModes::ECHONL);
     let mut out = std::io::stderr();
     out.write_all(prompt.as_bytes())
         .and_then(|()| out.flush())?;
-    tcsetattr(&terminal, OptionalActions::Flush, &silent).map_err(std::io::Error::from)?;
+    tcsetattr(&terminal, OptionalActions::Flush, &no_echo).map_err(std::io::Error::from)?;
     let line = read_line();
-    tcsetattr(&terminal, OptionalActions::Flush, &before).map_err(std::io::Error::from)?;
+    tcsetattr(&terminal, OptionalActions::Flush, &original).map_err(std::io::Error::from)?;
     line
 }
 
-fn read_line() -> Result<Zeroizing<String>, Failure> {
+fn read_line() -> Result<Zeroizing<String>, CommandError> {
     use std::io::Read as _;
     let mut line = Zeroizing::new(String::new());
     std::io::stdin()
         .lock()
-        .take(LINE_BYTES_MAX)
+        .take(MAX_LINE_BYTES)
         .read_line(&mut line)
         .context("cannot read the password; it must be UTF-8 text")?;
     let end = line.trim_end_matches(['\n', '\r']).len();

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use castor_proto::ids::NodeName;
-use castor_replication::driver::pki::Authority;
+use castor_replication::driver::pki::CertificateAuthority;
 use clap::{Args, Subcommand};
 
-use super::setup::secrets::new_ring;
-use super::{Done, Failure, print, renewal, say};
+use super::setup::secrets::generate_keyring;
+use super::{CommandError, CommandResult, print, print_stderr, renewal};
 use castor_util::clock::{Clock, Rng};
 use castor_util::files::{self, PRIVATE, PUBLIC};
 
@@ -113,7 +113,7 @@ pub(super) fn node_name(text: &str) -> Result<NodeName, String> {
     NodeName::parse(text).map_err(|error| error.to_string())
 }
 
-pub(super) fn run(args: &PkiArgs) -> Done {
+pub(super) fn run(args: &PkiArgs) -> CommandResult {
     let (clock, rng) = (Clock::system(), Rng::system());
     match &args.command {
         PkiCommand::Init {
@@ -127,8 +127,8 @@ pub(super) fn run(args: &PkiArgs) -> Done {
     }
 }
 
-fn renew(args: &RenewArgs, clock: &Clock) -> Done {
-    let (written, says) = match &args.node {
+fn renew(args: &RenewArgs, clock: &Clock) -> CommandResult {
+    let (written, next_step) = match &args.node {
         Some(node) => {
             let args = IssueArgs {
                 node: node.clone(),
@@ -137,12 +137,12 @@ fn renew(args: &RenewArgs, clock: &Clock) -> Done {
                 days: args.days,
                 force: true,
             };
-            must_have_one(&args)?;
+            require_existing_certificate(&args)?;
             return issue(&args, true, clock);
         }
         None if args.authority => {
-            let step = renewal::replace_authorities(&args.dir, clock.wall_ms())?;
-            (step.written, step.says)
+            let step = renewal::advance_ca_rotation(&args.dir, clock.wall_ms())?;
+            (step.written, step.message)
         }
         None => (
             renewal::reissue(&args.dir, clock.wall_ms())?,
@@ -154,21 +154,28 @@ fn renew(args: &RenewArgs, clock: &Clock) -> Done {
         .map(|path| format!("{}\n", path.display()))
         .collect();
     print(&written.concat())?;
-    say(says);
+    print_stderr(next_step);
     Ok(())
 }
 
-fn init(cluster: &str, dir: &Path, days: u32, force: bool, clock: &Clock, rng: &Rng) -> Done {
+fn init(
+    cluster: &str,
+    dir: &Path,
+    days: u32,
+    force: bool,
+    clock: &Clock,
+    rng: &Rng,
+) -> CommandResult {
     let [certificate, key, keyring] = ["ca.pem", "ca.key", "keyring"].map(|name| dir.join(name));
-    files::must_be_new(&[&certificate, &key, &keyring], force)?;
+    files::ensure_absent(&[&certificate, &key, &keyring], force)?;
     let now = clock.wall_ms();
-    let authority = Authority::create(cluster, now, days.into())
-        .map_err(|error| Failure::Usage(error.to_string()))?;
-    let ring = new_ring(now, rng)?;
+    let ca = CertificateAuthority::create(cluster, now, days.into())
+        .map_err(|error| CommandError::Usage(error.to_string()))?;
+    let ring = generate_keyring(now, rng)?;
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    files::write(&key, authority.key_pem().as_bytes(), PRIVATE)?;
+    files::write(&key, ca.key_pem().as_bytes(), PRIVATE)?;
     files::write(&keyring, ring.as_bytes(), PRIVATE)?;
-    files::write(&certificate, authority.certificate_pem().as_bytes(), PUBLIC)?;
+    files::write(&certificate, ca.certificate_pem().as_bytes(), PUBLIC)?;
     print(&format!(
         "{}  to every node (cluster.ca_file)\n{}  to every node, secret \
          (cluster.keyring_file)\n{}  to no node, secret: it signs the node certificates\n",
@@ -179,7 +186,7 @@ fn init(cluster: &str, dir: &Path, days: u32, force: bool, clock: &Clock, rng: &
 }
 
 impl IssueArgs {
-    fn out(&self) -> PathBuf {
+    fn out_dir(&self) -> PathBuf {
         match &self.out {
             Some(out) => out.clone(),
             None => self.dir.join(self.node.as_str()),
@@ -188,38 +195,38 @@ impl IssueArgs {
 }
 
 /// Refuses a node without a certificate: its name may be mistyped. Where no node has one, --out may be a folder for copies.
-fn must_have_one(args: &IssueArgs) -> Result<(), Failure> {
-    let own = renewal::node_of(&args.out().join("node.pem"));
-    let mut known = renewal::nodes(&args.dir)?;
-    known.extend(own);
-    if known.contains(args.node.as_str()) || (known.is_empty() && args.out.is_some()) {
+fn require_existing_certificate(args: &IssueArgs) -> Result<(), CommandError> {
+    let output_node = renewal::certificate_node_name(&args.out_dir().join("node.pem"));
+    let mut nodes = renewal::nodes_with_certificates(&args.dir)?;
+    nodes.extend(output_node);
+    if nodes.contains(args.node.as_str()) || (nodes.is_empty() && args.out.is_some()) {
         return Ok(());
     }
-    let known: Vec<String> = known.into_iter().collect();
-    let others = match known.as_slice() {
+    let nodes: Vec<String> = nodes.into_iter().collect();
+    let others = match nodes.as_slice() {
         [] => String::new(),
-        known => format!(", only of {}", known.join(", ")),
+        nodes => format!(", only of {}", nodes.join(", ")),
     };
     let node = &args.node;
-    Err(Failure::Usage(format!(
+    Err(CommandError::Usage(format!(
         "there is no certificate of {node} to renew{others}; `castor pki issue {node}` issues a \
          node's first certificate"
     )))
 }
 
-fn issue(args: &IssueArgs, force: bool, clock: &Clock) -> Done {
-    let out = args.out();
+fn issue(args: &IssueArgs, force: bool, clock: &Clock) -> CommandResult {
+    let out = args.out_dir();
     let [certificate, key] = ["node.pem", "node.key"].map(|name| out.join(name));
-    files::must_be_new(&[&certificate, &key], force).with_context(|| {
+    files::ensure_absent(&[&certificate, &key], force).with_context(|| {
         format!(
             "`castor pki renew {}` issues its next certificate",
             args.node
         )
     })?;
-    let authority = read_authority(&args.dir)?;
-    let pem = authority
+    let ca = read_ca(&args.dir)?;
+    let pem = ca
         .issue_node(&args.node, clock.wall_ms(), args.days.into())
-        .map_err(|error| Failure::Usage(error.to_string()))?;
+        .map_err(|error| CommandError::Usage(error.to_string()))?;
     std::fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
     files::write(&key, pem.key.as_bytes(), PRIVATE)?;
     files::write(&certificate, pem.certificate.as_bytes(), PUBLIC)?;
@@ -232,7 +239,7 @@ fn issue(args: &IssueArgs, force: bool, clock: &Clock) -> Done {
     ))
 }
 
-pub(super) fn read_authority(dir: &Path) -> anyhow::Result<Authority> {
+pub(super) fn read_ca(dir: &Path) -> anyhow::Result<CertificateAuthority> {
     let read = |name: &str| {
         let path = dir.join(name);
         castor_config::pem::read_text(&path)
@@ -240,15 +247,19 @@ pub(super) fn read_authority(dir: &Path) -> anyhow::Result<Authority> {
     };
     let certificate = read("ca.pem")?;
     let key = read("ca.key")?;
-    let cluster = cluster_of(&certificate)
+    let cluster = ca_cluster_name(&certificate)
         .with_context(|| format!("{} is not a cluster CA", dir.join("ca.pem").display()))?;
-    Ok(Authority::from_pem(&cluster, &certificate, &key)?)
+    Ok(CertificateAuthority::from_pem(
+        &cluster,
+        &certificate,
+        &key,
+    )?)
 }
 
 /// The cluster that an authority is for: it may issue only names below `<cluster>.castor.internal`.
-pub(super) fn cluster_of(certificate: &str) -> Option<String> {
+pub(super) fn ca_cluster_name(certificate: &str) -> Option<String> {
     use x509_parser::extensions::GeneralName;
-    let pem = castor_config::pem::Pem::parse(certificate).ok()?;
+    let pem = castor_config::pem::PemBundle::parse(certificate).ok()?;
     let der = pem.certificates().ok()?.into_iter().next()?;
     let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
     let constraints = parsed.name_constraints().ok()??;

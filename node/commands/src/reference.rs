@@ -2,7 +2,7 @@
 
 use clap::CommandFactory as _;
 
-pub(super) fn as_markdown() -> String {
+pub(super) fn render_markdown() -> String {
     let mut out = String::from(
         "# Commands\n\n\
          This page has the `--help` of every command of `castor`. Its exit codes:\n\n\
@@ -12,13 +12,13 @@ pub(super) fn as_markdown() -> String {
          | 2 | wrong usage or configuration |\n\
          | 3 | not all members of the cluster are ready (`castor status`), or it needs more (`castor capacity`) |\n",
     );
-    let mut root = super::Castor::command().term_width(100);
+    let mut root = super::Cli::command().term_width(100);
     root.build();
-    describe(&mut root, &mut out);
+    append_command(&mut root, &mut out);
     out
 }
 
-fn describe(command: &mut clap::Command, out: &mut String) {
+fn append_command(command: &mut clap::Command, out: &mut String) {
     let is_group = command.has_subcommands();
     if command.get_bin_name() != Some("castor") {
         let help = command.render_long_help().to_string();
@@ -30,7 +30,7 @@ fn describe(command: &mut clap::Command, out: &mut String) {
     }
     for sub in command.get_subcommands_mut() {
         if sub.get_name() != "help" && !sub.is_hide_set() {
-            describe(sub, out);
+            append_command(sub, out);
         }
     }
 }

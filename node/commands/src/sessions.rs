@@ -5,14 +5,14 @@ use std::path::Path;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::client::{Client, NodeArgs, encode, read_answer};
-use super::table::{self, Column, cell, harmless};
-use super::{Done, Failure, print, print_json, say};
-use castor_api::sessions::{Ended, Session, Sessions, Visited};
-use castor_api::status::Status;
-use castor_config::Period;
-use castor_config::value::Value as _;
-use castor_util::words::count_of;
+use super::client::{AdminClient, NodeArgs, encode_form, parse_response};
+use super::table::{self, Column, cell, sanitize};
+use super::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::sessions::{SessionInfo, SessionList, SessionsEnded, VisitedServiceInfo};
+use castor_api::status::NodeStatus;
+use castor_config::ConfigDuration;
+use castor_config::value::SettingValue as _;
+use castor_util::formatting::pluralize;
 
 /// Lists, shows and ends SSO sessions.
 #[derive(Debug, Args)]
@@ -30,7 +30,7 @@ enum SessionsCommand {
         castor sessions list --service https://reports.example.org/ --address 192.0.2.7")]
     List {
         #[command(flatten)]
-        which: FilterArgs,
+        filter: SessionFilterArgs,
         /// Maximum number of results, up to 10000.
         #[arg(long, default_value_t = 100)]
         limit: usize,
@@ -65,7 +65,7 @@ enum SessionsCommand {
         #[arg(conflicts_with_all = ["user", "service", "address", "older_than"])]
         handle: Option<String>,
         #[command(flatten)]
-        which: FilterArgs,
+        filter: SessionFilterArgs,
         #[command(flatten)]
         node: NodeArgs,
         /// Prints JSON.
@@ -76,7 +76,7 @@ enum SessionsCommand {
 
 /// Session filters. A session must match all of them.
 #[derive(Clone, Debug, Args)]
-struct FilterArgs {
+struct SessionFilterArgs {
     /// User name.
     #[arg(long)]
     user: Option<String>,
@@ -97,13 +97,13 @@ pub(super) fn age(text: &str) -> Result<u64, String> {
         return Ok(seconds);
     }
     let value = toml::Value::String(text.to_owned());
-    let age = Period::from_toml(&value, Path::new(""));
+    let age = ConfigDuration::from_toml(&value, Path::new(""));
     age.map(|age| age.as_secs())
         .map_err(|_| "expected seconds, or a duration such as 90m, 2h or 7d".to_owned())
 }
 
-impl FilterArgs {
-    fn pairs(&self) -> Vec<(&'static str, Option<String>)> {
+impl SessionFilterArgs {
+    fn query_pairs(&self) -> Vec<(&'static str, Option<String>)> {
         vec![
             ("user", self.user.clone()),
             ("service", self.service.clone()),
@@ -113,145 +113,154 @@ impl FilterArgs {
     }
 }
 
-pub(super) fn run(args: &SessionsArgs) -> Done {
+pub(super) fn run(args: &SessionsArgs) -> CommandResult {
     match &args.command {
         SessionsCommand::List {
-            which,
+            filter,
             limit,
             node,
             json,
         } => {
-            let mut pairs = which.pairs();
+            let mut pairs = filter.query_pairs();
             pairs.push(("limit", Some(limit.to_string())));
-            let path = format!("/admin/v1/sessions?{}", encode(&pairs));
-            let answer = Client::new(node)?.get(&path)?;
+            let path = format!("/admin/v1/sessions?{}", encode_form(&pairs));
+            let response = AdminClient::new(node)?.get(&path)?;
             match json {
-                true => print_json(&answer),
-                false => list(&read_answer(&answer)?),
+                true => print_json(&response),
+                false => print_list(&parse_response(&response)?),
             }
         }
         SessionsCommand::Show { handle, node, json } => {
-            let handle = encode(&[("", Some(handle.clone()))]);
+            let handle = encode_form(&[("", Some(handle.clone()))]);
             let path = format!("/admin/v1/sessions/{}", handle.trim_start_matches('='));
-            let answer = Client::new(node)?.get(&path)?;
+            let response = AdminClient::new(node)?.get(&path)?;
             if *json {
-                print_json(&answer)
+                print_json(&response)
             } else {
-                show(&answer)
+                print_session(&response)
             }
         }
         SessionsCommand::End {
             handle,
-            which,
+            filter,
             node,
             json,
-        } => end(handle.as_ref(), which, node, *json),
+        } => end_sessions(handle.as_ref(), filter, node, *json),
     }
 }
 
-const COLUMNS: [Column<Session>; 6] = [
-    ("HANDLE", |one| cell(&one.handle)),
-    ("USER", |one| cell(&one.user)),
-    ("ADDRESS", |one| match &one.offline {
+const COLUMNS: [Column<SessionInfo>; 6] = [
+    ("HANDLE", |session| cell(&session.handle)),
+    ("USER", |session| cell(&session.user)),
+    ("ADDRESS", |session| match &session.offline {
         // No browser has it.
-        Some(application) => cell(format!("service {application}")),
-        None => cell(&one.address),
+        Some(client) => cell(format!("service {client}")),
+        None => cell(&session.address),
     }),
-    ("LOGGED IN", |one| cell(&one.authenticated)),
-    ("LAST USED", |one| cell(&one.last_used)),
-    ("SERVICES", |one| cell(one.services)),
+    ("LOGGED IN", |session| cell(&session.authenticated)),
+    ("LAST USED", |session| cell(&session.last_used)),
+    ("SERVICES", |session| cell(session.services)),
 ];
 
-fn list(found: &Sessions) -> Done {
+fn print_list(listing: &SessionList) -> CommandResult {
     let mut columns = COLUMNS.to_vec();
-    if found.sessions.iter().any(|one| one.provider.is_some()) {
-        columns.push(("PROVIDER", |one| cell(&one.provider)));
+    if listing
+        .sessions
+        .iter()
+        .any(|session| session.provider.is_some())
+    {
+        columns.push(("PROVIDER", |session| cell(&session.provider)));
     }
-    print(&table::of(&columns, &found.sessions))?;
-    if found.sessions.is_empty() {
-        say("no session matches");
+    print(&table::render(&columns, &listing.sessions))?;
+    if listing.sessions.is_empty() {
+        print_stderr("no session matches");
     }
-    if found.more {
-        say("there are more; narrow the search or raise --limit");
+    if listing.more {
+        print_stderr("there are more; narrow the search or raise --limit");
     }
     Ok(())
 }
 
 /// Everything that the node says, whatever its release.
-fn show(session: &Value) -> Done {
+fn print_session(session: &Value) -> CommandResult {
     let mut out = String::new();
     for (name, value) in session.as_object().into_iter().flatten() {
-        let shown = match value.as_array() {
-            Some(items) => items.iter().map(item).collect(),
+        let text = match value.as_array() {
+            Some(items) => items.iter().map(format_item).collect(),
             None => format!(" {}", cell(value)),
         };
-        out.push_str(&format!("{name}:{shown}\n"));
+        out.push_str(&format!("{name}:{text}\n"));
     }
     print(&out)
 }
 
-fn item(value: &Value) -> String {
-    match read_answer(value) {
-        Ok(Visited { url, last_ticket }) => format!("\n  {url} ({last_ticket})"),
+fn format_item(value: &Value) -> String {
+    match parse_response(value) {
+        Ok(VisitedServiceInfo { url, last_ticket }) => format!("\n  {url} ({last_ticket})"),
         Err(_) => format!(" {}", cell(value)),
     }
 }
 
-fn end(handle: Option<&String>, which: &FilterArgs, node: &NodeArgs, json: bool) -> Done {
-    let mut pairs = which.pairs();
+fn end_sessions(
+    handle: Option<&String>,
+    filter: &SessionFilterArgs,
+    node: &NodeArgs,
+    json: bool,
+) -> CommandResult {
+    let mut pairs = filter.query_pairs();
     pairs.push(("handle", handle.cloned()));
     if pairs.iter().all(|(_, value)| value.is_none()) {
-        return Err(Failure::Usage(
+        return Err(CommandError::Usage(
             "say which sessions to end: a handle, --user, --service, --address or --older-than"
                 .to_owned(),
         ));
     }
-    let client = Client::new(node)?;
+    let client = AdminClient::new(node)?;
     // One request ends as many sessions as one list shows; further requests end the rest.
     pairs.push(("limit", Some("1000".to_owned())));
     let (mut ended, mut unconfirmed) = (0, 0);
-    let known = loop {
-        let answer = client.post("/admin/v1/sessions/end", encode(&pairs))?;
-        let some: Ended = read_answer(&answer)?;
-        ended += some.ended;
-        unconfirmed += some.unconfirmed;
-        if !some.more || some.ended == 0 {
-            break some.known;
+    let user_exists = loop {
+        let response = client.post("/admin/v1/sessions/end", encode_form(&pairs))?;
+        let batch: SessionsEnded = parse_response(&response)?;
+        ended += batch.ended;
+        unconfirmed += batch.unconfirmed;
+        if !batch.more || batch.ended == 0 {
+            break batch.user_exists;
         }
     };
-    let status: Status = read_answer(&client.get("/admin/v1/status")?)?;
-    let missing = status.missing();
+    let status: NodeStatus = parse_response(&client.get("/admin/v1/status")?)?;
+    let unreachable = status.unreachable_peers();
     if json {
         print_json(
-            &serde_json::json!({ "ended": ended, "unconfirmed": unconfirmed, "missing": missing }),
+            &serde_json::json!({ "ended": ended, "unconfirmed": unconfirmed, "missing": unreachable }),
         )?;
     } else {
         print(&format!(
             "{} ended\n",
-            count_of(ended, "session", "sessions")
+            pluralize(ended, "session", "sessions")
         ))?;
     }
     if unconfirmed > 0 {
-        say(&format!(
+        print_stderr(&format!(
             "not every node has confirmed {unconfirmed} of them; they end on the other nodes as \
              soon as those can be reached"
         ));
     }
-    if !missing.is_empty() {
-        say(&harmless(&format!(
+    if !unreachable.is_empty() {
+        print_stderr(&sanitize(&format!(
             "not reached: {}. Sessions that began there meanwhile have not ended: run this there, or again later",
-            missing.join(", ")
+            unreachable.join(", ")
         )));
     }
-    match (handle, &which.user) {
+    match (handle, &filter.user) {
         _ if ended > 0 => Ok(()),
         (Some(_), _) => Err(anyhow::anyhow!("no session has this handle").into()),
         // Scripts read the number.
         (None, Some(_)) if json => Ok(()),
         (None, Some(user)) => {
-            let user = harmless(user);
+            let user = sanitize(user);
             // No mistake: scripts end the sessions of people who have left.
-            say(&match known {
+            print_stderr(&match user_exists {
                 Some(false) => format!(
                     "{user} is not logged in, and was not found in any account source; check the \
                      spelling"
@@ -269,7 +278,7 @@ mod tests {
     use super::age;
 
     #[test]
-    fn an_age_is_seconds_or_a_duration() {
+    fn age_accepts_seconds_or_duration() {
         for (text, seconds) in [("0", 0), ("7200", 7_200), ("90m", 5_400), ("7d", 604_800)] {
             assert_eq!(age(text), Ok(seconds), "{text}");
         }

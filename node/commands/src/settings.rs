@@ -6,19 +6,19 @@ use anyhow::{Context as _, anyhow};
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use super::client::{Client, NodeArgs};
-use super::documents::{self, Kind};
-use super::table::{harmless, table};
-use super::{Done, Failure, print, print_json};
-use castor_api::documents::Change;
-use castor_config::cluster_settings::{self, written};
+use super::client::{AdminClient, NodeArgs};
+use super::documents::{self, DocumentCollection};
+use super::table::{format_table, sanitize};
+use super::{CommandError, CommandResult, print, print_json};
+use castor_api::documents::DocumentChangeRequest;
+use castor_config::cluster_settings::{self, input_to_toml};
 use castor_config::source::read_bounded;
 
 /// The settings among the documents of the cluster.
-pub(super) const SETTINGS: Kind = Kind {
+pub(super) const SETTINGS: DocumentCollection = DocumentCollection {
     path: "settings",
-    one: "setting",
-    many: "settings",
+    singular: "setting",
+    plural: "settings",
     has_fields: false,
 };
 
@@ -30,7 +30,7 @@ pub(super) struct SettingsArgs {
 }
 
 #[derive(Debug, Args)]
-struct NodeAndFormat {
+struct SettingsCommonArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -45,7 +45,7 @@ enum SettingsCommand {
         castor config show --running shows the effective value of every setting.")]
     List {
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: SettingsCommonArgs,
     },
     /// Prints the value of one setting.
     #[command(after_help = "Example:\n  castor settings get tickets.tgt.idle")]
@@ -53,7 +53,7 @@ enum SettingsCommand {
         /// Name of the setting, as in the configuration file.
         key: String,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: SettingsCommonArgs,
     },
     /// Changes a setting on all nodes, immediately and without a restart.
     #[command(
@@ -68,7 +68,7 @@ enum SettingsCommand {
         /// The value, in the same format as for `--set`.
         value: String,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: SettingsCommonArgs,
     },
     /// Removes a cluster-wide setting. Each node reverts to its own value or to the default.
     #[command(after_help = "Example:\n  castor settings unset tickets.tgt.idle")]
@@ -76,7 +76,7 @@ enum SettingsCommand {
         /// Name of the setting, as in the configuration file.
         key: String,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: SettingsCommonArgs,
     },
     /// Shows the history of a setting: its values, who set them, and when.
     #[command(after_help = "Example:\n  castor settings history tickets.tgt.idle")]
@@ -84,7 +84,7 @@ enum SettingsCommand {
         /// Name of the setting, as in the configuration file.
         key: String,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: SettingsCommonArgs,
     },
     /// Restores an earlier value of a setting.
     #[command(
@@ -96,7 +96,7 @@ enum SettingsCommand {
         /// Version, as shown by `castor settings history`.
         version: String,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: SettingsCommonArgs,
     },
     /// Prints all cluster-wide settings as JSON, for `castor settings import`.
     #[command(after_help = "Example:\n  castor settings export > settings.json")]
@@ -111,113 +111,137 @@ enum SettingsCommand {
         /// File to import.
         file: PathBuf,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: SettingsCommonArgs,
     },
 }
 
-pub(super) fn run(args: &SettingsArgs) -> Done {
+pub(super) fn run(args: &SettingsArgs) -> CommandResult {
     match &args.command {
-        SettingsCommand::List { asked } => list(asked),
-        SettingsCommand::Get { key, asked } => get(key, asked),
-        SettingsCommand::Set { key, value, asked } => set(key, value, asked),
-        SettingsCommand::Unset { key, asked } => unset(key, asked),
-        SettingsCommand::History { key, asked } => {
-            documents::history(&client_for(key, asked)?, SETTINGS, key, asked.json)
-        }
+        SettingsCommand::List { common } => list(common),
+        SettingsCommand::Get { key, common } => get(key, common),
+        SettingsCommand::Set { key, value, common } => set(key, value, common),
+        SettingsCommand::Unset { key, common } => unset(key, common),
+        SettingsCommand::History { key, common } => documents::print_history(
+            &client_for_setting(key, common)?,
+            SETTINGS,
+            key,
+            common.json,
+        ),
         SettingsCommand::Restore {
             key,
             version,
-            asked,
+            common,
         } => {
-            let client = client_for(key, asked)?;
-            documents::restore(&client, SETTINGS, key, version, asked.json)
+            let client = client_for_setting(key, common)?;
+            documents::restore(&client, SETTINGS, key, version, common.json)
         }
         SettingsCommand::Export { node } => {
-            let stored = documents::all(&Client::new(node)?, SETTINGS)?;
+            let stored = documents::fetch_all(&AdminClient::new(node)?, SETTINGS)?;
             let pairs = stored.iter();
-            let pairs = pairs.map(|one| (one.key.clone(), json!(one.content)));
+            let pairs = pairs.map(|setting| (setting.key.clone(), json!(setting.content)));
             print_json(&Value::Object(pairs.collect()))
         }
-        SettingsCommand::Import { file, asked } => import(file, asked),
+        SettingsCommand::Import { file, common } => import(file, common),
     }
 }
 
-fn list(asked: &NodeAndFormat) -> Done {
-    let stored = documents::all(&Client::new(&asked.node)?, SETTINGS)?;
-    if asked.json {
-        return print_json(&stored.iter().map(|one| &one.json).collect::<Vec<_>>());
+fn list(common: &SettingsCommonArgs) -> CommandResult {
+    let stored = documents::fetch_all(&AdminClient::new(&common.node)?, SETTINGS)?;
+    if common.json {
+        return print_json(
+            &stored
+                .iter()
+                .map(|setting| &setting.json)
+                .collect::<Vec<_>>(),
+        );
     }
     let mut rows = vec![["KEY", "VALUE", "WHEN", "WHO"].map(str::to_owned).to_vec()];
-    rows.extend(stored.iter().map(|one| {
-        let content = one.content.as_deref().unwrap_or_default();
-        [&one.key, content, &one.when, &one.by]
-            .map(harmless)
+    rows.extend(stored.iter().map(|setting| {
+        let content = setting.content.as_deref().unwrap_or_default();
+        [&setting.key, content, &setting.created_at, &setting.author]
+            .map(sanitize)
             .to_vec()
     }));
-    print(&table(&rows))
+    print(&format_table(&rows))
 }
 
 /// The node to ask about a key, unless the key is misspelt. One that a later release has set is known to the cluster.
-fn client_for(key: &str, asked: &NodeAndFormat) -> Result<Client, Failure> {
-    let client = Client::new(&asked.node)?;
-    match cluster_settings::check(key) {
-        Err(unfit) if documents::latest(&client, SETTINGS, key).is_err() => {
-            Err(Failure::Usage(unfit.to_string()))
+fn client_for_setting(key: &str, common: &SettingsCommonArgs) -> Result<AdminClient, CommandError> {
+    let client = AdminClient::new(&common.node)?;
+    match cluster_settings::check_shareable(key) {
+        Err(error) if documents::fetch_latest(&client, SETTINGS, key).is_err() => {
+            Err(CommandError::Usage(error.to_string()))
         }
         _ => Ok(client),
     }
 }
 
-fn get(key: &str, asked: &NodeAndFormat) -> Done {
-    let stored = documents::all(&client_for(key, asked)?, SETTINGS)?;
-    let found = stored.into_iter().find(|one| one.key == key);
-    let found = found.ok_or_else(|| {
+fn get(key: &str, common: &SettingsCommonArgs) -> CommandResult {
+    let stored = documents::fetch_all(&client_for_setting(key, common)?, SETTINGS)?;
+    let setting = stored.into_iter().find(|setting| setting.key == key);
+    let setting = setting.ok_or_else(|| {
         anyhow!(
             "{key} is not set for the cluster; castor config show --running shows the effective \
              value"
         )
     })?;
-    if asked.json {
-        return print_json(&found.json);
+    if common.json {
+        return print_json(&setting.json);
     }
     print(&format!(
         "{}\n",
-        harmless(found.content.as_deref().unwrap_or_default())
+        sanitize(setting.content.as_deref().unwrap_or_default())
     ))
 }
 
-fn change(key: &str, content: Option<String>) -> Change {
-    Change {
+fn new_change(key: &str, content: Option<String>) -> DocumentChangeRequest {
+    DocumentChangeRequest {
         key: key.to_owned(),
         content,
-        seen: None,
+        expected_version: None,
     }
 }
 
-fn set(key: &str, value: &str, asked: &NodeAndFormat) -> Done {
-    let value = written(key, value).map_err(|unfit| Failure::Usage(unfit.to_string()))?;
-    let change = change(key, Some(value));
-    documents::change(&Client::new(&asked.node)?, SETTINGS, &[change], asked.json)
+fn set(key: &str, value: &str, common: &SettingsCommonArgs) -> CommandResult {
+    let value =
+        input_to_toml(key, value).map_err(|error| CommandError::Usage(error.to_string()))?;
+    let change = new_change(key, Some(value));
+    documents::apply_changes(
+        &AdminClient::new(&common.node)?,
+        SETTINGS,
+        &[change],
+        common.json,
+    )
 }
 
-fn unset(key: &str, asked: &NodeAndFormat) -> Done {
-    let change = change(key, None);
-    documents::change(&client_for(key, asked)?, SETTINGS, &[change], asked.json)
+fn unset(key: &str, common: &SettingsCommonArgs) -> CommandResult {
+    let change = new_change(key, None);
+    documents::apply_changes(
+        &client_for_setting(key, common)?,
+        SETTINGS,
+        &[change],
+        common.json,
+    )
 }
 
-fn import(file: &Path, asked: &NodeAndFormat) -> Done {
+fn import(file: &Path, common: &SettingsCommonArgs) -> CommandResult {
     let text = read_bounded(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let unread = |error: serde_json::Error| {
+    let parse_error = |error: serde_json::Error| {
         let file = file.display();
-        Failure::Usage(format!(
+        CommandError::Usage(format!(
             "{file}: {error}; castor settings export writes such a file"
         ))
     };
-    let pairs: Map<String, Value> = serde_json::from_str(&text).map_err(unread)?;
+    let pairs: Map<String, Value> = serde_json::from_str(&text).map_err(parse_error)?;
     let changes = pairs.into_iter().map(|(key, value)| {
-        let content = serde_json::from_value(value).map_err(unread)?;
-        Ok(change(&key, content))
+        let content = serde_json::from_value(value).map_err(parse_error)?;
+        Ok(new_change(&key, content))
     });
-    let changes = changes.collect::<Result<Vec<Change>, Failure>>()?;
-    documents::change(&Client::new(&asked.node)?, SETTINGS, &changes, asked.json)
+    let changes = changes.collect::<Result<Vec<DocumentChangeRequest>, CommandError>>()?;
+    documents::apply_changes(
+        &AdminClient::new(&common.node)?,
+        SETTINGS,
+        &changes,
+        common.json,
+    )
 }

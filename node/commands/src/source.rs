@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::path::PathBuf;
 
-use castor_config::{self as config, Sources};
-use castor_preflight::{Checked, problem};
+use castor_config::{self as config, ConfigSources};
+use castor_preflight::{NodeInputs, problem};
 use castor_util::clock::{Clock, Rng};
 use clap::Args;
 
-use super::Failure;
+use super::CommandError;
 
 /// Runs one node until it receives SIGTERM.
 #[derive(Debug, Args)]
@@ -20,12 +20,12 @@ use super::Failure;
 )]
 pub(super) struct ServeArgs {
     #[command(flatten)]
-    pub(super) source: SourceArgs,
+    pub(super) source: ConfigSourceArgs,
 }
 
 /// Configuration sources.
 #[derive(Clone, Debug, Args)]
-pub(super) struct SourceArgs {
+pub(super) struct ConfigSourceArgs {
     /// Configuration file. The default file may be missing if CASTOR_SECTION__SETTING variables are set.
     #[arg(long, value_name = "FILE", default_value = config::DEFAULT_FILE, env = config::FILE_VARIABLE)]
     pub(super) config: PathBuf,
@@ -34,12 +34,12 @@ pub(super) struct SourceArgs {
     pub(super) set: Vec<String>,
 }
 
-impl SourceArgs {
+impl ConfigSourceArgs {
     /// The file, this process's environment and the options.
-    pub(super) fn sources(self) -> Sources {
+    pub(super) fn into_sources(self) -> ConfigSources {
         let is_absent = self.config == Path::new(config::DEFAULT_FILE)
             && self.config.try_exists().is_ok_and(|exists| !exists);
-        let mut sources = Sources::with_environment(Some(self.config), self.set);
+        let mut sources = ConfigSources::with_environment(Some(self.config), self.set);
         // Without variables, a missing file is a mistake.
         sources
             .file
@@ -49,8 +49,12 @@ impl SourceArgs {
 }
 
 /// Reads and checks all files.
-pub(super) fn checked(sources: &Sources, clock: &Clock, rng: &Rng) -> Result<Checked, Failure> {
-    let loaded = config::load(sources).map_err(|error| Failure::Usage(error.to_string()))?;
+pub(super) fn load_and_check(
+    sources: &ConfigSources,
+    clock: &Clock,
+    rng: &Rng,
+) -> Result<NodeInputs, CommandError> {
+    let loaded = config::load(sources).map_err(|error| CommandError::Usage(error.to_string()))?;
     castor_preflight::check(loaded, clock, rng)
-        .map_err(|problems| Failure::Usage(problem::lines(&problems)))
+        .map_err(|problems| CommandError::Usage(problem::format_lines(&problems)))
 }

@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 
-use super::client::{Client, NodeArgs, read_answer};
-use super::table::{self, Column, cell, harmless};
-use super::{Done, Failure, print, print_json};
-use castor_api::status::{Bootstrap, BriefStatus, Link, Member, Status, order};
+use super::client::{AdminClient, NodeArgs, parse_response};
+use super::table::{self, Column, cell, sanitize};
+use super::{CommandError, CommandResult, print, print_json};
+use castor_api::status::{
+    BootstrapInfo, BriefStatus, LinkStatus, MemberStatus, NodeStatus, node_sort_key,
+};
 
 /// A table of more peers gets a summary.
-const AT_A_GLANCE: usize = 8;
+const SUMMARY_THRESHOLD: usize = 8;
 /// From this lag on the summary names a peer, seconds. Changes take a third of a second at most while nothing is wrong.
-const BEHIND: f64 = 1.0;
+const LAG_THRESHOLD_SECS: f64 = 1.0;
 
 /// Shows the status of this node and its cluster. Exits with 3 if a member is not ready or a seed
 /// is unreachable.
@@ -33,35 +35,35 @@ pub(super) struct StatusArgs {
     json: bool,
 }
 
-pub(super) fn run(args: &StatusArgs) -> Done {
-    let answer = Client::new(&args.node)?.get("/admin/v1/status")?;
+pub(super) fn run(args: &StatusArgs) -> CommandResult {
+    let response = AdminClient::new(&args.node)?.get("/admin/v1/status")?;
     // The socket of the help desk does not show the cluster.
-    if let Some(only) = read_answer::<BriefStatus>(&answer)?.only {
-        return Err(anyhow::anyhow!("{}", harmless(&only)).into());
+    if let Some(restriction) = parse_response::<BriefStatus>(&response)?.scope {
+        return Err(anyhow::anyhow!("{}", sanitize(&restriction)).into());
     }
-    let status: Status = read_answer(&answer)?;
+    let status: NodeStatus = parse_response(&response)?;
     if args.json {
-        print_json(&answer)?;
+        print_json(&response)?;
     } else {
-        print(&describe(&status))?;
+        print(&render_text(&status))?;
     }
     match status.healthy {
         true => Ok(()),
-        false => Err(Failure::NotHealthy),
+        false => Err(CommandError::Unhealthy),
     }
 }
 
 /// The progress of a node that fills itself.
-fn filling(bootstrap: &Bootstrap) -> String {
-    if let Some(why) = bootstrap.explain_block() {
-        return format!("waiting: {why}. {}\n", bootstrap.advise());
+fn format_bootstrap(bootstrap: &BootstrapInfo) -> String {
+    if let Some(reason) = bootstrap.explain_block() {
+        return format!("waiting: {reason}. {}\n", bootstrap.remedy());
     }
-    let left = match bootstrap.seconds_left {
-        Some(left) => format!("about {left:.1} s left"),
+    let estimate = match bootstrap.seconds_left {
+        Some(estimate) => format!("about {estimate:.1} s left"),
         None => "no estimate yet".to_owned(),
     };
     format!(
-        "bootstrapping from peers: {} of {} shards, {} tickets in {} s, {left}\n",
+        "bootstrapping from peers: {} of {} shards, {} tickets in {} s, {estimate}\n",
         bootstrap.shards,
         bootstrap.shards_total,
         bootstrap.entries,
@@ -70,7 +72,7 @@ fn filling(bootstrap: &Bootstrap) -> String {
 }
 
 /// What the node does not reach, and what follows from that.
-fn connectivity(status: &Status) -> String {
+fn format_connectivity(status: &NodeStatus) -> String {
     let mut out = String::new();
     if let Some(state @ ("minority" | "isolated")) = status.connectivity.as_deref() {
         out.push_str(&format!("connectivity: {state}\n"));
@@ -79,7 +81,7 @@ fn connectivity(status: &Status) -> String {
         out.push_str("this node is the reverse proxy's last resort\n");
     }
     for seed in status.seeds.iter().flatten() {
-        out.push_str(&harmless(&format!("seed {}: {}", seed.seed, seed.detail)));
+        out.push_str(&sanitize(&format!("seed {}: {}", seed.seed, seed.detail)));
         out.push('\n');
     }
     let is_reached = |name: &&String| {
@@ -103,7 +105,7 @@ fn connectivity(status: &Status) -> String {
     if !unreached.is_empty() {
         out.push_str(&format!(
             "voters not reached: {}\n",
-            harmless(&unreached.join(", "))
+            sanitize(&unreached.join(", "))
         ));
     }
     out.extend(
@@ -111,9 +113,9 @@ fn connectivity(status: &Status) -> String {
             .voters
             .as_ref()
             .filter(|voters| voters.is_pending())
-            .map(super::voters::describe),
+            .map(super::voters::render_text),
     );
-    out.extend(status.describe_tokens().map(|line| harmless(&line) + "\n"));
+    out.extend(status.describe_tokens().map(|line| sanitize(&line) + "\n"));
     if status.mfa_quorum == Some(false) {
         out.push_str("no MFA quorum: most voters are unreachable or have just started; see `castor factors without-quorum`\n");
     }
@@ -121,20 +123,20 @@ fn connectivity(status: &Status) -> String {
 }
 
 /// Who reaches whom. Of many nodes, only the missing links are listed.
-fn links(status: &Status) -> String {
-    let matrix = status.matrix();
+fn format_links(status: &NodeStatus) -> String {
+    let matrix = status.link_matrix();
     if status.reaches.is_none() || matrix.len() < 2 {
         return String::new();
     }
-    if matrix.len() > AT_A_GLANCE {
+    if matrix.len() > SUMMARY_THRESHOLD {
         let lines = matrix.iter().filter_map(|(from, links)| {
             let down = matrix
                 .iter()
                 .zip(links)
-                .filter(|(_, link)| **link == Link::Down);
+                .filter(|(_, link)| **link == LinkStatus::Down);
             let down: Vec<&str> = down.map(|((to, _), _)| *to).collect();
             (!down.is_empty())
-                .then(|| harmless(&format!("{from} does not reach {}", down.join(", "))) + "\n")
+                .then(|| sanitize(&format!("{from} does not reach {}", down.join(", "))) + "\n")
         });
         return lines.collect();
     }
@@ -143,41 +145,41 @@ fn links(status: &Status) -> String {
     let line = |first: &str, cells: Vec<&str>| {
         let cells = [first].into_iter().chain(cells);
         let cells: String = cells.map(|cell| format!("{cell:width$}  ")).collect();
-        harmless(cells.trim_end()) + "\n"
+        sanitize(cells.trim_end()) + "\n"
     };
-    let word = |link: &Link| match link {
-        Link::Same => "-",
-        Link::Up => "yes",
-        Link::Down => "NO",
-        Link::Unknown => "?",
+    let label = |link: &LinkStatus| match link {
+        LinkStatus::Same => "-",
+        LinkStatus::Up => "yes",
+        LinkStatus::Down => "NO",
+        LinkStatus::Unknown => "?",
     };
-    let head = line("LINKS", matrix.iter().map(|(node, _)| *node).collect());
+    let header = line("LINKS", matrix.iter().map(|(node, _)| *node).collect());
     let rows = matrix
         .iter()
-        .map(|(from, links)| line(from, links.iter().map(word).collect()));
-    format!("\n{head}{}", rows.collect::<String>())
+        .map(|(from, links)| line(from, links.iter().map(label).collect()));
+    format!("\n{header}{}", rows.collect::<String>())
 }
 
 /// The build of the node, and the peers that have another one.
-fn builds(status: &Status) -> String {
-    let Some(own) = &status.build else {
+fn format_builds(status: &NodeStatus) -> String {
+    let Some(local) = &status.build else {
         return String::new();
     };
     let mut others: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for member in &status.members {
         let build = member.build.as_deref().unwrap_or("unknown");
-        if build != own {
+        if build != local {
             others.entry(build).or_default().push(&member.node);
         }
     }
     let others = others
         .iter()
         .map(|(build, nodes)| format!("; {build} on {}", nodes.join(", ")));
-    harmless(&format!("build: {own}{}", others.collect::<String>())) + "\n"
+    sanitize(&format!("build: {local}{}", others.collect::<String>())) + "\n"
 }
 
 /// How many tickets the node has, and their size.
-fn tickets(status: &Status) -> String {
+fn format_tickets(status: &NodeStatus) -> String {
     let tickets: Vec<String> = status
         .tickets
         .iter()
@@ -191,7 +193,7 @@ fn tickets(status: &Status) -> String {
     )
 }
 
-fn describe(status: &Status) -> String {
+fn render_text(status: &NodeStatus) -> String {
     let degraded = status.degraded.as_deref().unwrap_or_default();
     let mut out = format!(
         "{} is {}{}\nversion {} (revision {}, wire {}), incarnation {}\n",
@@ -207,8 +209,8 @@ fn describe(status: &Status) -> String {
         cell(status.wire),
         cell(&status.incarnation),
     );
-    out.push_str(&builds(status));
-    out.push_str(&connectivity(status));
+    out.push_str(&format_builds(status));
+    out.push_str(&format_connectivity(status));
     if let Some(Some(zone)) = &status.zone {
         out.push_str(&format!("zone: {zone}\n"));
     }
@@ -219,7 +221,7 @@ fn describe(status: &Status) -> String {
         out.push_str(&format!("degraded: {line}\n"));
     }
     for line in status.differences.iter().flatten() {
-        out.push_str(&format!("differs: {}\n", harmless(line)));
+        out.push_str(&format!("differs: {}\n", sanitize(line)));
     }
     if let Some(Some(advice)) = &status.advice {
         out.push_str(&format!("advice: {advice}\n"));
@@ -233,8 +235,8 @@ fn describe(status: &Status) -> String {
     if let Some(Some(seconds @ 1..)) = status.votes_on_codes_in_seconds {
         out.push_str(&format!("joins the MFA quorum in {seconds} s\n"));
     }
-    if let Some(bootstrap) = status.bootstrap.as_ref().filter(|one| !one.done) {
-        out.push_str(&filling(bootstrap));
+    if let Some(bootstrap) = status.bootstrap.as_ref().filter(|item| !item.done) {
+        out.push_str(&format_bootstrap(bootstrap));
     }
     if status.clock_ok == Some(false) {
         let offset = cell(status.clock_offset_seconds);
@@ -243,57 +245,66 @@ fn describe(status: &Status) -> String {
              (timedatectl)\n"
         ));
     }
-    out.push_str(&tickets(status));
-    out.push_str(&members(&status.members));
-    out.push_str(&links(status));
+    out.push_str(&format_tickets(status));
+    out.push_str(&format_members(&status.members));
+    out.push_str(&format_links(status));
     out
 }
 
-fn members(members: &[Member]) -> String {
+fn format_members(members: &[MemberStatus]) -> String {
     if members.is_empty() {
         return "no other node is known\n".to_owned();
     }
-    let mut columns: Vec<Column<Member>> = vec![
-        ("PEER", |one| cell(&one.node)),
-        ("STATE", |one| cell(&one.state)),
-        ("LINK", |one| cell(one.link)),
-        ("WIRE", |one| cell(one.wire)),
-        ("LAG s", |one| cell(one.lag_seconds)),
-        ("BACKLOG", |one| cell(one.backlog_deltas)),
-        ("CLOCK s", |one| cell(one.clock_offset_seconds)),
-        ("INCARNATION", |one| cell(&one.incarnation)),
+    let mut columns: Vec<Column<MemberStatus>> = vec![
+        ("PEER", |peer| cell(&peer.node)),
+        ("STATE", |peer| cell(&peer.state)),
+        ("LINK", |peer| cell(peer.link)),
+        ("WIRE", |peer| cell(peer.wire)),
+        ("LAG s", |peer| cell(peer.lag_seconds)),
+        ("BACKLOG", |peer| cell(peer.backlog_deltas)),
+        ("CLOCK s", |peer| cell(peer.clock_offset_seconds)),
+        ("INCARNATION", |peer| cell(&peer.incarnation)),
     ];
-    if members.iter().any(|one| matches!(one.zone, Some(Some(_)))) {
-        columns.insert(1, ("ZONE", |one| cell(&one.zone)));
+    if members
+        .iter()
+        .any(|peer| matches!(peer.zone, Some(Some(_))))
+    {
+        columns.insert(1, ("ZONE", |peer| cell(&peer.zone)));
     }
     let mut members = members.to_vec();
-    members.sort_by(|a, b| order(&a.node).cmp(&order(&b.node)));
-    let mut out = table::of(&columns, &members);
-    if members.len() > AT_A_GLANCE {
-        out.push_str(&summary(&members));
+    members.sort_by(|a, b| node_sort_key(&a.node).cmp(&node_sort_key(&b.node)));
+    let mut out = table::render(&columns, &members);
+    if members.len() > SUMMARY_THRESHOLD {
+        out.push_str(&format_summary(&members));
     }
     out
 }
 
 /// How many peers are ready, and which are not. It stands below the table, whose top may have left the screen.
-fn summary(members: &[Member]) -> String {
-    let mut others: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for one in members {
-        let what = match one.state.as_str() {
-            "ready" if one.link == Some(false) => "no link",
-            "ready" if one.lag_seconds.is_some_and(|lag| lag >= BEHIND) => "behind",
+fn format_summary(members: &[MemberStatus]) -> String {
+    let mut unhealthy: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for peer in members {
+        let condition = match peer.state.as_str() {
+            "ready" if peer.link == Some(false) => "no link",
+            "ready"
+                if peer
+                    .lag_seconds
+                    .is_some_and(|lag| lag >= LAG_THRESHOLD_SECS) =>
+            {
+                "behind"
+            }
             "ready" => continue,
             other => other,
         };
-        others.entry(what).or_default().push(&one.node);
+        unhealthy.entry(condition).or_default().push(&peer.node);
     }
-    let well = members.len() - others.values().map(Vec::len).sum::<usize>();
+    let healthy = members.len() - unhealthy.values().map(Vec::len).sum::<usize>();
     let mut out = format!(
-        "\n{well} of {} peers are ready and up to date\n",
+        "\n{healthy} of {} peers are ready and up to date\n",
         members.len()
     );
-    for (what, nodes) in others {
-        out.push_str(&format!("{what}: {}\n", nodes.join(", ")));
+    for (condition, nodes) in unhealthy {
+        out.push_str(&format!("{condition}: {}\n", nodes.join(", ")));
     }
     out
 }
@@ -304,31 +315,32 @@ mod tests {
 
     use super::*;
 
-    fn shown(status: &Value) -> String {
-        describe(&read_answer(status).unwrap())
+    fn render_status(status: &Value) -> String {
+        render_text(&parse_response(status).unwrap())
     }
 
     #[test]
-    fn peers_with_another_build_are_named() {
-        let text = shown(&json!({"build": "profiled", "members": [
+    fn peers_with_different_build_are_listed() {
+        let text = render_status(&json!({"build": "profiled", "members": [
             {"node": "cas2", "build": "plain"}, {"node": "cas3", "build": "profiled"}, {"node": "cas4"},
         ]}));
         assert!(
             text.contains("\nbuild: profiled; plain on cas2; unknown on cas4\n"),
             "{text}"
         );
-        assert!(!shown(&json!({})).contains("build"));
+        assert!(!render_status(&json!({})).contains("build"));
     }
 
     #[test]
-    fn a_node_that_does_not_vote_yet_says_so() {
-        let of = |seconds: Value| shown(&json!({ "votes_on_codes_in_seconds": seconds }));
-        assert!(of(42.into()).contains("\njoins the MFA quorum in 42 s\n"));
-        assert!(!of(0.into()).contains("joins") && !of(Value::Null).contains("joins"));
+    fn pending_quorum_membership_is_shown() {
+        let render =
+            |seconds: Value| render_status(&json!({ "votes_on_codes_in_seconds": seconds }));
+        assert!(render(42.into()).contains("\njoins the MFA quorum in 42 s\n"));
+        assert!(!render(0.into()).contains("joins") && !render(Value::Null).contains("joins"));
     }
 
     #[test]
-    fn many_peers_stand_in_the_order_of_their_numbers_above_a_summary() {
+    fn many_peers_are_sorted_numerically_and_summarized() {
         let peer = |number: usize| {
             json!({
                 "node": format!("cas{number}"),
@@ -337,20 +349,21 @@ mod tests {
                 "lag_seconds": if number == 20 { 4.0 } else { 0.2 },
             })
         };
-        let of =
-            |last| shown(&json!({ "members": (2..=last).rev().map(peer).collect::<Vec<_>>() }));
-        let shown = of(30);
-        let names = shown.lines().filter_map(|line| line.strip_prefix("cas"));
+        let render = |last| {
+            render_status(&json!({ "members": (2..=last).rev().map(peer).collect::<Vec<_>>() }))
+        };
+        let text = render(30);
+        let names = text.lines().filter_map(|line| line.strip_prefix("cas"));
         let numbers = names.map(|rest| rest.split(' ').next().unwrap().parse::<usize>().unwrap());
-        assert!(numbers.eq(2..=30), "{shown}");
+        assert!(numbers.eq(2..=30), "{text}");
         let summary = "\n25 of 29 peers are ready and up to date\nbehind: cas20\ndead: cas14, cas28\nno link: cas3\n";
-        assert!(shown.ends_with(summary), "{shown}");
-        assert!(!of(9).contains("peers"));
+        assert!(text.ends_with(summary), "{text}");
+        assert!(!render(9).contains("peers"));
     }
 
     #[test]
-    fn the_links_show_which_node_is_cut_off() {
-        let text = shown(&json!({
+    fn link_matrix_shows_isolated_node() {
+        let text = render_status(&json!({
             "node": "cas1", "members": [{"node": "cas3"}, {"node": "cas2"}],
             "reaches": {"cas1": ["cas2"], "cas2": ["cas1"]},
         }));
@@ -359,17 +372,17 @@ mod tests {
     }
 
     #[test]
-    fn zones_are_shown_where_there_are_any() {
-        let of = |own: Value, peer: Value| {
-            shown(&json!({
-                "node": "cas1", "zone": own, "members": [{"node": "cas2", "zone": peer}],
+    fn zones_are_shown_only_if_configured() {
+        let render = |local: Value, peer: Value| {
+            render_status(&json!({
+                "node": "cas1", "zone": local, "members": [{"node": "cas2", "zone": peer}],
             }))
         };
-        let shown = of("north".into(), "south".into());
-        assert!(shown.contains("\nzone: north\n"), "{shown}");
-        assert!(shown.contains("PEER  ZONE "), "{shown}");
-        assert!(shown.contains("cas2  south "), "{shown}");
-        let shown = of(Value::Null, Value::Null);
-        assert!(!shown.to_lowercase().contains("zone"), "{shown}");
+        let text = render("north".into(), "south".into());
+        assert!(text.contains("\nzone: north\n"), "{text}");
+        assert!(text.contains("PEER  ZONE "), "{text}");
+        assert!(text.contains("cas2  south "), "{text}");
+        let text = render(Value::Null, Value::Null);
+        assert!(!text.to_lowercase().contains("zone"), "{text}");
     }
 }

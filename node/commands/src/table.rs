@@ -4,10 +4,10 @@ use serde::Serialize;
 use serde_json::Value;
 
 /// Cells are not padded beyond this many characters; the standard library panics at 65,536.
-const WIDTH_MAX: usize = 1000;
+const MAX_COLUMN_WIDTH: usize = 1000;
 
 /// Rows of cells, each column as wide as its widest cell; the first row is the heading.
-pub(super) fn table(rows: &[Vec<String>]) -> String {
+pub(super) fn format_table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
@@ -15,7 +15,7 @@ pub(super) fn table(rows: &[Vec<String>]) -> String {
             .map(|cell| cell.chars().count())
             .max()
             .unwrap_or(0)
-            .min(WIDTH_MAX)
+            .min(MAX_COLUMN_WIDTH)
     };
     let widths: Vec<usize> = (0..columns).map(width).collect();
     let mut out = String::new();
@@ -46,16 +46,16 @@ pub(super) fn cell(value: impl Serialize) -> String {
 }
 
 /// A moment from a node, without its fraction of a second.
-pub(super) fn moment(text: &str) -> String {
+pub(super) fn format_timestamp(text: &str) -> String {
     match text.split_once('.') {
-        Some((whole, _)) => harmless(&format!("{whole}Z")),
-        None => harmless(text),
+        Some((seconds, _)) => sanitize(&format!("{seconds}Z")),
+        None => sanitize(text),
     }
 }
 
 /// Escapes control characters: a stranger may have chosen parts of the text, which must not change
 /// the terminal.
-pub(super) fn harmless(text: &str) -> String {
+pub(super) fn sanitize(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         if c.is_control() {
@@ -71,13 +71,19 @@ pub(super) fn harmless(text: &str) -> String {
 pub(super) type Column<T> = (&'static str, fn(&T) -> String);
 
 /// A table with a row for each of these.
-pub(super) fn of<T>(columns: &[Column<T>], all: &[T]) -> String {
-    let mut rows = vec![columns.iter().map(|(head, _)| (*head).to_owned()).collect()];
+pub(super) fn render<T>(columns: &[Column<T>], items: &[T]) -> String {
+    let mut rows = vec![
+        columns
+            .iter()
+            .map(|(header, _)| (*header).to_owned())
+            .collect(),
+    ];
     rows.extend(
-        all.iter()
-            .map(|one| columns.iter().map(|(_, cell)| cell(one)).collect()),
+        items
+            .iter()
+            .map(|item| columns.iter().map(|(_, cell)| cell(item)).collect()),
     );
-    table(&rows)
+    format_table(&rows)
 }
 
 #[cfg(test)]
@@ -85,21 +91,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_has_no_fraction() {
+    fn timestamp_drops_fractional_seconds() {
         for text in ["2026-12-22T11:23:04.120Z", "2026-12-22T11:23:04Z"] {
-            assert_eq!(moment(text), "2026-12-22T11:23:04Z");
+            assert_eq!(format_timestamp(text), "2026-12-22T11:23:04Z");
         }
     }
 
     #[test]
     fn columns_are_aligned_and_values_readable() {
         let columns: [Column<(&str, Option<f64>, bool)>; 3] = [
-            ("NODE", |one| cell(one.0)),
-            ("LAG", |one| cell(one.1)),
-            ("LINK", |one| cell(one.2)),
+            ("NODE", |item| cell(item.0)),
+            ("LAG", |item| cell(item.1)),
+            ("LINK", |item| cell(item.2)),
         ];
         assert_eq!(
-            of(&columns, &[("cas1", Some(0.25), true), ("a", None, false)]),
+            render(&columns, &[("cas1", Some(0.25), true), ("a", None, false)]),
             "NODE  LAG    LINK\ncas1  0.250  yes\na     -      no\n"
         );
     }

@@ -7,19 +7,19 @@ use clap::CommandFactory as _;
 
 use super::*;
 
-fn pki(args: &[&str]) -> Done {
-    let mut line = vec!["castor", "pki"];
-    line.extend(args);
-    match Castor::try_parse_from(line).unwrap().command {
+fn run_pki(args: &[&str]) -> CommandResult {
+    let mut argv = vec!["castor", "pki"];
+    argv.extend(args);
+    match Cli::try_parse_from(argv).unwrap().command {
         Command::Pki(args) => pki::run(&args),
         other => panic!("{other:?}"),
     }
 }
 
-fn says(done: Done) -> String {
-    match done {
-        Err(Failure::Failed(error)) => format!("{error:#}"),
-        Err(Failure::Usage(says)) => says,
+fn error_message(result: CommandResult) -> String {
+    match result {
+        Err(CommandError::Failed(error)) => format!("{error:#}"),
+        Err(CommandError::Usage(message)) => message,
         other => panic!("{other:?}"),
     }
 }
@@ -29,7 +29,7 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[test]
-fn the_commands_are_consistent_and_have_examples() {
+fn commands_are_consistent_and_have_examples() {
     fn walk(command: &clap::Command) {
         if command.has_subcommands() {
             command.get_subcommands().for_each(walk);
@@ -39,17 +39,17 @@ fn the_commands_are_consistent_and_have_examples() {
             assert!(help.contains("Example"), "{}", command.get_name());
         }
     }
-    Castor::command().debug_assert();
-    walk(&Castor::command());
+    Cli::command().debug_assert();
+    walk(&Cli::command());
 }
 
 #[test]
-fn an_authority_a_ring_and_a_certificate_make_a_node() {
+fn pki_init_and_issue_create_valid_node_identity() {
     let dir = tempfile::tempdir().unwrap();
-    let at = |name: &str| dir.path().join(name);
+    let path_to = |name: &str| dir.path().join(name);
     let folder = dir.path().to_str().unwrap();
-    pki(&["init", "--cluster", "example", "--dir", folder]).unwrap();
-    pki(&["issue", "cas1", "--dir", folder]).unwrap();
+    run_pki(&["init", "--cluster", "example", "--dir", folder]).unwrap();
+    run_pki(&["issue", "cas1", "--dir", folder]).unwrap();
     for (name, expected) in [
         ("ca.pem", 0o644),
         ("ca.key", 0o600),
@@ -57,15 +57,15 @@ fn an_authority_a_ring_and_a_certificate_make_a_node() {
         ("cas1/node.pem", 0o644),
         ("cas1/node.key", 0o600),
     ] {
-        assert_eq!(mode(&at(name)), expected, "{name}");
+        assert_eq!(mode(&path_to(name)), expected, "{name}");
     }
-    let read = |name: &str| std::fs::read(at(name)).unwrap();
+    let read = |name: &str| std::fs::read(path_to(name)).unwrap();
     let (certificate, key, authority) =
         (read("cas1/node.pem"), read("cas1/node.key"), read("ca.pem"));
     let pem = castor_replication::driver::tls::IdentityPem {
         certificate: &certificate,
         key: &key,
-        authority: &authority,
+        ca: &authority,
     };
     let node = castor_proto::ids::NodeName::parse("cas1").unwrap();
     let now = castor_util::clock::Clock::system().wall_ms();
@@ -75,80 +75,80 @@ fn an_authority_a_ring_and_a_certificate_make_a_node() {
 }
 
 #[test]
-fn files_are_never_replaced_unasked() {
+fn pki_does_not_overwrite_without_force() {
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().to_str().unwrap();
-    pki(&["init", "--cluster", "example", "--dir", folder]).unwrap();
-    pki(&["issue", "cas1", "--dir", folder]).unwrap();
+    run_pki(&["init", "--cluster", "example", "--dir", folder]).unwrap();
+    run_pki(&["issue", "cas1", "--dir", folder]).unwrap();
     let read = |name: &str| std::fs::read(dir.path().join(name)).unwrap();
     let before = (read("ca.key"), read("keyring"), read("cas1/node.key"));
-    let refused = says(pki(&["init", "--cluster", "example", "--dir", folder]));
-    assert!(refused.contains("--force"), "{refused}");
-    let refused = says(pki(&["issue", "cas1", "--dir", folder]));
-    assert!(refused.contains("--force"), "{refused}");
+    let failure = error_message(run_pki(&["init", "--cluster", "example", "--dir", folder]));
+    assert!(failure.contains("--force"), "{failure}");
+    let failure = error_message(run_pki(&["issue", "cas1", "--dir", folder]));
+    assert!(failure.contains("--force"), "{failure}");
     assert_eq!(
         before,
         (read("ca.key"), read("keyring"), read("cas1/node.key"))
     );
-    pki(&["renew", "cas1", "--dir", folder]).unwrap();
+    run_pki(&["renew", "cas1", "--dir", folder]).unwrap();
     assert_ne!(before.2, read("cas1/node.key"));
     assert_eq!(before.0, read("ca.key"));
 }
 
 #[test]
-fn a_mistyped_node_gets_no_certificate() {
+fn renew_rejects_unknown_node() {
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().to_str().unwrap();
     let elsewhere = dir.path().join("elsewhere/host");
     let elsewhere = elsewhere.to_str().unwrap();
-    pki(&["init", "--cluster", "example", "--dir", folder]).unwrap();
-    let none = says(pki(&["renew", "cas1", "--dir", folder]));
-    assert!(none.contains("castor pki issue cas1"), "{none}");
-    pki(&["renew", "cas7", "--dir", folder, "--out", elsewhere]).unwrap();
-    pki(&["issue", "cas1", "--dir", folder]).unwrap();
-    pki(&["issue", "cas2", "--dir", folder]).unwrap();
+    run_pki(&["init", "--cluster", "example", "--dir", folder]).unwrap();
+    let failure = error_message(run_pki(&["renew", "cas1", "--dir", folder]));
+    assert!(failure.contains("castor pki issue cas1"), "{failure}");
+    run_pki(&["renew", "cas7", "--dir", folder, "--out", elsewhere]).unwrap();
+    run_pki(&["issue", "cas1", "--dir", folder]).unwrap();
+    run_pki(&["issue", "cas2", "--dir", folder]).unwrap();
     for out in [&[][..], &["--out", elsewhere]] {
-        let wrong = [&["renew", "csa1", "--dir", folder], out].concat();
-        let refused = says(pki(&wrong));
-        assert!(refused.contains("cas1, cas2"), "{refused}");
+        let mistyped = [&["renew", "csa1", "--dir", folder], out].concat();
+        let failure = error_message(run_pki(&mistyped));
+        assert!(failure.contains("cas1, cas2"), "{failure}");
     }
     assert!(!dir.path().join("csa1").exists());
-    pki(&["renew", "cas7", "--dir", folder, "--out", elsewhere]).unwrap();
+    run_pki(&["renew", "cas7", "--dir", folder, "--out", elsewhere]).unwrap();
 }
 
 #[test]
-fn wrong_names_and_missing_files_are_told_with_the_remedy() {
+fn pki_errors_suggest_remedy() {
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().to_str().unwrap();
-    let missing = says(pki(&["issue", "cas1", "--dir", folder]));
+    let missing = error_message(run_pki(&["issue", "cas1", "--dir", folder]));
     assert!(missing.contains("castor pki init"), "{missing}");
-    let name = says(pki(&["init", "--cluster", "A B", "--dir", folder]));
+    let name = error_message(run_pki(&["init", "--cluster", "A B", "--dir", folder]));
     assert!(name.contains("not a cluster name"), "{name}");
-    let node = Castor::try_parse_from(["castor", "pki", "issue", "CAS 1"]).unwrap_err();
+    let node = Cli::try_parse_from(["castor", "pki", "issue", "CAS 1"]).unwrap_err();
     assert_eq!(node.exit_code(), 2);
 }
 
-fn services(args: &[&str]) -> Done {
-    let all = ["castor", "services"].iter().chain(args);
-    match Castor::try_parse_from(all).unwrap().command {
+fn run_services(args: &[&str]) -> CommandResult {
+    let argv = ["castor", "services"].iter().chain(args);
+    match Cli::try_parse_from(argv).unwrap().command {
         Command::Services(args) => services::run(&args),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn a_folder_with_a_refused_definition_fails_the_check() {
+fn services_check_fails_on_invalid_definition() {
     let testdata =
         |name: &str| format!("{}/../services/testdata/{name}", env!("CARGO_MANIFEST_DIR"));
     for json in [&[][..], &["--json"]] {
-        let check = |folder: &str| services(&[&["check", folder], json].concat());
+        let check = |folder: &str| run_services(&[&["check", folder], json].concat());
         check(&testdata("definitions")).unwrap();
-        let refused = check(&testdata("refused")).unwrap_err();
-        let Failure::Failed(error) = refused else {
-            panic!("{refused:?}");
+        let failure = check(&testdata("refused")).unwrap_err();
+        let CommandError::Failed(error) = failure else {
+            panic!("{failure:?}");
         };
         assert_eq!(error.to_string(), "5 of 6 definitions refused");
-        let nowhere = says(check(&testdata("nowhere")));
+        let nowhere = error_message(check(&testdata("nowhere")));
         assert_eq!(nowhere, "the folder is refused");
     }
     let folder = format!("services.folder=\"{}\"", testdata("refused"));
@@ -158,14 +158,14 @@ fn a_folder_with_a_refused_definition_fails_the_check() {
         &["list", "--config", missing, "--socket", nowhere],
         &["--set", &*folder][..],
     ];
-    let list = services(&list.concat());
-    assert!(matches!(list, Err(Failure::Usage(_))), "{list:?}");
+    let list = run_services(&list.concat());
+    assert!(matches!(list, Err(CommandError::Usage(_))), "{list:?}");
 }
 
 #[test]
-fn an_account_is_tested_from_an_address() {
+fn accounts_test_honors_address() {
     let dir = tempfile::tempdir().unwrap();
-    let at = |name: &str| dir.path().join(name);
+    let path_to = |name: &str| dir.path().join(name);
     let hash = castor_authn::password::hash(
         "x",
         castor_authn::password::DEFAULT_COST,
@@ -175,21 +175,21 @@ fn an_account_is_tested_from_an_address() {
         "[[user]]\nname = \"lee\"\npassword = \"{}\"\n",
         hash.unwrap()
     );
-    std::fs::write(at("users.toml"), user).unwrap();
-    std::fs::create_dir(at("services")).unwrap();
+    std::fs::write(path_to("users.toml"), user).unwrap();
+    std::fs::create_dir(path_to("services")).unwrap();
     let definition = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 1, "name": "Wiki",
         "serviceId": "^https://wiki\\.edu/.*", "accessStrategy": {
         "@class": "org.apereo.cas.services.HttpRequestRegisteredServiceAccessStrategy", "ipAddress": "^10\\."}}"#;
-    std::fs::write(at("services/Wiki-1.json"), definition).unwrap();
+    std::fs::write(path_to("services/Wiki-1.json"), definition).unwrap();
     let config = "[authn.file]\npath = \"users.toml\"\n[services]\nfolder = \"services\"\n\
                   [ops]\nadmin_socket = \"admin.sock\"\n";
-    std::fs::write(at("castor.toml"), config).unwrap();
-    let file = at("castor.toml");
-    let line = ["castor", "accounts", "test", "lee", "--config"].map(str::to_owned);
-    let test = |more: &[&str]| {
-        let more = more.iter().map(|one| (*one).to_owned());
-        let line = line.iter().cloned().chain([file.display().to_string()]);
-        match Castor::try_parse_from(line.chain(more))?.command {
+    std::fs::write(path_to("castor.toml"), config).unwrap();
+    let file = path_to("castor.toml");
+    let argv = ["castor", "accounts", "test", "lee", "--config"].map(str::to_owned);
+    let test = |extra: &[&str]| {
+        let extra = extra.iter().map(|arg| (*arg).to_owned());
+        let argv = argv.iter().cloned().chain([file.display().to_string()]);
+        match Cli::try_parse_from(argv.chain(extra))?.command {
             Command::Accounts(args) => Ok::<_, clap::Error>(accounts::run(&args)),
             other => panic!("{other:?}"),
         }
@@ -197,8 +197,8 @@ fn an_account_is_tested_from_an_address() {
     let wiki = ["--service", "https://wiki.edu/"];
     let from = |address| test(&[&wiki[..], &["--address", address]].concat()).unwrap();
     from("10.1.2.3").unwrap();
-    let refused = says(from("192.0.2.1"));
-    assert!(refused.contains("certain IP addresses"), "{refused}");
+    let failure = error_message(from("192.0.2.1"));
+    assert!(failure.contains("certain IP addresses"), "{failure}");
     assert!(
         test(&["--address", "10.1.2.3"]).is_err(),
         "without an application"
@@ -206,14 +206,14 @@ fn an_account_is_tested_from_an_address() {
 }
 
 #[test]
-fn accounts_are_tested_before_there_is_a_cluster() {
+fn accounts_test_works_without_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let config = "[authn.file]\npath = \"none.toml\"\n[ops]\nadmin_socket = \"admin.sock\"\n\
                   [[authn.ldap]]\nurls = [\"ldaps://127.0.0.1:1\"]\nbase = \"dc=x\"\nbind_dn = \"cn=y\"\n\
                   bind_password_file = \"none\"\n";
     let file = dir.path().join("castor.toml");
     std::fs::write(&file, config).unwrap();
-    let line = [
+    let argv = [
         "castor",
         "accounts",
         "test",
@@ -221,89 +221,95 @@ fn accounts_are_tested_before_there_is_a_cluster() {
         "--config",
         file.to_str().unwrap(),
     ];
-    let Command::Accounts(args) = Castor::try_parse_from(line).unwrap().command else {
+    let Command::Accounts(args) = Cli::try_parse_from(argv).unwrap().command else {
         panic!("another command");
     };
-    let refused = accounts::run(&args);
-    assert!(matches!(refused, Err(Failure::Failed(_))), "{refused:?}");
-    assert_eq!(says(refused), "ada cannot log in");
+    let failure = accounts::run(&args);
+    assert!(
+        matches!(failure, Err(CommandError::Failed(_))),
+        "{failure:?}"
+    );
+    assert_eq!(error_message(failure), "ada cannot log in");
 }
 
 #[test]
-fn the_configuration_of_a_node_gets_what_it_lacks() {
+fn import_into_adds_only_missing_settings() {
     let dir = tempfile::tempdir().unwrap();
-    let at = |name: &str| dir.path().join(name).display().to_string();
-    let own = "# Made by hand.\n[http]\npublic_url = \"https://new.example.edu/cas\"\n\n[http.tls]\n\
+    let path_to = |name: &str| dir.path().join(name).display().to_string();
+    let original = "# Made by hand.\n[http]\npublic_url = \"https://new.example.edu/cas\"\n\n[http.tls]\n\
                certificate = \"a.pem\"\nkey = \"a.key\"\n";
-    let old = "cas.server.prefix=https://sso.example.edu/cas\ncas.logout.follow-service-redirects=true\n\
+    let properties = "cas.server.prefix=https://sso.example.edu/cas\ncas.logout.follow-service-redirects=true\n\
                cas.tgc.same-site-policy=lax\nserver.port=8443\n\
                cas.service-registry.json.location=file:/etc/cas/services\n\
                cas.authn.ldap[0].ldap-url=ldaps://ldap.example.edu\ncas.authn.ldap[0].base-dn=dc=example\n";
-    std::fs::write(at("castor.toml"), own).unwrap();
-    std::fs::write(at("cas.properties"), old).unwrap();
-    let add = || {
-        let line = [
+    std::fs::write(path_to("castor.toml"), original).unwrap();
+    std::fs::write(path_to("cas.properties"), properties).unwrap();
+    let merge = || {
+        let argv = [
             "castor",
             "config",
             "import",
-            &at("cas.properties"),
+            &path_to("cas.properties"),
             "--into",
-            &at("castor.toml"),
+            &path_to("castor.toml"),
         ];
-        match Castor::try_parse_from(line).unwrap().command {
+        match Cli::try_parse_from(argv).unwrap().command {
             Command::Config(args) => config::run(args),
             other => panic!("{other:?}"),
         }
     };
-    add().unwrap();
-    let once = std::fs::read_to_string(at("castor.toml")).unwrap();
-    let read: toml::Table = once.parse().unwrap();
+    merge().unwrap();
+    let once = std::fs::read_to_string(path_to("castor.toml")).unwrap();
+    let parsed: toml::Table = once.parse().unwrap();
     assert!(
         once.starts_with("# Made by hand.\n[http]\nprefix = \"/cas\""),
         "{once}"
     );
     assert_eq!(
-        read["http"]["public_url"].as_str(),
+        parsed["http"]["public_url"].as_str(),
         Some("https://new.example.edu/cas")
     );
     assert_eq!(
-        read["logout"]["follow_service_redirects"].as_bool(),
+        parsed["logout"]["follow_service_redirects"].as_bool(),
         Some(true)
     );
-    assert_eq!(read["web"]["cookie"]["same_site"].as_str(), Some("lax"));
+    assert_eq!(parsed["web"]["cookie"]["same_site"].as_str(), Some("lax"));
     assert_eq!(
-        read["authn"]["ldap"][0]["base"].as_str(),
+        parsed["authn"]["ldap"][0]["base"].as_str(),
         Some("dc=example")
     );
     assert!(
-        read["http"].get("listen").is_none() && read.get("services").is_none(),
+        parsed["http"].get("listen").is_none() && parsed.get("services").is_none(),
         "{once}"
     );
     assert_eq!(
-        std::fs::read_to_string(at("castor.toml.before")).unwrap(),
-        own
+        std::fs::read_to_string(path_to("castor.toml.before")).unwrap(),
+        original
     );
-    add().unwrap();
-    assert_eq!(std::fs::read_to_string(at("castor.toml")).unwrap(), once);
-    let before = std::fs::read_to_string(at("castor.toml.before")).unwrap();
-    assert_eq!(before, own, "nothing was added the second time");
+    merge().unwrap();
+    assert_eq!(
+        std::fs::read_to_string(path_to("castor.toml")).unwrap(),
+        once
+    );
+    let before = std::fs::read_to_string(path_to("castor.toml.before")).unwrap();
+    assert_eq!(before, original, "nothing was added the second time");
 
-    std::fs::write(at("castor.toml"), "[ http ]\n").unwrap();
-    add().unwrap();
-    let added = std::fs::read_to_string(at("castor.toml")).unwrap();
+    std::fs::write(path_to("castor.toml"), "[ http ]\n").unwrap();
+    merge().unwrap();
+    let added = std::fs::read_to_string(path_to("castor.toml")).unwrap();
     assert!(added.starts_with("[ http ]\npublic_url = "), "{added}");
 
-    std::fs::write(at("castor.toml"), "http = {}\n").unwrap();
-    let refused = says(add());
-    assert!(refused.contains("with --out"), "{refused}");
+    std::fs::write(path_to("castor.toml"), "http = {}\n").unwrap();
+    let failure = error_message(merge());
+    assert!(failure.contains("with --out"), "{failure}");
 
-    std::fs::write(at("castor.toml"), "[http]\n[http]\n").unwrap();
-    let refused = says(add());
-    assert!(refused.contains("line 1 has [http] already"), "{refused}");
+    std::fs::write(path_to("castor.toml"), "[http]\n[http]\n").unwrap();
+    let failure = error_message(merge());
+    assert!(failure.contains("line 1 has [http] already"), "{failure}");
 }
 
 /// Compares a page of the documentation with its expected text; `CASTOR_BLESS=1` writes the page.
-fn is_current(page: &str, text: &str) {
+fn assert_page_is_current(page: &str, text: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../docs")
         .join(page);
@@ -311,30 +317,30 @@ fn is_current(page: &str, text: &str) {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, text).unwrap();
     }
-    let kept = std::fs::read_to_string(&path).unwrap_or_default();
-    let differs = kept.lines().zip(text.lines()).find(|(a, b)| a != b);
+    let current = std::fs::read_to_string(&path).unwrap_or_default();
+    let differs = current.lines().zip(text.lines()).find(|(a, b)| a != b);
     assert!(
-        kept == text,
+        current == text,
         "docs/{page} is not current, first difference: {differs:?}; CASTOR_BLESS=1 writes it"
     );
 }
 
 #[test]
-fn the_configuration_page_is_current() {
-    let text = castor_config::reference::as_markdown();
-    is_current("reference/configuration.md", &text);
+fn configuration_page_is_current() {
+    let text = castor_config::reference::render_markdown();
+    assert_page_is_current("reference/configuration.md", &text);
 }
 
 #[test]
-fn the_commands_page_is_current() {
-    is_current("reference/cli.md", &reference::as_markdown());
+fn commands_page_is_current() {
+    assert_page_is_current("reference/cli.md", &reference::render_markdown());
 }
 
 /// Every configuration in the documentation is accepted.
 #[test]
-fn configurations_in_the_documents_are_accepted() {
+fn documented_configurations_are_valid() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
-    let mut seen = 0;
+    let mut count = 0;
     for page in ["operating/cluster.md", "operating/install.md"] {
         let text = std::fs::read_to_string(docs.join(page)).unwrap();
         for block in text.split("```toml\n").skip(1) {
@@ -346,13 +352,13 @@ fn configurations_in_the_documents_are_accepted() {
             let dir = tempfile::tempdir().unwrap();
             let file = dir.path().join("castor.toml");
             std::fs::write(&file, toml).unwrap();
-            let sources = Sources {
+            let sources = ConfigSources {
                 file: Some(file),
                 ..Default::default()
             };
             castor_config::load(&sources).unwrap_or_else(|error| panic!("{page}: {error}"));
-            seen += 1;
+            count += 1;
         }
     }
-    assert!(seen > 0, "no configuration found in any page");
+    assert!(count > 0, "no configuration found in any page");
 }

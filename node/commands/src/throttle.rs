@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 
-use super::client::{Client, NodeArgs, encode, read_answer};
-use super::table::{self, Column, cell, harmless};
-use super::{Done, Failure, print, print_json, say};
-use castor_api::throttles::{Cleared, Throttle, Throttles};
+use super::client::{AdminClient, NodeArgs, encode_form, parse_response};
+use super::table::{self, Column, cell, sanitize};
+use super::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::throttles::{ThrottleInfo, ThrottleList, ThrottlesCleared};
 
 /// Shows and clears lockouts after failed logins (rate limits).
 #[derive(Debug, Args)]
@@ -31,7 +31,7 @@ enum ThrottleCommand {
     )]
     List {
         #[command(flatten)]
-        who: WhoArgs,
+        filter: ThrottleFilterArgs,
         /// Also lists those with failures who are not locked out.
         #[arg(long)]
         all: bool,
@@ -52,7 +52,7 @@ enum ThrottleCommand {
         #[arg(conflicts_with_all = ["user", "address", "all"])]
         handle: Option<String>,
         #[command(flatten)]
-        who: WhoArgs,
+        filter: ThrottleFilterArgs,
         /// Clears all entries.
         #[arg(long, conflicts_with_all = ["user", "address"])]
         all: bool,
@@ -66,7 +66,7 @@ enum ThrottleCommand {
 
 /// Filters. An entry must match all of them.
 #[derive(Clone, Debug, Args)]
-struct WhoArgs {
+struct ThrottleFilterArgs {
     /// User name or client id.
     #[arg(long)]
     user: Option<String>,
@@ -76,8 +76,8 @@ struct WhoArgs {
     address: Option<String>,
 }
 
-impl WhoArgs {
-    fn pairs(&self) -> Vec<(&'static str, Option<String>)> {
+impl ThrottleFilterArgs {
+    fn query_pairs(&self) -> Vec<(&'static str, Option<String>)> {
         vec![
             ("user", self.user.clone()),
             ("address", self.address.clone()),
@@ -85,83 +85,86 @@ impl WhoArgs {
     }
 }
 
-fn flag(set: bool) -> Option<String> {
+fn flag_value(set: bool) -> Option<String> {
     set.then(|| "true".to_owned())
 }
 
-pub(super) fn run(args: &ThrottleArgs) -> Done {
+pub(super) fn run(args: &ThrottleArgs) -> CommandResult {
     match &args.command {
         ThrottleCommand::List {
-            who,
+            filter,
             all,
             limit,
             node,
             json,
         } => {
-            let mut pairs = who.pairs();
-            pairs.push(("all", flag(*all)));
+            let mut pairs = filter.query_pairs();
+            pairs.push(("all", flag_value(*all)));
             pairs.push(("limit", Some(limit.to_string())));
-            let path = format!("/admin/v1/throttles?{}", encode(&pairs));
-            let answer = Client::new(node)?.get(&path)?;
+            let path = format!("/admin/v1/throttles?{}", encode_form(&pairs));
+            let response = AdminClient::new(node)?.get(&path)?;
             match json {
-                true => print_json(&answer),
-                false => list(&read_answer(&answer)?),
+                true => print_json(&response),
+                false => print_list(&parse_response(&response)?),
             }
         }
         ThrottleCommand::Clear {
             handle,
-            who,
+            filter,
             all,
             node,
             json,
         } => {
-            let mut pairs = who.pairs();
+            let mut pairs = filter.query_pairs();
             pairs.push(("handle", handle.clone()));
-            pairs.push(("all", flag(*all)));
+            pairs.push(("all", flag_value(*all)));
             clear(&pairs, node, *json)
         }
     }
 }
 
-const COLUMNS: [Column<Throttle>; 7] = [
-    ("HANDLE", |one| cell(&one.handle)),
-    ("BY", |one| cell(&one.by)),
-    ("USER", |one| cell(&one.user)),
-    ("ADDRESS", |one| cell(&one.address)),
-    ("FAILURES", |one| cell(one.failures)),
-    ("LAST", |one| cell(&one.last)),
-    ("REFUSED UNTIL", |one| cell(&one.until)),
+const COLUMNS: [Column<ThrottleInfo>; 7] = [
+    ("HANDLE", |entry| cell(&entry.handle)),
+    ("BY", |entry| cell(&entry.by)),
+    ("USER", |entry| cell(&entry.user)),
+    ("ADDRESS", |entry| cell(&entry.address)),
+    ("FAILURES", |entry| cell(entry.failures)),
+    ("LAST", |entry| cell(&entry.last)),
+    ("REFUSED UNTIL", |entry| cell(&entry.until)),
 ];
 
-fn list(found: &Throttles) -> Done {
-    print(&table::of(&COLUMNS, &found.throttles))?;
-    let clients = found.throttles.iter().filter(|one| one.by == "client");
-    let clients: BTreeSet<_> = clients.filter_map(|one| one.user.as_deref()).collect();
-    for client in clients.into_iter().map(harmless) {
-        say(&format!(
+fn print_list(listing: &ThrottleList) -> CommandResult {
+    print(&table::render(&COLUMNS, &listing.throttles))?;
+    let clients = listing
+        .throttles
+        .iter()
+        .filter(|entry| entry.by == "client");
+    let clients: BTreeSet<_> = clients.filter_map(|entry| entry.user.as_deref()).collect();
+    for client in clients.into_iter().map(sanitize) {
+        print_stderr(&format!(
             "{client} is an OIDC client that sent a wrong secret: compare it with castor oidc \
              show {client}"
         ));
     }
-    if found.more {
-        say("there are more; narrow the search or raise --limit");
+    if listing.more {
+        print_stderr("there are more; narrow the search or raise --limit");
     }
-    if found.enabled == Some(false) {
-        say("only MFA codes are throttled: authn.throttle.enabled is false");
+    if listing.enabled == Some(false) {
+        print_stderr("only MFA codes are throttled: authn.throttle.enabled is false");
     }
     Ok(())
 }
 
-fn clear(pairs: &[(&'static str, Option<String>)], node: &NodeArgs, json: bool) -> Done {
+fn clear(pairs: &[(&'static str, Option<String>)], node: &NodeArgs, json: bool) -> CommandResult {
     if pairs.iter().all(|(_, value)| value.is_none()) {
-        return Err(Failure::Usage(
+        return Err(CommandError::Usage(
             "say what to clear: a handle, --user, --address or --all".to_owned(),
         ));
     }
-    let answer = Client::new(node)?.post("/admin/v1/throttles/clear", encode(pairs))?;
-    let Cleared { cleared } = read_answer(&answer)?;
+    let response = AdminClient::new(node)?.post("/admin/v1/throttles/clear", encode_form(pairs))?;
+    let ThrottlesCleared { cleared } = parse_response(&response)?;
     if json {
-        print_json(&answer)?;
+        print_json(&response)?;
     } else {
         print(&format!("{cleared} cleared\n"))?;
     }
@@ -169,7 +172,7 @@ fn clear(pairs: &[(&'static str, Option<String>)], node: &NodeArgs, json: bool) 
         .iter()
         .any(|(name, value)| *name == "handle" && value.is_some());
     if !by_handle && cleared == 0 {
-        say("no failed attempts match; castor throttle list --all shows all entries");
+        print_stderr("no failed attempts match; castor throttle list --all shows all entries");
     }
     if by_handle && cleared == 0 {
         return Err(anyhow::anyhow!(

@@ -2,8 +2,8 @@
 
 use clap::{Args, Subcommand};
 
-use super::client::{Client, NodeArgs};
-use super::{Done, print_json, say};
+use super::client::{AdminClient, NodeArgs};
+use super::{CommandResult, print_json, print_stderr};
 
 /// Finishes a rolling upgrade of the cluster.
 #[derive(Debug, Args)]
@@ -29,12 +29,12 @@ enum UpgradeCommand {
     },
 }
 
-pub(super) fn run(args: &UpgradeArgs) -> Done {
+pub(super) fn run(args: &UpgradeArgs) -> CommandResult {
     let UpgradeCommand::Finish { node, json } = &args.command;
-    let answer = Client::new(node)?.post("/admin/v1/upgrade/finish", String::new())?;
+    let response = AdminClient::new(node)?.post("/admin/v1/upgrade/finish", String::new())?;
     if *json {
-        return print_json(&answer);
+        return print_json(&response);
     }
-    say("the upgrade is finished; the other nodes will follow within seconds");
+    print_stderr("the upgrade is finished; the other nodes will follow within seconds");
     Ok(())
 }

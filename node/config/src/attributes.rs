@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::ldap::{Directory, name_is_good, within};
-use super::value::{Mismatch, Value};
+use super::ldap::{DirectoryConfig, parse_duration_in_range, validate_source_name};
+use super::value::{SettingValue, ValueError};
 
 /// Most sources.
-const SOURCES_MAX: usize = 16;
+const MAX_SOURCES: usize = 16;
 /// Shortest and longest time for an answer.
-pub(super) const ANSWER_TIMES: (Duration, Duration) =
+pub(super) const RESPONSE_TIMEOUT_RANGE: (Duration, Duration) =
     (Duration::from_millis(100), Duration::from_secs(60));
 /// For how long answers can be kept.
-const CACHE_TIMES: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(24 * 60 * 60));
+const CACHE_TTL_RANGE: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(24 * 60 * 60));
 
 /// The sources, in the order in which they are asked.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -51,7 +51,7 @@ pub struct AttributeSource {
     /// JSON or TOML file with people and their attributes.
     pub file: Option<PathBuf>,
     /// An LDAP directory that is used for attributes only, not for sign-ins.
-    pub ldap: Option<Box<Directory>>,
+    pub ldap: Option<Box<DirectoryConfig>>,
     /// Authentication handlers for whose people this source is asked; all when empty.
     #[serde(default)]
     pub handlers: Vec<String>,
@@ -60,7 +60,7 @@ pub struct AttributeSource {
     pub attributes: Vec<String>,
     /// What happens to an attribute that a person has already.
     #[serde(default)]
-    pub merge: Merge,
+    pub merge: AttributeMergeStrategy,
     /// How long the answer for a person is kept.
     #[serde(default = "cache")]
     pub cache: String,
@@ -83,18 +83,18 @@ pub struct DatabaseSettings<'a> {
     /// The query, with placeholders.
     pub query: &'a str,
     /// Most connections.
-    pub connections: u32,
+    pub max_connections: u32,
     /// Longest time for an answer.
-    pub answer_time: Duration,
+    pub response_timeout: Duration,
 }
 
 /// Most bytes of attributes in one session, because every node keeps all sessions in memory.
-pub const SESSION_ATTRIBUTES_MAX: usize = 32 * 1024;
+pub const MAX_SESSION_ATTRIBUTE_BYTES: usize = 32 * 1024;
 
 /// What happens to an attribute that a person has already.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Merge {
+pub enum AttributeMergeStrategy {
     /// The new values replace the old ones.
     #[default]
     Replace,
@@ -125,8 +125,8 @@ impl AttributeSource {
     ///
     /// # Errors
     /// The text is not such a time.
-    pub fn answer_time(&self) -> Result<Duration, String> {
-        within(&self.answer_time, ANSWER_TIMES)
+    pub fn response_timeout(&self) -> Result<Duration, String> {
+        parse_duration_in_range(&self.answer_time, RESPONSE_TIMEOUT_RANGE)
     }
 
     /// The settings of a source that is a database.
@@ -140,8 +140,8 @@ impl AttributeSource {
             tls: self.tls,
             ca_file: self.ca_file.as_deref(),
             query: self.query.as_deref().unwrap_or_default(),
-            connections: self.connections,
-            answer_time: self.answer_time()?,
+            max_connections: self.connections,
+            response_timeout: self.response_timeout()?,
         })
     }
 
@@ -149,47 +149,48 @@ impl AttributeSource {
     ///
     /// # Errors
     /// The text is not such a time.
-    pub fn cache(&self) -> Result<Duration, String> {
-        within(&self.cache, CACHE_TIMES)
+    pub fn cache_ttl(&self) -> Result<Duration, String> {
+        parse_duration_in_range(&self.cache, CACHE_TTL_RANGE)
     }
 
     /// Returns the first mistake: the key and the reason.
-    fn check(&self) -> Result<(), (&'static str, String)> {
-        let wrong = |key, says: &str| Err((key, says.to_owned()));
-        name_is_good(&self.name).map_err(|says| ("name", says))?;
-        self.answer_time().map_err(|says| ("answer_time", says))?;
-        self.cache().map_err(|says| ("cache", says))?;
+    fn validate(&self) -> Result<(), (&'static str, String)> {
+        let invalid = |key, message: &str| Err((key, message.to_owned()));
+        validate_source_name(&self.name).map_err(|message| ("name", message))?;
+        self.response_timeout()
+            .map_err(|message| ("answer_time", message))?;
+        self.cache_ttl().map_err(|message| ("cache", message))?;
         let kinds = [self.url.is_some(), self.file.is_some(), self.ldap.is_some()];
-        if kinds.into_iter().filter(|is_there| *is_there).count() != 1 {
-            return wrong("url", "set exactly one of url, file and ldap");
+        if kinds.into_iter().filter(|is_set| *is_set).count() != 1 {
+            return invalid("url", "set exactly one of url, file and ldap");
         }
         if self.url.is_some() != self.query.is_some() {
-            return wrong(
+            return invalid(
                 "query",
                 "needs url, and url needs query: set both or neither",
             );
         }
         if self.name_column.is_some() != self.value_column.is_some() {
-            return wrong(
+            return invalid(
                 "name_column",
                 "needs value_column, and value_column needs name_column: set both or neither",
             );
         }
         if !(1..=200).contains(&self.connections) {
-            return wrong("connections", "must be 1 to 200");
+            return invalid("connections", "must be 1 to 200");
         }
         if let Some(directory) = &self.ldap {
             let names = [&self.attributes, &directory.attributes];
             if directory.groups.is_none() && names.into_iter().all(Vec::is_empty) {
-                return wrong(
+                return invalid(
                     "attributes",
                     "is empty: name the attributes to read from the directory",
                 );
             }
-            let inner = directory.check();
-            inner.map_err(|(key, says)| ("ldap", format!("{key}: {says}")))?;
+            let result = directory.validate();
+            result.map_err(|(key, message)| ("ldap", format!("{key}: {message}")))?;
             if directory.bind_as.is_some() {
-                return wrong(
+                return invalid(
                     "ldap",
                     "bind_as: works only for logins, not for an attribute source; set bind_dn",
                 );
@@ -198,50 +199,55 @@ impl AttributeSource {
         Ok(())
     }
 
-    fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        let own = [&mut self.password_file, &mut self.ca_file, &mut self.file];
-        let directory = self.ldap.iter_mut().flat_map(|directory| directory.files());
-        own.into_iter().flatten().chain(directory)
+    fn paths_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let paths = [&mut self.password_file, &mut self.ca_file, &mut self.file];
+        let directory = self
+            .ldap
+            .iter_mut()
+            .flat_map(|directory| directory.paths_mut());
+        paths.into_iter().flatten().chain(directory)
     }
 }
 
-impl Value for AttributeSources {
+impl SettingValue for AttributeSources {
     const EXPECTED: &'static str = "one table [[authn.attributes]] for each source";
     const EMPTY_IS_A_VALUE: bool = true;
 
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
         let toml::Value::Array(tables) = value else {
-            return Err(Mismatch::default());
+            return Err(ValueError::default());
         };
-        let mut all: Vec<AttributeSource> = Vec::new();
+        let mut sources: Vec<AttributeSource> = Vec::new();
         for (number, table) in (1..).zip(tables) {
-            let wrong = |says: String| Mismatch::because(format!("source {number}: {says}"));
-            let read = AttributeSource::deserialize(table.clone());
-            let mut source = read.map_err(|error| wrong(error.message().replace('\n', ", ")))?;
+            let invalid =
+                |message: String| ValueError::with_detail(format!("source {number}: {message}"));
+            let result = AttributeSource::deserialize(table.clone());
+            let mut source =
+                result.map_err(|error| invalid(error.message().replace('\n', ", ")))?;
             source
-                .check()
-                .map_err(|(key, says)| wrong(format!("{key}: {says}")))?;
-            if all.iter().any(|other| other.name == source.name) {
-                let says = format!(
+                .validate()
+                .map_err(|(key, message)| invalid(format!("{key}: {message}")))?;
+            if sources.iter().any(|other| other.name == source.name) {
+                let message = format!(
                     "name: {:?} is used twice; give each source its own name",
                     source.name
                 );
-                return Err(wrong(says));
+                return Err(invalid(message));
             }
-            for path in source.files() {
+            for path in source.paths_mut() {
                 *path = base.join(&*path);
             }
-            all.push(source);
+            sources.push(source);
         }
-        if all.len() > SOURCES_MAX {
-            let says = format!("there are more than {SOURCES_MAX} sources");
-            return Err(Mismatch::because(says));
+        if sources.len() > MAX_SOURCES {
+            let message = format!("there are more than {MAX_SOURCES} sources");
+            return Err(ValueError::with_detail(message));
         }
-        Ok(Self(all))
+        Ok(Self(sources))
     }
 
     fn text_to_toml(text: &str) -> toml::Value {
-        super::ldap::Directories::text_to_toml(text)
+        super::ldap::DirectoryConfigs::text_to_toml(text)
     }
 }
 
@@ -249,23 +255,23 @@ impl Value for AttributeSources {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<AttributeSources, String> {
+    fn parse(text: &str) -> Result<AttributeSources, String> {
         let text = format!("[[sources]]\nname = \"hr\"\n{text}");
         let tables: toml::Table = text.parse().unwrap();
-        let read = AttributeSources::from_toml(&tables["sources"], Path::new("/etc/castor"));
-        read.map_err(|mismatch| mismatch.0.unwrap_or_default())
+        let result = AttributeSources::from_toml(&tables["sources"], Path::new("/etc/castor"));
+        result.map_err(|mismatch| mismatch.0.unwrap_or_default())
     }
 
     #[test]
-    fn a_source_is_one_thing_and_whole() {
+    fn source_needs_exactly_one_complete_backend() {
         let database = "url = \"postgresql://a@b/c\"\nquery = \"SELECT 1\"\n";
-        assert!(read(database).is_ok());
-        let file = read("file = \"people.json\"").unwrap();
+        assert!(parse(database).is_ok());
+        let file = parse("file = \"people.json\"").unwrap();
         assert_eq!(
             file.0[0].file.as_deref(),
             Some(Path::new("/etc/castor/people.json"))
         );
-        for (text, says) in [
+        for (text, expected) in [
             ("", "exactly one of"),
             ("url = \"x\"", "query: needs url"),
             ("file = \"x\"\nquery = \"x\"", "query: needs url"),
@@ -281,8 +287,8 @@ mod tests {
                 "ldap: urls",
             ),
         ] {
-            let error = read(text).unwrap_err();
-            assert!(error.contains(says), "{text}: {error}");
+            let error = parse(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use super::schema::{Reader, section};
+use super::schema::{SettingReader, section};
 use super::types::{AuditOutput, SyslogTarget};
 
 section! {
     /// The [audit log](audit.md).
-    pub struct Audit("audit") {
+    pub struct AuditConfig("audit") {
         /// Destination of audit events.
         output: AuditOutput = "stdout", Reload;
         /// File for `audit.output = "file"`, created with mode 0640. To rotate it, rename it and
@@ -28,18 +28,18 @@ section! {
     }
 }
 
-impl Audit {
+impl AuditConfig {
     /// Notes values that do not fit together.
-    pub(super) fn check(&self, reader: &mut Reader<'_>) {
+    pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         if self.output == AuditOutput::File && self.file.is_none() {
-            reader.note_key("audit.file", "must be set when audit.output is \"file\"");
+            reader.report("audit.file", "must be set when audit.output is \"file\"");
         }
-        for (key, one, other) in [
+        for (key, counterpart, value) in [
             ("audit.key", &self.certificate, &self.key),
             ("audit.certificate", &self.key, &self.certificate),
         ] {
-            if one.is_some() && other.is_none() {
-                reader.note_key(
+            if counterpart.is_some() && value.is_none() {
+                reader.report(
                     key,
                     "must be set, because a certificate and its key belong together",
                 );

@@ -3,25 +3,25 @@
 use std::path::{Path, PathBuf};
 
 use super::attributes::AttributeSources;
-use super::ldap::Directories;
-use super::schema::{Reader, section};
-use super::sql::UserDatabases;
-use super::types::{Cidr, Period};
-use super::upstream::{Upstreams, is_protected};
-use super::value::{ListItem, Mismatch, Value, from_string};
+use super::ldap::DirectoryConfigs;
+use super::schema::{SettingReader, section};
+use super::sql::UserDatabaseConfigs;
+use super::types::{Cidr, ConfigDuration};
+use super::upstream::{UpstreamConfigs, is_secure_url};
+use super::value::{ListItem, SettingValue, ValueError, from_string};
 use castor_user::TypedName;
 
 section! {
     /// User authentication.
-    pub struct Authn("authn") {
+    pub struct AuthnConfig("authn") {
         /// PostgreSQL, MariaDB and MySQL databases with users and password hashes, one
         /// `[[authn.sql]]` table each. Castor asks them after the users file, in this order. See
         /// [SQL passwords](authentication.md#sql-password-settings) for the settings of a table.
-        sql: UserDatabases = "", Restart;
+        sql: UserDatabaseConfigs = "", Restart;
         /// LDAP directories, one `[[authn.ldap]]` table each. Castor searches the users file and the
         /// databases first, then the directories in this order. See [Directories](authentication.md#ldap-settings) for the
         /// settings of a table.
-        ldap: Directories = "", Reload;
+        ldap: DirectoryConfigs = "", Reload;
         /// Additional attribute sources (databases, files and directories), one
         /// `[[authn.attributes]]` table each. See [Attributes](authentication.md#attribute-source-settings) for the
         /// settings of a table.
@@ -29,7 +29,7 @@ section! {
         /// External identity providers (IdPs) for delegated authentication, one
         /// `[[authn.upstream]]` table each. See [External IdPs](authentication.md#external-idp-settings) for the
         /// settings of a table.
-        upstream: Upstreams = "", Reload;
+        upstream: UpstreamConfigs = "", Reload;
         /// Whether the login page shows the password form next to the external IdPs in
         /// `authn.upstream`. If it is hidden, operators can still reach it at
         /// `/login?choose=password`.
@@ -38,23 +38,23 @@ section! {
         /// `EXAMPLE\ada` and `ada@example.edu` become `ada`. Names with other domains are not
         /// changed. Leave it empty if the account names themselves include a domain. Must be the
         /// same on every node.
-        drop_domains: Vec<Domain> = "", Shared;
+        drop_domains: Vec<UserNameDomain> = "", Shared;
     }
     sections {
         /// The users file.
-        file: AuthnFile,
+        file: UsersFileConfig,
         /// A REST service that checks passwords.
-        rest: AuthnRest,
+        rest: RestAuthnConfig,
         /// Password hashing.
-        password: AuthnPassword,
+        password: PasswordHashingConfig,
         /// Rate limits for failed logins.
-        throttle: AuthnThrottle,
+        throttle: ThrottleConfig,
     }
 }
 
 section! {
     /// The users file.
-    pub struct AuthnFile("authn.file") {
+    pub struct UsersFileConfig("authn.file") {
         /// TOML file with users, their attributes and their password hashes (Argon2id, from
         /// `castor password hash`). Changes to the file take effect without a restart.
         path: PathBuf = "/etc/castor/users.toml", Restart;
@@ -71,7 +71,7 @@ pub const REST_HANDLER: &str = "rest";
 section! {
     /// A [REST service that checks passwords](../operating/passwords.md#rest-authentication), as with
     /// `cas.authn.rest` in Apereo CAS.
-    pub struct AuthnRest("authn.rest") {
+    pub struct RestAuthnConfig("authn.rest") {
         /// HTTPS URL to which Castor posts the user name and password of users that no other source
         /// knows. `outbound.ca_file`, `outbound.proxy` and `outbound.timeout` apply.
         url: Option<String> = "", Restart;
@@ -80,7 +80,7 @@ section! {
 
 section! {
     /// Password hashing.
-    pub struct AuthnPassword("authn.password") {
+    pub struct PasswordHashingConfig("authn.password") {
         /// Number of threads that verify passwords. They run at low priority, so a burst of logins
         /// does not slow down ticket validation. Each uses about 19 MiB of memory while it is
         /// hashing. Defaults to one per CPU. The [memory limit](../operating/capacity.md#the-memory-limit) may allow fewer.
@@ -95,7 +95,7 @@ section! {
     /// [Rate limits](../operating/sessions.md#rate-limits-and-brute-force-protection) for failed logins (brute-force protection),
     /// counted across the cluster. After too many failures, Castor temporarily rejects logins with
     /// status 423 without checking the password. These settings must be the same on every node.
-    pub struct AuthnThrottle("authn.throttle") {
+    pub struct ThrottleConfig("authn.throttle") {
         /// Whether Castor counts wrong passwords and throttles logins. Turn it off for a load test
         /// that logs in many users, or sends wrong passwords, from one IP address. Wrong MFA codes
         /// are always counted.
@@ -108,27 +108,27 @@ section! {
         /// same /64 are treated as one address.
         address_failures: usize = "100" in "1"..="100000", Shared;
         /// Period over which failures are counted, in whole minutes.
-        window: Period = "15m" in "1m"..="1h", Shared;
+        window: ConfigDuration = "15m" in "1m"..="1h", Shared;
         /// Duration of the first lockout. Each further failure doubles it.
-        first_delay: Period = "5s" in "1s"..="10m", Shared;
+        first_delay: ConfigDuration = "5s" in "1s"..="10m", Shared;
         /// Maximum duration of a lockout.
-        max_delay: Period = "5m" in "1s"..="1h", Shared;
+        max_delay: ConfigDuration = "5m" in "1s"..="1h", Shared;
         /// IP addresses that many users share, such as a campus NAT gateway. For these, only the
         /// limit per user name applies, not the limit for the whole address.
         shared_addresses: Vec<Cidr> = "", Shared;
     }
 }
 
-impl Authn {
+impl AuthnConfig {
     /// Whether `Jane` and `jane` can be two users. Directories do not tell them apart, and a REST service may not.
-    pub fn case_matters(&self) -> bool {
+    pub fn is_case_sensitive(&self) -> bool {
         self.ldap.0.is_empty() && self.rest.url.is_none() && !self.file.ignore_case
     }
 
     /// The names of the handlers after the users file, in the order in which they are asked.
-    pub fn later_handlers(&self) -> Vec<&str> {
-        let databases = self.sql.0.iter().map(|one| one.name.as_str());
-        let directories = self.ldap.0.iter().map(|one| one.name.as_str());
+    pub fn external_handler_names(&self) -> Vec<&str> {
+        let databases = self.sql.0.iter().map(|source| source.name.as_str());
+        let directories = self.ldap.0.iter().map(|source| source.name.as_str());
         let rest = self.rest.url.as_ref().map(|_| REST_HANDLER);
         databases.chain(directories).chain(rest).collect()
     }
@@ -136,25 +136,25 @@ impl Authn {
     /// Reads a name from a form, a request or a command, and removes the domains in `drop_domains`. Login, rate limits, the
     /// audit log and the commands all call this, so that they see the same name.
     pub fn parse_typed_name(&self, text: &str) -> TypedName {
-        let typed = TypedName::new(text);
-        let mut name = typed.as_str();
+        let input = TypedName::new(text);
+        let mut name = input.as_str();
         while let Some(rest) = self
             .drop_domains
             .iter()
-            .find_map(|domain| domain.dropped_from(name))
+            .find_map(|domain| domain.strip_from(name))
         {
             name = rest;
         }
         TypedName::new(name)
     }
 
-    fn check_password_sources(&self, reader: &mut Reader<'_>) {
-        let names = self.later_handlers();
-        let is_repeated = |(place, name): &(usize, &&str)| {
-            names.iter().take(*place).any(|earlier| earlier == *name)
+    fn validate_password_sources(&self, reader: &mut SettingReader<'_>) {
+        let names = self.external_handler_names();
+        let is_repeated = |(index, name): &(usize, &&str)| {
+            names.iter().take(*index).any(|earlier| earlier == *name)
         };
         if let Some((_, name)) = names.iter().enumerate().find(is_repeated) {
-            reader.note_key(
+            reader.report(
                 "authn.sql",
                 &format!(
                     "name: {name:?} is used twice; give each source of passwords its own name"
@@ -162,8 +162,8 @@ impl Authn {
             );
         }
         let Some(url) = &self.rest.url else { return };
-        if !is_protected(url) {
-            reader.note_key(
+        if !is_secure_url(url) {
+            reader.report(
                 "authn.rest.url",
                 "would send passwords in plain text; use an https:// URL without a user name",
             );
@@ -172,47 +172,48 @@ impl Authn {
             .ldap
             .0
             .iter()
-            .any(|one| one.bind_as.is_some() && one.bind_dn.is_none())
+            .any(|source| source.bind_as.is_some() && source.bind_dn.is_none())
         {
-            reader.note_key("authn.rest.url", "cannot follow a directory without bind_dn, because Castor could not tell whose user a name is; set bind_dn");
+            reader.report("authn.rest.url", "cannot follow a directory without bind_dn, because Castor could not tell whose user a name is; set bind_dn");
         }
     }
 
     /// Notes values that do not fit together.
-    pub(super) fn check(&self, reader: &mut Reader<'_>) {
-        self.throttle.check(reader);
-        self.check_password_sources(reader);
+    pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
+        self.throttle.validate(reader);
+        self.validate_password_sources(reader);
         let sources = self.attributes.0.iter().map(|source| &source.name);
-        for name in sources.filter(|name| self.later_handlers().contains(&name.as_str())) {
-            let says = format!(
+        for name in sources.filter(|name| self.external_handler_names().contains(&name.as_str())) {
+            let message = format!(
                 "{name:?} is also the name of a directory or database with users; give each its own name"
             );
-            reader.note_key("authn.attributes", &says);
+            reader.report("authn.attributes", &message);
         }
-        let wanted = self.attributes.0.iter().flat_map(|source| &source.handlers);
-        let is_there =
-            |name: &&String| *name == "file" || self.later_handlers().contains(&name.as_str());
-        for name in wanted.filter(|name| !is_there(name)) {
-            let says = format!(
+        let handlers = self.attributes.0.iter().flat_map(|source| &source.handlers);
+        let exists = |name: &&String| {
+            *name == "file" || self.external_handler_names().contains(&name.as_str())
+        };
+        for name in handlers.filter(|name| !exists(name)) {
+            let message = format!(
                 "handlers: there is no handler {name:?}; use \"file\" or the name of a directory \
                  in authn.ldap or of a database in authn.sql"
             );
-            reader.note_key("authn.attributes", &says);
+            reader.report("authn.attributes", &message);
         }
     }
 }
 
-impl AuthnThrottle {
+impl ThrottleConfig {
     /// Notes values that do not fit together.
-    fn check(&self, reader: &mut Reader<'_>) {
+    fn validate(&self, reader: &mut SettingReader<'_>) {
         if self.first_delay > self.max_delay {
-            reader.note_key(
+            reader.report(
                 "authn.throttle.first_delay",
                 "is longer than authn.throttle.max_delay; reduce it",
             );
         }
         if self.max_delay > self.window {
-            reader.note_key(
+            reader.report(
                 "authn.throttle.max_delay",
                 "is longer than authn.throttle.window, after which failed logins are \
                  forgotten; reduce it",
@@ -223,34 +224,38 @@ impl AuthnThrottle {
 
 /// A domain of user names: `EXAMPLE` of `EXAMPLE\ada`, or `example.edu` of `ada@example.edu`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Domain(String);
+pub struct UserNameDomain(String);
 
-impl Domain {
+impl UserNameDomain {
     /// The rest of a name that has this domain.
-    fn dropped_from<'a>(&self, name: &'a str) -> Option<&'a str> {
-        let is_this = |domain: &str| domain.trim().eq_ignore_ascii_case(&self.0);
-        let after = name.split_once('\\').filter(|(domain, _)| is_this(domain));
-        let before = name.rsplit_once('@').filter(|(_, domain)| is_this(domain));
-        let rest = after.map(|(_, rest)| rest);
-        let rest = rest.or(before.map(|(rest, _)| rest))?.trim();
+    fn strip_from<'a>(&self, name: &'a str) -> Option<&'a str> {
+        let matches_domain = |domain: &str| domain.trim().eq_ignore_ascii_case(&self.0);
+        let prefixed = name
+            .split_once('\\')
+            .filter(|(domain, _)| matches_domain(domain));
+        let suffixed = name
+            .rsplit_once('@')
+            .filter(|(_, domain)| matches_domain(domain));
+        let rest = prefixed.map(|(_, rest)| rest);
+        let rest = rest.or(suffixed.map(|(rest, _)| rest))?.trim();
         (!rest.is_empty()).then_some(rest)
     }
 }
 
-impl Value for Domain {
+impl SettingValue for UserNameDomain {
     const EXPECTED: &'static str = "a domain such as \"example.edu\" or \"EXAMPLE\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            let symbol = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-            let is_good = (1..=253).contains(&text.len()) && text.chars().all(symbol);
-            let domain = is_good.then(|| Self(text.to_owned()));
-            domain.ok_or_else(Mismatch::default)
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+            let is_valid = (1..=253).contains(&text.len()) && text.chars().all(is_allowed);
+            let domain = is_valid.then(|| Self(text.to_owned()));
+            domain.ok_or_else(ValueError::default)
         })
     }
 }
 
-impl ListItem for Domain {
+impl ListItem for UserNameDomain {
     const EXPECTED_LIST: &'static str = "a list such as [\"EXAMPLE\", \"example.edu\"]";
 }
 
@@ -260,18 +265,18 @@ mod tests {
     use crate::Config;
 
     #[test]
-    fn only_the_domains_that_are_named_are_dropped() {
+    fn only_configured_domains_are_stripped() {
         let mut authn = Config::defaults().unwrap().authn;
-        for typed in ["EXAMPLE\\ada", "ada@example.edu"] {
+        for input in ["EXAMPLE\\ada", "ada@example.edu"] {
             assert_eq!(
-                authn.parse_typed_name(typed).as_str(),
-                typed,
+                authn.parse_typed_name(input).as_str(),
+                input,
                 "off by default"
             );
         }
-        let domains = ["EXAMPLE", "example.edu"].map(|domain| Domain(domain.to_owned()));
+        let domains = ["EXAMPLE", "example.edu"].map(|domain| UserNameDomain(domain.to_owned()));
         authn.drop_domains = domains.to_vec();
-        for typed in [
+        for input in [
             "ada",
             " ada ",
             "EXAMPLE\\ada",
@@ -283,9 +288,9 @@ mod tests {
             "EXAMPLE\\ada@example.edu",
             "ada@example.edu@example.edu",
         ] {
-            assert_eq!(authn.parse_typed_name(typed).as_str(), "ada", "{typed}");
+            assert_eq!(authn.parse_typed_name(input).as_str(), "ada", "{input}");
         }
-        for typed in [
+        for input in [
             "ada@other.edu",
             "ada@mail.example.edu",
             "ada@example.edu.org",
@@ -297,7 +302,7 @@ mod tests {
             "example.edu",
             "",
         ] {
-            assert_eq!(authn.parse_typed_name(typed).as_str(), typed);
+            assert_eq!(authn.parse_typed_name(input).as_str(), input);
         }
         assert_eq!(
             authn.parse_typed_name("EXAMPLE\\ada@other.edu").as_str(),
@@ -306,10 +311,13 @@ mod tests {
     }
 
     #[test]
-    fn a_domain_is_no_pattern() {
+    fn domain_patterns_are_rejected() {
         for text in ["", "*", "@example.edu", "EXAMPLE\\", "a b", "(.+)"] {
             let value = toml::Value::String(text.to_owned());
-            assert!(Domain::from_toml(&value, "".as_ref()).is_err(), "{text}");
+            assert!(
+                UserNameDomain::from_toml(&value, "".as_ref()).is_err(),
+                "{text}"
+            );
         }
     }
 }

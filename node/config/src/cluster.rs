@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::schema::{Reader, section};
-use super::types::{HostPort, Period};
+use super::schema::{SettingReader, section};
+use super::types::{ConfigDuration, HostPort};
 
 section! {
     /// Cluster membership and replication.
-    pub struct Cluster("cluster") {
+    pub struct ClusterConfig("cluster") {
         /// Name of the cluster. It must be the same on every node; nodes of another cluster are
         /// rejected.
         name: String = "castor", Restart;
@@ -37,10 +37,10 @@ section! {
         keyring_file: PathBuf = "/etc/castor/pki/keyring", Restart;
         /// Age of the current cluster key at which the nodes rotate it automatically. If unset,
         /// only `castor keys rotate` rotates it.
-        rotate_keys_after: Option<Period> = "" in "1m"..="3650d", Shared;
+        rotate_keys_after: Option<ConfigDuration> = "" in "1m"..="3650d", Shared;
         /// How long a starting node waits for unreachable seeds. It then serves without them,
         /// unless a peer has rejected it or `cluster.expect` is set.
-        bootstrap_wait: Period = "5s" in "0s"..="10m", Restart;
+        bootstrap_wait: ConfigDuration = "5s" in "0s"..="10m", Restart;
         /// Expected number of nodes, for orchestrators such as Kubernetes. If set, an empty node
         /// becomes ready only after its initial sync from a ready node, or after it has reached this
         /// number and all nodes that it knows of. After a minute, a majority of this number is enough.
@@ -48,16 +48,16 @@ section! {
         expect: Option<usize> = "" in "1"..="30", Reload;
         /// How long a stopping node may take to finish open requests and replicate its last
         /// changes.
-        drain_timeout: Period = "15s" in "1s"..="10m", Restart;
+        drain_timeout: ConfigDuration = "15s" in "1s"..="10m", Restart;
         /// How long a drained node keeps running while the cluster needs its vote or its sessions. Set it if an
         /// orchestrator may stop several nodes at once. If no other node is starting or serving, it waits at most 30 s.
-        handover_timeout: Period = "0s" in "0s"..="10m", Reload;
+        handover_timeout: ConfigDuration = "0s" in "0s"..="10m", Reload;
         /// Whether the node leaves the cluster when it stops, as if
         /// `castor members remove` had been run. It rejoins when it starts again. Set it on nodes
         /// that autoscaling removes. A voter stays a member until it is no longer a voter.
         leave_on_stop: bool = "false", Reload;
         /// How long a node may be unreachable before it is removed from the member list.
-        forget_after: Period = "24h" in "1m"..="30d", Restart;
+        forget_after: ConfigDuration = "24h" in "1m"..="30d", Restart;
         /// Number of nodes, including the issuer, that store a service ticket and decide by quorum
         /// whether it is still unused. Must be odd.
         view_size: usize = "3" in "1"..="5", Restart;
@@ -73,7 +73,7 @@ pub const JOIN_CA: &str = "join-ca.pem";
 /// See [`JOIN_CA`].
 pub const JOIN_KEYRING: &str = "join-keyring";
 
-impl Cluster {
+impl ClusterConfig {
     /// The CAs of the join token. They have their own file, so that installing `ca_file` again does not cut off joined nodes.
     pub fn join_ca_file(&self) -> PathBuf {
         self.ca_file.with_file_name(JOIN_CA)
@@ -85,16 +85,16 @@ impl Cluster {
     }
 
     /// Notes values that do not fit together.
-    pub(super) fn check(&self, reader: &mut Reader<'_>) {
+    pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         if !castor_proto::ids::is_cluster_name(&self.name) {
-            reader.note_key(
+            reader.report(
                 "cluster.name",
                 "must be 1 to 40 characters a-z, 0-9 and -, beginning and ending with a letter or \
                  digit",
             );
         }
         if self.view_size.is_multiple_of(2) {
-            reader.note_key(
+            reader.report(
                 "cluster.view_size",
                 "must be odd, so that there is always a majority; use 1, 3 or 5",
             );

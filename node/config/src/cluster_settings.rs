@@ -6,16 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use super::schema::{KeySpec, Problem};
-use super::source::{self, Entry, Origin, Raw};
-use super::{Config, ConfigError, Loaded, known_keys, read_entries, sections};
+use super::schema::{ConfigProblem, SettingSpec};
+use super::source::{self, RawSetting, RawSettingValue, SettingOrigin};
+use super::{Config, ConfigError, LoadedConfig, known_keys, parse_entries, sections};
 
 /// Longest value in bytes, as TOML.
-pub const VALUE_BYTES_MAX: usize = 16 * 1024;
+pub const MAX_VALUE_BYTES: usize = 16 * 1024;
 
 /// Settings that name addresses and people of their own cluster. In another one they are wrong: with a foreign public address
 /// nobody signs in, and a foreign list of people takes the second factor from those who need it.
-const OF_ONE_CLUSTER: [&str; 18] = [
+const CLUSTER_SPECIFIC_SETTINGS: [&str; 18] = [
     "authn.throttle.shared_addresses",
     "factors.demanded_from",
     "factors.demanded_of",
@@ -37,50 +37,52 @@ const OF_ONE_CLUSTER: [&str; 18] = [
 ];
 
 /// Settings of the cluster by key.
-pub type Settings = BTreeMap<String, Shared>;
+pub type ClusterSettingMap = BTreeMap<String, ClusterSetting>;
 
 /// Wanted values by key; `None` removes the setting.
-pub type Changes = BTreeMap<String, Option<String>>;
+pub type ClusterSettingChanges = BTreeMap<String, Option<String>>;
 
 /// One setting of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shared {
+pub struct ClusterSetting {
     /// The value as TOML, such as `"8h"` with its quotes.
     pub value: String,
     /// The person or program that set it.
-    pub who: String,
+    pub changed_by: String,
     /// When, in milliseconds since 1970.
-    pub when: u64,
+    pub changed_at: u64,
 }
 
 /// Why a node would not take a setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
+pub enum ClusterSettingError {
     /// The key cannot be shared, or the value is wrong or does not fit the other settings of this node.
     #[error("{0}")]
-    Wrong(String),
+    Invalid(String),
     /// The value is right, but the node's own file, environment or command line has the key, and counts more.
     #[error(
-        "{key}: {place} has this setting, which overrides the cluster-wide value; remove it there"
+        "{key}: {origin} has this setting, which overrides the cluster-wide value; remove it there"
     )]
-    Hidden {
+    Overridden {
         /// The key.
         key: String,
         /// Where the node has it.
-        place: String,
+        origin: String,
     },
 }
 
-/// Turns what a person typed into the TOML of [`Shared::value`]: `8h` becomes `"8h"`.
+/// Turns what a person typed into the TOML of [`ClusterSetting::value`]: `8h` becomes `"8h"`.
 ///
 /// # Errors
 /// The key does not exist, or belongs to each node.
-pub fn written(key: &str, typed: &str) -> Result<String, Unfit> {
-    let spec = shareable(key).map_err(Unfit::Wrong)?;
-    let (value, text) = ((spec.typed)(typed), typed.trim());
+pub fn input_to_toml(key: &str, input: &str) -> Result<String, ClusterSettingError> {
+    let spec = find_shareable_spec(key).map_err(ClusterSettingError::Invalid)?;
+    let (value, text) = ((spec.parse_input)(input), input.trim());
     // The bracket would become a part of the first item.
-    if (spec.typed)("[]").is_array() && text.starts_with('[') && !text.contains(']') {
-        return Err(Unfit::Wrong(format!("{key}: the list lacks its closing ]")));
+    if (spec.parse_input)("[]").is_array() && text.starts_with('[') && !text.contains(']') {
+        return Err(ClusterSettingError::Invalid(format!(
+            "{key}: the list lacks its closing ]"
+        )));
     }
     Ok(value.to_string())
 }
@@ -89,13 +91,15 @@ pub fn written(key: &str, typed: &str) -> Result<String, Unfit> {
 ///
 /// # Errors
 /// The key does not exist, or belongs to each node.
-pub fn check(key: &str) -> Result<(), Unfit> {
-    shareable(key).map(drop).map_err(Unfit::Wrong)
+pub fn check_shareable(key: &str) -> Result<(), ClusterSettingError> {
+    find_shareable_spec(key)
+        .map(drop)
+        .map_err(ClusterSettingError::Invalid)
 }
 
 /// Whether a setting names addresses or people of its cluster, so that it is wrong in another one.
-pub fn is_of_one_cluster(key: &str) -> bool {
-    OF_ONE_CLUSTER.contains(&key)
+pub fn is_cluster_specific(key: &str) -> bool {
+    CLUSTER_SPECIFIC_SETTINGS.contains(&key)
 }
 
 /// Whether a node with this configuration could take a value for a key beside the other settings of the cluster, or do
@@ -103,125 +107,135 @@ pub fn is_of_one_cluster(key: &str) -> bool {
 ///
 /// # Errors
 /// Why not, in one line for each reason.
-pub fn judge(
-    own: &Loaded,
-    shared: &Settings,
+pub fn validate_change(
+    local: &LoadedConfig,
+    shared: &ClusterSettingMap,
     key: &str,
     value: Option<&str>,
-) -> Result<Config, Unfit> {
-    shareable(key).map_err(Unfit::Wrong)?;
-    let mut own = own.clone();
-    let hidden = own.entries.remove(key).filter(|_| value.is_some());
+) -> Result<Config, ClusterSettingError> {
+    find_shareable_spec(key).map_err(ClusterSettingError::Invalid)?;
+    let mut local = local.clone();
+    let local_override = local.entries.remove(key).filter(|_| value.is_some());
     // What does not fit already says nothing about this change.
-    let (mut next, _, _) = fitting(&own, shared);
+    let (mut next, _, _) = select_compatible(&local, shared);
     next.remove(key);
     if let Some(value) = value {
-        next.insert(key.to_owned(), toml(key, value).map_err(Unfit::Wrong)?);
+        next.insert(
+            key.to_owned(),
+            parse_entry(key, value).map_err(ClusterSettingError::Invalid)?,
+        );
     }
-    let next = read(&own, &next).map_err(|error| Unfit::Wrong(error.to_string()))?;
-    match hidden {
-        Some(entry) => Err(Unfit::Hidden {
+    let next = load_with(&local, &next)
+        .map_err(|error| ClusterSettingError::Invalid(error.to_string()))?;
+    match local_override {
+        Some(entry) => Err(ClusterSettingError::Overridden {
             key: key.to_owned(),
-            place: entry.origin.to_string(),
+            origin: entry.origin.to_string(),
         }),
         None => Ok(next.config),
     }
 }
 
 /// The configuration of a node with the settings of its cluster, and a line for each setting that was left out.
-pub(super) fn merge(own: &Loaded, shared: &Settings) -> (Loaded, Vec<String>) {
-    let (_, loaded, left_out) = fitting(own, shared);
-    (loaded, left_out)
+pub(super) fn merge(
+    local: &LoadedConfig,
+    shared: &ClusterSettingMap,
+) -> (LoadedConfig, Vec<String>) {
+    let (_, loaded, rejected) = select_compatible(local, shared);
+    (loaded, rejected)
 }
 
 /// Settings with their values, and who set them.
-type Values = BTreeMap<String, Entry>;
+type RawSettings = BTreeMap<String, RawSetting>;
 
 /// The settings that fit together and to the node's own, the result, and a line for each of the others.
-fn fitting(own: &Loaded, shared: &Settings) -> (Values, Loaded, Vec<String>) {
-    let mut left_out = Vec::new();
-    let mut values = Values::new();
+fn select_compatible(
+    local: &LoadedConfig,
+    shared: &ClusterSettingMap,
+) -> (RawSettings, LoadedConfig, Vec<String>) {
+    let mut rejected = Vec::new();
+    let mut values = RawSettings::new();
     for (key, setting) in shared {
-        match shareable(key).and_then(|_| toml(key, &setting.value)) {
+        match find_shareable_spec(key).and_then(|_| parse_entry(key, &setting.value)) {
             Ok(mut entry) => {
-                entry.origin = Origin::Cluster {
-                    who: Problem::new(&setting.who).0,
-                    when: setting.when,
+                entry.origin = SettingOrigin::Cluster {
+                    changed_by: ConfigProblem::new(&setting.changed_by).0,
+                    changed_at: setting.changed_at,
                 };
                 values.insert(key.clone(), entry);
             }
-            Err(says) => left_out.push(says),
+            Err(message) => rejected.push(message),
         }
     }
-    if let Ok(loaded) = read(own, &values) {
-        return (values, loaded, left_out);
+    if let Ok(loaded) = load_with(local, &values) {
+        return (values, loaded, rejected);
     }
     // One may need another, such as an idle time that is longer than the default life of a session. So those that do
     // not fit are tried again as long as others are added.
-    let (mut kept, mut loaded) = (Values::new(), own.clone());
+    let (mut accepted, mut loaded) = (RawSettings::new(), local.clone());
     loop {
-        let before = values.len();
+        let pending_count = values.len();
         values.retain(|key, entry| {
-            kept.insert(key.clone(), entry.clone());
-            match read(own, &kept) {
-                Ok(with) => loaded = with,
-                Err(_) => drop(kept.remove(key)),
+            accepted.insert(key.clone(), entry.clone());
+            match load_with(local, &accepted) {
+                Ok(updated) => loaded = updated,
+                Err(_) => drop(accepted.remove(key)),
             }
-            !kept.contains_key(key)
+            !accepted.contains_key(key)
         });
-        if values.is_empty() || values.len() == before {
+        if values.is_empty() || values.len() == pending_count {
             break;
         }
     }
     for (key, entry) in values {
-        kept.insert(key.clone(), entry);
-        if let Err(error) = read(own, &kept) {
-            left_out.push(error.to_string());
+        accepted.insert(key.clone(), entry);
+        if let Err(error) = load_with(local, &accepted) {
+            rejected.push(error.to_string());
         }
-        kept.remove(&key);
+        accepted.remove(&key);
     }
-    (kept, loaded, left_out)
+    (accepted, loaded, rejected)
 }
 
-fn read(own: &Loaded, values: &Values) -> Result<Loaded, ConfigError> {
+fn load_with(local: &LoadedConfig, values: &RawSettings) -> Result<LoadedConfig, ConfigError> {
     let mut entries = values.clone();
-    entries.extend(own.entries.clone());
-    let read = read_entries(&own.sources, &entries, None)?;
-    Ok(Loaded {
-        entries: own.entries.clone(),
-        secret_files: own.secret_files.clone(),
-        ..read
+    entries.extend(local.entries.clone());
+    let loaded = parse_entries(&local.sources, &entries, None)?;
+    Ok(LoadedConfig {
+        entries: local.entries.clone(),
+        secret_files: local.secret_files.clone(),
+        ..loaded
     })
 }
 
-fn toml(key: &str, value: &str) -> Result<Entry, String> {
-    let long = value.len() > VALUE_BYTES_MAX;
-    let toml = source::toml_value(value).filter(|_| !long);
-    let toml = toml.ok_or_else(|| match long {
+fn parse_entry(key: &str, value: &str) -> Result<RawSetting, String> {
+    let is_too_long = value.len() > MAX_VALUE_BYTES;
+    let toml = source::parse_toml_value(value).filter(|_| !is_too_long);
+    let toml = toml.ok_or_else(|| match is_too_long {
         true => format!(
             "{key}: the value is longer than {} KiB",
-            VALUE_BYTES_MAX >> 10
+            MAX_VALUE_BYTES >> 10
         ),
         false => format!("{key}: the value is not valid TOML"),
     })?;
-    Ok(Entry {
-        raw: Raw::Toml(toml),
-        origin: Origin::Cluster {
-            who: String::new(),
-            when: 0,
+    Ok(RawSetting {
+        raw: RawSettingValue::Toml(toml),
+        origin: SettingOrigin::Cluster {
+            changed_by: String::new(),
+            changed_at: 0,
         },
     })
 }
 
 /// The description of a key that can be shared.
-fn shareable(key: &str) -> Result<KeySpec, String> {
+fn find_shareable_spec(key: &str) -> Result<SettingSpec, String> {
     let keys = sections().into_iter().flat_map(|section| section.keys);
     match keys.into_iter().find(|spec| spec.key == key) {
-        Some(spec) if spec.shared => Ok(spec),
+        Some(spec) if spec.shareable => Ok(spec),
         Some(_) => Err(format!(
             "{key}: cannot be set cluster-wide; set it in each node's own file"
         )),
-        None => Err(source::unknown(key, &Origin::Default, &known_keys()).0),
+        None => Err(source::unknown_setting_problem(key, &SettingOrigin::Default, &known_keys()).0),
     }
 }
 

@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use super::schema::{Reader, section};
+use super::schema::{SettingReader, section};
 use super::types::{DuoFailureMode, HostPort, PublicUrl};
-use super::value::{Mismatch, Secret, Value, from_string};
+use super::value::{Secret, SettingValue, ValueError, from_string};
 
 section! {
     /// MFA with [Duo](../operating/factors.md#duo). Use the same settings in every node's configuration
     /// file.
-    pub struct FactorsDuo("factors.duo") {
+    pub struct DuoConfig("factors.duo") {
         /// "API hostname" of the application in the Duo Admin Panel. If unset, Duo is disabled.
         host: Option<DuoHost> = "", Reload;
         /// "Client ID" of the Duo application, formerly called the integration key.
@@ -35,32 +35,32 @@ section! {
 const CLIENT_ID_CHARS: usize = 20;
 const CLIENT_SECRET_CHARS: usize = 40;
 
-impl FactorsDuo {
+impl DuoConfig {
     /// The usual id of Duo in definitions and sessions.
     pub const ID: &str = "mfa-duo";
 
     /// Whether people can be sent to Duo.
-    pub fn is_set_up(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.host.is_some()
     }
 
     /// Whether an id can be one of Duo. Definitions are read without the configuration, and must refuse other ids.
-    pub fn can_be_id(id: &str) -> bool {
+    pub fn is_valid_id(id: &str) -> bool {
         id.to_ascii_lowercase().contains("duo")
     }
 
     /// Notes values that do not fit together.
-    pub(super) fn check(&self, reader: &mut Reader<'_>, public_url: Option<&PublicUrl>) {
-        if !Self::can_be_id(&self.id) {
-            let says = "must contain `duo`; use mfa-duo in the service definitions instead";
-            reader.note_key("factors.duo.id", says);
+    pub(super) fn validate(&self, reader: &mut SettingReader<'_>, public_url: Option<&PublicUrl>) {
+        if !Self::is_valid_id(&self.id) {
+            let message = "must contain `duo`; use mfa-duo in the service definitions instead";
+            reader.report("factors.duo.id", message);
         }
         let secret = self.client_secret.as_ref().map(Secret::reveal);
-        if !self.is_set_up() {
+        if !self.is_enabled() {
             if self.client_id.is_some() || secret.is_some() {
-                let says = "must be set to the API hostname in Duo's Admin Panel, because a Duo client \
+                let message = "must be set to the API hostname in Duo's Admin Panel, because a Duo client \
                      is configured";
-                reader.note_key("factors.duo.host", says);
+                reader.report("factors.duo.host", message);
             }
             return;
         }
@@ -69,13 +69,14 @@ impl FactorsDuo {
             ("client_secret", secret, CLIENT_SECRET_CHARS),
         ] {
             if value.is_none_or(|value| value.len() != length) {
-                let says = format!("must have {length} characters; copy it from Duo's Admin Panel");
-                reader.note_key(&format!("factors.duo.{key}"), &says);
+                let message =
+                    format!("must have {length} characters; copy it from Duo's Admin Panel");
+                reader.report(&format!("factors.duo.{key}"), &message);
             }
         }
         if public_url.is_none() {
-            let says = "must be set, because Duo redirects users back to it";
-            reader.note_key("http.public_url", says);
+            let message = "must be set, because Duo redirects users back to it";
+            reader.report("http.public_url", message);
         }
     }
 }
@@ -84,36 +85,40 @@ impl FactorsDuo {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DuoHost(pub String);
 
-impl Value for DuoHost {
+impl SettingValue for DuoHost {
     const EXPECTED: &'static str = "a host such as \"api-1234abcd.duosecurity.com\"";
 
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            let read = |text: String| HostPort::from_toml(&toml::Value::String(text), base);
-            let place = read(text.to_owned()).or_else(|_| read(format!("{text}:443")))?;
-            let place = place.to_string().to_ascii_lowercase();
-            Ok(Self(place.trim_end_matches(":443").to_owned()))
+            let parse = |text: String| HostPort::from_toml(&toml::Value::String(text), base);
+            let address = parse(text.to_owned()).or_else(|_| parse(format!("{text}:443")))?;
+            let address = address.to_string().to_ascii_lowercase();
+            Ok(Self(address.trim_end_matches(":443").to_owned()))
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::{Sources, load_text};
+    use crate::{ConfigSources, load_text};
 
-    const GOOD: &str = "[http]\npublic_url = \"https://sso.example.edu/cas\"\n[factors.duo]\n\
+    const VALID_CONFIG: &str = "[http]\npublic_url = \"https://sso.example.edu/cas\"\n[factors.duo]\n\
                         host = \"API-1.example.com:443\"\nclient_id = \"DIAAAAAAAAAAAAAAAAAA\"\n\
                         client_secret = \"0123456789012345678901234567890123456789\"\n";
 
     #[test]
-    fn mistakes_name_their_key() {
-        let sources = Sources {
+    fn errors_name_the_setting() {
+        let sources = ConfigSources {
             file: Some("castor.toml".into()),
-            ..Sources::default()
+            ..ConfigSources::default()
         };
-        let duo = load_text(&sources, GOOD).unwrap().config.factors.duo;
+        let duo = load_text(&sources, VALID_CONFIG)
+            .unwrap()
+            .config
+            .factors
+            .duo;
         assert_eq!(duo.host.unwrap().0, "api-1.example.com");
-        for (good, wrong, key) in [
+        for (valid, invalid, key) in [
             ("API-1", "https://api-1", "factors.duo.host"),
             ("host =", "# host =", "factors.duo.host"),
             ("DIA", "DI", "factors.duo.client_id"),
@@ -121,8 +126,8 @@ mod tests {
             ("public_url", "# public_url", "http.public_url"),
             ("host =", "id = \"mfa-gauth\"\nhost =", "factors.duo.id"),
         ] {
-            let error = load_text(&sources, &GOOD.replace(good, wrong)).unwrap_err();
-            assert!(error.to_string().contains(key), "{wrong}: {error}");
+            let error = load_text(&sources, &VALID_CONFIG.replace(valid, invalid)).unwrap_err();
+            assert!(error.to_string().contains(key), "{invalid}: {error}");
         }
     }
 }

@@ -2,22 +2,22 @@
 
 use castor_proto::ids::NodeName;
 
-use super::console::Operator;
-use super::duo::FactorsDuo;
-use super::notice::Moment;
-use super::schema::{Reader, section};
-use super::types::{Cidr, Period, PublicUrl, SignInProtocol};
+use super::console::UserSelector;
+use super::duo::DuoConfig;
+use super::notice::ConfigTimestamp;
+use super::schema::{SettingReader, section};
+use super::types::{AccessProtocol, Cidr, ConfigDuration, PublicUrl};
 
 section! {
     /// [Multi-factor authentication](../operating/factors.md) (MFA, 2FA).
-    pub struct Factors("factors") {
+    pub struct MfaConfig("factors") {
         /// Users who must use MFA for every service: `*` for all users, user names, or
         /// `attribute=value` for all users with that attribute value. Service definitions can
         /// require MFA for other users as well.
-        demanded_of: Vec<Operator> = "", Shared;
+        demanded_of: Vec<UserSelector> = "", Shared;
         /// When `factors.demanded_of` takes effect. Until then, the affected users see a notice at
         /// login and can enroll a factor or continue without one. If unset, it applies immediately.
-        demanded_from: Option<Moment> = "", Shared;
+        demanded_from: Option<ConfigTimestamp> = "", Shared;
         /// The MFA quorum: the nodes that decide by majority whether a code, a passkey challenge or
         /// a `private_key_jwt` has already been used. Three nodes are recommended, and five is the
         /// maximum. This is a target: the cluster [changes its voters](../operating/cluster.md#changing-the-voters) when all
@@ -35,7 +35,7 @@ section! {
         /// logins, `rest` and `ecp` for API clients. With `rest`, a stolen password alone gives
         /// access to every service from any browser. With `ecp`, it gives access to every service
         /// that has a PAOS endpoint.
-        exempt_protocols: Vec<SignInProtocol> = "", Shared;
+        exempt_protocols: Vec<AccessProtocol> = "", Shared;
         /// Networks from which users can enroll their first second factor with only their password.
         /// If empty, they can enroll from anywhere.
         setup_networks: Vec<Cidr> = "", Shared;
@@ -54,74 +54,76 @@ section! {
         reset_needs_two: bool = "false", Reload;
         /// How long a browser stays trusted when the user chooses to remember it. Lowering the
         /// value also affects browsers that are already trusted. `0s` removes the option.
-        remember: Period = "30d" in "0s"..="365d", Shared;
+        remember: ConfigDuration = "30d" in "0s"..="365d", Shared;
         /// How long a completed MFA step remains valid. After that the SSO session continues, but
         /// the factor is not reported to services, and a service that requires MFA prompts for it
         /// again. With `factors.demanded_of = "*"` this applies to every service, unless the
         /// browser is trusted. Proxy tickets need no new MFA step, because no user is present.
-        counts_for: Period = "12h" in "1s"..="365d", Shared;
+        counts_for: ConfigDuration = "12h" in "1s"..="365d", Shared;
     }
     sections {
         /// Duo.
-        duo: FactorsDuo,
+        duo: DuoConfig,
     }
 }
 
 /// Whether keys for a domain work at a host. A name without a dot above it, such as `org`, belongs to nobody.
-fn is_above(domain: &str, host: &str) -> bool {
-    let below = host.strip_suffix(domain);
-    below.is_some_and(|below| below.is_empty() || below.ends_with('.') && domain.contains('.'))
+fn is_valid_rp_id(domain: &str, host: &str) -> bool {
+    let prefix = host.strip_suffix(domain);
+    prefix.is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('.') && domain.contains('.'))
 }
 
 /// Most nodes that vote on a code.
-const VOTERS_MAX: usize = 5;
+const MAX_VOTERS: usize = 5;
 /// What people write who mean `*`.
-const EVERYBODY: [&str; 5] = ["all", "any", "everybody", "everyone", "users"];
+const WILDCARD_LOOKALIKES: [&str; 5] = ["all", "any", "everybody", "everyone", "users"];
 
-impl Factors {
+impl MfaConfig {
     /// Whether factors count no more that were shown so many milliseconds ago.
-    pub fn are_old(&self, age_ms: u64) -> bool {
+    pub fn is_verification_expired(&self, age_ms: u64) -> bool {
         age_ms > self.counts_for.as_millis()
     }
 
     /// Notes values that do not fit together.
-    pub(super) fn check(
+    pub(super) fn validate(
         &self,
-        reader: &mut Reader<'_>,
-        nobody_votes: bool,
+        reader: &mut SettingReader<'_>,
+        has_no_voters: bool,
         public_url: Option<&PublicUrl>,
     ) {
-        self.duo.check(reader, public_url);
-        if self.voters.len() > VOTERS_MAX {
-            let says = format!(
-                "lists {} nodes; the maximum is {VOTERS_MAX}",
+        self.duo.validate(reader, public_url);
+        if self.voters.len() > MAX_VOTERS {
+            let message = format!(
+                "lists {} nodes; the maximum is {MAX_VOTERS}",
                 self.voters.len()
             );
-            reader.note_key("factors.voters", &says);
+            reader.report("factors.voters", &message);
         }
-        let is_word = |one: &&Operator| matches!(one, Operator::Named(name) if EVERYBODY.contains(&name.as_str()));
-        if let Some(Operator::Named(name)) = self.demanded_of.iter().find(is_word) {
-            let says = format!("would require MFA only for the user {name}: use * for all users");
-            reader.note_key("factors.demanded_of", &says);
+        let is_wildcard_lookalike = |selector: &&UserSelector| matches!(selector, UserSelector::Name(name) if WILDCARD_LOOKALIKES.contains(&name.as_str()));
+        if let Some(UserSelector::Name(name)) = self.demanded_of.iter().find(is_wildcard_lookalike)
+        {
+            let message =
+                format!("would require MFA only for the user {name}: use * for all users");
+            reader.report("factors.demanded_of", &message);
         }
-        let is_part = |one: &Operator| matches!(one, Operator::With { attribute, .. } if attribute.eq_ignore_ascii_case("dc"));
-        if self.demanded_of.iter().any(is_part) {
-            let says = "contains a fragment of a group DN. DNs contain commas, so write the list with \
+        let is_dn_fragment = |selector: &UserSelector| matches!(selector, UserSelector::Attribute { attribute, .. } if attribute.eq_ignore_ascii_case("dc"));
+        if self.demanded_of.iter().any(is_dn_fragment) {
+            let message = "contains a fragment of a group DN. DNs contain commas, so write the list with \
                  brackets and quotes: [\"memberOf=cn=staff,dc=example,dc=edu\"]";
-            reader.note_key("factors.demanded_of", says);
+            reader.report("factors.demanded_of", message);
         }
         if let (Some(key_host), Some(url)) = (&self.key_host, public_url)
-            && !is_above(key_host, url.host())
+            && !is_valid_rp_id(key_host, url.host())
         {
-            let says = format!(
+            let message = format!(
                 "is neither {host} nor one of its parent domains, so browsers would refuse \
                  security keys at {host}",
                 host = url.host()
             );
-            reader.note_key("factors.key_host", &says);
+            reader.report("factors.key_host", &message);
         }
-        if nobody_votes && !self.demanded_of.is_empty() {
-            reader.note_key(
+        if has_no_voters && !self.demanded_of.is_empty() {
+            reader.report(
                 "factors.voters",
                 "must list the nodes that form the quorum for MFA, because factors.demanded_of is \
                  set. Use the same list, usually of three nodes, on every node",
@@ -130,7 +132,7 @@ impl Factors {
     }
 
     /// How many milliseconds are left until `demanded_of` counts; 0 if it does.
-    pub fn begins_in(&self, now: u64) -> u64 {
+    pub fn ms_until_enforced(&self, now: u64) -> u64 {
         self.demanded_from
             .map_or(0, |from| from.0.saturating_sub(now))
     }

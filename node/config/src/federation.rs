@@ -5,43 +5,43 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::mail::Language;
+use super::mail::ConfigLanguage;
 use super::schema::section;
-use super::source::toml_value;
-use super::types::Link;
-use super::value::{ListItem, Mismatch, Value, from_string};
+use super::source::parse_toml_value;
+use super::types::LinkUrl;
+use super::value::{ListItem, SettingValue, ValueError, from_string};
 
 /// The language that every federation demands.
 const ENGLISH: &str = "en";
 /// Most characters of a text.
-const CHARACTERS_MAX: usize = 1_024;
+const MAX_TEXT_CHARS: usize = 1_024;
 /// Most pixels of each side of a logo.
-const PIXELS_MAX: u32 = 10_000;
+const MAX_LOGO_SIDE_PIXELS: u32 = 10_000;
 
 section! {
     /// Information about your institution in the SAML metadata, as required by
     /// [federations](../operating/federation.md).
-    pub struct Federation("federation") {
+    pub struct FederationConfig("federation") {
         /// Display name under which users select your institution at an SP. Defaults to
         /// `web.title`.
-        name: Option<Translated> = "", Shared;
+        name: Option<TextByLanguage> = "", Shared;
         /// One sentence that describes who logs in at this IdP.
-        description: Option<Translated> = "", Shared;
+        description: Option<TextByLanguage> = "", Shared;
         /// URL of an information page about your IdP.
-        information_url: Option<Pages> = "", Shared;
+        information_url: Option<LocalizedUrl> = "", Shared;
         /// URL of your privacy statement.
-        privacy_url: Option<Pages> = "", Shared;
+        privacy_url: Option<LocalizedUrl> = "", Shared;
         /// URL of your help desk's page. Users see this link when an SP has denied them access.
-        help_url: Option<Pages> = "", Shared;
+        help_url: Option<LocalizedUrl> = "", Shared;
         /// Logos that SPs display next to the name. A logo with a `language` is used only for that
         /// language.
-        logos: Option<Logos> = "", Shared;
+        logos: Option<FederationLogos> = "", Shared;
         /// Version of Sirtfi that your institution follows for security incident response, or 0 for
         /// none. This is a commitment by your institution; Castor only publishes it.
         sirtfi: u8 = "0" in "0"..="2", Shared;
         /// Entity categories that this IdP supports. This setting only announces them; service
         /// definitions control attribute release.
-        categories: Vec<Category> = "", Shared;
+        categories: Vec<EntityCategoryUri> = "", Shared;
     }
     sections {
         /// The organization that operates the IdP.
@@ -56,11 +56,11 @@ section! {
     /// set.
     pub struct FederationOrganization("federation.organization") {
         /// Legal name of the organization.
-        name: Option<Translated> = "", Shared;
+        name: Option<TextByLanguage> = "", Shared;
         /// Display name of the organization. Defaults to `federation.name`.
-        display_name: Option<Translated> = "", Shared;
+        display_name: Option<TextByLanguage> = "", Shared;
         /// URL of the organization's home page.
-        url: Option<Pages> = "", Shared;
+        url: Option<LocalizedUrl> = "", Shared;
     }
 }
 
@@ -68,81 +68,83 @@ section! {
     /// Contacts in the metadata. These addresses are public, so use team addresses.
     pub struct FederationContacts("federation.contacts") {
         /// Technical contact for the operators of SPs and of the federation.
-        technical: Option<Contact> = "", Shared;
+        technical: Option<FederationContact> = "", Shared;
         /// Help desk contact. Users see it when an SP has denied them access.
-        support: Option<Contact> = "", Shared;
+        support: Option<FederationContact> = "", Shared;
         /// Contact for contracts and membership.
-        administrative: Option<Contact> = "", Shared;
+        administrative: Option<FederationContact> = "", Shared;
         /// Contact for security incidents.
-        security: Option<Contact> = "", Shared;
+        security: Option<FederationContact> = "", Shared;
     }
 }
 
 /// A text by its languages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Translated(pub BTreeMap<String, String>);
+pub struct TextByLanguage(pub BTreeMap<String, String>);
 
-impl Value for Translated {
+impl SettingValue for TextByLanguage {
     const EXPECTED: &'static str = "a string in English, or strings by language such as { en = \"Library\", de = \
          \"Bibliothek\" }";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         match value {
-            toml::Value::Table(table) => by_language(table, line).map(Self),
-            value => Ok(Self([(ENGLISH.to_owned(), line(value)?)].into())),
+            toml::Value::Table(table) => parse_translations(table, parse_line).map(Self),
+            value => Ok(Self([(ENGLISH.to_owned(), parse_line(value)?)].into())),
         }
     }
 
     fn text_to_toml(text: &str) -> toml::Value {
-        as_in_the_file(text)
+        parse_inline_toml(text)
     }
 }
 
 /// The address of a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Pages {
+pub enum LocalizedUrl {
     /// One page for all languages.
-    One(String),
+    AllLanguages(String),
     /// A page for each language.
-    Each(BTreeMap<String, String>),
+    PerLanguage(BTreeMap<String, String>),
 }
 
-impl Pages {
+impl LocalizedUrl {
     /// The pages by language. One page for all stands under each of `languages`.
     pub fn by_language(&self, languages: &[&str]) -> BTreeMap<String, String> {
         match self {
-            Self::One(url) => languages
+            Self::AllLanguages(url) => languages
                 .iter()
                 .map(|language| ((*language).to_owned(), url.clone()))
                 .collect(),
-            Self::Each(pages) => pages.clone(),
+            Self::PerLanguage(pages) => pages.clone(),
         }
     }
 }
 
-impl Value for Pages {
+impl SettingValue for LocalizedUrl {
     const EXPECTED: &'static str = "a URL, or URLs by language such as { en = \"https://example.org/en\", de = \
          \"https://example.org/de\" }";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         match value {
-            toml::Value::Table(table) => by_language(table, url).map(Self::Each),
-            value => url(value).map(Self::One),
+            toml::Value::Table(table) => {
+                parse_translations(table, parse_url).map(Self::PerLanguage)
+            }
+            value => parse_url(value).map(Self::AllLanguages),
         }
     }
 
     fn text_to_toml(text: &str) -> toml::Value {
-        as_in_the_file(text)
+        parse_inline_toml(text)
     }
 }
 
 /// Pictures of the institution.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Logos(pub Vec<Logo>);
+pub struct FederationLogos(pub Vec<FederationLogo>);
 
 /// A picture of the institution.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Logo {
+pub struct FederationLogo {
     /// Where it is.
     pub url: String,
     /// In pixels.
@@ -153,89 +155,94 @@ pub struct Logo {
     pub language: Option<String>,
 }
 
-impl Value for Logos {
+impl SettingValue for FederationLogos {
     const EXPECTED: &'static str =
         "a list such as [{ url = \"https://example.org/logo.png\", width = 80, height = 60 }]";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
-        let logos = value.as_array().ok_or_else(Mismatch::default)?.iter();
-        logos.map(Logo::read).collect::<Result<_, _>>().map(Self)
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
+        let logos = value.as_array().ok_or_else(ValueError::default)?.iter();
+        logos
+            .map(FederationLogo::parse)
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 
     fn text_to_toml(text: &str) -> toml::Value {
-        as_in_the_file(text)
+        parse_inline_toml(text)
     }
 }
 
-impl Logo {
-    fn read(value: &toml::Value) -> Result<Self, Mismatch> {
-        let table = value.as_table().ok_or_else(Mismatch::default)?;
-        let known = ["url", "width", "height", "language"];
-        if let Some(other) = table.keys().find(|key| !known.contains(&key.as_str())) {
-            let says = format!("a logo has no {other}; it has {}", known.join(", "));
-            return Err(Mismatch::because(says));
+impl FederationLogo {
+    fn parse(value: &toml::Value) -> Result<Self, ValueError> {
+        let table = value.as_table().ok_or_else(ValueError::default)?;
+        let known_keys = ["url", "width", "height", "language"];
+        if let Some(other) = table.keys().find(|key| !known_keys.contains(&key.as_str())) {
+            let message = format!("a logo has no {other}; it has {}", known_keys.join(", "));
+            return Err(ValueError::with_detail(message));
         }
         let pixels = |key: &str| {
             let number = table.get(key).and_then(toml::Value::as_integer);
             let number = number.and_then(|number| u32::try_from(number).ok());
-            let says = format!("a logo needs its {key} in pixels, 1 to {PIXELS_MAX}");
+            let message = format!("a logo needs its {key} in pixels, 1 to {MAX_LOGO_SIDE_PIXELS}");
             number
-                .filter(|number| (1..=PIXELS_MAX).contains(number))
-                .ok_or_else(|| Mismatch::because(says))
+                .filter(|number| (1..=MAX_LOGO_SIDE_PIXELS).contains(number))
+                .ok_or_else(|| ValueError::with_detail(message))
         };
-        let address = table.get("url").and_then(|address| url(address).ok());
-        let says = "a logo needs its url, such as \"https://example.org/logo.png\"";
+        let address = table.get("url").and_then(|address| parse_url(address).ok());
+        let message = "a logo needs its url, such as \"https://example.org/logo.png\"";
         let tag = table.get("language");
         Ok(Self {
-            url: address.ok_or_else(|| Mismatch::because(says))?,
+            url: address.ok_or_else(|| ValueError::with_detail(message))?,
             width: pixels("width")?,
             height: pixels("height")?,
-            language: tag.map(language).transpose()?,
+            language: tag.map(parse_language_tag).transpose()?,
         })
     }
 }
 
 /// The URI of an entity category.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Category(pub String);
+pub struct EntityCategoryUri(pub String);
 
-impl Value for Category {
+impl SettingValue for EntityCategoryUri {
     const EXPECTED: &'static str = "the URI of a category";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         let is_urn = |text: &String| text.starts_with("urn:") && !text.contains(' ');
-        let uri = url(value).ok().or_else(|| line(value).ok().filter(is_urn));
-        uri.map(Self).ok_or_else(Mismatch::default)
+        let uri = parse_url(value)
+            .ok()
+            .or_else(|| parse_line(value).ok().filter(is_urn));
+        uri.map(Self).ok_or_else(ValueError::default)
     }
 }
 
-impl ListItem for Category {
+impl ListItem for EntityCategoryUri {
     const EXPECTED_LIST: &'static str =
         "a list such as [\"https://refeds.org/category/personalized\"]";
 }
 
 /// Somebody to write to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Contact {
+pub struct FederationContact {
     /// Of a team or a person.
     pub name: Option<String>,
     /// It can stand behind `mailto:` as it is.
     pub email: String,
 }
 
-impl Value for Contact {
+impl SettingValue for FederationContact {
     const EXPECTED: &'static str = "a contact such as \"IT Services <it@example.org>\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
-        let text = line(value)?;
-        let named = text
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
+        let text = parse_line(value)?;
+        let name_and_email = text
             .strip_suffix('>')
             .and_then(|text| text.rsplit_once('<'));
-        let (name, email) = named.unwrap_or(("", &text));
+        let (name, email) = name_and_email.unwrap_or(("", &text));
         let email = email.strip_prefix("mailto:").unwrap_or(email);
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "@.-_+'".contains(c);
-        if !email.chars().all(is_plain) || email.parse::<lettre::Address>().is_err() {
-            return Err(Mismatch::default());
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "@.-_+'".contains(c);
+        if !email.chars().all(is_allowed) || email.parse::<lettre::Address>().is_err() {
+            return Err(ValueError::default());
         }
         let name = name.trim().trim_matches('"');
         Ok(Self {
@@ -246,40 +253,40 @@ impl Value for Contact {
 }
 
 /// A table or list as in the file. Everything else is a text.
-pub(super) fn as_in_the_file(text: &str) -> toml::Value {
-    let value = toml_value(text.trim()).filter(|value| value.is_table() || value.is_array());
+pub(super) fn parse_inline_toml(text: &str) -> toml::Value {
+    let value = parse_toml_value(text.trim()).filter(|value| value.is_table() || value.is_array());
     value.unwrap_or_else(|| toml::Value::String(text.to_owned()))
 }
 
-pub(super) fn by_language(
+pub(super) fn parse_translations(
     table: &toml::Table,
-    read: fn(&toml::Value) -> Result<String, Mismatch>,
-) -> Result<BTreeMap<String, String>, Mismatch> {
-    let mut all = BTreeMap::new();
+    parse: fn(&toml::Value) -> Result<String, ValueError>,
+) -> Result<BTreeMap<String, String>, ValueError> {
+    let mut translations = BTreeMap::new();
     for (tag, value) in table {
-        let tag = language(&toml::Value::String(tag.clone()))?;
-        let wrong = |Mismatch(why)| {
-            Mismatch::because(format!(
+        let tag = parse_language_tag(&toml::Value::String(tag.clone()))?;
+        let invalid = |ValueError(reason)| {
+            ValueError::with_detail(format!(
                 "{tag}: {}",
-                why.as_deref().unwrap_or("not a string")
+                reason.as_deref().unwrap_or("not a string")
             ))
         };
-        let value = read(value).map_err(wrong)?;
-        if all.insert(tag.clone(), value).is_some() {
-            return Err(Mismatch::because(format!("{tag} appears twice")));
+        let value = parse(value).map_err(invalid)?;
+        if translations.insert(tag.clone(), value).is_some() {
+            return Err(ValueError::with_detail(format!("{tag} appears twice")));
         }
     }
-    match all.is_empty() {
-        true => Err(Mismatch::because("it has no language")),
-        false => Ok(all),
+    match translations.is_empty() {
+        true => Err(ValueError::with_detail("it has no language")),
+        false => Ok(translations),
     }
 }
 
 /// A language tag in lower case: readers of metadata compare letter by letter.
-fn language(value: &toml::Value) -> Result<String, Mismatch> {
-    let tag = Language::from_toml(value, Path::new(""));
-    let says = || format!("{value} is not {}", Language::EXPECTED);
-    let Language(tag) = tag.map_err(|_| Mismatch::because(says()))?;
+fn parse_language_tag(value: &toml::Value) -> Result<String, ValueError> {
+    let tag = ConfigLanguage::from_toml(value, Path::new(""));
+    let message = || format!("{value} is not {}", ConfigLanguage::EXPECTED);
+    let ConfigLanguage(tag) = tag.map_err(|_| ValueError::with_detail(message()))?;
     Ok(match tag.split_once('-') {
         Some((language, region)) => format!("{}-{region}", language.to_ascii_lowercase()),
         None => tag.to_ascii_lowercase(),
@@ -287,41 +294,42 @@ fn language(value: &toml::Value) -> Result<String, Mismatch> {
 }
 
 /// A text of one line that XML can carry.
-fn line(value: &toml::Value) -> Result<String, Mismatch> {
+fn parse_line(value: &toml::Value) -> Result<String, ValueError> {
     from_string(value, |text| {
         let text = text.trim();
         // Otherwise a table with a mistake would become the name of the institution.
         if text.starts_with('{') {
-            let says = "put each string in double quotes, and the whole value in single quotes for the \
+            let message = "put each string in double quotes, and the whole value in single quotes for the \
                  shell";
-            return Err(Mismatch::because(says));
+            return Err(ValueError::with_detail(message));
         }
-        let is_unfit = |c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}');
-        if text.contains(is_unfit) || !(1..=CHARACTERS_MAX).contains(&text.chars().count()) {
-            let says = format!("use one line of 1 to {CHARACTERS_MAX} characters");
-            return Err(Mismatch::because(says));
+        let is_forbidden = |c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}');
+        if text.contains(is_forbidden) || !(1..=MAX_TEXT_CHARS).contains(&text.chars().count()) {
+            let message = format!("use one line of 1 to {MAX_TEXT_CHARS} characters");
+            return Err(ValueError::with_detail(message));
         }
         Ok(text.to_owned())
     })
 }
 
-fn url(value: &toml::Value) -> Result<String, Mismatch> {
-    let link = Link::from_toml(&toml::Value::String(line(value)?), Path::new(""));
-    let link = link.ok().filter(|Link(link)| link.starts_with("http"));
-    link.map(|Link(link)| link)
-        .ok_or_else(|| Mismatch::because("a URL must begin with https:// and contain no spaces"))
+fn parse_url(value: &toml::Value) -> Result<String, ValueError> {
+    let link = LinkUrl::from_toml(&toml::Value::String(parse_line(value)?), Path::new(""));
+    let link = link.ok().filter(|LinkUrl(link)| link.starts_with("http"));
+    link.map(|LinkUrl(link)| link).ok_or_else(|| {
+        ValueError::with_detail("a URL must begin with https:// and contain no spaces")
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster_settings::written;
-    use crate::{Sources, load_text};
+    use crate::cluster_settings::input_to_toml;
+    use crate::{ConfigSources, load_text};
 
-    fn federation(text: &str) -> Result<Federation, String> {
-        let sources = Sources {
+    fn load_federation(text: &str) -> Result<FederationConfig, String> {
+        let sources = ConfigSources {
             file: Some("castor.toml".into()),
-            ..Sources::default()
+            ..ConfigSources::default()
         };
         let loaded = load_text(&sources, &format!("[federation]\n{text}"));
         loaded
@@ -330,19 +338,19 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_text_is_english_and_a_plain_address_is_for_all_languages() {
-        let read = federation(
+    fn plain_text_is_english_and_plain_url_applies_to_all_languages() {
+        let config = load_federation(
             "name = 'Library'\ndescription.DE = 'Für alle'\nprivacy_url = 'https://example.org/p'\n\
              contacts.support = 'Hilfe, Büro 1 <help@example.org>'\ncontacts.security = 'mailto:cert@example.org'",
         )
         .unwrap();
-        assert_eq!(read.name.unwrap().0["en"], "Library");
-        assert_eq!(read.description.unwrap().0["de"], "Für alle");
-        let pages = read.privacy_url.unwrap().by_language(&["de", "en"]);
+        assert_eq!(config.name.unwrap().0["en"], "Library");
+        assert_eq!(config.description.unwrap().0["de"], "Für alle");
+        let pages = config.privacy_url.unwrap().by_language(&["de", "en"]);
         assert_eq!(pages["de"], "https://example.org/p");
-        let support = read.contacts.support.unwrap();
+        let support = config.contacts.support.unwrap();
         assert_eq!(support.name.as_deref(), Some("Hilfe, Büro 1"));
-        let security = read.contacts.security.unwrap();
+        let security = config.contacts.security.unwrap();
         assert_eq!(
             (security.name, &*security.email),
             (None, "cert@example.org")
@@ -350,23 +358,23 @@ mod tests {
     }
 
     #[test]
-    fn what_somebody_types_for_the_cluster_is_read_as_in_the_file() {
-        for (key, typed) in [
+    fn cluster_wide_input_uses_file_syntax() {
+        for (key, input) in [
             ("name", "{ de = \"A, B\", en = \"C\" }"),
             (
                 "logos",
                 "[{ height = 6, url = \"https://example.org/l\", width = 8 }]",
             ),
         ] {
-            let stored = written(&format!("federation.{key}"), typed).unwrap();
-            assert_eq!(stored, typed);
-            federation(&format!("{key} = {stored}")).unwrap();
+            let stored = input_to_toml(&format!("federation.{key}"), input).unwrap();
+            assert_eq!(stored, input);
+            load_federation(&format!("{key} = {stored}")).unwrap();
         }
     }
 
     #[test]
-    fn what_metadata_cannot_have_is_refused_with_the_reason() {
-        for (text, says) in [
+    fn invalid_values_are_rejected_with_reason() {
+        for (text, expected) in [
             ("name = '{ en = Library }'", "double quotes"),
             ("name = {}", "no language"),
             ("name.english = 'a'", "is not a language"),
@@ -391,8 +399,8 @@ mod tests {
                 "expected a contact",
             ),
         ] {
-            let error = federation(text).unwrap_err();
-            assert!(error.contains(says), "{text}: {error}");
+            let error = load_federation(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

@@ -1,15 +1,15 @@
 //! `[hook]`: the login hook.
 
 use super::Config;
-use super::schema::{Reader, section};
-use super::types::{HookProtocol, Period};
-use super::upstream::is_protected;
+use super::schema::{SettingReader, section};
+use super::types::{ConfigDuration, HookProtocol};
+use super::upstream::is_secure_url;
 use super::value::Secret;
 
 section! {
     /// The [login hook](../operating/hook.md), an HTTPS endpoint that can add attributes, deny a login,
     /// require MFA or show a page. Use the same settings in every node's configuration file.
-    pub struct Hook("hook") {
+    pub struct HookConfig("hook") {
         /// HTTPS URL to which Castor posts each login. If unset, there is no hook. Users whose session
         /// is older than the hook must log in again.
         url: Option<String> = "", Reload;
@@ -19,7 +19,7 @@ section! {
         /// protocol of Apereo CAS, it is `user:password` for Basic authentication.
         secret: Option<Secret> = "", Reload;
         /// Maximum duration of a call, including the connection and the whole response.
-        timeout: Period = "2s" in "100ms"..="10s", Reload;
+        timeout: ConfigDuration = "2s" in "100ms"..="10s", Reload;
         /// Whether logins continue when the hook fails. Its attributes are then unknown.
         optional: bool = "false", Reload;
         /// Names of the attributes that the hook may add. Castor ignores all others.
@@ -30,42 +30,42 @@ section! {
     }
 }
 
-const SECRET_CHARS_MIN: usize = 16;
+const MIN_SECRET_CHARS: usize = 16;
 
-impl Hook {
+impl HookConfig {
     /// Whether the hook is called before the first ticket for a service. Castor's own sites have negative ids.
-    pub fn covers(&self, service: i64) -> bool {
-        let is_it = |one: &String| one == "*" || one.parse() == Ok(service);
-        self.url.is_some() && service >= 0 && self.services.iter().any(is_it)
+    pub fn applies_to_service(&self, service: i64) -> bool {
+        let matches_service = |entry: &String| entry == "*" || entry.parse() == Ok(service);
+        self.url.is_some() && service >= 0 && self.services.iter().any(matches_service)
     }
 
     /// Notes values that do not fit together.
-    pub(super) fn check(&self, reader: &mut Reader<'_>, config: &Config) {
+    pub(super) fn validate(&self, reader: &mut SettingReader<'_>, config: &Config) {
         let Some(url) = &self.url else { return };
-        if !is_protected(url) {
-            reader.note_key("hook.url", "must be an https:// URL without a user name");
+        if !is_secure_url(url) {
+            reader.report("hook.url", "must be an https:// URL without a user name");
         }
-        let is_good = |secret: &str| {
-            secret.len() >= SECRET_CHARS_MIN && secret.bytes().all(|byte| byte.is_ascii_graphic())
+        let is_valid = |secret: &str| {
+            secret.len() >= MIN_SECRET_CHARS && secret.bytes().all(|byte| byte.is_ascii_graphic())
         };
         if !self
             .secret
             .as_ref()
             .map(Secret::reveal)
-            .is_some_and(is_good)
+            .is_some_and(is_valid)
         {
-            let says = "must have at least 16 ASCII characters and no spaces, so that the hook can recognize Castor";
-            reader.note_key("hook.secret", says);
+            let message = "must have at least 16 ASCII characters and no spaces, so that the hook can recognize Castor";
+            reader.report("hook.secret", message);
         }
-        let is_id = |one: &String| one == "*" || one.parse::<u64>().is_ok();
+        let is_id = |entry: &String| entry == "*" || entry.parse::<u64>().is_ok();
         if !self.services.iter().all(is_id) {
-            reader.note_key(
+            reader.report(
                 "hook.services",
                 "must list ids of service definitions, or `*`",
             );
         }
         if self.protocol == HookProtocol::ApereoAccess && self.services.is_empty() {
-            reader.note_key(
+            reader.report(
                 "hook.services",
                 "must list the services whose access the endpoint decides",
             );
@@ -73,7 +73,7 @@ impl Hook {
         let is_listed = |name: &String| {
             self.attributes
                 .iter()
-                .any(|one| one.eq_ignore_ascii_case(name))
+                .any(|entry| entry.eq_ignore_ascii_case(name))
         };
         if config
             .factors
@@ -82,12 +82,12 @@ impl Hook {
             .as_ref()
             .is_some_and(is_listed)
         {
-            let says = "must not include factors.duo.user_attribute, because the hook could then name another user at Duo";
-            reader.note_key("hook.attributes", says);
+            let message = "must not include factors.duo.user_attribute, because the hook could then name another user at Duo";
+            reader.report("hook.attributes", message);
         }
         if config.http.public_url.is_none() {
-            let says = "must be set, because the login hook may redirect users back to it";
-            reader.note_key("http.public_url", says);
+            let message = "must be set, because the login hook may redirect users back to it";
+            reader.report("http.public_url", message);
         }
     }
 }

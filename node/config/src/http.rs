@@ -2,22 +2,24 @@
 
 use std::path::PathBuf;
 
-use super::schema::{Reader, section};
-use super::types::{ByteSize, Cidr, HeaderField, Listen, PathPrefix, Period, PublicUrl};
+use super::schema::{SettingReader, section};
+use super::types::{
+    ByteSize, Cidr, ConfigDuration, HeaderField, ListenAddress, PathPrefix, PublicUrl,
+};
 
 section! {
     /// The HTTP listener for browsers and services.
-    pub struct Http("http") {
+    pub struct HttpConfig("http") {
         /// Listen address for requests from browsers and services. Without `http.tls.certificate`,
         /// it must be a loopback address or a Unix socket, unless `http.plain_from_proxies` is set.
         /// The socket has mode 0660 and belongs to
         /// the group that Castor runs as; the reverse proxy's user must be in that group.
-        listen: Listen = "127.0.0.1:8443", Restart;
+        listen: ListenAddress = "127.0.0.1:8443", Restart;
         /// Second listen address for the same requests, intended for nginx. It is open only while
         /// the node is ready and can reach a majority of the cluster. List it first in nginx, and
         /// `http.listen` as `backup`, so that an isolated node is only [the last
         /// resort](../operating/reverse-proxy.md#how-failover-works).
-        primary_listen: Option<Listen> = "", Restart;
+        primary_listen: Option<ListenAddress> = "", Restart;
         /// Path prefix of the CAS endpoints, and path of the cookies. With `/`, browsers send the
         /// session cookie to every application on the same host, so Castor needs its own host name.
         prefix: PathPrefix = "/cas", Restart;
@@ -38,17 +40,17 @@ section! {
         /// gets the same response. If unset, every request gets a random id.
         request_id_header: Option<HeaderField> = "", Shared;
         /// Timeout for the TLS handshake and for receiving the request headers.
-        header_timeout: Period = "5s" in "100ms"..="5m", Restart;
+        header_timeout: ConfigDuration = "5s" in "100ms"..="5m", Restart;
         /// Timeout for receiving the request body and producing the response. When it expires,
         /// Castor responds with status 503. With a login hook, twice `hook.timeout` is added.
-        request_timeout: Period = "10s" in "1s"..="5m", Restart;
+        request_timeout: ConfigDuration = "10s" in "1s"..="5m", Restart;
         /// How long an idle connection stays open. Set it higher than the reverse proxy's
         /// keep-alive timeout, so that the proxy closes connections before Castor does.
-        idle_timeout: Period = "75s" in "1s"..="1h", Restart;
+        idle_timeout: ConfigDuration = "75s" in "1s"..="1h", Restart;
         /// How long a draining node continues to accept logins. Its health check fails immediately,
         /// so set this higher than the time that the load balancer needs to notice. The default is
         /// enough for a check every 5 s. A node without peers has no delay.
-        drain_delay: Period = "6s" in "0s"..="1m", Shared;
+        drain_delay: ConfigDuration = "6s" in "0s"..="1m", Shared;
         /// Maximum number of open connections. Further connections wait in the listen backlog. The
         /// [memory limit](../operating/capacity.md#the-memory-limit) may allow fewer.
         max_connections: usize = "10000" in "1"..="1000000", Restart;
@@ -61,13 +63,13 @@ section! {
     }
     sections {
         /// TLS for the listener.
-        tls: HttpTls,
+        tls: HttpTlsConfig,
     }
 }
 
 section! {
     /// TLS for the HTTP listener.
-    pub struct HttpTls("http.tls") {
+    pub struct HttpTlsConfig("http.tls") {
         /// PEM file with the server certificate, followed by the intermediate certificates. Changes
         /// to the file take effect without a restart.
         certificate: Option<PathBuf> = "", Restart;
@@ -76,23 +78,23 @@ section! {
     }
 }
 
-impl Http {
+impl HttpConfig {
     /// Notes values that do not fit together.
-    pub(super) fn check(&self, reader: &mut Reader<'_>) {
-        let is_exposed = |listen: &Listen| !listen.is_local() && !self.plain_from_proxies;
+    pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
+        let is_exposed = |listen: &ListenAddress| !listen.is_local() && !self.plain_from_proxies;
         if self.plain_from_proxies && self.trusted_proxies.is_empty() {
-            reader.note_key("http.plain_from_proxies", "would refuse every request; set http.trusted_proxies to the addresses of the reverse proxy");
+            reader.report("http.plain_from_proxies", "would refuse every request; set http.trusted_proxies to the addresses of the reverse proxy");
         }
         match (&self.tls.certificate, &self.tls.key) {
-            (Some(_), None) => reader.note_key(
+            (Some(_), None) => reader.report(
                 "http.tls.certificate",
                 "needs its private key; set http.tls.key",
             ),
-            (None, Some(_)) => reader.note_key(
+            (None, Some(_)) => reader.report(
                 "http.tls.key",
                 "needs its certificate; set http.tls.certificate",
             ),
-            (None, None) if is_exposed(&self.listen) => reader.note_key(
+            (None, None) if is_exposed(&self.listen) => reader.report(
                 "http.listen",
                 &format!(
                     "{} would serve plain HTTP on the network; set http.tls.certificate and \
@@ -103,12 +105,12 @@ impl Http {
             (None, None) | (Some(_), Some(_)) => {}
         }
         match &self.primary_listen {
-            Some(primary) if *primary == self.listen => reader.note_key(
+            Some(primary) if *primary == self.listen => reader.report(
                 "http.primary_listen",
                 "is the same as http.listen; choose another port, such as 8446",
             ),
             Some(primary) if self.tls.certificate.is_none() && is_exposed(primary) => reader
-                .note_key(
+                .report(
                     "http.primary_listen",
                     &format!(
                         "{primary} would serve plain HTTP on the network; use the address of \
@@ -120,11 +122,11 @@ impl Http {
         if let Some(url) = &self.public_url
             && url.path() != self.prefix.0
         {
-            reader.note_key(
+            reader.report(
                 "http.public_url",
                 &format!(
                     "must end in http.prefix, which is {:?}; change one of them",
-                    self.prefix.of_cookies()
+                    self.prefix.cookie_path()
                 ),
             );
         }

@@ -6,29 +6,32 @@ use std::time::Duration;
 use castor_ldap_syntax::{LdapServer, dn, filter};
 use serde::Deserialize;
 
-use super::types::Period;
-use super::value::{Mismatch, Value};
+use super::types::ConfigDuration;
+use super::value::{SettingValue, ValueError};
 
 /// Most directories.
-const DIRECTORIES_MAX: usize = 16;
+const MAX_DIRECTORIES: usize = 16;
 
 /// Shortest and longest time for an answer.
-const ANSWER_TIMES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
+const RESPONSE_TIMEOUT_RANGE: (Duration, Duration) =
+    (Duration::from_millis(100), Duration::from_secs(60));
 
 /// Shortest and longest time until the sessions of a disabled person end.
-const ABSENT_TIMES: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(86_400));
+const DEPROVISIONING_DELAY_RANGE: (Duration, Duration) =
+    (Duration::from_secs(60), Duration::from_secs(86_400));
 /// Shortest and longest time before its end at which people can be told that their password
 /// expires.
-const WARN_TIMES: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(365 * 86_400));
+const EXPIRY_WARNING_RANGE: (Duration, Duration) =
+    (Duration::ZERO, Duration::from_secs(365 * 86_400));
 
 /// Directories in the order in which they are asked.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Directories(pub Vec<Directory>);
+pub struct DirectoryConfigs(pub Vec<DirectoryConfig>);
 
 /// One directory.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Directory {
+pub struct DirectoryConfig {
     /// Its name in the audit log, in metrics and for applications.
     #[serde(default = "name")]
     pub name: String,
@@ -44,10 +47,10 @@ pub struct Directory {
     /// The file with the password of `bind_dn`.
     pub bind_password_file: Option<PathBuf>,
     /// The entry above all people, or several such entries.
-    pub base: Bases,
+    pub base: BaseDns,
     /// How far below `base` people's entries are.
     #[serde(default)]
-    pub scope: Scope,
+    pub scope: DirectoryScope,
     /// The search filter for a user name.
     #[serde(default = "filter")]
     pub filter: String,
@@ -63,7 +66,7 @@ pub struct Directory {
     #[serde(default)]
     pub attributes: Vec<String>,
     /// The groups of people.
-    pub groups: Option<Groups>,
+    pub groups: Option<GroupSearchConfig>,
     /// Most connections for searches, and as many for passwords.
     #[serde(default = "connections")]
     pub connections: usize,
@@ -91,16 +94,16 @@ pub struct Directory {
 /// One entry or several.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(untagged)]
-pub enum Bases {
+pub enum BaseDns {
     /// One.
     One(String),
     /// Several.
     All(Vec<String>),
 }
 
-impl Bases {
+impl BaseDns {
     /// The entries.
-    pub fn all(&self) -> &[String] {
+    pub fn as_slice(&self) -> &[String] {
         match self {
             Self::One(base) => std::slice::from_ref(base),
             Self::All(bases) => bases,
@@ -111,7 +114,7 @@ impl Bases {
 /// How far below an entry a search goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Scope {
+pub enum DirectoryScope {
     /// All levels.
     #[default]
     Subtree,
@@ -122,7 +125,7 @@ pub enum Scope {
 /// Where to find the groups of people.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Groups {
+pub struct GroupSearchConfig {
     /// Entry above all groups.
     pub base: String,
     /// The search filter for the groups of a person.
@@ -179,7 +182,7 @@ fn member_of() -> String {
     "memberOf".to_owned()
 }
 
-impl Directory {
+impl DirectoryConfig {
     /// The servers in `urls`.
     ///
     /// # Errors
@@ -190,10 +193,10 @@ impl Directory {
             .iter()
             .map(|url| LdapServer::parse(url, self.start_tls));
         let servers: Vec<LdapServer> = servers.collect::<Result<_, _>>()?;
-        let is_open = |server: &&LdapServer| {
+        let is_unencrypted = |server: &&LdapServer| {
             server.tls_mode == castor_ldap_syntax::TlsMode::Plain && !server.is_local()
         };
-        match servers.iter().find(is_open) {
+        match servers.iter().find(is_unencrypted) {
             Some(server) => Err(format!(
                 "{server}: passwords would be sent unencrypted: use ldaps://, or start_tls = true"
             )),
@@ -206,43 +209,46 @@ impl Directory {
     ///
     /// # Errors
     /// The text is not such a time.
-    pub fn answer_time(&self) -> Result<Duration, String> {
-        within(&self.answer_time, ANSWER_TIMES)
+    pub fn response_timeout(&self) -> Result<Duration, String> {
+        parse_duration_in_range(&self.answer_time, RESPONSE_TIMEOUT_RANGE)
     }
 
     /// How soon the sessions of a person end whom the directory disables or removes.
     ///
     /// # Errors
     /// The text is not such a time.
-    pub fn absent_after(&self) -> Result<Duration, String> {
-        within(&self.absent_after, ABSENT_TIMES)
+    pub fn deprovisioning_delay(&self) -> Result<Duration, String> {
+        parse_duration_in_range(&self.absent_after, DEPROVISIONING_DELAY_RANGE)
     }
 
     /// How long before its end people are told that their password expires.
     ///
     /// # Errors
     /// The text is not such a time.
-    pub fn warn_before(&self) -> Result<Duration, String> {
-        within(&self.warn_before, WARN_TIMES)
+    pub fn expiry_warning_period(&self) -> Result<Duration, String> {
+        parse_duration_in_range(&self.warn_before, EXPIRY_WARNING_RANGE)
     }
 
     /// The files that the table names.
-    pub(super) fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        let files = [&mut self.ca_file, &mut self.bind_password_file];
-        files.into_iter().flatten()
+    pub(super) fn paths_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let paths = [&mut self.ca_file, &mut self.bind_password_file];
+        paths.into_iter().flatten()
     }
 
     /// Returns the first mistake: the key and the reason.
-    pub(super) fn check(&self) -> Result<(), (&'static str, String)> {
-        self.servers().map_err(|says| ("urls", says))?;
-        self.answer_time().map_err(|says| ("answer_time", says))?;
-        self.absent_after().map_err(|says| ("absent_after", says))?;
-        self.warn_before().map_err(|says| ("warn_before", says))?;
-        if self.base.all().is_empty() {
+    pub(super) fn validate(&self) -> Result<(), (&'static str, String)> {
+        self.servers().map_err(|message| ("urls", message))?;
+        self.response_timeout()
+            .map_err(|message| ("answer_time", message))?;
+        self.deprovisioning_delay()
+            .map_err(|message| ("absent_after", message))?;
+        self.expiry_warning_period()
+            .map_err(|message| ("warn_before", message))?;
+        if self.base.as_slice().is_empty() {
             return Err(("base", "is empty: set the base DN of the users".to_owned()));
         }
         let filter =
-            filter::FilterTemplate::parse(&self.filter).map_err(|says| ("filter", says))?;
+            filter::FilterTemplate::parse(&self.filter).map_err(|message| ("filter", message))?;
         if !filter.has_user() {
             return Err((
                 "filter",
@@ -250,37 +256,37 @@ impl Directory {
             ));
         }
         if let Some(bind_as) = &self.bind_as {
-            dn::BindNameTemplate::parse(bind_as).map_err(|says| ("bind_as", says))?;
+            dn::BindNameTemplate::parse(bind_as).map_err(|message| ("bind_as", message))?;
         }
         if let Some(groups) = &self.groups {
             let filter = filter::FilterTemplate::parse(&groups.filter);
-            let filter = filter.map_err(|says| ("groups.filter", says))?;
-            let told = |attribute: &String| {
+            let filter = filter.map_err(|message| ("groups.filter", message))?;
+            let has_same_name = |attribute: &String| {
                 let name = attribute
                     .split_once(':')
                     .map_or(&**attribute, |(_, name)| name);
                 name.trim() == groups.name
             };
-            if self.attributes.iter().any(told) {
-                let says = format!(
+            if self.attributes.iter().any(has_same_name) {
+                let message = format!(
                     "{:?} is also listed in attributes; remove it from one of them",
                     groups.name
                 );
-                return Err(("groups.name", says));
+                return Err(("groups.name", message));
             }
             if !filter.has_user() && !filter.has_dn() {
-                let says = "has neither {dn} nor {user}: every user would be in every group";
-                return Err(("groups.filter", says.to_owned()));
+                let message = "has neither {dn} nor {user}: every user would be in every group";
+                return Err(("groups.filter", message.to_owned()));
             }
         }
         if self.bind_dn.is_some() != self.bind_password_file.is_some() {
-            let says = "set both bind_dn and bind_password_file, or neither";
-            return Err(("bind_dn", says.to_owned()));
+            let message = "set both bind_dn and bind_password_file, or neither";
+            return Err(("bind_dn", message.to_owned()));
         }
         if !(1..=200).contains(&self.connections) {
             return Err(("connections", "must be 1 to 200".to_owned()));
         }
-        name_is_good(&self.name).map_err(|says| ("name", says))
+        validate_source_name(&self.name).map_err(|message| ("name", message))
     }
 }
 
@@ -288,9 +294,9 @@ impl Directory {
 ///
 /// # Errors
 /// Why it is not allowed.
-pub(super) fn name_is_good(name: &str) -> Result<(), String> {
-    let symbol = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    if name.is_empty() || name == "file" || !name.chars().all(symbol) {
+pub(super) fn validate_source_name(name: &str) -> Result<(), String> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    if name.is_empty() || name == "file" || !name.chars().all(is_allowed) {
         return Err("must be letters, digits, `-`, `_` and `.`, and not `file`".to_owned());
     }
     Ok(())
@@ -300,65 +306,72 @@ pub(super) fn name_is_good(name: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// The text is not such a time.
-pub(super) fn within(text: &str, (least, most): (Duration, Duration)) -> Result<Duration, String> {
+pub(super) fn parse_duration_in_range(
+    text: &str,
+    (min, max): (Duration, Duration),
+) -> Result<Duration, String> {
     let value = toml::Value::String(text.to_owned());
-    match Period::from_toml(&value, Path::new("")) {
-        Ok(Period(time)) if (least..=most).contains(&time) => Ok(time),
+    match ConfigDuration::from_toml(&value, Path::new("")) {
+        Ok(ConfigDuration(duration)) if (min..=max).contains(&duration) => Ok(duration),
         _ => Err(format!(
-            "{text:?} is not a duration from {least:?} to {most:?}, such as \"5s\""
+            "{text:?} is not a duration from {min:?} to {max:?}, such as \"5s\""
         )),
     }
 }
 
-impl Value for Directories {
+impl SettingValue for DirectoryConfigs {
     const EXPECTED: &'static str = "one table [[authn.ldap]] for each directory";
     const EMPTY_IS_A_VALUE: bool = true;
 
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
         let toml::Value::Array(tables) = value else {
-            return Err(Mismatch::default());
+            return Err(ValueError::default());
         };
-        let mut all: Vec<Directory> = Vec::new();
+        let mut directories: Vec<DirectoryConfig> = Vec::new();
         for (number, table) in (1..).zip(tables) {
-            let wrong = |says: String| Mismatch::because(format!("directory {number}: {says}"));
-            let read = Directory::deserialize(table.clone());
-            let mut directory = read.map_err(|error| wrong(error.message().replace('\n', ", ")))?;
+            let invalid =
+                |message: String| ValueError::with_detail(format!("directory {number}: {message}"));
+            let parsed = DirectoryConfig::deserialize(table.clone());
+            let mut directory =
+                parsed.map_err(|error| invalid(error.message().replace('\n', ", ")))?;
             directory
-                .check()
-                .map_err(|(key, says)| wrong(format!("{key}: {says}")))?;
-            if all.iter().any(|other| other.name == directory.name) {
-                let says = format!(
+                .validate()
+                .map_err(|(key, message)| invalid(format!("{key}: {message}")))?;
+            if directories.iter().any(|other| other.name == directory.name) {
+                let message = format!(
                     "name: {:?} is used twice; give each directory its own name",
                     directory.name
                 );
-                return Err(wrong(says));
+                return Err(invalid(message));
             }
-            for path in directory.files() {
+            for path in directory.paths_mut() {
                 *path = base.join(&*path);
             }
-            all.push(directory);
+            directories.push(directory);
         }
-        let blind = |one: &&Directory| one.bind_as.is_some() && one.bind_dn.is_none();
-        if let Some(one) = all.iter().rev().skip(1).find(blind) {
-            let says = format!(
+        let cannot_search = |directory: &&DirectoryConfig| {
+            directory.bind_as.is_some() && directory.bind_dn.is_none()
+        };
+        if let Some(directory) = directories.iter().rev().skip(1).find(cannot_search) {
+            let message = format!(
                 "{}: bind_as: without bind_dn, Castor cannot look up whether a user exists, so \
                  this must be the last directory",
-                one.name
+                directory.name
             );
-            return Err(Mismatch::because(says));
+            return Err(ValueError::with_detail(message));
         }
-        if all.len() > DIRECTORIES_MAX {
-            let says = format!("there are more than {DIRECTORIES_MAX} directories");
-            return Err(Mismatch::because(says));
+        if directories.len() > MAX_DIRECTORIES {
+            let message = format!("there are more than {MAX_DIRECTORIES} directories");
+            return Err(ValueError::with_detail(message));
         }
-        Ok(Self(all))
+        Ok(Self(directories))
     }
 
     fn text_to_toml(text: &str) -> toml::Value {
         // Written in one line, the tables look like `[{ name = "a" }]`.
         let list = if text.trim().is_empty() { "[]" } else { text };
-        let read: Result<toml::Table, _> = toml::from_str(&format!("list = {list}"));
-        let list = read.ok().and_then(|mut read| read.remove("list"));
+        let parsed: Result<toml::Table, _> = toml::from_str(&format!("list = {list}"));
+        let list = parsed.ok().and_then(|mut parsed| parsed.remove("list"));
         list.unwrap_or_else(|| toml::Value::String(text.to_owned()))
     }
 }
@@ -367,35 +380,38 @@ impl Value for Directories {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<Directories, String> {
+    fn parse(text: &str) -> Result<DirectoryConfigs, String> {
         let tables: toml::Table = text.parse().unwrap();
-        let read = Directories::from_toml(&tables["ldap"], Path::new(""));
-        read.map_err(|mismatch| mismatch.0.unwrap_or_default())
+        let parsed = DirectoryConfigs::from_toml(&tables["ldap"], Path::new(""));
+        parsed.map_err(|mismatch| mismatch.0.unwrap_or_default())
     }
 
     #[test]
-    fn what_would_let_in_the_wrong_person_or_nobody_is_refused() {
-        let one = |name: &str, more: &str| {
-            format!("[[ldap]]\nname = {name:?}\nurls = [\"ldaps://d\"]\nbase = \"dc=d\"\n{more}\n")
+    fn unsafe_or_unusable_directories_are_rejected() {
+        let table = |name: &str, extra: &str| {
+            format!("[[ldap]]\nname = {name:?}\nurls = [\"ldaps://d\"]\nbase = \"dc=d\"\n{extra}\n")
         };
-        let direct = "bind_as = \"{user}@example.edu\"";
-        assert!(read(&(one("a", "") + &one("b", direct))).is_ok());
-        for (text, says) in [
-            (one("a", direct) + &one("b", ""), "must be the last"),
-            (one("a", "") + &one("a", ""), "used twice"),
-            (one("a", "answer_time = \"0s\""), "100ms"),
-            (one("a", "filter = \"(uid=ada)\""), "no {user}"),
+        let direct_bind = "bind_as = \"{user}@example.edu\"";
+        assert!(parse(&(table("a", "") + &table("b", direct_bind))).is_ok());
+        for (text, expected) in [
             (
-                one(
+                table("a", direct_bind) + &table("b", ""),
+                "must be the last",
+            ),
+            (table("a", "") + &table("a", ""), "used twice"),
+            (table("a", "answer_time = \"0s\""), "100ms"),
+            (table("a", "filter = \"(uid=ada)\""), "no {user}"),
+            (
+                table(
                     "a",
                     "attributes = [\"x:memberOf\"]\ngroups = { base = \"dc=d\" }",
                 ),
                 "listed in attributes",
             ),
-            (one("a", "").replace("ldaps", "ldap"), "unencrypted"),
+            (table("a", "").replace("ldaps", "ldap"), "unencrypted"),
         ] {
-            let error = read(&text).unwrap_err();
-            assert!(error.contains(says), "{error}");
+            let error = parse(&text).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

@@ -49,44 +49,48 @@ use std::path::{Path, PathBuf};
 use castor_proto::voters::VoterSet;
 
 pub use attributes::{
-    AttributeSource, AttributeSources, DatabaseSettings, Merge, SESSION_ATTRIBUTES_MAX,
+    AttributeMergeStrategy, AttributeSource, AttributeSources, DatabaseSettings,
+    MAX_SESSION_ATTRIBUTE_BYTES,
 };
-pub use audit::Audit;
-pub use authn::{Authn, AuthnFile, AuthnPassword, AuthnRest, AuthnThrottle, REST_HANDLER};
-pub use cluster::{Cluster, JOIN_CA, JOIN_KEYRING};
-pub use cluster_settings::{Settings, Shared, Unfit};
-pub use console::{Console, Operator};
-pub use duo::{DuoHost, FactorsDuo};
-pub use factors::Factors;
-pub use federation::Federation;
-pub use hook::Hook;
-pub use http::{Http, HttpTls};
-pub use ldap::{Directories, Directory, Groups, Scope};
-pub use live::Live;
-pub use log::Log;
-pub use logout::Logout;
-pub use mail::{HostName, Mail, MailSecurity, MailServer, Sender as MailSender};
-pub use node::{Node, host_node_name};
-pub use notice::{Moment, Note, WebNotice, WebNoticeText};
-pub use oidc::{Assigned, IgnoredClaim, Oidc};
-pub use ops::Ops;
-pub use outbound::{HostSuffix, Outbound, ProxyUrl};
-pub use passkeys::Passkeys;
-pub use saml::{AttributeValue, AttributeValues, Saml, SubjectId};
-pub use services::Services;
-pub use source::Sources;
-pub use sql::{HashFormat, UserDatabase, UserDatabases};
-pub use themes::{Themes, WebTheme};
-pub use tickets::{Tickets, TicketsRememberMe, TicketsSt, TicketsTgt};
-pub use types::{ByteSize, Cidr, Listen, Period};
-pub use validation::Validation;
-pub use web::{Web, WebCookie, WebHelp};
+pub use audit::AuditConfig;
+pub use authn::{
+    AuthnConfig, PasswordHashingConfig, REST_HANDLER, RestAuthnConfig, ThrottleConfig,
+    UsersFileConfig,
+};
+pub use cluster::{ClusterConfig, JOIN_CA, JOIN_KEYRING};
+pub use cluster_settings::{ClusterSetting, ClusterSettingError, ClusterSettingMap};
+pub use console::{ConsoleConfig, UserSelector};
+pub use duo::{DuoConfig, DuoHost};
+pub use factors::MfaConfig;
+pub use federation::FederationConfig;
+pub use hook::HookConfig;
+pub use http::{HttpConfig, HttpTlsConfig};
+pub use ldap::{DirectoryConfig, DirectoryConfigs, DirectoryScope, GroupSearchConfig};
+pub use live::LiveConfig;
+pub use log::LogConfig;
+pub use logout::LogoutConfig;
+pub use mail::{HostName, MailConfig, MailSecurity, MailServer, SenderAddress as MailSender};
+pub use node::{NodeConfig, host_node_name};
+pub use notice::{ConfigTimestamp, NoticeConfig, NoticeMessage, NoticeTextConfig};
+pub use oidc::{ClaimMappingError, OidcConfig, OidcMapping};
+pub use ops::OpsConfig;
+pub use outbound::{HostSuffix, OutboundConfig, ProxyUrl};
+pub use passkeys::PasskeyConfig;
+pub use saml::{AttributeValueRule, AttributeValueRules, SamlConfig, SubjectIdFormat};
+pub use services::ServicesConfig;
+pub use source::ConfigSources;
+pub use sql::{HashFormat, UserDatabaseConfig, UserDatabaseConfigs};
+pub use themes::{ThemeConfig, ThemeConfigs};
+pub use tickets::{RememberMeConfig, ServiceTicketConfig, TgtConfig, TicketsConfig};
+pub use types::{ByteSize, Cidr, ConfigDuration, ListenAddress};
+pub use validation::ValidationConfig;
+pub use web::{CookieConfig, HelpLinksConfig, WebConfig};
 
 #[cfg(test)]
 mod tests;
 
-use schema::{Problem, Reader, Resolved, Section, SectionSpec, section};
-use source::{Entry, Raw};
+use schema::{ConfigProblem, ResolvedSetting, Section, SectionSpec, SettingReader, section};
+use source::{RawSetting, RawSettingValue};
 
 /// The configuration file when `--config` is missing.
 pub const DEFAULT_FILE: &str = "/etc/castor/castor.toml";
@@ -105,73 +109,73 @@ section! {
     }
     sections {
         /// The identity of this node.
-        node: Node,
+        node: NodeConfig,
         /// The HTTP listener for browsers and services.
-        http: Http,
+        http: HttpConfig,
         /// The listeners for operators.
-        ops: Ops,
+        ops: OpsConfig,
         /// Cluster membership and replication.
-        cluster: Cluster,
+        cluster: ClusterConfig,
         /// Lifetimes and limits.
-        tickets: Tickets,
+        tickets: TicketsConfig,
         /// User authentication.
-        authn: Authn,
+        authn: AuthnConfig,
         /// Multi-factor authentication.
-        factors: Factors,
+        factors: MfaConfig,
         /// Passwordless login.
-        passkeys: Passkeys,
+        passkeys: PasskeyConfig,
         /// The login hook.
-        hook: Hook,
+        hook: HookConfig,
         /// The service registry.
-        services: Services,
+        services: ServicesConfig,
         /// Logout and single logout.
-        logout: Logout,
+        logout: LogoutConfig,
         /// Outbound HTTP requests.
-        outbound: Outbound,
+        outbound: OutboundConfig,
         /// Ticket validation responses.
-        validation: Validation,
+        validation: ValidationConfig,
         /// OpenID Connect and OAuth 2.
-        oidc: Oidc,
+        oidc: OidcConfig,
         /// The SAML IdP.
-        saml: Saml,
+        saml: SamlConfig,
         /// Information about the institution in the SAML metadata.
-        federation: Federation,
+        federation: FederationConfig,
         /// Email notifications.
-        mail: Mail,
+        mail: MailConfig,
         /// The pages that users see.
-        web: Web,
+        web: WebConfig,
         /// The administration console.
-        console: Console,
+        console: ConsoleConfig,
         /// The audit log.
-        audit: Audit,
+        audit: AuditConfig,
         /// The node's log.
-        log: Log,
+        log: LogConfig,
     }
 }
 
 /// A configuration that passed every check, and where each value came from.
 #[derive(Clone, Debug)]
-pub struct Loaded {
+pub struct LoadedConfig {
     /// The values.
     pub config: Config,
     /// Every key with its value and origin, in the order of the reference.
-    pub resolved: Vec<Resolved>,
+    pub resolved: Vec<ResolvedSetting>,
     /// The keys of secrets, each with the file that holds it: its own file, or the configuration.
     pub secret_files: Vec<(String, PathBuf)>,
     /// The sources of the values; loading them again reads the file again.
-    pub sources: Sources,
+    pub sources: ConfigSources,
     /// What the sources of this node say, with the text of each secret.
-    entries: BTreeMap<String, Entry>,
+    entries: BTreeMap<String, RawSetting>,
 }
 
-impl From<Config> for Loaded {
+impl From<Config> for LoadedConfig {
     /// A configuration without sources.
     fn from(config: Config) -> Self {
         Self {
             config,
             resolved: Vec::new(),
             secret_files: Vec::new(),
-            sources: Sources::default(),
+            sources: ConfigSources::default(),
             entries: BTreeMap::new(),
         }
     }
@@ -181,12 +185,12 @@ impl From<Config> for Loaded {
 #[derive(Clone, Debug, thiserror::Error)]
 pub struct ConfigError {
     /// The mistakes, in the order of the file and then of the reference.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<ConfigProblem>,
 }
 
 impl std::fmt::Display for ConfigError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for (index, Problem(line)) in self.problems.iter().enumerate() {
+        for (index, ConfigProblem(line)) in self.problems.iter().enumerate() {
             if index > 0 {
                 f.write_str("\n")?;
             }
@@ -203,7 +207,7 @@ impl Config {
     ///
     /// When a built-in default fails its own check, which the tests rule out.
     pub fn defaults() -> Result<Self, ConfigError> {
-        load(&Sources::default()).map(|loaded| loaded.config)
+        load(&ConfigSources::default()).map(|loaded| loaded.config)
     }
 
     /// The nodes that should decide about one-time codes. A node without others decides alone.
@@ -217,35 +221,37 @@ impl Config {
         voters
     }
 
-    fn check(&self, reader: &mut Reader<'_>) {
-        if let Err(says) = self.node.resolved_name() {
-            reader.note_key("node.name", &says);
+    fn validate(&self, reader: &mut SettingReader<'_>) {
+        if let Err(message) = self.node.resolved_name() {
+            reader.report("node.name", &message);
         }
-        self.http.check(reader);
-        self.ops.check(reader);
-        self.cluster.check(reader);
-        self.authn.check(reader);
-        self.tickets.check(reader);
-        self.logout.check(reader);
-        self.outbound.check(reader);
-        self.audit.check(reader);
-        self.mail.check(reader);
-        self.oidc.check(reader);
-        self.passkeys.check(reader, self);
-        self.hook.check(reader, self);
-        self.web.notice.check(reader);
+        self.http.validate(reader);
+        self.ops.validate(reader);
+        self.cluster.validate(reader);
+        self.authn.validate(reader);
+        self.tickets.validate(reader);
+        self.logout.validate(reader);
+        self.outbound.validate(reader);
+        self.audit.validate(reader);
+        self.mail.validate(reader);
+        self.oidc.validate(reader);
+        self.passkeys.validate(reader, self);
+        self.hook.validate(reader, self);
+        self.web.notice.validate(reader);
         let public_url = self.http.public_url.as_ref();
-        let is_without_account = |idp: &upstream::Upstream| idp.account == upstream::Account::None;
+        let is_without_account =
+            |idp: &upstream::UpstreamConfig| idp.account == upstream::LocalAccountPolicy::None;
         if self.authn.rest.url.is_some() && self.authn.upstream.0.iter().any(is_without_account) {
-            let says = "cannot be used with an IdP that has account = \"none\", because Castor cannot ask whether a name is taken";
-            reader.note_key("authn.rest.url", says);
+            let message = "cannot be used with an IdP that has account = \"none\", because Castor cannot ask whether a name is taken";
+            reader.report("authn.rest.url", message);
         }
         if public_url.is_none() && !self.authn.upstream.0.is_empty() {
-            let says = "must be set, because the IdPs in authn.upstream redirect users back to it";
-            reader.note_key("http.public_url", says);
+            let message =
+                "must be set, because the IdPs in authn.upstream redirect users back to it";
+            reader.report("http.public_url", message);
         }
         self.factors
-            .check(reader, self.target_voters().is_empty(), public_url);
+            .validate(reader, self.target_voters().is_empty(), public_url);
     }
 }
 
@@ -258,14 +264,14 @@ pub fn sections() -> Vec<SectionSpec> {
 }
 
 fn known_keys() -> Vec<String> {
-    let mut known = Vec::new();
+    let mut keys = Vec::new();
     for spec in sections().into_iter().flat_map(|section| section.keys) {
         if spec.secret {
-            known.push(format!("{}_file", spec.key));
+            keys.push(format!("{}_file", spec.key));
         }
-        known.push(spec.key);
+        keys.push(spec.key);
     }
-    known
+    keys
 }
 
 /// Reads, merges and checks a configuration.
@@ -273,13 +279,13 @@ fn known_keys() -> Vec<String> {
 /// # Errors
 ///
 /// Every problem found, each one line that names the place, the key and the remedy.
-pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
+pub fn load(sources: &ConfigSources) -> Result<LoadedConfig, ConfigError> {
     match sources.read() {
         Ok(text) => load_text(sources, &text),
-        Err(unreadable) => {
+        Err(read_error) => {
             // Report all other mistakes at the same time.
-            let others = load_text(sources, "").err().map(|error| error.problems);
-            let problems = [vec![unreadable], others.unwrap_or_default()].concat();
+            let other_problems = load_text(sources, "").err().map(|error| error.problems);
+            let problems = [vec![read_error], other_problems.unwrap_or_default()].concat();
             Err(ConfigError { problems })
         }
     }
@@ -291,14 +297,14 @@ pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
 /// # Errors
 ///
 /// As [`load`].
-pub fn load_text(sources: &Sources, text: &str) -> Result<Loaded, ConfigError> {
+pub fn load_text(sources: &ConfigSources, text: &str) -> Result<LoadedConfig, ConfigError> {
     let (entries, mut problems) = sources.merge(text, &known_keys());
-    let read = read_entries(sources, &entries, sources.file.as_deref());
-    let mut loaded = match read {
+    let result = parse_entries(sources, &entries, sources.file.as_deref());
+    let mut loaded = match result {
         Ok(loaded) if problems.is_empty() => loaded,
         Ok(_) => return Err(ConfigError { problems }),
-        Err(more) => {
-            problems.extend(more.problems);
+        Err(error) => {
+            problems.extend(error.problems);
             return Err(ConfigError { problems });
         }
     };
@@ -307,39 +313,39 @@ pub fn load_text(sources: &Sources, text: &str) -> Result<Loaded, ConfigError> {
     for secret in loaded.resolved.iter().filter(|item| item.secret) {
         if let Some(value) = &secret.value {
             loaded.entries.remove(&format!("{}_file", secret.key));
-            let raw = Raw::Toml(value.clone());
+            let raw = RawSettingValue::Toml(value.clone());
             let origin = secret.origin.clone();
             loaded
                 .entries
-                .insert(secret.key.clone(), Entry { raw, origin });
+                .insert(secret.key.clone(), RawSetting { raw, origin });
         }
     }
     Ok(loaded)
 }
 
 /// Reads and checks merged values. Messages name `place` for keys that are missing.
-fn read_entries(
-    sources: &Sources,
-    entries: &BTreeMap<String, Entry>,
-    place: Option<&Path>,
-) -> Result<Loaded, ConfigError> {
-    let mut reader = Reader::new(entries, sources.file.as_deref(), place);
+fn parse_entries(
+    sources: &ConfigSources,
+    entries: &BTreeMap<String, RawSetting>,
+    reported_file: Option<&Path>,
+) -> Result<LoadedConfig, ConfigError> {
+    let mut reader = SettingReader::new(entries, sources.file.as_deref(), reported_file);
     let config = Config::read(&mut reader);
     if let Some(config) = &config {
-        config.check(&mut reader);
+        config.validate(&mut reader);
     }
-    let Reader {
+    let SettingReader {
         problems,
         resolved,
         secret_files,
         ..
     } = reader;
     match config {
-        Some(config) if problems.is_empty() => Ok(Loaded {
+        Some(config) if problems.is_empty() => Ok(LoadedConfig {
             resolved,
             secret_files,
             sources: sources.clone(),
-            ..Loaded::from(config)
+            ..LoadedConfig::from(config)
         }),
         _ => Err(ConfigError { problems }),
     }

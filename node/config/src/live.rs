@@ -9,55 +9,57 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
-use super::cluster_settings::{self, Changes, Settings, Shared, Unfit};
-use super::schema::{Change, Resolved, Section as _};
-use super::{Config, ConfigError, Loaded};
+use super::cluster_settings::{
+    self, ClusterSetting, ClusterSettingChanges, ClusterSettingError, ClusterSettingMap,
+};
+use super::schema::{ReloadBehavior, ResolvedSetting, Section as _};
+use super::{Config, ConfigError, LoadedConfig};
 
 /// The configuration in force; cheap to clone, all clones see a change.
 #[derive(Clone)]
-pub struct Live(Arc<Inner>);
+pub struct LiveConfig(Arc<LiveConfigInner>);
 
-struct Inner {
+struct LiveConfigInner {
     config: ArcSwap<Config>,
-    started: Loaded,
-    known: Mutex<KnownSettings>,
-    shared: watch::Sender<()>,
+    initial: LoadedConfig,
+    state: Mutex<MergeState>,
+    cluster_changed: watch::Sender<()>,
 }
 
 /// What the configuration in force is made from.
-struct KnownSettings {
+struct MergeState {
     /// The last configuration of this node that had no mistakes.
-    own: Loaded,
-    shared: Settings,
-    left_out: Vec<String>,
-    resolved: Vec<Resolved>,
+    local: LoadedConfig,
+    cluster: ClusterSettingMap,
+    rejected: Vec<String>,
+    resolved: Vec<ResolvedSetting>,
 }
 
-impl std::fmt::Debug for Live {
+impl std::fmt::Debug for LiveConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Live")
+        f.write_str("LiveConfig")
     }
 }
 
-impl Live {
+impl LiveConfig {
     /// Starts with `config`, which has no sources.
     pub fn new(config: Config) -> Self {
-        Self::start(Loaded::from(config))
+        Self::from_loaded(LoadedConfig::from(config))
     }
 
     /// Starts with what was loaded.
-    pub fn start(loaded: Loaded) -> Self {
-        let known = KnownSettings {
-            own: loaded.clone(),
-            shared: Settings::new(),
-            left_out: Vec::new(),
+    pub fn from_loaded(loaded: LoadedConfig) -> Self {
+        let state = MergeState {
+            local: loaded.clone(),
+            cluster: ClusterSettingMap::new(),
+            rejected: Vec::new(),
             resolved: loaded.resolved.clone(),
         };
-        Self(Arc::new(Inner {
+        Self(Arc::new(LiveConfigInner {
             config: ArcSwap::from_pointee(loaded.config.clone()),
-            started: loaded,
-            known: Mutex::new(known),
-            shared: watch::Sender::new(()),
+            initial: loaded,
+            state: Mutex::new(state),
+            cluster_changed: watch::Sender::new(()),
         }))
     }
 
@@ -71,7 +73,7 @@ impl Live {
         self.0.config.load_full()
     }
 
-    /// Replaces the whole configuration without any check; use [`Live::reload`] for changed files.
+    /// Replaces the whole configuration without any check; use [`LiveConfig::reload`] for changed files.
     pub fn store(&self, config: Config) {
         self.0.config.store(Arc::new(config));
     }
@@ -83,38 +85,40 @@ impl Live {
     ///
     /// What is wrong with the new configuration; the present one stays.
     pub fn reload(&self) -> Result<Vec<String>, ConfigError> {
-        let newer = super::load(&self.0.started.sources)?;
-        let started = self.0.started.resolved.iter();
-        let waiting = started
-            .zip(&newer.resolved)
-            .filter(|(old, new)| old.change == Change::Restart && old.value != new.value)
+        let reloaded = super::load(&self.0.initial.sources)?;
+        let initial = self.0.initial.resolved.iter();
+        let needs_restart = initial
+            .zip(&reloaded.resolved)
+            .filter(|(old, new)| {
+                old.reload_behavior == ReloadBehavior::Restart && old.value != new.value
+            })
             .map(|(old, _)| old.key.clone())
             .collect();
-        let mut known = self.known();
-        known.own = newer;
-        self.put_in_force(&mut known);
-        Ok(waiting)
+        let mut state = self.lock_state();
+        state.local = reloaded;
+        self.rebuild(&mut state);
+        Ok(needs_restart)
     }
 
     /// Puts the settings of the cluster in force, in place of all earlier ones. They stay in force over later reloads.
-    /// [`Live::left_out`] names those that this node cannot take.
-    pub fn share(&self, settings: Settings) {
-        let mut known = self.known();
-        if known.shared != settings {
-            known.shared = settings;
-            self.put_in_force(&mut known);
-            drop(known);
-            self.0.shared.send_replace(());
+    /// [`LiveConfig::rejected_settings`] names those that this node cannot take.
+    pub fn apply_cluster_settings(&self, settings: ClusterSettingMap) {
+        let mut state = self.lock_state();
+        if state.cluster != settings {
+            state.cluster = settings;
+            self.rebuild(&mut state);
+            drop(state);
+            self.0.cluster_changed.send_replace(());
         }
     }
 
-    /// Says when [`Live::share`] has changed something, and at once if it has already.
-    pub fn shares(&self) -> watch::Receiver<()> {
-        let mut shares = self.0.shared.subscribe();
-        if !self.known().shared.is_empty() {
-            shares.mark_changed();
+    /// Says when [`LiveConfig::apply_cluster_settings`] has changed something, and at once if it has already.
+    pub fn watch_cluster_settings(&self) -> watch::Receiver<()> {
+        let mut receiver = self.0.cluster_changed.subscribe();
+        if !self.lock_state().cluster.is_empty() {
+            receiver.mark_changed();
         }
-        shares
+        receiver
     }
 
     /// Whether this node could take a value for a key of the cluster, or do without it if there is no value. Changes
@@ -122,70 +126,74 @@ impl Live {
     ///
     /// # Errors
     /// Why not.
-    pub fn judge(&self, key: &str, value: Option<&str>) -> Result<Config, Unfit> {
-        self.judge_among(&Changes::new(), key, value)
+    pub fn validate_change(
+        &self,
+        key: &str,
+        value: Option<&str>,
+    ) -> Result<Config, ClusterSettingError> {
+        self.validate_change_in_batch(&ClusterSettingChanges::new(), key, value)
     }
 
     /// The same for one of several changes that are made together.
     ///
     /// # Errors
     /// Why not.
-    pub fn judge_among(
+    pub fn validate_change_in_batch(
         &self,
-        changes: &Changes,
+        changes: &ClusterSettingChanges,
         key: &str,
         value: Option<&str>,
-    ) -> Result<Config, Unfit> {
-        let (own, mut settings) = {
-            let known = self.known();
-            (known.own.clone(), known.shared.clone())
+    ) -> Result<Config, ClusterSettingError> {
+        let (local, mut settings) = {
+            let state = self.lock_state();
+            (state.local.clone(), state.cluster.clone())
         };
         for (key, value) in changes {
             settings.remove(key);
             settings.extend(value.clone().map(|value| {
-                let shared = Shared {
+                let setting = ClusterSetting {
                     value,
-                    who: String::new(),
-                    when: 0,
+                    changed_by: String::new(),
+                    changed_at: 0,
                 };
-                (key.clone(), shared)
+                (key.clone(), setting)
             }));
         }
-        cluster_settings::judge(&own, &settings, key, value)
+        cluster_settings::validate_change(&local, &settings, key, value)
     }
 
     /// The settings of the cluster that this node cannot take, a line for each mistake. Their keys have the value that
     /// they would have without them.
-    pub fn left_out(&self) -> Vec<String> {
-        self.known().left_out.clone()
+    pub fn rejected_settings(&self) -> Vec<String> {
+        self.lock_state().rejected.clone()
     }
 
     /// The settings of the cluster, in force here or not.
-    pub fn shared(&self) -> Settings {
-        self.known().shared.clone()
+    pub fn cluster_settings(&self) -> ClusterSettingMap {
+        self.lock_state().cluster.clone()
     }
 
     /// Every key with the value in force and its origin, in the order of the reference.
-    pub fn resolved(&self) -> Vec<Resolved> {
-        self.known().resolved.clone()
+    pub fn resolved(&self) -> Vec<ResolvedSetting> {
+        self.lock_state().resolved.clone()
     }
 
-    fn known(&self) -> MutexGuard<'_, KnownSettings> {
-        self.0.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_state(&self) -> MutexGuard<'_, MergeState> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn put_in_force(&self, known: &mut KnownSettings) {
-        let (merged, left_out) = cluster_settings::merge(&known.own, &known.shared);
+    fn rebuild(&self, state: &mut MergeState) {
+        let (merged, rejected) = cluster_settings::merge(&state.local, &state.cluster);
         let mut next = Config::clone(&self.load());
         next.adopt(&merged.config);
         self.store(next);
-        known.left_out = left_out;
-        let started = self.0.started.resolved.iter();
-        let both = started.zip(merged.resolved);
-        let in_force = both.map(|(old, new)| match old.change {
-            Change::Restart => old.clone(),
-            Change::Reload => new,
+        state.rejected = rejected;
+        let initial = self.0.initial.resolved.iter();
+        let pairs = initial.zip(merged.resolved);
+        let effective = pairs.map(|(old, new)| match old.reload_behavior {
+            ReloadBehavior::Restart => old.clone(),
+            ReloadBehavior::Reload => new,
         });
-        known.resolved = in_force.collect();
+        state.resolved = effective.collect();
     }
 }

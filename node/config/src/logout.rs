@@ -1,10 +1,10 @@
 //! `[logout]`: sign-out and single logout.
 
-use super::schema::{Reader, section};
+use super::schema::{SettingReader, section};
 
 section! {
     /// Logout and single logout (SLO).
-    pub struct Logout("logout") {
+    pub struct LogoutConfig("logout") {
         /// Whether `/logout?service=…` redirects the browser to that URL, provided that it belongs
         /// to a registered service.
         follow_service_redirects: bool = "false", Shared;
@@ -23,17 +23,21 @@ section! {
     }
 }
 
-impl Logout {
+impl LogoutConfig {
     /// Notes values that do not fit together.
-    pub(super) fn check(&self, reader: &mut Reader<'_>) {
-        let is_web = |url: &str| {
+    pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
+        let is_http_url = |url: &str| {
             let uri = url.parse::<http::Uri>();
             uri.is_ok_and(|uri| {
                 matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some()
             })
         };
-        if self.redirect_url.as_deref().is_some_and(|url| !is_web(url)) {
-            reader.note_key(
+        if self
+            .redirect_url
+            .as_deref()
+            .is_some_and(|url| !is_http_url(url))
+        {
+            reader.report(
                 "logout.redirect_url",
                 "expected a URL such as \"https://www.example.org/\"",
             );

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 use lettre::message::Mailbox;
 
-use super::schema::{Reader, section};
-use super::types::{HostPort, Listen, Period};
-use super::value::{Mismatch, Value, from_string};
+use super::schema::{SettingReader, section};
+use super::types::{ConfigDuration, HostPort, ListenAddress};
+use super::value::{SettingValue, ValueError, from_string};
 use castor_url::Url;
 
 section! {
     /// Email that [notifies users](../operating/factors.md#email-notifications) of events that
     /// concern their second factors.
-    pub struct Mail("mail") {
+    pub struct MailConfig("mail") {
         // What decides where the password goes is not shared. An administrator of the console, who cannot read the files of
         // a node, could otherwise let the nodes send it to any host.
         /// SMTP server: `smtps://HOST` for implicit TLS (default port 465), or `smtp://HOST` for
@@ -22,7 +22,7 @@ section! {
         /// to port 25. If unset, Castor sends no email.
         server: Option<MailServer> = "", Reload;
         /// Sender address, such as `Example University <noreply@example.edu>`.
-        from: Option<Sender> = "", Reload;
+        from: Option<SenderAddress> = "", Reload;
         /// User name for SMTP authentication. If unset, Castor does not authenticate.
         user: Option<String> = "", Reload;
         /// File with the password of `mail.user`. It is read for each message, so a new password
@@ -39,23 +39,23 @@ section! {
         attribute: String = "mail", Shared;
         /// Language of the email, such as `de`, for users without a `preferredLanguage` attribute.
         /// Defaults to the language of the browser that made the change, or else `web.default_language`.
-        language: Option<Language> = "", Shared;
+        language: Option<ConfigLanguage> = "", Shared;
         /// Timeout for the SMTP server to accept the connection, the sender and the recipient.
         /// After the message has been sent, the server has ten minutes to reply.
-        timeout: Period = "10s" in "1s"..="1m", Shared;
+        timeout: ConfigDuration = "10s" in "1s"..="1m", Shared;
     }
 }
 
-impl Mail {
+impl MailConfig {
     /// Notes values that do not fit together.
-    pub(super) fn check(&self, reader: &mut Reader<'_>) {
+    pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         if self.server.is_some() && self.from.is_none() {
-            let says = "must name the sender, because mail.server is set";
-            reader.note_key("mail.from", says);
+            let message = "must name the sender, because mail.server is set";
+            reader.report("mail.from", message);
         }
         if self.user.is_some() && self.password_file.is_none() {
-            let says = "must name the file with the password, because mail.user is set";
-            reader.note_key("mail.password_file", says);
+            let message = "must name the file with the password, because mail.user is set";
+            reader.report("mail.password_file", message);
         }
     }
 }
@@ -75,7 +75,7 @@ pub enum MailSecurity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MailServer {
     /// Where it is.
-    pub place: HostPort,
+    pub address: HostPort,
     /// How the connection is protected.
     pub security: MailSecurity,
 }
@@ -86,57 +86,61 @@ impl fmt::Display for MailServer {
             MailSecurity::Tls => "smtps",
             MailSecurity::StartTls | MailSecurity::Plain => "smtp",
         };
-        write!(f, "{scheme}://{}", self.place)
+        write!(f, "{scheme}://{}", self.address)
     }
 }
 
-impl Value for MailServer {
+impl SettingValue for MailServer {
     const EXPECTED: &'static str =
         "a mail server such as \"smtps://mail.example.org\" or \"smtp://mail.example.org:587\"";
 
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            let url = Url::parse(text).ok_or_else(Mismatch::default)?;
+            let url = Url::parse(text).ok_or_else(ValueError::default)?;
             let rest = url.without_scheme();
-            let place = &*in_ascii(rest.strip_suffix('/').unwrap_or(rest));
-            if place.contains('@') {
-                let says =
+            let address = &*to_ascii_authority(rest.strip_suffix('/').unwrap_or(rest));
+            if address.contains('@') {
+                let message =
                     "put the user name into mail.user, and the password into mail.password_file";
-                return Err(Mismatch::because(says));
+                return Err(ValueError::with_detail(message));
             }
-            let read = |text: String| HostPort::from_toml(&toml::Value::String(text), base);
-            let with =
-                |port: u16| read(place.to_owned()).or_else(|_| read(format!("{place}:{port}")));
+            let parse = |text: String| HostPort::from_toml(&toml::Value::String(text), base);
+            let with_default_port = |port: u16| {
+                parse(address.to_owned()).or_else(|_| parse(format!("{address}:{port}")))
+            };
             let security = match url.scheme() {
                 "smtps" => MailSecurity::Tls,
-                "smtp" if is_here(&with(25)?) => MailSecurity::Plain,
+                "smtp" if is_loopback(&with_default_port(25)?) => MailSecurity::Plain,
                 "smtp" => MailSecurity::StartTls,
-                _ => return Err(Mismatch::default()),
+                _ => return Err(ValueError::default()),
             };
             let port = match security {
                 MailSecurity::Tls => 465,
                 MailSecurity::StartTls => 587,
                 MailSecurity::Plain => 25,
             };
-            let place = with(port)?;
-            Ok(Self { place, security })
+            let address = with_default_port(port)?;
+            Ok(Self { address, security })
         })
     }
 }
 
 /// A place whose host may have umlauts.
-fn in_ascii(place: &str) -> Cow<'_, str> {
-    if place.is_ascii() {
-        return Cow::Borrowed(place);
+fn to_ascii_authority(authority: &str) -> Cow<'_, str> {
+    if authority.is_ascii() {
+        return Cow::Borrowed(authority);
     }
-    let end = place.rfind(':').unwrap_or(place.len());
-    let (host, port) = place.split_at(end);
-    idna::domain_to_ascii(host).map_or(Cow::Borrowed(place), |host| Cow::Owned(host + port))
+    let end = authority.rfind(':').unwrap_or(authority.len());
+    let (host, port) = authority.split_at(end);
+    idna::domain_to_ascii(host).map_or(Cow::Borrowed(authority), |host| Cow::Owned(host + port))
 }
 
 /// Whether what is sent there stays on this machine.
-fn is_here(place: &HostPort) -> bool {
-    place.host == "localhost" || place.address().is_some_and(|it| Listen::Tcp(it).is_local())
+fn is_loopback(server: &HostPort) -> bool {
+    server.host == "localhost"
+        || server
+            .address()
+            .is_some_and(|socket| ListenAddress::Tcp(socket).is_local())
 }
 
 /// The full name of a host, in ASCII.
@@ -155,35 +159,35 @@ impl HostName {
                 && !label.starts_with('-')
                 && !label.ends_with('-')
         };
-        let (_, last) = name.rsplit_once('.')?;
+        let (_, tld) = name.rsplit_once('.')?;
         // An address also has dots.
-        let is_name = name.len() <= 253 && last.bytes().any(|byte| byte.is_ascii_alphabetic());
+        let is_name = name.len() <= 253 && tld.bytes().any(|byte| byte.is_ascii_alphabetic());
         (is_name && name.split('.').all(is_label)).then_some(Self(name))
     }
 }
 
-impl Value for HostName {
+impl SettingValue for HostName {
     const EXPECTED: &'static str = "a fully qualified host name such as \"sso1.example.org\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            Self::parse(text).ok_or_else(Mismatch::default)
+            Self::parse(text).ok_or_else(ValueError::default)
         })
     }
 }
 
 /// Who sends the mail.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sender(pub Mailbox);
+pub struct SenderAddress(pub Mailbox);
 
-impl Value for Sender {
+impl SettingValue for SenderAddress {
     const EXPECTED: &'static str = "a sender such as \"Example University <noreply@example.org>\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            let sender = text.parse().map_err(|_| Mismatch::default())?;
+            let sender = text.parse().map_err(|_| ValueError::default())?;
             match text.contains(char::is_control) {
-                true => Err(Mismatch::default()),
+                true => Err(ValueError::default()),
                 false => Ok(Self(sender)),
             }
         })
@@ -192,23 +196,23 @@ impl Value for Sender {
 
 /// A language tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Language(pub String);
+pub struct ConfigLanguage(pub String);
 
-impl Value for Language {
+impl SettingValue for ConfigLanguage {
     const EXPECTED: &'static str = "a language such as \"de\" or \"pt-BR\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            let is_part = |part: &str| {
+            let is_subtag = |part: &str| {
                 (1..=8).contains(&part.len()) && part.bytes().all(|b| b.is_ascii_alphanumeric())
             };
             let mut parts = text.split('-');
             let language = parts.next().unwrap_or_default();
             let is_language = matches!(language.len(), 2 | 3)
                 && language.bytes().all(|b| b.is_ascii_alphabetic());
-            match text.len() <= 35 && is_language && parts.all(is_part) {
+            match text.len() <= 35 && is_language && parts.all(is_subtag) {
                 true => Ok(Self(text.to_owned())),
-                false => Err(Mismatch::default()),
+                false => Err(ValueError::default()),
             }
         })
     }
@@ -219,22 +223,22 @@ mod tests {
     use super::*;
     use crate::cluster_settings;
 
-    fn read<T: Value>(text: &str) -> Option<T> {
+    fn parse<T: SettingValue>(text: &str) -> Option<T> {
         T::from_toml(&toml::Value::String(text.to_owned()), Path::new("")).ok()
     }
 
     #[test]
-    fn only_the_files_of_the_nodes_say_where_the_password_goes() {
+    fn smtp_connection_settings_are_per_node() {
         for key in ["server", "from", "user", "password_file", "ca_file"] {
-            let refused = cluster_settings::check(&format!("mail.{key}")).unwrap_err();
-            let says = refused.to_string();
-            assert!(says.contains("cannot be set cluster-wide"), "{says}");
+            let error = cluster_settings::check_shareable(&format!("mail.{key}")).unwrap_err();
+            let message = error.to_string();
+            assert!(message.contains("cannot be set cluster-wide"), "{message}");
         }
-        assert_eq!(cluster_settings::check("mail.attribute"), Ok(()));
+        assert_eq!(cluster_settings::check_shareable("mail.attribute"), Ok(()));
     }
 
     #[test]
-    fn only_mail_to_this_machine_goes_without_tls() {
+    fn only_loopback_servers_skip_tls() {
         for (text, expected) in [
             (
                 "smtps://mail.example.edu",
@@ -253,30 +257,30 @@ mod tests {
             ("smtp://localhost", "smtp://localhost:25 Plain"),
             ("smtp://[::1]", "smtp://[::1]:25 Plain"),
         ] {
-            let server: MailServer = read(text).unwrap();
+            let server: MailServer = parse(text).unwrap();
             assert_eq!(format!("{server} {:?}", server.security), expected);
         }
-        for wrong in [
+        for invalid in [
             "mail.example.edu",
             "https://mail.example.edu",
             "smtps://",
             "smtps://castor:secret@mail.example.edu",
             "smtps://mail.example.edu/x",
         ] {
-            assert!(read::<MailServer>(wrong).is_none(), "{wrong}");
+            assert!(parse::<MailServer>(invalid).is_none(), "{invalid}");
         }
     }
 
     #[test]
-    fn a_node_introduces_itself_with_a_full_name() {
-        let name = |text| read::<HostName>(text).map(|name| name.0);
+    fn host_name_must_be_fully_qualified() {
+        let name = |text| parse::<HostName>(text).map(|name| name.0);
         for (text, expected) in [
             ("SSO1.example.edu.", "sso1.example.edu"),
             ("sso.müller.example", "sso.xn--mller-kva.example"),
         ] {
             assert_eq!(name(text).as_deref(), Some(expected));
         }
-        for wrong in [
+        for invalid in [
             "",
             "cas1",
             "192.0.2.1",
@@ -285,23 +289,26 @@ mod tests {
             "a..b",
             "a_b.example",
         ] {
-            assert_eq!(name(wrong), None, "{wrong}");
+            assert_eq!(name(invalid), None, "{invalid}");
         }
     }
 
     #[test]
-    fn a_sender_is_one_address_with_or_without_a_name() {
-        for good in ["noreply@example.edu", "Universität <noreply@example.edu>"] {
-            assert!(read::<Sender>(good).is_some(), "{good}");
+    fn sender_is_one_address_with_optional_name() {
+        for valid in ["noreply@example.edu", "Universität <noreply@example.edu>"] {
+            assert!(parse::<SenderAddress>(valid).is_some(), "{valid}");
         }
-        for wrong in [
+        for invalid in [
             "",
             "Castor",
             "a@example.edu, b@example.edu",
             "x\nBcc: y <a@example.edu>",
         ] {
-            assert!(read::<Sender>(wrong).is_none(), "{wrong}");
+            assert!(parse::<SenderAddress>(invalid).is_none(), "{invalid}");
         }
-        assert!(read::<Language>("de-AT").is_some() && read::<Language>("German").is_none());
+        assert!(
+            parse::<ConfigLanguage>("de-AT").is_some()
+                && parse::<ConfigLanguage>("German").is_none()
+        );
     }
 }

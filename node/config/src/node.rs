@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use castor_proto::ids::{NodeName, ZoneName};
 
 use super::schema::section;
-use super::value::{Mismatch, Value, from_string};
+use super::value::{SettingValue, ValueError, from_string};
 
 section! {
     /// This node.
-    pub struct Node("node") {
+    pub struct NodeConfig("node") {
         /// Name of this node. It must be unique in the cluster, stay the same across restarts, and
         /// appear in the node's certificate. Defaults to the host name up to the first dot. A host
         /// name of more than 32 characters is shortened, with a digest in its middle.
@@ -35,15 +35,15 @@ section! {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ZoneLabel(Option<ZoneName>);
 
-impl Value for ZoneLabel {
+impl SettingValue for ZoneLabel {
     const EXPECTED: &'static str = "a zone of up to 63 letters, digits, -, _ and .";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |label| {
             if label.len() > 63
                 || label.contains(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c))
             {
-                return Err(Mismatch::default());
+                return Err(ValueError::default());
             }
             if label.is_empty() {
                 return Ok(Self(None));
@@ -56,12 +56,12 @@ impl Value for ZoneLabel {
             );
             let name = ZoneName::parse(label).or_else(|_| ZoneName::parse(&normalized));
             name.map(|name| Self(Some(name)))
-                .map_err(|_| Mismatch::default())
+                .map_err(|_| ValueError::default())
         })
     }
 }
 
-impl Node {
+impl NodeConfig {
     /// The zone that this node announces.
     pub fn zone_name(&self) -> Option<ZoneName> {
         self.zone.clone()?.0
@@ -79,7 +79,7 @@ impl Node {
     /// Whether this is the node of a new demo, so that no earlier process can have voted on one-time codes (rule 23).
     /// *Security*: elsewhere an empty state folder proves nothing. A container without a volume has forgotten its votes.
     #[must_use]
-    pub fn is_of_new_demo(&self) -> bool {
+    pub fn is_fresh_demo_node(&self) -> bool {
         self.demo_folder.is_some() && !self.state_folder.join("documents").exists()
     }
 }
@@ -116,18 +116,18 @@ fn shorten(label: &str) -> String {
 mod tests {
     use super::{NodeName, shorten};
     use crate as config;
-    use crate::Sources;
+    use crate::ConfigSources;
 
     #[test]
-    fn only_a_node_of_a_new_demo_knows_that_nobody_has_voted() {
+    fn fresh_demo_node_needs_demo_folder_and_no_documents() {
         let folder = tempfile::tempdir().unwrap();
-        let mut node = config::load(&Sources::default()).unwrap().config.node;
+        let mut node = config::load(&ConfigSources::default()).unwrap().config.node;
         node.state_folder = folder.path().into();
-        assert!(!node.is_of_new_demo());
+        assert!(!node.is_fresh_demo_node());
         node.demo_folder = Some(folder.path().into());
-        assert!(node.is_of_new_demo());
+        assert!(node.is_fresh_demo_node());
         std::fs::create_dir(folder.path().join("documents")).unwrap();
-        assert!(!node.is_of_new_demo());
+        assert!(!node.is_fresh_demo_node());
     }
 
     #[test]

@@ -3,51 +3,51 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::federation::{as_in_the_file, by_language};
-use super::schema::{Reader, section};
-use super::value::{Mismatch, Value, from_string};
+use super::federation::{parse_inline_toml, parse_translations};
+use super::schema::{SettingReader, section};
+use super::value::{SettingValue, ValueError, from_string};
 
 /// Most characters of a notice.
-const CHARACTERS_MAX: usize = 1_000;
+const MAX_NOTICE_CHARS: usize = 1_000;
 
 section! {
     /// A notice above the login form, for example to announce maintenance.
-    pub struct WebNotice("web.notice") {
+    pub struct NoticeConfig("web.notice") {
         /// When the notice appears. If unset, it appears immediately.
-        from: Option<Moment> = "", Shared;
+        from: Option<ConfigTimestamp> = "", Shared;
         /// When the notice disappears. If unset, it is shown indefinitely.
-        until: Option<Moment> = "", Shared;
+        until: Option<ConfigTimestamp> = "", Shared;
     }
     sections {
         /// The text of the notice.
-        text: WebNoticeText,
+        text: NoticeTextConfig,
     }
 }
 
 section! {
     /// The text of the notice. If there is no text in the language of the page, the one in
     /// `web.default_language` is shown, or else any other. HTML is displayed as plain text.
-    pub struct WebNoticeText("web.notice.text") {
+    pub struct NoticeTextConfig("web.notice.text") {
         /// English text of the notice.
-        en: Option<Note> = "", Shared;
+        en: Option<NoticeMessage> = "", Shared;
         /// German text of the notice.
-        de: Option<Note> = "", Shared;
+        de: Option<NoticeMessage> = "", Shared;
         /// French text of the notice.
-        fr: Option<Note> = "", Shared;
+        fr: Option<NoticeMessage> = "", Shared;
         /// Spanish text of the notice.
-        es: Option<Note> = "", Shared;
+        es: Option<NoticeMessage> = "", Shared;
         /// Portuguese text of the notice.
-        pt: Option<Note> = "", Shared;
+        pt: Option<NoticeMessage> = "", Shared;
         /// Chinese text of the notice.
-        zh: Option<Note> = "", Shared;
+        zh: Option<NoticeMessage> = "", Shared;
         /// Texts of the notice in the languages that `web.template_folder` adds.
-        other: Option<Notes> = "", Shared;
+        other: Option<NoticeTranslations> = "", Shared;
     }
 }
 
-impl WebNotice {
+impl NoticeConfig {
     /// The language and text of each version, if the notice is shown at a date and time in milliseconds since 1970.
-    pub fn at(&self, now: u64) -> Vec<(String, String)> {
+    pub fn active_texts(&self, now: u64) -> Vec<(String, String)> {
         let has_begun = self.from.is_none_or(|from| from.0 <= now);
         let has_ended = self.until.is_some_and(|until| until.0 <= now);
         if !has_begun || has_ended {
@@ -62,7 +62,10 @@ impl WebNotice {
             ("pt", &text.pt),
             ("zh", &text.zh),
         ];
-        let other = text.other.iter().flat_map(|notes| notes.0.clone());
+        let other = text
+            .other
+            .iter()
+            .flat_map(|translations| translations.0.clone());
         built_in
             .into_iter()
             .filter_map(|(language, text)| Some((language.to_owned(), text.as_ref()?.0.clone())))
@@ -71,51 +74,51 @@ impl WebNotice {
     }
 
     /// Notes values that do not fit together.
-    pub(super) fn check(&self, reader: &mut Reader<'_>) {
+    pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         if let (Some(from), Some(until)) = (self.from, self.until)
             && until.0 <= from.0
         {
-            reader.note_key("web.notice.until", "must be later than web.notice.from");
+            reader.report("web.notice.until", "must be later than web.notice.from");
         }
     }
 }
 
 /// A date and time, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moment(pub u64);
+pub struct ConfigTimestamp(pub u64);
 
-impl Value for Moment {
+impl SettingValue for ConfigTimestamp {
     const EXPECTED: &'static str =
         "a date and time with its offset, such as \"2026-12-24 18:00+01:00\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         let text = match value {
             toml::Value::String(text) => text.clone(),
             toml::Value::Datetime(date) => date.to_string(),
-            _ => return Err(Mismatch::default()),
+            _ => return Err(ValueError::default()),
         };
-        let moment: jiff::Timestamp = text.parse().map_err(|_| Mismatch::default())?;
-        let moment = u64::try_from(moment.as_millisecond());
-        moment.map(Self).map_err(|_| Mismatch::default())
+        let timestamp: jiff::Timestamp = text.parse().map_err(|_| ValueError::default())?;
+        let timestamp = u64::try_from(timestamp.as_millisecond());
+        timestamp.map(Self).map_err(|_| ValueError::default())
     }
 }
 
 /// A short plain text, perhaps of several lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Note(pub String);
+pub struct NoticeMessage(pub String);
 
-impl Value for Note {
+impl SettingValue for NoticeMessage {
     const EXPECTED: &'static str = "a string of 1 to 1000 characters";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
             let text = text.trim();
             let length = text.chars().count();
             let is_plain = text.chars().all(|c| c == '\n' || !c.is_control());
-            if (1..=CHARACTERS_MAX).contains(&length) && is_plain {
+            if (1..=MAX_NOTICE_CHARS).contains(&length) && is_plain {
                 Ok(Self(text.to_owned()))
             } else {
-                Err(Mismatch::default())
+                Err(ValueError::default())
             }
         })
     }
@@ -123,37 +126,38 @@ impl Value for Note {
 
 /// Short plain texts by language.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Notes(pub BTreeMap<String, String>);
+pub struct NoticeTranslations(pub BTreeMap<String, String>);
 
-impl Value for Notes {
+impl SettingValue for NoticeTranslations {
     const EXPECTED: &'static str =
         "strings of 1 to 1000 characters by language, such as { it = \"Chiuso\" }";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
-        let table = value.as_table().ok_or_else(Mismatch::default)?;
-        let notes = by_language(table, |text| {
-            let note = Note::from_toml(text, Path::new(""));
-            note.map(|note| note.0)
-                .map_err(|_| Mismatch::because(format!("not {}", Note::EXPECTED)))
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
+        let table = value.as_table().ok_or_else(ValueError::default)?;
+        let translations = parse_translations(table, |text| {
+            let message = NoticeMessage::from_toml(text, Path::new(""));
+            message
+                .map(|message| message.0)
+                .map_err(|_| ValueError::with_detail(format!("not {}", NoticeMessage::EXPECTED)))
         });
-        notes.map(Self)
+        translations.map(Self)
     }
 
     fn text_to_toml(text: &str) -> toml::Value {
-        as_in_the_file(text)
+        parse_inline_toml(text)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Sources;
+    use crate::ConfigSources;
     use crate::load_text;
 
-    fn notice(text: &str) -> Result<WebNotice, String> {
-        let sources = Sources {
+    fn load_notice(text: &str) -> Result<NoticeConfig, String> {
+        let sources = ConfigSources {
             file: Some("castor.toml".into()),
-            ..Sources::default()
+            ..ConfigSources::default()
         };
         let loaded = load_text(&sources, &format!("[web.notice]\n{text}"));
         loaded
@@ -162,30 +166,33 @@ mod tests {
     }
 
     #[test]
-    fn a_notice_is_shown_between_its_moments() {
-        let notice = notice(
+    fn notice_is_shown_only_within_its_period() {
+        let notice = load_notice(
             "from = 1970-01-01T01:00:10+01:00\nuntil = \"1970-01-01 00:00:20Z\"\ntext.de = \"Hallo\"",
         )
         .unwrap();
         for (now, count) in [(0, 0), (9_999, 0), (10_000, 1), (19_999, 1), (20_000, 0)] {
-            assert_eq!(notice.at(now).len(), count, "{now}");
+            assert_eq!(notice.active_texts(now).len(), count, "{now}");
         }
-        assert_eq!(notice.at(10_000), [("de".to_owned(), "Hallo".to_owned())]);
+        assert_eq!(
+            notice.active_texts(10_000),
+            [("de".to_owned(), "Hallo".to_owned())]
+        );
     }
 
     #[test]
-    fn a_notice_can_be_in_any_language() {
-        let notice = notice("text.fr = \"Fermé\"\ntext.other = { it = \"Chiuso\" }").unwrap();
+    fn notice_supports_additional_languages() {
+        let notice = load_notice("text.fr = \"Fermé\"\ntext.other = { it = \"Chiuso\" }").unwrap();
         let expected = [("fr", "Fermé"), ("it", "Chiuso")];
         assert_eq!(
-            notice.at(0),
+            notice.active_texts(0),
             expected.map(|(tag, text)| (tag.to_owned(), text.to_owned()))
         );
     }
 
     #[test]
-    fn a_notice_that_cannot_be_meant_is_refused() {
-        for (text, says) in [
+    fn invalid_notices_are_rejected() {
+        for (text, expected) in [
             (
                 "from = 2026-12-24T18:00:00",
                 "web.notice.from: expected a date",
@@ -201,8 +208,8 @@ mod tests {
                 "web.notice.text.en: expected a string",
             ),
         ] {
-            let error = notice(text).unwrap_err();
-            assert!(error.contains(says), "{text}: {error}");
+            let error = load_notice(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

@@ -2,17 +2,17 @@
 
 use std::path::PathBuf;
 
-use super::schema::{Reader, section};
-use super::types::{Cidr, Listen};
+use super::schema::{SettingReader, section};
+use super::types::{Cidr, ListenAddress};
 use super::value::Secret;
 
 section! {
     /// The listeners for operators: health checks, metrics and the administration socket.
-    pub struct Ops("ops") {
+    pub struct OpsConfig("ops") {
         /// Listen address for `/live`, `/ready`, `/started`, `/metrics`, `/status` and the actuator
         /// endpoints, over plain HTTP. Without a token, they are read-only and expose no personal
         /// data.
-        listen: Listen = "127.0.0.1:8444", Restart;
+        listen: ListenAddress = "127.0.0.1:8444", Restart;
         /// IP addresses that may use the operations listener, in addition to 127.0.0.1 and ::1.
         /// Other clients get status 403, except at `/live`, `/ready` and `/started`.
         allow: Vec<Cidr> = "", Reload;
@@ -35,11 +35,11 @@ section! {
     }
 }
 
-impl Ops {
+impl OpsConfig {
     /// Notes values that do not fit together.
-    pub(super) fn check(&self, reader: &mut Reader<'_>) {
+    pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         if self.token.is_some() && !self.listen.is_local() {
-            reader.note_key(
+            reader.report(
                 "ops.listen",
                 &format!(
                     "{} would carry ops.token in plain text; listen on 127.0.0.1 or a Unix \

@@ -3,13 +3,13 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use super::schema::{Reader, section};
-use super::types::{Cidr, HostPort, Period};
-use super::value::{ListItem, Mismatch, Value, from_string};
+use super::schema::{SettingReader, section};
+use super::types::{Cidr, ConfigDuration, HostPort};
+use super::value::{ListItem, SettingValue, ValueError, from_string};
 
 section! {
     /// Outbound HTTP requests to services, SAML metadata servers, external IdPs and Duo.
-    pub struct Outbound("outbound") {
+    pub struct OutboundConfig("outbound") {
         /// PEM file with CA certificates to trust for outbound requests, in addition to the
         /// system's.
         ca_file: Option<PathBuf> = "", Reload;
@@ -28,10 +28,10 @@ section! {
         private_networks: Vec<Cidr> = "", Shared;
         /// Timeout for resolving the host name and, separately, for connecting, including the TLS
         /// handshake.
-        connect_timeout: Period = "3s" in "100ms"..="1m", Shared;
+        connect_timeout: ConfigDuration = "3s" in "100ms"..="1m", Shared;
         /// Timeout for one request, including its time in the queue. Downloading a federation's
         /// metadata may take up to two hours, provided that at least 64 KiB arrive each minute.
-        timeout: Period = "5s" in "500ms"..="2m", Shared;
+        timeout: ConfigDuration = "5s" in "500ms"..="2m", Shared;
         /// Maximum number of concurrent requests. Further requests are queued. Requests to IdPs and
         /// Duo have a separate limit, which is at least 512.
         max_concurrent: usize = "64" in "1"..="1000", Shared;
@@ -41,11 +41,11 @@ section! {
     }
 }
 
-impl Outbound {
+impl OutboundConfig {
     /// Notes values that do not fit together.
-    pub(super) fn check(&self, reader: &mut Reader<'_>) {
+    pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         if self.proxy.is_none() && !self.no_proxy.is_empty() {
-            reader.note_key("outbound.no_proxy", "has no effect without outbound.proxy");
+            reader.report("outbound.no_proxy", "has no effect without outbound.proxy");
         }
     }
 }
@@ -54,19 +54,21 @@ impl Outbound {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProxyUrl(pub HostPort);
 
-impl Value for ProxyUrl {
+impl SettingValue for ProxyUrl {
     const EXPECTED: &'static str = "a proxy such as \"http://proxy.example.org:3128\"";
 
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            let rest = text.strip_prefix("http://").ok_or_else(Mismatch::default)?;
+            let rest = text
+                .strip_prefix("http://")
+                .ok_or_else(ValueError::default)?;
             if rest.contains('@') {
-                return Err(Mismatch::because(
+                return Err(ValueError::with_detail(
                     "write USER:PASSWORD into a file, and name it in outbound.proxy_credentials_file",
                 ));
             }
-            let place = rest.strip_suffix('/').unwrap_or(rest);
-            HostPort::from_toml(&toml::Value::String(place.to_owned()), base).map(Self)
+            let authority = rest.strip_suffix('/').unwrap_or(rest);
+            HostPort::from_toml(&toml::Value::String(authority.to_owned()), base).map(Self)
         })
     }
 }
@@ -77,7 +79,7 @@ pub struct HostSuffix(String);
 
 impl HostSuffix {
     /// Whether this entry applies to a host, given in lower case.
-    pub fn covers(&self, host: &str) -> bool {
+    pub fn matches(&self, host: &str) -> bool {
         match self.0.strip_prefix('.') {
             Some(parent) => host == parent || host.ends_with(&self.0),
             None => host == self.0,
@@ -91,10 +93,10 @@ impl fmt::Display for HostSuffix {
     }
 }
 
-impl Value for HostSuffix {
+impl SettingValue for HostSuffix {
     const EXPECTED: &'static str = "a host such as \"app.example.org\" or \".example.org\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
             let name = text.strip_prefix('.').unwrap_or(text);
             let valid = (1..=253).contains(&name.len())
@@ -103,7 +105,7 @@ impl Value for HostSuffix {
                     .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_' | b':'));
             valid
                 .then(|| Self(text.to_ascii_lowercase()))
-                .ok_or_else(Mismatch::default)
+                .ok_or_else(ValueError::default)
         })
     }
 }
@@ -116,18 +118,18 @@ impl ListItem for HostSuffix {
 mod tests {
     use super::*;
 
-    fn read<T: Value>(text: &str) -> Option<T> {
+    fn parse<T: SettingValue>(text: &str) -> Option<T> {
         T::from_toml(&toml::Value::String(text.to_owned()), Path::new("")).ok()
     }
 
     #[test]
-    fn proxies_and_hosts_are_read_as_people_write_them() {
+    fn parses_proxy_urls_and_host_suffixes() {
         for good in [
             "http://p.example:3128",
             "http://p.example:3128/",
             "http://[::1]:8080",
         ] {
-            assert!(read::<ProxyUrl>(good).is_some(), "{good}");
+            assert!(parse::<ProxyUrl>(good).is_some(), "{good}");
         }
         for bad in [
             "p:3128",
@@ -136,13 +138,13 @@ mod tests {
             "http://p",
             "http://p:1/x",
         ] {
-            assert!(read::<ProxyUrl>(bad).is_none(), "{bad}");
+            assert!(parse::<ProxyUrl>(bad).is_none(), "{bad}");
         }
-        let all: HostSuffix = read(".Intern.example").unwrap();
-        assert!(all.covers("a.intern.example") && all.covers("intern.example"));
-        assert!(!all.covers("notintern.example"));
-        let one: HostSuffix = read("app.example").unwrap();
-        assert!(one.covers("app.example") && !one.covers("x.app.example"));
-        assert!(read::<HostSuffix>("a b").is_none() && read::<HostSuffix>("").is_none());
+        let domain: HostSuffix = parse(".Intern.example").unwrap();
+        assert!(domain.matches("a.intern.example") && domain.matches("intern.example"));
+        assert!(!domain.matches("notintern.example"));
+        let host: HostSuffix = parse("app.example").unwrap();
+        assert!(host.matches("app.example") && !host.matches("x.app.example"));
+        assert!(parse::<HostSuffix>("a b").is_none() && parse::<HostSuffix>("").is_none());
     }
 }

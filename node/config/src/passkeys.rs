@@ -1,18 +1,18 @@
 //! `[passkeys]`: signing in without a password.
 
 use super::Config;
-use super::console::Operator;
-use super::schema::{Reader, section};
+use super::console::UserSelector;
+use super::schema::{SettingReader, section};
 use super::types::Cidr;
 
 section! {
     /// [Passkeys](../operating/passkeys.md): passwordless login (WebAuthn) with face, fingerprint
     /// or PIN.
-    pub struct Passkeys("passkeys") {
+    pub struct PasskeyConfig("passkeys") {
         /// Users who may log in with a passkey: `*` for all users, user names, or `attribute=value`
         /// for all users with that attribute value. If empty, passkeys are disabled, including
         /// those already registered.
-        allowed: Vec<Operator> = "", Shared;
+        allowed: Vec<UserSelector> = "", Shared;
         /// Whether users without a passkey are offered one after login, at most once every 30 days
         /// per browser.
         offer: bool = "true", Shared;
@@ -22,60 +22,62 @@ section! {
     }
 }
 
-impl Passkeys {
+impl PasskeyConfig {
     /// Whether anybody may use one.
-    pub fn is_on(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         !self.allowed.is_empty()
     }
 
     /// Notes what passkeys need of other keys.
-    pub(super) fn check(&self, reader: &mut Reader<'_>, config: &Config) {
-        if !self.is_on() {
+    pub(super) fn validate(&self, reader: &mut SettingReader<'_>, config: &Config) {
+        if !self.is_enabled() {
             return;
         }
-        let mut needs = |says: &str| reader.note_key("passkeys.allowed", says);
+        let mut report = |message: &str| reader.report("passkeys.allowed", message);
         if config.http.public_url.is_none() {
-            needs("needs http.public_url, because a passkey works only at one host");
+            report("needs http.public_url, because a passkey works only at one host");
         }
         if config.target_voters().is_empty() {
-            needs(
+            report(
                 "needs factors.voters, the quorum that prevents a passkey login from being \
                  replayed",
             );
         }
-        if let Some(one) = config
+        if let Some(source) = config
             .authn
             .sql
             .0
             .iter()
-            .find(|one| one.id_column.is_none())
+            .find(|source| source.id_column.is_none())
         {
-            needs(&format!(
+            report(&format!(
                 "the database {} has no id_column, so a passkey would also work for a later user with the same name; set it",
-                one.name
+                source.name
             ));
         }
         if config.authn.rest.url.is_some() {
-            needs(
+            report(
                 "cannot be used with authn.rest, because Castor cannot ask it without a password whether a user may still log in",
             );
         }
         let mut directories = config.authn.ldap.0.iter();
-        if let Some(one) =
-            directories.find(|one| one.person_id.as_deref().map(str::trim) == Some(""))
+        if let Some(source) =
+            directories.find(|source| source.person_id.as_deref().map(str::trim) == Some(""))
         {
-            needs(&format!(
+            report(&format!(
                 "the directory {} has an empty person_id, so a passkey would also work for a \
                  later user with the same name; remove that line",
-                one.name
+                source.name
             ));
         }
         let mut directories = config.authn.ldap.0.iter();
-        if let Some(one) = directories.find(|one| one.bind_as.is_some() && one.bind_dn.is_none()) {
-            needs(&format!(
+        if let Some(source) =
+            directories.find(|source| source.bind_as.is_some() && source.bind_dn.is_none())
+        {
+            report(&format!(
                 "the directory {} has no bind_dn, so Castor cannot check without a password \
                  whether a user may still log in; set bind_dn",
-                one.name
+                source.name
             ));
         }
     }

@@ -2,20 +2,20 @@
 
 use std::path::Path;
 
-pub use castor_signing::pem::Pem;
+pub use castor_signing::pem::PemBundle;
 use castor_signing::pem::{self, is_der};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use zeroize::Zeroizing;
 
 use castor_util::files;
-use castor_util::text::{self, NotText};
+use castor_util::text::{self, TextDecodeError};
 
 /// Largest file. The CA bundle of a system has about 200 KiB.
-const BYTES_MAX: u64 = 8 << 20;
+const MAX_FILE_BYTES: u64 = 8 << 20;
 
 /// Why a file with certificates or keys cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum PemFileError {
     /// It is missing, protected or too large.
     #[error("cannot be read: {0}")]
     Unreadable(std::io::Error),
@@ -24,30 +24,30 @@ pub enum Error {
     UnknownFormat,
     /// Its content is wrong.
     #[error(transparent)]
-    Content(#[from] pem::Error),
+    Content(#[from] pem::PemError),
 }
 
 /// All certificates of a file; at least one.
 ///
 /// # Errors
-/// [`Error`].
-pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+/// [`PemFileError`].
+pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, PemFileError> {
     Ok(read(path)?.certificates()?)
 }
 
 /// The private key in a file.
 ///
 /// # Errors
-/// [`Error`].
-pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
+/// [`PemFileError`].
+pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, PemFileError> {
     Ok(read(path)?.private_key()?)
 }
 
 /// The certificates of a file as strict PEM; at least one. Keys are left out.
 ///
 /// # Errors
-/// [`Error`].
-pub fn read_certificate_text(path: &Path) -> Result<String, Error> {
+/// [`PemFileError`].
+pub fn read_certificate_text(path: &Path) -> Result<String, PemFileError> {
     let mut pem = read(path)?;
     pem.retain_certificates()?;
     Ok(pem.to_text().to_string())
@@ -56,23 +56,23 @@ pub fn read_certificate_text(path: &Path) -> Result<String, Error> {
 /// The certificates and keys of a file as strict PEM; empty if it has none.
 ///
 /// # Errors
-/// [`Error`].
-pub fn read_text(path: &Path) -> Result<Zeroizing<String>, Error> {
+/// [`PemFileError`].
+pub fn read_text(path: &Path) -> Result<Zeroizing<String>, PemFileError> {
     Ok(read(path)?.to_text())
 }
 
-fn read(path: &Path) -> Result<Pem, Error> {
-    let bytes = files::read_whole(path, BYTES_MAX).map_err(Error::Unreadable)?;
+fn read(path: &Path) -> Result<PemBundle, PemFileError> {
+    let bytes = files::read_whole(path, MAX_FILE_BYTES).map_err(PemFileError::Unreadable)?;
     decode(&Zeroizing::new(bytes))
 }
 
 /// Reads the bytes of such a file.
 ///
 /// # Errors
-/// [`Error`].
-pub fn decode(bytes: &[u8]) -> Result<Pem, Error> {
+/// [`PemFileError`].
+pub fn decode(bytes: &[u8]) -> Result<PemBundle, PemFileError> {
     if is_der(bytes) {
-        return Ok(Pem::from_der(bytes)?);
+        return Ok(PemBundle::from_der(bytes)?);
     }
     // MySQL ends the files that it generates with a NUL byte. In UTF-16, that byte is half of a character.
     let bytes = bytes
@@ -82,10 +82,10 @@ pub fn decode(bytes: &[u8]) -> Result<Pem, Error> {
     let text = match text::decode(bytes) {
         Ok(text) => text,
         // Comments may be in any code page; the blocks are ASCII.
-        Err(NotText::CodePage { .. }) => String::from_utf8_lossy(bytes).into_owned(),
-        Err(_) => return Err(Error::UnknownFormat),
+        Err(TextDecodeError::NotUtf8 { .. }) => String::from_utf8_lossy(bytes).into_owned(),
+        Err(_) => return Err(PemFileError::UnknownFormat),
     };
-    Ok(Pem::parse(&Zeroizing::new(text))?)
+    Ok(PemBundle::parse(&Zeroizing::new(text))?)
 }
 
 #[cfg(test)]
@@ -93,22 +93,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_the_same_in_every_encoding() {
+    fn certificate_decodes_from_every_encoding() {
         let der = [0x30, 0x81, 4, 0x30, 0, 0x30, 0];
-        let text = Pem::from_der(&der).unwrap().to_text().replace('\n', "\r\n");
-        let marked = format!("\u{feff}{text}");
+        let text = PemBundle::from_der(&der)
+            .unwrap()
+            .to_text()
+            .replace('\n', "\r\n");
+        let with_bom = format!("\u{feff}{text}");
         for bytes in [
             der.to_vec(),
             [text.as_bytes(), b"\0"].concat(),
-            marked.clone().into_bytes(),
-            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            with_bom.clone().into_bytes(),
+            with_bom.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             [b"Z\xfcrich\n", text.as_bytes()].concat(),
             text.lines().nth(1).unwrap().as_bytes().to_vec(),
         ] {
-            let found = decode(&bytes).unwrap().certificates().unwrap();
-            assert_eq!(found, [CertificateDer::from(der.to_vec())], "{bytes:x?}");
+            let certificates = decode(&bytes).unwrap().certificates().unwrap();
+            assert_eq!(
+                certificates,
+                [CertificateDer::from(der.to_vec())],
+                "{bytes:x?}"
+            );
         }
         let key_store = decode(b"\xfe\xed\xfe\xed\0\0\0\x02");
-        assert!(matches!(key_store, Err(Error::UnknownFormat)));
+        assert!(matches!(key_store, Err(PemFileError::UnknownFormat)));
     }
 }

@@ -6,16 +6,16 @@ use regex::{Captures, Regex};
 use toml::Value;
 
 /// Stands for a secret.
-pub(crate) const HIDDEN: &str = "***";
+pub(crate) const REDACTED: &str = "***";
 
 /// Characters that begin a parameter of a URL. JDBC uses the semicolon.
-const SEPARATORS: [char; 3] = ['?', '&', ';'];
+const PARAMETER_SEPARATORS: [char; 3] = ['?', '&', ';'];
 /// URL parameters of databases and IdPs that are shown. Any other may be an API key.
 const PUBLIC_PARAMETERS: [&str; 9] = [
     "appid", "charset", "host", "idpid", "options", "socket", "ssl-mode", "sslmode", "timezone",
 ];
 /// Parts of the names of secrets in a table whose keys the operator chooses.
-const SECRET_WORDS: [&str; 6] = [
+const SECRET_NAME_PARTS: [&str; 6] = [
     "assertion",
     "authorization",
     "key",
@@ -44,11 +44,11 @@ pub(crate) fn redact_message(message: &str) -> String {
     let Ok(urls) =
         Regex::new(r#""(?<quoted>[[:word:]:]+://(?:\\.|[^"\\])*)"|(?<bare>[[:word:]]+://\S+)"#)
     else {
-        return HIDDEN.to_owned();
+        return REDACTED.to_owned();
     };
-    let redact = |found: &Captures<'_>| match found.name("quoted") {
+    let redact = |captures: &Captures<'_>| match captures.name("quoted") {
         Some(url) => format!("\"{}\"", redact_url(url.as_str())),
-        None => redact_url(found.name("bare").map_or("", |url| url.as_str())),
+        None => redact_url(captures.name("bare").map_or("", |url| url.as_str())),
     };
     urls.replace_all(message, redact).into_owned()
 }
@@ -63,42 +63,44 @@ pub fn redact_url(url: &str) -> String {
     };
     // The last `@` ends the account, because a password may contain any character.
     let rest = match rest.rsplit_once('@') {
-        Some((account, place)) => match account.split_once(':') {
+        Some((userinfo, location)) => match userinfo.split_once(':') {
             // The `@` may also be inside a secret parameter.
-            Some((user, _)) if account.contains(SEPARATORS) => format!("{user}:{HIDDEN}"),
-            Some((user, _)) => format!("{user}:{HIDDEN}@{place}"),
+            Some((user, _)) if userinfo.contains(PARAMETER_SEPARATORS) => {
+                format!("{user}:{REDACTED}")
+            }
+            Some((user, _)) => format!("{user}:{REDACTED}@{location}"),
             // In HTTP, a user name without a password is usually a token.
-            None if scheme.starts_with("http") && !account.contains(['/', '?']) => {
-                format!("{HIDDEN}@{place}")
+            None if scheme.starts_with("http") && !userinfo.contains(['/', '?']) => {
+                format!("{REDACTED}@{location}")
             }
             None => rest.to_owned(),
         },
         None => rest.to_owned(),
     };
-    let mut parts = rest.split(SEPARATORS);
-    let mut shown = format!("{scheme}://{}", parts.next().unwrap_or_default());
-    for (separator, parameter) in rest.matches(SEPARATORS).zip(parts) {
-        shown.push_str(separator);
+    let mut parts = rest.split(PARAMETER_SEPARATORS);
+    let mut redacted = format!("{scheme}://{}", parts.next().unwrap_or_default());
+    for (separator, parameter) in rest.matches(PARAMETER_SEPARATORS).zip(parts) {
+        redacted.push_str(separator);
         match parameter.split_once('=') {
-            Some((name, _)) if PUBLIC_PARAMETERS.contains(&name) => shown.push_str(parameter),
+            Some((name, _)) if PUBLIC_PARAMETERS.contains(&name) => redacted.push_str(parameter),
             // A key in base64 without a name ends with `=`.
-            None | Some((_, "" | "=")) => shown.push_str(HIDDEN),
-            Some((name, _)) => shown.extend([name, "=", HIDDEN]),
+            None | Some((_, "" | "=")) => redacted.push_str(REDACTED),
+            Some((name, _)) => redacted.extend([name, "=", REDACTED]),
         }
     }
-    shown
+    redacted
 }
 
 fn redact_entry(key: &str, value: &Value) -> Value {
     match (key, value) {
         // A connection string in another syntax, such as `host=db password=…`.
-        ("url", Value::String(text)) if !text.contains("://") => HIDDEN.into(),
+        ("url", Value::String(text)) if !text.contains("://") => REDACTED.into(),
         ("parameters", Value::Table(table)) => {
             let mut table = table.clone();
             for (name, value) in &mut table {
                 let name = name.to_ascii_lowercase();
-                if SECRET_WORDS.iter().any(|word| name.contains(word)) {
-                    *value = HIDDEN.into();
+                if SECRET_NAME_PARTS.iter().any(|part| name.contains(part)) {
+                    *value = REDACTED.into();
                 }
             }
             redact_value(&table.into())
@@ -112,8 +114,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_keeps_everything_but_its_secrets() {
-        for (url, shown) in [
+    fn only_secrets_are_redacted_from_urls() {
+        for (url, redacted) in [
             (
                 "mysql://u@db:3306/a?sslmode=require",
                 "mysql://u@db:3306/a?sslmode=require",
@@ -136,7 +138,7 @@ mod tests {
                 "SELECT 'https://a.example/?u=' || uid",
             ),
         ] {
-            assert_eq!(redact_url(url), shown);
+            assert_eq!(redact_url(url), redacted);
         }
     }
 }

@@ -7,28 +7,33 @@ use std::fmt::Write as _;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::redaction::{HIDDEN, redact_value};
-use super::schema::{Change, KeySpec, Resolved};
+use super::redaction::{REDACTED, redact_value};
+use super::schema::{ReloadBehavior, ResolvedSetting, SettingSpec};
 use super::sections;
-use super::source::Origin;
-use castor_util::clock::stamp;
+use super::source::SettingOrigin;
+use castor_util::clock::format_timestamp;
 
 /// Sections whose URLs Castor gives to browsers or services, so that they have no secrets.
-const PUBLISHED: [&str; 4] = ["federation.", "logout.", "saml.", "web."];
+const PUBLIC_SECTIONS: [&str; 4] = ["federation.", "logout.", "saml.", "web."];
 
 /// The reference as an annotated TOML file: every key with its default, commented out.
-pub fn as_toml() -> String {
+pub fn render_toml() -> String {
     let mut out = String::from(
         "# All settings with their defaults. Overrides: CASTOR_SECTION__KEY=value in the environment,\n\
          # then --set section.key=value.\n",
     );
     for section in sections() {
-        let _ = write!(out, "\n# {}\n[{}]\n", plain(&section.doc), section.name);
+        let _ = write!(
+            out,
+            "\n# {}\n[{}]\n",
+            expand_links(&section.doc),
+            section.name
+        );
         for key in &section.keys {
-            for line in wrap(&plain(&key.doc), 96) {
+            for line in wrap(&expand_links(&key.doc), 96) {
                 let _ = writeln!(out, "# {line}");
             }
-            let _ = writeln!(out, "# {}", facts(key));
+            let _ = writeln!(out, "# {}", format_constraints(key));
             let name = key.key.rsplit('.').next().unwrap_or_default();
             let value = key
                 .default_toml
@@ -43,35 +48,35 @@ pub fn as_toml() -> String {
 
 /// The text with its links replaced by the words and the page, because a configuration file cannot
 /// have links.
-pub fn plain(text: &str) -> String {
-    linked(text, |words, page| format!("{words} ({page})"))
+pub fn expand_links(text: &str) -> String {
+    replace_links(text, |label, page| format!("{label} ({page})"))
 }
 
 /// The text with its links replaced by their words, for readers who do not have the pages.
-pub fn words(text: &str) -> String {
-    linked(text, |words, _| words.to_owned())
+pub fn strip_links(text: &str) -> String {
+    replace_links(text, |label, _| label.to_owned())
 }
 
-fn linked(text: &str, show: impl Fn(&str, &str) -> String) -> String {
+fn replace_links(text: &str, render: impl Fn(&str, &str) -> String) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, link)) = rest.split_once("](") {
         let (target, after) = link.split_once(')').unwrap_or((link, ""));
-        let (words_before, words) = before.rsplit_once('[').unwrap_or(("", before));
+        let (prefix, label) = before.rsplit_once('[').unwrap_or(("", before));
         let page = target.split('#').next().unwrap_or_default();
         let page = match page.strip_prefix("../") {
-            Some(beside) => format!("docs/{beside}"),
+            Some(path) => format!("docs/{path}"),
             None => format!("docs/reference/{page}"),
         };
-        out.push_str(words_before);
-        out.push_str(&show(words, &page));
+        out.push_str(prefix);
+        out.push_str(&render(label, &page));
         rest = after;
     }
     out + rest
 }
 
 /// The reference as a page.
-pub fn as_markdown() -> String {
+pub fn render_markdown() -> String {
     let mut out = String::from(
         "# Configuration\n\nCastor reads one TOML file, `/etc/castor/castor.toml` unless `--config` names another \
          one.\n\n- An environment variable overrides the file: `CASTOR_HTTP__TLS__KEY` sets `http.tls.key`.\n  \
@@ -100,10 +105,10 @@ pub fn as_markdown() -> String {
                 out,
                 "| `{}` | {}<br>{} | {default} | {range} | {}{} |",
                 key.key,
-                escape(&key.doc),
-                escape(key.expected),
-                change(key.change),
-                if key.shared { ", shared" } else { "" },
+                escape_table_cell(&key.doc),
+                escape_table_cell(key.expected),
+                reload_label(key.reload_behavior),
+                if key.shareable { ", shared" } else { "" },
             );
         }
     }
@@ -111,11 +116,11 @@ pub fn as_markdown() -> String {
 }
 
 /// The values in force with their origins; secrets are shown as `***`.
-pub fn show(resolved: &[Resolved]) -> String {
+pub fn render_effective(resolved: &[ResolvedSetting]) -> String {
     let mut out = String::new();
-    for item in resolved {
-        let value = shown(item);
-        let _ = writeln!(out, "{} = {value}  # {}", item.key, item.origin);
+    for setting in resolved {
+        let value = format_value(setting);
+        let _ = writeln!(out, "{} = {value}  # {}", setting.key, setting.origin);
     }
     out
 }
@@ -123,47 +128,53 @@ pub fn show(resolved: &[Resolved]) -> String {
 /// A key with its value in force, for programs.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Shown {
+pub struct EffectiveSetting {
     key: String,
     value: Value,
     origin: String,
     change: String,
     shared: bool,
     /// Who set it for the cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    who: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    when: Option<String>,
+    #[serde(rename = "who", skip_serializing_if = "Option::is_none")]
+    changed_by: Option<String>,
+    #[serde(rename = "when", skip_serializing_if = "Option::is_none")]
+    changed_at: Option<String>,
 }
 
-impl Shown {
+impl EffectiveSetting {
     /// Every key; secrets are hidden.
-    pub fn all(resolved: &[Resolved]) -> Vec<Self> {
-        resolved.iter().map(Self::of).collect()
+    pub fn list(resolved: &[ResolvedSetting]) -> Vec<Self> {
+        resolved.iter().map(Self::from_resolved).collect()
     }
 
-    fn of(item: &Resolved) -> Self {
-        let value = serde_json::to_value(redact(item)).unwrap_or_default();
-        let (who, when) = match &item.origin {
-            Origin::Cluster { who, when } => (Some(who.clone()), Some(stamp(*when))),
+    fn from_resolved(setting: &ResolvedSetting) -> Self {
+        let value = serde_json::to_value(redact(setting)).unwrap_or_default();
+        let (changed_by, changed_at) = match &setting.origin {
+            SettingOrigin::Cluster {
+                changed_by,
+                changed_at,
+            } => (
+                Some(changed_by.clone()),
+                Some(format_timestamp(*changed_at)),
+            ),
             _ => (None, None),
         };
         Self {
-            key: item.key.clone(),
+            key: setting.key.clone(),
             value,
-            origin: item.origin.to_string(),
-            change: change(item.change).to_owned(),
-            shared: item.shared,
-            who,
-            when,
+            origin: setting.origin.to_string(),
+            change: reload_label(setting.reload_behavior).to_owned(),
+            shared: setting.shareable,
+            changed_by,
+            changed_at,
         }
     }
 
-    /// One line of [`show`].
-    pub fn line(&self) -> String {
+    /// One line of [`render_effective`].
+    pub fn format_line(&self) -> String {
         let value = match &self.value {
             Value::Null => "unset".to_owned(),
-            Value::String(hidden) if hidden == HIDDEN => hidden.clone(),
+            Value::String(text) if text == REDACTED => text.clone(),
             value => {
                 toml::Value::try_from(value).map_or_else(|_| value.to_string(), |v| v.to_string())
             }
@@ -172,22 +183,22 @@ impl Shown {
     }
 }
 
-fn shown(item: &Resolved) -> String {
-    match redact(item) {
-        Some(_) if item.secret => HIDDEN.to_owned(),
+fn format_value(setting: &ResolvedSetting) -> String {
+    match redact(setting) {
+        Some(_) if setting.secret => REDACTED.to_owned(),
         Some(value) => value.to_string(),
         None => "unset".to_owned(),
     }
 }
 
 /// The value of a setting without its secrets.
-fn redact(item: &Resolved) -> Option<toml::Value> {
-    let value = item.value.as_ref()?;
-    Some(if item.secret {
-        HIDDEN.into()
-    } else if PUBLISHED
+fn redact(setting: &ResolvedSetting) -> Option<toml::Value> {
+    let value = setting.value.as_ref()?;
+    Some(if setting.secret {
+        REDACTED.into()
+    } else if PUBLIC_SECTIONS
         .iter()
-        .any(|section| item.key.starts_with(section))
+        .any(|section| setting.key.starts_with(section))
     {
         value.clone()
     } else {
@@ -195,27 +206,27 @@ fn redact(item: &Resolved) -> Option<toml::Value> {
     })
 }
 
-fn facts(key: &KeySpec) -> String {
+fn format_constraints(key: &SettingSpec) -> String {
     let range = key
         .range
         .map(|(low, high)| format!("; {low} to {high}"))
         .unwrap_or_default();
-    let shared = match key.shared {
+    let shared = match key.shareable {
         true => "; can be shared",
         false => "",
     };
-    let change = change(key.change);
-    format!("{}{range}; {change}{shared}.", capital(key.expected))
+    let change = reload_label(key.reload_behavior);
+    format!("{}{range}; {change}{shared}.", capitalize(key.expected))
 }
 
-fn change(change: Change) -> &'static str {
+fn reload_label(change: ReloadBehavior) -> &'static str {
     match change {
-        Change::Reload => "reload",
-        Change::Restart => "restart",
+        ReloadBehavior::Reload => "reload",
+        ReloadBehavior::Restart => "restart",
     }
 }
 
-fn capital(text: &str) -> String {
+fn capitalize(text: &str) -> String {
     let mut chars = text.chars();
     chars
         .next()
@@ -223,7 +234,7 @@ fn capital(text: &str) -> String {
         .unwrap_or_default()
 }
 
-fn escape(text: &str) -> String {
+fn escape_table_cell(text: &str) -> String {
     text.replace('|', "\\|")
 }
 

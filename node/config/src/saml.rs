@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use super::schema::section;
-use super::source::toml_value;
-use super::value::{ListItem, Mismatch, Value, from_string};
+use super::source::parse_toml_value;
+use super::value::{ListItem, SettingValue, ValueError, from_string};
 
 section! {
     /// The [SAML 2 IdP](../operating/saml.md), and the responses of `/samlValidate`.
-    pub struct Saml("saml") {
+    pub struct SamlConfig("saml") {
         /// Entity ID of the SAML 2 IdP. Defaults to `http.public_url` followed by `/idp`. One of
         /// these two settings is required, because SPs check the URLs in SAML messages.
         entity_id: Option<String> = "", Shared;
@@ -27,11 +27,11 @@ section! {
         /// Attribute values for federations, added to those from the directory: `NAME=VALUE` for
         /// all users, or `NAME=VALUE if ATTRIBUTE=VALUE`. Use it for assurance, entitlements and
         /// the name of your institution.
-        attribute_values: AttributeValues = "", Shared;
+        attribute_values: AttributeValueRules = "", Shared;
         /// The part of `subject-id` before the scope: the SHA-256 hash of an attribute and the salt
         /// (`hashed`), or the attribute value itself (`plain`). After a change, SPs that identify
         /// users by `subject-id` treat them all as new users.
-        subject_id: SubjectId = "hashed", Shared;
+        subject_id: SubjectIdFormat = "hashed", Shared;
         /// Source attribute of `subject-id`. Its value must never be reassigned to another user.
         /// Defaults to the attribute from which the service definition derives pseudonymous
         /// identifiers.
@@ -45,51 +45,51 @@ section! {
 
 /// How `subject-id` is made of an attribute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SubjectId {
+pub enum SubjectIdFormat {
     /// The SHA-256 of its value and the salt.
     Hashed,
     /// Its value.
     Plain,
 }
 
-impl Value for SubjectId {
+impl SettingValue for SubjectIdFormat {
     const EXPECTED: &'static str = "one of \"hashed\", \"plain\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| match text {
             "hashed" => Ok(Self::Hashed),
             "plain" => Ok(Self::Plain),
-            _ => Err(Mismatch::default()),
+            _ => Err(ValueError::default()),
         })
     }
 }
 
 /// The entries of `saml.attribute_values`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AttributeValues(pub Vec<AttributeValue>);
+pub struct AttributeValueRules(pub Vec<AttributeValueRule>);
 
-impl Value for AttributeValues {
-    const EXPECTED: &'static str = AttributeValue::EXPECTED_LIST;
+impl SettingValue for AttributeValueRules {
+    const EXPECTED: &'static str = AttributeValueRule::EXPECTED_LIST;
     const EMPTY_IS_A_VALUE: bool = true;
 
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
         Vec::from_toml(value, base).map(Self)
     }
 
     /// One entry, or a list as in the file. A comma separates nothing: the rest of a group's name would count for everybody.
     fn text_to_toml(text: &str) -> toml::Value {
-        let one = || toml::Value::String(text.to_owned());
+        let single_entry = || toml::Value::String(text.to_owned());
         match text.trim() {
             "" => toml::Value::Array(Vec::new()),
-            list if list.starts_with('[') => toml_value(list).unwrap_or_else(one),
-            _ => toml::Value::Array(vec![one()]),
+            list if list.starts_with('[') => parse_toml_value(list).unwrap_or_else(single_entry),
+            _ => toml::Value::Array(vec![single_entry()]),
         }
     }
 }
 
 /// A value that people have besides those of the directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AttributeValue {
+pub struct AttributeValueRule {
     /// The attribute that gets it.
     pub attribute: String,
     /// The value.
@@ -98,24 +98,24 @@ pub struct AttributeValue {
     pub condition: Option<(String, String)>,
 }
 
-impl Value for AttributeValue {
+impl SettingValue for AttributeValueRule {
     const EXPECTED: &'static str =
         "a string such as \"NAME=VALUE\" or \"NAME=VALUE if ATTRIBUTE=VALUE\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         let pair = |text: &str| {
-            let (name, value) = text.split_once('=').ok_or_else(Mismatch::default)?;
+            let (name, value) = text.split_once('=').ok_or_else(ValueError::default)?;
             let (name, value) = (name.trim(), value.trim());
-            let is_whole = !name.is_empty() && !name.contains(' ') && !value.is_empty();
+            let is_complete = !name.is_empty() && !name.contains(' ') && !value.is_empty();
             let pair = (name.to_owned(), value.to_owned());
-            is_whole.then_some(pair).ok_or_else(Mismatch::default)
+            is_complete.then_some(pair).ok_or_else(ValueError::default)
         };
         from_string(value, |text| {
-            let (given, condition) = match text.split_once(" if ") {
-                Some((given, condition)) => (given, Some(pair(condition)?)),
+            let (assignment, condition) = match text.split_once(" if ") {
+                Some((assignment, condition)) => (assignment, Some(pair(condition)?)),
                 None => (text, None),
             };
-            let (attribute, value) = pair(given)?;
+            let (attribute, value) = pair(assignment)?;
             Ok(Self {
                 attribute,
                 value,
@@ -125,7 +125,7 @@ impl Value for AttributeValue {
     }
 }
 
-impl ListItem for AttributeValue {
+impl ListItem for AttributeValueRule {
     const EXPECTED_LIST: &'static str = "a list such as [\"o=Example University\", \"eduPersonAffiliation=staff if memberOf=staff\"]";
 }
 
@@ -134,20 +134,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_keeps_its_commas_on_the_command_line() {
-        let read = |text: &str| {
-            AttributeValues::from_toml(&AttributeValues::text_to_toml(text), Path::new(""))
+    fn commas_in_group_dn_survive_command_line() {
+        let parse = |text: &str| {
+            AttributeValueRules::from_toml(&AttributeValueRules::text_to_toml(text), Path::new(""))
         };
         let entry = "eduPersonAffiliation=staff if memberOf=cn=staff,dc=example";
-        let expected = AttributeValues(vec![AttributeValue {
+        let expected = AttributeValueRules(vec![AttributeValueRule {
             attribute: "eduPersonAffiliation".to_owned(),
             value: "staff".to_owned(),
             condition: Some(("memberOf".to_owned(), "cn=staff,dc=example".to_owned())),
         }]);
-        assert_eq!(read(entry).ok().as_ref(), Some(&expected));
-        assert_eq!(read(&format!("[\"{entry}\"]")).ok(), Some(expected));
-        for wrong in ["o", "o=", "o=U if staff", "[o=U, c=SE]"] {
-            assert!(read(wrong).is_err(), "{wrong}");
+        assert_eq!(parse(entry).ok().as_ref(), Some(&expected));
+        assert_eq!(parse(&format!("[\"{entry}\"]")).ok(), Some(expected));
+        for invalid in ["o", "o=", "o=U if staff", "[o=U, c=SE]"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::redaction::{redact_message, redact_value};
-use super::source::{Entry, Origin, Raw};
-use super::value::Value;
+use super::source::{RawSetting, RawSettingValue, SettingOrigin};
+use super::value::SettingValue;
 
 /// Whether a running node takes a new value of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum ReloadBehavior {
     /// SIGHUP or a changed file is enough.
     Reload,
     /// The node must be restarted.
@@ -24,7 +24,7 @@ pub enum Change {
 
 /// The description of one key, derived from the same text as its parser.
 #[derive(Clone, Debug)]
-pub struct KeySpec {
+pub struct SettingSpec {
     /// Full dotted name, such as `http.tls.certificate`.
     pub key: String,
     /// The doc comment, one paragraph.
@@ -38,25 +38,25 @@ pub struct KeySpec {
     /// Smallest and largest allowed value.
     pub range: Option<(&'static str, &'static str)>,
     /// Whether a reload takes it.
-    pub change: Change,
+    pub reload_behavior: ReloadBehavior,
     /// Whether it can be set once for the whole cluster. A reload takes every such key.
-    pub shared: bool,
+    pub shareable: bool,
     /// Whether the value is a secret, which is never shown and may be in a file of its own.
     pub secret: bool,
     /// Turns what a person typed into TOML: a value as in the file, or as on the command line.
-    pub typed: fn(&str) -> toml::Value,
+    pub parse_input: fn(&str) -> toml::Value,
 }
 
 /// One mistake, described in one line that says how to correct it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem(pub String);
+pub struct ConfigProblem(pub String);
 
-impl Problem {
+impl ConfigProblem {
     /// Makes a message of one line, whatever it quotes: control characters are escaped.
-    pub fn new(says: impl AsRef<str>) -> Self {
-        let says = says.as_ref();
-        let mut line = String::with_capacity(says.len());
-        for character in says.chars() {
+    pub fn new(message: impl AsRef<str>) -> Self {
+        let message = message.as_ref();
+        let mut line = String::with_capacity(message.len());
+        for character in message.chars() {
             if character.is_control() {
                 line.extend(character.escape_default());
             } else {
@@ -74,7 +74,7 @@ pub trait Section: Sized {
     /// Appends the section's heading and keys, and those of its subsections, in order.
     fn describe(out: &mut Vec<SectionSpec>);
     /// Takes the section's values out of `reader`; `None` when a problem was noted.
-    fn read(reader: &mut Reader<'_>) -> Option<Self>;
+    fn read(reader: &mut SettingReader<'_>) -> Option<Self>;
     /// Takes over the keys that a reload may change from a newer configuration.
     fn adopt(&mut self, newer: &Self);
 }
@@ -87,51 +87,51 @@ pub struct SectionSpec {
     /// The doc comment of the section.
     pub doc: String,
     /// The keys directly in this section.
-    pub keys: Vec<KeySpec>,
+    pub keys: Vec<SettingSpec>,
 }
 
 /// A value in force and where it came from.
 #[derive(Clone, Debug)]
-pub struct Resolved {
+pub struct ResolvedSetting {
     /// Full dotted name.
     pub key: String,
     /// The value as TOML; absent when unset.
     pub value: Option<toml::Value>,
     /// Where it came from.
-    pub origin: Origin,
+    pub origin: SettingOrigin,
     /// Whether it must not be shown.
     pub secret: bool,
     /// Whether a reload takes it.
-    pub change: Change,
+    pub reload_behavior: ReloadBehavior,
     /// Whether it can be set once for the whole cluster.
-    pub shared: bool,
+    pub shareable: bool,
 }
 
 /// Gives each section its merged values, and collects the mistakes.
-pub struct Reader<'a> {
-    entries: &'a BTreeMap<String, Entry>,
-    place: Option<&'a Path>,
-    base: &'a Path,
+pub struct SettingReader<'a> {
+    entries: &'a BTreeMap<String, RawSetting>,
+    reported_file: Option<&'a Path>,
+    base_dir: &'a Path,
     /// Values in force so far.
-    pub resolved: Vec<Resolved>,
+    pub resolved: Vec<ResolvedSetting>,
     /// Mistakes so far.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<ConfigProblem>,
     /// The keys of secrets so far, each with the file that holds it.
     pub secret_files: Vec<(String, PathBuf)>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> SettingReader<'a> {
     /// Reads from the merged `entries`; relative paths in `file` start at its folder. Messages name `place` for keys
     /// that are missing.
     pub fn new(
-        entries: &'a BTreeMap<String, Entry>,
+        entries: &'a BTreeMap<String, RawSetting>,
         file: Option<&'a Path>,
-        place: Option<&'a Path>,
+        reported_file: Option<&'a Path>,
     ) -> Self {
         Self {
             entries,
-            place,
-            base: file.and_then(Path::parent).unwrap_or(Path::new("")),
+            reported_file,
+            base_dir: file.and_then(Path::parent).unwrap_or(Path::new("")),
             resolved: Vec::new(),
             problems: Vec::new(),
             secret_files: Vec::new(),
@@ -139,10 +139,10 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads one key; notes a problem and returns `None` when it is missing or does not fit.
-    pub fn read_key<T: Value>(&mut self, spec: &KeySpec) -> Option<T> {
+    pub fn read_key<T: SettingValue>(&mut self, spec: &SettingSpec) -> Option<T> {
         let entry = match self.entries.get(&spec.key) {
             Some(entry) => {
-                if let (true, Origin::File { path, .. }) = (T::SECRET, &entry.origin) {
+                if let (true, SettingOrigin::File { path, .. }) = (T::SECRET, &entry.origin) {
                     self.secret_files.push((spec.key.clone(), path.clone()));
                 }
                 entry.clone()
@@ -154,18 +154,19 @@ impl<'a> Reader<'a> {
             None => return self.read_default(spec),
         };
         let base = match entry.origin {
-            Origin::File { .. } => self.base,
-            Origin::Default | Origin::Cluster { .. } | Origin::Env(_) | Origin::Set => {
-                Path::new("")
-            }
+            SettingOrigin::File { .. } => self.base_dir,
+            SettingOrigin::Default
+            | SettingOrigin::Cluster { .. }
+            | SettingOrigin::Env(_)
+            | SettingOrigin::CommandLine => Path::new(""),
         };
         let mut value = match &entry.raw {
-            Raw::Toml(value) => value.clone(),
-            Raw::Text(text) => T::text_to_toml(text),
+            RawSettingValue::Toml(value) => value.clone(),
+            RawSettingValue::Text(text) => T::text_to_toml(text),
         };
         let mut parsed = T::from_toml(&value, base);
-        if let (Err(_), Raw::Text(text)) = (&parsed, &entry.raw)
-            && let Some(text) = unquoted(text)
+        if let (Err(_), RawSettingValue::Text(text)) = (&parsed, &entry.raw)
+            && let Some(text) = strip_quotes(text)
         {
             // With quotes, as in the file and in messages.
             value = T::text_to_toml(text);
@@ -180,28 +181,28 @@ impl<'a> Reader<'a> {
                 let found = if T::SECRET || has_password {
                     "something else".to_owned()
                 } else {
-                    describe_found(&value)
+                    describe_value(&value)
                 };
-                let says = match mismatch.0 {
+                let message = match mismatch.0 {
                     // The reason names the wrong key of the table. The table itself is not quoted:
                     // it may contain secrets.
-                    Some(why) if has_tables(&value) => why,
-                    Some(why) => format!("expected {}, found {found} ({why})", T::EXPECTED),
+                    Some(reason) if has_tables(&value) => reason,
+                    Some(reason) => format!("expected {}, found {found} ({reason})", T::EXPECTED),
                     None => format!("expected {}, found {found}", T::EXPECTED),
                 };
-                self.note(&entry.origin, &spec.key, &says);
+                self.report_at(&entry.origin, &spec.key, &message);
                 return None;
             }
         };
         if let Some((low, high)) = spec.range
-            && !within::<T>(&parsed, low, high)
+            && !is_in_range::<T>(&parsed, low, high)
         {
-            self.note(
+            self.report_at(
                 &entry.origin,
                 &spec.key,
                 &format!(
                     "{} is out of range; use {low} to {high}",
-                    describe_found(&value)
+                    describe_value(&value)
                 ),
             );
             return None;
@@ -210,97 +211,105 @@ impl<'a> Reader<'a> {
         Some(parsed)
     }
 
-    fn read_default<T: Value>(&mut self, spec: &KeySpec) -> Option<T> {
+    fn read_default<T: SettingValue>(&mut self, spec: &SettingSpec) -> Option<T> {
         let value = spec.default_toml.clone();
         let parsed = match &value {
             Some(value) => T::from_toml(value, Path::new("")).ok(),
             None => T::absent(),
         };
         if parsed.is_none() {
-            let says = format!("must be set to {}", T::EXPECTED);
-            self.note(&Origin::Default, &spec.key, &says);
+            let message = format!("must be set to {}", T::EXPECTED);
+            self.report_at(&SettingOrigin::Default, &spec.key, &message);
         }
-        self.record::<T>(spec, value, Origin::Default);
+        self.record::<T>(spec, value, SettingOrigin::Default);
         parsed
     }
 
-    fn record<T: Value>(&mut self, spec: &KeySpec, value: Option<toml::Value>, origin: Origin) {
-        self.resolved.push(Resolved {
+    fn record<T: SettingValue>(
+        &mut self,
+        spec: &SettingSpec,
+        value: Option<toml::Value>,
+        origin: SettingOrigin,
+    ) {
+        self.resolved.push(ResolvedSetting {
             key: spec.key.clone(),
             value,
             origin,
             secret: T::SECRET,
-            change: spec.change,
-            shared: spec.shared,
+            reload_behavior: spec.reload_behavior,
+            shareable: spec.shareable,
         });
     }
 
     /// The secret that `<key>_file` names; the outer `None` says that a problem was noted.
-    fn secret_from_file(&mut self, key: &str) -> Option<Option<Entry>> {
+    fn secret_from_file(&mut self, key: &str) -> Option<Option<RawSetting>> {
         let file_key = format!("{key}_file");
         let Some(entry) = self.entries.get(&file_key).cloned() else {
             return Some(None);
         };
         let text = match &entry.raw {
-            Raw::Text(text) => text.clone(),
-            Raw::Toml(toml::Value::String(text)) => text.clone(),
-            Raw::Toml(other) => {
-                let found = describe_found(other);
-                let says = format!("expected the path of a file with the secret, found {found}");
-                self.note(&entry.origin, &file_key, &says);
+            RawSettingValue::Text(text) => text.clone(),
+            RawSettingValue::Toml(toml::Value::String(text)) => text.clone(),
+            RawSettingValue::Toml(other) => {
+                let found = describe_value(other);
+                let message = format!("expected the path of a file with the secret, found {found}");
+                self.report_at(&entry.origin, &file_key, &message);
                 return None;
             }
         };
         let path = match entry.origin {
-            Origin::File { .. } => self.base.join(text),
-            Origin::Default | Origin::Cluster { .. } | Origin::Env(_) | Origin::Set => text.into(),
+            SettingOrigin::File { .. } => self.base_dir.join(text),
+            SettingOrigin::Default
+            | SettingOrigin::Cluster { .. }
+            | SettingOrigin::Env(_)
+            | SettingOrigin::CommandLine => text.into(),
         };
         match super::source::read_bounded(&path) {
             Ok(secret) => {
                 self.secret_files.push((file_key, path));
-                Some(Some(Entry {
-                    raw: Raw::Text(secret.trim_end_matches(['\n', '\r']).to_owned()),
+                Some(Some(RawSetting {
+                    raw: RawSettingValue::Text(secret.trim_end_matches(['\n', '\r']).to_owned()),
                     origin: entry.origin,
                 }))
             }
             Err(error) => {
-                let says = format!(
+                let message = format!(
                     "cannot read {}: {error}; make it readable for the service",
                     path.display()
                 );
-                self.note(&entry.origin, &file_key, &says);
+                self.report_at(&entry.origin, &file_key, &message);
                 None
             }
         }
     }
 
     /// Notes a problem of `key`, with the place where its value comes from.
-    pub fn note(&mut self, origin: &Origin, key: &str, says: &str) {
-        let says = redact_message(says);
+    pub fn report_at(&mut self, origin: &SettingOrigin, key: &str, message: &str) {
+        let message = redact_message(message);
         // A missing key has to be added to the file.
-        let place = match (origin, self.place) {
-            (Origin::Default, Some(file)) => format!("{}: ", file.display()),
-            _ => origin.prefix(),
+        let location = match (origin, self.reported_file) {
+            (SettingOrigin::Default, Some(file)) => format!("{}: ", file.display()),
+            _ => origin.message_prefix(),
         };
         self.problems
-            .push(Problem::new(format!("{place}{key}: {says}")));
+            .push(ConfigProblem::new(format!("{location}{key}: {message}")));
     }
 
     /// Notes a problem of `key`, wherever its value comes from.
-    pub fn note_key(&mut self, key: &str, says: &str) {
+    pub fn report(&mut self, key: &str, message: &str) {
         let origin = self
             .entries
             .get(key)
-            .map_or(Origin::Default, |entry| entry.origin.clone());
-        self.note(&origin, key, says);
+            .map_or(SettingOrigin::Default, |entry| entry.origin.clone());
+        self.report_at(&origin, key, message);
     }
 }
 
-fn unquoted(text: &str) -> Option<&str> {
+fn strip_quotes(text: &str) -> Option<&str> {
     text.trim().strip_prefix('"')?.strip_suffix('"')
 }
 
-fn within<T: Value>(parsed: &T, low: &str, high: &str) -> bool {
+fn is_in_range<T: SettingValue>(parsed: &T, low: &str, high: &str) -> bool {
     let bound = |text: &str| {
         T::from_toml(&T::text_to_toml(text), Path::new(""))
             .ok()
@@ -315,8 +324,8 @@ fn within<T: Value>(parsed: &T, low: &str, high: &str) -> bool {
 
 /// How a message describes the value that was found: its kind, and the value itself when it is
 /// short.
-fn describe_found(value: &toml::Value) -> String {
-    let shown = redact_value(value).to_string();
+fn describe_value(value: &toml::Value) -> String {
+    let text = redact_value(value).to_string();
     let kind = match value {
         toml::Value::String(_) => "",
         toml::Value::Integer(_) => "integer ",
@@ -326,9 +335,9 @@ fn describe_found(value: &toml::Value) -> String {
         toml::Value::Array(_) => "list ",
         toml::Value::Table(_) => return "a table".to_owned(),
     };
-    match shown.char_indices().nth(60) {
-        Some((cut, _)) => format!("{kind}{}…", shown.get(..cut).unwrap_or_default()),
-        None => format!("{kind}{shown}"),
+    match text.char_indices().nth(60) {
+        Some((cut, _)) => format!("{kind}{}…", text.get(..cut).unwrap_or_default()),
+        None => format!("{kind}{text}"),
     }
 }
 
@@ -343,36 +352,36 @@ pub fn paragraph(lines: &[&str]) -> String {
         .to_owned()
 }
 
-/// Makes the [`KeySpec`] of a key whose type is `T`.
-pub fn spec<T: Value>(
+/// Makes the [`SettingSpec`] of a key whose type is `T`.
+pub fn spec<T: SettingValue>(
     section: &str,
     name: &str,
     doc: &[&str],
     default: &'static str,
     range: Option<(&'static str, &'static str)>,
-    (change, shared): (Change, bool),
-) -> KeySpec {
+    (reload_behavior, shareable): (ReloadBehavior, bool),
+) -> SettingSpec {
     let default_toml =
         (!default.is_empty() || T::EMPTY_IS_A_VALUE).then(|| T::text_to_toml(default));
-    KeySpec {
+    SettingSpec {
         key: format!("{section}.{name}"),
         doc: paragraph(doc),
         expected: T::EXPECTED,
         default,
         default_toml,
         range,
-        change,
-        shared,
+        reload_behavior,
+        shareable,
         secret: T::SECRET,
-        typed: typed::<T>,
+        parse_input: parse_input::<T>,
     }
 }
 
-fn typed<T: Value>(text: &str) -> toml::Value {
-    let written = super::source::toml_value(text);
-    let fits = |value: &toml::Value| T::from_toml(value, Path::new("")).is_ok();
-    written
-        .filter(fits)
+fn parse_input<T: SettingValue>(text: &str) -> toml::Value {
+    let literal = super::source::parse_toml_value(text);
+    let is_valid = |value: &toml::Value| T::from_toml(value, Path::new("")).is_ok();
+    literal
+        .filter(is_valid)
         .unwrap_or_else(|| T::text_to_toml(text))
 }
 
@@ -416,7 +425,7 @@ macro_rules! section {
                 $($( <$Sub as $crate::schema::Section>::describe(out); )+)?
             }
 
-            fn read(reader: &mut $crate::schema::Reader<'_>) -> Option<Self> {
+            fn read(reader: &mut $crate::schema::SettingReader<'_>) -> Option<Self> {
                 $(
                     let $key: Option<$Type> = reader.read_key(&$crate::schema::section!(
                         @spec $name, $key, [$($kdoc),+], $Type, $default,
@@ -445,9 +454,9 @@ macro_rules! section {
     (@adopt Reload, $old:expr, $new:expr) => { $old = $new.clone() };
     (@adopt Shared, $old:expr, $new:expr) => { $old = $new.clone() };
     (@adopt Restart, $old:expr, $new:expr) => {};
-    (@change Restart) => { ($crate::schema::Change::Restart, false) };
-    (@change Reload) => { ($crate::schema::Change::Reload, false) };
-    (@change Shared) => { ($crate::schema::Change::Reload, true) };
+    (@change Restart) => { ($crate::schema::ReloadBehavior::Restart, false) };
+    (@change Reload) => { ($crate::schema::ReloadBehavior::Reload, false) };
+    (@change Shared) => { ($crate::schema::ReloadBehavior::Reload, true) };
     (@spec $name:literal, $key:ident, [$($kdoc:literal),+], $Type:ty, $default:literal,
         [], $change:ident) => {
         $crate::schema::spec::<$Type>(

@@ -10,27 +10,27 @@ use std::path::{Path, PathBuf};
 
 use toml::de::{DeTable, DeValue};
 
-use super::schema::Problem;
+use super::schema::ConfigProblem;
 use castor_util::files;
-use castor_util::text::{decode, look_alike};
+use castor_util::text::{decode, look_alike_hint};
 
 /// Largest configuration or secret file that is read.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Names a second file, whose settings override those of the first. Unlike the environment, it can change while the node runs.
 const OVERRIDE_VARIABLE: &str = "CASTOR_CONFIG_OVERRIDE";
 
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum SettingOrigin {
     /// Built in.
     Default,
     /// Set for the whole cluster.
     Cluster {
         /// The person or program that set it.
-        who: String,
+        changed_by: String,
         /// The date and time, in milliseconds since 1970.
-        when: u64,
+        changed_at: u64,
     },
     /// A line of the configuration file.
     File {
@@ -42,42 +42,45 @@ pub enum Origin {
     /// An environment variable, by name.
     Env(String),
     /// The command line.
-    Set,
+    CommandLine,
 }
 
-impl Origin {
+impl SettingOrigin {
     /// The beginning of a message: the origin of the value, a colon and a space.
-    pub fn prefix(&self) -> String {
+    pub fn message_prefix(&self) -> String {
         match self {
             Self::Default | Self::Cluster { .. } => String::new(),
             Self::File { path, line } => format!("{}:{line}: ", path.display()),
             Self::Env(name) => format!("{name}: "),
-            Self::Set => "--set ".to_owned(),
+            Self::CommandLine => "--set ".to_owned(),
         }
     }
 }
 
-impl std::fmt::Display for Origin {
+impl std::fmt::Display for SettingOrigin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Default => f.write_str("default"),
-            Self::Cluster { who, when } => {
+            Self::Cluster {
+                changed_by,
+                changed_at,
+            } => {
                 write!(
                     f,
-                    "cluster, set by {who} at {}",
-                    castor_util::clock::stamp(*when)
+                    "cluster, set by {changed_by} at {}",
+                    castor_util::clock::format_timestamp(*changed_at)
                 )
             }
             Self::File { path, line } => write!(f, "{}:{line}", path.display()),
             Self::Env(name) => write!(f, "environment {name}"),
-            Self::Set => f.write_str("--set"),
+            Self::CommandLine => f.write_str("--set"),
         }
     }
 }
 
 /// A value before its type is known.
 #[derive(Clone, Debug)]
-pub enum Raw {
+pub enum RawSettingValue {
     /// From the file.
     Toml(toml::Value),
     /// From an override.
@@ -86,16 +89,16 @@ pub enum Raw {
 
 /// A value and its origin.
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub struct RawSetting {
     /// The value.
-    pub raw: Raw,
+    pub raw: RawSettingValue,
     /// Where it came from.
-    pub origin: Origin,
+    pub origin: SettingOrigin,
 }
 
 /// The sources of a configuration.
 #[derive(Clone, Debug, Default)]
-pub struct Sources {
+pub struct ConfigSources {
     /// The configuration file; `None` reads none.
     pub file: Option<PathBuf>,
     /// Environment variables; those without the prefix `CASTOR_` or without `__` are ignored.
@@ -104,7 +107,7 @@ pub struct Sources {
     pub set: Vec<String>,
 }
 
-impl Sources {
+impl ConfigSources {
     /// The file and options given, with this process's environment.
     pub fn with_environment(file: Option<PathBuf>, set: Vec<String>) -> Self {
         // A variable that is not UTF-8 cannot be meant for Castor.
@@ -130,12 +133,12 @@ impl Sources {
     /// # Errors
     ///
     /// Why it cannot be read, with the remedy.
-    pub fn read(&self) -> Result<String, Problem> {
+    pub fn read(&self) -> Result<String, ConfigProblem> {
         let Some(path) = &self.file else {
             return Ok(String::new());
         };
         read_bounded(path).map_err(|error| {
-            Problem::new(format!(
+            ConfigProblem::new(format!(
                 "{}: cannot read the configuration: {error}; name another file with --config, such as ./castor.toml",
                 path.display()
             ))
@@ -144,16 +147,20 @@ impl Sources {
 
     /// Merges the sources; `text` is the contents of the file, and `known` has every key that may
     /// be set.
-    pub fn merge(&self, text: &str, known: &[String]) -> (BTreeMap<String, Entry>, Vec<Problem>) {
+    pub fn merge(
+        &self,
+        text: &str,
+        known_keys: &[String],
+    ) -> (BTreeMap<String, RawSetting>, Vec<ConfigProblem>) {
         let mut entries = BTreeMap::new();
         let mut problems = Vec::new();
         if let Some(path) = &self.file {
-            merge_file(path, text, known, &mut entries, &mut problems);
+            merge_file(path, text, known_keys, &mut entries, &mut problems);
         }
         if let Some(path) = self.override_file() {
             match read_bounded(&path) {
-                Ok(text) => merge_file(&path, &text, known, &mut entries, &mut problems),
-                Err(error) => problems.push(Problem::new(format!(
+                Ok(text) => merge_file(&path, &text, known_keys, &mut entries, &mut problems),
+                Err(error) => problems.push(ConfigProblem::new(format!(
                     "{OVERRIDE_VARIABLE}: cannot read {}: {error}",
                     path.display()
                 ))),
@@ -161,29 +168,36 @@ impl Sources {
         }
         for (name, value) in &self.env {
             let Some(key) = env_key(name) else { continue };
-            let origin = Origin::Env(name.clone());
-            insert_text(key, value, origin, known, &mut entries, &mut problems);
+            let origin = SettingOrigin::Env(name.clone());
+            insert_text(key, value, origin, known_keys, &mut entries, &mut problems);
         }
         for argument in &self.set {
             let Some((key, value)) = argument.split_once('=') else {
-                problems.push(Problem::new(format!(
+                problems.push(ConfigProblem::new(format!(
                     "--set {argument}: write it as section.key=value"
                 )));
                 continue;
             };
             let key = key.trim().to_owned();
             let file = format!("{key}_file");
-            if known.contains(&file) {
+            if known_keys.contains(&file) {
                 // Only a secret can be in a file of its own.
-                problems.push(Problem::new(format!(
+                problems.push(ConfigProblem::new(format!(
                     "--set {key}: a secret on the command line is visible to all users of this \
                      machine; write it to a file and use --set {file}=PATH"
                 )));
                 continue;
             }
-            insert_text(key, value, Origin::Set, known, &mut entries, &mut problems);
+            insert_text(
+                key,
+                value,
+                SettingOrigin::CommandLine,
+                known_keys,
+                &mut entries,
+                &mut problems,
+            );
         }
-        problems.extend(both_ways(&entries));
+        problems.extend(find_conflicting_secrets(&entries));
         (entries, problems)
     }
 }
@@ -194,15 +208,15 @@ impl Sources {
 ///
 /// The system's error, or that the file is too large or its encoding is unknown.
 pub fn read_bounded(path: &Path) -> std::io::Result<String> {
-    read_up_to(path, FILE_BYTES_MAX)
+    read_up_to(path, MAX_FILE_BYTES)
 }
 
 /// Reads a text file of at most this many bytes.
 ///
 /// # Errors
 /// The file cannot be read, is larger, or is not text.
-pub fn read_up_to(path: &Path, bytes_max: u64) -> std::io::Result<String> {
-    let bytes = files::read_whole(path, bytes_max)?;
+pub fn read_up_to(path: &Path, max_bytes: u64) -> std::io::Result<String> {
+    let bytes = files::read_whole(path, max_bytes)?;
     decode(&bytes).map_err(std::io::Error::other)
 }
 
@@ -216,132 +230,138 @@ fn env_key(name: &str) -> Option<String> {
 fn insert_text(
     key: String,
     value: &str,
-    origin: Origin,
-    known: &[String],
-    entries: &mut BTreeMap<String, Entry>,
-    problems: &mut Vec<Problem>,
+    origin: SettingOrigin,
+    known_keys: &[String],
+    entries: &mut BTreeMap<String, RawSetting>,
+    problems: &mut Vec<ConfigProblem>,
 ) {
-    if known.contains(&key) {
+    if known_keys.contains(&key) {
         // A secret in a later source replaces the file named in an earlier one, and the other way
         // round.
         entries.remove(&format!("{key}_file"));
         if let Some(inline) = key.strip_suffix("_file") {
             entries.remove(inline);
         }
-        let raw = Raw::Text(value.to_owned());
-        entries.insert(key, Entry { raw, origin });
+        let raw = RawSettingValue::Text(value.to_owned());
+        entries.insert(key, RawSetting { raw, origin });
     } else {
-        problems.push(unknown(&key, &origin, known));
+        problems.push(unknown_setting_problem(&key, &origin, known_keys));
     }
 }
 
 fn merge_file(
     path: &Path,
     text: &str,
-    known: &[String],
-    entries: &mut BTreeMap<String, Entry>,
-    problems: &mut Vec<Problem>,
+    known_keys: &[String],
+    entries: &mut BTreeMap<String, RawSetting>,
+    problems: &mut Vec<ConfigProblem>,
 ) {
     let table = match DeTable::parse(text) {
         Ok(table) => table,
         Err(error) => {
-            let line = error.span().map_or(1, |span| line_of(text, span.start));
-            let says = error.message().replace('\n', ", ");
-            let hint = match says.contains("duplicate") {
-                true => twice(text, line).unwrap_or_default(),
-                false => look_alike(text.lines().nth(line - 1).unwrap_or_default()).to_owned(),
+            let line = error
+                .span()
+                .map_or(1, |span| line_number_at(text, span.start));
+            let message = error.message().replace('\n', ", ");
+            let hint = match message.contains("duplicate") {
+                true => duplicate_hint(text, line).unwrap_or_default(),
+                false => look_alike_hint(text.lines().nth(line - 1).unwrap_or_default()).to_owned(),
             };
-            problems.push(Problem::new(format!(
-                "{}:{line}: not valid TOML: {says}{hint}",
+            problems.push(ConfigProblem::new(format!(
+                "{}:{line}: not valid TOML: {message}{hint}",
                 path.display()
             )));
             return;
         }
     };
-    let mut walk = Walk {
+    let mut walker = TableWalker {
         path,
         text,
-        known,
+        known_keys,
         entries,
         problems,
     };
-    walk.table("", table.get_ref());
+    walker.visit_table("", table.get_ref());
 }
 
 /// What to do about a section or key that is in a file twice, as after two files were put together.
-fn twice(text: &str, line: usize) -> Option<String> {
+fn duplicate_hint(text: &str, line: usize) -> Option<String> {
     let name = |line: &str| {
         let name = line.split(['=', '#']).next().unwrap_or_default();
         name.split_whitespace().collect::<String>()
     };
     let lines: Vec<&str> = text.lines().collect();
-    let again = name(lines.get(line.checked_sub(1)?)?);
-    let mut before = lines.iter().take(line - 1);
-    let first = 1 + before.rposition(|earlier| !again.is_empty() && name(earlier) == again)?;
-    Some(match again.starts_with('[') {
+    let duplicate = name(lines.get(line.checked_sub(1)?)?);
+    let mut earlier_lines = lines.iter().take(line - 1);
+    let first = 1 + earlier_lines
+        .rposition(|earlier| !duplicate.is_empty() && name(earlier) == duplicate)?;
+    Some(match duplicate.starts_with('[') {
         true => format!(
-            "; line {first} has {again} already: move these settings there, without duplicates, \
+            "; line {first} has {duplicate} already: move these settings there, without duplicates, \
              and remove this line"
         ),
-        false => format!("; line {first} has {again} already: keep one of them"),
+        false => format!("; line {first} has {duplicate} already: keep one of them"),
     })
 }
 
-struct Walk<'a> {
+struct TableWalker<'a> {
     path: &'a Path,
     text: &'a str,
-    known: &'a [String],
-    entries: &'a mut BTreeMap<String, Entry>,
-    problems: &'a mut Vec<Problem>,
+    known_keys: &'a [String],
+    entries: &'a mut BTreeMap<String, RawSetting>,
+    problems: &'a mut Vec<ConfigProblem>,
 }
 
-impl Walk<'_> {
-    fn table(&mut self, prefix: &str, table: &DeTable<'_>) {
+impl TableWalker<'_> {
+    fn visit_table(&mut self, prefix: &str, table: &DeTable<'_>) {
         for (name, value) in table {
             let key = match prefix {
                 "" => name.get_ref().to_string(),
                 _ => format!("{prefix}.{}", name.get_ref()),
             };
-            let origin = Origin::File {
+            let origin = SettingOrigin::File {
                 path: self.path.to_owned(),
-                line: line_of(self.text, name.span().start),
+                line: line_number_at(self.text, name.span().start),
             };
             let is_section = || {
-                let below = format!("{key}.");
-                self.known.iter().any(|known| known.starts_with(&below))
+                let section_prefix = format!("{key}.");
+                self.known_keys
+                    .iter()
+                    .any(|candidate| candidate.starts_with(&section_prefix))
             };
-            if self.known.contains(&key) {
+            if self.known_keys.contains(&key) {
                 match to_toml(value.get_ref()) {
                     Some(value) => {
-                        let raw = Raw::Toml(value);
-                        self.entries.insert(key, Entry { raw, origin });
+                        let raw = RawSettingValue::Toml(value);
+                        self.entries.insert(key, RawSetting { raw, origin });
                     }
-                    None => self.problems.push(Problem::new(format!(
+                    None => self.problems.push(ConfigProblem::new(format!(
                         "{}{key}: the number is too large",
-                        origin.prefix()
+                        origin.message_prefix()
                     ))),
                 }
             } else if !is_section() {
-                self.problems.push(unknown(&key, &origin, self.known));
+                self.problems
+                    .push(unknown_setting_problem(&key, &origin, self.known_keys));
             } else if let DeValue::Table(inner) = value.get_ref() {
-                self.table(&key, inner);
+                self.visit_table(&key, inner);
             } else {
-                self.problems.push(Problem::new(format!(
+                self.problems.push(ConfigProblem::new(format!(
                     "{}{key}: this is a section; write [{key}] and its settings below it",
-                    origin.prefix()
+                    origin.message_prefix()
                 )));
             }
         }
     }
 }
 
-fn line_of(text: &str, offset: usize) -> usize {
+fn line_number_at(text: &str, offset: usize) -> usize {
     let before = text.as_bytes().get(..offset).unwrap_or_default();
     1 + before.iter().filter(|byte| **byte == b'\n').count()
 }
 
 /// Reads one value as it stands in a file after the `=`.
-pub(super) fn toml_value(text: &str) -> Option<toml::Value> {
+pub(super) fn parse_toml_value(text: &str) -> Option<toml::Value> {
     to_toml(DeValue::parse(text).ok()?.get_ref())
 }
 
@@ -353,7 +373,7 @@ fn to_toml(value: &DeValue<'_>) -> Option<toml::Value> {
             toml::Value::Integer(number)
         }
         DeValue::Float(number) => toml::Value::Float(number.as_str().parse().ok()?),
-        DeValue::Boolean(truth) => toml::Value::Boolean(*truth),
+        DeValue::Boolean(flag) => toml::Value::Boolean(*flag),
         DeValue::Datetime(date) => toml::Value::Datetime(*date),
         DeValue::Array(items) => toml::Value::Array(
             items
@@ -371,37 +391,46 @@ fn to_toml(value: &DeValue<'_>) -> Option<toml::Value> {
 }
 
 /// When a source has a secret both inline and as a file, it is not clear which one counts.
-fn both_ways(entries: &BTreeMap<String, Entry>) -> Vec<Problem> {
+fn find_conflicting_secrets(entries: &BTreeMap<String, RawSetting>) -> Vec<ConfigProblem> {
     entries
         .iter()
         .filter_map(|(key, entry)| {
             let inline = key.strip_suffix("_file")?;
             entries.contains_key(inline).then(|| {
-                Problem::new(format!(
+                ConfigProblem::new(format!(
                     "{}{key}: {inline} is also set; keep one of them",
-                    entry.origin.prefix()
+                    entry.origin.message_prefix()
                 ))
             })
         })
         .collect()
 }
 
-pub(super) fn unknown(key: &str, origin: &Origin, known: &[String]) -> Problem {
-    let hint = match nearest(key, known) {
-        Some(near) => format!("did you mean {near}?"),
+pub(super) fn unknown_setting_problem(
+    key: &str,
+    origin: &SettingOrigin,
+    known_keys: &[String],
+) -> ConfigProblem {
+    let hint = match suggest_key(key, known_keys) {
+        Some(suggestion) => format!("did you mean {suggestion}?"),
         None => "`castor config reference` lists all settings".to_owned(),
     };
-    Problem::new(format!("{}{key}: unknown setting; {hint}", origin.prefix()))
+    ConfigProblem::new(format!(
+        "{}{key}: unknown setting; {hint}",
+        origin.message_prefix()
+    ))
 }
 
 /// The known key with the smallest edit distance, when that is small enough for a typing mistake.
-fn nearest<'a>(key: &str, known: &'a [String]) -> Option<&'a str> {
-    let sections = known.iter().filter_map(|key| Some(key.rsplit_once('.')?.0));
+fn suggest_key<'a>(key: &str, known_keys: &'a [String]) -> Option<&'a str> {
+    let sections = known_keys
+        .iter()
+        .filter_map(|key| Some(key.rsplit_once('.')?.0));
     // A key far longer than any known one is no typing mistake, and comparing it takes time.
     if key.len() > 120 {
         return None;
     }
-    known
+    known_keys
         .iter()
         .map(String::as_str)
         .chain(sections)
@@ -409,16 +438,16 @@ fn nearest<'a>(key: &str, known: &'a [String]) -> Option<&'a str> {
         .min_by_key(|(distance, _)| *distance)
         .filter(|(distance, candidate)| *distance <= 2 + candidate.len() / 4)
         .map(|(_, candidate)| candidate)
-        .or_else(|| shortened(key, known))
+        .or_else(|| longest_prefix_key(key, known_keys))
 }
 
 /// The longest known key that is the beginning of the unknown one, as with `http.listen_address`.
-fn shortened<'a>(key: &str, known: &'a [String]) -> Option<&'a str> {
-    let goes_on = |candidate: &&str| {
+fn longest_prefix_key<'a>(key: &str, known_keys: &'a [String]) -> Option<&'a str> {
+    let is_prefix = |candidate: &&str| {
         let rest = key.strip_prefix(candidate);
         rest.is_some_and(|rest| rest.starts_with(['_', '-']))
     };
-    let candidates = known.iter().map(String::as_str).filter(goes_on);
+    let candidates = known_keys.iter().map(String::as_str).filter(is_prefix);
     candidates.max_by_key(|candidate| candidate.len())
 }
 
@@ -426,7 +455,7 @@ fn shortened<'a>(key: &str, known: &'a [String]) -> Option<&'a str> {
 fn edit_distance(a: &str, b: &str) -> usize {
     let a: Vec<char> = a.chars().collect();
     let b: Vec<char> = b.chars().collect();
-    let mut before: Vec<usize> = Vec::new();
+    let mut previous_row: Vec<usize> = Vec::new();
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.iter().enumerate() {
         let mut next = vec![i + 1];
@@ -434,11 +463,11 @@ fn edit_distance(a: &str, b: &str) -> usize {
             let mut cost = (row[j] + usize::from(x != y)).min(row[j + 1] + 1);
             cost = cost.min(next[j] + 1);
             if i > 0 && j > 0 && *x == b[j - 1] && a[i - 1] == *y {
-                cost = cost.min(before[j - 1] + 1);
+                cost = cost.min(previous_row[j - 1] + 1);
             }
             next.push(cost);
         }
-        before = std::mem::replace(&mut row, next);
+        previous_row = std::mem::replace(&mut row, next);
     }
     row.last().copied().unwrap_or_default()
 }
@@ -448,7 +477,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn edit_distance_counts_single_slips_as_one() {
+    fn single_typo_has_edit_distance_one() {
         for (a, b, distance) in [
             ("", "", 0),
             ("listen", "listen", 0),
@@ -463,8 +492,8 @@ mod tests {
     }
 
     #[test]
-    fn what_a_file_has_twice_is_named_with_both_lines() {
-        for (text, says) in [
+    fn duplicate_error_names_both_lines() {
+        for (text, expected) in [
             (
                 "[http]\na = 1\n\n[ http ] # x\nb = 1\n",
                 "line 1 has [http] already",
@@ -479,7 +508,7 @@ mod tests {
                 &mut BTreeMap::new(),
                 &mut problems,
             );
-            assert!(problems[0].0.contains(says), "{problems:?}");
+            assert!(problems[0].0.contains(expected), "{problems:?}");
             assert!(problems[0].0.starts_with("x:4: "), "{problems:?}");
         }
         let mut problems = Vec::new();
@@ -494,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn only_variables_with_two_underscores_are_keys() {
+    fn only_variables_with_double_underscore_are_settings() {
         assert_eq!(
             env_key("CASTOR_HTTP__TLS__KEY").as_deref(),
             Some("http.tls.key")

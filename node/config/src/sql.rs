@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::attributes::{ANSWER_TIMES, DatabaseSettings, answer_time, connections, yes};
-use super::ldap::{Directories, name_is_good, within};
-use super::value::{Mismatch, Value};
+use super::attributes::{DatabaseSettings, RESPONSE_TIMEOUT_RANGE, answer_time, connections, yes};
+use super::ldap::{DirectoryConfigs, parse_duration_in_range, validate_source_name};
+use super::value::{SettingValue, ValueError};
 
-const DATABASES_MAX: usize = 8;
-const ABSENT_TIMES: (Duration, Duration) =
+const MAX_DATABASES: usize = 8;
+const DEPROVISIONING_DELAY_RANGE: (Duration, Duration) =
     (Duration::from_secs(1), Duration::from_secs(24 * 60 * 60));
 
 /// The databases, in the order in which they are asked.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct UserDatabases(pub Vec<UserDatabase>);
+pub struct UserDatabaseConfigs(pub Vec<UserDatabaseConfig>);
 
 /// A PostgreSQL, MariaDB or MySQL database with users.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct UserDatabase {
+pub struct UserDatabaseConfig {
     /// Its name as an authentication handler.
     #[serde(default = "name")]
     pub name: String,
@@ -123,7 +123,7 @@ fn absent_after() -> String {
     "5m".to_owned()
 }
 
-impl UserDatabase {
+impl UserDatabaseConfig {
     /// How to connect, and what to ask.
     ///
     /// # Errors
@@ -135,8 +135,8 @@ impl UserDatabase {
             tls: self.tls,
             ca_file: self.ca_file.as_deref(),
             query: &self.query,
-            connections: self.connections,
-            answer_time: within(&self.answer_time, ANSWER_TIMES)?,
+            max_connections: self.connections,
+            response_timeout: parse_duration_in_range(&self.answer_time, RESPONSE_TIMEOUT_RANGE)?,
         })
     }
 
@@ -144,15 +144,17 @@ impl UserDatabase {
     ///
     /// # Errors
     /// The text is not such a time.
-    pub fn absent_after(&self) -> Result<Duration, String> {
-        within(&self.absent_after, ABSENT_TIMES)
+    pub fn deprovisioning_delay(&self) -> Result<Duration, String> {
+        parse_duration_in_range(&self.absent_after, DEPROVISIONING_DELAY_RANGE)
     }
 
-    fn check(&self) -> Result<(), (&'static str, String)> {
-        let wrong = |key, says: &str| Err((key, says.to_owned()));
-        name_is_good(&self.name).map_err(|says| ("name", says))?;
-        self.database().map_err(|says| ("answer_time", says))?;
-        self.absent_after().map_err(|says| ("absent_after", says))?;
+    fn validate(&self) -> Result<(), (&'static str, String)> {
+        let invalid = |key, message: &str| Err((key, message.to_owned()));
+        validate_source_name(&self.name).map_err(|message| ("name", message))?;
+        self.database()
+            .map_err(|message| ("answer_time", message))?;
+        self.deprovisioning_delay()
+            .map_err(|message| ("absent_after", message))?;
         let is_hash = |attribute: &String| {
             attribute
                 .split(':')
@@ -162,20 +164,20 @@ impl UserDatabase {
         let is_weak = self.hash_format.is_some_and(HashFormat::is_weak);
         match () {
             () if !(1..=200).contains(&self.connections) => {
-                wrong("connections", "must be 1 to 200")
+                invalid("connections", "must be 1 to 200")
             }
-            () if self.attributes.iter().any(is_hash) => wrong(
+            () if self.attributes.iter().any(is_hash) => invalid(
                 "attributes",
                 "would give the password hash to services; remove that column",
             ),
-            () if is_weak && !self.allow_weak_hashes => wrong(
+            () if is_weak && !self.allow_weak_hashes => invalid(
                 "hash_format",
                 "is a format that a thief of the table can crack; set allow_weak_hashes = true to accept it",
             ),
             () if self.salt_column.is_some()
                 && (!is_weak || self.hash_format == Some(HashFormat::Plain)) =>
             {
-                wrong(
+                invalid(
                     "salt_column",
                     "needs a digest in hash_format, such as \"SHA-256\"",
                 )
@@ -185,24 +187,26 @@ impl UserDatabase {
     }
 }
 
-impl Value for UserDatabases {
+impl SettingValue for UserDatabaseConfigs {
     const EXPECTED: &'static str = "one table [[authn.sql]] for each database";
     const EMPTY_IS_A_VALUE: bool = true;
 
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
-        let tables = value.as_array().ok_or_else(Mismatch::default)?;
-        if tables.len() > DATABASES_MAX {
-            return Err(Mismatch::because(format!(
-                "there are more than {DATABASES_MAX} databases"
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
+        let tables = value.as_array().ok_or_else(ValueError::default)?;
+        if tables.len() > MAX_DATABASES {
+            return Err(ValueError::with_detail(format!(
+                "there are more than {MAX_DATABASES} databases"
             )));
         }
-        let read = (1..).zip(tables).map(|(number, table): (u32, _)| {
-            let wrong = |says: String| Mismatch::because(format!("database {number}: {says}"));
-            let read = UserDatabase::deserialize(table.clone());
-            let mut database = read.map_err(|error| wrong(error.message().replace('\n', ", ")))?;
+        let parsed = (1..).zip(tables).map(|(number, table): (u32, _)| {
+            let invalid =
+                |message: String| ValueError::with_detail(format!("database {number}: {message}"));
+            let parsed = UserDatabaseConfig::deserialize(table.clone());
+            let mut database =
+                parsed.map_err(|error| invalid(error.message().replace('\n', ", ")))?;
             database
-                .check()
-                .map_err(|(key, says)| wrong(format!("{key}: {says}")))?;
+                .validate()
+                .map_err(|(key, message)| invalid(format!("{key}: {message}")))?;
             for path in [&mut database.password_file, &mut database.ca_file]
                 .into_iter()
                 .flatten()
@@ -211,10 +215,10 @@ impl Value for UserDatabases {
             }
             Ok(database)
         });
-        read.collect::<Result<_, _>>().map(Self)
+        parsed.collect::<Result<_, _>>().map(Self)
     }
 
     fn text_to_toml(text: &str) -> toml::Value {
-        Directories::text_to_toml(text)
+        DirectoryConfigs::text_to_toml(text)
     }
 }

@@ -5,21 +5,21 @@ use std::path::{Path, PathBuf};
 use super::schema::Section as _;
 use super::*;
 
-struct File {
+struct TempConfigFile {
     _dir: tempfile::TempDir,
     path: PathBuf,
 }
 
-fn file(text: &str) -> File {
+fn write_config(text: &str) -> TempConfigFile {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("castor.toml");
     std::fs::write(&path, text).unwrap();
-    File { _dir: dir, path }
+    TempConfigFile { _dir: dir, path }
 }
 
-fn load_with(text: &str, env: &[(&str, &str)], set: &[&str]) -> Result<Loaded, Vec<String>> {
-    let file = file(text);
-    let sources = Sources {
+fn load_with(text: &str, env: &[(&str, &str)], set: &[&str]) -> Result<LoadedConfig, Vec<String>> {
+    let file = write_config(text);
+    let sources = ConfigSources {
         file: Some(file.path.clone()),
         env: env
             .iter()
@@ -32,45 +32,45 @@ fn load_with(text: &str, env: &[(&str, &str)], set: &[&str]) -> Result<Loaded, V
         error
             .problems
             .into_iter()
-            .map(|Problem(line)| line.replace(&folder, ""))
+            .map(|ConfigProblem(line)| line.replace(&folder, ""))
             .collect()
     })
 }
 
-fn problems(text: &str) -> Vec<String> {
+fn load_errors(text: &str) -> Vec<String> {
     load_with(text, &[], &[]).expect_err("must be refused")
 }
 
 #[test]
-fn an_unknown_key_is_refused_with_the_nearest_known_one() {
+fn unknown_setting_suggests_nearest_name() {
     assert_eq!(
-        problems("[http]\nlisen = \"127.0.0.1:1\"\n"),
+        load_errors("[http]\nlisen = \"127.0.0.1:1\"\n"),
         ["castor.toml:2: http.lisen: unknown setting; did you mean http.listen?"]
     );
     assert_eq!(
-        problems("[htpt]\n[tickets.tgt]\nmax_live = \"1h\"\n"),
+        load_errors("[htpt]\n[tickets.tgt]\nmax_live = \"1h\"\n"),
         [
             "castor.toml:1: htpt: unknown setting; did you mean http?",
             "castor.toml:3: tickets.tgt.max_live: unknown setting; did you mean tickets.tgt.max_life?",
         ]
     );
     assert_eq!(
-        problems("[http]\nlisten_address = \"127.0.0.1:1\"\n"),
+        load_errors("[http]\nlisten_address = \"127.0.0.1:1\"\n"),
         ["castor.toml:2: http.listen_address: unknown setting; did you mean http.listen?"]
     );
 }
 
 #[test]
-fn a_wrong_type_names_file_line_key_and_what_is_expected() {
+fn type_error_names_location_and_expected_type() {
     assert_eq!(
-        problems("# one\n\n[http]\nheader_timeout = 5\n"),
+        load_errors("# one\n\n[http]\nheader_timeout = 5\n"),
         [
             "castor.toml:4: http.header_timeout: expected a duration such as \"500ms\", \"10s\" \
           or \"8h\", found integer 5"
         ]
     );
     assert_eq!(
-        problems("[ops]\nallow = [\"10.0.0.0/40\"]\n"),
+        load_errors("[ops]\nallow = [\"10.0.0.0/40\"]\n"),
         [
             "castor.toml:2: ops.allow: expected a list such as [\"10.0.0.0/8\", \"192.0.2.7\"], \
           found list [\"10.0.0.0/40\"] (\"10.0.0.0/40\" is not an IP address range such as \
@@ -78,46 +78,46 @@ fn a_wrong_type_names_file_line_key_and_what_is_expected() {
         ]
     );
     assert_eq!(
-        problems("http = 1\n"),
+        load_errors("http = 1\n"),
         ["castor.toml:1: http: this is a section; write [http] and its settings below it"]
     );
 }
 
 #[test]
-fn a_value_out_of_range_names_the_range() {
+fn range_error_names_the_range() {
     assert_eq!(
-        problems("[cluster]\nview_size = 9\n"),
+        load_errors("[cluster]\nview_size = 9\n"),
         ["castor.toml:2: cluster.view_size: integer 9 is out of range; use 1 to 5"]
     );
 }
 
 #[test]
-fn broken_toml_names_the_line() {
-    let found = problems("[http]\nlisten = \n");
-    assert_eq!(found.len(), 1);
+fn syntax_error_names_the_line() {
+    let errors = load_errors("[http]\nlisten = \n");
+    assert_eq!(errors.len(), 1);
     assert!(
-        found[0].starts_with("castor.toml:2: not valid TOML: "),
-        "{found:?}"
+        errors[0].starts_with("castor.toml:2: not valid TOML: "),
+        "{errors:?}"
     );
 }
 
 #[test]
-fn a_missing_file_is_named_with_the_remedy() {
-    let sources = Sources {
+fn missing_file_error_suggests_remedy() {
+    let sources = ConfigSources {
         file: Some("/nonexistent/castor.toml".into()),
-        ..Sources::default()
+        ..ConfigSources::default()
     };
-    let says = load(&sources).unwrap_err().to_string();
+    let message = load(&sources).unwrap_err().to_string();
     assert!(
-        says.starts_with("/nonexistent/castor.toml: cannot read"),
-        "{says}"
+        message.starts_with("/nonexistent/castor.toml: cannot read"),
+        "{message}"
     );
-    assert!(says.contains("--config"), "{says}");
-    assert!(!says.contains('\n'), "one line: {says}");
+    assert!(message.contains("--config"), "{message}");
+    assert!(!message.contains('\n'), "one line: {message}");
 }
 
 #[test]
-fn the_environment_beats_the_file_and_set_beats_both() {
+fn env_overrides_file_and_set_overrides_both() {
     let text = "[http]\nidle_timeout = \"11s\"\nmax_connections = 11\nheader_timeout = \"1s\"\n";
     let env = [
         ("CASTOR_HTTP__MAX_CONNECTIONS", "12"),
@@ -132,29 +132,33 @@ fn the_environment_beats_the_file_and_set_beats_both() {
     assert_eq!(http.max_connections, 12);
     assert_eq!(http.header_timeout.as_millis(), 3_000);
     assert_eq!(http.trusted_proxies.len(), 2);
-    let shown = reference::show(&loaded.resolved);
+    let output = reference::render_effective(&loaded.resolved);
     for line in [
         "castor.toml:2",
         "http.max_connections = 12  # environment CASTOR_HTTP__MAX_CONNECTIONS",
         "http.header_timeout = \"3s\"  # --set",
         "http.max_body = \"64KiB\"  # default",
     ] {
-        assert!(shown.contains(line), "{line} is not in {shown}");
+        assert!(output.contains(line), "{line} is not in {output}");
     }
 }
 
 #[test]
-fn an_override_may_be_written_as_messages_show_it() {
-    let two = r#"["10.0.0.0/8", "192.0.2.7"]"#;
-    let alone = "[cluster]\nadvertise = \"192.0.2.1:8445\"\n";
-    for (key, text, wanted) in [
+fn overrides_accept_toml_syntax() {
+    let both_ranges = r#"["10.0.0.0/8", "192.0.2.7"]"#;
+    let base = "[cluster]\nadvertise = \"192.0.2.1:8445\"\n";
+    for (key, text, expected) in [
         (
             "http.trusted_proxies",
             r#"["10.0.0.0/8", "192.0.2.7"]"#,
-            two,
+            both_ranges,
         ),
-        ("http.trusted_proxies", "[10.0.0.0/8,192.0.2.7]", two),
-        ("http.trusted_proxies", "10.0.0.0/8, 192.0.2.7", two),
+        (
+            "http.trusted_proxies",
+            "[10.0.0.0/8,192.0.2.7]",
+            both_ranges,
+        ),
+        ("http.trusted_proxies", "10.0.0.0/8, 192.0.2.7", both_ranges),
         ("http.trusted_proxies", "['::1']", r#"["::1"]"#),
         ("http.trusted_proxies", "[]", "[]"),
         ("cluster.seeds", "[::1]:8445", r#"["[::1]:8445"]"#),
@@ -163,15 +167,15 @@ fn an_override_may_be_written_as_messages_show_it() {
         ("log.level", r#""warn""#, r#""warn""#),
     ] {
         let variable = format!("CASTOR_{}", key.to_ascii_uppercase().replace('.', "__"));
-        let by_set = load_with(alone, &[], &[&format!("{key}={text}")]);
-        let by_variable = load_with(alone, &[(&variable, text)], &[]);
+        let by_set = load_with(base, &[], &[&format!("{key}={text}")]);
+        let by_variable = load_with(base, &[(&variable, text)], &[]);
         for loaded in [by_set, by_variable] {
             let resolved = loaded.unwrap().resolved;
-            let found = resolved.iter().find(|resolved| resolved.key == key);
-            let found = found.and_then(|found| found.value.as_ref());
+            let actual = resolved.iter().find(|resolved| resolved.key == key);
+            let actual = actual.and_then(|actual| actual.value.as_ref());
             assert_eq!(
-                found.map(ToString::to_string).as_deref(),
-                Some(wanted),
+                actual.map(ToString::to_string).as_deref(),
+                Some(expected),
                 "{key}={text}"
             );
         }
@@ -179,15 +183,15 @@ fn an_override_may_be_written_as_messages_show_it() {
 }
 
 #[test]
-fn overrides_are_checked_like_the_file() {
-    let found = load_with(
+fn overrides_are_validated() {
+    let errors = load_with(
         "",
         &[("CASTOR_HTTP__LISTN", "x"), ("CASTOR_LOG__LEVEL", "loud")],
         &["http.max_connections=many", "log.level"],
     )
     .unwrap_err();
     assert_eq!(
-        found,
+        errors,
         [
             "CASTOR_HTTP__LISTN: http.listn: unknown setting; did you mean http.listen?",
             "--set log.level: write it as section.key=value",
@@ -199,13 +203,13 @@ fn overrides_are_checked_like_the_file() {
 }
 
 #[test]
-fn plain_text_is_refused_beyond_this_machine() {
+fn plain_http_is_allowed_only_locally() {
     for address in ["0.0.0.0:8443", "192.0.2.1:80", "[::]:8443"] {
-        let found = problems(&format!("[http]\nlisten = \"{address}\"\n"));
-        assert_eq!(found.len(), 1, "{found:?}");
+        let errors = load_errors(&format!("[http]\nlisten = \"{address}\"\n"));
+        assert_eq!(errors.len(), 1, "{errors:?}");
         assert!(
-            found[0].contains("http.listen") && found[0].contains("http.tls.certificate"),
-            "{found:?}"
+            errors[0].contains("http.listen") && errors[0].contains("http.tls.certificate"),
+            "{errors:?}"
         );
     }
     for address in ["127.0.0.1:0", "[::1]:8443", "unix:http.sock"] {
@@ -214,7 +218,7 @@ fn plain_text_is_refused_beyond_this_machine() {
 }
 
 #[test]
-fn what_does_not_fit_together_is_refused() {
+fn inconsistent_settings_are_rejected() {
     for (text, key) in [
         ("[http.tls]\ncertificate = \"c.pem\"\n", "http.tls.key"),
         ("[audit]\noutput = \"file\"\n", "audit.file"),
@@ -234,17 +238,17 @@ fn what_does_not_fit_together_is_refused() {
             "factors.demanded_of",
         ),
     ] {
-        let found = problems(text);
+        let errors = load_errors(text);
         assert!(
-            found.len() == 1 && found[0].contains(key) && found[0].starts_with("castor.toml:"),
-            "{text}: {found:?}"
+            errors.len() == 1 && errors[0].contains(key) && errors[0].starts_with("castor.toml:"),
+            "{text}: {errors:?}"
         );
     }
 }
 
 #[test]
-fn security_keys_are_for_the_public_host_or_a_domain_above_it() {
-    for (host, fits) in [
+fn key_host_must_be_public_host_or_parent_domain() {
+    for (host, is_valid) in [
         ("sso.example.org", true),
         ("example.org", true),
         ("org", false),
@@ -254,18 +258,18 @@ fn security_keys_are_for_the_public_host_or_a_domain_above_it() {
         let text = format!(
             "[http]\npublic_url = \"https://sso.example.org:8443/cas\"\n[factors]\nkey_host = \"{host}\"\n"
         );
-        let found = load_with(&text, &[], &[]).err().unwrap_or_default();
-        assert_eq!(found.is_empty(), fits, "{host}: {found:?}");
+        let errors = load_with(&text, &[], &[]).err().unwrap_or_default();
+        assert_eq!(errors.is_empty(), is_valid, "{host}: {errors:?}");
     }
 }
 
 #[test]
-fn relative_paths_start_at_the_folder_of_the_file() {
-    let file = file("[services]\nfolder = \"services\"\n");
-    let sources = Sources {
+fn relative_paths_resolve_against_config_directory() {
+    let file = write_config("[services]\nfolder = \"services\"\n");
+    let sources = ConfigSources {
         file: Some(file.path.clone()),
         set: vec!["authn.file.path=users.toml".to_owned()],
-        ..Sources::default()
+        ..ConfigSources::default()
     };
     let config = load(&sources).unwrap().config;
     assert_eq!(
@@ -281,17 +285,17 @@ fn relative_paths_start_at_the_folder_of_the_file() {
 }
 
 #[test]
-fn a_secret_on_the_command_line_is_refused_and_not_repeated() {
+fn secret_on_command_line_is_rejected_and_not_echoed() {
     let secret = "0123456789abcdef0123";
-    let says = load_with("", &[], &[&format!("ops.token={secret}")]).unwrap_err();
-    assert!(says[0].starts_with("--set ops.token: "), "{says:?}");
-    assert!(says[0].contains("ops.token_file=PATH"), "{says:?}");
-    assert!(!says[0].contains(secret), "{says:?}");
+    let errors = load_with("", &[], &[&format!("ops.token={secret}")]).unwrap_err();
+    assert!(errors[0].starts_with("--set ops.token: "), "{errors:?}");
+    assert!(errors[0].contains("ops.token_file=PATH"), "{errors:?}");
+    assert!(!errors[0].contains(secret), "{errors:?}");
     load_with("", &[("CASTOR_OPS__TOKEN", secret)], &[]).unwrap();
 }
 
 #[test]
-fn secrets_inside_urls_and_tables_are_neither_shown_nor_quoted_in_errors() {
+fn embedded_secrets_are_redacted_in_output_and_errors() {
     let text = r#"
         http.public_url = "https://sso.example.edu/cas"
         web.help.password = "https://id.example.edu/?page=reset"
@@ -308,27 +312,27 @@ fn secrets_inside_urls_and_tables_are_neither_shown_nor_quoted_in_errors() {
         oidc = { issuer = "https://idp.example.edu", client_id = "a", client_secret_file = "a", parameters = { apiKey = "s3cret" } }
     "#;
     let resolved = load_with(text, &[], &[]).unwrap().resolved;
-    let json = serde_json::to_string(&reference::Shown::all(&resolved)).unwrap();
-    for shown in [reference::show(&resolved), json] {
-        assert!(!shown.contains("s3cret"), "{shown}");
+    let json = serde_json::to_string(&reference::EffectiveSetting::list(&resolved)).unwrap();
+    for output in [reference::render_effective(&resolved), json] {
+        assert!(!output.contains("s3cret"), "{output}");
         assert!(
-            shown.contains("castor:***@db/a") && shown.contains("page=reset"),
-            "{shown}"
+            output.contains("castor:***@db/a") && output.contains("page=reset"),
+            "{output}"
         );
     }
-    for wrong in [
+    for invalid in [
         text.replace("//idp.", "//a:my s3cret@idp.").as_str(),
         "authn.ldap = [{ urls = ['ldaps://a:s3cret@ldap'], base = 'dc=a' }]",
         "authn.ldap = [{ urls = 'ldaps://a:s3cret@ldap', base = 'dc=a' }]",
         "outbound.proxy = ['http://a:s3cret@proxy:3128']",
     ] {
-        let says = problems(wrong).concat();
-        assert!(!says.contains("s3cret"), "{says}");
+        let message = load_errors(invalid).concat();
+        assert!(!message.contains("s3cret"), "{message}");
     }
 }
 
 #[test]
-fn a_secret_comes_from_its_file_and_is_never_shown() {
+fn secret_is_read_from_file_and_never_shown() {
     let secret = "0123456789abcdef0123";
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("token");
@@ -337,13 +341,13 @@ fn a_secret_comes_from_its_file_and_is_never_shown() {
     let loaded = load_with("", &[], &[&set]).unwrap();
     let token = loaded.config.ops.token.as_ref().unwrap();
     assert_eq!(token.reveal(), secret);
-    let everything = format!(
+    let output = format!(
         "{:?} {} {:?}",
         loaded.config,
-        reference::show(&loaded.resolved),
-        reference::Shown::all(&loaded.resolved)
+        reference::render_effective(&loaded.resolved),
+        reference::EffectiveSetting::list(&loaded.resolved)
     );
-    assert!(!everything.contains(secret));
+    assert!(!output.contains(secret));
 
     let short = load_with("[ops]\ntoken = \"hunter2\"\n", &[], &[]).unwrap_err();
     assert!(
@@ -364,8 +368,8 @@ fn a_secret_comes_from_its_file_and_is_never_shown() {
 }
 
 #[test]
-fn every_default_of_the_reference_is_a_value_that_is_accepted() {
-    let file = reference::as_toml();
+fn defaults_in_reference_are_valid() {
+    let file = reference::render_toml();
     assert!(file.contains("(docs/reference/authentication.md)") && !file.contains("]("));
     let uncommented: String = file
         .lines()
@@ -380,7 +384,7 @@ fn every_default_of_the_reference_is_a_value_that_is_accepted() {
     let from_file = loaded
         .resolved
         .iter()
-        .filter(|item| matches!(item.origin, source::Origin::File { .. }))
+        .filter(|item| matches!(item.origin, source::SettingOrigin::File { .. }))
         .count();
     let with_default = sections()
         .iter()
@@ -391,7 +395,7 @@ fn every_default_of_the_reference_is_a_value_that_is_accepted() {
 }
 
 #[test]
-fn every_key_has_a_doc_and_a_range_that_holds_its_default() {
+fn every_setting_has_doc_and_default_in_range() {
     let mut specs = Vec::new();
     Config::describe(&mut specs);
     let keys: Vec<_> = specs.into_iter().flat_map(|section| section.keys).collect();
@@ -406,17 +410,20 @@ fn every_key_has_a_doc_and_a_range_that_holds_its_default() {
         .filter(|key| !key.default.is_empty())
         .map(|key| format!("{}={}", key.key, key.default))
         .collect();
-    let sources = Sources {
+    let sources = ConfigSources {
         set: all_set,
-        ..Sources::default()
+        ..ConfigSources::default()
     };
     load(&sources).unwrap();
 }
 
 #[test]
-fn address_ranges_hold_what_they_say() {
+fn cidr_contains_expected_addresses() {
     let cidr = |text: &str| {
-        <Cidr as value::Value>::from_toml(&toml::Value::String(text.to_owned()), Path::new(""))
+        <Cidr as value::SettingValue>::from_toml(
+            &toml::Value::String(text.to_owned()),
+            Path::new(""),
+        )
     };
     for (range, address, inside) in [
         ("10.0.0.0/8", "10.255.0.1", true),
@@ -432,8 +439,8 @@ fn address_ranges_hold_what_they_say() {
         ("::ffff:10.0.0.0/104", "11.1.1.1", false),
         ("::ffff:192.0.2.7", "192.0.2.7", true),
     ] {
-        let found = cidr(range).unwrap().contains(address.parse().unwrap());
-        assert_eq!(found, inside, "{range} {address}");
+        let actual = cidr(range).unwrap().contains(address.parse().unwrap());
+        assert_eq!(actual, inside, "{range} {address}");
     }
     for bad in ["", "10.0.0.0/33", "10.0.0/8", "a", "::/129", "10.0.0.0/-1"] {
         assert!(cidr(bad).is_err(), "{bad}");
@@ -441,14 +448,14 @@ fn address_ranges_hold_what_they_say() {
 }
 
 #[test]
-fn a_reload_takes_what_it_may_and_names_what_waits_for_a_restart() {
-    let file = file("[log]\nlevel = \"info\"\n");
-    let sources = Sources {
+fn reload_applies_changes_and_reports_those_needing_restart() {
+    let file = write_config("[log]\nlevel = \"info\"\n");
+    let sources = ConfigSources {
         file: Some(file.path.clone()),
-        ..Sources::default()
+        ..ConfigSources::default()
     };
-    let started = load(&sources).unwrap();
-    let live = Live::start(started);
+    let loaded = load(&sources).unwrap();
+    let live = LiveConfig::from_loaded(loaded);
     std::fs::write(
         &file.path,
         "[log]\nlevel = \"debug\"\nformat = \"text\"\n[http]\ntrusted_proxies = [\"::1\"]\n",
@@ -460,63 +467,63 @@ fn a_reload_takes_what_it_may_and_names_what_waits_for_a_restart() {
     assert_eq!(live.load().log.format, types::LogFormat::Json);
 
     std::fs::write(&file.path, "[log]\nlevel = 1\n").unwrap();
-    let says = live.reload().unwrap_err().to_string();
-    assert!(says.contains("castor.toml:2: log.level: "), "{says}");
+    let message = live.reload().unwrap_err().to_string();
+    assert!(message.contains("castor.toml:2: log.level: "), "{message}");
     assert_eq!(live.load().log.level.0, "debug", "the old one stays");
 }
 
 #[test]
-fn a_log_filter_with_other_letters_is_refused() {
-    let says = problems("[log]\nlevel = \"\\tª=\"\n");
+fn non_ascii_log_filter_is_rejected() {
+    let errors = load_errors("[log]\nlevel = \"\\tª=\"\n");
     assert!(
-        says[0].starts_with("castor.toml:2: log.level: "),
-        "{says:?}"
+        errors[0].starts_with("castor.toml:2: log.level: "),
+        "{errors:?}"
     );
 }
 
 proptest::proptest! {
     #[test]
-    fn any_file_is_answered_not_crashed_on(text in ".{0,400}") {
+    fn arbitrary_file_does_not_panic(text in ".{0,400}") {
         let _ = load_with(&text, &[], &[]);
     }
 
     #[test]
-    fn any_override_is_answered_not_crashed_on(key in "[a-z._]{0,30}", value in ".{0,60}") {
-        let sources = Sources { set: vec![format!("{key}={value}")], ..Sources::default() };
+    fn arbitrary_override_does_not_panic(key in "[a-z._]{0,30}", value in ".{0,60}") {
+        let sources = ConfigSources { set: vec![format!("{key}={value}")], ..ConfigSources::default() };
         let _ = load(&sources);
     }
 
     #[test]
-    fn any_value_of_a_known_key_is_answered(index in 0_usize..60, value in ".{0,60}") {
+    fn arbitrary_value_of_known_setting_does_not_panic(index in 0_usize..60, value in ".{0,60}") {
         let keys: Vec<_> = sections().into_iter().flat_map(|section| section.keys).collect();
         let key = &keys[index % keys.len()].key;
-        let sources = Sources { set: vec![format!("{key}={value}")], ..Sources::default() };
+        let sources = ConfigSources { set: vec![format!("{key}={value}")], ..ConfigSources::default() };
         let _ = load(&sources);
     }
 }
 
 #[test]
-fn a_claim_that_would_be_ignored_is_refused() {
-    for (claims, says) in [
+fn ineffective_claim_mapping_is_rejected() {
+    for (claims, expected) in [
         ("\"sub=employeeNumber\"", "usernameAttributeProvider"),
         ("\"acr=level\"", "sets this claim itself"),
         ("\"email=mail,otherMail\"", "one attribute"),
         ("\"email=mail\", \"email=otherMail\"", "one attribute"),
     ] {
-        let found = problems(&format!("[oidc]\nclaims = [{claims}]\n"));
+        let errors = load_errors(&format!("[oidc]\nclaims = [{claims}]\n"));
         assert!(
-            found[0].contains("oidc.claims") && found[0].contains(says),
-            "{found:?}"
+            errors[0].contains("oidc.claims") && errors[0].contains(expected),
+            "{errors:?}"
         );
     }
 }
 
 #[test]
-fn any_label_is_a_zone_and_different_labels_are_different_zones() {
+fn distinct_labels_map_to_distinct_zones() {
     let zone = |label: &str| {
-        let sources = Sources {
+        let sources = ConfigSources {
             env: vec![("CASTOR_NODE__ZONE".to_owned(), label.to_owned())],
-            ..Sources::default()
+            ..ConfigSources::default()
         };
         load(&sources).unwrap().config.node.zone_name()
     };

@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::federation::as_in_the_file;
+use super::federation::parse_inline_toml;
 use super::types::Color;
-use super::value::{Mismatch, Value};
+use super::value::{SettingValue, ValueError};
 
-const THEMES_MAX: usize = 64;
+const MAX_THEMES: usize = 64;
 /// Longest name of a theme, in bytes.
-const NAME_MAX: usize = 64;
+const MAX_NAME_BYTES: usize = 64;
 
 /// Themes by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Themes(pub BTreeMap<String, WebTheme>);
+pub struct ThemeConfigs(pub BTreeMap<String, ThemeConfig>);
 
 /// One theme. Each field replaces the setting of the same name in `[web]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WebTheme {
+pub struct ThemeConfig {
     /// Name of the organization.
     pub title: Option<String>,
     /// File name of the logo.
@@ -36,53 +36,55 @@ pub struct WebTheme {
     pub dark_color: Option<Color>,
 }
 
-impl Value for Themes {
+impl SettingValue for ThemeConfigs {
     const EXPECTED: &'static str =
         "themes by name, such as { library = { logo = \"library.svg\" } }";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
-        let table = value.as_table().ok_or_else(Mismatch::default)?;
-        if table.len() > THEMES_MAX {
-            return Err(Mismatch::because(format!("more than {THEMES_MAX} themes")));
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
+        let table = value.as_table().ok_or_else(ValueError::default)?;
+        if table.len() > MAX_THEMES {
+            return Err(ValueError::with_detail(format!(
+                "more than {MAX_THEMES} themes"
+            )));
         }
         let mut themes = BTreeMap::new();
         for (name, value) in table {
             // The name becomes part of the URL of a style sheet.
-            let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
-            if !(1..=NAME_MAX).contains(&name.len()) || !name.bytes().all(is_plain) {
-                return Err(Mismatch::because(format!(
-                    "{name}: a name has 1 to {NAME_MAX} letters, digits, dots, dashes and underscores"
+            let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
+            if !(1..=MAX_NAME_BYTES).contains(&name.len()) || !name.bytes().all(is_allowed) {
+                return Err(ValueError::with_detail(format!(
+                    "{name}: a name has 1 to {MAX_NAME_BYTES} letters, digits, dots, dashes and underscores"
                 )));
             }
-            themes.insert(name.clone(), read_theme(name, value)?);
+            themes.insert(name.clone(), parse_theme(name, value)?);
         }
         Ok(Self(themes))
     }
 
     fn text_to_toml(text: &str) -> toml::Value {
-        as_in_the_file(text)
+        parse_inline_toml(text)
     }
 }
 
-fn read_theme(name: &str, value: &toml::Value) -> Result<WebTheme, Mismatch> {
+fn parse_theme(name: &str, value: &toml::Value) -> Result<ThemeConfig, ValueError> {
     let Some(table) = value.as_table() else {
-        return Err(Mismatch::because(format!("{name}: expected a table")));
+        return Err(ValueError::with_detail(format!("{name}: expected a table")));
     };
-    let mut theme = WebTheme::default();
+    let mut theme = ThemeConfig::default();
     for (key, value) in table {
-        let place = format!("{name}.{key}");
+        let setting = format!("{name}.{key}");
         match key.as_str() {
-            "title" => theme.title = read(&place, value)?,
-            "logo" => theme.logo = read(&place, value)?,
-            "show_title" => theme.show_title = read(&place, value)?,
-            "primary_color" => theme.primary_color = read(&place, value)?,
-            "background" => theme.background = read(&place, value)?,
-            "dark_mode" => theme.dark_mode = read(&place, value)?,
-            "dark_logo" => theme.dark_logo = read(&place, value)?,
-            "dark_color" => theme.dark_color = read(&place, value)?,
+            "title" => theme.title = parse_field(&setting, value)?,
+            "logo" => theme.logo = parse_field(&setting, value)?,
+            "show_title" => theme.show_title = parse_field(&setting, value)?,
+            "primary_color" => theme.primary_color = parse_field(&setting, value)?,
+            "background" => theme.background = parse_field(&setting, value)?,
+            "dark_mode" => theme.dark_mode = parse_field(&setting, value)?,
+            "dark_logo" => theme.dark_logo = parse_field(&setting, value)?,
+            "dark_color" => theme.dark_color = parse_field(&setting, value)?,
             _ => {
-                return Err(Mismatch::because(format!(
-                    "{place}: unknown setting; a theme has title, logo, show_title, primary_color, \
+                return Err(ValueError::with_detail(format!(
+                    "{setting}: unknown setting; a theme has title, logo, show_title, primary_color, \
                      background, dark_mode, dark_logo and dark_color"
                 )));
             }
@@ -91,31 +93,31 @@ fn read_theme(name: &str, value: &toml::Value) -> Result<WebTheme, Mismatch> {
     Ok(theme)
 }
 
-fn read<T: Value>(place: &str, value: &toml::Value) -> Result<T, Mismatch> {
+fn parse_field<T: SettingValue>(setting: &str, value: &toml::Value) -> Result<T, ValueError> {
     T::from_toml(value, Path::new(""))
-        .map_err(|_| Mismatch::because(format!("{place}: expected {}", T::EXPECTED)))
+        .map_err(|_| ValueError::with_detail(format!("{setting}: expected {}", T::EXPECTED)))
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::{Sources, load};
+    use crate::{ConfigSources, load};
 
     #[test]
-    fn themes_are_read_from_the_file_and_mistakes_are_named() {
+    fn themes_are_parsed_and_errors_name_the_setting() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("castor.toml");
-        let read = |text: &str| {
+        let load_themes = |text: &str| {
             std::fs::write(&file, text).unwrap();
-            let sources = Sources {
+            let sources = ConfigSources {
                 file: Some(file.clone()),
-                ..Sources::default()
+                ..ConfigSources::default()
             };
             let loaded = load(&sources).map_err(|error| error.to_string());
             loaded.map(|loaded| loaded.config.web.themes)
         };
-        let themes = read("[web.themes.law]\ndark_mode = false\n");
+        let themes = load_themes("[web.themes.law]\ndark_mode = false\n");
         assert_eq!(themes.unwrap().unwrap().0["law"].dark_mode, Some(false));
-        for (text, part) in [
+        for (text, expected) in [
             ("[web.themes.law]\ncolour = 1\n", "law.colour: unknown"),
             (
                 "[web.themes.law]\ndark_color = 1\n",
@@ -124,8 +126,8 @@ mod tests {
             ("[web.themes.\"a/b\"]\nlogo = \"x\"\n", "a/b: a name has"),
             ("[web.themes]\nlaw = 1\n", "web.themes"),
         ] {
-            let error = read(text).unwrap_err();
-            assert!(error.contains(part), "{text}: {error}");
+            let error = load_themes(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

@@ -11,20 +11,20 @@ use std::time::Duration;
 use castor_proto::ids::NodeName;
 use castor_url::Url;
 
-use super::value::{ListItem, Mismatch, Value, from_string};
+use super::value::{ListItem, SettingValue, ValueError, from_string};
 
 /// A span of time, written as `"500ms"`, `"10s"`, `"90m"`, `"8h"` or `"14d"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Period(pub Duration);
+pub struct ConfigDuration(pub Duration);
 
-impl Period {
+impl ConfigDuration {
     /// The span as milliseconds.
     pub fn as_millis(self) -> u64 {
         u64::try_from(self.0.as_millis()).unwrap_or(u64::MAX)
     }
 }
 
-impl std::ops::Deref for Period {
+impl std::ops::Deref for ConfigDuration {
     type Target = Duration;
 
     fn deref(&self) -> &Duration {
@@ -32,24 +32,24 @@ impl std::ops::Deref for Period {
     }
 }
 
-impl Value for Period {
+impl SettingValue for ConfigDuration {
     const EXPECTED: &'static str = "a duration such as \"500ms\", \"10s\" or \"8h\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            let (number, unit) = number_and_unit(text).ok_or_else(Mismatch::default)?;
+            let (number, unit) = split_number_and_unit(text).ok_or_else(ValueError::default)?;
             let ms_per_unit = match unit {
                 "ms" => 1,
                 "s" => 1_000,
                 "m" | "min" => 60_000,
                 "h" => 3_600_000,
                 "d" => 86_400_000,
-                _ => return Err(Mismatch::because("the units are ms, s, m, h and d")),
+                _ => return Err(ValueError::with_detail("the units are ms, s, m, h and d")),
             };
             number
                 .checked_mul(ms_per_unit)
                 .map(|ms| Self(Duration::from_millis(ms)))
-                .ok_or_else(|| Mismatch::because("too long"))
+                .ok_or_else(|| ValueError::with_detail("too long"))
         })
     }
 
@@ -62,24 +62,24 @@ impl Value for Period {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub usize);
 
-impl Value for ByteSize {
+impl SettingValue for ByteSize {
     const EXPECTED: &'static str = "a size such as \"64KiB\" or \"1MiB\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            let (number, unit) = number_and_unit(text).ok_or_else(Mismatch::default)?;
+            let (number, unit) = split_number_and_unit(text).ok_or_else(ValueError::default)?;
             let bytes_per_unit: u64 = match unit {
                 "B" => 1,
                 "KiB" => 1 << 10,
                 "MiB" => 1 << 20,
                 "GiB" => 1 << 30,
-                _ => return Err(Mismatch::because("the units are B, KiB, MiB and GiB")),
+                _ => return Err(ValueError::with_detail("the units are B, KiB, MiB and GiB")),
             };
             number
                 .checked_mul(bytes_per_unit)
                 .and_then(|bytes| usize::try_from(bytes).ok())
                 .map(Self)
-                .ok_or_else(|| Mismatch::because("too large"))
+                .ok_or_else(|| ValueError::with_detail("too large"))
         })
     }
 
@@ -88,7 +88,7 @@ impl Value for ByteSize {
     }
 }
 
-fn number_and_unit(text: &str) -> Option<(u64, &str)> {
+fn split_number_and_unit(text: &str) -> Option<(u64, &str)> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at_checked(digits)?;
     Some((number.parse().ok()?, unit.trim_start()))
@@ -96,14 +96,14 @@ fn number_and_unit(text: &str) -> Option<(u64, &str)> {
 
 /// The address of a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Listen {
+pub enum ListenAddress {
     /// An address and port; port 0 lets the system choose.
     Tcp(SocketAddr),
     /// The path of a Unix socket.
     Unix(PathBuf),
 }
 
-impl Listen {
+impl ListenAddress {
     /// Whether only this machine can reach it.
     pub fn is_local(&self) -> bool {
         match self {
@@ -113,7 +113,7 @@ impl Listen {
     }
 }
 
-impl fmt::Display for Listen {
+impl fmt::Display for ListenAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp(address) => address.fmt(f),
@@ -122,24 +122,29 @@ impl fmt::Display for Listen {
     }
 }
 
-impl Value for Listen {
+impl SettingValue for ListenAddress {
     const EXPECTED: &'static str =
         "an address such as \"127.0.0.1:8443\", \"[::1]:8443\" or \"unix:/run/castor/http.sock\"";
 
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| match text.strip_prefix("unix:") {
-            Some("") => Err(Mismatch::default()),
+            Some("") => Err(ValueError::default()),
             Some(path) => Ok(Self::Unix(base.join(path))),
-            None => text.parse().map(Self::Tcp).map_err(|_| Mismatch::default()),
+            None => text
+                .parse()
+                .map(Self::Tcp)
+                .map_err(|_| ValueError::default()),
         })
     }
 }
 
-impl Value for SocketAddr {
+impl SettingValue for SocketAddr {
     const EXPECTED: &'static str = "an address and port such as \"192.0.2.10:8445\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
-        from_string(value, |text| text.parse().map_err(|_| Mismatch::default()))
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
+        from_string(value, |text| {
+            text.parse().map_err(|_| ValueError::default())
+        })
     }
 }
 
@@ -170,20 +175,20 @@ impl fmt::Display for HostPort {
     }
 }
 
-impl Value for HostPort {
+impl SettingValue for HostPort {
     const EXPECTED: &'static str = "a host and port such as \"sso1.example.org:8445\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            let (host, port) = text.rsplit_once(':').ok_or_else(Mismatch::default)?;
-            let port: u16 = port.parse().map_err(|_| Mismatch::default())?;
+            let (host, port) = text.rsplit_once(':').ok_or_else(ValueError::default)?;
+            let port: u16 = port.parse().map_err(|_| ValueError::default())?;
             let bracketed = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
             let valid = match bracketed {
                 Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
                 None => is_host_name(host),
             };
             if !valid || port == 0 {
-                return Err(Mismatch::default());
+                return Err(ValueError::default());
             }
             Ok(Self {
                 host: bracketed.unwrap_or(host).to_owned(),
@@ -220,13 +225,13 @@ impl Cidr {
         match (self.network, address.to_canonical()) {
             (IpAddr::V4(network), IpAddr::V4(address)) => {
                 let shift = 32 - u32::from(self.prefix);
-                let key = |bits: u32| bits.checked_shr(shift).unwrap_or(0);
-                key(network.to_bits()) == key(address.to_bits())
+                let prefix_bits = |bits: u32| bits.checked_shr(shift).unwrap_or(0);
+                prefix_bits(network.to_bits()) == prefix_bits(address.to_bits())
             }
             (IpAddr::V6(network), IpAddr::V6(address)) => {
                 let shift = 128 - u32::from(self.prefix);
-                let key = |bits: u128| bits.checked_shr(shift).unwrap_or(0);
-                key(network.to_bits()) == key(address.to_bits())
+                let prefix_bits = |bits: u128| bits.checked_shr(shift).unwrap_or(0);
+                prefix_bits(network.to_bits()) == prefix_bits(address.to_bits())
             }
             (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
         }
@@ -239,30 +244,30 @@ impl fmt::Display for Cidr {
     }
 }
 
-impl Value for Cidr {
+impl SettingValue for Cidr {
     const EXPECTED: &'static str = "an IP address range such as \"10.0.0.0/8\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
             let (address, prefix) = match text.split_once('/') {
                 Some((address, prefix)) => (address, Some(prefix)),
                 None => (text, None),
             };
-            let network: IpAddr = address.parse().map_err(|_| Mismatch::default())?;
-            let longest = if network.is_ipv4() { 32 } else { 128 };
+            let network: IpAddr = address.parse().map_err(|_| ValueError::default())?;
+            let max_prefix = if network.is_ipv4() { 32 } else { 128 };
             let prefix = match prefix {
-                Some(digits) => digits.parse().map_err(|_| Mismatch::default())?,
-                None => longest,
+                Some(digits) => digits.parse().map_err(|_| ValueError::default())?,
+                None => max_prefix,
             };
-            if prefix > longest {
-                return Err(Mismatch::because(format!(
-                    "the prefix length must be 0 to {longest}"
+            if prefix > max_prefix {
+                return Err(ValueError::with_detail(format!(
+                    "the prefix length must be 0 to {max_prefix}"
                 )));
             }
             // An IPv4 address mapped into IPv6 is compared as IPv4.
             Ok(match network.to_canonical() {
-                four @ IpAddr::V4(_) if network.is_ipv6() && prefix >= 96 => Self {
-                    network: four,
+                ipv4 @ IpAddr::V4(_) if network.is_ipv6() && prefix >= 96 => Self {
+                    network: ipv4,
                     prefix: prefix - 96,
                 },
                 _ => Self { network, prefix },
@@ -291,13 +296,13 @@ macro_rules! words {
             }
         }
 
-        impl Value for $Name {
+        impl SettingValue for $Name {
             const EXPECTED: &'static str = $expected;
 
-            fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+            fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
                 from_string(value, |text| match text {
                     $($word => Ok(Self::$Variant),)+
-                    _ => Err(Mismatch::default()),
+                    _ => Err(ValueError::default()),
                 })
             }
         }
@@ -342,7 +347,7 @@ words! {
 
 words! {
     /// How people and programs come in to applications.
-    pub enum SignInProtocol expected "one of \"cas\", \"saml\", \"oidc\", \"rest\", \"ecp\"" {
+    pub enum AccessProtocol expected "one of \"cas\", \"saml\", \"oidc\", \"rest\", \"ecp\"" {
         /// In the browser, to an application that speaks CAS.
         Cas = "cas",
         /// In the browser, to one that speaks SAML 2.
@@ -356,13 +361,13 @@ words! {
     }
 }
 
-impl ListItem for SignInProtocol {
+impl ListItem for AccessProtocol {
     const EXPECTED_LIST: &'static str = "a list such as [\"rest\", \"ecp\"]";
 }
 
 words! {
     /// What happens when a person who has as many sessions as they may signs in.
-    pub enum AtUserLimit expected "one of \"end_oldest\", \"refuse\"" {
+    pub enum SessionLimitPolicy expected "one of \"end_oldest\", \"refuse\"" {
         /// The session that began first ends.
         EndOldest = "end_oldest",
         /// The sign-in is refused.
@@ -372,7 +377,7 @@ words! {
 
 words! {
     /// Whether sessions outlive a stop of the whole cluster.
-    pub enum Snapshot expected "one of \"off\", \"on-stop\"" {
+    pub enum SnapshotMode expected "one of \"off\", \"on-stop\"" {
         /// They end.
         Off = "off",
         /// The nodes write them to their disks when all of them stop together.
@@ -420,26 +425,27 @@ impl fmt::Display for SyslogTarget {
         match self {
             Self::Udp(address) => write!(f, "udp:{address}"),
             Self::Unix(path) => write!(f, "unix:{}", path.display()),
-            Self::Tcp(place) => write!(f, "tcp:{place}"),
-            Self::Tls(place) => write!(f, "tls:{place}"),
+            Self::Tcp(address) => write!(f, "tcp:{address}"),
+            Self::Tls(address) => write!(f, "tls:{address}"),
         }
     }
 }
 
-impl Value for SyslogTarget {
+impl SettingValue for SyslogTarget {
     const EXPECTED: &'static str = "a syslog address such as \"unix:/dev/log\", \"udp:192.0.2.9:514\" or \"tls:log.example.org:6514\"";
 
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
-        let place = |text: &str| HostPort::from_toml(&toml::Value::String(text.to_owned()), base);
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
+        let parse_host_port =
+            |text: &str| HostPort::from_toml(&toml::Value::String(text.to_owned()), base);
         from_string(value, |text| match text.split_once(':') {
-            Some(("tcp", at)) => place(at).map(Self::Tcp),
-            Some(("tls", at)) => place(at).map(Self::Tls),
+            Some(("tcp", authority)) => parse_host_port(authority).map(Self::Tcp),
+            Some(("tls", authority)) => parse_host_port(authority).map(Self::Tls),
             Some(("unix", path)) if !path.is_empty() => Ok(Self::Unix(base.join(path))),
             Some(("udp", address)) => address
                 .parse()
                 .map(Self::Udp)
-                .map_err(|_| Mismatch::default()),
-            _ => Err(Mismatch::default()),
+                .map_err(|_| ValueError::default()),
+            _ => Err(ValueError::default()),
         })
     }
 }
@@ -448,27 +454,27 @@ impl Value for SyslogTarget {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLevel(pub String);
 
-impl Value for LogLevel {
+impl SettingValue for LogLevel {
     const EXPECTED: &'static str =
         "a level (error, warn, info, debug, trace) or a filter such as \"info,castor_node=debug\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
             // Targets are module paths; the filter's own parser would cut other characters in the
             // middle.
             if !text.is_ascii() {
-                return Err(Mismatch::default());
+                return Err(ValueError::default());
             }
-            let known = ["off", "error", "warn", "info", "debug", "trace"];
+            let levels = ["off", "error", "warn", "info", "debug", "trace"];
             // The filter's own parser would take an unknown word for a target.
             let plausible = text
                 .split(',')
-                .all(|part| known.contains(&part.trim()) || part.contains('='));
+                .all(|part| levels.contains(&part.trim()) || part.contains('='));
             let parsed = tracing_subscriber::EnvFilter::builder().parse(text);
             match (plausible, parsed) {
                 (true, Ok(_)) => Ok(Self(text.to_owned())),
-                (_, Err(error)) => Err(Mismatch::because(error.to_string())),
-                (false, Ok(_)) => Err(Mismatch::default()),
+                (_, Err(error)) => Err(ValueError::with_detail(error.to_string())),
+                (false, Ok(_)) => Err(ValueError::default()),
             }
         })
     }
@@ -478,15 +484,15 @@ impl Value for LogLevel {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Color(pub String);
 
-impl Value for Color {
+impl SettingValue for Color {
     const EXPECTED: &'static str = "a colour such as \"#1f4e79\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| match text.strip_prefix('#') {
             Some(hex) if hex.len() == 6 && hex.bytes().all(|b| b.is_ascii_hexdigit()) => {
                 Ok(Self(text.to_ascii_lowercase()))
             }
-            _ => Err(Mismatch::default()),
+            _ => Err(ValueError::default()),
         })
     }
 }
@@ -495,14 +501,14 @@ impl Value for Color {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeaderField(pub http::HeaderName);
 
-impl Value for HeaderField {
+impl SettingValue for HeaderField {
     const EXPECTED: &'static str = "a header name such as \"Castor-Request-Id\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
             http::HeaderName::try_from(text)
                 .map(Self)
-                .map_err(|_| Mismatch::default())
+                .map_err(|_| ValueError::default())
         })
     }
 }
@@ -514,20 +520,20 @@ pub struct PathPrefix(pub String);
 
 impl PathPrefix {
     /// The path in the cookies for these endpoints.
-    pub fn of_cookies(&self) -> &str {
+    pub fn cookie_path(&self) -> &str {
         if self.0.is_empty() { "/" } else { &self.0 }
     }
 }
 
-impl Value for PathPrefix {
+impl SettingValue for PathPrefix {
     const EXPECTED: &'static str = "a path such as \"/cas\", or \"/\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
             if text == "/" {
                 return Ok(Self(String::new()));
             }
-            let segments = text.strip_prefix('/').ok_or_else(Mismatch::default)?;
+            let segments = text.strip_prefix('/').ok_or_else(ValueError::default)?;
             let valid = segments.split('/').all(|segment| {
                 !segment.is_empty()
                     && segment
@@ -537,7 +543,7 @@ impl Value for PathPrefix {
             if valid && text.len() <= 128 {
                 Ok(Self(text.to_owned()))
             } else {
-                Err(Mismatch::because(
+                Err(ValueError::with_detail(
                     "letters, digits, - and _ between slashes",
                 ))
             }
@@ -566,21 +572,21 @@ impl PublicUrl {
     }
 }
 
-impl Value for PublicUrl {
+impl SettingValue for PublicUrl {
     const EXPECTED: &'static str = "a URL such as \"https://sso.example.org/cas\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            let uri: http::Uri = text.parse().map_err(|_| Mismatch::default())?;
+            let uri: http::Uri = text.parse().map_err(|_| ValueError::default())?;
             let scheme = uri.scheme_str().unwrap_or_default();
             let plain = text.len() <= 1024 && uri.query().is_none() && !text.contains(['@', '#']);
             if uri.host().is_none() || !plain {
-                return Err(Mismatch::default());
+                return Err(ValueError::default());
             }
             match scheme {
                 "https" => {}
-                "http" => return Err(Mismatch::because("it must use https")),
-                _ => return Err(Mismatch::default()),
+                "http" => return Err(ValueError::with_detail("it must use https")),
+                _ => return Err(ValueError::default()),
             }
             Ok(Self(text.trim_end_matches('/').to_owned()))
         })
@@ -589,24 +595,24 @@ impl Value for PublicUrl {
 
 /// The target of a link on a page: another page, a mailbox or a telephone number.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Link(pub String);
+pub struct LinkUrl(pub String);
 
-impl Value for Link {
+impl SettingValue for LinkUrl {
     const EXPECTED: &'static str =
         "a link such as \"https://id.example.org/password\" or \"mailto:help@example.org\"";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            let known = ["https://", "http://", "mailto:", "tel:"];
-            let leads = known.iter().any(|scheme| {
+            let schemes = ["https://", "http://", "mailto:", "tel:"];
+            let has_target = schemes.iter().any(|scheme| {
                 let rest = text.strip_prefix(scheme);
                 rest.is_some_and(|rest| !rest.is_empty())
             });
             let is_plain = text.len() <= 2048 && !text.contains([' ', '"', '<', '>']);
-            if leads && is_plain && !text.contains(char::is_control) {
+            if has_target && is_plain && !text.contains(char::is_control) {
                 Ok(Self(text.to_owned()))
             } else {
-                Err(Mismatch::default())
+                Err(ValueError::default())
             }
         })
     }
@@ -616,12 +622,12 @@ impl ListItem for NodeName {
     const EXPECTED_LIST: &'static str = "a list such as [\"sso1\", \"sso2\", \"sso3\"]";
 }
 
-impl Value for NodeName {
+impl SettingValue for NodeName {
     const EXPECTED: &'static str = "a name of 1 to 32 characters from a-z, 0-9 and -";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            Self::parse(text).map_err(|_| Mismatch::default())
+            Self::parse(text).map_err(|_| ValueError::default())
         })
     }
 }

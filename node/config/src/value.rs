@@ -10,17 +10,17 @@ use zeroize::Zeroizing;
 
 /// Why a value is refused; the detail is added to "expected …, found …".
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Mismatch(pub Option<String>);
+pub struct ValueError(pub Option<String>);
 
-impl Mismatch {
+impl ValueError {
     /// A mismatch with a reason beyond "not of the expected kind".
-    pub fn because(detail: impl Into<String>) -> Self {
+    pub fn with_detail(detail: impl Into<String>) -> Self {
         Self(Some(detail.into()))
     }
 }
 
 /// A type that a configuration key can have.
-pub trait Value: Sized {
+pub trait SettingValue: Sized {
     /// What a value looks like, as the object of "expected".
     const EXPECTED: &'static str;
     /// Whether the value must never be shown; such a key can also be given as `<key>_file`.
@@ -29,7 +29,7 @@ pub trait Value: Sized {
     const EMPTY_IS_A_VALUE: bool = false;
 
     /// Reads TOML; relative paths start at `base`.
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch>;
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError>;
 
     /// Turns the text of an environment variable or of `--set` into TOML.
     fn text_to_toml(text: &str) -> toml::Value {
@@ -50,19 +50,19 @@ pub trait Value: Sized {
 /// Reads a value that is written as a string with a syntax of its own.
 pub(crate) fn from_string<T>(
     value: &toml::Value,
-    parse: impl FnOnce(&str) -> Result<T, Mismatch>,
-) -> Result<T, Mismatch> {
+    parse: impl FnOnce(&str) -> Result<T, ValueError>,
+) -> Result<T, ValueError> {
     match value {
         toml::Value::String(text) => parse(text),
-        _ => Err(Mismatch::default()),
+        _ => Err(ValueError::default()),
     }
 }
 
-impl<T: Value> Value for Option<T> {
+impl<T: SettingValue> SettingValue for Option<T> {
     const EXPECTED: &'static str = T::EXPECTED;
     const SECRET: bool = T::SECRET;
 
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
         T::from_toml(value, base).map(Some)
     }
 
@@ -79,22 +79,22 @@ impl<T: Value> Value for Option<T> {
     }
 }
 
-impl<T: ListItem> Value for Vec<T> {
+impl<T: ListItem> SettingValue for Vec<T> {
     const EXPECTED: &'static str = T::EXPECTED_LIST;
     const EMPTY_IS_A_VALUE: bool = true;
 
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
         let toml::Value::Array(items) = value else {
             let has_commas = value.as_str().is_some_and(|text| text.contains(','));
             let remedy = "write brackets, and quotes around each item; in a shell, put single quotes around it all";
-            return Err(Mismatch(has_commas.then(|| remedy.to_owned())));
+            return Err(ValueError(has_commas.then(|| remedy.to_owned())));
         };
         items
             .iter()
             .map(|item| {
-                T::from_toml(item, base).map_err(|mismatch| {
-                    let why = mismatch.0.map(|d| format!(": {d}")).unwrap_or_default();
-                    Mismatch::because(format!("{item} is not {}{why}", T::EXPECTED))
+                T::from_toml(item, base).map_err(|error| {
+                    let detail = error.0.map(|d| format!(": {d}")).unwrap_or_default();
+                    ValueError::with_detail(format!("{item} is not {}{detail}", T::EXPECTED))
                 })
             })
             .collect()
@@ -104,23 +104,23 @@ impl<T: ListItem> Value for Vec<T> {
     /// reading stays a text, which is refused.
     fn text_to_toml(text: &str) -> toml::Value {
         let text = text.trim();
-        if let Some(toml::Value::Array(items)) = super::source::toml_value(text)
+        if let Some(toml::Value::Array(items)) = super::source::parse_toml_value(text)
             && items
                 .iter()
                 .all(|item| item.as_str().is_some_and(|item| !item.is_empty()))
         {
             return toml::Value::Array(items);
         }
-        let listed = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
-        match split_list(listed.unwrap_or(text)).as_deref() {
+        let bracketed = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
+        match split_list(bracketed.unwrap_or(text)).as_deref() {
             None => toml::Value::String(text.to_owned()),
             // Files of environment variables keep the quotes around a whole value.
-            Some([whole])
-                if listed.is_none()
-                    && *whole != text
-                    && (whole.starts_with('[') || split_list(whole).is_some()) =>
+            Some([only_item])
+                if bracketed.is_none()
+                    && *only_item != text
+                    && (only_item.starts_with('[') || split_list(only_item).is_some()) =>
             {
-                Self::text_to_toml(whole)
+                Self::text_to_toml(only_item)
             }
             Some(items) => toml::Value::Array(items.iter().copied().map(T::text_to_toml).collect()),
         }
@@ -131,8 +131,8 @@ impl<T: ListItem> Value for Vec<T> {
 ///
 /// *Security*: `memberOf=cn=staff,ou=groups` as two rules would admit everybody whose `ou` is `groups`.
 fn split_list(mut rest: &str) -> Option<Vec<&str>> {
-    const NAME_PARTS: [&str; 8] = ["cn", "ou", "o", "dc", "c", "l", "st", "uid"];
-    let (mut items, mut follows_name) = (Vec::new(), false);
+    const DN_ATTRIBUTE_TYPES: [&str; 8] = ["cn", "ou", "o", "dc", "c", "l", "st", "uid"];
+    let (mut items, mut follows_dn) = (Vec::new(), false);
     loop {
         rest = rest.trim_start_matches(|c: char| c == ',' || c.is_whitespace());
         let item = match rest.chars().next() {
@@ -148,13 +148,13 @@ fn split_list(mut rest: &str) -> Option<Vec<&str>> {
             Some(_) => {
                 let (item, after) = rest.split_once(',').unwrap_or((rest, ""));
                 let (name, value) = item.split_once('=').unwrap_or_default();
-                let is_part = NAME_PARTS
+                let is_dn_component = DN_ATTRIBUTE_TYPES
                     .iter()
                     .any(|part| name.trim().eq_ignore_ascii_case(part));
-                if item.contains('"') || item.ends_with('\\') || follows_name && is_part {
+                if item.contains('"') || item.ends_with('\\') || follows_dn && is_dn_component {
                     return None;
                 }
-                follows_name |= value.contains('=');
+                follows_dn |= value.contains('=');
                 rest = after;
                 item.trim_end()
             }
@@ -164,7 +164,7 @@ fn split_list(mut rest: &str) -> Option<Vec<&str>> {
 }
 
 /// A type that can be in a list.
-pub trait ListItem: Value {
+pub trait ListItem: SettingValue {
     /// What a list of them looks like.
     const EXPECTED_LIST: &'static str;
 }
@@ -173,19 +173,19 @@ impl ListItem for String {
     const EXPECTED_LIST: &'static str = "a list such as [\"example.org\"]";
 }
 
-impl Value for String {
+impl SettingValue for String {
     const EXPECTED: &'static str = "a string";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| Ok(text.to_owned()))
     }
 }
 
-impl Value for bool {
+impl SettingValue for bool {
     const EXPECTED: &'static str = "true or false";
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
-        value.as_bool().ok_or_else(Mismatch::default)
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
+        value.as_bool().ok_or_else(ValueError::default)
     }
 
     fn text_to_toml(text: &str) -> toml::Value {
@@ -199,13 +199,13 @@ impl Value for bool {
 
 macro_rules! whole_numbers {
     ($($Type:ty),+) => {$(
-        impl Value for $Type {
+        impl SettingValue for $Type {
             const EXPECTED: &'static str = "a whole number";
 
-            fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
-                let number = value.as_integer().ok_or_else(Mismatch::default)?;
+            fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
+                let number = value.as_integer().ok_or_else(ValueError::default)?;
                 Self::try_from(number).map_err(|_| {
-                    Mismatch::because(format!("{} to {}", Self::MIN, Self::MAX))
+                    ValueError::with_detail(format!("{} to {}", Self::MIN, Self::MAX))
                 })
             }
 
@@ -224,14 +224,14 @@ macro_rules! whole_numbers {
 }
 whole_numbers!(u8, u16, u32, usize);
 
-impl Value for PathBuf {
+impl SettingValue for PathBuf {
     const EXPECTED: &'static str = "a path";
 
     /// A relative path starts at the folder of the configuration file that contains it.
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
             if text.is_empty() {
-                return Err(Mismatch::default());
+                return Err(ValueError::default());
             }
             Ok(base.join(text))
         })
@@ -257,16 +257,16 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-impl Value for Secret {
+impl SettingValue for Secret {
     const EXPECTED: &'static str = "a secret of 16 to 4096 characters";
     const SECRET: bool = true;
 
-    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
             if (16..=4096).contains(&text.len()) {
                 Ok(Self(Zeroizing::new(text.to_owned())))
             } else {
-                Err(Mismatch::default())
+                Err(ValueError::default())
             }
         })
     }
@@ -276,12 +276,12 @@ impl Value for Secret {
 mod tests {
     use super::*;
 
-    fn read_list(text: &str) -> Result<Vec<String>, Mismatch> {
+    fn parse_list(text: &str) -> Result<Vec<String>, ValueError> {
         Vec::from_toml(&Vec::<String>::text_to_toml(text), Path::new(""))
     }
 
     #[test]
-    fn a_quoted_comma_does_not_split_an_item() {
+    fn quoted_comma_does_not_split_item() {
         let group = "memberOf=cn=staff,ou=groups,dc=example,dc=edu";
         for (text, items) in [
             (format!("[\"{group}\"]"), &[group][..]),
@@ -292,19 +292,19 @@ mod tests {
             ("\"role=a,role=b\"".to_owned(), &["role=a", "role=b"]),
             ("jane, ou=it,".to_owned(), &["jane", "ou=it"]),
         ] {
-            assert_eq!(read_list(&text).unwrap(), items, "{text}");
+            assert_eq!(parse_list(&text).unwrap(), items, "{text}");
         }
     }
 
     #[test]
-    fn a_list_with_two_readings_is_refused() {
+    fn ambiguous_list_is_rejected() {
         for text in [
             "memberOf=cn=staff,ou=groups",
             "[memberOf=cn=staff, OU=groups]",
             "memberOf=\"cn=staff,x=y\"",
             "[\"jane\", \"joe]",
         ] {
-            let remedy = read_list(text).unwrap_err().0.unwrap();
+            let remedy = parse_list(text).unwrap_err().0.unwrap();
             assert!(remedy.contains("quotes"), "{text}");
         }
     }

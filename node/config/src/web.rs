@@ -2,15 +2,15 @@
 
 use std::path::PathBuf;
 
-use super::mail::Language;
-use super::notice::WebNotice;
+use super::mail::ConfigLanguage;
+use super::notice::NoticeConfig;
 use super::schema::section;
-use super::themes::Themes;
-use super::types::{Color, Link, Period, SameSite};
+use super::themes::ThemeConfigs;
+use super::types::{Color, ConfigDuration, LinkUrl, SameSite};
 
 section! {
     /// The login page and other pages that users see.
-    pub struct Web("web") {
+    pub struct WebConfig("web") {
         /// Name of your organization, shown in the page title and on every page.
         title: String = "Castor", Shared;
         /// File name of an image in `web.asset_folder`, shown above the form.
@@ -29,10 +29,10 @@ section! {
         dark_color: Option<Color> = "", Shared;
         /// [Themes](../operating/pages.md#per-service-themes) by name. The field `theme` of a service
         /// definition selects one.
-        themes: Option<Themes> = "", Shared;
+        themes: Option<ThemeConfigs> = "", Shared;
         /// [Language](../operating/pages.md#languages) of pages and emails for users who request
         /// no available language.
-        default_language: Language = "en", Shared;
+        default_language: ConfigLanguage = "en", Shared;
         /// Directory with [templates and message files](http.md#pages) that override the built-in
         /// files of the same name. Changes to the files take effect without a restart.
         template_folder: Option<PathBuf> = "", Restart;
@@ -40,24 +40,24 @@ section! {
         /// name. Changes to the files take effect without a restart.
         asset_folder: Option<PathBuf> = "", Restart;
         /// How long a login page can stay open before its form expires.
-        login_flow_lifetime: Period = "1h" in "1m"..="24h", Shared;
+        login_flow_lifetime: ConfigDuration = "1h" in "1m"..="24h", Shared;
         /// Whether the login form shows the checkbox "Ask before I am signed in to further
         /// applications" (`warn`).
         offer_warn: bool = "true", Shared;
     }
     sections {
         /// Cookies.
-        cookie: WebCookie,
+        cookie: CookieConfig,
         /// Help links.
-        help: WebHelp,
+        help: HelpLinksConfig,
         /// A notice above the login form.
-        notice: WebNotice,
+        notice: NoticeConfig,
     }
 }
 
 section! {
     /// Cookies.
-    pub struct WebCookie("web.cookie") {
+    pub struct CookieConfig("web.cookie") {
         /// `SameSite` attribute of the cookies. `none` is required if services send `gateway`
         /// requests from a frame.
         same_site: SameSite = "none", Shared;
@@ -72,18 +72,18 @@ section! {
 
 section! {
     /// Help links on the pages that report a problem with an [account](../operating/directory.md#expired-locked-and-disabled-accounts).
-    pub struct WebHelp("web.help") {
+    pub struct HelpLinksConfig("web.help") {
         /// Link for users whose password is forgotten, has expired, expires soon or must be
         /// changed. It also appears on the login page.
-        password: Option<Link> = "", Shared;
+        password: Option<LinkUrl> = "", Shared;
         /// Link for users whose account is locked after wrong passwords.
-        locked: Option<Link> = "", Shared;
+        locked: Option<LinkUrl> = "", Shared;
         /// Link for users whose account is disabled or has expired.
-        disabled: Option<Link> = "", Shared;
+        disabled: Option<LinkUrl> = "", Shared;
         /// Link for users whose account may not be used at this time or from this location.
-        restricted: Option<Link> = "", Shared;
+        restricted: Option<LinkUrl> = "", Shared;
         /// Link for users who need a [second factor](../operating/factors.md), or will need one
         /// soon.
-        factor: Option<Link> = "", Shared;
+        factor: Option<LinkUrl> = "", Shared;
     }
 }

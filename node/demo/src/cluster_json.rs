@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 
 use super::directory::DirectoryAccess;
-use super::factor::Factors;
+use super::factor::MfaCredentials;
 use super::state::write_private;
 
 /// Name of the file.
@@ -37,7 +37,7 @@ pub(super) struct ClusterFile {
     /// What SAML applications have to know of Castor.
     pub(super) saml_metadata: String,
     /// Who has a second factor; absent beyond loopback.
-    pub(super) factors: Option<Factors>,
+    pub(super) factors: Option<MfaCredentials>,
     /// Authority of the HTTPS URLs.
     pub(super) ca_file: PathBuf,
     /// The directory, with `--ldap`.
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn has_exactly_the_promised_keys_and_mode() {
+    fn has_documented_keys_and_private_mode() {
         let dir = tempfile::tempdir().unwrap();
         let file = ClusterFile {
             front: "https://localhost:8443/cas".into(),
@@ -102,7 +102,7 @@ mod tests {
             saml_app: Some("http://127.0.0.1:8483/".into()),
             oidc_app: Some("http://127.0.0.1:8484/".into()),
             saml_metadata: "https://localhost:8443/cas/idp/metadata".into(),
-            factors: Some(Factors {
+            factors: Some(MfaCredentials {
                 username: "casfactor",
                 password: "p".into(),
                 totp_secret: "s".into(),

@@ -15,19 +15,19 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 use super::processes::signal_child;
-use super::state::{make_folder, write_private};
+use super::state::{create_private_dir, write_private};
 use super::web_ca::WebCa;
 use castor_util::clock::{self, Clock, Rng};
 
 const SUFFIX: &str = "dc=example,dc=edu";
 /// Who can sign in with the demo's password.
-const PERSON: &str = "ada";
-const EXPIRED: &str = "eva";
-const LOCKED: &str = "lou";
-const EXPIRING: &str = "ivy";
+const ACTIVE_USER: &str = "ada";
+const EXPIRED_USER: &str = "eva";
+const LOCKED_USER: &str = "lou";
+const EXPIRING_USER: &str = "ivy";
 /// The policy lets a password live for 90 days, and warns in the last 14 of them.
-const EXPIRING_SINCE: jiff::SignedDuration = jiff::SignedDuration::from_hours(80 * 24);
-const START_TIME: Duration = Duration::from_secs(10);
+const EXPIRING_PASSWORD_AGE: jiff::SignedDuration = jiff::SignedDuration::from_hours(80 * 24);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What `cluster.json` says of the directory.
 #[derive(Debug, Clone, Serialize)]
@@ -42,7 +42,7 @@ pub(super) struct DirectoryAccess {
 
 /// A directory that is written down and does not run yet.
 #[derive(Debug)]
-pub(super) struct Directory {
+pub(super) struct DemoDirectory {
     program: PathBuf,
     folder: PathBuf,
     port: u16,
@@ -50,7 +50,7 @@ pub(super) struct Directory {
     ca_file: PathBuf,
 }
 
-impl Directory {
+impl DemoDirectory {
     /// Writes its configuration and its people, who all have this password.
     ///
     /// # Errors
@@ -74,9 +74,9 @@ impl Directory {
         if folder.exists() {
             std::fs::remove_dir_all(&folder).with_context(|| folder.display().to_string())?;
         }
-        let folder = make_folder(&folder)?;
-        make_folder(&folder.join("data"))?;
-        let identity = web_ca.identity("directory", &["localhost", "127.0.0.1"])?;
+        let folder = create_private_dir(&folder)?;
+        create_private_dir(&folder.join("data"))?;
+        let identity = web_ca.load_or_issue("directory", &["localhost", "127.0.0.1"])?;
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?
             .local_addr()?
             .port();
@@ -86,15 +86,15 @@ impl Directory {
             .map(|b| format!("{b:02x}"))
             .collect();
         write_private(&folder.join("service-password"), secret.as_bytes())?;
-        let place = folder.display();
+        let root = folder.display();
         let config = format!(
             "include /etc/ldap/schema/core.schema\n\
              include /etc/ldap/schema/cosine.schema\n\
              include /etc/ldap/schema/inetorgperson.schema\n\
              modulepath /usr/lib/ldap\nmoduleload back_mdb\nmoduleload ppolicy\n\
-             pidfile \"{place}/slapd.pid\"\nargsfile \"{place}/slapd.args\"\n\
+             pidfile \"{root}/slapd.pid\"\nargsfile \"{root}/slapd.args\"\n\
              TLSCertificateFile \"{}\"\nTLSCertificateKeyFile \"{}\"\n\
-             database mdb\nsuffix \"{SUFFIX}\"\ndirectory \"{place}/data\"\n\
+             database mdb\nsuffix \"{SUFFIX}\"\ndirectory \"{root}/data\"\n\
              index objectClass,uid,member eq\n\
              overlay ppolicy\nppolicy_default \"cn=policy,{SUFFIX}\"\nppolicy_use_lockout\n\
              access to attrs=userPassword by self write by dn.exact=\"cn=castor,{SUFFIX}\" write \
@@ -106,17 +106,17 @@ impl Directory {
         write_private(&folder.join("slapd.conf"), config.as_bytes())?;
         write_private(
             &folder.join("people.ldif"),
-            people(password, &secret).as_bytes(),
+            build_ldif(password, &secret).as_bytes(),
         )?;
-        let filled = std::process::Command::new(&program)
+        let import = std::process::Command::new(&program)
             .args(["-T", "add", "-f"])
             .arg(folder.join("slapd.conf"))
             .arg("-l")
             .arg(folder.join("people.ldif"))
             .output()
             .with_context(|| program.display().to_string())?;
-        if !filled.status.success() {
-            bail!("slapd: {}", String::from_utf8_lossy(&filled.stderr).trim());
+        if !import.status.success() {
+            bail!("slapd: {}", String::from_utf8_lossy(&import.stderr).trim());
         }
         Ok(Self {
             program,
@@ -155,19 +155,19 @@ impl Directory {
     }
 
     /// Somebody who can sign in.
-    pub(super) fn person(&self) -> &'static str {
-        PERSON
+    pub(super) fn active_user(&self) -> &'static str {
+        ACTIVE_USER
     }
 
     /// What scripts learn of it.
     pub(super) fn access(&self) -> DirectoryAccess {
         DirectoryAccess {
             url: self.url(),
-            username: PERSON,
+            username: ACTIVE_USER,
             password: self.password.clone(),
-            expired_username: EXPIRED,
-            locked_username: LOCKED,
-            expiring_username: EXPIRING,
+            expired_username: EXPIRED_USER,
+            locked_username: LOCKED_USER,
+            expiring_username: EXPIRING_USER,
         }
     }
 
@@ -191,7 +191,7 @@ impl Directory {
             .kill_on_drop(true)
             .spawn()
             .with_context(|| self.program.display().to_string())?;
-        let deadline = clock::timer_now() + START_TIME;
+        let deadline = clock::timer_now() + START_TIMEOUT;
         while TcpStream::connect(("localhost", self.port)).await.is_err() {
             if child.try_wait()?.is_some() || clock::timer_now() >= deadline {
                 bail!(
@@ -216,7 +216,7 @@ impl Slapd {
     }
 }
 
-fn people(password: &str, secret: &str) -> String {
+fn build_ldif(password: &str, secret: &str) -> String {
     let mut ldif = format!(
         "dn: {SUFFIX}\nobjectClass: dcObject\nobjectClass: organization\no: Example\n\n\
          dn: cn=castor,{SUFFIX}\nobjectClass: organizationalRole\nobjectClass: simpleSecurityObject\n\
@@ -227,16 +227,20 @@ fn people(password: &str, secret: &str) -> String {
          dn: ou=people,{SUFFIX}\nobjectClass: organizationalUnit\n\n\
          dn: ou=groups,{SUFFIX}\nobjectClass: organizationalUnit\n\n"
     );
-    let since = Clock::system().timestamp() - EXPIRING_SINCE;
+    let since = Clock::system().timestamp() - EXPIRING_PASSWORD_AGE;
     let since = since
         .strftime("pwdChangedTime: %Y%m%d%H%M%SZ\n")
         .to_string();
     for (uid, name, state) in [
-        (PERSON, "Ada Lovelace", ""),
-        (EXPIRED, "Eva Example", "pwdChangedTime: 20200101000000Z\n"),
-        (EXPIRING, "Ivy Example", &since),
+        (ACTIVE_USER, "Ada Lovelace", ""),
         (
-            LOCKED,
+            EXPIRED_USER,
+            "Eva Example",
+            "pwdChangedTime: 20200101000000Z\n",
+        ),
+        (EXPIRING_USER, "Ivy Example", &since),
+        (
+            LOCKED_USER,
             "Lou Example",
             "pwdAccountLockedTime: 000001010000Z\n",
         ),
@@ -248,7 +252,7 @@ fn people(password: &str, secret: &str) -> String {
         ));
     }
     for (group, member) in [
-        ("mathematics", format!("uid={PERSON},ou=people")),
+        ("mathematics", format!("uid={ACTIVE_USER},ou=people")),
         ("faculty", "cn=mathematics,ou=groups".to_owned()),
     ] {
         ldif.push_str(&format!(

@@ -9,26 +9,26 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use castor_factors::totp::{STEP_SECONDS, Secret};
+use castor_factors::totp::{STEP_SECONDS, TotpSecret};
 use serde::Serialize;
 
 use super::app::encode;
-use super::fetch::Fetch;
-use super::login::{Person, text};
+use super::http_client::DemoClient;
+use super::login::{ScriptedBrowser, body_text};
 use super::state::write_private;
 use castor_util::clock::Clock;
 
 /// The user.
 pub(super) const FACTOR_USER: &str = "casfactor";
 /// File with the secret.
-const FILE: &str = "casfactor.secret";
+const SECRET_FILE: &str = "casfactor.secret";
 /// How often it is tried, and the pause before the next time.
-const TRIES: usize = 5;
-const PAUSE: Duration = Duration::from_millis(500);
+const MAX_ATTEMPTS: usize = 5;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// What `cluster.json` says of the user.
 #[derive(Clone, Serialize)]
-pub(super) struct Factors {
+pub(super) struct MfaCredentials {
     pub(super) username: &'static str,
     pub(super) password: String,
     /// Base32, for any program that makes codes.
@@ -36,9 +36,9 @@ pub(super) struct Factors {
 }
 
 /// Without secrets.
-impl std::fmt::Debug for Factors {
+impl std::fmt::Debug for MfaCredentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Factors({})", self.username)
+        write!(f, "MfaCredentials({})", self.username)
     }
 }
 
@@ -46,62 +46,62 @@ impl std::fmt::Debug for Factors {
 ///
 /// # Errors
 /// When a step does not go as a person's would, again and again.
-pub(super) async fn register(
-    fetch: &Fetch,
-    front: &str,
+pub(super) async fn enroll(
+    client: &DemoClient,
+    public_url: &str,
     dir: &Path,
-    person: (&str, &str),
-) -> anyhow::Result<Factors> {
-    for _ in 1..TRIES {
-        if let Ok(factors) = try_to_register(fetch, front, dir, person).await {
-            return Ok(factors);
+    login: (&str, &str),
+) -> anyhow::Result<MfaCredentials> {
+    for _ in 1..MAX_ATTEMPTS {
+        if let Ok(credentials) = try_enroll(client, public_url, dir, login).await {
+            return Ok(credentials);
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
-    try_to_register(fetch, front, dir, person).await
+    try_enroll(client, public_url, dir, login).await
 }
 
-async fn try_to_register(
-    fetch: &Fetch,
-    front: &str,
+async fn try_enroll(
+    client: &DemoClient,
+    public_url: &str,
     dir: &Path,
     (password, service): (&str, &str),
-) -> anyhow::Result<Factors> {
-    let file = dir.join(FILE);
-    let factors = |secret: &Secret| Factors {
+) -> anyhow::Result<MfaCredentials> {
+    let file = dir.join(SECRET_FILE);
+    let credentials = |secret: &TotpSecret| MfaCredentials {
         username: FACTOR_USER,
         password: password.to_owned(),
         totp_secret: secret.base32().to_string(),
     };
-    let url = format!("{front}/login?service={}", encode(service));
-    let mut person = Person::new(fetch);
-    let answer = person.sign_in(&url, (FACTOR_USER, password)).await?;
-    let page = text(&answer);
-    let Some(secret) = offered(&page) else {
+    let url = format!("{public_url}/login?service={}", encode(service));
+    let mut browser = ScriptedBrowser::new(client);
+    let response = browser.login(&url, (FACTOR_USER, password)).await?;
+    let page = body_text(&response);
+    let Some(secret) = extract_secret(&page) else {
         if !page.contains("name=\"code\"") {
-            bail!("no code was asked for ({})", answer.status);
+            bail!("no code was asked for ({})", response.status);
         }
-        let kept = std::fs::read_to_string(&file);
-        let kept = kept.with_context(|| format!("cannot read {}", file.display()))?;
-        let secret = Secret::read(kept.trim());
-        return Ok(factors(
+        let saved = std::fs::read_to_string(&file);
+        let saved = saved.with_context(|| format!("cannot read {}", file.display()))?;
+        let secret = TotpSecret::from_base32(saved.trim());
+        return Ok(credentials(
             &secret.with_context(|| file.display().to_string())?,
         ));
     };
     write_private(&file, secret.base32().as_bytes())?;
     let code = secret.code(Clock::system().wall_ms() / 1000 / STEP_SECONDS);
-    let answer = person.send(&url, &page, &[("code", &code)]).await?;
-    if !person.is_signed_in() {
-        bail!("the first code was refused ({})", answer.status);
+    let response = browser.submit_form(&url, &page, &[("code", &code)]).await?;
+    if !browser.is_logged_in() {
+        bail!("the first code was refused ({})", response.status);
     }
-    person.open(&format!("{front}/logout")).await?;
-    Ok(factors(&secret))
+    browser.open(&format!("{public_url}/logout")).await?;
+    Ok(credentials(&secret))
 }
 
 /// The secret on the page that sets up an app.
-fn offered(page: &str) -> Option<Secret> {
+fn extract_secret(page: &str) -> Option<TotpSecret> {
     let (_, rest) = page.split_once("<code class=\"secret\">")?;
-    Secret::read(rest.split('<').next()?).ok()
+    TotpSecret::from_base32(rest.split('<').next()?).ok()
 }
 
 #[cfg(test)]
@@ -115,15 +115,15 @@ mod tests {
 
     use super::super::web_ca::WebCa;
     use super::*;
-    use castor_config::Listen;
-    use castor_ops::server::{self, Limits, Options, ServerMetrics};
+    use castor_config::ListenAddress;
+    use castor_ops::server::{self, ListenerLimits, ListenerOptions, ServerMetrics};
 
     const SECRET: &str = "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP";
 
     /// A front door that registers the app, and then cannot give a ticket.
-    fn front() -> (server::Running, String) {
+    fn start_mock() -> (server::RunningListener, String) {
         let registered = Arc::new(AtomicBool::new(false));
-        let answer = async move |body: String| {
+        let handler = async move |body: String| {
             if body.contains("&code=") || body.starts_with("code=") {
                 registered.store(true, Ordering::SeqCst);
                 return (StatusCode::SERVICE_UNAVAILABLE, String::new());
@@ -135,24 +135,24 @@ mod tests {
             };
             (StatusCode::OK, page)
         };
-        let page = get(async || "<input name=\"password\">").post(answer);
-        let listener = server::bind(&Listen::Tcp(([127, 0, 0, 1], 0).into()), None).unwrap();
-        let Listen::Tcp(address) = listener.listen().clone() else {
+        let page = get(async || "<input name=\"password\">").post(handler);
+        let listener = server::bind(&ListenAddress::Tcp(([127, 0, 0, 1], 0).into()), None).unwrap();
+        let ListenAddress::Tcp(address) = listener.listen().clone() else {
             panic!("TCP")
         };
-        let time = Duration::from_secs(10);
-        let options = Options {
+        let timeout = Duration::from_secs(10);
+        let options = ListenerOptions {
             name: "test",
-            limits: Limits {
+            limits: ListenerLimits {
                 connections: 9,
-                head: time,
-                request: time,
-                idle: time,
+                head: timeout,
+                request: timeout,
+                idle: timeout,
             },
             tls: None,
             closing: Arc::new(|| false),
             admission: None,
-            turns_away: None,
+            should_reject: None,
             extra_time: None,
             metrics: ServerMetrics::register(&prometheus::Registry::new()).unwrap(),
         };
@@ -161,15 +161,17 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_node_that_fails_after_the_registration_does_no_harm() {
+    async fn retry_recovers_from_failure_after_enrollment() {
         let dir = tempfile::tempdir().unwrap();
         let ca = WebCa::open(dir.path(), &Clock::system()).unwrap();
-        let fetch = Fetch::new(&ca.certificate).unwrap();
-        let (_running, front) = front();
-        let person = ("p", "http://127.0.0.1:1/secret");
-        let first = try_to_register(&fetch, &front, dir.path(), person).await;
+        let client = DemoClient::new(&ca.certificate).unwrap();
+        let (_running, public_url) = start_mock();
+        let login = ("p", "http://127.0.0.1:1/secret");
+        let first = try_enroll(&client, &public_url, dir.path(), login).await;
         assert!(first.is_err(), "there was no session");
-        let factors = register(&fetch, &front, dir.path(), person).await.unwrap();
-        assert_eq!(factors.totp_secret, SECRET);
+        let credentials = enroll(&client, &public_url, dir.path(), login)
+            .await
+            .unwrap();
+        assert_eq!(credentials.totp_secret, SECRET);
     }
 }

@@ -10,23 +10,26 @@ use anyhow::{Context as _, bail};
 use toml::{Table, Value};
 
 use super::app::url;
-use super::directory::Directory;
+use super::directory::DemoDirectory;
 use super::factor::FACTOR_USER;
 use super::state::{
-    ADMIN, HELP_DESK, NodeState, State, USERNAME, make_folder, write_private, write_with_mode,
+    ADMIN, DemoState, HELP_DESK, NodeState, USERNAME, create_private_dir, write_private,
+    write_with_mode,
 };
-use super::web_ca::Identity;
+use super::web_ca::CertificateFiles;
 use castor_authn::password;
 use castor_commands::demo::DemoArgs;
-use castor_commands::setup::texts::{NodeText, REQUEST_ID_HEADER, count_voters};
-use castor_config::{self as config, Sources, source::Origin};
-use castor_services::file::definitions;
+use castor_commands::setup::templates::{
+    NodeTemplateParams, REQUEST_ID_HEADER, default_voter_count,
+};
+use castor_config::{self as config, ConfigSources, source::SettingOrigin};
+use castor_services::file::list_definitions;
 use castor_util::clock::Rng;
 
 /// Longest path of a Unix socket that every system takes.
-const SOCKET_PATH_MAX: usize = 100;
+const MAX_SOCKET_PATH: usize = 100;
 /// What Castor has to know of the SAML application, beside its definition.
-const METADATA: &str = "laboratory.xml";
+const METADATA_FILE: &str = "laboratory.xml";
 /// Folder of a node's record of events.
 const AUDIT_FOLDER: &str = "audit";
 /// Name of every demo's cluster; its authority tells two demos apart.
@@ -35,11 +38,11 @@ pub(super) const CLUSTER: &str = "castor-demo";
 /// it stands beside those of `--services`.
 const LOCAL_DEFINITION: &str = "Applications_on_this_machine-5817420396617742.json";
 /// The same of a folder that an earlier version made; its id, 1, is one that every institution has.
-const FORMER_DEFINITION: &str = "Applications_on_this_machine-1.json";
+const LEGACY_LOCAL_DEFINITION: &str = "Applications_on_this_machine-1.json";
 /// The definition of the page that needs a second factor.
 const FACTOR_DEFINITION: &str = "Second_factor-5817420396617744.json";
 /// Its name in a folder that an earlier version made.
-const FORMER_FACTOR_DEFINITION: &str = "Second_proof-5817420396617744.json";
+const LEGACY_FACTOR_DEFINITION: &str = "Second_proof-5817420396617744.json";
 
 /// Where everything of one node is.
 #[derive(Debug, Clone)]
@@ -65,8 +68,8 @@ impl NodeFiles {
     /// # Errors
     /// When the node's folder cannot be made.
     pub(super) fn new(dir: &Path, state: &NodeState, args: &DemoArgs) -> anyhow::Result<Self> {
-        let folder = make_folder(&dir.join(&state.name))?;
-        make_folder(&folder.join(AUDIT_FOLDER))?;
+        let folder = create_private_dir(&dir.join(&state.name))?;
+        create_private_dir(&folder.join(AUDIT_FOLDER))?;
         Ok(Self {
             config: folder.join("castor.toml"),
             log: folder.join("castor.log"),
@@ -74,7 +77,7 @@ impl NodeFiles {
             state: state.clone(),
             folder,
             prefix: args.prefix().to_owned(),
-            tls: args.nodes_speak_tls(),
+            tls: args.nodes_serve_tls(),
             listen: if args.no_nginx {
                 args.listen
             } else {
@@ -111,11 +114,12 @@ impl NodeFiles {
 /// `admin.sock` in the node's folder, or elsewhere when that path is too long for a socket.
 fn socket_path(folder: &Path) -> anyhow::Result<PathBuf> {
     let socket = folder.join("admin.sock");
-    if socket.as_os_str().len() <= SOCKET_PATH_MAX {
+    if socket.as_os_str().len() <= MAX_SOCKET_PATH {
         return Ok(socket);
     }
     let digest = blake3::hash(folder.as_os_str().as_encoded_bytes()).to_hex();
-    let short = make_folder(&std::env::temp_dir().join(format!("castor-demo-{}", &digest[..16])))?;
+    let short =
+        create_private_dir(&std::env::temp_dir().join(format!("castor-demo-{}", &digest[..16])))?;
     Ok(short.join("admin.sock"))
 }
 
@@ -123,7 +127,12 @@ fn socket_path(folder: &Path) -> anyhow::Result<PathBuf> {
 ///
 /// # Errors
 /// When a file cannot be read, used or written.
-pub(super) fn users(dir: &Path, state: &State, args: &DemoArgs, rng: &Rng) -> anyhow::Result<()> {
+pub(super) fn write_users(
+    dir: &Path,
+    state: &DemoState,
+    args: &DemoArgs,
+    rng: &Rng,
+) -> anyhow::Result<()> {
     let hash = |password| password::hash(password, password::DEFAULT_COST, rng);
     let (hash, admin_hash) = (hash(&state.password)?, hash(&state.admin_password)?);
     let mut text = format!(
@@ -142,10 +151,10 @@ pub(super) fn users(dir: &Path, state: &State, args: &DemoArgs, rng: &Rng) -> an
         ));
     }
     if let Some(file) = &args.users {
-        let others = castor_config::source::read_up_to(file, castor_authn::file::FILE_MAX)
+        let extra = castor_config::source::read_up_to(file, castor_authn::file::MAX_FILE_BYTES)
             .with_context(|| format!("--users {}", file.display()))?;
         let table: Table =
-            toml::from_str(&others).with_context(|| format!("--users {}", file.display()))?;
+            toml::from_str(&extra).with_context(|| format!("--users {}", file.display()))?;
         let names = table
             .get("user")
             .and_then(Value::as_array)
@@ -161,7 +170,7 @@ pub(super) fn users(dir: &Path, state: &State, args: &DemoArgs, rng: &Rng) -> an
             );
         }
         text.push('\n');
-        text.push_str(&others);
+        text.push_str(&extra);
     }
     write_private(&dir.join("users.toml"), text.as_bytes())
 }
@@ -170,8 +179,8 @@ pub(super) fn users(dir: &Path, state: &State, args: &DemoArgs, rng: &Rng) -> an
 ///
 /// # Errors
 /// When it cannot be written.
-pub(super) fn metadata(dir: &Path, text: &str) -> anyhow::Result<()> {
-    write_with_mode(&dir.join(METADATA), text.as_bytes(), 0o644)
+pub(super) fn write_metadata(dir: &Path, text: &str) -> anyhow::Result<()> {
+    write_with_mode(&dir.join(METADATA_FILE), text.as_bytes(), 0o644)
 }
 
 /// Fills `DIR/services`: the demo's own definitions, and copies of those of `--services`. Beyond
@@ -179,51 +188,55 @@ pub(super) fn metadata(dir: &Path, text: &str) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// When a folder cannot be read or written, or has definitions that must not count.
-pub(super) fn services(dir: &Path, args: &DemoArgs, oidc_app_port: u16) -> anyhow::Result<()> {
-    let folder = make_folder(&dir.join("services"))?;
+pub(super) fn write_services(
+    dir: &Path,
+    args: &DemoArgs,
+    oidc_app_port: u16,
+) -> anyhow::Result<()> {
+    let folder = create_private_dir(&dir.join("services"))?;
     let local = folder.join(LOCAL_DEFINITION);
-    let former = folder.join(FORMER_DEFINITION);
-    if former.exists() && !local.exists() {
+    let legacy = folder.join(LEGACY_LOCAL_DEFINITION);
+    if legacy.exists() && !local.exists() {
         // Edited or not: what somebody changed in it is kept.
-        let text = std::fs::read_to_string(&former)?.replacen("\"id\": 1,", LOCAL_ID, 1);
+        let text = std::fs::read_to_string(&legacy)?.replacen("\"id\": 1,", LOCAL_ID, 1);
         write_with_mode(&local, text.as_bytes(), 0o644)?;
-        std::fs::remove_file(&former)?;
+        std::fs::remove_file(&legacy)?;
     }
-    let former = folder.join(FORMER_FACTOR_DEFINITION);
-    if former.exists() {
-        std::fs::rename(former, folder.join(FACTOR_DEFINITION))?;
+    let legacy = folder.join(LEGACY_FACTOR_DEFINITION);
+    if legacy.exists() {
+        std::fs::rename(legacy, folder.join(FACTOR_DEFINITION))?;
     }
-    let metadata = dir.join(METADATA).display().to_string();
+    let metadata = dir.join(METADATA_FILE).display().to_string();
     let observatory = url(oidc_app_port);
     let observatory = observatory.trim_end_matches('/');
-    for (name, text) in OWN_DEFINITIONS {
-        let place = folder.join(name);
-        let text = text.replace(METADATA_PLACE, &metadata);
-        let text = text.replace(OBSERVATORY_PLACE, observatory);
+    for (name, text) in BUILT_IN_DEFINITIONS {
+        let target = folder.join(name);
+        let text = text.replace(METADATA_PLACEHOLDER, &metadata);
+        let text = text.replace(OBSERVATORY_PLACEHOLDER, observatory);
         if !args.is_local() {
             // An application on the visitor's own machine must not get tickets from a public door.
-            if place.exists() {
-                std::fs::remove_file(&place)
-                    .with_context(|| format!("cannot remove {}", place.display()))?;
+            if target.exists() {
+                std::fs::remove_file(&target)
+                    .with_context(|| format!("cannot remove {}", target.display()))?;
             }
             continue;
         }
         // What somebody changed is kept, but not the place of a folder that was moved, or another port.
-        let kept = std::fs::read_to_string(&place).ok();
-        let fits = |kept: String| {
-            let mut places = [metadata.as_str(), observatory].into_iter();
-            places.all(|place| !text.contains(place) || kept.contains(place))
+        let existing = std::fs::read_to_string(&target).ok();
+        let is_current = |existing: String| {
+            let mut locations = [metadata.as_str(), observatory].into_iter();
+            locations.all(|target| !text.contains(target) || existing.contains(target))
         };
-        if !kept.is_some_and(fits) {
-            write_with_mode(&place, text.as_bytes(), 0o644)?;
+        if !existing.is_some_and(is_current) {
+            write_with_mode(&target, text.as_bytes(), 0o644)?;
         }
     }
-    let given = given_definitions(args, &folder)?;
+    let supplied = supplied_definitions(args, &folder)?;
     if !args.is_local() {
-        refuse_others(&folder, &given)?;
+        reject_stray_definitions(&folder, &supplied)?;
     }
-    for (from, to) in given {
-        make_folder(to.parent().unwrap_or(&folder))?;
+    for (from, to) in supplied {
+        create_private_dir(to.parent().unwrap_or(&folder))?;
         let bytes = std::fs::read(&from).with_context(|| from.display().to_string())?;
         write_with_mode(&to, &bytes, 0o644)?;
     }
@@ -231,27 +244,28 @@ pub(super) fn services(dir: &Path, args: &DemoArgs, oidc_app_port: u16) -> anyho
 }
 
 /// The definitions in the folder of `--services` and below it, each with its place in `folder`.
-fn given_definitions(args: &DemoArgs, folder: &Path) -> anyhow::Result<Vec<(PathBuf, PathBuf)>> {
+fn supplied_definitions(args: &DemoArgs, folder: &Path) -> anyhow::Result<Vec<(PathBuf, PathBuf)>> {
     let Some(from) = &args.services else {
         return Ok(Vec::new());
     };
-    let given = definitions(from).with_context(|| format!("--services {}", from.display()))?;
-    let placed = |path: PathBuf| {
-        let place = folder.join(path.strip_prefix(from).ok()?);
-        Some((path, place))
+    let supplied =
+        list_definitions(from).with_context(|| format!("--services {}", from.display()))?;
+    let with_target = |path: PathBuf| {
+        let target = folder.join(path.strip_prefix(from).ok()?);
+        Some((path, target))
     };
-    Ok(given.into_iter().filter_map(placed).collect())
+    Ok(supplied.into_iter().filter_map(with_target).collect())
 }
 
 /// What an earlier run or somebody left in `folder` must not count behind a public door, and is
 /// not the demo's to remove.
-fn refuse_others(folder: &Path, given: &[(PathBuf, PathBuf)]) -> anyhow::Result<()> {
-    let mut others = definitions(folder)?;
-    others.retain(|path| !given.iter().any(|(_, place)| place == path));
-    if others.is_empty() {
+fn reject_stray_definitions(folder: &Path, supplied: &[(PathBuf, PathBuf)]) -> anyhow::Result<()> {
+    let mut stray = list_definitions(folder)?;
+    stray.retain(|path| !supplied.iter().any(|(_, target)| target == path));
+    if stray.is_empty() {
         return Ok(());
     }
-    let names: Vec<String> = others
+    let names: Vec<String> = stray
         .iter()
         .map(|path| path.display().to_string())
         .collect();
@@ -267,7 +281,7 @@ const LOCAL_SERVICE: &str =
     include_str!("../services/Applications_on_this_machine-5817420396617742.json");
 /// The definitions of the demo, by the names of their files: any application on this machine, those that speak SAML and OpenID
 /// Connect, and the page that needs a second factor.
-const OWN_DEFINITIONS: [(&str, &str); 4] = [
+const BUILT_IN_DEFINITIONS: [(&str, &str); 4] = [
     (LOCAL_DEFINITION, LOCAL_SERVICE),
     (
         "Laboratory-5817420396617743.json",
@@ -283,9 +297,9 @@ const OWN_DEFINITIONS: [(&str, &str); 4] = [
     ),
 ];
 /// Stands for the file with the metadata.
-const METADATA_PLACE: &str = "DEMO_FOLDER/laboratory.xml";
+const METADATA_PLACEHOLDER: &str = "DEMO_FOLDER/laboratory.xml";
 /// Stands for the address of the application that speaks OpenID Connect.
-const OBSERVATORY_PLACE: &str = "DEMO_OBSERVATORY";
+const OBSERVATORY_PLACEHOLDER: &str = "DEMO_OBSERVATORY";
 /// The line with the id of the first one.
 const LOCAL_ID: &str = "\"id\": 5817420396617742,";
 
@@ -293,31 +307,31 @@ const LOCAL_ID: &str = "\"id\": 5817420396617742,";
 ///
 /// # Errors
 /// When `--set` does not fit, or the file cannot be written.
-pub(super) fn configuration(
+pub(super) fn write_config(
     dir: &Path,
     node: &NodeFiles,
-    all: &[NodeFiles],
-    (identity, front): (Option<&Identity>, &str),
-    directory: Option<&Directory>,
+    nodes: &[NodeFiles],
+    (identity, public_url): (Option<&CertificateFiles>, &str),
+    directory: Option<&DemoDirectory>,
     args: &DemoArgs,
 ) -> anyhow::Result<()> {
-    let mut table = base_table(dir, node, all, identity)?;
+    let mut table = base_table(dir, node, nodes, identity)?;
     if !args.no_nginx {
         let primary = SocketAddr::new(node.listen, node.state.primary_port);
-        put(
+        set_dotted(
             &mut table,
             "http.primary_listen",
             Value::String(primary.to_string()),
         );
     }
     // SAML applications and security keys compare it.
-    put(
+    set_dotted(
         &mut table,
         "http.public_url",
-        Value::String(front.to_owned()),
+        Value::String(public_url.to_owned()),
     );
     if let Some(directory) = directory {
-        put(&mut table, "authn.ldap", directory.settings());
+        set_dotted(&mut table, "authn.ldap", directory.settings());
     }
     let write = |table: &Table| {
         let text = format!(
@@ -328,7 +342,7 @@ pub(super) fn configuration(
     };
     write(&table)?;
     // The environment of the demo is not the nodes': they are started without it.
-    let sources = Sources {
+    let sources = ConfigSources {
         file: Some(node.config.clone()),
         env: Vec::new(),
         set: args.set.clone(),
@@ -337,11 +351,11 @@ pub(super) fn configuration(
     let set = loaded
         .resolved
         .iter()
-        .filter(|resolved| resolved.origin == Origin::Set);
+        .filter(|resolved| resolved.origin == SettingOrigin::CommandLine);
     let mut changed = false;
     for resolved in set {
         if let Some(value) = &resolved.value {
-            put(&mut table, &resolved.key, value.clone());
+            set_dotted(&mut table, &resolved.key, value.clone());
             changed = true;
         }
     }
@@ -352,13 +366,13 @@ pub(super) fn configuration(
 fn base_table(
     dir: &Path,
     node: &NodeFiles,
-    all: &[NodeFiles],
-    identity: Option<&Identity>,
+    nodes: &[NodeFiles],
+    identity: Option<&CertificateFiles>,
 ) -> anyhow::Result<Table> {
     let loopback = |port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port).to_string();
     let path = |path: &Path| path.to_string_lossy().into_owned();
-    let seeds = all.iter().map(|node| loopback(node.state.cluster_port));
-    let text = NodeText {
+    let seeds = nodes.iter().map(|node| loopback(node.state.cluster_port));
+    let text = NodeTemplateParams {
         node: node.state.name.clone(),
         http: SocketAddr::new(node.listen, node.state.http_port).to_string(),
         proxies: vec!["127.0.0.1".to_owned(), "::1".to_owned()],
@@ -369,17 +383,17 @@ fn base_table(
         cluster: CLUSTER.to_owned(),
         cluster_listen: loopback(node.state.cluster_port),
         seeds: seeds.collect(),
-        voters: all
+        voters: nodes
             .iter()
-            .take(count_voters(all.len()))
+            .take(default_voter_count(nodes.len()))
             .map(|node| node.state.name.clone())
             .collect(),
         // Not beside the files that are watched: every line written would wake the watcher.
         audit: path(&node.folder.join(AUDIT_FOLDER).join("audit.log")),
-        ..NodeText::default()
+        ..NodeTemplateParams::default()
     };
     let mut table: Table = toml::from_str(&text.render()?)?;
-    for (key, place) in [
+    for (key, target) in [
         ("node.demo_folder", dir.to_owned()),
         ("node.state_folder", node.folder.join("state")),
         ("ops.admin_socket", node.admin_socket.clone()),
@@ -390,29 +404,29 @@ fn base_table(
         ("authn.file.path", dir.join("users.toml")),
         ("services.folder", dir.join("services")),
     ] {
-        put(&mut table, key, Value::String(path(&place)));
+        set_dotted(&mut table, key, Value::String(path(&target)));
     }
     for (key, user) in [("console.admins", ADMIN), ("console.help_desk", HELP_DESK)] {
         let users = vec![Value::String(user.to_owned())];
-        put(&mut table, key, Value::Array(users));
+        set_dotted(&mut table, key, Value::Array(users));
     }
     // nginx asks another node when one refuses a sign-in, so nobody has to wait for it.
-    put(
+    set_dotted(
         &mut table,
         "http.drain_delay",
         Value::String("0s".to_owned()),
     );
     // The nodes of a demo share one machine; more threads than processors only take turns.
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = (processors / all.len().max(1)).max(1);
+    let threads = (processors / nodes.len().max(1)).max(1);
     let threads = Value::Integer(i64::try_from(threads).unwrap_or(1));
-    put(&mut table, "authn.password.threads", threads.clone());
-    put(&mut table, "node.threads", threads);
+    set_dotted(&mut table, "authn.password.threads", threads.clone());
+    set_dotted(&mut table, "node.threads", threads);
     Ok(table)
 }
 
 /// Sets a dotted key.
-fn put(table: &mut Table, key: &str, value: Value) {
+fn set_dotted(table: &mut Table, key: &str, value: Value) {
     match key.split_once('.') {
         None => {
             table.insert(key.to_owned(), value);
@@ -422,7 +436,7 @@ fn put(table: &mut Table, key: &str, value: Value) {
                 .entry(section)
                 .or_insert_with(|| Value::Table(Table::new()));
             if let Value::Table(inner) = inner {
-                put(inner, rest, value);
+                set_dotted(inner, rest, value);
             }
         }
     }
@@ -437,25 +451,25 @@ mod tests {
     use castor_util::clock::Clock;
 
     #[derive(Parser)]
-    struct Program {
+    struct TestCli {
         #[command(flatten)]
         demo: DemoArgs,
     }
 
-    struct Demo {
+    struct Fixture {
         dir: tempfile::TempDir,
         args: DemoArgs,
         nodes: Vec<NodeFiles>,
     }
 
-    impl Demo {
+    impl Fixture {
         fn new(arguments: &[&str]) -> Self {
             let dir = tempfile::tempdir().unwrap();
-            let args = Program::parse_from(std::iter::once(&"demo").chain(arguments)).demo;
-            args.check().unwrap();
+            let args = TestCli::parse_from(std::iter::once(&"demo").chain(arguments)).demo;
+            args.validate().unwrap();
             let local = args.is_local();
             let state =
-                State::load_or_create(dir.path(), args.nodes, local, &Rng::seeded(1)).unwrap();
+                DemoState::load_or_create(dir.path(), args.nodes, local, &Rng::seeded(1)).unwrap();
             let nodes = state.nodes.iter();
             let nodes = nodes
                 .map(|node| NodeFiles::new(dir.path(), node, &args).unwrap())
@@ -465,9 +479,9 @@ mod tests {
 
         fn configure(&self) -> anyhow::Result<Vec<config::Config>> {
             let dir = self.dir.path();
-            let mut all = Vec::new();
+            let mut configs = Vec::new();
             for node in &self.nodes {
-                configuration(
+                write_config(
                     dir,
                     node,
                     &self.nodes,
@@ -476,21 +490,21 @@ mod tests {
                     &self.args,
                 )?;
                 let file = Some(node.config.clone());
-                all.push(
-                    config::load(&Sources {
+                configs.push(
+                    config::load(&ConfigSources {
                         file,
-                        ..Sources::default()
+                        ..ConfigSources::default()
                     })?
                     .config,
                 );
             }
-            Ok(all)
+            Ok(configs)
         }
     }
 
     #[test]
-    fn nodes_are_configured_apart_from_their_names_alike() {
-        let demo = Demo::new(&[
+    fn nodes_share_settings_except_names() {
+        let demo = Fixture::new(&[
             "--set",
             "tickets.tgt.idle=5m",
             "--set",
@@ -517,7 +531,7 @@ mod tests {
             };
             assert!(trusted("127.0.0.1") && trusted("::1") && !trusted("127.0.0.2"));
         }
-        let error = Demo::new(&["--set", "tickets.tgt.idel=5m"])
+        let error = Fixture::new(&["--set", "tickets.tgt.idel=5m"])
             .configure()
             .unwrap_err();
         assert!(error.to_string().contains("tickets.tgt.idle"), "{error}");
@@ -525,12 +539,17 @@ mod tests {
 
     #[test]
     fn keys_certificates_and_edits_are_kept() {
-        let demo = Demo::new(&[]);
+        let demo = Fixture::new(&[]);
         let dir = demo.dir.path();
         let make = || {
-            super::super::secrets::make(dir, &demo.nodes, &Clock::system(), &Rng::system())
-                .unwrap();
-            services(dir, &demo.args, 8484).unwrap();
+            super::super::secrets::create_missing(
+                dir,
+                &demo.nodes,
+                &Clock::system(),
+                &Rng::system(),
+            )
+            .unwrap();
+            write_services(dir, &demo.args, 8484).unwrap();
             let read = |path: PathBuf| std::fs::read(path).unwrap();
             [
                 read(dir.join("pki/ca.pem")),
@@ -548,33 +567,35 @@ mod tests {
     }
 
     #[test]
-    fn definitions_of_an_institution_stand_beside_the_demos_own() {
-        let given = tempfile::tempdir().unwrap();
+    fn supplied_definitions_coexist_with_built_in_ones() {
+        let supplied = tempfile::tempdir().unwrap();
         let first = r#"{"@class": "org.apereo.cas.services.RegexRegisteredService",
             "serviceId": "^https://portal\\.example\\.edu/.*", "name": "Portal", "id": 1}"#;
-        std::fs::write(given.path().join("Portal-1.json"), first).unwrap();
-        let demo = Demo::new(&["--services", &given.path().display().to_string()]);
-        let made = demo.dir.path().join("services");
-        services(demo.dir.path(), &demo.args, 8484).unwrap();
-        let count =
-            || ServiceFolder::open(made.clone()).map(|folder| folder.registry().snapshot().len());
+        std::fs::write(supplied.path().join("Portal-1.json"), first).unwrap();
+        let demo = Fixture::new(&["--services", &supplied.path().display().to_string()]);
+        let services_dir = demo.dir.path().join("services");
+        write_services(demo.dir.path(), &demo.args, 8484).unwrap();
+        let count = || {
+            ServiceFolder::open(services_dir.clone())
+                .map(|folder| folder.registry().snapshot().len())
+        };
         assert_eq!(count().unwrap(), 5);
         // As an earlier version left it, with a change of somebody's.
-        let own = made.join(LOCAL_DEFINITION);
+        let local = services_dir.join(LOCAL_DEFINITION);
         let edited = LOCAL_SERVICE
             .replace("1000", "999")
             .replace(LOCAL_ID, "\"id\": 1,");
-        std::fs::remove_file(&own).unwrap();
-        std::fs::write(made.join(FORMER_DEFINITION), edited).unwrap();
-        let factor = made.join(FACTOR_DEFINITION);
-        std::fs::rename(factor, made.join(FORMER_FACTOR_DEFINITION)).unwrap();
-        services(demo.dir.path(), &demo.args, 8484).unwrap();
+        std::fs::remove_file(&local).unwrap();
+        std::fs::write(services_dir.join(LEGACY_LOCAL_DEFINITION), edited).unwrap();
+        let factor = services_dir.join(FACTOR_DEFINITION);
+        std::fs::rename(factor, services_dir.join(LEGACY_FACTOR_DEFINITION)).unwrap();
+        write_services(demo.dir.path(), &demo.args, 8484).unwrap();
         assert_eq!(count().unwrap(), 5);
-        assert!(std::fs::read_to_string(own).unwrap().contains("999"));
+        assert!(std::fs::read_to_string(local).unwrap().contains("999"));
     }
 
     #[test]
-    fn the_definition_covers_loopback_and_nothing_else() {
+    fn local_definition_matches_only_loopback() {
         let definition: serde_json::Value = serde_json::from_str(LOCAL_SERVICE).unwrap();
         let pattern = regex::Regex::new(definition["serviceId"].as_str().unwrap()).unwrap();
         for url in [
@@ -598,16 +619,16 @@ mod tests {
     }
 
     #[test]
-    fn beyond_loopback_only_given_definitions_remain() {
-        let given = tempfile::tempdir().unwrap();
-        std::fs::write(given.path().join("App-7.json"), "{}").unwrap();
-        std::fs::write(given.path().join("notes.txt"), "").unwrap();
-        let folder = given.path().display().to_string();
-        let open = Demo::new(&["--listen", "0.0.0.0", "--host", "x", "--services", &folder]);
-        let dir = open.dir.path();
-        services(dir, &Demo::new(&[]).args, 8484).unwrap();
+    fn public_demo_keeps_only_supplied_definitions() {
+        let supplied = tempfile::tempdir().unwrap();
+        std::fs::write(supplied.path().join("App-7.json"), "{}").unwrap();
+        std::fs::write(supplied.path().join("notes.txt"), "").unwrap();
+        let folder = supplied.path().display().to_string();
+        let public = Fixture::new(&["--listen", "0.0.0.0", "--host", "x", "--services", &folder]);
+        let dir = public.dir.path();
+        write_services(dir, &Fixture::new(&[]).args, 8484).unwrap();
         assert!(dir.join("services").join(LOCAL_DEFINITION).exists());
-        services(dir, &open.args, 8484).unwrap();
+        write_services(dir, &public.args, 8484).unwrap();
         let names: Vec<_> = std::fs::read_dir(dir.join("services"))
             .unwrap()
             .map(|entry| entry.unwrap().file_name())
@@ -616,49 +637,49 @@ mod tests {
     }
 
     #[test]
-    fn beyond_loopback_other_definitions_are_refused_by_name() {
-        let given = tempfile::tempdir().unwrap();
-        std::fs::write(given.path().join("App-7.json"), "{}").unwrap();
-        let folder = given.path().display().to_string();
-        let open = Demo::new(&["--listen", "0.0.0.0", "--host", "x", "--services", &folder]);
-        let made = open.dir.path().join("services");
-        services(open.dir.path(), &open.args, 8484).unwrap();
+    fn public_demo_rejects_stray_definitions() {
+        let supplied = tempfile::tempdir().unwrap();
+        std::fs::write(supplied.path().join("App-7.json"), "{}").unwrap();
+        let folder = supplied.path().display().to_string();
+        let public = Fixture::new(&["--listen", "0.0.0.0", "--host", "x", "--services", &folder]);
+        let services_dir = public.dir.path().join("services");
+        write_services(public.dir.path(), &public.args, 8484).unwrap();
         for earlier in ["Old-1.json", "below/Old-2.json", "Old-3.yml"] {
-            let earlier = made.join(earlier);
+            let earlier = services_dir.join(earlier);
             std::fs::create_dir_all(earlier.parent().unwrap()).unwrap();
             std::fs::write(
                 &earlier,
                 "--- !<org.apereo.cas.services.CasRegisteredService>\nid: 3\n",
             )
             .unwrap();
-            let says = services(open.dir.path(), &open.args, 8484).unwrap_err();
-            let says = format!("{says:#}");
-            assert!(says.contains(&earlier.display().to_string()), "{says}");
-            assert!(!says.contains("App-7"), "{says}");
+            let error = write_services(public.dir.path(), &public.args, 8484).unwrap_err();
+            let error = format!("{error:#}");
+            assert!(error.contains(&earlier.display().to_string()), "{error}");
+            assert!(!error.contains("App-7"), "{error}");
             std::fs::remove_file(earlier).unwrap();
         }
-        services(open.dir.path(), &open.args, 8484).unwrap();
+        write_services(public.dir.path(), &public.args, 8484).unwrap();
         // Copied by the run before, and no longer given.
-        std::fs::remove_file(given.path().join("App-7.json")).unwrap();
-        assert!(services(open.dir.path(), &open.args, 8484).is_err());
+        std::fs::remove_file(supplied.path().join("App-7.json")).unwrap();
+        assert!(write_services(public.dir.path(), &public.args, 8484).is_err());
     }
 
     #[test]
-    fn users_are_the_demos_and_those_given() {
-        let demo = Demo::new(&[]);
+    fn users_file_has_built_in_and_supplied_users() {
+        let demo = Fixture::new(&[]);
         let dir = demo.dir.path();
-        let state = State::load_or_create(dir, None, true, &Rng::seeded(1)).unwrap();
-        let others = dir.join("others.toml");
+        let state = DemoState::load_or_create(dir, None, true, &Rng::seeded(1)).unwrap();
+        let extra = dir.join("others.toml");
         let entry = |name: &str| format!("[[user]]\nname = \"{name}\"\npassword = \"x\"\n");
-        let with = |text: String| {
-            std::fs::write(&others, text).unwrap();
+        let write_with = |text: String| {
+            std::fs::write(&extra, text).unwrap();
             let args = DemoArgs {
-                users: Some(others.clone()),
+                users: Some(extra.clone()),
                 ..demo.args.clone()
             };
-            users(dir, &state, &args, &Rng::seeded(2))
+            write_users(dir, &state, &args, &Rng::seeded(2))
         };
-        with(entry("ada")).unwrap();
+        write_with(entry("ada")).unwrap();
         let text = std::fs::read_to_string(dir.join("users.toml")).unwrap();
         let table: Table = toml::from_str(&text).unwrap();
         let names: Vec<_> = table["user"]
@@ -672,7 +693,7 @@ mod tests {
             !text.contains(&state.password),
             "the password itself is in the file"
         );
-        let error = with(entry(USERNAME)).unwrap_err().to_string();
+        let error = write_with(entry(USERNAME)).unwrap_err().to_string();
         assert!(error.contains("leave out casuser"), "{error}");
     }
 }

@@ -13,16 +13,16 @@ mod app;
 mod cluster_json;
 mod directory;
 mod factor;
-mod fetch;
 mod files;
 mod fill;
+mod http_client;
 mod login;
 mod nginx;
+mod output;
 mod processes;
 mod secrets;
 mod signing_keys;
 mod state;
-mod tell;
 mod web_ca;
 
 use std::collections::BTreeMap;
@@ -32,32 +32,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use castor_saml::keys::Credential;
+use castor_saml::keys::SamlCredential;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use castor_commands::demo::DemoArgs;
-use castor_commands::{Done, Failure};
+use castor_commands::{CommandError, CommandResult};
 
-use castor_ops::server::Running;
+use castor_ops::server::RunningListener;
 use castor_util::clock::{self, Clock, Rng};
-use castor_util::words::count_of;
+use castor_util::formatting::pluralize;
 use castor_web::paths::SAML_METADATA;
 use cluster_json::{ClusterFile, ClusterNode};
-use directory::{Directory, Slapd};
-use factor::Factors;
-use fetch::Fetch;
+use directory::{DemoDirectory, Slapd};
+use factor::MfaCredentials;
 use files::NodeFiles;
-use nginx::{Front, Nginx};
-use processes::{Change, Fleet, PROBE_TIME};
-use state::{ADMIN, State, USERNAME};
+use http_client::DemoClient;
+use nginx::{Nginx, ProxyConfig};
+use processes::{NodeFleet, PROBE_TIMEOUT, ProcessEvent};
+use state::{ADMIN, DemoState, USERNAME};
 use web_ca::WebCa;
 
 /// Held while a demo runs in a folder.
-const LOCK: &str = "demo.lock";
+const LOCK_FILE: &str = "demo.lock";
 /// How long a page may take to be there once all nodes are ready.
-const FRONT_TIME: Duration = Duration::from_secs(15);
+const PROXY_READY_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often nodes that are down are looked at: somebody may have started them.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a demo ended otherwise than by Ctrl-C.
 #[derive(Debug, thiserror::Error)]
@@ -74,16 +74,16 @@ enum DemoError {
 ///
 /// # Errors
 /// What could not be made or started, with the remedy.
-pub fn main(args: DemoArgs) -> Done {
+pub fn main(args: DemoArgs) -> CommandResult {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
-    let done = runtime.block_on(run(args));
+    let result = runtime.block_on(run(args));
     // A look-up of a name must not hold up the exit.
     runtime.shutdown_background();
-    done.map_err(|error| match error {
-        DemoError::Usage(error) => Failure::Usage(format!("{error:#}")),
-        DemoError::Failed(error) => Failure::Failed(error),
+    result.map_err(|error| match error {
+        DemoError::Usage(error) => CommandError::Usage(format!("{error:#}")),
+        DemoError::Failed(error) => CommandError::Failed(error),
     })
 }
 
@@ -92,25 +92,25 @@ pub fn main(args: DemoArgs) -> Done {
 /// # Errors
 /// What could not be made or started, with the remedy.
 async fn run(args: DemoArgs) -> Result<(), DemoError> {
-    args.check().map_err(DemoError::Usage)?;
+    args.validate().map_err(DemoError::Usage)?;
     let mut stop = StopSignals::listen()?;
-    let mut place = DemoFolder::prepare(&args).await?;
-    let dir = place.dir.clone();
-    let mut parts = Parts::default();
+    let mut folder = DemoFolder::prepare(&args).await?;
+    let dir = folder.dir.clone();
+    let mut processes = DemoProcesses::default();
     // What was started is stopped in the same way, however far the start came.
     let started = tokio::select! {
-        started = place.start(&args, &mut parts) => Some(started),
-        () = stop.next() => None,
+        started = folder.start(&args, &mut processes) => Some(started),
+        () = stop.recv() => None,
     };
-    let done = match started {
-        Some(Ok(started)) => match place.state.keep_ports(&dir) {
+    let result = match started {
+        Some(Ok(started)) => match folder.state.finalize_ports(&dir) {
             Ok(()) => {
-                let up = Up {
-                    place,
+                let demo = RunningDemo {
+                    folder,
                     started,
-                    parts: &mut parts,
+                    processes: &mut processes,
                 };
-                up.run(&args, &mut stop).await
+                demo.run(&args, &mut stop).await
             }
             Err(error) => Err(error),
         },
@@ -118,21 +118,21 @@ async fn run(args: DemoArgs) -> Result<(), DemoError> {
         None => Ok(()),
     };
     cluster_json::remove(&dir);
-    parts.stop(&mut stop).await;
-    Ok(done?)
+    processes.stop(&mut stop).await;
+    Ok(result?)
 }
 
 /// A prepared folder: everything on disk, nothing started.
 struct DemoFolder {
     dir: PathBuf,
-    state: State,
+    state: DemoState,
     nodes: Vec<NodeFiles>,
     web_ca: WebCa,
-    identity: web_ca::Identity,
+    identity: web_ca::CertificateFiles,
     /// What the SAML application signs with.
-    credential: Arc<Credential>,
+    credential: Arc<SamlCredential>,
     nginx: Option<PathBuf>,
-    directory: Option<Directory>,
+    directory: Option<DemoDirectory>,
     _lock: File,
 }
 
@@ -143,50 +143,50 @@ impl DemoFolder {
         } else {
             Some(nginx::find_program()?)
         };
-        let dir = state::make_folder(&args.dir)?;
+        let dir = state::create_private_dir(&args.dir)?;
         if dir
             .to_string_lossy()
             .contains(['"', '$', '\\', '\n', ';', '{', '}'])
         {
-            let says = "nginx cannot have these characters in a path: \" $ \\ ; { }";
+            let message = "nginx cannot have these characters in a path: \" $ \\ ; { }";
             return Err(DemoError::Usage(anyhow::anyhow!(
-                "--dir {}: {says}",
+                "--dir {}: {message}",
                 dir.display()
             )));
         }
-        let lock = lock(&dir)?;
+        let lock = lock_folder(&dir)?;
         cluster_json::remove(&dir);
         let (clock, rng) = (Clock::system(), Rng::system());
-        let state = State::load_or_create(&dir, args.nodes, args.is_local(), &rng)?;
+        let state = DemoState::load_or_create(&dir, args.nodes, args.is_local(), &rng)?;
         let count = state.started;
-        let all: Vec<NodeFiles> = state
+        let all_nodes: Vec<NodeFiles> = state
             .nodes
             .iter()
             .map(|node| NodeFiles::new(&dir, node, args))
             .collect::<Result<_, _>>()?;
-        end_leftovers(&dir, &all).await;
+        stop_stale_processes(&dir, &all_nodes).await;
         state.check_ports(count, nginx.is_some())?;
-        let nodes: Vec<NodeFiles> = all.into_iter().take(count).collect();
+        let nodes: Vec<NodeFiles> = all_nodes.into_iter().take(count).collect();
         let web_ca = WebCa::open(&dir.join("web"), &clock)?;
         let host = args.host_name();
-        let identity = web_ca.identity("front", &[&host, "localhost", "127.0.0.1", "::1"])?;
-        secrets::make(&dir, &nodes, &clock, &rng)?;
-        files::users(&dir, &state, args, &rng).map_err(DemoError::Usage)?;
-        files::services(&dir, args, state.oidc_app_port).map_err(DemoError::Usage)?;
+        let identity = web_ca.load_or_issue("front", &[&host, "localhost", "127.0.0.1", "::1"])?;
+        secrets::create_missing(&dir, &nodes, &clock, &rng)?;
+        files::write_users(&dir, &state, args, &rng).map_err(DemoError::Usage)?;
+        files::write_services(&dir, args, state.oidc_app_port).map_err(DemoError::Usage)?;
         let credential = app::credential(&web_ca)?;
-        files::metadata(&dir, &app::metadata(state.saml_app_port, &credential))?;
+        files::write_metadata(&dir, &app::metadata(state.saml_app_port, &credential))?;
         let directory = args
             .ldap
-            .then(|| Directory::prepare(&dir, &web_ca, &state.password, &rng))
+            .then(|| DemoDirectory::prepare(&dir, &web_ca, &state.password, &rng))
             .transpose()?;
-        let node_identity = args.nodes_speak_tls().then_some(&identity);
-        let front = front_url(nginx.is_some(), &state, &nodes, args);
+        let node_identity = args.nodes_serve_tls().then_some(&identity);
+        let public_url = build_public_url(nginx.is_some(), &state, &nodes, args);
         for node in &nodes {
-            files::configuration(
+            files::write_config(
                 &dir,
                 node,
                 &nodes,
-                (node_identity, &front),
+                (node_identity, &public_url),
                 directory.as_ref(),
                 args,
             )
@@ -208,49 +208,53 @@ impl DemoFolder {
     /// Starts everything; what runs is in `parts`, also after an error.
     ///
     /// *Cancel safety*: wherever it is dropped, what runs is in `parts`.
-    async fn start(&self, args: &DemoArgs, parts: &mut Parts) -> anyhow::Result<Started> {
-        let fetch =
-            Fetch::new(&self.web_ca.certificate)?.with_front(&args.host_name(), args.listen);
+    async fn start(
+        &self,
+        args: &DemoArgs,
+        processes: &mut DemoProcesses,
+    ) -> anyhow::Result<StartupInfo> {
+        let client = DemoClient::new(&self.web_ca.certificate)?
+            .with_host_override(&args.host_name(), args.listen);
         let castor = std::env::current_exe().context("cannot find the castor binary")?;
-        tell::starting(&self.dir, &self.nodes);
+        output::print_starting(&self.dir, &self.nodes);
         if let Some(directory) = &self.directory {
-            parts.directory = Some(directory.start().await?);
+            processes.directory = Some(directory.start().await?);
         }
-        parts.fleet = Fleet::start(&castor, self.nodes.clone())?;
-        parts.fleet.until_ready(&fetch).await?;
+        processes.fleet = NodeFleet::start(&castor, self.nodes.clone())?;
+        processes.fleet.wait_until_ready(&client).await?;
         let host = args.host_name();
         if let Some(program) = &self.nginx {
-            let nginx = Nginx::start(program, &self.dir, &self.front(&host, args)).await?;
-            parts.nginx = Some(nginx);
+            let nginx = Nginx::start(program, &self.dir, &self.proxy_config(&host, args)).await?;
+            processes.nginx = Some(nginx);
         }
-        let front = self.front_url(args);
-        until_answers(&fetch, &format!("{front}/login?choose=password")).await?;
+        let public_url = self.public_url(args);
+        wait_for_page(&client, &format!("{public_url}/login?choose=password")).await?;
         let (key, factors, nodes_by_tag) = tokio::join!(
-            signing_keys::provide(&fetch, &self.nodes),
-            self.factors(args, &front, &fetch),
-            self.tags(args, &front, &fetch),
+            signing_keys::create_missing(&client, &self.nodes),
+            self.enroll_factors(args, &public_url, &client),
+            self.node_tags(args, &public_url, &client),
         );
         if let Err(error) = key {
-            tell::note(&format!(
+            output::note(&format!(
                 "Users cannot log in to the SAML and OIDC applications: {error:#}"
             ));
         }
         if args.is_local() {
-            parts.apps = self.applications(&front, &fetch, nodes_by_tag)?;
+            processes.apps = self.start_apps(&public_url, &client, nodes_by_tag)?;
         }
         if let Some(count) = args.fill {
-            fill::run(&fetch, &self.nodes, count).await?;
+            fill::run(&client, &self.nodes, count).await?;
         }
-        Ok(Started {
+        Ok(StartupInfo {
             castor,
-            fetch,
-            front,
+            client,
+            public_url,
             factors,
         })
     }
 
-    fn front<'a>(&'a self, host: &'a str, args: &'a DemoArgs) -> Front<'a> {
-        Front {
+    fn proxy_config<'a>(&'a self, host: &'a str, args: &'a DemoArgs) -> ProxyConfig<'a> {
+        ProxyConfig {
             listen: args.listen,
             port: self.state.front_port,
             host,
@@ -265,27 +269,37 @@ impl DemoFolder {
         &self.web_ca.certificate
     }
 
-    fn front_url(&self, args: &DemoArgs) -> String {
-        front_url(self.nginx.is_some(), &self.state, &self.nodes, args)
+    fn public_url(&self, args: &DemoArgs) -> String {
+        build_public_url(self.nginx.is_some(), &self.state, &self.nodes, args)
     }
 
     /// The user who has a second factor, on loopback only: beyond it no definition demands one.
-    async fn factors(&self, args: &DemoArgs, front: &str, fetch: &Fetch) -> Option<Factors> {
+    async fn enroll_factors(
+        &self,
+        args: &DemoArgs,
+        public_url: &str,
+        client: &DemoClient,
+    ) -> Option<MfaCredentials> {
         if !args.is_local() {
             return None;
         }
-        let service = format!("{}{}", app::url(self.state.app_ports[0]), app::SECRET);
-        let person = (self.state.password.as_str(), service.as_str());
-        let registered = factor::register(fetch, front, &self.dir, person).await;
-        let tell = |error: &anyhow::Error| {
+        let service = format!("{}{}", app::url(self.state.app_ports[0]), app::MFA_PAGE);
+        let login = (self.state.password.as_str(), service.as_str());
+        let registered = factor::enroll(client, public_url, &self.dir, login).await;
+        let report = |error: &anyhow::Error| {
             let user = factor::FACTOR_USER;
-            tell::note(&format!("The user {user} has no second factor: {error:#}"));
+            output::note(&format!("The user {user} has no second factor: {error:#}"));
         };
-        registered.inspect_err(tell).ok()
+        registered.inspect_err(report).ok()
     }
 
     /// The names of the nodes by their tags in tickets, for the applications.
-    async fn tags(&self, args: &DemoArgs, front: &str, fetch: &Fetch) -> BTreeMap<String, String> {
+    async fn node_tags(
+        &self,
+        args: &DemoArgs,
+        public_url: &str,
+        client: &DemoClient,
+    ) -> BTreeMap<String, String> {
         if !args.is_local() {
             return BTreeMap::new();
         }
@@ -296,9 +310,9 @@ impl DemoFolder {
             .collect();
         let user = (USERNAME, self.state.password.as_str());
         let service = app::url(self.state.app_ports[0]);
-        let learned = app::learn_tags(fetch, front, user, &urls, &service).await;
-        learned.unwrap_or_else(|error| {
-            tell::note(&format!(
+        let tags = app::discover_tags(client, public_url, user, &urls, &service).await;
+        tags.unwrap_or_else(|error| {
+            output::note(&format!(
                 "The applications cannot show node names: {error:#}"
             ));
             BTreeMap::new()
@@ -306,18 +320,18 @@ impl DemoFolder {
     }
 
     /// Starts the applications. Beyond loopback nobody could reach them.
-    fn applications(
+    fn start_apps(
         &self,
-        front: &str,
-        fetch: &Fetch,
+        public_url: &str,
+        client: &DemoClient,
         nodes_by_tag: BTreeMap<String, String>,
-    ) -> anyhow::Result<Vec<Running>> {
+    ) -> anyhow::Result<Vec<RunningListener>> {
         let ports = self.nodes.iter().flat_map(|n| {
             [n.state.http_port, n.state.primary_port].map(|port| (port, n.state.name.clone()))
         });
-        let setup = app::Setup {
-            front: front.to_owned(),
-            fetch: fetch.clone(),
+        let setup = app::AppSetup {
+            public_url: public_url.to_owned(),
+            client: client.clone(),
             nodes_by_port: ports.collect(),
             nodes_by_tag,
             credential: Arc::clone(&self.credential),
@@ -331,7 +345,12 @@ impl DemoFolder {
 }
 
 /// The URL that people open.
-fn front_url(has_nginx: bool, state: &State, nodes: &[NodeFiles], args: &DemoArgs) -> String {
+fn build_public_url(
+    has_nginx: bool,
+    state: &DemoState,
+    nodes: &[NodeFiles],
+    args: &DemoArgs,
+) -> String {
     let (host, port) = (args.host_in_url(), state.front_port);
     match nodes.first() {
         Some(node) if !has_nginx => node.url(),
@@ -339,8 +358,8 @@ fn front_url(has_nginx: bool, state: &State, nodes: &[NodeFiles], args: &DemoArg
     }
 }
 
-fn lock(dir: &Path) -> anyhow::Result<File> {
-    let path = dir.join(LOCK);
+fn lock_folder(dir: &Path) -> anyhow::Result<File> {
+    let path = dir.join(LOCK_FILE);
     let file = File::options()
         .create(true)
         .truncate(false)
@@ -360,60 +379,60 @@ fn lock(dir: &Path) -> anyhow::Result<File> {
 }
 
 /// Ends nodes and nginx of an earlier run that was killed: they hold the ports of this one.
-async fn end_leftovers(dir: &Path, nodes: &[NodeFiles]) {
+async fn stop_stale_processes(dir: &Path, nodes: &[NodeFiles]) {
     let configs: Vec<PathBuf> = nodes.iter().map(|node| node.config.clone()).collect();
-    let count = processes::end_leftovers(&configs).await;
+    let count = processes::stop_stale(&configs).await;
     if count > 0 {
-        tell::note(&format!(
+        output::note(&format!(
             "Stopped {} that an earlier run left behind.",
-            count_of(count, "node", "nodes")
+            pluralize(count, "node", "nodes")
         ));
     }
-    if nginx::end_leftover(dir).await {
-        tell::note("Stopped the nginx that an earlier run left behind.");
+    if nginx::stop_stale(dir).await {
+        output::note("Stopped the nginx that an earlier run left behind.");
     }
 }
 
 /// Waits until a page is there.
-async fn until_answers(fetch: &Fetch, url: &str) -> anyhow::Result<()> {
-    let deadline = clock::timer_now() + FRONT_TIME;
+async fn wait_for_page(client: &DemoClient, url: &str) -> anyhow::Result<()> {
+    let deadline = clock::timer_now() + PROXY_READY_TIMEOUT;
     loop {
-        let says = match fetch.get(url, PROBE_TIME).await {
-            Ok(answer) if answer.status == 200 => return Ok(()),
-            Ok(answer) => format!("{url} says {}", answer.status),
+        let message = match client.get(url, PROBE_TIMEOUT).await {
+            Ok(response) if response.status == 200 => return Ok(()),
+            Ok(response) => format!("{url} says {}", response.status),
             Err(error) => format!("{url}: {error:#}"),
         };
         if clock::timer_now() >= deadline {
-            bail!("a Castor page is not available: {says}");
+            bail!("a Castor page is not available: {message}");
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 /// What a start finds out.
-struct Started {
+struct StartupInfo {
     castor: PathBuf,
-    fetch: Fetch,
-    front: String,
-    factors: Option<Factors>,
+    client: DemoClient,
+    public_url: String,
+    factors: Option<MfaCredentials>,
 }
 
 /// Everything that runs, and must be stopped.
 #[derive(Default)]
-struct Parts {
-    fleet: Fleet,
+struct DemoProcesses {
+    fleet: NodeFleet,
     nginx: Option<Nginx>,
     directory: Option<Slapd>,
-    apps: Vec<Running>,
+    apps: Vec<RunningListener>,
 }
 
-impl Parts {
+impl DemoProcesses {
     /// Drains the nodes, or kills them at a further signal, and stops the rest.
     async fn stop(mut self, stop: &mut StopSignals) {
-        tell::note("Draining; Ctrl-C again stops at once.");
+        output::note("Draining; Ctrl-C again stops at once.");
         let drained = tokio::select! {
             () = self.fleet.drain() => true,
-            () = stop.next() => false,
+            () = stop.recv() => false,
         };
         if !drained {
             self.fleet.kill();
@@ -427,7 +446,7 @@ impl Parts {
         if let Some(directory) = self.directory {
             directory.stop().await;
         }
-        tell::note(if drained {
+        output::note(if drained {
             "Stopped."
         } else {
             "Stopped at once."
@@ -436,15 +455,15 @@ impl Parts {
 }
 
 /// A running demo.
-struct Up<'a> {
-    place: DemoFolder,
-    started: Started,
-    parts: &'a mut Parts,
+struct RunningDemo<'a> {
+    folder: DemoFolder,
+    started: StartupInfo,
+    processes: &'a mut DemoProcesses,
 }
 
-impl Up<'_> {
+impl RunningDemo<'_> {
     fn write_cluster_file(&self, local: bool) -> anyhow::Result<()> {
-        let nodes = self.parts.fleet.nodes.iter().map(|node| ClusterNode {
+        let nodes = self.processes.fleet.nodes.iter().map(|node| ClusterNode {
             name: node.files.state.name.clone(),
             url: node.files.url(),
             primary_url: node.files.url_on(node.files.state.primary_port),
@@ -453,72 +472,80 @@ impl Up<'_> {
             pid: node.pid(),
             config: node.files.config.clone(),
         });
-        let password = &self.place.state.password;
+        let password = &self.folder.state.password;
         let file = ClusterFile {
-            front: self.started.front.clone(),
+            front: self.started.public_url.clone(),
             username: USERNAME.to_owned(),
             password: password.clone(),
             wrong_password: format!("not-{password}"),
-            console: format!("{}/console", self.started.front),
+            console: format!("{}/console", self.started.public_url),
             admin_username: ADMIN.to_owned(),
-            admin_password: self.place.state.admin_password.clone(),
-            app: local.then(|| app::url(self.place.state.app_ports[0])),
-            saml_app: local.then(|| app::url(self.place.state.saml_app_port)),
-            oidc_app: local.then(|| app::url(self.place.state.oidc_app_port)),
-            saml_metadata: format!("{}{SAML_METADATA}", self.started.front),
+            admin_password: self.folder.state.admin_password.clone(),
+            app: local.then(|| app::url(self.folder.state.app_ports[0])),
+            saml_app: local.then(|| app::url(self.folder.state.saml_app_port)),
+            oidc_app: local.then(|| app::url(self.folder.state.oidc_app_port)),
+            saml_metadata: format!("{}{SAML_METADATA}", self.started.public_url),
             factors: self.started.factors.clone(),
-            ca_file: self.place.ca_file().to_owned(),
-            ldap: self.place.directory.as_ref().map(Directory::access),
+            ca_file: self.folder.ca_file().to_owned(),
+            ldap: self.folder.directory.as_ref().map(DemoDirectory::access),
             nodes: nodes.collect(),
         };
-        file.write(&self.place.dir)
+        file.write(&self.folder.dir)
     }
 
     /// Tells where everything is, and watches until told to stop or nginx ends.
     async fn run(mut self, args: &DemoArgs, stop: &mut StopSignals) -> anyhow::Result<()> {
         self.write_cluster_file(args.is_local())?;
-        tell::up(&self, args);
-        let mut look = tokio::time::interval(LOOK_EVERY);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        output::print_summary(&self, args);
+        let mut poll = tokio::time::interval(POLL_INTERVAL);
+        poll.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                () = stop.next() => return Ok(()),
-                (index, status) = self.parts.fleet.next_end() => {
-                    if let Some(node) = self.parts.fleet.nodes.get(index) {
-                        tell::node_ended(&node.files, &status.to_string(), &self.started.castor);
+                () = stop.recv() => return Ok(()),
+                (index, status) = self.processes.fleet.wait_for_exit() => {
+                    if let Some(node) = self.processes.fleet.nodes.get(index) {
+                        output::print_node_exited(&node.files, &status.to_string(), &self.started.castor);
                     }
-                    self.write_cluster_file(!self.parts.apps.is_empty())?;
+                    self.write_cluster_file(!self.processes.apps.is_empty())?;
                 }
-                says = nginx_ended(&mut self.parts.nginx) => bail!(says),
-                _ = look.tick() => self.look_for_changes().await?,
+                message = wait_for_nginx_exit(&mut self.processes.nginx) => bail!(message),
+                _ = poll.tick() => self.poll_nodes().await?,
             }
         }
     }
 
-    async fn look_for_changes(&mut self) -> anyhow::Result<()> {
-        let changes = self.parts.fleet.look_for_changes(&self.started.fetch).await;
+    async fn poll_nodes(&mut self) -> anyhow::Result<()> {
+        let changes = self
+            .processes
+            .fleet
+            .poll_external(&self.started.client)
+            .await;
         for change in &changes {
             match *change {
-                Change::Returned(index, pid) => {
-                    tell::node_returned(&self.parts.fleet.nodes[index].files, pid);
+                ProcessEvent::Restarted(index, pid) => {
+                    output::print_node_restarted(&self.processes.fleet.nodes[index].files, pid);
                 }
-                Change::Ended(index) => {
-                    let files = &self.parts.fleet.nodes[index].files;
-                    tell::node_ended(files, "started outside the demo", &self.started.castor);
+                ProcessEvent::Exited(index) => {
+                    let files = &self.processes.fleet.nodes[index].files;
+                    output::print_node_exited(
+                        files,
+                        "started outside the demo",
+                        &self.started.castor,
+                    );
                 }
             }
         }
         if changes.is_empty() {
             Ok(())
         } else {
-            self.write_cluster_file(!self.parts.apps.is_empty())
+            self.write_cluster_file(!self.processes.apps.is_empty())
         }
     }
 }
 
-async fn nginx_ended(nginx: &mut Option<Nginx>) -> String {
+async fn wait_for_nginx_exit(nginx: &mut Option<Nginx>) -> String {
     match nginx {
-        Some(nginx) => nginx.ended().await,
+        Some(nginx) => nginx.wait_for_exit().await,
         None => std::future::pending().await,
     }
 }
@@ -540,7 +567,7 @@ impl StopSignals {
     }
 
     /// *Cancel safety*: safe; a signal between two calls is kept.
-    async fn next(&mut self) {
+    async fn recv(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}

@@ -10,22 +10,22 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, header};
 
 use super::app::encode;
-use super::fetch::{Answer, Fetch, Target};
+use super::http_client::{BufferedResponse, DemoClient, RequestTarget};
 
-const CALL_TIME: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Cookie of a session.
-const SESSION: &str = "TGC";
+const SESSION_COOKIE: &str = "TGC";
 
 /// Somebody with a browser.
-pub(super) struct Person<'a> {
-    fetch: &'a Fetch,
+pub(super) struct ScriptedBrowser<'a> {
+    client: &'a DemoClient,
     cookies: BTreeMap<String, String>,
 }
 
-impl<'a> Person<'a> {
-    pub(super) fn new(fetch: &'a Fetch) -> Self {
+impl<'a> ScriptedBrowser<'a> {
+    pub(super) fn new(client: &'a DemoClient) -> Self {
         Self {
-            fetch,
+            client,
             cookies: BTreeMap::new(),
         }
     }
@@ -34,7 +34,7 @@ impl<'a> Person<'a> {
     ///
     /// # Errors
     /// When there is no whole answer in time.
-    pub(super) async fn open(&mut self, url: &str) -> anyhow::Result<Answer> {
+    pub(super) async fn open(&mut self, url: &str) -> anyhow::Result<BufferedResponse> {
         self.call(Method::GET, url, Bytes::new()).await
     }
 
@@ -42,13 +42,13 @@ impl<'a> Person<'a> {
     ///
     /// # Errors
     /// When there is no whole answer in time.
-    pub(super) async fn send(
+    pub(super) async fn submit_form(
         &mut self,
         url: &str,
         page: &str,
-        typed: &[(&str, &str)],
-    ) -> anyhow::Result<Answer> {
-        let fields = hidden(page).chain(typed.iter().copied());
+        inputs: &[(&str, &str)],
+    ) -> anyhow::Result<BufferedResponse> {
+        let fields = hidden_fields(page).chain(inputs.iter().copied());
         let fields = fields.map(|(name, value)| format!("{name}={}", encode(value)));
         let body = fields.collect::<Vec<_>>().join("&");
         self.call(Method::POST, url, body.into()).await
@@ -58,14 +58,14 @@ impl<'a> Person<'a> {
     ///
     /// # Errors
     /// When there is no such page.
-    pub(super) async fn sign_in(
+    pub(super) async fn login(
         &mut self,
         url: &str,
         (name, password): (&str, &str),
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<BufferedResponse> {
         // Otherwise the page may lead to another provider, or have no form.
         let separator = if url.contains('?') { '&' } else { '?' };
-        let page = text(
+        let page = body_text(
             &self
                 .open(&format!("{url}{separator}choose=password"))
                 .await?,
@@ -73,28 +73,35 @@ impl<'a> Person<'a> {
         if !page.contains("name=\"password\"") {
             bail!("the login page asks for no password");
         }
-        let typed = [("username", name), ("password", password)];
-        self.send(url, &page, &typed).await
+        let inputs = [("username", name), ("password", password)];
+        self.submit_form(url, &page, &inputs).await
     }
 
     /// Whether there is a session.
-    pub(super) fn is_signed_in(&self) -> bool {
-        self.cookies.contains_key(SESSION)
+    pub(super) fn is_logged_in(&self) -> bool {
+        self.cookies.contains_key(SESSION_COOKIE)
     }
 
-    async fn call(&mut self, method: Method, url: &str, body: Bytes) -> anyhow::Result<Answer> {
+    async fn call(
+        &mut self,
+        method: Method,
+        url: &str,
+        body: Bytes,
+    ) -> anyhow::Result<BufferedResponse> {
         let cookies = self.cookies.iter();
         let cookies: Vec<String> = cookies
             .map(|(name, value)| format!("{name}={value}"))
             .collect();
         let mut headers = HeaderMap::new();
         headers.insert(header::COOKIE, HeaderValue::try_from(cookies.join("; "))?);
-        let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
-        headers.insert(header::CONTENT_TYPE, kind);
-        let target = Target::Url(url.to_owned());
-        let answer = self.fetch.call(method, &target, headers, body, CALL_TIME);
-        let answer = answer.await.context("the login page")?;
-        for cookie in answer.headers.get_all(header::SET_COOKIE) {
+        let content_type = HeaderValue::from_static("application/x-www-form-urlencoded");
+        headers.insert(header::CONTENT_TYPE, content_type);
+        let target = RequestTarget::Url(url.to_owned());
+        let response = self
+            .client
+            .call(method, &target, headers, body, REQUEST_TIMEOUT);
+        let response = response.await.context("the login page")?;
+        for cookie in response.headers.get_all(header::SET_COOKIE) {
             let pair = cookie.to_str().unwrap_or_default().split(';').next();
             match pair.and_then(|pair| pair.split_once('=')) {
                 Some((name, "")) => drop(self.cookies.remove(name)),
@@ -102,17 +109,17 @@ impl<'a> Person<'a> {
                 None => {}
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
 /// The body as text.
-pub(super) fn text(answer: &Answer) -> String {
-    String::from_utf8_lossy(&answer.body).into_owned()
+pub(super) fn body_text(response: &BufferedResponse) -> String {
+    String::from_utf8_lossy(&response.body).into_owned()
 }
 
 /// The hidden fields of a page. Their values need no escapes.
-fn hidden(page: &str) -> impl Iterator<Item = (&str, &str)> {
+fn hidden_fields(page: &str) -> impl Iterator<Item = (&str, &str)> {
     let inputs = page.split("<input type=\"hidden\" name=\"").skip(1);
     inputs.filter_map(|input| {
         let (name, rest) = input.split_once("\" value=\"")?;

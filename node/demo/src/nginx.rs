@@ -15,25 +15,25 @@ use tokio::process::{Child, Command};
 
 use super::files::NodeFiles;
 use super::processes::signal_child;
-use super::state::{make_folder, write_private};
-use super::web_ca::Identity;
-use castor_commands::setup::texts::NginxText;
+use super::state::{create_private_dir, write_private};
+use super::web_ca::CertificateFiles;
+use castor_commands::setup::templates::NginxTemplateParams;
 use castor_util::clock;
 
 /// Header by which the demo's applications learn which node answered.
 pub(super) const UPSTREAM_HEADER: &str = "Castor-Demo-Upstream";
 /// How long nginx may take to finish what is under way.
-const QUIT_TIME: Duration = Duration::from_secs(3);
+const QUIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What the configuration depends on.
 #[derive(Debug)]
-pub(super) struct Front<'a> {
+pub(super) struct ProxyConfig<'a> {
     pub(super) listen: IpAddr,
     pub(super) port: u16,
     pub(super) host: &'a str,
     /// Path below which Castor answers; empty for the root.
     pub(super) prefix: &'a str,
-    pub(super) identity: &'a Identity,
+    pub(super) identity: &'a CertificateFiles,
     pub(super) ca_file: &'a Path,
     pub(super) nodes: &'a [NodeFiles],
 }
@@ -60,32 +60,32 @@ pub(super) fn find_program() -> anyhow::Result<PathBuf> {
 ///
 /// # Errors
 /// When the template does not fit, which a test would have found.
-pub(super) fn configuration(dir: &Path, front: &Front<'_>) -> anyhow::Result<String> {
-    let at = |port: fn(&NodeFiles) -> u16| {
-        let nodes = front.nodes.iter();
+pub(super) fn render_config(dir: &Path, config: &ProxyConfig<'_>) -> anyhow::Result<String> {
+    let upstreams = |port: fn(&NodeFiles) -> u16| {
+        let nodes = config.nodes.iter();
         nodes
             .map(|node| format!("127.0.0.1:{}", port(node)))
             .collect()
     };
-    let listen: Vec<String> = addresses(front.listen, front.port)
+    let listen: Vec<String> = listen_addresses(config.listen, config.port)
         .into_iter()
-        .map(|address| SocketAddr::new(address, front.port).to_string())
+        .map(|address| SocketAddr::new(address, config.port).to_string())
         .collect();
     let text = |path: &Path| path.display().to_string();
-    let nodes_speak_tls = front.nodes.iter().any(|node| node.tls);
-    NginxText {
+    let nodes_use_tls = config.nodes.iter().any(|node| node.tls);
+    NginxTemplateParams {
         pid: text(&dir.join("nginx.pid")),
         logs: text(&dir.join("logs")),
         temp: text(&dir.join("temp")),
-        nodes: at(|node| node.state.http_port),
-        primary: at(|node| node.state.primary_port),
+        nodes: upstreams(|node| node.state.http_port),
+        primary: upstreams(|node| node.state.primary_port),
         listen,
-        host: front.host.to_owned(),
-        prefix: front.prefix.to_owned(),
-        certificate: text(&front.identity.certificate),
-        key: text(&front.identity.key),
-        ca: if nodes_speak_tls {
-            text(front.ca_file)
+        host: config.host.to_owned(),
+        prefix: config.prefix.to_owned(),
+        certificate: text(&config.identity.certificate),
+        key: text(&config.identity.key),
+        ca: if nodes_use_tls {
+            text(config.ca_file)
         } else {
             String::new()
         },
@@ -95,11 +95,11 @@ pub(super) fn configuration(dir: &Path, front: &Front<'_>) -> anyhow::Result<Str
 }
 
 /// `localhost` means both loopback addresses where the machine has both.
-fn addresses(listen: IpAddr, port: u16) -> Vec<IpAddr> {
+fn listen_addresses(listen: IpAddr, port: u16) -> Vec<IpAddr> {
     let mut addresses = vec![listen];
-    let six = IpAddr::V6(Ipv6Addr::LOCALHOST);
-    if listen == IpAddr::V4(Ipv4Addr::LOCALHOST) && TcpListener::bind((six, port)).is_ok() {
-        addresses.push(six);
+    let v6 = IpAddr::V6(Ipv6Addr::LOCALHOST);
+    if listen == IpAddr::V4(Ipv4Addr::LOCALHOST) && TcpListener::bind((v6, port)).is_ok() {
+        addresses.push(v6);
     }
     addresses
 }
@@ -119,13 +119,13 @@ impl Nginx {
     pub(super) async fn start(
         program: &Path,
         dir: &Path,
-        front: &Front<'_>,
+        config: &ProxyConfig<'_>,
     ) -> anyhow::Result<Self> {
-        let dir = make_folder(&dir.join("nginx"))?;
-        make_folder(&dir.join("logs"))?;
-        make_folder(&dir.join("temp"))?;
+        let dir = create_private_dir(&dir.join("nginx"))?;
+        create_private_dir(&dir.join("logs"))?;
+        create_private_dir(&dir.join("temp"))?;
         let file = dir.join("nginx.conf");
-        write_private(&file, configuration(&dir, front)?.as_bytes())?;
+        write_private(&file, render_config(&dir, config)?.as_bytes())?;
         let command = || {
             let mut command = Command::new(program);
             command.arg("-p").arg(&dir).arg("-c").arg(&file);
@@ -134,14 +134,14 @@ impl Nginx {
             command.stdin(Stdio::null()).process_group(0);
             command
         };
-        let tested = command()
+        let check = command()
             .arg("-t")
             .kill_on_drop(true)
             .output()
             .await
             .with_context(|| format!("cannot run {}", program.display()))?;
-        if !tested.status.success() {
-            bail!("nginx: {}", String::from_utf8_lossy(&tested.stderr).trim());
+        if !check.status.success() {
+            bail!("nginx: {}", String::from_utf8_lossy(&check.stderr).trim());
         }
         let child = command()
             .args(["-g", "daemon off;"])
@@ -158,7 +158,7 @@ impl Nginx {
     /// Waits until nginx ends, which it should not.
     ///
     /// *Cancel safety*: safe.
-    pub(super) async fn ended(&mut self) -> String {
+    pub(super) async fn wait_for_exit(&mut self) -> String {
         let status = match self.child.wait().await {
             Ok(status) => status.to_string(),
             Err(error) => error.to_string(),
@@ -169,13 +169,13 @@ impl Nginx {
     /// Lets nginx finish what is under way, and ends it when that takes too long.
     pub(super) async fn stop(mut self) {
         signal_child(&self.child, Signal::QUIT);
-        if tokio::time::timeout(QUIT_TIME, self.child.wait())
+        if tokio::time::timeout(QUIT_TIMEOUT, self.child.wait())
             .await
             .is_err()
         {
             // The master's workers end with it on TERM, not on KILL.
             signal_child(&self.child, Signal::TERM);
-            let _ = tokio::time::timeout(QUIT_TIME, self.child.wait()).await;
+            let _ = tokio::time::timeout(QUIT_TIMEOUT, self.child.wait()).await;
         }
     }
 }
@@ -188,7 +188,7 @@ impl Drop for Nginx {
 }
 
 /// Ends the nginx of an earlier run of this folder; whether there was one.
-pub(super) async fn end_leftover(dir: &Path) -> bool {
+pub(super) async fn stop_stale(dir: &Path) -> bool {
     let dir = dir.join("nginx");
     let Ok(text) = std::fs::read_to_string(dir.join("nginx.pid")) else {
         return false;
@@ -196,7 +196,7 @@ pub(super) async fn end_leftover(dir: &Path) -> bool {
     let Some(pid) = text.trim().parse::<i32>().ok().and_then(Pid::from_raw) else {
         return false;
     };
-    let ours = || {
+    let is_running = || {
         // nginx writes its whole command line into its title.
         let file = dir.join("nginx.conf").display().to_string();
         std::fs::read(format!("/proc/{}/cmdline", text.trim())).is_ok_and(|line| {
@@ -204,13 +204,20 @@ pub(super) async fn end_leftover(dir: &Path) -> bool {
             line.contains("nginx") && line.contains("master") && line.contains(&file)
         })
     };
-    if !ours() {
+    if !is_running() {
         return false;
     }
-    let deadline = clock::timer_now() + QUIT_TIME;
-    while ours() {
-        let late = clock::timer_now() >= deadline;
-        let _ = kill_process(pid, if late { Signal::KILL } else { Signal::TERM });
+    let deadline = clock::timer_now() + QUIT_TIMEOUT;
+    while is_running() {
+        let is_overdue = clock::timer_now() >= deadline;
+        let _ = kill_process(
+            pid,
+            if is_overdue {
+                Signal::KILL
+            } else {
+                Signal::TERM
+            },
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     true
@@ -241,13 +248,13 @@ mod tests {
         }
     }
 
-    fn made(tls: bool) -> String {
+    fn render(tls: bool) -> String {
         let nodes = [node(1, tls), node(2, tls)];
-        let identity = Identity {
+        let identity = CertificateFiles {
             certificate: "/d w/f.pem".into(),
             key: "/d w/f.key".into(),
         };
-        let front = Front {
+        let config = ProxyConfig {
             listen: IpAddr::V4(Ipv4Addr::LOCALHOST),
             port: 8443,
             host: "localhost",
@@ -256,12 +263,12 @@ mod tests {
             ca_file: Path::new("/d w/ca.pem"),
             nodes: &nodes,
         };
-        configuration(Path::new("/d w/nginx"), &front).unwrap()
+        render_config(Path::new("/d w/nginx"), &config).unwrap()
     }
 
     #[test]
-    fn the_recommended_settings_are_there() {
-        let text = made(false);
+    fn config_has_recommended_settings() {
+        let text = render(false);
         for line in [
             "server 127.0.0.1:8701 max_fails=10 fail_timeout=2s;",
             "server 127.0.0.1:8702 max_fails=10 fail_timeout=2s;",
@@ -291,7 +298,7 @@ mod tests {
 
     #[test]
     fn nodes_behind_tls_are_verified() {
-        let text = made(true);
+        let text = render(true);
         assert!(text.contains("proxy_ssl_verify on;"));
         assert!(text.contains("proxy_ssl_trusted_certificate \"/d w/ca.pem\";"));
         assert!(text.contains("proxy_pass https://castor;"));

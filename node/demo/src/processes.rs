@@ -20,20 +20,20 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 
-use super::fetch::Fetch;
 use super::files::NodeFiles;
+use super::http_client::DemoClient;
 use castor_util::clock;
 
 /// How long the nodes may take until all are ready.
-const READY_TIME: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long nodes of an earlier run may drain: longer than their own limit.
-const LEFTOVER_TIME: Duration = Duration::from_secs(20);
+const STALE_DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause between two looks at a condition that tells nobody when it changes.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long one look may take.
-pub(super) const PROBE_TIME: Duration = Duration::from_secs(2);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lines of a log that are shown when a node ends too early.
-const LOG_LINES: usize = 12;
+const LOG_TAIL_LINES: usize = 12;
 
 /// A node and its process.
 #[derive(Debug)]
@@ -52,8 +52,8 @@ impl NodeProcess {
     }
 
     /// Ready, and not somebody else on the same port.
-    async fn is_ready_itself(&self, fetch: &Fetch) -> bool {
-        is_ready(fetch, &self.files).await && serving_pid(&self.files).await == self.pid()
+    async fn is_ready_with_own_pid(&self, client: &DemoClient) -> bool {
+        is_ready(client, &self.files).await && serving_pid(&self.files).await == self.pid()
     }
 
     fn signal(&self, signal: Signal) {
@@ -80,11 +80,11 @@ impl NodeProcess {
 
 /// All nodes.
 #[derive(Debug, Default)]
-pub(super) struct Fleet {
+pub(super) struct NodeFleet {
     pub(super) nodes: Vec<NodeProcess>,
 }
 
-impl Fleet {
+impl NodeFleet {
     /// Starts every node with `castor`.
     ///
     /// # Errors
@@ -106,22 +106,22 @@ impl Fleet {
     ///
     /// # Errors
     /// When a node ends or takes too long; the text has the end of its log.
-    pub(super) async fn until_ready(&mut self, fetch: &Fetch) -> anyhow::Result<()> {
-        let deadline = clock::timer_now() + READY_TIME;
+    pub(super) async fn wait_until_ready(&mut self, client: &DemoClient) -> anyhow::Result<()> {
+        let deadline = clock::timer_now() + READY_TIMEOUT;
         for node in &mut self.nodes {
             let name = node.files.state.name.clone();
-            while !node.is_ready_itself(fetch).await {
+            while !node.is_ready_with_own_pid(client).await {
                 if !node.is_running() {
                     bail!(
                         "{name} exited during startup:\n{}",
-                        log_end(&node.files.log)
+                        log_tail(&node.files.log)
                     );
                 }
                 if clock::timer_now() >= deadline {
-                    let log = log_end(&node.files.log);
-                    bail!("{name} is not ready after {READY_TIME:?}:\n{log}");
+                    let log = log_tail(&node.files.log);
+                    bail!("{name} is not ready after {READY_TIMEOUT:?}:\n{log}");
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -131,8 +131,8 @@ impl Fleet {
     /// ends when no child is left.
     ///
     /// *Cancel safety*: safe.
-    pub(super) async fn next_end(&mut self) -> (usize, ExitStatus) {
-        let ended = std::future::poll_fn(|context| {
+    pub(super) async fn wait_for_exit(&mut self) -> (usize, ExitStatus) {
+        let exit = std::future::poll_fn(|context| {
             for (index, node) in self.nodes.iter_mut().enumerate() {
                 let Some(child) = &mut node.child else {
                     continue;
@@ -143,7 +143,7 @@ impl Fleet {
             }
             Poll::Pending
         });
-        let (index, status) = ended.await;
+        let (index, status) = exit.await;
         if let Some(node) = self.nodes.get_mut(index) {
             node.child = None;
         }
@@ -151,31 +151,31 @@ impl Fleet {
     }
 
     /// Looks for nodes that somebody else started again or that ended since; their places.
-    pub(super) async fn look_for_changes(&mut self, fetch: &Fetch) -> Vec<Change> {
-        let mut changes = Vec::new();
+    pub(super) async fn poll_external(&mut self, client: &DemoClient) -> Vec<ProcessEvent> {
+        let mut events = Vec::new();
         for (index, node) in self.nodes.iter_mut().enumerate() {
             if node.child.is_some() {
                 continue;
             }
-            let was = node.adopted;
-            if was.is_some() && !node.is_running() {
-                changes.push(Change::Ended(index));
-            } else if was.is_none()
-                && is_ready(fetch, &node.files).await
+            let previous = node.adopted;
+            if previous.is_some() && !node.is_running() {
+                events.push(ProcessEvent::Exited(index));
+            } else if previous.is_none()
+                && is_ready(client, &node.files).await
                 && let Some(pid) = serving_pid(&node.files).await
             {
                 node.adopted = Some(pid);
-                changes.push(Change::Returned(index, pid));
+                events.push(ProcessEvent::Restarted(index, pid));
             }
         }
-        changes
+        events
     }
 
     /// Asks every node to drain and end, and waits until all have ended.
     pub(super) async fn drain(&mut self) {
         self.signal_all(Signal::TERM);
         while self.any_running() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -202,11 +202,11 @@ impl Fleet {
 
 /// What happened to a node that is not our child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Change {
+pub(super) enum ProcessEvent {
     /// It was started again, with this process id.
-    Returned(usize, u32),
+    Restarted(usize, u32),
     /// It ended again.
-    Ended(usize),
+    Exited(usize),
 }
 
 fn start_node(castor: &Path, files: &NodeFiles) -> anyhow::Result<Child> {
@@ -240,11 +240,11 @@ fn start_node(castor: &Path, files: &NodeFiles) -> anyhow::Result<Child> {
         .with_context(|| format!("cannot start {}", castor.display()))
 }
 
-async fn is_ready(fetch: &Fetch, files: &NodeFiles) -> bool {
-    let answer = fetch
-        .get(&format!("{}/ready", files.ops_url()), PROBE_TIME)
+async fn is_ready(client: &DemoClient, files: &NodeFiles) -> bool {
+    let response = client
+        .get(&format!("{}/ready", files.ops_url()), PROBE_TIMEOUT)
         .await;
-    answer.is_ok_and(|answer| answer.status == 200)
+    response.is_ok_and(|response| response.status == 200)
 }
 
 /// The process that serves the administration socket, when it runs this node's configuration.
@@ -272,12 +272,12 @@ fn runs_config(pid: u32, config: &Path) -> bool {
     let folder = std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
     std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| {
         let arguments = || line.split(|byte| *byte == 0);
-        let names = |argument: &[u8]| {
+        let is_config = |argument: &[u8]| {
             let path = argument.strip_prefix(b"--config=").unwrap_or(argument);
             folder.join(OsStr::from_bytes(path)) == config
         };
         // An editor has the file in its command line too.
-        arguments().any(|argument| argument == b"serve") && arguments().any(names)
+        arguments().any(|argument| argument == b"serve") && arguments().any(is_config)
     })
 }
 
@@ -290,41 +290,41 @@ fn signal_by_config(pid: u32, config: &Path, signal: Signal) {
 
 /// Ends what an earlier run of this folder left behind when it was killed itself: processes whose
 /// command line names one of `files`. How many there were.
-pub(super) async fn end_leftovers(files: &[PathBuf]) -> usize {
-    let left = leftovers(files);
+pub(super) async fn stop_stale(files: &[PathBuf]) -> usize {
+    let stale = find_stale(files);
     // Once: a second SIGTERM would tell a node not to drain.
-    for (pid, file) in &left {
+    for (pid, file) in &stale {
         signal_by_config(*pid, file, Signal::TERM);
     }
-    let deadline = clock::timer_now() + LEFTOVER_TIME;
-    while left.iter().any(|(pid, file)| runs_config(*pid, file)) {
-        tokio::time::sleep(LOOK_EVERY).await;
+    let deadline = clock::timer_now() + STALE_DRAIN_TIMEOUT;
+    while stale.iter().any(|(pid, file)| runs_config(*pid, file)) {
+        tokio::time::sleep(POLL_INTERVAL).await;
         if clock::timer_now() >= deadline {
-            for (pid, file) in &left {
+            for (pid, file) in &stale {
                 signal_by_config(*pid, file, Signal::KILL);
             }
         }
     }
-    left.len()
+    stale.len()
 }
 
-fn leftovers(files: &[PathBuf]) -> Vec<(u32, PathBuf)> {
-    let own = std::process::id();
+fn find_stale(files: &[PathBuf]) -> Vec<(u32, PathBuf)> {
+    let own_pid = std::process::id();
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    let mut left = Vec::new();
-    for pid in pids.filter(|pid| *pid != own) {
+    let mut stale = Vec::new();
+    for pid in pids.filter(|pid| *pid != own_pid) {
         if let Some(file) = files.iter().find(|file| runs_config(pid, file)) {
-            left.push((pid, file.clone()));
+            stale.push((pid, file.clone()));
         }
     }
-    left
+    stale
 }
 
-fn log_end(log: &Path) -> String {
+fn log_tail(log: &Path) -> String {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
-    let from = lines.len().saturating_sub(LOG_LINES);
+    let from = lines.len().saturating_sub(LOG_TAIL_LINES);
     format!("{}\n(from {})", lines[from..].join("\n"), log.display())
 }
 
@@ -334,7 +334,7 @@ mod tests {
 
     /// A shell that has these arguments on its command line, and waits for its standard input to end. It
     /// answers first: a process that was only just started has no command line yet.
-    fn process(folder: &Path, arguments: &[&str]) -> std::process::Child {
+    fn spawn_dummy(folder: &Path, arguments: &[&str]) -> std::process::Child {
         use std::io::Read as _;
         let mut child = std::process::Command::new("/bin/sh")
             .args(["-c", "echo; read line", "castor"])
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_known_by_its_configuration_however_it_is_named() {
+    fn node_is_recognized_by_any_form_of_config_path() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().canonicalize().unwrap();
         let config = folder.join("demo/castor.toml");
@@ -363,7 +363,7 @@ mod tests {
             (&["serve", "--config", "castor.toml"], false),
             (&["edit", "demo/castor.toml"], false),
         ] {
-            let mut child = process(&folder, arguments);
+            let mut child = spawn_dummy(&folder, arguments);
             assert_eq!(runs_config(child.id(), &config), expected, "{arguments:?}");
             drop(child.stdin.take());
             child.wait().unwrap();

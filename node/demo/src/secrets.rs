@@ -8,37 +8,42 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use castor_proto::ids::NodeName;
-use castor_replication::driver::pki::Authority;
+use castor_replication::driver::pki::CertificateAuthority;
 
 use super::files::{CLUSTER, NodeFiles};
-use super::state::make_folder;
-use castor_commands::setup::secrets::{self, AUTHORITY_DAYS, Identity, Term};
+use super::state::create_private_dir;
+use castor_commands::setup::secrets::{self, CA_VALIDITY_DAYS, CertificateFiles, RenewalPolicy};
 use castor_util::clock::{Clock, Rng};
 
 /// Makes what is missing.
 ///
 /// # Errors
 /// When a file cannot be read, used or written.
-pub(super) fn make(
+pub(super) fn create_missing(
     dir: &Path,
     nodes: &[NodeFiles],
     clock: &Clock,
     rng: &Rng,
 ) -> anyhow::Result<()> {
-    let folder = make_folder(&dir.join("pki"))?;
+    let folder = create_private_dir(&dir.join("pki"))?;
     let now_ms = clock.wall_ms();
-    let authority = secrets::authority(&Identity::at(&folder, "ca"), CLUSTER, || {
-        Authority::create(CLUSTER, now_ms, AUTHORITY_DAYS)
+    let ca = secrets::load_or_create_ca(&CertificateFiles::new(&folder, "ca"), CLUSTER, || {
+        CertificateAuthority::create(CLUSTER, now_ms, CA_VALIDITY_DAYS)
     })?;
-    let term = Term {
+    let validity = RenewalPolicy {
         now_ms,
-        days_left: 7,
+        min_days_left: 7,
     };
     for node in nodes {
         let name = NodeName::parse(&node.state.name)
             .with_context(|| format!("{} is not a valid node name", node.state.name))?;
-        secrets::node(&authority, &Identity::at(&node.folder, "node"), &name, term)?;
+        secrets::ensure_node_certificate(
+            &ca,
+            &CertificateFiles::new(&node.folder, "node"),
+            &name,
+            validity,
+        )?;
     }
-    secrets::keyring(&folder.join("keyring"), now_ms, rng)?;
+    secrets::ensure_keyring(&folder.join("keyring"), now_ms, rng)?;
     Ok(())
 }

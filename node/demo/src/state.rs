@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
 
-pub(super) use castor_commands::setup::make_folder;
+pub(super) use castor_commands::setup::create_private_dir;
 use castor_commands::setup::random_password;
 use castor_util::clock::Rng;
 
 /// File that marks a demo folder.
-pub(super) const MARKER: &str = "demo.json";
+pub(super) const STATE_FILE: &str = "demo.json";
 /// The user of every demo.
 pub(super) const USERNAME: &str = "casuser";
 /// The user of every demo who may change everything in the console.
@@ -29,21 +29,21 @@ pub(super) const HELP_DESK: &str = "cashelp";
 pub(super) const LOCAL_PASSWORD: &str = "Mellon";
 const VERSION: u32 = 1;
 /// Ports asked for first, so that a demo is where its documentation says when they are free.
-const FRONT_PORT: u16 = 8443;
+const PROXY_PORT: u16 = 8443;
 const APP_PORTS: [u16; 2] = [8481, 8482];
 const SAML_APP_PORT: u16 = 8483;
 const OIDC_APP_PORT: u16 = 8484;
 const NODE_PORT: u16 = 8501;
 /// So many nodes have a port of one kind in a row, then come the two other kinds, and then as many further nodes.
-const PORTS_IN_A_ROW: u16 = 20;
+const PORT_BLOCK_SIZE: u16 = 20;
 /// From a node's HTTP port to its primary port.
 const PRIMARY_OFFSET: u16 = 200;
 /// Nodes at the first run.
-const NODES_FIRST: usize = 3;
+const DEFAULT_NODE_COUNT: usize = 3;
 
 /// What is remembered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct State {
+pub(super) struct DemoState {
     version: u32,
     /// Password of [`USERNAME`].
     pub(super) password: String,
@@ -66,12 +66,12 @@ pub(super) struct State {
     #[serde(default)]
     pub(super) started: usize,
     /// Whether all of it was ever up: from then on people know the ports.
-    #[serde(default = "was_up")]
-    up: bool,
+    #[serde(rename = "up", default = "default_true")]
+    ports_are_final: bool,
 }
 
 /// Folders of demos that did not say so.
-fn was_up() -> bool {
+fn default_true() -> bool {
     true
 }
 
@@ -92,7 +92,7 @@ pub(super) struct NodeState {
     pub(super) cluster_port: u16,
 }
 
-impl State {
+impl DemoState {
     /// Reads the state of `dir`, or makes one at the first run; at least `nodes` nodes.
     ///
     /// # Errors
@@ -103,33 +103,36 @@ impl State {
         local: bool,
         rng: &Rng,
     ) -> anyhow::Result<Self> {
-        let mut ports = Ports::default();
-        let mut state = match std::fs::read_to_string(dir.join(MARKER)) {
+        let mut ports = PortAllocator::default();
+        let mut state = match std::fs::read_to_string(dir.join(STATE_FILE)) {
             Ok(text) => Self::parse(&text).with_context(|| {
-                format!("{} does not belong to a demo", dir.join(MARKER).display())
+                format!(
+                    "{} does not belong to a demo",
+                    dir.join(STATE_FILE).display()
+                )
             })?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                refuse_strange_folder(dir)?;
+                require_empty_folder(dir)?;
                 Self {
                     version: VERSION,
                     password: local_password(),
                     admin_password: local_password(),
-                    front_port: ports.tcp(FRONT_PORT)?,
+                    front_port: ports.tcp(PROXY_PORT)?,
                     app_ports: [ports.tcp(APP_PORTS[0])?, ports.tcp(APP_PORTS[1])?],
                     saml_app_port: 0,
                     oidc_app_port: 0,
                     nodes: Vec::new(),
                     started: 0,
-                    up: false,
+                    ports_are_final: false,
                 }
             }
             Err(error) => {
                 return Err(error)
-                    .with_context(|| format!("cannot read {}", dir.join(MARKER).display()));
+                    .with_context(|| format!("cannot read {}", dir.join(STATE_FILE).display()));
             }
         };
-        if !state.up {
-            state.leave_taken_ports(&mut ports)?;
+        if !state.ports_are_final {
+            state.replace_taken_ports(&mut ports)?;
         }
         ports.used.extend(state.ports());
         if state.saml_app_port == 0 {
@@ -139,10 +142,10 @@ impl State {
             state.oidc_app_port = ports.tcp(OIDC_APP_PORT)?;
         }
         state.started = match (nodes, state.started, state.nodes.len()) {
-            (Some(wanted), ..) => usize::from(wanted),
-            (None, 0, 0) => NODES_FIRST,
-            (None, 0, known) => known,
-            (None, before, known) => before.min(known),
+            (Some(requested), ..) => usize::from(requested),
+            (None, 0, 0) => DEFAULT_NODE_COUNT,
+            (None, 0, existing) => existing,
+            (None, previous, existing) => previous.min(existing),
         };
         while state.nodes.len() < state.started {
             let node = ports.node(state.nodes.len() + 1)?;
@@ -163,7 +166,7 @@ impl State {
 
     /// Two demos that start at the same moment find the same ports free, and one of them fails. Nobody
     /// knows its ports yet, so it takes others for those that are taken when it is started again.
-    fn leave_taken_ports(&mut self, ports: &mut Ports) -> anyhow::Result<()> {
+    fn replace_taken_ports(&mut self, ports: &mut PortAllocator) -> anyhow::Result<()> {
         ports.used.extend(self.ports());
         let others = [
             &mut self.saml_app_port,
@@ -172,7 +175,7 @@ impl State {
         ];
         let tcp = self.app_ports.iter_mut().chain(others);
         let nodes = self.nodes.iter_mut();
-        let (of_nodes, udp): (Vec<_>, Vec<_>) = nodes
+        let (node_ports, udp): (Vec<_>, Vec<_>) = nodes
             .map(|n| {
                 (
                     [&mut n.http_port, &mut n.primary_port, &mut n.ops_port],
@@ -180,7 +183,7 @@ impl State {
                 )
             })
             .unzip();
-        for port in tcp.chain(of_nodes.into_iter().flatten()) {
+        for port in tcp.chain(node_ports.into_iter().flatten()) {
             if bind_tcp(*port).is_err() {
                 *port = ports.tcp(0)?;
             }
@@ -197,11 +200,11 @@ impl State {
     ///
     /// # Errors
     /// When it cannot be written.
-    pub(super) fn keep_ports(&mut self, dir: &Path) -> anyhow::Result<()> {
-        if self.up {
+    pub(super) fn finalize_ports(&mut self, dir: &Path) -> anyhow::Result<()> {
+        if self.ports_are_final {
             return Ok(());
         }
-        self.up = true;
+        self.ports_are_final = true;
         self.save(dir)
     }
 
@@ -222,10 +225,10 @@ impl State {
                 [n.http_port, n.primary_port, n.ops_port].map(|port| (port, &*n.name))
             }),
         );
-        for (port, whose) in tcp {
+        for (port, owner) in tcp {
             if let Err(error) = bind_tcp(port) {
                 bail!(
-                    "port {port}, used for {whose}, is not available: {error}; stop the process \
+                    "port {port}, used for {owner}, is not available: {error}; stop the process \
                      that listens on it, or use another --dir"
                 );
             }
@@ -254,7 +257,7 @@ impl State {
 
     fn save(&self, dir: &Path) -> anyhow::Result<()> {
         let text = serde_json::to_string_pretty(self)?;
-        write_private(&dir.join(MARKER), text.as_bytes())
+        write_private(&dir.join(STATE_FILE), text.as_bytes())
     }
 }
 
@@ -271,34 +274,34 @@ pub(super) fn write_private(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
 /// # Errors
 /// When it cannot be written.
 pub(super) fn write_with_mode(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
-    let mut hidden = path.as_os_str().to_owned();
-    hidden.push(format!(".{}.new", std::process::id()));
-    let hidden = PathBuf::from(hidden);
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(format!(".{}.new", std::process::id()));
+    let temporary = PathBuf::from(temporary);
     let written = (|| {
         // A leftover of a run that was killed may have another mode.
-        let _ = std::fs::remove_file(&hidden);
+        let _ = std::fs::remove_file(&temporary);
         let mut options = std::fs::File::options();
         let mut file = options
             .write(true)
             .create_new(true)
             .mode(mode)
-            .open(&hidden)?;
+            .open(&temporary)?;
         file.write_all(bytes)?;
         file.sync_all()?;
-        std::fs::rename(&hidden, path)
+        std::fs::rename(&temporary, path)
     })();
     if written.is_err() {
-        let _ = std::fs::remove_file(&hidden);
+        let _ = std::fs::remove_file(&temporary);
     }
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
-fn refuse_strange_folder(dir: &Path) -> anyhow::Result<()> {
-    let strange = std::fs::read_dir(dir)
+fn require_empty_folder(dir: &Path) -> anyhow::Result<()> {
+    let foreign = std::fs::read_dir(dir)
         .with_context(|| format!("cannot read {}", dir.display()))?
         .filter_map(Result::ok)
-        .find(|entry| entry.file_name() != super::LOCK);
-    match strange {
+        .find(|entry| entry.file_name() != super::LOCK_FILE);
+    match foreign {
         None => Ok(()),
         Some(entry) => bail!(
             "{} contains {} and was not created by the demo; specify an empty folder with --dir",
@@ -326,49 +329,49 @@ fn bind_udp(port: u16) -> std::io::Result<u16> {
 
 /// Finds free ports and never gives one twice.
 #[derive(Default)]
-struct Ports {
+struct PortAllocator {
     used: Vec<u16>,
 }
 
-impl Ports {
+impl PortAllocator {
     fn node(&mut self, number: usize) -> anyhow::Result<NodeState> {
         let index = u16::try_from(number - 1).unwrap_or(0);
         let first =
-            NODE_PORT + index / PORTS_IN_A_ROW * 3 * PORTS_IN_A_ROW + index % PORTS_IN_A_ROW;
+            NODE_PORT + index / PORT_BLOCK_SIZE * 3 * PORT_BLOCK_SIZE + index % PORT_BLOCK_SIZE;
         Ok(NodeState {
             name: format!("node{number}"),
             http_port: self.tcp(first)?,
             primary_port: 0,
-            ops_port: self.tcp(first + PORTS_IN_A_ROW)?,
-            cluster_port: self.udp(first + 2 * PORTS_IN_A_ROW)?,
+            ops_port: self.tcp(first + PORT_BLOCK_SIZE)?,
+            cluster_port: self.udp(first + 2 * PORT_BLOCK_SIZE)?,
         })
     }
 
     /// The primary port of another demo may be closed and look free. So only the owner of the usual port takes it.
     fn primary(&mut self, http_port: u16) -> anyhow::Result<u16> {
-        let is_usual = (NODE_PORT..NODE_PORT + PRIMARY_OFFSET).contains(&http_port);
-        self.tcp(if is_usual {
+        let is_default = (NODE_PORT..NODE_PORT + PRIMARY_OFFSET).contains(&http_port);
+        self.tcp(if is_default {
             http_port + PRIMARY_OFFSET
         } else {
             0
         })
     }
 
-    fn tcp(&mut self, wanted: u16) -> anyhow::Result<u16> {
-        self.find(wanted, bind_tcp)
+    fn tcp(&mut self, preferred: u16) -> anyhow::Result<u16> {
+        self.allocate(preferred, bind_tcp)
     }
 
-    fn udp(&mut self, wanted: u16) -> anyhow::Result<u16> {
-        self.find(wanted, bind_udp)
+    fn udp(&mut self, preferred: u16) -> anyhow::Result<u16> {
+        self.allocate(preferred, bind_udp)
     }
 
     /// `wanted` when it is free, else one that the system gives.
-    fn find(
+    fn allocate(
         &mut self,
-        wanted: u16,
+        preferred: u16,
         bind: impl Fn(u16) -> std::io::Result<u16>,
     ) -> anyhow::Result<u16> {
-        for port in std::iter::once(wanted).chain(std::iter::repeat_n(0, 50)) {
+        for port in std::iter::once(preferred).chain(std::iter::repeat_n(0, 50)) {
             if let Ok(port) = bind(port)
                 && !self.used.contains(&port)
             {
@@ -388,18 +391,18 @@ mod tests {
     use super::*;
 
     /// Each of these tests looks for the same free ports, and while one looks they are not free for another.
-    fn alone() -> MutexGuard<'static, ()> {
-        static LOOKING: Mutex<()> = Mutex::new(());
-        LOOKING.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_ports() -> MutexGuard<'static, ()> {
+        static PORT_LOCK: Mutex<()> = Mutex::new(());
+        PORT_LOCK.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn load(dir: &Path, nodes: Option<u8>, local: bool) -> anyhow::Result<State> {
-        State::load_or_create(dir, nodes, local, &Rng::seeded(1))
+    fn load(dir: &Path, nodes: Option<u8>, local: bool) -> anyhow::Result<DemoState> {
+        DemoState::load_or_create(dir, nodes, local, &Rng::seeded(1))
     }
 
     #[test]
-    fn a_second_run_keeps_ports_names_and_password() {
-        let _alone = alone();
+    fn second_run_keeps_ports_names_and_password() {
+        let _guard = lock_ports();
         let dir = tempfile::tempdir().unwrap();
         let first = load(dir.path(), None, true).unwrap();
         assert_eq!(first.nodes.len(), 3);
@@ -419,8 +422,8 @@ mod tests {
     }
 
     #[test]
-    fn a_later_run_starts_as_many_nodes_as_the_one_before() {
-        let _alone = alone();
+    fn later_run_keeps_node_count() {
+        let _guard = lock_ports();
         let dir = tempfile::tempdir().unwrap();
         for count in [1, 30, 2] {
             load(dir.path(), Some(count), true).unwrap();
@@ -430,12 +433,12 @@ mod tests {
     }
 
     #[test]
-    fn a_port_in_use_is_not_taken() {
-        let _alone = alone();
+    fn port_in_use_is_not_allocated() {
+        let _guard = lock_ports();
         let dir = tempfile::tempdir().unwrap();
-        let held = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let port = held.local_addr().unwrap().port();
-        let mut ports = Ports::default();
+        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let mut ports = PortAllocator::default();
         assert_ne!(ports.tcp(port).unwrap(), port);
         let mut state = load(dir.path(), Some(1), true).unwrap();
         state.check_ports(1, true).unwrap();
@@ -448,8 +451,8 @@ mod tests {
     }
 
     #[test]
-    fn a_demo_that_was_never_up_leaves_ports_that_others_took() {
-        let _alone = alone();
+    fn taken_ports_are_replaced_until_first_successful_start() {
+        let _guard = lock_ports();
         let dir = tempfile::tempdir().unwrap();
         let mut first = load(dir.path(), None, true).unwrap();
         let tcp = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
@@ -468,19 +471,22 @@ mod tests {
         assert_eq!(ports.len(), 5 + 3 * 4, "no port is given twice");
 
         second.nodes[1].http_port = taken;
-        second.keep_ports(dir.path()).unwrap();
+        second.finalize_ports(dir.path()).unwrap();
         let kept = load(dir.path(), None, true).unwrap();
         assert_eq!(kept, second, "people know the ports");
-        let without: String = std::fs::read_to_string(dir.path().join(MARKER))
+        let without: String = std::fs::read_to_string(dir.path().join(STATE_FILE))
             .unwrap()
             .replace(",\n  \"up\": true", "");
         assert!(!without.contains("\"up\""), "{without}");
-        assert!(State::parse(&without).unwrap().up, "a folder of before");
+        assert!(
+            DemoState::parse(&without).unwrap().ports_are_final,
+            "a folder of before"
+        );
     }
 
     #[test]
-    fn beyond_loopback_the_password_is_random_and_kept() {
-        let _alone = alone();
+    fn public_demo_has_random_persistent_password() {
+        let _guard = lock_ports();
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(
             load(dir.path(), None, true).unwrap().password,
@@ -493,18 +499,18 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_somebody_else_is_refused() {
-        let _alone = alone();
+    fn foreign_folder_is_refused() {
+        let _guard = lock_ports();
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("thesis.txt"), "").unwrap();
         let error = load(dir.path(), None, true).unwrap_err().to_string();
         assert!(error.contains("thesis.txt"), "{error}");
-        std::fs::write(dir.path().join(MARKER), "{}").unwrap();
+        std::fs::write(dir.path().join(STATE_FILE), "{}").unwrap();
         assert!(load(dir.path(), None, true).is_err());
     }
 
     #[test]
-    fn private_files_appear_whole_and_private() {
+    fn private_files_are_written_atomically() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("secret");
         std::fs::write(&path, "old").unwrap();

@@ -6,23 +6,25 @@
 
 use std::path::{Path, PathBuf};
 
-use castor_replication::driver::pki::Authority;
+use castor_replication::driver::pki::CertificateAuthority;
 
-use super::state::make_folder;
-use castor_commands::setup::secrets::{self, AUTHORITY_DAYS, BROWSER_DAYS, Term};
+use super::state::create_private_dir;
+use castor_commands::setup::secrets::{
+    self, CA_VALIDITY_DAYS, PUBLIC_VALIDITY_DAYS, RenewalPolicy,
+};
 use castor_util::clock::Clock;
 
-pub(super) use castor_commands::setup::secrets::Identity;
+pub(super) use castor_commands::setup::secrets::CertificateFiles;
 
 /// Name of the authority.
-const NAME: &str = "demo";
+const CA_NAME: &str = "demo";
 
 /// The authority, in its folder.
 pub(super) struct WebCa {
     folder: PathBuf,
     /// The authority's certificate.
     pub(super) certificate: PathBuf,
-    authority: Authority,
+    ca: CertificateAuthority,
     now_ms: u64,
 }
 
@@ -32,16 +34,16 @@ impl WebCa {
     /// # Errors
     /// When its files cannot be read, written or used.
     pub(super) fn open(folder: &Path, clock: &Clock) -> anyhow::Result<Self> {
-        let folder = make_folder(folder)?;
+        let folder = create_private_dir(folder)?;
         let now_ms = clock.wall_ms();
-        let place = Identity::at(&folder, "ca");
-        let authority = secrets::authority(&place, NAME, || {
-            Authority::create_web(NAME, now_ms, AUTHORITY_DAYS)
+        let files = CertificateFiles::new(&folder, "ca");
+        let ca = secrets::load_or_create_ca(&files, CA_NAME, || {
+            CertificateAuthority::create_web(CA_NAME, now_ms, CA_VALIDITY_DAYS)
         })?;
         Ok(Self {
             folder,
-            certificate: place.certificate,
-            authority,
+            certificate: files.certificate,
+            ca,
             now_ms,
         })
     }
@@ -50,14 +52,24 @@ impl WebCa {
     ///
     /// # Errors
     /// When it cannot be made or written.
-    pub(super) fn identity(&self, name: &str, hosts: &[&str]) -> anyhow::Result<Identity> {
-        let identity = Identity::at(&self.folder, name);
+    pub(super) fn load_or_issue(
+        &self,
+        name: &str,
+        hosts: &[&str],
+    ) -> anyhow::Result<CertificateFiles> {
+        let identity = CertificateFiles::new(&self.folder, name);
         let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
-        let term = Term {
+        let validity = RenewalPolicy {
             now_ms: self.now_ms,
-            days_left: 7,
+            min_days_left: 7,
         };
-        secrets::web(&self.authority, &identity, &hosts, BROWSER_DAYS, term)?;
+        secrets::ensure_web_certificate(
+            &self.ca,
+            &identity,
+            &hosts,
+            PUBLIC_VALIDITY_DAYS,
+            validity,
+        )?;
         Ok(identity)
     }
 }
@@ -73,32 +85,36 @@ mod tests {
     const NOW_MS: u64 = 1_795_000_000_000;
 
     #[test]
-    fn kept_while_it_fits_and_renewed_when_not() {
+    fn certificate_is_reissued_only_if_needed() {
         let dir = tempfile::tempdir().unwrap();
         let open = |ms| WebCa::open(dir.path(), &Clock::manual(ms)).unwrap();
-        let read = |identity: &Identity| std::fs::read_to_string(&identity.certificate).unwrap();
+        let read =
+            |identity: &CertificateFiles| std::fs::read_to_string(&identity.certificate).unwrap();
         let ca = open(NOW_MS);
-        let authority = std::fs::read(&ca.certificate).unwrap();
-        let first = read(&ca.identity("front", &["localhost", "127.0.0.1"]).unwrap());
+        let ca_certificate = std::fs::read(&ca.certificate).unwrap();
+        let first = read(
+            &ca.load_or_issue("front", &["localhost", "127.0.0.1"])
+                .unwrap(),
+        );
         let again = open(NOW_MS);
-        assert_eq!(std::fs::read(&again.certificate).unwrap(), authority);
+        assert_eq!(std::fs::read(&again.certificate).unwrap(), ca_certificate);
         assert_eq!(
             read(
                 &again
-                    .identity("front", &["localhost", "127.0.0.1"])
+                    .load_or_issue("front", &["localhost", "127.0.0.1"])
                     .unwrap()
             ),
             first
         );
         let more = read(
             &again
-                .identity("front", &["sso.example.org", "localhost"])
+                .load_or_issue("front", &["sso.example.org", "localhost"])
                 .unwrap(),
         );
         assert_ne!(more, first, "a name was missing");
         let late = open(NOW_MS + 392 * 86_400_000);
         assert_ne!(
-            read(&late.identity("front", &["localhost"]).unwrap()),
+            read(&late.load_or_issue("front", &["localhost"]).unwrap()),
             more,
             "nearly expired"
         );
@@ -108,7 +124,9 @@ mod tests {
     fn certificates_are_accepted_by_a_verifying_client_and_server() {
         let dir = tempfile::tempdir().unwrap();
         let ca = WebCa::open(dir.path(), &Clock::system()).unwrap();
-        let identity = ca.identity("front", &["localhost", "127.0.0.1"]).unwrap();
+        let identity = ca
+            .load_or_issue("front", &["localhost", "127.0.0.1"])
+            .unwrap();
         let now = Clock::system().wall_ms();
         castor_ops::server::tls::load(&identity.certificate, &identity.key, now).unwrap();
         let der = CertificateDer::from_pem_file(&identity.certificate).unwrap();
@@ -119,12 +137,12 @@ mod tests {
         let verifier =
             rustls::client::WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
         let verifier = verifier.build().unwrap();
-        let at =
+        let time =
             rustls_pki_types::UnixTime::since_unix_epoch(std::time::Duration::from_millis(now));
         let verify = |name: &'static str| {
             let name = rustls_pki_types::ServerName::try_from(name).unwrap();
             verifier
-                .verify_server_cert(&der, &[], &name, &[], at)
+                .verify_server_cert(&der, &[], &name, &[], time)
                 .is_ok()
         };
         assert!(verify("localhost") && verify("127.0.0.1"));

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::version::Version;
+use crate::version::DocumentVersion;
 
 /// Why the disk did not take something, or cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -21,24 +21,24 @@ pub enum DiskError {
     #[error("{0} is in use by another process: give each node of a host its own node.state_folder")]
     InUse(PathBuf),
     /// The file is something else.
-    #[error("{path} {why}: move it away, or set node.state_folder to another folder")]
+    #[error("{path} {reason}: move it away, or set node.state_folder to another folder")]
     Foreign {
         /// The file.
         path: PathBuf,
         /// What it is.
-        why: String,
+        reason: String,
     },
     /// A later release has written it.
     #[error(
-        "{path} has format {found}, and this release reads up to {known}: install the release that wrote it"
+        "{path} has format {found}, and this release reads up to {supported}: install the release that wrote it"
     )]
-    Newer {
+    NewerFormat {
         /// The file.
         path: PathBuf,
         /// Its format.
         found: u32,
         /// The newest format that this release reads.
-        known: u32,
+        supported: u32,
     },
     /// Anything else.
     #[error("the disk failed: {0}")]
@@ -47,20 +47,20 @@ pub enum DiskError {
 
 impl DiskError {
     /// Whether the next attempt may succeed without a restart.
-    pub fn is_passing(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         matches!(self, Self::Full)
     }
 }
 
 /// What a disk had.
 #[derive(Debug, Default)]
-pub struct Loaded {
+pub struct DiskContents {
     /// The versions.
-    pub versions: Vec<Version>,
+    pub versions: Vec<DocumentVersion>,
     /// How many records were unreadable. They are still on the disk.
     pub unreadable: usize,
     /// Where the whole store went, because it was damaged.
-    pub damaged: Option<PathBuf>,
+    pub quarantined: Option<PathBuf>,
     /// Why nothing can be written.
     pub read_only: Option<DiskError>,
 }
@@ -71,11 +71,15 @@ pub trait Disk: Send {
     ///
     /// # Errors
     /// [`DiskError`].
-    fn load(&mut self) -> Result<Loaded, DiskError>;
+    fn load(&mut self) -> Result<DiskContents, DiskError>;
 
     /// Adds and removes versions, all or none, and returns when the disk has them.
     ///
     /// # Errors
-    /// [`DiskError`]. Unless it is [passing](DiskError::is_passing), it is not known whether the disk has them.
-    fn commit(&mut self, add: &[Version], remove: &[Version]) -> Result<(), DiskError>;
+    /// [`DiskError`]. Unless it is [passing](DiskError::is_transient), it is not known whether the disk has them.
+    fn commit(
+        &mut self,
+        add: &[DocumentVersion],
+        remove: &[DocumentVersion],
+    ) -> Result<(), DiskError>;
 }

@@ -11,38 +11,38 @@ use std::path::{Path, PathBuf};
 
 use rusqlite::{Connection, ErrorCode, OpenFlags, params};
 
-use crate::disk::{Disk, DiskError, Loaded};
-use crate::version::Version;
+use crate::disk::{Disk, DiskContents, DiskError};
+use crate::version::DocumentVersion;
 
 /// The format that this release writes. A later one reads it, or changes it to its own.
-pub const FORMAT: u32 = 1;
+pub const FORMAT_VERSION: u32 = 1;
 /// Marks the file as ours: "CsDo".
-const APPLICATION: u32 = 0x4373_446f;
+const APPLICATION_ID: u32 = 0x4373_446f;
 /// The files of SQLite, by what follows the name.
-const PARTS: [&str; 2] = ["", "-wal"];
+const FILE_SUFFIXES: [&str; 2] = ["", "-wal"];
 
 /// The file `documents` in a folder.
 #[derive(Debug)]
-pub struct Sqlite {
+pub struct SqliteDisk {
     path: PathBuf,
     cluster: String,
     /// Names what is set aside.
     now_ms: u64,
     /// Limits the size of the file, for tests of a full disk.
-    pages_max: Option<u32>,
+    max_pages: Option<u32>,
     connection: Option<Connection>,
     /// Keeps other processes out. SQLite's own lock ends when anything in this process closes the file.
     lock: Option<File>,
 }
 
-impl Sqlite {
+impl SqliteDisk {
     /// The documents of this cluster in a folder, which is made if it is missing.
     pub fn new(folder: &Path, cluster: &str, now_ms: u64) -> Self {
         Self {
             path: folder.join("documents"),
             cluster: cluster.to_owned(),
             now_ms,
-            pages_max: None,
+            max_pages: None,
             connection: None,
             lock: None,
         }
@@ -50,14 +50,14 @@ impl Sqlite {
 
     /// Limits the file to so many pages of 4 KiB.
     #[must_use]
-    pub fn with_pages(mut self, pages: u32) -> Self {
-        self.pages_max = Some(pages);
+    pub fn with_max_pages(mut self, pages: u32) -> Self {
+        self.max_pages = Some(pages);
         self
     }
 
-    fn part(&self, part: &str) -> PathBuf {
+    fn path_with_suffix(&self, suffix: &str) -> PathBuf {
         let mut path = self.path.clone().into_os_string();
-        path.push(part);
+        path.push(suffix);
         path.into()
     }
 
@@ -65,16 +65,16 @@ impl Sqlite {
         if self.lock.is_some() {
             return Ok(());
         }
-        let made = self.path.parent().map_or(Ok(()), std::fs::create_dir_all);
-        made.map_err(|error| self.cannot_write(&error))?;
+        let created = self.path.parent().map_or(Ok(()), std::fs::create_dir_all);
+        created.map_err(|error| self.map_io_error(&error))?;
         // Private, because documents may have secrets. SQLite takes an empty file for a new store, and gives its log the
         // same mode.
         let mut options = File::options();
         options.append(true).create(true).mode(0o600);
-        let open = |part| {
+        let open = |suffix| {
             options
-                .open(self.part(part))
-                .map_err(|error| self.cannot_write(&error))
+                .open(self.path_with_suffix(suffix))
+                .map_err(|error| self.map_io_error(&error))
         };
         let file = open(".lock")?;
         open("")?;
@@ -87,7 +87,7 @@ impl Sqlite {
         Ok(())
     }
 
-    fn cannot_write(&self, error: &std::io::Error) -> DiskError {
+    fn map_io_error(&self, error: &std::io::Error) -> DiskError {
         use std::io::ErrorKind;
         match error.kind() {
             ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied => {
@@ -98,7 +98,7 @@ impl Sqlite {
         }
     }
 
-    fn failed(&self, error: &rusqlite::Error) -> DiskError {
+    fn map_sqlite_error(&self, error: &rusqlite::Error) -> DiskError {
         match error.sqlite_error_code() {
             Some(ErrorCode::DiskFull) => DiskError::Full,
             Some(ErrorCode::ReadOnly | ErrorCode::CannotOpen | ErrorCode::PermissionDenied) => {
@@ -111,10 +111,10 @@ impl Sqlite {
         }
     }
 
-    fn foreign(&self, why: &str) -> DiskError {
+    fn foreign_error(&self, reason: &str) -> DiskError {
         DiskError::Foreign {
             path: self.path.clone(),
-            why: why.to_owned(),
+            reason: reason.to_owned(),
         }
     }
 
@@ -122,24 +122,25 @@ impl Sqlite {
     fn open(&self, path: &Path) -> Result<Option<Connection>, DiskError> {
         let connection = match self.try_open(path) {
             Ok(connection) => connection,
-            Err(error) if is_damage(&error) => return Ok(None),
-            Err(error) => return Err(self.failed(&error)),
+            Err(error) if is_corruption(&error) => return Ok(None),
+            Err(error) => return Err(self.map_sqlite_error(&error)),
         };
-        let number = |pragma: &str| connection.pragma_query_value(None, pragma, |row| row.get(0));
-        let (application, format): (u32, u32) =
-            match (number("application_id"), number("user_version")) {
-                (Ok(application), Ok(format)) => (application, format),
-                (Err(error), _) | (_, Err(error)) if is_damage(&error) => return Ok(None),
-                (Err(error), _) | (_, Err(error)) => return Err(self.failed(&error)),
+        let read_pragma =
+            |pragma: &str| connection.pragma_query_value(None, pragma, |row| row.get(0));
+        let (app_id, format): (u32, u32) =
+            match (read_pragma("application_id"), read_pragma("user_version")) {
+                (Ok(app_id), Ok(format)) => (app_id, format),
+                (Err(error), _) | (_, Err(error)) if is_corruption(&error) => return Ok(None),
+                (Err(error), _) | (_, Err(error)) => return Err(self.map_sqlite_error(&error)),
             };
-        if application != APPLICATION {
-            return Err(self.foreign("belongs to another program"));
+        if app_id != APPLICATION_ID {
+            return Err(self.foreign_error("belongs to another program"));
         }
-        if format > FORMAT {
-            return Err(DiskError::Newer {
+        if format > FORMAT_VERSION {
+            return Err(DiskError::NewerFormat {
                 path: self.path.clone(),
                 found: format,
-                known: FORMAT,
+                supported: FORMAT_VERSION,
             });
         }
         let cluster = connection.query_row(
@@ -149,9 +150,9 @@ impl Sqlite {
         );
         match cluster {
             Ok(cluster) if cluster == self.cluster => Ok(Some(connection)),
-            Ok(cluster) => Err(self.foreign(&format!("belongs to the cluster {cluster:?}"))),
-            Err(error) if is_damage(&error) => Ok(None),
-            Err(error) => Err(self.failed(&error)),
+            Ok(cluster) => Err(self.foreign_error(&format!("belongs to the cluster {cluster:?}"))),
+            Err(error) if is_corruption(&error) => Ok(None),
+            Err(error) => Err(self.map_sqlite_error(&error)),
         }
     }
 
@@ -162,12 +163,13 @@ impl Sqlite {
         let mut connection = Connection::open_with_flags(path, flags)?;
         // Before the first read: so it needs no shared memory.
         connection.pragma_update(None, "locking_mode", "EXCLUSIVE")?;
-        let number = |pragma: &str| connection.pragma_query_value(None, pragma, |row| row.get(0));
-        let (application, format): (u32, u32) =
-            (number("application_id")?, number("user_version")?);
+        let read_pragma =
+            |pragma: &str| connection.pragma_query_value(None, pragma, |row| row.get(0));
+        let (app_id, format): (u32, u32) =
+            (read_pragma("application_id")?, read_pragma("user_version")?);
         let tables: u32 =
             connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get(0))?;
-        if tables > 0 && (application != APPLICATION || format > FORMAT) {
+        if tables > 0 && (app_id != APPLICATION_ID || format > FORMAT_VERSION) {
             // The caller refuses it, and it stays as it is.
             return Ok(connection);
         }
@@ -182,41 +184,45 @@ impl Sqlite {
         }
         // One flush for each commit.
         connection.pragma_update(None, "synchronous", "FULL")?;
-        if let Some(pages) = self.pages_max {
+        if let Some(pages) = self.max_pages {
             connection.pragma_update_and_check(None, "max_page_count", pages, |_| Ok(()))?;
         }
         if tables == 0 {
-            let begun = connection.transaction()?;
-            begun.pragma_update(None, "application_id", APPLICATION)?;
-            begun.pragma_update(None, "user_version", FORMAT)?;
-            begun.execute_batch(
+            let transaction = connection.transaction()?;
+            transaction.pragma_update(None, "application_id", APPLICATION_ID)?;
+            transaction.pragma_update(None, "user_version", FORMAT_VERSION)?;
+            transaction.execute_batch(
                 "CREATE TABLE about (name TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
                  CREATE TABLE version (digest BLOB PRIMARY KEY, text TEXT NOT NULL) WITHOUT ROWID;",
             )?;
-            begun.execute("INSERT INTO about VALUES ('cluster', ?1)", [&self.cluster])?;
-            begun.commit()?;
+            transaction.execute("INSERT INTO about VALUES ('cluster', ?1)", [&self.cluster])?;
+            transaction.commit()?;
         }
-        let sound: String = connection.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
-        if sound != "ok" {
+        let integrity: String =
+            connection.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
+        if integrity != "ok" {
             return Err(rusqlite::Error::SqliteFailure(
                 rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_CORRUPT),
-                Some(sound),
+                Some(integrity),
             ));
         }
         Ok(connection)
     }
 
     /// Moves a damaged store away, the file and its log together.
-    fn set_aside(&self) -> Result<PathBuf, DiskError> {
-        let mut moment = self.now_ms;
-        while self.part(&format!(".damaged-{moment}")).exists() {
-            moment += 1;
+    fn quarantine(&self) -> Result<PathBuf, DiskError> {
+        let mut timestamp = self.now_ms;
+        while self
+            .path_with_suffix(&format!(".damaged-{timestamp}"))
+            .exists()
+        {
+            timestamp += 1;
         }
-        let name = |part: &str| self.part(&format!(".damaged-{moment}{part}"));
-        for part in PARTS {
-            match std::fs::rename(self.part(part), name(part)) {
+        let name = |suffix: &str| self.path_with_suffix(&format!(".damaged-{timestamp}{suffix}"));
+        for suffix in FILE_SUFFIXES {
+            match std::fs::rename(self.path_with_suffix(suffix), name(suffix)) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    return Err(self.cannot_write(&error));
+                    return Err(self.map_io_error(&error));
                 }
                 _ => {}
             }
@@ -226,39 +232,42 @@ impl Sqlite {
 
     /// Reads a store that cannot be written: a copy of it, because its log has the newest changes.
     /// If that is impossible, too, the node serves with what the others have.
-    fn read_only(&self, why: DiskError) -> Loaded {
+    fn load_read_only(&self, reason: DiskError) -> DiskContents {
         let copy = std::env::temp_dir().join(format!("castor-documents-{}", std::process::id()));
-        let read = || -> Result<Loaded, DiskError> {
-            let failed = |error: std::io::Error| DiskError::Failed(error.to_string());
+        let read = || -> Result<DiskContents, DiskError> {
+            let to_error = |error: std::io::Error| DiskError::Failed(error.to_string());
             // Left by a process with the same number that was killed.
             drop(std::fs::remove_dir_all(&copy));
-            let mut private = std::fs::DirBuilder::new();
-            private.mode(0o700).create(&copy).map_err(failed)?;
-            for part in PARTS {
-                match std::fs::copy(self.part(part), copy.join(format!("documents{part}"))) {
+            let mut builder = std::fs::DirBuilder::new();
+            builder.mode(0o700).create(&copy).map_err(to_error)?;
+            for suffix in FILE_SUFFIXES {
+                match std::fs::copy(
+                    self.path_with_suffix(suffix),
+                    copy.join(format!("documents{suffix}")),
+                ) {
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                    copied => drop(copied.map_err(failed)?),
+                    copied => drop(copied.map_err(to_error)?),
                 }
             }
             let connection = self.open(&copy.join("documents"))?;
-            let connection = connection.ok_or_else(|| self.foreign("is damaged"))?;
-            self.read(&connection)
+            let connection = connection.ok_or_else(|| self.foreign_error("is damaged"))?;
+            self.read_versions(&connection)
         };
         let loaded = read();
         drop(std::fs::remove_dir_all(&copy));
         let loaded = loaded.unwrap_or_else(|error| {
             tracing::error!(%error, "the documents on the disk cannot be read");
-            Loaded::default()
+            DiskContents::default()
         });
-        Loaded {
-            read_only: Some(why),
+        DiskContents {
+            read_only: Some(reason),
             ..loaded
         }
     }
 
-    fn read(&self, connection: &Connection) -> Result<Loaded, DiskError> {
-        let mut loaded = Loaded::default();
-        let mut add = |digest: &[u8], text: &str| match Version::parse(text) {
+    fn read_versions(&self, connection: &Connection) -> Result<DiskContents, DiskError> {
+        let mut loaded = DiskContents::default();
+        let mut add = |digest: &[u8], text: &str| match DocumentVersion::parse(text) {
             Ok(version) if version.digest() == digest => loaded.versions.push(version),
             _ => loaded.unreadable += 1,
         };
@@ -274,12 +283,12 @@ impl Sqlite {
             }
             Ok(())
         };
-        read().map_err(|error| self.failed(&error))?;
+        read().map_err(|error| self.map_sqlite_error(&error))?;
         Ok(loaded)
     }
 }
 
-fn is_damage(error: &rusqlite::Error) -> bool {
+fn is_corruption(error: &rusqlite::Error) -> bool {
     let code = error.sqlite_error_code();
     matches!(
         code,
@@ -287,75 +296,83 @@ fn is_damage(error: &rusqlite::Error) -> bool {
     )
 }
 
-impl Disk for Sqlite {
-    fn load(&mut self) -> Result<Loaded, DiskError> {
+impl Disk for SqliteDisk {
+    fn load(&mut self) -> Result<DiskContents, DiskError> {
         self.connection = None;
         let opened = self.lock().and_then(|()| self.open(&self.path));
         let opened = match opened {
-            Err(why @ (DiskError::ReadOnly(_) | DiskError::Full | DiskError::InUse(_))) => {
-                return Ok(self.read_only(why));
+            Err(reason @ (DiskError::ReadOnly(_) | DiskError::Full | DiskError::InUse(_))) => {
+                return Ok(self.load_read_only(reason));
             }
             opened => opened?,
         };
-        let (connection, damaged) = match opened {
+        let (connection, quarantined) = match opened {
             Some(connection) => (connection, None),
             None => {
-                let damaged = self.set_aside()?;
+                let damaged = self.quarantine()?;
                 let new = self.open(&self.path)?;
                 let new = new
                     .ok_or_else(|| DiskError::Failed("the newly created file is corrupt".into()))?;
                 (new, Some(damaged))
             }
         };
-        let loaded = self.read(&connection)?;
+        let loaded = self.read_versions(&connection)?;
         self.connection = Some(connection);
-        Ok(Loaded { damaged, ..loaded })
+        Ok(DiskContents {
+            quarantined,
+            ..loaded
+        })
     }
 
-    fn commit(&mut self, add: &[Version], remove: &[Version]) -> Result<(), DiskError> {
+    fn commit(
+        &mut self,
+        add: &[DocumentVersion],
+        remove: &[DocumentVersion],
+    ) -> Result<(), DiskError> {
         let Some(connection) = &mut self.connection else {
             return Err(DiskError::ReadOnly(self.path.clone()));
         };
-        let change = |connection: &mut Connection| -> rusqlite::Result<()> {
-            let change = connection.transaction()?;
-            let mut insert = change.prepare("INSERT OR REPLACE INTO version VALUES (?1, ?2)")?;
+        let transaction = |connection: &mut Connection| -> rusqlite::Result<()> {
+            let transaction = connection.transaction()?;
+            let mut insert =
+                transaction.prepare("INSERT OR REPLACE INTO version VALUES (?1, ?2)")?;
             for version in add {
                 insert.execute(params![version.digest(), version.text()])?;
             }
-            let mut delete = change.prepare("DELETE FROM version WHERE digest = ?1")?;
+            let mut delete = transaction.prepare("DELETE FROM version WHERE digest = ?1")?;
             for version in remove {
                 delete.execute([version.digest()])?;
             }
             drop((insert, delete));
-            change.commit()
+            transaction.commit()
         };
-        change(connection).map_err(|error| self.failed(&error))
+        transaction(connection).map_err(|error| self.map_sqlite_error(&error))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::Store;
+    use crate::store::DocumentStore;
     use crate::versions::tests::version;
 
-    fn open(disk: Sqlite) -> Result<(Store, Loaded), DiskError> {
-        Store::open(Box::new(disk), |_| 50)
+    fn open(disk: SqliteDisk) -> Result<(DocumentStore, DiskContents), DiskError> {
+        DocumentStore::open(Box::new(disk), |_| 50)
     }
 
-    fn disk(folder: &Path) -> Sqlite {
-        Sqlite::new(folder, "blue", 7)
+    fn disk(folder: &Path) -> SqliteDisk {
+        SqliteDisk::new(folder, "blue", 7)
     }
 
     #[test]
-    fn what_is_written_is_there_after_a_restart() {
+    fn writes_survive_restart() {
         let folder = tempfile::tempdir().unwrap();
-        let all: Vec<Version> = (1..=9)
+        let versions: Vec<DocumentVersion> = (1..=9)
             .map(|ms| version(1, ms, 1, Some("ä'\"\n")))
             .collect();
         let (mut store, loaded) = open(disk(folder.path())).unwrap();
-        assert!(loaded.damaged.is_none());
-        for version in &all {
+        assert!(loaded.quarantined.is_none());
+        for version in &versions {
             store.write(vec![version.clone()]).unwrap();
         }
         let (second, loaded) = open(disk(folder.path())).unwrap();
@@ -374,38 +391,40 @@ mod tests {
         let (store, _) = open(disk(folder.path())).unwrap();
         assert_eq!(
             store.versions().read().iter().cloned().collect::<Vec<_>>(),
-            all
+            versions
         );
     }
 
     #[test]
-    fn a_full_disk_refuses_and_keeps_what_it_has() {
+    fn full_disk_rejects_writes_and_keeps_data() {
         let folder = tempfile::tempdir().unwrap();
-        let (mut store, _) = open(disk(folder.path()).with_pages(20)).unwrap();
+        let (mut store, _) = open(disk(folder.path()).with_max_pages(20)).unwrap();
         let text = "x".repeat(3_000);
-        let mut taken = 0;
+        let mut written = 0;
         let error = loop {
-            match store.write(vec![version(1, taken, 1, Some(&text))]) {
-                Ok(_) => taken += 1,
+            match store.write(vec![version(1, written, 1, Some(&text))]) {
+                Ok(_) => written += 1,
                 Err(error) => break error,
             }
         };
         assert_eq!(error, DiskError::Full);
-        assert!(taken > 5);
-        assert_eq!(store.closed(), None);
+        assert!(written > 5);
+        assert_eq!(store.write_error(), None);
         drop(store);
         let (store, _) = open(disk(folder.path())).unwrap();
-        assert_eq!(store.versions().read().iter().count() as u64, taken);
+        assert_eq!(store.versions().read().iter().count() as u64, written);
     }
 
     #[test]
-    fn files_of_others_are_left_alone() {
+    fn foreign_stores_are_rejected() {
         let folder = tempfile::tempdir().unwrap();
         drop(open(disk(folder.path())).unwrap());
         let file = folder.path().join("documents");
         let before = std::fs::read(&file).unwrap();
-        let refused = |disk: Sqlite| open(disk).unwrap_err().to_string();
-        assert!(refused(Sqlite::new(folder.path(), "green", 7)).contains("the cluster \"blue\""));
+        let open_error = |disk: SqliteDisk| open(disk).unwrap_err().to_string();
+        assert!(
+            open_error(SqliteDisk::new(folder.path(), "green", 7)).contains("the cluster \"blue\"")
+        );
         assert_eq!(std::fs::read(&file).unwrap(), before);
         let change = |pragma: &str| {
             Connection::open(&file)
@@ -414,13 +433,13 @@ mod tests {
                 .unwrap()
         };
         change("PRAGMA user_version = 9");
-        assert!(refused(disk(folder.path())).contains("has format 9"));
+        assert!(open_error(disk(folder.path())).contains("has format 9"));
         change("PRAGMA application_id = 9");
-        assert!(refused(disk(folder.path())).contains("another program"));
+        assert!(open_error(disk(folder.path())).contains("another program"));
     }
 
     #[test]
-    fn a_database_of_another_program_keeps_every_byte() {
+    fn foreign_database_is_not_modified() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("documents");
         let other = Connection::open(&file).unwrap();
@@ -432,18 +451,18 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_store_is_set_aside_whole() {
+    fn corrupt_store_is_quarantined() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("documents");
         std::fs::write(&file, [b'x'; 9_000]).unwrap();
         let (mut store, loaded) = open(disk(folder.path())).unwrap();
-        let aside = loaded.damaged.unwrap();
-        assert_eq!(std::fs::read(aside).unwrap(), [b'x'; 9_000]);
+        let quarantined = loaded.quarantined.unwrap();
+        assert_eq!(std::fs::read(quarantined).unwrap(), [b'x'; 9_000]);
         store.write(vec![version(1, 1, 1, None)]).unwrap();
     }
 
     #[test]
-    fn a_changed_record_is_not_believed_and_the_others_are() {
+    fn modified_record_is_skipped() {
         let folder = tempfile::tempdir().unwrap();
         let (mut store, _) = open(disk(folder.path())).unwrap();
         store

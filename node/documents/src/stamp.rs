@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// When a version was made. Sorted by its fields, in this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Stamp {
+pub struct VersionStamp {
     /// Raised when a backup is restored on purpose: all that was there before loses.
     pub epoch: u32,
     /// Milliseconds since the Unix epoch.
@@ -23,7 +23,7 @@ pub struct Stamp {
     pub node: NodeName,
 }
 
-impl Stamp {
+impl VersionStamp {
     /// A stamp for a new version, later than `newest`, the latest one that is known of this document.
     #[must_use]
     pub fn after(newest: Option<&Self>, epoch: u32, now_ms: u64, node: &NodeName) -> Self {
@@ -47,7 +47,7 @@ impl Stamp {
     }
 }
 
-impl fmt::Display for Stamp {
+impl fmt::Display for VersionStamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             epoch,
@@ -59,8 +59,8 @@ impl fmt::Display for Stamp {
     }
 }
 
-impl From<Stamp> for String {
-    fn from(stamp: Stamp) -> Self {
+impl From<VersionStamp> for String {
+    fn from(stamp: VersionStamp) -> Self {
         stamp.to_string()
     }
 }
@@ -68,34 +68,34 @@ impl From<Stamp> for String {
 /// The text is not a stamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid version number; the history lists the versions")]
-pub struct NotAStamp;
+pub struct ParseStampError;
 
-impl FromStr for Stamp {
-    type Err = NotAStamp;
+impl FromStr for VersionStamp {
+    type Err = ParseStampError;
 
-    fn from_str(text: &str) -> Result<Self, NotAStamp> {
+    fn from_str(text: &str) -> Result<Self, ParseStampError> {
         let mut parts = text.splitn(4, '.');
-        let mut next = || parts.next().ok_or(NotAStamp);
+        let mut next = || parts.next().ok_or(ParseStampError);
         let (epoch, ms, counter, node) = (next()?, next()?, next()?, next()?);
         let stamp = Self {
-            epoch: epoch.parse().map_err(|_| NotAStamp)?,
-            ms: ms.parse().map_err(|_| NotAStamp)?,
-            counter: counter.parse().map_err(|_| NotAStamp)?,
-            node: NodeName::parse(node).map_err(|_| NotAStamp)?,
+            epoch: epoch.parse().map_err(|_| ParseStampError)?,
+            ms: ms.parse().map_err(|_| ParseStampError)?,
+            counter: counter.parse().map_err(|_| ParseStampError)?,
+            node: NodeName::parse(node).map_err(|_| ParseStampError)?,
         };
         // One text for each stamp: `+1` and `01` are numbers, too.
         if stamp.to_string() == text {
             Ok(stamp)
         } else {
-            Err(NotAStamp)
+            Err(ParseStampError)
         }
     }
 }
 
-impl TryFrom<String> for Stamp {
-    type Error = NotAStamp;
+impl TryFrom<String> for VersionStamp {
+    type Error = ParseStampError;
 
-    fn try_from(text: String) -> Result<Self, NotAStamp> {
+    fn try_from(text: String) -> Result<Self, ParseStampError> {
         text.parse()
     }
 }
@@ -112,12 +112,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_new_stamp_is_later_than_what_was_known(
+        fn new_stamp_is_later_than_newest(
             epoch in 0_u32..3, ms in 0_u64..5, counter in prop_oneof![0_u32..3, Just(u32::MAX)], own in 0_u32..3, now in 0_u64..5
         ) {
-            let known = Stamp { epoch, ms, counter, node: node("n2") };
+            let known = VersionStamp { epoch, ms, counter, node: node("n2") };
             for name in ["n1", "n2", "n3"] {
-                let new = Stamp::after(Some(&known), own, now, &node(name));
+                let new = VersionStamp::after(Some(&known), own, now, &node(name));
                 prop_assert!(new > known);
                 prop_assert_eq!(new.to_string().parse(), Ok(new));
             }
@@ -125,7 +125,7 @@ mod tests {
 
         #[test]
         fn any_text_is_parsed_without_panic(text in "[0-9.+n-]{0,30}") {
-            if let Ok(stamp) = text.parse::<Stamp>() {
+            if let Ok(stamp) = text.parse::<VersionStamp>() {
                 prop_assert_eq!(stamp.to_string(), text);
             }
         }

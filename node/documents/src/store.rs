@@ -3,25 +3,25 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use crate::disk::{Disk, DiskError, Loaded};
-use crate::version::{Id, Version};
-use crate::versions::{Joined, Limits, Versions};
+use crate::disk::{Disk, DiskContents, DiskError};
+use crate::version::{DocumentId, DocumentVersion};
+use crate::versions::{HistoryLimit, JoinOutcome, VersionSet};
 
 /// Versions that others read while their store writes.
 #[derive(Clone, Debug)]
-pub struct SharedVersions(Arc<RwLock<Versions>>);
+pub struct SharedVersions(Arc<RwLock<VersionSet>>);
 
 impl SharedVersions {
     /// All versions. Nobody waits here for the disk, only for a moment while memory changes.
-    pub fn read(&self) -> RwLockReadGuard<'_, Versions> {
+    pub fn read(&self) -> RwLockReadGuard<'_, VersionSet> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn replace(&self, versions: Versions) {
+    fn replace(&self, versions: VersionSet) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = versions;
     }
 
-    fn join(&self, versions: &[Version]) {
+    fn join(&self, versions: &[DocumentVersion]) {
         let mut stored = self.0.write().unwrap_or_else(PoisonError::into_inner);
         for version in versions {
             stored.join(version.clone());
@@ -30,46 +30,49 @@ impl SharedVersions {
 }
 
 /// Versions that are all on the disk.
-pub struct Store {
+pub struct DocumentStore {
     versions: SharedVersions,
     disk: Box<dyn Disk>,
-    limits: Limits,
+    limits: HistoryLimit,
     /// Why nothing is written until the next start.
-    closed: Option<DiskError>,
+    write_error: Option<DiskError>,
 }
 
-impl std::fmt::Debug for Store {
+impl std::fmt::Debug for DocumentStore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Store({} documents)", self.versions.read().len())
+        write!(f, "DocumentStore({} documents)", self.versions.read().len())
     }
 }
 
 /// What a write has changed.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Written {
+pub struct WriteResult {
     /// The new versions.
-    pub new: Vec<Version>,
+    pub new: Vec<DocumentVersion>,
     /// The documents that have another version in force.
-    pub changed: BTreeSet<Id>,
+    pub changed: BTreeSet<DocumentId>,
 }
 
-impl Store {
+impl DocumentStore {
     /// Reads the disk.
     ///
     /// # Errors
     /// [`DiskError`].
-    pub fn open(mut disk: Box<dyn Disk>, limits: Limits) -> Result<(Self, Loaded), DiskError> {
+    pub fn open(
+        mut disk: Box<dyn Disk>,
+        limits: HistoryLimit,
+    ) -> Result<(Self, DiskContents), DiskError> {
         let mut loaded = disk.load()?;
-        let mut versions = Versions::new(limits);
+        let mut versions = VersionSet::new(limits);
         for version in std::mem::take(&mut loaded.versions) {
             versions.join(version);
         }
-        let closed = loaded.read_only.clone();
+        let write_error = loaded.read_only.clone();
         let store = Self {
             versions: SharedVersions(Arc::new(RwLock::new(versions))),
             disk,
             limits,
-            closed,
+            write_error,
         };
         Ok((store, loaded))
     }
@@ -80,17 +83,17 @@ impl Store {
     }
 
     /// Why nothing can be written.
-    pub fn closed(&self) -> Option<&DiskError> {
-        self.closed.as_ref()
+    pub fn write_error(&self) -> Option<&DiskError> {
+        self.write_error.as_ref()
     }
 
     /// Stores versions, all or none. When it returns, the disk has them.
     ///
     /// # Errors
     /// [`DiskError`]: nothing has changed.
-    pub fn write(&mut self, versions: Vec<Version>) -> Result<Written, DiskError> {
-        if let Some(why) = &self.closed {
-            return Err(why.clone());
+    pub fn write(&mut self, versions: Vec<DocumentVersion>) -> Result<WriteResult, DiskError> {
+        if let Some(error) = &self.write_error {
+            return Err(error.clone());
         }
         let (written, removed) = self.plan(versions);
         if written.new.is_empty() {
@@ -98,13 +101,14 @@ impl Store {
         }
         match self.disk.commit(&written.new, &removed) {
             Ok(()) => {}
-            Err(error) if error.is_passing() => return Err(error),
+            Err(error) if error.is_transient() => return Err(error),
             Err(error) => {
                 self.recover(&error);
                 let stored = self.versions.read();
-                let is_there = |version: &Version| stored.history(version.id()).contains(version);
+                let is_stored =
+                    |version: &DocumentVersion| stored.history(version.id()).contains(version);
                 // The disk may have got the write after all.
-                if self.closed.is_some() || !written.new.iter().all(is_there) {
+                if self.write_error.is_some() || !written.new.iter().all(is_stored) {
                     return Err(error);
                 }
             }
@@ -114,33 +118,33 @@ impl Store {
     }
 
     /// Takes versions into memory when the disk takes none: they are gone at the next start.
-    pub fn remember(&mut self, versions: &[Version]) {
+    pub fn keep_in_memory(&mut self, versions: &[DocumentVersion]) {
         self.versions.join(versions);
     }
 
     /// What these versions would change, and which ones have to make room.
-    fn plan(&self, versions: Vec<Version>) -> (Written, Vec<Version>) {
+    fn plan(&self, versions: Vec<DocumentVersion>) -> (WriteResult, Vec<DocumentVersion>) {
         let stored = self.versions.read();
-        let mut draft = Versions::new(self.limits);
-        let ids: BTreeSet<Id> = versions
+        let mut draft = VersionSet::new(self.limits);
+        let ids: BTreeSet<DocumentId> = versions
             .iter()
             .map(|version| version.id().clone())
             .collect();
         for version in ids.iter().flat_map(|id| stored.history(id)) {
             draft.join(version.clone());
         }
-        let (mut written, mut removed) = (Written::default(), Vec::new());
+        let (mut written, mut removed) = (WriteResult::default(), Vec::new());
         for version in versions {
-            if let Joined::New { in_force, dropped } = draft.join(version.clone()) {
-                if in_force {
+            if let JoinOutcome::New { is_latest, pruned } = draft.join(version.clone()) {
+                if is_latest {
                     written.changed.insert(version.id().clone());
                 }
                 written.new.push(version);
-                removed.extend(dropped);
+                removed.extend(pruned);
             }
         }
         // What came and went within this batch was never on the disk.
-        let is_kept = |version: &Version| !removed.contains(version);
+        let is_kept = |version: &DocumentVersion| !removed.contains(version);
         let new = std::mem::take(&mut written.new);
         written.new = new.into_iter().filter(is_kept).collect();
         removed.retain(|version| stored.history(version.id()).contains(version));
@@ -151,11 +155,13 @@ impl Store {
     /// After a failed flush the kernel may take lost pages for written ones. So only a disk that gives back what is
     /// in memory is written again. A damaged store is set aside, and its successor gets everything from memory.
     fn recover(&mut self, error: &DiskError) {
-        let mut again = Versions::new(self.limits);
+        let mut reloaded = VersionSet::new(self.limits);
         let loaded = self.disk.load();
-        let damaged = loaded.as_ref().is_ok_and(|loaded| loaded.damaged.is_some());
-        if let Ok(Loaded {
-            damaged: Some(aside),
+        let damaged = loaded
+            .as_ref()
+            .is_ok_and(|loaded| loaded.quarantined.is_some());
+        if let Ok(DiskContents {
+            quarantined: Some(aside),
             ..
         }) = &loaded
         {
@@ -165,21 +171,22 @@ impl Store {
             .as_ref()
             .is_ok_and(|loaded| loaded.read_only.is_none());
         for version in loaded.map(|loaded| loaded.versions).unwrap_or_default() {
-            again.join(version);
+            reloaded.join(version);
         }
         let versions = self.versions.read();
-        let lacks = |version: &&Version| !again.history(version.id()).contains(version);
-        let missing: Vec<Version> = versions.iter().filter(lacks).cloned().collect();
+        let is_missing =
+            |version: &&DocumentVersion| !reloaded.history(version.id()).contains(version);
+        let missing: Vec<DocumentVersion> = versions.iter().filter(is_missing).cloned().collect();
         drop(versions);
-        let is_whole = is_writable
+        let is_complete = is_writable
             && (missing.is_empty() || damaged && self.disk.commit(&missing, &[]).is_ok());
-        if is_whole {
+        if is_complete {
             for version in missing {
-                again.join(version);
+                reloaded.join(version);
             }
-            self.versions.replace(again);
+            self.versions.replace(reloaded);
         } else {
-            self.closed = Some(error.clone());
+            self.write_error = Some(error.clone());
         }
     }
 }
@@ -195,7 +202,7 @@ mod tests {
 
     /// A disk in memory that fails when it is told to.
     #[derive(Clone, Default)]
-    struct Memory(Arc<Mutex<(Vec<Version>, Vec<Fault>)>>);
+    struct FaultyDisk(Arc<Mutex<(Vec<DocumentVersion>, Vec<Fault>)>>);
 
     #[derive(Clone, Copy, Debug, PartialEq)]
     enum Fault {
@@ -203,33 +210,37 @@ mod tests {
         /// The write fails and is lost.
         Lost,
         /// The write fails, but is there.
-        Kept,
+        Persisted,
         /// The write fails, and the disk has lost something older.
-        Eaten,
+        DataLoss,
     }
 
-    impl Disk for Memory {
-        fn load(&mut self) -> Result<Loaded, DiskError> {
+    impl Disk for FaultyDisk {
+        fn load(&mut self) -> Result<DiskContents, DiskError> {
             let versions = self.0.lock().unwrap().0.clone();
-            Ok(Loaded {
+            Ok(DiskContents {
                 versions,
-                ..Loaded::default()
+                ..DiskContents::default()
             })
         }
 
-        fn commit(&mut self, add: &[Version], remove: &[Version]) -> Result<(), DiskError> {
-            let (kept, faults) = &mut *self.0.lock().unwrap();
+        fn commit(
+            &mut self,
+            add: &[DocumentVersion],
+            remove: &[DocumentVersion],
+        ) -> Result<(), DiskError> {
+            let (stored, faults) = &mut *self.0.lock().unwrap();
             let fault = faults.pop();
-            if matches!(fault, None | Some(Fault::Kept)) {
-                kept.retain(|version| !remove.contains(version));
-                kept.extend(add.iter().cloned());
+            if matches!(fault, None | Some(Fault::Persisted)) {
+                stored.retain(|version| !remove.contains(version));
+                stored.extend(add.iter().cloned());
             }
             match fault {
                 None => Ok(()),
                 Some(Fault::Full) => Err(DiskError::Full),
                 Some(fault) => {
-                    if fault == Fault::Eaten {
-                        kept.pop();
+                    if fault == Fault::DataLoss {
+                        stored.pop();
                     }
                     Err(DiskError::Failed("a test".into()))
                 }
@@ -242,17 +253,17 @@ mod tests {
             4 => Just(None),
             1 => Just(Some(Fault::Full)),
             1 => Just(Some(Fault::Lost)),
-            1 => Just(Some(Fault::Kept)),
+            1 => Just(Some(Fault::Persisted)),
         ]
     }
 
     proptest! {
         #[test]
-        fn what_was_acknowledged_is_there_after_every_fault(
+        fn acknowledged_writes_survive_faults(
             writes in prop::collection::vec((0_u8..3, 0_u64..20, any_fault()), 0..40)
         ) {
-            let disk = Memory::default();
-            let open = || Store::open(Box::new(disk.clone()), |_| 100).unwrap().0;
+            let disk = FaultyDisk::default();
+            let open = || DocumentStore::open(Box::new(disk.clone()), |_| 100).unwrap().0;
             let (mut store, mut acknowledged) = (open(), Vec::new());
             for (key, ms, fault) in writes {
                 disk.0.lock().unwrap().1 = fault.into_iter().collect();
@@ -262,22 +273,22 @@ mod tests {
                     Err(_) => prop_assert!(fault.is_some()),
                 }
                 disk.0.lock().unwrap().1.clear();
-                let again = open();
-                prop_assert_eq!(again.versions().read().digest(), store.versions().read().digest());
+                let reloaded = open();
+                prop_assert_eq!(reloaded.versions().read().digest(), store.versions().read().digest());
                 for version in &acknowledged {
-                    prop_assert!(again.versions().read().history(version.id()).contains(version));
+                    prop_assert!(reloaded.versions().read().history(version.id()).contains(version));
                 }
             }
-            prop_assert_eq!(store.closed(), None);
+            prop_assert_eq!(store.write_error(), None);
         }
     }
 
     #[test]
-    fn a_disk_that_has_lost_something_is_written_no_more() {
-        let disk = Memory::default();
-        let (mut store, _) = Store::open(Box::new(disk.clone()), |_| 9).unwrap();
+    fn store_becomes_read_only_after_data_loss() {
+        let disk = FaultyDisk::default();
+        let (mut store, _) = DocumentStore::open(Box::new(disk.clone()), |_| 9).unwrap();
         store.write(vec![version(1, 1, 1, Some("a"))]).unwrap();
-        disk.0.lock().unwrap().1 = vec![Fault::Eaten];
+        disk.0.lock().unwrap().1 = vec![Fault::DataLoss];
         store.write(vec![version(1, 2, 1, Some("b"))]).unwrap_err();
         store.write(vec![version(1, 3, 1, Some("c"))]).unwrap_err();
         assert_eq!(
@@ -289,34 +300,38 @@ mod tests {
 
     /// A disk that is found damaged by its second write.
     #[derive(Clone, Default)]
-    struct Rotten(Arc<Mutex<(Vec<Version>, u32)>>);
+    struct CorruptingDisk(Arc<Mutex<(Vec<DocumentVersion>, u32)>>);
 
-    impl Disk for Rotten {
-        fn load(&mut self) -> Result<Loaded, DiskError> {
-            let (kept, writes) = &*self.0.lock().unwrap();
-            Ok(Loaded {
-                versions: kept.clone(),
-                damaged: (*writes == 2).then(|| "aside".into()),
-                ..Loaded::default()
+    impl Disk for CorruptingDisk {
+        fn load(&mut self) -> Result<DiskContents, DiskError> {
+            let (stored, writes) = &*self.0.lock().unwrap();
+            Ok(DiskContents {
+                versions: stored.clone(),
+                quarantined: (*writes == 2).then(|| "aside".into()),
+                ..DiskContents::default()
             })
         }
 
-        fn commit(&mut self, add: &[Version], _: &[Version]) -> Result<(), DiskError> {
-            let (kept, writes) = &mut *self.0.lock().unwrap();
+        fn commit(
+            &mut self,
+            add: &[DocumentVersion],
+            _: &[DocumentVersion],
+        ) -> Result<(), DiskError> {
+            let (stored, writes) = &mut *self.0.lock().unwrap();
             *writes += 1;
             if *writes == 2 {
-                kept.clear();
+                stored.clear();
                 return Err(DiskError::Failed("rotten".into()));
             }
-            kept.extend(add.iter().cloned());
+            stored.extend(add.iter().cloned());
             Ok(())
         }
     }
 
     #[test]
-    fn after_a_damage_the_new_store_has_what_memory_had() {
-        let disk = Rotten::default();
-        let (mut store, _) = Store::open(Box::new(disk.clone()), |_| 9).unwrap();
+    fn corrupt_store_is_rebuilt_from_memory() {
+        let disk = CorruptingDisk::default();
+        let (mut store, _) = DocumentStore::open(Box::new(disk.clone()), |_| 9).unwrap();
         let first = version(1, 1, 1, Some("a"));
         store.write(vec![first.clone()]).unwrap();
         store.write(vec![version(2, 1, 1, Some("b"))]).unwrap_err();
@@ -326,13 +341,14 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_versions_are_kept() {
-        let disk = Memory::default();
-        let (mut store, _) = Store::open(Box::new(disk.clone()), |_| 2).unwrap();
-        let all: Vec<Version> = (1..=5).map(|ms| version(1, ms, 1, Some("a"))).collect();
-        store.write(all[..1].to_vec()).unwrap();
-        let written = store.write(all[1..].to_vec()).unwrap();
-        assert_eq!(written.new, all[3..]);
-        assert_eq!(disk.0.lock().unwrap().0, all[3..]);
+    fn history_is_pruned_to_limit() {
+        let disk = FaultyDisk::default();
+        let (mut store, _) = DocumentStore::open(Box::new(disk.clone()), |_| 2).unwrap();
+        let versions: Vec<DocumentVersion> =
+            (1..=5).map(|ms| version(1, ms, 1, Some("a"))).collect();
+        store.write(versions[..1].to_vec()).unwrap();
+        let written = store.write(versions[1..].to_vec()).unwrap();
+        assert_eq!(written.new, versions[3..]);
+        assert_eq!(disk.0.lock().unwrap().0, versions[3..]);
     }
 }

@@ -9,25 +9,25 @@ use std::sync::{Arc, OnceLock};
 use castor_proto::ids::TicketTime;
 use serde::{Deserialize, Serialize};
 
-use crate::stamp::Stamp;
+use crate::stamp::VersionStamp;
 
 /// Longest text of a version, in bytes: its content, escaped, and the rest.
-pub const TEXT_MAX: usize = 1 << 20;
+pub const MAX_VERSION_BYTES: usize = 1 << 20;
 /// Longest kind and key, in bytes.
-const NAME_MAX: usize = 200;
+const MAX_NAME_BYTES: usize = 200;
 /// From this length on, in bytes, a content is only in the text of its version, until somebody borrows it.
-const LONG: usize = 128 << 10;
+const LAZY_CONTENT_BYTES: usize = 128 << 10;
 
 /// The name of a document: its kind, and a key within this kind.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Id {
+pub struct DocumentId {
     /// Such as `service`.
     pub kind: String,
     /// Such as `1001`.
     pub key: String,
 }
 
-impl Id {
+impl DocumentId {
     /// The document of this kind with this key.
     pub fn new(kind: impl Into<String>, key: impl Into<String>) -> Self {
         Self {
@@ -36,14 +36,15 @@ impl Id {
         }
     }
 
-    fn is_bounded(&self) -> bool {
-        let fits =
-            |name: &str| (1..=NAME_MAX).contains(&name.len()) && !name.contains(char::is_control);
+    fn is_valid(&self) -> bool {
+        let fits = |name: &str| {
+            (1..=MAX_NAME_BYTES).contains(&name.len()) && !name.contains(char::is_control)
+        };
         fits(&self.kind) && fits(&self.key)
     }
 }
 
-impl fmt::Display for Id {
+impl fmt::Display for DocumentId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.kind, self.key)
     }
@@ -51,12 +52,12 @@ impl fmt::Display for Id {
 
 /// The text is not a version of a document.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Invalid {
+pub enum InvalidVersionError {
     /// It is too long.
-    #[error("a document is limited to {TEXT_MAX} bytes")]
+    #[error("a document is limited to {MAX_VERSION_BYTES} bytes")]
     TooLong,
     /// The name is empty, too long, or has control characters.
-    #[error("a document name must have 1 to {NAME_MAX} bytes and no control characters")]
+    #[error("a document name must have 1 to {MAX_NAME_BYTES} bytes and no control characters")]
     Name,
     /// It is not such an object.
     #[error("invalid document version: {0}")]
@@ -64,63 +65,65 @@ pub enum Invalid {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Fields {
+struct VersionFields {
     #[serde(flatten)]
-    id: Id,
-    stamp: Stamp,
+    id: DocumentId,
+    stamp: VersionStamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    based_on: Option<Stamp>,
+    based_on: Option<VersionStamp>,
     #[serde(default)]
     by: String,
     /// Absent in a version that deletes the document.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content: Option<String>,
-    /// See [`Version::revokes_until`].
+    /// See [`DocumentVersion::revokes_until`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     revokes_until: Option<TicketTime>,
 }
 
-impl Fields {
-    fn parse(text: &str) -> Result<Self, Invalid> {
-        serde_json::from_str(text).map_err(|error| Invalid::Syntax(error.to_string()))
+impl VersionFields {
+    fn parse(text: &str) -> Result<Self, InvalidVersionError> {
+        serde_json::from_str(text).map_err(|error| InvalidVersionError::Syntax(error.to_string()))
     }
 
-    fn to_version(&self) -> Result<Version, Invalid> {
+    fn to_version(&self) -> Result<DocumentVersion, InvalidVersionError> {
         let text = serde_json::to_string(self);
-        Version::parse(&text.map_err(|error| Invalid::Syntax(error.to_string()))?)
+        DocumentVersion::parse(
+            &text.map_err(|error| InvalidVersionError::Syntax(error.to_string()))?,
+        )
     }
 }
 
 /// One immutable version of a document; cheap to clone.
 #[derive(Clone)]
-pub struct Version(Arc<Inner>);
+pub struct DocumentVersion(Arc<VersionInner>);
 
-struct Inner {
+struct VersionInner {
     text: String,
     digest: [u8; 16],
     /// Without a long content.
-    fields: Fields,
-    /// The place for a content that is [`LONG`].
-    long: Option<OnceLock<String>>,
+    fields: VersionFields,
+    /// The place for a content that is [`LAZY_CONTENT_BYTES`].
+    lazy_content: Option<OnceLock<String>>,
 }
 
-impl Version {
+impl DocumentVersion {
     /// Makes a version. Without a content it deletes the document.
     ///
     /// # Errors
-    /// [`Invalid`].
+    /// [`InvalidVersionError`].
     pub fn new(
-        id: Id,
-        stamp: Stamp,
-        based_on: Option<Stamp>,
-        by: &str,
+        id: DocumentId,
+        stamp: VersionStamp,
+        based_on: Option<VersionStamp>,
+        author: &str,
         content: Option<String>,
-    ) -> Result<Self, Invalid> {
-        let fields = Fields {
+    ) -> Result<Self, InvalidVersionError> {
+        let fields = VersionFields {
             id,
             stamp,
             based_on,
-            by: by.to_owned(),
+            by: author.to_owned(),
             content,
             revokes_until: None,
         };
@@ -130,11 +133,11 @@ impl Version {
     /// Returns this version with a value for [`Self::revokes_until`]. Call it before the version is stored.
     ///
     /// # Errors
-    /// [`Invalid`].
-    pub fn with_revocation(&self, until: TicketTime) -> Result<Self, Invalid> {
-        let fields = Fields {
+    /// [`InvalidVersionError`].
+    pub fn with_revocation(&self, until: TicketTime) -> Result<Self, InvalidVersionError> {
+        let fields = VersionFields {
             revokes_until: Some(until),
-            ..Fields::parse(self.text())?
+            ..VersionFields::parse(self.text())?
         };
         fields.to_version()
     }
@@ -142,20 +145,22 @@ impl Version {
     /// Reads what [`Self::text`] gave.
     ///
     /// # Errors
-    /// [`Invalid`].
-    pub fn parse(text: &str) -> Result<Self, Invalid> {
-        if text.len() > TEXT_MAX {
-            return Err(Invalid::TooLong);
+    /// [`InvalidVersionError`].
+    pub fn parse(text: &str) -> Result<Self, InvalidVersionError> {
+        if text.len() > MAX_VERSION_BYTES {
+            return Err(InvalidVersionError::TooLong);
         }
-        let mut fields = Fields::parse(text)?;
-        if !fields.id.is_bounded() {
-            return Err(Invalid::Name);
+        let mut fields = VersionFields::parse(text)?;
+        if !fields.id.is_valid() {
+            return Err(InvalidVersionError::Name);
         }
         let mut digest = [0; 16];
         digest.copy_from_slice(&blake3::hash(text.as_bytes()).as_bytes()[..16]);
-        let long = fields.content.take_if(|content| content.len() >= LONG);
-        Ok(Self(Arc::new(Inner {
-            long: long.map(|_| OnceLock::new()),
+        let lazy = fields
+            .content
+            .take_if(|content| content.len() >= LAZY_CONTENT_BYTES);
+        Ok(Self(Arc::new(VersionInner {
+            lazy_content: lazy.map(|_| OnceLock::new()),
             text: text.to_owned(),
             digest,
             fields,
@@ -173,22 +178,22 @@ impl Version {
     }
 
     /// The document.
-    pub fn id(&self) -> &Id {
+    pub fn id(&self) -> &DocumentId {
         &self.0.fields.id
     }
 
     /// When it was made.
-    pub fn stamp(&self) -> &Stamp {
+    pub fn stamp(&self) -> &VersionStamp {
         &self.0.fields.stamp
     }
 
     /// The version that its author had before him.
-    pub fn based_on(&self) -> Option<&Stamp> {
+    pub fn based_on(&self) -> Option<&VersionStamp> {
         self.0.fields.based_on.as_ref()
     }
 
     /// Who made it.
-    pub fn by(&self) -> &str {
+    pub fn author(&self) -> &str {
         &self.0.fields.by
     }
 
@@ -200,50 +205,50 @@ impl Version {
 
     /// What the document says; `None` if this version deletes it.
     pub fn content(&self) -> Option<&str> {
-        match &self.0.long {
-            Some(long) => Some(long.get_or_init(|| self.content_of_text())),
+        match &self.0.lazy_content {
+            Some(lazy) => Some(lazy.get_or_init(|| self.parse_content())),
             None => self.0.fields.content.as_deref(),
         }
     }
 
     /// The same for somebody who reads it once: a long content does not stay in memory a second time.
-    pub fn content_once(&self) -> Option<Cow<'_, str>> {
-        match &self.0.long {
-            Some(long) if long.get().is_none() => Some(self.content_of_text().into()),
+    pub fn content_uncached(&self) -> Option<Cow<'_, str>> {
+        match &self.0.lazy_content {
+            Some(lazy) if lazy.get().is_none() => Some(self.parse_content().into()),
             _ => self.content().map(Cow::Borrowed),
         }
     }
 
     /// Whether this version deletes the document.
     pub fn is_deletion(&self) -> bool {
-        self.0.long.is_none() && self.0.fields.content.is_none()
+        self.0.lazy_content.is_none() && self.0.fields.content.is_none()
     }
 
-    fn content_of_text(&self) -> String {
+    fn parse_content(&self) -> String {
         // Cannot fail: the text was parsed before.
-        let fields = Fields::parse(self.text()).ok();
+        let fields = VersionFields::parse(self.text()).ok();
         fields.and_then(|fields| fields.content).unwrap_or_default()
     }
 
     /// The place among the versions of a document. Two versions have the same stamp only when a machine was cloned; then
     /// their contents decide, the same way on every node.
-    pub(crate) fn place(&self) -> (&Stamp, [u8; 16]) {
+    pub(crate) fn sort_key(&self) -> (&VersionStamp, [u8; 16]) {
         (self.stamp(), self.0.digest)
     }
 }
 
-impl PartialEq for Version {
+impl PartialEq for DocumentVersion {
     fn eq(&self, other: &Self) -> bool {
         self.0.digest == other.0.digest
     }
 }
 
-impl Eq for Version {}
+impl Eq for DocumentVersion {}
 
 /// Without the content: it may be a secret.
-impl fmt::Debug for Version {
+impl fmt::Debug for DocumentVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Version({}, {})", self.id(), self.stamp())
+        write!(f, "DocumentVersion({}, {})", self.id(), self.stamp())
     }
 }
 
@@ -252,11 +257,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_revocation_is_part_of_the_text_and_changes_no_other_field() {
-        for content in ["short".to_owned(), "x".repeat(LONG)] {
+    fn revocation_round_trips_and_keeps_other_fields() {
+        for content in ["short".to_owned(), "x".repeat(LAZY_CONTENT_BYTES)] {
             let plain = crate::versions::tests::version(1, 1, 1, Some(&content));
             assert!(!plain.text().contains("revokes_until"));
-            let received = Version::parse(plain.with_revocation(7).unwrap().text()).unwrap();
+            let received =
+                DocumentVersion::parse(plain.with_revocation(7).unwrap().text()).unwrap();
             assert_eq!(received.revokes_until(), Some(7));
             assert_eq!(received.stamp(), plain.stamp());
             assert!(received.content() == Some(&*content));
@@ -264,13 +270,13 @@ mod tests {
     }
 
     #[test]
-    fn a_long_content_is_in_memory_once_until_somebody_borrows_it() {
-        let content = "\"ü".repeat(LONG);
+    fn large_content_is_cached_only_when_borrowed() {
+        let content = "\"ü".repeat(LAZY_CONTENT_BYTES);
         let version = crate::versions::tests::version(1, 1, 1, Some(&content));
         assert!(!version.is_deletion());
-        assert!(version.content_once().unwrap() == content);
+        assert!(version.content_uncached().unwrap() == content);
         assert!(version.0.fields.content.is_none());
-        assert!(version.0.long.as_ref().unwrap().get().is_none());
+        assert!(version.0.lazy_content.as_ref().unwrap().get().is_none());
         assert!(version.content() == Some(&*content));
     }
 }

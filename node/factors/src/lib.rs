@@ -10,7 +10,7 @@
 //! and each has a limit. Secrets are wiped when they are dropped, and never printed.
 
 mod base64url;
-mod letters;
+mod encoding;
 pub mod recovery;
 mod secret_text;
 pub mod token;

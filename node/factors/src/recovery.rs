@@ -7,50 +7,48 @@ use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::{SecretText, base64url, letters};
+use crate::{SecretText, base64url, encoding};
 
 /// Codes in a set.
-pub const CODES: usize = 10;
+pub const CODES_PER_SET: usize = 10;
 
 /// Without 0, O, 1 and I, which look alike on paper.
 const ALPHABET: &[u8; 32] = b"23456789ABCDEFGHJKLMNPQRSTUVWXYZ";
 
 /// 80 bits. With so much chance a fast hash is enough.
 pub const CODE_BYTES: usize = 10;
-const CODE_LETTERS: usize = 16;
+const CODE_CHARS: usize = 16;
 
 /// A recovery code, which is shown once.
 #[derive(Clone)]
-pub struct Code(Zeroizing<[u8; CODE_BYTES]>);
+pub struct RecoveryCode(Zeroizing<[u8; CODE_BYTES]>);
 
-impl Code {
+impl RecoveryCode {
     /// Makes one code from random bytes.
     pub fn new(random: &[u8; CODE_BYTES]) -> Self {
         Self(Zeroizing::new(*random))
     }
 
     /// Makes a set of codes from random bytes.
-    pub fn set(random: &[u8; CODES * CODE_BYTES]) -> Vec<Self> {
+    pub fn new_set(random: &[u8; CODES_PER_SET * CODE_BYTES]) -> Vec<Self> {
         let (codes, _) = random.as_chunks();
         codes.iter().map(Self::new).collect()
     }
 
     /// Reads what somebody typed: in upper or lower case, with or without hyphens, blanks and what nobody can
     /// see. `None` if it cannot be a code.
-    pub fn read(typed: &str) -> Option<Self> {
-        let letters = typed
-            .chars()
-            .filter(|letter| !letters::is_separator(*letter));
-        if letters.take(CODE_LETTERS + 1).count() != CODE_LETTERS {
+    pub fn parse(input: &str) -> Option<Self> {
+        let chars = input.chars().filter(|c| !encoding::is_separator(*c));
+        if chars.take(CODE_CHARS + 1).count() != CODE_CHARS {
             return None;
         }
-        let bytes = letters::read(typed, ALPHABET, CODE_BYTES)?;
+        let bytes = encoding::decode(input, ALPHABET, CODE_BYTES)?;
         Some(Self(Zeroizing::new(bytes.as_slice().try_into().ok()?)))
     }
 
     /// The code for people: `ABCD-EFGH-JKLM-NPQR`.
     pub fn text(&self) -> SecretText {
-        letters::grouped(&letters::write(&*self.0, ALPHABET), '-')
+        encoding::group(&encoding::encode(&*self.0, ALPHABET), '-')
     }
 
     /// The hash to store and to compare. The key must be random, and used for nothing else.
@@ -60,9 +58,9 @@ impl Code {
     }
 }
 
-impl fmt::Debug for Code {
+impl fmt::Debug for RecoveryCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Code")
+        f.write_str("RecoveryCode")
     }
 }
 
@@ -91,16 +89,16 @@ mod tests {
 
     const KEY: &[u8; 32] = &[7; 32];
 
-    fn set() -> Vec<Code> {
-        let random: Vec<u8> = (0..100).map(|at: u8| at.wrapping_mul(151)).collect();
-        Code::set(random.as_slice().try_into().unwrap())
+    fn codes() -> Vec<RecoveryCode> {
+        let random: Vec<u8> = (0..100).map(|i: u8| i.wrapping_mul(151)).collect();
+        RecoveryCode::new_set(random.as_slice().try_into().unwrap())
     }
 
     #[test]
-    fn a_code_is_found_however_it_is_typed() {
-        let hashes: Vec<CodeHash> = set().iter().map(|code| code.hash(KEY)).collect();
-        assert_eq!(hashes.len(), CODES);
-        for (place, code) in set().iter().enumerate() {
+    fn parsing_tolerates_case_and_separators() {
+        let hashes: Vec<CodeHash> = codes().iter().map(|code| code.hash(KEY)).collect();
+        assert_eq!(hashes.len(), CODES_PER_SET);
+        for (index, code) in codes().iter().enumerate() {
             let text = code.text();
             assert_eq!((text.len(), text.matches('-').count()), (19, 3));
             assert!(!text.contains(['0', 'O', '1', 'I']));
@@ -110,48 +108,53 @@ mod tests {
                 format!(" {}\n", text.replace('-', " ")),
                 format!("\u{2066}{}\u{2069}", text.replace('-', "\u{ad}\u{200b}")),
             ];
-            for typed in other_forms {
-                let hash = Code::read(&typed).unwrap().hash(KEY);
-                let found = hashes.iter().position(|known| *known == hash);
-                assert_eq!(found, Some(place), "{typed:?}");
+            for input in other_forms {
+                let hash = RecoveryCode::parse(&input).unwrap().hash(KEY);
+                let found = hashes.iter().position(|stored| *stored == hash);
+                assert_eq!(found, Some(index), "{input:?}");
             }
         }
     }
 
     #[test]
-    fn other_texts_are_no_codes() {
-        for typed in [
+    fn malformed_codes_are_rejected() {
+        for input in [
             "",
             "ABCD-EFGH-JKLM-NPQ",
             "ABCD-EFGH-JKLM-NPQRS",
             "ABCD-EFGH-JKLM-NPQ0",
             "ABCD-EFGH-JKLM-NPQ=",
         ] {
-            assert!(Code::read(typed).is_none(), "{typed}");
+            assert!(RecoveryCode::parse(input).is_none(), "{input}");
         }
     }
 
     #[test]
-    fn the_hash_depends_on_code_and_key_and_is_the_same_for_ever() {
-        let code = Code::read("ABCD-EFGH-JKLM-NPQR").unwrap();
+    fn hash_is_stable_and_depends_on_code_and_key() {
+        let code = RecoveryCode::parse("ABCD-EFGH-JKLM-NPQR").unwrap();
         let stored = serde_json::to_string(&code.hash(KEY)).unwrap();
         assert_eq!(stored, "\"cZXOzMBZC6QzTf6PXV7TjELX6r1_9MXD-RhGmrHCaJ4\"");
-        let read: CodeHash = serde_json::from_str(&stored).unwrap();
-        assert!(read == code.hash(KEY) && read != code.hash(&[8; 32]));
-        assert!(read != Code::read("ABCD-EFGH-JKLM-NPQS").unwrap().hash(KEY));
+        let parsed: CodeHash = serde_json::from_str(&stored).unwrap();
+        assert!(parsed == code.hash(KEY) && parsed != code.hash(&[8; 32]));
+        assert!(
+            parsed
+                != RecoveryCode::parse("ABCD-EFGH-JKLM-NPQS")
+                    .unwrap()
+                    .hash(KEY)
+        );
     }
 
     #[test]
     fn codes_are_never_printed() {
-        let code = &set()[0];
+        let code = &codes()[0];
         let printed = format!("{code:?} {:?} {:?}", code.text(), code.hash(KEY));
         assert_eq!(printed, "Code SecretText CodeHash");
     }
 
     proptest::proptest! {
         #[test]
-        fn no_text_panics(text: String) {
-            let _ = Code::read(&text);
+        fn parsing_never_panics(text: String) {
+            let _ = RecoveryCode::parse(&text);
         }
     }
 }

@@ -11,10 +11,10 @@ pub struct SecretText(Zeroizing<String>);
 
 impl SecretText {
     /// Builds a text of at most this many bytes: a buffer that has to grow leaves behind a copy that is not wiped.
-    pub(crate) fn build(bytes_max: usize, write: impl FnOnce(&mut String)) -> Self {
-        let mut text = Zeroizing::new(String::with_capacity(bytes_max));
+    pub(crate) fn build(max_bytes: usize, write: impl FnOnce(&mut String)) -> Self {
+        let mut text = Zeroizing::new(String::with_capacity(max_bytes));
         write(&mut text);
-        debug_assert!(text.len() <= bytes_max, "the buffer has grown");
+        debug_assert!(text.len() <= max_bytes, "the buffer has grown");
         Self(text)
     }
 }

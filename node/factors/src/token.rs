@@ -1,7 +1,7 @@
 //! Hardware tokens: small devices that show codes, for people without a phone (RFC 6238).
 //!
 //! Their makers choose the algorithm, the digits and the length of a step, and nobody can set their clocks. So the caller
-//! keeps a [`Clock`] for each token: how wrong it was when its last code was accepted, and which code that was.
+//! keeps a [`TokenClock`] for each token: how wrong it was when its last code was accepted, and which code that was.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
@@ -10,22 +10,22 @@ use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize as _, Zeroizing};
 
 use crate::SecretText;
-use crate::letters;
-use crate::totp::{Secret, SecretError};
+use crate::encoding;
+use crate::totp::{TotpSecret, TotpSecretError};
 
 /// Most digits of a code.
-const DIGITS_MAX: usize = 8;
+const MAX_DIGITS: usize = 8;
 
-/// Steps by which a token may differ from what its [`Clock`] says.
-const STEPS_ACCEPTED: i64 = 1;
+/// Steps by which a token may differ from what its [`TokenClock`] says.
+const WINDOW_STEPS: i64 = 1;
 
 /// How far a token may be off, in seconds, if two of its codes prove it. Quartz clocks lose or win two minutes a year, and
 /// tokens wait for years in a drawer.
-const SEARCHED_SECONDS: u64 = 20 * 60;
+const RESYNC_WINDOW_SECONDS: u64 = 20 * 60;
 
 /// What a token computes its codes with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Algorithm {
+pub enum TotpAlgorithm {
     /// What nearly all tokens have.
     #[serde(rename = "SHA-1")]
     Sha1,
@@ -35,7 +35,7 @@ pub enum Algorithm {
     Sha512,
 }
 
-impl Algorithm {
+impl TotpAlgorithm {
     fn hmac(self) -> hmac::Algorithm {
         match self {
             Self::Sha1 => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
@@ -47,9 +47,9 @@ impl Algorithm {
 
 /// Why there is no such token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TokenError {
+pub enum HardwareTokenError {
     #[error("the secret {0}")]
-    Secret(#[from] SecretError),
+    Secret(#[from] TotpSecretError),
     #[error("codes must have 6, 7 or 8 digits")]
     Digits,
     #[error("the TOTP period must be 10 to 300 seconds")]
@@ -58,32 +58,32 @@ pub enum TokenError {
 
 /// How a token makes its codes.
 #[derive(Clone, Serialize, Deserialize)]
-#[serde(try_from = "Written", into = "Written")]
-pub struct Token {
-    secret: Secret,
-    algorithm: Algorithm,
+#[serde(try_from = "SerializedToken", into = "SerializedToken")]
+pub struct HardwareToken {
+    secret: TotpSecret,
+    algorithm: TotpAlgorithm,
     digits: u8,
     step_seconds: u32,
 }
 
 /// The same as it is stored.
 #[derive(Clone, Serialize, Deserialize)]
-struct Written {
+struct SerializedToken {
     /// Base32.
     secret: String,
-    algorithm: Algorithm,
+    algorithm: TotpAlgorithm,
     digits: u8,
     step_seconds: u32,
 }
 
-impl Drop for Written {
+impl Drop for SerializedToken {
     fn drop(&mut self) {
         self.secret.zeroize();
     }
 }
 
-impl From<Token> for Written {
-    fn from(token: Token) -> Self {
+impl From<HardwareToken> for SerializedToken {
+    fn from(token: HardwareToken) -> Self {
         Self {
             secret: token.secret.base32().to_string(),
             algorithm: token.algorithm,
@@ -93,39 +93,34 @@ impl From<Token> for Written {
     }
 }
 
-impl TryFrom<Written> for Token {
-    type Error = TokenError;
+impl TryFrom<SerializedToken> for HardwareToken {
+    type Error = HardwareTokenError;
 
-    fn try_from(written: Written) -> Result<Self, TokenError> {
-        let secret = Secret::read(&written.secret)?;
-        Self::new(
-            secret,
-            written.algorithm,
-            written.digits,
-            written.step_seconds,
-        )
+    fn try_from(stored: SerializedToken) -> Result<Self, HardwareTokenError> {
+        let secret = TotpSecret::from_base32(&stored.secret)?;
+        Self::new(secret, stored.algorithm, stored.digits, stored.step_seconds)
     }
 }
 
 /// What the server remembers of a token.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Clock {
+pub struct TokenClock {
     /// The step of the last code that was accepted. No code up to it counts again.
-    #[serde(default)]
-    pub last: Option<u64>,
+    #[serde(rename = "last", default)]
+    pub last_step: Option<u64>,
     /// By how many steps the token is ahead, or behind if negative.
-    #[serde(default)]
-    pub ahead: i64,
+    #[serde(rename = "ahead", default)]
+    pub drift: i64,
     /// The last code that was right for another time: its step, and how far ahead the token would be.
-    #[serde(default)]
-    far: Option<(u64, i64)>,
+    #[serde(rename = "far", default)]
+    resync_candidate: Option<(u64, i64)>,
 }
 
-impl Clock {
+impl TokenClock {
     /// That of a token whose maker says by how many steps it is ahead.
-    pub fn ahead_by(ahead: i64) -> Self {
+    pub fn with_drift(drift: i64) -> Self {
         Self {
-            ahead,
+            drift,
             ..Self::default()
         }
     }
@@ -133,35 +128,35 @@ impl Clock {
 
 /// What a typed code is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Checked {
+pub enum TokenVerification {
     /// Right. Keep this clock before anybody learns of it.
-    Right(Clock),
+    Valid(TokenClock),
     /// The one that was accepted last.
-    Last,
+    Repeated,
     /// Right for another time. With this clock, another code that is as far off will be right.
     ///
     /// *Security*: for people this is a wrong code.
-    Far(Clock),
+    NeedsResync(TokenClock),
     /// Wrong, or older than the last one.
-    Wrong,
+    Invalid,
 }
 
-impl Token {
+impl HardwareToken {
     /// A token with these properties.
     ///
     /// # Errors
     /// What no maker sells.
     pub fn new(
-        secret: Secret,
-        algorithm: Algorithm,
+        secret: TotpSecret,
+        algorithm: TotpAlgorithm,
         digits: u8,
         step_seconds: u32,
-    ) -> Result<Self, TokenError> {
-        if !(6..=DIGITS_MAX).contains(&usize::from(digits)) {
-            return Err(TokenError::Digits);
+    ) -> Result<Self, HardwareTokenError> {
+        if !(6..=MAX_DIGITS).contains(&usize::from(digits)) {
+            return Err(HardwareTokenError::Digits);
         }
         if !(10..=300).contains(&step_seconds) {
-            return Err(TokenError::Step);
+            return Err(HardwareTokenError::Step);
         }
         Ok(Self {
             secret,
@@ -172,35 +167,35 @@ impl Token {
     }
 
     /// Whether both show the same codes.
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub fn has_same_parameters(&self, other: &Self) -> bool {
         (self.algorithm, self.digits, self.step_seconds)
             == (other.algorithm, other.digits, other.step_seconds)
             && *self.secret.base32() == *other.secret.base32()
     }
 
     /// Digits of a code, and for how many seconds it is shown.
-    pub fn shape(&self) -> (u8, u32) {
+    pub fn digits_and_period(&self) -> (u8, u32) {
         (self.digits, self.step_seconds)
     }
 
     /// The algorithm.
-    pub fn algorithm(&self) -> Algorithm {
+    pub fn algorithm(&self) -> TotpAlgorithm {
         self.algorithm
     }
 
     /// The code that the token shows at this moment if its clock is right.
-    pub fn shown_at(&self, now: Timestamp) -> SecretText {
+    pub fn code_at(&self, now: Timestamp) -> SecretText {
         let step = now.as_second().max(0).unsigned_abs() / u64::from(self.step_seconds);
         let code = self.code(step);
-        SecretText::build(DIGITS_MAX, |text| {
+        SecretText::build(MAX_DIGITS, |text| {
             let digits = code.iter().take(self.digits.into());
             text.extend(digits.copied().map(char::from));
         })
     }
 
     /// The code of a step, in the first bytes. Steps are counted from 1970.
-    fn code(&self, step: u64) -> Zeroizing<[u8; DIGITS_MAX]> {
-        let mut code = Zeroizing::new([0; DIGITS_MAX]);
+    fn code(&self, step: u64) -> Zeroizing<[u8; MAX_DIGITS]> {
+        let mut code = Zeroizing::new([0; MAX_DIGITS]);
         let digits = code.get_mut(..self.digits.into());
         self.secret
             .write_digits(self.algorithm.hmac(), step, digits.unwrap_or_default());
@@ -208,57 +203,57 @@ impl Token {
     }
 
     /// Compares a code, as somebody typed it, with those that the token may show at this moment.
-    pub fn check(&self, clock: &Clock, typed: &str, now: Timestamp) -> Checked {
-        let mut code = Zeroizing::new([0; DIGITS_MAX]);
+    pub fn verify(&self, clock: &TokenClock, input: &str, now: Timestamp) -> TokenVerification {
+        let mut code = Zeroizing::new([0; MAX_DIGITS]);
         let digits = code.get_mut(..self.digits.into()).unwrap_or_default();
-        if !letters::read_digits(typed, digits) {
-            return Checked::Wrong;
+        if !encoding::parse_digits(input, digits) {
+            return TokenVerification::Invalid;
         }
-        let present = now.as_second().max(0).unsigned_abs() / u64::from(self.step_seconds);
-        let searched = SEARCHED_SECONDS / u64::from(self.step_seconds);
-        let mut found = None;
+        let current = now.as_second().max(0).unsigned_abs() / u64::from(self.step_seconds);
+        let window = RESYNC_WINDOW_SECONDS / u64::from(self.step_seconds);
+        let mut matched = None;
         // The nearest step is the last, and wins. All are compared, so that the time does not tell which one was right.
-        for distance in (0..=searched as i64).rev() {
-            for off in [distance, -distance] {
-                let ahead = clock.ahead.saturating_add(off);
-                let Some(step) = present.checked_add_signed(ahead) else {
+        for distance in (0..=window as i64).rev() {
+            for offset in [distance, -distance] {
+                let drift = clock.drift.saturating_add(offset);
+                let Some(step) = current.checked_add_signed(drift) else {
                     continue;
                 };
                 if verify_slices_are_equal(&*self.code(step), &*code).is_ok() {
-                    found = Some((step, ahead));
+                    matched = Some((step, drift));
                 }
             }
         }
-        let Some((step, ahead)) = found else {
-            return Checked::Wrong;
+        let Some((step, drift)) = matched else {
+            return TokenVerification::Invalid;
         };
-        match clock.last {
-            Some(last) if step == last => return Checked::Last,
-            Some(last) if step < last => return Checked::Wrong,
+        match clock.last_step {
+            Some(last) if step == last => return TokenVerification::Repeated,
+            Some(last) if step < last => return TokenVerification::Invalid,
             _ => {}
         }
-        let is_near = |known: i64| ahead.abs_diff(known) <= STEPS_ACCEPTED.unsigned_abs();
-        let is_proved = clock
-            .far
-            .is_some_and(|(before, known)| step > before && is_near(known));
-        if is_near(clock.ahead) || is_proved {
-            return Checked::Right(Clock {
-                last: Some(step),
-                ahead,
-                far: None,
+        let is_near = |expected: i64| drift.abs_diff(expected) <= WINDOW_STEPS.unsigned_abs();
+        let is_resynced = clock
+            .resync_candidate
+            .is_some_and(|(previous, expected)| step > previous && is_near(expected));
+        if is_near(clock.drift) || is_resynced {
+            return TokenVerification::Valid(TokenClock {
+                last_step: Some(step),
+                drift,
+                resync_candidate: None,
             });
         }
-        Checked::Far(Clock {
-            far: Some((step, ahead)),
+        TokenVerification::NeedsResync(TokenClock {
+            resync_candidate: Some((step, drift)),
             ..*clock
         })
     }
 }
 
 /// Without the secret.
-impl std::fmt::Debug for Token {
+impl std::fmt::Debug for HardwareToken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Token")
+        f.write_str("HardwareToken")
     }
 }
 
@@ -266,30 +261,34 @@ impl std::fmt::Debug for Token {
 mod tests {
     use super::*;
 
-    const ALGORITHMS: [(Algorithm, &[u8]); 3] = [
-        (Algorithm::Sha1, b"12345678901234567890"),
-        (Algorithm::Sha256, b"12345678901234567890123456789012"),
+    const ALGORITHMS: [(TotpAlgorithm, &[u8]); 3] = [
+        (TotpAlgorithm::Sha1, b"12345678901234567890"),
+        (TotpAlgorithm::Sha256, b"12345678901234567890123456789012"),
         (
-            Algorithm::Sha512,
+            TotpAlgorithm::Sha512,
             b"1234567890123456789012345678901234567890123456789012345678901234",
         ),
     ];
 
-    fn token((algorithm, secret): (Algorithm, &[u8]), digits: u8, step_seconds: u32) -> Token {
-        let secret = Secret::of_bytes(secret).unwrap();
-        Token::new(secret, algorithm, digits, step_seconds).unwrap()
+    fn token(
+        (algorithm, secret): (TotpAlgorithm, &[u8]),
+        digits: u8,
+        step_seconds: u32,
+    ) -> HardwareToken {
+        let secret = TotpSecret::from_bytes(secret).unwrap();
+        HardwareToken::new(secret, algorithm, digits, step_seconds).unwrap()
     }
 
-    fn at(second: i64) -> Timestamp {
+    fn timestamp(second: i64) -> Timestamp {
         Timestamp::from_second(second).unwrap()
     }
 
-    fn shown(token: &Token, second: i64) -> String {
-        token.shown_at(at(second)).to_string()
+    fn code_at(token: &HardwareToken, second: i64) -> String {
+        token.code_at(timestamp(second)).to_string()
     }
 
     #[test]
-    fn codes_are_those_of_rfc_6238() {
+    fn codes_match_rfc_6238() {
         for (second, codes) in [
             (59, ["94287082", "46119246", "90693936"]),
             (1_111_111_109, ["07081804", "68084774", "25091201"]),
@@ -297,83 +296,106 @@ mod tests {
         ] {
             for (algorithm, code) in std::iter::zip(ALGORITHMS, codes) {
                 let token = token(algorithm, 8, 30);
-                let checked = token.check(&Clock::default(), code, at(second));
-                assert!(matches!(checked, Checked::Right(_)), "{second} {code}");
+                let result = token.verify(&TokenClock::default(), code, timestamp(second));
+                assert!(
+                    matches!(result, TokenVerification::Valid(_)),
+                    "{second} {code}"
+                );
             }
         }
     }
 
     #[test]
-    fn each_code_counts_once_and_ends_the_older_ones() {
+    fn accepted_code_invalidates_itself_and_older_ones() {
         for (digits, step) in [(6, 30), (8, 60)] {
             let token = token(ALGORITHMS[1], digits, step);
             let (now, step) = (1_797_768_030, i64::from(step));
-            let [old, code, next] = [-step, 0, step].map(|off| shown(&token, now + off));
-            let Checked::Right(clock) = token.check(&Clock::default(), &code, at(now)) else {
+            let [old, code, next] = [-step, 0, step].map(|offset| code_at(&token, now + offset));
+            let TokenVerification::Valid(clock) =
+                token.verify(&TokenClock::default(), &code, timestamp(now))
+            else {
                 panic!("{code} is right");
             };
-            assert_eq!(token.check(&clock, &code, at(now)), Checked::Last);
-            assert_eq!(token.check(&clock, &old, at(now)), Checked::Wrong);
-            let after = token.check(&clock, &next, at(now + step));
-            assert!(matches!(after, Checked::Right(_)), "{after:?}");
+            assert_eq!(
+                token.verify(&clock, &code, timestamp(now)),
+                TokenVerification::Repeated
+            );
+            assert_eq!(
+                token.verify(&clock, &old, timestamp(now)),
+                TokenVerification::Invalid
+            );
+            let after = token.verify(&clock, &next, timestamp(now + step));
+            assert!(matches!(after, TokenVerification::Valid(_)), "{after:?}");
         }
     }
 
     #[test]
-    fn a_clock_that_goes_wrong_is_followed() {
+    fn gradual_drift_is_tracked() {
         let token = token(ALGORITHMS[0], 6, 60);
-        let (mut clock, mut now) = (Clock::default(), 1_797_768_000);
+        let (mut clock, mut now) = (TokenClock::default(), 1_797_768_000);
         // Two minutes a year, for ten years.
         for month in 0..120 {
-            let ahead = month * 10;
-            match token.check(&clock, &shown(&token, now + ahead), at(now)) {
-                Checked::Right(learnt) => clock = learnt,
+            let drift = month * 10;
+            match token.verify(&clock, &code_at(&token, now + drift), timestamp(now)) {
+                TokenVerification::Valid(updated) => clock = updated,
                 other => panic!("month {month}: {other:?}"),
             }
             now += 30 * 86_400;
         }
-        assert!(clock.ahead >= 18, "{clock:?}");
+        assert!(clock.drift >= 18, "{clock:?}");
     }
 
     #[test]
-    fn two_codes_prove_how_wrong_a_clock_is() {
+    fn two_codes_resynchronize_the_clock() {
         let token = token(ALGORITHMS[0], 6, 30);
         let now = 1_797_768_000;
-        for ahead in [-900, 900] {
-            let code = |second: i64| shown(&token, second + ahead);
-            let Checked::Far(clock) = token.check(&Clock::default(), &code(now), at(now)) else {
+        for drift in [-900, 900] {
+            let code = |second: i64| code_at(&token, second + drift);
+            let TokenVerification::NeedsResync(clock) =
+                token.verify(&TokenClock::default(), &code(now), timestamp(now))
+            else {
                 panic!("one code alone proves nothing");
             };
             // The same code again, and one that is off by another time.
-            let again = token.check(&clock, &code(now), at(now));
-            assert!(matches!(again, Checked::Far(_)), "{again:?}");
-            let other = token.check(&clock, &shown(&token, now - ahead), at(now));
-            assert!(matches!(other, Checked::Far(_)), "{other:?}");
-            let next = token.check(&clock, &code(now + 30), at(now + 30));
-            assert!(matches!(next, Checked::Right(_)), "{next:?}");
+            let again = token.verify(&clock, &code(now), timestamp(now));
+            assert!(
+                matches!(again, TokenVerification::NeedsResync(_)),
+                "{again:?}"
+            );
+            let other = token.verify(&clock, &code_at(&token, now - drift), timestamp(now));
+            assert!(
+                matches!(other, TokenVerification::NeedsResync(_)),
+                "{other:?}"
+            );
+            let next = token.verify(&clock, &code(now + 30), timestamp(now + 30));
+            assert!(matches!(next, TokenVerification::Valid(_)), "{next:?}");
         }
-        let far = shown(&token, now + 3_600);
+        let far = code_at(&token, now + 3_600);
         assert_eq!(
-            token.check(&Clock::default(), &far, at(now)),
-            Checked::Wrong
+            token.verify(&TokenClock::default(), &far, timestamp(now)),
+            TokenVerification::Invalid
         );
     }
 
     #[test]
-    fn stored_tokens_can_be_read_for_ever() {
+    fn stored_format_is_stable() {
         let text = r#"{"secret":"GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ","algorithm":"SHA-1","digits":6,"step_seconds":30}"#;
-        let token: Token = serde_json::from_str(text).unwrap();
+        let token: HardwareToken = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&token).unwrap(), text);
-        assert_eq!(shown(&token, 59), "287082");
+        assert_eq!(code_at(&token, 59), "287082");
         assert_eq!(format!("{token:?}"), "Token");
-        let clock: Clock = serde_json::from_str(r#"{"last":7,"ahead":-2,"far":[9,-5]}"#).unwrap();
-        assert_eq!((clock.last, clock.ahead), (Some(7), -2));
-        for wrong in [
+        let clock: TokenClock =
+            serde_json::from_str(r#"{"last":7,"ahead":-2,"far":[9,-5]}"#).unwrap();
+        assert_eq!((clock.last_step, clock.drift), (Some(7), -2));
+        for invalid in [
             text.replace(":6", ":9"),
             text.replace(":30", ":0"),
             text.replace("GEZD", "1"),
         ] {
-            assert!(serde_json::from_str::<Token>(&wrong).is_err(), "{wrong}");
+            assert!(
+                serde_json::from_str::<HardwareToken>(&invalid).is_err(),
+                "{invalid}"
+            );
         }
     }
 }

@@ -112,7 +112,7 @@ impl Connection {
                     opened => Ok(opened),
                 }
             };
-            let opened = addresses::first(&found, limits.connect_timeout, connect).await;
+            let opened = addresses::race(&found, limits.connect_timeout, connect).await;
             opened.map_err(|error| connect_error(server, &error))?
         };
         let opened = timeout(limits.connect_timeout, opened).await;

@@ -7,197 +7,220 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::sync::watch;
 
-use castor_api::saml::Application;
+use castor_api::saml::ServiceProviderInfo;
 use castor_services::saml::MetadataSource;
 
 /// How long a URL is left alone after an attempt.
-pub(crate) const PAUSE: Duration = Duration::from_secs(60);
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// How long an attempt is remembered: longer than any pause.
-const REMEMBERED: Duration = Duration::from_mins(11);
+const ATTEMPT_RETENTION: Duration = Duration::from_mins(11);
 /// Most questions during a pause about applications that the cluster has not met: anybody can send their names.
-const STRANGERS_MAX: usize = 600;
+const MAX_UNCACHED_LOOKUPS: usize = 600;
 /// Most of these questions that have brought nothing, or nothing yet.
-const FRUITLESS_MAX: usize = 60;
+const MAX_UNSUCCESSFUL_LOOKUPS: usize = 60;
 /// A source that has failed for so long has more than a hiccup. Of a server that nobody has asked since, nothing is known.
-const LASTING: Duration = Duration::from_hours(1);
+const PERSISTENT_FAILURE_AFTER: Duration = Duration::from_hours(1);
 
 /// The attempts of this node.
 #[derive(Debug, Default)]
-pub(crate) struct Attempts(Mutex<Inner>);
+pub(crate) struct FetchAttempts(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
     /// By URL.
-    last: HashMap<String, Attempt>,
+    attempts: HashMap<String, FetchAttempt>,
     /// By source.
-    failures: BTreeMap<String, Failed>,
+    failures: BTreeMap<String, SourceFailure>,
 }
 
 #[derive(Debug)]
-struct Attempt {
+struct FetchAttempt {
     at: Timestamp,
     /// Counts in place of the usual pause.
-    pause: Option<Duration>,
+    retry_after: Option<Duration>,
     /// Whether it was about an application that the cluster had not met.
-    is_stranger: bool,
-    is_fruitless: bool,
+    is_uncached: bool,
+    is_unsuccessful: bool,
     /// Why it has failed.
     failure: Option<String>,
-    ended: watch::Receiver<()>,
+    done: watch::Receiver<()>,
 }
 
 #[derive(Debug)]
-struct Failed {
+struct SourceFailure {
     url: String,
-    first: Timestamp,
-    last: Timestamp,
-    failure: Failure,
+    first_at: Timestamp,
+    last_at: Timestamp,
+    error: MetadataFetchError,
 }
 
 /// Why a URL was not fetched.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
-    pub(crate) why: String,
+pub(crate) struct MetadataFetchError {
+    pub(crate) reason: String,
     /// Whether a text has come, and cannot be accepted.
-    pub(crate) is_refusal: bool,
+    pub(crate) is_rejected: bool,
 }
 
-impl From<String> for Failure {
-    fn from(why: String) -> Self {
+impl From<String> for MetadataFetchError {
+    fn from(reason: String) -> Self {
         Self {
-            why,
-            is_refusal: false,
+            reason,
+            is_rejected: false,
         }
     }
 }
 
 /// What came of an attempt that has not failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum FetchOutcome {
     Fetched,
     /// The server does not have the application, and is not asked again for so long.
-    Unknown(Duration),
+    NotFound(Duration),
 }
 
 /// How soon a node asks a URL that is due.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct FetchSchedule {
     /// What it gives other nodes to do so first.
-    pub(crate) first: Duration,
+    pub(crate) initial_delay: Duration,
     /// After an attempt of its own.
-    pub(crate) again: Duration,
+    pub(crate) retry_interval: Duration,
     /// Whether it is the URL of an application that the cluster has not met.
-    pub(crate) is_stranger: bool,
+    pub(crate) is_uncached: bool,
 }
 
 /// Whether a URL is to be asked now.
 #[derive(Debug)]
-pub(crate) enum Turn {
+pub(crate) enum FetchDecision {
     /// The attempt runs until this is dropped.
-    Now(watch::Sender<()>),
+    Start(watch::Sender<()>),
     /// Somebody does so at the moment. This closes at the end.
-    Running(watch::Receiver<()>),
+    InProgress(watch::Receiver<()>),
     Later,
     /// Too many strangers have come.
-    Limited,
+    RateLimited,
 }
 
-impl Attempts {
+impl FetchAttempts {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether it is the turn of this node to ask a URL that is due.
-    pub(crate) fn begin(&self, url: &str, pace: Pace, now: Timestamp) -> Turn {
-        let last = &mut self.lock().last;
-        last.retain(|_, one| one.is_running() || since(one.at, now) < REMEMBERED);
-        let waits = match last.get(url) {
-            Some(one) if one.is_running() => return Turn::Running(one.ended.clone()),
-            Some(one) if since(one.at, now) < one.pause.unwrap_or(pace.again) => {
-                return Turn::Later;
+    pub(crate) fn begin(
+        &self,
+        url: &str,
+        schedule: FetchSchedule,
+        now: Timestamp,
+    ) -> FetchDecision {
+        let attempts = &mut self.lock().attempts;
+        attempts.retain(|_, attempt| {
+            attempt.is_running() || elapsed(attempt.at, now) < ATTEMPT_RETENTION
+        });
+        let is_delayed = match attempts.get(url) {
+            Some(attempt) if attempt.is_running() => {
+                return FetchDecision::InProgress(attempt.done.clone());
+            }
+            Some(attempt)
+                if elapsed(attempt.at, now)
+                    < attempt.retry_after.unwrap_or(schedule.retry_interval) =>
+            {
+                return FetchDecision::Later;
             }
             Some(_) => false,
-            None => !pace.first.is_zero(),
+            None => !schedule.initial_delay.is_zero(),
         };
-        if pace.is_stranger {
-            let strangers = last.values();
-            let strangers = strangers.filter(|one| one.is_stranger && since(one.at, now) < PAUSE);
-            let fruitless = strangers.clone().filter(|one| one.is_fruitless);
-            if strangers.count() >= STRANGERS_MAX || fruitless.count() >= FRUITLESS_MAX {
-                return Turn::Limited;
+        if schedule.is_uncached {
+            let uncached = attempts.values();
+            let uncached = uncached
+                .filter(|attempt| attempt.is_uncached && elapsed(attempt.at, now) < RETRY_INTERVAL);
+            let unsuccessful = uncached.clone().filter(|attempt| attempt.is_unsuccessful);
+            if uncached.count() >= MAX_UNCACHED_LOOKUPS
+                || unsuccessful.count() >= MAX_UNSUCCESSFUL_LOOKUPS
+            {
+                return FetchDecision::RateLimited;
             }
         }
-        let (running, ended) = watch::channel(());
-        let attempt = Attempt {
+        let (guard, done) = watch::channel(());
+        let attempt = FetchAttempt {
             at: now,
-            pause: waits.then_some(pace.first),
-            is_stranger: pace.is_stranger,
-            is_fruitless: true,
+            retry_after: is_delayed.then_some(schedule.initial_delay),
+            is_uncached: schedule.is_uncached,
+            is_unsuccessful: true,
             failure: None,
-            ended,
+            done,
         };
-        last.insert(url.to_owned(), attempt);
-        if waits {
-            Turn::Later
+        attempts.insert(url.to_owned(), attempt);
+        if is_delayed {
+            FetchDecision::Later
         } else {
-            Turn::Now(running)
+            FetchDecision::Start(guard)
         }
     }
 
     /// Whether a source has not answered the last time.
-    pub(crate) fn is_silent(&self, source: &str) -> bool {
+    pub(crate) fn is_unreachable(&self, source: &str) -> bool {
         let inner = self.lock();
         let failed = inner.failures.get(source);
-        failed.is_some_and(|failed| !failed.failure.is_refusal)
+        failed.is_some_and(|failed| !failed.error.is_rejected)
     }
 
     /// Why the last attempt at a URL has failed. During an outage, the limit for strangers keeps most URLs from being asked:
     /// for these, the last failure of their source stands in.
-    pub(crate) fn failure(&self, source: &MetadataSource, url: &str) -> Option<String> {
+    pub(crate) fn last_error(&self, source: &MetadataSource, url: &str) -> Option<String> {
         let inner = self.lock();
-        if let Some(attempt) = inner.last.get(url).filter(|one| !one.is_running()) {
+        if let Some(attempt) = inner
+            .attempts
+            .get(url)
+            .filter(|attempt| !attempt.is_running())
+        {
             return attempt.failure.clone();
         }
-        let failure = &inner.failures.get(&source.to_string())?.failure;
-        (!failure.is_refusal).then(|| failure.why.clone())
+        let failure = &inner.failures.get(&source.to_string())?.error;
+        (!failure.is_rejected).then(|| failure.reason.clone())
     }
 
     /// The URLs that are on their way.
-    pub(crate) fn running(&self) -> Vec<String> {
+    pub(crate) fn running_urls(&self) -> Vec<String> {
         let inner = self.lock();
-        let running = inner.last.iter().filter(|(_, one)| one.is_running());
+        let running = inner
+            .attempts
+            .iter()
+            .filter(|(_, attempt)| attempt.is_running());
         running.map(|(url, _)| url.clone()).collect()
     }
 
     /// Remembers how it went.
-    pub(crate) fn end(
+    pub(crate) fn finish(
         &self,
         (source, url): (String, &str),
-        outcome: Result<Outcome, Failure>,
+        outcome: Result<FetchOutcome, MetadataFetchError>,
         now: Timestamp,
     ) {
         let inner = &mut *self.lock();
-        if let Some(attempt) = inner.last.get_mut(url) {
+        if let Some(attempt) = inner.attempts.get_mut(url) {
             attempt.at = now;
-            attempt.is_fruitless = outcome != Ok(Outcome::Fetched);
-            attempt.failure = outcome.as_ref().err().map(|failure| failure.why.clone());
-            if let Ok(Outcome::Unknown(pause)) = outcome {
-                attempt.pause = Some(pause);
+            attempt.is_unsuccessful = outcome != Ok(FetchOutcome::Fetched);
+            attempt.failure = outcome.as_ref().err().map(|failure| failure.reason.clone());
+            if let Ok(FetchOutcome::NotFound(delay)) = outcome {
+                attempt.retry_after = Some(delay);
             }
         }
         // An answer about one application says nothing about the refused answer about another.
-        let stays = |one: &Failed| one.failure.is_refusal && one.url != url;
-        let is_refusal = outcome.as_ref().is_err_and(|failure| failure.is_refusal);
-        if !is_refusal && inner.failures.get(&source).is_some_and(stays) {
+        let is_other_rejection =
+            |failed: &SourceFailure| failed.error.is_rejected && failed.url != url;
+        let is_rejected = outcome.as_ref().is_err_and(|failure| failure.is_rejected);
+        if !is_rejected && inner.failures.get(&source).is_some_and(is_other_rejection) {
             return;
         }
-        let before = inner.failures.remove(&source);
-        if let Err(failure) = outcome {
-            let failed = Failed {
+        let previous = inner.failures.remove(&source);
+        if let Err(error) = outcome {
+            let failed = SourceFailure {
                 url: url.to_owned(),
-                first: before.map_or(now, |before| before.first),
-                last: now,
-                failure,
+                first_at: previous.map_or(now, |previous| previous.first_at),
+                last_at: now,
+                error,
             };
             inner.failures.insert(source, failed);
         }
@@ -205,23 +228,30 @@ impl Attempts {
 
     /// Forgets the failures of sources that nobody uses or asks, and of those that another node has reached since.
     /// `fetched` says when a source was reached, or nothing if it is not used.
-    pub(crate) fn forget(&self, fetched: impl Fn(&str) -> Option<Timestamp>, now: Timestamp) {
+    pub(crate) fn prune_failures(
+        &self,
+        last_fetch: impl Fn(&str) -> Option<Timestamp>,
+        now: Timestamp,
+    ) {
         let inner = &mut *self.lock();
         inner.failures.retain(|source, failed| {
-            let is_running = inner.last.get(source).is_some_and(Attempt::is_running);
-            fetched(source).is_some_and(|fetched| fetched <= failed.last)
-                && (is_running || since(failed.last, now) < LASTING)
+            let is_running = inner
+                .attempts
+                .get(source)
+                .is_some_and(FetchAttempt::is_running);
+            last_fetch(source).is_some_and(|last_fetch| last_fetch <= failed.last_at)
+                && (is_running || elapsed(failed.last_at, now) < PERSISTENT_FAILURE_AFTER)
         });
     }
 
     /// The failures, for operators.
-    pub(crate) fn report(&self) -> Vec<Application> {
+    pub(crate) fn report(&self) -> Vec<ServiceProviderInfo> {
         let inner = self.lock();
         let failures = inner.failures.iter();
-        let rows = failures.map(|(source, failed)| Application {
+        let rows = failures.map(|(source, failed)| ServiceProviderInfo {
             source: Some(source.clone()),
-            problem: Some(format!("{} ({:.0})", failed.failure.why, failed.last)),
-            ..Application::default()
+            problem: Some(format!("{} ({:.0})", failed.error.reason, failed.last_at)),
+            ..ServiceProviderInfo::default()
         });
         rows.collect()
     }
@@ -229,22 +259,23 @@ impl Attempts {
     /// A line for each failure that will not pass by itself.
     pub(crate) fn problems(&self) -> Vec<String> {
         let inner = self.lock();
-        let lasting = inner.failures.iter().filter(|(_, failed)| {
-            failed.failure.is_refusal || since(failed.first, failed.last) >= LASTING
+        let persistent = inner.failures.iter().filter(|(_, failed)| {
+            failed.error.is_rejected
+                || elapsed(failed.first_at, failed.last_at) >= PERSISTENT_FAILURE_AFTER
         });
-        let lines = lasting.map(|(source, failed)| format!("{source}: {}", failed.failure.why));
+        let lines = persistent.map(|(source, failed)| format!("{source}: {}", failed.error.reason));
         lines.collect()
     }
 }
 
-impl Attempt {
+impl FetchAttempt {
     fn is_running(&self) -> bool {
-        self.ended.has_changed().is_ok()
+        self.done.has_changed().is_ok()
     }
 }
 
 /// A clock that was set back must not stop all attempts.
-fn since(then: Timestamp, now: Timestamp) -> Duration {
+fn elapsed(then: Timestamp, now: Timestamp) -> Duration {
     now.duration_since(then).unsigned_abs()
 }
 
@@ -260,77 +291,80 @@ mod tests {
         Timestamp::UNIX_EPOCH + SignedDuration::from_mins(minute)
     }
 
-    fn pace(place: u32, is_stranger: bool) -> Pace {
-        Pace {
-            first: PAUSE * place,
-            again: PAUSE * place.max(1),
-            is_stranger,
+    fn schedule(rank: u32, is_uncached: bool) -> FetchSchedule {
+        FetchSchedule {
+            initial_delay: RETRY_INTERVAL * rank,
+            retry_interval: RETRY_INTERVAL * rank.max(1),
+            is_uncached,
         }
     }
 
     #[test]
-    fn each_node_gives_those_before_it_a_minute() {
-        let turns = |place| {
-            let attempts = Attempts::default();
-            let turn = |at| attempts.begin(URL, pace(place, false), minute(at));
-            [0, 1, 2, 3, 4].map(|at| matches!(turn(at), Turn::Now(_)))
+    fn node_waits_a_minute_per_rank() {
+        let starts = |rank| {
+            let attempts = FetchAttempts::default();
+            let begin = |at| attempts.begin(URL, schedule(rank, false), minute(at));
+            [0, 1, 2, 3, 4].map(|at| matches!(begin(at), FetchDecision::Start(_)))
         };
-        assert_eq!(turns(0), [true; 5]);
-        assert_eq!(turns(2), [false, false, true, false, true]);
+        assert_eq!(starts(0), [true; 5]);
+        assert_eq!(starts(2), [false, false, true, false, true]);
     }
 
     #[test]
-    fn a_slow_download_is_not_begun_a_second_time() {
-        let attempts = Attempts::default();
-        let turn = |at| attempts.begin(URL, pace(0, false), minute(at));
-        let running = turn(0);
-        assert!(matches!(turn(90), Turn::Running(_)));
-        assert_eq!(attempts.running(), [URL]);
+    fn running_download_is_not_started_again() {
+        let attempts = FetchAttempts::default();
+        let begin = |at| attempts.begin(URL, schedule(0, false), minute(at));
+        let running = begin(0);
+        assert!(matches!(begin(90), FetchDecision::InProgress(_)));
+        assert_eq!(attempts.running_urls(), [URL]);
         drop(running);
-        assert!(matches!(turn(90), Turn::Now(_)));
+        assert!(matches!(begin(90), FetchDecision::Start(_)));
     }
 
     #[test]
-    fn strangers_do_not_keep_known_applications_waiting() {
-        let unknown = (Outcome::Unknown(PAUSE), FRUITLESS_MAX);
-        for (outcome, most) in [unknown, (Outcome::Fetched, STRANGERS_MAX)] {
-            let (attempts, now) = (Attempts::default(), minute(0));
-            let asked = (0..700).map(|name| name.to_string()).filter(|url| {
-                let turn = attempts.begin(url, pace(0, true), now);
-                attempts.end((URL.to_owned(), url), Ok(outcome), now);
-                matches!(turn, Turn::Now(_))
+    fn lookup_limit_does_not_block_cached_sps() {
+        let not_found = (
+            FetchOutcome::NotFound(RETRY_INTERVAL),
+            MAX_UNSUCCESSFUL_LOOKUPS,
+        );
+        for (outcome, limit) in [not_found, (FetchOutcome::Fetched, MAX_UNCACHED_LOOKUPS)] {
+            let (attempts, now) = (FetchAttempts::default(), minute(0));
+            let started = (0..700).map(|name| name.to_string()).filter(|url| {
+                let decision = attempts.begin(url, schedule(0, true), now);
+                attempts.finish((URL.to_owned(), url), Ok(outcome), now);
+                matches!(decision, FetchDecision::Start(_))
             });
-            assert_eq!(asked.count(), most);
-            let known = || attempts.begin("known", pace(0, false), now);
-            assert!(matches!(known(), Turn::Now(_)));
-            assert!(matches!(known(), Turn::Later));
+            assert_eq!(started.count(), limit);
+            let begin_cached = || attempts.begin("known", schedule(0, false), now);
+            assert!(matches!(begin_cached(), FetchDecision::Start(_)));
+            assert!(matches!(begin_cached(), FetchDecision::Later));
         }
     }
 
     #[test]
-    fn a_refusal_stays_until_the_same_application_gets_a_good_answer() {
-        let attempts = Attempts::default();
-        let refusal = Failure {
-            why: "it is older than the last one".to_owned(),
-            is_refusal: true,
+    fn rejection_is_cleared_only_by_same_url() {
+        let attempts = FetchAttempts::default();
+        let rejection = MetadataFetchError {
+            reason: "it is older than the last one".to_owned(),
+            is_rejected: true,
         };
-        attempts.end((URL.to_owned(), "wiki"), Err(refusal), minute(0));
+        attempts.finish((URL.to_owned(), "wiki"), Err(rejection), minute(0));
         for (url, problems) in [("shop", 1), ("wiki", 0)] {
-            attempts.end((URL.to_owned(), url), Ok(Outcome::Fetched), minute(1));
+            attempts.finish((URL.to_owned(), url), Ok(FetchOutcome::Fetched), minute(1));
             assert_eq!(attempts.problems().len(), problems, "{url}");
         }
     }
 
     #[test]
-    fn a_server_that_does_not_answer_is_a_problem_after_an_hour() {
-        let attempts = Attempts::default();
+    fn unreachable_source_becomes_problem_after_an_hour() {
+        let attempts = FetchAttempts::default();
         for (at, problems) in [(0, 0), (59, 0), (60, 1)] {
-            let failure = Failure::from("status 503".to_owned());
-            attempts.end((URL.to_owned(), URL), Err(failure), minute(at));
+            let failure = MetadataFetchError::from("status 503".to_owned());
+            attempts.finish((URL.to_owned(), URL), Err(failure), minute(at));
             assert_eq!(attempts.report().len(), 1);
             assert_eq!(attempts.problems().len(), problems, "{at}");
         }
-        attempts.forget(|_| Some(minute(61)), minute(61));
+        attempts.prune_failures(|_| Some(minute(61)), minute(61));
         assert!(attempts.report().is_empty());
     }
 }

@@ -9,59 +9,61 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use castor_saml::metadata::{
-    EncryptionSupport, EntityAttributes, Error, ServiceProvider, Validity,
+    EncryptionSupport, EntityAttributes, MetadataError, MetadataValidity, ServiceProvider,
 };
-use castor_saml::xml::{Element, canonical};
+use castor_saml::xml::{Element, canonicalize};
 use jiff::Timestamp;
 
 /// From this length on, in bytes, a block ends with the next service.
-const BLOCK: usize = 128 << 10;
+const BLOCK_BYTES: usize = 128 << 10;
 /// Of zstd.
-const LEVEL: i32 = 1;
+const ZSTD_LEVEL: i32 = 1;
 /// Most services of one text that are also kept as they were read.
-const CACHED_MAX: usize = 256;
+const CACHE_SLOTS: usize = 256;
 
 /// Services by their entity id, or why one cannot be used.
-pub(crate) type Entities = BTreeMap<String, Result<Entity, Error>>;
+pub(crate) type SpEntities = BTreeMap<String, Result<SpEntity, MetadataError>>;
 
 /// A service that was accepted; cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) enum Entity {
-    Plain(Arc<ServiceProvider>),
-    Compressed(Arc<Blocks>, usize),
+pub(crate) enum SpEntity {
+    Parsed(Arc<ServiceProvider>),
+    Compressed(Arc<CompressedSps>, usize),
 }
 
-impl Entity {
+impl SpEntity {
     /// When its metadata ends.
-    pub(crate) fn until(&self) -> Option<Timestamp> {
+    pub(crate) fn valid_until(&self) -> Option<Timestamp> {
         match self {
-            Self::Plain(provider) => provider.validity.until,
-            Self::Compressed(blocks, number) => blocks.places.get(*number)?.validity.until,
+            Self::Parsed(provider) => provider.validity.valid_until,
+            Self::Compressed(blocks, index) => blocks.spans.get(*index)?.validity.valid_until,
         }
     }
 
     /// What its metadata says about encryption. Reads no text.
     pub(crate) fn encryption_support(&self) -> Option<EncryptionSupport> {
         match self {
-            Self::Plain(provider) => Some(provider.encryption_support()),
-            Self::Compressed(blocks, number) => Some(blocks.places.get(*number)?.encryption),
+            Self::Parsed(provider) => Some(provider.encryption_support()),
+            Self::Compressed(blocks, index) => Some(blocks.spans.get(*index)?.encryption),
         }
     }
 
-    pub(crate) fn provider(&self) -> Result<Arc<ServiceProvider>, Error> {
+    pub(crate) fn provider(&self) -> Result<Arc<ServiceProvider>, MetadataError> {
         match self {
-            Self::Plain(provider) => Ok(Arc::clone(provider)),
+            Self::Parsed(provider) => Ok(Arc::clone(provider)),
             // What was read once can be read again, unless memory is short.
-            Self::Compressed(blocks, number) => blocks.provider(*number).ok_or(Error::Kind),
+            Self::Compressed(blocks, index) => {
+                blocks.provider(*index).ok_or(MetadataError::UnexpectedRoot)
+            }
         }
     }
 }
 
 /// The services of one text.
-pub(crate) struct Blocks {
+pub(crate) struct CompressedSps {
     /// Each with its length before compression.
-    compressed: Vec<(Box<[u8]>, usize)>,
-    places: Vec<EntitySpan>,
+    blocks: Vec<(Box<[u8]>, usize)>,
+    spans: Vec<EntitySpan>,
     /// A service can be at one place here, which it shares with others. With its number.
     cache: Vec<ArcSwapOption<(usize, Arc<ServiceProvider>)>>,
 }
@@ -70,84 +72,84 @@ pub(crate) struct Blocks {
 struct EntitySpan {
     block: usize,
     range: Range<usize>,
-    validity: Validity,
+    validity: MetadataValidity,
     registrar: Option<String>,
     group_attributes: Vec<Arc<EntityAttributes>>,
     /// For the list of all services, which must not read each of them again.
     encryption: EncryptionSupport,
 }
 
-impl Blocks {
-    fn provider(&self, number: usize) -> Option<Arc<ServiceProvider>> {
-        let slot = self.cache.get(number % CACHED_MAX)?;
+impl CompressedSps {
+    fn provider(&self, index: usize) -> Option<Arc<ServiceProvider>> {
+        let slot = self.cache.get(index % CACHE_SLOTS)?;
         if let Some((cached, provider)) = slot.load().as_deref()
-            && *cached == number
+            && *cached == index
         {
             return Some(Arc::clone(provider));
         }
-        let place = self.places.get(number)?;
-        let (block, length) = self.compressed.get(place.block)?;
+        let span = self.spans.get(index)?;
+        let (block, length) = self.blocks.get(span.block)?;
         let block = zstd::bulk::decompress(block, *length).ok()?;
-        let text = block.get(place.range.clone())?;
-        let read = ServiceProvider::read_again(
+        let text = block.get(span.range.clone())?;
+        let parsed = ServiceProvider::from_canonical(
             text,
-            place.validity,
-            place.registrar.clone(),
-            place.group_attributes.clone(),
+            span.validity,
+            span.registrar.clone(),
+            span.group_attributes.clone(),
         );
-        let provider = Arc::new(read.ok()?);
-        slot.store(Some(Arc::new((number, Arc::clone(&provider)))));
+        let provider = Arc::new(parsed.ok()?);
+        slot.store(Some(Arc::new((index, Arc::clone(&provider)))));
         Some(provider)
     }
 }
 
-impl std::fmt::Debug for Blocks {
+impl std::fmt::Debug for CompressedSps {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Blocks({} services)", self.places.len())
+        write!(f, "CompressedSps({} services)", self.spans.len())
     }
 }
 
-/// Makes [`Blocks`] while a text is read.
+/// Makes [`CompressedSps`] while a text is read.
 #[derive(Default)]
-pub(crate) struct Compressing {
-    open: String,
-    compressed: Vec<(Box<[u8]>, usize)>,
-    places: Vec<EntitySpan>,
+pub(crate) struct CompressedSpsBuilder {
+    buffer: String,
+    blocks: Vec<(Box<[u8]>, usize)>,
+    spans: Vec<EntitySpan>,
 }
 
-impl Compressing {
+impl CompressedSpsBuilder {
     /// Returns the number of the service.
     pub(crate) fn add(&mut self, service: ServiceProvider, element: &Element) -> usize {
-        let start = self.open.len();
-        self.open.push_str(&canonical(element, &[], None));
-        self.places.push(EntitySpan {
-            block: self.compressed.len(),
-            range: start..self.open.len(),
+        let start = self.buffer.len();
+        self.buffer.push_str(&canonicalize(element, &[], None));
+        self.spans.push(EntitySpan {
+            block: self.blocks.len(),
+            range: start..self.buffer.len(),
             validity: service.validity,
             encryption: service.encryption_support(),
             registrar: service.registrar,
             group_attributes: service.group_attributes,
         });
-        if self.open.len() >= BLOCK {
-            self.close();
+        if self.buffer.len() >= BLOCK_BYTES {
+            self.flush_block();
         }
-        self.places.len() - 1
+        self.spans.len() - 1
     }
 
-    pub(crate) fn finish(mut self) -> Arc<Blocks> {
-        self.close();
-        self.places.shrink_to_fit();
-        Arc::new(Blocks {
-            compressed: self.compressed,
-            places: self.places,
-            cache: (0..CACHED_MAX).map(|_| ArcSwapOption::empty()).collect(),
+    pub(crate) fn finish(mut self) -> Arc<CompressedSps> {
+        self.flush_block();
+        self.spans.shrink_to_fit();
+        Arc::new(CompressedSps {
+            blocks: self.blocks,
+            spans: self.spans,
+            cache: (0..CACHE_SLOTS).map(|_| ArcSwapOption::empty()).collect(),
         })
     }
 
-    fn close(&mut self) {
-        let block = zstd::bulk::compress(self.open.as_bytes(), LEVEL).unwrap_or_default();
+    fn flush_block(&mut self) {
+        let block = zstd::bulk::compress(self.buffer.as_bytes(), ZSTD_LEVEL).unwrap_or_default();
         // A copy, because the allocator keeps most of a vector that shrinks.
-        self.compressed.push((Box::from(&*block), self.open.len()));
-        self.open.clear();
+        self.blocks.push((Box::from(&*block), self.buffer.len()));
+        self.buffer.clear();
     }
 }

@@ -6,31 +6,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use castor_documents::{SharedVersions, Versions};
+use castor_documents::{SharedVersions, VersionSet};
 use castor_saml::keys::Certificate;
-use castor_saml::metadata::{Error, Metadata, Stamp, Trust, Validity, extract, read, read_as};
+use castor_saml::metadata::{
+    MetadataError, MetadataValidity, MetadataVersion, ParsedMetadata, TrustPolicy, extract,
+    parse_metadata, parse_metadata_with,
+};
 use castor_saml::signature;
-use castor_saml::xml::{Element, decoded};
-use castor_util::words::hexadecimal;
+use castor_saml::xml::{Element, normalize_declaration};
+use castor_util::formatting::to_hex;
 use jiff::{SignedDuration, Timestamp};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::process::setpriority_process;
 
-use super::copy::{CheckedText, Copy, Extracted, Packed, Packing, WHOLE_MAX};
-use super::entity::{Compressing, Entities, Entity};
-use super::state::State;
-use castor_services::Registry;
-use castor_services::saml::{MetadataSignature, MetadataSource, SamlTerms};
+use super::cache::{
+    CachedExtract, CachedMetadata, CompressedMetadata, MAX_VERBATIM_BYTES, MetadataCompressor,
+    ValidatedMetadata,
+};
+use super::entity::{CompressedSpsBuilder, SpEntities, SpEntity};
+use super::state::FeedState;
+use castor_services::ServiceRegistry;
+use castor_services::saml::{MetadataSignature, MetadataSource, SpSettings};
 
 /// Stands in the URL of a server that is asked by the digest of an entity id.
-const BY_DIGEST: &str = "{sha1}{0}";
+const SHA1_PLACEHOLDER: &str = "{sha1}{0}";
 
 /// The URL at which an MDQ server has an entity. `template` has `{0}` for its id.
-pub fn query_url(template: &str, entity_id: &str) -> String {
-    if template.contains(BY_DIGEST) {
+pub fn mdq_url(template: &str, entity_id: &str) -> String {
+    if template.contains(SHA1_PLACEHOLDER) {
         let id = digest(&SHA1_FOR_LEGACY_USE_ONLY, entity_id.as_bytes());
-        let id = format!("%7Bsha1%7D{}", hexadecimal(id.as_ref()));
-        return template.replace(BY_DIGEST, &id);
+        let id = format!("%7Bsha1%7D{}", to_hex(id.as_ref()));
+        return template.replace(SHA1_PLACEHOLDER, &id);
     }
     let id = utf8_percent_encode(entity_id, NON_ALPHANUMERIC).to_string();
     template.replace("{0}", &id)
@@ -38,20 +44,20 @@ pub fn query_url(template: &str, entity_id: &str) -> String {
 
 /// A source, and what makes its metadata acceptable. Definitions that agree in both share what was read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Feed {
+pub(crate) struct MetadataFeed {
     pub(crate) source: MetadataSource,
     pub(crate) signature: Option<MetadataSignature>,
     pub(crate) max_validity_s: Option<u64>,
 }
 
-impl Feed {
+impl MetadataFeed {
     /// The sources of a definition, in its order.
-    pub(crate) fn all_of(terms: &SamlTerms) -> Vec<Self> {
-        let metadata = &terms.metadata;
+    pub(crate) fn from_settings(settings: &SpSettings) -> Vec<Self> {
+        let metadata = &settings.metadata;
         let feeds = metadata.sources.iter().map(|source| Self {
             source: source.clone(),
             signature: metadata.signature.clone(),
-            max_validity_s: metadata.max_validity_s,
+            max_validity_s: metadata.max_validity_secs,
         });
         feeds.collect()
     }
@@ -60,71 +66,75 @@ impl Feed {
     pub(crate) fn key(&self) -> String {
         let signer = self.signature.as_ref();
         let signer = signer.map(|signature| signature.certificate.display().to_string());
-        let most = self.max_validity_s.map(|most| most.to_string());
-        [Some(self.source.to_string()), signer, most]
+        let max_validity = self
+            .max_validity_s
+            .map(|max_validity| max_validity.to_string());
+        [Some(self.source.to_string()), signer, max_validity]
             .map(Option::unwrap_or_default)
             .join("\n")
     }
 
     /// The URL that has an application.
-    pub(crate) fn url_of(&self, entity_id: &str) -> Option<String> {
+    pub(crate) fn url_for(&self, entity_id: &str) -> Option<String> {
         match &self.source {
             MetadataSource::Url(url) => Some(url.clone()),
-            MetadataSource::Query(template) => Some(query_url(template, entity_id)),
+            MetadataSource::Query(template) => Some(mdq_url(template, entity_id)),
             _ => None,
         }
     }
 
     /// Whether somebody has given the metadata by hand. Nobody renews it, so it counts after its end, too.
-    pub(crate) fn is_by_hand(&self) -> bool {
+    pub(crate) fn ignores_expiry(&self) -> bool {
         let has_conditions = self.signature.is_some() || self.max_validity_s.is_some();
-        let is_here = matches!(
+        let is_local = matches!(
             self.source,
             MetadataSource::Path(_) | MetadataSource::Uploaded(_)
         );
-        is_here && !has_conditions
+        is_local && !has_conditions
     }
 
     /// One of its entities, or why nobody can sign in there.
-    pub(crate) fn usable<'a>(
+    pub(crate) fn check_usable<'a>(
         &self,
-        entity: &'a Result<Entity, Error>,
+        entity: &'a Result<SpEntity, MetadataError>,
         now: Timestamp,
-    ) -> Result<&'a Entity, Error> {
+    ) -> Result<&'a SpEntity, MetadataError> {
         let entity = entity.as_ref().map_err(Clone::clone)?;
-        match entity.until() {
-            Some(until) if until <= now && !self.is_by_hand() => Err(Error::Expired),
+        match entity.valid_until() {
+            Some(until) if until <= now && !self.ignores_expiry() => Err(MetadataError::Expired),
             _ => Ok(entity),
         }
     }
 
     /// Whether it is a server that is asked for single applications.
-    pub(crate) fn is_asked(&self) -> bool {
+    pub(crate) fn is_mdq(&self) -> bool {
         matches!(self.source, MetadataSource::Query(_))
     }
 
     /// What the cluster has fetched.
-    pub(crate) fn copies(&self, versions: &Versions) -> Vec<Copy> {
+    pub(crate) fn cached_entries(&self, versions: &VersionSet) -> Vec<CachedMetadata> {
         let key = self.key();
         if let MetadataSource::Url(url) = &self.source {
-            return Copy::find(&key, url, versions).into_iter().collect();
+            return CachedMetadata::find(&key, url, versions)
+                .into_iter()
+                .collect();
         }
-        let mut copies = Copy::all(versions);
-        copies.retain(|copy| copy.feed == key);
-        copies
+        let mut entries = CachedMetadata::list(versions);
+        entries.retain(|cached| cached.feed == key);
+        entries
     }
 }
 
-impl Feed {
+impl MetadataFeed {
     /// The sources of all definitions, and how often each is to be read.
-    pub(crate) fn all_in(services: &Registry) -> HashMap<Self, Duration> {
+    pub(crate) fn refresh_intervals(services: &ServiceRegistry) -> HashMap<Self, Duration> {
         let mut feeds = HashMap::new();
         for service in services.snapshot().iter() {
-            for terms in service.saml.iter() {
-                let refresh = Duration::from_secs(terms.metadata.refresh_s.into());
-                for feed in Self::all_of(terms) {
-                    let known = feeds.entry(feed).or_insert(refresh);
-                    *known = refresh.min(*known);
+            for settings in service.saml.iter() {
+                let refresh = Duration::from_secs(settings.metadata.refresh_secs.into());
+                for feed in Self::from_settings(settings) {
+                    let interval = feeds.entry(feed).or_insert(refresh);
+                    *interval = refresh.min(*interval);
                 }
             }
         }
@@ -132,184 +142,197 @@ impl Feed {
     }
 
     /// Checks metadata, and returns the wanted entities. The text may be an extract.
-    pub(crate) fn accept(
+    pub(crate) fn load_entities(
         &self,
         text: &[u8],
-        extract: Option<&Extracted>,
+        extract: Option<&CachedExtract>,
         now: Timestamp,
-        wanted: impl Fn(&str) -> bool + Send,
-    ) -> Result<Entities, String> {
-        let signers = self.signers_beside(extract)?;
-        let trust = self.trust(signers.as_deref(), None, now);
-        let entities = after_requests(text.len(), || {
-            if text.len() < LONG {
-                let keep = |service, _: &Element| Entity::Plain(Arc::new(service));
-                return Ok(read_as(text, &trust, wanted, keep)?.entities);
+        filter: impl Fn(&str) -> bool + Send,
+    ) -> Result<SpEntities, String> {
+        let signers = self.required_signers(extract)?;
+        let trust = self.trust_policy(signers.as_deref(), None, now);
+        let entities = run_deprioritized(text.len(), || {
+            if text.len() < LARGE_METADATA_BYTES {
+                let convert = |service, _: &Element| SpEntity::Parsed(Arc::new(service));
+                return Ok(parse_metadata_with(text, &trust, filter, convert)?.entities);
             }
-            let mut blocks = Compressing::default();
-            let read = read_as(text, &trust, wanted, |one, element| {
-                blocks.add(one, element)
-            })?;
+            let mut blocks = CompressedSpsBuilder::default();
+            let parsed =
+                parse_metadata_with(text, &trust, filter, |sp, element| blocks.add(sp, element))?;
             let blocks = blocks.finish();
-            let entity = |number| Entity::Compressed(Arc::clone(&blocks), number);
-            let entities = read.entities.into_iter();
-            Ok(entities.map(|(id, one)| (id, one.map(entity))).collect())
+            let entity = |index| SpEntity::Compressed(Arc::clone(&blocks), index);
+            let entities = parsed.entities.into_iter();
+            Ok(entities.map(|(id, sp)| (id, sp.map(entity))).collect())
         });
-        entities.map_err(|error: Error| error.to_string())
+        entities.map_err(|error: MetadataError| error.to_string())
     }
 
     /// Reads the metadata of a definition. Its text is a part of the feed, so it is read once.
-    pub(crate) fn read_uploaded(&self, text: &str, known: Option<&State>, now: Timestamp) -> State {
-        if let Some(known) = known.filter(|known| known.problem.is_none()) {
-            return known.clone();
+    pub(crate) fn load_uploaded(
+        &self,
+        text: &str,
+        previous: Option<&FeedState>,
+        now: Timestamp,
+    ) -> FeedState {
+        if let Some(previous) = previous.filter(|previous| previous.problem.is_none()) {
+            return previous.clone();
         }
-        let (entities, problem) = match self.accept(decoded(text).as_bytes(), None, now, |_| true) {
-            Ok(entities) => (entities, None),
-            Err(says) => (Entities::default(), Some(says)),
-        };
-        State {
+        let (entities, problem) =
+            match self.load_entities(normalize_declaration(text).as_bytes(), None, now, |_| true) {
+                Ok(entities) => (entities, None),
+                Err(error) => (SpEntities::default(), Some(error)),
+            };
+        FeedState {
             entities: Arc::new(entities),
             problem,
-            since: known.and_then(|known| known.since).or(Some(now)),
-            ..State::default()
+            loaded_at: previous
+                .and_then(|previous| previous.loaded_at)
+                .or(Some(now)),
+            ..FeedState::default()
         }
     }
 
     /// What a copy says about its age. One that has ended, or is signed with a replaced key, has nothing to say.
-    pub(crate) fn stamp(
+    pub(crate) fn cached_version(
         &self,
-        copy: &Copy,
+        cached: &CachedMetadata,
         versions: &SharedVersions,
         now: Timestamp,
-    ) -> Option<Stamp> {
-        if let Some(extract) = &copy.extract {
-            self.signers_beside(Some(extract)).ok()?;
-            return (!copy.has_ended(now)).then(|| copy.stamp(extract));
+    ) -> Option<MetadataVersion> {
+        if let Some(extract) = &cached.extract {
+            self.required_signers(Some(extract)).ok()?;
+            return (!cached.is_expired(now)).then(|| cached.version(extract));
         }
-        let text = copy.text(versions)?;
-        let read = self.read(&text, None, now, |_| false);
-        Some(read.ok()?.stamp)
+        let text = cached.load_text(versions)?;
+        let parsed = self.parse(&text, None, now, |_| false);
+        Some(parsed.ok()?.version)
     }
 
     /// Whether metadata from this URL is good, and not older than the `last`. Returns what to keep of it, or
     /// nothing if it is an answer without the service that was asked for.
-    pub(crate) fn check(
+    pub(crate) fn validate(
         &self,
         (url, text): (&str, &[u8]),
-        last: Option<&Stamp>,
+        previous: Option<&MetadataVersion>,
         now: Timestamp,
-    ) -> Result<Option<CheckedText>, String> {
-        if text.len() > WHOLE_MAX {
-            let signers = self.signers()?;
-            let trust = self.trust(signers.as_deref(), last, now);
-            let mut packing = Packing::new();
-            let extract = extract(text, &trust, |part| packing.add(part.as_bytes()));
+    ) -> Result<Option<ValidatedMetadata>, String> {
+        if text.len() > MAX_VERBATIM_BYTES {
+            let signers = self.load_signers()?;
+            let trust = self.trust_policy(signers.as_deref(), previous, now);
+            let mut compressor = MetadataCompressor::new();
+            let extract = extract(text, &trust, |part| compressor.write(part.as_bytes()));
             let extract = extract.map_err(|error| error.to_string())?;
-            let packed = packing.finish();
-            return Ok(Some(CheckedText {
+            let compressed = compressor.finish();
+            return Ok(Some(ValidatedMetadata {
                 validity: extract.validity,
-                extract: Some(Extracted {
+                extract: Some(CachedExtract {
                     signer: extract.signer.map(|signer| signer.fingerprint()),
-                    issued_s: extract.issued.map(Timestamp::as_second),
-                    length: packed.length,
+                    issued_s: extract.issued_at.map(Timestamp::as_second),
+                    length: compressed.length,
                 }),
-                packed,
+                compressed,
             }));
         }
-        let is_asked_for = |id: &str| self.is_asked() && self.url_of(id).as_deref() == Some(url);
-        let metadata = self.read(text, last, now, is_asked_for)?;
+        let is_requested = |id: &str| self.is_mdq() && self.url_for(id).as_deref() == Some(url);
+        let metadata = self.parse(text, previous, now, is_requested)?;
         // Anybody can send the name of an identity provider.
-        let is_service = |one: &Result<_, _>| !matches!(one, Err(Error::Role));
-        if self.is_asked() && !metadata.entities.values().any(is_service) {
+        let is_service =
+            |entity: &Result<_, _>| !matches!(entity, Err(MetadataError::NotServiceProvider));
+        if self.is_mdq() && !metadata.entities.values().any(is_service) {
             return Ok(None);
         }
-        let validity = Validity {
-            until: metadata.stamp.valid_until,
-            cache: metadata.cache_duration,
+        let validity = MetadataValidity {
+            valid_until: metadata.version.valid_until,
+            cache_duration: metadata.cache_duration,
         };
-        Ok(Some(CheckedText {
-            packed: Packed::new(text),
+        Ok(Some(ValidatedMetadata {
+            compressed: CompressedMetadata::new(text),
             validity,
             extract: None,
         }))
     }
 
     /// The certificates of those who may sign, if somebody must.
-    pub(crate) fn signers(&self) -> Result<Option<Vec<Certificate>>, String> {
+    pub(crate) fn load_signers(&self) -> Result<Option<Vec<Certificate>>, String> {
         let certificates = self.signature.as_ref().map(|signature| {
             let path = &signature.certificate;
-            let says = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-            let text =
-                castor_config::pem::read_certificate_text(path).map_err(|error| says(&error))?;
-            Certificate::read_all(&text).map_err(|error| says(&error))
+            let with_path = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+            let text = castor_config::pem::read_certificate_text(path)
+                .map_err(|error| with_path(&error))?;
+            Certificate::parse_all(&text).map_err(|error| with_path(&error))
         });
         certificates.transpose()
     }
 
     /// Those who must have signed a text. Of an extract, the node that made it has verified the signature.
-    fn signers_beside(
+    fn required_signers(
         &self,
-        extract: Option<&Extracted>,
+        extract: Option<&CachedExtract>,
     ) -> Result<Option<Vec<Certificate>>, String> {
-        let signers = self.signers()?;
-        let (Some(signer), Some(known)) = (extract.and_then(|one| one.signer.as_ref()), &signers)
-        else {
+        let signers = self.load_signers()?;
+        let (Some(signer), Some(trusted)) = (
+            extract.and_then(|extract| extract.signer.as_ref()),
+            &signers,
+        ) else {
             return Ok(signers);
         };
-        match known.iter().any(|known| known.fingerprint() == *signer) {
+        match trusted
+            .iter()
+            .any(|trusted| trusted.fingerprint() == *signer)
+        {
             true => Ok(None),
-            false => Err(Error::from(signature::Error::Invalid).to_string()),
+            false => Err(MetadataError::from(signature::XmlSignatureError::Invalid).to_string()),
         }
     }
 
-    fn trust<'a>(
+    fn trust_policy<'a>(
         &self,
         certificates: Option<&'a [Certificate]>,
-        last: Option<&'a Stamp>,
+        previous: Option<&'a MetadataVersion>,
         now: Timestamp,
-    ) -> Trust<'a> {
+    ) -> TrustPolicy<'a> {
         let seconds =
             |seconds: u64| SignedDuration::from_secs(seconds.try_into().unwrap_or(i64::MAX));
-        Trust {
+        TrustPolicy {
             now,
             certificates,
             max_validity: self.max_validity_s.map(seconds),
-            last,
-            by_hand: self.is_by_hand(),
+            previous,
+            ignore_expiry: self.ignores_expiry(),
         }
     }
 
-    fn read(
+    fn parse(
         &self,
         text: &[u8],
-        last: Option<&Stamp>,
+        previous: Option<&MetadataVersion>,
         now: Timestamp,
-        wanted: impl Fn(&str) -> bool,
-    ) -> Result<Metadata, String> {
-        let signers = self.signers()?;
-        let trust = self.trust(signers.as_deref(), last, now);
-        read(text, &trust, wanted).map_err(|error| error.to_string())
+        filter: impl Fn(&str) -> bool,
+    ) -> Result<ParsedMetadata, String> {
+        let signers = self.load_signers()?;
+        let trust = self.trust_policy(signers.as_deref(), previous, now);
+        parse_metadata(text, &trust, filter).map_err(|error| error.to_string())
     }
 }
 
 /// Nice value while a long text is read.
-const NICE: i32 = 10;
+const BACKGROUND_NICE: i32 = 10;
 /// From this length on, in bytes, metadata waits for requests, and its services are kept compressed.
-pub(crate) const LONG: usize = 1 << 20;
+pub(crate) const LARGE_METADATA_BYTES: usize = 1 << 20;
 
 /// Works on a text of this length. If it is long, requests get the processor first.
-pub(crate) fn after_requests<T: Send>(length: usize, work: impl FnOnce() -> T + Send) -> T {
-    if length < LONG {
+pub(crate) fn run_deprioritized<T: Send>(length: usize, work: impl FnOnce() -> T + Send) -> T {
+    if length < LARGE_METADATA_BYTES {
         return work();
     }
     std::thread::scope(|scope| {
-        let working = scope.spawn(|| {
+        let worker = scope.spawn(|| {
             // On Linux each thread has its own nice value, and cannot lower it again. So this one ends with its work.
-            if let Err(error) = setpriority_process(None, NICE) {
+            if let Err(error) = setpriority_process(None, BACKGROUND_NICE) {
                 tracing::debug!(%error, "metadata is read at normal priority");
             }
             work()
         });
-        working.join().unwrap_or_else(|panic| resume_unwind(panic))
+        worker.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
 }

@@ -6,92 +6,95 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use castor_saml::metadata::{Error, LENGTH_MAX};
+use castor_saml::metadata::{MAX_METADATA_BYTES, MetadataError};
 use jiff::{SignedDuration, Timestamp};
 
-use super::feed::{Feed, LONG};
-use super::state::State;
+use super::feed::{LARGE_METADATA_BYTES, MetadataFeed};
+use super::state::FeedState;
 use castor_util::files::read_up_to;
 
 /// Most files of a folder.
-const FILES_MAX: usize = 10_000;
+const MAX_FILES: usize = 10_000;
 /// How long a long file with a problem is left alone if it does not change: reading it takes seconds.
-const RETRY: SignedDuration = SignedDuration::from_mins(5);
+const RETRY_INTERVAL: SignedDuration = SignedDuration::from_mins(5);
 
 /// Reads a path again if something there has changed.
-pub(crate) fn refresh(
-    feed: &Feed,
+pub(crate) fn reload(
+    feed: &MetadataFeed,
     path: &Path,
-    known: Option<&State>,
+    previous: Option<&FeedState>,
     now: Timestamp,
-    wanted: impl Fn(&str) -> bool + Sync,
-) -> State {
-    let files = files_of(path);
-    let mark = files.as_ref().map(|files| mark_of(files));
-    if let (Some(known), Ok(mark)) = (known, &mark)
-        && known.mark == *mark
-        && (known.problem.is_none() || known.retry.is_some_and(|retry| now < retry))
+    filter: impl Fn(&str) -> bool + Sync,
+) -> FeedState {
+    let files = list_files(path);
+    let fingerprint = files.as_ref().map(|files| fingerprint_files(files));
+    if let (Some(previous), Ok(fingerprint)) = (previous, &fingerprint)
+        && previous.fingerprint == *fingerprint
+        && (previous.problem.is_none() || previous.retry_at.is_some_and(|retry| now < retry))
     {
-        return known.clone();
+        return previous.clone();
     }
-    let mut state = State {
-        mark: mark.unwrap_or_default(),
-        ..State::default()
+    let mut state = FeedState {
+        fingerprint: fingerprint.unwrap_or_default(),
+        ..FeedState::default()
     };
     let mut entities = BTreeMap::new();
-    let files = files.unwrap_or_else(|says| {
-        state.problem = Some(says);
+    let files = files.unwrap_or_else(|error| {
+        state.problem = Some(error);
         Vec::new()
     });
     for file in files {
         // The reader says what to do about a longer file.
-        let text = read_up_to(&file, LENGTH_MAX as u64).map_err(|error| error.to_string());
-        if text.as_ref().is_ok_and(|text| text.len() >= LONG) {
-            state.retry = now.checked_add(RETRY).ok();
+        let text = read_up_to(&file, MAX_METADATA_BYTES as u64).map_err(|error| error.to_string());
+        if text
+            .as_ref()
+            .is_ok_and(|text| text.len() >= LARGE_METADATA_BYTES)
+        {
+            state.retry_at = now.checked_add(RETRY_INTERVAL).ok();
         }
-        let read = text.and_then(|text| feed.accept(&text, None, now, &wanted));
-        match read {
-            Ok(found) => {
-                for (id, provider) in found {
+        let result = text.and_then(|text| feed.load_entities(&text, None, now, &filter));
+        match result {
+            Ok(loaded) => {
+                for (id, provider) in loaded {
                     // As for two in one file: nobody can tell which one is right.
                     entities
                         .entry(id)
-                        .and_modify(|other| *other = Err(Error::Repeated))
+                        .and_modify(|existing| *existing = Err(MetadataError::DuplicateEntity))
                         .or_insert(provider);
                 }
             }
-            Err(says) => state.problem = Some(format!("{}: {says}", file.display())),
+            Err(error) => state.problem = Some(format!("{}: {error}", file.display())),
         }
     }
     // What could be read before goes on: a file may be half written at this moment.
     if state.problem.is_some()
-        && let Some(known) = known
+        && let Some(previous) = previous
     {
-        for (id, provider) in known.entities.iter() {
+        for (id, provider) in previous.entities.iter() {
             entities
                 .entry(id.clone())
                 .or_insert_with(|| provider.clone());
         }
     }
-    state.since = match state.problem {
+    state.loaded_at = match state.problem {
         None => Some(now),
-        Some(_) => known.and_then(|known| known.since),
+        Some(_) => previous.and_then(|previous| previous.loaded_at),
     };
     state.entities = Arc::new(entities);
     state
 }
 
-fn files_of(path: &Path) -> Result<Vec<PathBuf>, String> {
-    let says = |error: std::io::Error| format!("{}: {error}", path.display());
-    if !fs::metadata(path).map_err(says)?.is_dir() {
+fn list_files(path: &Path) -> Result<Vec<PathBuf>, String> {
+    let with_path = |error: std::io::Error| format!("{}: {error}", path.display());
+    if !fs::metadata(path).map_err(with_path)?.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
     let mut files = Vec::new();
-    for entry in fs::read_dir(path).map_err(says)?.take(FILES_MAX) {
-        let file = entry.map_err(says)?.path();
+    for entry in fs::read_dir(path).map_err(with_path)?.take(MAX_FILES) {
+        let file = entry.map_err(with_path)?.path();
         if file
             .extension()
-            .is_some_and(|end| end.eq_ignore_ascii_case("xml"))
+            .is_some_and(|extension| extension.eq_ignore_ascii_case("xml"))
         {
             files.push(file);
         }
@@ -101,16 +104,16 @@ fn files_of(path: &Path) -> Result<Vec<PathBuf>, String> {
 }
 
 /// Names, lengths and times of change.
-fn mark_of(files: &[PathBuf]) -> String {
-    let mark = |file: &PathBuf| {
-        let about = fs::metadata(file).ok()?;
-        let changed = about.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+fn fingerprint_files(files: &[PathBuf]) -> String {
+    let describe = |file: &PathBuf| {
+        let stat = fs::metadata(file).ok()?;
+        let modified = stat.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
         Some(format!(
             "{}\0{}\0{}\0",
             file.display(),
-            about.len(),
-            changed.as_nanos()
+            stat.len(),
+            modified.as_nanos()
         ))
     };
-    files.iter().filter_map(mark).collect()
+    files.iter().filter_map(describe).collect()
 }

@@ -5,15 +5,15 @@
 //! the last good copy counts until it ends.
 
 mod attempts;
-mod copy;
+mod cache;
+mod duplicates;
 mod entity;
 mod feed;
-mod fetched;
 mod files;
 mod network;
+mod remote;
 mod report;
 mod state;
-mod twins;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,127 +27,131 @@ use tokio::sync::Semaphore;
 use tokio::task::block_in_place;
 
 use castor_cluster::documents::Documents;
-use castor_services::saml::{MetadataSource, SamlTerms};
-use castor_services::twins::Single;
-use castor_services::{RegisteredService, Registry};
+use castor_services::duplicates::ServiceIdentity;
+use castor_services::saml::{MetadataSource, SpSettings};
+use castor_services::{RegisteredService, ServiceRegistry};
 
-use attempts::Attempts;
-use copy::Copy;
-use feed::Feed;
-pub use feed::query_url;
-pub use network::Network;
-use state::{Conditions, State};
-use twins::Twins;
+use attempts::FetchAttempts;
+use cache::CachedMetadata;
+use duplicates::DuplicateDefinitions;
+use feed::MetadataFeed;
+pub use feed::mdq_url;
+pub use network::MetadataFetcher;
+use state::{FeedState, LoadConditions};
 
 /// An entity id that only a definition for all services covers.
-const STRANGER: &str = "https://sp.invalid/sp";
+const PROBE_ENTITY_ID: &str = "https://sp.invalid/sp";
 
 /// An application that speaks SAML.
 #[derive(Clone, Debug)]
-pub struct Application {
-    pub registered: Arc<RegisteredService>,
-    pub terms: Arc<SamlTerms>,
-    pub provider: Arc<ServiceProvider>,
+pub struct ResolvedSp {
+    pub service: Arc<RegisteredService>,
+    pub settings: Arc<SpSettings>,
+    pub metadata: Arc<ServiceProvider>,
     /// Whether the signature of this metadata was checked with a certificate that the definition names. Otherwise the
     /// application itself may have written what it says, such as its categories and its registrar.
     pub is_verified: bool,
     /// When its server gave this metadata last; `None` for that of a file or a definition.
-    pub fetched: Option<Timestamp>,
+    pub fetched_at: Option<Timestamp>,
 }
 
 /// The metadata that this node knows; cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Providers(Arc<Inner>);
+pub struct MetadataResolver(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    known: ArcSwap<HashMap<Feed, Arc<State>>>,
-    twins: ArcSwap<Twins>,
-    network: Option<Network>,
-    attempts: Attempts,
+    feeds: ArcSwap<HashMap<MetadataFeed, Arc<FeedState>>>,
+    duplicates: ArcSwap<DuplicateDefinitions>,
+    network: Option<MetadataFetcher>,
+    attempts: FetchAttempts,
     /// Limits the URLs that are followed at the same time.
     downloads: Semaphore,
-    asked: Reading,
-    followed: Reading,
+    query_lane: LaneState,
+    bulk_lane: LaneState,
 }
 
 /// Feeds that are read together. The answer about one application must not wait until a federation is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Lane {
+enum ReloadLane {
     /// Servers that are asked for single applications.
-    Asked,
+    Query,
     /// All others.
-    Followed,
+    Bulk,
 }
 
-impl Lane {
-    const ALL: [Self; 2] = [Self::Asked, Self::Followed];
+impl ReloadLane {
+    const ALL: [Self; 2] = [Self::Query, Self::Bulk];
 
-    fn has(self, feed: &Feed) -> bool {
-        feed.is_asked() == (self == Self::Asked)
+    fn contains(self, feed: &MetadataFeed) -> bool {
+        feed.is_mdq() == (self == Self::Query)
     }
 }
 
 #[derive(Debug, Default)]
-struct Reading {
+struct LaneState {
     /// Held while somebody reads metadata.
-    turn: Mutex<()>,
+    reload_lock: Mutex<()>,
     /// The state of the documents that was read last, to its end.
-    last: Mutex<Option<u128>>,
+    loaded_version: Mutex<Option<u128>>,
 }
 
-impl Reading {
-    fn last(&self) -> MutexGuard<'_, Option<u128>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+impl LaneState {
+    fn loaded_version(&self) -> MutexGuard<'_, Option<u128>> {
+        self.loaded_version
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Why an application cannot be served.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unknown {
+pub enum SpLookupError {
     /// No definition covers it.
     #[error("no service definition matches")]
-    Definition,
+    NoDefinition,
     /// The metadata of its definition does not contain it.
     #[error("the metadata of its definition does not have this entity id")]
-    Elsewhere,
+    NotInMetadata,
     /// The node has just started, or the definition is new.
     #[error("the metadata of its definition has not been read yet")]
-    NotRead,
+    NotLoaded,
     /// The metadata cannot be used.
     #[error("{0}")]
-    Metadata(String),
+    InvalidMetadata(String),
     /// The copy is old, and its server may have a newer one.
     #[error("its cached metadata is stale and must be fetched again")]
-    Old,
+    Stale,
     /// There is no valid copy, and the query server gave none. A later login may work.
-    #[error("the metadata query server {server} failed: {why}")]
-    Unavailable { server: String, why: String },
+    #[error("the metadata query server {server} failed: {reason}")]
+    Unavailable { server: String, reason: String },
 }
 
-impl Unknown {
+impl SpLookupError {
     /// Whether the next definition is tried after this result of `service`.
     ///
     /// *Security*: a definition for certain services may have stricter rules than the next one, so these services stay
     /// closed while its metadata is broken. That of a federation covers the services of all other federations, too.
-    pub fn tries_next(&self, service: &RegisteredService) -> bool {
+    pub fn allows_fallback(&self, service: &RegisteredService) -> bool {
         match self {
-            Self::Elsewhere => true,
-            Self::Metadata(_) | Self::Unavailable { .. } => service.covers(STRANGER) == Ok(true),
-            Self::Definition | Self::NotRead | Self::Old => false,
+            Self::NotInMetadata => true,
+            Self::InvalidMetadata(_) | Self::Unavailable { .. } => {
+                service.matches(PROBE_ENTITY_ID) == Ok(true)
+            }
+            Self::NoDefinition | Self::NotLoaded | Self::Stale => false,
         }
     }
 
     /// Of two reasons, the one that explains more.
-    fn or(self, later: Self) -> Self {
-        let weight = |unknown: &Self| match unknown {
-            Self::Definition => 0,
-            Self::Elsewhere => 1,
-            Self::Metadata(_) | Self::NotRead | Self::Old => 2,
+    fn most_specific(self, other: Self) -> Self {
+        let weight = |error: &Self| match error {
+            Self::NoDefinition => 0,
+            Self::NotInMetadata => 1,
+            Self::InvalidMetadata(_) | Self::NotLoaded | Self::Stale => 2,
             Self::Unavailable { .. } => 3,
         };
-        if weight(&later) > weight(&self) {
-            later
+        if weight(&other) > weight(&self) {
+            other
         } else {
             self
         }
@@ -155,47 +159,47 @@ impl Unknown {
 }
 
 /// The definitions for an entity id, in the order in which they count.
-pub(crate) fn definitions(
-    services: &Registry,
+pub(crate) fn matching_definitions(
+    services: &ServiceRegistry,
     entity_id: &str,
 ) -> impl Iterator<Item = Arc<RegisteredService>> {
-    let mut without = Vec::new();
+    let mut excluded = Vec::new();
     std::iter::from_fn(move || {
-        let registered = services.service_provider(entity_id, &without).ok()?;
-        without.push(registered.id);
-        Some(registered)
+        let service = services.service_provider(entity_id, &excluded).ok()?;
+        excluded.push(service.id);
+        Some(service)
     })
 }
 
-impl Default for Providers {
+impl Default for MetadataResolver {
     fn default() -> Self {
         Self::new(None)
     }
 }
 
-impl Providers {
+impl MetadataResolver {
     /// Metadata that can also come from the network.
-    pub fn new(network: Option<Network>) -> Self {
+    pub fn new(network: Option<MetadataFetcher>) -> Self {
         let inner = Arc::new(Inner {
-            known: ArcSwap::default(),
-            twins: ArcSwap::default(),
+            feeds: ArcSwap::default(),
+            duplicates: ArcSwap::default(),
             network,
-            attempts: Attempts::default(),
-            downloads: Semaphore::new(network::FETCHES_MAX),
-            asked: Reading::default(),
-            followed: Reading::default(),
+            attempts: FetchAttempts::default(),
+            downloads: Semaphore::new(network::MAX_CONCURRENT_DOWNLOADS),
+            query_lane: LaneState::default(),
+            bulk_lane: LaneState::default(),
         });
         if let Some(network) = &inner.network {
-            network.tell_running(Arc::downgrade(&inner));
+            network.register_peer_query(Arc::downgrade(&inner));
         }
         Self(inner)
     }
 
     /// Reads again what has changed: definitions, files, and what the cluster keeps. Blocking.
-    pub fn refresh(&self, services: &Registry, now: Timestamp) {
-        for lane in Lane::ALL {
-            let _turn = self.reading(lane).turn.lock();
-            self.read_changes(lane, services, now);
+    pub fn refresh(&self, services: &ServiceRegistry, now: Timestamp) {
+        for lane in ReloadLane::ALL {
+            let _guard = self.lane_state(lane).reload_lock.lock();
+            self.reload_lane(lane, services, now);
         }
     }
 
@@ -205,217 +209,230 @@ impl Providers {
     }
 
     /// Which state of them is the latest.
-    fn latest(&self) -> Option<u128> {
-        Some(*self.documents()?.changes().borrow())
+    fn documents_version(&self) -> Option<u128> {
+        Some(*self.documents()?.subscribe().borrow())
     }
 
     /// Reads metadata again if documents have come since, or waits for somebody who does. The node that sent a person here
     /// may have fetched it a moment ago.
-    pub fn catch_up(&self, services: &Registry, now: Timestamp) {
-        for lane in Lane::ALL {
-            self.catch_up_in(lane, services, now);
+    pub fn catch_up(&self, services: &ServiceRegistry, now: Timestamp) {
+        for lane in ReloadLane::ALL {
+            self.catch_up_lane(lane, services, now);
         }
     }
 
-    fn catch_up_in(&self, lane: Lane, services: &Registry, now: Timestamp) {
-        let reading = self.reading(lane);
-        let is_behind = || *reading.last() != self.latest();
+    fn catch_up_lane(&self, lane: ReloadLane, services: &ServiceRegistry, now: Timestamp) {
+        let state = self.lane_state(lane);
+        let is_behind = || *state.loaded_version() != self.documents_version();
         if is_behind() {
-            aside(|| {
-                let _turn = reading.turn.lock();
+            run_blocking(|| {
+                let _guard = state.reload_lock.lock();
                 if is_behind() {
-                    self.read_changes(lane, services, now);
+                    self.reload_lane(lane, services, now);
                 }
             });
         }
     }
 
-    fn reading(&self, lane: Lane) -> &Reading {
+    fn lane_state(&self, lane: ReloadLane) -> &LaneState {
         match lane {
-            Lane::Asked => &self.0.asked,
-            Lane::Followed => &self.0.followed,
+            ReloadLane::Query => &self.0.query_lane,
+            ReloadLane::Bulk => &self.0.bulk_lane,
         }
     }
 
     /// Only for those whose turn it is in the lane: an older state must not replace a newer one.
-    fn read_changes(&self, lane: Lane, services: &Registry, now: Timestamp) {
-        let (documents, latest) = (self.documents(), self.latest());
+    fn reload_lane(&self, lane: ReloadLane, services: &ServiceRegistry, now: Timestamp) {
+        let (documents, latest) = (self.documents(), self.documents_version());
         let snapshot = services.snapshot();
-        let mut wanted: HashMap<Feed, Vec<Arc<RegisteredService>>> = HashMap::new();
+        let mut services_by_feed: HashMap<MetadataFeed, Vec<Arc<RegisteredService>>> =
+            HashMap::new();
         for service in snapshot.iter() {
-            let terms = service.saml.iter();
-            let feeds = terms.flat_map(|terms| Feed::all_of(terms));
-            for feed in feeds.filter(|feed| lane.has(feed)) {
-                wanted.entry(feed).or_default().push(Arc::clone(service));
+            let settings = service.saml.iter();
+            let feeds = settings.flat_map(|settings| MetadataFeed::from_settings(settings));
+            for feed in feeds.filter(|feed| lane.contains(feed)) {
+                services_by_feed
+                    .entry(feed)
+                    .or_default()
+                    .push(Arc::clone(service));
             }
         }
-        if lane == Lane::Followed
+        if lane == ReloadLane::Bulk
             && let Some(documents) = documents
         {
-            let twins = Twins::find(&snapshot, &documents.versions().read());
-            self.0.twins.store(Arc::new(twins));
+            let duplicates = DuplicateDefinitions::find(&snapshot, &documents.versions().read());
+            self.0.duplicates.store(Arc::new(duplicates));
         }
-        let known = self.0.known.load_full();
-        let state = |(feed, services): (Feed, Vec<Arc<RegisteredService>>)| {
-            let is_wanted = |id: &str| {
+        let states = self.0.feeds.load_full();
+        let state = |(feed, services): (MetadataFeed, Vec<Arc<RegisteredService>>)| {
+            let filter = |id: &str| {
                 let mut services = services.iter();
-                services.any(|service| service.covers(id) == Ok(true))
+                services.any(|service| service.matches(id) == Ok(true))
             };
-            let conditions = Conditions::of(&feed, &services);
-            let before = known.get(&feed).and_then(|one| one.under(&conditions));
-            let before = before.as_ref();
+            let conditions = LoadConditions::new(&feed, &services);
+            let previous = states
+                .get(&feed)
+                .and_then(|item| item.carry_over(&conditions));
+            let previous = previous.as_ref();
             let state = match &feed.source {
-                MetadataSource::Path(path) => files::refresh(&feed, path, before, now, is_wanted),
+                MetadataSource::Path(path) => files::reload(&feed, path, previous, now, filter),
                 MetadataSource::Url(_) | MetadataSource::Query(_) => {
-                    fetched::refresh(&feed, documents, before, now, is_wanted)
+                    remote::reload(&feed, documents, previous, now, filter)
                 }
                 MetadataSource::Uploaded(uploaded) => {
-                    feed.read_uploaded(&uploaded.text, before, now)
+                    feed.load_uploaded(&uploaded.text, previous, now)
                 }
             };
             if let Some(problem) = &state.problem
-                && before.and_then(|before| before.problem.as_ref()) != Some(problem)
+                && previous.and_then(|previous| previous.problem.as_ref()) != Some(problem)
             {
                 tracing::warn!("SAML metadata: {problem}");
             }
-            let named = services.iter().filter_map(|one| Single::of_service(one));
-            let state = State {
+            let explicit = services
+                .iter()
+                .filter_map(|item| ServiceIdentity::from_service(item));
+            let state = FeedState {
                 definitions: services.clone(),
-                named: named.map(|one| one.entity_id().to_owned()).collect(),
-                ..state.read_under(conditions, before)
+                explicit_ids: explicit.map(|item| item.entity_id().to_owned()).collect(),
+                ..state.with_conditions(conditions, previous)
             };
             (feed, Arc::new(state))
         };
-        let read: HashMap<Feed, Arc<State>> = wanted.into_iter().map(state).collect();
-        self.0.known.rcu(|known| {
-            let others = known.iter().filter(|(feed, _)| !lane.has(feed));
-            let all = others.chain(&read);
-            let all = all.map(|(feed, state)| (feed.clone(), Arc::clone(state)));
-            all.collect::<HashMap<_, _>>()
+        let loaded: HashMap<MetadataFeed, Arc<FeedState>> =
+            services_by_feed.into_iter().map(state).collect();
+        self.0.feeds.rcu(|states| {
+            let others = states.iter().filter(|(feed, _)| !lane.contains(feed));
+            let merged = others.chain(&loaded);
+            let merged = merged.map(|(feed, state)| (feed.clone(), Arc::clone(state)));
+            merged.collect::<HashMap<_, _>>()
         });
-        *self.reading(lane).last() = latest;
+        *self.lane_state(lane).loaded_version() = latest;
     }
 
     /// Whether a definition names a server that can be asked for single applications.
-    pub fn can_ask(&self) -> bool {
-        let known = self.0.known.load();
-        let mut feeds = known.keys();
+    pub fn has_mdq_source(&self) -> bool {
+        let states = self.0.feeds.load();
+        let mut feeds = states.keys();
         feeds.any(|feed| matches!(feed.source, MetadataSource::Query(_)))
     }
 
     /// Whether this node cannot use what the cluster has fetched, for example because the publisher signs with another key.
-    fn needs_another(&self, feed: &Feed, url: &str) -> bool {
-        let known = self.0.known.load();
-        let read = known.get(feed).and_then(|state| state.copies.get(url));
-        read.is_some_and(|read| !read.is_current)
+    fn needs_refetch(&self, feed: &MetadataFeed, url: &str) -> bool {
+        let states = self.0.feeds.load();
+        let entry = states.get(feed).and_then(|state| state.entries.get(url));
+        entry.is_some_and(|entry| !entry.is_current)
     }
 
     /// An application by its entity id, unless a server has to be asked about it first.
-    pub fn find(
+    pub fn resolve_fresh(
         &self,
-        services: &Registry,
+        services: &ServiceRegistry,
         entity_id: &str,
         now: Timestamp,
-    ) -> Result<Application, Unknown> {
-        let application = self.known(services, entity_id, now)?;
-        let feeds = Feed::all_of(&application.terms);
-        if feeds
-            .iter()
-            .any(|feed| self.is_old(feed, &application, now))
-        {
-            return Err(Unknown::Old);
+    ) -> Result<ResolvedSp, SpLookupError> {
+        let sp = self.resolve(services, entity_id, now)?;
+        let feeds = MetadataFeed::from_settings(&sp.settings);
+        if feeds.iter().any(|feed| self.is_stale(feed, &sp, now)) {
+            return Err(SpLookupError::Stale);
         }
-        Ok(application)
+        Ok(sp)
     }
 
     /// Whether a server for single applications is to be asked about this one again.
-    fn is_old(&self, feed: &Feed, application: &Application, now: Timestamp) -> bool {
-        let refresh = Duration::from_secs(application.terms.metadata.refresh_s.into());
-        let known = self.0.known.load();
-        let state = known.get(feed).filter(|_| feed.is_asked());
-        let copy = state.and_then(|state| state.copy_of(feed, &application.provider.entity_id));
-        copy.is_some_and(|copy| copy.is_due(refresh, now))
+    fn is_stale(&self, feed: &MetadataFeed, sp: &ResolvedSp, now: Timestamp) -> bool {
+        let refresh = Duration::from_secs(sp.settings.metadata.refresh_secs.into());
+        let states = self.0.feeds.load();
+        let state = states.get(feed).filter(|_| feed.is_mdq());
+        let cached = state.and_then(|state| state.cached_entry(feed, &sp.metadata.entity_id));
+        cached.is_some_and(|cached| cached.is_due(refresh, now))
     }
 
     /// An application by its entity id, with the last good copy of its metadata.
-    pub fn known(
+    pub fn resolve(
         &self,
-        services: &Registry,
+        services: &ServiceRegistry,
         entity_id: &str,
         now: Timestamp,
-    ) -> Result<Application, Unknown> {
-        let mut why = Unknown::Definition;
-        let older = self.0.twins.load().older(entity_id);
-        let older = older.and_then(|id| services.by_id(id));
-        for registered in older.into_iter().chain(definitions(services, entity_id)) {
-            match self.of(&registered, entity_id, now) {
+    ) -> Result<ResolvedSp, SpLookupError> {
+        let mut best_error = SpLookupError::NoDefinition;
+        let oldest = self.0.duplicates.load().oldest(entity_id);
+        let oldest = oldest.and_then(|id| services.by_id(id));
+        for service in oldest
+            .into_iter()
+            .chain(matching_definitions(services, entity_id))
+        {
+            match self.resolve_in(&service, entity_id, now) {
                 // Another definition may be for the same entity ids and other metadata.
-                Err(unknown) if unknown.tries_next(&registered) => why = why.or(unknown),
-                found => return found,
+                Err(error) if error.allows_fallback(&service) => {
+                    best_error = best_error.most_specific(error)
+                }
+                result => return result,
             }
         }
-        Err(why)
+        Err(best_error)
     }
 
     /// An application whose definition is known.
-    pub fn of(
+    pub fn resolve_in(
         &self,
-        registered: &Arc<RegisteredService>,
+        service: &Arc<RegisteredService>,
         entity_id: &str,
         now: Timestamp,
-    ) -> Result<Application, Unknown> {
-        let terms = registered.saml.clone().ok_or(Unknown::Definition)?;
-        if !terms.metadata.takes(entity_id) {
-            return Err(Unknown::Elsewhere);
+    ) -> Result<ResolvedSp, SpLookupError> {
+        let settings = service.saml.clone().ok_or(SpLookupError::NoDefinition)?;
+        if !settings.metadata.accepts(entity_id) {
+            return Err(SpLookupError::NotInMetadata);
         }
-        let known = self.0.known.load();
-        let mut why = Unknown::Elsewhere;
-        for feed in Feed::all_of(&terms) {
-            let state = known.get(&feed).ok_or(Unknown::NotRead)?;
-            let copy = state.copy_of(&feed, entity_id);
-            let unknown = match state.find(&feed, entity_id, now) {
-                Ok(Some(provider)) => {
-                    return Ok(Application {
-                        registered: Arc::clone(registered),
-                        terms,
-                        provider,
+        let states = self.0.feeds.load();
+        let mut best_error = SpLookupError::NotInMetadata;
+        for feed in MetadataFeed::from_settings(&settings) {
+            let state = states.get(&feed).ok_or(SpLookupError::NotLoaded)?;
+            let cached = state.cached_entry(&feed, entity_id);
+            let error = match state.find(&feed, entity_id, now) {
+                Ok(Some(metadata)) => {
+                    return Ok(ResolvedSp {
+                        service: Arc::clone(service),
+                        settings,
+                        metadata,
                         is_verified: feed.signature.is_some(),
-                        fetched: copy.map(Copy::fetched),
+                        fetched_at: cached.map(CachedMetadata::fetched_at),
                     });
                 }
-                Err(unknown) if copy.is_some_and(|copy| !copy.has_ended(now)) => unknown,
-                Err(unknown) => self.outage(&feed, entity_id).unwrap_or(unknown),
-                Ok(None) => self.outage(&feed, entity_id).unwrap_or(Unknown::Elsewhere),
+                Err(error) if cached.is_some_and(|cached| !cached.is_expired(now)) => error,
+                Err(error) => self.mdq_failure(&feed, entity_id).unwrap_or(error),
+                Ok(None) => self
+                    .mdq_failure(&feed, entity_id)
+                    .unwrap_or(SpLookupError::NotInMetadata),
             };
-            why = why.or(unknown);
+            best_error = best_error.most_specific(error);
         }
-        Err(why)
+        Err(best_error)
     }
 
     /// Why a query server gave no answer about a service; `None` if it did, and for other sources.
-    fn outage(&self, feed: &Feed, entity_id: &str) -> Option<Unknown> {
-        let url = feed.url_of(entity_id).filter(|_| feed.is_asked())?;
-        let why = self.0.attempts.failure(&feed.source, &url)?;
+    fn mdq_failure(&self, feed: &MetadataFeed, entity_id: &str) -> Option<SpLookupError> {
+        let url = feed.url_for(entity_id).filter(|_| feed.is_mdq())?;
+        let reason = self.0.attempts.last_error(&feed.source, &url)?;
         let server = feed.source.to_string();
-        Some(Unknown::Unavailable { server, why })
+        Some(SpLookupError::Unavailable { server, reason })
     }
 
     /// An application whose definition may be a draft. Blocking.
-    pub fn tried(
+    pub fn resolve_draft(
         &self,
-        registered: &Arc<RegisteredService>,
+        service: &Arc<RegisteredService>,
         entity_id: &str,
         now: Timestamp,
-    ) -> Option<Application> {
-        let known = self.of(registered, entity_id, now).ok();
-        known.or_else(|| {
-            let terms = registered.saml.clone()?;
-            Some(Application {
-                registered: Arc::clone(registered),
-                provider: read(&terms, entity_id, now).ok()??,
-                is_verified: terms.metadata.signature.is_some(),
-                fetched: None,
-                terms,
+    ) -> Option<ResolvedSp> {
+        let resolved = self.resolve_in(service, entity_id, now).ok();
+        resolved.or_else(|| {
+            let settings = service.saml.clone()?;
+            Some(ResolvedSp {
+                service: Arc::clone(service),
+                metadata: load_local(&settings, entity_id, now).ok()??,
+                is_verified: settings.metadata.signature.is_some(),
+                fetched_at: None,
+                settings,
             })
         })
     }
@@ -423,39 +440,43 @@ impl Providers {
 
 /// Why an application cannot be served with the metadata that its definition names. `None` if it can be, or if only a server
 /// could tell. Blocking.
-pub fn problem(service: &RegisteredService, entity_id: &str, now: Timestamp) -> Option<String> {
-    let terms = service.saml.as_ref()?;
-    read(terms, entity_id, now)
+pub fn check_metadata(
+    service: &RegisteredService,
+    entity_id: &str,
+    now: Timestamp,
+) -> Option<String> {
+    let settings = service.saml.as_ref()?;
+    load_local(settings, entity_id, now)
         .err()
-        .map(|unknown| unknown.to_string())
+        .map(|error| error.to_string())
 }
 
 /// Reads the metadata of an application anew; `None` if only a server has it.
-fn read(
-    terms: &SamlTerms,
+fn load_local(
+    settings: &SpSettings,
     entity_id: &str,
     now: Timestamp,
-) -> Result<Option<Arc<ServiceProvider>>, Unknown> {
-    let mut why = Unknown::Elsewhere;
-    for feed in Feed::all_of(terms) {
+) -> Result<Option<Arc<ServiceProvider>>, SpLookupError> {
+    let mut best_error = SpLookupError::NotInMetadata;
+    for feed in MetadataFeed::from_settings(settings) {
         let state = match &feed.source {
             MetadataSource::Path(path) => {
-                files::refresh(&feed, path, None, now, |id| id == entity_id)
+                files::reload(&feed, path, None, now, |id| id == entity_id)
             }
-            MetadataSource::Uploaded(uploaded) => feed.read_uploaded(&uploaded.text, None, now),
+            MetadataSource::Uploaded(uploaded) => feed.load_uploaded(&uploaded.text, None, now),
             MetadataSource::Url(_) | MetadataSource::Query(_) => return Ok(None),
         };
         match state.find(&feed, entity_id, now) {
             Ok(None) => {}
-            Err(unknown) => why = why.or(unknown),
-            found => return found,
+            Err(error) => best_error = best_error.most_specific(error),
+            result => return result,
         }
     }
-    Err(why)
+    Err(best_error)
 }
 
 /// Does something that takes a while, and lets other requests go on meanwhile where the runtime has threads for them.
-fn aside(work: impl FnOnce()) {
+fn run_blocking(work: impl FnOnce()) {
     let runtime = Handle::try_current().map(|runtime| runtime.runtime_flavor());
     match runtime {
         Ok(RuntimeFlavor::MultiThread) => block_in_place(work),

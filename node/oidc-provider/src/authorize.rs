@@ -5,48 +5,53 @@
 
 use axum::Extension;
 use axum::response::Response;
-use castor_oidc::authorization::{Error, Request, Sender, read};
-use castor_oidc::jws::{Kind, verify};
+use castor_oidc::authorization::{
+    AuthorizationError, AuthorizationRequest, ClientCallback, parse_request,
+};
+use castor_oidc::jws::{JwtKind, verify};
 use http::StatusCode;
 
-use crate::Oidc;
+use crate::OidcServer;
 use crate::client::find_client;
-use crate::keys::published;
-use crate::request::AuthorizationRequest;
+use crate::keys::public_jwks;
+use crate::request::PendingAuthorization;
 use crate::request::redirect_to_login;
 use crate::request::send_response;
-use castor_ops::audit::{Action, Reason, Why};
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
-use castor_services::oidc::{ClientProof, Grant};
-use castor_sso::sign_in::OPENID_CONNECT;
-use castor_sso::sign_in::login::warn::Consent;
+use castor_services::oidc::{AllowedGrant, ClientAuthMethod};
+use castor_sso::sign_in::OIDC_FEATURE;
+use castor_sso::sign_in::login::warn::ConsentResponse;
 use castor_sso::sign_in::request::{ClientInfo, HttpRequest, RequestContext};
 use castor_sso::sign_in::target::LoginRefusal;
-use castor_web::cookies::Presented;
+use castor_web::cookies::SessionCookie;
 use castor_web::form::{self, Form};
-use castor_web::language::Tag;
-use castor_web::pages::ErrorKind;
+use castor_web::language::LocaleTag;
+use castor_web::pages::ErrorPageKind;
 
 /// Answers `GET /oidc/oidcAuthorize`.
-pub(crate) async fn get(Extension(oidc): Extension<Oidc>, received: HttpRequest) -> Response {
-    let context = received.context();
-    match received.query() {
+pub(crate) async fn get(Extension(oidc): Extension<OidcServer>, request: HttpRequest) -> Response {
+    let context = request.context();
+    match request.query() {
         Ok(query) => oidc.authorize(&context, &query).await,
-        Err(error) => context.refuse(&error.into()),
+        Err(error) => context.refuse_login(&error.into()),
     }
 }
 
 /// Answers `POST /oidc/oidcAuthorize`.
-pub(crate) async fn post(Extension(oidc): Extension<Oidc>, mut received: HttpRequest) -> Response {
-    let body = received.take_body();
-    let context = received.context();
+pub(crate) async fn post(
+    Extension(oidc): Extension<OidcServer>,
+    mut request: HttpRequest,
+) -> Response {
+    let body = request.take_body();
+    let context = request.context();
     let limit = context.sso.config.load().http.max_body.0;
     let Some(body) = form::read_body(body, limit).await else {
-        return context.error_as(StatusCode::PAYLOAD_TOO_LARGE, ErrorKind::Request);
+        return context.error_with_status(StatusCode::PAYLOAD_TOO_LARGE, ErrorPageKind::BadRequest);
     };
     match Form::parse(&body) {
         Ok(form) => oidc.authorize(&context, &form).await,
-        Err(error) => context.refuse(&error.into()),
+        Err(error) => context.refuse_login(&error.into()),
     }
 }
 
@@ -55,40 +60,40 @@ pub(crate) fn apply_ui_locales<'a>(
     context: &RequestContext<'_>,
     ui_locales: impl Iterator<Item = &'a str>,
 ) -> ClientInfo {
-    let look = context.sso.web.look();
-    let is_there = |wanted: &Tag| {
-        let mut languages = look.messages.languages();
-        languages.any(|tag| tag.language() == wanted.language())
+    let theme = context.sso.web.renderer();
+    let is_available = |requested: &LocaleTag| {
+        let mut languages = theme.messages.languages();
+        languages.any(|tag| tag.language() == requested.language())
     };
-    let mut wanted = ui_locales.filter_map(Tag::parse);
+    let mut requested = ui_locales.filter_map(LocaleTag::parse);
     let locale = context.client.locale.clone();
     ClientInfo {
-        locale: locale.or_else(|| wanted.find(is_there)),
+        locale: locale.or_else(|| requested.find(is_available)),
         ..context.client.clone()
     }
 }
 
-impl Oidc {
-    async fn authorize(&self, context: &RequestContext<'_>, asked: &Form) -> Response {
-        let (sender, request) = match read(asked.iter()) {
-            Ok(read) => read,
+impl OidcServer {
+    async fn authorize(&self, context: &RequestContext<'_>, params: &Form) -> Response {
+        let (callback, request) = match parse_request(params.iter()) {
+            Ok(parsed) => parsed,
             Err(error) => {
-                let says = format!("OpenID Connect: {error}");
-                return context.refuse(&LoginRefusal::Malformed(says));
+                let message = format!("OpenID Connect: {error}");
+                return context.refuse_login(&LoginRefusal::Malformed(message));
             }
         };
-        let registered = match find_client(context, &sender) {
-            Ok(registered) => registered,
-            Err(refused) => return context.refuse(&refused),
+        let service = match find_client(context, &callback) {
+            Ok(service) => service,
+            Err(refusal) => return context.refuse_login(&refusal),
         };
-        context.use_theme_of(&registered);
-        if let Err(refused) = context.check_open(&sender.redirect_uri, &registered) {
-            return context.refuse(&refused);
+        context.use_service_theme(&service);
+        if let Err(refusal) = context.check_open(&callback.redirect_uri, &service) {
+            return context.refuse_login(&refusal);
         }
-        if !context.sso.receives() {
-            return context.error(ErrorKind::Unready);
+        if !context.sso.accepts_logins() {
+            return context.error(ErrorPageKind::NotReady);
         }
-        let request = request.and_then(|request| self.check(context, &registered, request));
+        let request = request.and_then(|request| self.check_request(context, &service, request));
         match request {
             Ok(request) => {
                 let client =
@@ -97,49 +102,58 @@ impl Oidc {
                     client: &client,
                     ..*context
                 };
-                self.continue_login(&context, sender, request).await
+                self.continue_login(&context, callback, request).await
             }
             Err(error) => {
-                let id = &sender.client_id;
-                let says = match error {
-                    Error::Server => {
+                let id = &callback.client_id;
+                let message = match error {
+                    AuthorizationError::Server => {
                         "there is no signing key for it: run castor oidc keys init".to_owned()
                     }
                     error => error.to_string(),
                 };
-                tracing::warn!(client = id, "a login was refused: {says}");
-                let why = Why::new(Reason::MalformedRequest, Some(id)).saying(&says);
-                let action = Action::ServiceAccessEnforcementTriggered;
-                context.audit_refusal(action, None, format!("{id}: {says}"), why);
-                send_response(context, &sender, &registered.name, Err(error))
+                tracing::warn!(client = id, "a login was refused: {message}");
+                let cause = RefusalDetails::new(RefusalReason::MalformedRequest, Some(id))
+                    .with_detail(&message);
+                let action = AuditAction::ServiceAccessEnforcementTriggered;
+                context.audit_refusal(action, None, format!("{id}: {message}"), cause);
+                send_response(context, &callback, &service.name, Err(error))
             }
         }
     }
 
     /// What the definition says about a request.
-    fn check(
+    fn check_request(
         &self,
         context: &RequestContext<'_>,
-        registered: &RegisteredService,
-        request: Request,
-    ) -> Result<Request, Error> {
+        service: &RegisteredService,
+        request: AuthorizationRequest,
+    ) -> Result<AuthorizationRequest, AuthorizationError> {
         // An older node has no endpoint for the code.
-        if !context.sso.replica.is_read_by_all(OPENID_CONNECT) {
-            return Err(Error::TemporarilyUnavailable);
+        if !context.sso.replica.all_support_format(OIDC_FEATURE) {
+            return Err(AuthorizationError::TemporarilyUnavailable);
         }
-        let terms = registered.oidc.as_ref().ok_or(Error::UnauthorizedClient)?;
-        if !terms.grants.contains(&Grant::AuthorizationCode) {
-            return Err(Error::UnauthorizedClient);
+        let settings = service
+            .oidc
+            .as_ref()
+            .ok_or(AuthorizationError::UnauthorizedClient)?;
+        if !settings.grants.contains(&AllowedGrant::AuthorizationCode) {
+            return Err(AuthorizationError::UnauthorizedClient);
         }
-        if matches!(terms.proof, ClientProof::Public) && request.code_challenge.is_none() {
-            return Err(Error::NoChallenge);
+        if matches!(settings.auth_method, ClientAuthMethod::Public)
+            && request.code_challenge.is_none()
+        {
+            return Err(AuthorizationError::MissingChallenge);
         }
-        if terms.select_audiences(&[], &request.resources).is_none() {
-            return Err(Error::Target);
+        if settings.select_audiences(&[], &request.resources).is_none() {
+            return Err(AuthorizationError::InvalidTarget);
         }
         // Nobody shall type a password for nothing.
-        if request.is_openid() && terms.has_openid && !self.signs(terms.signing) {
-            return Err(Error::Server);
+        if request.is_openid()
+            && settings.allows_openid
+            && !self.can_sign(settings.signing_key_kind)
+        {
+            return Err(AuthorizationError::Server);
         }
         Ok(request)
     }
@@ -148,30 +162,34 @@ impl Oidc {
     async fn continue_login(
         &self,
         context: &RequestContext<'_>,
-        sender: Sender,
-        mut request: Request,
+        callback: ClientCallback,
+        mut request: AuthorizationRequest,
     ) -> Response {
         if let Some(hint) = request.id_token_hint.take() {
-            let keys = published(&self.keys.load());
-            let hint = verify(&hint, Kind::IdToken, &keys).ok();
-            let subject = hint.as_ref().and_then(|claims| claims.text("sub").ok()?);
+            let keys = public_jwks(&self.keys.load());
+            let hint = verify(&hint, JwtKind::IdToken, &keys).ok();
+            let subject = hint.as_ref().and_then(|claims| claims.string("sub").ok()?);
             request.claims.subject = subject.map(str::to_owned).or(request.claims.subject);
         }
         let passive = request.prompt.none;
-        let pending = AuthorizationRequest {
-            sender,
+        let pending = PendingAuthorization {
+            callback,
             force: request.prompt.login,
             request,
-            received: context.sso.replica.now(),
+            received_at: context.sso.replica.now(),
         };
         let Some(flow) = pending.into_flow(context) else {
-            let says = "OpenID Connect: the request is too long".to_owned();
-            return context.refuse(&LoginRefusal::Malformed(says));
+            let message = "OpenID Connect: the request is too long".to_owned();
+            return context.refuse_login(&LoginRefusal::Malformed(message));
         };
-        if matches!(context.presented(), Presented::Session { .. }) && !flow.renew {
-            return match context.asked(flow, passive) {
-                Ok(asked) => context.by_cookie(&asked, Consent::NotAsked).await,
-                Err(refused) => context.refuse(&refused),
+        if matches!(context.read_session_cookie(), SessionCookie::Session { .. }) && !flow.renew {
+            return match context.resolve_login_request(flow, passive) {
+                Ok(login) => {
+                    context
+                        .login_with_cookie(&login, ConsentResponse::NotPrompted)
+                        .await
+                }
+                Err(refusal) => context.refuse_login(&refusal),
             };
         }
         // Browsers may keep the cookie back when another site posts a form. They send it to the login page.

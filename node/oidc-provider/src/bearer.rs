@@ -3,17 +3,17 @@
 //! A JWT access token carries the sealed one in a claim, so userinfo, introspection and revocation treat both alike.
 
 use castor_oidc::Secret;
-use castor_oidc::claims::{AccessClaims, Claims};
-use castor_oidc::jws::{Kind, sign, verify};
-use castor_oidc::token::{Error, at_hash};
+use castor_oidc::claims::{AccessTokenClaims, Claims};
+use castor_oidc::jws::{JwtKind, sign, verify};
+use castor_oidc::token::{OAuthTokenError, at_hash};
 
-use crate::Oidc;
+use crate::OidcServer;
 use crate::claims::{auth_time, release_claims};
 use crate::client_credentials::ClientToken;
-use crate::issuer::Issuer;
-use crate::keys::{published, signing};
+use crate::issuer::OidcIssuer;
+use crate::keys::{find_signing_key, public_jwks};
 use crate::sealed::{AccessToken, unseal};
-use castor_ops::audit::{Action, Why};
+use castor_ops::audit::{AuditAction, RefusalDetails};
 use castor_sso::gate::{
     self, ActiveClient, AuthorizedClient, AuthorizedGrant, Denial, PresentedToken,
 };
@@ -21,22 +21,22 @@ use castor_sso::sign_in::request::RequestContext;
 use castor_util::clock;
 
 /// The claim of a JWT with the sealed token.
-const SEALED: &str = "sealed_token";
+const SEALED_TOKEN_CLAIM: &str = "sealed_token";
 /// The claims for authorization (RFC 9068, 2.2.3.1), and the most bytes of each in a JWT, which must fit into a header.
-const MEMBERSHIPS: [&str; 3] = ["groups", "roles", "entitlements"];
-const MEMBERSHIPS_MAX: usize = 3 << 10;
+const AUTHORIZATION_CLAIMS: [&str; 3] = ["groups", "roles", "entitlements"];
+const MAX_AUTHORIZATION_CLAIM_BYTES: usize = 3 << 10;
 /// The claim that names those that were too long, so that an API can tell them from empty ones.
-const OMITTED: &str = "omitted_claims";
+const OMITTED_CLAIMS: &str = "omitted_claims";
 
 /// An access token that is valid now.
-pub(crate) struct Bearer {
+pub(crate) struct VerifiedBearer {
     pub(crate) client: ActiveClient,
     pub(crate) sealed: Secret,
-    pub(crate) holder: Holder,
+    pub(crate) subject: TokenSubject,
 }
 
 /// For whom an access token stands.
-pub(crate) enum Holder {
+pub(crate) enum TokenSubject {
     User(AccessToken, Box<AuthorizedGrant>),
     Client(ClientToken, AuthorizedClient),
 }
@@ -59,101 +59,105 @@ impl From<Denial> for BearerError {
     }
 }
 
-impl Oidc {
+impl OidcServer {
     /// The access token that a client gets: the sealed one, or a JWT around it if the definition asks for that.
-    pub(crate) fn to_jwt(
+    pub(crate) fn format_access_token(
         &self,
         context: &RequestContext<'_>,
         client: &ActiveClient,
         sealed: &Secret,
         claims: impl FnOnce() -> Option<Claims>,
-    ) -> Result<Secret, Error> {
-        let (terms, keys) = (client.terms(), self.keys.load());
+    ) -> Result<Secret, OAuthTokenError> {
+        let (settings, keys) = (client.settings(), self.keys.load());
         // An older node cannot open a JWT.
-        let is_wanted =
-            terms.has_jwt_access_tokens && context.sso.replica.is_read_by_all(gate::KNOWN_AS);
-        let Some(key) = signing(&keys, terms.signing).filter(|_| is_wanted) else {
+        let use_jwt = settings.has_jwt_access_tokens
+            && context.sso.replica.all_support_format(gate::GATE_FEATURE);
+        let Some(key) = find_signing_key(&keys, settings.signing_key_kind).filter(|_| use_jwt)
+        else {
             return Ok(sealed.clone());
         };
-        let mut claims = claims().ok_or(Error::Grant)?;
-        let is_long = |name: &&str| {
+        let mut claims = claims().ok_or(OAuthTokenError::InvalidGrant)?;
+        let is_too_long = |name: &&str| {
             claims
                 .get(*name)
-                .is_some_and(|values| values.to_string().len() > MEMBERSHIPS_MAX)
+                .is_some_and(|values| values.to_string().len() > MAX_AUTHORIZATION_CLAIM_BYTES)
         };
-        let omitted: Vec<&str> = MEMBERSHIPS.into_iter().filter(is_long).collect();
+        let omitted: Vec<&str> = AUTHORIZATION_CLAIMS
+            .into_iter()
+            .filter(is_too_long)
+            .collect();
         if !omitted.is_empty() {
             claims.retain(|name, _| !omitted.contains(&name.as_str()));
-            claims.insert(OMITTED.to_owned(), omitted.into());
+            claims.insert(OMITTED_CLAIMS.to_owned(), omitted.into());
         }
-        claims.insert(SEALED.to_owned(), sealed.to_string().into());
-        let signed = sign(Kind::AccessToken, &claims, &key.kid, &key.private);
-        Ok(signed
-            .map_err(|_| Error::TemporarilyUnavailable)?
+        claims.insert(SEALED_TOKEN_CLAIM.to_owned(), sealed.to_string().into());
+        let jwt = sign(JwtKind::AccessToken, &claims, &key.kid, &key.private);
+        Ok(jwt
+            .map_err(|_| OAuthTokenError::TemporarilyUnavailable)?
             .as_str()
             .into())
     }
 
     /// The sealed token in a JWT of ours. Any other text is returned as it is.
-    pub(crate) fn unwrap_jwt(&self, text: &str) -> Secret {
-        let claims = text
+    pub(crate) fn unwrap_jwt(&self, token: &str) -> Secret {
+        let claims = token
             .starts_with("ey")
-            .then(|| verify(text, Kind::AccessToken, &published(&self.keys.load())).ok())
+            .then(|| verify(token, JwtKind::AccessToken, &public_jwks(&self.keys.load())).ok())
             .flatten();
         claims
             .as_ref()
-            .and_then(|claims| claims.text(SEALED).ok()?)
-            .unwrap_or(text)
+            .and_then(|claims| claims.string(SEALED_TOKEN_CLAIM).ok()?)
+            .unwrap_or(token)
             .into()
     }
 
     pub(crate) async fn authorize_bearer(
         &self,
         context: &RequestContext<'_>,
-        text: &str,
-    ) -> Result<Bearer, BearerError> {
-        let sealed = self.unwrap_jwt(text);
+        bearer: &str,
+    ) -> Result<VerifiedBearer, BearerError> {
+        let sealed = self.unwrap_jwt(bearer);
         if let Some(token) = unseal::<ClientToken>(context, &sealed) {
             let (grant, client) = (
-                token.grant.grant().ok_or(BearerError::Invalid)?,
-                find_owner(context, &token.client)?,
+                token.grant.decode().ok_or(BearerError::Invalid)?,
+                find_token_client(context, &token.client)?,
             );
             let presented = PresentedToken {
                 grant,
                 origin: token.origin,
                 scopes: &token.scopes,
-                expires_at: Some(token.until),
+                expires_at: Some(token.expires_at),
             };
             let authorized =
-                gate::authorize_client_token(context, &client, presented, token.since)?;
-            return Ok(Bearer {
+                gate::authorize_client_token(context, &client, presented, token.issued_at)?;
+            return Ok(VerifiedBearer {
                 client,
                 sealed,
-                holder: Holder::Client(token, authorized),
+                subject: TokenSubject::Client(token, authorized),
             });
         }
         let token = unseal::<AccessToken>(context, &sealed).ok_or(BearerError::Invalid)?;
         let (grant, client) = (
-            token.grant.grant().ok_or(BearerError::Invalid)?,
-            find_owner(context, &token.client)?,
+            token.grant.decode().ok_or(BearerError::Invalid)?,
+            find_token_client(context, &token.client)?,
         );
         let presented = PresentedToken {
             grant,
             origin: token.origin,
             scopes: &token.scopes,
-            expires_at: Some(token.until),
+            expires_at: Some(token.expires_at),
         };
         let authorized = gate::authorize_access_token(context, &client, presented).await?;
-        Ok(Bearer {
+        Ok(VerifiedBearer {
             client,
             sealed,
-            holder: Holder::User(token, Box::new(authorized)),
+            subject: TokenSubject::User(token, Box::new(authorized)),
         })
     }
 }
 
 /// What an API may know about the token of a user; `None` if the user has no name at the client.
-pub(crate) fn describe_user_token(
+pub(crate) fn user_token_claims(
     context: &RequestContext<'_>,
     client: &ActiveClient,
     sealed: &str,
@@ -167,16 +171,16 @@ pub(crate) fn describe_user_token(
         .cloned()
         .collect();
     let released = release_claims(context, grant.authorized.user(), &scopes, &[])?;
-    let mut claims = describe(
+    let mut claims = common_claims(
         context,
         client,
         sealed,
-        &Terms {
+        &CommonTokenFields {
             subject: &released.subject,
             audiences: &token.audiences,
             scopes: &scopes,
-            since: token.since,
-            until: token.until,
+            issued_at: token.issued_at,
+            expires_at: token.expires_at,
         },
     );
     claims.extend(
@@ -192,71 +196,71 @@ pub(crate) fn describe_user_token(
         released
             .claims
             .into_iter()
-            .filter(|(name, _)| MEMBERSHIPS.contains(&name.as_str())),
+            .filter(|(name, _)| AUTHORIZATION_CLAIMS.contains(&name.as_str())),
     );
     Some(claims)
 }
 
 /// The same for the token of a client itself.
-pub(crate) fn describe_client_token(
+pub(crate) fn client_token_claims(
     context: &RequestContext<'_>,
     client: &ActiveClient,
     sealed: &str,
     token: &ClientToken,
     scopes: &[String],
 ) -> Claims {
-    describe(
+    common_claims(
         context,
         client,
         sealed,
-        &Terms {
+        &CommonTokenFields {
             subject: client.id(),
             audiences: &token.audiences,
             scopes,
-            since: Some(token.since),
-            until: token.until,
+            issued_at: Some(token.issued_at),
+            expires_at: token.expires_at,
         },
     )
 }
 
 /// What both kinds of token have.
-struct Terms<'a> {
+struct CommonTokenFields<'a> {
     subject: &'a str,
     audiences: &'a [String],
     scopes: &'a [String],
-    since: Option<u64>,
-    until: u64,
+    issued_at: Option<u64>,
+    expires_at: u64,
 }
 
-fn describe(
+fn common_claims(
     context: &RequestContext<'_>,
     client: &ActiveClient,
     sealed: &str,
-    token: &Terms<'_>,
+    token: &CommonTokenFields<'_>,
 ) -> Claims {
     let date = |time| clock::timestamp(context.sso.replica.date(time));
     let issuer = client
-        .terms()
+        .settings()
         .issuer
         .clone()
-        .or_else(|| Some(Issuer::of(&context.sso.config.load())?.name));
+        .or_else(|| Some(OidcIssuer::from_config(&context.sso.config.load())?.identifier));
     let mut audiences = token.audiences.to_vec();
-    audiences.retain(|one| client.terms().audiences.contains(one));
-    let claims = AccessClaims {
+    audiences.retain(|audience| client.settings().audiences.contains(audience));
+    let claims = AccessTokenClaims {
         issuer: &issuer.unwrap_or_default(),
         subject: token.subject,
         client_id: client.id(),
         audiences: &audiences,
         scopes: token.scopes,
-        issued: token.since.map(date),
-        expires: date(token.until),
+        issued_at: token.issued_at.map(date),
+        expires_at: date(token.expires_at),
         jti: &at_hash(sealed),
     };
     claims.claims()
 }
 
 /// The client to which a token was issued. A refusal is recorded.
-fn find_owner(context: &RequestContext<'_>, id: &str) -> Result<ActiveClient, Denial> {
+fn find_token_client(context: &RequestContext<'_>, id: &str) -> Result<ActiveClient, Denial> {
     let service = context
         .sso
         .services
@@ -266,10 +270,10 @@ fn find_owner(context: &RequestContext<'_>, id: &str) -> Result<ActiveClient, De
         .and_then(|service| ActiveClient::new(context, service))
         .inspect_err(|denial| {
             context.audit_refusal(
-                Action::TokenRefused,
+                AuditAction::TokenRefused,
                 None,
                 format!("{id}: {denial}"),
-                Why::new(denial.reason(), Some(id)),
+                RefusalDetails::new(denial.reason(), Some(id)),
             );
         })
 }

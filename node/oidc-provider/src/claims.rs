@@ -1,10 +1,10 @@
 //! The claims about a user, and about how the user authenticated.
 
-use castor_oidc::claims::Names;
+use castor_oidc::claims::ClaimMapping;
 use jiff::Timestamp;
 
-use castor_services::contexts::{Context, MULTI_FACTOR, PASSWORD_PROTECTED};
-use castor_services::oidc::{PersonClaims, names};
+use castor_services::authn_context::{AuthnContext, MULTI_FACTOR, PASSWORD_PROTECTED};
+use castor_services::oidc::{UserClaims, claim_mapping};
 use castor_services::user_view::UserView;
 use castor_sso::gate::Authorized;
 use castor_sso::sign_in::request::RequestContext;
@@ -12,8 +12,8 @@ use castor_user::LoginMethod;
 use castor_util::clock;
 
 /// The attributes behind the claims, and the scopes of this installation.
-pub(crate) fn claim_names(context: &RequestContext<'_>) -> Names {
-    names(&context.sso.config.load().oidc)
+pub(crate) fn configured_claim_mapping(context: &RequestContext<'_>) -> ClaimMapping {
+    claim_mapping(&context.sso.config.load().oidc)
 }
 
 /// What a client gets with these scopes and single claims; `None` if the user has no name there.
@@ -21,9 +21,9 @@ pub(crate) fn release_claims(
     context: &RequestContext<'_>,
     user: UserView<'_>,
     scopes: &[String],
-    single: &[String],
-) -> Option<PersonClaims> {
-    user.claims(scopes, single, &claim_names(context))
+    individual: &[String],
+) -> Option<UserClaims> {
+    user.claims(scopes, individual, &configured_claim_mapping(context))
 }
 
 /// When the user authenticated; `None` if the IdP did not say it.
@@ -37,16 +37,18 @@ pub(crate) fn auth_time(
 }
 
 /// The first of the wanted authentication contexts that the login satisfies.
-pub(crate) fn acr(wanted: &[String], user: UserView<'_>) -> Option<&'static str> {
-    let mut known = wanted.iter().filter_map(|class| Context::find(class));
-    known
+pub(crate) fn acr(requested: &[String], user: UserView<'_>) -> Option<&'static str> {
+    let mut contexts = requested
+        .iter()
+        .filter_map(|class| AuthnContext::find(class));
+    contexts
         .find(|context| user.satisfies(context))
         .map(|context| context.class)
 }
 
 /// The same for a client that also takes others.
-pub(crate) fn acr_or_usual(wanted: &[String], user: UserView<'_>) -> &'static str {
-    acr(wanted, user).unwrap_or(if has_mfa(user) {
+pub(crate) fn acr_or_default(requested: &[String], user: UserView<'_>) -> &'static str {
+    acr(requested, user).unwrap_or(if has_mfa(user) {
         MULTI_FACTOR
     } else {
         PASSWORD_PROTECTED
@@ -67,5 +69,5 @@ pub(crate) fn amr(user: UserView<'_>) -> &'static [&'static str] {
 }
 
 fn has_mfa(user: UserView<'_>) -> bool {
-    Context::find(MULTI_FACTOR).is_some_and(|context| user.satisfies(context))
+    AuthnContext::find(MULTI_FACTOR).is_some_and(|context| user.satisfies(context))
 }

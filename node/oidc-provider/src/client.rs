@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use axum::response::Response;
-use castor_oidc::authorization::Sender;
-use castor_oidc::client_authentication::{Presented, Proof, read};
-use castor_oidc::token::Error;
+use castor_oidc::authorization::ClientCallback;
+use castor_oidc::client_authentication::{ClientCredential, UnverifiedClient, parse_credentials};
+use castor_oidc::token::OAuthTokenError;
 use http::{HeaderValue, Method, StatusCode, header};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::issuer::Issuer;
-use castor_cluster::tickets::{Deciders, UsedOnce, VALUE_LIFE_MAX_MS};
-use castor_ops::audit::{Action, Reason, Why};
+use crate::issuer::OidcIssuer;
+use castor_cluster::tickets::{AcceptorSet, MAX_VALUE_LIFETIME_MS, SingleUseOutcome};
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
-use castor_services::oidc::{ClientProof, OidcTerms};
+use castor_services::oidc::{ClientAuthMethod, OidcClientSettings};
 use castor_sso::gate::ActiveClient;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_sso::sign_in::target::LoginRefusal;
@@ -24,21 +24,21 @@ use castor_web::headers;
 use castor_web::paths::OIDC_TOKEN;
 
 /// How far the clock of a client may be ahead, in milliseconds.
-const AHEAD_MS: u64 = 60_000;
+const MAX_CLOCK_SKEW_MS: u64 = 60_000;
 
 /// Why a client is not authenticated.
 #[derive(Debug, thiserror::Error)]
-enum ProofError {
+enum ClientCredentialError {
     #[error("the secret is wrong")]
     WrongSecret,
     #[error("the secret or the signed assertion is missing")]
     Missing,
     #[error("its definition requires another client authentication method")]
-    OtherMethod,
+    WrongMethod,
     #[error("the signed assertion is invalid, expired or for another audience")]
-    WrongAssertion,
+    InvalidAssertion,
     #[error("the signed assertion is too old")]
-    OldAssertion,
+    StaleAssertion,
     #[error("the signed assertion was used before")]
     Replayed,
     #[error("too many wrong secrets from this IP address; blocked for {0} s")]
@@ -48,15 +48,15 @@ enum ProofError {
 }
 
 /// Answers `OPTIONS`: clients that run in a browser may ask from anywhere. They send no cookies.
-pub(crate) async fn preflight(received: HttpRequest) -> Response {
-    let context = received.context();
+pub(crate) async fn preflight(request: HttpRequest) -> Response {
+    let context = request.context();
     let mut response = json_response(&context, StatusCode::OK, &Value::Null);
     let headers = response.headers_mut();
-    let wanted = context
+    let requested = context
         .headers
         .get(header::ACCESS_CONTROL_REQUEST_HEADERS)
         .cloned();
-    let allowed = wanted.unwrap_or(HeaderValue::from_static("Authorization, Content-Type"));
+    let allowed = requested.unwrap_or(HeaderValue::from_static("Authorization, Content-Type"));
     headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
     let methods = HeaderValue::from_static("GET, POST");
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
@@ -64,12 +64,12 @@ pub(crate) async fn preflight(received: HttpRequest) -> Response {
 }
 
 /// The fields of a posted form.
-pub(crate) async fn read_form(received: &mut HttpRequest) -> Option<Form> {
-    if received.head.method != Method::POST {
+pub(crate) async fn read_form(request: &mut HttpRequest) -> Option<Form> {
+    if request.head.method != Method::POST {
         return None;
     }
-    let body = received.take_body();
-    let limit = received.context().sso.config.load().http.max_body.0;
+    let body = request.take_body();
+    let limit = request.context().sso.config.load().http.max_body.0;
     Form::parse(&form::read_body(body, limit).await?).ok()
 }
 
@@ -87,14 +87,14 @@ pub(crate) fn json_response(
     let mut response = Response::new(body.into());
     *response.status_mut() = status;
     let headers = response.headers_mut();
-    headers::of_any(headers, context.client.https);
+    headers::add_private_headers(headers, context.client.https);
     headers.insert(
         header::CONTENT_TYPE,
         HeaderValue::from_static("application/json"),
     );
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    let anywhere = HeaderValue::from_static("*");
-    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, anywhere);
+    let any_origin = HeaderValue::from_static("*");
+    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, any_origin);
     headers.insert(
         header::ACCESS_CONTROL_EXPOSE_HEADERS,
         HeaderValue::from_static("WWW-Authenticate"),
@@ -105,20 +105,26 @@ pub(crate) fn json_response(
 /// The client that a browser comes from, if its address is registered. A refusal is recorded.
 pub(crate) fn find_client(
     context: &RequestContext<'_>,
-    sender: &Sender,
+    callback: &ClientCallback,
 ) -> Result<Arc<RegisteredService>, LoginRefusal> {
-    let found = context.sso.services.client(&sender.client_id);
-    let found = found.ok_or_else(|| context.not_registered(&sender.client_id))?;
-    if found.takes_redirect_uri(&sender.redirect_uri) {
-        return Ok(found);
+    let service = context.sso.services.client(&callback.client_id);
+    let service = service.ok_or_else(|| context.refuse_unregistered(&callback.client_id))?;
+    if service.allows_redirect_uri(&callback.redirect_uri) {
+        return Ok(service);
     }
-    let says = format!(
+    let message = format!(
         "{} sent the redirect URI {}, which does not match its definition",
-        sender.client_id, sender.redirect_uri
+        callback.client_id, callback.redirect_uri
     );
-    let why = Why::new(Reason::NotRegistered, Some(&sender.redirect_uri)).saying(&says);
-    context.audit_refusal(Action::ServiceAccessEnforcementTriggered, None, says, why);
-    Err(LoginRefusal::Service)
+    let cause = RefusalDetails::new(RefusalReason::NotRegistered, Some(&callback.redirect_uri))
+        .with_detail(&message);
+    context.audit_refusal(
+        AuditAction::ServiceAccessEnforcementTriggered,
+        None,
+        message,
+        cause,
+    );
+    Err(LoginRefusal::ServiceNotAllowed)
 }
 
 /// The client that sends a form. It is checked before anything is used up, because some clients try a second way to prove who
@@ -126,36 +132,42 @@ pub(crate) fn find_client(
 pub(crate) async fn authenticate_client(
     context: &RequestContext<'_>,
     form: &Form,
-) -> Result<ActiveClient, Error> {
+) -> Result<ActiveClient, OAuthTokenError> {
     let header = context.headers.get(header::AUTHORIZATION);
     let header = header.map(HeaderValue::to_str).transpose();
-    let header = header.map_err(|_| Error::Client)?;
-    let presented = read(header, form.iter())?;
-    let mut ids = presented.client_ids.iter();
-    let Some(registered) = ids.find_map(|id| context.sso.services.client(id)) else {
-        let id = presented.client_ids.first().map(String::as_str);
-        let what = format!(
+    let header = header.map_err(|_| OAuthTokenError::InvalidClient)?;
+    let auth = parse_credentials(header, form.iter())?;
+    let mut ids = auth.client_ids.iter();
+    let Some(service) = ids.find_map(|id| context.sso.services.client(id)) else {
+        let id = auth.client_ids.first().map(String::as_str);
+        let message = format!(
             "{}: no definition has this client id",
             id.unwrap_or_default()
         );
-        let why = Why::new(Reason::NotRegistered, id);
-        context.audit_refusal(Action::TokensNotCreated, None, what, why);
-        return Err(Error::Client);
+        let cause = RefusalDetails::new(RefusalReason::NotRegistered, id);
+        context.audit_refusal(AuditAction::TokensNotCreated, None, message, cause);
+        return Err(OAuthTokenError::InvalidClient);
     };
-    let terms = registered.oidc.clone().ok_or(Error::Client)?;
-    let id = &terms.client_id;
-    if let Err(error) = verify_credentials(context, &presented, &terms).await {
-        let (reason, answer) = match error {
-            ProofError::Throttled(seconds) => (Reason::SecretThrottled, Error::Throttled(seconds)),
-            ProofError::Unavailable => (Reason::NotNow, Error::TemporarilyUnavailable),
-            _ => (Reason::WrongClient, Error::Client),
+    let settings = service.oidc.clone().ok_or(OAuthTokenError::InvalidClient)?;
+    let id = &settings.client_id;
+    if let Err(error) = verify_credentials(context, &auth, &settings).await {
+        let (reason, token_error) = match error {
+            ClientCredentialError::Throttled(seconds) => (
+                RefusalReason::SecretThrottled,
+                OAuthTokenError::Throttled(seconds),
+            ),
+            ClientCredentialError::Unavailable => (
+                RefusalReason::Unavailable,
+                OAuthTokenError::TemporarilyUnavailable,
+            ),
+            _ => (RefusalReason::WrongClient, OAuthTokenError::InvalidClient),
         };
         audit_refusal(context, id, reason, &error.to_string());
-        return Err(answer);
+        return Err(token_error);
     }
-    ActiveClient::new(context, registered).map_err(|denial| {
+    ActiveClient::new(context, service).map_err(|denial| {
         audit_refusal(context, id, denial.reason(), &denial.to_string());
-        Error::UnauthorizedClient
+        OAuthTokenError::UnauthorizedClient
     })
 }
 
@@ -163,68 +175,82 @@ pub(crate) async fn authenticate_client(
 pub(crate) fn audit_refusal(
     context: &RequestContext<'_>,
     client: &str,
-    reason: Reason,
-    cause: &str,
+    reason: RefusalReason,
+    message: &str,
 ) {
-    let why = Why::new(reason, Some(client)).saying(cause);
+    let cause = RefusalDetails::new(reason, Some(client)).with_detail(message);
     context.audit_refusal(
-        Action::TokensNotCreated,
+        AuditAction::TokensNotCreated,
         None,
-        format!("{client}: {cause}"),
-        why,
+        format!("{client}: {message}"),
+        cause,
     );
 }
 
 async fn verify_credentials(
     context: &RequestContext<'_>,
-    presented: &Presented,
-    terms: &OidcTerms,
-) -> Result<(), ProofError> {
-    let (assertion, keys) = match (&presented.proof, &terms.proof) {
-        (Proof::None, ClientProof::Public) => return Ok(()),
-        (Proof::Secret(shown), ClientProof::Secret(own)) => {
-            let is_right = own.iter().filter(|secret| shown.contain(secret)).count() > 0;
-            let attempt = context.sso.throttle.shown_secret(
-                &terms.client_id,
+    auth: &UnverifiedClient,
+    settings: &OidcClientSettings,
+) -> Result<(), ClientCredentialError> {
+    let (assertion, keys) = match (&auth.credential, &settings.auth_method) {
+        (ClientCredential::None, ClientAuthMethod::Public) => return Ok(()),
+        (ClientCredential::Secret(candidates), ClientAuthMethod::Secret(secrets)) => {
+            let is_valid = secrets
+                .iter()
+                .filter(|secret| candidates.contains(secret))
+                .count()
+                > 0;
+            let attempt = context.sso.throttle.record_client_secret(
+                &settings.client_id,
                 context.client.client.address,
-                is_right,
+                is_valid,
             );
             attempt
                 .await
-                .map_err(|throttled| ProofError::Throttled(throttled.seconds))?;
-            return is_right.then_some(()).ok_or(ProofError::WrongSecret);
+                .map_err(|throttled| ClientCredentialError::Throttled(throttled.seconds))?;
+            return is_valid
+                .then_some(())
+                .ok_or(ClientCredentialError::WrongSecret);
         }
-        (Proof::Assertion(assertion), ClientProof::Keys(keys)) => (assertion, keys),
-        (Proof::None, _) => return Err(ProofError::Missing),
-        _ => return Err(ProofError::OtherMethod),
+        (ClientCredential::Assertion(assertion), ClientAuthMethod::PrivateKeyJwt(keys)) => {
+            (assertion, keys)
+        }
+        (ClientCredential::None, _) => return Err(ClientCredentialError::Missing),
+        _ => return Err(ClientCredentialError::WrongMethod),
     };
-    let issuer = Issuer::of(&context.sso.config.load()).ok_or(ProofError::Unavailable)?;
-    let token = OIDC_TOKEN.map(|path| issuer.url(path));
-    let audiences: Vec<&str> = std::iter::once(issuer.name.as_str())
-        .chain(token.iter().map(String::as_str))
+    let issuer = OidcIssuer::from_config(&context.sso.config.load())
+        .ok_or(ClientCredentialError::Unavailable)?;
+    let token_urls = OIDC_TOKEN.map(|path| issuer.url(path));
+    let audiences: Vec<&str> = std::iter::once(issuer.identifier.as_str())
+        .chain(token_urls.iter().map(String::as_str))
         .collect();
     let now = clock::timestamp(context.sso.replica.date_now());
-    let verified = assertion.verify(&terms.client_id, keys, &audiences, now);
-    let verified = verified.map_err(|_| ProofError::WrongAssertion)?;
+    let verified = assertion.verify(&settings.client_id, keys, &audiences, now);
+    let verified = verified.map_err(|_| ClientCredentialError::InvalidAssertion)?;
     // The same whenever the assertion is shown. Nobody remembers it for longer than that.
-    let since = millis(verified.issued).saturating_sub(AHEAD_MS);
-    let until = millis(verified.expires).min(since + VALUE_LIFE_MAX_MS);
-    if millis(now) >= until {
-        return Err(ProofError::OldAssertion);
+    let valid_from = unix_millis(verified.issued_at).saturating_sub(MAX_CLOCK_SKEW_MS);
+    let valid_until = unix_millis(verified.expires_at).min(valid_from + MAX_VALUE_LIFETIME_MS);
+    if unix_millis(now) >= valid_until {
+        return Err(ClientCredentialError::StaleAssertion);
     }
-    let what = format!("{} {}", terms.client_id, verified.jti);
+    let replay_key = format!("{} {}", settings.client_id, verified.jti);
     let tickets = &context.sso.replica;
     let attempt = &context.client.request_id;
     match tickets
-        .use_value_once(what.as_bytes(), (since, until), attempt, &Deciders::Voters)
+        .use_value_once(
+            replay_key.as_bytes(),
+            (valid_from, valid_until),
+            attempt,
+            &AcceptorSet::Voters,
+        )
         .await
     {
-        UsedOnce::Won => Ok(()),
-        UsedOnce::Lost => Err(ProofError::Replayed),
-        UsedOnce::Undecided => Err(ProofError::Unavailable),
+        SingleUseOutcome::Accepted => Ok(()),
+        SingleUseOutcome::Rejected => Err(ClientCredentialError::Replayed),
+        SingleUseOutcome::Undecided => Err(ClientCredentialError::Unavailable),
     }
 }
 
-fn millis(at: Timestamp) -> u64 {
-    u64::try_from(at.as_millisecond()).unwrap_or(0)
+fn unix_millis(time: Timestamp) -> u64 {
+    u64::try_from(time.as_millisecond()).unwrap_or(0)
 }

@@ -3,71 +3,74 @@
 //! The token is sealed, like those for users, but no session is behind it. It lives no longer than a session could, because the
 //! nodes remember for that long that it was revoked.
 
-use castor_oidc::token::Error;
+use castor_oidc::token::OAuthTokenError;
 use castor_proto::ticket::TicketKey;
 use serde::{Deserialize, Serialize};
 
-use crate::Oidc;
-use crate::bearer::describe_client_token;
-use crate::sealed::{GrantName, Sealed, seal};
-use crate::token::{IssuedTokens, access_token_life, select_audiences};
-use castor_cluster::tickets::Grant;
-use castor_ops::audit::Action;
+use crate::OidcServer;
+use crate::bearer::client_token_claims;
+use crate::sealed::{EncodedGrant, SealedToken, seal};
+use crate::token::{IssuedTokens, access_token_lifetime_ms, select_audiences};
+use castor_cluster::tickets::GrantId;
+use castor_ops::audit::AuditAction;
 use castor_sso::gate::{self, ActiveClient, TokenOrigin};
-use castor_sso::sign_in::OTHER_GRANTS;
+use castor_sso::sign_in::OAUTH_GRANTS_FEATURE;
 use castor_sso::sign_in::request::RequestContext;
 
 /// Tells other services which client calls them.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ClientToken {
     /// Names the token when it is revoked. It has no session.
-    pub(crate) grant: GrantName,
+    pub(crate) grant: EncodedGrant,
     pub(crate) client: String,
     pub(crate) scopes: Vec<String>,
     /// Its audiences; empty for the client alone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) audiences: Vec<String>,
     /// Its start and its end, in ticket time.
-    pub(crate) since: u64,
-    pub(crate) until: u64,
+    #[serde(rename = "since")]
+    pub(crate) issued_at: u64,
+    #[serde(rename = "until")]
+    pub(crate) expires_at: u64,
     /// `None` in a token of release 0.1.
     #[serde(default)]
     pub(crate) origin: Option<TokenOrigin>,
 }
 
-impl Sealed for ClientToken {
+impl SealedToken for ClientToken {
     const PREFIX: &str = "AT-C-";
 }
 
 /// Gives a client a token for itself.
 pub(crate) fn issue_client_token(
-    oidc: &Oidc,
+    oidc: &OidcServer,
     context: &RequestContext<'_>,
     client: &ActiveClient,
     scopes: &[String],
     resources: &[String],
-) -> Result<IssuedTokens, Error> {
-    let authorized =
-        gate::authorize_client(context, client, scopes).map_err(|_| Error::UnauthorizedClient)?;
+) -> Result<IssuedTokens, OAuthTokenError> {
+    let authorized = gate::authorize_client(context, client, scopes)
+        .map_err(|_| OAuthTokenError::UnauthorizedClient)?;
     let replica = &context.sso.replica;
     // An older node knows no such token.
-    if !replica.is_read_by_all(OTHER_GRANTS) {
-        return Err(Error::TemporarilyUnavailable);
+    if !replica.all_support_format(OAUTH_GRANTS_FEATURE) {
+        return Err(OAuthTokenError::TemporarilyUnavailable);
     }
-    let life = access_token_life(context, client).min(replica.policy().session.life_ms);
-    let (since, key) = (replica.now(), TicketKey(context.sso.rng.bytes()));
+    let lifetime_ms =
+        access_token_lifetime_ms(context, client).min(replica.policy().session.max_ms);
+    let (issued_at, key) = (replica.now(), TicketKey(context.sso.rng.bytes()));
     let token = ClientToken {
-        grant: Grant { session: key, key }.into(),
+        grant: GrantId { session: key, key }.into(),
         client: client.id().to_owned(),
         scopes: authorized.scopes,
         audiences: select_audiences(context, client, &[], resources)?,
-        since,
-        until: since + life,
+        issued_at,
+        expires_at: issued_at + lifetime_ms,
         origin: Some(authorized.origin),
     };
-    let sealed = seal(context, &token).ok_or(Error::TemporarilyUnavailable)?;
+    let sealed = seal(context, &token).ok_or(OAuthTokenError::TemporarilyUnavailable)?;
     let claims = || {
-        Some(describe_client_token(
+        Some(client_token_claims(
             context,
             client,
             &sealed,
@@ -75,17 +78,17 @@ pub(crate) fn issue_client_token(
             &token.scopes,
         ))
     };
-    let access = oidc.to_jwt(context, client, &sealed, claims)?;
+    let access_token = oidc.format_access_token(context, client, &sealed, claims)?;
     context.audit(
-        Action::TokensCreated,
+        AuditAction::TokensCreated,
         None,
         format!("a token for {} itself", client.id()),
     );
     Ok(IssuedTokens {
-        access,
-        expires_in: life / 1000,
-        refresh: None,
-        id: None,
+        access_token,
+        expires_in: lifetime_ms / 1000,
+        refresh_token: None,
+        id_token: None,
         scopes: token.scopes,
     })
 }

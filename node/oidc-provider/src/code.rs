@@ -1,23 +1,23 @@
 //! Authorization codes: a service ticket, sealed together with what the client asked for.
 
-use castor_oidc::authorization::{Request, Sender};
+use castor_oidc::authorization::{AuthorizationRequest, ClientCallback};
 use castor_proto::ticket::TicketId;
 use serde::{Deserialize, Serialize};
 
-use crate::sealed::Sealed;
-use crate::single_claims::SingleClaims;
+use crate::individual_claims::IndividualClaims;
+use crate::sealed::SealedToken;
 
 /// What a code contains.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Code {
+pub(crate) struct AuthorizationCode {
     /// The ticket that is used when the code is.
     pub(crate) ticket: String,
     pub(crate) client: String,
     pub(crate) redirect_uri: String,
     /// Those that the client was permitted, and the user consented to.
     pub(crate) scopes: Vec<String>,
-    #[serde(default, skip_serializing_if = "SingleClaims::is_empty")]
-    pub(crate) claims: SingleClaims,
+    #[serde(default, skip_serializing_if = "IndividualClaims::is_empty")]
+    pub(crate) claims: IndividualClaims,
     /// What it wants to read about the way of logging in.
     pub(crate) acr: Vec<String>,
     pub(crate) nonce: Option<String>,
@@ -27,17 +27,17 @@ pub(crate) struct Code {
     pub(crate) resources: Vec<String>,
 }
 
-impl Sealed for Code {
+impl SealedToken for AuthorizationCode {
     const PREFIX: &str = "OC-";
 }
 
-impl Code {
+impl AuthorizationCode {
     pub(crate) fn new(
         ticket: &TicketId,
-        sender: &Sender,
-        request: &Request,
+        callback: &ClientCallback,
+        request: &AuthorizationRequest,
         scopes: Vec<String>,
-        claims: SingleClaims,
+        claims: IndividualClaims,
     ) -> Self {
         let essential = &request.claims.essential_acr;
         let acr = if essential.is_empty() {
@@ -47,8 +47,8 @@ impl Code {
         };
         Self {
             ticket: ticket.as_str().to_owned(),
-            client: sender.client_id.clone(),
-            redirect_uri: sender.redirect_uri.clone(),
+            client: callback.client_id.clone(),
+            redirect_uri: callback.redirect_uri.clone(),
             scopes,
             claims,
             acr: acr.clone(),

@@ -9,60 +9,66 @@ use std::time::Duration;
 use axum::Extension;
 use axum::response::Response;
 use castor_oidc::device::UserCode;
-use castor_proto::seal::Purpose;
+use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
 use castor_proto::ticket::TicketId;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-use crate::Oidc;
+use crate::OidcServer;
 use crate::client::read_form;
-use crate::code::Code;
-use crate::device_authorization::{DeviceRequest, NOWHERE};
+use crate::code::AuthorizationCode;
+use crate::device_authorization::{DEVICE_REDIRECT_URI, DeviceAuthorizationRequest};
 use crate::disclosure::describe_release;
+use crate::individual_claims::IndividualClaims;
 use crate::request::redirect_to_login;
-use crate::sealed::Sealed;
+use crate::sealed::SealedToken;
 use crate::sealed::seal;
 use crate::sealed::unseal;
-use crate::single_claims::SingleClaims;
-use castor_cluster::tickets::DeviceAnswer;
-use castor_ops::audit::{Action, Reason, Why};
-use castor_services::oidc::Grant;
+use castor_cluster::tickets::DeviceDecision;
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
+use castor_services::oidc::AllowedGrant;
 use castor_sso::gate::IssuedTicket;
 use castor_sso::sign_in::login::service_info;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, set_cookie};
-use castor_sso::sign_in::target::{LoginRefusal, NoTicket, Onward, Protocol, Target};
+use castor_sso::sign_in::target::{
+    LoginRefusal, LoginTarget, NoTicketReason, ProtocolAdapter, ServiceResponder,
+};
 use castor_web::flow::FlowState;
 use castor_web::form::Form;
-use castor_web::headers::Needs;
-use castor_web::origin::Origin;
-use castor_web::pages::{CodeFailure, DevicePage, DeviceQuestion, ErrorKind, Page};
+use castor_web::headers::CspOptions;
+use castor_web::origin::FormOrigin;
+use castor_web::pages::{DeviceConfirmation, DevicePage, ErrorPageKind, Page, UserCodeFailure};
 use castor_web::paths::OIDC_DEVICE;
 use castor_web::proof;
 
 /// What stands before the sealed request in `service`.
-const SERVICE: &str = "castor://device?";
-const CONTEXT: &[u8] = b"wish of a device";
+const SERVICE_PREFIX: &str = "castor://device?";
+const SEAL_CONTEXT: &[u8] = b"wish of a device";
 
 /// Brings users from the login page to the question.
 #[derive(Debug)]
-pub(crate) struct Devices;
+pub(crate) struct DeviceFlow;
 
 /// The request of a device whose code a user has typed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct DeviceLogin {
     code: String,
     /// The right to answer.
-    right: String,
-    wanted: DeviceRequest,
+    #[serde(rename = "right")]
+    decision_ticket: String,
+    #[serde(rename = "wanted")]
+    request: DeviceAuthorizationRequest,
 }
 
 /// What the answer needs.
 #[derive(Serialize, Deserialize)]
 struct DeviceConsent {
-    typed: DeviceLogin,
+    #[serde(rename = "typed")]
+    login: DeviceLogin,
     /// What the device gets.
-    gives: String,
+    #[serde(rename = "gives")]
+    authorization_code: String,
     /// Names this answer.
     ticket: String,
     /// For the audit log. `None` on a page of release 0.1.
@@ -70,26 +76,26 @@ struct DeviceConsent {
     user: Option<String>,
 }
 
-impl Sealed for DeviceConsent {
+impl SealedToken for DeviceConsent {
     const PREFIX: &str = "ODQ-";
 }
 
 /// Answers `GET /oauth2.0/device`. The address that the device shows may have the code.
-pub(crate) async fn get(_: Extension<Oidc>, received: HttpRequest) -> Response {
-    let context = received.context();
-    let query = received.query().unwrap_or_default();
-    let typed = query.one("user_code").ok().flatten().unwrap_or_default();
-    let code = UserCode::read(typed).map(|code| code.shown());
-    ask_for_code(&context, code.unwrap_or_default(), None)
+pub(crate) async fn get(_: Extension<OidcServer>, request: HttpRequest) -> Response {
+    let context = request.context();
+    let query = request.query().unwrap_or_default();
+    let input = query.single("user_code").ok().flatten().unwrap_or_default();
+    let code = UserCode::parse(input).map(|code| code.to_hyphenated());
+    render_code_form(&context, code.unwrap_or_default(), None)
 }
 
 /// Answers `POST /oauth2.0/device`: takes the code, or the answer.
-pub(crate) async fn post(_: Extension<Oidc>, mut received: HttpRequest) -> Response {
-    let form = read_form(&mut received).await.unwrap_or_default();
-    let context = received.context();
-    match form.one("execution") {
-        Ok(Some(execution)) => accept_consent(&context, &form, execution).await,
-        _ => accept_user_code(&context, &form).await,
+pub(crate) async fn post(_: Extension<OidcServer>, mut request: HttpRequest) -> Response {
+    let form = read_form(&mut request).await.unwrap_or_default();
+    let context = request.context();
+    match form.single("execution") {
+        Ok(Some(execution)) => handle_consent(&context, &form, execution).await,
+        _ => handle_user_code(&context, &form).await,
     }
 }
 
@@ -97,233 +103,249 @@ fn render_page(
     context: &RequestContext<'_>,
     status: StatusCode,
     page: DevicePage,
-    needs: &Needs,
+    policy: &CspOptions,
 ) -> Response {
-    context.page(status, &Page::Device(Box::new(page)), needs)
+    context.page(status, &Page::Device(Box::new(page)), policy)
 }
 
-fn ask_for_code(
+fn render_code_form(
     context: &RequestContext<'_>,
-    typed: String,
-    failure: Option<CodeFailure>,
+    input: String,
+    failure: Option<UserCodeFailure>,
 ) -> Response {
-    let status = failure.map_or(StatusCode::OK, CodeFailure::status);
-    let page = DevicePage::Code { typed, failure };
+    let status = failure.map_or(StatusCode::OK, UserCodeFailure::status);
+    let page = DevicePage::Code { input, failure };
     // The login page may redirect to an IdP.
-    let needs = Needs {
-        leads_anywhere: true,
-        ..Needs::default()
+    let policy = CspOptions {
+        any_form_action: true,
+        ..CspOptions::default()
     };
-    render_page(context, status, page, &needs)
+    render_page(context, status, page, &policy)
 }
 
 /// Finds the request behind a typed code, and goes on to the login page.
-async fn accept_user_code(context: &RequestContext<'_>, form: &Form) -> Response {
-    let typed = form.one("user_code").ok().flatten().unwrap_or_default();
-    let code = UserCode::read(typed);
-    let again = |failure| {
-        let shown = code.as_ref().map(UserCode::shown).unwrap_or_default();
-        ask_for_code(context, shown, Some(failure))
+async fn handle_user_code(context: &RequestContext<'_>, form: &Form) -> Response {
+    let input = form.single("user_code").ok().flatten().unwrap_or_default();
+    let code = UserCode::parse(input);
+    let retry = |failure| {
+        let input = code
+            .as_ref()
+            .map(UserCode::to_hyphenated)
+            .unwrap_or_default();
+        render_code_form(context, input, Some(failure))
     };
     let (throttle, address) = (&context.sso.throttle, context.client.client.address);
     // Whoever guesses must not make nodes search.
-    if let Err(throttled) = throttle.typed_user_code(address, true).await {
-        return again(CodeFailure::Throttled(throttled.seconds));
+    if let Err(throttled) = throttle.record_user_code(address, true).await {
+        return retry(UserCodeFailure::Throttled(throttled.seconds));
     }
-    let found = match &code {
+    let stored = match &code {
         Some(code) => context.sso.replica.find_device_request(code.as_str()).await,
         None => Ok(None),
     };
-    let Ok(found) = found else {
-        return again(CodeFailure::NotNow);
+    let Ok(stored) = stored else {
+        return retry(UserCodeFailure::Unavailable);
     };
-    if found.is_none()
-        && let Err(throttled) = throttle.typed_user_code(address, false).await
+    if stored.is_none()
+        && let Err(throttled) = throttle.record_user_code(address, false).await
     {
-        return again(CodeFailure::Throttled(throttled.seconds));
+        return retry(UserCodeFailure::Throttled(throttled.seconds));
     }
-    let found = found.zip(code.as_ref());
-    let request = found.and_then(|(request, code)| {
-        let wanted = serde_json::from_str(&request.about).ok()?;
+    let stored = stored.zip(code.as_ref());
+    let pending = stored.and_then(|(pending, code)| {
+        let request = serde_json::from_str(&pending.payload).ok()?;
         Some(DeviceLogin {
-            code: code.shown(),
-            right: request.right.as_str().to_owned(),
-            wanted,
+            code: code.to_hyphenated(),
+            decision_ticket: pending.decision_ticket.as_str().to_owned(),
+            request,
         })
     });
-    match request.and_then(|request| request.into_flow(context)) {
+    match pending.and_then(|pending| pending.into_flow(context)) {
         Some(flow) => redirect_to_login(context, &flow, false),
-        None => again(CodeFailure::Unknown),
+        None => retry(UserCodeFailure::Unknown),
     }
 }
 
 /// Takes the answer, if it comes from the page of Castor.
-async fn accept_consent(context: &RequestContext<'_>, form: &Form, execution: &str) -> Response {
-    let again = |failure| ask_for_code(context, String::new(), Some(failure));
-    if context.origin_of(Some(execution)) == Origin::Foreign {
-        return again(CodeFailure::Origin);
+async fn handle_consent(context: &RequestContext<'_>, form: &Form, execution: &str) -> Response {
+    let retry = |failure| render_code_form(context, String::new(), Some(failure));
+    if context.check_origin(Some(execution)) == FormOrigin::Foreign {
+        return retry(UserCodeFailure::Origin);
     }
-    let asked = unseal::<DeviceConsent>(context, execution);
+    let consent = unseal::<DeviceConsent>(context, execution);
     let now = context.sso.replica.now();
-    let Some(asked) = asked.filter(|asked| asked.typed.wanted.until > now) else {
-        return again(CodeFailure::Used);
+    let Some(consent) = consent.filter(|consent| consent.login.request.expires_at > now) else {
+        return retry(UserCodeFailure::Used);
     };
-    let Ok(right) = TicketId::parse(&asked.typed.right) else {
-        return again(CodeFailure::Used);
+    let Ok(ticket) = TicketId::parse(&consent.login.decision_ticket) else {
+        return retry(UserCodeFailure::Used);
     };
-    let yes = form.one("_eventId") == Ok(Some("proceed"));
-    let said = if yes {
-        DeviceAnswer::Yes(asked.gives)
+    let approved = form.single("_eventId") == Ok(Some("proceed"));
+    let decision = if approved {
+        DeviceDecision::Approved(consent.authorization_code)
     } else {
-        DeviceAnswer::No
+        DeviceDecision::Denied
     };
-    let wanted = &asked.typed.wanted;
-    if let Some(registered) = context.sso.services.client(&wanted.client) {
-        context.use_theme_of(&registered);
+    let request = &consent.login.request;
+    if let Some(service) = context.sso.services.client(&request.client) {
+        context.use_service_theme(&service);
     }
-    let left = Duration::from_millis(wanted.until - now);
+    let remaining = Duration::from_millis(request.expires_at - now);
     let tickets = &context.sso.replica;
     match tickets
-        .answer_device_request(&right, &asked.ticket, &wanted.client, said, left)
+        .decide_device_request(
+            &ticket,
+            &consent.ticket,
+            &request.client,
+            decision,
+            remaining,
+        )
         .await
     {
         Ok(true) => {
-            let (who, what) = (
-                asked.user.as_deref(),
-                format!("{}: a device", wanted.client),
+            let (user, message) = (
+                consent.user.as_deref(),
+                format!("{}: a device", request.client),
             );
-            if yes {
-                context.audit(Action::ConsentGiven, who, what);
+            if approved {
+                context.audit(AuditAction::ConsentGiven, user, message);
             } else {
                 context.audit_refusal(
-                    Action::ConsentDeclined,
-                    who,
-                    what,
-                    Why::new(Reason::ConsentDeclined, Some(&wanted.client)),
+                    AuditAction::ConsentDeclined,
+                    user,
+                    message,
+                    RefusalDetails::new(RefusalReason::ConsentDeclined, Some(&request.client)),
                 );
             }
-            let page = DevicePage::Answered { yes };
-            render_page(context, StatusCode::OK, page, &Needs::default())
+            let page = DevicePage::Done { yes: approved };
+            render_page(context, StatusCode::OK, page, &CspOptions::default())
         }
-        Ok(false) => again(CodeFailure::Used),
-        Err(_) => again(CodeFailure::NotNow),
+        Ok(false) => retry(UserCodeFailure::Used),
+        Err(_) => retry(UserCodeFailure::Unavailable),
     }
 }
 
 impl DeviceLogin {
     fn into_flow(self, context: &RequestContext<'_>) -> Option<FlowState> {
-        let text = serde_json::to_vec(&self).ok()?;
-        let (ring, nonce) = (context.sso.replica.keyring(), context.sso.nonce());
-        let sealed = SealedValue::seal(&ring, Purpose::LoginFlow, CONTEXT, nonce, &text).ok()?;
+        let json = serde_json::to_vec(&self).ok()?;
+        let (keyring, nonce) = (context.sso.replica.keyring(), context.sso.nonce());
+        let sealed =
+            SealedValue::seal(&keyring, KeyPurpose::LoginFlow, SEAL_CONTEXT, nonce, &json).ok()?;
         Some(FlowState {
-            service: Some(format!("{SERVICE}{}", sealed.to_text())),
+            service: Some(format!("{SERVICE_PREFIX}{}", sealed.to_text())),
             ..FlowState::default()
         })
     }
 
-    fn open(text: &str, context: &RequestContext<'_>) -> Option<Self> {
+    fn unseal(text: &str, context: &RequestContext<'_>) -> Option<Self> {
         let sealed = SealedValue::from_text(text).ok()?;
-        let ring = context.sso.replica.keyring();
-        let opened = sealed.open(&ring, Purpose::LoginFlow, CONTEXT).ok()?;
+        let keyring = context.sso.replica.keyring();
+        let opened = sealed
+            .open(&keyring, KeyPurpose::LoginFlow, SEAL_CONTEXT)
+            .ok()?;
         serde_json::from_slice(&opened.plaintext).ok()
     }
 }
 
-impl Protocol for Devices {
-    fn target(
+impl ProtocolAdapter for DeviceFlow {
+    fn find_target(
         &self,
         context: &RequestContext<'_>,
         flow: &FlowState,
-    ) -> Option<Result<Target, LoginRefusal>> {
-        let text = flow.service.as_deref()?.strip_prefix(SERVICE)?;
-        let typed = DeviceLogin::open(text, context);
-        let left = |typed: &DeviceLogin| {
-            let until = typed.wanted.until;
-            until
+    ) -> Option<Result<LoginTarget, LoginRefusal>> {
+        let text = flow.service.as_deref()?.strip_prefix(SERVICE_PREFIX)?;
+        let login = DeviceLogin::unseal(text, context);
+        let remaining = |login: &DeviceLogin| {
+            let expires_at = login.request.expires_at;
+            expires_at
                 .checked_sub(context.sso.replica.now())
-                .filter(|left| *left > 0)
+                .filter(|remaining| *remaining > 0)
         };
-        let Some((typed, left)) = typed.and_then(|typed| left(&typed).map(|left| (typed, left)))
+        let Some((login, remaining)) =
+            login.and_then(|login| remaining(&login).map(|remaining| (login, remaining)))
         else {
-            let says = "the device code has expired; start again on the device".to_owned();
-            return Some(Err(LoginRefusal::Malformed(says)));
+            let message = "the device code has expired; start again on the device".to_owned();
+            return Some(Err(LoginRefusal::Malformed(message)));
         };
-        let client = &typed.wanted.client;
+        let client = &login.request.client;
         let registered = context.sso.services.client(client);
-        let is_allowed = registered.filter(|registered| {
-            let terms = registered.oidc.as_ref();
-            terms.is_some_and(|terms| terms.grants.contains(&Grant::DeviceCode))
+        let allowed = registered.filter(|registered| {
+            let settings = registered.oidc.as_ref();
+            settings.is_some_and(|settings| settings.grants.contains(&AllowedGrant::DeviceCode))
         });
-        let Some(mut registered) = is_allowed else {
-            return Some(Err(context.not_registered(client)));
+        let Some(mut service) = allowed else {
+            return Some(Err(context.refuse_unregistered(client)));
         };
-        let life = u32::try_from(left.div_ceil(1000)).ok();
-        Arc::make_mut(&mut registered).lifetimes.service_ticket = life;
-        Some(Ok(Target {
+        let lifetime_secs = u32::try_from(remaining.div_ceil(1000)).ok();
+        Arc::make_mut(&mut service).lifetimes.service_ticket = lifetime_secs;
+        Some(Ok(LoginTarget {
             address: client.clone(),
-            registered,
+            service,
             renew: false,
-            onward: Arc::new(typed),
+            responder: Arc::new(login),
         }))
     }
 }
 
-impl Onward for DeviceLogin {
-    fn send(&self, context: &RequestContext<'_>, issued: &IssuedTicket<'_>) -> Response {
+impl ServiceResponder for DeviceLogin {
+    fn send_ticket(&self, context: &RequestContext<'_>, issued: &IssuedTicket<'_>) -> Response {
         let (ticket, user) = (issued.id.as_str().to_owned(), issued.authorized.user());
-        let disclosure = describe_release(context, user, &self.wanted.scopes, &[]);
-        let gives = seal(
+        let disclosure = describe_release(context, user, &self.request.scopes, &[]);
+        let code = seal(
             context,
-            &Code {
+            &AuthorizationCode {
                 ticket: ticket.clone(),
-                client: self.wanted.client.clone(),
-                redirect_uri: NOWHERE.to_owned(),
+                client: self.request.client.clone(),
+                redirect_uri: DEVICE_REDIRECT_URI.to_owned(),
                 scopes: user
                     .service()
                     .oidc
                     .as_ref()
-                    .map(|terms| terms.permitted(&self.wanted.scopes))
+                    .map(|settings| settings.permitted_scopes(&self.request.scopes))
                     .unwrap_or_default(),
-                claims: SingleClaims::default(),
+                claims: IndividualClaims::default(),
                 acr: Vec::new(),
                 nonce: None,
                 challenge: None,
-                resources: self.wanted.resources.clone(),
+                resources: self.request.resources.clone(),
             },
         );
-        let question = gives.and_then(|gives| {
+        let consent = code.and_then(|code| {
             seal(
                 context,
                 &DeviceConsent {
-                    typed: self.clone(),
-                    gives: gives.to_string(),
+                    login: self.clone(),
+                    authorization_code: code.to_string(),
                     ticket,
                     user: Some(user.name().to_string()),
                 },
             )
         });
-        let Some(execution) = question else {
-            return context.error(ErrorKind::Failed);
+        let Some(execution) = consent else {
+            return context.error(ErrorPageKind::Internal);
         };
         let service = service_info(user.service());
-        let needs = Needs {
-            picture: service.logo.clone(),
-            ..Needs::default()
+        let policy = CspOptions {
+            image: service.logo.clone(),
+            ..CspOptions::default()
         };
-        let cookie = proof::may_need(context.headers, false).then(|| proof::cookie(&execution));
-        let page = DevicePage::Question(Box::new(DeviceQuestion {
+        let cookie =
+            proof::may_need_cookie(context.headers, false).then(|| proof::cookie(&execution));
+        let page = DevicePage::Confirm(Box::new(DeviceConfirmation {
             execution: execution.to_string(),
             service,
             code: self.code.clone(),
             username: user.name().to_string(),
-            facts: disclosure.map(|shown| shown.attributes).unwrap_or_default(),
+            attributes: disclosure
+                .map(|disclosure| disclosure.attributes)
+                .unwrap_or_default(),
         }));
-        let mut response = render_page(context, StatusCode::OK, page, &needs);
+        let mut response = render_page(context, StatusCode::OK, page, &policy);
         set_cookie(&mut response, cookie.flatten());
         response
     }
 
-    fn send_back(&self, context: &RequestContext<'_>, _: NoTicket) -> Response {
+    fn send_without_ticket(&self, context: &RequestContext<'_>, _: NoTicketReason) -> Response {
         context.redirect(&format!(
             "{}{}",
             context.sso.prefix(),

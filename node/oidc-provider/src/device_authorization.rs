@@ -9,142 +9,163 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::response::Response;
-use castor_oidc::device::{Begun, UserCode};
-use castor_oidc::token::Error;
+use castor_oidc::device::{DeviceAuthorizationResponse, UserCode};
+use castor_oidc::token::OAuthTokenError;
 use castor_proto::ticket::TicketId;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::Oidc;
+use crate::OidcServer;
 use crate::client::audit_refusal;
 use crate::client::authenticate_client;
 use crate::client::json_response;
 use crate::client::read_form;
-use crate::issuer::Issuer;
-use crate::sealed::Sealed;
+use crate::issuer::OidcIssuer;
+use crate::sealed::SealedToken;
 use crate::sealed::seal;
 use crate::sealed::unseal;
 use crate::token::IssuedTokens;
-use crate::token::refuse_client;
-use castor_cluster::tickets::{DeviceAnswer, TicketError};
-use castor_ops::audit::Reason;
+use crate::token::error_response;
+use castor_cluster::tickets::{DeviceDecision, TicketError};
+use castor_ops::audit::RefusalReason;
 use castor_services::oidc::OFFLINE_ACCESS;
 use castor_services::oidc::OPENID;
-use castor_services::oidc::{ClientProof, Grant as GrantType};
+use castor_services::oidc::{AllowedGrant as GrantType, ClientAuthMethod};
 use castor_sso::gate::ActiveClient;
-use castor_sso::sign_in::OTHER_GRANTS;
+use castor_sso::sign_in::OAUTH_GRANTS_FEATURE;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_web::form::Form;
 use castor_web::paths::OIDC_DEVICE;
 
 /// What stands in the authorization codes of devices in place of a redirect URI.
-pub(crate) const NOWHERE: &str = "castor://device";
+pub(crate) const DEVICE_REDIRECT_URI: &str = "castor://device";
 /// How long both codes are good, in seconds, unless the definition says something else.
-const LIFE_S: u32 = 300;
+const DEFAULT_LIFETIME_SECS: u32 = 300;
 /// The longest life that a definition can give them, in seconds.
-const LIFE_MAX_S: u32 = 1_800;
+const MAX_LIFETIME_SECS: u32 = 1_800;
 /// Seconds between two questions of a device.
-const INTERVAL_S: u64 = 5;
+const POLL_INTERVAL_SECS: u64 = 5;
 /// Longest `scope`, in bytes. The cluster stores it for anybody who knows the id of a public client.
-const SCOPES_MAX: usize = 1_024;
+const MAX_SCOPE_BYTES: usize = 1_024;
 /// Other devices may show the same code. A third one in a row does not.
-const ATTEMPTS: usize = 3;
+const MAX_USER_CODE_ATTEMPTS: usize = 3;
 
 /// What the device keeps to itself.
 #[derive(Serialize, Deserialize)]
 struct DeviceCode {
     /// The right to answer, which names the answer.
-    right: String,
+    #[serde(rename = "right")]
+    decision_ticket: String,
     client: String,
-    until: u64,
+    #[serde(rename = "until")]
+    expires_at: u64,
 }
 
-impl Sealed for DeviceCode {
+impl SealedToken for DeviceCode {
     const PREFIX: &str = "ODT-";
 }
 
 /// What a device wants, for the page where the user types the code.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct DeviceRequest {
+pub(crate) struct DeviceAuthorizationRequest {
     pub(crate) client: String,
     pub(crate) scopes: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) resources: Vec<String>,
     /// When the codes expire, in ticket time.
-    pub(crate) until: u64,
+    #[serde(rename = "until")]
+    pub(crate) expires_at: u64,
 }
 
 /// Answers `POST /oidc/deviceAuthorization`.
-pub(crate) async fn post(Extension(oidc): Extension<Oidc>, mut received: HttpRequest) -> Response {
-    let form = read_form(&mut received).await.unwrap_or_default();
-    let context = received.context();
-    oidc.begin_device(&context, &form).await
+pub(crate) async fn post(
+    Extension(oidc): Extension<OidcServer>,
+    mut request: HttpRequest,
+) -> Response {
+    let form = read_form(&mut request).await.unwrap_or_default();
+    let context = request.context();
+    oidc.handle_device_authorization(&context, &form).await
 }
 
-impl Oidc {
+impl OidcServer {
     /// Answers a device that begins.
-    pub(crate) async fn begin_device(&self, context: &RequestContext<'_>, form: &Form) -> Response {
-        match self.codes(context, form).await {
-            Ok(begun) => json_response(context, StatusCode::OK, &begun),
-            Err(error) => refuse_client(context, &error),
+    pub(crate) async fn handle_device_authorization(
+        &self,
+        context: &RequestContext<'_>,
+        form: &Form,
+    ) -> Response {
+        match self.issue_device_codes(context, form).await {
+            Ok(response) => json_response(context, StatusCode::OK, &response),
+            Err(error) => error_response(context, &error),
         }
     }
 
-    async fn codes(&self, context: &RequestContext<'_>, form: &Form) -> Result<Value, Error> {
+    async fn issue_device_codes(
+        &self,
+        context: &RequestContext<'_>,
+        form: &Form,
+    ) -> Result<Value, OAuthTokenError> {
         let client = authenticate_client(context, form).await?;
-        let (terms, sso) = (client.terms(), context.sso);
+        let (settings, sso) = (client.settings(), context.sso);
         check_device_grant(context, &client)?;
-        if matches!(terms.proof, ClientProof::Public) {
-            let admitted = sso.throttle.admit_device(context.client.client.address);
-            admitted.map_err(|throttled| Error::Throttled(throttled.seconds))?;
+        if matches!(settings.auth_method, ClientAuthMethod::Public) {
+            let admission = sso
+                .throttle
+                .check_device_request(context.client.client.address);
+            admission.map_err(|throttled| OAuthTokenError::Throttled(throttled.seconds))?;
         }
-        let scopes = form.one("scope").ok().flatten().unwrap_or_default();
-        if scopes.len() > SCOPES_MAX {
+        let scopes = form.single("scope").ok().flatten().unwrap_or_default();
+        if scopes.len() > MAX_SCOPE_BYTES {
             audit_refusal(
                 context,
                 client.id(),
-                Reason::WrongTokenRequest,
+                RefusalReason::WrongTokenRequest,
                 "its scopes are too long",
             );
-            return Err(Error::Scope);
+            return Err(OAuthTokenError::InvalidScope);
         }
         let scopes = scopes
             .split_whitespace()
-            .filter(|scope| terms.permits(scope));
+            .filter(|scope| settings.permits(scope));
         // Strangers send users codes, and hope for a yes. What they get must end with the session.
         let scopes = scopes.filter(|scope| *scope != OFFLINE_ACCESS);
         let scopes: Vec<String> = scopes.map(str::to_owned).collect();
-        let resources = castor_oidc::resources(form.iter())?;
+        let resources = castor_oidc::parse_resources(form.iter())?;
         crate::token::select_audiences(context, &client, &[], &resources)?;
-        let is_openid = terms.has_openid && scopes.iter().any(|scope| scope == OPENID);
+        let is_openid = settings.allows_openid && scopes.iter().any(|scope| scope == OPENID);
         // Nobody shall type a password for nothing.
-        let is_able = sso.receives() && (!is_openid || self.signs(terms.signing));
-        let issuer = Issuer::of(&sso.config.load()).filter(|_| is_able);
-        let issuer = issuer.ok_or(Error::TemporarilyUnavailable)?;
-        let life_s = terms.lives.device.unwrap_or(LIFE_S).min(LIFE_MAX_S);
-        let life = Duration::from_secs(life_s.into());
-        let wanted = DeviceRequest {
-            client: terms.client_id.clone(),
+        let is_ready =
+            sso.accepts_logins() && (!is_openid || self.can_sign(settings.signing_key_kind));
+        let issuer = OidcIssuer::from_config(&sso.config.load()).filter(|_| is_ready);
+        let issuer = issuer.ok_or(OAuthTokenError::TemporarilyUnavailable)?;
+        let lifetime_secs = settings
+            .token_lifetimes
+            .device
+            .unwrap_or(DEFAULT_LIFETIME_SECS)
+            .min(MAX_LIFETIME_SECS);
+        let lifetime = Duration::from_secs(lifetime_secs.into());
+        let request = DeviceAuthorizationRequest {
+            client: settings.client_id.clone(),
             scopes,
             resources,
-            until: sso.replica.now() + u64::from(life_s) * 1000,
+            expires_at: sso.replica.now() + u64::from(lifetime_secs) * 1000,
         };
-        let (user_code, right) = store_request(context, &wanted, life).await?;
+        let (user_code, ticket) = store_request(context, &request, lifetime).await?;
         let device_code = DeviceCode {
-            right: right.as_str().to_owned(),
-            client: wanted.client,
-            until: wanted.until,
+            decision_ticket: ticket.as_str().to_owned(),
+            client: request.client,
+            expires_at: request.expires_at,
         };
         let device_code = seal(context, &device_code);
-        let begun = Begun {
-            device_code: &device_code.ok_or(Error::TemporarilyUnavailable)?,
+        let response = DeviceAuthorizationResponse {
+            device_code: &device_code.ok_or(OAuthTokenError::TemporarilyUnavailable)?,
             user_code: &user_code,
-            page: &issuer.url(OIDC_DEVICE.first().copied().unwrap_or_default()),
-            expires_in: life_s.into(),
-            interval: INTERVAL_S,
+            verification_uri: &issuer.url(OIDC_DEVICE.first().copied().unwrap_or_default()),
+            expires_in: lifetime_secs.into(),
+            interval: POLL_INTERVAL_SECS,
         };
-        Ok(begun.to_json())
+        Ok(response.to_json())
     }
 
     /// Gives a device its tokens, if the user has said yes.
@@ -152,66 +173,80 @@ impl Oidc {
         &self,
         context: &RequestContext<'_>,
         client: &ActiveClient,
-        shown: &str,
+        device_code: &str,
         resources: &[String],
-    ) -> Result<IssuedTokens, Error> {
-        let code = unseal::<DeviceCode>(context, shown).ok_or(Error::Grant)?;
-        let right = TicketId::parse(&code.right).map_err(|_| Error::Grant)?;
+    ) -> Result<IssuedTokens, OAuthTokenError> {
+        let code =
+            unseal::<DeviceCode>(context, device_code).ok_or(OAuthTokenError::InvalidGrant)?;
+        let ticket =
+            TicketId::parse(&code.decision_ticket).map_err(|_| OAuthTokenError::InvalidGrant)?;
         if code.client != client.id() {
-            return Err(Error::Grant);
+            return Err(OAuthTokenError::InvalidGrant);
         }
         check_device_grant(context, client)?;
         let now = context.sso.replica.now();
-        if code.until <= now {
-            return Err(Error::ExpiredToken);
+        if code.expires_at <= now {
+            return Err(OAuthTokenError::ExpiredToken);
         }
-        if self.polls.is_early(&right, now) {
-            return Err(Error::SlowDown);
+        if self.polls.is_too_soon(&ticket, now) {
+            return Err(OAuthTokenError::SlowDown);
         }
-        match context.sso.replica.find_device_answer(&right).await {
-            Some(DeviceAnswer::Yes(code)) => {
-                self.exchange_code(context, client, &code, Some(NOWHERE), None, resources)
-                    .await
+        match context.sso.replica.find_device_decision(&ticket).await {
+            Some(DeviceDecision::Approved(code)) => {
+                self.exchange_code(
+                    context,
+                    client,
+                    &code,
+                    Some(DEVICE_REDIRECT_URI),
+                    None,
+                    resources,
+                )
+                .await
             }
-            Some(DeviceAnswer::No) => Err(Error::AccessDenied),
+            Some(DeviceDecision::Denied) => Err(OAuthTokenError::AccessDenied),
             // Devices give up after any other error.
-            None => Err(Error::AuthorizationPending),
+            None => Err(OAuthTokenError::AuthorizationPending),
         }
     }
 }
 
-fn check_device_grant(context: &RequestContext<'_>, client: &ActiveClient) -> Result<(), Error> {
+fn check_device_grant(
+    context: &RequestContext<'_>,
+    client: &ActiveClient,
+) -> Result<(), OAuthTokenError> {
     client
         .check_grant_type(context, GrantType::DeviceCode)
         .map_err(|denial| {
             audit_refusal(
                 context,
                 client.id(),
-                Reason::GrantNotAllowed,
+                RefusalReason::GrantNotAllowed,
                 &denial.to_string(),
             );
-            Error::UnauthorizedClient
+            OAuthTokenError::UnauthorizedClient
         })?;
     // An older node has no page for the code.
-    match context.sso.replica.is_read_by_all(OTHER_GRANTS) {
+    match context.sso.replica.all_support_format(OAUTH_GRANTS_FEATURE) {
         true => Ok(()),
-        false => Err(Error::TemporarilyUnavailable),
+        false => Err(OAuthTokenError::TemporarilyUnavailable),
     }
 }
 
 /// Keeps what a device wants under a code that no other one shows.
 async fn store_request(
     context: &RequestContext<'_>,
-    wanted: &DeviceRequest,
-    life: Duration,
-) -> Result<(UserCode, TicketId), Error> {
-    let about = serde_json::to_string(wanted).map_err(|_| Error::TemporarilyUnavailable)?;
-    for _ in 0..ATTEMPTS {
+    request: &DeviceAuthorizationRequest,
+    lifetime: Duration,
+) -> Result<(UserCode, TicketId), OAuthTokenError> {
+    let json =
+        serde_json::to_string(request).map_err(|_| OAuthTokenError::TemporarilyUnavailable)?;
+    for _ in 0..MAX_USER_CODE_ATTEMPTS {
         let code = UserCode::new(u128::from_le_bytes(context.sso.rng.bytes()));
         let tickets = &context.sso.replica;
-        let kept = tickets.store_device_request(code.as_str(), &wanted.client, about.clone(), life);
-        match kept.await {
-            Ok(Some(right)) => return Ok((code, right)),
+        let stored =
+            tickets.store_device_request(code.as_str(), &request.client, json.clone(), lifetime);
+        match stored.await {
+            Ok(Some(ticket)) => return Ok((code, ticket)),
             Ok(None) => {}
             Err(error) => {
                 if error == TicketError::Full {
@@ -220,50 +255,51 @@ async fn store_request(
                          refused"
                     );
                 }
-                return Err(Error::TemporarilyUnavailable);
+                return Err(OAuthTokenError::TemporarilyUnavailable);
             }
         }
     }
-    Err(Error::TemporarilyUnavailable)
+    Err(OAuthTokenError::TemporarilyUnavailable)
 }
 
 /// When devices have asked last. Each node counts for itself, so one that changes nodes may ask a little more often. Two devices can
 /// share a place: then the node forgets the older question, and is only too kind.
-pub(crate) struct Polls(Box<[AtomicU64]>);
+pub(crate) struct PollLimiter(Box<[AtomicU64]>);
 
-const PLACES: u64 = 4_096;
+const SLOTS: u64 = 4_096;
 /// The bits of a place that have the time. The others say which device it was.
-const TIME: u64 = (1 << 42) - 1;
+const TIME_MASK: u64 = (1 << 42) - 1;
 
-impl Default for Polls {
+impl Default for PollLimiter {
     fn default() -> Self {
-        Self((0..PLACES).map(|_| AtomicU64::new(0)).collect())
+        Self((0..SLOTS).map(|_| AtomicU64::new(0)).collect())
     }
 }
 
-impl fmt::Debug for Polls {
+impl fmt::Debug for PollLimiter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Polls")
+        f.write_str("PollLimiter")
     }
 }
 
-impl Polls {
+impl PollLimiter {
     /// Says whether a question came too soon after the last one that got an answer, and remembers it if not.
-    fn is_early(&self, right: &TicketId, now: u64) -> bool {
+    fn is_too_soon(&self, ticket: &TicketId, now: u64) -> bool {
         // Timers of devices are not exact.
-        const PAUSE_MS: u64 = INTERVAL_S * 1000 - 500;
-        let hash = right.key().hash64();
-        let place = usize::try_from(hash % PLACES).unwrap_or_default();
-        let Some(place) = self.0.get(place) else {
+        const MIN_INTERVAL_MS: u64 = POLL_INTERVAL_SECS * 1000 - 500;
+        let hash = ticket.key().hash64();
+        let slot = usize::try_from(hash % SLOTS).unwrap_or_default();
+        let Some(slot) = self.0.get(slot) else {
             return false;
         };
-        let (device, now) = (hash & !TIME, now & TIME);
-        let before = place.load(Relaxed);
-        let is_early = before & !TIME == device && now.saturating_sub(before & TIME) < PAUSE_MS;
-        if !is_early {
-            place.store(device | now, Relaxed);
+        let (device, now) = (hash & !TIME_MASK, now & TIME_MASK);
+        let previous = slot.load(Relaxed);
+        let is_too_soon = previous & !TIME_MASK == device
+            && now.saturating_sub(previous & TIME_MASK) < MIN_INTERVAL_MS;
+        if !is_too_soon {
+            slot.store(device | now, Relaxed);
         }
-        is_early
+        is_too_soon
     }
 }
 
@@ -272,16 +308,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_device_that_asks_again_at_once_is_early_and_others_are_not() {
-        let right = |last: char| {
+    fn polls_are_limited_per_device() {
+        let ticket = |last: char| {
             let random = "A".repeat(34);
             TicketId::parse(&format!("TST-1-{random}{last}-abcd")).unwrap()
         };
-        let (one, other, polls) = (right('a'), right('b'), Polls::default());
-        assert!(!polls.is_early(&one, 10_000) && !polls.is_early(&other, 10_001));
-        assert!(polls.is_early(&one, 12_000) && polls.is_early(&one, 14_000));
+        let (first, second, limiter) = (ticket('a'), ticket('b'), PollLimiter::default());
+        assert!(!limiter.is_too_soon(&first, 10_000) && !limiter.is_too_soon(&second, 10_001));
+        assert!(limiter.is_too_soon(&first, 12_000) && limiter.is_too_soon(&first, 14_000));
         assert!(
-            !polls.is_early(&one, 15_000),
+            !limiter.is_too_soon(&first, 15_000),
             "a device that never waits gets an answer, too"
         );
     }

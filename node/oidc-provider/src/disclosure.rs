@@ -6,21 +6,21 @@ use crate::claims::release_claims;
 use castor_services::RegisteredService;
 use castor_services::oidc::EMAIL_VERIFIED;
 use castor_services::user_view::UserView;
-use castor_sso::consents::Disclosure;
+use castor_sso::consents::ConsentRequest;
 use castor_sso::sign_in::request::RequestContext;
 
 /// The claims with the name of a user, and what stands for it if the client gets a pseudonym.
-const SUBJECT: &str = "sub";
-const USER_NAME: &str = "preferred_username";
-const PSEUDONYM: &str = "pseudonym";
+const SUBJECT_CLAIM: &str = "sub";
+const USERNAME_CLAIM: &str = "preferred_username";
+const PSEUDONYM_LABEL: &str = "pseudonym";
 
 /// Whether users are asked what the client learns.
-pub(crate) fn needs_consent(context: &RequestContext<'_>, registered: &RegisteredService) -> bool {
-    let asks = registered
+pub(crate) fn needs_consent(context: &RequestContext<'_>, service: &RegisteredService) -> bool {
+    let is_required = service
         .oidc
         .as_ref()
-        .is_some_and(|terms| terms.asks_consent);
-    asks && context.sso.config.load().oidc.ask_consent
+        .is_some_and(|settings| settings.requires_consent);
+    is_required && context.sso.config.load().oidc.ask_consent
 }
 
 /// What the client learns about this user with these scopes and single claims.
@@ -28,38 +28,38 @@ pub(crate) fn describe_release(
     context: &RequestContext<'_>,
     user: UserView<'_>,
     scopes: &[String],
-    single: &[String],
-) -> Option<Disclosure> {
-    let terms = user.service().oidc.as_ref()?;
-    let released = release_claims(context, user, scopes, single)?;
+    individual: &[String],
+) -> Option<ConsentRequest> {
+    let settings = user.service().oidc.as_ref()?;
+    let released = release_claims(context, user, scopes, individual)?;
     let (name, subject) = match released.username {
-        Some(username) => (SUBJECT, vec![username]),
-        None => (PSEUDONYM, vec![released.subject]),
+        Some(username) => (SUBJECT_CLAIM, vec![username]),
+        None => (PSEUDONYM_LABEL, vec![released.subject]),
     };
     let claims = released
         .claims
         .iter()
         .filter(|(name, _)| *name != EMAIL_VERIFIED);
-    let claims = claims.map(|(name, value)| (name.clone(), values(value)));
+    let claims = claims.map(|(name, value)| (name.clone(), display_values(value)));
     // Most clients get the user name twice.
-    let others = claims.filter(|(name, values)| name != USER_NAME || *values != subject);
+    let others = claims.filter(|(name, values)| name != USERNAME_CLAIM || *values != subject);
     let mut attributes: Vec<_> = others.collect();
     attributes.insert(0, (name.to_owned(), subject));
-    Some(Disclosure {
-        application: terms.client_id.clone(),
-        scopes: terms.permitted(scopes).into_iter().collect(),
+    Some(ConsentRequest {
+        service: settings.client_id.clone(),
+        scopes: settings.permitted_scopes(scopes).into_iter().collect(),
         attributes,
-        asks_again: false,
+        force_prompt: false,
     })
 }
 
 /// A claim as users read it.
-fn values(claim: &Value) -> Vec<String> {
+fn display_values(claim: &Value) -> Vec<String> {
     match claim {
         Value::Null => Vec::new(),
         Value::String(text) => vec![text.clone()],
-        Value::Array(all) => all.iter().flat_map(values).collect(),
-        Value::Object(members) => members.values().flat_map(values).collect(),
+        Value::Array(items) => items.iter().flat_map(display_values).collect(),
+        Value::Object(members) => members.values().flat_map(display_values).collect(),
         other => vec![other.to_string()],
     }
 }

@@ -3,34 +3,35 @@
 use castor_config::Config;
 
 /// The end of the usual issuer.
-const OIDC: &str = "/oidc";
+const DEFAULT_ISSUER_PATH: &str = "/oidc";
 
 /// The name and the addresses of the provider. Clients compare them byte by byte, so they come from the settings alone, never
 /// from a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Issuer {
+pub struct OidcIssuer {
     /// The name.
-    pub name: String,
+    pub identifier: String,
     /// The URL of Castor, as users see it.
-    base: String,
+    base_url: String,
 }
 
-impl Issuer {
+impl OidcIssuer {
     /// `None` if neither `oidc.issuer` nor `http.public_url` is set.
-    pub fn of(config: &Config) -> Option<Self> {
-        let own = config.oidc.issuer.as_ref().map(|url| url.0.as_str());
+    pub fn from_config(config: &Config) -> Option<Self> {
+        let configured = config.oidc.issuer.as_ref().map(|url| url.0.as_str());
         let base = match &config.http.public_url {
             Some(url) => url.0.as_str(),
-            None => own?.strip_suffix(OIDC)?,
+            None => configured?.strip_suffix(DEFAULT_ISSUER_PATH)?,
         };
         Some(Self {
-            name: own.map_or_else(|| format!("{base}{OIDC}"), str::to_owned),
-            base: base.to_owned(),
+            identifier: configured
+                .map_or_else(|| format!("{base}{DEFAULT_ISSUER_PATH}"), str::to_owned),
+            base_url: base.to_owned(),
         })
     }
 
     /// The URL of one of its paths.
     pub fn url(&self, path: &str) -> String {
-        format!("{}{path}", self.base)
+        format!("{}{path}", self.base_url)
     }
 }

@@ -30,13 +30,13 @@ mod device;
 mod device_authorization;
 mod disclosure;
 mod discovery;
+mod individual_claims;
 mod introspect;
 mod issuer;
 mod keys;
 mod logout;
 mod request;
 mod sealed;
-mod single_claims;
 mod token;
 mod userinfo;
 
@@ -51,32 +51,32 @@ use castor_web::paths::{
     OIDC_AUTHORIZE, OIDC_DEVICE, OIDC_DEVICE_AUTHORIZATION, OIDC_DISCOVERY, OIDC_INTROSPECT,
     OIDC_JWKS, OIDC_LOGOUT, OIDC_REVOKE, OIDC_TOKEN, OIDC_USERINFO,
 };
-use device::Devices;
-use device_authorization::Polls;
-pub use issuer::Issuer;
-use keys::Keys;
+use device::DeviceFlow;
+use device_authorization::PollLimiter;
+pub use issuer::OidcIssuer;
+use keys::TokenSigningKeys;
 
 /// The provider; cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Oidc {
-    keys: Arc<Keys>,
-    polls: Arc<Polls>,
+pub struct OidcServer {
+    keys: Arc<TokenSigningKeys>,
+    polls: Arc<PollLimiter>,
 }
 
-impl Oidc {
+impl OidcServer {
     /// Lets OIDC and OAuth 2 clients use the login page.
     pub fn register(&self, sso: Sso) -> Sso {
-        sso.with_protocol(self.clone()).with_protocol(Devices)
+        sso.with_protocol(self.clone()).with_protocol(DeviceFlow)
     }
 
     /// Puts these keys in force.
-    pub fn refresh(&self, keys: &[Zeroizing<String>]) {
+    pub fn set_keys(&self, keys: &[Zeroizing<String>]) {
         self.keys.replace(keys);
     }
 
     /// Its endpoints, below the prefix, in all spellings that clients of Apereo CAS have in their settings.
     pub fn router(&self, sso: &Arc<Sso>) -> Router {
-        let table: [(&[&str], MethodRouter<Arc<Sso>>); 10] = [
+        let routes: [(&[&str], MethodRouter<Arc<Sso>>); 10] = [
             (&OIDC_DISCOVERY, get(discovery::get)),
             (&OIDC_JWKS, get(discovery::jwks)),
             (&OIDC_AUTHORIZE, get(authorize::get).post(authorize::post)),
@@ -84,12 +84,15 @@ impl Oidc {
             (&OIDC_USERINFO, get(userinfo::get).post(userinfo::post)),
             (&OIDC_INTROSPECT, post(introspect::post)),
             (&OIDC_REVOKE, post(introspect::revoke)),
-            (&OIDC_LOGOUT, get(logout::end).post(logout::end)),
+            (
+                &OIDC_LOGOUT,
+                get(logout::end_session).post(logout::end_session),
+            ),
             (&OIDC_DEVICE_AUTHORIZATION, post(device_authorization::post)),
             (&OIDC_DEVICE, get(device::get).post(device::post)),
         ];
         let mut router = Router::new();
-        for (paths, endpoint) in table {
+        for (paths, endpoint) in routes {
             for path in paths {
                 let pages = [OIDC_AUTHORIZE.as_slice(), &OIDC_LOGOUT, &OIDC_DEVICE];
                 let endpoint = match pages.iter().any(|page| page.contains(path)) {

@@ -5,47 +5,49 @@ use axum::Extension;
 use axum::response::Response;
 use castor_oidc::authorization::add_query;
 use castor_oidc::claims::LogoutToken;
-use castor_oidc::jws::{Kind, sign, verify};
+use castor_oidc::jws::{JwtKind, sign, verify};
 use castor_oidc::redirect_uri;
 use http::Method;
 use jiff::SignedDuration;
 use serde::{Deserialize, Serialize};
 
-use crate::Oidc;
+use crate::OidcServer;
 use crate::authorize::apply_ui_locales;
 use crate::claims::release_claims;
 use crate::client::read_form;
-use crate::issuer::Issuer;
-use crate::keys::{published, signing};
-use crate::sealed::Sealed;
+use crate::issuer::OidcIssuer;
+use crate::keys::{find_signing_key, public_jwks};
+use crate::sealed::SealedToken;
 use crate::sealed::seal;
 use crate::sealed::unseal;
 use crate::token::derive_sid;
-use castor_cluster::tickets::{Found, began_in};
+use castor_cluster::tickets::{SessionLookup, original_session};
 use castor_config::Config;
-use castor_ops::outbound::{Posted, Reach};
+use castor_ops::outbound::{NetworkScope, PostBody};
 use castor_services::RegisteredService;
 use castor_services::definition::LogoutType;
-use castor_services::oidc::names;
+use castor_services::oidc::claim_mapping;
 use castor_sso::gate::{self, ActiveClient};
-use castor_sso::sign_in::POSTED_LOGOUT;
-use castor_sso::sign_in::front_logout::Last;
+use castor_sso::sign_in::POSTED_LOGOUT_FEATURE;
+use castor_sso::sign_in::front_logout::LogoutDestination;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
-use castor_sso::slo::{ApplicationVisit, Carrier, Letter, Letters, NoLetter};
+use castor_sso::slo::{
+    LogoutChannel, LogoutMessage, LogoutMessageBuilder, LogoutVisit, NoLogoutMessage,
+};
 use castor_web::form::{self, Form, FormError};
 use castor_web::headers;
-use castor_web::pages::ErrorKind;
-use castor_web::purpose;
+use castor_web::pages::ErrorPageKind;
+use castor_web::prefetch;
 
 /// How long a client may take to read a logout token.
-const TOKEN_LIFE: SignedDuration = SignedDuration::from_mins(2);
+const LOGOUT_TOKEN_LIFETIME: SignedDuration = SignedDuration::from_mins(2);
 
-/// The parameter with a [`LogoutRequest`] that came as a form.
-const CHECKED: &str = "checked";
+/// The parameter with a [`EndSessionRequest`] that came as a form.
+const SEALED_REQUEST_PARAM: &str = "checked";
 
 /// A request to sign a user out, after it was checked. Nothing counts of one with a mistake.
 #[derive(Default, Serialize, Deserialize)]
-struct LogoutRequest {
+struct EndSessionRequest {
     /// The client and the user that an id token of ours names.
     hint: Option<(String, String)>,
     /// Where the browser goes in the end: an address of the client, with its state.
@@ -54,78 +56,91 @@ struct LogoutRequest {
 
 /// Why a logout does not lead back to the client.
 #[derive(Debug, thiserror::Error)]
-enum LogoutError {
+enum EndSessionError {
     #[error(transparent)]
     Form(#[from] FormError),
     #[error("id_token_hint is not an ID token signed with a published key")]
-    Hint,
+    InvalidHint,
     #[error("client_id and id_token_hint refer to different clients")]
-    OtherClient,
+    ClientMismatch,
     #[error("the client must send id_token_hint or client_id")]
-    NoClient,
+    MissingClient,
     #[error("the client has no definition, or is disabled")]
     UnknownClient,
     #[error("the definition of {0} must match its post_logout_redirect_uri")]
-    RedirectUri(String),
+    UnregisteredRedirectUri(String),
 }
 
-impl Sealed for LogoutRequest {
+impl SealedToken for EndSessionRequest {
     const PREFIX: &str = "LO-";
 }
 
 /// Answers `GET` and `POST /oidc/oidcLogout`.
-pub(crate) async fn end(Extension(oidc): Extension<Oidc>, mut received: HttpRequest) -> Response {
-    let form = read_form(&mut received)
+pub(crate) async fn end_session(
+    Extension(oidc): Extension<OidcServer>,
+    mut http_request: HttpRequest,
+) -> Response {
+    let form = read_form(&mut http_request)
         .await
         .filter(|form| form.iter().next().is_some());
-    let context = received.context();
-    let asked = form.or_else(|| received.query().ok()).unwrap_or_default();
-    let given = |name| asked.one(name).ok().flatten();
-    let client = apply_ui_locales(&context, given("ui_locales").unwrap_or_default().split(' '));
+    let context = http_request.context();
+    let params = form
+        .or_else(|| http_request.query().ok())
+        .unwrap_or_default();
+    let param = |name| params.single(name).ok().flatten();
+    let client = apply_ui_locales(&context, param("ui_locales").unwrap_or_default().split(' '));
     let context = RequestContext {
         client: &client,
         ..context
     };
-    let checked = given(CHECKED).and_then(|text| unseal(&context, text));
-    let request = checked.unwrap_or_else(|| {
-        let request = oidc.read_logout(&context, &asked);
-        let request = request.inspect_err(|why| tracing::warn!("no redirect after logout: {why}"));
+    let unsealed = param(SEALED_REQUEST_PARAM).and_then(|text| unseal(&context, text));
+    let request = unsealed.unwrap_or_else(|| {
+        let request = oidc.parse_end_session(&context, &params);
+        let request =
+            request.inspect_err(|error| tracing::warn!("no redirect after logout: {error}"));
         request.unwrap_or_default()
     });
-    let head = &received.head;
+    let head = &http_request.head;
     if head.method == Method::POST
-        && context.presented().held().is_none()
-        && context.sso.replica.is_read_by_all(POSTED_LOGOUT)
+        && context.read_session_cookie().id_for_logout().is_none()
+        && context
+            .sso
+            .replica
+            .all_support_format(POSTED_LOGOUT_FEATURE)
     {
         // Browsers may keep the cookie back when another site posts a form. They send it after a redirect.
         return match seal(&context, &request) {
-            Some(request) => {
-                context.redirect(&format!("{}?{CHECKED}={}", head.uri.path(), &*request))
-            }
-            None => context.error(ErrorKind::Failed),
+            Some(request) => context.redirect(&format!(
+                "{}?{SEALED_REQUEST_PARAM}={}",
+                head.uri.path(),
+                &*request
+            )),
+            None => context.error(ErrorPageKind::Internal),
         };
     }
-    let last = request.next.clone().map(Last::Url);
-    if purpose::is_meant(&head.method, &head.headers) && !must_confirm(&context, &request).await {
-        return context.sign_out(None, last).await;
+    let destination = request.next.clone().map(LogoutDestination::Url);
+    if prefetch::is_intentional(&head.method, &head.headers)
+        && !needs_confirmation(&context, &request).await
+    {
+        return context.log_out(None, destination).await;
     }
-    let page = match last {
-        Some(last) => context.ask_for_application(None, Some(last)),
-        None => Some(context.ask_whether_to_sign_out(None)),
+    let page = match destination {
+        Some(destination) => context.confirm_service_logout(None, Some(destination)),
+        None => Some(context.confirm_logout(None)),
     };
-    page.unwrap_or_else(|| context.error(ErrorKind::Failed))
+    page.unwrap_or_else(|| context.error(ErrorPageKind::Internal))
 }
 
 /// Whether there may be a session, and no client has proven that it means this user. Any site can send a browser here.
-async fn must_confirm(context: &RequestContext<'_>, request: &LogoutRequest) -> bool {
-    let session = match context.presented().held() {
+async fn needs_confirmation(context: &RequestContext<'_>, request: &EndSessionRequest) -> bool {
+    let session = match context.read_session_cookie().id_for_logout() {
         Some(id) => gate::find_session(context, id).await,
-        None => Found::Gone,
+        None => SessionLookup::Ended,
     };
     let session = match session {
-        Found::Live(session) | Found::Idle(session) => session,
-        Found::Gone => return false,
-        Found::Unplaced | Found::Undecided => return true,
+        SessionLookup::Live(session) | SessionLookup::Idle(session) => session,
+        SessionLookup::Ended => return false,
+        SessionLookup::NotFound | SessionLookup::Undecided => return true,
     };
     // Not by `sid`: that changes when a user types the password again.
     !request.hint.as_ref().is_some_and(|(client, subject)| {
@@ -140,97 +155,112 @@ fn find_active_client(context: &RequestContext<'_>, id: &str) -> Option<ActiveCl
     ActiveClient::new(context, context.sso.services.client(id)?).ok()
 }
 
-impl Oidc {
+impl OidcServer {
     /// Checks a request. The id token in it may have expired.
-    fn read_logout(
+    fn parse_end_session(
         &self,
         context: &RequestContext<'_>,
-        asked: &Form,
-    ) -> Result<LogoutRequest, LogoutError> {
-        let given = |name| asked.one(name);
-        let hint = given("id_token_hint")?.map(|hint| {
-            let hint = self.read_hint(hint);
-            hint.ok_or(LogoutError::Hint)
+        params: &Form,
+    ) -> Result<EndSessionRequest, EndSessionError> {
+        let param = |name| params.single(name);
+        let hint = param("id_token_hint")?.map(|hint| {
+            let hint = self.verify_id_token_hint(hint);
+            hint.ok_or(EndSessionError::InvalidHint)
         });
         let hint = hint.transpose()?;
-        let proven = hint.as_ref().map(|(client, _)| client.as_str());
-        let named = given("client_id")?;
-        if proven.zip(named).is_some_and(|(one, other)| one != other) {
-            return Err(LogoutError::OtherClient);
+        let hinted_id = hint.as_ref().map(|(client, _)| client.as_str());
+        let client_id = param("client_id")?;
+        if hinted_id.zip(client_id).is_some_and(|(a, b)| a != b) {
+            return Err(EndSessionError::ClientMismatch);
         }
-        let Some(uri) = given("post_logout_redirect_uri")? else {
-            return Ok(LogoutRequest { hint, next: None });
+        let Some(uri) = param("post_logout_redirect_uri")? else {
+            return Ok(EndSessionRequest { hint, next: None });
         };
-        let id = proven.or(named);
-        let id = id.ok_or(LogoutError::NoClient)?;
-        let client = find_active_client(context, id).ok_or(LogoutError::UnknownClient)?;
+        let id = hinted_id.or(client_id);
+        let id = id.ok_or(EndSessionError::MissingClient)?;
+        let client = find_active_client(context, id).ok_or(EndSessionError::UnknownClient)?;
         let client = client.service();
-        let is_own = client.logout_urls.iter().any(|url| url == uri);
-        if !(is_own && redirect_uri::check(uri).is_ok() || client.takes_redirect_uri(uri)) {
-            return Err(LogoutError::RedirectUri(id.to_owned()));
+        let is_logout_url = client.logout_urls.iter().any(|url| url == uri);
+        if !(is_logout_url && redirect_uri::validate(uri).is_ok()
+            || client.allows_redirect_uri(uri))
+        {
+            return Err(EndSessionError::UnregisteredRedirectUri(id.to_owned()));
         }
-        let state = given("state")?.map(|state| ("state", state.to_owned()));
+        let state = param("state")?.map(|state| ("state", state.to_owned()));
         let next = Some(add_query(uri, state.as_slice()));
-        Ok(LogoutRequest { hint, next })
+        Ok(EndSessionRequest { hint, next })
     }
 
     /// The client and the user in an id token of ours.
-    fn read_hint(&self, hint: &str) -> Option<(String, String)> {
-        let claims = verify(hint, Kind::IdToken, &published(&self.keys.load())).ok()?;
+    fn verify_id_token_hint(&self, hint: &str) -> Option<(String, String)> {
+        let claims = verify(hint, JwtKind::IdToken, &public_jwks(&self.keys.load())).ok()?;
         let client = claims.audiences().ok()?.into_iter().next()?;
-        Some((client.to_owned(), claims.text("sub").ok()??.to_owned()))
+        Some((client.to_owned(), claims.string("sub").ok()??.to_owned()))
     }
 }
 
-impl Letters for Oidc {
-    fn are_for(&self, service: &RegisteredService) -> bool {
+impl LogoutMessageBuilder for OidcServer {
+    fn supports(&self, service: &RegisteredService) -> bool {
         service.oidc.is_some()
     }
 
-    fn write(&self, config: &Config, visit: &ApplicationVisit<'_>) -> Result<Letter, NoLetter> {
+    fn build(
+        &self,
+        config: &Config,
+        visit: &LogoutVisit<'_>,
+    ) -> Result<LogoutMessage, NoLogoutMessage> {
         let service = visit.service;
-        let terms = service.oidc.as_ref().ok_or(NoLetter::NotNeeded)?;
-        let url = service.logout_urls.first().ok_or(NoLetter::NotNeeded)?;
-        let not_now = |why: &str| NoLetter::NotNow(why.to_owned());
-        let issuer = Issuer::of(config).ok_or_else(|| not_now("http.public_url is not set"))?;
-        let issuer = terms.issuer.as_deref().unwrap_or(&issuer.name);
-        let session = began_in(visit.used, visit.session);
-        let session = derive_sid(&session, &terms.client_id);
+        let settings = service.oidc.as_ref().ok_or(NoLogoutMessage::NotNeeded)?;
+        let url = service
+            .logout_urls
+            .first()
+            .ok_or(NoLogoutMessage::NotNeeded)?;
+        let unavailable = |reason: &str| NoLogoutMessage::Unavailable(reason.to_owned());
+        let issuer = OidcIssuer::from_config(config)
+            .ok_or_else(|| unavailable("http.public_url is not set"))?;
+        let issuer = settings.issuer.as_deref().unwrap_or(&issuer.identifier);
+        let session = original_session(visit.usage, visit.session);
+        let session = derive_sid(&session, &settings.client_id);
         if service.logout_type == LogoutType::FrontChannel {
             if !headers::is_fetchable(url) {
-                return Err(NoLetter::NoAddress);
+                return Err(NoLogoutMessage::NoEndpoint);
             }
-            let about = [("iss", issuer.to_owned()), ("sid", session)];
-            return Ok(Letter {
-                url: add_query(url, &about),
-                carrier: Carrier::Frame,
+            let params = [("iss", issuer.to_owned()), ("sid", session)];
+            return Ok(LogoutMessage {
+                url: add_query(url, &params),
+                channel: LogoutChannel::Frame,
             });
         }
-        let released = visit.user.claims(&[], &[], &names(&config.oidc));
+        let released = visit.user.claims(&[], &[], &claim_mapping(&config.oidc));
         let token = LogoutToken {
             issuer,
-            client_id: &terms.client_id,
-            issued: visit.now,
-            expires: visit.now + TOKEN_LIFE,
+            client_id: &settings.client_id,
+            issued_at: visit.now,
+            expires_at: visit.now + LOGOUT_TOKEN_LIFETIME,
             jti: &visit.id,
-            session: Some(&session),
+            sid: Some(&session),
             subject: released.as_ref().map(|released| released.subject.as_str()),
         };
         let keys = self.keys.load();
-        let key =
-            signing(&keys, terms.signing).ok_or_else(|| not_now("there is no signing key"))?;
-        let token = sign(Kind::LogoutToken, &token.claims(), &key.kid, &key.private);
-        let token = token.map_err(|error| not_now(&error.to_string()))?;
-        Ok(Letter {
+        let key = find_signing_key(&keys, settings.signing_key_kind)
+            .ok_or_else(|| unavailable("there is no signing key"))?;
+        let token = sign(
+            JwtKind::LogoutToken,
+            &token.claims(),
+            &key.kid,
+            &key.private,
+        );
+        let token = token.map_err(|error| unavailable(&error.to_string()))?;
+        Ok(LogoutMessage {
             url: url.clone(),
-            carrier: Carrier::Node {
+            channel: LogoutChannel::Back {
                 // The definition names this URL itself, so it may lead into private networks.
-                reach: Reach::Named,
-                posted: Posted {
+                reach: NetworkScope::AllowPrivate,
+                body: PostBody {
                     media_type: "application/x-www-form-urlencoded",
                     content: format!("logout_token={}", form::encode(&token)).into(),
                 },
-                instead: None,
+                fallback: None,
             },
         })
     }

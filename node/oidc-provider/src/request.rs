@@ -6,117 +6,133 @@
 use std::sync::Arc;
 
 use axum::response::Response;
-use castor_oidc::authorization::{Answer, Error, Request, Sender};
+use castor_oidc::authorization::{
+    AuthorizationError, AuthorizationRequest, AuthorizationResponse, ClientCallback,
+};
 use castor_proto::ids::WallMs;
-use castor_proto::seal::Purpose;
+use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
 use serde::{Deserialize, Serialize};
 
-use crate::Oidc;
+use crate::OidcServer;
 use crate::claims::acr;
 use crate::claims::release_claims;
 use crate::client::audit_refusal;
 use crate::client::find_client;
-use crate::code::Code;
+use crate::code::AuthorizationCode;
 use crate::disclosure::{describe_release, needs_consent};
-use crate::issuer::Issuer;
+use crate::individual_claims::IndividualClaims;
+use crate::issuer::OidcIssuer;
 use crate::sealed::seal;
-use crate::single_claims::SingleClaims;
-use castor_ops::audit::Reason;
+use castor_ops::audit::RefusalReason;
 use castor_services::RegisteredService;
-use castor_services::contexts::{Context, without_passkeys};
+use castor_services::authn_context::{AuthnContext, without_passkeys};
 use castor_services::factors::Factor;
-use castor_services::oidc::Subject;
+use castor_services::oidc::SubjectType;
 use castor_services::user_view::UserView;
-use castor_sso::consents::Disclosure;
+use castor_sso::consents::ConsentRequest;
 use castor_sso::gate::IssuedTicket;
 use castor_sso::sign_in::request::RequestContext;
-use castor_sso::sign_in::target::{LoginRefusal, NoTicket, Onward, Protocol, Target};
+use castor_sso::sign_in::target::{
+    LoginRefusal, LoginTarget, NoTicketReason, ProtocolAdapter, ServiceResponder,
+};
 use castor_web::flow::FlowState;
-use castor_web::pages::ErrorKind;
+use castor_web::pages::ErrorPageKind;
 
 /// What stands before the sealed request in `service`.
-const SERVICE: &str = "castor://oidc?";
-const CONTEXT: &[u8] = b"authorization request";
-const TOO_OLD: &str = "the login request has expired; open the application again";
+const SERVICE_PREFIX: &str = "castor://oidc?";
+const SEAL_CONTEXT: &[u8] = b"authorization request";
+const EXPIRED_MESSAGE: &str = "the login request has expired; open the application again";
 /// How long a code is good, in seconds, unless the definition says something else.
-const CODE_LIFE_S: u32 = 60;
+const DEFAULT_CODE_LIFETIME_SECS: u32 = 60;
 /// Longest user name that a client can fill in, as in the form.
-const HINT_MAX: usize = 256;
+const MAX_LOGIN_HINT_BYTES: usize = 256;
 /// How far the clock of the node that sealed the request may be ahead, in milliseconds.
-const AHEAD_MS: u64 = 60_000;
+const MAX_CLOCK_SKEW_MS: u64 = 60_000;
 
 /// A request that was checked.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct AuthorizationRequest {
+pub(crate) struct PendingAuthorization {
     /// The client, and where its answer goes.
-    pub(crate) sender: Sender,
+    #[serde(rename = "sender")]
+    pub(crate) callback: ClientCallback,
     /// What it wants.
-    pub(crate) request: Request,
+    pub(crate) request: AuthorizationRequest,
     /// Whether a session is not enough.
     pub(crate) force: bool,
     /// When it was checked, in ticket time.
-    pub(crate) received: u64,
+    #[serde(rename = "received")]
+    pub(crate) received_at: u64,
 }
 
 /// The way back to the client.
 #[derive(Clone, Debug)]
 pub(crate) struct CodeResponder {
-    pub(crate) pending: AuthorizationRequest,
-    pub(crate) registered: Arc<RegisteredService>,
+    pub(crate) pending: PendingAuthorization,
+    pub(crate) service: Arc<RegisteredService>,
 }
 
-impl AuthorizationRequest {
+impl PendingAuthorization {
     /// The request as the parameters of the login page; `None` if it is too long.
     pub(crate) fn into_flow(self, context: &RequestContext<'_>) -> Option<FlowState> {
-        let text = serde_json::to_vec(&self).ok()?;
-        let (ring, nonce) = (context.sso.replica.keyring(), context.sso.nonce());
-        let sealed = SealedValue::seal(&ring, Purpose::LoginFlow, CONTEXT, nonce, &text).ok()?;
+        let json = serde_json::to_vec(&self).ok()?;
+        let (keyring, nonce) = (context.sso.replica.keyring(), context.sso.nonce());
+        let sealed =
+            SealedValue::seal(&keyring, KeyPurpose::LoginFlow, SEAL_CONTEXT, nonce, &json).ok()?;
         Some(FlowState {
-            service: Some(format!("{SERVICE}{}", sealed.to_text())),
+            service: Some(format!("{SERVICE_PREFIX}{}", sealed.to_text())),
             renew: self.force,
             ..FlowState::default()
         })
     }
 
-    fn open(token: &str, context: &RequestContext<'_>) -> Option<Self> {
+    fn unseal(token: &str, context: &RequestContext<'_>) -> Option<Self> {
         let sealed = SealedValue::from_text(token).ok()?;
-        let ring = context.sso.replica.keyring();
-        let opened = sealed.open(&ring, Purpose::LoginFlow, CONTEXT);
-        let read: Self = serde_json::from_slice(&opened.ok()?.plaintext).ok()?;
-        let life = context.sso.config.load().web.login_flow_lifetime;
-        let (now, from) = (context.sso.replica.now(), read.received);
-        let is_fresh =
-            from <= now.saturating_add(AHEAD_MS) && now <= from.saturating_add(life.as_millis());
-        is_fresh.then_some(read)
+        let keyring = context.sso.replica.keyring();
+        let opened = sealed.open(&keyring, KeyPurpose::LoginFlow, SEAL_CONTEXT);
+        let pending: Self = serde_json::from_slice(&opened.ok()?.plaintext).ok()?;
+        let lifetime = context.sso.config.load().web.login_flow_lifetime;
+        let (now, received_at) = (context.sso.replica.now(), pending.received_at);
+        let is_fresh = received_at <= now.saturating_add(MAX_CLOCK_SKEW_MS)
+            && now <= received_at.saturating_add(lifetime.as_millis());
+        is_fresh.then_some(pending)
     }
 
     /// The definition with what this request demands: a second factor, if the client accepts nothing less.
-    fn apply_demands(&self, registered: &Arc<RegisteredService>) -> Arc<RegisteredService> {
+    fn apply_acr(&self, service: &Arc<RegisteredService>) -> Arc<RegisteredService> {
         let essential = &self.request.claims.essential_acr;
-        let is_demand = !essential.is_empty();
-        let wanted = if is_demand {
+        let is_essential = !essential.is_empty();
+        let requested = if is_essential {
             essential
         } else {
             &self.request.acr_values
         };
-        let wanted = wanted.iter().filter_map(|class| Context::find(class));
-        let wanted: Vec<_> = wanted.collect();
-        if !wanted.first().is_some_and(|context| context.wants_factor()) {
-            return without_passkeys(registered, &wanted).unwrap_or_else(|| Arc::clone(registered));
+        let requested = requested
+            .iter()
+            .filter_map(|class| AuthnContext::find(class));
+        let requested: Vec<_> = requested.collect();
+        if !requested
+            .first()
+            .is_some_and(|context| context.requires_mfa())
+        {
+            return without_passkeys(service, &requested).unwrap_or_else(|| Arc::clone(service));
         }
-        let mut changed = RegisteredService::clone(registered);
-        let counts = |factor: &Factor| wanted.iter().any(|one| one.factors.contains(factor));
-        let factors: Vec<Factor> = Factor::ALL.into_iter().filter(counts).collect();
-        if wanted.iter().any(|context| !context.wants_factor()) {
+        let mut effective = RegisteredService::clone(service);
+        let is_accepted = |factor: &Factor| {
+            requested
+                .iter()
+                .any(|context| context.factors.contains(factor))
+        };
+        let factors: Vec<Factor> = Factor::ALL.into_iter().filter(is_accepted).collect();
+        if requested.iter().any(|context| !context.requires_mfa()) {
             // It takes a password too, so nobody has to set up a factor.
-            changed.factors.of_owners = true;
-        } else if is_demand {
-            changed.factors = changed.factors.insisting(&factors);
+            effective.factors.require_if_enrolled = true;
+        } else if is_essential {
+            effective.factors = effective.factors.with_asserted_factors(&factors);
         } else {
-            changed.factors.requested = factors;
+            effective.factors.requested = factors;
         }
-        Arc::new(changed)
+        Arc::new(effective)
     }
 }
 
@@ -127,83 +143,86 @@ pub(crate) fn redirect_to_login(
     passive: bool,
 ) -> Response {
     let gateway = if passive { "&gateway=true" } else { "" };
-    context.redirect(&format!("{}{gateway}", context.login_page(flow)))
+    context.redirect(&format!("{}{gateway}", context.login_url(flow)))
 }
 
 /// Takes the browser back to the client with a code, or with an error.
 pub(crate) fn send_response(
     context: &RequestContext<'_>,
-    sender: &Sender,
-    name: &str,
-    outcome: Result<&castor_oidc::Secret, Error>,
+    callback: &ClientCallback,
+    service_name: &str,
+    result: Result<&castor_oidc::Secret, AuthorizationError>,
 ) -> Response {
-    let issuer = Issuer::of(&context.sso.config.load());
-    let issuer = issuer.as_ref().map(|issuer| issuer.name.as_str());
-    match sender.answer(issuer, outcome) {
-        Answer::Redirect(url) => context.redirect(&url),
-        Answer::Form(url, fields) => {
+    let issuer = OidcIssuer::from_config(&context.sso.config.load());
+    let issuer = issuer.as_ref().map(|issuer| issuer.identifier.as_str());
+    match callback.build_response(issuer, result) {
+        AuthorizationResponse::Redirect(url) => context.redirect(&url),
+        AuthorizationResponse::Form(url, fields) => {
             let fields = fields.into_iter();
             let fields = fields.map(|(field, value)| (field.to_owned(), value));
-            context.post_page(&url, name, fields.collect())
+            context.auto_post_page(&url, service_name, fields.collect())
         }
     }
 }
 
-impl Protocol for Oidc {
-    fn target(
+impl ProtocolAdapter for OidcServer {
+    fn find_target(
         &self,
         context: &RequestContext<'_>,
         flow: &FlowState,
-    ) -> Option<Result<Target, LoginRefusal>> {
-        let token = flow.service.as_deref()?.strip_prefix(SERVICE)?;
-        let Some(pending) = AuthorizationRequest::open(token, context) else {
-            return Some(Err(LoginRefusal::Malformed(TOO_OLD.to_owned())));
+    ) -> Option<Result<LoginTarget, LoginRefusal>> {
+        let token = flow.service.as_deref()?.strip_prefix(SERVICE_PREFIX)?;
+        let Some(pending) = PendingAuthorization::unseal(token, context) else {
+            return Some(Err(LoginRefusal::Malformed(EXPIRED_MESSAGE.to_owned())));
         };
         // As the definition is now.
-        let registered = match find_client(context, &pending.sender) {
-            Ok(registered) => registered,
-            Err(refused) => return Some(Err(refused)),
+        let service = match find_client(context, &pending.callback) {
+            Ok(service) => service,
+            Err(refusal) => return Some(Err(refusal)),
         };
-        let mut demanding = pending.apply_demands(&registered);
-        let life = registered.oidc.as_ref().and_then(|terms| terms.lives.code);
-        let lifetimes = &mut Arc::make_mut(&mut demanding).lifetimes;
-        lifetimes.service_ticket = Some(life.unwrap_or(CODE_LIFE_S));
-        Some(Ok(Target {
-            address: pending.sender.redirect_uri.clone(),
-            registered: demanding,
+        let mut effective = pending.apply_acr(&service);
+        let lifetime = service
+            .oidc
+            .as_ref()
+            .and_then(|settings| settings.token_lifetimes.code);
+        let lifetimes = &mut Arc::make_mut(&mut effective).lifetimes;
+        lifetimes.service_ticket = Some(lifetime.unwrap_or(DEFAULT_CODE_LIFETIME_SECS));
+        Some(Ok(LoginTarget {
+            address: pending.callback.redirect_uri.clone(),
+            service: effective,
             renew: pending.force,
-            onward: Arc::new(CodeResponder {
-                pending,
-                registered,
-            }),
+            responder: Arc::new(CodeResponder { pending, service }),
         }))
     }
 }
 
 impl CodeResponder {
     /// Whether this is the user whom the client means, who has typed the password as recently as it wants.
-    pub(crate) fn fits(
+    pub(crate) fn is_satisfied_by(
         &self,
         context: &RequestContext<'_>,
         user: UserView<'_>,
         authenticated_at: WallMs,
     ) -> bool {
-        let AuthorizationRequest {
-            request, received, ..
+        let PendingAuthorization {
+            request,
+            received_at,
+            ..
         } = &self.pending;
-        let is_recent =
-            |most: u32| authenticated_at.saturating_add(u64::from(most) * 1000) >= *received;
+        let is_recent = |max_age: u32| {
+            authenticated_at.saturating_add(u64::from(max_age) * 1000) >= *received_at
+        };
         let released = || release_claims(context, user, &request.scopes, &[]);
-        let is_meant =
+        let matches_subject =
             |subject: &String| released().is_some_and(|released| released.subject == *subject);
         // A session of release 0.1 lacks the id from which `sub` is made.
         let is_stable = user
             .service()
             .oidc
             .as_ref()
-            .is_some_and(|terms| matches!(terms.subject, Subject::Stable));
+            .is_some_and(|settings| matches!(settings.subject, SubjectType::Stable));
         request.max_age.is_none_or(is_recent)
-            && request.claims.subject.iter().all(is_meant)
+            && request.claims.subject.iter().all(matches_subject)
             && (!is_stable || released().is_some())
     }
 
@@ -212,139 +231,160 @@ impl CodeResponder {
             let cause = "sub needs the account's id, which the directory did not return: let bind_dn read person_id, or set subjectType to public";
             audit_refusal(
                 context,
-                &self.pending.sender.client_id,
-                Reason::NoUserName,
+                &self.pending.callback.client_id,
+                RefusalReason::NoUserName,
                 cause,
             );
         }
     }
 
     /// The single claims that the client wants and gets.
-    fn single_claims(&self, context: &RequestContext<'_>, user: UserView<'_>) -> SingleClaims {
+    fn individual_claims(
+        &self,
+        context: &RequestContext<'_>,
+        user: UserView<'_>,
+    ) -> IndividualClaims {
         let request = &self.pending.request;
-        let names = request_claims(request);
+        let names = requested_claim_names(request);
         if names.is_empty() {
-            return SingleClaims::default();
+            return IndividualClaims::default();
         }
         let released = release_claims(context, user, &request.scopes, &names);
-        let released = released.map(|released| SingleClaims::among(&request.claims, &released));
+        let released =
+            released.map(|released| IndividualClaims::from_request(&request.claims, &released));
         released.unwrap_or_default()
     }
 }
 
 /// The names of all single claims in a request.
-fn request_claims(request: &Request) -> Vec<String> {
+fn requested_claim_names(request: &AuthorizationRequest) -> Vec<String> {
     [&*request.claims.id_token, &request.claims.userinfo].concat()
 }
 
-impl Onward for CodeResponder {
-    fn send(&self, context: &RequestContext<'_>, ticket: &IssuedTicket<'_>) -> Response {
-        let AuthorizationRequest {
-            sender, request, ..
+impl ServiceResponder for CodeResponder {
+    fn send_ticket(&self, context: &RequestContext<'_>, ticket: &IssuedTicket<'_>) -> Response {
+        let PendingAuthorization {
+            callback, request, ..
         } = &self.pending;
-        let (name, user) = (&self.registered.name, ticket.authorized.user());
-        if !self.fits(
+        let (name, user) = (&self.service.name, ticket.authorized.user());
+        if !self.is_satisfied_by(
             context,
             user,
             ticket.authorized.authenticated_at().unwrap_or(0),
         ) {
-            let again = AuthorizationRequest {
+            let forced = PendingAuthorization {
                 force: true,
                 ..self.pending.clone()
             };
-            let may_ask = !request.prompt.none && !self.pending.force;
-            return match again.into_flow(context).filter(|_| may_ask) {
+            let may_prompt = !request.prompt.none && !self.pending.force;
+            return match forced.into_flow(context).filter(|_| may_prompt) {
                 Some(flow) => redirect_to_login(context, &flow, false),
                 None => {
                     self.audit_missing_subject(context, user);
-                    send_response(context, sender, name, Err(Error::LoginRequired))
+                    send_response(
+                        context,
+                        callback,
+                        name,
+                        Err(AuthorizationError::LoginRequired),
+                    )
                 }
             };
         }
-        let demanded = request.claims.essential_acr.as_slice();
-        if !demanded.is_empty() && acr(demanded, user).is_none() {
+        let essential = request.claims.essential_acr.as_slice();
+        if !essential.is_empty() && acr(essential, user).is_none() {
             return send_response(
                 context,
-                sender,
+                callback,
                 name,
-                Err(Error::UnmetAuthenticationRequirements),
+                Err(AuthorizationError::UnmetAuthenticationRequirements),
             );
         }
-        let claims = self.single_claims(context, user);
+        let claims = self.individual_claims(context, user);
         let scopes = user
             .service()
             .oidc
             .as_ref()
-            .map(|terms| terms.permitted(&request.scopes))
+            .map(|settings| settings.permitted_scopes(&request.scopes))
             .unwrap_or_default();
         match seal(
             context,
-            &Code::new(&ticket.id, sender, request, scopes, claims),
+            &AuthorizationCode::new(&ticket.id, callback, request, scopes, claims),
         ) {
-            Some(code) => send_response(context, sender, name, Ok(&code)),
-            None => context.error(ErrorKind::Failed),
+            Some(code) => send_response(context, callback, name, Ok(&code)),
+            None => context.error(ErrorPageKind::Internal),
         }
     }
 
-    fn send_back(&self, context: &RequestContext<'_>, why: NoTicket) -> Response {
-        let error = match why {
-            NoTicket::Page => Error::LoginRequired,
-            NoTicket::Consent => Error::ConsentRequired,
-            NoTicket::Declined | NoTicket::Access => Error::AccessDenied,
+    fn send_without_ticket(
+        &self,
+        context: &RequestContext<'_>,
+        reason: NoTicketReason,
+    ) -> Response {
+        let error = match reason {
+            NoTicketReason::InteractionRequired => AuthorizationError::LoginRequired,
+            NoTicketReason::ConsentRequired => AuthorizationError::ConsentRequired,
+            NoTicketReason::Declined | NoTicketReason::AccessDenied => {
+                AuthorizationError::AccessDenied
+            }
         };
         send_response(
             context,
-            &self.pending.sender,
-            &self.registered.name,
+            &self.pending.callback,
+            &self.service.name,
             Err(error),
         )
     }
 
-    fn discloses(
+    fn consent_request(
         &self,
         context: &RequestContext<'_>,
         user: UserView<'_>,
         authenticated_at: WallMs,
-    ) -> Option<Disclosure> {
+    ) -> Option<ConsentRequest> {
         // Whoever has to type the password first is asked afterwards.
-        if !needs_consent(context, &self.registered) || !self.fits(context, user, authenticated_at)
+        if !needs_consent(context, &self.service)
+            || !self.is_satisfied_by(context, user, authenticated_at)
         {
             return None;
         }
         let request = &self.pending.request;
-        let disclosure =
-            describe_release(context, user, &request.scopes, &request_claims(request))?;
-        Some(Disclosure {
-            asks_again: request.prompt.consent,
+        let disclosure = describe_release(
+            context,
+            user,
+            &request.scopes,
+            &requested_claim_names(request),
+        )?;
+        Some(ConsentRequest {
+            force_prompt: request.prompt.consent,
             ..disclosure
         })
     }
 
-    fn after_password(&self, context: &RequestContext<'_>) -> Option<FlowState> {
+    fn flow_after_password(&self, context: &RequestContext<'_>) -> Option<FlowState> {
         let mut pending = self.pending.clone();
-        let was_asked = std::mem::take(&mut pending.request.prompt.select_account);
+        let select_account = std::mem::take(&mut pending.request.prompt.select_account);
         if !std::mem::take(&mut pending.force) {
-            return was_asked.then(|| pending.into_flow(context))?;
+            return select_account.then(|| pending.into_flow(context))?;
         }
         // The session is enough from now on, if it began after the request.
         pending.request.max_age = Some(0);
         pending.into_flow(context)
     }
 
-    fn with_other_account(&self, context: &RequestContext<'_>) -> Option<FlowState> {
-        let again = || {
-            AuthorizationRequest {
+    fn flow_for_other_account(&self, context: &RequestContext<'_>) -> Option<FlowState> {
+        let forced = || {
+            PendingAuthorization {
                 force: true,
                 ..self.pending.clone()
             }
             .into_flow(context)
         };
-        self.pending.request.prompt.select_account.then(again)?
+        self.pending.request.prompt.select_account.then(forced)?
     }
 
     fn login_hint(&self) -> Option<&str> {
         let hint = self.pending.request.login_hint.as_deref()?;
-        let is_name = hint.len() <= HINT_MAX && !hint.contains(char::is_control);
-        is_name.then_some(hint)
+        let is_valid = hint.len() <= MAX_LOGIN_HINT_BYTES && !hint.contains(char::is_control);
+        is_valid.then_some(hint)
     }
 }

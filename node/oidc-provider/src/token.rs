@@ -4,25 +4,28 @@ use axum::Extension;
 use axum::response::Response;
 use castor_oidc::Secret;
 use castor_oidc::claims::IdToken;
-use castor_oidc::jws::{Kind, sign};
-use castor_oidc::token::{Answer, DEVICE_CODE, Error, Grant as TokenRequest, check_verifier};
+use castor_oidc::jws::{JwtKind, sign};
+use castor_oidc::token::{
+    AccessTokenResponse, DEVICE_CODE_RESPONSE_TYPE, GrantRequest as TokenRequest, OAuthTokenError,
+    check_verifier,
+};
 use castor_proto::ticket::{TicketId, TicketKey};
 use castor_signing::KeyKind;
 use http::{HeaderValue, StatusCode, header};
 use jiff::SignedDuration;
 
-use crate::Oidc;
-use crate::bearer::describe_user_token;
-use crate::claims::{acr_or_usual, amr, auth_time, release_claims};
+use crate::OidcServer;
+use crate::bearer::user_token_claims;
+use crate::claims::{acr_or_default, amr, auth_time, release_claims};
 use crate::client::{audit_refusal, authenticate_client, json_response, read_form};
 use crate::client_credentials::issue_client_token;
-use crate::code::Code;
-use crate::issuer::Issuer;
-use crate::keys::signing;
+use crate::code::AuthorizationCode;
+use crate::individual_claims::IndividualClaims;
+use crate::issuer::OidcIssuer;
+use crate::keys::find_signing_key;
 use crate::sealed::{AccessToken, RefreshToken, seal, unseal};
-use crate::single_claims::SingleClaims;
 use castor_cluster::tickets::ClaimRequest;
-use castor_ops::audit::{Action, Reason, Why};
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::oidc::{OFFLINE_ACCESS, OPENID};
 use castor_sso::gate::{self, ActiveClient, AuthorizedGrant, Denial, PresentedToken};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, log_ticket};
@@ -32,11 +35,11 @@ use castor_web::paths::OIDC_TOKEN;
 
 /// What a client gets.
 pub(crate) struct IssuedTokens {
-    pub(crate) access: Secret,
+    pub(crate) access_token: Secret,
     /// Seconds until the access token expires.
     pub(crate) expires_in: u64,
-    pub(crate) refresh: Option<Secret>,
-    pub(crate) id: Option<Secret>,
+    pub(crate) refresh_token: Option<Secret>,
+    pub(crate) id_token: Option<Secret>,
     pub(crate) scopes: Vec<String>,
 }
 
@@ -46,7 +49,7 @@ struct TokenContent<'a> {
     grant: &'a AuthorizedGrant,
     /// The scopes of the access token. The client may ask for fewer than the grant has.
     scopes: Vec<String>,
-    claims: &'a SingleClaims,
+    claims: &'a IndividualClaims,
     acr: &'a [String],
     /// The resources of the grant.
     resources: &'a [String],
@@ -55,61 +58,66 @@ struct TokenContent<'a> {
 }
 
 /// Answers `POST /oidc/oidcAccessToken`.
-pub(crate) async fn post(Extension(oidc): Extension<Oidc>, mut received: HttpRequest) -> Response {
-    let form = read_form(&mut received).await;
-    let context = received.context();
-    let given = match &form {
-        Some(form) if begins_device(form) => return oidc.begin_device(&context, form).await,
-        Some(form) => oidc.grant(&context, form).await,
-        None => Err(Error::GrantType),
-    };
-    match given {
-        Ok(granted) => {
-            let answer = Answer {
-                access_token: &granted.access,
-                expires_in: granted.expires_in,
-                refresh_token: granted.refresh.as_deref(),
-                id_token: granted.id.as_deref(),
-                scopes: &granted.scopes,
-            };
-            json_response(&context, StatusCode::OK, &answer.to_json())
+pub(crate) async fn post(
+    Extension(oidc): Extension<OidcServer>,
+    mut request: HttpRequest,
+) -> Response {
+    let form = read_form(&mut request).await;
+    let context = request.context();
+    let result = match &form {
+        Some(form) if is_device_authorization(form) => {
+            return oidc.handle_device_authorization(&context, form).await;
         }
-        Err(error) => refuse_client(&context, &error),
+        Some(form) => oidc.handle_token_request(&context, form).await,
+        None => Err(OAuthTokenError::UnsupportedGrantType),
+    };
+    match result {
+        Ok(tokens) => {
+            let response = AccessTokenResponse {
+                access_token: &tokens.access_token,
+                expires_in: tokens.expires_in,
+                refresh_token: tokens.refresh_token.as_deref(),
+                id_token: tokens.id_token.as_deref(),
+                scopes: &tokens.scopes,
+            };
+            json_response(&context, StatusCode::OK, &response.to_json())
+        }
+        Err(error) => error_response(&context, &error),
     }
 }
 
 /// Whether a device begins here, as with Apereo CAS. Later it sends a code, too.
-fn begins_device(form: &Form) -> bool {
-    form.one("response_type") == Ok(Some(DEVICE_CODE))
+fn is_device_authorization(form: &Form) -> bool {
+    form.single("response_type") == Ok(Some(DEVICE_CODE_RESPONSE_TYPE))
         && !form.has("grant_type")
         && !form.has("code")
 }
 
 /// Tells a program why it gets nothing.
-pub(crate) fn refuse_client(context: &RequestContext<'_>, error: &Error) -> Response {
+pub(crate) fn error_response(context: &RequestContext<'_>, error: &OAuthTokenError) -> Response {
     let status = StatusCode::from_u16(error.status()).unwrap_or(StatusCode::BAD_REQUEST);
     let mut response = json_response(context, status, &error.to_json());
-    if let Error::Throttled(seconds) = error {
+    if let OAuthTokenError::Throttled(seconds) = error {
         let headers = response.headers_mut();
         headers.insert(header::RETRY_AFTER, (*seconds).into());
     }
     if status == StatusCode::UNAUTHORIZED {
-        let basic = HeaderValue::from_static("Basic realm=\"Castor\"");
+        let challenge = HeaderValue::from_static("Basic realm=\"Castor\"");
         response
             .headers_mut()
-            .insert(header::WWW_AUTHENTICATE, basic);
+            .insert(header::WWW_AUTHENTICATE, challenge);
     }
     response
 }
 
 /// How long an access token is valid, in milliseconds.
-pub(crate) fn access_token_life(context: &RequestContext<'_>, client: &ActiveClient) -> u64 {
-    let usual = context.sso.config.load().oidc.access_token_life.as_millis();
+pub(crate) fn access_token_lifetime_ms(context: &RequestContext<'_>, client: &ActiveClient) -> u64 {
+    let default = context.sso.config.load().oidc.access_token_life.as_millis();
     client
-        .terms()
-        .lives
+        .settings()
+        .token_lifetimes
         .access
-        .map_or(usual, |seconds| u64::from(seconds) * 1000)
+        .map_or(default, |seconds| u64::from(seconds) * 1000)
 }
 
 /// The audiences of an access token. A refusal is recorded.
@@ -118,45 +126,50 @@ pub(crate) fn select_audiences(
     client: &ActiveClient,
     granted: &[String],
     requested: &[String],
-) -> Result<Vec<String>, Error> {
+) -> Result<Vec<String>, OAuthTokenError> {
     let cause =
         "it requests a resource that is not in its audience, or was not in the original request";
     client
-        .terms()
+        .settings()
         .select_audiences(granted, requested)
         .ok_or_else(|| {
-            audit_refusal(context, client.id(), Reason::WrongTokenRequest, cause);
-            Error::Target
+            audit_refusal(
+                context,
+                client.id(),
+                RefusalReason::WrongTokenRequest,
+                cause,
+            );
+            OAuthTokenError::InvalidTarget
         })
 }
 
 /// A client discards its grant after `invalid_grant`, so a temporary denial must not say that.
-fn to_error(denial: &Denial) -> Error {
+fn denial_to_error(denial: &Denial) -> OAuthTokenError {
     if denial.is_temporary() {
-        Error::TemporarilyUnavailable
+        OAuthTokenError::TemporarilyUnavailable
     } else {
-        Error::Grant
+        OAuthTokenError::InvalidGrant
     }
 }
 
-impl Oidc {
-    async fn grant(
+impl OidcServer {
+    async fn handle_token_request(
         &self,
         context: &RequestContext<'_>,
         form: &Form,
-    ) -> Result<IssuedTokens, Error> {
-        let request = TokenRequest::read(form.iter());
+    ) -> Result<IssuedTokens, OAuthTokenError> {
+        let request = TokenRequest::parse(form.iter());
         let client = match (authenticate_client(context, form).await, &request) {
             // The grants of a disabled client have ended.
             (
-                Err(Error::UnauthorizedClient),
-                Ok(TokenRequest::Code { .. } | TokenRequest::Refresh { .. }),
-            ) => return Err(Error::Grant),
+                Err(OAuthTokenError::UnauthorizedClient),
+                Ok(TokenRequest::AuthorizationCode { .. } | TokenRequest::RefreshToken { .. }),
+            ) => return Err(OAuthTokenError::InvalidGrant),
             (client, _) => client?,
         };
-        let resources = castor_oidc::resources(form.iter())?;
+        let resources = castor_oidc::parse_resources(form.iter())?;
         match request? {
-            TokenRequest::Code {
+            TokenRequest::AuthorizationCode {
                 code,
                 redirect_uri,
                 verifier,
@@ -171,14 +184,14 @@ impl Oidc {
                 )
                 .await
             }
-            TokenRequest::Refresh { token, scopes } => {
+            TokenRequest::RefreshToken { token, scopes } => {
                 self.refresh_tokens(context, &client, &token, &scopes, &resources)
                     .await
             }
-            TokenRequest::Client { scopes } => {
+            TokenRequest::ClientCredentials { scopes } => {
                 issue_client_token(self, context, &client, &scopes, &resources)
             }
-            TokenRequest::Device { code } => {
+            TokenRequest::DeviceCode { code } => {
                 self.poll_device(context, &client, &code, &resources).await
             }
         }
@@ -189,42 +202,42 @@ impl Oidc {
         &self,
         context: &RequestContext<'_>,
         client: &ActiveClient,
-        text: &str,
+        sealed_code: &str,
         redirect_uri: Option<&str>,
         verifier: Option<&str>,
         resources: &[String],
-    ) -> Result<IssuedTokens, Error> {
-        let refuse = |reason, cause: &str| {
+    ) -> Result<IssuedTokens, OAuthTokenError> {
+        let reject = |reason, cause: &str| {
             audit_refusal(context, client.id(), reason, cause);
-            Error::Grant
+            OAuthTokenError::InvalidGrant
         };
-        let code = unseal::<Code>(context, text).ok_or_else(|| {
-            refuse(
-                Reason::WrongGrant,
+        let code = unseal::<AuthorizationCode>(context, sealed_code).ok_or_else(|| {
+            reject(
+                RefusalReason::WrongGrant,
                 "the code is unknown, or was issued before a key rotation",
             )
         })?;
         if code.client != client.id() {
-            return Err(refuse(
-                Reason::WrongGrant,
+            return Err(reject(
+                RefusalReason::WrongGrant,
                 "the code belongs to another client",
             ));
         }
         if redirect_uri != Some(&*code.redirect_uri) {
             let cause =
                 "redirect_uri is missing, or differs from the one in the authorization request";
-            return Err(refuse(Reason::WrongTokenRequest, cause));
+            return Err(reject(RefusalReason::WrongTokenRequest, cause));
         }
         check_verifier(code.challenge.as_deref(), verifier).inspect_err(|error| {
             audit_refusal(
                 context,
                 client.id(),
-                Reason::WrongTokenRequest,
+                RefusalReason::WrongTokenRequest,
                 &error.to_string(),
             )
         })?;
         let ticket = TicketId::parse(&code.ticket)
-            .map_err(|_| refuse(Reason::WrongGrant, "the code is unknown"))?;
+            .map_err(|_| reject(RefusalReason::WrongGrant, "the code is unknown"))?;
         let audiences = select_audiences(context, client, &code.resources, resources)?;
         log_ticket(&ticket.masked());
         let claim = ClaimRequest {
@@ -238,7 +251,7 @@ impl Oidc {
         };
         let grant = gate::redeem_code(context, client, &claim, &code.scopes)
             .await
-            .map_err(|denial| to_error(&denial))?;
+            .map_err(|denial| denial_to_error(&denial))?;
         let content = TokenContent {
             client,
             grant: &grant,
@@ -249,7 +262,7 @@ impl Oidc {
             audiences,
             nonce: code.nonce.as_deref(),
         };
-        let tokens = self.write_tokens(context, content);
+        let tokens = self.issue_tokens(context, content);
         if tokens.is_err() {
             grant.discard(context).await;
         }
@@ -260,47 +273,51 @@ impl Oidc {
         &self,
         context: &RequestContext<'_>,
         client: &ActiveClient,
-        text: &str,
+        sealed_token: &str,
         requested: &[String],
         resources: &[String],
-    ) -> Result<IssuedTokens, Error> {
-        let refuse = |cause: &str, error| {
-            audit_refusal(context, client.id(), Reason::WrongGrant, cause);
+    ) -> Result<IssuedTokens, OAuthTokenError> {
+        let reject = |cause: &str, error| {
+            audit_refusal(context, client.id(), RefusalReason::WrongGrant, cause);
             error
         };
-        let token = unseal::<RefreshToken>(context, text)
-            .ok_or_else(|| refuse("the refresh token is unknown", Error::Grant))?;
+        let token = unseal::<RefreshToken>(context, sealed_token).ok_or_else(|| {
+            reject(
+                "the refresh token is unknown",
+                OAuthTokenError::InvalidGrant,
+            )
+        })?;
         if token.client != client.id() {
-            return Err(refuse(
+            return Err(reject(
                 "the refresh token belongs to another client",
-                Error::Grant,
+                OAuthTokenError::InvalidGrant,
             ));
         }
         // Many clients repeat the scopes of their first request, also those that they never got.
-        let is_excess = |scope: &String| {
+        let exceeds_grant = |scope: &String| {
             !token.scopes.contains(scope)
                 && scope != OFFLINE_ACCESS
-                && client.terms().permits(scope)
+                && client.settings().permits(scope)
         };
-        if requested.iter().any(is_excess) {
-            return Err(refuse(
+        if requested.iter().any(exceeds_grant) {
+            return Err(reject(
                 "it asks for a scope that the refresh token does not have",
-                Error::Scope,
+                OAuthTokenError::InvalidScope,
             ));
         }
         let audiences = select_audiences(context, client, &token.resources, resources)?;
         let presented = PresentedToken {
-            grant: token.grant.grant().ok_or(Error::Grant)?,
+            grant: token.grant.decode().ok_or(OAuthTokenError::InvalidGrant)?,
             origin: token.origin,
             scopes: &token.scopes,
             expires_at: None,
         };
         let grant = gate::refresh(context, client, presented, token.number)
             .await
-            .map_err(|denial| to_error(&denial))?;
+            .map_err(|denial| denial_to_error(&denial))?;
         let mut scopes = grant.scopes.clone();
         scopes.retain(|scope| requested.is_empty() || requested.contains(scope));
-        self.write_tokens(
+        self.issue_tokens(
             context,
             TokenContent {
                 client,
@@ -315,30 +332,30 @@ impl Oidc {
         )
     }
 
-    fn write_tokens(
+    fn issue_tokens(
         &self,
         context: &RequestContext<'_>,
         content: TokenContent<'_>,
-    ) -> Result<IssuedTokens, Error> {
+    ) -> Result<IssuedTokens, OAuthTokenError> {
         let TokenContent { client, grant, .. } = content;
         let now = context.sso.replica.now();
-        let until = grant
+        let expires_at = grant
             .expires_at
-            .min(now + access_token_life(context, client));
+            .min(now + access_token_lifetime_ms(context, client));
         let access = AccessToken {
             grant: grant.grant.into(),
             client: client.id().to_owned(),
             scopes: content.scopes.clone(),
             claims: content.claims.userinfo.clone(),
             audiences: content.audiences.clone(),
-            since: Some(now),
-            until,
+            issued_at: Some(now),
+            expires_at,
             origin: Some(grant.origin),
         };
-        let sealed = seal(context, &access).ok_or(Error::TemporarilyUnavailable)?;
-        let claims = || describe_user_token(context, client, &sealed, &access, grant);
-        let access = self.to_jwt(context, client, &sealed, claims)?;
-        let refresh = grant.refresh_number.and_then(|number| {
+        let sealed = seal(context, &access).ok_or(OAuthTokenError::TemporarilyUnavailable)?;
+        let claims = || user_token_claims(context, client, &sealed, &access, grant);
+        let access_token = self.format_access_token(context, client, &sealed, claims)?;
+        let refresh_token = grant.refresh_number.and_then(|number| {
             let token = RefreshToken {
                 grant: grant.grant.into(),
                 client: client.id().to_owned(),
@@ -351,84 +368,85 @@ impl Oidc {
             seal(context, &token)
         });
         let is_openid =
-            client.terms().has_openid && content.scopes.iter().any(|scope| scope == OPENID);
-        let id = is_openid
-            .then(|| self.write_id_token(context, &content, &access, until))
+            client.settings().allows_openid && content.scopes.iter().any(|scope| scope == OPENID);
+        let id_token = is_openid
+            .then(|| self.issue_id_token(context, &content, &access_token, expires_at))
             .transpose()?;
         context.audit(
-            Action::TokensCreated,
+            AuditAction::TokensCreated,
             Some(grant.authorized.user().name().as_str()),
             format!("tokens for {}", client.id()),
         );
         Ok(IssuedTokens {
-            access,
-            expires_in: until.saturating_sub(now) / 1000,
-            refresh,
-            id,
+            access_token,
+            expires_in: expires_at.saturating_sub(now) / 1000,
+            refresh_token,
+            id_token,
             scopes: content.scopes,
         })
     }
 
-    fn write_id_token(
+    fn issue_id_token(
         &self,
         context: &RequestContext<'_>,
         content: &TokenContent<'_>,
-        access: &Secret,
-        access_ends: u64,
-    ) -> Result<Secret, Error> {
-        let (terms, authorized) = (content.client.terms(), &content.grant.authorized);
-        let (id, user) = (&terms.client_id, authorized.user());
+        access_token: &Secret,
+        access_expiry: u64,
+    ) -> Result<Secret, OAuthTokenError> {
+        let (settings, authorized) = (content.client.settings(), &content.grant.authorized);
+        let (id, user) = (&settings.client_id, authorized.user());
         let Some(released) =
             release_claims(context, user, &content.scopes, &content.claims.id_token)
         else {
-            let what = format!("{id}: the user has no user name for this client");
+            let message = format!("{id}: the user has no user name for this client");
             context.audit_refusal(
-                Action::TokensNotCreated,
+                AuditAction::TokensNotCreated,
                 Some(user.name().as_str()),
-                what,
-                Why::new(Reason::NoUserName, Some(id)),
+                message,
+                RefusalDetails::new(RefusalReason::NoUserName, Some(id)),
             );
-            return Err(Error::Grant);
+            return Err(OAuthTokenError::InvalidGrant);
         };
-        let issuer = Issuer::of(&context.sso.config.load()).ok_or(Error::TemporarilyUnavailable)?;
-        let issued = clock::timestamp(context.sso.replica.date_now());
-        let own_end = terms
-            .lives
+        let issuer = OidcIssuer::from_config(&context.sso.config.load())
+            .ok_or(OAuthTokenError::TemporarilyUnavailable)?;
+        let issued_at = clock::timestamp(context.sso.replica.date_now());
+        let custom_expiry = settings
+            .token_lifetimes
             .id
-            .map(|life| issued + SignedDuration::from_secs(life.into()));
+            .map(|seconds| issued_at + SignedDuration::from_secs(seconds.into()));
         let token = IdToken {
-            issuer: terms.issuer.as_deref().unwrap_or(&issuer.name),
+            issuer: settings.issuer.as_deref().unwrap_or(&issuer.identifier),
             subject: &released.subject,
             client_id: id,
             // *Security*: an API that verifies JWTs could take an ID token with its name for an access token.
-            audiences: if terms.has_jwt_access_tokens {
+            audiences: if settings.has_jwt_access_tokens {
                 &[]
             } else {
-                &terms.audiences
+                &settings.audiences
             },
-            issued,
-            expires: own_end
-                .unwrap_or_else(|| clock::timestamp(context.sso.replica.date(access_ends))),
+            issued_at,
+            expires_at: custom_expiry
+                .unwrap_or_else(|| clock::timestamp(context.sso.replica.date(access_expiry))),
             auth_time: auth_time(context, authorized),
             nonce: content.nonce,
-            acr: Some(acr_or_usual(content.acr, user)),
+            acr: Some(acr_or_default(content.acr, user)),
             amr: amr(user),
-            session: &derive_sid(&authorized.session_key(), id),
-            access_token: Some(access),
+            sid: &derive_sid(&authorized.session_key(), id),
+            access_token: Some(access_token),
             jti: &format!("{:032x}", u128::from_be_bytes(context.sso.rng.bytes())),
-            person: &released.claims,
+            user_claims: &released.claims,
         };
         let keys = self.keys.load();
-        let key = signing(&keys, terms.signing).ok_or(Error::TemporarilyUnavailable)?;
-        let signed = sign(Kind::IdToken, &token.claims(), &key.kid, &key.private);
-        signed
-            .map(|token| token.as_str().into())
-            .map_err(|_| Error::TemporarilyUnavailable)
+        let key = find_signing_key(&keys, settings.signing_key_kind)
+            .ok_or(OAuthTokenError::TemporarilyUnavailable)?;
+        let jwt = sign(JwtKind::IdToken, &token.claims(), &key.kid, &key.private);
+        jwt.map(|token| token.as_str().into())
+            .map_err(|_| OAuthTokenError::TemporarilyUnavailable)
     }
 
     /// Whether there is a key that signs for a client.
-    pub(crate) fn signs(&self, kind: KeyKind) -> bool {
-        signing(&self.keys.load(), kind).is_some()
+    pub(crate) fn can_sign(&self, kind: KeyKind) -> bool {
+        find_signing_key(&self.keys.load(), kind).is_some()
     }
 }
 

@@ -6,8 +6,8 @@ use castor_oidc::claims::Userinfo;
 use http::{HeaderValue, StatusCode, header};
 use serde_json::{Value, json};
 
-use crate::Oidc;
-use crate::bearer::{BearerError, Holder};
+use crate::OidcServer;
+use crate::bearer::{BearerError, TokenSubject};
 use crate::claims::{auth_time, release_claims};
 use crate::client::{json_response, read_form};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
@@ -20,19 +20,22 @@ enum UserinfoError {
 }
 
 /// Answers `GET /oidc/oidcProfile`.
-pub(crate) async fn get(Extension(oidc): Extension<Oidc>, received: HttpRequest) -> Response {
-    let context = received.context();
-    answer_userinfo(&oidc, &context, read_bearer_token(&context)).await
+pub(crate) async fn get(Extension(oidc): Extension<OidcServer>, request: HttpRequest) -> Response {
+    let context = request.context();
+    handle_userinfo(&oidc, &context, read_bearer_token(&context)).await
 }
 
 /// Answers `POST /oidc/oidcProfile`. The token may be in the form.
-pub(crate) async fn post(Extension(oidc): Extension<Oidc>, mut received: HttpRequest) -> Response {
-    let form = read_form(&mut received).await;
-    let context = received.context();
-    let posted = form
+pub(crate) async fn post(
+    Extension(oidc): Extension<OidcServer>,
+    mut request: HttpRequest,
+) -> Response {
+    let form = read_form(&mut request).await;
+    let context = request.context();
+    let form_token = form
         .as_ref()
-        .and_then(|form| form.one("access_token").ok()?);
-    answer_userinfo(&oidc, &context, read_bearer_token(&context).or(posted)).await
+        .and_then(|form| form.single("access_token").ok()?);
+    handle_userinfo(&oidc, &context, read_bearer_token(&context).or(form_token)).await
 }
 
 /// The token in the header.
@@ -42,8 +45,8 @@ fn read_bearer_token<'r>(context: &RequestContext<'r>) -> Option<&'r str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-async fn answer_userinfo(
-    oidc: &Oidc,
+async fn handle_userinfo(
+    oidc: &OidcServer,
     context: &RequestContext<'_>,
     token: Option<&str>,
 ) -> Response {
@@ -77,7 +80,7 @@ async fn answer_userinfo(
 }
 
 async fn find_claims(
-    oidc: &Oidc,
+    oidc: &OidcServer,
     context: &RequestContext<'_>,
     token: Option<&str>,
 ) -> Result<Value, UserinfoError> {
@@ -85,12 +88,12 @@ async fn find_claims(
         .authorize_bearer(context, token.unwrap_or_default())
         .await
         .map_err(UserinfoError::Token)?;
-    let Holder::User(token, grant) = bearer.holder else {
+    let TokenSubject::User(token, grant) = bearer.subject else {
         return Err(UserinfoError::NoUser);
     };
     let user = grant.authorized.user();
     let released = release_claims(context, user, &grant.scopes, &token.claims);
-    let (released, terms) = released
+    let (released, settings) = released
         .zip(user.service().oidc.as_ref())
         .ok_or(UserinfoError::Token(BearerError::Invalid))?;
     let userinfo = Userinfo {
@@ -98,7 +101,7 @@ async fn find_claims(
         client_id: &token.client,
         service: &user.service().name,
         auth_time: auth_time(context, &grant.authorized),
-        person: &released.claims,
+        user_claims: &released.claims,
     };
-    Ok(userinfo.claims(terms.userinfo).into())
+    Ok(userinfo.claims(settings.userinfo_format).into())
 }

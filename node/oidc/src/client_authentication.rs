@@ -10,93 +10,97 @@ use jiff::{SignedDuration, Timestamp};
 use percent_encoding::percent_decode;
 use zeroize::Zeroizing;
 
-use crate::authorization::CLIENT_ID_MAX;
+use crate::authorization::MAX_CLIENT_ID_BYTES;
 use crate::jwk::Jwk;
-use crate::jws::{self, Kind, Token};
+use crate::jws::{self, JwtKind, UnverifiedJwt};
 use crate::parameters::{ParameterLimits, Parameters};
 use crate::{ParameterError, Secret};
 
 /// Longest header, in bytes. Its texts may be encoded twice.
-const HEADER_MAX: usize = 4 * (CLIENT_ID_MAX + SECRET_MAX);
+const MAX_HEADER_BYTES: usize = 4 * (MAX_CLIENT_ID_BYTES + MAX_SECRET_BYTES);
 
-const SECRET_MAX: usize = 1024;
+const MAX_SECRET_BYTES: usize = 1024;
 
-const KNOWN: &ParameterLimits = &[
-    ("client_id", CLIENT_ID_MAX),
-    ("client_secret", SECRET_MAX),
+const PARAMETER_LIMITS: &ParameterLimits = &[
+    ("client_id", MAX_CLIENT_ID_BYTES),
+    ("client_secret", MAX_SECRET_BYTES),
     ("client_assertion_type", 128),
-    ("client_assertion", jws::TOKEN_MAX),
+    ("client_assertion", jws::MAX_JWT_BYTES),
 ];
 
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 
 /// How far the clocks of clients may be wrong.
-const SKEW: SignedDuration = SignedDuration::from_secs(60);
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(60);
 
 /// Longest life of an assertion. Some libraries give it an hour.
-const ASSERTION_LIFE: SignedDuration = SignedDuration::from_hours(1);
+const MAX_ASSERTION_LIFETIME: SignedDuration = SignedDuration::from_hours(1);
 /// The same without `iat` and `nbf`.
-const UNDATED_LIFE: SignedDuration = SignedDuration::from_mins(5);
+const MAX_UNDATED_LIFETIME: SignedDuration = SignedDuration::from_mins(5);
 
 /// Why a client is not who it says. Every one of them is `invalid_client`, except for parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum ClientAuthError {
     /// A parameter is missing, repeated or too long.
     #[error(transparent)]
     Parameter(#[from] ParameterError),
     /// It is not `Basic` with a name and a secret.
     #[error("the Authorization header is malformed")]
-    Header,
+    MalformedHeader,
     /// Header and body differ, or there is a secret beside an assertion.
     #[error("the client uses more than one authentication method")]
-    SeveralWays,
+    MultipleMethods,
     /// The assertion cannot be verified.
     #[error("the client assertion is refused: {0}")]
-    Assertion(#[from] jws::Error),
+    Assertion(#[from] jws::JwsError),
     /// It is meant for another server, or speaks of another client.
     #[error("the claim {0} of the client assertion is wrong")]
-    Claim(&'static str),
+    InvalidClaim(&'static str),
     /// It has expired, lives for more than an hour, or comes from the future.
     #[error("the client assertion is not valid at this time")]
-    Time,
+    InvalidTime,
 }
 
 /// What a client says about itself. Nothing is verified yet.
 #[derive(Clone, Debug)]
-pub struct Presented {
+pub struct UnverifiedClient {
     /// The ways to read its name. The definition is that of the first one that has any.
     pub client_ids: Vec<String>,
     /// How it proves who it is.
-    pub proof: Proof,
+    pub credential: ClientCredential,
 }
 
 /// How a client proves who it is.
 #[derive(Clone, Debug)]
-pub enum Proof {
+pub enum ClientCredential {
     /// Not at all, which is good only for definitions without a secret.
     None,
     /// `client_secret_basic` or `client_secret_post`.
-    Secret(Readings),
+    Secret(SecretCandidates),
     /// `private_key_jwt`.
-    Assertion(Assertion),
+    Assertion(ClientAssertion),
 }
 
 /// The ways to read a secret.
 #[derive(Clone, Debug)]
-pub struct Readings(Vec<Secret>);
+pub struct SecretCandidates(Vec<Secret>);
 
-impl Readings {
+impl SecretCandidates {
     /// Whether one of them is the client's secret. The time that this takes tells nothing about the secret.
     #[must_use]
-    pub fn contain(&self, secret: &str) -> bool {
+    pub fn contains(&self, secret: &str) -> bool {
         let hash = |text: &str| digest(&SHA256, text.as_bytes());
         let expected = hash(secret);
-        let is_equal = |reading: &Secret| {
-            verify_slices_are_equal(hash(reading).as_ref(), expected.as_ref()).is_ok()
+        let is_equal = |candidate: &Secret| {
+            verify_slices_are_equal(hash(candidate).as_ref(), expected.as_ref()).is_ok()
         };
         // All of them, also after a match.
-        let equal = self.0.iter().filter(|reading| is_equal(reading)).count();
-        equal > 0 && !secret.is_empty()
+        let matches = self
+            .0
+            .iter()
+            .filter(|candidate| is_equal(candidate))
+            .count();
+        matches > 0 && !secret.is_empty()
     }
 }
 
@@ -105,118 +109,127 @@ impl Readings {
 /// # Errors
 ///
 /// No client, or more than one way. The same secret in both places does no harm, and some clients send it.
-pub fn read<'a>(
+pub fn parse_credentials<'a>(
     authorization: Option<&str>,
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
-) -> Result<Presented, Error> {
-    let body = Parameters::read(pairs, KNOWN)?;
+) -> Result<UnverifiedClient, ClientAuthError> {
+    let body = Parameters::parse(pairs, PARAMETER_LIMITS)?;
     let client_id = body.get("client_id");
     let secret = body.get("client_secret");
-    let basic = authorization.map(Basic::read).transpose()?;
+    let basic = authorization.map(BasicAuth::parse).transpose()?;
     if let Some(assertion) = body.get("client_assertion") {
         if basic.is_some() || secret.is_some() {
-            return Err(Error::SeveralWays);
+            return Err(ClientAuthError::MultipleMethods);
         }
         if body.required("client_assertion_type")? != ASSERTION_TYPE {
             return Err(ParameterError::Malformed("client_assertion_type").into());
         }
-        let claims = Token::read(assertion)?.claims;
-        let subject = claims.text("sub")?.ok_or(jws::Error::Claim("sub"))?;
-        if subject.len() > CLIENT_ID_MAX || client_id.is_some_and(|id| id != subject) {
-            return Err(Error::Claim("sub"));
+        let claims = UnverifiedJwt::parse(assertion)?.claims;
+        let subject = claims
+            .string("sub")?
+            .ok_or(jws::JwsError::InvalidClaim("sub"))?;
+        if subject.len() > MAX_CLIENT_ID_BYTES || client_id.is_some_and(|id| id != subject) {
+            return Err(ClientAuthError::InvalidClaim("sub"));
         }
-        return Ok(Presented {
+        return Ok(UnverifiedClient {
             client_ids: vec![subject.to_owned()],
-            proof: Proof::Assertion(Assertion(assertion.into())),
+            credential: ClientCredential::Assertion(ClientAssertion(assertion.into())),
         });
     }
     let Some(basic) = basic else {
-        return Ok(Presented {
+        return Ok(UnverifiedClient {
             client_ids: vec![body.required("client_id")?.to_owned()],
-            proof: match secret {
-                Some(secret) => Proof::Secret(Readings(vec![secret.into()])),
-                None => Proof::None,
+            credential: match secret {
+                Some(secret) => ClientCredential::Secret(SecretCandidates(vec![secret.into()])),
+                None => ClientCredential::None,
             },
         });
     };
-    let is_other_client = client_id.is_some_and(|id| !basic.client_ids.iter().any(|one| one == id));
-    if is_other_client || secret.is_some_and(|secret| !basic.secrets.contain(secret)) {
-        return Err(Error::SeveralWays);
+    let is_other_client =
+        client_id.is_some_and(|id| !basic.client_ids.iter().any(|candidate| candidate == id));
+    if is_other_client || secret.is_some_and(|secret| !basic.secrets.contains(secret)) {
+        return Err(ClientAuthError::MultipleMethods);
     }
     let has_secret = basic.secrets.0.iter().any(|secret| !secret.is_empty());
-    Ok(Presented {
+    Ok(UnverifiedClient {
         client_ids: basic.client_ids,
-        proof: match has_secret {
-            true => Proof::Secret(basic.secrets),
-            false => Proof::None,
+        credential: match has_secret {
+            true => ClientCredential::Secret(basic.secrets),
+            false => ClientCredential::None,
         },
     })
 }
 
 /// The header `Authorization: Basic`.
-struct Basic {
+struct BasicAuth {
     client_ids: Vec<String>,
-    secrets: Readings,
+    secrets: SecretCandidates,
 }
 
-impl Basic {
-    fn read(header: &str) -> Result<Self, Error> {
-        let (scheme, rest) = header.trim().split_once(' ').ok_or(Error::Header)?;
-        if !scheme.eq_ignore_ascii_case("Basic") || header.len() > HEADER_MAX {
-            return Err(Error::Header);
+impl BasicAuth {
+    fn parse(header: &str) -> Result<Self, ClientAuthError> {
+        let (scheme, encoded) = header
+            .trim()
+            .split_once(' ')
+            .ok_or(ClientAuthError::MalformedHeader)?;
+        if !scheme.eq_ignore_ascii_case("Basic") || header.len() > MAX_HEADER_BYTES {
+            return Err(ClientAuthError::MalformedHeader);
         }
-        let both = STANDARD.decode(rest.trim()).map(Zeroizing::new);
-        let both = both.map_err(|_| Error::Header)?;
-        let colon = both.iter().position(|b| *b == b':').ok_or(Error::Header)?;
-        let (client_id, secret) = both.split_at(colon);
+        let decoded = STANDARD.decode(encoded.trim()).map(Zeroizing::new);
+        let decoded = decoded.map_err(|_| ClientAuthError::MalformedHeader)?;
+        let colon = decoded
+            .iter()
+            .position(|b| *b == b':')
+            .ok_or(ClientAuthError::MalformedHeader)?;
+        let (client_id, secret) = decoded.split_at(colon);
         let secret = secret.strip_prefix(b":").unwrap_or_default();
-        let client_ids = readings(client_id);
+        let client_ids = decode_candidates(client_id);
         if client_ids.iter().any(|id| id.is_empty()) {
-            return Err(Error::Header);
+            return Err(ClientAuthError::MalformedHeader);
         }
         Ok(Self {
             client_ids: client_ids.iter().map(|id| id.to_string()).collect(),
-            secrets: Readings(readings(secret)),
+            secrets: SecretCandidates(decode_candidates(secret)),
         })
     }
 }
 
 /// The texts that a client may mean: form-encoded, as RFC 6749 wants it, or as it is, in UTF-8 or Latin-1.
-fn readings(bytes: &[u8]) -> Vec<Secret> {
+fn decode_candidates(bytes: &[u8]) -> Vec<Secret> {
     let spaced = bytes.iter().map(|b| if *b == b'+' { b' ' } else { *b });
     let spaced: Zeroizing<Vec<u8>> = Zeroizing::new(spaced.collect());
     let decoded: Zeroizing<Vec<u8>> = Zeroizing::new(percent_decode(&spaced).collect());
-    let latin: Zeroizing<String> = Zeroizing::new(bytes.iter().map(|b| char::from(*b)).collect());
-    let texts = [
+    let latin1: Zeroizing<String> = Zeroizing::new(bytes.iter().map(|b| char::from(*b)).collect());
+    let decodings = [
         str::from_utf8(&decoded),
         str::from_utf8(bytes),
-        Ok(&**latin),
+        Ok(&**latin1),
     ];
-    let mut readings: Vec<Secret> = Vec::new();
-    for text in texts.into_iter().flatten() {
-        if !readings.iter().any(|reading| **reading == *text) {
-            readings.push(text.into());
+    let mut candidates: Vec<Secret> = Vec::new();
+    for text in decodings.into_iter().flatten() {
+        if !candidates.iter().any(|candidate| **candidate == *text) {
+            candidates.push(text.into());
         }
     }
-    readings
+    candidates
 }
 
 /// A signed token by which a client proves who it is.
 #[derive(Clone, Debug)]
-pub struct Assertion(Secret);
+pub struct ClientAssertion(Secret);
 
 /// An assertion that is good once.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verified {
+pub struct VerifiedClientAssertion {
     /// Names the assertion among those of its client. Accept it once in the whole cluster.
     pub jti: String,
     /// When the client made it. If it does not say so, five minutes before it expires.
-    pub issued: Timestamp,
+    pub issued_at: Timestamp,
     /// Remember `jti` until then.
-    pub expires: Timestamp,
+    pub expires_at: Timestamp,
 }
 
-impl Assertion {
+impl ClientAssertion {
     /// Verifies the assertion of a client with its keys. `audiences` are our issuer and the address of the endpoint.
     ///
     /// # Errors
@@ -228,38 +241,49 @@ impl Assertion {
         keys: &[Jwk],
         audiences: &[&str],
         now: Timestamp,
-    ) -> Result<Verified, Error> {
-        let claims = jws::verify(&self.0, Kind::ClientAssertion, keys)?;
+    ) -> Result<VerifiedClientAssertion, ClientAuthError> {
+        let claims = jws::verify(&self.0, JwtKind::ClientAssertion, keys)?;
         for name in ["iss", "sub"] {
-            if claims.text(name)? != Some(client_id) {
-                return Err(Error::Claim(name));
+            if claims.string(name)? != Some(client_id) {
+                return Err(ClientAuthError::InvalidClaim(name));
             }
         }
         if !claims
             .audiences()?
             .iter()
-            .any(|one| audiences.contains(one))
+            .any(|audience| audiences.contains(audience))
         {
-            return Err(Error::Claim("aud"));
+            return Err(ClientAuthError::InvalidClaim("aud"));
         }
-        let expires = claims.time("exp")?.ok_or(jws::Error::Claim("exp"))?;
-        let (issued, not_before) = (claims.time("iat")?, claims.time("nbf")?);
-        let left = expires.duration_since(now);
-        let begins = [issued, not_before].into_iter().flatten().max();
-        let begins = begins.unwrap_or(expires.saturating_sub(UNDATED_LIFE).unwrap_or(expires));
-        let is_early = begins.duration_since(now) > SKEW;
-        if left <= -SKEW || left > ASSERTION_LIFE + SKEW || is_early {
-            return Err(Error::Time);
+        let expires_at = claims
+            .timestamp("exp")?
+            .ok_or(jws::JwsError::InvalidClaim("exp"))?;
+        let (issued_at, not_before) = (claims.timestamp("iat")?, claims.timestamp("nbf")?);
+        let remaining = expires_at.duration_since(now);
+        let valid_from = [issued_at, not_before].into_iter().flatten().max();
+        let valid_from = valid_from.unwrap_or(
+            expires_at
+                .saturating_sub(MAX_UNDATED_LIFETIME)
+                .unwrap_or(expires_at),
+        );
+        let is_early = valid_from.duration_since(now) > MAX_CLOCK_SKEW;
+        if remaining <= -MAX_CLOCK_SKEW
+            || remaining > MAX_ASSERTION_LIFETIME + MAX_CLOCK_SKEW
+            || is_early
+        {
+            return Err(ClientAuthError::InvalidTime);
         }
-        let jti = claims.text("jti")?.filter(|jti| !jti.is_empty());
-        Ok(Verified {
+        let jti = claims.string("jti")?.filter(|jti| !jti.is_empty());
+        Ok(VerifiedClientAssertion {
             // Not the signature: anybody can make a second one of ES256 from the first.
             jti: match jti {
                 Some(jti) => jti.to_owned(),
-                None => crate::token::challenge(Token::read(&self.0)?.signed),
+                None => crate::token::s256_challenge(UnverifiedJwt::parse(&self.0)?.signing_input),
             },
-            issued: issued.unwrap_or(begins),
-            expires: expires.saturating_add(SKEW).unwrap_or(expires),
+            issued_at: issued_at.unwrap_or(valid_from),
+            expires_at: expires_at
+                .saturating_add(MAX_CLOCK_SKEW)
+                .unwrap_or(expires_at),
         })
     }
 }
@@ -270,73 +294,79 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::testdata::{keys, private_keys};
+    use crate::testdata::{private_keys, public_keys};
     use crate::token;
 
     const SECRET: &str = "s3:+/%ü&= x";
     const ISSUER: &str = "https://sso.example.org/cas/oidc";
 
-    fn basic(text: &[u8]) -> String {
+    fn basic_header(text: &[u8]) -> String {
         format!("Basic {}", STANDARD.encode(text))
     }
 
-    fn secret(presented: Presented) -> Readings {
-        match presented.proof {
-            Proof::Secret(readings) => readings,
+    fn expect_secret(auth: UnverifiedClient) -> SecretCandidates {
+        match auth.credential {
+            ClientCredential::Secret(candidates) => candidates,
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn all_encodings_of_a_secret_are_understood() {
-        let latin: Vec<u8> = format!("app:{SECRET}").chars().map(|c| c as u8).collect();
+    fn accepts_all_secret_encodings() {
+        let latin1: Vec<u8> = format!("app:{SECRET}").chars().map(|c| c as u8).collect();
         for header in [
             b"app:s3%3A%2B%2F%25%C3%BC%26%3D+x".as_slice(),
             b"app:s3%3A%2B%2F%25%C3%BC%26%3D%20x",
-            &latin,
+            &latin1,
             format!("app:{SECRET}").as_bytes(),
         ] {
-            let presented = read(Some(&basic(header)), []).unwrap();
-            assert_eq!(presented.client_ids[0], "app");
-            assert!(!format!("{presented:?}").contains("s3"));
-            let readings = secret(presented);
-            assert!(readings.contain(SECRET) && !readings.contain("s3"));
-            assert!(!readings.contain(""));
+            let auth = parse_credentials(Some(&basic_header(header)), []).unwrap();
+            assert_eq!(auth.client_ids[0], "app");
+            assert!(!format!("{auth:?}").contains("s3"));
+            let candidates = expect_secret(auth);
+            assert!(candidates.contains(SECRET) && !candidates.contains("s3"));
+            assert!(!candidates.contains(""));
         }
         let body = [("client_id", "app"), ("client_secret", SECRET)];
-        assert!(secret(read(None, body).unwrap()).contain(SECRET));
+        assert!(expect_secret(parse_credentials(None, body).unwrap()).contains(SECRET));
     }
 
     #[test]
-    fn a_name_has_several_readings_too() {
-        let names = |header: &str| {
-            read(Some(&basic(header.as_bytes())), [])
+    fn client_id_has_several_candidates() {
+        let client_ids = |header: &str| {
+            parse_credentials(Some(&basic_header(header.as_bytes())), [])
                 .unwrap()
                 .client_ids
         };
-        assert_eq!(names("https%3A%2F%2Fapp:x")[0], "https://app");
-        assert_eq!(names("a+b:x"), ["a b", "a+b"]);
+        assert_eq!(client_ids("https%3A%2F%2Fapp:x")[0], "https://app");
+        assert_eq!(client_ids("a+b:x"), ["a b", "a+b"]);
     }
 
     #[test]
-    fn public_clients_have_only_a_name() {
-        let is_public = |presented: Presented| {
-            assert_eq!(presented.client_ids, ["app"]);
-            matches!(presented.proof, Proof::None)
+    fn public_client_has_no_credential() {
+        let is_public = |auth: UnverifiedClient| {
+            assert_eq!(auth.client_ids, ["app"]);
+            matches!(auth.credential, ClientCredential::None)
         };
-        assert!(is_public(read(None, [("client_id", "app")]).unwrap()));
+        assert!(is_public(
+            parse_credentials(None, [("client_id", "app")]).unwrap()
+        ));
         let empty = [("client_id", "app"), ("client_secret", "")];
-        assert!(is_public(read(None, empty).unwrap()));
-        assert!(is_public(read(Some(&basic(b"app:")), []).unwrap()));
+        assert!(is_public(parse_credentials(None, empty).unwrap()));
+        assert!(is_public(
+            parse_credentials(Some(&basic_header(b"app:")), []).unwrap()
+        ));
     }
 
     #[test]
-    fn only_the_harmless_double_is_accepted() {
-        let header = basic(b"app:secret");
-        let with = |pairs: &[(&str, &str)]| read(Some(&header), pairs.iter().copied()).map(secret);
+    fn header_and_body_must_agree() {
+        let header = basic_header(b"app:secret");
+        let parse_with = |pairs: &[(&str, &str)]| {
+            parse_credentials(Some(&header), pairs.iter().copied()).map(expect_secret)
+        };
         let same = [("client_id", "app"), ("client_secret", "secret")];
-        assert!(with(&same).unwrap().contain("secret"));
-        assert!(with(&same[..1]).unwrap().contain("secret"));
+        assert!(parse_with(&same).unwrap().contains("secret"));
+        assert!(parse_with(&same[..1]).unwrap().contains("secret"));
         for other in [
             [("client_id", "app"), ("client_secret", "other")],
             [("client_id", "other"), ("client_secret", "secret")],
@@ -345,14 +375,14 @@ mod tests {
                 ("client_assertion_type", ASSERTION_TYPE),
             ],
         ] {
-            let error = with(&other).unwrap_err();
-            assert_eq!(error, Error::SeveralWays, "{other:?}");
-            assert_eq!(token::Error::from(error).code(), "invalid_client");
+            let error = parse_with(&other).unwrap_err();
+            assert_eq!(error, ClientAuthError::MultipleMethods, "{other:?}");
+            assert_eq!(token::OAuthTokenError::from(error).code(), "invalid_client");
         }
     }
 
     #[test]
-    fn broken_headers_are_refused() {
+    fn rejects_malformed_headers() {
         for header in [
             "",
             "Basic",
@@ -362,104 +392,119 @@ mod tests {
             "Bearer eDp5",
         ] {
             assert_eq!(
-                read(Some(header), []).unwrap_err(),
-                Error::Header,
+                parse_credentials(Some(header), []).unwrap_err(),
+                ClientAuthError::MalformedHeader,
                 "{header}"
             );
         }
         let missing = ParameterError::Missing("client_id");
-        assert_eq!(read(None, []).unwrap_err(), missing.into());
+        assert_eq!(parse_credentials(None, []).unwrap_err(), missing.into());
     }
 
     /// Signs claims, some of which are changed, and verifies them at second 1,000.
-    fn assertion(changed: &Value) -> Result<Verified, Error> {
+    fn verify_with(overrides: &Value) -> Result<VerifiedClientAssertion, ClientAuthError> {
         let mut claims = json!({
             "iss": "app", "sub": "app", "aud": ISSUER, "exp": 1060, "iat": 1000, "jti": "1",
         });
-        for (name, value) in changed.as_object().unwrap() {
+        for (name, value) in overrides.as_object().unwrap() {
             claims[name] = value.clone();
         }
         let key = &private_keys()[0];
         let claims = claims.as_object_mut().unwrap();
         claims.retain(|_, value| !value.is_null());
-        let token = jws::sign(Kind::ClientAssertion, claims, &key.kid, &key.key)?;
+        let token = jws::sign(JwtKind::ClientAssertion, claims, &key.kid, &key.key)?;
         let body = [
             ("client_assertion", &*token),
             ("client_assertion_type", ASSERTION_TYPE),
         ];
-        let presented = read(None, body)?;
-        let Proof::Assertion(assertion) = presented.proof else {
-            panic!("{presented:?}");
+        let auth = parse_credentials(None, body)?;
+        let ClientCredential::Assertion(assertion) = auth.credential else {
+            panic!("{auth:?}");
         };
         let audiences = [ISSUER, "https://sso.example.org/cas/oidc/token"];
         let now = Timestamp::from_second(1000).unwrap();
-        assertion.verify(&presented.client_ids[0], &keys(), &audiences, now)
+        assertion.verify(&auth.client_ids[0], &public_keys(), &audiences, now)
     }
 
     #[test]
-    fn an_assertion_is_good_for_its_client_here_and_now() {
-        let verified = assertion(&json!({})).unwrap();
-        assert_eq!((&*verified.jti, verified.expires.as_second()), ("1", 1120));
+    fn assertion_checks_client_audience_and_time() {
+        let verified = verify_with(&json!({})).unwrap();
+        assert_eq!(
+            (&*verified.jti, verified.expires_at.as_second()),
+            ("1", 1120)
+        );
         let endpoint = json!({ "aud": ["x", "https://sso.example.org/cas/oidc/token"] });
-        assert!(assertion(&endpoint).is_ok());
-        let bare = |exp| {
-            assertion(&json!({ "exp": exp, "iat": null, "jti": null }))
+        assert!(verify_with(&endpoint).is_ok());
+        let derived_jti = |exp| {
+            verify_with(&json!({ "exp": exp, "iat": null, "jti": null }))
                 .unwrap()
                 .jti
         };
-        assert!(bare(1060) == bare(1060) && bare(1060) != bare(1061));
-        assert!(assertion(&json!({ "exp": 4600, "iat": null })).is_err());
-        for (changed, error) in [
-            (json!({ "iss": "other" }), Error::Claim("iss")),
+        assert!(derived_jti(1060) == derived_jti(1060) && derived_jti(1060) != derived_jti(1061));
+        assert!(verify_with(&json!({ "exp": 4600, "iat": null })).is_err());
+        for (overrides, error) in [
+            (
+                json!({ "iss": "other" }),
+                ClientAuthError::InvalidClaim("iss"),
+            ),
             (
                 json!({ "aud": "https://other.example.org" }),
-                Error::Claim("aud"),
+                ClientAuthError::InvalidClaim("aud"),
             ),
-            (json!({ "exp": 940 }), Error::Time),
-            (json!({ "exp": 10_000 }), Error::Time),
-            (json!({ "iat": 1061 }), Error::Time),
-            (json!({ "nbf": 1061 }), Error::Time),
-            (json!({ "exp": "1060" }), jws::Error::Claim("exp").into()),
-            (json!({ "sub": 1 }), jws::Error::Claim("sub").into()),
+            (json!({ "exp": 940 }), ClientAuthError::InvalidTime),
+            (json!({ "exp": 10_000 }), ClientAuthError::InvalidTime),
+            (json!({ "iat": 1061 }), ClientAuthError::InvalidTime),
+            (json!({ "nbf": 1061 }), ClientAuthError::InvalidTime),
+            (
+                json!({ "exp": "1060" }),
+                jws::JwsError::InvalidClaim("exp").into(),
+            ),
+            (
+                json!({ "sub": 1 }),
+                jws::JwsError::InvalidClaim("sub").into(),
+            ),
         ] {
-            assert_eq!(assertion(&changed), Err(error), "{changed}");
+            assert_eq!(verify_with(&overrides), Err(error), "{overrides}");
         }
     }
 
     #[test]
-    fn an_assertion_names_the_client_of_the_request() {
+    fn assertion_subject_must_match_client_id() {
         let key = &private_keys()[0];
         let claims = json!({ "sub": "app" });
         let claims = claims.as_object().unwrap();
-        let token = jws::sign(Kind::ClientAssertion, claims, &key.kid, &key.key).unwrap();
+        let token = jws::sign(JwtKind::ClientAssertion, claims, &key.kid, &key.key).unwrap();
         let body = [
             ("client_assertion", &*token),
             ("client_assertion_type", ASSERTION_TYPE),
             ("client_id", "other"),
         ];
-        assert_eq!(read(None, body).unwrap_err(), Error::Claim("sub"));
+        assert_eq!(
+            parse_credentials(None, body).unwrap_err(),
+            ClientAuthError::InvalidClaim("sub")
+        );
         let body = &body[..1];
         let missing = ParameterError::Missing("client_assertion_type");
         assert_eq!(
-            read(None, body.iter().copied()).unwrap_err(),
+            parse_credentials(None, body.iter().copied()).unwrap_err(),
             missing.into()
         );
     }
 
     proptest! {
         #[test]
-        fn whatever_comes_in_is_judged(bytes in any::<Vec<u8>>(), text in ".{0,40}") {
-            drop(read(Some(&basic(&bytes)), []));
-            drop(read(Some(&text), [("client_assertion", &*text)]));
+        fn arbitrary_input_does_not_panic(bytes in any::<Vec<u8>>(), text in ".{0,40}") {
+            drop(parse_credentials(Some(&basic_header(&bytes)), []));
+            drop(parse_credentials(Some(&text), [("client_assertion", &*text)]));
         }
 
         #[test]
-        fn every_secret_is_found_in_its_encoding(secret in ".{1,40}") {
+        fn any_secret_matches_raw_or_encoded(secret in ".{1,40}") {
             let encoded = percent_encoding::utf8_percent_encode(&secret, percent_encoding::NON_ALPHANUMERIC);
             for text in [format!("app:{encoded}"), format!("app:{secret}")] {
-                let presented = read(Some(&basic(text.as_bytes())), []).unwrap();
-                let Proof::Secret(readings) = presented.proof else { panic!("{text}") };
-                prop_assert!(readings.contain(&secret));
+                let auth = parse_credentials(Some(&basic_header(text.as_bytes())), []).unwrap();
+                let ClientCredential::Secret(candidates) = auth.credential else { panic!("{text}") };
+                prop_assert!(candidates.contains(&secret));
             }
         }
     }

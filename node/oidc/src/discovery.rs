@@ -6,25 +6,25 @@ use serde_json::{Value, json};
 ///
 /// List only what works: clients choose by this document.
 #[derive(Clone, Debug, Default)]
-pub struct Provider {
+pub struct DiscoveryDocument {
     /// Byte by byte the `iss` of all tokens and answers.
     pub issuer: String,
     /// Where browsers bring requests.
-    pub authorization: String,
+    pub authorization_endpoint: String,
     /// Where codes become tokens.
-    pub token: String,
+    pub token_endpoint: String,
     /// Where applications learn about a person.
-    pub userinfo: String,
+    pub userinfo_endpoint: String,
     /// Where the public keys are.
-    pub jwks: String,
+    pub jwks_uri: String,
     /// Where browsers sign out.
-    pub end_session: String,
+    pub end_session_endpoint: String,
     /// Where services ask what a token is good for.
-    pub introspection: String,
+    pub introspection_endpoint: String,
     /// Where applications give tokens back.
-    pub revocation: String,
+    pub revocation_endpoint: String,
     /// Where devices without a browser begin, if they may.
-    pub device_authorization: Option<String>,
+    pub device_authorization_endpoint: Option<String>,
     /// The algorithms that the keys can sign with. RS256 must be one of them.
     pub algorithms: Vec<&'static str>,
     /// Values of `scope`.
@@ -37,26 +37,26 @@ pub struct Provider {
     pub ui_locales: Vec<String>,
 }
 
-impl Provider {
+impl DiscoveryDocument {
     /// The document. A list may be empty, and is never `null`.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let mut grants = vec!["authorization_code", "refresh_token", "client_credentials"];
-        let authentication = [
+        let auth_methods = [
             "client_secret_basic",
             "client_secret_post",
             "private_key_jwt",
         ];
-        let with_none = [authentication.as_slice(), &["none"]].concat();
+        let auth_methods_or_none = [auth_methods.as_slice(), &["none"]].concat();
         let mut document = json!({
             "issuer": self.issuer,
-            "authorization_endpoint": self.authorization,
-            "token_endpoint": self.token,
-            "userinfo_endpoint": self.userinfo,
-            "jwks_uri": self.jwks,
-            "end_session_endpoint": self.end_session,
-            "introspection_endpoint": self.introspection,
-            "revocation_endpoint": self.revocation,
+            "authorization_endpoint": self.authorization_endpoint,
+            "token_endpoint": self.token_endpoint,
+            "userinfo_endpoint": self.userinfo_endpoint,
+            "jwks_uri": self.jwks_uri,
+            "end_session_endpoint": self.end_session_endpoint,
+            "introspection_endpoint": self.introspection_endpoint,
+            "revocation_endpoint": self.revocation_endpoint,
             "scopes_supported": self.scopes,
             "claims_supported": self.claims,
             "acr_values_supported": self.acr_values,
@@ -68,9 +68,9 @@ impl Provider {
             "claim_types_supported": ["normal"],
             "code_challenge_methods_supported": ["S256"],
             "id_token_signing_alg_values_supported": self.algorithms,
-            "token_endpoint_auth_methods_supported": with_none,
-            "introspection_endpoint_auth_methods_supported": authentication,
-            "revocation_endpoint_auth_methods_supported": with_none,
+            "token_endpoint_auth_methods_supported": auth_methods_or_none,
+            "introspection_endpoint_auth_methods_supported": auth_methods,
+            "revocation_endpoint_auth_methods_supported": auth_methods_or_none,
             "claims_parameter_supported": true,
             "request_parameter_supported": false,
             "request_uri_parameter_supported": false,
@@ -84,7 +84,7 @@ impl Provider {
             let name = format!("{endpoint}_endpoint_auth_signing_alg_values_supported");
             document[name] = json!(["RS256", "ES256"]);
         }
-        if let Some(endpoint) = &self.device_authorization {
+        if let Some(endpoint) = &self.device_authorization_endpoint {
             document["device_authorization_endpoint"] = endpoint.as_str().into();
             grants.push("urn:ietf:params:oauth:grant-type:device_code");
         }
@@ -98,10 +98,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_document_has_lists_and_no_null() {
-        let mut provider = Provider {
+    fn document_has_arrays_and_no_nulls() {
+        let mut provider = DiscoveryDocument {
             issuer: "https://sso.example.org/cas/oidc".to_owned(),
-            ..Provider::default()
+            ..DiscoveryDocument::default()
         };
         let document = provider.to_json();
         assert_eq!(document["issuer"], *provider.issuer);
@@ -112,7 +112,7 @@ mod tests {
             assert_eq!(value.is_array(), is_list, "{name}");
         }
         assert!(!document.to_string().contains("device"));
-        provider.device_authorization = Some("https://sso.example.org/device".to_owned());
+        provider.device_authorization_endpoint = Some("https://sso.example.org/device".to_owned());
         let grants = &provider.to_json()["grant_types_supported"];
         assert_eq!(grants.as_array().unwrap().len(), 4);
     }

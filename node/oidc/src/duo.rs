@@ -12,22 +12,22 @@ use serde_json::{Value, json};
 use crate::jws::{self, ClaimsSet};
 
 /// Longest `state` that Duo takes, in characters.
-pub const STATE_MAX: usize = 1024;
+pub const MAX_STATE_CHARS: usize = 1024;
 
-const HEALTH_CHECK: &str = "/oauth/v1/health_check";
-const AUTHORIZE: &str = "/oauth/v1/authorize";
-const TOKEN: &str = "/oauth/v1/token";
+const HEALTH_CHECK_PATH: &str = "/oauth/v1/health_check";
+const AUTHORIZE_PATH: &str = "/oauth/v1/authorize";
+const TOKEN_PATH: &str = "/oauth/v1/token";
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 /// How long our tokens are good, in seconds. Duo allows 300, which a clock that is a little ahead would exceed.
-const LIFE_S: i64 = 240;
+const TOKEN_LIFETIME_SECS: i64 = 240;
 /// How far Duo's clock may be from ours, in seconds.
-const LEEWAY_S: i64 = 60;
+const LEEWAY_SECS: i64 = 60;
 /// Most characters of one of Duo's texts that are kept.
-const TEXT_MAX: usize = 200;
+const MAX_LOG_CHARS: usize = 200;
 
 /// An application at Duo.
 #[derive(Clone, Copy)]
-pub struct Client<'a> {
+pub struct DuoClient<'a> {
     /// The API host.
     pub host: &'a str,
     /// The client id.
@@ -40,7 +40,7 @@ pub struct Client<'a> {
 
 /// What Duo is asked about one sign-in, and what its answer has to fit.
 #[derive(Clone, Copy)]
-pub struct Prompt<'a> {
+pub struct DuoPrompt<'a> {
     /// The name of the person at Duo.
     pub user: &'a str,
     /// A random text of more than 16 characters.
@@ -48,7 +48,7 @@ pub struct Prompt<'a> {
 }
 
 /// A form for Duo.
-pub struct Post {
+pub struct DuoRequest {
     /// Where it goes.
     pub url: String,
     /// The encoded fields.
@@ -57,32 +57,32 @@ pub struct Post {
 
 /// Why an answer of Duo does not count.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum DuoProtocolError {
     /// Duo does not take our request, and says this.
     #[error("Duo refused the request: {0}")]
-    Refusal(String),
+    Rejected(String),
     /// It is no answer of Duo.
     #[error("the response is not a valid Duo response")]
-    Shape,
-    /// See [`jws::Error`].
+    MalformedResponse,
+    /// See [`jws::DuoProtocolError`].
     #[error(transparent)]
-    Token(#[from] jws::Error),
+    Token(#[from] jws::JwsError),
     /// The token is for another person, sign-in, client or time.
     #[error("the claim {0} of Duo's token does not match this login")]
-    Mismatch(&'static str),
+    ClaimMismatch(&'static str),
     /// The token says that the person may not come in.
     #[error("Duo denied the login: {0}")]
-    Denial(String),
+    Denied(String),
 }
 
-impl Client<'_> {
+impl DuoClient<'_> {
     /// Asks whether Duo works, and knows this client. `jti` is a random text of 36 characters.
-    pub fn health_check(&self, jti: &str, now: Timestamp) -> Post {
-        self.post(HEALTH_CHECK, &[], jti, now)
+    pub fn health_check_request(&self, jti: &str, now: Timestamp) -> DuoRequest {
+        self.build_request(HEALTH_CHECK_PATH, &[], jti, now)
     }
 
-    /// Where the browser goes. `state` comes back with it, and has 22 to [`STATE_MAX`] characters.
-    pub fn authorize(&self, prompt: Prompt<'_>, state: &str, now: Timestamp) -> String {
+    /// Where the browser goes. `state` comes back with it, and has 22 to [`MAX_STATE_CHARS`] characters.
+    pub fn authorization_url(&self, prompt: DuoPrompt<'_>, state: &str, now: Timestamp) -> String {
         let request = self.sign(&json!({
             "scope": "openid",
             "response_type": "code",
@@ -90,82 +90,109 @@ impl Client<'_> {
             "client_id": self.id,
             "iss": self.id,
             "aud": self.url(""),
-            "exp": now.as_second() + LIFE_S,
+            "exp": now.as_second() + TOKEN_LIFETIME_SECS,
             "state": state,
             "duo_uname": prompt.user,
             "use_duo_code_attribute": true,
         }));
-        let query = encode(&[
+        let query = encode_form(&[
             ("response_type", "code"),
             ("client_id", self.id),
             ("nonce", prompt.nonce),
         ]);
-        format!("{}?{query}&request={request}", self.url(AUTHORIZE))
+        format!("{}?{query}&request={request}", self.url(AUTHORIZE_PATH))
     }
 
     /// Asks what became of the sign-in whose code the browser has brought.
-    pub fn exchange(&self, code: &str, jti: &str, now: Timestamp) -> Post {
+    pub fn token_request(&self, code: &str, jti: &str, now: Timestamp) -> DuoRequest {
         let fields = [
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", self.redirect_uri),
             ("client_assertion_type", ASSERTION_TYPE),
         ];
-        self.post(TOKEN, &fields, jti, now)
+        self.build_request(TOKEN_PATH, &fields, jti, now)
     }
 
-    /// Judges the answer to [`Client::exchange`]. Returns how the person got through, for the audit log.
+    /// Judges the answer to [`DuoClient::token_request`]. Returns how the person got through, for the audit log.
     ///
     /// # Errors
     ///
     /// Everything but Duo's consent to this very sign-in.
-    pub fn judge(&self, body: &[u8], prompt: Prompt<'_>, now: Timestamp) -> Result<String, Error> {
-        let answer: Value = serde_json::from_slice(body).map_err(|_| Error::Shape)?;
-        let token = answer["id_token"].as_str();
-        let claims = jws::verify_hs512(token.ok_or_else(|| refusal(&answer))?, &self.key())?;
-        self.check(&claims, prompt, now)?;
-        let part = |name| claims.all().get(name).unwrap_or(&Value::Null);
-        let (result, context) = (part("auth_result"), part("auth_context"));
-        let how = texts(context, &["factor", "reason", "txid"]);
+    pub fn verify_token_response(
+        &self,
+        body: &[u8],
+        prompt: DuoPrompt<'_>,
+        now: Timestamp,
+    ) -> Result<String, DuoProtocolError> {
+        let response: Value =
+            serde_json::from_slice(body).map_err(|_| DuoProtocolError::MalformedResponse)?;
+        let token = response["id_token"].as_str();
+        let claims = jws::verify_hs512(token.ok_or_else(|| parse_error(&response))?, &self.key())?;
+        self.check_claims(&claims, prompt, now)?;
+        let claim = |name| claims.as_map().get(name).unwrap_or(&Value::Null);
+        let (result, context) = (claim("auth_result"), claim("auth_context"));
+        let details = format_members(context, &["factor", "reason", "txid"]);
         match &result["result"] {
-            Value::Null => Ok(how),
-            said if said == "allow" => Ok(how),
+            Value::Null => Ok(details),
+            value if value == "allow" => Ok(details),
             _ => {
-                let why = texts(result, &["result", "status_msg"]);
-                Err(Error::Denial(format!("{why}, {how}")))
+                let reason = format_members(result, &["result", "status_msg"]);
+                Err(DuoProtocolError::Denied(format!("{reason}, {details}")))
             }
         }
     }
 
-    fn check(&self, claims: &ClaimsSet, prompt: Prompt<'_>, now: Timestamp) -> Result<(), Error> {
+    fn check_claims(
+        &self,
+        claims: &ClaimsSet,
+        prompt: DuoPrompt<'_>,
+        now: Timestamp,
+    ) -> Result<(), DuoProtocolError> {
         let now = now.as_second();
-        let is =
-            |name, expected: &str| Ok::<_, Error>((name, claims.text(name)? == Some(expected)));
-        let second = |name| Ok::<_, Error>(claims.time(name)?.map(Timestamp::as_second));
+        let equals = |name, expected: &str| {
+            Ok::<_, DuoProtocolError>((name, claims.string(name)? == Some(expected)))
+        };
+        let seconds =
+            |name| Ok::<_, DuoProtocolError>(claims.timestamp(name)?.map(Timestamp::as_second));
         let checks = [
-            is("iss", &self.url(TOKEN))?,
+            equals("iss", &self.url(TOKEN_PATH))?,
             ("aud", claims.audiences()? == [self.id]),
-            ("exp", second("exp")?.is_some_and(|at| now < at + LEEWAY_S)),
-            ("iat", second("iat")?.is_some_and(|at| at <= now + LEEWAY_S)),
-            is("preferred_username", prompt.user)?,
-            is("nonce", prompt.nonce)?,
+            (
+                "exp",
+                seconds("exp")?.is_some_and(|at| now < at + LEEWAY_SECS),
+            ),
+            (
+                "iat",
+                seconds("iat")?.is_some_and(|at| at <= now + LEEWAY_SECS),
+            ),
+            equals("preferred_username", prompt.user)?,
+            equals("nonce", prompt.nonce)?,
         ];
-        let wrong = checks.into_iter().find(|(_, fits)| !fits);
-        wrong.map_or(Ok(()), |(name, _)| Err(Error::Mismatch(name)))
+        let failed = checks.into_iter().find(|(_, is_valid)| !is_valid);
+        failed.map_or(Ok(()), |(name, _)| {
+            Err(DuoProtocolError::ClaimMismatch(name))
+        })
     }
 
-    fn post(&self, path: &str, fields: &[(&str, &str)], jti: &str, now: Timestamp) -> Post {
+    fn build_request(
+        &self,
+        path: &str,
+        fields: &[(&str, &str)],
+        jti: &str,
+        now: Timestamp,
+    ) -> DuoRequest {
         let url = self.url(path);
         let assertion = self.sign(&json!({
             "iss": self.id,
             "sub": self.id,
             "aud": url,
-            "exp": now.as_second() + LIFE_S,
+            "exp": now.as_second() + TOKEN_LIFETIME_SECS,
             "jti": jti,
         }));
-        let proof = [("client_id", self.id), ("client_assertion", &assertion)];
-        let form = encode(&[fields, &proof].concat());
-        Post { url, form }
+        let client_auth = [("client_id", self.id), ("client_assertion", &assertion)];
+        let form = encode_form(&[fields, &client_auth].concat());
+        DuoRequest { url, form }
     }
 
     fn url(&self, path: &str) -> String {
@@ -184,42 +211,48 @@ impl Client<'_> {
     }
 }
 
-/// Judges the answer to [`Client::health_check`].
+/// Judges the answer to [`DuoClient::health_check_request`].
 ///
 /// # Errors
 ///
-/// [`Error::Refusal`] or [`Error::Shape`].
-pub fn judge_health(body: &[u8]) -> Result<(), Error> {
-    let answer: Value = serde_json::from_slice(body).map_err(|_| Error::Shape)?;
-    match answer["stat"] == "OK" {
+/// [`DuoProtocolError::Rejected`] or [`DuoProtocolError::MalformedResponse`].
+pub fn check_health_response(body: &[u8]) -> Result<(), DuoProtocolError> {
+    let response: Value =
+        serde_json::from_slice(body).map_err(|_| DuoProtocolError::MalformedResponse)?;
+    match response["stat"] == "OK" {
         true => Ok(()),
-        false => Err(refusal(&answer)),
+        false => Err(parse_error(&response)),
     }
 }
 
 /// A text from outside as a log can have it: short, and on one line.
-pub fn shortened(text: &str) -> String {
-    let printable = text.chars().filter(|one| !one.is_control());
-    printable.take(TEXT_MAX).collect()
+pub fn sanitize_for_log(text: &str) -> String {
+    let printable = text.chars().filter(|c| !c.is_control());
+    printable.take(MAX_LOG_CHARS).collect()
 }
 
 /// Duo says `invalid_client` to every mistake, so the details matter.
-fn refusal(answer: &Value) -> Error {
+fn parse_error(response: &Value) -> DuoProtocolError {
     let names = ["message", "message_detail", "error", "error_description"];
-    match texts(answer, &names) {
-        nothing if nothing.is_empty() => Error::Shape,
-        says => Error::Refusal(says),
+    match format_members(response, &names) {
+        details if details.is_empty() => DuoProtocolError::MalformedResponse,
+        details => DuoProtocolError::Rejected(details),
     }
 }
 
 /// Those of these members that are texts, each with its name.
-fn texts(object: &Value, names: &[&str]) -> String {
-    let named = |name: &&str| Some(format!("{name}={}", shortened(object[*name].as_str()?)));
-    let found: Vec<String> = names.iter().filter_map(named).collect();
-    found.join(", ")
+fn format_members(object: &Value, names: &[&str]) -> String {
+    let format_member = |name: &&str| {
+        Some(format!(
+            "{name}={}",
+            sanitize_for_log(object[*name].as_str()?)
+        ))
+    };
+    let members: Vec<String> = names.iter().filter_map(format_member).collect();
+    members.join(", ")
 }
 
-fn encode(fields: &[(&str, &str)]) -> String {
+fn encode_form(fields: &[(&str, &str)]) -> String {
     let pair = |(name, value): &(&str, &str)| {
         format!("{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC))
     };
@@ -232,13 +265,13 @@ mod tests {
 
     use super::*;
 
-    const CLIENT: Client<'_> = Client {
+    const CLIENT: DuoClient<'_> = DuoClient {
         host: "api.example.com",
         id: "DIAAAAAAAAAAAAAAAAAA",
         secret: "0123456789012345678901234567890123456789",
         redirect_uri: "https://sso.example.edu/cas/duo",
     };
-    const PROMPT: Prompt<'_> = Prompt {
+    const PROMPT: DuoPrompt<'_> = DuoPrompt {
         user: "jane",
         nonce: "a nonce of this sign-in",
     };
@@ -253,15 +286,15 @@ mod tests {
         })
     }
 
-    fn judged(token: &str) -> Result<String, Error> {
+    fn verify_token(token: &str) -> Result<String, DuoProtocolError> {
         let body = json!({ "id_token": token }).to_string();
-        CLIENT.judge(body.as_bytes(), PROMPT, NOW)
+        CLIENT.verify_token_response(body.as_bytes(), PROMPT, NOW)
     }
 
     #[test]
-    fn a_token_counts_only_for_its_own_sign_in() {
-        let how = judged(&CLIENT.sign(&claims()));
-        assert_eq!(how.unwrap(), "factor=duo_push, txid=7");
+    fn token_must_match_its_login() {
+        let details = verify_token(&CLIENT.sign(&claims()));
+        assert_eq!(details.unwrap(), "factor=duo_push, txid=7");
         for (name, value) in [
             ("iss", json!("https://other.example.com/oauth/v1/token")),
             ("aud", json!("DIBBBBBBBBBBBBBBBBBB")),
@@ -272,35 +305,47 @@ mod tests {
         ] {
             let mut claims = claims();
             claims[name] = value;
-            assert_eq!(judged(&CLIENT.sign(&claims)), Err(Error::Mismatch(name)));
+            assert_eq!(
+                verify_token(&CLIENT.sign(&claims)),
+                Err(DuoProtocolError::ClaimMismatch(name))
+            );
             claims.as_object_mut().unwrap().remove(name);
-            assert!(judged(&CLIENT.sign(&claims)).is_err(), "without {name}");
+            assert!(
+                verify_token(&CLIENT.sign(&claims)).is_err(),
+                "without {name}"
+            );
         }
         let mut denied = claims();
         denied["auth_result"]["result"] = json!("deny");
-        let denied = judged(&CLIENT.sign(&denied));
-        assert!(matches!(denied, Err(Error::Denial(_))), "{denied:?}");
+        let denied = verify_token(&CLIENT.sign(&denied));
+        assert!(
+            matches!(denied, Err(DuoProtocolError::Denied(_))),
+            "{denied:?}"
+        );
     }
 
     #[test]
-    fn only_the_secret_signs() {
-        let other = Client {
+    fn rejects_wrong_secret_and_unsigned_token() {
+        let other = DuoClient {
             secret: "another secret",
             ..CLIENT
         };
         let parts = [r#"{"alg":"none"}"#.to_owned(), claims().to_string()];
         let [header, content] = parts.map(|part| BASE64.encode(part));
         for token in [other.sign(&claims()), format!("{header}.{content}.")] {
-            assert_eq!(judged(&token), Err(jws::Error::Signature.into()));
+            assert_eq!(
+                verify_token(&token),
+                Err(jws::JwsError::InvalidSignature.into())
+            );
         }
     }
 
     proptest! {
         #[test]
-        fn no_answer_panics(text in r#"[\[\]{}":,a-z_0-9.]{0,60}"#) {
-            prop_assert!(judge_health(text.as_bytes()).is_err());
-            prop_assert!(CLIENT.judge(text.as_bytes(), PROMPT, NOW).is_err());
-            prop_assert!(judged(&text).is_err());
+        fn arbitrary_response_does_not_panic(text in r#"[\[\]{}":,a-z_0-9.]{0,60}"#) {
+            prop_assert!(check_health_response(text.as_bytes()).is_err());
+            prop_assert!(CLIENT.verify_token_response(text.as_bytes(), PROMPT, NOW).is_err());
+            prop_assert!(verify_token(&text).is_err());
         }
     }
 }

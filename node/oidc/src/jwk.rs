@@ -9,7 +9,7 @@ use aws_lc_rs::signature::{
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use castor_signing::{KeyKind, Numbers, PrivateKey, PublicKey};
+use castor_signing::{KeyKind, PrivateKey, PublicKey, PublicKeyComponents};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -17,32 +17,32 @@ use zeroize::Zeroizing;
 use crate::Secret;
 
 /// Longest set that is read, in bytes. Some providers add certificates to each key.
-pub const SET_MAX: usize = 128 * 1024;
+pub const MAX_JWKS_BYTES: usize = 128 * 1024;
 
 /// Most keys in a set. Each may be tried on a signature.
-pub const KEYS_MAX: usize = 64;
+pub const MAX_KEYS: usize = 64;
 
 /// Why a set of keys cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
-    /// See [`SET_MAX`] and [`KEYS_MAX`].
-    #[error("the key set has more than {SET_MAX} bytes or {KEYS_MAX} keys")]
+pub enum JwksError {
+    /// See [`MAX_JWKS_BYTES`] and [`MAX_KEYS`].
+    #[error("the key set has more than {MAX_JWKS_BYTES} bytes or {MAX_KEYS} keys")]
     TooLong,
     /// It is another text, or a member has the wrong type.
     #[error("not a JSON Web Key Set: expected a list `keys`")]
-    NoSet,
+    Malformed,
     /// Keys for encryption and unknown algorithms do not count.
     #[error("the key set has no key for RS256 (2048 to 8192 bits) or ES256 signatures")]
-    NoKey,
+    NoSigningKey,
     /// Tokens could not name it.
     #[error("a private key has no `kid`")]
-    NoKid,
+    MissingKid,
     /// The key with this `kid`.
     #[error("the private key `{0}` is neither a complete RSA key (with p and q) nor P-256")]
-    PrivateKey(String),
+    InvalidPrivateKey(String),
     /// It is unclear whether the key with this `kid` signs.
     #[error("the private key `{0}` has a `state` other than 0, 1 and 2")]
-    State(String),
+    InvalidState(String),
 }
 
 /// A public key, and the id by which tokens name it.
@@ -72,7 +72,7 @@ impl Jwk {
 
 /// The document that a provider publishes.
 #[must_use]
-pub fn set<'a>(keys: impl IntoIterator<Item = &'a Jwk>) -> Value {
+pub fn to_jwks<'a>(keys: impl IntoIterator<Item = &'a Jwk>) -> Value {
     json!({ "keys": keys.into_iter().map(Jwk::to_json).collect::<Vec<_>>() })
 }
 
@@ -96,11 +96,11 @@ pub fn thumbprint(key: &PublicKey) -> String {
 
 /// In alphabetical order, as the thumbprint needs them.
 fn required_members(key: &PublicKey) -> Value {
-    match key.numbers() {
-        Numbers::Rsa { modulus, exponent } => {
+    match key.components() {
+        PublicKeyComponents::Rsa { modulus, exponent } => {
             json!({ "e": BASE64.encode(exponent), "kty": "RSA", "n": BASE64.encode(modulus) })
         }
-        Numbers::P256 { x, y } => {
+        PublicKeyComponents::P256 { x, y } => {
             json!({ "crv": "P-256", "kty": "EC", "x": BASE64.encode(x), "y": BASE64.encode(y) })
         }
     }
@@ -113,12 +113,12 @@ fn required_members(key: &PublicKey) -> Value {
 /// # Errors
 ///
 /// No set, or no key that is left.
-pub fn read_set(text: &str) -> Result<Vec<Jwk>, Error> {
-    let keys = read_keys::<Value>(text)?.into_iter().filter_map(|key| {
-        let key: RawKey = serde_json::from_value(key).ok()?;
-        let public = key.is_for_signatures().then(|| key.public())??;
-        let is_ours = |alg: &String| alg == algorithm(public.kind());
-        key.alg.as_ref().is_none_or(is_ours).then(|| Jwk {
+pub fn parse_jwks(text: &str) -> Result<Vec<Jwk>, JwksError> {
+    let keys = parse_keys::<Value>(text)?.into_iter().filter_map(|key| {
+        let key: RawJwk = serde_json::from_value(key).ok()?;
+        let public = key.is_for_signatures().then(|| key.public_key())??;
+        let is_supported = |alg: &String| alg == algorithm(public.kind());
+        key.alg.as_ref().is_none_or(is_supported).then(|| Jwk {
             kid: key.kid.clone(),
             key: public,
             issuer: key.issuer.as_str().map(str::to_owned),
@@ -126,7 +126,7 @@ pub fn read_set(text: &str) -> Result<Vec<Jwk>, Error> {
     });
     let keys: Vec<Jwk> = keys.collect();
     if keys.is_empty() {
-        Err(Error::NoKey)
+        Err(JwksError::NoSigningKey)
     } else {
         Ok(keys)
     }
@@ -134,7 +134,7 @@ pub fn read_set(text: &str) -> Result<Vec<Jwk>, Error> {
 
 /// What Apereo CAS uses a key for at the moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum State {
+pub enum KeystoreKeyState {
     /// It signs.
     #[default]
     Current,
@@ -150,7 +150,7 @@ pub struct PrivateJwk {
     /// The id by which the tokens of that server name it.
     pub kid: String,
     /// What it is used for.
-    pub state: State,
+    pub state: KeystoreKeyState,
     /// Signs.
     pub key: PrivateKey,
 }
@@ -160,43 +160,43 @@ pub struct PrivateJwk {
 /// # Errors
 ///
 /// No set, no key for signatures, or one that cannot be used.
-pub fn read_keystore(text: &str) -> Result<Vec<PrivateJwk>, Error> {
-    let keys: Vec<RawKey> = read_keys(text)?;
+pub fn parse_keystore(text: &str) -> Result<Vec<PrivateJwk>, JwksError> {
+    let keys: Vec<RawJwk> = parse_keys(text)?;
     let keys = keys.iter().filter(|key| key.is_for_signatures());
     let keys = keys.map(|key| {
-        let kid = key.kid.clone().ok_or(Error::NoKid)?;
-        let Some(private) = key.private() else {
-            return Err(Error::PrivateKey(kid));
+        let kid = key.kid.clone().ok_or(JwksError::MissingKid)?;
+        let Some(private) = key.private_key() else {
+            return Err(JwksError::InvalidPrivateKey(kid));
         };
         let state = match (&key.state, key.state.as_u64()) {
-            (Value::Null, _) | (_, Some(0)) => State::Current,
-            (_, Some(1)) => State::Next,
-            (_, Some(2)) => State::Old,
-            _ => return Err(Error::State(kid)),
+            (Value::Null, _) | (_, Some(0)) => KeystoreKeyState::Current,
+            (_, Some(1)) => KeystoreKeyState::Next,
+            (_, Some(2)) => KeystoreKeyState::Old,
+            _ => return Err(JwksError::InvalidState(kid)),
         };
         let key = private;
         Ok(PrivateJwk { kid, state, key })
     });
     let keys = keys.collect::<Result<Vec<_>, _>>()?;
     if keys.is_empty() {
-        Err(Error::NoKey)
+        Err(JwksError::NoSigningKey)
     } else {
         Ok(keys)
     }
 }
 
-fn read_keys<'a, T: Deserialize<'a>>(text: &'a str) -> Result<Vec<T>, Error> {
+fn parse_keys<'a, T: Deserialize<'a>>(text: &'a str) -> Result<Vec<T>, JwksError> {
     #[derive(Deserialize)]
-    struct Set<T> {
+    struct RawJwks<T> {
         keys: Vec<T>,
     }
-    if text.len() > SET_MAX {
-        return Err(Error::TooLong);
+    if text.len() > MAX_JWKS_BYTES {
+        return Err(JwksError::TooLong);
     }
     // The library's own message may quote a secret.
-    let set: Set<T> = serde_json::from_str(text).map_err(|_| Error::NoSet)?;
-    if set.keys.len() > KEYS_MAX {
-        return Err(Error::TooLong);
+    let set: RawJwks<T> = serde_json::from_str(text).map_err(|_| JwksError::Malformed)?;
+    if set.keys.len() > MAX_KEYS {
+        return Err(JwksError::TooLong);
     }
     Ok(set.keys)
 }
@@ -204,7 +204,7 @@ fn read_keys<'a, T: Deserialize<'a>>(text: &'a str) -> Result<Vec<T>, Error> {
 /// A key as it is written. Unknown members are ignored.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct RawKey {
+struct RawJwk {
     kty: String,
     #[serde(rename = "use")]
     purpose: Option<String>,
@@ -226,18 +226,18 @@ struct RawKey {
     issuer: Value,
 }
 
-impl RawKey {
+impl RawJwk {
     fn is_for_signatures(&self) -> bool {
         self.purpose.as_ref().is_none_or(|purpose| purpose == "sig")
     }
 
-    fn public(&self) -> Option<PublicKey> {
+    fn public_key(&self) -> Option<PublicKey> {
         PublicKey::new(match (&*self.kty, &*self.crv) {
-            ("RSA", _) => Numbers::Rsa {
-                modulus: number(&self.n)?,
-                exponent: number(&self.e)?,
+            ("RSA", _) => PublicKeyComponents::Rsa {
+                modulus: decode_integer(&self.n)?,
+                exponent: decode_integer(&self.e)?,
             },
-            ("EC", "P-256") => Numbers::P256 {
+            ("EC", "P-256") => PublicKeyComponents::P256 {
                 x: BASE64.decode(&self.x).ok()?.try_into().ok()?,
                 y: BASE64.decode(&self.y).ok()?.try_into().ok()?,
             },
@@ -245,27 +245,27 @@ impl RawKey {
         })
     }
 
-    fn private(&self) -> Option<PrivateKey> {
-        let secret = |text: &Secret| BASE64.decode(&**text).map(Zeroizing::new).ok();
-        match self.public()?.numbers() {
-            Numbers::Rsa { modulus, exponent } => {
+    fn private_key(&self) -> Option<PrivateKey> {
+        let decode = |text: &Secret| BASE64.decode(&**text).map(Zeroizing::new).ok();
+        match self.public_key()?.components() {
+            PublicKeyComponents::Rsa { modulus, exponent } => {
                 let (n, e) = (modulus.clone(), exponent.clone());
                 let pair = RsaKeyPair::from_components(&KeyPairComponents {
                     public_key: RsaPublicKeyComponents { n, e },
-                    d: secret(&self.d)?,
-                    p: secret(&self.p)?,
-                    q: secret(&self.q)?,
-                    dP: secret(&self.dp)?,
-                    dQ: secret(&self.dq)?,
-                    qInv: secret(&self.qi)?,
+                    d: decode(&self.d)?,
+                    p: decode(&self.p)?,
+                    q: decode(&self.q)?,
+                    dP: decode(&self.dp)?,
+                    dQ: decode(&self.dq)?,
+                    qInv: decode(&self.qi)?,
                 });
                 PrivateKey::from_rsa(pair.ok()?)
             }
-            Numbers::P256 { x, y } => {
+            PublicKeyComponents::P256 { x, y } => {
                 let point = [&[4], x.as_slice(), y.as_slice()].concat();
                 let pair = EcdsaKeyPair::from_private_key_and_public_key(
                     &ECDSA_P256_SHA256_FIXED_SIGNING,
-                    &secret(&self.d)?,
+                    &decode(&self.d)?,
                     &point,
                 );
                 PrivateKey::from_p256(pair.ok()?)
@@ -275,7 +275,7 @@ impl RawKey {
 }
 
 /// A number without leading zeros, which some programs write.
-fn number(text: &str) -> Option<Vec<u8>> {
+fn decode_integer(text: &str) -> Option<Vec<u8>> {
     let bytes = BASE64.decode(text).ok()?;
     Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect())
 }
@@ -285,55 +285,61 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::testdata::{KEYSTORE, keys};
+    use crate::testdata::{KEYSTORE, public_keys};
 
     #[test]
-    fn keystore_of_apereo_keeps_its_ids_and_states() {
-        let keys = read_keystore(KEYSTORE).unwrap();
-        let found: Vec<_> = keys.iter().map(|key| (&*key.kid, key.state)).collect();
+    fn apereo_keystore_keeps_ids_and_states() {
+        let keys = parse_keystore(KEYSTORE).unwrap();
+        let states: Vec<_> = keys.iter().map(|key| (&*key.kid, key.state)).collect();
         assert_eq!(
-            found,
-            [("rsa-now", State::Current), ("ec-next", State::Next)]
+            states,
+            [
+                ("rsa-now", KeystoreKeyState::Current),
+                ("ec-next", KeystoreKeyState::Next)
+            ]
         );
         // The ids are there, but no secret.
         assert!(format!("{keys:?}").len() < 200, "{keys:?}");
     }
 
     #[test]
-    fn incomplete_private_key_is_named() {
-        let refused = |from: &str, to: &str| {
+    fn keystore_errors_name_the_key() {
+        let error_with = |from: &str, to: &str| {
             assert!(KEYSTORE.contains(from));
-            read_keystore(&KEYSTORE.replace(from, to)).unwrap_err()
+            parse_keystore(&KEYSTORE.replace(from, to)).unwrap_err()
         };
         assert_eq!(
-            refused("\"p\"", "\"P\""),
-            Error::PrivateKey("rsa-now".into())
+            error_with("\"p\"", "\"P\""),
+            JwksError::InvalidPrivateKey("rsa-now".into())
         );
-        assert_eq!(refused("jpsQ", "jpsR"), Error::PrivateKey("ec-next".into()));
-        assert_eq!(refused("\"kid\"", "\"id\""), Error::NoKid);
-        assert_eq!(refused("\"sig\"", "\"enc\""), Error::NoKey);
-        let unclear = refused("\"state\": 0", "\"state\": \"0\"");
-        assert_eq!(unclear, Error::State("rsa-now".into()));
+        assert_eq!(
+            error_with("jpsQ", "jpsR"),
+            JwksError::InvalidPrivateKey("ec-next".into())
+        );
+        assert_eq!(error_with("\"kid\"", "\"id\""), JwksError::MissingKid);
+        assert_eq!(error_with("\"sig\"", "\"enc\""), JwksError::NoSigningKey);
+        let error = error_with("\"state\": 0", "\"state\": \"0\"");
+        assert_eq!(error, JwksError::InvalidState("rsa-now".into()));
     }
 
     #[test]
-    fn public_set_is_read_back() {
-        let written = set(&keys());
-        assert_eq!(written["keys"][0]["alg"], "RS256");
-        assert_eq!(written["keys"][1]["alg"], "ES256");
-        assert!(written["keys"][0].get("d").is_none());
-        assert_eq!(read_set(&written.to_string()), Ok(keys()));
+    fn jwks_round_trips() {
+        let jwks = to_jwks(&public_keys());
+        assert_eq!(jwks["keys"][0]["alg"], "RS256");
+        assert_eq!(jwks["keys"][1]["alg"], "ES256");
+        assert!(jwks["keys"][0].get("d").is_none());
+        assert_eq!(parse_jwks(&jwks.to_string()), Ok(public_keys()));
     }
 
     #[test]
-    fn keys_that_are_not_for_us_are_left_out() {
-        let other = |member: &str, value: &str| {
-            let mut written = set(&keys());
-            written["keys"][0][member] = value.into();
-            read_set(&written.to_string()).map(|keys| keys.len())
+    fn unsupported_keys_are_skipped() {
+        let count_with = |member: &str, value: &str| {
+            let mut jwks = to_jwks(&public_keys());
+            jwks["keys"][0][member] = value.into();
+            parse_jwks(&jwks.to_string()).map(|keys| keys.len())
         };
-        assert_eq!(other("kid", "other"), Ok(2));
-        assert_eq!(other("state", "active"), Ok(2));
+        assert_eq!(count_with("kid", "other"), Ok(2));
+        assert_eq!(count_with("state", "active"), Ok(2));
         for (member, value) in [
             ("use", "enc"),
             ("alg", "PS256"),
@@ -342,21 +348,24 @@ mod tests {
             ("n", "?"),
             ("e", ""),
         ] {
-            assert_eq!(other(member, value), Ok(1), "{member} {value}");
+            assert_eq!(count_with(member, value), Ok(1), "{member} {value}");
         }
-        assert_eq!(read_set(r#"{"keys": []}"#), Err(Error::NoKey));
-        assert_eq!(read_set("[]"), Err(Error::NoSet));
-        assert_eq!(read_set(&" ".repeat(SET_MAX + 1)), Err(Error::TooLong));
-        let many = format!("{{\"keys\": [{}0]}}", "0,".repeat(KEYS_MAX));
-        assert_eq!(read_set(&many), Err(Error::TooLong));
+        assert_eq!(parse_jwks(r#"{"keys": []}"#), Err(JwksError::NoSigningKey));
+        assert_eq!(parse_jwks("[]"), Err(JwksError::Malformed));
+        assert_eq!(
+            parse_jwks(&" ".repeat(MAX_JWKS_BYTES + 1)),
+            Err(JwksError::TooLong)
+        );
+        let oversized = format!("{{\"keys\": [{}0]}}", "0,".repeat(MAX_KEYS));
+        assert_eq!(parse_jwks(&oversized), Err(JwksError::TooLong));
     }
 
     /// RFC 7638, section 3.1, with the key of RFC 7517, appendix A.1.
     #[test]
-    fn thumbprint_is_that_of_the_standard() {
+    fn thumbprint_matches_rfc_example() {
         let set = r#"{"keys": [{"kty": "RSA", "e": "AQAB", "alg": "RS256", "kid": "2011-04-29", "n":
             "0vx7agoebGcQSuuPiLJXZptN9nndrQmbXEps2aiAFbWhM78LhWx4cbbfAAtVT86zwu1RK7aPFFxuhDR1L6tSoc_BJECPebWKRXjBZCiFV4n3oknjhMstn64tZ_2W-5JsGY4Hc5n9yBXArwl93lqt7_RN5w6Cf0h4QyQ5v-65YGjQR0_FDW2QvzqY368QQMicAtaSqzs8KJZgnYb9c7d0zgdAZHzu6qMQvRL5hajrn1n91CbOpbISD08qNLyrdkt-bFTWhAI4vMQFh6WeZu0fM4lFd2NcRwr3XPksINHaQ-G_xBniIqbw0Ls1jF44-csFCur-kEgU8awapJzKnqDKgw"}]}"#;
-        let keys = read_set(set).unwrap();
+        let keys = parse_jwks(set).unwrap();
         assert_eq!(keys[0].kid.as_deref(), Some("2011-04-29"));
         assert_eq!(
             thumbprint(&keys[0].key),
@@ -366,12 +375,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn changed_sets_never_panic(at in 0..KEYSTORE.len(), to in any::<char>()) {
+        fn mutated_jwks_does_not_panic(at in 0..KEYSTORE.len(), to in any::<char>()) {
             let mut text: Vec<char> = KEYSTORE.chars().collect();
             text[at] = to;
             let text: String = text.into_iter().collect();
-            drop(read_keystore(&text));
-            drop(read_set(&text));
+            drop(parse_keystore(&text));
+            drop(parse_jwks(&text));
         }
     }
 }

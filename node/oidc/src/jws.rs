@@ -14,35 +14,35 @@ use serde_json::{Map, Value, json};
 use crate::jwk::{Jwk, algorithm};
 
 /// Longest token that is read, in bytes.
-pub const TOKEN_MAX: usize = 32 * 1024;
+pub const MAX_JWT_BYTES: usize = 32 * 1024;
 
 /// Why a token does not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
-    /// See [`TOKEN_MAX`].
-    #[error("the token is longer than {TOKEN_MAX} bytes")]
+pub enum JwsError {
+    /// See [`MAX_JWT_BYTES`].
+    #[error("the token is longer than {MAX_JWT_BYTES} bytes")]
     TooLong,
     /// It has not three parts in base64, two of them JSON objects.
     #[error("not a signed JWT")]
-    Shape,
+    Malformed,
     /// Nobody has signed it, or with a secret that others know, or with an algorithm that we do not have.
     #[error("the token is not signed with RS256 or ES256")]
-    Algorithm,
+    UnsupportedAlgorithm,
     /// The sender demands something that we do not know.
     #[error("the token has a header `crit`")]
-    Critical,
+    CriticalHeader,
     /// It is a signed token, but for another purpose.
     #[error("the token is of another type")]
-    Type,
+    WrongType,
     /// A client should fetch the provider's keys again, at most once a minute.
     #[error("no key matches the token's key id and algorithm")]
     UnknownKey,
     /// Somebody else made it, or it was changed.
     #[error("the signature is wrong")]
-    Signature,
+    InvalidSignature,
     /// A claim is missing or has a wrong type, such as a text as `exp`.
     #[error("the claim {0} is missing or has a wrong type")]
-    Claim(&'static str),
+    InvalidClaim(&'static str),
     /// The cryptographic library failed.
     #[error("signing failed")]
     Signing,
@@ -50,7 +50,7 @@ pub enum Error {
 
 /// What a token is for. Its header says so, so that nobody can use one as another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum JwtKind {
     /// Says who signed in.
     IdToken,
     /// Says that a session has ended.
@@ -61,7 +61,7 @@ pub enum Kind {
     AccessToken,
 }
 
-impl Kind {
+impl JwtKind {
     fn typ(self) -> &'static str {
         match self {
             Self::IdToken | Self::ClientAssertion => "JWT",
@@ -71,7 +71,7 @@ impl Kind {
     }
 
     /// Whether a header may have this type. Logout tokens and access tokens must have one.
-    fn allows(self, typ: Option<&str>) -> bool {
+    fn allows_typ(self, typ: Option<&str>) -> bool {
         let Some(typ) = typ else {
             return matches!(self, Self::IdToken | Self::ClientAssertion);
         };
@@ -86,19 +86,19 @@ impl Kind {
 ///
 /// # Errors
 ///
-/// [`Error::Signing`].
+/// [`JwsError::Signing`].
 pub fn sign(
-    kind: Kind,
+    kind: JwtKind,
     claims: &Map<String, Value>,
     kid: &str,
     key: &PrivateKey,
-) -> Result<String, Error> {
+) -> Result<String, JwsError> {
     let header = json!({ "alg": algorithm(key.kind()), "typ": kind.typ(), "kid": kid });
-    let claims = serde_json::to_string(claims).map_err(|_| Error::Signing)?;
+    let claims = serde_json::to_string(claims).map_err(|_| JwsError::Signing)?;
     let mut token = BASE64.encode(header.to_string());
     token.push('.');
     BASE64.encode_string(claims, &mut token);
-    let signature = key.sign(token.as_bytes()).map_err(|_| Error::Signing)?;
+    let signature = key.sign(token.as_bytes()).map_err(|_| JwsError::Signing)?;
     token.push('.');
     BASE64.encode_string(signature, &mut token);
     Ok(token)
@@ -109,74 +109,80 @@ pub fn sign(
 /// # Errors
 ///
 /// Everything but a good token.
-pub fn verify(token: &str, kind: Kind, keys: &[Jwk]) -> Result<ClaimsSet, Error> {
-    let token = Token::read(token)?;
+pub fn verify(token: &str, kind: JwtKind, keys: &[Jwk]) -> Result<ClaimsSet, JwsError> {
+    let token = UnverifiedJwt::parse(token)?;
     let header = &token.header;
     if header.crit.is_some() {
-        return Err(Error::Critical);
+        return Err(JwsError::CriticalHeader);
     }
     if !matches!(&*header.alg, "RS256" | "ES256") {
-        return Err(Error::Algorithm);
+        return Err(JwsError::UnsupportedAlgorithm);
     }
-    if !kind.allows(header.typ.as_deref()) {
-        return Err(Error::Type);
+    if !kind.allows_typ(header.typ.as_deref()) {
+        return Err(JwsError::WrongType);
     }
     // A key without an id may be meant, and so may any key if the token names none.
-    let is_meant = |key: &&Jwk| {
-        let has_id = key.kid.is_none() || header.kid.is_none() || key.kid == header.kid;
-        has_id && algorithm(key.key.kind()) == header.alg
+    let is_candidate = |key: &&Jwk| {
+        let kid_matches = key.kid.is_none() || header.kid.is_none() || key.kid == header.kid;
+        kid_matches && algorithm(key.key.kind()) == header.alg
     };
-    let mut keys = keys.iter().filter(is_meant).peekable();
+    let mut keys = keys.iter().filter(is_candidate).peekable();
     if keys.peek().is_none() {
-        return Err(Error::UnknownKey);
+        return Err(JwsError::UnknownKey);
     }
-    if !keys.any(|key| key.key.verify(token.signed.as_bytes(), &token.signature)) {
-        return Err(Error::Signature);
+    if !keys.any(|key| {
+        key.key
+            .verify(token.signing_input.as_bytes(), &token.signature)
+    }) {
+        return Err(JwsError::InvalidSignature);
     }
     Ok(token.claims)
 }
 
 /// Verifies that a shared secret signed a token. Only Duo signs like this.
-pub(crate) fn verify_hs512(token: &str, key: &aws_lc_rs::hmac::Key) -> Result<ClaimsSet, Error> {
-    let token = Token::read(token)?;
+pub(crate) fn verify_hs512(token: &str, key: &aws_lc_rs::hmac::Key) -> Result<ClaimsSet, JwsError> {
+    let token = UnverifiedJwt::parse(token)?;
     if token.header.crit.is_some() {
-        return Err(Error::Critical);
+        return Err(JwsError::CriticalHeader);
     }
-    let is_signed = aws_lc_rs::hmac::verify(key, token.signed.as_bytes(), &token.signature).is_ok();
+    let is_signed =
+        aws_lc_rs::hmac::verify(key, token.signing_input.as_bytes(), &token.signature).is_ok();
     match is_signed && token.header.alg == "HS512" {
         true => Ok(token.claims),
-        false => Err(Error::Signature),
+        false => Err(JwsError::InvalidSignature),
     }
 }
 
 /// A token that is not verified.
-pub(crate) struct Token<'a> {
-    header: Header,
+pub(crate) struct UnverifiedJwt<'a> {
+    header: JwsHeader,
     pub(crate) claims: ClaimsSet,
-    pub(crate) signed: &'a str,
+    pub(crate) signing_input: &'a str,
     signature: Vec<u8>,
 }
 
 #[derive(Deserialize)]
-struct Header {
+struct JwsHeader {
     alg: String,
     kid: Option<String>,
     typ: Option<String>,
     crit: Option<Value>,
 }
 
-impl<'a> Token<'a> {
-    pub(crate) fn read(token: &'a str) -> Result<Self, Error> {
-        if token.len() > TOKEN_MAX {
-            return Err(Error::TooLong);
+impl<'a> UnverifiedJwt<'a> {
+    pub(crate) fn parse(token: &'a str) -> Result<Self, JwsError> {
+        if token.len() > MAX_JWT_BYTES {
+            return Err(JwsError::TooLong);
         }
-        let (signed, signature) = token.rsplit_once('.').ok_or(Error::Shape)?;
-        let (header, claims) = signed.split_once('.').ok_or(Error::Shape)?;
-        let decode = |part: &str| BASE64.decode(part).map_err(|_| Error::Shape);
+        let (signing_input, signature) = token.rsplit_once('.').ok_or(JwsError::Malformed)?;
+        let (header, claims) = signing_input.split_once('.').ok_or(JwsError::Malformed)?;
+        let decode = |part: &str| BASE64.decode(part).map_err(|_| JwsError::Malformed);
         Ok(Self {
-            header: serde_json::from_slice(&decode(header)?).map_err(|_| Error::Shape)?,
-            claims: ClaimsSet(serde_json::from_slice(&decode(claims)?).map_err(|_| Error::Shape)?),
-            signed,
+            header: serde_json::from_slice(&decode(header)?).map_err(|_| JwsError::Malformed)?,
+            claims: ClaimsSet(
+                serde_json::from_slice(&decode(claims)?).map_err(|_| JwsError::Malformed)?,
+            ),
+            signing_input,
             signature: decode(signature)?,
         })
     }
@@ -191,12 +197,12 @@ impl ClaimsSet {
     ///
     /// # Errors
     ///
-    /// [`Error::Claim`] if the claim is no text.
-    pub fn text(&self, name: &'static str) -> Result<Option<&str>, Error> {
+    /// [`JwsError::InvalidClaim`] if the claim is no text.
+    pub fn string(&self, name: &'static str) -> Result<Option<&str>, JwsError> {
         match self.0.get(name) {
             None | Some(Value::Null) => Ok(None),
             Some(Value::String(text)) => Ok(Some(text)),
-            Some(_) => Err(Error::Claim(name)),
+            Some(_) => Err(JwsError::InvalidClaim(name)),
         }
     }
 
@@ -204,34 +210,36 @@ impl ClaimsSet {
     ///
     /// # Errors
     ///
-    /// [`Error::Claim`] if the claim is no number, or beyond all dates.
-    pub fn time(&self, name: &'static str) -> Result<Option<Timestamp>, Error> {
+    /// [`JwsError::InvalidClaim`] if the claim is no number, or beyond all dates.
+    pub fn timestamp(&self, name: &'static str) -> Result<Option<Timestamp>, JwsError> {
         let seconds = match self.0.get(name) {
             None => return Ok(None),
-            Some(Value::Number(number)) => number.as_i64().or_else(|| whole(number.as_f64()?)),
+            Some(Value::Number(number)) => {
+                number.as_i64().or_else(|| floor_to_i64(number.as_f64()?))
+            }
             Some(_) => None,
         };
         let time = seconds.and_then(|seconds| Timestamp::from_second(seconds).ok());
-        time.map(Some).ok_or(Error::Claim(name))
+        time.map(Some).ok_or(JwsError::InvalidClaim(name))
     }
 
     /// For whom the token is: one text or several.
     ///
     /// # Errors
     ///
-    /// [`Error::Claim`] if there is none, or something that is no text.
-    pub fn audiences(&self) -> Result<Vec<&str>, Error> {
+    /// [`JwsError::InvalidClaim`] if there is none, or something that is no text.
+    pub fn audiences(&self) -> Result<Vec<&str>, JwsError> {
         let audiences = match self.0.get("aud") {
-            Some(Value::String(one)) => Some(vec![one.as_str()]),
-            Some(Value::Array(several)) => several.iter().map(Value::as_str).collect(),
+            Some(Value::String(audience)) => Some(vec![audience.as_str()]),
+            Some(Value::Array(values)) => values.iter().map(Value::as_str).collect(),
             _ => None,
         };
-        audiences.ok_or(Error::Claim("aud"))
+        audiences.ok_or(JwsError::InvalidClaim("aud"))
     }
 
     /// All claims.
     #[must_use]
-    pub fn all(&self) -> &Map<String, Value> {
+    pub fn as_map(&self) -> &Map<String, Value> {
         &self.0
     }
 }
@@ -247,7 +255,7 @@ impl fmt::Debug for ClaimsSet {
     clippy::cast_possible_truncation,
     reason = "a number that is too big stays so, and is no date"
 )]
-fn whole(number: f64) -> Option<i64> {
+fn floor_to_i64(number: f64) -> Option<i64> {
     number.is_finite().then(|| number.floor() as i64)
 }
 
@@ -256,31 +264,34 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::testdata::{keys, private_keys};
+    use crate::testdata::{private_keys, public_keys};
 
     /// RFC 7515, A.2 and A.3.
     const RS256: &str = "eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ.cC4hiUPoj9Eetdgtv3hF80EGrhuB__dzERat0XF9g2VtQgr9PJbu3XOiZj5RZmh7AAuHIm4Bh-0Qc_lF5YKt_O8W2Fp5jujGbds9uJdbF9CUAr7t1dnZcAcQjbKBYNX4BAynRFdiuB--f_nZLgrnbyTyWzO75vRK5h6xBArLIARNPvkSjtQBMHlb1L07Qe7K0GarZRmB_eSN9383LcOLn6_dO--xi12jzDwusC-eOkHWEsqtFZESc6BfI7noOPqvhJ1phCnvWh6IeYI2w9QOYEUipUTI8np6LbgGY9Fs98rqVt5AXLIhWkWywlVmtVrBp0igcN_IoypGlUPQGe77Rw";
     const ES256: &str = "eyJhbGciOiJFUzI1NiJ9.eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ.DtEhU3ljbEg8L38VWAfUAqOyKAM6-Xx-F4GawxaepmXFCgfTjDxw5djxLa8ISlSApmWQxfKTUJqPP3-Kg6NU1Q";
 
-    fn check(token: &str) -> Result<ClaimsSet, Error> {
-        verify(token, Kind::IdToken, &keys())
+    fn verify_id_token(token: &str) -> Result<ClaimsSet, JwsError> {
+        verify(token, JwtKind::IdToken, &public_keys())
     }
 
     /// A token with this header, and a signature of the RSA key over it.
-    fn with_header(header: &str) -> String {
-        let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode("{}"));
-        let signature = private_keys()[0].key.sign(signed.as_bytes()).unwrap();
-        format!("{signed}.{}", BASE64.encode(signature))
+    fn token_with_header(header: &str) -> String {
+        let signing_input = format!("{}.{}", BASE64.encode(header), BASE64.encode("{}"));
+        let signature = private_keys()[0]
+            .key
+            .sign(signing_input.as_bytes())
+            .unwrap();
+        format!("{signing_input}.{}", BASE64.encode(signature))
     }
 
     #[test]
-    fn examples_of_the_standard_are_verified() {
+    fn verifies_rfc_examples() {
         for token in [RS256, ES256] {
-            let claims = check(token).unwrap();
-            assert_eq!(claims.text("iss"), Ok(Some("joe")));
-            let exp = claims.time("exp").unwrap().unwrap();
+            let claims = verify_id_token(token).unwrap();
+            assert_eq!(claims.string("iss"), Ok(Some("joe")));
+            let exp = claims.timestamp("exp").unwrap().unwrap();
             assert_eq!(exp.as_second(), 1_300_819_380);
-            assert_eq!(claims.text("exp"), Err(Error::Claim("exp")));
+            assert_eq!(claims.string("exp"), Err(JwsError::InvalidClaim("exp")));
             assert_eq!(
                 format!("{claims:?}"),
                 r#"{"iss", "exp", "http://example.com/is_root"}"#
@@ -290,85 +301,116 @@ mod tests {
 
     /// RSA signatures have no chance in them.
     #[test]
-    fn our_signature_is_that_of_the_standard() {
-        let (signed, signature) = RS256.rsplit_once('.').unwrap();
-        let ours = private_keys()[0].key.sign(signed.as_bytes()).unwrap();
-        assert_eq!(BASE64.encode(ours), signature);
+    fn rsa_signature_matches_rfc_example() {
+        let (signing_input, signature) = RS256.rsplit_once('.').unwrap();
+        let actual = private_keys()[0]
+            .key
+            .sign(signing_input.as_bytes())
+            .unwrap();
+        assert_eq!(BASE64.encode(actual), signature);
     }
 
     #[test]
-    fn what_we_sign_is_verified_as_what_it_is() {
+    fn token_verifies_only_as_its_own_kind() {
         let claims = json!({ "sub": "ada", "exp": 1_900_000_000 });
         let claims = claims.as_object().unwrap();
         for key in private_keys() {
-            for kind in [Kind::IdToken, Kind::LogoutToken] {
+            for kind in [JwtKind::IdToken, JwtKind::LogoutToken] {
                 let token = sign(kind, claims, &key.kid, &key.key).unwrap();
-                assert_eq!(verify(&token, kind, &keys()).unwrap().all(), claims);
+                assert_eq!(
+                    verify(&token, kind, &public_keys()).unwrap().as_map(),
+                    claims
+                );
                 let other = match kind {
-                    Kind::IdToken => Kind::LogoutToken,
-                    _ => Kind::IdToken,
+                    JwtKind::IdToken => JwtKind::LogoutToken,
+                    _ => JwtKind::IdToken,
                 };
-                assert_eq!(verify(&token, other, &keys()), Err(Error::Type));
+                assert_eq!(
+                    verify(&token, other, &public_keys()),
+                    Err(JwsError::WrongType)
+                );
             }
         }
     }
 
     #[test]
-    fn the_header_does_not_choose_the_algorithm() {
-        assert!(check(&with_header(r#"{"alg":"RS256"}"#)).is_ok());
+    fn header_cannot_choose_algorithm() {
+        assert!(verify_id_token(&token_with_header(r#"{"alg":"RS256"}"#)).is_ok());
         for (header, error) in [
-            (r#"{"alg":"none"}"#, Error::Algorithm),
-            (r#"{"alg":"HS256"}"#, Error::Algorithm),
-            (r#"{"alg":"rs256"}"#, Error::Algorithm),
-            (r#"{"alg":"RS512"}"#, Error::Algorithm),
-            (r#"{"alg":"ES256"}"#, Error::Signature),
-            (r#"{"alg":"ES256","kid":"rsa-now"}"#, Error::UnknownKey),
-            (r#"{"alg":"RS256","kid":"other"}"#, Error::UnknownKey),
-            (r#"{"alg":"RS256","crit":["exp"]}"#, Error::Critical),
-            (r#"{"alg":"RS256","typ":"at+jwt"}"#, Error::Type),
-            (r#"{"kid":"rsa-now"}"#, Error::Shape),
+            (r#"{"alg":"none"}"#, JwsError::UnsupportedAlgorithm),
+            (r#"{"alg":"HS256"}"#, JwsError::UnsupportedAlgorithm),
+            (r#"{"alg":"rs256"}"#, JwsError::UnsupportedAlgorithm),
+            (r#"{"alg":"RS512"}"#, JwsError::UnsupportedAlgorithm),
+            (r#"{"alg":"ES256"}"#, JwsError::InvalidSignature),
+            (r#"{"alg":"ES256","kid":"rsa-now"}"#, JwsError::UnknownKey),
+            (r#"{"alg":"RS256","kid":"other"}"#, JwsError::UnknownKey),
+            (
+                r#"{"alg":"RS256","crit":["exp"]}"#,
+                JwsError::CriticalHeader,
+            ),
+            (r#"{"alg":"RS256","typ":"at+jwt"}"#, JwsError::WrongType),
+            (r#"{"kid":"rsa-now"}"#, JwsError::Malformed),
         ] {
-            assert_eq!(check(&with_header(header)), Err(error), "{header}");
+            assert_eq!(
+                verify_id_token(&token_with_header(header)),
+                Err(error),
+                "{header}"
+            );
         }
     }
 
     #[test]
-    fn unsigned_and_changed_tokens_are_refused() {
-        let (signed, _) = RS256.rsplit_once('.').unwrap();
-        assert_eq!(check(&format!("{signed}.")), Err(Error::Signature));
-        assert_eq!(check(signed), Err(Error::Shape));
-        assert_eq!(check(&format!("{RS256}.")), Err(Error::Shape));
-        assert_eq!(check(&RS256.replace("cC4h", "cC4i")), Err(Error::Signature));
-        assert_eq!(check(&"a".repeat(TOKEN_MAX + 1)), Err(Error::TooLong));
-        assert_eq!(verify(RS256, Kind::IdToken, &[]), Err(Error::UnknownKey));
+    fn rejects_unsigned_and_modified_tokens() {
+        let (signing_input, _) = RS256.rsplit_once('.').unwrap();
+        assert_eq!(
+            verify_id_token(&format!("{signing_input}.")),
+            Err(JwsError::InvalidSignature)
+        );
+        assert_eq!(verify_id_token(signing_input), Err(JwsError::Malformed));
+        assert_eq!(
+            verify_id_token(&format!("{RS256}.")),
+            Err(JwsError::Malformed)
+        );
+        assert_eq!(
+            verify_id_token(&RS256.replace("cC4h", "cC4i")),
+            Err(JwsError::InvalidSignature)
+        );
+        assert_eq!(
+            verify_id_token(&"a".repeat(MAX_JWT_BYTES + 1)),
+            Err(JwsError::TooLong)
+        );
+        assert_eq!(
+            verify(RS256, JwtKind::IdToken, &[]),
+            Err(JwsError::UnknownKey)
+        );
     }
 
     #[test]
-    fn times_are_numbers() {
+    fn timestamps_must_be_numbers() {
         let time = |exp: Value| {
             let claims = json!({ "exp": exp });
-            let time = ClaimsSet(claims.as_object().unwrap().clone()).time("exp");
+            let time = ClaimsSet(claims.as_object().unwrap().clone()).timestamp("exp");
             time.map(|time| time.unwrap().as_second())
         };
         assert_eq!(time(json!(12)), Ok(12));
         assert_eq!(time(json!(12.9)), Ok(12));
-        for wrong in [
+        for invalid in [
             json!("12"),
             json!(null),
             json!([12]),
             json!(1e300),
             json!(u64::MAX),
         ] {
-            assert_eq!(time(wrong), Err(Error::Claim("exp")));
+            assert_eq!(time(invalid), Err(JwsError::InvalidClaim("exp")));
         }
     }
 
     proptest! {
         #[test]
-        fn changed_tokens_are_refused(at in 0..ES256.len(), to in "[a-zA-Z0-9_.é-]") {
+        fn any_mutation_is_rejected(at in 0..ES256.len(), to in "[a-zA-Z0-9_.é-]") {
             let changed = format!("{}{to}{}", &ES256[..at], &ES256[at + 1..]);
             prop_assume!(changed != ES256);
-            prop_assert!(check(&changed).is_err());
+            prop_assert!(verify_id_token(&changed).is_err());
         }
     }
 }

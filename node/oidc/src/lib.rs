@@ -31,5 +31,5 @@ pub mod token;
 #[cfg(test)]
 mod testdata;
 
-pub use parameters::{Error as ParameterError, resources};
+pub use parameters::{ParameterError, parse_resources};
 pub use secret::Secret;

@@ -2,7 +2,7 @@
 
 /// What is wrong with a parameter. In answers this is `invalid_request`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum ParameterError {
     /// A parameter that the request needs is not there, or empty.
     #[error("the parameter {0} is missing")]
     Missing(&'static str),
@@ -24,62 +24,65 @@ pub(crate) type ParameterLimits = [(&'static str, usize)];
 ///
 /// # Errors
 /// Together they are too long.
-pub fn resources<'a>(
+pub fn parse_resources<'a>(
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
-) -> Result<Vec<String>, Error> {
-    const BYTES_MAX: usize = 1024;
-    let named = pairs
+) -> Result<Vec<String>, ParameterError> {
+    const MAX_TOTAL_BYTES: usize = 1024;
+    let matching = pairs
         .into_iter()
         .filter(|(name, value)| *name == "resource" && !value.is_empty());
-    let all: std::collections::BTreeSet<&str> = named.map(|(_, value)| value).collect();
-    if all.iter().map(|value| value.len()).sum::<usize>() > BYTES_MAX {
-        return Err(Error::TooLong("resource"));
+    let resources: std::collections::BTreeSet<&str> = matching.map(|(_, value)| value).collect();
+    if resources.iter().map(|value| value.len()).sum::<usize>() > MAX_TOTAL_BYTES {
+        return Err(ParameterError::TooLong("resource"));
     }
-    Ok(all.into_iter().map(str::to_owned).collect())
+    Ok(resources.into_iter().map(str::to_owned).collect())
 }
 
 /// The known parameters of a request that are not empty. The standard treats an empty value as none.
 pub(crate) struct Parameters<'a>(Vec<(&'static str, &'a str)>);
 
 impl<'a> Parameters<'a> {
-    pub(crate) fn read(
+    pub(crate) fn parse(
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
-        known: &ParameterLimits,
-    ) -> Result<Self, Error> {
-        let mut found: Vec<(&str, &str)> = Vec::new();
+        recognized: &ParameterLimits,
+    ) -> Result<Self, ParameterError> {
+        let mut params: Vec<(&str, &str)> = Vec::new();
         for (name, value) in pairs {
-            let Some((name, bytes_max)) = known.iter().find(|(known, _)| *known == name) else {
+            let Some((name, max_bytes)) = recognized
+                .iter()
+                .find(|(recognized, _)| *recognized == name)
+            else {
                 continue;
             };
-            if found.iter().any(|(other, _)| other == name) {
-                return Err(Error::Repeated(name));
+            if params.iter().any(|(other, _)| other == name) {
+                return Err(ParameterError::Repeated(name));
             }
-            if value.len() > *bytes_max {
-                return Err(Error::TooLong(name));
+            if value.len() > *max_bytes {
+                return Err(ParameterError::TooLong(name));
             }
-            found.push((name, value));
+            params.push((name, value));
         }
-        found.retain(|(_, value)| !value.is_empty());
-        Ok(Self(found))
+        params.retain(|(_, value)| !value.is_empty());
+        Ok(Self(params))
     }
 
     pub(crate) fn get(&self, name: &'static str) -> Option<&'a str> {
-        let found = self.0.iter().find(|(known, _)| *known == name);
-        found.map(|(_, value)| *value)
+        let entry = self.0.iter().find(|(key, _)| *key == name);
+        entry.map(|(_, value)| *value)
     }
 
-    pub(crate) fn required(&self, name: &'static str) -> Result<&'a str, Error> {
-        self.get(name).ok_or(Error::Missing(name))
+    pub(crate) fn required(&self, name: &'static str) -> Result<&'a str, ParameterError> {
+        self.get(name).ok_or(ParameterError::Missing(name))
     }
 
     /// A list of words with spaces between them, each word once.
-    pub(crate) fn words(&self, name: &'static str) -> Vec<String> {
-        let mut words: Vec<String> = Vec::new();
-        for word in self.get(name).unwrap_or_default().split_ascii_whitespace() {
-            if !words.iter().any(|other| other == word) {
-                words.push(word.to_owned());
+    pub(crate) fn list(&self, name: &'static str) -> Vec<String> {
+        let mut values: Vec<String> = Vec::new();
+        for value in self.get(name).unwrap_or_default().split_ascii_whitespace() {
+            if !values.iter().any(|other| other == value) {
+                values.push(value.to_owned());
             }
         }
-        words
+        values
     }
 }

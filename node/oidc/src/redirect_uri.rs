@@ -1,19 +1,19 @@
 //! The address to which a browser takes an answer, and whether it is one of the application's.
 //!
-//! [`check`] comes first. It refuses what browsers, servers and patterns understand in different ways, so that a pattern
+//! [`validate`] comes first. It refuses what browsers, servers and patterns understand in different ways, so that a pattern
 //! sees only plain addresses.
 
 use castor_url::Url;
 use percent_encoding::percent_decode_str;
 
 /// Longest address, in bytes.
-pub const URI_MAX: usize = 2048;
+pub const MAX_URI_BYTES: usize = 2048;
 
 /// Why no answer may go to an address, whoever has registered it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
-    /// See [`URI_MAX`].
-    #[error("the redirect URI is longer than {URI_MAX} bytes")]
+pub enum RedirectUriError {
+    /// See [`MAX_URI_BYTES`].
+    #[error("the redirect URI is longer than {MAX_URI_BYTES} bytes")]
     TooLong,
     /// Browsers read a backslash as a slash, and leave out line breaks.
     #[error("the redirect URI contains a backslash, a space or a non-ASCII character")]
@@ -29,7 +29,7 @@ pub enum Error {
     Host,
     /// They lead out of the folder that a pattern allows.
     #[error("the redirect URI has dot segments")]
-    Dots,
+    DotSegment,
 }
 
 /// Checks an address that came with a request.
@@ -37,35 +37,37 @@ pub enum Error {
 /// # Errors
 ///
 /// It is not plain; see the variants.
-pub fn check(uri: &str) -> Result<(), Error> {
-    if uri.len() > URI_MAX {
-        return Err(Error::TooLong);
+pub fn validate(uri: &str) -> Result<(), RedirectUriError> {
+    if uri.len() > MAX_URI_BYTES {
+        return Err(RedirectUriError::TooLong);
     }
     if !uri.bytes().all(|b| b.is_ascii_graphic() && b != b'\\') {
-        return Err(Error::Character);
+        return Err(RedirectUriError::Character);
     }
     if uri.contains('#') {
-        return Err(Error::Fragment);
+        return Err(RedirectUriError::Fragment);
     }
-    let (scheme, rest) = uri.split_once(':').ok_or(Error::Scheme)?;
+    let (scheme, rest) = uri.split_once(':').ok_or(RedirectUriError::Scheme)?;
     let is_web = ["http", "https"].contains(&&*scheme.to_ascii_lowercase());
     // Such as `wiki.example.org:8443/cb`, where somebody has forgotten the scheme.
     let is_port = rest.starts_with(|c: char| c.is_ascii_digit());
     if !is_web && (is_port || !is_app_scheme(scheme)) {
-        return Err(Error::Scheme);
+        return Err(RedirectUriError::Scheme);
     }
     let path = if is_web {
-        let url = Url::parse(uri).filter(|url| is_host(url.authority()));
-        url.ok_or(Error::Host)?.rest()
+        let url = Url::parse(uri).filter(|url| is_valid_host(url.authority()));
+        url.ok_or(RedirectUriError::Host)?.rest()
     } else {
         rest
     };
     let path = path.split('?').next().unwrap_or_default();
     let path = percent_decode_str(path).decode_utf8_lossy();
     // Some servers cut a segment at a semicolon.
-    let mut segments = path.split(['/', '\\']).map(|one| one.split(';').next());
+    let mut segments = path
+        .split(['/', '\\'])
+        .map(|segment| segment.split(';').next());
     if segments.any(|segment| matches!(segment, Some("." | ".."))) {
-        return Err(Error::Dots);
+        return Err(RedirectUriError::DotSegment);
     }
     Ok(())
 }
@@ -74,7 +76,7 @@ pub fn check(uri: &str) -> Result<(), Error> {
 #[must_use]
 pub fn is_app_scheme(scheme: &str) -> bool {
     // Browsers or Castor handle these themselves.
-    const TAKEN: [&str; 20] = [
+    const RESERVED_SCHEMES: [&str; 20] = [
         "about",
         "blob",
         "castor",
@@ -100,11 +102,13 @@ pub fn is_app_scheme(scheme: &str) -> bool {
         && scheme
             .bytes()
             .all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b))
-        && !TAKEN.iter().any(|taken| taken.eq_ignore_ascii_case(scheme))
+        && !RESERVED_SCHEMES
+            .iter()
+            .any(|reserved| reserved.eq_ignore_ascii_case(scheme))
 }
 
 /// Whether this is a name or an address, perhaps with a port.
-fn is_host(host: &str) -> bool {
+fn is_valid_host(host: &str) -> bool {
     let (name, port) = match host.strip_prefix('[') {
         Some(rest) => match rest.split_once(']') {
             Some((address, port)) if address.parse::<std::net::Ipv6Addr>().is_ok() => ("v6", port),
@@ -112,27 +116,27 @@ fn is_host(host: &str) -> bool {
         },
         None => host.split_at(host.find(':').unwrap_or(host.len())),
     };
-    let is_letter = |b: u8| b.is_ascii_alphanumeric() || b"-._".contains(&b);
+    let is_host_char = |b: u8| b.is_ascii_alphanumeric() || b"-._".contains(&b);
     let is_port = |port: &str| {
         port.strip_prefix(':')
             .is_some_and(|n| n.parse::<u16>().is_ok())
     };
-    !name.is_empty() && name.bytes().all(is_letter) && (port.is_empty() || is_port(port))
+    !name.is_empty() && name.bytes().all(is_host_char) && (port.is_empty() || is_port(port))
 }
 
 /// Whether an address is the registered one: the same text. Only the port of a program on the person's own machine is
 /// free, because the system chooses it (RFC 8252, 7.3).
 #[must_use]
-pub fn is_registered(registered: &str, received: &str) -> bool {
-    let plain = check(received).is_ok();
+pub fn matches_registered(registered: &str, received: &str) -> bool {
+    let is_valid = validate(received).is_ok();
     let is_same = || registered == received;
-    let is_same_program =
-        || on_loopback(received).is_some_and(|r| on_loopback(registered) == Some(r));
-    plain && (is_same() || is_same_program())
+    let is_same_loopback =
+        || split_loopback(received).is_some_and(|r| split_loopback(registered) == Some(r));
+    is_valid && (is_same() || is_same_loopback())
 }
 
 /// The host and what follows the port.
-fn on_loopback(uri: &str) -> Option<(&str, &str)> {
+fn split_loopback(uri: &str) -> Option<(&str, &str)> {
     let url = Url::parse(uri).filter(|url| url.scheme() == "http" && url.user_info().is_none())?;
     ["127.0.0.1", "[::1]", "localhost"]
         .contains(&url.host())
@@ -153,7 +157,7 @@ mod tests {
     const URI: &str = "https://app.example.org/cb";
 
     #[test]
-    fn plain_addresses_are_accepted() {
+    fn accepts_unambiguous_uris() {
         for uri in [
             URI,
             "https://app.example.org",
@@ -163,58 +167,97 @@ mod tests {
             "org.example.app:/cb",
             "org.example.app://cb",
         ] {
-            assert_eq!(check(uri), Ok(()), "{uri}");
-            assert!(is_registered(uri, uri));
+            assert_eq!(validate(uri), Ok(()), "{uri}");
+            assert!(matches_registered(uri, uri));
         }
     }
 
     #[test]
-    fn tricks_are_refused_whatever_is_registered() {
+    fn rejects_ambiguous_uris_even_if_registered() {
         for (uri, error) in [
-            ("https://app.example.org@evil.example/cb", Error::Host),
-            ("https://app.example.org:x@evil.example/cb", Error::Host),
-            ("https://app.example.org%2eevil.example/cb", Error::Host),
-            ("https://app.example.org:99999/cb", Error::Host),
-            ("https:/app.example.org/cb", Error::Host),
-            ("https:app.example.org", Error::Host),
-            ("https:///app.example.org", Error::Host),
-            ("http://[::1", Error::Host),
-            ("http://[x]/", Error::Host),
+            (
+                "https://app.example.org@evil.example/cb",
+                RedirectUriError::Host,
+            ),
+            (
+                "https://app.example.org:x@evil.example/cb",
+                RedirectUriError::Host,
+            ),
+            (
+                "https://app.example.org%2eevil.example/cb",
+                RedirectUriError::Host,
+            ),
+            ("https://app.example.org:99999/cb", RedirectUriError::Host),
+            ("https:/app.example.org/cb", RedirectUriError::Host),
+            ("https:app.example.org", RedirectUriError::Host),
+            ("https:///app.example.org", RedirectUriError::Host),
+            ("http://[::1", RedirectUriError::Host),
+            ("http://[x]/", RedirectUriError::Host),
             (
                 "https://evil.example\\@app.example.org/cb",
-                Error::Character,
+                RedirectUriError::Character,
             ),
-            ("https://app.example.org\\cb", Error::Character),
-            ("https://app.example.org/cb\n", Error::Character),
-            (" https://app.example.org/cb", Error::Character),
-            ("https://äpp.example.org/cb", Error::Character),
-            ("https://app.example.org/cb/../x", Error::Dots),
-            ("https://app.example.org/cb/./x", Error::Dots),
-            ("https://app.example.org/cb/..", Error::Dots),
-            ("https://app.example.org/cb/%2e%2E/x", Error::Dots),
-            ("https://app.example.org/cb/.%2e/x", Error::Dots),
-            ("https://app.example.org/cb/..%2fx", Error::Dots),
-            ("https://app.example.org/cb/..%5cx", Error::Dots),
-            ("https://app.example.org/cb/..;a/x", Error::Dots),
-            ("https://app.example.org/cb#x", Error::Fragment),
-            ("https://app.example.org/cb#", Error::Fragment),
-            ("javascript:alert(1)", Error::Scheme),
-            ("JavaScript://app.example.org/%0aalert(1)", Error::Scheme),
-            ("data:text/html,x", Error::Scheme),
-            ("file:///etc/passwd", Error::Scheme),
-            ("javascript%2e:x", Error::Scheme),
-            ("//app.example.org/cb", Error::Scheme),
-            ("/cb", Error::Scheme),
-            ("", Error::Scheme),
+            ("https://app.example.org\\cb", RedirectUriError::Character),
+            ("https://app.example.org/cb\n", RedirectUriError::Character),
+            (" https://app.example.org/cb", RedirectUriError::Character),
+            ("https://äpp.example.org/cb", RedirectUriError::Character),
+            (
+                "https://app.example.org/cb/../x",
+                RedirectUriError::DotSegment,
+            ),
+            (
+                "https://app.example.org/cb/./x",
+                RedirectUriError::DotSegment,
+            ),
+            (
+                "https://app.example.org/cb/..",
+                RedirectUriError::DotSegment,
+            ),
+            (
+                "https://app.example.org/cb/%2e%2E/x",
+                RedirectUriError::DotSegment,
+            ),
+            (
+                "https://app.example.org/cb/.%2e/x",
+                RedirectUriError::DotSegment,
+            ),
+            (
+                "https://app.example.org/cb/..%2fx",
+                RedirectUriError::DotSegment,
+            ),
+            (
+                "https://app.example.org/cb/..%5cx",
+                RedirectUriError::DotSegment,
+            ),
+            (
+                "https://app.example.org/cb/..;a/x",
+                RedirectUriError::DotSegment,
+            ),
+            ("https://app.example.org/cb#x", RedirectUriError::Fragment),
+            ("https://app.example.org/cb#", RedirectUriError::Fragment),
+            ("javascript:alert(1)", RedirectUriError::Scheme),
+            (
+                "JavaScript://app.example.org/%0aalert(1)",
+                RedirectUriError::Scheme,
+            ),
+            ("data:text/html,x", RedirectUriError::Scheme),
+            ("file:///etc/passwd", RedirectUriError::Scheme),
+            ("javascript%2e:x", RedirectUriError::Scheme),
+            ("//app.example.org/cb", RedirectUriError::Scheme),
+            ("/cb", RedirectUriError::Scheme),
+            ("", RedirectUriError::Scheme),
         ] {
-            assert_eq!(check(uri), Err(error), "{uri}");
-            assert!(!is_registered(uri, uri), "{uri}");
+            assert_eq!(validate(uri), Err(error), "{uri}");
+            assert!(!matches_registered(uri, uri), "{uri}");
         }
-        assert_eq!(check(&"a".repeat(URI_MAX + 1)), Err(Error::TooLong));
+        assert_eq!(
+            validate(&"a".repeat(MAX_URI_BYTES + 1)),
+            Err(RedirectUriError::TooLong)
+        );
     }
 
     #[test]
-    fn only_the_exact_text_is_registered() {
+    fn match_is_exact() {
         for other in [
             "https://app.example.org.evil.example/cb",
             "https://app.example.org/cb/",
@@ -229,31 +272,34 @@ mod tests {
             "https://app.example.org/%63b",
             "http://app.example.org/cb",
         ] {
-            assert!(!is_registered(URI, other), "{other}");
+            assert!(!matches_registered(URI, other), "{other}");
         }
     }
 
     #[test]
-    fn the_port_is_free_on_the_own_machine_only() {
+    fn port_is_ignored_only_on_loopback() {
         for host in ["http://127.0.0.1", "http://[::1]"] {
             for registered in ["/cb", ":1/cb"] {
                 let registered = format!("{host}{registered}");
-                assert!(is_registered(&registered, &format!("{host}:51004/cb")));
-                assert!(is_registered(&registered, &format!("{host}/cb")));
-                assert!(!is_registered(&registered, &format!("{host}:51004/x")));
-                assert!(!is_registered(&registered, &format!("{host}:x/cb")));
-                assert!(!is_registered(
+                assert!(matches_registered(&registered, &format!("{host}:51004/cb")));
+                assert!(matches_registered(&registered, &format!("{host}/cb")));
+                assert!(!matches_registered(&registered, &format!("{host}:51004/x")));
+                assert!(!matches_registered(&registered, &format!("{host}:x/cb")));
+                assert!(!matches_registered(
                     &registered,
                     &format!("{host}.evil.example/cb")
                 ));
             }
         }
-        assert!(!is_registered("http://127.0.0.1/cb", "http://[::1]/cb"));
-        assert!(is_registered(
+        assert!(!matches_registered(
+            "http://127.0.0.1/cb",
+            "http://[::1]/cb"
+        ));
+        assert!(matches_registered(
             "http://localhost/cb",
             "http://localhost:1/cb"
         ));
-        assert!(!is_registered(
+        assert!(!matches_registered(
             "https://127.0.0.1/cb",
             "https://127.0.0.1:1/cb"
         ));
@@ -261,9 +307,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_comes_in_is_judged(uri in "(https?:|[a-z.]{1,4}:)?/{0,3}[\\[\\]a-z.:/?#%@\\\\é]{0,20}") {
-            let judged = check(&uri);
-            prop_assert_eq!(is_registered(&uri, &uri), judged.is_ok());
+        fn uri_matches_itself_only_if_valid(uri in "(https?:|[a-z.]{1,4}:)?/{0,3}[\\[\\]a-z.:/?#%@\\\\é]{0,20}") {
+            let result = validate(&uri);
+            prop_assert_eq!(matches_registered(&uri, &uri), result.is_ok());
         }
     }
 }

@@ -5,22 +5,22 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::jwk::Jwk;
-use crate::jws::{self, ClaimsSet, Kind};
+use crate::jws::{self, ClaimsSet, JwtKind};
 
 /// Stands for the tenant in the issuer that Entra ID has for many tenants.
-pub const ANY_TENANT: &str = "{tenantid}";
+pub const TENANT_PLACEHOLDER: &str = "{tenantid}";
 /// The one provider that writes its issuer in two ways.
-pub const GOOGLE: &str = "https://accounts.google.com";
+pub const GOOGLE_ISSUER: &str = "https://accounts.google.com";
 
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 /// How long a logout token counts. Not every provider gives it an end.
-const LOGOUT_LIFE: SignedDuration = SignedDuration::from_mins(5);
+const MAX_LOGOUT_TOKEN_AGE: SignedDuration = SignedDuration::from_mins(5);
 /// How deep members of claims are followed.
-const DEPTH_MAX: usize = 4;
+const MAX_CLAIM_DEPTH: usize = 4;
 
 /// What a client needs of a discovery document.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Discovered {
+pub struct ProviderMetadata {
     /// The `iss` of its tokens.
     pub issuer: String,
     /// Where browsers bring requests.
@@ -41,65 +41,65 @@ pub struct Discovered {
     pub authorization_response_iss_parameter_supported: bool,
 }
 
-impl Discovered {
+impl ProviderMetadata {
     /// Whether the document belongs to the issuer below which it was found. Otherwise one provider could answer for another.
     #[must_use]
-    pub fn is_of(&self, issuer: &str) -> bool {
-        let [own, wanted] = [&self.issuer, issuer].map(|one| one.trim_end_matches('/'));
-        match own.split_once(ANY_TENANT) {
-            None => own == wanted,
-            Some((before, after)) => {
-                let tenant = wanted.strip_prefix(before);
-                let tenant = tenant.and_then(|rest| rest.strip_suffix(after));
+    pub fn matches_issuer(&self, issuer: &str) -> bool {
+        let [actual, expected] = [&self.issuer, issuer].map(|url| url.trim_end_matches('/'));
+        match actual.split_once(TENANT_PLACEHOLDER) {
+            None => actual == expected,
+            Some((prefix, suffix)) => {
+                let tenant = expected.strip_prefix(prefix);
+                let tenant = tenant.and_then(|rest| rest.strip_suffix(suffix));
                 tenant.is_some_and(|tenant| !tenant.contains('/'))
             }
         }
     }
 
     /// All of its addresses.
-    pub fn addresses(&self) -> impl Iterator<Item = &String> {
-        let needed = [
+    pub fn endpoints(&self) -> impl Iterator<Item = &String> {
+        let required = [
             &self.authorization_endpoint,
             &self.token_endpoint,
             &self.jwks_uri,
         ];
-        let others = [&self.userinfo_endpoint, &self.end_session_endpoint];
-        needed.into_iter().chain(others.into_iter().flatten())
+        let optional = [&self.userinfo_endpoint, &self.end_session_endpoint];
+        required.into_iter().chain(optional.into_iter().flatten())
     }
 }
 
 /// Why a token does not count for a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum TokenValidationError {
     /// It is no token that the provider has signed.
     #[error(transparent)]
-    Token(#[from] jws::Error),
+    Token(#[from] jws::JwsError),
     /// `iss` is wrong.
     #[error("the token is from another issuer")]
-    Issuer,
+    WrongIssuer,
     /// `tid` is wrong.
     #[error("the token is from a tenant that is not allowed")]
-    Tenant,
+    WrongTenant,
     /// `aud` or `azp` is wrong.
     #[error("the token is for another client")]
-    Audience,
+    WrongAudience,
     /// It ended so many seconds ago.
     #[error("the token expired {0} s ago; check the clocks")]
     Expired(i64),
     /// It begins in so many seconds.
     #[error("the token was issued {0} s in the future; check the clocks")]
-    Early(i64),
+    NotYetValid(i64),
     /// `nonce` is wrong.
     #[error("the token's nonce does not match the request")]
-    Nonce,
+    WrongNonce,
     /// A token for a logout is none.
     #[error("the token is for another purpose")]
-    Purpose,
+    NotLogoutToken,
 }
 
 /// What a token must fit.
 #[derive(Clone, Copy, Debug)]
-pub struct Expected<'a> {
+pub struct TokenValidator<'a> {
     /// As the discovery document has it.
     pub issuer: &'a str,
     /// The tenants that count; empty for a provider without tenants.
@@ -114,21 +114,27 @@ pub struct Expected<'a> {
     pub skew: SignedDuration,
 }
 
-impl Expected<'_> {
+impl TokenValidator<'_> {
     /// Verifies an id token. After a refresh it has no nonce.
     ///
     /// # Errors
     ///
     /// Nobody is signed in.
-    pub fn id_token(&self, token: &str, nonce: Option<&str>) -> Result<ClaimsSet, Error> {
-        let claims = self.verify(token, Kind::IdToken)?;
-        let end = claims.time("exp")?.ok_or(jws::Error::Claim("exp"))?;
-        self.check(&claims, end)?;
-        if claims.text("nonce")? != nonce {
-            return Err(Error::Nonce);
+    pub fn verify_id_token(
+        &self,
+        token: &str,
+        nonce: Option<&str>,
+    ) -> Result<ClaimsSet, TokenValidationError> {
+        let claims = self.verify_signature(token, JwtKind::IdToken)?;
+        let expires_at = claims
+            .timestamp("exp")?
+            .ok_or(jws::JwsError::InvalidClaim("exp"))?;
+        self.check_claims(&claims, expires_at)?;
+        if claims.string("nonce")? != nonce {
+            return Err(TokenValidationError::WrongNonce);
         }
-        match claims.text("sub")? {
-            None | Some("") => Err(jws::Error::Claim("sub").into()),
+        match claims.string("sub")? {
+            None | Some("") => Err(jws::JwsError::InvalidClaim("sub").into()),
             Some(_) => Ok(claims),
         }
     }
@@ -138,22 +144,32 @@ impl Expected<'_> {
     /// # Errors
     ///
     /// No session ends.
-    pub fn logout_token(&self, token: &str) -> Result<ClaimsSet, Error> {
+    pub fn verify_logout_token(&self, token: &str) -> Result<ClaimsSet, TokenValidationError> {
         // The standard only recommends a type of its own.
-        let claims = match self.verify(token, Kind::LogoutToken) {
-            Err(jws::Error::Type) => self.verify(token, Kind::IdToken),
+        let claims = match self.verify_signature(token, JwtKind::LogoutToken) {
+            Err(jws::JwsError::WrongType) => self.verify_signature(token, JwtKind::IdToken),
             verified => verified,
         }?;
-        let issued = claims.time("iat")?.ok_or(jws::Error::Claim("iat"))?;
-        let latest = issued.checked_add(LOGOUT_LIFE).unwrap_or(issued);
-        self.check(&claims, claims.time("exp")?.unwrap_or(latest).min(latest))?;
-        let events = claims.all().get("events");
+        let issued_at = claims
+            .timestamp("iat")?
+            .ok_or(jws::JwsError::InvalidClaim("iat"))?;
+        let max_expiry = issued_at
+            .checked_add(MAX_LOGOUT_TOKEN_AGE)
+            .unwrap_or(issued_at);
+        self.check_claims(
+            &claims,
+            claims
+                .timestamp("exp")?
+                .unwrap_or(max_expiry)
+                .min(max_expiry),
+        )?;
+        let events = claims.as_map().get("events");
         let event = events.and_then(|events| events.get(LOGOUT_EVENT));
-        if event.is_none() || claims.all().contains_key("nonce") {
-            return Err(Error::Purpose);
+        if event.is_none() || claims.as_map().contains_key("nonce") {
+            return Err(TokenValidationError::NotLogoutToken);
         }
-        match claims.text("sid")?.or(claims.text("sub")?) {
-            None => Err(jws::Error::Claim("sid").into()),
+        match claims.string("sid")?.or(claims.string("sub")?) {
+            None => Err(jws::JwsError::InvalidClaim("sid").into()),
             Some(_) => Ok(claims),
         }
     }
@@ -162,25 +178,27 @@ impl Expected<'_> {
     ///
     /// # Errors
     /// The provider has not signed it, or for another client.
-    pub fn userinfo(&self, token: &str) -> Result<ClaimsSet, Error> {
-        let claims = self.verify(token, Kind::IdToken)?;
+    pub fn verify_userinfo(&self, token: &str) -> Result<ClaimsSet, TokenValidationError> {
+        let claims = self.verify_signature(token, JwtKind::IdToken)?;
         match claims.audiences() {
-            Ok(all) if !all.contains(&self.client_id) => Err(Error::Audience),
+            Ok(audiences) if !audiences.contains(&self.client_id) => {
+                Err(TokenValidationError::WrongAudience)
+            }
             _ => Ok(claims),
         }
     }
 
     /// Verifies the signature with a key that may sign for the issuer of the token.
-    fn verify(&self, token: &str, kind: Kind) -> Result<ClaimsSet, jws::Error> {
+    fn verify_signature(&self, token: &str, kind: JwtKind) -> Result<ClaimsSet, jws::JwsError> {
         let claims = jws::verify(token, kind, self.keys)?;
         let (issuer, tenant) = (
-            claims.text("iss")?,
-            claims.text("tid").ok().flatten().unwrap_or_default(),
+            claims.string("iss")?,
+            claims.string("tid").ok().flatten().unwrap_or_default(),
         );
         let may_sign = |key: &&Jwk| {
-            key.issuer
-                .as_ref()
-                .is_none_or(|own| Some(&*own.replace(ANY_TENANT, tenant)) == issuer)
+            key.issuer.as_ref().is_none_or(|key_issuer| {
+                Some(&*key_issuer.replace(TENANT_PLACEHOLDER, tenant)) == issuer
+            })
         };
         let keys: Vec<Jwk> = self.keys.iter().filter(may_sign).cloned().collect();
         if keys.len() == self.keys.len() {
@@ -190,36 +208,48 @@ impl Expected<'_> {
         }
     }
 
-    fn check(&self, claims: &ClaimsSet, end: Timestamp) -> Result<(), Error> {
+    fn check_claims(
+        &self,
+        claims: &ClaimsSet,
+        expires_at: Timestamp,
+    ) -> Result<(), TokenValidationError> {
         let mut issuer = self.issuer.to_owned();
-        if !self.tenants.is_empty() || issuer.contains(ANY_TENANT) {
-            let tenant = claims.text("tid")?.unwrap_or_default();
+        if !self.tenants.is_empty() || issuer.contains(TENANT_PLACEHOLDER) {
+            let tenant = claims.string("tid")?.unwrap_or_default();
             let mut tenants = self.tenants.iter();
-            if !tenants.any(|one| one.eq_ignore_ascii_case(tenant)) {
-                return Err(Error::Tenant);
+            if !tenants.any(|allowed| allowed.eq_ignore_ascii_case(tenant)) {
+                return Err(TokenValidationError::WrongTenant);
             }
-            issuer = issuer.replace(ANY_TENANT, tenant);
+            issuer = issuer.replace(TENANT_PLACEHOLDER, tenant);
         }
-        let said = claims.text("iss")?.unwrap_or_default();
-        if said != issuer && !(issuer == GOOGLE && issuer.strip_prefix("https://") == Some(said)) {
-            return Err(Error::Issuer);
+        let iss = claims.string("iss")?.unwrap_or_default();
+        if iss != issuer
+            && !(issuer == GOOGLE_ISSUER && issuer.strip_prefix("https://") == Some(iss))
+        {
+            return Err(TokenValidationError::WrongIssuer);
         }
         let audiences = claims.audiences()?;
-        let is_ours = match claims.text("azp")? {
+        let is_authorized_party = match claims.string("azp")? {
             Some(party) => party == self.client_id,
             None => audiences.len() == 1,
         };
-        if !is_ours || !audiences.contains(&self.client_id) {
-            return Err(Error::Audience);
+        if !is_authorized_party || !audiences.contains(&self.client_id) {
+            return Err(TokenValidationError::WrongAudience);
         }
-        let late = self.now.duration_since(end);
-        if late > self.skew {
-            return Err(Error::Expired(late.as_secs()));
+        let expired_for = self.now.duration_since(expires_at);
+        if expired_for > self.skew {
+            return Err(TokenValidationError::Expired(expired_for.as_secs()));
         }
-        let issued = claims.time("iat")?.ok_or(jws::Error::Claim("iat"))?;
-        let begin = claims.time("nbf")?.map_or(issued, |not| not.max(issued));
-        match begin.duration_since(self.now) {
-            early if early > self.skew => Err(Error::Early(early.as_secs())),
+        let issued_at = claims
+            .timestamp("iat")?
+            .ok_or(jws::JwsError::InvalidClaim("iat"))?;
+        let valid_from = claims
+            .timestamp("nbf")?
+            .map_or(issued_at, |nbf| nbf.max(issued_at));
+        match valid_from.duration_since(self.now) {
+            starts_in if starts_in > self.skew => {
+                Err(TokenValidationError::NotYetValid(starts_in.as_secs()))
+            }
             _ => Ok(()),
         }
     }
@@ -227,36 +257,36 @@ impl Expected<'_> {
 
 /// Claims as names with texts. Members of an object are called `claim.member`, unless a claim has this very name.
 #[must_use]
-pub fn attributes(claims: &Map<String, Value>) -> Vec<(String, Vec<String>)> {
-    let text = |value: &Value| match value {
-        Value::String(text) => Some(text.clone()),
+pub fn flatten_claims(claims: &Map<String, Value>) -> Vec<(String, Vec<String>)> {
+    let to_string = |value: &Value| match value {
+        Value::String(to_string) => Some(to_string.clone()),
         Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
         _ => None,
     };
-    let mut found = Vec::new();
+    let mut attributes = Vec::new();
     let mut names = std::collections::BTreeSet::new();
     let mut level = vec![(String::new(), claims)];
-    for _ in 0..DEPTH_MAX {
-        let mut below = Vec::new();
+    for _ in 0..MAX_CLAIM_DEPTH {
+        let mut next_level = Vec::new();
         for (path, members) in level {
             for (name, value) in members {
                 let name = format!("{path}{name}");
                 let values: Vec<String> = match value {
                     Value::Object(members) => {
-                        below.push((format!("{name}."), members));
+                        next_level.push((format!("{name}."), members));
                         continue;
                     }
-                    Value::Array(values) => values.iter().filter_map(text).collect(),
-                    value => text(value).into_iter().collect(),
+                    Value::Array(values) => values.iter().filter_map(to_string).collect(),
+                    value => to_string(value).into_iter().collect(),
                 };
                 if !values.is_empty() && names.insert(name.clone()) {
-                    found.push((name, values));
+                    attributes.push((name, values));
                 }
             }
         }
-        level = below;
+        level = next_level;
     }
-    found
+    attributes
 }
 
 #[cfg(test)]
@@ -269,91 +299,127 @@ mod tests {
     const NOW: i64 = 1_900_000_000;
 
     /// What a provider with this issuer and these tenants makes of a token with some claims changed; `null` removes one.
-    fn judged(
+    fn validate(
         (issuer, tenants): (&str, &[String]),
-        kind: Kind,
-        changes: Value,
-    ) -> Result<ClaimsSet, Error> {
-        judged_with_key_of(None, (issuer, tenants), kind, changes)
+        kind: JwtKind,
+        overrides: Value,
+    ) -> Result<ClaimsSet, TokenValidationError> {
+        validate_with_key_issuer(None, (issuer, tenants), kind, overrides)
     }
 
-    fn judged_with_key_of(
+    fn validate_with_key_issuer(
         key_issuer: Option<&str>,
         (issuer, tenants): (&str, &[String]),
-        kind: Kind,
-        changes: Value,
-    ) -> Result<ClaimsSet, Error> {
+        kind: JwtKind,
+        overrides: Value,
+    ) -> Result<ClaimsSet, TokenValidationError> {
         let mut claims = json!({ "iss": ISSUER, "aud": "castor", "sub": "ada", "iat": NOW, "exp": NOW + 60, "nonce": "n" });
         let claims = claims.as_object_mut().unwrap();
-        claims.extend(changes.as_object().unwrap().clone());
+        claims.extend(overrides.as_object().unwrap().clone());
         claims.retain(|_, value| !value.is_null());
         let key = &crate::testdata::private_keys()[0].key;
-        let expected = Expected {
+        let validator = TokenValidator {
             issuer,
             tenants,
             client_id: "castor",
             keys: &[Jwk {
                 issuer: key_issuer.map(str::to_owned),
                 kid: None,
-                key: key.public().clone(),
+                key: key.public_key().clone(),
             }],
             now: Timestamp::from_second(NOW).unwrap(),
             skew: SignedDuration::from_secs(60),
         };
         let token = jws::sign(kind, claims, "k", key).unwrap();
         match claims.contains_key("events") {
-            true => expected.logout_token(&token),
-            false => expected.id_token(&token, Some("n")),
+            true => validator.verify_logout_token(&token),
+            false => validator.verify_id_token(&token, Some("n")),
         }
     }
 
     #[test]
-    fn an_id_token_counts_only_for_this_client_this_request_and_now() {
-        let claim = |name| Some(jws::Error::Claim(name).into());
-        for (changes, error) in [
+    fn id_token_must_match_client_nonce_and_time() {
+        let claim = |name| Some(jws::JwsError::InvalidClaim(name).into());
+        for (overrides, error) in [
             (json!({}), None),
             (json!({ "aud": ["castor", "b"], "azp": "castor" }), None),
             (json!({ "iat": NOW + 60 }), None),
             (json!({ "exp": NOW - 60 }), None),
-            (json!({ "iss": "https://b.edu" }), Some(Error::Issuer)),
-            (json!({ "iss": "id.example.edu" }), Some(Error::Issuer)),
-            (json!({ "aud": "b" }), Some(Error::Audience)),
-            (json!({ "aud": ["castor", "b"] }), Some(Error::Audience)),
-            (json!({ "azp": "b" }), Some(Error::Audience)),
-            (json!({ "exp": NOW - 61 }), Some(Error::Expired(61))),
-            (json!({ "nbf": NOW + 61 }), Some(Error::Early(61))),
-            (json!({ "nonce": "other" }), Some(Error::Nonce)),
-            (json!({ "nonce": null }), Some(Error::Nonce)),
+            (
+                json!({ "iss": "https://b.edu" }),
+                Some(TokenValidationError::WrongIssuer),
+            ),
+            (
+                json!({ "iss": "id.example.edu" }),
+                Some(TokenValidationError::WrongIssuer),
+            ),
+            (
+                json!({ "aud": "b" }),
+                Some(TokenValidationError::WrongAudience),
+            ),
+            (
+                json!({ "aud": ["castor", "b"] }),
+                Some(TokenValidationError::WrongAudience),
+            ),
+            (
+                json!({ "azp": "b" }),
+                Some(TokenValidationError::WrongAudience),
+            ),
+            (
+                json!({ "exp": NOW - 61 }),
+                Some(TokenValidationError::Expired(61)),
+            ),
+            (
+                json!({ "nbf": NOW + 61 }),
+                Some(TokenValidationError::NotYetValid(61)),
+            ),
+            (
+                json!({ "nonce": "other" }),
+                Some(TokenValidationError::WrongNonce),
+            ),
+            (
+                json!({ "nonce": null }),
+                Some(TokenValidationError::WrongNonce),
+            ),
             (json!({ "exp": null }), claim("exp")),
             (json!({ "sub": "" }), claim("sub")),
         ] {
-            let found = judged((ISSUER, &[]), Kind::IdToken, changes.clone());
-            assert_eq!(found.err(), error, "{changes}");
+            let result = validate((ISSUER, &[]), JwtKind::IdToken, overrides.clone());
+            assert_eq!(result.err(), error, "{overrides}");
         }
-        let short = json!({ "iss": "accounts.google.com" });
-        assert!(judged((GOOGLE, &[]), Kind::IdToken, short).is_ok());
+        let schemeless = json!({ "iss": "accounts.google.com" });
+        assert!(validate((GOOGLE_ISSUER, &[]), JwtKind::IdToken, schemeless).is_ok());
     }
 
     #[test]
-    fn an_issuer_of_many_tenants_counts_for_the_listed_ones() {
-        let (issuer, ours) = ("https://login.example/{tenantid}/v2.0", ["t1".to_owned()]);
-        let of = |iss: &str, tid: &str, tenants: &[String]| {
-            let claims = json!({ "iss": issuer.replace(ANY_TENANT, iss), "tid": tid });
-            judged((issuer, tenants), Kind::IdToken, claims).err()
+    fn multi_tenant_issuer_accepts_only_listed_tenants() {
+        let (issuer, allowed) = ("https://login.example/{tenantid}/v2.0", ["t1".to_owned()]);
+        let error_for = |iss: &str, tid: &str, tenants: &[String]| {
+            let claims = json!({ "iss": issuer.replace(TENANT_PLACEHOLDER, iss), "tid": tid });
+            validate((issuer, tenants), JwtKind::IdToken, claims).err()
         };
-        assert_eq!(of("t1", "t1", &ours), None);
-        assert_eq!(of("t2", "t2", &ours), Some(Error::Tenant));
-        assert_eq!(of("t2", "t1", &ours), Some(Error::Issuer));
-        assert_eq!(of("t1", "t1", &[]), Some(Error::Tenant));
+        assert_eq!(error_for("t1", "t1", &allowed), None);
+        assert_eq!(
+            error_for("t2", "t2", &allowed),
+            Some(TokenValidationError::WrongTenant)
+        );
+        assert_eq!(
+            error_for("t2", "t1", &allowed),
+            Some(TokenValidationError::WrongIssuer)
+        );
+        assert_eq!(
+            error_for("t1", "t1", &[]),
+            Some(TokenValidationError::WrongTenant)
+        );
     }
 
     #[test]
-    fn a_key_counts_only_for_its_own_issuer() {
+    fn key_is_valid_only_for_its_issuer() {
         let is_valid = |key_issuer| {
-            judged_with_key_of(
+            validate_with_key_issuer(
                 Some(key_issuer),
                 (ISSUER, &[]),
-                Kind::IdToken,
+                JwtKind::IdToken,
                 json!({ "tid": "example" }),
             )
             .is_ok()
@@ -364,31 +430,37 @@ mod tests {
     }
 
     #[test]
-    fn a_logout_token_is_young_and_no_id_token() {
+    fn logout_token_needs_event_recent_iat_and_no_nonce() {
         let events = json!({ LOGOUT_EVENT: {} });
-        let good = json!({ "events": events, "nonce": null, "exp": null });
-        for kind in [Kind::LogoutToken, Kind::IdToken] {
-            assert!(judged((ISSUER, &[]), kind, good.clone()).is_ok());
+        let valid = json!({ "events": events, "nonce": null, "exp": null });
+        for kind in [JwtKind::LogoutToken, JwtKind::IdToken] {
+            assert!(validate((ISSUER, &[]), kind, valid.clone()).is_ok());
         }
-        for (changes, error) in [
-            (json!({ "events": events }), Error::Purpose),
-            (json!({ "events": {}, "nonce": null }), Error::Purpose),
+        for (overrides, error) in [
+            (
+                json!({ "events": events }),
+                TokenValidationError::NotLogoutToken,
+            ),
+            (
+                json!({ "events": {}, "nonce": null }),
+                TokenValidationError::NotLogoutToken,
+            ),
             (
                 json!({ "events": events, "nonce": null, "iat": NOW - 400 }),
-                Error::Expired(100),
+                TokenValidationError::Expired(100),
             ),
         ] {
-            let found = judged((ISSUER, &[]), Kind::LogoutToken, changes);
-            assert_eq!(found.err(), Some(error));
+            let result = validate((ISSUER, &[]), JwtKind::LogoutToken, overrides);
+            assert_eq!(result.err(), Some(error));
         }
     }
 
     #[test]
-    fn claims_become_texts() {
+    fn flattens_nested_claims() {
         let claims = json!({ "id": 7, "a": { "b": "inner", "c": [true, null] }, "a.b": "outer", "none": null });
-        let found = attributes(claims.as_object().unwrap());
-        let wanted = [("id", "7"), ("a.b", "outer"), ("a.c", "true")];
-        let wanted = wanted.map(|(name, value)| (name.to_owned(), vec![value.to_owned()]));
-        assert_eq!(found, wanted);
+        let actual = flatten_claims(claims.as_object().unwrap());
+        let expected = [("id", "7"), ("a.b", "outer"), ("a.c", "true")];
+        let expected = expected.map(|(name, value)| (name.to_owned(), vec![value.to_owned()]));
+        assert_eq!(actual, expected);
     }
 }

@@ -11,13 +11,13 @@ use base64::engine::general_purpose::STANDARD;
 ///
 /// *Security*: whoever knows the salt can find out the person. Another salt makes everybody a stranger.
 #[must_use]
-pub fn pairwise(sector: &str, person: &str, salt: &str) -> String {
+pub fn pairwise(sector: &str, user: &str, salt: &str) -> String {
     let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
     if !sector.trim().is_empty() {
         context.update(sector.as_bytes());
         context.update(b"!");
     }
-    context.update(person.as_bytes());
+    context.update(user.as_bytes());
     context.update(b"!");
     context.update(salt.replace('\n', " ").as_bytes());
     STANDARD.encode(context.finish())
@@ -29,7 +29,7 @@ mod tests {
 
     /// Computed with `printf TEXT | openssl sha1 -binary | base64`.
     #[test]
-    fn subject_is_the_digest_of_sector_person_and_salt() {
+    fn subject_is_digest_of_sector_user_and_salt() {
         let host = pairwise("app.example.org", "casuser", "salt");
         assert_eq!(host, "sGKa8I8qXEbr9mghOfNxD8AZxLU=");
         let pattern = pairwise(r"app\.example\.org", "casuser", "salt");

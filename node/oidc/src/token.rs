@@ -9,35 +9,35 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde_json::{Value, json};
 
 use crate::parameters::{ParameterLimits, Parameters};
-use crate::redirect_uri::URI_MAX;
+use crate::redirect_uri::MAX_URI_BYTES;
 use crate::{ParameterError, Secret, client_authentication};
 
-const KNOWN: &ParameterLimits = &[
+const PARAMETER_LIMITS: &ParameterLimits = &[
     ("grant_type", 128),
     ("response_type", 128),
-    ("code", TOKEN_MAX),
-    ("redirect_uri", URI_MAX),
+    ("code", MAX_TOKEN_BYTES),
+    ("redirect_uri", MAX_URI_BYTES),
     ("code_verifier", 256),
-    ("refresh_token", TOKEN_MAX),
-    ("device_code", TOKEN_MAX),
+    ("refresh_token", MAX_TOKEN_BYTES),
+    ("device_code", MAX_TOKEN_BYTES),
     ("scope", 2048),
 ];
 
 /// What devices that knew Apereo CAS send as `response_type`, in place of a `grant_type`.
-pub const DEVICE_CODE: &str = "device_code";
+pub const DEVICE_CODE_RESPONSE_TYPE: &str = "device_code";
 
 /// Longest code or refresh token, in bytes.
-const TOKEN_MAX: usize = 4096;
+const MAX_TOKEN_BYTES: usize = 4096;
 
 /// Why a client gets no token. The text is for its developers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum OAuthTokenError {
     /// A parameter is missing, repeated, too long or malformed.
     #[error(transparent)]
     Parameter(#[from] ParameterError),
     /// Nobody knows the client, or it has not proved who it is.
     #[error("the client is unknown, or its credentials are wrong")]
-    Client,
+    InvalidClient,
     /// Too many wrong secrets or new devices came from this address. The number is that of the seconds to wait.
     #[error(
         "too many wrong secrets or device authorization requests from this IP address; try again \
@@ -46,22 +46,22 @@ pub enum Error {
     Throttled(u64),
     /// The code or token is unknown, used up, expired, or belongs to another client or address.
     #[error("the code or token is not valid, or not for this client and redirect_uri")]
-    Grant,
+    InvalidGrant,
     /// The verifier of PKCE does not fit.
     #[error("the code_verifier does not match the code_challenge")]
-    Verifier,
+    InvalidVerifier,
     /// The definition does not allow this kind of grant.
     #[error("this client may not use this grant_type")]
     UnauthorizedClient,
     /// Nobody may use this kind of grant.
     #[error("this grant_type is not supported")]
-    GrantType,
+    UnsupportedGrantType,
     /// More than the person has agreed to, or the definition allows.
     #[error("one of the scopes was not granted")]
-    Scope,
+    InvalidScope,
     /// A `resource` was not granted (RFC 8707).
     #[error("one of the resources was not granted")]
-    Target,
+    InvalidTarget,
     /// The person has not typed the code yet.
     #[error("the user has not approved the request yet")]
     AuthorizationPending,
@@ -79,27 +79,29 @@ pub enum Error {
     TemporarilyUnavailable,
 }
 
-impl From<client_authentication::Error> for Error {
-    fn from(error: client_authentication::Error) -> Self {
+impl From<client_authentication::ClientAuthError> for OAuthTokenError {
+    fn from(error: client_authentication::ClientAuthError) -> Self {
         match error {
-            client_authentication::Error::Parameter(parameter) => Self::Parameter(parameter),
-            _ => Self::Client,
+            client_authentication::ClientAuthError::Parameter(parameter) => {
+                Self::Parameter(parameter)
+            }
+            _ => Self::InvalidClient,
         }
     }
 }
 
-impl Error {
+impl OAuthTokenError {
     /// The value of `error` in an answer.
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
             Self::Parameter(_) => "invalid_request",
-            Self::Client => "invalid_client",
-            Self::Grant | Self::Verifier => "invalid_grant",
+            Self::InvalidClient => "invalid_client",
+            Self::InvalidGrant | Self::InvalidVerifier => "invalid_grant",
             Self::UnauthorizedClient => "unauthorized_client",
-            Self::GrantType => "unsupported_grant_type",
-            Self::Scope => "invalid_scope",
-            Self::Target => "invalid_target",
+            Self::UnsupportedGrantType => "unsupported_grant_type",
+            Self::InvalidScope => "invalid_scope",
+            Self::InvalidTarget => "invalid_target",
             Self::AuthorizationPending => "authorization_pending",
             Self::SlowDown => "slow_down",
             Self::AccessDenied => "access_denied",
@@ -112,7 +114,7 @@ impl Error {
     #[must_use]
     pub fn status(&self) -> u16 {
         match self {
-            Self::Client => 401,
+            Self::InvalidClient => 401,
             Self::Throttled(_) => 429,
             Self::TemporarilyUnavailable => 503,
             _ => 400,
@@ -128,9 +130,9 @@ impl Error {
 
 /// What a client gives for a token.
 #[derive(Clone, Debug)]
-pub enum Grant {
+pub enum GrantRequest {
     /// `authorization_code`.
-    Code {
+    AuthorizationCode {
         /// What the browser has brought.
         code: Secret,
         /// The address to which it was brought.
@@ -139,54 +141,58 @@ pub enum Grant {
         verifier: Option<Secret>,
     },
     /// `refresh_token`.
-    Refresh {
+    RefreshToken {
         /// From an earlier answer.
         token: Secret,
         /// Empty for all that were granted. They may shrink, not grow.
         scopes: Vec<String>,
     },
     /// `client_credentials`: access for the client itself, without a person.
-    Client {
+    ClientCredentials {
         /// Empty for all that the definition allows.
         scopes: Vec<String>,
     },
     /// `urn:ietf:params:oauth:grant-type:device_code`.
-    Device {
+    DeviceCode {
         /// What the device got when it began.
         code: Secret,
     },
 }
 
-impl Grant {
+impl GrantRequest {
     /// Reads a request from the fields of its body.
     ///
     /// # Errors
     ///
     /// Parameters, or a kind of grant that is not supported.
-    pub fn read<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, Error> {
-        let given = Parameters::read(pairs, KNOWN)?;
-        let secret = |name| given.required(name).map(Secret::from);
-        let scopes = given.words("scope");
-        if given.get("grant_type").is_none() && given.get("response_type") == Some(DEVICE_CODE) {
-            return Ok(Self::Device {
+    pub fn parse<'a>(
+        pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Result<Self, OAuthTokenError> {
+        let params = Parameters::parse(pairs, PARAMETER_LIMITS)?;
+        let secret = |name| params.required(name).map(Secret::from);
+        let scopes = params.list("scope");
+        if params.get("grant_type").is_none()
+            && params.get("response_type") == Some(DEVICE_CODE_RESPONSE_TYPE)
+        {
+            return Ok(Self::DeviceCode {
                 code: secret("code")?,
             });
         }
-        Ok(match given.required("grant_type")? {
-            "authorization_code" => Self::Code {
+        Ok(match params.required("grant_type")? {
+            "authorization_code" => Self::AuthorizationCode {
                 code: secret("code")?,
-                redirect_uri: given.get("redirect_uri").map(str::to_owned),
-                verifier: given.get("code_verifier").map(Secret::from),
+                redirect_uri: params.get("redirect_uri").map(str::to_owned),
+                verifier: params.get("code_verifier").map(Secret::from),
             },
-            "refresh_token" => Self::Refresh {
+            "refresh_token" => Self::RefreshToken {
                 token: secret("refresh_token")?,
                 scopes,
             },
-            "client_credentials" => Self::Client { scopes },
-            "urn:ietf:params:oauth:grant-type:device_code" => Self::Device {
+            "client_credentials" => Self::ClientCredentials { scopes },
+            "urn:ietf:params:oauth:grant-type:device_code" => Self::DeviceCode {
                 code: secret("device_code")?,
             },
-            _ => return Err(Error::GrantType),
+            _ => return Err(OAuthTokenError::UnsupportedGrantType),
         })
     }
 }
@@ -197,31 +203,38 @@ impl Grant {
 ///
 /// # Errors
 ///
-/// [`Error::Verifier`].
-pub fn check_verifier(challenge: Option<&str>, verifier: Option<&str>) -> Result<(), Error> {
-    let is_letter = |b: u8| b.is_ascii_alphanumeric() || b"-._~".contains(&b);
-    let fits = match (challenge, verifier) {
+/// [`OAuthTokenError::InvalidVerifier`].
+pub fn check_verifier(
+    challenge: Option<&str>,
+    verifier: Option<&str>,
+) -> Result<(), OAuthTokenError> {
+    let is_unreserved = |b: u8| b.is_ascii_alphanumeric() || b"-._~".contains(&b);
+    let is_valid = match (challenge, verifier) {
         (None, None) => true,
         (Some(challenge), Some(verifier)) => {
-            let own = self::challenge(verifier);
+            let computed = s256_challenge(verifier);
             (43..=128).contains(&verifier.len())
-                && verifier.bytes().all(is_letter)
-                && verify_slices_are_equal(own.as_bytes(), challenge.as_bytes()).is_ok()
+                && verifier.bytes().all(is_unreserved)
+                && verify_slices_are_equal(computed.as_bytes(), challenge.as_bytes()).is_ok()
         }
         _ => false,
     };
-    if fits { Ok(()) } else { Err(Error::Verifier) }
+    if is_valid {
+        Ok(())
+    } else {
+        Err(OAuthTokenError::InvalidVerifier)
+    }
 }
 
 /// What a client sends first for a verifier, with the method S256.
 #[must_use]
-pub fn challenge(verifier: &str) -> String {
+pub fn s256_challenge(verifier: &str) -> String {
     BASE64.encode(digest(&SHA256, verifier.as_bytes()))
 }
 
 /// What a client gets. The answer needs the header `Cache-Control: no-store`.
 #[derive(Clone)]
-pub struct Answer<'a> {
+pub struct AccessTokenResponse<'a> {
     /// Opens userinfo and other services.
     pub access_token: &'a str,
     /// Seconds until it expires.
@@ -234,32 +247,32 @@ pub struct Answer<'a> {
     pub scopes: &'a [String],
 }
 
-impl Answer<'_> {
+impl AccessTokenResponse<'_> {
     /// The body of the answer.
     #[must_use]
     pub fn to_json(&self) -> Value {
-        let mut answer = json!({
+        let mut body = json!({
             "access_token": self.access_token,
             "token_type": "Bearer",
             "expires_in": self.expires_in,
             "scope": self.scopes.join(" "),
         });
-        let others = [
+        let optional = [
             ("refresh_token", self.refresh_token),
             ("id_token", self.id_token),
         ];
-        for (name, token) in others {
+        for (name, token) in optional {
             if let Some(token) = token {
-                answer[name] = token.into();
+                body[name] = token.into();
             }
         }
-        answer
+        body
     }
 }
 
-impl fmt::Debug for Answer<'_> {
+impl fmt::Debug for AccessTokenResponse<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Answer")
+        f.debug_struct("AccessTokenResponse")
             .field("expires_in", &self.expires_in)
             .field("scopes", &self.scopes)
             .finish_non_exhaustive()
@@ -284,13 +297,13 @@ mod tests {
     const CHALLENGE: &str = "E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM";
 
     #[test]
-    fn verifier_must_fit_the_challenge() {
+    fn verifier_must_match_challenge() {
         assert_eq!(check_verifier(Some(CHALLENGE), Some(VERIFIER)), Ok(()));
         assert_eq!(check_verifier(None, None), Ok(()));
         let challenge = |verifier: &str| BASE64.encode(digest(&SHA256, verifier.as_bytes()));
         let check = |verifier: &str| check_verifier(Some(&challenge(verifier)), Some(verifier));
         assert_eq!(check(&"a".repeat(128)), Ok(()));
-        let refused = [
+        let results = [
             check_verifier(Some(CHALLENGE), None),
             check_verifier(None, Some(VERIFIER)),
             check_verifier(Some(CHALLENGE), Some(CHALLENGE)),
@@ -299,18 +312,18 @@ mod tests {
             check(&"a".repeat(129)),
             check(&"ä".repeat(30)),
         ];
-        assert_eq!(refused, [Err(Error::Verifier); 7]);
+        assert_eq!(results, [Err(OAuthTokenError::InvalidVerifier); 7]);
     }
 
     /// The example of OpenID Connect Core, A.3.
     #[test]
-    fn at_hash_is_that_of_the_standard() {
+    fn at_hash_matches_spec_example() {
         let token = "jHkWEdUXMU1BwAsC4vtUsZwnNvTIxEl0z9K3vx5KF0Y";
         assert_eq!(at_hash(token), "77QmUPtjPfzWtF2AnpK9RQ");
     }
 
     #[test]
-    fn grants_are_read_and_not_printed() {
+    fn parses_grants_and_redacts_secrets() {
         let code = [
             ("grant_type", "authorization_code"),
             ("code", "OC-1"),
@@ -318,14 +331,14 @@ mod tests {
             ("code_verifier", VERIFIER),
             ("client_id", "app"),
         ];
-        let grant = Grant::read(code).unwrap();
-        let printed = format!("{grant:?}");
+        let grant = GrantRequest::parse(code).unwrap();
+        let debug = format!("{grant:?}");
         assert!(
-            !printed.contains("OC-1") && !printed.contains(VERIFIER),
-            "{printed}"
+            !debug.contains("OC-1") && !debug.contains(VERIFIER),
+            "{debug}"
         );
-        let Grant::Code { code, verifier, .. } = grant else {
-            panic!("{printed}");
+        let GrantRequest::AuthorizationCode { code, verifier, .. } = grant else {
+            panic!("{debug}");
         };
         assert_eq!((&*code, verifier.as_deref()), ("OC-1", Some(VERIFIER)));
 
@@ -334,33 +347,42 @@ mod tests {
             ("refresh_token", "RT-1"),
             ("scope", "a b"),
         ];
-        let refresh = Grant::read(refresh);
-        assert!(matches!(refresh, Ok(Grant::Refresh { scopes, .. }) if scopes == ["a", "b"]));
-        let client = Grant::read([("grant_type", "client_credentials")]);
-        assert!(matches!(client, Ok(Grant::Client { scopes }) if scopes.is_empty()));
+        let refresh = GrantRequest::parse(refresh);
+        assert!(
+            matches!(refresh, Ok(GrantRequest::RefreshToken { scopes, .. }) if scopes == ["a", "b"])
+        );
+        let client = GrantRequest::parse([("grant_type", "client_credentials")]);
+        assert!(
+            matches!(client, Ok(GrantRequest::ClientCredentials { scopes }) if scopes.is_empty())
+        );
         let device = "urn:ietf:params:oauth:grant-type:device_code";
-        let device = Grant::read([("grant_type", device), ("device_code", "D")]);
-        assert!(matches!(device, Ok(Grant::Device { .. })));
-        let device = Grant::read([("response_type", DEVICE_CODE), ("code", "D")]);
-        assert!(matches!(device, Ok(Grant::Device { .. })));
+        let device = GrantRequest::parse([("grant_type", device), ("device_code", "D")]);
+        assert!(matches!(device, Ok(GrantRequest::DeviceCode { .. })));
+        let device =
+            GrantRequest::parse([("response_type", DEVICE_CODE_RESPONSE_TYPE), ("code", "D")]);
+        assert!(matches!(device, Ok(GrantRequest::DeviceCode { .. })));
     }
 
     #[test]
-    fn each_mistake_has_its_own_code() {
-        let code = |pairs: &[(&str, &str)]| Grant::read(pairs.iter().copied()).unwrap_err().code();
+    fn errors_map_to_standard_codes() {
+        let code = |pairs: &[(&str, &str)]| {
+            GrantRequest::parse(pairs.iter().copied())
+                .unwrap_err()
+                .code()
+        };
         assert_eq!(code(&[]), "invalid_request");
         assert_eq!(
             code(&[("grant_type", "password")]),
             "unsupported_grant_type"
         );
         assert_eq!(code(&[("grant_type", "refresh_token")]), "invalid_request");
-        let twice = [
+        let repeated = [
             ("grant_type", "refresh_token"),
             ("refresh_token", "a"),
             ("refresh_token", "a"),
         ];
-        assert_eq!(code(&twice), "invalid_request");
-        let error = Error::Client;
+        assert_eq!(code(&repeated), "invalid_request");
+        let error = OAuthTokenError::InvalidClient;
         assert_eq!(
             (error.status(), &error.to_json()["error"]),
             (401, &json!("invalid_client"))
@@ -368,9 +390,9 @@ mod tests {
     }
 
     #[test]
-    fn answers_have_only_what_there_is() {
+    fn response_omits_absent_tokens() {
         let scopes = ["openid".to_owned(), "email".to_owned()];
-        let answer = Answer {
+        let response = AccessTokenResponse {
             access_token: "AT-1",
             expires_in: 28_800,
             refresh_token: None,
@@ -381,19 +403,19 @@ mod tests {
             "access_token": "AT-1", "token_type": "Bearer", "expires_in": 28_800,
             "scope": "openid email", "id_token": "x.y.z",
         });
-        assert_eq!(answer.to_json(), expected);
-        assert!(!format!("{answer:?}").contains("AT-1"));
+        assert_eq!(response.to_json(), expected);
+        assert!(!format!("{response:?}").contains("AT-1"));
     }
 
     proptest! {
         #[test]
-        fn whatever_comes_in_is_judged(
+        fn arbitrary_input_does_not_panic(
             pairs in proptest::collection::vec(
-                (proptest::sample::select(KNOWN).prop_map(|(name, _)| name), "(refresh_token|.{0,50})"), 0..8,
+                (proptest::sample::select(PARAMETER_LIMITS).prop_map(|(name, _)| name), "(refresh_token|.{0,50})"), 0..8,
             ),
             verifier in ".{0,200}",
         ) {
-            drop(Grant::read(pairs.iter().map(|(name, value)| (*name, &**value))));
+            drop(GrantRequest::parse(pairs.iter().map(|(name, value)| (*name, &**value))));
             prop_assert!(check_verifier(Some(CHALLENGE), Some(&verifier)).is_err());
         }
     }

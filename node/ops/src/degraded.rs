@@ -9,42 +9,42 @@ use std::sync::{Arc, Mutex, PoisonError};
 use prometheus::IntGauge;
 
 /// Most lines in the status.
-const LINES_MAX: usize = 20;
+const MAX_STATUS_LINES: usize = 20;
 
 /// Everything that was left out; all clones share one list.
 #[derive(Clone, Debug)]
-pub struct Degraded {
-    found: Arc<Mutex<BTreeMap<&'static str, String>>>,
+pub struct DegradedState {
+    errors: Arc<Mutex<BTreeMap<&'static str, String>>>,
     gauge: IntGauge,
 }
 
-impl Degraded {
+impl DegradedState {
     /// An empty list; `gauge` is 1 while it has entries.
     pub fn new(gauge: IntGauge) -> Self {
         Self {
-            found: Arc::default(),
+            errors: Arc::default(),
             gauge,
         }
     }
 
     /// Replaces the mistakes of one thing, a line for each; `None` when it has none.
-    pub fn set(&self, what: &'static str, says: Option<String>) {
-        let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
-        match says {
-            Some(says) => drop(found.insert(what, says)),
-            None => drop(found.remove(what)),
+    pub fn set(&self, component: &'static str, message: Option<String>) {
+        let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        match message {
+            Some(message) => drop(errors.insert(component, message)),
+            None => drop(errors.remove(component)),
         }
-        self.gauge.set(i64::from(!found.is_empty()));
+        self.gauge.set(i64::from(!errors.is_empty()));
     }
 
     /// The list, as a status shows it.
     pub fn lines(&self) -> Vec<String> {
-        let found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
-        let lines = found.iter().flat_map(|(what, says)| {
-            let lines = says.lines();
-            lines.map(move |line| format!("{what}: {line}"))
+        let errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = errors.iter().flat_map(|(component, message)| {
+            let lines = message.lines();
+            lines.map(move |line| format!("{component}: {line}"))
         });
-        lines.take(LINES_MAX).collect()
+        lines.take(MAX_STATUS_LINES).collect()
     }
 }
 
@@ -53,17 +53,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_out_is_told_until_it_is_mended() {
+    fn errors_are_reported_until_cleared() {
         let gauge = IntGauge::new("g", "g").unwrap();
-        let degraded = Degraded::new(gauge.clone());
-        let shown = || degraded.lines().len();
-        assert_eq!((shown(), gauge.get()), (0, 0));
+        let degraded = DegradedState::new(gauge.clone());
+        let line_count = || degraded.lines().len();
+        assert_eq!((line_count(), gauge.get()), (0, 0));
         degraded.set("users", Some("one\ntwo".to_owned()));
         degraded.set("services", Some("three".to_owned()));
-        assert_eq!((shown(), gauge.get()), (3, 1));
+        assert_eq!((line_count(), gauge.get()), (3, 1));
         degraded.set("users", None);
-        assert_eq!((shown(), gauge.get()), (1, 1));
+        assert_eq!((line_count(), gauge.get()), (1, 1));
         degraded.set("services", None);
-        assert_eq!((shown(), gauge.get()), (0, 0));
+        assert_eq!((line_count(), gauge.get()), (0, 0));
     }
 }

@@ -8,53 +8,55 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use castor_replication::driver::{Handle, Readiness, RequestError, state_of};
+use castor_replication::driver::{
+    Readiness, ReplicationError, ReplicationHandle, member_state_label,
+};
 use tokio::sync::watch;
 
-use castor_config::Live;
+use castor_config::LiveConfig;
 
 /// The way out of service and back; all clones share it.
 #[derive(Clone, Debug)]
-pub struct Drain {
-    handle: Handle,
-    config: Option<Live>,
-    begun: Arc<watch::Sender<bool>>,
+pub struct DrainController {
+    handle: ReplicationHandle,
+    config: Option<LiveConfig>,
+    draining: Arc<watch::Sender<bool>>,
     /// Whether the process ends, so that there is no way back.
-    leaves: Arc<AtomicBool>,
+    is_shutting_down: Arc<AtomicBool>,
 }
 
-impl Drain {
+impl DrainController {
     /// `http.drain_delay` of `config` is the time from the first failing health check to the first refused sign-in; without
     /// it there is no delay.
-    pub fn new(handle: Handle, config: Option<Live>) -> Self {
+    pub fn new(handle: ReplicationHandle, config: Option<LiveConfig>) -> Self {
         Self {
             handle,
             config,
-            begun: Arc::new(watch::Sender::new(false)),
-            leaves: Arc::default(),
+            draining: Arc::new(watch::Sender::new(false)),
+            is_shutting_down: Arc::default(),
         }
     }
 
     /// Whether proxies should send requests to this node.
     pub fn readiness(&self) -> Readiness {
         match self.handle.readiness() {
-            Readiness::Ready if *self.begun.borrow() => Readiness::Draining,
+            Readiness::Ready if *self.draining.borrow() => Readiness::Draining,
             other => other,
         }
     }
 
-    /// Leaves service. Returns when the node refuses new sign-ins, or when [`Drain::resume`] was called meanwhile.
+    /// Leaves service. Returns when the node refuses new sign-ins, or when [`DrainController::resume`] was called meanwhile.
     ///
     /// *Cancel safety*: when this is dropped, proxies are still told to avoid the node, but it does not drain.
     ///
     /// # Errors
     ///
     /// The replica does not take the command now.
-    pub async fn begin(&self) -> Result<(), RequestError> {
-        self.begun.send_replace(true);
-        if self.others_serve().await {
-            let mut begun = self.begun.subscribe();
-            let resumed = begun.wait_for(|begun| !begun);
+    pub async fn begin(&self) -> Result<(), ReplicationError> {
+        self.draining.send_replace(true);
+        if self.can_fail_over().await {
+            let mut draining = self.draining.subscribe();
+            let resumed = draining.wait_for(|draining| !draining);
             let config = self.config.as_ref();
             let delay = config.map_or(Duration::ZERO, |live| live.load().http.drain_delay.0);
             if tokio::time::timeout(delay, resumed).await.is_ok() {
@@ -68,9 +70,9 @@ impl Drain {
     ///
     /// # Errors
     ///
-    /// As [`Drain::begin`].
-    pub async fn leave(&self) -> Result<(), RequestError> {
-        self.leaves.store(true, Ordering::Relaxed);
+    /// As [`DrainController::begin`].
+    pub async fn begin_shutdown(&self) -> Result<(), ReplicationError> {
+        self.is_shutting_down.store(true, Ordering::Relaxed);
         self.begin().await
     }
 
@@ -79,20 +81,22 @@ impl Drain {
     /// # Errors
     ///
     /// The process ends, or the replica does not take the command now.
-    pub async fn resume(&self) -> Result<(), RequestError> {
-        if self.leaves.load(Ordering::Relaxed) {
-            return Err(RequestError::Stopped);
+    pub async fn resume(&self) -> Result<(), ReplicationError> {
+        if self.is_shutting_down.load(Ordering::Relaxed) {
+            return Err(ReplicationError::Stopped);
         }
-        self.begun.send_replace(false);
+        self.draining.send_replace(false);
         self.handle.resume().await
     }
 
     /// Whether a proxy could send people elsewhere. If not, or if this node refuses them already, waiting is no use.
-    async fn others_serve(&self) -> bool {
+    async fn can_fail_over(&self) -> bool {
         self.handle.readiness() == Readiness::Ready
             && self.handle.status().await.is_ok_and(|status| {
                 let mut peers = status.peers.iter();
-                peers.any(|peer| peer.link && state_of(peer.phase, peer.there) == "ready")
+                peers.any(|peer| {
+                    peer.link && member_state_label(peer.phase, peer.present) == "ready"
+                })
             })
     }
 }
@@ -104,17 +108,17 @@ mod tests {
     use castor_config::Config;
 
     #[tokio::test]
-    async fn a_node_without_others_drains_without_a_delay_and_comes_back() {
-        let node = testing::node(0);
-        node.until(Readiness::Ready).await;
+    async fn single_node_drains_without_delay_and_resumes() {
+        let node = testing::start_replica(0);
+        node.wait_for(Readiness::Ready).await;
         let mut config = Config::defaults().unwrap();
         config.http.drain_delay.0 = Duration::from_secs(3600);
-        let drain = Drain::new(node.handle.clone(), Some(Live::new(config)));
-        let begun = tokio::time::timeout(Duration::from_secs(30), drain.begin());
-        begun.await.unwrap().unwrap();
-        node.until(Readiness::Draining).await;
+        let drain = DrainController::new(node.handle.clone(), Some(LiveConfig::new(config)));
+        let draining = tokio::time::timeout(Duration::from_secs(30), drain.begin());
+        draining.await.unwrap().unwrap();
+        node.wait_for(Readiness::Draining).await;
         drain.resume().await.unwrap();
-        node.until(Readiness::Ready).await;
+        node.wait_for(Readiness::Ready).await;
         assert_eq!(drain.readiness(), Readiness::Ready);
     }
 }

@@ -11,51 +11,51 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use castor_api::status::Status;
-use castor_replication::driver::{Handle, Readiness};
+use castor_api::status::NodeStatus;
+use castor_replication::driver::{Readiness, ReplicationHandle};
 use http::{HeaderValue, StatusCode, header};
 
-use super::degraded::Degraded;
-use super::drain::Drain;
+use super::degraded::DegradedState;
+use super::drain::DrainController;
 use super::metrics::Metrics;
 use super::replica;
 use crate::server::Peer;
-use castor_config::Live;
+use castor_config::LiveConfig;
 
 /// The state that the health endpoints read.
 #[derive(Clone, Debug)]
 pub struct Health {
-    handle: Handle,
-    drain: Drain,
-    degraded: Option<Degraded>,
+    handle: ReplicationHandle,
+    drain: DrainController,
+    degraded: Option<DegradedState>,
     /// When a load balancer last asked whether to prefer this node, in ticket time.
-    primary_asked_at: Arc<AtomicU64>,
+    primary_checked_at: Arc<AtomicU64>,
 }
 
 /// Load balancers check at least this often, in milliseconds.
-const CHECK_INTERVAL_MAX_MS: u64 = 60_000;
+const MAX_CHECK_INTERVAL_MS: u64 = 60_000;
 
 impl Health {
     /// Reports on the replica behind `handle`, which drains without a delay.
-    pub fn new(handle: Handle) -> Self {
+    pub fn new(handle: ReplicationHandle) -> Self {
         Self {
-            drain: Drain::new(handle.clone(), None),
+            drain: DrainController::new(handle.clone(), None),
             handle,
             degraded: None,
-            primary_asked_at: Arc::default(),
+            primary_checked_at: Arc::default(),
         }
     }
 
     /// Lets people sign in for `http.drain_delay` after a drain has begun.
     #[must_use]
-    pub fn with_drain_delay(mut self, config: Live) -> Self {
-        self.drain = Drain::new(self.handle.clone(), Some(config));
+    pub fn with_drain_delay(mut self, config: LiveConfig) -> Self {
+        self.drain = DrainController::new(self.handle.clone(), Some(config));
         self
     }
 
     /// Adds what was left out to the status.
     #[must_use]
-    pub fn with_degraded(mut self, degraded: Degraded) -> Self {
+    pub fn with_degraded(mut self, degraded: DegradedState) -> Self {
         self.degraded = Some(degraded);
         self
     }
@@ -71,27 +71,27 @@ impl Health {
     }
 
     fn check_primary(&self) -> Response {
-        self.primary_asked_at.store(self.handle.now(), Relaxed);
+        self.primary_checked_at.store(self.handle.now(), Relaxed);
         match self.is_primary() {
-            true => word(StatusCode::OK, "UP"),
-            false => word(StatusCode::SERVICE_UNAVAILABLE, "OUT_OF_SERVICE"),
+            true => text_response(StatusCode::OK, "UP"),
+            false => text_response(StatusCode::SERVICE_UNAVAILABLE, "OUT_OF_SERVICE"),
         }
     }
 
     /// Whether a load balancer checks [`Health::is_primary`].
     pub fn is_primary_checked(&self) -> bool {
-        self.handle.now() < self.primary_asked_at.load(Relaxed) + CHECK_INTERVAL_MAX_MS
+        self.handle.now() < self.primary_checked_at.load(Relaxed) + MAX_CHECK_INTERVAL_MS
     }
 
     /// Takes the node out of service and back.
-    pub fn drain(&self) -> &Drain {
+    pub fn drain(&self) -> &DrainController {
         &self.drain
     }
 
     /// The status of this node and its peers, as `/status` shows it, including what was left out.
-    pub async fn status(&self) -> Status {
-        Status {
-            degraded: self.degraded.as_ref().map(Degraded::lines),
+    pub async fn status(&self) -> NodeStatus {
+        NodeStatus {
+            degraded: self.degraded.as_ref().map(DegradedState::lines),
             ..replica::status(&self.handle, self.readiness()).await
         }
     }
@@ -105,7 +105,7 @@ impl Health {
 
     /// Whether the node has taken requests since its start. It has started a moment before, when only documents are missing.
     pub fn has_served(&self) -> bool {
-        self.has_started() && !self.handle.is_held_back()
+        self.has_started() && !self.handle.is_readiness_blocked()
     }
 
     /// The endpoints for proxies on the CAS listener, below `prefix`; they answer with a single word.
@@ -113,9 +113,9 @@ impl Health {
     pub fn probes(&self, prefix: &str) -> Router {
         let readiness = get(|State(health): State<Self>| async move {
             match health.readiness() {
-                Readiness::Ready => word(StatusCode::OK, "UP"),
+                Readiness::Ready => text_response(StatusCode::OK, "UP"),
                 Readiness::Bootstrapping | Readiness::Draining | Readiness::Unready => {
-                    word(StatusCode::SERVICE_UNAVAILABLE, "OUT_OF_SERVICE")
+                    text_response(StatusCode::SERVICE_UNAVAILABLE, "OUT_OF_SERVICE")
                 }
             }
         });
@@ -124,7 +124,7 @@ impl Health {
             .route(&format!("{prefix}/actuator/health/primary"), primary)
             .route(
                 &format!("{prefix}/actuator/health/liveness"),
-                get(|| async { word(StatusCode::OK, "UP") }),
+                get(|| async { text_response(StatusCode::OK, "UP") }),
             )
             .route(
                 &format!("{prefix}/actuator/health/readiness"),
@@ -136,37 +136,52 @@ impl Health {
 }
 
 #[derive(Clone)]
-struct Ops {
+struct OpsState {
     health: Health,
     metrics: Metrics,
-    config: Live,
+    config: LiveConfig,
 }
 
 /// All routes of the operations listener, including `more`. The probes answer everybody, because a chart cannot know the
 /// kubelet's address. All others are for allowed addresses only.
-pub fn router(health: &Health, metrics: &Metrics, config: &Live, more: Router) -> Router {
-    let ops = Ops {
+pub fn router(
+    health: &Health,
+    metrics: &Metrics,
+    config: &LiveConfig,
+    extra_routes: Router,
+) -> Router {
+    let ops = OpsState {
         health: health.clone(),
         metrics: metrics.clone(),
         config: config.clone(),
     };
     let probes = Router::new()
-        .route("/live", get(|| async { word(StatusCode::OK, "live") }))
+        .route(
+            "/live",
+            get(|| async { text_response(StatusCode::OK, "live") }),
+        )
         .route("/ready", get(ready))
         .route("/started", get(started))
         .with_state(ops.clone());
-    let guarded = Router::new()
+    let restricted = Router::new()
         .route("/primary", get(primary))
         .route("/metrics", get(metrics_page))
         .route("/status", get(status))
         .with_state(ops.clone())
-        .merge(more)
-        .layer(axum::middleware::from_fn_with_state(ops, allowed));
-    probes.merge(guarded)
+        .merge(extra_routes)
+        .layer(axum::middleware::from_fn_with_state(
+            ops,
+            require_allowed_address,
+        ));
+    probes.merge(restricted)
 }
 
 /// Refuses addresses that are neither local nor in `ops.allow`.
-async fn allowed(State(ops): State<Ops>, request: Request, next: Next) -> Response {
+async fn require_allowed_address(
+    State(ops): State<OpsState>,
+    request: Request,
+    next: Next,
+) -> Response {
     let peer = request.extensions().get::<Peer>().copied();
     let allowed = peer.is_some_and(|peer| {
         peer.is_local()
@@ -178,42 +193,42 @@ async fn allowed(State(ops): State<Ops>, request: Request, next: Next) -> Respon
     if allowed {
         next.run(request).await
     } else {
-        word(
+        text_response(
             StatusCode::FORBIDDEN,
             "This address is not in ops.allow of this node.",
         )
     }
 }
 
-async fn ready(State(ops): State<Ops>) -> Response {
-    let now = ops.health.readiness();
-    let code = match now {
+async fn ready(State(ops): State<OpsState>) -> Response {
+    let readiness = ops.health.readiness();
+    let code = match readiness {
         Readiness::Ready => StatusCode::OK,
         Readiness::Bootstrapping | Readiness::Draining | Readiness::Unready => {
             StatusCode::SERVICE_UNAVAILABLE
         }
     };
-    word(code, replica::word(now))
+    text_response(code, replica::readiness_label(readiness))
 }
 
-async fn primary(State(ops): State<Ops>) -> Response {
+async fn primary(State(ops): State<OpsState>) -> Response {
     ops.health.check_primary()
 }
 
-async fn started(State(ops): State<Ops>) -> Response {
+async fn started(State(ops): State<OpsState>) -> Response {
     if ops.health.has_started() {
-        word(StatusCode::OK, "started")
+        text_response(StatusCode::OK, "started")
     } else {
-        word(StatusCode::SERVICE_UNAVAILABLE, "starting")
+        text_response(StatusCode::SERVICE_UNAVAILABLE, "starting")
     }
 }
 
-async fn metrics_page(State(ops): State<Ops>) -> Response {
-    exposition(&ops.health, &ops.metrics).await
+async fn metrics_page(State(ops): State<OpsState>) -> Response {
+    render_metrics(&ops.health, &ops.metrics).await
 }
 
 /// Every metric, updated, in Prometheus' text format.
-pub async fn exposition(health: &Health, metrics: &Metrics) -> Response {
+pub async fn render_metrics(health: &Health, metrics: &Metrics) -> Response {
     metrics
         .ready
         .set(i64::from(health.readiness() == Readiness::Ready));
@@ -222,12 +237,12 @@ pub async fn exposition(health: &Health, metrics: &Metrics) -> Response {
         // Log reference: listeners/metrics | The node is overloaded, or there is a bug | Report it if it persists
         tracing::warn!(%error, "the gauges of replication are not fresh");
     }
-    match metrics.expose() {
+    match metrics.encode() {
         Ok(text) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => {
             // Log reference: listeners/metrics
             tracing::error!(%error, "cannot print the metrics");
-            word(
+            text_response(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "cannot print the metrics",
             )
@@ -235,13 +250,13 @@ pub async fn exposition(health: &Health, metrics: &Metrics) -> Response {
     }
 }
 
-async fn status(State(ops): State<Ops>) -> Response {
+async fn status(State(ops): State<OpsState>) -> Response {
     axum::Json(ops.health.status().await).into_response()
 }
 
 /// An answer of one word and a newline, which caches never store.
-fn word(code: StatusCode, word: &str) -> Response {
-    let mut response = (code, format!("{word}\n")).into_response();
+fn text_response(code: StatusCode, text: &str) -> Response {
+    let mut response = (code, format!("{text}\n")).into_response();
     response
         .headers_mut()
         .insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -259,21 +274,21 @@ mod tests {
 
     use super::*;
     use crate::server::PeerAddress;
-    use crate::testing::{self, Node};
+    use crate::testing::{self, TestReplica};
     use castor_config::Config;
 
     struct Fixture {
         router: Router,
         probes: Router,
-        node: Node,
-        config: Live,
+        node: TestReplica,
+        config: LiveConfig,
     }
 
     /// A node with a silent seed stays in its bootstrap.
     async fn fixture(silent_seeds: usize) -> Fixture {
-        let node = testing::node(silent_seeds);
+        let node = testing::start_replica(silent_seeds);
         let health = Health::new(node.handle.clone());
-        let config = Live::new(Config::defaults().unwrap());
+        let config = LiveConfig::new(Config::defaults().unwrap());
         Fixture {
             router: router(&health, &node.metrics, &config, Router::new()),
             probes: health.probes("/cas"),
@@ -282,7 +297,7 @@ mod tests {
         }
     }
 
-    async fn ask(router: &Router, peer: Option<PeerAddress>, path: &str) -> (u16, String) {
+    async fn fetch(router: &Router, peer: Option<PeerAddress>, path: &str) -> (u16, String) {
         let mut request = Request::get(path).body(Body::empty()).unwrap();
         if let Some(address) = peer {
             let peer = Peer {
@@ -297,7 +312,7 @@ mod tests {
         (code, String::from_utf8(body.to_vec()).unwrap())
     }
 
-    fn from(address: &str) -> Option<PeerAddress> {
+    fn tcp_peer(address: &str) -> Option<PeerAddress> {
         let ip: std::net::IpAddr = address.parse().unwrap();
         Some(PeerAddress::Tcp(SocketAddr::new(ip, 1)))
     }
@@ -305,47 +320,47 @@ mod tests {
     impl Fixture {
         /// The status codes of `/ready`, `/started` and the readiness probe, and the word of
         /// `/ready`.
-        async fn answers(&self) -> (u16, u16, u16, String) {
-            let local = from("127.0.0.1");
-            let (ready, word) = ask(&self.router, local, "/ready").await;
-            let started = ask(&self.router, local, "/started").await.0;
+        async fn probe_all(&self) -> (u16, u16, u16, String) {
+            let local = tcp_peer("127.0.0.1");
+            let (ready, text) = fetch(&self.router, local, "/ready").await;
+            let started = fetch(&self.router, local, "/started").await.0;
             let path = "/cas/actuator/health/readiness";
-            let answer = ask(&self.probes, None, path).await;
-            assert_eq!(ask(&self.probes, None, "/cas/status").await, answer);
-            let probe = answer.0;
-            assert_eq!(ask(&self.router, local, "/live").await.0, 200);
+            let response = fetch(&self.probes, None, path).await;
+            assert_eq!(fetch(&self.probes, None, "/cas/status").await, response);
+            let probe = response.0;
+            assert_eq!(fetch(&self.router, local, "/live").await.0, 200);
             let path = "/cas/actuator/health/liveness";
-            assert_eq!(ask(&self.probes, None, path).await.0, 200);
-            (ready, started, probe, word)
+            assert_eq!(fetch(&self.probes, None, path).await.0, 200);
+            (ready, started, probe, text)
         }
     }
 
     #[tokio::test]
-    async fn readiness_is_told_by_code_and_word() {
-        let filling = fixture(1).await;
+    async fn probes_report_readiness() {
+        let bootstrapping = fixture(1).await;
         assert_eq!(
-            filling.answers().await,
+            bootstrapping.probe_all().await,
             (503, 503, 503, "bootstrapping\n".to_owned())
         );
         let fixture = fixture(0).await;
-        fixture.node.until(Readiness::Ready).await;
+        fixture.node.wait_for(Readiness::Ready).await;
         assert_eq!(
-            fixture.answers().await,
+            fixture.probe_all().await,
             (200, 200, 200, "ready\n".to_owned())
         );
         fixture.node.handle.drain().await.unwrap();
-        fixture.node.until(Readiness::Draining).await;
+        fixture.node.wait_for(Readiness::Draining).await;
         assert_eq!(
-            fixture.answers().await,
+            fixture.probe_all().await,
             (503, 200, 503, "draining\n".to_owned())
         );
         fixture.node.handle.resume().await.unwrap();
-        fixture.node.until(Readiness::Ready).await;
-        assert_eq!(fixture.answers().await.0, 200);
+        fixture.node.wait_for(Readiness::Ready).await;
+        assert_eq!(fixture.probe_all().await.0, 200);
     }
 
     #[tokio::test]
-    async fn only_local_and_allowed_addresses_are_answered() {
+    async fn only_local_and_allowed_addresses_are_served() {
         let fixture = fixture(0).await;
         let unix = Some(PeerAddress::Unix {
             uid: 0,
@@ -354,7 +369,7 @@ mod tests {
         });
         for probe in ["/live", "/ready", "/started"] {
             assert_ne!(
-                ask(&fixture.router, from("192.0.2.1"), probe).await.0,
+                fetch(&fixture.router, tcp_peer("192.0.2.1"), probe).await.0,
                 403,
                 "{probe}"
             );
@@ -362,24 +377,24 @@ mod tests {
         for path in ["/primary", "/metrics", "/status", "/none"] {
             // The sidecar of Istio connects from 127.0.0.6.
             for peer in [
-                from("192.0.2.1"),
-                from("2001:db8::1"),
-                from("127.0.0.6"),
+                tcp_peer("192.0.2.1"),
+                tcp_peer("2001:db8::1"),
+                tcp_peer("127.0.0.6"),
                 None,
             ] {
-                assert_eq!(ask(&fixture.router, peer, path).await.0, 403, "{path}");
+                assert_eq!(fetch(&fixture.router, peer, path).await.0, 403, "{path}");
             }
             for peer in [
-                from("127.0.0.1"),
-                from("::1"),
-                from("::ffff:127.0.0.1"),
+                tcp_peer("127.0.0.1"),
+                tcp_peer("::1"),
+                tcp_peer("::ffff:127.0.0.1"),
                 unix,
             ] {
-                assert_ne!(ask(&fixture.router, peer, path).await.0, 403, "{path}");
+                assert_ne!(fetch(&fixture.router, peer, path).await.0, 403, "{path}");
             }
         }
         let mut config = Config::clone(&fixture.config.load());
-        config.ops.allow = castor_config::load(&castor_config::Sources {
+        config.ops.allow = castor_config::load(&castor_config::ConfigSources {
             set: vec!["ops.allow=192.0.2.0/24".to_owned()],
             ..Default::default()
         })
@@ -389,11 +404,15 @@ mod tests {
         .allow;
         fixture.config.store(config);
         assert_eq!(
-            ask(&fixture.router, from("192.0.2.1"), "/status").await.0,
+            fetch(&fixture.router, tcp_peer("192.0.2.1"), "/status")
+                .await
+                .0,
             200
         );
         assert_eq!(
-            ask(&fixture.router, from("192.0.3.1"), "/status").await.0,
+            fetch(&fixture.router, tcp_peer("192.0.3.1"), "/status")
+                .await
+                .0,
             403
         );
     }
@@ -401,9 +420,9 @@ mod tests {
     #[tokio::test]
     async fn metrics_are_fresh_and_status_names_the_node() {
         let fixture = fixture(0).await;
-        fixture.node.until(Readiness::Ready).await;
-        let local = from("127.0.0.1");
-        let (code, text) = ask(&fixture.router, local, "/metrics").await;
+        fixture.node.wait_for(Readiness::Ready).await;
+        let local = tcp_peer("127.0.0.1");
+        let (code, text) = fetch(&fixture.router, local, "/metrics").await;
         assert_eq!(code, 200);
         for line in [
             "castor_ready 1",
@@ -411,11 +430,11 @@ mod tests {
             "castor_build_info{",
         ] {
             assert!(
-                text.lines().any(|found| found.starts_with(line)),
+                text.lines().any(|actual| actual.starts_with(line)),
                 "{line} is not in\n{text}"
             );
         }
-        let (code, status) = ask(&fixture.router, local, "/status").await;
+        let (code, status) = fetch(&fixture.router, local, "/status").await;
         let status: Value = serde_json::from_str(&status).unwrap();
         assert_eq!(code, 200);
         assert_eq!(status["node"], "cas1");

@@ -11,41 +11,41 @@ use super::log_queue::LogQueue;
 
 /// Writes to the queue for standard error.
 #[derive(Clone, Debug)]
-pub struct Journal {
+pub struct JournalWriter {
     /// Whether the journal reads it.
     connected: bool,
     queue: LogQueue,
 }
 
-impl Journal {
+impl JournalWriter {
     /// Finds out whether the journal reads standard error: systemd names the device and number of that stream.
     #[must_use]
-    pub fn find(queue: LogQueue) -> Self {
-        let named = std::env::var("JOURNAL_STREAM").unwrap_or_default();
+    pub fn detect(queue: LogQueue) -> Self {
+        let journal_stream = std::env::var("JOURNAL_STREAM").unwrap_or_default();
         let connected = rustix::fs::fstat(io::stderr())
-            .is_ok_and(|stream| named == format!("{}:{}", stream.st_dev, stream.st_ino));
+            .is_ok_and(|stream| journal_stream == format!("{}:{}", stream.st_dev, stream.st_ino));
         Self { connected, queue }
     }
 }
 
-impl<'a> MakeWriter<'a> for Journal {
-    type Writer = Line<&'a LogQueue>;
+impl<'a> MakeWriter<'a> for JournalWriter {
+    type Writer = PrefixedLine<&'a LogQueue>;
 
     fn make_writer(&'a self) -> Self::Writer {
-        Line {
-            to: &self.queue,
+        PrefixedLine {
+            inner: &self.queue,
             priority: "",
         }
     }
 
-    fn make_writer_for(&'a self, line: &Metadata<'_>) -> Self::Writer {
+    fn make_writer_for(&'a self, metadata: &Metadata<'_>) -> Self::Writer {
         let priority = if self.connected {
-            priority(*line.level())
+            priority(*metadata.level())
         } else {
             ""
         };
-        Line {
-            to: &self.queue,
+        PrefixedLine {
+            inner: &self.queue,
             priority,
         }
     }
@@ -62,25 +62,25 @@ fn priority(level: Level) -> &'static str {
 
 /// One line, which arrives as a whole.
 #[derive(Debug)]
-pub struct Line<W> {
-    to: W,
+pub struct PrefixedLine<W> {
+    inner: W,
     priority: &'static str,
 }
 
-impl<W: Write> Write for Line<W> {
+impl<W: Write> Write for PrefixedLine<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.priority.is_empty() {
-            return self.to.write(line);
+            return self.inner.write(line);
         }
         // In one piece: other threads write lines, too.
-        let whole = [self.priority.as_bytes(), line].concat();
-        self.to.write_all(&whole)?;
+        let prefixed = [self.priority.as_bytes(), line].concat();
+        self.inner.write_all(&prefixed)?;
         self.priority = "";
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.to.flush()
+        self.inner.flush()
     }
 }
 
@@ -89,10 +89,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_its_priority_once() {
+    fn priority_is_written_once_per_line() {
         let mut written = Vec::new();
-        let mut line = Line {
-            to: &mut written,
+        let mut line = PrefixedLine {
+            inner: &mut written,
             priority: priority(Level::WARN),
         };
         line.write_all(b"one ").unwrap();
@@ -101,10 +101,10 @@ mod tests {
     }
 
     #[test]
-    fn without_the_journal_lines_stay_as_they_are() {
+    fn no_priority_without_journal() {
         let queue = LogQueue::start(io::sink()).unwrap();
         assert!(
-            !Journal::find(queue).connected,
+            !JournalWriter::detect(queue).connected,
             "tests do not run as a service"
         );
     }

@@ -11,19 +11,19 @@
 use std::collections::BTreeMap;
 
 /// Most targets with a temporary level.
-pub const FOR_NOW_MAX: usize = 64;
+pub const MAX_OVERRIDES: usize = 64;
 
 /// The levels, from nothing to everything.
 pub const LEVELS: [&str; 6] = ["OFF", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 
 /// The targets that are always shown. `castor_node` stands for the whole server.
-const OURS: [&str; 3] = ["castor_node", "castor_proto", "castor_replication"];
+const ALWAYS_LISTED: [&str; 3] = ["castor_node", "castor_proto", "castor_replication"];
 
 /// What was the crate of the whole server.
-const NODE: &str = "castor_node";
+const LEGACY_CRATE: &str = "castor_node";
 
 /// The modules that `castor_node` had, and the targets of their lines today.
-const ROOMS: [(&str, &str); 29] = [
+const LEGACY_MODULES: [(&str, &str); 29] = [
     ("account", "castor_operators::account"),
     ("actuator", "castor_operators::actuator"),
     ("admin", "castor_operators::admin"),
@@ -56,7 +56,7 @@ const ROOMS: [(&str, &str); 29] = [
 ];
 
 /// The modules of `castor_sso` that are crates today.
-const PROTOCOLS: [(&str, &str); 3] = [
+const MOVED_PROTOCOLS: [(&str, &str); 3] = [
     ("castor_sso::cas", "castor_cas"),
     ("castor_sso::oidc", "castor_oidc_provider"),
     ("castor_sso::saml", "castor_saml_idp"),
@@ -64,30 +64,32 @@ const PROTOCOLS: [(&str, &str); 3] = [
 
 /// Too many targets have a temporary level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{FOR_NOW_MAX} targets have a level of their own; give one back with configuredLevel null")]
-pub struct TooMany;
+#[error(
+    "{MAX_OVERRIDES} targets have a level of their own; give one back with configuredLevel null"
+)]
+pub struct TooManyOverridesError;
 
 /// The levels in force.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Levels {
+pub struct LogLevels {
     configured: String,
     /// Temporary levels by target; `None` is everything else.
-    for_now: BTreeMap<Option<String>, &'static str>,
+    overrides: BTreeMap<Option<String>, &'static str>,
 }
 
 /// The level of one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Level {
+pub struct TargetLevel {
     /// The target; `None` for everything else.
     pub target: Option<String>,
     /// The level that the target itself was given, by the configuration or temporarily.
-    pub own: Option<&'static str>,
+    pub explicit: Option<&'static str>,
     /// The level that counts.
     pub effective: &'static str,
 }
 
 /// The name of a level, in upper or lower case.
-pub fn level(text: &str) -> Option<&'static str> {
+pub fn parse_level(text: &str) -> Option<&'static str> {
     LEVELS.into_iter().find(|l| l.eq_ignore_ascii_case(text))
 }
 
@@ -104,46 +106,49 @@ pub fn is_target(text: &str) -> bool {
 }
 
 /// The target of today for one of `castor_node`.
-fn renamed(target: &str) -> Option<String> {
-    let inside = target.strip_prefix(NODE)?.strip_prefix("::")?;
-    let rest = |room: &str| {
-        let rest = inside.strip_prefix(room)?;
+fn resolve_legacy_module(target: &str) -> Option<String> {
+    let path = target.strip_prefix(LEGACY_CRATE)?.strip_prefix("::")?;
+    let rest = |module: &str| {
+        let rest = path.strip_prefix(module)?;
         (rest.is_empty() || rest.starts_with("::")).then_some(rest)
     };
-    let rooms = ROOMS.iter().rev();
+    let modules = LEGACY_MODULES.iter().rev();
     // The deeper rooms of a room follow it.
-    let mut found = rooms.filter_map(|(room, today)| Some(format!("{today}{}", rest(room)?)));
-    found.next()
+    let mut candidates =
+        modules.filter_map(|(module, current)| Some(format!("{current}{}", rest(module)?)));
+    candidates.next()
 }
 
 /// The target of today for one of a protocol in `castor_sso`.
-fn moved(target: &str) -> Option<String> {
-    PROTOCOLS.iter().find_map(|(module, today)| {
+fn resolve_moved_protocol(target: &str) -> Option<String> {
+    MOVED_PROTOCOLS.iter().find_map(|(module, current)| {
         let rest = target.strip_prefix(module)?;
-        (rest.is_empty() || rest.starts_with("::")).then(|| format!("{today}{rest}"))
+        (rest.is_empty() || rest.starts_with("::")).then(|| format!("{current}{rest}"))
     })
 }
 
 /// What was given for the nearest target, `None` for everything, and its level.
-fn nearest<'a>(
-    given: &'a BTreeMap<Option<String>, &'static str>,
+fn longest_match<'a>(
+    explicit: &'a BTreeMap<Option<String>, &'static str>,
     target: Option<&str>,
 ) -> Option<(Option<&'a str>, &'static str)> {
-    let wider = given.iter().filter(|(prefix, _)| match (prefix, target) {
-        (None, _) => true,
-        (Some(prefix), Some(target)) => target.starts_with(prefix.as_str()),
-        (Some(_), None) => false,
-    });
-    let nearest = wider.max_by_key(|(prefix, _)| prefix.as_ref().map_or(0, String::len));
-    nearest.map(|(prefix, level)| (prefix.as_deref(), *level))
+    let matching = explicit
+        .iter()
+        .filter(|(prefix, _)| match (prefix, target) {
+            (None, _) => true,
+            (Some(prefix), Some(target)) => target.starts_with(prefix.as_str()),
+            (Some(_), None) => false,
+        });
+    let best = matching.max_by_key(|(prefix, _)| prefix.as_ref().map_or(0, String::len));
+    best.map(|(prefix, level)| (prefix.as_deref(), *level))
 }
 
-impl Levels {
+impl LogLevels {
     /// Only the configured levels.
     pub(super) fn new(configured: &str) -> Self {
         Self {
             configured: configured.to_owned(),
-            for_now: BTreeMap::new(),
+            overrides: BTreeMap::new(),
         }
     }
 
@@ -154,21 +159,24 @@ impl Levels {
         }
     }
 
-    pub(super) fn set_for_now(
+    pub(super) fn set_override(
         &mut self,
         target: Option<&str>,
         level: Option<&'static str>,
-    ) -> Result<(), TooMany> {
+    ) -> Result<(), TooManyOverridesError> {
         let target = target.map(str::to_owned);
         match level {
             None => {
-                self.for_now.remove(&target);
+                self.overrides.remove(&target);
             }
-            Some(_) if self.for_now.len() >= FOR_NOW_MAX && !self.for_now.contains_key(&target) => {
-                return Err(TooMany);
+            Some(_)
+                if self.overrides.len() >= MAX_OVERRIDES
+                    && !self.overrides.contains_key(&target) =>
+            {
+                return Err(TooManyOverridesError);
             }
             Some(level) => {
-                self.for_now.insert(target, level);
+                self.overrides.insert(target, level);
             }
         }
         Ok(())
@@ -177,11 +185,11 @@ impl Levels {
     /// The levels in the syntax of the filter's parser; when a target appears twice, the later
     /// level counts.
     pub(super) fn directives(&self) -> String {
-        let given = self.given();
-        let added = self.in_force().into_iter();
-        let added = added.filter(|(target, _)| !given.contains_key(target));
+        let explicit = self.explicit_levels();
+        let added = self.effective_levels().into_iter();
+        let added = added.filter(|(target, _)| !explicit.contains_key(target));
         let mut text = self.configured.clone();
-        for (target, level) in self.for_now.clone().into_iter().chain(added) {
+        for (target, level) in self.overrides.clone().into_iter().chain(added) {
             text.push(',');
             if let Some(target) = target {
                 text.push_str(&target);
@@ -193,86 +201,91 @@ impl Levels {
     }
 
     /// What was given, and what follows from it for modules that have moved.
-    fn in_force(&self) -> BTreeMap<Option<String>, &'static str> {
-        let (given, before) = (self.given(), self.with_former_rooms());
-        let mut all = before.clone();
-        let modules = PROTOCOLS.iter().map(|(module, _)| *module);
-        for target in modules.chain(before.keys().flatten().map(String::as_str)) {
-            if let Some(today) = moved(target)
-                && nearest(&given, Some(&today)).is_none_or(|(named, _)| named.is_none())
-                && let Some((Some(_), level)) = nearest(&before, Some(target))
+    fn effective_levels(&self) -> BTreeMap<Option<String>, &'static str> {
+        let (explicit, inherited) = (self.explicit_levels(), self.with_legacy_modules());
+        let mut result = inherited.clone();
+        let modules = MOVED_PROTOCOLS.iter().map(|(module, _)| *module);
+        for target in modules.chain(inherited.keys().flatten().map(String::as_str)) {
+            if let Some(current) = resolve_moved_protocol(target)
+                && longest_match(&explicit, Some(&current)).is_none_or(|(name, _)| name.is_none())
+                && let Some((Some(_), level)) = longest_match(&inherited, Some(target))
             {
-                all.insert(Some(today), level);
+                result.insert(Some(current), level);
             }
         }
-        all
+        result
     }
 
     /// The same for the modules of `castor_node` alone.
-    fn with_former_rooms(&self) -> BTreeMap<Option<String>, &'static str> {
-        let given = self.given();
-        let named = given.keys().flatten();
-        let former: Vec<String> = named
-            .filter(|target| target.starts_with(NODE))
+    fn with_legacy_modules(&self) -> BTreeMap<Option<String>, &'static str> {
+        let explicit = self.explicit_levels();
+        let names = explicit.keys().flatten();
+        let legacy: Vec<String> = names
+            .filter(|target| target.starts_with(LEGACY_CRATE))
             .cloned()
             .collect();
-        if former.is_empty() {
-            return given;
+        if legacy.is_empty() {
+            return explicit;
         }
-        let rooms = ROOMS.iter().map(|(room, _)| format!("{NODE}::{room}"));
-        let mut all = BTreeMap::new();
-        for target in rooms.chain(former) {
+        let modules = LEGACY_MODULES
+            .iter()
+            .map(|(module, _)| format!("{LEGACY_CRATE}::{module}"));
+        let mut result = BTreeMap::new();
+        for target in modules.chain(legacy) {
             // A level for the target of today counts more than one for its former name.
-            if let Some(today) = renamed(&target)
-                && nearest(&given, Some(&today)).is_none_or(|(named, _)| named.is_none())
-                && let Some((_, level)) = nearest(&given, Some(&target))
+            if let Some(current) = resolve_legacy_module(&target)
+                && longest_match(&explicit, Some(&current)).is_none_or(|(names, _)| names.is_none())
+                && let Some((_, level)) = longest_match(&explicit, Some(&target))
             {
-                all.insert(Some(today), level);
+                result.insert(Some(current), level);
             }
         }
-        all.extend(given);
-        all
+        result.extend(explicit);
+        result
     }
 
     /// The level that each target was given; filters for spans and fields are left out.
-    fn given(&self) -> BTreeMap<Option<String>, &'static str> {
-        let mut given = BTreeMap::new();
+    fn explicit_levels(&self) -> BTreeMap<Option<String>, &'static str> {
+        let mut explicit = BTreeMap::new();
         for part in self.configured.split(',') {
-            let (target, named) = match part.trim().rsplit_once('=') {
-                Some((target, named)) => (Some(target.trim()), named.trim()),
+            let (target, name) = match part.trim().rsplit_once('=') {
+                Some((target, name)) => (Some(target.trim()), name.trim()),
                 None => (None, part.trim()),
             };
-            if let Some(level) = level(named)
+            if let Some(level) = parse_level(name)
                 && target.is_none_or(is_target)
             {
-                given.insert(target.map(str::to_owned), level);
+                explicit.insert(target.map(str::to_owned), level);
             }
         }
-        given.extend(self.for_now.clone());
-        given
+        explicit.extend(self.overrides.clone());
+        explicit
     }
 
     /// The level of a target, or of everything else.
-    pub fn of(&self, target: Option<&str>) -> Level {
-        let today = target.and_then(renamed);
-        let in_force = self.in_force();
-        let nearest = nearest(&in_force, today.as_deref().or(target));
-        Level {
+    pub fn level_for(&self, target: Option<&str>) -> TargetLevel {
+        let current = target.and_then(resolve_legacy_module);
+        let resolved = self.effective_levels();
+        let best = longest_match(&resolved, current.as_deref().or(target));
+        TargetLevel {
             target: target.map(str::to_owned),
-            own: self.given().get(&target.map(str::to_owned)).copied(),
-            effective: nearest.map_or("OFF", |(_, level)| level),
+            explicit: self
+                .explicit_levels()
+                .get(&target.map(str::to_owned))
+                .copied(),
+            effective: best.map_or("OFF", |(_, level)| level),
         }
     }
 
     /// First everything else, then our own crates and every target that was given a level.
-    pub fn all(&self) -> Vec<Level> {
-        let mut targets: Vec<String> = self.given().into_keys().flatten().collect();
-        targets.extend(OURS.map(str::to_owned));
+    pub fn all(&self) -> Vec<TargetLevel> {
+        let mut targets: Vec<String> = self.explicit_levels().into_keys().flatten().collect();
+        targets.extend(ALWAYS_LISTED.map(str::to_owned));
         targets.sort_unstable();
         targets.dedup();
-        let mut all = vec![self.of(None)];
-        all.extend(targets.iter().map(|target| self.of(Some(target))));
-        all
+        let mut result = vec![self.level_for(None)];
+        result.extend(targets.iter().map(|target| self.level_for(Some(target))));
+        result
     }
 }
 
@@ -280,48 +293,52 @@ impl Levels {
 mod tests {
     use super::*;
 
-    fn effective(levels: &Levels, target: &str) -> &'static str {
-        levels.of(Some(target)).effective
+    fn effective(levels: &LogLevels, target: &str) -> &'static str {
+        levels.level_for(Some(target)).effective
     }
 
     #[test]
-    fn the_nearest_level_counts_and_what_is_set_for_now_goes_first() {
-        let mut levels = Levels::new("info,castor_sso::cas=debug");
-        assert_eq!(levels.of(None).own, Some("INFO"));
+    fn longest_match_applies_and_overrides_take_precedence() {
+        let mut levels = LogLevels::new("info,castor_sso::cas=debug");
+        assert_eq!(levels.level_for(None).explicit, Some("INFO"));
         assert_eq!(effective(&levels, "castor_sso::cas::login"), "DEBUG");
         assert_eq!(effective(&levels, "quinn"), "INFO");
-        assert_eq!(levels.of(Some("quinn")).own, None);
+        assert_eq!(levels.level_for(Some("quinn")).explicit, None);
         levels
-            .set_for_now(Some("castor_node"), Some("TRACE"))
+            .set_override(Some("castor_node"), Some("TRACE"))
             .unwrap();
-        levels.set_for_now(None, Some("WARN")).unwrap();
+        levels.set_override(None, Some("WARN")).unwrap();
         assert_eq!(effective(&levels, "castor_ops"), "TRACE");
         assert_eq!(effective(&levels, "castor_sso::cas"), "DEBUG");
         assert_eq!(effective(&levels, "quinn"), "WARN");
         let directives = levels.directives();
         assert!(directives.starts_with("info,castor_sso::cas=debug,WARN,castor_node=TRACE,"));
-        levels.set_for_now(None, None).unwrap();
+        levels.set_override(None, None).unwrap();
         assert_eq!(effective(&levels, "quinn"), "INFO");
     }
 
     #[test]
-    fn a_filter_for_a_former_module_selects_its_lines_and_no_others() {
-        for (room, today) in ROOMS {
-            let levels = Levels::new(&format!("warn,castor_node::{room}=debug"));
-            assert_eq!(effective(&levels, &format!("castor_node::{room}")), "DEBUG");
-            assert_eq!(effective(&levels, &format!("{today}::x")), "DEBUG");
-            for (other, today) in ROOMS {
-                let is_part = other == room || other.starts_with(&format!("{room}::"));
+    fn legacy_filter_selects_only_its_module() {
+        for (module, current) in LEGACY_MODULES {
+            let levels = LogLevels::new(&format!("warn,castor_node::{module}=debug"));
+            assert_eq!(
+                effective(&levels, &format!("castor_node::{module}")),
+                "DEBUG"
+            );
+            assert_eq!(effective(&levels, &format!("{current}::x")), "DEBUG");
+            for (other, current) in LEGACY_MODULES {
+                let is_part = other == module || other.starts_with(&format!("{module}::"));
                 let expected = if is_part { "DEBUG" } else { "WARN" };
-                assert_eq!(effective(&levels, today), expected, "{room}: {other}");
+                assert_eq!(effective(&levels, current), expected, "{module}: {other}");
             }
         }
     }
 
     #[test]
-    fn levels_for_former_modules_and_for_targets_of_today_go_together() {
-        let levels =
-            Levels::new("warn,castor_node=info,castor_node::services::json=trace,castor_web=error");
+    fn legacy_and_current_targets_can_be_combined() {
+        let levels = LogLevels::new(
+            "warn,castor_node=info,castor_node::services::json=trace,castor_web=error",
+        );
         for (target, level) in [
             ("castor_node::app", "INFO"),
             ("castor_node::services::json", "TRACE"),
@@ -340,50 +357,53 @@ mod tests {
             "{directives}"
         );
         assert!(!directives.contains(",castor_web=INFO"), "{directives}");
-        let others = Levels::new("info,castor_cas=debug");
+        let others = LogLevels::new("info,castor_cas=debug");
         assert_eq!(others.directives(), "info,castor_cas=debug");
-        let protocols = Levels::new("info,castor_sso=warn,castor_sso::cas::rest=debug");
+        let protocols = LogLevels::new("info,castor_sso=warn,castor_sso::cas::rest=debug");
         assert_eq!(effective(&protocols, "castor_cas::rest::users"), "DEBUG");
         assert_eq!(effective(&protocols, "castor_cas::proxy"), "WARN");
         assert_eq!(effective(&protocols, "castor_oidc_provider"), "WARN");
         assert_eq!(
-            effective(&Levels::new("castor_node::saml=trace"), "castor_saml_idp"),
+            effective(
+                &LogLevels::new("castor_node::saml=trace"),
+                "castor_saml_idp"
+            ),
             "TRACE"
         );
     }
 
     #[test]
-    fn another_configuration_drops_what_was_set_for_now_and_the_same_one_does_not() {
-        let mut levels = Levels::new("info");
+    fn only_changed_configuration_drops_overrides() {
+        let mut levels = LogLevels::new("info");
         levels
-            .set_for_now(Some("castor_node"), Some("DEBUG"))
+            .set_override(Some("castor_node"), Some("DEBUG"))
             .unwrap();
         levels.configure("info");
         assert_eq!(effective(&levels, "castor_node"), "DEBUG");
         levels.configure("warn");
         assert_eq!(effective(&levels, "castor_node"), "WARN");
         let targets = levels.all().into_iter().map(|level| level.target);
-        assert_eq!(targets.flatten().collect::<Vec<_>>(), OURS);
+        assert_eq!(targets.flatten().collect::<Vec<_>>(), ALWAYS_LISTED);
     }
 
     #[test]
-    fn what_is_set_for_now_is_bounded() {
-        let mut levels = Levels::new("info");
-        for number in 0..FOR_NOW_MAX {
+    fn overrides_are_bounded() {
+        let mut levels = LogLevels::new("info");
+        for number in 0..MAX_OVERRIDES {
             let target = format!("t{number}");
-            levels.set_for_now(Some(&target), Some("DEBUG")).unwrap();
+            levels.set_override(Some(&target), Some("DEBUG")).unwrap();
         }
         assert_eq!(
-            levels.set_for_now(Some("more"), Some("DEBUG")),
-            Err(TooMany)
+            levels.set_override(Some("more"), Some("DEBUG")),
+            Err(TooManyOverridesError)
         );
-        levels.set_for_now(Some("t1"), Some("WARN")).unwrap();
-        levels.set_for_now(Some("t1"), None).unwrap();
-        levels.set_for_now(Some("more"), Some("DEBUG")).unwrap();
+        levels.set_override(Some("t1"), Some("WARN")).unwrap();
+        levels.set_override(Some("t1"), None).unwrap();
+        levels.set_override(Some("more"), Some("DEBUG")).unwrap();
     }
 
     #[test]
-    fn only_paths_of_modules_are_targets() {
+    fn only_module_paths_are_targets() {
         for good in ["castor_node", "castor_sso::cas::login", "_x"] {
             assert!(is_target(good), "{good}");
         }

@@ -13,11 +13,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::reload::{Reloader, Watch};
+use super::reload::{Reloader, WatchGuard};
 
 /// Why the node stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stop {
+pub enum StopReason {
     /// A signal asked for it: drain first.
     Drain,
     /// A part that the node needs has ended.
@@ -54,7 +54,7 @@ impl Signals {
     /// Completes at the next SIGTERM or SIGINT.
     ///
     /// *Cancel safety*: a signal is not lost.
-    pub async fn stop(&mut self) {
+    pub async fn wait_for_stop(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}
@@ -64,30 +64,30 @@ impl Signals {
 
 /// Changed files, watched as long as this is kept, and changed settings of the cluster.
 #[derive(Debug)]
-pub struct Changes {
-    shares: watch::Receiver<()>,
-    _watch: Option<Watch>,
-    changed: mpsc::Receiver<()>,
+pub struct ReloadTriggers {
+    cluster_settings: watch::Receiver<()>,
+    _watch: Option<WatchGuard>,
+    file_events: mpsc::Receiver<()>,
 }
 
-impl Changes {
+impl ReloadTriggers {
     /// Starts to watch; where the system does not allow it, only SIGHUP reloads. `shares` says when settings of the
     /// cluster have changed.
-    pub fn watch(reloader: &Reloader, shares: watch::Receiver<()>) -> Self {
+    pub fn watch(reloader: &Reloader, cluster_settings: watch::Receiver<()>) -> Self {
         match reloader.watch() {
-            Ok((watch, changed)) => Self {
-                shares,
+            Ok((watch, file_events)) => Self {
+                cluster_settings,
                 _watch: Some(watch),
-                changed,
+                file_events,
             },
             Err(error) => {
                 // Log reference: files/watch | The folder does not exist, or `fs.inotify.max_user_instances` or `max_user_watches` is
                 // reached | Create the folder, or raise the limit. Until then, run `systemctl reload castor` after changes
                 tracing::warn!(%error, "files cannot be watched; after a change send SIGHUP");
                 Self {
-                    shares,
+                    cluster_settings,
                     _watch: None,
-                    changed: mpsc::channel(1).1,
+                    file_events: mpsc::channel(1).1,
                 }
             }
         }
@@ -96,34 +96,34 @@ impl Changes {
 
 /// Runs until the node must stop; reloads on SIGHUP and on `changes`. `failed` completes when
 /// a part that the node needs has ended; `on_hangup` runs at each SIGHUP in addition to the reload.
-pub async fn until_stop(
+pub async fn run_until_stop(
     signals: &mut Signals,
     reloader: Arc<Reloader>,
-    changes: &mut Changes,
+    triggers: &mut ReloadTriggers,
     on_hangup: impl Fn(),
     failed: impl Future<Output = ()>,
-) -> Stop {
+) -> StopReason {
     let mut failed = std::pin::pin!(failed);
     // In a task of its own, because a reload may hang on a slow disk and the node must still be
     // able to stop. There is one reload at a time; all requests meanwhile lead to one more.
     let mut reloads = JoinSet::new();
-    let mut wanted = false;
+    let mut reload_pending = false;
     loop {
-        if wanted && reloads.is_empty() {
-            wanted = false;
+        if reload_pending && reloads.is_empty() {
+            reload_pending = false;
             reloads.spawn(reload(Arc::clone(&reloader)));
         }
         tokio::select! {
             biased;
-            _ = signals.terminate.recv() => return Stop::Drain,
-            _ = signals.interrupt.recv() => return Stop::Drain,
-            () = &mut failed => return Stop::Failed,
+            _ = signals.terminate.recv() => return StopReason::Drain,
+            _ = signals.interrupt.recv() => return StopReason::Drain,
+            () = &mut failed => return StopReason::Failed,
             Some(()) = signals.hangup.recv() => {
                 on_hangup();
-                wanted = true;
+                reload_pending = true;
             }
-            Some(()) = changes.changed.recv() => wanted = true,
-            Ok(()) = changes.shares.changed() => wanted = true,
+            Some(()) = triggers.file_events.recv() => reload_pending = true,
+            Ok(()) = triggers.cluster_settings.changed() => reload_pending = true,
             Some(_) = reloads.join_next() => {}
         }
     }
@@ -131,7 +131,7 @@ pub async fn until_stop(
 
 async fn reload(reloader: Arc<Reloader>) {
     if let Ok(now) = NotifyState::monotonic_usec_now() {
-        tell(&[NotifyState::Reloading, now]);
+        notify_systemd(&[NotifyState::Reloading, now]);
     }
     // A reload reads files, parses certificates and compiles patterns, which would block a thread
     // that serves requests.
@@ -139,44 +139,44 @@ async fn reload(reloader: Arc<Reloader>) {
         // Log reference: files/reload | A bug | Report it
         tracing::error!(%error, "the reload was cut short");
     }
-    tell(&[NotifyState::Ready]);
+    notify_systemd(&[NotifyState::Ready]);
 }
 
 /// Tells the service manager that the listeners are bound.
-pub fn tell_ready() {
-    tell(&[NotifyState::Ready]);
+pub fn notify_ready() {
+    notify_systemd(&[NotifyState::Ready]);
 }
 
 /// Tells the service manager what the node is doing.
-pub fn tell_status(says: &str) {
-    tell(&[NotifyState::Status(says)]);
+pub fn notify_status(status: &str) {
+    notify_systemd(&[NotifyState::Status(status)]);
 }
 
 /// Tells the service manager that the node stops.
-pub fn tell_stopping() {
-    tell(&[NotifyState::Stopping]);
+pub fn notify_stopping() {
+    notify_systemd(&[NotifyState::Stopping]);
 }
 
 /// Asks the service manager for more time to stop.
-pub fn extend(time: Duration) {
+pub fn extend_stop_timeout(time: Duration) {
     let micros = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
-    tell(&[NotifyState::ExtendTimeoutUsec(micros)]);
+    notify_systemd(&[NotifyState::ExtendTimeoutUsec(micros)]);
 }
 
-fn tell(states: &[NotifyState<'_>]) {
+fn notify_systemd(states: &[NotifyState<'_>]) {
     // This fails without a service manager, which does not matter.
     let _ = sd_notify::notify(states);
 }
 
 /// Signals the service manager's watchdog, if there is one, as long as the runtime works.
 pub async fn feed_watchdog() {
-    let Some(limit) = sd_notify::watchdog_enabled() else {
+    let Some(timeout) = sd_notify::watchdog_enabled() else {
         return std::future::pending().await;
     };
-    let mut ticks = tokio::time::interval((limit / 3).max(Duration::from_millis(10)));
+    let mut ticks = tokio::time::interval((timeout / 3).max(Duration::from_millis(10)));
     loop {
         ticks.tick().await;
-        tell(&[NotifyState::Watchdog]);
+        notify_systemd(&[NotifyState::Watchdog]);
     }
 }
 
@@ -186,58 +186,58 @@ mod tests {
 
     use super::*;
     use crate::metrics::Metrics;
-    use castor_config::{Config, Live, Shared};
+    use castor_config::{ClusterSetting, Config, LiveConfig};
 
     #[tokio::test]
-    async fn a_reload_that_hangs_does_not_keep_the_node_from_stopping() {
+    async fn hanging_reload_does_not_block_stop() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("f");
         std::fs::write(&file, "1").unwrap();
-        let (begun, mut has_begun) = mpsc::channel(1);
+        let (started_tx, mut started_rx) = mpsc::channel(1);
         let (release, hang) = std::sync::mpsc::sync_channel::<()>(1);
         let hang = Mutex::new(hang);
         let mut reloader = Reloader::new(&Metrics::new(1).unwrap());
         reloader.add("slow", [file.clone()], move || {
-            let _ = begun.try_send(());
+            let _ = started_tx.try_send(());
             let _ = hang.lock().unwrap().recv();
             Ok(())
         });
         let mut signals = Signals::listen().unwrap();
         let stop = async {
             std::fs::write(&file, "2").unwrap();
-            has_begun.recv().await;
+            started_rx.recv().await;
         };
         let shares = watch::Sender::new(());
-        let mut changes = Changes::watch(&reloader, shares.subscribe());
-        let run = until_stop(&mut signals, Arc::new(reloader), &mut changes, || {}, stop);
-        let why = tokio::time::timeout(Duration::from_secs(20), run).await;
+        let mut triggers = ReloadTriggers::watch(&reloader, shares.subscribe());
+        let run = run_until_stop(&mut signals, Arc::new(reloader), &mut triggers, || {}, stop);
+        let reason = tokio::time::timeout(Duration::from_secs(20), run).await;
         drop(release);
-        assert_eq!(why, Ok(Stop::Failed));
+        assert_eq!(reason, Ok(StopReason::Failed));
     }
 
     #[tokio::test]
-    async fn a_changed_setting_of_the_cluster_causes_a_reload() {
-        let (begun, mut has_begun) = mpsc::channel(1);
+    async fn cluster_setting_change_triggers_reload() {
+        let (started_tx, mut started_rx) = mpsc::channel(1);
         let mut reloader = Reloader::new(&Metrics::new(1).unwrap());
         reloader.add("all", [], move || {
-            let _ = begun.try_send(());
+            let _ = started_tx.try_send(());
             Ok(())
         });
-        let live = Live::new(Config::defaults().unwrap());
-        let mut changes = Changes::watch(&reloader, live.shares());
+        let live = LiveConfig::new(Config::defaults().unwrap());
+        let mut triggers = ReloadTriggers::watch(&reloader, live.watch_cluster_settings());
         let stop = async {
-            let setting = Shared {
+            let setting = ClusterSetting {
                 value: "true".to_owned(),
-                who: "ada".to_owned(),
-                when: 0,
+                changed_by: "ada".to_owned(),
+                changed_at: 0,
             };
-            live.share([("http.rest".to_owned(), setting)].into());
-            has_begun.recv().await;
+            live.apply_cluster_settings([("http.rest".to_owned(), setting)].into());
+            started_rx.recv().await;
         };
         let mut signals = Signals::listen().unwrap();
-        let run = until_stop(&mut signals, Arc::new(reloader), &mut changes, || {}, stop);
-        let why = tokio::time::timeout(Duration::from_secs(20), run).await;
-        assert_eq!(why, Ok(Stop::Failed));
+        let run = run_until_stop(&mut signals, Arc::new(reloader), &mut triggers, || {}, stop);
+        let reason = tokio::time::timeout(Duration::from_secs(20), run).await;
+        assert_eq!(reason, Ok(StopReason::Failed));
         assert!(live.load().http.rest);
     }
 }

@@ -28,7 +28,7 @@ impl<'writer> FormatFields<'writer> for JsonFields {
         // Written in one piece, because the text behind the writer would grow many times.
         let mut object = String::with_capacity(256);
         object.push('{');
-        fields.record(&mut Members { out: &mut object });
+        fields.record(&mut JsonVisitor { out: &mut object });
         object.push('}');
         writer.write_str(&object)
     }
@@ -41,7 +41,7 @@ impl<'writer> FormatFields<'writer> for JsonFields {
         if current.fields.pop().is_none() {
             current.fields.push('{');
         }
-        fields.record(&mut Members {
+        fields.record(&mut JsonVisitor {
             out: &mut current.fields,
         });
         current.fields.push('}');
@@ -49,13 +49,13 @@ impl<'writer> FormatFields<'writer> for JsonFields {
     }
 }
 
-struct Members<'a> {
+struct JsonVisitor<'a> {
     out: &'a mut String,
 }
 
-impl Members<'_> {
+impl JsonVisitor<'_> {
     /// Writes a key, and returns where its value goes.
-    fn key(&mut self, field: &Field) -> &mut String {
+    fn write_key(&mut self, field: &Field) -> &mut String {
         if !self.out.ends_with('{') {
             self.out.push(',');
         }
@@ -68,20 +68,20 @@ impl Members<'_> {
     }
 
     fn record_json(&mut self, field: &Field, value: impl Into<Value>) {
-        self.key(field).push_str(&value.into().to_string());
+        self.write_key(field).push_str(&value.into().to_string());
     }
 }
 
-impl Visit for Members<'_> {
+impl Visit for JsonVisitor<'_> {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         self.record_json(field, format!("{value:?}"));
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        if !all_bytes(value, |byte| !is_escaped(byte)) {
+        if !all_bytes(value, |byte| !needs_escape(byte)) {
             return self.record_json(field, value);
         }
-        let out = self.key(field);
+        let out = self.write_key(field);
         out.push('"');
         out.push_str(value);
         out.push('"');
@@ -105,7 +105,7 @@ impl Visit for Members<'_> {
 }
 
 /// Whether a JSON string cannot have this byte as it is.
-pub(crate) fn is_escaped(byte: u8) -> bool {
+pub(crate) fn needs_escape(byte: u8) -> bool {
     (byte < b' ') | (byte == b'"') | (byte == b'\\')
 }
 
@@ -115,13 +115,13 @@ mod tests {
 
     use tracing_subscriber::layer::SubscriberExt as _;
 
-    use crate::logging::lines;
+    use crate::logging::format_layer;
     use castor_config::types::LogFormat;
 
     #[derive(Clone, Default)]
-    struct Log(Arc<Mutex<Vec<u8>>>);
+    struct LogBuffer(Arc<Mutex<Vec<u8>>>);
 
-    impl std::io::Write for Log {
+    impl std::io::Write for LogBuffer {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
             self.0.lock().unwrap().extend_from_slice(bytes);
             Ok(bytes.len())
@@ -133,10 +133,10 @@ mod tests {
     }
 
     #[test]
-    fn a_line_has_the_fields_of_its_span_whatever_is_in_them() {
-        let log = Log::default();
+    fn span_fields_are_valid_json() {
+        let log = LogBuffer::default();
         let writer = log.clone();
-        let layer = lines(LogFormat::Json, move || writer.clone());
+        let layer = format_layer(LogFormat::Json, move || writer.clone());
         let subscriber = tracing_subscriber::registry().with(layer);
         tracing::subscriber::with_default(subscriber, || {
             let odd = "a\"b\\c\n\u{1}ü";

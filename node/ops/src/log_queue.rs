@@ -11,10 +11,10 @@ use std::time::Duration;
 use prometheus::IntCounter;
 
 /// Most lines that wait, and most bytes in them.
-const LINES_MAX: usize = 8_192;
-const BYTES_MAX: usize = 2 << 20;
+const MAX_QUEUED_LINES: usize = 8_192;
+const MAX_QUEUED_BYTES: usize = 2 << 20;
 
-enum Message {
+enum LogMessage {
     Line(Vec<u8>),
     Flush(SyncSender<()>),
 }
@@ -22,7 +22,7 @@ enum Message {
 /// The queue; cheap to clone. Each `write` is one line.
 #[derive(Clone, Debug)]
 pub struct LogQueue {
-    messages: SyncSender<Message>,
+    messages: SyncSender<LogMessage>,
     bytes: Arc<AtomicUsize>,
     dropped: IntCounter,
 }
@@ -38,7 +38,7 @@ impl LogQueue {
             "Log lines dropped because the output was blocked or failed.",
         );
         let dropped = dropped.map_err(io::Error::other)?;
-        let (messages, queue) = mpsc::sync_channel(LINES_MAX);
+        let (messages, queue) = mpsc::sync_channel(MAX_QUEUED_LINES);
         let bytes = Arc::new(AtomicUsize::new(0));
         let counters = (Arc::clone(&bytes), dropped.clone());
         let thread = std::thread::Builder::new().name("log".into());
@@ -56,19 +56,20 @@ impl LogQueue {
     }
 
     /// Waits at most `limit` until all lines so far are written. Returns whether they are.
-    pub fn drain(&self, limit: Duration) -> bool {
+    pub fn drain(&self, timeout: Duration) -> bool {
         let (done, written) = mpsc::sync_channel(1);
-        self.messages.try_send(Message::Flush(done)).is_ok() && written.recv_timeout(limit).is_ok()
+        self.messages.try_send(LogMessage::Flush(done)).is_ok()
+            && written.recv_timeout(timeout).is_ok()
     }
 }
 
 impl Write for &LogQueue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let fits = self.bytes.fetch_add(line.len(), Relaxed) < BYTES_MAX;
+        let fits = self.bytes.fetch_add(line.len(), Relaxed) < MAX_QUEUED_BYTES;
         if !fits
             || self
                 .messages
-                .try_send(Message::Line(line.to_vec()))
+                .try_send(LogMessage::Line(line.to_vec()))
                 .is_err()
         {
             self.bytes.fetch_sub(line.len(), Relaxed);
@@ -84,14 +85,14 @@ impl Write for &LogQueue {
 
 fn write_lines(
     mut output: impl Write,
-    queue: &Receiver<Message>,
+    queue: &Receiver<LogMessage>,
     bytes: &AtomicUsize,
     dropped: &IntCounter,
 ) {
     let mut reported = 0;
     for message in queue {
         match message {
-            Message::Line(line) => {
+            LogMessage::Line(line) => {
                 let is_last = bytes.fetch_sub(line.len(), Relaxed) == line.len();
                 if output.write_all(&line).is_err() {
                     dropped.inc();
@@ -102,7 +103,7 @@ fn write_lines(
                 }
             }
             // Whoever waited may have given up.
-            Message::Flush(done) => drop(done.send(())),
+            LogMessage::Flush(done) => drop(done.send(())),
         }
     }
 }
@@ -114,8 +115,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unread_pipe_blocks_no_writer_and_every_line_is_written_or_counted() {
-        const LINES: usize = 3 * LINES_MAX;
+    fn full_pipe_does_not_block_and_drops_are_counted() {
+        const LINES: usize = 3 * MAX_QUEUED_LINES;
         let (mut reader, writer) = io::pipe().unwrap();
         let queue = LogQueue::start(writer).unwrap();
         for _ in 0..LINES {
@@ -123,7 +124,7 @@ mod tests {
         }
         assert!(!queue.drain(Duration::from_millis(10)));
         let dropped = usize::try_from(queue.dropped().get()).unwrap();
-        assert!(dropped > LINES_MAX, "{dropped}");
+        assert!(dropped > MAX_QUEUED_LINES, "{dropped}");
         drop(queue);
         let mut text = Vec::new();
         reader.read_to_end(&mut text).unwrap();

@@ -14,11 +14,11 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry, reload};
 
-use super::journal::Journal;
-use super::levels::{Levels, TooMany};
+use super::journal::JournalWriter;
+use super::levels::{LogLevels, TooManyOverridesError};
 use super::log_fields::JsonFields;
 use super::log_queue::LogQueue;
-use castor_config::Log;
+use castor_config::LogConfig;
 use castor_config::types::{LogFormat, LogLevel};
 
 /// Why logging cannot be set up or changed.
@@ -26,7 +26,7 @@ use castor_config::types::{LogFormat, LogLevel};
 pub enum LoggingError {
     /// The process has a subscriber already.
     #[error("logging is set up already")]
-    Twice,
+    AlreadyInitialized,
     /// The thread that writes the log does not start.
     #[error("cannot start the log: {0}")]
     Thread(#[from] std::io::Error),
@@ -35,14 +35,14 @@ pub enum LoggingError {
     Level(String),
     /// Too many targets have a level of their own.
     #[error(transparent)]
-    TooMany(#[from] TooMany),
+    TooManyOverrides(#[from] TooManyOverridesError),
 }
 
 /// Changes the level of the running process.
 #[derive(Clone, Debug)]
 pub struct Logging {
     filter: reload::Handle<EnvFilter, Registry>,
-    levels: Arc<Mutex<Levels>>,
+    levels: Arc<Mutex<LogLevels>>,
     queue: LogQueue,
 }
 
@@ -51,24 +51,24 @@ pub struct Logging {
 /// # Errors
 ///
 /// When it was started before, or the level does not parse.
-pub fn start(config: &Log) -> Result<Logging, LoggingError> {
-    let (filter, handle) = reload::Layer::new(filter(&config.level.0)?);
+pub fn start(config: &LogConfig) -> Result<Logging, LoggingError> {
+    let (filter, handle) = reload::Layer::new(parse_filter(&config.level.0)?);
     let queue = LogQueue::start(std::io::stderr())?;
-    let lines = lines(config.format, Journal::find(queue.clone()));
+    let output = format_layer(config.format, JournalWriter::detect(queue.clone()));
     tracing_subscriber::registry()
         .with(filter)
-        .with(lines)
+        .with(output)
         .try_init()
-        .map_err(|_| LoggingError::Twice)?;
+        .map_err(|_| LoggingError::AlreadyInitialized)?;
     Ok(Logging {
         filter: handle,
-        levels: Arc::new(Mutex::new(Levels::new(&config.level.0))),
+        levels: Arc::new(Mutex::new(LogLevels::new(&config.level.0))),
         queue,
     })
 }
 
 /// The layer that writes lines in a format.
-pub fn lines<S, W>(format: LogFormat, writer: W) -> Box<dyn Layer<S> + Send + Sync>
+pub fn format_layer<S, W>(format: LogFormat, writer: W) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: tracing::Subscriber + for<'span> LookupSpan<'span>,
     W: for<'writer> MakeWriter<'writer> + Send + Sync + 'static,
@@ -101,15 +101,15 @@ impl Logging {
     ///
     /// When the level does not parse; the old one stays.
     pub fn set_level(&self, level: &LogLevel) -> Result<(), LoggingError> {
-        let mut levels = self.locked();
+        let mut levels = self.lock_levels();
         let mut next = levels.clone();
         next.configure(&level.0);
         self.reload(&mut levels, next)
     }
 
     /// The levels in force.
-    pub fn levels(&self) -> Levels {
-        self.locked().clone()
+    pub fn levels(&self) -> LogLevels {
+        self.lock_levels().clone()
     }
 
     /// Sets a temporary level for a target, or for everything else with `None`, until the process
@@ -118,32 +118,32 @@ impl Logging {
     /// # Errors
     ///
     /// Too many targets have a temporary level.
-    pub fn set_for_now(
+    pub fn set_override(
         &self,
         target: Option<&str>,
         level: Option<&'static str>,
     ) -> Result<(), LoggingError> {
-        let mut levels = self.locked();
+        let mut levels = self.lock_levels();
         let mut next = levels.clone();
-        next.set_for_now(target, level)?;
+        next.set_override(target, level)?;
         self.reload(&mut levels, next)
     }
 
-    fn locked(&self) -> MutexGuard<'_, Levels> {
+    fn lock_levels(&self) -> MutexGuard<'_, LogLevels> {
         // The levels are replaced as a whole, so a panic elsewhere leaves none half changed.
         self.levels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn reload(&self, levels: &mut Levels, next: Levels) -> Result<(), LoggingError> {
+    fn reload(&self, levels: &mut LogLevels, next: LogLevels) -> Result<(), LoggingError> {
         self.filter
-            .reload(filter(&next.directives())?)
+            .reload(parse_filter(&next.directives())?)
             .map_err(|error| LoggingError::Level(error.to_string()))?;
         *levels = next;
         Ok(())
     }
 }
 
-fn filter(directives: &str) -> Result<EnvFilter, LoggingError> {
+fn parse_filter(directives: &str) -> Result<EnvFilter, LoggingError> {
     EnvFilter::builder()
         .parse(directives)
         .map_err(|error| LoggingError::Level(error.to_string()))

@@ -9,13 +9,13 @@ use prometheus::{
     Gauge, GaugeVec, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
 
-use super::degraded::Degraded;
+use super::degraded::DegradedState;
 
 static REVISION: OnceLock<&str> = OnceLock::new();
 
 /// Sets the revision that the program was built from. The program passes it in, because this library would otherwise be
 /// compiled again for each commit.
-pub fn built_from(revision: &'static str) {
+pub fn set_revision(revision: &'static str) {
     let _ = REVISION.set(revision);
 }
 
@@ -27,12 +27,12 @@ pub fn revision() -> &'static str {
 static BUILD: OnceLock<&str> = OnceLock::new();
 
 /// Says that a profile of the program has optimised it. The program passes it in, as it does its revision.
-pub fn built_by_profile() {
+pub fn mark_profiled_build() {
     let _ = BUILD.set("profiled");
 }
 
 /// `profiled` or `plain`. Both builds of a revision are the same release.
-pub fn build() -> &'static str {
+pub fn build_kind() -> &'static str {
     BUILD.get().copied().unwrap_or("plain")
 }
 
@@ -48,7 +48,7 @@ pub struct Metrics {
     /// 1 if the last reload succeeded, 0 if it refused something.
     pub reload_success: IntGauge,
     /// What was left out because it is wrong.
-    pub degraded: Degraded,
+    pub degraded: DegradedState,
     /// Expiry time of each certificate.
     pub certificate_expiry: GaugeVec,
     /// When the first metadata of a SAML application ends; 0 if none does.
@@ -137,7 +137,7 @@ impl Metrics {
             registry,
             ready,
             reload_success,
-            degraded: Degraded::new(degraded),
+            degraded: DegradedState::new(degraded),
             certificate_expiry,
             saml_metadata_expiry,
             saml_metadata_fetched,
@@ -156,7 +156,7 @@ impl Metrics {
     /// # Errors
     ///
     /// When a metric cannot be printed.
-    pub fn expose(&self) -> prometheus::Result<String> {
+    pub fn encode(&self) -> prometheus::Result<String> {
         TextEncoder::new().encode_to_string(&self.registry.gather())
     }
 }
@@ -166,10 +166,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_exposition_has_the_process_and_the_build() {
+    fn exposes_process_and_build_metrics() {
         let metrics = Metrics::new(7).unwrap();
         metrics.ready.set(1);
-        let text = metrics.expose().unwrap();
+        let text = metrics.encode().unwrap();
         for line in [
             "castor_ready 1",
             "castor_config_reload_success 1",
@@ -181,7 +181,7 @@ mod tests {
             ),
         ] {
             assert!(
-                text.lines().any(|found| found.starts_with(line)),
+                text.lines().any(|actual| actual.starts_with(line)),
                 "{line} is not in\n{text}"
             );
         }

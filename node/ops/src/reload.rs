@@ -19,34 +19,34 @@ use super::metrics::Metrics;
 
 /// How long to wait for further changes after one: editors and package managers write in several
 /// steps.
-const SETTLE: Duration = Duration::from_millis(300);
+const DEBOUNCE: Duration = Duration::from_millis(300);
 /// How often the node looks whether the watched folders are still the same ones. A folder that was made anew, and a mount that has
 /// come or gone, cause no event.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Parts whose valid entries take effect although others have mistakes.
-const TAKEN_BY_ENTRY: [&str; 3] = ["users", "services", "attributes"];
+const PARTIALLY_LOADED: [&str; 3] = ["users", "services", "attributes"];
 
-type Reload = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
+type ReloadFn = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
 
-struct Item {
+struct Reloadable {
     name: &'static str,
-    reload: Reload,
+    reload: ReloadFn,
 }
 
 /// Everything that can be reloaded.
 pub struct Reloader {
-    items: Vec<Item>,
-    watched: Watched,
+    items: Vec<Reloadable>,
+    watched: WatchedPaths,
     metrics: Metrics,
 }
 
 /// The watched files and folders.
 #[derive(Clone, Default)]
-struct Watched {
+struct WatchedPaths {
     fixed: BTreeSet<PathBuf>,
     /// Those that a reload may change.
-    named: Vec<Arc<dyn Fn() -> Vec<PathBuf> + Send + Sync>>,
+    dynamic: Vec<Arc<dyn Fn() -> Vec<PathBuf> + Send + Sync>>,
 }
 
 impl std::fmt::Debug for Reloader {
@@ -61,7 +61,7 @@ impl Reloader {
     pub fn new(metrics: &Metrics) -> Self {
         Self {
             items: Vec::new(),
-            watched: Watched::default(),
+            watched: WatchedPaths::default(),
             metrics: metrics.clone(),
         }
     }
@@ -75,29 +75,29 @@ impl Reloader {
         reload: impl Fn() -> Result<(), String> + Send + Sync + 'static,
     ) {
         self.watched.fixed.extend(paths);
-        self.items.push(Item {
+        self.items.push(Reloadable {
             name,
             reload: Box::new(reload),
         });
     }
 
     /// Watches the files that `named` returns, also after a reload has changed them.
-    pub fn watch_also(&mut self, named: impl Fn() -> Vec<PathBuf> + Send + Sync + 'static) {
-        self.watched.named.push(Arc::new(named));
+    pub fn watch_dynamic(&mut self, dynamic: impl Fn() -> Vec<PathBuf> + Send + Sync + 'static) {
+        self.watched.dynamic.push(Arc::new(dynamic));
     }
 
     /// Reloads everything; blocks while files are read. Returns whether every part was taken.
     pub fn reload(&self) -> bool {
-        let refused = self
+        let failures = self
             .items
             .iter()
             .filter(|item| !self.reload_item(item))
             .count();
-        self.metrics.reload_success.set(i64::from(refused == 0));
-        if refused == 0 {
+        self.metrics.reload_success.set(i64::from(failures == 0));
+        if failures == 0 {
             tracing::info!("reloaded");
         }
-        refused == 0
+        failures == 0
     }
 
     /// Reloads one part; blocks as [`Self::reload`] does.
@@ -108,34 +108,34 @@ impl Reloader {
     }
 
     /// Returns whether the part was taken.
-    fn reload_item(&self, item: &Item) -> bool {
+    fn reload_item(&self, item: &Reloadable) -> bool {
         match (item.reload)() {
             Ok(()) => {
                 self.metrics.degraded.set(item.name, None);
                 true
             }
-            Err(says) => {
-                self.note(item.name, says);
+            Err(message) => {
+                self.report_error(item.name, message);
                 false
             }
         }
     }
 
     /// Notes the mistake of a part that was not taken.
-    pub fn note(&self, name: &'static str, says: String) {
-        if TAKEN_BY_ENTRY.contains(&name) {
+    pub fn report_error(&self, name: &'static str, message: String) {
+        if PARTIALLY_LOADED.contains(&name) {
             // Log reference: files/refused-entries | The users file, an attribute file or a service definition has an error. The valid
             // entries were loaded | Correct the file and line in the message
-            tracing::error!(what = name, "some entries were refused: {says}");
+            tracing::error!(what = name, "some entries were refused: {message}");
         } else {
             // Log reference: files/refused-file | A changed file has an error, and was not loaded | Correct the file and line in the
             // message
             tracing::error!(
                 what = name,
-                "refused, the old content stays in force: {says}"
+                "refused, the old content stays in force: {message}"
             );
         }
-        self.metrics.degraded.set(name, Some(says));
+        self.metrics.degraded.set(name, Some(message));
         self.metrics.reload_success.set(0);
     }
 
@@ -144,14 +144,18 @@ impl Reloader {
     /// # Errors
     ///
     /// When the system does not allow watching; SIGHUP still works.
-    pub fn watch(&self) -> notify::Result<(Watch, mpsc::Receiver<()>)> {
+    pub fn watch(&self) -> notify::Result<(WatchGuard, mpsc::Receiver<()>)> {
         let (raw_sender, mut raw) = mpsc::channel(1);
         let watcher = self.watched.watch(&raw_sender)?;
-        let (sender, settled) = mpsc::channel(1);
-        let following = tokio::spawn(self.watched.clone().follow(watcher, raw_sender));
-        let settling = tokio::spawn(async move {
+        let (sender, debounced) = mpsc::channel(1);
+        let poller = tokio::spawn(
+            self.watched
+                .clone()
+                .poll_for_replacement(watcher, raw_sender),
+        );
+        let debouncer = tokio::spawn(async move {
             while raw.recv().await.is_some() {
-                while tokio::time::timeout(SETTLE, raw.recv())
+                while tokio::time::timeout(DEBOUNCE, raw.recv())
                     .await
                     .is_ok_and(|more| more.is_some())
                 {}
@@ -160,16 +164,16 @@ impl Reloader {
                 }
             }
         });
-        Ok((Watch([following, settling]), settled))
+        Ok((WatchGuard([poller, debouncer]), debounced))
     }
 }
 
-impl Watched {
+impl WatchedPaths {
     /// Watches them as they are at this moment.
     fn watch(&self, changed: &mpsc::Sender<()>) -> notify::Result<notify::RecommendedWatcher> {
-        let (places, changed) = (self.places(), changed.clone());
+        let (paths, changed) = (self.resolve_paths(), changed.clone());
         let mut watcher = notify::recommended_watcher(move |event: notify::Result<_>| {
-            if event.is_ok_and(|event| concerns(&event, &places)) {
+            if event.is_ok_and(|event| is_relevant(&event, &paths)) {
                 // One message is enough: its receiver checks everything.
                 let _ = changed.try_send(());
             }
@@ -185,15 +189,19 @@ impl Watched {
     }
 
     /// Watches anew whenever another folder is in the place of a watched one, or a reload has named other files.
-    async fn follow(self, mut watcher: notify::RecommendedWatcher, changed: mpsc::Sender<()>) {
-        let mut known = self.clone().identities().await;
+    async fn poll_for_replacement(
+        self,
+        mut watcher: notify::RecommendedWatcher,
+        changed: mpsc::Sender<()>,
+    ) {
+        let mut previous = self.clone().identities().await;
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            let now = self.clone().identities().await;
-            if now == known {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let current = self.clone().identities().await;
+            if current == previous {
                 continue;
             }
-            known = now;
+            previous = current;
             match self.watch(&changed) {
                 Ok(new) => drop(std::mem::replace(&mut watcher, new)),
                 Err(error) => {
@@ -207,37 +215,37 @@ impl Watched {
     /// What is watched, and which folders are there, by device and number. A file system that does not answer holds up
     /// nothing else.
     async fn identities(self) -> (BTreeSet<PathBuf>, Vec<Option<(u64, u64)>>) {
-        let looking = tokio::task::spawn_blocking(move || {
+        let job = tokio::task::spawn_blocking(move || {
             let folders = self.folders().into_keys();
             let identity = |folder: PathBuf| {
-                let found = std::fs::metadata(folder).ok()?;
-                Some((found.dev(), found.ino()))
+                let metadata = std::fs::metadata(folder).ok()?;
+                Some((metadata.dev(), metadata.ino()))
             };
-            (self.places(), folders.map(identity).collect())
+            (self.resolve_paths(), folders.map(identity).collect())
         });
-        looking.await.unwrap_or_default()
+        job.await.unwrap_or_default()
     }
 
     /// The watched files and folders, and the targets of symbolic links, at this moment. They are
     /// looked up once, because a folder may also contain a file that changes constantly, such as a
     /// growing audit record.
-    fn places(&self) -> BTreeSet<PathBuf> {
-        let named = self.named.iter().flat_map(|named| named());
-        let mut places: BTreeSet<PathBuf> = self.fixed.iter().cloned().chain(named).collect();
-        let real = places.iter().filter_map(|path| path.canonicalize().ok());
+    fn resolve_paths(&self) -> BTreeSet<PathBuf> {
+        let dynamic = self.dynamic.iter().flat_map(|dynamic| dynamic());
+        let mut paths: BTreeSet<PathBuf> = self.fixed.iter().cloned().chain(dynamic).collect();
+        let real = paths.iter().filter_map(|path| path.canonicalize().ok());
         let real: Vec<PathBuf> = real.collect();
-        places.extend(real);
-        places
+        paths.extend(real);
+        paths
     }
 
     /// Folders to watch: a file is watched through its folder, because it is often replaced by
     /// renaming; a folder is watched with everything below it.
     fn folders(&self) -> BTreeMap<PathBuf, RecursiveMode> {
         let mut folders = BTreeMap::new();
-        for place in self.places() {
-            if place.is_dir() {
-                folders.insert(place, RecursiveMode::Recursive);
-            } else if let Some(parent) = place.parent() {
+        for watched in self.resolve_paths() {
+            if watched.is_dir() {
+                folders.insert(watched, RecursiveMode::Recursive);
+            } else if let Some(parent) = watched.parent() {
                 let parent = match parent.as_os_str().is_empty() {
                     true => PathBuf::from("."),
                     false => parent.to_owned(),
@@ -251,41 +259,41 @@ impl Watched {
 }
 
 /// Watches until it is dropped.
-pub struct Watch([tokio::task::JoinHandle<()>; 2]);
+pub struct WatchGuard([tokio::task::JoinHandle<()>; 2]);
 
-impl std::fmt::Debug for Watch {
+impl std::fmt::Debug for WatchGuard {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Watch")
+        f.write_str("WatchGuard")
     }
 }
 
-impl Drop for Watch {
+impl Drop for WatchGuard {
     fn drop(&mut self) {
         self.0.iter().for_each(tokio::task::JoinHandle::abort);
     }
 }
 
-fn concerns(event: &notify::Event, places: &BTreeSet<PathBuf>) -> bool {
+fn is_relevant(event: &notify::Event, paths: &BTreeSet<PathBuf>) -> bool {
     use notify::EventKind;
     // Otherwise a reload, which reads the files, would cause the next one.
     if matches!(event.kind, EventKind::Access(_)) {
         return false;
     }
     let mut changed = event.paths.iter();
-    changed.any(|changed| places.iter().any(|place| is_at(changed, place)))
+    changed.any(|changed| paths.iter().any(|watched| affects_path(changed, watched)))
 }
 
 /// Whether `changed` is `place`, a visible file in it or in a folder below it, or the symbolic link with which container
 /// platforms replace all files of a folder at once.
-fn is_at(changed: &Path, place: &Path) -> bool {
+fn affects_path(changed: &Path, watched: &Path) -> bool {
     let changed = changed.strip_prefix("./").unwrap_or(changed);
     let name = changed.file_name().unwrap_or_default().to_string_lossy();
-    let swapped = name == "..data" && changed.parent() == place.parent();
+    let swapped = name == "..data" && changed.parent() == watched.parent();
     let visible = |part: &OsStr| !part.as_encoded_bytes().starts_with(b".") || part == "..data";
     let inside = changed
-        .strip_prefix(place)
+        .strip_prefix(watched)
         .is_ok_and(|below| below.iter().all(visible));
-    changed == place || swapped || inside
+    changed == watched || swapped || inside
 }
 
 #[cfg(test)]
@@ -299,11 +307,11 @@ mod tests {
         let metrics = Metrics::new(1).unwrap();
         let mut reloader = Reloader::new(&metrics);
         let count = Arc::new(AtomicUsize::new(0));
-        let counted = Arc::clone(&count);
-        let read = file.to_owned();
+        let counter = Arc::clone(&count);
+        let path = file.to_owned();
         reloader.add("test", [file.to_owned()], move || {
-            counted.fetch_add(1, Ordering::SeqCst);
-            match std::fs::read_to_string(&read) {
+            counter.fetch_add(1, Ordering::SeqCst);
+            match std::fs::read_to_string(&path) {
                 Ok(text) if text == "good" => Ok(()),
                 other => Err(format!("{other:?}")),
             }
@@ -312,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_file_shows_in_the_metric_until_it_is_mended() {
+    fn invalid_file_shows_in_metric_until_fixed() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("f");
         std::fs::write(&file, "bad").unwrap();
@@ -326,7 +334,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_replaced_file_and_a_new_file_in_a_folder_are_noticed() {
+    async fn detects_replaced_and_new_files() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("f");
         let folder = dir.path().join("services");
@@ -334,105 +342,114 @@ mod tests {
         std::fs::create_dir(&folder).unwrap();
         let (mut reloader, _, _) = reloader(&file);
         reloader.add("folder", [folder.clone()], || Ok(()));
-        let (_watch, mut settled) = reloader.watch().unwrap();
-        let limit = Duration::from_secs(20);
+        let (_watch, mut debounced) = reloader.watch().unwrap();
+        let timeout = Duration::from_secs(20);
 
         let new = dir.path().join("f.new");
         std::fs::write(&new, "good").unwrap();
         std::fs::rename(&new, &file).unwrap();
-        tokio::time::timeout(limit, settled.recv())
+        tokio::time::timeout(timeout, debounced.recv())
             .await
             .unwrap()
             .unwrap();
 
         std::fs::write(folder.join("one.json"), "{}").unwrap();
-        tokio::time::timeout(limit, settled.recv())
+        tokio::time::timeout(timeout, debounced.recv())
             .await
             .unwrap()
             .unwrap();
     }
 
     #[tokio::test]
-    async fn files_in_folders_below_are_noticed_old_folders_and_new_ones() {
+    async fn detects_files_in_existing_and_new_subfolders() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join("services");
         std::fs::create_dir_all(folder.join("old/deeper")).unwrap();
         let (mut reloader, _, _) = reloader(&dir.path().join("f"));
         reloader.add("folder", [folder.clone()], || Ok(()));
-        let (_watch, mut settled) = reloader.watch().unwrap();
-        let mut noticed = async || {
-            let limit = Duration::from_secs(20);
-            let settled = tokio::time::timeout(limit, settled.recv()).await;
-            settled.unwrap().unwrap();
+        let (_watch, mut debounced) = reloader.watch().unwrap();
+        let mut expect_event = async || {
+            let timeout = Duration::from_secs(20);
+            let debounced = tokio::time::timeout(timeout, debounced.recv()).await;
+            debounced.unwrap().unwrap();
         };
         std::fs::write(folder.join("old/deeper/one.json"), "{}").unwrap();
-        noticed().await;
+        expect_event().await;
         std::fs::create_dir(folder.join("new")).unwrap();
-        noticed().await;
+        expect_event().await;
         std::fs::write(folder.join("new/two.json"), "{}").unwrap();
-        noticed().await;
+        expect_event().await;
     }
 
     #[tokio::test]
-    async fn files_in_a_folder_that_was_made_anew_are_noticed() {
+    async fn detects_files_in_recreated_folder() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join("below/services");
         std::fs::create_dir_all(&folder).unwrap();
         let (mut reloader, _, _) = reloader(&dir.path().join("f"));
         reloader.add("folder", [folder.clone()], || Ok(()));
-        let (_watch, mut settled) = reloader.watch().unwrap();
-        let mut noticed = async || {
-            let limit = Duration::from_secs(30);
-            let settled = tokio::time::timeout(limit, settled.recv()).await;
-            settled.unwrap().unwrap();
+        let (_watch, mut debounced) = reloader.watch().unwrap();
+        let mut expect_event = async || {
+            let timeout = Duration::from_secs(30);
+            let debounced = tokio::time::timeout(timeout, debounced.recv()).await;
+            debounced.unwrap().unwrap();
         };
         std::fs::remove_dir_all(dir.path().join("below")).unwrap();
-        noticed().await;
+        expect_event().await;
         std::fs::create_dir_all(&folder).unwrap();
-        noticed().await;
+        expect_event().await;
         std::fs::write(folder.join("one.json"), "{}").unwrap();
-        noticed().await;
+        expect_event().await;
     }
 
     #[tokio::test]
-    async fn a_file_that_a_reload_has_named_is_watched_from_then_on() {
+    async fn watches_file_added_by_reload() {
         let dir = tempfile::tempdir().unwrap();
         let [first, second] = ["first", "second"].map(|name| dir.path().join(name));
-        let named = Arc::new(Mutex::new(first.clone()));
+        let dynamic = Arc::new(Mutex::new(first.clone()));
         let (mut reloader, _, _) = reloader(&dir.path().join("f"));
-        let now = Arc::clone(&named);
-        reloader.watch_also(move || vec![now.lock().unwrap().clone()]);
-        let (_watch, mut settled) = reloader.watch().unwrap();
-        let mut noticed = async || {
-            let limit = Duration::from_secs(30);
-            let settled = tokio::time::timeout(limit, settled.recv()).await;
-            settled.unwrap().unwrap();
+        let current = Arc::clone(&dynamic);
+        reloader.watch_dynamic(move || vec![current.lock().unwrap().clone()]);
+        let (_watch, mut debounced) = reloader.watch().unwrap();
+        let mut expect_event = async || {
+            let timeout = Duration::from_secs(30);
+            let debounced = tokio::time::timeout(timeout, debounced.recv()).await;
+            debounced.unwrap().unwrap();
         };
         std::fs::write(&first, "1").unwrap();
-        noticed().await;
-        *named.lock().unwrap() = second.clone();
+        expect_event().await;
+        *dynamic.lock().unwrap() = second.clone();
         // The node says so when it has begun to watch the other file.
-        noticed().await;
+        expect_event().await;
         std::fs::write(&second, "2").unwrap();
-        noticed().await;
+        expect_event().await;
     }
 
     #[test]
-    fn reading_and_neighbours_are_no_changes() {
+    fn ignores_reads_and_unrelated_files() {
         use notify::event::{AccessKind, EventKind, ModifyKind};
         let watched = BTreeSet::from([PathBuf::from("/d/file"), PathBuf::from("/d/folder")]);
         let event = |kind, path: &str| notify::Event::new(kind).add_path(path.into());
         let modify = EventKind::Modify(ModifyKind::Any);
-        assert!(concerns(&event(modify, "/d/file"), &watched));
-        assert!(concerns(&event(modify, "/d/folder/x.json"), &watched));
-        assert!(!concerns(&event(modify, "/d/folder/.x.json.swp"), &watched));
-        assert!(!concerns(&event(modify, "/d/other"), &watched));
-        assert!(concerns(&event(modify, "/d/folder/a/b/x.json"), &watched));
-        assert!(!concerns(&event(modify, "/d/folder/.git/x.json"), &watched));
-        assert!(concerns(&event(modify, "/d/..data"), &watched));
-        assert!(concerns(&event(modify, "/d/folder/..data"), &watched));
-        assert!(!concerns(&event(modify, "/e/..data"), &watched));
+        assert!(is_relevant(&event(modify, "/d/file"), &watched));
+        assert!(is_relevant(&event(modify, "/d/folder/x.json"), &watched));
+        assert!(!is_relevant(
+            &event(modify, "/d/folder/.x.json.swp"),
+            &watched
+        ));
+        assert!(!is_relevant(&event(modify, "/d/other"), &watched));
+        assert!(is_relevant(
+            &event(modify, "/d/folder/a/b/x.json"),
+            &watched
+        ));
+        assert!(!is_relevant(
+            &event(modify, "/d/folder/.git/x.json"),
+            &watched
+        ));
+        assert!(is_relevant(&event(modify, "/d/..data"), &watched));
+        assert!(is_relevant(&event(modify, "/d/folder/..data"), &watched));
+        assert!(!is_relevant(&event(modify, "/e/..data"), &watched));
         let access = EventKind::Access(AccessKind::Any);
-        assert!(!concerns(&event(access, "/d/file"), &watched));
+        assert!(!is_relevant(&event(access, "/d/file"), &watched));
     }
 }

@@ -4,18 +4,20 @@
 
 use std::collections::BTreeMap;
 
-use castor_api::status::{Bootstrap, Member, Point, Seed, Status};
+use castor_api::status::{
+    BootstrapInfo, MemberStatus, NodeStatus, StreamPosition, UnreachableSeedInfo,
+};
 use castor_proto::ids::WallMs;
 use castor_proto::ticket::TicketKind;
 use castor_proto::version::WireVersion;
-use castor_replication::driver::reach::Reach;
-use castor_replication::driver::{Handle, Readiness, state_of};
-use castor_replication::engine::{self, PeerStatus, Quorum};
+use castor_replication::driver::link_report::LinkReport;
+use castor_replication::driver::{Readiness, ReplicationHandle, member_state_label};
+use castor_replication::engine::{self, MfaQuorum, PeerStatus};
 
-use super::metrics::{VERSION, build, revision};
+use super::metrics::{VERSION, build_kind, revision};
 
 /// The word for a readiness, in answers and lists.
-pub fn word(readiness: Readiness) -> &'static str {
+pub fn readiness_label(readiness: Readiness) -> &'static str {
     match readiness {
         Readiness::Bootstrapping => "bootstrapping",
         Readiness::Ready => "ready",
@@ -25,41 +27,45 @@ pub fn word(readiness: Readiness) -> &'static str {
 }
 
 /// The status of this node and its peers.
-pub async fn status(handle: &Handle, readiness: Readiness) -> Status {
+pub async fn status(handle: &ReplicationHandle, readiness: Readiness) -> NodeStatus {
     match handle.status().await {
-        Ok(status) => describe(handle, readiness, &status),
+        Ok(status) => build_status(handle, readiness, &status),
         // The node is overloaded or about to exit: say so instead of waiting.
-        Err(error) => Status {
+        Err(error) => NodeStatus {
             node: handle.node().to_string(),
-            state: word(readiness).to_owned(),
+            state: readiness_label(readiness).to_owned(),
             problem: Some(error.to_string()),
-            ..Status::default()
+            ..NodeStatus::default()
         },
     }
 }
 
-fn describe(handle: &Handle, readiness: Readiness, status: &engine::Status) -> Status {
+fn build_status(
+    handle: &ReplicationHandle,
+    readiness: Readiness,
+    status: &engine::EngineStatus,
+) -> NodeStatus {
     let gauges = handle.store().gauges();
     let tickets = TicketKind::ALL.into_iter();
     let tickets = tickets.map(|kind| (kind.label().to_owned(), gauges.tickets(kind).into()));
-    let members: Vec<Member> = status
+    let members: Vec<MemberStatus> = status
         .peers
         .iter()
-        .map(|peer| member(handle, peer))
+        .map(|peer| member_status(handle, peer))
         .collect();
-    let mut others = members.iter();
-    let are_ready = others.all(|one| one.state == "ready" && one.link == Some(true));
-    let (filling, reachability) = (&status.bootstrap, &status.reachability);
-    let (seeds, tokens) = (seeds(handle), find_differing_tokens(handle));
-    Status {
+    let mut peers = members.iter();
+    let are_ready = peers.all(|peer| peer.state == "ready" && peer.link == Some(true));
+    let (bootstrap, reachability) = (&status.bootstrap, &status.reachability);
+    let (seeds, tokens) = (unreachable_seeds(handle), find_differing_tokens(handle));
+    NodeStatus {
         node: handle.node().to_string(),
         zone: Some(status.zone.as_ref().map(ToString::to_string)),
         incarnation: Some(status.me.incarnation.to_string()),
         version: Some(VERSION.to_owned()),
         revision: Some(revision().to_owned()),
-        build: Some(build().to_owned()),
+        build: Some(build_kind().to_owned()),
         wire: Some(status.wire.number()),
-        state: word(readiness).to_owned(),
+        state: readiness_label(readiness).to_owned(),
         healthy: readiness == Readiness::Ready
             && are_ready
             && seeds.is_empty()
@@ -68,89 +74,92 @@ fn describe(handle: &Handle, readiness: Readiness, status: &engine::Status) -> S
         connectivity: Some(reachability.connectivity.as_str().to_owned()),
         primary: Some(readiness == Readiness::Ready && reachability.primary),
         seeds: Some(seeds),
-        reaches: Some(reaches(handle, status)),
-        mfa_quorum: (reachability.quorum != Quorum::NoVoters)
-            .then_some(reachability.quorum == Quorum::Present),
+        reaches: Some(links_by_node(handle, status)),
+        mfa_quorum: (reachability.quorum != MfaQuorum::NoVoters)
+            .then_some(reachability.quorum == MfaQuorum::Present),
         voters: Some(crate::voters::describe(&reachability.voters)),
-        store_limit_bytes: Some(status.bytes_max),
+        store_limit_bytes: Some(status.max_bytes),
         fenced: Some(status.fenced),
         upgrade: Some(status.upgrade.as_str().to_owned()),
-        votes_on_codes_in_seconds: Some(status.votes_in_ms.map(|ms| ms.div_ceil(1000))),
+        votes_on_codes_in_seconds: Some(status.voting_delay_ms.map(|ms| ms.div_ceil(1000))),
         advice: Some(handle.advice().map(Into::into)),
         clock_ok: Some(status.clock_ok),
         clock_offset_seconds: Some(status.clock_offset_ms as f64 / 1000.0),
         tickets: Some(tickets.collect()),
         store_bytes: Some(gauges.bytes()),
-        head: Some(point(handle, status.head, status.head_at)),
-        bootstrap: Some(Bootstrap {
-            done: filling.done,
-            shards: filling.shards,
-            entries: filling.entries,
+        head: Some(stream_position(handle, status.head, status.head_at)),
+        bootstrap: Some(BootstrapInfo {
+            done: bootstrap.done,
+            shards: bootstrap.shards,
+            entries: bootstrap.entries,
             shards_total: 256,
-            seconds: seconds(filling.elapsed),
-            seconds_left: filling.left.map(seconds),
-            blocked: filling.blocked.map(|why| why.as_str().to_owned()),
+            seconds: micros_to_seconds(bootstrap.elapsed),
+            seconds_left: bootstrap.remaining.map(micros_to_seconds),
+            blocked: bootstrap.blocked.map(|reason| reason.as_str().to_owned()),
         }),
         members,
-        ..Status::default()
+        ..NodeStatus::default()
     }
 }
 
-fn seeds(handle: &Handle) -> Vec<Seed> {
+fn unreachable_seeds(handle: &ReplicationHandle) -> Vec<UnreachableSeedInfo> {
     let seeds = handle.board().unreachable_seeds().into_iter();
-    let seeds = seeds.map(|it| Seed {
-        seed: it.seed,
-        problem: it.problem.reason().to_owned(),
-        detail: it.problem.to_string(),
+    let seeds = seeds.map(|entry| UnreachableSeedInfo {
+        seed: entry.seed,
+        problem: entry.problem.reason().to_owned(),
+        detail: entry.problem.to_string(),
     });
     seeds.collect()
 }
 
 /// The peers' links come by gossip. This node's own are more recent than its note.
-fn reaches(handle: &Handle, status: &engine::Status) -> BTreeMap<String, Vec<String>> {
-    let others = handle.notes().into_iter().filter_map(|(node, notes)| {
-        let links = Reach::find(&notes)?.links.into_keys();
+fn links_by_node(
+    handle: &ReplicationHandle,
+    status: &engine::EngineStatus,
+) -> BTreeMap<String, Vec<String>> {
+    let peers = handle.notes().into_iter().filter_map(|(node, notes)| {
+        let links = LinkReport::from_notes(&notes)?.links.into_keys();
         Some((node.to_string(), links.collect()))
     });
-    let own = status.peers.iter().filter(|peer| peer.reached);
-    let own = own.map(|peer| peer.node.to_string()).collect();
-    others.chain([(handle.node().to_string(), own)]).collect()
+    let local = status.peers.iter().filter(|peer| peer.reached);
+    let local = local.map(|peer| peer.node.to_string()).collect();
+    peers.chain([(handle.node().to_string(), local)]).collect()
 }
 
-fn member(handle: &Handle, peer: &PeerStatus) -> Member {
+fn member_status(handle: &ReplicationHandle, peer: &PeerStatus) -> MemberStatus {
     let incarnation = peer.member.as_ref().map(|member| member.incarnation);
-    Member {
+    MemberStatus {
         node: peer.node.to_string(),
         incarnation: Some(incarnation.map(|incarnation| incarnation.to_string())),
         zone: Some(peer.zone.as_ref().map(ToString::to_string)),
-        state: state_of(peer.phase, peer.there).to_owned(),
+        state: member_state_label(peer.phase, peer.present).to_owned(),
         is_self: None,
         build: None,
         // When a process was killed, its link still exists for some seconds.
-        link: Some(peer.link && peer.there),
+        link: Some(peer.link && peer.present),
         wire: Some(peer.wire.map(WireVersion::number)),
-        lag_seconds: Some(seconds(peer.lag)),
+        lag_seconds: Some(micros_to_seconds(peer.lag)),
         backlog_deltas: Some(peer.backlog),
-        acknowledged: Some(point(handle, peer.acked, peer.acked_at)),
-        applied: Some(point(handle, peer.applied, peer.applied_at)),
+        acknowledged: Some(stream_position(handle, peer.acked, peer.acked_at)),
+        applied: Some(stream_position(handle, peer.applied, peer.applied_at)),
         head_known: Some(peer.head),
         clock_offset_seconds: Some(peer.clock_offset_ms.map(|ms| ms as f64 / 1000.0)),
-        round_trip_seconds: Some(peer.rtt.map(seconds)),
+        round_trip_seconds: Some(peer.rtt.map(micros_to_seconds)),
     }
 }
 
-fn point(handle: &Handle, sequence: u64, at: WallMs) -> Point {
-    Point {
+fn stream_position(handle: &ReplicationHandle, sequence: u64, at: WallMs) -> StreamPosition {
+    StreamPosition {
         sequence,
-        at_ms: (at > 0).then(|| handle.date(at)),
+        at_ms: (at > 0).then(|| handle.to_wall_time(at)),
     }
 }
 
-fn seconds(micros: u64) -> f64 {
+fn micros_to_seconds(micros: u64) -> f64 {
     micros as f64 / 1_000_000.0
 }
 
-fn find_differing_tokens(handle: &Handle) -> BTreeMap<String, Vec<String>> {
+fn find_differing_tokens(handle: &ReplicationHandle) -> BTreeMap<String, Vec<String>> {
     let tokens = handle.board().tokens(handle.node());
     let differing = tokens.iter().filter(|_| tokens.len() > 1);
     differing

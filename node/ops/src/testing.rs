@@ -9,28 +9,28 @@ use std::sync::Arc;
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::seal::keyring::{ClusterKey, KeyId, KeyRing};
 use castor_replication::driver::memory::MemoryNet;
-use castor_replication::driver::{self, Handle, Parts, Readiness};
+use castor_replication::driver::{self, EventLoopParts, Readiness, ReplicationHandle};
 use tokio::task::JoinHandle;
 use zeroize::Zeroizing;
 
 use super::metrics::Metrics;
 
 /// A replica that runs until it is dropped.
-pub struct Node {
-    pub handle: Handle,
+pub struct TestReplica {
+    pub handle: ReplicationHandle,
     pub metrics: Metrics,
     task: JoinHandle<()>,
 }
 
-impl Drop for Node {
+impl Drop for TestReplica {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Node {
+impl TestReplica {
     /// Waits until the replica reports `readiness`.
-    pub async fn until(&self, readiness: Readiness) {
+    pub async fn wait_for(&self, readiness: Readiness) {
         let reached = async {
             while self.handle.readiness() != readiness {
                 tokio::task::yield_now().await;
@@ -43,17 +43,17 @@ impl Node {
 }
 
 /// Starts `cas1`; with silent seeds it waits for them.
-pub fn node(silent_seeds: usize) -> Node {
+pub fn start_replica(silent_seeds: usize) -> TestReplica {
     let metrics = Metrics::new(1).unwrap();
     let key = ClusterKey::new(KeyId(7), Zeroizing::new([9; 32]), 1_700_000_000_000);
-    let me = Member {
+    let member = Member {
         node: NodeName::parse("cas1").unwrap(),
         incarnation: driver::fresh_incarnation().unwrap(),
     };
-    let (transport, events) = MemoryNet::default().join(&me);
-    let parts = Parts {
-        node: me.node,
-        incarnation: me.incarnation,
+    let (transport, events) = MemoryNet::default().join(&member);
+    let parts = EventLoopParts {
+        node: member.node,
+        incarnation: member.incarnation,
         keyring: Arc::new(KeyRing::new(None, key, None).unwrap()),
         silent_seeds,
         registry: metrics.registry().clone(),
@@ -62,7 +62,7 @@ pub fn node(silent_seeds: usize) -> Node {
         board: Arc::default(),
     };
     let (handle, run) = driver::assemble(parts, transport, events, driver::Clock::new()).unwrap();
-    Node {
+    TestReplica {
         handle,
         metrics,
         task: tokio::spawn(run),

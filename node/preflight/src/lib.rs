@@ -14,45 +14,45 @@ use std::sync::Arc;
 
 use castor_ops::capacity::MemoryBudget;
 use castor_proto::ids::NodeName;
-use castor_proto::seal::Lineage;
+use castor_proto::seal::KeyLineage;
 use castor_proto::seal::keyring::KeyRing;
 use castor_replication::driver::tls::{IdentityError, IdentityPem, NodeIdentity};
 use rustix::fs::Access;
 
-use castor_authn::attributes::Source;
-use castor_authn::costs::NameKey;
+use castor_authn::attributes::AttributeResolver;
+use castor_authn::costs::DummyHashKey;
 use castor_authn::file::FileAuthenticator;
 use castor_authn::ldap::LdapAuthenticator;
 use castor_authn::password::HashPool;
 use castor_authn::sql::SqlAuthenticator;
-use castor_cluster::keys::Stored;
+use castor_cluster::keys::StoredClusterKeys;
 use castor_config::pem;
 use castor_config::source::read_bounded;
 use castor_config::types::AuditOutput;
-use castor_config::{Cluster, Config, Loaded};
+use castor_config::{ClusterConfig, Config, LoadedConfig};
 use castor_ops::audit::AuditError;
-use castor_ops::outbound::Trust;
+use castor_ops::outbound::OutboundTrust;
 use castor_ops::server::tls;
 use castor_services::file::ServiceFolder;
-use castor_upstream::Provider;
+use castor_upstream::UpstreamProvider;
 use castor_util::clock::{Clock, Rng};
 use castor_web::Web;
-use problem::{Problem, may_pass};
+use problem::{StartupProblem, is_transient};
 pub use warnings::warnings;
 
 /// Everything that a node is made from, read and checked.
 #[derive(Debug)]
-pub struct Checked {
+pub struct NodeInputs {
     /// The configuration.
-    pub loaded: Loaded,
+    pub loaded: LoadedConfig,
     /// Name of this node.
     pub node: NodeName,
     /// Certificate and key of the listener; absent if it serves plain HTTP.
-    pub tls: Option<tls::Identity>,
+    pub tls: Option<tls::TlsIdentity>,
     /// Certificate and key by which the node identifies itself to its peers.
     pub identity: Arc<NodeIdentity>,
     /// The key ring of the cluster, and the banned nodes.
-    pub keys: Stored,
+    pub keys: StoredClusterKeys,
     /// Group of the administration socket.
     pub admin_group: Option<u32>,
     /// The users file.
@@ -62,20 +62,20 @@ pub struct Checked {
     /// The directories.
     pub directories: Vec<Arc<LdapAuthenticator>>,
     /// The sources of attributes.
-    pub sources: Vec<Arc<Source>>,
+    pub sources: Vec<Arc<AttributeResolver>>,
     /// The other providers at which people sign in.
-    pub upstreams: Vec<Arc<Provider>>,
+    pub upstreams: Vec<Arc<UpstreamProvider>>,
     /// The service definitions.
     pub services: Arc<ServiceFolder>,
     /// Templates and assets.
     pub web: Arc<Web>,
     /// The certificate authorities that are trusted for calls to applications.
-    pub trust: Trust,
+    pub trust: OutboundTrust,
 }
 
-impl Checked {
+impl NodeInputs {
     /// Mistakes in files whose other entries are in force: the subject, and one line for each mistake.
-    pub fn left_out(&self) -> Vec<(&'static str, String)> {
+    pub fn skipped_entries(&self) -> Vec<(&'static str, String)> {
         let services: Vec<String> = self
             .services
             .problems()
@@ -83,14 +83,14 @@ impl Checked {
             .map(ToString::to_string)
             .collect();
         let services = (!services.is_empty()).then(|| services.join("\n"));
-        let found = [
+        let problems = [
             ("users", self.users.problems()),
             ("services", services),
-            ("attributes", Source::problems(&self.sources)),
+            ("attributes", AttributeResolver::problems(&self.sources)),
         ];
-        let found = found.into_iter();
-        found
-            .filter_map(|(name, says)| Some((name, says?)))
+        let problems = problems.into_iter();
+        problems
+            .filter_map(|(name, message)| Some((name, message?)))
             .collect()
     }
 }
@@ -100,35 +100,46 @@ impl Checked {
 /// # Errors
 ///
 /// Every problem, one line each.
-pub fn check(loaded: Loaded, clock: &Clock, rng: &Rng) -> Result<Checked, Vec<Problem>> {
+pub fn check(
+    loaded: LoadedConfig,
+    clock: &Clock,
+    rng: &Rng,
+) -> Result<NodeInputs, Vec<StartupProblem>> {
     let config = &loaded.config;
     let mut problems = Vec::new();
-    let mut note = |problem: Problem| problems.push(problem);
-    let node = node_name(config).map_err(&mut note).ok();
-    let tls = listener(config, clock).map_err(&mut note).ok();
+    let mut report = |problem: StartupProblem| problems.push(problem);
+    let node = node_name(config).map_err(&mut report).ok();
+    let tls = load_tls(config, clock).map_err(&mut report).ok();
     let identity = node.as_ref().and_then(|node| {
-        let identity = identity(&config.cluster, node, clock);
-        let is_nameless = is_nameless(config, Some(node));
-        identity.map_err(|error| note(error.or(is_nameless))).ok()
+        let identity = load_identity(&config.cluster, node, clock);
+        let may_be_renamed = lacks_host_name(config, Some(node));
+        identity
+            .map_err(|error| report(error.transient_if(may_be_renamed)))
+            .ok()
     });
-    let keys = keyring(config).map_err(&mut note).ok();
-    let admin_group = admin_group(config).map_err(|says| note(Problem::about(says, [])));
-    let users = users(config, keys.as_ref(), rng);
+    let keys = load_keyring(config).map_err(&mut report).ok();
+    let admin_group =
+        admin_group(config).map_err(|message| report(StartupProblem::new(message, [])));
+    let users = load_users(config, keys.as_ref(), rng);
     let file = config.authn.file.path.as_path();
     let users = users
-        .map_err(|says| note(Problem::about(says, [file])))
+        .map_err(|message| report(StartupProblem::new(message, [file])))
         .ok();
-    let users =
-        users.and_then(|users| Some((databases(config, &users).map_err(&mut note).ok()?, users)));
-    let directories = directories(config);
-    let directories =
-        directories.map_err(|says| note(Problem::about(says, files_of_accounts(config))));
-    let upstreams = upstreams(config).map_err(&mut note).ok();
-    let services = definitions(config).map_err(&mut note).ok();
-    let web = pages(config).map_err(&mut note).ok();
-    let audit = audit_file(config).map_err(&mut note).ok();
-    let sockets = sockets::check(config).map_err(&mut note).ok();
-    let trust = trust(config).map_err(&mut note).ok();
+    let users = users.and_then(|users| {
+        Some((
+            open_databases(config, &users).map_err(&mut report).ok()?,
+            users,
+        ))
+    });
+    let directories = open_directories(config);
+    let directories = directories
+        .map_err(|message| report(StartupProblem::new(message, account_source_files(config))));
+    let upstreams = load_upstreams(config).map_err(&mut report).ok();
+    let services = load_services(config).map_err(&mut report).ok();
+    let web = load_web(config).map_err(&mut report).ok();
+    let audit = check_audit_file(config).map_err(&mut report).ok();
+    let sockets = sockets::check(config).map_err(&mut report).ok();
+    let trust = load_trust(config).map_err(&mut report).ok();
     match (
         node,
         tls,
@@ -152,7 +163,7 @@ pub fn check(loaded: Loaded, clock: &Clock, rng: &Rng) -> Result<Checked, Vec<Pr
             Some(web),
             Some(()),
             Some(trust),
-        ) => Ok(Checked {
+        ) => Ok(NodeInputs {
             node,
             tls,
             identity: Arc::new(identity),
@@ -172,78 +183,79 @@ pub fn check(loaded: Loaded, clock: &Clock, rng: &Rng) -> Result<Checked, Vec<Pr
     }
 }
 
-fn node_name(config: &Config) -> Result<NodeName, Problem> {
+fn node_name(config: &Config) -> Result<NodeName, StartupProblem> {
     let name = config.node.resolved_name();
-    name.map_err(|says| {
-        Problem::about(format!("node.name: {says}"), []).or(is_nameless(config, None))
+    name.map_err(|message| {
+        StartupProblem::new(format!("node.name: {message}"), [])
+            .transient_if(lacks_host_name(config, None))
     })
 }
 
 /// Whether this host may still get the name that its node takes.
-fn is_nameless(config: &Config, node: Option<&NodeName>) -> bool {
+fn lacks_host_name(config: &Config, node: Option<&NodeName>) -> bool {
     config.node.name.is_none() && node.is_none_or(|node| node.as_str() == "localhost")
 }
 
-fn listener(config: &Config, clock: &Clock) -> Result<Option<tls::Identity>, Problem> {
+fn load_tls(config: &Config, clock: &Clock) -> Result<Option<tls::TlsIdentity>, StartupProblem> {
     http_identity(config, clock).map_err(|error| {
         let files = (&config.http.tls.certificate, &config.http.tls.key);
         let (Some(certificate), Some(key)) = files else {
-            return Problem::about(error, []);
+            return StartupProblem::new(error, []);
         };
-        let is_date = tls::are_good_at_another_time(certificate, key);
-        Problem::about(error, [certificate.as_path(), key]).or(is_date)
+        let is_clock_error = tls::is_valid_ignoring_time(certificate, key);
+        StartupProblem::new(error, [certificate.as_path(), key]).transient_if(is_clock_error)
     })
 }
 
-fn definitions(config: &Config) -> Result<ServiceFolder, Problem> {
+fn load_services(config: &Config) -> Result<ServiceFolder, StartupProblem> {
     let folder = &config.services.folder;
     ServiceFolder::open(folder.clone()).map_err(|error| {
-        let says = format!("services.folder: {}", one_line(&error.to_string()));
-        Problem::about(says, [folder.as_path()])
+        let message = format!("services.folder: {}", join_lines(&error.to_string()));
+        StartupProblem::new(message, [folder.as_path()])
     })
 }
 
-fn upstreams(config: &Config) -> Result<Vec<Arc<Provider>>, Problem> {
-    castor_upstream::open(&config.authn).map_err(|says| {
+fn load_upstreams(config: &Config) -> Result<Vec<Arc<UpstreamProvider>>, StartupProblem> {
+    castor_upstream::load_providers(&config.authn).map_err(|message| {
         let files = castor_upstream::files(&config.authn);
-        Problem::about(says, files.iter().map(PathBuf::as_path))
+        StartupProblem::new(message, files.iter().map(PathBuf::as_path))
     })
 }
 
-fn trust(config: &Config) -> Result<Trust, Problem> {
+fn load_trust(config: &Config) -> Result<OutboundTrust, StartupProblem> {
     let settings = &config.outbound;
     let files = settings
         .ca_file
         .iter()
         .chain(&settings.proxy_credentials_file);
-    Trust::from_settings(settings)
-        .map_err(|error| Problem::about(error, files.map(PathBuf::as_path)))
+    OutboundTrust::from_settings(settings)
+        .map_err(|error| StartupProblem::new(error, files.map(PathBuf::as_path)))
 }
 
-fn pages(config: &Config) -> Result<Web, Problem> {
-    Web::open(&config.web, &config.http.prefix.0).map_err(|error| {
+fn load_web(config: &Config) -> Result<Web, StartupProblem> {
+    Web::new(&config.web, &config.http.prefix.0).map_err(|error| {
         let folders = [&config.web.template_folder, &config.web.asset_folder];
         let folders = folders.into_iter().flatten();
-        Problem::about(error, folders.map(PathBuf::as_path))
+        StartupProblem::new(error, folders.map(PathBuf::as_path))
     })
 }
 
 /// The files that directories and sources of attributes need.
-fn files_of_accounts(config: &Config) -> impl Iterator<Item = &Path> {
+fn account_source_files(config: &Config) -> impl Iterator<Item = &Path> {
     let sources = config.authn.attributes.0.iter();
-    let of_sources = sources.clone().flat_map(|source| {
+    let source_files = sources.clone().flat_map(|source| {
         [&source.file, &source.password_file, &source.ca_file]
             .into_iter()
             .flatten()
     });
     let directories = config.authn.ldap.0.iter();
     let directories = directories.chain(sources.filter_map(|source| source.ldap.as_deref()));
-    let of_directories = directories.flat_map(|directory| {
+    let directory_files = directories.flat_map(|directory| {
         [&directory.bind_password_file, &directory.ca_file]
             .into_iter()
             .flatten()
     });
-    of_sources.chain(of_directories).map(PathBuf::as_path)
+    source_files.chain(directory_files).map(PathBuf::as_path)
 }
 
 fn audit_path(config: &Config) -> Option<&Path> {
@@ -254,7 +266,7 @@ fn audit_path(config: &Config) -> Option<&Path> {
 
 /// Whether the audit file can be written. The check does not create it: it may run as another user than the service,
 /// which could then not write the file.
-fn audit_file(config: &Config) -> Result<(), Problem> {
+fn check_audit_file(config: &Config) -> Result<(), StartupProblem> {
     let Some(path) = audit_path(config) else {
         return Ok(());
     };
@@ -273,13 +285,13 @@ fn audit_file(config: &Config) -> Result<(), Problem> {
         other => other.map(drop),
     };
     opened.map_err(|error| {
-        let may_pass = may_pass(&error);
+        let transient = is_transient(&error);
         let error = AuditError::Open {
             key: "audit.file",
             place: path.display().to_string(),
             error,
         };
-        Problem::about(error, []).or(may_pass)
+        StartupProblem::new(error, []).transient_if(transient)
     })
 }
 
@@ -287,7 +299,7 @@ fn audit_file(config: &Config) -> Result<(), Problem> {
 pub fn http_identity(
     config: &Config,
     clock: &Clock,
-) -> Result<Option<tls::Identity>, tls::TlsError> {
+) -> Result<Option<tls::TlsIdentity>, tls::TlsError> {
     match (&config.http.tls.certificate, &config.http.tls.key) {
         (Some(certificate), Some(key)) => tls::load(certificate, key, clock.wall_ms()).map(Some),
         // The checks of the configuration refuse one without the other.
@@ -297,67 +309,75 @@ pub fn http_identity(
 
 /// This node's certificate and key in its cluster.
 pub fn cluster_identity(
-    config: &Cluster,
+    config: &ClusterConfig,
     node: &NodeName,
     clock: &Clock,
 ) -> Result<NodeIdentity, String> {
-    identity(config, node, clock).map_err(|error| error.says)
+    load_identity(config, node, clock).map_err(|error| error.message)
 }
 
 /// The same; an error also says whether it may pass by itself.
-fn identity(config: &Cluster, node: &NodeName, clock: &Clock) -> Result<NodeIdentity, Problem> {
-    let read = |key, path: &Path| read_pem(key, path).map_err(|says| Problem::about(says, [path]));
+fn load_identity(
+    config: &ClusterConfig,
+    node: &NodeName,
+    clock: &Clock,
+) -> Result<NodeIdentity, StartupProblem> {
+    let read = |key, path: &Path| {
+        read_pem(key, path).map_err(|message| StartupProblem::new(message, [path]))
+    };
     let certificate = read("cluster.certificate", &config.certificate)?;
     let key = read("cluster.key", &config.key)?;
-    let mut authority = read("cluster.ca_file", &config.ca_file)?;
+    let mut ca = read("cluster.ca_file", &config.ca_file)?;
     // If it is unknown whether the file exists, reading it says why.
     if config.join_ca_file().try_exists().unwrap_or(true) {
-        authority.push('\n');
-        authority.push_str(&read("cluster.ca_file", &config.join_ca_file())?);
+        ca.push('\n');
+        ca.push_str(&read("cluster.ca_file", &config.join_ca_file())?);
     }
     let pem = IdentityPem {
         certificate: certificate.as_bytes(),
         key: key.as_bytes(),
-        authority: authority.as_bytes(),
+        ca: ca.as_bytes(),
     };
     NodeIdentity::from_pem(&pem, &config.name, node, clock.wall_ms()).map_err(|error| {
         let (name, path) = match &error {
             IdentityError::NoKey | IdentityError::KeyMismatch => ("cluster.key", &config.key),
-            IdentityError::NoAuthority => ("cluster.ca_file", &config.ca_file),
+            IdentityError::NoCa => ("cluster.ca_file", &config.ca_file),
             _ => ("cluster.certificate", &config.certificate),
         };
         // The clock may be wrong.
-        let is_date = matches!(
+        let is_clock_error = matches!(
             error,
             IdentityError::Expired { .. } | IdentityError::NotYetValid { .. }
         );
-        let says = format!("{name}: {}: {error}", path.display());
-        Problem::about(says, [path.as_path()]).or(is_date)
+        let message = format!("{name}: {}: {error}", path.display());
+        StartupProblem::new(message, [path.as_path()]).transient_if(is_clock_error)
     })
 }
 
 /// The keys that the node was set up with, and what has become of them since.
-fn keyring(config: &Config) -> Result<Stored, Problem> {
+fn load_keyring(config: &Config) -> Result<StoredClusterKeys, StartupProblem> {
     let path = &config.cluster.keyring_file;
-    let wrong = |says: String| Problem::about(says, [path.as_path()]);
-    let text = read("cluster.keyring_file", path).map_err(wrong)?;
+    let to_problem = |message: String| StartupProblem::new(message, [path.as_path()]);
+    let text = read_text("cluster.keyring_file", path).map_err(to_problem)?;
     let text = zeroize::Zeroizing::new(text);
-    let ring = KeyRing::parse(&text)
-        .map_err(|error| wrong(format!("cluster.keyring_file: {}: {error}", path.display())))?;
-    Stored::open(config, &ring, &Lineage::parse(&text)).map_err(|error| {
+    let ring = KeyRing::parse(&text).map_err(|error| {
+        to_problem(format!("cluster.keyring_file: {}: {error}", path.display()))
+    })?;
+    StoredClusterKeys::open(config, &ring, &KeyLineage::parse(&text)).map_err(|error| {
         let folder = std::fs::read_dir(&config.node.state_folder);
-        let says = format!("node.state_folder: {error:#}");
-        Problem::about(says, []).or(folder.is_err_and(|error| may_pass(&error)))
+        let message = format!("node.state_folder: {error:#}");
+        StartupProblem::new(message, [])
+            .transient_if(folder.is_err_and(|error| is_transient(&error)))
     })
 }
 
-fn read(key: &str, path: &Path) -> Result<String, String> {
+fn read_text(key: &str, path: &Path) -> Result<String, String> {
     read_bounded(path).map_err(|error| describe_unreadable(key, path, &error))
 }
 
 fn read_pem(key: &str, path: &Path) -> Result<zeroize::Zeroizing<String>, String> {
     pem::read_text(path).map_err(|error| match error {
-        pem::Error::Unreadable(error) => describe_unreadable(key, path, &error),
+        pem::PemFileError::Unreadable(error) => describe_unreadable(key, path, &error),
         error => format!("{key}: {}: {error}", path.display()),
     })
 }
@@ -376,12 +396,12 @@ fn describe_unreadable(key: &str, path: &Path, error: &std::io::Error) -> String
 
 /// The group of the administration socket. That of the help desk must be there, too.
 fn admin_group(config: &Config) -> Result<Option<u32>, String> {
-    group("ops.help_desk_group", config.ops.help_desk_group.as_deref())?;
-    group("ops.admin_group", config.ops.admin_group.as_deref())
+    resolve_group("ops.help_desk_group", config.ops.help_desk_group.as_deref())?;
+    resolve_group("ops.admin_group", config.ops.admin_group.as_deref())
 }
 
 /// The number of a group of this machine that a setting names.
-pub fn group(key: &str, name: Option<&str>) -> Result<Option<u32>, String> {
+pub fn resolve_group(key: &str, name: Option<&str>) -> Result<Option<u32>, String> {
     let Some(name) = name else {
         return Ok(None);
     };
@@ -394,31 +414,36 @@ pub fn group(key: &str, name: Option<&str>) -> Result<Option<u32>, String> {
         .ok_or_else(|| format!("{key}: /etc/group has no group {name:?}; add it or name another"))
 }
 
-fn users(
+fn load_users(
     config: &Config,
-    keys: Option<&Stored>,
+    keys: Option<&StoredClusterKeys>,
     rng: &Rng,
 ) -> Result<Arc<FileAuthenticator>, String> {
-    let budget = MemoryBudget::of_process(config);
-    let pool = HashPool::start_within(
+    let budget = MemoryBudget::for_process(config);
+    let pool = HashPool::start_with_memory_limit(
         budget.password_threads,
         config.authn.password.queue,
         budget.password_bytes,
     )
     .map_err(|error| format!("authn.password.threads: {error}; use fewer"))?;
     // No node starts without a key ring, but the users file is still checked, to report all problems at once.
-    let key = keys.map_or_else(|| NameKey::drawn(rng), |keys| NameKey::of(keys.ring()));
+    let key = keys.map_or_else(
+        || DummyHashKey::random(rng),
+        |keys| DummyHashKey::from_keyring(keys.ring()),
+    );
     let path = config.authn.file.path.clone();
     FileAuthenticator::open(path, Arc::new(pool), key, rng.clone())
-        .map(|users| users.ignoring_case(config.authn.file.ignore_case))
-        .map(|users| Arc::new(users.before_others(!config.authn.later_handlers().is_empty())))
-        .map_err(|error| format!("authn.file.path: {}", one_line(&error.to_string())))
+        .map(|users| users.with_ignore_case(config.authn.file.ignore_case))
+        .map(|users| {
+            Arc::new(users.with_later_handlers(!config.authn.external_handler_names().is_empty()))
+        })
+        .map_err(|error| format!("authn.file.path: {}", join_lines(&error.to_string())))
 }
 
-fn databases(
+fn open_databases(
     config: &Config,
     users: &FileAuthenticator,
-) -> Result<Vec<Arc<SqlAuthenticator>>, Problem> {
+) -> Result<Vec<Arc<SqlAuthenticator>>, StartupProblem> {
     let opened = config.authn.sql.0.iter().map(|settings| {
         let files = [&settings.password_file, &settings.ca_file]
             .into_iter()
@@ -426,7 +451,7 @@ fn databases(
         let opened = SqlAuthenticator::open(settings, Arc::clone(users.pool()));
         opened
             .map(Arc::new)
-            .map_err(|says| Problem::about(says, files.map(PathBuf::as_path)))
+            .map_err(|message| StartupProblem::new(message, files.map(PathBuf::as_path)))
     });
     opened.collect()
 }
@@ -434,17 +459,17 @@ fn databases(
 type Directories = Vec<Arc<LdapAuthenticator>>;
 
 /// The directories and the sources of attributes.
-fn directories(config: &Config) -> Result<(Directories, Vec<Arc<Source>>), String> {
+fn open_directories(config: &Config) -> Result<(Directories, Vec<Arc<AttributeResolver>>), String> {
     let directories = config.authn.ldap.0.iter();
     let directories = directories.map(|directory| LdapAuthenticator::open(directory).map(Arc::new));
     let sources = config.authn.attributes.0.iter();
-    let sources = sources.map(|source| Source::open(source).map(Arc::new));
+    let sources = sources.map(|source| AttributeResolver::open(source).map(Arc::new));
     Ok((
         directories.collect::<Result<_, _>>()?,
         sources.collect::<Result<_, _>>()?,
     ))
 }
 
-fn one_line(text: &str) -> String {
+fn join_lines(text: &str) -> String {
     text.lines().map(str::trim).collect::<Vec<_>>().join("; ")
 }

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use rustix::fs::Access;
 
-use super::problem::{Problem, may_pass};
-use castor_config::{Config, Listen};
+use super::problem::{StartupProblem, is_transient};
+use castor_config::{Config, ListenAddress};
 use castor_ops::audit::{self, AuditError};
 
 /// Checks the listeners on Unix sockets and the socket of syslog.
@@ -16,43 +16,44 @@ use castor_ops::audit::{self, AuditError};
 /// # Errors
 ///
 /// The first problem, as one line with the key and the remedy, and whether it may pass by itself: syslog may start later.
-pub(super) fn check(config: &Config) -> Result<(), Problem> {
+pub(super) fn check(config: &Config) -> Result<(), StartupProblem> {
     let ops = &config.ops;
     let help_desk = ops.help_desk_group.as_ref();
     let help_desk = help_desk.map(|_| ops.help_desk_socket.as_path());
-    let places = [
+    let sockets = [
         ("ops.admin_socket", Some(config.ops.admin_socket.as_path())),
         ("ops.help_desk_socket", help_desk),
-        ("ops.listen", at(&config.ops.listen)),
-        ("http.listen", at(&config.http.listen)),
+        ("ops.listen", unix_path(&config.ops.listen)),
+        ("http.listen", unix_path(&config.http.listen)),
         (
             "http.primary_listen",
-            config.http.primary_listen.as_ref().and_then(at),
+            config.http.primary_listen.as_ref().and_then(unix_path),
         ),
     ];
-    for (key, path) in places {
+    for (key, path) in sockets {
         if let Some(path) = path {
-            possible(path)
-                .map_err(|says| Problem::about(format!("{key}: {}: {says}", path.display()), []))?;
+            check_creatable(path).map_err(|message| {
+                StartupProblem::new(format!("{key}: {}: {message}", path.display()), [])
+            })?;
         }
     }
     audit::check(&config.audit).map_err(|error| {
-        let may_pass = match &error {
-            AuditError::Open { error, .. } => may_pass(error),
+        let transient = match &error {
+            AuditError::Open { error, .. } => is_transient(error),
             AuditError::Thread(_) | AuditError::Metrics(_) => true,
         };
-        Problem::about(error, []).or(may_pass)
+        StartupProblem::new(error, []).transient_if(transient)
     })
 }
 
-fn at(listen: &Listen) -> Option<&Path> {
+fn unix_path(listen: &ListenAddress) -> Option<&Path> {
     match listen {
-        Listen::Unix(path) => Some(path),
-        Listen::Tcp(_) => None,
+        ListenAddress::Unix(path) => Some(path),
+        ListenAddress::Tcp(_) => None,
     }
 }
 
-fn possible(path: &Path) -> Result<(), String> {
+fn check_creatable(path: &Path) -> Result<(), String> {
     if SocketAddr::from_pathname(path).is_err() {
         return Err("a socket's path has at most 107 bytes; name a shorter one".to_owned());
     }
@@ -72,33 +73,36 @@ mod tests {
     use castor_config::types::{AuditOutput, SyslogTarget};
 
     #[test]
-    fn a_socket_that_cannot_be_made_is_a_problem_and_none_is_made() {
+    fn reports_uncreatable_socket_without_creating_any() {
         let dir = tempfile::tempdir().unwrap();
         let mut config = Config::defaults().unwrap();
-        let mut with = |name: &str| {
+        let mut check_path = |name: &str| {
             config.ops.admin_socket = dir.path().join(name);
-            check(&config).map_err(|error| error.says)
+            check(&config).map_err(|error| error.message)
         };
-        assert_eq!(with("admin.sock"), Ok(()));
-        assert_eq!(with("later/admin.sock"), Ok(()));
-        let says = with(&"a".repeat(100)).unwrap_err();
+        assert_eq!(check_path("admin.sock"), Ok(()));
+        assert_eq!(check_path("later/admin.sock"), Ok(()));
+        let message = check_path(&"a".repeat(100)).unwrap_err();
         assert!(
-            says.starts_with("ops.admin_socket: ") && says.ends_with("a shorter one"),
-            "{says}"
+            message.starts_with("ops.admin_socket: ") && message.ends_with("a shorter one"),
+            "{message}"
         );
         std::fs::write(dir.path().join("file"), "").unwrap();
-        assert!(with("file/admin.sock").is_err(), "below a file");
+        assert!(check_path("file/admin.sock").is_err(), "below a file");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
     #[test]
-    fn a_syslog_that_is_not_there_is_a_problem() {
+    fn missing_syslog_is_transient_problem() {
         let dir = tempfile::tempdir().unwrap();
         let mut config = Config::defaults().unwrap();
         config.ops.admin_socket = dir.path().join("admin.sock");
         config.audit.output = AuditOutput::Syslog;
         config.audit.syslog = SyslogTarget::Unix(dir.path().join("log"));
-        let Problem { says, may_pass } = check(&config).unwrap_err();
-        assert!(says.starts_with("audit.syslog: ") && may_pass, "{says}");
+        let StartupProblem { message, transient } = check(&config).unwrap_err();
+        assert!(
+            message.starts_with("audit.syslog: ") && transient,
+            "{message}"
+        );
     }
 }

@@ -3,13 +3,13 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use castor_config::types::Listen;
-use castor_config::{Config, Loaded};
+use castor_config::types::ListenAddress;
+use castor_config::{Config, LoadedConfig};
 
 use super::audit_path;
 
 /// Settings that work but should be changed; one line each.
-pub fn warnings(loaded: &Loaded) -> Vec<String> {
+pub fn warnings(loaded: &LoadedConfig) -> Vec<String> {
     let config = &loaded.config;
     let cluster = &config.cluster;
     let keys = [
@@ -28,8 +28,8 @@ pub fn warnings(loaded: &Loaded) -> Vec<String> {
         .filter_map(|directory| Some(("authn.ldap", directory.bind_password_file.as_ref()?)));
     let sources = config.authn.attributes.0.iter().flat_map(|source| {
         let directory = source.ldap.as_ref();
-        let of_directory = directory.and_then(|directory| directory.bind_password_file.as_ref());
-        let files = [source.password_file.as_ref(), of_directory];
+        let bind_password = directory.and_then(|directory| directory.bind_password_file.as_ref());
+        let files = [source.password_file.as_ref(), bind_password];
         files
             .into_iter()
             .flatten()
@@ -40,8 +40,8 @@ pub fn warnings(loaded: &Loaded) -> Vec<String> {
         .upstream
         .0
         .iter()
-        .flat_map(|one| one.secret_files());
-    let mut found: Vec<String> = keys
+        .flat_map(|source| source.secret_files());
+    let mut messages: Vec<String> = keys
         .chain(upstreams.map(|path| ("authn.upstream", path)))
         .chain(secrets)
         .chain(
@@ -50,62 +50,63 @@ pub fn warnings(loaded: &Loaded) -> Vec<String> {
                 .sql
                 .0
                 .iter()
-                .filter_map(|one| Some(("authn.sql", one.password_file.as_ref()?))),
+                .filter_map(|source| Some(("authn.sql", source.password_file.as_ref()?))),
         )
         .chain(directories)
         .chain(sources)
-        .filter_map(|(key, path)| exposed(key, path))
+        .filter_map(|(key, path)| permissions_warning(key, path))
         .collect();
     if let Some(folder) = missing_audit_folder(config) {
-        found.push(format!(
+        messages.push(format!(
             // Log reference: files/audit-folder | The folder for the audit log is missing | Create it, or let systemd create it
             "audit.file: {}: this folder does not exist; create it before you start the service",
             folder.display()
         ));
     }
-    found.extend(weak_hashes(config));
-    found.extend(everybody_has_one_address(config));
-    found.extend(people_without_mail(config));
-    found
+    messages.extend(weak_hash_warnings(config));
+    messages.extend(untrusted_proxy_warning(config));
+    messages.extend(missing_mail_warning(config));
+    messages
 }
 
-fn weak_hashes(config: &Config) -> impl Iterator<Item = String> {
+fn weak_hash_warnings(config: &Config) -> impl Iterator<Item = String> {
     let weak = config
         .authn
         .sql
         .0
         .iter()
-        .filter(|one| one.allow_weak_hashes);
-    weak.map(|one| format!("authn.sql ({}): allow_weak_hashes: anyone who reads the table can recover most passwords; move to bcrypt or Argon2", one.name))
+        .filter(|source| source.allow_weak_hashes);
+    weak.map(|source| format!("authn.sql ({}): allow_weak_hashes: anyone who reads the table can recover most passwords; move to bcrypt or Argon2", source.name))
 }
 
 /// Warns if people of a directory cannot be told by mail what happens to their second factors.
-fn people_without_mail(config: &Config) -> Option<String> {
-    let wanted = &config.mail.attribute;
-    let is_it = |attribute: &String| {
+fn missing_mail_warning(config: &Config) -> Option<String> {
+    let mail_attribute = &config.mail.attribute;
+    let is_mail = |attribute: &String| {
         let name = attribute
             .split_once(':')
             .map_or(&**attribute, |(_, new)| new);
-        name.eq_ignore_ascii_case(wanted)
+        name.eq_ignore_ascii_case(mail_attribute)
     };
     // Another source may have the addresses.
-    let is_sure = config.mail.server.is_some() && config.authn.attributes.0.is_empty();
+    let needs_mail = config.mail.server.is_some() && config.authn.attributes.0.is_empty();
     let mut directories = config.authn.ldap.0.iter();
-    let without = directories.find(|one| is_sure && !one.attributes.iter().any(is_it))?;
+    let lacking =
+        directories.find(|source| needs_mail && !source.attributes.iter().any(is_mail))?;
     Some(format!(
-        "authn.ldap ({}): attributes: lacks {wanted}, so its users get no email; add it, or name \
+        "authn.ldap ({}): attributes: lacks {mail_attribute}, so its users get no email; add it, or name \
          another in mail.attribute",
-        without.name
+        lacking.name
     ))
 }
 
 /// Warns if all failed sign-ins would count against the address of the proxy: only a proxy on this machine can reach
 /// the listener, and `http.trusted_proxies` does not trust it. A proxy on a Unix socket is always trusted.
-fn everybody_has_one_address(config: &Config) -> Option<String> {
+fn untrusted_proxy_warning(config: &Config) -> Option<String> {
     let http = &config.http;
-    let by_proxy = matches!(http.listen, Listen::Tcp(_)) && http.listen.is_local();
-    let counts = config.authn.throttle.enabled;
-    (counts && by_proxy && http.trusted_proxies.is_empty()).then(|| {
+    let by_proxy = matches!(http.listen, ListenAddress::Tcp(_)) && http.listen.is_local();
+    let is_throttled = config.authn.throttle.enabled;
+    (is_throttled && by_proxy && http.trusted_proxies.is_empty()).then(|| {
         format!(
             // Log reference: files/trusted-proxies | No reverse proxy is trusted | Set `http.trusted_proxies`
             "http.trusted_proxies: is empty, so all requests through a proxy on {} seem to come from the proxy, and \
@@ -117,17 +118,17 @@ fn everybody_has_one_address(config: &Config) -> Option<String> {
 
 /// Warns if users other than the service can read or change a secret file. If another user owns the file, its group may
 /// read it, because the service has no other access.
-fn exposed(key: &str, path: &Path) -> Option<String> {
-    let data = std::fs::metadata(path).ok()?;
-    let mode = data.mode() & 0o777;
+fn permissions_warning(key: &str, path: &Path) -> Option<String> {
+    let metadata = std::fs::metadata(path).ok()?;
+    let mode = metadata.mode() & 0o777;
     let user = rustix::process::geteuid();
     // Root checks the file on behalf of the service, which reads it through the group.
-    let is_of_service = user.is_root() && data.gid() != 0;
-    let own = data.uid() == user.as_raw() && !is_of_service;
-    let allowed = if own { 0o700 } else { 0o740 };
+    let is_group_access = user.is_root() && metadata.gid() != 0;
+    let is_owner = metadata.uid() == user.as_raw() && !is_group_access;
+    let allowed = if is_owner { 0o700 } else { 0o740 };
     (mode & !allowed != 0).then(|| {
         // Root's file at 0600 would keep a service of another user from starting.
-        let remedy = if own && user.is_root() {
+        let remedy = if is_owner && user.is_root() {
             "give it to the service's group and run chmod 0640 on it (chmod 0600 if the service runs as root)".to_owned()
         } else {
             format!("run chmod {:04o} on it", mode & allowed & 0o640)
@@ -152,14 +153,14 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
-    use crate::audit_file;
+    use crate::check_audit_file;
     use castor_config::types::{AuditOutput, Cidr};
-    use castor_config::value::Value as _;
-    use castor_config::{self as config, Sources};
+    use castor_config::value::SettingValue as _;
+    use castor_config::{self as config, ConfigSources};
 
     /// The default configuration, with a trusted proxy on this machine.
-    fn behind_a_proxy() -> Loaded {
-        let mut loaded = config::load(&Sources::default()).unwrap();
+    fn config_with_proxy() -> LoadedConfig {
+        let mut loaded = config::load(&ConfigSources::default()).unwrap();
         let proxy = toml::Value::String("127.0.0.1".to_owned());
         let proxies = vec![Cidr::from_toml(&proxy, Path::new("")).unwrap()];
         loaded.config.http.trusted_proxies = proxies;
@@ -167,121 +168,122 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_that_is_not_believed_is_named_where_it_makes_all_people_one() {
-        let believed = behind_a_proxy();
-        assert_eq!(everybody_has_one_address(&believed.config), None);
-        let loaded = config::load(&Sources::default()).unwrap();
-        let says = warnings(&loaded).join("\n");
+    fn warns_of_untrusted_local_proxy() {
+        let trusted = config_with_proxy();
+        assert_eq!(untrusted_proxy_warning(&trusted.config), None);
+        let loaded = config::load(&ConfigSources::default()).unwrap();
+        let messages = warnings(&loaded).join("\n");
         let mut config = loaded.config;
-        assert!(says.starts_with("http.trusted_proxies: "), "{says}");
-        assert!(says.contains("set it to"), "{says}");
+        assert!(messages.starts_with("http.trusted_proxies: "), "{messages}");
+        assert!(messages.contains("set it to"), "{messages}");
         config.authn.throttle.enabled = false;
-        assert_eq!(everybody_has_one_address(&config), None);
+        assert_eq!(untrusted_proxy_warning(&config), None);
         config.authn.throttle.enabled = true;
         for listen in [
-            Listen::Tcp("192.0.2.1:8443".parse().unwrap()),
-            Listen::Unix("/run/castor/http.sock".into()),
+            ListenAddress::Tcp("192.0.2.1:8443".parse().unwrap()),
+            ListenAddress::Unix("/run/castor/http.sock".into()),
         ] {
             config.http.listen = listen;
-            assert_eq!(everybody_has_one_address(&config), None);
+            assert_eq!(untrusted_proxy_warning(&config), None);
         }
     }
 
     #[test]
-    fn a_directory_without_addresses_is_named_when_mail_is_sent() {
+    fn warns_of_directory_without_mail_attribute() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("castor.toml");
-        let says = |mail: &str, attributes: &str| {
+        let warning_for = |mail: &str, attributes: &str| {
             let text = format!(
                 "{mail}\n[[authn.ldap]]\nname = \"staff\"\nurls = [\"ldaps://ldap.example.edu\"]\nbase = \"dc=x\"\n\
                  attributes = [{attributes}]\n"
             );
             std::fs::write(&file, text).unwrap();
-            let sources = Sources {
+            let sources = ConfigSources {
                 file: Some(file.clone()),
-                ..Sources::default()
+                ..ConfigSources::default()
             };
-            people_without_mail(&config::load(&sources).unwrap().config)
+            missing_mail_warning(&config::load(&sources).unwrap().config)
         };
         let mail = "[mail]\nserver = \"smtps://mail.example.edu\"\nfrom = \"noreply@example.edu\"";
-        assert_eq!(says("", "\"cn\""), None);
-        assert_eq!(says(mail, "\"cn\", \"rfc822Mailbox:Mail\""), None);
-        let missing = says(mail, "\"cn\"").unwrap();
+        assert_eq!(warning_for("", "\"cn\""), None);
+        assert_eq!(warning_for(mail, "\"cn\", \"rfc822Mailbox:Mail\""), None);
+        let missing = warning_for(mail, "\"cn\"").unwrap();
         assert!(missing.starts_with("authn.ldap (staff): "), "{missing}");
     }
 
     #[test]
-    fn secrets_that_others_can_use_are_named() {
+    fn warns_of_exposed_key_files() {
         let dir = tempfile::tempdir().unwrap();
-        let mut loaded = behind_a_proxy();
+        let mut loaded = config_with_proxy();
         let config = &mut loaded.config;
-        let at = |name: &str| dir.path().join(name);
-        config.cluster.key = at("node.key");
-        config.cluster.keyring_file = at("keyring");
-        config.http.tls.key = Some(at("http.key"));
-        let with = |modes: [u32; 3]| {
+        let path_to = |name: &str| dir.path().join(name);
+        config.cluster.key = path_to("node.key");
+        config.cluster.keyring_file = path_to("keyring");
+        config.http.tls.key = Some(path_to("http.key"));
+        let warnings_for = |modes: [u32; 3]| {
             for (name, mode) in ["node.key", "keyring", "http.key"].iter().zip(modes) {
-                std::fs::write(at(name), "secret").unwrap();
+                std::fs::write(path_to(name), "secret").unwrap();
                 let mode = std::fs::Permissions::from_mode(mode);
-                std::fs::set_permissions(at(name), mode).unwrap();
+                std::fs::set_permissions(path_to(name), mode).unwrap();
             }
             warnings(&loaded)
         };
-        assert_eq!(with([0o600, 0o400, 0o600]), [""; 0]);
-        let says = with([0o644, 0o640, 0o602]);
-        assert_eq!(says.len(), 3, "{says:?}");
-        for (says, key) in says
-            .iter()
-            .zip(["cluster.key", "cluster.keyring_file", "http.tls.key"])
+        assert_eq!(warnings_for([0o600, 0o400, 0o600]), [""; 0]);
+        let messages = warnings_for([0o644, 0o640, 0o602]);
+        assert_eq!(messages.len(), 3, "{messages:?}");
+        for (messages, key) in
+            messages
+                .iter()
+                .zip(["cluster.key", "cluster.keyring_file", "http.tls.key"])
         {
-            assert!(says.starts_with(&format!("{key}: ")), "{says}");
-            assert!(says.contains("chmod 0600"), "{says}");
+            assert!(messages.starts_with(&format!("{key}: ")), "{messages}");
+            assert!(messages.contains("chmod 0600"), "{messages}");
         }
     }
 
     #[test]
-    fn a_token_that_others_can_read_is_named_wherever_it_is() {
+    fn warns_of_exposed_token_inline_or_in_file() {
         let dir = tempfile::tempdir().unwrap();
         let (file, token) = (dir.path().join("castor.toml"), dir.path().join("token"));
         let secret = "0123456789abcdef0123";
         let proxies = "[http]\ntrusted_proxies = [\"127.0.0.1\"]\n";
-        let with = |ops: &str, modes: [u32; 2]| {
+        let warnings_for = |ops: &str, modes: [u32; 2]| {
             std::fs::write(&file, format!("{proxies}[ops]\n{ops}\n")).unwrap();
             std::fs::write(&token, secret).unwrap();
             for (path, mode) in [&file, &token].into_iter().zip(modes) {
                 std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
             }
             let file = Some(file.clone());
-            let sources = Sources {
+            let sources = ConfigSources {
                 file,
-                ..Sources::default()
+                ..ConfigSources::default()
             };
             warnings(&config::load(&sources).unwrap())
         };
         let by_file = "token_file = \"token\"";
-        assert_eq!(with(by_file, [0o644, 0o600]), [""; 0]);
+        assert_eq!(warnings_for(by_file, [0o644, 0o600]), [""; 0]);
         for mode in [0o640, 0o604, 0o644] {
-            let says = with(by_file, [0o644, mode]);
-            assert_eq!(says.len(), 1, "{says:?}");
-            assert!(says[0].starts_with("ops.token_file: "), "{says:?}");
-            assert!(says[0].contains("chmod 0600"), "{says:?}");
+            let messages = warnings_for(by_file, [0o644, mode]);
+            assert_eq!(messages.len(), 1, "{messages:?}");
+            assert!(messages[0].starts_with("ops.token_file: "), "{messages:?}");
+            assert!(messages[0].contains("chmod 0600"), "{messages:?}");
         }
         let inline = format!("token = \"{secret}\"");
-        assert_eq!(with(&inline, [0o600, 0o644]), [""; 0]);
-        let says = with(&inline, [0o644, 0o600]);
-        assert_eq!(says.len(), 1, "{says:?}");
-        assert!(says[0].starts_with("ops.token: "), "{says:?}");
-        assert!(!says[0].contains(secret), "{says:?}");
+        assert_eq!(warnings_for(&inline, [0o600, 0o644]), [""; 0]);
+        let messages = warnings_for(&inline, [0o644, 0o600]);
+        assert_eq!(messages.len(), 1, "{messages:?}");
+        assert!(messages[0].starts_with("ops.token: "), "{messages:?}");
+        assert!(!messages[0].contains(secret), "{messages:?}");
     }
 
     #[test]
-    fn an_audit_file_that_cannot_be_written_is_a_problem_and_none_is_made() {
+    fn reports_unwritable_audit_file_without_creating_it() {
         let dir = tempfile::tempdir().unwrap();
-        let mut loaded = behind_a_proxy();
+        let mut loaded = config_with_proxy();
         let mut check = |file: &str| {
             loaded.config.audit.output = AuditOutput::File;
             loaded.config.audit.file = Some(dir.path().join(file));
-            let checked = audit_file(&loaded.config).map_err(|error| error.says);
+            let checked = check_audit_file(&loaded.config).map_err(|error| error.message);
             (checked, warnings(&loaded).len())
         };
         assert_eq!(check("audit.log"), (Ok(()), 0));
@@ -290,8 +292,8 @@ mod tests {
         assert_eq!(check("audit.log"), (Ok(()), 0));
         assert_eq!(check("later/audit.log"), (Ok(()), 1));
         std::fs::create_dir(dir.path().join("folder")).unwrap();
-        let says = check("folder").0.unwrap_err();
-        assert!(says.starts_with("audit.file: "), "{says}");
+        let message = check("folder").0.unwrap_err();
+        assert!(message.starts_with("audit.file: "), "{message}");
         assert!(check("audit.log/below").0.is_err(), "below a file");
     }
 }

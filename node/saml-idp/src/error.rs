@@ -9,90 +9,98 @@ use axum::response::Response;
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 
-use crate::Saml;
-use crate::application::Application;
-use crate::recipient::in_language;
-use castor_cluster::tickets::Found;
-use castor_ops::audit::{self, Action, Reason, Why};
-use castor_services::contexts::Context;
-use castor_services::official;
+use crate::SamlIdp;
+use crate::display::select_translation;
+use crate::sp::SamlSp;
+use castor_cluster::tickets::SessionLookup;
+use castor_ops::audit::{self, AuditAction, RefusalDetails, RefusalReason};
+use castor_services::attribute_names;
+use castor_services::authn_context::AuthnContext;
 use castor_sso::gate;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
-use castor_web::cookies::Presented;
+use castor_web::cookies::SessionCookie;
 use castor_web::form;
-use castor_web::headers::Needs;
-use castor_web::pages::{ApplicationErrorPage, Missed, Page};
+use castor_web::headers::CspOptions;
+use castor_web::pages::{Page, ServiceErrorPage, UnmetRequirement};
 
 /// The query of the `errorURL`. Federations keep it for years, so its names never change.
-pub(crate) const PLACEHOLDERS: &str =
+pub(crate) const ERROR_URL_QUERY: &str =
     "?code=ERRORURL_CODE&ts=ERRORURL_TS&rp=ERRORURL_RP&tid=ERRORURL_TID&ctx=ERRORURL_CTX";
 
 /// Most characters that are read of each parameter. It is the limit of SAML for an entity id.
-const VALUE_MAX: usize = 1_024;
+const MAX_VALUE_CHARS: usize = 1_024;
 /// Most characters of the service's words in the record.
-const CONTEXT_MAX: usize = 400;
+const MAX_CONTEXT_CHARS: usize = 400;
 /// The profile's limit for the id of a transaction.
-const TRANSACTION_MAX: usize = 128;
+const MAX_TRANSACTION_CHARS: usize = 128;
 
 /// What the address says.
-struct ErrorReport {
+struct SpErrorReport {
     code: Option<String>,
     entity_id: Option<String>,
-    when: Option<Timestamp>,
+    timestamp: Option<Timestamp>,
     transaction: Option<String>,
     context: Option<String>,
 }
 
 /// Answers `GET /idp/error`.
-pub(crate) async fn get(Extension(saml): Extension<Saml>, request: HttpRequest) -> Response {
+pub(crate) async fn get(Extension(idp): Extension<SamlIdp>, request: HttpRequest) -> Response {
     let context = request.context();
-    let reported = ErrorReport::read(request.raw_query());
-    let (missed, reason) = reported.missed();
+    let report = SpErrorReport::parse(request.raw_query());
+    let (category, reason) = report.classify();
     // Who only tests that the page is there has not been refused.
     if request.head.method == Method::GET {
         let user = find_user(&context).await;
-        let (entity_id, detail) = (reported.entity_id.as_deref(), reported.detail());
-        let what = format!(
+        let (entity_id, detail) = (report.entity_id.as_deref(), report.audit_detail());
+        let message = format!(
             "{}: {}",
             entity_id.unwrap_or("an application"),
             reason.name()
         );
-        let why = Why::new(reason, entity_id);
-        let (what, why) = match detail {
-            Some(detail) => (format!("{what}; {detail}"), why.saying(&detail)),
-            None => (what, why),
+        let cause = RefusalDetails::new(reason, entity_id);
+        let (message, cause) = match detail {
+            Some(detail) => (format!("{message}; {detail}"), cause.with_detail(&detail)),
+            None => (message, cause),
         };
-        context.audit_refusal(Action::SamlErrorReported, user.as_deref(), what, why);
+        context.audit_refusal(
+            AuditAction::SamlErrorReported,
+            user.as_deref(),
+            message,
+            cause,
+        );
     }
     // No server is asked: a service at which a user has just logged in is known.
-    let (providers, services) = (&saml.inner.providers, &context.sso.services);
-    let known = |id: &String| providers.known(services, id, context.date()).ok();
-    let application = reported
+    let (providers, services) = (&idp.inner.providers, &context.sso.services);
+    let find_sp = |id: &String| providers.resolve(services, id, context.date()).ok();
+    let sp = report
         .entity_id
         .as_ref()
-        .and_then(known)
-        .map(Application::from);
-    let page = page(&context, missed, application.as_ref());
-    let page = Page::ApplicationError(Box::new(page));
-    context.page(StatusCode::OK, &page, &Needs::default())
+        .and_then(find_sp)
+        .map(SamlSp::from);
+    let page = build_page(&context, category, sp.as_ref());
+    let page = Page::ServiceError(Box::new(page));
+    context.page(StatusCode::OK, &page, &CspOptions::default())
 }
 
 /// Who is logged in in this browser.
 async fn find_user(context: &RequestContext<'_>) -> Option<String> {
-    let Presented::Session { id, .. } = context.presented() else {
+    let SessionCookie::Session { id, .. } = context.read_session_cookie() else {
         return None;
     };
     match gate::find_session(context, &id).await {
-        Found::Live(session) => Some(session.user_name().to_owned()),
-        Found::Idle(_) | Found::Gone | Found::Unplaced | Found::Undecided => None,
+        SessionLookup::Live(session) => Some(session.user_name().to_owned()),
+        SessionLookup::Idle(_)
+        | SessionLookup::Ended
+        | SessionLookup::NotFound
+        | SessionLookup::Undecided => None,
     }
 }
 
-fn page(
+fn build_page(
     context: &RequestContext<'_>,
-    missed: Missed,
-    application: Option<&Application>,
-) -> ApplicationErrorPage {
+    category: UnmetRequirement,
+    sp: Option<&SamlSp>,
+) -> ServiceErrorPage {
     let config = context.sso.config.load();
     let languages = context.languages();
     let support = config.federation.contacts.support.as_ref();
@@ -100,13 +108,13 @@ fn page(
     let help = help.map(|pages| pages.by_language(&["en"]));
     let help = help
         .as_ref()
-        .and_then(|pages| in_language(pages, &languages.tags()));
+        .and_then(|pages| select_translation(pages, &languages.tags()));
     // The address of the response only decides about the logo, which this page does not show.
-    let shown = application.map(|application| application.shown(&languages, ""));
-    ApplicationErrorPage {
-        missed,
-        service: shown.as_ref().map(|shown| shown.name.clone()),
-        service_url: shown.and_then(|shown| shown.information_url),
+    let info = sp.map(|sp| sp.display_info(&languages, ""));
+    ServiceErrorPage {
+        requirement: category,
+        service: info.as_ref().map(|info| info.name.clone()),
+        service_url: info.and_then(|info| info.information_url),
         help_name: support.and_then(|support| support.name.clone()),
         help_email: support.map(|support| support.email.clone()),
         help_url: help.map(str::to_owned),
@@ -115,57 +123,71 @@ fn page(
     }
 }
 
-impl ErrorReport {
+impl SpErrorReport {
     /// A parameter that cannot be read, or that is still its placeholder, counts as absent.
-    fn read(query: &[u8]) -> Self {
+    fn parse(query: &[u8]) -> Self {
         let value = |name: &str| {
-            let value = form::only(query, name)?;
+            let value = form::find_single(query, name)?;
             let value = value.trim();
             let is_filled = !value.is_empty() && !value.starts_with("ERRORURL_");
-            is_filled.then(|| plain(value, VALUE_MAX))
+            is_filled.then(|| sanitize(value, MAX_VALUE_CHARS))
         };
         let seconds = value("ts").and_then(|seconds| seconds.parse().ok());
         Self {
             code: value("code"),
             entity_id: value("rp").filter(|id| !id.contains(' ')),
-            when: seconds.and_then(|seconds| Timestamp::from_second(seconds).ok()),
+            timestamp: seconds.and_then(|seconds| Timestamp::from_second(seconds).ok()),
             transaction: value("tid"),
             context: value("ctx"),
         }
     }
 
     /// What the user is told, and the help desk.
-    fn missed(&self) -> (Missed, Reason) {
+    fn classify(&self) -> (UnmetRequirement, RefusalReason) {
         let context = self.context.as_deref().unwrap_or_default();
-        let mut words = context.split([' ', ',', ';']);
-        let needs_factor = |class| Context::find(class).is_some_and(|way| !way.factors.is_empty());
-        let is_level = |word: &str| word.starts_with("http") && word.contains("/assurance");
+        let mut tokens = context.split([' ', ',', ';']);
+        let needs_factor =
+            |class| AuthnContext::find(class).is_some_and(|context| !context.factors.is_empty());
+        let is_assurance_level =
+            |token: &str| token.starts_with("http") && token.contains("/assurance");
         match self.code.as_deref() {
             Some("IDENTIFICATION_FAILURE") => {
-                let names = words.filter_map(well_known).collect();
-                (Missed::Attributes(names), Reason::MissesAttributes)
+                let names = tokens.filter_map(standard_friendly_name).collect();
+                (
+                    UnmetRequirement::Attributes(names),
+                    RefusalReason::MissesAttributes,
+                )
             }
-            Some("AUTHENTICATION_FAILURE") => match words.any(needs_factor) {
-                true => (Missed::Factor, Reason::MissesMethod),
-                false => (Missed::Method, Reason::MissesMethod),
+            Some("AUTHENTICATION_FAILURE") => match tokens.any(needs_factor) {
+                true => (UnmetRequirement::Factor, RefusalReason::MissesMethod),
+                false => (UnmetRequirement::Method, RefusalReason::MissesMethod),
             },
-            Some("AUTHORIZATION_FAILURE") => match words.any(is_level) {
-                true => (Missed::Assurance, Reason::MissesPermission),
-                false => (Missed::Permission, Reason::MissesPermission),
+            Some("AUTHORIZATION_FAILURE") => match tokens.any(is_assurance_level) {
+                true => (UnmetRequirement::Assurance, RefusalReason::MissesPermission),
+                false => (
+                    UnmetRequirement::Permission,
+                    RefusalReason::MissesPermission,
+                ),
             },
-            _ => (Missed::Unknown, Reason::FailedAtApplication),
+            _ => (
+                UnmetRequirement::Unknown,
+                RefusalReason::FailedAtApplication,
+            ),
         }
     }
 
     /// What operators need to ask the service.
-    fn detail(&self) -> Option<String> {
-        let quoted = |name: &str, text: &Option<String>, most: usize| {
-            Some(format!("{name} \"{}\"", plain(text.as_ref()?, most)))
+    fn audit_detail(&self) -> Option<String> {
+        let quote = |name: &str, text: &Option<String>, max_chars: usize| {
+            Some(format!(
+                "{name} \"{}\"",
+                sanitize(text.as_ref()?, max_chars)
+            ))
         };
         let parts = [
-            quoted("context", &self.context, CONTEXT_MAX),
-            quoted("transaction", &self.transaction, TRANSACTION_MAX),
-            self.when.map(|when| format!("time {when}")),
+            quote("context", &self.context, MAX_CONTEXT_CHARS),
+            quote("transaction", &self.transaction, MAX_TRANSACTION_CHARS),
+            self.timestamp.map(|time| format!("time {time}")),
         ];
         let parts: Vec<String> = parts.into_iter().flatten().collect();
         (!parts.is_empty()).then(|| format!("unverified, from the URL: {}", parts.join(", ")))
@@ -173,17 +195,19 @@ impl ErrorReport {
 }
 
 /// The usual name of an attribute that federations agree on, whichever of its names this is.
-fn well_known(name: &str) -> Option<&'static str> {
-    official::usual(official::official(official::plain(name))?)
+fn standard_friendly_name(name: &str) -> Option<&'static str> {
+    attribute_names::friendly_name_for_urn(attribute_names::attribute_urn(
+        attribute_names::short_name(name),
+    )?)
 }
 
 /// The beginning of a text in visible ASCII, without the marks that end a quotation or begin a command in advice.
-fn plain(text: &str, most: usize) -> String {
-    let shown = |c: char| match c {
+fn sanitize(text: &str, max_chars: usize) -> String {
+    let replace = |c: char| match c {
         '"' | '`' => '\'',
         c if c.is_ascii_graphic() => c,
         c if c.is_whitespace() => ' ',
         _ => '?',
     };
-    text.chars().take(most).map(shown).collect()
+    text.chars().take(max_chars).map(replace).collect()
 }

@@ -4,25 +4,27 @@
 //!
 //! [`round`]: castor_sso::sign_in::front_logout
 
-use castor_saml::binding::{self, Kind, POST, REDIRECT};
-use castor_saml::keys::Credential;
-use castor_saml::message::{Code, Detail, Header, LogoutRequest, LogoutResponse, Status};
-use castor_saml::metadata::Endpoint;
+use castor_saml::binding::{self, POST, REDIRECT, SamlMessageKind};
+use castor_saml::keys::SamlCredential;
+use castor_saml::message::{
+    LogoutRequest, LogoutResponse, MessageHeader, SamlStatus, SamlStatusCode, SamlStatusDetail,
+};
+use castor_saml::metadata::SamlEndpoint;
 use castor_saml::signature::sign;
-use castor_saml::xml::Draft;
+use castor_saml::xml::CanonicalXml;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::Saml;
-use crate::answer::generate_id;
-use crate::application::Application;
-use crate::issuer::Issuer;
+use crate::SamlIdp;
+use crate::issuer::SamlIssuer;
+use crate::response::generate_id;
+use crate::sp::SamlSp;
 use castor_services::saml::LogoutBinding;
 use castor_sso::sign_in::front_logout::LogoutHop;
 use castor_sso::sign_in::request::RequestContext;
 
 /// How long a request counts.
-const LIFE: SignedDuration = SignedDuration::from_mins(5);
+const REQUEST_LIFETIME: SignedDuration = SignedDuration::from_mins(5);
 
 /// What a browser does at a service.
 #[derive(Serialize, Deserialize)]
@@ -45,11 +47,11 @@ pub(crate) enum LogoutStep {
 /// A user's session at one service, as the request to end it names them.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct PendingLogout {
-    /// What the session remembers of the service ([`Application::address`]).
+    /// What the session remembers of the service ([`SamlSp::service_url`]).
     #[serde(rename = "a")]
-    pub(crate) address: String,
+    pub(crate) service_url: String,
     #[serde(rename = "n")]
-    pub(crate) name: String,
+    pub(crate) name_id: String,
     #[serde(rename = "s")]
     pub(crate) session_index: String,
     /// The id of the request.
@@ -58,24 +60,24 @@ pub(crate) struct PendingLogout {
 }
 
 impl PendingLogout {
-    pub(crate) fn request(
+    pub(crate) fn into_request(
         self,
-        application: &Application,
-        issuer: &Issuer,
+        sp: &SamlSp,
+        issuer: &SamlIssuer,
         destination: &str,
         now: Timestamp,
     ) -> LogoutRequest {
-        let (_, format) = Application::of_address(&self.address);
-        let format = application.issued_format(format);
-        let name_id = application.name(issuer, self.name, format);
+        let (_, format) = SamlSp::parse_service_url(&self.service_url);
+        let format = sp.issued_format(format);
+        let name_id = sp.qualified_name_id(issuer, self.name_id, format);
         LogoutRequest {
-            header: Header {
+            header: MessageHeader {
                 id: self.id,
                 issue_instant: now,
                 destination: Some(destination.to_owned()),
-                issuer: application.issuer(issuer),
+                issuer: sp.idp_entity_id(issuer),
             },
-            not_on_or_after: Some(now + LIFE),
+            not_on_or_after: Some(now + REQUEST_LIFETIME),
             name_id,
             session_indexes: vec![self.session_index],
             signed: false,
@@ -84,114 +86,123 @@ impl PendingLogout {
 }
 
 /// A message on its way to a service.
-struct Message<'a> {
-    kind: Kind,
-    draft: Draft,
+struct OutgoingMessage<'a> {
+    kind: SamlMessageKind,
+    xml: CanonicalXml,
     relay_state: Option<&'a str>,
-    credential: Option<&'a Credential>,
+    credential: Option<&'a SamlCredential>,
 }
 
-impl Message<'_> {
+impl OutgoingMessage<'_> {
     /// The URL, and the fields of the form that is posted there; a redirect has none.
-    fn sent_to(self, binding: &str, url: &str) -> Option<(String, Vec<(String, String)>)> {
+    fn encode(self, binding: &str, url: &str) -> Option<(String, Vec<(String, String)>)> {
         let (kind, relay_state) = (self.kind, self.relay_state);
         if binding == REDIRECT {
-            let text = self.draft.text();
-            let url = binding::redirect::url(url, kind, text, relay_state, self.credential);
+            let text = self.xml.text();
+            let url = binding::redirect::build_url(url, kind, text, relay_state, self.credential);
             return Some((url.ok()?, Vec::new()));
         }
-        let draft = match self.credential {
-            Some(credential) => sign(self.draft, credential).ok()?,
-            None => self.draft,
+        let xml = match self.credential {
+            Some(credential) => sign(self.xml, credential).ok()?,
+            None => self.xml,
         };
-        let fields = binding::post::fields(kind, draft.text(), relay_state);
+        let fields = binding::post::form_fields(kind, xml.text(), relay_state);
         Some((url.to_owned(), fields))
     }
 }
 
 impl LogoutStep {
-    pub(crate) fn to_text(&self) -> String {
+    pub(crate) fn to_json(&self) -> String {
         serde_json::json!(self).to_string()
     }
 }
 
-impl Application {
+impl SamlSp {
     /// Where the answer to a request to log out goes; `None` if the service wants none or cannot take one.
-    pub(crate) fn logout_response_endpoint(&self) -> Option<&Endpoint> {
-        let terms = &self.terms.logout;
-        let preferred = terms.binding.map(|binding| match binding {
+    pub(crate) fn logout_response_endpoint(&self) -> Option<&SamlEndpoint> {
+        let settings = &self.settings.logout;
+        let preferred = settings.binding.map(|binding| match binding {
             LogoutBinding::Redirect => REDIRECT,
             LogoutBinding::Post => POST,
         });
-        let endpoint = self.provider.logout_service(preferred).ok();
-        endpoint.filter(|_| terms.answered)
+        let endpoint = self.metadata.logout_service(preferred).ok();
+        endpoint.filter(|_| settings.sends_response)
     }
 }
 
-impl Saml {
+impl SamlIdp {
     /// Writes the message of a step, for the service as its definition and metadata are now.
-    pub(crate) fn write_step(
+    pub(crate) fn build_logout_hop(
         &self,
         context: &RequestContext<'_>,
         step: &str,
         is_partial: bool,
     ) -> Option<LogoutHop> {
         let step: LogoutStep = serde_json::from_str(step).ok()?;
-        let issuer = Issuer::of(&context.sso.config.load())?;
+        let issuer = SamlIssuer::from_config(&context.sso.config.load())?;
         let entity_id = match &step {
-            LogoutStep::Request(logout) => Application::of_address(&logout.address).0,
-            LogoutStep::Response { application, .. } => application.as_str(),
+            LogoutStep::Request(logout) => SamlSp::parse_service_url(&logout.service_url).0,
+            LogoutStep::Response {
+                application: sp, ..
+            } => sp.as_str(),
         };
         let now = context.date();
-        let found = self
+        let result = self
             .inner
             .providers
-            .known(&context.sso.services, entity_id, now);
-        let application = Application::from(found.ok()?);
-        let (signing, keys) = (&application.terms.signing, self.inner.keys.load());
+            .resolve(&context.sso.services, entity_id, now);
+        let sp = SamlSp::from(result.ok()?);
+        let (signing, keys) = (&sp.settings.signing, self.inner.keys.load());
         let (url, form) = match step {
             LogoutStep::Request(logout) => {
-                let endpoint = application.provider.logout_service(None).ok()?;
-                let to = &endpoint.location;
-                let message = Message {
-                    kind: Kind::Request,
-                    draft: logout.request(&application, &issuer, to, now).write(),
+                let endpoint = sp.metadata.logout_service(None).ok()?;
+                let destination = &endpoint.location;
+                let message = OutgoingMessage {
+                    kind: SamlMessageKind::Request,
+                    xml: logout.into_request(&sp, &issuer, destination, now).write(),
                     relay_state: None,
-                    credential: keys.signing_if(signing.logout_requests, signing).ok()?,
+                    credential: keys
+                        .optional_signing_key(signing.logout_requests, signing)
+                        .ok()?,
                 };
-                message.sent_to(&endpoint.binding, to)?
+                message.encode(&endpoint.binding, destination)?
             }
             LogoutStep::Response {
                 request,
                 relay_state,
                 ..
             } => {
-                let endpoint = application.logout_response_endpoint()?;
-                let to = endpoint.for_responses();
+                let endpoint = sp.logout_response_endpoint()?;
+                let destination = endpoint.response_url();
                 let response = LogoutResponse {
-                    header: Header {
+                    header: MessageHeader {
                         id: generate_id(context),
                         issue_instant: now,
-                        destination: Some(to.to_owned()),
-                        issuer: application.issuer(&issuer),
+                        destination: Some(destination.to_owned()),
+                        issuer: sp.idp_entity_id(&issuer),
                     },
                     in_response_to: Some(request),
                     status: match is_partial {
-                        true => Status::failure(Code::Success, Detail::PartialLogout),
-                        false => Status::SUCCESS,
+                        true => SamlStatus::failure(
+                            SamlStatusCode::Success,
+                            SamlStatusDetail::PartialLogout,
+                        ),
+                        false => SamlStatus::SUCCESS,
                     },
                     signed: false,
                 };
-                let message = Message {
-                    kind: Kind::Response,
-                    draft: response.write(),
+                let message = OutgoingMessage {
+                    kind: SamlMessageKind::Response,
+                    xml: response.write(),
                     relay_state: relay_state.as_deref(),
-                    credential: keys.signing_if(signing.logout_responses, signing).ok()?,
+                    credential: keys
+                        .optional_signing_key(signing.logout_responses, signing)
+                        .ok()?,
                 };
-                message.sent_to(&endpoint.binding, to)?
+                message.encode(&endpoint.binding, destination)?
             }
         };
-        let name = application.title(&context.languages());
+        let name = sp.display_name(&context.languages());
         Some(LogoutHop { url, name, form })
     }
 }

@@ -2,7 +2,7 @@
 
 use castor_saml::address;
 
-use crate::application::Application;
+use crate::sp::SamlSp;
 use castor_config::Config;
 use castor_url::Url;
 use castor_web::paths::{
@@ -11,44 +11,45 @@ use castor_web::paths::{
 };
 
 /// The end of the usual entity id.
-const IDP: &str = "/idp";
+const DEFAULT_ENTITY_PATH: &str = "/idp";
 
 /// The names under which services know the identity provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Issuer {
+pub(crate) struct SamlIssuer {
     /// Its entity id.
     pub(crate) entity_id: String,
     /// The URL of Castor, as users see it.
-    base: String,
+    base_url: String,
     /// The same without the path.
     origin: String,
 }
 
-impl Issuer {
+impl SamlIssuer {
     /// `None` if neither `http.public_url` nor an entity id of the usual form tells the address of Castor: services
     /// compare addresses, so these must not depend on a request.
-    pub(crate) fn of(config: &Config) -> Option<Self> {
-        let own = config.saml.entity_id.as_deref();
+    pub(crate) fn from_config(config: &Config) -> Option<Self> {
+        let configured = config.saml.entity_id.as_deref();
         let base = match &config.http.public_url {
             Some(url) => url.0.as_str(),
-            None => own?.strip_suffix(IDP)?,
+            None => configured?.strip_suffix(DEFAULT_ENTITY_PATH)?,
         };
         Some(Self {
-            entity_id: own.map_or_else(|| format!("{base}{IDP}"), str::to_owned),
-            base: base.to_owned(),
+            entity_id: configured
+                .map_or_else(|| format!("{base}{DEFAULT_ENTITY_PATH}"), str::to_owned),
+            base_url: base.to_owned(),
             origin: Url::parse(base)?.root(),
         })
     }
 
     /// The URL of one of its paths.
     pub(crate) fn url(&self, path: &str) -> String {
-        format!("{}{path}", self.base)
+        format!("{}{path}", self.base_url)
     }
 
     /// Whether a message that names this destination is for the identity provider. Services that knew Shibboleth use
     /// the same paths at the root of the host.
-    pub(crate) fn is_at(&self, destination: &str) -> bool {
-        let own = [
+    pub(crate) fn matches_destination(&self, destination: &str) -> bool {
+        let paths = [
             SAML_REDIRECT_SSO,
             SAML_POST_SSO,
             SAML_SIMPLE_SIGN_SSO,
@@ -56,17 +57,17 @@ impl Issuer {
             SAML_REDIRECT_SLO,
             SAML_POST_SLO,
         ];
-        let mut urls = own
+        let mut urls = paths
             .iter()
-            .flat_map(|path| [&self.base, &self.origin].map(|at| format!("{at}{path}")));
-        urls.any(|url| address::is_same(&url, destination))
+            .flat_map(|path| [&self.base_url, &self.origin].map(|base| format!("{base}{path}")));
+        urls.any(|url| address::is_same_url(&url, destination))
     }
 }
 
-impl Application {
+impl SamlSp {
     /// What the identity provider calls itself to this service.
-    pub(crate) fn issuer(&self, issuer: &Issuer) -> String {
-        let own = self.terms.issuer.as_ref();
-        own.unwrap_or(&issuer.entity_id).clone()
+    pub(crate) fn idp_entity_id(&self, issuer: &SamlIssuer) -> String {
+        let configured = self.settings.issuer.as_ref();
+        configured.unwrap_or(&issuer.entity_id).clone()
     }
 }

@@ -7,55 +7,55 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use castor_saml::keys::{Certificate, Credential};
+use castor_saml::keys::{Certificate, SamlCredential};
 use jiff::Timestamp;
 use zeroize::Zeroizing;
 
-use castor_cluster::documents::saml_key::{KeyState, StoredKey};
-use castor_services::saml::{SigningTerms, Signs};
+use castor_cluster::documents::saml_key::{SamlKeyState, StoredSamlKey};
+use castor_services::saml::{SigningMode, SpSigningSettings};
 
 /// The keys in force.
 #[derive(Debug, Default)]
-pub(crate) struct Keys(ArcSwap<KeySet>);
+pub(crate) struct SamlKeys(ArcSwap<SamlKeySet>);
 
 /// The keys at one moment.
 #[derive(Debug, Default)]
-pub(crate) struct KeySet {
+pub(crate) struct SamlKeySet {
     /// The active one first.
-    all: Vec<Credential>,
+    credentials: Vec<SamlCredential>,
     /// Whether there is an active one.
-    is_active: bool,
+    has_active: bool,
 }
 
 /// No key signs for a service.
 #[derive(Debug, thiserror::Error)]
 #[error("there is no signing key for it; `castor saml list` shows the keys")]
-pub(crate) struct NoKey;
+pub(crate) struct NoSigningKeyError;
 
-impl Keys {
-    pub(crate) fn load(&self) -> Arc<KeySet> {
+impl SamlKeys {
+    pub(crate) fn load(&self) -> Arc<SamlKeySet> {
         self.0.load_full()
     }
 
     /// Puts the keys of these documents in force.
-    pub(crate) fn replace(&self, texts: &[Zeroizing<String>]) {
-        let mut read: Vec<(KeyState, String, Credential)> = Vec::new();
-        for text in texts {
-            match StoredKey::read(text) {
+    pub(crate) fn replace(&self, documents: &[Zeroizing<String>]) {
+        let mut keys: Vec<(SamlKeyState, String, SamlCredential)> = Vec::new();
+        for document in documents {
+            match StoredSamlKey::parse(document) {
                 Ok((stored, credential)) => {
                     let fingerprint = credential.certificate().fingerprint();
-                    read.push((stored.state, fingerprint, credential));
+                    keys.push((stored.state, fingerprint, credential));
                 }
                 Err(error) => tracing::error!(%error, "a SAML key cannot be used"),
             }
         }
         // The same order on every node.
-        read.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
-        self.0.store(Arc::new(KeySet {
-            is_active: read
+        keys.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
+        self.0.store(Arc::new(SamlKeySet {
+            has_active: keys
                 .first()
-                .is_some_and(|(state, ..)| *state == KeyState::Active),
-            all: read
+                .is_some_and(|(state, ..)| *state == SamlKeyState::Active),
+            credentials: keys
                 .into_iter()
                 .map(|(_, _, credential)| credential)
                 .collect(),
@@ -63,40 +63,43 @@ impl Keys {
     }
 }
 
-impl KeySet {
+impl SamlKeySet {
     /// The key that signs for a service, whose definition may name another one than the active one.
-    pub(crate) fn signing(&self, terms: &SigningTerms) -> Option<&Credential> {
-        if terms.key.is_none() && terms.algorithm.is_none() {
+    pub(crate) fn signing_key(&self, settings: &SpSigningSettings) -> Option<&SamlCredential> {
+        if settings.key.is_none() && settings.algorithm.is_none() {
             return self.active();
         }
-        let mut all = self.all.iter();
-        all.find(|credential| terms.takes(credential.certificate()))
+        let mut credentials = self.credentials.iter();
+        credentials.find(|credential| settings.allows_key(credential.certificate()))
     }
 
     /// The key for a message that the definition may leave unsigned.
-    pub(crate) fn signing_if(
+    pub(crate) fn optional_signing_key(
         &self,
-        signs: Signs,
-        terms: &SigningTerms,
-    ) -> Result<Option<&Credential>, NoKey> {
-        match signs.decide(None) {
-            true => self.signing(terms).map(Some).ok_or(NoKey),
+        policy: SigningMode,
+        settings: &SpSigningSettings,
+    ) -> Result<Option<&SamlCredential>, NoSigningKeyError> {
+        match policy.should_sign(None) {
+            true => self
+                .signing_key(settings)
+                .map(Some)
+                .ok_or(NoSigningKeyError),
             false => Ok(None),
         }
     }
 
     /// The key that signs where no definition says otherwise.
-    pub(crate) fn active(&self) -> Option<&Credential> {
-        self.all.first().filter(|_| self.is_active)
+    pub(crate) fn active(&self) -> Option<&SamlCredential> {
+        self.credentials.first().filter(|_| self.has_active)
     }
 
     /// When the certificate of the active key ends.
-    pub(crate) fn ends(&self) -> Option<Timestamp> {
+    pub(crate) fn expires_at(&self) -> Option<Timestamp> {
         Some(self.active()?.certificate().not_after())
     }
 
     /// The certificates for the metadata.
-    pub(crate) fn published(&self) -> impl Iterator<Item = &Certificate> {
-        self.all.iter().map(Credential::certificate)
+    pub(crate) fn certificates(&self) -> impl Iterator<Item = &Certificate> {
+        self.credentials.iter().map(SamlCredential::certificate)
     }
 }

@@ -18,26 +18,26 @@
 //! `keys` has the keys that sign, [`castor_metadata`] the metadata of the services, `release` what they learn,
 //! `name_id` and `attributes` how that is written, `notices` how they are told of a logout, `front_channel` what the browser brings them then.
 
-mod answer;
-mod application;
 mod attribute_notice;
 mod attributes;
 mod checks;
 mod contexts;
+mod display;
+mod dry_run;
 mod ecp;
 mod error;
 mod front_channel;
 mod issuer;
 mod keys;
+mod logout_requests;
 mod metadata;
 mod name_id;
-mod notices;
-mod recipient;
 mod release;
 mod request;
+mod response;
 mod single_logout;
 mod single_sign_on;
-mod trial;
+mod sp;
 
 use std::sync::Arc;
 
@@ -46,48 +46,48 @@ use axum::{Extension, Router};
 use jiff::Timestamp;
 use zeroize::Zeroizing;
 
-use castor_api::saml::Report;
+use castor_api::saml::SamlReport;
 use castor_config::Config;
-use castor_metadata::Providers;
-use castor_services::Registry;
+use castor_metadata::MetadataResolver;
+use castor_services::ServiceRegistry;
 use castor_sso::sign_in::Sso;
 use castor_web::paths::{
     SAML_ECP, SAML_ERROR, SAML_METADATA, SAML_POST_SLO, SAML_POST_SSO, SAML_REDIRECT_SLO,
     SAML_REDIRECT_SSO, SAML_SHIBBOLETH, SAML_SIMPLE_SIGN_SSO, SAML_UNSOLICITED,
 };
-use issuer::Issuer;
-use keys::Keys;
+use issuer::SamlIssuer;
+use keys::SamlKeys;
 
 /// The identity provider; cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Saml {
+pub struct SamlIdp {
     inner: Arc<Inner>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    keys: Keys,
-    providers: Providers,
+    keys: SamlKeys,
+    providers: MetadataResolver,
 }
 
 /// What an operator should look at.
 #[derive(Clone, Debug)]
-pub struct SamlState {
+pub struct SamlHealth {
     /// A line for each service or source that cannot be used.
     pub problems: Option<String>,
     /// When the certificate of the key that signs ends.
-    pub certificate_ends: Option<Timestamp>,
+    pub certificate_expires_at: Option<Timestamp>,
     /// When the first metadata ends.
-    pub metadata_ends: Option<Timestamp>,
+    pub metadata_expires_at: Option<Timestamp>,
     /// When the publisher that has not answered for longest did so.
-    pub metadata_fetched: Option<Timestamp>,
+    pub oldest_metadata_fetch: Option<Timestamp>,
     /// How many servers gave no metadata, or none that can be accepted, when this node tried last.
-    pub metadata_failing: usize,
+    pub failing_sources: usize,
 }
 
-impl Saml {
+impl SamlIdp {
     /// An identity provider for the services of this metadata.
-    pub fn new(providers: Providers) -> Self {
+    pub fn new(providers: MetadataResolver) -> Self {
         Self {
             inner: Arc::new(Inner {
                 providers,
@@ -98,7 +98,7 @@ impl Saml {
 
     /// Its endpoints, below the prefix and at the root of the host, where a Shibboleth identity provider has them.
     pub fn router(&self, sso: &Arc<Sso>) -> Router {
-        let table: [(&str, MethodRouter<Arc<Sso>>); 10] = [
+        let routes: [(&str, MethodRouter<Arc<Sso>>); 10] = [
             (SAML_METADATA, get(metadata::get)),
             (SAML_SHIBBOLETH, get(metadata::get)),
             (SAML_ERROR, get(error::get)),
@@ -115,7 +115,7 @@ impl Saml {
         ];
         let prefix = sso.prefix();
         let mut router = Router::new();
-        for (path, endpoint) in table {
+        for (path, endpoint) in routes {
             if !prefix.is_empty() {
                 router = router.route(&format!("{prefix}{path}"), endpoint.clone());
             }
@@ -126,26 +126,26 @@ impl Saml {
     }
 
     /// The services that this node knows, for operators.
-    pub fn report(&self, config: &Config, now: Timestamp) -> Report {
-        let issuer = Issuer::of(config);
+    pub fn report(&self, config: &Config, now: Timestamp) -> SamlReport {
+        let issuer = SamlIssuer::from_config(config);
         let mut applications = self.inner.providers.report(now);
         applications.extend(self.inner.providers.failures());
-        Report {
+        SamlReport {
             entity_id: issuer.map(|issuer| issuer.entity_id),
             applications,
-            ..Report::default()
+            ..SamlReport::default()
         }
     }
 
     /// What an operator should look at.
-    pub fn state(&self, now: Timestamp) -> SamlState {
+    pub fn health(&self, now: Timestamp) -> SamlHealth {
         let problems = self.inner.providers.problems(now);
-        SamlState {
+        SamlHealth {
             problems: (!problems.is_empty()).then(|| problems.join("\n")),
-            certificate_ends: self.inner.keys.load().ends(),
-            metadata_ends: self.inner.providers.ends(),
-            metadata_fetched: self.inner.providers.fetched(),
-            metadata_failing: self.inner.providers.failures().len(),
+            certificate_expires_at: self.inner.keys.load().expires_at(),
+            metadata_expires_at: self.inner.providers.earliest_expiry(),
+            oldest_metadata_fetch: self.inner.providers.oldest_fetch(),
+            failing_sources: self.inner.providers.failures().len(),
         }
     }
 
@@ -155,12 +155,12 @@ impl Saml {
     }
 
     /// Puts the metadata in force as it is now. Blocking.
-    pub fn refresh(&self, services: &Registry, now: Timestamp) {
+    pub fn refresh(&self, services: &ServiceRegistry, now: Timestamp) {
         self.inner.providers.refresh(services, now);
     }
 
     /// Fetches again what is due, as far as it is the turn of this node.
-    pub async fn fetch_due(&self, services: &Registry, now: Timestamp) {
+    pub async fn fetch_due(&self, services: &ServiceRegistry, now: Timestamp) {
         self.inner.providers.fetch_due(services, now).await;
     }
 }

@@ -3,15 +3,15 @@
 use axum::Extension;
 use axum::response::Response;
 use castor_saml::binding::{POST, REDIRECT, SIMPLE_SIGN, SOAP};
-use castor_saml::metadata::{Endpoint, IdentityProvider};
+use castor_saml::metadata::{LocalIdpMetadata, SamlEndpoint};
 
-use crate::Saml;
-use crate::error::PLACEHOLDERS;
-use crate::issuer::Issuer;
+use crate::SamlIdp;
+use crate::error::ERROR_URL_QUERY;
+use crate::issuer::SamlIssuer;
 use castor_config::Config;
 use castor_sso::sign_in::institution::institution;
 use castor_sso::sign_in::request::HttpRequest;
-use castor_web::pages::ErrorKind;
+use castor_web::pages::ErrorPageKind;
 use castor_web::paths::{
     SAML_ECP, SAML_ERROR, SAML_POST_SLO, SAML_POST_SSO, SAML_REDIRECT_SLO, SAML_REDIRECT_SSO,
     SAML_SIMPLE_SIGN_SSO,
@@ -26,36 +26,36 @@ const NAME_ID_FORMATS: [&str; 4] = [
 ];
 
 /// Answers `GET /idp/metadata`.
-pub(crate) async fn get(Extension(saml): Extension<Saml>, request: HttpRequest) -> Response {
+pub(crate) async fn get(Extension(idp): Extension<SamlIdp>, request: HttpRequest) -> Response {
     let context = request.context();
-    let Some(text) = saml.metadata(&context.sso.config.load()) else {
+    let Some(text) = idp.metadata(&context.sso.config.load()) else {
         tracing::info!("no SAML metadata: set http.public_url, and run `castor saml keys init`");
-        return context.error(ErrorKind::Missing);
+        return context.error(ErrorPageKind::NotFound);
     };
     context.saml_metadata(text.into_bytes())
 }
 
-impl Saml {
+impl SamlIdp {
     /// The metadata of the identity provider; `None` while it has no address or no key.
     pub fn metadata(&self, config: &Config) -> Option<String> {
-        let (issuer, keys) = (Issuer::of(config)?, self.inner.keys.load());
+        let (issuer, keys) = (SamlIssuer::from_config(config)?, self.inner.keys.load());
         keys.active()?;
-        let endpoint = |binding: &str, path: &str| Endpoint {
+        let endpoint = |binding: &str, path: &str| SamlEndpoint {
             binding: binding.to_owned(),
             location: issuer.url(path),
             response_location: None,
         };
-        let identity_provider = IdentityProvider {
+        let metadata = LocalIdpMetadata {
             entity_id: issuer.entity_id.clone(),
             scopes: config.saml.scopes.clone(),
-            error_url: Some(issuer.url(SAML_ERROR) + PLACEHOLDERS),
-            signing: keys.published().cloned().collect(),
+            error_url: Some(issuer.url(SAML_ERROR) + ERROR_URL_QUERY),
+            signing: keys.certificates().cloned().collect(),
             logout_services: vec![
                 endpoint(REDIRECT, SAML_REDIRECT_SLO),
                 endpoint(POST, SAML_POST_SLO),
             ],
             name_id_formats: NAME_ID_FORMATS.map(str::to_owned).to_vec(),
-            sign_on_services: vec![
+            sso_services: vec![
                 endpoint(REDIRECT, SAML_REDIRECT_SSO),
                 endpoint(POST, SAML_POST_SSO),
                 endpoint(SIMPLE_SIGN, SAML_SIMPLE_SIGN_SSO),
@@ -63,6 +63,6 @@ impl Saml {
             ],
             ..institution(config)
         };
-        Some(identity_provider.write())
+        Some(metadata.write())
     }
 }

@@ -4,42 +4,45 @@ use axum::Extension;
 use axum::response::Response;
 use castor_proto::delta::ServiceUse;
 use castor_proto::ticket::TicketKey;
-use castor_saml::binding::redirect::Received;
-use castor_saml::binding::{self, Kind};
+use castor_saml::binding::redirect::RedirectMessage;
+use castor_saml::binding::{self, SamlMessageKind};
 use castor_saml::message::{LogoutRequest, LogoutResponse};
-use castor_saml::metadata::Wish;
+use castor_saml::metadata::RequestedAcs;
 use castor_saml::signature::verify;
-use castor_saml::xml::{Limits, read};
+use castor_saml::xml::{XmlLimits, parse};
 
-use crate::Saml;
-use crate::application::Application;
+use crate::SamlIdp;
+use crate::checks::audit_untrusted;
 use crate::checks::check_header;
-use crate::checks::record_forgery;
-use crate::checks::refuse_message;
-use crate::checks::{is_inconclusive, sender};
+use crate::checks::reject_message;
+use crate::checks::{is_inconclusive, sniff_issuer};
 use crate::front_channel::LogoutStep;
-use crate::issuer::Issuer;
+use crate::issuer::SamlIssuer;
 use crate::name_id::session_index;
 use crate::single_sign_on::malformed;
 use crate::single_sign_on::read_post;
-use crate::single_sign_on::refuse_malformed;
-use castor_cluster::tickets::{Found, began_in};
+use crate::single_sign_on::reject_malformed;
+use crate::sp::SamlSp;
+use castor_cluster::tickets::{SessionLookup, original_session};
 use castor_sso::gate::{self, SsoSession};
-use castor_sso::sign_in::front_logout::Last;
-use castor_sso::sign_in::logout::{Outcome, Way};
+use castor_sso::sign_in::front_logout::LogoutDestination;
+use castor_sso::sign_in::logout::{LogoutInitiator, LogoutOutcome};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, set_cookie};
 use castor_sso::sign_in::target::LoginRefusal;
 use castor_url::Url;
 use castor_web::cookies;
 use castor_web::form;
-use castor_web::pages::ErrorKind;
+use castor_web::pages::ErrorPageKind;
 use castor_web::paths::{SAML_POST_SLO, SAML_REDIRECT_SLO};
 
 /// The query of a form that Castor's own page has sent again.
-const AGAIN: &str = "again";
+const REPOST_QUERY: &str = "again";
 
 /// Answers `GET …/Redirect/SLO`.
-pub(crate) async fn redirect(Extension(saml): Extension<Saml>, received: HttpRequest) -> Response {
+pub(crate) async fn redirect(
+    Extension(idp): Extension<SamlIdp>,
+    received: HttpRequest,
+) -> Response {
     let context = received.context();
     let query = received.head.uri.query().unwrap_or_default();
     let prefix = context.sso.prefix();
@@ -47,244 +50,261 @@ pub(crate) async fn redirect(Extension(saml): Extension<Saml>, received: HttpReq
         // The browser sends its cookies only to paths below the prefix.
         return context.redirect(&format!("{prefix}{SAML_REDIRECT_SLO}?{query}"));
     }
-    if query.is_empty() || form::only(query.as_bytes(), Kind::Response.parameter()).is_some() {
+    if query.is_empty()
+        || form::find_single(query.as_bytes(), SamlMessageKind::Response.parameter()).is_some()
+    {
         // A service sends the browser back.
         let received = binding::redirect::decode(query);
-        let is_told = !received.is_ok_and(|received| refuses(&received));
-        return context.next_stop(is_told).await;
+        let succeeded = !received.is_ok_and(|received| is_failure_response(&received));
+        return context.continue_logout(succeeded).await;
     }
     match binding::redirect::decode(query) {
-        Ok(received) => saml.end(&context, &received, true).await,
+        Ok(received) => idp.handle_logout_message(&context, &received, true).await,
         Err(error) => {
-            let message = binding::redirect::message(query).unwrap_or_default();
-            refuse_malformed(&context, &error.to_string(), &message)
+            let message = binding::redirect::extract_message(query).unwrap_or_default();
+            reject_malformed(&context, &error.to_string(), &message)
         }
     }
 }
 
 /// Answers `POST …/POST/SLO`.
-pub(crate) async fn post(Extension(saml): Extension<Saml>, mut received: HttpRequest) -> Response {
+pub(crate) async fn post(
+    Extension(idp): Extension<SamlIdp>,
+    mut received: HttpRequest,
+) -> Response {
     let body = received.take_body();
     let context = received.context();
-    let is_again = received.head.uri.query() == Some(AGAIN);
+    let is_repost = received.head.uri.query() == Some(REPOST_QUERY);
     match read_post(&context, body).await {
         Ok(mut received) => {
             // The signature is inside the message here.
             received.signature = None;
-            saml.end(&context, &received, is_again).await
+            idp.handle_logout_message(&context, &received, is_repost)
+                .await
         }
-        Err(refusal) => *refusal,
+        Err(response) => *response,
     }
 }
 
 /// Whether a service answers that it did not sign the user out. Nobody checks who wrote the answer: it changes only
 /// what others are told of this logout.
-fn refuses(received: &Received) -> bool {
-    let root = read(&received.message, &Limits::MESSAGE).ok();
-    let response = root.and_then(|root| LogoutResponse::read(&root).ok());
-    response.is_some_and(|response| response.refusal().is_some())
+fn is_failure_response(received: &RedirectMessage) -> bool {
+    let root = parse(&received.message, &XmlLimits::MESSAGE).ok();
+    let response = root.and_then(|root| LogoutResponse::parse(&root).ok());
+    response.is_some_and(|response| response.failure_reason().is_some())
 }
 
 /// A request to log out.
 struct ReceivedLogout {
-    application: Application,
+    sp: SamlSp,
     request: LogoutRequest,
     /// Whether its service wrote it for certain. Otherwise the user is asked first.
-    is_proven: bool,
+    is_signed: bool,
 }
 
 impl ReceivedLogout {
     /// Where the browser ends after the logout: at the service, with the answer if it takes one.
-    fn last(&self, relay_state: Option<&str>) -> Option<Last> {
-        let (provider, terms) = (&self.application.provider, &self.application.terms);
-        if self.application.logout_response_endpoint().is_some() {
-            let answer = LogoutStep::Response {
+    fn final_destination(&self, relay_state: Option<&str>) -> Option<LogoutDestination> {
+        let (provider, settings) = (&self.sp.metadata, &self.sp.settings);
+        if self.sp.logout_response_endpoint().is_some() {
+            let response = LogoutStep::Response {
                 application: provider.entity_id.clone(),
                 request: self.request.header.id.clone(),
                 relay_state: relay_state.map(str::to_owned),
             };
-            return Some(Last::Errand(answer.to_text()));
+            return Some(LogoutDestination::Response(response.to_json()));
         }
-        let consumer = provider.consumer(Wish::default()).ok();
-        let front =
+        let consumer = provider.select_acs(RequestedAcs::default()).ok();
+        let home_page =
             consumer.and_then(|consumer| Some(Url::parse(&consumer.location)?.root() + "/"));
-        front.filter(|_| terms.logout.answered).map(Last::Url)
+        home_page
+            .filter(|_| settings.logout.sends_response)
+            .map(LogoutDestination::Url)
     }
 }
 
-impl Saml {
+impl SamlIdp {
     /// `has_cookies` is false where the browser may have kept them back.
-    async fn end(
+    async fn handle_logout_message(
         &self,
         context: &RequestContext<'_>,
-        received: &Received,
+        received: &RedirectMessage,
         has_cookies: bool,
     ) -> Response {
-        let wanted = match received.kind {
-            Kind::Request => cookies::NAME,
-            Kind::Response => cookies::ROUND,
+        let cookie_name = match received.kind {
+            SamlMessageKind::Request => cookies::NAME,
+            SamlMessageKind::Response => cookies::LOGOUT_CHAIN,
         };
-        let mut found = cookies::values(context.headers, wanted);
-        let has_cookies = has_cookies || found.next().is_some();
-        if received.kind == Kind::Response {
+        let mut values = cookies::values(context.headers, cookie_name);
+        let has_cookies = has_cookies || values.next().is_some();
+        if received.kind == SamlMessageKind::Response {
             // A service sends the browser back.
             return match has_cookies {
-                true => context.next_stop(!refuses(received)).await,
-                false => post_again(context, received),
+                true => {
+                    context
+                        .continue_logout(!is_failure_response(received))
+                        .await
+                }
+                false => render_repost_form(context, received),
             };
         }
-        let asked = match self.asked(context, received) {
-            Ok(asked) => asked,
-            Err(refused) => {
-                let sender = sender(&received.message);
-                return refuse_message(context, &refused, sender.as_deref());
+        let logout = match self.check_logout_request(context, received) {
+            Ok(logout) => logout,
+            Err(refusal) => {
+                let sender = sniff_issuer(&received.message);
+                return reject_message(context, &refusal, sender.as_deref());
             }
         };
         if !has_cookies {
-            return post_again(context, received);
+            return render_repost_form(context, received);
         }
-        let presented = context.presented();
-        let session = match presented.held() {
+        let cookie = context.read_session_cookie();
+        let session = match cookie.id_for_logout() {
             Some(id) => gate::find_session(context, id).await,
-            None => Found::Gone,
+            None => SessionLookup::Ended,
         };
         let outcome = match session {
-            Found::Live(session) | Found::Idle(session)
-                if self.is_meant(context, &asked, &session) =>
+            SessionLookup::Live(session) | SessionLookup::Idle(session)
+                if self.matches_session(context, &logout, &session) =>
             {
-                if !asked.is_proven {
-                    return ask_to_confirm(context, &asked, received.relay_state.as_deref());
+                if !logout.is_signed {
+                    return render_confirmation(context, &logout, received.relay_state.as_deref());
                 }
-                let asked_by = Some(asked.application.provider.entity_id.clone());
-                match context.end(&presented, Way::Browser, asked_by).await {
+                let initiator = Some(logout.sp.metadata.entity_id.clone());
+                match context
+                    .end_session(&cookie, LogoutInitiator::Browser, initiator)
+                    .await
+                {
                     Ok(outcome) => outcome,
                     Err(error) => {
                         // Log reference: tickets/session-end | The node is temporarily unable to serve | Run `castor sessions end` again,
                         // unless the message says that Castor will try again
                         tracing::warn!(%error, "a session could not be ended");
-                        return context.error(ErrorKind::Unready);
+                        return context.error(ErrorPageKind::NotReady);
                     }
                 }
             }
             // The session that the service means has ended before, which is what it wants.
-            Found::Live(_) | Found::Idle(_) | Found::Gone => Outcome::default(),
+            SessionLookup::Live(_) | SessionLookup::Idle(_) | SessionLookup::Ended => {
+                LogoutOutcome::default()
+            }
             // A missing member may have it. The tombstone ends it there when the partition heals.
-            Found::Unplaced if asked.is_proven => {
-                match context.end(&presented, Way::Browser, None).await {
+            SessionLookup::NotFound if logout.is_signed => {
+                match context
+                    .end_session(&cookie, LogoutInitiator::Browser, None)
+                    .await
+                {
                     Ok(outcome) => outcome,
-                    Err(_) => return context.error(ErrorKind::Unready),
+                    Err(_) => return context.error(ErrorPageKind::NotReady),
                 }
             }
-            Found::Unplaced => {
-                return ask_to_confirm(context, &asked, received.relay_state.as_deref());
+            SessionLookup::NotFound => {
+                return render_confirmation(context, &logout, received.relay_state.as_deref());
             }
-            Found::Undecided => return context.error(ErrorKind::Unready),
+            SessionLookup::Undecided => return context.error(ErrorPageKind::NotReady),
         };
-        let ended = outcome.had_session();
-        let last = asked.last(received.relay_state.as_deref());
-        let mut response = context.leave(outcome, last).await;
-        if ended {
+        let had_session = outcome.had_session();
+        let destination = logout.final_destination(received.relay_state.as_deref());
+        let mut response = context.respond_to_logout(outcome, destination).await;
+        if had_session {
             set_cookie(&mut response, context.sso.cookies().remove());
         }
-        set_cookie(&mut response, context.forget_attempts());
-        set_cookie(&mut response, context.forget_interrupts());
+        set_cookie(&mut response, context.clear_attempt_cookie());
+        set_cookie(&mut response, context.clear_interrupt_cookie());
         response
     }
 
     /// Checks a request. Anybody can write one without a good signature, and put a link to it into any page.
-    fn asked(
+    fn check_logout_request(
         &self,
         context: &RequestContext<'_>,
-        received: &Received,
+        received: &RedirectMessage,
     ) -> Result<ReceivedLogout, LoginRefusal> {
-        let root = read(&received.message, &Limits::MESSAGE).map_err(|error| malformed(&error))?;
-        let request = LogoutRequest::read(&root).map_err(|error| malformed(&error))?;
-        let application = self.application(context, &request.header.issuer)?;
-        let certificates = &application.provider.signing;
-        let (sha1, skew) = (application.terms.signing.sha1, application.terms.skew());
-        let verified = match &received.signature {
+        let root =
+            parse(&received.message, &XmlLimits::MESSAGE).map_err(|error| malformed(&error))?;
+        let request = LogoutRequest::parse(&root).map_err(|error| malformed(&error))?;
+        let sp = self.find_sp(context, &request.header.issuer)?;
+        let certificates = &sp.metadata.signing;
+        let (sha1, skew) = (sp.settings.signing.sha1, sp.settings.skew());
+        let result = match &received.signature {
             Some(signature) => signature.verify(certificates, sha1),
             None => verify(&root, certificates, sha1),
         };
-        let is_proven = match verified {
+        let is_signed = match result {
             Err(error) if is_inconclusive(&error) => false,
-            verified => {
-                verified.map_err(|error| record_forgery(context, &application, &error))?;
+            result => {
+                result.map_err(|error| audit_untrusted(context, &sp, &error))?;
                 true
             }
         };
-        check_header(context, &request.header, is_proven, skew).map_err(|says| malformed(&says))?;
+        check_header(context, &request.header, is_signed, skew)
+            .map_err(|message| malformed(&message))?;
         if request
             .not_on_or_after
-            .is_some_and(|end| end <= context.date() - skew)
+            .is_some_and(|expiry| expiry <= context.date() - skew)
         {
             return Err(malformed(&"the logout request has expired"));
         }
         Ok(ReceivedLogout {
-            application,
+            sp,
             request,
-            is_proven,
+            is_signed,
         })
     }
 
     /// Whether the service means this session: by its index, and by the name of the user. It may know both from a
     /// session that this one has replaced. Without an index, the name is enough: the request ends the session of its browser.
-    fn is_meant(
+    fn matches_session(
         &self,
         context: &RequestContext<'_>,
-        asked: &ReceivedLogout,
+        logout: &ReceivedLogout,
         session: &SsoSession,
     ) -> bool {
-        let (application, request) = (&asked.application, &asked.request);
-        let entity_id = &application.provider.entity_id;
+        let (sp, request) = (&logout.sp, &logout.request);
+        let entity_id = &sp.metadata.entity_id;
         let config = context.sso.config.load();
-        let release = self.release(
-            &config,
-            application,
-            session.name_at(&application.registered),
-            None,
-        );
-        let issuer = Issuer::of(&config);
+        let release = self.release(&config, sp, session.name_at(&sp.service), None);
+        let issuer = SamlIssuer::from_config(&config);
         let (Some(issuer), Some(release)) = (issuer, release) else {
             return false;
         };
         let names = release.names;
-        let is_known = |key: &TicketKey, format: Option<&str>| {
+        let matches = |key: &TicketKey, format: Option<&str>| {
             let indexes = &request.session_indexes;
-            let format = application.issued_format(format);
-            let name = application.name_id(&issuer, key, &names, format);
+            let format = sp.issued_format(format);
+            let name = sp.name_id(&issuer, key, &names, format);
             (indexes.is_empty() || indexes.contains(&session_index(key, entity_id)))
                 && name.value == request.name_id.value
         };
         let key = session.id().key();
         let visited = session.visits(context);
-        let is_visit = |(_, used): &(_, ServiceUse)| {
-            let (visited, format) = Application::of_address(&used.url);
-            visited == entity_id && is_known(&began_in(used, &key), format)
+        let matches_visit = |(_, visit): &(_, ServiceUse)| {
+            let (visited, format) = SamlSp::parse_service_url(&visit.url);
+            visited == entity_id && matches(&original_session(visit, &key), format)
         };
         // The session lists only the last services.
-        visited.iter().any(is_visit) || is_known(&key, request.name_id.format.as_deref())
+        visited.iter().any(matches_visit) || matches(&key, request.name_id.format.as_deref())
     }
 }
 
 /// Asks the user whether to log out, as the service may want.
-fn ask_to_confirm(
+fn render_confirmation(
     context: &RequestContext<'_>,
-    asked: &ReceivedLogout,
+    logout: &ReceivedLogout,
     relay_state: Option<&str>,
 ) -> Response {
-    let provider = &asked.application.provider;
-    let last = asked.last(relay_state);
-    let page = context.ask_for_application(Some(&provider.entity_id), last);
-    page.unwrap_or_else(|| context.error(ErrorKind::Failed))
+    let provider = &logout.sp.metadata;
+    let destination = logout.final_destination(relay_state);
+    let page = context.confirm_service_logout(Some(&provider.entity_id), destination);
+    page.unwrap_or_else(|| context.error(ErrorPageKind::Internal))
 }
 
 /// Lets a page of Castor send the form again. Browsers may keep cookies back when another site posts a form, or for
 /// a path outside the prefix.
-fn post_again(context: &RequestContext<'_>, received: &Received) -> Response {
+fn render_repost_form(context: &RequestContext<'_>, received: &RedirectMessage) -> Response {
     let text = String::from_utf8_lossy(&received.message);
     let relay_state = received.relay_state.as_deref();
-    let fields = binding::post::fields(received.kind, &text, relay_state);
-    let to = format!("{}{SAML_POST_SLO}?{AGAIN}", context.sso.prefix());
-    context.post_page(&to, &context.sso.config.load().web.title, fields)
+    let fields = binding::post::form_fields(received.kind, &text, relay_state);
+    let action = format!("{}{SAML_POST_SLO}?{REPOST_QUERY}", context.sso.prefix());
+    context.auto_post_page(&action, &context.sso.config.load().web.title, fields)
 }

@@ -5,124 +5,135 @@
 
 use axum::Extension;
 use axum::response::Response;
-use castor_saml::binding::{self, Kind, redirect::Received};
+use castor_saml::binding::{self, SamlMessageKind, redirect::RedirectMessage};
 use castor_saml::message::AuthnRequest;
-use castor_saml::metadata::Wish;
-use castor_saml::xml::{Limits, read};
+use castor_saml::metadata::RequestedAcs;
+use castor_saml::xml::{XmlLimits, parse};
 use http::StatusCode;
 
-use crate::Saml;
-use crate::checks::record_forgery;
-use crate::checks::refuse_message;
-use crate::checks::{CheckedRequest, ReceivedRequest, sender};
-use crate::request::Request;
-use castor_sso::sign_in::login::warn::Consent;
+use crate::SamlIdp;
+use crate::checks::audit_untrusted;
+use crate::checks::reject_message;
+use crate::checks::{CheckedRequest, ReceivedRequest, sniff_issuer};
+use crate::request::PendingAuthnRequest;
+use castor_sso::sign_in::login::warn::ConsentResponse;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_sso::sign_in::target::LoginRefusal;
-use castor_web::cookies::Presented;
+use castor_web::cookies::SessionCookie;
 use castor_web::form::{self, Form, FormError};
 use castor_web::paths::LOGIN;
 
 /// Answers `GET …/Redirect/SSO`.
-pub(crate) async fn redirect(Extension(saml): Extension<Saml>, received: HttpRequest) -> Response {
+pub(crate) async fn redirect(
+    Extension(idp): Extension<SamlIdp>,
+    received: HttpRequest,
+) -> Response {
     let context = received.context();
     let query = received.head.uri.query().unwrap_or_default();
     let received = match binding::redirect::decode(query) {
         Ok(received) => received,
         Err(error) => {
-            let message = binding::redirect::message(query).unwrap_or_default();
-            return refuse_malformed(&context, &error.to_string(), &message);
+            let message = binding::redirect::extract_message(query).unwrap_or_default();
+            return reject_malformed(&context, &error.to_string(), &message);
         }
     };
-    saml.answer_request(&context, &received).await
+    idp.handle_authn_request(&context, &received).await
 }
 
 /// Answers `POST …/POST/SSO` and `POST …/POST-SimpleSign/SSO`. The signature may be inside the message or beside it.
-pub(crate) async fn post(Extension(saml): Extension<Saml>, mut received: HttpRequest) -> Response {
+pub(crate) async fn post(
+    Extension(idp): Extension<SamlIdp>,
+    mut received: HttpRequest,
+) -> Response {
     let body = received.take_body();
     let context = received.context();
     match read_post(&context, body).await {
-        Ok(received) => saml.answer_request(&context, &received).await,
-        Err(refusal) => *refusal,
+        Ok(received) => idp.handle_authn_request(&context, &received).await,
+        Err(response) => *response,
     }
 }
 
 /// Answers `GET …/Unsolicited/SSO`: Castor's side begins, for services that cannot.
 pub(crate) async fn unsolicited(
-    Extension(saml): Extension<Saml>,
-    received: HttpRequest,
+    Extension(idp): Extension<SamlIdp>,
+    request: HttpRequest,
 ) -> Response {
-    let context = received.context();
-    let query = match received.query() {
+    let context = request.context();
+    let query = match request.query() {
         Ok(query) => query,
-        Err(error) => return refuse_malformed(&context, &error.to_string(), b""),
+        Err(error) => return reject_malformed(&context, &error.to_string(), b""),
     };
-    if let Ok(Some(entity_id)) = parameter(&query, "providerId")
-        && saml.inner.providers.can_ask()
+    if let Ok(Some(entity_id)) = trimmed_param(&query, "providerId")
+        && idp.inner.providers.has_mdq_source()
     {
-        let wish = Wish {
-            url: parameter(&query, "shire").ok().flatten(),
-            ..Wish::default()
+        let acs = RequestedAcs {
+            url: trimmed_param(&query, "shire").ok().flatten(),
+            ..RequestedAcs::default()
         };
-        let fits = |known: &castor_metadata::Application| known.provider.consumer(wish).is_ok();
+        let matches = |sp: &castor_metadata::ResolvedSp| sp.metadata.select_acs(acs).is_ok();
         let (services, now) = (&context.sso.services, context.date());
-        saml.inner
+        idp.inner
             .providers
-            .ask_for(services, entity_id, now, fits)
+            .query_mdq(services, entity_id, now, matches)
             .await;
     }
-    let sender = query.one("providerId").ok().flatten();
-    saml.continue_login(&context, saml.begin(&context, &query), sender)
+    let sender = query.single("providerId").ok().flatten();
+    idp.continue_login(&context, idp.check_unsolicited(&context, &query), sender)
         .await
 }
 
 /// A parameter of a link without the blanks around it.
-fn parameter<'a>(query: &'a Form, name: &'static str) -> Result<Option<&'a str>, FormError> {
+fn trimmed_param<'a>(query: &'a Form, name: &'static str) -> Result<Option<&'a str>, FormError> {
     Ok(query
-        .one(name)?
+        .single(name)?
         .map(str::trim)
         .filter(|value| !value.is_empty()))
 }
 
 /// A message that cannot be read, or not be accepted, whoever wrote it.
-pub(crate) fn malformed(says: &dyn std::fmt::Display) -> LoginRefusal {
-    LoginRefusal::Malformed(format!("SAML: {says}"))
+pub(crate) fn malformed(reason: &dyn std::fmt::Display) -> LoginRefusal {
+    LoginRefusal::Malformed(format!("SAML: {reason}"))
 }
 
 /// Refuses a message that cannot be read.
-pub(crate) fn refuse_malformed(
+pub(crate) fn reject_malformed(
     context: &RequestContext<'_>,
-    says: &str,
+    reason: &str,
     message: &[u8],
 ) -> Response {
-    refuse_message(context, &malformed(&says), sender(message).as_deref())
+    reject_message(
+        context,
+        &malformed(&reason),
+        sniff_issuer(message).as_deref(),
+    )
 }
 
 /// The message in a posted form.
 pub(crate) async fn read_post(
     context: &RequestContext<'_>,
     body: axum::body::Body,
-) -> Result<Received, Box<Response>> {
+) -> Result<RedirectMessage, Box<Response>> {
     let limit = context.sso.config.load().http.max_body.0;
     let Some(body) = form::read_body(body, limit).await else {
-        let mut refusal = refuse_malformed(context, "the form is longer than http.max_body", b"");
-        *refusal.status_mut() = StatusCode::PAYLOAD_TOO_LARGE;
-        return Err(Box::new(refusal));
+        let mut response = reject_malformed(context, "the form is longer than http.max_body", b"");
+        *response.status_mut() = StatusCode::PAYLOAD_TOO_LARGE;
+        return Err(Box::new(response));
     };
-    let read = || {
+    let decode = || {
         let form = Form::parse(&body).map_err(|error| error.to_string())?;
-        let field = |name| form.one(name).map_err(|error| error.to_string());
+        let field = |name| form.single(name).map_err(|error| error.to_string());
         let (kind, text) = match (field("SAMLRequest")?, field("SAMLResponse")?) {
-            (Some(text), None) => (Kind::Request, text),
-            (None, Some(text)) => (Kind::Response, text),
+            (Some(text), None) => (SamlMessageKind::Request, text),
+            (None, Some(text)) => (SamlMessageKind::Response, text),
             _ => return Err("either SAMLRequest or SAMLResponse is required".to_owned()),
         };
         let relay_state = field("RelayState")?;
-        let beside = (field("SigAlg")?, field("Signature")?);
+        let signature_fields = (field("SigAlg")?, field("Signature")?);
         let message = binding::post::decode(kind, text, relay_state);
         let message = message.map_err(|error| error.to_string())?;
-        let signature = binding::post::signature(kind, &message, relay_state, beside);
-        Ok(Received {
+        let signature =
+            binding::post::parse_signature(kind, &message, relay_state, signature_fields);
+        Ok(RedirectMessage {
             kind,
             relay_state: relay_state.map(str::to_owned),
             signature: signature.map_err(|error| error.to_string())?,
@@ -131,54 +142,63 @@ pub(crate) async fn read_post(
     };
     let message = || {
         let form = Form::parse(&body).ok()?;
-        let text = form.one(Kind::Request.parameter()).ok()??;
-        binding::post::decode(Kind::Request, text, None).ok()
+        let text = form.single(SamlMessageKind::Request.parameter()).ok()??;
+        binding::post::decode(SamlMessageKind::Request, text, None).ok()
     };
-    read().map_err(|says| {
-        Box::new(refuse_malformed(
+    decode().map_err(|reason| {
+        Box::new(reject_malformed(
             context,
-            &says,
+            &reason,
             &message().unwrap_or_default(),
         ))
     })
 }
 
-impl Saml {
-    async fn answer_request(&self, context: &RequestContext<'_>, received: &Received) -> Response {
-        if received.kind != Kind::Request {
-            let says = "expected SAMLRequest, not SAMLResponse";
-            return refuse_malformed(context, says, &received.message);
+impl SamlIdp {
+    async fn handle_authn_request(
+        &self,
+        context: &RequestContext<'_>,
+        received: &RedirectMessage,
+    ) -> Response {
+        if received.kind != SamlMessageKind::Request {
+            let reason = "expected SAMLRequest, not SAMLResponse";
+            return reject_malformed(context, reason, &received.message);
         }
-        let root = match read(&received.message, &Limits::MESSAGE) {
+        let root = match parse(&received.message, &XmlLimits::MESSAGE) {
             Ok(root) => root,
-            Err(error) => return refuse_malformed(context, &error.to_string(), &received.message),
+            Err(error) => return reject_malformed(context, &error.to_string(), &received.message),
         };
-        let asked = ReceivedRequest {
+        let request = ReceivedRequest {
             message: &root,
             signature: received.signature.as_ref(),
             relay_state: received.relay_state.as_deref(),
-            by_client: false,
+            is_ecp: false,
         };
-        self.fetch_sender_metadata(context, &asked).await;
-        let sender = sender(&received.message);
-        self.continue_login(context, self.check(context, &asked), sender.as_deref())
-            .await
+        self.fetch_sender_metadata(context, &request).await;
+        let sender = sniff_issuer(&received.message);
+        self.continue_login(
+            context,
+            self.check_request(context, &request),
+            sender.as_deref(),
+        )
+        .await
     }
 
     /// Looks for the metadata of the service that wrote a request, if the cluster has not met it yet.
     pub(crate) async fn fetch_sender_metadata(
         &self,
         context: &RequestContext<'_>,
-        asked: &ReceivedRequest<'_>,
+        received: &ReceivedRequest<'_>,
     ) {
         let providers = &self.inner.providers;
-        if providers.can_ask()
-            && let Ok(request) = AuthnRequest::read(asked.message)
+        if providers.has_mdq_source()
+            && let Ok(request) = AuthnRequest::parse(received.message)
         {
             let (services, now) = (&context.sso.services, context.date());
-            let fits = |known: &castor_metadata::Application| asked.fits(&request, known);
+            let matches =
+                |sp: &castor_metadata::ResolvedSp| received.matches_metadata(&request, sp);
             providers
-                .ask_for(services, &request.header.issuer, now, fits)
+                .query_mdq(services, &request.header.issuer, now, matches)
                 .await;
         }
     }
@@ -192,24 +212,28 @@ impl Saml {
     ) -> Response {
         let request = match checked {
             Ok(CheckedRequest {
-                answer,
-                refused: None,
-            }) => answer.request,
+                responder,
+                error_status: None,
+            }) => responder.request,
             Ok(CheckedRequest {
-                answer,
-                refused: Some(status),
-            }) => return answer.refuse(context, status),
-            Err(refused) => return refuse_message(context, &refused, sender),
+                responder,
+                error_status: Some(status),
+            }) => return responder.send_error(context, status),
+            Err(refusal) => return reject_message(context, &refusal, sender),
         };
         let passive = request.passive;
         let Some(flow) = request.into_flow(context) else {
-            let refused = malformed(&"the request is too long");
-            return refuse_message(context, &refused, sender);
+            let refusal = malformed(&"the request is too long");
+            return reject_message(context, &refusal, sender);
         };
-        if matches!(context.presented(), Presented::Session { .. }) && !flow.renew {
-            return match context.asked(flow, passive) {
-                Ok(asked) => context.by_cookie(&asked, Consent::NotAsked).await,
-                Err(refused) => context.refuse(&refused),
+        if matches!(context.read_session_cookie(), SessionCookie::Session { .. }) && !flow.renew {
+            return match context.resolve_login_request(flow, passive) {
+                Ok(login) => {
+                    context
+                        .login_with_cookie(&login, ConsentResponse::NotPrompted)
+                        .await
+                }
+                Err(refusal) => context.refuse_login(&refusal),
             };
         }
         // Browsers may keep the cookie back when another site posts a form, or for a path outside the prefix. They send it
@@ -223,49 +247,49 @@ impl Saml {
     }
 
     /// A login that a link to Castor begins.
-    fn begin(
+    fn check_unsolicited(
         &self,
         context: &RequestContext<'_>,
         query: &Form,
     ) -> Result<CheckedRequest, LoginRefusal> {
-        let Some(entity_id) = parameter(query, "providerId")? else {
+        let Some(entity_id) = trimmed_param(query, "providerId")? else {
             return Err(LoginRefusal::Malformed(
                 "SAML: providerId is missing".to_owned(),
             ));
         };
-        let application = self.application(context, entity_id)?;
-        let wish = Wish {
-            url: parameter(query, "shire")?,
-            ..Wish::default()
+        let sp = self.find_sp(context, entity_id)?;
+        let acs = RequestedAcs {
+            url: trimmed_param(query, "shire")?,
+            ..RequestedAcs::default()
         };
-        let consumer = application.provider.consumer(wish);
-        let consumer = consumer.map_err(|error| record_forgery(context, &application, &error))?;
-        let relay_state = query.one("target")?.map(str::to_owned);
+        let consumer = sp.metadata.select_acs(acs);
+        let consumer = consumer.map_err(|error| audit_untrusted(context, &sp, &error))?;
+        let relay_state = query.single("target")?.map(str::to_owned);
         if relay_state
             .as_ref()
-            .is_some_and(|state| state.len() > binding::RELAY_STATE_MAX)
+            .is_some_and(|state| state.len() > binding::MAX_RELAY_STATE_BYTES)
         {
             return Err(LoginRefusal::Malformed(
                 "SAML: target is too long".to_owned(),
             ));
         }
-        let request = Request {
-            application: entity_id.to_owned(),
-            consumer: consumer.location.clone(),
+        let request = PendingAuthnRequest {
+            entity_id: entity_id.to_owned(),
+            acs_url: consumer.location.clone(),
             id: None,
             relay_state,
-            name_format: application.name_format(None).unwrap_or_default(),
+            name_id_format: sp.select_name_id_format(None).unwrap_or_default(),
             contexts: Vec::new(),
             requesters: Vec::new(),
             attribute_set: None,
             passive: false,
-            force: false,
+            force_authn: false,
             was_forced: false,
-            received: context.sso.replica.now(),
+            received_at: context.sso.replica.now(),
         };
         Ok(CheckedRequest {
-            answer: self.answer_to(application, request),
-            refused: None,
+            responder: self.responder(sp, request),
+            error_status: None,
         })
     }
 }

@@ -8,32 +8,35 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use castor_saml::keys::Credential;
+use castor_saml::keys::SamlCredential;
 use castor_saml::message::{
-    Assertion, Attribute, Header, NameId, Protection, Response, Status, Value,
+    Assertion, AuthnResponse, MessageHeader, NameId, ResponseProtection, SamlAttribute,
+    SamlAttributeValue, SamlStatus,
 };
-use castor_saml::signature::{Sha1, verify};
-use castor_saml::xml::{Limits, read};
+use castor_saml::signature::{Sha1Policy, verify};
+use castor_saml::xml::{XmlLimits, parse};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use jiff::Timestamp;
 use rustix::time::{ClockId, clock_gettime};
 
-fn response() -> Response {
-    let attribute = |number: u32| Attribute {
+fn response() -> AuthnResponse {
+    let attribute = |number: u32| SamlAttribute {
         name: format!("urn:oid:1.3.6.1.4.1.5923.1.1.1.{number}"),
         name_format: Some("urn:oasis:names:tc:SAML:2.0:attrname-format:uri".to_owned()),
         friendly_name: Some(format!("attribute{number}")),
-        values: vec![Value::Text(format!("member{number}@example.org"))],
+        values: vec![SamlAttributeValue::Text(format!(
+            "member{number}@example.org"
+        ))],
     };
-    Response {
-        header: Header {
+    AuthnResponse {
+        header: MessageHeader {
             id: "_1".to_owned(),
             issue_instant: Timestamp::UNIX_EPOCH,
             destination: Some("https://app.example.org/acs".to_owned()),
             issuer: "https://sso.example.org/idp".to_owned(),
         },
         in_response_to: Some("_0".to_owned()),
-        status: Status::SUCCESS,
+        status: SamlStatus::SUCCESS,
         assertion: Some(Assertion {
             id: "_2".to_owned(),
             in_response_to: Some("_0".to_owned()),
@@ -54,16 +57,16 @@ fn response() -> Response {
 }
 
 /// The time that this thread has used a processor.
-fn used() -> Duration {
+fn thread_cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
 }
 
-fn repeat<T>(times: u64, mut work: impl FnMut() -> T) -> Duration {
-    let start = used();
-    for _ in 0..times {
+fn measure<T>(iterations: u64, mut work: impl FnMut() -> T) -> Duration {
+    let start = thread_cpu_time();
+    for _ in 0..iterations {
         black_box(work());
     }
-    used() - start
+    thread_cpu_time() - start
 }
 
 fn bench(criterion: &mut Criterion) {
@@ -73,12 +76,13 @@ fn bench(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("saml");
     for (key, algorithm) in [("idp", "rsa-2048"), ("ec", "ecdsa-p256")] {
         let credential =
-            Credential::read(&sample(format!("{key}.key")), &sample(format!("{key}.crt"))).unwrap();
-        let assertion = Protection {
+            SamlCredential::from_pem(&sample(format!("{key}.key")), &sample(format!("{key}.crt")))
+                .unwrap();
+        let assertion = ResponseProtection {
             sign_assertion: Some(&credential),
-            ..Protection::default()
+            ..ResponseProtection::default()
         };
-        let both = Protection {
+        let both = ResponseProtection {
             sign_response: Some(&credential),
             ..assertion
         };
@@ -89,14 +93,14 @@ fn bench(criterion: &mut Criterion) {
         group.throughput(Throughput::Elements(1));
         let name = format!("sign/{algorithm}/{length}-bytes");
         group.bench_function(name, |b| {
-            b.iter_custom(|times| repeat(times, || response.write(assertion).unwrap()));
+            b.iter_custom(|iterations| measure(iterations, || response.write(assertion).unwrap()));
         });
         let name = format!("verify/{algorithm}/{}-bytes", signed.len());
         group.bench_function(name, |b| {
-            b.iter_custom(|times| {
-                repeat(times, || {
-                    let root = read(signed.as_bytes(), &Limits::MESSAGE).unwrap();
-                    verify(&root, &certificates, Sha1::Refused).unwrap();
+            b.iter_custom(|iterations| {
+                measure(iterations, || {
+                    let root = parse(signed.as_bytes(), &XmlLimits::MESSAGE).unwrap();
+                    verify(&root, &certificates, Sha1Policy::Deny).unwrap();
                 })
             });
         });

@@ -4,31 +4,34 @@
 
 use std::path::Path;
 
-use castor_saml::encryption::{Cipher, Recipient};
-use castor_saml::keys::{Certificate, Credential};
+use castor_saml::encryption::{AssertionCipher, EncryptionRecipient};
+use castor_saml::keys::{Certificate, SamlCredential};
 use castor_saml::message::{
-    Assertion, Attribute, Header, NameId, Protection, Response, Status, Value,
+    Assertion, AuthnResponse, MessageHeader, NameId, ResponseProtection, SamlAttribute,
+    SamlAttributeValue, SamlStatus,
 };
 use jiff::{SignedDuration, Timestamp};
 
-type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
+type BoxResult<T> = Result<T, Box<dyn std::error::Error>>;
 
-fn response(now: Timestamp) -> Response {
-    let attribute = |number: u32| Attribute {
+fn response(now: Timestamp) -> AuthnResponse {
+    let attribute = |number: u32| SamlAttribute {
         name: format!("urn:oid:1.3.6.1.4.1.5923.1.1.1.{number}"),
         name_format: Some("urn:oasis:names:tc:SAML:2.0:attrname-format:uri".to_owned()),
         friendly_name: Some(format!("attribute{number}")),
-        values: vec![Value::Text(format!("Zoë <{number}> & \"friends\""))],
+        values: vec![SamlAttributeValue::Text(format!(
+            "Zoë <{number}> & \"friends\""
+        ))],
     };
-    Response {
-        header: Header {
+    AuthnResponse {
+        header: MessageHeader {
             id: "_response".to_owned(),
             issue_instant: now,
             destination: Some("https://app.example.org/acs".to_owned()),
             issuer: "https://sso.example.org/idp".to_owned(),
         },
         in_response_to: Some("_r1".to_owned()),
-        status: Status::SUCCESS,
+        status: SamlStatus::SUCCESS,
         assertion: Some(Assertion {
             id: "_assertion".to_owned(),
             in_response_to: Some("_r1".to_owned()),
@@ -50,7 +53,7 @@ fn response(now: Timestamp) -> Response {
     }
 }
 
-fn main() -> Outcome<()> {
+fn main() -> BoxResult<()> {
     let mut arguments = std::env::args().skip(1);
     let folder = arguments.next().ok_or("name a folder")?;
     let now = Timestamp::from_second(
@@ -61,21 +64,30 @@ fn main() -> Outcome<()> {
     )?;
     let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
     let sample = |name: &str| std::fs::read_to_string(samples.join(name));
-    let service = Recipient::from(Certificate::read(&sample("sp.crt")?)?);
+    let recipient = EncryptionRecipient::from(Certificate::parse(&sample("sp.crt")?)?);
     for key in ["idp", "ec"] {
         let (private, public) = (
             sample(&format!("{key}.key"))?,
             sample(&format!("{key}.crt"))?,
         );
-        let credential = Credential::read(&private, &public)?;
+        let credential = SamlCredential::from_pem(&private, &public)?;
         let encryptions = [
             ("signed", None),
-            ("encrypted-128", Some((&service, Cipher::Aes128Gcm))),
-            ("encrypted-256", Some((&service, Cipher::Aes256Gcm))),
-            ("encrypted-cbc", Some((&service, Cipher::Aes256Cbc))),
+            (
+                "encrypted-128",
+                Some((&recipient, AssertionCipher::Aes128Gcm)),
+            ),
+            (
+                "encrypted-256",
+                Some((&recipient, AssertionCipher::Aes256Gcm)),
+            ),
+            (
+                "encrypted-cbc",
+                Some((&recipient, AssertionCipher::Aes256Cbc)),
+            ),
         ];
         for (name, encrypt_assertion) in encryptions {
-            let protection = Protection {
+            let protection = ResponseProtection {
                 sign_assertion: Some(&credential),
                 sign_response: Some(&credential),
                 encrypt_assertion,

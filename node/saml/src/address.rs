@@ -6,12 +6,12 @@ use castor_url::Url;
 ///
 /// Paths must be equal. A URL with a user name equals only itself.
 #[must_use]
-pub fn is_same(one: &str, other: &str) -> bool {
-    one == other || plain(one).is_some_and(|one| plain(other) == Some(one))
+pub fn is_same_url(a: &str, b: &str) -> bool {
+    a == b || normalize(a).is_some_and(|a| normalize(b) == Some(a))
 }
 
 /// The origin of a web URL, and what follows the first slash.
-fn plain(url: &str) -> Option<(String, &str)> {
+fn normalize(url: &str) -> Option<(String, &str)> {
     let url = Url::parse_web(url.trim()).filter(|url| url.user_info().is_none())?;
     Some((
         url.origin()?,
@@ -24,15 +24,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_spelling_of_the_host_does_not_matter() {
+    fn host_case_and_default_port_are_ignored() {
         let url = "https://wiki.example.edu/saml/acs";
         for same in [
             "https://WIKI.example.edu/saml/acs",
             "HTTPS://wiki.example.edu:443/saml/acs",
         ] {
-            assert!(is_same(same, url) && is_same(url, same), "{same}");
+            assert!(is_same_url(same, url) && is_same_url(url, same), "{same}");
         }
-        assert!(is_same("http://a.edu:80", "http://A.edu/"));
+        assert!(is_same_url("http://a.edu:80", "http://A.edu/"));
         for other in [
             "http://wiki.example.edu/saml/acs",
             "https://wiki.example.edu:80/saml/acs",
@@ -47,8 +47,8 @@ mod tests {
             "/saml/acs",
             "",
         ] {
-            assert!(!is_same(other, url), "{other}");
+            assert!(!is_same_url(other, url), "{other}");
         }
-        assert!(!is_same("urn:a", "urn:A") && is_same("urn:a", "urn:a"));
+        assert!(!is_same_url("urn:a", "urn:A") && is_same_url("urn:a", "urn:a"));
     }
 }

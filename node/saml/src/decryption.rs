@@ -17,43 +17,43 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
-use crate::keys::{Certificate, Credential};
+use crate::keys::{Certificate, SamlCredential};
 use crate::namespace::{ASSERTION, ENCRYPTION, SIGNATURE};
-use crate::xml::{Element, Limits, read_inside};
+use crate::xml::{Element, XmlLimits, parse_fragment};
 
 /// Most RSA operations for one message. Anybody can send one, and each operation costs as much as a signature.
-const OPERATIONS_MAX: usize = 8;
+const MAX_RSA_OPERATIONS: usize = 8;
 
 /// The preferred one first.
-const CIPHERS: [(&str, Mode); 6] = [
+const CIPHERS: [(&str, CipherMode); 6] = [
     (
         "http://www.w3.org/2009/xmlenc11#aes128-gcm",
-        Mode::Gcm(&AES_128_GCM),
+        CipherMode::Gcm(&AES_128_GCM),
     ),
     (
         "http://www.w3.org/2009/xmlenc11#aes256-gcm",
-        Mode::Gcm(&AES_256_GCM),
+        CipherMode::Gcm(&AES_256_GCM),
     ),
     (
         "http://www.w3.org/2009/xmlenc11#aes192-gcm",
-        Mode::Gcm(&AES_192_GCM),
+        CipherMode::Gcm(&AES_192_GCM),
     ),
     (
         "http://www.w3.org/2001/04/xmlenc#aes128-cbc",
-        Mode::Cbc(&AES_128),
+        CipherMode::Cbc(&AES_128),
     ),
     (
         "http://www.w3.org/2001/04/xmlenc#aes256-cbc",
-        Mode::Cbc(&AES_256),
+        CipherMode::Cbc(&AES_256),
     ),
     (
         "http://www.w3.org/2001/04/xmlenc#aes192-cbc",
-        Mode::Cbc(&AES_192),
+        CipherMode::Cbc(&AES_192),
     ),
 ];
 
 /// The first one leaves a sender the least to choose.
-const TRANSPORTS: [&str; 2] = [
+const KEY_TRANSPORTS: [&str; 2] = [
     "http://www.w3.org/2001/04/xmlenc#rsa-oaep-mgf1p",
     "http://www.w3.org/2009/xmlenc11#rsa-oaep",
 ];
@@ -63,63 +63,74 @@ const TRANSPORTS: [&str; 2] = [
 /// *Security*: CBC does not notice changes, so whoever may send changed texts learns the plain one from the answers.
 /// Accept it only below a signature that was verified.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cbc {
-    Refused,
-    Accepted,
+pub(crate) enum CbcPolicy {
+    Deny,
+    Allow,
 }
 
 /// Decrypts the parts of one message.
 pub(crate) struct Decrypter<'a> {
-    keys: &'a [Credential],
+    keys: &'a [SamlCredential],
     operations_left: usize,
 }
 
 impl<'a> Decrypter<'a> {
-    pub(crate) fn new(keys: &'a [Credential]) -> Self {
+    pub(crate) fn new(keys: &'a [SamlCredential]) -> Self {
         Self {
             keys,
-            operations_left: OPERATIONS_MAX,
+            operations_left: MAX_RSA_OPERATIONS,
         }
     }
 
     /// The element called `name` in an `EncryptedAssertion` or `EncryptedID`. `None` for every failure.
-    pub(crate) fn decrypt(&mut self, encrypted: &Element, name: &str, cbc: Cbc) -> Option<Element> {
-        let data = encrypted.required(ENCRYPTION, "EncryptedData").ok()?;
-        let method = data.required(ENCRYPTION, "EncryptionMethod").ok()?;
+    pub(crate) fn decrypt(
+        &mut self,
+        encrypted: &Element,
+        name: &str,
+        cbc: CbcPolicy,
+    ) -> Option<Element> {
+        let data = encrypted.required_child(ENCRYPTION, "EncryptedData").ok()?;
+        let method = data.required_child(ENCRYPTION, "EncryptionMethod").ok()?;
         let method = method.attribute("Algorithm")?;
         let (_, mode) = CIPHERS.into_iter().find(|(uri, _)| *uri == method)?;
-        if matches!(mode, Mode::Cbc(_)) && cbc == Cbc::Refused {
+        if matches!(mode, CipherMode::Cbc(_)) && cbc == CbcPolicy::Deny {
             return None;
         }
         let mut content = Zeroizing::new(cipher_value(data)?);
-        let infos = data.children(SIGNATURE, "KeyInfo");
-        let mut keys = infos
+        let key_infos = data.children(SIGNATURE, "KeyInfo");
+        let mut keys = key_infos
             .chain([encrypted])
             .flat_map(|parent| parent.children(ENCRYPTION, "EncryptedKey"));
         let key = keys.find_map(|key| self.decrypt_key(key))?;
-        let text = mode.decrypt(&key, &mut content)?;
-        let element = read_inside(text, encrypted, &Limits::RESPONSE).ok()?;
+        let plaintext = mode.decrypt(&key, &mut content)?;
+        let element = parse_fragment(plaintext, encrypted, &XmlLimits::RESPONSE).ok()?;
         element.is(ASSERTION, name).then_some(element)
     }
 
     /// The key in an `EncryptedKey`, if it is for us.
     fn decrypt_key(&mut self, encrypted: &Element) -> Option<Zeroizing<Vec<u8>>> {
-        let method = encrypted.required(ENCRYPTION, "EncryptionMethod").ok()?;
-        let algorithm = oaep(method)?;
+        let method = encrypted
+            .required_child(ENCRYPTION, "EncryptionMethod")
+            .ok()?;
+        let algorithm = oaep_algorithm(method)?;
         let label = match method.child(ENCRYPTION, "OAEPparams").ok()? {
-            Some(label) => Some(decode(label)?),
+            Some(label) => Some(decode_base64(label)?),
             None => None,
         };
         let value = cipher_value(encrypted)?;
-        let readers = readers(encrypted);
+        let recipients = recipient_certificates(encrypted);
         for key in self.keys.iter().filter(|key| key.can_decrypt()) {
             // A renewed certificate can have the same key.
-            let is_ours = |reader: &Certificate| reader.key() == key.certificate().key();
-            if !readers.is_empty() && !readers.iter().any(is_ours) {
+            let is_ours =
+                |recipient: &Certificate| recipient.public_key() == key.certificate().public_key();
+            if !recipients.is_empty() && !recipients.iter().any(is_ours) {
                 continue;
             }
             self.operations_left = self.operations_left.checked_sub(1)?;
-            if let Some(secret) = key.key().decrypt(algorithm, &value, label.as_deref()) {
+            if let Some(secret) = key
+                .private_key()
+                .decrypt(algorithm, &value, label.as_deref())
+            {
                 return Some(secret);
             }
         }
@@ -128,45 +139,45 @@ impl<'a> Decrypter<'a> {
 }
 
 /// The algorithms that senders may use, for our metadata. CBC is not among them, because it counts only in a signed response.
-pub(crate) fn methods() -> Vec<&'static str> {
+pub(crate) fn advertised_algorithms() -> Vec<&'static str> {
     let ciphers = CIPHERS
         .into_iter()
-        .filter(|(_, mode)| matches!(mode, Mode::Gcm(_)));
+        .filter(|(_, mode)| matches!(mode, CipherMode::Gcm(_)));
     let ciphers = ciphers.map(|(uri, _)| uri);
-    ciphers.chain(TRANSPORTS).collect()
+    ciphers.chain(KEY_TRANSPORTS).collect()
 }
 
 #[derive(Clone, Copy)]
-enum Mode {
+enum CipherMode {
     Gcm(&'static aead::Algorithm),
     Cbc(&'static cipher::Algorithm),
 }
 
-impl Mode {
+impl CipherMode {
     /// `content` begins with the initial value.
     fn decrypt<'a>(self, key: &[u8], content: &'a mut [u8]) -> Option<&'a [u8]> {
-        let text = match self {
+        let plaintext = match self {
             Self::Gcm(algorithm) => {
                 let (nonce, rest) = content.split_first_chunk_mut::<NONCE_LEN>()?;
                 let key = LessSafeKey::new(UnboundKey::new(algorithm, key).ok()?);
                 key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), rest)
             }
             Self::Cbc(algorithm) => {
-                let (start, rest) = content.split_first_chunk_mut::<16>()?;
+                let (iv, rest) = content.split_first_chunk_mut::<16>()?;
                 let key = UnboundCipherKey::new(algorithm, key).ok()?;
                 // Only the last byte of the padding has a meaning in XML.
                 let key = PaddedBlockDecryptingKey::cbc_iso10126(key).ok()?;
-                key.decrypt(rest, DecryptionContext::Iv128((*start).into()))
+                key.decrypt(rest, DecryptionContext::Iv128((*iv).into()))
             }
         };
-        Some(text.ok()?)
+        Some(plaintext.ok()?)
     }
 }
 
 /// The form of RSA-OAEP that an `EncryptionMethod` names. The digest decides: a key with another hash in its mask fails
 /// like a wrong key.
-fn oaep(method: &Element) -> Option<&'static OaepAlgorithm> {
-    if !TRANSPORTS.contains(&method.attribute("Algorithm")?) {
+fn oaep_algorithm(method: &Element) -> Option<&'static OaepAlgorithm> {
+    if !KEY_TRANSPORTS.contains(&method.attribute("Algorithm")?) {
         return None;
     }
     let Some(digest) = method.child(SIGNATURE, "DigestMethod").ok()? else {
@@ -183,21 +194,21 @@ fn oaep(method: &Element) -> Option<&'static OaepAlgorithm> {
 }
 
 /// The certificates for which an `EncryptedKey` says that it was made. Many say nothing.
-fn readers(encrypted: &Element) -> Vec<Certificate> {
-    let infos = encrypted.children(SIGNATURE, "KeyInfo");
-    let data = infos.flat_map(|info| info.children(SIGNATURE, "X509Data"));
+fn recipient_certificates(encrypted: &Element) -> Vec<Certificate> {
+    let key_infos = encrypted.children(SIGNATURE, "KeyInfo");
+    let data = key_infos.flat_map(|info| info.children(SIGNATURE, "X509Data"));
     let certificates = data.flat_map(|data| data.children(SIGNATURE, "X509Certificate"));
     certificates
-        .filter_map(|one| Certificate::read(one.text().ok()?).ok())
+        .filter_map(|element| Certificate::parse(element.text().ok()?).ok())
         .collect()
 }
 
 fn cipher_value(parent: &Element) -> Option<Vec<u8>> {
-    let data = parent.required(ENCRYPTION, "CipherData").ok()?;
-    decode(data.required(ENCRYPTION, "CipherValue").ok()?)
+    let data = parent.required_child(ENCRYPTION, "CipherData").ok()?;
+    decode_base64(data.required_child(ENCRYPTION, "CipherValue").ok()?)
 }
 
-fn decode(element: &Element) -> Option<Vec<u8>> {
+fn decode_base64(element: &Element) -> Option<Vec<u8>> {
     let text: String = element.text().ok()?.split_ascii_whitespace().collect();
     STANDARD.decode(text).ok()
 }

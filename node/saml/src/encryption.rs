@@ -17,11 +17,11 @@ use zeroize::Zeroizing;
 
 use crate::keys::{Certificate, KeyKind};
 use crate::namespace::{ASSERTION, ENCRYPTION, ENCRYPTION_11, SIGNATURE};
-use crate::xml::{Draft, Writer};
+use crate::xml::{CanonicalXml, XmlWriter};
 
 /// The cipher of the assertion. Its key is used once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Cipher {
+pub enum AssertionCipher {
     #[default]
     Aes128Gcm,
     Aes256Gcm,
@@ -30,7 +30,7 @@ pub enum Cipher {
     Aes256Cbc,
 }
 
-impl Cipher {
+impl AssertionCipher {
     /// All of them, the preferred one first.
     pub const ALL: [Self; 4] = [
         Self::Aes128Gcm,
@@ -57,37 +57,37 @@ impl Cipher {
     }
 
     /// The initial value, and the encrypted text with what the cipher adds to it.
-    fn seal(self, key: &[u8], text: &str) -> Result<Vec<u8>, Unspecified> {
+    fn encrypt(self, key: &[u8], text: &str) -> Result<Vec<u8>, Unspecified> {
         let mut text = text.as_bytes().to_owned();
-        let with_nonce = |algorithm: &'static Algorithm, mut text: Vec<u8>| {
+        let encrypt_gcm = |algorithm: &'static Algorithm, mut text: Vec<u8>| {
             let key = RandomizedNonceKey::new(algorithm, key)?;
             let nonce = key.seal_in_place_append_tag(Aad::empty(), &mut text)?;
             Ok([nonce.as_ref().as_slice(), &text].concat())
         };
         let algorithm = match self {
-            Self::Aes128Gcm => return with_nonce(&AES_128_GCM, text),
-            Self::Aes256Gcm => return with_nonce(&AES_256_GCM, text),
+            Self::Aes128Gcm => return encrypt_gcm(&AES_128_GCM, text),
+            Self::Aes256Gcm => return encrypt_gcm(&AES_256_GCM, text),
             Self::Aes128Cbc => &AES_128,
             Self::Aes256Cbc => &AES_256,
         };
         let key = UnboundCipherKey::new(algorithm, key)?;
         let context = PaddedBlockEncryptingKey::cbc_pkcs7(key)?.encrypt(&mut text)?;
-        let DecryptionContext::Iv128(start) = context else {
+        let DecryptionContext::Iv128(iv) = context else {
             return Err(Unspecified);
         };
-        Ok([start.as_ref().as_slice(), &text].concat())
+        Ok([iv.as_ref().as_slice(), &text].concat())
     }
 }
 
 /// How the key of the assertion is encrypted: with RSA-OAEP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Transport {
+enum KeyTransport {
     /// With SHA-1, the only form that all common products can decrypt. SHA-1 is no weakness here.
     Sha1,
     Sha256,
 }
 
-impl Transport {
+impl KeyTransport {
     const ALL: [Self; 2] = [Self::Sha1, Self::Sha256];
 
     fn uri(self) -> &'static str {
@@ -107,80 +107,88 @@ impl Transport {
 
 /// Who decrypts: the key of a service, and the algorithms that its metadata lists for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Recipient {
+pub struct EncryptionRecipient {
     pub certificate: Certificate,
     /// `None` if the metadata lists no ciphers.
-    ciphers: Option<Box<[Cipher]>>,
-    transport: Option<Transport>,
+    ciphers: Option<Box<[AssertionCipher]>>,
+    transport: Option<KeyTransport>,
 }
 
-impl From<Certificate> for Recipient {
+impl From<Certificate> for EncryptionRecipient {
     /// A service that says nothing about algorithms.
     fn from(certificate: Certificate) -> Self {
         Self {
             certificate,
             ciphers: None,
-            transport: Some(Transport::Sha1),
+            transport: Some(KeyTransport::Sha1),
         }
     }
 }
 
-impl Recipient {
+impl EncryptionRecipient {
     /// A service that lists algorithms, each with the digests that it names.
-    pub(crate) fn listing(certificate: Certificate, listed: &[(&str, Vec<&str>)]) -> Self {
-        let has = |uri: &str| listed.iter().any(|(listed, _)| *listed == uri);
-        let names_cipher = |(uri, _): &(&str, _)| uri.ends_with("-cbc") || uri.ends_with("-gcm");
-        let names_transport = |(uri, _): &(&str, _)| uri.contains("#rsa-");
-        let ciphers = Cipher::ALL.into_iter().filter(|cipher| has(cipher.uri()));
-        let is_usable = |transport: &Transport| {
+    pub(crate) fn with_algorithms(certificate: Certificate, listed: &[(&str, Vec<&str>)]) -> Self {
+        let is_listed = |uri: &str| listed.iter().any(|(listed, _)| *listed == uri);
+        let is_cipher = |(uri, _): &(&str, _)| uri.ends_with("-cbc") || uri.ends_with("-gcm");
+        let is_transport = |(uri, _): &(&str, _)| uri.contains("#rsa-");
+        let ciphers = AssertionCipher::ALL
+            .into_iter()
+            .filter(|cipher| is_listed(cipher.uri()));
+        let is_usable = |transport: &KeyTransport| {
             listed.iter().any(|(uri, digests)| {
-                let takes_digest = digests.is_empty() || digests.contains(&transport.digest());
-                *uri == transport.uri() && takes_digest
+                let accepts_digest = digests.is_empty() || digests.contains(&transport.digest());
+                *uri == transport.uri() && accepts_digest
             })
         };
-        let transport = Transport::ALL.into_iter().find(is_usable);
+        let transport = KeyTransport::ALL.into_iter().find(is_usable);
         Self {
             certificate,
-            ciphers: listed.iter().any(names_cipher).then(|| ciphers.collect()),
-            transport: match listed.iter().any(names_transport) {
+            ciphers: listed.iter().any(is_cipher).then(|| ciphers.collect()),
+            transport: match listed.iter().any(is_transport) {
                 true => transport,
-                false => Some(Transport::Sha1),
+                false => Some(KeyTransport::Sha1),
             },
         }
     }
 
     /// The first of these ciphers that the service can decrypt. `None` if there is none, or no way to give it the key.
-    pub fn choose(&self, wanted: &[Cipher]) -> Option<Cipher> {
+    pub fn select_cipher(&self, preferred: &[AssertionCipher]) -> Option<AssertionCipher> {
         self.transport?;
         let listed = self.ciphers.as_deref();
-        let mut wanted = wanted.iter().copied();
-        wanted.find(|cipher| listed.is_none_or(|listed| listed.contains(cipher)))
+        let mut preferred = preferred.iter().copied();
+        preferred.find(|cipher| listed.is_none_or(|listed| listed.contains(cipher)))
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum EncryptionError {
     #[error("only a certificate with an RSA key can encrypt")]
     NotRsa,
     #[error("the SP lists no supported key transport algorithm")]
-    Transport,
+    UnsupportedTransport,
     #[error("encrypting failed")]
-    Encrypting,
+    Crypto,
 }
 
 /// Turns an assertion, signed or not, into an `EncryptedAssertion`.
 ///
 /// # Errors
 ///
-/// [`Error::NotRsa`], [`Error::Transport`], and [`Error::Encrypting`] if the cryptographic library fails.
-pub fn encrypt(assertion: &Draft, reader: &Recipient, cipher: Cipher) -> Result<Draft, Error> {
-    if reader.certificate.kind() != KeyKind::Rsa {
-        return Err(Error::NotRsa);
+/// [`EncryptionError::NotRsa`], [`EncryptionError::UnsupportedTransport`], and [`EncryptionError::Crypto`] if the cryptographic library fails.
+pub fn encrypt(
+    assertion: &CanonicalXml,
+    recipient: &EncryptionRecipient,
+    cipher: AssertionCipher,
+) -> Result<CanonicalXml, EncryptionError> {
+    if recipient.certificate.kind() != KeyKind::Rsa {
+        return Err(EncryptionError::NotRsa);
     }
-    let transport = reader.transport.ok_or(Error::Transport)?;
-    let sealed = seal(assertion, (&reader.certificate, transport), cipher);
-    let (key, content) = sealed.map_err(|_| Error::Encrypting)?;
-    Ok(Draft::write(
+    let transport = recipient
+        .transport
+        .ok_or(EncryptionError::UnsupportedTransport)?;
+    let encrypted = encrypt_with_new_key(assertion, (&recipient.certificate, transport), cipher);
+    let (key, content) = encrypted.map_err(|_| EncryptionError::Crypto)?;
+    Ok(CanonicalXml::write(
         ASSERTION,
         "EncryptedAssertion",
         [],
@@ -195,48 +203,48 @@ pub fn encrypt(assertion: &Draft, reader: &Recipient, cipher: Cipher) -> Result<
                 );
                 data.element(SIGNATURE, "KeyInfo", [], |info| {
                     info.element(ENCRYPTION, "EncryptedKey", [], |writer| {
-                        write_key(&key, transport, writer)
+                        write_encrypted_key(&key, transport, writer)
                     });
                 });
-                write_value(&content, data);
+                write_cipher_data(&content, data);
             });
         },
     ))
 }
 
-fn write_key(key: &[u8], transport: Transport, writer: &mut Writer) {
+fn write_encrypted_key(key: &[u8], transport: KeyTransport, writer: &mut XmlWriter) {
     let oaep = [("Algorithm", transport.uri())];
     writer.element(ENCRYPTION, "EncryptionMethod", oaep, |method| {
         let digest = [("Algorithm", transport.digest())];
         method.leaf(SIGNATURE, "DigestMethod", digest, "");
-        if transport == Transport::Sha256 {
+        if transport == KeyTransport::Sha256 {
             let mask = [("Algorithm", "http://www.w3.org/2009/xmlenc11#mgf1sha256")];
             method.leaf(ENCRYPTION_11, "MGF", mask, "");
         }
     });
-    write_value(key, writer);
+    write_cipher_data(key, writer);
 }
 
-fn write_value(value: &[u8], writer: &mut Writer) {
+fn write_cipher_data(value: &[u8], writer: &mut XmlWriter) {
     writer.element(ENCRYPTION, "CipherData", [], |data| {
         data.leaf(ENCRYPTION, "CipherValue", [], &STANDARD.encode(value));
     });
 }
 
 /// The encrypted key, and the encrypted text.
-fn seal(
-    assertion: &Draft,
-    (reader, transport): (&Certificate, Transport),
-    cipher: Cipher,
+fn encrypt_with_new_key(
+    assertion: &CanonicalXml,
+    (recipient, transport): (&Certificate, KeyTransport),
+    cipher: AssertionCipher,
 ) -> Result<(Vec<u8>, Vec<u8>), Unspecified> {
     let mut key = Zeroizing::new(vec![0; cipher.key_len()]);
     SystemRandom::new().fill(&mut key)?;
-    let content = cipher.seal(&key, assertion.text())?;
-    let public = OaepPublicEncryptingKey::new(PublicEncryptingKey::from_der(reader.info())?)?;
+    let content = cipher.encrypt(&key, assertion.text())?;
+    let public = OaepPublicEncryptingKey::new(PublicEncryptingKey::from_der(recipient.spki())?)?;
     let mut encrypted = vec![0; public.ciphertext_size()];
     let oaep = match transport {
-        Transport::Sha1 => &OAEP_SHA1_MGF1SHA1,
-        Transport::Sha256 => &OAEP_SHA256_MGF1SHA256,
+        KeyTransport::Sha1 => &OAEP_SHA1_MGF1SHA1,
+        KeyTransport::Sha256 => &OAEP_SHA256_MGF1SHA256,
     };
     let encrypted = public.encrypt(oaep, &key, &mut encrypted, None)?;
     Ok((encrypted.to_owned(), content))

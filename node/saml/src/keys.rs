@@ -10,25 +10,25 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 pub use castor_signing::KeyKind;
 use castor_signing::PrivateKey;
-use castor_signing::pem::{self, Pem};
+use castor_signing::pem::{self, PemBundle};
 use jiff::Timestamp;
 use x509_parser::public_key::PublicKey;
 
 /// Why a key or a certificate cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum SamlKeyError {
     #[error(transparent)]
-    PrivateKey(#[from] castor_signing::Error),
+    PrivateKey(#[from] castor_signing::PrivateKeyError),
     #[error("the certificate cannot be read; give X.509 in PEM or base64")]
-    NoCertificate,
+    InvalidCertificate,
     #[error(transparent)]
-    Pem(pem::Error),
+    Pem(pem::PemError),
     #[error("certificate number {0} cannot be read; copy it again, or remove it")]
-    Damaged(usize),
+    InvalidChainEntry(usize),
     #[error("the certificate's key is neither RSA with 2048 to 8192 bits nor EC P-256")]
-    UnknownPublicKey,
+    UnsupportedPublicKey,
     #[error("the certificate belongs to another private key")]
-    Mismatch,
+    KeyMismatch,
 }
 
 /// A public key with its certificate. Metadata publishes it, so nothing here is checked against an authority.
@@ -40,7 +40,7 @@ pub struct Certificate {
     /// Where the key is: PKCS#1 of an RSA key, the point of an EC key.
     key: Range<usize>,
     /// Where the same key is with its algorithm, as `SubjectPublicKeyInfo`.
-    info: Range<usize>,
+    spki: Range<usize>,
     kind: KeyKind,
     not_after: Timestamp,
 }
@@ -50,15 +50,17 @@ impl Certificate {
     ///
     /// # Errors
     ///
-    /// [`Error::NoCertificate`] or [`Error::UnknownPublicKey`].
-    pub fn read(text: &str) -> Result<Self, Error> {
+    /// [`SamlKeyError::InvalidCertificate`] or [`SamlKeyError::UnsupportedPublicKey`].
+    pub fn parse(text: &str) -> Result<Self, SamlKeyError> {
         if text.contains("-----BEGIN") {
-            let all = Pem::parse(text).and_then(|pem| pem.certificates());
-            let all = all.map_err(|_| Error::NoCertificate)?;
-            return Self::from_der(all.first().ok_or(Error::NoCertificate)?);
+            let chain = PemBundle::parse(text).and_then(|pem| pem.certificates());
+            let chain = chain.map_err(|_| SamlKeyError::InvalidCertificate)?;
+            return Self::from_der(chain.first().ok_or(SamlKeyError::InvalidCertificate)?);
         }
         let text: String = text.split_ascii_whitespace().collect();
-        let der = STANDARD.decode(text).map_err(|_| Error::NoCertificate)?;
+        let der = STANDARD
+            .decode(text)
+            .map_err(|_| SamlKeyError::InvalidCertificate)?;
         Self::from_der(&der)
     }
 
@@ -68,39 +70,45 @@ impl Certificate {
     /// # Errors
     ///
     /// One of them cannot be read, or the key of the first cannot be used.
-    pub fn read_all(text: &str) -> Result<Vec<Self>, Error> {
-        let all = Pem::parse(text).map_err(Error::Pem)?.certificates();
+    pub fn parse_all(text: &str) -> Result<Vec<Self>, SamlKeyError> {
+        let chain = PemBundle::parse(text)
+            .map_err(SamlKeyError::Pem)?
+            .certificates();
         let mut usable = Vec::new();
-        for (number, der) in (1..).zip(all.map_err(|_| Error::NoCertificate)?) {
+        for (number, der) in (1..).zip(chain.map_err(|_| SamlKeyError::InvalidCertificate)?) {
             match Self::from_der(&der) {
                 Ok(certificate) => usable.push(certificate),
-                Err(Error::UnknownPublicKey) if number > 1 => {}
-                Err(Error::NoCertificate) if number > 1 => return Err(Error::Damaged(number)),
+                Err(SamlKeyError::UnsupportedPublicKey) if number > 1 => {}
+                Err(SamlKeyError::InvalidCertificate) if number > 1 => {
+                    return Err(SamlKeyError::InvalidChainEntry(number));
+                }
                 Err(error) => return Err(error),
             }
         }
         Ok(usable)
     }
 
-    fn from_der(der: &[u8]) -> Result<Self, Error> {
-        let (rest, parsed) =
-            x509_parser::parse_x509_certificate(der).map_err(|_| Error::NoCertificate)?;
+    fn from_der(der: &[u8]) -> Result<Self, SamlKeyError> {
+        let (rest, parsed) = x509_parser::parse_x509_certificate(der)
+            .map_err(|_| SamlKeyError::InvalidCertificate)?;
         if !rest.is_empty() {
-            return Err(Error::NoCertificate);
+            return Err(SamlKeyError::InvalidCertificate);
         }
         let public = parsed.public_key();
         let kind = match public.parsed() {
             Ok(PublicKey::RSA(key)) if (2048..=8192).contains(&key.key_size()) => KeyKind::Rsa,
             Ok(PublicKey::EC(point)) if is_p256(point.data()) => KeyKind::P256,
-            _ => return Err(Error::UnknownPublicKey),
+            _ => return Err(SamlKeyError::UnsupportedPublicKey),
         };
         let not_after = parsed.validity().not_after.timestamp();
         Ok(Self {
             der: der.into(),
-            key: place(&public.subject_public_key.data, der).ok_or(Error::NoCertificate)?,
-            info: place(public.raw, der).ok_or(Error::NoCertificate)?,
+            key: subslice_range(&public.subject_public_key.data, der)
+                .ok_or(SamlKeyError::InvalidCertificate)?,
+            spki: subslice_range(public.raw, der).ok_or(SamlKeyError::InvalidCertificate)?,
             kind,
-            not_after: Timestamp::from_second(not_after).map_err(|_| Error::NoCertificate)?,
+            not_after: Timestamp::from_second(not_after)
+                .map_err(|_| SamlKeyError::InvalidCertificate)?,
         })
     }
 
@@ -124,37 +132,37 @@ impl Certificate {
 
     /// SHA-256 over the certificate, in lower-case hexadecimal.
     pub fn fingerprint(&self) -> String {
-        hexadecimal(digest(&SHA256, &self.der).as_ref())
+        to_hex(digest(&SHA256, &self.der).as_ref())
     }
 
     /// SHA-1 over the public key (`SubjectPublicKeyInfo`), in lower-case hexadecimal, by which Apereo CAS names keys.
     pub fn key_sha1(&self) -> String {
-        hexadecimal(digest(&SHA1_FOR_LEGACY_USE_ONLY, self.info()).as_ref())
+        to_hex(digest(&SHA1_FOR_LEGACY_USE_ONLY, self.spki()).as_ref())
     }
 
     /// The certificate as metadata and signatures carry it.
-    pub fn base64(&self) -> String {
+    pub fn to_base64(&self) -> String {
         STANDARD.encode(&self.der)
     }
 
-    pub(crate) fn key(&self) -> &[u8] {
+    pub(crate) fn public_key(&self) -> &[u8] {
         self.der.get(self.key.clone()).unwrap_or_default()
     }
 
-    pub(crate) fn info(&self) -> &[u8] {
-        self.der.get(self.info.clone()).unwrap_or_default()
+    pub(crate) fn spki(&self) -> &[u8] {
+        self.der.get(self.spki.clone()).unwrap_or_default()
     }
 }
 
 /// Where a part is in the whole that it was read from.
-fn place(part: &[u8], whole: &[u8]) -> Option<Range<usize>> {
+fn subslice_range(part: &[u8], whole: &[u8]) -> Option<Range<usize>> {
     let start = part.as_ptr().addr().checked_sub(whole.as_ptr().addr())?;
     let range = start..start.checked_add(part.len())?;
     // A parser may return a copy.
     (whole.get(range.clone())? == part).then_some(range)
 }
 
-fn hexadecimal(bytes: &[u8]) -> String {
+fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -175,22 +183,22 @@ impl fmt::Debug for Certificate {
 /// The private key that we sign and decrypt with, and its certificate.
 ///
 /// An RSA key signs with RSA-SHA256, an EC key with ECDSA-SHA256. Several service providers refuse ECDSA.
-pub struct Credential {
+pub struct SamlCredential {
     key: PrivateKey,
     certificate: Certificate,
 }
 
-impl Credential {
+impl SamlCredential {
     /// Takes PEM text: the key as PKCS#8, or PKCS#1 for RSA.
     ///
     /// # Errors
     ///
     /// Keys and certificates that cannot be used, or that do not belong together.
-    pub fn read(key: &str, certificate: &str) -> Result<Self, Error> {
-        let certificate = Certificate::read(certificate)?;
-        let key = PrivateKey::read(key)?;
-        if key.public_bytes() != certificate.key() {
-            return Err(Error::Mismatch);
+    pub fn from_pem(key: &str, certificate: &str) -> Result<Self, SamlKeyError> {
+        let certificate = Certificate::parse(certificate)?;
+        let key = PrivateKey::from_pem(key)?;
+        if key.public_bytes() != certificate.public_key() {
+            return Err(SamlKeyError::KeyMismatch);
         }
         Ok(Self { key, certificate })
     }
@@ -204,14 +212,14 @@ impl Credential {
         self.key.kind() == KeyKind::Rsa
     }
 
-    pub(crate) fn key(&self) -> &PrivateKey {
+    pub(crate) fn private_key(&self) -> &PrivateKey {
         &self.key
     }
 }
 
-impl fmt::Debug for Credential {
+impl fmt::Debug for SamlCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Credential")
+        f.debug_struct("SamlCredential")
             .field("certificate", &self.certificate)
             .finish_non_exhaustive()
     }
@@ -220,52 +228,61 @@ impl fmt::Debug for Credential {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testdata::{curve, idp, sample, sp};
+    use crate::testdata::{ec_credential, idp_credential, sample, sp_certificate};
 
     #[test]
-    fn keys_are_read_in_all_promised_forms() {
-        assert_eq!(idp().certificate().kind(), KeyKind::Rsa);
-        assert_eq!(curve().certificate().kind(), KeyKind::P256);
-        Credential::read(sample!("idp-pkcs1.key"), sample!("idp.crt")).unwrap();
-        let wrapped = sp().base64().replace('A', "A\n  ");
-        assert_eq!(Certificate::read(&wrapped), Ok(sp()));
-        assert_eq!(Certificate::read_all(&wrapped), Ok(vec![sp()]));
-        assert_eq!(Certificate::read_all(""), Err(Error::NoCertificate));
-        assert_eq!(sp().not_after().to_string(), "2099-01-01T00:00:00Z");
+    fn parses_all_supported_formats() {
+        assert_eq!(idp_credential().certificate().kind(), KeyKind::Rsa);
+        assert_eq!(ec_credential().certificate().kind(), KeyKind::P256);
+        SamlCredential::from_pem(sample!("idp-pkcs1.key"), sample!("idp.crt")).unwrap();
+        let wrapped = sp_certificate().to_base64().replace('A', "A\n  ");
+        assert_eq!(Certificate::parse(&wrapped), Ok(sp_certificate()));
+        assert_eq!(Certificate::parse_all(&wrapped), Ok(vec![sp_certificate()]));
+        assert_eq!(
+            Certificate::parse_all(""),
+            Err(SamlKeyError::InvalidCertificate)
+        );
+        assert_eq!(
+            sp_certificate().not_after().to_string(),
+            "2099-01-01T00:00:00Z"
+        );
     }
 
     #[test]
-    fn every_certificate_of_a_joined_file_is_read_or_named() {
+    fn concatenated_pem_is_parsed_and_bad_entry_reported() {
         let joined = format!(
             "\u{feff}{}{}",
             sample!("sp.crt").trim_end(),
             sample!("idp.crt")
         );
-        let both = vec![sp(), idp().certificate().clone()];
-        assert_eq!(Certificate::read_all(&joined), Ok(both));
+        let expected = vec![sp_certificate(), idp_credential().certificate().clone()];
+        assert_eq!(Certificate::parse_all(&joined), Ok(expected));
         let third = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         assert_eq!(
-            Certificate::read_all(&(joined + third)),
-            Err(Error::Damaged(3))
+            Certificate::parse_all(&(joined + third)),
+            Err(SamlKeyError::InvalidChainEntry(3))
         );
     }
 
     #[test]
-    fn what_cannot_be_used_is_refused() {
-        let refused =
-            |key, certificate| Credential::read(key, certificate).map(|_| ()).unwrap_err();
+    fn rejects_unusable_keys_and_certificates() {
+        let error_for = |key, certificate| {
+            SamlCredential::from_pem(key, certificate)
+                .map(|_| ())
+                .unwrap_err()
+        };
         let (key, certificate) = (sample!("idp.key"), sample!("idp.crt"));
-        assert_eq!(refused(key, sample!("sp.crt")), Error::Mismatch);
-        let no_key = Error::PrivateKey(castor_signing::Error::NoKey);
-        assert_eq!(refused(certificate, certificate), no_key);
-        assert_eq!(refused(key, key), Error::NoCertificate);
-        assert_eq!(refused(key, "AAAA"), Error::NoCertificate);
+        assert_eq!(error_for(key, sample!("sp.crt")), SamlKeyError::KeyMismatch);
+        let no_key = SamlKeyError::PrivateKey(castor_signing::PrivateKeyError::NoKey);
+        assert_eq!(error_for(certificate, certificate), no_key);
+        assert_eq!(error_for(key, key), SamlKeyError::InvalidCertificate);
+        assert_eq!(error_for(key, "AAAA"), SamlKeyError::InvalidCertificate);
     }
 
     #[test]
-    fn a_private_key_is_never_printed() {
-        let printed = format!("{:?}", idp());
-        assert!(printed.starts_with("Credential { certificate: Certificate { kind: Rsa"));
-        assert!(printed.len() < 250, "{printed}");
+    fn debug_omits_private_key() {
+        let debug = format!("{:?}", idp_credential());
+        assert!(debug.starts_with("Credential { certificate: Certificate { kind: Rsa"));
+        assert!(debug.len() < 250, "{debug}");
     }
 }

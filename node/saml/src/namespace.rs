@@ -7,6 +7,7 @@ pub const ASSERTION: Namespace = Namespace::new("saml2", "urn:oasis:names:tc:SAM
 pub const SIGNATURE: Namespace = Namespace::new("ds", "http://www.w3.org/2000/09/xmldsig#");
 pub const ENCRYPTION: Namespace = Namespace::new("xenc", "http://www.w3.org/2001/04/xmlenc#");
 pub const ENCRYPTION_11: Namespace = Namespace::new("xenc11", "http://www.w3.org/2009/xmlenc11#");
-pub const EXCLUSIVE: Namespace = Namespace::new("ec", "http://www.w3.org/2001/10/xml-exc-c14n#");
+pub const EXCLUSIVE_C14N: Namespace =
+    Namespace::new("ec", "http://www.w3.org/2001/10/xml-exc-c14n#");
 /// Clients without a browser.
-pub const CLIENT: Namespace = Namespace::new("ecp", "urn:oasis:names:tc:SAML:2.0:profiles:SSO:ecp");
+pub const ECP: Namespace = Namespace::new("ecp", "urn:oasis:names:tc:SAML:2.0:profiles:SSO:ecp");

@@ -5,14 +5,14 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
 /// Reads a time. One without a zone is UTC, as all times of SAML are.
-pub(crate) fn read(text: &str) -> Option<Timestamp> {
+pub(crate) fn parse(text: &str) -> Option<Timestamp> {
     let text = text.trim();
     if let Ok(time) = text.parse() {
         return Some(time);
     }
     let has_zone = text.split_once('T').is_some_and(|(_, time)| {
-        let is_clock = |c: char| c.is_ascii_digit() || [':', '.'].contains(&c);
-        !time.chars().all(is_clock)
+        let is_time_char = |c: char| c.is_ascii_digit() || [':', '.'].contains(&c);
+        !time.chars().all(is_time_char)
     });
     let local: DateTime = text.parse().ok().filter(|_| !has_zone)?;
     let time = local.to_zoned(TimeZone::UTC).ok()?;
@@ -24,14 +24,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_without_a_zone_is_utc() {
-        let good: Timestamp = "2026-12-22T10:15:00Z".parse().unwrap();
+    fn time_without_zone_is_utc() {
+        let expected: Timestamp = "2026-12-22T10:15:00Z".parse().unwrap();
         for text in [
             "2026-12-22T10:15:00",
             " 2026-12-22T10:15:00.000 ",
             "2026-12-22T11:15:00+01:00",
         ] {
-            assert_eq!(read(text), Some(good), "{text}");
+            assert_eq!(parse(text), Some(expected), "{text}");
         }
         for text in [
             "",
@@ -39,7 +39,7 @@ mod tests {
             "2026-12-22T10:15:00+99:00",
             "2026-12-22T10:15:00x",
         ] {
-            assert_eq!(read(text), None, "{text}");
+            assert_eq!(parse(text), None, "{text}");
         }
     }
 }

@@ -11,12 +11,12 @@ use castor_user::{UnknownCause, User};
 use http::HeaderMap;
 
 use super::pattern::Pattern;
-use super::rules::{Condition, Truth};
+use super::rules::{AttributeCondition, Truth};
 use super::upstream::UpstreamPolicy;
 
 /// The parts of a request that rules look at.
 #[derive(Debug, Clone, Copy)]
-pub struct Asking<'a> {
+pub struct AccessRequest<'a> {
     /// The present time.
     pub now: WallMs,
     /// Address of the client behind the proxies, when it is known.
@@ -27,13 +27,13 @@ pub struct Asking<'a> {
 
 /// Whether a principal may use a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Access {
+pub enum AccessDecision {
     /// Yes.
     Granted,
     /// For nobody: the definition is disabled, has expired, or does not allow this request.
     Closed,
     /// Not for this person.
-    Refused,
+    Denied,
     /// The decision depends on values that the session lacks; see [`AccessStrategy::find_unknown`].
     Unknown,
 }
@@ -42,11 +42,11 @@ pub enum Access {
 #[derive(Debug, Clone)]
 pub enum AccessStrategy {
     /// One set of rules.
-    Rules(Box<Rules>),
+    Rules(Box<AccessRules>),
     /// Several strategies.
     Chain {
         /// Whether all must agree, or one is enough.
-        all: bool,
+        require_all: bool,
         /// At least one.
         members: Vec<AccessStrategy>,
         /// Target of the redirect for people who are refused.
@@ -56,7 +56,7 @@ pub enum AccessStrategy {
 
 /// One set of rules; all must hold.
 #[derive(Debug, Clone)]
-pub struct Rules {
+pub struct AccessRules {
     /// Whether the application may be used at all.
     pub enabled: bool,
     /// Whether an existing session is enough.
@@ -70,9 +70,9 @@ pub struct Rules {
     /// What the person's attributes must not match.
     pub rejected: Vec<AttributeRule>,
     /// Not before this moment.
-    pub from: Option<WallMs>,
+    pub not_before: Option<WallMs>,
     /// Not after this moment.
-    pub until: Option<WallMs>,
+    pub not_after: Option<WallMs>,
     /// What the request must match.
     pub request: Vec<RequestRule>,
     /// Where people may have signed in.
@@ -106,7 +106,7 @@ pub enum RequestPart {
     Header(String),
 }
 
-impl Default for Rules {
+impl Default for AccessRules {
     fn default() -> Self {
         Self {
             enabled: true,
@@ -115,8 +115,8 @@ impl Default for Rules {
             require_all: true,
             required: Vec::new(),
             rejected: Vec::new(),
-            from: None,
-            until: None,
+            not_before: None,
+            not_after: None,
             request: Vec::new(),
             upstream: UpstreamPolicy::default(),
         }
@@ -131,29 +131,36 @@ impl Default for AccessStrategy {
 
 impl AccessStrategy {
     /// Whether the application may be used at all with such a request.
-    pub fn is_open(&self, asking: &Asking<'_>) -> bool {
+    pub fn allows_request(&self, request: &AccessRequest<'_>) -> bool {
         match self {
-            Self::Rules(rules) => rules.is_open(asking),
+            Self::Rules(rules) => rules.allows_request(request),
             Self::Chain {
-                all: true, members, ..
-            } => members.iter().all(|m| m.is_open(asking)),
-            Self::Chain { members, .. } => members.iter().any(|m| m.is_open(asking)),
+                require_all: true,
+                members,
+                ..
+            } => members.iter().all(|m| m.allows_request(request)),
+            Self::Chain { members, .. } => members.iter().any(|m| m.allows_request(request)),
         }
     }
 
     /// Whether this person may use the application with such a request. In a chain of which one
     /// member is enough, the same member must allow the request and admit the person.
-    pub fn admits(&self, principal: &User, asking: &Asking<'_>) -> Truth {
+    pub fn evaluate(&self, principal: &User, request: &AccessRequest<'_>) -> Truth {
         match self {
-            Self::Rules(rules) if rules.is_open(asking) => rules.admits(principal),
+            Self::Rules(rules) if rules.allows_request(request) => rules.evaluate(principal),
             Self::Rules(_) => Truth::False,
-            Self::Chain { all, members, .. } => {
-                combine(*all, members.iter().map(|m| m.admits(principal, asking)))
-            }
+            Self::Chain {
+                require_all,
+                members,
+                ..
+            } => combine(
+                *require_all,
+                members.iter().map(|m| m.evaluate(principal, request)),
+            ),
         }
     }
 
-    pub(crate) fn conditions(&self) -> Vec<Condition<'_>> {
+    pub(crate) fn conditions(&self) -> Vec<AttributeCondition<'_>> {
         match self {
             Self::Rules(rules) => rules
                 .required
@@ -167,14 +174,17 @@ impl AccessStrategy {
 
     /// An attribute that a rule needs and the session lacks, and the cause.
     pub fn find_unknown(&self, principal: &User) -> Option<(&str, UnknownCause)> {
-        let mut open = self
+        let mut undecided = self
             .conditions()
             .into_iter()
-            .filter(|one| one.evaluate_with_method(principal) == Truth::Unknown);
-        open.find_map(|one| {
+            .filter(|condition| condition.evaluate_with_method(principal) == Truth::Unknown);
+        undecided.find_map(|condition| {
             Some((
-                one.attribute(),
-                principal.attributes.find_unknown(one.attribute())?.cause,
+                condition.attribute(),
+                principal
+                    .attributes
+                    .find_unknown(condition.attribute())?
+                    .cause,
             ))
         })
     }
@@ -184,7 +194,9 @@ impl AccessStrategy {
         match self {
             Self::Rules(rules) => rules.enabled,
             Self::Chain {
-                all: true, members, ..
+                require_all: true,
+                members,
+                ..
             } => members.iter().all(Self::is_enabled),
             Self::Chain { members, .. } => members.iter().any(Self::is_enabled),
         }
@@ -195,22 +207,24 @@ impl AccessStrategy {
         match self {
             Self::Rules(rules) => rules.sso_enabled,
             Self::Chain {
-                all: true, members, ..
+                require_all: true,
+                members,
+                ..
             } => members.iter().all(Self::sso_enabled),
             Self::Chain { members, .. } => members.iter().any(Self::sso_enabled),
         }
     }
 
     /// Whether people may come from this provider, or with `None` by their password. In a chain every member must agree.
-    pub fn takes_way(&self, provider: Option<&str>) -> bool {
+    pub fn allows_login_method(&self, provider: Option<&str>) -> bool {
         match self {
             Self::Rules(rules) => rules.upstream.allows(provider),
-            Self::Chain { members, .. } => members.iter().all(|m| m.takes_way(provider)),
+            Self::Chain { members, .. } => members.iter().all(|m| m.allows_login_method(provider)),
         }
     }
 
     /// The names in its `allowedProviders`, as they are written.
-    pub fn named_providers(&self) -> Vec<&str> {
+    pub fn allowed_providers(&self) -> Vec<&str> {
         match self {
             Self::Rules(rules) => {
                 let names = rules.upstream.allowed.iter().flatten();
@@ -219,17 +233,19 @@ impl AccessStrategy {
                     .filter(|name| !name.is_empty())
                     .collect()
             }
-            Self::Chain { members, .. } => members.iter().flat_map(Self::named_providers).collect(),
+            Self::Chain { members, .. } => {
+                members.iter().flat_map(Self::allowed_providers).collect()
+            }
         }
     }
 
     /// The rules that keep a person out, for operators.
-    pub fn objections(&self, principal: &User) -> Vec<String> {
+    pub fn denial_reasons(&self, principal: &User) -> Vec<String> {
         let rules = match self {
             Self::Rules(rules) => rules,
             Self::Chain { members, .. } => {
                 let members = members.iter();
-                return members.flat_map(|m| m.objections(principal)).collect();
+                return members.flat_map(|m| m.denial_reasons(principal)).collect();
             }
         };
         let patterns = |rule: &AttributeRule| {
@@ -239,13 +255,13 @@ impl AccessStrategy {
         let required = rules
             .required
             .iter()
-            .filter(|rule| !rule.holds(principal).is_certain());
+            .filter(|rule| !rule.evaluate(principal).is_certain());
         let required =
             required.map(|rule| format!("{} does not match {}", rule.attribute, patterns(rule)));
         let rejected = rules
             .rejected
             .iter()
-            .filter(|rule| rule.holds(principal).is_possible());
+            .filter(|rule| rule.evaluate(principal).is_possible());
         let rejected = rejected.map(|rule| {
             format!(
                 "{} matches {}, which is rejected",
@@ -268,28 +284,28 @@ impl AccessStrategy {
     }
 }
 
-impl Rules {
-    fn is_open(&self, asking: &Asking<'_>) -> bool {
+impl AccessRules {
+    fn allows_request(&self, request: &AccessRequest<'_>) -> bool {
         self.enabled
-            && self.from.is_none_or(|from| asking.now >= from)
-            && self.until.is_none_or(|until| asking.now <= until)
-            && self.request.iter().all(|rule| rule.holds(asking))
+            && self.not_before.is_none_or(|from| request.now >= from)
+            && self.not_after.is_none_or(|until| request.now <= until)
+            && self.request.iter().all(|rule| rule.matches(request))
     }
 
-    fn admits(&self, principal: &User) -> Truth {
-        let hold = |rules: &[AttributeRule], without_rules| match rules {
-            [] => without_rules,
+    fn evaluate(&self, principal: &User) -> Truth {
+        let evaluate_all = |rules: &[AttributeRule], if_empty| match rules {
+            [] => if_empty,
             rules => combine(
                 self.require_all,
-                rules.iter().map(|rule| rule.holds(principal)),
+                rules.iter().map(|rule| rule.evaluate(principal)),
             ),
         };
-        hold(&self.required, Truth::True).min(!hold(&self.rejected, Truth::False))
+        evaluate_all(&self.required, Truth::True).min(!evaluate_all(&self.rejected, Truth::False))
     }
 }
 
-fn combine(needs_all: bool, results: impl Iterator<Item = Truth>) -> Truth {
-    if needs_all {
+fn combine(require_all: bool, results: impl Iterator<Item = Truth>) -> Truth {
+    if require_all {
         Truth::all(results)
     } else {
         Truth::any(results)
@@ -297,27 +313,27 @@ fn combine(needs_all: bool, results: impl Iterator<Item = Truth>) -> Truth {
 }
 
 impl AttributeRule {
-    fn conditions(&self) -> impl Iterator<Item = Condition<'_>> {
+    fn conditions(&self) -> impl Iterator<Item = AttributeCondition<'_>> {
         self.patterns
             .iter()
-            .map(|pattern| Condition::matches(&self.attribute, pattern))
+            .map(|pattern| AttributeCondition::matches(&self.attribute, pattern))
     }
 
-    fn holds(&self, principal: &User) -> Truth {
+    fn evaluate(&self, principal: &User) -> Truth {
         Truth::any(
             self.conditions()
-                .map(|one| one.evaluate_with_method(principal)),
+                .map(|condition| condition.evaluate_with_method(principal)),
         )
     }
 }
 
 impl RequestRule {
-    fn holds(&self, asking: &Asking<'_>) -> bool {
+    fn matches(&self, request: &AccessRequest<'_>) -> bool {
         let matches = |text: &str| self.pattern.matches(text) == Ok(true);
         match &self.part {
-            RequestPart::Address => asking.address.is_some_and(|a| matches(&a.to_string())),
+            RequestPart::Address => request.address.is_some_and(|a| matches(&a.to_string())),
             RequestPart::Header(name) => {
-                let value = asking.headers.get(name.as_str());
+                let value = request.headers.get(name.as_str());
                 value.and_then(|v| v.to_str().ok()).is_some_and(matches)
             }
         }

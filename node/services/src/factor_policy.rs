@@ -7,110 +7,116 @@ use castor_proto::ids::WallMs;
 use super::duo::DuoPolicy;
 use super::factors::Factor;
 use super::pattern::Pattern;
-use super::rules::{Condition, Truth, is_selected};
+use super::rules::{AttributeCondition, Truth, is_listed_or_wildcard};
 use castor_config as config;
-use castor_config::types::SignInProtocol;
+use castor_config::types::AccessProtocol;
 use castor_user::attributes;
 use castor_user::{AttributeOrigin, FactorProof, User};
 use castor_util::clock;
 
 /// The factors that somebody needs, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Demand {
+pub struct MfaRequirement {
     /// Any of these is enough; empty if none is needed.
-    pub wanted: Vec<Factor>,
+    pub factors: Vec<Factor>,
     /// The rule that decided.
-    pub why: Why,
+    pub reason: MfaReason,
 }
 
 /// Why somebody needs a second factor, or none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum MfaReason {
     /// The definition of the application demands one.
     Definition,
     /// `factors.demanded_of` means the person.
-    General,
+    GlobalRule,
     /// The definition asks nobody, whatever other rules say.
-    Bypass,
+    ServiceBypass,
     /// The definition lets people with such attributes off.
-    LetOff,
+    ExemptUser,
     /// `factors.demanded_of` means the person from this moment on, in milliseconds since 1970.
-    Later(WallMs),
+    RequiredFrom(WallMs),
     /// `factors.demanded_of` does not count in this network.
-    Network,
+    ExemptNetwork,
     /// `factors.demanded_of` does not count at this protocol.
-    Protocol,
+    ExemptProtocol,
     /// No rule means the person.
-    Nothing,
+    NoRule,
 }
 
 /// How somebody comes in.
 #[derive(Clone, Copy, Debug)]
-pub struct Entry {
+pub struct MfaContext {
     /// The date.
     pub now: WallMs,
     /// Whether it is from one of `factors.exempt_networks`.
-    pub is_exempt: bool,
+    pub is_exempt_network: bool,
     /// `None` for Castor's own pages.
-    pub protocol: Option<SignInProtocol>,
+    pub protocol: Option<AccessProtocol>,
 }
 
-/// What `factors.demanded_of` and its exceptions say about somebody: [`Why::General`] if they need a factor.
-pub fn general(rules: &config::Factors, person: &User, entry: &Entry) -> Why {
-    let protocol = entry.protocol.as_ref();
-    if !is_selected(&rules.demanded_of, person).is_possible() {
-        Why::Nothing
-    } else if rules.begins_in(entry.now) > 0 {
+/// What `factors.demanded_of` and its exceptions say about somebody: [`MfaReason::GlobalRule`] if they need a factor.
+pub fn evaluate_global_rule(
+    rules: &config::MfaConfig,
+    user: &User,
+    context: &MfaContext,
+) -> MfaReason {
+    let protocol = context.protocol.as_ref();
+    if !is_listed_or_wildcard(&rules.demanded_of, user).is_possible() {
+        MfaReason::NoRule
+    } else if rules.ms_until_enforced(context.now) > 0 {
         rules
             .demanded_from
-            .map_or(Why::Nothing, |from| Why::Later(from.0))
-    } else if entry.is_exempt {
-        Why::Network
+            .map_or(MfaReason::NoRule, |from| MfaReason::RequiredFrom(from.0))
+    } else if context.is_exempt_network {
+        MfaReason::ExemptNetwork
     } else if protocol.is_some_and(|protocol| rules.exempt_protocols.contains(protocol)) {
-        Why::Protocol
+        MfaReason::ExemptProtocol
     } else {
-        Why::General
+        MfaReason::GlobalRule
     }
 }
 
-impl Why {
+impl MfaReason {
     /// The reason in one word, for programs.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Definition => "definition",
-            Self::General => "demanded_of",
-            Self::Bypass => "bypass",
-            Self::LetOff => "let_off",
-            Self::Later(_) => "demanded_from",
-            Self::Network => "exempt_networks",
-            Self::Protocol => "exempt_protocols",
-            Self::Nothing => "no_rule",
+            Self::GlobalRule => "demanded_of",
+            Self::ServiceBypass => "bypass",
+            Self::ExemptUser => "let_off",
+            Self::RequiredFrom(_) => "demanded_from",
+            Self::ExemptNetwork => "exempt_networks",
+            Self::ExemptProtocol => "exempt_protocols",
+            Self::NoRule => "no_rule",
         }
     }
 }
 
-impl fmt::Display for Demand {
+impl fmt::Display for MfaRequirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ids: Vec<&str> = self.wanted.iter().map(|factor| factor.id()).collect();
+        let ids: Vec<&str> = self.factors.iter().map(|factor| factor.id()).collect();
         match ids.as_slice() {
             [] => f.write_str("none, because ")?,
             ids => write!(f, "{}, because ", ids.join(" or "))?,
         }
-        match self.why {
-            Why::Definition => f.write_str("the definition requires it"),
-            Why::General => f.write_str("factors.demanded_of matches this user"),
-            Why::Bypass => f.write_str("the definition bypasses MFA for all users (bypassEnabled)"),
-            Why::LetOff => {
+        match self.reason {
+            MfaReason::Definition => f.write_str("the definition requires it"),
+            MfaReason::GlobalRule => f.write_str("factors.demanded_of matches this user"),
+            MfaReason::ServiceBypass => {
+                f.write_str("the definition bypasses MFA for all users (bypassEnabled)")
+            }
+            MfaReason::ExemptUser => {
                 f.write_str("the definition exempts this user (bypassPrincipalAttributeName)")
             }
-            Why::Later(from) => write!(
+            MfaReason::RequiredFrom(from) => write!(
                 f,
                 "factors.demanded_of applies from {} (factors.demanded_from)",
-                clock::stamp(from)
+                clock::format_timestamp(from)
             ),
-            Why::Network => f.write_str("the IP address is in factors.exempt_networks"),
-            Why::Protocol => f.write_str("the protocol is in factors.exempt_protocols"),
-            Why::Nothing => f.write_str("no rule matches this user"),
+            MfaReason::ExemptNetwork => f.write_str("the IP address is in factors.exempt_networks"),
+            MfaReason::ExemptProtocol => f.write_str("the protocol is in factors.exempt_protocols"),
+            MfaReason::NoRule => f.write_str("no rule matches this user"),
         }
     }
 }
@@ -121,45 +127,45 @@ pub struct FactorPolicy {
     /// Any of these is enough. None are wanted if it is empty.
     pub factors: Vec<Factor>,
     /// Only people with a matching attribute are asked.
-    pub trigger: Option<Trigger>,
+    pub trigger: Option<AttributeTrigger>,
     /// Nobody is asked, not even for a rule that holds for all applications.
     pub bypassed: bool,
     /// People with a matching attribute are not asked.
-    pub bypass: Option<Trigger>,
+    pub bypass: Option<AttributeTrigger>,
     /// People without the attribute of `bypass` are not asked.
     pub bypass_if_missing: bool,
     /// A session is not enough, even with the factor.
     pub force: bool,
     /// An earlier factor in the same browser does not count.
-    pub no_remembered: bool,
+    pub ignore_trusted_browser: bool,
     /// Whoever has a factor needs it, even if no rule demands one. No definition can say this: it is for Castor's own sites,
     /// and for SAML applications that would like a factor.
-    pub of_owners: bool,
+    pub require_if_enrolled: bool,
     /// The application asks for one of these in its request. No definition can say this.
     pub requested: Vec<Factor>,
-    /// The application is told that a factor was shown: see [`FactorPolicy::insisting`].
-    pub insists: bool,
+    /// The application is told that a factor was shown: see [`FactorPolicy::with_asserted_factors`].
+    pub asserts_mfa: bool,
     /// What concerns Duo.
     pub duo: DuoPolicy,
 }
 
 /// Selects people by their attributes.
 #[derive(Debug, Clone)]
-pub struct Trigger {
+pub struct AttributeTrigger {
     /// Names of attributes; one is enough.
     pub names: Vec<String>,
     /// Matches a part of one of the values.
     pub value: Pattern,
 }
 
-impl Trigger {
-    pub(crate) fn conditions(&self) -> impl Iterator<Item = Condition<'_>> {
+impl AttributeTrigger {
+    pub(crate) fn conditions(&self) -> impl Iterator<Item = AttributeCondition<'_>> {
         self.names
             .iter()
-            .map(|name| Condition::matches(name, &self.value))
+            .map(|name| AttributeCondition::matches(name, &self.value))
     }
 
-    fn selects(&self, principal: &User) -> Truth {
+    fn evaluate(&self, principal: &User) -> Truth {
         Truth::any(
             self.conditions()
                 .map(|condition| condition.evaluate(principal)),
@@ -179,157 +185,185 @@ impl FactorPolicy {
     /// The policy of an application that is told that one of these factors was shown. Everybody needs one, and a remembered
     /// browser is none. People who are let off are not asked; the application must learn that they showed nothing.
     #[must_use]
-    pub fn insisting(mut self, on: &[Factor]) -> Self {
-        self.requested = narrowed(self.requested, on);
-        self.no_remembered = true;
-        self.insists = true;
+    pub fn with_asserted_factors(mut self, factors: &[Factor]) -> Self {
+        self.requested = intersect_or_first(self.requested, factors);
+        self.ignore_trusted_browser = true;
+        self.asserts_mfa = true;
         self
     }
 
     /// The factors of which this person needs one; empty if none is needed. `everywhere` says that the person needs one
     /// for every application.
-    pub fn wanted(&self, principal: &User, everywhere: bool) -> Vec<Factor> {
-        let general = if everywhere {
-            Why::General
+    pub fn required_factors(&self, principal: &User, required_globally: bool) -> Vec<Factor> {
+        let global = if required_globally {
+            MfaReason::GlobalRule
         } else {
-            Why::Nothing
+            MfaReason::NoRule
         };
-        self.judge(principal, general).wanted
+        self.evaluate(principal, global).factors
     }
 
     /// The factors that this person needs, with the reason. `general` is what the rule for all applications says.
-    pub fn judge(&self, principal: &User, general: Why) -> Demand {
-        let nobody = |why| Demand {
-            wanted: Vec::new(),
-            why,
+    pub fn evaluate(&self, principal: &User, global: MfaReason) -> MfaRequirement {
+        let not_required = |reason| MfaRequirement {
+            factors: Vec::new(),
+            reason,
         };
-        let is_let_off = |bypass: &Trigger| {
-            let holds = |user: &User| {
-                bypass.selects(user).is_certain()
+        let is_exempt = |bypass: &AttributeTrigger| {
+            let applies = |user: &User| {
+                bypass.evaluate(user).is_certain()
                     || (self.bypass_if_missing && bypass.is_missing(user))
             };
-            holds(principal) && holds(&principal.without(AttributeOrigin::Hook))
+            applies(principal) && applies(&principal.without_origin(AttributeOrigin::Hook))
         };
         if self.bypassed {
-            return nobody(Why::Bypass);
+            return not_required(MfaReason::ServiceBypass);
         }
-        if self.bypass.as_ref().is_some_and(is_let_off) {
-            return nobody(Why::LetOff);
+        if self.bypass.as_ref().is_some_and(is_exempt) {
+            return not_required(MfaReason::ExemptUser);
         }
-        let is_asked = match &self.trigger {
+        let is_triggered = match &self.trigger {
             _ if self.factors.is_empty() => false,
             None => true,
-            Some(trigger) => trigger.selects(principal).is_possible(),
+            Some(trigger) => trigger.evaluate(principal).is_possible(),
         };
-        let (wanted, why) = match general {
-            _ if is_asked => (self.factors.clone(), Why::Definition),
-            Why::General => (Factor::ALL.to_vec(), general),
-            _ => (Vec::new(), general),
+        let (required, reason) = match global {
+            _ if is_triggered => (self.factors.clone(), MfaReason::Definition),
+            MfaReason::GlobalRule => (Factor::ALL.to_vec(), global),
+            _ => (Vec::new(), global),
         };
-        Demand {
-            wanted: narrowed(wanted, &self.requested),
-            why,
+        MfaRequirement {
+            factors: intersect_or_first(required, &self.requested),
+            reason,
         }
     }
 }
 
 /// The factors that satisfy both demands. Where none does, the first demand stays: no request can weaken a definition.
-fn narrowed(first: Vec<Factor>, second: &[Factor]) -> Vec<Factor> {
+fn intersect_or_first(first: Vec<Factor>, second: &[Factor]) -> Vec<Factor> {
     if first.is_empty() {
         return second.to_vec();
     }
-    let both = first.iter().copied().filter(|one| second.contains(one));
-    let both: Vec<Factor> = both.collect();
-    if both.is_empty() { first } else { both }
+    let common = first
+        .iter()
+        .copied()
+        .filter(|factor| second.contains(factor));
+    let common: Vec<Factor> = common.collect();
+    if common.is_empty() { first } else { common }
 }
 
 /// Whether a session satisfies a demand.
-pub fn is_satisfied(principal: &User, wanted: &[Factor], policy: &FactorPolicy) -> bool {
-    if wanted.is_empty() {
+pub fn is_satisfied(principal: &User, required: &[Factor], policy: &FactorPolicy) -> bool {
+    if required.is_empty() {
         return true;
     }
     let authentication = &principal.login;
-    let shown = authentication.factor_ids();
-    let is_shown = |id: &str| shown.iter().any(|one| one == id);
-    let has = |factor: &Factor| match factor {
-        Factor::Duo if !policy.duo.ids.is_empty() => policy.duo.ids.iter().any(|id| is_shown(id)),
-        _ => is_shown(factor.id()),
+    let presented = authentication.factor_ids();
+    let was_presented = |id: &str| presented.iter().any(|other| other == id);
+    let has_factor = |factor: &Factor| match factor {
+        Factor::Duo if !policy.duo.ids.is_empty() => {
+            policy.duo.ids.iter().any(|id| was_presented(id))
+        }
+        _ => was_presented(factor.id()),
     };
-    let is_good = wanted.iter().any(has)
-        && !(policy.no_remembered
+    let has_required = required.iter().any(has_factor)
+        && !(policy.ignore_trusted_browser
             && authentication.factor_proof() == Some(FactorProof::TrustedBrowser));
     // A further factor takes the place of the key in the login facts.
-    let has_passkey = wanted.contains(&Factor::Key) && authentication.has_current_passkey();
-    is_good || has_passkey
+    let has_passkey =
+        required.contains(&Factor::SecurityKey) && authentication.has_current_passkey();
+    has_required || has_passkey
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pattern::Extent;
+    use crate::pattern::MatchMode;
     use crate::testing::stored_user;
 
     const BYPASSED: &str = "bypassMultifactorAuthentication";
     const CONTEXT: &str = "authnContextClass";
-    const REMEMBERED: &str = "isFromTrustedMultifactorAuthentication";
+    const TRUSTED_BROWSER: &str = "isFromTrustedMultifactorAuthentication";
 
-    fn rules(set: &str) -> config::Factors {
-        let text = format!("[factors]\nvoters = [\"a\"]\n{set}");
-        let sources = config::Sources {
+    fn factors_config(settings: &str) -> config::MfaConfig {
+        let text = format!("[factors]\nvoters = [\"a\"]\n{settings}");
+        let sources = config::ConfigSources {
             file: Some("castor.toml".into()),
-            ..config::Sources::default()
+            ..config::ConfigSources::default()
         };
         let loaded = config::load_text(&sources, &text).unwrap();
         loaded.config.factors
     }
 
     #[test]
-    fn the_rule_for_all_says_why_it_does_not_count() {
-        let jane = person(&[("unit", "it")]);
-        let all = "demanded_of = [\"unit=it\"]\nexempt_protocols = [\"saml\", \"rest\"]";
-        let dated = format!("{all}\ndemanded_from = \"2027-03-01 06:00Z\"");
+    fn global_rule_reports_exemption_reason() {
+        let jane = user_with(&[("unit", "it")]);
+        let rule = "demanded_of = [\"unit=it\"]\nexempt_protocols = [\"saml\", \"rest\"]";
+        let dated = format!("{rule}\ndemanded_from = \"2027-03-01 06:00Z\"");
         let march = 1_803_880_800_000;
-        let (cas, saml) = (Some(SignInProtocol::Cas), Some(SignInProtocol::Saml));
-        for (set, now, is_exempt, protocol, why) in [
-            ("", 1, false, cas, Why::Nothing),
-            ("demanded_of = [\"lee\"]", 1, true, saml, Why::Nothing),
-            (all, 1, false, cas, Why::General),
-            (all, 1, true, cas, Why::Network),
-            (all, 1, false, saml, Why::Protocol),
-            (all, 1, false, Some(SignInProtocol::Rest), Why::Protocol),
-            (all, 1, false, Some(SignInProtocol::Ecp), Why::General),
-            (all, 1, false, None, Why::General),
-            (&dated, march - 1, false, cas, Why::Later(march)),
-            (&dated, march, false, cas, Why::General),
+        let (cas, saml) = (Some(AccessProtocol::Cas), Some(AccessProtocol::Saml));
+        for (settings, now, is_exempt_network, protocol, reason) in [
+            ("", 1, false, cas, MfaReason::NoRule),
+            ("demanded_of = [\"lee\"]", 1, true, saml, MfaReason::NoRule),
+            (rule, 1, false, cas, MfaReason::GlobalRule),
+            (rule, 1, true, cas, MfaReason::ExemptNetwork),
+            (rule, 1, false, saml, MfaReason::ExemptProtocol),
+            (
+                rule,
+                1,
+                false,
+                Some(AccessProtocol::Rest),
+                MfaReason::ExemptProtocol,
+            ),
+            (
+                rule,
+                1,
+                false,
+                Some(AccessProtocol::Ecp),
+                MfaReason::GlobalRule,
+            ),
+            (rule, 1, false, None, MfaReason::GlobalRule),
+            (
+                &dated,
+                march - 1,
+                false,
+                cas,
+                MfaReason::RequiredFrom(march),
+            ),
+            (&dated, march, false, cas, MfaReason::GlobalRule),
         ] {
-            let entry = Entry {
+            let context = MfaContext {
                 now,
-                is_exempt,
+                is_exempt_network,
                 protocol,
             };
-            assert_eq!(general(&rules(set), &jane, &entry), why, "{set} {entry:?}");
+            assert_eq!(
+                evaluate_global_rule(&factors_config(settings), &jane, &context),
+                reason,
+                "{settings} {context:?}"
+            );
         }
     }
 
-    fn person(attributes: &[(&str, &str)]) -> User {
+    fn user_with(attributes: &[(&str, &str)]) -> User {
         let attributes = attributes.iter();
         let attributes =
             attributes.map(|(name, value)| ((*name).to_owned(), vec![(*value).to_owned()]));
         stored_user("jane", attributes.collect())
     }
 
-    fn trigger(name: &str, value: &str) -> Trigger {
-        Trigger {
+    fn trigger(name: &str, value: &str) -> AttributeTrigger {
+        AttributeTrigger {
             names: vec![name.to_owned()],
-            value: Pattern::compile(value, Extent::Part, false).unwrap(),
+            value: Pattern::compile(value, MatchMode::Partial, false).unwrap(),
         }
     }
 
     #[test]
-    fn only_whom_the_definition_means_is_asked() {
+    fn triggers_and_bypasses_select_users() {
         let none = FactorPolicy::default();
         let code = FactorPolicy {
-            factors: vec![Factor::Code],
+            factors: vec![Factor::Totp],
             ..FactorPolicy::default()
         };
         let both_kinds = FactorPolicy {
@@ -344,114 +378,120 @@ mod tests {
             bypass: Some(trigger("memberOf", "guest")),
             ..code.clone()
         };
-        let nobody = FactorPolicy {
+        let bypassed = FactorPolicy {
             bypassed: true,
             ..code.clone()
         };
-        let known = FactorPolicy {
+        let lenient = FactorPolicy {
             bypass_if_missing: true,
             ..guests.clone()
         };
-        let staff_known = FactorPolicy {
+        let staff_lenient = FactorPolicy {
             bypass_if_missing: true,
             ..staff.clone()
         };
-        let [asks, keys] = [&none, &both_kinds].map(|policy| FactorPolicy {
-            requested: vec![Factor::Key],
+        let [requests_key, keys] = [&none, &both_kinds].map(|policy| FactorPolicy {
+            requested: vec![Factor::SecurityKey],
             ..policy.clone()
         });
         let (a, b, c) = (
-            person(&[("memberOf", "staff")]),
-            person(&[("memberOf", "guest")]),
-            person(&[]),
+            user_with(&[("memberOf", "staff")]),
+            user_with(&[("memberOf", "guest")]),
+            user_with(&[]),
         );
-        let both = Factor::ALL.to_vec();
-        let one = vec![Factor::Code];
-        let key = vec![Factor::Key];
+        let any = Factor::ALL.to_vec();
+        let totp = vec![Factor::Totp];
+        let key = vec![Factor::SecurityKey];
         let requested = FactorPolicy {
-            requested: vec![Factor::Key],
+            requested: vec![Factor::SecurityKey],
             ..code.clone()
         };
-        for (policy, person, everywhere, wanted) in [
-            (&code, &a, false, &one),
-            (&staff, &a, false, &one),
+        for (policy, user, required_globally, required) in [
+            (&code, &a, false, &totp),
+            (&staff, &a, false, &totp),
             (&staff, &b, false, &vec![]),
             (&staff, &c, false, &vec![]),
-            (&staff, &c, true, &both),
+            (&staff, &c, true, &any),
             (&guests, &b, true, &vec![]),
-            (&guests, &a, false, &one),
-            (&nobody, &a, true, &vec![]),
+            (&guests, &a, false, &totp),
+            (&bypassed, &a, true, &vec![]),
             (&none, &a, false, &vec![]),
-            (&none, &a, true, &both),
-            (&known, &a, false, &one),
-            (&known, &c, true, &vec![]),
-            (&staff_known, &c, true, &both),
-            (&asks, &a, false, &key),
-            (&asks, &a, true, &key),
+            (&none, &a, true, &any),
+            (&lenient, &a, false, &totp),
+            (&lenient, &c, true, &vec![]),
+            (&staff_lenient, &c, true, &any),
+            (&requests_key, &a, false, &key),
+            (&requests_key, &a, true, &key),
             (&keys, &a, false, &key),
-            (&requested, &a, false, &one),
+            (&requested, &a, false, &totp),
         ] {
             assert_eq!(
-                &policy.wanted(person, everywhere),
-                wanted,
-                "{policy:?} {person:?}"
+                &policy.required_factors(user, required_globally),
+                required,
+                "{policy:?} {user:?}"
             );
         }
     }
 
     #[test]
-    fn an_application_that_insists_never_weakens_a_definition() {
-        let (key, code) = (vec![Factor::Key], vec![Factor::Code]);
-        let of = |factors: &[Factor]| FactorPolicy {
+    fn asserted_factors_never_weaken_policy() {
+        let (key, code) = (vec![Factor::SecurityKey], vec![Factor::Totp]);
+        let policy_with = |factors: &[Factor]| FactorPolicy {
             factors: factors.to_vec(),
             trigger: Some(trigger("memberOf", "staff")),
             bypass: Some(trigger("memberOf", "guest")),
             ..FactorPolicy::default()
         };
-        let (staff, student) = (person(&[("memberOf", "staff")]), person(&[]));
-        for (own, insisted, person, wanted) in [
+        let (staff, student) = (user_with(&[("memberOf", "staff")]), user_with(&[]));
+        for (configured, asserted, user, required) in [
             (&key, &Factor::ALL[..], &staff, &key),
             (&key, &Factor::ALL[..], &student, &Factor::ALL.to_vec()),
             (&key, &code[..], &staff, &key),
             (&key, &code[..], &student, &code),
             (&vec![], &code[..], &staff, &code),
-            (&key, &code[..], &person(&[("memberOf", "guest")]), &vec![]),
+            (
+                &key,
+                &code[..],
+                &user_with(&[("memberOf", "guest")]),
+                &vec![],
+            ),
         ] {
-            let policy = of(own).insisting(insisted);
+            let policy = policy_with(configured).with_asserted_factors(asserted);
             assert_eq!(
-                &policy.wanted(person, false),
-                wanted,
-                "{policy:?} {person:?}"
+                &policy.required_factors(user, false),
+                required,
+                "{policy:?} {user:?}"
             );
         }
-        let remembered = person(&[(CONTEXT, "mfa-gauth"), (REMEMBERED, "true")]);
-        let policy = FactorPolicy::default().insisting(&code);
-        assert!(!is_satisfied(&remembered, &code, &policy));
+        let trusted = user_with(&[(CONTEXT, "mfa-gauth"), (TRUSTED_BROWSER, "true")]);
+        let policy = FactorPolicy::default().with_asserted_factors(&code);
+        assert!(!is_satisfied(&trusted, &code, &policy));
     }
 
     #[test]
-    fn a_session_needs_one_of_the_factors() {
+    fn session_needs_one_required_factor() {
         let policy = FactorPolicy::default();
         let strict = FactorPolicy {
-            no_remembered: true,
+            ignore_trusted_browser: true,
             ..FactorPolicy::default()
         };
-        let with_code = person(&[(CONTEXT, "mfa-gauth")]);
-        let remembered = person(&[(CONTEXT, "mfa-gauth"), (REMEMBERED, "true")]);
-        let let_off = person(&[(BYPASSED, "true")]);
-        assert!(is_satisfied(&person(&[]), &[], &policy));
-        assert!(!is_satisfied(&person(&[]), &[Factor::Code], &policy));
+        let with_code = user_with(&[(CONTEXT, "mfa-gauth")]);
+        let trusted = user_with(&[(CONTEXT, "mfa-gauth"), (TRUSTED_BROWSER, "true")]);
+        let exempt = user_with(&[(BYPASSED, "true")]);
+        assert!(is_satisfied(&user_with(&[]), &[], &policy));
+        assert!(!is_satisfied(&user_with(&[]), &[Factor::Totp], &policy));
         assert!(is_satisfied(&with_code, &Factor::ALL, &policy));
-        assert!(!is_satisfied(&with_code, &[Factor::Key], &policy));
-        assert!(is_satisfied(&remembered, &[Factor::Code], &policy));
-        assert!(!is_satisfied(&remembered, &[Factor::Code], &strict));
+        assert!(!is_satisfied(&with_code, &[Factor::SecurityKey], &policy));
+        assert!(is_satisfied(&trusted, &[Factor::Totp], &policy));
+        assert!(!is_satisfied(&trusted, &[Factor::Totp], &strict));
         assert!(
-            !is_satisfied(&let_off, &[Factor::Key], &policy),
+            !is_satisfied(&exempt, &[Factor::SecurityKey], &policy),
             "only the general rule lets people off"
         );
-        let mut lent = person(&[]);
-        lent.login
-            .set_factor("mfa-gauth", FactorProof::BypassCode { until: 7 });
-        assert!(is_satisfied(&lent, &[Factor::Code], &strict));
+        let mut with_bypass_code = user_with(&[]);
+        with_bypass_code
+            .login
+            .set_factor("mfa-gauth", FactorProof::BypassCode { expires_at: 7 });
+        assert!(is_satisfied(&with_bypass_code, &[Factor::Totp], &strict));
     }
 }

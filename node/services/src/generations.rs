@@ -12,43 +12,43 @@ use arc_swap::ArcSwap;
 use castor_proto::ids::WallMs;
 
 use super::RegisteredService;
-use super::definition::Standing;
+use super::definition::DefinitionStatus;
 use super::stored::StoredDefinition;
 
 /// Most services whose last end is kept. The oldest are dropped.
-const ENDS_MAX: usize = 10_000;
+const MAX_TRACKED_SERVICES: usize = 10_000;
 
 /// For each service id, when its last generation ended.
-pub type Ends = BTreeMap<i64, WallMs>;
+pub type GenerationEnds = BTreeMap<i64, WallMs>;
 
 /// The ends that this node knows.
 #[derive(Default)]
-pub struct Generations {
-    ends: ArcSwap<Ends>,
-    watch: Mutex<Option<Watch>>,
+pub struct ServiceGenerations {
+    ends: ArcSwap<GenerationEnds>,
+    observer: Mutex<Option<GenerationObserver>>,
 }
 
-struct Watch {
+struct GenerationObserver {
     now: Box<dyn Fn() -> WallMs + Send>,
     /// The services that were last seen enabled, with their files.
     enabled: BTreeMap<i64, Option<PathBuf>>,
 }
 
-impl std::fmt::Debug for Generations {
+impl std::fmt::Debug for ServiceGenerations {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.ends.load().fmt(f)
     }
 }
 
 /// The definitions in force.
-pub(crate) struct Definitions<'a> {
-    pub(crate) all: &'a [Arc<RegisteredService>],
-    pub(crate) file_of: &'a dyn Fn(i64) -> Option<&'a Path>,
+pub(crate) struct ObservedDefinitions<'a> {
+    pub(crate) services: &'a [Arc<RegisteredService>],
+    pub(crate) source_file: &'a dyn Fn(i64) -> Option<&'a Path>,
     /// Whether a file cannot be read, so that a missing id may be in it.
     pub(crate) has_unreadable: bool,
 }
 
-impl Generations {
+impl ServiceGenerations {
     /// Whether the generation of a service has ended since a credential was issued.
     pub fn has_ended(&self, service: i64, issued_at: WallMs) -> bool {
         self.ends
@@ -58,48 +58,54 @@ impl Generations {
     }
 
     /// All that are known.
-    pub fn ends(&self) -> Arc<Ends> {
+    pub fn ends(&self) -> Arc<GenerationEnds> {
         self.ends.load_full()
     }
 
     /// Adds what other nodes have seen.
-    pub fn merge(&self, others: &Ends) {
-        self.ends.rcu(|own| {
-            let mut all = Ends::clone(own);
-            for (service, end) in others {
-                all.entry(*service)
-                    .and_modify(|known| *known = (*known).max(*end))
+    pub fn merge(&self, remote: &GenerationEnds) {
+        self.ends.rcu(|current| {
+            let mut merged = GenerationEnds::clone(current);
+            for (service, end) in remote {
+                merged
+                    .entry(*service)
+                    .and_modify(|recorded| *recorded = (*recorded).max(*end))
                     .or_insert(*end);
             }
-            if all.len() > ENDS_MAX {
-                let mut newest: Vec<_> = all.into_iter().collect();
+            if merged.len() > MAX_TRACKED_SERVICES {
+                let mut newest: Vec<_> = merged.into_iter().collect();
                 newest.sort_unstable_by_key(|(service, end)| std::cmp::Reverse((*end, *service)));
-                all = newest.into_iter().take(ENDS_MAX).collect();
+                merged = newest.into_iter().take(MAX_TRACKED_SERVICES).collect();
             }
-            all
+            merged
         });
     }
 
     /// Begins to watch. A service that is disabled now may have been disabled while no node ran, so its generation ends. Not if it
     /// has ended before: then this node may only have an old file.
-    pub(crate) fn start(&self, now: Box<dyn Fn() -> WallMs + Send>, definitions: &Definitions<'_>) {
-        let known = self.ends.load();
-        let enabled = holders(definitions)
-            .filter(|service| !known.contains_key(&service.id))
+    pub(crate) fn start(
+        &self,
+        now: Box<dyn Fn() -> WallMs + Send>,
+        definitions: &ObservedDefinitions<'_>,
+    ) {
+        let recorded = self.ends.load();
+        let enabled = credential_holders(definitions)
+            .filter(|service| !recorded.contains_key(&service.id))
             .map(|service| (service.id, None))
             .collect();
-        *self.watch.lock().unwrap_or_else(PoisonError::into_inner) = Some(Watch { now, enabled });
+        *self.observer.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(GenerationObserver { now, enabled });
         self.observe(definitions);
     }
 
     /// Notes the services that were disabled or deleted since the last call.
-    pub(crate) fn observe(&self, definitions: &Definitions<'_>) {
-        let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(Watch { now, enabled }) = watch.as_mut() else {
+    pub(crate) fn observe(&self, definitions: &ObservedDefinitions<'_>) {
+        let mut observer = self.observer.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(GenerationObserver { now, enabled }) = observer.as_mut() else {
             return;
         };
         let mut present = BTreeMap::new();
-        for service in definitions.all {
+        for service in definitions.services {
             *present.entry(service.id).or_insert(false) |= is_disabled(service);
         }
         let has_ended = |id: &i64, file: &mut Option<PathBuf>| match present.get(id) {
@@ -108,7 +114,7 @@ impl Generations {
                 !(definitions.has_unreadable && file.as_ref().is_some_and(|file| file.exists()))
             }
         };
-        let ends: Ends = enabled
+        let ends: GenerationEnds = enabled
             .extract_if(.., has_ended)
             .map(|(id, _)| (id, now()))
             .collect();
@@ -119,10 +125,11 @@ impl Generations {
             );
         }
         self.merge(&ends);
-        for service in holders(definitions).filter(|service| service.access.is_enabled()) {
+        for service in credential_holders(definitions).filter(|service| service.access.is_enabled())
+        {
             enabled.insert(
                 service.id,
-                (definitions.file_of)(service.id).map(Path::to_owned),
+                (definitions.source_file)(service.id).map(Path::to_owned),
             );
         }
     }
@@ -132,7 +139,7 @@ impl Generations {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServiceState {
     /// Disabled or deleted.
-    Off,
+    Inactive,
     /// Enabled, and gets no credentials that outlast a login.
     WithoutCredentials,
     /// An enabled OAuth client or CAS proxy.
@@ -143,10 +150,10 @@ impl ServiceState {
     /// Parses a definition, which is `None` if it was deleted.
     pub fn parse(definition: Option<&StoredDefinition>) -> Self {
         let Some(definition) = definition else {
-            return Self::Off;
+            return Self::Inactive;
         };
-        match definition.examine().service {
-            Some(service) if is_disabled(&service) => Self::Off,
+        match definition.parse().service {
+            Some(service) if is_disabled(&service) => Self::Inactive,
             Some(service) if holds_credentials(&service) => Self::WithCredentials,
             _ => Self::WithoutCredentials,
         }
@@ -154,15 +161,18 @@ impl ServiceState {
 }
 
 fn is_disabled(service: &RegisteredService) -> bool {
-    service.standing == Standing::Good && !service.access.is_enabled()
+    service.status == DefinitionStatus::Valid && !service.access.is_enabled()
 }
 
 /// OAuth clients and CAS proxies do.
 fn holds_credentials(service: &RegisteredService) -> bool {
-    service.standing == Standing::Good && (service.oidc.is_some() || service.proxy.may_proxy())
+    service.status == DefinitionStatus::Valid
+        && (service.oidc.is_some() || service.proxy.may_proxy())
 }
 
-fn holders<'a>(definitions: &Definitions<'a>) -> impl Iterator<Item = &'a Arc<RegisteredService>> {
-    let all = definitions.all.iter();
-    all.filter(|service| holds_credentials(service))
+fn credential_holders<'a>(
+    definitions: &ObservedDefinitions<'a>,
+) -> impl Iterator<Item = &'a Arc<RegisteredService>> {
+    let services = definitions.services.iter();
+    services.filter(|service| holds_credentials(service))
 }

@@ -1,6 +1,6 @@
 //! Which attributes the login hook may add to a user.
 
-use super::official::is_identifier;
+use super::attribute_names::is_identifier;
 use castor_user::{AttributeOrigin, UnknownCause, User};
 
 /// Adds an attribute of the login hook; without `values` it is unknown. The hook cannot set an identifier or the name of the

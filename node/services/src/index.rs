@@ -13,48 +13,49 @@ use std::sync::Arc;
 use aho_corasick::{AhoCorasick, AhoCorasickBuilder, AhoCorasickKind, MatchKind};
 
 use super::definition::RegisteredService;
-use super::pattern::Needles;
+use super::pattern::LiteralSet;
 
 /// The literals of a set of definitions. Definitions are named by their position.
 #[derive(Debug, Default)]
-pub(super) struct Index {
+pub(super) struct LiteralIndex {
     automaton: Option<AhoCorasick>,
     /// For each literal, the definitions that need it.
     owners: Vec<Vec<u32>>,
     /// Definitions that have to be tried for every URL.
-    always: Vec<u32>,
+    unindexed: Vec<u32>,
 }
 
-impl Index {
+impl LiteralIndex {
     /// `ordered` has the definitions in the order in which they are tried.
     pub(super) fn new(ordered: &[Arc<RegisteredService>]) -> Self {
-        let sets: Vec<Cow<'_, [Needles]>> = ordered.iter().map(|s| s.needles()).collect();
-        let shared = sharing(&sets);
+        let sets: Vec<Cow<'_, [LiteralSet]>> =
+            ordered.iter().map(|s| s.required_literals()).collect();
+        let counts = count_literals(&sets);
         let mut literals: HashMap<&[u8], Vec<u32>> = HashMap::new();
-        let mut always = Vec::new();
+        let mut unindexed = Vec::new();
         for (position, sets) in (0_u32..).zip(&sets) {
-            match sets.iter().min_by_key(|set| cost(set, &shared)) {
+            match sets.iter().min_by_key(|set| cost(set, &counts)) {
                 Some(set) => {
                     for literal in set {
                         literals.entry(literal).or_default().push(position);
                     }
                 }
-                None => always.push(position),
+                None => unindexed.push(position),
             }
         }
         let mut literals: Vec<(&[u8], Vec<u32>)> = literals.into_iter().collect();
         literals.sort_unstable();
-        match automaton(literals.iter().map(|(literal, _)| *literal)) {
+        match build_automaton(literals.iter().map(|(literal, _)| *literal)) {
             Some(automaton) => Self {
                 automaton: Some(automaton),
                 owners: literals.into_iter().map(|(_, owners)| owners).collect(),
-                always,
+                unindexed,
             },
             // Too many literals for one automaton: all definitions are tried.
             None => Self {
                 automaton: None,
                 owners: Vec::new(),
-                always: (0_u32..)
+                unindexed: (0_u32..)
                     .zip(ordered)
                     .map(|(position, _)| position)
                     .collect(),
@@ -64,20 +65,20 @@ impl Index {
 
     /// Positions of the definitions that may cover a URL, in order.
     pub(super) fn candidates(&self, url: &str) -> Vec<u32> {
-        let mut found = self.always.clone();
+        let mut positions = self.unindexed.clone();
         if let Some(automaton) = &self.automaton {
             for hit in automaton.find_overlapping_iter(url) {
                 let owners = self.owners.get(hit.pattern().as_usize());
-                found.extend(owners.into_iter().flatten());
+                positions.extend(owners.into_iter().flatten());
             }
         }
-        found.sort_unstable();
-        found.dedup();
-        found
+        positions.sort_unstable();
+        positions.dedup();
+        positions
     }
 }
 
-fn automaton<'l>(literals: impl Iterator<Item = &'l [u8]>) -> Option<AhoCorasick> {
+fn build_automaton<'l>(literals: impl Iterator<Item = &'l [u8]>) -> Option<AhoCorasick> {
     AhoCorasickBuilder::new()
         .ascii_case_insensitive(true)
         .match_kind(MatchKind::Standard)
@@ -89,23 +90,26 @@ fn automaton<'l>(literals: impl Iterator<Item = &'l [u8]>) -> Option<AhoCorasick
 }
 
 /// For each literal, the number of definitions that could use it.
-fn sharing<'s>(sets: &'s [Cow<'_, [Needles]>]) -> HashMap<&'s [u8], usize> {
-    let mut shared: HashMap<&[u8], usize> = HashMap::new();
+fn count_literals<'s>(sets: &'s [Cow<'_, [LiteralSet]>]) -> HashMap<&'s [u8], usize> {
+    let mut counts: HashMap<&[u8], usize> = HashMap::new();
     for sets in sets {
-        let mut own: Vec<&[u8]> = sets.iter().flatten().map(Vec::as_slice).collect();
-        own.sort_unstable();
-        own.dedup();
-        for literal in own {
-            *shared.entry(literal).or_default() += 1;
+        let mut distinct: Vec<&[u8]> = sets.iter().flatten().map(Vec::as_slice).collect();
+        distinct.sort_unstable();
+        distinct.dedup();
+        for literal in distinct {
+            *counts.entry(literal).or_default() += 1;
         }
     }
-    shared
+    counts
 }
 
 /// Lower is better. Prefers literals that few definitions share, then long ones, then small sets.
-fn cost(set: &Needles, shared: &HashMap<&[u8], usize>) -> (usize, std::cmp::Reverse<usize>, usize) {
-    let times = |literal: &Vec<u8>| shared.get(literal.as_slice()).copied().unwrap_or(0);
-    let most = set.iter().map(times).max().unwrap_or(0);
+fn cost(
+    set: &LiteralSet,
+    counts: &HashMap<&[u8], usize>,
+) -> (usize, std::cmp::Reverse<usize>, usize) {
+    let count = |literal: &Vec<u8>| counts.get(literal.as_slice()).copied().unwrap_or(0);
+    let max_count = set.iter().map(count).max().unwrap_or(0);
     let shortest = set.iter().map(Vec::len).min().unwrap_or(0);
-    (most, std::cmp::Reverse(shortest), set.len())
+    (max_count, std::cmp::Reverse(shortest), set.len())
 }

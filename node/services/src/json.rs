@@ -10,34 +10,34 @@
 use std::fmt;
 
 /// Largest definition, in bytes.
-pub const TEXT_MAX: usize = 256 * 1024;
-const DEPTH_MAX: usize = 32;
-const VALUES_MAX: usize = 20_000;
+pub const MAX_DEFINITION_BYTES: usize = 256 * 1024;
+const MAX_DEPTH: usize = 32;
+const MAX_VALUES: usize = 20_000;
 /// Longest number, in characters.
-const PLAIN_MAX: usize = 64;
+const MAX_NUMBER_CHARS: usize = 64;
 
 /// What is wrong with a text, and on which line (1-based).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {says}")]
+#[error("line {line}: {message}")]
 pub struct JsonError {
     /// 1-based line.
     pub line: u32,
     /// What is wrong and what to do.
-    pub says: String,
+    pub message: String,
 }
 
 /// A value and the line on which it begins.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Node {
+pub struct JsonNode {
     /// 1-based line.
     pub line: u32,
     /// The value.
-    pub value: Value,
+    pub value: JsonValue,
 }
 
 /// One JSON value; numbers stay text so that nothing is rounded.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Value {
+pub enum JsonValue {
     /// `null`
     Null,
     /// `true` or `false`
@@ -47,25 +47,25 @@ pub enum Value {
     /// A string, unescaped.
     String(String),
     /// A list.
-    Array(Vec<Node>),
+    Array(Vec<JsonNode>),
     /// Keys with their values, in the order of the text.
-    Object(Vec<Member>),
+    Object(Vec<JsonMember>),
 }
 
 /// One member of an object.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Member {
+pub struct JsonMember {
     /// The key.
     pub key: String,
     /// 1-based line of the key.
     pub line: u32,
     /// Its value.
-    pub node: Node,
+    pub node: JsonNode,
     /// The same key appeared earlier, with a value that does not count.
-    pub again: bool,
+    pub is_duplicate: bool,
 }
 
-impl Value {
+impl JsonValue {
     /// The kind of value in words, for messages.
     pub fn kind(&self) -> &'static str {
         match self {
@@ -79,7 +79,7 @@ impl Value {
     }
 }
 
-impl fmt::Display for Value {
+impl fmt::Display for JsonValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.kind())
     }
@@ -89,38 +89,38 @@ impl fmt::Display for Value {
 ///
 /// # Errors
 /// Names the line and the mistake; repeats nothing of the text except a key or a character.
-pub fn parse(text: &str) -> Result<Node, JsonError> {
-    if text.len() > TEXT_MAX {
+pub fn parse(text: &str) -> Result<JsonNode, JsonError> {
+    if text.len() > MAX_DEFINITION_BYTES {
         return Err(JsonError {
             line: 1,
-            says: format!("the file is larger than {TEXT_MAX} bytes"),
+            message: format!("the file is larger than {MAX_DEFINITION_BYTES} bytes"),
         });
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let mut parser = Parser {
+    let mut parser = HjsonParser {
         rest: text,
         line: 1,
-        values: 0,
+        value_count: 0,
         column: 0,
     };
-    parser.skip_blank()?;
-    let node = parser.document()?;
-    parser.skip_blank()?;
+    parser.skip_trivia()?;
+    let node = parser.parse_document()?;
+    parser.skip_trivia()?;
     match parser.peek() {
         None => Ok(node),
         Some(c) => Err(parser.error(format!("{c:?} after the end of the definition"))),
     }
 }
 
-struct Parser<'a> {
+struct HjsonParser<'a> {
     rest: &'a str,
     line: u32,
-    values: usize,
+    value_count: usize,
     /// Characters since the line began.
     column: usize,
 }
 
-impl<'a> Parser<'a> {
+impl<'a> HjsonParser<'a> {
     fn peek(&self) -> Option<char> {
         self.rest.chars().next()
     }
@@ -137,17 +137,17 @@ impl<'a> Parser<'a> {
         Some(c)
     }
 
-    fn error(&self, says: impl Into<String>) -> JsonError {
+    fn error(&self, message: impl Into<String>) -> JsonError {
         JsonError {
             line: self.line,
-            says: says.into(),
+            message: message.into(),
         }
     }
 
-    fn skip_blank(&mut self) -> Result<(), JsonError> {
+    fn skip_trivia(&mut self) -> Result<(), JsonError> {
         loop {
             if self.rest.starts_with("/*") {
-                self.block_comment()?;
+                self.skip_block_comment()?;
             } else if self.rest.starts_with("//") || self.rest.starts_with('#') {
                 while self.peek().is_some_and(|c| c != '\n') {
                     self.bump();
@@ -160,13 +160,13 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn block_comment(&mut self) -> Result<(), JsonError> {
-        let opened = self.line;
+    fn skip_block_comment(&mut self) -> Result<(), JsonError> {
+        let open_line = self.line;
         while !self.rest.starts_with("*/") {
             if self.bump().is_none() {
                 return Err(JsonError {
-                    line: opened,
-                    says: "a comment /* is never closed".into(),
+                    line: open_line,
+                    message: "a comment /* is never closed".into(),
                 });
             }
         }
@@ -176,106 +176,117 @@ impl<'a> Parser<'a> {
     }
 
     /// The whole text: one value, or keys and values without braces around them.
-    fn document(&mut self) -> Result<Node, JsonError> {
+    fn parse_document(&mut self) -> Result<JsonNode, JsonError> {
         let line = self.line;
-        let before = (self.rest, self.line, self.column);
-        let begins_bare = !matches!(self.peek(), None | Some('{' | '['))
-            && self.key().is_ok()
-            && self.skip_blank().is_ok()
+        let checkpoint = (self.rest, self.line, self.column);
+        let is_braceless = !matches!(self.peek(), None | Some('{' | '['))
+            && self.parse_key().is_ok()
+            && self.skip_trivia().is_ok()
             && self.peek() == Some(':');
-        (self.rest, self.line, self.column) = before;
-        if begins_bare {
-            self.values += 1;
-            let value = self.members(None, 0)?;
-            return Ok(Node { line, value });
+        (self.rest, self.line, self.column) = checkpoint;
+        if is_braceless {
+            self.value_count += 1;
+            let value = self.parse_members(None, 0)?;
+            return Ok(JsonNode { line, value });
         }
-        self.value(0)
+        self.parse_value(0)
     }
 
-    fn value(&mut self, depth: usize) -> Result<Node, JsonError> {
-        if depth > DEPTH_MAX {
-            return Err(self.error(format!("nested more than {DEPTH_MAX} levels deep")));
+    fn parse_value(&mut self, depth: usize) -> Result<JsonNode, JsonError> {
+        if depth > MAX_DEPTH {
+            return Err(self.error(format!("nested more than {MAX_DEPTH} levels deep")));
         }
-        self.values += 1;
-        if self.values > VALUES_MAX {
-            return Err(self.error(format!("more than {VALUES_MAX} values")));
+        self.value_count += 1;
+        if self.value_count > MAX_VALUES {
+            return Err(self.error(format!("more than {MAX_VALUES} values")));
         }
         let line = self.line;
         let value = match self.peek() {
-            Some('{') => self.object(depth)?,
-            Some('[') => self.array(depth)?,
-            Some('\'') if self.rest.starts_with("'''") => Value::String(self.lines()?),
-            Some('"' | '\'') => Value::String(self.string()?),
-            Some(_) => self.word()?,
+            Some('{') => self.parse_object(depth)?,
+            Some('[') => self.parse_array(depth)?,
+            Some('\'') if self.rest.starts_with("'''") => {
+                JsonValue::String(self.parse_multiline()?)
+            }
+            Some('"' | '\'') => JsonValue::String(self.parse_string()?),
+            Some(_) => self.parse_unquoted()?,
             None => return Err(self.error("the text ends where a value is expected")),
         };
-        Ok(Node { line, value })
+        Ok(JsonNode { line, value })
     }
 
-    fn object(&mut self, depth: usize) -> Result<Value, JsonError> {
-        let opened = self.line;
+    fn parse_object(&mut self, depth: usize) -> Result<JsonValue, JsonError> {
+        let open_line = self.line;
         self.bump();
-        self.members(Some(opened), depth)
+        self.parse_members(Some(open_line), depth)
     }
 
     /// Keys and values up to a brace, or to the end of the text when no brace was opened.
-    fn members(&mut self, opened: Option<u32>, depth: usize) -> Result<Value, JsonError> {
-        let mut members: Vec<Member> = Vec::new();
+    fn parse_members(
+        &mut self,
+        open_line: Option<u32>,
+        depth: usize,
+    ) -> Result<JsonValue, JsonError> {
+        let mut members: Vec<JsonMember> = Vec::new();
         loop {
-            self.skip_blank()?;
-            match (self.peek(), opened) {
+            self.skip_trivia()?;
+            match (self.peek(), open_line) {
                 (Some('}'), Some(_)) => {
                     self.bump();
-                    return Ok(Value::Object(members));
+                    return Ok(JsonValue::Object(members));
                 }
-                (None, Some(opened)) => return Err(self.unclosed('{', opened)),
-                (None, None) => return Ok(Value::Object(members)),
+                (None, Some(open_line)) => return Err(self.unclosed_error('{', open_line)),
+                (None, None) => return Ok(JsonValue::Object(members)),
                 (Some(_), _) => {}
             }
             let line = self.line;
-            let key = self.key()?;
-            let before = members.iter().position(|member| member.key == key);
-            self.skip_blank()?;
+            let key = self.parse_key()?;
+            let previous = members.iter().position(|member| member.key == key);
+            self.skip_trivia()?;
             if self.peek() != Some(':') {
                 return Err(self.error(format!("`:` is missing after the key `{key}`")));
             }
             self.bump();
-            self.skip_blank()?;
-            let node = self.value(depth + 1)?;
-            let again = before.map(|at| members.remove(at)).is_some();
-            members.push(Member {
+            self.skip_trivia()?;
+            let node = self.parse_value(depth + 1)?;
+            let is_duplicate = previous.map(|index| members.remove(index)).is_some();
+            members.push(JsonMember {
                 key,
                 line,
                 node,
-                again,
+                is_duplicate,
             });
-            self.separator('}', '{', opened)?;
+            self.parse_separator('}', '{', open_line)?;
         }
     }
 
-    fn array(&mut self, depth: usize) -> Result<Value, JsonError> {
-        let opened = self.line;
+    fn parse_array(&mut self, depth: usize) -> Result<JsonValue, JsonError> {
+        let open_line = self.line;
         self.bump();
         let mut items = Vec::new();
         loop {
-            self.skip_blank()?;
+            self.skip_trivia()?;
             match self.peek() {
                 Some(']') => {
                     self.bump();
-                    return Ok(Value::Array(items));
+                    return Ok(JsonValue::Array(items));
                 }
-                None => return Err(self.unclosed('[', opened)),
-                Some(_) => items.push(self.value(depth + 1)?),
+                None => return Err(self.unclosed_error('[', open_line)),
+                Some(_) => items.push(self.parse_value(depth + 1)?),
             }
-            self.separator(']', '[', Some(opened))?;
+            self.parse_separator(']', '[', Some(open_line))?;
         }
     }
 
     /// A comma, the end of a line, or the end of the list or object.
-    fn separator(&mut self, close: char, open: char, opened: Option<u32>) -> Result<(), JsonError> {
+    fn parse_separator(
+        &mut self,
+        close: char,
+        open: char,
+        open_line: Option<u32>,
+    ) -> Result<(), JsonError> {
         let line = self.line;
-        self.skip_blank()?;
-        match (self.peek(), opened) {
+        self.skip_trivia()?;
+        match (self.peek(), open_line) {
             (Some(','), _) => {
                 self.bump();
                 Ok(())
@@ -283,20 +294,20 @@ impl<'a> Parser<'a> {
             (Some(c), Some(_)) if c == close => Ok(()),
             (Some(_), _) if self.line > line => Ok(()),
             (Some(c), _) => Err(self.error(format!("`,` or `{close}` is expected, not {c:?}"))),
-            (None, Some(opened)) => Err(self.unclosed(open, opened)),
+            (None, Some(open_line)) => Err(self.unclosed_error(open, open_line)),
             (None, None) => Ok(()),
         }
     }
 
-    fn unclosed(&self, open: char, opened: u32) -> JsonError {
+    fn unclosed_error(&self, open: char, open_line: u32) -> JsonError {
         self.error(format!(
-            "the text ends, but `{open}` of line {opened} is not closed"
+            "the text ends, but `{open}` of line {open_line} is not closed"
         ))
     }
 
-    fn key(&mut self) -> Result<String, JsonError> {
+    fn parse_key(&mut self) -> Result<String, JsonError> {
         if matches!(self.peek(), Some('"' | '\'')) {
-            return self.string();
+            return self.parse_string();
         }
         let word = self.take_while(|c| {
             !c.is_whitespace() && !matches!(c, ',' | ':' | '[' | ']' | '{' | '}' | '"' | '\'')
@@ -309,7 +320,7 @@ impl<'a> Parser<'a> {
 
     /// A value without quotes: a number, `true`, `false` or `null` when nothing else follows it,
     /// otherwise text up to the end of the line.
-    fn word(&mut self) -> Result<Value, JsonError> {
+    fn parse_unquoted(&mut self) -> Result<JsonValue, JsonError> {
         if self
             .peek()
             .is_some_and(|c| matches!(c, ',' | ':' | ']' | '}'))
@@ -318,23 +329,30 @@ impl<'a> Parser<'a> {
         }
         // No such value is longer; without this limit, a long line would be searched again for
         // every value.
-        let near: String = self.rest.chars().take(PLAIN_MAX).collect();
-        let ends = [",", "]", "}", "#", "//", "/*", "\n"];
-        let end = ends.iter().filter_map(|end| near.find(end)).min();
-        let word = near.get(..end.unwrap_or(near.len())).unwrap_or("").trim();
+        let lookahead: String = self.rest.chars().take(MAX_NUMBER_CHARS).collect();
+        let terminators = [",", "]", "}", "#", "//", "/*", "\n"];
+        let end = terminators
+            .iter()
+            .filter_map(|end| lookahead.find(end))
+            .min();
+        let word = lookahead
+            .get(..end.unwrap_or(lookahead.len()))
+            .unwrap_or("")
+            .trim();
         let after = self.rest.get(word.len()..).unwrap_or("");
         let after = after.trim_start_matches([' ', '\t', '\r']);
-        let ended = after.is_empty() || ends.iter().any(|end| after.starts_with(end));
-        let plain = match word {
-            "null" => Some(Value::Null),
-            "true" => Some(Value::Bool(true)),
-            "false" => Some(Value::Bool(false)),
-            _ if is_number(word) => Some(Value::Number(word.to_owned())),
+        let is_terminated =
+            after.is_empty() || terminators.iter().any(|end| after.starts_with(end));
+        let scalar = match word {
+            "null" => Some(JsonValue::Null),
+            "true" => Some(JsonValue::Bool(true)),
+            "false" => Some(JsonValue::Bool(false)),
+            _ if is_number(word) => Some(JsonValue::Number(word.to_owned())),
             _ => None,
         };
-        if let Some(plain) = plain.filter(|_| ended) {
+        if let Some(scalar) = scalar.filter(|_| is_terminated) {
             self.advance(word.len());
-            return Ok(plain);
+            return Ok(scalar);
         }
         let text = self.rest.split('\n').next().unwrap_or("").trim();
         if text.ends_with(',') {
@@ -350,7 +368,7 @@ impl<'a> Parser<'a> {
             ));
         }
         self.advance(text.len());
-        Ok(Value::String(text.to_owned()))
+        Ok(JsonValue::String(text.to_owned()))
     }
 
     fn advance(&mut self, bytes: usize) {
@@ -360,24 +378,24 @@ impl<'a> Parser<'a> {
     }
 
     /// Text of several lines in three single quotes, without the indentation of the first.
-    fn lines(&mut self) -> Result<String, JsonError> {
-        let (opened, indent) = (self.line, self.column);
+    fn parse_multiline(&mut self) -> Result<String, JsonError> {
+        let (open_line, indent) = (self.line, self.column);
         self.advance(3);
-        let Some((inside, rest)) = self.rest.split_once("'''") else {
+        let Some((content, rest)) = self.rest.split_once("'''") else {
             return Err(JsonError {
-                line: opened,
-                says: "text in three single quotes is never closed".into(),
+                line: open_line,
+                message: "text in three single quotes is never closed".into(),
             });
         };
-        let breaks = inside.matches('\n').count();
+        let breaks = content.matches('\n').count();
         self.line = self
             .line
             .saturating_add(u32::try_from(breaks).unwrap_or(u32::MAX));
-        let last = inside.rsplit('\n').next().unwrap_or("");
-        let before = if breaks == 0 { self.column } else { 0 };
-        self.column = before + last.chars().count() + 3;
+        let last = content.rsplit('\n').next().unwrap_or("");
+        let start_column = if breaks == 0 { self.column } else { 0 };
+        self.column = start_column + last.chars().count() + 3;
         self.rest = rest;
-        let mut lines: Vec<&str> = inside
+        let mut lines: Vec<&str> = content
             .split('\n')
             .map(|l| l.trim_end_matches('\r'))
             .collect();
@@ -387,16 +405,16 @@ impl<'a> Parser<'a> {
         if lines.len() > 1 && lines.last().is_some_and(|line| line.trim().is_empty()) {
             lines.pop();
         }
-        let without = lines.into_iter().enumerate().map(|(at, line)| {
+        let dedented = lines.into_iter().enumerate().map(|(index, line)| {
             let blank = line.chars().take_while(|c| c.is_whitespace()).count();
-            let cut = if at == 0 && breaks == 0 {
+            let cut = if index == 0 && breaks == 0 {
                 0
             } else {
                 blank.min(indent)
             };
             line.chars().skip(cut).collect::<String>()
         });
-        Ok(without.collect::<Vec<String>>().join("\n"))
+        Ok(dedented.collect::<Vec<String>>().join("\n"))
     }
 
     fn take_while(&mut self, accept: impl Fn(char) -> bool) -> &'a str {
@@ -406,26 +424,26 @@ impl<'a> Parser<'a> {
         word
     }
 
-    fn string(&mut self) -> Result<String, JsonError> {
-        let opened = self.line;
+    fn parse_string(&mut self) -> Result<String, JsonError> {
+        let open_line = self.line;
         let quote = self.bump();
         let mut out = String::new();
         loop {
             match self.bump() {
                 None | Some('\n') => {
                     return Err(JsonError {
-                        line: opened,
-                        says: "a string is not closed before the end of its line".into(),
+                        line: open_line,
+                        message: "a string is not closed before the end of its line".into(),
                     });
                 }
                 c if c == quote => return Ok(out),
-                Some('\\') => out.push(self.escape()?),
+                Some('\\') => out.push(self.parse_escape()?),
                 Some(c) => out.push(c),
             }
         }
     }
 
-    fn escape(&mut self) -> Result<char, JsonError> {
+    fn parse_escape(&mut self) -> Result<char, JsonError> {
         match self.bump() {
             Some(c @ ('"' | '\'' | '\\' | '/')) => Ok(c),
             Some('b') => Ok('\u{8}'),
@@ -433,7 +451,7 @@ impl<'a> Parser<'a> {
             Some('n') => Ok('\n'),
             Some('r') => Ok('\r'),
             Some('t') => Ok('\t'),
-            Some('u') => self.unicode_escape(),
+            Some('u') => self.parse_unicode_escape(),
             Some(c) => Err(self.error(format!(
                 "`\\{c}` is not an escape of JSON: in a pattern write `\\\\{c}`"
             ))),
@@ -441,12 +459,12 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn unicode_escape(&mut self) -> Result<char, JsonError> {
-        let first = self.hex4()?;
+    fn parse_unicode_escape(&mut self) -> Result<char, JsonError> {
+        let first = self.parse_hex4()?;
         let code = if (0xd800..0xdc00).contains(&first) && self.rest.starts_with("\\u") {
             self.bump();
             self.bump();
-            let second = self.hex4()?;
+            let second = self.parse_hex4()?;
             0x10000 + ((first - 0xd800) << 10) + (second.wrapping_sub(0xdc00) & 0x3ff)
         } else {
             first
@@ -454,7 +472,7 @@ impl<'a> Parser<'a> {
         char::from_u32(code).ok_or_else(|| self.error("half of a surrogate pair in a string"))
     }
 
-    fn hex4(&mut self) -> Result<u32, JsonError> {
+    fn parse_hex4(&mut self) -> Result<u32, JsonError> {
         let digits = self.rest.get(..4).unwrap_or("");
         let code = u32::from_str_radix(digits, 16)
             .ok()

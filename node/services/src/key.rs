@@ -11,26 +11,30 @@ use base64::engine::general_purpose::STANDARD;
 use castor_config::pem;
 
 /// Largest key file, in bytes.
-pub const KEY_MAX: usize = 16 * 1024;
+pub const MAX_KEY_BYTES: usize = 16 * 1024;
 
 /// A key that encrypts.
 #[derive(Clone)]
-pub struct EncryptingKey {
+pub struct ServicePublicKey {
     key: Arc<Pkcs1PublicEncryptingKey>,
 }
 
-impl fmt::Debug for EncryptingKey {
+impl fmt::Debug for ServicePublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "EncryptingKey(RSA, {} bits)", self.key.key_size_bits())
+        write!(
+            f,
+            "ServicePublicKey(RSA, {} bits)",
+            self.key.key_size_bits()
+        )
     }
 }
 
-impl EncryptingKey {
+impl ServicePublicKey {
     /// Reads a key as PEM (`PUBLIC KEY`) or DER (SubjectPublicKeyInfo).
     ///
     /// # Errors
     /// What is wrong with the file.
-    pub fn read(bytes: &[u8]) -> Result<Self, String> {
+    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let pem = pem::decode(bytes).map_err(|error| error.to_string())?;
         let der = pem
             .public_key()
@@ -57,21 +61,24 @@ mod tests {
     use aws_lc_rs::rsa::{KeySize, Pkcs1PrivateDecryptingKey, PrivateDecryptingKey};
 
     #[test]
-    fn what_is_encrypted_can_be_decrypted_by_its_owner() {
-        let owner = PrivateDecryptingKey::generate(KeySize::Rsa2048).unwrap();
-        let der = owner.public_key().as_der().unwrap().as_ref().to_vec();
+    fn ciphertext_decrypts_with_private_key() {
+        let private_key = PrivateDecryptingKey::generate(KeySize::Rsa2048).unwrap();
+        let der = private_key.public_key().as_der().unwrap().as_ref().to_vec();
         let body = STANDARD.encode(&der);
         let pem = format!("-----BEGIN PUBLIC KEY-----\n{body}\n-----END PUBLIC KEY-----\n");
-        let owner = Pkcs1PrivateDecryptingKey::new(owner).unwrap();
+        let private_key = Pkcs1PrivateDecryptingKey::new(private_key).unwrap();
         for file in [der.as_slice(), pem.as_bytes()] {
-            let key = EncryptingKey::read(file).unwrap();
+            let key = ServicePublicKey::parse(file).unwrap();
             assert_eq!(format!("{key:?}"), "EncryptingKey(RSA, 2048 bits)");
             let text = STANDARD.decode(key.encrypt("Zoë").unwrap()).unwrap();
-            let mut out = vec![0; owner.min_output_size()];
-            assert_eq!(owner.decrypt(&text, &mut out).unwrap(), "Zoë".as_bytes());
+            let mut out = vec![0; private_key.min_output_size()];
+            assert_eq!(
+                private_key.decrypt(&text, &mut out).unwrap(),
+                "Zoë".as_bytes()
+            );
             assert_eq!(key.encrypt(&"x".repeat(246)), None);
         }
-        assert!(EncryptingKey::read(b"-----BEGIN CERTIFICATE-----\n").is_err());
-        assert!(EncryptingKey::read(b"").is_err());
+        assert!(ServicePublicKey::parse(b"-----BEGIN CERTIFICATE-----\n").is_err());
+        assert!(ServicePublicKey::parse(b"").is_err());
     }
 }

@@ -6,15 +6,15 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use castor_oidc::claims::{Claims, Names, Shape};
+use castor_oidc::claims::{ClaimMapping, Claims, UserinfoFormat};
 use castor_oidc::jwk::Jwk;
 use castor_oidc::{Secret, redirect_uri};
 use castor_signing::KeyKind;
 use castor_url::Url;
-use castor_util::words::hexadecimal;
+use castor_util::formatting::to_hex;
 
-use super::definition::{KeyPlace, RegisteredService};
-use super::release::{Choice, PersistentId};
+use super::definition::{PublicKeyLocation, RegisteredService};
+use super::release::{AttributeSelection, PersistentIdGenerator};
 use aws_lc_rs::digest::{SHA256, digest};
 use castor_user::attributes::Attributes;
 use castor_user::{AccountId, AttributeOrigin, User};
@@ -29,59 +29,59 @@ pub const EMAIL_VERIFIED: &str = "email_verified";
 /// The scope with names.
 const PROFILE: &str = "profile";
 /// The claim with the user name.
-const USER_NAME: &str = "preferred_username";
+const PREFERRED_USERNAME: &str = "preferred_username";
 
 /// The terms under which an application gets tokens.
 #[derive(Clone, Debug)]
-pub struct OidcTerms {
+pub struct OidcClientSettings {
     /// By which name the application introduces itself.
     pub client_id: String,
     /// How it proves that it is this application.
-    pub proof: ClientProof,
+    pub auth_method: ClientAuthMethod,
     /// Whether it may use OpenID Connect, and not only OAuth 2.
-    pub has_openid: bool,
-    /// Where answers may go; ask [`RegisteredService::takes_redirect_uri`].
+    pub allows_openid: bool,
+    /// Where answers may go; ask [`RegisteredService::allows_redirect_uri`].
     pub redirect_uris: RedirectUris,
     /// The scopes that it may ask for; empty for all but [`OFFLINE_ACCESS`].
     pub scopes: Vec<String>,
     /// The ways in which it may get tokens.
-    pub grants: Vec<Grant>,
+    pub grants: Vec<AllowedGrant>,
     /// Whether each use of a refresh token gives another one.
-    pub renews_refresh_tokens: bool,
+    pub rotates_refresh_tokens: bool,
     /// How long its codes and tokens live.
-    pub lives: TokenLives,
+    pub token_lifetimes: TokenLifetimes,
     /// Where userinfo has the claims.
-    pub userinfo: Shape,
+    pub userinfo_format: UserinfoFormat,
     /// The kind of key that signs its `id_token`.
-    pub signing: KeyKind,
+    pub signing_key_kind: KeyKind,
     /// By which name it knows people.
-    pub subject: Subject,
+    pub subject: SubjectType,
     /// Whether people are asked before it learns anything about them.
-    pub asks_consent: bool,
+    pub requires_consent: bool,
     /// Others that may accept its tokens.
     pub audiences: Vec<String>,
     /// Whether its access tokens are JWTs.
     pub has_jwt_access_tokens: bool,
     /// The issuer in its tokens, in place of that of the cluster.
     pub issuer: Option<String>,
-    /// The file that has the keys of [`ClientProof::Keys`].
-    pub(crate) key_file: Option<KeyPlace>,
+    /// The file that has the keys of [`ClientAuthMethod::PrivateKeyJwt`].
+    pub(crate) key_file: Option<PublicKeyLocation>,
 }
 
 /// How an application proves who it is.
 #[derive(Clone, Debug)]
-pub enum ClientProof {
+pub enum ClientAuthMethod {
     /// By one of these secrets, in the header or in the body. There are two during a rotation.
     Secret(Vec<Secret>),
     /// By a token that one of these keys has signed (`private_key_jwt`).
-    Keys(Vec<Jwk>),
+    PrivateKeyJwt(Vec<Jwk>),
     /// Not at all. It must use PKCE, and gets another refresh token each time.
     Public,
 }
 
 /// A way to get tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Grant {
+pub enum AllowedGrant {
     /// With the code that the browser brings.
     AuthorizationCode,
     /// With a refresh token. Without this one it gets none.
@@ -94,7 +94,7 @@ pub enum Grant {
 
 /// Lifetimes in seconds, at least 1; `None` where those of the cluster apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TokenLives {
+pub struct TokenLifetimes {
     /// Of codes.
     pub code: Option<u32>,
     /// Of access tokens.
@@ -114,12 +114,12 @@ pub enum RedirectUris {
     Exact(Vec<String>),
     /// To what `serviceId` covers at a host that it names, or at one of these domains that it contains. One that ends in a
     /// colon is a scheme of the application's own.
-    Covered(Vec<String>),
+    Pattern(Vec<String>),
 }
 
 /// The name by which an application knows a person.
 #[derive(Clone, Debug)]
-pub enum Subject {
+pub enum SubjectType {
     /// The user name that the definition makes.
     Public,
     /// A hash of the stable id of the account. It outlasts a change of name, and no other user ever gets it.
@@ -129,7 +129,7 @@ pub enum Subject {
         /// May be empty.
         sector: String,
         /// Makes it.
-        id: PersistentId,
+        id: PersistentIdGenerator,
     },
 }
 
@@ -146,7 +146,7 @@ pub struct ScopeClaims {
 
 /// What an application learns about a person.
 #[derive(Clone, Debug, PartialEq)]
-pub struct PersonClaims {
+pub struct UserClaims {
     /// `sub`
     pub subject: String,
     /// The user name that the definition makes; `None` if the client gets a pseudonym.
@@ -156,31 +156,32 @@ pub struct PersonClaims {
 }
 
 /// The attributes behind the claims, and the scopes of this installation.
-pub fn names(settings: &castor_config::Oidc) -> Names {
+pub fn claim_mapping(settings: &castor_config::OidcConfig) -> ClaimMapping {
     let (claims, scopes) = (settings.claims.iter(), settings.scopes.iter());
-    let attributes = claims.filter_map(|one| Some((one.name.clone(), one.values.first()?.clone())));
-    Names {
+    let attributes =
+        claims.filter_map(|entry| Some((entry.name.clone(), entry.values.first()?.clone())));
+    ClaimMapping {
         attributes: attributes.collect(),
         is_email_verified: settings.email_verified,
         scopes: scopes
-            .map(|one| (one.name.clone(), one.values.clone()))
+            .map(|entry| (entry.name.clone(), entry.values.clone()))
             .collect(),
     }
 }
 
-impl OidcTerms {
+impl OidcClientSettings {
     /// Whether the client may have this scope.
     pub fn permits(&self, scope: &str) -> bool {
-        let is_named = self.scopes.iter().any(|named| named == scope);
+        let is_listed = self.scopes.iter().any(|listed| listed == scope);
         match scope {
             OPENID => true,
-            OFFLINE_ACCESS => is_named && self.grants.contains(&Grant::RefreshToken),
-            _ => is_named || self.scopes.is_empty(),
+            OFFLINE_ACCESS => is_listed && self.grants.contains(&AllowedGrant::RefreshToken),
+            _ => is_listed || self.scopes.is_empty(),
         }
     }
 
     /// Those of the requested scopes that the client may have.
-    pub fn permitted(&self, requested: &[String]) -> Vec<String> {
+    pub fn permitted_scopes(&self, requested: &[String]) -> Vec<String> {
         requested
             .iter()
             .filter(|scope| self.permits(scope))
@@ -195,33 +196,33 @@ impl OidcTerms {
         granted: &[String],
         requested: &[String],
     ) -> Option<Vec<String>> {
-        let mut all = self.audiences.clone();
-        all.retain(|one| granted.is_empty() || granted.contains(one));
+        let mut allowed = self.audiences.clone();
+        allowed.retain(|audience| granted.is_empty() || granted.contains(audience));
         if requested.is_empty() || self.audiences.is_empty() {
-            return Some(all);
+            return Some(allowed);
         }
         requested
             .iter()
-            .all(|one| all.contains(one))
+            .all(|audience| allowed.contains(audience))
             .then(|| requested.to_vec())
     }
 
     /// Whether each scope brings its claims. Otherwise only `attributeReleasePolicy` decides, as in Apereo CAS.
-    fn has_scopes(&self) -> bool {
-        self.has_openid && self.scopes.iter().any(|scope| scope != OPENID)
+    fn releases_by_scope(&self) -> bool {
+        self.allows_openid && self.scopes.iter().any(|scope| scope != OPENID)
     }
 }
 
 impl RegisteredService {
     /// The file that has the keys of the client; the code that reads files must pass them to [`Self::set_client_keys`].
-    pub fn wants_client_keys(&self) -> Option<&KeyPlace> {
+    pub fn jwks_location(&self) -> Option<&PublicKeyLocation> {
         self.oidc.as_ref()?.key_file.as_ref()
     }
 
     /// Sets the keys by which the client proves who it is.
     pub fn set_client_keys(&mut self, keys: Vec<Jwk>) {
-        if let Some(terms) = &mut self.oidc {
-            Arc::make_mut(terms).proof = ClientProof::Keys(keys);
+        if let Some(client) = &mut self.oidc {
+            Arc::make_mut(client).auth_method = ClientAuthMethod::PrivateKeyJwt(keys);
         }
     }
 
@@ -229,77 +230,83 @@ impl RegisteredService {
     ///
     /// *Security*: a pattern may cover more hosts than its author thought of, such as `app.edu.evil.org`. So the host must
     /// stand in the pattern.
-    pub fn takes_redirect_uri(&self, uri: &str) -> bool {
-        match self.oidc.as_ref().map(|terms| &terms.redirect_uris) {
+    pub fn allows_redirect_uri(&self, uri: &str) -> bool {
+        match self.oidc.as_ref().map(|client| &client.redirect_uris) {
             None => false,
-            Some(RedirectUris::Exact(all)) => {
-                all.iter().any(|one| redirect_uri::is_registered(one, uri))
-            }
-            Some(RedirectUris::Covered(domains)) => {
-                redirect_uri::check(uri).is_ok()
-                    && self.covers(uri) == Ok(true)
-                    && (self.names_host(uri) || domains.iter().any(|one| is_within(uri, one)))
+            Some(RedirectUris::Exact(uris)) => uris
+                .iter()
+                .any(|allowed| redirect_uri::matches_registered(allowed, uri)),
+            Some(RedirectUris::Pattern(domains)) => {
+                redirect_uri::validate(uri).is_ok()
+                    && self.matches(uri) == Ok(true)
+                    && (self.pins_host(uri)
+                        || domains.iter().any(|allowed| is_in_domain(uri, allowed)))
             }
         }
     }
 
     /// What the application learns about a person with these scopes; `None` if the definition cannot make a name for the
     /// person. Treat that as a refusal.
-    pub fn tell(&self, person: &User, scopes: &[String], names: &Names) -> Option<PersonClaims> {
-        let terms = self.oidc.as_ref()?;
-        let released = self.release(person, &terms.client_id)?;
+    pub fn release_claims(
+        &self,
+        user: &User,
+        scopes: &[String],
+        mapping: &ClaimMapping,
+    ) -> Option<UserClaims> {
+        let client = self.oidc.as_ref()?;
+        let released = self.release(user, &client.client_id)?;
         let scopes: Vec<&str> = scopes
             .iter()
             .map(String::as_str)
-            .filter(|scope| terms.permits(scope))
+            .filter(|scope| client.permits(scope))
             .collect();
         let select = |user: &User, released: &Attributes| {
-            if !terms.has_openid {
-                names.select(names_of(released), released)
+            if !client.allows_openid {
+                mapping.build_claims(attribute_names(released), released)
             } else if !scopes.contains(&OPENID) {
                 Claims::new()
-            } else if terms.has_scopes() {
-                self.claims(user, &scopes, names, true)
+            } else if client.releases_by_scope() {
+                self.claims_for_scopes(user, &scopes, mapping, true)
             } else {
-                let mut claims = names.select(names_of(released), released);
-                claims.extend(self.claims(user, &scopes, names, false));
+                let mut claims = mapping.build_claims(attribute_names(released), released);
+                claims.extend(self.claims_for_scopes(user, &scopes, mapping, false));
                 claims
             }
         };
-        let mut claims = select(person, &released.attributes);
-        let mut is_own_email = true;
-        if let Cow::Owned(account) = account_part(person) {
-            let own = self
-                .release(&account, &terms.client_id)
-                .map(|own| select(&account, &own.attributes))
+        let mut claims = select(user, &released.attributes);
+        let mut is_account_email = true;
+        if let Cow::Owned(account) = account_attributes_only(user) {
+            let trusted = self
+                .release(&account, &client.client_id)
+                .map(|trusted| select(&account, &trusted.attributes))
                 .unwrap_or_default();
-            is_own_email = own.get("email") == claims.get("email");
-            restrict_to_account(&mut claims, &own);
+            is_account_email = trusted.get("email") == claims.get("email");
+            restrict_to_account(&mut claims, &trusted);
         }
-        let username =
-            (!matches!(terms.subject, Subject::Pairwise { .. })).then(|| released.user.clone());
+        let username = (!matches!(client.subject, SubjectType::Pairwise { .. }))
+            .then(|| released.user.clone());
         // Some applications take it for the account.
         if let Some(name) = username.as_ref().filter(|_| scopes.contains(&PROFILE)) {
             claims
-                .entry(USER_NAME)
+                .entry(PREFERRED_USERNAME)
                 .or_insert_with(|| name.as_str().into());
         }
         if let Some(address) = claims
             .get("email")
             .and_then(Value::as_str)
-            .filter(|_| terms.has_openid && is_own_email)
-            && !is_from_upstream(person, address)
+            .filter(|_| client.allows_openid && is_account_email)
+            && !is_from_upstream(user, address)
         {
             claims
                 .entry(EMAIL_VERIFIED)
-                .or_insert(names.is_email_verified.into());
+                .or_insert(mapping.is_email_verified.into());
         }
-        let subject = match &terms.subject {
-            Subject::Public => released.user,
-            Subject::Stable => stable_subject(person)?,
-            Subject::Pairwise { sector, id } => id.of(person, sector),
+        let subject = match &client.subject {
+            SubjectType::Public => released.user,
+            SubjectType::Stable => stable_subject(user)?,
+            SubjectType::Pairwise { sector, id } => id.generate(user, sector),
         };
-        Some(PersonClaims {
+        Some(UserClaims {
             subject,
             username,
             claims,
@@ -307,23 +314,31 @@ impl RegisteredService {
     }
 
     /// The claims that scopes bring. The definition may have its own for some; `with_usual` adds those of all others.
-    fn claims(&self, person: &User, scopes: &[&str], names: &Names, with_usual: bool) -> Claims {
+    fn claims_for_scopes(
+        &self,
+        user: &User,
+        scopes: &[&str],
+        mapping: &ClaimMapping,
+        with_defaults: bool,
+    ) -> Claims {
         let policies = self.release.policies.iter();
-        let own = policies.filter_map(|policy| match &policy.choice {
-            Choice::Scope(own) => Some(own),
+        let custom = policies.filter_map(|policy| match &policy.selection {
+            AttributeSelection::Scope(custom) => Some(custom),
             _ => None,
         });
         let mut claims = Claims::new();
-        let mut usual = scopes.to_vec();
-        for one in own {
-            let scope = one.scope.as_deref();
+        let mut remaining = scopes.to_vec();
+        for policy in custom {
+            let scope = policy.scope.as_deref();
             if scope.is_none_or(|scope| scopes.contains(&scope)) {
-                claims.extend(one.select(person, names));
-                usual.retain(|other| Some(*other) != scope);
+                claims.extend(policy.select(user, mapping));
+                remaining.retain(|other| Some(*other) != scope);
             }
         }
-        for scope in usual.into_iter().filter(|_| with_usual) {
-            claims.extend(names.select(names.of_scope(scope), &person.releasable_attributes()));
+        for scope in remaining.into_iter().filter(|_| with_defaults) {
+            claims.extend(
+                mapping.build_claims(mapping.scope_claims(scope), &user.releasable_attributes()),
+            );
         }
         claims
     }
@@ -333,7 +348,7 @@ impl RegisteredService {
 fn stable_subject(user: &User) -> Option<String> {
     const DIGITS: usize = 32;
     let hash = |text: &str| {
-        hexadecimal(digest(&SHA256, text.as_bytes()).as_ref())
+        to_hex(digest(&SHA256, text.as_bytes()).as_ref())
             .chars()
             .take(DIGITS)
             .collect()
@@ -353,27 +368,31 @@ fn stable_subject(user: &User) -> Option<String> {
 }
 
 /// What the source of the account has asserted. For a user without a local account, that source is the IdP.
-fn account_part(user: &User) -> Cow<'_, User> {
-    let own = user.without(AttributeOrigin::Hook);
+fn account_attributes_only(user: &User) -> Cow<'_, User> {
+    let without_hook = user.without_origin(AttributeOrigin::Hook);
     if user.login.upstream().is_some_and(|login| login.has_account) {
-        Cow::Owned(own.without(AttributeOrigin::Idp).into_owned())
+        Cow::Owned(
+            without_hook
+                .without_origin(AttributeOrigin::Idp)
+                .into_owned(),
+        )
     } else {
-        own
+        without_hook
     }
 }
 
 /// Clients link accounts by user name and by verified addresses. Those claims must follow from the account's `own` claims.
-fn restrict_to_account(claims: &mut Claims, own: &Claims) {
-    match own.get(USER_NAME) {
-        Some(name) => claims.insert(USER_NAME.to_owned(), name.clone()),
-        None => claims.remove(USER_NAME),
+fn restrict_to_account(claims: &mut Claims, trusted: &Claims) {
+    match trusted.get(PREFERRED_USERNAME) {
+        Some(name) => claims.insert(PREFERRED_USERNAME.to_owned(), name.clone()),
+        None => claims.remove(PREFERRED_USERNAME),
     };
     for (value, flag) in [
         ("email", EMAIL_VERIFIED),
         ("phone_number", "phone_number_verified"),
     ] {
-        if claims.get(value) == own.get(value) {
-            match own.get(flag) {
+        if claims.get(value) == trusted.get(value) {
+            match trusted.get(flag) {
                 Some(is_verified) => claims.insert(flag.to_owned(), is_verified.clone()),
                 None => claims.remove(flag),
             };
@@ -385,41 +404,41 @@ fn restrict_to_account(claims: &mut Claims, own: &Claims) {
 
 /// Whether an IdP has sent this value. Castor does not know then whether it is verified.
 fn is_from_upstream(user: &User, value: &str) -> bool {
-    let mut sent = user
+    let mut from_idp = user
         .attributes
         .iter()
         .filter(|(name, _)| user.attributes.origin(name) == AttributeOrigin::Idp);
-    sent.any(|(_, values)| values.iter().any(|one| one == value))
+    from_idp.any(|(_, values)| values.iter().any(|other| other == value))
 }
 
-fn names_of(attributes: &Attributes) -> impl Iterator<Item = &str> {
+fn attribute_names(attributes: &Attributes) -> impl Iterator<Item = &str> {
     attributes.iter().map(|(name, _)| name.as_str())
 }
 
 impl ScopeClaims {
-    fn select(&self, person: &User, names: &Names) -> Claims {
-        let mut names = names.clone();
-        names.attributes.extend(self.attributes.iter().cloned());
+    fn select(&self, user: &User, mapping: &ClaimMapping) -> Claims {
+        let mut mapping = mapping.clone();
+        mapping.attributes.extend(self.attributes.iter().cloned());
         let claims = match &self.scope {
-            Some(scope) if self.claims.is_empty() => names.of_scope(scope),
+            Some(scope) if self.claims.is_empty() => mapping.scope_claims(scope),
             _ => self.claims.iter().map(String::as_str).collect(),
         };
-        names.select(claims, &person.releasable_attributes())
+        mapping.build_claims(claims, &user.releasable_attributes())
     }
 }
 
-/// Whether a plain address is at a host of this domain; see [`RedirectUris::Covered`].
-fn is_within(uri: &str, domain: &str) -> bool {
-    if let Some(own) = domain.strip_suffix(':') {
+/// Whether a plain address is at a host of this domain; see [`RedirectUris::Pattern`].
+fn is_in_domain(uri: &str, domain: &str) -> bool {
+    if let Some(app_scheme) = domain.strip_suffix(':') {
         return uri
             .split_once(':')
-            .is_some_and(|(scheme, _)| scheme.eq_ignore_ascii_case(own));
+            .is_some_and(|(scheme, _)| scheme.eq_ignore_ascii_case(app_scheme));
     }
     let host = Url::parse(uri)
         .map_or("", |url| url.host())
         .to_ascii_lowercase();
-    let below = host.strip_suffix(&domain.to_ascii_lowercase());
-    below.is_some_and(|below| below.is_empty() || below.ends_with('.'))
+    let subdomain = host.strip_suffix(&domain.to_ascii_lowercase());
+    subdomain.is_some_and(|subdomain| subdomain.is_empty() || subdomain.ends_with('.'))
 }
 
 #[cfg(test)]
@@ -437,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stable_subject_follows_the_id_and_not_the_name() {
+    fn stable_subject_depends_on_account_id_not_name() {
         let first = subject("kim", Some("file:1")).unwrap();
         // Clients have stored it, so it must never change.
         assert_eq!(first, "98ca502505246cd9f24ff3d21b2a7286");

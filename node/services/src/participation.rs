@@ -5,7 +5,7 @@ use castor_proto::ids::WallMs;
 use castor_user::User;
 
 use super::pattern::Pattern;
-use super::rules::{Condition, Truth};
+use super::rules::{AttributeCondition, Truth};
 
 /// Facts about a session.
 #[derive(Debug, Clone, Copy)]
@@ -22,42 +22,40 @@ pub struct SessionFacts<'a> {
 
 /// Which sessions are enough.
 #[derive(Debug, Clone, Default)]
-pub enum Participation {
+pub enum SsoParticipation {
     /// Every one.
     #[default]
     Always,
     /// None.
     Never,
     /// Those whose credentials were checked no longer ago than this, in milliseconds.
-    SinceAuthentication(u64),
+    MaxLoginAge(u64),
     /// Those that were used no longer ago than this, in milliseconds.
-    SinceUse(u64),
+    MaxIdleTime(u64),
     /// Those of people whose attributes match.
     Attributes {
         /// Whether all must match, or one is enough.
-        all: bool,
+        require_all: bool,
         /// Name and patterns, of which one must match a part of a value.
         rules: Vec<(String, Vec<Pattern>)>,
     },
     /// Those that all of these accept.
-    All(Vec<Participation>),
+    All(Vec<SsoParticipation>),
 }
 
-impl Participation {
-    pub(crate) fn conditions(&self) -> Vec<Condition<'_>> {
+impl SsoParticipation {
+    pub(crate) fn conditions(&self) -> Vec<AttributeCondition<'_>> {
         match self {
             Self::Attributes { rules, .. } => {
-                let each = rules.iter().flat_map(|(name, patterns)| {
+                let conditions = rules.iter().flat_map(|(name, patterns)| {
                     patterns
                         .iter()
-                        .map(|pattern| Condition::matches(name, pattern))
+                        .map(|pattern| AttributeCondition::matches(name, pattern))
                 });
-                each.collect()
+                conditions.collect()
             }
             Self::All(members) => members.iter().flat_map(Self::conditions).collect(),
-            Self::Always | Self::Never | Self::SinceAuthentication(_) | Self::SinceUse(_) => {
-                Vec::new()
-            }
+            Self::Always | Self::Never | Self::MaxLoginAge(_) | Self::MaxIdleTime(_) => Vec::new(),
         }
     }
 
@@ -66,23 +64,23 @@ impl Participation {
         match self {
             Self::Always => true,
             Self::Never => false,
-            Self::SinceAuthentication(most) => {
-                session.now.saturating_sub(session.authenticated_at) < *most
+            Self::MaxLoginAge(max_ms) => {
+                session.now.saturating_sub(session.authenticated_at) < *max_ms
             }
-            Self::SinceUse(most) => session.now.saturating_sub(session.last_used) < *most,
-            Self::Attributes { all, rules } => {
-                let holds = |(name, patterns): &(String, Vec<Pattern>)| {
+            Self::MaxIdleTime(max_ms) => session.now.saturating_sub(session.last_used) < *max_ms,
+            Self::Attributes { require_all, rules } => {
+                let rule_matches = |(name, patterns): &(String, Vec<Pattern>)| {
                     let conditions = patterns
                         .iter()
-                        .map(|pattern| Condition::matches(name, pattern));
+                        .map(|pattern| AttributeCondition::matches(name, pattern));
                     conditions
-                        .map(|one| one.evaluate_with_method(session.principal))
+                        .map(|condition| condition.evaluate_with_method(session.principal))
                         .any(Truth::is_certain)
                 };
-                if *all {
-                    rules.iter().all(holds)
+                if *require_all {
+                    rules.iter().all(rule_matches)
                 } else {
-                    rules.iter().any(holds)
+                    rules.iter().any(rule_matches)
                 }
             }
             Self::All(members) => members.iter().all(|m| m.accepts(session)),
@@ -93,10 +91,10 @@ impl Participation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{good, person};
+    use crate::testing::{test_user, valid_service};
 
     #[test]
-    fn sessions_that_are_good_enough() {
+    fn policies_accept_or_reject_session() {
         let minute = 60_000;
         for (policy, expected) in [
             ("Default\"", true),
@@ -129,19 +127,19 @@ mod tests {
             let (kind, rest) = policy.split_once('"').unwrap();
             let class = "RegisteredServiceSingleSignOnParticipationPolicy";
             let policy = format!("{{\"@class\": \"P{kind}{class}\"{rest}}}");
-            let one = good(&format!("\"singleSignOnParticipationPolicy\": {policy}"));
-            let chain = good(&format!(
+            let single = valid_service(&format!("\"singleSignOnParticipationPolicy\": {policy}"));
+            let chain = valid_service(&format!(
                 "\"singleSignOnParticipationPolicy\": {{\"@class\": \"PChaining{class}\", \
                  \"policies\": [\"java.util.ArrayList\", [{policy}]]}}"
             ));
-            let principal = person();
+            let principal = test_user();
             let facts = SessionFacts {
                 principal: &principal,
                 authenticated_at: 100 * minute,
                 last_used: 109 * minute,
                 now: 110 * minute,
             };
-            assert_eq!(one.participation.accepts(&facts), expected, "{policy}");
+            assert_eq!(single.participation.accepts(&facts), expected, "{policy}");
             assert_eq!(chain.participation.accepts(&facts), expected, "{policy}");
         }
     }

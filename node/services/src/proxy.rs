@@ -10,9 +10,9 @@ pub enum ProxyPolicy {
     #[default]
     Refuse,
     /// For callback URLs that contain a match of the pattern, in upper or lower case.
-    Matching(Pattern),
+    Pattern(Pattern),
     /// Only for this callback URL, byte by byte.
-    Exactly(String),
+    Exact(String),
 }
 
 impl ProxyPolicy {
@@ -30,17 +30,17 @@ impl ProxyPolicy {
     pub fn allows(&self, callback_url: &str) -> bool {
         match self {
             Self::Refuse => false,
-            Self::Matching(pattern) => pattern.matches(callback_url) == Ok(true),
-            Self::Exactly(url) => url == callback_url,
+            Self::Pattern(pattern) => pattern.matches(callback_url) == Ok(true),
+            Self::Exact(url) => url == callback_url,
         }
     }
 
     /// Whether it allows a callback URL and names its host.
-    pub fn names_host(&self, callback_url: &str) -> bool {
+    pub fn pins_host(&self, callback_url: &str) -> bool {
         self.allows(callback_url)
             && match self {
-                Self::Matching(pattern) => pattern.names_host(callback_url),
-                Self::Exactly(_) => true,
+                Self::Pattern(pattern) => pattern.pins_host(callback_url),
+                Self::Exact(_) => true,
                 Self::Refuse => false,
             }
     }
@@ -48,10 +48,10 @@ impl ProxyPolicy {
 
 #[cfg(test)]
 mod tests {
-    use crate::testing::{good, read};
+    use crate::testing::{parse_with, valid_service};
 
     #[test]
-    fn callbacks_by_policy() {
+    fn policy_restricts_callback_urls() {
         let pgt = "https://app.edu/pgt";
         for (policy, url, allowed) in [
             ("RefuseRegisteredServiceProxyPolicy\"", pgt, false),
@@ -84,20 +84,20 @@ mod tests {
             ),
         ] {
             let policy = policy.replace("Regex", "RegexMatchingRegisteredServiceProxyPolicy");
-            let service = good(&format!("\"proxyPolicy\": {{\"@class\": \"P{policy}}}"));
+            let service = valid_service(&format!("\"proxyPolicy\": {{\"@class\": \"P{policy}}}"));
             assert_eq!(service.proxy.allows(url), allowed, "{policy} {url}");
             let refuses = policy.starts_with("Refuse");
             assert_eq!(service.proxy.may_proxy(), !refuses, "{policy}");
         }
-        assert!(!good("\"tags\": []").proxy.may_proxy());
-        let anywhere = "\"proxyPolicy\": {\"@class\": \
+        assert!(!valid_service("\"tags\": []").proxy.may_proxy());
+        let unanchored = "\"proxyPolicy\": {\"@class\": \
             \"PRegexMatchingRegisteredServiceProxyPolicy\", \"pattern\": \"app\"}";
-        let told = read(anywhere).1.warnings;
+        let warnings = parse_with(unanchored).1.warnings;
         assert!(
-            told.iter().any(|w| w.key == "proxyPolicy.pattern"),
-            "{told:?}"
+            warnings.iter().any(|w| w.key == "proxyPolicy.pattern"),
+            "{warnings:?}"
         );
         let rest = "\"proxyPolicy\": {\"@class\": \"PRestfulRegisteredServiceProxyPolicy\"}";
-        assert!(read(rest).0.is_none());
+        assert!(parse_with(rest).0.is_none());
     }
 }

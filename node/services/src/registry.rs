@@ -2,7 +2,7 @@
 //!
 //! Readers take a snapshot without waiting; a reload replaces the whole set at once. Services are
 //! tried in ascending order of `evaluationOrder`, then name in one case, then pattern, then id, and
-//! the first that covers the URL counts. An [`Index`] leaves out those that cannot cover it. When a
+//! the first that covers the URL counts. An [`LiteralIndex`] leaves out those that cannot cover it. When a
 //! pattern cannot be decided within its limits, the answer is "not registered", because the next
 //! definition may be less strict. For the same reason, definitions that are refused or skipped keep
 //! their place, and no later definition gets the URLs that they cover.
@@ -22,54 +22,54 @@ use castor_proto::delta::{ServiceKey, ServiceUse};
 use castor_proto::ids::WallMs;
 use tokio::sync::watch;
 
-use super::definition::{Protocol, RegisteredService, Standing};
-use super::generations::{Definitions, Generations};
-use super::index::Index;
-use super::rivals::{self, Claim};
+use super::definition::{DefinitionStatus, RegisteredService, ServiceProtocol};
+use super::duplicates::IdentityReservations;
+use super::generations::{ObservedDefinitions, ServiceGenerations};
+use super::index::LiteralIndex;
+use super::overlap::{self, UrlMatch};
 use super::service_url::ServiceUrl;
-use super::twins::Making;
-use super::url::without_session;
+use super::url::strip_jsessionid;
 
 /// Most patterns with backtracking that are tried for one URL: this limits the time.
-const BACKTRACKING_MAX: usize = 256;
+const MAX_BACKTRACKING_PATTERNS: usize = 256;
 
 /// An unchanging set of services, sorted.
 #[derive(Debug, Default)]
-pub struct Snapshot {
+pub struct RegistrySnapshot {
     ordered: Vec<Arc<RegisteredService>>,
-    index: Index,
+    index: LiteralIndex,
     by_id: HashMap<i64, Arc<RegisteredService>>,
     by_client: HashMap<String, Arc<RegisteredService>>,
     /// Whether there are definitions whose URLs are unknown.
-    is_blind: bool,
+    has_unknown_urls: bool,
     /// The files that definitions come from, by id.
     files: Arc<HashMap<i64, PathBuf>>,
 }
 
 /// Why no definition applies to a URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Uncovered {
+pub enum ServiceLookupError {
     /// No definition covers it.
     #[error("no service definition matches")]
-    Unknown,
+    NotRegistered,
     /// It cannot be decided.
     #[error(
         "the serviceId of definition {0} cannot be evaluated for it within the matching limits"
     )]
-    TooHard(i64),
+    Undecidable(i64),
     /// Too many patterns would have to be tried.
     #[error(
-        "more than {BACKTRACKING_MAX} patterns with look-around or the like would have to be tried"
+        "more than {MAX_BACKTRACKING_PATTERNS} patterns with look-around or the like would have to be tried"
     )]
-    TooMany,
+    TooManyPatterns,
     /// A definition that is not in force for this protocol covers it.
     #[error(
-        "definition {aside} matches but is not active, and the next match, {wider}, is broader: \
-         repair or remove {aside}, or add an equally specific definition"
+        "definition {skipped} matches but is not active, and the next match, {wider}, is broader: \
+         repair or remove {skipped}, or add an equally specific definition"
     )]
-    Aside {
+    BlockedBySkipped {
         /// The definition that is not in force.
-        aside: i64,
+        skipped: i64,
         /// The definition that would apply otherwise.
         wider: i64,
     },
@@ -86,14 +86,14 @@ pub enum Uncovered {
          disabled, because a file in services.folder cannot be read and may be stricter: repair \
          or remove that file"
     )]
-    Blind(i64),
+    MultiHostDisabled(i64),
     /// Written as servers read it, the URL belongs to another definition.
     #[error(
         "definition {found} matches the URL as written, but definition {other} matches its \
          normalized form: host in lower case, no default port, path decoded, slashes instead of \
          backslashes, no empty segments"
     )]
-    Spelling {
+    AmbiguousUrl {
         /// The definition for this spelling.
         found: i64,
         /// The definition for the other spelling.
@@ -101,18 +101,18 @@ pub enum Uncovered {
     },
 }
 
-impl Snapshot {
+impl RegistrySnapshot {
     /// Sorts services. The loader guarantees that ids are unique.
     pub fn new(services: Vec<RegisteredService>) -> Self {
-        Self::of(services.into_iter().map(Arc::new).collect())
+        Self::from_shared(services.into_iter().map(Arc::new).collect())
     }
 
     /// The same for services that others have as well.
-    pub(super) fn of(mut ordered: Vec<Arc<RegisteredService>>) -> Self {
+    pub(super) fn from_shared(mut ordered: Vec<Arc<RegisteredService>>) -> Self {
         ordered.sort_by_cached_key(|service| {
             (
                 service.evaluation_order,
-                service.sorted_by(),
+                service.sort_name(),
                 service.service_id.clone(),
                 service.id,
             )
@@ -123,7 +123,7 @@ impl Snapshot {
             let entry = by_id
                 .entry(service.id)
                 .or_insert_with(|| Arc::clone(service));
-            if service.standing == Standing::Good {
+            if service.status == DefinitionStatus::Valid {
                 *entry = Arc::clone(service);
             }
         }
@@ -134,67 +134,67 @@ impl Snapshot {
             };
             let entry = by_client.entry(client_id.to_owned());
             let entry = entry.or_insert_with(|| Arc::clone(service));
-            if service.seniority() < entry.seniority() {
+            if service.client_precedence() < entry.client_precedence() {
                 *entry = Arc::clone(service);
             }
         }
         Self {
-            index: Index::new(&ordered),
+            index: LiteralIndex::new(&ordered),
             ordered,
             by_id,
             by_client,
-            is_blind: false,
+            has_unknown_urls: false,
             files: Arc::default(),
         }
     }
 
     /// Remembers which definitions come from files.
     #[must_use]
-    pub fn from_files(mut self, files: HashMap<i64, PathBuf>) -> Self {
+    pub fn with_files(mut self, files: HashMap<i64, PathBuf>) -> Self {
         self.files = Arc::new(files);
         self
     }
 
     /// The file that has the definition with this id; `None` if the cluster keeps it itself.
-    pub fn file_of(&self, id: i64) -> Option<&Path> {
+    pub fn source_file(&self, id: i64) -> Option<&Path> {
         self.files.get(&id).map(PathBuf::as_path)
     }
 
     /// The same set with this definition instead of the one that has its id.
     #[must_use]
-    pub fn with(&self, draft: Arc<RegisteredService>) -> Self {
-        self.changed(draft.id, Some(draft))
+    pub fn with_definition(&self, draft: Arc<RegisteredService>) -> Self {
+        self.rebuild(draft.id, Some(draft))
     }
 
     /// The same set without the definition that has this id.
     #[must_use]
-    pub fn without(&self, id: i64) -> Self {
-        self.changed(id, None)
+    pub fn without_definition(&self, id: i64) -> Self {
+        self.rebuild(id, None)
     }
 
-    fn changed(&self, id: i64, instead: Option<Arc<RegisteredService>>) -> Self {
+    fn rebuild(&self, id: i64, replacement: Option<Arc<RegisteredService>>) -> Self {
         let others = self.ordered.iter().filter(|other| other.id != id);
-        let all = others.cloned().chain(instead).collect();
+        let services = others.cloned().chain(replacement).collect();
         Self {
-            is_blind: self.is_blind,
+            has_unknown_urls: self.has_unknown_urls,
             files: Arc::clone(&self.files),
-            ..Self::of(all)
+            ..Self::from_shared(services)
         }
     }
 
     /// Switches off all definitions for more than one host, because there are definitions whose URLs
     /// are unknown.
     #[must_use]
-    pub fn blind(mut self) -> Self {
-        self.is_blind = true;
+    pub fn with_unknown_urls(mut self) -> Self {
+        self.has_unknown_urls = true;
         self
     }
 
-    fn describe(&self, to: impl FnOnce(&Definitions<'_>)) {
-        to(&Definitions {
-            all: &self.ordered,
-            file_of: &|id| self.file_of(id),
-            has_unreadable: self.is_blind || self.in_force() < self.len(),
+    fn with_view(&self, visit: impl FnOnce(&ObservedDefinitions<'_>)) {
+        visit(&ObservedDefinitions {
+            services: &self.ordered,
+            source_file: &|id| self.source_file(id),
+            has_unreadable: self.has_unknown_urls || self.valid_count() < self.len(),
         });
     }
 
@@ -214,85 +214,91 @@ impl Snapshot {
     }
 
     /// The number of definitions in force.
-    pub fn in_force(&self) -> usize {
-        let good = |service: &&Arc<RegisteredService>| service.standing == Standing::Good;
-        self.ordered.iter().filter(good).count()
+    pub fn valid_count(&self) -> usize {
+        let is_valid =
+            |service: &&Arc<RegisteredService>| service.status == DefinitionStatus::Valid;
+        self.ordered.iter().filter(is_valid).count()
     }
 
     /// The first service that covers a URL, and how many were tried.
-    pub fn search(&self, url: &str) -> Search<'_> {
+    pub fn search(&self, url: &str) -> ServiceSearch<'_> {
         let mut tried = 0;
-        let decided = self.decide(url, Protocol::Cas, &[], &mut tried);
-        if let Err(error @ (Uncovered::TooHard(_) | Uncovered::TooMany)) = &decided {
+        let result = self.lookup(url, ServiceProtocol::Cas, &[], &mut tried);
+        if let Err(
+            error @ (ServiceLookupError::Undecidable(_) | ServiceLookupError::TooManyPatterns),
+        ) = &result
+        {
             // Log reference: tickets/service-url | A service sent an [ambiguous URL](http.md#service-urls) | Correct the URL in the service
             tracing::warn!("service URL refused: {error}");
         }
-        Search {
-            found: decided.ok(),
+        ServiceSearch {
+            found: result.ok(),
             tried,
         }
     }
 
     /// Decides for a URL, or for an entity id when it is `asked` for SAML 2. Definitions with an id in `except` do not
     /// count.
-    fn decide(
+    fn lookup(
         &self,
         name: &str,
-        asked: Protocol,
-        except: &[i64],
+        protocol: ServiceProtocol,
+        excluded: &[i64],
         tried: &mut usize,
-    ) -> Result<&Arc<RegisteredService>, Uncovered> {
+    ) -> Result<&Arc<RegisteredService>, ServiceLookupError> {
         let mut backtracking = 0;
-        let mut aside: Vec<&RegisteredService> = Vec::new();
+        let mut skipped: Vec<&RegisteredService> = Vec::new();
         for position in self.index.candidates(name) {
             let Some(service) = self.ordered.get(position as usize) else {
                 continue;
             };
-            let Some(standing) = service.standing_for(asked) else {
+            let Some(status) = service.status_for(protocol) else {
                 continue;
             };
-            if except.contains(&service.id) && standing == Standing::Good {
+            if excluded.contains(&service.id) && status == DefinitionStatus::Valid {
                 continue;
             }
             *tried += 1;
             backtracking += usize::from(service.backtracks());
-            if backtracking > BACKTRACKING_MAX {
-                return Err(Uncovered::TooMany);
+            if backtracking > MAX_BACKTRACKING_PATTERNS {
+                return Err(ServiceLookupError::TooManyPatterns);
             }
-            match service.covers(name) {
-                Ok(true) if standing == Standing::Aside => aside.push(service),
-                Ok(true) => return self.admit(service, &aside, name),
+            match service.matches(name) {
+                Ok(true) if status == DefinitionStatus::Skipped => skipped.push(service),
+                Ok(true) => return self.check_match(service, &skipped, name),
                 Ok(false) => {}
-                Err(_) => return Err(Uncovered::TooHard(service.id)),
+                Err(_) => return Err(ServiceLookupError::Undecidable(service.id)),
             }
         }
-        Err(aside
+        Err(skipped
             .first()
-            .map_or(Uncovered::Unknown, |service| Uncovered::Skipped(service.id)))
+            .map_or(ServiceLookupError::NotRegistered, |service| {
+                ServiceLookupError::Skipped(service.id)
+            }))
     }
 
     /// Whether the first service that covers a URL may serve it.
-    fn admit<'s>(
+    fn check_match<'s>(
         &self,
         service: &'s Arc<RegisteredService>,
-        aside: &[&RegisteredService],
+        skipped: &[&RegisteredService],
         url: &str,
-    ) -> Result<&'s Arc<RegisteredService>, Uncovered> {
-        let claim = Claim { service, url };
-        let narrower = |other: &&&RegisteredService| {
-            claim.is_wider_than(&Claim {
+    ) -> Result<&'s Arc<RegisteredService>, ServiceLookupError> {
+        let candidate = UrlMatch { service, url };
+        let is_narrower = |other: &&&RegisteredService| {
+            candidate.is_wider_than(&UrlMatch {
                 service: other,
                 url,
             })
         };
-        if let Some(other) = aside.iter().find(narrower) {
-            return Err(Uncovered::Aside {
-                aside: other.id,
+        if let Some(other) = skipped.iter().find(is_narrower) {
+            return Err(ServiceLookupError::BlockedBySkipped {
+                skipped: other.id,
                 wider: service.id,
             });
         }
-        if self.is_blind && !service.is_narrow() {
-            return Err(Uncovered::Blind(service.id));
+        if self.has_unknown_urls && !service.is_single_host() {
+            return Err(ServiceLookupError::MultiHostDisabled(service.id));
         }
         Ok(service)
     }
@@ -309,62 +315,63 @@ impl Snapshot {
     pub fn definition_for(
         &self,
         url: &str,
-        plain: Option<&str>,
-    ) -> Result<&Arc<RegisteredService>, Uncovered> {
-        let decide = |url| self.decide(url, Protocol::Cas, &[], &mut 0);
-        let found = decide(url)?;
-        let Some(plain) = plain else {
+        normalized: Option<&str>,
+    ) -> Result<&Arc<RegisteredService>, ServiceLookupError> {
+        let lookup = |url| self.lookup(url, ServiceProtocol::Cas, &[], &mut 0);
+        let found = lookup(url)?;
+        let Some(normalized) = normalized else {
             return Ok(found);
         };
-        let own = Claim {
+        let raw_match = UrlMatch {
             service: found,
             url,
         };
-        let conflict = |other: &RegisteredService| Uncovered::Spelling {
+        let conflict = |other: &RegisteredService| ServiceLookupError::AmbiguousUrl {
             found: found.id,
             other: other.id,
         };
         // Plain, except for what the definition itself spells differently.
-        let respelled = own.respelled();
+        let respelled = raw_match.partly_normalized();
         let is_found = |other: &Arc<RegisteredService>| Arc::ptr_eq(other, found);
         if let Some(respelled) = &respelled {
-            match decide(respelled) {
-                Ok(again) if !is_found(again) => return Err(conflict(again)),
-                Ok(_) | Err(Uncovered::Unknown) => {}
+            match lookup(respelled) {
+                Ok(service) if !is_found(service) => return Err(conflict(service)),
+                Ok(_) | Err(ServiceLookupError::NotRegistered) => {}
                 Err(error) => return Err(error),
             }
         }
         // A definition may cover one spelling only; then there is no other one to compare.
-        let other = match decide(plain) {
+        let other = match lookup(normalized) {
             Ok(other) if !is_found(other) => other,
-            Ok(_) | Err(Uncovered::Unknown) => return Ok(found),
+            Ok(_) | Err(ServiceLookupError::NotRegistered) => return Ok(found),
             Err(error) => return Err(error),
         };
-        let others = Claim {
+        let normalized_match = UrlMatch {
             service: other,
-            url: plain,
+            url: normalized,
         };
-        let is_harmless = (others.is_wider_than(&own) && !own.is_wider_than(&others))
-            || rivals::have_same_rules(found, other);
+        let is_harmless = (normalized_match.is_wider_than(&raw_match)
+            && !raw_match.is_wider_than(&normalized_match))
+            || overlap::have_same_rules(found, other);
         if respelled.is_some() && is_harmless {
             return Ok(found);
         }
         Err(conflict(other))
     }
 
-    /// The definition for a service provider; see [`Registry::service_provider`].
+    /// The definition for a service provider; see [`ServiceRegistry::service_provider`].
     ///
     /// # Errors
     /// Why no definition applies.
     pub fn service_provider(
         &self,
         entity_id: &str,
-        without: &[i64],
-    ) -> Result<&Arc<RegisteredService>, Uncovered> {
-        self.decide(entity_id, Protocol::Saml, without, &mut 0)
+        excluded: &[i64],
+    ) -> Result<&Arc<RegisteredService>, ServiceLookupError> {
+        self.lookup(entity_id, ServiceProtocol::Saml, excluded, &mut 0)
     }
 
-    /// The definition for a client; see [`Registry::client`].
+    /// The definition for a client; see [`ServiceRegistry::client`].
     pub fn client(&self, client_id: &str) -> Option<&Arc<RegisteredService>> {
         self.by_client.get(client_id)
     }
@@ -372,7 +379,7 @@ impl Snapshot {
 
 /// The result of a search.
 #[derive(Debug, Clone, Copy)]
-pub struct Search<'s> {
+pub struct ServiceSearch<'s> {
     /// The service.
     pub found: Option<&'s Arc<RegisteredService>>,
     /// The number of definitions that were compared with the URL.
@@ -381,68 +388,68 @@ pub struct Search<'s> {
 
 /// The set in force; cheap to read, replaced as a whole.
 #[derive(Debug, Default)]
-pub struct Registry {
-    current: ArcSwap<Snapshot>,
+pub struct ServiceRegistry {
+    current: ArcSwap<RegistrySnapshot>,
     /// What somebody is about to add.
-    pub making: Making,
+    pub reservations: IdentityReservations,
     /// When services were disabled or deleted.
-    pub generations: Generations,
+    pub generations: ServiceGenerations,
     changed: watch::Sender<()>,
 }
 
-impl Registry {
+impl ServiceRegistry {
     /// A registry with a first set.
-    pub fn new(snapshot: Snapshot) -> Self {
+    pub fn new(snapshot: RegistrySnapshot) -> Self {
         Self {
             current: ArcSwap::from_pointee(snapshot),
-            making: Making::default(),
-            generations: Generations::default(),
+            reservations: IdentityReservations::default(),
+            generations: ServiceGenerations::default(),
             changed: watch::Sender::default(),
         }
     }
 
     /// Tells when another set is in force.
-    pub fn changes(&self) -> watch::Receiver<()> {
+    pub fn subscribe(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
     /// Puts another set in force; readers of the old one continue with it.
-    pub fn replace(&self, snapshot: Snapshot) {
+    pub fn replace(&self, snapshot: RegistrySnapshot) {
         let snapshot = Arc::new(snapshot);
         self.current.store(Arc::clone(&snapshot));
         // Afterwards, so that no request gets a token from the old set after the noted time.
-        snapshot.describe(|definitions| self.generations.observe(definitions));
+        snapshot.with_view(|definitions| self.generations.observe(definitions));
         self.changed.send_replace(());
     }
 
     /// Notes from now on when a service is disabled or deleted. `now` gives the ticket time.
     pub fn watch_generations(&self, now: impl Fn() -> WallMs + Send + 'static) {
         self.snapshot()
-            .describe(|definitions| self.generations.start(Box::new(now), definitions));
+            .with_view(|definitions| self.generations.start(Box::new(now), definitions));
     }
 
     /// The set in force.
-    pub fn snapshot(&self) -> Arc<Snapshot> {
+    pub fn snapshot(&self) -> Arc<RegistrySnapshot> {
         self.current.load_full()
     }
 
-    /// The definition for a URL; see [`Snapshot::definition_for`].
+    /// The definition for a URL; see [`RegistrySnapshot::definition_for`].
     ///
     /// # Errors
     /// Why no definition applies.
     pub fn definition_for(
         &self,
         url: &str,
-        plain: Option<&str>,
-    ) -> Result<Arc<RegisteredService>, Uncovered> {
-        self.current.load().definition_for(url, plain).cloned()
+        normalized: Option<&str>,
+    ) -> Result<Arc<RegisteredService>, ServiceLookupError> {
+        self.current.load().definition_for(url, normalized).cloned()
     }
 
     /// The definition for the URL of a CAS service. Logs why a URL is refused that some definition covers.
     pub fn cas_service(&self, url: &ServiceUrl) -> Option<Arc<RegisteredService>> {
-        match self.definition_for(&url.matchable(), url.plain().as_deref()) {
+        match self.definition_for(&url.matchable(), url.normalized().as_deref()) {
             Ok(service) => Some(service),
-            Err(Uncovered::Unknown) => None,
+            Err(ServiceLookupError::NotRegistered) => None,
             Err(error) => {
                 tracing::warn!("service URL refused: {error}");
                 None
@@ -464,14 +471,14 @@ impl Registry {
     pub fn service_provider(
         &self,
         entity_id: &str,
-        without: &[i64],
-    ) -> Result<Arc<RegisteredService>, Uncovered> {
+        excluded: &[i64],
+    ) -> Result<Arc<RegisteredService>, ServiceLookupError> {
         let snapshot = self.current.load();
-        snapshot.service_provider(entity_id, without).cloned()
+        snapshot.service_provider(entity_id, excluded).cloned()
     }
 
     /// The definition for the client of OpenID Connect or OAuth 2 with this id. It may be disabled, expired or refused: ask
-    /// [`RegisteredService::is_open`] or [`RegisteredService::access`], and [`RegisteredService::takes_redirect_uri`] about
+    /// [`RegisteredService::allows_request`] or [`RegisteredService::access`], and [`RegisteredService::allows_redirect_uri`] about
     /// its address.
     pub fn client(&self, client_id: &str) -> Option<Arc<RegisteredService>> {
         self.current.load().client(client_id).cloned()
@@ -485,16 +492,20 @@ impl Registry {
     /// The definition under which an application got its ticket. This is usually the one that covers
     /// its URL. When definitions have changed meanwhile, or the URL contains a session, the key
     /// decides.
-    pub fn of_visit(&self, key: ServiceKey, used: &ServiceUse) -> Option<Arc<RegisteredService>> {
+    pub fn find_visited(
+        &self,
+        key: ServiceKey,
+        visit: &ServiceUse,
+    ) -> Option<Arc<RegisteredService>> {
         // Nodes of the previous release use one key for both kinds of tickets.
-        let is_it = |service: &RegisteredService| {
-            used.key(service.id) == key || ServiceKey::new(service.id, &used.url) == key
+        let has_key = |service: &RegisteredService| {
+            visit.key(service.id) == key || ServiceKey::new(service.id, &visit.url) == key
         };
-        self.find(&without_session(&used.url))
-            .filter(|service| is_it(service))
+        self.find(&strip_jsessionid(&visit.url))
+            .filter(|service| has_key(service))
             .or_else(|| {
                 let snapshot = self.snapshot();
-                snapshot.iter().find(|service| is_it(service)).cloned()
+                snapshot.iter().find(|service| has_key(service)).cloned()
             })
     }
 

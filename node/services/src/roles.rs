@@ -2,14 +2,14 @@
 
 use std::borrow::Cow;
 
-use castor_config::{Config, Operator};
+use castor_config::{Config, UserSelector};
 use castor_user::{AttributeOrigin, User};
 
-use super::rules::{Condition, Truth, is_listed};
+use super::rules::{AttributeCondition, Truth, is_listed};
 
 /// Which lists of `[console]` have a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Roles {
+pub struct OperatorRoles {
     /// `console.admins`
     pub admin: Truth,
     /// `console.viewers`
@@ -18,12 +18,12 @@ pub struct Roles {
     pub help_desk: Truth,
 }
 
-impl Roles {
+impl OperatorRoles {
     /// The roles of a user. Attributes from an IdP count only with `grants_rights`, and those of the login hook never.
-    pub fn of(user: &User, config: &Config) -> Self {
-        let own = user.without(AttributeOrigin::Hook);
-        let user = trusted_part(&own, config);
-        let is_in = |list: &[Operator]| {
+    pub fn for_user(user: &User, config: &Config) -> Self {
+        let without_hook = user.without_origin(AttributeOrigin::Hook);
+        let user = without_untrusted_attributes(&without_hook, config);
+        let is_in = |list: &[UserSelector]| {
             user.as_ref()
                 .map_or(Truth::False, |user| is_listed(list, user))
         };
@@ -43,43 +43,44 @@ impl Roles {
 
 /// The entries of `console.admins` and `console.viewers` that may hold because of what the IdP sent, as attribute and value.
 pub fn find_upstream_roles(user: &User, config: &Config) -> Vec<(String, String)> {
-    let Some(user) = trusted_part(user, config) else {
+    let Some(user) = without_untrusted_attributes(user, config) else {
         return Vec::new();
     };
 
-    let holds = |entry: &&Operator| {
-        Condition::of_entry(entry).is_some_and(|one| one.evaluate(&user).is_possible())
+    let may_match = |entry: &&UserSelector| {
+        AttributeCondition::from_entry(entry)
+            .is_some_and(|condition| condition.evaluate(&user).is_possible())
     };
     let entries = config
         .console
         .admins
         .iter()
         .chain(&config.console.viewers)
-        .filter(holds);
+        .filter(may_match);
     let granted = entries.filter_map(|entry| match entry {
-        Operator::With { attribute, value }
+        UserSelector::Attribute { attribute, value }
             if user.attributes.origin(attribute) == AttributeOrigin::Idp =>
         {
             Some((attribute.clone(), value.clone()))
         }
-        Operator::With { .. } | Operator::Named(_) => None,
+        UserSelector::Attribute { .. } | UserSelector::Name(_) => None,
     });
     granted.collect()
 }
 
 /// The user without what an IdP cannot vouch for; `None` if that is everything, or the IdP is gone.
-fn trusted_part<'u>(user: &'u User, config: &Config) -> Option<Cow<'u, User>> {
+fn without_untrusted_attributes<'u>(user: &'u User, config: &Config) -> Option<Cow<'u, User>> {
     let Some(login) = user.login.upstream() else {
         return Some(Cow::Borrowed(user));
     };
     let mut providers = config.authn.upstream.0.iter();
     if providers
-        .find(|one| one.name == login.provider)?
+        .find(|provider| provider.name == login.provider)?
         .grants_rights
     {
         return Some(Cow::Borrowed(user));
     }
     login
         .has_account
-        .then(|| user.without(AttributeOrigin::Idp))
+        .then(|| user.without_origin(AttributeOrigin::Idp))
 }

@@ -1,12 +1,12 @@
 //! Conditions on attributes. An attribute is present, absent or unknown, so a condition has three results.
 //!
-//! Every rule that reads attributes evaluates a [`Condition`]: access rules, MFA triggers, SSO participation, roles.
+//! Every rule that reads attributes evaluates a [`AttributeCondition`]: access rules, MFA triggers, SSO participation, roles.
 //! Attributes that do not fit into a session are evaluated once at login, and only the results are stored.
 
 use std::collections::BTreeSet;
 use std::ops::Not;
 
-use castor_config::{Config, Operator, SESSION_ATTRIBUTES_MAX};
+use castor_config::{Config, MAX_SESSION_ATTRIBUTE_BYTES, UserSelector};
 use castor_user::name::{is_equivalent, to_nfc};
 use castor_user::{LoginMethod, UnknownAttribute, UnknownCause, User, is_reserved};
 
@@ -15,9 +15,9 @@ use super::pattern::Pattern;
 /// The attribute under which access rules see the login method, as in Apereo CAS.
 const CREDENTIAL_TYPE: &str = "credentialType";
 /// Hexadecimal digits of the digest of a condition. `+` or `-` follows it in the stored results.
-const DIGITS: usize = 12;
+const DIGEST_LEN: usize = 12;
 /// Most results that one session stores. Further conditions are unknown.
-const RESULTS_MAX: usize = 1_000;
+const MAX_STORED_RESULTS: usize = 1_000;
 
 /// The result of a condition, in Kleene's three-valued logic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,8 +60,8 @@ impl Truth {
 }
 
 impl From<bool> for Truth {
-    fn from(holds: bool) -> Self {
-        if holds { Self::True } else { Self::False }
+    fn from(value: bool) -> Self {
+        if value { Self::True } else { Self::False }
     }
 }
 
@@ -79,35 +79,35 @@ impl Not for Truth {
 
 /// Holds if one value of an attribute passes a test.
 #[derive(Clone, Copy, Debug)]
-pub struct Condition<'a> {
+pub struct AttributeCondition<'a> {
     attribute: &'a str,
-    test: Test<'a>,
+    test: ValueTest<'a>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Test<'a> {
+enum ValueTest<'a> {
     /// The name of the attribute may be in any case.
     Matches(&'a Pattern),
     /// The name must be exact too.
     Equals(&'a str),
 }
 
-impl<'a> Condition<'a> {
+impl<'a> AttributeCondition<'a> {
     /// A value matches a pattern.
     pub(crate) fn matches(attribute: &'a str, pattern: &'a Pattern) -> Self {
         Self {
             attribute,
-            test: Test::Matches(pattern),
+            test: ValueTest::Matches(pattern),
         }
     }
 
     /// The condition of `attribute=value` in a list of users.
-    pub fn of_entry(entry: &'a Operator) -> Option<Self> {
+    pub fn from_entry(entry: &'a UserSelector) -> Option<Self> {
         match entry {
-            Operator::Named(_) => None,
-            Operator::With { attribute, value } => Some(Self {
+            UserSelector::Name(_) => None,
+            UserSelector::Attribute { attribute, value } => Some(Self {
                 attribute,
-                test: Test::Equals(value),
+                test: ValueTest::Equals(value),
             }),
         }
     }
@@ -119,21 +119,21 @@ impl<'a> Condition<'a> {
 
     /// Whether it holds for a user.
     pub fn evaluate(self, user: &User) -> Truth {
-        let is_read = |name: &str| match self.test {
-            Test::Matches(_) => name.eq_ignore_ascii_case(self.attribute),
-            Test::Equals(_) => name == self.attribute,
+        let name_matches = |name: &str| match self.test {
+            ValueTest::Matches(_) => name.eq_ignore_ascii_case(self.attribute),
+            ValueTest::Equals(_) => name == self.attribute,
         };
         let attributes = user.attributes_for_rule(self.attribute);
         let values = attributes
             .iter()
-            .filter(|(name, _)| is_read(name))
+            .filter(|(name, _)| name_matches(name))
             .flat_map(|(_, values)| values);
         match Truth::any(values.map(|value| self.test(value))) {
             Truth::False if !is_reserved(self.attribute) => user
                 .attributes
                 .find_unknown(self.attribute)
-                .map_or(Truth::False, |unknown| self.look_up(&unknown.results)),
-            known => known,
+                .map_or(Truth::False, |unknown| self.stored_result(&unknown.results)),
+            result => result,
         }
     }
 
@@ -151,26 +151,28 @@ impl<'a> Condition<'a> {
 
     fn test(self, value: &str) -> Truth {
         match self.test {
-            Test::Matches(pattern) => pattern.matches(value).map_or(Truth::Unknown, Truth::from),
-            Test::Equals(wanted) => (value == wanted).into(),
+            ValueTest::Matches(pattern) => {
+                pattern.matches(value).map_or(Truth::Unknown, Truth::from)
+            }
+            ValueTest::Equals(expected) => (value == expected).into(),
         }
     }
 
     fn digest(self) -> String {
         let text = match self.test {
-            Test::Matches(pattern) => format!("~{}", pattern.fingerprint()),
-            Test::Equals(value) => format!("={}={value}", self.attribute),
+            ValueTest::Matches(pattern) => format!("~{}", pattern.fingerprint()),
+            ValueTest::Equals(value) => format!("={}={value}", self.attribute),
         };
         blake3::hash(text.as_bytes())
             .to_hex()
             .chars()
-            .take(DIGITS)
+            .take(DIGEST_LEN)
             .collect()
     }
 
-    fn look_up(self, results: &str) -> Truth {
+    fn stored_result(self, results: &str) -> Truth {
         let digest = self.digest();
-        let mut entries = results.as_bytes().chunks(DIGITS + 1);
+        let mut entries = results.as_bytes().chunks(DIGEST_LEN + 1);
         entries
             .find_map(|entry| entry.strip_prefix(digest.as_bytes()))
             .map_or(Truth::Unknown, |sign| (sign == b"+").into())
@@ -178,11 +180,12 @@ impl<'a> Condition<'a> {
 }
 
 /// Whether a list of user names and `attribute=value` entries has this user.
-pub fn is_listed(list: &[Operator], user: &User) -> Truth {
-    Truth::any(list.iter().map(|entry| match entry {
-        Operator::Named(name) => has_name(user, name),
-        Operator::With { .. } => {
-            Condition::of_entry(entry).map_or(Truth::False, |condition| condition.evaluate(user))
+pub fn is_listed(list: &[UserSelector], user: &User) -> Truth {
+    Truth::any(list.iter().map(|entry| {
+        match entry {
+            UserSelector::Name(name) => has_name(user, name),
+            UserSelector::Attribute { .. } => AttributeCondition::from_entry(entry)
+                .map_or(Truth::False, |condition| condition.evaluate(user)),
         }
     }))
 }
@@ -207,11 +210,11 @@ fn has_name(user: &User, listed: &str) -> Truth {
 }
 
 /// The same for a list in which `*` means everybody.
-pub fn is_selected(list: &[Operator], user: &User) -> Truth {
-    let has_all = list
+pub fn is_listed_or_wildcard(list: &[UserSelector], user: &User) -> Truth {
+    let has_wildcard = list
         .iter()
-        .any(|entry| matches!(entry, Operator::Named(name) if name == "*"));
-    if has_all {
+        .any(|entry| matches!(entry, UserSelector::Name(name) if name == "*"));
+    if has_wildcard {
         Truth::True
     } else {
         is_listed(list, user)
@@ -219,7 +222,7 @@ pub fn is_selected(list: &[Operator], user: &User) -> Truth {
 }
 
 /// The conditions in the settings.
-pub fn conditions_of(config: &Config) -> impl Iterator<Item = Condition<'_>> {
+pub fn configured_conditions(config: &Config) -> impl Iterator<Item = AttributeCondition<'_>> {
     let console = &config.console;
     let lists = [
         &config.factors.demanded_of,
@@ -228,11 +231,17 @@ pub fn conditions_of(config: &Config) -> impl Iterator<Item = Condition<'_>> {
         &console.viewers,
         &console.help_desk,
     ];
-    lists.into_iter().flatten().filter_map(Condition::of_entry)
+    lists
+        .into_iter()
+        .flatten()
+        .filter_map(AttributeCondition::from_entry)
 }
 
 /// Removes the largest attributes until the rest fits into a session, and stores what `conditions` say about them.
-pub fn fit_into_session<'a>(user: &mut User, conditions: impl Iterator<Item = Condition<'a>>) {
+pub fn fit_into_session<'a>(
+    user: &mut User,
+    conditions: impl Iterator<Item = AttributeCondition<'a>>,
+) {
     let oversized = find_oversized(user);
     if oversized.is_empty() {
         return;
@@ -240,12 +249,12 @@ pub fn fit_into_session<'a>(user: &mut User, conditions: impl Iterator<Item = Co
     let mut results = vec![String::new(); oversized.len()];
     let mut seen = BTreeSet::new();
     for condition in conditions {
-        let place = oversized
+        let index = oversized
             .iter()
             .position(|name| name.eq_ignore_ascii_case(condition.attribute));
-        if let Some(stored) = place.and_then(|place| results.get_mut(place))
-            && seen.len() < RESULTS_MAX
-            && seen.insert((place, condition.digest()))
+        if let Some(stored) = index.and_then(|index| results.get_mut(index))
+            && seen.len() < MAX_STORED_RESULTS
+            && seen.insert((index, condition.digest()))
         {
             match condition.evaluate(user) {
                 Truth::True => stored.push_str(&(condition.digest() + "+")),
@@ -286,7 +295,7 @@ fn find_oversized(user: &User) -> Vec<String> {
     let mut total = 0;
     let excess = sizes.into_iter().filter(|(size, _)| {
         total += size;
-        total > SESSION_ATTRIBUTES_MAX
+        total > MAX_SESSION_ATTRIBUTE_BYTES
     });
     excess.map(|(_, name)| name.clone()).collect()
 }
@@ -296,13 +305,13 @@ mod tests {
     use castor_user::attributes;
 
     use super::*;
-    use crate::pattern::Extent;
+    use crate::pattern::MatchMode;
 
     fn pattern(source: &str) -> Pattern {
-        Pattern::compile(source, Extent::Part, false).unwrap()
+        Pattern::compile(source, MatchMode::Partial, false).unwrap()
     }
 
-    fn user_in(groups: usize) -> User {
+    fn user_with_groups(groups: usize) -> User {
         let groups = (0..groups).map(|n| format!("cn=group-{n},ou=groups,dc=example,dc=edu"));
         let attributes = vec![
             ("memberOf".to_owned(), groups.collect()),
@@ -312,11 +321,11 @@ mod tests {
     }
 
     #[test]
-    fn rules_see_five_thousand_groups_that_the_session_does_not_keep() {
+    fn conditions_survive_removal_of_oversized_attribute() {
         let [last, none, later] = ["=group-4999,", "=guests,", "=group-1,"].map(pattern);
         let [last, none, later] =
-            [&last, &none, &later].map(|pattern| Condition::matches("MEMBEROF", pattern));
-        let mut jane = user_in(5_000);
+            [&last, &none, &later].map(|pattern| AttributeCondition::matches("MEMBEROF", pattern));
+        let mut jane = user_with_groups(5_000);
         fit_into_session(&mut jane, [last, none, last].into_iter());
         assert!(
             attributes::get(&jane.attributes, "memberOf").is_none()
@@ -329,27 +338,27 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_is_down_leaves_open_what_the_known_values_do_not_prove() {
+    fn source_outage_makes_unproven_conditions_unknown() {
         let [first, other] = ["=group-0,", "=guests,"].map(pattern);
         for (scope, present, absent) in [
             ("memberOf", Truth::Unknown, Truth::False),
             (UnknownAttribute::ALL, Truth::Unknown, Truth::Unknown),
             (UnknownAttribute::ABSENT, Truth::False, Truth::Unknown),
         ] {
-            let mut jane = user_in(1);
+            let mut jane = user_with_groups(1);
             jane.attributes
                 .add_unknown(UnknownAttribute::new(scope, UnknownCause::SourceDown));
             assert_eq!(
-                Condition::matches("memberOf", &first).evaluate(&jane),
+                AttributeCondition::matches("memberOf", &first).evaluate(&jane),
                 Truth::True
             );
             assert_eq!(
-                Condition::matches("memberOf", &other).evaluate(&jane),
+                AttributeCondition::matches("memberOf", &other).evaluate(&jane),
                 present,
                 "{scope}"
             );
             assert_eq!(
-                Condition::matches("title", &other).evaluate(&jane),
+                AttributeCondition::matches("title", &other).evaluate(&jane),
                 absent,
                 "{scope}"
             );

@@ -8,30 +8,30 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use castor_saml::encryption::Cipher;
+use castor_saml::encryption::AssertionCipher;
 use castor_saml::keys::{Certificate, KeyKind};
 use castor_saml::metadata::EncryptionSupport;
-use castor_saml::signature::Sha1;
+use castor_saml::signature::Sha1Policy;
 use jiff::SignedDuration;
 
-use super::official::{TARGETED_ID, usual};
+use super::attribute_names::{TARGETED_ID, friendly_name_for_urn};
 use super::pattern::Pattern;
 
 /// The terms under which a service provider is served.
 #[derive(Debug, Clone)]
-pub struct SamlTerms {
+pub struct SpSettings {
     /// Where its metadata comes from, and which metadata is trusted.
-    pub metadata: MetadataTerms,
+    pub metadata: SpMetadataSettings,
     /// What is signed for it, and how.
-    pub signing: SigningTerms,
+    pub signing: SpSigningSettings,
     /// How assertions are encrypted for it.
-    pub encryption: EncryptionTerms,
+    pub encryption: SpEncryptionSettings,
     /// How the person is named in the assertion.
-    pub name_id: NameIdTerms,
+    pub name_id: NameIdSettings,
     /// How attributes are written.
-    pub attributes: AttributeForms,
+    pub attributes: AttributeFormats,
     /// How a logout that it began is answered.
-    pub logout: LogoutTerms,
+    pub logout: SpLogoutSettings,
     /// The `AuthnContextClassRef` of every assertion; `None` where the sign-in decides. If it stands for a second factor, the
     /// definition also demands one.
     pub context_class: Option<String>,
@@ -40,29 +40,29 @@ pub struct SamlTerms {
     /// The issuer, in place of the entity id of the cluster.
     pub issuer: Option<String>,
     /// By how many seconds its clock may be wrong.
-    pub skew_s: u32,
+    pub skew_secs: u32,
     /// What an answer does not contain.
-    pub omitted: Omitted,
+    pub omitted: OmittedFields,
 }
 
-impl SamlTerms {
+impl SpSettings {
     /// By how much the clock of the provider may be wrong.
     pub fn skew(&self) -> SignedDuration {
-        SignedDuration::from_secs(self.skew_s.into())
+        SignedDuration::from_secs(self.skew_secs.into())
     }
 }
 
 /// Where metadata comes from, and which metadata is trusted.
 #[derive(Debug, Clone)]
-pub struct MetadataTerms {
+pub struct SpMetadataSettings {
     /// At least one. The first that has the entity counts.
     pub sources: Vec<MetadataSource>,
     /// The signature that the metadata must have; `None` when it needs none.
     pub signature: Option<MetadataSignature>,
     /// The furthest that `validUntil` may lie ahead, in seconds. Metadata without `validUntil` is then refused.
-    pub max_validity_s: Option<u64>,
+    pub max_validity_secs: Option<u64>,
     /// After how many seconds it is read again, at least 1.
-    pub refresh_s: u32,
+    pub refresh_secs: u32,
     /// The entities that are taken from it; `None` for all.
     pub entities: Option<EntityFilter>,
 }
@@ -78,12 +78,12 @@ pub enum MetadataSource {
     /// percent-encoded. It is https, or the metadata must be signed.
     Query(String),
     /// The definition itself has it.
-    Uploaded(Uploaded),
+    Uploaded(UploadedMetadata),
 }
 
 /// Metadata of one application, which stands in its definition.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Uploaded {
+pub struct UploadedMetadata {
     /// The application.
     pub entity_id: String,
     /// The text as it was published.
@@ -118,14 +118,14 @@ pub struct EntityFilter {
 
 impl EntityFilter {
     /// Whether it takes an entity. A pattern that cannot be decided within its limits takes none.
-    pub fn takes(&self, entity_id: &str) -> bool {
+    pub fn accepts(&self, entity_id: &str) -> bool {
         self.pattern.matches(entity_id) == Ok(self.include)
     }
 }
 
-impl MetadataTerms {
+impl SpMetadataSettings {
     /// The metadata that stands in the definition.
-    pub fn uploaded(&self) -> Option<&Uploaded> {
+    pub fn uploaded(&self) -> Option<&UploadedMetadata> {
         let mut sources = self.sources.iter();
         sources.find_map(|source| match source {
             MetadataSource::Uploaded(uploaded) => Some(uploaded),
@@ -134,53 +134,53 @@ impl MetadataTerms {
     }
 
     /// Whether an entity may be taken from this metadata.
-    pub fn takes(&self, entity_id: &str) -> bool {
+    pub fn accepts(&self, entity_id: &str) -> bool {
         let filter = self.entities.as_ref();
-        filter.is_none_or(|filter| filter.takes(entity_id))
+        filter.is_none_or(|filter| filter.accepts(entity_id))
     }
 }
 
 /// Whether something is signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Signs {
+pub enum SigningMode {
     /// Yes.
     Always,
     /// No.
     Never,
     /// As the provider's metadata asks for; without a word there, it is signed.
     #[default]
-    AsAsked,
+    PerMetadata,
 }
 
-impl Signs {
+impl SigningMode {
     /// Decides; `asked` is what the provider's metadata says.
-    pub fn decide(self, asked: Option<bool>) -> bool {
+    pub fn should_sign(self, requested: Option<bool>) -> bool {
         match self {
             Self::Always => true,
             Self::Never => false,
-            Self::AsAsked => asked.unwrap_or(true),
+            Self::PerMetadata => requested.unwrap_or(true),
         }
     }
 }
 
 /// What is signed for a provider, and how.
 #[derive(Debug, Clone)]
-pub struct SigningTerms {
-    /// Assertions; see [`Self::of_answer`].
-    pub assertions: Signs,
-    /// Responses; see [`Self::of_answer`].
-    pub responses: Signs,
+pub struct SpSigningSettings {
+    /// Assertions; see [`Self::signed_parts`].
+    pub assertions: SigningMode,
+    /// Responses; see [`Self::signed_parts`].
+    pub responses: SigningMode,
     /// Logout requests.
-    pub logout_requests: Signs,
+    pub logout_requests: SigningMode,
     /// Answers to logout requests.
-    pub logout_responses: Signs,
+    pub logout_responses: SigningMode,
     /// `None` where the cluster's algorithm applies.
     pub algorithm: Option<SigningAlgorithm>,
     /// The key to sign with, when there are several: a pattern for any part of the SHA-1 of the public key
     /// (`SubjectPublicKeyInfo`), in hexadecimal digits.
     pub key: Option<Pattern>,
     /// Whether the provider may sign its requests with SHA-1. Castor never does.
-    pub sha1: Sha1,
+    pub sha1: Sha1Policy,
 }
 
 /// The signed parts of an answer; at least one of them.
@@ -192,9 +192,9 @@ pub struct SignedParts {
     pub response: bool,
 }
 
-impl SigningTerms {
+impl SpSigningSettings {
     /// Whether a key may sign for the provider.
-    pub fn takes(&self, certificate: &Certificate) -> bool {
+    pub fn allows_key(&self, certificate: &Certificate) -> bool {
         let kind = self.algorithm.map(|algorithm| match algorithm {
             SigningAlgorithm::RsaSha256 => KeyKind::Rsa,
             SigningAlgorithm::EcdsaSha256 => KeyKind::P256,
@@ -207,10 +207,10 @@ impl SigningTerms {
     /// What is signed in the answer to a sign-in. `asked` is the provider's `WantAssertionsSigned`, if its metadata has it.
     ///
     /// *Security*: anybody could write an answer without a signature, so the assertion has one if nothing else has.
-    pub fn of_answer(&self, asked: Option<bool>) -> SignedParts {
-        let response = self.responses.decide(None);
+    pub fn signed_parts(&self, requested: Option<bool>) -> SignedParts {
+        let response = self.responses.should_sign(None);
         SignedParts {
-            assertion: self.assertions.decide(asked) || !response,
+            assertion: self.assertions.should_sign(requested) || !response,
             response,
         }
     }
@@ -237,13 +237,13 @@ impl SigningAlgorithm {
 
 /// How assertions are encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EncryptionTerms {
+pub struct SpEncryptionSettings {
     /// Whether they are always encrypted, and not only if the provider's metadata asks for it.
     pub always: bool,
     /// Whether a provider without a usable key gets them in clear; otherwise it gets none.
     pub optional: bool,
     /// The allowed algorithms, the preferred one first; at least one.
-    pub algorithms: Vec<Cipher>,
+    pub algorithms: Vec<AssertionCipher>,
 }
 
 /// Why a service that has a key for encryption gets no encrypted assertion.
@@ -253,27 +253,27 @@ pub enum EncryptionShortfall {
     #[error(
         "assertions are sent unencrypted although the service has a key: the definition does not set encryptAssertions"
     )]
-    NotWanted,
+    NotRequested,
     /// Encryption is wanted but optional, and is not possible.
-    #[error("assertions are sent unencrypted although the service has a key: {NEEDS}")]
+    #[error("assertions are sent unencrypted although the service has a key: {KEY_REQUIREMENTS}")]
     Unencrypted,
     /// Encryption is required, and is not possible.
     #[error(
-        "no assertion is sent, because none can be encrypted for the key of the service: {NEEDS}"
+        "no assertion is sent, because none can be encrypted for the key of the service: {KEY_REQUIREMENTS}"
     )]
     Refused,
 }
 
-const NEEDS: &str = "its metadata needs an RSA key of at least 2048 bits, with RSA-OAEP and an AES cipher that the definition allows";
+const KEY_REQUIREMENTS: &str = "its metadata needs an RSA key of at least 2048 bits, with RSA-OAEP and an AES cipher that the definition allows";
 
-impl EncryptionTerms {
+impl SpEncryptionSettings {
     /// `None` if assertions are encrypted for a service, or it has no key.
     pub fn shortfall(&self, support: EncryptionSupport) -> Option<EncryptionShortfall> {
         let mut ciphers = support.ciphers.iter().flatten();
         if !support.has_key {
             None
-        } else if !self.always && !support.is_asked {
-            Some(EncryptionShortfall::NotWanted)
+        } else if !self.always && !support.is_requested {
+            Some(EncryptionShortfall::NotRequested)
         } else if ciphers.any(|cipher| self.algorithms.contains(cipher)) {
             None
         } else if self.optional {
@@ -286,22 +286,22 @@ impl EncryptionTerms {
 
 /// How the person is named. The value is the user name that the definition makes, except for a transient name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct NameIdTerms {
+pub struct NameIdSettings {
     /// The full name of the format, whatever the provider asks for; `None` where request and metadata decide.
     pub format: Option<String>,
     /// `NameQualifier`
-    pub qualifier: Qualifier,
+    pub qualifier: NameIdQualifier,
     /// `SPNameQualifier`
-    pub sp_qualifier: Qualifier,
+    pub sp_qualifier: NameIdQualifier,
     /// Whether a transient name is the user name, too, and not a random one.
-    pub names_user_when_transient: bool,
+    pub transient_is_user_name: bool,
     /// Whether request and metadata can choose only between a transient and a persistent name.
     pub is_opaque: bool,
 }
 
 /// A qualifier of a name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum Qualifier {
+pub enum NameIdQualifier {
     /// The entity id of the identity provider, or of the service provider.
     #[default]
     EntityId,
@@ -313,47 +313,48 @@ pub enum Qualifier {
 
 /// How attributes are written, by the names under which they are released.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct AttributeForms {
+pub struct AttributeFormats {
     /// Full names of the formats of names.
     pub name_formats: Vec<(String, String)>,
     /// Names for people.
     pub friendly_names: Vec<(String, String)>,
     /// Types of the values.
-    pub value_types: Vec<(String, ValueType)>,
+    pub value_types: Vec<(String, AttributeValueType)>,
 }
 
 /// The form of one attribute; `None` where the default applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AttributeForm<'a> {
+pub struct AttributeFormat<'a> {
     /// `NameFormat`
     pub name_format: Option<&'a str>,
     /// `FriendlyName`
     pub friendly_name: Option<&'a str>,
     /// The type of its values.
-    pub value_type: Option<ValueType>,
+    pub value_type: Option<AttributeValueType>,
 }
 
-impl AttributeForms {
+impl AttributeFormats {
     /// The form of an attribute.
-    pub fn of(&self, name: &str) -> AttributeForm<'_> {
-        let friendly_name = named(&self.friendly_names, name).map(String::as_str);
-        let usual_type = (usual(name) == Some(TARGETED_ID)).then_some(ValueType::PersistentName);
-        AttributeForm {
-            name_format: named(&self.name_formats, name).map(String::as_str),
-            friendly_name: friendly_name.or(usual(name)),
-            value_type: named(&self.value_types, name).copied().or(usual_type),
+    pub fn for_attribute(&self, name: &str) -> AttributeFormat<'_> {
+        let friendly_name = lookup(&self.friendly_names, name).map(String::as_str);
+        let default_type = (friendly_name_for_urn(name) == Some(TARGETED_ID))
+            .then_some(AttributeValueType::PersistentName);
+        AttributeFormat {
+            name_format: lookup(&self.name_formats, name).map(String::as_str),
+            friendly_name: friendly_name.or(friendly_name_for_urn(name)),
+            value_type: lookup(&self.value_types, name).copied().or(default_type),
         }
     }
 }
 
-fn named<'a, N: AsRef<str>, T>(map: &'a [(N, T)], name: &str) -> Option<&'a T> {
-    let found = map.iter().find(|(other, _)| other.as_ref() == name);
-    found.map(|(_, value)| value)
+fn lookup<'a, N: AsRef<str>, T>(map: &'a [(N, T)], name: &str) -> Option<&'a T> {
+    let entry = map.iter().find(|(other, _)| other.as_ref() == name);
+    entry.map(|(_, value)| value)
 }
 
 /// The type of an attribute's values, where they are no texts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ValueType {
+pub enum AttributeValueType {
     /// A `NameID` of the format persistent around the value.
     PersistentName,
     /// The `NameID` of the subject in place of the value.
@@ -362,9 +363,9 @@ pub enum ValueType {
 
 /// How a logout that the provider began is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LogoutTerms {
+pub struct SpLogoutSettings {
     /// Whether it is answered at all.
-    pub answered: bool,
+    pub sends_response: bool,
     /// `None` where the provider's metadata decides.
     pub binding: Option<LogoutBinding>,
 }
@@ -380,7 +381,7 @@ pub enum LogoutBinding {
 
 /// What an answer does not contain, for providers that refuse it or misread it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Omitted {
+pub struct OmittedFields {
     /// `InResponseTo` of the response.
     pub response_in_response_to: bool,
     /// `InResponseTo` of the subject's confirmation.

@@ -5,15 +5,15 @@
 //!
 //! Service definitions match the URL as it was received, but browsers and servers may interpret it differently. That
 //! must not bypass a strict definition or send a ticket elsewhere. So an ambiguous URL is refused, or [both
-//! spellings](ServiceUrl::plain) are checked against the definitions.
+//! spellings](ServiceUrl::normalized) are checked against the definitions.
 
 use std::borrow::Cow;
 
-use castor_proto::limits::SERVICE_URL_MAX;
+use castor_proto::limits::MAX_SERVICE_URL_BYTES;
 use castor_proto::text::all_bytes;
 
-use super::dots::has_dots;
-use super::url::{authority_end, path_end, split_scheme, without_session};
+use super::dot_segments::has_dot_segment;
+use super::url::{authority_end, path_end, split_scheme, strip_jsessionid};
 use castor_util::percent;
 
 /// A service URL to which a browser can be redirected.
@@ -24,11 +24,11 @@ pub struct ServiceUrl(String);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ServiceUrlError {
     /// The URL is too long, as received or as it would stand in a header.
-    #[error("the URL is longer than {SERVICE_URL_MAX} bytes")]
+    #[error("the URL is longer than {MAX_SERVICE_URL_BYTES} bytes")]
     TooLong,
     /// Control characters could inject a header.
     #[error("the URL has control characters")]
-    Control,
+    ControlCharacter,
     /// The text is not a URL, or its scheme runs code in the browser.
     #[error("it is not a URL that can be redirected to")]
     Scheme,
@@ -39,11 +39,11 @@ pub enum ServiceUrlError {
     Authority,
     /// Browsers or servers would open another path than the one that definitions match.
     #[error("the URL has a `.` or `..` segment in its path; send the resolved path")]
-    Dots,
+    DotSegment,
 }
 
 /// Schemes that run code in the browser instead of opening a page.
-const REFUSED_SCHEMES: [&str; 7] = [
+const FORBIDDEN_SCHEMES: [&str; 7] = [
     "javascript",
     "data",
     "vbscript",
@@ -59,28 +59,28 @@ impl ServiceUrl {
     /// # Errors
     /// [`ServiceUrlError`].
     pub fn parse(text: &str) -> Result<Self, ServiceUrlError> {
-        if text.len() > SERVICE_URL_MAX {
+        if text.len() > MAX_SERVICE_URL_BYTES {
             return Err(ServiceUrlError::TooLong);
         }
         // Most URLs are printable ASCII and need no encoding, which is quick to check.
-        let is_plain = is_plain(text);
-        if !is_plain && text.chars().any(char::is_control) {
-            return Err(ServiceUrlError::Control);
+        let is_safe = is_header_safe(text);
+        if !is_safe && text.chars().any(char::is_control) {
+            return Err(ServiceUrlError::ControlCharacter);
         }
         let (scheme, rest) = split_scheme(text).ok_or(ServiceUrlError::Scheme)?;
         let mut chars = scheme.chars();
         let is_scheme = chars.next().is_some_and(|c| c.is_ascii_alphabetic())
             && chars.all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.'));
-        let runs = REFUSED_SCHEMES
+        let is_forbidden = FORBIDDEN_SCHEMES
             .iter()
             .any(|s| scheme.eq_ignore_ascii_case(s));
-        if !is_scheme || runs || rest.is_empty() {
+        if !is_scheme || is_forbidden || rest.is_empty() {
             return Err(ServiceUrlError::Scheme);
         }
         check_authority(scheme, rest)?;
         // Checks the length that the URL will have in `Location`, where one character can take nine bytes. The buffers
         // of proxies are sized for this limit.
-        if !is_plain && to_ascii(text).len() > SERVICE_URL_MAX {
+        if !is_safe && to_ascii(text).len() > MAX_SERVICE_URL_BYTES {
             return Err(ServiceUrlError::TooLong);
         }
         Ok(Self(text.to_owned()))
@@ -93,20 +93,20 @@ impl ServiceUrl {
 
     /// The URL that definitions are matched with.
     pub fn matchable(&self) -> Cow<'_, str> {
-        without_session(&self.0)
+        strip_jsessionid(&self.0)
     }
 
     /// The URL as most servers interpret it, if that is a different text: host in lower case, no default port, decoded
     /// path, slashes instead of backslashes, no empty segments. Both must match the same definition.
-    pub fn plain(&self) -> Option<String> {
+    pub fn normalized(&self) -> Option<String> {
         let matchable = self.matchable();
         let (scheme, rest) = split_scheme(&matchable)?;
         let (authority, after) = rest.split_at(authority_end(rest));
         let (path, query) = after.split_at(path_end(after));
-        let small = |text: &str| all_bytes(text, |byte| !byte.is_ascii_uppercase());
+        let is_lowercase = |text: &str| all_bytes(text, |byte| !byte.is_ascii_uppercase());
         let port = default_port(scheme).unwrap_or("\0");
-        if small(scheme)
-            && small(authority)
+        if is_lowercase(scheme)
+            && is_lowercase(authority)
             && !authority.ends_with(port)
             && !path.contains('%')
             && !path.contains("//")
@@ -120,13 +120,13 @@ impl ServiceUrl {
         {
             host.truncate(bare.len());
         }
-        let mut path = decode(path, Plus::Stays).unwrap_or_else(|| path.to_owned());
+        let mut path = decode(path, PlusSign::Literal).unwrap_or_else(|| path.to_owned());
         path = path.replace('\\', "/");
         while path.contains("//") {
             path = path.replace("//", "/");
         }
-        let plain = format!("{scheme}://{host}{path}{query}");
-        (plain != matchable).then_some(plain)
+        let normalized = format!("{scheme}://{host}{path}{query}");
+        (normalized != matchable).then_some(normalized)
     }
 
     /// The URL for a redirect without a ticket.
@@ -135,31 +135,31 @@ impl ServiceUrl {
     }
 
     /// The URL for a redirect with the parameter `ticket`.
-    pub fn redirect_with_ticket(&self, instead: Option<&str>, ticket: &str) -> String {
-        self.redirect_with(instead, &[("ticket", ticket)])
+    pub fn redirect_with_ticket(&self, override_url: Option<&str>, ticket: &str) -> String {
+        self.redirect_with(override_url, &[("ticket", ticket)])
     }
 
     /// The URL for a redirect, with parameters before the fragment. `instead` replaces the URL, if the definition has
     /// another one.
-    pub fn redirect_with(&self, instead: Option<&str>, parameters: &[(&str, &str)]) -> String {
-        let target = instead.unwrap_or(&self.0);
+    pub fn redirect_with(&self, override_url: Option<&str>, parameters: &[(&str, &str)]) -> String {
+        let target = override_url.unwrap_or(&self.0);
         let (base, fragment) = match target.split_once('#') {
             Some((base, fragment)) => (base, Some(fragment)),
             None => (target, None),
         };
-        let mut joint = if base.contains('?') { '&' } else { '?' };
+        let mut separator = if base.contains('?') { '&' } else { '?' };
         // With room for a ticket.
         let mut url = String::with_capacity(target.len() + 80);
         url.push_str(&to_ascii(base));
         for (name, value) in parameters {
-            url.push(joint);
+            url.push(separator);
             url.push_str(name);
             url.push('=');
             url.extend(percent_encoding::utf8_percent_encode(
                 value,
                 &percent::RESERVED,
             ));
-            joint = '&';
+            separator = '&';
         }
         if let Some(fragment) = fragment {
             url.push('#');
@@ -173,10 +173,10 @@ impl ServiceUrl {
 /// parameters or backslashes. `rest` is the text after `://`.
 fn check_authority(scheme: &str, rest: &str) -> Result<(), ServiceUrlError> {
     let (authority, after) = rest.split_at(authority_end(rest));
-    let is_usual = all_bytes(authority, |byte| {
+    let is_simple = all_bytes(authority, |byte| {
         byte.is_ascii_alphanumeric() | matches!(byte, b'.' | b'-' | b':')
     });
-    let misread = |c: char| {
+    let is_ambiguous_char = |c: char| {
         matches!(c, '@' | ';' | '\\' | '"' | '\'' | '`' | '<' | '>')
             || c.is_whitespace()
             || c.is_control()
@@ -186,13 +186,13 @@ fn check_authority(scheme: &str, rest: &str) -> Result<(), ServiceUrlError> {
     let needs_host = ["http", "https"]
         .iter()
         .any(|s| scheme.eq_ignore_ascii_case(s));
-    let is_misread = !is_usual && authority.contains(misread);
-    if is_misread || path.contains('\\') || (needs_host && authority.is_empty()) {
+    let is_ambiguous = !is_simple && authority.contains(is_ambiguous_char);
+    if is_ambiguous || path.contains('\\') || (needs_host && authority.is_empty()) {
         return Err(ServiceUrlError::Authority);
     }
     // For these two schemes, every browser resolves dot segments.
-    if needs_host && has_dots(path) {
-        return Err(ServiceUrlError::Dots);
+    if needs_host && has_dot_segment(path) {
+        return Err(ServiceUrlError::DotSegment);
     }
     Ok(())
 }
@@ -207,11 +207,11 @@ fn default_port(scheme: &str) -> Option<&'static str> {
 }
 
 /// Whether a validation names the service for which the ticket was issued.
-pub fn is_same(issued: &str, presented: &str) -> bool {
+pub fn is_same_service(issued: &str, presented: &str) -> bool {
     if issued == presented {
         return true;
     }
-    let (issued, presented) = (comparable(issued), comparable(presented));
+    let (issued, presented) = (comparison_key(issued), comparison_key(presented));
     let fold = |text: &str| {
         text.chars()
             .flat_map(char::to_lowercase)
@@ -220,29 +220,29 @@ pub fn is_same(issued: &str, presented: &str) -> bool {
     fold(&issued) == fold(&presented)
 }
 
-fn comparable(url: &str) -> String {
-    let whole = without_session(url);
-    let url = whole.split('#').next().unwrap_or_default();
-    decode(url, Plus::IsBlank).unwrap_or_else(|| url.to_owned())
+fn comparison_key(url: &str) -> String {
+    let stripped = strip_jsessionid(url);
+    let url = stripped.split('#').next().unwrap_or_default();
+    decode(url, PlusSign::Space).unwrap_or_else(|| url.to_owned())
 }
 
 /// How to decode a plus sign.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Plus {
+enum PlusSign {
     /// As a blank, as in forms. Apereo CAS compares service URLs in this way.
-    IsBlank,
+    Space,
     /// Unchanged, as in paths.
-    Stays,
+    Literal,
 }
 
 /// Decodes percent escapes like Apereo CAS; `None` if one is malformed.
-fn decode(url: &str, plus: Plus) -> Option<String> {
+fn decode(url: &str, plus: PlusSign) -> Option<String> {
     let mut bytes = Vec::with_capacity(url.len());
     let mut rest = url.as_bytes();
     while let Some((first, tail)) = rest.split_first() {
         rest = tail;
         bytes.push(match first {
-            b'+' if plus == Plus::IsBlank => b' ',
+            b'+' if plus == PlusSign::Space => b' ',
             b'%' => {
                 let (digits, tail) = rest.split_at_checked(2)?;
                 rest = tail;
@@ -266,13 +266,13 @@ fn to_ascii(url: &str) -> Cow<'_, str> {
         .add(b'"')
         .add(b'<')
         .add(b'>');
-    if is_plain(url) {
+    if is_header_safe(url) {
         return Cow::Borrowed(url);
     }
     percent_encoding::utf8_percent_encode(url, &ENCODE).into()
 }
 
-fn is_plain(url: &str) -> bool {
+fn is_header_safe(url: &str) -> bool {
     all_bytes(url, |byte| {
         byte.is_ascii_graphic() & !matches!(byte, b'"' | b'<' | b'>')
     })
@@ -284,7 +284,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn same_service_or_not() {
+    fn compares_urls_like_apereo() {
         for (issued, presented, same) in [
             ("https://a.edu/x", "https://a.edu/x", true),
             ("https://a.edu/x", "https://A.EDU/X", true),
@@ -327,8 +327,16 @@ mod tests {
             ),
             ("https://a.edu/x;jsessionid=1?q=1", "https://a.edu/x", false),
         ] {
-            assert_eq!(is_same(issued, presented), same, "{issued} / {presented}");
-            assert_eq!(is_same(presented, issued), same, "{presented} / {issued}");
+            assert_eq!(
+                is_same_service(issued, presented),
+                same,
+                "{issued} / {presented}"
+            );
+            assert_eq!(
+                is_same_service(presented, issued),
+                same,
+                "{presented} / {issued}"
+            );
         }
     }
 
@@ -355,17 +363,20 @@ mod tests {
             assert_eq!(url.redirect_with_ticket(None, "ST-1"), expected);
         }
         let url = ServiceUrl::parse("https://a.edu/x").unwrap();
-        let instead = url.redirect_with_ticket(Some("https://b.edu/?k"), "ST-1");
-        assert_eq!(instead, "https://b.edu/?k&ticket=ST-1");
+        let override_url = url.redirect_with_ticket(Some("https://b.edu/?k"), "ST-1");
+        assert_eq!(override_url, "https://b.edu/?k&ticket=ST-1");
     }
 
     #[test]
-    fn what_cannot_be_redirected_to_is_refused() {
-        let long = format!("https://a.edu/{}", "x".repeat(SERVICE_URL_MAX));
+    fn unsafe_redirect_targets_are_rejected() {
+        let long = format!("https://a.edu/{}", "x".repeat(MAX_SERVICE_URL_BYTES));
         for (text, error) in [
-            ("https://a.edu/\r\nSet-Cookie: x", ServiceUrlError::Control),
-            ("https://a.edu/\u{7f}", ServiceUrlError::Control),
-            ("https://a.edu/\u{85}", ServiceUrlError::Control),
+            (
+                "https://a.edu/\r\nSet-Cookie: x",
+                ServiceUrlError::ControlCharacter,
+            ),
+            ("https://a.edu/\u{7f}", ServiceUrlError::ControlCharacter),
+            ("https://a.edu/\u{85}", ServiceUrlError::ControlCharacter),
             ("javascript://x/%0aalert(1)", ServiceUrlError::Scheme),
             ("JavaScript://x", ServiceUrlError::Scheme),
             ("/relative", ServiceUrlError::Scheme),
@@ -381,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_that_browsers_read_in_another_way_are_refused() {
+    fn ambiguous_hosts_are_rejected() {
         for text in [
             "http://127.0.0.1;jsession@evil.example/",
             "https://a.edu;JSESSIONID=1@evil.example/",
@@ -423,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_browsers_resolve_is_refused() {
+    fn dot_segments_are_rejected() {
         for text in [
             "https://a.edu/app1;jsessionid=x/../../~mallory/",
             "https://a.edu/app1;jsessionid=x/%2e%2E/~mallory/",
@@ -443,7 +454,7 @@ mod tests {
             "https://a.edu/%zz/..%2fsecret/",
             "https://a.edu/%ff%2F..%2Fsecret/",
         ] {
-            let error = Err(ServiceUrlError::Dots);
+            let error = Err(ServiceUrlError::DotSegment);
             assert_eq!(ServiceUrl::parse(text), error, "{text}");
         }
         for text in [
@@ -459,8 +470,8 @@ mod tests {
     }
 
     #[test]
-    fn other_spellings_of_a_url_are_known() {
-        for (text, plain) in [
+    fn normalizes_host_port_and_path() {
+        for (text, normalized) in [
             (
                 "https://a.edu/%61dmin/?q=%61",
                 Some("https://a.edu/admin/?q=%61"),
@@ -476,31 +487,31 @@ mod tests {
             ("https://a.edu/%zz", None),
         ] {
             let url = ServiceUrl::parse(text).unwrap();
-            assert_eq!(url.plain().as_deref(), plain, "{text}");
+            assert_eq!(url.normalized().as_deref(), normalized, "{text}");
         }
     }
 
     #[test]
-    fn a_redirect_is_bounded_as_it_is_sent() {
+    fn length_limit_applies_to_encoded_url() {
         // The character takes three bytes as received, and nine in a header.
-        let of = |count: usize| format!("https://a.edu/{}", "\u{20ac}".repeat(count));
-        let fits = (SERVICE_URL_MAX - "https://a.edu/".len()) / 9;
+        let url_with = |count: usize| format!("https://a.edu/{}", "\u{20ac}".repeat(count));
+        let fits = (MAX_SERVICE_URL_BYTES - "https://a.edu/".len()) / 9;
         assert_eq!(
-            ServiceUrl::parse(&of(fits + 1)),
+            ServiceUrl::parse(&url_with(fits + 1)),
             Err(ServiceUrlError::TooLong)
         );
-        let url = ServiceUrl::parse(&of(fits)).unwrap();
-        assert!(url.redirect().len() <= SERVICE_URL_MAX);
+        let url = ServiceUrl::parse(&url_with(fits)).unwrap();
+        assert!(url.redirect().len() <= MAX_SERVICE_URL_BYTES);
         let ticket = "x".repeat(castor_proto::ticket::TicketId::MAX);
         let sent = url.redirect_with_ticket(None, &ticket);
-        assert!(sent.len() <= SERVICE_URL_MAX + "?ticket=".len() + ticket.len());
+        assert!(sent.len() <= MAX_SERVICE_URL_BYTES + "?ticket=".len() + ticket.len());
     }
 
     proptest! {
         #[test]
-        fn a_redirect_is_a_header_value_and_keeps_its_parts(text in "https://a[/?#][ -~é]{0,60}") {
+        fn redirect_is_valid_header_with_one_ticket(text in "https://a[/?#][ -~é]{0,60}") {
             let parsed = ServiceUrl::parse(&text);
-            let misread = [ServiceUrlError::Authority, ServiceUrlError::Dots];
+            let misread = [ServiceUrlError::Authority, ServiceUrlError::DotSegment];
             prop_assume!(!misread.map(Err).contains(&parsed));
             let url = parsed.unwrap();
             let target = url.redirect_with_ticket(None, "ST-1-abc");
@@ -512,8 +523,8 @@ mod tests {
 
         #[test]
         fn comparing_never_panics_and_is_reflexive(a in ".{0,60}", b in ".{0,60}") {
-            prop_assert!(is_same(&a, &a));
-            prop_assert_eq!(is_same(&a, &b), is_same(&b, &a));
+            prop_assert!(is_same_service(&a, &a));
+            prop_assert_eq!(is_same_service(&a, &b), is_same_service(&b, &a));
         }
     }
 }

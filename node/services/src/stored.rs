@@ -7,8 +7,8 @@ use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::definition::{Finding, Outline, Report};
-use super::file::{Examined, judged};
+use super::definition::{DefinitionDiagnostic, DefinitionOutline, DefinitionReport};
+use super::file::{DefinitionFile, parse_and_load_keys};
 use super::json;
 
 /// A definition from the documents of the cluster.
@@ -22,22 +22,25 @@ pub struct StoredDefinition {
 
 impl StoredDefinition {
     /// What messages call it.
-    pub fn place(key: &str) -> PathBuf {
+    pub fn display_path(key: &str) -> PathBuf {
         format!("stored definition {key}").into()
     }
 
     /// Reads it as a node does.
-    pub fn examine(&self) -> Examined {
-        let mut report = Report::default();
+    pub fn parse(&self) -> DefinitionFile {
+        let mut report = DefinitionReport::default();
         let parsed = json::parse(&self.text);
-        let outline = parsed.as_ref().map(Outline::of).unwrap_or_default();
-        let service = judged(&self.text, &parsed, &mut report);
-        Examined {
-            path: Self::place(&self.key),
+        let outline = parsed
+            .as_ref()
+            .map(DefinitionOutline::from_node)
+            .unwrap_or_default();
+        let service = parse_and_load_keys(&self.text, &parsed, &mut report);
+        DefinitionFile {
+            path: Self::display_path(&self.key),
             report,
             outline,
             service: service.map(Arc::new),
-            is_unread: false,
+            is_unreadable: false,
         }
     }
 
@@ -45,61 +48,63 @@ impl StoredDefinition {
     ///
     /// # Errors
     /// All mistakes, one line each.
-    pub fn judge(&self) -> Result<Vec<Finding>, String> {
-        let examined = self.examine();
-        let mut wrong: Vec<String> = examined
-            .report
-            .errors
-            .iter()
-            .map(ToString::to_string)
-            .collect();
-        let id = examined.outline.id.map(|id| id.to_string());
-        if wrong.is_empty() && id.as_deref() != Some(self.key.as_str()) {
-            wrong.push(format!(
+    pub fn validate(&self) -> Result<Vec<DefinitionDiagnostic>, String> {
+        let file = self.parse();
+        let mut errors: Vec<String> = file.report.errors.iter().map(ToString::to_string).collect();
+        let id = file.outline.id.map(|id| id.to_string());
+        if errors.is_empty() && id.as_deref() != Some(self.key.as_str()) {
+            errors.push(format!(
                 "id: must be {}, under which it is stored",
                 self.key
             ));
         }
-        if wrong.is_empty() {
-            Ok(examined.report.warnings)
+        if errors.is_empty() {
+            Ok(file.report.warnings)
         } else {
-            Err(wrong.join("\n"))
+            Err(errors.join("\n"))
         }
     }
 }
 
 /// All stored definitions. Each is read once, because a change of one must not cost the reading of thousands.
 #[derive(Debug, Default)]
-pub(super) struct Stored {
+pub(super) struct StoredDefinitions {
     definitions: HashMap<String, StoredDefinition>,
-    read: HashMap<String, (Arc<str>, Examined)>,
+    cache: HashMap<String, (Arc<str>, DefinitionFile)>,
 }
 
-impl Stored {
+impl StoredDefinitions {
     pub(super) fn set(&mut self, definitions: Vec<StoredDefinition>) {
         self.definitions = definitions
             .into_iter()
-            .map(|one| (one.key.clone(), one))
+            .map(|definition| (definition.key.clone(), definition))
             .collect();
     }
 
-    pub(super) fn has(&self, key: &str) -> bool {
+    pub(super) fn contains(&self, key: &str) -> bool {
         self.definitions.contains_key(key)
     }
 
     /// Those that no file replaces, read.
-    pub(super) fn beside(&mut self, files: &[Examined]) -> Vec<Examined> {
+    pub(super) fn parse_unless_overridden(
+        &mut self,
+        files: &[DefinitionFile],
+    ) -> Vec<DefinitionFile> {
         let ids: HashSet<i64> = files.iter().filter_map(|file| file.outline.id).collect();
-        let mut known = std::mem::take(&mut self.read);
-        for one in self.definitions.values() {
-            let same = known.remove(&one.key).filter(|(text, _)| *text == one.text);
+        let mut previous = std::mem::take(&mut self.cache);
+        for definition in self.definitions.values() {
+            let cached = previous
+                .remove(&definition.key)
+                .filter(|(text, _)| *text == definition.text);
             // A key file that could not be read may be there now.
-            let same = same.filter(|(_, examined)| examined.report.errors.is_empty());
-            let read = same.unwrap_or_else(|| (Arc::clone(&one.text), one.examine()));
-            self.read.insert(one.key.clone(), read);
+            let cached = cached.filter(|(_, file)| file.report.errors.is_empty());
+            let parsed =
+                cached.unwrap_or_else(|| (Arc::clone(&definition.text), definition.parse()));
+            self.cache.insert(definition.key.clone(), parsed);
         }
-        let read = self.read.values().map(|(_, examined)| examined);
-        read.filter(|one| one.outline.id.is_none_or(|id| !ids.contains(&id)))
+        let parsed = self.cache.values().map(|(_, file)| file);
+        parsed
+            .filter(|definition| definition.outline.id.is_none_or(|id| !ids.contains(&id)))
             .cloned()
             .collect()
     }

@@ -5,12 +5,12 @@ use castor_user::User;
 use castor_user::attributes::Attributes;
 use http::HeaderMap;
 
-use super::access::Asking;
-use super::definition::{RegisteredService, Report};
+use super::access::AccessRequest;
+use super::definition::{DefinitionReport, RegisteredService};
 
 /// A definition with more keys; class names are abbreviated: after `@class`, `P` stands for
 /// `org.apereo.cas.services.`.
-pub(super) fn text(extra: &str) -> String {
+pub(super) fn definition_text(extra: &str) -> String {
     let extra = extra.replace("\"@class\": \"P", "\"@class\": \"org.apereo.cas.services.");
     format!(
         "{{\n\"@class\": \"org.apereo.cas.services.CasRegisteredService\",\n\"id\": 7,\n\
@@ -19,20 +19,20 @@ pub(super) fn text(extra: &str) -> String {
 }
 
 /// Reads it.
-pub(super) fn read(extra: &str) -> (Option<RegisteredService>, Report) {
-    let mut report = Report::default();
-    let service = RegisteredService::read(&text(extra), &mut report);
+pub(super) fn parse_with(extra: &str) -> (Option<RegisteredService>, DefinitionReport) {
+    let mut report = DefinitionReport::default();
+    let service = RegisteredService::parse(&definition_text(extra), &mut report);
     (service, report)
 }
 
 /// Reads a definition that must have no mistake.
-pub(super) fn good(extra: &str) -> RegisteredService {
-    let (service, report) = read(extra);
+pub(super) fn valid_service(extra: &str) -> RegisteredService {
+    let (service, report) = parse_with(extra);
     service.unwrap_or_else(|| panic!("{extra}: {report:?}"))
 }
 
 /// A person.
-pub(super) fn person() -> User {
+pub(super) fn test_user() -> User {
     let attribute = |name: &str, values: &[&str]| {
         let values = values.iter().map(|v| (*v).to_owned());
         (name.to_owned(), values.collect())
@@ -50,8 +50,8 @@ pub(super) fn person() -> User {
 }
 
 /// A request at this time, without an address.
-pub(super) fn at(now: u64, headers: &HeaderMap) -> Asking<'_> {
-    Asking {
+pub(super) fn request_at(now: u64, headers: &HeaderMap) -> AccessRequest<'_> {
+    AccessRequest {
         now,
         address: None,
         headers,

@@ -4,7 +4,7 @@ use super::RegisteredService;
 use castor_user::{LoginMethod, User};
 
 /// What Apereo CAS calls the handler of such a sign-in. Sessions of people without an account have it.
-pub const HANDLER: &str = castor_config::upstream::HANDLER;
+pub const UPSTREAM_HANDLER: &str = castor_config::upstream::UPSTREAM_HANDLER;
 
 /// The `delegatedAuthenticationPolicy` of a definition.
 #[derive(Debug, Clone, Default)]
@@ -21,31 +21,33 @@ impl UpstreamPolicy {
         match (provider, &self.allowed) {
             (None, _) => !self.exclusive,
             (Some(_), None) => true,
-            (Some(name), Some(all)) => all.iter().any(|one| one.eq_ignore_ascii_case(name)),
+            (Some(name), Some(allowed)) => {
+                allowed.iter().any(|other| other.eq_ignore_ascii_case(name))
+            }
         }
     }
 }
 
 impl RegisteredService {
     /// Whether people may come from this provider, or with `None` by their password.
-    pub fn takes_way(&self, provider: Option<&str>) -> bool {
-        let has_handler = provider.is_none() || self.handlers.admit(HANDLER);
-        has_handler && self.access.takes_way(provider)
+    pub fn allows_login_method(&self, provider: Option<&str>) -> bool {
+        let has_handler = provider.is_none() || self.handlers.allows(UPSTREAM_HANDLER);
+        has_handler && self.access.allows_login_method(provider)
     }
 
     /// Whether it takes the way in which somebody has signed in. After a provider, the session has the handler of the account,
-    /// which ends it when the person leaves; rules see [`HANDLER`].
-    pub(crate) fn takes_sign_in(&self, principal: &User, handler: &str) -> bool {
+    /// which ends it when the person leaves; rules see [`UPSTREAM_HANDLER`].
+    pub(crate) fn accepts_login(&self, principal: &User, handler: &str) -> bool {
         let provider = principal.login.provider();
-        self.takes_way_of(principal) && (provider.is_some() || self.handlers.admit(handler))
+        self.accepts_method_of(principal) && (provider.is_some() || self.handlers.allows(handler))
     }
 
     /// The same without the handler, which another sign-in would not change.
-    pub(crate) fn takes_way_of(&self, principal: &User) -> bool {
+    pub(crate) fn accepts_method_of(&self, principal: &User) -> bool {
         match &principal.login.method {
-            LoginMethod::Upstream(login) => self.takes_way(Some(&login.provider)),
-            LoginMethod::Passkey { .. } if self.handlers.wants_password => false,
-            LoginMethod::Passkey { .. } | LoginMethod::Password => self.takes_way(None),
+            LoginMethod::Upstream(login) => self.allows_login_method(Some(&login.provider)),
+            LoginMethod::Passkey { .. } if self.handlers.requires_password => false,
+            LoginMethod::Passkey { .. } | LoginMethod::Password => self.allows_login_method(None),
         }
     }
 }

@@ -5,21 +5,21 @@ use std::borrow::Cow;
 /// Removes each `;jsession...` from the path, up to the end of its segment: what follows is still
 /// part of the URL's target. The same text in the authority stays, because removing it would change
 /// the host.
-pub fn without_session(url: &str) -> Cow<'_, str> {
-    const SESSION: &str = ";jsession";
+pub fn strip_jsessionid(url: &str) -> Cow<'_, str> {
+    const MARKER: &str = ";jsession";
     // This is the case for nearly all URLs.
     if !url.contains(';') {
         return Cow::Borrowed(url);
     }
-    let after_scheme = url.find("://").map_or(0, |at| at + 3);
+    let after_scheme = url.find("://").map_or(0, |index| index + 3);
     let rest = url.get(after_scheme..).unwrap_or_default();
-    let begin = after_scheme + authority_end(rest);
-    let (before, after) = url.split_at(begin);
+    let path_start = after_scheme + authority_end(rest);
+    let (before, after) = url.split_at(path_start);
     let (path, query) = after.split_at(path_end(after));
     let mut kept = before.to_owned();
     let mut path = path;
-    while let Some(at) = path.to_ascii_lowercase().find(SESSION) {
-        let (part, session) = path.split_at(at);
+    while let Some(index) = path.to_ascii_lowercase().find(MARKER) {
+        let (part, session) = path.split_at(index);
         kept.push_str(part);
         path = session.find('/').map_or("", |end| &session[end..]);
     }

@@ -1,12 +1,12 @@
 //! A user as one service sees them. The protocols get this view, and never the attributes of a session.
 
-use castor_oidc::claims::Names;
+use castor_oidc::claims::ClaimMapping;
 use castor_user::{LoginMethod, User, UserKey, UserName};
 
 use super::RegisteredService;
-use super::contexts::Context;
-use super::oidc::{OPENID, PersonClaims};
-use super::release::{Provider, Released};
+use super::authn_context::AuthnContext;
+use super::oidc::{OPENID, UserClaims};
+use super::release::{ReleasedAttributes, RequestingSp};
 
 /// Applies the release policy of a service to a user.
 #[derive(Clone, Copy)]
@@ -50,25 +50,25 @@ impl<'a> UserView<'a> {
     }
 
     /// Whether the login satisfies an authentication context.
-    pub fn satisfies(self, context: &Context) -> bool {
-        context.is_true_of(self.user)
+    pub fn satisfies(self, context: &AuthnContext) -> bool {
+        context.is_satisfied_by(self.user)
     }
 
     /// What the CAS service at this URL learns; `None` if the user has no name there.
-    pub fn release(self, url: &str) -> Option<Released> {
+    pub fn release(self, url: &str) -> Option<ReleasedAttributes> {
         self.service
             .release(self.user, url)
-            .map(|released| self.limit(released))
+            .map(|released| self.restrict(released))
     }
 
     /// The same for a SAML service provider.
-    pub fn release_to(self, provider: &Provider<'_>) -> Option<Released> {
+    pub fn release_to_sp(self, provider: &RequestingSp<'_>) -> Option<ReleasedAttributes> {
         self.service
-            .release_to(self.user, provider)
-            .map(|released| self.limit(released))
+            .release_to_sp(self.user, provider)
+            .map(|released| self.restrict(released))
     }
 
-    fn limit(self, mut released: Released) -> Released {
+    fn restrict(self, mut released: ReleasedAttributes) -> ReleasedAttributes {
         if !self.releases_attributes {
             released.attributes.clear();
         }
@@ -79,22 +79,22 @@ impl<'a> UserView<'a> {
     pub fn claims(
         self,
         scopes: &[String],
-        single: &[String],
-        names: &Names,
-    ) -> Option<PersonClaims> {
-        let mut released = self.service.tell(self.user, scopes, names)?;
+        requested_claims: &[String],
+        mapping: &ClaimMapping,
+    ) -> Option<UserClaims> {
+        let mut released = self.service.release_claims(self.user, scopes, mapping)?;
         if !self.releases_attributes {
             released.claims.clear();
-        } else if !single.is_empty() && scopes.iter().any(|scope| scope == OPENID) {
-            let all = [scopes, &self.service.oidc.as_ref()?.scopes].concat();
-            let all = self
+        } else if !requested_claims.is_empty() && scopes.iter().any(|scope| scope == OPENID) {
+            let permitted = [scopes, &self.service.oidc.as_ref()?.scopes].concat();
+            let permitted = self
                 .service
-                .tell(self.user, &all, names)?
+                .release_claims(self.user, &permitted, mapping)?
                 .claims
                 .into_iter();
             released
                 .claims
-                .extend(all.filter(|(name, _)| single.contains(name)));
+                .extend(permitted.filter(|(name, _)| requested_claims.contains(name)));
         }
         Some(released)
     }
@@ -106,8 +106,8 @@ impl<'a> UserView<'a> {
 
     /// Whether a released name is one of the user's own values, in any case, and so no pseudonym.
     pub fn has_value(self, text: &str) -> bool {
-        let text = UserKey::of(text);
+        let text = UserKey::new(text);
         let mut values = self.user.attributes.iter().flat_map(|(_, values)| values);
-        values.any(|value| UserKey::of(value) == text)
+        values.any(|value| UserKey::new(value) == text)
     }
 }

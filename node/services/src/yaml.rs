@@ -5,31 +5,31 @@
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
 
-use super::json::{self, JsonError, Member, Node, TEXT_MAX, Value};
+use super::json::{self, JsonError, JsonMember, JsonNode, JsonValue, MAX_DEFINITION_BYTES};
 
-const DEPTH_MAX: usize = 32;
+const MAX_DEPTH: usize = 32;
 
 /// Whether a text is a definition and not some other YAML file.
 pub(super) fn is_definition(text: &str) -> bool {
     ["!<org.apereo.cas", "!<org.jasig.cas", "@class"]
         .iter()
-        .any(|mark| text.contains(mark))
+        .any(|marker| text.contains(marker))
 }
 
 /// Reads a text with one document.
 ///
 /// # Errors
 /// Names the line and the mistake.
-pub fn parse(text: &str) -> Result<Node, JsonError> {
-    if text.len() > TEXT_MAX {
-        let says = format!("the file is larger than {TEXT_MAX} bytes");
-        return Err(wrong(1, &says));
+pub fn parse(text: &str) -> Result<JsonNode, JsonError> {
+    if text.len() > MAX_DEFINITION_BYTES {
+        let message = format!("the file is larger than {MAX_DEFINITION_BYTES} bytes");
+        return Err(syntax_error(1, &message));
     }
-    let mut documents = documents(text)?.into_iter();
+    let mut documents = parse_documents(text)?.into_iter();
     let first = documents.next();
-    let first = first.ok_or_else(|| wrong(1, "the file is empty"))?;
+    let first = first.ok_or_else(|| syntax_error(1, "the file is empty"))?;
     match documents.next() {
-        Some(second) => Err(wrong(second.line, "begins a second document")),
+        Some(second) => Err(syntax_error(second.line, "begins a second document")),
         None => Ok(first),
     }
 }
@@ -38,184 +38,188 @@ pub fn parse(text: &str) -> Result<Node, JsonError> {
 ///
 /// # Errors
 /// Names the line and the mistake.
-pub fn documents(text: &str) -> Result<Vec<Node>, JsonError> {
-    read(text).map_err(|error| {
+pub fn parse_documents(text: &str) -> Result<Vec<JsonNode>, JsonError> {
+    read_stream(text).map_err(|error| {
         // The parser notices a tab only at what it makes of the line before.
         let tab = text
             .lines()
             .position(|line| line.trim_start_matches(' ').starts_with('\t'));
-        match tab.and_then(|at| u32::try_from(at + 1).ok()) {
+        match tab.and_then(|index| u32::try_from(index + 1).ok()) {
             Some(line) if line == error.line || line == error.line + 1 => {
-                wrong(line, "begins with a tab; YAML allows only spaces")
+                syntax_error(line, "begins with a tab; YAML allows only spaces")
             }
             _ => error,
         }
     })
 }
 
-fn read(text: &str) -> Result<Vec<Node>, JsonError> {
+fn read_stream(text: &str) -> Result<Vec<JsonNode>, JsonError> {
     let lines = u32::try_from(text.lines().count()).unwrap_or(u32::MAX);
-    let mut reader = Reader {
+    let mut reader = YamlReader {
         parser: Parser::new_from_str(text),
-        lines: lines.max(1),
+        line_count: lines.max(1),
     };
     let mut documents = Vec::new();
     loop {
-        let (event, line) = reader.next()?;
+        let (event, line) = reader.next_event()?;
         match event {
             Event::StreamEnd => return Ok(documents),
             Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => {}
-            event => documents.push(reader.node((event, line), 0)?),
+            event => documents.push(reader.read_node((event, line), 0)?),
         }
     }
 }
 
-struct Reader<'a> {
+struct YamlReader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     /// An error may be found only behind the last one.
-    lines: u32,
+    line_count: u32,
 }
 
-fn wrong(line: u32, says: &str) -> JsonError {
+fn syntax_error(line: u32, message: &str) -> JsonError {
     JsonError {
         line,
-        says: says.to_owned(),
+        message: message.to_owned(),
     }
 }
 
-fn line_of(span: Span) -> u32 {
+fn start_line(span: Span) -> u32 {
     u32::try_from(span.start.line()).unwrap_or(u32::MAX)
 }
 
-impl<'a> Reader<'a> {
-    fn next(&mut self) -> Result<(Event<'a>, u32), JsonError> {
+impl<'a> YamlReader<'a> {
+    fn next_event(&mut self) -> Result<(Event<'a>, u32), JsonError> {
         match self.parser.next() {
-            Some(Ok((event, span))) => Ok((event, line_of(span))),
+            Some(Ok((event, span))) => Ok((event, start_line(span))),
             Some(Err(error)) => {
                 let line = u32::try_from(error.marker().line()).unwrap_or(u32::MAX);
-                let says = format!("{}; put text in double quotes", error.info());
-                Err(wrong(line.clamp(1, self.lines), &says))
+                let message = format!("{}; put text in double quotes", error.info());
+                Err(syntax_error(line.clamp(1, self.line_count), &message))
             }
-            None => Ok((Event::StreamEnd, self.lines)),
+            None => Ok((Event::StreamEnd, self.line_count)),
         }
     }
 
     /// The value that begins with this event.
-    fn node(&mut self, (event, line): (Event<'a>, u32), depth: usize) -> Result<Node, JsonError> {
-        if depth > DEPTH_MAX {
-            return Err(wrong(line, "is nested too deep"));
+    fn read_node(
+        &mut self,
+        (event, line): (Event<'a>, u32),
+        depth: usize,
+    ) -> Result<JsonNode, JsonError> {
+        if depth > MAX_DEPTH {
+            return Err(syntax_error(line, "is nested too deep"));
         }
         let value = match event {
             Event::Scalar(text, style, _, tag) => {
-                let class = class_of(tag.as_deref(), line)?;
-                match scalar(&text, style, line)? {
+                let class = class_from_tag(tag.as_deref(), line)?;
+                match parse_scalar(&text, style, line)? {
                     // Nothing but a class is an object without members.
-                    Value::Null if class.is_some() => object(Vec::new(), class, line),
+                    JsonValue::Null if class.is_some() => build_object(Vec::new(), class, line),
                     value => value,
                 }
             }
             Event::SequenceStart(_, tag) => {
                 // The class of a list says nothing that matters.
-                class_of(tag.as_deref(), line)?;
+                class_from_tag(tag.as_deref(), line)?;
                 let mut items = Vec::new();
                 loop {
-                    match self.next()? {
-                        (Event::SequenceEnd, _) => break Value::Array(items),
-                        item => items.push(self.node(item, depth + 1)?),
+                    match self.next_event()? {
+                        (Event::SequenceEnd, _) => break JsonValue::Array(items),
+                        item => items.push(self.read_node(item, depth + 1)?),
                     }
                 }
             }
             Event::MappingStart(_, tag) => {
-                let class = class_of(tag.as_deref(), line)?;
-                object(self.members(depth)?, class, line)
+                let class = class_from_tag(tag.as_deref(), line)?;
+                build_object(self.read_members(depth)?, class, line)
             }
             Event::Alias(_) => {
-                return Err(wrong(
+                return Err(syntax_error(
                     line,
                     "uses a YAML alias, which is not supported: repeat the value",
                 ));
             }
-            _ => return Err(wrong(line, "ends too early")),
+            _ => return Err(syntax_error(line, "ends too early")),
         };
-        Ok(Node { line, value })
+        Ok(JsonNode { line, value })
     }
 
-    fn members(&mut self, depth: usize) -> Result<Vec<Member>, JsonError> {
-        let mut members: Vec<Member> = Vec::new();
+    fn read_members(&mut self, depth: usize) -> Result<Vec<JsonMember>, JsonError> {
+        let mut members: Vec<JsonMember> = Vec::new();
         loop {
-            let (key, line) = match self.next()? {
+            let (key, line) = match self.next_event()? {
                 (Event::MappingEnd, _) => return Ok(members),
                 (Event::Scalar(key, _, _, None), line) if key != "<<" => (key.into_owned(), line),
-                (_, line) => return Err(wrong(line, "is not a plain key")),
+                (_, line) => return Err(syntax_error(line, "is not a plain key")),
             };
-            let value = self.next()?;
-            let node = self.node(value, depth + 1)?;
-            let before = members.iter().position(|member| member.key == key);
-            let again = before.map(|at| members.remove(at)).is_some();
-            members.push(Member {
+            let value = self.next_event()?;
+            let node = self.read_node(value, depth + 1)?;
+            let previous = members.iter().position(|member| member.key == key);
+            let is_duplicate = previous.map(|index| members.remove(index)).is_some();
+            members.push(JsonMember {
                 key,
                 line,
                 node,
-                again,
+                is_duplicate,
             });
         }
     }
 }
 
 /// The class that a tag names.
-fn class_of(tag: Option<&Tag>, line: u32) -> Result<Option<String>, JsonError> {
+fn class_from_tag(tag: Option<&Tag>, line: u32) -> Result<Option<String>, JsonError> {
     match tag {
         None => Ok(None),
         Some(tag) if tag.handle.is_empty() => Ok(Some(tag.suffix.clone())),
-        Some(_) => Err(wrong(
+        Some(_) => Err(syntax_error(
             line,
             "has a tag that is not a class such as `!<java.util.HashSet>`",
         )),
     }
 }
 
-fn object(mut members: Vec<Member>, class: Option<String>, line: u32) -> Value {
+fn build_object(mut members: Vec<JsonMember>, class: Option<String>, line: u32) -> JsonValue {
     if let Some(class) = class {
         let line = members.first().map_or(line, |member| member.line);
-        let value = Value::String(class);
-        let class = Member {
+        let value = JsonValue::String(class);
+        let class = JsonMember {
             key: "@class".to_owned(),
             line,
-            node: Node { line, value },
-            again: false,
+            node: JsonNode { line, value },
+            is_duplicate: false,
         };
         members.insert(0, class);
     }
-    Value::Object(members)
+    JsonValue::Object(members)
 }
 
-fn scalar(text: &str, style: ScalarStyle, line: u32) -> Result<Value, JsonError> {
+fn parse_scalar(text: &str, style: ScalarStyle, line: u32) -> Result<JsonValue, JsonError> {
     if style != ScalarStyle::Plain {
-        return Ok(Value::String(text.to_owned()));
+        return Ok(JsonValue::String(text.to_owned()));
     }
     let is_octal =
         text.len() > 1 && text.starts_with('0') && text.bytes().all(|b| b.is_ascii_digit());
     if is_octal {
-        let says = "has a number with a leading zero, which YAML reads as octal: remove the zero, \
+        let message = "has a number with a leading zero, which YAML reads as octal: remove the zero, \
                     or put the number in quotes";
-        return Err(wrong(line, says));
+        return Err(syntax_error(line, message));
     }
     Ok(match text {
-        "" | "~" | "null" | "Null" | "NULL" => Value::Null,
-        "true" | "True" | "TRUE" => Value::Bool(true),
-        "false" | "False" | "FALSE" => Value::Bool(false),
-        _ if json::is_number(text) => Value::Number(text.to_owned()),
-        _ => Value::String(text.to_owned()),
+        "" | "~" | "null" | "Null" | "NULL" => JsonValue::Null,
+        "true" | "True" | "TRUE" => JsonValue::Bool(true),
+        "false" | "False" | "FALSE" => JsonValue::Bool(false),
+        _ if json::is_number(text) => JsonValue::Number(text.to_owned()),
+        _ => JsonValue::String(text.to_owned()),
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::definition::{RegisteredService, Report};
+    use crate::definition::{DefinitionReport, RegisteredService};
 
     #[test]
-    fn a_definition_is_the_same_as_in_json() {
+    fn yaml_and_json_definitions_are_equivalent() {
         let yaml = r#"
 # Written by Apereo CAS.
 --- !<org.apereo.cas.services.CasRegisteredService>
@@ -241,11 +245,11 @@ contacts: []
             "attributeReleasePolicy":
                 {"@class": "org.apereo.cas.services.ReturnAllAttributeReleasePolicy"},
             "contacts": []}"#;
-        let read = |node: &Node| {
-            let mut report = Report::default();
-            let service = RegisteredService::of_document(node, &mut report);
+        let read = |node: &JsonNode| {
+            let mut report = DefinitionReport::default();
+            let service = RegisteredService::from_document(node, &mut report);
             let service = service.unwrap_or_else(|| panic!("{report:?}"));
-            assert_eq!(report, Report::default());
+            assert_eq!(report, DefinitionReport::default());
             service.document
         };
         assert_eq!(
@@ -255,7 +259,7 @@ contacts: []
     }
 
     #[test]
-    fn what_is_not_read_is_refused_with_its_line() {
+    fn errors_name_the_line() {
         for (text, line) in [
             ("id: &a 1\nname: *a", 2),
             ("id: 1\n   name: x", 2),

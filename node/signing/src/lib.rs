@@ -7,8 +7,8 @@ pub mod pem;
 mod private_key;
 mod public_key;
 
-pub use private_key::{Error, PrivateKey};
-pub use public_key::{Numbers, PublicKey};
+pub use private_key::{PrivateKey, PrivateKeyError};
+pub use public_key::{PublicKey, PublicKeyComponents};
 
 /// What a key can be used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,10 +20,10 @@ const PKCS7: &str = "PKCS7";
 
 /// Why certificates or a key cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum PemError {
     /// The block with this number, counted from 1.
     #[error("certificate or key number {0} is truncated or damaged; copy it again, or remove it")]
-    Damaged(usize),
+    MalformedBlock(usize),
     /// There is no certificate.
     #[error("holds no certificate; give a PEM or DER file with one")]
     NoCertificate,
@@ -32,7 +32,7 @@ pub enum Error {
     NoPrivateKey,
     /// Nobody could type the passphrase when a node starts.
     #[error("the private key has a passphrase; remove it: openssl pkey -in KEY -out PLAIN-KEY")]
-    Passphrase,
+    EncryptedKey,
     /// A `.p7b` file.
     #[error(
         "is PKCS#7; convert it: openssl pkcs7 -print_certs -in FILE, with -inform DER if it is binary"
@@ -43,29 +43,29 @@ pub enum Error {
     Pkcs12,
     /// A certificate with the trust settings of OpenSSL, or an obsolete label.
     #[error("block {0} is not a plain certificate; convert it: openssl x509 -in FILE")]
-    OtherCertificate(usize),
+    UnsupportedCertificate(usize),
 }
 
 /// The certificates and keys of one file, in their order.
-pub struct Pem(Vec<Block>);
+pub struct PemBundle(Vec<PemBlock>);
 
-struct Block {
+struct PemBlock {
     label: String,
     der: Zeroizing<Vec<u8>>,
 }
 
-impl fmt::Debug for Pem {
+impl fmt::Debug for PemBundle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Pem({} blocks)", self.0.len())
+        write!(f, "PemBundle({} blocks)", self.0.len())
     }
 }
 
-impl Pem {
+impl PemBundle {
     /// Reads PEM, or bare base64. Any other text has no blocks.
     ///
     /// # Errors
     /// A block is damaged, or in a format that has to be converted.
-    pub fn parse(text: &str) -> Result<Self, Error> {
+    pub fn parse(text: &str) -> Result<Self, PemError> {
         let lines = text
             .lines()
             .filter(|line| !line.trim_start().starts_with('#'));
@@ -73,12 +73,12 @@ impl Pem {
         let mut parts = text.split("-----BEGIN ");
         let before = parts.next().unwrap_or_default();
         if before.contains("-----END ") {
-            return Err(Error::Damaged(1));
+            return Err(PemError::MalformedBlock(1));
         }
         let blocks = (1..)
             .zip(parts)
-            .map(|(number, part)| Block::parse(part, number));
-        let blocks: Vec<Block> = blocks.collect::<Result<_, _>>()?;
+            .map(|(number, part)| PemBlock::parse(part, number));
+        let blocks: Vec<PemBlock> = blocks.collect::<Result<_, _>>()?;
         match decode_base64(before) {
             Some(der) if blocks.is_empty() && is_der(&der) => Self::from_der(&der),
             _ => Ok(Self(blocks)),
@@ -89,25 +89,25 @@ impl Pem {
     ///
     /// # Errors
     /// As [`Self::parse`].
-    pub fn from_der(mut bytes: &[u8]) -> Result<Self, Error> {
+    pub fn from_der(mut bytes: &[u8]) -> Result<Self, PemError> {
         let mut blocks = Vec::new();
         while !bytes.is_empty() {
-            let damaged = Error::Damaged(blocks.len() + 1);
-            let (content, rest) = split_sequence(bytes).ok_or(damaged)?;
+            let malformed = PemError::MalformedBlock(blocks.len() + 1);
+            let (content, rest) = split_sequence(bytes).ok_or(malformed)?;
             let label = match content {
-                [2, 1, 3, 0x30, ..] => return Err(Error::Pkcs12),
-                [6, ..] => return Err(Error::Pkcs7),
+                [2, 1, 3, 0x30, ..] => return Err(PemError::Pkcs12),
+                [6, ..] => return Err(PemError::Pkcs7),
                 [2, 1, _, 0x30, ..] => PKCS8_KEY,
                 [2, 1, _, 2, ..] => RSA_KEY,
                 [2, 1, _, 4, ..] => EC_KEY,
-                _ => match split_sequence(content).ok_or(damaged)? {
+                _ => match split_sequence(content).ok_or(malformed)? {
                     (_, [3, ..]) => PUBLIC_KEY,
                     (_, [4, ..]) => ENCRYPTED_KEY,
                     _ => CERTIFICATE,
                 },
             };
-            let der = bytes.get(..bytes.len() - rest.len()).ok_or(damaged)?;
-            blocks.push(Block {
+            let der = bytes.get(..bytes.len() - rest.len()).ok_or(malformed)?;
+            blocks.push(PemBlock {
                 label: label.to_owned(),
                 der: Zeroizing::new(der.to_vec()),
             });
@@ -119,37 +119,39 @@ impl Pem {
     /// All certificates; at least one.
     ///
     /// # Errors
-    /// [`Error::NoCertificate`].
-    pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Error> {
-        let all = self.0.iter().filter(|block| block.label == CERTIFICATE);
-        let all: Vec<_> = all.map(|block| block.der.to_vec().into()).collect();
-        (!all.is_empty()).then_some(all).ok_or(Error::NoCertificate)
+    /// [`PemError::NoCertificate`].
+    pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, PemError> {
+        let certs = self.0.iter().filter(|block| block.label == CERTIFICATE);
+        let certs: Vec<_> = certs.map(|block| block.der.to_vec().into()).collect();
+        (!certs.is_empty())
+            .then_some(certs)
+            .ok_or(PemError::NoCertificate)
     }
 
     /// Drops everything but the certificates.
     ///
     /// # Errors
-    /// [`Error::NoCertificate`].
-    pub fn retain_certificates(&mut self) -> Result<(), Error> {
+    /// [`PemError::NoCertificate`].
+    pub fn retain_certificates(&mut self) -> Result<(), PemError> {
         self.0.retain(|block| block.label == CERTIFICATE);
-        self.0.first().map(drop).ok_or(Error::NoCertificate)
+        self.0.first().map(drop).ok_or(PemError::NoCertificate)
     }
 
     /// The first private key.
     ///
     /// # Errors
-    /// [`Error::NoPrivateKey`] or [`Error::Passphrase`].
-    pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, Error> {
-        let key = self.0.iter().find_map(|Block { label, der }| {
+    /// [`PemError::NoPrivateKey`] or [`PemError::EncryptedKey`].
+    pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, PemError> {
+        let key = self.0.iter().find_map(|PemBlock { label, der }| {
             Some(match label.as_str() {
                 PKCS8_KEY => Ok(PrivateKeyDer::Pkcs8(der.to_vec().into())),
                 RSA_KEY => Ok(PrivateKeyDer::Pkcs1(der.to_vec().into())),
                 EC_KEY => Ok(PrivateKeyDer::Sec1(der.to_vec().into())),
-                ENCRYPTED_KEY => Err(Error::Passphrase),
+                ENCRYPTED_KEY => Err(PemError::EncryptedKey),
                 _ => return None,
             })
         });
-        key.unwrap_or(Err(Error::NoPrivateKey))
+        key.unwrap_or(Err(PemError::NoPrivateKey))
     }
 
     /// The first public key, as `SubjectPublicKeyInfo`.
@@ -163,7 +165,7 @@ impl Pem {
     #[must_use]
     pub fn to_text(&self) -> Zeroizing<String> {
         let mut text = Zeroizing::new(String::new());
-        for Block { label, der } in &self.0 {
+        for PemBlock { label, der } in &self.0 {
             text.extend(["-----BEGIN ", label, "-----\n"]);
             for line in der.chunks(48) {
                 STANDARD.encode_string(line, &mut text);
@@ -184,24 +186,26 @@ pub fn is_der(bytes: &[u8]) -> bool {
     )
 }
 
-impl Block {
+impl PemBlock {
     /// `part` is the text from the label to the next block.
-    fn parse(part: &str, number: usize) -> Result<Self, Error> {
-        let damaged = Error::Damaged(number);
-        let (label, rest) = part.split_once("-----").ok_or(damaged)?;
+    fn parse(part: &str, number: usize) -> Result<Self, PemError> {
+        let malformed = PemError::MalformedBlock(number);
+        let (label, rest) = part.split_once("-----").ok_or(malformed)?;
         let (body, after) = rest
             .split_once(&format!("-----END {label}"))
-            .ok_or(damaged)?;
+            .ok_or(malformed)?;
         if after.contains("-----END ") {
-            return Err(Error::Damaged(number + 1));
+            return Err(PemError::MalformedBlock(number + 1));
         }
         match label {
-            PKCS7 => Err(Error::Pkcs7),
-            "TRUSTED CERTIFICATE" | "X509 CERTIFICATE" => Err(Error::OtherCertificate(number)),
-            _ if body.contains("4,ENCRYPTED") => Err(Error::Passphrase),
+            PKCS7 => Err(PemError::Pkcs7),
+            "TRUSTED CERTIFICATE" | "X509 CERTIFICATE" => {
+                Err(PemError::UnsupportedCertificate(number))
+            }
+            _ if body.contains("4,ENCRYPTED") => Err(PemError::EncryptedKey),
             _ => Ok(Self {
                 label: label.to_owned(),
-                der: decode_base64(body).ok_or(damaged)?,
+                der: decode_base64(body).ok_or(malformed)?,
             }),
         }
     }
@@ -232,50 +236,64 @@ fn split_sequence(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 mod tests {
     use super::*;
 
-    const ONE: &str = "-----BEGIN CERTIFICATE-----\nAAEC\n-----END CERTIFICATE-----";
+    const SAMPLE: &str = "-----BEGIN CERTIFICATE-----\nAAEC\n-----END CERTIFICATE-----";
 
-    fn count(text: &str) -> Result<usize, Error> {
-        Ok(Pem::parse(text)?.certificates()?.len())
+    fn count_certificates(text: &str) -> Result<usize, PemError> {
+        Ok(PemBundle::parse(text)?.certificates()?.len())
     }
 
     #[test]
-    fn joined_files_keep_all_certificates() {
-        for between in ["", "\r\n", "\u{feff}", "\nsubject=CN=next\n  "] {
-            assert_eq!(count(&format!("{ONE}{between}{ONE}")), Ok(2), "{between:?}");
+    fn concatenated_files_keep_all_certificates() {
+        for separator in ["", "\r\n", "\u{feff}", "\nsubject=CN=next\n  "] {
+            assert_eq!(
+                count_certificates(&format!("{SAMPLE}{separator}{SAMPLE}")),
+                Ok(2),
+                "{separator:?}"
+            );
         }
-        let disabled = ONE.replace('\n', "\n# ");
-        assert_eq!(count(&format!("# {disabled}\n{ONE}")), Ok(1));
-        let text = Pem::parse(&ONE.repeat(2)).unwrap().to_text();
-        assert_eq!(*text, format!("{ONE}\n{ONE}\n"));
+        let disabled = SAMPLE.replace('\n', "\n# ");
+        assert_eq!(
+            count_certificates(&format!("# {disabled}\n{SAMPLE}")),
+            Ok(1)
+        );
+        let text = PemBundle::parse(&SAMPLE.repeat(2)).unwrap().to_text();
+        assert_eq!(*text, format!("{SAMPLE}\n{SAMPLE}\n"));
     }
 
     #[test]
-    fn a_block_that_cannot_be_read_is_named() {
+    fn error_names_the_malformed_block() {
         for (second, error) in [
-            (ONE[..34].to_owned(), Error::Damaged(2)),
-            (ONE[9..].to_owned(), Error::Damaged(2)),
-            (ONE.replace("AAEC", "A?EC"), Error::Damaged(2)),
-            (ONE.replace(CERTIFICATE, PKCS7), Error::Pkcs7),
-            (ONE.replace(" C", " TRUSTED C"), Error::OtherCertificate(2)),
+            (SAMPLE[..34].to_owned(), PemError::MalformedBlock(2)),
+            (SAMPLE[9..].to_owned(), PemError::MalformedBlock(2)),
+            (SAMPLE.replace("AAEC", "A?EC"), PemError::MalformedBlock(2)),
+            (SAMPLE.replace(CERTIFICATE, PKCS7), PemError::Pkcs7),
+            (
+                SAMPLE.replace(" C", " TRUSTED C"),
+                PemError::UnsupportedCertificate(2),
+            ),
         ] {
-            assert_eq!(count(&format!("{ONE}\n{second}")), Err(error), "{second}");
+            assert_eq!(
+                count_certificates(&format!("{SAMPLE}\n{second}")),
+                Err(error),
+                "{second}"
+            );
         }
-        assert_eq!(count("junk"), Err(Error::NoCertificate));
+        assert_eq!(count_certificates("junk"), Err(PemError::NoCertificate));
     }
 
     #[test]
-    fn der_is_recognised_by_its_structure() {
+    fn der_type_is_detected_from_structure() {
         for (der, label) in [
             (&[0x30, 4, 0x30, 0, 0x30, 0][..], Ok(CERTIFICATE)),
             (&[0x30, 4, 0x30, 0, 3, 0], Ok(PUBLIC_KEY)),
             (&[0x30, 4, 0x30, 0, 4, 0], Ok(ENCRYPTED_KEY)),
             (&[0x30, 5, 2, 1, 0, 0x30, 0], Ok(PKCS8_KEY)),
             (&[0x30, 5, 2, 1, 0, 2, 0], Ok(RSA_KEY)),
-            (&[0x30, 5, 2, 1, 3, 0x30, 0], Err(Error::Pkcs12)),
-            (&[0x30, 0x82, 3, 0, 0x30], Err(Error::Damaged(1))),
+            (&[0x30, 5, 2, 1, 3, 0x30, 0], Err(PemError::Pkcs12)),
+            (&[0x30, 0x82, 3, 0, 0x30], Err(PemError::MalformedBlock(1))),
         ] {
-            let found = Pem::from_der(der).map(|pem| pem.0[0].label.clone());
-            assert_eq!(found, label.map(str::to_owned), "{der:x?}");
+            let actual = PemBundle::from_der(der).map(|pem| pem.0[0].label.clone());
+            assert_eq!(actual, label.map(str::to_owned), "{der:x?}");
         }
     }
 }

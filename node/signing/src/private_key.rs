@@ -15,34 +15,34 @@ use base64::engine::general_purpose::STANDARD;
 use rustls_pki_types::PrivateKeyDer;
 use zeroize::{Zeroize as _, Zeroizing};
 
-use crate::pem::Pem;
-use crate::{KeyKind, Numbers, PublicKey};
+use crate::pem::PemBundle;
+use crate::{KeyKind, PublicKey, PublicKeyComponents};
 
 /// Why a private key cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum PrivateKeyError {
     /// It is another text, perhaps a certificate.
     #[error("not a private key in PEM format")]
     NoKey,
     /// Nobody could type the passphrase when a node starts.
     #[error("the private key has a passphrase; remove it: openssl pkey -in KEY -out PLAIN-KEY")]
-    Passphrase,
+    Encrypted,
     /// Another algorithm, curve, size or encoding.
     #[error("the private key is neither RSA nor EC P-256 in PKCS#8 form")]
-    UnknownKey,
+    Unsupported,
 }
 
 /// A private key with its public part. It is never printed.
 ///
 /// An RSA key signs with RSASSA-PKCS1-v1_5, an EC key with ECDSA; both with SHA-256.
 pub struct PrivateKey {
-    pair: Pair,
+    pair: SigningKeyPair,
     public: PublicKey,
     /// The library parses and checks a key again for decrypting, which most keys never do.
-    decrypting: OnceLock<Option<OaepPrivateDecryptingKey>>,
+    decryption_key: OnceLock<Option<OaepPrivateDecryptingKey>>,
 }
 
-enum Pair {
+enum SigningKeyPair {
     Rsa(RsaKeyPair),
     P256(EcdsaKeyPair),
 }
@@ -53,16 +53,16 @@ impl PrivateKey {
     /// # Errors
     ///
     /// Texts without a key, and keys that cannot be used.
-    pub fn read(pem: &str) -> Result<Self, Error> {
+    pub fn from_pem(pem: &str) -> Result<Self, PrivateKeyError> {
         // The word stands in the first line, or in the header of an older form.
         if pem.contains("ENCRYPTED") {
-            return Err(Error::Passphrase);
+            return Err(PrivateKeyError::Encrypted);
         }
-        let der = Pem::parse(pem).and_then(|pem| pem.private_key());
-        let mut der = der.map_err(|_| Error::NoKey)?;
+        let der = PemBundle::parse(pem).and_then(|pem| pem.private_key());
+        let mut der = der.map_err(|_| PrivateKeyError::NoKey)?;
         let key = Self::from_der(&der);
         der.zeroize();
-        key.ok_or(Error::UnknownKey)
+        key.ok_or(PrivateKeyError::Unsupported)
     }
 
     fn from_der(der: &PrivateKeyDer<'_>) -> Option<Self> {
@@ -92,15 +92,15 @@ impl PrivateKey {
     #[must_use]
     pub fn from_rsa(pair: RsaKeyPair) -> Option<Self> {
         let public = RsaPublic::from(pair.public_key());
-        let public = PublicKey::new(Numbers::Rsa {
+        let public = PublicKey::new(PublicKeyComponents::Rsa {
             modulus: public.n,
             exponent: public.e,
         })?;
-        let pair = Pair::Rsa(pair);
+        let pair = SigningKeyPair::Rsa(pair);
         Some(Self {
             pair,
             public,
-            decrypting: OnceLock::new(),
+            decryption_key: OnceLock::new(),
         })
     }
 
@@ -112,15 +112,15 @@ impl PrivateKey {
         }
         let point = pair.public_key().as_ref().strip_prefix(&[4])?;
         let (x, y) = point.split_first_chunk()?;
-        let public = PublicKey::new(Numbers::P256 {
+        let public = PublicKey::new(PublicKeyComponents::P256 {
             x: *x,
             y: y.try_into().ok()?,
         })?;
-        let pair = Pair::P256(pair);
+        let pair = SigningKeyPair::P256(pair);
         Some(Self {
             pair,
             public,
-            decrypting: OnceLock::new(),
+            decryption_key: OnceLock::new(),
         })
     }
 
@@ -132,7 +132,7 @@ impl PrivateKey {
 
     /// What others verify with.
     #[must_use]
-    pub fn public(&self) -> &PublicKey {
+    pub fn public_key(&self) -> &PublicKey {
         &self.public
     }
 
@@ -140,8 +140,8 @@ impl PrivateKey {
     #[must_use]
     pub fn public_bytes(&self) -> &[u8] {
         match &self.pair {
-            Pair::Rsa(pair) => pair.public_key().as_ref(),
-            Pair::P256(pair) => pair.public_key().as_ref(),
+            SigningKeyPair::Rsa(pair) => pair.public_key().as_ref(),
+            SigningKeyPair::P256(pair) => pair.public_key().as_ref(),
         }
     }
 
@@ -150,15 +150,15 @@ impl PrivateKey {
     /// # Errors
     ///
     /// Only if the cryptographic library fails.
-    pub fn sign(&self, text: &[u8]) -> Result<Vec<u8>, Unspecified> {
-        let random = SystemRandom::new();
+    pub fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Unspecified> {
+        let rng = SystemRandom::new();
         match &self.pair {
-            Pair::Rsa(pair) => {
+            SigningKeyPair::Rsa(pair) => {
                 let mut signature = vec![0; pair.public_modulus_len()];
-                pair.sign(&RSA_PKCS1_SHA256, &random, text, &mut signature)?;
+                pair.sign(&RSA_PKCS1_SHA256, &rng, message, &mut signature)?;
                 Ok(signature)
             }
-            Pair::P256(pair) => Ok(pair.sign(&random, text)?.as_ref().to_owned()),
+            SigningKeyPair::P256(pair) => Ok(pair.sign(&rng, message)?.as_ref().to_owned()),
         }
     }
 
@@ -170,10 +170,10 @@ impl PrivateKey {
         encrypted: &[u8],
         label: Option<&[u8]>,
     ) -> Option<Zeroizing<Vec<u8>>> {
-        let Pair::Rsa(pair) = &self.pair else {
+        let SigningKeyPair::Rsa(pair) = &self.pair else {
             return None;
         };
-        let key = self.decrypting.get_or_init(|| {
+        let key = self.decryption_key.get_or_init(|| {
             let der: Pkcs8V1Der<'_> = pair.as_der().ok()?;
             let key = PrivateDecryptingKey::from_pkcs8(der.as_ref()).ok()?;
             OaepPrivateDecryptingKey::new(key).ok()
@@ -188,7 +188,7 @@ impl PrivateKey {
         Some(secret)
     }
 
-    /// The key as PEM text (PKCS#8), which [`read`](Self::read) takes.
+    /// The key as PEM text (PKCS#8), which [`from_pem`](Self::from_pem) takes.
     ///
     /// # Errors
     ///
@@ -197,21 +197,21 @@ impl PrivateKey {
     /// *Security*: whoever has this text can sign.
     pub fn to_pem(&self) -> Result<Zeroizing<String>, Unspecified> {
         let base64 = match &self.pair {
-            Pair::Rsa(pair) => {
+            SigningKeyPair::Rsa(pair) => {
                 let der: Pkcs8V1Der<'_> = pair.as_der()?;
                 STANDARD.encode(der.as_ref())
             }
-            Pair::P256(pair) => STANDARD.encode(pair.to_pkcs8v1()?.as_ref()),
+            SigningKeyPair::P256(pair) => STANDARD.encode(pair.to_pkcs8v1()?.as_ref()),
         };
         let base64 = Zeroizing::new(base64);
         // A buffer that has to grow leaves behind a copy that is not wiped.
         let mut pem = Zeroizing::new(String::with_capacity(base64.len() / 64 + base64.len() + 64));
         pem.push_str("-----BEGIN PRIVATE KEY-----\n");
-        for (place, letter) in base64.chars().enumerate() {
-            if place > 0 && place % 64 == 0 {
+        for (index, c) in base64.chars().enumerate() {
+            if index > 0 && index % 64 == 0 {
                 pem.push('\n');
             }
-            pem.push(letter);
+            pem.push(c);
         }
         pem.push_str("\n-----END PRIVATE KEY-----\n");
         Ok(pem)
@@ -235,47 +235,50 @@ mod tests {
     const P256: &str = include_str!("../../saml/testdata/ec.key");
 
     #[test]
-    fn what_a_key_signs_its_public_part_verifies() {
+    fn public_key_verifies_signature() {
         for (pem, length) in [(RSA, 256), (P256, 64)] {
-            let key = PrivateKey::read(pem).unwrap();
+            let key = PrivateKey::from_pem(pem).unwrap();
             let signature = key.sign(b"text").unwrap();
             assert_eq!(signature.len(), length);
-            let public = PublicKey::new(key.public().numbers().clone()).unwrap();
+            let public = PublicKey::new(key.public_key().components().clone()).unwrap();
             assert!(public.verify(b"text", &signature));
             assert!(!public.verify(b"Text", &signature) && !public.verify(b"text", &[]));
         }
     }
 
     #[test]
-    fn a_key_survives_its_text_and_is_not_printed() {
+    fn pem_round_trips_and_debug_is_redacted() {
         for pem in [RSA, PKCS1, P256] {
-            let key = PrivateKey::read(pem).unwrap();
+            let key = PrivateKey::from_pem(pem).unwrap();
             let text = key.to_pem().unwrap();
             assert!(text.lines().all(|line| line.len() <= 64));
-            let again = PrivateKey::read(&text).unwrap();
-            assert_eq!(again.public(), key.public());
-            assert_eq!(again.public_bytes(), key.public_bytes());
+            let reparsed = PrivateKey::from_pem(&text).unwrap();
+            assert_eq!(reparsed.public_key(), key.public_key());
+            assert_eq!(reparsed.public_bytes(), key.public_bytes());
             assert!(format!("{key:?}").len() < 20);
         }
     }
 
     #[test]
-    fn what_is_no_usable_key_is_refused() {
-        let refused = |pem: &str| PrivateKey::read(pem).map(|_| ()).unwrap_err();
-        assert_eq!(refused(""), Error::NoKey);
+    fn rejects_unusable_keys() {
+        let error_for = |pem: &str| PrivateKey::from_pem(pem).map(|_| ()).unwrap_err();
+        assert_eq!(error_for(""), PrivateKeyError::NoKey);
         assert_eq!(
-            refused("-----BEGIN ENCRYPTED PRIVATE KEY-----"),
-            Error::Passphrase
+            error_for("-----BEGIN ENCRYPTED PRIVATE KEY-----"),
+            PrivateKeyError::Encrypted
         );
-        assert_eq!(refused(&RSA.replacen("MII", "MIJ", 1)), Error::UnknownKey);
-        let with = |bytes, exponent: &[u8]| Numbers::Rsa {
+        assert_eq!(
+            error_for(&RSA.replacen("MII", "MIJ", 1)),
+            PrivateKeyError::Unsupported
+        );
+        let components = |bytes, exponent: &[u8]| PublicKeyComponents::Rsa {
             modulus: vec![0x81; bytes],
             exponent: exponent.to_vec(),
         };
-        let rsa = |bytes| with(bytes, &[1, 0, 1]);
+        let rsa = |bytes| components(bytes, &[1, 0, 1]);
         for exponent in [&[][..], &[1], &[4], &[0, 3], &[0x81; 200]] {
             assert!(
-                PublicKey::new(with(256, exponent)).is_none(),
+                PublicKey::new(components(256, exponent)).is_none(),
                 "{exponent:?}"
             );
         }
@@ -283,7 +286,7 @@ mod tests {
         assert!(PublicKey::new(rsa(255)).is_none() && PublicKey::new(rsa(1025)).is_none());
         assert!(PublicKey::new(rsa(0)).is_none());
         assert!(
-            PublicKey::new(Numbers::P256 {
+            PublicKey::new(PublicKeyComponents::P256 {
                 x: [1; 32],
                 y: [1; 32]
             })

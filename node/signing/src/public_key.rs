@@ -14,7 +14,7 @@ const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 
 /// What a public key consists of, as big-endian bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Numbers {
+pub enum PublicKeyComponents {
     /// Without leading zeros.
     Rsa {
         /// `n`.
@@ -34,7 +34,7 @@ pub enum Numbers {
 /// A public key that verifies signatures with SHA-256.
 #[derive(Clone)]
 pub struct PublicKey {
-    numbers: Numbers,
+    components: PublicKeyComponents,
     parsed: ParsedPublicKey,
 }
 
@@ -42,9 +42,9 @@ impl PublicKey {
     /// Takes a key apart from its encoding. `None` for an RSA key that has not 2048 to 8192 bits, and for numbers that
     /// are no key.
     #[must_use]
-    pub fn new(numbers: Numbers) -> Option<Self> {
-        let parsed = match &numbers {
-            Numbers::Rsa { modulus, exponent } => {
+    pub fn new(components: PublicKeyComponents) -> Option<Self> {
+        let parsed = match &components {
+            PublicKeyComponents::Rsa { modulus, exponent } => {
                 let zeros = usize::try_from(modulus.first()?.leading_zeros()).ok()?;
                 if !RSA_BITS.contains(&(modulus.len() * 8 - zeros)) {
                     return None;
@@ -53,13 +53,13 @@ impl PublicKey {
                 let der = RsaPublicKeyComponents { n, e }.as_der().ok()?;
                 ParsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, der.as_ref())
             }
-            Numbers::P256 { x, y } => {
+            PublicKeyComponents::P256 { x, y } => {
                 let point = [&[4], x.as_slice(), y.as_slice()].concat();
                 ParsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point)
             }
         };
         Some(Self {
-            numbers,
+            components,
             parsed: parsed.ok()?,
         })
     }
@@ -67,29 +67,29 @@ impl PublicKey {
     /// The kind of the key, which decides the algorithm.
     #[must_use]
     pub fn kind(&self) -> KeyKind {
-        match self.numbers {
-            Numbers::Rsa { .. } => KeyKind::Rsa,
-            Numbers::P256 { .. } => KeyKind::P256,
+        match self.components {
+            PublicKeyComponents::Rsa { .. } => KeyKind::Rsa,
+            PublicKeyComponents::P256 { .. } => KeyKind::P256,
         }
     }
 
     /// What the key consists of.
     #[must_use]
-    pub fn numbers(&self) -> &Numbers {
-        &self.numbers
+    pub fn components(&self) -> &PublicKeyComponents {
+        &self.components
     }
 
     /// Whether the private key made this signature over the text. An ECDSA signature is the two numbers one after the
     /// other, 64 bytes.
     #[must_use]
-    pub fn verify(&self, text: &[u8], signature: &[u8]) -> bool {
-        self.parsed.verify_sig(text, signature).is_ok()
+    pub fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
+        self.parsed.verify_sig(message, signature).is_ok()
     }
 }
 
 impl PartialEq for PublicKey {
     fn eq(&self, other: &Self) -> bool {
-        self.numbers == other.numbers
+        self.components == other.components
     }
 }
 

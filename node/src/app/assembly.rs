@@ -5,20 +5,22 @@ use std::sync::Arc;
 
 use tokio::task::JoinHandle;
 
-use super::parts::{Base, Shared};
+use super::components::{BaseComponents, NodeComponents};
 use super::routers::Routers;
-use super::saml::Sources;
-use super::{AppError, absent, directories, documents, generations, leavers, reloads};
+use super::saml::IdpRefresher;
+use super::{
+    AppError, account_checks, deprovisioning, directories, documents, generations, reloads,
+};
 use castor_cluster::vote_recovery;
 use castor_ops::reload::Reloader;
-use castor_preflight::Checked;
+use castor_preflight::NodeInputs;
 use castor_util::clock;
 
 /// A node that nobody can reach yet.
 #[derive(Debug)]
 pub struct Assembly {
     /// The parts that several modules share.
-    pub shared: Shared,
+    pub shared: NodeComponents,
     /// The router of each listener.
     pub routers: Routers,
     /// Everything that can change without a restart.
@@ -31,28 +33,28 @@ impl Assembly {
     /// # Errors
     ///
     /// A metric is registered already.
-    pub fn new(checked: &Checked, base: Base) -> Result<Self, AppError> {
-        let shared = Shared::new(checked, base)?;
+    pub fn new(inputs: &NodeInputs, base: BaseComponents) -> Result<Self, AppError> {
+        let shared = NodeComponents::new(inputs, base)?;
         if shared.documents.is_some() {
-            let folder = &checked.loaded.config.node.state_folder;
-            shared.lists.remember_in(folder);
+            let folder = &inputs.loaded.config.node.state_folder;
+            shared.missing_entries.persist_in(folder);
         } else {
             let tickets = shared.tickets.clone();
-            checked
+            inputs
                 .services
                 .registry()
                 .watch_generations(move || tickets.now());
         }
         Ok(Self {
-            reloader: Arc::new(reloads::reloader(checked, &shared)),
-            routers: Routers::build(checked, &shared)?,
+            reloader: Arc::new(reloads::build_reloader(inputs, &shared)),
+            routers: Routers::build(inputs, &shared)?,
             shared,
         })
     }
 
     /// Answers the other nodes, and starts the tasks that end the sessions of users who have left, tell the other nodes about
     /// this one, take back the sessions that were kept over a stop, put changed documents in force, and keep its peaks.
-    pub fn start_tasks(&self, checked: &Checked) -> Vec<JoinHandle<()>> {
+    pub fn start_tasks(&self, inputs: &NodeInputs) -> Vec<JoinHandle<()>> {
         let Self {
             shared,
             routers,
@@ -60,35 +62,40 @@ impl Assembly {
         } = self;
         let votes = start_voting(shared);
         let (handle, operators) = (&shared.handle, &routers.operators);
-        let changes = shared.people.directories.changes();
-        let troubles = directories::Troubles::new(&shared.metrics.degraded);
-        let of_databases =
-            absent::follow_databases(&checked.databases, operators, handle, &troubles);
-        let absent = absent::follow_all(changes, operators.clone(), handle.clone(), troubles);
-        let leavers = leavers::follow(
-            &checked.users,
+        let changes = shared.accounts.directories.subscribe();
+        let problems = directories::SourceProblems::new(&shared.metrics.degraded);
+        let database_checks =
+            account_checks::spawn_database_checks(&inputs.databases, operators, handle, &problems);
+        let directory_checks = account_checks::spawn_directory_checks(
+            changes,
+            operators.clone(),
+            handle.clone(),
+            problems,
+        );
+        let file_checks = deprovisioning::spawn(
+            &inputs.users,
             (operators.clone(), routers.sso.factors.clone()),
             handle,
         );
-        let doctor = tokio::spawn(shared.doctor.clone().follow());
-        let kept = tokio::spawn(shared.snapshots.clone().take_back());
-        let saml = Sources::new(shared, checked.services.registry());
-        let follows = tokio::spawn(saml.clone().follow());
+        let doctor = tokio::spawn(shared.doctor.clone().run_publisher());
+        let restore = tokio::spawn(shared.snapshots.clone().restore());
+        let saml = IdpRefresher::new(shared, inputs.services.registry());
+        let refresh = tokio::spawn(saml.clone().run());
         let documents = shared.documents.clone().into_iter();
         let documents = documents.map(|documents| {
-            tokio::spawn(documents::follow(
+            tokio::spawn(documents::apply_changes(
                 documents,
-                shared.live.clone(),
+                shared.config.clone(),
                 handle.clone(),
                 Arc::clone(reloader),
                 saml.clone(),
-                checked.services.registry(),
+                inputs.services.registry(),
             ))
         });
         let generations = shared.documents.clone().map(|documents| {
-            tokio::spawn(generations::follow(
+            tokio::spawn(generations::run(
                 documents,
-                checked.services.registry(),
+                inputs.services.registry(),
                 shared.rng.clone(),
             ))
         });
@@ -98,17 +105,24 @@ impl Assembly {
             shared
                 .upstreams
                 .clone()
-                .follow(shared.outbound.clone(), now),
+                .run_refresh_loop(shared.outbound.clone(), now),
         );
-        let others = [absent, leavers, doctor, kept, follows, upstreams];
+        let tasks = [
+            directory_checks,
+            file_checks,
+            doctor,
+            restore,
+            refresh,
+            upstreams,
+        ];
         let peaks = shared
             .recorder
             .clone()
-            .map(|recorder| tokio::spawn(recorder.follow()));
-        let advice = tokio::spawn(operators.clone().follow_capacity());
+            .map(|recorder| tokio::spawn(recorder.run()));
+        let advice = tokio::spawn(operators.clone().run_capacity_updates());
         documents
-            .chain(others)
-            .chain(of_databases)
+            .chain(tasks)
+            .chain(database_checks)
             .chain(generations)
             .chain(peaks)
             .chain(votes)
@@ -118,22 +132,22 @@ impl Assembly {
 }
 
 /// Answers the peers from now on, and starts the tasks of a voter.
-fn start_voting(shared: &Shared) -> Vec<JoinHandle<()>> {
-    let Some(questions) = shared.questions.clone() else {
+fn start_voting(shared: &NodeComponents) -> Vec<JoinHandle<()>> {
+    let Some(queries) = shared.queries.clone() else {
         return Vec::new();
     };
-    vote_recovery::answer(&questions, &shared.handle);
-    castor_cluster::leave::answer(&questions, &shared.handle);
-    questions.open();
-    let mut tasks = vec![tokio::spawn(vote_recovery::follow(
-        questions,
+    vote_recovery::register_handler(&queries, &shared.handle);
+    castor_cluster::leave::register_handlers(&queries, &shared.handle);
+    queries.start();
+    let mut tasks = vec![tokio::spawn(vote_recovery::run(
+        queries,
         shared.handle.clone(),
     ))];
     tasks.extend(
         shared
             .voters
             .clone()
-            .map(|voters| tokio::spawn(voters.follow())),
+            .map(|voters| tokio::spawn(voters.run())),
     );
     tasks
 }

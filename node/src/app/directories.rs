@@ -10,89 +10,89 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use castor_authn::ldap::LdapAuthenticator;
-use castor_ops::degraded::Degraded;
+use castor_ops::degraded::DegradedState;
 
 /// The subject in the status.
-const ABOUT: &str = "directories";
+const STATUS_KEY: &str = "directories";
 /// How long after a failure a directory is asked again.
-const AGAIN: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What is wrong with all directories; cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct Troubles {
-    degraded: Degraded,
-    known: Arc<Mutex<DirectoryProblems>>,
+pub(super) struct SourceProblems {
+    degraded: DegradedState,
+    table: Arc<Mutex<ProblemTable>>,
 }
 
 /// What is wrong, by the number of the directory. A reload can bring another one with the same name.
 #[derive(Debug, Default)]
-struct DirectoryProblems {
-    next: u64,
-    says: BTreeMap<u64, String>,
+struct ProblemTable {
+    next_id: u64,
+    messages: BTreeMap<u64, String>,
 }
 
-impl Troubles {
-    pub(super) fn new(degraded: &Degraded) -> Self {
+impl SourceProblems {
+    pub(super) fn new(degraded: &DegradedState) -> Self {
         Self {
             degraded: degraded.clone(),
-            known: Arc::default(),
+            table: Arc::default(),
         }
     }
 
     /// The place for one more directory.
-    pub(super) fn of_one(&self) -> Trouble {
-        let mut known = self.known();
-        known.next += 1;
-        Trouble {
-            all: self.clone(),
-            number: known.next,
+    pub(super) fn new_slot(&self) -> ProblemSlot {
+        let mut table = self.lock();
+        table.next_id += 1;
+        ProblemSlot {
+            problems: self.clone(),
+            id: table.next_id,
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, DirectoryProblems> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, ProblemTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// What is wrong with one directory, until this is dropped.
 #[derive(Debug)]
-pub(super) struct Trouble {
-    all: Troubles,
-    number: u64,
+pub(super) struct ProblemSlot {
+    problems: SourceProblems,
+    id: u64,
 }
 
-impl Trouble {
+impl ProblemSlot {
     /// Replaces what is wrong; `None` if nothing is. The log has it once.
-    pub(super) fn set(&self, says: Option<String>) {
-        let mut known = self.all.known();
-        let before = known.says.remove(&self.number);
-        if let Some(says) = says {
-            if before.as_ref() != Some(&says) {
-                tracing::error!("{says}");
+    pub(super) fn set(&self, message: Option<String>) {
+        let mut table = self.problems.lock();
+        let previous = table.messages.remove(&self.id);
+        if let Some(message) = message {
+            if previous.as_ref() != Some(&message) {
+                tracing::error!("{message}");
             }
-            known.says.insert(self.number, says);
+            table.messages.insert(self.id, message);
         }
-        let lines: Vec<&str> = known.says.values().map(String::as_str).collect();
-        let says = (!lines.is_empty()).then(|| lines.join("\n"));
-        self.all.degraded.set(ABOUT, says);
+        let lines: Vec<&str> = table.messages.values().map(String::as_str).collect();
+        let message = (!lines.is_empty()).then(|| lines.join("\n"));
+        self.problems.degraded.set(STATUS_KEY, message);
     }
 
     /// Waits until the directory shows people, or has judged a password.
-    pub(super) async fn until_it_answers(&self, directory: &LdapAuthenticator) {
-        while !directory.judges_passwords() {
-            if directory.may_ask() {
-                match directory.try_out().await {
+    pub(super) async fn wait_until_usable(&self, directory: &LdapAuthenticator) {
+        while !directory.has_checked_password() {
+            if directory.may_poll() {
+                match directory.probe().await {
                     Ok(()) => break,
-                    Err(says) => self.set(Some(says)),
+                    Err(message) => self.set(Some(message)),
                 }
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_INTERVAL).await;
         }
         self.set(None);
     }
 }
 
-impl Drop for Trouble {
+impl Drop for ProblemSlot {
     fn drop(&mut self) {
         self.set(None);
     }
@@ -108,136 +108,140 @@ pub(super) mod tests {
 
     use super::*;
     use castor_authn::Authenticator as _;
-    use castor_authn::{Credential, Verdict};
+    use castor_authn::{HandlerOutcome, PasswordCredential};
 
     /// A part of an LDAP message.
-    fn part(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+    fn ber(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
         let content = parts.concat();
         [&[tag, content.len() as u8], &*content].concat()
     }
 
     /// The last answer to a request, with a code.
-    fn done(id: u8, tag: u8, code: u8) -> Vec<u8> {
-        part(
+    fn ldap_result(id: u8, tag: u8, code: u8) -> Vec<u8> {
+        ber(
             0x30,
-            &[&[2, 1, id], &part(tag, &[&[10, 1, code, 4, 0, 4, 0]])],
+            &[&[2, 1, id], &ber(tag, &[&[10, 1, code, 4, 0, 4, 0]])],
         )
     }
 
     /// Somebody with the name `ada`.
-    fn entry(id: u8, is_enabled: bool) -> Vec<u8> {
+    fn search_entry(id: u8, is_enabled: bool) -> Vec<u8> {
         let attribute = |name: &str, value: &str| {
-            let value = part(0x31, &[&part(4, &[value.as_bytes()])]);
-            part(0x30, &[&part(4, &[name.as_bytes()]), &value])
+            let value = ber(0x31, &[&ber(4, &[value.as_bytes()])]);
+            ber(0x30, &[&ber(4, &[name.as_bytes()]), &value])
         };
         let locked = attribute("nsAccountLock", if is_enabled { "false" } else { "true" });
-        let attributes = part(0x30, &[&attribute("uid", "ada"), &locked]);
-        let entry = part(0x64, &[&part(4, &[b"uid=ada"]), &attributes]);
-        part(0x30, &[&[2, 1, id], &entry])
+        let attributes = ber(0x30, &[&attribute("uid", "ada"), &locked]);
+        let entry = ber(0x64, &[&ber(4, &[b"uid=ada"]), &attributes]);
+        ber(0x30, &[&[2, 1, id], &entry])
     }
 
     /// A directory. `answer` gets the text of a request, and returns whether the person whom it finds is enabled, or the code of a
     /// refusal.
-    pub(in crate::app) async fn directory(
+    pub(in crate::app) async fn mock_directory(
         settings: &str,
-        answer: impl Fn(&str) -> Result<Option<bool>, u8> + Send + Sync + 'static,
+        respond: impl Fn(&str) -> Result<Option<bool>, u8> + Send + Sync + 'static,
     ) -> LdapAuthenticator {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap();
-        let answer = Arc::new(answer);
+        let address = listener.local_addr().unwrap();
+        let respond = Arc::new(respond);
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
-                let answer = Arc::clone(&answer);
+                let respond = Arc::clone(&respond);
                 tokio::spawn(async move {
                     let mut request = [0; 4096];
                     while let Ok(length @ 1..) = stream.read(&mut request).await {
                         // The length has more bytes when its first one says so.
-                        let more = usize::from(request[1].saturating_sub(0x80));
-                        let (id, operation) = (request[4 + more], request[5 + more]);
-                        let found = answer(&String::from_utf8_lossy(&request[..length]));
-                        let code = found.err().unwrap_or(0);
-                        let said = match (operation, found) {
-                            (0x60, _) => done(id, 0x61, code),
+                        let length_bytes = usize::from(request[1].saturating_sub(0x80));
+                        let (id, operation) =
+                            (request[4 + length_bytes], request[5 + length_bytes]);
+                        let result = respond(&String::from_utf8_lossy(&request[..length]));
+                        let code = result.err().unwrap_or(0);
+                        let response = match (operation, result) {
+                            (0x60, _) => ldap_result(id, 0x61, code),
                             (_, Ok(Some(is_enabled))) => {
-                                [entry(id, is_enabled), done(id, 0x65, 0)].concat()
+                                [search_entry(id, is_enabled), ldap_result(id, 0x65, 0)].concat()
                             }
-                            _ => done(id, 0x65, code),
+                            _ => ldap_result(id, 0x65, code),
                         };
-                        drop(stream.write_all(&said).await);
+                        drop(stream.write_all(&response).await);
                     }
                 });
             }
         });
         let settings =
-            format!("urls = [\"ldap://{at}\"]\nbase = \"ou=nobody,dc=example\"\n{settings}");
+            format!("urls = [\"ldap://{address}\"]\nbase = \"ou=nobody,dc=example\"\n{settings}");
         LdapAuthenticator::open(&toml::from_str(&settings).unwrap()).unwrap()
     }
 
     #[tokio::test]
-    async fn a_wrong_base_degrades_the_node_until_the_directory_answers() {
+    async fn wrong_base_degrades_node_until_fixed() {
         let gauge = IntGauge::new("g", "g").unwrap();
-        let degraded = Degraded::new(gauge.clone());
-        let says = || degraded.lines().join("\n");
-        let is_mended = Arc::new(AtomicBool::new(false));
-        let now = Arc::clone(&is_mended);
-        let answer = move |_: &str| {
-            if now.load(Relaxed) {
+        let degraded = DegradedState::new(gauge.clone());
+        let message = || degraded.lines().join("\n");
+        let is_fixed = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&is_fixed);
+        let respond = move |_: &str| {
+            if flag.load(Relaxed) {
                 Ok(Some(true))
             } else {
                 Err(32)
             }
         };
-        let directory = directory("", answer).await;
-        let trouble = Troubles::new(&degraded).of_one();
-        let waiting = trouble.until_it_answers(&directory);
+        let directory = mock_directory("", respond).await;
+        let slot = SourceProblems::new(&degraded).new_slot();
+        let waiting = slot.wait_until_usable(&directory);
         tokio::select! {
             () = waiting => panic!("it does not answer"),
             () = async { while gauge.get() == 0 { sleep(Duration::from_millis(5)).await } } => {}
         }
         for part in ["authn.ldap", "code 32", "check that base is an entry"] {
-            assert!(says().contains(part), "{}", says());
+            assert!(message().contains(part), "{}", message());
         }
-        let credential = Credential::new("ada", "secret").unwrap();
+        let credential = PasswordCredential::new("ada", "secret").unwrap();
         let verdict = directory.authenticate(&credential).await;
-        let Verdict::Unavailable(why) = verdict else {
+        let HandlerOutcome::Unavailable(reason) = verdict else {
             panic!("{verdict:?}")
         };
-        assert!(why.contains("code 32"), "{why}");
+        assert!(reason.contains("code 32"), "{reason}");
         let failures = directory
             .directory()
             .pool_statuses()
             .map(|(_, pool)| pool.failures);
         assert_eq!(failures, [2, 0]);
 
-        is_mended.store(true, Relaxed);
-        trouble.until_it_answers(&directory).await;
+        is_fixed.store(true, Relaxed);
+        slot.wait_until_usable(&directory).await;
         assert_eq!(gauge.get(), 0);
-        trouble.set(Some("many are missing".to_owned()));
+        slot.set(Some("many are missing".to_owned()));
         assert_eq!(gauge.get(), 1);
-        drop(trouble);
+        drop(slot);
         assert_eq!(gauge.get(), 0, "a reload has removed the directory");
     }
 
     #[tokio::test]
-    async fn a_directory_that_judges_passwords_is_good_whatever_else_it_refuses() {
+    async fn successful_login_clears_failed_probe() {
         let gauge = IntGauge::new("g", "g").unwrap();
-        let trouble = Troubles::new(&Degraded::new(gauge.clone())).of_one();
-        let answer = |request: &str| match request.contains("ada") {
+        let slot = SourceProblems::new(&DegradedState::new(gauge.clone())).new_slot();
+        let respond = |request: &str| match request.contains("ada") {
             true => Ok(Some(true)),
             false => Err(50),
         };
-        let directory = directory("", answer).await;
-        trouble.set(directory.try_out().await.err());
+        let directory = mock_directory("", respond).await;
+        slot.set(directory.probe().await.err());
         assert_eq!(gauge.get(), 1);
-        let credential = Credential::new("ada", "secret").unwrap();
+        let credential = PasswordCredential::new("ada", "secret").unwrap();
         let verdict = directory.authenticate(&credential).await;
-        assert!(matches!(verdict, Verdict::Accepted(..)), "{verdict:?}");
-        trouble.until_it_answers(&directory).await;
+        assert!(
+            matches!(verdict, HandlerOutcome::Accepted(..)),
+            "{verdict:?}"
+        );
+        slot.wait_until_usable(&directory).await;
         assert_eq!(gauge.get(), 0);
     }
 
     #[tokio::test]
-    async fn a_refused_password_of_the_account_is_not_tried_again_and_again() {
+    async fn rejected_service_account_is_not_retried() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("password");
         std::fs::write(&file, "old").unwrap();
@@ -245,9 +249,9 @@ pub(super) mod tests {
             "bind_dn = \"cn=castor\"\nbind_password_file = \"{}\"",
             file.display()
         );
-        let directory = directory(&settings, |_| Err(49)).await;
-        assert!(directory.may_ask());
-        assert!(directory.try_out().await.unwrap_err().contains("code 49"));
-        assert!(!directory.may_ask(), "the account could stay locked");
+        let directory = mock_directory(&settings, |_| Err(49)).await;
+        assert!(directory.may_poll());
+        assert!(directory.probe().await.unwrap_err().contains("code 49"));
+        assert!(!directory.may_poll(), "the account could stay locked");
     }
 }

@@ -3,32 +3,32 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use castor_documents::{DiskError, Id, Version, Versions};
-use castor_replication::driver::{Handle, Present};
+use castor_documents::{DiskError, DocumentId, DocumentVersion, VersionSet};
+use castor_replication::driver::{NetworkHandle, ReplicationHandle};
 
 use super::AppError;
-use super::saml::Sources;
+use super::saml::IdpRefresher;
 use castor_cluster::documents::name_ids::{self, NAME_IDS};
 use castor_cluster::documents::oidc_key;
-use castor_cluster::documents::saml_key::StoredKey;
+use castor_cluster::documents::saml_key::StoredSamlKey;
 use castor_cluster::documents::{
-    CONSENT, Change, Documents, GENERATIONS, OIDC_KEY, Parts, SAML_KEY, SAML_METADATA,
-    SECOND_FACTOR, SERVICE, SETTING, ServiceEdit, ServiceTransition, Stored, Transitions,
-    list_revocations,
+    CONSENT, DocumentChange, Documents, DocumentsDeps, GENERATIONS, LocalDocuments, OIDC_KEY,
+    SAML_KEY, SAML_METADATA, SECOND_FACTOR, SERVICE, SETTING, ServiceEdit, ServiceTransition,
+    ServiceTransitions, list_revocations,
 };
-use castor_cluster::questions::Questions;
-use castor_config::Live;
-use castor_config::cluster_settings::{Settings, Shared, Unfit};
+use castor_cluster::peer_query::PeerQueries;
+use castor_config::LiveConfig;
+use castor_config::cluster_settings::{ClusterSetting, ClusterSettingError, ClusterSettingMap};
 use castor_ops::metrics::Metrics;
 use castor_ops::reload::Reloader;
-use castor_preflight::Checked;
-use castor_services::Registry;
+use castor_preflight::NodeInputs;
+use castor_services::ServiceRegistry;
+use castor_services::duplicates::ServiceIdentity;
 use castor_services::file::ServiceFolder;
 use castor_services::generations::ServiceState;
 use castor_services::stored::StoredDefinition;
-use castor_services::twins::Single;
-use castor_sso::consents::Answers;
-use castor_sso::factors::Record;
+use castor_sso::consents::ConsentRecord;
+use castor_sso::factors::MfaRecord;
 use castor_util::clock::{Clock, Rng};
 use castor_web::Web;
 
@@ -36,38 +36,42 @@ use castor_web::Web;
 ///
 /// # Errors
 /// The file belongs to something else, or to a later release.
-pub fn open(checked: &Checked, clock: &Clock, metrics: &Metrics) -> Result<Stored, AppError> {
-    let config = &checked.loaded.config;
+pub fn open(
+    inputs: &NodeInputs,
+    clock: &Clock,
+    metrics: &Metrics,
+) -> Result<LocalDocuments, AppError> {
+    let config = &inputs.loaded.config;
     let folder = &config.node.state_folder;
-    let stored = Stored::open(folder, &config.cluster.name, clock.wall_ms());
+    let stored = LocalDocuments::open(folder, &config.cluster.name, clock.wall_ms());
     let stored = stored.map_err(|error| match error {
-        DiskError::Foreign { .. } | DiskError::Newer { .. } => {
+        DiskError::Foreign { .. } | DiskError::NewerFormat { .. } => {
             AppError::Configuration(vec![format!("node.state_folder: {error}")])
         }
         error => AppError::failed(format!("node.state_folder: {error}")),
     })?;
-    if let Some(says) = stored.problems() {
-        tracing::error!("documents: {says}");
-        metrics.degraded.set("documents", Some(says));
+    if let Some(message) = stored.problems() {
+        tracing::error!("documents: {message}");
+        metrics.degraded.set("documents", Some(message));
     }
     Ok(stored)
 }
 
 /// Gives the stored service definitions to the folder, which uses them from its next reload on.
-pub(super) fn load_definitions(versions: &Versions, services: &ServiceFolder) {
+pub(super) fn load_definitions(versions: &VersionSet, services: &ServiceFolder) {
     let revocations = list_revocations(versions);
     let ends = revocations.filter_map(|(key, until)| Some((key.parse().ok()?, until)));
     // First, so that no request finds a service enabled and its old tokens valid.
     services.registry().generations.merge(&ends.collect());
     services.set_stored(
         versions
-            .of_kind(SERVICE)
+            .by_kind(SERVICE)
             .filter_map(to_definition)
             .collect(),
     );
 }
 
-fn to_definition(version: &Version) -> Option<StoredDefinition> {
+fn to_definition(version: &DocumentVersion) -> Option<StoredDefinition> {
     Some(StoredDefinition {
         key: version.id().key.clone(),
         text: version.content()?.into(),
@@ -75,9 +79,9 @@ fn to_definition(version: &Version) -> Option<StoredDefinition> {
 }
 
 /// Finds the edits that revoke the tokens of a service. An edit does not if a file with the same id takes precedence.
-fn find_transitions(services: &ServiceFolder, edits: &[ServiceEdit]) -> Transitions {
+fn find_transitions(services: &ServiceFolder, edits: &[ServiceEdit]) -> ServiceTransitions {
     let classify = |edit: &ServiceEdit| Some((edit.previous.id().clone(), classify_edit(edit)?));
-    let mut transitions: Transitions = edits.iter().filter_map(classify).collect();
+    let mut transitions: ServiceTransitions = edits.iter().filter_map(classify).collect();
     if !transitions.is_empty() {
         // A definition may just have been moved into a file. The watcher of the folder reports the errors.
         let _ = services.reload();
@@ -88,7 +92,7 @@ fn find_transitions(services: &ServiceFolder, edits: &[ServiceEdit]) -> Transiti
 }
 
 fn classify_edit(ServiceEdit { previous, content }: &ServiceEdit) -> Option<ServiceTransition> {
-    use ServiceState::{Off, WithCredentials, WithoutCredentials};
+    use ServiceState::{Inactive, WithCredentials, WithoutCredentials};
 
     let next = content.as_deref().map(|text| StoredDefinition {
         key: previous.id().key.clone(),
@@ -96,10 +100,10 @@ fn classify_edit(ServiceEdit { previous, content }: &ServiceEdit) -> Option<Serv
     });
     let before = ServiceState::parse(to_definition(previous).as_ref());
     match (before, ServiceState::parse(next.as_ref())) {
-        (WithCredentials, Off) => Some(ServiceTransition::Disable),
-        (Off, WithCredentials) => Some(ServiceTransition::Reenable),
+        (WithCredentials, Inactive) => Some(ServiceTransition::Disable),
+        (Inactive, WithCredentials) => Some(ServiceTransition::Reenable),
         // It had credentials, and a later edit may allow them again.
-        (Off, WithoutCredentials) => previous
+        (Inactive, WithoutCredentials) => previous
             .revokes_until()
             .map(|_| ServiceTransition::Reenable),
         _ => None,
@@ -111,120 +115,131 @@ fn classify_edit(ServiceEdit { previous, content }: &ServiceEdit) -> Option<Serv
 /// # Errors
 /// A metric is registered already.
 pub(super) fn start(
-    stored: Stored,
-    (handle, present): (&Handle, Option<&Arc<Present>>),
-    checked: &Checked,
+    stored: LocalDocuments,
+    (handle, present): (&ReplicationHandle, Option<&Arc<NetworkHandle>>),
+    inputs: &NodeInputs,
     rng: &Rng,
     metrics: &Metrics,
-) -> Result<(Questions, Documents), AppError> {
-    handle.hold_back(true);
-    let questions = Questions::new(handle.clone(), present.cloned());
-    let services = Arc::clone(&checked.services);
-    let parts = Parts {
+) -> Result<(PeerQueries, Documents), AppError> {
+    handle.block_readiness(true);
+    let queries = PeerQueries::new(handle.clone(), present.cloned());
+    let services = Arc::clone(&inputs.services);
+    let deps = DocumentsDeps {
         stored,
         handle: handle.clone(),
-        questions: questions.clone(),
+        queries: queries.clone(),
         rng: rng.clone(),
         transition_check: Arc::new(move |edits| find_transitions(&services, edits)),
     };
-    let documents = Documents::start(parts, metrics.registry());
-    Ok((questions, documents?))
+    let documents = Documents::start(deps, metrics.registry());
+    Ok((queries, documents?))
 }
 
 /// The settings among the documents.
-fn settings(versions: &Versions) -> Settings {
-    let shared = |version: &Version| {
-        let setting = Shared {
+fn cluster_settings(versions: &VersionSet) -> ClusterSettingMap {
+    let to_entry = |version: &DocumentVersion| {
+        let setting = ClusterSetting {
             value: version.content()?.to_owned(),
-            who: version.by().to_owned(),
-            when: version.stamp().ms,
+            changed_by: version.author().to_owned(),
+            changed_at: version.stamp().ms,
         };
         Some((version.id().key.clone(), setting))
     };
-    versions.of_kind(SETTING).filter_map(shared).collect()
+    versions.by_kind(SETTING).filter_map(to_entry).collect()
 }
 
 /// Lets the modules that use the documents say what they cannot take.
-pub(super) fn judge(
+pub(super) fn register_validators(
     documents: &Documents,
-    live: &Live,
+    live: &LiveConfig,
     services: &Arc<ServiceFolder>,
     web: &Arc<Web>,
 ) {
     let folder = Arc::clone(services);
-    let definitions = move |changes: &[Change]| judge_definitions(&folder, changes);
-    documents.judge_by(SERVICE, Arc::new(definitions));
+    let definitions = move |changes: &[DocumentChange]| validate_definitions(&folder, changes);
+    documents.set_validator(SERVICE, Arc::new(definitions));
     let (live, web) = (live.clone(), Arc::clone(web));
-    let settings = move |changes: &[Change]| {
+    let settings = move |changes: &[DocumentChange]| {
         let mut notes = Vec::new();
-        let all = changes.iter();
-        let all = all.map(|change| (change.id.key.clone(), change.content.clone()));
-        let all = all.collect();
+        let proposed = changes.iter();
+        let proposed = proposed.map(|change| (change.id.key.clone(), change.content.clone()));
+        let proposed = proposed.collect();
         for change in changes {
-            match web.judge_among(&live, &all, &change.id.key, change.content.as_deref()) {
+            match web.validate_setting_with(
+                &live,
+                &proposed,
+                &change.id.key,
+                change.content.as_deref(),
+            ) {
                 Ok(()) => {}
-                Err(Unfit::Wrong(why)) => return Err(why),
-                Err(hidden) => notes.push(hidden.to_string()),
+                Err(ClusterSettingError::Invalid(reason)) => return Err(reason),
+                Err(overridden) => notes.push(overridden.to_string()),
             }
         }
         Ok(notes)
     };
-    documents.judge_by(SETTING, Arc::new(settings));
-    let saml_keys = |changes: &[Change]| {
+    documents.set_validator(SETTING, Arc::new(settings));
+    let saml_keys = |changes: &[DocumentChange]| {
         let contents = changes
             .iter()
             .filter_map(|change| change.content.as_deref());
         for content in contents {
-            StoredKey::read(content)?;
+            StoredSamlKey::parse(content)?;
         }
         Ok(Vec::new())
     };
-    documents.judge_by(SAML_KEY, Arc::new(saml_keys));
-    let oidc_keys = |changes: &[Change]| {
+    documents.set_validator(SAML_KEY, Arc::new(saml_keys));
+    let oidc_keys = |changes: &[DocumentChange]| {
         let mut contents = changes
             .iter()
             .filter_map(|change| change.content.as_deref());
-        contents.try_for_each(|content| oidc_key::StoredKey::read(content).map(|_| ()))?;
+        contents.try_for_each(|content| oidc_key::StoredOidcKey::parse(content).map(|_| ()))?;
         Ok(Vec::new())
     };
-    documents.judge_by(OIDC_KEY, Arc::new(oidc_keys));
-    let names = |changes: &[Change]| {
+    documents.set_validator(OIDC_KEY, Arc::new(oidc_keys));
+    let names = |changes: &[DocumentChange]| {
         let mut contents = changes
             .iter()
             .filter_map(|change| change.content.as_deref());
-        contents.try_for_each(name_ids::read)?;
+        contents.try_for_each(name_ids::validate_shard)?;
         Ok(Vec::new())
     };
-    documents.judge_by(NAME_IDS, Arc::new(names));
-    let factors = |changes: &[Change]| {
+    documents.set_validator(NAME_IDS, Arc::new(names));
+    let factors = |changes: &[DocumentChange]| {
         let contents = changes
             .iter()
             .filter_map(|change| change.content.as_deref());
         for content in contents {
-            let read = serde_json::from_str::<Record>(content);
-            read.map_err(|error| error.to_string())?;
+            let parsed = serde_json::from_str::<MfaRecord>(content);
+            parsed.map_err(|error| error.to_string())?;
         }
         Ok(Vec::new())
     };
-    documents.judge_by(SECOND_FACTOR, Arc::new(factors));
-    let consents = |changes: &[Change]| {
+    documents.set_validator(SECOND_FACTOR, Arc::new(factors));
+    let consents = |changes: &[DocumentChange]| {
         let mut contents = changes
             .iter()
             .filter_map(|change| change.content.as_deref());
-        contents.try_for_each(|content| Answers::read(content).map(drop))?;
+        contents.try_for_each(|content| ConsentRecord::decode(content).map(drop))?;
         Ok(Vec::new())
     };
-    documents.judge_by(CONSENT, Arc::new(consents));
-    documents.judge_by(GENERATIONS, Arc::new(super::generations::judge));
+    documents.set_validator(CONSENT, Arc::new(consents));
+    documents.set_validator(GENERATIONS, Arc::new(super::generations::validate));
     // Every node verifies it again before it uses it.
-    documents.judge_by(SAML_METADATA, Arc::new(|_: &[Change]| Ok(Vec::new())));
+    documents.set_validator(
+        SAML_METADATA,
+        Arc::new(|_: &[DocumentChange]| Ok(Vec::new())),
+    );
 }
 
 /// All mistakes in definitions, or what their authors should know.
-fn judge_definitions(folder: &ServiceFolder, changes: &[Change]) -> Result<Vec<String>, String> {
-    let (mut notes, mut wrong, files) = (Vec::new(), Vec::new(), folder.files());
+fn validate_definitions(
+    folder: &ServiceFolder,
+    changes: &[DocumentChange],
+) -> Result<Vec<String>, String> {
+    let (mut notes, mut errors, files) = (Vec::new(), Vec::new(), folder.files());
     for change in changes {
-        let Id { key, .. } = &change.id;
+        let DocumentId { key, .. } = &change.id;
         if let Some(file) = key.parse().ok().and_then(|id: i64| files.get(&id)) {
             let file = file.display();
             notes.push(format!(
@@ -233,77 +248,77 @@ fn judge_definitions(folder: &ServiceFolder, changes: &[Change]) -> Result<Vec<S
         }
         if let Some(text) = change.content.as_deref() {
             let (key, text) = (key.clone(), text.into());
-            let one = StoredDefinition { key, text };
-            match one.judge() {
+            let item = StoredDefinition { key, text };
+            match item.validate() {
                 Ok(warnings) => notes.extend(warnings.iter().map(ToString::to_string)),
-                Err(why) => wrong.push(format!("definition {}: {why}", one.key)),
+                Err(reason) => errors.push(format!("definition {}: {reason}", item.key)),
             }
         }
     }
-    if !wrong.is_empty() {
-        return Err(wrong.join("\n"));
+    if !errors.is_empty() {
+        return Err(errors.join("\n"));
     }
-    let singles = changes.iter().filter_map(|change| {
-        let Id { key, .. } = &change.id;
-        Single::read(key, change.content.as_deref()?)
+    let identities = changes.iter().filter_map(|change| {
+        let DocumentId { key, .. } = &change.id;
+        ServiceIdentity::parse(key, change.content.as_deref()?)
     });
-    let singles: Vec<Single> = singles.collect();
+    let identities: Vec<ServiceIdentity> = identities.collect();
     let registry = folder.registry();
-    let changed: HashSet<String> = changes.iter().map(|one| one.id.key.clone()).collect();
-    registry.making.forget(&changed, &singles);
-    registry.making.judge(&singles)?;
+    let changed: HashSet<String> = changes.iter().map(|item| item.id.key.clone()).collect();
+    registry.reservations.release_changed(&changed, &identities);
+    registry.reservations.arbitrate(&identities)?;
     Ok(notes)
 }
 
 /// Puts every change in force. The node takes requests when it has what the others had.
-pub(super) async fn follow(
+pub(super) async fn apply_changes(
     documents: Documents,
-    live: Live,
-    handle: Handle,
+    live: LiveConfig,
+    handle: ReplicationHandle,
     reloader: Arc<Reloader>,
-    saml: Sources,
-    services: Arc<Registry>,
+    saml: IdpRefresher,
+    services: Arc<ServiceRegistry>,
 ) {
-    let mut changes = documents.changes();
-    documents.caught_up().await;
-    let mut known = (
+    let mut changes = documents.subscribe();
+    documents.wait_until_caught_up().await;
+    let mut digests = (
         *changes.borrow_and_update(),
         documents.configuration_digest(),
     );
     apply(&documents, &live, &reloader).await;
-    saml.read().await;
-    documents.mark_applied(known.1);
+    saml.refresh().await;
+    documents.mark_applied(digests.1);
     // Only now are the definitions those of the cluster.
     super::generations::merge(&documents, &services);
     let clock = handle.clone();
     services.watch_generations(move || clock.now());
-    handle.hold_back(false);
+    handle.block_readiness(false);
     while changes.changed().await.is_ok() {
-        let now = (
+        let current = (
             *changes.borrow_and_update(),
             documents.configuration_digest(),
         );
-        let before = std::mem::replace(&mut known, now);
+        let previous = std::mem::replace(&mut digests, current);
         // New data keys change no digest, and must be used.
-        if before.0 != now.0 && before.1 == now.1 {
+        if previous.0 != current.0 && previous.1 == current.1 {
             continue;
         }
         apply(&documents, &live, &reloader).await;
-        saml.read().await;
-        documents.mark_applied(known.1);
+        saml.refresh().await;
+        documents.mark_applied(digests.1);
     }
 }
 
-async fn apply(documents: &Documents, live: &Live, reloader: &Arc<Reloader>) {
-    live.share(settings(&documents.versions().read()));
+async fn apply(documents: &Documents, live: &LiveConfig, reloader: &Arc<Reloader>) {
+    live.apply_cluster_settings(cluster_settings(&documents.versions().read()));
     let reloader = Arc::clone(reloader);
     // It parses definitions and compiles patterns.
-    let taking = tokio::task::spawn_blocking(move || {
+    let task = tokio::task::spawn_blocking(move || {
         reloader.reload_only("services");
         // Tells the other nodes which of them a file replaces.
         reloader.reload_only("doctor");
     });
-    if let Err(error) = taking.await {
+    if let Err(error) = task.await {
         tracing::error!(%error, "a change of documents was cut short");
     }
 }

@@ -4,58 +4,58 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_documents::Id;
+use castor_documents::DocumentId;
 use tokio::time::timeout;
 
-use castor_cluster::documents::{Change, Documents, GENERATIONS, Seen};
-use castor_services::Registry;
-use castor_services::generations::Ends;
+use castor_cluster::documents::{DocumentChange, Documents, GENERATIONS, Precondition};
+use castor_services::ServiceRegistry;
+use castor_services::generations::GenerationEnds;
 use castor_util::clock::Rng;
 
 /// Longest time until a node writes what it has seen. All nodes see a change at once, so each waits for a random part of it.
-const DELAY_MAX: Duration = Duration::from_secs(3);
+const MAX_WRITE_DELAY: Duration = Duration::from_secs(3);
 
-fn document_id() -> Id {
-    Id::new(GENERATIONS, "services")
+fn document_id() -> DocumentId {
+    DocumentId::new(GENERATIONS, "services")
 }
 
 /// Refuses a document that this release cannot read.
-pub(super) fn judge(changes: &[Change]) -> Result<Vec<String>, String> {
+pub(super) fn validate(changes: &[DocumentChange]) -> Result<Vec<String>, String> {
     for content in changes
         .iter()
         .filter_map(|change| change.content.as_deref())
     {
-        serde_json::from_str::<Ends>(content).map_err(|error| error.to_string())?;
+        serde_json::from_str::<GenerationEnds>(content).map_err(|error| error.to_string())?;
     }
     Ok(Vec::new())
 }
 
 /// Adds the stored ends to those of this node. Returns the change that stores what only this node knows.
-pub(super) fn merge(documents: &Documents, services: &Registry) -> Option<Change> {
+pub(super) fn merge(documents: &Documents, services: &ServiceRegistry) -> Option<DocumentChange> {
     let id = document_id();
     let latest = documents.versions().read().latest(&id).cloned();
     let stored = latest
         .as_ref()
-        .and_then(|version| serde_json::from_str::<Ends>(version.content()?).ok())
+        .and_then(|version| serde_json::from_str::<GenerationEnds>(version.content()?).ok())
         .unwrap_or_default();
     services.generations.merge(&stored);
-    let own = services.generations.ends();
-    (*own != stored).then(|| Change {
+    let local = services.generations.ends();
+    (*local != stored).then(|| DocumentChange {
         id,
-        content: Some(serde_json::json!(*own).to_string()),
-        seen: latest.map_or(Seen::Nothing, |version| {
-            Seen::Version(version.stamp().clone())
+        content: Some(serde_json::json!(*local).to_string()),
+        precondition: latest.map_or(Precondition::Absent, |version| {
+            Precondition::Version(version.stamp().clone())
         }),
     })
 }
 
 /// Does both as long as the node runs. A node of release 0.1 refuses the document, so it is written after the upgrade.
-pub(super) async fn follow(documents: Documents, services: Arc<Registry>, rng: Rng) {
-    let mut changes = documents.changes();
-    documents.caught_up().await;
+pub(super) async fn run(documents: Documents, services: Arc<ServiceRegistry>, rng: Rng) {
+    let mut changes = documents.subscribe();
+    documents.wait_until_caught_up().await;
     loop {
-        let [share] = rng.bytes();
-        let delay = DELAY_MAX.mul_f32(f32::from(share.max(32)) / 255.0);
+        let [jitter] = rng.bytes();
+        let delay = MAX_WRITE_DELAY.mul_f32(f32::from(jitter.max(32)) / 255.0);
         let merging = async {
             while changes.changed().await.is_ok() {
                 merge(&documents, &services);
@@ -65,7 +65,7 @@ pub(super) async fn follow(documents: Documents, services: Arc<Registry>, rng: R
             return;
         }
         if let Some(change) = merge(&documents, &services)
-            && let Err(error) = documents.change(vec![change], "castor").await
+            && let Err(error) = documents.commit(vec![change], "castor").await
         {
             tracing::debug!(%error, "the revocation of a service's tokens is not stored yet");
         }

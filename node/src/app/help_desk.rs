@@ -1,7 +1,7 @@
 //! The socket of the help desk, for a group that may use nothing else of the node.
 
 use super::AppError;
-use castor_config::{Listen, Ops};
+use castor_config::{ListenAddress, OpsConfig};
 use castor_ops::server::{self, Listener};
 use castor_preflight as preflight;
 
@@ -10,12 +10,12 @@ use castor_preflight as preflight;
 /// # Errors
 ///
 /// There is no such group, or the socket cannot be made.
-pub(super) fn bind(ops: &Ops) -> Result<Option<Listener>, AppError> {
-    let group = preflight::group("ops.help_desk_group", ops.help_desk_group.as_deref());
-    let Some(group) = group.map_err(|says| AppError::Configuration(vec![says]))? else {
+pub(super) fn bind(ops: &OpsConfig) -> Result<Option<Listener>, AppError> {
+    let group = preflight::resolve_group("ops.help_desk_group", ops.help_desk_group.as_deref());
+    let Some(group) = group.map_err(|message| AppError::Configuration(vec![message]))? else {
         return Ok(None);
     };
-    let socket = Listen::Unix(ops.help_desk_socket.clone());
+    let socket = ListenAddress::Unix(ops.help_desk_socket.clone());
     let bound = server::bind(&socket, Some(group));
-    bound.map(Some).map_err(AppError::bind)
+    bound.map(Some).map_err(AppError::from_bind_error)
 }

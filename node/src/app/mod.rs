@@ -3,17 +3,17 @@
 //! [`assembly`] puts the modules of a node together, and nothing else does. [`App::start`] binds every listener and joins the cluster. [`App::run`] serves until it is told to stop, and then
 //! drains. [`castor_preflight`] reads and checks everything before anything is bound.
 
-mod absent;
+mod account_checks;
+pub mod account_sources;
 pub mod assembly;
+pub mod components;
+mod deprovisioning;
 mod directories;
 pub mod documents;
 mod generations;
 mod help_desk;
-mod leavers;
-pub mod lists;
-pub mod parts;
+pub mod missing_entries;
 mod peer_addresses;
-pub mod people;
 mod primary_port;
 mod reloads;
 pub mod replica;
@@ -23,43 +23,46 @@ mod saml;
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_cluster::voters::{UnreadableVoterFile, VoterFile};
+use castor_cluster::voters::{VoterFile, VoterFileError};
 use castor_proto::version::CURRENT;
-use castor_replication::driver::Handle;
+use castor_replication::driver::ReplicationHandle;
 use tokio::task::JoinHandle;
 
-use castor_cluster::documents::Stored;
-use castor_cluster::questions::Questions;
-use castor_cluster::snapshot::Snapshots;
-use castor_config::{Config, Http, Listen, Live};
+use castor_cluster::documents::LocalDocuments;
+use castor_cluster::peer_query::PeerQueries;
+use castor_cluster::snapshot::SessionSnapshots;
+use castor_config::{Config, HttpConfig, ListenAddress, LiveConfig};
 use castor_ops::audit::Audit;
-use castor_ops::capacity::{MemoryBudget, Recorder};
+use castor_ops::capacity::{MemoryBudget, PeakRecorder};
 use castor_ops::health::Health;
-use castor_ops::lifecycle::{self, Changes, Signals, Stop};
+use castor_ops::lifecycle::{self, ReloadTriggers, Signals, StopReason};
 use castor_ops::logging::Logging;
 use castor_ops::metrics::Metrics;
 use castor_ops::reload::Reloader;
-use castor_ops::server::{self, Admission, Limits, Listener, Options, Running, ServerMetrics};
+use castor_ops::server::{
+    self, AdmissionControl, Listener, ListenerLimits, ListenerOptions, RunningListener,
+    ServerMetrics,
+};
 use castor_sso::mail;
 use castor_sso::sign_in::Sso;
-use castor_sso::slo::Slo;
+use castor_sso::slo::SingleLogout;
 use castor_util::clock::{self, Clock, Rng};
 
 use assembly::Assembly;
-use castor_preflight::Checked;
-use parts::Base;
+use castor_preflight::NodeInputs;
+use components::BaseComponents;
 use primary_port::{PrimaryPort, PrimaryTask};
-use replica::Replica;
-use routers::{closing, hook_time, open_audit, turns_away};
+use replica::RunningReplica;
+use routers::{close_when_draining, hook_time_allowance, open_audit, reject_proxies_until_ready};
 
 /// Time for peers after the drain. Connections get the same, or what is left of the drain if that is longer.
-const LAST_GRACE: Duration = Duration::from_secs(3);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
 
 /// Most connections of operators and monitoring at one time.
-const OPS_CONNECTIONS: usize = 64;
+const MAX_OPS_CONNECTIONS: usize = 64;
 
 /// Time for an answer to operators, because ending many sessions waits for every node. The commands wait equally long.
-const ADMIN_TIME: Duration = Duration::from_secs(120);
+const ADMIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Why a node stopped or did not start.
 #[derive(Debug, thiserror::Error)]
@@ -73,12 +76,12 @@ pub enum AppError {
 }
 
 impl AppError {
-    fn failed(says: impl Into<String>) -> Self {
-        Self::Failed(says.into())
+    fn failed(message: impl Into<String>) -> Self {
+        Self::Failed(message.into())
     }
 
-    fn bind(error: server::BindError) -> Self {
-        if error.is_lasting() {
+    fn from_bind_error(error: server::BindError) -> Self {
+        if error.is_permanent() {
             Self::Configuration(vec![error.to_string()])
         } else {
             Self::Failed(error.to_string())
@@ -92,32 +95,32 @@ impl From<prometheus::Error> for AppError {
     }
 }
 
-impl From<UnreadableVoterFile> for AppError {
-    fn from(error: UnreadableVoterFile) -> Self {
+impl From<VoterFileError> for AppError {
+    fn from(error: VoterFileError) -> Self {
         Self::Configuration(vec![format!("node.state_folder: {error}")])
     }
 }
 
 /// A running node.
 pub struct App {
-    live: Live,
-    handle: Handle,
+    config: LiveConfig,
+    handle: ReplicationHandle,
     health: Health,
     audit: Audit,
-    replica: Replica,
-    slo: Slo,
+    replica: RunningReplica,
+    slo: SingleLogout,
     sso: Arc<Sso>,
     reloader: Arc<Reloader>,
-    changes: Changes,
-    snapshots: Snapshots,
-    questions: Option<Questions>,
-    recorder: Option<Recorder>,
+    changes: ReloadTriggers,
+    snapshots: SessionSnapshots,
+    queries: Option<PeerQueries>,
+    recorder: Option<PeakRecorder>,
     tasks: Vec<JoinHandle<()>>,
-    http: Running,
+    http: RunningListener,
     primary: Option<PrimaryTask>,
-    ops: Running,
-    admin: Running,
-    help_desk: Option<Running>,
+    ops: RunningListener,
+    admin: RunningListener,
+    help_desk: Option<RunningListener>,
 }
 
 impl std::fmt::Debug for App {
@@ -133,23 +136,23 @@ impl App {
     ///
     /// Something could not be bound or opened. Nothing is left running.
     pub async fn start(
-        checked: Checked,
+        inputs: NodeInputs,
         logging: Option<Logging>,
         clock: Clock,
         rng: Rng,
     ) -> Result<Self, AppError> {
-        let config = checked.loaded.config.clone();
+        let config = inputs.loaded.config.clone();
         let metrics = new_metrics(logging.as_ref())?;
         // Before the node contacts its peers.
-        let [http, ops, admin] = bind_all(&checked)?;
+        let [http, ops, admin] = bind_all(&inputs)?;
         let help_desk = help_desk::bind(&config.ops)?;
-        let audit = open_audit(&checked, http.listen(), &clock, &metrics)?;
-        let (replica, stored, voter_file) = open_and_join(&checked, &clock, &metrics).await?;
+        let audit = open_audit(&inputs, http.listen(), &clock, &metrics)?;
+        let (replica, stored, voter_file) = open_and_join(&inputs, &clock, &metrics).await?;
         let assembly = Assembly::new(
-            &checked,
-            Base {
+            &inputs,
+            BaseComponents {
                 handle: replica.handle().clone(),
-                present: Some(replica.present()),
+                network: Some(replica.network()),
                 stored: Some(stored),
                 voter_file: Some(voter_file),
                 audit,
@@ -157,47 +160,54 @@ impl App {
                 clock,
                 rng,
                 logging,
-                mail_pauses: &mail::PAUSES,
+                mail_pauses: &mail::RETRY_DELAYS,
             },
         )?;
         // Before the node is visible, so that no later change of a file is missed.
-        let changes = Changes::watch(&assembly.reloader, assembly.shared.live.shares());
-        let counts = ServerMetrics::register(assembly.shared.metrics.registry())?;
-        let mut tasks = assembly.start_tasks(&checked);
-        tasks.push(replica.remember_peers(&config));
+        let changes = ReloadTriggers::watch(
+            &assembly.reloader,
+            assembly.shared.config.watch_cluster_settings(),
+        );
+        let counters = ServerMetrics::register(assembly.shared.metrics.registry())?;
+        let mut tasks = assembly.start_tasks(&inputs);
+        tasks.push(replica.persist_peer_addresses(&config));
         tasks.push(tokio::spawn(assembly.shared.keys.clone().claim_folder()));
         let Assembly {
             shared,
             routers,
             reloader,
         } = assembly;
-        let options = |name, limits, tls| Options {
+        let options = |name, limits, tls| ListenerOptions {
             name,
             limits,
             tls,
-            closing: closing(&routers.health),
+            closing: close_when_draining(&routers.health),
             admission: None,
-            turns_away: Some(turns_away(&routers.health, &shared.live)),
-            extra_time: Some(hook_time(&shared.live)),
-            metrics: counts.clone(),
+            should_reject: Some(reject_proxies_until_ready(&routers.health, &shared.config)),
+            extra_time: Some(hook_time_allowance(&shared.config)),
+            metrics: counters.clone(),
         };
-        let (limits, few) = limits(&config.http);
-        log_places(http.listen(), ops.listen(), &replica);
-        let for_users = within_budget(options("http", limits, shared.tls), &config);
-        let primary = PrimaryPort::configure(&config, &routers, &for_users, &shared.metrics);
+        let (limits, ops_limits) = listener_limits(&config.http);
+        log_listeners(http.listen(), ops.listen(), &replica);
+        let public = with_memory_budget(options("http", limits, shared.tls), &config);
+        let primary = PrimaryPort::configure(&config, &routers, &public, &shared.metrics);
         Ok(Self {
             tasks,
             primary: primary.map(PrimaryPort::start),
-            http: server::run(http, routers.http, for_users),
-            ops: server::run(ops, routers.ops, options("ops", few, None)),
-            admin: server::run(admin, routers.admin, options("admin", few, None)),
+            http: server::run(http, routers.http, public),
+            ops: server::run(ops, routers.ops, options("ops", ops_limits, None)),
+            admin: server::run(admin, routers.admin, options("admin", ops_limits, None)),
             help_desk: help_desk.map(|socket| {
-                server::run(socket, routers.help_desk, options("help_desk", few, None))
+                server::run(
+                    socket,
+                    routers.help_desk,
+                    options("help_desk", ops_limits, None),
+                )
             }),
             snapshots: shared.snapshots,
-            questions: shared.questions,
+            queries: shared.queries,
             recorder: shared.recorder,
-            live: shared.live,
+            config: shared.config,
             handle: shared.handle,
             health: routers.health,
             audit: shared.audit,
@@ -215,9 +225,9 @@ impl App {
     ///
     /// The reason why the node stopped without being told to.
     pub async fn run(mut self, mut signals: Signals) -> Result<(), AppError> {
-        lifecycle::tell_ready();
+        lifecycle::notify_ready();
         let watchdog = tokio::spawn(lifecycle::feed_watchdog());
-        let told = tokio::spawn(tell_progress(self.handle.clone()));
+        let reporter = tokio::spawn(report_bootstrap_progress(self.handle.clone()));
         let mut progress = self.handle.progress();
         let failed = async {
             // The channel closes when the event loop ends, and the node cannot work without the event loop.
@@ -228,24 +238,24 @@ impl App {
         let reloader = Arc::clone(&self.reloader);
         let changes = &mut self.changes;
         let snapshots = self.snapshots.clone();
-        let why = tokio::select! {
-            why = lifecycle::until_stop(&mut signals, reloader, changes, on_hangup, failed) => why,
-            () = snapshots.asked() => Stop::Drain,
+        let reason = tokio::select! {
+            reason = lifecycle::run_until_stop(&mut signals, reloader, changes, on_hangup, failed) => reason,
+            () = snapshots.wait_for_shutdown() => StopReason::Drain,
         };
-        told.abort();
-        lifecycle::tell_stopping();
-        let result = match why {
-            Stop::Drain => {
+        reporter.abort();
+        lifecycle::notify_stopping();
+        let result = match reason {
+            StopReason::Drain => {
                 tokio::select! {
                     () = self.stop() => Ok(()),
-                    () = signals.stop() => {
+                    () = signals.wait_for_stop() => {
                         // Log reference: listeners/signal | The node received SIGTERM twice | None
                         tracing::warn!("second signal: stopping at once");
                         Ok(())
                     }
                 }
             }
-            Stop::Failed => {
+            StopReason::Failed => {
                 let fatal = self.handle.progress().borrow().fatal.clone();
                 self.audit.flush(Duration::from_secs(1));
                 Err(AppError::failed(
@@ -259,23 +269,23 @@ impl App {
 
     /// Drains, closes the listeners, and tells the peers that the node leaves.
     async fn stop(self) {
-        let limit = self.live.load().cluster.drain_timeout.0;
-        let delay = self.live.load().http.drain_delay.0;
-        lifecycle::extend(
-            delay + limit + self.live.load().cluster.handover_timeout.0 + 4 * LAST_GRACE,
+        let limit = self.config.load().cluster.drain_timeout.0;
+        let delay = self.config.load().http.drain_delay.0;
+        lifecycle::extend_stop_timeout(
+            delay + limit + self.config.load().cluster.handover_timeout.0 + 4 * SHUTDOWN_GRACE,
         );
         tracing::info!("draining");
         castor_cluster::handover::announce_stop(&self.handle);
         // When all nodes stop, there is none to which a proxy could turn meanwhile.
-        let drains = match self.snapshots.is_asked().await {
+        let result = match self.snapshots.is_shutdown_requested().await {
             true => self.handle.drain().await,
-            false => self.health.drain().leave().await,
+            false => self.health.drain().begin_shutdown().await,
         };
-        if let Err(error) = drains {
+        if let Err(error) = result {
             // Log reference: listeners/drain
             tracing::warn!(%error, "cannot drain");
         }
-        let began = clock::monotonic();
+        let started = clock::monotonic();
         let mut progress = self.handle.progress();
         let drained = progress.wait_for(|progress| progress.drained);
         if tokio::time::timeout(limit, drained).await.is_err() {
@@ -285,70 +295,70 @@ impl App {
         self.hand_over().await;
         self.tasks.iter().for_each(JoinHandle::abort);
         // Accepted requests still get an answer: on a busy machine a sign-in waits for its password check.
-        let left = limit.saturating_sub(began.elapsed());
-        let grace = left.max(LAST_GRACE);
+        let remaining = limit.saturating_sub(started.elapsed());
+        let grace = remaining.max(SHUTDOWN_GRACE);
         let primary = async {
             if let Some(primary) = self.primary {
                 primary.stop(grace).await;
             }
         };
         tokio::join!(self.http.stop(grace), primary);
-        self.sso.finish(LAST_GRACE).await;
+        self.sso.drain(SHUTDOWN_GRACE).await;
         // Both tell somebody outside, and neither needs the other.
         let mails = async {
             if let Some(factors) = &self.sso.factors {
-                factors.finish(LAST_GRACE).await;
+                factors.drain_mail(SHUTDOWN_GRACE).await;
             }
         };
         let peaks = async {
             if let Some(recorder) = &self.recorder {
                 // A slow disk costs the last peaks, and does not hold up the stop.
-                let _ = tokio::time::timeout(LAST_GRACE, recorder.save()).await;
+                let _ = tokio::time::timeout(SHUTDOWN_GRACE, recorder.save()).await;
             }
         };
-        tokio::join!(self.slo.finish(LAST_GRACE), mails, peaks);
+        tokio::join!(self.slo.drain(SHUTDOWN_GRACE), mails, peaks);
         // Before the sessions are kept: operators must not end any that come back.
         self.admin.stop(Duration::from_secs(1)).await;
         if let Some(help_desk) = self.help_desk {
             help_desk.stop(Duration::from_secs(1)).await;
         }
         self.ops.stop(Duration::from_secs(1)).await;
-        self.snapshots.keep().await;
-        self.replica.stop(LAST_GRACE).await;
+        self.snapshots.save().await;
+        self.replica.stop(SHUTDOWN_GRACE).await;
         self.audit.flush(Duration::from_secs(2));
         tracing::info!("stopped");
     }
 
     /// When the whole cluster stops, nobody takes over and all nodes stay members.
     async fn hand_over(&self) {
-        if self.snapshots.is_asked().await {
+        if self.snapshots.is_shutdown_requested().await {
             return;
         }
-        let cluster = self.live.load().cluster.clone();
+        let cluster = self.config.load().cluster.clone();
         castor_cluster::handover::wait(&self.handle, cluster.handover_timeout.0).await;
-        if let Some(questions) = self.questions.as_ref().filter(|_| cluster.leave_on_stop) {
-            castor_cluster::leave::announce(questions, &self.handle).await;
+        if let Some(queries) = self.queries.as_ref().filter(|_| cluster.leave_on_stop) {
+            castor_cluster::leave::announce(queries, &self.handle).await;
         }
     }
 }
 
 /// Reads the state folder, and then contacts the peers.
 async fn open_and_join(
-    checked: &Checked,
+    inputs: &NodeInputs,
     clock: &Clock,
     metrics: &Metrics,
-) -> Result<(Replica, Stored, VoterFile), AppError> {
-    let node = &checked.loaded.config.node;
-    let first_start = node.is_of_new_demo();
-    let voter_file = VoterFile::open(&node.state_folder, &checked.node)?;
-    let stored = documents::open(checked, clock, metrics)?;
-    checked
+) -> Result<(RunningReplica, LocalDocuments, VoterFile), AppError> {
+    let node = &inputs.loaded.config.node;
+    let first_start = node.is_fresh_demo_node();
+    let voter_file = VoterFile::open(&node.state_folder, &inputs.node)?;
+    let stored = documents::open(inputs, clock, metrics)?;
+    inputs
         .keys
         .check_documents(&stored)
         .map_err(|error| AppError::Configuration(vec![format!("node.state_folder: {error}")]))?;
     let replica =
-        Replica::start(checked, metrics.registry(), first_start, voter_file.names()).await?;
-    show_times(checked, metrics);
+        RunningReplica::start(inputs, metrics.registry(), first_start, voter_file.names()).await?;
+    record_certificate_expiry(inputs, metrics);
     Ok((replica, stored, voter_file))
 }
 
@@ -362,58 +372,63 @@ fn new_metrics(logging: Option<&Logging>) -> prometheus::Result<Metrics> {
 }
 
 /// Binds the listeners for people, for monitoring and for operators.
-fn bind_all(checked: &Checked) -> Result<[Listener; 3], AppError> {
-    let config = &checked.loaded.config;
-    let admin = Listen::Unix(config.ops.admin_socket.clone());
-    let bind = |listen: &Listen, group| server::bind(listen, group).map_err(AppError::bind);
+fn bind_all(inputs: &NodeInputs) -> Result<[Listener; 3], AppError> {
+    let config = &inputs.loaded.config;
+    let admin = ListenAddress::Unix(config.ops.admin_socket.clone());
+    let bind = |listen: &ListenAddress, group| {
+        server::bind(listen, group).map_err(AppError::from_bind_error)
+    };
     Ok([
         bind(&config.http.listen, None)?,
         bind(&config.ops.listen, None)?,
-        bind(&admin, checked.admin_group)?,
+        bind(&admin, inputs.admin_group)?,
     ])
 }
 
-fn within_budget(options: Options, config: &Config) -> Options {
-    let budget = MemoryBudget::of_process(config);
+fn with_memory_budget(options: ListenerOptions, config: &Config) -> ListenerOptions {
+    let budget = MemoryBudget::for_process(config);
     tracing::info!(
         password_threads = budget.password_threads,
         connections = budget.connections,
         store_mib = budget.store_bytes >> 20,
         "memory budget"
     );
-    Options {
-        admission: Some(Arc::new(Admission::new(&budget, config.http.max_body.0))),
+    ListenerOptions {
+        admission: Some(Arc::new(AdmissionControl::new(
+            &budget,
+            config.http.max_body.0,
+        ))),
         ..options
     }
 }
 
-fn log_places(http: &Listen, ops: &Listen, replica: &Replica) {
+fn log_listeners(http: &ListenAddress, ops: &ListenAddress, replica: &RunningReplica) {
     let cluster = replica.advertise();
     tracing::info!(node = %replica.handle().node(), %http, %ops, %cluster, "listening");
 }
 
 /// The limits for people and applications, and those for operators: few connections, and time for answers that wait for
 /// every node.
-fn limits(config: &Http) -> (Limits, Limits) {
-    let limits = Limits::from(config);
-    let few = Limits {
-        connections: OPS_CONNECTIONS,
-        request: ADMIN_TIME,
+fn listener_limits(config: &HttpConfig) -> (ListenerLimits, ListenerLimits) {
+    let limits = ListenerLimits::from(config);
+    let ops_limits = ListenerLimits {
+        connections: MAX_OPS_CONNECTIONS,
+        request: ADMIN_REQUEST_TIMEOUT,
         ..limits
     };
-    (limits, few)
+    (limits, ops_limits)
 }
 
 /// Shows in the metrics when certificates expire.
-fn show_times(checked: &Checked, metrics: &Metrics) {
-    if let Some(identity) = &checked.tls {
-        reloads::show_http_expiry(metrics, identity);
+fn record_certificate_expiry(inputs: &NodeInputs, metrics: &Metrics) {
+    if let Some(identity) = &inputs.tls {
+        reloads::record_http_expiry(metrics, identity);
     }
-    reloads::show_cluster_expiry(metrics, &checked.identity);
+    reloads::record_cluster_expiry(metrics, &inputs.identity);
 }
 
 /// Tells the service manager how far the bootstrap is, until it is complete.
-async fn tell_progress(handle: Handle) {
+async fn report_bootstrap_progress(handle: ReplicationHandle) {
     let mut progress = handle.progress();
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     loop {
@@ -424,7 +439,7 @@ async fn tell_progress(handle: Handle) {
         tokio::select! {
             done = bootstrapped => {
                 if done {
-                    lifecycle::tell_status("ready");
+                    lifecycle::notify_status("ready");
                 }
                 return;
             }
@@ -432,10 +447,10 @@ async fn tell_progress(handle: Handle) {
                 if let Ok(status) = handle.status().await {
                     let bootstrap = status.bootstrap;
                     if bootstrap.blocked.is_some() {
-                        lifecycle::tell_status("waiting for its peers: see castor status");
+                        lifecycle::notify_status("waiting for its peers: see castor status");
                         continue;
                     }
-                    lifecycle::tell_status(&format!(
+                    lifecycle::notify_status(&format!(
                         "bootstrapping: {} of 256 shards, {} tickets",
                         bootstrap.shards, bootstrap.entries
                     ));

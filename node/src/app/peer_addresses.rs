@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_proto::limits::MEMBERS_MAX;
-use castor_replication::driver::Present;
+use castor_proto::limits::MAX_MEMBERS;
+use castor_replication::driver::NetworkHandle;
 
 use castor_config::Config;
 use castor_util::files;
 
 /// The first line of the file. One address follows on each further line.
-const FORMAT: &str = "castor-peers-v1";
-const BYTES_MAX: u64 = 8 << 10;
+const HEADER: &str = "castor-peers-v1";
+const MAX_FILE_BYTES: u64 = 8 << 10;
 const INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn path(config: &Config) -> PathBuf {
@@ -22,16 +22,16 @@ pub(super) fn path(config: &Config) -> PathBuf {
 
 /// The stored addresses. They are only hints, so a missing or damaged file has none.
 pub(super) fn read(path: &Path) -> Vec<SocketAddr> {
-    let bytes = files::read_up_to(path, BYTES_MAX).unwrap_or_default();
+    let bytes = files::read_up_to(path, MAX_FILE_BYTES).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
-    let lines = text.strip_prefix(FORMAT).unwrap_or_default().lines();
+    let lines = text.strip_prefix(HEADER).unwrap_or_default().lines();
     let addresses = lines.filter_map(|line| line.parse().ok());
-    addresses.take(MEMBERS_MAX).collect()
+    addresses.take(MAX_MEMBERS).collect()
 }
 
 fn write(path: &Path, addresses: &[SocketAddr]) {
     let lines = addresses.iter().map(|address| format!("{address}\n"));
-    let text = format!("{FORMAT}\n{}", lines.collect::<String>());
+    let text = format!("{HEADER}\n{}", lines.collect::<String>());
     if let Err(error) = files::write(path, text.as_bytes(), files::PRIVATE) {
         tracing::warn!(
             error = format!("{error:#}"),
@@ -41,7 +41,7 @@ fn write(path: &Path, addresses: &[SocketAddr]) {
 }
 
 /// Stores the addresses whenever they change, until it is aborted.
-pub(super) async fn follow(path: PathBuf, network: Arc<Present>) {
+pub(super) async fn persist(path: PathBuf, network: Arc<NetworkHandle>) {
     let mut stored = Vec::new();
     let mut ticks = tokio::time::interval(INTERVAL);
     loop {
@@ -62,11 +62,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_format_is_read_and_anything_else_has_no_addresses() {
+    fn reads_version_1_and_ignores_other_content() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("peers");
         assert_eq!(read(&path), []);
-        let addresses = ["10.0.0.1:8445", "[fd00::1]:8445"].map(|at| at.parse().unwrap());
+        let addresses = ["10.0.0.1:8445", "[fd00::1]:8445"].map(|text| text.parse().unwrap());
         write(&path, &addresses);
         let text = std::fs::read_to_string(&path).unwrap();
         assert_eq!(text, "castor-peers-v1\n10.0.0.1:8445\n[fd00::1]:8445\n");

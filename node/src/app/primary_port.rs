@@ -9,26 +9,26 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::routers::Routers;
-use castor_config::{Config, Listen};
-use castor_ops::degraded::Degraded;
+use castor_config::{Config, ListenAddress};
+use castor_ops::degraded::DegradedState;
 use castor_ops::health::Health;
 use castor_ops::metrics::Metrics;
-use castor_ops::server::{self, Options, Running};
+use castor_ops::server::{self, ListenerOptions, RunningListener};
 
 /// Time between two looks at the node while the port is closed, and while it is open.
-const WHILE_CLOSED: Duration = Duration::from_millis(50);
-const WHILE_OPEN: Duration = Duration::from_millis(250);
+const POLL_WHILE_CLOSED: Duration = Duration::from_millis(50);
+const POLL_WHILE_OPEN: Duration = Duration::from_millis(250);
 
 /// The name under which a port that cannot be bound is reported.
-const PROBLEM: &str = "http.primary_listen";
+const STATUS_KEY: &str = "http.primary_listen";
 
 /// What the port serves.
 pub(super) struct PrimaryPort {
-    listen: Listen,
+    listen: ListenAddress,
     router: Router,
-    options: Options,
+    options: ListenerOptions,
     health: Health,
-    degraded: Degraded,
+    degraded: DegradedState,
 }
 
 /// The task that opens and closes the port.
@@ -52,7 +52,7 @@ impl PrimaryPort {
     pub(super) fn configure(
         config: &Config,
         routers: &Routers,
-        options: &Options,
+        options: &ListenerOptions,
         metrics: &Metrics,
     ) -> Option<Self> {
         Some(Self {
@@ -66,12 +66,12 @@ impl PrimaryPort {
 
     pub(super) fn start(self) -> PrimaryTask {
         let (stop, stopping) = oneshot::channel();
-        let task = tokio::spawn(self.follow(stopping));
+        let task = tokio::spawn(self.run(stopping));
         PrimaryTask { stop, task }
     }
 
-    async fn follow(self, mut stopping: oneshot::Receiver<Duration>) {
-        let mut open: Option<Running> = None;
+    async fn run(self, mut stopping: oneshot::Receiver<Duration>) {
+        let mut open: Option<RunningListener> = None;
         let mut closing = JoinSet::new();
         let mut was_primary = false;
         let mut has_failed = false;
@@ -87,9 +87,9 @@ impl PrimaryPort {
             }
             was_primary = is_primary;
             let pause = if open.is_some() || has_failed {
-                WHILE_OPEN
+                POLL_WHILE_OPEN
             } else {
-                WHILE_CLOSED
+                POLL_WHILE_CLOSED
             };
             tokio::select! {
                 grace = &mut stopping => break grace.unwrap_or_default(),
@@ -105,14 +105,14 @@ impl PrimaryPort {
     }
 
     /// A node that cannot bind this port still serves on `http.listen`, so that is reported and tried again.
-    fn open(&self, has_failed: &mut bool) -> Option<Running> {
+    fn open(&self, has_failed: &mut bool) -> Option<RunningListener> {
         let bound = server::bind(&self.listen, None);
         let problem = bound.as_ref().err().map(ToString::to_string);
         if let Some(problem) = problem.as_ref().filter(|_| !*has_failed) {
             tracing::error!(problem, "cannot open the primary port");
         }
         *has_failed = problem.is_some();
-        self.degraded.set(PROBLEM, problem);
+        self.degraded.set(STATUS_KEY, problem);
         let listener = bound.ok()?.into_primary();
         tracing::info!(listen = %self.listen, "primary port open");
         Some(server::run(

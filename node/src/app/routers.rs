@@ -9,27 +9,29 @@ use axum::extract::DefaultBodyLimit;
 use castor_replication::driver::Readiness;
 
 use super::AppError;
-use super::parts::Shared;
+use super::components::NodeComponents;
 use crate::routes;
-use castor_authn::{Chain, Throttle};
-use castor_config::{Config, Listen, Live};
-use castor_operators::account::Account;
+use castor_authn::{AuthenticatorChain, Throttle};
+use castor_config::{Config, ListenAddress, LiveConfig};
+use castor_operators::account::AccountSite;
 use castor_operators::actuator::{self, Actuator};
-use castor_operators::admin::{self, Access, Admin, DemoFill, RunSamlTrial, SamlReport};
+use castor_operators::admin::{
+    self, Admin, AdminAccess, DemoFillConfig, SamlPreviewFn, SamlReportFn,
+};
 use castor_operators::console::Console;
 use castor_ops::audit::{self, Audit};
 use castor_ops::health::{self, Health};
 use castor_ops::metrics::Metrics;
 use castor_ops::server::RequestMetrics;
-use castor_preflight::Checked;
-use castor_preflight::problem::may_pass;
-use castor_services::Registry;
-use castor_sso::factors::Factors;
+use castor_preflight::NodeInputs;
+use castor_preflight::problem::is_transient;
+use castor_services::ServiceRegistry;
+use castor_sso::factors::MfaManager;
 use castor_sso::gate::HookMetrics;
-use castor_sso::mail::{self, Mail};
+use castor_sso::mail::{self, Mailer};
 use castor_sso::sign_in::hand_back::HandBack;
+use castor_sso::sign_in::in_flight::InFlightRequests;
 use castor_sso::sign_in::pending::PendingLogins;
-use castor_sso::sign_in::under_way::UnderWay;
 use castor_sso::sign_in::{self, Sso};
 use castor_util::clock::{self, Clock};
 
@@ -58,23 +60,23 @@ impl Routers {
     /// # Errors
     ///
     /// A metric is registered already.
-    pub(super) fn build(checked: &Checked, shared: &Shared) -> Result<Self, AppError> {
-        let Shared {
-            live,
+    pub(super) fn build(inputs: &NodeInputs, shared: &NodeComponents) -> Result<Self, AppError> {
+        let NodeComponents {
+            config: live,
             handle,
             metrics,
             rng,
             ..
         } = shared;
         let registry = metrics.registry();
-        let (config, people) = (&checked.loaded.config, &shared.people);
-        let throttle = Throttle::new(handle.clone(), live.clone(), &people.handlers, registry)?;
-        let authn = Chain::new(&people.handlers, &people.sources, registry)?;
-        let factors = factors(checked, shared, &authn, &throttle)?;
-        let sso = Sso::new(sign_in::Parts {
+        let (config, accounts) = (&inputs.loaded.config, &shared.accounts);
+        let throttle = Throttle::new(handle.clone(), live.clone(), &accounts.handlers, registry)?;
+        let authn = AuthenticatorChain::new(&accounts.handlers, &accounts.sources, registry)?;
+        let factors = build_factors(inputs, shared, &authn, &throttle)?;
+        let sso = Sso::new(sign_in::SsoDependencies {
             config: live.clone(),
-            web: Arc::clone(&checked.web),
-            services: checked.services.registry(),
+            web: Arc::clone(&inputs.web),
+            services: inputs.services.registry(),
             authn,
             upstreams: shared.upstreams.clone(),
             throttle: throttle.clone(),
@@ -83,24 +85,24 @@ impl Routers {
             rng: rng.clone(),
             outbound: shared.outbound.clone(),
             slo: shared.slo.clone(),
-            under_way: UnderWay::register(registry)?,
+            in_flight: InFlightRequests::register(registry)?,
             hand_back: HandBack::register(registry)?,
-            pending: PendingLogins::register(registry, shared.questions.clone(), rng)?,
+            pending: PendingLogins::register(registry, shared.queries.clone(), rng)?,
             hook_metrics: HookMetrics::register(registry)?,
         });
         let sso = with_protocols(sso.with_factors(factors.clone()), shared);
         let requests = RequestMetrics::register(registry)?;
         let health = build_health(shared);
         let prefix = &config.http.prefix.0;
-        let doctor = shared.doctor.route(prefix, &health);
+        let doctor = shared.doctor.probe_router(prefix, &health);
         let probes = health.probes(prefix).merge(doctor);
-        let admin = operators(config, shared, throttle, &sso.services)
+        let admin = build_admin(config, shared, throttle, &sso.services)
             .with_health(health.clone())
             .with_factors(factors)
             .with_upstreams(&sso)
             .with_chain(&sso.authn)
-            .with_people(sso.authn.handlers());
-        let actuator = Actuator::new(actuator::Parts {
+            .with_account_sources(sso.authn.handlers());
+        let actuator = Actuator::new(actuator::ActuatorParts {
             admin: admin.clone(),
             sso: Arc::clone(&sso),
             handle: handle.clone(),
@@ -110,16 +112,16 @@ impl Routers {
         });
         let console = Console::new(Arc::clone(&sso), admin.clone())
             .map_err(|error| AppError::failed(error.to_string()))?;
-        let for_operators = |access| for_operators((&admin, &actuator), shared, access);
-        let over_tcp = for_operators(Access::over_tcp(config.ops.token.as_ref()));
-        let account = Account::new(Arc::clone(&sso), admin.clone())
+        let guarded = |access| operator_router((&admin, &actuator), shared, access);
+        let over_tcp = guarded(AdminAccess::over_tcp(config.ops.token.as_ref()));
+        let account = AccountSite::new(Arc::clone(&sso), admin.clone())
             .map_err(|error| AppError::failed(error.to_string()))?;
-        let others = protocol_routes(&sso, shared).merge(console.router().merge(account.router()));
+        let pages = protocol_routes(&sso, shared).merge(console.router().merge(account.router()));
         let body_limit = DefaultBodyLimit::max(config.http.max_body.0);
         Ok(Self {
-            http: routes::router(&sso, requests, body_limit, others, probes),
+            http: routes::router(&sso, requests, body_limit, pages, probes),
             ops: health::router(&health, metrics, live, over_tcp),
-            admin: for_operators(Access::Socket),
+            admin: guarded(AdminAccess::Socket),
             help_desk: admin.clone().help_desk_router(),
             sso,
             operators: admin,
@@ -128,68 +130,68 @@ impl Routers {
     }
 }
 
-fn protocol_routes(sso: &Arc<Sso>, shared: &Shared) -> Router {
+fn protocol_routes(sso: &Arc<Sso>, shared: &NodeComponents) -> Router {
     castor_cas::router(sso)
         .merge(shared.saml.router(sso))
         .merge(shared.oidc.router(sso))
 }
 
-fn build_health(shared: &Shared) -> Health {
+fn build_health(shared: &NodeComponents) -> Health {
     Health::new(shared.handle.clone())
         .with_degraded(shared.metrics.degraded.clone())
-        .with_drain_delay(shared.live.clone())
+        .with_drain_delay(shared.config.clone())
 }
 
 /// Lets applications of each protocol use the login page, and remembers what people allow them.
-fn with_protocols(sso: Sso, shared: &Shared) -> Arc<Sso> {
+fn with_protocols(sso: Sso, shared: &NodeComponents) -> Arc<Sso> {
     let sso = sso.with_consents(shared.documents.clone());
     let sso = shared.oidc.register(sso).with_protocol(shared.saml.clone());
     Arc::new(castor_cas::register(sso))
 }
 
 /// The endpoints for operators who pass `access`.
-fn for_operators(
+fn operator_router(
     (admin, actuator): (&Admin, &Actuator),
-    shared: &Shared,
-    access: Access,
+    shared: &NodeComponents,
+    access: AdminAccess,
 ) -> Router {
-    let lists = shared.lists.router(shared, admin, access.clone());
-    let own = admin.router(access.clone()).merge(lists);
-    own.merge(actuator.router(access))
+    let missing = shared.missing_entries.router(shared, admin, access.clone());
+    let router = admin.router(access.clone()).merge(missing);
+    router.merge(actuator.router(access))
 }
 
 /// Second factors, and the mail about them; `None` where nothing keeps documents.
-fn factors(
-    checked: &Checked,
-    shared: &Shared,
-    people: &Chain,
+fn build_factors(
+    inputs: &NodeInputs,
+    shared: &NodeComponents,
+    authn: &AuthenticatorChain,
     throttle: &Throttle,
-) -> prometheus::Result<Option<Factors>> {
-    let parts = mail::Parts {
-        config: shared.live.clone(),
-        web: Arc::clone(&checked.web),
-        people: people.clone(),
+) -> prometheus::Result<Option<MfaManager>> {
+    let parts = mail::MailerDependencies {
+        config: shared.config.clone(),
+        web: Arc::clone(&inputs.web),
+        sources: authn.clone(),
         tickets: shared.tickets.clone(),
         audit: shared.audit.clone(),
         rng: shared.rng.clone(),
     };
     let metrics = shared.metrics.registry();
-    let mail = Mail::new(parts, metrics, shared.mail_pauses)?;
+    let mail = Mailer::new(parts, metrics, shared.mail_pauses)?;
     let factors = shared.documents.clone().map(|documents| {
         let (tickets, rng) = (shared.tickets.clone(), shared.rng.clone());
-        Factors::new(documents, tickets, throttle.clone(), rng, metrics)
+        MfaManager::new(documents, tickets, throttle.clone(), rng, metrics)
     });
     Ok(factors.transpose()?.map(|factors| factors.with_mail(mail)))
 }
 
 /// What the interfaces for operators share.
-fn operators(
+fn build_admin(
     config: &Config,
-    shared: &Shared,
+    shared: &NodeComponents,
     throttle: Throttle,
-    services: &Arc<Registry>,
+    services: &Arc<ServiceRegistry>,
 ) -> Admin {
-    Admin::new(admin::Parts {
+    Admin::new(admin::AdminParts {
         handle: shared.handle.clone(),
         keys: shared.keys.clone(),
         snapshots: shared.snapshots.clone(),
@@ -197,58 +199,58 @@ fn operators(
         slo: shared.slo.clone(),
         throttle,
         prefix: config.http.prefix.0.clone(),
-        config: shared.live.clone(),
+        config: shared.config.clone(),
         services: Arc::clone(services),
     })
     .with_demo(demo_fill(config))
     .with_doctor(shared.doctor.clone())
     .with_documents(shared.documents.clone())
-    .with_questions(shared.questions.clone())
+    .with_peer_queries(shared.queries.clone())
     .with_voters(shared.voters.clone())
     .with_recorder(shared.recorder.clone())
     .with_saml(
         saml_report(shared),
-        saml_trial(shared, Arc::clone(services)),
+        saml_dry_run(shared, Arc::clone(services)),
     )
     .with_federation(shared.saml.clone(), shared.outbound.clone())
 }
 
-fn saml_report(shared: &Shared) -> SamlReport {
-    let (saml, live) = (shared.saml.clone(), shared.live.clone());
+fn saml_report(shared: &NodeComponents) -> SamlReportFn {
+    let (saml, live) = (shared.saml.clone(), shared.config.clone());
     let tickets = shared.tickets.clone();
     Arc::new(move || saml.report(&live.load(), clock::timestamp(tickets.date_now())))
 }
 
-fn saml_trial(shared: &Shared, services: Arc<Registry>) -> RunSamlTrial {
-    let (saml, live) = (shared.saml.clone(), shared.live.clone());
+fn saml_dry_run(shared: &NodeComponents, services: Arc<ServiceRegistry>) -> SamlPreviewFn {
+    let (saml, live) = (shared.saml.clone(), shared.config.clone());
     let tickets = shared.tickets.clone();
-    Arc::new(move |service, entity_id, person| {
+    Arc::new(move |service, entity_id, user| {
         let now = clock::timestamp(tickets.date_now());
         let runtime = tokio::runtime::Handle::current();
-        runtime.block_on(saml.prepare_trial(&services, entity_id, now));
-        saml.try_visit(&live.load(), now, service, entity_id, person)
+        runtime.block_on(saml.prepare_dry_run(&services, entity_id, now));
+        saml.dry_run(&live.load(), now, service, entity_id, user)
     })
 }
 
 /// What creating synthetic sessions needs, on a node of `castor demo`.
-fn demo_fill(config: &Config) -> Option<DemoFill> {
+fn demo_fill(config: &Config) -> Option<DemoFillConfig> {
     let tgt = &config.tickets.tgt;
     let folder = config.node.demo_folder.clone()?;
-    Some(DemoFill {
+    Some(DemoFillConfig {
         folder,
-        life_ms: tgt.max_life.as_millis(),
+        lifetime_ms: tgt.max_life.as_millis(),
         idle_ms: tgt.idle.as_millis(),
     })
 }
 
 /// Whether answers close their connection: they do while the node drains.
-pub fn closing(health: &Health) -> Arc<dyn Fn() -> bool + Send + Sync> {
+pub fn close_when_draining(health: &Health) -> Arc<dyn Fn() -> bool + Send + Sync> {
     let health = health.clone();
     Arc::new(move || health.readiness() == Readiness::Draining)
 }
 
 /// A request can call the login hook twice: for the login, and for the service.
-pub(super) fn hook_time(live: &Live) -> Arc<dyn Fn() -> Duration + Send + Sync> {
+pub(super) fn hook_time_allowance(live: &LiveConfig) -> Arc<dyn Fn() -> Duration + Send + Sync> {
     let live = live.clone();
     Arc::new(move || {
         let hook = &live.load().hook;
@@ -260,9 +262,9 @@ pub(super) fn hook_time(live: &Live) -> Arc<dyn Fn() -> Duration + Send + Sync> 
 
 /// Whether a connection is closed before its TLS handshake: that of a reverse proxy is, until the node has started.
 /// The proxy then takes even a POST to another node. Probes from other addresses still get an answer.
-pub(super) fn turns_away(
+pub(super) fn reject_proxies_until_ready(
     health: &Health,
-    live: &Live,
+    live: &LiveConfig,
 ) -> Arc<dyn Fn(IpAddr) -> bool + Send + Sync> {
     let (health, live) = (health.clone(), live.clone());
     Arc::new(move |ip| {
@@ -283,25 +285,25 @@ pub(super) fn turns_away(
 ///
 /// When it cannot be opened.
 pub fn open_audit(
-    checked: &Checked,
-    http: &Listen,
+    inputs: &NodeInputs,
+    http: &ListenAddress,
     clock: &Clock,
     metrics: &Metrics,
 ) -> Result<Audit, AppError> {
     let server: Option<IpAddr> = match http {
-        Listen::Tcp(address) => Some(address.ip()),
-        Listen::Unix(_) => None,
+        ListenAddress::Tcp(address) => Some(address.ip()),
+        ListenAddress::Unix(_) => None,
     };
-    let place = audit::NodeAddress {
-        node: checked.node.to_string(),
+    let address = audit::AuditOrigin {
+        node: inputs.node.to_string(),
         server,
     };
-    let config = &checked.loaded.config;
+    let config = &inputs.loaded.config;
     let file = config.node.state_folder.join("audit-waiting");
     let (clock, registry) = (clock.clone(), metrics.registry());
-    let started = audit::start_with(&config.audit, Some(file), place, clock, registry);
+    let started = audit::start_with_spool(&config.audit, Some(file), address, clock, registry);
     started.map_err(|error| match &error {
-        audit::AuditError::Open { error: why, .. } if !may_pass(why) => {
+        audit::AuditError::Open { error: cause, .. } if !is_transient(cause) => {
             AppError::Configuration(vec![error.to_string()])
         }
         _ => AppError::failed(error.to_string()),

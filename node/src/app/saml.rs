@@ -3,41 +3,41 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use castor_documents::Version;
+use castor_documents::DocumentVersion;
 use castor_replication::driver::Readiness;
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use zeroize::Zeroizing;
 
-use super::parts::Shared;
+use super::components::NodeComponents;
 use castor_cluster::documents::{Documents, OIDC_KEY, SAML_KEY};
 use castor_cluster::tickets::Tickets;
-use castor_oidc_provider::Oidc;
+use castor_oidc_provider::OidcServer;
 use castor_ops::metrics::Metrics;
-use castor_saml_idp::Saml;
-use castor_services::Registry;
+use castor_saml_idp::SamlIdp;
+use castor_services::ServiceRegistry;
 use castor_util::clock;
 
 /// How often files are looked at, and what is due to be fetched.
-const PAUSE: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What the identity provider is made from; cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct Sources {
-    oidc: Oidc,
-    saml: Saml,
-    services: Arc<Registry>,
+pub(super) struct IdpRefresher {
+    oidc: OidcServer,
+    saml: SamlIdp,
+    services: Arc<ServiceRegistry>,
     documents: Option<Documents>,
     tickets: Tickets,
     metrics: Metrics,
     /// A digest of the keys in force. Locked while all is read: an older state must not replace a newer one.
-    reading: Arc<Mutex<Option<blake3::Hash>>>,
+    keys_digest: Arc<Mutex<Option<blake3::Hash>>>,
 }
 
-impl Sources {
+impl IdpRefresher {
     /// Keys come from the documents, metadata from where the definitions say. The metrics show what is wrong, and what ends when.
-    pub(super) fn new(shared: &Shared, services: Arc<Registry>) -> Self {
+    pub(super) fn new(shared: &NodeComponents, services: Arc<ServiceRegistry>) -> Self {
         Self {
             oidc: shared.oidc.clone(),
             saml: shared.saml.clone(),
@@ -45,65 +45,68 @@ impl Sources {
             documents: shared.documents.clone(),
             tickets: shared.tickets.clone(),
             metrics: shared.metrics.clone(),
-            reading: Arc::default(),
+            keys_digest: Arc::default(),
         }
     }
 
     /// Reads them again.
-    pub(super) async fn read(&self) {
+    pub(super) async fn refresh(&self) {
         let this = self.clone();
-        let reading = tokio::task::spawn_blocking(move || this.read_now());
-        if let Err(error) = reading.await {
+        let task = tokio::task::spawn_blocking(move || this.refresh_blocking());
+        if let Err(error) = task.await {
             tracing::error!(%error, "reading SAML keys and metadata was cut short");
         }
     }
 
-    fn read_now(&self) {
-        let mut in_force = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
-        let (oidc, saml) = (self.keys(OIDC_KEY), self.keys(SAML_KEY));
+    fn refresh_blocking(&self) {
+        let mut loaded = self
+            .keys_digest
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let (oidc, saml) = (self.decrypt_keys(OIDC_KEY), self.decrypt_keys(SAML_KEY));
         let mut hasher = blake3::Hasher::new();
         for key in oidc.iter().chain(&saml) {
             hasher.update(key.as_bytes());
         }
         let digest = hasher.finalize();
         // Parsing an RSA key costs as much as twenty tickets.
-        if *in_force != Some(digest) {
-            self.oidc.refresh(&oidc);
+        if *loaded != Some(digest) {
+            self.oidc.set_keys(&oidc);
             self.saml.set_keys(&saml);
-            *in_force = Some(digest);
+            *loaded = Some(digest);
         }
         let now = clock::timestamp(self.tickets.date_now());
         self.saml.refresh(&self.services, now);
-        let (state, metrics) = (self.saml.state(now), &self.metrics);
+        let (state, metrics) = (self.saml.health(now), &self.metrics);
         let seconds = |end: Option<Timestamp>| end.map(|end| end.as_second() as f64);
-        if let Some(end) = seconds(state.certificate_ends) {
+        if let Some(end) = seconds(state.certificate_expires_at) {
             let expiry = &metrics.certificate_expiry;
             expiry.with_label_values(&["saml"]).set(end);
         }
         let metadata = [
-            (&metrics.saml_metadata_expiry, state.metadata_ends),
-            (&metrics.saml_metadata_fetched, state.metadata_fetched),
+            (&metrics.saml_metadata_expiry, state.metadata_expires_at),
+            (&metrics.saml_metadata_fetched, state.oldest_metadata_fetch),
         ];
-        for (gauge, at) in metadata {
-            gauge.set(seconds(at).unwrap_or(0.0));
+        for (gauge, time) in metadata {
+            gauge.set(seconds(time).unwrap_or(0.0));
         }
         metrics
             .saml_metadata_failing
-            .set(state.metadata_failing as f64);
+            .set(state.failing_sources as f64);
         metrics.degraded.set("saml", state.problems);
     }
 
     /// The keys among the documents of this kind that this node can open.
-    fn keys(&self, kind: &str) -> Vec<Zeroizing<String>> {
+    fn decrypt_keys(&self, kind: &str) -> Vec<Zeroizing<String>> {
         let Some(documents) = &self.documents else {
             return Vec::new();
         };
         let stored = documents.versions().read();
-        let versions: Vec<Version> = stored.of_kind(kind).cloned().collect();
+        let versions: Vec<DocumentVersion> = stored.by_kind(kind).cloned().collect();
         drop(stored);
         let mut keys = Vec::new();
         for version in versions {
-            match documents.plain(&version) {
+            match documents.plaintext(&version) {
                 Ok(key) => keys.extend(key),
                 Err(error) => tracing::error!(%error, kind, "a key cannot be decrypted"),
             }
@@ -112,29 +115,29 @@ impl Sources {
     }
 
     /// Follows changes of definitions, files and servers. A server that does not answer delays nothing else.
-    pub(super) async fn follow(self) {
+    pub(super) async fn run(self) {
         let files = async {
-            let mut definitions = self.services.changes();
+            let mut definitions = self.services.subscribe();
             loop {
-                self.read().await;
-                if !wait(&mut definitions).await {
+                self.refresh().await;
+                if !wait_for_change(&mut definitions).await {
                     return;
                 }
             }
         };
         let servers = async {
-            let mut definitions = self.services.changes();
-            let mut rounds = JoinSet::new();
+            let mut definitions = self.services.subscribe();
+            let mut downloads = JoinSet::new();
             loop {
-                while rounds.try_join_next().is_some() {}
+                while downloads.try_join_next().is_some() {}
                 // Before that it cannot store what it fetches.
                 if self.tickets.readiness() == Readiness::Ready {
                     let now = clock::timestamp(self.tickets.date_now());
                     let (saml, services) = (self.saml.clone(), Arc::clone(&self.services));
                     // A download may take an hour. A round lasts only as long as those that it has begun.
-                    rounds.spawn(async move { saml.fetch_due(&services, now).await });
+                    downloads.spawn(async move { saml.fetch_due(&services, now).await });
                 }
-                if !wait(&mut definitions).await {
+                if !wait_for_change(&mut definitions).await {
                     return;
                 }
             }
@@ -144,9 +147,9 @@ impl Sources {
 }
 
 /// Waits for other definitions, or a few seconds. Returns `false` if there will be none.
-async fn wait(definitions: &mut watch::Receiver<()>) -> bool {
+async fn wait_for_change(definitions: &mut watch::Receiver<()>) -> bool {
     tokio::select! {
         changed = definitions.changed() => changed.is_ok(),
-        () = tokio::time::sleep(PAUSE) => true,
+        () = tokio::time::sleep(POLL_INTERVAL) => true,
     }
 }

@@ -8,145 +8,151 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use castor_documents::{Id, Version};
+use castor_documents::{DocumentId, DocumentVersion};
 use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 use serde::{Deserialize, Serialize};
 
-use castor_cluster::documents::{CONSENT, Change, ChangeRefusal, Documents, Seen};
+use castor_cluster::documents::{
+    CONSENT, DocumentChange, DocumentChangeError, Documents, Precondition,
+};
 use castor_user::{AccountId, User, UserName};
 use castor_util::boxed;
 
 /// What a node tells the others that asks people, and remembers what they say.
-pub(crate) const KNOWN_AS: &str = "consent";
+pub(crate) const CONSENT_FEATURE: &str = "consent";
 /// The same for a node that tells people what a SAML application learns.
-pub const TELLS: &str = "attribute-notice";
+pub const NOTICE_FEATURE: &str = "attribute-notice";
 /// What stands before an application of which a person was told, and not asked. So a notice never counts as a consent, and an
 /// older release keeps the difference.
-const NOTICE: &str = "notice:";
+const NOTICE_PREFIX: &str = "notice:";
 
 /// Most bytes of what one person has allowed, before compression. That is enough for about a hundred applications.
-const BYTES_MAX: usize = 16 << 10;
+const MAX_RECORD_BYTES: usize = 16 << 10;
 /// The best that is still fast for so few bytes.
-const COMPRESSION: u8 = 9;
+const COMPRESSION_LEVEL: u8 = 9;
 /// How often a change begins anew because another one was faster.
-const ATTEMPTS: usize = 5;
+const MAX_WRITE_ATTEMPTS: usize = 5;
 /// Most revocations that are kept for one user. The oldest are dropped.
-const REVOKED_MAX: usize = 32;
+const MAX_REVOCATIONS: usize = 32;
 
 /// The author. The real one is in the document, which is sealed.
-const CASTOR: &str = "castor";
+const SYSTEM_AUTHOR: &str = "castor";
 
 /// What an application is about to learn about a person.
 #[derive(Clone, Debug)]
-pub struct Disclosure {
-    /// What the application calls itself, such as a client id; for a notice, what [`noticed`] reads.
-    pub application: String,
+pub struct ConsentRequest {
+    /// What the application calls itself, such as a client id; for a notice, what [`strip_notice_prefix`] reads.
+    pub service: String,
     /// The scopes for which it asks; with `offline_access` if it can read all this again later.
     pub scopes: BTreeSet<String>,
     /// The attributes, each with its values.
     pub attributes: Vec<(String, Vec<String>)>,
     /// Whether the person is asked whatever they have allowed before.
-    pub asks_again: bool,
+    pub force_prompt: bool,
 }
 
 /// What a person has allowed one application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Allowed {
+pub struct ServiceConsent {
     /// What the application calls itself.
-    pub application: String,
+    #[serde(rename = "application")]
+    pub service: String,
     /// The scopes for which it may ask.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub scopes: BTreeSet<String>,
     /// The names of the attributes that it may learn, with whatever values.
     pub attributes: BTreeSet<String>,
     /// When the person said so, in milliseconds since 1970.
-    pub at: u64,
+    #[serde(rename = "at")]
+    pub granted_at: u64,
 }
 
 /// The document of a person.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Answers {
+pub struct ConsentRecord {
     /// The user name.
-    pub person: UserName,
+    #[serde(rename = "person")]
+    pub user: UserName,
     /// The id that a source has for the person; empty where the name has to do.
     #[serde(default)]
     pub owner: String,
     /// The latest answer comes last.
-    pub allowed: Vec<Allowed>,
+    #[serde(rename = "allowed")]
+    pub consents: Vec<ServiceConsent>,
     /// The date at which the user last took back the consent for a client. Its earlier tokens stay invalid.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revoked: BTreeMap<String, u64>,
 }
 
 /// The application of a notice; `None` for that of a consent.
-pub fn noticed(application: &str) -> Option<&str> {
-    application.strip_prefix(NOTICE)
+pub fn strip_notice_prefix(service: &str) -> Option<&str> {
+    service.strip_prefix(NOTICE_PREFIX)
 }
 
-impl Disclosure {
+impl ConsentRequest {
     /// Something of which the person is told, without a question.
-    pub fn notice(application: &str, attributes: Vec<(String, Vec<String>)>) -> Self {
+    pub fn notice(service: &str, attributes: Vec<(String, Vec<String>)>) -> Self {
         Self {
-            application: format!("{NOTICE}{application}"),
+            service: format!("{NOTICE_PREFIX}{service}"),
             scopes: BTreeSet::new(),
             attributes,
-            asks_again: false,
+            force_prompt: false,
         }
     }
 
     /// What the person allows by agreeing.
-    pub fn allowed(&self, at: u64) -> Allowed {
+    pub fn to_consent(&self, granted_at: u64) -> ServiceConsent {
         let names = self.attributes.iter().map(|(name, _)| name.clone());
-        Allowed {
-            application: self.application.clone(),
+        ServiceConsent {
+            service: self.service.clone(),
             scopes: self.scopes.clone(),
             attributes: names.collect(),
-            at,
+            granted_at,
         }
     }
 
     /// Stands for what the person is asked, so that nobody agrees to more than a page has shown.
     pub fn digest(&self) -> u64 {
-        let asked = serde_json::to_vec(&self.allowed(0)).unwrap_or_default();
+        let json = serde_json::to_vec(&self.to_consent(0)).unwrap_or_default();
         let mut digest = [0; 8];
         blake3::Hasher::new()
-            .update(&asked)
+            .update(&json)
             .finalize_xof()
             .fill(&mut digest);
         u64::from_be_bytes(digest)
     }
 }
 
-impl Answers {
+impl ConsentRecord {
     /// Reads a document.
     ///
     /// # Errors
     /// Why it has no answers.
-    pub fn read(content: &str) -> Result<Self, String> {
+    pub fn decode(content: &str) -> Result<Self, String> {
         let bytes = URL_SAFE_NO_PAD.decode(content);
         let bytes = bytes.map_err(|error| error.to_string())?;
-        let json = decompress_to_vec_with_limit(&bytes, BYTES_MAX);
+        let json = decompress_to_vec_with_limit(&bytes, MAX_RECORD_BYTES);
         let json = json.map_err(|error| error.to_string())?;
         serde_json::from_slice(&json).map_err(|error| error.to_string())
     }
 
     /// The document, without the oldest answers if it would be too long; `None` if there is no answer.
-    fn write(&mut self) -> Option<String> {
-        while !(self.allowed.is_empty() && self.revoked.is_empty()) {
+    fn encode(&mut self) -> Option<String> {
+        while !(self.consents.is_empty() && self.revoked.is_empty()) {
             let json = serde_json::to_vec(self).ok()?;
-            if json.len() <= BYTES_MAX {
-                return Some(URL_SAFE_NO_PAD.encode(compress_to_vec(&json, COMPRESSION)));
+            if json.len() <= MAX_RECORD_BYTES {
+                return Some(URL_SAFE_NO_PAD.encode(compress_to_vec(&json, COMPRESSION_LEVEL)));
             }
-            self.allowed.first()?;
-            self.allowed.remove(0);
+            self.consents.first()?;
+            self.consents.remove(0);
         }
         None
     }
 
     /// Whether these are the answers of the person who has the name now.
-    fn are_of(&self, identity: &AccountId) -> bool {
-        match identity {
+    fn belongs_to(&self, account: &AccountId) -> bool {
+        match account {
             AccountId::Known(id) => self.owner == *id,
             AccountId::NotSupported => self.owner.is_empty(),
             // People would be asked again and again while a directory is silent.
@@ -155,109 +161,115 @@ impl Answers {
     }
 
     /// What an application may learn.
-    fn of(&self, application: &str) -> Option<&Allowed> {
-        let mut allowed = self.allowed.iter();
-        allowed.find(|one| one.application == application)
+    fn find(&self, service: &str) -> Option<&ServiceConsent> {
+        let mut consents = self.consents.iter();
+        consents.find(|consent| consent.service == service)
     }
 
-    fn cover(&self, wanted: &Disclosure) -> bool {
-        let wanted = wanted.allowed(0);
-        self.of(&wanted.application).is_some_and(|one| {
-            one.scopes.is_superset(&wanted.scopes) && one.attributes.is_superset(&wanted.attributes)
+    fn covers(&self, request: &ConsentRequest) -> bool {
+        let request = request.to_consent(0);
+        self.find(&request.service).is_some_and(|consent| {
+            consent.scopes.is_superset(&request.scopes)
+                && consent.attributes.is_superset(&request.attributes)
         })
     }
 
     /// Adds an answer to what the application was allowed before: it may ask for this today, and for that tomorrow.
-    fn add(&mut self, mut new: Allowed) {
-        if let Some(before) = self.of(&new.application).cloned() {
-            new.scopes.extend(before.scopes);
-            new.attributes.extend(before.attributes);
+    fn insert(&mut self, mut consent: ServiceConsent) {
+        if let Some(previous) = self.find(&consent.service).cloned() {
+            consent.scopes.extend(previous.scopes);
+            consent.attributes.extend(previous.attributes);
         }
-        self.remove(&new.application);
-        self.allowed.push(new);
+        self.remove(&consent.service);
+        self.consents.push(consent);
     }
 
-    fn revoke(&mut self, application: &str, now: u64) {
-        if self.of(application).is_some() && noticed(application).is_none() {
-            self.revoked.insert(application.to_owned(), now);
+    fn revoke(&mut self, service: &str, now: u64) {
+        if self.find(service).is_some() && strip_notice_prefix(service).is_none() {
+            self.revoked.insert(service.to_owned(), now);
         }
-        if self.revoked.len() > REVOKED_MAX {
+        if self.revoked.len() > MAX_REVOCATIONS {
             let oldest = self.revoked.values().min().copied();
             self.revoked.retain(|_, date| Some(*date) != oldest);
         }
-        self.remove(application);
+        self.remove(service);
     }
 
-    fn remove(&mut self, application: &str) {
-        self.allowed.retain(|one| one.application != application);
+    fn remove(&mut self, service: &str) {
+        self.consents.retain(|consent| consent.service != service);
     }
 }
 
 /// Where the answers of a person are. The name itself stays out of the place, which is not sealed.
-fn place(person: &UserName) -> Id {
-    derive_place("castor 2026 consent v1", person.key().as_bytes())
+fn document_id(user: &UserName) -> DocumentId {
+    derive_document_id("castor 2026 consent v1", user.key().as_bytes())
 }
 
 /// Where they are if a user whose name differs only in case has taken that place.
-fn exact_place(user: &UserName) -> Id {
-    derive_place(
+fn exact_document_id(user: &UserName) -> DocumentId {
+    derive_document_id(
         "castor 2026 consent by exact name v1",
         user.as_str().as_bytes(),
     )
 }
 
-fn derive_place(context: &str, name: &[u8]) -> Id {
+fn derive_document_id(context: &str, name: &[u8]) -> DocumentId {
     let mut hasher = blake3::Hasher::new_derive_key(context);
     hasher.update(name);
     let mut digest = [0; 16];
     hasher.finalize_xof().fill(&mut digest);
-    Id::new(CONSENT, format!("{:032x}", u128::from_be_bytes(digest)))
+    DocumentId::new(CONSENT, format!("{:032x}", u128::from_be_bytes(digest)))
 }
 
 /// The answers of all people; cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Consents(Documents);
+pub struct ConsentStore(Documents);
 
-impl Consents {
+impl ConsentStore {
     /// Keeps them in `documents`.
     pub fn new(documents: Documents) -> Self {
         Self(documents)
     }
 
     /// The id of a user's document, and its latest version.
-    fn locate(&self, user: &UserName, account: &AccountId) -> (Id, Option<Version>) {
-        let (exact, usual) = (exact_place(user), place(user));
+    fn locate(
+        &self,
+        user: &UserName,
+        account: &AccountId,
+    ) -> (DocumentId, Option<DocumentVersion>) {
+        let (exact, usual) = (exact_document_id(user), document_id(user));
         if let Some(version) = self.latest(&exact) {
             return (exact, Some(version));
         }
         let version = self.latest(&usual);
-        match version.as_ref().map(|version| self.open(version)) {
-            Some(Ok(answers))
-                if answers.person != *user && account.id() != Some(&answers.owner) =>
-            {
+        match version.as_ref().map(|version| self.decrypt(version)) {
+            Some(Ok(record)) if record.user != *user && account.id() != Some(&record.owner) => {
                 (exact, None)
             }
             _ => (usual, version),
         }
     }
 
-    fn read(&self, user: &UserName, account: &AccountId) -> Option<Answers> {
-        self.open(&self.locate(user, account).1?).ok()
+    fn read(&self, user: &UserName, account: &AccountId) -> Option<ConsentRecord> {
+        self.decrypt(&self.locate(user, account).1?).ok()
     }
 
-    fn latest(&self, id: &Id) -> Option<Version> {
+    fn latest(&self, id: &DocumentId) -> Option<DocumentVersion> {
         let latest = self.0.versions().read().latest(id).cloned();
         latest.filter(|version| version.content().is_some())
     }
 
-    fn open(&self, version: &Version) -> Result<Answers, String> {
-        let content = self.0.plain(version).map_err(|error| error.to_string())?;
-        Answers::read(&content.unwrap_or_default())
+    fn decrypt(&self, version: &DocumentVersion) -> Result<ConsentRecord, String> {
+        let content = self
+            .0
+            .plaintext(version)
+            .map_err(|error| error.to_string())?;
+        ConsentRecord::decode(&content.unwrap_or_default())
     }
 
     /// What somebody has allowed under this name, whoever that was; `None` if there is nothing that this node can read.
-    pub fn under(&self, person: &UserName) -> Option<Answers> {
-        self.read(person, &AccountId::Unknown)
+    pub fn find_by_name(&self, user: &UserName) -> Option<ConsentRecord> {
+        self.read(user, &AccountId::Unknown)
     }
 
     /// When a user last took back the consent for a client.
@@ -269,36 +281,43 @@ impl Consents {
     }
 
     /// What a person has allowed.
-    pub fn of(&self, person: &UserName, identity: &AccountId) -> Vec<Allowed> {
-        let answers = self.read(person, identity);
-        let answers = answers.filter(|answers| answers.are_of(identity));
-        answers.map(|answers| answers.allowed).unwrap_or_default()
+    pub fn list_for_user(&self, user: &UserName, account: &AccountId) -> Vec<ServiceConsent> {
+        let record = self.read(user, account);
+        let record = record.filter(|record| record.belongs_to(account));
+        record.map(|record| record.consents).unwrap_or_default()
     }
 
     /// The answers of at most `most` people, from the place behind `after` on, and the last place if there are more. Those that
     /// cannot be opened are left out.
-    pub fn some(&self, after: &str, most: usize) -> (Vec<Answers>, Option<String>) {
+    pub fn list_page(&self, after: &str, limit: usize) -> (Vec<ConsentRecord>, Option<String>) {
         let stored = self.0.versions().read();
-        let behind = stored.of_kind(CONSENT).filter(|one| *one.id().key > *after);
-        let versions: Vec<Version> = behind.take(most).cloned().collect();
+        let remaining = stored
+            .by_kind(CONSENT)
+            .filter(|version| *version.id().key > *after);
+        let versions: Vec<DocumentVersion> = remaining.take(limit).cloned().collect();
         drop(stored);
-        let last = versions.last().filter(|_| versions.len() == most);
-        let opened = versions.iter().filter_map(|one| self.open(one).ok());
-        (opened.collect(), last.map(|one| one.id().key.clone()))
+        let last = versions.last().filter(|_| versions.len() == limit);
+        let records = versions
+            .iter()
+            .filter_map(|version| self.decrypt(version).ok());
+        (
+            records.collect(),
+            last.map(|version| version.id().key.clone()),
+        )
     }
 
     /// Whether a person has allowed all this. `identify` asks the directory, and only if it matters.
-    pub async fn cover(
+    pub async fn covers(
         &self,
         user: &User,
-        wanted: &Disclosure,
+        request: &ConsentRequest,
         identify: impl Future<Output = AccountId>,
     ) -> bool {
         match self
             .read(&user.name, &user.login.account_id)
-            .filter(|answers| answers.cover(wanted))
+            .filter(|record| record.covers(request))
         {
-            Some(answers) => answers.are_of(&identify.await),
+            Some(record) => record.belongs_to(&identify.await),
             None => false,
         }
     }
@@ -306,77 +325,81 @@ impl Consents {
     /// Remembers an answer.
     ///
     /// # Errors
-    /// [`ChangeRefusal`]: the person will be asked again.
+    /// [`DocumentChangeError`]: the person will be asked again.
     #[boxed]
-    pub async fn allow(
+    pub async fn grant(
         &self,
-        person: &UserName,
-        identity: &AccountId,
-        allowed: Allowed,
-    ) -> Result<(), ChangeRefusal> {
-        let add = |answers: &mut Answers| answers.add(allowed.clone());
-        self.change(person, identity, add).await
+        user: &UserName,
+        account: &AccountId,
+        consent: ServiceConsent,
+    ) -> Result<(), DocumentChangeError> {
+        let add = |record: &mut ConsentRecord| record.insert(consent.clone());
+        self.update(user, account, add).await
     }
 
     /// Forgets what an application may learn.
     ///
     /// # Errors
-    /// [`ChangeRefusal`]: it still may.
+    /// [`DocumentChangeError`]: it still may.
     #[boxed]
-    pub async fn take_back(
+    pub async fn revoke(
         &self,
-        person: &UserName,
-        identity: &AccountId,
-        application: &str,
+        user: &UserName,
+        account: &AccountId,
+        service: &str,
         now: u64,
-    ) -> Result<(), ChangeRefusal> {
-        let remove = |answers: &mut Answers| answers.revoke(application, now);
-        self.change(person, identity, remove).await
+    ) -> Result<(), DocumentChangeError> {
+        let remove = |record: &mut ConsentRecord| record.revoke(service, now);
+        self.update(user, account, remove).await
     }
 
     /// Forgets all answers under a name.
     ///
     /// # Errors
-    /// [`ChangeRefusal`]
+    /// [`DocumentChangeError`]
     #[boxed]
-    pub async fn forget(&self, person: &UserName) -> Result<(), ChangeRefusal> {
-        let forget = Change {
-            id: self.locate(person, &AccountId::Unknown).0,
+    pub async fn delete_all(&self, user: &UserName) -> Result<(), DocumentChangeError> {
+        let deletion = DocumentChange {
+            id: self.locate(user, &AccountId::Unknown).0,
             content: None,
-            seen: Seen::Any,
+            precondition: Precondition::Any,
         };
-        self.0.change(vec![forget], CASTOR).await.map(drop)
+        self.0.commit(vec![deletion], SYSTEM_AUTHOR).await.map(drop)
     }
 
-    async fn change(
+    async fn update(
         &self,
-        person: &UserName,
-        identity: &AccountId,
-        change: impl Fn(&mut Answers),
-    ) -> Result<(), ChangeRefusal> {
-        for _ in 0..ATTEMPTS {
-            let (id, latest) = self.locate(person, identity);
-            let before = latest.as_ref().map(|version| self.open(version));
-            let before = before.transpose().map_err(ChangeRefusal::Wrong)?;
-            let mut answers = before
-                .filter(|answers| answers.are_of(identity))
-                .unwrap_or_else(|| Answers {
-                    owner: identity.id().unwrap_or_default().to_owned(),
-                    ..Answers::default()
+        user: &UserName,
+        account: &AccountId,
+        change: impl Fn(&mut ConsentRecord),
+    ) -> Result<(), DocumentChangeError> {
+        for _ in 0..MAX_WRITE_ATTEMPTS {
+            let (id, latest) = self.locate(user, account);
+            let previous = latest.as_ref().map(|version| self.decrypt(version));
+            let previous = previous
+                .transpose()
+                .map_err(DocumentChangeError::Rejected)?;
+            let mut record = previous
+                .filter(|record| record.belongs_to(account))
+                .unwrap_or_else(|| ConsentRecord {
+                    owner: account.id().unwrap_or_default().to_owned(),
+                    ..ConsentRecord::default()
                 });
-            person.clone_into(&mut answers.person);
-            change(&mut answers);
-            let wanted = Change {
+            user.clone_into(&mut record.user);
+            change(&mut record);
+            let write = DocumentChange {
                 id,
-                content: answers.write(),
-                seen: latest.map_or(Seen::Nothing, |one| Seen::Version(one.stamp().clone())),
+                content: record.encode(),
+                precondition: latest.map_or(Precondition::Absent, |version| {
+                    Precondition::Version(version.stamp().clone())
+                }),
             };
-            match self.0.change(vec![wanted], CASTOR).await {
-                Err(ChangeRefusal::Overtaken(_) | ChangeRefusal::Gone) => {}
-                done => return done.map(drop),
+            match self.0.commit(vec![write], SYSTEM_AUTHOR).await {
+                Err(DocumentChangeError::Conflict(_) | DocumentChangeError::NotFound) => {}
+                result => return result.map(drop),
             }
         }
-        Err(ChangeRefusal::NotReady)
+        Err(DocumentChangeError::NotReady)
     }
 }
 
@@ -384,26 +407,27 @@ impl Consents {
 mod tests {
     use super::*;
 
-    fn wanted(application: &str, scopes: &[&str], attributes: &[&str]) -> Disclosure {
+    fn request(service: &str, scopes: &[&str], attributes: &[&str]) -> ConsentRequest {
         let value = || vec!["value".to_owned()];
-        Disclosure {
-            application: application.to_owned(),
+        ConsentRequest {
+            service: service.to_owned(),
             scopes: scopes.iter().map(|&scope| scope.to_owned()).collect(),
             attributes: attributes
                 .iter()
                 .map(|&name| (name.to_owned(), value()))
                 .collect(),
-            asks_again: false,
+            force_prompt: false,
         }
     }
 
     #[test]
-    fn an_answer_covers_what_was_allowed_and_no_more() {
-        let mut answers = Answers::default();
-        answers.add(wanted("wiki", &["openid"], &["sub", "email"]).allowed(1));
-        answers.add(wanted("wiki", &["openid", "phone"], &["sub", "phone_number"]).allowed(2));
-        answers.add(wanted("notes", &["openid"], &["sub"]).allowed(3));
-        for (application, scopes, attributes, is_covered) in [
+    fn consent_covers_only_granted_scopes_and_attributes() {
+        let mut record = ConsentRecord::default();
+        record.insert(request("wiki", &["openid"], &["sub", "email"]).to_consent(1));
+        record
+            .insert(request("wiki", &["openid", "phone"], &["sub", "phone_number"]).to_consent(2));
+        record.insert(request("notes", &["openid"], &["sub"]).to_consent(3));
+        for (service, scopes, attributes, is_covered) in [
             ("wiki", &["openid"][..], &["sub"][..], true),
             ("wiki", &["phone"], &["email", "phone_number"], true),
             ("wiki", &["openid", "profile"], &["sub"], false),
@@ -411,61 +435,61 @@ mod tests {
             ("notes", &["openid"], &["email"], false),
             ("other", &[], &[], false),
         ] {
-            let wanted = wanted(application, scopes, attributes);
-            assert_eq!(answers.cover(&wanted), is_covered, "{wanted:?}");
+            let request = request(service, scopes, attributes);
+            assert_eq!(record.covers(&request), is_covered, "{request:?}");
         }
-        answers.remove("wiki");
-        assert!(answers.of("wiki").is_none() && answers.of("notes").is_some());
+        record.remove("wiki");
+        assert!(record.find("wiki").is_none() && record.find("notes").is_some());
     }
 
     #[test]
-    fn only_the_same_person_has_the_answers_under_a_name() {
+    fn record_belongs_only_to_its_account() {
         let id = |value: &str| AccountId::new("ldap", value);
-        let owned = |owner: &str| Answers {
+        let owned = |owner: &str| ConsentRecord {
             owner: owner.to_owned(),
-            ..Answers::default()
+            ..ConsentRecord::default()
         };
-        assert!(owned("ldap:7").are_of(&id("7")));
-        assert!(!owned("ldap:7").are_of(&id("8")));
-        assert!(!owned("ldap:7").are_of(&AccountId::NotSupported));
-        assert!(owned("ldap:7").are_of(&AccountId::Unknown));
-        assert!(!owned("").are_of(&id("7")));
-        assert!(owned("").are_of(&AccountId::NotSupported));
+        assert!(owned("ldap:7").belongs_to(&id("7")));
+        assert!(!owned("ldap:7").belongs_to(&id("8")));
+        assert!(!owned("ldap:7").belongs_to(&AccountId::NotSupported));
+        assert!(owned("ldap:7").belongs_to(&AccountId::Unknown));
+        assert!(!owned("").belongs_to(&id("7")));
+        assert!(owned("").belongs_to(&AccountId::NotSupported));
     }
 
     #[test]
-    fn a_document_is_small_and_loses_its_oldest_answers_when_it_is_full() {
+    fn full_record_drops_oldest_consents() {
         let attributes = ["sub", "email", "name", "given_name", "family_name"];
         let scopes = ["openid", "profile", "email", "offline_access"];
-        let mut answers = Answers {
+        let mut record = ConsentRecord {
             revoked: Default::default(),
-            person: UserName::from_stored("casuser"),
+            user: UserName::from_stored("casuser"),
             owner: "ldap:0f2c4b8e-5f0a-4a63-9b9c-5d1e7c1f6a55".to_owned(),
-            allowed: Vec::new(),
+            consents: Vec::new(),
         };
-        assert_eq!(answers.write(), None);
+        assert_eq!(record.encode(), None);
         for number in 0..1_000_u64 {
-            let application = format!("application-{number}");
+            let service = format!("application-{number}");
             let at = 1_790_000_000_000 + number * 86_400_123;
-            answers.add(wanted(&application, &scopes, &attributes).allowed(at));
+            record.insert(request(&service, &scopes, &attributes).to_consent(at));
             if number == 9 {
                 // Every node has those of everybody in memory.
-                let size = answers.write().unwrap().len();
+                let size = record.encode().unwrap().len();
                 assert!(size < 500, "{size}");
             }
         }
-        let text = answers.write().unwrap();
-        assert_eq!(Answers::read(&text).unwrap(), answers);
-        assert!(answers.of("application-999").is_some());
-        assert!(answers.of("application-1").is_none());
-        assert!(answers.allowed.len() > 50, "{}", answers.allowed.len());
+        let text = record.encode().unwrap();
+        assert_eq!(ConsentRecord::decode(&text).unwrap(), record);
+        assert!(record.find("application-999").is_some());
+        assert!(record.find("application-1").is_none());
+        assert!(record.consents.len() > 50, "{}", record.consents.len());
     }
 
     #[test]
-    fn whatever_a_document_says_is_read_or_refused() {
-        let bomb = URL_SAFE_NO_PAD.encode(compress_to_vec(&vec![b' '; 1 << 20], COMPRESSION));
+    fn malformed_document_is_rejected() {
+        let bomb = URL_SAFE_NO_PAD.encode(compress_to_vec(&vec![b' '; 1 << 20], COMPRESSION_LEVEL));
         for text in ["", "?", "AAAA", &bomb] {
-            assert!(Answers::read(text).is_err(), "{text}");
+            assert!(ConsentRecord::decode(text).is_err(), "{text}");
         }
     }
 }

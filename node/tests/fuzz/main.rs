@@ -10,15 +10,15 @@
 use std::panic::catch_unwind;
 use std::path::Path;
 
-mod megabyte;
+mod oversized_xml;
 #[path = "../../../proto/tests/fuzz/replay.rs"]
 mod replay;
 mod targets;
 
 #[test]
-fn kept_inputs_of_every_target_hold() {
+fn stored_inputs_pass_every_target() {
     replay::all(&targets::ALL, Path::new(env!("CARGO_MANIFEST_DIR")));
-    megabyte::is_refused_at_once();
-    let too_much = catch_unwind(|| targets::within(1_000, || vec![0u8; 2_000]));
-    assert!(too_much.is_err(), "the bound on memory is not checked");
+    oversized_xml::assert_rejected_cheaply();
+    let over_limit = catch_unwind(|| targets::within(1_000, || vec![0u8; 2_000]));
+    assert!(over_limit.is_err(), "the bound on memory is not checked");
 }

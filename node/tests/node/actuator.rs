@@ -3,17 +3,17 @@
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 
-use crate::support::{House, LIMIT, get, send, sign_in};
+use crate::support::{ClusterDir, TIMEOUT, get, log_in, send};
 
 const TOKEN: &str = "0123456789abcdef-token";
 const BASE: &str = "/cas/actuator";
 
 #[test]
-fn the_listeners_show_to_each_what_is_theirs() {
-    let house = House::new();
-    let node = house.node("cas1").start();
-    node.until_ready();
-    sign_in(&node);
+fn each_listener_serves_only_its_endpoints() {
+    let dir = ClusterDir::new();
+    let node = dir.node("cas1").start();
+    node.wait_ready();
+    log_in(&node);
     for path in ["", "/health", "/info", "/statistics", "/prometheus"] {
         let (code, text) = get(&node.ops, &format!("{BASE}{path}"));
         assert_eq!(code, 200, "{path}: {text}");
@@ -22,7 +22,7 @@ fn the_listeners_show_to_each_what_is_theirs() {
     let (_, text) = get(&node.ops, &format!("{BASE}/prometheus"));
     for line in ["castor_ready 1", "castor_tickets{kind=\"tgt\"} 1"] {
         assert!(
-            text.lines().any(|found| found == line),
+            text.lines().any(|actual| actual == line),
             "{line} is not in\n{text}"
         );
     }
@@ -34,28 +34,28 @@ fn the_listeners_show_to_each_what_is_theirs() {
         assert_eq!(get(&node.http, &format!("{BASE}{path}")).0, 404, "{path}");
     }
     let mut socket = UnixStream::connect(node.socket()).unwrap();
-    socket.set_read_timeout(Some(LIMIT)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let request =
         format!("GET {BASE}/ssoSessions HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).unwrap();
     assert!(
-        answer.starts_with("HTTP/1.1 200") && answer.contains("casuser"),
-        "{answer}"
+        response.starts_with("HTTP/1.1 200") && response.contains("casuser"),
+        "{response}"
     );
 }
 
 #[test]
-fn levels_of_log_lines_are_changed_until_log_level_changes() {
-    let house = House::new();
-    house.write("token", TOKEN);
-    let set = format!("ops.token_file={}", house.shown("token"));
-    let node = house.node("cas1").set(&set).start();
-    node.until_ready();
-    let ask = |what: &str, json: &str| send(&node.ops, TOKEN, what, json);
+fn log_level_override_lasts_until_setting_changes() {
+    let dir = ClusterDir::new();
+    dir.write("token", TOKEN);
+    let set = format!("ops.token_file={}", dir.path_string("token"));
+    let node = dir.node("cas1").set(&set).start();
+    node.wait_ready();
+    let call = |request_line: &str, json: &str| send(&node.ops, TOKEN, request_line, json);
     let level = |name: &str| {
-        let (code, text) = ask(&format!("GET {BASE}/loggers/{name}"), "");
+        let (code, text) = call(&format!("GET {BASE}/loggers/{name}"), "");
         assert_eq!(code, 200, "{text}");
         let level: serde_json::Value = serde_json::from_str(&text).unwrap();
         level["effectiveLevel"].as_str().unwrap().to_owned()
@@ -68,11 +68,11 @@ fn levels_of_log_lines_are_changed_until_log_level_changes() {
     assert!(!node.log().contains("\"answered\""), "{}", node.log());
 
     let path = format!("POST {BASE}/loggers/castor_sso::sign_in");
-    assert_eq!(ask(&path, r#"{"configuredLevel":"DEBUG"}"#).0, 204);
+    assert_eq!(call(&path, r#"{"configuredLevel":"DEBUG"}"#).0, 204);
     assert_eq!(level("castor_sso::sign_in::request"), "DEBUG");
     login();
-    node.until("logged", || node.log().contains("\"answered\""));
-    let (_, all) = ask(&format!("GET {BASE}/loggers"), "");
+    node.wait_until("logged", || node.log().contains("\"answered\""));
+    let (_, all) = call(&format!("GET {BASE}/loggers"), "");
     let all: serde_json::Value = serde_json::from_str(&all).unwrap();
     assert_eq!(
         all["loggers"]["castor_sso::sign_in"]["configuredLevel"],
@@ -88,25 +88,24 @@ fn levels_of_log_lines_are_changed_until_log_level_changes() {
         ("org.apereo.cas", r#"{"configuredLevel":"DEBUG"}"#),
         ("a=trace,b", r#"{"configuredLevel":"DEBUG"}"#),
     ] {
-        let (code, text) = ask(&format!("POST {BASE}/loggers/{name}"), json);
+        let (code, text) = call(&format!("POST {BASE}/loggers/{name}"), json);
         assert_eq!(code, 400, "{name} {json}: {text}");
     }
     assert_eq!(level("castor_sso::sign_in"), "DEBUG");
 
-    let good = house.read("cas1/castor.toml");
-    house.write(
+    let original = dir.read("cas1/castor.toml");
+    dir.write(
         "cas1/castor.toml",
-        &format!("{good}\n[log]\nlevel = \"warn\"\n"),
+        &format!("{original}\n[log]\nlevel = \"warn\"\n"),
     );
-    node.until("reloaded", || level("castor_sso::sign_in") == "WARN");
-    assert_eq!(ask(&path, r#"{"configuredLevel":"ERROR"}"#).0, 204);
-    assert_eq!(ask(&path, r#"{"configuredLevel":null}"#).0, 204);
+    node.wait_until("reloaded", || level("castor_sso::sign_in") == "WARN");
+    assert_eq!(call(&path, r#"{"configuredLevel":"ERROR"}"#).0, 204);
+    assert_eq!(call(&path, r#"{"configuredLevel":null}"#).0, 204);
     assert_eq!(level("castor_sso::sign_in"), "WARN");
-    let record = house.read("cas1/audit.log");
-    node.until("recorded", || {
-        house
-            .read("cas1/audit.log")
+    let audit_log = dir.read("cas1/audit.log");
+    node.wait_until("recorded", || {
+        dir.read("cas1/audit.log")
             .contains("castor_sso::sign_in as configured")
     });
-    assert!(record.contains("LOG_LEVEL_CHANGED"), "{record}");
+    assert!(audit_log.contains("LOG_LEVEL_CHANGED"), "{audit_log}");
 }

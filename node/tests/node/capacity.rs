@@ -2,47 +2,43 @@
 
 use serde_json::Value;
 
-use super::support::{House, Node, castor, get, sign_in};
+use super::support::{ClusterDir, NodeProcess, castor, get, log_in};
 
-fn advice(node: &Node) -> Value {
-    let said = castor(&["capacity", "--json", "--socket", node.socket()]);
+fn capacity_report(node: &NodeProcess) -> Value {
+    let output = castor(&["capacity", "--json", "--socket", node.socket()]);
     // One node is too few.
-    assert_eq!(said.code, 3, "{}", said.err);
-    serde_json::from_str(&said.out).unwrap()
+    assert_eq!(output.code, 3, "{}", output.stderr);
+    serde_json::from_str(&output.stdout).unwrap()
 }
 
-fn peak(advice: &Value, figure: &str) -> f64 {
-    let mut peaks = advice["peaks"].as_array().unwrap().iter();
-    let peak = peaks.find(|one| one["figure"] == figure).unwrap();
+fn peak(report: &Value, figure: &str) -> f64 {
+    let mut peaks = report["peaks"].as_array().unwrap().iter();
+    let peak = peaks.find(|entry| entry["figure"] == figure).unwrap();
     peak["peak"].as_f64().unwrap()
 }
 
 #[test]
-fn peaks_are_measured_and_outlast_a_restart() {
-    let house = House::new();
-    let mut node = house.node("cas1").start();
-    node.until_ready();
+fn peaks_are_measured_and_survive_restart() {
+    let dir = ClusterDir::new();
+    let mut node = dir.node("cas1").start();
+    node.wait_ready();
     // Also what happens before the first sample counts.
-    sign_in(&node);
-    sign_in(&node);
+    log_in(&node);
+    log_in(&node);
     node.signal("TERM");
     assert_eq!(node.exit_code(), 0);
-    assert!(
-        house
-            .read("cas1/state/peaks")
-            .starts_with("castor-peaks 1\n")
-    );
+    assert!(dir.read("cas1/state/peaks").starts_with("castor-peaks 1\n"));
 
-    let node = house.node("cas1").start();
-    node.until_ready();
-    let advice = advice(&node);
-    assert_eq!(advice["verdict"], "too_few");
+    let node = dir.node("cas1").start();
+    node.wait_ready();
+    let report = capacity_report(&node);
+    assert_eq!(report["verdict"], "too_few");
     assert_eq!(
-        [peak(&advice, "sign_ins"), peak(&advice, "sessions")],
+        [peak(&report, "sign_ins"), peak(&report, "sessions")],
         [2.0, 2.0]
     );
-    assert!(peak(&advice, "memory") > 1.0);
-    let text = castor(&["capacity", "--socket", node.socket()]).out;
+    assert!(peak(&report, "memory") > 1.0);
+    let text = castor(&["capacity", "--socket", node.socket()]).stdout;
     assert!(
         text.starts_with("Add nodes until there are three"),
         "{text}"
@@ -54,21 +50,21 @@ fn peaks_are_measured_and_outlast_a_restart() {
 }
 
 #[test]
-fn the_program_and_its_node_name_the_same_build() {
+fn version_status_and_metrics_report_same_build() {
     let is_profiled = option_env!("CASTOR_BUILD") == Some("profiled");
     let build = if is_profiled { "profiled" } else { "plain" };
     let version = concat!("castor ", env!("CARGO_PKG_VERSION"));
-    assert_eq!(castor(&["-V"]).out, format!("{version}\n"));
+    assert_eq!(castor(&["-V"]).stdout, format!("{version}\n"));
     let revision = option_env!("CASTOR_REVISION").or(option_env!("CASTOR_COMMIT"));
     let revision = revision.unwrap_or("unknown");
     assert_eq!(
-        castor(&["--version"]).out,
+        castor(&["--version"]).stdout,
         format!("{version} (revision {revision}, {build} build)\n")
     );
-    let house = House::new();
-    let node = house.node("cas1").start();
-    node.until_ready();
-    let status = castor(&["status", "--socket", node.socket()]).out;
+    let dir = ClusterDir::new();
+    let node = dir.node("cas1").start();
+    node.wait_ready();
+    let status = castor(&["status", "--socket", node.socket()]).stdout;
     assert!(status.contains(&format!("\nbuild: {build}\n")), "{status}");
     let (_, metrics) = get(&node.ops, "/metrics");
     assert!(metrics.contains(&format!("castor_build_info{{revision=\"{revision}\"")));

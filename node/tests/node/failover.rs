@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use castor_proto::ticket::TicketId;
 
-use super::support::{House, Node, Plan, build_login_request, castor, exchange};
+use super::support::{ClusterDir, NodeBuilder, NodeProcess, build_login_request, castor, exchange};
 
 const SERVICE: &str = "https%3A%2F%2Fapp.example.org%2F";
 const DEFINITION: &str = r#"{
@@ -14,25 +14,24 @@ const DEFINITION: &str = r#"{
     "serviceId": "^https://app\\.example\\.org/.*"
 }"#;
 
-fn configure(house: &House, name: &str) -> Plan {
-    house
-        .node(name)
+fn configure(dir: &ClusterDir, name: &str) -> NodeBuilder {
+    dir.node(name)
         .set("http.trusted_proxies=127.0.0.1")
         .set("http.request_id_header=Castor-Request-Id")
         .set("tickets.st.life=5m")
 }
 
-fn join(house: &House, name: &str, seed: &Node) -> Node {
+fn join(dir: &ClusterDir, name: &str, seed: &NodeProcess) -> NodeProcess {
     let seeds = format!("cluster.seeds={}", seed.cluster);
-    let node = configure(house, name).set(&seeds).start();
-    node.until_ready();
+    let node = configure(dir, name).set(&seeds).start();
+    node.wait_ready();
     node
 }
 
 /// Repeats a request after a 503, as the reverse proxy does. A node answers so if its peers are slow.
-fn send(node: &Node, request: &str) -> String {
+fn send(node: &NodeProcess, request: &str) -> String {
     let response = RefCell::new(String::new());
-    node.until("able to decide", || {
+    node.wait_until("able to decide", || {
         response.replace(exchange(&node.http, request));
         !response.borrow().starts_with("HTTP/1.1 503")
     });
@@ -40,7 +39,7 @@ fn send(node: &Node, request: &str) -> String {
 }
 
 /// Logs in, and returns the value of a `Cookie` header.
-fn log_in(node: &Node) -> String {
+fn log_in(node: &NodeProcess) -> String {
     let response = send(node, &build_login_request(node));
     let cookies = response
         .lines()
@@ -48,7 +47,7 @@ fn log_in(node: &Node) -> String {
     cookies.collect::<Vec<_>>().join("; ")
 }
 
-fn request_ticket(node: &Node, cookies: &str) -> String {
+fn request_ticket(node: &NodeProcess, cookies: &str) -> String {
     let request = format!(
         "GET /cas/login?service={SERVICE} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nCookie: {cookies}\r\n\r\n"
     );
@@ -61,9 +60,9 @@ fn request_ticket(node: &Node, cookies: &str) -> String {
 }
 
 /// If its peers are late, the issuer stores a ticket alone (rule 3). Such a ticket cannot survive the issuer.
-fn request_replicated_ticket(node: &Node, cookies: &str) -> String {
+fn request_replicated_ticket(node: &NodeProcess, cookies: &str) -> String {
     let ticket = RefCell::new(String::new());
-    node.until("issuing tickets with a view of three", || {
+    node.wait_until("issuing tickets with a view of three", || {
         ticket.replace(request_ticket(node, cookies));
         TicketId::parse(&ticket.borrow()).unwrap().tags().len() == 3
     });
@@ -71,7 +70,7 @@ fn request_replicated_ticket(node: &Node, cookies: &str) -> String {
 }
 
 /// The request id is the same for the retries at one node, and differs between nodes.
-fn validate(node: &Node, ticket: &str) -> String {
+fn validate(node: &NodeProcess, ticket: &str) -> String {
     let id = blake3::hash(node.http.as_bytes()).to_hex();
     let request = format!(
         "GET /cas/validate?service={SERVICE}&ticket={ticket} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\
@@ -83,17 +82,17 @@ fn validate(node: &Node, ticket: &str) -> String {
 }
 
 #[test]
-fn a_session_and_a_pending_ticket_survive_the_kill_of_their_node() {
-    let house = House::new();
-    house.write("services/app-1.json", DEFINITION);
-    let mut first = configure(&house, "cas1").start();
-    first.until_ready();
-    let (second, third) = (join(&house, "cas2", &first), join(&house, "cas3", &first));
+fn session_and_pending_ticket_survive_node_kill() {
+    let dir = ClusterDir::new();
+    dir.write("services/app-1.json", DEFINITION);
+    let mut first = configure(&dir, "cas1").start();
+    first.wait_ready();
+    let (second, third) = (join(&dir, "cas2", &first), join(&dir, "cas3", &first));
     for node in [&first, &second, &third] {
-        node.until("a member of a healthy cluster of three", || {
+        node.wait_until("a member of a healthy cluster of three", || {
             let status = castor(&["status", "--socket", node.socket()]);
             let names = ["cas1", "cas2", "cas3"];
-            status.code == 0 && names.iter().all(|name| status.out.contains(name))
+            status.code == 0 && names.iter().all(|name| status.stdout.contains(name))
         });
     }
     let cookies = log_in(&first);
@@ -107,14 +106,17 @@ fn a_session_and_a_pending_ticket_survive_the_kill_of_their_node() {
     assert_eq!(validate(&second, &ticket), "yes\ncasuser");
 
     // The link to a killed node outlasts its detection by some seconds.
-    second.until("aware of the failure", || {
+    second.wait_until("aware of the failure", || {
         castor(&["status", "--socket", second.socket()]).code == 3
     });
     let set = ["settings", "set", "tickets.st.life", "4m"];
     let changed = castor(&[&set[..], &["--socket", second.socket()]].concat());
-    assert!(changed.err.contains("cas1: gets the change"), "{changed:?}");
+    assert!(
+        changed.stderr.contains("cas1: gets the change"),
+        "{changed:?}"
+    );
 
-    let restarted = join(&house, "cas1", &second);
+    let restarted = join(&dir, "cas1", &second);
     let ticket = request_ticket(&restarted, &cookies);
     assert_eq!(validate(&third, &ticket), "yes\ncasuser");
 }

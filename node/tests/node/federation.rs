@@ -4,13 +4,13 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 
-use castor_saml::keys::Credential;
+use castor_saml::keys::SamlCredential;
 use castor_saml::metadata::METADATA;
 use castor_saml::signature::sign;
-use castor_saml::xml::Draft;
+use castor_saml::xml::CanonicalXml;
 use serde_json::Value;
 
-use crate::support::{House, Node, Said, castor, get};
+use crate::support::{ClusterDir, CommandOutput, NodeProcess, castor, get};
 
 const ENTITY_ID: &str = "https://sso.example.org/idp";
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/saml/testdata");
@@ -33,41 +33,41 @@ const SETTINGS: [(&str, &str); 13] = [
 ];
 
 /// A node with a key, and an MDQ server. That server is also the node's public address, where it speaks no TLS.
-struct Member {
-    house: House,
-    node: Node,
+struct FederationMember {
+    dir: ClusterDir,
+    node: NodeProcess,
     mdq: String,
     /// What the server has of the node.
     published: Arc<Mutex<Option<String>>>,
 }
 
-impl Member {
+impl FederationMember {
     fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let published = Arc::new(Mutex::new(None));
         let served = Arc::clone(&published);
         std::thread::spawn(move || serve(&listener, &served));
-        let house = House::new();
-        let plan = house
+        let dir = ClusterDir::new();
+        let builder = dir
             .node("cas1")
             .set("outbound.private_networks=127.0.0.1/32");
-        let plan = plan.set(&format!("http.public_url=https://{address}/cas"));
-        let node = plan.set(&format!("saml.entity_id={ENTITY_ID}")).start();
-        node.until_ready();
+        let builder = builder.set(&format!("http.public_url=https://{address}/cas"));
+        let node = builder.set(&format!("saml.entity_id={ENTITY_ID}")).start();
+        node.wait_ready();
         let mdq = format!("http://{address}/entities/{{0}}");
         let member = Self {
-            house,
+            dir,
             node,
             mdq,
             published,
         };
-        let none = member.run(&["saml", "metadata", "check"]);
+        let without_key = member.run(&["saml", "metadata", "check"]);
         assert!(
-            none.code == 1 && none.err.contains("saml keys init"),
-            "{none:?}"
+            without_key.code == 1 && without_key.stderr.contains("saml keys init"),
+            "{without_key:?}"
         );
-        member.must(&[
+        member.run_ok(&[
             "saml",
             "keys",
             "add",
@@ -75,38 +75,38 @@ impl Member {
             &sample("idp.crt"),
         ]);
         let has_key = || get(&member.node.http, "/cas/idp/metadata").0 == 200;
-        member.node.until("signing", has_key);
+        member.node.wait_until("signing", has_key);
         member
     }
 
-    fn run(&self, command: &[&str]) -> Said {
+    fn run(&self, command: &[&str]) -> CommandOutput {
         castor(&[command, &["--socket", self.node.socket()]].concat())
     }
 
-    fn must(&self, command: &[&str]) -> String {
-        let said = self.run(command);
-        assert_eq!(said.code, 0, "{command:?}: {said:?}");
-        said.out
+    fn run_ok(&self, command: &[&str]) -> String {
+        let output = self.run(command);
+        assert_eq!(output.code, 0, "{command:?}: {output:?}");
+        output.stdout
     }
 
     /// The numbers of the points with this result.
-    fn points(&self, options: &[&str], result: &str) -> Vec<u64> {
-        let said = self.run(&[&["saml", "metadata", "check", "--json"], options].concat());
-        let report: Value = serde_json::from_str(&said.out).expect(&said.err);
+    fn checks_with_result(&self, options: &[&str], result: &str) -> Vec<u64> {
+        let output = self.run(&[&["saml", "metadata", "check", "--json"], options].concat());
+        let report: Value = serde_json::from_str(&output.stdout).expect(&output.stderr);
         let points = report["points"].as_array().unwrap();
         let is_wrong = points.iter().any(|point| point["result"] == "wrong");
         assert_eq!(
-            (points.len(), said.code),
+            (points.len(), output.code),
             (16, if is_wrong { 3 } else { 0 })
         );
-        let found = points.iter().filter(|point| point["result"] == result);
-        found
+        let matching = points.iter().filter(|point| point["result"] == result);
+        matching
             .map(|point| point["number"].as_u64().unwrap())
             .collect()
     }
 
     fn doctor(&self) -> String {
-        self.run(&["doctor"]).out
+        self.run(&["doctor"]).stdout
     }
 }
 
@@ -115,11 +115,11 @@ fn sample(name: &str) -> String {
 }
 
 fn serve(listener: &TcpListener, published: &Mutex<Option<String>>) {
-    let wanted = b"GET /entities/https%3A%2F%2Fsso%2Eexample%2Eorg%2Fidp ";
+    let expected = b"GET /entities/https%3A%2F%2Fsso%2Eexample%2Eorg%2Fidp ";
     for mut stream in listener.incoming().flatten() {
         let mut request = [0; 4_096];
-        let is_wanted = stream.read(&mut request).is_ok() && request.starts_with(wanted);
-        let text = published.lock().unwrap().clone().filter(|_| is_wanted);
+        let matches = stream.read(&mut request).is_ok() && request.starts_with(expected);
+        let text = published.lock().unwrap().clone().filter(|_| matches);
         let (status, text) = text.map_or((404, String::new()), |text| (200, text));
         let head = format!(
             "HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n",
@@ -130,43 +130,47 @@ fn serve(listener: &TcpListener, published: &Mutex<Option<String>>) {
 }
 
 /// A copy without keys and addresses, signed with one of the sample keys.
-fn empty_copy(signer: &str) -> String {
+fn empty_metadata(signer: &str) -> String {
     let read = |kind| std::fs::read_to_string(sample(&format!("{signer}.{kind}"))).unwrap();
     let attributes = [("ID", "_copy"), ("entityID", ENTITY_ID)];
-    let draft = Draft::write(METADATA, "EntityDescriptor", attributes, |entity| {
+    let draft = CanonicalXml::write(METADATA, "EntityDescriptor", attributes, |entity| {
         entity.leaf(METADATA, "IDPSSODescriptor", [], "");
     });
-    let key = Credential::read(&read("key"), &read("crt")).unwrap();
+    let key = SamlCredential::from_pem(&read("key"), &read("crt")).unwrap();
     sign(draft, &key).unwrap().into_text()
 }
 
 #[test]
-fn the_check_leads_from_no_settings_to_metadata_that_a_federation_takes() {
-    let member = Member::start();
-    assert_eq!(member.points(&[], "wrong"), [2, 3, 6, 7, 8]);
+fn metadata_check_reports_missing_settings_and_stale_copy() {
+    let member = FederationMember::start();
+    assert_eq!(member.checks_with_result(&[], "wrong"), [2, 3, 6, 7, 8]);
     assert!(!member.doctor().contains("federation"));
     for (key, value) in SETTINGS {
-        member.must(&["settings", "set", key, value]);
+        member.run_ok(&["settings", "set", key, value]);
     }
-    assert_eq!(member.points(&[], "wrong"), [0; 0]);
-    assert_eq!(member.points(&[], "untested"), [10, 14, 16]);
-    let own = member.must(&["saml", "metadata", "show"]);
+    assert_eq!(member.checks_with_result(&[], "wrong"), [0; 0]);
+    assert_eq!(member.checks_with_result(&[], "untested"), [10, 14, 16]);
+    let metadata = member.run_ok(&["saml", "metadata", "show"]);
     assert_eq!(
-        own.trim_end(),
+        metadata.trim_end(),
         get(&member.node.http, "/cas/idp/metadata").1
     );
 
     let (other, file) = (
-        own.replace(ENTITY_ID, "urn:other"),
-        member.house.shown("all.xml"),
+        metadata.replace(ENTITY_ID, "urn:other"),
+        member.dir.path_string("all.xml"),
     );
     let publish = |entities: &[&str]| {
         let group = format!("<EntitiesDescriptor xmlns=\"{}\">", METADATA.uri);
         let all = format!("{group}{}</EntitiesDescriptor>", entities.concat());
-        member.house.write("all.xml", &all);
+        member.dir.write("all.xml", &all);
     };
-    publish(&[&other, &own]);
-    assert!(member.points(&["--copy", &file], "good").contains(&16));
+    publish(&[&other, &metadata]);
+    assert!(
+        member
+            .checks_with_result(&["--copy", &file], "good")
+            .contains(&16)
+    );
     let certificate = sample("sp.crt");
     let unsigned = member.run(&[
         "saml",
@@ -178,23 +182,23 @@ fn the_check_leads_from_no_settings_to_metadata_that_a_federation_takes() {
         &certificate,
     ]);
     assert!(
-        unsigned.code == 1 && unsigned.err.contains("sign"),
+        unsigned.code == 1 && unsigned.stderr.contains("sign"),
         "{unsigned:?}"
     );
-    member.must(&["settings", "set", "saml.scopes", "example.org,example.com"]);
-    assert_eq!(member.points(&["--copy", &file], "wrong"), [16]);
+    member.run_ok(&["settings", "set", "saml.scopes", "example.org,example.com"]);
+    assert_eq!(member.checks_with_result(&["--copy", &file], "wrong"), [16]);
     publish(&[&other]);
-    assert_eq!(member.points(&["--copy", &file], "wrong"), [16]);
+    assert_eq!(member.checks_with_result(&["--copy", &file], "wrong"), [16]);
 }
 
 #[test]
-fn the_doctor_asks_the_federation_of_a_member() {
-    let member = Member::start();
+fn doctor_checks_metadata_published_by_federation() {
+    let member = FederationMember::start();
     let certificate = sample("sp.crt");
     let category = "http://refeds.org/category/research-and-scholarship";
-    member.must(&["settings", "set", "federation.categories", category]);
+    member.run_ok(&["settings", "set", "federation.categories", category]);
     assert!(member.doctor().contains("\nfederation-categories\n"));
-    member.must(&[
+    member.run_ok(&[
         "saml",
         "federation",
         "add",
@@ -202,15 +206,15 @@ fn the_doctor_asks_the_federation_of_a_member() {
         "--certificate",
         &certificate,
     ]);
-    let found = member.doctor();
-    assert!(!found.contains("federation-categories"), "{found}");
+    let report = member.doctor();
+    assert!(!report.contains("federation-categories"), "{report}");
     assert!(
-        found.contains("\nfederation-copy\n") && found.contains("does not have"),
-        "{found}"
+        report.contains("\nfederation-copy\n") && report.contains("does not have"),
+        "{report}"
     );
-    assert!(member.points(&[], "advice").contains(&16));
+    assert!(member.checks_with_result(&[], "advice").contains(&16));
 
-    member.must(&[
+    member.run_ok(&[
         "saml",
         "federation",
         "add",
@@ -220,13 +224,13 @@ fn the_doctor_asks_the_federation_of_a_member() {
         "--withheld",
         "mail",
     ]);
-    assert!(member.points(&[], "wrong").contains(&11));
+    assert!(member.checks_with_result(&[], "wrong").contains(&11));
 
-    *member.published.lock().unwrap() = Some(empty_copy("sp"));
+    *member.published.lock().unwrap() = Some(empty_metadata("sp"));
     assert!(member.doctor().contains("Services refuse every login"));
-    let named = ["--copy", &member.mdq, "--certificate", &certificate];
-    assert!(member.points(&named, "wrong").contains(&16));
+    let copy_args = ["--copy", &member.mdq, "--certificate", &certificate];
+    assert!(member.checks_with_result(&copy_args, "wrong").contains(&16));
     // With this certificate no service of the federation would be known.
-    *member.published.lock().unwrap() = Some(empty_copy("ec"));
-    assert!(member.points(&[], "wrong").contains(&16));
+    *member.published.lock().unwrap() = Some(empty_metadata("ec"));
+    assert!(member.checks_with_result(&[], "wrong").contains(&16));
 }

@@ -2,28 +2,28 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use super::support::{House, castor, other_group};
+use super::support::{ClusterDir, castor, other_group};
 
 #[test]
-fn the_help_desk_has_a_socket_for_its_own_commands_alone() {
-    let house = House::new();
-    let socket = house.shown("cas1/help-desk.sock");
-    let place = format!("ops.help_desk_socket={socket}");
-    let mut without = house.node("cas1").set(&place).start();
-    without.until_ready();
-    assert!(!house.at("cas1/help-desk.sock").exists(), "nobody asked");
-    without.signal("TERM");
-    assert_eq!(without.exit_code(), 0);
+fn help_desk_socket_allows_only_help_desk_commands() {
+    let dir = ClusterDir::new();
+    let socket = dir.path_string("cas1/help-desk.sock");
+    let socket_setting = format!("ops.help_desk_socket={socket}");
+    let mut without_group = dir.node("cas1").set(&socket_setting).start();
+    without_group.wait_ready();
+    assert!(!dir.path("cas1/help-desk.sock").exists(), "nobody asked");
+    without_group.signal("TERM");
+    assert_eq!(without_group.exit_code(), 0);
 
     let group = format!("ops.help_desk_group={}", other_group());
-    let node = house.node("cas1").set(&place).set(&group);
-    let node = node.set("console.admins=casuser").bare().start();
-    node.until_ready();
+    let node = dir.node("cas1").set(&socket_setting).set(&group);
+    let node = node.set("console.admins=casuser").unprivileged().start();
+    node.wait_ready();
     let mode = std::fs::metadata(&socket).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o660);
-    let ask = |line: &str| {
-        let words: Vec<&str> = line.split(' ').chain(["--socket", &socket]).collect();
-        castor(&words)
+    let run = |line: &str| {
+        let args: Vec<&str> = line.split(' ').chain(["--socket", &socket]).collect();
+        castor(&args)
     };
     for line in [
         "factors list",
@@ -32,14 +32,14 @@ fn the_help_desk_has_a_socket_for_its_own_commands_alone() {
         "throttle clear --user jane",
         "audit why --user jane",
     ] {
-        let said = ask(line);
-        assert_eq!(said.code, 0, "{line}: {}", said.err);
+        let output = run(line);
+        assert_eq!(output.code, 0, "{line}: {}", output.stderr);
     }
-    let said = ask("factors reset casuser --force");
+    let output = run("factors reset casuser --force");
     assert!(
-        said.code == 1 && said.err.contains("administrator"),
+        output.code == 1 && output.stderr.contains("administrator"),
         "{}",
-        said.err
+        output.stderr
     );
     for line in [
         "status",
@@ -49,11 +49,11 @@ fn the_help_desk_has_a_socket_for_its_own_commands_alone() {
         "drain",
         "factors tokens list",
     ] {
-        let said = ask(line);
+        let output = run(line);
         assert!(
-            said.code == 1 && said.err.contains("the help desk can use"),
+            output.code == 1 && output.stderr.contains("the help desk can use"),
             "{line}: {}",
-            said.err
+            output.stderr
         );
     }
 }

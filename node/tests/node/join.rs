@@ -1,6 +1,8 @@
 //! `castor token` and `castor join` with real processes: joining, leaving, bans, and the settings of containers.
 
-use super::support::{House, Node, Said, castor, castor_with_input, get, sign_in};
+use super::support::{
+    ClusterDir, CommandOutput, NodeProcess, castor, castor_with_input, get, log_in,
+};
 
 /// What every joined host gets with the token. The paths are relative to its own folder.
 const CONFIG: &str = "[node]\nstate_folder = \"state\"\n\
@@ -11,111 +13,115 @@ const CONFIG: &str = "[node]\nstate_folder = \"state\"\n\
     [authn.file]\npath = \"users.toml\"\n\
     [services]\nfolder = \"../services\"\n";
 
-fn succeed(said: Said) -> String {
-    assert_eq!(said.code, 0, "{}{}", said.out, said.err);
-    said.out
+fn expect_success(output: CommandOutput) -> String {
+    assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
+    output.stdout
 }
 
-fn new_token(house: &House, options: &[&str]) -> String {
-    std::fs::create_dir_all(house.at("common")).unwrap();
-    house.write("common/castor.toml", CONFIG);
-    house.write("common/users.toml", &house.read("users.toml"));
-    let files = house.shown("common");
-    succeed(castor(
+fn new_token(dir: &ClusterDir, options: &[&str]) -> String {
+    std::fs::create_dir_all(dir.path("common")).unwrap();
+    dir.write("common/castor.toml", CONFIG);
+    dir.write("common/users.toml", &dir.read("users.toml"));
+    let files = dir.path_string("common");
+    expect_success(castor(
         &[&["token", "new", "--files", &files], options].concat(),
     ))
 }
 
-fn join(house: &House, name: &str, token: &str, options: &[&str]) -> Said {
-    let (dir, config) = (
-        house.shown(&format!("{name}/pki")),
-        house.shown(&format!("{name}/castor.toml")),
+fn join(dir: &ClusterDir, name: &str, token: &str, options: &[&str]) -> CommandOutput {
+    let (pki_dir, config) = (
+        dir.path_string(&format!("{name}/pki")),
+        dir.path_string(&format!("{name}/castor.toml")),
     );
-    let line = ["join", "--name", name, "--dir", &dir, "--config", &config];
+    let line = [
+        "join", "--name", name, "--dir", &pki_dir, "--config", &config,
+    ];
     castor_with_input(&[&line, options].concat(), token)
 }
 
-fn start(house: &House, name: &str, seed: &Node) -> Node {
-    house
-        .configured(name)
+fn start(dir: &ClusterDir, name: &str, seed: &NodeProcess) -> NodeProcess {
+    dir.existing_node(name)
         .set(&format!("cluster.seeds={}", seed.cluster))
         .set("cluster.expect=3")
         .start()
 }
 
-fn join_and_start(house: &House, name: &str, token: &str, seed: &Node) -> Node {
-    succeed(join(house, name, token, &[]));
-    let node = start(house, name, seed);
-    node.until_ready();
+fn join_and_start(dir: &ClusterDir, name: &str, token: &str, seed: &NodeProcess) -> NodeProcess {
+    expect_success(join(dir, name, token, &[]));
+    let node = start(dir, name, seed);
+    node.wait_ready();
     node
 }
 
 /// The first node of a new cluster, with one session.
-fn found(house: &House, token: &str) -> Node {
-    succeed(join(house, "cas1", token, &[]));
-    let node = house.configured("cas1").start();
-    node.until_ready();
-    sign_in(&node);
+fn start_first_node(dir: &ClusterDir, token: &str) -> NodeProcess {
+    expect_success(join(dir, "cas1", token, &[]));
+    let node = dir.existing_node("cas1").start();
+    node.wait_ready();
+    log_in(&node);
     node
 }
 
-fn ask(node: &Node, line: &str) -> Said {
-    let words: Vec<&str> = line.split(' ').chain(["--socket", node.socket()]).collect();
-    castor(&words)
+fn run(node: &NodeProcess, line: &str) -> CommandOutput {
+    let args: Vec<&str> = line.split(' ').chain(["--socket", node.socket()]).collect();
+    castor(&args)
 }
 
-fn json(node: &Node, line: &str) -> serde_json::Value {
-    serde_json::from_str(&ask(node, &format!("{line} --json")).out).unwrap()
+fn run_json(node: &NodeProcess, line: &str) -> serde_json::Value {
+    serde_json::from_str(&run(node, &format!("{line} --json")).stdout).unwrap()
 }
 
-fn has_session(node: &Node) -> bool {
-    json(node, "status")["tickets"]["tgt"] == 1
+fn has_session(node: &NodeProcess) -> bool {
+    run_json(node, "status")["tickets"]["tgt"] == 1
 }
 
-fn until_healthy(node: &Node, peers: usize) {
-    node.until("healthy", || {
-        let status = json(node, "status");
+fn wait_healthy(node: &NodeProcess, peers: usize) {
+    node.wait_until("healthy", || {
+        let status = run_json(node, "status");
         status["healthy"] == true && status["members"].as_array().unwrap().len() == peers
     });
 }
 
-fn stop(mut node: Node) {
+fn stop(mut node: NodeProcess) {
     node.signal("TERM");
     assert_eq!(node.exit_code(), 0);
 }
 
 #[test]
-fn a_host_joins_after_the_keys_of_the_token_are_removed_and_leaves_when_it_stops() {
-    let house = House::new();
-    let token = new_token(&house, &[]);
-    let first = found(&house, &token);
-    let oldest = json(&first, "keys list")["keys"][0]["id"]
+fn host_joins_after_key_rotation_and_leaves_on_stop() {
+    let dir = ClusterDir::new();
+    let token = new_token(&dir, &[]);
+    let first = start_first_node(&dir, &token);
+    let oldest = run_json(&first, "keys list")["keys"][0]["id"]
         .as_str()
         .unwrap()
         .to_owned();
-    succeed(ask(&first, "keys rotate"));
-    succeed(ask(&first, &format!("keys remove {oldest} --force")));
-    sign_in(&first);
+    expect_success(run(&first, "keys rotate"));
+    expect_success(run(&first, &format!("keys remove {oldest} --force")));
+    log_in(&first);
 
-    let second = join_and_start(&house, "cas2", &token, &first);
-    until_healthy(&first, 1);
+    let second = join_and_start(&dir, "cas2", &token, &first);
+    wait_healthy(&first, 1);
 
-    assert_eq!(json(&second, "keys list"), json(&first, "keys list"));
     assert_eq!(
-        json(&second, "sessions list")["sessions"]
+        run_json(&second, "keys list"),
+        run_json(&first, "keys list")
+    );
+    assert_eq!(
+        run_json(&second, "sessions list")["sessions"]
             .as_array()
             .unwrap()
             .len(),
         1
     );
-    succeed(ask(&second, "health"));
-    let mut kept: Vec<_> = std::fs::read_dir(house.at("cas2/pki"))
+    expect_success(run(&second, "health"));
+    let mut files: Vec<_> = std::fs::read_dir(dir.path("cas2/pki"))
         .unwrap()
         .map(|file| file.unwrap().file_name())
         .collect();
-    kept.sort();
+    files.sort();
     assert_eq!(
-        kept,
+        files,
         [
             "ca.pem",
             "join-ca.pem",
@@ -127,157 +133,160 @@ fn a_host_joins_after_the_keys_of_the_token_are_removed_and_leaves_when_it_stops
     );
 
     stop(second);
-    until_healthy(&first, 0);
-    succeed(ask(&first, "keys rotate"));
+    wait_healthy(&first, 0);
+    expect_success(run(&first, "keys rotate"));
 }
 
 #[test]
-fn a_voter_does_not_leave_and_health_ignores_a_dead_peer() {
-    let house = House::new();
-    let token = new_token(&house, &[]);
-    let mut first = found(&house, &token);
-    let second = join_and_start(&house, "cas2", &token, &first);
-    until_healthy(&second, 1);
+fn voter_does_not_leave_and_health_ignores_dead_peer() {
+    let dir = ClusterDir::new();
+    let token = new_token(&dir, &[]);
+    let mut first = start_first_node(&dir, &token);
+    let second = join_and_start(&dir, "cas2", &token, &first);
+    wait_healthy(&second, 1);
 
     first.signal("TERM");
     assert_eq!(first.exit_code(), 0);
 
-    second.until("dead", || {
-        json(&second, "status")["members"][0]["state"] == "dead"
+    second.wait_until("dead", || {
+        run_json(&second, "status")["members"][0]["state"] == "dead"
     });
     assert!(!first.log().contains("leaving the cluster"));
     assert_eq!(
-        (ask(&second, "status").code, ask(&second, "health").code),
+        (run(&second, "status").code, run(&second, "health").code),
         (3, 0)
     );
-    succeed(ask(&second, "drain"));
-    assert_eq!(ask(&second, "health").code, 1);
+    expect_success(run(&second, "drain"));
+    assert_eq!(run(&second, "health").code, 1);
 }
 
 #[test]
-fn a_ban_refuses_the_old_certificate_and_admits_the_next_one_of_that_name() {
-    let house = House::new();
-    let token = new_token(&house, &[]);
-    let first = found(&house, &token);
-    let mut stolen = join_and_start(&house, "cas2", &token, &first);
-    until_healthy(&first, 1);
+fn ban_rejects_old_certificate_but_admits_new_one() {
+    let dir = ClusterDir::new();
+    let token = new_token(&dir, &[]);
+    let first = start_first_node(&dir, &token);
+    let mut stolen = join_and_start(&dir, "cas2", &token, &first);
+    wait_healthy(&first, 1);
     let old = ["node.pem", "node.key"]
         .map(|name| format!("cas2/pki/{name}"))
-        .map(|path| (house.read(&path), path));
+        .map(|path| (dir.read(&path), path));
 
-    succeed(ask(&first, "members ban cas2"));
+    expect_success(run(&first, "members ban cas2"));
     assert_eq!(stolen.exit_code(), 1);
-    let successor = join_and_start(&house, "cas2", &token, &first);
-    until_healthy(&first, 1);
+    let successor = join_and_start(&dir, "cas2", &token, &first);
+    wait_healthy(&first, 1);
     assert!(has_session(&successor));
-    succeed(ask(&first, "keys rotate"));
-    assert_eq!(json(&successor, "keys list"), json(&first, "keys list"));
+    expect_success(run(&first, "keys rotate"));
+    assert_eq!(
+        run_json(&successor, "keys list"),
+        run_json(&first, "keys list")
+    );
     stop(successor);
 
     for (text, path) in old {
-        house.write(&path, &text);
+        dir.write(&path, &text);
     }
-    let mut thief = start(&house, "cas2", &first);
-    assert_eq!(thief.exit_code(), 1);
-    assert!(thief.log().contains("banned"), "{}", thief.log());
+    let mut attacker = start(&dir, "cas2", &first);
+    assert_eq!(attacker.exit_code(), 1);
+    assert!(attacker.log().contains("banned"), "{}", attacker.log());
 }
 
 #[test]
-fn a_cluster_with_its_own_ca_takes_hosts_by_a_signing_token_and_by_a_token_for_one_host() {
-    let house = House::new();
-    let first = house.node("cas1").set("factors.voters=cas1").start();
-    first.until_ready();
-    sign_in(&first);
-    let (pki, config) = (house.shown("pki"), house.shown("cas1/castor.toml"));
-    let token = new_token(&house, &["--dir", &pki]);
-    succeed(castor_with_input(
+fn existing_ca_admits_hosts_by_signing_or_single_host_token() {
+    let dir = ClusterDir::new();
+    let first = dir.node("cas1").set("factors.voters=cas1").start();
+    first.wait_ready();
+    log_in(&first);
+    let (pki, config) = (dir.path_string("pki"), dir.path_string("cas1/castor.toml"));
+    let token = new_token(&dir, &["--dir", &pki]);
+    expect_success(castor_with_input(
         &["join", "--trust-only", "--dir", &pki, "--config", &config],
         &token,
     ));
 
-    let second = join_and_start(&house, "cas2", &token, &first);
-    let for_one = new_token(&house, &["--dir", &pki, "--node", "cas3"]);
-    let refused = join(&house, "cas4", &for_one, &[]);
-    let third = join_and_start(&house, "cas3", &for_one, &second);
+    let second = join_and_start(&dir, "cas2", &token, &first);
+    let host_token = new_token(&dir, &["--dir", &pki, "--node", "cas3"]);
+    let refused = join(&dir, "cas4", &host_token, &[]);
+    let third = join_and_start(&dir, "cas3", &host_token, &second);
 
-    until_healthy(&first, 2);
+    wait_healthy(&first, 2);
     assert!(has_session(&second) && has_session(&third));
     assert!(
-        refused.code == 2 && refused.err.contains("cas3 alone"),
+        refused.code == 2 && refused.stderr.contains("cas3 alone"),
         "{}",
-        refused.err
+        refused.stderr
     );
     assert_eq!(castor(&["token", "new", "--dir", &pki]).code, 1);
 }
 
 #[test]
-fn a_token_is_replaced_on_running_nodes_and_the_old_one_is_then_refused() {
-    let house = House::new();
-    let old = new_token(&house, &[]);
-    let first = found(&house, &old);
-    let second = join_and_start(&house, "cas2", &old, &first);
+fn token_is_renewed_live_and_old_token_is_rejected() {
+    let dir = ClusterDir::new();
+    let old = new_token(&dir, &[]);
+    let first = start_first_node(&dir, &old);
+    let second = join_and_start(&dir, "cas2", &old, &first);
     let mut tokens = vec![old];
     for step in 1..=3 {
-        let token = succeed(castor_with_input(&["token", "renew"], &tokens[step - 1]));
+        let token = expect_success(castor_with_input(&["token", "renew"], &tokens[step - 1]));
         for (name, node) in [("cas1", &first), ("cas2", &second)] {
             let reloads = || node.log().matches("with the new certificate").count();
             let before = reloads();
-            succeed(join(&house, name, &token, &[]));
-            node.until("reloaded", || reloads() > before);
+            expect_success(join(&dir, name, &token, &[]));
+            node.wait_until("reloaded", || reloads() > before);
             if name == "cas1" {
-                second.until("the tokens differ", || {
-                    let said = ask(&second, "status");
-                    said.code == 3 && said.out.contains(&format!("(round {step}) on cas1"))
+                second.wait_until("the tokens differ", || {
+                    let output = run(&second, "status");
+                    output.code == 3 && output.stdout.contains(&format!("(round {step}) on cas1"))
                 });
             }
         }
-        until_healthy(&first, 1);
+        wait_healthy(&first, 1);
         tokens.push(token);
     }
 
-    let third = join_and_start(&house, "cas3", &tokens[3], &first);
+    let third = join_and_start(&dir, "cas3", &tokens[3], &first);
     assert!(has_session(&third));
     for replaced in &tokens[..3] {
-        let said = join(&house, "cas1", replaced, &[]);
+        let output = join(&dir, "cas1", replaced, &[]);
         assert!(
-            said.code == 2 && said.err.contains("replaced"),
+            output.code == 2 && output.stderr.contains("replaced"),
             "{}",
-            said.err
+            output.stderr
         );
     }
-    succeed(join(&house, "cas4", &tokens[0], &[]));
-    let late = start(&house, "cas4", &first);
-    late.until("refused", || {
+    expect_success(join(&dir, "cas4", &tokens[0], &[]));
+    let late = start(&dir, "cas4", &first);
+    late.wait_until("refused", || {
         late.log().contains("refused in the TLS handshake")
     });
     assert_eq!(get(&late.ops, "/ready").0, 503);
 }
 
 #[test]
-fn a_lone_node_keeps_its_keys_and_bans_through_a_replacement_of_its_token() {
+fn single_node_keeps_keys_and_bans_across_token_renewal() {
     // A pod gets all its files anew. A host keeps them.
     for options in [&["--force"][..], &[]] {
-        let house = House::new();
-        let mut token = new_token(&house, &[]);
-        let first = found(&house, &token);
-        succeed(ask(&first, "members ban stolen"));
-        let rotated = json(&first, "keys list")["keys"][0]["id"]
+        let dir = ClusterDir::new();
+        let mut token = new_token(&dir, &[]);
+        let first = start_first_node(&dir, &token);
+        expect_success(run(&first, "members ban stolen"));
+        let rotated = run_json(&first, "keys list")["keys"][0]["id"]
             .as_str()
             .unwrap()
             .to_owned();
         stop(first);
         for round in 1..=3 {
-            token = succeed(castor_with_input(&["token", "renew"], &token));
-            succeed(join(&house, "cas1", &token, options));
-            let node = house.configured("cas1").start();
-            node.until_ready();
+            token = expect_success(castor_with_input(&["token", "renew"], &token));
+            expect_success(join(&dir, "cas1", &token, options));
+            let node = dir.existing_node("cas1").start();
+            node.wait_ready();
             assert!(
-                round == 3 || json(&node, "keys list")["keys"][0]["id"] == rotated,
+                round == 3 || run_json(&node, "keys list")["keys"][0]["id"] == rotated,
                 "its peers may lack the new key"
             );
             assert!(
-                ask(&node, "keys list").out.contains(&rotated)
-                    && ask(&node, "members list").out.contains("stolen"),
+                run(&node, "keys list").stdout.contains(&rotated)
+                    && run(&node, "members list").stdout.contains("stolen"),
                 "{options:?}"
             );
             stop(node);
@@ -286,45 +295,51 @@ fn a_lone_node_keeps_its_keys_and_bans_through_a_replacement_of_its_token() {
 }
 
 #[test]
-fn a_bad_token_writes_nothing() {
-    let house = House::new();
-    let token = new_token(&house, &[]);
-    for (bad, options, says) in [
+fn invalid_token_writes_nothing() {
+    let dir = ClusterDir::new();
+    let token = new_token(&dir, &[]);
+    for (bad, options, message) in [
         (&token[..token.len() / 2], &[][..], "truncated"),
         ("hunter2", &[], "not a join token"),
         (&token, &["--cluster", "other"], "cluster.name is other"),
     ] {
-        let said = join(&house, "cas1", bad, options);
-        assert!(said.code == 2 && said.err.contains(says), "{}", said.err);
-        assert!(!house.at("cas1").exists());
+        let output = join(&dir, "cas1", bad, options);
+        assert!(
+            output.code == 2 && output.stderr.contains(message),
+            "{}",
+            output.stderr
+        );
+        assert!(!dir.path("cas1").exists());
     }
-    succeed(join(&house, "cas1", &token, &[]));
-    let certificate = house.read("cas1/pki/node.pem");
-    let said = join(&house, "cas1", &new_token(&house, &[]), &[]);
+    expect_success(join(&dir, "cas1", &token, &[]));
+    let certificate = dir.read("cas1/pki/node.pem");
+    let output = join(&dir, "cas1", &new_token(&dir, &[]), &[]);
     assert!(
-        said.code == 2 && said.err.contains("another cluster"),
+        output.code == 2 && output.stderr.contains("another cluster"),
         "{}",
-        said.err
+        output.stderr
     );
-    assert_eq!(house.read("cas1/pki/node.pem"), certificate);
+    assert_eq!(dir.read("cas1/pki/node.pem"), certificate);
 }
 
 #[test]
-fn plain_http_is_served_only_to_the_trusted_proxies() {
-    let house = House::new();
-    let refused = house.node("cas1").refused("http.plain_from_proxies=true");
+fn plain_http_is_served_only_to_trusted_proxies() {
+    let dir = ClusterDir::new();
+    let refused = dir
+        .node("cas1")
+        .run_until_exit("http.plain_from_proxies=true");
     assert!(
-        refused.code == 2 && refused.err.contains("http.trusted_proxies"),
+        refused.code == 2 && refused.stderr.contains("http.trusted_proxies"),
         "{}",
-        refused.err
+        refused.stderr
     );
     for (proxy, status) in [("127.0.0.1", 200), ("192.0.2.1", 403)] {
-        let node = house
+        let node = dir
             .node("cas1")
             .set("http.listen=0.0.0.0:0")
             .set("http.plain_from_proxies=true");
         let node = node.set(&format!("http.trusted_proxies={proxy}")).start();
-        node.until_ready();
+        node.wait_ready();
         assert_eq!(
             get(&node.http.replace("0.0.0.0", "127.0.0.1"), "/cas/login").0,
             status
@@ -333,10 +348,10 @@ fn plain_http_is_served_only_to_the_trusted_proxies() {
 }
 
 #[test]
-fn a_backup_passes_through_standard_output_and_input() {
-    let house = House::new();
-    let node = house.node("cas1").start();
-    node.until_ready();
+fn backup_works_through_stdout_and_stdin() {
+    let dir = ClusterDir::new();
+    let node = dir.node("cas1").start();
+    node.wait_ready();
     let script = "set -e; line() { echo 'a long passphrase'; }; \
         { line; line | \"$0\" backup create - --socket \"$1\"; } | \"$0\" backup verify - --json";
     let output = std::process::Command::new("sh")
@@ -348,138 +363,131 @@ fn a_backup_passes_through_standard_output_and_input() {
 }
 
 #[test]
-fn a_state_folder_of_another_token_is_refused_and_left_as_it_is() {
+fn foreign_state_folder_is_rejected_and_untouched() {
     // Release 0.2 wrote the file `keys` only after a rotation, and ignored that of another ring.
     for has_keys_file in [true, false] {
-        let house = House::new();
-        let token = new_token(&house, &[]);
-        let first = found(&house, &token);
-        succeed(ask(&first, "oidc keys init"));
-        let before = json(&first, "oidc keys list");
+        let dir = ClusterDir::new();
+        let token = new_token(&dir, &[]);
+        let first = start_first_node(&dir, &token);
+        expect_success(run(&first, "oidc keys init"));
+        let before = run_json(&first, "oidc keys list");
         stop(first);
         if !has_keys_file {
-            std::fs::remove_file(house.at("cas1/state/keys")).unwrap();
+            std::fs::remove_file(dir.path("cas1/state/keys")).unwrap();
         }
 
-        succeed(join(&house, "cas1", &new_token(&house, &[]), &["--force"]));
-        let said = house.configured("cas1").refused("log.level=info");
+        expect_success(join(&dir, "cas1", &new_token(&dir, &[]), &["--force"]));
+        let output = dir.existing_node("cas1").run_until_exit("log.level=info");
         assert!(
-            said.code == 2 && said.err.contains("belongs to another"),
+            output.code == 2 && output.stderr.contains("belongs to another"),
             "{}",
-            said.err
+            output.stderr
         );
-        assert_eq!(house.at("cas1/state/keys").exists(), has_keys_file);
+        assert_eq!(dir.path("cas1/state/keys").exists(), has_keys_file);
 
         if !has_keys_file {
-            house.write("cas1/state/keys", "castor-keys-v1\norigin 00000001\n");
+            dir.write("cas1/state/keys", "castor-keys-v1\norigin 00000001\n");
         }
-        succeed(join(&house, "cas1", &token, &["--force"]));
-        let again = house.configured("cas1").start();
-        again.until_ready();
-        assert_eq!(json(&again, "oidc keys list"), before);
+        expect_success(join(&dir, "cas1", &token, &["--force"]));
+        let restarted = dir.existing_node("cas1").start();
+        restarted.wait_ready();
+        assert_eq!(run_json(&restarted, "oidc keys list"), before);
     }
 }
 
 #[test]
-fn a_state_folder_that_missed_the_replacement_of_the_token_is_still_its_own() {
-    let house = House::new();
-    let mut token = new_token(&house, &[]);
-    let first = found(&house, &token);
-    succeed(ask(&first, "members ban stolen"));
+fn state_folder_is_accepted_after_missed_token_renewals() {
+    let dir = ClusterDir::new();
+    let mut token = new_token(&dir, &[]);
+    let first = start_first_node(&dir, &token);
+    expect_success(run(&first, "members ban stolen"));
     stop(first);
     for _ in 0..6 {
-        token = succeed(castor_with_input(&["token", "renew"], &token));
+        token = expect_success(castor_with_input(&["token", "renew"], &token));
     }
-    succeed(join(&house, "cas1", &token, &["--force"]));
-    let node = house.configured("cas1").start();
-    node.until_ready();
-    assert!(ask(&node, "members list").out.contains("stolen"));
+    expect_success(join(&dir, "cas1", &token, &["--force"]));
+    let node = dir.existing_node("cas1").start();
+    node.wait_ready();
+    assert!(run(&node, "members list").stdout.contains("stolen"));
 }
 
 #[test]
-fn two_installations_with_one_token_stay_apart() {
-    let house = House::new();
-    let token = new_token(&house, &[]);
-    succeed(join(
-        &house,
-        "cas1",
-        &token,
-        &["--installation", "sso/prod"],
-    ));
-    let first = house.configured("cas1").start();
-    first.until_ready();
-    succeed(join(
-        &house,
-        "cas2",
-        &token,
-        &["--installation", "sso/test"],
-    ));
-    let other = start(&house, "cas2", &first);
-    other.until("refused", || {
+fn installations_sharing_a_token_stay_separate() {
+    let dir = ClusterDir::new();
+    let token = new_token(&dir, &[]);
+    expect_success(join(&dir, "cas1", &token, &["--installation", "sso/prod"]));
+    let first = dir.existing_node("cas1").start();
+    first.wait_ready();
+    expect_success(join(&dir, "cas2", &token, &["--installation", "sso/test"]));
+    let other = start(&dir, "cas2", &first);
+    other.wait_until("refused", || {
         other.log().contains("belongs to another cluster")
     });
     // A certificate of an earlier release names no installation.
-    let _older = join_and_start(&house, "cas3", &token, &first);
+    let _older = join_and_start(&dir, "cas3", &token, &first);
     assert_eq!(
-        json(&first, "status")["members"].as_array().unwrap().len(),
+        run_json(&first, "status")["members"]
+            .as_array()
+            .unwrap()
+            .len(),
         1
     );
 }
 
 #[test]
-fn an_updated_token_brings_new_files_and_seeds_to_the_same_cluster() {
-    let house = House::new();
-    let token = new_token(&house, &["--seed", "127.0.0.1:1"]);
-    let first = found(&house, &token);
-    house.write("common/users.toml", "# empty\n");
-    let token = succeed(castor_with_input(
+fn updated_token_delivers_new_files_and_seeds() {
+    let dir = ClusterDir::new();
+    let token = new_token(&dir, &["--seed", "127.0.0.1:1"]);
+    let first = start_first_node(&dir, &token);
+    dir.write("common/users.toml", "# empty\n");
+    let token = expect_success(castor_with_input(
         &[
             "token",
             "update",
             "--files",
-            &house.shown("common"),
+            &dir.path_string("common"),
             "--seed",
             &first.cluster,
         ],
         &token,
     ));
-    succeed(join(&house, "cas2", &token, &[]));
-    assert_eq!(house.read("cas2/users.toml"), "# empty\n");
-    until_healthy(&house.configured("cas2").start(), 1);
+    expect_success(join(&dir, "cas2", &token, &[]));
+    assert_eq!(dir.read("cas2/users.toml"), "# empty\n");
+    wait_healthy(&dir.existing_node("cas2").start(), 1);
 }
 
 #[test]
-fn a_backup_does_not_bring_a_retired_signing_key_back() {
-    let house = House::new();
-    let node = found(&house, &new_token(&house, &[]));
-    let list = || succeed(ask(&node, "oidc keys list"));
+fn restore_does_not_revive_retired_signing_key() {
+    let dir = ClusterDir::new();
+    let node = start_first_node(&dir, &new_token(&dir, &[]));
+    let list = || expect_success(run(&node, "oidc keys list"));
     let ids = || -> Vec<String> {
-        json(&node, "oidc keys list")["keys"]
+        run_json(&node, "oidc keys list")["keys"]
             .as_array()
             .unwrap()
             .iter()
             .map(|key| key["kid"].as_str().unwrap().to_owned())
             .collect()
     };
-    house.write("passphrase", "correct horse battery");
+    dir.write("passphrase", "correct horse battery");
     let file = format!(
         "{} --passphrase-file {}",
-        house.shown("backup"),
-        house.shown("passphrase")
+        dir.path_string("backup"),
+        dir.path_string("passphrase")
     );
-    succeed(ask(&node, "oidc keys init"));
+    expect_success(run(&node, "oidc keys init"));
     let old = ids().remove(0);
-    succeed(ask(&node, &format!("backup create {file}")));
-    succeed(ask(&node, "oidc keys init"));
+    expect_success(run(&node, &format!("backup create {file}")));
+    expect_success(run(&node, "oidc keys init"));
     let new = ids().into_iter().find(|id| *id != old).unwrap();
-    succeed(ask(&node, &format!("oidc keys activate {new}")));
-    succeed(ask(&node, &format!("oidc keys retire {old}")));
+    expect_success(run(&node, &format!("oidc keys activate {new}")));
+    expect_success(run(&node, &format!("oidc keys retire {old}")));
     let rotated = list();
 
-    succeed(ask(&node, &format!("backup restore {file}")));
+    expect_success(run(&node, &format!("backup restore {file}")));
     assert_eq!(list(), rotated);
-    succeed(ask(&node, "keys rotate-data-key"));
-    succeed(ask(
+    expect_success(run(&node, "keys rotate-data-key"));
+    expect_success(run(
         &node,
         &format!("backup restore {file} --exact --secrets"),
     ));
@@ -487,35 +495,35 @@ fn a_backup_does_not_bring_a_retired_signing_key_back() {
 }
 
 #[test]
-fn nodes_that_are_stopped_together_hand_over_to_the_first_when_it_returns() {
-    let house = House::new();
-    let token = new_token(&house, &[]);
-    let start = |name: &str, voters: &str, seed: Option<&Node>| {
-        succeed(join(&house, name, &token, &[]));
-        let plan = house
-            .configured(name)
+fn nodes_stopped_together_hand_over_to_first_restarted_node() {
+    let dir = ClusterDir::new();
+    let token = new_token(&dir, &[]);
+    let start = |name: &str, voters: &str, seed: Option<&NodeProcess>| {
+        expect_success(join(&dir, name, &token, &[]));
+        let builder = dir
+            .existing_node(name)
             .set("cluster.handover_timeout=2m")
             .set(&format!("factors.voters={voters}"));
         let node = match seed {
-            Some(seed) => plan.set(&format!("cluster.seeds={}", seed.cluster)),
-            None => plan,
+            Some(seed) => builder.set(&format!("cluster.seeds={}", seed.cluster)),
+            None => builder,
         }
         .start();
-        node.until_ready();
+        node.wait_ready();
         node
     };
     let first = start("cas1", "cas1,cas2,cas3", None);
     let mut others = ["cas2", "cas3"].map(|name| start(name, "cas1,cas2,cas3", Some(&first)));
     for node in others.iter().chain([&first]) {
-        node.until("it has the list", || ask(node, "voters list").code == 0);
+        node.wait_until("it has the list", || run(node, "voters list").code == 0);
     }
-    sign_in(&first);
+    log_in(&first);
 
     others.iter().for_each(|node| node.signal("TERM"));
     stop(first);
     let first = start("cas1", "cas1", Some(&others[1]));
 
     assert!(others.iter_mut().all(|node| node.exit_code() == 0));
-    until_healthy(&first, 0);
-    assert!(has_session(&first) && ask(&first, "voters list").code == 0);
+    wait_healthy(&first, 0);
+    assert!(has_session(&first) && run(&first, "voters list").code == 0);
 }

@@ -10,32 +10,32 @@ use std::time::Duration;
 use castor_util::clock::monotonic;
 
 /// Time limit for every step, long enough for a busy machine.
-pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Polling without a pause would take a core from the nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const PASSWORD: &str = "secret horse";
 
 /// The output of a command.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct CommandOutput {
     pub(crate) code: i32,
-    pub(crate) out: String,
-    pub(crate) err: String,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
 }
 
-impl Said {
+impl CommandOutput {
     /// The error lines of the command, without log lines.
     pub(crate) fn errors(&self) -> Vec<String> {
-        let own = |line: &str| line.strip_prefix("castor: ").map(str::to_owned);
-        self.err.lines().filter_map(own).collect()
+        let strip_prefix = |line: &str| line.strip_prefix("castor: ").map(str::to_owned);
+        self.stderr.lines().filter_map(strip_prefix).collect()
     }
 }
 
-pub(crate) fn castor(args: &[&str]) -> Said {
+pub(crate) fn castor(args: &[&str]) -> CommandOutput {
     castor_with_input(args, "")
 }
 
-pub(crate) fn castor_with_input(args: &[&str], input: &str) -> Said {
+pub(crate) fn castor_with_input(args: &[&str], input: &str) -> CommandOutput {
     let mut child = Command::new(env!("CARGO_BIN_EXE_castor"))
         .args(args)
         .stdin(Stdio::piped())
@@ -46,78 +46,78 @@ pub(crate) fn castor_with_input(args: &[&str], input: &str) -> Said {
     // The write fails if the command ends without reading its input.
     let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
     let output = child.wait_with_output().unwrap();
-    Said {
+    CommandOutput {
         code: output.status.code().unwrap_or(-1),
-        out: String::from_utf8(output.stdout).unwrap(),
-        err: String::from_utf8(output.stderr).unwrap(),
+        stdout: String::from_utf8(output.stdout).unwrap(),
+        stderr: String::from_utf8(output.stderr).unwrap(),
     }
 }
 
 /// A group of this machine that this process is not in.
 pub(crate) fn other_group() -> String {
-    let own = rustix::process::getgroups().unwrap();
-    let own = |gid: u32| gid == 0 || own.iter().any(|group| group.as_raw() == gid);
+    let membership = rustix::process::getgroups().unwrap();
+    let membership = |gid: u32| gid == 0 || membership.iter().any(|group| group.as_raw() == gid);
     let groups = std::fs::read_to_string("/etc/group").unwrap();
     let other = groups.lines().find_map(|line| {
         let mut fields = line.split(':');
         let name = fields.next()?;
-        (!own(fields.nth(1)?.parse().ok()?)).then_some(name)
+        (!membership(fields.nth(1)?.parse().ok()?)).then_some(name)
     });
     other.unwrap().to_owned()
 }
 
 /// A folder with a certificate authority, users and service definitions.
-pub(crate) struct House {
+pub(crate) struct ClusterDir {
     dir: tempfile::TempDir,
 }
 
-impl House {
+impl ClusterDir {
     pub(crate) fn new() -> Self {
-        let house = Self {
+        let dir = Self {
             dir: tempfile::tempdir().unwrap(),
         };
-        let made = castor(&[
+        let output = castor(&[
             "pki",
             "init",
             "--cluster",
             "test",
             "--dir",
-            &house.shown("pki"),
+            &dir.path_string("pki"),
         ]);
-        assert_eq!(made.code, 0, "{}", made.err);
-        let hash = castor_with_input(&["password", "hash"], PASSWORD).out;
+        assert_eq!(output.code, 0, "{}", output.stderr);
+        let hash = castor_with_input(&["password", "hash"], PASSWORD).stdout;
         let users = format!(
             "[[user]]\nname = \"casuser\"\npassword = \"{}\"\n",
             hash.trim()
         );
-        house.write("users.toml", &users);
-        std::fs::create_dir(house.at("services")).unwrap();
-        house
+        dir.write("users.toml", &users);
+        std::fs::create_dir(dir.path("services")).unwrap();
+        dir
     }
 
-    pub(crate) fn at(&self, path: &str) -> PathBuf {
+    pub(crate) fn path(&self, path: &str) -> PathBuf {
         self.dir.path().join(path)
     }
 
-    pub(crate) fn shown(&self, path: &str) -> String {
-        self.at(path).to_str().unwrap().to_owned()
+    pub(crate) fn path_string(&self, path: &str) -> String {
+        self.path(path).to_str().unwrap().to_owned()
     }
 
     pub(crate) fn read(&self, path: &str) -> String {
-        std::fs::read_to_string(self.at(path)).unwrap()
+        std::fs::read_to_string(self.path(path)).unwrap()
     }
 
     pub(crate) fn write(&self, path: &str, text: &str) {
-        std::fs::write(self.at(path), text).unwrap();
+        std::fs::write(self.path(path), text).unwrap();
     }
 
     /// Prepares a node; issues its certificate at the first call.
-    pub(crate) fn node(&self, name: &str) -> Plan {
-        let folder = self.shown(name);
-        if !self.at(name).exists() {
-            let pki = self.shown("pki");
-            let made = castor(&["pki", "issue", name, "--dir", &pki, "--out", &folder]);
-            assert_eq!(made.code, 0, "{}", made.err);
+    pub(crate) fn node(&self, name: &str) -> NodeBuilder {
+        let folder = self.path_string(name);
+        if !self.path(name).exists() {
+            let pki = self.path_string("pki");
+            let output = castor(&["pki", "issue", name, "--dir", &pki, "--out", &folder]);
+            assert_eq!(output.code, 0, "{}", output.stderr);
             let text = format!(
                 "[node]\nname = \"{name}\"\nstate_folder = \"state\"\n\
                  [http]\nlisten = \"127.0.0.1:0\"\n\
@@ -131,43 +131,43 @@ impl House {
             );
             self.write(&format!("{name}/castor.toml"), &text);
         }
-        self.configured(name)
+        self.existing_node(name)
     }
 
     /// A node whose folder has its configuration.
-    pub(crate) fn configured(&self, name: &str) -> Plan {
-        let folder = self.shown(name);
-        Plan {
+    pub(crate) fn existing_node(&self, name: &str) -> NodeBuilder {
+        let folder = self.path_string(name);
+        NodeBuilder {
             config: format!("{folder}/castor.toml"),
             log: format!(
                 "{folder}/log-{}",
                 std::fs::read_dir(&folder).unwrap().count()
             ),
-            set: Vec::new(),
-            bare: false,
+            settings: Vec::new(),
+            unprivileged: false,
             socket: format!("{folder}/admin.sock"),
         }
     }
 }
 
 /// A node that has not been started yet.
-pub(crate) struct Plan {
+pub(crate) struct NodeBuilder {
     config: String,
     log: String,
-    set: Vec<String>,
-    bare: bool,
+    settings: Vec<String>,
+    unprivileged: bool,
     socket: String,
 }
 
-impl Plan {
+impl NodeBuilder {
     /// Drops all privileges of root, as the systemd unit does.
-    pub(crate) fn bare(mut self) -> Self {
-        self.bare = true;
+    pub(crate) fn unprivileged(mut self) -> Self {
+        self.unprivileged = true;
         self
     }
 
     pub(crate) fn set(mut self, assignment: &str) -> Self {
-        self.set.push(assignment.to_owned());
+        self.settings.push(assignment.to_owned());
         self
     }
 
@@ -176,20 +176,20 @@ impl Plan {
     }
 
     /// Starts the node with one more setting, and waits until it refuses.
-    pub(crate) fn refused(&self, set: &str) -> Said {
-        castor(&["serve", "--config", &self.config, "--set", set])
+    pub(crate) fn run_until_exit(&self, setting: &str) -> CommandOutput {
+        castor(&["serve", "--config", &self.config, "--set", setting])
     }
 
     /// Starts and waits until the listeners are bound.
-    pub(crate) fn start(self) -> Node {
+    pub(crate) fn start(self) -> NodeProcess {
         let castor = env!("CARGO_BIN_EXE_castor");
         let mut command = Command::new(castor);
-        if self.bare && rustix::process::geteuid().is_root() {
+        if self.unprivileged && rustix::process::geteuid().is_root() {
             command = Command::new("setpriv");
             command.args(["--bounding-set=-all", "--inh-caps=-all", castor]);
         }
         command.args(["serve", "--config", &self.config]);
-        for assignment in &self.set {
+        for assignment in &self.settings {
             command.args(["--set", assignment]);
         }
         let log = std::fs::File::create(&self.log).unwrap();
@@ -199,7 +199,7 @@ impl Plan {
             .stderr(log)
             .spawn()
             .unwrap();
-        let mut node = Node {
+        let mut node = NodeProcess {
             child: RefCell::new(child),
             log: self.log,
             socket: self.socket,
@@ -207,7 +207,7 @@ impl Plan {
             ops: String::new(),
             cluster: String::new(),
         };
-        node.until("listening", || node.log().contains("\"listening\""));
+        node.wait_until("listening", || node.log().contains("\"listening\""));
         let log = node.log();
         let line = log.lines().find(|line| line.contains("\"listening\""));
         let line: serde_json::Value = serde_json::from_str(line.unwrap()).unwrap();
@@ -218,7 +218,7 @@ impl Plan {
 }
 
 /// A node's process.
-pub(crate) struct Node {
+pub(crate) struct NodeProcess {
     child: RefCell<Child>,
     log: String,
     socket: String,
@@ -227,14 +227,14 @@ pub(crate) struct Node {
     pub(crate) cluster: String,
 }
 
-impl Drop for Node {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         let _ = self.child.get_mut().kill();
         let _ = self.child.get_mut().wait();
     }
 }
 
-impl Node {
+impl NodeProcess {
     pub(crate) fn socket(&self) -> &str {
         &self.socket
     }
@@ -244,27 +244,27 @@ impl Node {
     }
 
     /// Waits until the condition holds; fails if the process ends.
-    pub(crate) fn until(&self, what: &str, condition: impl Fn() -> bool) {
+    pub(crate) fn wait_until(&self, description: &str, condition: impl Fn() -> bool) {
         let started = monotonic();
         while !condition() {
-            let ended = self.child.borrow_mut().try_wait().unwrap();
+            let exit_status = self.child.borrow_mut().try_wait().unwrap();
             assert!(
-                ended.is_none() && started.elapsed() < LIMIT,
-                "not {what}: {ended:?}\n{}",
+                exit_status.is_none() && started.elapsed() < TIMEOUT,
+                "not {description}: {exit_status:?}\n{}",
                 self.log()
             );
             std::thread::park_timeout(POLL_INTERVAL);
         }
     }
 
-    pub(crate) fn until_ready(&self) {
-        self.until("ready", || get(&self.ops, "/ready").0 == 200);
+    pub(crate) fn wait_ready(&self) {
+        self.wait_until("ready", || get(&self.ops, "/ready").0 == 200);
     }
 
     pub(crate) fn signal(&self, name: &str) {
         let pid = self.child.borrow().id().to_string();
-        let sent = Command::new("kill").args(["-s", name, &pid]).status();
-        assert!(sent.unwrap().success());
+        let status = Command::new("kill").args(["-s", name, &pid]).status();
+        assert!(status.unwrap().success());
     }
 
     pub(crate) fn exit_code(&mut self) -> i32 {
@@ -273,7 +273,7 @@ impl Node {
             if let Some(status) = self.child.get_mut().try_wait().unwrap() {
                 return status.code().unwrap_or(-1);
             }
-            assert!(started.elapsed() < LIMIT, "goes on:\n{}", self.log());
+            assert!(started.elapsed() < TIMEOUT, "goes on:\n{}", self.log());
             std::thread::park_timeout(POLL_INTERVAL);
         }
     }
@@ -282,50 +282,50 @@ impl Node {
 /// Status and body of a GET.
 pub(crate) fn get(address: &str, path: &str) -> (u16, String) {
     let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n");
-    ask(address, &request)
+    fetch(address, &request)
 }
 
 /// Status and body of a request with a bearer token and a JSON body.
-pub(crate) fn send(address: &str, token: &str, what: &str, json: &str) -> (u16, String) {
+pub(crate) fn send(address: &str, token: &str, request_line: &str, json: &str) -> (u16, String) {
     let request = format!(
-        "{what} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nAuthorization: Bearer {token}\r\n\
+        "{request_line} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nAuthorization: Bearer {token}\r\n\
          Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{json}",
         json.len()
     );
-    ask(address, &request)
+    fetch(address, &request)
 }
 
 /// The whole response, with its head; empty if there is none.
 pub(crate) fn exchange(address: &str, request: &str) -> String {
     let mut response = String::new();
-    let asked = TcpStream::connect(address).and_then(|mut stream| {
-        stream.set_read_timeout(Some(LIMIT))?;
+    let result = TcpStream::connect(address).and_then(|mut stream| {
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.write_all(request.as_bytes())?;
         stream.read_to_string(&mut response)
     });
-    asked.map(|_| response).unwrap_or_default()
+    result.map(|_| response).unwrap_or_default()
 }
 
-fn ask(address: &str, request: &str) -> (u16, String) {
-    let answer = exchange(address, request);
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+fn fetch(address: &str, request: &str) -> (u16, String) {
+    let response = exchange(address, request);
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
     let code = head.split(' ').nth(1).and_then(|code| code.parse().ok());
     (code.unwrap_or(0), body.to_owned())
 }
 
 /// Signs `casuser` in at a node.
-pub(crate) fn sign_in(node: &Node) {
-    let (code, page) = try_sign_in(node);
+pub(crate) fn log_in(node: &NodeProcess) {
+    let (code, page) = try_login(node);
     assert_eq!(code, 200, "{page}");
 }
 
 /// Status and page of a sign-in of `casuser` at a node.
-pub(crate) fn try_sign_in(node: &Node) -> (u16, String) {
-    ask(&node.http, &build_login_request(node))
+pub(crate) fn try_login(node: &NodeProcess) -> (u16, String) {
+    fetch(&node.http, &build_login_request(node))
 }
 
 /// Gets the login form, and returns the request that submits it for `casuser`.
-pub(crate) fn build_login_request(node: &Node) -> String {
+pub(crate) fn build_login_request(node: &NodeProcess) -> String {
     let (_, page) = get(&node.http, "/cas/login");
     let execution = page
         .split("name=\"execution\" value=\"")

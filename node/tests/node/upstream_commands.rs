@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::support::{House, LIMIT, Node, Said, castor};
+use crate::support::{ClusterDir, CommandOutput, NodeProcess, TIMEOUT, castor};
 
 const HOST: &str = "https://sso.example.edu";
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
@@ -14,43 +14,43 @@ const WIKI: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService",
     "serviceId": "^https://wiki\\.example\\.edu/.*",
     "attributeReleasePolicy": {"@class": "org.apereo.cas.services.ReturnAllAttributeReleasePolicy"}}"#;
 
-fn start(house: &House, name: &str, seed: Option<&Node>) -> Node {
+fn start(dir: &ClusterDir, name: &str, seed: Option<&NodeProcess>) -> NodeProcess {
     let table = format!(
         r#"authn.upstream=[{{ name = "kerberos", header.proxies = ["127.0.0.1"], header.secret_file = "{}", user = "Remote-User", user_pattern = '([a-z]+)@EXAMPLE', account = "required", attributes = {{ Remote-User = "principal" }} }}]"#,
-        house.shown("secret")
+        dir.path_string("secret")
     );
-    let mut plan = house
+    let mut builder = dir
         .node(name)
         .set(&table)
         .set(&format!("http.public_url={HOST}/cas"));
     if let Some(seed) = seed {
-        plan = plan.set(&format!("cluster.seeds={}", seed.cluster));
+        builder = builder.set(&format!("cluster.seeds={}", seed.cluster));
     }
-    let node = plan.start();
-    node.until_ready();
+    let node = builder.start();
+    node.wait_ready();
     node
 }
 
 /// Opens a link through the proxy that names this person, and follows it once.
-fn open(node: &Node, link: &str, user: &str) {
+fn open_via_proxy(node: &NodeProcess, link: &str, user: &str) {
     let get = |url: &str, cookie: &str| {
         let mut stream = TcpStream::connect(&node.http).unwrap();
-        stream.set_read_timeout(Some(LIMIT)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let request = format!(
             "GET {} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nCookie: {cookie}\r\n\
              Castor-Proxy-Secret: {SECRET}\r\nRemote-User: {user}\r\n\r\n",
             url.strip_prefix(HOST).unwrap()
         );
         stream.write_all(request.as_bytes()).unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response
     };
-    let answer = get(link, "");
+    let response = get(link, "");
     let header = |name: &str| {
-        let value = answer.lines().find_map(|line| line.strip_prefix(name));
+        let value = response.lines().find_map(|line| line.strip_prefix(name));
         value
-            .unwrap_or_else(|| panic!("{name}{answer}"))
+            .unwrap_or_else(|| panic!("{name}{response}"))
             .split(';')
             .next()
             .unwrap()
@@ -59,11 +59,15 @@ fn open(node: &Node, link: &str, user: &str) {
 }
 
 /// Runs a trial at the first node, and signs in through this one.
-fn trial(house: &House, (node, user): (&Node, &str), more: &[&str]) -> Said {
+fn run_test_login(
+    dir: &ClusterDir,
+    (node, user): (&NodeProcess, &str),
+    extra: &[&str],
+) -> CommandOutput {
     let mut child = Command::new(env!("CARGO_BIN_EXE_castor"))
         .args(["accounts", "test", "--upstream", "Kerberos", "--config"])
-        .arg(house.at("cas1/castor.toml"))
-        .args(more)
+        .arg(dir.path("cas1/castor.toml"))
+        .args(extra)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -77,50 +81,58 @@ fn trial(house: &House, (node, user): (&Node, &str), more: &[&str]) -> Said {
         let rest = line.strip_prefix(&format!("castor: {HOST}"))?;
         Some(format!("{HOST}{rest}"))
     });
-    open(node, &link.unwrap_or_else(|| panic!("{before:?}")), user);
-    let err = lines.collect::<Vec<_>>().join("\n");
+    open_via_proxy(node, &link.unwrap_or_else(|| panic!("{before:?}")), user);
+    let stderr = lines.collect::<Vec<_>>().join("\n");
     let output = child.wait_with_output().unwrap();
-    Said {
+    CommandOutput {
         code: output.status.code().unwrap(),
-        out: String::from_utf8(output.stdout).unwrap(),
-        err,
+        stdout: String::from_utf8(output.stdout).unwrap(),
+        stderr,
     }
 }
 
 #[test]
-fn what_a_provider_sends_to_one_node_is_shown_at_another() {
-    let house = House::new();
-    house.write("secret", SECRET);
-    house.write("services/Wiki-1.json", WIKI);
-    let first = start(&house, "cas1", None);
-    let second = start(&house, "cas2", Some(&first));
+fn test_login_at_one_node_is_shown_at_another() {
+    let dir = ClusterDir::new();
+    dir.write("secret", SECRET);
+    dir.write("services/Wiki-1.json", WIKI);
+    let first = start(&dir, "cas1", None);
+    let second = start(&dir, "cas2", Some(&first));
     for node in [&first, &second] {
-        node.until("joined", || {
-            let said = castor(&["members", "list", "--socket", node.socket()]).out;
-            said.matches("ready").count() == 2
+        node.wait_until("joined", || {
+            let output = castor(&["members", "list", "--socket", node.socket()]).stdout;
+            output.matches("ready").count() == 2
         });
     }
 
-    let more = ["--json", "--service", "https://wiki.example.edu/"];
-    let said = trial(&house, (&second, "casuser@EXAMPLE"), &more);
-    assert_eq!(said.code, 0, "{said:?}");
-    let found: Value = serde_json::from_str(&said.out).unwrap();
-    assert_eq!(found["sent"], json!({ "Remote-User": ["casuser@EXAMPLE"] }));
-    assert_eq!(found["person"]["user"], "casuser");
-    assert_eq!(found["person"]["account"], "file");
-    let released = &found["application"]["user"]["attributes"];
+    let extra = ["--json", "--service", "https://wiki.example.edu/"];
+    let output = run_test_login(&dir, (&second, "casuser@EXAMPLE"), &extra);
+    assert_eq!(output.code, 0, "{output:?}");
+    let report: Value = serde_json::from_str(&output.stdout).unwrap();
+    assert_eq!(
+        report["sent"],
+        json!({ "Remote-User": ["casuser@EXAMPLE"] })
+    );
+    assert_eq!(report["person"]["user"], "casuser");
+    assert_eq!(report["person"]["account"], "file");
+    let released = &report["application"]["user"]["attributes"];
     assert_eq!(released["principal"], json!(["casuser@EXAMPLE"]));
-    assert!(!said.out.contains("castorUpstream"), "{}", said.out);
-
-    let said = trial(&house, (&first, "casuser@OTHER"), &[]);
-    assert_eq!(said.code, 1, "{said:?}");
     assert!(
-        said.out.contains("Remote-User: casuser@OTHER") && said.err.contains("user_pattern"),
-        "{said:?}"
+        !output.stdout.contains("castorUpstream"),
+        "{}",
+        output.stdout
     );
 
-    let config = house.shown("cas1/castor.toml");
-    let said = castor(&[
+    let output = run_test_login(&dir, (&first, "casuser@OTHER"), &[]);
+    assert_eq!(output.code, 1, "{output:?}");
+    assert!(
+        output.stdout.contains("Remote-User: casuser@OTHER")
+            && output.stderr.contains("user_pattern"),
+        "{output:?}"
+    );
+
+    let config = dir.path_string("cas1/castor.toml");
+    let output = castor(&[
         "accounts",
         "test",
         "--upstream",
@@ -129,14 +141,14 @@ fn what_a_provider_sends_to_one_node_is_shown_at_another() {
         &config,
     ]);
     assert!(
-        said.code == 2 && said.err.contains("the node has kerberos"),
-        "{said:?}"
+        output.code == 2 && output.stderr.contains("the node has kerberos"),
+        "{output:?}"
     );
 
     let link = format!("{HOST}/cas/clientredirect?client_name=kerberos");
-    open(&second, &link, "casuser@EXAMPLE");
-    let list = || castor(&["sessions", "list", "--socket", first.socket()]).out;
-    first.until("replicated", || list().contains("casuser"));
+    open_via_proxy(&second, &link, "casuser@EXAMPLE");
+    let list = || castor(&["sessions", "list", "--socket", first.socket()]).stdout;
+    first.wait_until("replicated", || list().contains("casuser"));
     assert_eq!(
         list().matches("kerberos").count(),
         1,

@@ -3,10 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::{pages, read};
+use crate::{read, read_pages};
 
 /// What the package has of the repository.
-fn packaged() -> Vec<String> {
+fn packaged_paths() -> Vec<String> {
     let script = read(".ci/build-packages").replace("\\\n", " ");
     let copies = script
         .lines()
@@ -41,15 +41,19 @@ fn resolve(page: &Path, target: &str) -> PathBuf {
 }
 
 #[test]
-fn links_hold_in_the_package() {
-    let packaged = packaged();
+fn links_resolve_within_package() {
+    let packaged = packaged_paths();
     assert!(packaged.iter().any(|name| name == "docs"), "{packaged:?}");
     let mut missing = std::collections::BTreeSet::new();
-    for (page, text) in pages(&packaged) {
+    for (page, text) in read_pages(&packaged) {
         for target in links(&text) {
-            let goal = resolve(&page, target);
-            if !packaged.iter().any(|name| goal.starts_with(name)) {
-                missing.insert(format!("{} (linked in {})", goal.display(), page.display()));
+            let resolved = resolve(&page, target);
+            if !packaged.iter().any(|name| resolved.starts_with(name)) {
+                missing.insert(format!(
+                    "{} (linked in {})",
+                    resolved.display(),
+                    page.display()
+                ));
             }
         }
     }

@@ -17,30 +17,38 @@ fn find_numbers(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn the_comparison_is_that_of_the_performance_page() {
+fn comparison_matches_performance_page() {
     let (readme, page) = (read("README.md"), read("docs/reference/performance.md"));
-    let ours = section(&readme, "\n## Beside Apereo CAS");
+    let comparison = section(&readme, "\n## Beside Apereo CAS");
     let source = section(&page, "\n## Beside Apereo CAS");
     let measured = parse_rows(source);
 
-    let rows = parse_rows(ours);
+    let rows = parse_rows(comparison);
     assert!(rows.len() > 3, "the README has no comparison: {rows:?}");
     for row in &rows[1..] {
-        let is_measured = measured.iter().any(|one| one.get(..3) == row.get(..3));
+        let is_measured = measured
+            .iter()
+            .any(|source_row| source_row.get(..3) == row.get(..3));
         assert!(is_measured, "performance.md has no row {row:?}");
     }
-    let known = find_numbers(source);
-    for number in find_numbers(ours) {
-        assert!(known.contains(&number), "performance.md has no {number}");
+    let source_numbers = find_numbers(source);
+    for number in find_numbers(comparison) {
+        assert!(
+            source_numbers.contains(&number),
+            "performance.md has no {number}"
+        );
     }
 }
 
 #[test]
-fn no_figure_stands_outside_the_comparison() {
+fn readme_has_no_figures_outside_comparison() {
     let readme = read("README.md");
     let rest = readme.replace(section(&readme, "\n## Beside Apereo CAS"), "");
     let figure = r"\d ?(%|ms\b|s\b|[KMG]i?B\b|times\b)|\d[\w ]* (a|per) second";
     let figure = regex::Regex::new(figure).unwrap();
-    let found: Vec<&str> = rest.lines().filter(|line| figure.is_match(line)).collect();
-    assert!(found.is_empty(), "no test checks these figures: {found:#?}");
+    let unchecked: Vec<&str> = rest.lines().filter(|line| figure.is_match(line)).collect();
+    assert!(
+        unchecked.is_empty(),
+        "no test checks these figures: {unchecked:#?}"
+    );
 }

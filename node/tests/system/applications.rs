@@ -2,96 +2,97 @@
 
 use std::time::Duration;
 
-use castor_factors::totp::{STEP_SECONDS, Secret};
+use castor_factors::totp::{STEP_SECONDS, TotpSecret};
 use serde_json::{Value, json};
 
-use crate::support::demo::{Cluster, Demo};
-use crate::support::letters::Letters;
-use crate::support::person::{Person, login_url};
+use crate::support::client::{UserAgent, login_url};
+use crate::support::demo::{DemoCluster, DemoManifest};
+use crate::support::mail::MailSink;
 use crate::support::wait;
-use crate::support::webdriver::{Browser, ENTER, Look};
+use crate::support::webdriver::{BrowserOptions, Chromium, ENTER};
 
 /// A security key of `casuser`, as Apereo CAS exports it, and its private key.
-const OLD_KEY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/factors/testdata/apereo.json");
+const APEREO_KEY_EXPORT: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/factors/testdata/apereo.json");
 const PRIVATE_KEY: &str =
     "MEECAQAwEwYHKoZIzj0CAQYIKoZIzj0DAQcEJzAlAgEBBCBKxjPQmGZQJRUE000Ten4gXnGZLPTXV7yuZ2U0WFRiuQ";
 
 /// Time for a request to sign out that has to be repeated.
-const LIMIT: Duration = Duration::from_secs(60);
-const LOOK: Look = Look {
+const TIMEOUT: Duration = Duration::from_secs(60);
+const BROWSER_OPTIONS: BrowserOptions = BrowserOptions {
     width: 1000,
     height: 900,
     scripts: true,
 };
 
-fn shows(browser: &Browser, text: &str) {
-    wait::until(text, LIMIT, || {
+fn wait_for_text(browser: &Chromium, text: &str) {
+    wait::until(text, TIMEOUT, || {
         browser.source().contains(text).then_some(())
     });
 }
 
 /// Whether opening the application ends at the login page.
-fn until_asked(browser: &Browser, application: &str) {
-    wait::until("the application has ended its session", LIMIT, || {
-        browser.go(application);
-        let is_asked = || browser.source().contains("name=\"password\"").then_some(());
-        wait::poll(Duration::from_secs(1), is_asked)
+fn wait_for_login_form(browser: &Chromium, service: &str) {
+    wait::until("the application has ended its session", TIMEOUT, || {
+        browser.navigate(service);
+        let is_login_form = || browser.source().contains("name=\"password\"").then_some(());
+        wait::poll(Duration::from_secs(1), is_login_form)
     });
 }
 
 #[test]
-fn one_sign_in_opens_all_applications_and_one_sign_out_ends_all() {
-    let mut demo = Demo::start();
+fn sso_and_single_logout_span_all_protocols() {
+    let mut demo = DemoCluster::start();
     let cluster = &demo.cluster;
-    let browser = Browser::open(&LOOK);
-    let applications = [&cluster.app, &cluster.saml_app, &cluster.oidc_app];
+    let browser = Chromium::open(&BROWSER_OPTIONS);
+    let services = [&cluster.app, &cluster.saml_app, &cluster.oidc_app];
     // The sign-out begins at each of them.
     for (first, last) in [(0, 1), (1, 2), (2, 0)] {
-        browser.go(applications[first]);
-        shows(&browser, "name=\"password\"");
+        browser.navigate(services[first]);
+        wait_for_text(&browser, "name=\"password\"");
         browser.type_into("input[name=username]", &cluster.username);
         browser.type_into("input[name=password]", &cluster.password);
         browser.click("button[type=submit]");
-        shows(&browser, "Hello, Casey User");
-        browser.go(applications[last]);
-        shows(&browser, "Hello, Casey User");
-        shows(&browser, "casuser@example.org");
+        wait_for_text(&browser, "Hello, Casey User");
+        browser.navigate(services[last]);
+        wait_for_text(&browser, "Hello, Casey User");
+        wait_for_text(&browser, "casuser@example.org");
         if last == 2 {
             browser.click("a[href=refresh]");
-            shows(&browser, "Tokens refreshed");
+            wait_for_text(&browser, "Tokens refreshed");
         }
         browser.click("a[href=signout]");
-        shows(&browser, "You are signed out");
-        for application in applications {
-            until_asked(&browser, application);
+        wait_for_text(&browser, "You are signed out");
+        for service in services {
+            wait_for_login_form(&browser, service);
         }
     }
-    let complaints = browser.complaints();
-    let policy = complaints
+    let messages = browser.console_messages();
+    let policy = messages
         .iter()
         .find(|c| c.contains("Content Security Policy"));
-    assert!(policy.is_none(), "{complaints:#?}");
-    connect_another(&demo);
-    an_old_key_is_enough_though_a_node_dies(&mut demo, &browser);
-    sign_in_with_code(&demo);
+    assert!(policy.is_none(), "{messages:#?}");
+    check_oidc_client_registration(&demo);
+    check_imported_key_survives_node_failure(&mut demo, &browser);
+    log_in_with_totp(&demo);
 }
 
 /// Connects an application as operators do, and signs in there.
-fn connect_another(demo: &Demo) {
+fn check_oidc_client_registration(demo: &DemoCluster) {
     let run = |command: &[&str], code: i32| {
         let output = demo.admin(0, command);
         assert_eq!(output.status.code(), Some(code), "{command:?}: {output:?}");
-        let told = if code == 0 {
+        let stream = if code == 0 {
             output.stdout
         } else {
             output.stderr
         };
-        String::from_utf8(told).expect("text")
+        String::from_utf8(stream).expect("text")
     };
     let refused = run(&["oidc", "add", "http://git.example.org/cb"], 2);
     assert!(refused.contains("use https"), "{refused}");
-    let address = ["oidc", "add", "--for", "gitlab", "https://git.example.org"];
-    let added = run(&[&address[..], &["--json"]].concat(), 0);
+    let add_args = ["oidc", "add", "--for", "gitlab", "https://git.example.org"];
+    let added = run(&[&add_args[..], &["--json"]].concat(), 0);
     let added: Value = serde_json::from_str(&added).expect("JSON");
     let text = |name: &str| added[name].as_str().expect(name).to_owned();
     let issuer = format!("{}/oidc", demo.cluster.front);
@@ -103,125 +104,133 @@ fn connect_another(demo: &Demo) {
             "{value}: {added}"
         );
     }
-    let shown = run(&["oidc", "show", &client], 0);
+    let details = run(&["oidc", "show", &client], 0);
     assert!(
-        shown.contains(&secret) && shown.contains(&text("token_endpoint")),
-        "{shown}"
+        details.contains(&secret) && details.contains(&text("token_endpoint")),
+        "{details}"
     );
     let unknown = run(&["oidc", "show", "nobody"], 1);
     assert!(unknown.contains(&client), "{unknown}");
-    let back = added["redirect_uris"][0].as_str().expect("an address");
-    let query = format!("client_id={client}&redirect_uri={back}&response_type=code&scope=openid");
-    wait::until("all nodes know it", LIMIT, || {
-        let ask = |node: &crate::support::demo::Node| {
+    let redirect_uri = added["redirect_uris"][0].as_str().expect("an address");
+    let query =
+        format!("client_id={client}&redirect_uri={redirect_uri}&response_type=code&scope=openid");
+    wait::until("all nodes know it", TIMEOUT, || {
+        let has_client = |node: &crate::support::demo::DemoNodeInfo| {
             let url = format!("{}/oidc/oidcAuthorize?{query}", node.url);
-            demo.person()
+            demo.client()
                 .get(&url)
                 .header("location")
                 .contains("/login")
         };
-        demo.cluster.nodes.iter().all(ask).then_some(())
+        demo.cluster.nodes.iter().all(has_client).then_some(())
     });
 }
 
 /// Signs in with a security key that another server has registered. The node that took the password dies before the key is
 /// touched.
-fn an_old_key_is_enough_though_a_node_dies(demo: &mut Demo, browser: &Browser) {
-    let import = ["factors", "import", OLD_KEY, "--key-host", "localhost"];
+fn check_imported_key_survives_node_failure(demo: &mut DemoCluster, browser: &Chromium) {
+    let import = [
+        "factors",
+        "import",
+        APEREO_KEY_EXPORT,
+        "--key-host",
+        "localhost",
+    ];
     let imported = demo.admin(0, &import);
     assert!(imported.status.success(), "{imported:?}");
-    let known = std::fs::read_to_string(OLD_KEY).expect("the export");
-    let known: Value = serde_json::from_str(&known).expect("JSON");
-    browser.plug_in_passkey(&json!({
-        "credentialId": known["credential"]["credentialId"],
-        "userHandle": known["userIdentity"]["id"],
-        "signCount": known["credential"]["signatureCount"],
+    let export = std::fs::read_to_string(APEREO_KEY_EXPORT).expect("the export");
+    let export: Value = serde_json::from_str(&export).expect("JSON");
+    browser.add_key_with_credential(&json!({
+        "credentialId": export["credential"]["credentialId"],
+        "userHandle": export["userIdentity"]["id"],
+        "signCount": export["credential"]["signatureCount"],
         "privateKey": PRIVATE_KEY,
         "rpId": "localhost",
         "isResidentCredential": true,
     }));
-    let accepted = |demo: &Demo| {
-        let of = |index| demo.metric_of(index, "castor_authn_attempts_total", "\"accepted\"");
-        [0, 1, 2].map(of)
+    let accepted = |demo: &DemoCluster| {
+        let count_at =
+            |index| demo.metric_with_label(index, "castor_authn_attempts_total", "\"accepted\"");
+        [0, 1, 2].map(count_at)
     };
     let before = accepted(demo);
     let cluster = &demo.cluster;
-    browser.go(&format!("{}/account", cluster.front));
+    browser.navigate(&format!("{}/account", cluster.front));
     browser.type_into("input[name=username]", &cluster.username);
     browser.type_into(
         "input[name=password]",
         &format!("{}{ENTER}", cluster.password),
     );
-    shows(browser, "data-webauthn=\"get\"");
+    wait_for_text(browser, "data-webauthn=\"get\"");
     let mut nodes = std::iter::zip(before, accepted(demo));
-    let asked = nodes.position(|(before, after)| after > before);
-    demo.kill(asked.expect("a node took the password"));
+    let login_node = nodes.position(|(before, after)| after > before);
+    demo.kill(login_node.expect("a node took the password"));
     browser.click("form[data-webauthn] button");
-    shows(browser, "Blue key");
+    wait_for_text(browser, "Blue key");
 }
 
 /// Signs in with password and code for the page that needs both.
-fn sign_in_with_code(demo: &Demo) -> Person {
+fn log_in_with_totp(demo: &DemoCluster) -> UserAgent {
     let cluster = &demo.cluster;
     let factors = cluster.factors.as_ref().expect("the user has a factor");
-    let mut person = demo.person();
-    let secret = format!("{}secret", cluster.app);
-    let asked = person.get(&secret);
+    let mut user = demo.client();
+    let protected_url = format!("{}secret", cluster.app);
+    let redirect = user.get(&protected_url);
     assert_eq!(
-        asked.header("location"),
-        login_url_of(&cluster.front, &secret)
+        redirect.header("location"),
+        expected_login_url(&cluster.front, &protected_url)
     );
     let (name, password) = (&factors.username, &factors.password);
-    let page = person.sign_in_as(&cluster.front, &secret, name, password);
+    let page = user.log_in_as(&cluster.front, &protected_url, name, password);
     assert!(page.body.contains("name=\"code\""), "{}", page.body);
     let step = (wait::wall_ms() / 1000.0) as u64 / STEP_SECONDS;
     // The present code may have been used to set up the app.
-    let code = Secret::read(&factors.totp_secret)
+    let code = TotpSecret::from_base32(&factors.totp_secret)
         .expect("a secret")
         .code(step + 1);
     // The form for recovery codes has the same ones.
     let mut fields = page.hidden_fields();
     fields.truncate(fields.len() / 2);
     fields.push(("code".to_owned(), code.to_string()));
-    let answer = person.post(&login_url(&cluster.front, &secret), &fields);
-    let opened = person.get(answer.header("location"));
-    assert_eq!(opened.header("location"), secret, "{}", opened.body);
-    let page = person.get(&secret);
+    let response = user.post(&login_url(&cluster.front, &protected_url), &fields);
+    let opened = user.get(response.header("location"));
+    assert_eq!(opened.header("location"), protected_url, "{}", opened.body);
+    let page = user.get(&protected_url);
     assert!(page.body.contains("Fay Factor"), "{}", page.body);
-    person
+    user
 }
 
 /// As the application writes it.
-fn login_url_of(front: &str, service: &str) -> String {
+fn expected_login_url(front: &str, service: &str) -> String {
     let service = service.replace(':', "%3A").replace('/', "%2F");
     format!("{front}/login?service={service}")
 }
 
 #[test]
-fn a_second_factor_opens_its_page_and_a_second_start_keeps_everything() {
-    let demo = Demo::start();
-    sign_in_with_code(&demo);
-    let letters = Letters::of(&demo, 0);
+fn mfa_page_works_and_state_survives_demo_restart() {
+    let demo = DemoCluster::start();
+    log_in_with_totp(&demo);
+    let mail_sink = MailSink::attach(&demo, 0);
     let reset = demo.admin(0, &["factors", "reset", "casuser", "--force"]);
     assert!(reset.status.success(), "{reset:?}");
-    let letter = letters.wait_for("The help desk has issued a bypass code for your account");
-    assert!(letter.contains("To: casuser@example.org"), "{letter}");
+    let mail = mail_sink.wait_for("The help desk has issued a bypass code for your account");
+    assert!(mail.contains("To: casuser@example.org"), "{mail}");
 
-    let mut person = demo.person();
+    let mut user = demo.client();
     let at_root = demo.cluster.saml_metadata.replace("/cas/idp/", "/idp/");
-    let metadata = |person: &mut Person, url: &str| {
-        let answer = person.get(url);
-        assert_eq!(answer.status, 200, "{url}: {}", answer.body);
-        answer.body
+    let metadata = |user: &mut UserAgent, url: &str| {
+        let response = user.get(url);
+        assert_eq!(response.status, 200, "{url}: {}", response.body);
+        response.body
     };
-    let before = metadata(&mut person, &demo.cluster.saml_metadata);
-    assert_eq!(metadata(&mut person, &at_root), before);
+    let before = metadata(&mut user, &demo.cluster.saml_metadata);
+    assert_eq!(metadata(&mut user, &at_root), before);
     let first = demo.cluster.clone();
 
-    let demo = demo.again();
+    let demo = demo.restart_demo();
     let second = &demo.cluster;
-    let secret = |cluster: &Cluster| cluster.factors.as_ref().map(|f| f.totp_secret.clone());
+    let secret = |cluster: &DemoManifest| cluster.factors.as_ref().map(|f| f.totp_secret.clone());
     assert_eq!(secret(second), secret(&first));
     assert_eq!(second.saml_app, first.saml_app);
-    assert_eq!(metadata(&mut person, &second.saml_metadata), before);
+    assert_eq!(metadata(&mut user, &second.saml_metadata), before);
 }

@@ -5,37 +5,41 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::proxies::{haproxy, haproxy_with};
-use crate::support::crowd::{Seen, USERS, watch};
-use crate::support::demo::Demo;
+use crate::proxies::{start_haproxy, start_haproxy_with};
+use crate::support::demo::DemoCluster;
+use crate::support::load::{LoadStats, USERS_FILE, run_under_load};
 use crate::support::wait;
 
 const APP: &str = "http://127.0.0.1:8001/balancers";
 const SETTINGS: [&str; 5] = [
     "--tls",
     "--users",
-    USERS,
+    USERS_FILE,
     // The tickets must not expire while a busy machine uses them.
     "--set",
     "tickets.st.life=60s",
 ];
 /// Longer than a balancer that asks every 5 s needs to notice that a node is gone.
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn keeps_its_promises(seen: &Seen) {
-    assert_eq!((seen.lost, seen.doubled), (0, 0), "{seen:?}");
+fn assert_invariants(stats: &LoadStats) {
+    assert_eq!(
+        (stats.lost_sessions, stats.double_validations),
+        (0, 0),
+        "{stats:?}"
+    );
 }
 
-fn wait_for_haproxy(demo: &Demo, message: &str) {
+fn wait_for_haproxy(demo: &DemoCluster, message: &str) {
     let log = demo.folder().join("haproxy/output.log");
-    wait::until(message, LIMIT, || {
+    wait::until(message, TIMEOUT, || {
         let text = fs::read_to_string(&log).ok()?;
         text.contains(message).then_some(())
     });
 }
 
 /// The configuration of the manual, without everything that sends a request again or reacts to more than the checks.
-fn that_sends_nothing_again(text: &str) -> String {
+fn without_retries(text: &str) -> String {
     let kept = text.lines().filter(|line| {
         let line = line.trim_start();
         ![
@@ -44,7 +48,7 @@ fn that_sends_nothing_again(text: &str) -> String {
             "http-request disable-l7-retry",
         ]
         .iter()
-        .any(|again| line.starts_with(again))
+        .any(|directive| line.starts_with(directive))
     });
     let text: String = kept.flat_map(|line| [line, "\n"]).collect();
     let checks = "check inter 1s fall 2 rise 1 observe layer4 error-limit 1 on-error mark-down";
@@ -57,49 +61,50 @@ fn that_sends_nothing_again(text: &str) -> String {
 }
 
 #[test]
-fn behind_haproxy_nobody_notices_a_killed_node_or_a_rolling_restart() {
-    let mut demo = Demo::start_with(&SETTINGS);
-    let (_program, front) = haproxy(&demo);
-    let seen = watch(&mut demo, &front, APP, |demo| {
+fn haproxy_hides_node_kill_and_rolling_restart() {
+    let mut demo = DemoCluster::start_with(&SETTINGS);
+    let (_haproxy, front) = start_haproxy(&demo);
+    let stats = run_under_load(&mut demo, &front, APP, |demo| {
         demo.kill(0);
         demo.restart(0);
         demo.wait_ready(0);
     });
-    println!("killed: {seen:?}");
-    keeps_its_promises(&seen);
+    println!("killed: {stats:?}");
+    assert_invariants(&stats);
     // The dead node may just have checked a password.
-    assert_eq!(seen.failed, seen.passwords, "{seen:?}");
-    let seen = watch(&mut demo, &front, APP, |demo| {
+    assert_eq!(stats.failed, stats.failed_logins, "{stats:?}");
+    let stats = run_under_load(&mut demo, &front, APP, |demo| {
         for node in 0..demo.cluster.nodes.len() {
             demo.stop(node);
             demo.restart(node);
             demo.wait_ready(node);
         }
     });
-    println!("restarted: {seen:?}");
-    keeps_its_promises(&seen);
-    assert_eq!(seen.failed, 0, "{seen:?}");
+    println!("restarted: {stats:?}");
+    assert_invariants(&stats);
+    assert_eq!(stats.failed, 0, "{stats:?}");
 }
 
 #[test]
-fn without_repeated_requests_a_killed_node_costs_no_session_and_a_restart_nothing() {
+fn without_retries_kill_loses_no_session_and_restart_no_request() {
     // The checks are 5 s apart, plus the time that a check takes on a busy machine.
-    let mut demo = Demo::start_with(&[&SETTINGS[..], &["--set", "http.drain_delay=10s"]].concat());
-    let (_program, front) = haproxy_with(&demo, that_sends_nothing_again);
-    let seen = watch(&mut demo, &front, APP, |demo| {
+    let mut demo =
+        DemoCluster::start_with(&[&SETTINGS[..], &["--set", "http.drain_delay=10s"]].concat());
+    let (_haproxy, front) = start_haproxy_with(&demo, without_retries);
+    let stats = run_under_load(&mut demo, &front, APP, |demo| {
         demo.kill(1);
         wait_for_haproxy(demo, "pages/cas2 is DOWN");
     });
-    println!("killed: {seen:?}");
-    keeps_its_promises(&seen);
+    println!("killed: {stats:?}");
+    assert_invariants(&stats);
     demo.restart(1);
     wait_for_haproxy(&demo, "pages/cas2 is UP");
-    let seen = watch(&mut demo, &front, APP, |demo| {
+    let stats = run_under_load(&mut demo, &front, APP, |demo| {
         demo.stop(0);
         demo.restart(0);
         demo.wait_ready(0);
     });
-    println!("restarted: {seen:?}");
-    keeps_its_promises(&seen);
-    assert_eq!(seen.failed, 0, "{seen:?}");
+    println!("restarted: {stats:?}");
+    assert_invariants(&stats);
+    assert_eq!(stats.failed, 0, "{stats:?}");
 }

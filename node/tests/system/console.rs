@@ -2,53 +2,58 @@
 
 use std::time::Duration;
 
-use crate::support::demo::{Demo, Node};
-use crate::support::person::login_url;
+use crate::support::client::login_url;
+use crate::support::demo::{DemoCluster, DemoNodeInfo};
 use crate::support::wait;
-use crate::support::webdriver::{Browser, ENTER, Look, TAB};
+use crate::support::webdriver::{BrowserOptions, Chromium, ENTER, TAB};
 
-const NOWHERE: &str = "https://nowhere.example/";
+const UNKNOWN_SERVICE: &str = "https://nowhere.example/";
 const END_ALL: &str = "form[action$='/sessions/end'] .button-danger";
 
 #[test]
-fn an_operator_finds_somebody_and_signs_them_out() {
-    let demo = Demo::start();
+fn operator_finds_user_and_ends_sessions() {
+    let demo = DemoCluster::start();
     let cluster = &demo.cluster;
     // Every node refuses something, and any of them knows about it.
     for node in &cluster.nodes {
-        demo.person().get(&login_url(&node.url, NOWHERE));
+        demo.client().get(&login_url(&node.url, UNKNOWN_SERVICE));
     }
-    let why = ["audit", "why", "--application", NOWHERE, "--json"];
-    let told = || {
-        let output = demo.admin(0, &why).stdout;
+    let command = ["audit", "why", "--application", UNKNOWN_SERVICE, "--json"];
+    let has_all_refusals = || {
+        let output = demo.admin(0, &command).stdout;
         let text = String::from_utf8(output).expect("text");
-        let is_told = |node: &Node| text.contains(&format!("\"node\": \"{}\"", node.name));
-        cluster.nodes.iter().all(is_told).then_some(())
+        let is_listed =
+            |node: &DemoNodeInfo| text.contains(&format!("\"node\": \"{}\"", node.name));
+        cluster.nodes.iter().all(is_listed).then_some(())
     };
-    wait::until("the refusals of all nodes", Duration::from_secs(10), told);
+    wait::until(
+        "the refusals of all nodes",
+        Duration::from_secs(10),
+        has_all_refusals,
+    );
     for (width, scripts) in [(1280, true), (320, false)] {
-        let look = |width| Look {
+        let options = |width| BrowserOptions {
             width,
             height: 900,
             scripts,
         };
-        let person = Browser::open(&look(1280));
-        person.go(&format!("{}/login", cluster.front));
-        person.type_into("input[name=username]", &cluster.username);
-        person.type_into("input[name=password]", &cluster.password);
-        person.click("button[type=submit]");
+        let user = Chromium::open(&options(1280));
+        user.navigate(&format!("{}/login", cluster.front));
+        user.type_into("input[name=username]", &cluster.username);
+        user.type_into("input[name=password]", &cluster.password);
+        user.click("button[type=submit]");
 
-        let operator = Browser::open(&look(width));
-        operator.go(&format!("{}/sessions", cluster.console));
+        let operator = Chromium::open(&options(width));
+        operator.navigate(&format!("{}/sessions", cluster.console));
         operator.type_into("input[name=username]", &cluster.admin_username);
-        operator.keys(TAB);
-        operator.keys(&format!("{}{ENTER}", cluster.admin_password));
+        operator.send_keys(TAB);
+        operator.send_keys(&format!("{}{ENTER}", cluster.admin_password));
         let arrived = || operator.url().ends_with("/console/sessions").then_some(());
         wait::until("the console", Duration::from_secs(10), arrived);
         operator.type_into("input[name=user]", &format!("{}{ENTER}", cluster.username));
         let found = || operator.source().contains("1 session of").then_some(());
         wait::until("the session", Duration::from_secs(10), found);
-        let refusals = format!("/refusals?application={NOWHERE}");
+        let refusals = format!("/refusals?application={UNKNOWN_SERVICE}");
         for page in [
             "",
             "/applications/new",
@@ -61,15 +66,15 @@ fn an_operator_finds_somebody_and_signs_them_out() {
             "/capacity",
             "/settings/notice",
         ] {
-            operator.go(&format!("{}{page}", cluster.console));
-            let shown = operator.layout()["cssContentSize"]["width"].as_f64();
+            operator.navigate(&format!("{}{page}", cluster.console));
+            let content_width = operator.layout()["cssContentSize"]["width"].as_f64();
             assert!(
-                shown <= Some(f64::from(width)),
-                "{page} on {width}: {shown:?}"
+                content_width <= Some(f64::from(width)),
+                "{page} on {width}: {content_width:?}"
             );
         }
-        connects_a_saml_application(&operator, &cluster.console, width);
-        operator.go(&format!(
+        register_saml_sp(&operator, &cluster.console, width);
+        operator.navigate(&format!(
             "{}/sessions?user={}",
             cluster.console, cluster.username
         ));
@@ -81,19 +86,16 @@ fn an_operator_finds_somebody_and_signs_them_out() {
                 .then_some(())
         };
         wait::until("the end", Duration::from_secs(10), ended);
-        let complaints = operator.complaints();
-        assert!(complaints.is_empty(), "{complaints:#?}");
+        let messages = operator.console_messages();
+        assert!(messages.is_empty(), "{messages:#?}");
 
-        person.go(&format!("{}/login", cluster.front));
-        assert!(
-            person.source().contains("id=\"password\""),
-            "still signed in"
-        );
+        user.navigate(&format!("{}/login", cluster.front));
+        assert!(user.source().contains("id=\"password\""), "still signed in");
     }
 }
 
 /// Chooses the file with its metadata, and saves what Castor reads there.
-fn connects_a_saml_application(operator: &Browser, console: &str, width: u32) {
+fn register_saml_sp(operator: &Chromium, console: &str, width: u32) {
     let entity_id = format!("https://wiki-{width}.example.org/sp");
     let metadata = format!(
         "<EntityDescriptor xmlns='urn:oasis:names:tc:SAML:2.0:metadata' entityID='{entity_id}'><SPSSODescriptor \
@@ -104,14 +106,17 @@ fn connects_a_saml_application(operator: &Browser, console: &str, width: u32) {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("metadata.xml");
     std::fs::write(&file, metadata).expect("a file");
-    operator.go(&format!("{console}/applications/new?kind=saml"));
+    operator.navigate(&format!("{console}/applications/new?kind=saml"));
     operator.type_into("#metadata_file", &file.display().to_string());
-    for (button, says) in [("read", "id=\"name\""), ("save", "is saved")] {
+    for (button, message) in [("read", "id=\"name\""), ("save", "is saved")] {
         operator.click(&format!("p.actions button[value={button}]"));
-        let is_there = || operator.source().contains(says).then_some(());
-        wait::until(says, Duration::from_secs(10), is_there);
-        let shown = operator.layout()["cssContentSize"]["width"].as_f64();
-        assert!(shown <= Some(f64::from(width)), "{button}: {shown:?}");
+        let has_text = || operator.source().contains(message).then_some(());
+        wait::until(message, Duration::from_secs(10), has_text);
+        let content_width = operator.layout()["cssContentSize"]["width"].as_f64();
+        assert!(
+            content_width <= Some(f64::from(width)),
+            "{button}: {content_width:?}"
+        );
     }
     assert!(operator.source().contains(&entity_id));
 }

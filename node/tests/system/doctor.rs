@@ -5,45 +5,45 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::support::demo::{Demo, READY_LIMIT, signal};
+use crate::support::demo::{DemoCluster, READY_TIMEOUT, signal};
 use crate::support::wait;
 
 /// What the machine of the test may lack.
-const OF_THE_MACHINE: [&str; 3] = ["disk-space", "file-limit", "receive-buffer"];
+const HOST_FINDINGS: [&str; 3] = ["disk-space", "file-limit", "receive-buffer"];
 
 /// The exit code and the answer of the first node.
-fn examine(demo: &Demo) -> (Option<i32>, Value) {
+fn run_doctor(demo: &DemoCluster) -> (Option<i32>, Value) {
     let mut command = vec!["doctor", "--json"];
-    command.extend(OF_THE_MACHINE.iter().flat_map(|code| ["--accept", code]));
+    command.extend(HOST_FINDINGS.iter().flat_map(|code| ["--accept", code]));
     let output = demo.admin(0, &command);
-    let answer = serde_json::from_slice(&output.stdout);
-    (output.status.code(), answer.unwrap_or_default())
+    let report = serde_json::from_slice(&output.stdout);
+    (output.status.code(), report.unwrap_or_default())
 }
 
 /// The codes of the findings that count.
-fn codes(answer: &Value) -> BTreeSet<&str> {
-    let findings = answer["findings"].as_array().into_iter().flatten();
-    let counts = findings.filter(|finding| finding["accepted"] == false);
-    counts
+fn finding_codes(report: &Value) -> BTreeSet<&str> {
+    let findings = report["findings"].as_array().into_iter().flatten();
+    let unaccepted = findings.filter(|finding| finding["accepted"] == false);
+    unaccepted
         .filter_map(|finding| finding["code"].as_str())
         .collect()
 }
 
 /// Gives the first node other definitions than the others have, and another setting.
-fn differ(demo: &mut Demo) {
-    let own = demo.folder().join("other-services");
-    fs::create_dir(&own).expect("a folder");
+fn diverge_first_node(demo: &mut DemoCluster) {
+    let folder = demo.folder().join("other-services");
+    fs::create_dir(&folder).expect("a folder");
     for entry in fs::read_dir(demo.folder().join("services")).expect("definitions") {
         let path = entry.expect("a file").path();
         let text = fs::read_to_string(&path).expect("a definition") + "\n";
-        fs::write(own.join(path.file_name().expect("a name")), text).expect("a copy");
+        fs::write(folder.join(path.file_name().expect("a name")), text).expect("a copy");
     }
     let mut table = demo.config(0);
     let mut set = |section: &str, key: &str, value: toml::Value| {
         let section = table[section].as_table_mut().expect("a section");
         section.insert(key.to_owned(), value);
     };
-    set("services", "folder", own.display().to_string().into());
+    set("services", "folder", folder.display().to_string().into());
     set("http", "rest", true.into());
     demo.kill(0);
     fs::write(&demo.cluster.nodes[0].config, table.to_string()).expect("a configuration");
@@ -51,7 +51,7 @@ fn differ(demo: &mut Demo) {
 }
 
 /// Lets nginx hand on the request id of the client.
-fn trust_clients(demo: &Demo) {
+fn forward_client_request_ids(demo: &DemoCluster) {
     let folder = demo.folder().join("nginx");
     let path = folder.join("nginx.conf");
     let text = fs::read_to_string(&path).expect("nginx has a configuration");
@@ -63,15 +63,15 @@ fn trust_clients(demo: &Demo) {
 }
 
 #[test]
-fn real_faults_are_found_and_a_sound_cluster_has_none() {
-    let mut demo = Demo::start_trusting_itself(&[]);
-    wait::until("nothing is found", READY_LIMIT, || {
-        let (code, answer) = examine(&demo);
-        (code == Some(0) && codes(&answer).is_empty()).then_some(())
+fn doctor_finds_real_faults_and_none_in_healthy_cluster() {
+    let mut demo = DemoCluster::start_trusting_demo_ca(&[]);
+    wait::until("nothing is found", READY_TIMEOUT, || {
+        let (code, report) = run_doctor(&demo);
+        (code == Some(0) && finding_codes(&report).is_empty()).then_some(())
     });
 
-    differ(&mut demo);
-    trust_clients(&demo);
+    diverge_first_node(&mut demo);
+    forward_client_request_ids(&demo);
     // The first node must have met the others before one of them stops: it forgot them with its restart.
     demo.wait_ready(0);
     demo.kill(2);
@@ -82,13 +82,13 @@ fn real_faults_are_found_and_a_sound_cluster_has_none() {
         "settings-differ",
     ];
     let mut last = Value::Null;
-    let found = wait::poll(READY_LIMIT, || {
-        let (code, answer) = examine(&demo);
-        let mut found = codes(&answer);
+    let found = wait::poll(READY_TIMEOUT, || {
+        let (code, report) = run_doctor(&demo);
+        let mut found = finding_codes(&report);
         // For a minute after its start the first node does not vote on codes.
         found.remove("silent-voters");
         let is_found = code == Some(3) && found == BTreeSet::from(expected);
-        last = answer;
+        last = report;
         is_found.then_some(())
     });
     assert!(found.is_some(), "{last:#}");

@@ -9,8 +9,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::support::demo::{Demo, READY_LIMIT};
-use crate::support::person::login_url;
+use crate::support::client::login_url;
+use crate::support::demo::{DemoCluster, READY_TIMEOUT};
 use crate::support::relay::Relays;
 use crate::support::wait;
 
@@ -23,50 +23,52 @@ fn definition(id: u32, name: &str, pattern: &str) -> String {
 }
 
 /// Runs a command that must succeed.
-fn run(demo: &Demo, node: usize, command: &[&str]) -> String {
+fn run(demo: &DemoCluster, node: usize, command: &[&str]) -> String {
     let output = demo.admin(node, command);
     assert!(output.status.success(), "{command:?}: {output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
 
 /// Whether people may sign in to the wiki at this node.
-fn is_open(demo: &Demo, node: usize) -> bool {
+fn wiki_is_registered(demo: &DemoCluster, node: usize) -> bool {
     let url = login_url(&demo.cluster.nodes[node].url, WIKI);
-    demo.person().get(&url).asks_for_password()
+    demo.client().get(&url).is_login_form()
 }
 
-fn until_open(demo: &Demo, open: bool) {
-    wait::until("the same at all nodes", READY_LIMIT, || {
-        (0..3).all(|node| is_open(demo, node) == open).then_some(())
+fn wait_for_wiki(demo: &DemoCluster, expected: bool) {
+    wait::until("the same at all nodes", READY_TIMEOUT, || {
+        (0..3)
+            .all(|node| wiki_is_registered(demo, node) == expected)
+            .then_some(())
     });
 }
 
-fn state(demo: &Demo, node: usize) -> PathBuf {
+fn state_folder(demo: &DemoCluster, node: usize) -> PathBuf {
     demo.cluster.nodes[node].config.with_file_name("state")
 }
 
 #[test]
-fn a_definition_reaches_all_nodes_and_outlives_them() {
-    let mut demo = Demo::start();
-    assert!(!is_open(&demo, 0));
+fn definition_replicates_and_survives_restart_of_all_nodes() {
+    let mut demo = DemoCluster::start();
+    assert!(!wiki_is_registered(&demo, 0));
     let file = demo.folder().join("wiki-7001.json");
     let text = definition(7001, "Wiki", "^https://wiki\\.example\\.org/.*");
     fs::write(&file, &text).expect("a file");
     let file = file.display().to_string();
     run(&demo, 0, &["services", "put", &file]);
-    until_open(&demo, true);
+    wait_for_wiki(&demo, true);
 
     // All nodes end at once, and two of them lose their disks.
     for node in 0..3 {
         demo.kill(node);
     }
     for node in [0, 2] {
-        fs::remove_dir_all(state(&demo, node)).expect("the documents are there");
+        fs::remove_dir_all(state_folder(&demo, node)).expect("the documents are there");
     }
     (0..3).for_each(|node| demo.restart(node));
     (0..3).for_each(|node| demo.wait_ready(node));
     assert!(
-        (0..3).all(|node| is_open(&demo, node)),
+        (0..3).all(|node| wiki_is_registered(&demo, node)),
         "ready nodes have it"
     );
 
@@ -75,7 +77,7 @@ fn a_definition_reaches_all_nodes_and_outlives_them() {
     run(&demo, 1, &["services", "delete", "7001"]);
     demo.restart(2);
     demo.wait_ready(2);
-    until_open(&demo, false);
+    wait_for_wiki(&demo, false);
     let history: Value =
         serde_json::from_str(&run(&demo, 2, &["services", "history", "7001", "--json"]))
             .expect("JSON");
@@ -84,70 +86,71 @@ fn a_definition_reaches_all_nodes_and_outlives_them() {
         .expect("a version")
         .to_owned();
     run(&demo, 2, &["services", "restore", "7001", &first]);
-    until_open(&demo, true);
+    wait_for_wiki(&demo, true);
 
     // A file wins.
-    let elsewhere = definition(7001, "Wiki", "^https://elsewhere\\.example\\.org/.*");
-    let beside = demo.folder().join("services/Wiki-7001.json");
-    fs::write(&beside, elsewhere).expect("the folder of all nodes");
-    until_open(&demo, false);
-    wait::until("the status tells of the file", READY_LIMIT, || {
+    let other_definition = definition(7001, "Wiki", "^https://elsewhere\\.example\\.org/.*");
+    let override_file = demo.folder().join("services/Wiki-7001.json");
+    fs::write(&override_file, other_definition).expect("the folder of all nodes");
+    wait_for_wiki(&demo, false);
+    wait::until("the status tells of the file", READY_TIMEOUT, || {
         let status = run(&demo, 1, &["status"]);
         status
             .contains("node3 uses files instead of 1 stored definition")
             .then_some(())
     });
     let doctor = demo.admin(0, &["doctor"]);
-    let says = String::from_utf8_lossy(&doctor.stdout);
+    let output = String::from_utf8_lossy(&doctor.stdout);
     assert!(
-        says.contains("definition-hidden") && says.contains("7001 (Wiki-7001.json)"),
-        "{says}"
+        output.contains("definition-hidden") && output.contains("7001 (Wiki-7001.json)"),
+        "{output}"
     );
-    fs::remove_file(beside).expect("it was written");
-    until_open(&demo, true);
+    fs::remove_file(override_file).expect("it was written");
+    wait_for_wiki(&demo, true);
 }
 
 #[test]
-fn of_two_edits_in_a_divided_cluster_one_is_in_force_and_the_other_is_named() {
-    let mut demo = Demo::start();
+fn conflicting_edits_in_partition_converge_and_are_reported() {
+    let mut demo = DemoCluster::start();
     let nodes: Vec<_> = (0..3).map(|node| demo.cluster_address(node)).collect();
     let relays = Relays::start(&nodes);
-    demo.move_behind(&relays.addresses);
+    demo.restart_behind(&relays.addresses);
     store(&demo, 0, 7001, "Wiki").expect("stored");
-    relays.cut(true);
+    relays.set_cut(true);
     for (node, name) in [(0, "Here"), (1, "There")] {
         store(&demo, node, 7001, name).expect("each side goes on");
     }
-    let twins = [(0, "Older"), (1, "Newer")].map(|(node, name)| connect(&demo, node, name));
-    relays.cut(false);
+    let duplicates =
+        [(0, "Older"), (1, "Newer")].map(|(node, name)| add_saml_sp(&demo, node, name));
+    relays.set_cut(false);
     let versions = |node: usize| {
         let history = run(&demo, node, &["services", "history", "7001", "--json"]);
         let history: Value = serde_json::from_str(&history).expect("JSON");
         let versions = history["versions"].as_array().expect("versions").iter();
         versions
-            .map(|one| one["version"].to_string())
+            .map(|entry| entry["version"].to_string())
             .collect::<Vec<_>>()
     };
-    wait::until("one history", READY_LIMIT, || {
+    wait::until("one history", READY_TIMEOUT, || {
         let first = versions(0);
-        let is_one = first.len() == 3 && (1..3).all(|node| versions(node) == first);
-        is_one.then_some(())
+        let has_converged = first.len() == 3 && (1..3).all(|node| versions(node) == first);
+        has_converged.then_some(())
     });
     for node in 0..3 {
         let listed = demo.admin(node, &["services", "list", "--stored"]);
-        let (names, says) = (
+        let (names, stderr) = (
             String::from_utf8_lossy(&listed.stdout),
             String::from_utf8_lossy(&listed.stderr),
         );
         let history = run(&demo, node, &["services", "history", "7001"]);
         assert!(names.contains("There"), "the later one: {history}");
-        assert!(says.contains("was overwritten"), "{says}");
+        assert!(stderr.contains("was overwritten"), "{stderr}");
     }
-    until_both_are_named(&demo, &twins);
+    wait_for_duplicate_warning(&demo, &duplicates);
 }
 
 /// Connects a SAML application that wants mail addresses as names, and returns the id of its definition.
-fn connect(demo: &Demo, node: usize, name: &str) -> String {
+fn add_saml_sp(demo: &DemoCluster, node: usize, name: &str) -> String {
     let metadata = format!(
         "<EntityDescriptor xmlns='urn:oasis:names:tc:SAML:2.0:metadata' entityID='{JOURNALS}'><SPSSODescriptor \
          protocolSupportEnumeration='urn:oasis:names:tc:SAML:2.0:protocol'>\
@@ -158,29 +161,29 @@ fn connect(demo: &Demo, node: usize, name: &str) -> String {
     let file = demo.folder().join("journals.xml");
     fs::write(&file, metadata).expect("a file");
     let file = file.display().to_string();
-    let says = run(demo, node, &["saml", "add", &file, "--name", name]);
-    let id = says.split_once("definition ").expect("its id").1;
+    let output = run(demo, node, &["saml", "add", &file, "--name", name]);
+    let id = output.split_once("definition ").expect("its id").1;
     let id = id.split(',').next().expect("its id").to_owned();
     let stored = run(demo, node, &["services", "get", &id]);
     let stored: Value = serde_json::from_str(&stored).expect("JSON");
-    let named_by = &stored["usernameAttributeProvider"]["usernameAttribute"];
-    assert_eq!(named_by, "mail", "{stored}");
+    let attribute = &stored["usernameAttributeProvider"]["usernameAttribute"];
+    assert_eq!(attribute, "mail", "{stored}");
     id
 }
 
 /// Waits until every node names both definitions of an application, and counts the older one.
-fn until_both_are_named(demo: &Demo, [older, newer]: &[String; 2]) {
+fn wait_for_duplicate_warning(demo: &DemoCluster, [older, newer]: &[String; 2]) {
     let expected = format!(
         "the oldest, Older (definition {older}), is used: delete Newer (definition {newer})"
     );
-    wait::until(&expected, READY_LIMIT, || {
-        let is_named = |node| run(demo, node, &["saml", "list", "--json"]).contains(&expected);
-        (0..3).all(is_named).then_some(())
+    wait::until(&expected, READY_TIMEOUT, || {
+        let is_reported = |node| run(demo, node, &["saml", "list", "--json"]).contains(&expected);
+        (0..3).all(is_reported).then_some(())
     });
 }
 
 /// Stores a definition, and returns whether a node has acknowledged it.
-fn store(demo: &Demo, node: usize, id: u32, name: &str) -> Option<()> {
+fn store(demo: &DemoCluster, node: usize, id: u32, name: &str) -> Option<()> {
     let body = json!([{ "key": id.to_string(), "content": definition(id, name, "^https://x/") }])
         .to_string();
     let mut stream = UnixStream::connect(&demo.cluster.nodes[node].admin_socket).ok()?;
@@ -190,32 +193,32 @@ fn store(demo: &Demo, node: usize, id: u32, name: &str) -> Option<()> {
         body.len()
     );
     stream.write_all(request.as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    answer.starts_with("HTTP/1.1 200").then_some(())
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    response.starts_with("HTTP/1.1 200").then_some(())
 }
 
 /// Makes the library that forgets what was not flushed.
-fn forgetful(demo: &Demo) -> PathBuf {
+fn build_power_loss_library(demo: &DemoCluster) -> PathBuf {
     let library = demo.folder().join("forgetful.so");
     let source = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/tests/system/support/forgetful.c"
     );
-    let made = Command::new("cc")
+    let compiled = Command::new("cc")
         .args(["-shared", "-fPIC", "-O1", "-o"])
         .arg(&library)
         .arg(source)
         .arg("-ldl")
         .status();
-    assert!(made.is_ok_and(|status| status.success()), "cc");
+    assert!(compiled.is_ok_and(|status| status.success()), "cc");
     library
 }
 
 /// Gives the files of the documents back as they were at their last flush.
-fn forget(demo: &Demo, node: usize) {
+fn discard_unflushed_writes(demo: &DemoCluster, node: usize) {
     for part in ["documents", "documents-wal"] {
-        let file = state(demo, node).join(part);
+        let file = state_folder(demo, node).join(part);
         let flushed = file.with_file_name(format!("{part}.flushed"));
         if flushed.exists() {
             fs::copy(flushed, file).expect("the copy replaces it");
@@ -226,27 +229,27 @@ fn forget(demo: &Demo, node: usize) {
 }
 
 /// How many changes are made; DOCUMENT_CHANGES makes it longer.
-fn changes() -> u32 {
-    let wanted = std::env::var("DOCUMENT_CHANGES").ok();
-    wanted.map_or(120, |wanted| wanted.parse().expect("a number"))
+fn change_count() -> u32 {
+    let value = std::env::var("DOCUMENT_CHANGES").ok();
+    value.map_or(120, |value| value.parse().expect("a number"))
 }
 
 #[test]
-fn an_acknowledged_change_survives_kill_and_a_disk_that_forgets() {
-    let mut demo = Demo::start();
-    let library = forgetful(&demo).display().to_string();
+fn acknowledged_change_survives_power_loss() {
+    let mut demo = DemoCluster::start();
+    let library = build_power_loss_library(&demo).display().to_string();
     for node in 0..3 {
         demo.kill(node);
-        fs::remove_dir_all(state(&demo, node)).expect("the documents are there");
+        fs::remove_dir_all(state_folder(&demo, node)).expect("the documents are there");
     }
     (0..3).for_each(|node| demo.restart_with(node, &[("LD_PRELOAD", &library)]));
     (0..3).for_each(|node| demo.wait_ready(node));
 
     // Which definition has which name at least: a later one may have been stored without an acknowledgement.
     let mut acknowledged: BTreeMap<u32, u32> = BTreeMap::new();
-    let all = changes();
-    let mut away = None;
-    for number in 0..all {
+    let total = change_count();
+    let mut down = None;
+    for number in 0..total {
         let (node, id) = (number as usize % 3, 9_000 + number % 20);
         if store(&demo, node, id, &number.to_string()).is_some() {
             acknowledged.insert(id, number);
@@ -256,11 +259,11 @@ fn an_acknowledged_change_survives_kill_and_a_disk_that_forgets() {
             10 => {
                 let victim = (number / 40) as usize % 3;
                 demo.kill(victim);
-                forget(&demo, victim);
-                away = Some(victim);
+                discard_unflushed_writes(&demo, victim);
+                down = Some(victim);
             }
             25 => {
-                if let Some(victim) = away.take() {
+                if let Some(victim) = down.take() {
                     demo.restart_with(victim, &[("LD_PRELOAD", &library)]);
                 }
             }
@@ -269,21 +272,21 @@ fn an_acknowledged_change_survives_kill_and_a_disk_that_forgets() {
     }
     assert!(acknowledged.len() == 20, "{acknowledged:?}");
     // All lose it at once.
-    for node in (0..3).filter(|node| away != Some(*node)) {
+    for node in (0..3).filter(|node| down != Some(*node)) {
         demo.kill(node);
-        forget(&demo, node);
+        discard_unflushed_writes(&demo, node);
     }
     (0..3).for_each(|node| demo.restart(node));
     (0..3).for_each(|node| demo.wait_ready(node));
     for node in 0..3 {
         let stored = run(&demo, node, &["services", "list", "--stored", "--json"]);
         let stored: Vec<Value> = serde_json::from_str(&stored).expect("a list");
-        for (id, least) in &acknowledged {
-            let found = stored.iter().find(|one| one["id"] == *id);
-            let name = found.and_then(|one| one["name"].as_str()?.parse::<u32>().ok());
+        for (id, minimum) in &acknowledged {
+            let found = stored.iter().find(|entry| entry["id"] == *id);
+            let name = found.and_then(|entry| entry["name"].as_str()?.parse::<u32>().ok());
             assert!(
-                name.is_some_and(|name| name >= *least),
-                "node {node}: {id} is {name:?}, not {least}"
+                name.is_some_and(|name| name >= *minimum),
+                "node {node}: {id} is {name:?}, not {minimum}"
             );
         }
     }

@@ -4,50 +4,50 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::process::Stdio;
 
-use crate::support::demo::{Demo, READY_LIMIT, START_LIMIT, castor, signal};
-use crate::support::person::{login_url, validate_url};
+use crate::support::client::{login_url, validate_url};
+use crate::support::demo::{DemoCluster, READY_TIMEOUT, START_TIMEOUT, castor, signal};
 use crate::support::wait;
 
 const APP: &str = "http://127.0.0.1:8001/drain";
 
 #[test]
-fn a_draining_node_finishes_what_was_begun_and_takes_nothing_new() {
-    let demo = Demo::start_with(&["--set", "http.drain_delay=6s"]);
+fn draining_node_finishes_validations_and_refuses_logins() {
+    let demo = DemoCluster::start_with(&["--set", "http.drain_delay=6s"]);
     let cluster = &demo.cluster;
     let node = cluster.nodes[0].url.clone();
-    let mut person = demo.person();
-    let before = person.sign_in(cluster, &node, APP);
+    let mut user = demo.client();
+    let before = user.log_in(cluster, &node, APP);
     // Proxies learn first that the node leaves. Until they have noticed, nobody is refused.
     let output = std::thread::scope(|scope| {
         let drain = scope.spawn(|| demo.admin(0, &["drain"]));
         let health = format!("{node}/actuator/health/readiness");
-        wait::until("the health check fails", READY_LIMIT, || {
-            (demo.person().get(&health).status == 503).then_some(())
+        wait::until("the health check fails", READY_TIMEOUT, || {
+            (demo.client().get(&health).status == 503).then_some(())
         });
-        let page = demo.person().get(&login_url(&node, APP));
-        assert!(page.asks_for_password(), "{} {}", page.status, page.body);
+        let page = demo.client().get(&login_url(&node, APP));
+        assert!(page.is_login_form(), "{} {}", page.status, page.body);
         assert_eq!(page.header("connection"), "close");
         drain.join().expect("castor drain ends")
     });
     assert!(output.status.success(), "{output:?}");
 
-    let refused = demo.person().get(&login_url(&node, APP));
+    let refused = demo.client().get(&login_url(&node, APP));
     assert_eq!(refused.status, 503, "{}", refused.body);
     assert_eq!(refused.header("connection"), "close");
     assert!(!demo.is_ready(0), "a draining node says ready");
-    let answer = demo.person().get(&validate_url(&node, APP, &before));
+    let response = demo.client().get(&validate_url(&node, APP, &before));
     assert_eq!(
-        answer.verdict().as_ref(),
+        response.validation_result().as_ref(),
         Ok(&cluster.username),
         "a validation while draining"
     );
     for _ in 0..12 {
-        let ticket = person.next_ticket(&cluster.front, APP);
-        let answer = demo
-            .person()
+        let ticket = user.next_ticket(&cluster.front, APP);
+        let response = demo
+            .client()
             .get(&validate_url(&cluster.front, APP, &ticket));
         assert_eq!(
-            answer.verdict().as_ref(),
+            response.validation_result().as_ref(),
             Ok(&cluster.username),
             "through the front"
         );
@@ -55,18 +55,18 @@ fn a_draining_node_finishes_what_was_begun_and_takes_nothing_new() {
 
     let output = demo.admin(0, &["resume"]);
     assert!(output.status.success(), "{output:?}");
-    wait::until("the node is back", READY_LIMIT, || {
+    wait::until("the node is back", READY_TIMEOUT, || {
         demo.is_ready(0).then_some(())
     });
-    person.next_ticket(&node, APP);
+    user.next_ticket(&node, APP);
 }
 
 #[test]
-fn a_drain_can_be_called_off_before_anybody_is_refused() {
-    let demo = Demo::start_with(&["--set", "http.drain_delay=1m"]);
+fn drain_can_be_canceled_during_delay() {
+    let demo = DemoCluster::start_with(&["--set", "http.drain_delay=1m"]);
     std::thread::scope(|scope| {
         let drain = scope.spawn(|| demo.admin(0, &["drain"]));
-        wait::until("the node says that it drains", READY_LIMIT, || {
+        wait::until("the node says that it drains", READY_TIMEOUT, || {
             (!demo.is_ready(0)).then_some(())
         });
         let output = demo.admin(0, &["resume"]);
@@ -78,8 +78,8 @@ fn a_drain_can_be_called_off_before_anybody_is_refused() {
 }
 
 #[test]
-fn the_administration_socket_is_for_the_service_and_its_group() {
-    let demo = Demo::start();
+fn admin_socket_is_restricted_to_owner_and_group() {
+    let demo = DemoCluster::start();
     for node in &demo.cluster.nodes {
         let status = fs::metadata(&node.admin_socket).expect("the socket is there");
         assert!(
@@ -98,13 +98,13 @@ fn the_administration_socket_is_for_the_service_and_its_group() {
 }
 
 #[test]
-fn an_interrupted_demo_leaves_no_process() {
-    let mut demo = Demo::start();
+fn interrupted_demo_leaves_no_process() {
+    let mut demo = DemoCluster::start();
     let nodes: Vec<u32> = demo.cluster.nodes.iter().map(|n| n.pid).collect();
     let status = demo.interrupt();
     assert!(status.success(), "{status}");
     for pid in nodes {
-        wait::until("the node is gone", READY_LIMIT, || {
+        wait::until("the node is gone", READY_TIMEOUT, || {
             (!std::path::Path::new(&format!("/proc/{pid}")).exists()).then_some(())
         });
     }
@@ -119,21 +119,21 @@ fn children(pid: u32) -> Vec<u32> {
         .collect()
 }
 
-fn runs(pid: u32) -> bool {
+fn is_running(pid: u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
 
 #[test]
-fn a_demo_interrupted_in_its_start_leaves_nothing_behind() {
+fn demo_interrupted_during_startup_leaves_no_process() {
     let directory = tempfile::tempdir().expect("a folder");
     let folder = directory.path().join("demo");
-    let mut program = castor()
+    let mut process = castor()
         .args(["demo", "--fill", "200000", "--dir"])
         .arg(&folder)
         .stdout(Stdio::null())
         .spawn()
         .expect("castor demo starts");
-    let workers = wait::until("nginx has workers", START_LIMIT, || {
+    let workers = wait::until("nginx has workers", START_TIMEOUT, || {
         let pid = fs::read_to_string(folder.join("nginx/nginx.pid")).ok()?;
         let workers = children(pid.trim().parse().ok()?);
         (!workers.is_empty()).then_some(workers)
@@ -142,15 +142,15 @@ fn a_demo_interrupted_in_its_start_leaves_nothing_behind() {
         !folder.join("cluster.json").exists(),
         "the start was over before it was interrupted"
     );
-    let all = [children(program.id()), workers].concat();
-    signal("INT", program.id());
-    let status = wait::until("the demo stops", START_LIMIT, || {
-        program.try_wait().ok().flatten()
+    let all = [children(process.id()), workers].concat();
+    signal("INT", process.id());
+    let status = wait::until("the demo stops", START_TIMEOUT, || {
+        process.try_wait().ok().flatten()
     });
     assert!(status.success(), "{status}");
-    let left: Vec<u32> = all.iter().copied().filter(|pid| runs(*pid)).collect();
+    let survivors: Vec<u32> = all.iter().copied().filter(|pid| is_running(*pid)).collect();
     assert!(
-        all.len() >= 5 && left.is_empty(),
-        "{left:?} of {all:?} still run"
+        all.len() >= 5 && survivors.is_empty(),
+        "{survivors:?} of {all:?} still run"
     );
 }

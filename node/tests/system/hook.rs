@@ -3,10 +3,10 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-use crate::support::answer::Answer;
-use crate::support::demo::Demo;
-use crate::support::person::{Person, login_url, validate_url};
-use crate::support::program::{Program, free_ports};
+use crate::support::client::{UserAgent, login_url, validate_url};
+use crate::support::demo::DemoCluster;
+use crate::support::program::{ExternalProcess, free_ports};
+use crate::support::response::BufferedResponse;
 
 /// The query of the service URL says how it behaves.
 const HOOK: &str = r#"<?php
@@ -27,10 +27,10 @@ switch (parse_url($login["service"]["url"] ?? "", PHP_URL_QUERY)) {
 echo json_encode($verdict);
 "#;
 
-fn log_in(demo: &Demo, browser: &mut Person, behaviour: &str) -> Answer {
+fn log_in(demo: &DemoCluster, browser: &mut UserAgent, behavior: &str) -> BufferedResponse {
     let cluster = &demo.cluster;
-    let service = format!("{}?{behaviour}", cluster.app);
-    browser.sign_in_as(
+    let service = format!("{}?{behavior}", cluster.app);
+    browser.log_in_as(
         &cluster.nodes[0].url,
         &service,
         &cluster.username,
@@ -38,7 +38,7 @@ fn log_in(demo: &Demo, browser: &mut Person, behaviour: &str) -> Answer {
     )
 }
 
-fn start(settings: &[&str]) -> (Demo, Program, tempfile::TempDir) {
+fn start(settings: &[&str]) -> (DemoCluster, ExternalProcess, tempfile::TempDir) {
     let (folder, [port]) = (tempfile::tempdir().expect("a folder"), free_ports());
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "a-secret-for-the-hook").expect("written");
@@ -47,7 +47,7 @@ fn start(settings: &[&str]) -> (Demo, Program, tempfile::TempDir) {
     let mut php = Command::new("php");
     php.args(["-S", &format!("127.0.0.1:{port}"), "-t"])
         .arg(folder.path());
-    let hook = Program::start(&php, folder.path(), port);
+    let hook = ExternalProcess::start(&php, folder.path(), port);
     let url = format!("hook.url=http://127.0.0.1:{port}/");
     let secret = format!("hook.secret_file={}", secret.display());
     let settings = [&[url.as_str(), &secret], settings].concat();
@@ -55,10 +55,10 @@ fn start(settings: &[&str]) -> (Demo, Program, tempfile::TempDir) {
         .into_iter()
         .flat_map(|setting| ["--set", setting])
         .collect();
-    (Demo::start_with(&arguments), hook, folder)
+    (DemoCluster::start_with(&arguments), hook, folder)
 }
 
-fn interrupt_id(page: &Answer) -> &str {
+fn interrupt_id(page: &BufferedResponse) -> &str {
     let (_, id) = page
         .body
         .split_once("login%3Finterrupt%3D")
@@ -67,7 +67,7 @@ fn interrupt_id(page: &Answer) -> &str {
 }
 
 #[test]
-fn nginx_waits_for_a_slow_hook_and_does_not_repeat_a_failing_one() {
+fn nginx_waits_for_slow_hook_and_does_not_repeat_failing_one() {
     let (demo, _hook, _folder) = start(&[
         "hook.services=*",
         "hook.timeout=10s",
@@ -77,7 +77,7 @@ fn nginx_waits_for_a_slow_hook_and_does_not_repeat_a_failing_one() {
     let (cluster, front, app) = (&demo.cluster, &demo.cluster.front, &demo.cluster.app);
     let total = |result| {
         (0..3)
-            .map(|node| demo.metric_of(node, "castor_hook_verdicts_total", result))
+            .map(|node| demo.metric_with_label(node, "castor_hook_verdicts_total", result))
             .sum::<f64>()
     };
     // The demo has tried logins of its own.
@@ -85,7 +85,7 @@ fn nginx_waits_for_a_slow_hook_and_does_not_repeat_a_failing_one() {
     let calls = || [total("allow") - before, total("failed")];
     let field = |name: &str, value: &str| (name.to_owned(), value.to_owned());
 
-    let mut browser = demo.person();
+    let mut browser = demo.client();
     let page = log_in(&demo, &mut browser, "return");
     browser
         .get(&format!("{front}/login?interrupt={}", interrupt_id(&page)))
@@ -97,61 +97,61 @@ fn nginx_waits_for_a_slow_hook_and_does_not_repeat_a_failing_one() {
         field("password", &cluster.password),
     ];
     let created = demo
-        .person()
+        .client()
         .post(&format!("{front}/v1/tickets"), &credentials);
     let (_, id) = created.body.split_once("TGT-").expect("a session");
     let session = format!(
         "{front}/v1/tickets/TGT-{}",
         id.split('"').next().expect("an id")
     );
-    for (behaviour, status) in [("fail", 503), ("slow", 200)] {
-        let answer = demo
-            .person()
-            .post(&session, &[field("service", &format!("{app}?{behaviour}"))]);
-        assert_eq!(answer.status, status, "{answer:?}");
+    for (behavior, status) in [("fail", 503), ("slow", 200)] {
+        let response = demo
+            .client()
+            .post(&session, &[field("service", &format!("{app}?{behavior}"))]);
+        assert_eq!(response.status, status, "{response:?}");
     }
     assert_eq!(calls(), [4.0, 3.0], "one failed call for each node");
 }
 
 #[test]
-fn a_bad_hook_lets_nobody_in_and_an_interrupt_outlives_its_node() {
+fn faulty_hook_denies_login_and_interrupt_survives_node_kill() {
     let (mut demo, _hook, _folder) = start(&[]);
-    let (mut early, mut interrupted) = (demo.person(), demo.person());
+    let (mut early, mut interrupted) = (demo.client(), demo.client());
     log_in(&demo, &mut early, "allow").ticket();
     let page = log_in(&demo, &mut interrupted, "redirect");
     let id = interrupt_id(&page);
 
     // PHP serves one request at a time, so the hanging call comes last.
-    for behaviour in ["lie", "large"] {
-        let mut browser = demo.person();
+    for behavior in ["lie", "large"] {
+        let mut browser = demo.client();
         assert_eq!(
-            log_in(&demo, &mut browser, behaviour).status,
+            log_in(&demo, &mut browser, behavior).status,
             424,
-            "{behaviour}"
+            "{behavior}"
         );
-        assert!(!browser.cookies.contains_key("TGC"), "{behaviour}");
+        assert!(!browser.cookies.contains_key("TGC"), "{behavior}");
     }
-    let count = |result| demo.metric_of(0, "castor_hook_verdicts_total", result);
+    let count = |result| demo.metric_with_label(0, "castor_hook_verdicts_total", result);
     assert_eq!(["deny", "interrupt", "failed"].map(count), [0.0, 1.0, 2.0]);
     demo.kill(0);
     let (front, app) = (&demo.cluster.front, &demo.cluster.app);
-    let (back, mut copy) = (format!("{front}/login?interrupt={id}"), interrupted.clone());
-    let ticket = interrupted.get(&back).ticket();
+    let (resume_url, mut copy) = (format!("{front}/login?interrupt={id}"), interrupted.clone());
+    let ticket = interrupted.get(&resume_url).ticket();
     let validation = validate_url(front, &format!("{app}?redirect"), &ticket);
     assert!(
-        demo.person()
+        demo.client()
             .get(&validation)
             .body
             .contains("authenticationSuccess")
     );
-    let replayed = copy.get(&back);
+    let replayed = copy.get(&resume_url);
     assert!(replayed.body.contains("type=\"password\""), "{replayed:?}");
     assert!(!copy.cookies.contains_key("TGC"));
 
     let (name, password) = (&demo.cluster.username, &demo.cluster.password);
     let refused = demo
-        .person()
-        .sign_in_as(front, &format!("{app}?hang"), name, password);
+        .client()
+        .log_in_as(front, &format!("{app}?hang"), name, password);
     assert_eq!(refused.status, 424);
     early.get(&login_url(front, app)).ticket();
 }

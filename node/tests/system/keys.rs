@@ -7,21 +7,21 @@ use std::thread;
 
 use serde_json::Value;
 
-use crate::support::demo::{Demo, READY_LIMIT, castor};
-use crate::support::person::{login_url, validate_url};
+use crate::support::client::{login_url, validate_url};
+use crate::support::demo::{DemoCluster, READY_TIMEOUT, castor};
 use crate::support::wait;
 
 const APP: &str = "http://127.0.0.1:8001/keys";
 
 /// Runs a command on a node and returns its JSON.
-fn run(demo: &Demo, node: usize, command: &[&str]) -> Value {
+fn run(demo: &DemoCluster, node: usize, command: &[&str]) -> Value {
     let output = demo.admin(node, &[command, &["--json"]].concat());
     assert!(output.status.success(), "{command:?}: {output:?}");
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
 /// The ids of a node's keys with their roles, the current one first.
-fn keys(demo: &Demo, node: usize) -> Vec<(String, String)> {
+fn list_keys(demo: &DemoCluster, node: usize) -> Vec<(String, String)> {
     let listed = run(demo, node, &["keys", "list"]);
     let text = |key: &Value, name: &str| key[name].as_str().expect("a text").to_owned();
     let listed = listed["keys"].as_array().expect("keys").iter();
@@ -31,55 +31,62 @@ fn keys(demo: &Demo, node: usize) -> Vec<(String, String)> {
 }
 
 /// People who go from application to application until told to stop. Returns how often they did.
-fn work(demo: &Demo, stop: &Arc<AtomicBool>) -> Vec<thread::JoinHandle<usize>> {
+fn start_load(demo: &DemoCluster, stop: &Arc<AtomicBool>) -> Vec<thread::JoinHandle<usize>> {
     let cluster = &demo.cluster;
-    let at_work = (0..3).map(|_| {
-        let (mut person, stop) = (demo.person(), Arc::clone(stop));
+    let workers = (0..3).map(|_| {
+        let (mut user, stop) = (demo.client(), Arc::clone(stop));
         let (front, username) = (cluster.front.clone(), cluster.username.clone());
-        person.sign_in(cluster, &front, APP);
+        user.log_in(cluster, &front, APP);
         thread::spawn(move || {
             let visits = AtomicUsize::new(0);
             while !stop.load(Ordering::Relaxed) {
-                let ticket = person.next_ticket(&front, APP);
-                let answer = person.get(&validate_url(&front, APP, &ticket));
-                assert_eq!(answer.verdict().as_ref(), Ok(&username));
+                let ticket = user.next_ticket(&front, APP);
+                let response = user.get(&validate_url(&front, APP, &ticket));
+                assert_eq!(response.validation_result().as_ref(), Ok(&username));
                 visits.fetch_add(1, Ordering::Relaxed);
             }
             visits.into_inner()
         })
     });
-    at_work.collect()
+    workers.collect()
 }
 
 #[test]
-fn keys_change_under_load_and_a_node_that_was_away_finds_them() {
-    let demo = change_keys();
-    a_node_that_has_missed_all_keys_stops_until_it_gets_them(demo);
+fn keys_rotate_under_load_and_reach_returning_node() {
+    let demo = rotate_and_remove_keys();
+    check_node_without_shared_key_exits(demo);
 }
 
-fn change_keys() -> Demo {
-    let mut demo = Demo::start();
+fn rotate_and_remove_keys() -> DemoCluster {
+    let mut demo = DemoCluster::start();
     let cluster = &demo.cluster;
-    let mut early = demo.person();
-    early.sign_in(cluster, &cluster.front, APP);
+    let mut early = demo.client();
+    early.log_in(cluster, &cluster.front, APP);
     let stop = Arc::new(AtomicBool::new(false));
-    let at_work = work(&demo, &stop);
-    let first = keys(&demo, 0);
+    let workers = start_load(&demo, &stop);
+    let first = list_keys(&demo, 0);
     for node in [0, 1, 2] {
         let rotated = run(&demo, node, &["keys", "rotate"]);
-        let now = keys(&demo, (node + 1) % 3);
-        assert_eq!(now[0].0, rotated["key"], "every node uses the new key");
-        assert_eq!(now.len(), first.len() + node + 1, "the old ones still open");
+        let current_keys = list_keys(&demo, (node + 1) % 3);
+        assert_eq!(
+            current_keys[0].0, rotated["key"],
+            "every node uses the new key"
+        );
+        assert_eq!(
+            current_keys.len(),
+            first.len() + node + 1,
+            "the old ones still open"
+        );
     }
     stop.store(true, Ordering::Relaxed);
-    for person in at_work {
-        assert!(person.join().expect("nobody was refused") > 0);
+    for worker in workers {
+        assert!(worker.join().expect("nobody was refused") > 0);
     }
     early.next_ticket(&demo.cluster.nodes[1].url, APP);
 
-    let away = demo.cluster.nodes[2].name.clone();
+    let offline = demo.cluster.nodes[2].name.clone();
     demo.kill(2);
-    wait::until("the others notice", READY_LIMIT, || {
+    wait::until("the others notice", READY_TIMEOUT, || {
         let status = demo.status(0);
         let members = status["members"].as_array()?.clone();
         members
@@ -88,87 +95,90 @@ fn change_keys() -> Demo {
             .then_some(())
     });
     let refused = demo.admin(0, &["keys", "rotate"]);
-    let says = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert_eq!(refused.status.code(), Some(1), "{says}");
-    assert!(says.contains(&away), "{says}");
-    run(&demo, 0, &["members", "remove", &away]);
+    let stderr = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert_eq!(refused.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains(&offline), "{stderr}");
+    run(&demo, 0, &["members", "remove", &offline]);
     run(&demo, 0, &["keys", "rotate"]);
     demo.restart(2);
     demo.wait_ready(2);
-    wait::until("the node has what it missed", READY_LIMIT, || {
-        (keys(&demo, 2) == keys(&demo, 0)).then_some(())
+    wait::until("the node has what it missed", READY_TIMEOUT, || {
+        (list_keys(&demo, 2) == list_keys(&demo, 0)).then_some(())
     });
     early.next_ticket(&demo.cluster.nodes[2].url, APP);
 
-    let listed = keys(&demo, 0);
+    let listed = list_keys(&demo, 0);
     let (current, old) = (listed[0].0.clone(), listed[1].0.clone());
     for (key, reason) in [(current, "rotate"), (old.clone(), "--force")] {
         let refused = demo.admin(1, &["keys", "remove", &key]);
-        let says = String::from_utf8_lossy(&refused.stderr).into_owned();
-        assert!(!refused.status.success() && says.contains(reason), "{says}");
+        let stderr = String::from_utf8_lossy(&refused.stderr).into_owned();
+        assert!(
+            !refused.status.success() && stderr.contains(reason),
+            "{stderr}"
+        );
     }
     run(&demo, 1, &["keys", "remove", &old, "--force"]);
     for node in 0..3 {
         assert!(
-            keys(&demo, node).iter().all(|(id, _)| *id != old),
+            list_keys(&demo, node).iter().all(|(id, _)| *id != old),
             "all have removed it"
         );
     }
 
     // Without the key that it began under, a session ends, even if its cookie has been sealed anew since.
-    for (id, _) in keys(&demo, 0).into_iter().skip(1) {
+    for (id, _) in list_keys(&demo, 0).into_iter().skip(1) {
         run(&demo, 0, &["keys", "remove", &id, "--force"]);
     }
     let url = demo.cluster.nodes[1].url.clone();
-    assert!(early.get(&login_url(&url, APP)).asks_for_password());
-    wait::until("no session is left", READY_LIMIT, || {
-        let left = run(&demo, 2, &["sessions", "list"]);
-        left["sessions"].as_array()?.is_empty().then_some(())
+    assert!(early.get(&login_url(&url, APP)).is_login_form());
+    wait::until("no session is left", READY_TIMEOUT, || {
+        let remaining = run(&demo, 2, &["sessions", "list"]);
+        remaining["sessions"].as_array()?.is_empty().then_some(())
     });
     demo
 }
 
 /// Alone it would be an empty cluster beside the one that people are signed in to.
-fn a_node_that_has_missed_all_keys_stops_until_it_gets_them(mut demo: Demo) {
-    let away = demo.cluster.nodes[2].name.clone();
+fn check_node_without_shared_key_exits(mut demo: DemoCluster) {
+    let offline = demo.cluster.nodes[2].name.clone();
     demo.kill(2);
-    wait::until("the node can be removed", READY_LIMIT, || {
-        let removed = demo.admin(0, &["members", "remove", &away]);
+    wait::until("the node can be removed", READY_TIMEOUT, || {
+        let removed = demo.admin(0, &["members", "remove", &offline]);
         removed.status.success().then_some(())
     });
-    let old = keys(&demo, 0)[0].0.clone();
+    let old = list_keys(&demo, 0)[0].0.clone();
     run(&demo, 0, &["keys", "rotate"]);
     run(&demo, 0, &["keys", "remove", &old, "--force"]);
     demo.restart(2);
-    wait::until("the node stops", READY_LIMIT, || {
-        demo.has_ended(2).then_some(())
+    wait::until("the node stops", READY_TIMEOUT, || {
+        demo.has_exited(2).then_some(())
     });
     assert!(demo.log().contains("castor keys export"));
     let ring = demo.admin(0, &["keys", "export"]);
     fs::write(demo.folder().join("pki/keyring"), ring.stdout).expect("the key ring");
     demo.restart(2);
     demo.wait_ready(2);
-    assert_eq!(keys(&demo, 2), keys(&demo, 0));
+    assert_eq!(list_keys(&demo, 2), list_keys(&demo, 0));
 }
 
 #[test]
-fn a_banned_node_stays_out_and_nobody_is_signed_out() {
-    let mut demo = Demo::start();
-    let mut person = demo.person();
-    person.sign_in(&demo.cluster, &demo.cluster.front, APP);
-    let before = keys(&demo, 0);
+fn banned_node_stays_out_and_sessions_survive() {
+    let mut demo = DemoCluster::start();
+    let mut user = demo.client();
+    user.log_in(&demo.cluster, &demo.cluster.front, APP);
+    let before = list_keys(&demo, 0);
     let banned = demo.cluster.nodes[2].name.clone();
-    let own = demo.admin(2, &["members", "ban", &banned]);
-    assert_eq!(own.status.code(), Some(1), "not on the node itself");
+    let self_ban = demo.admin(2, &["members", "ban", &banned]);
+    assert_eq!(self_ban.status.code(), Some(1), "not on the node itself");
     run(&demo, 0, &["members", "ban", &banned]);
-    wait::until("the node ends", READY_LIMIT, || {
-        demo.has_ended(2).then_some(())
+    wait::until("the node ends", READY_TIMEOUT, || {
+        demo.has_exited(2).then_some(())
     });
-    wait::until("both others are healthy without it", READY_LIMIT, || {
+    wait::until("both others are healthy without it", READY_TIMEOUT, || {
         let healthy = |node| demo.status(node)["healthy"] == true;
         (healthy(0) && healthy(1)).then_some(())
     });
-    let after = keys(&demo, 1);
+    let after = list_keys(&demo, 1);
     assert_ne!(
         after[0], before[0],
         "the node does not have the present key"
@@ -180,28 +190,28 @@ fn a_banned_node_stays_out_and_nobody_is_signed_out() {
         demo.wait_ready(node);
     }
     demo.restart(2);
-    wait::until("the node ends again", READY_LIMIT, || {
-        demo.has_ended(2).then_some(())
+    wait::until("the node ends again", READY_TIMEOUT, || {
+        demo.has_exited(2).then_some(())
     });
     for node in [0, 1] {
-        assert_eq!(keys(&demo, node)[0], after[0]);
-        person.next_ticket(&demo.cluster.nodes[node].url, APP);
+        assert_eq!(list_keys(&demo, node)[0], after[0]);
+        user.next_ticket(&demo.cluster.nodes[node].url, APP);
     }
 }
 
 #[test]
-fn a_new_authority_takes_over_under_load() {
-    let demo = Demo::start();
-    let authority = demo.folder().join("pki");
+fn ca_is_replaced_under_load() {
+    let demo = DemoCluster::start();
+    let pki_dir = demo.folder().join("pki");
     let stop = Arc::new(AtomicBool::new(false));
-    let at_work = work(&demo, &stop);
-    let places: Vec<_> = demo
+    let workers = start_load(&demo, &stop);
+    let folders: Vec<_> = demo
         .cluster
         .nodes
         .iter()
-        .map(|node| (authority.join(&node.name), node))
+        .map(|node| (pki_dir.join(&node.name), node))
         .collect();
-    for (folder, node) in &places {
+    for (folder, node) in &folders {
         fs::create_dir(folder).expect("a folder for the node");
         for file in ["node.pem", "node.key"] {
             fs::copy(node.config.with_file_name(file), folder.join(file))
@@ -211,29 +221,29 @@ fn a_new_authority_takes_over_under_load() {
     for step in 1..=3 {
         let renewed = castor()
             .args(["pki", "renew", "--authority", "--dir"])
-            .arg(&authority)
+            .arg(&pki_dir)
             .output();
         let renewed = renewed.expect("castor runs");
         assert!(renewed.status.success(), "{renewed:?}");
-        for (folder, node) in &places {
+        for (folder, node) in &folders {
             fs::copy(
                 folder.join("node.pem"),
                 node.config.with_file_name("node.pem"),
             )
             .expect("installed");
         }
-        wait::until("every node has taken the files", READY_LIMIT, || {
-            let taken = demo.log().matches("with the new certificate").count();
-            (taken >= 3 * step).then_some(())
+        wait::until("every node has taken the files", READY_TIMEOUT, || {
+            let reloads = demo.log().matches("with the new certificate").count();
+            (reloads >= 3 * step).then_some(())
         });
-        wait::until("all are linked", READY_LIMIT, || {
+        wait::until("all are linked", READY_TIMEOUT, || {
             (0..3)
                 .all(|node| demo.status(node)["healthy"] == true)
                 .then_some(())
         });
     }
     stop.store(true, Ordering::Relaxed);
-    for person in at_work {
-        assert!(person.join().expect("nobody was refused") > 0);
+    for worker in workers {
+        assert!(worker.join().expect("nobody was refused") > 0);
     }
 }

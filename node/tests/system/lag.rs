@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use serde_json::Value;
 
-use crate::support::demo::{Demo, READY_LIMIT, signal};
-use crate::support::person::login_url;
+use crate::support::client::login_url;
+use crate::support::demo::{DemoCluster, READY_TIMEOUT, signal};
 use crate::support::relay::Relays;
 use crate::support::wait;
 
@@ -19,94 +19,108 @@ const INJECTED_MS: u64 = 200;
 const BATCHES: usize = 40;
 
 /// After a longer pause between two looks, the test may have missed a batch.
-const BLIND_MS: f64 = INJECTED_MS as f64 / 2.0;
+const MAX_SAMPLE_GAP_MS: f64 = INJECTED_MS as f64 / 2.0;
 
 /// A position in a stream, and the time when it was reached, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Point {
+struct StreamSample {
     sequence: u64,
-    at: f64,
+    time_ms: f64,
 }
 
-impl Point {
-    fn of(value: &Value) -> Option<Self> {
+impl StreamSample {
+    fn from_json(value: &Value) -> Option<Self> {
         Some(Self {
             sequence: value["sequence"].as_u64()?,
-            at: value["at_ms"].as_f64()?,
+            time_ms: value["at_ms"].as_f64()?,
         })
     }
 }
 
 /// The observations from outside, in order.
 #[derive(Default)]
-struct Seen {
+struct LagObservations {
     /// The newest position in the stream of the first node.
-    made: Vec<Point>,
+    produced: Vec<StreamSample>,
     /// The position that the second node had reached.
-    applied: Vec<Point>,
+    applied: Vec<StreamSample>,
     /// Time of each scrape of the first node, and the lag of the second node that it reported, in milliseconds.
     scraped: Vec<(f64, f64)>,
     /// Start and end of the times without observations on a busy machine.
-    blind: Vec<(f64, f64)>,
+    gaps: Vec<(f64, f64)>,
 }
 
-impl Seen {
-    fn look(&mut self, demo: &Demo) {
+impl LagObservations {
+    fn sample(&mut self, demo: &DemoCluster) {
         let [first, second] = [0, 1].map(|i| demo.cluster.nodes[i].name.clone());
         let peer = format!("peer=\"{second}\"");
-        let lag = demo.metric_of(0, "castor_replication_lag_seconds", &peer) * 1000.0;
+        let lag = demo.metric_with_label(0, "castor_replication_lag_seconds", &peer) * 1000.0;
         let now = wait::wall_ms();
         let before = self.scraped.last().map_or(now, |(before, _)| *before);
-        if now - before > BLIND_MS {
-            self.blind.push((before, now));
+        if now - before > MAX_SAMPLE_GAP_MS {
+            self.gaps.push((before, now));
         }
         self.scraped.push((now, lag));
-        self.made.extend(Point::of(&demo.status(0)["head"]));
+        self.produced
+            .extend(StreamSample::from_json(&demo.status(0)["head"]));
         let status = demo.status(1);
         let members = status["members"].as_array().into_iter().flatten();
-        let mut of_first = members.filter(|m| m["node"] == first.as_str());
-        let applied = of_first.next().and_then(|m| Point::of(&m["applied"]));
+        let mut entries = members.filter(|m| m["node"] == first.as_str());
+        let applied = entries
+            .next()
+            .and_then(|m| StreamSample::from_json(&m["applied"]));
         self.applied.extend(applied);
-        for known in [&mut self.made, &mut self.applied] {
-            known.dedup_by_key(|point| point.sequence);
+        for samples in [&mut self.produced, &mut self.applied] {
+            samples.dedup_by_key(|point| point.sequence);
         }
     }
 
-    fn looked(&self, from: f64, to: f64) -> bool {
-        self.blind
+    fn covers(&self, from: f64, to: f64) -> bool {
+        self.gaps
             .iter()
             .all(|(begin, end)| to < *begin || *end < from)
     }
 
     /// When the second node had this position, if that was observed.
-    fn arrival(&self, sequence: u64) -> Option<f64> {
-        let at = self.applied.iter().position(|p| p.sequence >= sequence)?;
-        let (before, reached) = (self.applied.get(at.checked_sub(1)?)?, self.applied.get(at)?);
-        self.looked(before.at, reached.at).then_some(reached.at)
+    fn arrival_time(&self, sequence: u64) -> Option<f64> {
+        let index = self.applied.iter().position(|p| p.sequence >= sequence)?;
+        let (before, reached) = (
+            self.applied.get(index.checked_sub(1)?)?,
+            self.applied.get(index)?,
+        );
+        self.covers(before.time_ms, reached.time_ms)
+            .then_some(reached.time_ms)
     }
 
     /// The time from creation to arrival, for every position that was observed on both nodes.
     fn durations(&self) -> Vec<f64> {
-        let begun = self.applied.first().map_or(0, |point| point.sequence);
-        let made = self.made.iter().filter(|point| point.sequence > begun);
-        let arrived = made.filter_map(|p| Some(self.arrival(p.sequence)? - p.at));
+        let first_sequence = self.applied.first().map_or(0, |point| point.sequence);
+        let produced = self
+            .produced
+            .iter()
+            .filter(|point| point.sequence > first_sequence);
+        let arrived = produced.filter_map(|p| Some(self.arrival_time(p.sequence)? - p.time_ms));
         arrived.collect()
     }
 
     /// When this position was created; deltas between two observations are assumed to be evenly spaced.
-    fn making(&self, sequence: u64) -> Option<f64> {
-        let after = self.made.iter().position(|p| p.sequence >= sequence)?;
-        let (before, after) = (self.made.get(after.checked_sub(1)?)?, self.made.get(after)?);
-        let part = (sequence - before.sequence) as f64 / (after.sequence - before.sequence) as f64;
-        Some(before.at + part * (after.at - before.at))
+    fn creation_time(&self, sequence: u64) -> Option<f64> {
+        let after = self.produced.iter().position(|p| p.sequence >= sequence)?;
+        let (before, after) = (
+            self.produced.get(after.checked_sub(1)?)?,
+            self.produced.get(after)?,
+        );
+        let fraction =
+            (sequence - before.sequence) as f64 / (after.sequence - before.sequence) as f64;
+        Some(before.time_ms + fraction * (after.time_ms - before.time_ms))
     }
 
     /// The age of the oldest delta that had not arrived at this time.
     fn lag_at(&self, moment: f64) -> Option<f64> {
-        let at = self.applied.iter().rposition(|p| p.at <= moment)?;
-        let (arrived, next) = (self.applied.get(at)?, self.applied.get(at + 1)?);
-        let oldest = self.making(arrived.sequence + 1)?;
-        self.looked(arrived.at, next.at)
+        let index = self.applied.iter().rposition(|p| p.time_ms <= moment)?;
+        let (arrived, next) = (self.applied.get(index)?, self.applied.get(index + 1)?);
+        let oldest = self.creation_time(arrived.sequence + 1)?;
+        self.covers(arrived.time_ms, next.time_ms)
             .then_some((moment - oldest).max(0.0))
     }
 }
@@ -116,93 +130,97 @@ fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len() as f64
 }
 
-fn agree(what: &str, inside: f64, outside: f64) {
-    let tolerance = (outside * 0.1).max(8.0);
+fn assert_close(label: &str, reported: f64, measured: f64) {
+    let tolerance = (measured * 0.1).max(8.0);
     assert!(
-        (inside - outside).abs() <= tolerance,
-        "{what}: {inside} ms inside, {outside} ms outside"
+        (reported - measured).abs() <= tolerance,
+        "{label}: {reported} ms inside, {measured} ms outside"
     );
 }
 
 /// Issues service tickets on the first node, one after the other, while `watch` runs. Each ticket is one delta for
 /// every other node.
-fn while_it_writes<T>(demo: &Demo, watch: impl FnOnce() -> T) -> T {
+fn with_write_load<T>(demo: &DemoCluster, watch: impl FnOnce() -> T) -> T {
     let node = demo.cluster.nodes[0].url.clone();
-    let mut person = demo.person();
-    person.sign_in(&demo.cluster, &node, APP);
-    let enough = AtomicBool::new(false);
+    let mut user = demo.client();
+    user.log_in(&demo.cluster, &node, APP);
+    let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
-            while !enough.load(Relaxed) {
-                person.get(&login_url(&node, APP)).ticket();
+            while !stop.load(Relaxed) {
+                user.get(&login_url(&node, APP)).ticket();
             }
         });
-        let watched = catch_unwind(AssertUnwindSafe(watch));
+        let result = catch_unwind(AssertUnwindSafe(watch));
         // Also after a failure, or the writer would go on for ever.
-        enough.store(true, Relaxed);
+        stop.store(true, Relaxed);
         writer.join().expect("tickets were issued all the while");
-        watched.unwrap_or_else(|failure| resume_unwind(failure))
+        result.unwrap_or_else(|failure| resume_unwind(failure))
     })
 }
 
 #[test]
-fn the_lag_inside_is_the_lag_outside() {
-    let mut demo = Demo::start();
+fn reported_lag_matches_observed_lag() {
+    let mut demo = DemoCluster::start();
     let nodes: Vec<_> = (0..3).map(|i| demo.cluster_address(i)).collect();
     let relays = Relays::start(&nodes);
-    demo.move_behind(&relays.addresses);
-    assert!(relays.passed() > 0, "the nodes talk past the relays");
+    demo.restart_behind(&relays.addresses);
+    assert!(relays.forwarded() > 0, "the nodes talk past the relays");
     relays.delay(nodes[0], nodes[1], INJECTED_MS);
     let peer = format!("peer=\"{}\"", demo.cluster.nodes[1].name);
-    let acks = |part: &str| {
-        let name = format!("castor_replication_ack_duration_seconds_{part}");
-        demo.metric_of(0, &name, &peer)
+    let acks = |fraction: &str| {
+        let name = format!("castor_replication_ack_duration_seconds_{fraction}");
+        demo.metric_with_label(0, &name, &peer)
     };
-    let (seen, inside) = while_it_writes(&demo, || {
-        let late = INJECTED_MS as f64 / 1000.0;
-        wait::until("the delay is felt", READY_LIMIT, || {
-            let lag = demo.metric_of(0, "castor_replication_lag_seconds", &peer);
-            (lag > late).then_some(())
+    let (observations, reported) = with_write_load(&demo, || {
+        let threshold = INJECTED_MS as f64 / 1000.0;
+        wait::until("the delay is felt", READY_TIMEOUT, || {
+            let lag = demo.metric_with_label(0, "castor_replication_lag_seconds", &peer);
+            (lag > threshold).then_some(())
         });
-        let mut seen = Seen::default();
+        let mut observations = LagObservations::default();
         let before = (acks("sum"), acks("count"));
-        wait::until("enough batches have arrived", 4 * READY_LIMIT, || {
-            seen.look(&demo);
-            let intervals = seen.applied.windows(2);
-            let observed = intervals.filter(|pair| seen.looked(pair[0].at, pair[1].at));
+        wait::until("enough batches have arrived", 4 * READY_TIMEOUT, || {
+            observations.sample(&demo);
+            let intervals = observations.applied.windows(2);
+            let observed =
+                intervals.filter(|pair| observations.covers(pair[0].time_ms, pair[1].time_ms));
             (observed.count() >= BATCHES).then_some(())
         });
         let after = (acks("sum"), acks("count"));
-        (seen, (after.0 - before.0) / (after.1 - before.1) * 1000.0)
+        (
+            observations,
+            (after.0 - before.0) / (after.1 - before.1) * 1000.0,
+        )
     });
-    let outside = mean(&seen.durations());
-    assert!(outside >= INJECTED_MS as f64, "{outside}");
-    agree("acknowledgement", inside, outside);
-    let judged = seen.scraped.iter();
-    let pairs: Vec<(f64, f64)> = judged
-        .filter_map(|(moment, lag)| Some((*lag, seen.lag_at(*moment)?)))
+    let measured = mean(&observations.durations());
+    assert!(measured >= INJECTED_MS as f64, "{measured}");
+    assert_close("acknowledgement", reported, measured);
+    let scrapes = observations.scraped.iter();
+    let pairs: Vec<(f64, f64)> = scrapes
+        .filter_map(|(moment, lag)| Some((*lag, observations.lag_at(*moment)?)))
         .collect();
-    let (inside, outside): (Vec<f64>, Vec<f64>) = pairs.into_iter().unzip();
-    agree("lag", mean(&inside), mean(&outside));
-    wait::until("the lag is over", READY_LIMIT, || {
-        let lag = demo.metric_of(0, "castor_replication_lag_seconds", &peer);
+    let (reported, measured): (Vec<f64>, Vec<f64>) = pairs.into_iter().unzip();
+    assert_close("lag", mean(&reported), mean(&measured));
+    wait::until("the lag is over", READY_TIMEOUT, || {
+        let lag = demo.metric_with_label(0, "castor_replication_lag_seconds", &peer);
         (lag == 0.0).then_some(())
     });
 }
 
 #[test]
-fn the_lag_to_a_stopped_node_grows_with_time_and_ends_when_it_is_back() {
-    let demo = Demo::start();
+fn lag_to_suspended_node_grows_and_clears_on_resume() {
+    let demo = DemoCluster::start();
     let stopped = demo.cluster.nodes[1].pid;
     let peer = format!("peer=\"{}\"", demo.cluster.nodes[1].name);
-    let lag = || demo.metric_of(0, "castor_replication_lag_seconds", &peer);
+    let lag = || demo.metric_with_label(0, "castor_replication_lag_seconds", &peer);
     let stopped_at = wait::wall_ms();
     signal("STOP", stopped);
     let node = demo.cluster.nodes[0].url.clone();
-    demo.person().sign_in(&demo.cluster, &node, APP);
+    demo.client().log_in(&demo.cluster, &node, APP);
     // A lag that grows with time has one start. Each scrape gives an interval for it, however long the scrape takes.
     let (mut earliest, mut latest) = (f64::MIN, f64::MAX);
-    let grown = wait::poll(READY_LIMIT, || {
+    let grown = wait::poll(READY_TIMEOUT, || {
         let before = wait::wall_ms();
         let lag_ms = lag() * 1000.0;
         earliest = earliest.max(before - lag_ms);
@@ -217,7 +235,7 @@ fn the_lag_to_a_stopped_node_grows_with_time_and_ends_when_it_is_back() {
         "off by {} ms in 6 s",
         earliest - latest
     );
-    wait::until("the lag is over", READY_LIMIT, || {
+    wait::until("the lag is over", READY_TIMEOUT, || {
         (lag() == 0.0).then_some(())
     });
 }

@@ -5,52 +5,51 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::demo::{Demo, signal};
+use crate::support::demo::{DemoCluster, signal};
 use crate::support::wait;
 
 const APP: &str = "http://127.0.0.1:8001/masks";
 
 /// The refusals that the help desk finds by this name.
-fn why(demo: &Demo, name: &str) -> Vec<Value> {
+fn find_refusals(demo: &DemoCluster, name: &str) -> Vec<Value> {
     let output = demo.admin(0, &["audit", "why", "--user", name, "--json"]);
     assert!(output.status.success(), "{output:?}");
-    let mut found: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    serde_json::from_value(found["refusals"].take()).expect("a list")
+    let mut result: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    serde_json::from_value(result["refusals"].take()).expect("a list")
 }
 
 #[test]
-fn a_password_typed_as_the_name_is_hidden_also_while_a_directory_is_silent() {
-    let demo = Demo::start_with(&["--nodes", "2", "--ldap"]);
+fn unknown_name_is_masked_even_during_directory_outage() {
+    let demo = DemoCluster::start_with(&["--nodes", "2", "--ldap"]);
     let ldap = demo.cluster.ldap.clone().expect("a directory");
-    let sign_in = |name: &str| {
-        let mut person = demo.person();
-        person
-            .sign_in_as(&demo.cluster.front, APP, name, "wrong")
+    let fail_login = |name: &str| {
+        let mut user = demo.client();
+        user.log_in_as(&demo.cluster.front, APP, name, "wrong")
             .status
     };
-    assert_eq!(sign_in("Correct-Horse-1"), 401);
-    assert_eq!(sign_in(&ldap.username), 401);
+    assert_eq!(fail_login("Correct-Horse-1"), 401);
+    assert_eq!(fail_login(&ldap.username), 401);
     let pid = fs::read_to_string(demo.folder().join("directory/slapd.pid"));
     signal(
         "KILL",
         pid.expect("slapd runs").trim().parse().expect("a number"),
     );
     wait::until("the directory is silent", Duration::from_secs(10), || {
-        (sign_in("Correct-Horse-2") == 503).then_some(())
+        (fail_login("Correct-Horse-2") == 503).then_some(())
     });
     for name in ["correct-horse-1", "CORRECT-HORSE-2"] {
-        let found = wait::until("it is found", Duration::from_secs(30), || {
-            why(&demo, name).into_iter().next()
+        let result = wait::until("it is found", Duration::from_secs(30), || {
+            find_refusals(&demo, name).into_iter().next()
         });
-        let mask = found["mask"].as_str().expect("a mask");
+        let mask = result["mask"].as_str().expect("a mask");
         assert!(
-            mask.starts_with("masked:") && found["person"] == name,
-            "{found}"
+            mask.starts_with("masked:") && result["person"] == name,
+            "{result}"
         );
     }
-    let known = &why(&demo, &ldap.username.to_uppercase())[0];
-    assert_eq!(known["person"], ldap.username.as_str());
-    assert_eq!(known["mask"], Value::Null);
+    let existing = &find_refusals(&demo, &ldap.username.to_uppercase())[0];
+    assert_eq!(existing["person"], ldap.username.as_str());
+    assert_eq!(existing["mask"], Value::Null);
     for node in ["node1", "node2"] {
         let folder = demo.folder().join(node);
         for file in ["audit/audit.log", "castor.log"] {

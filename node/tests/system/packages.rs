@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// Runs a command, which must succeed; what it printed.
-fn output(command: &mut Command) -> String {
+fn run_for_stdout(command: &mut Command) -> String {
     let output = command.output().expect("it runs");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}: {errors}");
@@ -14,7 +14,7 @@ fn output(command: &mut Command) -> String {
 }
 
 #[test]
-fn umask_and_time_zone_change_no_package() {
+fn packages_do_not_depend_on_umask_or_time_zone() {
     let folder = tempfile::tempdir().expect("a folder");
     let built = folder.path().join("built");
     std::fs::create_dir(&built).expect("made");
@@ -22,14 +22,14 @@ fn umask_and_time_zone_change_no_package() {
     let castor = env!("CARGO_BIN_EXE_castor");
     for name in ["castor", "castor-loadtest"] {
         let program = built.join(name);
-        let calls = format!("#!/bin/sh\n# For GLIBC_2.36.\nexec {castor} \"$@\"\n");
-        std::fs::write(&program, calls).expect("written");
+        let wrapper = format!("#!/bin/sh\n# For GLIBC_2.36.\nexec {castor} \"$@\"\n");
+        std::fs::write(&program, wrapper).expect("written");
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("set");
     }
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.ci/build-packages");
     let pack = |out: &str, umask: &str, zone: &str| {
         let line = format!("umask {umask} && exec \"$@\"");
-        output(
+        run_for_stdout(
             Command::new("sh")
                 .args(["-c", &line, "pack"])
                 .arg(&script)
@@ -58,7 +58,7 @@ fn umask_and_time_zone_change_no_package() {
         std::env::consts::ARCH
     );
     let rpm = folder.path().join("here").join(format!("{name}.rpm"));
-    let says = output(
+    let listing = run_for_stdout(
         Command::new("rpm")
             .args(["-qp", "--scripts", "--list"])
             .arg(rpm),
@@ -68,14 +68,22 @@ fn umask_and_time_zone_change_no_package() {
         "lib/systemd/system/castor.service",
         "share/man/man1/castor-status.1.gz",
     ] {
-        assert!(says.contains(&format!("\n/usr/{file}\n")), "{says}");
+        assert!(listing.contains(&format!("\n/usr/{file}\n")), "{listing}");
     }
-    assert!(!says.contains("/etc/castor/castor.toml\n"), "{says}");
-    assert!(!says.contains("start castor"), "{says}");
-    let list = folder.path().join("here").join(format!("{name}.cdx.json"));
-    let list = std::fs::read(list).expect("readable");
-    let list: serde_json::Value = serde_json::from_slice(&list).expect("JSON");
-    let components = list["components"].as_array().expect("a list");
-    assert!(components.iter().any(|one| one["name"] == "aws-lc-sys"));
-    assert!(!components.iter().any(|one| one["name"] == "proptest"));
+    assert!(!listing.contains("/etc/castor/castor.toml\n"), "{listing}");
+    assert!(!listing.contains("start castor"), "{listing}");
+    let sbom = folder.path().join("here").join(format!("{name}.cdx.json"));
+    let sbom = std::fs::read(sbom).expect("readable");
+    let sbom: serde_json::Value = serde_json::from_slice(&sbom).expect("JSON");
+    let components = sbom["components"].as_array().expect("a list");
+    assert!(
+        components
+            .iter()
+            .any(|component| component["name"] == "aws-lc-sys")
+    );
+    assert!(
+        !components
+            .iter()
+            .any(|component| component["name"] == "proptest")
+    );
 }

@@ -5,30 +5,30 @@ use std::iter;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::demo::{Demo, READY_LIMIT};
-use crate::support::person::login_url;
+use crate::support::client::login_url;
+use crate::support::demo::{DemoCluster, READY_TIMEOUT};
 use crate::support::wait;
-use crate::support::webdriver::{Browser, ENTER, Look, TAB};
+use crate::support::webdriver::{BrowserOptions, Chromium, ENTER, TAB};
 
 const APP: &str = "http://127.0.0.1:8001/pages";
-const DESK: Look = Look {
+const DESKTOP: BrowserOptions = BrowserOptions {
     width: 1280,
     height: 900,
     scripts: true,
 };
-const HAND: Look = Look {
+const PHONE: BrowserOptions = BrowserOptions {
     width: 360,
     height: 780,
     scripts: true,
 };
-const NO_SCRIPTS: Look = Look {
+const NO_SCRIPTS: BrowserOptions = BrowserOptions {
     width: 1280,
     height: 900,
     scripts: false,
 };
 
 /// Saves a screenshot in target/screenshots for manual review; fails if it is blank.
-pub(crate) fn picture(browser: &Browser, name: &str) {
+pub(crate) fn save_screenshot(browser: &Chromium, name: &str) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/screenshots");
     fs::create_dir_all(&folder).expect("a folder in target");
     let png = browser.screenshot();
@@ -42,85 +42,90 @@ pub(crate) fn picture(browser: &Browser, name: &str) {
 }
 
 /// Waits until the browser shows a page whose URL starts with `address`.
-pub(crate) fn arrives(browser: &Browser, address: &str) {
-    let there = || browser.url().starts_with(address).then_some(());
-    wait::until(address, READY_LIMIT, there);
+pub(crate) fn wait_for_url(browser: &Chromium, prefix: &str) {
+    let has_arrived = || browser.url().starts_with(prefix).then_some(());
+    wait::until(prefix, READY_TIMEOUT, has_arrived);
 }
 
 /// Checks that the page needs no horizontal scrolling. Right after loading, a page has the width of a large screen
 /// until the browser has read its viewport.
-pub(crate) fn fits(browser: &Browser, look: &Look, name: &str) {
-    let wanted = format!("{name} fits on {}", look.width);
-    wait::until(&wanted, READY_LIMIT, || {
+pub(crate) fn assert_fits(browser: &Chromium, viewport: &BrowserOptions, name: &str) {
+    let description = format!("{name} fits on {}", viewport.width);
+    wait::until(&description, READY_TIMEOUT, || {
         let layout = browser.layout();
         let width = layout["cssContentSize"]["width"].as_f64();
-        (width.expect("a width") <= f64::from(look.width)).then_some(())
+        (width.expect("a width") <= f64::from(viewport.width)).then_some(())
     });
 }
 
 #[test]
-fn pages_fit_desk_and_hand() {
-    let demo = Demo::start();
+fn pages_fit_desktop_and_phone() {
+    let demo = DemoCluster::start();
     let cluster = &demo.cluster;
-    let people = [
+    let users = [
         (&*cluster.admin_username, &*cluster.admin_password),
         (&*cluster.username, &*cluster.password),
     ];
-    for ((look, size), owner) in iter::zip([(DESK, "desk"), (HAND, "hand")], people) {
-        let browser = Browser::open(&look);
-        let see = |page: &str| {
+    for ((viewport, size), owner) in iter::zip([(DESKTOP, "desk"), (PHONE, "hand")], users) {
+        let browser = Chromium::open(&viewport);
+        let check_page = |page: &str| {
             let name = format!("{page}-{size}");
-            fits(&browser, &look, &name);
-            picture(&browser, &name);
+            assert_fits(&browser, &viewport, &name);
+            save_screenshot(&browser, &name);
         };
-        browser.go(&format!("{}/login", cluster.front));
-        see("sign-in");
+        browser.navigate(&format!("{}/login", cluster.front));
+        check_page("sign-in");
         browser.type_into("input[name=username]", &cluster.username);
         browser.type_into("input[name=password]", &cluster.wrong_password);
         browser.click("button[type=submit]");
-        wait::until("the error is shown", READY_LIMIT, || {
+        wait::until("the error is shown", READY_TIMEOUT, || {
             browser.source().contains("id=\"failure\"").then_some(())
         });
-        see("wrong-password");
+        check_page("wrong-password");
         assert!(browser.source().contains("password"), "the form again");
         browser.type_into("input[name=password]", &cluster.password);
         browser.click("button[type=submit]");
-        wait::until("the form is gone", READY_LIMIT, || {
+        wait::until("the form is gone", READY_TIMEOUT, || {
             (!browser.source().contains("name=\"password\"")).then_some(())
         });
-        see("signed-in");
-        use_a_key(&browser, &cluster.front, owner, &see);
-        browser.go(&format!("{}/logout", cluster.front));
-        see("signed-out");
-        browser.go(&login_url(
+        check_page("signed-in");
+        register_and_use_key(&browser, &cluster.front, owner, &check_page);
+        browser.navigate(&format!("{}/logout", cluster.front));
+        check_page("signed-out");
+        browser.navigate(&login_url(
             &cluster.front,
             "https://not-registered.example.org/",
         ));
-        see("refused-service");
-        let complaints = browser.complaints();
-        let policy = complaints
+        check_page("refused-service");
+        let messages = browser.console_messages();
+        let policy = messages
             .iter()
             .find(|c| c.contains("Content Security Policy"));
-        assert!(policy.is_none(), "{complaints:#?}");
+        assert!(policy.is_none(), "{messages:#?}");
     }
 }
 
 /// Adds a security key at the account page, and signs in with it.
-fn use_a_key(browser: &Browser, front: &str, (name, password): (&str, &str), see: &dyn Fn(&str)) {
-    let shows = |text: &str| {
-        let is_there = || browser.source().contains(text).then_some(());
-        wait::until(text, Duration::from_secs(30), is_there);
+fn register_and_use_key(
+    browser: &Chromium,
+    front: &str,
+    (name, password): (&str, &str),
+    check_page: &dyn Fn(&str),
+) {
+    let wait_for_text = |text: &str| {
+        let has_text = || browser.source().contains(text).then_some(());
+        wait::until(text, Duration::from_secs(30), has_text);
     };
     let open_account = || {
-        browser.go(&format!("{front}/logout"));
-        browser.go(&format!("{front}/account"));
+        browser.navigate(&format!("{front}/logout"));
+        browser.navigate(&format!("{front}/account"));
         browser.type_into("input[name=username]", name);
         browser.type_into("input[name=password]", &format!("{password}{ENTER}"));
     };
-    browser.plug_in_key();
+    browser.add_security_key();
     open_account();
-    shows("No key yet.");
-    for (page, says) in [
+    wait_for_text("No key yet.");
+    for (page, message) in [
         ("key", "Blue stick is registered"),
         // An error that is shown is no longer hidden.
         (
@@ -129,62 +134,63 @@ fn use_a_key(browser: &Browser, front: &str, (name, password): (&str, &str), see
         ),
     ] {
         browser.click("form[action$='/account/key'] button");
-        shows("data-webauthn=\"create\"");
-        see(page);
+        wait_for_text("data-webauthn=\"create\"");
+        check_page(page);
         browser.type_into("#name", &format!("Blue stick{ENTER}"));
-        shows(says);
-        see(&format!("{page}-told"));
+        wait_for_text(message);
+        check_page(&format!("{page}-told"));
     }
     open_account();
-    shows("data-webauthn=\"get\"");
-    see("sign-in-key");
+    wait_for_text("data-webauthn=\"get\"");
+    check_page("sign-in-key");
     browser.click("form[data-webauthn] button");
-    shows("Blue stick");
+    wait_for_text("Blue stick");
 }
 
 #[test]
-fn being_told_to_wait_fits_desk_and_hand() {
+fn notice_and_throttle_pages_fit_desktop_and_phone() {
     let limits = ["user_failures=1", "first_delay=5m"];
     let limits = limits.map(|limit| format!("authn.throttle.{limit}"));
     let notice = "web.notice.text.en=On Saturday from 8 to 10 am nobody can sign in: the machines get new disks.";
     let options = ["--set", &limits[0], "--set", &limits[1], "--set", notice];
-    let demo = Demo::start_with(&options);
+    let demo = DemoCluster::start_with(&options);
     let cluster = &demo.cluster;
-    for (look, size) in [(DESK, "desk"), (HAND, "hand")] {
-        let browser = Browser::open(&look);
-        browser.go(&format!("{}/login", cluster.front));
+    for (viewport, size) in [(DESKTOP, "desk"), (PHONE, "hand")] {
+        let browser = Chromium::open(&viewport);
+        browser.navigate(&format!("{}/login", cluster.front));
         assert!(browser.source().contains("new disks"), "the notice");
         let name = format!("notice-{size}");
-        fits(&browser, &look, &name);
-        picture(&browser, &name);
+        assert_fits(&browser, &viewport, &name);
+        save_screenshot(&browser, &name);
         browser.type_into("input[name=username]", size);
         // The second password is not checked, because the throttle refuses it. The user name stays in the form.
-        for (password, says) in [
+        for (password, message) in [
             (&cluster.wrong_password, "role=\"alert\""),
             (&cluster.password, "Please wait 5 min"),
         ] {
             browser.type_into("input[name=password]", password);
             browser.click("button[type=submit]");
-            let told = || browser.source().contains(says).then_some(());
-            wait::until(says, Duration::from_secs(10), told);
+            let has_text = || browser.source().contains(message).then_some(());
+            wait::until(message, Duration::from_secs(10), has_text);
         }
         let name = format!("throttled-{size}");
-        fits(&browser, &look, &name);
-        picture(&browser, &name);
+        assert_fits(&browser, &viewport, &name);
+        save_screenshot(&browser, &name);
     }
 }
 
 #[test]
-fn signing_in_needs_no_scripts() {
-    let demo = Demo::start();
+fn login_works_without_scripts() {
+    let demo = DemoCluster::start();
     let cluster = &demo.cluster;
-    let browser = Browser::open(&NO_SCRIPTS);
-    browser.go("data:text/html,<title>plain</title><script>document.title='scripted'</script>");
+    let browser = Chromium::open(&NO_SCRIPTS);
+    browser
+        .navigate("data:text/html,<title>plain</title><script>document.title='scripted'</script>");
     assert!(
         browser.source().contains("<title>plain"),
         "scripts run in this browser"
     );
-    browser.go(&cluster.app);
+    browser.navigate(&cluster.app);
     assert!(
         browser.url().contains("/login?service="),
         "{}",
@@ -193,14 +199,14 @@ fn signing_in_needs_no_scripts() {
     browser.type_into("input[name=username]", &cluster.username);
     browser.type_into("input[name=password]", &cluster.password);
     browser.click("button[type=submit]");
-    arrives(&browser, &cluster.app);
+    wait_for_url(&browser, &cluster.app);
     assert!(
         browser.source().contains(&cluster.username),
         "{}",
         browser.source()
     );
-    picture(&browser, "application");
-    browser.go(&format!("{}/account", cluster.front));
+    save_screenshot(&browser, "application");
+    browser.navigate(&format!("{}/account", cluster.front));
     // Only what is visible can be clicked.
     browser.click("noscript p");
     browser.click("form[action$='/account/app'] button");
@@ -209,39 +215,39 @@ fn signing_in_needs_no_scripts() {
 }
 
 #[test]
-fn signing_in_needs_no_mouse() {
-    let demo = Demo::start();
+fn login_works_by_keyboard() {
+    let demo = DemoCluster::start();
     let cluster = &demo.cluster;
-    let browser = Browser::open(&DESK);
-    browser.go(&login_url(&cluster.front, &cluster.app));
+    let browser = Chromium::open(&DESKTOP);
+    browser.navigate(&login_url(&cluster.front, &cluster.app));
     // From the address bar, the first field is at most a few tabs away.
     let reached = (0..6).any(|step| {
         if step > 0 {
-            browser.keys(TAB);
+            browser.send_keys(TAB);
         }
-        browser.focused("name") == "username"
+        browser.focused_property("name") == "username"
     });
     assert!(reached, "the user name cannot be reached by the keyboard");
-    browser.keys(&cluster.username);
-    browser.keys(TAB);
-    assert_eq!(browser.focused("name"), "password");
-    browser.keys(&cluster.password);
+    browser.send_keys(&cluster.username);
+    browser.send_keys(TAB);
+    assert_eq!(browser.focused_property("name"), "password");
+    browser.send_keys(&cluster.password);
     // The next stop is the button that shows the password.
-    browser.keys(&format!("{TAB}{ENTER}"));
+    browser.send_keys(&format!("{TAB}{ENTER}"));
     browser.click("#password");
-    assert_eq!(browser.focused("type"), "text");
-    browser.keys(ENTER);
-    arrives(&browser, &cluster.app);
+    assert_eq!(browser.focused_property("type"), "text");
+    browser.send_keys(ENTER);
+    wait_for_url(&browser, &cluster.app);
 }
 
 #[test]
-fn the_cookie_is_kept_from_scripts_and_plain_text() {
-    let demo = Demo::start();
+fn cookie_and_pages_have_security_attributes() {
+    let demo = DemoCluster::start();
     let cluster = &demo.cluster;
-    let mut person = demo.person();
+    let mut user = demo.client();
     let name = cluster.username.clone();
-    let answer = person.sign_in_as(&cluster.front, APP, &name, &cluster.password);
-    let cookies = answer.headers.get_all("set-cookie").iter();
+    let response = user.log_in_as(&cluster.front, APP, &name, &cluster.password);
+    let cookies = response.headers.get_all("set-cookie").iter();
     let cookie = cookies
         .filter_map(|c| c.to_str().ok())
         .find(|c| c.starts_with("TGC="));
@@ -256,15 +262,15 @@ fn the_cookie_is_kept_from_scripts_and_plain_text() {
         !cookie.contains("TGT-"),
         "the ticket is in the cookie in clear"
     );
-    let page = demo.person().get(&login_url(&cluster.front, APP));
-    for (header, wanted) in [
+    let page = demo.client().get(&login_url(&cluster.front, APP));
+    for (header, expected) in [
         ("content-security-policy", "default-src 'none'"),
         ("x-content-type-options", "nosniff"),
         ("cache-control", "no-store"),
         ("referrer-policy", "same-origin"),
     ] {
         assert!(
-            page.header(header).contains(wanted),
+            page.header(header).contains(expected),
             "{header}: {:?}",
             page.header(header)
         );

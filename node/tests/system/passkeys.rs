@@ -16,104 +16,108 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use key::{Key, Signer, USER_PRESENT, USER_VERIFIED};
 use serde_json::{Value, json};
 
-use crate::pages::{arrives, fits, picture};
-use crate::support::answer::{Answer, unescaped};
-use crate::support::demo::Demo;
-use crate::support::person::{encode, login_url};
+use crate::pages::{assert_fits, save_screenshot, wait_for_url};
+use crate::support::client::{encode, login_url};
+use crate::support::demo::DemoCluster;
+use crate::support::response::{BufferedResponse, unescape_html};
 use crate::support::wait;
-use crate::support::webdriver::{Browser, ENTER, Look, TAB};
+use crate::support::webdriver::{BrowserOptions, Chromium, ENTER, TAB};
 
 const APP: &str = "http://127.0.0.1:8001/passkeys";
-const NARROW: Look = Look {
+const NARROW: BrowserOptions = BrowserOptions {
     width: 320,
     height: 700,
     scripts: true,
 };
 
-fn demo() -> Demo {
-    Demo::start_with(&["--set", "passkeys.allowed=*"])
+fn start_demo() -> DemoCluster {
+    DemoCluster::start_with(&["--set", "passkeys.allowed=*"])
 }
 
 /// Presses the tab key until the element with this text has the focus, and then the enter key.
-fn press(browser: &Browser, text: &str) {
+fn press(browser: &Chromium, text: &str) {
     let has_focus = |_: &u8| {
-        browser.keys(TAB);
-        browser.focused("tagName") == "BUTTON" && browser.focused("textContent") == text
+        browser.send_keys(TAB);
+        browser.focused_property("tagName") == "BUTTON"
+            && browser.focused_property("textContent") == text
     };
     assert!((0..30).any(|turn| has_focus(&turn)), "no button {text}");
-    browser.keys(ENTER);
+    browser.send_keys(ENTER);
 }
 
 #[test]
-fn a_passkey_is_made_and_used_by_keyboard_while_a_node_dies() {
-    let mut demo = demo();
-    let (cluster, browser) = (demo.cluster.clone(), Browser::open(&NARROW));
+fn passkey_works_by_keyboard_and_survives_node_kill() {
+    let mut demo = start_demo();
+    let (cluster, browser) = (demo.cluster.clone(), Chromium::open(&NARROW));
     let front = &cluster.front;
-    let see = |name: &str, text: &str| {
-        let is_there = || browser.source().contains(text).then_some(());
-        wait::until(text, Duration::from_secs(30), is_there);
-        fits(&browser, &NARROW, name);
-        picture(&browser, &format!("passkey-{name}"));
+    let check_page = |name: &str, text: &str| {
+        let has_text = || browser.source().contains(text).then_some(());
+        wait::until(text, Duration::from_secs(30), has_text);
+        assert_fits(&browser, &NARROW, name);
+        save_screenshot(&browser, &format!("passkey-{name}"));
     };
     // Nobody can remove their last factor while an application demands one.
-    let demanding = "services/Second_factor-5817420396617744.json";
-    std::fs::remove_file(demo.folder().join(demanding)).expect("a definition of the demo");
-    let reader = browser.build_in_reader();
-    browser.go(&login_url(front, APP));
-    see("login", "face, fingerprint or PIN");
-    browser.keys(&format!(
+    let mfa_definition = "services/Second_factor-5817420396617744.json";
+    std::fs::remove_file(demo.folder().join(mfa_definition)).expect("a definition of the demo");
+    let authenticator = browser.add_platform_authenticator();
+    browser.navigate(&login_url(front, APP));
+    check_page("login", "face, fingerprint or PIN");
+    browser.send_keys(&format!(
         "{}{TAB}{}{ENTER}",
         cluster.username, cluster.password
     ));
-    see("offer", "Sign in faster next time");
-    browser.go(&format!("{front}/account"));
+    check_page("offer", "Sign in faster next time");
+    browser.navigate(&format!("{front}/account"));
     press(&browser, "Make a passkey");
-    see("new", "data-webauthn=\"create\"");
+    check_page("new", "data-webauthn=\"create\"");
     press(&browser, "Make a passkey");
-    see("made", "Works without password");
+    check_page("made", "Works without password");
 
     // The browser fills in a passkey at once. Without the finger it cannot, and the page stays.
-    browser.set_finger(&reader, false);
-    browser.go(&format!("{front}/logout"));
-    browser.go(&format!("{}&locale=de", login_url(front, APP)));
+    browser.set_user_verified(&authenticator, false);
+    browser.navigate(&format!("{front}/logout"));
+    browser.navigate(&format!("{}&locale=de", login_url(front, APP)));
     let button = "Mit Gesicht, Fingerabdruck oder PIN anmelden";
     press(&browser, button);
-    see("failed-de", "role=\"alert\">");
-    let served = |index| demo.metric_of(index, "castor_factors_registered_total", "key");
-    let dying = (0..3).find(|&index| served(index) > 0.0).unwrap_or(0);
-    demo.kill(dying);
-    browser.set_finger(&reader, true);
-    browser.keys(ENTER);
-    arrives(&browser, &format!("{APP}?ticket="));
+    check_page("failed-de", "role=\"alert\">");
+    let registrations =
+        |index| demo.metric_with_label(index, "castor_factors_registered_total", "key");
+    let victim = (0..3)
+        .find(|&index| registrations(index) > 0.0)
+        .unwrap_or(0);
+    demo.kill(victim);
+    browser.set_user_verified(&authenticator, true);
+    browser.send_keys(ENTER);
+    wait_for_url(&browser, &format!("{APP}?ticket="));
 
-    browser.go(&format!("{front}/logout?locale=en"));
-    browser.go(&format!("{front}/account"));
-    see("used", "Works without password");
+    browser.navigate(&format!("{front}/logout?locale=en"));
+    browser.navigate(&format!("{front}/account"));
+    check_page("used", "Works without password");
     browser.click("form[action$='/remove'] button");
-    see("removed", "is removed");
-    let is_forgotten = || (browser.passkeys_in(&reader) == 0).then_some(());
+    check_page("removed", "is removed");
+    let is_removed = || (browser.credential_count(&authenticator) == 0).then_some(());
     wait::until(
         "the browser forgets it",
         Duration::from_secs(10),
-        is_forgotten,
+        is_removed,
     );
-    let complaints = browser.complaints();
-    let mut texts = complaints.iter();
+    let messages = browser.console_messages();
+    let mut texts = messages.iter();
     assert!(
-        !texts.any(|one| one.contains("Content Security Policy")),
-        "{complaints:#?}"
+        !texts.any(|text| text.contains("Content Security Policy")),
+        "{messages:#?}"
     );
 
-    let plain = Browser::open(&Look {
+    let plain = Chromium::open(&BrowserOptions {
         scripts: false,
         ..NARROW
     });
-    plain.go(&login_url(front, APP));
+    plain.navigate(&login_url(front, APP));
     assert!(plain.source().contains("data-autofill=\"\" hidden"));
-    picture(&plain, "passkey-no-scripts");
+    save_screenshot(&plain, "passkey-no-scripts");
 }
 
-fn between<'a>(page: &'a Answer, start: &str, end: &str) -> &'a str {
+fn between<'a>(page: &'a BufferedResponse, start: &str, end: &str) -> &'a str {
     let (_, rest) = page
         .body
         .split_once(start)
@@ -122,10 +126,10 @@ fn between<'a>(page: &'a Answer, start: &str, end: &str) -> &'a str {
 }
 
 /// The hidden fields of the first form that goes to this place.
-fn fields_of(page: &Answer, place: &str) -> Vec<(String, String)> {
-    let body = between(page, &format!("/account{place}\""), "</form>").to_owned();
+fn form_fields(page: &BufferedResponse, action: &str) -> Vec<(String, String)> {
+    let body = between(page, &format!("/account{action}\""), "</form>").to_owned();
     let (status, headers) = (page.status, page.headers.clone());
-    Answer {
+    BufferedResponse {
         status,
         headers,
         body,
@@ -134,15 +138,15 @@ fn fields_of(page: &Answer, place: &str) -> Vec<(String, String)> {
 }
 
 /// Makes a passkey for the person of the demo.
-fn make(demo: &Demo) -> Key {
-    let (mut jane, front) = (demo.person(), &demo.cluster.front);
+fn register_passkey(demo: &DemoCluster) -> Key {
+    let (mut jane, front) = (demo.client(), &demo.cluster.front);
     let origin = front.trim_end_matches("/cas");
-    jane.sign_in(&demo.cluster, front, APP);
+    jane.log_in(&demo.cluster, front, APP);
     let mut page = jane.get(&format!("{front}/account"));
     while page.status.is_redirection() {
         page = jane.get(&format!("{origin}{}", page.header("location")));
     }
-    let mut send = |place: &str, fields: &[(String, String)]| {
+    let mut send = |action: &str, fields: &[(String, String)]| {
         let pairs = fields
             .iter()
             .map(|(name, value)| format!("{name}={}", encode(value)));
@@ -153,13 +157,13 @@ fn make(demo: &Demo) -> Key {
             ("content-type", "application/x-www-form-urlencoded"),
         ];
         jane.post_text(
-            &format!("{front}/account{place}"),
+            &format!("{front}/account{action}"),
             &headers,
             &Vec::from_iter(pairs).join("&"),
         )
     };
-    let asked = send("/key", &fields_of(&page, "/key"));
-    let text = unescaped(between(&asked, "data-options=\"", "\""));
+    let prompt = send("/key", &form_fields(&page, "/key"));
+    let text = unescape_html(between(&prompt, "data-options=\"", "\""));
     let options: Value = serde_json::from_str(&text).expect("JSON");
     let handle = URL_SAFE_NO_PAD.decode(options["user"]["id"].as_str().expect("a handle"));
     let key = Key {
@@ -169,60 +173,60 @@ fn make(demo: &Demo) -> Key {
         client_data: json!({"origin": origin}),
         ..Key::new(Signer::es256())
     };
-    let mut fields = fields_of(&asked, "/key-confirm");
+    let mut fields = form_fields(&prompt, "/key-confirm");
     fields.retain(|(name, _)| name != "answer");
     fields.push(("answer".to_owned(), key.create(&text)));
-    let made = send("/key-confirm", &fields);
-    assert_eq!(made.status, 303, "{}", made.body);
+    let confirmation = send("/key-confirm", &fields);
+    assert_eq!(confirmation.status, 303, "{}", confirmation.body);
     key
 }
 
 /// The form of a login page of this node, with the answer of the key.
-fn answered(demo: &Demo, index: usize, key: &Key) -> Vec<(String, String)> {
+fn signed_login_form(demo: &DemoCluster, index: usize, key: &Key) -> Vec<(String, String)> {
     let page = demo
-        .person()
+        .client()
         .get(&login_url(&demo.cluster.nodes[index].url, APP));
-    let answer = key.get(between(&page, "application/json\">", "</script>"));
+    let assertion = key.get(between(&page, "application/json\">", "</script>"));
     let date = between(&page, "data-date=\"", "\"");
     let mut fields = page.hidden_fields();
-    fields.push(("passkey".to_owned(), format!("{date}.{answer}")));
+    fields.push(("passkey".to_owned(), format!("{date}.{assertion}")));
     fields
 }
 
-fn signs_in(demo: &Demo, index: usize, fields: &[(String, String)]) -> bool {
+fn try_login(demo: &DemoCluster, index: usize, fields: &[(String, String)]) -> bool {
     let login = login_url(&demo.cluster.nodes[index].url, APP);
-    demo.person()
+    demo.client()
         .post(&login, fields)
         .header("location")
         .contains("ticket=")
 }
 
 /// Sends each of so many answers to all nodes at once, and the last one again after all have started anew.
-fn race(answers: usize) {
-    let mut demo = demo();
-    let key = make(&demo);
-    let works = |demo: &Demo| {
+fn race_assertions(rounds: usize) {
+    let mut demo = start_demo();
+    let key = register_passkey(&demo);
+    let works = |demo: &DemoCluster| {
         (0..3)
-            .all(|index| signs_in(demo, index, &answered(demo, index, &key)))
+            .all(|index| try_login(demo, index, &signed_login_form(demo, index, &key)))
             .then_some(())
     };
     wait::until("passkeys work", Duration::from_secs(90), || works(&demo));
     let mut fields = Vec::new();
-    for round in 0..answers {
-        fields = answered(&demo, round % 3, &key);
-        let together = Barrier::new(3);
+    for round in 0..rounds {
+        fields = signed_login_form(&demo, round % 3, &key);
+        let barrier = Barrier::new(3);
         let send = |index| {
-            together.wait();
-            signs_in(&demo, index, &fields)
+            barrier.wait();
+            try_login(&demo, index, &fields)
         };
-        let won = std::thread::scope(|scope| {
-            let sent = [0, 1, 2].map(|index| scope.spawn(move || send(index)));
-            sent.map(|one| one.join().expect("an answer"))
+        let accepted = std::thread::scope(|scope| {
+            let threads = [0, 1, 2].map(|index| scope.spawn(move || send(index)));
+            threads.map(|thread| thread.join().expect("an answer"))
         });
         assert_eq!(
-            won.iter().filter(|won| **won).count(),
+            accepted.iter().filter(|accepted| **accepted).count(),
             1,
-            "round {round}: {won:?}"
+            "round {round}: {accepted:?}"
         );
     }
     (0..3).for_each(|index| demo.kill(index));
@@ -231,19 +235,19 @@ fn race(answers: usize) {
     wait::until("passkeys work again", Duration::from_secs(90), || {
         works(&demo)
     });
-    assert!((0..3).all(|index| !signs_in(&demo, index, &fields)));
+    assert!((0..3).all(|index| !try_login(&demo, index, &fields)));
     // A node that is cut off cannot know whether the key is still there.
     (1..3).for_each(|index| demo.kill(index));
-    assert!(!signs_in(&demo, 0, &answered(&demo, 0, &key)));
+    assert!(!try_login(&demo, 0, &signed_login_form(&demo, 0, &key)));
 }
 
 #[test]
-fn an_answer_at_three_nodes_makes_one_session() {
-    race(30);
+fn assertion_sent_to_three_nodes_is_accepted_once() {
+    race_assertions(30);
 }
 
 #[test]
 #[ignore = "it takes minutes; `make clients` runs it"]
-fn a_thousand_answers_at_three_nodes_make_a_thousand_sessions() {
-    race(1000);
+fn thousand_raced_assertions_are_each_accepted_once() {
+    race_assertions(1000);
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::database::{Database, USER};
-use crate::support::demo::{Demo, castor};
-use crate::support::person::{Person, login_url, validate_url};
-use crate::support::program::{Program, free_ports};
+use crate::support::client::{UserAgent, login_url, validate_url};
+use crate::support::database::{TestDatabase, USER};
+use crate::support::demo::{DemoCluster, castor};
+use crate::support::program::{ExternalProcess, free_ports};
 use crate::support::wait;
 
 const APP: &str = "http://127.0.0.1:8001/attributes";
@@ -20,7 +20,7 @@ const DEFINITION: &str = r#"{
   "attributeReleasePolicy": { "@class": "org.apereo.cas.services.ReturnAllAttributeReleasePolicy" }
 }"#;
 const PASSWORD: &str = "pässword";
-const BY_SPRING: &str =
+const SPRING_HASH: &str =
     "{scrypt}$80801$ZQi0hnYSXiz+60iLL1czXw==$ysLYj7QniGcHkkJieoXHWq0F9faD+yH3RPTMKVP1qLc=";
 const REST_SERVICE: &str = r#"<?php
 $name = $_SERVER["PHP_AUTH_USER"];
@@ -31,7 +31,7 @@ $unit = $name == "large" ? str_repeat("x", 10 << 20) : "Navy";
 echo json_encode(["id" => $name, "attributes" => ["unit" => ["java.util.List", [$unit]]]]);
 "#;
 
-fn hash_by_php(algorithm: &str) -> String {
+fn php_hash(algorithm: &str) -> String {
     let code = format!("echo password_hash('{PASSWORD}', {algorithm});");
     let output = Command::new("php")
         .args(["-r", &code])
@@ -40,21 +40,21 @@ fn hash_by_php(algorithm: &str) -> String {
     String::from_utf8(output.stdout).expect("a hash")
 }
 
-fn table(database: &Database, name: &str, url: &str, more: &str) -> String {
+fn source_config(database: &TestDatabase, name: &str, url: &str, extra: &str) -> String {
     let (ca, password) = (database.ca_file(), database.password_file());
     format!(
         "{{ name = '{name}', url = '{url}', ca_file = '{}', password_file = '{}', id_column = 'id', disabled_column = 'disabled', \
-         absent_after = '2s', answer_time = '5s', {more} }}",
+         absent_after = '2s', answer_time = '5s', {extra} }}",
         ca.display(),
         password.display()
     )
 }
 
-fn start(settings: &str) -> (Demo, tempfile::TempDir) {
+fn start(settings: &str) -> (DemoCluster, tempfile::TempDir) {
     let services = tempfile::tempdir().expect("a folder");
     std::fs::write(services.path().join("Attributes-7001.json"), DEFINITION).expect("written");
     let folder = services.path().display().to_string();
-    let demo = Demo::start_with(&[
+    let demo = DemoCluster::start_with(&[
         "--services",
         &folder,
         "--set",
@@ -66,41 +66,41 @@ fn start(settings: &str) -> (Demo, tempfile::TempDir) {
 }
 
 /// The browser, and what the service receives from another node.
-fn log_in(demo: &Demo, name: &str) -> (Person, Value) {
-    let mut browser = demo.person();
+fn log_in(demo: &DemoCluster, name: &str) -> (UserAgent, Value) {
+    let mut browser = demo.client();
     let ticket = browser
-        .sign_in_as(&demo.cluster.front, APP, name, PASSWORD)
+        .log_in_as(&demo.cluster.front, APP, name, PASSWORD)
         .ticket();
-    let answer = demo
-        .person()
+    let response = demo
+        .client()
         .get(&validate_url(&demo.cluster.nodes[1].url, APP, &ticket));
-    let mut answer: Value = serde_json::from_str(&answer.body).expect("JSON");
+    let mut response: Value = serde_json::from_str(&response.body).expect("JSON");
     (
         browser,
-        answer["serviceResponse"]["authenticationSuccess"].take(),
+        response["serviceResponse"]["authenticationSuccess"].take(),
     )
 }
 
-fn status(demo: &Demo, name: &str, password: &str) -> u16 {
-    demo.person()
-        .sign_in_as(&demo.cluster.nodes[0].url, APP, name, password)
+fn login_status(demo: &DemoCluster, name: &str, password: &str) -> u16 {
+    demo.client()
+        .log_in_as(&demo.cluster.nodes[0].url, APP, name, password)
         .status
         .as_u16()
 }
 
-fn test_account(demo: &Demo, name: &str) -> String {
-    let tested = castor()
+fn test_account(demo: &DemoCluster, name: &str) -> String {
+    let output = castor()
         .args(["accounts", "test", name, "--config"])
         .arg(demo.folder().join("node1/castor.toml"))
         .output()
         .expect("it runs");
-    String::from_utf8_lossy(&[tested.stdout, tested.stderr].concat()).into_owned()
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
-fn check_help_desk_page(demo: &Demo) {
-    let mut browser = demo.person();
+fn check_help_desk_page(demo: &DemoCluster) {
+    let mut browser = demo.client();
     browser
-        .sign_in_as(&demo.cluster.front, APP, "cashelp", "Mellon")
+        .log_in_as(&demo.cluster.front, APP, "cashelp", "Mellon")
         .ticket();
     let origin = demo.cluster.front.trim_end_matches("/cas");
     for (name, state) in [
@@ -129,26 +129,26 @@ fn check_help_desk_page(demo: &Demo) {
 }
 
 #[test]
-fn users_log_in_from_postgresql_and_mariadb_and_lose_their_sessions_when_they_are_disabled() {
+fn sql_users_log_in_and_lose_sessions_when_disabled() {
     let (bcrypt, argon2) = (
-        hash_by_php("PASSWORD_BCRYPT, ['cost' => 4]"),
-        hash_by_php("PASSWORD_ARGON2ID, ['memory_cost' => 64]"),
+        php_hash("PASSWORD_BCRYPT, ['cost' => 4]"),
+        php_hash("PASSWORD_ARGON2ID, ['memory_cost' => 64]"),
     );
-    let staff = Database::postgres(&format!(
+    let staff = TestDatabase::postgres(&format!(
         "CREATE TABLE account (id int, username text, email text, password text, disabled bool, expired bool);\n\
          INSERT INTO account VALUES (1, 'ada', 'ada@example.edu', '{bcrypt}', false, false), (2, 'off', NULL, '{bcrypt}', true, false), \
          (3, 'old', NULL, '{bcrypt}', false, true), (4, 'plain', NULL, '{{noop}}{PASSWORD}', false, false), (5, 'unset', NULL, NULL, false, false), \
          (6, 'twin', NULL, '{bcrypt}', false, false), (7, 'twin', NULL, '{bcrypt}', false, false), (8, 'leaver', NULL, '{bcrypt}', false, false);\n\
          GRANT UPDATE ON account TO {USER};\n"
     ));
-    let students = Database::mariadb(&format!(
+    let students = TestDatabase::mariadb(&format!(
         "CREATE TABLE account (id INT, username VARCHAR(40), password VARCHAR(200), disabled BOOLEAN, course VARCHAR(9));\n\
-         INSERT INTO account VALUES (1, 'bob', '{argon2}', 0, 'law'), (1, 'bob', '{argon2}', 0, 'art'), (2, 'eve', '{BY_SPRING}', 0, NULL);\n"
+         INSERT INTO account VALUES (1, 'bob', '{argon2}', 0, 'law'), (1, 'bob', '{argon2}', 0, 'art'), (2, 'eve', '{SPRING_HASH}', 0, NULL);\n"
     ));
     let url = format!("postgresql://{USER}@localhost:{}/postgres", staff.port);
     let first = "query = 'SELECT * FROM account WHERE {user} IN (username, email)', expired_column = 'expired', attributes = ['email:mail']";
     let second = "query = 'SELECT * FROM account WHERE username = {user}', attributes = ['course']";
-    let second = table(
+    let second = source_config(
         &students,
         "students",
         &format!("mysql://{USER}@localhost:{}/hr", students.port),
@@ -156,7 +156,7 @@ fn users_log_in_from_postgresql_and_mariadb_and_lose_their_sessions_when_they_ar
     );
     let (demo, _services) = start(&format!(
         "authn.sql=[{}, {second}]",
-        table(&staff, "staff", &url, first)
+        source_config(&staff, "staff", &url, first)
     ));
 
     let (mut ada, received) = log_in(&demo, "ada@example.edu");
@@ -178,19 +178,22 @@ fn users_log_in_from_postgresql_and_mariadb_and_lose_their_sessions_when_they_ar
         "BOB",
         "' OR ''='",
     ] {
-        assert!(matches!(status(&demo, name, PASSWORD), 401 | 403), "{name}");
+        assert!(
+            matches!(login_status(&demo, name, PASSWORD), 401 | 403),
+            "{name}"
+        );
     }
-    assert_eq!(status(&demo, "ada", "wrong"), 401);
-    let tested = test_account(&demo, "bob");
+    assert_eq!(login_status(&demo, "ada", "wrong"), 401);
+    let output = test_account(&demo, "bob");
     assert!(
-        tested.contains("staff: no such user\nstudents: found"),
-        "{tested}"
+        output.contains("staff: no such user\nstudents: found"),
+        "{output}"
     );
 
     check_help_desk_page(&demo);
 
-    let (mut leaver, _) = log_in(&demo, "leaver");
-    let changed = Command::new("psql")
+    let (mut deprovisioned, _) = log_in(&demo, "leaver");
+    let update = Command::new("psql")
         .args([
             &url,
             "-c",
@@ -199,18 +202,18 @@ fn users_log_in_from_postgresql_and_mariadb_and_lose_their_sessions_when_they_ar
         .env("PGPASSWORD", crate::support::database::PASSWORD)
         .output();
     assert!(
-        changed.as_ref().expect("psql is there").status.success(),
-        "{changed:?}"
+        update.as_ref().expect("psql is there").status.success(),
+        "{update:?}"
     );
     wait::until("the end of the session", Duration::from_secs(60), || {
-        leaver
+        deprovisioned
             .get(&login_url(&demo.cluster.front, APP))
-            .asks_for_password()
+            .is_login_form()
             .then_some(())
     });
 
     drop(students);
-    assert_eq!(status(&demo, "bob", PASSWORD), 503);
+    assert_eq!(login_status(&demo, "bob", PASSWORD), 503);
     wait::until("a failed check", Duration::from_secs(60), || {
         demo.log()
             .contains("a session was not checked")
@@ -221,9 +224,9 @@ fn users_log_in_from_postgresql_and_mariadb_and_lose_their_sessions_when_they_ar
 }
 
 #[test]
-fn a_column_of_any_type_is_read_as_text_and_a_missing_one_is_named() {
-    let bcrypt = hash_by_php("PASSWORD_BCRYPT, ['cost' => 4]");
-    let staff = Database::postgres(&format!(
+fn columns_are_read_as_text_and_missing_one_is_reported() {
+    let bcrypt = php_hash("PASSWORD_BCRYPT, ['cost' => 4]");
+    let staff = TestDatabase::postgres(&format!(
         "CREATE SCHEMA portal;\n\
          CREATE TABLE portal.account (id uuid DEFAULT gen_random_uuid(), username text, password text, disabled bit(1) DEFAULT B'0', \
          seen timestamp DEFAULT '2024-02-29 13:05:09', pay numeric DEFAULT 12.50, rooms int[] DEFAULT '{{7,8}}', \
@@ -231,7 +234,7 @@ fn a_column_of_any_type_is_read_as_text_and_a_missing_one_is_named() {
          INSERT INTO portal.account (username, password) VALUES ('ada', '{bcrypt}');\n\
          GRANT USAGE ON SCHEMA portal TO {USER};\nGRANT SELECT ON portal.account TO {USER};\n"
     ));
-    let students = Database::mariadb(&format!(
+    let students = TestDatabase::mariadb(&format!(
         "CREATE TABLE account (id INT DEFAULT 1, username VARCHAR(40), password BLOB, disabled BIT(1), born DATE DEFAULT '2001-02-03', \
          seen DATETIME(6) DEFAULT '2024-02-29 13:05:09.25', midnight DATETIME DEFAULT '2024-03-01', stamp TIMESTAMP DEFAULT NOW(), \
          span TIME DEFAULT '-26:03:04', term YEAR DEFAULT 2024, pay DECIMAL(5,2) DEFAULT 12.50, mask BIT(10) DEFAULT 513, prefs JSON, place POINT);\n\
@@ -246,13 +249,13 @@ fn a_column_of_any_type_is_read_as_text_and_a_missing_one_is_named() {
     let all = "query = 'SELECT * FROM account WHERE username = {user}'";
     let typo = "query = 'SELECT 1 AS id, username, password, disabled FROM account WHERE id = 1 AND disabled = 0 AND {user} = 42', attributes = ['emial']";
     let tables = [
-        table(
+        source_config(
             &staff,
             "staff",
             &postgres,
             &format!("{all}, attributes = ['seen', 'pay', 'rooms']"),
         ),
-        table(
+        source_config(
             &students,
             "students",
             &mysql,
@@ -260,7 +263,7 @@ fn a_column_of_any_type_is_read_as_text_and_a_missing_one_is_named() {
                 "{all}, attributes = ['born', 'seen', 'midnight', 'span', 'term', 'pay', 'mask']"
             ),
         ),
-        table(&students, "typo", &mysql, typo),
+        source_config(&students, "typo", &mysql, typo),
     ];
     let (demo, _services) = start(&format!("authn.sql=[{}]", tables.join(", ")));
 
@@ -279,23 +282,23 @@ fn a_column_of_any_type_is_read_as_text_and_a_missing_one_is_named() {
     ] {
         assert_eq!(user["attributes"][name], json!([value]), "{user}");
     }
-    assert!(matches!(status(&demo, "off", PASSWORD), 401 | 403));
-    assert_eq!(status(&demo, "42", PASSWORD), 503);
-    let tested = test_account(&demo, "42");
+    assert!(matches!(login_status(&demo, "off", PASSWORD), 401 | 403));
+    assert_eq!(login_status(&demo, "42", PASSWORD), 503);
+    let output = test_account(&demo, "42");
     assert!(
-        tested.contains("no column emial: add it to the query, or remove it from attributes"),
-        "{tested}"
+        output.contains("no column emial: add it to the query, or remove it from attributes"),
+        "{output}"
     );
 }
 
 #[test]
-fn a_rest_service_checks_passwords_and_its_failures_refuse_nobody() {
+fn rest_source_checks_passwords_and_outage_keeps_sessions() {
     let (folder, [port]) = (tempfile::tempdir().expect("a folder"), free_ports());
     std::fs::write(folder.path().join("index.php"), REST_SERVICE).expect("written");
     let mut php = Command::new("php");
     php.args(["-S", &format!("127.0.0.1:{port}"), "-t"])
         .arg(folder.path());
-    let service = Program::start(&php, folder.path(), port);
+    let service = ExternalProcess::start(&php, folder.path(), port);
     let (demo, _services) = start(&format!("authn.rest.url=http://127.0.0.1:{port}/"));
 
     let (mut grace, received) = log_in(&demo, "grace");
@@ -311,12 +314,12 @@ fn a_rest_service_checks_passwords_and_its_failures_refuse_nobody() {
         ("broken", PASSWORD, 503),
         ("large", PASSWORD, 503),
     ] {
-        assert_eq!(status(&demo, name, password), expected, "{name}");
+        assert_eq!(login_status(&demo, name, password), expected, "{name}");
     }
 
     drop(service);
-    assert_eq!(status(&demo, "grace", PASSWORD), 503);
+    assert_eq!(login_status(&demo, "grace", PASSWORD), 503);
     grace.next_ticket(&demo.cluster.front, APP);
-    demo.person()
-        .sign_in(&demo.cluster, &demo.cluster.front, APP);
+    demo.client()
+        .log_in(&demo.cluster, &demo.cluster.front, APP);
 }

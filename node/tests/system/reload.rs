@@ -3,13 +3,13 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::support::demo::Demo;
-use crate::support::person::{login_url, validate_url};
+use crate::support::client::{login_url, validate_url};
+use crate::support::demo::DemoCluster;
 use crate::support::wait;
 
-const LIMIT: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 const APP: &str = "http://127.0.0.1:8001/reload";
-const NEW: &str = "https://new.example.org/start";
+const NEW_SERVICE: &str = "https://new.example.org/start";
 const DEFINITION: &str = r#"{
   "@class": "org.apereo.cas.services.RegexRegisteredService",
   "serviceId": "^https://new\\.example\\.org/.*",
@@ -19,13 +19,13 @@ const DEFINITION: &str = r#"{
 }"#;
 
 #[test]
-fn definitions_are_taken_when_good_and_named_when_broken() {
-    let demo = Demo::start();
+fn valid_definitions_are_loaded_and_invalid_ones_reported() {
+    let demo = DemoCluster::start();
     let cluster = &demo.cluster;
-    let mut person = demo.person();
-    person.sign_in(cluster, &cluster.front, APP);
+    let mut user = demo.client();
+    user.log_in(cluster, &cluster.front, APP);
     let folder = demo.folder().join("services");
-    let refused = person.get(&login_url(&cluster.front, NEW));
+    let refused = user.get(&login_url(&cluster.front, NEW_SERVICE));
     assert_eq!(
         refused.header("location"),
         "",
@@ -34,15 +34,18 @@ fn definitions_are_taken_when_good_and_named_when_broken() {
 
     fs::write(folder.join("New-7001.json"), DEFINITION).expect("a writable folder");
     for node in &cluster.nodes {
-        wait::until("the new application is known", LIMIT, || {
-            let answer = person.get(&login_url(&node.url, NEW));
-            answer.header("location").contains("ticket=").then_some(())
+        wait::until("the new application is known", TIMEOUT, || {
+            let response = user.get(&login_url(&node.url, NEW_SERVICE));
+            response
+                .header("location")
+                .contains("ticket=")
+                .then_some(())
         });
     }
 
     fs::write(folder.join("Broken-7002.json"), "{\n  \"serviceId\": \n").expect("writable");
     for index in 0..cluster.nodes.len() {
-        wait::until("the broken definition is reported", LIMIT, || {
+        wait::until("the broken definition is reported", TIMEOUT, || {
             (demo.metric(index, "castor_config_reload_success") == 0.0).then_some(())
         });
     }
@@ -50,19 +53,19 @@ fn definitions_are_taken_when_good_and_named_when_broken() {
         demo.log().contains("Broken-7002.json"),
         "the log does not name the file"
     );
-    let ticket = person.next_ticket(&cluster.front, NEW);
-    let answer = demo
-        .person()
-        .get(&validate_url(&cluster.front, NEW, &ticket));
+    let ticket = user.next_ticket(&cluster.front, NEW_SERVICE);
+    let response = demo
+        .client()
+        .get(&validate_url(&cluster.front, NEW_SERVICE, &ticket));
     assert_eq!(
-        answer.verdict().as_ref(),
+        response.validation_result().as_ref(),
         Ok(&cluster.username),
         "a broken definition costs another one"
     );
 
     fs::remove_file(folder.join("Broken-7002.json")).expect("the file is there");
     for index in 0..cluster.nodes.len() {
-        wait::until("all is well again", LIMIT, || {
+        wait::until("all is well again", TIMEOUT, || {
             (demo.metric(index, "castor_config_reload_success") == 1.0).then_some(())
         });
     }

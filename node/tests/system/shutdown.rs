@@ -3,45 +3,45 @@
 use std::fs;
 use std::path::PathBuf;
 
-use crate::support::demo::{Demo, READY_LIMIT};
-use crate::support::person::{login_url, validate_url};
+use crate::support::client::{login_url, validate_url};
+use crate::support::demo::{DemoCluster, READY_TIMEOUT};
 use crate::support::wait;
 
 const APP: &str = "http://127.0.0.1:8001/shutdown";
-fn shut_down(demo: &Demo) {
+fn shut_down(demo: &DemoCluster) {
     let output = demo.admin(1, &["shutdown"]);
     assert!(output.status.success(), "{output:?}");
-    wait::until("all nodes end", READY_LIMIT, || {
-        (0..3).all(|node| demo.has_ended(node)).then_some(())
+    wait::until("all nodes end", READY_TIMEOUT, || {
+        (0..3).all(|node| demo.has_exited(node)).then_some(())
     });
 }
 
-fn start(demo: &mut Demo, nodes: &[usize]) {
+fn start(demo: &mut DemoCluster, nodes: &[usize]) {
     nodes.iter().for_each(|node| demo.restart(*node));
     nodes.iter().for_each(|node| demo.wait_ready(*node));
 }
 
-fn state_file(demo: &Demo, node: usize, end: &str) -> PathBuf {
+fn state_file(demo: &DemoCluster, node: usize, suffix: &str) -> PathBuf {
     let config = &demo.cluster.nodes[node].config;
     config
         .with_file_name("state")
-        .join(format!("sessions{end}"))
+        .join(format!("sessions{suffix}"))
 }
 
 #[test]
-fn sessions_outlive_a_stop_of_all_nodes_once_and_ended_ones_do_not() {
+fn snapshot_restores_active_sessions_once() {
     // Nodes wait until the tickets that they have issued have been used, or have expired.
-    let life = "tickets.st.life=2s";
+    let lifetime = "tickets.st.life=2s";
     let wait = "tickets.snapshot_wait=1m";
-    let kept_on_stop = "tickets.snapshot=on-stop";
-    let mut demo = Demo::start_with(&["--set", kept_on_stop, "--set", wait, "--set", life]);
+    let snapshot = "tickets.snapshot=on-stop";
+    let mut demo = DemoCluster::start_with(&["--set", snapshot, "--set", wait, "--set", lifetime]);
     let front = demo.cluster.front.clone();
-    let (mut stays, mut leaves) = (demo.person(), demo.person());
-    let unused = stays.sign_in(&demo.cluster, &front, APP);
-    leaves.sign_in(&demo.cluster, &front, APP);
+    let (mut active, mut logged_out) = (demo.client(), demo.client());
+    let unused = active.log_in(&demo.cluster, &front, APP);
+    logged_out.log_in(&demo.cluster, &front, APP);
     // What the browser of a person who signs out may still have.
-    let mut thief = leaves.clone();
-    leaves.get(&format!("{front}/logout"));
+    let mut attacker = logged_out.clone();
+    logged_out.get(&format!("{front}/logout"));
     shut_down(&demo);
     for node in 0..3 {
         assert!(state_file(&demo, node, "").exists(), "{}", demo.log());
@@ -50,36 +50,39 @@ fn sessions_outlive_a_stop_of_all_nodes_once_and_ended_ones_do_not() {
     start(&mut demo, &[0, 1, 2]);
     for node in 0..3 {
         let url = demo.cluster.nodes[node].url.clone();
-        stays.next_ticket(&url, APP);
+        active.next_ticket(&url, APP);
         assert!(
-            thief.get(&login_url(&url, APP)).asks_for_password(),
+            attacker.get(&login_url(&url, APP)).is_login_form(),
             "signed out is signed out"
         );
-        wait::until("the file is used up", READY_LIMIT, || {
-            let left = ["", ".taken"].map(|end| state_file(&demo, node, end).exists());
-            (left == [false, false]).then_some(())
+        wait::until("the file is used up", READY_TIMEOUT, || {
+            let exists = ["", ".taken"].map(|suffix| state_file(&demo, node, suffix).exists());
+            (exists == [false, false]).then_some(())
         });
     }
-    let refused = stays.get(&validate_url(&front, APP, &unused));
-    assert!(refused.verdict().is_err(), "service tickets are not kept");
+    let refused = active.get(&validate_url(&front, APP, &unused));
+    assert!(
+        refused.validation_result().is_err(),
+        "service tickets are not kept"
+    );
 
     // Alone, a node cannot know whether the others have gone on with the sessions since.
     shut_down(&demo);
     let config = &demo.cluster.nodes[0].config;
     let text = fs::read_to_string(config).expect("the configuration");
-    let hasty = text.replace("snapshot_wait = \"1m\"", "snapshot_wait = \"2s\"");
-    assert_ne!(hasty, text);
-    fs::write(config, hasty).expect("another configuration");
+    let short_wait = text.replace("snapshot_wait = \"1m\"", "snapshot_wait = \"2s\"");
+    assert_ne!(short_wait, text);
+    fs::write(config, short_wait).expect("another configuration");
     start(&mut demo, &[0]);
     let url = demo.cluster.nodes[0].url.clone();
-    assert!(stays.get(&login_url(&url, APP)).asks_for_password());
+    assert!(active.get(&login_url(&url, APP)).is_login_form());
     assert!(state_file(&demo, 0, ".unused").exists());
-    stays.sign_in(&demo.cluster, &url, APP);
+    active.log_in(&demo.cluster, &url, APP);
     start(&mut demo, &[1, 2]);
     for node in [1, 2] {
-        wait::until("the file is set aside", READY_LIMIT, || {
+        wait::until("the file is set aside", READY_TIMEOUT, || {
             state_file(&demo, node, ".unused").exists().then_some(())
         });
-        stays.next_ticket(&demo.cluster.nodes[node].url, APP);
+        active.next_ticket(&demo.cluster.nodes[node].url, APP);
     }
 }

@@ -1,96 +1,101 @@
 //! Signing in, single sign-on, signing out, from node to node.
 
-use crate::support::demo::Demo;
-use crate::support::person::{login_url, validate_url};
+use crate::support::client::{login_url, validate_url};
+use crate::support::demo::DemoCluster;
 
-const ONE: &str = "http://127.0.0.1:8001/one";
-const TWO: &str = "http://127.0.0.1:8002/two?view=all";
+const FIRST_SERVICE: &str = "http://127.0.0.1:8001/one";
+const SECOND_SERVICE: &str = "http://127.0.0.1:8002/two?view=all";
 
 #[test]
-fn a_ticket_works_at_once_on_every_other_node() {
-    let demo = Demo::start();
+fn ticket_is_immediately_valid_on_every_node() {
+    let demo = DemoCluster::start();
     let cluster = &demo.cluster;
-    for issuing in &cluster.nodes {
-        for validating in &cluster.nodes {
-            let mut person = demo.person();
-            let ticket = person.sign_in(cluster, &issuing.url, ONE);
-            let answer = demo
-                .person()
-                .get(&validate_url(&validating.url, ONE, &ticket));
-            let pair = format!("{} to {}", issuing.name, validating.name);
-            assert_eq!(answer.verdict().as_ref(), Ok(&cluster.username), "{pair}");
+    for issuer in &cluster.nodes {
+        for validator in &cluster.nodes {
+            let mut user = demo.client();
+            let ticket = user.log_in(cluster, &issuer.url, FIRST_SERVICE);
+            let response = demo
+                .client()
+                .get(&validate_url(&validator.url, FIRST_SERVICE, &ticket));
+            let pair = format!("{} to {}", issuer.name, validator.name);
+            assert_eq!(
+                response.validation_result().as_ref(),
+                Ok(&cluster.username),
+                "{pair}"
+            );
         }
     }
 }
 
 #[test]
-fn a_second_application_needs_no_password() {
-    let demo = Demo::start();
+fn second_service_needs_no_password() {
+    let demo = DemoCluster::start();
     let cluster = &demo.cluster;
-    let mut person = demo.person();
-    person.sign_in(cluster, &cluster.front, ONE);
+    let mut user = demo.client();
+    user.log_in(cluster, &cluster.front, FIRST_SERVICE);
     // More requests than nodes, so that the proxy has asked each of them.
     for _ in 0..6 {
-        let ticket = person.next_ticket(&cluster.front, TWO);
-        let answer = demo
-            .person()
-            .get(&validate_url(&cluster.front, TWO, &ticket));
-        assert_eq!(answer.verdict().as_ref(), Ok(&cluster.username));
+        let ticket = user.next_ticket(&cluster.front, SECOND_SERVICE);
+        let response = demo
+            .client()
+            .get(&validate_url(&cluster.front, SECOND_SERVICE, &ticket));
+        assert_eq!(response.validation_result().as_ref(), Ok(&cluster.username));
     }
 }
 
 #[test]
-fn a_wrong_password_opens_nothing() {
-    let demo = Demo::start();
+fn wrong_password_creates_no_session() {
+    let demo = DemoCluster::start();
     let cluster = &demo.cluster;
-    let mut person = demo.person();
+    let mut user = demo.client();
     let name = &cluster.username;
-    let answer = person.sign_in_as(&cluster.front, ONE, name, &cluster.wrong_password);
+    let response = user.log_in_as(&cluster.front, FIRST_SERVICE, name, &cluster.wrong_password);
     assert!(
-        answer.body.contains("type=\"password\""),
+        response.body.contains("type=\"password\""),
         "{} {}",
-        answer.status,
-        answer.body
+        response.status,
+        response.body
     );
     assert!(
-        !person.cookies.contains_key("TGC"),
+        !user.cookies.contains_key("TGC"),
         "a cookie for a wrong password"
     );
     assert!(
-        !answer.body.contains(&cluster.wrong_password),
+        !response.body.contains(&cluster.wrong_password),
         "the page repeats the password"
     );
     assert!(
-        person
-            .get(&login_url(&cluster.front, ONE))
-            .asks_for_password()
+        user.get(&login_url(&cluster.front, FIRST_SERVICE))
+            .is_login_form()
     );
 }
 
 #[test]
-fn logged_out_is_logged_out_on_every_node() {
-    let demo = Demo::start();
+fn logout_applies_on_every_node() {
+    let demo = DemoCluster::start();
     let cluster = &demo.cluster;
-    let mut person = demo.person();
-    person.sign_in(cluster, &cluster.front, ONE);
-    let pending = person.next_ticket(&cluster.front, TWO);
-    let cookies = person.cookies.clone();
-    let out = person.get(&format!("{}/logout", cluster.front));
-    assert_eq!(out.status, 200, "{}", out.body);
+    let mut user = demo.client();
+    user.log_in(cluster, &cluster.front, FIRST_SERVICE);
+    let pending = user.next_ticket(&cluster.front, SECOND_SERVICE);
+    let cookies = user.cookies.clone();
+    let logout = user.get(&format!("{}/logout", cluster.front));
+    assert_eq!(logout.status, 200, "{}", logout.body);
     for node in &cluster.nodes {
-        let mut thief = demo.person();
-        thief.cookies.clone_from(&cookies);
-        let page = thief.get(&login_url(&node.url, ONE));
+        let mut attacker = demo.client();
+        attacker.cookies.clone_from(&cookies);
+        let page = attacker.get(&login_url(&node.url, FIRST_SERVICE));
         assert!(
-            page.asks_for_password(),
+            page.is_login_form(),
             "{}: {} {}",
             node.name,
             page.status,
             page.body
         );
-        let answer = demo.person().get(&validate_url(&node.url, TWO, &pending));
+        let response = demo
+            .client()
+            .get(&validate_url(&node.url, SECOND_SERVICE, &pending));
         assert_eq!(
-            answer.verdict(),
+            response.validation_result(),
             Err("INVALID_TICKET".to_owned()),
             "{}",
             node.name

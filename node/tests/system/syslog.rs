@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::demo::Demo;
-use crate::support::person::login_url;
-use crate::support::program::{Program, free_ports};
+use crate::support::client::login_url;
+use crate::support::demo::DemoCluster;
+use crate::support::program::{ExternalProcess, free_ports};
 use crate::support::wait;
 
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Number of refused requests. The name of their event is longer than the message id of syslog allows.
 const REQUESTS: usize = 400;
 const THREADS: usize = 4;
 
 /// A node that writes its audit record to `target`.
-fn writing_to(target: &str) -> Demo {
+fn start_with_syslog(target: &str) -> DemoCluster {
     let target = format!("audit.syslog={target}");
-    Demo::start_with(&[
+    DemoCluster::start_with(&[
         "--nodes",
         "1",
         "--set",
@@ -31,13 +31,13 @@ fn writing_to(target: &str) -> Demo {
 }
 
 /// Causes many events at once, and returns their expected number.
-fn burst(demo: &Demo) -> usize {
+fn generate_events(demo: &DemoCluster) -> usize {
     let url = login_url(&demo.cluster.nodes[0].url, "http://unknown.example.org/");
     std::thread::scope(|scope| {
         for _ in 0..THREADS {
             scope.spawn(|| {
-                let mut person = demo.person();
-                (0..REQUESTS / THREADS).for_each(|_| assert_eq!(person.get(&url).status, 403));
+                let mut user = demo.client();
+                (0..REQUESTS / THREADS).for_each(|_| assert_eq!(user.get(&url).status, 403));
             });
         }
     });
@@ -46,21 +46,21 @@ fn burst(demo: &Demo) -> usize {
 }
 
 /// Waits until `read` returns this many refusals, and checks that each event is complete.
-fn all_arrive(count: usize, read: impl Fn() -> Vec<String>) {
-    let refused = |json: &String| {
+fn wait_for_events(count: usize, read: impl Fn() -> Vec<String>) {
+    let is_refusal = |json: &String| {
         let event: Value = serde_json::from_str(json).unwrap_or_else(|e| panic!("{e}: {json:?}"));
         event["action"] == "SERVICE_ACCESS_ENFORCEMENT_TRIGGERED"
     };
-    let found = wait::poll(LIMIT, || {
-        (read().iter().filter(|json| refused(json)).count() == count).then_some(())
+    let received = wait::poll(TIMEOUT, || {
+        (read().iter().filter(|json| is_refusal(json)).count() == count).then_some(())
     });
-    assert!(found.is_some(), "{} of {count} events", read().len());
+    assert!(received.is_some(), "{} of {count} events", read().len());
 }
 
 /// The program, process and text of each message, as rsyslogd parsed them.
-fn lines(file: &Path) -> Vec<String> {
+fn read_events(file: &Path) -> Vec<String> {
     let text = fs::read_to_string(file).unwrap_or_default();
-    let whole = text
+    let complete = text
         .split_inclusive('\n')
         .filter(|line| line.ends_with('\n'));
     let read = |line: &str| {
@@ -72,13 +72,13 @@ fn lines(file: &Path) -> Vec<String> {
         );
         format!("{{{json}")
     };
-    whole.map(read).collect()
+    complete.map(read).collect()
 }
 
 #[test]
-fn rsyslogd_reads_every_event_from_its_socket_and_from_the_network() {
+fn rsyslogd_receives_every_event_by_socket_and_udp() {
     let folder = tempfile::tempdir().expect("a folder");
-    let at = |name: &str| folder.path().join(name).display().to_string();
+    let path = |name: &str| folder.path().join(name).display().to_string();
     let [port, udp] = free_ports();
     let config = format!(
         "module(load=\"imuxsock\" SysSock.Use=\"off\")\nmodule(load=\"imudp\")\nmodule(load=\"imtcp\")\n\
@@ -87,27 +87,27 @@ fn rsyslogd_reads_every_event_from_its_socket_and_from_the_network() {
          input(type=\"imtcp\" address=\"127.0.0.1\" port=\"{port}\")\n\
          template(name=\"all\" type=\"string\" string=\"%app-name%|%procid%|%msg%\\n\")\n\
          *.* action(type=\"omfile\" file=\"{}\" template=\"all\")\n",
-        at("log"),
-        at("events"),
+        path("log"),
+        path("events"),
     );
-    fs::write(at("rsyslog.conf"), config).expect("a writable folder");
+    fs::write(path("rsyslog.conf"), config).expect("a writable folder");
     let mut command = Command::new("/usr/sbin/rsyslogd");
-    command.args(["-n", "-i", &at("pid"), "-f", &at("rsyslog.conf")]);
-    let _program = Program::start(&command, folder.path(), port);
-    let events = PathBuf::from(at("events"));
-    let demo = writing_to(&format!("unix:{}", at("log")));
-    all_arrive(burst(&demo), || lines(&events));
+    command.args(["-n", "-i", &path("pid"), "-f", &path("rsyslog.conf")]);
+    let _process = ExternalProcess::start(&command, folder.path(), port);
+    let events = PathBuf::from(path("events"));
+    let demo = start_with_syslog(&format!("unix:{}", path("log")));
+    wait_for_events(generate_events(&demo), || read_events(&events));
     drop(demo);
     fs::write(&events, "").expect("a writable file");
-    let demo = writing_to(&format!("udp:127.0.0.1:{udp}"));
+    let demo = start_with_syslog(&format!("udp:127.0.0.1:{udp}"));
     let url = login_url(&demo.cluster.nodes[0].url, "http://unknown.example.org/");
-    demo.person().get(&url);
-    all_arrive(1, || lines(&events));
+    demo.client().get(&url);
+    wait_for_events(1, || read_events(&events));
 }
 
 /// Starts rsyslogd, which takes events over TLS on `port`.
-fn collector(folder: &Path, demo: &Demo, port: u16) -> Program {
-    let at = |name: &str| folder.join(name).display().to_string();
+fn start_tls_collector(folder: &Path, demo: &DemoCluster, port: u16) -> ExternalProcess {
+    let path = |name: &str| folder.join(name).display().to_string();
     let web = demo.folder().join("web");
     let config = format!(
         "global(defaultNetstreamDriver=\"gtls\" defaultNetstreamDriverCAFile=\"{}\"\n\
@@ -119,33 +119,33 @@ fn collector(folder: &Path, demo: &Demo, port: u16) -> Program {
         demo.cluster.ca_file.display(),
         web.join("front.pem").display(),
         web.join("front.key").display(),
-        at("events"),
+        path("events"),
     );
-    fs::write(at("rsyslog.conf"), config).expect("a writable folder");
+    fs::write(path("rsyslog.conf"), config).expect("a writable folder");
     let mut command = Command::new("/usr/sbin/rsyslogd");
-    command.args(["-n", "-i", &at("pid"), "-f", &at("rsyslog.conf")]);
-    Program::start(&command, folder, port)
+    command.args(["-n", "-i", &path("pid"), "-f", &path("rsyslog.conf")]);
+    ExternalProcess::start(&command, folder, port)
 }
 
 #[test]
-fn no_event_is_lost_while_rsyslogd_restarts_and_a_node_changes_its_output_without_a_restart() {
+fn no_event_is_lost_across_output_reload_and_rsyslogd_restarts() {
     let folder = tempfile::tempdir().expect("a folder");
-    let demo = Demo::start_with(&["--nodes", "1"]);
+    let demo = DemoCluster::start_with(&["--nodes", "1"]);
     let [port] = free_ports();
     let node = &demo.cluster.nodes[0];
-    let known = fs::read_to_string(&node.config).expect("a configuration");
-    let other = format!(
+    let original = fs::read_to_string(&node.config).expect("a configuration");
+    let syslog_output = format!(
         "output = \"syslog\"\nsyslog = \"tls:localhost:{port}\"\nca_file = \"{}\"",
         demo.cluster.ca_file.display()
     );
-    let changed = known.replacen("output = \"file\"", &other, 1);
-    assert_ne!(known, changed);
+    let changed = original.replacen("output = \"file\"", &syslog_output, 1);
+    assert_ne!(original, changed);
     fs::write(&node.config, changed).expect("a writable configuration");
     let url = login_url(&node.url, "http://unknown.example.org/");
-    let mut person = demo.person();
+    let mut user = demo.client();
     // The collector is not there yet.
-    wait::until("events wait for their collector", LIMIT, || {
-        person.get(&url);
+    wait::until("events wait for their collector", TIMEOUT, || {
+        user.get(&url);
         (demo.metric(0, "castor_audit_waiting") > 0.5).then_some(())
     });
     let first = demo.metric(0, "castor_audit_waiting");
@@ -159,25 +159,25 @@ fn no_event_is_lost_while_rsyslogd_restarts_and_a_node_changes_its_output_withou
     };
     let mut sent = first as usize;
     for _ in 0..3 {
-        let program = collector(folder.path(), &demo, port);
-        wait::until("all events arrive", LIMIT, || {
+        let process = start_tls_collector(folder.path(), &demo, port);
+        wait::until("all events arrive", TIMEOUT, || {
             (numbers().len() >= sent).then_some(())
         });
         for _ in 0..50 {
-            assert_eq!(person.get(&url).status, 403);
+            assert_eq!(user.get(&url).status, 403);
         }
         // In the middle of their way.
-        drop(program);
+        drop(process);
         sent += 50;
     }
-    let _program = collector(folder.path(), &demo, port);
-    wait::until("all events arrive", LIMIT, || {
+    let _process = start_tls_collector(folder.path(), &demo, port);
+    wait::until("all events arrive", TIMEOUT, || {
         (numbers().len() >= sent).then_some(())
     });
-    let found = numbers();
+    let received = numbers();
     assert!(
-        (1..=sent).all(|number| found.contains(&number)),
-        "{found:?}"
+        (1..=sent).all(|number| received.contains(&number)),
+        "{received:?}"
     );
     assert!(demo.metric(0, "castor_audit_dropped_total") < 0.5);
 }
@@ -223,7 +223,7 @@ fn journald_reads_every_event() {
     let socket = journal.folder().join("dev-log");
     let mut command = Command::new("/lib/systemd/systemd-journald");
     command.arg(&journal.0);
-    let _program = Program::start_until(&command, logs.path(), || socket.exists());
-    let demo = writing_to(&format!("unix:{}", socket.display()));
-    all_arrive(burst(&demo), || journal.events());
+    let _process = ExternalProcess::start_until(&command, logs.path(), || socket.exists());
+    let demo = start_with_syslog(&format!("unix:{}", socket.display()));
+    wait_for_events(generate_events(&demo), || journal.events());
 }

@@ -4,17 +4,17 @@ use std::fs;
 use std::time::Duration;
 
 use crate::support::codes;
-use crate::support::demo::{Demo, signal};
+use crate::support::demo::{DemoCluster, signal};
 use crate::support::wait;
 
 const APP: &str = "http://127.0.0.1:8001/voters";
 
-fn doctor(demo: &Demo) -> String {
+fn doctor(demo: &DemoCluster) -> String {
     let output = demo.admin(0, &["doctor"]);
     String::from_utf8(output.stdout).expect("text")
 }
 
-fn set_target(demo: &Demo, node: usize, voters: &[&str]) {
+fn set_target(demo: &DemoCluster, node: usize, voters: &[&str]) {
     let (mut table, node) = (demo.config(node), &demo.cluster.nodes[node]);
     table["factors"]
         .as_table_mut()
@@ -25,11 +25,11 @@ fn set_target(demo: &Demo, node: usize, voters: &[&str]) {
 }
 
 #[test]
-fn the_voters_follow_the_files_and_hand_over_their_used_codes() {
-    let demo = Demo::start_with(&["--set", "http.rest=true"]);
-    let step = codes::step();
+fn voter_change_follows_configuration_and_keeps_used_codes() {
+    let demo = DemoCluster::start_with(&["--set", "http.rest=true"]);
+    let step = codes::current_step();
     // This uses the current code up, unless the demo has done that already.
-    codes::sign_in(&demo, 0, step);
+    codes::log_in(&demo, 0, step);
     for target in [&["node1"][..], &["node2", "node3"]] {
         set_target(&demo, 0, target);
         wait::until("the targets differ", Duration::from_secs(30), || {
@@ -41,20 +41,20 @@ fn the_voters_follow_the_files_and_hand_over_their_used_codes() {
                 (demo.status(node)["voters"]["names"] == serde_json::json!(target)).then_some(())
             });
         }
-        assert_eq!(codes::sign_in(&demo, 1, step).status, 401);
+        assert_eq!(codes::log_in(&demo, 1, step).status, 401);
     }
     assert_eq!(
-        codes::sign_in(&demo, 0, codes::step().max(step + 1)).status,
+        codes::log_in(&demo, 0, codes::current_step().max(step + 1)).status,
         201
     );
 }
 
 #[test]
-fn the_last_voter_goes_on_as_doctor_says_and_nobody_is_signed_out() {
-    let mut demo = Demo::start_with(&["--set", "http.rest=true"]);
-    let left = demo.cluster.nodes[0].clone();
-    let mut person = demo.person();
-    person.sign_in(&demo.cluster, &left.url, APP);
+fn last_voter_recovers_as_doctor_advises_and_keeps_sessions() {
+    let mut demo = DemoCluster::start_with(&["--set", "http.rest=true"]);
+    let survivor = demo.cluster.nodes[0].clone();
+    let mut user = demo.client();
+    user.log_in(&demo.cluster, &survivor.url, APP);
     demo.kill(1);
     demo.kill(2);
 
@@ -63,15 +63,15 @@ fn the_last_voter_goes_on_as_doctor_says_and_nobody_is_signed_out() {
             .contains("castor voters recover")
             .then_some(())
     });
-    let refused = codes::sign_in(&demo, 0, codes::step());
+    let refused = codes::log_in(&demo, 0, codes::current_step());
     assert_eq!(refused.status, 503, "{}", refused.body);
 
     let allowed = demo.admin(0, &["factors", "without-quorum", "--for", "1h"]);
     assert!(allowed.status.success(), "{allowed:?}");
     // The demo has used the present code itself.
-    let first = codes::step() + 1;
-    assert_eq!(codes::sign_in(&demo, 0, first).status, 201);
-    assert_eq!(codes::sign_in(&demo, 0, first).status, 401);
+    let first = codes::current_step() + 1;
+    assert_eq!(codes::log_in(&demo, 0, first).status, 201);
+    assert_eq!(codes::log_in(&demo, 0, first).status, 401);
     assert_eq!(demo.metric(0, "castor_factor_without_quorum_total"), 1.0);
     demo.admin(0, &["factors", "without-quorum", "--off"]);
     assert_eq!(demo.metric(0, "castor_factor_without_quorum_allowed"), 0.0);
@@ -90,25 +90,26 @@ fn the_last_voter_goes_on_as_doctor_says_and_nobody_is_signed_out() {
     assert!(demo.admin(0, &["voters", "recover"]).status.success());
     assert!(!demo.admin(0, &["voters", "recover"]).status.success());
     wait::until("codes are accepted", Duration::from_secs(90), || {
-        let says = doctor(&demo);
-        let is_found = says.contains("too-few-voters") || says.contains("silent-voters");
+        let report = doctor(&demo);
+        let is_found = report.contains("too-few-voters") || report.contains("silent-voters");
         (!is_found).then_some(())
     });
-    codes::wait_after(first);
-    let step = codes::step();
-    let accepted = codes::sign_in(&demo, 0, step);
+    codes::wait_for_step_after(first);
+    let step = codes::current_step();
+    let accepted = codes::log_in(&demo, 0, step);
     assert_eq!(accepted.status, 201, "{}", accepted.body);
-    let again = codes::sign_in(&demo, 0, step);
-    assert_eq!(again.status, 401, "a code works once: {}", again.body);
-    person.next_ticket(&left.url, APP);
+    let replay = codes::log_in(&demo, 0, step);
+    assert_eq!(replay.status, 401, "a code works once: {}", replay.body);
+    user.next_ticket(&survivor.url, APP);
 }
 
 #[test]
-fn a_rolling_restart_refuses_no_correct_code_and_accepts_none_twice() {
-    let mut demo = Demo::start_with(&["--set", "http.rest=true", "--set", "http.drain_delay=0s"]);
-    let step = codes::step();
+fn rolling_restart_accepts_each_valid_code_exactly_once() {
+    let mut demo =
+        DemoCluster::start_with(&["--set", "http.rest=true", "--set", "http.drain_delay=0s"]);
+    let step = codes::current_step();
     // This uses the present code up, unless the demo has done that already.
-    codes::sign_in(&demo, 0, step);
+    codes::log_in(&demo, 0, step);
     for node in 0..3 {
         demo.stop(node);
         demo.restart(node);
@@ -116,8 +117,8 @@ fn a_rolling_restart_refuses_no_correct_code_and_accepts_none_twice() {
     }
     // Now only two voters are left, and both have just restarted.
     demo.stop(0);
-    let used = codes::sign_in(&demo, 1, step);
+    let used = codes::log_in(&demo, 1, step);
     assert_eq!(used.status, 401, "{}", used.body);
-    let fresh = codes::sign_in(&demo, 2, codes::step().max(step + 1));
+    let fresh = codes::log_in(&demo, 2, codes::current_step().max(step + 1));
     assert_eq!(fresh.status, 201, "{}", fresh.body);
 }

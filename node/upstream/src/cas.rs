@@ -3,27 +3,30 @@
 use castor_config::upstream;
 use castor_oidc::authorization::add_query;
 use castor_saml::namespace::PROTOCOL;
-use castor_saml::xml::{self, Element, Limits, Namespace};
+use castor_saml::xml::{self, Element, Namespace, XmlLimits};
 use castor_user::attributes::Attributes;
 use jiff::Timestamp;
 
-use crate::calls::{Calls, Question};
-use crate::exchange::{Cause, Claims, Failure, Hop, Logout, Message, Request, invalid};
-use crate::provider::Provider;
+use crate::exchange::{
+    BrowserMessage, CallbackMessage, UpstreamClaims, UpstreamError, UpstreamErrorKind,
+    UpstreamLogout, UpstreamRequest, invalid,
+};
+use crate::http_client::{IdpHttpRequest, UpstreamContext};
+use crate::provider::UpstreamProvider;
 
 const CAS: Namespace = Namespace::new("cas", "http://www.yale.edu/tp/cas");
 /// The attribute that stands for the user name.
-const USER: &str = "user";
+const USER_ATTRIBUTE: &str = "user";
 /// Longest ticket, in bytes.
-const TICKET_MAX: usize = 4096;
+const MAX_TICKET_BYTES: usize = 4096;
 
-pub(crate) struct Cas(pub(crate) upstream::Cas);
+pub(crate) struct CasUpstream(pub(crate) upstream::CasUpstreamConfig);
 
-impl Cas {
+impl CasUpstream {
     fn url(
         &self,
         path: &str,
-        request: &Request,
+        request: &UpstreamRequest,
         mut fields: Vec<(&'static str, String)>,
     ) -> String {
         fields
@@ -32,100 +35,119 @@ impl Cas {
         add_query(&url, &fields)
     }
 
-    pub(crate) fn ask(&self, provider: &Provider, calls: &Calls<'_>, request: &Request) -> Hop {
-        let service = provider.return_url_with(calls, request);
+    pub(crate) fn start_login(
+        &self,
+        provider: &UpstreamProvider,
+        context: &UpstreamContext<'_>,
+        request: &UpstreamRequest,
+    ) -> BrowserMessage {
+        let service = provider.return_url_with_state(context, request);
         self.url("/login", request, vec![("service", service)])
             .into()
     }
 
-    pub(crate) async fn accept(
+    pub(crate) async fn verify_response(
         &self,
-        provider: &Provider,
-        calls: &Calls<'_>,
-        request: &Request,
-        message: &Message<'_>,
-    ) -> Result<Claims, Failure> {
-        let ticket = message.one("ticket").filter(|it| it.len() <= TICKET_MAX);
-        let ticket =
-            ticket.ok_or_else(|| Cause::Cancelled.because("the response has no ticket"))?;
+        provider: &UpstreamProvider,
+        context: &UpstreamContext<'_>,
+        request: &UpstreamRequest,
+        message: &CallbackMessage<'_>,
+    ) -> Result<UpstreamClaims, UpstreamError> {
+        let ticket = message
+            .single("ticket")
+            .filter(|ticket| ticket.len() <= MAX_TICKET_BYTES);
+        let ticket = ticket.ok_or_else(|| {
+            UpstreamErrorKind::Cancelled.with_detail("the response has no ticket")
+        })?;
         let path = match self.0.version {
             2 => "/serviceValidate",
             _ => "/p3/serviceValidate",
         };
-        let service = provider.return_url_with(calls, request);
+        let service = provider.return_url_with_state(context, request);
         let fields = vec![("service", service), ("ticket", ticket.to_owned())];
-        let question = Question {
+        let validation = IdpHttpRequest {
             url: &self.url(path, request, fields),
-            configured: &self.0.url,
+            configured_url: &self.0.url,
             accept: Some("application/xml, text/xml, */*;q=0.1"),
-            ..Question::default()
+            ..IdpHttpRequest::default()
         };
-        let text = calls.text(path, question).await?;
-        let root = xml::read(text.trim_start().as_bytes(), &Limits::RESPONSE);
+        let text = context.fetch_text(path, validation).await?;
+        let root = xml::parse(text.trim_start().as_bytes(), &XmlLimits::RESPONSE);
         let root = root.map_err(|error| invalid(format!("{path}: {error}")))?;
-        let mut claims = Claims {
-            attributes: read(&root)?,
+        let mut claims = UpstreamClaims {
+            attributes: parse_validation(&root)?,
             aliases: vec![provider.alias(&["ticket", ticket])],
-            ..Claims::default()
+            ..UpstreamClaims::default()
         };
         // With `renew`, the server validates only the ticket of a new sign-in.
         let is_new = request.force || claims.values("isFromNewLogin") == ["true"];
         let date = claims.values("authenticationDate").first();
         let date = date.and_then(|date| date.parse::<Timestamp>().ok());
-        claims.proved_at = is_new.then_some(calls.now).or(date);
+        claims.authenticated_at = is_new.then_some(context.now).or(date);
         Ok(claims)
     }
 
-    pub(crate) fn sign_out(&self, provider: &Provider, calls: &Calls<'_>) -> Hop {
-        let back = vec![("service", provider.logout_url(calls.base))];
-        self.url("/logout", &Request::default(), back).into()
+    pub(crate) fn start_logout(
+        &self,
+        provider: &UpstreamProvider,
+        context: &UpstreamContext<'_>,
+    ) -> BrowserMessage {
+        let fields = vec![("service", provider.logout_url(context.base_url))];
+        self.url("/logout", &UpstreamRequest::default(), fields)
+            .into()
     }
 
     /// Nobody signs such a request. Only those who took part in the sign-in know its ticket.
-    pub(crate) fn logout(provider: &Provider, message: &Message<'_>) -> Result<Logout, Failure> {
-        let text = message.one("logoutRequest").unwrap_or_default();
-        let root = xml::read(text.trim_start().as_bytes(), &Limits::RESPONSE).map_err(invalid)?;
+    pub(crate) fn handle_logout_request(
+        provider: &UpstreamProvider,
+        message: &CallbackMessage<'_>,
+    ) -> Result<UpstreamLogout, UpstreamError> {
+        let text = message.single("logoutRequest").unwrap_or_default();
+        let root =
+            xml::parse(text.trim_start().as_bytes(), &XmlLimits::RESPONSE).map_err(invalid)?;
         let ticket = root
-            .required(PROTOCOL, "SessionIndex")
+            .required_child(PROTOCOL, "SessionIndex")
             .and_then(Element::text);
-        Ok(Logout {
+        Ok(UpstreamLogout {
             aliases: vec![provider.alias(&["ticket", ticket.map_err(invalid)?.trim()])],
-            answer: None,
+            response: None,
         })
     }
 }
 
 /// The user name and the attributes in the answer to a validation.
-fn read(root: &Element) -> Result<Attributes, Failure> {
+fn parse_validation(root: &Element) -> Result<Attributes, UpstreamError> {
     let mut parts = root.elements();
-    let only = parts
+    let child = parts
         .next()
         .filter(|_| root.is(CAS, "serviceResponse") && parts.next().is_none());
-    let answer = only.ok_or_else(|| invalid("the response is not a CAS serviceResponse"))?;
-    if !answer.is(CAS, "authenticationSuccess") {
+    let result = child.ok_or_else(|| invalid("the response is not a CAS serviceResponse"))?;
+    if !result.is(CAS, "authenticationSuccess") {
         // Its text repeats the ticket.
-        let code = answer.attribute("code").unwrap_or_default();
+        let code = result.attribute("code").unwrap_or_default();
         let cause = match code {
-            "INVALID_TICKET" => Cause::Lost,
-            _ => Cause::Refused,
+            "INVALID_TICKET" => UpstreamErrorKind::StateLost,
+            _ => UpstreamErrorKind::Refused,
         };
-        let says = format!("the CAS server rejected the ticket: {code}");
-        return Err(cause.because(says).showing(code));
+        let detail = format!("the CAS server rejected the ticket: {code}");
+        return Err(cause.with_detail(detail).with_display_text(code));
     }
-    let user = answer.required(CAS, USER).and_then(Element::text);
+    let user = result
+        .required_child(CAS, USER_ATTRIBUTE)
+        .and_then(Element::text);
     let user = user.map_err(invalid)?.trim().to_owned();
-    let mut found: Attributes = vec![(USER.to_owned(), vec![user])];
-    let sent = answer
+    let mut attributes: Attributes = vec![(USER_ATTRIBUTE.to_owned(), vec![user])];
+    let elements = result
         .children(CAS, "attributes")
         .flat_map(Element::elements);
-    for attribute in sent.filter(|attribute| attribute.local_name() != USER) {
+    for attribute in elements.filter(|attribute| attribute.local_name() != USER_ATTRIBUTE) {
         let (name, Ok(value)) = (attribute.local_name(), attribute.text()) else {
             continue;
         };
-        match found.iter_mut().find(|(own, _)| own == name) {
+        match attributes.iter_mut().find(|(key, _)| key == name) {
             Some((_, values)) => values.push(value.to_owned()),
-            None => found.push((name.to_owned(), vec![value.to_owned()])),
+            None => attributes.push((name.to_owned(), vec![value.to_owned()])),
         }
     }
-    Ok(found)
+    Ok(attributes)
 }

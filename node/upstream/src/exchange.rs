@@ -9,19 +9,20 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// Most characters of a provider's words that pages and logs repeat.
-const WORDS_MAX: usize = 300;
+const MAX_QUOTED_CHARS: usize = 300;
 
 /// A request for a sign-in, which is kept while the person is away.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Request {
+pub struct UpstreamRequest {
     /// Names the attempt, and comes back with the answer.
     #[serde(skip)]
     pub state: String,
     /// A random text that never leaves the cluster, but for the exchange of a code.
     pub secret: String,
     /// The date of the request, in milliseconds since 1970.
-    pub began: u64,
+    #[serde(rename = "began")]
+    pub started_at: u64,
     /// The person has to prove anew who they are.
     pub force: bool,
     /// The user wants another account than the one that is logged in there.
@@ -34,14 +35,14 @@ pub struct Request {
 
 /// Where a browser goes next.
 #[derive(Clone)]
-pub struct Hop {
+pub struct BrowserMessage {
     /// The address.
     pub url: String,
     /// The fields of the form that it posts there; without any, it is a redirect.
     pub form: Vec<(String, String)>,
 }
 
-impl From<String> for Hop {
+impl From<String> for BrowserMessage {
     fn from(url: String) -> Self {
         let form = Vec::new();
         Self { url, form }
@@ -50,7 +51,7 @@ impl From<String> for Hop {
 
 /// What has come to the return address of a provider.
 #[derive(Clone, Copy)]
-pub struct Message<'a> {
+pub struct CallbackMessage<'a> {
     /// The parameters of the query and of the form.
     pub fields: &'a [(&'a str, &'a str)],
     /// The query as it was written, over which a SAML signature goes.
@@ -61,29 +62,31 @@ pub struct Message<'a> {
     pub connection: Option<(&'a HeaderMap, Option<IpAddr>)>,
 }
 
-impl<'a> Message<'a> {
+impl<'a> CallbackMessage<'a> {
     /// The value of a parameter that is there once.
-    pub fn one(&self, name: &str) -> Option<&'a str> {
-        let mut values = self.fields.iter().filter(|(own, _)| *own == name);
+    pub fn single(&self, name: &str) -> Option<&'a str> {
+        let mut values = self.fields.iter().filter(|(key, _)| *key == name);
         let first = values.next().filter(|_| values.next().is_none());
-        first.map(|(_, value)| *value).filter(|it| !it.is_empty())
+        first
+            .map(|(_, value)| *value)
+            .filter(|value| !value.is_empty())
     }
 
     /// Whether one of these parameters is there.
-    pub fn has(&self, names: &[&str]) -> bool {
-        self.fields.iter().any(|(own, _)| names.contains(own))
+    pub fn has_any(&self, names: &[&str]) -> bool {
+        self.fields.iter().any(|(key, _)| names.contains(key))
     }
 }
 
 /// What a provider has said about a person, for certain.
 #[derive(Clone, Default)]
-pub struct Claims {
+pub struct UpstreamClaims {
     /// The claims or attributes.
     pub attributes: Attributes,
     /// The authentication context, or `acr`.
     pub context: Option<String>,
     /// When the person proved who they are.
-    pub proved_at: Option<Timestamp>,
+    pub authenticated_at: Option<Timestamp>,
     /// The provider can say that it has verified a mail address, and does not.
     pub is_mail_unverified: bool,
     /// What is needed to sign the person out there.
@@ -91,21 +94,24 @@ pub struct Claims {
     /// The names by which the provider can end the session here.
     pub aliases: Vec<String>,
     /// Whom the person can ask there.
-    pub help: Option<String>,
+    pub support_contact: Option<String>,
     /// Why an optional call, such as userinfo, brought nothing. The claims that are missing are unknown then.
     pub incomplete: Option<String>,
 }
 
 /// The claims by which IdPs say whether they have verified the mail address.
-pub(crate) const VERIFIED: [&str; 3] = ["email_verified", "xms_edov", "verified_email"];
+pub(crate) const EMAIL_VERIFIED_CLAIMS: [&str; 3] =
+    ["email_verified", "xms_edov", "verified_email"];
 /// The SAML attribute in which Entra ID sends groups, and the one that replaces it if there are too many.
 const ENTRA_GROUPS: &str = "http://schemas.microsoft.com/ws/2008/06/identity/claims/groups";
 const ENTRA_GROUPS_LINK: &str = "http://schemas.microsoft.com/claims/groups.link";
 
-impl Claims {
+impl UpstreamClaims {
     /// Whether the IdP says that it has not verified the mail address. Anybody may have typed it then.
-    pub(crate) fn denies_mail(&self) -> bool {
-        let mut flags = VERIFIED.iter().flat_map(|name| self.values(name));
+    pub(crate) fn marks_email_unverified(&self) -> bool {
+        let mut flags = EMAIL_VERIFIED_CLAIMS
+            .iter()
+            .flat_map(|name| self.values(name));
         flags.any(|flag| flag.eq_ignore_ascii_case("false") || flag == "0")
     }
 
@@ -122,7 +128,7 @@ impl Claims {
 
     /// The values of an attribute with exactly this name.
     pub fn values(&self, name: &str) -> &[String] {
-        let found = self.attributes.iter().find(|(own, _)| own == name);
+        let found = self.attributes.iter().find(|(key, _)| key == name);
         found.map_or(&[], |(_, values)| values)
     }
 }
@@ -144,18 +150,18 @@ pub struct RemoteSession {
 
 /// The wish of a provider that sessions end.
 #[derive(Clone, Default)]
-pub struct Logout {
+pub struct UpstreamLogout {
     /// Those with one of these aliases.
     pub aliases: Vec<String>,
     /// Takes the answer there, if it expects the browser back.
-    pub answer: Option<Hop>,
+    pub response: Option<BrowserMessage>,
 }
 
 /// Why a sign-in has failed, as far as the person can use it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum UpstreamErrorKind {
     /// The provider does not answer.
-    Silent,
+    Unreachable,
     /// Its answer does not count, or a setting is wrong.
     Invalid,
     /// It has signed nobody in.
@@ -163,13 +169,13 @@ pub enum Cause {
     /// The person has cancelled there.
     Cancelled,
     /// It cannot sign the person in in the way that was asked for. Another attempt need not ask for it.
-    Context,
+    ContextUnsupported,
     /// The answer belongs to no open attempt of this browser, or was used before. Another attempt may succeed.
-    Lost,
+    StateLost,
     /// The person had to prove anew who they are, and has not.
     NotFresh,
     /// The attribute that names the person has no value, or several.
-    Missing,
+    MissingAttribute,
     /// The rules for this provider keep the person out.
     NotAllowed,
     /// No account has the name.
@@ -179,34 +185,34 @@ pub enum Cause {
     /// The name is that of an account.
     NameTaken,
     /// A directory does not answer, or too many sign-ins have begun.
-    NotNow,
+    Unavailable,
 }
 
-impl Cause {
+impl UpstreamErrorKind {
     /// The word in metrics, and in the keys of texts.
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::Silent => "silent",
+            Self::Unreachable => "silent",
             Self::Invalid => "invalid",
-            Self::Refused | Self::Context => "refused",
+            Self::Refused | Self::ContextUnsupported => "refused",
             Self::Cancelled => "cancelled",
-            Self::Lost => "lost",
+            Self::StateLost => "lost",
             Self::NotFresh => "not_fresh",
-            Self::Missing => "missing",
+            Self::MissingAttribute => "missing",
             Self::NotAllowed => "not_allowed",
             Self::NoAccount => "no_account",
             Self::Disabled => "disabled",
             Self::NameTaken => "name_taken",
-            Self::NotNow => "not_now",
+            Self::Unavailable => "not_now",
         }
     }
 
     /// A failure with this cause. `detail` is for operators, and names nobody.
-    pub fn because(self, detail: impl Display) -> Failure {
-        Failure {
-            cause: self,
-            detail: harmless(&detail.to_string(), 2 * WORDS_MAX),
-            shown: None,
+    pub fn with_detail(self, detail: impl Display) -> UpstreamError {
+        UpstreamError {
+            kind: self,
+            detail: sanitize(&detail.to_string(), 2 * MAX_QUOTED_CHARS),
+            display_text: None,
             user: None,
             may_be_timeout: false,
         }
@@ -215,53 +221,54 @@ impl Cause {
 
 /// A sign-in that has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct UpstreamError {
     /// Why.
-    pub cause: Cause,
+    pub kind: UpstreamErrorKind,
     /// What exactly, for operators.
     pub detail: String,
     /// What the page repeats: the words of the provider, or the name of an attribute.
-    pub shown: Option<String>,
+    pub display_text: Option<String>,
     /// The name that came, for the page and the audit log.
     pub user: Option<String>,
     /// The IdP may have refused only because its page was open too long, so one more attempt can succeed.
     pub may_be_timeout: bool,
 }
 
-impl Failure {
-    pub(crate) fn showing(self, words: &str) -> Self {
-        let shown = Some(harmless(words, WORDS_MAX)).filter(|words| !words.is_empty());
-        Self { shown, ..self }
+impl UpstreamError {
+    pub(crate) fn with_display_text(self, text: &str) -> Self {
+        let display_text = Some(sanitize(text, MAX_QUOTED_CHARS)).filter(|text| !text.is_empty());
+        Self {
+            display_text,
+            ..self
+        }
     }
 
-    pub(crate) fn of_user(self, user: &str) -> Self {
-        let user = Some(harmless(user, WORDS_MAX));
+    pub(crate) fn with_user(self, user: &str) -> Self {
+        let user = Some(sanitize(user, MAX_QUOTED_CHARS));
         Self { user, ..self }
     }
 }
 
 /// Somebody else's words in one short line.
-fn harmless(words: &str, most: usize) -> String {
-    let words = words.trim().chars().take(most);
-    words
-        .map(|c| if c.is_control() { ' ' } else { c })
-        .collect()
+fn sanitize(text: &str, max_chars: usize) -> String {
+    let text = text.trim().chars().take(max_chars);
+    text.map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 /// Whether the words of an IdP say that the user has cancelled. The protocols have no code for that.
-pub(crate) fn is_cancel(words: &str) -> bool {
-    const SIGNS: [&str; 5] = [
+pub(crate) fn is_cancellation(text: &str) -> bool {
+    const KEYWORDS: [&str; 5] = [
         "cancel",
         "user denied",
         "user has denied",
         "user declined",
         "consent denied",
     ];
-    let words = words.to_ascii_lowercase().replace('_', " ");
-    SIGNS.iter().any(|sign| words.contains(sign))
+    let text = text.to_ascii_lowercase().replace('_', " ");
+    KEYWORDS.iter().any(|keyword| text.contains(keyword))
 }
 
 /// The failure of an answer that does not count.
-pub(crate) fn invalid(detail: impl Display) -> Failure {
-    Cause::Invalid.because(detail)
+pub(crate) fn invalid(detail: impl Display) -> UpstreamError {
+    UpstreamErrorKind::Invalid.with_detail(detail)
 }

@@ -2,23 +2,25 @@
 
 use castor_config::upstream;
 use castor_oidc::authorization::add_query;
-use castor_oidc::relying_party::attributes;
-use castor_oidc::token::challenge;
+use castor_oidc::relying_party::flatten_claims;
+use castor_oidc::token::s256_challenge;
 use castor_util::clock;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use crate::calls::{Calls, Question};
-use crate::exchange::{Claims, Failure, Hop, Message, Request, invalid};
-use crate::oidc::code;
-use crate::provider::{Provider, optional_call, secret};
+use crate::exchange::{
+    BrowserMessage, CallbackMessage, UpstreamClaims, UpstreamError, UpstreamRequest, invalid,
+};
+use crate::http_client::{IdpHttpRequest, UpstreamContext};
+use crate::oidc::authorization_code;
+use crate::provider::{UpstreamProvider, optional_call, read_secret};
 
-const MAIL: &str = "email";
+const EMAIL_CLAIM: &str = "email";
 /// Most pages of mail addresses that are read.
-const PAGES_MAX: usize = 5;
+const MAX_EMAIL_PAGES: usize = 5;
 
-pub(crate) struct GitHub {
+pub(crate) struct GitHubUpstream {
     site: String,
     api: String,
     client_id: String,
@@ -26,14 +28,14 @@ pub(crate) struct GitHub {
 }
 
 #[derive(Deserialize)]
-struct Address {
+struct GitHubEmail {
     email: String,
     primary: bool,
     verified: bool,
 }
 
-impl GitHub {
-    pub(crate) fn open(settings: &upstream::GitHub) -> Result<Self, String> {
+impl GitHubUpstream {
+    pub(crate) fn load(settings: &upstream::GitHubUpstreamConfig) -> Result<Self, String> {
         let (site, api) = match settings.url.as_ref().map(|url| url.trim_end_matches('/')) {
             None | Some("https://github.com") => {
                 ("https://github.com", "https://api.github.com".to_owned())
@@ -48,19 +50,24 @@ impl GitHub {
                 .as_ref()
                 .map_or(api, |url| url.trim_end_matches('/').to_owned()),
             client_id: settings.client_id.clone(),
-            secret: secret("github.client_secret_file", &settings.client_secret_file)?,
+            secret: read_secret("github.client_secret_file", &settings.client_secret_file)?,
         })
     }
 
-    pub(crate) fn ask(&self, provider: &Provider, calls: &Calls<'_>, request: &Request) -> Hop {
+    pub(crate) fn start_login(
+        &self,
+        provider: &UpstreamProvider,
+        context: &UpstreamContext<'_>,
+        request: &UpstreamRequest,
+    ) -> BrowserMessage {
         let mut fields = vec![
             ("client_id", self.client_id.clone()),
-            ("redirect_uri", provider.return_url(calls.base)),
+            ("redirect_uri", provider.return_url(context.base_url)),
             ("state", request.state.clone()),
-            ("code_challenge", challenge(&request.secret)),
+            ("code_challenge", s256_challenge(&request.secret)),
             ("code_challenge_method", "S256".to_owned()),
         ];
-        if provider.named().contains(MAIL) {
+        if provider.referenced_claims().contains(EMAIL_CLAIM) {
             fields.push(("scope", "user:email".to_owned()));
         }
         if request.other_account {
@@ -69,79 +76,85 @@ impl GitHub {
         add_query(&format!("{}/login/oauth/authorize", self.site), &fields).into()
     }
 
-    pub(crate) async fn accept(
+    pub(crate) async fn verify_response(
         &self,
-        provider: &Provider,
-        calls: &Calls<'_>,
-        request: &Request,
-        message: &Message<'_>,
-    ) -> Result<Claims, Failure> {
-        let began = clock::timer_now();
-        let question = Question {
+        provider: &UpstreamProvider,
+        context: &UpstreamContext<'_>,
+        request: &UpstreamRequest,
+        message: &CallbackMessage<'_>,
+    ) -> Result<UpstreamClaims, UpstreamError> {
+        let started = clock::timer_now();
+        let token_request = IdpHttpRequest {
             url: &format!("{}/login/oauth/access_token", self.site),
-            configured: &self.site,
+            configured_url: &self.site,
             form: &[
                 ("client_id", &self.client_id),
                 ("client_secret", &self.secret),
-                ("code", code(message)?),
-                ("redirect_uri", &provider.return_url(calls.base)),
+                ("code", authorization_code(message)?),
+                ("redirect_uri", &provider.return_url(context.base_url)),
                 ("code_verifier", &request.secret),
             ],
-            ..Question::default()
+            ..IdpHttpRequest::default()
         };
-        let tokens = calls.tokens(question).await?;
+        let tokens = context.request_tokens(token_request).await?;
         let token = tokens.get("access_token").and_then(Value::as_str);
         let token = token.ok_or_else(|| invalid("the IdP returned no token"))?;
         let bearer = Zeroizing::new(format!("Bearer {token}"));
         let url = format!("{}/user", self.api);
-        let mut user: Map<String, Value> =
-            calls.json("/user", self.question(&url, &bearer)).await?;
+        let mut user: Map<String, Value> = context
+            .fetch_json("/user", self.api_request(&url, &bearer))
+            .await?;
         // That of the profile says nothing about who owns it.
-        user.remove(MAIL);
-        let mut claims = Claims {
-            attributes: attributes(&user),
-            ..Claims::default()
+        user.remove(EMAIL_CLAIM);
+        let mut claims = UpstreamClaims {
+            attributes: flatten_claims(&user),
+            ..UpstreamClaims::default()
         };
-        if provider.named().contains(MAIL) {
-            match optional_call(began, self.fetch_mail(calls, &bearer)).await {
-                Ok(own) => claims
+        if provider.referenced_claims().contains(EMAIL_CLAIM) {
+            match optional_call(started, self.fetch_email(context, &bearer)).await {
+                Ok(email) => claims
                     .attributes
-                    .extend(own.map(|own| (MAIL.to_owned(), vec![own]))),
-                Err(failure) => provider.do_without(&mut claims, failure)?,
+                    .extend(email.map(|email| (EMAIL_CLAIM.to_owned(), vec![email]))),
+                Err(failure) => provider.tolerate_failure(&mut claims, failure)?,
             }
         }
         Ok(claims)
     }
 
-    fn question<'a>(&'a self, url: &'a str, bearer: &'a str) -> Question<'a> {
-        Question {
+    fn api_request<'a>(&'a self, url: &'a str, bearer: &'a str) -> IdpHttpRequest<'a> {
+        IdpHttpRequest {
             url,
-            configured: &self.api,
+            configured_url: &self.api,
             authorization: Some(bearer),
-            ..Question::default()
+            ..IdpHttpRequest::default()
         }
     }
 
     /// The primary mail address, if it is verified.
-    async fn fetch_mail(&self, calls: &Calls<'_>, bearer: &str) -> Result<Option<String>, Failure> {
-        for page in 1..=PAGES_MAX {
+    async fn fetch_email(
+        &self,
+        context: &UpstreamContext<'_>,
+        bearer: &str,
+    ) -> Result<Option<String>, UpstreamError> {
+        for page in 1..=MAX_EMAIL_PAGES {
             // Not the address in `Link`: the token must not go to another host.
             let query = if page > 1 {
                 format!("?page={page}")
             } else {
                 String::new()
             };
-            let answer = calls
-                .ask(self.question(&format!("{}/user/emails{query}", self.api), bearer))
+            let response = context
+                .send(self.api_request(&format!("{}/user/emails{query}", self.api), bearer))
                 .await?;
-            let addresses: Vec<Address> = serde_json::from_slice(&answer.body).map_err(|_| {
-                invalid(format!(
-                    "/user/emails: the response is {}, without email addresses",
-                    answer.status
-                ))
-            })?;
+            let addresses: Vec<GitHubEmail> =
+                serde_json::from_slice(&response.body).map_err(|_| {
+                    invalid(format!(
+                        "/user/emails: the response is {}, without email addresses",
+                        response.status
+                    ))
+                })?;
             let primary = addresses.into_iter().find(|address| address.primary);
-            let mut links = answer
+            let mut links = response
                 .headers
                 .get_all(http::header::LINK)
                 .iter()

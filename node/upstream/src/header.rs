@@ -6,40 +6,40 @@
 use castor_config::upstream;
 use http::HeaderMap;
 
-use crate::exchange::{Claims, Failure, Message, invalid};
-use crate::provider::{Provider, secret};
+use crate::exchange::{CallbackMessage, UpstreamClaims, UpstreamError, invalid};
+use crate::provider::{UpstreamProvider, read_secret};
 
 const SECRET_HEADER: &str = "Castor-Proxy-Secret";
 /// Fewest characters of the secret.
-const SECRET_MIN: usize = 24;
+const MIN_SECRET_CHARS: usize = 24;
 
-pub(crate) struct Header {
-    settings: upstream::Header,
+pub(crate) struct HeaderUpstream {
+    settings: upstream::HeaderUpstreamConfig,
     /// Digests are compared in constant time.
     secret: blake3::Hash,
 }
 
 /// The value of a header; an error if it is there several times.
-fn only<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Failure> {
+fn single_header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, UpstreamError> {
     let mut values = headers.get_all(name).iter();
     let first = values.next();
     if values.next().is_some() {
-        let says = format!(
+        let detail = format!(
             "the header {name} is repeated; configure the reverse proxy to set it, not append it"
         );
-        return Err(invalid(says));
+        return Err(invalid(detail));
     }
     let text = first.and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
     // Apache writes the second for a variable that is not set.
     Ok(text.filter(|text| !["", "(null)"].contains(text)))
 }
 
-impl Header {
-    pub(crate) fn open(settings: &upstream::Header) -> Result<Self, String> {
-        let secret = secret("header.secret_file", &settings.secret_file)?;
-        if secret.len() < SECRET_MIN {
+impl HeaderUpstream {
+    pub(crate) fn load(settings: &upstream::HeaderUpstreamConfig) -> Result<Self, String> {
+        let secret = read_secret("header.secret_file", &settings.secret_file)?;
+        if secret.len() < MIN_SECRET_CHARS {
             return Err(format!(
-                "header.secret_file: {}: has fewer than {SECRET_MIN} characters; fill it with `openssl rand -hex 32`",
+                "header.secret_file: {}: has fewer than {MIN_SECRET_CHARS} characters; fill it with `openssl rand -hex 32`",
                 settings.secret_file.display()
             ));
         }
@@ -49,12 +49,12 @@ impl Header {
         })
     }
 
-    pub(crate) fn accept(
+    pub(crate) fn verify_response(
         &self,
-        provider: &Provider,
+        provider: &UpstreamProvider,
 
-        message: &Message<'_>,
-    ) -> Result<Claims, Failure> {
+        message: &CallbackMessage<'_>,
+    ) -> Result<UpstreamClaims, UpstreamError> {
         let Some((headers, peer)) = message.connection else {
             return Err(invalid("header authentication works only at /login/NAME"));
         };
@@ -64,15 +64,17 @@ impl Header {
                 "header.proxies: the request came from {peer}, which is not listed"
             )));
         }
-        let sent = only(headers, SECRET_HEADER)?.map(|sent| blake3::hash(sent.as_bytes()));
-        if sent != Some(self.secret) {
+        let presented = single_header(headers, SECRET_HEADER)?
+            .map(|presented| blake3::hash(presented.as_bytes()));
+        if presented != Some(self.secret) {
             return Err(invalid(format!(
                 "the header {SECRET_HEADER} is missing or wrong"
             )));
         }
-        let mut claims = Claims::default();
-        for name in provider.named() {
-            let value = only(headers, name)?.filter(|_| !name.eq_ignore_ascii_case(SECRET_HEADER));
+        let mut claims = UpstreamClaims::default();
+        for name in provider.referenced_claims() {
+            let value =
+                single_header(headers, name)?.filter(|_| !name.eq_ignore_ascii_case(SECRET_HEADER));
             let attribute = value.map(|value| (name.to_owned(), vec![value.to_owned()]));
             claims.attributes.extend(attribute);
         }

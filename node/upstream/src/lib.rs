@@ -1,7 +1,7 @@
 //! Other providers at which people sign in: *upstreams*.
 //!
 //! This crate speaks with a provider, and says who somebody from there is. It knows no browser and no session: `castor-sso` keeps
-//! the [`Request`] while the person is away, and sees to it that an answer counts once.
+//! the [`UpstreamRequest`] while the person is away, and sees to it that an answer counts once.
 //!
 //! | file | subject |
 //! |---|---|
@@ -14,19 +14,19 @@
 //! | `hook` | the protocol of the login hook |
 //! | `starts` | limits the sign-ins that begin and never end |
 
-mod calls;
+mod cache;
 mod cas;
 mod exchange;
-mod fetched;
 mod github;
 mod header;
 pub mod hook;
+mod http_client;
 mod identity;
+mod limiter;
 mod oidc;
 mod provider;
 pub mod rest;
 mod saml;
-mod starts;
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -35,52 +35,55 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use castor_api::upstream::{UpstreamState, UpstreamTrial};
-use castor_config::{Authn, Config};
-use castor_ops::outbound::Outbound;
+use castor_config::{AuthnConfig, Config};
+use castor_ops::outbound::OutboundClient;
 use jiff::Timestamp;
 use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry};
 use tokio::task::JoinSet;
 
-pub use calls::Calls;
-pub use exchange::{Cause, Claims, Failure, Hop, Logout, Message, RemoteSession, Request};
-pub use identity::Person;
-pub use provider::{LOGOUT_PARAMETER, NAME_PARAMETER, Provider};
-pub use starts::Starts;
+pub use exchange::{
+    BrowserMessage, CallbackMessage, RemoteSession, UpstreamClaims, UpstreamError,
+    UpstreamErrorKind, UpstreamLogout, UpstreamRequest,
+};
+pub use http_client::UpstreamContext;
+pub use identity::UpstreamUser;
+pub use limiter::UpstreamLoginLimiter;
+pub use provider::{LOGOUT_PARAMETER, NAME_PARAMETER, UpstreamProvider};
 
 /// How often a node looks whether something has to be fetched.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Most results of trials that wait for their command.
-const TRIALS_MAX: usize = 16;
+const MAX_TRIAL_RESULTS: usize = 16;
 
 /// The providers in force; cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Upstreams(Arc<Inner>);
+pub struct Upstreams(Arc<UpstreamsInner>);
 
 #[derive(Debug)]
-struct Inner {
-    providers: ArcSwap<Vec<Arc<Provider>>>,
-    starts: Starts,
+struct UpstreamsInner {
+    providers: ArcSwap<Vec<Arc<UpstreamProvider>>>,
+    limiter: UpstreamLoginLimiter,
     trials: Mutex<VecDeque<(String, UpstreamTrial)>>,
-    sign_ins: IntCounterVec,
+    logins: IntCounterVec,
     fetched: IntGaugeVec,
-    certificate_ends: IntGaugeVec,
+    certificate_expiry: IntGaugeVec,
 }
 
 /// Reads the files of all providers. Blocking.
 ///
 /// # Errors
 /// The first file that cannot be used, with its key and the remedy.
-pub fn open(authn: &Authn) -> Result<Vec<Arc<Provider>>, String> {
-    let tables = authn.upstream.0.iter();
-    tables
-        .map(|one| Provider::open(one).map(Arc::new))
+pub fn load_providers(authn: &AuthnConfig) -> Result<Vec<Arc<UpstreamProvider>>, String> {
+    let configured = authn.upstream.0.iter();
+    configured
+        .map(|settings| UpstreamProvider::load(settings).map(Arc::new))
         .collect()
 }
 
 /// The files that the providers need.
-pub fn files(authn: &Authn) -> Vec<PathBuf> {
-    let tables = authn.upstream.0.iter();
-    tables.flat_map(|one| one.files()).collect()
+pub fn files(authn: &AuthnConfig) -> Vec<PathBuf> {
+    let configured = authn.upstream.0.iter();
+    configured.flat_map(|settings| settings.files()).collect()
 }
 
 impl Upstreams {
@@ -88,27 +91,30 @@ impl Upstreams {
     ///
     /// # Errors
     /// A metric is registered already.
-    pub fn new(providers: Vec<Arc<Provider>>, registry: &Registry) -> prometheus::Result<Self> {
-        let sign_ins = Opts::new(
+    pub fn new(
+        providers: Vec<Arc<UpstreamProvider>>,
+        registry: &Registry,
+    ) -> prometheus::Result<Self> {
+        let logins = Opts::new(
             "castor_upstream_sign_ins_total",
             "Logins at external IdPs, excluding test logins.",
         );
-        let sign_ins = IntCounterVec::new(sign_ins, &["provider", "outcome"])?;
-        registry.register(Box::new(sign_ins.clone()))?;
+        let logins = IntCounterVec::new(logins, &["provider", "outcome"])?;
+        registry.register(Box::new(logins.clone()))?;
         let gauge = |name: &str, help: &str| {
             let gauge = IntGaugeVec::new(Opts::new(name, help), &["provider"])?;
             registry.register(Box::new(gauge.clone())).map(|()| gauge)
         };
-        Ok(Self(Arc::new(Inner {
+        Ok(Self(Arc::new(UpstreamsInner {
             providers: ArcSwap::from_pointee(providers),
-            starts: Starts::default(),
+            limiter: UpstreamLoginLimiter::default(),
             trials: Mutex::default(),
-            sign_ins,
+            logins,
             fetched: gauge(
                 "castor_upstream_metadata_fetched_timestamp_seconds",
                 "Last fetch of the IdP's metadata or keys; 0 if never.",
             )?,
-            certificate_ends: gauge(
+            certificate_expiry: gauge(
                 "castor_upstream_certificate_expiry_timestamp_seconds",
                 "Latest certificate expiry in the IdP's SAML metadata; absent for a federation.",
             )?,
@@ -116,25 +122,27 @@ impl Upstreams {
     }
 
     /// All providers, in the order of the configuration.
-    pub fn all(&self) -> Arc<Vec<Arc<Provider>>> {
+    pub fn all(&self) -> Arc<Vec<Arc<UpstreamProvider>>> {
         self.0.providers.load_full()
     }
 
     /// The provider with this name, in upper or lower case.
-    pub fn find(&self, name: &str) -> Option<Arc<Provider>> {
-        let all = self.0.providers.load();
-        let found = all.iter().find(|one| one.name().eq_ignore_ascii_case(name));
+    pub fn find(&self, name: &str) -> Option<Arc<UpstreamProvider>> {
+        let providers = self.0.providers.load();
+        let found = providers
+            .iter()
+            .find(|provider| provider.name().eq_ignore_ascii_case(name));
         found.cloned()
     }
 
     /// Reads the providers again. One that has not changed keeps what it has fetched. Blocking.
     ///
     /// # Errors
-    /// As for [`open`]. All providers then stay as they were.
-    pub fn reload(&self, authn: &Authn) -> Result<(), String> {
-        let mut providers = open(authn)?;
+    /// As for [`load_providers`]. All providers then stay as they were.
+    pub fn reload(&self, authn: &AuthnConfig) -> Result<(), String> {
+        let mut providers = load_providers(authn)?;
         for new in &mut providers {
-            if let Some(old) = self.find(new.name()).filter(|old| old.is_same(new)) {
+            if let Some(old) = self.find(new.name()).filter(|old| old.has_same_config(new)) {
                 *new = old;
             }
         }
@@ -143,90 +151,104 @@ impl Upstreams {
     }
 
     /// The sign-ins that have begun at this node.
-    pub fn starts(&self) -> &Starts {
-        &self.0.starts
+    pub fn login_limiter(&self) -> &UpstreamLoginLimiter {
+        &self.0.limiter
     }
 
     /// Counts that somebody was sent to a provider.
-    pub fn count_begun(&self, provider: &Provider) {
+    pub fn record_login_start(&self, provider: &UpstreamProvider) {
         let labels = [provider.name(), "begun"];
-        self.0.sign_ins.with_label_values(&labels).inc();
+        self.0.logins.with_label_values(&labels).inc();
     }
 
     /// Counts how a sign-in has ended, and keeps it for operators.
-    pub fn count_end(&self, provider: &Provider, failure: Option<&Failure>, now: Timestamp) {
-        let outcome = failure.map_or("accepted", |failure| failure.cause.as_str());
+    pub fn record_login_result(
+        &self,
+        provider: &UpstreamProvider,
+        failure: Option<&UpstreamError>,
+        now: Timestamp,
+    ) {
+        let outcome = failure.map_or("accepted", |failure| failure.kind.as_str());
         let labels = [provider.name(), outcome];
-        self.0.sign_ins.with_label_values(&labels).inc();
-        provider.note(failure, now);
+        self.0.logins.with_label_values(&labels).inc();
+        provider.record_result(failure, now);
     }
 
     /// What this node knows of each provider.
     pub fn states(&self, config: &Config, now: Timestamp) -> Vec<UpstreamState> {
         let url = config.http.public_url.as_ref();
         let base = url.map_or("", |url| url.0.as_str());
-        self.all().iter().map(|one| one.state(base, now)).collect()
+        self.all()
+            .iter()
+            .map(|provider| provider.state(base, now))
+            .collect()
     }
 
     /// Keeps the result of a trial for the command that waits for it.
-    pub fn keep_trial(&self, id: String, trial: UpstreamTrial) {
-        let mut trials = locked(&self.0.trials);
+    pub fn store_trial(&self, id: String, trial: UpstreamTrial) {
+        let mut trials = lock(&self.0.trials);
         trials.push_front((id, trial));
-        trials.truncate(TRIALS_MAX);
+        trials.truncate(MAX_TRIAL_RESULTS);
     }
 
     /// Hands out the result of a trial, once, if its answer came to this node.
     pub fn take_trial(&self, id: &str) -> Option<UpstreamTrial> {
-        let mut trials = locked(&self.0.trials);
-        let place = trials.iter().position(|(own, _)| own == id)?;
-        trials.remove(place).map(|(_, trial)| trial)
+        let mut trials = lock(&self.0.trials);
+        let index = trials.iter().position(|(key, _)| key == id)?;
+        trials.remove(index).map(|(_, trial)| trial)
     }
 
     /// Fetches what providers publish as long as the node runs, so that nobody waits for it.
-    pub async fn follow(self, outbound: Outbound, now: impl Fn() -> Timestamp) {
+    pub async fn run_refresh_loop(self, outbound: OutboundClient, now: impl Fn() -> Timestamp) {
         // A silent provider delays no other one. Dropping the set ends its tasks.
-        let mut fetching = JoinSet::new();
+        let mut tasks = JoinSet::new();
         loop {
-            while fetching.try_join_next().is_some() {}
-            for provider in self.all().iter().filter(|provider| provider.is_due()) {
+            while tasks.try_join_next().is_some() {}
+            for provider in self
+                .all()
+                .iter()
+                .filter(|provider| provider.is_refresh_due())
+            {
                 let (provider, outbound, now) = (Arc::clone(provider), outbound.clone(), now());
-                fetching.spawn(async move {
+                tasks.spawn(async move {
                     provider
-                        .refresh(&Calls::in_background(&outbound, now))
+                        .refresh(&UpstreamContext::background(&outbound, now))
                         .await;
                 });
             }
-            self.show(now());
-            tokio::time::sleep(LOOK_EVERY).await;
+            self.update_gauges(now());
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn show(&self, now: Timestamp) {
+    fn update_gauges(&self, now: Timestamp) {
         let seconds = |date: u64| i64::try_from(date / 1000).unwrap_or(i64::MAX);
         let states = self.all();
-        let states = states.iter().map(|one| (one.fetches(), one.state("", now)));
+        let states = states
+            .iter()
+            .map(|provider| (provider.has_background_refresh(), provider.state("", now)));
         let states: Vec<_> = states.collect();
         self.0.fetched.reset();
-        self.0.certificate_ends.reset();
+        self.0.certificate_expiry.reset();
         for (fetches, state) in states {
             if fetches {
                 let gauge = self.0.fetched.with_label_values(&[&state.name]);
                 gauge.set(state.fetched.map_or(0, seconds));
             }
-            if let Some(end) = state.certificate_ends {
-                let gauge = self.0.certificate_ends.with_label_values(&[&state.name]);
-                gauge.set(seconds(end));
+            if let Some(expiry) = state.certificate_expires {
+                let gauge = self.0.certificate_expiry.with_label_values(&[&state.name]);
+                gauge.set(seconds(expiry));
             }
         }
     }
 }
 
 /// No value behind these locks is ever half changed, so a panic elsewhere does not matter.
-fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A date in milliseconds since 1970.
-fn millis(date: Timestamp) -> u64 {
+fn unix_millis(date: Timestamp) -> u64 {
     u64::try_from(date.as_millisecond()).unwrap_or(0)
 }

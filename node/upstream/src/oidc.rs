@@ -4,102 +4,114 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_config::upstream::{self, ClientAuthentication, is_protected};
+use castor_config::upstream::{self, UpstreamClientAuthMethod, is_secure_url};
 use castor_oidc::authorization::add_query;
-use castor_oidc::jwk::{Jwk, read_set};
+use castor_oidc::jwk::{Jwk, parse_jwks};
 use castor_oidc::jws::{self, ClaimsSet};
-use castor_oidc::relying_party::{ANY_TENANT, Discovered, Error, Expected, GOOGLE, attributes};
-use castor_oidc::token::challenge;
+use castor_oidc::relying_party::{
+    GOOGLE_ISSUER, ProviderMetadata, TENANT_PLACEHOLDER, TokenValidationError, TokenValidator,
+    flatten_claims,
+};
+use castor_oidc::token::s256_challenge;
 use castor_util::clock;
 use castor_util::percent::encode;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use crate::calls::{Calls, Question};
-use crate::exchange::VERIFIED;
+use crate::cache::{FetchCache, Freshness};
+use crate::exchange::EMAIL_VERIFIED_CLAIMS;
 use crate::exchange::{
-    Cause, Claims, Failure, Hop, Logout, Message, RemoteSession, Request, invalid, is_cancel,
+    BrowserMessage, CallbackMessage, RemoteSession, UpstreamClaims, UpstreamError,
+    UpstreamErrorKind, UpstreamLogout, UpstreamRequest, invalid, is_cancellation,
 };
-use crate::fetched::{Fetched, Need};
-use crate::provider::{Provider, optional_call, secret};
+use crate::http_client::{IdpHttpRequest, UpstreamContext};
+use crate::provider::{UpstreamProvider, optional_call, read_secret};
 
 /// Longest id token that a session keeps for its sign-out, in bytes. Each node has it in memory, and an address must hold it.
-const HINT_MAX: usize = 3 << 10;
+const MAX_ID_TOKEN_HINT_BYTES: usize = 3 << 10;
 
-pub(crate) struct Oidc {
-    settings: upstream::Oidc,
+pub(crate) struct OidcUpstream {
+    settings: upstream::OidcUpstreamConfig,
     secret: Zeroizing<String>,
-    pub(crate) published: Fetched<Published>,
+    pub(crate) metadata: FetchCache<OidcMetadata>,
 }
 
 /// What the provider publishes.
-pub(crate) struct Published {
-    document: Discovered,
+pub(crate) struct OidcMetadata {
+    document: ProviderMetadata,
     keys: Vec<Jwk>,
 }
 
 /// The nonce of a request. It tells nothing about the verifier.
-fn nonce(request: &Request) -> String {
-    challenge(&format!("nonce {}", request.secret))
+fn nonce(request: &UpstreamRequest) -> String {
+    s256_challenge(&format!("nonce {}", request.secret))
 }
 
 /// The code in an answer of OAuth 2.
-pub(crate) fn code<'a>(message: &Message<'a>) -> Result<&'a str, Failure> {
-    let Some(error) = message.one("error") else {
+pub(crate) fn authorization_code<'a>(
+    message: &CallbackMessage<'a>,
+) -> Result<&'a str, UpstreamError> {
+    let Some(error) = message.single("error") else {
         return message
-            .one("code")
+            .single("code")
             .ok_or_else(|| invalid("the response has no code"));
     };
-    let words = message.one("error_description").unwrap_or(error);
+    let description = message.single("error_description").unwrap_or(error);
     let cause = match error {
-        "unmet_authentication_requirements" => Cause::Context,
+        "unmet_authentication_requirements" => UpstreamErrorKind::ContextUnsupported,
         // Keycloak: the tab has waited too long, and a new request succeeds.
-        "temporarily_unavailable" if words == "authentication_expired" => Cause::Lost,
-        "temporarily_unavailable" | "server_error" => Cause::Silent,
-        // Providers say the same of somebody whom they do not admit, but with a reason.
-        "access_denied" if words == error => Cause::Cancelled,
-        _ if [error, words]
-            .into_iter()
-            .chain(message.one("error_subcode"))
-            .any(is_cancel) =>
-        {
-            Cause::Cancelled
+        "temporarily_unavailable" if description == "authentication_expired" => {
+            UpstreamErrorKind::StateLost
         }
-        _ => Cause::Refused,
+        "temporarily_unavailable" | "server_error" => UpstreamErrorKind::Unreachable,
+        // Providers say the same of somebody whom they do not admit, but with a reason.
+        "access_denied" if description == error => UpstreamErrorKind::Cancelled,
+        _ if [error, description]
+            .into_iter()
+            .chain(message.single("error_subcode"))
+            .any(is_cancellation) =>
+        {
+            UpstreamErrorKind::Cancelled
+        }
+        _ => UpstreamErrorKind::Refused,
     };
-    let failure = cause.because(format!("the IdP returned {error}: {words}"));
-    Err(failure.showing(words))
+    let failure = cause.with_detail(format!("the IdP returned {error}: {description}"));
+    Err(failure.with_display_text(description))
 }
 
-impl Oidc {
-    pub(crate) fn open(settings: &upstream::Oidc) -> Result<Self, String> {
+impl OidcUpstream {
+    pub(crate) fn load(settings: &upstream::OidcUpstreamConfig) -> Result<Self, String> {
         Ok(Self {
             settings: settings.clone(),
-            secret: secret("oidc.client_secret_file", &settings.client_secret_file)?,
-            published: Fetched::default(),
+            secret: read_secret("oidc.client_secret_file", &settings.client_secret_file)?,
+            metadata: FetchCache::default(),
         })
     }
 
-    fn question<'a>(&'a self, url: &'a str) -> Question<'a> {
-        Question {
+    fn http_request<'a>(&'a self, url: &'a str) -> IdpHttpRequest<'a> {
+        IdpHttpRequest {
             url,
-            configured: &self.settings.issuer,
-            ..Question::default()
+            configured_url: &self.settings.issuer,
+            ..IdpHttpRequest::default()
         }
     }
 
-    async fn published(&self, calls: &Calls<'_>, need: Need) -> Result<Arc<Published>, Failure> {
-        self.published
-            .get((need, calls.now), self.fetch(calls))
+    async fn metadata(
+        &self,
+        context: &UpstreamContext<'_>,
+        freshness: Freshness,
+    ) -> Result<Arc<OidcMetadata>, UpstreamError> {
+        self.metadata
+            .get((freshness, context.now), self.fetch(context))
             .await
     }
 
-    pub(crate) async fn refresh(&self, calls: &Calls<'_>) {
+    pub(crate) async fn refresh(&self, context: &UpstreamContext<'_>) {
         // The failure is kept for operators.
-        let _ = self.published(calls, Need::Current).await;
+        let _ = self.metadata(context, Freshness::Current).await;
     }
 
-    async fn fetch(&self, calls: &Calls<'_>) -> Result<Published, Failure> {
+    async fn fetch(&self, context: &UpstreamContext<'_>) -> Result<OidcMetadata, UpstreamError> {
         let issuer = self.settings.issuer.trim_end_matches('/');
         let (key, url) = match &self.settings.discovery_url {
             Some(url) => ("discovery_url", url.clone()),
@@ -108,57 +120,59 @@ impl Oidc {
                 format!("{issuer}/.well-known/openid-configuration"),
             ),
         };
-        let question = Question {
-            configured: &url,
-            ..self.question(&url)
+        let http_request = IdpHttpRequest {
+            configured_url: &url,
+            ..self.http_request(&url)
         };
-        let document: Discovered = calls.json(&format!("oidc.{key}: {url}"), question).await?;
-        if !document.is_of(issuer) {
-            let says = format!(
+        let document: ProviderMetadata = context
+            .fetch_json(&format!("oidc.{key}: {url}"), http_request)
+            .await?;
+        if !document.matches_issuer(issuer) {
+            let detail = format!(
                 "oidc.issuer: the IdP reports the issuer {}; use that value if it is the right IdP",
                 document.issuer
             );
-            return Err(invalid(says));
+            return Err(invalid(detail));
         }
-        if document.issuer.contains(ANY_TENANT) && self.settings.tenants.is_empty() {
+        if document.issuer.contains(TENANT_PLACEHOLDER) && self.settings.tenants.is_empty() {
             return Err(invalid(
                 "oidc.tenants: anyone can create a tenant at this issuer; list the allowed tenant \
                  ids",
             ));
         }
-        if let Some(url) = document.addresses().find(|url| !is_protected(url)) {
-            let says = format!("the discovery document has a URL without https: {url}");
-            return Err(invalid(says));
+        if let Some(url) = document.endpoints().find(|url| !is_secure_url(url)) {
+            let detail = format!("the discovery document has a URL without https: {url}");
+            return Err(invalid(detail));
         }
-        let keys = calls.text("its keys", self.question(&document.jwks_uri));
-        let keys = read_set(&keys.await?).map_err(invalid)?;
-        Ok(Published { document, keys })
+        let keys = context.fetch_text("its keys", self.http_request(&document.jwks_uri));
+        let keys = parse_jwks(&keys.await?).map_err(invalid)?;
+        Ok(OidcMetadata { document, keys })
     }
 
-    pub(crate) async fn ask(
+    pub(crate) async fn start_login(
         &self,
-        provider: &Provider,
-        calls: &Calls<'_>,
-        request: &Request,
-    ) -> Result<Hop, Failure> {
-        let published = self.published(calls, Need::Any).await?;
+        provider: &UpstreamProvider,
+        context: &UpstreamContext<'_>,
+        request: &UpstreamRequest,
+    ) -> Result<BrowserMessage, UpstreamError> {
+        let metadata = self.metadata(context, Freshness::Any).await?;
         let mut fields = vec![
             ("response_type", "code".to_owned()),
             ("client_id", self.settings.client_id.clone()),
-            ("redirect_uri", provider.return_url(calls.base)),
+            ("redirect_uri", provider.return_url(context.base_url)),
             ("scope", self.settings.scope.clone()),
             ("state", request.state.clone()),
             ("nonce", nonce(request)),
-            ("code_challenge", challenge(&request.secret)),
+            ("code_challenge", s256_challenge(&request.secret)),
             ("code_challenge_method", "S256".to_owned()),
         ];
         if request.force {
             fields.extend([("prompt", "login".to_owned()), ("max_age", "0".to_owned())]);
         } else if request.other_account {
             // Most others ignore `select_account`.
-            let issuer = &published.document.issuer;
+            let issuer = &metadata.document.issuer;
             let has_chooser =
-                issuer == GOOGLE || issuer.starts_with("https://login.microsoftonline.com/");
+                issuer == GOOGLE_ISSUER || issuer.starts_with("https://login.microsoftonline.com/");
             fields.push((
                 "prompt",
                 if has_chooser {
@@ -172,57 +186,62 @@ impl Oidc {
         if !request.contexts.is_empty() {
             fields.push(("acr_values", request.contexts.join(" ")));
         }
-        let mut url = add_query(&published.document.authorization_endpoint, &fields);
+        let mut url = add_query(&metadata.document.authorization_endpoint, &fields);
         for (name, value) in &self.settings.parameters {
-            if fields.iter().all(|(own, _)| own != name) {
+            if fields.iter().all(|(key, _)| key != name) {
                 url.extend(["&", &encode(name), "=", &encode(value)]);
             }
         }
         Ok(url.into())
     }
 
-    pub(crate) async fn accept(
+    pub(crate) async fn verify_response(
         &self,
-        provider: &Provider,
-        calls: &Calls<'_>,
-        request: &Request,
-        message: &Message<'_>,
-    ) -> Result<Claims, Failure> {
-        let began = clock::timer_now();
-        let published = self.published(calls, Need::Any).await?;
-        let document = &published.document;
+        provider: &UpstreamProvider,
+        context: &UpstreamContext<'_>,
+        request: &UpstreamRequest,
+        message: &CallbackMessage<'_>,
+    ) -> Result<UpstreamClaims, UpstreamError> {
+        let started = clock::timer_now();
+        let metadata = self.metadata(context, Freshness::Any).await?;
+        let document = &metadata.document;
         // Otherwise this provider would get the code of another one.
-        let is_own = match message.one("iss") {
-            Some(issuer) => issuer == document.issuer || document.issuer.contains(ANY_TENANT),
+        let issuer_matches = match message.single("iss") {
+            Some(issuer) => {
+                issuer == document.issuer || document.issuer.contains(TENANT_PLACEHOLDER)
+            }
             None => {
-                !message.has(&["iss"]) && !document.authorization_response_iss_parameter_supported
+                !message.has_any(&["iss"])
+                    && !document.authorization_response_iss_parameter_supported
             }
         };
-        let code = code(message)?;
-        if !is_own {
+        let code = authorization_code(message)?;
+        if !issuer_matches {
             return Err(invalid("the response has a different issuer, or none"));
         }
-        let redirect_uri = provider.return_url(calls.base);
+        let redirect_uri = provider.return_url(context.base_url);
         let tokens = self
-            .redeem(calls, document, [code, &redirect_uri, &request.secret])
+            .redeem_code(context, document, [code, &redirect_uri, &request.secret])
             .await?;
         let token = |name| tokens.get(name).and_then(Value::as_str);
         let id_token = token("id_token").ok_or_else(|| invalid("the IdP returned no ID token"))?;
         let nonce = nonce(request);
-        let check = |expected: &Expected<'_>| expected.id_token(id_token, Some(&nonce));
-        let signed = self.verified(provider, calls, check).await?;
-        let text = |name| signed.text(name).map_err(invalid);
+        let check =
+            |expected: &TokenValidator<'_>| expected.verify_id_token(id_token, Some(&nonce));
+        let verified = self.verify_token(provider, context, check).await?;
+        let text = |name| verified.string(name).map_err(invalid);
         let subject = text("sub")?.unwrap_or_default();
-        let mut claims = Claims {
-            attributes: attributes(signed.all()),
+        let mut claims = UpstreamClaims {
+            attributes: flatten_claims(verified.as_map()),
             context: text("acr")?.map(str::to_owned),
-            proved_at: signed.time("auth_time").map_err(invalid)?,
+            authenticated_at: verified.timestamp("auth_time").map_err(invalid)?,
             session: RemoteSession {
-                hint: Some(id_token.to_owned()).filter(|token| token.len() <= HINT_MAX),
+                hint: Some(id_token.to_owned())
+                    .filter(|token| token.len() <= MAX_ID_TOKEN_HINT_BYTES),
                 ..RemoteSession::default()
             },
             aliases: vec![provider.alias(&["sub", subject])],
-            ..Claims::default()
+            ..UpstreamClaims::default()
         };
         let session = text("sid")?.map(|sid| provider.alias(&["sid", sid]));
         claims.aliases.extend(session);
@@ -230,28 +249,32 @@ impl Oidc {
             .userinfo_endpoint
             .as_ref()
             .zip(token("access_token"))
-            && lacks(provider, &claims)
+            && needs_userinfo(provider, &claims)
         {
-            match optional_call(began, self.fetch_userinfo(provider, calls, url, token)).await {
-                Ok(more) => add_userinfo(&mut claims, &more, subject)?,
-                Err(failure) => provider.do_without(&mut claims, failure)?,
+            match optional_call(started, self.fetch_userinfo(provider, context, url, token)).await {
+                Ok(userinfo) => add_userinfo(&mut claims, &userinfo, subject)?,
+                Err(failure) => provider.tolerate_failure(&mut claims, failure)?,
             }
         }
         claims.is_mail_unverified = !is_mail_verified(&claims);
         // A private account at Google can have any verified address.
-        let is_of_domain = || claims.values("hd").iter().any(|it| provider.has_domain(it));
-        if document.issuer == GOOGLE && !provider.settings.domains.is_empty() && !is_of_domain() {
-            return Err(Cause::NotAllowed.because("domains: the claim hd is not a listed domain"));
+        let is_allowed_domain = || claims.values("hd").iter().any(|hd| provider.has_domain(hd));
+        if document.issuer == GOOGLE_ISSUER
+            && !provider.settings.domains.is_empty()
+            && !is_allowed_domain()
+        {
+            return Err(UpstreamErrorKind::NotAllowed
+                .with_detail("domains: the claim hd is not a listed domain"));
         }
         Ok(claims)
     }
 
-    async fn redeem(
+    async fn redeem_code(
         &self,
-        calls: &Calls<'_>,
-        document: &Discovered,
+        context: &UpstreamContext<'_>,
+        document: &ProviderMetadata,
         [code, redirect_uri, verifier]: [&str; 3],
-    ) -> Result<Map<String, Value>, Failure> {
+    ) -> Result<Map<String, Value>, UpstreamError> {
         let mut form = vec![
             ("grant_type", "authorization_code"),
             ("code", code),
@@ -262,8 +285,8 @@ impl Oidc {
         let methods = &document.token_endpoint_auth_methods_supported;
         // Providers decode the header in different ways, so the form is better wherever it is allowed.
         let is_posted = match self.settings.client_authentication {
-            Some(method) => method == ClientAuthentication::Post,
-            None => methods.iter().any(|one| one == "client_secret_post"),
+            Some(method) => method == UpstreamClientAuthMethod::Post,
+            None => methods.iter().any(|method| method == "client_secret_post"),
         };
         let basic = if is_posted {
             form.extend([("client_id", id), ("client_secret", &self.secret)]);
@@ -272,33 +295,35 @@ impl Oidc {
             let pair = Zeroizing::new(format!("{}:{}", encode(id), encode(&self.secret)));
             Some(Zeroizing::new(format!("Basic {}", STANDARD.encode(&pair))))
         };
-        let question = Question {
+        let http_request = IdpHttpRequest {
             form: &form,
             authorization: basic.as_ref().map(|text| text.as_str()),
-            ..self.question(&document.token_endpoint)
+            ..self.http_request(&document.token_endpoint)
         };
-        calls.tokens(question).await
+        context.request_tokens(http_request).await
     }
 
     async fn fetch_userinfo(
         &self,
-        provider: &Provider,
-        calls: &Calls<'_>,
+        provider: &UpstreamProvider,
+        context: &UpstreamContext<'_>,
         url: &str,
         token: &str,
-    ) -> Result<Map<String, Value>, Failure> {
+    ) -> Result<Map<String, Value>, UpstreamError> {
         let bearer = Zeroizing::new(format!("Bearer {token}"));
-        let question = Question {
+        let http_request = IdpHttpRequest {
             authorization: Some(&bearer),
             accept: Some("application/json, application/jwt"),
-            ..self.question(url)
+            ..self.http_request(url)
         };
-        let text = calls.text("userinfo", question).await?;
+        let text = context.fetch_text("userinfo", http_request).await?;
         if text.trim().starts_with("ey") {
             let signed = self
-                .verified(provider, calls, |expected| expected.userinfo(text.trim()))
+                .verify_token(provider, context, |expected| {
+                    expected.verify_userinfo(text.trim())
+                })
                 .await?;
-            return Ok(signed.all().clone());
+            return Ok(signed.as_map().clone());
         }
         // The parser's message could repeat a claim.
         serde_json::from_str(&text)
@@ -306,61 +331,66 @@ impl Oidc {
     }
 
     /// Runs a check of a token, and once more with newer keys if it names an unknown one.
-    async fn verified(
+    async fn verify_token(
         &self,
-        provider: &Provider,
-        calls: &Calls<'_>,
-        check: impl Fn(&Expected<'_>) -> Result<ClaimsSet, Error>,
-    ) -> Result<ClaimsSet, Failure> {
-        let with = |published: Arc<Published>| {
-            check(&Expected {
-                issuer: &published.document.issuer,
+        provider: &UpstreamProvider,
+        context: &UpstreamContext<'_>,
+        check: impl Fn(&TokenValidator<'_>) -> Result<ClaimsSet, TokenValidationError>,
+    ) -> Result<ClaimsSet, UpstreamError> {
+        let verify = |metadata: Arc<OidcMetadata>| {
+            check(&TokenValidator {
+                issuer: &metadata.document.issuer,
                 tenants: &self.settings.tenants,
                 client_id: &self.settings.client_id,
-                keys: &published.keys,
-                now: calls.now,
+                keys: &metadata.keys,
+                now: context.now,
                 skew: provider.skew(),
             })
         };
-        let checked = match with(self.published(calls, Need::Any).await?) {
-            Err(Error::Token(jws::Error::UnknownKey | jws::Error::Signature)) => {
-                with(self.published(calls, Need::Newer).await?)
-            }
-            checked => checked,
+        let result = match verify(self.metadata(context, Freshness::Any).await?) {
+            Err(TokenValidationError::Token(
+                jws::JwsError::UnknownKey | jws::JwsError::InvalidSignature,
+            )) => verify(self.metadata(context, Freshness::Newer).await?),
+            result => result,
         };
-        checked.map_err(|error| match error {
-            Error::Tenant => Cause::NotAllowed.because(format!("oidc.tenants: {error}")),
+        result.map_err(|error| match error {
+            TokenValidationError::WrongTenant => {
+                UpstreamErrorKind::NotAllowed.with_detail(format!("oidc.tenants: {error}"))
+            }
             _ => invalid(error),
         })
     }
 
-    pub(crate) async fn sign_out(
+    pub(crate) async fn start_logout(
         &self,
-        provider: &Provider,
-        calls: &Calls<'_>,
+        provider: &UpstreamProvider,
+        context: &UpstreamContext<'_>,
         session: &RemoteSession,
-    ) -> Result<Option<Hop>, Failure> {
-        let published = self.published(calls, Need::Any).await?;
+    ) -> Result<Option<BrowserMessage>, UpstreamError> {
+        let metadata = self.metadata(context, Freshness::Any).await?;
         let mut fields = vec![
             ("client_id", self.settings.client_id.clone()),
-            ("post_logout_redirect_uri", provider.logout_url(calls.base)),
+            (
+                "post_logout_redirect_uri",
+                provider.logout_url(context.base_url),
+            ),
         ];
         fields.extend(session.hint.clone().map(|token| ("id_token_hint", token)));
-        let endpoint = published.document.end_session_endpoint.as_ref();
+        let endpoint = metadata.document.end_session_endpoint.as_ref();
         Ok(endpoint.map(|url| add_query(url, &fields).into()))
     }
 
-    pub(crate) async fn logout(
+    pub(crate) async fn handle_logout_request(
         &self,
-        provider: &Provider,
-        calls: &Calls<'_>,
-        message: &Message<'_>,
-    ) -> Result<Logout, Failure> {
-        let alias = match (message.one("logout_token"), message.one("sid")) {
+        provider: &UpstreamProvider,
+        context: &UpstreamContext<'_>,
+        message: &CallbackMessage<'_>,
+    ) -> Result<UpstreamLogout, UpstreamError> {
+        let alias = match (message.single("logout_token"), message.single("sid")) {
             (Some(token), _) => {
-                let check = |expected: &Expected<'_>| expected.logout_token(token);
-                let claims = self.verified(provider, calls, check).await?;
-                let text = |name| claims.text(name).map_err(invalid);
+                let check = |expected: &TokenValidator<'_>| expected.verify_logout_token(token);
+                let claims = self.verify_token(provider, context, check).await?;
+                let text = |name| claims.string(name).map_err(invalid);
                 match text("sid")? {
                     Some(sid) => provider.alias(&["sid", sid]),
                     None => provider.alias(&["sub", text("sub")?.unwrap_or_default()]),
@@ -370,43 +400,45 @@ impl Oidc {
             (None, Some(sid)) => provider.alias(&["sid", sid]),
             (None, None) => return Err(invalid("the request names no session")),
         };
-        Ok(Logout {
+        Ok(UpstreamLogout {
             aliases: vec![alias],
-            answer: None,
+            response: None,
         })
     }
 }
 
 /// Adds the claims of userinfo that the ID token lacks.
 fn add_userinfo(
-    claims: &mut Claims,
-    more: &Map<String, Value>,
+    claims: &mut UpstreamClaims,
+    userinfo: &Map<String, Value>,
     subject: &str,
-) -> Result<(), Failure> {
-    if more.get("sub").and_then(Value::as_str) != Some(subject) {
+) -> Result<(), UpstreamError> {
+    if userinfo.get("sub").and_then(Value::as_str) != Some(subject) {
         return Err(invalid("userinfo is for another user"));
     }
-    let mut more = attributes(more);
+    let mut userinfo = flatten_claims(userinfo);
     // What it has verified is its own address, which may not be that of the token.
-    let mail = more.iter().find(|(name, _)| name == "email");
-    let own = claims.values("email");
-    if !own.is_empty() && mail.is_none_or(|(_, values)| values != own) {
-        more.retain(|(name, _)| !VERIFIED.contains(&name.as_str()));
+    let email = userinfo.iter().find(|(name, _)| name == "email");
+    let token_email = claims.values("email");
+    if !token_email.is_empty() && email.is_none_or(|(_, values)| values != token_email) {
+        userinfo.retain(|(name, _)| !EMAIL_VERIFIED_CLAIMS.contains(&name.as_str()));
     }
-    more.retain(|(name, _)| claims.values(name).is_empty());
-    claims.attributes.extend(more);
+    userinfo.retain(|(name, _)| claims.values(name).is_empty());
+    claims.attributes.extend(userinfo);
     Ok(())
 }
 
-fn is_mail_verified(claims: &Claims) -> bool {
-    let mut flags = VERIFIED.iter().flat_map(|name| claims.values(name));
-    !claims.denies_mail() && flags.any(|flag| flag == "true" || flag == "1")
+fn is_mail_verified(claims: &UpstreamClaims) -> bool {
+    let mut flags = EMAIL_VERIFIED_CLAIMS
+        .iter()
+        .flat_map(|name| claims.values(name));
+    !claims.marks_email_unverified() && flags.any(|flag| flag == "true" || flag == "1")
 }
 
 /// Whether the table names a claim that is not there.
-fn lacks(provider: &Provider, claims: &Claims) -> bool {
+fn needs_userinfo(provider: &UpstreamProvider, claims: &UpstreamClaims) -> bool {
     let is_missing = |name: &&str| claims.values(name).is_empty();
-    provider.named().iter().any(is_missing)
+    provider.referenced_claims().iter().any(is_missing)
         || provider.has_hosted_domains() && is_missing(&"hd")
-        || provider.settings.names_by_mail() && VERIFIED.iter().all(is_missing)
+        || provider.settings.identifies_by_email() && EMAIL_VERIFIED_CLAIMS.iter().all(is_missing)
 }

@@ -8,26 +8,27 @@ use std::time::Duration;
 
 use castor_api::upstream::UpstreamState;
 use castor_config::source::read_bounded;
-use castor_config::upstream::{Protocol, ReturnBy, Upstream};
-use castor_saml::metadata::IdentityProvider;
+use castor_config::upstream::{CallbackUrlStyle, UpstreamConfig, UpstreamProtocolConfig};
+use castor_saml::metadata::LocalIdpMetadata;
 use castor_util::boxed;
 use castor_util::percent::encode;
 use jiff::{SignedDuration, Timestamp};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use crate::calls::Calls;
-use crate::cas::Cas;
-use crate::exchange::VERIFIED;
+use crate::cache::timeout_error;
+use crate::cas::CasUpstream;
+use crate::exchange::EMAIL_VERIFIED_CLAIMS;
 use crate::exchange::{
-    Cause, Claims, Failure, Hop, Logout, Message, RemoteSession, Request, invalid,
+    BrowserMessage, CallbackMessage, RemoteSession, UpstreamClaims, UpstreamError,
+    UpstreamErrorKind, UpstreamLogout, UpstreamRequest, invalid,
 };
-use crate::fetched::unfinished;
-use crate::github::GitHub;
-use crate::header::Header;
-use crate::oidc::Oidc;
-use crate::saml::Saml;
-use crate::{locked, millis};
+use crate::github::GitHubUpstream;
+use crate::header::HeaderUpstream;
+use crate::http_client::UpstreamContext;
+use crate::oidc::OidcUpstream;
+use crate::saml::SamlUpstream;
+use crate::{lock, unix_millis};
 
 /// The parameter that names a provider.
 pub const NAME_PARAMETER: &str = "client_name";
@@ -35,90 +36,102 @@ pub const NAME_PARAMETER: &str = "client_name";
 pub const LOGOUT_PARAMETER: &str = "logoutendpoint";
 
 /// How long somebody waits for a provider, for all calls of one request together.
-const PATIENCE: Duration = Duration::from_secs(4);
+const IDP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A provider whose files have been read.
-pub struct Provider {
+pub struct UpstreamProvider {
     /// Its table in the configuration.
-    pub settings: Upstream,
+    pub settings: UpstreamConfig,
     pub(crate) pattern: Option<regex::Regex>,
-    speaker: Speaker,
+    client: ProtocolClient,
     /// Of the contents of its files.
     digest: blake3::Hash,
-    last: Mutex<Last>,
+    last_results: Mutex<LastResults>,
 }
 
-enum Speaker {
-    Oidc(Box<Oidc>),
-    GitHub(GitHub),
-    Saml(Box<Saml>),
-    Cas(Cas),
-    Header(Header),
+enum ProtocolClient {
+    Oidc(Box<OidcUpstream>),
+    GitHub(GitHubUpstream),
+    Saml(Box<SamlUpstream>),
+    Cas(CasUpstream),
+    Header(HeaderUpstream),
 }
 
 #[derive(Default)]
-struct Last {
+struct LastResults {
     success: Option<u64>,
     error: Option<(u64, String)>,
 }
 
-impl fmt::Debug for Provider {
+impl fmt::Debug for UpstreamProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Provider({})", self.name())
+        write!(f, "UpstreamProvider({})", self.name())
     }
 }
 
 /// Reads the file of a secret, which `key` names.
-pub(crate) fn secret(key: &str, path: &Path) -> Result<Zeroizing<String>, String> {
-    let wrong = |says: &dyn fmt::Display| format!("{key}: {}: {says}", path.display());
-    let text = Zeroizing::new(read_bounded(path).map_err(|error| wrong(&error))?);
+pub(crate) fn read_secret(setting: &str, path: &Path) -> Result<Zeroizing<String>, String> {
+    let describe = |detail: &dyn fmt::Display| format!("{setting}: {}: {detail}", path.display());
+    let text = Zeroizing::new(read_bounded(path).map_err(|error| describe(&error))?);
     match text.trim() {
-        "" => Err(wrong(&"the file is empty")),
+        "" => Err(describe(&"the file is empty")),
         secret => Ok(secret.to_owned().into()),
     }
 }
 
-/// Runs the last call of a login that began at `began`. It gives up before [`in_time`] does, so the login can go on without it.
+/// Runs the last call of a login that began at `began`. It gives up before [`with_timeout`] does, so the login can go on without it.
 pub(crate) async fn optional_call<T>(
-    began: Instant,
-    call: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
+    started: Instant,
+    call: impl Future<Output = Result<T, UpstreamError>>,
+) -> Result<T, UpstreamError> {
     const MARGIN: Duration = Duration::from_millis(500);
-    let done = tokio::time::timeout_at(began + PATIENCE.saturating_sub(MARGIN), call).await;
-    done.unwrap_or_else(|_| Err(unfinished()))
+    let result = tokio::time::timeout_at(started + IDP_TIMEOUT.saturating_sub(MARGIN), call).await;
+    result.unwrap_or_else(|_| Err(timeout_error()))
 }
 
-async fn in_time<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let done = tokio::time::timeout(PATIENCE, work).await;
-    done.unwrap_or_else(|_| Err(unfinished()))
+async fn with_timeout<T>(
+    future: impl Future<Output = Result<T, UpstreamError>>,
+) -> Result<T, UpstreamError> {
+    let result = tokio::time::timeout(IDP_TIMEOUT, future).await;
+    result.unwrap_or_else(|_| Err(timeout_error()))
 }
 
-impl Provider {
-    pub(crate) fn open(settings: &Upstream) -> Result<Self, String> {
-        let wrong = |says: String| format!("authn.upstream ({}): {says}", settings.name);
+impl UpstreamProvider {
+    pub(crate) fn load(settings: &UpstreamConfig) -> Result<Self, String> {
+        let describe = |detail: String| format!("authn.upstream ({}): {detail}", settings.name);
         let mut digest = blake3::Hasher::new();
         for file in settings.files() {
             let bytes = Zeroizing::new(std::fs::read(file).unwrap_or_default());
             digest.update(blake3::hash(&bytes).as_bytes());
         }
-        let speaker = match settings.protocol() {
-            Some(Protocol::Oidc(own)) => Oidc::open(own).map(|it| Speaker::Oidc(Box::new(it))),
-            Some(Protocol::GitHub(own)) => GitHub::open(own).map(Speaker::GitHub),
-            Some(Protocol::Saml(own)) => Saml::open(own).map(|it| Speaker::Saml(Box::new(it))),
-            Some(Protocol::Cas(own)) => Ok(Speaker::Cas(Cas(own.clone()))),
-            Some(Protocol::Header(own)) => Header::open(own).map(Speaker::Header),
+        let client = match settings.protocol() {
+            Some(UpstreamProtocolConfig::Oidc(config)) => {
+                OidcUpstream::load(config).map(|client| ProtocolClient::Oidc(Box::new(client)))
+            }
+            Some(UpstreamProtocolConfig::GitHub(config)) => {
+                GitHubUpstream::load(config).map(ProtocolClient::GitHub)
+            }
+            Some(UpstreamProtocolConfig::Saml(config)) => {
+                SamlUpstream::load(config).map(|client| ProtocolClient::Saml(Box::new(client)))
+            }
+            Some(UpstreamProtocolConfig::Cas(config)) => {
+                Ok(ProtocolClient::Cas(CasUpstream(config.clone())))
+            }
+            Some(UpstreamProtocolConfig::Header(config)) => {
+                HeaderUpstream::load(config).map(ProtocolClient::Header)
+            }
             None => Err("has no protocol".to_owned()),
         };
         Ok(Self {
             settings: settings.clone(),
-            pattern: settings.pattern().map_err(wrong)?,
-            speaker: speaker.map_err(wrong)?,
+            pattern: settings.compile_user_pattern().map_err(describe)?,
+            client: client.map_err(describe)?,
             digest: digest.finalize(),
-            last: Mutex::default(),
+            last_results: Mutex::default(),
         })
     }
 
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_config(&self, other: &Self) -> bool {
         self.settings == other.settings && self.digest == other.digest
     }
 
@@ -128,51 +141,63 @@ impl Provider {
     }
 
     /// Whether it can make people prove anew who they are.
-    pub fn can_force(&self) -> bool {
+    pub fn can_force_authn(&self) -> bool {
         self.settings.counts_as_fresh
-            || !matches!(self.speaker, Speaker::GitHub(_) | Speaker::Header(_))
+            || !matches!(
+                self.client,
+                ProtocolClient::GitHub(_) | ProtocolClient::Header(_)
+            )
     }
 
     /// Whether people have a session there, which outlasts a sign-out here.
     pub fn has_sessions(&self) -> bool {
-        !matches!(self.speaker, Speaker::Header(_))
+        !matches!(self.client, ProtocolClient::Header(_))
     }
 
     /// Whether it can be asked for a way of signing in.
-    pub(crate) fn takes_demands(&self) -> bool {
-        let can = matches!(self.speaker, Speaker::Oidc(_) | Speaker::Saml(_));
-        can && self.settings.factors_in.is_none()
+    pub(crate) fn supports_authn_contexts(&self) -> bool {
+        let is_supported = matches!(
+            self.client,
+            ProtocolClient::Oidc(_) | ProtocolClient::Saml(_)
+        );
+        is_supported && self.settings.factors_in.is_none()
     }
 
     /// The address to which it sends people back; `base` is `http.public_url`.
-    pub fn return_url(&self, base: &str) -> String {
-        self.return_url_by(base, self.settings.returns_by())
+    pub fn return_url(&self, base_url: &str) -> String {
+        self.return_url_in_style(base_url, self.settings.callback_style())
     }
 
-    pub(crate) fn return_url_by(&self, base: &str, form: ReturnBy) -> String {
+    pub(crate) fn return_url_in_style(&self, base_url: &str, style: CallbackUrlStyle) -> String {
         let name = encode(self.name());
-        match form {
-            ReturnBy::Path => format!("{base}/login/{name}"),
+        match style {
+            CallbackUrlStyle::Path => format!("{base_url}/login/{name}"),
             // As Apereo CAS has registered it.
-            ReturnBy::Query => {
-                format!("{base}/login?{NAME_PARAMETER}={}", name.replace("%20", "+"))
+            CallbackUrlStyle::Query => {
+                format!(
+                    "{base_url}/login?{NAME_PARAMETER}={}",
+                    name.replace("%20", "+")
+                )
             }
         }
     }
 
     /// The address for everything about signing out.
-    pub fn logout_url(&self, base: &str) -> String {
-        let url = self.return_url(base);
+    pub fn logout_url(&self, base_url: &str) -> String {
+        let url = self.return_url(base_url);
         let separator = if url.contains('?') { '&' } else { '?' };
         format!("{url}{separator}{LOGOUT_PARAMETER}=true")
     }
 
     pub(crate) fn skew(&self) -> SignedDuration {
-        self.settings.skew().try_into().unwrap_or_default()
+        self.settings
+            .allowed_clock_skew()
+            .try_into()
+            .unwrap_or_default()
     }
 
     /// The attributes that its table names.
-    pub(crate) fn named(&self) -> BTreeSet<&str> {
+    pub(crate) fn referenced_claims(&self) -> BTreeSet<&str> {
         let settings = &self.settings;
         let listed = settings.attributes.keys().chain(settings.require.keys());
         let all = listed.chain([&settings.user]).chain(&settings.factors_in);
@@ -180,7 +205,11 @@ impl Provider {
     }
 
     /// Goes on without the claims of a call that failed, unless the user's name or admission depends on them.
-    pub(crate) fn do_without(&self, claims: &mut Claims, failure: Failure) -> Result<(), Failure> {
+    pub(crate) fn tolerate_failure(
+        &self,
+        claims: &mut UpstreamClaims,
+        failure: UpstreamError,
+    ) -> Result<(), UpstreamError> {
         let settings = &self.settings;
         let lacks = |name: &str| claims.values(name).is_empty();
         if settings
@@ -188,7 +217,7 @@ impl Provider {
             .keys()
             .chain([&settings.user])
             .any(|name| lacks(name))
-            || settings.names_by_mail() && VERIFIED.into_iter().all(lacks)
+            || settings.identifies_by_email() && EMAIL_VERIFIED_CLAIMS.into_iter().all(lacks)
         {
             return Err(failure);
         }
@@ -210,27 +239,42 @@ impl Provider {
     /// # Errors
     /// What it publishes cannot be had, or used.
     #[boxed]
-    pub async fn ask(&self, calls: &Calls<'_>, request: &Request) -> Result<Hop, Failure> {
-        match &self.speaker {
-            Speaker::Oidc(oidc) => in_time(oidc.ask(self, calls, request)).await,
-            Speaker::GitHub(github) => Ok(github.ask(self, calls, request)),
-            Speaker::Saml(saml) => in_time(saml.ask(self, calls, request)).await,
-            Speaker::Cas(cas) => Ok(cas.ask(self, calls, request)),
-            Speaker::Header(_) => Ok(self.return_url_with(calls, request).into()),
+    pub async fn start_login(
+        &self,
+        context: &UpstreamContext<'_>,
+        request: &UpstreamRequest,
+    ) -> Result<BrowserMessage, UpstreamError> {
+        match &self.client {
+            ProtocolClient::Oidc(oidc) => {
+                with_timeout(oidc.start_login(self, context, request)).await
+            }
+            ProtocolClient::GitHub(github) => Ok(github.start_login(self, context, request)),
+            ProtocolClient::Saml(saml) => {
+                with_timeout(saml.start_login(self, context, request)).await
+            }
+            ProtocolClient::Cas(cas) => Ok(cas.start_login(self, context, request)),
+            ProtocolClient::Header(_) => Ok(self.return_url_with_state(context, request).into()),
         }
     }
 
     /// The return address with the state in it, for protocols that have no other place for that.
-    pub(crate) fn return_url_with(&self, calls: &Calls<'_>, request: &Request) -> String {
+    pub(crate) fn return_url_with_state(
+        &self,
+        context: &UpstreamContext<'_>,
+        request: &UpstreamRequest,
+    ) -> String {
         let state = [("state", request.state.clone())];
-        castor_oidc::authorization::add_query(&self.return_url(calls.base), &state)
+        castor_oidc::authorization::add_query(&self.return_url(context.base_url), &state)
     }
 
-    /// The [state](Request::state) that an answer names, and the member of a federation. Anybody can write both.
-    pub fn named_in(&self, message: &Message<'_>) -> (Option<String>, Option<String>) {
-        match &self.speaker {
-            Speaker::Saml(saml) => saml.named_in(message),
-            _ => (message.one("state").map(str::to_owned), None),
+    /// The [state](UpstreamRequest::state) that an answer names, and the member of a federation. Anybody can write both.
+    pub fn peek_state_and_entity(
+        &self,
+        message: &CallbackMessage<'_>,
+    ) -> (Option<String>, Option<String>) {
+        match &self.client {
+            ProtocolClient::Saml(saml) => saml.peek_state_and_entity(message),
+            _ => (message.single("state").map(str::to_owned), None),
         }
     }
 
@@ -239,24 +283,32 @@ impl Provider {
     /// # Errors
     /// Nobody is signed in.
     #[boxed]
-    pub async fn accept(
+    pub async fn verify_response(
         &self,
-        calls: &Calls<'_>,
-        request: &Request,
-        message: &Message<'_>,
-    ) -> Result<Claims, Failure> {
-        let mut claims = match &self.speaker {
-            Speaker::Oidc(oidc) => in_time(oidc.accept(self, calls, request, message)).await,
-            Speaker::GitHub(it) => in_time(it.accept(self, calls, request, message)).await,
-            Speaker::Saml(saml) => in_time(saml.accept(self, calls, request, message)).await,
-            Speaker::Cas(cas) => in_time(cas.accept(self, calls, request, message)).await,
-            Speaker::Header(header) => header.accept(self, message),
+        context: &UpstreamContext<'_>,
+        request: &UpstreamRequest,
+        message: &CallbackMessage<'_>,
+    ) -> Result<UpstreamClaims, UpstreamError> {
+        let mut claims = match &self.client {
+            ProtocolClient::Oidc(oidc) => {
+                with_timeout(oidc.verify_response(self, context, request, message)).await
+            }
+            ProtocolClient::GitHub(client) => {
+                with_timeout(client.verify_response(self, context, request, message)).await
+            }
+            ProtocolClient::Saml(saml) => {
+                with_timeout(saml.verify_response(self, context, request, message)).await
+            }
+            ProtocolClient::Cas(cas) => {
+                with_timeout(cas.verify_response(self, context, request, message)).await
+            }
+            ProtocolClient::Header(header) => header.verify_response(self, message),
         }?;
-        claims.proved_at = claims
-            .proved_at
-            .or(self.settings.counts_as_fresh.then_some(calls.now));
+        claims.authenticated_at = claims
+            .authenticated_at
+            .or(self.settings.counts_as_fresh.then_some(context.now));
         match request.force && !self.is_fresh(request, &claims) {
-            true => Err(Cause::NotFresh.because(
+            true => Err(UpstreamErrorKind::NotFresh.with_detail(
                 "the IdP was asked to reauthenticate the user, but its response has an older \
                  authentication time, or none; see counts_as_fresh",
             )),
@@ -265,8 +317,8 @@ impl Provider {
     }
 
     /// Whether the person has proved who they are since the request began.
-    pub fn is_fresh(&self, request: &Request, claims: &Claims) -> bool {
-        let began = castor_util::clock::timestamp(request.began);
+    pub fn is_fresh(&self, request: &UpstreamRequest, claims: &UpstreamClaims) -> bool {
+        let started = castor_util::clock::timestamp(request.started_at);
         // Providers give whole seconds. One that was not asked for a new sign-in gets no benefit of the doubt.
         let skew = if request.force {
             self.skew()
@@ -274,29 +326,33 @@ impl Provider {
             SignedDuration::ZERO
         };
         let margin = skew + SignedDuration::from_secs(1);
-        let proved = claims.proved_at;
-        proved.is_some_and(|proved| began.duration_since(proved) <= margin)
+        let auth_time = claims.authenticated_at;
+        auth_time.is_some_and(|auth_time| started.duration_since(auth_time) <= margin)
     }
 
     /// Where the browser signs out at the provider; `None` if that has no such address, or does not answer. `id` is random.
     #[boxed]
-    pub async fn sign_out(
+    pub async fn start_logout(
         &self,
-        calls: &Calls<'_>,
+        context: &UpstreamContext<'_>,
         session: &RemoteSession,
         id: &str,
-    ) -> Option<Hop> {
-        let hop = match &self.speaker {
-            Speaker::Oidc(oidc) => in_time(oidc.sign_out(self, calls, session)).await,
-            Speaker::Saml(saml) => in_time(saml.sign_out(self, calls, session, id)).await,
-            Speaker::Cas(cas) => Ok(Some(cas.sign_out(self, calls))),
-            Speaker::GitHub(_) | Speaker::Header(_) => Ok(None),
+    ) -> Option<BrowserMessage> {
+        let message = match &self.client {
+            ProtocolClient::Oidc(oidc) => {
+                with_timeout(oidc.start_logout(self, context, session)).await
+            }
+            ProtocolClient::Saml(saml) => {
+                with_timeout(saml.start_logout(self, context, session, id)).await
+            }
+            ProtocolClient::Cas(cas) => Ok(Some(cas.start_logout(self, context))),
+            ProtocolClient::GitHub(_) | ProtocolClient::Header(_) => Ok(None),
         };
-        let log = |failure: &Failure| {
+        let log = |failure: &UpstreamError| {
             let (provider, why) = (self.name(), &failure.detail);
             tracing::warn!(provider, why, "cannot log the user out of an external IdP");
         };
-        hop.inspect_err(log).ok().flatten()
+        message.inspect_err(log).ok().flatten()
     }
 
     /// The sessions that the provider wants to end. `id` is random.
@@ -304,69 +360,73 @@ impl Provider {
     /// # Errors
     /// The message is not of the provider.
     #[boxed]
-    pub async fn logout(
+    pub async fn handle_logout_request(
         &self,
-        calls: &Calls<'_>,
-        message: &Message<'_>,
+        context: &UpstreamContext<'_>,
+        message: &CallbackMessage<'_>,
         id: &str,
-    ) -> Result<Logout, Failure> {
-        match &self.speaker {
-            Speaker::Oidc(oidc) => in_time(oidc.logout(self, calls, message)).await,
-            Speaker::Saml(saml) => in_time(saml.logout(self, calls, message, id)).await,
-            Speaker::Cas(_) => Cas::logout(self, message),
-            Speaker::GitHub(_) | Speaker::Header(_) => {
+    ) -> Result<UpstreamLogout, UpstreamError> {
+        match &self.client {
+            ProtocolClient::Oidc(oidc) => {
+                with_timeout(oidc.handle_logout_request(self, context, message)).await
+            }
+            ProtocolClient::Saml(saml) => {
+                with_timeout(saml.handle_logout_request(self, context, message, id)).await
+            }
+            ProtocolClient::Cas(_) => CasUpstream::handle_logout_request(self, message),
+            ProtocolClient::GitHub(_) | ProtocolClient::Header(_) => {
                 Err(invalid("this IdP does not support logout requests"))
             }
         }
     }
 
     /// Whether it answers that it has not signed somebody out. Nobody checks who wrote that: it changes only a page.
-    pub fn has_refused_logout(&self, message: &Message<'_>) -> bool {
-        matches!(self.speaker, Speaker::Saml(_)) && Saml::has_refused_logout(message)
+    pub fn has_refused_logout(&self, message: &CallbackMessage<'_>) -> bool {
+        matches!(self.client, ProtocolClient::Saml(_)) && SamlUpstream::has_refused_logout(message)
     }
 
     /// Castor's SAML metadata for it; `None` for another protocol.
-    pub fn own_metadata(&self, base: &str, institution: &IdentityProvider) -> Option<String> {
-        match &self.speaker {
-            Speaker::Saml(saml) => Some(saml.own_metadata(self, base, institution)),
+    pub fn sp_metadata(&self, base_url: &str, institution: &LocalIdpMetadata) -> Option<String> {
+        match &self.client {
+            ProtocolClient::Saml(saml) => Some(saml.sp_metadata(self, base_url, institution)),
             _ => None,
         }
     }
 
     /// Its SAML metadata, if that is there and only about it.
-    pub fn metadata(&self) -> Option<Vec<u8>> {
-        match &self.speaker {
-            Speaker::Saml(saml) => saml.directory.text(),
+    pub fn idp_metadata(&self) -> Option<Vec<u8>> {
+        match &self.client {
+            ProtocolClient::Saml(saml) => saml.metadata.xml(),
             _ => None,
         }
     }
 
     /// Whether something is fetched for it in the background.
-    pub(crate) fn fetches(&self) -> bool {
-        match &self.speaker {
-            Speaker::Oidc(_) => true,
-            Speaker::Saml(saml) => saml.directory.is_whole(),
+    pub(crate) fn has_background_refresh(&self) -> bool {
+        match &self.client {
+            ProtocolClient::Oidc(_) => true,
+            ProtocolClient::Saml(saml) => saml.metadata.has_single_url(),
             _ => false,
         }
     }
 
-    pub(crate) fn is_due(&self) -> bool {
-        match &self.speaker {
-            Speaker::Oidc(oidc) => oidc.published.is_due(),
-            Speaker::Saml(saml) => saml.directory.is_due(),
+    pub(crate) fn is_refresh_due(&self) -> bool {
+        match &self.client {
+            ProtocolClient::Oidc(oidc) => oidc.metadata.is_due(),
+            ProtocolClient::Saml(saml) => saml.metadata.is_due(),
             _ => false,
         }
     }
 
-    pub(crate) async fn refresh(&self, calls: &Calls<'_>) {
-        let before = self.state("", calls.now).problem;
-        match &self.speaker {
-            Speaker::Oidc(oidc) => oidc.refresh(calls).await,
-            Speaker::Saml(saml) => saml.directory.refresh(calls).await,
+    pub(crate) async fn refresh(&self, context: &UpstreamContext<'_>) {
+        let previous = self.state("", context.now).problem;
+        match &self.client {
+            ProtocolClient::Oidc(oidc) => oidc.refresh(context).await,
+            ProtocolClient::Saml(saml) => saml.metadata.refresh(context).await,
             _ => {}
         }
-        let problem = self.state("", calls.now).problem;
-        if let Some(why) = problem.filter(|why| Some(why) != before.as_ref()) {
+        let problem = self.state("", context.now).problem;
+        if let Some(why) = problem.filter(|why| Some(why) != previous.as_ref()) {
             let provider = self.name();
             tracing::warn!(
                 provider,
@@ -376,35 +436,41 @@ impl Provider {
         }
     }
 
-    pub(crate) fn note(&self, failure: Option<&Failure>, now: Timestamp) {
-        let mut last = locked(&self.last);
+    pub(crate) fn record_result(&self, failure: Option<&UpstreamError>, now: Timestamp) {
+        let mut last = lock(&self.last_results);
         match failure {
-            None => last.success = Some(millis(now)),
+            None => last.success = Some(unix_millis(now)),
             // These say nothing about the provider.
-            Some(failure) if matches!(failure.cause, Cause::Cancelled | Cause::NotNow) => {}
-            Some(failure) => last.error = Some((millis(now), failure.detail.clone())),
+            Some(failure)
+                if matches!(
+                    failure.kind,
+                    UpstreamErrorKind::Cancelled | UpstreamErrorKind::Unavailable
+                ) => {}
+            Some(failure) => last.error = Some((unix_millis(now), failure.detail.clone())),
         }
     }
 
-    pub(crate) fn state(&self, base: &str, now: Timestamp) -> UpstreamState {
-        let published = match &self.speaker {
-            Speaker::Oidc(oidc) => UpstreamState {
-                fetched: oidc.published.now().map(|(_, when)| millis(when)),
-                problem: oidc.published.problem(),
+    pub(crate) fn state(&self, base_url: &str, now: Timestamp) -> UpstreamState {
+        let metadata = match &self.client {
+            ProtocolClient::Oidc(oidc) => UpstreamState {
+                fetched: oidc.metadata.cached().map(|(_, time)| unix_millis(time)),
+                problem: oidc.metadata.last_error(),
                 ..UpstreamState::default()
             },
-            Speaker::Saml(saml) => saml.state(now),
+            ProtocolClient::Saml(saml) => saml.state(now),
             _ => UpstreamState::default(),
         };
-        let last = locked(&self.last);
+        let last = lock(&self.last_results);
         let protocol = self.settings.protocol();
         UpstreamState {
             name: self.name().to_owned(),
-            protocol: protocol.map_or("", Protocol::as_str).to_owned(),
-            return_url: self.return_url(base),
+            protocol: protocol
+                .map_or("", UpstreamProtocolConfig::as_str)
+                .to_owned(),
+            return_url: self.return_url(base_url),
             last_success: last.success,
             last_error: last.error.clone(),
-            ..published
+            ..metadata
         }
     }
 }

@@ -7,10 +7,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use castor_authn::attributes::{Attributes, normalize};
 
-use castor_authn::{AccountDetails, Authenticator, BoxFuture, Credential, Rejection, Verdict};
+use castor_authn::{
+    AccountDetails, Authenticator, AuthnRejection, BoxFuture, HandlerOutcome, PasswordCredential,
+};
 use castor_config::REST_HANDLER;
 use castor_ops::outbound::{
-    Answer, CallError, Outbound, OutboundRequest, Posted, Purpose, Reach, Target,
+    CallError, CallPurpose, CallTarget, NetworkScope, OutboundClient, OutboundRequest,
+    OutboundResponse, PostBody,
 };
 use castor_user::name::{normalize_name, to_nfc};
 use castor_user::{Account, AccountId, UserName};
@@ -19,13 +22,13 @@ use http::{HeaderMap, HeaderValue};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-const ANSWER_BYTES_MAX: usize = 256 << 10;
+const MAX_RESPONSE_BYTES: usize = 256 << 10;
 
 /// The handler of `authn.rest`.
 #[derive(Debug)]
 pub struct RestAuthenticator {
-    target: Target,
-    outbound: Outbound,
+    target: CallTarget,
+    outbound: OutboundClient,
 }
 
 impl RestAuthenticator {
@@ -33,15 +36,18 @@ impl RestAuthenticator {
     ///
     /// # Errors
     /// The URL cannot be called.
-    pub fn new(url: &str, outbound: Outbound) -> Result<Self, String> {
-        let target = Target::parse(url).map_err(|error| format!("authn.rest.url: {error}"))?;
+    pub fn new(url: &str, outbound: OutboundClient) -> Result<Self, String> {
+        let target = CallTarget::parse(url).map_err(|error| format!("authn.rest.url: {error}"))?;
         Ok(Self { target, outbound })
     }
 
-    async fn ask(&self, credential: &Credential) -> Result<Verdict, RestError> {
+    async fn verify(
+        &self,
+        credential: &PasswordCredential,
+    ) -> Result<HandlerOutcome, RestAuthError> {
         // The service would take the rest of the name for a part of the password.
         if credential.username().contains(':') {
-            return Ok(Verdict::Rejected(Rejection::UnknownUser));
+            return Ok(HandlerOutcome::Rejected(AuthnRejection::UnknownUser));
         }
         let pair =
             Zeroizing::new([&to_nfc(credential.username()), ":", credential.password()].concat());
@@ -55,23 +61,23 @@ impl RestAuthenticator {
             // The HTTP library leaves it out for an empty body, and some servers then refuse the POST.
             (CONTENT_LENGTH, HeaderValue::from(0)),
         ]);
-        let call = OutboundRequest {
-            purpose: Purpose::Password,
+        let request = OutboundRequest {
+            purpose: CallPurpose::Password,
             target: self.target.clone(),
-            reach: Reach::Named,
+            scope: NetworkScope::AllowPrivate,
             // The configuration allows plain HTTP only to this host.
-            plain: true,
-            posted: Some(Posted::form("")),
-            answer_max: ANSWER_BYTES_MAX,
+            allow_http: true,
+            body: Some(PostBody::form("")),
+            max_response_bytes: MAX_RESPONSE_BYTES,
         };
-        let answer = self.outbound.download(call, headers, None).await;
-        read_verdict(&answer?)
+        let response = self.outbound.download(request, headers, None).await;
+        parse_verdict(&response?)
     }
 }
 
 /// Why the service has not checked a password.
 #[derive(Debug, thiserror::Error)]
-enum RestError {
+enum RestAuthError {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error("the answer has status {0}")]
@@ -85,40 +91,43 @@ impl Authenticator for RestAuthenticator {
         REST_HANDLER
     }
 
-    fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Verdict> {
+    fn authenticate<'a>(
+        &'a self,
+        credential: &'a PasswordCredential,
+    ) -> BoxFuture<'a, HandlerOutcome> {
         Box::pin(async move {
-            self.ask(credential).await.unwrap_or_else(|error| {
+            self.verify(credential).await.unwrap_or_else(|error| {
                 // Log reference: logins/rest | The service in `authn.rest.url` does not respond, or not with a user | See
                 // [SQL and REST passwords](../operating/passwords.md#troubleshooting)
                 tracing::warn!(%error, "the REST service did not check a password");
-                Verdict::Unavailable(format!("authn.rest: {error}"))
+                HandlerOutcome::Unavailable(format!("authn.rest: {error}"))
             })
         })
     }
 
-    fn finds_names(&self) -> bool {
+    fn supports_lookup(&self) -> bool {
         false
     }
 }
 
 /// A service may report the state of an account without looking at the password. So those answers count as failed logins.
-fn read_verdict(answer: &Answer) -> Result<Verdict, RestError> {
-    Ok(Verdict::Rejected(match answer.status.as_u16() {
+fn parse_verdict(response: &OutboundResponse) -> Result<HandlerOutcome, RestAuthError> {
+    Ok(HandlerOutcome::Rejected(match response.status.as_u16() {
         200 => {
-            return read_user(&answer.body).ok_or(RestError::NoUser);
+            return parse_user(&response.body).ok_or(RestAuthError::NoUser);
         }
-        428 => return Ok(Verdict::Told(Rejection::MustChange)),
-        403 => Rejection::Disabled,
-        404 => Rejection::UnknownUser,
-        412 => Rejection::AccountEnded,
-        423 => Rejection::Locked,
-        400 | 401 | 406 | 417 | 422 => Rejection::WrongPassword,
-        other => return Err(RestError::Status(other)),
+        428 => return Ok(HandlerOutcome::Restricted(AuthnRejection::MustChange)),
+        403 => AuthnRejection::Disabled,
+        404 => AuthnRejection::UnknownUser,
+        412 => AuthnRejection::AccountExpired,
+        423 => AuthnRejection::Locked,
+        400 | 401 | 406 | 417 | 422 => AuthnRejection::WrongPassword,
+        other => return Err(RestAuthError::Status(other)),
     }))
 }
 
 /// `None` if any part cannot be read, because an access rule may depend on that part.
-fn read_user(body: &[u8]) -> Option<Verdict> {
+fn parse_user(body: &[u8]) -> Option<HandlerOutcome> {
     let user: Value = serde_json::from_slice(body).ok()?;
     let id = match user.get("id")? {
         // A larger number has lost digits, and may equal another user's.
@@ -128,22 +137,22 @@ fn read_user(body: &[u8]) -> Option<Verdict> {
     let name = UserName::from_source(&normalize_name(&id)).ok()?;
     let attributes = match user.get("attributes").map(without_java_type) {
         None | Some(Value::Null) => Attributes::new(),
-        Some(all) => {
-            let named = all
+        Some(items) => {
+            let entries = items
                 .as_object()?
                 .iter()
                 .filter(|(name, _)| *name != "@class");
-            named
-                .map(|(name, values)| Some((name.clone(), read_values(values)?)))
+            entries
+                .map(|(name, values)| Some((name.clone(), parse_values(values)?)))
                 .collect::<Option<_>>()?
         }
     };
     let details = AccountDetails {
-        identity: AccountId::NotSupported,
+        account_id: AccountId::NotSupported,
         stored_name: Some(id),
         ..AccountDetails::default()
     };
-    Some(Verdict::Accepted(
+    Some(HandlerOutcome::Accepted(
         Account {
             name,
             attributes: normalize(attributes).into(),
@@ -152,13 +161,14 @@ fn read_user(body: &[u8]) -> Option<Verdict> {
     ))
 }
 
-pub(crate) fn read_values(values: &Value) -> Option<Vec<String>> {
+pub(crate) fn parse_values(values: &Value) -> Option<Vec<String>> {
     match without_java_type(values) {
         Value::Null => Some(Vec::new()),
         Value::String(text) => Some(vec![text.clone()]),
-        Value::Array(all) => Some(
-            all.iter()
-                .map(read_values)
+        Value::Array(items) => Some(
+            items
+                .iter()
+                .map(parse_values)
                 .collect::<Option<Vec<_>>>()?
                 .concat(),
         ),
@@ -179,9 +189,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_is_read_with_and_without_java_types() {
-        let read = |body: &[u8]| match read_user(body) {
-            Some(Verdict::Accepted(account, _)) => account,
+    fn user_is_parsed_with_and_without_java_types() {
+        let parse = |body: &[u8]| match parse_user(body) {
+            Some(HandlerOutcome::Accepted(account, _)) => account,
             other => panic!("{other:?}"),
         };
         let expected = Account {
@@ -197,9 +207,9 @@ mod tests {
             r#"{"@class": "org.apereo.cas.authentication.principal.SimplePrincipal", "id": "ada", "attributes":
                 {"@class": "java.util.LinkedHashMap", "groups": ["java.util.List", ["a", "b"]], "room": ["java.util.List", [7]]}}"#,
         ] {
-            assert_eq!(read(body.as_bytes()), expected);
+            assert_eq!(parse(body.as_bytes()), expected);
         }
-        assert_eq!(read(br#"{"id": 123}"#).name.as_str(), "123");
+        assert_eq!(parse(br#"{"id": 123}"#).name.as_str(), "123");
         for body in [
             "",
             "ok",
@@ -210,7 +220,7 @@ mod tests {
             r#"{"id": "ada", "attributes": "x"}"#,
             r#"{"id": "ada", "attri"#,
         ] {
-            assert_eq!(read_user(body.as_bytes()), None, "{body}");
+            assert_eq!(parse_user(body.as_bytes()), None, "{body}");
         }
     }
 }

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parts_keep_their_bytes() {
+    fn parts_are_not_normalized() {
         let url = Url::parse("HTTPS://jane:p@ss@[::1]:8443/a/../B;x?q=/#f").unwrap();
         assert_eq!(
             (url.scheme(), url.user_info()),
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn the_host_is_the_one_that_a_browser_would_contact() {
+    fn host_matches_whatwg_parser() {
         for text in [
             "https://evil.org\\@app.edu/",
             "https://evil.org?@app.edu/",
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn rejects_non_absolute_urls() {
         for text in [
             "",
             "app.edu/x",
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn an_origin_has_one_spelling() {
+    fn origin_is_normalized() {
         let origin = |text| Url::parse(text).unwrap().origin();
         assert_eq!(
             origin("HTTPS://u@App.EDU:443/x").unwrap(),

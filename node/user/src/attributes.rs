@@ -151,7 +151,7 @@ impl UserAttributes {
 
     /// Drops the values of attributes that do not fit into a session. Their origins stay.
     pub fn replace_with_unknown(&mut self, unknown: Vec<UnknownAttribute>) {
-        let names: BTreeSet<&String> = unknown.iter().map(|one| &one.name).collect();
+        let names: BTreeSet<&String> = unknown.iter().map(|attribute| &attribute.name).collect();
         self.present.retain(|(name, _)| !names.contains(name));
         self.unknown.extend(unknown);
     }
@@ -175,7 +175,7 @@ impl UserAttributes {
     }
 
     /// Whether an optional source did not answer.
-    pub fn lacks_source(&self) -> bool {
+    pub fn has_source_outage(&self) -> bool {
         self.unknown
             .iter()
             .any(|unknown| unknown.cause == UnknownCause::SourceDown)
@@ -211,8 +211,8 @@ impl UserAttributes {
 }
 
 fn find_origin(origins: &[(String, AttributeOrigin)], name: &str) -> AttributeOrigin {
-    let found = origins.iter().find(|(other, _)| other == name);
-    found.map_or(AttributeOrigin::Account, |(_, origin)| *origin)
+    let entry = origins.iter().find(|(other, _)| other == name);
+    entry.map_or(AttributeOrigin::Account, |(_, origin)| *origin)
 }
 
 /// Sorts attributes by name, and removes repeated names and those without values.
@@ -233,11 +233,11 @@ pub fn get<'a>(attributes: &'a [Attribute], name: &str) -> Option<&'a [String]> 
 
 /// Sets an attribute; an existing one keeps its place.
 pub fn set(attributes: &mut Attributes, name: String, values: Vec<String>) {
-    let place = attributes
+    let existing = attributes
         .iter_mut()
         .find(|(other, _)| other.eq_ignore_ascii_case(&name));
-    match place {
-        Some(place) => *place = (name, values),
+    match existing {
+        Some(existing) => *existing = (name, values),
         None => attributes.push((name, values)),
     }
 }

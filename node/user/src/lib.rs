@@ -19,7 +19,7 @@ pub use attributes::{
 };
 pub use codec::{is_internal, is_reserved};
 pub use login::{AccountId, FactorProof, HookScope, LoginFacts, LoginMethod, UpstreamLogin};
-pub use name::{InvalidUserName, TypedName, UserKey, UserName};
+pub use name::{TypedName, UserKey, UserName, UserNameError};
 
 /// A user as an account source describes them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl User {
     }
 
     /// The user without the attributes of one origin.
-    pub fn without(&self, origin: AttributeOrigin) -> Cow<'_, Self> {
+    pub fn without_origin(&self, origin: AttributeOrigin) -> Cow<'_, Self> {
         let mut user = Cow::Borrowed(self);
         if self.attributes.has_origin(origin) {
             user.to_mut().attributes.remove_origin(origin);
@@ -88,11 +88,11 @@ impl User {
 
     /// What a release policy can select from: the attributes, and the login facts that services may receive.
     pub fn releasable_attributes(&self) -> Cow<'_, [Attribute]> {
-        let mut all = Cow::Borrowed(&*self.attributes);
+        let mut merged = Cow::Borrowed(&*self.attributes);
         for (name, values) in self.login.to_attributes() {
-            attributes::set(all.to_mut(), name, values);
+            attributes::set(merged.to_mut(), name, values);
         }
-        all
+        merged
     }
 
     /// The list in which a rule looks for `name`. Rules can test login facts under their stored names.
@@ -119,7 +119,7 @@ impl SessionData {
     pub fn authentication_time(&self) -> Option<TicketTime> {
         let upstream = self.principal.login.upstream();
         upstream
-            .is_none_or(|login| login.proved_at.is_some())
+            .is_none_or(|login| login.authenticated_at.is_some())
             .then_some(self.authenticated_at)
     }
 }

@@ -6,7 +6,7 @@ use castor_proto::ticket::TicketKey;
 use crate::attributes::Attributes;
 use crate::codec;
 
-const DUO_WAIVERS_MAX: usize = 32;
+const MAX_DUO_WAIVERS: usize = 32;
 
 /// What Castor has recorded about a login.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub struct LoginFacts {
     /// The first factor.
     pub method: LoginMethod,
     /// Whether the login came from a network or protocol to which `factors.demanded_of` does not apply.
-    pub is_exempt: bool,
+    pub is_mfa_exempt: bool,
     /// In a proxy-granting ticket: the id of the service that holds it.
     pub proxy_service: Option<i64>,
     /// The [alias](Self::family_alias) of the session that this one has replaced.
@@ -25,7 +25,7 @@ pub struct LoginFacts {
     /// A trusted browser or a bypass code took the place of the factor.
     pub(crate) is_factor_substituted: bool,
     pub(crate) factor_time: Option<TicketTime>,
-    pub(crate) bypass_code_end: Option<WallMs>,
+    pub(crate) bypass_code_expiry: Option<WallMs>,
     pub(crate) duo_waivers: Vec<(i64, TicketTime)>,
     pub(crate) hook_passed: Vec<HookScope>,
     pub(crate) hook_requires_mfa: Vec<HookScope>,
@@ -66,7 +66,7 @@ pub struct UpstreamLogin {
     /// The name of the IdP.
     pub provider: String,
     /// The date of the authentication, if the IdP has sent it.
-    pub proved_at: Option<WallMs>,
+    pub authenticated_at: Option<WallMs>,
     /// Whether the user authenticated for this very login.
     pub is_fresh: bool,
     /// Whether the user has a local account.
@@ -74,7 +74,7 @@ pub struct UpstreamLogin {
     /// Whether the IdP verified a second factor. That does not prove who owns the factors registered here.
     pub has_factor: bool,
     /// What the IdP needs for a logout, sealed.
-    pub logout: String,
+    pub logout_state: String,
     /// The names by which the IdP can end the session.
     pub aliases: Vec<String>,
 }
@@ -89,7 +89,7 @@ pub enum FactorProof {
     /// A bypass code of the help desk replaced it.
     BypassCode {
         /// The date at which the code expires.
-        until: WallMs,
+        expires_at: WallMs,
     },
 }
 
@@ -128,13 +128,13 @@ impl AccountId {
     /// Whether `other` is certainly another account. Ids of different sources prove nothing, because accounts move.
     pub fn conflicts_with(&self, other: &str) -> bool {
         self.id()
-            .is_some_and(|own| own != other && own.split(':').next() == other.split(':').next())
+            .is_some_and(|id| id != other && id.split(':').next() == other.split(':').next())
     }
 }
 
 impl LoginMethod {
     /// A login at this IdP about which nothing else is known, for trials of rules.
-    pub fn at_idp(provider: &str) -> Self {
+    pub fn from_idp_name(provider: &str) -> Self {
         Self::Upstream(Box::new(UpstreamLogin {
             provider: provider.to_owned(),
             ..UpstreamLogin::default()
@@ -174,8 +174,8 @@ impl LoginFacts {
     /// How the second factor was verified, if there is one.
     pub fn factor_proof(&self) -> Option<FactorProof> {
         self.factor_ids.first()?;
-        Some(match self.bypass_code_end {
-            Some(until) => FactorProof::BypassCode { until },
+        Some(match self.bypass_code_expiry {
+            Some(expires_at) => FactorProof::BypassCode { expires_at },
             None if self.is_factor_substituted => FactorProof::TrustedBrowser,
             None => FactorProof::Presented,
         })
@@ -192,7 +192,7 @@ impl LoginFacts {
         self.has_verified_factor() && !self.upstream().is_some_and(|login| login.has_factor)
     }
 
-    /// Whether there is anything that [`Self::forget_factor`] would remove.
+    /// Whether there is anything that [`Self::clear_factor`] would remove.
     pub fn has_factor_or_waiver(&self) -> bool {
         !self.factor_ids.is_empty() || !self.duo_waivers.is_empty()
     }
@@ -203,17 +203,17 @@ impl LoginFacts {
     }
 
     /// The date at which the bypass code of this login expires.
-    pub fn bypass_code_end(&self) -> Option<WallMs> {
-        self.bypass_code_end
+    pub fn bypass_code_expiry(&self) -> Option<WallMs> {
+        self.bypass_code_expiry
     }
 
     /// Records a second factor, in place of any earlier one.
     pub fn set_factor(&mut self, id: &str, proof: FactorProof) {
-        self.forget_factor();
+        self.clear_factor();
         self.factor_ids.push(id.to_owned());
         self.is_factor_substituted = proof != FactorProof::Presented;
-        self.bypass_code_end = match proof {
-            FactorProof::BypassCode { until } => Some(until),
+        self.bypass_code_expiry = match proof {
+            FactorProof::BypassCode { expires_at } => Some(expires_at),
             FactorProof::Presented | FactorProof::TrustedBrowser => None,
         };
     }
@@ -234,7 +234,7 @@ impl LoginFacts {
     }
 
     /// Removes the second factor. The expiry of a bypass code stays, because it limits the session.
-    pub fn forget_factor(&mut self) {
+    pub fn clear_factor(&mut self) {
         self.factor_ids.clear();
         self.duo_waivers.clear();
         self.is_factor_substituted = false;
@@ -254,13 +254,13 @@ impl LoginFacts {
     /// Records that a service admits the user now because Duo is down.
     pub fn add_duo_waiver(&mut self, service: i64, now: TicketTime) {
         let others = self.duo_waivers().filter(|(id, _)| *id != service);
-        let all = std::iter::once((service, now))
+        let waivers = std::iter::once((service, now))
             .chain(others)
-            .take(DUO_WAIVERS_MAX)
+            .take(MAX_DUO_WAIVERS)
             .collect();
         // *Security*: in the new session, an earlier factor would appear to be verified now.
-        self.forget_factor();
-        self.duo_waivers = all;
+        self.clear_factor();
+        self.duo_waivers = waivers;
     }
 
     /// Removes the waivers from before this time.
@@ -274,7 +274,7 @@ impl LoginFacts {
     }
 
     /// Whether the login hook requires a second factor for the whole session, or for this service.
-    pub fn needs_factor_by_hook(&self, service: Option<i64>) -> bool {
+    pub fn is_mfa_required_by_hook(&self, service: Option<i64>) -> bool {
         self.hook_requires_mfa.iter().any(|scope| {
             *scope == HookScope::Login || Some(*scope) == service.map(HookScope::Service)
         })
@@ -299,11 +299,11 @@ impl LoginFacts {
 
     /// The facts that services receive as authentication attributes, under the names of Apereo CAS.
     pub fn to_attributes(&self) -> Attributes {
-        let mut all = codec::encode_mfa_attributes(self);
+        let mut attributes = codec::encode_mfa_attributes(self);
         if let Some(login) = self.upstream() {
-            all.extend(login.to_attributes());
+            attributes.extend(login.to_attributes());
         }
-        all
+        attributes
     }
 }
 

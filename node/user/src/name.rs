@@ -18,7 +18,7 @@ use unicode_normalization::UnicodeNormalization as _;
 use unicode_normalization::char::is_combining_mark;
 
 /// The maximum length of a user name, in bytes.
-pub const USERNAME_MAX: usize = 256;
+pub const MAX_USERNAME_BYTES: usize = 256;
 
 /// The name of an account, as its source has confirmed it. The default is empty, which no account has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -35,12 +35,12 @@ pub struct UserKey(String);
 
 /// Why a text cannot be a user name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidUserName {
+pub enum UserNameError {
     /// It is empty, or only white space.
     #[error("the user name is empty")]
     Empty,
-    /// It exceeds [`USERNAME_MAX`].
-    #[error("the user name is longer than {USERNAME_MAX} bytes")]
+    /// It exceeds [`MAX_USERNAME_BYTES`].
+    #[error("the user name is longer than {MAX_USERNAME_BYTES} bytes")]
     TooLong,
     /// It contains a control character.
     #[error("the user name contains a control character")]
@@ -51,8 +51,8 @@ impl UserName {
     /// Accepts the name of an account, unchanged. Only account sources call this; a test checks the callers.
     ///
     /// # Errors
-    /// [`InvalidUserName`]: refuse the login.
-    pub fn from_source(name: &str) -> Result<Self, InvalidUserName> {
+    /// [`UserNameError`]: refuse the login.
+    pub fn from_source(name: &str) -> Result<Self, UserNameError> {
         validate(name).map(|()| Self(name.to_owned()))
     }
 
@@ -68,7 +68,7 @@ impl UserName {
 
     /// The key of the user's stored documents.
     pub fn key(&self) -> UserKey {
-        UserKey::of(&self.0)
+        UserKey::new(&self.0)
     }
 }
 
@@ -93,8 +93,8 @@ impl TypedName {
     /// Checks whether an account could have this name.
     ///
     /// # Errors
-    /// [`InvalidUserName`]: do not pass the name to a source.
-    pub fn validate(&self) -> Result<(), InvalidUserName> {
+    /// [`UserNameError`]: do not pass the name to a source.
+    pub fn validate(&self) -> Result<(), UserNameError> {
         validate(&self.0)
     }
 
@@ -110,7 +110,7 @@ impl TypedName {
 
     /// The key under which to search stored documents.
     pub fn key(&self) -> UserKey {
-        UserKey::of(&self.0)
+        UserKey::new(&self.0)
     }
 }
 
@@ -128,7 +128,7 @@ impl fmt::Debug for TypedName {
 
 impl UserKey {
     /// Folds a name. The result is part of the stored formats, and must never change.
-    pub fn of(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         // Greek has a second lower-case sigma for the end of a word.
         let lower = to_nfc(name).to_lowercase().replace('ς', "σ");
         Self(to_nfc(&lower).into_owned())
@@ -177,8 +177,8 @@ pub fn to_lower_case(name: &str) -> String {
 }
 
 /// Whether two names differ at most in their Unicode normalization form.
-pub fn is_equivalent(one: &str, other: &str) -> bool {
-    one == other || to_nfc(one) == to_nfc(other)
+pub fn is_equivalent(a: &str, b: &str) -> bool {
+    a == b || to_nfc(a) == to_nfc(b)
 }
 
 /// The name as given, in NFC and in NFD, for a search in an exact index.
@@ -192,18 +192,18 @@ pub fn to_skeleton(name: &str) -> String {
         is_combining_mark(*c)
             || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}'..='\u{2064}' | '\u{feff}')
     };
-    let plain: String = name.nfkd().filter(|c| !is_ignored(c)).collect();
-    let words: Vec<&str> = plain.split_whitespace().collect();
-    UserKey::of(&words.join(" ")).0
+    let stripped: String = name.nfkd().filter(|c| !is_ignored(c)).collect();
+    let words: Vec<&str> = stripped.split_whitespace().collect();
+    UserKey::new(&words.join(" ")).0
 }
 
-fn validate(name: &str) -> Result<(), InvalidUserName> {
+fn validate(name: &str) -> Result<(), UserNameError> {
     if name.trim().is_empty() {
-        Err(InvalidUserName::Empty)
-    } else if name.len() > USERNAME_MAX {
-        Err(InvalidUserName::TooLong)
+        Err(UserNameError::Empty)
+    } else if name.len() > MAX_USERNAME_BYTES {
+        Err(UserNameError::TooLong)
     } else if name.contains(char::is_control) {
-        Err(InvalidUserName::ControlCharacter)
+        Err(UserNameError::ControlCharacter)
     } else {
         Ok(())
     }
@@ -223,23 +223,23 @@ mod tests {
             ("\u{ff4a}o\u{200b}se", [false, false, false, true]),
             ("j\u{43e}s\u{e9}", [false, false, false, false]),
         ] {
-            let one = "jos\u{e9}";
+            let name = "jos\u{e9}";
             let results = [
-                UserName::from_source(one) == UserName::from_source(other),
-                is_equivalent(one, other),
-                UserKey::of(one) == UserKey::of(other),
-                to_skeleton(one) == to_skeleton(other),
+                UserName::from_source(name) == UserName::from_source(other),
+                is_equivalent(name, other),
+                UserKey::new(name) == UserKey::new(other),
+                to_skeleton(name) == to_skeleton(other),
             ];
             assert_eq!(results, expected, "{other:?}");
         }
     }
 
     #[test]
-    fn invalid_names_are_refused() {
+    fn rejects_invalid_names() {
         for (name, error) in [
-            (" ", InvalidUserName::Empty),
-            ("admin\nx", InvalidUserName::ControlCharacter),
-            (&"x".repeat(USERNAME_MAX + 1), InvalidUserName::TooLong),
+            (" ", UserNameError::Empty),
+            ("admin\nx", UserNameError::ControlCharacter),
+            (&"x".repeat(MAX_USERNAME_BYTES + 1), UserNameError::TooLong),
         ] {
             assert_eq!(UserName::from_source(name), Err(error));
         }

@@ -14,17 +14,17 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
 /// Longest time that an address is tried alone.
-const ALONE: Duration = Duration::from_millis(250);
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Most addresses of one name that are tried.
-const ADDRESSES_MAX: usize = 8;
+const MAX_ADDRESSES: usize = 8;
 
 /// Connects to the first address of a host that answers. The caller limits the time to `limit`.
 ///
 /// # Errors
 /// The host has no address, or all of them refuse: the first refusal.
 pub async fn connect(host: &str, port: u16, limit: Duration) -> io::Result<TcpStream> {
-    let found: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
-    first(&found, limit, TcpStream::connect).await
+    let resolved: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
+    race(&resolved, limit, TcpStream::connect).await
 }
 
 /// Does the same with an operation of the caller's own, which may include more than the connection. The operations that
@@ -32,57 +32,57 @@ pub async fn connect(host: &str, port: u16, limit: Duration) -> io::Result<TcpSt
 ///
 /// # Errors
 /// There is no address, or the operation failed at all of them: the first failure.
-pub async fn first<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
+pub async fn race<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
     addresses: &[SocketAddr],
     limit: Duration,
     operation: impl Fn(SocketAddr) -> F,
 ) -> Result<T, E> {
-    let mut next = in_turn(addresses).into_iter();
-    let shares = u32::try_from(next.len() + 1).unwrap_or(1);
-    let alone = ALONE.min(limit / shares);
-    let mut tried: Vec<Pin<Box<F>>> = Vec::new();
+    let mut remaining = interleave_families(addresses).into_iter();
+    let shares = u32::try_from(remaining.len() + 1).unwrap_or(1);
+    let delay = ATTEMPT_DELAY.min(limit / shares);
+    let mut attempts: Vec<Pin<Box<F>>> = Vec::new();
     let mut failure = None;
     loop {
-        match next.next() {
-            Some(address) => tried.push(Box::pin(operation(address))),
-            None if tried.is_empty() => {
-                let none =
+        match remaining.next() {
+            Some(address) => attempts.push(Box::pin(operation(address))),
+            None if attempts.is_empty() => {
+                let unresolved =
                     || io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve");
-                return Err(failure.unwrap_or_else(|| none().into()));
+                return Err(failure.unwrap_or_else(|| unresolved().into()));
             }
             None => {}
         }
         // Ends with the first success, and with each failure, which is the turn of the next address.
-        let any = poll_fn(|context| {
-            let mut ended = Poll::Pending;
-            tried.retain_mut(|one| match one.as_mut().poll(context) {
-                Poll::Ready(Ok(done)) => {
-                    ended = Poll::Ready(Some(done));
+        let progress = poll_fn(|context| {
+            let mut outcome = Poll::Pending;
+            attempts.retain_mut(|attempt| match attempt.as_mut().poll(context) {
+                Poll::Ready(Ok(result)) => {
+                    outcome = Poll::Ready(Some(result));
                     false
                 }
                 Poll::Ready(Err(error)) => {
                     failure.get_or_insert(error);
-                    if ended.is_pending() {
-                        ended = Poll::Ready(None);
+                    if outcome.is_pending() {
+                        outcome = Poll::Ready(None);
                     }
                     false
                 }
                 Poll::Pending => true,
             });
-            ended
+            outcome
         });
-        let done = match next.len() {
-            0 => any.await,
-            _ => timeout(alone, any).await.unwrap_or(None),
+        let result = match remaining.len() {
+            0 => progress.await,
+            _ => timeout(delay, progress).await.unwrap_or(None),
         };
-        if let Some(done) = done {
-            return Ok(done);
+        if let Some(result) = result {
+            return Ok(result);
         }
     }
 }
 
 /// IPv6 and IPv4 take turns, because one of them may not work at all from here.
-fn in_turn(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
+fn interleave_families(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let preferred = addresses.first().map(SocketAddr::is_ipv6);
     let is_preferred = |address: &&SocketAddr| Some(address.is_ipv6()) == preferred;
     let mut preferred = addresses.iter().filter(is_preferred);
@@ -91,8 +91,8 @@ fn in_turn(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
         (None, None) => None,
         pair => Some(pair),
     });
-    let order = pairs.flat_map(|(one, other)| one.into_iter().chain(other));
-    order.copied().take(ADDRESSES_MAX).collect()
+    let order = pairs.flat_map(|(first, second)| first.into_iter().chain(second));
+    order.copied().take(MAX_ADDRESSES).collect()
 }
 
 #[cfg(test)]
@@ -104,16 +104,16 @@ mod tests {
     }
 
     #[test]
-    fn both_kinds_of_addresses_take_turns() {
-        let found = addresses(&["[::1]:1", "[::2]:1", "[::3]:1", "1.0.0.1:1", "1.0.0.2:1"]);
+    fn address_families_alternate() {
+        let resolved = addresses(&["[::1]:1", "[::2]:1", "[::3]:1", "1.0.0.1:1", "1.0.0.2:1"]);
         let order = addresses(&["[::1]:1", "1.0.0.1:1", "[::2]:1", "1.0.0.2:1", "[::3]:1"]);
-        assert_eq!(in_turn(&found), order);
-        assert_eq!(in_turn(&[]), []);
+        assert_eq!(interleave_families(&resolved), order);
+        assert_eq!(interleave_families(&[]), []);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_address_costs_the_others_a_moment() {
-        let found = addresses(&["[::1]:1", "[::2]:2", "1.0.0.1:3", "1.0.0.2:4"]);
+    async fn unresponsive_address_delays_others_only_briefly() {
+        let resolved = addresses(&["[::1]:1", "[::2]:2", "1.0.0.1:3", "1.0.0.2:4"]);
         // Of four addresses, one answers, another refuses, and the others are silent.
         let operation = async |address: SocketAddr| match address.port() {
             4 => Ok(address),
@@ -121,23 +121,23 @@ mod tests {
             _ => std::future::pending().await,
         };
         for limit in [Duration::from_secs(10), Duration::from_millis(100)] {
-            let done = timeout(limit, first(&found, limit, operation)).await;
-            assert_eq!(done.unwrap().unwrap().port(), 4, "{limit:?}");
+            let result = timeout(limit, race(&resolved, limit, operation)).await;
+            assert_eq!(result.unwrap().unwrap().port(), 4, "{limit:?}");
         }
     }
 
     #[tokio::test]
-    async fn the_first_failure_is_told() {
-        let found = addresses(&["1.0.0.1:1", "1.0.0.2:2"]);
-        let told = |kind| io::Error::from(kind);
+    async fn first_error_is_returned() {
+        let resolved = addresses(&["1.0.0.1:1", "1.0.0.2:2"]);
+        let error = |kind| io::Error::from(kind);
         let operation = async |address: SocketAddr| match address.port() {
-            1 => Err::<(), _>(told(io::ErrorKind::ConnectionRefused)),
-            _ => Err(told(io::ErrorKind::HostUnreachable)),
+            1 => Err::<(), _>(error(io::ErrorKind::ConnectionRefused)),
+            _ => Err(error(io::ErrorKind::HostUnreachable)),
         };
         let limit = Duration::from_secs(1);
-        let failure = first(&found, limit, operation).await.unwrap_err();
+        let failure = race(&resolved, limit, operation).await.unwrap_err();
         assert_eq!(failure.kind(), io::ErrorKind::ConnectionRefused);
-        let nowhere = first(&[], limit, operation).await.unwrap_err();
-        assert_eq!(nowhere.kind(), io::ErrorKind::NotFound);
+        let empty = race(&[], limit, operation).await.unwrap_err();
+        assert_eq!(empty.kind(), io::ErrorKind::NotFound);
     }
 }

@@ -52,7 +52,7 @@ impl Clock {
 }
 
 /// `wall_ms` as text, always with three digits after the second, so that lists are aligned.
-pub fn stamp(wall_ms: u64) -> String {
+pub fn format_timestamp(wall_ms: u64) -> String {
     format!("{:.3}", timestamp(wall_ms))
 }
 

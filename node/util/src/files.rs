@@ -17,48 +17,48 @@ pub const PUBLIC: u32 = 0o644;
 ///
 /// # Errors
 /// The file cannot be read.
-pub fn read_up_to(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+pub fn read_up_to(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let file = File::open(path)?;
-    file.take(bytes_max + 1).read_to_end(&mut bytes)?;
+    file.take(max_bytes + 1).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
 /// The bytes of a file. A larger one is refused before it is read.
 ///
 /// # Errors
-/// The file cannot be read, or [`io::ErrorKind::FileTooLarge`].
-pub fn read_whole(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+/// The file cannot be read, or [`io::ErrorPageKind::FileTooLarge`].
+pub fn read_whole(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     let file = File::open(path)?;
-    if file.metadata()?.len() > bytes_max {
-        return Err(too_large(bytes_max));
+    if file.metadata()?.len() > max_bytes {
+        return Err(too_large(max_bytes));
     }
-    read_stream(file, bytes_max)
+    read_stream(file, max_bytes)
 }
 
 /// The same for input whose length is not known in advance, such as a pipe.
 ///
 /// # Errors
 /// As [`read_whole`].
-pub fn read_stream(input: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
+pub fn read_stream(input: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    input.take(bytes_max + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > bytes_max {
-        return Err(too_large(bytes_max));
+    input.take(max_bytes + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > max_bytes {
+        return Err(too_large(max_bytes));
     }
     Ok(bytes)
 }
 
-fn too_large(bytes_max: u64) -> io::Error {
-    let says = match bytes_max >> 20 {
-        0 => format!("larger than {bytes_max} bytes"),
+fn too_large(max_bytes: u64) -> io::Error {
+    let message = match max_bytes >> 20 {
+        0 => format!("larger than {max_bytes} bytes"),
         mebibytes => format!("larger than {mebibytes} MiB"),
     };
-    io::Error::new(io::ErrorKind::FileTooLarge, says)
+    io::Error::new(io::ErrorKind::FileTooLarge, message)
 }
 
 /// Refuses when one of `paths` exists and `force` is not given, before anything is written.
-pub fn must_be_new(paths: &[&Path], force: bool) -> anyhow::Result<()> {
+pub fn ensure_absent(paths: &[&Path], force: bool) -> anyhow::Result<()> {
     for path in paths {
         if !force && path.symlink_metadata().is_ok() {
             bail!("{} exists; --force replaces it", path.display());
@@ -80,22 +80,22 @@ pub fn write_for_group(
     mode: u32,
     group: Option<u32>,
 ) -> anyhow::Result<()> {
-    let shown = path.display();
+    let display = path.display();
     let Some(name) = path.file_name() else {
-        bail!("{shown} is not the name of a file");
+        bail!("{display} is not the name of a file");
     };
-    let mut hidden = std::ffi::OsString::from(".");
-    hidden.push(name);
-    hidden.push(format!(".{}", std::process::id()));
-    let beside = path.with_file_name(hidden);
+    let mut temp_name = std::ffi::OsString::from(".");
+    temp_name.push(name);
+    temp_name.push(format!(".{}", std::process::id()));
+    let temp_path = path.with_file_name(temp_name);
     // A crash may have left it, and in a container every process has the same id.
-    let _ = std::fs::remove_file(&beside);
+    let _ = std::fs::remove_file(&temp_path);
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)
         .mode(mode)
-        .open(&beside)
-        .with_context(|| format!("cannot write {shown}"))?;
+        .open(&temp_path)
+        .with_context(|| format!("cannot write {display}"))?;
     let owned = group.map_or(Ok(()), |_| {
         std::os::unix::fs::fchown(&file, None, group)?;
         file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode))
@@ -103,11 +103,11 @@ pub fn write_for_group(
     let written = owned
         .and_then(|()| file.write_all(bytes))
         .and_then(|()| file.sync_all())
-        .and_then(|()| std::fs::rename(&beside, path));
+        .and_then(|()| std::fs::rename(&temp_path, path));
     if written.is_err() {
-        let _ = std::fs::remove_file(&beside);
+        let _ = std::fs::remove_file(&temp_path);
     }
-    written.with_context(|| format!("cannot write {shown}"))
+    written.with_context(|| format!("cannot write {display}"))
 }
 
 #[cfg(test)]
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_oversized_file_or_stream_is_refused() {
+    fn oversized_input_is_rejected() {
         let file = tempfile::NamedTempFile::new().unwrap();
         file.as_file().set_len(1 << 20).unwrap();
         assert_eq!(read_whole(file.path(), 1 << 20).unwrap().len(), 1 << 20);

@@ -2,16 +2,16 @@
 //!
 //! - [`clock`]: the only code that reads the clocks and the random source
 //! - [`files`]: bounded reads and atomic writes; [`text`]: the encodings of text files
-//! - [`lists`]: detects a truncated list
+//! - [`mass_removal`]: detects a truncated list
 //! - [`addresses`]: connects to a host name with several addresses
-//! - [`percent`], [`words`]: formatting
+//! - [`percent`], [`formatting`]: formatting
 
 pub mod addresses;
 pub mod clock;
 pub mod files;
-pub mod lists;
+pub mod formatting;
+pub mod mass_removal;
 pub mod percent;
 pub mod text;
-pub mod words;
 
 pub use castor_macros::boxed;

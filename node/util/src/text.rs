@@ -9,10 +9,10 @@ use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 
 /// Why a file cannot be read as text; each message says what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotText {
+pub enum TextDecodeError {
     /// A byte that is not UTF-8; its code page cannot be known.
     #[error("line {line} is not UTF-8: save the file as UTF-8")]
-    CodePage {
+    NotUtf8 {
         /// The line, counted from 1.
         line: usize,
     },
@@ -21,7 +21,7 @@ pub enum NotText {
     Utf32,
     /// The file begins as UTF-16 but does not continue so.
     #[error("it is truncated or damaged UTF-16: save the file as UTF-8")]
-    BrokenUtf16,
+    InvalidUtf16,
     /// Zero bytes, which text never has.
     #[error("it contains NUL bytes, so it is not a text file")]
     Binary,
@@ -31,34 +31,34 @@ pub enum NotText {
 ///
 /// # Errors
 ///
-/// [`NotText`].
-pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
-    let text = decoded(bytes)?;
+/// [`TextDecodeError`].
+pub fn decode(bytes: &[u8]) -> Result<String, TextDecodeError> {
+    let text = detect_and_decode(bytes)?;
     // Files from old Macintoshes end each line with a carriage return alone.
-    let only_returns = text.contains('\r') && !text.contains('\n');
-    Ok(if only_returns {
+    let is_cr_only = text.contains('\r') && !text.contains('\n');
+    Ok(if is_cr_only {
         text.replace('\r', "\n")
     } else {
         text
     })
 }
 
-fn decoded(bytes: &[u8]) -> Result<String, NotText> {
+fn detect_and_decode(bytes: &[u8]) -> Result<String, TextDecodeError> {
     match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(NotText::Utf32),
-        [0xff, 0xfe, rest @ ..] => utf16(rest, UTF_16LE),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, UTF_16BE),
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(TextDecodeError::Utf32),
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, UTF_16LE),
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, UTF_16BE),
         // UTF-16 without a mark: the file begins with a letter, a bracket or a comment.
-        [1..0x80, 0, next, ..] if *next != 0 => utf16(bytes, UTF_16LE),
-        [0, 1..0x80, 0, ..] => utf16(bytes, UTF_16BE),
-        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest),
-        _ => utf8(bytes),
+        [1..0x80, 0, next, ..] if *next != 0 => decode_utf16(bytes, UTF_16LE),
+        [0, 1..0x80, 0, ..] => decode_utf16(bytes, UTF_16BE),
+        [0xef, 0xbb, 0xbf, rest @ ..] => decode_utf8(rest),
+        _ => decode_utf8(bytes),
     }
 }
 
 /// A hint for messages about a line that only looks correct.
-pub fn look_alike(line: &str) -> &'static str {
-    let what = |c: char| match c {
+pub fn look_alike_hint(line: &str) -> &'static str {
+    let hint = |c: char| match c {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => Some("; it has a no-break space: type a plain one"),
         '\u{200b}'..='\u{200f}' | '\u{feff}' => {
             Some("; it has an invisible character: retype the line")
@@ -68,7 +68,7 @@ pub fn look_alike(line: &str) -> &'static str {
         }
         _ => None,
     };
-    line.chars().find_map(what).unwrap_or_default()
+    line.chars().find_map(hint).unwrap_or_default()
 }
 
 /// The first character of a value that an editor does not show: a blank at either end, other white space, or a control or format
@@ -84,23 +84,24 @@ pub fn find_invisible(value: &str) -> Option<char> {
     })
 }
 
-fn utf8(bytes: &[u8]) -> Result<String, NotText> {
+fn decode_utf8(bytes: &[u8]) -> Result<String, TextDecodeError> {
     if bytes.contains(&0) {
-        return Err(NotText::Binary);
+        return Err(TextDecodeError::Binary);
     }
     std::str::from_utf8(bytes)
         .map(str::to_owned)
         .map_err(|error| {
-            let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
-            let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-            NotText::CodePage { line }
+            let valid = bytes.get(..error.valid_up_to()).unwrap_or_default();
+            let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count();
+            TextDecodeError::NotUtf8 { line }
         })
 }
 
-fn utf16(bytes: &[u8], encoding: &'static Encoding) -> Result<String, NotText> {
+fn decode_utf16(bytes: &[u8], encoding: &'static Encoding) -> Result<String, TextDecodeError> {
     let text = encoding.decode_without_bom_handling_and_without_replacement(bytes);
     let text = text.filter(|text| !text.contains('\0'));
-    text.map(Cow::into_owned).ok_or(NotText::BrokenUtf16)
+    text.map(Cow::into_owned)
+        .ok_or(TextDecodeError::InvalidUtf16)
 }
 
 #[cfg(test)]
@@ -108,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_file_marks_is_followed() {
+    fn detects_utf8_and_utf16() {
         let text = "# Grüße 😀\r\na = 1\r\n";
         let wide =
             |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
@@ -127,21 +128,21 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_only_looks_right_is_told() {
-        assert!(look_alike("name =\u{a0}1").contains("no-break space"));
-        assert!(look_alike("name = \u{201c}a\u{201d}").contains("quotes"));
-        assert_eq!(look_alike("name = \"\u{fc}\""), "");
+    fn look_alike_characters_get_a_hint() {
+        assert!(look_alike_hint("name =\u{a0}1").contains("no-break space"));
+        assert!(look_alike_hint("name = \u{201c}a\u{201d}").contains("quotes"));
+        assert_eq!(look_alike_hint("name = \"\u{fc}\""), "");
     }
 
     #[test]
-    fn what_a_file_leaves_open_is_refused() {
+    fn other_encodings_are_rejected() {
         for (bytes, expected) in [
-            (&b"a\nb = \xfc\n"[..], NotText::CodePage { line: 2 }),
-            (b"a = 1\0", NotText::Binary),
-            (b"\0", NotText::Binary),
-            (b"\xff\xfea", NotText::BrokenUtf16),
-            (b"\xff\xfea\0\x00\xd8", NotText::BrokenUtf16),
-            (b"\xff\xfe\0\0a\0\0\0", NotText::Utf32),
+            (&b"a\nb = \xfc\n"[..], TextDecodeError::NotUtf8 { line: 2 }),
+            (b"a = 1\0", TextDecodeError::Binary),
+            (b"\0", TextDecodeError::Binary),
+            (b"\xff\xfea", TextDecodeError::InvalidUtf16),
+            (b"\xff\xfea\0\x00\xd8", TextDecodeError::InvalidUtf16),
+            (b"\xff\xfe\0\0a\0\0\0", TextDecodeError::Utf32),
         ] {
             assert_eq!(decode(bytes), Err(expected), "{bytes:x?}");
         }

@@ -24,10 +24,10 @@ const SYSTEMS: [(&str, &str); 7] = [
 ];
 
 /// Browser and system, as far as they are known.
-pub fn names(agent: &str) -> (Option<&'static str>, Option<&'static str>) {
-    let find = |known: &[(&str, &'static str)]| {
-        let mut known = known.iter();
-        known.find_map(|(sign, name)| agent.contains(sign).then_some(*name))
+pub fn browser_and_system(user_agent: &str) -> (Option<&'static str>, Option<&'static str>) {
+    let find = |table: &[(&str, &'static str)]| {
+        let mut table = table.iter();
+        table.find_map(|(token, name)| user_agent.contains(token).then_some(*name))
     };
     (find(&BROWSERS), find(&SYSTEMS))
 }
@@ -37,8 +37,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn browsers_have_the_names_that_people_know() {
-        for (agent, browser, system) in [
+    fn common_browsers_are_recognized() {
+        for (user_agent, browser, system) in [
             (
                 "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0",
                 Some("Firefox"),
@@ -64,7 +64,11 @@ mod tests {
             ),
             ("curl/8", None, None),
         ] {
-            assert_eq!(names(agent), (browser, system), "{agent}");
+            assert_eq!(
+                browser_and_system(user_agent),
+                (browser, system),
+                "{user_agent}"
+            );
         }
     }
 }

@@ -9,13 +9,13 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use super::theme::Theme;
+use super::theme::ColorPalette;
 use super::{WebError, read_bounded};
 
 /// Largest asset, in bytes.
-pub const ASSET_MAX: u64 = 1024 * 1024;
+pub const MAX_ASSET_BYTES: u64 = 1024 * 1024;
 /// Most assets in a folder.
-pub const ASSETS_MAX: usize = 64;
+pub const MAX_ASSETS: usize = 64;
 
 const STYLE: &str = include_str!("../assets/castor.css");
 const SUBMIT: &str = include_str!("../assets/submit.js");
@@ -28,7 +28,7 @@ const CONSOLE_SCRIPT: &str = include_str!("../assets/console.js");
 const LOGO: &str = include_str!("../assets/logo.svg");
 const FAVICON: &str = include_str!("../assets/favicon.svg");
 /// The colour in the built-in pictures that is replaced by the configured one.
-const PICTURE_ACCENT: &str = "#1f4e79";
+const PLACEHOLDER_ACCENT: &str = "#1f4e79";
 
 /// One asset.
 #[derive(Debug, Clone)]
@@ -53,12 +53,16 @@ impl Assets {
     ///
     /// # Errors
     /// A folder or file cannot be read, is too large, or has a type that pages cannot use.
-    pub fn load(folder: Option<&Path>, theme: &Theme, prefix: &str) -> Result<Self, WebError> {
+    pub fn load(
+        folder: Option<&Path>,
+        palette: &ColorPalette,
+        prefix: &str,
+    ) -> Result<Self, WebError> {
         let mut assets = Self {
             by_name: BTreeMap::new(),
             base: format!("{prefix}/assets/"),
         };
-        let coloured = |picture: &str| picture.replace(PICTURE_ACCENT, &theme.accent());
+        let recolor = |svg: &str| svg.replace(PLACEHOLDER_ACCENT, &palette.accent());
         for (name, content) in [
             ("castor.css", STYLE.to_owned()),
             ("submit.js", SUBMIT.to_owned()),
@@ -68,8 +72,8 @@ impl Assets {
             ("password.js", PASSWORD.to_owned()),
             ("console.css", CONSOLE.to_owned()),
             ("console.js", CONSOLE_SCRIPT.to_owned()),
-            ("logo.svg", coloured(LOGO)),
-            ("favicon.svg", coloured(FAVICON)),
+            ("logo.svg", recolor(LOGO)),
+            ("favicon.svg", recolor(FAVICON)),
         ] {
             assets.insert(name, content.into())?;
         }
@@ -80,7 +84,7 @@ impl Assets {
     }
 
     fn load_folder(&mut self, folder: &Path) -> Result<(), WebError> {
-        let fail = |says: String| WebError(format!("{}: {says}", folder.display()));
+        let fail = |detail: String| WebError(format!("{}: {detail}", folder.display()));
         let entries =
             std::fs::read_dir(folder).map_err(|e| fail(format!("cannot read the folder: {e}")))?;
         let mut count = 0;
@@ -91,12 +95,12 @@ impl Assets {
                 continue;
             }
             count += 1;
-            if count > ASSETS_MAX {
-                return Err(fail(format!("more than {ASSETS_MAX} files")));
+            if count > MAX_ASSETS {
+                return Err(fail(format!("more than {MAX_ASSETS} files")));
             }
-            let content = read_bounded(&entry.path(), ASSET_MAX)?;
+            let content = read_bounded(&entry.path(), MAX_ASSET_BYTES)?;
             self.insert(&name, content.into())
-                .map_err(|WebError(says)| fail(says))?;
+                .map_err(|WebError(detail)| fail(detail))?;
         }
         Ok(())
     }
@@ -139,11 +143,11 @@ impl Assets {
 }
 
 fn media_type(name: &str) -> Option<&'static str> {
-    let plain = name
+    let is_safe = name
         .bytes()
         .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'));
     let (stem, extension) = name.rsplit_once('.')?;
-    if !plain || stem.is_empty() || name.len() > 100 {
+    if !is_safe || stem.is_empty() || name.len() > 100 {
         return None;
     }
     Some(match extension.to_ascii_lowercase().as_str() {
@@ -164,11 +168,11 @@ mod tests {
     use super::*;
 
     fn load(folder: Option<&Path>) -> Result<Assets, WebError> {
-        Assets::load(folder, &Theme::from_accent("#aa0000"), "/cas")
+        Assets::load(folder, &ColorPalette::from_accent("#aa0000"), "/cas")
     }
 
     #[test]
-    fn built_in_assets_take_the_colour_and_have_a_digest() {
+    fn built_in_assets_have_accent_color_and_digest() {
         let assets = load(None).unwrap();
         let logo = assets.find("logo.svg").unwrap();
         assert!(String::from_utf8_lossy(&logo.content).contains("#aa0000"));
@@ -178,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_replaces_and_adds() {
+    fn folder_overrides_and_adds_assets() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("logo.svg"), "<svg/>").unwrap();
         std::fs::write(dir.path().join("crest.png"), [1, 2, 3]).unwrap();

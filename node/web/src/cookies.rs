@@ -8,7 +8,7 @@
 
 use castor_proto::fields::{Fields, KNOWN};
 use castor_proto::seal::aead::{Nonce, SealedValue};
-use castor_proto::seal::{KeyRing, Purpose, base64url};
+use castor_proto::seal::{KeyPurpose, KeyRing, base64url};
 use castor_proto::text::split_bytes;
 use castor_proto::ticket::{TicketId, TicketKind};
 use http::{HeaderMap, HeaderValue, header};
@@ -20,18 +20,18 @@ pub const NAME: &str = "TGC";
 /// Name of the cookie with the choice to confirm each further application.
 pub const WARN: &str = "CASPRIVACY";
 /// Name of the cookie with the rest of the round that a browser makes after a logout.
-pub const ROUND: &str = "CASROUND";
-const CONTEXT: &[u8] = b"TGC";
+pub const LOGOUT_CHAIN: &str = "CASROUND";
+const SEALING_CONTEXT: &[u8] = b"TGC";
 /// Separates the id of the session from the pin.
-const PIN_MARK: char = '@';
+const PIN_SEPARATOR: char = '@';
 /// Separates the fields from the rest.
-const FIELDS_MARK: char = '~';
+const FIELDS_SEPARATOR: char = '~';
 /// Most cookies with this name that are checked. A browser may have several for different paths.
-const CANDIDATES_MAX: usize = 8;
+const MAX_CANDIDATES: usize = 8;
 
 /// The content of the cookie in a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Presented {
+pub enum SessionCookie {
     /// The request has no such cookie.
     None,
     /// The cookie cannot be opened and should be removed.
@@ -47,30 +47,30 @@ pub enum Presented {
     },
     /// The ticket id in a cookie that is bound to another address or browser. It does not sign in, but it can end the
     /// session or let a new one replace it.
-    Elsewhere {
+    PinMismatch {
         /// The id. Only the ticket store knows whether the session is alive.
         id: TicketId,
     },
 }
 
-impl Presented {
+impl SessionCookie {
     /// The session in the cookie, even if it is bound to another address or browser. Use it only to end the session.
-    pub fn held(&self) -> Option<&TicketId> {
+    pub fn id_for_logout(&self) -> Option<&TicketId> {
         match self {
-            Self::Session { id, .. } | Self::Elsewhere { id } => Some(id),
+            Self::Session { id, .. } | Self::PinMismatch { id } => Some(id),
             Self::None | Self::Unusable => None,
         }
     }
 }
 
 /// Reads the cookie of a request. If `pin` is given, the cookie must have the same one.
-pub fn read(headers: &HeaderMap, ring: &KeyRing, pin: Option<&str>) -> Presented {
-    let mut best = Presented::None;
-    for value in values(headers, NAME).take(CANDIDATES_MAX) {
+pub fn read(headers: &HeaderMap, ring: &KeyRing, pin: Option<&str>) -> SessionCookie {
+    let mut best = SessionCookie::None;
+    for value in values(headers, NAME).take(MAX_CANDIDATES) {
         match open(value, ring, pin) {
-            Some(found @ Presented::Session { .. }) => return found,
-            Some(found) if best.held().is_none() => best = found,
-            None if best == Presented::None => best = Presented::Unusable,
+            Some(parsed @ SessionCookie::Session { .. }) => return parsed,
+            Some(parsed) if best.id_for_logout().is_none() => best = parsed,
+            None if best == SessionCookie::None => best = SessionCookie::Unusable,
             Some(_) | None => {}
         }
     }
@@ -78,7 +78,7 @@ pub fn read(headers: &HeaderMap, ring: &KeyRing, pin: Option<&str>) -> Presented
 }
 
 /// Whether the person wants to confirm each further application.
-pub fn warns(headers: &HeaderMap) -> bool {
+pub fn has_warn_cookie(headers: &HeaderMap) -> bool {
     values(headers, WARN).any(|value| !value.is_empty())
 }
 
@@ -94,16 +94,18 @@ pub fn values<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item =
         .map(|value| value.trim_matches('"'))
 }
 
-fn open(value: &str, ring: &KeyRing, pin: Option<&str>) -> Option<Presented> {
+fn open(value: &str, ring: &KeyRing, pin: Option<&str>) -> Option<SessionCookie> {
     let sealed = SealedValue::from_text(value).ok()?;
-    let opened = sealed.open(ring, Purpose::Cookie, CONTEXT).ok()?;
+    let opened = sealed
+        .open(ring, KeyPurpose::Cookie, SEALING_CONTEXT)
+        .ok()?;
     let text = std::str::from_utf8(&opened.plaintext).ok()?;
-    let (text, fields) = match text.split_once(FIELDS_MARK) {
+    let (text, fields) = match text.split_once(FIELDS_SEPARATOR) {
         Some((text, fields)) => (text, Fields::decode(&base64url::decode(fields)?).ok()?),
         None => (text, Fields::default()),
     };
-    let (id, has) = match text.split_once(PIN_MARK) {
-        Some((id, has)) => (id, Some(has)),
+    let (id, cookie_pin) = match text.split_once(PIN_SEPARATOR) {
+        Some((id, cookie_pin)) => (id, Some(cookie_pin)),
         None => (text, None),
     };
     let id = TicketId::parse(id).ok()?;
@@ -111,10 +113,10 @@ fn open(value: &str, ring: &KeyRing, pin: Option<&str>) -> Option<Presented> {
         return None;
     }
     // A field that this release must understand but does not is treated like a wrong pin.
-    if (pin.is_some() && pin != has) || !fields.are_understood(KNOWN) {
-        return Some(Presented::Elsewhere { id });
+    if (pin.is_some() && pin != cookie_pin) || !fields.are_understood(KNOWN) {
+        return Some(SessionCookie::PinMismatch { id });
     }
-    Some(Presented::Session {
+    Some(SessionCookie::Session {
         id,
         stale_key: opened.key != ring.current().id(),
         fields,
@@ -156,15 +158,16 @@ impl CookieJar {
     ) -> Option<HeaderValue> {
         let mut plaintext = id.as_str().to_owned();
         if let Some(pin) = pin {
-            plaintext.push(PIN_MARK);
+            plaintext.push(PIN_SEPARATOR);
             plaintext.push_str(pin);
         }
         if !fields.is_empty() {
-            plaintext.push(FIELDS_MARK);
+            plaintext.push(FIELDS_SEPARATOR);
             plaintext.push_str(&base64url::encode(&fields.encode()));
         }
         let plaintext = plaintext.as_bytes();
-        let sealed = SealedValue::seal(ring, Purpose::Cookie, CONTEXT, nonce, plaintext).ok()?;
+        let sealed =
+            SealedValue::seal(ring, KeyPurpose::Cookie, SEALING_CONTEXT, nonce, plaintext).ok()?;
         let text = format!(
             "{NAME}={}{}{}",
             sealed.to_text(),
@@ -193,16 +196,20 @@ impl CookieJar {
     }
 
     /// The header that stores the id of the rest of a round, until the browser closes.
-    pub fn set_round(&self, id: &TicketId) -> Option<HeaderValue> {
-        let mut value =
-            HeaderValue::try_from(format!("{ROUND}={}{}", id.as_str(), self.attributes())).ok()?;
+    pub fn set_logout_chain(&self, id: &TicketId) -> Option<HeaderValue> {
+        let mut value = HeaderValue::try_from(format!(
+            "{LOGOUT_CHAIN}={}{}",
+            id.as_str(),
+            self.attributes()
+        ))
+        .ok()?;
         value.set_sensitive(true);
         Some(value)
     }
 
     /// The header that removes it.
-    pub fn remove_round(&self) -> Option<HeaderValue> {
-        HeaderValue::try_from(format!("{ROUND}=; Max-Age=0{}", self.attributes())).ok()
+    pub fn remove_logout_chain(&self) -> Option<HeaderValue> {
+        HeaderValue::try_from(format!("{LOGOUT_CHAIN}=; Max-Age=0{}", self.attributes())).ok()
     }
 
     fn attributes(&self) -> String {
@@ -220,7 +227,7 @@ fn max_age(seconds: Option<u64>) -> String {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use castor_proto::fields::Field;
+    use castor_proto::fields::ExtensionField;
     use castor_proto::ids::NodeName;
     use castor_proto::seal::{ClusterKey, KeyId};
     use castor_proto::ticket::{IdKeys, IdParts, random_part};
@@ -250,7 +257,7 @@ pub(crate) mod tests {
         TicketId::build(&parts, &keys)
     }
 
-    fn cookie_of(set: &HeaderValue) -> String {
+    fn cookie_pair(set: &HeaderValue) -> String {
         set.to_str().unwrap().split(';').next().unwrap().to_owned()
     }
 
@@ -263,7 +270,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_cookie_is_sealed_and_has_its_attributes() {
+    fn cookie_is_sealed_and_has_attributes() {
         let jar = CookieJar::new("/cas", SameSite::None);
         let id = ticket(TicketKind::Tgt);
         let set = jar
@@ -275,10 +282,10 @@ pub(crate) mod tests {
             "{text}"
         );
         assert!(!text.contains("TGT-") && !text.contains("Max-Age"));
-        let presented = read(&request(&["a=b", &cookie_of(&set)]), &ring(1, None), None);
+        let parsed = read(&request(&["a=b", &cookie_pair(&set)]), &ring(1, None), None);
         assert_eq!(
-            presented,
-            Presented::Session {
+            parsed,
+            SessionCookie::Session {
                 id: id.clone(),
                 stale_key: false,
                 fields: Fields::default(),
@@ -306,77 +313,83 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_value_under_the_previous_key_is_marked_and_one_under_none_is_unusable() {
+    fn previous_key_is_stale_and_unknown_key_is_unusable() {
         let jar = CookieJar::new("/cas", SameSite::Lax);
         let id = ticket(TicketKind::Tgt);
         let set = jar
             .set(&id, &ring(1, None), [3; 24], None, None, &Fields::default())
             .unwrap();
-        let headers = request(&[&cookie_of(&set)]);
+        let headers = request(&[&cookie_pair(&set)]);
         let after_rotation = read(&headers, &ring(2, Some(1)), None);
         assert_eq!(
             after_rotation,
-            Presented::Session {
+            SessionCookie::Session {
                 id,
                 stale_key: true,
                 fields: Fields::default(),
             }
         );
-        assert_eq!(read(&headers, &ring(3, Some(2)), None), Presented::Unusable);
-        assert_eq!(read(&request(&[]), &ring(1, None), None), Presented::None);
+        assert_eq!(
+            read(&headers, &ring(3, Some(2)), None),
+            SessionCookie::Unusable
+        );
+        assert_eq!(
+            read(&request(&[]), &ring(1, None), None),
+            SessionCookie::None
+        );
         assert_eq!(
             read(&request(&["TGC=TGT-1-abc"]), &ring(1, None), None),
-            Presented::Unusable
+            SessionCookie::Unusable
         );
-        let good = cookie_of(&set);
+        let good = cookie_pair(&set);
         let both = request(&["TGC=junk; x=y", &good]);
         assert!(matches!(
             read(&both, &ring(1, None), None),
-            Presented::Session { .. }
+            SessionCookie::Session { .. }
         ));
     }
 
     #[test]
-    fn what_neighbours_set_hides_nothing() {
+    fn non_utf8_cookies_do_not_hide_others() {
         let jar = CookieJar::new("/cas", SameSite::Lax);
         let (id, ring) = (ticket(TicketKind::Tgt), ring(1, None));
-        let ours = cookie_of(
+        let session = cookie_pair(
             &jar.set(&id, &ring, [3; 24], None, None, &Fields::default())
                 .unwrap(),
         );
-        let neighbours: [&[u8]; 4] = [
+        let others: [&[u8]; 4] = [
             b"stadt=M\xfcnchen",
             "stadt=M\u{fc}nchen".as_bytes(),
             b"\xff",
             b"CASPRIVACY=\xe9; TGC=\xe9",
         ];
-        for neighbour in neighbours {
-            let (ours, wish) = (ours.as_bytes(), &b"CASPRIVACY=true"[..]);
-            for line in [[neighbour, ours, wish], [ours, wish, neighbour]] {
+        for other in others {
+            let (session, warn) = (session.as_bytes(), &b"CASPRIVACY=true"[..]);
+            for line in [[other, session, warn], [session, warn, other]] {
                 let mut headers = HeaderMap::new();
                 let line = HeaderValue::from_bytes(&line.join(&b"; "[..])).unwrap();
                 headers.insert(header::COOKIE, line);
-                let found = read(&headers, &ring, None);
-                assert_eq!(found.held(), Some(&id), "{headers:?}");
-                assert!(warns(&headers), "{headers:?}");
+                let parsed = read(&headers, &ring, None);
+                assert_eq!(parsed.id_for_logout(), Some(&id), "{headers:?}");
+                assert!(has_warn_cookie(&headers), "{headers:?}");
             }
         }
     }
 
     #[test]
-    fn the_wish_to_be_asked_is_a_cookie_beside_the_session() {
+    fn warn_cookie_is_set_and_removed() {
         let jar = CookieJar::new("/cas", SameSite::Lax);
         let set = jar.set_warn(Some(60)).unwrap();
         let expected = "CASPRIVACY=true; Max-Age=60; Path=/cas; Secure; HttpOnly; SameSite=Lax";
         assert_eq!(set.to_str().unwrap(), expected);
-        assert!(warns(&request(&["a=b", &cookie_of(&set)])));
+        assert!(has_warn_cookie(&request(&["a=b", &cookie_pair(&set)])));
         let removed = jar.remove_warn().unwrap();
-        assert!(!warns(&request(&[&cookie_of(&removed)])));
-        assert!(!warns(&request(&["TGC=CASPRIVACY=x"])));
+        assert!(!has_warn_cookie(&request(&[&cookie_pair(&removed)])));
+        assert!(!has_warn_cookie(&request(&["TGC=CASPRIVACY=x"])));
     }
 
     #[test]
-    fn a_bound_cookie_is_good_with_its_pin_alone() {
+    fn pinned_cookie_requires_its_pin() {
         let jar = CookieJar::new("/cas", SameSite::Lax);
         let id = ticket(TicketKind::Tgt);
         let ring = ring(1, None);
@@ -384,66 +397,69 @@ pub(crate) mod tests {
             let set = jar
                 .set(&id, &ring, [3; 24], None, pin, &Fields::default())
                 .unwrap();
-            request(&[&cookie_of(&set)])
+            request(&[&cookie_pair(&set)])
         };
-        let session = Presented::Session {
+        let session = SessionCookie::Session {
             id: id.clone(),
             stale_key: false,
             fields: Fields::default(),
         };
-        let elsewhere = Presented::Elsewhere { id: id.clone() };
-        let (bound, free) = (cookie(Some("0a")), cookie(None));
-        assert_eq!(read(&bound, &ring, Some("0a")), session);
-        assert_eq!(read(&bound, &ring, Some("0b")), elsewhere);
-        assert_eq!(read(&free, &ring, Some("0a")), elsewhere);
-        assert_eq!(read(&bound, &ring, None), session, "no longer bound");
-        assert_eq!((session.held(), elsewhere.held()), (Some(&id), Some(&id)));
+        let mismatch = SessionCookie::PinMismatch { id: id.clone() };
+        let (pinned, unpinned) = (cookie(Some("0a")), cookie(None));
+        assert_eq!(read(&pinned, &ring, Some("0a")), session);
+        assert_eq!(read(&pinned, &ring, Some("0b")), mismatch);
+        assert_eq!(read(&unpinned, &ring, Some("0a")), mismatch);
+        assert_eq!(read(&pinned, &ring, None), session, "no longer bound");
+        assert_eq!(
+            (session.id_for_logout(), mismatch.id_for_logout()),
+            (Some(&id), Some(&id))
+        );
         // In any order, the cookie that is valid here comes first, then one that is bound elsewhere, then a malformed
         // one.
         let set = |pin| {
-            cookie_of(
+            cookie_pair(
                 &jar.set(&id, &ring, [3; 24], None, Some(pin), &Fields::default())
                     .unwrap(),
             )
         };
-        let (here, there) = (set("0a"), set("0b"));
+        let (matching, mismatched) = (set("0a"), set("0b"));
         let read = |cookies: &[&str]| read(&request(cookies), &ring, Some("0a"));
-        assert_eq!(read(&[&there, &here]), session);
-        assert_eq!(read(&[&here, &there]), session);
-        assert_eq!(read(&["TGC=junk", &there, "TGC=junk"]), elsewhere);
+        assert_eq!(read(&[&mismatched, &matching]), session);
+        assert_eq!(read(&[&matching, &mismatched]), session);
+        assert_eq!(read(&["TGC=junk", &mismatched, "TGC=junk"]), mismatch);
     }
 
     #[test]
-    fn what_a_later_release_adds_is_kept_and_what_must_be_understood_is_no_way_in() {
+    fn unknown_fields_are_kept_unless_essential() {
         let jar = CookieJar::new("/cas", SameSite::None);
         let (id, ring) = (ticket(TicketKind::Tgt), ring(1, None));
         for (essential, pin) in [(false, Some("0a")), (true, None)] {
-            let field = Field {
+            let field = ExtensionField {
                 number: 900,
                 essential,
                 content: b"later".to_vec(),
             };
             let fields = Fields::new(vec![field]).unwrap();
             let set = jar.set(&id, &ring, [3; 24], None, pin, &fields).unwrap();
-            let found = read(&request(&[&cookie_of(&set)]), &ring, pin);
-            let session = Presented::Session {
+            let parsed = read(&request(&[&cookie_pair(&set)]), &ring, pin);
+            let session = SessionCookie::Session {
                 id: id.clone(),
                 stale_key: false,
                 fields,
             };
-            let elsewhere = Presented::Elsewhere { id: id.clone() };
-            assert_eq!(found, if essential { elsewhere } else { session });
+            let mismatch = SessionCookie::PinMismatch { id: id.clone() };
+            assert_eq!(parsed, if essential { mismatch } else { session });
         }
     }
 
     #[test]
-    fn only_sessions_can_be_in_it() {
+    fn only_a_tgt_is_accepted() {
         let jar = CookieJar::new("/cas", SameSite::None);
         let id = ticket(TicketKind::Pgt);
         let set = jar
             .set(&id, &ring(1, None), [3; 24], None, None, &Fields::default())
             .unwrap();
-        let presented = read(&request(&[&cookie_of(&set)]), &ring(1, None), None);
-        assert_eq!(presented, Presented::Unusable);
+        let parsed = read(&request(&[&cookie_pair(&set)]), &ring(1, None), None);
+        assert_eq!(parsed, SessionCookie::Unusable);
     }
 }

@@ -6,16 +6,16 @@
 
 use castor_proto::fields::{Fields, KNOWN};
 use castor_proto::ids::WallMs;
-use castor_proto::limits::SERVICE_URL_MAX;
+use castor_proto::limits::MAX_SERVICE_URL_BYTES;
 use castor_proto::seal::aead::{Nonce, SealedValue};
-use castor_proto::seal::{KeyRing, Purpose};
+use castor_proto::seal::{KeyPurpose, KeyRing};
 
-const CONTEXT: &[u8] = b"execution";
+const SEALING_CONTEXT: &[u8] = b"execution";
 /// The version for a state without fields. One with fields has another version, and the fields follow the service.
 const VERSION: u8 = 1;
-const WITH_FIELDS: u8 = 2;
+const VERSION_WITH_FIELDS: u8 = 2;
 /// How far the clock of the node that made the form may be ahead, in milliseconds.
-const AHEAD_MS: u64 = 60_000;
+const MAX_CLOCK_SKEW_MS: u64 = 60_000;
 
 /// The parameters of the request for the form.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct FlowState {
     /// The service URL as received.
     pub service: Option<String>,
     /// Whether the service came as `TARGET` of SAML 1.1, so that the ticket is sent as `SAMLart`.
-    pub by_target: bool,
+    pub is_saml1: bool,
     /// Whether fresh credentials are required.
     pub renew: bool,
     /// The parameter `method`, as received.
@@ -55,14 +55,18 @@ impl FlowState {
         let method = self.method.as_deref().unwrap_or_default();
         let service = self.service.as_deref().unwrap_or_default();
         let method_len = u8::try_from(method.len()).map_err(|_| FlowError::TooLarge)?;
-        if service.len() > SERVICE_URL_MAX {
+        if service.len() > MAX_SERVICE_URL_BYTES {
             return Err(FlowError::TooLarge);
         }
         let mut bytes = Vec::with_capacity(16 + method.len() + service.len());
         let extended = !self.fields.is_empty();
-        bytes.push(if extended { WITH_FIELDS } else { VERSION });
+        bytes.push(if extended {
+            VERSION_WITH_FIELDS
+        } else {
+            VERSION
+        });
         bytes.extend_from_slice(&now.to_be_bytes());
-        bytes.push(u8::from(self.renew) | u8::from(self.by_target) << 1);
+        bytes.push(u8::from(self.renew) | u8::from(self.is_saml1) << 1);
         bytes.push(method_len);
         bytes.extend_from_slice(method.as_bytes());
         if extended {
@@ -71,7 +75,7 @@ impl FlowState {
         }
         bytes.extend_from_slice(service.as_bytes());
         bytes.extend(self.fields.encode());
-        SealedValue::seal(ring, Purpose::LoginFlow, CONTEXT, nonce, &bytes)
+        SealedValue::seal(ring, KeyPurpose::LoginFlow, SEALING_CONTEXT, nonce, &bytes)
             .map(|sealed| sealed.to_text())
             .map_err(|_| FlowError::TooLarge)
     }
@@ -88,11 +92,11 @@ impl FlowState {
     ) -> Result<Self, FlowError> {
         let sealed = SealedValue::from_text(text).map_err(|_| FlowError::Forged)?;
         let opened = sealed
-            .open(ring, Purpose::LoginFlow, CONTEXT)
+            .open(ring, KeyPurpose::LoginFlow, SEALING_CONTEXT)
             .map_err(|_| FlowError::Forged)?;
-        let (issued, state) = Self::decode(&opened.plaintext).ok_or(FlowError::Forged)?;
-        let fresh =
-            issued <= now.saturating_add(AHEAD_MS) && now <= issued.saturating_add(lifetime_ms);
+        let (issued_at, state) = Self::decode(&opened.plaintext).ok_or(FlowError::Forged)?;
+        let fresh = issued_at <= now.saturating_add(MAX_CLOCK_SKEW_MS)
+            && now <= issued_at.saturating_add(lifetime_ms);
         if fresh {
             Ok(state)
         } else {
@@ -102,13 +106,13 @@ impl FlowState {
 
     fn decode(bytes: &[u8]) -> Option<(WallMs, Self)> {
         let (version, rest) = bytes.split_first()?;
-        let (issued, rest) = rest.split_first_chunk::<8>()?;
+        let (issued_at, rest) = rest.split_first_chunk::<8>()?;
         let (flags, rest) = rest.split_first()?;
         let (method_len, rest) = rest.split_first()?;
         let (method, rest) = rest.split_at_checked(usize::from(*method_len))?;
         let (service, fields) = match *version {
             VERSION => (rest, &[][..]),
-            WITH_FIELDS => {
+            VERSION_WITH_FIELDS => {
                 let (len, rest) = rest.split_first_chunk::<2>()?;
                 rest.split_at_checked(usize::from(u16::from_be_bytes(*len)))?
             }
@@ -122,13 +126,13 @@ impl FlowState {
         let state = Self {
             service: text(service)?,
             renew: *flags & 1 != 0,
-            by_target: *flags & 2 != 0,
+            is_saml1: *flags & 2 != 0,
             method: text(method)?,
             fields,
         };
         // A node of the later release would accept the form. This one shows it again.
         let is_understood = state.fields.are_understood(KNOWN);
-        is_understood.then_some((u64::from_be_bytes(*issued), state))
+        is_understood.then_some((u64::from_be_bytes(*issued_at), state))
     }
 }
 
@@ -136,13 +140,13 @@ impl FlowState {
 mod tests {
     use super::*;
     use crate::cookies::tests::ring;
-    use castor_proto::fields::Field;
+    use castor_proto::fields::ExtensionField;
     use proptest::prelude::*;
 
     fn state() -> FlowState {
         FlowState {
             service: Some("https://app.example.edu/é?a=b#c".into()),
-            by_target: true,
+            is_saml1: true,
             renew: true,
             method: Some("POST".into()),
             fields: Fields::default(),
@@ -150,10 +154,10 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_release_adds_is_kept_and_what_must_be_understood_asks_anew() {
+    fn unknown_fields_are_kept_unless_essential() {
         let ring = ring(1, None);
         for essential in [false, true] {
-            let field = Field {
+            let field = ExtensionField {
                 number: 900,
                 essential,
                 content: b"later".to_vec(),
@@ -174,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn any_node_with_the_keys_opens_it_while_it_is_fresh() {
+    fn state_opens_until_it_expires() {
         let text = state().seal(&ring(1, None), [7; 24], 1_000_000).unwrap();
         let open = |now| FlowState::open(&text, &ring(2, Some(1)), now, 10_000);
         assert_eq!(open(1_000_000), Ok(state()));
@@ -206,7 +210,7 @@ mod tests {
     #[test]
     fn long_services_are_refused() {
         let mut long = state();
-        long.service = Some("x".repeat(SERVICE_URL_MAX + 1));
+        long.service = Some("x".repeat(MAX_SERVICE_URL_BYTES + 1));
         let sealed = long.seal(&ring(1, None), [0; 24], 0);
         assert_eq!(sealed, Err(FlowError::TooLarge));
     }
@@ -219,7 +223,7 @@ mod tests {
             method in prop::option::of("[a-zA-Z]{1,20}"),
         ) {
             let fields = Fields::default();
-            let state = FlowState { service, by_target: !renew, renew, method, fields };
+            let state = FlowState { service, is_saml1: !renew, renew, method, fields };
             let text = state.seal(&ring(1, None), [1; 24], 5).unwrap();
             prop_assert!(text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b)));
             prop_assert_eq!(FlowState::open(&text, &ring(1, None), 5, 5), Ok(state));

@@ -16,7 +16,7 @@ use http_body_util::BodyExt as _;
 use zeroize::Zeroizing;
 
 /// Most parameters in one form.
-pub const FIELDS_MAX: usize = 128;
+pub const MAX_FIELDS: usize = 128;
 
 /// Why a form or a parameter cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -25,7 +25,7 @@ pub enum FormError {
     #[error("the parameter {0} is not UTF-8 text")]
     NotUtf8(&'static str),
     /// The form has more parameters than allowed.
-    #[error("more than {FIELDS_MAX} parameters")]
+    #[error("more than {MAX_FIELDS} parameters")]
     TooMany,
     /// The parameter occurs more than once.
     #[error("the parameter {0} is given more than once")]
@@ -55,8 +55,8 @@ impl Form {
     /// # Errors
     /// The form has too many parameters.
     pub fn parse(bytes: &[u8]) -> Result<Self, FormError> {
-        let form = Self::parse_first(bytes, FIELDS_MAX + 1);
-        match form.fields.len() > FIELDS_MAX {
+        let form = Self::parse_first(bytes, MAX_FIELDS + 1);
+        match form.fields.len() > MAX_FIELDS {
             true => Err(FormError::TooMany),
             false => Ok(form),
         }
@@ -79,7 +79,7 @@ impl Form {
     ///
     /// # Errors
     /// [`FormError::Repeated`], [`FormError::NotUtf8`].
-    pub fn one(&self, name: &'static str) -> Result<Option<&str>, FormError> {
+    pub fn single(&self, name: &'static str) -> Result<Option<&str>, FormError> {
         let mut values = self.values(name);
         let first = values.next();
         if values.next().is_some() {
@@ -103,20 +103,19 @@ impl Form {
 
     /// Whether a parameter is switched on: present, with a value that does not mean no. Apereo CAS reads the parameters
     /// of a validation in this way.
-    pub fn says_yes(&self, name: &str) -> bool {
-        let says_no = |value: &str| {
+    pub fn is_truthy(&self, name: &str) -> bool {
+        let is_false = |value: &str| {
             let mut words = ["", "false", "0", "no", "off"].iter();
             words.any(|word| value.trim().eq_ignore_ascii_case(word))
         };
-        self.values(name).any(|value| !value.is_some_and(says_no))
+        self.values(name).any(|value| !value.is_some_and(is_false))
     }
 
     /// The values of a parameter; `None` for one that is not UTF-8.
     fn values(&self, name: &str) -> impl Iterator<Item = Option<&str>> {
         let fields = self.fields.iter();
-        let named =
-            fields.filter(move |(found, _)| self.decoded[found.clone()] == *name.as_bytes());
-        named.map(|(_, value)| self.text(value))
+        let matching = fields.filter(move |(key, _)| self.decoded[key.clone()] == *name.as_bytes());
+        matching.map(|(_, value)| self.text(value))
     }
 
     fn text(&self, range: &Range<usize>) -> Option<&str> {
@@ -126,48 +125,48 @@ impl Form {
 
 /// The value of one parameter of a form that cannot be parsed as a whole; `None` if the parameter occurs twice or
 /// cannot be read.
-pub fn only(bytes: &[u8], name: &str) -> Option<String> {
-    let form = Form::parse_first(bytes, FIELDS_MAX);
+pub fn find_single(bytes: &[u8], name: &str) -> Option<String> {
+    let form = Form::parse_first(bytes, MAX_FIELDS);
     let mut values = form.values(name);
     let value = values.next()?.filter(|value| !value.is_empty())?;
     values.next().is_none().then(|| value.to_owned())
 }
 
 /// The whole body of a request; `None` if it is too large or incomplete.
-pub async fn read_body(mut body: Body, bytes_max: usize) -> Option<Zeroizing<Vec<u8>>> {
+pub async fn read_body(mut body: Body, max_bytes: usize) -> Option<Zeroizing<Vec<u8>>> {
     // Reserves the memory in advance, because a vector that grows leaves copies behind.
     let expected = body.size_hint().exact();
     let expected = expected.and_then(|bytes| usize::try_from(bytes).ok());
-    let room = expected.unwrap_or(bytes_max);
-    if room > bytes_max {
+    let capacity = expected.unwrap_or(max_bytes);
+    if capacity > max_bytes {
         return None;
     }
-    let mut whole = Zeroizing::new(Vec::with_capacity(room));
+    let mut buffer = Zeroizing::new(Vec::with_capacity(capacity));
     while let Some(frame) = body.frame().await {
         if let Ok(data) = frame.ok()?.into_data() {
-            if whole.len() + data.len() > room {
+            if buffer.len() + data.len() > capacity {
                 return None;
             }
-            whole.extend_from_slice(&data);
+            buffer.extend_from_slice(&data);
         }
     }
-    Some(whole)
+    Some(buffer)
 }
 
 /// Appends a decoded name or value to `out`, and returns where it is.
 fn decode(encoded: &[u8], out: &mut Vec<u8>) -> Range<usize> {
     let start = out.len();
     let mut rest = encoded;
-    while let Some(at) = memchr::memchr2(b'%', b'+', rest) {
-        out.extend_from_slice(&rest[..at]);
-        let (byte, length) = match rest[at..] {
+    while let Some(index) = memchr::memchr2(b'%', b'+', rest) {
+        out.extend_from_slice(&rest[..index]);
+        let (byte, length) = match rest[index..] {
             [b'+', ..] => (b' ', 1),
             [b'%', high, low, ..] => hex_byte(high, low).map_or((b'%', 1), |byte| (byte, 3)),
             // Browsers also leave a malformed escape as it is.
             _ => (b'%', 1),
         };
         out.push(byte);
-        rest = &rest[at + length..];
+        rest = &rest[index + length..];
     }
     out.extend_from_slice(rest);
     start..out.len()
@@ -184,22 +183,26 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn reads_what_browsers_send() {
+    fn browser_forms_are_parsed() {
         let form = Form::parse(b"service=https%3A%2F%2Fa%2Fb%3Fc%3D1+2&renew&x=&y=a=b&&").unwrap();
-        assert_eq!(form.one("service"), Ok(Some("https://a/b?c=1 2")));
-        assert_eq!(form.one("renew"), Ok(None));
+        assert_eq!(form.single("service"), Ok(Some("https://a/b?c=1 2")));
+        assert_eq!(form.single("renew"), Ok(None));
         assert!(form.has("renew") && form.has("x") && !form.has("Service"));
-        assert_eq!(form.one("x"), Ok(None));
-        assert_eq!(form.one("y"), Ok(Some("a=b")));
+        assert_eq!(form.single("x"), Ok(None));
+        assert_eq!(form.single("y"), Ok(Some("a=b")));
     }
 
     #[test]
-    fn refuses_what_is_ambiguous() {
+    fn ambiguous_parameters_are_rejected() {
         let form = Form::parse(b"a=1&a=1").unwrap();
-        assert_eq!(form.one("a"), Err(FormError::Repeated("a")));
+        assert_eq!(form.single("a"), Err(FormError::Repeated("a")));
         let form = Form::parse(b"a=%ff&b=1&%e9=2&\xc3").unwrap();
-        assert_eq!(form.one("a"), Err(FormError::NotUtf8("a")));
-        assert_eq!(form.one("b"), Ok(Some("1")), "what stands beside it counts");
+        assert_eq!(form.single("a"), Err(FormError::NotUtf8("a")));
+        assert_eq!(
+            form.single("b"),
+            Ok(Some("1")),
+            "what stands beside it counts"
+        );
         assert_eq!(
             Form::parse("&a=1".repeat(129).as_bytes()),
             Err(FormError::TooMany)
@@ -208,8 +211,8 @@ mod tests {
     }
 
     #[test]
-    fn no_is_said_in_several_words() {
-        let says_yes = |form: &str| Form::parse(form.as_bytes()).unwrap().says_yes("renew");
+    fn falsy_values_are_recognized() {
+        let is_true = |form: &str| Form::parse(form.as_bytes()).unwrap().is_truthy("renew");
         for no in [
             "",
             "renew",
@@ -220,7 +223,7 @@ mod tests {
             "renew=no",
             "renew=off",
         ] {
-            assert!(!says_yes(no), "{no}");
+            assert!(!is_true(no), "{no}");
         }
         for yes in [
             "renew=true",
@@ -229,12 +232,12 @@ mod tests {
             "renew=%ff",
             "renew=false&renew=true",
         ] {
-            assert!(says_yes(yes), "{yes}");
+            assert!(is_true(yes), "{yes}");
         }
     }
 
     #[test]
-    fn one_parameter_of_what_cannot_be_read() {
+    fn find_single_ignores_other_parameters() {
         for (form, value) in [
             ("a=%ff&b=1+2", Some("1 2")),
             ("%62=1&%ff=x", Some("1")),
@@ -243,7 +246,11 @@ mod tests {
             ("b&a=%ff", None),
             ("a=%ff", None),
         ] {
-            assert_eq!(only(form.as_bytes(), "b").as_deref(), value, "{form}");
+            assert_eq!(
+                find_single(form.as_bytes(), "b").as_deref(),
+                value,
+                "{form}"
+            );
         }
     }
 
@@ -253,7 +260,7 @@ mod tests {
             prop_assume!(!value.is_empty());
             let text = format!("a={}", encode(&value));
             let form = Form::parse(text.as_bytes()).unwrap();
-            prop_assert_eq!(form.one("a"), Ok(Some(&*value)));
+            prop_assert_eq!(form.single("a"), Ok(Some(&*value)));
         }
 
         #[test]

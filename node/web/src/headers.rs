@@ -10,26 +10,26 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 /// What a page needs in addition to the strict minimum.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Needs {
+pub struct CspOptions {
     /// The form leads to a service or an IdP.
-    pub leads_anywhere: bool,
+    pub any_form_action: bool,
     /// URL of a picture on another host, or one that has the picture in it.
-    pub picture: Option<String>,
+    pub image: Option<String>,
     /// URLs on other hosts that the page loads as pictures: the front-channel logout requests.
-    pub fetched: Vec<String>,
+    pub image_urls: Vec<String>,
     /// Those that it loads in frames.
-    pub framed: Vec<String>,
+    pub frame_urls: Vec<String>,
     /// Whether the page has a script of Castor's.
     pub script: bool,
 }
 
 /// Most origins in the policy. With more, the header could be too long for proxies.
-const ORIGINS_MAX: usize = 24;
+const MAX_CSP_ORIGINS: usize = 24;
 
 const HSTS: HeaderValue = HeaderValue::from_static("max-age=31536000");
 
 /// The headers of every answer with private content.
-const PRIVATE: [(HeaderName, HeaderValue); 5] = [
+const PRIVATE_HEADERS: [(HeaderName, HeaderValue); 5] = [
     (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
     (header::PRAGMA, HeaderValue::from_static("no-cache")),
     (
@@ -48,8 +48,8 @@ const PRIVATE: [(HeaderName, HeaderValue); 5] = [
 ];
 
 /// Adds the headers for an HTML page.
-pub fn of_page(headers: &mut HeaderMap, needs: &Needs, https: bool) {
-    if let Ok(policy) = HeaderValue::try_from(policy(needs)) {
+pub fn add_page_headers(headers: &mut HeaderMap, csp: &CspOptions, https: bool) {
+    if let Ok(policy) = HeaderValue::try_from(build_csp(csp)) {
         headers.insert(header::CONTENT_SECURITY_POLICY, policy);
     }
     headers.insert(
@@ -65,14 +65,14 @@ pub fn of_page(headers: &mut HeaderMap, needs: &Needs, https: bool) {
     ] {
         headers.insert(name, HeaderValue::from_static(value));
     }
-    of_any(headers, https);
+    add_private_headers(headers, https);
 }
 
 /// Adds the headers for every answer with private content: pages, redirects with a ticket, and answers to validations.
-pub fn of_any(headers: &mut HeaderMap, https: bool) {
+pub fn add_private_headers(headers: &mut HeaderMap, https: bool) {
     // Reserves space for the other headers as well, so that the map grows only once.
     headers.reserve(12);
-    for (name, value) in PRIVATE {
+    for (name, value) in PRIVATE_HEADERS {
         headers.insert(name, value);
     }
     if https {
@@ -81,7 +81,7 @@ pub fn of_any(headers: &mut HeaderMap, https: bool) {
 }
 
 /// Adds the headers for an asset.
-pub fn of_asset(headers: &mut HeaderMap, https: bool) {
+pub fn add_asset_headers(headers: &mut HeaderMap, https: bool) {
     headers.insert(
         header::X_CONTENT_TYPE_OPTIONS,
         HeaderValue::from_static("nosniff"),
@@ -96,32 +96,32 @@ pub fn of_asset(headers: &mut HeaderMap, https: bool) {
     }
 }
 
-fn policy(needs: &Needs) -> String {
+fn build_csp(csp: &CspOptions) -> String {
     let mut policy = String::from(
         "default-src 'none'; base-uri 'none'; frame-ancestors 'none'; style-src 'self'; \
          font-src 'self'; img-src 'self'",
     );
     let inline = |url: &str| url.starts_with("data:image/").then(|| "data:".to_owned());
-    let picture = needs.picture.iter();
-    let picture = picture.filter_map(|url| origin(url).or_else(|| inline(url)));
-    let fetched = needs.fetched.iter().filter_map(|url| source(url));
-    add_sources(&mut policy, picture.chain(fetched).collect());
-    if !needs.framed.is_empty() {
+    let image = csp.image.iter();
+    let image = image.filter_map(|url| origin(url).or_else(|| inline(url)));
+    let images = csp.image_urls.iter().filter_map(|url| csp_source(url));
+    add_sources(&mut policy, image.chain(images).collect());
+    if !csp.frame_urls.is_empty() {
         policy.push_str("; frame-src");
-        let framed = needs.framed.iter().filter_map(|url| source(url));
-        add_sources(&mut policy, framed.collect());
+        let frames = csp.frame_urls.iter().filter_map(|url| csp_source(url));
+        add_sources(&mut policy, frames.collect());
     }
-    if needs.script {
+    if csp.script {
         policy.push_str("; script-src 'self'");
     }
-    if !needs.leads_anywhere {
+    if !csp.any_form_action {
         policy.push_str("; form-action 'self'");
     }
     policy
 }
 
 fn add_sources(policy: &mut String, sources: BTreeSet<String>) {
-    if sources.len() > ORIGINS_MAX {
+    if sources.len() > MAX_CSP_ORIGINS {
         policy.push_str(" https: http:");
         return;
     }
@@ -133,12 +133,12 @@ fn add_sources(policy: &mut String, sources: BTreeSet<String>) {
 
 /// Whether a browser can load a URL as a picture in a page.
 pub fn is_fetchable(url: &str) -> bool {
-    source(url).is_some()
+    csp_source(url).is_some()
 }
 
 /// The entry that allows a browser to load an http(s) URL: its origin, or only its scheme if a policy cannot contain
 /// the origin, such as an address in brackets or a name outside ASCII.
-fn source(url: &str) -> Option<String> {
+fn csp_source(url: &str) -> Option<String> {
     let scheme = Url::parse_web(url)?.scheme().to_ascii_lowercase();
     Some(origin(url).unwrap_or_else(|| format!("{scheme}:")))
 }
@@ -157,48 +157,48 @@ fn origin(url: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn policy_of(picture: Option<&str>) -> String {
-        policy(&Needs {
-            picture: picture.map(Into::into),
-            ..Needs::default()
+    fn csp_with_image(image: Option<&str>) -> String {
+        build_csp(&CspOptions {
+            image: image.map(Into::into),
+            ..CspOptions::default()
         })
     }
 
     #[test]
-    fn only_a_page_that_leads_nowhere_restricts_forms() {
-        assert!(policy_of(None).ends_with("form-action 'self'"));
-        let leading = policy(&Needs {
-            leads_anywhere: true,
-            ..Needs::default()
+    fn form_action_is_restricted_by_default() {
+        assert!(csp_with_image(None).ends_with("form-action 'self'"));
+        let unrestricted = build_csp(&CspOptions {
+            any_form_action: true,
+            ..CspOptions::default()
         });
-        assert!(!leading.contains("form-action"), "{leading}");
+        assert!(!unrestricted.contains("form-action"), "{unrestricted}");
     }
 
     #[test]
     fn nothing_can_be_injected_into_the_policy() {
         for bad in ["x; script-src *://a", "a b://c", "\u{e9}://x", "://"] {
-            let with = policy_of(Some(bad));
-            assert!(!with.contains('*') && !with.contains("a b"), "{with}");
+            let result = csp_with_image(Some(bad));
+            assert!(!result.contains('*') && !result.contains("a b"), "{result}");
         }
-        let picture = policy_of(Some("https://img.edu:8443/a.png; x"));
+        let image = csp_with_image(Some("https://img.edu:8443/a.png; x"));
         assert!(
-            picture.contains("img-src 'self' https://img.edu:8443;"),
-            "{picture}"
+            image.contains("img-src 'self' https://img.edu:8443;"),
+            "{image}"
         );
-        let bad = policy_of(Some("https://img.edu;script-src/"));
+        let bad = csp_with_image(Some("https://img.edu;script-src/"));
         assert!(bad.contains("img-src 'self';"), "{bad}");
     }
 
     #[test]
-    fn what_a_page_fetches_is_named_by_origin_and_many_by_scheme() {
-        let fetching = |count: usize| {
+    fn many_image_origins_collapse_to_schemes() {
+        let with_images = |count: usize| {
             let urls = (0..count).map(|n| format!("https://app{}.edu/out?x={n}", n % 30));
-            policy(&Needs {
-                fetched: urls.chain(["x; y".to_owned()]).collect(),
-                ..Needs::default()
+            build_csp(&CspOptions {
+                image_urls: urls.chain(["x; y".to_owned()]).collect(),
+                ..CspOptions::default()
             })
         };
-        let two = fetching(2);
+        let two = with_images(2);
         assert!(
             two.contains("img-src 'self' https://app0.edu https://app1.edu; form-action"),
             "{two}"
@@ -210,9 +210,9 @@ mod tests {
             ("https://a.edu;script-src */", "https:"),
         ] {
             assert!(is_fetchable(url), "{url}");
-            let policy = policy(&Needs {
-                fetched: vec![url.to_owned()],
-                ..Needs::default()
+            let policy = build_csp(&CspOptions {
+                image_urls: vec![url.to_owned()],
+                ..CspOptions::default()
             });
             let expected = format!("img-src 'self' {source}; form-action");
             assert!(policy.contains(&expected), "{url}: {policy}");
@@ -220,7 +220,7 @@ mod tests {
         for url in ["app://phone/out", "https:///out", "x"] {
             assert!(!is_fetchable(url), "{url}");
         }
-        let many = fetching(200);
+        let many = with_images(200);
         assert!(
             many.contains("img-src 'self' https: http:;") && many.len() < 300,
             "{many}"
@@ -228,9 +228,9 @@ mod tests {
     }
 
     #[test]
-    fn pages_are_strict_and_never_kept() {
+    fn pages_are_strict_and_uncached() {
         let mut headers = HeaderMap::new();
-        of_page(&mut headers, &Needs::default(), true);
+        add_page_headers(&mut headers, &CspOptions::default(), true);
         let get = |name: &str| headers[name].to_str().unwrap().to_owned();
         assert!(get("content-security-policy").starts_with("default-src 'none'"));
         assert!(get("content-security-policy").contains("frame-ancestors 'none'"));
@@ -238,7 +238,7 @@ mod tests {
         assert_eq!(get("x-content-type-options"), "nosniff");
         assert!(headers.contains_key("strict-transport-security"));
         let mut plain = HeaderMap::new();
-        of_page(&mut plain, &Needs::default(), false);
+        add_page_headers(&mut plain, &CspOptions::default(), false);
         assert!(!plain.contains_key("strict-transport-security"));
     }
 }

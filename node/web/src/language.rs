@@ -5,18 +5,18 @@
 use std::cmp::Reverse;
 
 /// Longest language tag that is read, in bytes; no tag in use is longer.
-const TAG_MAX: usize = 35;
+const MAX_TAG_BYTES: usize = 35;
 /// Most entries of `Accept-Language` that are read; browsers send only a few.
-const RANGES_MAX: usize = 32;
+const MAX_RANGES: usize = 32;
 
 /// A language tag such as `de` or `pt-br`: lower case, with hyphens.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Tag(String);
+pub struct LocaleTag(String);
 
-impl Tag {
+impl LocaleTag {
     /// Parses a tag in any case, and with `_` instead of `-`, as in Java.
     pub fn parse(text: &str) -> Option<Self> {
-        if text.len() > TAG_MAX {
+        if text.len() > MAX_TAG_BYTES {
             return None;
         }
         let mut parts = text.split(['-', '_']);
@@ -36,9 +36,9 @@ impl Tag {
     }
 
     /// The tag without its last part: `de` of `de-at`.
-    pub fn wider(&self) -> Option<Self> {
-        let (wider, _) = self.0.rsplit_once('-')?;
-        Some(Self(wider.to_owned()))
+    pub fn parent(&self) -> Option<Self> {
+        let (parent, _) = self.0.rsplit_once('-')?;
+        Some(Self(parent.to_owned()))
     }
 
     /// The language alone: `pt` of `pt-br`.
@@ -49,13 +49,19 @@ impl Tag {
     /// Chooses the offer for this tag, else for a more general one, else for another variant of the language.
     ///
     /// In Chinese the script comes first: `zh-HK` prefers `zh-TW` to `zh`.
-    pub fn choose<'a, T>(&self, offers: impl IntoIterator<Item = (&'a Self, T)>) -> Option<T> {
-        let variants = offers
+    pub fn best_match<'a, T>(
+        &self,
+        candidates: impl IntoIterator<Item = (&'a Self, T)>,
+    ) -> Option<T> {
+        let variants = candidates
             .into_iter()
             .filter(|(tag, _)| tag.language() == self.language());
         let best = variants.min_by_key(|(tag, _)| {
             let has_other_script = tag.is_traditional_chinese() != self.is_traditional_chinese();
-            let shared = tag.subtags().filter(|subtag| self.has(subtag)).count();
+            let shared = tag
+                .subtags()
+                .filter(|subtag| self.has_subtag(subtag))
+                .count();
             let is_other_variant = shared < tag.subtags().count();
             (
                 has_other_script,
@@ -64,19 +70,19 @@ impl Tag {
                 !self.0.starts_with(&tag.0),
             )
         });
-        best.map(|(_, offer)| offer)
+        best.map(|(_, candidate)| candidate)
     }
 
     fn is_traditional_chinese(&self) -> bool {
         self.language() == "zh"
-            && !self.has("hans")
+            && !self.has_subtag("hans")
             && ["hant", "tw", "hk", "mo"]
                 .iter()
-                .any(|subtag| self.has(subtag))
+                .any(|subtag| self.has_subtag(subtag))
     }
 
-    fn has(&self, subtag: &str) -> bool {
-        self.subtags().any(|own| own == subtag)
+    fn has_subtag(&self, subtag: &str) -> bool {
+        self.subtags().any(|other| other == subtag)
     }
 
     fn subtags(&self) -> impl Iterator<Item = &str> {
@@ -86,21 +92,21 @@ impl Tag {
 
 /// The languages that a request names.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct LanguageWishes<'a> {
+pub struct LanguagePreferences<'a> {
     /// The parameter `locale`.
-    pub locale: Option<&'a Tag>,
+    pub locale: Option<&'a LocaleTag>,
     /// The header `Accept-Language`.
     pub accept_language: Option<&'a str>,
 }
 
-impl LanguageWishes<'_> {
+impl LanguagePreferences<'_> {
     /// The languages, the preferred one first.
-    pub fn tags(&self) -> Vec<Tag> {
+    pub fn tags(&self) -> Vec<LocaleTag> {
         let header = self.accept_language.unwrap_or_default();
-        let mut ranges: Vec<(f32, Tag)> = header
+        let mut ranges: Vec<(f32, LocaleTag)> = header
             .split(',')
-            .take(RANGES_MAX)
-            .filter_map(range)
+            .take(MAX_RANGES)
+            .filter_map(parse_range)
             .collect();
         // The sort is stable: among equal weights, the first entry comes first.
         ranges.sort_by(|a, b| b.0.total_cmp(&a.0));
@@ -110,16 +116,16 @@ impl LanguageWishes<'_> {
 }
 
 /// The language in the parameter `locale` of a query; the first valid one if there are several.
-pub fn locale_of(query: &str) -> Option<Tag> {
+pub fn locale_from_query(query: &str) -> Option<LocaleTag> {
     castor_proto::text::split_bytes(query.as_bytes(), b'&')
         .filter_map(|pair| pair.strip_prefix(b"locale="))
-        .find_map(|tag| Tag::parse(std::str::from_utf8(tag).ok()?))
+        .find_map(|tag| LocaleTag::parse(std::str::from_utf8(tag).ok()?))
 }
 
 /// One entry of `Accept-Language`; `None` if it is excluded, malformed, or `*`, which leads to the default language.
-fn range(text: &str) -> Option<(f32, Tag)> {
+fn parse_range(text: &str) -> Option<(f32, LocaleTag)> {
     let mut parts = text.split(';').map(str::trim);
-    let tag = Tag::parse(parts.next()?)?;
+    let tag = LocaleTag::parse(parts.next()?)?;
     let weight = parts.find_map(|part| part.strip_prefix("q=").or(part.strip_prefix("Q=")));
     let weight = match weight {
         Some(text) => text.parse().ok()?,
@@ -134,17 +140,17 @@ mod tests {
     use proptest::prelude::*;
 
     fn tags(locale: Option<&str>, header: &str) -> Vec<String> {
-        let locale = locale.and_then(Tag::parse);
-        let wanted = LanguageWishes {
+        let locale = locale.and_then(LocaleTag::parse);
+        let preferences = LanguagePreferences {
             locale: locale.as_ref(),
             accept_language: Some(header),
         };
-        let tags = wanted.tags().into_iter();
+        let tags = preferences.tags().into_iter();
         tags.map(|tag| tag.as_str().to_owned()).collect()
     }
 
     #[test]
-    fn the_parameter_comes_first_then_the_header_by_weight() {
+    fn locale_precedes_header_sorted_by_weight() {
         for (locale, header, expected) in [
             (None, "", vec![]),
             (None, "de-AT,de;q=0.9,en;q=0.8", vec!["de-at", "de", "en"]),
@@ -156,12 +162,12 @@ mod tests {
         ] {
             assert_eq!(tags(locale, header), expected, "{locale:?} {header}");
         }
-        assert_eq!(tags(None, &"de,".repeat(1000)).len(), RANGES_MAX);
+        assert_eq!(tags(None, &"de,".repeat(1000)).len(), MAX_RANGES);
     }
 
     #[test]
-    fn only_language_tags_are_taken_from_a_query() {
-        let locale = |query| locale_of(query).map(|tag| tag.as_str().to_owned());
+    fn invalid_locale_is_ignored() {
+        let locale = |query| locale_from_query(query).map(|tag| tag.as_str().to_owned());
         for (query, expected) in [
             ("locale=de", Some("de")),
             ("service=x&locale=de_AT", Some("de-at")),
@@ -178,9 +184,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_is_sent_is_read(text in ".{0,200}") {
+        fn parsing_never_panics(text in ".{0,200}") {
             let _ = tags(Some(&text), &text);
-            let _ = locale_of(&text);
+            let _ = locale_from_query(&text);
         }
     }
 }

@@ -10,7 +10,7 @@
 //! - [`origin`]: checks that a form comes from Castor's own page; [`proof`]: the same for older browsers;
 //!   [`client_ip`]: finds the client behind the proxies
 //! - `agent`: names browsers so that people recognise them
-//! - [`purpose`]: recognises requests that a browser makes by itself, such as a prefetch
+//! - [`prefetch`]: recognises requests that a browser makes by itself, such as a prefetch
 //! - [`form`]: parses queries and form bodies; [`multipart`]: forms with files
 //!
 //! [`Web`] has the state in force. A reload builds everything again and replaces it in one step, so that a page never
@@ -31,8 +31,8 @@ pub mod origin;
 pub mod pages;
 pub mod paths;
 pub mod pin;
+pub mod prefetch;
 pub mod proof;
-pub mod purpose;
 pub mod routing;
 pub mod templates;
 pub mod theme;
@@ -45,13 +45,13 @@ use arc_swap::ArcSwap;
 
 use assets::Assets;
 use brand::Brand;
-use castor_config::cluster_settings::Changes;
-use castor_config::{self as config, Live, Unfit};
+use castor_config::cluster_settings::ClusterSettingChanges;
+use castor_config::{self as config, ClusterSettingError, LiveConfig};
 use castor_util::files;
-use language::Tag;
+use language::LocaleTag;
 use messages::Messages;
 use templates::Templates;
-use theme::Theme;
+use theme::ColorPalette;
 
 /// A template, text or asset that cannot be used; the text names the file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -60,7 +60,7 @@ pub struct WebError(pub String);
 
 /// Layout and texts of the pages; immutable.
 #[derive(Debug)]
-pub struct Look {
+pub struct PageRenderer {
     /// Name of the institution.
     pub title: String,
     /// Path of the CAS endpoints, such as `/cas`.
@@ -76,23 +76,24 @@ pub struct Look {
     /// Those of each theme that a service can select.
     themes: BTreeMap<String, Brand>,
     /// The page for people who have forgotten their password.
-    forgotten: Option<String>,
+    forgot_password_url: Option<String>,
     /// Templates.
     pub templates: Templates,
 }
 
-impl Look {
+impl PageRenderer {
     /// Builds everything from the configuration and the folders it names. Blocking.
     ///
     /// # Errors
     /// The first template, text or asset that cannot be used; the text names the file.
-    pub fn build(config: &config::Web, prefix: &str) -> Result<Self, WebError> {
-        let theme = Theme::from_accent(&config.primary_color.0);
-        let mut assets = Assets::load(config.asset_folder.as_deref(), &theme, prefix)?;
+    pub fn build(config: &config::WebConfig, prefix: &str) -> Result<Self, WebError> {
+        let palette = ColorPalette::from_accent(&config.primary_color.0);
+        let mut assets = Assets::load(config.asset_folder.as_deref(), &palette, prefix)?;
         let mut messages = Messages::load(config.template_folder.as_deref())?;
         let mut account_messages = Messages::load_account(config.template_folder.as_deref())?;
         let language = &config.default_language.0;
-        let Some(default) = Tag::parse(language).filter(|tag| messages.set_default(tag)) else {
+        let Some(default) = LocaleTag::parse(language).filter(|tag| messages.set_default(tag))
+        else {
             return Err(WebError(format!(
                 "web.default_language: there are no messages in {language}; put messages.{language}.toml \
                  into web.template_folder"
@@ -100,14 +101,14 @@ impl Look {
         };
         // Without texts in this language, the account page stays English.
         account_messages.set_default(&default);
-        let brand = Brand::build(config, None, &config::WebTheme::default(), &mut assets)?;
+        let brand = Brand::build(config, None, &config::ThemeConfig::default(), &mut assets)?;
         let mut themes = BTreeMap::new();
-        for (name, own) in config.themes.iter().flat_map(|themes| &themes.0) {
-            let brand = Brand::build(config, Some(name.as_str()), own, &mut assets)?;
+        for (name, settings) in config.themes.iter().flat_map(|themes| &themes.0) {
+            let brand = Brand::build(config, Some(name.as_str()), settings, &mut assets)?;
             themes.insert(name.clone(), brand);
         }
         let templates = Templates::load(config.template_folder.as_deref())?;
-        let look = Self {
+        let renderer = Self {
             title: config.title.clone(),
             prefix: prefix.to_owned(),
             messages,
@@ -115,77 +116,82 @@ impl Look {
             assets,
             brand,
             themes,
-            forgotten: config.help.password.as_ref().map(|link| link.0.clone()),
+            forgot_password_url: config.help.password.as_ref().map(|link| link.0.clone()),
             templates,
         };
-        pages::rehearse(&look)?;
-        Ok(look)
+        pages::validate_templates(&renderer)?;
+        Ok(renderer)
     }
 }
 
-/// Holds the [`Look`] in force.
+/// Holds the [`PageRenderer`] in force.
 #[derive(Debug)]
 pub struct Web {
-    look: ArcSwap<Look>,
+    renderer: ArcSwap<PageRenderer>,
 }
 
 impl Web {
-    /// Builds the first [`Look`].
+    /// Builds the first [`PageRenderer`].
     ///
     /// # Errors
-    /// The same as for [`Look::build`].
-    pub fn open(config: &config::Web, prefix: &str) -> Result<Self, WebError> {
-        Look::build(config, prefix).map(|look| Self {
-            look: ArcSwap::from_pointee(look),
+    /// The same as for [`PageRenderer::build`].
+    pub fn new(config: &config::WebConfig, prefix: &str) -> Result<Self, WebError> {
+        PageRenderer::build(config, prefix).map(|renderer| Self {
+            renderer: ArcSwap::from_pointee(renderer),
         })
     }
 
-    /// The [`Look`] in force.
-    pub fn look(&self) -> Arc<Look> {
-        self.look.load_full()
+    /// The [`PageRenderer`] in force.
+    pub fn renderer(&self) -> Arc<PageRenderer> {
+        self.renderer.load_full()
     }
 
-    /// As [`Live::judge`], and whether the pages can be made with it: a logo must be there on every node. Blocking.
+    /// As [`LiveConfig::validate_change`], and whether the pages can be made with it: a logo must be there on every node. Blocking.
     ///
     /// # Errors
     /// Why this node cannot take the value.
-    pub fn judge(&self, live: &Live, key: &str, value: Option<&str>) -> Result<(), Unfit> {
-        self.judge_among(live, &Changes::new(), key, value)
+    pub fn validate_setting(
+        &self,
+        live: &LiveConfig,
+        key: &str,
+        value: Option<&str>,
+    ) -> Result<(), ClusterSettingError> {
+        self.validate_setting_with(live, &ClusterSettingChanges::new(), key, value)
     }
 
     /// The same for one of several changes that are made together.
     ///
     /// # Errors
     /// Why this node cannot take the value.
-    pub fn judge_among(
+    pub fn validate_setting_with(
         &self,
-        live: &Live,
-        changes: &Changes,
+        live: &LiveConfig,
+        changes: &ClusterSettingChanges,
         key: &str,
         value: Option<&str>,
-    ) -> Result<(), Unfit> {
-        let next = live.judge_among(changes, key, value)?;
+    ) -> Result<(), ClusterSettingError> {
+        let next = live.validate_change_in_batch(changes, key, value)?;
         if key.starts_with("web.") {
-            let look = Look::build(&next.web, &self.look.load().prefix);
-            look.map_err(|error| Unfit::Wrong(error.0))?;
+            let renderer = PageRenderer::build(&next.web, &self.renderer.load().prefix);
+            renderer.map_err(|error| ClusterSettingError::Invalid(error.0))?;
         }
         Ok(())
     }
 
-    /// Builds a [`Look`] from `config` and replaces the one in force. Blocking.
+    /// Builds a [`PageRenderer`] from `config` and replaces the one in force. Blocking.
     ///
     /// # Errors
-    /// The same as for [`Look::build`]. The previous one then stays in force.
-    pub fn reload(&self, config: &config::Web) -> Result<(), WebError> {
-        let look = Look::build(config, &self.look.load().prefix)?;
-        self.look.store(Arc::new(look));
+    /// The same as for [`PageRenderer::build`]. The previous one then stays in force.
+    pub fn reload(&self, config: &config::WebConfig) -> Result<(), WebError> {
+        let renderer = PageRenderer::build(config, &self.renderer.load().prefix)?;
+        self.renderer.store(Arc::new(renderer));
         Ok(())
     }
 }
 
 /// Reads a whole file, if it is not too large.
 fn read_bounded(path: &Path, max: u64) -> Result<Vec<u8>, WebError> {
-    let fail = |says: String| WebError(format!("{}: {says}", path.display()));
+    let fail = |detail: String| WebError(format!("{}: {detail}", path.display()));
     let bytes = files::read_up_to(path, max).map_err(|e| fail(format!("cannot read it: {e}")))?;
     if bytes.len() as u64 > max {
         return Err(fail(format!("is larger than {max} bytes")));

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use minijinja::Value;
 use minijinja::value::Serde;
 
-use super::language::{LanguageWishes, Tag};
+use super::language::{LanguagePreferences, LocaleTag};
 use super::{WebError, read_bounded};
 
 /// The texts that the account page shares with the console, in English and German.
@@ -22,7 +22,7 @@ pub const SITE: [&str; 2] = [
     include_str!("../templates/site.de.toml"),
 ];
 
-const PAGES: Catalog = Catalog {
+const PAGES: MessageCatalog = MessageCatalog {
     name: "messages",
     english: include_str!("../templates/messages.en.toml"),
     german: include_str!("../templates/messages.de.toml"),
@@ -33,7 +33,7 @@ const PAGES: Catalog = Catalog {
         ("zh", include_str!("../templates/messages.zh.toml")),
     ],
 };
-const ACCOUNT: Catalog = Catalog {
+const ACCOUNT: MessageCatalog = MessageCatalog {
     name: "account",
     english: concat!(
         include_str!("../templates/site.en.toml"),
@@ -50,12 +50,12 @@ const ACCOUNT: Catalog = Catalog {
         ("zh", include_str!("../templates/account.zh.toml")),
     ],
 };
-const TEXTS_MAX: u64 = 256 * 1024;
+const MAX_FILE_BYTES: u64 = 256 * 1024;
 /// Most languages that a folder may add.
-const LANGUAGES_MAX: usize = 64;
+const MAX_LANGUAGES: usize = 64;
 
 /// Built-in texts that share one set of keys.
-struct Catalog {
+struct MessageCatalog {
     /// The first part of the names of its files.
     name: &'static str,
     english: &'static str,
@@ -65,32 +65,32 @@ struct Catalog {
 }
 
 /// Texts by key.
-pub type Table = BTreeMap<String, String>;
+pub type MessageTable = BTreeMap<String, String>;
 
 /// The texts of one language, by key.
 #[derive(Clone, Debug)]
-pub struct Texts {
-    table: Table,
+pub struct LocalizedMessages {
+    table: MessageTable,
     /// The same for templates. To make it anew would take longer than the rest of a page.
     value: Value,
 }
 
-impl From<Table> for Texts {
-    fn from(table: Table) -> Self {
+impl From<MessageTable> for LocalizedMessages {
+    fn from(table: MessageTable) -> Self {
         let value = Value::from(Serde(&table));
         Self { table, value }
     }
 }
 
-impl Deref for Texts {
-    type Target = Table;
+impl Deref for LocalizedMessages {
+    type Target = MessageTable;
 
-    fn deref(&self) -> &Table {
+    fn deref(&self) -> &MessageTable {
         &self.table
     }
 }
 
-impl Texts {
+impl LocalizedMessages {
     /// The texts for a template.
     pub fn value(&self) -> Value {
         self.value.clone()
@@ -101,8 +101,8 @@ impl Texts {
 #[derive(Debug)]
 pub struct Messages {
     /// For a request that names no available language.
-    default: Texts,
-    languages: BTreeMap<Tag, Texts>,
+    default: LocalizedMessages,
+    languages: BTreeMap<LocaleTag, LocalizedMessages>,
 }
 
 impl Messages {
@@ -122,53 +122,54 @@ impl Messages {
         Self::load_catalog(&ACCOUNT, folder)
     }
 
-    fn load_catalog(catalog: &Catalog, folder: Option<&Path>) -> Result<Self, WebError> {
+    fn load_catalog(catalog: &MessageCatalog, folder: Option<&Path>) -> Result<Self, WebError> {
         let mut files = match folder {
-            Some(folder) => files(folder, catalog.name)?,
+            Some(folder) => find_files(folder, catalog.name)?,
             None => BTreeMap::new(),
         };
         // An institution whose only French is its own `fr-CA` wants that for all French browsers.
         let superseded = catalog.translations.map(|(name, _)| {
-            let mut own = files.keys().filter(|tag| tag.language() == name);
-            own.next()
+            let mut custom = files.keys().filter(|tag| tag.language() == name);
+            custom
+                .next()
                 .filter(|first| first.as_str() != name)
-                .and_then(|_| Tag::parse(name))
+                .and_then(|_| LocaleTag::parse(name))
         });
-        let known = parse(catalog.english).map_err(built_in)?;
-        let mut english = known.clone();
-        let mut own_english = Table::new();
-        let mut languages: BTreeMap<Tag, Table> = BTreeMap::new();
+        let defaults = parse(catalog.english).map_err(built_in_error)?;
+        let mut english = defaults.clone();
+        let mut custom_english = MessageTable::new();
+        let mut languages: BTreeMap<LocaleTag, MessageTable> = BTreeMap::new();
         let originals = [("en", catalog.english), ("de", catalog.german)];
         for (name, texts) in originals.into_iter().chain(catalog.translations) {
-            let Some(tag) = Tag::parse(name) else {
-                return Err(built_in(format!("{name} is not a language")));
+            let Some(tag) = LocaleTag::parse(name) else {
+                return Err(built_in_error(format!("{name} is not a language")));
             };
-            let mut texts = over(&english, parse(texts).map_err(built_in)?);
+            let mut texts = overlay(&english, parse(texts).map_err(built_in_error)?);
             if name != "de" {
-                texts = over(&texts, own_english.clone());
+                texts = overlay(&texts, custom_english.clone());
             }
-            let own = files.remove(&tag).map(|path| read(&path, &known));
-            let own = own.transpose()?.unwrap_or_default();
-            texts = over(&texts, own.clone());
+            let custom = files.remove(&tag).map(|path| read_file(&path, &defaults));
+            let custom = custom.transpose()?.unwrap_or_default();
+            texts = overlay(&texts, custom.clone());
             if name == "en" {
                 english.clone_from(&texts);
-                own_english = own;
-                own_english.retain(|key, _| key != "lang" && key != "dir");
+                custom_english = custom;
+                custom_english.retain(|key, _| key != "lang" && key != "dir");
             }
             languages.insert(tag, texts);
         }
         // In the order of the tags, so that a language comes before its variants.
         for (tag, path) in files {
-            let wider = std::iter::successors(tag.wider(), Tag::wider);
-            let base = wider.filter_map(|tag| languages.get(&tag)).next();
-            let mut texts = over(base.unwrap_or(&english), own_language(&tag));
-            texts = over(&texts, read(&path, &known)?);
+            let ancestors = std::iter::successors(tag.parent(), LocaleTag::parent);
+            let base = ancestors.filter_map(|tag| languages.get(&tag)).next();
+            let mut texts = overlay(base.unwrap_or(&english), language_defaults(&tag));
+            texts = overlay(&texts, read_file(&path, &defaults)?);
             languages.insert(tag, texts);
         }
         for tag in superseded.iter().flatten() {
             languages.remove(tag);
         }
-        Ok(Self::of(english, languages))
+        Ok(Self::from_tables(english, languages))
     }
 
     /// Texts that no folder replaces, in English and German.
@@ -176,15 +177,15 @@ impl Messages {
     /// # Errors
     /// A text cannot be parsed.
     pub fn built_in(english: &str, german: &str) -> Result<Self, WebError> {
-        let english = parse(english).map_err(built_in)?;
-        let german = over(&english, parse(german).map_err(built_in)?);
+        let english = parse(english).map_err(built_in_error)?;
+        let german = overlay(&english, parse(german).map_err(built_in_error)?);
         let languages = [("en", english.clone()), ("de", german)];
         let languages = languages.into_iter();
-        let languages = languages.filter_map(|(tag, texts)| Some((Tag::parse(tag)?, texts)));
-        Ok(Self::of(english, languages.collect()))
+        let languages = languages.filter_map(|(tag, texts)| Some((LocaleTag::parse(tag)?, texts)));
+        Ok(Self::from_tables(english, languages.collect()))
     }
 
-    fn of(english: Table, languages: BTreeMap<Tag, Table>) -> Self {
+    fn from_tables(english: MessageTable, languages: BTreeMap<LocaleTag, MessageTable>) -> Self {
         let languages = languages.into_iter();
         Self {
             default: english.into(),
@@ -193,8 +194,8 @@ impl Messages {
     }
 
     /// Makes a language the default instead of English. Returns whether it is available.
-    pub fn set_default(&mut self, tag: &Tag) -> bool {
-        let Some(texts) = tag.choose(&self.languages).cloned() else {
+    pub fn set_default(&mut self, tag: &LocaleTag) -> bool {
+        let Some(texts) = tag.best_match(&self.languages).cloned() else {
             return false;
         };
         self.default = texts;
@@ -202,55 +203,55 @@ impl Messages {
     }
 
     /// Chooses the texts for a request.
-    pub fn pick(&self, wanted: &LanguageWishes<'_>) -> &Texts {
-        self.first_of(&wanted.tags())
+    pub fn negotiate(&self, preferences: &LanguagePreferences<'_>) -> &LocalizedMessages {
+        self.first_available(&preferences.tags())
     }
 
     /// The texts in the first of these languages that is there.
-    pub fn first_of(&self, tags: &[Tag]) -> &Texts {
-        let found = tags.iter().find_map(|tag| tag.choose(&self.languages));
+    pub fn first_available(&self, tags: &[LocaleTag]) -> &LocalizedMessages {
+        let found = tags.iter().find_map(|tag| tag.best_match(&self.languages));
         found.unwrap_or(&self.default)
     }
 
     /// The available languages.
-    pub fn languages(&self) -> impl Iterator<Item = &Tag> {
+    pub fn languages(&self) -> impl Iterator<Item = &LocaleTag> {
         self.languages.keys()
     }
 }
 
 /// The text of a key.
-pub fn text<'a>(texts: &'a Table, key: &'a str) -> &'a str {
+pub fn text<'a>(texts: &'a MessageTable, key: &'a str) -> &'a str {
     texts.get(key).map_or(key, String::as_str)
 }
 
 /// The text of a key with a number in place of `{number}`. With 1 the text of the key with `_one` counts, if there is one.
-pub fn counted(texts: &Table, key: &str, number: u64) -> String {
-    let one = texts.get(&format!("{key}_one")).filter(|_| number == 1);
-    let text = one.map_or_else(|| text(texts, key), String::as_str);
+pub fn text_with_count(texts: &MessageTable, key: &str, number: u64) -> String {
+    let singular = texts.get(&format!("{key}_one")).filter(|_| number == 1);
+    let text = singular.map_or_else(|| text(texts, key), String::as_str);
     text.replace("{number}", &number.to_string())
 }
 
-fn over(base: &Table, texts: Table) -> Table {
-    let mut all = base.clone();
+fn overlay(base: &MessageTable, overrides: MessageTable) -> MessageTable {
+    let mut merged = base.clone();
     // Whoever replaces a text without the one for the number 1 means both.
-    for key in texts.keys() {
-        all.remove(&format!("{key}_one"));
+    for key in overrides.keys() {
+        merged.remove(&format!("{key}_one"));
     }
-    all.extend(texts);
-    all
+    merged.extend(overrides);
+    merged
 }
 
 /// The texts about the language itself, if its file lacks them.
-fn own_language(tag: &Tag) -> Table {
+fn language_defaults(tag: &LocaleTag) -> MessageTable {
     let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
-    Table::from([pair("lang", tag.as_str())])
+    MessageTable::from([pair("lang", tag.as_str())])
 }
 
-fn built_in(says: String) -> WebError {
-    WebError(format!("built-in messages: {says}"))
+fn built_in_error(detail: String) -> WebError {
+    WebError(format!("built-in messages: {detail}"))
 }
 
-fn parse(text: &str) -> Result<Table, String> {
+fn parse(text: &str) -> Result<MessageTable, String> {
     toml::from_str(text).map_err(|e| {
         let before = e.span().and_then(|s| text.get(..s.start)).unwrap_or("");
         format!("line {}: {}", before.matches('\n').count() + 1, e.message())
@@ -258,17 +259,17 @@ fn parse(text: &str) -> Result<Table, String> {
 }
 
 /// Reads the texts of a file; `known` has the valid keys.
-fn read(path: &Path, known: &Table) -> Result<Table, WebError> {
-    let fail = |says: String| WebError(format!("{}: {says}", path.display()));
-    let text = String::from_utf8(read_bounded(path, TEXTS_MAX)?)
+fn read_file(path: &Path, defaults: &MessageTable) -> Result<MessageTable, WebError> {
+    let fail = |detail: String| WebError(format!("{}: {detail}", path.display()));
+    let text = String::from_utf8(read_bounded(path, MAX_FILE_BYTES)?)
         .map_err(|_| fail("is not UTF-8 text".into()))?;
     let texts = parse(&text).map_err(fail)?;
-    if let Some(key) = texts.keys().find(|key| !known.contains_key(*key)) {
+    if let Some(key) = texts.keys().find(|key| !defaults.contains_key(*key)) {
         return Err(fail(format!("no page has a message named {key}")));
     }
     if texts
         .get("lang")
-        .is_some_and(|tag| Tag::parse(tag).is_none())
+        .is_some_and(|tag| LocaleTag::parse(tag).is_none())
     {
         return Err(fail("lang is not a language tag such as \"en\"".into()));
     }
@@ -282,8 +283,8 @@ fn read(path: &Path, known: &Table) -> Result<Table, WebError> {
 }
 
 /// The files of a folder that are named `CATALOG.LANGUAGE.toml`.
-fn files(folder: &Path, catalog: &str) -> Result<BTreeMap<Tag, PathBuf>, WebError> {
-    let fail = |says: String| WebError(format!("{}: {says}", folder.display()));
+fn find_files(folder: &Path, catalog: &str) -> Result<BTreeMap<LocaleTag, PathBuf>, WebError> {
+    let fail = |detail: String| WebError(format!("{}: {detail}", folder.display()));
     let unreadable = |e: std::io::Error| fail(format!("cannot read the folder: {e}"));
     let mut files = BTreeMap::new();
     for entry in std::fs::read_dir(folder).map_err(unreadable)? {
@@ -293,13 +294,13 @@ fn files(folder: &Path, catalog: &str) -> Result<BTreeMap<Tag, PathBuf>, WebErro
         let Some(language) = language.and_then(|rest| rest.strip_suffix(".toml")) else {
             continue;
         };
-        let tag = Tag::parse(language)
+        let tag = LocaleTag::parse(language)
             .ok_or_else(|| fail(format!("{name}: {language} is not a language tag")))?;
         if files.insert(tag, entry.path()).is_some() {
             return Err(fail(format!("{name}: two files for one language")));
         }
-        if files.len() > LANGUAGES_MAX {
-            return Err(fail(format!("more than {LANGUAGES_MAX} languages")));
+        if files.len() > MAX_LANGUAGES {
+            return Err(fail(format!("more than {MAX_LANGUAGES} languages")));
         }
     }
     Ok(files)
@@ -310,37 +311,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_for_one_stands_for_its_own_language_only() {
+    fn singular_form_is_not_inherited() {
         let texts = |text: &str| parse(text).unwrap();
         let english = texts("days = \"{number} days\"\ndays_one = \"a day\"");
-        let french = over(&english, texts("days = \"{number} jours\""));
-        for (texts, number, says) in [
+        let french = overlay(&english, texts("days = \"{number} jours\""));
+        for (texts, number, expected) in [
             (&english, 1, "a day"),
             (&english, 2, "2 days"),
             (&french, 1, "1 jours"),
         ] {
-            assert_eq!(counted(texts, "days", number), says);
+            assert_eq!(text_with_count(texts, "days", number), expected);
         }
     }
 
     fn title(messages: &Messages, accept_language: &str) -> String {
-        let wanted = LanguageWishes {
+        let preferences = LanguagePreferences {
             locale: None,
             accept_language: Some(accept_language),
         };
-        text(messages.pick(&wanted), "login_title").to_owned()
+        text(messages.negotiate(&preferences), "login_title").to_owned()
     }
 
     #[test]
-    fn the_built_in_languages_have_the_same_keys_and_placeholders() {
+    fn built_in_languages_have_the_same_keys_and_placeholders() {
         let placeholder = regex::Regex::new(r"\{[^}]*\}").unwrap();
-        let places = |text: &str| {
+        let placeholders = |text: &str| {
             let found = placeholder.find_iter(text);
-            let mut places: Vec<_> = found.map(|it| it.as_str().to_owned()).collect();
-            places.sort();
-            places
+            let mut placeholders: Vec<_> = found.map(|m| m.as_str().to_owned()).collect();
+            placeholders.sort();
+            placeholders
         };
-        let keys = |texts: &Table| texts.keys().cloned().collect::<Vec<_>>();
+        let keys = |texts: &MessageTable| texts.keys().cloned().collect::<Vec<_>>();
         for catalog in [PAGES, ACCOUNT] {
             let english = parse(catalog.english).unwrap();
             for (language, source) in catalog
@@ -357,7 +358,11 @@ mod tests {
                     "{file}"
                 );
                 for (key, text) in &english {
-                    assert_eq!(places(text), places(&texts[key]), "{file}: {key}");
+                    assert_eq!(
+                        placeholders(text),
+                        placeholders(&texts[key]),
+                        "{file}: {key}"
+                    );
                     assert!(!text.is_empty() && !texts[key].is_empty(), "{file}: {key}");
                     // Words such as "Code" and "{number} min" are the same in several languages.
                     let is_translated = text != &texts[key] || text.len() < 16;
@@ -368,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn an_own_variant_takes_precedence_over_a_model_translation() {
+    fn custom_variant_overrides_machine_translation() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
         let load = || Messages::load(Some(dir.path())).unwrap();
@@ -380,11 +385,11 @@ mod tests {
     }
 
     #[test]
-    fn tags_for_traditional_chinese_stand_in_for_each_other() {
-        for own in ["zh-TW", "zh-HK", "zh-Hant", "zh-Hant-TW"] {
+    fn traditional_chinese_tags_are_interchangeable() {
+        for custom in ["zh-TW", "zh-HK", "zh-Hant", "zh-Hant-TW"] {
             let dir = tempfile::tempdir().unwrap();
             std::fs::write(
-                dir.path().join(format!("messages.{own}.toml")),
+                dir.path().join(format!("messages.{custom}.toml")),
                 "login_title = '登入'",
             )
             .unwrap();
@@ -397,16 +402,16 @@ mod tests {
                 "zh-MO",
                 "zh-Hant-CN",
             ] {
-                assert_eq!(title(&messages, header), "登入", "{own}: {header}");
+                assert_eq!(title(&messages, header), "登入", "{custom}: {header}");
             }
             for header in ["zh", "zh-CN", "zh-SG", "zh-Hans-HK"] {
-                assert_eq!(title(&messages, header), "登录", "{own}: {header}");
+                assert_eq!(title(&messages, header), "登录", "{custom}: {header}");
             }
         }
     }
 
     #[test]
-    fn an_own_english_text_is_not_lost_to_a_model_translation() {
+    fn custom_english_overrides_machine_translation() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
         write(
@@ -415,7 +420,7 @@ mod tests {
         );
         write("messages.es.toml", "footer = \"Llame al 555\"\n");
         let messages = Messages::load(Some(dir.path())).unwrap();
-        let texts = |tag| messages.first_of(&[Tag::parse(tag).unwrap()]);
+        let texts = |tag| messages.first_available(&[LocaleTag::parse(tag).unwrap()]);
         assert_eq!(texts("fr")["footer"], "Call 555");
         assert_eq!(texts("fr")["lang"], "fr");
         assert_eq!(texts("fr")["login_title"], "Connexion");
@@ -423,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_language_that_is_there_is_taken() {
+    fn first_available_language_is_used() {
         let messages = Messages::load(None).unwrap();
         for (header, expected) in [
             ("", "Sign in"),
@@ -440,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_replaces_single_texts_or_adds_a_language() {
+    fn file_overrides_messages_or_adds_a_language() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
         write("messages.en.toml", "login_title = \"Welcome\"\n");
@@ -461,11 +466,11 @@ mod tests {
             assert_eq!(title(&messages, header), expected, "{header}");
         }
         let texts = |header| {
-            let wanted = LanguageWishes {
+            let preferences = LanguagePreferences {
                 locale: None,
                 accept_language: Some(header),
             };
-            messages.pick(&wanted)
+            messages.negotiate(&preferences)
         };
         assert_eq!(text(texts("he"), "lang"), "he");
         assert_eq!(text(texts("he"), "dir"), "rtl");
@@ -475,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_be_used_is_named() {
+    fn error_names_the_invalid_file() {
         for (name, content, part) in [
             (
                 "messages.en.toml",

@@ -11,27 +11,30 @@ use castor_util::percent::RESERVED;
 
 /// The text that separates the fields, if this is the content type of such a form.
 fn boundary(content_type: &str) -> Option<&str> {
-    let (kind, parameters) = content_type.split_once(';')?;
-    if !kind.trim().eq_ignore_ascii_case("multipart/form-data") {
+    let (media_type, parameters) = content_type.split_once(';')?;
+    if !media_type
+        .trim()
+        .eq_ignore_ascii_case("multipart/form-data")
+    {
         return None;
     }
     let mut parameters = parameters.split(';').map(str::trim);
-    let boundary = parameters.find_map(|one| one.strip_prefix("boundary="))?;
+    let boundary = parameters.find_map(|parameter| parameter.strip_prefix("boundary="))?;
     Some(boundary.trim_matches('"')).filter(|text| !text.is_empty())
 }
 
-fn find(text: &[u8], wanted: &[u8]) -> Option<usize> {
-    text.windows(wanted.len()).position(|part| part == wanted)
+fn find(text: &[u8], needle: &[u8]) -> Option<usize> {
+    text.windows(needle.len()).position(|part| part == needle)
 }
 
 /// What stands before a separator and after it.
-fn split<'a>(text: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let at = find(text, separator)?;
-    Some((text.get(..at)?, text.get(at + separator.len()..)?))
+fn split_once<'a>(text: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let index = find(text, separator)?;
+    Some((text.get(..index)?, text.get(index + separator.len()..)?))
 }
 
 /// The name in the head of a field. Browsers write a quotation mark within it as `%22`.
-fn name(head: &[u8]) -> Option<&str> {
+fn field_name(head: &[u8]) -> Option<&str> {
     let head = std::str::from_utf8(head).ok()?;
     let is_disposition = |line: &&str| {
         let name = line.split(':').next().unwrap_or_default();
@@ -43,32 +46,32 @@ fn name(head: &[u8]) -> Option<&str> {
 }
 
 /// The body of a form as `application/x-www-form-urlencoded`, whatever it came as. It ends before the first damaged field.
-pub fn plain(content_type: Option<&str>, body: Zeroizing<Vec<u8>>) -> Zeroizing<Vec<u8>> {
+pub fn to_urlencoded(content_type: Option<&str>, body: Zeroizing<Vec<u8>>) -> Zeroizing<Vec<u8>> {
     let Some(boundary) = content_type.and_then(boundary) else {
         return body;
     };
     let separator = format!("\r\n--{boundary}");
     let first = separator.trim_start().as_bytes();
     // Encoding makes a byte three at most, and a vector that grows leaves copies behind.
-    let mut plain = Zeroizing::new(Vec::with_capacity(3 * body.len()));
-    let mut rest = split(&body, first).map(|(_, rest)| rest);
-    while let Some((field, next)) = rest.and_then(|rest| split(rest, separator.as_bytes())) {
-        if let Some((head, value)) = split(field, b"\r\n\r\n")
-            && let Some(name) = name(head)
+    let mut encoded = Zeroizing::new(Vec::with_capacity(3 * body.len()));
+    let mut rest = split_once(&body, first).map(|(_, rest)| rest);
+    while let Some((field, next)) = rest.and_then(|rest| split_once(rest, separator.as_bytes())) {
+        if let Some((head, value)) = split_once(field, b"\r\n\r\n")
+            && let Some(name) = field_name(head)
         {
             // A browser sends the bytes of a file as they are. Only XML can tell its encoding.
             let file = find(head, b"filename=").and_then(|_| decode(value).ok());
             let value = file.as_deref().map_or(value, str::as_bytes);
-            for (before, text) in [(&b"&"[..], name.as_bytes()), (&b"="[..], value)] {
-                plain.extend_from_slice(before);
+            for (delimiter, text) in [(&b"&"[..], name.as_bytes()), (&b"="[..], value)] {
+                encoded.extend_from_slice(delimiter);
                 for part in percent_encode(text, &RESERVED) {
-                    plain.extend_from_slice(part.as_bytes());
+                    encoded.extend_from_slice(part.as_bytes());
                 }
             }
         }
         rest = Some(next);
     }
-    plain
+    encoded
 }
 
 #[cfg(test)]
@@ -80,39 +83,39 @@ mod tests {
 
     fn read(body: &str) -> Form {
         let body = Zeroizing::new(body.as_bytes().to_vec());
-        Form::parse(&plain(Some(TYPE), body)).unwrap()
+        Form::parse(&to_urlencoded(Some(TYPE), body)).unwrap()
     }
 
     #[test]
-    fn a_file_is_a_field_like_others() {
+    fn file_becomes_an_ordinary_field() {
         let form = read(
             "----x\r\nContent-Disposition: form-data; name=\"a\"\r\n\r\n1 & 2=\u{e9}\r\n\r\n----x\r\n\
              content-disposition: form-data; name=\"file\"; filename=\"a; name=%22b%22.xml\"\r\nContent-Type: text/xml\r\n\r\n\
              <a>\r\n--x</a>\r\n----x\r\nContent-Disposition: form-data; name=\"b\"\r\n\r\n\r\n----x--\r\n",
         );
-        assert_eq!(form.one("a"), Ok(Some("1 & 2=\u{e9}\r\n")));
-        assert_eq!(form.one("file"), Ok(Some("<a>\r\n--x</a>")));
+        assert_eq!(form.single("a"), Ok(Some("1 & 2=\u{e9}\r\n")));
+        assert_eq!(form.single("file"), Ok(Some("<a>\r\n--x</a>")));
         assert!(form.has("b") && form.iter().count() == 3);
     }
 
     #[test]
-    fn other_forms_stay_as_they_are_and_damaged_ones_end_early() {
+    fn other_types_are_unchanged_and_malformed_parts_are_dropped() {
         let body = || Zeroizing::new(b"a=1".to_vec());
-        for kind in [
+        for media_type in [
             None,
             Some("application/x-www-form-urlencoded"),
             Some("text/plain; a=b"),
         ] {
-            assert_eq!(plain(kind, body()), body());
+            assert_eq!(to_urlencoded(media_type, body()), body());
         }
-        for damaged in [
+        for malformed in [
             "",
             "----x",
             "----x\r\nContent-Disposition: form-data; name=\"a\"\r\n\r\n1",
             "----x\r\nContent-Disposition: form-data\r\n\r\n1\r\n----x--",
             "----x\r\n\r\n----x--",
         ] {
-            assert_eq!(read(damaged), Form::default(), "{damaged}");
+            assert_eq!(read(malformed), Form::default(), "{malformed}");
         }
     }
 }

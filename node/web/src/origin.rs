@@ -18,11 +18,11 @@ use super::client_ip;
 use castor_url::Url;
 
 /// Header in which browsers say whether a form comes from the same site.
-pub const SITE: &str = "sec-fetch-site";
+pub const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
 /// The origin of a form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
+pub enum FormOrigin {
     /// From Castor's own page, entered by the person, or not from a browser.
     Own,
     /// From another site.
@@ -32,111 +32,121 @@ pub enum Origin {
 /// Checks the origin of a form. `public_host` is the configured host that people see over HTTPS. `https` tells whether
 /// this request came over HTTPS, as far as is known. Not every proxy reports this, so a form from another host than the
 /// public one may have come over HTTP.
-pub fn of_form(headers: &HeaderMap, public_host: Option<&str>, https: bool) -> Origin {
-    if let Some(site) = text(headers, SITE) {
+pub fn check_form(headers: &HeaderMap, public_host: Option<&str>, https: bool) -> FormOrigin {
+    if let Some(site) = header_text(headers, SEC_FETCH_SITE) {
         return match site {
-            "same-origin" | "none" => Origin::Own,
-            _ => Origin::Foreign,
+            "same-origin" | "none" => FormOrigin::Own,
+            _ => FormOrigin::Foreign,
         };
     }
-    let Some(claimed) = claimed(headers) else {
-        return Origin::Own;
+    let Some(claimed) = claimed_origin(headers) else {
+        return FormOrigin::Own;
     };
     let requested = client_ip::host(headers);
-    let forwarded = text(headers, "x-forwarded-host").unwrap_or_default();
+    let forwarded = header_text(headers, "x-forwarded-host").unwrap_or_default();
     let mut forwarded = forwarded.split(',').map(str::trim);
-    let same = place_of(claimed).is_some_and(|(scheme, host)| {
-        let is_ours = [public_host, requested.as_deref()].contains(&Some(&host))
-            || forwarded.any(|other| without_port(scheme, other).eq_ignore_ascii_case(&host));
-        is_ours && (scheme == "https" || !(https || Some(&*host) == public_host))
+    let same = scheme_and_host(claimed).is_some_and(|(scheme, host)| {
+        let is_own_host = [public_host, requested.as_deref()].contains(&Some(&host))
+            || forwarded.any(|other| strip_default_port(scheme, other).eq_ignore_ascii_case(&host));
+        is_own_host && (scheme == "https" || !(https || Some(&*host) == public_host))
     });
-    if same { Origin::Own } else { Origin::Foreign }
+    if same {
+        FormOrigin::Own
+    } else {
+        FormOrigin::Foreign
+    }
 }
 
 /// The host that the browser names as the origin of the form.
-pub fn from(headers: &HeaderMap) -> Option<String> {
-    Some(place_of(claimed(headers)?)?.1)
+pub fn claimed_host(headers: &HeaderMap) -> Option<String> {
+    Some(scheme_and_host(claimed_origin(headers)?)?.1)
 }
 
 /// Whether the form comes from a page over HTTP, which an attacker in the network can change.
-pub fn is_open(headers: &HeaderMap) -> bool {
-    claimed(headers).is_some_and(|claimed| claimed.starts_with("http:"))
+pub fn is_insecure(headers: &HeaderMap) -> bool {
+    claimed_origin(headers).is_some_and(|claimed| claimed.starts_with("http:"))
 }
 
 /// The origin that the browser names.
-fn claimed(headers: &HeaderMap) -> Option<&str> {
-    let origin = text(headers, header::ORIGIN.as_str());
-    let referer = text(headers, header::REFERER.as_str());
+fn claimed_origin(headers: &HeaderMap) -> Option<&str> {
+    let origin = header_text(headers, header::ORIGIN.as_str());
+    let referer = header_text(headers, header::REFERER.as_str());
     origin
         .filter(|origin| *origin != "null")
         .or(referer)
         .or(origin)
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|v| v.to_str().unwrap_or("?"))
 }
 
 /// The scheme of a URL, and its host and port in lower case; without the port if it is the default one.
-fn place_of(url: &str) -> Option<(&str, String)> {
+fn scheme_and_host(url: &str) -> Option<(&str, String)> {
     let url = Url::parse_web(url)?;
-    let host = without_port(url.scheme(), url.authority()).to_ascii_lowercase();
+    let host = strip_default_port(url.scheme(), url.authority()).to_ascii_lowercase();
     (!host.is_empty()).then_some((url.scheme(), host))
 }
 
-fn without_port<'a>(scheme: &str, host: &'a str) -> &'a str {
-    let own_port = if scheme == "https" { ":443" } else { ":80" };
-    host.strip_suffix(own_port).unwrap_or(host)
+fn strip_default_port<'a>(scheme: &str, host: &'a str) -> &'a str {
+    let default_port = if scheme == "https" { ":443" } else { ":80" };
+    host.strip_suffix(default_port).unwrap_or(host)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn judge(https: bool, pairs: &[(&'static str, &str)]) -> Origin {
+    fn check(https: bool, pairs: &[(&'static str, &str)]) -> FormOrigin {
         let mut headers = HeaderMap::new();
         for (name, value) in pairs {
             headers.insert(*name, value.parse().unwrap());
         }
-        of_form(&headers, Some("sso.example.edu"), https)
+        check_form(&headers, Some("sso.example.edu"), https)
     }
 
     #[test]
-    fn where_forms_come_from() {
+    fn origin_is_derived_from_headers() {
         let host = ("host", "127.0.0.1:8443");
         for (headers, expected) in [
-            (vec![host], Origin::Own),
-            (vec![host, ("sec-fetch-site", "same-origin")], Origin::Own),
-            (vec![host, ("sec-fetch-site", "none")], Origin::Own),
-            (vec![host, ("sec-fetch-site", "same-site")], Origin::Foreign),
+            (vec![host], FormOrigin::Own),
+            (
+                vec![host, ("sec-fetch-site", "same-origin")],
+                FormOrigin::Own,
+            ),
+            (vec![host, ("sec-fetch-site", "none")], FormOrigin::Own),
+            (
+                vec![host, ("sec-fetch-site", "same-site")],
+                FormOrigin::Foreign,
+            ),
             (
                 vec![host, ("sec-fetch-site", "cross-site")],
-                Origin::Foreign,
+                FormOrigin::Foreign,
             ),
             (
                 vec![host, ("origin", "https://127.0.0.1:8443")],
-                Origin::Own,
+                FormOrigin::Own,
             ),
             (
                 vec![host, ("origin", "https://SSO.example.edu:443")],
-                Origin::Own,
+                FormOrigin::Own,
             ),
             (
                 vec![host, ("origin", "https://evil.example")],
-                Origin::Foreign,
+                FormOrigin::Foreign,
             ),
             (
                 vec![host, ("origin", "https://sso.example.edu.evil")],
-                Origin::Foreign,
+                FormOrigin::Foreign,
             ),
-            (vec![host, ("origin", "null")], Origin::Foreign),
+            (vec![host, ("origin", "null")], FormOrigin::Foreign),
             (
                 vec![
                     host,
                     ("origin", "null"),
                     ("referer", "https://sso.example.edu/cas/login"),
                 ],
-                Origin::Own,
+                FormOrigin::Own,
             ),
             (
                 vec![
@@ -144,7 +154,7 @@ mod tests {
                     ("origin", "null"),
                     ("referer", "https://evil.example/"),
                 ],
-                Origin::Foreign,
+                FormOrigin::Foreign,
             ),
             (
                 vec![
@@ -152,7 +162,7 @@ mod tests {
                     ("x-forwarded-host", "Login.example.edu:443, 10.0.0.1"),
                     ("origin", "https://login.example.edu"),
                 ],
-                Origin::Own,
+                FormOrigin::Own,
             ),
             (
                 vec![
@@ -160,15 +170,15 @@ mod tests {
                     ("x-forwarded-host", "login.example.edu"),
                     ("origin", "https://evil.example"),
                 ],
-                Origin::Foreign,
+                FormOrigin::Foreign,
             ),
             (
                 vec![host, ("referer", "https://sso.example.edu/cas/login?x")],
-                Origin::Own,
+                FormOrigin::Own,
             ),
             (
                 vec![host, ("referer", "https://evil.example/")],
-                Origin::Foreign,
+                FormOrigin::Foreign,
             ),
             (
                 vec![
@@ -176,59 +186,59 @@ mod tests {
                     ("sec-fetch-site", "cross-site"),
                     ("origin", "https://sso.example.edu"),
                 ],
-                Origin::Foreign,
+                FormOrigin::Foreign,
             ),
         ] {
             for https in [true, false] {
-                assert_eq!(judge(https, &headers), expected, "{headers:?}");
+                assert_eq!(check(https, &headers), expected, "{headers:?}");
             }
         }
     }
 
     #[test]
-    fn the_same_host_over_http_is_another_site() {
+    fn same_host_over_http_is_foreign() {
         let (node, public) = (("host", "127.0.0.1:8501"), ("host", "sso.example.edu"));
-        let straight = "http://127.0.0.1:8501";
+        let direct = "http://127.0.0.1:8501";
         for (https, headers, expected) in [
             (
                 false,
                 [public, ("origin", "http://sso.example.edu")],
-                Origin::Foreign,
+                FormOrigin::Foreign,
             ),
             (
                 true,
                 [public, ("origin", "http://sso.example.edu")],
-                Origin::Foreign,
+                FormOrigin::Foreign,
             ),
             (
                 false,
                 [public, ("referer", "http://sso.example.edu:80/x")],
-                Origin::Foreign,
+                FormOrigin::Foreign,
             ),
             (
                 false,
                 [node, ("origin", "http://sso.example.edu")],
-                Origin::Foreign,
+                FormOrigin::Foreign,
             ),
-            (true, [node, ("origin", straight)], Origin::Foreign),
-            (false, [node, ("origin", straight)], Origin::Own),
+            (true, [node, ("origin", direct)], FormOrigin::Foreign),
+            (false, [node, ("origin", direct)], FormOrigin::Own),
             (
                 false,
                 [node, ("origin", "https://127.0.0.1:8501")],
-                Origin::Own,
+                FormOrigin::Own,
             ),
             (
                 false,
                 [public, ("origin", "https://sso.example.edu")],
-                Origin::Own,
+                FormOrigin::Own,
             ),
             (
                 true,
                 [public, ("sec-fetch-site", "same-origin")],
-                Origin::Own,
+                FormOrigin::Own,
             ),
         ] {
-            assert_eq!(judge(https, &headers), expected, "{https} {headers:?}");
+            assert_eq!(check(https, &headers), expected, "{https} {headers:?}");
         }
     }
 }

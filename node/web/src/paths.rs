@@ -3,7 +3,7 @@
 /// Signing in.
 pub const LOGIN: &str = "/login";
 /// Where the provider with this name sends people back to.
-pub const LOGIN_AT: &str = "/login/{name}";
+pub const LOGIN_CALLBACK: &str = "/login/{name}";
 /// Links that begin a sign-in at another provider.
 pub const CLIENT_REDIRECT: &str = "/clientredirect";
 /// Castor's metadata for a SAML provider, and for the first one.
@@ -99,7 +99,7 @@ pub const ASSETS: &str = "/assets/{name}";
 
 /// Paths that are accepted in other spellings, because old bookmarks and clients use them. The paths of the REST
 /// protocol are not among them, because administrators block it in the proxy by its path.
-const RESPELT: [&str; 9] = [
+const LENIENT_PATHS: [&str; 9] = [
     LOGIN,
     LOGOUT,
     VALIDATE,
@@ -113,20 +113,20 @@ const RESPELT: [&str; 9] = [
 
 /// The path of an endpoint, or of the `prefix` alone, for a path with an additional slash or with parameters such as
 /// `;jsessionid=…`. Escapes and dot segments are not resolved; such a path is unknown.
-pub fn respelt(prefix: &str, path: &str) -> Option<String> {
-    let names = path
+pub fn canonicalize(prefix: &str, path: &str) -> Option<String> {
+    let segments = path
         .split('/')
         .filter_map(|segment| segment.split(';').next());
-    let mut usual = String::with_capacity(path.len());
-    for name in names.filter(|name| !name.is_empty()) {
-        usual.push('/');
-        usual.push_str(name);
+    let mut canonical = String::with_capacity(path.len());
+    for name in segments.filter(|name| !name.is_empty()) {
+        canonical.push('/');
+        canonical.push_str(name);
     }
-    if usual.is_empty() && prefix.is_empty() {
+    if canonical.is_empty() && prefix.is_empty() {
         return Some("/".to_owned());
     }
-    let below = usual.strip_prefix(prefix)?;
-    (below.is_empty() || RESPELT.contains(&below)).then_some(usual)
+    let endpoint = canonical.strip_prefix(prefix)?;
+    (endpoint.is_empty() || LENIENT_PATHS.contains(&endpoint)).then_some(canonical)
 }
 
 #[cfg(test)]
@@ -134,8 +134,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_slashes_and_parameters_may_be_too_many() {
-        for (path, usual) in [
+    fn only_extra_slashes_and_path_parameters_are_removed() {
+        for (path, canonical) in [
             ("/cas/login/", Some("/cas/login")),
             ("/cas//login", Some("/cas/login")),
             ("/cas/login;jsessionid=AB.n1", Some("/cas/login")),
@@ -155,14 +155,14 @@ mod tests {
             ("/cas//actuator/health", None),
             ("", None),
         ] {
-            assert_eq!(respelt("/cas", path).as_deref(), usual, "{path}");
+            assert_eq!(canonicalize("/cas", path).as_deref(), canonical, "{path}");
         }
-        for (path, usual) in [
+        for (path, canonical) in [
             ("//", Some("/")),
             ("//login/", Some("/login")),
             ("/x", None),
         ] {
-            assert_eq!(respelt("", path).as_deref(), usual, "{path}");
+            assert_eq!(canonicalize("", path).as_deref(), canonical, "{path}");
         }
     }
 }

@@ -12,16 +12,16 @@ const PIN_BYTES: usize = 16;
 
 /// What cookies are bound to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Pins {
+pub struct CookiePins {
     /// To the address of the client, without the proxies.
     pub address: bool,
     /// To the header `User-Agent`.
     pub user_agent: bool,
 }
 
-impl Pins {
+impl CookiePins {
     /// The pin of a request; `None` if cookies are not bound.
-    pub fn of(self, address: Option<IpAddr>, headers: &HeaderMap) -> Option<String> {
+    pub fn compute(self, address: Option<IpAddr>, headers: &HeaderMap) -> Option<String> {
         if self == Self::default() {
             return None;
         }
@@ -57,22 +57,22 @@ fn network(address: Option<IpAddr>) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    fn pin(pins: Pins, address: &str, agent: &str) -> Option<String> {
+    fn pin(pins: CookiePins, address: &str, agent: &str) -> Option<String> {
         let mut headers = HeaderMap::new();
         headers.insert(header::USER_AGENT, agent.parse().unwrap());
-        pins.of(address.parse().ok(), &headers)
+        pins.compute(address.parse().ok(), &headers)
     }
 
     #[test]
-    fn a_pin_is_of_what_is_configured_and_nothing_else() {
+    fn pin_depends_only_on_configured_properties() {
         let (address, user_agent) = (true, true);
-        let none = Pins::default();
-        let both = Pins {
+        let none = CookiePins::default();
+        let both = CookiePins {
             address,
             user_agent,
         };
-        let by_address = Pins { address, ..none };
-        let by_agent = Pins { user_agent, ..none };
+        let by_address = CookiePins { address, ..none };
+        let by_agent = CookiePins { user_agent, ..none };
         assert_eq!(pin(none, "192.0.2.1", "a"), None);
         for (pins, same, other) in [
             (by_address, ("192.0.2.1", "b"), ("192.0.2.2", "a")),
@@ -93,13 +93,13 @@ mod tests {
     }
 
     #[test]
-    fn of_ipv6_the_network_counts() {
-        let pins = Pins {
+    fn ipv6_is_pinned_to_its_prefix() {
+        let pins = CookiePins {
             address: true,
             user_agent: false,
         };
-        let of = |address| pin(pins, address, "a");
-        assert_eq!(of("2001:db8:1:2::1"), of("2001:db8:1:2:aaaa::9"));
-        assert_ne!(of("2001:db8:1:2::1"), of("2001:db8:1:3::1"));
+        let pin_for = |address| pin(pins, address, "a");
+        assert_eq!(pin_for("2001:db8:1:2::1"), pin_for("2001:db8:1:2:aaaa::9"));
+        assert_ne!(pin_for("2001:db8:1:2::1"), pin_for("2001:db8:1:3::1"));
     }
 }

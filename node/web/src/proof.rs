@@ -10,32 +10,32 @@ use http::{HeaderMap, HeaderValue, header};
 use super::{cookies, origin};
 
 /// Browsers accept this prefix only over HTTPS, and only from this very host.
-const NAME: &str = "__Host-CASFORM";
+const COOKIE_NAME: &str = "__Host-CASFORM";
 /// Length of the digest in the cookie, in characters.
 const DIGEST_CHARS: usize = 32;
 
 /// Whether a browser may need the cookie, because it does not say whether a form comes from the same site. Programs do
 /// not need it, unless their form was `refused`.
-pub fn may_need(headers: &HeaderMap, refused: bool) -> bool {
+pub fn may_need_cookie(headers: &HeaderMap, was_refused: bool) -> bool {
     let agent = headers.get(header::USER_AGENT).map(HeaderValue::as_bytes);
     let is_browser = agent.is_some_and(|agent| agent.starts_with(b"Mozilla/"));
-    !headers.contains_key(origin::SITE) && (refused || is_browser)
+    !headers.contains_key(origin::SEC_FETCH_SITE) && (was_refused || is_browser)
 }
 
 /// The cookie for a page with this value in its hidden field `execution`.
 pub fn cookie(execution: &str) -> Option<HeaderValue> {
     let text = format!(
-        "{NAME}={}; Path=/; Secure; HttpOnly; SameSite=Lax",
+        "{COOKIE_NAME}={}; Path=/; Secure; HttpOnly; SameSite=Lax",
         digest(execution)
     );
     HeaderValue::try_from(text).ok()
 }
 
 /// Whether the cookies in a request confirm its form.
-pub fn knows(headers: &HeaderMap, execution: &str) -> bool {
+pub fn verify(headers: &HeaderMap, execution: &str) -> bool {
     let digest = digest(execution);
-    !headers.contains_key(origin::SITE)
-        && cookies::values(headers, NAME).any(|value| value == digest)
+    !headers.contains_key(origin::SEC_FETCH_SITE)
+        && cookies::values(headers, COOKIE_NAME).any(|value| value == digest)
 }
 
 fn digest(execution: &str) -> String {
@@ -49,15 +49,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cookie_knows_its_own_form() {
+    fn cookie_matches_only_its_form() {
         let set = cookie("form").unwrap();
         let (pair, attributes) = set.to_str().unwrap().split_once(';').unwrap();
         assert_eq!(attributes, " Path=/; Secure; HttpOnly; SameSite=Lax");
         let mut headers = HeaderMap::new();
         headers.insert(header::COOKIE, format!("a=b; {pair}").parse().unwrap());
-        assert!(knows(&headers, "form") && !knows(&headers, "another") && !knows(&headers, ""));
+        assert!(verify(&headers, "form") && !verify(&headers, "another") && !verify(&headers, ""));
         // `Sec-Fetch-Site` takes precedence.
-        headers.insert(origin::SITE, HeaderValue::from_static("cross-site"));
-        assert!(!knows(&headers, "form"));
+        headers.insert(
+            origin::SEC_FETCH_SITE,
+            HeaderValue::from_static("cross-site"),
+        );
+        assert!(!verify(&headers, "form"));
     }
 }

@@ -10,8 +10,8 @@ use minijinja::{AutoEscape, Environment, UndefinedBehavior, Value};
 
 use super::{WebError, read_bounded};
 
-const TEMPLATE_MAX: u64 = 256 * 1024;
-const TEMPLATES_MAX: usize = 64;
+const MAX_TEMPLATE_BYTES: u64 = 256 * 1024;
+const MAX_TEMPLATES: usize = 64;
 /// Most instructions of one page; the built-in pages need a few hundred.
 const FUEL: u64 = 100_000;
 
@@ -78,7 +78,7 @@ const BUILT_IN: [(&str, &str); 27] = [
 /// The templates in force.
 #[derive(Debug)]
 pub struct Templates {
-    chosen: Environment<'static>,
+    active: Environment<'static>,
     built_in: Environment<'static>,
     account: Vec<(String, String)>,
 }
@@ -90,7 +90,7 @@ impl Templates {
     /// A folder or template cannot be read or compiled; the text names file and line.
     pub fn load(folder: Option<&Path>) -> Result<Self, WebError> {
         let built_in = environment(&BUILT_IN)?;
-        let mut chosen = built_in.clone();
+        let mut active = built_in.clone();
         let mut account = Vec::new();
         if let Some(folder) = folder {
             for (name, source) in read_folder(folder)? {
@@ -100,28 +100,32 @@ impl Templates {
                     Some(rest) => account.push((rest.to_owned(), source.clone())),
                     None => {}
                 }
-                chosen
+                active
                     .add_template_owned(name.clone(), source)
                     .map_err(|e| {
-                        WebError(format!("{}: {}", folder.join(name).display(), tell(&e)))
+                        WebError(format!(
+                            "{}: {}",
+                            folder.join(name).display(),
+                            format_error(&e)
+                        ))
                     })?;
             }
         }
         Ok(Self {
-            chosen,
+            active,
             built_in,
             account,
         })
     }
 
     /// Name and source of the templates that replace those of the account page. Only their syntax is checked.
-    pub fn of_account(&self) -> &[(String, String)] {
+    pub fn account_overrides(&self) -> &[(String, String)] {
         &self.account
     }
 
     /// Renders a page. If a replaced template fails, the built-in one is used.
     pub fn render(&self, name: &str, context: &Value) -> String {
-        self.render_chosen(name, context).unwrap_or_else(|error| {
+        self.try_render(name, context).unwrap_or_else(|error| {
             // Log reference: files/template | A custom template failed to render, and users got the built-in page | Correct the
             // [template](../operating/pages.md)
             tracing::error!(template = name, error = %error.0, "a replaced template failed");
@@ -129,7 +133,7 @@ impl Templates {
             built_in
                 .and_then(|template| template.render(context.clone()))
                 .unwrap_or_else(|error| {
-                    tracing::error!(template = name, error = %tell(&error), "a page failed");
+                    tracing::error!(template = name, error = %format_error(&error), "a page failed");
                     "This page cannot be shown.".to_owned()
                 })
         })
@@ -139,11 +143,11 @@ impl Templates {
     ///
     /// # Errors
     /// The message of the template engine, with name and line.
-    pub fn render_chosen(&self, name: &str, context: &Value) -> Result<String, WebError> {
-        self.chosen
+    pub fn try_render(&self, name: &str, context: &Value) -> Result<String, WebError> {
+        self.active
             .get_template(name)
             .and_then(|template| template.render(context.clone()))
-            .map_err(|e| WebError(tell(&e)))
+            .map_err(|e| WebError(format_error(&e)))
     }
 }
 
@@ -161,7 +165,7 @@ pub fn environment(
     });
     environment.set_formatter(|out, state, value| match value.as_str() {
         Some(text) if !value.is_safe() && matches!(state.auto_escape(), AutoEscape::Html) => {
-            escape(out, text).map_err(minijinja::Error::from)
+            write_escaped(out, text).map_err(minijinja::Error::from)
         }
         _ => minijinja::escape_formatter(out, state, value),
     });
@@ -171,13 +175,13 @@ pub fn environment(
     for (name, source) in built_in {
         environment
             .add_template(name, source)
-            .map_err(|e| WebError(format!("built-in template {}", tell(&e))))?;
+            .map_err(|e| WebError(format!("built-in template {}", format_error(&e))))?;
     }
     Ok(environment)
 }
 
 /// Escapes text for content and quoted attributes. `/` stays as it is, so that addresses remain readable.
-fn escape(out: &mut impl std::fmt::Write, text: &str) -> std::fmt::Result {
+fn write_escaped(out: &mut impl std::fmt::Write, text: &str) -> std::fmt::Result {
     for c in text.chars() {
         match c {
             '&' => out.write_str("&amp;")?,
@@ -192,36 +196,36 @@ fn escape(out: &mut impl std::fmt::Write, text: &str) -> std::fmt::Result {
 }
 
 /// A text escaped for content and quoted attributes.
-pub fn escaped(text: &str) -> String {
+pub fn escape_html(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 16);
-    let _ = escape(&mut out, text);
+    let _ = write_escaped(&mut out, text);
     out
 }
 
 fn read_folder(folder: &Path) -> Result<Vec<(String, String)>, WebError> {
-    let fail = |says: String| WebError(format!("{}: {says}", folder.display()));
+    let fail = |detail: String| WebError(format!("{}: {detail}", folder.display()));
     let entries =
         std::fs::read_dir(folder).map_err(|e| fail(format!("cannot read the folder: {e}")))?;
-    let mut found = Vec::new();
+    let mut templates = Vec::new();
     for entry in entries {
         let entry = entry.map_err(|e| fail(format!("cannot read the folder: {e}")))?;
         let name = entry.file_name().to_string_lossy().into_owned();
         if !(name.ends_with(".html") || name == MAIL) || name.starts_with('.') {
             continue;
         }
-        if found.len() >= TEMPLATES_MAX {
-            return Err(fail(format!("more than {TEMPLATES_MAX} templates")));
+        if templates.len() >= MAX_TEMPLATES {
+            return Err(fail(format!("more than {MAX_TEMPLATES} templates")));
         }
-        let source = String::from_utf8(read_bounded(&entry.path(), TEMPLATE_MAX)?)
+        let source = String::from_utf8(read_bounded(&entry.path(), MAX_TEMPLATE_BYTES)?)
             .map_err(|_| fail(format!("{name} is not UTF-8 text")))?;
-        found.push((name, source));
+        templates.push((name, source));
     }
-    Ok(found)
+    Ok(templates)
 }
 
 /// An error of a template in one line, with its place.
-pub fn tell(error: &minijinja::Error) -> String {
-    let place = match (error.name(), error.line()) {
+pub fn format_error(error: &minijinja::Error) -> String {
+    let location = match (error.name(), error.line()) {
         (Some(name), Some(line)) => format!("{name}: line {line}: "),
         (Some(name), None) => format!("{name}: "),
         (None, _) => String::new(),
@@ -229,5 +233,5 @@ pub fn tell(error: &minijinja::Error) -> String {
     let reason = error
         .detail()
         .map_or_else(|| error.kind().to_string(), str::to_owned);
-    format!("{place}{reason}")
+    format!("{location}{reason}")
 }

@@ -6,7 +6,7 @@
 use std::fmt::Write as _;
 
 /// Lowest contrast of text.
-const CONTRAST_MIN: f64 = 4.5;
+const MIN_CONTRAST: f64 = 4.5;
 const LIGHT_CARD: Rgb = Rgb(255, 255, 255);
 const DARK_CARD: Rgb = Rgb(29, 33, 40);
 
@@ -20,7 +20,7 @@ impl Rgb {
 
     fn parse(text: &str) -> Option<Self> {
         let hex = text.strip_prefix('#').filter(|h| h.len() == 6)?;
-        let part = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+        let part = |index: usize| u8::from_str_radix(hex.get(index..index + 2)?, 16).ok();
         Some(Self(part(0)?, part(2)?, part(4)?))
     }
 
@@ -60,7 +60,7 @@ impl Rgb {
     }
 
     /// The nearest colour of the same hue that is readable on `ground`, lighter or darker.
-    fn readable_on(self, ground: Self, lighter: bool) -> Self {
+    fn readable_on(self, background: Self, lighter: bool) -> Self {
         let (hue, saturation, lightness) = self.hsl();
         let end = if lighter { 1.0 } else { 0.0 };
         (0..=64)
@@ -68,7 +68,7 @@ impl Rgb {
                 let share = f64::from(step) / 64.0;
                 Self::from_hsl(hue, saturation, lightness + (end - lightness) * share)
             })
-            .find(|colour| colour.contrast(ground) >= CONTRAST_MIN)
+            .find(|color| color.contrast(background) >= MIN_CONTRAST)
             .unwrap_or(if lighter { Self::WHITE } else { Self::BLACK })
     }
 
@@ -110,8 +110,8 @@ impl Rgb {
         Self(part(r), part(g), part(b))
     }
 
-    fn ink(self) -> Self {
-        if self.contrast(Self::WHITE) >= CONTRAST_MIN {
+    fn text_color(self) -> Self {
+        if self.contrast(Self::WHITE) >= MIN_CONTRAST {
             Self::WHITE
         } else {
             Self::BLACK
@@ -121,13 +121,13 @@ impl Rgb {
 
 /// Colours made from the configured one.
 #[derive(Debug, Clone, Copy)]
-pub struct Theme {
+pub struct ColorPalette {
     light: Rgb,
     dark: Rgb,
     has_dark_mode: bool,
 }
 
-impl Theme {
+impl ColorPalette {
     /// Parses a colour such as `#rrggbb`; anything else becomes the default colour.
     pub fn from_accent(accent: &str) -> Self {
         let accent = Rgb::parse(accent).unwrap_or(Rgb(0x1f, 0x4e, 0x79));
@@ -141,9 +141,9 @@ impl Theme {
     /// Turns dark mode on or off. `accent` is its colour, if it has one of its own.
     #[must_use]
     pub fn with_dark_mode(self, has_dark_mode: bool, accent: Option<&str>) -> Self {
-        let own = accent.and_then(Rgb::parse);
+        let custom = accent.and_then(Rgb::parse);
         Self {
-            dark: own.map_or(self.dark, |own| own.readable_on(DARK_CARD, true)),
+            dark: custom.map_or(self.dark, |custom| custom.readable_on(DARK_CARD, true)),
             has_dark_mode,
             ..self
         }
@@ -166,25 +166,25 @@ impl Theme {
     pub fn css(&self) -> String {
         let mut css = String::from("/* Made from web.primary_color. */\n:root {\n");
         let _ = writeln!(css, "  color-scheme: {};", self.color_scheme());
-        write_colours(&mut css, self.light, Rgb::BLACK, &LIGHT);
+        write_colors(&mut css, self.light, Rgb::BLACK, &LIGHT);
         css.push_str("}\n");
         if self.has_dark_mode {
             css.push_str("@media (prefers-color-scheme: dark) {\n:root {\n");
-            write_colours(&mut css, self.dark, Rgb::WHITE, &DARK);
+            write_colors(&mut css, self.dark, Rgb::WHITE, &DARK);
             css.push_str("}\n}\n");
         }
         css
     }
 }
 
-fn write_colours(css: &mut String, accent: Rgb, strong: Rgb, rest: &[(&str, &str)]) {
-    let made = [
+fn write_colors(css: &mut String, accent: Rgb, strong: Rgb, rest: &[(&str, &str)]) {
+    let derived = [
         ("accent", accent.css()),
         ("accent-strong", accent.mix(strong, 3).css()),
-        ("accent-ink", accent.ink().css()),
+        ("accent-ink", accent.text_color().css()),
     ];
-    let made = made.iter().map(|(name, value)| (*name, value.as_str()));
-    for (name, value) in made.chain(rest.iter().copied()) {
+    let derived = derived.iter().map(|(name, value)| (*name, value.as_str()));
+    for (name, value) in derived.chain(rest.iter().copied()) {
         let _ = writeln!(css, "  --{name}: {value};");
     }
 }
@@ -227,13 +227,13 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn colours_of_the_pages_can_be_read() {
-        for (colours, dark) in [(LIGHT, false), (DARK, true)] {
+    fn built_in_colors_have_enough_contrast() {
+        for (colors, dark) in [(LIGHT, false), (DARK, true)] {
             let get = |name: &str| {
-                let found = colours.iter().find(|(n, _)| *n == name);
+                let found = colors.iter().find(|(n, _)| *n == name);
                 Rgb::parse(found.unwrap().1).unwrap()
             };
-            for (ink, ground) in [
+            for (foreground, background) in [
                 ("ink", "ground"),
                 ("ink", "card"),
                 ("ink", "input"),
@@ -243,10 +243,10 @@ mod tests {
                 ("ink-quiet", "note-ground"),
                 ("bad-ink", "bad-ground"),
             ] {
-                let contrast = get(ink).contrast(get(ground));
+                let contrast = get(foreground).contrast(get(background));
                 assert!(
-                    contrast >= CONTRAST_MIN,
-                    "{ink} on {ground}, dark {dark}: {contrast}"
+                    contrast >= MIN_CONTRAST,
+                    "{foreground} on {background}, dark {dark}: {contrast}"
                 );
             }
             // WCAG requires 3 to 1 for the borders of controls.
@@ -258,25 +258,25 @@ mod tests {
     }
 
     #[test]
-    fn a_colour_that_can_be_read_stays_as_it_is() {
+    fn readable_accent_is_unchanged() {
         for accent in ["#1f4e79", "#7a0019", "#000000"] {
-            assert_eq!(Theme::from_accent(accent).accent(), accent);
+            assert_eq!(ColorPalette::from_accent(accent).accent(), accent);
         }
-        let theme = Theme::from_accent("#1f4e79");
+        let palette = ColorPalette::from_accent("#1f4e79");
         assert!(
-            theme.dark.2 > theme.dark.0 + 60,
+            palette.dark.2 > palette.dark.0 + 60,
             "still blue: {}",
-            theme.dark.css()
+            palette.dark.css()
         );
     }
 
     proptest! {
         #[test]
-        fn any_configured_colour_becomes_readable(r: u8, g: u8, b: u8) {
-            let theme = Theme::from_accent(&Rgb(r, g, b).css());
-            for (accent, card) in [(theme.light, LIGHT_CARD), (theme.dark, DARK_CARD)] {
-                prop_assert!(accent.contrast(card) >= CONTRAST_MIN);
-                prop_assert!(accent.contrast(accent.ink()) >= CONTRAST_MIN);
+        fn any_accent_becomes_readable(r: u8, g: u8, b: u8) {
+            let palette = ColorPalette::from_accent(&Rgb(r, g, b).css());
+            for (accent, card) in [(palette.light, LIGHT_CARD), (palette.dark, DARK_CARD)] {
+                prop_assert!(accent.contrast(card) >= MIN_CONTRAST);
+                prop_assert!(accent.contrast(accent.text_color()) >= MIN_CONTRAST);
             }
         }
     }

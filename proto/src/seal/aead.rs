@@ -12,10 +12,10 @@ use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, UnboundKey};
 use chacha20::{R20, hchacha};
 use zeroize::Zeroizing;
 
-use crate::error::{SealError, ValueError};
-use crate::limits::SEALED_VALUE_MAX;
+use crate::error::{SealError, SealedValueError};
+use crate::limits::MAX_SEALED_VALUE_BYTES;
 use crate::seal::base64url;
-use crate::seal::keyring::{KeyId, KeyRing, Purpose};
+use crate::seal::keyring::{KeyId, KeyPurpose, KeyRing};
 
 /// Bytes of a nonce.
 pub const NONCE_BYTES: usize = 24;
@@ -32,12 +32,12 @@ pub type Nonce = [u8; NONCE_BYTES];
 pub fn seal_in_place(
     key: &[u8; 32],
     nonce: &Nonce,
-    associated: &[u8],
+    aad: &[u8],
     buffer: &mut [u8],
 ) -> Result<[u8; TAG_BYTES], SealError> {
     let (cipher, nonce) = cipher(key, nonce).ok_or(SealError::Crypto)?;
     let tag = cipher
-        .seal_in_place_separate_tag(nonce, Aad::from(associated), buffer)
+        .seal_in_place_separate_tag(nonce, Aad::from(aad), buffer)
         .map_err(|_| SealError::Crypto)?;
     tag.as_ref().try_into().map_err(|_| SealError::Crypto)
 }
@@ -48,13 +48,13 @@ pub fn seal_in_place(
 pub fn open_in_place(
     key: &[u8; 32],
     nonce: &Nonce,
-    associated: &[u8],
+    aad: &[u8],
     buffer: &mut [u8],
     tag: &[u8; TAG_BYTES],
 ) -> bool {
     cipher(key, nonce).is_some_and(|(cipher, nonce)| {
         cipher
-            .open_in_place_separate_tag(nonce, Aad::from(associated), tag, buffer)
+            .open_in_place_separate_tag(nonce, Aad::from(aad), tag, buffer)
             .is_ok()
     })
 }
@@ -97,22 +97,22 @@ impl SealedValue {
     /// [`SealError::TooLarge`] when the value would exceed the limit.
     pub fn seal(
         ring: &KeyRing,
-        purpose: Purpose,
+        purpose: KeyPurpose,
         context: &[u8],
         nonce: Nonce,
         plaintext: &[u8],
     ) -> Result<Self, SealError> {
-        if plaintext.len() > SEALED_VALUE_MAX {
+        if plaintext.len() > MAX_SEALED_VALUE_BYTES {
             return Err(SealError::TooLarge {
                 len: plaintext.len(),
-                max: SEALED_VALUE_MAX,
+                max: MAX_SEALED_VALUE_BYTES,
             });
         }
         let entry = ring.current();
-        let associated = associated(purpose, entry.id(), context);
+        let aad = associated_data(purpose, entry.id(), context);
         let mut sealed = Vec::with_capacity(plaintext.len() + TAG_BYTES);
         sealed.extend_from_slice(plaintext);
-        let tag = seal_in_place(entry.subkey(purpose), &nonce, &associated, &mut sealed)?;
+        let tag = seal_in_place(entry.subkey(purpose), &nonce, &aad, &mut sealed)?;
         sealed.extend_from_slice(&tag);
         Ok(Self {
             key: entry.id(),
@@ -130,28 +130,28 @@ impl SealedValue {
     /// Opens with the key that the value names.
     ///
     /// # Errors
-    /// [`ValueError`]. Treat the value as absent.
+    /// [`SealedValueError`]. Treat the value as absent.
     pub fn open(
         &self,
         ring: &KeyRing,
-        purpose: Purpose,
+        purpose: KeyPurpose,
         context: &[u8],
-    ) -> Result<OpenedValue, ValueError> {
-        let entry = ring.get(self.key).ok_or(ValueError::UnknownKey)?;
+    ) -> Result<OpenedValue, SealedValueError> {
+        let entry = ring.get(self.key).ok_or(SealedValueError::UnknownKey)?;
         let (ciphertext, tag) = self
             .sealed
             .split_last_chunk()
-            .ok_or(ValueError::Malformed)?;
-        let associated = associated(purpose, self.key, context);
+            .ok_or(SealedValueError::Malformed)?;
+        let aad = associated_data(purpose, self.key, context);
         let mut plaintext = Zeroizing::new(ciphertext.to_vec());
         if !open_in_place(
             entry.subkey(purpose),
             &self.nonce,
-            &associated,
+            &aad,
             &mut plaintext,
             tag,
         ) {
-            return Err(ValueError::Forged);
+            return Err(SealedValueError::Forged);
         }
         Ok(OpenedValue {
             plaintext,
@@ -172,12 +172,16 @@ impl SealedValue {
     /// Reads what [`Self::to_bytes`] wrote.
     ///
     /// # Errors
-    /// [`ValueError::Malformed`] if the value is too short or too long.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, ValueError> {
-        let (key, rest) = bytes.split_first_chunk().ok_or(ValueError::Malformed)?;
-        let (nonce, sealed) = rest.split_first_chunk().ok_or(ValueError::Malformed)?;
-        if !(TAG_BYTES..=SEALED_VALUE_MAX + TAG_BYTES).contains(&sealed.len()) {
-            return Err(ValueError::Malformed);
+    /// [`SealedValueError::Malformed`] if the value is too short or too long.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, SealedValueError> {
+        let (key, rest) = bytes
+            .split_first_chunk()
+            .ok_or(SealedValueError::Malformed)?;
+        let (nonce, sealed) = rest
+            .split_first_chunk()
+            .ok_or(SealedValueError::Malformed)?;
+        if !(TAG_BYTES..=MAX_SEALED_VALUE_BYTES + TAG_BYTES).contains(&sealed.len()) {
+            return Err(SealedValueError::Malformed);
         }
         let key = KeyId(u32::from_be_bytes(*key));
         Ok(Self {
@@ -196,20 +200,21 @@ impl SealedValue {
     /// Reads what [`Self::to_text`] wrote.
     ///
     /// # Errors
-    /// [`ValueError::Malformed`] if the text is anything else.
-    pub fn from_text(text: &str) -> Result<Self, ValueError> {
-        if text.len() > VALUE_TEXT_MAX {
-            return Err(ValueError::Malformed);
+    /// [`SealedValueError::Malformed`] if the text is anything else.
+    pub fn from_text(text: &str) -> Result<Self, SealedValueError> {
+        if text.len() > MAX_VALUE_TEXT_CHARS {
+            return Err(SealedValueError::Malformed);
         }
-        Self::from_bytes(&base64url::decode(text).ok_or(ValueError::Malformed)?)
+        Self::from_bytes(&base64url::decode(text).ok_or(SealedValueError::Malformed)?)
     }
 }
 
 /// Maximum length of a sealed value as text, in characters.
-const VALUE_TEXT_MAX: usize = (4 + NONCE_BYTES + SEALED_VALUE_MAX + TAG_BYTES).div_ceil(3) * 4;
+const MAX_VALUE_TEXT_CHARS: usize =
+    (4 + NONCE_BYTES + MAX_SEALED_VALUE_BYTES + TAG_BYTES).div_ceil(3) * 4;
 
 /// What a value is bound to: its purpose, its key and the caller's context.
-fn associated(purpose: Purpose, key: KeyId, context: &[u8]) -> Vec<u8> {
+fn associated_data(purpose: KeyPurpose, key: KeyId, context: &[u8]) -> Vec<u8> {
     let purpose = purpose.context().as_bytes();
     let mut bytes = Vec::with_capacity(purpose.len() + 5 + context.len());
     bytes.extend_from_slice(purpose);
@@ -235,107 +240,109 @@ mod tests {
     }
 
     #[test]
-    fn the_cipher_is_the_one_of_the_draft() {
+    fn matches_xchacha_draft_test_vector() {
         // draft-irtf-cfrg-xchacha-03, appendix A.3.1.
         let key: [u8; 32] = std::array::from_fn(|i| 0x80 + i as u8);
         let nonce: Nonce = std::array::from_fn(|i| 0x40 + i as u8);
-        let associated = [
+        let aad = [
             0x50, 0x51, 0x52, 0x53, 0xc0, 0xc1, 0xc2, 0xc3, 0xc4, 0xc5, 0xc6, 0xc7,
         ];
         let plaintext = b"Ladies and Gentlemen of the class of '99: If I could offer you only one \
             tip for the future, sunscreen would be it.";
         let mut buffer = plaintext.to_vec();
-        let tag = seal_in_place(&key, &nonce, &associated, &mut buffer).unwrap();
+        let tag = seal_in_place(&key, &nonce, &aad, &mut buffer).unwrap();
         assert_eq!(buffer[..4], [0xbd, 0x6d, 0x17, 0x9d]);
         let expected = 0xc0875924c1c7987947deafd8780acf49u128.to_be_bytes();
         assert_eq!(tag, expected);
-        assert!(open_in_place(&key, &nonce, &associated, &mut buffer, &tag));
+        assert!(open_in_place(&key, &nonce, &aad, &mut buffer, &tag));
         assert_eq!(buffer, plaintext);
     }
 
     proptest! {
         #[test]
-        fn another_implementation_seals_and_opens_the_same(
+        fn matches_independent_implementation(
             key: [u8; 32], nonce: [u8; 24],
-            associated in prop::collection::vec(any::<u8>(), 0..200),
+            aad in prop::collection::vec(any::<u8>(), 0..200),
             plaintext in prop::collection::vec(any::<u8>(), 0..3_000),
         ) {
             use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce, aead::AeadInOut};
             let oracle = XChaCha20Poly1305::new(&key.into());
             let mut theirs = plaintext.clone();
             let their_tag = oracle
-                .encrypt_inout_detached(&XNonce::from(nonce), &associated, theirs.as_mut_slice().into())
+                .encrypt_inout_detached(&XNonce::from(nonce), &aad, theirs.as_mut_slice().into())
                 .unwrap();
             let mut ours = plaintext.clone();
-            let our_tag = seal_in_place(&key, &nonce, &associated, &mut ours).unwrap();
+            let our_tag = seal_in_place(&key, &nonce, &aad, &mut ours).unwrap();
             prop_assert_eq!(&ours, &theirs);
             prop_assert_eq!(our_tag, <[u8; 16]>::from(their_tag));
-            prop_assert!(open_in_place(&key, &nonce, &associated, &mut ours, &our_tag));
+            prop_assert!(open_in_place(&key, &nonce, &aad, &mut ours, &our_tag));
             prop_assert_eq!(ours, plaintext);
         }
     }
 
     #[test]
-    fn a_value_opens_under_any_key_of_the_ring_and_says_which() {
-        let sealed = SealedValue::seal(&ring(1), Purpose::Cookie, b"c", [5; 24], b"tgt").unwrap();
-        let later = KeyRing::new(Some(key(1)), key(2), None).unwrap();
-        let opened = sealed.open(&later, Purpose::Cookie, b"c").unwrap();
+    fn value_opens_with_previous_key_and_reports_it() {
+        let sealed =
+            SealedValue::seal(&ring(1), KeyPurpose::Cookie, b"c", [5; 24], b"tgt").unwrap();
+        let rotated = KeyRing::new(Some(key(1)), key(2), None).unwrap();
+        let opened = sealed.open(&rotated, KeyPurpose::Cookie, b"c").unwrap();
         assert_eq!(
             (opened.plaintext.as_slice(), opened.key),
             (b"tgt".as_slice(), KeyId(1))
         );
-        let gone = sealed.open(&ring(2), Purpose::Cookie, b"c");
-        assert_eq!(gone.err(), Some(ValueError::UnknownKey));
+        let removed = sealed.open(&ring(2), KeyPurpose::Cookie, b"c");
+        assert_eq!(removed.err(), Some(SealedValueError::UnknownKey));
     }
 
     #[test]
-    fn a_value_opens_for_its_own_purpose_and_context_only() {
+    fn value_is_bound_to_purpose_and_context() {
         let ring = ring(1);
-        let sealed = SealedValue::seal(&ring, Purpose::Cookie, b"a", [5; 24], b"x").unwrap();
-        for (purpose, context) in [(Purpose::LoginFlow, b"a"), (Purpose::Cookie, b"b")] {
+        let sealed = SealedValue::seal(&ring, KeyPurpose::Cookie, b"a", [5; 24], b"x").unwrap();
+        for (purpose, context) in [(KeyPurpose::LoginFlow, b"a"), (KeyPurpose::Cookie, b"b")] {
             assert_eq!(
                 sealed.open(&ring, purpose, context).err(),
-                Some(ValueError::Forged)
+                Some(SealedValueError::Forged)
             );
         }
     }
 
     #[test]
-    fn too_much_is_not_sealed() {
-        let big = vec![0; SEALED_VALUE_MAX + 1];
-        assert!(SealedValue::seal(&ring(1), Purpose::Cookie, b"", [0; 24], &big).is_err());
+    fn oversized_value_is_not_sealed() {
+        let big = vec![0; MAX_SEALED_VALUE_BYTES + 1];
+        assert!(SealedValue::seal(&ring(1), KeyPurpose::Cookie, b"", [0; 24], &big).is_err());
         let largest = &big[1..];
-        let sealed = SealedValue::seal(&ring(1), Purpose::Cookie, b"", [0; 24], largest).unwrap();
-        let read = SealedValue::from_text(&sealed.to_text()).unwrap();
-        assert!(read.open(&ring(1), Purpose::Cookie, b"").is_ok());
+        let sealed =
+            SealedValue::seal(&ring(1), KeyPurpose::Cookie, b"", [0; 24], largest).unwrap();
+        let parsed = SealedValue::from_text(&sealed.to_text()).unwrap();
+        assert!(parsed.open(&ring(1), KeyPurpose::Cookie, b"").is_ok());
     }
 
     proptest! {
         #[test]
-        fn values_survive_their_text(plaintext in prop::collection::vec(any::<u8>(), 0..200),
+        fn values_round_trip_through_text(plaintext in prop::collection::vec(any::<u8>(), 0..200),
                                      context in prop::collection::vec(any::<u8>(), 0..20),
                                      nonce: [u8; 24]) {
             let ring = ring(3);
             let value =
-                SealedValue::seal(&ring, Purpose::LoginFlow, &context, nonce, &plaintext).unwrap();
-            let read = SealedValue::from_text(&value.to_text()).unwrap();
-            let opened = read.open(&ring, Purpose::LoginFlow, &context).unwrap();
+                SealedValue::seal(&ring, KeyPurpose::LoginFlow, &context, nonce, &plaintext).unwrap();
+            let parsed = SealedValue::from_text(&value.to_text()).unwrap();
+            let opened = parsed.open(&ring, KeyPurpose::LoginFlow, &context).unwrap();
             prop_assert_eq!(opened.plaintext.as_slice(), plaintext.as_slice());
         }
 
         #[test]
-        fn any_changed_byte_is_refused(at in any::<prop::sample::Index>(), flip in 1u8..=255) {
+        fn any_changed_byte_is_rejected(index in any::<prop::sample::Index>(), flip in 1u8..=255) {
             let ring = ring(3);
-            let value = SealedValue::seal(&ring, Purpose::Cookie, b"", [9; 24], b"secret").unwrap();
+            let value = SealedValue::seal(&ring, KeyPurpose::Cookie, b"", [9; 24], b"secret").unwrap();
             let mut bytes = value.to_bytes();
-            let at = at.index(bytes.len());
-            bytes[at] ^= flip;
-            let read = SealedValue::from_bytes(&bytes).unwrap();
-            prop_assert!(read.open(&ring, Purpose::Cookie, b"").is_err());
+            let index = index.index(bytes.len());
+            bytes[index] ^= flip;
+            let parsed = SealedValue::from_bytes(&bytes).unwrap();
+            prop_assert!(parsed.open(&ring, KeyPurpose::Cookie, b"").is_err());
         }
 
         #[test]
-        fn any_text_is_read_without_panic(text in "\\PC{0,200}") {
+        fn arbitrary_text_does_not_panic(text in "\\PC{0,200}") {
             let _ = SealedValue::from_text(&text);
         }
     }

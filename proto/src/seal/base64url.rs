@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_examples_of_rfc_4648_hold() {
+    fn matches_rfc_4648_test_vectors() {
         for (bytes, text) in [
             ("", ""),
             ("f", "Zg"),
@@ -41,7 +41,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bytes_survive(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
+        fn bytes_round_trip(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
             prop_assert_eq!(decode(&encode(&bytes)), Some(bytes));
         }
 

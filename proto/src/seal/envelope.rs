@@ -23,18 +23,18 @@ use zeroize::Zeroizing;
 use crate::error::{OpenError, SealError};
 use crate::hello::ClusterTag;
 use crate::ids::{Incarnation, NodeName};
-use crate::limits::{DECODE_MAX, ENVELOPE_OVERHEAD_MAX, FRAME_MAX};
-use crate::message::{FAST_PARTS, Lane};
+use crate::limits::{MAX_DECODE_BYTES, MAX_ENVELOPE_OVERHEAD, MAX_FRAME_BYTES};
+use crate::message::{FAST_LANE_STREAMS, Lane};
 use crate::seal::aead::{self, NONCE_BYTES, Nonce, TAG_BYTES};
-use crate::seal::keyring::{KeyId, KeyRing, Purpose};
-use crate::seal::sign::{self, Domain, NodeSigner, PublicKey, SIGNATURE_BYTES};
+use crate::seal::keyring::{KeyId, KeyPurpose, KeyRing};
+use crate::seal::sign::{self, NodeSigner, PublicKey, SIGNATURE_BYTES, SignatureDomain};
 use crate::version::WireVersion;
 
 /// Length of the header fields of fixed size, in bytes.
 const FIXED_BYTES: usize = 2 + 1 + 16 + 16 + 8 + 4 + NONCE_BYTES;
 
 const _: () = assert!(
-    FIXED_BYTES + 2 * (1 + NodeName::MAX) + TAG_BYTES + SIGNATURE_BYTES <= ENVELOPE_OVERHEAD_MAX,
+    FIXED_BYTES + 2 * (1 + NodeName::MAX) + TAG_BYTES + SIGNATURE_BYTES <= MAX_ENVELOPE_OVERHEAD,
     "the overhead stated in limits.rs holds"
 );
 
@@ -43,7 +43,7 @@ pub type LinkSecret = [u8; 32];
 
 /// What the sender puts into an envelope, beside the payload.
 #[derive(Clone, Copy, Debug)]
-pub struct Outgoing<'a> {
+pub struct OutgoingEnvelope<'a> {
     /// Layout of the payload, as agreed in the hello.
     pub version: WireVersion,
     /// The sender's cluster.
@@ -68,7 +68,7 @@ pub struct Outgoing<'a> {
 
 /// What the receiver knows about the link that an envelope came from.
 #[derive(Clone, Copy, Debug)]
-pub struct Expected<'a> {
+pub struct ExpectedHeader<'a> {
     /// Our cluster.
     pub cluster: ClusterTag,
     /// Name of the peer, verified by its certificate.
@@ -85,7 +85,7 @@ pub struct Expected<'a> {
 
 /// An envelope that has passed all checks.
 #[derive(Debug)]
-pub struct Opened {
+pub struct OpenedEnvelope {
     /// Layout of the payload.
     pub version: WireVersion,
     /// Its sequence on its lane.
@@ -99,20 +99,20 @@ pub struct Opened {
 /// A payload in the buffer of its envelope.
 pub struct Plaintext {
     envelope: Zeroizing<Vec<u8>>,
-    at: Range<usize>,
+    range: Range<usize>,
 }
 
 impl Deref for Plaintext {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        self.envelope.get(self.at.clone()).unwrap_or_default()
+        self.envelope.get(self.range.clone()).unwrap_or_default()
     }
 }
 
 impl fmt::Debug for Plaintext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Plaintext({} bytes)", self.at.len())
+        write!(f, "Plaintext({} bytes)", self.range.len())
     }
 }
 
@@ -123,7 +123,7 @@ impl fmt::Debug for Plaintext {
 pub fn seal_envelope(
     ring: &KeyRing,
     signer: &NodeSigner,
-    outgoing: &Outgoing<'_>,
+    outgoing: &OutgoingEnvelope<'_>,
     payload: &[u8],
 ) -> Result<Vec<u8>, SealError> {
     seal_pieces(ring, signer, outgoing, &[payload])
@@ -136,19 +136,19 @@ pub fn seal_envelope(
 pub fn seal_pieces(
     ring: &KeyRing,
     signer: &NodeSigner,
-    outgoing: &Outgoing<'_>,
+    outgoing: &OutgoingEnvelope<'_>,
     pieces: &[&[u8]],
 ) -> Result<Vec<u8>, SealError> {
     let len = pieces.iter().map(|piece| piece.len()).sum();
-    let is_bound = outgoing.version >= WireVersion::V3;
-    if len > DECODE_MAX {
+    let is_link_bound = outgoing.version >= WireVersion::V3;
+    if len > MAX_DECODE_BYTES {
         return Err(SealError::TooLarge {
             len,
-            max: DECODE_MAX,
+            max: MAX_DECODE_BYTES,
         });
     }
     let entry = ring.current();
-    let mut bytes = Vec::with_capacity(len + ENVELOPE_OVERHEAD_MAX);
+    let mut bytes = Vec::with_capacity(len + MAX_ENVELOPE_OVERHEAD);
     bytes.extend_from_slice(&outgoing.version.number().to_le_bytes());
     bytes.push(outgoing.lane as u8);
     bytes.extend_from_slice(&outgoing.cluster.0);
@@ -163,27 +163,27 @@ pub fn seal_pieces(
         bytes.push(len.ok_or(SealError::Name)?);
         bytes.extend_from_slice(name.as_bytes());
     }
-    let (header, clear) = (
-        associated(&bytes, is_bound.then_some(outgoing.link)),
+    let (aad, header_len) = (
+        associated_data(&bytes, is_link_bound.then_some(outgoing.link)),
         bytes.len(),
     );
-    if is_bound {
+    if is_link_bound {
         bytes.push(u8::from(outgoing.signed));
         if outgoing.signed {
-            let digest = vouched(&outgoing.cluster.0, &outgoing.incarnation.0, pieces);
+            let digest = payload_digest(&outgoing.cluster.0, &outgoing.incarnation.0, pieces);
             bytes.extend_from_slice(&signer.sign_payload(&digest)?);
         }
     }
     for piece in pieces {
         bytes.extend_from_slice(piece);
     }
-    let (_, body) = bytes.split_at_mut(clear);
-    let tag = aead::seal_in_place(entry.subkey(Purpose::Batch), &outgoing.nonce, &header, body)?;
+    let (_, body) = bytes.split_at_mut(header_len);
+    let tag = aead::seal_in_place(entry.subkey(KeyPurpose::Batch), &outgoing.nonce, &aad, body)?;
     bytes.extend_from_slice(&tag);
-    if is_bound {
+    if is_link_bound {
         return Ok(bytes);
     }
-    let signature = signer.sign(Domain::Envelope, &digest(&bytes))?;
+    let signature = signer.sign(SignatureDomain::Envelope, &digest(&bytes))?;
     bytes.extend_from_slice(&signature);
     Ok(bytes)
 }
@@ -196,54 +196,54 @@ pub fn open_envelope(
     mut bytes: Vec<u8>,
     ring: &KeyRing,
     key: &PublicKey,
-    expected: &Expected<'_>,
-) -> Result<Opened, OpenError> {
-    let parts = judge(&bytes, ring, key, expected)?;
+    expected: &ExpectedHeader<'_>,
+) -> Result<OpenedEnvelope, OpenError> {
+    let parts = verify_header(&bytes, ring, key, expected)?;
     let (version, sequence) = (parts.version, parts.sequence);
     let entry = ring
         .get(parts.key)
         .ok_or(OpenError::UnknownKey(parts.key.0))?;
     let (nonce, tag) = (*parts.nonce, *parts.tag);
-    let mut at = parts.header.len()..parts.header.len() + parts.ciphertext.len();
+    let mut range = parts.header.len()..parts.header.len() + parts.ciphertext.len();
     let version = WireVersion::from_number(version).ok_or(OpenError::Version(version))?;
-    let is_bound = version >= WireVersion::V3;
-    let header = associated(parts.header, is_bound.then_some(expected.link));
-    let body = bytes.get_mut(at.clone()).ok_or(OpenError::Truncated)?;
-    if !aead::open_in_place(entry.subkey(Purpose::Batch), &nonce, &header, body, &tag) {
+    let is_link_bound = version >= WireVersion::V3;
+    let aad = associated_data(parts.header, is_link_bound.then_some(expected.link));
+    let body = bytes.get_mut(range.clone()).ok_or(OpenError::Truncated)?;
+    if !aead::open_in_place(entry.subkey(KeyPurpose::Batch), &nonce, &aad, body, &tag) {
         return Err(OpenError::Aead);
     }
     let mut signed = true;
-    if is_bound {
-        let (mark, payload) = body.split_first().ok_or(OpenError::Truncated)?;
-        signed = *mark != 0;
-        at.start += 1;
+    if is_link_bound {
+        let (flag, payload) = body.split_first().ok_or(OpenError::Truncated)?;
+        signed = *flag != 0;
+        range.start += 1;
         if signed {
             let (signature, payload) = payload.split_first_chunk().ok_or(OpenError::Truncated)?;
-            let digest = vouched(&expected.cluster.0, &expected.incarnation.0, &[payload]);
-            if !sign::verify(key, Domain::Payload, &digest, signature) {
+            let digest = payload_digest(&expected.cluster.0, &expected.incarnation.0, &[payload]);
+            if !sign::verify(key, SignatureDomain::Payload, &digest, signature) {
                 return Err(OpenError::Signature);
             }
-            at.start += SIGNATURE_BYTES;
+            range.start += SIGNATURE_BYTES;
         }
     }
-    Ok(Opened {
+    Ok(OpenedEnvelope {
         version,
         sequence,
         signed,
         payload: Plaintext {
             envelope: Zeroizing::new(bytes),
-            at,
+            range,
         },
     })
 }
 
 /// What the cipher authenticates beside the payload.
-fn associated(header: &[u8], link: Option<&LinkSecret>) -> Vec<u8> {
+fn associated_data(header: &[u8], link: Option<&LinkSecret>) -> Vec<u8> {
     [header, link.map_or(&[], |link| link)].concat()
 }
 
 /// The digest that a sender signs for a payload. It is the same for every receiver.
-fn vouched(cluster: &[u8; 16], incarnation: &[u8; 16], pieces: &[&[u8]]) -> [u8; 32] {
+fn payload_digest(cluster: &[u8; 16], incarnation: &[u8; 16], pieces: &[&[u8]]) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(cluster).update(incarnation);
     for piece in pieces {
@@ -253,16 +253,16 @@ fn vouched(cluster: &[u8; 16], incarnation: &[u8; 16], pieces: &[&[u8]]) -> [u8;
 }
 
 /// Compares the header with what is expected, and verifies the signature at the end if there is one.
-fn judge<'a>(
+fn verify_header<'a>(
     bytes: &'a [u8],
     ring: &KeyRing,
     key: &PublicKey,
-    expected: &Expected<'_>,
-) -> Result<Parts<'a>, OpenError> {
-    if bytes.len() > FRAME_MAX {
+    expected: &ExpectedHeader<'_>,
+) -> Result<EnvelopeParts<'a>, OpenError> {
+    if bytes.len() > MAX_FRAME_BYTES {
         return Err(OpenError::Oversize);
     }
-    let parts = Parts::split(bytes).ok_or(OpenError::Truncated)?;
+    let parts = EnvelopeParts::split(bytes).ok_or(OpenError::Truncated)?;
     WireVersion::from_number(parts.version).ok_or(OpenError::Version(parts.version))?;
     if parts.cluster != expected.cluster.0 {
         return Err(OpenError::Cluster);
@@ -280,15 +280,22 @@ fn judge<'a>(
     }
     ring.get(parts.key)
         .ok_or(OpenError::UnknownKey(parts.key.0))?;
-    let is_good = |signature| sign::verify(key, Domain::Envelope, &digest(parts.signed), signature);
-    if !parts.signature.is_none_or(is_good) {
+    let is_valid = |signature| {
+        sign::verify(
+            key,
+            SignatureDomain::Envelope,
+            &digest(parts.signed),
+            signature,
+        )
+    };
+    if !parts.signature.is_none_or(is_valid) {
         return Err(OpenError::Signature);
     }
     Ok(parts)
 }
 
 /// The fields of an envelope before any check.
-struct Parts<'a> {
+struct EnvelopeParts<'a> {
     version: u16,
     lane: u8,
     cluster: [u8; 16],
@@ -306,7 +313,7 @@ struct Parts<'a> {
     signature: Option<&'a [u8; SIGNATURE_BYTES]>,
 }
 
-impl<'a> Parts<'a> {
+impl<'a> EnvelopeParts<'a> {
     fn split(bytes: &'a [u8]) -> Option<Self> {
         let (version, rest) = bytes.split_first_chunk()?;
         let (lane, rest) = rest.split_first()?;
@@ -356,11 +363,11 @@ fn digest(bytes: &[u8]) -> [u8; 32] {
 
 /// Refuses what was seen before. There is one for each incarnation of a peer, with a counter for each lane.
 ///
-/// The fast lane has one counter for each of its [`FAST_PARTS`] streams, because the streams overtake each
+/// The fast lane has one counter for each of its [`FAST_LANE_STREAMS`] streams, because the streams overtake each
 /// other. The sequence modulo that number tells the stream.
 #[derive(Clone, Debug, Default)]
 pub struct ReplayGuard {
-    last: [[u64; FAST_PARTS]; Lane::ALL.len()],
+    last: [[u64; FAST_LANE_STREAMS]; Lane::ALL.len()],
 }
 
 impl ReplayGuard {
@@ -369,11 +376,11 @@ impl ReplayGuard {
     /// # Errors
     /// [`OpenError::Replay`] otherwise.
     pub fn accept(&mut self, lane: Lane, sequence: u64) -> Result<(), OpenError> {
-        let class = match lane {
-            Lane::Fast => sequence as usize % FAST_PARTS,
+        let stream = match lane {
+            Lane::Fast => sequence as usize % FAST_LANE_STREAMS,
             Lane::Stream | Lane::Bulk => 0,
         };
-        let last = &mut self.last[lane as usize][class];
+        let last = &mut self.last[lane as usize][stream];
         if sequence <= *last {
             return Err(OpenError::Replay);
         }
@@ -405,10 +412,10 @@ mod tests {
         NodeSigner::from_seed(&[fill; 32]).unwrap()
     }
 
-    fn outgoing() -> Outgoing<'static> {
-        Outgoing {
+    fn outgoing() -> OutgoingEnvelope<'static> {
+        OutgoingEnvelope {
             version: WireVersion::V2,
-            cluster: ClusterTag::of("c"),
+            cluster: ClusterTag::from_name("c"),
             sender: name("n1"),
             incarnation: INCARNATION,
             receiver: name("n2"),
@@ -420,9 +427,9 @@ mod tests {
         }
     }
 
-    fn expected() -> Expected<'static> {
-        Expected {
-            cluster: ClusterTag::of("c"),
+    fn expected() -> ExpectedHeader<'static> {
+        ExpectedHeader {
+            cluster: ClusterTag::from_name("c"),
             sender: name("n1"),
             incarnation: INCARNATION,
             receiver: name("n2"),
@@ -431,11 +438,11 @@ mod tests {
         }
     }
 
-    fn sealed(payload: &[u8]) -> Vec<u8> {
+    fn seal_payload(payload: &[u8]) -> Vec<u8> {
         seal_envelope(&ring(1, 1), &signer(1), &outgoing(), payload).unwrap()
     }
 
-    fn open(bytes: &[u8], expected: &Expected<'_>) -> Result<Opened, OpenError> {
+    fn open(bytes: &[u8], expected: &ExpectedHeader<'_>) -> Result<OpenedEnvelope, OpenError> {
         open_envelope(
             bytes.to_vec(),
             &ring(1, 1),
@@ -445,57 +452,57 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_in_pieces_is_the_payload() {
-        let whole = sealed(b"a payload in pieces");
+    fn sealing_pieces_equals_sealing_whole_payload() {
+        let whole = seal_payload(b"a payload in pieces");
         let pieces: [&[u8]; 3] = [b"a payload", b"", b" in pieces"];
         let pieces = seal_pieces(&ring(1, 1), &signer(1), &outgoing(), &pieces).unwrap();
         assert_eq!(pieces, whole);
     }
 
     #[test]
-    fn nothing_of_the_payload_is_in_clear() {
+    fn payload_does_not_appear_in_clear() {
         let payload = b"TGT-1-secretsecretsecret-alice@example.org";
-        let bytes = sealed(payload);
+        let bytes = seal_payload(payload);
         for window in payload.windows(6) {
             assert!(!bytes.windows(6).any(|w| w == window));
         }
     }
 
     #[test]
-    fn an_envelope_for_elsewhere_is_refused_with_its_own_reason() {
-        let bytes = sealed(b"x");
+    fn each_mismatch_has_its_own_reason() {
+        let bytes = seal_payload(b"x");
         let e = expected();
         let cases = [
             (
-                Expected {
-                    cluster: ClusterTag::of("other"),
+                ExpectedHeader {
+                    cluster: ClusterTag::from_name("other"),
                     ..e
                 },
                 "cluster",
             ),
             (
-                Expected {
+                ExpectedHeader {
                     sender: name("n3"),
                     ..e
                 },
                 "sender",
             ),
             (
-                Expected {
+                ExpectedHeader {
                     incarnation: Incarnation([1; 16]),
                     ..e
                 },
                 "sender",
             ),
             (
-                Expected {
+                ExpectedHeader {
                     receiver: name("n3"),
                     ..e
                 },
                 "receiver",
             ),
             (
-                Expected {
+                ExpectedHeader {
                     lane: Lane::Fast,
                     ..e
                 },
@@ -519,22 +526,22 @@ mod tests {
     }
 
     #[test]
-    fn from_version_3_on_an_envelope_is_for_one_link_and_signed_where_it_says() {
+    fn v3_envelope_is_link_bound_and_optionally_signed() {
         let key = signer(1).public_key();
         for signed in [false, true] {
-            let outgoing = Outgoing {
+            let outgoing = OutgoingEnvelope {
                 version: WireVersion::V3,
                 signed,
                 ..outgoing()
             };
-            let sealed = |by| seal_envelope(&ring(1, 1), &signer(by), &outgoing, b"x").unwrap();
+            let sealed = |seed| seal_envelope(&ring(1, 1), &signer(seed), &outgoing, b"x").unwrap();
             let opened = open(&sealed(1), &expected()).unwrap();
             assert_eq!((&*opened.payload, opened.signed), (&b"x"[..], signed));
-            let elsewhere = Expected {
+            let other_link = ExpectedHeader {
                 link: &[8; 32],
                 ..expected()
             };
-            assert_eq!(open(&sealed(1), &elsewhere).unwrap_err(), OpenError::Aead);
+            assert_eq!(open(&sealed(1), &other_link).unwrap_err(), OpenError::Aead);
             // A peer with the link and the key ring is believed, but not for what another node would have had
             // to sign.
             let forged = open_envelope(sealed(2), &ring(1, 1), &key, &expected());
@@ -542,7 +549,7 @@ mod tests {
         }
         // Envelopes of one version are refused as the other.
         for (from, to) in [(WireVersion::V2, 3), (WireVersion::V3, 2)] {
-            let outgoing = Outgoing {
+            let outgoing = OutgoingEnvelope {
                 version: from,
                 ..outgoing()
             };
@@ -553,33 +560,33 @@ mod tests {
     }
 
     #[test]
-    fn too_long_payloads_and_names_are_not_sealed() {
+    fn oversized_payloads_and_names_are_not_sealed() {
         let name = codec::decode::<NodeName>(&codec::encode(&"n".repeat(33))).unwrap();
-        let long = Outgoing {
+        let long = OutgoingEnvelope {
             receiver: &name,
             ..outgoing()
         };
-        let refused = seal_envelope(&ring(1, 1), &signer(1), &long, b"x");
-        assert_eq!(refused.unwrap_err(), SealError::Name);
-        let payload = vec![0; DECODE_MAX + 1];
+        let result = seal_envelope(&ring(1, 1), &signer(1), &long, b"x");
+        assert_eq!(result.unwrap_err(), SealError::Name);
+        let payload = vec![0; MAX_DECODE_BYTES + 1];
         assert!(seal_envelope(&ring(1, 1), &signer(1), &outgoing(), &payload).is_err());
-        let largest = sealed(&payload[1..]);
-        assert!(largest.len() <= FRAME_MAX);
+        let largest = seal_payload(&payload[1..]);
+        assert!(largest.len() <= MAX_FRAME_BYTES);
         assert_eq!(
             open(&largest, &expected()).unwrap().payload.len(),
-            DECODE_MAX
+            MAX_DECODE_BYTES
         );
         assert_eq!(
-            open(&vec![0; FRAME_MAX + 1], &expected()).unwrap_err(),
+            open(&vec![0; MAX_FRAME_BYTES + 1], &expected()).unwrap_err(),
             OpenError::Oversize
         );
     }
 
     #[test]
-    fn a_repeated_or_older_sequence_is_a_replay_per_lane() {
+    fn repeated_or_older_sequence_is_a_replay() {
         let mut guard = ReplayGuard::default();
         for lane in Lane::ALL {
-            let parts = FAST_PARTS as u64;
+            let parts = FAST_LANE_STREAMS as u64;
             assert_eq!(guard.accept(lane, 0), Err(OpenError::Replay));
             assert_eq!(guard.accept(lane, 2), Ok(()));
             assert_eq!(guard.accept(lane, 2), Err(OpenError::Replay));
@@ -589,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_of_the_fast_lane_may_overtake_each_other() {
+    fn fast_lane_streams_may_be_reordered() {
         let mut guard = ReplayGuard::default();
         assert_eq!(guard.accept(Lane::Fast, 35), Ok(()));
         assert_eq!(guard.accept(Lane::Fast, 34), Ok(()));
@@ -601,28 +608,34 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn what_is_sealed_opens(payload in prop::collection::vec(any::<u8>(), 0..600)) {
-            let opened = open(&sealed(&payload), &expected()).unwrap();
+        fn envelopes_round_trip(payload in prop::collection::vec(any::<u8>(), 0..600)) {
+            let opened = open(&seal_payload(&payload), &expected()).unwrap();
             prop_assert_eq!(&*opened.payload, payload.as_slice());
             prop_assert_eq!(opened.sequence, 42);
         }
 
         #[test]
-        fn any_bytes_are_read_without_panic(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
+        fn arbitrary_bytes_are_rejected_without_panic(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
             prop_assert!(open(&bytes, &expected()).is_err());
         }
     }
 
     #[test]
-    fn every_changed_bit_every_truncation_and_every_addition_is_refused() {
-        let good = sealed(b"a payload of some length");
-        for at in 0..good.len() {
+    fn bit_flips_truncation_and_extension_are_rejected() {
+        let good = seal_payload(b"a payload of some length");
+        for offset in 0..good.len() {
             for bit in 0..8 {
                 let mut bytes = good.clone();
-                bytes[at] ^= 1 << bit;
-                assert!(open(&bytes, &expected()).is_err(), "byte {at} bit {bit}");
+                bytes[offset] ^= 1 << bit;
+                assert!(
+                    open(&bytes, &expected()).is_err(),
+                    "byte {offset} bit {bit}"
+                );
             }
-            assert!(open(&good[..at], &expected()).is_err(), "cut at {at}");
+            assert!(
+                open(&good[..offset], &expected()).is_err(),
+                "cut at {offset}"
+            );
         }
         let mut longer = good;
         longer.push(0);

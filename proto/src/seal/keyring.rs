@@ -17,7 +17,7 @@ use subtle::ConstantTimeEq;
 use zeroize::{Zeroize, Zeroizing};
 
 use crate::error::KeyRingError;
-use crate::limits::KEY_FILE_MAX;
+use crate::limits::MAX_KEY_FILE_BYTES;
 use crate::seal::base64url;
 
 /// Public name of a key: a random number, written as eight hex digits.
@@ -38,7 +38,7 @@ impl fmt::Debug for KeyId {
 
 /// What a derived key is used for. A key for one purpose opens nothing that was made for another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Purpose {
+pub enum KeyPurpose {
     /// Envelopes between nodes.
     Batch,
     /// The check characters in ticket ids.
@@ -71,7 +71,7 @@ pub enum Purpose {
     Token,
 }
 
-impl Purpose {
+impl KeyPurpose {
     /// Every purpose, in the order of the derived keys.
     pub const ALL: [Self; 15] = [
         Self::Batch,
@@ -139,10 +139,10 @@ impl KeyRole {
         }
     }
 
-    fn parse(word: &str) -> Option<Self> {
+    fn parse(field: &str) -> Option<Self> {
         [Self::Previous, Self::Current, Self::Next]
             .into_iter()
-            .find(|role| role.as_str() == word)
+            .find(|role| role.as_str() == field)
     }
 }
 
@@ -188,7 +188,7 @@ impl ClusterKey {
     pub fn format_line(&self, role: KeyRole) -> Zeroizing<String> {
         let secret = Zeroizing::new(base64url::encode(self.secret.as_slice()));
         Zeroizing::new(format!(
-            "{KEY_LINE} {} {} {} {}",
+            "{KEY_LINE_PREFIX} {} {} {} {}",
             role.as_str(),
             self.id,
             self.created,
@@ -198,23 +198,26 @@ impl ClusterKey {
 
     /// Reads a line that [`Self::format_line`] wrote.
     fn parse_line(line: &str) -> Result<(KeyRole, Self), &'static str> {
-        let mut words = line.split_ascii_whitespace();
-        if words.next() != Some(KEY_LINE) {
+        let mut fields = line.split_ascii_whitespace();
+        if fields.next() != Some(KEY_LINE_PREFIX) {
             return Err("a key line begins with `castor-key-v1`");
         }
-        let role = words.next().and_then(KeyRole::parse);
+        let role = fields.next().and_then(KeyRole::parse);
         let role = role.ok_or("the second word is `previous`, `current` or `next`")?;
-        let id = words
+        let id = fields
             .next()
             .filter(|id| id.len() == 8 && id.bytes().all(is_lower_hex));
         let id = id.and_then(|id| u32::from_str_radix(id, 16).ok());
         let id = id.ok_or("the third word is the key's id, eight hex digits")?;
-        let created = words
+        let created = fields
             .next()
-            .filter(|word| word.bytes().all(|b| b.is_ascii_digit()));
-        let created = created.and_then(|word| word.parse().ok());
+            .filter(|field| field.bytes().all(|b| b.is_ascii_digit()));
+        let created = created.and_then(|field| field.parse().ok());
         let created = created.ok_or("the fourth word is when it was made, milliseconds")?;
-        let secret = words.next().and_then(base64url::decode).map(Zeroizing::new);
+        let secret = fields
+            .next()
+            .and_then(base64url::decode)
+            .map(Zeroizing::new);
         let secret = secret.ok_or("the fifth word is the secret, base64url")?;
         let mut copy = Zeroizing::new([0; 32]);
         if secret.len() != copy.len() {
@@ -224,7 +227,7 @@ impl ClusterKey {
         if copy.iter().all(|byte| *byte == 0) {
             return Err("the secret is all zeros; make a key with `castor keys rotate`");
         }
-        if words.next().is_some() {
+        if fields.next().is_some() {
             return Err("a key line has five words");
         }
         Ok((
@@ -251,13 +254,13 @@ impl fmt::Debug for ClusterKey {
 pub struct KeyEntry {
     key: ClusterKey,
     role: KeyRole,
-    subkeys: Box<[[u8; 32]; Purpose::ALL.len()]>,
+    subkeys: Box<[[u8; 32]; KeyPurpose::ALL.len()]>,
 }
 
 impl KeyEntry {
     fn new(key: ClusterKey, role: KeyRole) -> Self {
-        let mut subkeys = Box::new([[0; 32]; Purpose::ALL.len()]);
-        for (subkey, purpose) in subkeys.iter_mut().zip(Purpose::ALL) {
+        let mut subkeys = Box::new([[0; 32]; KeyPurpose::ALL.len()]);
+        for (subkey, purpose) in subkeys.iter_mut().zip(KeyPurpose::ALL) {
             *subkey = blake3::derive_key(purpose.context(), key.secret.as_slice());
         }
         Self { key, role, subkeys }
@@ -283,7 +286,7 @@ impl KeyEntry {
 
     /// The key derived for one purpose.
     #[must_use]
-    pub fn subkey(&self, purpose: Purpose) -> &[u8; 32] {
+    pub fn subkey(&self, purpose: KeyPurpose) -> &[u8; 32] {
         &self.subkeys[purpose as usize]
     }
 }
@@ -322,7 +325,7 @@ impl KeyRing {
         for (key, role) in others {
             let Some(key) = key else { continue };
             if entries.iter().any(|entry| entry.id() == key.id) {
-                return Err(KeyRingError::TwoOfId(key.id.0));
+                return Err(KeyRingError::DuplicateId(key.id.0));
             }
             entries.push(KeyEntry::new(key, role));
         }
@@ -368,7 +371,7 @@ impl KeyRing {
     /// # Errors
     /// [`KeyRingError`] with the line number and what belongs there. It never quotes the line.
     pub fn parse(text: &str) -> Result<Self, KeyRingError> {
-        if text.len() > KEY_FILE_MAX {
+        if text.len() > MAX_KEY_FILE_BYTES {
             return Err(KeyRingError::TooLong);
         }
         let (mut previous, mut current, mut next) = (None, None, None);
@@ -382,15 +385,15 @@ impl KeyRing {
                     line: index + 1,
                     problem,
                 })?;
-            let place = match role {
+            let slot = match role {
                 KeyRole::Previous => &mut previous,
                 KeyRole::Current => &mut current,
                 KeyRole::Next => &mut next,
                 // No line is parsed as one.
                 KeyRole::Old => continue,
             };
-            if place.replace(key).is_some() {
-                return Err(KeyRingError::TwoOfRole(role.as_str()));
+            if slot.replace(key).is_some() {
+                return Err(KeyRingError::DuplicateRole(role.as_str()));
             }
         }
         Self::new(previous, current.ok_or(KeyRingError::NoCurrent)?, next)
@@ -412,7 +415,7 @@ impl KeyRing {
 
     /// Whether both rings have the same keys in the same roles. Takes the same time in both cases.
     #[must_use]
-    pub fn same_as(&self, other: &Self) -> bool {
+    pub fn has_same_keys(&self, other: &Self) -> bool {
         [KeyRole::Previous, KeyRole::Current, KeyRole::Next]
             .into_iter()
             .all(|role| match (self.role(role), other.role(role)) {
@@ -428,11 +431,11 @@ impl KeyRing {
     /// Whether a key is in both rings: they belong to the same cluster.
     #[must_use]
     pub fn shares_a_key_with(&self, other: &Self) -> bool {
-        self.iter().any(|own| {
-            let theirs = other.get(own.id());
+        self.iter().any(|ours| {
+            let theirs = other.get(ours.id());
             theirs.is_some_and(|theirs| {
-                let (own, theirs) = (own.key.secret.as_slice(), theirs.key.secret.as_slice());
-                own.ct_eq(theirs).into()
+                let (ours, theirs) = (ours.key.secret.as_slice(), theirs.key.secret.as_slice());
+                ours.ct_eq(theirs).into()
             })
         })
     }
@@ -442,7 +445,7 @@ fn is_lower_hex(byte: u8) -> bool {
     matches!(byte, b'0'..=b'9' | b'a'..=b'f')
 }
 
-const KEY_LINE: &str = "castor-key-v1";
+const KEY_LINE_PREFIX: &str = "castor-key-v1";
 
 #[cfg(test)]
 mod tests {
@@ -457,53 +460,53 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_survives_its_text() {
+    fn ring_round_trips_through_text() {
         let ring = KeyRing::new(Some(key(1, 1)), key(2, 2), Some(key(0xabc, 3))).unwrap();
-        let read = KeyRing::parse(&ring.format()).unwrap();
-        assert!(ring.same_as(&read));
-        assert_eq!(read.current().id(), KeyId(2));
-        assert_eq!(read.get(KeyId(0xabc)).unwrap().role(), KeyRole::Next);
-        assert!(read.get(KeyId(9)).is_none());
+        let parsed = KeyRing::parse(&ring.format()).unwrap();
+        assert!(ring.has_same_keys(&parsed));
+        assert_eq!(parsed.current().id(), KeyId(2));
+        assert_eq!(parsed.get(KeyId(0xabc)).unwrap().role(), KeyRole::Next);
+        assert!(parsed.get(KeyId(9)).is_none());
     }
 
     #[test]
-    fn old_keys_open_and_stand_in_no_file() {
+    fn old_keys_are_usable_but_not_written() {
         let ring = KeyRing::new(Some(key(1, 1)), key(2, 2), None).unwrap();
         let ring = ring.with_old([key(7, 7), key(2, 9)]);
         assert_eq!(ring.get(KeyId(7)).unwrap().role(), KeyRole::Old);
         assert_eq!(ring.iter().count(), 3, "one id, one key");
-        let read = KeyRing::parse(&ring.format()).unwrap();
-        assert!(read.same_as(&ring) && read.get(KeyId(7)).is_none());
+        let parsed = KeyRing::parse(&ring.format()).unwrap();
+        assert!(parsed.has_same_keys(&ring) && parsed.get(KeyId(7)).is_none());
     }
 
     #[test]
-    fn every_purpose_has_a_key_of_its_own_and_none_is_the_secret() {
+    fn subkeys_are_distinct_and_differ_from_secret() {
         let ring = KeyRing::new(None, key(1, 9), None).unwrap();
-        let mut all: BTreeSet<[u8; 32]> = Purpose::ALL
+        let mut subkeys: BTreeSet<[u8; 32]> = KeyPurpose::ALL
             .iter()
             .map(|purpose| *ring.current().subkey(*purpose))
             .collect();
-        all.insert([9; 32]);
-        assert_eq!(all.len(), Purpose::ALL.len() + 1);
-        for (place, purpose) in Purpose::ALL.into_iter().enumerate() {
-            assert_eq!(purpose as usize, place);
+        subkeys.insert([9; 32]);
+        assert_eq!(subkeys.len(), KeyPurpose::ALL.len() + 1);
+        for (index, purpose) in KeyPurpose::ALL.into_iter().enumerate() {
+            assert_eq!(purpose as usize, index);
         }
     }
 
     #[test]
-    fn no_debug_output_shows_a_secret() {
+    fn debug_output_hides_secrets() {
         let secret = [0xa7; 32];
         let ring = KeyRing::new(None, key(1, 0xa7), Some(key(2, 0xa7))).unwrap();
-        let shown = format!("{ring:?} {:?} {:#?}", key(1, 0xa7), ring.current());
-        assert!(!shown.contains(&base64url::encode(&secret)));
+        let output = format!("{ring:?} {:?} {:#?}", key(1, 0xa7), ring.current());
+        assert!(!output.contains(&base64url::encode(&secret)));
         assert!(
-            !shown.contains("167") && !shown.to_lowercase().contains("a7, "),
-            "{shown}"
+            !output.contains("167") && !output.to_lowercase().contains("a7, "),
+            "{output}"
         );
     }
 
     #[test]
-    fn errors_name_the_line_and_not_its_content() {
+    fn errors_give_line_number_but_not_content() {
         let good = key(1, 1).format_line(KeyRole::Current);
         let cut = &good[..good.len() - 1];
         for (line, problem) in [
@@ -524,10 +527,10 @@ mod tests {
         let error = KeyRing::parse(cut).unwrap_err().to_string();
         assert!(!error.contains(&good[40..50]), "{error}");
         assert_eq!(KeyRing::parse("").unwrap_err(), KeyRingError::NoCurrent);
-        let twice = format!("{}\n{}\n", good.as_str(), good.as_str());
+        let duplicate = format!("{}\n{}\n", good.as_str(), good.as_str());
         assert_eq!(
-            KeyRing::parse(&twice).unwrap_err(),
-            KeyRingError::TwoOfRole("current")
+            KeyRing::parse(&duplicate).unwrap_err(),
+            KeyRingError::DuplicateRole("current")
         );
         let same_id = format!(
             "{}\n{}\n",
@@ -536,23 +539,23 @@ mod tests {
         );
         assert_eq!(
             KeyRing::parse(&same_id).unwrap_err(),
-            KeyRingError::TwoOfId(1)
+            KeyRingError::DuplicateId(1)
         );
     }
 
     proptest! {
         #[test]
-        fn any_text_is_parsed_without_panic(text in "\\PC{0,200}") {
+        fn arbitrary_text_does_not_panic(text in "\\PC{0,200}") {
             let _ = KeyRing::parse(&text);
         }
 
         #[test]
-        fn any_key_survives_its_line(id: u32, created: u64, secret: [u8; 32]) {
+        fn key_line_round_trips(id: u32, created: u64, secret: [u8; 32]) {
             prop_assume!(secret != [0; 32]);
             let key = ClusterKey::new(KeyId(id), Zeroizing::new(secret), created);
-            let (role, read) = ClusterKey::parse_line(&key.format_line(KeyRole::Next)).unwrap();
+            let (role, parsed) = ClusterKey::parse_line(&key.format_line(KeyRole::Next)).unwrap();
             prop_assert_eq!(role, KeyRole::Next);
-            prop_assert_eq!((read.id, read.created, *read.secret), (key.id, key.created, secret));
+            prop_assert_eq!((parsed.id, parsed.created, *parsed.secret), (key.id, key.created, secret));
         }
     }
 }

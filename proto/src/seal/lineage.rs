@@ -10,31 +10,31 @@ const TOKEN_ROUND: &str = "# token replacement round:";
 
 /// The history of a key file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lineage {
+pub struct KeyLineage {
     /// Earlier keys of the same cluster. By them, a node that was away recognizes the file as its own.
     pub former_keys: BTreeSet<KeyId>,
     /// For join keys, the round of `castor token renew` that wrote them, and its date.
     pub token_round: Option<(u8, crate::ids::WallMs)>,
 }
 
-impl Lineage {
+impl KeyLineage {
     /// The round that removes the old token's CA and keys.
     pub const LAST_ROUND: u8 = 3;
 
     /// Reads the comments of a key file.
     pub fn parse(text: &str) -> Self {
-        let words = |prefix| {
+        let values = |prefix| {
             text.lines()
                 .filter_map(move |line| line.strip_prefix(prefix))
                 .flat_map(str::split_whitespace)
         };
         Self {
-            former_keys: words(FORMER_KEYS)
+            former_keys: values(FORMER_KEYS)
                 .filter_map(|id| u32::from_str_radix(id, 16).ok())
                 .map(KeyId)
                 .collect(),
-            token_round: words(TOKEN_ROUND).find_map(|word| {
-                let (round, date) = word.split_once('@')?;
+            token_round: values(TOKEN_ROUND).find_map(|value| {
+                let (round, date) = value.split_once('@')?;
                 Some((round.parse().ok()?, date.parse().ok()?))
             }),
         }
@@ -42,7 +42,7 @@ impl Lineage {
 }
 
 /// The lines to append to a key file.
-impl fmt::Display for Lineage {
+impl fmt::Display for KeyLineage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.former_keys.is_empty() {
             let ids: Vec<String> = self.former_keys.iter().map(ToString::to_string).collect();

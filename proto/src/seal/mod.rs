@@ -16,9 +16,9 @@ mod lineage;
 pub mod sign;
 
 pub use envelope::{
-    Expected, LinkSecret, Opened, Outgoing, Plaintext, ReplayGuard, open_envelope, seal_envelope,
-    seal_pieces,
+    ExpectedHeader, LinkSecret, OpenedEnvelope, OutgoingEnvelope, Plaintext, ReplayGuard,
+    open_envelope, seal_envelope, seal_pieces,
 };
-pub use keyring::{ClusterKey, KeyEntry, KeyId, KeyRing, KeyRole, Purpose};
-pub use lineage::Lineage;
+pub use keyring::{ClusterKey, KeyEntry, KeyId, KeyPurpose, KeyRing, KeyRole};
+pub use lineage::KeyLineage;
 pub use sign::{NodeSigner, PublicKey};

@@ -13,7 +13,7 @@ use std::sync::{Mutex, PoisonError};
 
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, ParsedPublicKey};
 
-use crate::error::{KeyRejected, SealError};
+use crate::error::{InvalidSigningKeyError, SealError};
 
 /// Bytes of a signature.
 pub const SIGNATURE_BYTES: usize = 64;
@@ -36,15 +36,15 @@ impl fmt::Debug for PublicKey {
 
 /// What a signature is for. It is part of what is signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Domain {
+pub enum SignatureDomain {
     /// An envelope between nodes, up to version 2 of the wire.
     Envelope,
     /// A payload, for any receiver.
     Payload,
 }
 
-impl Domain {
-    fn word(self) -> &'static [u8] {
+impl SignatureDomain {
+    fn prefix(self) -> &'static [u8] {
         match self {
             Self::Envelope => b"castor envelope v1\0",
             Self::Payload => b"castor payload v1\0",
@@ -53,43 +53,43 @@ impl Domain {
 }
 
 /// How many signatures are kept: those of payloads that go to all peers at about the same time.
-const KEPT: usize = 8;
+const SIGNATURE_CACHE_SIZE: usize = 8;
 
 /// A node's signing key.
 pub struct NodeSigner {
     pair: Ed25519KeyPair,
     public: PublicKey,
     /// The digests of the last signed payloads, with their signatures.
-    kept: Mutex<VecDeque<([u8; DIGEST_BYTES], [u8; SIGNATURE_BYTES])>>,
+    cache: Mutex<VecDeque<([u8; DIGEST_BYTES], [u8; SIGNATURE_BYTES])>>,
 }
 
 impl NodeSigner {
     /// The key in this PKCS#8 document (DER).
     ///
     /// # Errors
-    /// [`KeyRejected`] when it is not an Ed25519 private key.
-    pub fn from_pkcs8(der: &[u8]) -> Result<Self, KeyRejected> {
-        Self::new(Ed25519KeyPair::from_pkcs8(der).map_err(|_| KeyRejected)?)
+    /// [`InvalidSigningKeyError`] when it is not an Ed25519 private key.
+    pub fn from_pkcs8(der: &[u8]) -> Result<Self, InvalidSigningKeyError> {
+        Self::new(Ed25519KeyPair::from_pkcs8(der).map_err(|_| InvalidSigningKeyError)?)
     }
 
     /// The key that belongs to this seed.
     ///
     /// # Errors
-    /// [`KeyRejected`] if the library refuses the seed. It accepts every one today.
-    pub fn from_seed(seed: &[u8; 32]) -> Result<Self, KeyRejected> {
-        Self::new(Ed25519KeyPair::from_seed_unchecked(seed).map_err(|_| KeyRejected)?)
+    /// [`InvalidSigningKeyError`] if the library refuses the seed. It accepts every one today.
+    pub fn from_seed(seed: &[u8; 32]) -> Result<Self, InvalidSigningKeyError> {
+        Self::new(Ed25519KeyPair::from_seed_unchecked(seed).map_err(|_| InvalidSigningKeyError)?)
     }
 
-    fn new(pair: Ed25519KeyPair) -> Result<Self, KeyRejected> {
+    fn new(pair: Ed25519KeyPair) -> Result<Self, InvalidSigningKeyError> {
         let bytes = pair
             .public_key()
             .as_ref()
             .try_into()
-            .map_err(|_| KeyRejected)?;
+            .map_err(|_| InvalidSigningKeyError)?;
         Ok(Self {
             pair,
             public: PublicKey(bytes),
-            kept: Mutex::default(),
+            cache: Mutex::default(),
         })
     }
 
@@ -105,7 +105,7 @@ impl NodeSigner {
     /// [`SealError::Crypto`] if the library fails, which does not happen with a valid key.
     pub fn sign(
         &self,
-        domain: Domain,
+        domain: SignatureDomain,
         digest: &[u8; DIGEST_BYTES],
     ) -> Result<[u8; SIGNATURE_BYTES], SealError> {
         let signature = self.pair.try_sign(&message(domain, digest));
@@ -123,15 +123,15 @@ impl NodeSigner {
     ) -> Result<[u8; SIGNATURE_BYTES], SealError> {
         // The lock is held while signing, so that another thread with the same payload waits for this
         // signature.
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, signature)) = kept.iter().rev().find(|(known, _)| known == digest) {
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, signature)) = cache.iter().rev().find(|(cached, _)| cached == digest) {
             return Ok(*signature);
         }
-        let signature = self.sign(Domain::Payload, digest)?;
-        if kept.len() >= KEPT {
-            kept.pop_front();
+        let signature = self.sign(SignatureDomain::Payload, digest)?;
+        if cache.len() >= SIGNATURE_CACHE_SIZE {
+            cache.pop_front();
         }
-        kept.push_back((*digest, signature));
+        cache.push_back((*digest, signature));
         Ok(signature)
     }
 }
@@ -146,7 +146,7 @@ impl fmt::Debug for NodeSigner {
 #[must_use]
 pub fn verify(
     key: &PublicKey,
-    domain: Domain,
+    domain: SignatureDomain,
     digest: &[u8; DIGEST_BYTES],
     signature: &[u8; SIGNATURE_BYTES],
 ) -> bool {
@@ -154,8 +154,8 @@ pub fn verify(
         .is_ok_and(|key| key.verify_sig(&message(domain, digest), signature).is_ok())
 }
 
-fn message(domain: Domain, digest: &[u8; DIGEST_BYTES]) -> Vec<u8> {
-    [domain.word(), digest].concat()
+fn message(domain: SignatureDomain, digest: &[u8; DIGEST_BYTES]) -> Vec<u8> {
+    [domain.prefix(), digest].concat()
 }
 
 #[cfg(test)]
@@ -163,79 +163,79 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_payload_is_signed_once_for_all_who_get_it_and_few_are_kept() {
+    fn payload_signatures_are_cached_up_to_limit() {
         let signer = NodeSigner::from_seed(&[1; 32]).unwrap();
         for digest in [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 8].map(|byte| [byte; 32]) {
             let signature = signer.sign_payload(&digest).unwrap();
             assert!(verify(
                 &signer.public_key(),
-                Domain::Payload,
+                SignatureDomain::Payload,
                 &digest,
                 &signature
             ));
         }
-        let kept = signer.kept.lock().unwrap();
-        let kept: Vec<u8> = kept.iter().map(|(digest, _)| digest[0]).collect();
-        assert_eq!(kept, [3, 4, 5, 6, 7, 8, 9, 10]);
+        let cache = signer.cache.lock().unwrap();
+        let cache: Vec<u8> = cache.iter().map(|(digest, _)| digest[0]).collect();
+        assert_eq!(cache, [3, 4, 5, 6, 7, 8, 9, 10]);
     }
 
     #[test]
-    fn only_the_signers_key_and_digest_verify() {
+    fn verification_needs_matching_key_and_digest() {
         let signer = NodeSigner::from_seed(&[1; 32]).unwrap();
         let other = NodeSigner::from_seed(&[2; 32]).unwrap();
         let digest = [3; 32];
-        let signature = signer.sign(Domain::Envelope, &digest).unwrap();
+        let signature = signer.sign(SignatureDomain::Envelope, &digest).unwrap();
         assert!(verify(
             &signer.public_key(),
-            Domain::Envelope,
+            SignatureDomain::Envelope,
             &digest,
             &signature
         ));
         assert!(!verify(
             &other.public_key(),
-            Domain::Envelope,
+            SignatureDomain::Envelope,
             &digest,
             &signature
         ));
         assert!(!verify(
             &signer.public_key(),
-            Domain::Envelope,
+            SignatureDomain::Envelope,
             &[4; 32],
             &signature
         ));
-        for at in 0..SIGNATURE_BYTES {
+        for index in 0..SIGNATURE_BYTES {
             let mut changed = signature;
-            changed[at] ^= 1;
+            changed[index] ^= 1;
             assert!(!verify(
                 &signer.public_key(),
-                Domain::Envelope,
+                SignatureDomain::Envelope,
                 &digest,
                 &changed
             ));
         }
         assert!(!verify(
             &PublicKey([0xff; 32]),
-            Domain::Envelope,
+            SignatureDomain::Envelope,
             &digest,
             &signature
         ));
     }
 
     #[test]
-    fn a_signature_covers_its_domain() {
+    fn signature_covers_domain() {
         let signer = NodeSigner::from_seed(&[1; 32]).unwrap();
         let pair = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap();
         let bare: [u8; 64] = pair.sign(&[3; 32]).as_ref().try_into().unwrap();
         assert!(!verify(
             &signer.public_key(),
-            Domain::Envelope,
+            SignatureDomain::Envelope,
             &[3; 32],
             &bare
         ));
     }
 
     #[test]
-    fn what_is_not_an_ed25519_key_is_rejected_and_debug_shows_the_public_half_only() {
+    fn invalid_key_is_rejected_and_debug_hides_private_key() {
         assert!(NodeSigner::from_pkcs8(b"not a key").is_err());
         let pair = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
         let signer = NodeSigner::from_pkcs8(pair.to_pkcs8().unwrap().as_ref()).unwrap();

@@ -39,9 +39,9 @@ impl TicketBody {
     }
 
     /// Whether this stands for a TOTP code, which nobody issued (rule 23).
-    pub fn is_of_code(&self) -> bool {
-        let named_only = |member: &Member| member.incarnation == Incarnation::ANY;
-        !self.view.is_empty() && self.view.iter().all(named_only)
+    pub fn is_one_time_code(&self) -> bool {
+        let is_wildcard = |member: &Member| member.incarnation == Incarnation::ANY;
+        !self.view.is_empty() && self.view.iter().all(is_wildcard)
     }
 
     /// The key that identifies it in every store.
@@ -69,11 +69,11 @@ impl TicketBody {
     /// # Errors
     /// The body is malformed, too large, or breaks a rule of its kind.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        if bytes.len() > limits::TICKET_BODY_MAX {
+        if bytes.len() > limits::MAX_TICKET_BODY_BYTES {
             return Err(DecodeError::TooLarge);
         }
         let body = Self::decode_stored(bytes)?;
-        body.check()?;
+        body.validate()?;
         Ok(body)
     }
 
@@ -82,24 +82,24 @@ impl TicketBody {
     /// # Errors
     /// The body is malformed.
     pub fn decode_stored(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let (mut body, behind) = codec::decode_first::<Self>(bytes)?;
-        body.fields = Fields::decode(behind)?;
+        let (mut body, rest) = codec::decode_first::<Self>(bytes)?;
+        body.fields = Fields::decode(rest)?;
         Ok(body)
     }
 
     /// Checks the rules that need no other data, except sizes.
     ///
     /// # Errors
-    /// [`DecodeError::Rule`] if one is broken.
-    pub fn check(&self) -> Result<(), DecodeError> {
-        let id_ok = self.id.check() && self.id.kind() == Some(self.kind());
+    /// [`DecodeError::Constraint`] if one is broken.
+    pub fn validate(&self) -> Result<(), DecodeError> {
+        let id_ok = self.id.is_valid() && self.id.kind() == Some(self.kind());
         let view_ok = if self.kind().is_single_use() {
-            let fits = self.view.len() % 2 == 1 || self.is_of_code();
-            fits && self.view.len() <= limits::VIEW_MAX
+            let size_ok = self.view.len() % 2 == 1 || self.is_one_time_code();
+            size_ok && self.view.len() <= limits::MAX_VIEW_SIZE
         } else {
             self.view.is_empty()
         };
-        let names_ok = self.view.iter().all(|m| m.node.check());
+        let names_ok = self.view.iter().all(|m| m.node.is_valid());
         let distinct = self.view.iter().enumerate().all(|(i, m)| {
             self.view
                 .iter()
@@ -107,7 +107,7 @@ impl TicketBody {
                 .all(|other| other.node != m.node)
         });
         let times = [self.created, self.hard_expiry, self.idle_ms];
-        let times_ok = times.iter().all(|moment| *moment <= limits::WALL_MAX);
+        let times_ok = times.iter().all(|time| *time <= limits::MAX_WALL_MS);
         let root_ok = self.kind() != TicketKind::Tgt || self.ancestors.is_empty();
         if id_ok
             && view_ok
@@ -115,11 +115,11 @@ impl TicketBody {
             && distinct
             && root_ok
             && times_ok
-            && self.ancestors.len() <= limits::ANCESTORS_MAX
+            && self.ancestors.len() <= limits::MAX_ANCESTORS
         {
             Ok(())
         } else {
-            Err(DecodeError::Rule)
+            Err(DecodeError::Constraint)
         }
     }
 }

@@ -84,7 +84,7 @@ pub struct TicketKey(pub [u8; 16]);
 
 impl TicketKey {
     /// The key for the text of an id.
-    pub(super) fn of(id: &str) -> Self {
+    pub(super) fn from_id(id: &str) -> Self {
         let digest = blake3::hash(id.as_bytes());
         let mut key = [0u8; 16];
         key.copy_from_slice(&digest.as_bytes()[..16]);
@@ -161,7 +161,7 @@ pub struct IdParts<'a> {
 }
 
 /// The tags of an id, at most five.
-pub type ReadTags<'a> = Vec<&'a str>;
+pub type NodeTags<'a> = Vec<&'a str>;
 
 impl TicketId {
     /// Maximum length of any id, in characters. Those of service and proxy tickets have at most 64.
@@ -176,7 +176,7 @@ impl TicketId {
         };
         let mut tags = String::with_capacity(parts.nodes.len() * TAG_CHARS);
         for node in parts.nodes {
-            tags.extend(tag_of(keys.tag, node).map(char::from));
+            tags.extend(tag_bytes(keys.tag, node).map(char::from));
         }
         let mut id = String::with_capacity(Self::MAX);
         // Writing to a string cannot fail.
@@ -200,16 +200,16 @@ impl TicketId {
 
     /// The id of a ticket that is computed from another one (rule 12). It has the other's sequence, the tag
     /// of its issuer, and characters from the caller. `None` if the other text is not an id.
-    pub fn derived(
+    pub fn derive(
         kind: TicketKind,
-        from: &Self,
+        parent: &Self,
         random: &str,
         check_key: &[u8; 32],
     ) -> Option<Self> {
-        let (sequence, _, tags) = from.parts()?;
+        let (sequence, _, tags) = parent.parts()?;
         let tag = tags.get(..TAG_CHARS)?;
         let head = format!("{}-{sequence}-{random}", kind.prefix());
-        Some(Self::finish(head, check_key, tag)).filter(Self::check)
+        Some(Self::finish(head, check_key, tag)).filter(Self::is_valid)
     }
 
     /// Checks a text from outside. This does not say whether the id was ever issued.
@@ -217,30 +217,32 @@ impl TicketId {
     /// # Errors
     /// The text cannot be an id of this form.
     pub fn parse(text: &str) -> Result<Self, TicketIdError> {
-        Self::judge(text)?;
+        Self::validate(text)?;
         Ok(Self(text.to_owned()))
     }
 
-    fn judge(text: &str) -> Result<(), TicketIdError> {
+    fn validate(text: &str) -> Result<(), TicketIdError> {
         if !(16..=Self::MAX).contains(&text.len()) {
             return Err(TicketIdError::Length);
         }
         if !all_bytes(text, |b| b.is_ascii_alphanumeric() | (b == b'-')) {
             return Err(TicketIdError::Character);
         }
-        let kind = kind_of(text).ok_or(TicketIdError::Prefix)?;
+        let kind = kind_from_prefix(text).ok_or(TicketIdError::Prefix)?;
         split(text, kind).ok_or(TicketIdError::Form)?;
         Ok(())
     }
 
     /// The kind of a text that follows the rules of [`TicketId::parse`].
-    pub(super) fn kind_of_sound(text: &str) -> Option<TicketKind> {
-        Self::judge(text).ok().and_then(|()| kind_of(text))
+    pub(super) fn kind_if_valid(text: &str) -> Option<TicketKind> {
+        Self::validate(text)
+            .ok()
+            .and_then(|()| kind_from_prefix(text))
     }
 
     /// Whether a decoded value follows the rules of [`TicketId::parse`].
-    pub fn check(&self) -> bool {
-        Self::judge(&self.0).is_ok()
+    pub fn is_valid(&self) -> bool {
+        Self::validate(&self.0).is_ok()
     }
 
     /// The id itself. It is a credential: use it only for responses and cookies.
@@ -250,12 +252,12 @@ impl TicketId {
 
     /// The kind, from the prefix.
     pub fn kind(&self) -> Option<TicketKind> {
-        kind_of(&self.0)
+        kind_from_prefix(&self.0)
     }
 
     /// The key that identifies the ticket in every store.
     pub fn key(&self) -> TicketKey {
-        TicketKey::of(&self.0)
+        TicketKey::from_id(&self.0)
     }
 
     /// The issue counter, as text.
@@ -264,7 +266,7 @@ impl TicketId {
     }
 
     /// Tags of the nodes, the issuer first. Only hints.
-    pub fn tags(&self) -> ReadTags<'_> {
+    pub fn tags(&self) -> NodeTags<'_> {
         let Some((_, _, tags)) = self.parts() else {
             return Vec::new();
         };
@@ -303,7 +305,7 @@ impl fmt::Debug for TicketId {
     }
 }
 
-fn kind_of(text: &str) -> Option<TicketKind> {
+fn kind_from_prefix(text: &str) -> Option<TicketKind> {
     let is_prefix = |kind: &TicketKind| {
         text.strip_prefix(kind.prefix())
             .is_some_and(|rest| rest.starts_with('-'))
@@ -320,35 +322,35 @@ fn split(text: &str, kind: TicketKind) -> Option<(&str, &str, &str)> {
         .strip_prefix('-')?
         .split_at_checked(RANDOM_CHARS + CHECK_CHARS)?;
     let tags = rest.strip_prefix('-')?;
-    let sound = (1..=20).contains(&sequence.len())
+    let is_valid = (1..=20).contains(&sequence.len())
         && (TAG_CHARS..=5 * TAG_CHARS).contains(&tags.len())
         && tags.len() % TAG_CHARS == 0
         && all_bytes(body, |b| b != b'-')
         && all_bytes(tags, |b| b != b'-');
-    sound.then_some((sequence, body, tags))
+    is_valid.then_some((sequence, body, tags))
 }
 
 /// Kind, sequence and the last three characters of the random part.
 fn mask(text: &str) -> String {
-    const HIDDEN: &str = "*****";
-    let Some(kind) = kind_of(text) else {
-        return HIDDEN.to_owned();
+    const MASK: &str = "*****";
+    let Some(kind) = kind_from_prefix(text) else {
+        return MASK.to_owned();
     };
     match split(text, kind) {
         Some((sequence, body, _)) => {
             let tail = body.get(RANDOM_CHARS - 3..RANDOM_CHARS).unwrap_or("");
-            [kind.prefix(), "-", sequence, "-", HIDDEN, tail].concat()
+            [kind.prefix(), "-", sequence, "-", MASK, tail].concat()
         }
-        None => [kind.prefix(), "-", HIDDEN].concat(),
+        None => [kind.prefix(), "-", MASK].concat(),
     }
 }
 
 /// The four-character tag of a node, from a keyed digest of its name.
 pub fn node_tag(tag_key: &[u8; 32], node: &NodeName) -> String {
-    tag_of(tag_key, node).map(char::from).iter().collect()
+    tag_bytes(tag_key, node).map(char::from).iter().collect()
 }
 
-fn tag_of(tag_key: &[u8; 32], node: &NodeName) -> [u8; TAG_CHARS] {
+fn tag_bytes(tag_key: &[u8; 32], node: &NodeName) -> [u8; TAG_CHARS] {
     let mut reader = blake3::Hasher::new_keyed(tag_key)
         .update(node.as_str().as_bytes())
         .finalize_xof();
@@ -373,16 +375,12 @@ pub fn random_part(fill: &mut dyn FnMut(&mut [u8])) -> String {
 /// Uniformly distributed base-62 text. Bytes from 248 on are drawn again.
 fn base62<const CHARS: usize>(fill: &mut dyn FnMut(&mut [u8])) -> [u8; CHARS] {
     let mut text = [0; CHARS];
-    let mut places = text.iter_mut();
-    while places.len() > 0 {
+    let mut slots = text.iter_mut();
+    while slots.len() > 0 {
         let mut block = [0u8; 32];
         fill(&mut block);
-        for (byte, place) in block
-            .into_iter()
-            .filter(|byte| *byte < 248)
-            .zip(&mut places)
-        {
-            *place = ALPHABET[usize::from(byte % 62)];
+        for (byte, slot) in block.into_iter().filter(|byte| *byte < 248).zip(&mut slots) {
+            *slot = ALPHABET[usize::from(byte % 62)];
         }
     }
     text
@@ -417,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn single_use_ids_keep_within_64_characters() {
+    fn single_use_ids_fit_in_64_characters() {
         for kind in [TicketKind::St, TicketKind::Pt] {
             for nodes in [1, 3, 5] {
                 let id = build(kind, nodes);
@@ -429,23 +427,23 @@ mod tests {
     }
 
     #[test]
-    fn a_derived_id_names_the_issuer_and_is_genuine() {
-        let from = build(TicketKind::St, 3);
+    fn derived_id_keeps_issuer_tag_and_is_genuine() {
+        let parent = build(TicketKind::St, 3);
         let random = random_part(&mut fill(9));
-        let id = TicketId::derived(TicketKind::Pgt, &from, &random, &[1; 32]).unwrap();
+        let id = TicketId::derive(TicketKind::Pgt, &parent, &random, &[1; 32]).unwrap();
         assert_eq!(id.kind(), Some(TicketKind::Pgt));
-        assert_eq!(id.sequence(), from.sequence());
-        assert_eq!(id.tags(), from.tags()[..1]);
+        assert_eq!(id.sequence(), parent.sequence());
+        assert_eq!(id.tags(), parent.tags()[..1]);
         assert!(id.is_genuine(&[1; 32]) && !id.is_genuine(&[2; 32]));
         assert_eq!(TicketId::parse(id.as_str()).as_ref(), Ok(&id));
-        let iou = TicketId::derived(TicketKind::PgtIou, &from, &random, &[1; 32]).unwrap();
+        let iou = TicketId::derive(TicketKind::PgtIou, &parent, &random, &[1; 32]).unwrap();
         assert!(iou.as_str().len() <= 64, "{}", iou.as_str().len());
-        let short = TicketId::derived(TicketKind::Pgt, &from, "too short", &[1; 32]);
+        let short = TicketId::derive(TicketKind::Pgt, &parent, "too short", &[1; 32]);
         assert_eq!(short, None);
     }
 
     #[test]
-    fn a_changed_character_is_not_genuine() {
+    fn modified_id_is_not_genuine() {
         let id = build(TicketKind::St, 3);
         assert!(id.is_genuine(&[1; 32]));
         assert!(!id.is_genuine(&[3; 32]));
@@ -453,8 +451,8 @@ mod tests {
             let mut text = id.as_str().to_owned().into_bytes();
             text[i] = if text[i] == b'5' { b'6' } else { b'5' };
             let text = String::from_utf8(text).unwrap();
-            let refused = TicketId::parse(&text).map_or(true, |id| !id.is_genuine(&[1; 32]));
-            assert!(refused, "changed at {i}");
+            let is_rejected = TicketId::parse(&text).map_or(true, |id| !id.is_genuine(&[1; 32]));
+            assert!(is_rejected, "changed at {i}");
         }
     }
 
@@ -462,8 +460,8 @@ mod tests {
     fn debug_and_mask_hide_the_credential() {
         let id = build(TicketKind::Tgt, 1);
         let random = id.as_str().split('-').nth(2).unwrap();
-        let shown = format!("{id:?}");
-        assert!(shown.starts_with("TGT-") && shown.contains("*****"));
-        assert!(!shown.contains(&random[..8]));
+        let output = format!("{id:?}");
+        assert!(output.starts_with("TGT-") && output.contains("*****"));
+        assert!(!output.contains(&random[..8]));
     }
 }

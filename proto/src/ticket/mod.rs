@@ -4,14 +4,14 @@
 //! in [`crate::delta::Entry`].
 
 mod body;
-mod facts;
 mod id;
 mod payload;
+mod summary;
 
 pub use body::TicketBody;
-pub use facts::{BodyFacts, SessionOwner};
 pub use id::{
-    IdKeys, IdParts, ReadTags, TicketId, TicketIdError, TicketKey, TicketKind, node_tag,
+    IdKeys, IdParts, NodeTags, TicketId, TicketIdError, TicketKey, TicketKind, node_tag,
     random_part,
 };
 pub use payload::{Payload, Pgt, Principal, Pt, St, Tgt, Tst};
+pub use summary::{BodySummary, SessionOwner};

@@ -112,7 +112,7 @@ impl Payload {
     }
 
     /// The service that a service or proxy ticket is for: registered service and URL.
-    pub fn application(&self) -> Option<(i64, &str)> {
+    pub fn service(&self) -> Option<(i64, &str)> {
         match self {
             Self::St(st) => Some((st.registered_service, &st.service)),
             Self::Pt(pt) => Some((pt.registered_service, &pt.service)),

@@ -14,8 +14,8 @@ mod replay;
 mod targets;
 
 #[test]
-fn kept_inputs_of_every_target_hold() {
+fn stored_inputs_pass_every_target() {
     replay::all(&targets::ALL, Path::new(env!("CARGO_MANIFEST_DIR")));
-    let too_much = catch_unwind(|| targets::within(1_000, || vec![0u8; 2_000]));
-    assert!(too_much.is_err(), "the bound on memory is not checked");
+    let over_limit = catch_unwind(|| targets::within(1_000, || vec![0u8; 2_000]));
+    assert!(over_limit.is_err(), "the bound on memory is not checked");
 }

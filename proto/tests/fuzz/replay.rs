@@ -11,7 +11,7 @@ use crate::targets::Target;
 type Input = (String, Vec<u8>);
 
 /// The inputs that reach all that the fuzzer has ever reached: an archive for each target.
-fn corpus(archive: &Path) -> Vec<Input> {
+fn read_corpus(archive: &Path) -> Vec<Input> {
     let mut archive = tar::Archive::new(File::open(archive).unwrap());
     let entries = archive.entries().unwrap().map(|entry| {
         let mut entry = entry.unwrap();
@@ -23,7 +23,7 @@ fn corpus(archive: &Path) -> Vec<Input> {
 }
 
 /// The inputs that once failed: the files of a folder in a fixed order, none when it is not there.
-fn regress(folder: &Path) -> Vec<Input> {
+fn read_regressions(folder: &Path) -> Vec<Input> {
     let entries = std::fs::read_dir(folder).into_iter().flatten();
     let mut files: Vec<Input> = entries
         .map(|entry| {
@@ -40,16 +40,16 @@ pub fn all(targets: &[(&str, Target)], package: &Path) {
     let fuzz = package.join("fuzz");
     let mut failed = Vec::new();
     for (name, target) in targets {
-        let corpus = corpus(&fuzz.join("corpus").join(format!("{name}.tar")));
+        let corpus = read_corpus(&fuzz.join("corpus").join(format!("{name}.tar")));
         assert!(!corpus.is_empty(), "{name} has no corpus");
-        let regress = regress(&fuzz.join("regress").join(name));
+        let regressions = read_regressions(&fuzz.join("regress").join(name));
         println!(
             "{name}: {} inputs, {} once failed",
             corpus.len(),
-            regress.len()
+            regressions.len()
         );
         target(&[]);
-        for (input, bytes) in corpus.iter().chain(&regress) {
+        for (input, bytes) in corpus.iter().chain(&regressions) {
             if catch_unwind(|| target(bytes)).is_err() {
                 failed.push(format!("{name}: {input}"));
             }

@@ -7,8 +7,8 @@
 use bincode::{Decode, Encode, config};
 use castor_proto::codec;
 use castor_proto::delta::Entry;
-use castor_proto::limits::DECODE_MAX;
-use castor_proto::ticket::{BodyFacts, TicketBody};
+use castor_proto::limits::MAX_DECODE_BYTES;
+use castor_proto::ticket::{BodySummary, TicketBody};
 use proptest::prelude::*;
 use proptest::sample::Index;
 
@@ -71,7 +71,7 @@ struct MirrorEntry {
     body: Option<Vec<u8>>,
     last_used: u64,
     services: Vec<(u64, (u64, String, String))>,
-    told: Vec<(u64, u64)>,
+    watermarks: Vec<(u64, u64)>,
     destroyed: Option<MirrorReason>,
     decided: Option<[u8; 16]>,
 }
@@ -94,8 +94,8 @@ enum MirrorReason {
 }
 
 /// bincode's opinion of some bytes, with our rules: all of them, within the limit.
-fn oracle<T: Decode<()>>(bytes: &[u8]) -> Option<T> {
-    let limited = config::standard().with_limit::<DECODE_MAX>();
+fn oracle_decode<T: Decode<()>>(bytes: &[u8]) -> Option<T> {
+    let limited = config::standard().with_limit::<MAX_DECODE_BYTES>();
     match bincode::decode_from_slice(bytes, limited) {
         Ok((value, used)) if used == bytes.len() => Some(value),
         _ => None,
@@ -107,12 +107,12 @@ fn oracle_encode<T: Encode>(value: &T) -> Vec<u8> {
 }
 
 /// Both accept with the same content, or both refuse; and what we accept we write back.
-fn agree<T, M>(bytes: &[u8])
+fn assert_decoders_agree<T, M>(bytes: &[u8])
 where
     T: codec::Encode + codec::Decode + std::fmt::Debug,
     M: Encode + Decode<()> + std::fmt::Debug,
 {
-    match (codec::decode::<T>(bytes), oracle::<M>(bytes)) {
+    match (codec::decode::<T>(bytes), oracle_decode::<M>(bytes)) {
         (Ok(ours), Some(theirs)) => {
             assert_eq!(
                 codec::encode(&ours),
@@ -126,37 +126,37 @@ where
 }
 
 #[test]
-fn both_write_and_read_the_same_bytes() {
+fn encoding_matches_bincode() {
     for (name, body) in samples::bodies() {
         let bytes = body.encode();
-        let mirror = oracle::<MirrorBody>(&bytes).unwrap_or_else(|| panic!("{name}"));
+        let mirror = oracle_decode::<MirrorBody>(&bytes).unwrap_or_else(|| panic!("{name}"));
         assert_eq!(oracle_encode(&mirror), bytes, "{name}");
         assert_eq!(mirror.id, body.id.as_str());
         assert_eq!((mirror.created, mirror.key_id), (body.created, body.key_id));
     }
     for entry in samples::entries() {
         let bytes = codec::encode(&entry);
-        let mirror = oracle::<MirrorEntry>(&bytes).unwrap();
+        let mirror = oracle_decode::<MirrorEntry>(&bytes).unwrap();
         assert_eq!(oracle_encode(&mirror), bytes);
         assert_eq!(mirror.body.as_deref(), entry.body.as_deref());
     }
 }
 
 /// Flips, cuts, repeats and inserts.
-fn mutated(bytes: &[u8], edits: &[(Index, u8, u8)]) -> Vec<u8> {
+fn mutate(bytes: &[u8], edits: &[(Index, u8, u8)]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
-    for (at, what, value) in edits {
+    for (position, operation, value) in edits {
         if bytes.is_empty() {
             break;
         }
-        let at = at.index(bytes.len());
-        match what % 5 {
-            0 => bytes[at] ^= value,
-            1 => bytes[at] = *value,
-            2 => bytes.truncate(at),
-            3 => bytes.insert(at, *value),
+        let position = position.index(bytes.len());
+        match operation % 5 {
+            0 => bytes[position] ^= value,
+            1 => bytes[position] = *value,
+            2 => bytes.truncate(position),
+            3 => bytes.insert(position, *value),
             _ => {
-                bytes.remove(at);
+                bytes.remove(position);
             }
         }
     }
@@ -171,36 +171,36 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4_000))]
 
     #[test]
-    fn mutated_tickets_find_the_same_judgement(which in 0usize..5, edits in edits()) {
-        let (_, body) = samples::bodies().swap_remove(which);
-        agree::<TicketBody, MirrorBody>(&mutated(&body.encode(), &edits));
+    fn decoders_agree_on_mutated_tickets(index in 0usize..5, edits in edits()) {
+        let (_, body) = samples::bodies().swap_remove(index);
+        assert_decoders_agree::<TicketBody, MirrorBody>(&mutate(&body.encode(), &edits));
     }
 
     #[test]
-    fn the_facts_of_a_body_are_those_of_the_whole_body(which in 0usize..5, edits in edits()) {
-        let (_, body) = samples::bodies().swap_remove(which);
-        let bytes = mutated(&body.encode(), &edits);
-        let whole = TicketBody::decode(&bytes).map(|body| BodyFacts {
+    fn body_summary_matches_full_decode(index in 0usize..5, edits in edits()) {
+        let (_, body) = samples::bodies().swap_remove(index);
+        let bytes = mutate(&body.encode(), &edits);
+        let expected = TicketBody::decode(&bytes).map(|body| BodySummary {
             key: body.key(),
             kind: body.kind(),
             hard_expiry: body.hard_expiry,
             idle_ms: body.idle_ms,
         });
-        if let Ok(whole) = &whole {
-            prop_assert_eq!(BodyFacts::end_of(&bytes), Some(whole.hard_expiry));
+        if let Ok(expected) = &expected {
+            prop_assert_eq!(BodySummary::peek_hard_expiry(&bytes), Some(expected.hard_expiry));
         }
-        prop_assert_eq!(BodyFacts::of(&bytes), whole);
+        prop_assert_eq!(BodySummary::decode(&bytes), expected);
     }
 
     #[test]
-    fn mutated_entries_find_the_same_judgement(which in 0usize..2, edits in edits()) {
-        let entry = samples::entries().swap_remove(which);
-        agree::<Entry, MirrorEntry>(&mutated(&codec::encode(&entry), &edits));
+    fn decoders_agree_on_mutated_entries(index in 0usize..2, edits in edits()) {
+        let entry = samples::entries().swap_remove(index);
+        assert_decoders_agree::<Entry, MirrorEntry>(&mutate(&codec::encode(&entry), &edits));
     }
 
     #[test]
-    fn arbitrary_bytes_find_the_same_judgement(bytes in prop::collection::vec(any::<u8>(), 0..120)) {
-        agree::<Entry, MirrorEntry>(&bytes);
-        agree::<TicketBody, MirrorBody>(&bytes);
+    fn decoders_agree_on_arbitrary_bytes(bytes in prop::collection::vec(any::<u8>(), 0..120)) {
+        assert_decoders_agree::<Entry, MirrorEntry>(&bytes);
+        assert_decoders_agree::<TicketBody, MirrorBody>(&bytes);
     }
 }

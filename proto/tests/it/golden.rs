@@ -12,12 +12,12 @@ use std::path::PathBuf;
 use castor_proto::codec::{self, Decode, Encode};
 use castor_proto::error::DecodeError;
 use castor_proto::frame::{self, FrameDecoder, FrameKind};
-use castor_proto::hello::{ClusterTag, Hello, HelloAnswer};
+use castor_proto::hello::{ClusterTag, Hello, HelloResponse};
 use castor_proto::ids::Incarnation;
 use castor_proto::message::{Lane, PeerMessage};
 use castor_proto::seal::aead::SealedValue;
 use castor_proto::seal::{
-    Expected, KeyRing, NodeSigner, Outgoing, Purpose, open_envelope, seal_envelope,
+    ExpectedHeader, KeyPurpose, KeyRing, NodeSigner, OutgoingEnvelope, open_envelope, seal_envelope,
 };
 use castor_proto::ticket::TicketBody;
 use castor_proto::version::WireVersion;
@@ -28,14 +28,14 @@ const RING: &str = "castor-key-v1 current 00c0ffee 1795000000000 \
                     AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA";
 
 /// What has not changed since version 1, which is not spoken any more.
-const FIRST: u16 = 1;
+const V1: u16 = 1;
 
-fn folder(version: u16) -> PathBuf {
+fn golden_dir(version: u16) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("testdata/v{version}"))
 }
 
-fn check(version: u16, name: &str, bytes: &[u8]) {
-    let path = folder(version).join(format!("{name}.bin"));
+fn assert_golden(version: u16, name: &str, bytes: &[u8]) {
+    let path = golden_dir(version).join(format!("{name}.bin"));
     if std::env::var_os("CASTOR_BLESS").is_some() {
         std::fs::write(&path, bytes).unwrap();
     }
@@ -52,13 +52,17 @@ fn check(version: u16, name: &str, bytes: &[u8]) {
 }
 
 /// Encodes to the golden bytes; the golden bytes decode to the value; no shorter bytes do.
-fn check_value<T: Encode + Decode + PartialEq + Debug>(name: &str, value: &T) {
-    check_value_since(FIRST, name, value);
+fn assert_golden_value<T: Encode + Decode + PartialEq + Debug>(name: &str, value: &T) {
+    assert_golden_value_since(V1, name, value);
 }
 
-fn check_value_since<T: Encode + Decode + PartialEq + Debug>(version: u16, name: &str, value: &T) {
+fn assert_golden_value_since<T: Encode + Decode + PartialEq + Debug>(
+    version: u16,
+    name: &str,
+    value: &T,
+) {
     let bytes = codec::encode(value);
-    check(version, name, &bytes);
+    assert_golden(version, name, &bytes);
     assert_eq!(codec::decode::<T>(&bytes).as_ref(), Ok(value), "{name}");
     for cut in 0..bytes.len() {
         assert!(
@@ -69,9 +73,9 @@ fn check_value_since<T: Encode + Decode + PartialEq + Debug>(version: u16, name:
 }
 
 #[test]
-fn ticket_bodies_keep_their_bytes() {
+fn ticket_bodies_match_golden_files() {
     for (name, body) in samples::bodies() {
-        check_value(&format!("ticket_{name}"), &body);
+        assert_golden_value(&format!("ticket_{name}"), &body);
         assert_eq!(
             TicketBody::decode(&body.encode()).as_ref(),
             Ok(&body),
@@ -81,47 +85,47 @@ fn ticket_bodies_keep_their_bytes() {
 }
 
 #[test]
-fn messages_keep_their_bytes() {
-    for (version, all) in [(FIRST, samples::messages()), (2, samples::messages_v2())] {
-        for (name, message) in all {
-            check_value_since(version, &format!("message_{name}"), &message);
-            assert!(message.check(), "{name} keeps the limits");
+fn messages_match_golden_files() {
+    for (version, messages) in [(V1, samples::messages()), (2, samples::messages_v2())] {
+        for (name, message) in messages {
+            assert_golden_value_since(version, &format!("message_{name}"), &message);
+            assert!(message.is_valid(), "{name} keeps the limits");
         }
     }
 }
 
 #[test]
-fn a_body_with_fields_keeps_its_bytes() {
+fn body_with_fields_matches_golden_file() {
     let body = samples::body_with_fields();
     let bytes = body.encode();
-    check(3, "ticket_with_fields", &bytes);
+    assert_golden(3, "ticket_with_fields", &bytes);
     assert_eq!(TicketBody::decode(&bytes), Ok(body));
     assert!((0..bytes.len()).all(|cut| {
-        let read = TicketBody::decode(&bytes[..cut]);
+        let decoded = TicketBody::decode(&bytes[..cut]);
         // All before the fields is a ticket without any.
-        read.is_ok_and(|body| body.fields.is_empty())
+        decoded.is_ok_and(|body| body.fields.is_empty())
             == (cut == codec::encode(&samples::body_with_fields()).len())
     }));
 }
 
 #[test]
-fn hellos_keep_their_bytes() {
-    check_value("hello", &samples::hello());
+fn hellos_match_golden_files() {
+    assert_golden_value("hello", &samples::hello());
     assert!(samples::hello().is_bounded());
-    for (name, answer) in samples::answers() {
-        check_value(&format!("hello_answer_{name}"), &answer);
+    for (name, response) in samples::hello_responses() {
+        assert_golden_value(&format!("hello_answer_{name}"), &response);
     }
 }
 
 /// How many variants the decoder knows, asked with every possible tag.
-fn variants_known<T: Decode>() -> usize {
+fn count_known_variants<T: Decode>() -> usize {
     let unknown = DecodeError::Invalid("an unknown variant");
     (0..250u8)
         .filter(|tag| codec::decode::<T>(&[*tag]).err() != Some(unknown.clone()))
         .count()
 }
 
-fn variants_sampled<'a, T: Encode + 'a>(values: impl Iterator<Item = &'a T>) -> usize {
+fn count_sampled_variants<'a, T: Encode + 'a>(values: impl Iterator<Item = &'a T>) -> usize {
     values
         .map(|value| codec::encode(value)[0])
         .collect::<BTreeSet<_>>()
@@ -132,33 +136,33 @@ fn variants_sampled<'a, T: Encode + 'a>(values: impl Iterator<Item = &'a T>) -> 
 fn every_variant_has_golden_bytes() {
     let mut messages = samples::messages();
     messages.extend(samples::messages_v2());
-    let sampled = variants_sampled(messages.iter().map(|(_, message)| message));
+    let sampled = count_sampled_variants(messages.iter().map(|(_, message)| message));
     assert_eq!(
         sampled,
-        variants_known::<PeerMessage>(),
+        count_known_variants::<PeerMessage>(),
         "a message without a sample"
     );
 
-    let answers = samples::answers();
-    let sampled = variants_sampled(answers.iter().map(|(_, answer)| answer));
-    assert_eq!(sampled, variants_known::<HelloAnswer>());
-    let refusals: Vec<_> = answers
+    let responses = samples::hello_responses();
+    let sampled = count_sampled_variants(responses.iter().map(|(_, response)| response));
+    assert_eq!(sampled, count_known_variants::<HelloResponse>());
+    let refusals: Vec<_> = responses
         .iter()
-        .filter_map(|(_, answer)| match answer {
-            HelloAnswer::Refused(refusal) => Some(refusal.clone()),
-            HelloAnswer::Accepted(_) => None,
+        .filter_map(|(_, response)| match response {
+            HelloResponse::Refused(refusal) => Some(refusal.clone()),
+            HelloResponse::Accepted(_) => None,
         })
         .collect();
-    let known = variants_known::<castor_proto::hello::Refusal>();
+    let known = count_known_variants::<castor_proto::hello::HelloRefusal>();
     assert_eq!(
-        variants_sampled(refusals.iter()),
+        count_sampled_variants(refusals.iter()),
         known,
         "a refusal without a sample"
     );
 }
 
 #[test]
-fn no_golden_file_is_left_without_its_test() {
+fn every_golden_file_has_a_test() {
     let mut expected: BTreeSet<String> =
         ["hello", "frame", "sealed_cookie"].map(String::from).into();
     expected.extend(
@@ -172,27 +176,27 @@ fn no_golden_file_is_left_without_its_test() {
             .map(|(name, _)| format!("message_{name}")),
     );
     expected.extend(
-        samples::answers()
+        samples::hello_responses()
             .iter()
             .map(|(name, _)| format!("hello_answer_{name}")),
     );
-    assert_eq!(files(FIRST), expected);
+    assert_eq!(golden_file_names(V1), expected);
     let newer = samples::messages_v2();
     let newer = newer.iter().map(|(name, _)| format!("message_{name}"));
     let newer = newer.chain(std::iter::once("envelope".to_owned()));
-    assert_eq!(files(2), newer.collect());
+    assert_eq!(golden_file_names(2), newer.collect());
     let newest = ["envelope", "ticket_with_fields"].map(String::from);
-    assert_eq!(files(3), newest.into());
+    assert_eq!(golden_file_names(3), newest.into());
 }
 
-fn files(version: u16) -> BTreeSet<String> {
+fn golden_file_names(version: u16) -> BTreeSet<String> {
     let stem = |path: PathBuf| path.file_stem().unwrap().to_str().unwrap().to_owned();
-    let files = std::fs::read_dir(folder(version)).unwrap();
+    let files = std::fs::read_dir(golden_dir(version)).unwrap();
     files.map(|entry| stem(entry.unwrap().path())).collect()
 }
 
 #[test]
-fn an_envelope_keeps_its_bytes() {
+fn envelopes_match_golden_files() {
     let ring = KeyRing::parse(RING).unwrap();
     let signer = NodeSigner::from_seed(&[7; 32]).unwrap();
     let (sender, receiver) = (samples::node(1), samples::node(2));
@@ -202,21 +206,21 @@ fn an_envelope_keeps_its_bytes() {
         .collect();
     let payload = codec::encode(&messages);
     for version in [WireVersion::V2, WireVersion::V3] {
-        let outgoing = Outgoing {
+        let outgoing = OutgoingEnvelope {
             version,
-            cluster: ClusterTag::of("demo"),
+            cluster: ClusterTag::from_name("demo"),
             sender: &sender,
             incarnation: Incarnation([1; 16]),
             receiver: &receiver,
             lane: Lane::Stream,
             sequence: 258,
-            nonce: std::array::from_fn(|place| place as u8),
+            nonce: std::array::from_fn(|index| index as u8),
             link: &[9; 32],
             signed: true,
         };
         let bytes = seal_envelope(&ring, &signer, &outgoing, &payload).unwrap();
-        check(version.number(), "envelope", &bytes);
-        let expected = Expected {
+        assert_golden(version.number(), "envelope", &bytes);
+        let expected = ExpectedHeader {
             cluster: outgoing.cluster,
             sender: &sender,
             incarnation: outgoing.incarnation,
@@ -233,14 +237,14 @@ fn an_envelope_keeps_its_bytes() {
 }
 
 #[test]
-fn changes_of_tickets_are_signed_and_known_by_their_first_byte() {
+fn messages_with_entries_are_signed_and_detected_by_tag() {
     for (name, message) in samples::messages()
         .into_iter()
         .chain(samples::messages_v2())
     {
         let encoded = castor_proto::message::is_signed(&codec::encode(&message));
         assert_eq!(encoded, message.is_signed(), "{name}");
-        let joined = [
+        let with_entries = [
             "deltas",
             "entries",
             "found",
@@ -248,15 +252,15 @@ fn changes_of_tickets_are_signed_and_known_by_their_first_byte() {
             "shard_part",
             "shard_part_not_yet",
         ];
-        assert_eq!(message.is_signed(), joined.contains(&name), "{name}");
+        assert_eq!(message.is_signed(), with_entries.contains(&name), "{name}");
     }
 }
 
 #[test]
-fn a_frame_keeps_its_bytes() {
+fn frame_matches_golden_file() {
     let hello = codec::encode(&samples::hello());
     let bytes = frame::encode(FrameKind::Hello, &hello).unwrap();
-    check(FIRST, "frame", &bytes);
+    assert_golden(V1, "frame", &bytes);
     let mut decoder = FrameDecoder::new();
     decoder.push(&bytes);
     let frame = decoder.next_frame().unwrap().unwrap();
@@ -267,10 +271,11 @@ fn a_frame_keeps_its_bytes() {
 }
 
 #[test]
-fn a_sealed_cookie_keeps_its_bytes() {
+fn sealed_cookie_matches_golden_file() {
     let ring = KeyRing::parse(RING).unwrap();
-    let value = SealedValue::seal(&ring, Purpose::Cookie, b"context", [3; 24], b"TGT-1").unwrap();
-    check(FIRST, "sealed_cookie", &value.to_bytes());
-    let opened = value.open(&ring, Purpose::Cookie, b"context").unwrap();
+    let value =
+        SealedValue::seal(&ring, KeyPurpose::Cookie, b"context", [3; 24], b"TGT-1").unwrap();
+    assert_golden(V1, "sealed_cookie", &value.to_bytes());
+    let opened = value.open(&ring, KeyPurpose::Cookie, b"context").unwrap();
     assert_eq!(opened.plaintext.as_slice(), b"TGT-1");
 }

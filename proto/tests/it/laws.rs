@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use castor_proto::codec;
 use castor_proto::delta::{DestroyReason, Entry, ServiceKey, ServiceUse};
-use castor_proto::failures::Failed;
+use castor_proto::failures::FailureCount;
 use castor_proto::ids::ClaimId;
-use castor_proto::limits::SERVICES_MAX;
+use castor_proto::limits::MAX_VISITED_SERVICES;
 use castor_proto::ticket::{TicketKey, TicketKind};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
 fn service_use() -> impl Strategy<Value = ServiceUse> {
-    (0..50u64, 0..3u8).prop_map(|(stamp, which)| ServiceUse {
+    (0..50u64, 0..3u8).prop_map(|(stamp, index)| ServiceUse {
         stamp,
-        ticket: format!("ST-{which}"),
-        url: format!("https://{which}.example.org/"),
+        ticket: format!("ST-{index}"),
+        url: format!("https://{index}.example.org/"),
     })
 }
 
@@ -31,15 +31,15 @@ fn reason() -> impl Strategy<Value = DestroyReason> {
 
 prop_compose! {
     /// Changes to one ticket, as nodes make them: sorted maps without doubles, one body.
-    fn change(most: usize)(all in change_of(0, most)) -> Entry { all }
+    fn change(max_services: usize)(entry in change_of(0, max_services)) -> Entry { entry }
 }
 
 prop_compose! {
-    fn change_of(least: usize, most: usize)(
+    fn change_of(min_services: usize, max_services: usize)(
         body in option::of(Just(Arc::from(vec![1, 2, 3]))),
         last_used in 0..100u64,
-        services in vec((0..400u64, service_use()), least..most),
-        told in vec((0..400u64, 0..50u64), 0..most.min(20)),
+        services in vec((0..400u64, service_use()), min_services..max_services),
+        watermarks in vec((0..400u64, 0..50u64), 0..max_services.min(20)),
         destroyed in option::of(reason()),
         decided in option::of(Just(ClaimId([7; 16]))),
     ) -> Entry {
@@ -49,62 +49,62 @@ prop_compose! {
         entry.services = services.into_iter().map(|(key, s)| (ServiceKey(key), s)).collect();
         entry.services.sort();
         entry.services.dedup_by_key(|(key, _)| *key);
-        entry.services.truncate(SERVICES_MAX);
-        entry.told = told.into_iter().map(|(key, stamp)| (ServiceKey(key), stamp)).collect();
-        entry.told.sort();
-        entry.told.dedup_by_key(|(key, _)| *key);
+        entry.services.truncate(MAX_VISITED_SERVICES);
+        entry.watermarks = watermarks.into_iter().map(|(key, stamp)| (ServiceKey(key), stamp)).collect();
+        entry.watermarks.sort();
+        entry.watermarks.dedup_by_key(|(key, _)| *key);
         entry.destroyed = destroyed;
         entry.decided = decided;
         entry
     }
 }
 
-fn joined(mut a: Entry, b: &Entry) -> Entry {
+fn join_entries(mut a: Entry, b: &Entry) -> Entry {
     a.join(b);
     a
 }
 
 prop_compose! {
     /// A counter of failed sign-ins as some replica holds it.
-    fn failed()(count in 1..20u32, forgiven in 0..20u32, last in 0..50u64) -> Failed {
-        Failed { count, forgiven: forgiven.min(count), last }
+    fn failed()(count in 1..20u32, forgiven in 0..20u32, last in 0..50u64) -> FailureCount {
+        FailureCount { count, forgiven: forgiven.min(count), last }
     }
 }
 
-fn counted(mut a: Failed, b: &Failed) -> Failed {
+fn join_counts(mut a: FailureCount, b: &FailureCount) -> FailureCount {
     a.join(b);
     a
 }
 
 proptest! {
     #[test]
-    fn counters_of_failed_sign_ins_join_in_any_order_and_number(
+    fn failure_counts_obey_join_laws(
         a in failed(), b in failed(), c in failed(),
     ) {
-        let left = counted(counted(a, &b), &c);
-        prop_assert_eq!(left, counted(counted(c, &a), &b));
-        prop_assert_eq!(left, counted(left, &a));
+        let left = join_counts(join_counts(a, &b), &c);
+        prop_assert_eq!(left, join_counts(join_counts(c, &a), &b));
+        prop_assert_eq!(left, join_counts(left, &a));
         prop_assert!(left.forgiven <= left.count);
         let mut after = a;
         prop_assert_eq!(after.join(&b), after != a);
     }
 
     #[test]
-    fn the_order_of_two_changes_does_not_matter(a in change(30), b in change(30)) {
-        prop_assert_eq!(joined(a.clone(), &b), joined(b, &a));
+    fn join_is_commutative(a in change(30), b in change(30)) {
+        prop_assert_eq!(join_entries(a.clone(), &b), join_entries(b, &a));
     }
 
     #[test]
-    fn the_grouping_of_changes_does_not_matter(
+    fn join_is_associative(
         a in change(30), b in change(30), c in change(30),
     ) {
-        let left = joined(joined(a.clone(), &b), &c);
-        prop_assert_eq!(left, joined(a, &joined(b, &c)));
+        let left = join_entries(join_entries(a.clone(), &b), &c);
+        prop_assert_eq!(left, join_entries(a, &join_entries(b, &c)));
     }
 
     #[test]
-    fn a_change_that_comes_twice_changes_nothing(a in change(30), b in change(30)) {
-        let mut once = joined(a, &b);
+    fn join_is_idempotent(a in change(30), b in change(30)) {
+        let mut once = join_entries(a, &b);
         let before = once.clone();
         let again = once.join(&b);
         prop_assert!(!again.changed);
@@ -112,18 +112,18 @@ proptest! {
     }
 
     #[test]
-    fn a_full_map_keeps_the_same_applications_in_any_order(
+    fn full_service_map_converges_in_any_order(
         a in change_of(250, 251), b in change_of(250, 251), c in change_of(150, 151),
     ) {
-        let left = joined(joined(a.clone(), &b), &c);
-        let right = joined(joined(c, &a), &b);
-        prop_assert!(left.services.len() <= SERVICES_MAX);
+        let left = join_entries(join_entries(a.clone(), &b), &c);
+        let right = join_entries(join_entries(c, &a), &b);
+        prop_assert!(left.services.len() <= MAX_VISITED_SERVICES);
         prop_assert_eq!(left, right);
     }
 
     #[test]
-    fn nothing_is_ever_undone(a in change(30), b in change(30)) {
-        let after = joined(a.clone(), &b);
+    fn join_is_monotonic(a in change(30), b in change(30)) {
+        let after = join_entries(a.clone(), &b);
         prop_assert!(after.last_used >= a.last_used);
         prop_assert!(a.destroyed.is_none() || after.destroyed.is_some());
         prop_assert!(a.decided.is_none() || after.decided.is_some());
@@ -131,20 +131,20 @@ proptest! {
     }
 
     #[test]
-    fn what_a_join_says_changed_is_what_changed(
+    fn join_reports_its_effects(
         a in change_of(0, 250), b in change_of(0, 250),
     ) {
         let mut after = a.clone();
-        let said = after.join(&b);
-        prop_assert_eq!(said.changed, after != a);
-        prop_assert_eq!(said.newly_destroyed, a.destroyed.is_none() && b.destroyed.is_some());
-        prop_assert!(after.check());
+        let effects = after.join(&b);
+        prop_assert_eq!(effects.changed, after != a);
+        prop_assert_eq!(effects.newly_destroyed, a.destroyed.is_none() && b.destroyed.is_some());
+        prop_assert!(after.is_valid());
     }
 
     #[test]
-    fn equal_states_have_equal_digests_and_survive_the_wire(a in change(30), b in change(30)) {
-        let left = joined(a.clone(), &b);
-        let right = joined(b, &a);
+    fn equal_states_have_equal_digests_and_round_trip(a in change(30), b in change(30)) {
+        let left = join_entries(a.clone(), &b);
+        let right = join_entries(b, &a);
         prop_assert_eq!(left.state_digest(&[1; 32]), right.state_digest(&[1; 32]));
         let decoded: Entry = codec::decode(&codec::encode(&left)).unwrap();
         prop_assert_eq!(decoded, left);
@@ -152,7 +152,7 @@ proptest! {
 }
 
 #[test]
-fn two_different_decisions_are_an_alarm_and_still_converge() {
+fn conflicting_decisions_are_flagged_and_converge() {
     let mut a = Entry::bottom(TicketKey([5; 16]), TicketKind::St, 1_000);
     let mut b = a.clone();
     a.decided = Some(ClaimId([1; 16]));

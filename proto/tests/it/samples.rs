@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use castor_proto::delta::{DestroyReason, Entry, ServiceKey, ServiceUse};
-use castor_proto::failures::{Failed, FailureCell, FailureKey, minute_of};
-use castor_proto::fields::{Field, Fields};
-use castor_proto::hello::{Accepted, ClusterTag, Hello, HelloAnswer, Refusal as HelloRefusal};
+use castor_proto::failures::{FailureCount, FailureCounterId, FailureKey, minute_of};
+use castor_proto::fields::{ExtensionField, Fields};
+use castor_proto::hello::{ClusterTag, Hello, HelloAccepted, HelloRefusal, HelloResponse};
 use castor_proto::ids::{Ballot, ClaimId, Incarnation, Member, NodeName};
-use castor_proto::message::{Ask, Compare, PeerMessage, Phase, Refusal, Vote};
+use castor_proto::message::{DigestComparison, PeerMessage, Phase, Vote, VoteRefusal, VoteRequest};
 use castor_proto::rounds::{
-    BucketDigests, BucketFrom, Digested, DigestsWanted, Position, ShardFrom, TicketDigests,
+    BucketCursor, BucketDigests, DigestQuery, DigestResponse, ReplicationPosition, ShardCursor,
+    TicketDigests,
 };
 use castor_proto::ticket::{
     IdKeys, IdParts, Payload, Pgt, Principal, Pt, St, Tgt, TicketBody, TicketId, TicketKey,
@@ -59,19 +60,19 @@ fn principal() -> Principal {
 }
 
 fn body(kind: TicketKind, payload: Payload) -> TicketBody {
-    let single = kind.is_single_use();
-    let view: &[u8] = if single { &[1, 2, 3] } else { &[1] };
+    let is_single_use = kind.is_single_use();
+    let view: &[u8] = if is_single_use { &[1, 2, 3] } else { &[1] };
     TicketBody {
         id: id(kind, 7, view),
         created: NOW,
         hard_expiry: NOW + 28_800_000,
-        idle_ms: if single { 0 } else { 7_200_000 },
+        idle_ms: if is_single_use { 0 } else { 7_200_000 },
         ancestors: if kind == TicketKind::Tgt {
             vec![]
         } else {
             vec![TicketKey([9; 16])]
         },
-        view: if single {
+        view: if is_single_use {
             vec![member(1), member(2), member(3)]
         } else {
             vec![]
@@ -84,7 +85,7 @@ fn body(kind: TicketKind, payload: Payload) -> TicketBody {
 
 /// A session with fields that no release knows.
 pub(crate) fn body_with_fields() -> TicketBody {
-    let field = |number, essential, content: &str| Field {
+    let field = |number, essential, content: &str| ExtensionField {
         number,
         essential,
         content: content.into(),
@@ -140,28 +141,31 @@ pub(crate) fn bodies() -> Vec<(&'static str, TicketBody)> {
 pub(crate) fn entries() -> Vec<Entry> {
     let (_, tgt) = bodies().swap_remove(0);
     let mut full = Entry::bottom(tgt.key(), TicketKind::Tgt, tgt.hard_expiry);
-    let used = ServiceUse {
+    let visit = ServiceUse {
         stamp: NOW,
         ticket: id(TicketKind::St, 1, &[1]).as_str().to_owned(),
         url: "https://app.example.org/path".into(),
     };
     full.body = Some(Arc::from(tgt.encode()));
     full.last_used = NOW + 10;
-    full.services = vec![(ServiceKey(5), used.clone()), (ServiceKey(u64::MAX), used)];
-    full.told = vec![(ServiceKey(5), NOW)];
+    full.services = vec![
+        (ServiceKey(5), visit.clone()),
+        (ServiceKey(u64::MAX), visit),
+    ];
+    full.watermarks = vec![(ServiceKey(5), NOW)];
     full.destroyed = Some(DestroyReason::Operator);
     full.decided = Some(ClaimId([4; 16]));
-    let mut shadow = Entry::bottom(TicketKey([3; 16]), TicketKind::St, NOW);
-    shadow.destroyed = Some(DestroyReason::Logout);
-    vec![full, shadow]
+    let mut tombstone = Entry::bottom(TicketKey([3; 16]), TicketKind::St, NOW);
+    tombstone.destroyed = Some(DestroyReason::Logout);
+    vec![full, tombstone]
 }
 
 /// At least one message of every variant of wire version 1; several where a variant holds an enum of its own.
 pub(crate) fn messages() -> Vec<(&'static str, PeerMessage)> {
-    let mut all = fast_messages();
-    all.extend(stream_messages());
-    all.extend(bulk_messages());
-    all
+    let mut messages = fast_messages();
+    messages.extend(stream_messages());
+    messages.extend(bulk_messages());
+    messages
 }
 
 fn fast_messages() -> Vec<(&'static str, PeerMessage)> {
@@ -215,12 +219,12 @@ fn fast_messages() -> Vec<(&'static str, PeerMessage)> {
             "stored_refused",
             M::Stored {
                 rpc: 1,
-                refused: Some(Refusal::Unwilling),
+                refused: Some(VoteRefusal::Unwilling),
             },
         ),
-        ("ask_open", ask(Some(body), Ask::Open(claim))),
-        ("ask_prepare", ask(None, Ask::Prepare(ballot))),
-        ("ask_accept", ask(None, Ask::Accept(ballot, claim))),
+        ("ask_open", ask(Some(body), VoteRequest::Open(claim))),
+        ("ask_prepare", ask(None, VoteRequest::Prepare(ballot))),
+        ("ask_accept", ask(None, VoteRequest::Accept(ballot, claim))),
         (
             "answer_value",
             answer(Vote::Value {
@@ -238,7 +242,10 @@ fn fast_messages() -> Vec<(&'static str, PeerMessage)> {
         ("answer_accepted", answer(Vote::Accepted(ballot))),
         ("answer_outbid", answer(Vote::Outbid(ballot))),
         ("answer_decided", answer(Vote::Decided(claim, 1_500))),
-        ("answer_refused", answer(Vote::Refused(Refusal::NotInView))),
+        (
+            "answer_refused",
+            answer(Vote::Refused(VoteRefusal::NotInView)),
+        ),
         (
             "decided",
             M::Decided {
@@ -269,8 +276,8 @@ fn fast_messages() -> Vec<(&'static str, PeerMessage)> {
 
 fn stream_messages() -> Vec<(&'static str, PeerMessage)> {
     use PeerMessage as M;
-    let used = entries().swap_remove(0).services;
-    let services = vec![(TicketKey([1; 16]), used)];
+    let visit = entries().swap_remove(0).services;
+    let services = vec![(TicketKey([1; 16]), visit)];
     vec![
         ("subscribe", M::Subscribe { nonce: 77, have: 0 }),
         (
@@ -302,10 +309,11 @@ fn stream_messages() -> Vec<(&'static str, PeerMessage)> {
 fn bulk_messages() -> Vec<(&'static str, PeerMessage)> {
     use PeerMessage as M;
     let key = TicketKey([6; 16]);
-    let shards = Compare::Shards(5_000_000, (0..256u128).map(|shard| shard << 100).collect());
-    let buckets = Compare::Buckets(vec![(255, vec![(1, u128::MAX), (2, 3)]), (0, vec![])]);
-    let pairs = Compare::Entries(vec![(1, 5_983_333, vec![(key, 9)])]);
-    let request = |mine| M::CompareRequest { rpc: 3, mine };
+    let shards =
+        DigestComparison::Shards(5_000_000, (0..256u128).map(|shard| shard << 100).collect());
+    let buckets = DigestComparison::Buckets(vec![(255, vec![(1, u128::MAX), (2, 3)]), (0, vec![])]);
+    let pairs = DigestComparison::Entries(vec![(1, 5_983_333, vec![(key, 9)])]);
+    let request = |digests| M::CompareRequest { rpc: 3, digests };
     let (shard, vector) = (255, vec![(member(1), 10), (member(2), 0)]);
     vec![
         (
@@ -340,7 +348,7 @@ fn bulk_messages() -> Vec<(&'static str, PeerMessage)> {
             "compare_reply",
             M::CompareReply {
                 rpc: 3,
-                theirs: buckets,
+                digests: buckets,
             },
         ),
         (
@@ -367,63 +375,63 @@ pub(crate) fn messages_v2() -> Vec<(&'static str, PeerMessage)> {
     use PeerMessage as M;
     let (key, last) = (TicketKey([6; 16]), TicketKey([7; 16]));
     let (shard, bucket) = (255, 5_983_333);
-    let shard_from = ShardFrom { shard, bucket };
+    let shard_cursor = ShardCursor { shard, bucket };
     let after = Some(key);
-    let bucket_from = BucketFrom {
+    let bucket_cursor = BucketCursor {
         shard,
         bucket,
         after,
     };
     let buckets = BucketDigests {
-        of: shard_from,
+        cursor: shard_cursor,
         digests: vec![(bucket, u128::MAX), (bucket + 1, 3)],
         more: true,
     };
     let pairs = TicketDigests {
-        of: bucket_from,
+        cursor: bucket_cursor,
         digests: vec![(last, 9)],
         more: false,
     };
-    let position = Position {
+    let position = ReplicationPosition {
         vector: vec![(member(1), 70_000), (member(2), 0)],
         quiet_ms: 12_000,
     };
-    let request = |asked| M::RoundRequest { rpc: 5, asked };
-    let reply = |told| M::RoundReply {
+    let request = |query| M::RoundRequest { rpc: 5, query };
+    let reply = |digests| M::RoundReply {
         rpc: 5,
         position: position.clone(),
-        digests: told,
+        digests,
     };
     let shards = (0..256u128).map(|shard| shard << 100).collect();
     vec![
-        (
-            "round_request_shards",
-            request(DigestsWanted::Shards(bucket)),
-        ),
+        ("round_request_shards", request(DigestQuery::Shards(bucket))),
         (
             "round_request_buckets",
-            request(DigestsWanted::Buckets(vec![shard_from])),
+            request(DigestQuery::Buckets(vec![shard_cursor])),
         ),
         (
             "round_request_pairs",
-            request(DigestsWanted::Pairs(vec![bucket_from])),
+            request(DigestQuery::Pairs(vec![bucket_cursor])),
         ),
         (
             "round_request_states",
-            request(DigestsWanted::States(vec![key, last])),
+            request(DigestQuery::States(vec![key, last])),
         ),
         (
             "round_reply_shards",
-            reply(Digested::Shards(bucket, shards)),
+            reply(DigestResponse::Shards(bucket, shards)),
         ),
         (
             "round_reply_buckets",
-            reply(Digested::Buckets(vec![buckets])),
+            reply(DigestResponse::Buckets(vec![buckets])),
         ),
-        ("round_reply_pairs", reply(Digested::Pairs(vec![pairs]))),
+        (
+            "round_reply_pairs",
+            reply(DigestResponse::Pairs(vec![pairs])),
+        ),
         (
             "round_reply_states",
-            reply(Digested::States(vec![0, u128::MAX])),
+            reply(DigestResponse::States(vec![0, u128::MAX])),
         ),
         ("failures", failures()),
     ]
@@ -435,17 +443,17 @@ fn failures() -> PeerMessage {
             address: [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 255, 255, 192, 0, 2, 7],
             user,
         };
-        let cell = FailureCell {
+        let counter_id = FailureCounterId {
             minute: minute_of(last),
             key,
             origin: Incarnation([1; 16]),
         };
-        let failed = Failed {
+        let value = FailureCount {
             count,
             forgiven,
             last,
         };
-        (cell, failed)
+        (counter_id, value)
     };
     PeerMessage::Failures {
         counters: vec![
@@ -457,7 +465,7 @@ fn failures() -> PeerMessage {
 
 pub(crate) fn hello() -> Hello {
     Hello {
-        cluster: ClusterTag::of("demo"),
+        cluster: ClusterTag::from_name("demo"),
         node: node(1),
         incarnation: Incarnation([1; 16]),
         wire: VersionRange { min: 1, max: 2 },
@@ -468,8 +476,8 @@ pub(crate) fn hello() -> Hello {
 }
 
 /// Every answer to a hello.
-pub(crate) fn answers() -> Vec<(&'static str, HelloAnswer)> {
-    let accepted = Accepted {
+pub(crate) fn hello_responses() -> Vec<(&'static str, HelloResponse)> {
+    let accepted = HelloAccepted {
         node: node(2),
         incarnation: Incarnation([2; 16]),
         wire: 1,
@@ -480,16 +488,16 @@ pub(crate) fn answers() -> Vec<(&'static str, HelloAnswer)> {
         address: "192.0.2.8:8445".into(),
     };
     let no_version = HelloRefusal::NoCommonVersion(VersionRange { min: 3, max: 4 });
-    let refused = HelloAnswer::Refused;
+    let refused = HelloResponse::Refused;
     vec![
-        ("accepted", HelloAnswer::Accepted(accepted)),
+        ("accepted", HelloResponse::Accepted(accepted)),
         ("other_cluster", refused(HelloRefusal::OtherCluster)),
         ("name_in_use", refused(in_use)),
         ("no_common_version", refused(no_version)),
         ("no_common_key", refused(HelloRefusal::NoCommonKey)),
         ("banned", refused(HelloRefusal::Banned)),
-        ("not_your_name", refused(HelloRefusal::NotYourName)),
-        ("yourself", refused(HelloRefusal::Yourself)),
+        ("not_your_name", refused(HelloRefusal::NameNotInCertificate)),
+        ("yourself", refused(HelloRefusal::SelfConnection)),
         ("malformed", refused(HelloRefusal::Malformed)),
     ]
 }

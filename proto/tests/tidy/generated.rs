@@ -6,30 +6,36 @@
 use std::collections::BTreeMap;
 
 use crate::metrics;
-use crate::source::{Repository, literals};
+use crate::source::{Repository, string_literals};
 
 /// The Markdown of each part of a list, by the name in its marker.
-pub(crate) type Parts = BTreeMap<String, String>;
+pub(crate) type GeneratedParts = BTreeMap<String, String>;
 
 const BEGIN: &str = "<!-- generated from ";
 const END: &str = "<!-- end -->";
 
 pub(crate) fn check(repository: &Repository) -> Vec<String> {
     let text = |path: &str| repository.get(path).expect(path).text.as_str();
-    let of_metrics = split(text("docs/reference/metrics.md"));
-    let prefixes: Vec<&str> = of_metrics.iter().map(|(_, part)| *part).collect();
+    let metric_parts = split_at_markers(text("docs/reference/metrics.md"));
+    let prefixes: Vec<&str> = metric_parts.iter().map(|(_, part)| *part).collect();
     let lists = [
-        ("alerts", alerts(text("monitoring/castor-rules.yml"))),
-        ("audit", actions(text("node/ops/src/audit/mod.rs"))),
-        ("doctor", codes(text("node/commands/src/doctor/codes.rs"))),
-        ("messages", log_messages(repository)),
-        ("metrics", metrics::tables(repository, &prefixes)),
+        ("alerts", alert_parts(text("monitoring/castor-rules.yml"))),
+        (
+            "audit",
+            audit_action_parts(text("node/ops/src/audit/mod.rs")),
+        ),
+        (
+            "doctor",
+            doctor_code_parts(text("node/commands/src/doctor/codes.rs")),
+        ),
+        ("messages", log_message_parts(repository)),
+        ("metrics", metrics::render_tables(repository, &prefixes)),
     ];
     let mut findings = Vec::new();
     for (page, mut parts) in lists {
         let path = format!("docs/reference/{page}.md");
         let mut expected = String::new();
-        for (before, part) in split(text(&path)) {
+        for (before, part) in split_at_markers(text(&path)) {
             expected.push_str(before);
             match parts.remove(part) {
                 Some(list) => expected.push_str(&format!("\n{}\n\n", list.trim())),
@@ -52,12 +58,12 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
 }
 
 /// The handwritten pieces of a page, each with the name of the part that follows it. The last name is empty.
-fn split(mut page: &str) -> Vec<(&str, &str)> {
+fn split_at_markers(mut page: &str) -> Vec<(&str, &str)> {
     let mut pieces = Vec::new();
-    while let Some(at) = page.find(BEGIN) {
-        let marker = page[at..].lines().next().unwrap_or_default();
+    while let Some(offset) = page.find(BEGIN) {
+        let marker = page[offset..].lines().next().unwrap_or_default();
         let (_, part) = marker.split_once(": ").expect("a marker names its part");
-        let (before, rest) = page.split_at(at + marker.len() + 1);
+        let (before, rest) = page.split_at(offset + marker.len() + 1);
         pieces.push((before, part.trim_end_matches(" -->")));
         page = &rest[rest.find(END).expect("a generated part has an end")..];
     }
@@ -66,39 +72,39 @@ fn split(mut page: &str) -> Vec<(&str, &str)> {
 }
 
 /// One section for each item, from the comment lines above it. Only an item that repeats the previous one needs none.
-fn sections(source: &str, comment: &str, item: fn(&str) -> Option<&str>) -> String {
-    let (mut all, mut body, mut previous) = (String::new(), String::new(), "");
+fn render_sections(source: &str, comment: &str, item: fn(&str) -> Option<&str>) -> String {
+    let (mut out, mut body, mut previous) = (String::new(), String::new(), "");
     for line in source.lines().map(str::trim) {
         if let Some(text) = line.strip_prefix(comment) {
             body.push_str(text.strip_prefix(' ').unwrap_or(text));
             body.push('\n');
         } else if let Some(name) = item(line).filter(|name| *name != previous) {
             assert!(!body.is_empty(), "{name} needs a `{comment}` comment");
-            all.push_str(&format!("### {name}\n\n{body}\n"));
+            out.push_str(&format!("### {name}\n\n{body}\n"));
             body.clear();
             previous = name;
         }
     }
-    all
+    out
 }
 
-fn alerts(rules: &str) -> Parts {
-    let runbooks = sections(rules, "##", |line| line.strip_prefix("- alert: "));
-    Parts::from([("runbooks".to_owned(), runbooks)])
+fn alert_parts(rules: &str) -> GeneratedParts {
+    let runbooks = render_sections(rules, "##", |line| line.strip_prefix("- alert: "));
+    GeneratedParts::from([("runbooks".to_owned(), runbooks)])
 }
 
-fn codes(source: &str) -> Parts {
+fn doctor_code_parts(source: &str) -> GeneratedParts {
     let (_, list) = source.split_once("const CODES").expect("the codes");
-    let findings = sections(list, "//", |line| {
+    let findings = render_sections(list, "//", |line| {
         line.strip_prefix('"')?.strip_suffix("\",")
     });
-    Parts::from([("findings".to_owned(), findings)])
+    GeneratedParts::from([("findings".to_owned(), findings)])
 }
 
 /// In `actions!`, a `//` comment begins a part, and the doc comment of an action is its row.
-fn actions(source: &str) -> Parts {
+fn audit_action_parts(source: &str) -> GeneratedParts {
     let (_, list) = source.split_once("\nactions! {\n").expect("the actions");
-    let mut parts = Parts::new();
+    let mut parts = GeneratedParts::new();
     let (mut part, mut meaning) = ("", String::new());
     for line in list.lines().take_while(|line| *line != "}").map(str::trim) {
         if let Some(text) = line.strip_prefix("///") {
@@ -116,28 +122,28 @@ fn actions(source: &str) -> Parts {
 
 /// The comment `// Log reference: PART/ROW | CAUSE | REMEDY` lists the next string of several words as a message. It may continue
 /// on further lines. Other messages join that row with `// Log reference: PART/ROW`.
-fn log_messages(repository: &Repository) -> Parts {
+fn log_message_parts(repository: &Repository) -> GeneratedParts {
     let mut rows: BTreeMap<String, (Vec<String>, String)> = BTreeMap::new();
     for file in repository.files(|f| f.path.ends_with(".rs") && f.is_production()) {
         for after in file.text.split("// Log reference:").skip(1) {
             let mut lines = after.lines();
             let first = lines.next().unwrap_or_default();
-            let more = lines.map_while(|line| line.trim().strip_prefix("//"));
-            let comment: String = std::iter::once(first).chain(more).collect();
+            let continuation = lines.map_while(|line| line.trim().strip_prefix("//"));
+            let comment: String = std::iter::once(first).chain(continuation).collect();
             let (row, cells) = comment.split_once(" | ").unwrap_or((&comment, ""));
-            let mut texts = literals(&after[first.len()..]).map(|(_, text)| text);
+            let mut texts = string_literals(&after[first.len()..]).map(|(_, text)| text);
             let message = texts
                 .find(|text| text.trim().contains(' '))
                 .expect("a message");
             let (messages, explanation) = rows.entry(row.trim().to_owned()).or_default();
-            let message = as_code(&message);
+            let message = format_as_code(&message);
             if !messages.contains(&message) {
                 messages.push(message);
             }
             explanation.push_str(cells);
         }
     }
-    let mut parts = Parts::new();
+    let mut parts = GeneratedParts::new();
     for (name, (messages, cells)) in rows {
         let is_explained = cells.matches(" | ").count() == 1;
         assert!(is_explained, "{name} needs one cause and one remedy");
@@ -149,7 +155,7 @@ fn log_messages(repository: &Repository) -> Parts {
 }
 
 /// A format string in code style, with an ellipsis for each value and for any further sentences.
-fn as_code(format: &str) -> String {
+fn format_as_code(format: &str) -> String {
     let pieces = format.split('{');
     let fixed = pieces.map(|piece| piece.split_once('}').map_or(piece, |(_, rest)| rest));
     let text = fixed.collect::<Vec<_>>().join("…");
@@ -163,7 +169,7 @@ fn as_code(format: &str) -> String {
     }
 }
 
-pub(crate) fn add_row(parts: &mut Parts, part: &str, head: &str, row: &str) {
+pub(crate) fn add_row(parts: &mut GeneratedParts, part: &str, head: &str, row: &str) {
     let rule = "---|".repeat(head.matches('|').count() - 1);
     let table = parts.entry(part.to_owned());
     let table = table.or_insert_with(|| format!("{head}\n|{rule}"));

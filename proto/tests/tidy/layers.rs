@@ -2,11 +2,11 @@
 
 use toml::{Table, Value};
 
-use crate::source::{File, Repository};
+use crate::source::{Repository, SourceFile};
 
 /// The crates below `node/`, from the bottom up. Each may name those above it in this list, `castor-proto` and
 /// `castor-replication`.
-const NODE: [&str; 29] = [
+const NODE_CRATES: [&str; 29] = [
     "castor-macros",
     "castor-url",
     "castor-util",
@@ -38,13 +38,13 @@ const NODE: [&str; 29] = [
     "castor-node",
 ];
 /// They do not see each other.
-const PROTOCOLS: [&str; 3] = ["castor-cas", "castor-oidc-provider", "castor-saml-idp"];
+const PROTOCOL_CRATES: [&str; 3] = ["castor-cas", "castor-oidc-provider", "castor-saml-idp"];
 
 /// What knows no other crate of the house besides the wire format and `SHARED`.
-const PURE: usize = 11;
+const LEAF_CRATE_COUNT: usize = 11;
 
 /// The crates that those may use.
-const SHARED: [&str; 5] = [
+const BASE_CRATES: [&str; 5] = [
     "castor-ldap-syntax",
     "castor-macros",
     "castor-signing",
@@ -56,7 +56,7 @@ const SHARED: [&str; 5] = [
 const LDAP_USERS: [&str; 3] = ["castor-authn", "castor-commands", "castor-node"];
 
 /// The other crates, and the crates of the house that they may name.
-const CRATES: [(&str, &[&str]); 9] = [
+const OTHER_CRATES: [(&str, &[&str]); 9] = [
     ("castor-proto", &[]),
     ("castor-engine", &["castor-proto"]),
     ("castor-replication", &["castor-engine", "castor-proto"]),
@@ -86,7 +86,7 @@ const CRATES: [(&str, &[&str]); 9] = [
 ];
 
 /// Libraries, and the crates that may name them.
-const OWNED: [(&str, &[&str]); 7] = [
+const RESTRICTED_DEPENDENCIES: [(&str, &[&str]); 7] = [
     ("castor-ldap", &LDAP_USERS),
     ("wincode", &["castor-proto"]),
     ("bincode", &["castor-proto"]),
@@ -137,37 +137,43 @@ const NOT_IN_ENGINE: [&str; 7] = [
 pub(crate) fn check(repository: &Repository) -> Vec<String> {
     let manifests = repository.files(|f| f.path.ends_with("/Cargo.toml"));
     assert!(manifests.len() >= 4, "fewer manifests than crates");
-    manifests.iter().flat_map(|file| manifest(file)).collect()
+    manifests
+        .iter()
+        .flat_map(|file| check_manifest(file))
+        .collect()
 }
 
 /// Whether this is the name of a crate in code.
 pub(crate) fn is_crate(name: &str) -> bool {
-    allowed(&name.replace('_', "-")).is_some()
+    allowed_dependencies(&name.replace('_', "-")).is_some()
 }
 
 /// The crates of the house that a crate may name.
-fn allowed(name: &str) -> Option<Vec<&'static str>> {
-    if let Some(place) = NODE.iter().position(|one| *one == name) {
-        let mut allowed = NODE[..place].to_vec();
-        if place < PURE {
-            allowed.retain(|one| SHARED.contains(one));
+fn allowed_dependencies(name: &str) -> Option<Vec<&'static str>> {
+    if let Some(index) = NODE_CRATES.iter().position(|candidate| *candidate == name) {
+        let mut allowed = NODE_CRATES[..index].to_vec();
+        if index < LEAF_CRATE_COUNT {
+            allowed.retain(|candidate| BASE_CRATES.contains(candidate));
         } else {
             allowed.push("castor-replication");
         }
-        if PROTOCOLS.contains(&name) {
-            allowed.retain(|one| !PROTOCOLS.contains(one));
+        if PROTOCOL_CRATES.contains(&name) {
+            allowed.retain(|candidate| !PROTOCOL_CRATES.contains(candidate));
         }
         allowed.push("castor-proto");
         return Some(allowed);
     }
     if name == "castor-node-fuzz" {
-        return allowed("castor-node").map(|others| [others, vec!["castor-node"]].concat());
+        return allowed_dependencies("castor-node")
+            .map(|others| [others, vec!["castor-node"]].concat());
     }
-    let (_, allowed) = CRATES.iter().find(|(one, _)| *one == name)?;
+    let (_, allowed) = OTHER_CRATES
+        .iter()
+        .find(|(candidate, _)| *candidate == name)?;
     Some(allowed.to_vec())
 }
 
-fn manifest(file: &File) -> Vec<String> {
+fn check_manifest(file: &SourceFile) -> Vec<String> {
     let table: Table = match file.text.parse() {
         Ok(table) => table,
         Err(error) => return vec![format!("{}: {error}", file.path)],
@@ -179,7 +185,7 @@ fn manifest(file: &File) -> Vec<String> {
     let Some(name) = name else {
         return vec![format!("{}: no package name", file.path)];
     };
-    let Some(allowed) = allowed(name) else {
+    let Some(allowed) = allowed_dependencies(name) else {
         return vec![format!(
             "{}: {name} has no place in proto/tests/tidy/layers.rs",
             file.path
@@ -187,28 +193,30 @@ fn manifest(file: &File) -> Vec<String> {
     };
     let mut findings = Vec::new();
     for (section, dependency, value) in dependencies(&table) {
-        let mut fault = |why: &str| {
-            findings.push(format!("{}: [{section}] {dependency}: {why}", file.path));
+        let mut report = |reason: &str| {
+            findings.push(format!("{}: [{section}] {dependency}: {reason}", file.path));
         };
         let shipped = section == "dependencies";
         if dependency.starts_with("castor-") && !allowed.contains(&dependency) {
-            fault("this layer may not see it");
+            report("this layer may not see it");
         }
-        let owners = OWNED.iter().find(|(owned, _)| *owned == dependency);
+        let owners = RESTRICTED_DEPENDENCIES
+            .iter()
+            .find(|(owned, _)| *owned == dependency);
         if owners.is_some_and(|(_, owners)| !owners.contains(&name)) {
-            fault("other crates own it");
+            report("other crates own it");
         }
         if dependency == "bincode" && shipped {
-            fault("an oracle for tests, not to be shipped");
+            report("an oracle for tests, not to be shipped");
         }
         if name == "castor-proto" && shipped && NOT_IN_PROTO.contains(&dependency) {
-            fault("the wire format has no runtime, clock or chance of its own");
+            report("the wire format has no runtime, clock or chance of its own");
         }
         if name == "castor-engine" && shipped && NOT_IN_ENGINE.contains(&dependency) {
-            fault("the engine has no network, clock or chance of its own");
+            report("the engine has no network, clock or chance of its own");
         }
         if value.get("workspace").and_then(Value::as_bool) != Some(true) {
-            fault("take the version from [workspace.dependencies]");
+            report("take the version from [workspace.dependencies]");
         }
     }
     findings
@@ -216,36 +224,36 @@ fn manifest(file: &File) -> Vec<String> {
 
 fn dependencies(table: &Table) -> Vec<(&'static str, &str, &Value)> {
     let sections = ["dependencies", "dev-dependencies", "build-dependencies"];
-    let mut found = Vec::new();
+    let mut dependencies = Vec::new();
     for section in sections {
         let entries = table.get(section).and_then(Value::as_table);
         for (name, value) in entries.into_iter().flatten() {
-            found.push((section, name.as_str(), value));
+            dependencies.push((section, name.as_str(), value));
         }
     }
-    found
+    dependencies
 }
 
 #[test]
-fn a_manifest_that_breaks_the_layers_is_refused() {
+fn layer_violations_are_reported() {
     let text = "[package]\nname = \"castor-proto\"\n[dependencies]\ncastor-node.workspace = true\n\
                 tokio.workspace = true\nquinn = \"1\"\nbincode.workspace = true\n";
-    let file = File {
+    let file = SourceFile {
         path: "proto/Cargo.toml".to_owned(),
         text: text.to_owned(),
     };
-    let findings = manifest(&file);
+    let findings = check_manifest(&file);
     assert_eq!(findings.len(), 6, "{findings:#?}");
 }
 
 #[test]
-fn planted_defects_stay_out_of_what_serves() {
+fn server_cannot_depend_on_mutants() {
     let text = "[package]\nname = \"castor-node\"\n[dependencies]\ncastor-mutants.workspace = true\n\
                 castor-sim.workspace = true\n";
-    let file = File {
+    let file = SourceFile {
         path: "node/Cargo.toml".to_owned(),
         text: text.to_owned(),
     };
-    let findings = manifest(&file);
+    let findings = check_manifest(&file);
     assert_eq!(findings.len(), 2, "{findings:#?}");
 }

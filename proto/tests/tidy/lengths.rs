@@ -1,42 +1,42 @@
 //! Lengths: a file is one subject, a function fits a screen.
 
-use crate::source::{Hide, Repository, blank, line_of, words};
+use crate::source::{BlankMode, Repository, blank, line_of, words};
 
 /// Production lines of a file: above the first a hint is printed, above the second the test fails.
-const FILE_LINES_SOFT: usize = 400;
-const FILE_LINES_HARD: usize = 700;
+const WARN_FILE_LINES: usize = 400;
+const MAX_FILE_LINES: usize = 700;
 /// Lines of a file that holds tests only.
-const TEST_FILE_LINES: usize = 1_000;
+const MAX_TEST_FILE_LINES: usize = 1_000;
 /// Lines between a function's braces.
-const FUNCTION_LINES: usize = 70;
-const TEST_FUNCTION_LINES: usize = 120;
+const MAX_FUNCTION_LINES: usize = 70;
+const MAX_TEST_FUNCTION_LINES: usize = 120;
 
 pub(crate) fn check(repository: &Repository) -> Vec<String> {
     let mut findings = Vec::new();
     let mut functions_seen = 0;
-    for file in repository.rust() {
+    for file in repository.rust_files() {
         let production = file.is_production();
         let lines = file.production_text().lines().count();
         let limit = if production {
-            FILE_LINES_HARD
+            MAX_FILE_LINES
         } else {
-            TEST_FILE_LINES
+            MAX_TEST_FILE_LINES
         };
         if lines > limit {
             findings.push(format!("{}: {lines} lines, at most {limit}", file.path));
-        } else if production && lines > FILE_LINES_SOFT {
+        } else if production && lines > WARN_FILE_LINES {
             eprintln!(
                 "{}: {lines} lines; would two subjects be clearer?",
                 file.path
             );
         }
         let tests_from = if production { lines } else { 0 };
-        for (name, line, length) in functions(&file.text) {
+        for (name, line, length) in measure_functions(&file.text) {
             functions_seen += 1;
             let limit = if line <= tests_from {
-                FUNCTION_LINES
+                MAX_FUNCTION_LINES
             } else {
-                TEST_FUNCTION_LINES
+                MAX_TEST_FUNCTION_LINES
             };
             if length > limit {
                 findings.push(format!(
@@ -51,43 +51,43 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
 }
 
 /// Name, first line and body length of each function with a body.
-fn functions(source: &str) -> Vec<(String, usize, usize)> {
-    let code = blank(source, Hide::CommentsAndStrings);
-    let mut found = Vec::new();
+fn measure_functions(source: &str) -> Vec<(String, usize, usize)> {
+    let code = blank(source, BlankMode::CommentsAndStrings);
+    let mut functions = Vec::new();
     let mut after_fn = false;
     for (offset, word) in words(&code) {
         if after_fn
             && !word.starts_with(|c: char| c.is_ascii_digit())
-            && let Some((open, close)) = body(&code, offset + word.len())
+            && let Some((open, close)) = find_body(&code, offset + word.len())
         {
             let length = code[open..close].matches('\n').count().saturating_sub(1);
-            found.push((word.to_owned(), line_of(&code, offset), length));
+            functions.push((word.to_owned(), line_of(&code, offset), length));
         }
         // A function pointer type, `fn(u8)`, has no name after it.
-        let named = code[offset + word.len()..].starts_with(char::is_whitespace);
-        after_fn = word == "fn" && named;
+        let has_name = code[offset + word.len()..].starts_with(char::is_whitespace);
+        after_fn = word == "fn" && has_name;
     }
-    found
+    functions
 }
 
 /// The offsets of a function's braces, given the end of its name.
-fn body(code: &str, from: usize) -> Option<(usize, usize)> {
+fn find_body(code: &str, name_end: usize) -> Option<(usize, usize)> {
     let mut nesting = 0i32;
     let mut open = None;
-    for (at, byte) in code.bytes().enumerate().skip(from) {
+    for (offset, byte) in code.bytes().enumerate().skip(name_end) {
         match (byte, open) {
             (b'(' | b'[', None) => nesting += 1,
             (b')' | b']', None) => nesting -= 1,
             (b';', None) if nesting == 0 => return None,
             (b'{', None) if nesting == 0 => {
-                open = Some(at);
+                open = Some(offset);
                 nesting = 1;
             }
             (b'{', Some(_)) => nesting += 1,
             (b'}', Some(start)) => {
                 nesting -= 1;
                 if nesting == 0 {
-                    return Some((start, at));
+                    return Some((start, offset));
                 }
             }
             _ => {}
@@ -99,7 +99,7 @@ fn body(code: &str, from: usize) -> Option<(usize, usize)> {
 #[test]
 fn function_bodies_are_measured_between_their_braces() {
     let source = "trait T { fn none(&self) -> [u8; 3]; }\nfn one(f: fn(u8)) -> u8 {\n    {1}\n}\n";
-    assert_eq!(functions(source), [("one".to_owned(), 2, 1)]);
+    assert_eq!(measure_functions(source), [("one".to_owned(), 2, 1)]);
     let long = format!("fn long() {{\n{}}}\n", "    call();\n".repeat(71));
-    assert_eq!(functions(&long), [("long".to_owned(), 1, 71)]);
+    assert_eq!(measure_functions(&long), [("long".to_owned(), 1, 71)]);
 }

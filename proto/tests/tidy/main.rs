@@ -11,14 +11,14 @@
     reason = "a test fails by panicking"
 )]
 
-mod circles;
+mod cycles;
 mod docs;
 mod generated;
 mod layers;
 mod lengths;
 mod metrics;
+mod module_layers;
 mod modules;
-mod rooms;
 mod source;
 mod users;
 mod words;
@@ -26,7 +26,7 @@ mod words;
 use source::Repository;
 
 /// Fails with one finding per line.
-fn judge(rule: &str, findings: &[String]) {
+fn assert_no_findings(rule: &str, findings: &[String]) {
     assert!(
         findings.is_empty(),
         "{rule}: {} findings\n{}",
@@ -38,76 +38,76 @@ fn judge(rule: &str, findings: &[String]) {
 #[test]
 fn files_and_functions_stay_short() {
     let repository = Repository::open();
-    judge("length", &lengths::check(&repository));
+    assert_no_findings("length", &lengths::check(&repository));
 }
 
 #[test]
-fn every_file_says_what_it_is_for() {
+fn every_file_has_a_module_doc() {
     let repository = Repository::open();
-    judge("header", &modules::headers(&repository));
+    assert_no_findings("header", &modules::check_headers(&repository));
 }
 
 #[test]
 fn every_file_is_a_module_of_its_crate() {
     let repository = Repository::open();
-    judge("modules", &modules::reachable(&repository));
+    assert_no_findings("modules", &modules::check_reachable(&repository));
 }
 
 #[test]
 fn crates_depend_only_downwards() {
     let repository = Repository::open();
-    judge("layers", &layers::check(&repository));
+    assert_no_findings("layers", &layers::check(&repository));
 }
 
 #[test]
 fn only_sources_and_codecs_create_users() {
-    judge("users", &users::check(&Repository::open()));
+    assert_no_findings("users", &users::check(&Repository::open()));
 }
 
 #[test]
-fn modules_import_each_other_in_one_direction() {
+fn module_imports_have_no_cycles() {
     let repository = Repository::open();
-    judge("circles", &circles::check(&repository));
+    assert_no_findings("circles", &cycles::check(&repository));
 }
 
 #[test]
-fn rooms_of_the_node_import_only_downwards() {
+fn modules_import_only_lower_layers() {
     let repository = Repository::open();
-    judge("rooms", &rooms::check(&repository));
+    assert_no_findings("rooms", &module_layers::check(&repository));
 }
 
 #[test]
-fn nothing_unfinished_or_of_one_machine_is_kept() {
+fn no_unfinished_markers_or_local_paths() {
     let repository = Repository::open();
-    judge("words", &words::check(&repository));
+    assert_no_findings("words", &words::check(&repository));
 }
 
 #[test]
-fn alerts_and_dashboard_name_what_exists() {
+fn alerts_and_dashboard_use_existing_metrics() {
     let repository = Repository::open();
-    judge("monitoring", &docs::monitoring(&repository));
+    assert_no_findings("monitoring", &docs::check_monitoring(&repository));
 }
 
 #[test]
-fn links_in_the_documents_lead_somewhere() {
+fn doc_links_resolve() {
     let repository = Repository::open();
-    judge("links", &docs::links(&repository));
+    assert_no_findings("links", &docs::check_links(&repository));
 }
 
 #[test]
-fn every_page_of_the_documents_is_linked() {
+fn every_doc_page_is_linked() {
     let repository = Repository::open();
-    judge("orphan pages", &docs::orphans(&repository));
+    assert_no_findings("orphan pages", &docs::check_orphans(&repository));
 }
 
 #[test]
-fn decisions_say_what_was_rejected() {
+fn decision_records_are_complete() {
     let repository = Repository::open();
-    judge("decisions", &docs::decisions(&repository));
+    assert_no_findings("decisions", &docs::check_decisions(&repository));
 }
 
 #[test]
-fn generated_lists_of_the_reference_are_current() {
+fn generated_reference_lists_are_current() {
     let repository = Repository::open();
-    judge("generated lists", &generated::check(&repository));
+    assert_no_findings("generated lists", &generated::check(&repository));
 }

@@ -4,28 +4,30 @@
 
 use std::collections::BTreeMap;
 
-use crate::generated::{Parts, add_row};
+use crate::generated::{GeneratedParts, add_row};
 use crate::layers::is_crate;
-use crate::source::{Hide, Repository, blank, literals};
+use crate::source::{BlankMode, Repository, blank, string_literals};
 
 /// The row of each metric in the reference, by name.
-pub(crate) fn declared(repository: &Repository) -> BTreeMap<String, String> {
+pub(crate) fn find_declared(repository: &Repository) -> BTreeMap<String, String> {
     let mut rows = BTreeMap::new();
-    for file in repository.rust() {
+    for file in repository.rust_files() {
         let exposes = file.path.starts_with("node/") || file.path.starts_with("replication/src");
         if !exposes || !file.is_production() {
             continue;
         }
-        let code = blank(file.production_text(), Hide::Comments);
-        let mut all = literals(&code);
-        while let Some((at, name)) = all.next() {
+        let code = blank(file.production_text(), BlankMode::Comments);
+        let mut strings = string_literals(&code);
+        while let Some((position, name)) = strings.next() {
             if !name.starts_with("castor_") || !name.chars().all(is_word) || is_crate(&name) {
                 continue;
             }
-            let help = all.next().filter(|(help, _)| help.start - at.end < 40);
-            let (help_at, help) =
+            let help = strings
+                .next()
+                .filter(|(help, _)| help.start - position.end < 40);
+            let (help_position, help) =
                 help.unwrap_or_else(|| panic!("{}: no help text follows {name}", file.path));
-            let before = code[..at.start].trim_end().trim_end_matches('(');
+            let before = code[..position.start].trim_end().trim_end_matches('(');
             let callee = before.rsplit(|c| !is_word(c) && c != ':').next();
             let callee = callee.unwrap_or_default();
             let kind = if name.ends_with("_total") {
@@ -35,7 +37,8 @@ pub(crate) fn declared(repository: &Repository) -> BTreeMap<String, String> {
             } else {
                 "gauge"
             };
-            let labels = labels(before, callee, &code[help_at.end..]).unwrap_or_default();
+            let labels =
+                find_labels(before, callee, &code[help_position.end..]).unwrap_or_default();
             let row = format!("| `{name}{labels}` | {kind} | {help} |");
             rows.insert(name, row);
         }
@@ -44,9 +47,9 @@ pub(crate) fn declared(repository: &Repository) -> BTreeMap<String, String> {
 }
 
 /// The name of a part is a list of prefixes. A metric goes to the part with its longest prefix.
-pub(crate) fn tables(repository: &Repository, names: &[&str]) -> Parts {
-    let mut parts = Parts::new();
-    for (name, row) in declared(repository) {
+pub(crate) fn render_tables(repository: &Repository, names: &[&str]) -> GeneratedParts {
+    let mut parts = GeneratedParts::new();
+    for (name, row) in find_declared(repository) {
         let prefixes = names
             .iter()
             .flat_map(|part| part.split_whitespace().map(move |prefix| (prefix, *part)));
@@ -59,7 +62,7 @@ pub(crate) fn tables(repository: &Repository, names: &[&str]) -> Parts {
 }
 
 /// The labels in braces. They follow the help text or its `Opts`, or stand in the local function that is called.
-fn labels(before: &str, callee: &str, after: &str) -> Option<String> {
+fn find_labels(before: &str, callee: &str, after: &str) -> Option<String> {
     fn first_list(code: &str) -> Option<&str> {
         code.split_once("&[")?.1.split(']').next()
     }
@@ -70,11 +73,11 @@ fn labels(before: &str, callee: &str, after: &str) -> Option<String> {
         first_list(next)?
     } else {
         let starts = [format!("fn {callee}("), format!("let {callee} = |")];
-        let at = starts.iter().find_map(|start| before.rfind(start))?;
-        let indent = before[..at].rsplit('\n').next()?;
-        first_list(before[at..].split(&format!("\n{indent}}}")).next()?)?
+        let position = starts.iter().find_map(|start| before.rfind(start))?;
+        let indent = before[..position].rsplit('\n').next()?;
+        first_list(before[position..].split(&format!("\n{indent}}}")).next()?)?
     };
-    let names: Vec<String> = literals(list).map(|(_, name)| name).collect();
+    let names: Vec<String> = string_literals(list).map(|(_, name)| name).collect();
     (!names.is_empty()).then(|| format!("{{{}}}", names.join(",")))
 }
 

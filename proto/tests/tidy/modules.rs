@@ -2,47 +2,44 @@
 
 use std::collections::BTreeSet;
 
-use crate::source::{File, Hide, Repository, blank, line_of, words};
+use crate::source::{BlankMode, Repository, SourceFile, blank, line_of, words};
 
-pub(crate) fn headers(repository: &Repository) -> Vec<String> {
-    let missing = |file: &&&File| !file.text.starts_with("//! ");
-    let rust = repository.rust();
-    let name = |file: &&File| format!("{}:1: starts without a `//!` purpose", file.path);
+pub(crate) fn check_headers(repository: &Repository) -> Vec<String> {
+    let missing = |file: &&&SourceFile| !file.text.starts_with("//! ");
+    let rust = repository.rust_files();
+    let name = |file: &&SourceFile| format!("{}:1: starts without a `//!` purpose", file.path);
     rust.iter().filter(missing).map(name).collect()
 }
 
-pub(crate) fn reachable(repository: &Repository) -> Vec<String> {
+pub(crate) fn check_reachable(repository: &Repository) -> Vec<String> {
     let mut findings = Vec::new();
     let mut reached = BTreeSet::new();
-    let mut waiting: Vec<String> = repository
-        .rust()
+    let mut queue: Vec<String> = repository
+        .rust_files()
         .iter()
-        .filter(|f| is_root(f))
+        .filter(|f| is_crate_root(f))
         .map(|f| f.path.clone())
         .collect();
-    assert!(
-        waiting.len() >= 4,
-        "fewer crate roots than crates: {waiting:?}"
-    );
-    while let Some(path) = waiting.pop() {
+    assert!(queue.len() >= 4, "fewer crate roots than crates: {queue:?}");
+    while let Some(path) = queue.pop() {
         let Some(file) = repository.get(&path) else {
             continue;
         };
         if !reached.insert(path.clone()) {
             continue;
         }
-        for (name, line, elsewhere) in declared(&file.text) {
-            let located = match elsewhere {
-                Some(to) => relative(&path, &to),
-                None => locate(repository, file, &name),
+        for (name, line, explicit_path) in mod_declarations(&file.text) {
+            let located = match explicit_path {
+                Some(to) => resolve_relative(&path, &to),
+                None => locate_module(repository, file, &name),
             };
             match located {
-                Ok(child) => waiting.push(child),
-                Err(why) => findings.push(format!("{path}:{line}: mod {name}: {why}")),
+                Ok(child) => queue.push(child),
+                Err(reason) => findings.push(format!("{path}:{line}: mod {name}: {reason}")),
             }
         }
     }
-    for file in repository.rust() {
+    for file in repository.rust_files() {
         if !reached.contains(&file.path) {
             findings.push(format!("{}: no `mod` leads to this file", file.path));
         }
@@ -51,7 +48,7 @@ pub(crate) fn reachable(repository: &Repository) -> Vec<String> {
 }
 
 /// Whether cargo itself finds the file.
-fn is_root(file: &File) -> bool {
+fn is_crate_root(file: &SourceFile) -> bool {
     let parts: Vec<&str> = file.path.split('/').collect();
     let tail = |n: usize| parts.len().checked_sub(n).map(|i| parts[i]);
     let last = tail(1).unwrap_or_default();
@@ -65,9 +62,9 @@ fn is_root(file: &File) -> bool {
 }
 
 /// The `mod name;` lines of a file, each with the place that a `#[path = "…"]` above it names.
-fn declared(source: &str) -> Vec<(String, usize, Option<String>)> {
-    let code = blank(source, Hide::CommentsAndStrings);
-    let mut found = Vec::new();
+fn mod_declarations(source: &str) -> Vec<(String, usize, Option<String>)> {
+    let code = blank(source, BlankMode::CommentsAndStrings);
+    let mut declarations = Vec::new();
     let mut after_mod = false;
     for (offset, word) in words(&code) {
         if after_mod && code[offset + word.len()..].trim_start().starts_with(';') {
@@ -78,15 +75,15 @@ fn declared(source: &str) -> Vec<(String, usize, Option<String>)> {
                 .unwrap_or_default();
             let path = above.strip_prefix("#[path = \"");
             let path = path.and_then(|rest| rest.strip_suffix("\"]"));
-            found.push((word.to_owned(), line, path.map(str::to_owned)));
+            declarations.push((word.to_owned(), line, path.map(str::to_owned)));
         }
         after_mod = word == "mod";
     }
-    found
+    declarations
 }
 
 /// The file that a `#[path]` in the file at `from` means.
-fn relative(from: &str, to: &str) -> Result<String, String> {
+fn resolve_relative(from: &str, to: &str) -> Result<String, String> {
     let mut parts: Vec<&str> = from.split('/').collect();
     parts.pop();
     for part in to.split('/') {
@@ -99,11 +96,11 @@ fn relative(from: &str, to: &str) -> Result<String, String> {
 }
 
 /// The file a `mod name;` stands for, in the one form of the house.
-fn locate(repository: &Repository, file: &File, name: &str) -> Result<String, String> {
+fn locate_module(repository: &Repository, file: &SourceFile, name: &str) -> Result<String, String> {
     let (folder, last) = file.path.rsplit_once('/').unwrap_or(("", &file.path));
     let stem = last.trim_end_matches(".rs");
-    let is_room = is_root(file) || last == "mod.rs";
-    if !is_room {
+    let owns_directory = is_crate_root(file) || last == "mod.rs";
+    if !owns_directory {
         let tests = format!("{folder}/{stem}/{name}.rs");
         return if name == "tests" && repository.get(&tests).is_some() {
             Ok(tests)
@@ -114,12 +111,12 @@ fn locate(repository: &Repository, file: &File, name: &str) -> Result<String, St
         };
     }
     let leaf = format!("{folder}/{name}.rs");
-    let room = format!("{folder}/{name}/mod.rs");
-    match (repository.get(&leaf), repository.get(&room)) {
+    let directory = format!("{folder}/{name}/mod.rs");
+    match (repository.get(&leaf), repository.get(&directory)) {
         (Some(_), None) => Ok(leaf),
-        (None, Some(_)) => Ok(room),
+        (None, Some(_)) => Ok(directory),
         (Some(_), Some(_)) => Err("both forms are there".to_owned()),
-        (None, None) => Err(format!("neither {leaf} nor {room} is there")),
+        (None, None) => Err(format!("neither {leaf} nor {directory} is there")),
     }
 }
 
@@ -127,15 +124,15 @@ fn locate(repository: &Repository, file: &File, name: &str) -> Result<String, St
 fn module_declarations_are_found_in_code_only() {
     let source = "// mod gone;\npub(crate) mod a;\n#[cfg(test)]\nmod tests;\nmod inline { }\n\
                   #[path = \"../b/c.rs\"]\nmod c;\n";
-    let elsewhere = Some("../b/c.rs".to_owned());
+    let explicit_path = Some("../b/c.rs".to_owned());
     assert_eq!(
-        declared(source),
+        mod_declarations(source),
         [
             ("a".to_owned(), 2, None),
             ("tests".to_owned(), 4, None),
-            ("c".to_owned(), 7, elsewhere)
+            ("c".to_owned(), 7, explicit_path)
         ]
     );
-    let meant = relative("x/fuzz/src/lib.rs", "../../tests/mod.rs");
-    assert_eq!(meant.as_deref(), Ok("x/tests/mod.rs"));
+    let resolved = resolve_relative("x/fuzz/src/lib.rs", "../../tests/mod.rs");
+    assert_eq!(resolved.as_deref(), Ok("x/tests/mod.rs"));
 }

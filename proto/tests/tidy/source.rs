@@ -7,13 +7,13 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// One text file of the repository.
-pub(crate) struct File {
+pub(crate) struct SourceFile {
     /// Path from the root, with forward slashes.
     pub(crate) path: String,
     pub(crate) text: String,
 }
 
-impl File {
+impl SourceFile {
     /// Whether it is compiled into a program, rather than a test, bench or example.
     pub(crate) fn is_production(&self) -> bool {
         let test_file = self.path.ends_with("/tests.rs");
@@ -23,7 +23,10 @@ impl File {
     /// The lines above the unit tests.
     pub(crate) fn production_text(&self) -> &str {
         let tests = ["\n#[cfg(test)]", "\n#[cfg(all(test,"];
-        let end = tests.iter().filter_map(|mark| self.text.find(mark)).min();
+        let end = tests
+            .iter()
+            .filter_map(|marker| self.text.find(marker))
+            .min();
         end.map_or(&self.text, |end| &self.text[..=end])
     }
 }
@@ -31,11 +34,11 @@ impl File {
 /// All text files of the working tree, without build output.
 pub(crate) struct Repository {
     root: PathBuf,
-    files: Vec<File>,
+    files: Vec<SourceFile>,
 }
 
 const SKIPPED_DIRECTORIES: [&str; 4] = ["target", ".git", "castor-demo", "node_modules"];
-const TEXT: [&str; 14] = [
+const TEXT_EXTENSIONS: [&str; 14] = [
     "rs", "md", "toml", "yml", "yaml", "html", "css", "conf", "cfg", "py", "json", "txt", "svg",
     "j2",
 ];
@@ -58,19 +61,19 @@ impl Repository {
     }
 
     /// Every file whose path satisfies `wanted`; panics when there is none.
-    pub(crate) fn files(&self, wanted: impl Fn(&File) -> bool) -> Vec<&File> {
-        let found: Vec<&File> = self.files.iter().filter(|f| wanted(f)).collect();
-        assert!(!found.is_empty(), "this check found no file to look at");
-        found
+    pub(crate) fn files(&self, predicate: impl Fn(&SourceFile) -> bool) -> Vec<&SourceFile> {
+        let matching: Vec<&SourceFile> = self.files.iter().filter(|f| predicate(f)).collect();
+        assert!(!matching.is_empty(), "this check found no file to look at");
+        matching
     }
 
     /// Every Rust file.
-    pub(crate) fn rust(&self) -> Vec<&File> {
+    pub(crate) fn rust_files(&self) -> Vec<&SourceFile> {
         self.files(|f| f.path.ends_with(".rs"))
     }
 
     /// The file at exactly this path.
-    pub(crate) fn get(&self, path: &str) -> Option<&File> {
+    pub(crate) fn get(&self, path: &str) -> Option<&SourceFile> {
         self.files.iter().find(|f| f.path == path)
     }
 
@@ -84,7 +87,7 @@ impl Repository {
     }
 }
 
-fn walk(root: &Path, directory: &Path, files: &mut Vec<File>) {
+fn walk(root: &Path, directory: &Path, files: &mut Vec<SourceFile>) {
     let entries = fs::read_dir(directory).expect("a readable directory");
     for entry in entries {
         let path = entry.expect("a readable directory entry").path();
@@ -106,13 +109,13 @@ fn walk(root: &Path, directory: &Path, files: &mut Vec<File>) {
             .into_owned();
         let folder = directory.file_name().unwrap_or_default();
         let script = folder == ".ci" || name == "Makefile";
-        if !script && !TEXT.contains(&extension.as_str()) {
+        if !script && !TEXT_EXTENSIONS.contains(&extension.as_str()) {
             continue;
         }
         let relative = path.strip_prefix(root).expect("a path below the root");
         let path_text = relative.to_string_lossy().replace('\\', "/");
         match fs::read_to_string(&path) {
-            Ok(text) => files.push(File {
+            Ok(text) => files.push(SourceFile {
                 path: path_text,
                 text,
             }),
@@ -123,41 +126,41 @@ fn walk(root: &Path, directory: &Path, files: &mut Vec<File>) {
 
 /// What `blank` hides.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Hide {
+pub(crate) enum BlankMode {
     Comments,
     CommentsAndStrings,
 }
 
 /// The source with comments (and strings) replaced by spaces, line for line.
-pub(crate) fn blank(source: &str, hide: Hide) -> String {
+pub(crate) fn blank(source: &str, mode: BlankMode) -> String {
     let bytes = source.as_bytes();
     let mut out = bytes.to_vec();
-    let mut at = 0;
-    while at < bytes.len() {
-        let (end, hidden) = token(bytes, at, hide);
+    let mut offset = 0;
+    while offset < bytes.len() {
+        let (end, hidden) = scan_token(bytes, offset, mode);
         if hidden {
-            for byte in &mut out[at..end] {
+            for byte in &mut out[offset..end] {
                 if *byte != b'\n' {
                     *byte = b' ';
                 }
             }
         }
-        at = end;
+        offset = end;
     }
     String::from_utf8(out).expect("whole characters are blanked or kept")
 }
 
 /// The ordinary string literals of the source: the place of each, and its text with continued lines joined.
-pub(crate) fn literals(source: &str) -> impl Iterator<Item = (Range<usize>, String)> {
-    let mut at = 0;
+pub(crate) fn string_literals(source: &str) -> impl Iterator<Item = (Range<usize>, String)> {
+    let mut offset = 0;
     std::iter::from_fn(move || {
-        while at < source.len() {
-            let start = at;
-            at = token(source.as_bytes(), start, Hide::Comments).0;
+        while offset < source.len() {
+            let start = offset;
+            offset = scan_token(source.as_bytes(), start, BlankMode::Comments).0;
             if source.as_bytes()[start] == b'"' {
-                let lines = source[start + 1..at - 1].split("\\\n");
+                let lines = source[start + 1..offset - 1].split("\\\n");
                 let text: String = lines.map(str::trim_start).collect();
-                return Some((start..at, text.replace("\\\"", "\"")));
+                return Some((start..offset, text.replace("\\\"", "\"")));
             }
         }
         None
@@ -165,27 +168,27 @@ pub(crate) fn literals(source: &str) -> impl Iterator<Item = (Range<usize>, Stri
 }
 
 /// The end of the token that starts at `at`, and whether it is to be hidden.
-fn token(bytes: &[u8], at: usize, hide: Hide) -> (usize, bool) {
-    let rest = &bytes[at..];
+fn scan_token(bytes: &[u8], offset: usize, mode: BlankMode) -> (usize, bool) {
+    let rest = &bytes[offset..];
     if rest.starts_with(b"//") {
         let end = rest.iter().position(|b| *b == b'\n').unwrap_or(rest.len());
-        return (at + end, true);
+        return (offset + end, true);
     }
     if rest.starts_with(b"/*") {
-        return (block_comment_end(bytes, at), true);
+        return (block_comment_end(bytes, offset), true);
     }
-    let strings = hide == Hide::CommentsAndStrings;
-    let in_word = at > 0 && is_word(bytes[at - 1]);
-    if !in_word && let Some(end) = raw_string_end(bytes, at) {
+    let strings = mode == BlankMode::CommentsAndStrings;
+    let in_word = offset > 0 && is_word(bytes[offset - 1]);
+    if !in_word && let Some(end) = raw_string_end(bytes, offset) {
         return (end, strings);
     }
     match rest[0] {
-        b'"' => (string_end(bytes, at), strings),
-        b'\'' => match char_end(bytes, at) {
+        b'"' => (string_end(bytes, offset), strings),
+        b'\'' => match char_end(bytes, offset) {
             Some(end) => (end, strings),
-            None => (at + 1, false),
+            None => (offset + 1, false),
         },
-        _ => (at + 1, false),
+        _ => (offset + 1, false),
     }
 }
 
@@ -195,52 +198,52 @@ fn is_word(byte: u8) -> bool {
 
 fn block_comment_end(bytes: &[u8], start: usize) -> usize {
     let mut depth = 0usize;
-    let mut at = start;
-    while at < bytes.len() {
-        if bytes[at..].starts_with(b"/*") {
+    let mut offset = start;
+    while offset < bytes.len() {
+        if bytes[offset..].starts_with(b"/*") {
             depth += 1;
-            at += 2;
-        } else if bytes[at..].starts_with(b"*/") {
+            offset += 2;
+        } else if bytes[offset..].starts_with(b"*/") {
             depth -= 1;
-            at += 2;
+            offset += 2;
             if depth == 0 {
-                return at;
+                return offset;
             }
         } else {
-            at += 1;
+            offset += 1;
         }
     }
     bytes.len()
 }
 
 fn raw_string_end(bytes: &[u8], start: usize) -> Option<usize> {
-    let mut at = start;
-    if matches!(bytes.get(at), Some(b'b' | b'c')) {
-        at += 1;
+    let mut offset = start;
+    if matches!(bytes.get(offset), Some(b'b' | b'c')) {
+        offset += 1;
     }
-    if bytes.get(at) != Some(&b'r') {
+    if bytes.get(offset) != Some(&b'r') {
         return None;
     }
-    at += 1;
-    let hashes = bytes[at..].iter().take_while(|b| **b == b'#').count();
-    at += hashes;
-    if bytes.get(at) != Some(&b'"') {
+    offset += 1;
+    let hashes = bytes[offset..].iter().take_while(|b| **b == b'#').count();
+    offset += hashes;
+    if bytes.get(offset) != Some(&b'"') {
         return None;
     }
     let mut closing = vec![b'"'];
     closing.resize(hashes + 1, b'#');
-    let body = &bytes[at + 1..];
+    let body = &bytes[offset + 1..];
     let length = body.windows(closing.len()).position(|w| w == closing)?;
-    Some(at + 1 + length + closing.len())
+    Some(offset + 1 + length + closing.len())
 }
 
 fn string_end(bytes: &[u8], start: usize) -> usize {
-    let mut at = start + 1;
-    while at < bytes.len() {
-        match bytes[at] {
-            b'\\' => at += 2,
-            b'"' => return at + 1,
-            _ => at += 1,
+    let mut offset = start + 1;
+    while offset < bytes.len() {
+        match bytes[offset] {
+            b'\\' => offset += 2,
+            b'"' => return offset + 1,
+            _ => offset += 1,
         }
     }
     bytes.len()
@@ -265,26 +268,26 @@ pub(crate) fn line_of(text: &str, offset: usize) -> usize {
 /// The words (identifiers and keywords) of blanked source, with their offsets.
 pub(crate) fn words(code: &str) -> impl Iterator<Item = (usize, &str)> {
     let bytes = code.as_bytes();
-    let mut at = 0;
+    let mut offset = 0;
     std::iter::from_fn(move || {
-        while at < bytes.len() && !is_word(bytes[at]) {
-            at += 1;
+        while offset < bytes.len() && !is_word(bytes[offset]) {
+            offset += 1;
         }
-        let start = at;
-        while at < bytes.len() && is_word(bytes[at]) {
-            at += 1;
+        let start = offset;
+        while offset < bytes.len() && is_word(bytes[offset]) {
+            offset += 1;
         }
-        (start < at).then(|| (start, &code[start..at]))
+        (start < offset).then(|| (start, &code[start..offset]))
     })
 }
 
 #[test]
-fn blanking_hides_what_looks_like_code() {
+fn blanking_removes_braces_in_comments_and_literals() {
     let source = "a /* { /* { */ */ \"}\\\"{\" r#\"{\"# '{' b'\\'' 'x: &'a str // {\nfn b() {}";
-    let code = blank(source, Hide::CommentsAndStrings);
+    let code = blank(source, BlankMode::CommentsAndStrings);
     assert_eq!(code.matches('{').count(), 1, "{code}");
     assert_eq!(code.lines().count(), 2);
-    assert!(blank(source, Hide::Comments).contains("r#\"{\"#"));
+    assert!(blank(source, BlankMode::Comments).contains("r#\"{\"#"));
     assert_eq!(
         words("mod a;").map(|(_, w)| w).collect::<Vec<_>>(),
         ["mod", "a"]

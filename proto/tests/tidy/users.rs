@@ -1,6 +1,6 @@
 //! Only account sources and the readers of stored data turn text into a user. Rust's visibility cannot say that across crates.
 
-use crate::source::{File, Repository};
+use crate::source::{Repository, SourceFile};
 
 /// Each item, and the files below `node` that may use it besides those of `castor-user`.
 const RESTRICTED: [(&str, &[&str]); 4] = [
@@ -17,10 +17,10 @@ const RESTRICTED: [(&str, &[&str]); 4] = [
         &[
             "commands/src/accounts/upstream.rs",
             "operators/src/admin/consents.rs",
-            "operators/src/admin/owners.rs",
-            "src/app/leavers.rs",
-            "sso/src/factors/namesakes.rs",
-            "sso/src/factors/owners.rs",
+            "operators/src/admin/ownership.rs",
+            "src/app/deprovisioning.rs",
+            "sso/src/factors/name_conflicts.rs",
+            "sso/src/factors/ownership.rs",
         ],
     ),
     (
@@ -34,23 +34,24 @@ const RESTRICTED: [(&str, &[&str]); 4] = [
         ],
     ),
     // For passwords.
-    ("unicode_normalization", &["authn/src/spelling.rs"]),
+    ("unicode_normalization", &["authn/src/unicode.rs"]),
 ];
 
 pub(crate) fn check(repository: &Repository) -> Vec<String> {
-    let files =
-        repository.files(|file: &File| file.is_production() && !file.path.ends_with("tests.rs"));
+    let files = repository
+        .files(|file: &SourceFile| file.is_production() && !file.path.ends_with("tests.rs"));
     let mut findings = Vec::new();
     for (item, allowed) in RESTRICTED {
-        let users = files
+        let callers = files
             .iter()
             .filter(|file| file.production_text().contains(item));
-        let paths: Vec<&str> = users
+        let paths: Vec<&str> = callers
             .filter_map(|file| file.path.strip_prefix("node/"))
             .collect();
         assert!(!paths.is_empty(), "no file uses {item}");
         for path in paths {
-            if !path.starts_with("user/") && !allowed.iter().any(|one| path.starts_with(one)) {
+            if !path.starts_with("user/") && !allowed.iter().any(|prefix| path.starts_with(prefix))
+            {
                 findings.push(format!(
                     "node/{path}: uses {item}; take the user from an account source or a session"
                 ));

@@ -3,7 +3,7 @@
 use crate::source::Repository;
 
 /// Put together at compile time, so that this file does not find itself.
-const UNFINISHED: [&str; 6] = [
+const UNFINISHED_MARKERS: [&str; 6] = [
     concat!("FIX", "ME"),
     concat!("XX", "X:"),
     concat!("TO", "DO"),
@@ -11,7 +11,7 @@ const UNFINISHED: [&str; 6] = [
     concat!("unimplemented", "!("),
     concat!("dbg", "!("),
 ];
-const ONE_MACHINE: [&str; 4] = [
+const LOCAL_PATH_PREFIXES: [&str; 4] = [
     concat!("/wo", "rk/"),
     concat!("/ho", "me/"),
     concat!("/Us", "ers/"),
@@ -22,21 +22,21 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
     let mut findings = Vec::new();
     for file in repository.files(|_| true) {
         for (index, line) in file.text.lines().enumerate() {
-            let mut fault = |why: &str| {
-                findings.push(format!("{}:{}: {why}", file.path, index + 1));
+            let mut report = |reason: &str| {
+                findings.push(format!("{}:{}: {reason}", file.path, index + 1));
             };
-            for word in UNFINISHED {
+            for word in UNFINISHED_MARKERS {
                 if line.contains(word) {
-                    fault(&format!("unfinished: {word}"));
+                    report(&format!("unfinished: {word}"));
                 }
             }
-            for word in ONE_MACHINE {
-                if begins(line, word) {
-                    fault(&format!("a path of one machine: {word}"));
+            for word in LOCAL_PATH_PREFIXES {
+                if contains_absolute_path(line, word) {
+                    report(&format!("a path of one machine: {word}"));
                 }
             }
             if line.contains("#[allow(") && !line.contains("reason") {
-                fault("an exception is #[expect(lint, reason = \"…\")]");
+                report("an exception is #[expect(lint, reason = \"…\")]");
             }
         }
     }
@@ -44,16 +44,22 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
 }
 
 /// Whether an absolute path that starts so is in the line; `example.org/x/` holds none.
-fn begins(line: &str, path: &str) -> bool {
-    line.match_indices(path).any(|(at, _)| {
-        let before = line[..at].chars().next_back();
+fn contains_absolute_path(line: &str, path: &str) -> bool {
+    line.match_indices(path).any(|(offset, _)| {
+        let before = line[..offset].chars().next_back();
         !before.is_some_and(|c| c.is_alphanumeric() || matches!(c, '.' | '-' | '_' | '}'))
     })
 }
 
 #[test]
-fn a_path_in_an_address_is_not_one_of_a_machine() {
+fn url_path_is_not_a_local_path() {
     let path = concat!("/ho", "me/");
-    assert!(begins(&format!("see {path}me"), path) && begins(path, path));
-    assert!(!begins(&format!("https://example.org{path}me"), path));
+    assert!(
+        contains_absolute_path(&format!("see {path}me"), path)
+            && contains_absolute_path(path, path)
+    );
+    assert!(!contains_absolute_path(
+        &format!("https://example.org{path}me"),
+        path
+    ));
 }

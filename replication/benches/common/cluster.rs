@@ -8,7 +8,7 @@ use castor_proto::ids::NodeName;
 use castor_proto::seal::keyring::{ClusterKey, KeyId, KeyRing};
 use castor_proto::version::VersionRange;
 use castor_replication::driver::tls::{IdentityPem, NodeIdentity};
-use castor_replication::driver::{Cluster, Settings, wall_ms};
+use castor_replication::driver::{Cluster, ReplicationSettings, wall_ms};
 
 /// The cluster's name.
 pub(crate) const CLUSTER: &str = "bench";
@@ -22,7 +22,7 @@ pub(crate) async fn start(
     let secret = blake3::derive_key("castor bench", b"secret").into();
     let key = ClusterKey::new(KeyId(1), secret, wall_ms());
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
-    let settings = Settings {
+    let settings = ReplicationSettings {
         identity: NodeIdentity::from_pem(identity, CLUSTER, &node, wall_ms())
             .unwrap()
             .into(),
@@ -39,7 +39,7 @@ pub(crate) async fn start(
 }
 
 /// Returns when the condition holds.
-pub(crate) async fn until(mut done: impl AsyncFnMut() -> bool) {
+pub(crate) async fn wait_until(mut done: impl AsyncFnMut() -> bool) {
     while !done().await {
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
@@ -47,7 +47,7 @@ pub(crate) async fn until(mut done: impl AsyncFnMut() -> bool) {
 
 /// CPU time of these processes so far, microseconds; the kernel counts in hundredths of a second.
 pub(crate) fn cpu_time(pids: &[u32]) -> u64 {
-    let one = |pid: &u32| {
+    let process_time = |pid: &u32| {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
         let after = stat.rsplit_once(')').unwrap().1;
         let fields = after.split_whitespace().skip(11).take(2);
@@ -55,5 +55,5 @@ pub(crate) fn cpu_time(pids: &[u32]) -> u64 {
             .map(|field| field.parse::<u64>().unwrap() * 10_000)
             .sum::<u64>()
     };
-    pids.iter().map(one).sum()
+    pids.iter().map(process_time).sum()
 }

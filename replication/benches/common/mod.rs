@@ -10,22 +10,23 @@ use castor_proto::delta::{ServiceKey, ServiceUse};
 use castor_proto::ids::{Incarnation, Member, NodeName};
 use castor_proto::ticket::TicketKey;
 use castor_replication::engine::{
-    Command, Config, Engine, Input, NewReusable, Now, Output, Reply, Stats, Store, TicketKeys,
+    Command, Config, Engine, Input, NewReusableTicket, Now, Output, Reply, Stats, TicketKeys,
+    TicketStore,
 };
 
 #[allow(unused_imports, reason = "not every bench names people")]
-pub(crate) use session::{person, session};
+pub(crate) use session::{session, user_name};
 
 /// One node's engine, its store and its clock.
-pub(crate) struct Alone {
+pub(crate) struct SingleNode {
     pub(crate) engine: Engine,
-    pub(crate) store: Arc<Store>,
+    pub(crate) store: Arc<TicketStore>,
     /// Monotonic, microseconds.
     pub(crate) mono: u64,
     commands: u64,
 }
 
-impl Alone {
+impl SingleNode {
     /// Starts a node that serves.
     pub(crate) fn start() -> Self {
         let member = Member {
@@ -38,7 +39,7 @@ impl Alone {
             tag: [2; 32],
         };
         let config = Config::new(member, [3; 32]);
-        let store = Arc::new(Store::new([3; 32]));
+        let store = Arc::new(TicketStore::new([3; 32]));
         let stats = Arc::new(Stats::default());
         let mono = 3_600_000_000;
         let engine = Engine::new(
@@ -48,47 +49,47 @@ impl Alone {
             stats,
             &[4; 32],
             0,
-            at(mono),
+            now_at(mono),
         );
-        let mut alone = Self {
+        let mut node = Self {
             engine,
             store,
             mono,
             commands: 0,
         };
-        while !alone.engine.is_ready() {
-            alone.mono += 100_000;
-            alone.engine.handle(at(alone.mono), Input::Tick);
-            while alone.engine.poll().is_some() {}
+        while !node.engine.is_ready() {
+            node.mono += 100_000;
+            node.engine.handle(now_at(node.mono), Input::Tick);
+            while node.engine.poll().is_some() {}
         }
-        alone
+        node
     }
 
     /// Runs a command; a single node answers at once.
-    pub(crate) fn ask(&mut self, command: Command) -> Reply {
+    pub(crate) fn execute(&mut self, command: Command) -> Reply {
         self.commands += 1;
         self.mono += 20;
         let input = Input::Command(self.commands, command);
-        self.engine.handle(at(self.mono), input);
-        let mut answer = None;
+        self.engine.handle(now_at(self.mono), input);
+        let mut result = None;
         while let Some(output) = self.engine.poll() {
             if let Output::Reply(_, reply) = output {
-                answer = Some(reply);
+                result = Some(reply);
             }
         }
-        answer.expect("a node alone answers at once")
+        result.expect("a node alone answers at once")
     }
 
     /// Makes a session.
-    pub(crate) fn create(&mut self, new: NewReusable) -> TicketKey {
-        let Reply::Created(Ok(created)) = self.ask(Command::Create(Box::new(new))) else {
+    pub(crate) fn create(&mut self, request: NewReusableTicket) -> TicketKey {
+        let Reply::Created(Ok(created)) = self.execute(Command::Create(Box::new(request))) else {
             panic!("not created");
         };
         created.body.key()
     }
 }
 
-pub(crate) fn at(mono: u64) -> Now {
+pub(crate) fn now_at(mono: u64) -> Now {
     let wall = 1_800_000_000_000 + mono / 1_000;
     Now { mono, wall }
 }
@@ -96,28 +97,28 @@ pub(crate) fn at(mono: u64) -> Now {
 /// Lets a session visit some of five applications; its tickets' ids have the form that three nodes give
 /// them.
 #[allow(dead_code, reason = "not every bench visits")]
-pub(crate) fn visit(node: &mut Alone, key: TicketKey, which: std::ops::Range<u64>) {
-    let visited = |at: u64| {
-        let url = format!("https://app{at}.example.org/login/cas");
+pub(crate) fn visit(node: &mut SingleNode, key: TicketKey, range: std::ops::Range<u64>) {
+    let service_use = |index: u64| {
+        let url = format!("https://app{index}.example.org/login/cas");
         let used = ServiceUse {
-            stamp: 1_800_000_000_000 + at,
+            stamp: 1_800_000_000_000 + index,
             ticket: format!(
                 "ST-{}-AbCdEfGhIjKlMnOpQrStUvWxYz012345678-abcdefghijkl",
-                1_234_567 + at
+                1_234_567 + index
             ),
             url: url.clone(),
         };
-        (ServiceKey::new(at as i64, &url), used)
+        (ServiceKey::new(index as i64, &url), used)
     };
-    let services = which.map(visited).collect();
+    let services = range.map(service_use).collect();
     assert!(matches!(
-        node.ask(Command::Adopt { key, services }),
+        node.execute(Command::AdoptServices { key, services }),
         Reply::Done
     ));
 }
 
 /// Resident memory of this process, bytes.
-pub(crate) fn resident() -> u64 {
+pub(crate) fn resident_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/statm").unwrap();
     let pages = status.split_whitespace().nth(1).unwrap();
     pages.parse::<u64>().unwrap() * 4096

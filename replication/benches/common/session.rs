@@ -1,19 +1,19 @@
 //! A person's session, as all benches create it.
 
 use castor_proto::ticket::{Payload, Principal, Tgt};
-use castor_replication::engine::NewReusable;
+use castor_replication::engine::NewReusableTicket;
 
 /// The name of a person.
-pub(crate) fn person(number: u64) -> String {
+pub(crate) fn user_name(number: u64) -> String {
     format!("user{number:07}")
 }
 
 /// The session of a person, with these attributes.
-pub(crate) fn session_with(who: u64, attributes: Vec<(String, Vec<String>)>) -> NewReusable {
-    let id = person(who);
-    NewReusable {
+pub(crate) fn session_with(user: u64, attributes: Vec<(String, Vec<String>)>) -> NewReusableTicket {
+    let id = user_name(user);
+    NewReusableTicket {
         id: None,
-        life_ms: 28_800_000,
+        lifetime_ms: 28_800_000,
         idle_ms: 7_200_000,
         ancestors: Vec::new(),
         payload: Payload::Tgt(Tgt {
@@ -30,8 +30,8 @@ pub(crate) fn session_with(who: u64, attributes: Vec<(String, Vec<String>)>) -> 
 
 /// The same with ten attributes.
 #[allow(dead_code, reason = "one bench has a value of its own")]
-pub(crate) fn session(who: u64) -> NewReusable {
-    let mail = format!("{}@example.org", person(who));
-    let attribute = |at: u64| (format!("attribute-{at}"), vec![mail.clone()]);
-    session_with(who, (0..10).map(attribute).collect())
+pub(crate) fn session(user: u64) -> NewReusableTicket {
+    let mail = format!("{}@example.org", user_name(user));
+    let attribute = |index: u64| (format!("attribute-{index}"), vec![mail.clone()]);
+    session_with(user, (0..10).map(attribute).collect())
 }

@@ -9,31 +9,31 @@ use tokio::task::{JoinSet, LocalSet};
 use crate::cluster::cpu_time;
 
 /// Size of a value in bytes.
-pub(crate) const VALUE: usize = 512;
+pub(crate) const VALUE_BYTES: usize = 512;
 
 /// Time at the start of a slice that is not counted, in milliseconds.
-const WARM_UP: u64 = 300;
+const WARM_UP_MS: u64 = 300;
 
 /// The value for this number; no two are equal. It is cheap to make, because the measuring process uses the same
 /// processors as the measured ones.
 pub(crate) fn value(number: u64) -> String {
     let mut text = format!("{number:016x}");
     let mut state = number;
-    while text.len() < VALUE {
+    while text.len() < VALUE_BYTES {
         // SplitMix64, so that the values cannot be compressed.
         state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let letters = (mixed ^ (mixed >> 27)).to_le_bytes();
-        text.extend(letters.map(|byte| char::from(b'a' + (byte & 15))));
+        let bytes = (mixed ^ (mixed >> 27)).to_le_bytes();
+        text.extend(bytes.map(|byte| char::from(b'a' + (byte & 15))));
     }
     text
 }
 
 /// The result of one slice of time.
 #[derive(Clone, Default)]
-pub(crate) struct Took {
+pub(crate) struct LoadSample {
     /// Duration of each put in microseconds, ascending.
-    pub(crate) each: Vec<u32>,
+    pub(crate) latencies: Vec<u32>,
     pub(crate) millis: u64,
     /// Puts that were not acknowledged by both other processes.
     pub(crate) partial: u64,
@@ -41,43 +41,43 @@ pub(crate) struct Took {
     pub(crate) cpu: u64,
 }
 
-impl Took {
+impl LoadSample {
     pub(crate) fn rate(&self) -> f64 {
-        self.each.len() as f64 * 1e3 / self.millis as f64
+        self.latencies.len() as f64 * 1e3 / self.millis as f64
     }
 
-    pub(crate) fn quantile(&self, part: f64) -> u32 {
-        let last = self.each.len().saturating_sub(1);
-        let at = (last as f64 * part).round() as usize;
-        self.each.get(at).copied().unwrap_or(0)
+    pub(crate) fn quantile(&self, fraction: f64) -> u32 {
+        let last = self.latencies.len().saturating_sub(1);
+        let index = (last as f64 * fraction).round() as usize;
+        self.latencies.get(index).copied().unwrap_or(0)
     }
 
-    pub(crate) fn cpu_each(&self) -> f64 {
-        self.cpu as f64 / self.each.len().max(1) as f64
+    pub(crate) fn cpu_per_put(&self) -> f64 {
+        self.cpu as f64 / self.latencies.len().max(1) as f64
     }
 
     /// The slice with the median rate.
-    pub(crate) fn middle(all: &[Self]) -> Option<Self> {
-        let mut order: Vec<&Self> = all.iter().collect();
-        order.sort_by(|one, other| one.rate().total_cmp(&other.rate()));
-        order.get(order.len() / 2).map(|took| (*took).clone())
+    pub(crate) fn median(samples: &[Self]) -> Option<Self> {
+        let mut order: Vec<&Self> = samples.iter().collect();
+        order.sort_by(|a, b| a.rate().total_cmp(&b.rate()));
+        order.get(order.len() / 2).map(|sample| (*sample).clone())
     }
 
     /// The result as one line.
-    pub(crate) fn write(&self) -> String {
+    pub(crate) fn to_line(&self) -> String {
         let mut line = format!("{} {} {}", self.millis, self.partial, self.cpu);
-        for took in &self.each {
-            line.push_str(&format!(" {took}"));
+        for latency in &self.latencies {
+            line.push_str(&format!(" {latency}"));
         }
         line
     }
 
-    pub(crate) fn read(line: &str) -> Self {
-        let mut words = line.split(' ').map(|word| word.parse::<u64>().unwrap());
-        let mut next = || words.next().unwrap();
+    pub(crate) fn from_line(line: &str) -> Self {
+        let mut fields = line.split(' ').map(|field| field.parse::<u64>().unwrap());
+        let mut next = || fields.next().unwrap();
         let (millis, partial, cpu) = (next(), next(), next());
         Self {
-            each: words.map(|word| word as u32).collect(),
+            latencies: fields.map(|field| field as u32).collect(),
             millis,
             partial,
             cpu,
@@ -86,20 +86,25 @@ impl Took {
 }
 
 /// The median of some durations.
-pub(crate) fn middle(all: &mut [u64]) -> Option<u64> {
-    all.sort_unstable();
-    all.get(all.len() / 2).copied()
+pub(crate) fn median(durations: &mut [u64]) -> Option<u64> {
+    durations.sort_unstable();
+    durations.get(durations.len() / 2).copied()
 }
 
 /// Runs the loop for this long with one task per slot; `put` returns whether both other processes have the
 /// value, and `slot` makes the slots.
-pub(crate) async fn closed_loop<S, P>(slots: Vec<S>, millis: u64, pids: &[u32], put: P) -> Took
+pub(crate) async fn closed_loop<S, P>(
+    slots: Vec<S>,
+    millis: u64,
+    pids: &[u32],
+    put: P,
+) -> LoadSample
 where
     S: 'static,
     P: AsyncFn(&mut S) -> bool + 'static,
 {
     let clock = Clock::new();
-    let start = clock.mono() + WARM_UP * 1_000;
+    let start = clock.mono() + WARM_UP_MS * 1_000;
     let end = start + millis * 1_000;
     let put = Rc::new(put);
     let mut tasks = JoinSet::new();
@@ -107,40 +112,40 @@ where
     for mut slot in slots {
         let (put, clock) = (Rc::clone(&put), clock.clone());
         let work = async move {
-            let (mut each, mut partial) = (Vec::with_capacity(1 << 14), 0);
+            let (mut latencies, mut partial) = (Vec::with_capacity(1 << 14), 0);
             loop {
-                let began = clock.mono();
+                let sent_at = clock.mono();
                 let acknowledged = put(&mut slot).await;
                 let now = clock.mono();
                 if now >= end {
-                    return (each, partial);
+                    return (latencies, partial);
                 }
-                if began >= start && acknowledged {
-                    each.push(u32::try_from(now - began).unwrap_or(u32::MAX));
+                if sent_at >= start && acknowledged {
+                    latencies.push(u32::try_from(now - sent_at).unwrap_or(u32::MAX));
                 }
                 partial += u64::from(!acknowledged);
             }
         };
         tasks.spawn_local_on(work, &local);
     }
-    let mut took = Took {
+    let mut sample = LoadSample {
         millis,
-        ..Took::default()
+        ..LoadSample::default()
     };
     let mut pids = pids.to_vec();
     pids.push(std::process::id());
-    let busy = cpu_time(&pids);
+    let cpu_before = cpu_time(&pids);
     local
         .run_until(async {
             while let Some(done) = tasks.join_next().await {
-                let (each, partial) = done.unwrap();
-                took.each.extend(each);
-                took.partial += partial;
+                let (latencies, partial) = done.unwrap();
+                sample.latencies.extend(latencies);
+                sample.partial += partial;
             }
         })
         .await;
     // This includes the warm-up, so it is scaled to the counted time.
-    took.cpu = (cpu_time(&pids) - busy) * millis / (millis + WARM_UP);
-    took.each.sort_unstable();
-    took
+    sample.cpu = (cpu_time(&pids) - cpu_before) * millis / (millis + WARM_UP_MS);
+    sample.latencies.sort_unstable();
+    sample
 }

@@ -17,29 +17,29 @@
 
 #[path = "../common/cluster.rs"]
 mod cluster;
+mod launcher;
 mod load;
 mod node;
 mod options;
 mod redis;
 #[path = "../common/session.rs"]
 mod session;
-mod site;
 
 use std::time::Duration;
 
 use castor_replication::driver::Clock;
 
-use load::Took;
-use node::Node;
-use options::Options;
-use redis::Trio;
-use site::Site;
+use launcher::ClusterLauncher;
+use load::LoadSample;
+use node::BenchNode;
+use options::BenchOptions;
+use redis::RedisCluster;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Longest wait for anything that is not measured.
-const PATIENCE: Duration = Duration::from_secs(120);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
@@ -47,15 +47,15 @@ async fn main() {
     rustix::thread::disable_transparent_huge_pages(true).unwrap();
     let args: Vec<String> = std::env::args().skip(1).collect();
     if args.first().is_some_and(|first| first == "node") {
-        return node::child(&args).await;
+        return node::run_child(&args).await;
     }
-    let options = Options::parse(&args);
+    let options = BenchOptions::parse(&args);
     let work = async {
         if options.puts {
-            puts(&options).await;
+            bench_puts(&options).await;
         }
         if options.bootstrap {
-            bootstrap(&options).await;
+            bench_bootstrap(&options).await;
         }
     };
     tokio::select! {
@@ -66,71 +66,74 @@ async fn main() {
 }
 
 /// Prints one line for a slice of time.
-fn say(who: &str, in_flight: usize, took: &Took) {
+fn print_sample(system: &str, in_flight: usize, sample: &LoadSample) {
     println!(
-        "{who:>6} {in_flight:>3} in flight: {:>7.0}/s  p50 {:>6} us  p99 {:>6} us  max {:>7} us  {:>5.1} us of CPU each{}",
-        took.rate(),
-        took.quantile(0.50),
-        took.quantile(0.99),
-        took.quantile(1.0),
-        took.cpu_each(),
-        if took.partial == 0 {
+        "{system:>6} {in_flight:>3} in flight: {:>7.0}/s  p50 {:>6} us  p99 {:>6} us  max {:>7} us  {:>5.1} us of CPU each{}",
+        sample.rate(),
+        sample.quantile(0.50),
+        sample.quantile(0.99),
+        sample.quantile(1.0),
+        sample.cpu_per_put(),
+        if sample.partial == 0 {
             String::new()
         } else {
-            format!("  {} NOT ACKNOWLEDGED BY BOTH", took.partial)
+            format!("  {} NOT ACKNOWLEDGED BY BOTH", sample.partial)
         }
     );
 }
 
-async fn puts(options: &Options) {
+async fn bench_puts(options: &BenchOptions) {
     let redis = match options.redis {
-        true => Some(Trio::start(&options.folder, 2).await),
+        true => Some(RedisCluster::start(&options.folder, 2).await),
         false => None,
     };
-    let mut site = Site::new(&options.folder);
-    let mut nodes = site.start_three().await;
+    let mut launcher = ClusterLauncher::new(&options.folder);
+    let mut nodes = launcher.start_three().await;
     let (first, others) = nodes.split_first_mut().unwrap();
     let pids: Vec<u32> = others.iter().map(|node| node.pid()).collect();
     println!(
         "Castor and Redis in turn, {} rounds of {} ms each; values of {} bytes",
         options.rounds,
         options.millis,
-        load::VALUE
+        load::VALUE_BYTES
     );
-    let mut ends = Vec::new();
+    let mut medians = Vec::new();
     for &in_flight in &options.in_flight {
-        let (mut castor, mut other) = (Vec::new(), Vec::new());
+        let (mut castor_runs, mut redis_runs) = (Vec::new(), Vec::new());
         for _ in 0..options.rounds {
             if let Some(redis) = &redis {
-                let took = redis.put(in_flight, options.millis).await;
-                say("Redis", in_flight, &took);
-                other.push(took);
+                let sample = redis.put(in_flight, options.millis).await;
+                print_sample("Redis", in_flight, &sample);
+                redis_runs.push(sample);
             }
-            let took = first.put(in_flight, options.millis, &pids).await;
-            say("Castor", in_flight, &took);
-            castor.push(took);
+            let sample = first.put(in_flight, options.millis, &pids).await;
+            print_sample("Castor", in_flight, &sample);
+            castor_runs.push(sample);
         }
-        if let (Some(ours), Some(theirs)) = (Took::middle(&castor), Took::middle(&other)) {
-            ends.push((in_flight, ours, theirs));
+        if let (Some(castor_median), Some(redis_median)) = (
+            LoadSample::median(&castor_runs),
+            LoadSample::median(&redis_runs),
+        ) {
+            medians.push((in_flight, castor_median, redis_median));
         }
     }
-    for (in_flight, ours, theirs) in ends {
+    for (in_flight, castor_median, redis_median) in medians {
         println!(
             "replicated_put_vs_redis_{in_flight}: {:.0}/s ratio {:.2} (p50 {} us, p99 {} us; Redis {:.0}/s, p50 {} us, p99 {} us)",
-            ours.rate(),
-            ours.rate() / theirs.rate(),
-            ours.quantile(0.50),
-            ours.quantile(0.99),
-            theirs.rate(),
-            theirs.quantile(0.50),
-            theirs.quantile(0.99),
+            castor_median.rate(),
+            castor_median.rate() / redis_median.rate(),
+            castor_median.quantile(0.50),
+            castor_median.quantile(0.99),
+            redis_median.rate(),
+            redis_median.quantile(0.50),
+            redis_median.quantile(0.99),
         );
     }
     if let Some(redis) = &redis {
         // Not comparable, because a client that asks for one of the values waits for all of them. Printed
         // because it is faster.
-        let took = redis.put_gathered(64, options.millis).await;
-        say("Redis", 64, &took);
+        let sample = redis.put_pipelined(64, options.millis).await;
+        print_sample("Redis", 64, &sample);
         println!(
             "  the last with 64 SET and one WAIT in one write of one connection, as no independent clients can"
         );
@@ -140,50 +143,53 @@ async fn puts(options: &Options) {
     }
 }
 
-async fn bootstrap(options: &Options) {
+async fn bench_bootstrap(options: &BenchOptions) {
     let sessions = options.sessions;
-    let mut site = Site::new(&options.folder);
+    let mut launcher = ClusterLauncher::new(&options.folder);
     let redis = match options.redis {
         true => {
-            let trio = Trio::start(&options.folder, 1).await;
-            trio.fill(sessions).await;
-            Some(trio)
+            let servers = RedisCluster::start(&options.folder, 1).await;
+            servers.preload(sessions).await;
+            Some(servers)
         }
         false => None,
     };
-    let mut first = site.start("node-a").await;
-    let mut second = site.start("node-b").await;
-    first.whole(1).await;
-    second.whole(1).await;
-    let id = first.fill(sessions).await;
-    second.holds(sessions).await;
+    let mut first = launcher.start("node-a").await;
+    let mut second = launcher.start("node-b").await;
+    first.wait_for_peers(1).await;
+    second.wait_for_peers(1).await;
+    let id = first.preload(sessions).await;
+    second.wait_for_sessions(sessions).await;
     println!(
         "{sessions} values of {} bytes in two processes of each; a third one fills itself",
-        load::VALUE
+        load::VALUE_BYTES
     );
-    let (mut castor, mut other) = (Vec::new(), Vec::new());
+    let (mut castor_runs, mut redis_runs) = (Vec::new(), Vec::new());
     for _ in 0..options.rounds {
         if let Some(redis) = &redis {
-            let took = redis.fill_third(sessions).await;
+            let elapsed = redis.time_full_sync(sessions).await;
             println!(
                 " Redis: {:.2} s from REPLICAOF until a read is answered",
-                took as f64 / 1e6
+                elapsed as f64 / 1e6
             );
-            other.push(took);
+            redis_runs.push(elapsed);
         }
-        let took = fill_third(&mut site, sessions, &id).await;
+        let elapsed = time_bootstrap(&mut launcher, sessions, &id).await;
         println!(
             "Castor: {:.2} s from the start of the process until a read is answered",
-            took as f64 / 1e6
+            elapsed as f64 / 1e6
         );
-        castor.push(took);
+        castor_runs.push(elapsed);
     }
-    if let (Some(ours), Some(theirs)) = (load::middle(&mut castor), load::middle(&mut other)) {
+    if let (Some(castor_median), Some(redis_median)) = (
+        load::median(&mut castor_runs),
+        load::median(&mut redis_runs),
+    ) {
         println!(
             "bootstrap_vs_redis: {:.2} s ratio {:.2} (Redis {:.2} s)",
-            ours as f64 / 1e6,
-            theirs as f64 / ours as f64,
-            theirs as f64 / 1e6,
+            castor_median as f64 / 1e6,
+            redis_median as f64 / castor_median as f64,
+            redis_median as f64 / 1e6,
         );
     }
     second.stop().await;
@@ -191,14 +197,14 @@ async fn bootstrap(options: &Options) {
 }
 
 /// Time from the start of a third process until it has answered a read, in microseconds.
-async fn fill_third(site: &mut Site, sessions: u64, id: &str) -> u64 {
+async fn time_bootstrap(launcher: &mut ClusterLauncher, sessions: u64, id: &str) -> u64 {
     let clock = Clock::new();
-    let began = clock.mono();
-    let mut third: Node = site.start("node-c").await;
+    let start = clock.mono();
+    let mut third: BenchNode = launcher.start("node-c").await;
     third.read(id).await;
-    let took = clock.mono() - began;
-    third.holds(sessions).await;
+    let elapsed = clock.mono() - start;
+    third.wait_for_sessions(sessions).await;
     third.stop().await;
-    site.forget_last();
-    took
+    launcher.remove_last_seed();
+    elapsed
 }

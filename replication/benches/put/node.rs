@@ -12,31 +12,31 @@ use castor_proto::ids::NodeName;
 use castor_proto::message::Phase;
 use castor_proto::ticket::TicketId;
 use castor_replication::driver::tls::IdentityPem;
-use castor_replication::driver::{Cluster, Handle, Readiness, RequestError};
-use castor_replication::engine::NewReusable;
+use castor_replication::driver::{Cluster, Readiness, ReplicationError, ReplicationHandle};
+use castor_replication::engine::NewReusableTicket;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-use crate::PATIENCE;
-use crate::cluster::{self, until};
-use crate::load::{Took, closed_loop, value};
+use crate::SETUP_TIMEOUT;
+use crate::cluster::{self, wait_until};
+use crate::load::{LoadSample, closed_loop, value};
 use crate::session::session_with;
 
 /// Creations under way at the same moment while the sessions are made that are not measured.
-const FILL_AT_ONCE: u64 = 256;
+const PRELOAD_CONCURRENCY: u64 = 256;
 
 /// The number of people who have these sessions.
-const PEOPLE: u64 = 100_000;
+const USERS: u64 = 100_000;
 
 /// A node, as the parent process sees it.
-pub(crate) struct Node {
+pub(crate) struct BenchNode {
     process: Child,
-    to: ChildStdin,
-    from: Lines<BufReader<ChildStdout>>,
+    stdin: ChildStdin,
+    stdout: Lines<BufReader<ChildStdout>>,
     address: String,
 }
 
-impl Node {
+impl BenchNode {
     pub(crate) async fn start(folder: &Path, name: &str, seeds: &[String]) -> Self {
         let mut process = Command::new(std::env::current_exe().unwrap())
             .args(["node", name])
@@ -47,15 +47,15 @@ impl Node {
             .kill_on_drop(true)
             .spawn()
             .unwrap();
-        let to = process.stdin.take().unwrap();
-        let from = BufReader::new(process.stdout.take().unwrap()).lines();
+        let stdin = process.stdin.take().unwrap();
+        let stdout = BufReader::new(process.stdout.take().unwrap()).lines();
         let mut node = Self {
             process,
-            to,
-            from,
+            stdin,
+            stdout,
             address: String::new(),
         };
-        node.address = node.answer().await;
+        node.address = node.read_line().await;
         node
     }
 
@@ -67,101 +67,101 @@ impl Node {
         &self.address
     }
 
-    async fn answer(&mut self) -> String {
-        let line = tokio::time::timeout(PATIENCE, self.from.next_line()).await;
+    async fn read_line(&mut self) -> String {
+        let line = tokio::time::timeout(SETUP_TIMEOUT, self.stdout.next_line()).await;
         line.expect("a node answers in time")
             .unwrap()
             .expect("a node answers")
     }
 
-    async fn ask(&mut self, line: String) -> String {
-        self.to.write_all(line.as_bytes()).await.unwrap();
-        self.to.write_all(b"\n").await.unwrap();
-        self.answer().await
+    async fn request(&mut self, line: String) -> String {
+        self.stdin.write_all(line.as_bytes()).await.unwrap();
+        self.stdin.write_all(b"\n").await.unwrap();
+        self.read_line().await
     }
 
     /// Returns when the node serves and sees this many other nodes serve.
-    pub(crate) async fn whole(&mut self, others: usize) {
-        assert_eq!(self.ask(format!("whole {others}")).await, "whole");
+    pub(crate) async fn wait_for_peers(&mut self, others: usize) {
+        assert_eq!(self.request(format!("whole {others}")).await, "whole");
     }
 
     /// Returns when the node holds this many sessions.
-    pub(crate) async fn holds(&mut self, sessions: u64) {
-        assert_eq!(self.ask(format!("holds {sessions}")).await, "holds");
+    pub(crate) async fn wait_for_sessions(&mut self, sessions: u64) {
+        assert_eq!(self.request(format!("holds {sessions}")).await, "holds");
     }
 
     /// Creates this many sessions; returns the id of the last one.
-    pub(crate) async fn fill(&mut self, sessions: u64) -> String {
-        self.ask(format!("fill {sessions}")).await
+    pub(crate) async fn preload(&mut self, sessions: u64) -> String {
+        self.request(format!("fill {sessions}")).await
     }
 
     /// Returns when the node serves and has found this session.
     pub(crate) async fn read(&mut self, id: &str) {
-        assert_eq!(self.ask(format!("read {id}")).await, "read");
+        assert_eq!(self.request(format!("read {id}")).await, "read");
     }
 
-    pub(crate) async fn put(&mut self, in_flight: usize, millis: u64, pids: &[u32]) -> Took {
+    pub(crate) async fn put(&mut self, in_flight: usize, millis: u64, pids: &[u32]) -> LoadSample {
         let mut line = format!("put {in_flight} {millis}");
         for pid in pids {
             line.push_str(&format!(" {pid}"));
         }
-        Took::read(&self.ask(line).await)
+        LoadSample::from_line(&self.request(line).await)
     }
 
     pub(crate) async fn stop(self) {
         let Self {
-            mut process, to, ..
+            mut process, stdin, ..
         } = self;
-        drop(to);
-        let ended = tokio::time::timeout(PATIENCE, process.wait()).await;
-        assert!(ended.expect("a node ends in time").unwrap().success());
+        drop(stdin);
+        let exit = tokio::time::timeout(SETUP_TIMEOUT, process.wait()).await;
+        assert!(exit.expect("a node ends in time").unwrap().success());
     }
 }
 
 /// The node itself: `node NAME FOLDER SEEDS`.
-pub(crate) async fn child(args: &[String]) {
+pub(crate) async fn run_child(args: &[String]) {
     let [_, name, folder, seeds] = args else {
         panic!("node NAME FOLDER SEEDS");
     };
     let cluster = start(name, &PathBuf::from(folder), seeds).await;
     println!("{}", cluster.advertise());
     let handle = cluster.handle();
-    let numbers = Rc::new(Cell::new(0));
+    let counter = Rc::new(Cell::new(0));
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await.unwrap() {
         let words: Vec<&str> = line.split(' ').collect();
-        let answer = match words.as_slice() {
-            ["whole", others] => whole(handle, others.parse().unwrap()).await,
-            ["holds", sessions] => holds(handle, sessions.parse().unwrap()).await,
+        let response = match words.as_slice() {
+            ["whole", others] => wait_for_peers(handle, others.parse().unwrap()).await,
+            ["holds", sessions] => wait_for_sessions(handle, sessions.parse().unwrap()).await,
             ["read", id] => read(handle, id).await,
-            ["fill", sessions] => fill(handle, sessions.parse().unwrap()).await,
+            ["fill", sessions] => preload(handle, sessions.parse().unwrap()).await,
             ["put", in_flight, millis, pids @ ..] => {
-                let slots = vec![(handle.clone(), Rc::clone(&numbers)); in_flight.parse().unwrap()];
+                let slots = vec![(handle.clone(), Rc::clone(&counter)); in_flight.parse().unwrap()];
                 let pids: Vec<u32> = pids.iter().map(|pid| pid.parse().unwrap()).collect();
-                let took = closed_loop(slots, millis.parse().unwrap(), &pids, async |slot| {
-                    let (handle, numbers) = slot;
-                    numbers.set(numbers.get() + 1);
-                    match handle.create(session(numbers.get())).await {
+                let sample = closed_loop(slots, millis.parse().unwrap(), &pids, async |slot| {
+                    let (handle, counter) = slot;
+                    counter.set(counter.get() + 1);
+                    match handle.create(session(counter.get())).await {
                         Ok(created) => created.acked == 2 && created.missing == 0,
-                        Err(why) => refused(handle, why).await,
+                        Err(error) => recover_from_error(handle, error).await,
                     }
                 });
-                took.await.write()
+                sample.await.to_line()
             }
             other => panic!("{other:?}"),
         };
-        println!("{answer}");
+        println!("{response}");
     }
     cluster.shutdown().await;
 }
 
 async fn start(name: &str, folder: &Path, seeds: &str) -> Cluster {
     let node = NodeName::parse(name).unwrap();
-    let file = |end: &str| std::fs::read(folder.join(format!("{name}.{end}"))).unwrap();
+    let file = |extension: &str| std::fs::read(folder.join(format!("{name}.{extension}"))).unwrap();
     let identity = IdentityPem {
         certificate: &file("crt"),
         key: &file("key"),
-        authority: &file("ca"),
+        ca: &file("ca"),
     };
     let seeds = seeds.split(',').filter(|seed| !seed.is_empty());
     let seeds = seeds.map(Into::into).collect();
@@ -169,32 +169,33 @@ async fn start(name: &str, folder: &Path, seeds: &str) -> Cluster {
 }
 
 /// The session of a person, with one attribute: the value.
-fn session(number: u64) -> NewReusable {
+fn session(number: u64) -> NewReusableTicket {
     let attributes = vec![("value".into(), vec![value(number)])];
-    session_with(number % PEOPLE, attributes)
+    session_with(number % USERS, attributes)
 }
 
-async fn whole(handle: &Handle, others: usize) -> String {
-    until(async || {
+async fn wait_for_peers(handle: &ReplicationHandle, others: usize) -> String {
+    wait_until(async || {
         let status = handle.status().await.unwrap();
-        let fit = |peer: &&_| {
+        let is_ready = |peer: &&_| {
             let peer: &castor_replication::engine::PeerStatus = peer;
             peer.link && peer.phase == Some(Phase::Ready)
         };
-        handle.readiness() == Readiness::Ready && status.peers.iter().filter(fit).count() == others
+        handle.readiness() == Readiness::Ready
+            && status.peers.iter().filter(is_ready).count() == others
     })
     .await;
     "whole".into()
 }
 
-async fn holds(handle: &Handle, sessions: u64) -> String {
-    until(async || handle.store().len() as u64 == sessions).await;
+async fn wait_for_sessions(handle: &ReplicationHandle, sessions: u64) -> String {
+    wait_until(async || handle.store().len() as u64 == sessions).await;
     "holds".into()
 }
 
-async fn read(handle: &Handle, id: &str) -> String {
+async fn read(handle: &ReplicationHandle, id: &str) -> String {
     let id = TicketId::parse(id).unwrap();
-    until(async || handle.readiness() == Readiness::Ready).await;
+    wait_until(async || handle.readiness() == Readiness::Ready).await;
     let ticket = handle
         .find(&id)
         .expect("a node that serves has every session");
@@ -204,20 +205,20 @@ async fn read(handle: &Handle, id: &str) -> String {
 
 /// A node that got no processor for 1.5 s assumes that it was stopped, and compares itself with its peers before it
 /// serves again. Sessions that are requested meanwhile are not acknowledged.
-async fn refused(handle: &Handle, why: RequestError) -> bool {
+async fn recover_from_error(handle: &ReplicationHandle, error: ReplicationError) -> bool {
     let pauses = handle.stats().pauses.load(Relaxed);
-    eprintln!("not created: {why}; the process has stood still {pauses} times");
-    assert!(handle.ready_within(PATIENCE).await, "it serves again");
+    eprintln!("not created: {error}; the process has stood still {pauses} times");
+    assert!(handle.ready_within(SETUP_TIMEOUT).await, "it serves again");
     false
 }
 
-async fn fill(handle: &Handle, sessions: u64) -> String {
+async fn preload(handle: &ReplicationHandle, sessions: u64) -> String {
     let mut tasks = tokio::task::JoinSet::new();
-    for part in 0..FILL_AT_ONCE {
+    for worker in 0..PRELOAD_CONCURRENCY {
         let handle = handle.clone();
         tasks.spawn(async move {
             let mut last = None;
-            for number in (part..sessions).step_by(FILL_AT_ONCE as usize) {
+            for number in (worker..sessions).step_by(PRELOAD_CONCURRENCY as usize) {
                 last = Some(
                     handle
                         .create(session(number))

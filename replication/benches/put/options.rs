@@ -7,7 +7,7 @@ const USAGE: &str = "options: --folder DIR  --rounds 3  --millis 2000  --in-flig
                      --only put|bootstrap  --without-redis";
 
 /// The options of one run.
-pub(crate) struct Options {
+pub(crate) struct BenchOptions {
     /// Folder for the files of the processes.
     pub(crate) folder: PathBuf,
     /// How often each system is measured.
@@ -23,7 +23,7 @@ pub(crate) struct Options {
     pub(crate) redis: bool,
 }
 
-impl Options {
+impl BenchOptions {
     /// Panics with the usage when a word is unknown.
     pub(crate) fn parse(args: &[String]) -> Self {
         let mut options = Self {
@@ -36,15 +36,15 @@ impl Options {
             bootstrap: true,
             redis: true,
         };
-        let mut words = args.iter().map(String::as_str);
-        while let Some(word) = words.next() {
-            let mut value = || words.next().expect(USAGE);
-            match word {
+        let mut remaining = args.iter().map(String::as_str);
+        while let Some(arg) = remaining.next() {
+            let mut value = || remaining.next().expect(USAGE);
+            match arg {
                 "--folder" => options.folder = value().into(),
-                "--rounds" => options.rounds = number(value()),
-                "--millis" => options.millis = number(value()),
-                "--sessions" => options.sessions = number(value()),
-                "--in-flight" => options.in_flight = value().split(',').map(number).collect(),
+                "--rounds" => options.rounds = parse_number(value()),
+                "--millis" => options.millis = parse_number(value()),
+                "--sessions" => options.sessions = parse_number(value()),
+                "--in-flight" => options.in_flight = value().split(',').map(parse_number).collect(),
                 "--without-redis" => options.redis = false,
                 "--only" => match value() {
                     "put" => options.bootstrap = false,
@@ -60,6 +60,6 @@ impl Options {
     }
 }
 
-fn number<T: FromStr>(text: &str) -> T {
+fn parse_number<T: FromStr>(text: &str) -> T {
     text.parse().unwrap_or_else(|_| panic!("{text}: {USAGE}"))
 }

@@ -11,7 +11,7 @@ pub type Micros = u64;
 pub const MS: Micros = 1_000;
 
 /// Most bytes of all tickets together: 8 GiB.
-pub const BYTES_MAX: u64 = 8 << 30;
+pub const DEFAULT_MAX_BYTES: u64 = 8 << 30;
 
 /// The settings of an engine.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ pub struct Config {
     /// Length of a step of TOTP codes, milliseconds. Default 30 s.
     pub step_ms: u64,
     /// How long a refresh token that was replaced still gets its successor (rule 37). Default 60 s.
-    pub repeated_ms: u64,
+    pub refresh_grace_ms: u64,
     /// No process of this node has run before, so there are no votes on codes that it could have forgotten. Default false.
     pub first_start: bool,
     /// Key of the digests of entries. The same on all nodes of the cluster, and never changed.
@@ -55,24 +55,24 @@ pub struct Config {
     /// How long an idle session is kept after its idle limit (rule 17). Default 10 min.
     pub idle_grace_ms: u64,
     /// Whether services are told of sessions that expire (rule 15b). Default no.
-    pub tell_expired: bool,
+    pub logout_on_expiry: bool,
     /// Longest life of a session in this cluster. A tombstone for a session that no node here knows is kept
     /// this long. Default 90 days.
-    pub longest_life_ms: u64,
+    pub max_lifetime_ms: u64,
     /// How long an empty node waits for seeds that do not answer (rule 20). Default 5 s.
     pub bootstrap_wait: Micros,
     /// An empty node starts a cluster only with a majority of so many nodes (rule 40). Default 0.
-    pub expect: usize,
+    pub expected_nodes: usize,
     /// Whether this process has served before, or an operator has said that the other nodes are gone. Default false.
     pub may_start_alone: bool,
     /// Whether a node that finds nobody to bootstrap from waits for [`Command::Restore`](crate::Command::Restore) before
     /// it starts. Default no.
-    pub hold: bool,
+    pub wait_for_restore: bool,
     /// Time limit of a drain (rule 21). Default 15 s.
     pub drain_timeout: Micros,
     /// How long nothing may have happened that explains a difference, before a difference counts as a
     /// divergence (rule 19). Default 10 s.
-    pub quiet: Micros,
+    pub quiet_period: Micros,
     /// Newest wire version that this node uses with peers whose link has not agreed on another one. Default:
     /// the newest there is.
     pub wire: WireVersion,
@@ -82,53 +82,53 @@ pub struct Config {
     pub forget_after: Micros,
     /// Shortest pause before unacknowledged changes are sent again. It grows with the measured round trips
     /// and doubles up to 2 s. Default 300 ms.
-    pub resend: Micros,
+    pub resend_delay: Micros,
     /// Shortest pause between two batches to a peer while no request waits for them. Default 10 ms.
-    pub pace: Micros,
+    pub batch_interval: Micros,
     /// Most changes that are kept for peers that resume. Default 65,536.
-    pub ring_max: usize,
+    pub max_log_deltas: usize,
     /// Most changes in one batch. Default 2,048, at most the wire's limit.
-    pub batch_max: usize,
+    pub max_batch_deltas: usize,
     /// Most bytes of entries in one message. Default 256 KiB.
     pub batch_bytes: usize,
     /// Most live sessions, and separately most live proxy-granting tickets. Beyond it, or when there are as
     /// many tombstones, new ones of that kind are refused. Default 5,000,000.
-    pub entries_max: usize,
+    pub max_entries: usize,
     /// Most bytes of all tickets together, as estimated. Beyond the lowest value in the cluster, new sessions
-    /// are refused. Default [`BYTES_MAX`].
-    pub bytes_max: u64,
+    /// are refused. Default [`DEFAULT_MAX_BYTES`].
+    pub max_bytes: u64,
     /// Most service and proxy tickets. Default 1,000,000.
-    pub single_use_max: usize,
+    pub max_single_use: usize,
     /// How long failed logins are counted (rule 25). Default 1 h.
-    pub failures_keep_ms: u64,
+    pub failure_retention_ms: u64,
     /// Most counters of failed logins. Beyond it the oldest are dropped. Default 100,000, about 11 MiB.
-    pub failures_max: usize,
+    pub max_failure_counters: usize,
     /// Most operations under way at once. Default 65,536.
-    pub ops_max: usize,
+    pub max_operations: usize,
 }
 
 /// The settings that a running engine takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tuning {
-    /// As [`Config::expect`].
-    pub expect: usize,
+pub struct EngineTuning {
+    /// As [`Config::expected_nodes`].
+    pub expected_nodes: usize,
 
-    /// As [`Config::entries_max`].
-    pub entries_max: usize,
-    /// As [`Config::tell_expired`].
-    pub tell_expired: bool,
-    /// As [`Config::longest_life_ms`], which never becomes shorter in a running process: sessions that began earlier
+    /// As [`Config::max_entries`].
+    pub max_entries: usize,
+    /// As [`Config::logout_on_expiry`].
+    pub logout_on_expiry: bool,
+    /// As [`Config::max_lifetime_ms`], which never becomes shorter in a running process: sessions that began earlier
     /// keep their life.
-    pub longest_life_ms: u64,
+    pub max_lifetime_ms: u64,
 }
 
 impl Config {
     /// Takes changed settings.
-    pub fn tune(&mut self, tuning: Tuning) {
-        self.expect = tuning.expect;
-        self.entries_max = tuning.entries_max;
-        self.tell_expired = tuning.tell_expired;
-        self.longest_life_ms = self.longest_life_ms.max(tuning.longest_life_ms);
+    pub fn tune(&mut self, tuning: EngineTuning) {
+        self.expected_nodes = tuning.expected_nodes;
+        self.max_entries = tuning.max_entries;
+        self.logout_on_expiry = tuning.logout_on_expiry;
+        self.max_lifetime_ms = self.max_lifetime_ms.max(tuning.max_lifetime_ms);
     }
 
     /// The defaults, for one process start.
@@ -140,7 +140,7 @@ impl Config {
             voters: VoterSet::default(),
             has_fixed_voters: true,
             step_ms: 30_000,
-            repeated_ms: 60_000,
+            refresh_grace_ms: 60_000,
             first_start: false,
             digest_key,
             ack_timeout: 1_000 * MS,
@@ -153,28 +153,28 @@ impl Config {
             replay_ms: 5_000,
             tolerance_ms: 2_000,
             idle_grace_ms: 600_000,
-            tell_expired: false,
-            longest_life_ms: 90 * 86_400_000,
+            logout_on_expiry: false,
+            max_lifetime_ms: 90 * 86_400_000,
             bootstrap_wait: 5_000 * MS,
-            expect: 0,
+            expected_nodes: 0,
             may_start_alone: false,
-            hold: false,
+            wait_for_restore: false,
             drain_timeout: 15_000 * MS,
-            quiet: 10_000 * MS,
+            quiet_period: 10_000 * MS,
             wire: version::CURRENT,
             ping_interval: 250 * MS,
             forget_after: 86_400_000 * MS,
-            resend: 300 * MS,
-            pace: 10 * MS,
-            ring_max: 65_536,
-            batch_max: 2_048,
+            resend_delay: 300 * MS,
+            batch_interval: 10 * MS,
+            max_log_deltas: 65_536,
+            max_batch_deltas: 2_048,
             batch_bytes: 256 * 1024,
-            entries_max: 5_000_000,
-            bytes_max: BYTES_MAX,
-            single_use_max: 1_000_000,
-            failures_keep_ms: 3_600_000,
-            failures_max: 100_000,
-            ops_max: 65_536,
+            max_entries: 5_000_000,
+            max_bytes: DEFAULT_MAX_BYTES,
+            max_single_use: 1_000_000,
+            failure_retention_ms: 3_600_000,
+            max_failure_counters: 100_000,
+            max_operations: 65_536,
         }
     }
 

@@ -8,13 +8,13 @@ use castor_proto::message::PeerMessage;
 use castor_proto::ticket::{Payload, TicketId, TicketKey, TicketKind};
 use castor_proto::version::WireVersion;
 
-use crate::clock::dates::HostClock;
-use crate::config::{Micros, Tuning};
-use crate::consensus::codes::Deciders;
-use crate::consensus::single_use::Once;
+use crate::clock::wall_time::HostClock;
+use crate::config::{EngineTuning, Micros};
+use crate::consensus::codes::AcceptorSet;
+use crate::consensus::single_use::OneTimeToken;
 use crate::consensus::vote_recovery::VoteReport;
-use crate::membership::reachability::{Notice, Seeds};
-use crate::membership::upgrade::Upgrade;
+use crate::membership::reachability::{NodeNotice, SeedStatus};
+use crate::membership::upgrade::UpgradeState;
 
 /// The time of one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,11 +44,11 @@ impl std::fmt::Debug for TicketKeys {
 
 /// A reusable ticket to create: a session or a proxy-granting ticket.
 #[derive(Debug, Clone)]
-pub struct NewReusable {
+pub struct NewReusableTicket {
     /// The id, if it is computed from a claim (rule 12); otherwise a new one is made.
     pub id: Option<TicketId>,
     /// Life, in milliseconds. The ticket ends no later than its root.
-    pub life_ms: u64,
+    pub lifetime_ms: u64,
     /// Longest pause between uses, in milliseconds; 0 for none.
     pub idle_ms: u64,
     /// The root first; empty for a session.
@@ -63,11 +63,11 @@ pub struct NewReusable {
 
 /// A service or proxy ticket to issue.
 #[derive(Debug, Clone)]
-pub struct NewSingleUse {
+pub struct NewSingleUseTicket {
     /// Root session first, then every ancestor.
     pub ancestors: Vec<TicketKey>,
     /// Life, in milliseconds. The ticket ends no later than its root.
-    pub life_ms: u64,
+    pub lifetime_ms: u64,
     /// The part that depends on the kind of ticket. The session records the service that it names.
     pub payload: Payload,
 }
@@ -76,12 +76,12 @@ pub struct NewSingleUse {
 #[derive(Debug, Clone)]
 pub enum Command {
     /// Create a reusable ticket and wait until the others hold it (rule 16).
-    Create(Box<NewReusable>),
+    Create(Box<NewReusableTicket>),
     /// Issue a service or proxy ticket (rules 2 and 3).
-    Issue(Box<NewSingleUse>),
+    Issue(Box<NewSingleUseTicket>),
     /// Both at once: create a session and issue its first ticket. The ticket's list of ancestors is left
     /// empty.
-    SignIn(Box<(NewReusable, NewSingleUse)>),
+    Login(Box<(NewReusableTicket, NewSingleUseTicket)>),
     /// Consume a service or proxy ticket (rules 4 to 8).
     Claim {
         /// Which ticket.
@@ -96,9 +96,9 @@ pub enum Command {
     /// Use a TOTP code or another value that nobody has issued (rule 23). The answer is that to a claim.
     UseOnce {
         /// Which one.
-        once: Once,
+        token: OneTimeToken,
         /// Who decides.
-        deciders: Deciders,
+        acceptors: AcceptorSet,
         /// The id of the attempt.
         claim: ClaimId,
     },
@@ -111,14 +111,14 @@ pub enum Command {
     /// An operator allows this node to become ready without its peers (rule 40).
     StartAlone,
     /// Tell the body of a service or proxy ticket, if this node still has it. Asks nobody, and consumes nothing.
-    Recall(TicketKey),
+    Peek(TicketKey),
     /// Tell which refresh token a service gets for the one that it shows (rule 37). If it was replaced long ago, its grant
     /// ends, and the answer is that to `Destroy`.
     Refresh {
         /// The grant: the proxy-granting ticket that stands for it.
         key: TicketKey,
         /// The number of the token that was shown.
-        shown: u64,
+        presented: u64,
     },
     /// End a ticket, and wait until the other nodes know it (rule 15).
     Destroy {
@@ -136,7 +136,7 @@ pub enum Command {
         /// Which ticket.
         key: TicketKey,
         /// Whether to wait for all answers (for the last use), or only for the first body.
-        everyone: bool,
+        wait_for_all: bool,
     },
     /// These services have been told of a session's end (rule 15b).
     LogoutsSent {
@@ -146,7 +146,7 @@ pub enum Command {
         services: Vec<(ServiceKey, TicketTime)>,
     },
     /// These services belong to this session, too. It replaces the session in which they were visited.
-    Adopt {
+    AdoptServices {
         /// The session.
         key: TicketKey,
         /// The services.
@@ -155,9 +155,9 @@ pub enum Command {
     /// Record a use of this reusable ticket, so that it does not become idle (rule 17).
     Touch(TicketKey),
     /// A login failed, and counts against these keys (rule 25).
-    Failed(Vec<FailureKey>),
+    RecordFailure(Vec<FailureKey>),
     /// Forgive the failures of these keys.
-    Forgive(Vec<FailureKey>),
+    ClearFailures(Vec<FailureKey>),
     /// Leave service (rule 21).
     Drain,
     /// Return to service.
@@ -179,18 +179,18 @@ pub enum Command {
 
 impl Command {
     /// Whether it is refused while too many operations are running. Failed logins must be counted even then.
-    pub(super) fn takes_operation(&self) -> bool {
+    pub(super) fn is_subject_to_limit(&self) -> bool {
         !matches!(
             self,
             Self::Status
-                | Self::Recall(_)
+                | Self::Peek(_)
                 | Self::Drain
                 | Self::Resume
                 | Self::Remove(_)
                 | Self::FinishUpgrade
                 | Self::Restore { .. }
-                | Self::Failed(_)
-                | Self::Forgive(_)
+                | Self::RecordFailure(_)
+                | Self::ClearFailures(_)
                 | Self::ReportVotes(_)
                 | Self::RecoverVotes(..)
                 | Self::Voters(_)
@@ -213,7 +213,7 @@ pub struct GossipMember {
     /// The newest wire version that it speaks.
     pub wire: Option<u16>,
     /// How far it says that the upgrade has come.
-    pub upgrade: Upgrade,
+    pub upgrade: UpgradeState,
 }
 
 /// Everything that goes into the engine.
@@ -226,7 +226,7 @@ pub enum Input {
     /// The link to this member is up.
     LinkUp(Member),
     /// The wire version agreed on for the link that has just come up.
-    Speaks(Member, WireVersion),
+    WireNegotiated(Member, WireVersion),
     /// The link to this member is gone.
     LinkDown(Member),
     /// So many envelopes from this member were refused for this reason that it must be fenced.
@@ -236,13 +236,13 @@ pub enum Input {
     /// Another node says that its operator has removed this member.
     Removed(Member),
     /// News about the configured seeds.
-    Seeds(Seeds),
+    Seeds(SeedStatus),
     /// The notices of all peers that gossip believes alive.
-    Notices(Vec<(NodeName, Notice)>),
+    Notices(Vec<(NodeName, NodeNotice)>),
     /// The keys for new ids.
     Keys(TicketKeys),
     /// Changed settings.
-    Tuning(Tuning),
+    Tuning(EngineTuning),
     /// Time has passed.
     Tick,
 }

@@ -3,7 +3,7 @@
 //!
 //! Call [`Engine::handle`] with the time and one input, then [`Engine::poll`] until it returns nothing, then
 //! wait until [`Engine::next_wake`] or the next input. Time, random numbers and messages are arguments, so
-//! the same seed and inputs give the same outputs. Request handlers read [`Store`] directly and never wait
+//! the same seed and inputs give the same outputs. Request handlers read [`TicketStore`] directly and never wait
 //! for the engine.
 //!
 //! | folder | implements |
@@ -45,114 +45,116 @@ use std::sync::Arc;
 
 use castor_proto::ids::{Member, NodeName, TicketTime};
 use castor_proto::message::{Lane, PeerMessage, Phase};
-use castor_proto::rounds::{Digested, Position};
+use castor_proto::rounds::{DigestResponse, ReplicationPosition};
 
 pub use bootstrap::start_alone::StartBlocked;
-pub use clock::dates::{Dating, HostClock};
-pub use config::{BYTES_MAX, Config, MS, Micros, Tuning};
-pub use consensus::codes::Deciders;
-pub use consensus::single_use::{Code, Once, Value};
+pub use clock::wall_time::{HostClock, WallOffset};
+pub use config::{Config, DEFAULT_MAX_BYTES, EngineTuning, MS, Micros};
+pub use consensus::codes::AcceptorSet;
+pub use consensus::single_use::{Code, OneTimeToken, Value};
 pub use consensus::vote_recovery::VoteReport;
 pub use consensus::voters::{
-    ChangeBlocked, VoterAction, VoterEvent, VoterInput, VoterReplies, VoterStatus,
+    VoterAction, VoterChangeBlocked, VoterEvent, VoterInput, VoterReplies, VoterStatus,
 };
-pub use input::{Command, GossipMember, Input, NewReusable, NewSingleUse, Now, TicketKeys};
-pub use membership::reachability::{Connectivity, Notice, Quorum, Reachability, Seeds};
-pub use membership::standing::{NodeState, Standing};
-pub use membership::upgrade::Upgrade;
-pub use membership::violations::Violation;
+pub use input::{
+    Command, GossipMember, Input, NewReusableTicket, NewSingleUseTicket, Now, TicketKeys,
+};
+pub use membership::reachability::{Connectivity, MfaQuorum, NodeNotice, Reachability, SeedStatus};
+pub use membership::serving_state::{AtomicServingState, ServingState};
+pub use membership::upgrade::UpgradeState;
+pub use membership::violations::ProtocolViolation;
 pub use output::{
-    BootstrapStatus, ClaimOutcome, Created, Denied, Destroyed, Event, Issued, Output, PeerStatus,
-    Refreshed, Removal, Reply, Status,
+    BootstrapStatus, ClaimOutcome, CreateTicketError, Created, Destroyed, EngineEvent,
+    EngineStatus, Issued, MemberRemoval, Output, PeerStatus, Reply, TokenRotation,
 };
 pub use stats::Stats;
-pub use store::failures::{Failures, Tally, WALK_EVERY};
-pub use store::map::{Gauges, Liveness, Store, Ticket};
+pub use store::failures::{FAILURE_SYNC_INTERVAL, FailureCounters, FailureTally};
+pub use store::map::{StoreGauges, StoredTicket, TicketLiveness, TicketStore};
 
 use anti_entropy::compare::CompareOp;
-use anti_entropy::losses::Losses;
-use anti_entropy::rounds::Rounds;
+use anti_entropy::lost_streams::LostStreams;
+use anti_entropy::rounds::DigestRounds;
 use bootstrap::donor::Donor;
 use bootstrap::fetch::Bootstrap;
-use bootstrap::fetch::PartOp;
-use clock::dates::Dates;
-use clock::ticket_time::Clock;
+use bootstrap::fetch::ShardFetchOp;
+use clock::ticket_time::TicketClock;
+use clock::wall_time::WallClock;
 use consensus::proposer::ClaimOp;
 use consensus::single_use::SingleUseTickets;
 use consensus::vote_recovery::VoteMemory;
 use consensus::voters::Reconfiguration;
-use membership::drain::Drain;
-use membership::peers::Peers;
+use membership::drain::DrainState;
+use membership::peers::PeerTable;
 use store::failures::FailureGossip;
 use store::indexed::IndexedStore;
 use stream::awaiting_acks::AckOp;
-use stream::log::Stream;
-use stream::piggyback::Piggyback;
+use stream::log::DeltaLog;
+use stream::piggyback::PiggybackQueue;
 use tickets::find::FindOp;
 use tickets::issue::IssueOp;
-use tickets::login::Logins;
+use tickets::login::PartialLogins;
 use tickets::logout_delivery::LogoutOwners;
 use timers::Timer;
 
 /// If there was no input for this long, the whole process was stopped: a running driver gives one at least
 /// every quarter of a second.
-pub const PAUSE: Micros = 1_500 * MS;
+pub const PAUSE_THRESHOLD: Micros = 1_500 * MS;
 
 /// One node's replication.
 pub struct Engine {
     config: Config,
     now: Now,
-    clock: Clock,
-    dates: Dates,
+    clock: TicketClock,
+    wall_clock: WallClock,
     /// When this process took the ticket time.
-    began: TicketTime,
-    store: Arc<Store>,
+    clock_acquired_at: TicketTime,
+    store: Arc<TicketStore>,
     indexed: IndexedStore,
     stats: Arc<Stats>,
-    random: random::Random,
+    random: random::SeededRng,
     keys: TicketKeys,
     sequence: u64,
     phase: Phase,
     /// Whether this incarnation must exit (rule 1).
     fenced: bool,
-    peers: Peers,
-    seeds: Seeds,
+    peers: PeerTable,
+    seeds: SeedStatus,
     /// When a slow DNS look-up of the seeds ended; 0 if there was none.
-    resolved_at: Micros,
+    seeds_resolved_at: Micros,
     /// The notices of the peers that gossip believes alive.
-    notices: BTreeMap<NodeName, Notice>,
-    notice: Option<Notice>,
+    notices: BTreeMap<NodeName, NodeNotice>,
+    notice: Option<NodeNotice>,
     reachability: Reachability,
     votes: VoteMemory,
     voters: Reconfiguration,
-    stream: Stream,
+    stream: DeltaLog,
     single_use: SingleUseTickets,
-    numbers: ops::Numbers,
-    issues: ops::Ops<IssueOp>,
-    claims: ops::Ops<Box<ClaimOp>>,
-    acks: ops::Ops<AckOp>,
-    finds: ops::Ops<FindOp>,
-    compares: ops::Ops<CompareOp>,
-    parts: ops::Ops<PartOp>,
-    logins: Logins,
-    timers: timers::Timers,
+    op_ids: ops::OpIdGenerator,
+    issues: ops::PendingOps<IssueOp>,
+    claims: ops::PendingOps<Box<ClaimOp>>,
+    ack_waits: ops::PendingOps<AckOp>,
+    finds: ops::PendingOps<FindOp>,
+    comparisons: ops::PendingOps<CompareOp>,
+    shard_fetches: ops::PendingOps<ShardFetchOp>,
+    logins: PartialLogins,
+    timers: timers::TimerQueue,
     /// When the latest [`Timer::Pace`] is due.
     paced_until: Micros,
     /// What peers are told with the next message, or after a while.
-    piggyback: Piggyback,
+    piggyback: PiggybackQueue,
     bootstrap: Bootstrap,
     donor: Donor,
-    drain: Drain,
+    drain: DrainState,
     logout_owners: LogoutOwners,
-    losses: Losses,
-    rounds: Rounds,
+    lost_streams: LostStreams,
+    rounds: DigestRounds,
     failure_gossip: FailureGossip,
     /// Since when nothing has happened that explains a difference.
     quiet_since: Micros,
     /// The stamp of the latest heartbeat.
     pinged_at: Micros,
     /// The earliest time for the next comparison with a neighbour of a node that cannot be reached.
-    next_detour: Micros,
+    next_indirect_repair: Micros,
     outputs: VecDeque<Output>,
 }
 
@@ -165,7 +167,7 @@ impl std::fmt::Debug for Engine {
 /// The store may live longer than the engine, so the service and proxy tickets must not stay in its counts.
 impl Drop for Engine {
     fn drop(&mut self) {
-        for (kind, bytes) in self.single_use.bodies() {
+        for (kind, bytes) in self.single_use.body_sizes() {
             self.store.gauges().add(kind, -1, -bytes);
         }
     }
@@ -179,30 +181,30 @@ impl Engine {
     pub fn new(
         config: Config,
         keys: TicketKeys,
-        store: Arc<Store>,
+        store: Arc<TicketStore>,
         stats: Arc<Stats>,
         seed: &[u8; 32],
         silent_seeds: usize,
         now: Now,
     ) -> Self {
-        let mut random = random::Random::new(seed);
+        let mut random = random::SeededRng::new(seed);
 
-        let clock = Clock::new(now, config.tolerance_ms, store.clock_base());
+        let clock = TicketClock::new(now, config.tolerance_ms, store.clock_base());
         store.set_clock_base(clock.base());
-        let host = now.wall as i64 - clock.ticket_time(now) as i64;
+        let host_offset = now.wall as i64 - clock.ticket_time(now) as i64;
         let tolerance_ms = config.tolerance_ms;
-        let numbers = ops::Numbers::new(random.u64() >> 1);
+        let op_ids = ops::OpIdGenerator::new(random.u64() >> 1);
         let mut engine = Self {
-            stream: Stream::new(config.ring_max),
-            bootstrap: Bootstrap::new(now.mono, config.hold),
+            stream: DeltaLog::new(config.max_log_deltas),
+            bootstrap: Bootstrap::new(now.mono, config.wait_for_restore),
             donor: Donor::default(),
             indexed: IndexedStore::new(Arc::clone(&store), &config, clock.ticket_time(now)),
             votes: VoteMemory::new(config.step_ms),
             voters: Reconfiguration::new(now.mono),
             config,
             now,
-            dates: Dates::new(tolerance_ms, host),
-            began: 0,
+            wall_clock: WallClock::new(tolerance_ms, host_offset),
+            clock_acquired_at: 0,
             clock,
             store,
             stats,
@@ -211,44 +213,44 @@ impl Engine {
             sequence: 0,
             phase: Phase::Empty,
             fenced: false,
-            peers: Peers::default(),
-            seeds: Seeds::uncalled(silent_seeds),
-            resolved_at: 0,
+            peers: PeerTable::default(),
+            seeds: SeedStatus::undialed(silent_seeds),
+            seeds_resolved_at: 0,
             notices: BTreeMap::new(),
             notice: None,
             reachability: Reachability::default(),
             single_use: SingleUseTickets::new(tolerance_ms),
-            numbers,
-            issues: ops::Ops::default(),
-            claims: ops::Ops::default(),
-            acks: ops::Ops::default(),
-            finds: ops::Ops::default(),
-            compares: ops::Ops::default(),
-            parts: ops::Ops::default(),
-            logins: Logins::default(),
-            timers: timers::Timers::starting(now.mono),
+            op_ids,
+            issues: ops::PendingOps::default(),
+            claims: ops::PendingOps::default(),
+            ack_waits: ops::PendingOps::default(),
+            finds: ops::PendingOps::default(),
+            comparisons: ops::PendingOps::default(),
+            shard_fetches: ops::PendingOps::default(),
+            logins: PartialLogins::default(),
+            timers: timers::TimerQueue::with_periodic(now.mono),
             paced_until: 0,
-            piggyback: Piggyback::default(),
-            drain: Drain::default(),
+            piggyback: PiggybackQueue::default(),
+            drain: DrainState::default(),
             logout_owners: LogoutOwners::default(),
-            losses: Losses::default(),
-            rounds: Rounds::default(),
+            lost_streams: LostStreams::default(),
+            rounds: DigestRounds::default(),
             failure_gossip: FailureGossip::default(),
             quiet_since: now.mono,
             pinged_at: 0,
-            next_detour: 0,
+            next_indirect_repair: 0,
             outputs: VecDeque::new(),
         };
-        engine.take_over_store();
+        engine.adopt_store();
         engine
     }
 
     /// An earlier incarnation in this process may have left tickets, and the state of the upgrade.
-    fn take_over_store(&mut self) {
+    fn adopt_store(&mut self) {
         self.indexed.rebuild();
         let upgrade = self.store.upgrade();
-        if upgrade != Upgrade::None {
-            self.event(Event::Upgrade(upgrade));
+        if upgrade != UpgradeState::None {
+            self.emit(EngineEvent::Upgrade(upgrade));
         }
     }
 
@@ -256,17 +258,19 @@ impl Engine {
     pub fn handle(&mut self, now: Now, input: Input) {
         let silence = now.mono.saturating_sub(self.now.mono);
         self.now = now;
-        if silence >= PAUSE {
-            stats::count(&self.stats.pauses);
-            self.event(Event::Paused { silence });
+        if silence >= PAUSE_THRESHOLD {
+            stats::increment(&self.stats.pauses);
+            self.emit(EngineEvent::Paused { silence });
             self.bootstrap_after_pause();
         }
         match input {
-            Input::Command(number, command) => self.on_command(number, command),
+            Input::Command(command_id, command) => self.on_command(command_id, command),
             Input::Message(from, message) => self.on_message(&from, message),
             Input::LinkUp(member) => self.on_link_up(&member),
-            Input::Violation(member, reason) => self.fence(&member, Violation::Envelope(reason)),
-            Input::Speaks(member, wire) => self.on_wire_version(&member, wire),
+            Input::Violation(member, reason) => {
+                self.fence(&member, ProtocolViolation::Envelope(reason))
+            }
+            Input::WireNegotiated(member, wire) => self.on_wire_version(&member, wire),
             Input::LinkDown(member) => self.on_link_down(&member),
             Input::Gossip(members) => self.on_gossip(&members),
             Input::Removed(member) => self.on_removed(member),
@@ -276,7 +280,7 @@ impl Engine {
             Input::Tuning(tuning) => self.config.tune(tuning),
             Input::Tick => {}
         }
-        while let Some(timer) = self.timers.due(now.mono) {
+        while let Some(timer) = self.timers.pop_due(now.mono) {
             self.on_timer(timer);
         }
     }
@@ -284,24 +288,24 @@ impl Engine {
     /// The next output, if any. Messages that gather for peers come when there is nothing else.
     pub fn poll(&mut self) -> Option<Output> {
         if self.outputs.is_empty() {
-            self.pump();
+            self.flush_stream();
         }
-        self.poll_early()
+        self.poll_without_flush()
     }
 
     /// The next output, if any, while more inputs follow at once. Messages for peers go on gathering.
-    pub fn poll_early(&mut self) -> Option<Output> {
+    pub fn poll_without_flush(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
     /// When to call [`Engine::handle`] with [`Input::Tick`] if there is no other input.
     pub fn next_wake(&self) -> Option<Micros> {
-        self.timers.next()
+        self.timers.next_deadline()
     }
 
     /// How many service and proxy tickets are being issued and consumed here. 0 while a session or a logout
     /// waits for acknowledgements, which must not be delayed, and while this node leaves.
-    pub fn tickets_under_way(&self) -> usize {
+    pub fn tickets_in_flight(&self) -> usize {
         if self.stream.is_awaited(0) || self.is_draining() {
             return 0;
         }
@@ -309,9 +313,13 @@ impl Engine {
     }
 
     /// Number of operations under way.
-    fn operations(&self) -> usize {
-        let asked = self.acks.len() + self.finds.len();
-        self.issues.len() + self.claims.len() + asked + self.compares.len() + self.parts.len()
+    fn pending_operations(&self) -> usize {
+        let waiting = self.ack_waits.len() + self.finds.len();
+        self.issues.len()
+            + self.claims.len()
+            + waiting
+            + self.comparisons.len()
+            + self.shard_fetches.len()
     }
 
     /// Monotonic time of the latest input.
@@ -322,7 +330,7 @@ impl Engine {
     /// Whether this node can finish requests that began on another one: it is ready as in
     /// [`Engine::is_ready`], or draining.
     pub fn is_serving(&self) -> bool {
-        self.in_service() && self.clock.is_synchronised()
+        self.in_service() && self.clock.is_synchronized()
     }
 
     /// The phase of this node.
@@ -332,45 +340,45 @@ impl Engine {
 
     /// Whether this node takes requests: it is bootstrapped, not draining, and knows the ticket time.
     pub fn is_ready(&self) -> bool {
-        self.phase == Phase::Ready && !self.fenced && self.clock.is_synchronised()
+        self.phase == Phase::Ready && !self.fenced && self.clock.is_synchronized()
     }
 
-    fn on_command(&mut self, number: u64, command: Command) {
-        let crowded = self.operations() >= self.config.ops_max;
-        if command.takes_operation() && crowded {
-            stats::count(&self.stats.busy);
-            return self.reply(number, Reply::Busy);
+    fn on_command(&mut self, command_id: u64, command: Command) {
+        let overloaded = self.pending_operations() >= self.config.max_operations;
+        if command.is_subject_to_limit() && overloaded {
+            stats::increment(&self.stats.busy);
+            return self.reply(command_id, Reply::Busy);
         }
         match command {
-            Command::Create(new) => {
-                self.create(number, *new);
+            Command::Create(ticket) => {
+                self.create(command_id, *ticket);
             }
-            Command::SignIn(new) => self.log_in(number, *new),
-            Command::Issue(new) => self.issue(number, *new),
+            Command::Login(ticket) => self.log_in(command_id, *ticket),
+            Command::Issue(ticket) => self.issue(command_id, *ticket),
             Command::Claim {
                 key,
                 hints,
                 unresolved_hint,
                 claim,
             } => {
-                self.claim(number, key, hints, unresolved_hint, claim);
+                self.claim(command_id, key, hints, unresolved_hint, claim);
             }
             Command::UseOnce {
-                once,
-                deciders,
+                token,
+                acceptors,
                 claim,
-            } => self.use_once(number, once, &deciders, claim),
-            Command::ReportVotes(to) => self.report_votes(number, &to),
+            } => self.use_once(command_id, token, &acceptors, claim),
+            Command::ReportVotes(to) => self.report_votes(command_id, &to),
             Command::RecoverVotes(from, report) => {
                 self.on_vote_report(from, *report);
-                self.reply(number, Reply::Done);
+                self.reply(command_id, Reply::Done);
             }
-            Command::Voters(input) => self.on_voter_input(number, *input),
-            Command::StartAlone => self.allow_start_alone(number),
-            Command::Refresh { key, shown } => self.refresh(number, key, shown),
-            Command::Recall(key) => {
+            Command::Voters(input) => self.on_voter_input(command_id, *input),
+            Command::StartAlone => self.allow_start_alone(command_id),
+            Command::Refresh { key, presented } => self.refresh(command_id, key, presented),
+            Command::Peek(key) => {
                 let body = self.claim_body(&key);
-                self.reply(number, Reply::Recalled(body));
+                self.reply(command_id, Reply::Peeked(body));
             }
             Command::Destroy {
                 key,
@@ -378,33 +386,35 @@ impl Engine {
                 hard_expiry,
                 reason,
             } => {
-                self.destroy(number, key, kind, hard_expiry, reason);
+                self.destroy(command_id, key, kind, hard_expiry, reason);
             }
-            Command::Find { key, everyone } => self.find(number, key, everyone),
+            Command::Find { key, wait_for_all } => self.find(command_id, key, wait_for_all),
             Command::LogoutsSent { key, services } => {
-                self.record_logouts_sent(number, key, services)
+                self.record_logouts_sent(command_id, key, services)
             }
-            Command::Adopt { key, services } => self.adopt(number, key, services),
-            Command::Touch(key) => self.touch(number, key),
-            Command::Failed(keys) => {
+            Command::AdoptServices { key, services } => {
+                self.adopt_services(command_id, key, services)
+            }
+            Command::Touch(key) => self.touch(command_id, key),
+            Command::RecordFailure(keys) => {
                 self.record_failure(&keys);
-                self.reply(number, Reply::Done);
+                self.reply(command_id, Reply::Done);
             }
-            Command::Forgive(keys) => {
-                self.forgive(&keys);
-                self.reply(number, Reply::Done);
+            Command::ClearFailures(keys) => {
+                self.clear_failures(&keys);
+                self.reply(command_id, Reply::Done);
             }
-            Command::Drain => self.start_drain(number),
-            Command::Resume => self.resume(number),
+            Command::Drain => self.start_drain(command_id),
+            Command::Resume => self.resume(command_id),
             Command::Remove(node) => {
                 let removal = self.remove_member(&node);
-                self.reply(number, Reply::Removal(removal));
+                self.reply(command_id, Reply::Removal(removal));
             }
-            Command::FinishUpgrade => self.finish_upgrade(number),
-            Command::Restore { entries, done } => self.restore(number, &entries, done),
+            Command::FinishUpgrade => self.finish_upgrade(command_id),
+            Command::Restore { entries, done } => self.restore(command_id, &entries, done),
             Command::Status => {
                 let status = Box::new(self.status());
-                self.reply(number, Reply::Status(status));
+                self.reply(command_id, Reply::Status(status));
             }
         }
     }
@@ -416,11 +426,11 @@ impl Engine {
         // The last messages of an earlier incarnation may arrive after the new one is known.
         let current = self.peers.get(&from.node);
         if current.is_some_and(|peer| peer.member != *from && peer.is_present()) {
-            return self.report_violation(from, Violation::Stale);
+            return self.report_violation(from, ProtocolViolation::Stale);
         }
-        let fresh = self.fresh_peer();
+        let cursor = self.new_peer_cursor();
         let mono = self.now.mono;
-        let peer = self.peers.admit(from, fresh);
+        let peer = self.peers.admit(from, cursor);
         if peer.fenced {
             return;
         }
@@ -452,7 +462,7 @@ impl Engine {
                 key,
                 body,
                 ask,
-            } => self.on_ask(from, rpc, key, body, &ask),
+            } => self.on_vote_request(from, rpc, key, body, &ask),
             PeerMessage::Answer { rpc, vote } => self.on_vote(from, rpc, vote),
             PeerMessage::Decided {
                 key,
@@ -476,7 +486,9 @@ impl Engine {
             PeerMessage::ShardPart { rpc, entries, more } => {
                 self.on_shard_part(from, rpc, entries, more);
             }
-            PeerMessage::CompareRequest { rpc, mine } => self.on_compare_request(from, rpc, mine),
+            PeerMessage::CompareRequest { rpc, digests } => {
+                self.on_compare_request(from, rpc, digests)
+            }
             // This node no longer sends the question.
             PeerMessage::CompareReply { .. } => {}
             PeerMessage::EntriesRequest { rpc, keys } => self.on_entries_request(from, rpc, &keys),
@@ -486,8 +498,8 @@ impl Engine {
                 covered,
             } => self.on_entries(from, rpc, &entries, covered),
             PeerMessage::EntriesTaken { rpc } => self.on_entries_taken(from, rpc),
-            PeerMessage::Fenced => self.on_accusation(from, Violation::Accuses),
-            PeerMessage::RoundRequest { rpc, asked } => self.on_round_request(from, rpc, &asked),
+            PeerMessage::Fenced => self.on_accusation(from, ProtocolViolation::Accuses),
+            PeerMessage::RoundRequest { rpc, query } => self.on_round_request(from, rpc, &query),
             PeerMessage::RoundReply {
                 rpc,
                 position,
@@ -498,29 +510,35 @@ impl Engine {
     }
 
     /// Inquiries, comparisons and digest rounds ask with the same message.
-    fn on_round_reply(&mut self, from: &Member, rpc: u64, position: Position, digests: Digested) {
-        if !self.on_inquiry_reply(from, rpc, &position)
+    fn on_round_reply(
+        &mut self,
+        from: &Member,
+        rpc: u64,
+        position: ReplicationPosition,
+        digests: DigestResponse,
+    ) {
+        if !self.on_position_reply(from, rpc, &position)
             && let Some(digests) = self.on_compare_reply(from, rpc, digests)
         {
-            self.on_look_reply(from, rpc, position, digests);
+            self.on_scan_reply(from, rpc, position, digests);
         }
     }
 
     fn on_timer(&mut self, timer: Timer) {
         match timer {
-            Timer::Issue(number, attempt) => self.on_issue_timeout(number, attempt),
-            Timer::Claim(number, step) => self.on_claim_timeout(number, step),
-            Timer::Acks(number) => self.on_ack_timeout(number),
-            Timer::Find(number) => self.on_find_timeout(number),
-            Timer::Compare(number) => self.on_compare_timeout(number),
-            Timer::CompareOn(number) => self.resume_comparison(number),
-            Timer::Inquire => self.inquire(),
-            Timer::InquireAgain => self.inquire_again(),
-            Timer::Inquiry(number) => self.on_inquiry_timeout(number),
-            Timer::Part(number) => self.on_part_timeout(number),
+            Timer::Issue(op_id, attempt) => self.on_issue_timeout(op_id, attempt),
+            Timer::Claim(op_id, step) => self.on_claim_timeout(op_id, step),
+            Timer::Acks(op_id) => self.on_ack_timeout(op_id),
+            Timer::Find(op_id) => self.on_find_timeout(op_id),
+            Timer::Compare(op_id) => self.on_compare_timeout(op_id),
+            Timer::ResumeComparison(op_id) => self.resume_comparison(op_id),
+            Timer::QueryPositions => self.query_positions(),
+            Timer::RequeryPositions => self.requery_positions(),
+            Timer::PositionQuery(op_id) => self.on_position_timeout(op_id),
+            Timer::ShardPart(op_id) => self.on_part_timeout(op_id),
             Timer::Housekeeping => self.housekeeping(),
             Timer::Round => self.start_round(),
-            Timer::RoundOn => self.resume_round(),
+            Timer::ResumeRound => self.resume_round(),
             Timer::Expiry => self.expire(),
             Timer::Resend(node, seq) => self.resend(&node, seq),
             // What is due is sent when the outputs are read.
@@ -531,23 +549,23 @@ impl Engine {
     }
 
     fn housekeeping(&mut self) {
-        self.ping_due();
+        self.send_due_pings();
         self.outputs.extend(self.piggyback.drain());
-        self.watch_clock();
-        self.repair_around_a_cut();
-        self.watch_losses();
-        self.watch_quiet();
-        self.watch_failures();
-        self.watch_reachability();
-        self.watch_notice();
+        self.check_clocks();
+        self.repair_indirectly();
+        self.check_lost_streams();
+        self.check_disturbance();
+        self.sync_failures();
+        self.update_reachability();
+        self.update_notice();
         self.expire_marks();
-        let again = self.now.mono + self.config.ping_interval;
-        self.timers.set(again, Timer::Housekeeping);
+        let next_run = self.now.mono + self.config.ping_interval;
+        self.timers.set(next_run, Timer::Housekeeping);
     }
 
     fn expire(&mut self) {
-        self.forget_expired();
-        let pause = if self.expiry_is_due() {
+        self.remove_expired();
+        let pause = if self.is_expiry_due() {
             MS
         } else {
             self.config.ping_interval
@@ -560,30 +578,30 @@ impl Engine {
         self.clock.ticket_time(self.now)
     }
 
-    fn reply(&mut self, number: u64, reply: Reply) {
-        if let Some(reply) = self.logins.with(number, reply) {
-            self.outputs.push_back(Output::Reply(number, reply));
+    fn reply(&mut self, command_id: u64, reply: Reply) {
+        if let Some(reply) = self.logins.merge_reply(command_id, reply) {
+            self.outputs.push_back(Output::Reply(command_id, reply));
         }
     }
 
-    fn event(&mut self, event: Event) {
+    fn emit(&mut self, event: EngineEvent) {
         self.outputs.push_back(Output::Event(event));
     }
 
     fn send(&mut self, to: &Member, message: PeerMessage) {
-        let takes_along = message.lane() == Lane::Fast;
+        let can_piggyback = message.lane() == Lane::Fast;
         self.outputs.push_back(Output::Send(to.clone(), message));
-        if takes_along {
-            let facts = self.piggyback.of(to);
-            let facts = facts.map(|fact| Output::Send(to.clone(), fact));
-            self.outputs.extend(facts);
+        if can_piggyback {
+            let queued = self.piggyback.take_for(to);
+            let queued = queued.map(|queued_message| Output::Send(to.clone(), queued_message));
+            self.outputs.extend(queued);
         }
     }
 
     fn set_phase(&mut self, phase: Phase) {
         if self.phase != phase {
             self.phase = phase;
-            self.event(Event::Phase(phase));
+            self.emit(EngineEvent::Phase(phase));
             self.ping_all();
         }
     }

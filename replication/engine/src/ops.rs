@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 /// Makes the numbers of operations. They start at a random one, so that no answer for an earlier incarnation
 /// fits.
-pub(super) struct Numbers(u64);
+pub(super) struct OpIdGenerator(u64);
 
-impl Numbers {
+impl OpIdGenerator {
     pub(super) fn new(first: u64) -> Self {
         Self(first.max(1))
     }
@@ -18,39 +18,39 @@ impl Numbers {
 }
 
 /// Operations of one kind.
-pub(super) struct Ops<O>(BTreeMap<u64, O>);
+pub(super) struct PendingOps<O>(BTreeMap<u64, O>);
 
-impl<O> Default for Ops<O> {
+impl<O> Default for PendingOps<O> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<O> Ops<O> {
+impl<O> PendingOps<O> {
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
-    pub(super) fn put(&mut self, number: u64, op: O) {
-        self.0.insert(number, op);
+    pub(super) fn insert(&mut self, id: u64, op: O) {
+        self.0.insert(id, op);
     }
 
-    pub(super) fn remove(&mut self, number: u64) -> Option<O> {
-        self.0.remove(&number)
+    pub(super) fn remove(&mut self, id: u64) -> Option<O> {
+        self.0.remove(&id)
     }
 
     /// Removes and returns an operation if `is_it` accepts it.
-    pub(super) fn remove_if(&mut self, number: u64, is_it: impl FnOnce(&O) -> bool) -> Option<O> {
-        let is_it = self.0.get(&number).is_some_and(is_it);
-        is_it.then(|| self.remove(number)).flatten()
+    pub(super) fn remove_if(&mut self, id: u64, matches: impl FnOnce(&O) -> bool) -> Option<O> {
+        let matches = self.0.get(&id).is_some_and(matches);
+        matches.then(|| self.remove(id)).flatten()
     }
 
-    pub(super) fn get_mut(&mut self, number: u64) -> Option<&mut O> {
-        self.0.get_mut(&number)
+    pub(super) fn get_mut(&mut self, id: u64) -> Option<&mut O> {
+        self.0.get_mut(&id)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &O)> {
-        self.0.iter().map(|(number, op)| (*number, op))
+        self.0.iter().map(|(id, op)| (*id, op))
     }
 
     pub(super) fn clear(&mut self) {

@@ -10,7 +10,7 @@ use castor_proto::ticket::{TicketBody, TicketId, TicketKey};
 use castor_proto::version::WireVersion;
 use castor_proto::voters::VoterRecord;
 
-use crate::{Notice, Reachability, StartBlocked, Upgrade, Violation, VoteReport};
+use crate::{NodeNotice, ProtocolViolation, Reachability, StartBlocked, UpgradeState, VoteReport};
 
 use crate::config::Micros;
 
@@ -34,7 +34,7 @@ pub struct Issued {
 
 /// Why nothing was created or issued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Denied {
+pub enum CreateTicketError {
     /// This node is not ready, or is fenced.
     #[error("this node is not in service")]
     NotReady,
@@ -86,7 +86,7 @@ pub struct Destroyed {
 
 /// Which refresh token follows the one that was shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refreshed {
+pub enum TokenRotation {
     /// That with this number. It may be the same.
     Next(u64),
     /// None: the grant has ended.
@@ -107,7 +107,7 @@ pub struct PeerStatus {
     /// Whether gossip believes it alive; `None` if gossip has not met it.
     pub alive: Option<bool>,
     /// Whether it is there: alive for gossip, or linked and not declared dead since its last answer.
-    pub there: bool,
+    pub present: bool,
     /// The zone that it names, if any.
     pub zone: Option<ZoneName>,
     /// The phase that it reports.
@@ -145,7 +145,7 @@ pub struct BootstrapStatus {
     pub elapsed: u64,
     /// Estimated time until all shards are here, microseconds. `None` before the first shard and after the
     /// last.
-    pub left: Option<u64>,
+    pub remaining: Option<u64>,
     /// Whether the bootstrap has finished.
     pub done: bool,
     /// Why it will not finish by a timeout.
@@ -154,7 +154,7 @@ pub struct BootstrapStatus {
 
 /// Everything about one node.
 #[derive(Debug, Clone)]
-pub struct Status {
+pub struct EngineStatus {
     /// This node.
     pub me: Member,
     /// Its zone, if it has one.
@@ -176,38 +176,38 @@ pub struct Status {
     /// Progress of the bootstrap.
     pub bootstrap: BootstrapStatus,
     /// Single-use tickets held.
-    pub singles: usize,
+    pub single_use_tickets: usize,
     /// Operations under way.
     pub operations: usize,
     /// Whether it was told to exit (rule 1).
     pub fenced: bool,
     /// How far the upgrade of the cluster has come.
-    pub upgrade: Upgrade,
+    pub upgrade: UpgradeState,
     /// How long this node does not vote on TOTP codes yet; `None` if it is no voter.
-    pub votes_in_ms: Option<u64>,
+    pub voting_delay_ms: Option<u64>,
     /// The voters whose reports it wants (rule 41).
     pub wanted_reports: Vec<NodeName>,
     /// What it reaches.
     pub reachability: Reachability,
     /// The size of the ticket store at which logins are refused, bytes.
-    pub bytes_max: u64,
+    pub max_bytes: u64,
 }
 
 /// An answer to a command.
 #[derive(Debug)]
 pub enum Reply {
     /// To `Create`.
-    Created(Result<Created, Denied>),
+    Created(Result<Created, CreateTicketError>),
     /// To `Issue`.
-    Issued(Result<Issued, Denied>),
+    Issued(Result<Issued, CreateTicketError>),
     /// To `SignIn`: the session, and the result for its first ticket.
-    SignedIn(Result<(Created, Result<Issued, Denied>), Denied>),
+    SignedIn(Result<(Created, Result<Issued, CreateTicketError>), CreateTicketError>),
     /// To `Claim`.
     Claimed(ClaimOutcome),
     /// To `Refresh`, unless the token was replaced long ago.
-    Refreshed(Refreshed),
+    Refreshed(TokenRotation),
     /// To `Recall`.
-    Recalled(Option<Arc<TicketBody>>),
+    Peeked(Option<Arc<TicketBody>>),
     /// To `Destroy`.
     Destroyed(Destroyed),
     /// To `Find`. What the node learned is in the store.
@@ -224,9 +224,9 @@ pub enum Reply {
     /// To `Voters`: the record to store, and what to do then.
     Voters(Box<(VoterRecord, crate::VoterAction)>),
     /// To `Status`.
-    Status(Box<Status>),
+    Status(Box<EngineStatus>),
     /// To `Remove`.
-    Removal(Removal),
+    Removal(MemberRemoval),
     /// To `FinishUpgrade`. It is finished, unless `behind` names any node.
     Upgrade {
         /// Nodes with an older release, or limited to an older wire version.
@@ -240,20 +240,20 @@ pub enum Reply {
 
 /// The result of removing a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Removal {
+pub enum MemberRemoval {
     /// It is forgotten here, and the other nodes will be told.
     Done(Member),
     /// It is there, or its link still is, as for some seconds after a process has died.
-    There,
+    StillPresent,
     /// It is this node itself.
-    Own,
+    LocalNode,
     /// No such node is known.
     Unknown,
 }
 
 /// Something that happened, for logs and for other parts of the node.
 #[derive(Debug, Clone)]
-pub enum Event {
+pub enum EngineEvent {
     /// The process had stood still for a while. It must meet the other nodes again before it serves.
     Paused {
         /// Time between two inputs, microseconds.
@@ -268,13 +268,13 @@ pub enum Event {
     /// Empty nodes start a cluster, although an expected node was not reached (rule 40).
     StartsWithoutNodes,
     /// Gossip this to the peers.
-    Notice(Notice),
+    Notice(NodeNotice),
     /// What the node reaches has changed.
     Reachability(Reachability),
     /// The bootstrap has finished.
     Bootstrapped(BootstrapStatus),
     /// How far the upgrade of the cluster has come, when this changes.
-    Upgrade(Upgrade),
+    Upgrade(UpgradeState),
     /// The drain has finished: the process may exit.
     Drained,
     /// This incarnation was fenced. The process must exit (rule 1).
@@ -284,7 +284,7 @@ pub enum Event {
         /// The node.
         member: Member,
         /// Whether the operator did so on this node, which then tells the others.
-        here: bool,
+        is_local: bool,
     },
     /// Two different claims of one ticket were reported as decided. This must never happen.
     DecidedConflict(TicketKey),
@@ -295,7 +295,7 @@ pub enum Event {
         entry: Box<Entry>,
     },
     /// A logout or a new session reached fewer peers than it should.
-    Partial {
+    PartiallyReplicated {
         /// The ticket. Log only its masked id.
         ticket: Option<TicketId>,
         /// How many peers are missing.
@@ -323,14 +323,14 @@ pub enum Event {
         /// Who.
         peer: Member,
         /// What.
-        violation: Violation,
+        violation: ProtocolViolation,
     },
     /// From now on a peer is ignored, and told to exit.
     FencedPeer {
         /// Who.
         peer: Member,
         /// The violation that led to this.
-        violation: Violation,
+        violation: ProtocolViolation,
     },
     /// Tickets of a peer differed, and nothing explains it (rule 19). They are being joined.
     Diverged {
@@ -342,7 +342,7 @@ pub enum Event {
         first: TicketKey,
     },
     /// The maintained digests of a shard did not match the store. This must never happen.
-    DigestsMended {
+    DigestsRebuilt {
         /// Which.
         shard: u8,
     },
@@ -365,5 +365,5 @@ pub enum Output {
     /// Answer the command with this number.
     Reply(u64, Reply),
     /// Report an event.
-    Event(Event),
+    Event(EngineEvent),
 }

@@ -19,8 +19,8 @@ use shuttle::{Runner, thread};
 
 use crate::store::expiry::ExpiryIndex;
 use crate::{
-    ClaimOutcome, Command, Config, Engine, Input, NewReusable, NewSingleUse, NodeState, Now,
-    Output, Reply, Standing, Stats, Store, TicketKeys,
+    AtomicServingState, ClaimOutcome, Command, Config, Engine, Input, NewReusableTicket,
+    NewSingleUseTicket, Now, Output, Reply, ServingState, Stats, TicketKeys, TicketStore,
 };
 
 /// How many schedules of each kind a test tries.
@@ -29,57 +29,57 @@ const KEY: TicketKey = TicketKey([5; 16]);
 
 /// Runs a scene with random schedules, and with some that switch threads rarely but at bad moments. Returns
 /// after how many schedules it failed; `None` if all passed.
-fn first_failure(scene: impl Fn() + Send + Sync + 'static) -> Option<usize> {
-    let tried = Arc::new(AtomicUsize::new(0));
-    let count = Arc::clone(&tried);
-    let scene = Arc::new(move || {
+fn first_failure(scenario: impl Fn() + Send + Sync + 'static) -> Option<usize> {
+    let runs = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&runs);
+    let scenario = Arc::new(move || {
         count.fetch_add(1, Relaxed);
-        scene();
+        scenario();
     });
-    let again = Arc::clone(&scene);
+    let pct_scenario = Arc::clone(&scenario);
     let failed = catch_unwind(AssertUnwindSafe(move || {
         let random = RandomScheduler::new_from_seed(4_711, SCHEDULES);
-        Runner::new(random, shuttle::Config::new()).run(move || scene());
-        let few = PctScheduler::new_from_seed(4_711, 3, SCHEDULES);
-        Runner::new(few, shuttle::Config::new()).run(move || again());
+        Runner::new(random, shuttle::Config::new()).run(move || scenario());
+        let pct = PctScheduler::new_from_seed(4_711, 3, SCHEDULES);
+        Runner::new(pct, shuttle::Config::new()).run(move || pct_scenario());
     }));
-    failed.is_err().then(|| tried.load(Relaxed))
+    failed.is_err().then(|| runs.load(Relaxed))
 }
 
-fn holds(scene: impl Fn() + Send + Sync + 'static) {
-    assert_eq!(first_failure(scene), None, "fails at this schedule");
+fn assert_passes(scenario: impl Fn() + Send + Sync + 'static) {
+    assert_eq!(first_failure(scenario), None, "fails at this schedule");
 }
 
 /// Checks that a mutant is found.
-fn dies(mutant: &str, scene: impl Fn() + Send + Sync + 'static) {
-    let after = first_failure(scene);
+fn assert_mutant_killed(mutant: &str, scenario: impl Fn() + Send + Sync + 'static) {
+    let after = first_failure(scenario);
     let after = after.unwrap_or_else(|| panic!("the mutant `{mutant}` survived"));
     println!("mutant `{mutant}`: killed by schedule {after}");
 }
 
-fn change(make: impl FnOnce(&mut Entry)) -> Entry {
+fn delta_with(make: impl FnOnce(&mut Entry)) -> Entry {
     let mut entry = Entry::bottom(KEY, TicketKind::Tgt, 1_000);
     make(&mut entry);
     entry
 }
 
-fn destroyed() -> Entry {
-    change(|entry| entry.destroyed = Some(DestroyReason::Logout))
+fn tombstone() -> Entry {
+    delta_with(|entry| entry.destroyed = Some(DestroyReason::Logout))
 }
 
-fn used(at: u64) -> Entry {
-    change(|entry| entry.last_used = at)
+fn use_delta(at: u64) -> Entry {
+    delta_with(|entry| entry.last_used = at)
 }
 
 /// Changes an entry: in one step, as the store does, or in two.
-type Join = fn(&Store, &Entry);
+type Join = fn(&TicketStore, &Entry);
 
-fn at_once(store: &Store, delta: &Entry) {
+fn join_atomically(store: &TicketStore, delta: &Entry) {
     store.join(delta);
 }
 
-fn look_then_act(store: &Store, delta: &Entry) {
-    let mut entry = store.entry(&KEY).unwrap_or_else(|| used(0));
+fn join_in_two_steps(store: &TicketStore, delta: &Entry) {
+    let mut entry = store.entry(&KEY).unwrap_or_else(|| use_delta(0));
     entry.join(delta);
     store.remove_if(&KEY, |_| true);
     store.join(&entry);
@@ -87,18 +87,18 @@ fn look_then_act(store: &Store, delta: &Entry) {
 
 /// Two threads change one entry. Both changes must stay, and a reader must never see an older state after a
 /// newer one.
-fn two_changes(join: Join) {
-    let store = Arc::new(Store::new([1; 32]));
-    store.join(&used(1));
-    let ends = {
+fn concurrent_joins(join: Join) {
+    let store = Arc::new(TicketStore::new([1; 32]));
+    store.join(&use_delta(1));
+    let destroyer = {
         let store = Arc::clone(&store);
-        thread::spawn(move || join(&store, &destroyed()))
+        thread::spawn(move || join(&store, &tombstone()))
     };
-    let uses = {
+    let updater = {
         let store = Arc::clone(&store);
-        thread::spawn(move || join(&store, &used(9)))
+        thread::spawn(move || join(&store, &use_delta(9)))
     };
-    let reads = {
+    let reader = {
         let store = Arc::clone(&store);
         thread::spawn(move || {
             let (mut gone, mut newest) = (false, 0);
@@ -110,7 +110,7 @@ fn two_changes(join: Join) {
             }
         })
     };
-    for thread in [ends, uses, reads] {
+    for thread in [destroyer, updater, reader] {
         thread.join().unwrap();
     }
     let entry = store.entry(&KEY).unwrap();
@@ -126,33 +126,35 @@ fn two_changes(join: Join) {
 }
 
 #[test]
-fn no_change_of_an_entry_is_lost_or_taken_back() {
-    holds(|| two_changes(at_once));
-    dies("copy, join, put back", || two_changes(look_then_act));
+fn concurrent_joins_lose_no_update() {
+    assert_passes(|| concurrent_joins(join_atomically));
+    assert_mutant_killed("copy, join, put back", || {
+        concurrent_joins(join_in_two_steps)
+    });
 }
 
 /// Several threads end one session. Exactly one of them must learn that it did.
-fn rivals(won: fn(&Store) -> bool) {
-    let store = Arc::new(Store::new([1; 32]));
-    store.join(&used(1));
-    let rivals: Vec<_> = (0..3)
+fn concurrent_destroys(try_destroy: fn(&TicketStore) -> bool) {
+    let store = Arc::new(TicketStore::new([1; 32]));
+    store.join(&use_delta(1));
+    let threads: Vec<_> = (0..3)
         .map(|_| {
             let store = Arc::clone(&store);
-            thread::spawn(move || won(&store))
+            thread::spawn(move || try_destroy(&store))
         })
         .collect();
-    let winners = rivals.into_iter().filter(|_| true);
-    let winners = winners.map(|rival| usize::from(rival.join().unwrap()));
+    let winners = threads.into_iter().filter(|_| true);
+    let winners = winners.map(|handle| usize::from(handle.join().unwrap()));
     assert_eq!(winners.sum::<usize>(), 1, "winners");
 }
 
 #[test]
-fn one_of_several_ends_a_session() {
-    holds(|| rivals(|store| store.join(&destroyed()).joined.newly_destroyed));
-    dies("is_destroyed, then join", || {
-        rivals(|store| {
+fn exactly_one_thread_destroys_session() {
+    assert_passes(|| concurrent_destroys(|store| store.join(&tombstone()).joined.newly_destroyed));
+    assert_mutant_killed("is_destroyed, then join", || {
+        concurrent_destroys(|store| {
             let first = !store.is_destroyed(&KEY);
-            store.join(&destroyed());
+            store.join(&tombstone());
             first
         });
     });
@@ -160,92 +162,96 @@ fn one_of_several_ends_a_session() {
 
 /// An entry is due for deletion, and just then a change by a peer moves its end. The entry must stay, and
 /// must be looked at again later.
-fn late_extension(forget: fn(&Store) -> bool) {
+fn late_extension(try_remove: fn(&TicketStore) -> bool) {
     const NOW: u64 = 5_000;
-    let store = Arc::new(Store::new([1; 32]));
+    let store = Arc::new(TicketStore::new([1; 32]));
     let mut index = ExpiryIndex::default();
-    store.join(&used(1));
-    index.watch(KEY, 1_000);
-    let extends = {
+    store.join(&use_delta(1));
+    index.schedule(KEY, 1_000);
+    let extender = {
         let store = Arc::clone(&store);
         thread::spawn(move || {
             store
-                .join(&change(|entry| entry.hard_expiry = 9_000))
+                .join(&delta_with(|entry| entry.hard_expiry = 9_000))
                 .inserted
         })
     };
     for key in index.take_due(NOW) {
-        if !forget(&store) {
-            index.watch(key, store.entry(&key).unwrap().hard_expiry);
+        if !try_remove(&store) {
+            index.schedule(key, store.entry(&key).unwrap().hard_expiry);
         }
     }
-    let came_anew = extends.join().unwrap();
+    let reinserted = extender.join().unwrap();
     let entry = store.entry(&KEY).expect("it lives until 9,000");
     assert_eq!(entry.hard_expiry, 9_000);
-    assert!(came_anew || index.is_due(10_000), "nobody will forget it");
+    assert!(reinserted || index.is_due(10_000), "nobody will forget it");
 }
 
 #[test]
-fn an_entry_whose_end_moves_while_it_is_forgotten_is_kept() {
-    holds(|| {
+fn entry_extended_during_removal_is_kept() {
+    assert_passes(|| {
         late_extension(|store| {
             let gone = store.remove_if(&KEY, |entry| entry.hard_expiry <= 5_000);
             gone.is_some()
         });
     });
-    dies("look at the end, then remove", || {
+    assert_mutant_killed("look at the end, then remove", || {
         late_extension(|store| {
-            let over = store
+            let expired = store
                 .entry(&KEY)
                 .is_some_and(|entry| entry.hard_expiry <= 5_000);
-            over && store.remove_if(&KEY, |_| true).is_some()
+            expired && store.remove_if(&KEY, |_| true).is_some()
         });
     });
 }
 
 /// The node is never both ready and serving. No reader may see it so.
-fn changing_stand(read: fn(&Standing) -> NodeState) {
-    let standing = Arc::new(Standing::new(0));
-    let stand = |phase, serving, at| NodeState { phase, serving, at };
-    standing.set(stand(Phase::Ready, false, 1));
-    let sets = {
-        let standing = Arc::clone(&standing);
+fn concurrent_state_updates(read: fn(&AtomicServingState) -> ServingState) {
+    let shared = Arc::new(AtomicServingState::new(0));
+    let state = |phase, serving, updated_at| ServingState {
+        phase,
+        serving,
+        updated_at,
+    };
+    shared.set(state(Phase::Ready, false, 1));
+    let writer = {
+        let shared = Arc::clone(&shared);
         thread::spawn(move || {
-            standing.set(stand(Phase::Draining, true, 2));
-            standing.set(stand(Phase::Ready, false, 3));
+            shared.set(state(Phase::Draining, true, 2));
+            shared.set(state(Phase::Ready, false, 3));
         })
     };
     for _ in 0..3 {
-        let seen = read(&standing);
+        let seen = read(&shared);
         assert_eq!(seen.serving, seen.phase == Phase::Draining, "{seen:?}");
-        assert_eq!(seen.at.is_multiple_of(2), seen.serving, "{seen:?}");
+        assert_eq!(seen.updated_at.is_multiple_of(2), seen.serving, "{seen:?}");
     }
-    sets.join().unwrap();
+    writer.join().unwrap();
 }
 
 #[test]
-fn a_stand_is_of_one_moment() {
-    holds(|| changing_stand(Standing::get));
-    dies("phase and readiness read one after the other", || {
-        changing_stand(|standing| {
-            let phase = standing.get().phase;
-            NodeState {
+fn serving_state_is_read_atomically() {
+    assert_passes(|| concurrent_state_updates(AtomicServingState::get));
+    assert_mutant_killed("phase and readiness read one after the other", || {
+        concurrent_state_updates(|shared| {
+            let phase = shared.get().phase;
+            ServingState {
                 phase,
-                ..standing.get()
+                ..shared.get()
             }
         });
     });
 }
 
 /// The engine of a cluster with one node, and a clock that a test moves.
-struct Alone {
+struct SingleNode {
     engine: Engine,
     now: u64,
     commands: u64,
 }
 
-impl Alone {
-    fn start(store: &Arc<Store>) -> Self {
+impl SingleNode {
+    fn start(store: &Arc<TicketStore>) -> Self {
         let member = Member {
             node: NodeName::parse("n1").unwrap(),
             incarnation: Incarnation([1; 16]),
@@ -258,26 +264,34 @@ impl Alone {
         let config = Config::new(member, [3; 32]);
         let stats = Arc::new(Stats::default());
         let now = 3_600_000_000;
-        let engine = Engine::new(config, keys, Arc::clone(store), stats, &[4; 32], 0, at(now));
-        let mut alone = Self {
+        let engine = Engine::new(
+            config,
+            keys,
+            Arc::clone(store),
+            stats,
+            &[4; 32],
+            0,
+            now_at(now),
+        );
+        let mut node = Self {
             engine,
             now,
             commands: 0,
         };
-        while !alone.engine.is_ready() {
-            alone.now += 100_000;
-            alone.engine.handle(at(alone.now), Input::Tick);
-            while alone.engine.poll().is_some() {}
-            assert!(alone.now < 3_700_000_000, "it does not become ready");
+        while !node.engine.is_ready() {
+            node.now += 100_000;
+            node.engine.handle(now_at(node.now), Input::Tick);
+            while node.engine.poll().is_some() {}
+            assert!(node.now < 3_700_000_000, "it does not become ready");
         }
-        alone
+        node
     }
 
-    fn ask(&mut self, command: Command) -> Reply {
+    fn execute(&mut self, command: Command) -> Reply {
         self.commands += 1;
         self.now += 100;
         self.engine
-            .handle(at(self.now), Input::Command(self.commands, command));
+            .handle(now_at(self.now), Input::Command(self.commands, command));
         while let Some(output) = self.engine.poll() {
             if let Output::Reply(number, reply) = output {
                 assert_eq!(number, self.commands);
@@ -288,12 +302,12 @@ impl Alone {
     }
 }
 
-fn at(mono: u64) -> Now {
+fn now_at(mono: u64) -> Now {
     let wall = 1_800_000_000_000 + mono / 1_000;
     Now { mono, wall }
 }
 
-fn ticket(alone: &mut Alone) -> TicketId {
+fn issue_ticket(node: &mut SingleNode) -> TicketId {
     let payload = Payload::Tgt(Tgt {
         principal: Principal::default(),
         authenticated_at: 0,
@@ -301,9 +315,9 @@ fn ticket(alone: &mut Alone) -> TicketId {
         remember_me: false,
         client_address: "192.0.2.1".into(),
     });
-    let session = alone.ask(Command::Create(Box::new(NewReusable {
+    let session = node.execute(Command::Create(Box::new(NewReusableTicket {
         id: None,
-        life_ms: 60_000,
+        lifetime_ms: 60_000,
         idle_ms: 0,
         ancestors: Vec::new(),
         payload,
@@ -313,9 +327,9 @@ fn ticket(alone: &mut Alone) -> TicketId {
     let Reply::Created(Ok(session)) = session else {
         panic!("{session:?}");
     };
-    let issued = alone.ask(Command::Issue(Box::new(NewSingleUse {
+    let issued = node.execute(Command::Issue(Box::new(NewSingleUseTicket {
         ancestors: vec![session.body.key()],
-        life_ms: 10_000,
+        lifetime_ms: 10_000,
         payload: Payload::St(St {
             service: "https://app.example.org/".to_owned(),
             registered_service: 1,
@@ -331,32 +345,34 @@ fn ticket(alone: &mut Alone) -> TicketId {
 type Job = (Command, SyncSender<Reply>);
 
 /// Three requests claim one ticket through the queue. `valid` is the answer that each of them gives.
-fn claims(valid: fn(&shuttle::sync::Mutex<Vec<TicketKey>>, TicketKey, &Reply) -> bool) {
-    let store = Arc::new(Store::new([3; 32]));
-    let mut alone = Alone::start(&store);
-    let key = ticket(&mut alone).key();
+fn concurrent_claims(
+    is_valid: fn(&shuttle::sync::Mutex<Vec<TicketKey>>, TicketKey, &Reply) -> bool,
+) {
+    let store = Arc::new(TicketStore::new([3; 32]));
+    let mut node = SingleNode::start(&store);
+    let key = issue_ticket(&mut node).key();
     let (jobs, queue) = sync_channel::<Job>(2);
     let used = Arc::new(shuttle::sync::Mutex::new(Vec::new()));
     let requests: Vec<_> = (1..=3)
         .map(|number| {
             let (jobs, used) = (jobs.clone(), Arc::clone(&used));
             thread::spawn(move || {
-                let (answer, answers) = sync_channel(1);
+                let (reply_tx, reply_rx) = sync_channel(1);
                 let claim = Command::Claim {
                     key,
                     hints: Vec::new(),
                     unresolved_hint: false,
                     claim: ClaimId([number; 16]),
                 };
-                jobs.send((claim, answer)).unwrap();
-                valid(&used, key, &answers.recv().unwrap())
+                jobs.send((claim, reply_tx)).unwrap();
+                is_valid(&used, key, &reply_rx.recv().unwrap())
             })
         })
         .collect();
     drop(jobs);
     let engine = thread::spawn(move || {
-        while let Ok((command, answer)) = queue.recv() {
-            answer.send(alone.ask(command)).unwrap();
+        while let Ok((command, reply_tx)) = queue.recv() {
+            reply_tx.send(node.execute(command)).unwrap();
         }
     });
     let winners = requests
@@ -367,10 +383,12 @@ fn claims(valid: fn(&shuttle::sync::Mutex<Vec<TicketKey>>, TicketKey, &Reply) ->
 }
 
 #[test]
-fn one_of_several_requests_consumes_a_ticket() {
-    holds(|| claims(|_, _, reply| matches!(reply, Reply::Claimed(ClaimOutcome::Won(_)))));
-    dies("a list of used tickets, read and then written", || {
-        claims(|used, key, _| {
+fn exactly_one_request_consumes_ticket() {
+    assert_passes(|| {
+        concurrent_claims(|_, _, reply| matches!(reply, Reply::Claimed(ClaimOutcome::Won(_))))
+    });
+    assert_mutant_killed("a list of used tickets, read and then written", || {
+        concurrent_claims(|used, key, _| {
             let first = !used.lock().unwrap().contains(&key);
             used.lock().unwrap().push(key);
             first

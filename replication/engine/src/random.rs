@@ -4,11 +4,11 @@
 use crate::config::Micros;
 
 /// A deterministic stream of random bytes.
-pub(super) struct Random {
+pub(super) struct SeededRng {
     reader: blake3::OutputReader,
 }
 
-impl Random {
+impl SeededRng {
     pub(super) fn new(seed: &[u8; 32]) -> Self {
         Self {
             reader: blake3::Hasher::new_keyed(seed).finalize_xof(),

@@ -74,7 +74,7 @@ counters! {
     deltas_received,
 }
 
-pub(super) fn count(counter: &AtomicU64) {
+pub(super) fn increment(counter: &AtomicU64) {
     add(counter, 1);
 }
 

@@ -3,8 +3,8 @@
 use castor_proto::ids::NodeName;
 use castor_proto::message::Phase;
 
-use crate::membership::peers::{Gossip, Peer};
-use crate::{Engine, HostClock, PeerStatus, Status};
+use crate::membership::peers::{GossipLiveness, Peer};
+use crate::{Engine, EngineStatus, HostClock, PeerStatus};
 
 impl Engine {
     /// Names of all peers, alive or not.
@@ -21,7 +21,7 @@ impl Engine {
     }
 
     /// Everything about this node and its peers.
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> EngineStatus {
         let head = self.stream.head();
         let mono = self.now.mono;
         let peers = self.peers.iter().map(|peer| PeerStatus {
@@ -30,11 +30,11 @@ impl Engine {
             link: peer.link,
             reached: self.reaches(peer),
             alive: match peer.gossip {
-                Gossip::Unmet => None,
-                Gossip::Alive => Some(true),
-                Gossip::Dead => Some(false),
+                GossipLiveness::Unknown => None,
+                GossipLiveness::Alive => Some(true),
+                GossipLiveness::Dead => Some(false),
             },
-            there: peer.seems_there(),
+            present: peer.appears_present(),
             zone: peer.zone.clone(),
             phase: peer.phase,
             // A node that bootstraps gets old changes from others. Its lag counts only when it is ready.
@@ -56,25 +56,25 @@ impl Engine {
             wire: peer.link.then_some(peer.wire.unwrap_or(self.config.wire)),
             rtt: (peer.srtt > 0).then_some(peer.srtt),
         });
-        Status {
+        EngineStatus {
             me: self.config.me.clone(),
             zone: self.config.zone.clone(),
             phase: self.phase,
             wire: self.config.wire,
-            clock_ok: self.dates.is_right(),
-            clock_offset_ms: self.dates.off(),
+            clock_ok: self.wall_clock.is_host_in_sync(),
+            clock_offset_ms: self.wall_clock.host_skew(),
             head,
             head_at: self.stream.head_at(),
             peers: peers.collect(),
             bootstrap: self.bootstrap.status(mono),
-            singles: self.single_use.len(),
-            operations: self.operations(),
+            single_use_tickets: self.single_use.len(),
+            operations: self.pending_operations(),
             fenced: self.fenced,
             upgrade: self.store.upgrade(),
-            votes_in_ms: self.votes_in_ms(),
+            voting_delay_ms: self.voting_delay_ms(),
             wanted_reports: self.wanted_reports(),
             reachability: self.reachability.clone(),
-            bytes_max: self.bytes_max(),
+            max_bytes: self.cluster_max_bytes(),
         }
     }
 
@@ -82,8 +82,8 @@ impl Engine {
     fn host_offset(&self, peer: &Peer) -> Option<i64> {
         let offset = self.clock.offset(&peer.member.node)?;
         // An older release says nothing about its host's clock. Use its ticket time instead.
-        let differ = |clock: HostClock| clock.ahead_ms - self.dates.host();
-        Some(offset + peer.clock.map_or(0, differ))
+        let difference = |clock: HostClock| clock.ahead_ms - self.wall_clock.host_offset();
+        Some(offset + peer.clock.map_or(0, difference))
     }
 }
 

@@ -25,21 +25,21 @@ pub(super) enum Timer {
     /// The time for an answer in a comparison is over.
     Compare(u64),
     /// A comparison has waited for the changes in flight.
-    CompareOn(u64),
+    ResumeComparison(u64),
     /// Peers were lost, and the others must be asked about them.
-    Inquire,
+    QueryPositions,
     /// Their answers may be out of date.
-    InquireAgain,
+    RequeryPositions,
     /// The time for an answer to that is over.
-    Inquiry(u64),
+    PositionQuery(u64),
     /// The time for a donor to send a part of a shard is over.
-    Part(u64),
+    ShardPart(u64),
     /// Heartbeats and clock.
     Housekeeping,
     /// Digest rounds.
     Round,
     /// A digest round has waited for the changes in flight.
-    RoundOn,
+    ResumeRound,
     /// Tickets may have expired.
     Expiry,
     /// This peer may not have acknowledged a batch. With the last sequence of that batch.
@@ -53,13 +53,13 @@ pub(super) enum Timer {
 }
 
 #[derive(Default)]
-pub(super) struct Timers {
+pub(super) struct TimerQueue {
     heap: BinaryHeap<Reverse<(Micros, Timer)>>,
 }
 
-impl Timers {
+impl TimerQueue {
     /// The timers of a new engine: all periodic work is due at once.
-    pub(super) fn starting(now: Micros) -> Self {
+    pub(super) fn with_periodic(now: Micros) -> Self {
         let mut timers = Self::default();
         for timer in [
             Timer::Housekeeping,
@@ -76,12 +76,12 @@ impl Timers {
         self.heap.push(Reverse((at, timer)));
     }
 
-    pub(super) fn next(&self) -> Option<Micros> {
+    pub(super) fn next_deadline(&self) -> Option<Micros> {
         self.heap.peek().map(|Reverse((at, _))| *at)
     }
 
-    pub(super) fn due(&mut self, now: Micros) -> Option<Timer> {
-        if self.next()? > now {
+    pub(super) fn pop_due(&mut self, now: Micros) -> Option<Timer> {
+        if self.next_deadline()? > now {
             return None;
         }
         self.heap.pop().map(|Reverse((_, timer))| timer)

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The path of the list, for error messages.
-const LIST: &str = "replication/sim/mutants/defects.txt";
+const LIST_PATH: &str = "replication/sim/mutants/defects.txt";
 
 /// The content of the list.
 #[derive(Default)]
-pub(crate) struct List {
+pub(crate) struct DefectList {
     /// Name and description.
     defects: Vec<(String, String)>,
-    places: Vec<PatchSite>,
+    sites: Vec<PatchSite>,
 }
 
 /// A place in the engine that changes.
@@ -25,108 +25,110 @@ struct PatchSite {
     /// Its line in the list.
     line: usize,
     /// The text in the source; empty if the defect is added at the end of the file.
-    stands: String,
-    instead: String,
+    original: String,
+    replacement: String,
 }
 
-impl List {
+impl DefectList {
     /// Reads a list. Its first lines explain the format.
-    pub(crate) fn read(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut list = Self::default();
         let mut names = Vec::new();
         for (line, content) in (1..).zip(text.lines()) {
             let (mark, rest) = content.split_once(' ').unwrap_or((content, ""));
-            match (mark, list.places.last_mut()) {
+            match (mark, list.sites.last_mut()) {
                 ("" | "#", _) => {}
                 ("==", _) => {
-                    let (who, story) = rest.split_once(": ").unwrap_or((rest, ""));
-                    names = who.split(", ").map(str::to_owned).collect();
-                    if !story.is_empty() {
-                        list.defects.push((who.to_owned(), story.to_owned()));
+                    let (name_list, description) = rest.split_once(": ").unwrap_or((rest, ""));
+                    names = name_list.split(", ").map(str::to_owned).collect();
+                    if !description.is_empty() {
+                        list.defects
+                            .push((name_list.to_owned(), description.to_owned()));
                     }
                 }
-                ("-", Some(place)) => place.stands += &format!("{rest}\n"),
-                ("+", Some(place)) => place.instead += &format!("{rest}\n"),
+                ("-", Some(site)) => site.original += &format!("{rest}\n"),
+                ("+", Some(site)) => site.replacement += &format!("{rest}\n"),
                 (file, _) if file.ends_with(".rs") && rest.is_empty() => {
-                    list.places.push(PatchSite {
+                    list.sites.push(PatchSite {
                         names: names.clone(),
                         file: file.to_owned(),
                         line,
-                        stands: String::new(),
-                        instead: String::new(),
+                        original: String::new(),
+                        replacement: String::new(),
                     })
                 }
-                _ => return Err(format!("{LIST}:{line}: cannot be read: {content}")),
+                _ => return Err(format!("{LIST_PATH}:{line}: cannot be read: {content}")),
             }
         }
         Ok(list)
     }
 
     /// Checks that each defect has a place, and each place a defect and a file.
-    pub(crate) fn check(&self, files: &[String]) -> Result<(), String> {
-        let known = |name: &String| self.defects.iter().any(|(defect, _)| defect == name);
-        for place in &self.places {
-            if let Some(name) = place.names.iter().find(|name| !known(name)) {
-                return Err(format!("{place}: no line tells what {name} is"));
+    pub(crate) fn validate(&self, files: &[String]) -> Result<(), String> {
+        let is_defined = |name: &String| self.defects.iter().any(|(defect, _)| defect == name);
+        for site in &self.sites {
+            if let Some(name) = site.names.iter().find(|name| !is_defined(name)) {
+                return Err(format!("{site}: no line tells what {name} is"));
             }
-            if !files.contains(&place.file) {
-                return Err(format!("{place}: the engine has no such file"));
+            if !files.contains(&site.file) {
+                return Err(format!("{site}: the engine has no such file"));
             }
         }
-        let idle = |name: &String| !self.places.iter().any(|place| place.names.contains(name));
-        match self.defects.iter().find(|(name, _)| idle(name)) {
-            Some((name, _)) => Err(format!("{LIST}: {name} changes nothing")),
+        let is_unused = |name: &String| !self.sites.iter().any(|site| site.names.contains(name));
+        match self.defects.iter().find(|(name, _)| is_unused(name)) {
+            Some((name, _)) => Err(format!("{LIST_PATH}: {name} changes nothing")),
             None => Ok(()),
         }
     }
 
     /// All defects as a Rust expression.
-    pub(crate) fn table(&self) -> String {
+    pub(crate) fn to_rust_table(&self) -> String {
         let defects = self.defects.iter();
-        let rows = defects
-            .map(|(name, story)| format!("Mutant {{ name: {name:?}, story: {story:?} }},\n"));
+        let rows = defects.map(|(name, description)| {
+            format!("Mutant {{ name: {name:?}, story: {description:?} }},\n")
+        });
         format!("&[\n{}]", rows.collect::<String>())
     }
 
     /// The source of a file with its defects.
-    pub(crate) fn plant(&self, file: &str, source: &str) -> Result<String, String> {
+    pub(crate) fn apply(&self, file: &str, source: &str) -> Result<String, String> {
         let mut changes: BTreeMap<(usize, usize), Vec<&PatchSite>> = BTreeMap::new();
-        let mut added = String::new();
-        for place in self.places.iter().filter(|place| place.file == file) {
-            if place.stands.is_empty() {
-                added += &place.instead;
+        let mut appended = String::new();
+        for site in self.sites.iter().filter(|site| site.file == file) {
+            if site.original.is_empty() {
+                appended += &site.replacement;
             } else {
-                let Range { start, end } = place.find(source)?;
-                changes.entry((start, end)).or_default().push(place);
+                let Range { start, end } = site.find(source)?;
+                changes.entry((start, end)).or_default().push(site);
             }
         }
-        let mut planted = String::new();
-        let mut done = 0;
-        for ((start, end), places) in changes {
-            let before = source.get(done..start);
-            let before = before.ok_or_else(|| format!("{}: overlaps another place", places[0]))?;
-            planted += before;
-            planted += &switch(&places, &source[start..end]);
-            done = end;
+        let mut patched = String::new();
+        let mut copied = 0;
+        for ((start, end), sites) in changes {
+            let before = source.get(copied..start);
+            let before = before.ok_or_else(|| format!("{}: overlaps another place", sites[0]))?;
+            patched += before;
+            patched += &render_switch(&sites, &source[start..end]);
+            copied = end;
         }
-        Ok(planted + &source[done..] + &added)
+        Ok(patched + &source[copied..] + &appended)
     }
 }
 
 /// The text of each defect behind its switch, and the original text for all other cases.
-fn switch(places: &[&PatchSite], stands: &str) -> String {
+fn render_switch(sites: &[&PatchSite], original: &str) -> String {
     let mut text = String::new();
-    for place in places {
-        let names = place.names.iter();
-        let planted: Vec<_> = names
+    for site in sites {
+        let names = site.names.iter();
+        let condition: Vec<_> = names
             .map(|name| format!("crate::planted({name:?})"))
             .collect();
-        let planted = planted.join(" || ");
-        text += &format!("if {planted} {{ {} }} else ", place.instead);
+        let condition = condition.join(" || ");
+        text += &format!("if {condition} {{ {} }} else ", site.replacement);
     }
-    text += &format!("{{ {stands} }}");
+    text += &format!("{{ {original} }}");
     // At the start of a statement, an `if` would end the statement.
-    let is_statement = stands.is_empty() || stands.ends_with([';', '}']);
+    let is_statement = original.is_empty() || original.ends_with([';', '}']);
     if is_statement {
         text
     } else {
@@ -137,32 +139,38 @@ fn switch(places: &[&PatchSite], stands: &str) -> String {
 impl PatchSite {
     /// The part of the source that changes: the text between `«` and `»`, or all of it.
     fn find(&self, source: &str) -> Result<Range<usize>, String> {
-        let solid = |text: &str| -> Vec<(usize, char)> {
-            let all = text.char_indices();
-            all.filter(|(_, c)| !c.is_whitespace()).collect()
+        let non_whitespace = |text: &str| -> Vec<(usize, char)> {
+            let chars = text.char_indices();
+            chars.filter(|(_, c)| !c.is_whitespace()).collect()
         };
-        let mut wanted: Vec<char> = solid(&self.stands).into_iter().map(|(_, c)| c).collect();
+        let mut needle: Vec<char> = non_whitespace(&self.original)
+            .into_iter()
+            .map(|(_, c)| c)
+            .collect();
         let mut mark = |mark: char| {
-            let at = wanted.iter().position(|c| *c == mark);
-            at.inspect(|at| _ = wanted.remove(*at))
+            let at = needle.iter().position(|c| *c == mark);
+            at.inspect(|at| _ = needle.remove(*at))
         };
         let (from, to) = (mark('«').unwrap_or(0), mark('»'));
-        let to = to.unwrap_or(wanted.len());
-        let there = solid(source);
-        let fits = |at: &usize| {
-            let rest = there[*at..].iter().map(|(_, c)| c);
-            rest.take(wanted.len()).eq(&wanted)
+        let to = to.unwrap_or(needle.len());
+        let haystack = non_whitespace(source);
+        let matches_at = |at: &usize| {
+            let rest = haystack[*at..].iter().map(|(_, c)| c);
+            rest.take(needle.len()).eq(&needle)
         };
-        let found: Vec<usize> = (0..there.len()).filter(fits).collect();
+        let found: Vec<usize> = (0..haystack.len()).filter(matches_at).collect();
         let [at] = found[..] else {
-            let (times, first) = (found.len(), self.stands.lines().next().unwrap_or_default());
+            let (count, first) = (
+                found.len(),
+                self.original.lines().next().unwrap_or_default(),
+            );
             return Err(format!(
-                "{self}: what the defect changes is there {times} times, not once: `{first}`. Write after `-` what \
+                "{self}: what the defect changes is there {count} times, not once: `{first}`. Write after `-` what \
                  stands there now, with enough around it; take the defect out if its rule is gone"
             ));
         };
-        let start = there.get(at + from).map_or(source.len(), |(at, _)| *at);
-        let changes = there.get(at + from..at + to).unwrap_or_default();
+        let start = haystack.get(at + from).map_or(source.len(), |(at, _)| *at);
+        let changes = haystack.get(at + from..at + to).unwrap_or_default();
         let end = changes.last().map_or(start, |(at, c)| at + c.len_utf8());
         Ok(start..end)
     }
@@ -171,53 +179,53 @@ impl PatchSite {
 impl std::fmt::Display for PatchSite {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let names = self.names.join(", ");
-        write!(f, "{LIST}:{}: {names} in {}", self.line, self.file)
+        write!(f, "{LIST_PATH}:{}: {names} in {}", self.line, self.file)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::List;
+    use super::DefectList;
 
     const ENGINE: &str =
         "fn vote() {\n    if a\n        && b\n    {\n        stop();\n    }\n    go();\n}\n";
 
-    fn planted(list: &str) -> Result<String, String> {
-        let list = List::read(list)?;
-        list.check(&["vote.rs".to_owned()])?;
-        list.plant("vote.rs", ENGINE)
+    fn apply_list(list: &str) -> Result<String, String> {
+        let list = DefectList::parse(list)?;
+        list.validate(&["vote.rs".to_owned()])?;
+        list.apply("vote.rs", ENGINE)
     }
 
     #[test]
-    fn defects_of_one_place_share_it_and_the_rest_stays() {
+    fn defects_can_share_a_patch_site() {
         let list = "# a list\n== One: it goes on\nvote.rs\n- if a && «b» {\n+ false\n\n== Two: it stops\nvote.rs\n\
                     - «»go();\n+ return;\nvote.rs\n- && «b»\n+ true\nvote.rs\n+ fn more() {}\n";
         let expected = "fn vote() {\n    if a\n        && (if crate::planted(\"One\") { false\n } \
                         else if crate::planted(\"Two\") { true\n } else { b })\n    {\n        stop();\n    }\n    \
                         if crate::planted(\"Two\") { return;\n } else {  }go();\n}\nfn more() {}\n";
-        assert_eq!(planted(list).as_deref(), Ok(expected));
-        let table = List::read(list).map(|list| list.table());
+        assert_eq!(apply_list(list).as_deref(), Ok(expected));
+        let table = DefectList::parse(list).map(|list| list.to_rust_table());
         assert!(table.is_ok_and(|table| table.contains("name: \"Two\", story: \"it stops\"")));
     }
 
     #[test]
-    fn a_list_that_does_not_fit_the_engine_is_refused() {
-        let refused = |list: &str, why: &str| {
-            let said = planted(list).expect_err(list);
-            assert!(said.contains(why), "{said}");
+    fn list_that_does_not_match_the_source_is_rejected() {
+        let assert_rejected = |list: &str, expected: &str| {
+            let error = apply_list(list).expect_err(list);
+            assert!(error.contains(expected), "{error}");
         };
-        refused(
+        assert_rejected(
             "== A: x\nvote.rs\n- gone();\n",
             "defects.txt:2: A in vote.rs: what the defect changes is there 0 times",
         );
-        refused("== A: x\nvote.rs\n- ()\n", "3 times");
-        refused(
+        assert_rejected("== A: x\nvote.rs\n- ()\n", "3 times");
+        assert_rejected(
             "== A: x\nvote.rs\n- if «a && b»\nvote.rs\n- && «b»\n",
             "overlaps",
         );
-        refused("== A: x\n", "A changes nothing");
-        refused("== A: x\nvotes.rs\n- go();\n", "no such file");
-        refused("== A, B\nvote.rs\n- go();\n", "no line tells what A is");
-        refused("A: x\n", "cannot be read");
+        assert_rejected("== A: x\n", "A changes nothing");
+        assert_rejected("== A: x\nvotes.rs\n- go();\n", "no such file");
+        assert_rejected("== A, B\nvote.rs\n- go();\n", "no line tells what A is");
+        assert_rejected("A: x\n", "cannot be read");
     }
 }

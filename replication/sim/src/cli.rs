@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
 
-use crate::fleet::{self, Bounds};
-use crate::plan::THIRTY_FROM;
-use crate::progress::{Progress, say, tell};
-use crate::report::{Sums, violation};
-use crate::run::{self, Outcome};
-use crate::world::Story;
+use crate::parallel::{self, BatchLimits};
+use crate::plan::FIRST_THIRTY_NODE_SEED;
+use crate::progress::{ProgressDisplay, print_result, print_status};
+use crate::report::{SimSummary, format_violation};
+use crate::run::{self, SeedOutcome};
+use crate::world::SimTrace;
 use crate::{clock, seeds, year};
 
 /// Maximum number of threads.
-const JOBS_MAX: usize = 64;
+const MAX_JOBS: usize = 64;
 
 /// After this many violations no new seed is started, because something is thoroughly wrong.
-const ENOUGH: usize = 8;
+const MAX_VIOLATIONS: usize = 8;
 
 const EXAMPLES: &str = "Examples:
   castor-sim                        the known seeds, then others for four minutes
@@ -57,7 +57,7 @@ struct Cli {
     #[arg(long)]
     json: bool,
     /// Threads; as many as there are processors unless given
-    #[arg(long, global = true, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=JOBS_MAX as i64))]
+    #[arg(long, global = true, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=MAX_JOBS as i64))]
     jobs: Option<u16>,
     /// Plants this defect in every engine of the run
     #[arg(long, value_name = "NAME", requires = "seed")]
@@ -94,24 +94,24 @@ pub fn main() -> ExitCode {
     let cli = Cli::parse();
     let jobs = cli
         .jobs
-        .map_or_else(|| fleet::threads(JOBS_MAX), usize::from);
+        .map_or_else(|| parallel::available_threads(MAX_JOBS), usize::from);
     match &cli.command {
         None => match cli.seed {
-            Some(seed) => one(&cli, seed),
-            None => many(&cli, jobs),
+            Some(seed) => run_one(&cli, seed),
+            None => run_many(&cli, jobs),
         },
         Some(Command::Mutants {
             budget,
             only,
             table,
-        }) => mutants(jobs, *budget, only.as_deref(), *table),
+        }) => run_mutants(jobs, *budget, only.as_deref(), *table),
         Some(Command::Year { state, minutes }) => {
             let stop: &'static AtomicBool = Box::leak(Box::new(AtomicBool::new(false)));
             watch_signals(stop);
             match year::run(state, jobs, deadline(*minutes), stop) {
-                Ok(whole) => verdict(whole),
+                Ok(passed) => exit_code(passed),
                 Err(error) => {
-                    say(&format!("castor-sim: {error:#}"));
+                    print_status(&format!("castor-sim: {error:#}"));
                     ExitCode::from(2)
                 }
             }
@@ -119,8 +119,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn verdict(whole: bool) -> ExitCode {
-    ExitCode::from(u8::from(!whole))
+fn exit_code(passed: bool) -> ExitCode {
+    ExitCode::from(u8::from(!passed))
 }
 
 fn deadline(minutes: Option<f64>) -> Option<Instant> {
@@ -128,97 +128,101 @@ fn deadline(minutes: Option<f64>) -> Option<Instant> {
     clock::monotonic().checked_add(wait)
 }
 
-fn one(cli: &Cli, seed: u64) -> ExitCode {
-    let mut story = Story::hashed();
-    story.told = cli.trace;
-    let outcome = play(cli, seed, story);
-    let whole = outcome.violation.is_none();
+fn run_one(cli: &Cli, seed: u64) -> ExitCode {
+    let mut trace = SimTrace::hashed();
+    trace.print = cli.trace;
+    let outcome = run_seed(cli, seed, trace);
+    let passed = outcome.violation.is_none();
     if !cli.trace && !cli.json {
         let hash = outcome.hash.clone().unwrap_or_default();
-        tell(&format!(
+        print_result(&format!(
             "seed {seed}: {} nodes, trace {hash:.16}",
             outcome.size
         ));
     }
-    summary(cli, [outcome].into_iter().collect());
-    verdict(whole)
+    print_summary(cli, [outcome].into_iter().collect());
+    exit_code(passed)
 }
 
-fn play(cli: &Cli, seed: u64, story: Story) -> Outcome {
+fn run_seed(cli: &Cli, seed: u64, trace: SimTrace) -> SeedOutcome {
     match &cli.mutant {
-        Some(name) => crate::mutants::play(name, seed, story),
-        None => run::run(seed, story),
+        Some(name) => crate::mutants::run_named(name, seed, trace),
+        None => run::run(seed, trace),
     }
 }
 
-fn many(cli: &Cli, jobs: usize) -> ExitCode {
+fn run_many(cli: &Cli, jobs: usize) -> ExitCode {
     let (known, first) = if cli.thirty {
-        (Vec::new(), THIRTY_FROM)
+        (Vec::new(), FIRST_THIRTY_NODE_SEED)
     } else {
         (seeds::known(), 0)
     };
     let minutes = cli.minutes.or(cli.seeds.is_none().then_some(4.0));
     let stop = AtomicBool::new(false);
-    let bounds = Bounds {
+    let limits = BatchLimits {
         jobs,
-        until: deadline(minutes),
+        deadline: deadline(minutes),
         stop: &stop,
     };
-    let most = cli.seeds.unwrap_or(u64::MAX);
-    let mut sums = Sums::default();
+    let max_seeds = cli.seeds.unwrap_or(u64::MAX);
+    let mut summary = SimSummary::default();
     let total = known.len() as u64;
-    let mut progress = Progress::new(cli.seeds.map(|seeds| seeds.saturating_add(total)));
-    fleet::run(
-        &bounds,
-        |at| match at.checked_sub(total) {
-            None => known.get(usize::try_from(at).ok()?).copied(),
-            Some(seed) => (seed < most).then_some(first + seed),
+    let mut progress = ProgressDisplay::new(cli.seeds.map(|seeds| seeds.saturating_add(total)));
+    parallel::run(
+        &limits,
+        |index| match index.checked_sub(total) {
+            None => known.get(usize::try_from(index).ok()?).copied(),
+            Some(seed) => (seed < max_seeds).then_some(first + seed),
         },
-        |seed| fleet::guarded(seed, |seed| run::run(seed, Story::default())),
+        |seed| parallel::catch_panic(seed, |seed| run::run(seed, SimTrace::default())),
         |outcome| {
-            violation(&outcome).iter().for_each(|line| say(line));
-            sums.add(outcome);
-            if sums.violations.len() >= ENOUGH {
+            format_violation(&outcome)
+                .iter()
+                .for_each(|line| print_status(line));
+            summary.add(outcome);
+            if summary.violations.len() >= MAX_VIOLATIONS {
                 stop.store(true, Relaxed);
             }
             progress.tick(|| {
-                let (seeds, days) = (sums.seeds, sums.days());
+                let (seeds, days) = (summary.seeds, summary.days());
                 format!(
                     "{seeds} seeds, {days:.2} cluster-days, {} violations",
-                    sums.violations.len()
+                    summary.violations.len()
                 )
             });
         },
     );
     progress.finish();
     // Simulated days in which too little happened prove nothing.
-    let whole = sums.violations.is_empty() && (sums.seeds == 0 || sums.counts());
-    summary(cli, sums);
-    verdict(whole)
+    let passed = summary.violations.is_empty() && (summary.seeds == 0 || summary.is_significant());
+    print_summary(cli, summary);
+    exit_code(passed)
 }
 
-impl FromIterator<Outcome> for Sums {
-    fn from_iter<I: IntoIterator<Item = Outcome>>(outcomes: I) -> Self {
-        let mut sums = Self::default();
-        outcomes.into_iter().for_each(|outcome| sums.add(outcome));
-        sums
+impl FromIterator<SeedOutcome> for SimSummary {
+    fn from_iter<I: IntoIterator<Item = SeedOutcome>>(outcomes: I) -> Self {
+        let mut summary = Self::default();
+        outcomes
+            .into_iter()
+            .for_each(|outcome| summary.add(outcome));
+        summary
     }
 }
 
-fn summary(cli: &Cli, sums: Sums) {
+fn print_summary(cli: &Cli, summary: SimSummary) {
     if cli.json {
-        return tell(&format!("{:#}", sums.json()));
+        return print_result(&format!("{:#}", summary.json()));
     }
-    sums.lines().iter().for_each(|line| tell(line));
+    summary.lines().iter().for_each(|line| print_result(line));
 }
 
-fn mutants(jobs: usize, budget: u64, only: Option<&str>, table: Option<u64>) -> ExitCode {
-    let done = match table {
-        Some(seeds) => crate::mutants::table(jobs, seeds, only),
+fn run_mutants(jobs: usize, budget: u64, only: Option<&str>, table: Option<u64>) -> ExitCode {
+    let result = match table {
+        Some(seeds) => crate::mutants::print_table(jobs, seeds, only),
         None => crate::mutants::check(jobs, budget, only),
     };
-    match done {
-        Some(whole) => verdict(whole),
+    match result {
+        Some(passed) => exit_code(passed),
         None => ExitCode::from(2),
     }
 }
@@ -241,7 +245,7 @@ fn watch_signals(stop: &'static AtomicBool) {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
             }
-            say("finishing the seeds under way");
+            print_status("finishing the seeds under way");
             stop.store(true, Relaxed);
             // A second signal ends the program at once.
             tokio::select! {

@@ -10,11 +10,11 @@ extern crate castor_mutants as castor_engine;
 
 pub mod cli;
 mod clock;
-pub mod fleet;
 pub mod invariants;
 pub mod ledger;
 mod mutants;
 pub mod nemesis;
+pub mod parallel;
 pub mod plan;
 mod progress;
 pub mod random;

@@ -7,22 +7,22 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use castor_mutants::Mutant;
 
-use crate::fleet::{self, Bounds};
 use crate::invariants::NAMES;
-use crate::plan::{PERIOD, Plan, contended};
-use crate::progress::{Progress, say, tell};
-use crate::run::{self, Outcome, Until};
-use crate::world::Story;
+use crate::parallel::{self, BatchLimits};
+use crate::plan::{PERIOD, SimPlan, contention_seed};
+use crate::progress::{ProgressDisplay, print_result, print_status};
+use crate::run::{self, SeedOutcome, StopOn};
+use crate::world::SimTrace;
 
 /// For each defect the invariant that it must break, and a seed that shows this.
-const KEPT: &str = include_str!("../mutants.txt");
+const MUTANT_CASES: &str = include_str!("../mutants.txt");
 
 /// A line of that file.
 #[derive(Debug, Clone, Copy)]
-struct FindingSeed {
+struct MutantCase {
     mutant: Mutant,
     /// The invariant that it must break.
-    breaks: &'static str,
+    invariant: &'static str,
     seed: Option<u64>,
 }
 
@@ -31,56 +31,56 @@ fn by_name(name: &str) -> Option<Mutant> {
     all.find(|mutant| mutant.name == name)
 }
 
-fn invariant(name: &str) -> Option<&'static str> {
+fn find_invariant(name: &str) -> Option<&'static str> {
     NAMES.iter().copied().find(|known| *known == name)
 }
 
 /// Name, invariant, and the seed if one is known.
-fn read(line: &str) -> Option<FindingSeed> {
-    let mut words = line.split_whitespace();
-    Some(FindingSeed {
-        mutant: by_name(words.next()?)?,
-        breaks: invariant(words.next()?)?,
-        seed: words.next().and_then(|seed| seed.parse().ok()),
+fn parse_case(line: &str) -> Option<MutantCase> {
+    let mut fields = line.split_whitespace();
+    Some(MutantCase {
+        mutant: by_name(fields.next()?)?,
+        invariant: find_invariant(fields.next()?)?,
+        seed: fields.next().and_then(|seed| seed.parse().ok()),
     })
 }
 
-fn finding_seed(mutant: Mutant) -> Option<FindingSeed> {
-    let mut lines = KEPT.lines().filter_map(read);
-    lines.find(|kept| kept.mutant == mutant)
+fn find_case(mutant: Mutant) -> Option<MutantCase> {
+    let mut lines = MUTANT_CASES.lines().filter_map(parse_case);
+    lines.find(|case| case.mutant == mutant)
 }
 
 /// Runs a seed with a defect in every engine; without one if there is none of this name.
-pub(crate) fn play(name: &str, seed: u64, story: Story) -> Outcome {
+pub(crate) fn run_named(name: &str, seed: u64, trace: SimTrace) -> SeedOutcome {
     let mutant = by_name(name);
-    let until = mutant
-        .and_then(finding_seed)
-        .map(|kept| Until::This(kept.breaks));
-    plant(mutant, seed, story, until.unwrap_or_default())
+    let stop_on = mutant
+        .and_then(find_case)
+        .map(|case| StopOn::Invariant(case.invariant));
+    run_with(mutant, seed, trace, stop_on.unwrap_or_default())
 }
 
-fn plant(mutant: Option<Mutant>, seed: u64, story: Story, until: Until) -> Outcome {
-    let run = || run::play(&Plan::of(seed), story, until);
+fn run_with(mutant: Option<Mutant>, seed: u64, trace: SimTrace, stop_on: StopOn) -> SeedOutcome {
+    let run = || run::run_plan(&SimPlan::from_seed(seed), trace, stop_on);
     match mutant {
         Some(mutant) => mutant.plant(run),
         None => run(),
     }
 }
 
-fn planted(mutant: Mutant, seed: u64, until: Until) -> Outcome {
-    fleet::guarded(seed, |seed| {
-        plant(Some(mutant), seed, Story::default(), until)
+fn run_guarded(mutant: Mutant, seed: u64, stop_on: StopOn) -> SeedOutcome {
+    parallel::catch_panic(seed, |seed| {
+        run_with(Some(mutant), seed, SimTrace::default(), stop_on)
     })
 }
 
 /// The defects to plant. `None` if none has this name, or if it is unknown what one of them breaks.
-fn chosen(only: Option<&str>) -> Option<Vec<FindingSeed>> {
+fn select_cases(only: Option<&str>) -> Option<Vec<MutantCase>> {
     let all = Mutant::ALL.iter().map(|mutant| mutant.name);
     let names = only.map_or_else(|| all.collect(), |name| vec![name]);
     let find = |name| {
-        let found = by_name(name).and_then(finding_seed);
+        let found = by_name(name).and_then(find_case);
         if found.is_none() {
-            say(&format!("castor-sim: mutants.txt has no defect {name}"));
+            print_status(&format!("castor-sim: mutants.txt has no defect {name}"));
         }
         found
     };
@@ -90,27 +90,30 @@ fn chosen(only: Option<&str>) -> Option<Vec<FindingSeed>> {
 /// Plants all defects, first with the known seeds, and then, if such a seed no longer finds its defect, with
 /// one seed after another. Returns whether all were found; `None` if no defect has this name.
 pub(crate) fn check(jobs: usize, budget: u64, only: Option<&str>) -> Option<bool> {
-    let chosen = chosen(only)?;
-    let mut found = try_known(&chosen, jobs);
-    for kept in &chosen {
-        let name = kept.mutant.name;
+    let cases = select_cases(only)?;
+    let mut found = run_known_seeds(&cases, jobs);
+    for case in &cases {
+        let name = case.mutant.name;
         let outcome = found.remove(name);
-        if let Some(outcome) = outcome.or_else(|| hunt(*kept, jobs, budget)) {
-            tell(&killed(*kept, &outcome));
+        if let Some(outcome) = outcome.or_else(|| search_seeds(*case, jobs, budget)) {
+            print_result(&format_kill(*case, &outcome));
             found.insert(name, outcome);
         } else {
-            let story = kept.mutant.story;
-            tell(&format!("{name:20} SURVIVED {budget} seeds: {story}"));
+            let description = case.mutant.story;
+            print_result(&format!("{name:20} SURVIVED {budget} seeds: {description}"));
         }
     }
-    let (killed, all) = (found.len(), chosen.len());
-    tell(&format!("{killed} of {all} mutants killed"));
+    let (killed, all) = (found.len(), cases.len());
+    print_result(&format!("{killed} of {all} mutants killed"));
     Some(killed == all)
 }
 
-fn killed(kept: FindingSeed, outcome: &Outcome) -> String {
-    let others = outcome.broken.iter().map(|violation| violation.invariant);
-    let others: Vec<&str> = others.filter(|name| *name != kept.breaks).collect();
+fn format_kill(case: MutantCase, outcome: &SeedOutcome) -> String {
+    let others = outcome
+        .all_violations
+        .iter()
+        .map(|violation| violation.invariant);
+    let others: Vec<&str> = others.filter(|name| *name != case.invariant).collect();
     let others = if others.is_empty() {
         String::new()
     } else {
@@ -118,35 +121,40 @@ fn killed(kept: FindingSeed, outcome: &Outcome) -> String {
     };
     format!(
         "{:20} seed {:<5} {}{others}: {}",
-        kept.mutant.name, outcome.seed, kept.breaks, kept.mutant.story,
+        case.mutant.name, outcome.seed, case.invariant, case.mutant.story,
     )
 }
 
-fn has_killed(kept: &FindingSeed, outcome: &Outcome) -> bool {
+fn has_killed(case: &MutantCase, outcome: &SeedOutcome) -> bool {
     let broken = outcome.violation.as_ref();
-    broken.is_some_and(|violation| violation.invariant == kept.breaks)
+    broken.is_some_and(|violation| violation.invariant == case.invariant)
 }
 
 /// Runs the known seeds of all defects in parallel.
-fn try_known(chosen: &[FindingSeed], jobs: usize) -> BTreeMap<&'static str, Outcome> {
+fn run_known_seeds(cases: &[MutantCase], jobs: usize) -> BTreeMap<&'static str, SeedOutcome> {
     let stop = AtomicBool::new(false);
-    let bounds = Bounds {
+    let limits = BatchLimits {
         jobs,
-        until: None,
+        deadline: None,
         stop: &stop,
     };
-    let work: Vec<(FindingSeed, u64)> = chosen
+    let work: Vec<(MutantCase, u64)> = cases
         .iter()
-        .filter_map(|kept| Some((*kept, kept.seed?)))
+        .filter_map(|case| Some((*case, case.seed?)))
         .collect();
     let mut found = BTreeMap::new();
-    fleet::run(
-        &bounds,
-        |at| work.get(usize::try_from(at).ok()?).copied(),
-        |(kept, seed)| (kept, planted(kept.mutant, seed, Until::This(kept.breaks))),
-        |(kept, outcome)| {
-            if has_killed(&kept, &outcome) {
-                found.insert(kept.mutant.name, outcome);
+    parallel::run(
+        &limits,
+        |index| work.get(usize::try_from(index).ok()?).copied(),
+        |(case, seed)| {
+            (
+                case,
+                run_guarded(case.mutant, seed, StopOn::Invariant(case.invariant)),
+            )
+        },
+        |(case, outcome)| {
+            if has_killed(&case, &outcome) {
+                found.insert(case.mutant.name, outcome);
             }
         },
     );
@@ -154,32 +162,32 @@ fn try_known(chosen: &[FindingSeed], jobs: usize) -> BTreeMap<&'static str, Outc
 }
 
 /// The first seed, in the order of trying, that finds a defect.
-fn hunt(kept: FindingSeed, jobs: usize, budget: u64) -> Option<Outcome> {
+fn search_seeds(case: MutantCase, jobs: usize, budget: u64) -> Option<SeedOutcome> {
     let stop = AtomicBool::new(false);
-    let bounds = Bounds {
+    let limits = BatchLimits {
         jobs,
-        until: None,
+        deadline: None,
         stop: &stop,
     };
-    let name = kept.mutant.name;
-    let mut progress = Progress::new(Some(budget));
+    let name = case.mutant.name;
+    let mut progress = ProgressDisplay::new(Some(budget));
     let mut tried = 0;
-    let mut found: Option<Outcome> = None;
-    fleet::run(
-        &bounds,
+    let mut found: Option<SeedOutcome> = None;
+    parallel::run(
+        &limits,
         // Half of the seeds are of the kind that found it last, and a quarter of a kind in which votes compete.
-        |at| {
-            (at < budget).then(|| match at % 4 {
-                1 => at / 4,
-                3 => contended(at / 4),
-                _ => kept.seed.unwrap_or(0) % PERIOD + at / 2 * PERIOD,
+        |index| {
+            (index < budget).then(|| match index % 4 {
+                1 => index / 4,
+                3 => contention_seed(index / 4),
+                _ => case.seed.unwrap_or(0) % PERIOD + index / 2 * PERIOD,
             })
         },
-        |seed| planted(kept.mutant, seed, Until::This(kept.breaks)),
+        |seed| run_guarded(case.mutant, seed, StopOn::Invariant(case.invariant)),
         |outcome| {
             tried += 1;
             progress.tick(|| format!("{name}: {tried} seeds"));
-            if has_killed(&kept, &outcome) {
+            if has_killed(&case, &outcome) {
                 stop.store(true, Relaxed);
                 found = found.take().or(Some(outcome));
             }
@@ -187,8 +195,8 @@ fn hunt(kept: FindingSeed, jobs: usize, budget: u64) -> Option<Outcome> {
     );
     progress.finish();
     if let Some(outcome) = &found {
-        let (breaks, seed) = (kept.breaks, outcome.seed);
-        say(&format!("for mutants.txt: {name} {breaks} {seed}"));
+        let (invariant, seed) = (case.invariant, outcome.seed);
+        print_status(&format!("for mutants.txt: {name} {invariant} {seed}"));
     }
     found
 }
@@ -196,56 +204,59 @@ fn hunt(kept: FindingSeed, jobs: usize, budget: u64) -> Option<Outcome> {
 /// Shows for each defect in how many of the first `seeds` seeds it breaks which invariant, if no violation
 /// ends a run early. Also shows for each invariant the defects that it found in seeds in which no other
 /// invariant was broken.
-pub(crate) fn table(jobs: usize, seeds: u64, only: Option<&str>) -> Option<bool> {
-    let chosen = chosen(only)?;
+pub(crate) fn print_table(jobs: usize, seeds: u64, only: Option<&str>) -> Option<bool> {
+    let cases = select_cases(only)?;
     let stop = AtomicBool::new(false);
-    let bounds = Bounds {
+    let limits = BatchLimits {
         jobs,
-        until: None,
+        deadline: None,
         stop: &stop,
     };
-    let mut alone: BTreeMap<&str, BTreeMap<&str, u64>> = BTreeMap::new();
-    for kept in &chosen {
-        let name = kept.mutant.name;
+    let mut sole_detector: BTreeMap<&str, BTreeMap<&str, u64>> = BTreeMap::new();
+    for case in &cases {
+        let name = case.mutant.name;
         let mut broken: BTreeMap<&str, u64> = BTreeMap::new();
-        fleet::run(
-            &bounds,
-            |at| (at < seeds).then_some(at),
-            |seed| planted(kept.mutant, seed, Until::Never),
+        parallel::run(
+            &limits,
+            |index| (index < seeds).then_some(index),
+            |seed| run_guarded(case.mutant, seed, StopOn::Never),
             |outcome| {
-                for violation in &outcome.broken {
+                for violation in &outcome.all_violations {
                     *broken.entry(violation.invariant).or_default() += 1;
                 }
-                if let [only] = &outcome.broken[..] {
-                    let seeds = alone.entry(only.invariant).or_default();
+                if let [only] = &outcome.all_violations[..] {
+                    let seeds = sole_detector.entry(only.invariant).or_default();
                     *seeds.entry(name).or_default() += 1;
                 }
             },
         );
         let counts: Vec<String> = broken.iter().map(|(i, n)| format!("{i} {n}")).collect();
-        tell(&format!("{name:20} {}", counts.join(", ")));
+        print_result(&format!("{name:20} {}", counts.join(", ")));
     }
     for name in NAMES {
-        let mutants = alone.get(name).into_iter().flatten();
+        let mutants = sole_detector.get(name).into_iter().flatten();
         let mutants: Vec<String> = mutants.map(|(m, n)| format!("{m} {n}")).collect();
-        tell(&format!("{name} alone finds: {}", mutants.join(", ")));
+        print_result(&format!("{name} alone finds: {}", mutants.join(", ")));
     }
-    Some(NAMES.iter().all(|name| alone.contains_key(name)))
+    Some(NAMES.iter().all(|name| sole_detector.contains_key(name)))
 }
 
 #[test]
-fn every_defect_has_a_name_a_story_and_an_invariant_of_its_own() {
+fn every_mutant_has_unique_name_description_and_invariant() {
     let names: std::collections::BTreeSet<&str> = Mutant::ALL.iter().map(|m| m.name).collect();
     assert_eq!(names.len(), Mutant::ALL.len());
     assert!(Mutant::ALL.iter().all(|m| m.story.len() > 10));
-    let lines = KEPT.lines().filter(|line| !line.starts_with('#'));
+    let lines = MUTANT_CASES.lines().filter(|line| !line.starts_with('#'));
     for line in lines.clone() {
-        assert!(read(line).is_some(), "no defect and invariant: {line}");
+        assert!(
+            parse_case(line).is_some(),
+            "no defect and invariant: {line}"
+        );
     }
     assert_eq!(lines.count(), names.len());
     assert!(
         Mutant::ALL
             .iter()
-            .all(|mutant| finding_seed(*mutant).is_some())
+            .all(|mutant| find_case(*mutant).is_some())
     );
 }

@@ -6,16 +6,18 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use castor_engine::Command;
 use castor_proto::voters::{VoterHistory, VoterRecord};
 
-use crate::plan::{Flavour, Plan};
-use crate::random::Random;
-use crate::world::{CALM, Life, MS, Node, STORM, Weather, World};
+use crate::plan::{FaultScenario, SimPlan};
+use crate::random::SimRng;
+use crate::world::{
+    LOSSY_NETWORK, MS, NetworkProfile, ProcessId, RELIABLE_NETWORK, SimNode, World,
+};
 
 /// The longest delay of a message after all faults have ended, microseconds.
-const NEAR: u64 = 10 * MS;
+const MAX_HEALED_DELAY: u64 = 10 * MS;
 
 /// A kind of fault. The summary shows these names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
+pub enum SimFault {
     /// A process dies, loses its memory, and starts again later.
     Crash,
     /// A process drains, dies, and starts again.
@@ -31,15 +33,15 @@ pub enum Fault {
     /// Messages are lost, repeated and delayed everywhere.
     Storm,
     /// The same in one direction between two nodes.
-    RoughWay,
+    DegradedPath,
     /// A link breaks for one of its ends.
-    Blink,
+    LinkFlap,
     /// The clock of a host steps.
     ClockStep,
     /// Only votes on service and proxy tickets are lost, repeated and late.
     VoteStorm,
     /// The line between two sites is cut.
-    LineCut,
+    SitePartition,
     /// All processes of a site die at once.
     SiteLoss,
     /// Another list of voters on one-time codes is configured, and the nodes start again one after the other.
@@ -48,7 +50,7 @@ pub enum Fault {
     ForgetfulQuorum,
 }
 
-impl Fault {
+impl SimFault {
     /// All kinds of faults.
     pub const ALL: [Self; 15] = [
         Self::Crash,
@@ -58,30 +60,30 @@ impl Fault {
         Self::Partition,
         Self::Stop,
         Self::Storm,
-        Self::RoughWay,
-        Self::Blink,
+        Self::DegradedPath,
+        Self::LinkFlap,
         Self::ClockStep,
         Self::VoteStorm,
-        Self::LineCut,
+        Self::SitePartition,
         Self::SiteLoss,
         Self::NewVoters,
         Self::ForgetfulQuorum,
     ];
 
     /// How often runs of this flavour choose it.
-    fn weight(self, flavour: Flavour) -> u64 {
-        use Flavour::{
-            Clocks, Codes, Contention, Cuts, Filling, Refresh, Restarts, Sites, Stops, Storms,
-            Thirty,
+    fn weight(self, scenario: FaultScenario) -> u64 {
+        use FaultScenario::{
+            Clocks, Codes, Contention, Cuts, Refresh, Restarts, Sites, SlowBootstrap, Stops,
+            Storms, Thirty,
         };
-        match (self, flavour) {
-            (Self::LineCut | Self::SiteLoss, Sites) => 8,
-            (Self::LineCut | Self::SiteLoss, _) => 0,
+        match (self, scenario) {
+            (Self::SitePartition | Self::SiteLoss, Sites) => 8,
+            (Self::SitePartition | Self::SiteLoss, _) => 0,
             (Self::Crash, Thirty) => 30,
             (Self::Crash, Restarts) => 12,
             (Self::Drain, Restarts) => 3,
             (Self::Cut | Self::OneWayCut | Self::Partition, Cuts) => 6,
-            (Self::Storm | Self::RoughWay, Storms) => 8,
+            (Self::Storm | Self::DegradedPath, Storms) => 8,
             (Self::Stop, Stops) => 12,
             (Self::ClockStep, Clocks) => 8,
             (Self::NewVoters, Codes) => 10,
@@ -92,8 +94,8 @@ impl Fault {
             (Self::VoteStorm, Contention) => 20,
             (_, Contention) => 1,
             (Self::VoteStorm, _) => 0,
-            (Self::Crash, Filling) => 12,
-            (Self::RoughWay, Filling) => 8,
+            (Self::Crash, SlowBootstrap) => 12,
+            (Self::DegradedPath, SlowBootstrap) => 8,
             (Self::Crash, _) => 3,
             (Self::ClockStep | Self::Drain, _) => 1,
             _ => 2,
@@ -103,13 +105,13 @@ impl Fault {
 
 /// Ends a fault.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Relief {
+enum FollowUp {
     Start(usize),
-    Mend(Vec<(usize, usize)>),
+    Reconnect(Vec<(usize, usize)>),
     Cut(usize, usize),
-    Calm,
-    VotesCalm,
-    Smooth(usize, usize),
+    EndStorm,
+    EndVoteStorm,
+    RestorePath(usize, usize),
     KillDrained(usize, u64),
     SetClock(usize, i64),
     Restart(usize),
@@ -119,93 +121,93 @@ enum Relief {
 
 /// Causes the faults of one run.
 pub struct Nemesis {
-    random: Random,
-    flavour: Flavour,
+    random: SimRng,
+    scenario: FaultScenario,
     keeps_voters: bool,
-    weather: Weather,
-    every: u64,
+    base_network: NetworkProfile,
+    mean_interval: u64,
     next_fault: u64,
-    reliefs: BinaryHeap<Reverse<(u64, Relief)>>,
+    follow_ups: BinaryHeap<Reverse<(u64, FollowUp)>>,
     skew_ms: Vec<i64>,
     /// Processes that are draining.
-    leaving: BTreeSet<Life>,
+    draining: BTreeSet<ProcessId>,
     /// Number of faults so far, by kind.
-    pub done: BTreeMap<Fault, u64>,
+    pub injected: BTreeMap<SimFault, u64>,
 }
 
 impl Nemesis {
     /// The nemesis for a plan. The first fault comes after the mean pause.
-    pub fn new(plan: &Plan, now: u64) -> Self {
+    pub fn new(plan: &SimPlan, now: u64) -> Self {
         Self {
-            random: Random::new(plan.seed, "faults"),
-            flavour: plan.flavour,
+            random: SimRng::new(plan.seed, "faults"),
+            scenario: plan.scenario,
             keeps_voters: plan.keeps_voters(),
-            weather: plan.weather,
-            every: plan.fault_every,
-            next_fault: now + plan.fault_every,
-            reliefs: BinaryHeap::new(),
+            base_network: plan.network,
+            mean_interval: plan.fault_interval,
+            next_fault: now + plan.fault_interval,
+            follow_ups: BinaryHeap::new(),
             skew_ms: plan.skew_ms.clone(),
-            leaving: BTreeSet::new(),
-            done: BTreeMap::new(),
+            draining: BTreeSet::new(),
+            injected: BTreeMap::new(),
         }
     }
 
     /// The time of the next action.
     pub fn next_at(&self) -> u64 {
-        let relief = self.reliefs.peek().map(|Reverse((at, _))| *at);
-        self.next_fault.min(relief.unwrap_or(u64::MAX))
+        let action = self.follow_ups.peek().map(|Reverse((at, _))| *at);
+        self.next_fault.min(action.unwrap_or(u64::MAX))
     }
 
     /// Does everything that is due.
-    pub fn act(&mut self, world: &mut World) {
+    pub fn run_due(&mut self, world: &mut World) {
         while self
-            .reliefs
+            .follow_ups
             .peek()
             .is_some_and(|Reverse((at, _))| *at <= world.now)
         {
-            if let Some(Reverse((_, relief))) = self.reliefs.pop() {
-                self.relieve(world, relief);
+            if let Some(Reverse((_, action))) = self.follow_ups.pop() {
+                self.run_follow_up(world, action);
             }
         }
         if self.next_fault <= world.now {
-            let fault = match self.choose() {
-                Fault::NewVoters if self.keeps_voters => Fault::ForgetfulQuorum,
+            let fault = match self.choose_fault() {
+                SimFault::NewVoters if self.keeps_voters => SimFault::ForgetfulQuorum,
                 fault => fault,
             };
-            if self.strike(world, fault) {
-                *self.done.entry(fault).or_default() += 1;
+            if self.inject(world, fault) {
+                *self.injected.entry(fault).or_default() += 1;
                 // Some faults follow each other quickly, because this is harder for the cluster.
                 let pause = if self.random.once_in(5) {
                     300 * MS
                 } else {
-                    self.every
+                    self.mean_interval
                 };
-                self.next_fault = world.now + self.random.around(pause);
+                self.next_fault = world.now + self.random.exponential(pause);
             } else {
                 self.next_fault = world.now + 100 * MS;
             }
         }
     }
 
-    fn choose(&mut self) -> Fault {
-        let total: u64 = Fault::ALL.iter().map(|f| f.weight(self.flavour)).sum();
-        let mut at = self.random.below(total);
-        for fault in Fault::ALL {
-            let weight = fault.weight(self.flavour);
-            if at < weight {
+    fn choose_fault(&mut self) -> SimFault {
+        let total: u64 = SimFault::ALL.iter().map(|f| f.weight(self.scenario)).sum();
+        let mut roll = self.random.below(total);
+        for fault in SimFault::ALL {
+            let weight = fault.weight(self.scenario);
+            if roll < weight {
                 return fault;
             }
-            at -= weight;
+            roll -= weight;
         }
-        Fault::Crash
+        SimFault::Crash
     }
 
-    fn later(&mut self, at: u64, relief: Relief) {
-        self.reliefs.push(Reverse((at, relief)));
+    fn schedule(&mut self, at: u64, action: FollowUp) {
+        self.follow_ups.push(Reverse((at, action)));
     }
 
     /// How long a fault lasts: mostly short, sometimes long enough for every node to notice.
-    fn duration(&mut self) -> u64 {
+    fn random_duration(&mut self) -> u64 {
         match self.random.below(4) {
             0 => self.random.between(100, 900) * MS,
             1 | 2 => self.random.between(900, 6_000) * MS,
@@ -214,7 +216,7 @@ impl Nemesis {
     }
 
     /// Causes a fault. Returns whether this was possible.
-    fn strike(&mut self, world: &mut World, fault: Fault) -> bool {
+    fn inject(&mut self, world: &mut World, fault: SimFault) -> bool {
         let running: Vec<usize> = world.running().map(|(i, _)| i).collect();
         let Some(victim) = self.random.pick(&running) else {
             return false;
@@ -223,79 +225,82 @@ impl Nemesis {
         let Some(other) = self.random.pick(&others) else {
             return false;
         };
-        let lasts = self.duration();
-        let end = world.now + lasts;
+        let duration = self.random_duration();
+        let end = world.now + duration;
         match fault {
             // The last running node rarely dies, because then nothing is left to judge.
-            Fault::Crash if running.len() == 1 && !self.random.once_in(10) => return false,
-            Fault::Crash => {
+            SimFault::Crash if running.len() == 1 && !self.random.once_in(10) => return false,
+            SimFault::Crash => {
                 world.crash(victim);
-                self.later(end, Relief::Start(victim));
+                self.schedule(end, FollowUp::Start(victim));
             }
-            Fault::Drain if running.len() == 1 => return false,
-            Fault::Drain => {
-                let life = world.node(victim).life;
-                self.leaving.insert(life);
+            SimFault::Drain if running.len() == 1 => return false,
+            SimFault::Drain => {
+                let process = world.node(victim).process;
+                self.draining.insert(process);
                 world.command(victim, Command::Drain);
-                self.later(world.now + 15_100 * MS, Relief::KillDrained(victim, life));
+                self.schedule(
+                    world.now + 15_100 * MS,
+                    FollowUp::KillDrained(victim, process),
+                );
             }
-            Fault::Cut => {
+            SimFault::Cut => {
                 world.cut(victim, other);
-                self.later(end, Relief::Mend(vec![(victim, other)]));
+                self.schedule(end, FollowUp::Reconnect(vec![(victim, other)]));
             }
-            Fault::OneWayCut => {
+            SimFault::OneWayCut => {
                 world.cut_one_way(victim, other);
-                self.later(end, Relief::Mend(vec![(victim, other)]));
+                self.schedule(end, FollowUp::Reconnect(vec![(victim, other)]));
             }
-            Fault::Partition => {
-                let ways = self.partition(world);
-                self.later(end, Relief::Mend(ways));
+            SimFault::Partition => {
+                let links = self.partition(world);
+                self.schedule(end, FollowUp::Reconnect(links));
             }
-            Fault::LineCut => {
-                let ways = split(world, &site_of(world, victim));
-                self.later(end, Relief::Mend(ways));
+            SimFault::SitePartition => {
+                let links = split(world, &site_of(world, victim));
+                self.schedule(end, FollowUp::Reconnect(links));
             }
-            Fault::SiteLoss => return self.lose_site(world, victim, end),
-            Fault::Stop if world.is_frozen(victim) => return false,
-            Fault::Stop => world.pause(victim, lasts),
-            Fault::Storm => {
-                world.weather = self.storm();
-                self.later(end, Relief::Calm);
+            SimFault::SiteLoss => return self.lose_site(world, victim, end),
+            SimFault::Stop if world.is_frozen(victim) => return false,
+            SimFault::Stop => world.pause(victim, duration),
+            SimFault::Storm => {
+                world.network = self.storm();
+                self.schedule(end, FollowUp::EndStorm);
             }
-            Fault::VoteStorm => {
-                world.votes = Some(self.vote_storm());
-                self.later(end, Relief::VotesCalm);
+            SimFault::VoteStorm => {
+                world.vote_network = Some(self.vote_storm());
+                self.schedule(end, FollowUp::EndVoteStorm);
             }
-            Fault::RoughWay => {
-                let rough = self.storm();
-                world.rough.insert((victim, other), rough);
-                self.later(end, Relief::Smooth(victim, other));
+            SimFault::DegradedPath => {
+                let profile = self.storm();
+                world.degraded_paths.insert((victim, other), profile);
+                self.schedule(end, FollowUp::RestorePath(victim, other));
             }
-            Fault::Blink => {
+            SimFault::LinkFlap => {
                 let micros = self.random.between(1, 800) * MS;
-                world.blink_later(victim, other, micros);
+                world.schedule_link_flap(victim, other, micros);
             }
-            Fault::ClockStep => return self.step_clock(world, victim, end),
-            Fault::NewVoters => return self.change_voters(world, other),
-            Fault::ForgetfulQuorum => self.form_forgetful_quorum(world, victim),
+            SimFault::ClockStep => return self.step_clock(world, victim, end),
+            SimFault::NewVoters => return self.change_voters(world, other),
+            SimFault::ForgetfulQuorum => self.form_forgetful_quorum(world, victim),
         }
         true
     }
 
-    fn storm(&mut self) -> Weather {
-        let mut storm = STORM;
+    fn storm(&mut self) -> NetworkProfile {
+        let mut storm = LOSSY_NETWORK;
         storm.delay.1 = self.random.between(1_000, 100_000);
         storm.loss = self.random.pick(&[0, 20, 50, 200, 500]).unwrap_or(50);
-        storm.doubled = self.random.pick(&[0, 50, 300]).unwrap_or(50);
+        storm.duplicated = self.random.pick(&[0, 50, 300]).unwrap_or(50);
         storm
     }
 
     /// Attempts for one ticket overlap if each hears of the others late or never.
-    fn vote_storm(&mut self) -> Weather {
-        Weather {
+    fn vote_storm(&mut self) -> NetworkProfile {
+        NetworkProfile {
             delay: (100, self.random.pick(&[1, 3, 60]).unwrap_or(3) * MS),
             loss: self.random.pick(&[200, 400, 600]).unwrap_or(400),
-            doubled: 500,
+            duplicated: 500,
             late: self.random.pick(&[0, 200, 500]).unwrap_or(200),
         }
     }
@@ -314,7 +319,7 @@ impl Nemesis {
         }
         for i in running.into_iter().filter(|i| lost[*i]) {
             world.crash(i);
-            self.later(end, Relief::Start(i));
+            self.schedule(end, FollowUp::Start(i));
         }
         true
     }
@@ -324,27 +329,27 @@ impl Nemesis {
         let chosen = (0..world.size()).filter(|i| *i == node || self.random.once_in(2));
         let target: Vec<_> = chosen
             .map(World::name)
-            .take(castor_proto::limits::VIEW_MAX)
+            .take(castor_proto::limits::MAX_VIEW_SIZE)
             .collect();
         world
-            .story
-            .line(world.now, || format!("voters are to be {target:?}"));
+            .trace
+            .log(world.now, || format!("voters are to be {target:?}"));
         let is_partial = self.random.once_in(4);
-        for own in &mut world.voters {
+        for voters in &mut world.voters {
             if !is_partial || self.random.once_in(2) {
-                own.clone_from(&target);
+                voters.clone_from(&target);
             }
         }
         if self.random.once_in(2) {
-            let at = world.now + self.random.below(400 * MS + 3 * world.voter_round_max);
+            let at = world.now + self.random.below(400 * MS + 3 * world.max_voter_round);
             let cuts: Vec<_> = (0..world.size())
                 .filter(|i| *i != node)
                 .map(|i| (node, i))
                 .collect();
             cuts.iter()
-                .for_each(|(a, b)| self.later(at, Relief::Cut(*a, *b)));
-            let end = at + self.duration();
-            self.later(end, Relief::Mend(cuts));
+                .for_each(|(a, b)| self.schedule(at, FollowUp::Cut(*a, *b)));
+            let end = at + self.random_duration();
+            self.schedule(end, FollowUp::Reconnect(cuts));
         } else if self.random.once_in(2) {
             self.form_stale_quorum(world);
         }
@@ -357,16 +362,16 @@ impl Nemesis {
         let side: Vec<bool> = (0..size).map(|i| i > victim).collect();
         let mut cuts = split(world, &side);
         let at = world.now + self.random.between(3_000, 8_000) * MS;
-        self.later(at, Relief::LoseDisk(victim));
-        self.later(
+        self.schedule(at, FollowUp::LoseDisk(victim));
+        self.schedule(
             at,
-            Relief::Mend((victim + 1..size).map(|i| (victim, i)).collect()),
+            FollowUp::Reconnect((victim + 1..size).map(|i| (victim, i)).collect()),
         );
         for informed in 0..victim {
-            self.later(at, Relief::Cut(victim, informed));
+            self.schedule(at, FollowUp::Cut(victim, informed));
             cuts.push((victim, informed));
         }
-        self.later(at + 12_000 * MS, Relief::Mend(cuts));
+        self.schedule(at + 12_000 * MS, FollowUp::Reconnect(cuts));
     }
 
     fn form_forgetful_quorum(&mut self, world: &mut World, victim: usize) {
@@ -376,23 +381,23 @@ impl Nemesis {
         let side: Vec<bool> = (0..world.size()).map(|i| behind.contains(&i)).collect();
         let mut cuts = split(world, &side);
         let restart = world.now + self.random.between(3_000, 8_000) * MS;
-        self.later(restart, Relief::Restart(victim));
+        self.schedule(restart, FollowUp::Restart(victim));
         let to_behind = behind.iter().map(|i| (victim, *i));
-        self.later(restart, Relief::Mend(to_behind.collect()));
+        self.schedule(restart, FollowUp::Reconnect(to_behind.collect()));
         if self.random.once_in(2) {
             for informed in (0..world.size()).filter(|i| *i != victim && !side[*i]) {
-                self.later(restart, Relief::Cut(victim, informed));
+                self.schedule(restart, FollowUp::Cut(victim, informed));
                 cuts.push((victim, informed));
             }
         }
-        self.later(restart + 20_000 * MS, Relief::Mend(cuts));
+        self.schedule(restart + 20_000 * MS, FollowUp::Reconnect(cuts));
     }
 
     /// Makes the clock of one host wrong before any node has started. It may also be cut off, with its own target.
-    pub fn begin(&mut self, world: &mut World) {
-        if self.flavour == Flavour::Codes {
+    pub fn inject_initial_faults(&mut self, world: &mut World) {
+        if self.scenario == FaultScenario::Codes {
             let victim = self.random.below(world.size() as u64) as usize;
-            let end = world.now + self.duration();
+            let end = world.now + self.random_duration();
             self.step_clock(world, victim, end);
             if !self.keeps_voters && self.random.once_in(4) {
                 world.voters[victim] = vec![World::name(victim)];
@@ -400,108 +405,112 @@ impl Nemesis {
                     world,
                     &(0..world.size()).map(|i| i == victim).collect::<Vec<_>>(),
                 );
-                self.later(world.now + 10_000 * MS, Relief::Mend(cuts));
+                self.schedule(world.now + 10_000 * MS, FollowUp::Reconnect(cuts));
             }
         }
     }
 
     fn step_clock(&mut self, world: &mut World, victim: usize, end: u64) -> bool {
-        let own = &self.skew_ms;
-        let is_wrong = |i: usize| i != victim && world.skew_ms[i] != own[i];
+        let base_skew = &self.skew_ms;
+        let is_wrong = |i: usize| i != victim && world.skew_ms[i] != base_skew[i];
         // One-time codes follow the time that most hosts show.
-        if self.flavour == Flavour::Codes && (0..world.size()).any(is_wrong) {
+        if self.scenario == FaultScenario::Codes && (0..world.size()).any(is_wrong) {
             return false;
         }
         // Steps of a few seconds bring back one-time codes that were used.
-        let steps = match self.flavour {
-            Flavour::Codes => [3, 6, 9, 60, 90_000],
+        let steps = match self.scenario {
+            FaultScenario::Codes => [3, 6, 9, 60, 90_000],
             _ => [1, 3, 60, 3_600, 3 * 86_400],
         };
         let seconds = self.random.pick(&steps).unwrap_or(3);
         let sign = if self.random.once_in(2) { 1 } else { -1 };
         world.skew_ms[victim] = self.skew_ms[victim] + sign * seconds * 1_000;
-        world.story.line(world.now, || {
+        world.trace.log(world.now, || {
             format!("clock of {victim} by {} s", sign * seconds)
         });
-        self.later(end, Relief::SetClock(victim, self.skew_ms[victim]));
+        self.schedule(end, FollowUp::SetClock(victim, self.skew_ms[victim]));
         // A process that starts now reads this clock.
-        if self.flavour == Flavour::Clocks && self.random.once_in(3) && world.running().count() > 1
+        if self.scenario == FaultScenario::Clocks
+            && self.random.once_in(3)
+            && world.running().count() > 1
         {
             world.crash(victim);
-            self.later(world.now + 500 * MS, Relief::Start(victim));
+            self.schedule(world.now + 500 * MS, FollowUp::Start(victim));
         }
         true
     }
 
-    fn relieve(&mut self, world: &mut World, relief: Relief) {
-        match relief {
-            Relief::Start(i) if world.nodes[i].is_none() => {
+    fn run_follow_up(&mut self, world: &mut World, action: FollowUp) {
+        match action {
+            FollowUp::Start(i) if world.nodes[i].is_none() => {
                 // Nobody corrects the date of a voter that decides alone.
                 let stored = world.voter_disks[i]
                     .as_ref()
                     .and_then(|record| record.list.as_ref());
-                if self.flavour == Flavour::Codes
+                if self.scenario == FaultScenario::Codes
                     && stored.map_or(world.voters[i].len(), |list| list.names.len()) == 1
                 {
                     world.skew_ms[i] = self.skew_ms[i];
                 }
                 world.start(i);
             }
-            Relief::Start(_) => {}
-            Relief::Mend(ways) => ways.into_iter().for_each(|(a, b)| world.mend(a, b)),
-            Relief::Cut(a, b) => world.cut(a, b),
-            Relief::Calm => {
+            FollowUp::Start(_) => {}
+            FollowUp::Reconnect(links) => {
+                links.into_iter().for_each(|(a, b)| world.reconnect(a, b))
+            }
+            FollowUp::Cut(a, b) => world.cut(a, b),
+            FollowUp::EndStorm => {
                 world.disturb_all();
-                world.weather = self.weather;
+                world.network = self.base_network;
             }
-            Relief::VotesCalm => world.votes = None,
-            Relief::Smooth(a, b) => {
+            FollowUp::EndVoteStorm => world.vote_network = None,
+            FollowUp::RestorePath(a, b) => {
                 world.disturb_pair(a, b);
-                world.rough.remove(&(a, b));
+                world.degraded_paths.remove(&(a, b));
             }
-            Relief::KillDrained(i, life) => {
+            FollowUp::KillDrained(i, process) => {
                 if world.nodes[i]
                     .as_ref()
-                    .is_some_and(|node| node.life == life)
+                    .is_some_and(|node| node.process == process)
                 {
                     world.crash(i);
-                    self.later(world.now + 500 * MS, Relief::Start(i));
+                    self.schedule(world.now + 500 * MS, FollowUp::Start(i));
                 }
             }
-            Relief::SetClock(i, skew) => world.skew_ms[i] = skew,
-            Relief::Restart(i) if world.nodes[i].is_some() => {
+            FollowUp::SetClock(i, skew) => world.skew_ms[i] = skew,
+            FollowUp::Restart(i) if world.nodes[i].is_some() => {
                 world.crash(i);
-                self.later(world.now + 500 * MS, Relief::Start(i));
+                self.schedule(world.now + 500 * MS, FollowUp::Start(i));
             }
-            Relief::LoseDisk(i) if world.running().count() > 1 && may_lose_disk(world, i) => {
-                self.relieve(world, Relief::Restart(i));
+            FollowUp::LoseDisk(i) if world.running().count() > 1 && may_lose_disk(world, i) => {
+                self.run_follow_up(world, FollowUp::Restart(i));
                 world.voter_disks[i] = Some(VoterRecord::default());
             }
-            Relief::Restart(_) | Relief::LoseDisk(_) => {}
+            FollowUp::Restart(_) | FollowUp::LoseDisk(_) => {}
         }
     }
 
     /// Ends all faults: whatever is due later happens now.
     pub fn stop(&mut self, world: &mut World) {
-        self.reliefs.clear();
+        self.follow_ups.clear();
         self.next_fault = u64::MAX;
         world.disturb_all();
         // Filling needs hundreds of parts, so long delays would make it slow. They are a fault as well.
-        let (low, high) = self.weather.delay;
-        world.weather = Weather {
-            delay: (low, high.min(NEAR)),
-            ..CALM
+        let (low, high) = self.base_network.delay;
+        world.network = NetworkProfile {
+            delay: (low, high.min(MAX_HEALED_DELAY)),
+            ..RELIABLE_NETWORK
         };
-        world.rough.clear();
-        world.votes = None;
-        world.bulk = None;
-        world.stream = None;
+        world.degraded_paths.clear();
+        world.vote_network = None;
+        world.bulk_network = None;
+        world.stream_network = None;
         world.skew_ms.clone_from(&self.skew_ms);
         world.heal();
         for i in 0..world.size() {
             // Nodes that were draining are gone.
-            let leaving = |node: &Node| self.leaving.contains(&node.life);
-            if world.nodes[i].as_ref().is_some_and(leaving) {
+            let is_draining = |node: &SimNode| self.draining.contains(&node.process);
+            if world.nodes[i].as_ref().is_some_and(is_draining) {
                 world.crash(i);
             }
             if world.nodes[i].is_none() {
@@ -531,14 +540,14 @@ fn site_of(world: &World, node: usize) -> Vec<bool> {
 
 /// Cuts every way between the two sides.
 fn split(world: &mut World, side: &[bool]) -> Vec<(usize, usize)> {
-    let mut ways = Vec::new();
+    let mut links = Vec::new();
     for a in 0..side.len() {
         for b in a + 1..side.len() {
             if side[a] != side[b] {
                 world.cut(a, b);
-                ways.push((a, b));
+                links.push((a, b));
             }
         }
     }
-    ways
+    links
 }

@@ -2,12 +2,12 @@
 
 use castor_engine::Config;
 
-use crate::random::Random;
-use crate::world::{CALM, MS, Weather};
+use crate::random::SimRng;
+use crate::world::{MS, NetworkProfile, RELIABLE_NETWORK};
 
 /// The kind of fault that dominates a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Flavour {
+pub enum FaultScenario {
     /// Some of everything.
     Mixed,
     /// Processes die and restart quickly.
@@ -24,7 +24,7 @@ pub enum Flavour {
     /// claims.
     Contention,
     /// Processes die and restart, and fill slowly while the other nodes change.
-    Filling,
+    SlowBootstrap,
     /// The nodes are at two sites. The line between them is cut, and a whole site is lost.
     Sites,
     /// People use one-time codes, while voters start again and their list changes.
@@ -37,75 +37,75 @@ pub enum Flavour {
 
 /// Everything that a seed determines before the run starts.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct SimPlan {
     /// The seed.
     pub seed: u64,
     /// Number of nodes.
     pub size: usize,
     /// How many of the nodes are at the first of two sites; 0 if no node has a zone.
-    pub near: usize,
+    pub first_site_size: usize,
     /// The dominant kind of fault.
-    pub flavour: Flavour,
+    pub scenario: FaultScenario,
     /// Length of the phase with faults, microseconds.
     pub length: u64,
     /// Mean pause between two requests, microseconds.
-    pub operation_every: u64,
+    pub request_interval: u64,
     /// Mean pause between two faults, microseconds.
-    pub fault_every: u64,
+    pub fault_interval: u64,
     /// The network without faults.
-    pub weather: Weather,
+    pub network: NetworkProfile,
     /// The network for messages of the bulk lane, if different.
-    pub bulk: Option<Weather>,
+    pub bulk: Option<NetworkProfile>,
     /// The network for messages of the stream lane, if different.
-    pub stream: Option<Weather>,
+    pub stream: Option<NetworkProfile>,
     /// The clock of each host minus true time, milliseconds.
     pub skew_ms: Vec<i64>,
     /// How much faster each node's clock runs, millionths.
     pub drift_ppm: Vec<i64>,
     /// The engine's limits.
-    pub limits: Limits,
+    pub limits: EngineLimits,
 }
 
 /// Limits of the engine, most of them far smaller than in production.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
+pub struct EngineLimits {
     /// K of rule 2.
     pub view_size: usize,
     /// Changes kept for peers that resume.
-    pub ring_max: usize,
+    pub max_log_deltas: usize,
     /// Changes in a batch.
-    pub batch_max: usize,
+    pub max_batch_deltas: usize,
     /// Bytes in a message.
     pub batch_bytes: usize,
     /// Operations under way.
-    pub ops_max: usize,
+    pub max_operations: usize,
     /// Service and proxy tickets.
-    pub single_use_max: usize,
+    pub max_single_use: usize,
     /// Sessions, and separately proxy-granting tickets.
-    pub entries_max: usize,
+    pub max_entries: usize,
     /// How long an idle session is kept after its limit, milliseconds.
     pub idle_grace_ms: u64,
 }
 
-impl Limits {
-    fn draw(random: &mut Random) -> Self {
-        let mut of = |choices: &[usize]| random.pick(choices).unwrap_or(1);
-        let view_size = of(&[1, 3, 3, 3, 3, 5]);
-        let ring_max = of(&[4, 16, 16, 64, 1_024, 65_536]);
-        let batch_max = of(&[1, 3, 3, 16, 2_048]);
-        let batch_bytes = of(&[500, 1_500, 1_500, 8_000, 256 << 10]);
-        let ops_max = of(&[4, 16, 65_536, 65_536, 65_536]);
-        let single_use_max = of(&[30, 200, 1_000_000, 1_000_000, 1_000_000]);
-        let entries_max = of(&[40, 5_000_000, 5_000_000, 5_000_000]);
-        let idle_grace_ms = of(&[1_000, 5_000, 600_000]) as u64;
+impl EngineLimits {
+    fn draw(random: &mut SimRng) -> Self {
+        let mut pick = |choices: &[usize]| random.pick(choices).unwrap_or(1);
+        let view_size = pick(&[1, 3, 3, 3, 3, 5]);
+        let max_log_deltas = pick(&[4, 16, 16, 64, 1_024, 65_536]);
+        let max_batch_deltas = pick(&[1, 3, 3, 16, 2_048]);
+        let batch_bytes = pick(&[500, 1_500, 1_500, 8_000, 256 << 10]);
+        let max_operations = pick(&[4, 16, 65_536, 65_536, 65_536]);
+        let max_single_use = pick(&[30, 200, 1_000_000, 1_000_000, 1_000_000]);
+        let max_entries = pick(&[40, 5_000_000, 5_000_000, 5_000_000]);
+        let idle_grace_ms = pick(&[1_000, 5_000, 600_000]) as u64;
         Self {
             view_size,
-            ring_max,
-            batch_max,
+            max_log_deltas,
+            max_batch_deltas,
             batch_bytes,
-            ops_max,
-            single_use_max,
-            entries_max,
+            max_operations,
+            max_single_use,
+            max_entries,
             idle_grace_ms,
         }
     }
@@ -114,9 +114,9 @@ impl Limits {
     fn for_votes(self) -> Self {
         Self {
             view_size: 3,
-            ops_max: 65_536,
-            single_use_max: 1_000_000,
-            entries_max: 5_000_000,
+            max_operations: 65_536,
+            max_single_use: 1_000_000,
+            max_entries: 5_000_000,
             ..self
         }
     }
@@ -124,204 +124,209 @@ impl Limits {
     /// Writes them to a configuration.
     pub fn apply(&self, config: &mut Config) {
         config.view_size = self.view_size;
-        config.ring_max = self.ring_max;
-        config.batch_max = self.batch_max;
+        config.max_log_deltas = self.max_log_deltas;
+        config.max_batch_deltas = self.max_batch_deltas;
         config.batch_bytes = self.batch_bytes;
-        config.ops_max = self.ops_max;
-        config.single_use_max = self.single_use_max;
-        config.entries_max = self.entries_max;
+        config.max_operations = self.max_operations;
+        config.max_single_use = self.max_single_use;
+        config.max_entries = self.max_entries;
         config.idle_grace_ms = self.idle_grace_ms;
     }
 }
 
 /// Of this many successive seeds one has the flavour `Contention`, one has `Filling`, and one has slow
 /// streams, always at the same place.
-const PLACES: u64 = 8;
-const CONTENTION_AT: u64 = 5;
-const FILLING_AT: u64 = 2;
-const SLOW_AT: u64 = 6;
+const CYCLE: u64 = 8;
+const CONTENTION_SLOT: u64 = 5;
+const SLOW_BOOTSTRAP_SLOT: u64 = 2;
+const SLOW_STREAM_SLOT: u64 = 6;
 /// Of twice as many one has the flavour `Sites`, at a place where no known seed is.
-const SITES_AT: u64 = 7;
+const SITES_SLOT: u64 = 7;
 /// The same for `Codes`.
-const CODES_AT: u64 = 12;
+const CODES_SLOT: u64 = 12;
 /// The same for `Refresh`.
-const REFRESH_AT: u64 = 15;
+const REFRESH_SLOT: u64 = 15;
 /// The same for runs with `cluster.expect`, and for those whose silent seeds refuse.
-const EXPECT_AT: u64 = 3;
-const REFUSE_AT: u64 = 11;
+const EXPECT_SLOT: u64 = 3;
+const REFUSE_SLOT: u64 = 11;
 /// Seeds that differ by a multiple of this have the same place in all these patterns.
-pub const PERIOD: u64 = 8 * PLACES;
+pub const PERIOD: u64 = 8 * CYCLE;
 /// One in four of the seeds with `Codes`.
-const KEEPS_VOTERS_AT: u64 = CODES_AT + 4 * PLACES;
+const KEEPS_VOTERS_SLOT: u64 = CODES_SLOT + 4 * CYCLE;
 
 /// The seeds from this one on have the flavour `Thirty`. No simulated year gets so far.
-pub const THIRTY_FROM: u64 = 30_000_000_000;
+pub const FIRST_THIRTY_NODE_SEED: u64 = 30_000_000_000;
 
 /// The flavours of the other seeds.
-const FLAVOURS: [Flavour; 8] = [
-    Flavour::Mixed,
-    Flavour::Mixed,
-    Flavour::Mixed,
-    Flavour::Restarts,
-    Flavour::Cuts,
-    Flavour::Storms,
-    Flavour::Stops,
-    Flavour::Clocks,
+const GENERAL_SCENARIOS: [FaultScenario; 8] = [
+    FaultScenario::Mixed,
+    FaultScenario::Mixed,
+    FaultScenario::Mixed,
+    FaultScenario::Restarts,
+    FaultScenario::Cuts,
+    FaultScenario::Storms,
+    FaultScenario::Stops,
+    FaultScenario::Clocks,
 ];
 
 /// Networks without faults.
-const WEATHERS: [Weather; 5] = [
-    CALM,
-    CALM,
-    Weather {
+const BASE_NETWORKS: [NetworkProfile; 5] = [
+    RELIABLE_NETWORK,
+    RELIABLE_NETWORK,
+    NetworkProfile {
         delay: (200, 3_000),
-        ..CALM
+        ..RELIABLE_NETWORK
     },
-    Weather {
+    NetworkProfile {
         delay: (2_000, 6_000),
-        ..CALM
+        ..RELIABLE_NETWORK
     },
-    Weather {
+    NetworkProfile {
         delay: (100, 10_000),
         loss: 5,
-        doubled: 10,
-        ..CALM
+        duplicated: 10,
+        ..RELIABLE_NETWORK
     },
 ];
 
 /// The seeds of the flavour `Contention`, in order.
-pub(crate) fn contended(at: u64) -> u64 {
-    at * PLACES + CONTENTION_AT
+pub(crate) fn contention_seed(index: u64) -> u64 {
+    index * CYCLE + CONTENTION_SLOT
 }
 
-impl Plan {
+impl SimPlan {
     /// The plan of a seed. The same seed always has the same plan.
-    pub fn of(seed: u64) -> Self {
-        if seed >= THIRTY_FROM {
-            Self::of_thirty(seed)
+    pub fn from_seed(seed: u64) -> Self {
+        if seed >= FIRST_THIRTY_NODE_SEED {
+            Self::thirty_nodes(seed)
         } else {
-            Self::of_few(seed)
+            Self::small_cluster(seed)
         }
     }
 
     /// Whether an empty node needs a majority of all nodes to start a cluster.
     pub fn expects_all(&self) -> bool {
-        self.seed < THIRTY_FROM && self.seed % (2 * PLACES) == EXPECT_AT
+        self.seed < FIRST_THIRTY_NODE_SEED && self.seed % (2 * CYCLE) == EXPECT_SLOT
     }
 
     /// Whether the list of voters stays, so that a restarted voter can recover its votes.
     pub fn keeps_voters(&self) -> bool {
-        self.seed % PERIOD == KEEPS_VOTERS_AT
+        self.seed % PERIOD == KEEPS_VOTERS_SLOT
     }
 
     /// Whether a seed that has not answered counts as one that has refused.
     pub fn silent_seeds_refuse(&self) -> bool {
-        self.seed < THIRTY_FROM && self.seed % (2 * PLACES) == REFUSE_AT
+        self.seed < FIRST_THIRTY_NODE_SEED && self.seed % (2 * CYCLE) == REFUSE_SLOT
     }
 
     /// Short and dense, because a second of thirty nodes costs as much as two minutes of three.
-    fn of_thirty(seed: u64) -> Self {
-        let mut random = Random::new(seed, "plan");
+    fn thirty_nodes(seed: u64) -> Self {
+        let mut random = SimRng::new(seed, "plan");
         let size = 30;
-        let late = Weather {
+        let late = NetworkProfile {
             delay: (1_000, 100_000),
-            ..CALM
+            ..RELIABLE_NETWORK
         };
         Self {
             seed,
             size,
-            near: 0,
-            flavour: Flavour::Thirty,
+            first_site_size: 0,
+            scenario: FaultScenario::Thirty,
             length: 20_000 * MS,
-            operation_every: random.between(15, 30) * MS,
-            fault_every: random.between(1_000, 3_000) * MS,
-            weather: random.pick(&WEATHERS).unwrap_or(CALM),
+            request_interval: random.between(15, 30) * MS,
+            fault_interval: random.between(1_000, 3_000) * MS,
+            network: random.pick(&BASE_NETWORKS).unwrap_or(RELIABLE_NETWORK),
             bulk: None,
             stream: random.once_in(2).then_some(late),
-            skew_ms: (0..size).map(|_| skew(&mut random)).collect(),
-            drift_ppm: (0..size).map(|_| drift(&mut random)).collect(),
-            limits: Limits {
-                ring_max: random.pick(&[64, 65_536]).unwrap_or(64),
-                batch_max: 2_048,
+            skew_ms: (0..size).map(|_| random_skew(&mut random)).collect(),
+            drift_ppm: (0..size).map(|_| random_drift(&mut random)).collect(),
+            limits: EngineLimits {
+                max_log_deltas: random.pick(&[64, 65_536]).unwrap_or(64),
+                max_batch_deltas: 2_048,
                 batch_bytes: 256 << 10,
-                ..Limits::draw(&mut random).for_votes()
+                ..EngineLimits::draw(&mut random).for_votes()
             },
         }
     }
 
-    fn of_few(seed: u64) -> Self {
-        let mut random = Random::new(seed, "plan");
-        let contention = seed % PLACES == CONTENTION_AT;
-        let sites = seed % (2 * PLACES) == SITES_AT;
+    fn small_cluster(seed: u64) -> Self {
+        let mut random = SimRng::new(seed, "plan");
+        let contention = seed % CYCLE == CONTENTION_SLOT;
+        let sites = seed % (2 * CYCLE) == SITES_SLOT;
         let sizes: &[usize] = if contention || sites {
             &[4, 5, 5]
         } else {
             &[2, 3, 3, 3, 3, 4, 5]
         };
         let size = random.pick(sizes).unwrap_or(3);
-        let mut flavour = random.pick(&FLAVOURS).unwrap_or(Flavour::Mixed);
-        let mut weather = random.pick(&WEATHERS).unwrap_or(CALM);
-        let mut limits = Limits::draw(&mut random.clone());
+        let mut scenario = random
+            .pick(&GENERAL_SCENARIOS)
+            .unwrap_or(FaultScenario::Mixed);
+        let mut network = random.pick(&BASE_NETWORKS).unwrap_or(RELIABLE_NETWORK);
+        let mut limits = EngineLimits::draw(&mut random.clone());
         let (mut bulk, mut stream) = (None, None);
         if sites {
-            flavour = Flavour::Sites;
+            scenario = FaultScenario::Sites;
             limits.view_size = random.pick(&[3, 3, 5]).unwrap_or(3);
         }
         if contention {
-            flavour = Flavour::Contention;
+            scenario = FaultScenario::Contention;
             limits = limits.for_votes();
             if random.once_in(3) {
-                weather = Weather {
+                network = NetworkProfile {
                     delay: (100, random.pick(&[1_000, 20_000, 60_000]).unwrap_or(1_000)),
                     loss: random.between(20, 200),
-                    doubled: random.between(100, 900),
-                    ..CALM
+                    duplicated: random.between(100, 900),
+                    ..RELIABLE_NETWORK
                 };
             }
-        } else if seed % PLACES == SLOW_AT {
+        } else if seed % CYCLE == SLOW_STREAM_SLOT {
             // Changes arrive late, but questions are answered at once.
-            limits.batch_max = limits.batch_max.max(16);
+            limits.max_batch_deltas = limits.max_batch_deltas.max(16);
             limits.batch_bytes = limits.batch_bytes.max(8_000);
             let delay = (1_000, 100_000);
-            stream = Some(Weather { delay, ..CALM });
-        } else if seed % PLACES == FILLING_AT {
-            flavour = Flavour::Filling;
-            let most = random.pick(&[20_000, 60_000]).unwrap_or(20_000);
-            bulk = Some(Weather {
-                delay: (1_000, most),
-                ..CALM
+            stream = Some(NetworkProfile {
+                delay,
+                ..RELIABLE_NETWORK
+            });
+        } else if seed % CYCLE == SLOW_BOOTSTRAP_SLOT {
+            scenario = FaultScenario::SlowBootstrap;
+            let max_delay = random.pick(&[20_000, 60_000]).unwrap_or(20_000);
+            bulk = Some(NetworkProfile {
+                delay: (1_000, max_delay),
+                ..RELIABLE_NETWORK
             });
         }
-        if seed % (2 * PLACES) == CODES_AT {
-            flavour = Flavour::Codes;
+        if seed % (2 * CYCLE) == CODES_SLOT {
+            scenario = FaultScenario::Codes;
             limits = limits.for_votes();
         }
-        if seed % (2 * PLACES) == REFRESH_AT {
-            flavour = Flavour::Refresh;
+        if seed % (2 * CYCLE) == REFRESH_SLOT {
+            scenario = FaultScenario::Refresh;
             limits = limits.for_votes();
         }
         Self {
             seed,
             size,
-            near: if sites { 2 } else { 0 },
-            flavour,
+            first_site_size: if sites { 2 } else { 0 },
+            scenario,
             length: random.between(60_000, 180_000) * MS,
-            operation_every: random.between(30, 70) * MS,
-            fault_every: random.between(1_500, 5_000) * MS,
-            weather,
+            request_interval: random.between(30, 70) * MS,
+            fault_interval: random.between(1_500, 5_000) * MS,
+            network,
             bulk,
             stream,
-            skew_ms: (0..size).map(|_| skew(&mut random)).collect(),
-            drift_ppm: (0..size).map(|_| drift(&mut random)).collect(),
+            skew_ms: (0..size).map(|_| random_skew(&mut random)).collect(),
+            drift_ppm: (0..size).map(|_| random_drift(&mut random)).collect(),
             limits,
         }
     }
 }
 
-fn skew(random: &mut Random) -> i64 {
+fn random_skew(random: &mut SimRng) -> i64 {
     random.below(201) as i64 - 100
 }
 
-fn drift(random: &mut Random) -> i64 {
+fn random_drift(random: &mut SimRng) -> i64 {
     random.below(1_001) as i64 - 500
 }

@@ -8,15 +8,15 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::clock;
 
-const LINE_EVERY: Duration = Duration::from_secs(10);
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Progress towards a number of seeds, or towards a time if there is no number.
-pub(crate) struct Progress {
+pub(crate) struct ProgressDisplay {
     bar: Option<ProgressBar>,
     last_line: Instant,
 }
 
-impl Progress {
+impl ProgressDisplay {
     /// Towards `total` steps, or without an end if it is `None`.
     pub(crate) fn new(total: Option<u64>) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
@@ -42,9 +42,9 @@ impl Progress {
             return bar.inc(1);
         }
         let now = clock::monotonic();
-        if now.duration_since(self.last_line) >= LINE_EVERY {
+        if now.duration_since(self.last_line) >= LINE_INTERVAL {
             self.last_line = now;
-            say(&state());
+            print_status(&state());
         }
     }
 
@@ -57,12 +57,12 @@ impl Progress {
 }
 
 /// Writes a line to standard error.
-pub(crate) fn say(line: &str) {
+pub(crate) fn print_status(line: &str) {
     // A closed terminal must not end the run.
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
 /// Writes a line of the result to standard output.
-pub(crate) fn tell(line: &str) {
+pub(crate) fn print_result(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -3,9 +3,9 @@
 
 /// A deterministic sequence of numbers (SplitMix64), fast and good enough for choosing faults.
 #[derive(Debug, Clone)]
-pub struct Random(u64);
+pub struct SimRng(u64);
 
-impl Random {
+impl SimRng {
     /// A separate sequence for each seed and purpose.
     pub fn new(seed: u64, purpose: &str) -> Self {
         let mut hasher = blake3::Hasher::new();
@@ -17,7 +17,7 @@ impl Random {
     }
 
     /// The next number.
-    pub fn number(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -27,7 +27,7 @@ impl Random {
 
     /// A number below `bound`; 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        self.number() % bound.max(1)
+        self.next_u64() % bound.max(1)
     }
 
     /// A number from `low` to `high`, including both.
@@ -41,14 +41,14 @@ impl Random {
     }
 
     /// One of these values; `None` if there are none.
-    pub fn pick<T: Clone>(&mut self, from: &[T]) -> Option<T> {
-        let at = usize::try_from(self.below(from.len() as u64)).ok()?;
-        from.get(at).cloned()
+    pub fn pick<T: Clone>(&mut self, choices: &[T]) -> Option<T> {
+        let index = usize::try_from(self.below(choices.len() as u64)).ok()?;
+        choices.get(index).cloned()
     }
 
     /// An exponentially distributed number with this mean, at least 1 and at most ten times the mean.
-    pub fn around(&mut self, mean: u64) -> u64 {
-        let unit = (self.number() >> 11) as f64 / (1u64 << 53) as f64;
+    pub fn exponential(&mut self, mean: u64) -> u64 {
+        let unit = (self.next_u64() >> 11) as f64 / (1u64 << 53) as f64;
         let pause = -(1.0 - unit).ln() * mean as f64;
         (pause as u64).clamp(1, mean.saturating_mul(10).max(1))
     }
@@ -57,7 +57,7 @@ impl Random {
     pub fn fill<const N: usize>(&mut self) -> [u8; N] {
         let mut bytes = [0; N];
         for chunk in bytes.chunks_mut(8) {
-            let number = self.number().to_le_bytes();
+            let number = self.next_u64().to_le_bytes();
             chunk.copy_from_slice(&number[..chunk.len()]);
         }
         bytes

@@ -5,28 +5,28 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::nemesis::Fault;
-use crate::run::{HEALS_WITHIN, Outcome};
+use crate::nemesis::SimFault;
+use crate::run::{MAX_HEAL_TIME, SeedOutcome};
 
 /// A day in microseconds.
 pub const DAY: u64 = 86_400_000_000;
 
 /// A simulated day counts only with at least this many requests per simulated second.
-const OPERATIONS_PER_SECOND: f64 = 10.0;
+const MIN_OPERATIONS_PER_SECOND: f64 = 10.0;
 
 /// A simulated day counts only with at least one fault in this many simulated seconds.
-const SECONDS_PER_FAULT: f64 = 10.0;
+const MAX_SECONDS_PER_FAULT: f64 = 10.0;
 
 /// Whether there were enough requests and faults for this many simulated microseconds.
-pub fn enough(time: u64, operations: u64, faults: u64) -> bool {
+pub fn has_enough_activity(time: u64, operations: u64, faults: u64) -> bool {
     let seconds = time as f64 / 1e6;
-    operations as f64 >= OPERATIONS_PER_SECOND * seconds
-        && faults as f64 * SECONDS_PER_FAULT >= seconds
+    operations as f64 >= MIN_OPERATIONS_PER_SECOND * seconds
+        && faults as f64 * MAX_SECONDS_PER_FAULT >= seconds
 }
 
 /// Sums over seeds.
 #[derive(Debug, Default, Clone)]
-pub struct Sums {
+pub struct SimSummary {
     /// Number of seeds.
     pub seeds: u64,
     /// Simulated time, microseconds.
@@ -34,7 +34,7 @@ pub struct Sums {
     /// Number of requests.
     pub operations: u64,
     /// Number of requests that succeeded.
-    pub granted: u64,
+    pub successes: u64,
     /// Number of faults by kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// The longest time to heal, microseconds.
@@ -44,20 +44,20 @@ pub struct Sums {
     /// Tickets that digest rounds had to repair.
     pub round_repairs: u64,
     /// The seeds that broke an invariant.
-    pub violations: Vec<Outcome>,
+    pub violations: Vec<SeedOutcome>,
 }
 
-impl Sums {
+impl SimSummary {
     /// Adds a seed.
-    pub fn add(&mut self, outcome: Outcome) {
+    pub fn add(&mut self, outcome: SeedOutcome) {
         self.seeds += 1;
         self.time += outcome.time;
         self.operations += outcome.operations;
-        self.granted += outcome.granted;
+        self.successes += outcome.successes;
         self.comparisons += outcome.comparisons;
         self.round_repairs += outcome.round_repairs;
-        for (fault, times) in &outcome.faults {
-            *self.faults.entry(fault.name()).or_default() += times;
+        for (fault, count) in &outcome.faults {
+            *self.faults.entry(fault.name()).or_default() += count;
         }
         if outcome.violation.is_some() {
             self.violations.push(outcome);
@@ -80,39 +80,39 @@ impl Sums {
     }
 
     /// Whether there were enough requests and faults for the simulated days to count.
-    pub fn counts(&self) -> bool {
-        enough(self.time, self.operations, self.faults())
+    pub fn is_significant(&self) -> bool {
+        has_enough_activity(self.time, self.operations, self.faults())
     }
 
     /// The report as text.
     pub fn lines(&self) -> Vec<String> {
-        let mut lines: Vec<String> = self.violations.iter().flat_map(violation).collect();
+        let mut lines: Vec<String> = self.violations.iter().flat_map(format_violation).collect();
         let per_second = self.operations as f64 / self.seconds();
         lines.push(format!(
             "{} client operations, {per_second:.1} per simulated second; {} got what they asked for",
-            self.operations, self.granted
+            self.operations, self.successes
         ));
-        let every = self.seconds() / self.faults().max(1) as f64;
+        let interval = self.seconds() / self.faults().max(1) as f64;
         let kinds: Vec<String> = self
             .faults
             .iter()
             .map(|(name, n)| format!("{n} {name}"))
             .collect();
         lines.push(format!(
-            "{} faults, one every {every:.1} simulated seconds: {}",
+            "{} faults, one every {interval:.1} simulated seconds: {}",
             self.faults(),
             kinds.join(", ")
         ));
         lines.push(format!(
             "healed after {:.1} s at the latest; the bound is {} s",
             self.healed_after as f64 / 1e6,
-            HEALS_WITHIN / 1_000_000
+            MAX_HEAL_TIME / 1_000_000
         ));
         lines.push(format!(
             "{} comparisons; digest rounds still had to repair {} tickets",
             self.comparisons, self.round_repairs
         ));
-        if !self.counts() {
+        if !self.is_significant() {
             lines.push("too little happened for these days to count".into());
         }
         lines.push(format!(
@@ -135,8 +135,8 @@ impl Sums {
                     "seed": outcome.seed,
                     "invariant": violation.invariant,
                     "at_ms": violation.at / 1_000,
-                    "what": violation.what,
-                    "replay": replay(outcome.seed),
+                    "what": violation.message,
+                    "replay": replay_command(outcome.seed),
                 }))
             })
             .collect();
@@ -144,24 +144,24 @@ impl Sums {
             "seeds": self.seeds,
             "cluster_days": self.days(),
             "operations": self.operations,
-            "granted": self.granted,
+            "granted": self.successes,
             "faults": self.faults,
             "healed_after_ms": self.healed_after / 1_000,
             "comparisons": self.comparisons,
             "round_repairs": self.round_repairs,
-            "counts": self.counts(),
+            "counts": self.is_significant(),
             "violations": violations,
         })
     }
 }
 
 /// The command that repeats a seed.
-pub fn replay(seed: u64) -> String {
+pub fn replay_command(seed: u64) -> String {
     format!("cargo run --release -p castor-sim -- --seed {seed}")
 }
 
 /// The violation, and the command that repeats it.
-pub fn violation(outcome: &Outcome) -> Vec<String> {
+pub fn format_violation(outcome: &SeedOutcome) -> Vec<String> {
     let Some(violation) = &outcome.violation else {
         return Vec::new();
     };
@@ -169,13 +169,13 @@ pub fn violation(outcome: &Outcome) -> Vec<String> {
     vec![
         format!(
             "seed {}: {} violated at {at:.3} s: {}",
-            outcome.seed, violation.invariant, violation.what
+            outcome.seed, violation.invariant, violation.message
         ),
-        format!("  {}", replay(outcome.seed)),
+        format!("  {}", replay_command(outcome.seed)),
     ]
 }
 
-impl Fault {
+impl SimFault {
     /// The name in summaries.
     pub fn name(self) -> &'static str {
         match self {
@@ -186,11 +186,11 @@ impl Fault {
             Self::Partition => "partitions",
             Self::Stop => "stops",
             Self::Storm => "storms",
-            Self::RoughWay => "rough ways",
-            Self::Blink => "broken links",
+            Self::DegradedPath => "rough ways",
+            Self::LinkFlap => "broken links",
             Self::ClockStep => "clock steps",
             Self::VoteStorm => "vote storms",
-            Self::LineCut => "cuts between sites",
+            Self::SitePartition => "cuts between sites",
             Self::SiteLoss => "lost sites",
             Self::NewVoters => "new voters",
             Self::ForgetfulQuorum => "forgetful quorums",

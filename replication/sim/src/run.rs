@@ -3,25 +3,25 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-use castor_engine::Event;
+use castor_engine::EngineEvent;
 
-use crate::invariants::{self, Invariant, Verdict};
-use crate::nemesis::{Fault, Nemesis};
-use crate::plan::{Flavour, Plan};
+use crate::invariants::{self, Invariant, InvariantResult};
+use crate::nemesis::{Nemesis, SimFault};
+use crate::plan::{FaultScenario, SimPlan};
 use crate::workload::Workload;
-use crate::world::{BEGINNING, MS, Story, World};
+use crate::world::{MS, START_TIME, SimTrace, World};
 
 /// After the end of all faults, every node must be ready and agree within this simulated time.
-pub const HEALS_WITHIN: u64 = 10_000 * MS;
+pub const MAX_HEAL_TIME: u64 = 10_000 * MS;
 
 /// Longer than any operation, and than the life of any service ticket.
-const AFTERMATH: u64 = 20_000 * MS;
+const SETTLE_TIME: u64 = 20_000 * MS;
 
 const SECOND: u64 = 1_000 * MS;
 
 /// The result of one seed.
 #[derive(Debug, Clone, Default)]
-pub struct Outcome {
+pub struct SeedOutcome {
     /// The seed.
     pub seed: u64,
     /// Simulated time, microseconds.
@@ -31,9 +31,9 @@ pub struct Outcome {
     /// Number of requests.
     pub operations: u64,
     /// Number of requests that succeeded.
-    pub granted: u64,
+    pub successes: u64,
     /// Number of faults by kind.
-    pub faults: BTreeMap<Fault, u64>,
+    pub faults: BTreeMap<SimFault, u64>,
     /// Time from the end of all faults until all nodes agreed, microseconds.
     pub healed_after: u64,
     /// Comparisons that nodes began.
@@ -41,92 +41,92 @@ pub struct Outcome {
     /// Tickets that digest rounds had to repair.
     pub round_repairs: u64,
     /// The violation that ended the run.
-    pub violation: Option<Violation>,
+    pub violation: Option<InvariantViolation>,
     /// The first violation of each invariant, in the order in which they were broken.
-    pub broken: Vec<Violation>,
+    pub all_violations: Vec<InvariantViolation>,
     /// Hash of everything that happened, if it was requested.
     pub hash: Option<String>,
 }
 
 /// A broken invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
+pub struct InvariantViolation {
     /// The invariant.
     pub invariant: &'static str,
     /// When it happened, in simulated microseconds since the start.
     pub at: u64,
     /// What happened.
-    pub what: String,
+    pub message: String,
 }
 
 /// Which violation ends a run early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Until {
+pub enum StopOn {
     /// Any violation.
     #[default]
     Any,
     /// A violation of this invariant. Others are only recorded.
-    This(&'static str),
+    Invariant(&'static str),
     /// None. All violations are recorded.
     Never,
 }
 
-struct Run {
+struct Simulation {
     world: World,
     nemesis: Nemesis,
-    people: Workload,
+    workload: Workload,
     invariants: Vec<Box<dyn Invariant>>,
-    next_look: u64,
-    until: Until,
-    violation: Option<Violation>,
-    broken: Vec<Violation>,
+    next_check: u64,
+    stop_on: StopOn,
+    violation: Option<InvariantViolation>,
+    all_violations: Vec<InvariantViolation>,
 }
 
 /// Runs a seed.
-pub fn run(seed: u64, story: Story) -> Outcome {
-    play(&Plan::of(seed), story, Until::Any)
+pub fn run(seed: u64, trace: SimTrace) -> SeedOutcome {
+    run_plan(&SimPlan::from_seed(seed), trace, StopOn::Any)
 }
 
 /// Runs a plan.
-pub fn play(plan: &Plan, story: Story, until: Until) -> Outcome {
-    let mut run = Run::new(plan, story);
-    run.until = until;
-    let mut outcome = Outcome {
+pub fn run_plan(plan: &SimPlan, trace: SimTrace, stop_on: StopOn) -> SeedOutcome {
+    let mut sim = Simulation::new(plan, trace);
+    sim.stop_on = stop_on;
+    let mut outcome = SeedOutcome {
         seed: plan.seed,
         size: plan.size,
-        ..Outcome::default()
+        ..SeedOutcome::default()
     };
-    run.start();
-    run.suffer(plan.length);
-    if run.violation.is_none() {
-        outcome.healed_after = run.heal();
+    sim.start();
+    sim.run_fault_phase(plan.length);
+    if sim.violation.is_none() {
+        outcome.healed_after = sim.heal();
     }
-    outcome.time = run.world.now - BEGINNING;
-    outcome.operations = run.people.ledger.operations;
-    outcome.granted = run.people.ledger.granted;
-    outcome.faults = std::mem::take(&mut run.nemesis.done);
-    for stats in &run.world.stats {
+    outcome.time = sim.world.now - START_TIME;
+    outcome.operations = sim.workload.ledger.operations;
+    outcome.successes = sim.workload.ledger.successes;
+    outcome.faults = std::mem::take(&mut sim.nemesis.injected);
+    for stats in &sim.world.stats {
         outcome.comparisons += stats.comparisons.load(Relaxed);
         outcome.round_repairs += stats.round_repairs.load(Relaxed);
     }
-    outcome.hash = run.world.story.hash();
-    outcome.violation = run.violation;
-    outcome.broken = run.broken;
+    outcome.hash = sim.world.trace.hash();
+    outcome.violation = sim.violation;
+    outcome.all_violations = sim.all_violations;
     outcome
 }
 
-impl Run {
-    fn new(plan: &Plan, story: Story) -> Self {
+impl Simulation {
+    fn new(plan: &SimPlan, trace: SimTrace) -> Self {
         let limits = plan.limits;
         let mut world = World::empty(plan.size, plan.seed, move |config| limits.apply(config));
-        world.story = story;
-        world.watched = true;
-        world.weather = plan.weather;
-        world.bulk = plan.bulk;
-        world.stream = plan.stream;
+        world.trace = trace;
+        world.recording = true;
+        world.network = plan.network;
+        world.bulk_network = plan.bulk;
+        world.stream_network = plan.stream;
         world.skew_ms.clone_from(&plan.skew_ms);
         world.drift_ppm.clone_from(&plan.drift_ppm);
-        if plan.flavour == Flavour::Codes {
+        if plan.scenario == FaultScenario::Codes {
             // A node that has started again votes after some seconds, and not only after a minute.
             world.step_ms = 4_000;
             world.recovers_votes = true;
@@ -134,45 +134,45 @@ impl Run {
                 .voter_disks
                 .fill(Some(castor_proto::voters::VoterRecord::default()));
             // Long rounds let faults strike in the middle of a change.
-            world.voter_round_max = [10_000, 150_000, 900_000][(plan.seed % 3) as usize];
+            world.max_voter_round = [10_000, 150_000, 900_000][(plan.seed % 3) as usize];
         }
-        if plan.flavour == Flavour::Refresh {
+        if plan.scenario == FaultScenario::Refresh {
             // A token is replaced after seconds, and not only after a minute.
-            world.repeated_ms = 3_000;
+            world.refresh_grace_ms = 3_000;
         }
         world.expects_all = plan.expects_all();
         world.silent_seeds_refuse = plan.silent_seeds_refuse();
-        if plan.near > 0 {
-            world.two_sites(plan.near);
+        if plan.first_site_size > 0 {
+            world.two_sites(plan.first_site_size);
         }
-        world.story.line(world.now, || format!("{plan:?}"));
+        world.trace.log(world.now, || format!("{plan:?}"));
         Self {
             nemesis: Nemesis::new(plan, world.now),
-            people: Workload::new(plan, world.now),
+            workload: Workload::new(plan, world.now),
             invariants: invariants::all(plan),
-            next_look: world.now + SECOND,
-            until: Until::Any,
+            next_check: world.now + SECOND,
+            stop_on: StopOn::Any,
             violation: None,
-            broken: Vec::new(),
+            all_violations: Vec::new(),
             world,
         }
     }
 
     fn start(&mut self) {
-        self.nemesis.begin(&mut self.world);
+        self.nemesis.inject_initial_faults(&mut self.world);
         (0..self.world.size()).for_each(|i| self.world.start(i));
     }
 
     /// Runs the phase with faults.
-    fn suffer(&mut self, length: u64) {
+    fn run_fault_phase(&mut self, length: u64) {
         let end = self.world.now + length;
         while self.world.now < end && self.violation.is_none() {
-            let next = self.people.next_at().min(self.nemesis.next_at());
+            let next = self.workload.next_at().min(self.nemesis.next_at());
             self.advance(next.min(end));
             if self.world.now < end {
-                self.nemesis.act(&mut self.world);
-                self.people.act(&mut self.world);
-                self.watch();
+                self.nemesis.run_due(&mut self.world);
+                self.workload.run_due(&mut self.world);
+                self.check_outputs();
             }
         }
     }
@@ -180,110 +180,114 @@ impl Run {
     /// Lets the world run until this time, and checks it.
     fn advance(&mut self, until: u64) {
         while self.violation.is_none() {
-            match self.world.next_at().filter(|at| *at <= until) {
-                Some(at) if at > self.next_look => self.look(),
+            match self.world.next_at().filter(|due| *due <= until) {
+                Some(due) if due > self.next_check => self.periodic_check(),
                 Some(_) => {
                     self.world.step();
-                    self.watch();
+                    self.check_outputs();
                 }
-                None if self.next_look <= until => self.look(),
+                None if self.next_check <= until => self.periodic_check(),
                 None => break,
             }
         }
         self.world.now = self.world.now.max(until);
     }
 
-    fn look(&mut self) {
-        self.world.now = self.world.now.max(self.next_look);
-        self.next_look += SECOND;
-        for at in 0..self.invariants.len() {
-            let verdict = self.invariants[at].looks(&self.world, &self.people.ledger);
-            self.judge(at, verdict);
+    fn periodic_check(&mut self) {
+        self.world.now = self.world.now.max(self.next_check);
+        self.next_check += SECOND;
+        for index in 0..self.invariants.len() {
+            let result = self.invariants[index].on_tick(&self.world, &self.workload.ledger);
+            self.record_result(index, result);
         }
     }
 
-    fn judge(&mut self, at: usize, verdict: Verdict) {
-        let Err(what) = verdict else { return };
-        let invariant = self.invariants[at].name();
-        if self.violation.is_some() || self.broken.iter().any(|v| v.invariant == invariant) {
+    fn record_result(&mut self, index: usize, result: InvariantResult) {
+        let Err(message) = result else { return };
+        let invariant = self.invariants[index].name();
+        if self.violation.is_some() || self.all_violations.iter().any(|v| v.invariant == invariant)
+        {
             return;
         }
-        let violation = Violation {
+        let violation = InvariantViolation {
             invariant,
-            at: self.world.now - BEGINNING,
-            what,
+            at: self.world.now - START_TIME,
+            message,
         };
         self.world
-            .story
-            .line(self.world.now, || format!("VIOLATED {violation:?}"));
-        self.broken.push(violation.clone());
-        if self.until == Until::Any || self.until == Until::This(invariant) {
+            .trace
+            .log(self.world.now, || format!("VIOLATED {violation:?}"));
+        self.all_violations.push(violation.clone());
+        if self.stop_on == StopOn::Any || self.stop_on == StopOn::Invariant(invariant) {
             self.violation = Some(violation);
         }
     }
 
     /// Processes the results of the latest event.
-    fn watch(&mut self) {
-        for seen in std::mem::take(&mut self.world.seen) {
+    fn check_outputs(&mut self) {
+        for message in std::mem::take(&mut self.world.observed) {
             for invariant in &mut self.invariants {
-                invariant.delivered(&self.world, seen);
+                invariant.on_message(&self.world, message);
             }
         }
         for i in 0..self.world.size() {
-            self.listen(i);
+            self.check_events(i);
         }
         while !self.world.replies.is_empty() {
-            for answer in self.people.collect(&mut self.world) {
-                for at in 0..self.invariants.len() {
-                    let verdict =
-                        self.invariants[at].answered(&self.world, &self.people.ledger, &answer);
-                    self.judge(at, verdict);
+            for response in self.workload.collect_responses(&mut self.world) {
+                for index in 0..self.invariants.len() {
+                    let result = self.invariants[index].on_response(
+                        &self.world,
+                        &self.workload.ledger,
+                        &response,
+                    );
+                    self.record_result(index, result);
                 }
             }
         }
     }
 
-    fn listen(&mut self, i: usize) {
+    fn check_events(&mut self, i: usize) {
         let Some(node) = self.world.nodes[i].as_mut() else {
             return;
         };
         if node.events.is_empty() {
             return;
         }
-        let events: Vec<Event> = node.forget_events();
+        let events: Vec<EngineEvent> = node.take_events();
         for event in &events {
-            for at in 0..self.invariants.len() {
-                let verdict =
-                    self.invariants[at].reported(&self.world, &self.people.ledger, i, event);
-                self.judge(at, verdict);
+            for index in 0..self.invariants.len() {
+                let result =
+                    self.invariants[index].on_event(&self.world, &self.workload.ledger, i, event);
+                self.record_result(index, result);
             }
         }
     }
 
     /// Ends all faults. Returns the time until everything has healed.
     fn heal(&mut self) -> u64 {
-        self.people.stop();
+        self.workload.stop();
         // Stopped processes continue by themselves.
         let thawed = self.world.frozen_until();
         self.advance(thawed);
         self.nemesis.stop(&mut self.world);
-        let began = self.world.now;
+        let start = self.world.now;
         let mut healed = None;
-        while healed.is_none() && self.world.now < began + HEALS_WITHIN && self.violation.is_none()
+        while healed.is_none() && self.world.now < start + MAX_HEAL_TIME && self.violation.is_none()
         {
             self.advance(self.world.now + 100 * MS);
-            let well = invariants::has_healed(&self.world, &self.people.ledger);
-            healed = well.then(|| self.world.now - began);
+            let is_healed = invariants::has_healed(&self.world, &self.workload.ledger);
+            healed = is_healed.then(|| self.world.now - start);
         }
         if healed.is_some() {
-            self.advance(self.world.now + AFTERMATH);
+            self.advance(self.world.now + SETTLE_TIME);
         }
         if self.violation.is_none() {
-            for at in 0..self.invariants.len() {
-                let verdict = self.invariants[at].healed(&self.world, &self.people.ledger);
-                self.judge(at, verdict);
+            for index in 0..self.invariants.len() {
+                let result = self.invariants[index].on_healed(&self.world, &self.workload.ledger);
+                self.record_result(index, result);
             }
         }
-        healed.unwrap_or(HEALS_WITHIN)
+        healed.unwrap_or(MAX_HEAL_TIME)
     }
 }

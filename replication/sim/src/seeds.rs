@@ -17,7 +17,7 @@ fn parse(text: &str) -> Vec<u64> {
 }
 
 #[test]
-fn every_line_of_the_file_is_a_seed_and_what_it_found() {
+fn every_line_has_seed_and_description() {
     assert_eq!(parse("# a remark\n\n 7 something\n12 more\n"), [7, 12]);
     let lines = KNOWN
         .lines()

@@ -9,30 +9,30 @@ use std::time::Instant;
 use anyhow::Context;
 use serde_json::{Value, json};
 
-use crate::fleet::{self, Bounds};
-use crate::progress::{Progress, tell};
-use crate::report::{DAY, enough, violation};
-use crate::run::{self, Outcome};
-use crate::world::Story;
+use crate::parallel::{self, BatchLimits};
+use crate::progress::{ProgressDisplay, print_result};
+use crate::report::{DAY, format_violation, has_enough_activity};
+use crate::run::{self, SeedOutcome};
+use crate::world::SimTrace;
 
 /// These seeds are far from those of the daily tests.
-const FIRST: u64 = 1_000_000;
+const FIRST_SEED: u64 = 1_000_000;
 
 const YEAR: u64 = 365 * DAY;
 
 /// How much of the year is done.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct State {
-    next: u64,
+struct YearState {
+    next_seed: u64,
     time: u64,
     operations: u64,
     faults: u64,
 }
 
-impl State {
+impl YearState {
     fn load(file: &Path) -> anyhow::Result<Self> {
         let mut state = Self {
-            next: FIRST,
+            next_seed: FIRST_SEED,
             time: 0,
             operations: 0,
             faults: 0,
@@ -47,7 +47,7 @@ impl State {
         let [Some(next), Some(time), Some(operations), Some(faults)] = fields else {
             anyhow::bail!("not a state that castor-sim has written");
         };
-        state.next = next;
+        state.next_seed = next;
         state.time = time;
         state.operations = operations;
         state.faults = faults;
@@ -56,24 +56,24 @@ impl State {
 
     fn save(&self, file: &Path) -> anyhow::Result<()> {
         let value = json!({
-            "next_seed": self.next,
+            "next_seed": self.next_seed,
             "simulated_us": self.time,
             "operations": self.operations,
             "faults": self.faults,
         });
-        let fresh = file.with_extension("new");
-        std::fs::write(&fresh, format!("{value:#}\n"))?;
-        std::fs::rename(&fresh, file)?;
+        let temporary = file.with_extension("new");
+        std::fs::write(&temporary, format!("{value:#}\n"))?;
+        std::fs::rename(&temporary, file)?;
         Ok(())
     }
 
-    fn text(&self) -> String {
+    fn summary(&self) -> String {
         format!(
             "{:.2} of 365 cluster-days, {} operations, {} faults; next seed {}",
             self.time as f64 / DAY as f64,
             self.operations,
             self.faults,
-            self.next
+            self.next_seed
         )
     }
 }
@@ -86,35 +86,39 @@ impl State {
 pub(crate) fn run(
     file: &Path,
     jobs: usize,
-    until: Option<Instant>,
+    deadline: Option<Instant>,
     stop: &AtomicBool,
 ) -> anyhow::Result<bool> {
     let name = || format!("state file {}", file.display());
-    let mut state = State::load(file).with_context(name)?;
+    let mut state = YearState::load(file).with_context(name)?;
     // Finds out before the work starts whether the file can be written.
     state.save(file).with_context(name)?;
-    let first = state.next;
-    let mut progress = Progress::new(None);
-    let mut waiting: BTreeMap<u64, Outcome> = BTreeMap::new();
-    let mut broken = None;
+    let first = state.next_seed;
+    let mut progress = ProgressDisplay::new(None);
+    let mut out_of_order: BTreeMap<u64, SeedOutcome> = BTreeMap::new();
+    let mut violated = None;
     let mut failure = None;
-    let bounds = Bounds { jobs, until, stop };
+    let limits = BatchLimits {
+        jobs,
+        deadline,
+        stop,
+    };
     if state.time >= YEAR {
         stop.store(true, Relaxed);
     }
-    fleet::run(
-        &bounds,
-        |at| Some(first + at),
-        |seed| fleet::guarded(seed, |seed| run::run(seed, Story::default())),
+    parallel::run(
+        &limits,
+        |index| Some(first + index),
+        |seed| parallel::catch_panic(seed, |seed| run::run(seed, SimTrace::default())),
         |outcome| {
-            waiting.insert(outcome.seed, outcome);
-            while let Some(outcome) = waiting.remove(&state.next) {
+            out_of_order.insert(outcome.seed, outcome);
+            while let Some(outcome) = out_of_order.remove(&state.next_seed) {
                 if outcome.violation.is_some() {
                     stop.store(true, Relaxed);
-                    broken = broken.take().or(Some(outcome));
+                    violated = violated.take().or(Some(outcome));
                     return;
                 }
-                state.next += 1;
+                state.next_seed += 1;
                 state.time += outcome.time;
                 state.operations += outcome.operations;
                 state.faults += outcome.faults.values().sum::<u64>();
@@ -123,39 +127,41 @@ pub(crate) fn run(
             if state.time >= YEAR || failure.is_some() {
                 stop.store(true, Relaxed);
             }
-            progress.tick(|| state.text());
+            progress.tick(|| state.summary());
         },
     );
     progress.finish();
     if let Some(failure) = failure {
         return Err(failure).with_context(name);
     }
-    if let Some(outcome) = &broken {
-        violation(outcome).iter().for_each(|line| tell(line));
+    if let Some(outcome) = &violated {
+        format_violation(outcome)
+            .iter()
+            .for_each(|line| print_result(line));
     }
-    tell(&state.text());
-    let counts = enough(state.time, state.operations, state.faults);
-    if !counts {
-        tell("too little happened for these days to count");
+    print_result(&state.summary());
+    let is_significant = has_enough_activity(state.time, state.operations, state.faults);
+    if !is_significant {
+        print_result("too little happened for these days to count");
     }
-    Ok(broken.is_none() && counts)
+    Ok(violated.is_none() && is_significant)
 }
 
 #[test]
-fn a_state_is_read_as_it_was_written() {
+fn state_round_trips() {
     let folder = std::env::temp_dir().join(format!("castor-sim-year-{}", std::process::id()));
     std::fs::create_dir_all(&folder).unwrap();
     let file = folder.join("state.json");
-    assert_eq!(State::load(&file).unwrap().next, FIRST);
-    let state = State {
-        next: FIRST + 7,
+    assert_eq!(YearState::load(&file).unwrap().next_seed, FIRST_SEED);
+    let state = YearState {
+        next_seed: FIRST_SEED + 7,
         time: 3,
         operations: 2,
         faults: 1,
     };
     state.save(&file).unwrap();
-    assert_eq!(State::load(&file).unwrap(), state);
+    assert_eq!(YearState::load(&file).unwrap(), state);
     std::fs::write(&file, "{}").unwrap();
-    assert!(State::load(&file).is_err());
+    assert!(YearState::load(&file).is_err());
     std::fs::remove_dir_all(&folder).unwrap();
 }

@@ -4,16 +4,16 @@
 use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use super::shared::Shared;
+use super::shared::NetworkState;
 
 /// Tells the peers this node's present address, when its name no longer resolves to the address
 /// that they know.
-pub(super) fn follow(shared: &Shared, addresses: &[SocketAddr]) {
+pub(super) fn update_from_dns(shared: &NetworkState, addresses: &[SocketAddr]) {
     let before = shared.advertise();
-    let now = fitting(shared.config.listen, addresses);
-    let is_news =
-        |now: &SocketAddr| !addresses.contains(&before) && range(now.ip()) >= range(before.ip());
-    let Some(now) = now.filter(is_news) else {
+    let now = choose_advertise_address(shared.config.listen, addresses);
+    let is_change =
+        |now: &SocketAddr| !addresses.contains(&before) && scope(now.ip()) >= scope(before.ip());
+    let Some(now) = now.filter(is_change) else {
         return;
     };
     tracing::info!(%before, %now, "this node's name resolves to a new address: announcing it to the peers");
@@ -24,40 +24,44 @@ pub(super) fn follow(shared: &Shared, addresses: &[SocketAddr]) {
 
 /// From how far away an address can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Range {
+enum AddressScope {
     Host,
     Link,
     Network,
 }
 
-fn range(ip: IpAddr) -> Range {
+fn scope(ip: IpAddr) -> AddressScope {
     let ip = ip.to_canonical();
-    let is_of_link = match ip {
+    let is_link_local = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
-    match (ip.is_loopback() || ip.is_unspecified(), is_of_link) {
-        (true, _) => Range::Host,
-        (false, true) => Range::Link,
-        (false, false) => Range::Network,
+    match (ip.is_loopback() || ip.is_unspecified(), is_link_local) {
+        (true, _) => AddressScope::Host,
+        (false, true) => AddressScope::Link,
+        (false, false) => AddressScope::Network,
     }
 }
 
 /// Before this node tells its address to a peer: if that cannot be used from where the peer is, takes the one at which the peer
 /// has reached this node, or from which this node reaches the peer.
-pub(super) fn show_to(shared: &Shared, peer: SocketAddr, reached_at: Option<IpAddr>) {
+pub(super) fn ensure_routable_from(
+    shared: &NetworkState,
+    peer: SocketAddr,
+    reached_at: Option<IpAddr>,
+) {
     let before = shared.advertise();
-    let needed = range(peer.ip());
-    if range(before.ip()) >= needed {
+    let needed = scope(peer.ip());
+    if scope(before.ip()) >= needed {
         return;
     }
     let listen = shared.config.listen.ip();
     let found = match listen.is_unspecified() {
-        true => reached_at.or_else(|| source_for(peer).ok()),
+        true => reached_at.or_else(|| source_address_for(peer).ok()),
         false => Some(listen),
     };
     let found = found.map(|ip| SocketAddr::new(ip.to_canonical(), before.port()));
-    if let Some(now) = found.filter(|now| range(now.ip()) >= needed) {
+    if let Some(now) = found.filter(|now| scope(now.ip()) >= needed) {
         // Log reference: clock/loopback | The host resolves its own name to a loopback address | None
         tracing::warn!(
             %before, %now,
@@ -71,7 +75,7 @@ pub(super) fn show_to(shared: &Shared, peer: SocketAddr, reached_at: Option<IpAd
 ///
 /// # Errors
 /// There is no route.
-pub fn source_for(peer: SocketAddr) -> std::io::Result<IpAddr> {
+pub fn source_address_for(peer: SocketAddr) -> std::io::Result<IpAddr> {
     let any: IpAddr = match peer {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -85,17 +89,20 @@ pub fn source_for(peer: SocketAddr) -> std::io::Result<IpAddr> {
 /// addresses of both kinds takes IPv4 first, which nodes without IPv6 understand, too. Addresses that lead back to the host
 /// that uses them come last.
 #[must_use]
-pub fn fitting(listen: SocketAddr, addresses: &[SocketAddr]) -> Option<SocketAddr> {
+pub fn choose_advertise_address(
+    listen: SocketAddr,
+    addresses: &[SocketAddr],
+) -> Option<SocketAddr> {
     let listen = listen.ip().to_canonical();
-    let fits = |address: &&SocketAddr| match (listen.is_ipv4(), listen.is_unspecified()) {
+    let is_compatible = |address: &&SocketAddr| match (listen.is_ipv4(), listen.is_unspecified()) {
         (true, _) => address.is_ipv4(),
         (false, true) => true,
         (false, false) => address.is_ipv6(),
     };
-    let fitting = addresses.iter().filter(fits);
+    let compatible = addresses.iter().filter(is_compatible);
     // Of equal ones, the first.
-    let order = |address: &&SocketAddr| (Reverse(range(address.ip())), address.is_ipv6());
-    fitting.min_by_key(order).copied()
+    let order = |address: &&SocketAddr| (Reverse(scope(address.ip())), address.is_ipv6());
+    compatible.min_by_key(order).copied()
 }
 
 #[cfg(test)]
@@ -104,40 +111,61 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_told_by_an_address_that_fits_where_it_listens() {
-        let at = |text: &str| text.parse::<SocketAddr>().unwrap();
-        let (four, six) = (at("192.0.2.1:1"), at("[2001:db8::1]:1"));
-        let both = [six, four];
-        assert_eq!(fitting(at("0.0.0.0:1"), &both), Some(four));
-        assert_eq!(fitting(at("[::]:1"), &both), Some(four));
-        assert_eq!(fitting(at("[::]:1"), &[six]), Some(six));
-        assert_eq!(fitting(at("[2001:db8::1]:1"), &both), Some(six));
-        assert_eq!(fitting(at("0.0.0.0:1"), &[six]), None);
-        assert_eq!(canonical(at("[::ffff:192.0.2.1]:1")), four);
+    fn advertised_address_matches_listen_family() {
+        let parse = |text: &str| text.parse::<SocketAddr>().unwrap();
+        let (v4, v6) = (parse("192.0.2.1:1"), parse("[2001:db8::1]:1"));
+        let both = [v6, v4];
+        assert_eq!(
+            choose_advertise_address(parse("0.0.0.0:1"), &both),
+            Some(v4)
+        );
+        assert_eq!(choose_advertise_address(parse("[::]:1"), &both), Some(v4));
+        assert_eq!(choose_advertise_address(parse("[::]:1"), &[v6]), Some(v6));
+        assert_eq!(
+            choose_advertise_address(parse("[2001:db8::1]:1"), &both),
+            Some(v6)
+        );
+        assert_eq!(choose_advertise_address(parse("0.0.0.0:1"), &[v6]), None);
+        assert_eq!(canonical(parse("[::ffff:192.0.2.1]:1")), v4);
     }
 
     #[test]
-    fn an_address_that_leads_other_hosts_to_themselves_is_the_last_choice() {
-        let at = |text: &str| text.parse::<SocketAddr>().unwrap();
-        let [debian, cable, link, four, six] = [
+    fn loopback_address_is_last_choice() {
+        let parse = |text: &str| text.parse::<SocketAddr>().unwrap();
+        let [debian, link_v4, link_v6, v4, v6] = [
             "127.0.1.1:1",
             "169.254.7.7:1",
             "[fe80::1]:1",
             "192.0.2.1:1",
             "[2001:db8::1]:1",
         ]
-        .map(at);
-        let any = at("[::]:1");
-        assert_eq!(fitting(any, &[debian, link, cable, six, four]), Some(four));
-        assert_eq!(fitting(any, &[debian, link, six]), Some(six));
-        assert_eq!(fitting(any, &[debian, link, cable]), Some(cable));
+        .map(parse);
+        let any = parse("[::]:1");
         assert_eq!(
-            fitting(any, &[debian]),
+            choose_advertise_address(any, &[debian, link_v6, link_v4, v6, v4]),
+            Some(v4)
+        );
+        assert_eq!(
+            choose_advertise_address(any, &[debian, link_v6, v6]),
+            Some(v6)
+        );
+        assert_eq!(
+            choose_advertise_address(any, &[debian, link_v6, link_v4]),
+            Some(link_v4)
+        );
+        assert_eq!(
+            choose_advertise_address(any, &[debian]),
             Some(debian),
             "a cluster on one host"
         );
-        assert_eq!(fitting(at("0.0.0.0:1"), &[debian, six]), Some(debian));
-        assert_eq!(range(at("[::ffff:127.0.0.1]:1").ip()), Range::Host);
-        assert_eq!(source_for(debian).unwrap().to_string(), "127.0.0.1");
+        assert_eq!(
+            choose_advertise_address(parse("0.0.0.0:1"), &[debian, v6]),
+            Some(debian)
+        );
+        assert_eq!(
+            scope(parse("[::ffff:127.0.0.1]:1").ip()),
+            AddressScope::Host
+        );
+        assert_eq!(source_address_for(debian).unwrap().to_string(), "127.0.0.1");
     }
 }

@@ -9,9 +9,9 @@ use castor_proto::ids::{NodeName, WallMs};
 
 /// The banned names, each with the time of its ban.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Bans(BTreeMap<NodeName, WallMs>);
+pub struct BanList(BTreeMap<NodeName, WallMs>);
 
-impl Bans {
+impl BanList {
     /// Whether a certificate of this node is refused. `joined_at` is when a join token made it, if one did.
     #[must_use]
     pub fn refuses(&self, node: &NodeName, joined_at: Option<WallMs>) -> bool {
@@ -25,7 +25,7 @@ impl Bans {
     }
 }
 
-impl FromIterator<(NodeName, WallMs)> for Bans {
+impl FromIterator<(NodeName, WallMs)> for BanList {
     fn from_iter<T: IntoIterator<Item = (NodeName, WallMs)>>(bans: T) -> Self {
         Self(bans.into_iter().collect())
     }
@@ -36,9 +36,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_certificate_that_a_token_made_after_the_ban_is_admitted() {
+    fn only_certificate_issued_by_token_after_ban_is_admitted() {
         let [banned, other] = ["cas1", "cas2"].map(|name| NodeName::parse(name).unwrap());
-        let bans: Bans = [(banned.clone(), 10)].into_iter().collect();
+        let bans: BanList = [(banned.clone(), 10)].into_iter().collect();
         let refused = [None, Some(9), Some(10), Some(11)].map(|at| bans.refuses(&banned, at));
         assert_eq!(refused, [true, true, true, false]);
         assert!(!bans.refuses(&other, None));

@@ -13,76 +13,77 @@ use castor_proto::seal::KeyId;
 use chitchat::NodeState;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::bans::Bans;
-use super::gossip_keys::{self, BadKeyValue};
+use super::bans::BanList;
+use super::gossip_keys::{self, GossipKeyValueError};
 use super::unreachable::UnreachableSeed;
 
 const KEY_PREFIX: &str = "note.";
 /// Most notes that are read of one node: all keys of the cluster, all that were removed, and all banned nodes.
-const NOTES_MAX: usize = 512;
+const MAX_NOTES: usize = 512;
 
 /// Questions that wait for the application.
-const WAITING_MAX: usize = 64;
+const MAX_PENDING_QUERIES: usize = 64;
 
 /// The notes of a node, by name. Each name begins with the part of the application that wrote it, and a dot.
-pub type Notes = BTreeMap<String, String>;
+pub type GossipNotes = BTreeMap<String, String>;
 
 /// A question of another node's application.
 #[derive(Debug)]
-pub struct Question {
+pub struct IncomingQuery {
     /// The node that asks.
     pub from: NodeName,
     /// What it asks.
-    pub text: Vec<u8>,
+    pub payload: Vec<u8>,
     /// Where the answer goes; without one the other node gets an error.
-    pub answer: oneshot::Sender<Vec<u8>>,
+    pub reply: oneshot::Sender<Vec<u8>>,
 }
 
 /// Outlives the network, which reads and fills it.
 #[derive(Debug)]
-pub struct Board {
-    own: watch::Sender<Notes>,
-    others: watch::Sender<BTreeMap<NodeName, Notes>>,
-    banned: watch::Sender<Bans>,
+pub struct GossipBoard {
+    own_notes: watch::Sender<GossipNotes>,
+    peer_notes: watch::Sender<BTreeMap<NodeName, GossipNotes>>,
+    banned: watch::Sender<BanList>,
     joined: watch::Sender<BTreeMap<NodeName, WallMs>>,
     join_keys: watch::Sender<Vec<KeyId>>,
     seeds: watch::Sender<Vec<UnreachableSeed>>,
-    questions: mpsc::Sender<Question>,
-    asked: Mutex<Option<mpsc::Receiver<Question>>>,
+    query_tx: mpsc::Sender<IncomingQuery>,
+    query_rx: Mutex<Option<mpsc::Receiver<IncomingQuery>>>,
 }
 
-impl Default for Board {
+impl Default for GossipBoard {
     fn default() -> Self {
-        let (questions, asked) = mpsc::channel(WAITING_MAX);
+        let (query_tx, query_rx) = mpsc::channel(MAX_PENDING_QUERIES);
         Self {
-            own: watch::channel(Notes::new()).0,
-            others: watch::channel(BTreeMap::new()).0,
+            own_notes: watch::channel(GossipNotes::new()).0,
+            peer_notes: watch::channel(BTreeMap::new()).0,
             banned: watch::Sender::default(),
             joined: watch::Sender::default(),
             join_keys: watch::Sender::default(),
             seeds: watch::channel(Vec::new()).0,
-            questions,
-            asked: Mutex::new(Some(asked)),
+            query_tx,
+            query_rx: Mutex::new(Some(query_rx)),
         }
     }
 }
 
-const TOKEN: &str = "token";
+const TOKEN_NAMESPACE: &str = "token";
 
-impl Board {
+impl GossipBoard {
     /// Tells the other nodes these notes of one part of the application, and none that it told before.
     ///
     /// # Errors
     /// Gossip cannot carry one of them; nothing has changed.
-    pub fn publish(&self, part: &str, notes: &Notes) -> Result<(), BadKeyValue> {
-        let named = |(name, text): (&String, &String)| (format!("{part}.{name}"), text.clone());
-        let notes: Notes = notes.iter().map(named).collect();
+    pub fn publish(&self, namespace: &str, notes: &GossipNotes) -> Result<(), GossipKeyValueError> {
+        let qualify =
+            |(name, text): (&String, &String)| (format!("{namespace}.{name}"), text.clone());
+        let notes: GossipNotes = notes.iter().map(qualify).collect();
         for (name, text) in &notes {
-            gossip_keys::check(&key(name), text)?;
+            gossip_keys::validate(&gossip_key(name), text)?;
         }
-        self.own.send_if_modified(|own| {
+        self.own_notes.send_if_modified(|own| {
             let mut new = own.clone();
-            new.retain(|name, _| name.split('.').next() != Some(part));
+            new.retain(|name, _| name.split('.').next() != Some(namespace));
             new.extend(notes);
             std::mem::replace(own, new) != *own
         });
@@ -90,12 +91,12 @@ impl Board {
     }
 
     /// The notes of the other nodes that are alive.
-    pub fn others(&self) -> watch::Receiver<BTreeMap<NodeName, Notes>> {
-        self.others.subscribe()
+    pub fn peer_notes(&self) -> watch::Receiver<BTreeMap<NodeName, GossipNotes>> {
+        self.peer_notes.subscribe()
     }
 
     /// Refuses these nodes from now on and closes their links; lets in all others.
-    pub fn set_banned(&self, bans: Bans) {
+    pub fn set_banned(&self, bans: BanList) {
         self.banned.send_replace(bans);
     }
 
@@ -113,7 +114,7 @@ impl Board {
     pub fn set_token(&self, label: Option<String>) {
         // Cannot fail: it is short.
         let _ = self.publish(
-            TOKEN,
+            TOKEN_NAMESPACE,
             &label
                 .map(|label| ("label".to_owned(), label))
                 .into_iter()
@@ -123,10 +124,10 @@ impl Board {
 
     /// The live nodes that have announced each join token. `me` is this node.
     pub fn tokens(&self, me: &NodeName) -> BTreeMap<String, Vec<NodeName>> {
-        let (own, others) = (self.own.borrow(), self.others.borrow());
+        let (own, others) = (self.own_notes.borrow(), self.peer_notes.borrow());
         let mut tokens = BTreeMap::<String, Vec<NodeName>>::new();
         for (node, notes) in others.iter().chain([(me, &*own)]) {
-            if let Some((_, label)) = of_part(notes, TOKEN).next() {
+            if let Some((_, label)) = notes_in_namespace(notes, TOKEN_NAMESPACE).next() {
                 tokens
                     .entry(label.to_owned())
                     .or_default()
@@ -145,14 +146,14 @@ impl Board {
     }
 
     /// The notes of this node, of all parts of the application.
-    pub fn own(&self) -> watch::Receiver<Notes> {
-        self.own.subscribe()
+    pub fn own_notes(&self) -> watch::Receiver<GossipNotes> {
+        self.own_notes.subscribe()
     }
 
     /// The questions of other nodes; only the first caller gets them.
-    pub fn take_questions(&self) -> Option<mpsc::Receiver<Question>> {
-        let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        asked.take()
+    pub fn take_queries(&self) -> Option<mpsc::Receiver<IncomingQuery>> {
+        let mut query_rx = self.query_rx.lock().unwrap_or_else(PoisonError::into_inner);
+        query_rx.take()
     }
 
     /// The seeds that have never answered this node, or not for a long time.
@@ -164,55 +165,61 @@ impl Board {
         self.seeds.send_replace(seeds);
     }
 
-    pub(super) fn questions(&self) -> &mpsc::Sender<Question> {
-        &self.questions
+    pub(super) fn query_sender(&self) -> &mpsc::Sender<IncomingQuery> {
+        &self.query_tx
     }
 
-    pub(super) fn banned(&self) -> watch::Receiver<Bans> {
+    pub(super) fn banned(&self) -> watch::Receiver<BanList> {
         self.banned.subscribe()
     }
 
     /// Takes in what the nodes that are alive publish.
-    pub(super) fn hear<'a>(&self, live: impl Iterator<Item = (NodeName, &'a NodeState)>) {
-        let heard = live
+    pub(super) fn update_peer_notes<'a>(
+        &self,
+        live: impl Iterator<Item = (NodeName, &'a NodeState)>,
+    ) {
+        let notes = live
             .map(|(node, state)| (node, published_notes(state)))
             .collect();
-        self.others
-            .send_if_modified(|others| std::mem::replace(others, heard) != *others);
+        self.peer_notes
+            .send_if_modified(|others| std::mem::replace(others, notes) != *others);
     }
 }
 
 /// The notes that one part of the application has written.
-pub fn of_part<'a>(notes: &'a Notes, part: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
-    let of_it = move |name: &'a str| name.strip_prefix(part)?.strip_prefix('.');
+pub fn notes_in_namespace<'a>(
+    notes: &'a GossipNotes,
+    namespace: &'a str,
+) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let strip_namespace = move |name: &'a str| name.strip_prefix(namespace)?.strip_prefix('.');
     notes
         .iter()
-        .filter_map(move |(name, text)| Some((of_it(name)?, text.as_str())))
+        .filter_map(move |(name, text)| Some((strip_namespace(name)?, text.as_str())))
 }
 
-fn key(name: &str) -> String {
+fn gossip_key(name: &str) -> String {
     format!("{KEY_PREFIX}{name}")
 }
 
 /// Makes the published keys match these notes.
-pub(super) fn write(notes: &Notes, state: &mut NodeState) {
+pub(super) fn write_notes(notes: &GossipNotes, state: &mut NodeState) {
     let published = state.iter_prefix(KEY_PREFIX);
     let published: Vec<String> = published.map(|(key, _)| key.to_owned()).collect();
-    let stays = |key: &str| {
+    let is_current = |key: &str| {
         key.strip_prefix(KEY_PREFIX)
             .is_some_and(|name| notes.contains_key(name))
     };
-    for key in published.iter().filter(|key| !stays(key)) {
+    for key in published.iter().filter(|key| !is_current(key)) {
         state.delete(key);
     }
     for (name, text) in notes {
-        state.set(key(name), text);
+        state.set(gossip_key(name), text);
     }
 }
 
-fn published_notes(state: &NodeState) -> Notes {
-    let told = state.iter_prefix(KEY_PREFIX).take(NOTES_MAX);
-    let named = told.filter_map(|(key, text)| {
+fn published_notes(state: &NodeState) -> GossipNotes {
+    let published = state.iter_prefix(KEY_PREFIX).take(MAX_NOTES);
+    let named = published.filter_map(|(key, text)| {
         Some((key.strip_prefix(KEY_PREFIX)?.to_owned(), text.value.clone()))
     });
     named.collect()
@@ -222,43 +229,52 @@ fn published_notes(state: &NodeState) -> Notes {
 mod tests {
     use super::*;
 
-    fn notes(all: &[(&str, &str)]) -> Notes {
+    fn notes(all: &[(&str, &str)]) -> GossipNotes {
         let owned = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
         all.iter().map(owned).collect()
     }
 
     #[test]
-    fn another_node_reads_the_latest_notes_and_nothing_else() {
+    fn peer_reads_only_latest_notes() {
         let mut state = NodeState::for_test();
         state.set("phase", "ready");
         let node = NodeName::parse("n1").unwrap();
-        let board = Board::default();
-        let others = board.others();
-        for said in [
+        let board = GossipBoard::default();
+        let others = board.peer_notes();
+        for published in [
             notes(&[("a", "1"), ("b", "2")]),
             notes(&[("b", "3")]),
             notes(&[("a", "4"), ("b", "3")]),
         ] {
-            write(&said, &mut state);
-            board.hear(std::iter::once((node.clone(), &state)));
-            assert_eq!(*others.borrow(), BTreeMap::from([(node.clone(), said)]));
+            write_notes(&published, &mut state);
+            board.update_peer_notes(std::iter::once((node.clone(), &state)));
+            assert_eq!(
+                *others.borrow(),
+                BTreeMap::from([(node.clone(), published)])
+            );
         }
         assert_eq!(state.get("phase"), Some("ready"));
     }
 
     #[test]
-    fn what_gossip_cannot_carry_changes_nothing() {
-        let board = Board::default();
+    fn invalid_note_changes_nothing() {
+        let board = GossipBoard::default();
         board.publish("x", &notes(&[("a", "1")])).unwrap();
         let long = "x".repeat(1_025);
         for bad in [&[("a", "2"), ("Ä", "1")][..], &[("a", &long)]] {
-            assert_eq!(board.publish("x", &notes(bad)), Err(BadKeyValue));
+            assert_eq!(board.publish("x", &notes(bad)), Err(GossipKeyValueError));
         }
         board.publish("y", &notes(&[("a", "3")])).unwrap();
-        assert_eq!(*board.own().borrow(), notes(&[("x.a", "1"), ("y.a", "3")]));
+        assert_eq!(
+            *board.own_notes().borrow(),
+            notes(&[("x.a", "1"), ("y.a", "3")])
+        );
         board.publish("x", &notes(&[("b", "4")])).unwrap();
-        let own = board.own().borrow().clone();
+        let own = board.own_notes().borrow().clone();
         assert_eq!(own, notes(&[("x.b", "4"), ("y.a", "3")]));
-        assert_eq!(of_part(&own, "x").collect::<Vec<_>>(), [("b", "4")]);
+        assert_eq!(
+            notes_in_namespace(&own, "x").collect::<Vec<_>>(),
+            [("b", "4")]
+        );
     }
 }

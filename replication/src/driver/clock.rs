@@ -14,10 +14,10 @@ use crate::engine::{Micros, Now};
 /// Reads both clocks of this machine, or of a simulation. Clones share the monotonic origin. Monotonic time includes
 /// the time that the machine was suspended, so that a ticket that ends on Friday night has ended on Monday.
 #[derive(Debug, Clone)]
-pub struct Clock(Source);
+pub struct Clock(ClockSource);
 
 #[derive(Debug, Clone)]
-enum Source {
+enum ClockSource {
     /// The machine's clocks, with the time since boot at the origin.
     System(Duration),
     /// The runtime's clock, which a test can pause.
@@ -38,14 +38,14 @@ impl Clock {
     /// A clock whose monotonic time begins at one hour, so that "long ago" can be subtracted.
     #[must_use]
     pub fn new() -> Self {
-        Self(Source::System(since_boot()))
+        Self(ClockSource::System(since_boot()))
     }
 
     /// A clock whose wall time starts at `wall` and advances with the runtime's time, whatever the
     /// machine's clock says.
     #[must_use]
     pub fn simulated(wall: WallMs) -> Self {
-        Self(Source::Simulated {
+        Self(ClockSource::Simulated {
             origin: instant(),
             wall,
             readings: Arc::default(),
@@ -56,8 +56,10 @@ impl Clock {
     #[must_use]
     pub fn now(&self) -> Now {
         let wall = match &self.0 {
-            Source::System(_) => wall_ms(),
-            Source::Simulated { wall, .. } => wall.saturating_add(milliseconds(self.elapsed())),
+            ClockSource::System(_) => wall_ms(),
+            ClockSource::Simulated { wall, .. } => {
+                wall.saturating_add(milliseconds(self.elapsed()))
+            }
         };
         Now {
             mono: self.mono(),
@@ -76,15 +78,15 @@ impl Clock {
     #[must_use]
     pub fn readings(&self) -> u64 {
         match &self.0 {
-            Source::System(_) => 0,
-            Source::Simulated { readings, .. } => readings.load(Relaxed),
+            ClockSource::System(_) => 0,
+            ClockSource::Simulated { readings, .. } => readings.load(Relaxed),
         }
     }
 
     fn elapsed(&self) -> Duration {
         match &self.0 {
-            Source::System(origin) => since_boot().saturating_sub(*origin),
-            Source::Simulated {
+            ClockSource::System(origin) => since_boot().saturating_sub(*origin),
+            ClockSource::Simulated {
                 origin, readings, ..
             } => {
                 readings.fetch_add(1, Relaxed);
@@ -111,7 +113,7 @@ fn milliseconds(duration: Duration) -> u64 {
     clippy::disallowed_methods,
     reason = "the one place that draws randomness"
 )]
-pub fn entropy(bytes: &mut [u8]) -> Result<(), std::io::Error> {
+pub fn fill_random(bytes: &mut [u8]) -> Result<(), std::io::Error> {
     getrandom::fill(bytes).map_err(std::io::Error::other)
 }
 
@@ -141,6 +143,6 @@ pub(super) fn instant() -> Instant {
 /// The operating system gives none.
 pub(super) fn nonce() -> Result<Nonce, std::io::Error> {
     let mut nonce = Nonce::default();
-    entropy(&mut nonce)?;
+    fill_random(&mut nonce)?;
     Ok(nonce)
 }

@@ -8,9 +8,9 @@ use castor_proto::ids::{Member, WallMs, ZoneName};
 use castor_proto::message::Phase;
 use castor_proto::version::VersionRange;
 
-use super::board::Board;
+use super::board::GossipBoard;
 use super::clock;
-use super::surroundings::Surroundings;
+use super::environment::NetworkEnvironment;
 
 /// What a network needs to know.
 #[derive(Clone, Debug)]
@@ -38,15 +38,15 @@ pub struct NetworkConfig {
     pub phase: Phase,
     /// How long a refusal because the name is in use is retried before it is fatal: longer than
     /// peers need to notice that an earlier process is gone.
-    pub name_patience: Duration,
+    pub name_conflict_timeout: Duration,
     /// How long an address is still called after its last mention.
     pub forget_after: Duration,
     /// Timing of the membership protocol.
     pub gossip: GossipSettings,
     /// What the application tells the other nodes.
-    pub board: Arc<Board>,
+    pub board: Arc<GossipBoard>,
     /// The machine, or a simulation of one.
-    pub surroundings: Surroundings,
+    pub environment: NetworkEnvironment,
 }
 
 impl NetworkConfig {
@@ -64,11 +64,11 @@ impl NetworkConfig {
             last_addresses: Vec::new(),
             wire: VersionRange::SUPPORTED,
             phase: Phase::Empty,
-            name_patience: Duration::from_secs(3),
+            name_conflict_timeout: Duration::from_secs(3),
             forget_after: Duration::from_secs(300),
             gossip: GossipSettings::default(),
             board: Arc::default(),
-            surroundings: Surroundings::default(),
+            environment: NetworkEnvironment::default(),
         }
     }
 }
@@ -86,7 +86,7 @@ pub struct GossipSettings {
     pub max_interval: Duration,
     /// A node that was heard within this time is not dead, whatever the failure detector has
     /// learnt.
-    pub silence: Duration,
+    pub min_silence: Duration,
     /// How long a dead node stays a member.
     pub forget_after: Duration,
 }
@@ -100,7 +100,7 @@ impl Default for GossipSettings {
             phi: 8.0,
             initial_interval: Duration::from_millis(200),
             max_interval: Duration::from_millis(2_500),
-            silence: Duration::from_millis(1_400),
+            min_silence: Duration::from_millis(1_400),
             forget_after: Duration::from_secs(24 * 3_600),
         }
     }

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_proto::hello::Refusal;
+use castor_proto::hello::HelloRefusal;
 use castor_proto::ids::NodeName;
 use castor_proto::message::Phase;
 use castor_proto::version::{CURRENT, VersionRange};
@@ -17,93 +17,97 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::clock;
-use super::hello::{self, Miss, NetFatal};
+use super::hello::{self, DialError, FatalNetworkError};
 use super::link;
-use super::peers::Up;
-use super::shared::Shared;
+use super::peers::EstablishedLink;
+use super::shared::NetworkState;
 use super::transport::NetEvent;
 
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// Pause after a refusal that only an operator can resolve.
 const REFUSED_PAUSE: Duration = Duration::from_secs(2);
 /// So long a new node looks for a peer that takes it before a refusal for its version ends it.
-const ALONE: Duration = Duration::from_secs(1);
+const REFUSAL_GRACE: Duration = Duration::from_secs(1);
 /// A link that lasted this long counts as working. After a shorter one the next call waits.
-const STABLE: Duration = Duration::from_secs(1);
+const STABLE_LINK_AGE: Duration = Duration::from_secs(1);
 /// How often this node's own address is called again: another node may have it by then.
-const OWN_PAUSE: Duration = Duration::from_secs(30);
+const OWN_ADDRESS_PAUSE: Duration = Duration::from_secs(30);
 
 /// Calls each of these addresses from now on.
-pub(super) async fn call_all(shared: Arc<Shared>, mut addresses: mpsc::Receiver<SocketAddr>) {
+pub(super) async fn dial_loop(
+    shared: Arc<NetworkState>,
+    mut addresses: mpsc::Receiver<SocketAddr>,
+) {
     loop {
         let address = tokio::select! {
             () = shared.stopping() => return,
             Some(address) = addresses.recv() => address,
         };
-        let caller = Caller {
+        let dialer = Dialer {
             shared: Arc::clone(&shared),
             address,
-            wake: shared.registry().wake(&address),
-            backoff: BACKOFF_MIN,
+            wake: shared.registry().dialer_waker(&address),
+            backoff: MIN_BACKOFF,
             refused_since: None,
             heard_at: clock::instant(),
-            complaint: None,
+            last_problem: None,
         };
-        shared.fuse.spawn(caller.run());
+        shared.fuse.spawn(dialer.run());
     }
 }
 
 /// The right to say hello to a node: one task at a time has it, until the link that results from it
 /// ends.
-struct Greeting {
-    shared: Arc<Shared>,
+struct HelloPermit {
+    shared: Arc<NetworkState>,
     node: NodeName,
 }
 
-impl Drop for Greeting {
+impl Drop for HelloPermit {
     fn drop(&mut self) {
-        self.shared.registry().greeted(&self.node);
+        self.shared.registry().release_hello_permit(&self.node);
     }
 }
 
 /// Calls one address.
-struct Caller {
-    shared: Arc<Shared>,
+struct Dialer {
+    shared: Arc<NetworkState>,
     address: SocketAddr,
     backoff: Duration,
     refused_since: Option<Instant>,
     /// When the last link or answer from this address ended.
     heard_at: Instant,
     /// The last logged problem, so that it is not repeated with every call.
-    complaint: Option<String>,
+    last_problem: Option<String>,
     /// Notified when a peer at this address has called.
     wake: Arc<Notify>,
 }
 
-impl Caller {
+impl Dialer {
     async fn run(mut self) {
         self.shared.known.insert(self.address);
         while !self.shared.is_stopping() {
             match self.attempt().await {
-                Ok((up, greeting)) => {
-                    self.answered();
-                    let began = clock::instant();
-                    link::run(&self.shared, up).await;
-                    drop(greeting);
+                Ok((established, permit)) => {
+                    self.on_connected();
+                    let started_at = clock::instant();
+                    link::run(&self.shared, established).await;
+                    drop(permit);
                     self.heard_at = clock::instant();
-                    if began.elapsed() >= STABLE {
-                        self.backoff = BACKOFF_MIN;
+                    if started_at.elapsed() >= STABLE_LINK_AGE {
+                        self.backoff = MIN_BACKOFF;
                     } else {
                         let pause = self.next_backoff();
                         self.pause(pause).await;
                     }
                     continue;
                 }
-                Err(miss) => {
-                    let is_heard = !matches!(miss, Miss::Unreachable | Miss::Woken);
-                    self.missed(miss).await;
-                    if is_heard {
+                Err(failure) => {
+                    let responded =
+                        !matches!(failure, DialError::Unreachable | DialError::Interrupted);
+                    self.on_failure(failure).await;
+                    if responded {
                         self.heard_at = clock::instant();
                     }
                 }
@@ -112,76 +116,80 @@ impl Caller {
             let now = clock::instant();
             // Before the engine forgets the member, so that a seed is missed without a gap (rule 38).
             if now.duration_since(self.heard_at) > self.shared.config.gossip.forget_after / 2 {
-                self.shared.registry().fell_silent(self.address);
+                self.shared.registry().mark_silent(self.address);
             }
-            if self.shared.registry().forget(&self.address, now, after) {
+            if self
+                .shared
+                .registry()
+                .expire_address(&self.address, now, after)
+            {
                 break;
             }
         }
         self.shared.known.remove(&self.address);
     }
 
-    fn answered(&mut self) {
+    fn on_connected(&mut self) {
         self.refused_since = None;
-        self.complaint = None;
+        self.last_problem = None;
     }
 
     /// Logs, counts, and waits before the next call.
-    async fn missed(&mut self, miss: Miss) {
-        let pause = match miss {
-            Miss::Unreachable => {
+    async fn on_failure(&mut self, failure: DialError) {
+        let pause = match failure {
+            DialError::Unreachable => {
                 self.refused_since = None;
                 self.next_backoff()
             }
-            Miss::Tls(error) => {
-                self.shared.metrics.rejected("tls");
-                self.note_refusal(format!("refused in the TLS handshake: {error}"));
+            DialError::Tls(error) => {
+                self.shared.metrics.record_rejection("tls");
+                self.record_refusal(format!("refused in the TLS handshake: {error}"));
                 REFUSED_PAUSE
             }
-            Miss::Protocol(problem) => {
-                self.shared.metrics.rejected("hello");
-                self.note_refusal(format!("does not speak properly: {problem}"));
+            DialError::Protocol(problem) => {
+                self.shared.metrics.record_rejection("hello");
+                self.record_refusal(format!("does not speak properly: {problem}"));
                 REFUSED_PAUSE
             }
-            Miss::Refused(refusal) => self.refused(refusal).await,
-            Miss::Linked(node) => {
-                self.while_linked(&node).await;
-                BACKOFF_MIN
+            DialError::Refused(refusal) => self.on_refused(refusal).await,
+            DialError::AlreadyLinked(node) => {
+                self.wait_while_linked(&node).await;
+                MIN_BACKOFF
             }
-            Miss::Knocked(node) => {
+            DialError::CallbackRequested(node) => {
                 let pause = self.next_backoff();
-                if timeout(pause, self.until_linked(&node)).await.is_err() {
-                    if pause >= BACKOFF_MAX {
+                if timeout(pause, self.wait_until_linked(&node)).await.is_err() {
+                    if pause >= MAX_BACKOFF {
                         let own = self.shared.advertise();
-                        self.note_refusal(format!("answers, and does not call back at {own}"));
+                        self.record_refusal(format!("answers, and does not call back at {own}"));
                     }
                     return;
                 }
-                self.while_linked(&node).await;
-                self.backoff = BACKOFF_MIN;
+                self.wait_while_linked(&node).await;
+                self.backoff = MIN_BACKOFF;
                 // The other end calls at once when it can.
-                BACKOFF_MIN
+                MIN_BACKOFF
             }
-            Miss::Banned => {
-                self.shared.metrics.rejected("hello");
-                self.complain("is banned here".to_owned());
+            DialError::Banned => {
+                self.shared.metrics.record_rejection("hello");
+                self.log_problem("is banned here".to_owned());
                 // Nobody waits for a banned seed.
-                self.shared.registry().answered(self.address);
+                self.shared.registry().mark_responded(self.address);
                 REFUSED_PAUSE
             }
-            Miss::Impostor => {
-                self.shared.metrics.rejected("name_in_use");
-                self.complain("has the name of another process, which answers".to_owned());
-                BACKOFF_MAX
+            DialError::NameConflict => {
+                self.shared.metrics.record_rejection("name_in_use");
+                self.log_problem("has the name of another process, which answers".to_owned());
+                MAX_BACKOFF
             }
-            Miss::Woken | Miss::Stopping => return,
+            DialError::Interrupted | DialError::Stopping => return,
         };
         self.pause(pause).await;
     }
 
     /// Waits until there is a link to this node.
-    async fn until_linked(&self, node: &NodeName) {
-        let mut changes = self.shared.registry().changes();
+    async fn wait_until_linked(&self, node: &NodeName) {
+        let mut changes = self.shared.registry().watch_links();
         // Not `wait_for`: it would take the registry's lock while it holds its own, and the code that
         // counts links takes them in the opposite order. The same holds below.
         loop {
@@ -193,9 +201,9 @@ impl Caller {
     }
 
     /// Waits while this node is linked, or another task says hello to it.
-    async fn while_linked(&self, node: &NodeName) {
-        let mut changes = self.shared.registry().changes();
-        let until_it_breaks = async {
+    async fn wait_while_linked(&self, node: &NodeName) {
+        let mut changes = self.shared.registry().watch_links();
+        let link_lost = async {
             loop {
                 let taken = self.shared.registry().is_taken(node, self.address);
                 if !taken || changes.changed().await.is_err() {
@@ -205,7 +213,7 @@ impl Caller {
         };
         tokio::select! {
             () = self.shared.stopping() => {}
-            () = until_it_breaks => {}
+            () = link_lost => {}
         }
     }
 
@@ -219,82 +227,96 @@ impl Caller {
 
     fn next_backoff(&mut self) -> Duration {
         let pause = self.backoff;
-        self.backoff = (pause * 2).min(BACKOFF_MAX);
+        self.backoff = (pause * 2).min(MAX_BACKOFF);
         pause
     }
 
     /// A node is there, so this one must not start a cluster beside it (rule 40).
-    fn note_refusal(&mut self, why: String) {
-        self.shared.registry().refused(self.address, why.clone());
-        self.complain(why);
+    fn record_refusal(&mut self, reason: String) {
+        self.shared
+            .registry()
+            .mark_refused(self.address, reason.clone());
+        self.log_problem(reason);
     }
 
-    fn complain(&mut self, problem: String) {
-        if self.complaint.as_ref() != Some(&problem) {
+    fn log_problem(&mut self, problem: String) {
+        if self.last_problem.as_ref() != Some(&problem) {
             // Log reference: cluster/refused | Two nodes do not accept each other | Look up [the problem](#cluster-connection-errors). If
             // unknown hosts can reach the port, block them
             tracing::warn!(address = %self.address, problem, "no link to peer");
-            self.complaint = Some(problem);
+            self.last_problem = Some(problem);
         }
     }
 
-    async fn refused(&mut self, refusal: Refusal) -> Duration {
-        if refusal == Refusal::Yourself {
+    async fn on_refused(&mut self, refusal: HelloRefusal) -> Duration {
+        if refusal == HelloRefusal::SelfConnection {
             // This is this node's own address under another name, which does not count as an answer. Nor
             // does any other refusal: the process there belongs to a cluster, and this node must not found
             // that cluster again.
-            self.shared.registry().is_ours(self.address);
-            return OWN_PAUSE;
+            self.shared.registry().mark_own(self.address);
+            return OWN_ADDRESS_PAUSE;
         }
-        let own = self.shared.wire();
-        if let Refusal::NoCommonVersion(other) = refusal {
-            return self.apart(own, other).await;
+        let own = self.shared.wire_versions();
+        if let HelloRefusal::NoCommonVersion(other) = refusal {
+            return self.on_version_mismatch(own, other).await;
         }
-        self.note_refusal(format!("hello refused: {refusal}"));
+        self.record_refusal(format!("hello refused: {refusal}"));
         match refusal {
-            Refusal::NoCommonKey => {
+            HelloRefusal::NoCommonKey => {
                 // When two nodes without a common key start at the same moment, only one of them ends.
                 let is_first = self.shared.advertise() < self.address;
-                let patience = if is_first { 4 * ALONE } else { 2 * ALONE };
-                self.stranded(NetFatal::NoCommonKey, patience).await
+                let grace = if is_first {
+                    4 * REFUSAL_GRACE
+                } else {
+                    2 * REFUSAL_GRACE
+                };
+                self.on_permanent_refusal(FatalNetworkError::NoCommonKey, grace)
+                    .await
             }
-            Refusal::Banned if own.max < CURRENT.number() => self.fatal(NetFatal::Behind).await,
-            Refusal::Banned => self.fatal(NetFatal::Banned).await,
-            Refusal::NameInUse { address } => {
+            HelloRefusal::Banned if own.max < CURRENT.number() => {
+                self.report_fatal(FatalNetworkError::Outdated).await
+            }
+            HelloRefusal::Banned => self.report_fatal(FatalNetworkError::Banned).await,
+            HelloRefusal::NameInUse { address } => {
                 let since = *self.refused_since.get_or_insert_with(clock::instant);
-                if since.elapsed() >= self.shared.config.name_patience {
-                    self.fatal(NetFatal::NameInUse { address }).await;
+                if since.elapsed() >= self.shared.config.name_conflict_timeout {
+                    self.report_fatal(FatalNetworkError::NameInUse { address })
+                        .await;
                 }
-                BACKOFF_MAX
+                MAX_BACKOFF
             }
             _ => REFUSED_PAUSE,
         }
     }
 
     /// Refused for its version.
-    async fn apart(&mut self, own: VersionRange, other: VersionRange) -> Duration {
-        let why = NetFatal::Apart { own, other };
-        self.note_refusal(format!("hello refused: {why}"));
+    async fn on_version_mismatch(&mut self, own: VersionRange, other: VersionRange) -> Duration {
+        let reason = FatalNetworkError::NoCommonVersion { own, other };
+        self.record_refusal(format!("hello refused: {reason}"));
         // When two such nodes start at the same moment, only the older one ends.
-        let patience = if own.max < other.min {
-            ALONE
+        let grace = if own.max < other.min {
+            REFUSAL_GRACE
         } else {
-            2 * ALONE
+            2 * REFUSAL_GRACE
         };
-        self.stranded(why, patience).await
+        self.on_permanent_refusal(reason, grace).await
     }
 
     /// Refused for something that lasts. Alone, this node would found an empty cluster beside the one that its users are signed
     /// in to. A node that has tickets or another peer continues: from its view, the other one is the stranger.
-    async fn stranded(&mut self, why: NetFatal, patience: Duration) -> Duration {
+    async fn on_permanent_refusal(
+        &mut self,
+        reason: FatalNetworkError,
+        grace: Duration,
+    ) -> Duration {
         if !self.is_new() {
             return REFUSED_PAUSE;
         }
         let since = *self.refused_since.get_or_insert_with(clock::instant);
-        if since.elapsed() >= patience && self.shared.registry().links().is_empty() {
-            self.fatal(why).await;
+        if since.elapsed() >= grace && self.shared.registry().links().is_empty() {
+            self.report_fatal(reason).await;
         }
-        BACKOFF_MAX
+        MAX_BACKOFF
     }
 
     /// Whether this node has not served any request yet.
@@ -305,46 +327,46 @@ impl Caller {
         )
     }
 
-    async fn fatal(&self, why: NetFatal) -> Duration {
-        self.shared.emit(NetEvent::Fatal(why.to_string())).await;
+    async fn report_fatal(&self, reason: FatalNetworkError) -> Duration {
+        self.shared.emit(NetEvent::Fatal(reason.to_string())).await;
         REFUSED_PAUSE
     }
 
-    async fn attempt(&self) -> Result<(Up, Option<Greeting>), Miss> {
-        let up = async {
+    async fn attempt(&self) -> Result<(EstablishedLink, Option<HelloPermit>), DialError> {
+        let established = async {
             // A call that came before this one began does not count.
             tokio::select! {
                 biased;
                 () = self.wake.notified() => {}
                 () = std::future::ready(()) => {}
             }
-            let dialled = tokio::select! {
+            let dialed = tokio::select! {
                 biased;
-                dialled = hello::connect(&self.shared, self.address) => dialled?,
-                () = self.wake.notified() => return Err(Miss::Woken),
+                dialed = hello::connect(&self.shared, self.address) => dialed?,
+                () = self.wake.notified() => return Err(DialError::Interrupted),
             };
-            let node = dialled.node(&self.shared.cluster);
+            let node = dialed.node(&self.shared.cluster);
             // Its answer must not count: it could stop this node by calling it banned.
-            let banned = |node: &NodeName| dialled.is_banned(&self.shared, node);
+            let banned = |node: &NodeName| dialed.is_banned(&self.shared, node);
             if node.as_ref().is_some_and(banned) {
-                return Err(Miss::Banned);
+                return Err(DialError::Banned);
             }
-            let greeting = node.map(|node| self.greet(node)).transpose()?;
-            let up = hello::hello(&self.shared, dialled, None).await?;
-            Ok((up, greeting))
+            let permit = node.map(|node| self.acquire_permit(node)).transpose()?;
+            let established = hello::exchange(&self.shared, dialed, None).await?;
+            Ok((established, permit))
         };
         tokio::select! {
             biased;
-            () = self.shared.stopping() => Err(Miss::Stopping),
-            up = up => up,
+            () = self.shared.stopping() => Err(DialError::Stopping),
+            established = established => established,
         }
     }
 
-    fn greet(&self, node: NodeName) -> Result<Greeting, Miss> {
-        if !self.shared.registry().greet(&node) {
-            return Err(Miss::Linked(node));
+    fn acquire_permit(&self, node: NodeName) -> Result<HelloPermit, DialError> {
+        if !self.shared.registry().acquire_hello_permit(&node) {
+            return Err(DialError::AlreadyLinked(node));
         }
         let shared = Arc::clone(&self.shared);
-        Ok(Greeting { shared, node })
+        Ok(HelloPermit { shared, node })
     }
 }

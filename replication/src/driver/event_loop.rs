@@ -9,59 +9,60 @@ use std::time::Duration;
 use castor_proto::delta::Entry;
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::message::PeerMessage;
-use castor_proto::seal::keyring::{KeyRing, Purpose};
+use castor_proto::seal::keyring::{KeyPurpose, KeyRing};
 use castor_proto::ticket::{TicketId, node_tag};
 use tokio::sync::{mpsc, oneshot};
 
-use super::handle::{Job, Request};
-use super::inbox::{Inbox, ticket_keys};
+use super::handle::{EngineRequest, Job};
+use super::inbox::{EngineInbox, ticket_keys};
 use super::transport::{NetEvent, Transport};
 use super::{log, notices};
 use crate::engine::{
-    Command, Engine, Event, HostClock, Input, Micros, NodeState, Output, PAUSE, Reply,
+    Command, Engine, EngineEvent, HostClock, Input, Micros, Output, PAUSE_THRESHOLD, Reply,
+    ServingState,
 };
 
 /// Most inputs per turn before outputs are sent, so that a flood of one kind cannot starve the
 /// rest.
-const TURN: usize = 256;
+const MAX_INPUTS_PER_TURN: usize = 256;
 
 /// Most ticket entries per turn before outputs are sent. The peer that fills this node prepares the
 /// next entries while this node takes in the last ones, if it is asked for them early.
-const TURN_ENTRIES: usize = 1_024;
+const MAX_ENTRIES_PER_TURN: usize = 1_024;
 
 /// How long a turn may go on taking in what arrives meanwhile, in microseconds, before it sends what has
 /// gathered for the peers.
-const GATHER: u64 = 200;
+const COALESCE_WINDOW: u64 = 200;
 
 /// Shortest pause between two turns that send while many tickets are under way, in microseconds. The
 /// runtime's timers count whole milliseconds, so the pause is 1 to 2 ms.
-const REST: u64 = 1_000;
+const MIN_SEND_INTERVAL: u64 = 1_000;
 
 /// From this many tickets under way on this node, turns pause. Fewer gain nothing from waiting for
 /// each other.
-const CROWD: usize = 4;
+const PACING_THRESHOLD: usize = 4;
 
 /// Longest sleep in microseconds, so that a stopped clock source cannot stall the loop for ever.
-const NAP_MAX: Micros = 250_000;
+const MAX_SLEEP: Micros = 250_000;
 
 struct EventLoop<'a, T> {
     engine: Engine,
     transport: T,
     events: mpsc::Receiver<NetEvent>,
-    inbox: &'a mut Inbox,
+    inbox: &'a mut EngineInbox,
     waiting: HashMap<u64, oneshot::Sender<Reply>>,
     next_job: u64,
-    tags: Tags,
+    tags: NodeTagCache,
     /// What the engine has put out in this turn besides answers.
-    early: VecDeque<Output>,
+    deferred: VecDeque<Output>,
     /// When something was last sent, monotonic microseconds.
     sent_at: Micros,
     /// Whether another node waits for something that this turn answers.
-    hurried: bool,
+    urgent: bool,
     /// What the peers were last told of this node's time.
-    told_clock: Option<HostClock>,
+    published_clock: Option<HostClock>,
     /// The engine has to start again.
-    outlasted: bool,
+    must_restart: bool,
 }
 
 /// Tags of known nodes under the keys in force, for resolving the hints of ids.
@@ -70,23 +71,23 @@ struct EventLoop<'a, T> {
 /// forgotten node may stay: it resolves to a node that cannot be reached, which has the same effect
 /// as a hint that does not resolve.
 #[derive(Default)]
-struct Tags {
+struct NodeTagCache {
     /// The names that `nodes` was made from.
     names: Vec<NodeName>,
     nodes: HashMap<String, NodeName>,
 }
 
-impl Tags {
+impl NodeTagCache {
     /// The nodes that the id points to, and whether it points to an unknown one.
     fn resolve(
         &mut self,
         ring: &KeyRing,
         id: &TicketId,
-        known: impl FnOnce() -> Vec<NodeName>,
+        known_nodes: impl FnOnce() -> Vec<NodeName>,
     ) -> (Vec<NodeName>, bool) {
         let tags = id.tags();
         if tags.iter().any(|tag| !self.nodes.contains_key(*tag)) {
-            self.refresh(ring, known());
+            self.refresh(ring, known_nodes());
         }
         let found = tags.iter().filter_map(|tag| self.nodes.get(*tag));
         let hints: Vec<NodeName> = found.cloned().collect();
@@ -99,8 +100,12 @@ impl Tags {
             return;
         }
         let tagged = ring.iter().flat_map(|key| {
-            let tag =
-                |name: &NodeName| (node_tag(key.subkey(Purpose::NodeTag), name), name.clone());
+            let tag = |name: &NodeName| {
+                (
+                    node_tag(key.subkey(KeyPurpose::NodeTag), name),
+                    name.clone(),
+                )
+            };
             names.iter().map(tag)
         });
         self.nodes = tagged.collect();
@@ -128,9 +133,11 @@ fn count_entries(event: &NetEvent) -> usize {
 /// sent just now (`since`) and many tickets are under way. The messages of those tickets then leave together, and
 /// their answers wake this node once. There is no pause while a session or a logout waits for an answer at another
 /// node (`hurried`) or here, nor while this node drains: the engine then reports no ticket under way.
-fn rest(hurried: bool, since: Micros, under_way: usize) -> Option<Duration> {
-    let wait = REST.checked_sub(since).filter(|wait| *wait > 0);
-    wait.filter(|_| !hurried && under_way >= CROWD)
+fn pacing_delay(urgent: bool, since_send: Micros, in_flight: usize) -> Option<Duration> {
+    let wait = MIN_SEND_INTERVAL
+        .checked_sub(since_send)
+        .filter(|wait| *wait > 0);
+    wait.filter(|_| !urgent && in_flight >= PACING_THRESHOLD)
         .map(Duration::from_micros)
 }
 
@@ -140,7 +147,7 @@ fn is_awaited(entries: &[Entry]) -> bool {
     entries.iter().any(awaited)
 }
 
-impl Inbox {
+impl EngineInbox {
     /// Runs until every handle or the transport is gone, or the engine has to start again; returns whether
     /// it has to.
     pub(super) async fn serve<T: Transport>(
@@ -156,12 +163,12 @@ impl Inbox {
             inbox: self,
             waiting: HashMap::new(),
             next_job: 0,
-            tags: Tags::default(),
-            early: VecDeque::new(),
+            tags: NodeTagCache::default(),
+            deferred: VecDeque::new(),
             sent_at: 0,
-            hurried: false,
-            told_clock: None,
-            outlasted: false,
+            urgent: false,
+            published_clock: None,
+            must_restart: false,
         };
         event_loop.run().await
     }
@@ -171,28 +178,28 @@ impl<T: Transport> EventLoop<'_, T> {
     /// Runs until every handle is gone, the transport fails, or the engine has to start again; returns whether it
     /// has to.
     async fn run(mut self) -> bool {
-        let mut notes = self.inbox.shared.board.others();
+        let mut notes = self.inbox.shared.board.peer_notes();
         notes.mark_changed();
         let mut alarm = pin!(tokio::time::sleep(Duration::ZERO));
         let mut alarm_at = None;
-        while !self.outlasted {
+        while !self.must_restart {
             // An early tick does no harm, and costs less than a new timer for every turn.
             let wake_at = self.engine.next_wake().unwrap_or(Micros::MAX);
             if alarm_at.is_none_or(|at| wake_at < at) {
                 let now = self.inbox.clock.mono();
-                let nap = wake_at.saturating_sub(now).min(NAP_MAX);
-                alarm.set(tokio::time::sleep(Duration::from_micros(nap)));
-                alarm_at = Some(now + nap);
+                let delay = wake_at.saturating_sub(now).min(MAX_SLEEP);
+                alarm.set(tokio::time::sleep(Duration::from_micros(delay)));
+                alarm_at = Some(now + delay);
             }
             tokio::select! {
                             biased;
                             event = self.events.recv() => match event {
-                                Some(event) => self.take_events(event),
+                                Some(event) => self.handle_net_events(event),
                                 None => break,
                             },
-                            Some(ring) = self.inbox.keyrings.recv() => self.take_keys(ring),
+                            Some(ring) = self.inbox.keyrings.recv() => self.apply_keyring(ring),
                             job = self.inbox.jobs.recv() => match job {
-                                Some(job) => self.take_jobs(job),
+                                Some(job) => self.handle_jobs(job),
                                 None => break,
                             },
                             Ok(()) = notes.changed() => {
@@ -206,24 +213,24 @@ impl<T: Transport> EventLoop<'_, T> {
                         }
             // However much the network delivers, requests and new keys have their turn.
             if let Ok(job) = self.inbox.jobs.try_recv() {
-                self.take_jobs(job);
+                self.handle_jobs(job);
             }
             if let Ok(ring) = self.inbox.keyrings.try_recv() {
-                self.take_keys(ring);
+                self.apply_keyring(ring);
             }
-            self.take_tuning();
-            self.rest().await;
-            self.gather().await;
+            self.apply_tuning();
+            self.pace().await;
+            self.coalesce().await;
             self.flush();
         }
-        self.outlasted
+        self.must_restart
     }
 
     /// Answers, and pauses briefly where [`rest`] says so.
-    async fn rest(&mut self) {
+    async fn pace(&mut self) {
         let since = self.engine.last_input_at().saturating_sub(self.sent_at);
-        if let Some(pause) = rest(self.hurried, since, self.engine.tickets_under_way()) {
-            self.answer();
+        if let Some(pause) = pacing_delay(self.urgent, since, self.engine.tickets_in_flight()) {
+            self.send_replies();
             tokio::time::sleep(pause).await;
         }
     }
@@ -231,21 +238,21 @@ impl<T: Transport> EventLoop<'_, T> {
     /// Answers, and takes in what arrives meanwhile, until nothing more does: sealing, signing and system
     /// calls cost nearly as much for a batch of one delta as for one of fifty, and a client that gets an
     /// answer often asks again at once.
-    async fn gather(&mut self) {
-        let mut end = None;
+    async fn coalesce(&mut self) {
+        let mut deadline = None;
         loop {
-            self.answer();
+            self.send_replies();
             tokio::task::yield_now().await;
             let (event, job) = (self.events.try_recv().ok(), self.inbox.jobs.try_recv().ok());
-            let came = event.is_some() || job.is_some();
+            let received = event.is_some() || job.is_some();
             if let Some(event) = event {
-                self.take_events(event);
+                self.handle_net_events(event);
             }
             if let Some(job) = job {
-                self.take_jobs(job);
+                self.handle_jobs(job);
             }
             let now = self.engine.last_input_at();
-            if !came || now >= *end.get_or_insert(now + GATHER) {
+            if !received || now >= *deadline.get_or_insert(now + COALESCE_WINDOW) {
                 return;
             }
         }
@@ -254,20 +261,20 @@ impl<T: Transport> EventLoop<'_, T> {
     /// Sends the answers; everything else waits for the end of the turn. A client may therefore get
     /// its answer before the peers learn of an event of the same turn. This does no harm, because
     /// nothing reads the two together.
-    fn answer(&mut self) {
-        self.show();
-        while let Some(output) = self.engine.poll_early() {
+    fn send_replies(&mut self) {
+        self.publish_state();
+        while let Some(output) = self.engine.poll_without_flush() {
             match output {
                 Output::Reply(job, reply) => self.reply(job, reply),
-                Output::Send(..) | Output::Event(_) => self.early.push_back(output),
+                Output::Send(..) | Output::Event(_) => self.deferred.push_back(output),
             }
         }
     }
 
     fn reply(&mut self, job: u64, reply: Reply) {
-        if let Some(answer) = self.waiting.remove(&job) {
+        if let Some(reply_tx) = self.waiting.remove(&job) {
             // The request may have been cancelled; the engine's work still counts.
-            answer.send(reply).ok();
+            reply_tx.send(reply).ok();
         }
     }
 
@@ -276,37 +283,39 @@ impl<T: Transport> EventLoop<'_, T> {
         self.engine.handle(now, input);
     }
 
-    fn take_events(&mut self, first: NetEvent) {
+    fn handle_net_events(&mut self, first: NetEvent) {
         let mut entries = count_entries(&first);
-        self.take_event(first);
-        for _ in 1..TURN {
-            let full = entries >= TURN_ENTRIES;
+        self.handle_net_event(first);
+        for _ in 1..MAX_INPUTS_PER_TURN {
+            let full = entries >= MAX_ENTRIES_PER_TURN;
             let next = (!full).then(|| self.events.try_recv().ok()).flatten();
             let Some(event) = next else {
                 return;
             };
             entries += count_entries(&event);
-            self.take_event(event);
+            self.handle_net_event(event);
         }
     }
 
-    fn take_event(&mut self, event: NetEvent) {
+    fn handle_net_event(&mut self, event: NetEvent) {
         match event {
             NetEvent::LinkUp(member) => self.input(Input::LinkUp(member)),
-            NetEvent::Speaks(member, wire) => self.input(Input::Speaks(member, wire)),
+            NetEvent::WireNegotiated(member, wire) => {
+                self.input(Input::WireNegotiated(member, wire))
+            }
             NetEvent::Violation(member, reason) => self.input(Input::Violation(member, reason)),
             NetEvent::LinkDown(member) => self.input(Input::LinkDown(member)),
             NetEvent::Gossip(members) => self.input(Input::Gossip(members)),
             NetEvent::Removed(member) => self.input(Input::Removed(member)),
             NetEvent::Seeds(seeds) => self.input(Input::Seeds(seeds)),
-            NetEvent::Fatal(why) => self.fatal(why),
-            NetEvent::Messages(from, messages) => self.take_messages(&from, messages),
+            NetEvent::Fatal(why) => self.report_fatal(why),
+            NetEvent::Messages(from, messages) => self.handle_messages(&from, messages),
         }
     }
 
     /// Says why the process must exit. The first reason stays; the network, which keeps trying,
     /// repeats it with every refusal.
-    fn fatal(&self, why: String) {
+    fn report_fatal(&self, why: String) {
         self.inbox.progress.send_if_modified(|progress| {
             let first = progress.fatal.is_none();
             if first {
@@ -319,65 +328,65 @@ impl<T: Transport> EventLoop<'_, T> {
         });
     }
 
-    fn take_messages(&mut self, from: &Member, messages: Vec<PeerMessage>) {
+    fn handle_messages(&mut self, from: &Member, messages: Vec<PeerMessage>) {
         for message in messages {
             if let PeerMessage::Deltas { entries, .. } = &message {
                 self.inbox
                     .metrics
-                    .exchanged(from.node.as_str(), "received", entries.len());
-                self.hurried |= is_awaited(entries);
+                    .record_deltas(from.node.as_str(), "received", entries.len());
+                self.urgent |= is_awaited(entries);
             }
             self.input(Input::Message(from.clone(), message));
         }
     }
 
-    fn take_keys(&mut self, ring: Arc<KeyRing>) {
+    fn apply_keyring(&mut self, ring: Arc<KeyRing>) {
         self.input(Input::Keys(ticket_keys(&ring)));
-        self.tags = Tags::default();
+        self.tags = NodeTagCache::default();
         self.transport.set_ring(Arc::clone(&ring));
         self.inbox.shared.keyring.store(ring);
     }
 
-    fn take_tuning(&mut self) {
-        if let Some(tuning) = self.inbox.tuned() {
+    fn apply_tuning(&mut self) {
+        if let Some(tuning) = self.inbox.take_tuning() {
             self.input(Input::Tuning(tuning));
         }
     }
 
-    fn take_jobs(&mut self, first: Job) {
+    fn handle_jobs(&mut self, first: Job) {
         // A request that begins after a change of settings follows them.
-        self.take_tuning();
-        self.take_job(first);
-        for _ in 1..TURN {
+        self.apply_tuning();
+        self.handle_job(first);
+        for _ in 1..MAX_INPUTS_PER_TURN {
             let Ok(job) = self.inbox.jobs.try_recv() else {
                 return;
             };
-            self.take_job(job);
+            self.handle_job(job);
         }
     }
 
-    fn take_job(&mut self, (request, answer): Job) {
+    fn handle_job(&mut self, (request, reply_tx): Job) {
         // The caller may have given up already.
-        if answer.is_closed() {
+        if reply_tx.is_closed() {
             return;
         }
         self.next_job += 1;
-        self.waiting.insert(self.next_job, answer);
+        self.waiting.insert(self.next_job, reply_tx);
         let command = self.resolve(request);
         self.input(Input::Command(self.next_job, command));
     }
 
-    fn resolve(&mut self, request: Request) -> Command {
+    fn resolve(&mut self, request: EngineRequest) -> Command {
         match request {
-            Request::Command(command) => command,
-            Request::Claim { id, claim } => {
+            EngineRequest::Command(command) => command,
+            EngineRequest::Claim { id, claim } => {
                 let ring = self.inbox.shared.keyring.load_full();
-                let known = || {
+                let known_nodes = || {
                     let mut names = self.engine.known_nodes();
                     names.push(self.inbox.shared.node.clone());
                     names
                 };
-                let (hints, unresolved_hint) = self.tags.resolve(&ring, &id, known);
+                let (hints, unresolved_hint) = self.tags.resolve(&ring, &id, known_nodes);
                 Command::Claim {
                     key: id.key(),
                     hints,
@@ -390,102 +399,119 @@ impl<T: Transport> EventLoop<'_, T> {
 
     /// Publishes the state before answers and events are sent: a task that waits for one of them
     /// reads it here.
-    fn show(&mut self) {
-        let before = self.inbox.shared.standing.get();
-        let stand = NodeState {
+    fn publish_state(&mut self) {
+        let before = self.inbox.shared.serving_state.get();
+        let state = ServingState {
             phase: self.engine.phase(),
             serving: self.engine.is_serving(),
-            at: self.engine.last_input_at(),
+            updated_at: self.engine.last_input_at(),
         };
-        self.inbox.shared.standing.set(stand);
-        if stand.serving != before.serving || stand.at.saturating_sub(before.at) >= PAUSE {
+        self.inbox.shared.serving_state.set(state);
+        if state.serving != before.serving
+            || state.updated_at.saturating_sub(before.updated_at) >= PAUSE_THRESHOLD
+        {
             self.inbox.progress.send_modify(|_| {});
         }
         if let Some(clock) = self.engine.host_clock()
-            && self.told_clock.is_none_or(|told| clock.differs(&told))
+            && self
+                .published_clock
+                .is_none_or(|published| clock.differs_from(&published))
         {
-            self.told_clock = Some(clock);
+            self.published_clock = Some(clock);
             self.transport.set_clock(clock);
         }
     }
 
     fn flush(&mut self) {
-        self.show();
-        let mut mail: BTreeMap<Member, Vec<PeerMessage>> = BTreeMap::new();
-        while let Some(output) = self.early.pop_front().or_else(|| self.engine.poll()) {
+        self.publish_state();
+        let mut outgoing: BTreeMap<Member, Vec<PeerMessage>> = BTreeMap::new();
+        while let Some(output) = self.deferred.pop_front().or_else(|| self.engine.poll()) {
             match output {
-                Output::Send(to, message) => mail.entry(to).or_default().push(message),
+                Output::Send(to, message) => outgoing.entry(to).or_default().push(message),
                 Output::Reply(job, reply) => self.reply(job, reply),
-                Output::Event(event) => self.event(event),
+                Output::Event(event) => self.handle_engine_event(event),
             }
         }
-        self.hurried = false;
-        if !mail.is_empty() {
+        self.urgent = false;
+        if !outgoing.is_empty() {
             self.sent_at = self.engine.last_input_at();
         }
-        for (to, messages) in mail {
+        for (to, messages) in outgoing {
             for message in &messages {
                 if let PeerMessage::Deltas { entries, .. } = message {
                     self.inbox
                         .metrics
-                        .exchanged(to.node.as_str(), "sent", entries.len());
+                        .record_deltas(to.node.as_str(), "sent", entries.len());
                 }
             }
             self.transport.send(&to, messages);
         }
     }
 
-    fn event(&mut self, event: Event) {
-        log::event(&event);
+    fn handle_engine_event(&mut self, event: EngineEvent) {
+        log::log_event(&event);
         match event {
-            Event::Bootstrapped(_) => {
+            EngineEvent::Bootstrapped(_) => {
                 self.inbox
                     .progress
                     .send_modify(|progress| progress.bootstrapped = true);
             }
-            Event::Phase(phase) => {
+            EngineEvent::Phase(phase) => {
                 self.transport.set_phase(phase);
                 self.inbox
                     .progress
                     .send_modify(|progress| progress.drained = false);
             }
-            Event::Upgrade(upgrade) => self.transport.set_upgrade(upgrade),
-            Event::Notice(notice) => notices::publish(&self.inbox.shared.board, notice),
-            Event::Reachability(now) => self.inbox.show_reachability(now),
-            Event::ClockOverruled => self.outlasted = true,
-            Event::Drained => self
+            EngineEvent::Upgrade(upgrade) => self.transport.set_upgrade(upgrade),
+            EngineEvent::Notice(notice) => notices::publish(&self.inbox.shared.board, notice),
+            EngineEvent::Reachability(reachability) => {
+                self.inbox.publish_reachability(reachability)
+            }
+            EngineEvent::ClockOverruled => self.must_restart = true,
+            EngineEvent::Drained => self
                 .inbox
                 .progress
                 .send_modify(|progress| progress.drained = true),
-            Event::Fenced => {
-                self.fatal("this incarnation was fenced: start the node again".into());
+            EngineEvent::Fenced => {
+                self.report_fatal("this incarnation was fenced: start the node again".into());
             }
-            Event::DeliverLogout { entry } => {
-                if self.inbox.duties.try_send(*entry).is_err() {
-                    self.inbox.metrics.duty_dropped();
+            EngineEvent::DeliverLogout { entry } => {
+                if self.inbox.logouts.try_send(*entry).is_err() {
+                    self.inbox.metrics.record_dropped_logout();
                     // Log reference: tickets/slo-queue
                     tracing::warn!("applications of a session are not told: too many wait already");
                 }
             }
-            Event::Acknowledged { peer, ages } => {
-                self.inbox.metrics.acknowledged(peer.as_str(), &ages)
+            EngineEvent::Acknowledged { peer, ages } => {
+                self.inbox.metrics.observe_acks(peer.as_str(), &ages)
             }
-            Event::Repaired { peer, .. } => self.inbox.metrics.repaired(peer.node.as_str()),
-            Event::Diverged { peer, entries, .. } => {
-                self.inbox.metrics.diverged(peer.node.as_str(), entries);
+            EngineEvent::Repaired { peer, .. } => {
+                self.inbox.metrics.record_repair(peer.node.as_str())
             }
-            Event::Removed { member, here: true } => self.transport.removed(&member),
-            Event::Refused { peer, violation } => self.transport.refused(&peer, violation.reason()),
-            Event::BootstrapProgress(_)
-            | Event::StartBlocked(_)
-            | Event::StartsWithoutNodes
-            | Event::Removed { here: false, .. }
-            | Event::FencedPeer { .. }
-            | Event::DigestsMended { .. }
-            | Event::DecidedConflict(_)
-            | Event::Partial { .. }
-            | Event::Paused { .. }
-            | Event::ClockStep { .. } => {}
+            EngineEvent::Diverged { peer, entries, .. } => {
+                self.inbox
+                    .metrics
+                    .record_divergence(peer.node.as_str(), entries);
+            }
+            EngineEvent::Removed {
+                member,
+                is_local: true,
+            } => self.transport.announce_removal(&member),
+            EngineEvent::Refused { peer, violation } => {
+                self.transport.report_rejection(&peer, violation.reason())
+            }
+            EngineEvent::BootstrapProgress(_)
+            | EngineEvent::StartBlocked(_)
+            | EngineEvent::StartsWithoutNodes
+            | EngineEvent::Removed {
+                is_local: false, ..
+            }
+            | EngineEvent::FencedPeer { .. }
+            | EngineEvent::DigestsRebuilt { .. }
+            | EngineEvent::DecidedConflict(_)
+            | EngineEvent::PartiallyReplicated { .. }
+            | EngineEvent::Paused { .. }
+            | EngineEvent::ClockStep { .. } => {}
         }
     }
 }
@@ -500,7 +526,7 @@ mod tests {
 
     use super::*;
     use crate::driver::memory::MemoryNet;
-    use crate::driver::{Clock, Parts, assemble, fresh_incarnation};
+    use crate::driver::{Clock, EventLoopParts, assemble, fresh_incarnation};
 
     fn name(text: &str) -> NodeName {
         NodeName::parse(text).unwrap()
@@ -526,20 +552,39 @@ mod tests {
     }
 
     #[test]
-    fn who_has_just_sent_rests_while_tickets_crowd_and_nobody_else_waits() {
+    fn paces_only_under_load_after_recent_send() {
         let micros = |count| Some(Duration::from_micros(count));
-        assert_eq!(rest(false, 0, CROWD), micros(REST));
-        assert_eq!(rest(false, REST - 1, 100), micros(1));
-        assert_eq!(rest(false, REST, CROWD), None, "it has rested");
-        assert_eq!(rest(false, u64::MAX, CROWD), None, "it sent long ago");
-        assert_eq!(rest(false, 0, CROWD - 1), None, "three gain nothing");
-        assert_eq!(rest(false, 0, 0), None, "a session waits, or it leaves");
-        assert_eq!(rest(true, 0, 100), None, "somebody waits elsewhere");
-        assert_eq!(CROWD, 4);
+        assert_eq!(
+            pacing_delay(false, 0, PACING_THRESHOLD),
+            micros(MIN_SEND_INTERVAL)
+        );
+        assert_eq!(pacing_delay(false, MIN_SEND_INTERVAL - 1, 100), micros(1));
+        assert_eq!(
+            pacing_delay(false, MIN_SEND_INTERVAL, PACING_THRESHOLD),
+            None,
+            "it has rested"
+        );
+        assert_eq!(
+            pacing_delay(false, u64::MAX, PACING_THRESHOLD),
+            None,
+            "it sent long ago"
+        );
+        assert_eq!(
+            pacing_delay(false, 0, PACING_THRESHOLD - 1),
+            None,
+            "three gain nothing"
+        );
+        assert_eq!(
+            pacing_delay(false, 0, 0),
+            None,
+            "a session waits, or it leaves"
+        );
+        assert_eq!(pacing_delay(true, 0, 100), None, "somebody waits elsewhere");
+        assert_eq!(PACING_THRESHOLD, 4);
     }
 
     #[test]
-    fn the_acknowledgement_of_a_session_or_a_logout_is_waited_for_elsewhere_and_no_other() {
+    fn only_logins_and_logouts_are_awaited() {
         let bottom = || Entry::bottom(TicketKey([1; 16]), TicketKind::Tgt, 1);
         let session = Entry {
             body: Some([7].into()),
@@ -559,15 +604,15 @@ mod tests {
     }
 
     #[test]
-    fn hints_resolve_without_asking_for_the_nodes_until_one_is_new() {
+    fn hints_resolve_from_cache_until_tag_is_unknown() {
         let ring = KeyRing::new(Some(key(1)), key(2), None).unwrap();
         let old = KeyRing::new(None, key(1), None).unwrap();
         let (a, b, c) = (name("a"), name("b"), name("c"));
-        let (mut tags, asked) = (Tags::default(), Cell::new(0));
-        let mut resolve = |id: &TicketId, known: &[&NodeName]| {
+        let (mut tags, lookups) = (NodeTagCache::default(), Cell::new(0));
+        let mut resolve = |id: &TicketId, known_nodes: &[&NodeName]| {
             tags.resolve(&ring, id, || {
-                asked.set(asked.get() + 1);
-                known.iter().copied().cloned().collect()
+                lookups.set(lookups.get() + 1);
+                known_nodes.iter().copied().cloned().collect()
             })
         };
         let two = [&a, &b];
@@ -577,19 +622,19 @@ mod tests {
         }
         let hints = resolve(&id(&old, &[&a]), &two);
         assert_eq!(hints, (vec![a.clone()], false), "under the earlier key");
-        assert_eq!(asked.get(), 1);
+        assert_eq!(lookups.get(), 1);
         let other = id(&ring, &[&a, &c]);
         assert_eq!(resolve(&other, &two), (vec![a.clone()], true));
         assert_eq!(resolve(&other, &[&a, &b, &c]), (vec![a, c], false));
-        assert_eq!(asked.get(), 3);
+        assert_eq!(lookups.get(), 3);
     }
 
-    fn parts(ring: KeyRing) -> (Parts, Member) {
+    fn parts(ring: KeyRing) -> (EventLoopParts, Member) {
         let me = Member {
             node: name("n1"),
             incarnation: fresh_incarnation().unwrap(),
         };
-        let parts = Parts {
+        let parts = EventLoopParts {
             node: me.node.clone(),
             incarnation: me.incarnation,
             keyring: Arc::new(ring),
@@ -603,8 +648,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn new_keys_come_into_force_however_much_the_network_brings() {
-        const WAITING: usize = 50 * TURN;
+    async fn keyring_update_is_not_starved_by_network_events() {
+        const WAITING: usize = 50 * MAX_INPUTS_PER_TURN;
         let (parts, me) = parts(KeyRing::new(None, key(1), None).unwrap());
         let (transport, _) = MemoryNet::default().join(&me);
         let (network, events) = mpsc::channel(WAITING);
@@ -630,16 +675,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_fatal_reason_stands_and_is_told_once() {
+    async fn first_fatal_reason_is_kept() {
         let (parts, me) = parts(KeyRing::new(None, key(1), None).unwrap());
         let (transport, _) = MemoryNet::default().join(&me);
         let (network, events) = mpsc::channel(4);
         let (handle, event_loop) = assemble(parts, transport, events, Clock::new()).unwrap();
-        let mut progress = handle.events.clone();
+        let mut progress = handle.progress.clone();
         let watch = async {
             network.send(NetEvent::Fatal("first".into())).await.unwrap();
-            let told = progress.wait_for(|progress| progress.fatal.is_some());
-            let first = told.await.unwrap().fatal.clone();
+            let published = progress.wait_for(|progress| progress.fatal.is_some());
+            let first = published.await.unwrap().fatal.clone();
             network.send(NetEvent::Fatal("again".into())).await.unwrap();
             // The loop ends when it has taken in everything.
             drop(network);
@@ -647,7 +692,7 @@ mod tests {
         };
         let ((), first) = tokio::join!(event_loop, watch);
         assert_eq!(first.as_deref(), Some("first"));
-        let last = handle.events.borrow().fatal.clone();
+        let last = handle.progress.borrow().fatal.clone();
         assert_eq!(last.as_deref(), Some("first"));
     }
 }

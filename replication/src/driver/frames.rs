@@ -6,7 +6,7 @@ use quinn::RecvStream;
 
 /// Why a stream could not be read further.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ReadEnd {
+pub(super) enum FrameReadError {
     #[error("{0}")]
     Frame(#[from] FrameError),
     #[error("{0}")]
@@ -17,15 +17,15 @@ pub(super) enum ReadEnd {
 pub(super) async fn read_frame(
     stream: &mut RecvStream,
     kind: FrameKind,
-) -> Result<Option<Vec<u8>>, ReadEnd> {
+) -> Result<Option<Vec<u8>>, FrameReadError> {
     let frame = read_checked(stream, |found| found == kind).await?;
     Ok(frame.map(|(_, payload)| payload))
 }
 
 /// The next frame that may follow a question or a probe, with its kind.
-pub(super) async fn read_next(
+pub(super) async fn read_probe_or_query(
     stream: &mut RecvStream,
-) -> Result<Option<(FrameKind, Vec<u8>)>, ReadEnd> {
+) -> Result<Option<(FrameKind, Vec<u8>)>, FrameReadError> {
     read_checked(stream, |found| {
         matches!(found, FrameKind::Probe | FrameKind::Question)
     })
@@ -35,7 +35,7 @@ pub(super) async fn read_next(
 async fn read_checked(
     stream: &mut RecvStream,
     is_expected: impl Fn(FrameKind) -> bool,
-) -> Result<Option<(FrameKind, Vec<u8>)>, ReadEnd> {
+) -> Result<Option<(FrameKind, Vec<u8>)>, FrameReadError> {
     let mut header = [0; HEADER_BYTES];
     match read_full(stream, &mut header).await? {
         0 => return Ok(None),

@@ -1,6 +1,6 @@
 //! Finds out who is a member: runs the gossip library over our own authenticated links.
 //!
-//! [`super::carrier`] carries its messages, and [`super::members`] evaluates what it finds. Promises: a node that stops
+//! [`super::gossip_transport`] carries its messages, and [`super::members`] evaluates what it finds. Promises: a node that stops
 //! answering is found dead within two seconds; a library that panics is started again. "Alive" can come from a third node and
 //! says nothing about this node's own link.
 
@@ -12,52 +12,52 @@ use std::time::Duration;
 use chitchat::{ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, spawn_chitchat};
 use tokio::sync::mpsc;
 
-use super::carrier::Carrier;
 use super::config::GossipSettings;
-use super::contain::{Pauses, contained};
 use super::gossip_keys::{
-    KEY_CLOCK, KEY_INCARNATION, KEY_PHASE, KEY_UPGRADE, KEY_WIRE, KEY_ZONE, clock_word, phase_word,
-    upgrade_word,
+    KEY_CLOCK, KEY_INCARNATION, KEY_PHASE, KEY_UPGRADE, KEY_WIRE, KEY_ZONE, format_clock,
+    format_phase, format_upgrade,
 };
-use super::members::{Members, say};
-use super::shared::{Received, Shared};
-use super::{board, clock, reach};
-use crate::engine::Upgrade;
+use super::gossip_transport::GossipTransport;
+use super::members::{MemberTracker, update_own_state};
+use super::panic_guard::{RestartBackoff, catch_panic};
+use super::shared::{NetworkState, ReceivedGossip};
+use super::{board, clock, link_report};
+use crate::engine::UpgradeState;
 
 /// Addresses waiting for a first gossip message.
-pub(super) const GREETINGS_MAX: usize = 64;
+pub(super) const MAX_GOSSIP_TARGETS: usize = 64;
 /// How long the library remembers a dead process; for half of that time it tells other nodes about it. Each start of
 /// a node counts as a process of its own, and all of them must fit into one message however often a node starts. The
 /// list of members is kept by this program, not by the library.
-const REMEMBERED: Duration = Duration::from_secs(60);
+const DEAD_NODE_GRACE: Duration = Duration::from_secs(60);
 /// Heartbeat intervals that the failure detector averages over.
 const SAMPLES: usize = 1_000;
 
 /// Runs the protocol until the network stops. When the library ends, by a panic or otherwise, it is started again;
 /// tickets and links are not affected.
 pub(super) async fn run(
-    shared: Arc<Shared>,
-    received: mpsc::Receiver<Received>,
-    greetings: mpsc::Receiver<SocketAddr>,
+    shared: Arc<NetworkState>,
+    received: mpsc::Receiver<ReceivedGossip>,
+    targets: mpsc::Receiver<SocketAddr>,
 ) {
-    let carrier = Carrier::new(Arc::clone(&shared), received);
-    let mut members = Members::new(Arc::clone(&shared), greetings);
-    let mut pauses = Pauses::default();
+    let transport = GossipTransport::new(Arc::clone(&shared), received);
+    let mut members = MemberTracker::new(Arc::clone(&shared), targets);
+    let mut backoff = RestartBackoff::default();
     while !shared.is_stopping() {
-        let began = clock::instant();
-        let ended = contained(live(&shared, &carrier, &mut members)).await;
+        let started_at = clock::instant();
+        let result = catch_panic(run_once(&shared, &transport, &mut members)).await;
         if shared.is_stopping() {
             return;
         }
-        if let Err(why) = ended.and_then(|ended| ended) {
-            let pause = pauses.after(began);
+        if let Err(why) = result.and_then(|result| result) {
+            let pause = backoff.next_delay(started_at);
             // Log reference: cluster/fault
             tracing::error!(why, ?pause, "gossip has ended and starts again");
-            shared.metrics.restarted("gossip");
+            shared.metrics.record_restart("gossip");
             tokio::time::sleep(pause).await;
         }
         // To the library, a process that has forgotten what it published is a new process.
-        shared.said.store(0, Ordering::Relaxed);
+        shared.gossip_version.store(0, Ordering::Relaxed);
         shared.generation.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -66,37 +66,43 @@ pub(super) async fn run(
 ///
 /// # Errors
 /// Why it ended earlier.
-async fn live(shared: &Shared, carrier: &Carrier, members: &mut Members) -> Result<(), String> {
+async fn run_once(
+    shared: &NetworkState,
+    transport: &GossipTransport,
+    members: &mut MemberTracker,
+) -> Result<(), String> {
     let mut advertise = shared.advertise.subscribe();
-    let facts = [
+    let initial_keys = [
         (KEY_INCARNATION, shared.me.incarnation.to_string()),
-        (KEY_PHASE, phase_word(*shared.phase.borrow()).to_owned()),
+        (KEY_PHASE, format_phase(*shared.phase.borrow()).to_owned()),
         (KEY_WIRE, shared.config.wire.to_string()),
     ];
     let zone = shared.config.zone.iter();
-    let facts = facts
+    let initial_keys = initial_keys
         .into_iter()
         .chain(zone.map(|zone| (KEY_ZONE, zone.to_string())));
-    let facts = facts.map(|(key, value)| (key.to_owned(), value)).collect();
-    let library = spawn_chitchat(library_config(shared), facts, carrier).await;
-    let library = library.map_err(|error| error.to_string())?;
+    let initial_keys = initial_keys
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect();
+    let handle = spawn_chitchat(chitchat_config(shared), initial_keys, transport).await;
+    let handle = handle.map_err(|error| error.to_string())?;
     let removals = shared.removals.borrow().clone();
-    say(shared, &library, |own| removals.publish(own)).await;
+    update_own_state(shared, &handle, |state| removals.publish(state)).await;
     tokio::select! {
         () = shared.stopping() => Ok(()),
         // The library identifies a process by its address, too.
         _ = advertise.changed() => Ok(()),
-        ended = library.termination_watcher() => match ended {
+        result = handle.termination_watcher() => match result {
             Ok(()) => Err("without a reason".to_owned()),
             Err(error) => Err(error.to_string()),
         },
-        () = publish(shared, &library) => Err("nobody tells the phase".to_owned()),
-        () = reach::run(shared) => Err("nobody tells the links".to_owned()),
-        () = members.run(&library) => Err("nobody tells of changes".to_owned()),
+        () = publish(shared, &handle) => Err("nobody tells the phase".to_owned()),
+        () = link_report::run(shared) => Err("nobody tells the links".to_owned()),
+        () = members.run(&handle) => Err("nobody tells of changes".to_owned()),
     }
 }
 
-fn library_config(shared: &Shared) -> ChitchatConfig {
+fn chitchat_config(shared: &NetworkState) -> ChitchatConfig {
     let settings = &shared.config.gossip;
     let node = shared.me.node.as_str().to_owned();
     ChitchatConfig {
@@ -123,29 +129,29 @@ fn failure_detector(settings: &GossipSettings) -> FailureDetectorConfig {
         sampling_window_size: SAMPLES,
         max_interval: settings.max_interval,
         initial_interval: settings.initial_interval,
-        dead_node_grace_period: REMEMBERED,
+        dead_node_grace_period: DEAD_NODE_GRACE,
     }
 }
 
 /// Publishes what changes about this node.
-async fn publish(shared: &Shared, library: &ChitchatHandle) {
+async fn publish(shared: &NetworkState, handle: &ChitchatHandle) {
     let (mut phases, mut clocks) = (shared.phase.subscribe(), shared.clock.subscribe());
     let mut upgrades = shared.upgrade.subscribe();
-    let mut notes = shared.config.board.own();
+    let mut notes = shared.config.board.own_notes();
     loop {
-        let word = phase_word(*phases.borrow_and_update());
+        let phase = format_phase(*phases.borrow_and_update());
         let clock = *clocks.borrow_and_update();
         let upgrade = *upgrades.borrow_and_update();
-        let noted = notes.borrow_and_update().clone();
-        say(shared, library, |own| {
-            own.set(KEY_PHASE, word);
+        let current_notes = notes.borrow_and_update().clone();
+        update_own_state(shared, handle, |state| {
+            state.set(KEY_PHASE, phase);
             if let Some(clock) = clock {
-                own.set(KEY_CLOCK, clock_word(&clock));
+                state.set(KEY_CLOCK, format_clock(&clock));
             }
-            if upgrade != Upgrade::None {
-                own.set(KEY_UPGRADE, upgrade_word(upgrade));
+            if upgrade != UpgradeState::None {
+                state.set(KEY_UPGRADE, format_upgrade(upgrade));
             }
-            board::write(&noted, own);
+            board::write_notes(&current_notes, state);
         })
         .await;
         let changed = tokio::select! {
@@ -166,7 +172,7 @@ mod tests {
 
     use super::*;
 
-    async fn process(
+    async fn spawn_process(
         net: &ChannelTransport,
         name: &str,
         generation: u64,
@@ -185,30 +191,30 @@ mod tests {
             catchup_callback: None,
             extra_liveness_predicate: None,
         };
-        let facts = vec![(KEY_PHASE.to_owned(), "empty".to_owned())];
-        spawn_chitchat(config, facts, net).await.unwrap()
+        let initial_keys = vec![(KEY_PHASE.to_owned(), "empty".to_owned())];
+        spawn_chitchat(config, initial_keys, net).await.unwrap()
     }
 
     /// When the library remembered dead processes for a day, 768 starts of one node stopped both others: all
     /// the names were in one message.
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_starts_again_and_again_is_soon_forgotten_each_time() {
+    async fn crash_looping_node_does_not_accumulate() {
         let net = ChannelTransport::default();
         let long_name = "n".repeat(32);
         let others = [
-            process(&net, "n1", 1, 1).await,
-            process(&net, "n2", 1, 2).await,
+            spawn_process(&net, "n1", 1, 1).await,
+            spawn_process(&net, "n2", 1, 2).await,
         ];
-        let mut most = 0;
+        let mut max_known = 0;
         for generation in 0..150 {
-            let crashing = process(&net, &long_name, generation, 3).await;
+            let crashing = spawn_process(&net, &long_name, generation, 3).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
             crashing.shutdown().await.unwrap();
             for other in &others {
                 let known = other
                     .with_chitchat(|gossip| gossip.node_states().len())
                     .await;
-                most = most.max(known);
+                max_known = max_known.max(known);
             }
         }
         for other in &others {
@@ -217,6 +223,6 @@ mod tests {
                 .await;
             assert!(live >= 2, "they see each other");
         }
-        assert!((50..100).contains(&most), "{most}");
+        assert!((50..100).contains(&max_known), "{max_known}");
     }
 }

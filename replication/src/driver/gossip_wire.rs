@@ -3,7 +3,7 @@
 //! The library trusts its peers: 65 KB from the network may unpack to gigabytes, a version that goes
 //! backwards trips an assertion in its task, and it accepts a newer change of this process's own entry.
 //! So the message is first walked here, in place and without building anything. Promises: a message that
-//! passes unpacks to at most [`CONTENT_MAX`] bytes, has only what our own nodes publish, and tells this
+//! passes unpacks to at most [`MAX_CONTENT_BYTES`] bytes, has only what our own nodes publish, and tells this
 //! process nothing new about itself. The layout is that of the library (0.11); decision 0002 says why its
 //! version is pinned.
 //!
@@ -24,21 +24,21 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use castor_proto::ids::NodeName;
-use castor_proto::limits::{GOSSIP_MAX, SEQUENCE_MAX};
+use castor_proto::limits::{MAX_GOSSIP_BYTES, MAX_SEQUENCE};
 use chitchat::{ChitchatMessage, Deserializable};
 
-use super::crowd::Crowd;
+use super::gossip_filter::ProcessFilter;
 use super::{clock, gossip_keys};
 
 /// Most bytes that the changes in one message unpack to (1 MiB): the states of some thousand
 /// processes, many times what fits into a message without compression.
-pub const CONTENT_MAX: usize = 1 << 20;
+pub const MAX_CONTENT_BYTES: usize = 1 << 20;
 /// Most bytes that one compressed block unpacks to: the library's own limit.
-const BLOCK_MAX: usize = u16::MAX as usize;
+const MAX_BLOCK_BYTES: usize = u16::MAX as usize;
 
 const HEADER: [u8; 3] = [0x53, 0xb0, 0];
 /// Where a digest has the number of processes that it names: after header and kind.
-const COUNT: Range<usize> = 4..6;
+const DIGEST_COUNT_FIELD: Range<usize> = 4..6;
 const SYN: u8 = 0;
 const SYN_ACK: u8 = 1;
 const ACK: u8 = 2;
@@ -55,7 +55,7 @@ const MAX_VERSION: u8 = 2;
 /// This process as gossip knows it, and the newest version that it has published: a peer may not
 /// speak for it.
 #[derive(Clone, Copy, Debug)]
-pub struct Own<'a> {
+pub struct LocalProcess<'a> {
     /// Node name.
     pub node: &'a str,
     /// Start time.
@@ -63,23 +63,23 @@ pub struct Own<'a> {
     /// The address at which it says it can be reached.
     pub address: SocketAddr,
     /// The newest version of what it has published.
-    pub said: u64,
+    pub max_version: u64,
 }
 
-impl Own<'_> {
+impl LocalProcess<'_> {
     /// The newest version that another node can have learnt of a process; `None` when that process
     /// never existed.
-    fn newest_of(&self, process: &Process<'_>) -> Option<u64> {
+    fn max_version_of(&self, process: &GossipProcess<'_>) -> Option<u64> {
         if (process.name, process.generation) != (self.node, self.generation) {
-            return Some(SEQUENCE_MAX);
+            return Some(MAX_SEQUENCE);
         }
-        let here = (self.address.ip(), self.address.port());
-        (process.address == here).then_some(self.said)
+        let address = (self.address.ip(), self.address.port());
+        (process.address == address).then_some(self.max_version)
     }
 }
 
 /// A process as a message names it.
-struct Process<'a> {
+struct GossipProcess<'a> {
     name: &'a str,
     generation: u64,
     address: (IpAddr, u16),
@@ -87,24 +87,24 @@ struct Process<'a> {
 
 /// Decodes a message from a linked peer; `None` when it must be refused.
 #[must_use]
-pub fn decode(bytes: &[u8], own: Own<'_>) -> Option<ChitchatMessage> {
-    decode_among(bytes, own, &mut Crowd::default())
+pub fn decode(bytes: &[u8], local: LocalProcess<'_>) -> Option<ChitchatMessage> {
+    decode_filtered(bytes, local, &mut ProcessFilter::default())
 }
 
 /// The same, for a library that already knows some of the processes that peers name.
 ///
 /// The library's decoder contains assertions; they must not end the process.
-pub(super) fn decode_among(
+pub(super) fn decode_filtered(
     bytes: &[u8],
-    own: Own<'_>,
-    crowd: &mut Crowd,
+    local: LocalProcess<'_>,
+    filter: &mut ProcessFilter,
 ) -> Option<ChitchatMessage> {
-    if bytes.len() > GOSSIP_MAX {
+    if bytes.len() > MAX_GOSSIP_BYTES {
         return None;
     }
-    crowd.clear(clock::instant());
-    let cut = Reader { rest: bytes }.message(own, crowd)?;
-    let bytes = without(bytes, &cut)?;
+    filter.prune(clock::instant());
+    let rejected = MessageValidator { rest: bytes }.message(local, filter)?;
+    let bytes = remove_processes(bytes, &rejected)?;
     let decoded = catch_unwind(AssertUnwindSafe(|| {
         let mut rest = &*bytes;
         let message = ChitchatMessage::deserialize(&mut rest).ok()?;
@@ -114,96 +114,100 @@ pub(super) fn decode_among(
 }
 
 /// The message without these processes of its digest.
-fn without<'a>(bytes: &'a [u8], cut: &[Range<usize>]) -> Option<Cow<'a, [u8]>> {
-    if cut.is_empty() {
+fn remove_processes<'a>(bytes: &'a [u8], rejected: &[Range<usize>]) -> Option<Cow<'a, [u8]>> {
+    if rejected.is_empty() {
         return Some(Cow::Borrowed(bytes));
     }
-    let count = u16::from_le_bytes(bytes.get(COUNT)?.try_into().ok()?);
-    let count = count.checked_sub(u16::try_from(cut.len()).ok()?)?;
-    let mut left = bytes.get(..COUNT.start)?.to_vec();
-    left.extend(count.to_le_bytes());
-    let mut from = COUNT.end;
-    for range in cut {
-        left.extend(bytes.get(from..range.start)?);
+    let count = u16::from_le_bytes(bytes.get(DIGEST_COUNT_FIELD)?.try_into().ok()?);
+    let count = count.checked_sub(u16::try_from(rejected.len()).ok()?)?;
+    let mut output = bytes.get(..DIGEST_COUNT_FIELD.start)?.to_vec();
+    output.extend(count.to_le_bytes());
+    let mut from = DIGEST_COUNT_FIELD.end;
+    for range in rejected {
+        output.extend(bytes.get(from..range.start)?);
         from = range.end;
     }
-    left.extend(bytes.get(from..)?);
-    Some(Cow::Owned(left))
+    output.extend(bytes.get(from..)?);
+    Some(Cow::Owned(output))
 }
 
 /// Takes a message apart; every step returns `None` at the first thing that is wrong.
-struct Reader<'a> {
+struct MessageValidator<'a> {
     rest: &'a [u8],
 }
 
-impl<'a> Reader<'a> {
+impl<'a> MessageValidator<'a> {
     /// The positions of the processes in the message that are not let in.
-    fn message(mut self, own: Own<'_>, crowd: &mut Crowd) -> Option<Vec<Range<usize>>> {
+    fn message(
+        mut self,
+        local: LocalProcess<'_>,
+        filter: &mut ProcessFilter,
+    ) -> Option<Vec<Range<usize>>> {
         let header = self.array()?;
         if header != HEADER {
             return None;
         }
-        let mut cut = Vec::new();
+        let mut rejected = Vec::new();
         match self.u8()? {
             SYN => {
-                cut = self.digest(crowd)?;
+                rejected = self.digest(filter)?;
                 self.text()?;
             }
             SYN_ACK => {
-                cut = self.digest(crowd)?;
-                self.delta(own)?;
+                rejected = self.digest(filter)?;
+                self.delta(local)?;
             }
-            ACK => self.delta(own)?,
+            ACK => self.delta(local)?,
             BAD_CLUSTER => {}
             _ => return None,
         }
-        self.rest.is_empty().then_some(cut)
+        self.rest.is_empty().then_some(rejected)
     }
 
-    fn digest(&mut self, crowd: &mut Crowd) -> Option<Vec<Range<usize>>> {
+    fn digest(&mut self, filter: &mut ProcessFilter) -> Option<Vec<Range<usize>>> {
         let now = clock::instant();
-        let end = COUNT.start + self.rest.len();
-        let mut cut = Vec::new();
+        let end = DIGEST_COUNT_FIELD.start + self.rest.len();
+        let mut rejected = Vec::new();
         for _ in 0..self.u16()? {
             let start = end - self.rest.len();
             let process = self.process()?;
             let heartbeat = self.u64()?;
-            let _collected = self.version(SEQUENCE_MAX)?;
-            let _newest = self.version(SEQUENCE_MAX)?;
+            let _collected = self.version(MAX_SEQUENCE)?;
+            let _newest = self.version(MAX_SEQUENCE)?;
             let name = (process.name.to_owned(), process.generation, process.address);
-            if !crowd.lets_in(name, heartbeat, now) {
-                cut.push(start..end - self.rest.len());
+            if !filter.admit(name, heartbeat, now) {
+                rejected.push(start..end - self.rest.len());
             }
         }
-        Some(cut)
+        Some(rejected)
     }
 
-    fn delta(&mut self, own: Own<'_>) -> Option<()> {
+    fn delta(&mut self, local: LocalProcess<'_>) -> Option<()> {
         let content = self.unpack()?;
-        let mut reader = Reader { rest: &content };
+        let mut reader = MessageValidator { rest: &content };
         // For the process that the message describes at this point: the newest version so far, and the
         // newest that is possible.
-        let (mut newest, mut most): (Option<u64>, u64) = (None, 0);
+        let (mut newest, mut max): (Option<u64>, u64) = (None, 0);
         while !reader.rest.is_empty() {
             match reader.u8()? {
                 NODE => {
-                    most = own.newest_of(&reader.process()?)?;
-                    let _collected = reader.version(most)?;
-                    let _from = reader.version(most)?;
+                    max = local.max_version_of(&reader.process()?)?;
+                    let _collected = reader.version(max)?;
+                    let _from = reader.version(max)?;
                     newest = Some(0);
                 }
                 KEY_VALUE => {
                     let (key, value) = (reader.text()?, reader.text()?);
-                    let version = reader.version(most)?;
+                    let version = reader.version(max)?;
                     let known_status = reader.u8()? <= 2;
-                    let fits = gossip_keys::check(key, value).is_ok();
-                    if !fits || !known_status || version <= newest? {
+                    let is_valid = gossip_keys::validate(key, value).is_ok();
+                    if !is_valid || !known_status || version <= newest? {
                         return None;
                     }
                     newest = Some(version);
                 }
                 MAX_VERSION => {
-                    let version = reader.version(most)?;
+                    let version = reader.version(max)?;
                     if version < newest? {
                         return None;
                     }
@@ -227,18 +231,18 @@ impl<'a> Reader<'a> {
             let block = self.next_bytes(length)?;
             let block = match kind {
                 PLAIN => Cow::Borrowed(block),
-                COMPRESSED => Cow::Owned(zstd::bulk::decompress(block, BLOCK_MAX).ok()?),
+                COMPRESSED => Cow::Owned(zstd::bulk::decompress(block, MAX_BLOCK_BYTES).ok()?),
                 _ => return None,
             };
             // An empty block says nothing and could be repeated for ever.
-            if block.is_empty() || content.len() + block.len() > CONTENT_MAX {
+            if block.is_empty() || content.len() + block.len() > MAX_CONTENT_BYTES {
                 return None;
             }
             content.extend_from_slice(&block);
         }
     }
 
-    fn process(&mut self) -> Option<Process<'a>> {
+    fn process(&mut self) -> Option<GossipProcess<'a>> {
         let name = self.text()?;
         NodeName::parse(name).ok()?;
         let generation = self.u64()?;
@@ -248,15 +252,15 @@ impl<'a> Reader<'a> {
             _ => return None,
         };
         let port = self.u16()?;
-        Some(Process {
+        Some(GossipProcess {
             name,
             generation,
             address: (host, port),
         })
     }
 
-    fn version(&mut self, most: u64) -> Option<u64> {
-        self.u64().filter(|version| *version <= most)
+    fn version(&mut self, max: u64) -> Option<u64> {
+        self.u64().filter(|version| *version <= max)
     }
 
     fn text(&mut self) -> Option<&'a str> {
@@ -302,11 +306,11 @@ mod tests {
 
     use super::*;
 
-    const OWN: Own<'_> = Own {
+    const LOCAL: LocalProcess<'_> = LocalProcess {
         node: "n1",
         generation: 7,
         address: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8_445),
-        said: 3,
+        max_version: 3,
     };
 
     fn text(text: &str) -> Vec<u8> {
@@ -315,25 +319,25 @@ mod tests {
     }
 
     /// The operation that starts the description of a process.
-    fn of(node: &str, generation: u64) -> Vec<u8> {
-        from(node, generation, 8_445, [0, 0])
+    fn node_op(node: &str, generation: u64) -> Vec<u8> {
+        node_op_with(node, generation, 8_445, [0, 0])
     }
 
     /// The same at this port, with the collected version and the version from which the description
     /// starts.
-    fn from(node: &str, generation: u64, port: u16, numbers: [u64; 2]) -> Vec<u8> {
+    fn node_op_with(node: &str, generation: u64, port: u16, numbers: [u64; 2]) -> Vec<u8> {
         let numbers = numbers.map(u64::to_le_bytes).concat();
         let address = [&[4, 127, 0, 0, 1][..], &port.to_le_bytes()].concat();
         let generation = generation.to_le_bytes();
         [&[NODE][..], &text(node), &generation, &address, &numbers].concat()
     }
 
-    fn set(key: &str, value: &str, version: u64) -> Vec<u8> {
+    fn set_op(key: &str, value: &str, version: u64) -> Vec<u8> {
         let version = version.to_le_bytes();
         [&[KEY_VALUE][..], &text(key), &text(value), &version, &[0]].concat()
     }
 
-    fn newest(version: u64) -> Vec<u8> {
+    fn max_version_op(version: u64) -> Vec<u8> {
         [&[MAX_VERSION][..], &version.to_le_bytes()].concat()
     }
 
@@ -344,88 +348,119 @@ mod tests {
     }
 
     #[test]
-    fn junk_is_no_gossip_message() {
+    fn junk_is_rejected() {
         for length in 0..64u8 {
-            let bytes: Vec<u8> = (0..length).map(|place| place.wrapping_mul(37)).collect();
-            assert!(decode(&bytes, OWN).is_none());
+            let bytes: Vec<u8> = (0..length).map(|index| index.wrapping_mul(37)).collect();
+            assert!(decode(&bytes, LOCAL).is_none());
         }
     }
 
     #[test]
-    fn a_newer_change_of_somebody_else_passes_and_one_of_this_process_does_not() {
-        let change = |node, generation| ack(&[of(node, generation), set("phase", "ready", 4)]);
-        assert!(decode(&change("n2", 7), OWN).is_some());
-        assert!(decode(&change("n1", 6), OWN).is_some(), "an earlier start");
-        assert!(decode(&change("n1", 7), OWN).is_none());
-        assert!(decode(&change("N_2", 7), OWN).is_none(), "no node name");
+    fn newer_version_is_accepted_only_for_other_processes() {
+        let change =
+            |node, generation| ack(&[node_op(node, generation), set_op("phase", "ready", 4)]);
+        assert!(decode(&change("n2", 7), LOCAL).is_some());
+        assert!(
+            decode(&change("n1", 6), LOCAL).is_some(),
+            "an earlier start"
+        );
+        assert!(decode(&change("n1", 7), LOCAL).is_none());
+        assert!(decode(&change("N_2", 7), LOCAL).is_none(), "no node name");
     }
 
     #[test]
-    fn of_this_process_a_peer_may_say_what_it_has_said_itself_and_no_more() {
-        let passes = |operations: &[Vec<u8>]| decode(&ack(operations), OWN).is_some();
-        let own = || of("n1", 7);
-        assert!(passes(&[own(), set("phase", "ready", 3)]));
-        assert!(passes(&[own(), set("phase", "ready", 2), newest(3)]));
-        assert!(passes(&[from("n1", 7, 8_445, [3, 3]), newest(3)]));
-        assert!(!passes(&[own(), set("phase", "ready", 3), newest(4)]));
-        assert!(!passes(&[
-            own(),
-            set("wire", "1", 3),
-            set("phase", "ready", 4)
+    fn peer_may_only_echo_published_versions() {
+        let passes = |operations: &[Vec<u8>]| decode(&ack(operations), LOCAL).is_some();
+        let local = || node_op("n1", 7);
+        assert!(passes(&[local(), set_op("phase", "ready", 3)]));
+        assert!(passes(&[
+            local(),
+            set_op("phase", "ready", 2),
+            max_version_op(3)
         ]));
-        let collected = from("n1", 7, 8_445, [4, 0]);
+        assert!(passes(&[
+            node_op_with("n1", 7, 8_445, [3, 3]),
+            max_version_op(3)
+        ]));
+        assert!(!passes(&[
+            local(),
+            set_op("phase", "ready", 3),
+            max_version_op(4)
+        ]));
+        assert!(!passes(&[
+            local(),
+            set_op("wire", "1", 3),
+            set_op("phase", "ready", 4)
+        ]));
+        let collected = node_op_with("n1", 7, 8_445, [4, 0]);
         assert!(
-            !passes(&[collected, newest(3)]),
+            !passes(&[collected, max_version_op(3)]),
             "own keys would be forgotten"
         );
-        assert!(!passes(&[from("n1", 7, 8_445, [0, 4]), newest(3)]));
-        let elsewhere = from("n1", 7, 8_446, [0, 0]);
-        assert!(!passes(&[elsewhere, newest(3)]), "it was never there");
+        assert!(!passes(&[
+            node_op_with("n1", 7, 8_445, [0, 4]),
+            max_version_op(3)
+        ]));
+        let elsewhere = node_op_with("n1", 7, 8_446, [0, 0]);
+        assert!(
+            !passes(&[elsewhere, max_version_op(3)]),
+            "it was never there"
+        );
         // What the message says about other processes is accepted as before.
-        assert!(passes(&[own(), newest(3), of("n2", 1), set("a", "b", 9)]));
-        assert!(!passes(&[of("n2", 1), set("a", "b", 9), own(), newest(4)]));
+        assert!(passes(&[
+            local(),
+            max_version_op(3),
+            node_op("n2", 1),
+            set_op("a", "b", 9)
+        ]));
+        assert!(!passes(&[
+            node_op("n2", 1),
+            set_op("a", "b", 9),
+            local(),
+            max_version_op(4)
+        ]));
     }
 
     /// The library in one process; the test carries its messages.
-    struct Process {
+    struct GossipProcess {
         address: SocketAddr,
         handle: ChitchatHandle,
-        bring: mpsc::Sender<(SocketAddr, ChitchatMessage)>,
-        fetch: mpsc::Receiver<ChitchatMessage>,
+        inbound: mpsc::Sender<(SocketAddr, ChitchatMessage)>,
+        outbound: mpsc::Receiver<ChitchatMessage>,
     }
 
-    struct Hand {
-        brought: mpsc::Receiver<(SocketAddr, ChitchatMessage)>,
-        fetched: mpsc::Sender<ChitchatMessage>,
+    struct TestSocket {
+        inbound: mpsc::Receiver<(SocketAddr, ChitchatMessage)>,
+        outbound: mpsc::Sender<ChitchatMessage>,
     }
 
     #[async_trait]
-    impl Socket for Hand {
+    impl Socket for TestSocket {
         async fn send(&mut self, _to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-            Ok(self.fetched.send(message).await?)
+            Ok(self.outbound.send(message).await?)
         }
 
         async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
-            let brought = self.brought.recv().await;
-            brought.ok_or_else(|| anyhow::anyhow!("the test has ended"))
+            let message = self.inbound.recv().await;
+            message.ok_or_else(|| anyhow::anyhow!("the test has ended"))
         }
     }
 
-    struct Hands(Mutex<Option<Hand>>);
+    struct TestTransport(Mutex<Option<TestSocket>>);
 
     #[async_trait]
-    impl Transport for Hands {
+    impl Transport for TestTransport {
         async fn open(&self, _listen: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-            let hand = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-            Ok(Box::new(hand.unwrap()))
+            let socket = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+            Ok(Box::new(socket.unwrap()))
         }
     }
 
-    impl Process {
+    impl GossipProcess {
         async fn start(node: &str, generation: u64, port: u16) -> Self {
             let address = SocketAddr::from(([127, 0, 0, 1], port));
-            let (bring, brought) = mpsc::channel(1);
-            let (fetched, fetch) = mpsc::channel(1);
+            let (inbound_tx, inbound_rx) = mpsc::channel(1);
+            let (outbound_tx, outbound_rx) = mpsc::channel(1);
             let config = ChitchatConfig {
                 chitchat_id: ChitchatId::new(node, generation, address),
                 cluster_id: "blue".into(),
@@ -438,110 +473,134 @@ mod tests {
                 catchup_callback: None,
                 extra_liveness_predicate: None,
             };
-            let hands = Hands(Mutex::new(Some(Hand { brought, fetched })));
+            let transport = TestTransport(Mutex::new(Some(TestSocket {
+                inbound: inbound_rx,
+                outbound: outbound_tx,
+            })));
             Self {
                 address,
-                handle: spawn_chitchat(config, Vec::new(), &hands).await.unwrap(),
-                bring,
-                fetch,
+                handle: spawn_chitchat(config, Vec::new(), &transport)
+                    .await
+                    .unwrap(),
+                inbound: inbound_tx,
+                outbound: outbound_rx,
             }
         }
 
         async fn publish(&self, key: &str, value: &str) {
-            let own = |library: &mut chitchat::Chitchat| library.self_node_state().set(key, value);
-            self.handle.with_chitchat(own).await;
+            let set = |library: &mut chitchat::Chitchat| library.self_node_state().set(key, value);
+            self.handle.with_chitchat(set).await;
         }
 
         /// Everything that it publishes about itself, and the newest version of it.
-        async fn says(&self) -> (String, u64) {
+        async fn published_state(&self) -> (String, u64) {
             self.handle
                 .with_chitchat(|library| {
-                    let own = library.self_node_state();
-                    let each = own.key_values_including_deleted();
-                    (format!("{:?}", each.collect::<Vec<_>>()), own.max_version())
+                    let local = library.self_node_state();
+                    let pairs = local.key_values_including_deleted();
+                    (
+                        format!("{:?}", pairs.collect::<Vec<_>>()),
+                        local.max_version(),
+                    )
                 })
                 .await
         }
 
         async fn digest(&mut self) -> ChitchatMessage {
             self.handle.gossip(self.address).unwrap();
-            self.fetch.recv().await.unwrap()
+            self.outbound.recv().await.unwrap()
         }
 
-        async fn hear(&self, message: ChitchatMessage) {
-            self.bring.send((self.address, message)).await.unwrap();
+        async fn deliver(&self, message: ChitchatMessage) {
+            self.inbound.send((self.address, message)).await.unwrap();
         }
 
-        async fn answer(&mut self, message: ChitchatMessage) -> ChitchatMessage {
-            self.hear(message).await;
+        async fn exchange(&mut self, message: ChitchatMessage) -> ChitchatMessage {
+            self.deliver(message).await;
             loop {
-                let said = self.fetch.recv().await.unwrap();
+                let response = self.outbound.recv().await.unwrap();
                 // The library also sends one message by itself, up to a millisecond after its
                 // start.
-                if !matches!(said, ChitchatMessage::Syn { .. }) {
-                    return said;
+                if !matches!(response, ChitchatMessage::Syn { .. }) {
+                    return response;
                 }
             }
         }
     }
 
     #[tokio::test]
-    async fn an_honest_peer_that_gets_a_late_digest_tells_a_process_of_itself() {
-        let mut own = Process::start("n1", 7, 8_445).await;
-        let mut peer = Process::start("n2", 1, 8_446).await;
-        own.publish("phase", "empty").await;
-        let late = own.digest().await;
-        own.publish("phase", "ready").await;
-        let early = own.digest().await;
-        let answer = peer.answer(early).await;
-        let news = own.answer(answer).await;
-        peer.hear(news).await;
-        let word = peer.answer(late).await.serialize_to_vec();
-        let (said, version) = own.says().await;
-        let own_at = |said| Own { said, ..OWN };
-        assert!(decode(&word, own_at(version - 1)).is_none(), "it tells it");
-        let passed = decode(&word, own_at(version)).expect("an honest word");
-        own.answer(passed).await;
+    async fn late_digest_makes_honest_peer_echo_own_state() {
+        let mut local = GossipProcess::start("n1", 7, 8_445).await;
+        let mut peer = GossipProcess::start("n2", 1, 8_446).await;
+        local.publish("phase", "empty").await;
+        let late = local.digest().await;
+        local.publish("phase", "ready").await;
+        let early = local.digest().await;
+        let response = peer.exchange(early).await;
+        let delta = local.exchange(response).await;
+        peer.deliver(delta).await;
+        let echo = peer.exchange(late).await.serialize_to_vec();
+        let (published, version) = local.published_state().await;
+        let local_at = |published| LocalProcess {
+            max_version: published,
+            ..LOCAL
+        };
+        assert!(
+            decode(&echo, local_at(version - 1)).is_none(),
+            "it tells it"
+        );
+        let passed = decode(&echo, local_at(version)).expect("an honest word");
+        local.exchange(passed).await;
         assert_eq!(
-            own.says().await,
-            (said, version),
+            local.published_state().await,
+            (published, version),
             "the library passes over it"
         );
     }
 
     #[test]
-    fn versions_that_would_trip_the_library_are_refused() {
-        let sound = |tail: &[Vec<u8>]| {
-            let operations = [&[of("n2", 1), set("a", "b", 5)], tail].concat();
-            decode(&ack(&operations), OWN).is_some()
+    fn versions_that_would_panic_library_are_rejected() {
+        let is_accepted = |tail: &[Vec<u8>]| {
+            let operations = [&[node_op("n2", 1), set_op("a", "b", 5)], tail].concat();
+            decode(&ack(&operations), LOCAL).is_some()
         };
-        assert!(sound(&[]) && sound(&[newest(5)]) && sound(&[set("c", "d", 6)]));
-        assert!(!sound(&[newest(4)]), "the library asserts that it rises");
-        assert!(!sound(&[set("c", "d", 5)]));
         assert!(
-            !sound(&[newest(u64::MAX)]),
+            is_accepted(&[])
+                && is_accepted(&[max_version_op(5)])
+                && is_accepted(&[set_op("c", "d", 6)])
+        );
+        assert!(
+            !is_accepted(&[max_version_op(4)]),
+            "the library asserts that it rises"
+        );
+        assert!(!is_accepted(&[set_op("c", "d", 5)]));
+        assert!(
+            !is_accepted(&[max_version_op(u64::MAX)]),
             "the next own version would overflow"
         );
-        assert!(!sound(&[set(&"k".repeat(65), "", 6)]));
+        assert!(!is_accepted(&[set_op(&"k".repeat(65), "", 6)]));
         assert!(
-            !sound(&[set("\u{e4}", "", 6)]),
+            !is_accepted(&[set_op("\u{e4}", "", 6)]),
             "the library slices keys as ASCII"
         );
-        assert!(!sound(&[set("k", &"v".repeat(1_025), 6)]));
-        assert!(decode(&ack(&[newest(4)]), OWN).is_none(), "of nobody");
+        assert!(!is_accepted(&[set_op("k", &"v".repeat(1_025), 6)]));
+        assert!(
+            decode(&ack(&[max_version_op(4)]), LOCAL).is_none(),
+            "of nobody"
+        );
     }
 
     #[test]
-    fn what_unpacks_to_more_than_a_cluster_can_say_is_refused() {
+    fn decompression_bomb_is_rejected() {
         // 64 KiB of one byte, as the compressor writes it.
-        let block = zstd::bulk::compress(&[MAX_VERSION; BLOCK_MAX], 0).unwrap();
+        let block = zstd::bulk::compress(&[MAX_VERSION; MAX_BLOCK_BYTES], 0).unwrap();
         let length = u16::try_from(block.len()).unwrap().to_le_bytes();
         let block = [&[COMPRESSED], &length[..], &block].concat();
         let repeated = block.repeat(60_000 / block.len());
         let bytes = [&HEADER, &[ACK][..], &repeated, &[END]].concat();
-        assert!(bytes.len() <= GOSSIP_MAX);
-        assert!(decode(&bytes, OWN).is_none());
-        let unpacked = (Reader { rest: &bytes[4..] }).unpack();
+        assert!(bytes.len() <= MAX_GOSSIP_BYTES);
+        assert!(decode(&bytes, LOCAL).is_none());
+        let unpacked = (MessageValidator { rest: &bytes[4..] }).unpack();
         assert!(unpacked.is_none(), "it stops at the bound");
     }
 }

@@ -15,19 +15,20 @@ use castor_proto::delta::{DestroyReason, Entry, ServiceKey, ServiceUse};
 use castor_proto::failures::FailureKey;
 use castor_proto::ids::{ClaimId, NodeName, WallMs};
 use castor_proto::message::Phase;
-use castor_proto::seal::keyring::{KeyRing, Purpose};
+use castor_proto::seal::keyring::{KeyPurpose, KeyRing};
 use castor_proto::ticket::{TicketBody, TicketId, TicketKey, TicketKind};
 use castor_proto::voters::VoterRecord;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::board::{Board, Notes};
+use super::board::{GossipBoard, GossipNotes};
 use super::clock::Clock;
-use super::metrics::Metrics;
-use super::reach_metrics::ReachMetrics;
+use super::metrics::ReplicationMetrics;
+use super::reachability_metrics::ReachabilityMetrics;
 use crate::engine::{
-    ClaimOutcome, Command, Created, Deciders, Denied, Destroyed, Issued, NewReusable, NewSingleUse,
-    Once, PAUSE, Reachability, Refreshed, Removal, Reply, Standing, Stats, Status, Store, Ticket,
-    Tuning, VoteReport,
+    AcceptorSet, AtomicServingState, ClaimOutcome, Command, CreateTicketError, Created, Destroyed,
+    EngineStatus, EngineTuning, Issued, MemberRemoval, NewReusableTicket, NewSingleUseTicket,
+    OneTimeToken, PAUSE_THRESHOLD, Reachability, Reply, Stats, StoredTicket, TicketStore,
+    TokenRotation, VoteReport,
 };
 
 /// Whether this node serves requests.
@@ -47,7 +48,7 @@ pub enum Readiness {
 
 /// Why a request could not be served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum RequestError {
+pub enum ReplicationError {
     /// Too many requests are under way; try again or elsewhere.
     #[error("too many requests are under way on this node")]
     Busy,
@@ -59,50 +60,50 @@ pub enum RequestError {
     Unexpected,
     /// Refused, with the reason.
     #[error(transparent)]
-    Denied(#[from] Denied),
+    Denied(#[from] CreateTicketError),
 }
 
-pub(super) type Job = (Request, oneshot::Sender<Reply>);
+pub(super) type Job = (EngineRequest, oneshot::Sender<Reply>);
 
 /// A command, or a claim whose hints are not resolved yet.
-pub(super) enum Request {
+pub(super) enum EngineRequest {
     Command(Command),
     Claim { id: TicketId, claim: ClaimId },
 }
 
 /// What the event loop publishes without being asked.
-pub(super) struct Shown {
+pub(super) struct PublishedState {
     pub(super) node: NodeName,
-    pub(super) standing: Standing,
+    pub(super) serving_state: AtomicServingState,
     pub(super) keyring: ArcSwap<KeyRing>,
-    pub(super) longest_life_ms: AtomicU64,
-    pub(super) board: Arc<Board>,
+    pub(super) max_lifetime_ms: AtomicU64,
+    pub(super) board: Arc<GossipBoard>,
     /// Whether the application lacks something that it needs for requests.
-    pub(super) held_back: watch::Sender<bool>,
+    pub(super) readiness_blocked: watch::Sender<bool>,
     /// What an operator should correct on this machine.
     pub(super) advice: OnceLock<String>,
     pub(super) reachability: ArcSwap<Reachability>,
-    pub(super) reach_metrics: ReachMetrics,
+    pub(super) reach_metrics: ReachabilityMetrics,
 }
 
 /// Replication, for requests.
 #[derive(Clone)]
-pub struct Handle {
+pub struct ReplicationHandle {
     pub(super) jobs: mpsc::Sender<Job>,
-    pub(super) store: Arc<Store>,
+    pub(super) store: Arc<TicketStore>,
     pub(super) stats: Arc<Stats>,
-    pub(super) shared: Arc<Shown>,
+    pub(super) shared: Arc<PublishedState>,
     pub(super) clock: Clock,
-    pub(super) metrics: Arc<Metrics>,
-    pub(super) events: watch::Receiver<Progress>,
-    pub(super) duties: logout_deliveries::Receiver,
+    pub(super) metrics: Arc<ReplicationMetrics>,
+    pub(super) progress: watch::Receiver<NodeMilestones>,
+    pub(super) logouts: logout_deliveries::Receiver,
     pub(super) new_keys: mpsc::Sender<Arc<KeyRing>>,
-    pub(super) tuning: watch::Sender<Option<Tuning>>,
+    pub(super) tuning: watch::Sender<Option<EngineTuning>>,
 }
 
 /// Milestones in the life of the node, for code that waits for one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct NodeMilestones {
     /// The node has bootstrapped once.
     pub bootstrapped: bool,
     /// The drain has finished.
@@ -123,13 +124,13 @@ pub mod logout_deliveries {
     pub type Receiver = Arc<Mutex<mpsc::Receiver<Entry>>>;
 }
 
-impl std::fmt::Debug for Handle {
+impl std::fmt::Debug for ReplicationHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Handle({})", self.shared.node)
+        write!(f, "ReplicationHandle({})", self.shared.node)
     }
 }
 
-impl Handle {
+impl ReplicationHandle {
     /// This node's name.
     pub fn node(&self) -> &NodeName {
         &self.shared.node
@@ -146,26 +147,26 @@ impl Handle {
     }
 
     /// The date and time that users and services see for a moment of ticket time.
-    pub fn date(&self, moment: WallMs) -> WallMs {
-        self.store.date(moment)
+    pub fn to_wall_time(&self, time: WallMs) -> WallMs {
+        self.store.to_wall_time(time)
     }
 
     /// The present date and time, as users and services see it.
-    pub fn date_now(&self) -> WallMs {
-        self.date(self.now())
+    pub fn wall_now(&self) -> WallMs {
+        self.to_wall_time(self.now())
     }
 
     /// Whether requests may be served.
     pub fn readiness(&self) -> Readiness {
         // After the whole process was stopped, a request may run before the event loop does.
-        let stand = self.shared.standing.get();
-        if self.clock.mono().saturating_sub(stand.at) >= PAUSE {
+        let state = self.shared.serving_state.get();
+        if self.clock.mono().saturating_sub(state.updated_at) >= PAUSE_THRESHOLD {
             return Readiness::Unready;
         }
-        match stand.phase {
+        match state.phase {
             Phase::Empty | Phase::Bootstrapping => Readiness::Bootstrapping,
-            _ if *self.shared.held_back.borrow() => Readiness::Bootstrapping,
-            Phase::Ready | Phase::Draining if !stand.serving => Readiness::Unready,
+            _ if *self.shared.readiness_blocked.borrow() => Readiness::Bootstrapping,
+            Phase::Ready | Phase::Draining if !state.serving => Readiness::Unready,
             Phase::Draining => Readiness::Draining,
             Phase::Ready => Readiness::Ready,
         }
@@ -177,22 +178,22 @@ impl Handle {
     }
 
     /// Keeps requests away while the application lacks something that it needs for them, although the tickets are here.
-    pub fn hold_back(&self, held_back: bool) {
-        self.shared.held_back.send_replace(held_back);
+    pub fn block_readiness(&self, blocked: bool) {
+        self.shared.readiness_blocked.send_replace(blocked);
     }
 
-    /// What [`Handle::hold_back`] has set.
-    pub fn is_held_back(&self) -> bool {
-        *self.shared.held_back.borrow()
+    /// What [`ReplicationHandle::block_readiness`] has set.
+    pub fn is_readiness_blocked(&self) -> bool {
+        *self.shared.readiness_blocked.borrow()
     }
 
     /// Waits until requests may be served, at most this long; returns whether they may.
     pub async fn ready_within(&self, limit: Duration) -> bool {
         let mut changes = self.progress();
-        let mut held_back = self.shared.held_back.subscribe();
+        let mut blocked = self.shared.readiness_blocked.subscribe();
         let ready = async {
             // Ends early only when replication has ended.
-            let _ = held_back.wait_for(|held_back| !held_back).await;
+            let _ = blocked.wait_for(|blocked| !blocked).await;
             let _ = changes
                 .wait_for(|_| self.readiness() == Readiness::Ready)
                 .await;
@@ -208,24 +209,27 @@ impl Handle {
     }
 
     /// No session lives longer than this, in milliseconds.
-    pub fn longest_life_ms(&self) -> u64 {
-        self.shared.longest_life_ms.load(Relaxed)
+    pub fn max_lifetime_ms(&self) -> u64 {
+        self.shared.max_lifetime_ms.load(Relaxed)
     }
 
     /// What the nodes that are alive tell each other beside tickets, this one included.
-    pub fn notes(&self) -> BTreeMap<NodeName, Notes> {
-        let mut notes = self.board().others().borrow().clone();
-        notes.insert(self.node().clone(), self.board().own().borrow().clone());
+    pub fn notes(&self) -> BTreeMap<NodeName, GossipNotes> {
+        let mut notes = self.board().peer_notes().borrow().clone();
+        notes.insert(
+            self.node().clone(),
+            self.board().own_notes().borrow().clone(),
+        );
         notes
     }
 
     /// What this node tells the others, beside its tickets.
-    pub fn board(&self) -> &Board {
+    pub fn board(&self) -> &GossipBoard {
         &self.shared.board
     }
 
     /// The tickets of this node, for reading.
-    pub fn store(&self) -> &Arc<Store> {
+    pub fn store(&self) -> &Arc<TicketStore> {
         &self.store
     }
 
@@ -240,7 +244,7 @@ impl Handle {
     }
 
     /// What this node knows of a reusable ticket; never waits.
-    pub fn find(&self, id: &TicketId) -> Option<Ticket> {
+    pub fn find(&self, id: &TicketId) -> Option<StoredTicket> {
         self.store.find(&id.key())
     }
 
@@ -249,13 +253,13 @@ impl Handle {
     ///
     /// # Errors
     /// This node is not in service or is full, or the root session has ended.
-    pub async fn create(&self, new: NewReusable) -> Result<Created, RequestError> {
+    pub async fn create(&self, ticket: NewReusableTicket) -> Result<Created, ReplicationError> {
         match self
-            .ask(Request::Command(Command::Create(Box::new(new))))
+            .submit(EngineRequest::Command(Command::Create(Box::new(ticket))))
             .await?
         {
             Reply::Created(result) => Ok(result?),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -263,57 +267,65 @@ impl Handle {
     ///
     /// # Errors
     /// This node is not in service or is full, or the session has ended.
-    pub async fn issue(&self, new: NewSingleUse) -> Result<Issued, RequestError> {
+    pub async fn issue(&self, ticket: NewSingleUseTicket) -> Result<Issued, ReplicationError> {
         match self
-            .ask(Request::Command(Command::Issue(Box::new(new))))
+            .submit(EngineRequest::Command(Command::Issue(Box::new(ticket))))
             .await?
         {
             Reply::Issued(result) => Ok(result?),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
     /// Creates a session and issues its first ticket, whose ancestors are left empty, in one round; returns when both are as
-    /// widely known as [`Handle::create`] and [`Handle::issue`] require. The ticket may be denied while the session stays.
+    /// widely known as [`ReplicationHandle::create`] and [`ReplicationHandle::issue`] require. The ticket may be denied while the session stays.
     ///
     /// # Errors
-    /// As [`Handle::create`].
-    pub async fn sign_in(
+    /// As [`ReplicationHandle::create`].
+    pub async fn log_in(
         &self,
-        session: NewReusable,
-        ticket: NewSingleUse,
-    ) -> Result<(Created, Result<Issued, Denied>), RequestError> {
-        let command = Command::SignIn(Box::new((session, ticket)));
-        match self.ask(Request::Command(command)).await? {
+        session: NewReusableTicket,
+        ticket: NewSingleUseTicket,
+    ) -> Result<(Created, Result<Issued, CreateTicketError>), ReplicationError> {
+        let command = Command::Login(Box::new((session, ticket)));
+        match self.submit(EngineRequest::Command(command)).await? {
             Reply::SignedIn(result) => Ok(result?),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
     /// Consumes a single-use ticket (rules 4 to 8). An id that was not made with this cluster's
     /// keys is unknown, and no peer is asked.
     pub async fn claim(&self, id: &TicketId, claim: ClaimId) -> ClaimOutcome {
-        if !id.kind().is_some_and(TicketKind::is_single_use) || !self.is_genuine(id) {
+        if !id.kind().is_some_and(TicketKind::is_single_use) || !self.is_authentic(id) {
             self.stats.claims_unknown.fetch_add(1, Relaxed);
             return ClaimOutcome::Unknown;
         }
         let id = id.clone();
-        self.claimed(Request::Claim { id, claim }).await
+        self.submit_claim(EngineRequest::Claim { id, claim }).await
     }
 
     /// Tries to use a TOTP code or another value that nobody has issued (rule 23).
-    pub async fn use_once(&self, once: Once, deciders: Deciders, claim: ClaimId) -> ClaimOutcome {
+    pub async fn use_once(
+        &self,
+        token: OneTimeToken,
+        acceptors: AcceptorSet,
+        claim: ClaimId,
+    ) -> ClaimOutcome {
         let command = Command::UseOnce {
-            once,
-            deciders,
+            token,
+            acceptors,
             claim,
         };
-        self.claimed(Request::Command(command)).await
+        self.submit_claim(EngineRequest::Command(command)).await
     }
 
     /// The report for a voter that has restarted (rule 41); `None` if there is none yet.
     pub async fn report_votes(&self, to: NodeName) -> Option<VoteReport> {
-        match self.ask(Request::Command(Command::ReportVotes(to))).await {
+        match self
+            .submit(EngineRequest::Command(Command::ReportVotes(to)))
+            .await
+        {
             Ok(Reply::VoteReport(report)) => report.map(|report| *report),
             _ => None,
         }
@@ -322,7 +334,7 @@ impl Handle {
     /// Takes a step of voter reconfiguration (rule 43); `None` if replication does not answer.
     pub async fn step_voters(&self, input: VoterInput) -> Option<(VoterRecord, VoterAction)> {
         match self
-            .ask(Request::Command(Command::Voters(Box::new(input))))
+            .submit(EngineRequest::Command(Command::Voters(Box::new(input))))
             .await
         {
             Ok(Reply::Voters(output)) => Some(*output),
@@ -338,17 +350,19 @@ impl Handle {
         &self,
         from: NodeName,
         report: VoteReport,
-    ) -> Result<(), RequestError> {
+    ) -> Result<(), ReplicationError> {
         let command = Command::RecoverVotes(from, Box::new(report));
-        self.ask(Request::Command(command)).await.map(|_| ())
+        self.submit(EngineRequest::Command(command))
+            .await
+            .map(|_| ())
     }
 
     /// Lets this node become ready although it was refused, or has not met the expected majority (rule 40).
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
-    pub async fn start_alone(&self) -> Result<(), RequestError> {
-        self.ask(Request::Command(Command::StartAlone))
+    pub async fn start_alone(&self) -> Result<(), ReplicationError> {
+        self.submit(EngineRequest::Command(Command::StartAlone))
             .await
             .map(|_| ())
     }
@@ -361,20 +375,20 @@ impl Handle {
     pub async fn refresh(
         &self,
         key: TicketKey,
-        shown: u64,
-    ) -> Result<Result<Refreshed, Destroyed>, RequestError> {
-        let command = Command::Refresh { key, shown };
-        match self.ask(Request::Command(command)).await? {
+        presented: u64,
+    ) -> Result<Result<TokenRotation, Destroyed>, ReplicationError> {
+        let command = Command::Refresh { key, presented };
+        match self.submit(EngineRequest::Command(command)).await? {
             Reply::Refreshed(refreshed) => Ok(Ok(refreshed)),
             Reply::Destroyed(destroyed) => Ok(Err(destroyed)),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
-    async fn claimed(&self, request: Request) -> ClaimOutcome {
-        let began = self.clock.mono();
-        let reply = self.ask(request).await;
-        self.metrics.claim_took(self.clock.mono() - began);
+    async fn submit_claim(&self, request: EngineRequest) -> ClaimOutcome {
+        let started_at = self.clock.mono();
+        let reply = self.submit(request).await;
+        self.metrics.observe_claim(self.clock.mono() - started_at);
         match reply {
             Ok(Reply::Claimed(outcome)) => outcome,
             _ => ClaimOutcome::NoQuorum,
@@ -383,12 +397,15 @@ impl Handle {
 
     /// The body of a service or proxy ticket, used or not, if this node still has it. It is forgotten some
     /// seconds after its end.
-    pub async fn recall(&self, id: &TicketId) -> Option<Arc<TicketBody>> {
-        if !self.is_genuine(id) {
+    pub async fn peek(&self, id: &TicketId) -> Option<Arc<TicketBody>> {
+        if !self.is_authentic(id) {
             return None;
         }
-        match self.ask(Request::Command(Command::Recall(id.key()))).await {
-            Ok(Reply::Recalled(body)) => body,
+        match self
+            .submit(EngineRequest::Command(Command::Peek(id.key())))
+            .await
+        {
+            Ok(Reply::Peeked(body)) => body,
             _ => None,
         }
     }
@@ -403,8 +420,8 @@ impl Handle {
         &self,
         id: &TicketId,
         reason: DestroyReason,
-    ) -> Result<Destroyed, RequestError> {
-        if !self.is_genuine(id) && !self.store.has_body(&id.key()) {
+    ) -> Result<Destroyed, ReplicationError> {
+        if !self.is_authentic(id) && !self.store.has_body(&id.key()) {
             return Ok(Destroyed {
                 services: Vec::new(),
                 acked: 0,
@@ -416,25 +433,25 @@ impl Handle {
             .await
     }
 
-    /// As [`Handle::destroy`], by key.
+    /// As [`ReplicationHandle::destroy`], by key.
     ///
     /// # Errors
-    /// As [`Handle::destroy`].
+    /// As [`ReplicationHandle::destroy`].
     pub async fn destroy_key(
         &self,
         key: TicketKey,
         kind: TicketKind,
         reason: DestroyReason,
-    ) -> Result<Destroyed, RequestError> {
+    ) -> Result<Destroyed, ReplicationError> {
         if !self.store.has_body(&key) {
-            self.ask(Request::Command(Command::Find {
+            self.submit(EngineRequest::Command(Command::Find {
                 key,
-                everyone: false,
+                wait_for_all: false,
             }))
             .await?;
         }
         let hard_expiry = self.store.find(&key).map_or_else(
-            || self.now() + self.longest_life_ms(),
+            || self.now() + self.max_lifetime_ms(),
             |ticket| ticket.body.hard_expiry,
         );
         self.write_tombstone(key, kind, hard_expiry, reason).await
@@ -443,23 +460,23 @@ impl Handle {
     /// Marks a key as destroyed until `hard_expiry`, or until a later expiry that it has already. No ticket needs to have the key.
     ///
     /// # Errors
-    /// As [`Handle::destroy`].
+    /// As [`ReplicationHandle::destroy`].
     pub async fn write_tombstone(
         &self,
         key: TicketKey,
         kind: TicketKind,
         hard_expiry: WallMs,
         reason: DestroyReason,
-    ) -> Result<Destroyed, RequestError> {
+    ) -> Result<Destroyed, ReplicationError> {
         let command = Command::Destroy {
             key,
             kind,
             hard_expiry,
             reason,
         };
-        match self.ask(Request::Command(command)).await? {
+        match self.submit(EngineRequest::Command(command)).await? {
             Reply::Destroyed(destroyed) => Ok(destroyed),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -471,60 +488,73 @@ impl Handle {
         &self,
         key: TicketKey,
         services: Vec<(ServiceKey, WallMs)>,
-    ) -> Result<(), RequestError> {
-        self.ask(Request::Command(Command::LogoutsSent { key, services }))
-            .await
-            .map(|_| ())
+    ) -> Result<(), ReplicationError> {
+        self.submit(EngineRequest::Command(Command::LogoutsSent {
+            key,
+            services,
+        }))
+        .await
+        .map(|_| ())
     }
 
     /// Adds these services to this session; the peers learn of it a moment later.
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
-    pub async fn adopt(
+    pub async fn adopt_services(
         &self,
         key: TicketKey,
         services: Vec<(ServiceKey, ServiceUse)>,
-    ) -> Result<(), RequestError> {
-        self.ask(Request::Command(Command::Adopt { key, services }))
-            .await
-            .map(|_| ())
+    ) -> Result<(), ReplicationError> {
+        self.submit(EngineRequest::Command(Command::AdoptServices {
+            key,
+            services,
+        }))
+        .await
+        .map(|_| ())
     }
 
     /// Records a use of a session or grant; the peers learn of it a moment later.
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
-    pub async fn touch(&self, key: TicketKey) -> Result<(), RequestError> {
-        self.ask(Request::Command(Command::Touch(key)))
+    pub async fn touch(&self, key: TicketKey) -> Result<(), ReplicationError> {
+        self.submit(EngineRequest::Command(Command::Touch(key)))
             .await
             .map(|_| ())
     }
 
     /// Counts a failed login against these keys, here at once and at the peers a moment later
-    /// (rule 25); [`Store::failures`] has the counters. Waits this long for a place in a full queue.
+    /// (rule 25); [`TicketStore::failures`] has the counters. Waits this long for a place in a full queue.
     ///
     /// # Errors
     /// Too many requests are still under way after that time, or replication has stopped.
-    pub async fn failed(&self, keys: Vec<FailureKey>, wait: Duration) -> Result<(), RequestError> {
-        let (answer, reply) = oneshot::channel();
-        let job = (Request::Command(Command::Failed(keys)), answer);
+    pub async fn record_failure(
+        &self,
+        keys: Vec<FailureKey>,
+        wait: Duration,
+    ) -> Result<(), ReplicationError> {
+        let (reply_tx, reply) = oneshot::channel();
+        let job = (
+            EngineRequest::Command(Command::RecordFailure(keys)),
+            reply_tx,
+        );
         self.jobs
             .send_timeout(job, wait)
             .await
-            .map_err(|unsent| match unsent {
-                mpsc::error::SendTimeoutError::Timeout(_) => RequestError::Busy,
-                mpsc::error::SendTimeoutError::Closed(_) => RequestError::Stopped,
+            .map_err(|error| match error {
+                mpsc::error::SendTimeoutError::Timeout(_) => ReplicationError::Busy,
+                mpsc::error::SendTimeoutError::Closed(_) => ReplicationError::Stopped,
             })?;
-        answered(reply).await.map(|_| ())
+        await_reply(reply).await.map(|_| ())
     }
 
     /// Resets the counters of these keys on all nodes.
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
-    pub async fn forgive(&self, keys: Vec<FailureKey>) -> Result<(), RequestError> {
-        self.ask(Request::Command(Command::Forgive(keys)))
+    pub async fn clear_failures(&self, keys: Vec<FailureKey>) -> Result<(), ReplicationError> {
+        self.submit(EngineRequest::Command(Command::ClearFailures(keys)))
             .await
             .map(|_| ())
     }
@@ -533,27 +563,29 @@ impl Handle {
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
-    pub async fn status(&self) -> Result<Status, RequestError> {
-        match self.ask(Request::Command(Command::Status)).await? {
+    pub async fn status(&self) -> Result<EngineStatus, ReplicationError> {
+        match self.submit(EngineRequest::Command(Command::Status)).await? {
             Reply::Status(status) => Ok(*status),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
-    /// Leaves service; [`Handle::progress`] tells when the drain has finished.
+    /// Leaves service; [`ReplicationHandle::progress`] tells when the drain has finished.
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
-    pub async fn drain(&self) -> Result<(), RequestError> {
-        self.ask(Request::Command(Command::Drain)).await.map(|_| ())
+    pub async fn drain(&self) -> Result<(), ReplicationError> {
+        self.submit(EngineRequest::Command(Command::Drain))
+            .await
+            .map(|_| ())
     }
 
     /// Returns to service.
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
-    pub async fn resume(&self) -> Result<(), RequestError> {
-        self.ask(Request::Command(Command::Resume))
+    pub async fn resume(&self) -> Result<(), ReplicationError> {
+        self.submit(EngineRequest::Command(Command::Resume))
             .await
             .map(|_| ())
     }
@@ -563,10 +595,13 @@ impl Handle {
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
-    pub async fn remove_member(&self, node: NodeName) -> Result<Removal, RequestError> {
-        match self.ask(Request::Command(Command::Remove(node))).await? {
+    pub async fn remove_member(&self, node: NodeName) -> Result<MemberRemoval, ReplicationError> {
+        match self
+            .submit(EngineRequest::Command(Command::Remove(node)))
+            .await?
+        {
             Reply::Removal(removal) => Ok(removal),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -575,10 +610,13 @@ impl Handle {
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
-    pub async fn finish_upgrade(&self) -> Result<Vec<NodeName>, RequestError> {
-        match self.ask(Request::Command(Command::FinishUpgrade)).await? {
+    pub async fn finish_upgrade(&self) -> Result<Vec<NodeName>, ReplicationError> {
+        match self
+            .submit(EngineRequest::Command(Command::FinishUpgrade))
+            .await?
+        {
             Reply::Upgrade { behind } => Ok(behind),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -586,8 +624,8 @@ impl Handle {
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
-    pub async fn restore(&self, entries: Vec<Entry>, done: bool) -> Result<(), RequestError> {
-        self.ask(Request::Command(Command::Restore { entries, done }))
+    pub async fn restore(&self, entries: Vec<Entry>, done: bool) -> Result<(), ReplicationError> {
+        self.submit(EngineRequest::Command(Command::Restore { entries, done }))
             .await
             .map(|_| ())
     }
@@ -597,35 +635,35 @@ impl Handle {
     ///
     /// # Errors
     /// Replication has stopped.
-    pub async fn set_keyring(&self, ring: Arc<KeyRing>) -> Result<(), RequestError> {
+    pub async fn set_keyring(&self, ring: Arc<KeyRing>) -> Result<(), ReplicationError> {
         self.new_keys
             .send(ring)
             .await
-            .map_err(|_| RequestError::Stopped)
+            .map_err(|_| ReplicationError::Stopped)
     }
 
     /// Takes changed settings, which hold for every request that begins afterwards.
-    pub fn tune(&self, tuning: Tuning) {
-        let longest = &self.shared.longest_life_ms;
-        longest.fetch_max(tuning.longest_life_ms, Relaxed);
+    pub fn tune(&self, tuning: EngineTuning) {
+        let max_lifetime = &self.shared.max_lifetime_ms;
+        max_lifetime.fetch_max(tuning.max_lifetime_ms, Relaxed);
         self.tuning.send_replace(Some(tuning));
     }
 
     /// Milestones; changes are seen by every clone.
-    pub fn progress(&self) -> watch::Receiver<Progress> {
-        self.events.clone()
+    pub fn progress(&self) -> watch::Receiver<NodeMilestones> {
+        self.progress.clone()
     }
 
     /// The next session whose services this node is to tell (rule 15b). Cancel safe.
     pub async fn next_logout_delivery(&self) -> Option<Entry> {
-        self.duties.lock().await.recv().await
+        self.logouts.lock().await.recv().await
     }
 
     /// Brings every gauge up to date, for a scrape.
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
-    pub async fn refresh_metrics(&self) -> Result<(), RequestError> {
+    pub async fn refresh_metrics(&self) -> Result<(), ReplicationError> {
         let status = self.status().await?;
         self.metrics.refresh(&status, &self.stats, &self.store);
         let seeds = self.board().unreachable_seeds();
@@ -634,35 +672,35 @@ impl Handle {
     }
 
     /// Whether the id was made with a key of this cluster.
-    pub fn is_genuine(&self, id: &TicketId) -> bool {
+    pub fn is_authentic(&self, id: &TicketId) -> bool {
         let ring = self.shared.keyring.load();
         ring.iter()
-            .any(|key| id.is_genuine(key.subkey(Purpose::TicketCheck)))
+            .any(|key| id.is_genuine(key.subkey(KeyPurpose::TicketCheck)))
     }
 
-    pub(super) async fn ask(&self, request: Request) -> Result<Reply, RequestError> {
-        let (answer, reply) = oneshot::channel();
+    pub(super) async fn submit(&self, request: EngineRequest) -> Result<Reply, ReplicationError> {
+        let (reply_tx, reply) = oneshot::channel();
         self.jobs
-            .try_send((request, answer))
-            .map_err(|full| match full {
-                mpsc::error::TrySendError::Full(_) => RequestError::Busy,
-                mpsc::error::TrySendError::Closed(_) => RequestError::Stopped,
+            .try_send((request, reply_tx))
+            .map_err(|error| match error {
+                mpsc::error::TrySendError::Full(_) => ReplicationError::Busy,
+                mpsc::error::TrySendError::Closed(_) => ReplicationError::Stopped,
             })?;
-        answered(reply).await
+        await_reply(reply).await
     }
 }
 
-fn unexpected(reply: &Reply) -> RequestError {
+fn unexpected_reply(reply: &Reply) -> ReplicationError {
     let kind = std::mem::discriminant(reply);
     // Log reference: cluster/oversize
     tracing::error!(?kind, "the answer to another question");
-    RequestError::Unexpected
+    ReplicationError::Unexpected
 }
 
-async fn answered(reply: oneshot::Receiver<Reply>) -> Result<Reply, RequestError> {
+async fn await_reply(reply: oneshot::Receiver<Reply>) -> Result<Reply, ReplicationError> {
     match reply.await {
-        Ok(Reply::Busy) => Err(RequestError::Busy),
+        Ok(Reply::Busy) => Err(ReplicationError::Busy),
         Ok(reply) => Ok(reply),
-        Err(_) => Err(RequestError::Stopped),
+        Err(_) => Err(ReplicationError::Stopped),
     }
 }

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use castor_proto::codec;
 use castor_proto::frame::{self, FrameKind};
-use castor_proto::hello::{Accepted, Hello, HelloAnswer, Refusal};
+use castor_proto::hello::{Hello, HelloAccepted, HelloRefusal, HelloResponse};
 use castor_proto::ids::{Member, NodeName};
-use castor_proto::limits::KEYS_MAX;
+use castor_proto::limits::MAX_RING_KEYS;
 use castor_proto::seal::KeyEntry;
 use castor_proto::seal::{LinkSecret, NodeSigner};
 use castor_proto::version::{VersionRange, WireVersion};
@@ -22,10 +22,10 @@ use tokio::time::timeout;
 
 use super::advertise;
 use super::frames::read_frame;
-use super::peers::{Party, Up};
-use super::probe::any_answers;
-use super::quic::{self, CODE_KNOCKED, CODE_PROTOCOL};
-use super::shared::{Credentials, Shared};
+use super::peers::{EstablishedLink, PeerIdentity};
+use super::probe::any_responds;
+use super::quic::{self, CODE_CALL_BACK, CODE_PROTOCOL};
+use super::shared::{LinkCredentials, NetworkState};
 use super::tls::{CertificateDetails, cluster_host, node_host};
 
 /// A handshake takes one round trip; an address where no node answers costs this much.
@@ -35,7 +35,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Why this process cannot go on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum NetFatal {
+pub(super) enum FatalNetworkError {
     /// Another process has this node's name.
     #[error("the node name is in use by a live process at {address}; give this node another name")]
     NameInUse {
@@ -56,7 +56,7 @@ pub(super) enum NetFatal {
         "no common wire version: this node speaks {own}, and the other one {other}. Give all nodes the same release, without \
          `cluster.wire_max`; then upgrade the cluster one release at a time"
     )]
-    Apart {
+    NoCommonVersion {
         /// The wire versions of this node.
         own: VersionRange,
         /// Those of the other one.
@@ -67,11 +67,11 @@ pub(super) enum NetFatal {
         "the cluster has finished an upgrade that this node has not made, or has banned it: install the release of the \
          other nodes and remove `cluster.wire_max`"
     )]
-    Behind,
+    Outdated,
 }
 
 /// Why a call led to no link.
-pub(super) enum Miss {
+pub(super) enum DialError {
     /// No process answered, or not in time.
     Unreachable,
     /// The other end does not belong to this cluster, or does not accept our certificate.
@@ -79,15 +79,15 @@ pub(super) enum Miss {
     /// The other end violated the protocol.
     Protocol(&'static str),
     /// The hello was refused.
-    Refused(Refusal),
+    Refused(HelloRefusal),
     /// There is a link to this node already, or another address of it is being called.
-    Linked(NodeName),
+    AlreadyLinked(NodeName),
     /// The named node makes the connection, and has been asked to.
-    Knocked(NodeName),
+    CallbackRequested(NodeName),
     /// A peer at this address has just called: call it again at once.
-    Woken,
+    Interrupted,
     /// Another process has the name of the node at the other end, and it still answers.
-    Impostor,
+    NameConflict,
     /// This node has banned the other one.
     Banned,
     /// The network is shutting down.
@@ -95,7 +95,7 @@ pub(super) enum Miss {
 }
 
 /// A connection before the hello.
-pub(super) struct Dialled {
+pub(super) struct DialedConnection {
     connection: Connection,
     address: SocketAddr,
     signer: Arc<NodeSigner>,
@@ -103,14 +103,14 @@ pub(super) struct Dialled {
     certificate: CertificateDetails,
 }
 
-impl Dialled {
+impl DialedConnection {
     /// The node that the certificate at the other end was issued for.
     pub(super) fn node(&self, cluster: &str) -> Option<NodeName> {
         NodeName::parse(self.certificate.node_names(cluster).next()?).ok()
     }
 
     /// Whether a ban refuses the certificate at the other end, if it is that of this node.
-    pub(super) fn is_banned(&self, shared: &Shared, node: &NodeName) -> bool {
+    pub(super) fn is_banned(&self, shared: &NetworkState, node: &NodeName) -> bool {
         shared
             .registry()
             .bans()
@@ -119,21 +119,24 @@ impl Dialled {
 }
 
 /// Makes a connection; no hello yet.
-pub(super) async fn connect(shared: &Shared, address: SocketAddr) -> Result<Dialled, Miss> {
-    let credentials: Arc<Credentials> = Arc::clone(&shared.credentials.borrow());
+pub(super) async fn connect(
+    shared: &NetworkState,
+    address: SocketAddr,
+) -> Result<DialedConnection, DialError> {
+    let credentials: Arc<LinkCredentials> = Arc::clone(&shared.credentials.borrow());
     let host = cluster_host(&shared.cluster);
     let connecting = shared
         .endpoint
         .connect_with(credentials.client.clone(), address, &host)
-        .map_err(|_| Miss::Unreachable)?;
+        .map_err(|_| DialError::Unreachable)?;
     let connection = match timeout(CONNECT_TIMEOUT, connecting).await {
         Ok(Ok(connection)) => connection,
-        Ok(Err(error)) => return Err(tls_or_unreachable(&error)),
-        Err(_) => return Err(Miss::Unreachable),
+        Ok(Err(error)) => return Err(classify_error(&error)),
+        Err(_) => return Err(DialError::Unreachable),
     };
-    let certificate = peer_certificate(&connection).ok_or(Miss::Protocol("no certificate"))?;
-    let link = quic::secret_of(&connection).ok_or(Miss::Protocol("TLS broken"))?;
-    Ok(Dialled {
+    let certificate = peer_certificate(&connection).ok_or(DialError::Protocol("no certificate"))?;
+    let link = quic::export_link_secret(&connection).ok_or(DialError::Protocol("TLS broken"))?;
+    Ok(DialedConnection {
         connection,
         address,
         signer: Arc::clone(&credentials.signer),
@@ -143,118 +146,129 @@ pub(super) async fn connect(shared: &Shared, address: SocketAddr) -> Result<Dial
 }
 
 /// Says hello and checks the answer. `earlier` is the link that this one renews.
-pub(super) async fn hello(
-    shared: &Shared,
-    dialled: Dialled,
-    earlier: Option<&Up>,
-) -> Result<Up, Miss> {
-    let connection = dialled.connection.clone();
-    let answered = timeout(HELLO_TIMEOUT, ask(shared, &connection)).await;
-    let judged = match answered.unwrap_or(Err(Miss::Unreachable)) {
-        Ok(HelloAnswer::Accepted(accepted)) => judge(shared, dialled, accepted, earlier).await,
-        Ok(HelloAnswer::Refused(refusal)) => Err(Miss::Refused(refusal)),
-        Err(miss) => Err(miss),
+pub(super) async fn exchange(
+    shared: &NetworkState,
+    dialed: DialedConnection,
+    previous: Option<&EstablishedLink>,
+) -> Result<EstablishedLink, DialError> {
+    let connection = dialed.connection.clone();
+    let response = timeout(HELLO_TIMEOUT, send_hello(shared, &connection)).await;
+    let result = match response.unwrap_or(Err(DialError::Unreachable)) {
+        Ok(HelloResponse::Accepted(accepted)) => {
+            validate_response(shared, dialed, accepted, previous).await
+        }
+        Ok(HelloResponse::Refused(refusal)) => Err(DialError::Refused(refusal)),
+        Err(error) => Err(error),
     };
-    judged.inspect_err(|miss| match miss {
-        Miss::Knocked(_) => connection.close(CODE_KNOCKED, b"call back"),
+    result.inspect_err(|error| match error {
+        DialError::CallbackRequested(_) => connection.close(CODE_CALL_BACK, b"call back"),
         _ => connection.close(CODE_PROTOCOL, b"no link"),
     })
 }
 
-async fn ask(shared: &Shared, connection: &Connection) -> Result<HelloAnswer, Miss> {
-    let lost = || {
+async fn send_hello(
+    shared: &NetworkState,
+    connection: &Connection,
+) -> Result<HelloResponse, DialError> {
+    let closed_error = || {
         connection
             .close_reason()
-            .map_or(Miss::Unreachable, |e| tls_or_unreachable(&e))
+            .map_or(DialError::Unreachable, |e| classify_error(&e))
     };
-    let (mut send, mut receive) = connection.open_bi().await.map_err(|_| lost())?;
-    advertise::show_to(shared, connection.remote_address(), None);
-    let hello = codec::encode(&own_hello(shared));
-    let hello = frame::encode(FrameKind::Hello, &hello).map_err(|_| Miss::Protocol("own hello"))?;
-    send.write_all(&hello).await.map_err(|_| lost())?;
+    let (mut send, mut receive) = connection.open_bi().await.map_err(|_| closed_error())?;
+    advertise::ensure_routable_from(shared, connection.remote_address(), None);
+    let hello = codec::encode(&build_hello(shared));
+    let hello =
+        frame::encode(FrameKind::Hello, &hello).map_err(|_| DialError::Protocol("own hello"))?;
+    send.write_all(&hello).await.map_err(|_| closed_error())?;
     let _ = send.finish();
-    let answer = read_frame(&mut receive, FrameKind::HelloAnswer)
+    let response = read_frame(&mut receive, FrameKind::HelloAnswer)
         .await
-        .map_err(|_| lost())?;
-    codec::decode(&answer.ok_or_else(lost)?).map_err(|_| Miss::Protocol("hello answer"))
+        .map_err(|_| closed_error())?;
+    codec::decode(&response.ok_or_else(closed_error)?)
+        .map_err(|_| DialError::Protocol("hello answer"))
 }
 
-fn own_hello(shared: &Shared) -> Hello {
+fn build_hello(shared: &NetworkState) -> Hello {
     let mut keys = shared.config.board.join_keys();
     keys.extend(shared.ring.load().iter().map(KeyEntry::id));
     Hello {
         cluster: shared.cluster_tag,
         node: shared.me.node.clone(),
         incarnation: shared.me.incarnation,
-        wire: shared.wire(),
-        keys: keys.iter().take(KEYS_MAX).map(|id| id.0).collect(),
+        wire: shared.wire_versions(),
+        keys: keys.iter().take(MAX_RING_KEYS).map(|id| id.0).collect(),
         advertise: shared.advertise().to_string(),
         phase: *shared.phase.borrow(),
     }
 }
 
-async fn judge(
-    shared: &Shared,
-    dialled: Dialled,
-    accepted: Accepted,
-    earlier: Option<&Up>,
-) -> Result<Up, Miss> {
+async fn validate_response(
+    shared: &NetworkState,
+    dialed: DialedConnection,
+    accepted: HelloAccepted,
+    previous: Option<&EstablishedLink>,
+) -> Result<EstablishedLink, DialError> {
     if !accepted.is_bounded() {
-        return Err(Miss::Protocol("hello answer beyond its limits"));
+        return Err(DialError::Protocol("hello answer beyond its limits"));
     }
     let host = node_host(&shared.cluster, &accepted.node);
-    if !dialled.certificate.names.contains(&host) {
-        return Err(Miss::Protocol(
+    if !dialed.certificate.names.contains(&host) {
+        return Err(DialError::Protocol(
             "the certificate was not issued for the name in the answer",
         ));
     }
-    if dialled.is_banned(shared, &accepted.node) {
-        return Err(Miss::Banned);
+    if dialed.is_banned(shared, &accepted.node) {
+        return Err(DialError::Banned);
     }
-    let key = dialled.certificate.ed25519;
-    let key = key.ok_or(Miss::Protocol("the certificate's key is not Ed25519"))?;
-    let ours = shared.wire();
+    let key = dialed.certificate.ed25519;
+    let key = key.ok_or(DialError::Protocol("the certificate's key is not Ed25519"))?;
+    let supported = shared.wire_versions();
     let wire = WireVersion::from_number(accepted.wire)
-        .filter(|wire| (ours.min..=ours.max).contains(&wire.number()))
-        .ok_or(Miss::Protocol("a wire version that was not offered"))?;
+        .filter(|wire| (supported.min..=supported.max).contains(&wire.number()))
+        .ok_or(DialError::Protocol("a wire version that was not offered"))?;
     let member = Member {
         node: accepted.node,
         incarnation: accepted.incarnation,
     };
-    let incumbent = shared.registry().incumbent(&member);
+    let incumbent = shared.registry().name_holder(&member);
     if let Some(incumbent) = incumbent
-        && any_answers(&incumbent.connections).await
+        && any_responds(&incumbent.connections).await
     {
-        return Err(Miss::Impostor);
+        return Err(DialError::NameConflict);
     }
-    if is_knock(wire, &shared.me.node, &member.node) {
-        return Err(Miss::Knocked(member.node));
+    if is_callback_request(wire, &shared.me.node, &member.node) {
+        return Err(DialError::CallbackRequested(member.node));
     }
-    let same = earlier.filter(|earlier| earlier.peer.member == member);
+    let same = previous.filter(|previous| previous.peer.member == member);
     let queues = same
-        .map(|earlier| earlier.queues.clone())
+        .map(|previous| previous.queues.clone())
         .unwrap_or_default();
-    Ok(Up {
-        connection: dialled.connection,
-        address: dialled.address,
-        signer: dialled.signer,
-        peer: Party {
+    Ok(EstablishedLink {
+        connection: dialed.connection,
+        address: dialed.address,
+        signer: dialed.signer,
+        peer: PeerIdentity {
             member,
             wire,
             key,
-            link: dialled.link,
-            joined_at: dialled.certificate.joined_at(&shared.cluster),
-            advertise: accepted.advertise.parse().unwrap_or(dialled.address),
+            link: dialed.link,
+            joined_at: dialed.certificate.joined_at(&shared.cluster),
+            advertise: accepted.advertise.parse().unwrap_or(dialed.address),
         },
         queues,
-        called: false,
+        is_inbound: false,
     })
 }
 
 /// Whether a call asks to be called back: of two nodes with one connection, the one with the smaller name makes
 /// it, so that they never make two at the same moment.
-pub(super) fn is_knock(wire: WireVersion, caller: &NodeName, called: &NodeName) -> bool {
-    wire.has_one_connection() && caller > called
+pub(super) fn is_callback_request(
+    wire: WireVersion,
+    dialer: &NodeName,
+    listener: &NodeName,
+) -> bool {
+    wire.has_one_connection() && dialer > listener
 }
 
 /// What the verified certificate of the other end says.
@@ -263,8 +277,8 @@ pub(super) fn peer_certificate(connection: &Connection) -> Option<CertificateDet
 }
 
 /// Whether the other ends of both connections have shown the same certificate.
-pub(super) fn has_same_certificate(one: &Connection, other: &Connection) -> bool {
-    certificate(one) == certificate(other)
+pub(super) fn has_same_certificate(a: &Connection, b: &Connection) -> bool {
+    certificate(a) == certificate(b)
 }
 
 fn certificate(connection: &Connection) -> Option<CertificateDer<'static>> {
@@ -274,10 +288,10 @@ fn certificate(connection: &Connection) -> Option<CertificateDer<'static>> {
 }
 
 /// QUIC crypto errors are TLS alerts; every other error means that no node answered.
-fn tls_or_unreachable(error: &quinn::ConnectionError) -> Miss {
+fn classify_error(error: &quinn::ConnectionError) -> DialError {
     match is_tls_failure(error) {
-        true => Miss::Tls(error.to_string()),
-        false => Miss::Unreachable,
+        true => DialError::Tls(error.to_string()),
+        false => DialError::Unreachable,
     }
 }
 

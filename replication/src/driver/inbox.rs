@@ -12,92 +12,96 @@ use arc_swap::ArcSwap;
 use castor_proto::delta::Entry;
 use castor_proto::ids::{Incarnation, Member};
 use castor_proto::message::Phase;
-use castor_proto::seal::keyring::{KeyRing, Purpose};
+use castor_proto::seal::keyring::{KeyPurpose, KeyRing};
 use tokio::sync::{Mutex, mpsc, watch};
 
-use super::clock::{Clock, entropy};
-use super::handle::{Handle, Job, Progress, Shown};
+use super::clock::{Clock, fill_random};
+use super::handle::{Job, NodeMilestones, PublishedState, ReplicationHandle};
 use super::log;
-use super::metrics::Metrics;
-use super::reach_metrics::ReachMetrics;
-use super::{Parts, StartError};
+use super::metrics::ReplicationMetrics;
+use super::reachability_metrics::ReachabilityMetrics;
+use super::{DriverStartError, EventLoopParts};
 use crate::engine::{
-    Config, Engine, NodeState, Reachability, Standing, Stats, Store, TicketKeys, Tuning,
+    AtomicServingState, Config, Engine, EngineTuning, Reachability, ServingState, Stats,
+    TicketKeys, TicketStore,
 };
 
 /// Requests that wait for the event loop; further ones are refused.
-const JOBS: usize = 8192;
+const MAX_QUEUED_JOBS: usize = 8192;
 
 /// Taken-over logouts that wait for a sender.
-const DUTIES: usize = 1024;
+const MAX_QUEUED_LOGOUTS: usize = 1024;
 
 /// Where requests reach the engine.
-pub(super) struct Inbox {
+pub(super) struct EngineInbox {
     pub(super) jobs: mpsc::Receiver<Job>,
     pub(super) keyrings: mpsc::Receiver<Arc<KeyRing>>,
-    tuned: watch::Receiver<Option<Tuning>>,
-    pub(super) shared: Arc<Shown>,
-    pub(super) metrics: Arc<Metrics>,
+    tuning_rx: watch::Receiver<Option<EngineTuning>>,
+    pub(super) shared: Arc<PublishedState>,
+    pub(super) metrics: Arc<ReplicationMetrics>,
     pub(super) clock: Clock,
-    pub(super) progress: watch::Sender<Progress>,
-    pub(super) duties: mpsc::Sender<Entry>,
+    pub(super) progress: watch::Sender<NodeMilestones>,
+    pub(super) logouts: mpsc::Sender<Entry>,
     config: Config,
-    store: Arc<Store>,
+    store: Arc<TicketStore>,
     stats: Arc<Stats>,
     silent_seeds: usize,
 }
 
-impl Inbox {
+impl EngineInbox {
     /// Opens the queues; no engine reads them yet.
-    pub(super) fn open(parts: Parts, clock: Clock) -> Result<(Handle, Self), StartError> {
+    pub(super) fn open(
+        parts: EventLoopParts,
+        clock: Clock,
+    ) -> Result<(ReplicationHandle, Self), DriverStartError> {
         let me = Member {
             node: parts.node.clone(),
             incarnation: parts.incarnation,
         };
         let mut config = Config::new(me, parts.digest_key);
         (parts.tune)(&mut config);
-        let metrics = Arc::new(Metrics::new(&parts.registry)?);
-        let reach_metrics = ReachMetrics::new(&parts.registry, parts.node.as_str())?;
-        metrics.limit_tickets(config.entries_max);
-        let store = Arc::new(Store::new(parts.digest_key));
+        let metrics = Arc::new(ReplicationMetrics::new(&parts.registry)?);
+        let reach_metrics = ReachabilityMetrics::new(&parts.registry, parts.node.as_str())?;
+        metrics.set_ticket_limit(config.max_entries);
+        let store = Arc::new(TicketStore::new(parts.digest_key));
         let stats = Arc::new(Stats::default());
-        let shared = Arc::new(Shown {
+        let shared = Arc::new(PublishedState {
             node: parts.node,
-            standing: Standing::new(clock.mono()),
+            serving_state: AtomicServingState::new(clock.mono()),
             keyring: ArcSwap::new(parts.keyring),
-            longest_life_ms: AtomicU64::new(config.longest_life_ms),
+            max_lifetime_ms: AtomicU64::new(config.max_lifetime_ms),
             board: parts.board,
             reachability: ArcSwap::default(),
-            held_back: watch::channel(false).0,
+            readiness_blocked: watch::channel(false).0,
             advice: OnceLock::new(),
             reach_metrics,
         });
-        let (jobs, job_queue) = mpsc::channel(JOBS);
+        let (jobs, job_queue) = mpsc::channel(MAX_QUEUED_JOBS);
         let (new_keys, keyrings) = mpsc::channel(4);
-        let (tuning, tuned) = watch::channel(None);
-        let (progress, watching) = watch::channel(Progress::default());
-        let (duties, duty_queue) = mpsc::channel(DUTIES);
-        let handle = Handle {
+        let (tuning, tuning_rx) = watch::channel(None);
+        let (progress, progress_rx) = watch::channel(NodeMilestones::default());
+        let (logouts, logout_queue) = mpsc::channel(MAX_QUEUED_LOGOUTS);
+        let handle = ReplicationHandle {
             jobs,
             store: Arc::clone(&store),
             stats: Arc::clone(&stats),
             shared: Arc::clone(&shared),
             clock: clock.clone(),
             metrics: Arc::clone(&metrics),
-            events: watching,
-            duties: Arc::new(Mutex::new(duty_queue)),
+            progress: progress_rx,
+            logouts: Arc::new(Mutex::new(logout_queue)),
             new_keys,
             tuning,
         };
         let inbox = Self {
             jobs: job_queue,
             keyrings,
-            tuned,
+            tuning_rx,
             shared,
             metrics,
             clock,
             progress,
-            duties,
+            logouts,
             config,
             store,
             stats,
@@ -108,47 +112,49 @@ impl Inbox {
 
     /// Prepares for the next incarnation. Until that has filled itself, this node serves no
     /// requests.
-    pub(super) fn leave_to(&mut self, next: Incarnation) {
+    pub(super) fn prepare_restart(&mut self, next: Incarnation) {
         self.config.me.incarnation = next;
         // Whatever was kept has come already, or comes to an engine that has started.
-        self.config.hold = false;
+        self.config.wait_for_restore = false;
         self.config.first_start = false;
         self.config.may_start_alone |= self.progress.borrow().bootstrapped;
-        self.shared.standing.set(NodeState {
+        self.shared.serving_state.set(ServingState {
             phase: Phase::Empty,
             serving: false,
-            at: self.clock.mono(),
+            updated_at: self.clock.mono(),
         });
         self.progress.send_modify(|_| {});
     }
 
-    pub(super) fn show_reachability(&self, now: Reachability) {
-        let now = Arc::new(now);
-        let before = self.shared.reachability.swap(Arc::clone(&now));
+    pub(super) fn publish_reachability(&self, current: Reachability) {
+        let current = Arc::new(current);
+        let before = self.shared.reachability.swap(Arc::clone(&current));
         // A node that starts reaches nobody at first, and that is no news.
         let has_started = self.progress.borrow().bootstrapped;
-        if has_started && (before.connectivity, before.primary) != (now.connectivity, now.primary) {
-            log::reachability(&now);
+        if has_started
+            && (before.connectivity, before.primary) != (current.connectivity, current.primary)
+        {
+            log::log_reachability(&current);
         }
     }
 
     /// Settings that have changed since the last call.
-    pub(super) fn tuned(&mut self) -> Option<Tuning> {
+    pub(super) fn take_tuning(&mut self) -> Option<EngineTuning> {
         // An error means that every handle is gone, and the event loop is about to end.
-        if !self.tuned.has_changed().unwrap_or(false) {
+        if !self.tuning_rx.has_changed().unwrap_or(false) {
             return None;
         }
-        let tuning = self.tuned.borrow_and_update().clone()?;
+        let tuning = self.tuning_rx.borrow_and_update().clone()?;
         // The next incarnation starts with them.
-        self.metrics.limit_tickets(tuning.entries_max);
+        self.metrics.set_ticket_limit(tuning.max_entries);
         self.config.tune(tuning.clone());
         Some(tuning)
     }
 
     /// The engine of the present incarnation.
-    pub(super) fn engine(&self) -> Result<Engine, StartError> {
+    pub(super) fn build_engine(&self) -> Result<Engine, DriverStartError> {
         let mut seed = [0; 32];
-        entropy(&mut seed)?;
+        fill_random(&mut seed)?;
         Ok(Engine::new(
             self.config.clone(),
             ticket_keys(&self.shared.keyring.load()),
@@ -166,8 +172,8 @@ pub(super) fn ticket_keys(ring: &KeyRing) -> TicketKeys {
     let current = ring.current();
     TicketKeys {
         key_id: current.id().0,
-        check: *current.subkey(Purpose::TicketCheck),
-        tag: *current.subkey(Purpose::NodeTag),
+        check: *current.subkey(KeyPurpose::TicketCheck),
+        tag: *current.subkey(KeyPurpose::NodeTag),
     }
 }
 
@@ -181,17 +187,17 @@ mod tests {
     use castor_proto::ticket::{Payload, Principal, Tgt};
 
     use super::*;
-    use crate::driver::contain::contained;
     use crate::driver::memory::MemoryNet;
+    use crate::driver::panic_guard::catch_panic;
     use crate::driver::transport::Transport;
-    use crate::driver::{Readiness, RequestError, fresh_incarnation};
-    use crate::engine::{Denied, HostClock, NewReusable, Upgrade};
+    use crate::driver::{Readiness, ReplicationError, fresh_incarnation};
+    use crate::engine::{CreateTicketError, HostClock, NewReusableTicket, UpgradeState};
 
     /// A network that does not survive a drain.
-    struct Frail;
+    struct PanickingTransport;
 
-    impl Transport for Frail {
-        fn refused(&mut self, _: &Member, _: &'static str) {}
+    impl Transport for PanickingTransport {
+        fn report_rejection(&mut self, _: &Member, _: &'static str) {}
 
         fn set_phase(&mut self, phase: Phase) {
             assert_ne!(phase, Phase::Draining, "it breaks");
@@ -199,21 +205,21 @@ mod tests {
 
         fn set_clock(&mut self, _: HostClock) {}
 
-        fn set_upgrade(&mut self, _: Upgrade) {}
+        fn set_upgrade(&mut self, _: UpgradeState) {}
 
-        fn removed(&mut self, _: &Member) {}
+        fn announce_removal(&mut self, _: &Member) {}
 
         fn send(&mut self, _: &Member, _: Vec<PeerMessage>) {}
     }
 
-    fn session() -> NewReusable {
+    fn session() -> NewReusableTicket {
         let principal = Principal {
             id: "ada".into(),
             attributes: Vec::new(),
         };
-        NewReusable {
+        NewReusableTicket {
             id: None,
-            life_ms: 28_800_000,
+            lifetime_ms: 28_800_000,
             idle_ms: 7_200_000,
             ancestors: Vec::new(),
             payload: Payload::Tgt(Tgt {
@@ -229,10 +235,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_engine_that_panics_is_followed_by_another_one_with_its_sessions_and_settings() {
+    async fn restarted_engine_keeps_sessions_and_settings() {
         let key = ClusterKey::new(KeyId(1), [1; 32].into(), 0);
         let longest_ms = 91 * 86_400_000;
-        let parts = Parts {
+        let parts = EventLoopParts {
             node: NodeName::parse("n1").unwrap(),
             incarnation: fresh_incarnation().unwrap(),
             keyring: Arc::new(KeyRing::new(None, key, None).unwrap()),
@@ -242,60 +248,60 @@ mod tests {
             digest_key: [3; 32],
             board: Arc::default(),
         };
-        let (handle, mut inbox) = Inbox::open(parts, Clock::new()).unwrap();
+        let (handle, mut inbox) = EngineInbox::open(parts, Clock::new()).unwrap();
         let (_network, events) = mpsc::channel(1);
-        let engine = inbox.engine().unwrap();
-        let begin = async {
+        let engine = inbox.build_engine().unwrap();
+        let before_panic = async {
             assert!(handle.ready_within(Duration::from_secs(10)).await);
-            let longest = handle.longest_life_ms();
-            let one = Tuning {
-                expect: 0,
+            let longest = handle.max_lifetime_ms();
+            let limit_one = EngineTuning {
+                expected_nodes: 0,
 
-                entries_max: 1,
-                tell_expired: false,
-                longest_life_ms: 1,
+                max_entries: 1,
+                logout_on_expiry: false,
+                max_lifetime_ms: 1,
             };
-            handle.tune(one);
-            assert_eq!(handle.longest_life_ms(), longest, "older sessions live on");
+            handle.tune(limit_one);
+            assert_eq!(handle.max_lifetime_ms(), longest, "older sessions live on");
             let created = handle.create(session()).await.unwrap();
             handle.drain().await.ok();
             created.body.id.clone()
         };
-        let served = contained(inbox.serve(engine, Frail, events));
-        let (served, first) = tokio::join!(served, begin);
+        let served = catch_panic(inbox.serve(engine, PanickingTransport, events));
+        let (served, first) = tokio::join!(served, before_panic);
         assert!(served.unwrap_err().contains("it breaks"));
 
         let next = fresh_incarnation().unwrap();
-        inbox.leave_to(next);
+        inbox.prepare_restart(next);
         assert_eq!(handle.readiness(), Readiness::Bootstrapping);
         let me = Member {
             node: handle.node().clone(),
             incarnation: next,
         };
         let (transport, events) = MemoryNet::default().join(&me);
-        let engine = inbox.engine().unwrap();
-        let go_on = async {
+        let engine = inbox.build_engine().unwrap();
+        let after_restart = async {
             assert!(handle.ready_within(Duration::from_secs(10)).await);
             assert!(handle.find(&first).is_some(), "the session is there");
             let status = handle.status().await.unwrap();
             assert_eq!(status.me, me, "another incarnation");
-            let full = Err(RequestError::Denied(Denied::Full));
+            let full = Err(ReplicationError::Denied(CreateTicketError::Full));
             assert_eq!(handle.create(session()).await.map(drop), full);
-            let more = Tuning {
-                expect: 0,
+            let limit_two = EngineTuning {
+                expected_nodes: 0,
 
-                entries_max: 2,
-                tell_expired: false,
-                longest_life_ms: longest_ms,
+                max_entries: 2,
+                logout_on_expiry: false,
+                max_lifetime_ms: longest_ms,
             };
-            handle.tune(more);
-            assert_eq!(handle.longest_life_ms(), longest_ms);
+            handle.tune(limit_two);
+            assert_eq!(handle.max_lifetime_ms(), longest_ms);
             assert!(handle.create(session()).await.is_ok());
             assert_eq!(handle.store().sessions_of("ada").len(), 2);
         };
         tokio::select! {
             _ = inbox.serve(engine, transport, events) => panic!("it ended"),
-            () = go_on => {}
+            () = after_restart => {}
         }
     }
 }

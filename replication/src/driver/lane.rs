@@ -16,31 +16,32 @@ use castor_proto::frame::{self, FrameKind};
 use castor_proto::ids::Member;
 use castor_proto::message::{self, Lane, PeerMessage};
 use castor_proto::seal::{
-    Expected, LinkSecret, NodeSigner, Outgoing, PublicKey, ReplayGuard, open_envelope, seal_pieces,
+    ExpectedHeader, LinkSecret, NodeSigner, OutgoingEnvelope, PublicKey, ReplayGuard,
+    open_envelope, seal_pieces,
 };
 use castor_proto::version::WireVersion;
 use quinn::{RecvStream, SendStream};
 use tokio::sync::watch;
 
 use super::clock;
-use super::frames::{ReadEnd, read_frame};
-use super::link_metrics::Carried;
+use super::frames::{FrameReadError, read_frame};
+use super::link_metrics::TrafficCounters;
 use super::queue::LaneQueue;
-use super::shared::Shared;
+use super::shared::NetworkState;
 use super::transport::NetEvent;
 
 /// Batches of this many bytes are opened on another thread.
-const LARGE: usize = 64 << 10;
+const OFFLOAD_THRESHOLD_BYTES: usize = 64 << 10;
 
 /// After this many refused envelopes on one lane of one link the peer is fenced.
-const VIOLATIONS_MAX: u32 = 8;
+const MAX_VIOLATIONS: u32 = 8;
 
 /// Reasons for which the envelopes of a correct peer are refused while key rings differ.
-const HONEST: [&str; 3] = ["unknown_key", "aead", "signature"];
+const KEY_MISMATCH_REASONS: [&str; 3] = ["unknown_key", "aead", "signature"];
 
 /// What a writer needs to know of its link.
-pub(super) struct OutLane {
-    pub(super) shared: Arc<Shared>,
+pub(super) struct LaneWriter {
+    pub(super) shared: Arc<NetworkState>,
     pub(super) lane: Lane,
     /// Which of the lane's streams this is.
     pub(super) part: usize,
@@ -50,12 +51,12 @@ pub(super) struct OutLane {
     /// The key of the certificate that the peer has verified on this link.
     pub(super) signer: Arc<NodeSigner>,
     pub(super) link: LinkSecret,
-    pub(super) sent: Carried,
+    pub(super) sent: TrafficCounters,
 }
 
 /// Why a writer could not continue; the link is then closed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum WriteEnd {
+pub(super) enum LaneWriteError {
     #[error("{0}")]
     Stream(#[from] quinn::WriteError),
     #[error("{0}")]
@@ -65,17 +66,17 @@ pub(super) enum WriteEnd {
     #[error("{0}")]
     Random(#[from] std::io::Error),
     #[error("the peer has not taken all of it")]
-    Untaken,
+    Unacknowledged,
 }
 
-impl OutLane {
+impl LaneWriter {
     /// Writes until it is told to stop; then writes what is left, ends the stream and waits until the peer has all
     /// of it.
     pub(super) async fn run(
         self,
         mut stream: SendStream,
         mut stop: watch::Receiver<bool>,
-    ) -> Result<(), WriteEnd> {
+    ) -> Result<(), LaneWriteError> {
         stream.write_all(&[self.lane as u8]).await?;
         loop {
             let batch = tokio::select! {
@@ -98,11 +99,11 @@ impl OutLane {
         let _ = stream.finish();
         match stream.stopped().await {
             Ok(None) => Ok(()),
-            Ok(Some(_)) | Err(_) => Err(WriteEnd::Untaken),
+            Ok(Some(_)) | Err(_) => Err(LaneWriteError::Unacknowledged),
         }
     }
 
-    async fn write(&self, stream: &mut SendStream, batch: &[Bytes]) -> Result<(), WriteEnd> {
+    async fn write(&self, stream: &mut SendStream, batch: &[Bytes]) -> Result<(), LaneWriteError> {
         let prefix = codec::list_prefix(batch.len());
         let messages = batch.iter().map(|message| &**message);
         let pieces: Vec<&[u8]> = iter::once(prefix.as_slice()).chain(messages).collect();
@@ -110,22 +111,22 @@ impl OutLane {
         let envelope = match self.seal(&pieces, signed) {
             Ok(envelope) => envelope,
             // Nothing of it was written, so the lane continues without it.
-            Err(WriteEnd::Seal(SealError::TooLarge { len, .. })) => {
-                self.shared.oversize(&self.peer, self.lane, len);
+            Err(LaneWriteError::Seal(SealError::TooLarge { len, .. })) => {
+                self.shared.report_oversize(&self.peer, self.lane, len);
                 return Ok(());
             }
-            Err(end) => return Err(end),
+            Err(error) => return Err(error),
         };
         let header = frame::header(FrameKind::Envelope, envelope.len())?;
-        self.sent.batch(envelope.len());
+        self.sent.record_batch(envelope.len());
         stream.write_all(&header).await?;
         stream.write_chunk(envelope.into()).await?;
         Ok(())
     }
 
-    fn seal(&self, pieces: &[&[u8]], signed: bool) -> Result<Vec<u8>, WriteEnd> {
+    fn seal(&self, pieces: &[&[u8]], signed: bool) -> Result<Vec<u8>, LaneWriteError> {
         let me = &self.shared.me;
-        let outgoing = Outgoing {
+        let outgoing = OutgoingEnvelope {
             version: self.version,
             cluster: self.shared.cluster_tag,
             sender: &me.node,
@@ -148,8 +149,8 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
 }
 
 /// What a reader needs to know of its link.
-pub(super) struct InLane {
-    pub(super) shared: Arc<Shared>,
+pub(super) struct LaneReader {
+    pub(super) shared: Arc<NetworkState>,
     pub(super) lane: Lane,
     pub(super) peer: Member,
     pub(super) version: WireVersion,
@@ -157,21 +158,21 @@ pub(super) struct InLane {
     pub(super) key: PublicKey,
     pub(super) link: LinkSecret,
     pub(super) guard: Arc<Mutex<ReplayGuard>>,
-    pub(super) received: Carried,
+    pub(super) received: TrafficCounters,
 }
 
-impl InLane {
+impl LaneReader {
     /// Reads until the stream ends.
     ///
     /// # Errors
-    /// [`ReadEnd`] when the stream is not a sequence of envelope frames; close the link then.
-    pub(super) async fn run(self, mut stream: RecvStream) -> Result<(), ReadEnd> {
+    /// [`FrameReadError`] when the stream is not a sequence of envelope frames; close the link then.
+    pub(super) async fn run(self, mut stream: RecvStream) -> Result<(), FrameReadError> {
         let lane = Arc::new(self);
         let mut violations = 0;
         while let Some(envelope) = read_frame(&mut stream, FrameKind::Envelope).await? {
-            lane.received.batch(envelope.len());
+            lane.received.record_batch(envelope.len());
             // Ends early only when the whole node stops.
-            let Some(opened) = Self::open_somewhere(&lane, envelope).await else {
+            let Some(opened) = Self::open_or_offload(&lane, envelope).await else {
                 break;
             };
             match opened {
@@ -181,13 +182,13 @@ impl InLane {
                     lane.shared.emit(NetEvent::Messages(from, messages)).await;
                 }
                 Err(reason) => {
-                    lane.shared.metrics.rejected(reason);
-                    if lane.shared.worth_logging(reason) {
+                    lane.shared.metrics.record_rejection(reason);
+                    if lane.shared.should_log(reason) {
                         // Log reference: cluster/protocol
                         tracing::warn!(peer = %lane.peer.node, reason, "batch refused");
                     }
-                    violations += u32::from(!HONEST.contains(&reason));
-                    if violations == VIOLATIONS_MAX {
+                    violations += u32::from(!KEY_MISMATCH_REASONS.contains(&reason));
+                    if violations == MAX_VIOLATIONS {
                         let violation = NetEvent::Violation(lane.peer.clone(), reason);
                         lane.shared.emit(violation).await;
                     }
@@ -199,21 +200,21 @@ impl InLane {
 
     /// Opens a large batch on another thread, so that the event loop can take in the previous one
     /// meanwhile. For a small one, changing threads would take longer.
-    async fn open_somewhere(
+    async fn open_or_offload(
         lane: &Arc<Self>,
         envelope: Vec<u8>,
     ) -> Option<Result<Vec<PeerMessage>, &'static str>> {
-        let threads = lane.shared.config.surroundings.threads;
-        if envelope.len() < LARGE || !threads {
+        let threads = lane.shared.config.environment.threads;
+        if envelope.len() < OFFLOAD_THRESHOLD_BYTES || !threads {
             return Some(lane.open(envelope));
         }
-        let aside = Arc::clone(lane);
-        let opened = tokio::task::spawn_blocking(move || aside.open(envelope));
+        let reader = Arc::clone(lane);
+        let opened = tokio::task::spawn_blocking(move || reader.open(envelope));
         opened.await.ok()
     }
 
     fn open(&self, envelope: Vec<u8>) -> Result<Vec<PeerMessage>, &'static str> {
-        let expected = Expected {
+        let expected = ExpectedHeader {
             cluster: self.shared.cluster_tag,
             sender: &self.peer.node,
             incarnation: self.peer.incarnation,
@@ -236,7 +237,7 @@ impl InLane {
         if !opened.signed && messages.iter().any(PeerMessage::is_signed) {
             return Err("signature");
         }
-        if !messages.iter().all(PeerMessage::check) {
+        if !messages.iter().all(PeerMessage::is_valid) {
             return Err("limit");
         }
         if messages.iter().all(|message| message.lane() == self.lane) {
@@ -252,27 +253,27 @@ mod tests {
     use std::time::Duration;
 
     use castor_proto::ids::NodeName;
-    use castor_proto::limits::DECODE_MAX;
+    use castor_proto::limits::MAX_DECODE_BYTES;
     use castor_proto::seal::{ClusterKey, KeyId, KeyRing};
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::driver::pki::Authority;
+    use crate::driver::pki::CertificateAuthority;
     use crate::driver::tls::{IdentityPem, NodeIdentity};
     use crate::driver::{LinkMetrics, fresh_incarnation, wall_ms};
     use crate::driver::{Network, NetworkConfig};
 
-    async fn node(
-        authority: &Authority,
+    async fn start_node(
+        ca: &CertificateAuthority,
         node: &str,
         seeds: Vec<String>,
     ) -> (Network, Member, mpsc::Receiver<NetEvent>) {
         let name = NodeName::parse(node).unwrap();
-        let pem = authority.issue_node(&name, wall_ms(), 30).unwrap();
+        let pem = ca.issue_node(&name, wall_ms(), 30).unwrap();
         let files = IdentityPem {
             certificate: pem.certificate.as_bytes(),
             key: pem.key.as_bytes(),
-            authority: authority.certificate_pem().as_bytes(),
+            ca: ca.certificate_pem().as_bytes(),
         };
         let identity = NodeIdentity::from_pem(&files, "blue", &name, wall_ms()).unwrap();
         let key = ClusterKey::new(KeyId(1), [1; 32].into(), 0);
@@ -281,21 +282,21 @@ mod tests {
             node: name,
             incarnation: fresh_incarnation().unwrap(),
         };
-        let at = ([127, 0, 0, 1], 0).into();
-        let config = NetworkConfig::new(me.clone(), at, at, seeds);
+        let address = ([127, 0, 0, 1], 0).into();
+        let config = NetworkConfig::new(me.clone(), address, address, seeds);
         let metrics = LinkMetrics::register(&prometheus::Registry::new()).unwrap();
         let started = Network::start(config, &identity, ring, metrics).await;
         let (network, events) = started.unwrap();
         (network, me, events)
     }
 
-    async fn until<T>(
+    async fn wait_for_event<T>(
         events: &mut mpsc::Receiver<NetEvent>,
-        mut wanted: impl FnMut(NetEvent) -> Option<T>,
+        mut matcher: impl FnMut(NetEvent) -> Option<T>,
     ) -> T {
         let search = async {
             loop {
-                if let Some(found) = wanted(events.recv().await.unwrap()) {
+                if let Some(found) = matcher(events.recv().await.unwrap()) {
                     return found;
                 }
             }
@@ -305,21 +306,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_batch_too_large_to_seal_is_dropped_and_the_lane_goes_on() {
-        let authority = Authority::create("blue", wall_ms(), 30).unwrap();
-        let (first, sender, mut events) = node(&authority, "n1", vec![]).await;
+    async fn oversized_batch_is_dropped_and_lane_continues() {
+        let ca = CertificateAuthority::create("blue", wall_ms(), 30).unwrap();
+        let (first, sender, mut events) = start_node(&ca, "n1", vec![]).await;
         let seeds = vec![first.advertise().to_string()];
-        let (_second, to, mut inbox) = node(&authority, "n2", seeds).await;
-        until(&mut events, |event| match event {
+        let (_second, to, mut inbox) = start_node(&ca, "n2", seeds).await;
+        wait_for_event(&mut events, |event| match event {
             NetEvent::LinkUp(member) => (member == to).then_some(()),
             _ => None,
         })
         .await;
         let queue = first.shared.registry().queue(&to, Lane::Stream).unwrap().0;
-        queue.push(vec![0; DECODE_MAX].into()).unwrap();
+        queue.push(vec![0; MAX_DECODE_BYTES].into()).unwrap();
         let message = PeerMessage::Subscribe { nonce: 1, have: 1 };
         first.post(&to, &message).unwrap();
-        let messages = until(&mut inbox, |event| match event {
+        let messages = wait_for_event(&mut inbox, |event| match event {
             NetEvent::Messages(from, messages) if from == sender => Some(messages),
             NetEvent::LinkDown(member) => panic!("{member:?} is down"),
             _ => None,

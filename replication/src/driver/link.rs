@@ -17,118 +17,129 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::carrier;
 use super::clock;
-use super::hello::{self, Miss};
-use super::intake::Intake;
-use super::lane::OutLane;
-use super::peers::{Incoming, Outgoing, Turn, Up};
-use super::questions::Ends;
+use super::gossip_transport;
+use super::hello::{self, DialError};
+use super::lane::LaneWriter;
+use super::peers::{EstablishedLink, InboundLink, LinkCommand, OutboundLink};
+use super::queries::QueryEndpoint;
 use super::quic::{CODE_LEAVING, CODE_PROTOCOL, CODE_REPLACED};
-use super::shared::Shared;
+use super::reader::ConnectionReader;
+use super::shared::NetworkState;
 use super::transport::NetEvent;
 
 /// Gossip messages waiting for one peer.
-const GOSSIP_QUEUE_MAX: usize = 16;
+const MAX_QUEUED_GOSSIP: usize = 16;
 /// How long the lanes may take to send what is left.
-const FAREWELL: Duration = Duration::from_millis(500);
+const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// The same when another connection takes over; shorter than the peer waits for it.
-const RENEWAL: Duration = Duration::from_secs(2);
+const RENEWAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How a connection ended.
-enum Ended {
+enum ConnectionEnd {
     Broken,
     /// Another connection takes its place; and whether the peer has everything that was sent on
     /// this one.
-    Renewed(Box<Up>, bool),
+    Renewed(Box<EstablishedLink>, bool),
     Stopping,
 }
 
 /// Sends on a connection that a peer has made, once the peer has accepted this node.
-pub(super) async fn answer(shared: Arc<Shared>, up: Up, mut heard: Incoming) {
-    if !heard.is_spoken_on().await {
+pub(super) async fn run_inbound(
+    shared: Arc<NetworkState>,
+    link: EstablishedLink,
+    mut incoming: InboundLink,
+) {
+    if !incoming.wait_for_first_lane().await {
         // The peer has changed its mind; it says why when it is called.
-        shared.call_now(up.address);
+        shared.dial_now(link.address);
         return;
     }
-    let standing = shared.registry().outgoing(&up.peer.member);
-    let up = match standing {
-        None => up,
-        Some(link) => match link.turn.send(Turn::Moved(Box::new(up))).await {
-            Err(SendError(Turn::Moved(up))) => *up,
+    let existing = shared.registry().outgoing(&link.peer.member);
+    let link = match existing {
+        None => link,
+        Some(current) => match current
+            .commands
+            .send(LinkCommand::Replace(Box::new(link)))
+            .await
+        {
+            Err(SendError(LinkCommand::Replace(link))) => *link,
             Ok(()) | Err(_) => return,
         },
     };
-    run(&shared, up).await;
+    run(&shared, link).await;
 }
 
 /// Runs a link, and the connections that renew it, until it breaks.
-pub(super) async fn run(shared: &Arc<Shared>, up: Up) {
-    let mut next = Some(up);
-    while let Some(up) = next {
-        let (turn, mut turns) = mpsc::channel(1);
-        follow(shared, up, &turn, &mut turns).await;
-        turns.close();
+pub(super) async fn run(shared: &Arc<NetworkState>, link: EstablishedLink) {
+    let mut next = Some(link);
+    while let Some(link) = next {
+        let (command_tx, mut commands) = mpsc::channel(1);
+        run_connections(shared, link, &command_tx, &mut commands).await;
+        commands.close();
         // The peer had called again before this end noticed the break.
-        next = match turns.recv().await {
-            Some(Turn::Moved(up)) => Some(*up),
-            Some(Turn::Renew(_)) | None => None,
+        next = match commands.recv().await {
+            Some(LinkCommand::Replace(link)) => Some(*link),
+            Some(LinkCommand::Renew(_)) | None => None,
         };
     }
 }
 
-async fn follow(
-    shared: &Arc<Shared>,
-    mut up: Up,
-    turn: &mpsc::Sender<Turn>,
-    turns: &mut mpsc::Receiver<Turn>,
+async fn run_connections(
+    shared: &Arc<NetworkState>,
+    mut link: EstablishedLink,
+    command_tx: &mpsc::Sender<LinkCommand>,
+    commands: &mut mpsc::Receiver<LinkCommand>,
 ) {
-    shared.metrics.link("out", 1);
+    shared.metrics.adjust_links("out", 1);
     let mut reported: Option<Member> = None;
     loop {
-        let member = up.peer.member.clone();
-        let (gossip, gossip_queue) = mpsc::channel(GOSSIP_QUEUE_MAX);
-        let outgoing = Outgoing {
-            connection: up.connection.clone(),
-            address: up.address,
-            peer: up.peer.clone(),
-            signer: Arc::clone(&up.signer),
-            queues: up.queues.clone(),
+        let member = link.peer.member.clone();
+        let (gossip, gossip_queue) = mpsc::channel(MAX_QUEUED_GOSSIP);
+        let outgoing = OutboundLink {
+            connection: link.connection.clone(),
+            address: link.address,
+            peer: link.peer.clone(),
+            signer: Arc::clone(&link.signer),
+            queues: link.queues.clone(),
             gossip,
-            turn: turn.clone(),
+            commands: command_tx.clone(),
         };
-        let known = shared
+        let registered = shared
             .registry()
-            .link_up(&member, up.peer.advertise, outgoing);
-        shared.config.board.set_joined(shared.registry().joined());
-        if !known || !listen(shared, &up) {
+            .link_up(&member, link.peer.advertise, outgoing);
+        shared
+            .config
+            .board
+            .set_joined(shared.registry().join_times());
+        if !registered || !spawn_reader(shared, &link) {
             // Log reference: cluster/too-many-nodes | The cluster has seen too many node names | Remove retired nodes with
             // `castor members remove`
             tracing::error!(node = %member.node, "more nodes than a cluster may have");
-            up.connection.close(CODE_PROTOCOL, b"too many nodes");
+            link.connection.close(CODE_PROTOCOL, b"too many nodes");
             break;
         }
-        let earlier = reported.replace(member.clone());
-        if earlier.as_ref() != Some(&member) {
+        let previous = reported.replace(member.clone());
+        if previous.as_ref() != Some(&member) {
             // The peer was restarted while its link was being renewed.
-            if let Some(earlier) = earlier {
-                report_down(shared, earlier).await;
+            if let Some(previous) = previous {
+                report_down(shared, previous).await;
             }
-            announce(shared, &up).await;
+            report_up(shared, &link).await;
         }
-        match serve(shared, &up, gossip_queue, turns).await {
-            Ended::Renewed(next, whole) => {
-                if let Some(member) = reported.take_if(|_| !whole) {
+        match serve(shared, &link, gossip_queue, commands).await {
+            ConnectionEnd::Renewed(next, flushed) => {
+                if let Some(member) = reported.take_if(|_| !flushed) {
                     report_down(shared, member).await;
                 }
-                up = *next;
+                link = *next;
             }
-            Ended::Broken | Ended::Stopping => break,
+            ConnectionEnd::Broken | ConnectionEnd::Stopping => break,
         }
     }
-    shared.metrics.link("out", -1);
-    let member = &up.peer.member;
-    let gone = shared.registry().link_down(member, &up.connection);
+    shared.metrics.adjust_links("out", -1);
+    let member = &link.peer.member;
+    let gone = shared.registry().link_down(member, &link.connection);
     if let Some(reported) = reported.filter(|reported| gone || reported != member) {
         report_down(shared, reported).await;
     }
@@ -136,96 +147,96 @@ async fn follow(
 
 /// Reads what the peer sends on a connection that this node has made, if it is used in both
 /// directions.
-fn listen(shared: &Arc<Shared>, up: &Up) -> bool {
-    if up.called || !up.peer.wire.has_one_connection() {
+fn spawn_reader(shared: &Arc<NetworkState>, link: &EstablishedLink) -> bool {
+    if link.is_inbound || !link.peer.wire.has_one_connection() {
         return true;
     }
-    let intake = Intake::open(shared, &up.connection, &up.peer, false);
-    intake.is_some_and(|intake| {
-        shared.fuse.spawn(intake.run());
+    let reader = ConnectionReader::open(shared, &link.connection, &link.peer, false);
+    reader.is_some_and(|reader| {
+        shared.fuse.spawn(reader.run());
         true
     })
 }
 
-async fn report_down(shared: &Shared, member: Member) {
+async fn report_down(shared: &NetworkState, member: Member) {
     tracing::info!(node = %member.node, "link down");
     shared.emit(NetEvent::LinkDown(member)).await;
 }
 
-async fn announce(shared: &Arc<Shared>, up: &Up) {
-    let (member, wire, address) = (&up.peer.member, up.peer.wire, up.address);
+async fn report_up(shared: &Arc<NetworkState>, link: &EstablishedLink) {
+    let (member, wire, address) = (&link.peer.member, link.peer.wire, link.address);
     tracing::info!(node = %member.node, %address, %wire, "link up");
     shared.emit(NetEvent::LinkUp(member.clone())).await;
-    let speaks = NetEvent::Speaks(member.clone(), wire);
-    shared.emit(speaks).await;
+    let negotiated = NetEvent::WireNegotiated(member.clone(), wire);
+    shared.emit(negotiated).await;
     // Only now: the event loop must learn of the links before it learns that every seed has
     // answered.
-    shared.registry().reported(member);
-    if up.called {
+    shared.registry().mark_reported(member);
+    if link.is_inbound {
         // Only a call from this node shows whether the peer is at the address that it advertises.
-        shared.call_now(up.peer.advertise);
+        shared.dial_now(link.peer.advertise);
     } else {
-        shared.registry().answered(address);
-        shared.call(up.peer.advertise);
+        shared.registry().mark_responded(address);
+        shared.dial(link.peer.advertise);
     }
     // A full queue means that other addresses are waiting already.
-    let _ = shared.greet.try_send(up.peer.advertise);
+    let _ = shared.gossip_now.try_send(link.peer.advertise);
 }
 
 /// Writes lanes and gossip until the connection breaks, is replaced, or the network stops.
 async fn serve(
-    shared: &Arc<Shared>,
-    up: &Up,
+    shared: &Arc<NetworkState>,
+    link: &EstablishedLink,
     gossip_queue: mpsc::Receiver<Vec<u8>>,
-    turns: &mut mpsc::Receiver<Turn>,
-) -> Ended {
-    let node = &up.peer.member.node;
+    commands: &mut mpsc::Receiver<LinkCommand>,
+) -> ConnectionEnd {
+    let node = &link.peer.member.node;
     let mut credentials = shared.credentials.subscribe();
-    if !Arc::ptr_eq(&credentials.borrow().signer, &up.signer) {
+    if !Arc::ptr_eq(&credentials.borrow().signer, &link.signer) {
         credentials.mark_changed();
     }
-    let mut lanes = Lanes::open(shared, up);
-    let mut aside = JoinSet::new();
-    if !up.called {
-        let ends = Ends {
+    let mut lanes = LaneWriters::open(shared, link);
+    let mut tasks = JoinSet::new();
+    if !link.is_inbound {
+        let endpoint = QueryEndpoint {
             shared: Arc::clone(shared),
-            peer: up.peer.clone(),
-            signer: Arc::clone(&up.signer),
+            peer: link.peer.clone(),
+            signer: Arc::clone(&link.signer),
         };
-        aside.spawn(shared.fuse.guard(ends.answer_all(up.connection.clone())));
+        tasks.spawn(shared.fuse.guard(endpoint.serve(link.connection.clone())));
     }
-    let gossip = carrier::send_loop(up.connection.clone(), gossip_queue);
-    aside.spawn(shared.fuse.guard(gossip));
+    let gossip = gossip_transport::send_loop(link.connection.clone(), gossip_queue);
+    tasks.spawn(shared.fuse.guard(gossip));
     loop {
         let renewed = tokio::select! {
-            _ = up.connection.closed() => return Ended::Broken,
+            _ = link.connection.closed() => return ConnectionEnd::Broken,
             Some(ended) = lanes.writers.join_next() => {
                 tracing::debug!(%node, ?ended, "a lane ended");
-                up.connection.close(CODE_PROTOCOL, b"a lane ended");
-                return Ended::Broken;
+                link.connection.close(CODE_PROTOCOL, b"a lane ended");
+                return ConnectionEnd::Broken;
             }
-            () = shared.outgrown(up.peer.wire) => {
-                up.connection.close(CODE_PROTOCOL, b"the upgrade is finished");
-                return Ended::Broken;
+            () = shared.wait_until_obsolete(link.peer.wire) => {
+                link.connection.close(CODE_PROTOCOL, b"the upgrade is finished");
+                return ConnectionEnd::Broken;
             }
             () = shared.stopping() => {
-                lanes.finish(FAREWELL).await;
-                up.connection.close(CODE_LEAVING, b"leaving");
-                return Ended::Stopping;
+                lanes.finish(SHUTDOWN_FLUSH_TIMEOUT).await;
+                link.connection.close(CODE_LEAVING, b"leaving");
+                return ConnectionEnd::Stopping;
             }
-            Ok(()) = credentials.changed() => match up.called {
+            Ok(()) = credentials.changed() => match link.is_inbound {
                 true => {
-                    aside.spawn(shared.fuse.guard(knock(Arc::clone(shared), up.address)));
+                    tasks.spawn(shared.fuse.guard(request_renewal(Arc::clone(shared), link.address)));
                     continue;
                 }
-                false => renew(shared, up, up.address, &mut lanes).await,
+                false => renew(shared, link, link.address, &mut lanes).await,
             },
-            Some(turn) = turns.recv() => match turn {
-                Turn::Renew(address) => renew(shared, up, address, &mut lanes).await,
-                Turn::Moved(mut next) => {
-                    next.queues.clone_from(&up.queues);
-                    let whole = lanes.finish(RENEWAL).await;
-                    return Ended::Renewed(next, whole);
+            Some(command) = commands.recv() => match command {
+                LinkCommand::Renew(address) => renew(shared, link, address, &mut lanes).await,
+                LinkCommand::Replace(mut next) => {
+                    next.queues.clone_from(&link.queues);
+                    let flushed = lanes.finish(RENEWAL_FLUSH_TIMEOUT).await;
+                    return ConnectionEnd::Renewed(next, flushed);
                 }
             },
         };
@@ -241,61 +252,68 @@ async fn serve(
 
 /// Calls the peer again and continues on the new connection. `None` when the peer cannot be
 /// reached.
-async fn renew(shared: &Shared, up: &Up, address: SocketAddr, lanes: &mut Lanes) -> Option<Ended> {
-    let mut dialled = hello::connect(shared, address).await;
-    if dialled.is_err() {
+async fn renew(
+    shared: &NetworkState,
+    link: &EstablishedLink,
+    address: SocketAddr,
+    lanes: &mut LaneWriters,
+) -> Option<ConnectionEnd> {
+    let mut dialed = hello::connect(shared, address).await;
+    if dialed.is_err() {
         return None;
     }
-    let began = clock::instant();
-    let whole = lanes.finish(RENEWAL).await;
-    if began.elapsed() > FAREWELL {
+    let started_at = clock::instant();
+    let flushed = lanes.finish(RENEWAL_FLUSH_TIMEOUT).await;
+    if started_at.elapsed() > SHUTDOWN_FLUSH_TIMEOUT {
         // The peer waits less than this for a hello.
-        dialled = hello::connect(shared, address).await;
+        dialed = hello::connect(shared, address).await;
     }
-    let next = match dialled {
-        Ok(dialled) => hello::hello(shared, dialled, Some(up)).await,
-        Err(miss) => Err(miss),
+    let next = match dialed {
+        Ok(dialed) => hello::exchange(shared, dialed, Some(link)).await,
+        Err(error) => Err(error),
     };
     match next {
         // What the peer still sends on the old connection is read first; then the new connection's intake
         // closes it.
         Ok(next) if next.peer.wire.has_one_connection() => {
-            Some(Ended::Renewed(Box::new(next), whole))
+            Some(ConnectionEnd::Renewed(Box::new(next), flushed))
         }
         next => {
-            up.connection.close(CODE_REPLACED, b"renewed");
+            link.connection.close(CODE_REPLACED, b"renewed");
             let next = next.ok().map(Box::new);
-            Some(next.map_or(Ended::Broken, |next| Ended::Renewed(next, whole)))
+            Some(next.map_or(ConnectionEnd::Broken, |next| {
+                ConnectionEnd::Renewed(next, flushed)
+            }))
         }
     }
 }
 
 /// Asks the node that has made the connection to make another one.
-async fn knock(shared: Arc<Shared>, address: SocketAddr) {
-    let knocked = async {
-        let dialled = hello::connect(&shared, address).await?;
-        hello::hello(&shared, dialled, None).await
+async fn request_renewal(shared: Arc<NetworkState>, address: SocketAddr) {
+    let request = async {
+        let dialed = hello::connect(&shared, address).await?;
+        hello::exchange(&shared, dialed, None).await
     };
-    if !matches!(knocked.await, Err(Miss::Knocked(_))) {
+    if !matches!(request.await, Err(DialError::CallbackRequested(_))) {
         tracing::warn!(%address, "the link could not be renewed");
     }
 }
 
 /// The tasks that write on one connection.
-struct Lanes {
+struct LaneWriters {
     /// Each returns whether the peer has all that it wrote.
     writers: JoinSet<bool>,
     stop: watch::Sender<bool>,
 }
 
-impl Lanes {
-    fn open(shared: &Arc<Shared>, up: &Up) -> Self {
+impl LaneWriters {
+    fn open(shared: &Arc<NetworkState>, link: &EstablishedLink) -> Self {
         let (stop, stopped) = watch::channel(false);
         let mut writers = JoinSet::new();
         for lane in Lane::ALL {
-            for part in 0..lane.parts() {
-                let lane = out_lane(shared, up, lane, part);
-                let writer = write_lane(lane, up.connection.clone(), stopped.clone());
+            for part in 0..lane.stream_count() {
+                let lane = lane_writer(shared, link, lane, part);
+                let writer = write_lane(lane, link.connection.clone(), stopped.clone());
                 writers.spawn(shared.fuse.guard(writer));
             }
         }
@@ -306,32 +324,37 @@ impl Lanes {
     async fn finish(&mut self, limit: Duration) -> bool {
         self.stop.send_replace(true);
         let finished = async {
-            let mut whole = true;
+            let mut flushed = true;
             while let Some(ended) = self.writers.join_next().await {
-                whole &= ended.unwrap_or(false);
+                flushed &= ended.unwrap_or(false);
             }
-            whole
+            flushed
         };
         timeout(limit, finished).await.unwrap_or(false)
     }
 }
 
-fn out_lane(shared: &Arc<Shared>, up: &Up, lane: Lane, part: usize) -> OutLane {
-    let peer = &up.peer;
-    OutLane {
+fn lane_writer(
+    shared: &Arc<NetworkState>,
+    link: &EstablishedLink,
+    lane: Lane,
+    part: usize,
+) -> LaneWriter {
+    let peer = &link.peer;
+    LaneWriter {
         shared: Arc::clone(shared),
         lane,
         part,
-        queue: Arc::clone(&up.queues[lane as usize]),
+        queue: Arc::clone(&link.queues[lane as usize]),
         peer: peer.member.clone(),
         version: peer.wire,
-        signer: Arc::clone(&up.signer),
+        signer: Arc::clone(&link.signer),
         link: peer.link,
-        sent: shared.metrics.carried(peer.member.node.as_str(), "sent"),
+        sent: shared.metrics.traffic(peer.member.node.as_str(), "sent"),
     }
 }
 
-async fn write_lane(lane: OutLane, connection: Connection, stop: watch::Receiver<bool>) -> bool {
+async fn write_lane(lane: LaneWriter, connection: Connection, stop: watch::Receiver<bool>) -> bool {
     let Ok(stream) = connection.open_uni().await else {
         return false;
     };

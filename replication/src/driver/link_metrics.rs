@@ -87,35 +87,35 @@ impl LinkMetrics {
             links,
             receive_buffer,
         };
-        metrics.begin();
+        metrics.init_series();
         Ok(metrics)
     }
 
     /// Creates every series at the start.
-    fn begin(&self) {
+    fn init_series(&self) {
         for reason in REASONS {
             self.rejected.with_label_values(&[reason]).inc_by(0);
         }
         for part in ["gossip", "engine"] {
             self.restarts.with_label_values(&[part]).inc_by(0);
         }
-        self.no_links();
+        self.reset_links();
     }
 
     /// All links are gone at once, as at the start of the network.
-    pub fn no_links(&self) {
+    pub fn reset_links(&self) {
         for direction in ["in", "out"] {
             self.links.with_label_values(&[direction]).set(0);
         }
     }
 
     /// Sets the size of the receive buffer of the peer port.
-    pub(super) fn receive_buffer(&self, bytes: usize) {
+    pub(super) fn set_receive_buffer(&self, bytes: usize) {
         self.receive_buffer.set(bytes as i64);
     }
 
     /// A part of replication had to start again.
-    pub fn restarted(&self, part: &str) {
+    pub fn record_restart(&self, part: &str) {
         self.restarts.with_label_values(&[part]).inc();
     }
 
@@ -126,7 +126,7 @@ impl LinkMetrics {
     }
 
     /// Something was refused.
-    pub fn rejected(&self, reason: &str) {
+    pub fn record_rejection(&self, reason: &str) {
         self.rejected.with_label_values(&[reason]).inc();
     }
 
@@ -138,8 +138,8 @@ impl LinkMetrics {
 
     /// The counters of batches exchanged with a peer; `direction` is `sent` or `received`.
     #[must_use]
-    pub fn carried(&self, peer: &str, direction: &str) -> Carried {
-        Carried {
+    pub fn traffic(&self, peer: &str, direction: &str) -> TrafficCounters {
+        TrafficCounters {
             bytes: self.bytes.with_label_values(&[peer, direction]),
             batches: self.batches.with_label_values(&[peer, direction]),
         }
@@ -158,26 +158,26 @@ impl LinkMetrics {
     }
 
     /// A gossip message was dropped.
-    pub fn gossip_dropped(&self) {
+    pub fn record_gossip_drop(&self) {
         self.gossip_dropped.inc();
     }
 
     /// A link came up (+1) or went down (-1).
-    pub fn link(&self, direction: &str, change: i64) {
+    pub fn adjust_links(&self, direction: &str, change: i64) {
         self.links.with_label_values(&[direction]).add(change);
     }
 }
 
 /// Counters of batches in one direction of one link.
 #[derive(Clone, Debug)]
-pub struct Carried {
+pub struct TrafficCounters {
     bytes: IntCounter,
     batches: IntCounter,
 }
 
-impl Carried {
+impl TrafficCounters {
     /// A batch of this many bytes, sealed.
-    pub fn batch(&self, bytes: usize) {
+    pub fn record_batch(&self, bytes: usize) {
         self.bytes.inc_by(bytes as u64);
         self.batches.inc();
     }

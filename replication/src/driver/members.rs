@@ -10,58 +10,61 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use castor_proto::ids::{Incarnation, Member, NodeName, ZoneName};
-use castor_proto::limits::MEMBERS_MAX;
+use castor_proto::limits::MAX_MEMBERS;
 use chitchat::{ChitchatHandle, ChitchatId, NodeState};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::gossip_keys::{
-    KEY_CLOCK, KEY_INCARNATION, KEY_PHASE, KEY_UPGRADE, KEY_WIRE, KEY_ZONE, clock_of, phase_of,
-    upgrade_of,
+    KEY_CLOCK, KEY_INCARNATION, KEY_PHASE, KEY_UPGRADE, KEY_WIRE, KEY_ZONE, parse_clock,
+    parse_phase, parse_upgrade,
 };
-use super::shared::{MemberInfo, Shared};
+use super::shared::{MemberInfo, NetworkState};
 use super::transport::NetEvent;
 use super::{clock, removals};
-use crate::engine::{GossipMember, Upgrade};
+use crate::engine::{GossipMember, UpgradeState};
 
 /// How often the addresses of known members are marked as in use, and split clusters are looked
 /// for.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 
 /// All nodes that are there, or were.
-pub(super) struct Members {
-    shared: Arc<Shared>,
+pub(super) struct MemberTracker {
+    shared: Arc<NetworkState>,
     /// Addresses to gossip with at once.
-    greetings: mpsc::Receiver<SocketAddr>,
-    seen: BTreeMap<NodeName, MemberInfo>,
+    gossip_targets: mpsc::Receiver<SocketAddr>,
+    members: BTreeMap<NodeName, MemberInfo>,
     /// When each node was last found alive, accurate to [`REVIEW_INTERVAL`].
     alive_at: BTreeMap<NodeName, Instant>,
     /// When to check again a member that the library has given up after too short a silence.
-    doubtful_until: Option<Instant>,
+    recheck_at: Option<Instant>,
     /// Members that operators have removed on other nodes.
     removed: BTreeSet<Member>,
     /// Members that were banned.
     banned: BTreeSet<Member>,
 }
 
-type Live = BTreeMap<ChitchatId, NodeState>;
+type LiveNodes = BTreeMap<ChitchatId, NodeState>;
 
-impl Members {
-    pub(super) fn new(shared: Arc<Shared>, greetings: mpsc::Receiver<SocketAddr>) -> Self {
+impl MemberTracker {
+    pub(super) fn new(
+        shared: Arc<NetworkState>,
+        gossip_targets: mpsc::Receiver<SocketAddr>,
+    ) -> Self {
         Self {
             shared,
-            greetings,
-            seen: BTreeMap::new(),
+            gossip_targets,
+            members: BTreeMap::new(),
             alive_at: BTreeMap::new(),
-            doubtful_until: None,
+            recheck_at: None,
             removed: BTreeSet::new(),
             banned: BTreeSet::new(),
         }
     }
 
     /// Follows one run of the library.
-    pub(super) async fn run(&mut self, library: &ChitchatHandle) {
-        let mut live = library
+    pub(super) async fn run(&mut self, handle: &ChitchatHandle) {
+        let mut live = handle
             .with_chitchat(|gossip| gossip.live_nodes_watcher())
             .await;
         let mut review = tokio::time::interval(REVIEW_INTERVAL);
@@ -70,143 +73,149 @@ impl Members {
         // It may have changed since the network started.
         banned.mark_changed();
         loop {
-            let doubtful = self.doubtful_until;
+            let recheck_at = self.recheck_at;
             tokio::select! {
                 changed = live.changed() => {
                     if changed.is_err() {
                         return;
                     }
-                    self.look(&mut live).await;
+                    self.refresh(&mut live).await;
                 }
-                () = wait_until(doubtful) => self.look(&mut live).await,
+                () = wait_until(recheck_at) => self.refresh(&mut live).await,
                 Ok(()) = removals.changed() => {
-                    let wanted = removals.borrow_and_update().clone();
-                    say(&self.shared, library, |own| wanted.publish(own)).await;
+                    let current = removals.borrow_and_update().clone();
+                    update_own_state(&self.shared, handle, |own| current.publish(own)).await;
                     if self.forget_removed().await {
-                        self.tell().await;
+                        self.publish_members().await;
                     }
                 }
                 Ok(()) = banned.changed() => {
                     let banned = banned.borrow_and_update().clone();
                     self.shared.registry().set_banned(&banned);
-                    self.look(&mut live).await;
+                    self.refresh(&mut live).await;
                 }
-                Some(address) = self.greetings.recv() => {
-                    greet(library, address);
+                Some(address) = self.gossip_targets.recv() => {
+                    gossip_with(handle, address);
                     // The new link may be that of the successor of a banned node.
                     if !self.shared.registry().bans().is_empty() {
-                        self.look(&mut live).await;
+                        self.refresh(&mut live).await;
                     }
                 }
                 _ = review.tick() => {
-                    let forgotten = self.forget_gone();
+                    let forgotten = self.forget_expired();
                     if self.forget_removed().await || forgotten {
-                        self.tell().await;
+                        self.publish_members().await;
                     }
-                    self.call_all();
-                    self.greet_strangers(library);
+                    self.dial_all();
+                    self.gossip_with_unknown_links(handle);
                 }
             }
         }
     }
 
-    async fn look(&mut self, live: &mut watch::Receiver<Live>) {
-        let picture = live.borrow_and_update().clone();
-        self.removed = removals::published(picture.values());
-        let others = picture.iter().filter_map(|(id, state)| {
-            let member = member_of(id, state)?.member;
-            self.is_other(&member).then_some((member.node, state))
+    async fn refresh(&mut self, live: &mut watch::Receiver<LiveNodes>) {
+        let snapshot = live.borrow_and_update().clone();
+        self.removed = removals::read_all(snapshot.values());
+        let others = snapshot.iter().filter_map(|(id, state)| {
+            let member = parse_member(id, state)?.member;
+            self.is_valid_peer(&member).then_some((member.node, state))
         });
-        self.shared.config.board.hear(others);
-        let different = self.update(&picture);
-        if self.forget_removed().await || different {
-            self.tell().await;
+        self.shared.config.board.update_peer_notes(others);
+        let changed = self.update(&snapshot);
+        if self.forget_removed().await || changed {
+            self.publish_members().await;
         }
-        self.call_all();
+        self.dial_all();
     }
 
     /// Whether this is the process of another node that may be a member.
-    fn is_other(&self, member: &Member) -> bool {
+    fn is_valid_peer(&self, member: &Member) -> bool {
         member.node != self.shared.me.node && !self.shared.registry().is_banned(member)
     }
 
-    async fn tell(&self) {
-        let members: Vec<MemberInfo> = self.seen.values().cloned().collect();
-        let brief = |info: &MemberInfo| GossipMember {
+    async fn publish_members(&self) {
+        let members: Vec<MemberInfo> = self.members.values().cloned().collect();
+        let summarize = |info: &MemberInfo| GossipMember {
             member: info.member.clone(),
             alive: info.alive,
             clock: info.clock,
             zone: info.zone.clone(),
-            wire: info.wire.as_deref().and_then(newest),
+            wire: info.wire.as_deref().and_then(parse_max_version),
             upgrade: info.upgrade,
         };
-        let gossip = members.iter().map(brief).collect();
+        let gossip = members.iter().map(summarize).collect();
         self.shared.members.send_replace(members);
         self.shared.emit(NetEvent::Gossip(gossip)).await;
     }
 
     /// Takes in which nodes are alive now. Returns whether anything has changed.
-    fn update(&mut self, picture: &Live) -> bool {
-        let before = self.seen.clone();
-        for member in self.seen.values_mut() {
+    fn update(&mut self, snapshot: &LiveNodes) -> bool {
+        let before = self.members.clone();
+        for member in self.members.values_mut() {
             member.alive = false;
         }
-        for (id, state) in picture {
-            let Some(member) = member_of(id, state) else {
+        for (id, state) in snapshot {
+            let Some(member) = parse_member(id, state) else {
                 continue;
             };
-            if !self.is_other(&member.member) {
+            if !self.is_valid_peer(&member.member) {
                 continue;
             }
-            let known = self.seen.get(&member.member.node);
-            if known.is_none_or(|known| !known.alive || known.generation <= member.generation) {
-                self.seen.insert(member.member.node.clone(), member);
+            let existing = self.members.get(&member.member.node);
+            if existing
+                .is_none_or(|existing| !existing.alive || existing.generation <= member.generation)
+            {
+                self.members.insert(member.member.node.clone(), member);
             }
         }
-        self.doubt(&before);
-        while self.seen.len() > MEMBERS_MAX {
-            let dead = self.seen.values().filter(|member| !member.alive);
+        self.keep_recently_heard(&before);
+        while self.members.len() > MAX_MEMBERS {
+            let dead = self.members.values().filter(|member| !member.alive);
             let Some(oldest) = dead.min_by_key(|member| member.generation) else {
                 break;
             };
             let oldest = oldest.member.node.clone();
-            self.seen.remove(&oldest);
+            self.members.remove(&oldest);
         }
-        self.seen != before
+        self.members != before
     }
 
     /// Keeps the nodes alive that were alive before and have not been silent for long.
-    fn doubt(&mut self, before: &BTreeMap<NodeName, MemberInfo>) {
+    fn keep_recently_heard(&mut self, before: &BTreeMap<NodeName, MemberInfo>) {
         let now = clock::instant();
-        self.doubtful_until = None;
-        for (node, member) in &mut self.seen {
+        self.recheck_at = None;
+        for (node, member) in &mut self.members {
             if member.alive || !before.get(node).is_some_and(|before| before.alive) {
                 continue;
             }
-            let long = self.shared.config.gossip.silence;
-            let short = self.shared.silence.short_until(&member.member, now, long);
-            if let Some(until) = short {
+            let min_silence = self.shared.config.gossip.min_silence;
+            let grace_end = self
+                .shared
+                .last_heard
+                .grace_deadline(&member.member, now, min_silence);
+            if let Some(until) = grace_end {
                 member.alive = true;
-                let next = self.doubtful_until.map_or(until, |next| next.min(until));
-                self.doubtful_until = Some(next);
+                let next = self.recheck_at.map_or(until, |next| next.min(until));
+                self.recheck_at = Some(next);
             }
         }
     }
 
     /// Removes members that have been gone for too long. Returns whether there were any.
-    fn forget_gone(&mut self) -> bool {
+    fn forget_expired(&mut self) -> bool {
         let now = clock::instant();
         let forget_after = self.shared.config.gossip.forget_after;
-        let before = self.seen.len();
-        self.seen.retain(|node, member| {
+        let before = self.members.len();
+        self.members.retain(|node, member| {
             let alive_at = self.alive_at.entry(node.clone()).or_insert(now);
             if member.alive {
                 *alive_at = now;
             }
             now.duration_since(*alive_at) < forget_after
         });
-        self.alive_at.retain(|node, _| self.seen.contains_key(node));
-        self.seen.len() != before
+        self.alive_at
+            .retain(|node, _| self.members.contains_key(node));
+        self.members.len() != before
     }
 
     /// Removes members that operators have banned, or removed while they were not alive. Returns whether there were
@@ -214,30 +223,30 @@ impl Members {
     ///
     /// The engine is told at every turn, because it keeps a member whose link has not ended yet.
     async fn forget_removed(&mut self) -> bool {
-        let alive = || self.seen.values().filter(|member| member.alive);
+        let alive = || self.members.values().filter(|member| member.alive);
         self.shared
             .removals
-            .send_if_modified(|own| own.take_back(alive().map(|member| &member.member)));
+            .send_if_modified(|own| own.withdraw(alive().map(|member| &member.member)));
         let own = self.shared.removals.borrow().clone();
-        let before = self.seen.len();
-        self.seen.retain(|_, member| {
-            let removed = self.removed.contains(&member.member) || own.names(&member.member);
+        let before = self.members.len();
+        self.members.retain(|_, member| {
+            let removed = self.removed.contains(&member.member) || own.contains(&member.member);
             member.alive || !removed
         });
         self.forget_banned();
-        let alive: BTreeSet<&Member> = self.seen.values().map(|member| &member.member).collect();
+        let alive: BTreeSet<&Member> = self.members.values().map(|member| &member.member).collect();
         let gone = self.removed.iter().chain(&self.banned);
         for member in gone.filter(|member| !alive.contains(member)) {
             self.shared.emit(NetEvent::Removed(member.clone())).await;
         }
-        self.seen.len() != before
+        self.members.len() != before
     }
 
     fn forget_banned(&mut self) {
         let registry = self.shared.registry();
         self.banned.retain(|member| registry.is_banned(member));
         let banned = &mut self.banned;
-        self.seen.retain(|_, info| {
+        self.members.retain(|_, info| {
             let stays = !registry.is_banned(&info.member);
             if !stays {
                 banned.insert(info.member.clone());
@@ -246,19 +255,19 @@ impl Members {
         });
     }
 
-    fn call_all(&self) {
-        for member in self.seen.values() {
-            self.shared.call(member.address);
+    fn dial_all(&self) {
+        for member in self.members.values() {
+            self.shared.dial(member.address);
         }
     }
 
     /// Gossips with nodes that are linked but not alive according to gossip: they belong to the
     /// other half of a split.
-    fn greet_strangers(&self, library: &ChitchatHandle) {
+    fn gossip_with_unknown_links(&self, handle: &ChitchatHandle) {
         for link in self.shared.registry().links() {
-            let known = self.seen.get(&link.member.node);
-            if !known.is_some_and(|member| member.alive) {
-                greet(library, link.address);
+            let existing = self.members.get(&link.member.node);
+            if !existing.is_some_and(|member| member.alive) {
+                gossip_with(handle, link.address);
             }
         }
     }
@@ -266,34 +275,36 @@ impl Members {
 
 /// Changes what this process publishes. The library sends under the same lock, so no node learns of a change
 /// before the newest version is noted here.
-pub(super) async fn say(
-    shared: &Shared,
-    library: &ChitchatHandle,
+pub(super) async fn update_own_state(
+    shared: &NetworkState,
+    handle: &ChitchatHandle,
     change: impl Fn(&mut NodeState),
 ) {
-    library
+    handle
         .with_chitchat(|gossip| {
             let own = gossip.self_node_state();
             change(own);
-            shared.said.store(own.max_version(), Ordering::Relaxed);
+            shared
+                .gossip_version
+                .store(own.max_version(), Ordering::Relaxed);
         })
         .await;
 }
 
-fn greet(library: &ChitchatHandle, address: SocketAddr) {
+fn gossip_with(handle: &ChitchatHandle, address: SocketAddr) {
     // Refused only when the library has ended, which another task notices.
-    let _ = library.gossip(address);
+    let _ = handle.gossip(address);
 }
 
 /// Returns at that moment; never when there is none.
-async fn wait_until(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => sleep_until(moment).await,
+async fn wait_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }
 
-fn member_of(id: &ChitchatId, state: &NodeState) -> Option<MemberInfo> {
+fn parse_member(id: &ChitchatId, state: &NodeState) -> Option<MemberInfo> {
     let node = NodeName::parse(&id.node_id).ok()?;
     let incarnation = Incarnation::parse(state.get(KEY_INCARNATION)?)?;
     Some(MemberInfo {
@@ -301,17 +312,19 @@ fn member_of(id: &ChitchatId, state: &NodeState) -> Option<MemberInfo> {
         generation: id.generation_id,
         address: id.gossip_advertise_addr,
         alive: true,
-        phase: state.get(KEY_PHASE).and_then(phase_of),
+        phase: state.get(KEY_PHASE).and_then(parse_phase),
         zone: state
             .get(KEY_ZONE)
             .and_then(|zone| ZoneName::parse(zone).ok()),
         wire: state.get(KEY_WIRE).map(str::to_owned),
-        clock: state.get(KEY_CLOCK).and_then(clock_of),
-        upgrade: state.get(KEY_UPGRADE).map_or(Upgrade::None, upgrade_of),
+        clock: state.get(KEY_CLOCK).and_then(parse_clock),
+        upgrade: state
+            .get(KEY_UPGRADE)
+            .map_or(UpgradeState::None, parse_upgrade),
     })
 }
 
 /// The newest wire version in the range that a member publishes.
-fn newest(range: &str) -> Option<u16> {
+fn parse_max_version(range: &str) -> Option<u16> {
     range.rsplit('-').next()?.parse().ok()
 }

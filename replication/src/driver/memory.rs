@@ -10,10 +10,10 @@ use castor_proto::message::{PeerMessage, Phase};
 use tokio::sync::mpsc;
 
 use super::transport::{NetEvent, Transport};
-use crate::engine::{HostClock, Upgrade};
+use crate::engine::{HostClock, UpgradeState};
 
 /// Messages on their way to one node; further ones are lost, as on a network.
-const INBOX: usize = 4096;
+const INBOX_CAPACITY: usize = 4096;
 
 #[derive(Default)]
 struct Hub {
@@ -43,10 +43,10 @@ pub struct MemoryTransport {
 impl MemoryNet {
     /// Adds a node and links it with all others.
     pub fn join(&self, me: &Member) -> (MemoryTransport, mpsc::Receiver<NetEvent>) {
-        let (inbox, events) = mpsc::channel(INBOX);
+        let (inbox, events) = mpsc::channel(INBOX_CAPACITY);
         if let Ok(mut hub) = self.hub.lock() {
-            for (other, theirs) in &hub.inboxes {
-                theirs.try_send(NetEvent::LinkUp(me.clone())).ok();
+            for (other, other_inbox) in &hub.inboxes {
+                other_inbox.try_send(NetEvent::LinkUp(me.clone())).ok();
                 inbox.try_send(NetEvent::LinkUp(other.clone())).ok();
             }
             hub.inboxes.insert(me.clone(), inbox);
@@ -71,7 +71,7 @@ impl MemoryNet {
     }
 
     /// What a node would tell the others by gossip about its time.
-    pub fn clock_of(&self, member: &Member) -> Option<HostClock> {
+    pub fn published_clock(&self, member: &Member) -> Option<HostClock> {
         self.hub.lock().ok()?.clocks.get(member).copied()
     }
 
@@ -80,32 +80,32 @@ impl MemoryNet {
         if let Ok(mut hub) = self.hub.lock() {
             hub.cut.push((a.clone(), b.clone()));
             hub.cut.push((b.clone(), a.clone()));
-            tell(&hub, a, NetEvent::LinkDown(b.clone()));
-            tell(&hub, b, NetEvent::LinkDown(a.clone()));
+            deliver(&hub, a, NetEvent::LinkDown(b.clone()));
+            deliver(&hub, b, NetEvent::LinkDown(a.clone()));
         }
     }
 
     /// Restores that link.
-    pub fn mend(&self, a: &Member, b: &Member) {
+    pub fn heal(&self, a: &Member, b: &Member) {
         if let Ok(mut hub) = self.hub.lock() {
-            let ends = |pair: &(Member, Member)| {
+            let is_link = |pair: &(Member, Member)| {
                 (pair.0 == *a && pair.1 == *b) || (pair.0 == *b && pair.1 == *a)
             };
-            hub.cut.retain(|pair| !ends(pair));
-            tell(&hub, a, NetEvent::LinkUp(b.clone()));
-            tell(&hub, b, NetEvent::LinkUp(a.clone()));
+            hub.cut.retain(|pair| !is_link(pair));
+            deliver(&hub, a, NetEvent::LinkUp(b.clone()));
+            deliver(&hub, b, NetEvent::LinkUp(a.clone()));
         }
     }
 }
 
-fn tell(hub: &Hub, to: &Member, event: NetEvent) {
+fn deliver(hub: &Hub, to: &Member, event: NetEvent) {
     if let Some(inbox) = hub.inboxes.get(to) {
         inbox.try_send(event).ok();
     }
 }
 
 impl Transport for MemoryTransport {
-    fn refused(&mut self, _: &Member, _: &'static str) {}
+    fn report_rejection(&mut self, _: &Member, _: &'static str) {}
 
     // No code reads it here: the engine's own heartbeats carry the phase.
     fn set_phase(&mut self, _: Phase) {}
@@ -116,12 +116,12 @@ impl Transport for MemoryTransport {
         }
     }
 
-    fn set_upgrade(&mut self, _: Upgrade) {}
+    fn set_upgrade(&mut self, _: UpgradeState) {}
 
-    fn removed(&mut self, member: &Member) {
+    fn announce_removal(&mut self, member: &Member) {
         let Ok(hub) = self.net.hub.lock() else { return };
         for other in hub.inboxes.keys().filter(|other| **other != self.me) {
-            tell(&hub, other, NetEvent::Removed(member.clone()));
+            deliver(&hub, other, NetEvent::Removed(member.clone()));
         }
     }
 
@@ -132,7 +132,7 @@ impl Transport for MemoryTransport {
         };
         let Ok(hub) = self.net.hub.lock() else { return };
         if !hub.cut.contains(&(self.me.clone(), to.clone())) {
-            tell(&hub, to, NetEvent::Messages(self.me.clone(), messages));
+            deliver(&hub, to, NetEvent::Messages(self.me.clone(), messages));
         }
     }
 }

@@ -12,7 +12,7 @@ use prometheus::{
     IntGaugeVec, Opts, Registry,
 };
 
-use crate::engine::{Micros, PeerStatus, Stats, Status, Store, Upgrade};
+use crate::engine::{EngineStatus, Micros, PeerStatus, Stats, TicketStore, UpgradeState};
 
 /// Histogram bounds of durations between nodes, in seconds: from a round trip on loopback to a
 /// stopped peer.
@@ -31,14 +31,14 @@ const OUTCOMES: [&str; 7] = [
 ];
 
 /// All metrics of replication.
-pub struct Metrics {
+pub struct ReplicationMetrics {
     lag: GaugeVec,
     backlog: IntGaugeVec,
     ack_duration: HistogramVec,
     deltas: IntCounterVec,
     repairs: IntCounterVec,
     divergence: IntCounterVec,
-    duties_dropped: IntCounter,
+    logouts_dropped: IntCounter,
     clock_offset: GaugeVec,
     members: IntGaugeVec,
     upgrade: IntGaugeVec,
@@ -49,21 +49,21 @@ pub struct Metrics {
     shared_url_bytes: IntGauge,
     claims: IntCounterVec,
     claim_duration: Histogram,
-    plain: Vec<(IntCounter, Read)>,
+    counters: Vec<(IntCounter, ReadCounter)>,
     bootstrap_duration: Gauge,
     operations: IntGauge,
     failures: IntGauge,
-    seen: Mutex<Seen>,
+    last_scrape: Mutex<LastScrape>,
 }
 
 /// The states under which members are counted.
-const STATES: [&str; 5] = ["ready", "bootstrapping", "draining", "dead", "unknown"];
+const MEMBER_STATES: [&str; 5] = ["ready", "bootstrapping", "draining", "dead", "unknown"];
 
 /// Counter values, and the peers that had series, at the last scrape.
 #[derive(Default)]
-struct Seen {
+struct LastScrape {
     peers: BTreeSet<String>,
-    plain: Vec<u64>,
+    counters: Vec<u64>,
     claims: [u64; OUTCOMES.len()],
 }
 
@@ -73,21 +73,21 @@ struct Registrar<'a> {
 }
 
 impl Registrar<'_> {
-    fn add<M: Collector + Clone + 'static>(&self, metric: Made<M>) -> Made<M> {
+    fn add<M: Collector + Clone + 'static>(&self, metric: MetricResult<M>) -> MetricResult<M> {
         let metric = metric?;
         self.registry.register(Box::new(metric.clone()))?;
         Ok(metric)
     }
 
     /// The counters that the engine keeps itself.
-    fn plain(&self) -> Made<Vec<(IntCounter, Read)>> {
-        let counters = PLAIN.iter();
+    fn engine_counters(&self) -> MetricResult<Vec<(IntCounter, ReadCounter)>> {
+        let counters = ENGINE_COUNTERS.iter();
         counters
             .map(|(name, help, read)| Ok((self.counter(name, help)?, *read)))
             .collect()
     }
 
-    fn divergence(&self) -> Made<IntCounterVec> {
+    fn divergence(&self) -> MetricResult<IntCounterVec> {
         self.counters(
             "castor_replication_divergence_total",
             "Tickets that differed from the peer's for no known reason. Must stay 0.",
@@ -95,7 +95,7 @@ impl Registrar<'_> {
         )
     }
 
-    fn duties_dropped(&self) -> Made<IntCounter> {
+    fn logouts_dropped(&self) -> MetricResult<IntCounter> {
         self.add(IntCounter::new(
             "castor_replication_logout_duties_dropped_total",
             "Expired sessions, or sessions of a failed node, without SLO because 1,024 were \
@@ -103,21 +103,21 @@ impl Registrar<'_> {
         ))
     }
 
-    fn operations(&self) -> Made<IntGauge> {
+    fn operations(&self) -> MetricResult<IntGauge> {
         self.int_gauge(
             "castor_replication_operations",
             "Operations waiting for peers.",
         )
     }
 
-    fn failures(&self) -> Made<IntGauge> {
+    fn failures(&self) -> MetricResult<IntGauge> {
         self.int_gauge(
             "castor_replication_failure_counters",
             "Failed-login counters; at most 100,000. Replicated.",
         )
     }
 
-    fn shared_urls(&self) -> Made<IntGauge> {
+    fn shared_urls(&self) -> MetricResult<IntGauge> {
         self.int_gauge(
             "castor_ticket_shared_urls",
             "Service URLs, without query, stored once for all sessions; at most 16,384. \
@@ -125,7 +125,7 @@ impl Registrar<'_> {
         )
     }
 
-    fn shared_url_bytes(&self) -> Made<IntGauge> {
+    fn shared_url_bytes(&self) -> MetricResult<IntGauge> {
         self.int_gauge(
             "castor_ticket_shared_url_bytes",
             "Estimated memory of the shared service URLs; part of `castor_ticket_store_bytes`. \
@@ -133,7 +133,7 @@ impl Registrar<'_> {
         )
     }
 
-    fn members(&self) -> Made<IntGaugeVec> {
+    fn members(&self) -> MetricResult<IntGaugeVec> {
         self.int_gauges(
             "castor_cluster_members",
             "Members including this node: `ready`, `bootstrapping`, `draining`, `dead` or \
@@ -142,7 +142,7 @@ impl Registrar<'_> {
         )
     }
 
-    fn upgrade(&self) -> Made<IntGaugeVec> {
+    fn upgrade(&self) -> MetricResult<IntGaugeVec> {
         self.int_gauges(
             "castor_cluster_upgrade_state",
             "1 for the current upgrade state: `none` (never had an older release), `open` \
@@ -151,7 +151,7 @@ impl Registrar<'_> {
         )
     }
 
-    fn tickets_limit(&self) -> Made<IntGaugeVec> {
+    fn tickets_limit(&self) -> MetricResult<IntGaugeVec> {
         self.int_gauges(
             "castor_tickets_limit",
             "The setting `tickets.max_sessions`, which limits `tgt` and `pgt` separately. \
@@ -160,49 +160,49 @@ impl Registrar<'_> {
         )
     }
 
-    fn gauge(&self, name: &str, help: &str) -> Made<Gauge> {
+    fn gauge(&self, name: &str, help: &str) -> MetricResult<Gauge> {
         self.add(Gauge::new(name, help))
     }
 
-    fn int_gauge(&self, name: &str, help: &str) -> Made<IntGauge> {
+    fn int_gauge(&self, name: &str, help: &str) -> MetricResult<IntGauge> {
         self.add(IntGauge::new(name, help))
     }
 
-    fn gauges(&self, name: &str, help: &str, label: &str) -> Made<GaugeVec> {
+    fn gauges(&self, name: &str, help: &str, label: &str) -> MetricResult<GaugeVec> {
         self.add(GaugeVec::new(Opts::new(name, help), &[label]))
     }
 
-    fn int_gauges(&self, name: &str, help: &str, label: &str) -> Made<IntGaugeVec> {
+    fn int_gauges(&self, name: &str, help: &str, label: &str) -> MetricResult<IntGaugeVec> {
         self.add(IntGaugeVec::new(Opts::new(name, help), &[label]))
     }
 
-    fn counter(&self, name: &str, help: &str) -> Made<IntCounter> {
+    fn counter(&self, name: &str, help: &str) -> MetricResult<IntCounter> {
         self.add(IntCounter::new(name, help))
     }
 
-    fn counters(&self, name: &str, help: &str, labels: &[&str]) -> Made<IntCounterVec> {
+    fn counters(&self, name: &str, help: &str, labels: &[&str]) -> MetricResult<IntCounterVec> {
         self.add(IntCounterVec::new(Opts::new(name, help), labels))
     }
 
-    fn histogram(&self, name: &str, help: &str) -> Made<Histogram> {
+    fn histogram(&self, name: &str, help: &str) -> MetricResult<Histogram> {
         let options = HistogramOpts::new(name, help).buckets(BUCKETS.to_vec());
         self.add(Histogram::with_opts(options))
     }
 
-    fn histograms(&self, name: &str, help: &str) -> Made<HistogramVec> {
+    fn histograms(&self, name: &str, help: &str) -> MetricResult<HistogramVec> {
         let options = HistogramOpts::new(name, help).buckets(BUCKETS.to_vec());
         self.add(HistogramVec::new(options, &["peer"]))
     }
 }
 
-type Made<M> = Result<M, prometheus::Error>;
+type MetricResult<M> = Result<M, prometheus::Error>;
 
 /// Reads one counter of the engine.
-type Read = fn(&Stats) -> u64;
+type ReadCounter = fn(&Stats) -> u64;
 
-type PlainCounter = (&'static str, &'static str, Read);
+type EngineCounter = (&'static str, &'static str, ReadCounter);
 
-const PLAIN: [PlainCounter; 17] = [
+const ENGINE_COUNTERS: [EngineCounter; 17] = [
     (
         "castor_claim_fallback_total",
         "Claims that needed a second round because the issuer did not decide.",
@@ -291,7 +291,7 @@ const PLAIN: [PlainCounter; 17] = [
     ),
 ];
 
-impl Metrics {
+impl ReplicationMetrics {
     /// Registers everything.
     ///
     /// # Errors
@@ -299,7 +299,7 @@ impl Metrics {
     pub fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
         let add = Registrar { registry };
         Ok(Self {
-            plain: add.plain()?,
+            counters: add.engine_counters()?,
             lag: add.gauges(
                 "castor_replication_lag_seconds",
                 "Age of the oldest unacknowledged delta; 0 if none.",
@@ -325,7 +325,7 @@ impl Metrics {
                 &["peer"],
             )?,
             divergence: add.divergence()?,
-            duties_dropped: add.duties_dropped()?,
+            logouts_dropped: add.logouts_dropped()?,
             clock_offset: add.gauges(
                 "castor_cluster_clock_offset_seconds",
                 "The peer's host clock minus this host's.",
@@ -358,58 +358,58 @@ impl Metrics {
             )?,
             operations: add.operations()?,
             failures: add.failures()?,
-            seen: Mutex::new(Seen {
-                plain: vec![0; PLAIN.len()],
-                ..Seen::default()
+            last_scrape: Mutex::new(LastScrape {
+                counters: vec![0; ENGINE_COUNTERS.len()],
+                ..LastScrape::default()
             }),
         })
     }
 
     /// Shows the limit that sessions have, and proxy-granting tickets apart from them.
-    pub(super) fn limit_tickets(&self, most: usize) {
-        let most = i64::try_from(most).unwrap_or(i64::MAX);
+    pub(super) fn set_ticket_limit(&self, limit: usize) {
+        let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         for kind in [TicketKind::Tgt, TicketKind::Pgt] {
             self.tickets_limit
                 .with_label_values(&[kind.label()])
-                .set(most);
+                .set(limit);
         }
     }
 
-    pub(super) fn claim_took(&self, micros: Micros) {
+    pub(super) fn observe_claim(&self, micros: Micros) {
         self.claim_duration.observe(seconds(micros));
     }
 
-    pub(super) fn acknowledged(&self, peer: &str, ages: &[Micros]) {
+    pub(super) fn observe_acks(&self, peer: &str, ages: &[Micros]) {
         let histogram = self.ack_duration.with_label_values(&[peer]);
         for age in ages {
             histogram.observe(seconds(*age));
         }
     }
 
-    pub(super) fn repaired(&self, peer: &str) {
+    pub(super) fn record_repair(&self, peer: &str) {
         self.repairs.with_label_values(&[peer]).inc();
     }
 
-    pub(super) fn diverged(&self, peer: &str, entries: u64) {
+    pub(super) fn record_divergence(&self, peer: &str, entries: u64) {
         self.divergence.with_label_values(&[peer]).inc_by(entries);
     }
 
-    pub(super) fn duty_dropped(&self) {
-        self.duties_dropped.inc();
+    pub(super) fn record_dropped_logout(&self) {
+        self.logouts_dropped.inc();
     }
 
-    pub(super) fn exchanged(&self, peer: &str, direction: &str, deltas: usize) {
+    pub(super) fn record_deltas(&self, peer: &str, direction: &str, deltas: usize) {
         self.deltas
             .with_label_values(&[peer, direction])
             .inc_by(deltas as u64);
     }
 
-    pub(super) fn refresh(&self, status: &Status, stats: &Stats, store: &Store) {
+    pub(super) fn refresh(&self, status: &EngineStatus, stats: &Stats, store: &TicketStore) {
         // One scrape at a time, so that none sees a half-finished update of another.
-        let Ok(mut seen) = self.seen.lock() else {
+        let Ok(mut previous) = self.last_scrape.lock() else {
             return;
         };
-        self.refresh_peers(&mut seen.peers, status.phase, &status.peers);
+        self.refresh_peers(&mut previous.peers, status.phase, &status.peers);
         self.refresh_tickets(store);
         self.refresh_upgrade(status.upgrade);
         self.bootstrap_duration
@@ -419,7 +419,7 @@ impl Metrics {
         let failures = store.failures().len();
         self.failures
             .set(i64::try_from(failures).unwrap_or(i64::MAX));
-        for ((counter, read), last) in self.plain.iter().zip(seen.plain.iter_mut()) {
+        for ((counter, read), last) in self.counters.iter().zip(previous.counters.iter_mut()) {
             advance(counter, last, read(stats));
         }
         let outcomes = [
@@ -431,23 +431,27 @@ impl Metrics {
             &stats.claims_unknown,
             &stats.claims_no_quorum,
         ];
-        for ((name, now), last) in OUTCOMES.iter().zip(outcomes).zip(seen.claims.iter_mut()) {
+        for ((name, current), last) in OUTCOMES
+            .iter()
+            .zip(outcomes)
+            .zip(previous.claims.iter_mut())
+        {
             advance(
                 &self.claims.with_label_values(&[name]),
                 last,
-                now.load(Relaxed),
+                current.load(Relaxed),
             );
         }
     }
 
-    fn refresh_upgrade(&self, now: Upgrade) {
-        for state in Upgrade::ALL {
+    fn refresh_upgrade(&self, current: UpgradeState) {
+        for state in UpgradeState::ALL {
             let gauge = self.upgrade.with_label_values(&[state.as_str()]);
-            gauge.set(i64::from(state == now));
+            gauge.set(i64::from(state == current));
         }
     }
 
-    fn refresh_tickets(&self, store: &Store) {
+    fn refresh_tickets(&self, store: &TicketStore) {
         let gauges = store.gauges();
         for kind in TicketKind::ALL
             .into_iter()
@@ -465,17 +469,22 @@ impl Metrics {
 
     /// Removes the series of peers that are gone. The series of the other peers are updated in
     /// place, never removed, so that a scrape at the same moment finds them.
-    fn refresh_peers(&self, seen: &mut BTreeSet<String>, own: Phase, peers: &[PeerStatus]) {
-        let now: BTreeSet<String> = peers.iter().map(|peer| peer.node.to_string()).collect();
-        for gone in seen.difference(&now) {
+    fn refresh_peers(
+        &self,
+        previous: &mut BTreeSet<String>,
+        own_phase: Phase,
+        peers: &[PeerStatus],
+    ) {
+        let current: BTreeSet<String> = peers.iter().map(|peer| peer.node.to_string()).collect();
+        for gone in previous.difference(&current) {
             let gone = [gone.as_str()];
             // Refused only when there is no such series.
             self.lag.remove_label_values(&gone).ok();
             self.backlog.remove_label_values(&gone).ok();
             self.clock_offset.remove_label_values(&gone).ok();
         }
-        *seen = now;
-        let mut states = vec![state_of(Some(own), true)];
+        *previous = current;
+        let mut states = vec![member_state_label(Some(own_phase), true)];
         for peer in peers {
             let name = [peer.node.as_str()];
             // Exists from the start, so that a first divergence shows as a rise.
@@ -491,9 +500,9 @@ impl Metrics {
                     .set(offset as f64 / 1_000.0),
                 None => drop(self.clock_offset.remove_label_values(&name)),
             }
-            states.push(state_of(peer.phase, peer.there));
+            states.push(member_state_label(peer.phase, peer.present));
         }
-        for state in STATES {
+        for state in MEMBER_STATES {
             let members = states.iter().filter(|found| **found == state).count();
             self.members.with_label_values(&[state]).set(members as i64);
         }
@@ -501,9 +510,9 @@ impl Metrics {
 }
 
 /// The state under which a member is counted.
-pub fn state_of(phase: Option<Phase>, there: bool) -> &'static str {
+pub fn member_state_label(phase: Option<Phase>, present: bool) -> &'static str {
     match phase {
-        _ if !there => "dead",
+        _ if !present => "dead",
         Some(Phase::Ready) => "ready",
         Some(Phase::Draining) => "draining",
         Some(Phase::Empty | Phase::Bootstrapping) => "bootstrapping",
@@ -511,9 +520,9 @@ pub fn state_of(phase: Option<Phase>, there: bool) -> &'static str {
     }
 }
 
-fn advance(counter: &IntCounter, last: &mut u64, now: u64) {
-    counter.inc_by(now.saturating_sub(*last));
-    *last = now;
+fn advance(counter: &IntCounter, last: &mut u64, current: u64) {
+    counter.inc_by(current.saturating_sub(*last));
+    *last = current;
 }
 
 fn seconds(micros: Micros) -> f64 {
@@ -530,7 +539,7 @@ mod tests {
 
     use super::*;
     use crate::engine::{
-        Command, Config, Engine, Input, NewReusable, Now, Output, Reply, TicketKeys,
+        Command, Config, Engine, Input, NewReusableTicket, Now, Output, Reply, TicketKeys,
     };
 
     fn peer(node: &str, lag: u64, offset: Option<i64>) -> PeerStatus {
@@ -540,7 +549,7 @@ mod tests {
             link: true,
             reached: true,
             alive: None,
-            there: true,
+            present: true,
             zone: None,
             phase: Some(Phase::Ready),
             lag,
@@ -557,18 +566,18 @@ mod tests {
     }
 
     #[test]
-    fn series_stay_where_they_are_until_their_peer_is_gone() {
+    fn series_are_updated_in_place_until_peer_is_gone() {
         let registry = Registry::new();
-        let metrics = Metrics::new(&registry).unwrap();
-        let mut seen = BTreeSet::new();
+        let metrics = ReplicationMetrics::new(&registry).unwrap();
+        let mut previous = BTreeSet::new();
         let both = [peer("a", 1_000_000, Some(1)), peer("b", 0, Some(2))];
-        metrics.refresh_peers(&mut seen, Phase::Ready, &both);
+        metrics.refresh_peers(&mut previous, Phase::Ready, &both);
         // A scrape at this moment holds the series as they are.
         let lag = metrics.lag.with_label_values(&["a"]);
         let ready = metrics.members.with_label_values(&["ready"]);
         assert_eq!(ready.get(), 3);
-        let one = [peer("a", 2_000_000, None)];
-        metrics.refresh_peers(&mut seen, Phase::Ready, &one);
+        let only_a = [peer("a", 2_000_000, None)];
+        metrics.refresh_peers(&mut previous, Phase::Ready, &only_a);
         assert_eq!(lag.get(), 2.0, "the same series has the new value");
         assert_eq!(ready.get(), 2);
         let series = |name: &str| {
@@ -579,34 +588,39 @@ mod tests {
         assert_eq!(series("castor_replication_lag_seconds"), 1);
         assert_eq!(series("castor_replication_backlog_deltas"), 1);
         assert_eq!(series("castor_cluster_clock_offset_seconds"), 0);
-        assert_eq!(series("castor_cluster_members"), STATES.len());
+        assert_eq!(series("castor_cluster_members"), MEMBER_STATES.len());
     }
 
     #[test]
-    fn exactly_one_state_of_an_upgrade_is_shown() {
-        let metrics = Metrics::new(&Registry::new()).unwrap();
-        let shown = |state: Upgrade| metrics.upgrade.with_label_values(&[state.as_str()]).get();
-        for now in Upgrade::ALL {
-            metrics.refresh_upgrade(now);
-            assert_eq!(shown(now), 1, "{now:?}");
-            assert_eq!(Upgrade::ALL.map(shown).iter().sum::<i64>(), 1, "{now:?}");
+    fn exactly_one_upgrade_state_is_set() {
+        let metrics = ReplicationMetrics::new(&Registry::new()).unwrap();
+        let gauge =
+            |state: UpgradeState| metrics.upgrade.with_label_values(&[state.as_str()]).get();
+        for current in UpgradeState::ALL {
+            metrics.refresh_upgrade(current);
+            assert_eq!(gauge(current), 1, "{current:?}");
+            assert_eq!(
+                UpgradeState::ALL.map(gauge).iter().sum::<i64>(),
+                1,
+                "{current:?}"
+            );
         }
     }
 
-    fn ask(engine: &mut Engine, mono: Micros, command: Command) -> Reply {
+    fn execute(engine: &mut Engine, mono: Micros, command: Command) -> Reply {
         let wall = 1_800_000_000_000 + mono / 1_000;
         engine.handle(Now { mono, wall }, Input::Command(1, command));
-        let mut answer = None;
+        let mut result = None;
         while let Some(output) = engine.poll() {
             if let Output::Reply(_, reply) = output {
-                answer = Some(reply);
+                result = Some(reply);
             }
         }
-        answer.expect("a node alone answers at once")
+        result.expect("a node alone answers at once")
     }
 
     #[test]
-    fn urls_that_many_sessions_share_are_counted_once_and_apart() {
+    fn shared_urls_are_counted_once() {
         let me = Member {
             node: NodeName::parse("n1").unwrap(),
             incarnation: Incarnation([1; 16]),
@@ -616,7 +630,7 @@ mod tests {
             check: [1; 32],
             tag: [2; 32],
         };
-        let (store, stats) = (Arc::new(Store::new([3; 32])), Arc::default());
+        let (store, stats) = (Arc::new(TicketStore::new([3; 32])), Arc::default());
         let mut mono = 3_600_000_000;
         let start = Now {
             mono,
@@ -626,12 +640,12 @@ mod tests {
         let mut engine = Engine::new(config, keys, Arc::clone(&store), stats, &[4; 32], 0, start);
         while !engine.is_ready() {
             mono += 100_000;
-            ask(&mut engine, mono, Command::Status);
+            execute(&mut engine, mono, Command::Status);
         }
         for id in ["ada", "bob"] {
-            let session = NewReusable {
+            let session = NewReusableTicket {
                 id: None,
-                life_ms: 28_800_000,
+                lifetime_ms: 28_800_000,
                 idle_ms: 0,
                 ancestors: Vec::new(),
                 payload: Payload::Tgt(Tgt {
@@ -647,7 +661,7 @@ mod tests {
                 key_id: None,
                 fields: Default::default(),
             };
-            let reply = ask(&mut engine, mono, Command::Create(Box::new(session)));
+            let reply = execute(&mut engine, mono, Command::Create(Box::new(session)));
             let Reply::Created(Ok(created)) = reply else {
                 panic!("{reply:?}");
             };
@@ -657,13 +671,13 @@ mod tests {
                 ticket: "ST-1-abc".into(),
                 url: url.clone(),
             };
-            let adopt = Command::Adopt {
+            let adopt = Command::AdoptServices {
                 key: created.body.key(),
                 services: vec![(ServiceKey::new(7, &url), visit)],
             };
-            ask(&mut engine, mono, adopt);
+            execute(&mut engine, mono, adopt);
         }
-        let metrics = Metrics::new(&Registry::new()).unwrap();
+        let metrics = ReplicationMetrics::new(&Registry::new()).unwrap();
         metrics.refresh_tickets(&store);
         assert_eq!(metrics.tickets.with_label_values(&["tgt"]).get(), 2);
         assert_eq!(metrics.shared_urls.get(), 1);

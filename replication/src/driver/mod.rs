@@ -1,5 +1,5 @@
 //! The driver: gives the engine a clock, random numbers and a network, and gives requests a
-//! [`Handle`].
+//! [`ReplicationHandle`].
 //!
 //! [`network::Network`] is the real transport: links to every peer over QUIC with mutual TLS, lanes of
 //! sealed envelopes, and gossip over the same links; [`memory`] joins nodes of one process without a
@@ -16,54 +16,54 @@ mod accept;
 mod advertise;
 pub mod bans;
 mod board;
-mod carrier;
 mod clock;
 pub mod config;
-mod contain;
-mod crowd;
+mod congestion;
+#[cfg(test)]
+mod congestion_tests;
 mod dial;
+pub mod environment;
 mod event_loop;
 mod frames;
 mod gossip;
+mod gossip_filter;
 pub mod gossip_keys;
+mod gossip_transport;
 pub mod gossip_wire;
 mod half_open;
 mod handle;
 mod hello;
 mod inbox;
-mod intake;
 mod lane;
+mod last_heard;
 mod link;
 pub mod link_metrics;
+pub mod link_report;
 mod log;
-mod look_up;
+mod lookup;
 mod members;
 pub mod memory;
 mod metrics;
-#[cfg(test)]
-mod narrow;
 pub mod network;
 mod notices;
+mod panic_guard;
 mod peers;
 pub mod pki;
 mod probe;
-mod questions;
+mod queries;
 mod queue;
 mod quic;
-pub mod reach;
-mod reach_metrics;
+mod reachability_metrics;
+mod reader;
 mod removals;
 mod restarts;
 mod seeds;
 mod shared;
-mod silence;
 mod socket;
 mod start;
-pub mod surroundings;
 pub mod tls;
 mod transport;
 mod unreachable;
-mod window;
 
 use std::sync::Arc;
 
@@ -72,28 +72,30 @@ use castor_proto::seal::keyring::KeyRing;
 use prometheus::Registry;
 use tokio::sync::mpsc;
 
-pub use advertise::{fitting, source_for};
-pub use bans::Bans;
-pub use board::{Board, Notes, Question, of_part};
-pub use clock::{Clock, entropy, wall_ms};
+pub use advertise::{choose_advertise_address, source_address_for};
+pub use bans::BanList;
+pub use board::{GossipBoard, GossipNotes, IncomingQuery, notes_in_namespace};
+pub use clock::{Clock, fill_random, wall_ms};
 pub use config::NetworkConfig;
-pub use handle::{Handle, Progress, Readiness, RequestError, logout_deliveries};
+pub use handle::{
+    NodeMilestones, Readiness, ReplicationError, ReplicationHandle, logout_deliveries,
+};
 pub use link_metrics::LinkMetrics;
-pub use look_up::LookUp;
-pub use metrics::{Metrics, state_of};
+pub use lookup::TicketLookup;
+pub use metrics::{ReplicationMetrics, member_state_label};
 pub use network::Network;
 pub use peers::LinkInfo;
-pub use questions::Unanswered;
+pub use queries::PeerQueryError;
 pub use shared::MemberInfo;
-pub use start::{Cluster, ClusterError, Present, Settings};
+pub use start::{Cluster, ClusterStartError, NetworkHandle, ReplicationSettings};
 pub use transport::{NetEvent, Transport};
 pub use unreachable::{SeedProblem, UnreachableSeed};
 
 use crate::engine;
-use inbox::Inbox;
+use inbox::EngineInbox;
 
 /// What the event loop is started with.
-pub struct Parts {
+pub struct EventLoopParts {
     /// This node's name.
     pub node: NodeName,
     /// This process start; new for every start.
@@ -109,18 +111,18 @@ pub struct Parts {
     /// Key of state digests; equal on all nodes.
     pub digest_key: [u8; 32],
     /// What the application tells the other nodes; the network has the same one.
-    pub board: Arc<Board>,
+    pub board: Arc<GossipBoard>,
 }
 
-impl std::fmt::Debug for Parts {
+impl std::fmt::Debug for EventLoopParts {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Parts({})", self.node)
+        write!(f, "EventLoopParts({})", self.node)
     }
 }
 
 /// Why replication does not start.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub enum DriverStartError {
     /// A metric is registered twice.
     #[error("metrics: {0}")]
     Metrics(#[from] prometheus::Error),
@@ -135,7 +137,7 @@ pub enum StartError {
 /// The operating system gives no random numbers.
 pub fn fresh_incarnation() -> Result<Incarnation, std::io::Error> {
     let mut bytes = [0; 16];
-    entropy(&mut bytes)?;
+    fill_random(&mut bytes)?;
     Ok(Incarnation(bytes))
 }
 
@@ -144,13 +146,13 @@ pub fn fresh_incarnation() -> Result<Incarnation, std::io::Error> {
 /// # Errors
 /// A metric is registered twice, or the operating system gives no random numbers.
 pub fn assemble<T: Transport>(
-    parts: Parts,
+    parts: EventLoopParts,
     transport: T,
     events: mpsc::Receiver<NetEvent>,
     clock: Clock,
-) -> Result<(Handle, impl Future<Output = ()> + Send), StartError> {
-    let (handle, mut inbox) = Inbox::open(parts, clock)?;
-    let engine = inbox.engine()?;
+) -> Result<(ReplicationHandle, impl Future<Output = ()> + Send), DriverStartError> {
+    let (handle, mut inbox) = EngineInbox::open(parts, clock)?;
+    let engine = inbox.build_engine()?;
     let run = async move {
         inbox.serve(engine, transport, events).await;
     };

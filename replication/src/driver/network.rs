@@ -18,34 +18,34 @@ use castor_proto::codec;
 use castor_proto::delta::Entry;
 use castor_proto::hello::ClusterTag;
 use castor_proto::ids::{Member, NodeName, WallMs};
-use castor_proto::limits::DECODE_MAX;
+use castor_proto::limits::MAX_DECODE_BYTES;
 use castor_proto::message::{Lane, PeerMessage, Phase};
 use castor_proto::seal::KeyRing;
 use quinn::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use tokio::sync::{mpsc, watch};
 
-use super::board::Board;
+use super::board::GossipBoard;
 use super::config::NetworkConfig;
-use super::contain::Fuse;
+use super::last_heard::LastHeard;
 use super::link_metrics::{LinkMetrics, lane_name};
-use super::peers::{ADDRESSES_MAX, LinkInfo, Registry};
-use super::questions::{self, Unanswered};
+use super::panic_guard::PanicFuse;
+use super::peers::{LinkInfo, LinkRegistry, MAX_ADDRESSES};
+use super::queries::{self, PeerQueryError};
 use super::quic::{self, CODE_LEAVING, EndpointKeys};
-use super::removals::Removals;
-use super::shared::{Credentials, MemberInfo, Shared};
-use super::silence::Silence;
+use super::removals::PublishedRemovals;
+use super::shared::{LinkCredentials, MemberInfo, NetworkState};
 use super::socket::{KnownAddresses, canonical};
 use super::tls::{IdentityError, NodeIdentity};
 use super::transport::{NetEvent, Transport};
-use super::{accept, carrier, dial, gossip, seeds};
-use crate::engine::{HostClock, Upgrade};
+use super::{accept, dial, gossip, gossip_transport, seeds};
+use crate::engine::{HostClock, UpgradeState};
 
 /// Events waiting for the event loop; when there are more, readers wait.
-const EVENTS_MAX: usize = 64;
+const MAX_QUEUED_EVENTS: usize = 64;
 
 /// Most bytes of one encoded message: together with the count before it, it fills an envelope.
-pub(super) const MESSAGE_MAX: usize = DECODE_MAX - 16;
+pub(super) const MAX_MESSAGE_BYTES: usize = MAX_DECODE_BYTES - 16;
 
 /// Why a message was not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,7 +63,7 @@ pub enum SendError {
 
 /// Why no network was started.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub enum NetworkStartError {
     /// The port could not be bound.
     #[error("cannot listen on {listen}/udp: {source}")]
     Bind {
@@ -83,13 +83,13 @@ pub enum StartError {
 /// A handle to the network; cheap to clone.
 #[derive(Clone)]
 pub struct Network {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<NetworkState>,
     /// The latest batch of changes with its encoding, which is reused for the other peers.
-    batch: Option<Batch>,
+    batch: Option<EncodedBatch>,
 }
 
 /// A batch of changes, the numbers of its first change and of the newest one, and the encoding.
-type Batch = (Arc<[Entry]>, (u64, u64), Bytes);
+type EncodedBatch = (Arc<[Entry]>, (u64, u64), Bytes);
 
 impl std::fmt::Debug for Network {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -104,28 +104,28 @@ impl Network {
     /// tokio runtime.
     ///
     /// # Errors
-    /// [`StartError`]; nothing is left running then.
+    /// [`NetworkStartError`]; nothing is left running then.
     pub async fn start(
         config: NetworkConfig,
         identity: &NodeIdentity,
         ring: Arc<KeyRing>,
         metrics: LinkMetrics,
-    ) -> Result<(Self, mpsc::Receiver<NetEvent>), StartError> {
+    ) -> Result<(Self, mpsc::Receiver<NetEvent>), NetworkStartError> {
         if *identity.node() != config.me.node {
-            return Err(StartError::OtherNode(identity.node().clone()));
+            return Err(NetworkStartError::OtherNode(identity.node().clone()));
         }
-        let provider = &config.surroundings.provider;
+        let provider = &config.environment.provider;
         let credentials = credentials(identity, provider)?;
         let keys = EndpointKeys::derive(&ring, &config.me.node);
         let known = KnownAddresses::default();
-        let fuse = Fuse::default();
+        let fuse = PanicFuse::default();
         let server = ServerConfig::clone(&credentials.server);
-        let bind_error = |source| StartError::Bind {
+        let bind_error = |source| NetworkStartError::Bind {
             listen: config.listen,
             source,
         };
         let endpoint = quic::bind(
-            &config.surroundings,
+            &config.environment,
             config.listen,
             server,
             &keys,
@@ -138,44 +138,44 @@ impl Network {
         if advertise.port() == 0 {
             advertise.set_port(endpoint.local_addr().map_err(bind_error)?.port());
         }
-        let (events, inbox) = mpsc::channel(EVENTS_MAX);
-        let (gossip_in, received) = mpsc::channel(carrier::INBOX_MAX);
-        let (uncalled, addresses) = mpsc::channel(ADDRESSES_MAX);
-        let (greet, greetings) = mpsc::channel(gossip::GREETINGS_MAX);
-        let shared = Arc::new(Shared {
+        let (events, inbox) = mpsc::channel(MAX_QUEUED_EVENTS);
+        let (gossip_in, received) = mpsc::channel(gossip_transport::MAX_QUEUED_MESSAGES);
+        let (dial_queue, addresses) = mpsc::channel(MAX_ADDRESSES);
+        let (gossip_now, gossip_targets) = mpsc::channel(gossip::MAX_GOSSIP_TARGETS);
+        let shared = Arc::new(NetworkState {
             me: config.me.clone(),
             cluster: identity.cluster().to_owned(),
-            cluster_tag: ClusterTag::of(identity.cluster()),
+            cluster_tag: ClusterTag::from_name(identity.cluster()),
             advertise: watch::channel(advertise).0,
             endpoint,
             known,
             metrics,
             ring: ArcSwap::new(ring),
             credentials: watch::channel(Arc::new(credentials)).0,
-            registry: Mutex::new(Registry::without(&config.board.banned().borrow())),
+            registry: Mutex::new(LinkRegistry::with_bans(&config.board.banned().borrow())),
             phase: watch::channel(config.phase).0,
             clock: watch::channel(None).0,
-            upgrade: watch::channel(Upgrade::None).0,
+            upgrade: watch::channel(UpgradeState::None).0,
             stop: watch::channel(false).0,
             gossip_in,
-            uncalled,
-            greet,
+            dial_queue,
+            gossip_now,
             members: watch::channel(Vec::new()).0,
-            silence: Silence::default(),
+            last_heard: LastHeard::default(),
             generation: AtomicU64::new(config.generation),
-            said: AtomicU64::default(),
-            crowd: Mutex::default(),
+            gossip_version: AtomicU64::default(),
+            process_filter: Mutex::default(),
             fuse,
-            removals: watch::channel(Removals::default()).0,
+            removals: watch::channel(PublishedRemovals::default()).0,
             events,
             sequences: Default::default(),
             logged: Mutex::default(),
             config,
         });
         let fuse = &shared.fuse;
-        fuse.spawn(gossip::run(Arc::clone(&shared), received, greetings));
+        fuse.spawn(gossip::run(Arc::clone(&shared), received, gossip_targets));
         fuse.spawn(accept::accept_loop(Arc::clone(&shared)));
-        fuse.spawn(dial::call_all(Arc::clone(&shared), addresses));
+        fuse.spawn(dial::dial_loop(Arc::clone(&shared), addresses));
         fuse.spawn(seeds::seed_loop(Arc::clone(&shared)));
         let batch = None;
         Ok((Self { shared, batch }, inbox))
@@ -183,7 +183,7 @@ impl Network {
 
     /// Returns the panic message when one of the network's tasks has panicked: none of them runs any more
     /// then.
-    pub async fn broken(&self) -> String {
+    pub async fn wait_for_panic(&self) -> String {
         self.shared.fuse.blown().await
     }
 
@@ -204,8 +204,8 @@ impl Network {
         let queue = self.shared.registry().queue(to, lane);
         let (queue, _) = queue.ok_or(SendError::NoLink)?;
         let encoded = encode();
-        if encoded.len() > MESSAGE_MAX {
-            self.shared.oversize(to, lane, encoded.len());
+        if encoded.len() > MAX_MESSAGE_BYTES {
+            self.shared.report_oversize(to, lane, encoded.len());
             return Err(SendError::TooLarge);
         }
         queue.push(encoded).map_err(|_| {
@@ -218,14 +218,14 @@ impl Network {
     /// Asks the application of another node, which must be of a release that answers questions.
     ///
     /// # Errors
-    /// [`Unanswered`].
-    pub async fn ask(
+    /// [`PeerQueryError`].
+    pub async fn query(
         &self,
         node: &NodeName,
-        question: &[u8],
+        query: &[u8],
         limit: Duration,
-    ) -> Result<Vec<u8>, Unanswered> {
-        questions::ask(&self.shared, node, question, limit).await
+    ) -> Result<Vec<u8>, PeerQueryError> {
+        queries::query_peer(&self.shared, node, query, limit).await
     }
 
     /// Every process that gossip knows, except this node.
@@ -267,12 +267,12 @@ impl Network {
     /// replaced one after the other without interruption.
     ///
     /// # Errors
-    /// [`StartError`] when it is not usable or for another node; the old one stays in force.
-    pub fn set_identity(&self, identity: &NodeIdentity) -> Result<(), StartError> {
+    /// [`NetworkStartError`] when it is not usable or for another node; the old one stays in force.
+    pub fn set_identity(&self, identity: &NodeIdentity) -> Result<(), NetworkStartError> {
         if *identity.node() != self.shared.me.node || identity.cluster() != self.shared.cluster {
-            return Err(StartError::OtherNode(identity.node().clone()));
+            return Err(NetworkStartError::OtherNode(identity.node().clone()));
         }
-        let provider = &self.shared.config.surroundings.provider;
+        let provider = &self.shared.config.environment.provider;
         let credentials = credentials(identity, provider)?;
         self.shared.credentials.send_replace(Arc::new(credentials));
         Ok(())
@@ -280,7 +280,7 @@ impl Network {
 
     /// What the application tells the other nodes.
     #[must_use]
-    pub fn board(&self) -> &Board {
+    pub fn board(&self) -> &GossipBoard {
         &self.shared.config.board
     }
 
@@ -288,7 +288,7 @@ impl Network {
     pub async fn shutdown(&self) {
         self.shared.stop.send_replace(true);
         let links_are_down = async {
-            let mut changes = self.shared.registry().changes();
+            let mut changes = self.shared.registry().watch_links();
             let _ = changes.wait_for(|links| *links == 0).await;
         };
         let _ = tokio::time::timeout(Duration::from_secs(1), links_are_down).await;
@@ -299,9 +299,9 @@ impl Network {
 }
 
 impl Transport for Network {
-    fn refused(&mut self, from: &Member, reason: &'static str) {
-        self.shared.metrics.rejected(reason);
-        if self.shared.worth_logging(reason) {
+    fn report_rejection(&mut self, from: &Member, reason: &'static str) {
+        self.shared.metrics.record_rejection(reason);
+        if self.shared.should_log(reason) {
             // Log reference: cluster/protocol
             tracing::warn!(peer = %from.node, reason, "refused what no sound node says");
         }
@@ -315,7 +315,7 @@ impl Transport for Network {
         self.shared.clock.send_replace(Some(clock));
     }
 
-    fn set_upgrade(&mut self, upgrade: Upgrade) {
+    fn set_upgrade(&mut self, upgrade: UpgradeState) {
         self.shared.upgrade.send_replace(upgrade);
     }
 
@@ -323,7 +323,7 @@ impl Transport for Network {
         self.shared.ring.store(ring);
     }
 
-    fn removed(&mut self, member: &Member) {
+    fn announce_removal(&mut self, member: &Member) {
         self.shared.removals.send_modify(|all| all.add(member));
     }
 
@@ -338,11 +338,11 @@ impl Transport for Network {
                     entries,
                 } => {
                     let range = (*first, *head);
-                    let kept = self
-                        .batch
-                        .take()
-                        .filter(|(batch, place, _)| Arc::ptr_eq(batch, entries) && *place == range);
-                    let encoded = kept.map_or_else(|| codec::encode(message).into(), |kept| kept.2);
+                    let cached = self.batch.take().filter(|(batch, cached_range, _)| {
+                        Arc::ptr_eq(batch, entries) && *cached_range == range
+                    });
+                    let encoded =
+                        cached.map_or_else(|| codec::encode(message).into(), |cached| cached.2);
                     self.batch = Some((Arc::clone(entries), range, encoded.clone()));
                     self.queue(to, message.lane(), || encoded)
                 }
@@ -355,8 +355,8 @@ impl Transport for Network {
 fn credentials(
     identity: &NodeIdentity,
     provider: &Arc<CryptoProvider>,
-) -> Result<Credentials, IdentityError> {
-    Ok(Credentials {
+) -> Result<LinkCredentials, IdentityError> {
+    Ok(LinkCredentials {
         client: quic::client_config(identity, provider)?,
         server: Arc::new(quic::server_config(identity, provider)?),
         signer: Arc::clone(identity.signer()),

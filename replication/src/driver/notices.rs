@@ -1,42 +1,42 @@
-//! Carries the engine's [`Notice`] by gossip, as a note of numbers. A later release may append more.
+//! Carries the engine's [`NodeNotice`] by gossip, as a note of numbers. A later release may append more.
 
 use std::collections::BTreeMap;
 
 use castor_proto::ids::NodeName;
 
-use super::board::{Board, Notes, of_part};
-use crate::engine::Notice;
+use super::board::{GossipBoard, GossipNotes, notes_in_namespace};
+use crate::engine::NodeNotice;
 
-const PART: &str = "notice";
+const NAMESPACE: &str = "notice";
 
-pub(super) fn publish(board: &Board, notice: Notice) {
-    let Notice {
+pub(super) fn publish(board: &GossipBoard, notice: NodeNotice) {
+    let NodeNotice {
         peers,
         reached,
-        bytes_max,
+        max_bytes,
         voters,
         horizon,
     } = notice;
-    let text = format!("{peers} {reached} {bytes_max} {voters} {horizon}");
+    let text = format!("{peers} {reached} {max_bytes} {voters} {horizon}");
     // Cannot fail: five numbers fit into a note.
-    let _ = board.publish(PART, &Notes::from([("now".to_owned(), text)]));
+    let _ = board.publish(NAMESPACE, &GossipNotes::from([("now".to_owned(), text)]));
 }
 
 /// The notices among the notes of the peers.
-pub(super) fn read_all(notes: &BTreeMap<NodeName, Notes>) -> Vec<(NodeName, Notice)> {
+pub(super) fn read_all(notes: &BTreeMap<NodeName, GossipNotes>) -> Vec<(NodeName, NodeNotice)> {
     let notices = notes.iter();
     let notices = notices.filter_map(|(node, notes)| Some((node.clone(), read(notes)?)));
     notices.collect()
 }
 
-fn read(notes: &Notes) -> Option<Notice> {
-    let (_, text) = of_part(notes, PART).next()?;
+fn read(notes: &GossipNotes) -> Option<NodeNotice> {
+    let (_, text) = notes_in_namespace(notes, NAMESPACE).next()?;
     let mut numbers = text.split(' ');
     let mut next = || numbers.next()?.parse::<u64>().ok();
-    Some(Notice {
+    Some(NodeNotice {
         peers: u8::try_from(next()?).ok()?.into(),
         reached: u8::try_from(next()?).ok()?.into(),
-        bytes_max: next()?,
+        max_bytes: next()?,
         voters: next()?,
         horizon: next()?,
     })
@@ -47,21 +47,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_notice_is_read_as_it_was_published_and_nonsense_is_none() {
-        let notice = Notice {
+    fn notice_round_trips_and_malformed_text_is_ignored() {
+        let notice = NodeNotice {
             peers: 63,
             reached: 2,
-            bytes_max: 8 << 30,
+            max_bytes: 8 << 30,
             voters: u64::MAX,
             horizon: u64::MAX,
         };
-        let board = Board::default();
+        let board = GossipBoard::default();
         publish(&board, notice);
-        assert_eq!(read(&board.own().borrow()), Some(notice));
-        let with = |text: &str| read(&Notes::from([(format!("{PART}.now"), text.to_owned())]));
-        assert!(with("1 1 1 1 1 later").is_some());
+        assert_eq!(read(&board.own_notes().borrow()), Some(notice));
+        let parse = |text: &str| {
+            read(&GossipNotes::from([(
+                format!("{NAMESPACE}.now"),
+                text.to_owned(),
+            )]))
+        };
+        assert!(parse("1 1 1 1 1 later").is_some());
         for text in ["", "1 1 1 1", "1 x 1 1 1", "100000 1 1 1 1"] {
-            assert_eq!(with(text), None, "{text:?}");
+            assert_eq!(parse(text), None, "{text:?}");
         }
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! Promises: a name belongs to one incarnation at a time. Another one gets it only when the links of
 //! the earlier one are closed, or its process no longer answers a probe. The registry holds at most
-//! [`MEMBERS_MAX`] names.
+//! [`MAX_MEMBERS`] names.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use castor_proto::ids::WallMs;
 use castor_proto::ids::{Member, NodeName};
-use castor_proto::limits::MEMBERS_MAX;
+use castor_proto::limits::MAX_MEMBERS;
 use castor_proto::message::Lane;
 use castor_proto::seal::{LinkSecret, NodeSigner, PublicKey, ReplayGuard};
 use castor_proto::version::WireVersion;
@@ -20,18 +20,18 @@ use quinn::Connection;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
-use super::bans::Bans;
+use super::bans::BanList;
 use super::clock;
 use super::queue::LaneQueue;
 use super::quic::CODE_REFUSED;
-use super::restarts::Restarts;
+use super::restarts::RestartTracker;
 
 /// Most addresses that are called.
-pub(super) const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
+pub(super) const MAX_ADDRESSES: usize = 4 * MAX_MEMBERS;
 
 /// The node at the other end of a connection, according to the hello and the handshake.
 #[derive(Clone)]
-pub(super) struct Party {
+pub(super) struct PeerIdentity {
     pub(super) member: Member,
     pub(super) wire: WireVersion,
     /// Signs its envelopes.
@@ -43,31 +43,31 @@ pub(super) struct Party {
 }
 
 /// A connection after the hello, on which this node speaks.
-pub(super) struct Up {
+pub(super) struct EstablishedLink {
     pub(super) connection: Connection,
     /// The address at which the peer was reached, or says that it can be reached.
     pub(super) address: SocketAddr,
     /// The key of the certificate that the peer has verified.
     pub(super) signer: Arc<NodeSigner>,
-    pub(super) peer: Party,
+    pub(super) peer: PeerIdentity,
     pub(super) queues: [Arc<LaneQueue>; Lane::ALL.len()],
     /// Whether the peer has made the connection.
-    pub(super) called: bool,
+    pub(super) is_inbound: bool,
 }
 
 /// Why a link continues on another connection.
-pub(super) enum Turn {
+pub(super) enum LinkCommand {
     /// The peer has another certificate or another address: this node has to call it again, at this
     /// address.
     Renew(SocketAddr),
     /// The peer has called again.
-    Moved(Box<Up>),
+    Replace(Box<EstablishedLink>),
 }
 
 /// How many lanes of a connection were opened, and how many were read to their end; each stream of the fast
 /// lane counts as one.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Reading {
+pub(super) struct LaneProgress {
     pub(super) opened: usize,
     pub(super) ended: usize,
 }
@@ -87,39 +87,39 @@ pub struct LinkInfo {
 
 /// This node's own link to a peer.
 #[derive(Clone)]
-pub(super) struct Outgoing {
+pub(super) struct OutboundLink {
     pub(super) connection: Connection,
     pub(super) address: SocketAddr,
-    pub(super) peer: Party,
+    pub(super) peer: PeerIdentity,
     /// The key of the certificate that the peer has verified.
     pub(super) signer: Arc<NodeSigner>,
     pub(super) queues: [Arc<LaneQueue>; Lane::ALL.len()],
     pub(super) gossip: mpsc::Sender<Vec<u8>>,
     /// Tells the link's task to continue on another connection.
-    pub(super) turn: mpsc::Sender<Turn>,
+    pub(super) commands: mpsc::Sender<LinkCommand>,
 }
 
 /// A peer's link to this node.
 #[derive(Clone)]
-pub(super) struct Incoming {
+pub(super) struct InboundLink {
     pub(super) connection: Connection,
-    pub(super) reading: watch::Receiver<Reading>,
+    pub(super) progress: watch::Receiver<LaneProgress>,
 }
 
 /// One process of another node.
-pub(super) struct Peer {
+pub(super) struct PeerEntry {
     pub(super) member: Member,
     pub(super) advertise: SocketAddr,
-    pub(super) outgoing: Option<Outgoing>,
+    pub(super) outgoing: Option<OutboundLink>,
     /// Whether the event loop knows of the link.
     reported: bool,
-    /// [`Party::joined_at`] of its last link.
+    /// [`PeerIdentity::joined_at`] of its last link.
     joined_at: Option<WallMs>,
-    pub(super) incoming: Option<Incoming>,
+    pub(super) incoming: Option<InboundLink>,
     pub(super) guard: Arc<Mutex<ReplayGuard>>,
 }
 
-impl Peer {
+impl PeerEntry {
     fn new(member: Member, advertise: SocketAddr) -> Self {
         Self {
             member,
@@ -133,7 +133,7 @@ impl Peer {
     }
 
     /// Connections that are still open.
-    fn open(&self) -> Vec<Connection> {
+    fn open_connections(&self) -> Vec<Connection> {
         let outgoing = self.outgoing.iter().map(|link| &link.connection);
         let incoming = self.incoming.iter().map(|link| &link.connection);
         let mut open: Vec<Connection> = outgoing
@@ -147,56 +147,56 @@ impl Peer {
 }
 
 /// Another process that has the name at present.
-pub(super) struct Incumbent {
+pub(super) struct NameHolder {
     pub(super) address: SocketAddr,
     pub(super) connections: Vec<Connection>,
 }
 
 /// An address that is called.
-struct Mention {
-    last: Instant,
+struct DialTarget {
+    mentioned_at: Instant,
     wake: Arc<Notify>,
 }
 
 /// Everything known about peers and where they are.
-pub(super) struct Registry {
-    peers: BTreeMap<NodeName, Peer>,
-    banned: Bans,
-    restarts: Restarts,
+pub(super) struct LinkRegistry {
+    peers: BTreeMap<NodeName, PeerEntry>,
+    banned: BanList,
+    restarts: RestartTracker,
     /// Nodes to which a task of this node says hello, or has made a link.
-    greeted: BTreeSet<NodeName>,
+    hello_permits: BTreeSet<NodeName>,
     /// Addresses that are called, and when each was last mentioned by any node.
-    addresses: HashMap<SocketAddr, Mention>,
+    addresses: HashMap<SocketAddr, DialTarget>,
     /// Addresses where a hello was accepted.
-    answered: HashSet<SocketAddr>,
+    responded: HashSet<SocketAddr>,
     /// Addresses that have refused this node and have not accepted it since, with the reason.
     refusals: HashMap<SocketAddr, String>,
     /// Addresses that turned out to be this node's own.
-    own: HashSet<SocketAddr>,
+    own_addresses: HashSet<SocketAddr>,
     /// How many outgoing links are up; also notified when something else about them changes.
     links: watch::Sender<usize>,
     /// How many addresses have answered.
-    answers: watch::Sender<usize>,
+    responses: watch::Sender<usize>,
 }
 
-impl Default for Registry {
+impl Default for LinkRegistry {
     fn default() -> Self {
         Self {
             peers: BTreeMap::new(),
-            banned: Bans::default(),
-            restarts: Restarts::default(),
-            greeted: BTreeSet::new(),
+            banned: BanList::default(),
+            restarts: RestartTracker::default(),
+            hello_permits: BTreeSet::new(),
             addresses: HashMap::new(),
-            answered: HashSet::new(),
+            responded: HashSet::new(),
             refusals: HashMap::new(),
-            own: HashSet::new(),
+            own_addresses: HashSet::new(),
             links: watch::channel(0).0,
-            answers: watch::channel(0).0,
+            responses: watch::channel(0).0,
         }
     }
 }
 
-impl Registry {
+impl LinkRegistry {
     /// The queue of a lane to this process, and the wire version of the link.
     pub(super) fn queue(&self, to: &Member, lane: Lane) -> Option<(Arc<LaneQueue>, WireVersion)> {
         let peer = self.peers.get(&to.node).filter(|peer| peer.member == *to)?;
@@ -205,32 +205,34 @@ impl Registry {
     }
 
     pub(super) fn links(&self) -> Vec<LinkInfo> {
-        let up = self
+        let linked = self
             .peers
             .values()
             .filter_map(|peer| Some((peer, peer.outgoing.as_ref()?)));
-        up.map(|(peer, link)| LinkInfo {
-            member: peer.member.clone(),
-            address: link.address,
-            wire: link.peer.wire,
-            rtt: link.connection.rtt(),
-        })
-        .collect()
+        linked
+            .map(|(peer, link)| LinkInfo {
+                member: peer.member.clone(),
+                address: link.address,
+                wire: link.peer.wire,
+                rtt: link.connection.rtt(),
+            })
+            .collect()
     }
 
     /// The gossip queue of the link to the process that advertises this address, or was reached at
     /// it.
-    pub(super) fn gossip_to(&self, address: &SocketAddr) -> Option<mpsc::Sender<Vec<u8>>> {
-        let mut up = self
+    pub(super) fn gossip_queue(&self, address: &SocketAddr) -> Option<mpsc::Sender<Vec<u8>>> {
+        let mut linked = self
             .peers
             .values()
             .filter_map(|peer| Some((peer, peer.outgoing.as_ref()?)));
-        up.find(|(peer, link)| peer.advertise == *address || link.address == *address)
+        linked
+            .find(|(peer, link)| peer.advertise == *address || link.address == *address)
             .map(|(_, link)| link.gossip.clone())
     }
 
     /// Reports the number of links that are up, and every change.
-    pub(super) fn changes(&self) -> watch::Receiver<usize> {
+    pub(super) fn watch_links(&self) -> watch::Receiver<usize> {
         self.links.subscribe()
     }
 
@@ -241,13 +243,13 @@ impl Registry {
 
     /// Takes the right to say hello to this node; `false` when it is linked, or another task has
     /// that right.
-    pub(super) fn greet(&mut self, node: &NodeName) -> bool {
-        !self.has_link(node) && self.greeted.insert(node.clone())
+    pub(super) fn acquire_hello_permit(&mut self, node: &NodeName) -> bool {
+        !self.has_link(node) && self.hello_permits.insert(node.clone())
     }
 
     /// Returns that right.
-    pub(super) fn greeted(&mut self, node: &NodeName) {
-        self.greeted.remove(node);
+    pub(super) fn release_hello_permit(&mut self, node: &NodeName) {
+        self.hello_permits.remove(node);
         self.links.send_modify(|_| {});
     }
 
@@ -257,13 +259,13 @@ impl Registry {
     pub(super) fn is_taken(&mut self, node: &NodeName, address: SocketAddr) -> bool {
         let linked = self.has_link(node);
         if linked && self.peers.get(node).is_some_and(|peer| peer.reported) {
-            self.answered(address);
+            self.mark_responded(address);
         }
-        linked || self.greeted.contains(node)
+        linked || self.hello_permits.contains(node)
     }
 
     /// Notes that the event loop knows of the link to this process.
-    pub(super) fn reported(&mut self, member: &Member) {
+    pub(super) fn mark_reported(&mut self, member: &Member) {
         let peer = self.peers.get_mut(&member.node);
         if let Some(peer) = peer.filter(|peer| peer.member == *member) {
             peer.reported = true;
@@ -272,26 +274,35 @@ impl Registry {
     }
 
     /// The link to the process that has this name.
-    pub(super) fn link_to(&self, node: &NodeName) -> Option<Outgoing> {
+    pub(super) fn link_to(&self, node: &NodeName) -> Option<OutboundLink> {
         self.peers.get(node)?.outgoing.clone()
     }
 
     /// The link to this process.
-    pub(super) fn outgoing(&self, member: &Member) -> Option<Outgoing> {
+    pub(super) fn outgoing(&self, member: &Member) -> Option<OutboundLink> {
         let peer = self.peers.get(&member.node);
         peer.filter(|peer| peer.member == *member)?.outgoing.clone()
     }
 
     /// Notes that this process wants to be called. `None` when there is no space for another name; otherwise whether
     /// its address has changed.
-    pub(super) fn knocked(&mut self, member: &Member, advertise: SocketAddr) -> Option<bool> {
+    pub(super) fn record_callback_request(
+        &mut self,
+        member: &Member,
+        advertise: SocketAddr,
+    ) -> Option<bool> {
         let peer = self.entry(member, advertise)?;
         Some(std::mem::replace(&mut peer.advertise, advertise) != advertise)
     }
 
     /// Records a link that this node made. `false` when there is no space for another name.
-    pub(super) fn link_up(&mut self, member: &Member, at: SocketAddr, link: Outgoing) -> bool {
-        let Some(peer) = self.entry(member, at) else {
+    pub(super) fn link_up(
+        &mut self,
+        member: &Member,
+        advertise: SocketAddr,
+        link: OutboundLink,
+    ) -> bool {
+        let Some(peer) = self.entry(member, advertise) else {
             return false;
         };
         peer.joined_at = link.peer.joined_at;
@@ -308,7 +319,7 @@ impl Registry {
         let Some(peer) = peer.filter(|peer| peer.member == *member) else {
             return true;
         };
-        let newer = |link: &Outgoing| link.connection.stable_id() != connection.stable_id();
+        let newer = |link: &OutboundLink| link.connection.stable_id() != connection.stable_id();
         if peer.outgoing.as_ref().is_some_and(newer) {
             return false;
         }
@@ -320,11 +331,11 @@ impl Registry {
     }
 
     /// Records a link that a peer made, and returns its replay guard and the link that it replaces.
-    pub(super) fn accepted(
+    pub(super) fn add_incoming(
         &mut self,
         member: &Member,
         advertise: SocketAddr,
-        link: Incoming,
+        link: InboundLink,
     ) -> Option<Arc<Mutex<ReplayGuard>>> {
         let peer = self.entry(member, advertise)?;
         peer.advertise = advertise;
@@ -333,7 +344,7 @@ impl Registry {
     }
 
     /// The link that this process has made to this node already.
-    pub(super) fn incoming(&self, member: &Member) -> Option<Incoming> {
+    pub(super) fn incoming(&self, member: &Member) -> Option<InboundLink> {
         let peer = self
             .peers
             .get(&member.node)
@@ -342,15 +353,15 @@ impl Registry {
     }
 
     /// Whether this process still has its name here and is not banned.
-    pub(super) fn is_welcome(&self, member: &Member) -> bool {
+    pub(super) fn is_current(&self, member: &Member) -> bool {
         let peer = self.peers.get(&member.node);
         !self.is_banned(member) && peer.is_some_and(|peer| peer.member == *member)
     }
 
     /// Forgets a link that a peer made.
-    pub(super) fn left(&mut self, member: &Member, connection: &Connection) {
+    pub(super) fn remove_incoming(&mut self, member: &Member, connection: &Connection) {
         if let Some(peer) = self.peers.get_mut(&member.node) {
-            let same = |link: &Incoming| link.connection.stable_id() == connection.stable_id();
+            let same = |link: &InboundLink| link.connection.stable_id() == connection.stable_id();
             if peer.incoming.as_ref().is_some_and(same) {
                 peer.incoming = None;
             }
@@ -358,37 +369,44 @@ impl Registry {
     }
 
     /// The other process that has this name and is still linked.
-    pub(super) fn incumbent(&self, member: &Member) -> Option<Incumbent> {
+    pub(super) fn name_holder(&self, member: &Member) -> Option<NameHolder> {
         let peer = self
             .peers
             .get(&member.node)
             .filter(|peer| peer.member != *member)?;
-        let connections = peer.open();
+        let connections = peer.open_connections();
         if connections.is_empty() {
             return None;
         }
-        Some(Incumbent {
+        Some(NameHolder {
             address: peer.advertise,
             connections,
         })
     }
 
-    fn entry(&mut self, member: &Member, advertise: SocketAddr) -> Option<&mut Peer> {
-        if !self.peers.contains_key(&member.node) && self.peers.len() >= MEMBERS_MAX {
-            let idle = self.peers.values().find(|peer| peer.open().is_empty());
+    fn entry(&mut self, member: &Member, advertise: SocketAddr) -> Option<&mut PeerEntry> {
+        if !self.peers.contains_key(&member.node) && self.peers.len() >= MAX_MEMBERS {
+            let idle = self
+                .peers
+                .values()
+                .find(|peer| peer.open_connections().is_empty());
             let idle = idle.map(|peer| peer.member.node.clone())?;
             self.forget_peer(&idle);
         }
-        let earlier = self.peers.get(&member.node);
-        if let Some(earlier) = earlier.filter(|earlier| earlier.member != *member) {
-            for connection in earlier.open() {
+        let previous = self.peers.get(&member.node);
+        if let Some(previous) = previous.filter(|previous| previous.member != *member) {
+            for connection in previous.open_connections() {
                 connection.close(CODE_REFUSED, b"another process has this name");
             }
             self.forget_peer(&member.node);
-            self.restarts.note(&member.node, clock::instant());
+            self.restarts.record(&member.node, clock::instant());
         }
-        let fresh = || Peer::new(member.clone(), advertise);
-        Some(self.peers.entry(member.node.clone()).or_insert_with(fresh))
+        let new_entry = || PeerEntry::new(member.clone(), advertise);
+        Some(
+            self.peers
+                .entry(member.node.clone())
+                .or_insert_with(new_entry),
+        )
     }
 
     /// Removes an entry with its link, and tells the tasks that wait for links to end.
@@ -400,16 +418,16 @@ impl Registry {
     }
 
     fn count_links(&self) {
-        let up = self
+        let linked = self
             .peers
             .values()
             .filter(|peer| peer.outgoing.is_some())
             .count();
         self.links
-            .send_if_modified(|links| std::mem::replace(links, up) != up);
+            .send_if_modified(|links| std::mem::replace(links, linked) != linked);
     }
 
-    pub(super) fn bans(&self) -> &Bans {
+    pub(super) fn bans(&self) -> &BanList {
         &self.banned
     }
 
@@ -424,7 +442,7 @@ impl Registry {
     }
 
     /// The peers whose certificates a join token made, with the time.
-    pub(super) fn joined(&self) -> BTreeMap<NodeName, WallMs> {
+    pub(super) fn join_times(&self) -> BTreeMap<NodeName, WallMs> {
         let peers = self.peers.iter();
         peers
             .filter_map(|(node, peer)| Some((node.clone(), peer.joined_at?)))
@@ -432,7 +450,7 @@ impl Registry {
     }
 
     /// A registry that refuses these nodes.
-    pub(super) fn without(banned: &Bans) -> Self {
+    pub(super) fn with_bans(banned: &BanList) -> Self {
         Self {
             banned: banned.clone(),
             ..Self::default()
@@ -440,74 +458,74 @@ impl Registry {
     }
 
     /// Refuses these nodes, and no others, from now on.
-    pub(super) fn set_banned(&mut self, bans: &Bans) {
+    pub(super) fn set_banned(&mut self, bans: &BanList) {
         self.banned.clone_from(bans);
         let banned = self
             .peers
             .values()
             .filter(|peer| self.is_banned(&peer.member));
-        for connection in banned.flat_map(Peer::open) {
+        for connection in banned.flat_map(PeerEntry::open_connections) {
             connection.close(CODE_REFUSED, b"banned");
         }
     }
 
     /// Notes that an address was mentioned. `true` when it has to be called from now on.
-    pub(super) fn mention(&mut self, address: SocketAddr, now: Instant) -> bool {
-        let full = self.addresses.len() >= ADDRESSES_MAX;
+    pub(super) fn track_address(&mut self, address: SocketAddr, now: Instant) -> bool {
+        let full = self.addresses.len() >= MAX_ADDRESSES;
         match self.addresses.get_mut(&address) {
-            Some(mention) => {
-                mention.last = now;
+            Some(target) => {
+                target.mentioned_at = now;
                 false
             }
             None if full => false,
             None => {
-                let mention = Mention {
-                    last: now,
+                let target = DialTarget {
+                    mentioned_at: now,
                     wake: Arc::default(),
                 };
-                self.addresses.insert(address, mention);
+                self.addresses.insert(address, target);
                 true
             }
         }
     }
 
     /// Wakes the task that calls this address, if there is one.
-    pub(super) fn wake(&self, address: &SocketAddr) -> Arc<Notify> {
+    pub(super) fn dialer_waker(&self, address: &SocketAddr) -> Arc<Notify> {
         self.addresses
             .get(address)
-            .map(|mention| Arc::clone(&mention.wake))
+            .map(|target| Arc::clone(&target.wake))
             .unwrap_or_default()
     }
 
     /// Notes that this address is this node's own.
-    pub(super) fn is_ours(&mut self, address: SocketAddr) {
-        if self.addresses.contains_key(&address) && self.own.insert(address) {
-            self.answered.remove(&address);
+    pub(super) fn mark_own(&mut self, address: SocketAddr) {
+        if self.addresses.contains_key(&address) && self.own_addresses.insert(address) {
+            self.responded.remove(&address);
             self.refusals.remove(&address);
-            self.answers.send_replace(self.answered.len());
+            self.responses.send_replace(self.responded.len());
         }
     }
 
     pub(super) fn is_own(&self, address: &SocketAddr) -> bool {
-        self.own.contains(address)
+        self.own_addresses.contains(address)
     }
 
     /// Notes that a hello was accepted at this address.
-    pub(super) fn answered(&mut self, address: SocketAddr) {
-        self.own.remove(&address);
+    pub(super) fn mark_responded(&mut self, address: SocketAddr) {
+        self.own_addresses.remove(&address);
         let had_refused = self.refusals.remove(&address).is_some();
-        let is_news = self.addresses.contains_key(&address) && self.answered.insert(address);
-        if is_news || had_refused {
-            self.answers.send_replace(self.answered.len());
+        let is_new = self.addresses.contains_key(&address) && self.responded.insert(address);
+        if is_new || had_refused {
+            self.responses.send_replace(self.responded.len());
         }
     }
 
     /// Notes that a node at this address does not link with this one. That stays true when it falls silent: its
     /// cluster may still be there.
-    pub(super) fn refused(&mut self, address: SocketAddr, why: String) {
-        if self.refusals.len() < ADDRESSES_MAX {
-            self.refusals.insert(address, why);
-            self.answers.send_replace(self.answered.len());
+    pub(super) fn mark_refused(&mut self, address: SocketAddr, reason: String) {
+        if self.refusals.len() < MAX_ADDRESSES {
+            self.refusals.insert(address, reason);
+            self.responses.send_replace(self.responded.len());
         }
     }
 
@@ -515,35 +533,40 @@ impl Registry {
         self.refusals.get(address).map(String::as_str)
     }
 
-    pub(super) fn refusing(&self) -> impl Iterator<Item = &SocketAddr> {
+    pub(super) fn refusing_addresses(&self) -> impl Iterator<Item = &SocketAddr> {
         self.refusals.keys()
     }
 
     /// Notes that this address has been silent for long, unless its node has called this one instead.
-    pub(super) fn fell_silent(&mut self, address: SocketAddr) {
+    pub(super) fn mark_silent(&mut self, address: SocketAddr) {
         let is_linked = self.links().iter().any(|link| link.address == address);
-        if !is_linked && self.answered.remove(&address) {
-            self.answers.send_replace(self.answered.len());
+        if !is_linked && self.responded.remove(&address) {
+            self.responses.send_replace(self.responded.len());
         }
     }
 
-    pub(super) fn has_answered(&self, address: &SocketAddr) -> bool {
-        self.answered.contains(address)
+    pub(super) fn has_responded(&self, address: &SocketAddr) -> bool {
+        self.responded.contains(address)
     }
 
     /// Reports when another address has answered.
-    pub(super) fn answers(&self) -> watch::Receiver<usize> {
-        self.answers.subscribe()
+    pub(super) fn watch_responses(&self) -> watch::Receiver<usize> {
+        self.responses.subscribe()
     }
 
     /// Forgets an address that no node has mentioned for too long. Returns whether it did.
-    pub(super) fn forget(&mut self, address: &SocketAddr, now: Instant, after: Duration) -> bool {
-        let old = |mention: &Mention| now.duration_since(mention.last) > after;
-        let forgotten = self.addresses.get(address).is_none_or(old);
+    pub(super) fn expire_address(
+        &mut self,
+        address: &SocketAddr,
+        now: Instant,
+        max_age: Duration,
+    ) -> bool {
+        let is_stale = |target: &DialTarget| now.duration_since(target.mentioned_at) > max_age;
+        let forgotten = self.addresses.get(address).is_none_or(is_stale);
         if forgotten {
             self.addresses.remove(address);
-            self.answered.remove(address);
-            self.own.remove(address);
+            self.responded.remove(address);
+            self.own_addresses.remove(address);
         }
         forgotten
     }

@@ -28,7 +28,7 @@ pub enum PkiError {
     ClusterName(String),
     /// The certificate or key of the authority cannot be read.
     #[error("the CA certificate or key cannot be read: {0}")]
-    Authority(rcgen::Error),
+    InvalidCa(rcgen::Error),
     /// The key that a certificate was asked for cannot be read.
     #[error("the key cannot be read: {0}")]
     Key(rcgen::Error),
@@ -42,33 +42,33 @@ pub enum PkiError {
 
 /// A certificate and its private key, PEM.
 #[derive(Clone)]
-pub struct Pem {
+pub struct CertifiedKeyPem {
     /// The certificate.
     pub certificate: String,
     /// The private key, PKCS#8: a secret.
     pub key: String,
 }
 
-impl std::fmt::Debug for Pem {
+impl std::fmt::Debug for CertifiedKeyPem {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Pem(..)")
+        f.write_str("CertifiedKeyPem(..)")
     }
 }
 
 /// An authority that can issue certificates.
-pub struct Authority {
+pub struct CertificateAuthority {
     name: String,
-    pem: Pem,
+    pem: CertifiedKeyPem,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl std::fmt::Debug for Authority {
+impl std::fmt::Debug for CertificateAuthority {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Authority({})", self.name)
+        write!(f, "CertificateAuthority({})", self.name)
     }
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Makes the authority of a cluster, valid for `days`.
     ///
     /// # Errors
@@ -77,12 +77,12 @@ impl Authority {
         if !is_cluster_name(cluster) {
             return Err(PkiError::ClusterName(cluster.to_owned()));
         }
-        let mut params = authority_params(&format!("Castor cluster {cluster}"), now, days);
+        let mut params = ca_params(&format!("Castor cluster {cluster}"), now, days);
         params.name_constraints = Some(NameConstraints {
             permitted_subtrees: vec![GeneralSubtree::DnsName(cluster_host(cluster))],
             excluded_subtrees: vec![],
         });
-        Self::make(cluster, params, &PKCS_ED25519)
+        Self::generate(cluster, params, &PKCS_ED25519)
     }
 
     /// Makes an authority for web servers, valid for `days`; for demonstrations and tests.
@@ -90,18 +90,18 @@ impl Authority {
     /// # Errors
     /// The library's error.
     pub fn create_web(name: &str, now: WallMs, days: u64) -> Result<Self, PkiError> {
-        let params = authority_params(&format!("Castor web {name}"), now, days);
-        Self::make(name, params, &PKCS_ECDSA_P256_SHA256)
+        let params = ca_params(&format!("Castor web {name}"), now, days);
+        Self::generate(name, params, &PKCS_ECDSA_P256_SHA256)
     }
 
-    fn make(
+    fn generate(
         name: &str,
         params: CertificateParams,
         algorithm: &'static SignatureAlgorithm,
     ) -> Result<Self, PkiError> {
         let key = KeyPair::generate_for(algorithm)?;
         let certificate = params.self_signed(&key)?.pem();
-        let pem = Pem {
+        let pem = CertifiedKeyPem {
             certificate,
             key: key.serialize_pem(),
         };
@@ -115,11 +115,11 @@ impl Authority {
     /// Reads an authority of the cluster (or, for [`Self::issue_web`], of any name) from its files.
     ///
     /// # Errors
-    /// [`PkiError::Authority`].
+    /// [`PkiError::InvalidCa`].
     pub fn from_pem(name: &str, certificate: &str, key: &str) -> Result<Self, PkiError> {
-        let pair = KeyPair::from_pem(key).map_err(PkiError::Authority)?;
-        let issuer = Issuer::from_ca_cert_pem(certificate, pair).map_err(PkiError::Authority)?;
-        let pem = Pem {
+        let pair = KeyPair::from_pem(key).map_err(PkiError::InvalidCa)?;
+        let issuer = Issuer::from_ca_cert_pem(certificate, pair).map_err(PkiError::InvalidCa)?;
+        let pem = CertifiedKeyPem {
             certificate: certificate.to_owned(),
             key: key.to_owned(),
         };
@@ -146,7 +146,12 @@ impl Authority {
     ///
     /// # Errors
     /// The library's error.
-    pub fn issue_node(&self, node: &NodeName, now: WallMs, days: u64) -> Result<Pem, PkiError> {
+    pub fn issue_node(
+        &self,
+        node: &NodeName,
+        now: WallMs,
+        days: u64,
+    ) -> Result<CertifiedKeyPem, PkiError> {
         let key = KeyPair::generate_for(&PKCS_ED25519)?;
         self.sign_node(&key, node, None, now, days)
     }
@@ -161,13 +166,13 @@ impl Authority {
         installation: Option<&str>,
         now: WallMs,
         days: u64,
-    ) -> Result<Pem, PkiError> {
+    ) -> Result<CertifiedKeyPem, PkiError> {
         let key = KeyPair::generate_for(&PKCS_ED25519)?;
-        let marks = installation
+        let extra_names = installation
             .map(|name| installation_host(&self.name, name))
             .into_iter()
             .chain([joined_host(&self.name, now)]);
-        self.sign_node(&key, node, marks, now, days)
+        self.sign_node(&key, node, extra_names, now, days)
     }
 
     /// As [`Self::issue_node`], for a key that exists.
@@ -180,7 +185,7 @@ impl Authority {
         node: &NodeName,
         now: WallMs,
         days: u64,
-    ) -> Result<Pem, PkiError> {
+    ) -> Result<CertifiedKeyPem, PkiError> {
         let key = KeyPair::from_pem(key).map_err(PkiError::Key)?;
         self.sign_node(&key, node, None, now, days)
     }
@@ -189,12 +194,12 @@ impl Authority {
         &self,
         key: &KeyPair,
         node: &NodeName,
-        marks: impl IntoIterator<Item = String>,
+        extra_names: impl IntoIterator<Item = String>,
         now: WallMs,
         days: u64,
-    ) -> Result<Pem, PkiError> {
+    ) -> Result<CertifiedKeyPem, PkiError> {
         let mut names = vec![cluster_host(&self.name), node_host(&self.name, node)];
-        names.extend(marks);
+        names.extend(extra_names);
         let mut params = leaf_params(node.as_str(), &names, now, days)?;
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
@@ -207,7 +212,12 @@ impl Authority {
     ///
     /// # Errors
     /// [`PkiError::Name`], or the library's error.
-    pub fn issue_web(&self, names: &[String], now: WallMs, days: u64) -> Result<Pem, PkiError> {
+    pub fn issue_web(
+        &self,
+        names: &[String],
+        now: WallMs,
+        days: u64,
+    ) -> Result<CertifiedKeyPem, PkiError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         self.sign_web(&key, names, now, days)
     }
@@ -222,7 +232,7 @@ impl Authority {
         names: &[String],
         now: WallMs,
         days: u64,
-    ) -> Result<Pem, PkiError> {
+    ) -> Result<CertifiedKeyPem, PkiError> {
         let key = KeyPair::from_pem(key).map_err(PkiError::Key)?;
         self.sign_web(&key, names, now, days)
     }
@@ -233,23 +243,23 @@ impl Authority {
         names: &[String],
         now: WallMs,
         days: u64,
-    ) -> Result<Pem, PkiError> {
-        let common = names.first().map_or("", String::as_str);
-        let mut params = leaf_params(common, names, now, days)?;
+    ) -> Result<CertifiedKeyPem, PkiError> {
+        let common_name = names.first().map_or("", String::as_str);
+        let mut params = leaf_params(common_name, names, now, days)?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         self.sign(&params, key)
     }
 
-    fn sign(&self, params: &CertificateParams, key: &KeyPair) -> Result<Pem, PkiError> {
+    fn sign(&self, params: &CertificateParams, key: &KeyPair) -> Result<CertifiedKeyPem, PkiError> {
         let certificate = params.signed_by(key, &self.issuer)?.pem();
-        Ok(Pem {
+        Ok(CertifiedKeyPem {
             certificate,
             key: key.serialize_pem(),
         })
     }
 }
 
-fn authority_params(common_name: &str, now: WallMs, days: u64) -> CertificateParams {
+fn ca_params(common_name: &str, now: WallMs, days: u64) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = distinguished_name(common_name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -289,9 +299,9 @@ fn distinguished_name(common_name: &str) -> DistinguishedName {
 }
 
 fn set_validity(params: &mut CertificateParams, now: WallMs, days: u64) {
-    let at = |ms: u64| date_time_ymd(1970, 1, 1) + Duration::from_secs(ms / 1_000);
-    params.not_before = at(now.saturating_sub(BACKDATE_MS));
-    params.not_after = at(now.saturating_add(days.saturating_mul(DAY_MS)));
+    let to_date = |ms: u64| date_time_ymd(1970, 1, 1) + Duration::from_secs(ms / 1_000);
+    params.not_before = to_date(now.saturating_sub(BACKDATE_MS));
+    params.not_after = to_date(now.saturating_add(days.saturating_mul(DAY_MS)));
 }
 
 #[cfg(test)]
@@ -300,32 +310,36 @@ mod tests {
     use crate::driver::clock;
 
     #[test]
-    fn an_authority_survives_its_files() {
+    fn ca_round_trips_through_pem() {
         let now = clock::wall_ms();
-        let made = Authority::create("blue", now, 10).unwrap();
-        let read = Authority::from_pem("blue", made.certificate_pem(), made.key_pem()).unwrap();
+        let created = CertificateAuthority::create("blue", now, 10).unwrap();
+        let loaded =
+            CertificateAuthority::from_pem("blue", created.certificate_pem(), created.key_pem())
+                .unwrap();
         let node = NodeName::parse("n1").unwrap();
-        let pem = read.issue_node(&node, now, 5).unwrap();
+        let pem = loaded.issue_node(&node, now, 5).unwrap();
         let files = crate::driver::tls::IdentityPem {
             certificate: pem.certificate.as_bytes(),
             key: pem.key.as_bytes(),
-            authority: made.certificate_pem().as_bytes(),
+            ca: created.certificate_pem().as_bytes(),
         };
         crate::driver::tls::NodeIdentity::from_pem(&files, "blue", &node, now).unwrap();
     }
 
     #[test]
-    fn an_authority_can_sign_only_names_of_its_cluster() {
+    fn ca_is_constrained_to_its_cluster() {
         let now = clock::wall_ms();
-        let blue = Authority::create("blue", now, 10).unwrap();
+        let blue = CertificateAuthority::create("blue", now, 10).unwrap();
         // The same key and constraint, used for the names of another cluster.
-        let bent = Authority::from_pem("green", blue.certificate_pem(), blue.key_pem()).unwrap();
+        let misused =
+            CertificateAuthority::from_pem("green", blue.certificate_pem(), blue.key_pem())
+                .unwrap();
         let node = NodeName::parse("n1").unwrap();
-        let pem = bent.issue_node(&node, now, 5).unwrap();
+        let pem = misused.issue_node(&node, now, 5).unwrap();
         let files = crate::driver::tls::IdentityPem {
             certificate: pem.certificate.as_bytes(),
             key: pem.key.as_bytes(),
-            authority: blue.certificate_pem().as_bytes(),
+            ca: blue.certificate_pem().as_bytes(),
         };
         let refused =
             crate::driver::tls::NodeIdentity::from_pem(&files, "green", &node, now).unwrap_err();
@@ -333,12 +347,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_made_for_a_bad_name() {
+    fn invalid_names_are_rejected() {
         assert!(matches!(
-            Authority::create("A B", 0, 1),
+            CertificateAuthority::create("A B", 0, 1),
             Err(PkiError::ClusterName(_))
         ));
-        let web = Authority::create_web("demo", clock::wall_ms(), 1).unwrap();
+        let web = CertificateAuthority::create_web("demo", clock::wall_ms(), 1).unwrap();
         assert!(
             web.issue_web(&["127.0.0.1".into(), "localhost".into()], 0, 1)
                 .is_ok()
@@ -350,10 +364,10 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_for_several_nodes_is_refused() {
+    fn certificate_for_several_nodes_is_rejected() {
         let now = 1_800_000_000_000;
         let [own, other] = ["cas1", "cas2"].map(|name| NodeName::parse(name).unwrap());
-        let ca = Authority::create("blue", now, 1).unwrap();
+        let ca = CertificateAuthority::create("blue", now, 1).unwrap();
         let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
         let both = ca
             .sign_node(&key, &own, Some(node_host("blue", &other)), now, 1)
@@ -361,11 +375,11 @@ mod tests {
         let pem = crate::driver::tls::IdentityPem {
             certificate: both.certificate.as_bytes(),
             key: both.key.as_bytes(),
-            authority: ca.certificate_pem().as_bytes(),
+            ca: ca.certificate_pem().as_bytes(),
         };
-        let read = crate::driver::tls::NodeIdentity::from_pem(&pem, "blue", &own, now);
+        let loaded = crate::driver::tls::NodeIdentity::from_pem(&pem, "blue", &own, now);
         assert_eq!(
-            read.err(),
+            loaded.err(),
             Some(crate::driver::tls::IdentityError::SeveralNodes(2))
         );
     }

@@ -12,21 +12,21 @@ use super::frames::read_frame;
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Whether the process at the other end answers now, on any of these connections.
-pub(super) async fn any_answers(connections: &[Connection]) -> bool {
+pub(super) async fn any_responds(connections: &[Connection]) -> bool {
     let mut probes = tokio::task::JoinSet::new();
     for connection in connections {
         let connection = connection.clone();
-        probes.spawn(async move { answers(&connection).await });
+        probes.spawn(async move { responds(&connection).await });
     }
-    while let Some(answered) = probes.join_next().await {
-        if matches!(answered, Ok(true)) {
+    while let Some(result) = probes.join_next().await {
+        if matches!(result, Ok(true)) {
             return true;
         }
     }
     false
 }
 
-async fn answers(connection: &Connection) -> bool {
+async fn responds(connection: &Connection) -> bool {
     let probe = async {
         let (mut send, mut receive) = connection.open_bi().await.ok()?;
         let frame = frame::encode(FrameKind::Probe, &[]).ok()?;

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use castor_proto::ids::NodeName;
-use castor_proto::message::FAST_PARTS;
-use castor_proto::seal::{KeyRing, LinkSecret, Purpose};
+use castor_proto::message::FAST_LANE_STREAMS;
+use castor_proto::seal::{KeyPurpose, KeyRing, LinkSecret};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
     AckFrequencyConfig, AsyncTimer, AsyncUdpSocket, ClientConfig, Connection, Endpoint,
@@ -25,12 +25,12 @@ use quinn::{
 use quinn_proto::HashedConnectionIdGenerator;
 use rustls::crypto::CryptoProvider;
 
-use crate::driver::contain::Fuse;
+use crate::driver::congestion::FlooredCubicFactory;
+use crate::driver::environment::NetworkEnvironment;
 use crate::driver::link_metrics::LinkMetrics;
+use crate::driver::panic_guard::PanicFuse;
 use crate::driver::socket::{CountingSocket, KnownAddresses};
-use crate::driver::surroundings::Surroundings;
 use crate::driver::tls::{IdentityError, NodeIdentity};
-use crate::driver::window::Floored;
 
 /// Codes that tell the peer why a connection is closed.
 pub(super) const CODE_LEAVING: VarInt = VarInt::from_u32(0);
@@ -41,10 +41,10 @@ pub(super) const CODE_REPLACED: VarInt = VarInt::from_u32(2);
 /// Something on it violated the protocol.
 pub(super) const CODE_PROTOCOL: VarInt = VarInt::from_u32(3);
 /// The other node has to make the connection.
-pub(super) const CODE_KNOCKED: VarInt = VarInt::from_u32(4);
+pub(super) const CODE_CALL_BACK: VarInt = VarInt::from_u32(4);
 
 /// Questions of one peer that are answered at the same time.
-const ASKED_MAX: usize = 12;
+const MAX_CONCURRENT_QUERIES: usize = 12;
 /// A silent connection is given up after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection without traffic sends a packet this often.
@@ -55,7 +55,7 @@ const INITIAL_RTT: Duration = Duration::from_millis(50);
 /// Largest datagram tried, in bytes: on loopback and on networks with jumbo frames, a fill then takes a
 /// quarter of the packets. Probes find out what the network path does not carry. Ten such datagrams, which
 /// the library sends at once, stay within the 64 KiB of one system call.
-const DATAGRAM_MAX: u16 = 6_000;
+const MAX_DATAGRAM_BYTES: u16 = 6_000;
 /// Most unread bytes of one stream (1 MiB): two full batches, so a lane whose reader is behind
 /// makes its writer wait and gather.
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -70,30 +70,30 @@ const CONNECTION_WINDOW: u32 = 24 << 20;
 /// wait means more packets on every good path; and a floor of twice as many packets exceeds the short queue of a slow
 /// line (16 KiB in `narrow.rs`), which is what makes the floor give way. Where it does, more than one packet in four is
 /// missing, and packets behind a missing one are acknowledged at once.
-const UNACKED_MAX: u32 = 8;
+const ACK_THRESHOLD: u32 = 8;
 /// Streams that a peer may have open: those of its lanes, and 40 for gossip, which opens one for each message. A
 /// smaller number would cost more packets than gossip itself: each time an eighth of the streams is used up, new
 /// ones are announced in a packet that has to be acknowledged.
-const STREAMS_MAX: u32 = FAST_PARTS as u32 + 2 + 40;
+const MAX_UNI_STREAMS: u32 = FAST_LANE_STREAMS as u32 + 2 + 40;
 
 /// Streams for questions of the application, and for probes, that a peer may have open.
-const ASKING_MAX: u32 = ASKED_MAX as u32 + 4;
+const MAX_BIDI_STREAMS: u32 = MAX_CONCURRENT_QUERIES as u32 + 4;
 
 /// Binds the peer port and starts QUIC on it.
 ///
 /// # Errors
 /// The operating system's error, for example that the address is in use.
 pub(super) fn bind(
-    surroundings: &Surroundings,
+    environment: &NetworkEnvironment,
     listen: SocketAddr,
     server: ServerConfig,
     keys: &EndpointKeys,
     known: KnownAddresses,
     metrics: LinkMetrics,
-    fuse: Fuse,
+    fuse: PanicFuse,
 ) -> io::Result<Endpoint> {
-    let runtime = Arc::new(Guarded(fuse));
-    let socket = (surroundings.bind)(listen)?;
+    let runtime = Arc::new(GuardedRuntime(fuse));
+    let socket = (environment.bind)(listen)?;
     let socket = CountingSocket::new(socket, keys.connection_id, known, metrics);
     let config = keys.endpoint_config();
     Endpoint::new_with_abstract_socket(config, Some(server), Arc::new(socket), runtime)
@@ -101,9 +101,9 @@ pub(super) fn bind(
 
 /// The runtime, with QUIC's own tasks under the network's fuse.
 #[derive(Debug)]
-struct Guarded(Fuse);
+struct GuardedRuntime(PanicFuse);
 
-impl Runtime for Guarded {
+impl Runtime for GuardedRuntime {
     fn new_timer(&self, at: std::time::Instant) -> Pin<Box<dyn AsyncTimer>> {
         TokioRuntime.new_timer(at)
     }
@@ -133,7 +133,7 @@ pub(super) fn server_config(
         .map_err(|error| IdentityError::Unusable(error.to_string()))?;
     let mut config = ServerConfig::with_crypto(Arc::new(tls));
     config
-        .transport_config(Arc::new(transport()))
+        .transport_config(Arc::new(transport_config()))
         .migration(false)
         .max_incoming(64)
         .incoming_buffer_size(64 << 10)
@@ -152,23 +152,23 @@ pub(super) fn client_config(
     let tls = QuicClientConfig::try_from(identity.client_config(provider)?)
         .map_err(|error| IdentityError::Unusable(error.to_string()))?;
     let mut config = ClientConfig::new(Arc::new(tls));
-    config.transport_config(Arc::new(transport()));
+    config.transport_config(Arc::new(transport_config()));
     Ok(config)
 }
 
-pub(super) fn transport() -> TransportConfig {
+pub(super) fn transport_config() -> TransportConfig {
     let mut mtu = MtuDiscoveryConfig::default();
-    mtu.upper_bound(DATAGRAM_MAX);
+    mtu.upper_bound(MAX_DATAGRAM_BYTES);
     let mut acks = AckFrequencyConfig::default();
-    acks.ack_eliciting_threshold(VarInt::from_u32(UNACKED_MAX));
+    acks.ack_eliciting_threshold(VarInt::from_u32(ACK_THRESHOLD));
     let mut config = TransportConfig::default();
     config
         .max_idle_timeout(IdleTimeout::try_from(IDLE_TIMEOUT).ok())
         .keep_alive_interval(Some(KEEP_ALIVE))
         .initial_rtt(INITIAL_RTT)
-        .congestion_controller_factory(Arc::new(Floored::default()))
-        .max_concurrent_bidi_streams(VarInt::from_u32(ASKING_MAX))
-        .max_concurrent_uni_streams(VarInt::from_u32(STREAMS_MAX))
+        .congestion_controller_factory(Arc::new(FlooredCubicFactory::default()))
+        .max_concurrent_bidi_streams(VarInt::from_u32(MAX_BIDI_STREAMS))
+        .max_concurrent_uni_streams(VarInt::from_u32(MAX_UNI_STREAMS))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
         .send_window(u64::from(CONNECTION_WINDOW))
@@ -187,11 +187,11 @@ pub(super) struct EndpointKeys {
 
 impl EndpointKeys {
     pub(super) fn derive(ring: &KeyRing, node: &NodeName) -> Self {
-        let secret = ring.current().subkey(Purpose::ResetKey);
-        let derive = |what: &str| {
+        let secret = ring.current().subkey(KeyPurpose::ResetKey);
+        let derive = |label: &str| {
             let mut hasher = blake3::Hasher::new_keyed(secret);
             hasher
-                .update(what.as_bytes())
+                .update(label.as_bytes())
                 .update(b"/")
                 .update(node.as_str().as_bytes());
             *hasher.finalize().as_bytes()
@@ -212,14 +212,14 @@ impl EndpointKeys {
             .cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(key)))
             .grease_quic_bit(false);
         // Refused only below 1,200.
-        let _ = config.max_udp_payload_size(DATAGRAM_MAX);
+        let _ = config.max_udp_payload_size(MAX_DATAGRAM_BYTES);
         config
     }
 }
 
 /// A secret from the handshake that only the two ends of a connection know; `None` once the other end has
 /// violated TLS.
-pub(super) fn secret_of(connection: &Connection) -> Option<LinkSecret> {
+pub(super) fn export_link_secret(connection: &Connection) -> Option<LinkSecret> {
     let mut secret = [0; 32];
     let exported = connection.export_keying_material(&mut secret, b"castor link v1", b"");
     exported.is_ok().then_some(secret)

@@ -3,41 +3,41 @@
 //! The node on which the operator removed a member publishes the removed incarnation under a key of its own, for
 //! as long as a dead node would have been remembered anyway. Promises: every node that this one meets while it
 //! runs learns of the removal, even one that was away; the removal of an incarnation that is alive has no effect,
-//! and its publisher withdraws it. A node publishes at most [`MEMBERS_MAX`] removals; a new one replaces the
+//! and its publisher withdraws it. A node publishes at most [`MAX_MEMBERS`] removals; a new one replaces the
 //! oldest.
 
 use std::collections::BTreeSet;
 
 use castor_proto::ids::{Incarnation, Member, NodeName};
-use castor_proto::limits::MEMBERS_MAX;
+use castor_proto::limits::MAX_MEMBERS;
 use chitchat::NodeState;
 
 const KEY_PREFIX: &str = "removed.";
 
 /// The removals that this node publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Removals(Vec<Member>);
+pub(super) struct PublishedRemovals(Vec<Member>);
 
-impl Removals {
+impl PublishedRemovals {
     /// Adds a removal. When there are too many, the oldest is dropped, which the other nodes have
     /// had the most time to read.
     pub(super) fn add(&mut self, member: &Member) {
-        self.0.retain(|known| known.node != member.node);
+        self.0.retain(|removed| removed.node != member.node);
         self.0.push(member.clone());
-        let over = self.0.len().saturating_sub(MEMBERS_MAX);
-        self.0.drain(..over);
+        let excess = self.0.len().saturating_sub(MAX_MEMBERS);
+        self.0.drain(..excess);
     }
 
     /// Withdraws the removals of incarnations that are alive; returns whether there were any.
-    pub(super) fn take_back<'a>(&mut self, alive: impl Iterator<Item = &'a Member>) -> bool {
+    pub(super) fn withdraw<'a>(&mut self, alive: impl Iterator<Item = &'a Member>) -> bool {
         let before = self.0.len();
         for member in alive {
-            self.0.retain(|known| known != member);
+            self.0.retain(|removed| removed != member);
         }
         self.0.len() != before
     }
 
-    pub(super) fn names(&self, member: &Member) -> bool {
+    pub(super) fn contains(&self, member: &Member) -> bool {
         self.0.contains(member)
     }
 
@@ -45,9 +45,9 @@ impl Removals {
     pub(super) fn publish(&self, state: &mut NodeState) {
         let published = state.iter_prefix(KEY_PREFIX);
         let published: Vec<String> = published.map(|(key, _)| key.to_owned()).collect();
-        let ours = |node: NodeName| self.0.iter().any(|member| member.node == node);
-        let wanted = |key: &str| named(key).is_some_and(ours);
-        for key in published.iter().filter(|key| !wanted(key)) {
+        let is_listed = |node: NodeName| self.0.iter().any(|member| member.node == node);
+        let is_current = |key: &str| parse_key(key).is_some_and(is_listed);
+        for key in published.iter().filter(|key| !is_current(key)) {
             state.delete(key);
         }
         for Member { node, incarnation } in &self.0 {
@@ -57,18 +57,18 @@ impl Removals {
 }
 
 /// The removals that other nodes publish; from each node at most as many as there may be members.
-pub(super) fn published<'a>(states: impl Iterator<Item = &'a NodeState>) -> BTreeSet<Member> {
-    let words = states.flat_map(|state| state.iter_prefix(KEY_PREFIX).take(MEMBERS_MAX));
-    let members = words.filter_map(|(key, word)| {
+pub(super) fn read_all<'a>(states: impl Iterator<Item = &'a NodeState>) -> BTreeSet<Member> {
+    let pairs = states.flat_map(|state| state.iter_prefix(KEY_PREFIX).take(MAX_MEMBERS));
+    let members = pairs.filter_map(|(key, entry)| {
         Some(Member {
-            node: named(key)?,
-            incarnation: Incarnation::parse(&word.value)?,
+            node: parse_key(key)?,
+            incarnation: Incarnation::parse(&entry.value)?,
         })
     });
     members.collect()
 }
 
-fn named(key: &str) -> Option<NodeName> {
+fn parse_key(key: &str) -> Option<NodeName> {
     NodeName::parse(key.strip_prefix(KEY_PREFIX)?).ok()
 }
 
@@ -84,47 +84,47 @@ mod tests {
     }
 
     #[test]
-    fn what_one_node_publishes_another_reads_and_nothing_that_was_taken_back() {
+    fn removals_are_readable_until_withdrawn() {
         let (a, b) = (member("n-a", 1), member("n-b", 2));
         let mut state = NodeState::for_test();
         state.set("phase", "ready");
-        let mut removals = Removals::default();
+        let mut removals = PublishedRemovals::default();
         removals.add(&a);
         removals.add(&b);
         removals.publish(&mut state);
         let both = BTreeSet::from([a.clone(), b.clone()]);
-        assert_eq!(published(std::iter::once(&state)), both);
+        assert_eq!(read_all(std::iter::once(&state)), both);
 
         let later = member("n-a", 9);
         assert!(
-            !removals.take_back(std::iter::once(&later)),
+            !removals.withdraw(std::iter::once(&later)),
             "another incarnation"
         );
-        assert!(removals.take_back(std::iter::once(&a)));
+        assert!(removals.withdraw(std::iter::once(&a)));
         removals.publish(&mut state);
-        assert_eq!(published(std::iter::once(&state)), BTreeSet::from([b]));
+        assert_eq!(read_all(std::iter::once(&state)), BTreeSet::from([b]));
         assert_eq!(state.get("phase"), Some("ready"));
     }
 
     #[test]
-    fn nonsense_names_nobody() {
+    fn malformed_removals_are_ignored() {
         let mut state = NodeState::for_test();
         state.set("removed.", "00");
         state.set("removed.n.1", "0".repeat(32));
         state.set("removed.n1", "zz");
-        assert_eq!(published(std::iter::once(&state)), BTreeSet::new());
+        assert_eq!(read_all(std::iter::once(&state)), BTreeSet::new());
     }
 
     #[test]
-    fn there_are_never_more_words_than_members() {
-        let mut removals = Removals::default();
-        for number in 0..2 * MEMBERS_MAX {
+    fn removals_are_limited_to_cluster_size() {
+        let mut removals = PublishedRemovals::default();
+        for number in 0..2 * MAX_MEMBERS {
             removals.add(&member(&format!("n{number}"), 1));
         }
         removals.add(&member("n0", 7));
-        assert_eq!(removals.0.len(), MEMBERS_MAX);
-        assert!(removals.names(&member("n0", 7)));
-        let last = format!("n{}", 2 * MEMBERS_MAX - 1);
-        assert!(removals.names(&member(&last, 1)), "the newest is there");
+        assert_eq!(removals.0.len(), MAX_MEMBERS);
+        assert!(removals.contains(&member("n0", 7)));
+        let last = format!("n{}", 2 * MAX_MEMBERS - 1);
+        assert!(removals.contains(&member(&last, 1)), "the newest is there");
     }
 }

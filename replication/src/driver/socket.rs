@@ -75,7 +75,7 @@ impl CountingSocket {
 
     fn count(&self, from: SocketAddr, datagram: &[u8]) {
         if self.is_junk(datagram) && !self.known.contains(&from) {
-            self.metrics.rejected("junk");
+            self.metrics.record_rejection("junk");
         }
     }
 

@@ -14,25 +14,25 @@ use prometheus::Registry;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::board::Board;
+use super::board::GossipBoard;
 use super::config::NetworkConfig;
-use super::contain::{Pauses, contained};
-use super::inbox::Inbox;
+use super::inbox::EngineInbox;
 use super::link_metrics::LinkMetrics;
-use super::network::{Network, StartError as NetworkError};
+use super::network::{Network, NetworkStartError as NetworkError};
+use super::panic_guard::{RestartBackoff, catch_panic};
 use super::peers::LinkInfo;
-use super::questions::Unanswered;
+use super::queries::PeerQueryError;
 use super::shared::MemberInfo;
 use super::tls::NodeIdentity;
-use super::{Clock, Handle, Parts, clock, fresh_incarnation};
+use super::{Clock, EventLoopParts, ReplicationHandle, clock, fresh_incarnation};
 use crate::engine;
 
 /// Most threads besides that of the event loop: they open large batches, one for each lane of a peer,
 /// and look up the names of seeds, which may take long and must not delay the batches.
-const HELPERS: usize = 96;
+const MAX_BLOCKING_THREADS: usize = 96;
 
 /// Settings of a node's replication.
-pub struct Settings {
+pub struct ReplicationSettings {
     /// This node's name.
     pub node: NodeName,
     /// Where to listen, UDP; port 0 takes a free one.
@@ -53,25 +53,25 @@ pub struct Settings {
     pub tune: Box<dyn FnOnce(&mut engine::Config) + Send>,
 }
 
-impl std::fmt::Debug for Settings {
+impl std::fmt::Debug for ReplicationSettings {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Settings({} on {})", self.node, self.listen)
+        write!(f, "ReplicationSettings({} on {})", self.node, self.listen)
     }
 }
 
-impl Settings {
+impl ReplicationSettings {
     /// A new incarnation of the node: its network and its engine.
     ///
     /// # Errors
     /// The operating system gives no random numbers.
-    pub fn plan(self) -> io::Result<(NetworkConfig, Parts)> {
+    pub fn into_parts(self) -> io::Result<(NetworkConfig, EventLoopParts)> {
         let me = Member {
             node: self.node,
             incarnation: fresh_incarnation()?,
         };
         let (wire, tune) = (self.wire.newest(), self.tune);
-        let board = Arc::new(Board::default());
-        let parts = Parts {
+        let board = Arc::new(GossipBoard::default());
+        let parts = EventLoopParts {
             node: me.node.clone(),
             incarnation: me.incarnation,
             keyring: self.keyring,
@@ -100,13 +100,13 @@ fn digest_key(cluster: &str) -> [u8; 32] {
 
 /// Why a node's replication does not start.
 #[derive(Debug, thiserror::Error)]
-pub enum ClusterError {
+pub enum ClusterStartError {
     /// An error of the port, the certificate or gossip.
     #[error(transparent)]
     Network(#[from] NetworkError),
     /// An error of the metrics or the random source.
     #[error(transparent)]
-    Driver(#[from] super::StartError),
+    Driver(#[from] super::DriverStartError),
     /// The operating system refuses a thread or randomness.
     #[error("{0}")]
     System(#[from] io::Error),
@@ -117,10 +117,10 @@ pub enum ClusterError {
 
 /// A node's running replication.
 pub struct Cluster {
-    handle: Handle,
+    handle: ReplicationHandle,
     /// Where peers reached this node at its start.
     address: SocketAddr,
-    present: Arc<Present>,
+    network: Arc<NetworkHandle>,
     stop: oneshot::Sender<()>,
     ended: oneshot::Receiver<()>,
 }
@@ -135,10 +135,10 @@ impl Cluster {
     /// Starts the thread; returns when the port is bound and the seeds are being called.
     ///
     /// # Errors
-    /// [`ClusterError`]; nothing is left running then.
-    pub async fn start(settings: Settings) -> Result<Self, ClusterError> {
+    /// [`ClusterStartError`]; nothing is left running then.
+    pub async fn start(settings: ReplicationSettings) -> Result<Self, ClusterStartError> {
         let identity = Arc::clone(&settings.identity);
-        let (config, parts) = settings.plan()?;
+        let (config, parts) = settings.into_parts()?;
         Self::run(config, identity, parts).await
     }
 
@@ -146,71 +146,72 @@ impl Cluster {
     /// new incarnation, with the tickets that the last one had, behind the same handle.
     ///
     /// # Errors
-    /// [`ClusterError`]; nothing is left running then.
+    /// [`ClusterStartError`]; nothing is left running then.
     pub async fn run(
         config: NetworkConfig,
         identity: Arc<NodeIdentity>,
-        parts: Parts,
-    ) -> Result<Self, ClusterError> {
-        let metrics = LinkMetrics::register(&parts.registry).map_err(super::StartError::Metrics)?;
-        let (handle, inbox) = Inbox::open(parts, Clock::new())?;
-        let present = Arc::new(Present {
+        parts: EventLoopParts,
+    ) -> Result<Self, ClusterStartError> {
+        let metrics =
+            LinkMetrics::register(&parts.registry).map_err(super::DriverStartError::Metrics)?;
+        let (handle, inbox) = EngineInbox::open(parts, Clock::new())?;
+        let network = Arc::new(NetworkHandle {
             network: ArcSwapOption::empty(),
             identity: ArcSwap::new(identity),
         });
         let (stop, stopping) = oneshot::channel();
         let (started, ready) = oneshot::channel();
-        let (end, ended) = oneshot::channel();
-        let replica = Replica {
+        let (ended_tx, ended) = oneshot::channel();
+        let supervisor = Supervisor {
             config,
             inbox,
             metrics,
-            present: Arc::clone(&present),
+            handle: Arc::clone(&network),
             stopping,
             started: Some(started),
         };
         std::thread::Builder::new()
             .name("replication".into())
             .spawn(move || {
-                replica.run();
+                supervisor.run();
                 // The caller may be gone.
-                end.send(()).ok();
+                ended_tx.send(()).ok();
             })?;
-        let address = ready.await.map_err(|_| ClusterError::Ended)??;
+        let address = ready.await.map_err(|_| ClusterStartError::Ended)??;
         Ok(Self {
             handle,
             address,
-            present,
+            network,
             stop,
             ended,
         })
     }
 
     /// What requests use.
-    pub fn handle(&self) -> &Handle {
+    pub fn handle(&self) -> &ReplicationHandle {
         &self.handle
     }
 
     /// The network, for changes to a running node.
-    pub fn present(&self) -> &Arc<Present> {
-        &self.present
+    pub fn network(&self) -> &Arc<NetworkHandle> {
+        &self.network
     }
 
     /// Every process that gossip knows, except this node.
     pub fn members(&self) -> Vec<MemberInfo> {
-        let network = self.present.network.load();
+        let network = self.network.network.load();
         network.as_ref().map_or_else(Vec::new, |n| n.members())
     }
 
     /// The links that are up.
     pub fn links(&self) -> Vec<LinkInfo> {
-        let network = self.present.network.load();
+        let network = self.network.network.load();
         network.as_ref().map_or_else(Vec::new, |n| n.links())
     }
 
     /// The address that peers are told.
     pub fn advertise(&self) -> SocketAddr {
-        let network = self.present.network.load();
+        let network = self.network.network.load();
         network.as_ref().map_or(self.address, |n| n.advertise())
     }
 
@@ -224,30 +225,30 @@ impl Cluster {
 }
 
 /// The network of the present incarnation, and the certificate that this one and the next ones use.
-pub struct Present {
+pub struct NetworkHandle {
     network: ArcSwapOption<Network>,
     identity: ArcSwap<NodeIdentity>,
 }
 
-impl std::fmt::Debug for Present {
+impl std::fmt::Debug for NetworkHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Present")
+        f.write_str("NetworkHandle")
     }
 }
 
-impl Present {
+impl NetworkHandle {
     /// Asks the application of another node.
     ///
     /// # Errors
-    /// [`Unanswered`].
-    pub async fn ask(
+    /// [`PeerQueryError`].
+    pub async fn query(
         &self,
         node: &NodeName,
-        question: &[u8],
+        query: &[u8],
         limit: Duration,
-    ) -> Result<Vec<u8>, Unanswered> {
-        let network = self.network.load_full().ok_or(Unanswered::NoLink)?;
-        network.ask(node, question, limit).await
+    ) -> Result<Vec<u8>, PeerQueryError> {
+        let network = self.network.load_full().ok_or(PeerQueryError::NoLink)?;
+        network.query(node, query, limit).await
     }
 
     /// The addresses of all members, dead ones included.
@@ -278,45 +279,45 @@ impl Present {
 }
 
 /// How a run of the network and the engine ended.
-enum End {
+enum RunOutcome {
     /// It was asked to stop, or no handle is left that could ask for anything.
-    Wanted,
+    Stopped,
     /// The engine panicked, or could not start.
-    Engine(String),
+    EngineFailed(String),
     /// A task of the network panicked, perhaps while it held a lock of QUIC's.
-    Network(String),
+    NetworkPanicked(String),
     /// The other nodes have another ticket time, and this node continues with theirs.
-    Outlasted,
+    ClockOverruled,
 }
 
 /// The thread: one run after the other, until it is asked to stop.
-struct Replica {
+struct Supervisor {
     config: NetworkConfig,
-    inbox: Inbox,
+    inbox: EngineInbox,
     metrics: LinkMetrics,
-    present: Arc<Present>,
+    handle: Arc<NetworkHandle>,
     stopping: oneshot::Receiver<()>,
     /// Waits for the first run to begin.
-    started: Option<oneshot::Sender<Result<SocketAddr, ClusterError>>>,
+    started: Option<oneshot::Sender<Result<SocketAddr, ClusterStartError>>>,
 }
 
-impl Replica {
+impl Supervisor {
     fn run(mut self) {
-        let mut pauses = Pauses::default();
+        let mut backoff = RestartBackoff::default();
         let mut pause = Duration::ZERO;
         loop {
             let runtime = tokio::runtime::Builder::new_current_thread()
-                .max_blocking_threads(HELPERS)
+                .max_blocking_threads(MAX_BLOCKING_THREADS)
                 .enable_all()
                 .build();
             let runtime = match runtime {
                 Ok(runtime) => runtime,
-                Err(error) => return self.tell(Err(error.into())),
+                Err(error) => return self.report_started(Err(error.into())),
             };
-            let began = clock::instant();
-            let end = runtime.block_on(self.live(pause));
-            self.present.network.store(None);
-            if matches!(end, End::Network(_)) {
+            let started_at = clock::instant();
+            let outcome = runtime.block_on(self.run_once(pause));
+            self.handle.network.store(None);
+            if matches!(outcome, RunOutcome::NetworkPanicked(_)) {
                 // Dropping a task that waits for a poisoned lock panics again, and a panic during a panic ends the
                 // process.
                 std::mem::forget(runtime);
@@ -324,9 +325,9 @@ impl Replica {
                 // A DNS look-up that hangs must not delay the next run, or the exit.
                 runtime.shutdown_background();
             }
-            let why = match end {
-                End::Wanted => return,
-                End::Outlasted => {
+            let why = match outcome {
+                RunOutcome::Stopped => return,
+                RunOutcome::ClockOverruled => {
                     // Log reference: clock/ticket-time | The node was alone when it started | None. It adopts the ticket time of the others
                     tracing::warn!(
                         "the tickets of most other nodes have another time: this one goes on with theirs, as soon as it is \
@@ -334,9 +335,9 @@ impl Replica {
                     );
                     None
                 }
-                End::Engine(why) | End::Network(why) => Some(why),
+                RunOutcome::EngineFailed(why) | RunOutcome::NetworkPanicked(why) => Some(why),
             };
-            pause = pauses.after(began + pause);
+            pause = backoff.next_delay(started_at + pause);
             if let Some(why) = why {
                 // Log reference: cluster/fault | A bug. Sessions are preserved | Report it
                 tracing::error!(
@@ -344,10 +345,10 @@ impl Replica {
                     ?pause,
                     "replication ended by a fault and starts again: report this. The tickets are kept"
                 );
-                self.metrics.restarted("engine");
+                self.metrics.record_restart("engine");
             }
-            self.metrics.no_links();
-            if let Err(error) = self.begin_anew() {
+            self.metrics.reset_links();
+            if let Err(error) = self.next_incarnation() {
                 // Log reference: cluster/stopped
                 tracing::error!(%error, "replication cannot start again");
                 return;
@@ -356,69 +357,71 @@ impl Replica {
     }
 
     /// The next run is a new incarnation: no node may take it for the one that has forgotten its votes (rule 1).
-    fn begin_anew(&mut self) -> io::Result<()> {
+    fn next_incarnation(&mut self) -> io::Result<()> {
         let incarnation = fresh_incarnation()?;
         self.config.me.incarnation = incarnation;
         self.config.generation = clock::wall_ms().max(self.config.generation + 1);
-        self.inbox.leave_to(incarnation);
+        self.inbox.prepare_restart(incarnation);
         Ok(())
     }
 
     /// Warns once when the kernel gives a smaller buffer than requested.
-    fn note_buffer(&self) {
-        let here = &self.config.surroundings;
+    fn check_receive_buffer(&self) {
+        let environment = &self.config.environment;
         self.metrics
-            .receive_buffer(here.receive_buffer.load(Relaxed));
-        if let Some(advice) = here.advice()
+            .set_receive_buffer(environment.receive_buffer.load(Relaxed));
+        if let Some(advice) = environment.advice()
             && self.inbox.shared.advice.set(advice.clone()).is_ok()
         {
             tracing::warn!("{advice}");
         }
     }
 
-    fn tell(&mut self, started: Result<SocketAddr, ClusterError>) {
-        if let Some(waiting) = self.started.take() {
+    fn report_started(&mut self, started: Result<SocketAddr, ClusterStartError>) {
+        if let Some(sender) = self.started.take() {
             // The caller may be gone.
-            waiting.send(started).ok();
+            sender.send(started).ok();
         }
     }
 
-    async fn live(&mut self, pause: Duration) -> End {
+    async fn run_once(&mut self, pause: Duration) -> RunOutcome {
         if timeout(pause, &mut self.stopping).await.is_ok() {
-            return End::Wanted;
+            return RunOutcome::Stopped;
         }
-        let identity = self.present.identity.load_full();
+        let identity = self.handle.identity.load_full();
         let ring = self.inbox.shared.keyring.load_full();
         let metrics = self.metrics.clone();
-        let begun = Network::start(self.config.clone(), &identity, ring, metrics).await;
-        let begun = begun
-            .map_err(ClusterError::from)
-            .and_then(|begun| Ok((begun, self.inbox.engine()?)));
-        let ((network, events), engine) = match begun {
-            Ok(begun) => begun,
-            Err(error) if self.started.is_none() => return End::Engine(error.to_string()),
+        let started = Network::start(self.config.clone(), &identity, ring, metrics).await;
+        let started = started
+            .map_err(ClusterStartError::from)
+            .and_then(|started| Ok((started, self.inbox.build_engine()?)));
+        let ((network, events), engine) = match started {
+            Ok(started) => started,
+            Err(error) if self.started.is_none() => {
+                return RunOutcome::EngineFailed(error.to_string());
+            }
             Err(error) => {
-                self.tell(Err(error));
-                return End::Wanted;
+                self.report_started(Err(error));
+                return RunOutcome::Stopped;
             }
         };
-        self.note_buffer();
+        self.check_receive_buffer();
         let address = network.advertise();
-        self.present.network.store(Some(Arc::new(network.clone())));
-        self.tell(Ok(address));
-        let end = tokio::select! {
-            served = contained(self.inbox.serve(engine, network.clone(), events)) => {
-                served.map_or_else(End::Engine, |outlasted| {
-                    if outlasted { End::Outlasted } else { End::Wanted }
+        self.handle.network.store(Some(Arc::new(network.clone())));
+        self.report_started(Ok(address));
+        let outcome = tokio::select! {
+            served = catch_panic(self.inbox.serve(engine, network.clone(), events)) => {
+                served.map_or_else(RunOutcome::EngineFailed, |overruled| {
+                    if overruled { RunOutcome::ClockOverruled } else { RunOutcome::Stopped }
                 })
             }
-            why = network.broken() => End::Network(why),
-            _ = &mut self.stopping => End::Wanted,
+            why = network.wait_for_panic() => RunOutcome::NetworkPanicked(why),
+            _ = &mut self.stopping => RunOutcome::Stopped,
         };
         self.config.generation = network.generation();
-        if matches!(end, End::Wanted | End::Outlasted) {
+        if matches!(outcome, RunOutcome::Stopped | RunOutcome::ClockOverruled) {
             network.shutdown().await;
         }
-        end
+        outcome
     }
 }

@@ -40,7 +40,7 @@ pub enum IdentityError {
     NoKey,
     /// The authority file has no certificate.
     #[error("the CA file holds no PEM certificate; `castor pki init` makes one")]
-    NoAuthority,
+    NoCa,
     /// A PEM section is not a certificate.
     #[error("the certificate cannot be read: {0}")]
     Unreadable(String),
@@ -68,7 +68,7 @@ pub enum IdentityError {
     },
     /// Another authority signed it.
     #[error("the certificate was not issued by the cluster CA in the CA file")]
-    WrongAuthority,
+    WrongCa,
     /// The certificate lacks a name that it needs.
     #[error("the certificate lacks the name {name}; issue one for this node and cluster")]
     MissingName {
@@ -140,9 +140,9 @@ impl NodeIdentity {
         let chain = certificates(pem.certificate)?;
         let leaf = chain.first().ok_or(IdentityError::NoCertificate)?;
         let key = PrivateKeyDer::from_pem_slice(pem.key).map_err(|_| IdentityError::NoKey)?;
-        let authorities = certificates(pem.authority)?;
-        if authorities.is_empty() {
-            return Err(IdentityError::NoAuthority);
+        let cas = certificates(pem.ca)?;
+        if cas.is_empty() {
+            return Err(IdentityError::NoCa);
         }
         let details = CertificateDetails::read(leaf)?;
         let public = details.ed25519.ok_or(IdentityError::NotEd25519)?;
@@ -152,19 +152,19 @@ impl NodeIdentity {
             return Err(IdentityError::KeyMismatch);
         }
         details.check_time(now)?;
-        verify_chain(&chain, &authorities, now)?;
+        verify_chain(&chain, &cas, now)?;
         for name in [cluster_host(cluster), node_host(cluster, node)] {
             if !details.names.contains(&name) {
                 return Err(IdentityError::MissingName { name });
             }
         }
-        if let several @ 2.. = details.node_names(cluster).count() {
-            return Err(IdentityError::SeveralNodes(several));
+        if let count @ 2.. = details.node_names(cluster).count() {
+            return Err(IdentityError::SeveralNodes(count));
         }
         let mut roots = RootCertStore::empty();
-        for authority in authorities {
+        for ca in cas {
             roots
-                .add(authority)
+                .add(ca)
                 .map_err(|error| IdentityError::Unusable(error.to_string()))?;
         }
         Ok(Self {
@@ -268,7 +268,7 @@ pub struct IdentityPem<'a> {
     /// Its private key (PKCS#8).
     pub key: &'a [u8],
     /// The cluster authority; several during a change of authority.
-    pub authority: &'a [u8],
+    pub ca: &'a [u8],
 }
 
 /// The parts of a certificate that this program needs.
@@ -292,10 +292,10 @@ impl CertificateDetails {
     pub fn read(der: &CertificateDer<'_>) -> Result<Self, IdentityError> {
         let unreadable = |error: &dyn fmt::Display| IdentityError::Unreadable(error.to_string());
         let (_, certificate) = parse_x509_certificate(der).map_err(|error| unreadable(&error))?;
-        let alternative = certificate
+        let alt_names = certificate
             .subject_alternative_name()
             .map_err(|error| unreadable(&error))?;
-        let names = alternative
+        let names = alt_names
             .map(|extension| extension.value.general_names.iter())
             .into_iter()
             .flatten()
@@ -371,11 +371,11 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, IdentityErro
 /// directions.
 fn verify_chain(
     chain: &[CertificateDer<'_>],
-    authorities: &[CertificateDer<'_>],
+    cas: &[CertificateDer<'_>],
     now: WallMs,
 ) -> Result<(), IdentityError> {
     let unusable = |error: webpki::Error| IdentityError::Unusable(error.to_string());
-    let anchors: Vec<TrustAnchor<'_>> = authorities
+    let anchors: Vec<TrustAnchor<'_>> = cas
         .iter()
         .map(webpki::anchor_from_trusted_cert)
         .collect::<Result<_, _>>()
@@ -395,7 +395,7 @@ fn verify_chain(
         )
         .map_err(|error| match error {
             webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => {
-                IdentityError::WrongAuthority
+                IdentityError::WrongCa
             }
             other => unusable(other),
         })?;
@@ -415,7 +415,7 @@ fn milliseconds(seconds: i64) -> WallMs {
 mod tests {
     use super::*;
     use crate::driver::clock;
-    use crate::driver::pki::{Authority, Pem};
+    use crate::driver::pki::{CertificateAuthority, CertifiedKeyPem};
 
     const DAY: u64 = 86_400_000;
 
@@ -423,11 +423,16 @@ mod tests {
         NodeName::parse(name).unwrap()
     }
 
-    fn load(pem: &Pem, authority: &Authority, name: &str, now: u64) -> Result<(), IdentityError> {
+    fn load(
+        pem: &CertifiedKeyPem,
+        ca: &CertificateAuthority,
+        name: &str,
+        now: u64,
+    ) -> Result<(), IdentityError> {
         let pem = IdentityPem {
             certificate: pem.certificate.as_bytes(),
             key: pem.key.as_bytes(),
-            authority: authority.certificate_pem().as_bytes(),
+            ca: ca.certificate_pem().as_bytes(),
         };
         NodeIdentity::from_pem(&pem, "blue", &node(name), now).map(|identity| {
             identity.server_config(&provider()).unwrap();
@@ -436,59 +441,56 @@ mod tests {
     }
 
     #[test]
-    fn an_issued_identity_loads_and_every_misfit_is_named() {
+    fn valid_identity_loads_and_each_defect_has_its_error() {
         let now = clock::wall_ms();
-        let authority = Authority::create("blue", now, 10).unwrap();
-        let stranger = Authority::create("blue", now, 10).unwrap();
-        let good = authority.issue_node(&node("n1"), now, 5).unwrap();
-        let other = authority.issue_node(&node("n2"), now, 5).unwrap();
-        assert_eq!(load(&good, &authority, "n1", now), Ok(()));
+        let ca = CertificateAuthority::create("blue", now, 10).unwrap();
+        let other_ca = CertificateAuthority::create("blue", now, 10).unwrap();
+        let good = ca.issue_node(&node("n1"), now, 5).unwrap();
+        let other = ca.issue_node(&node("n2"), now, 5).unwrap();
+        assert_eq!(load(&good, &ca, "n1", now), Ok(()));
 
         assert_eq!(
-            load(&good, &stranger, "n1", now),
-            Err(IdentityError::WrongAuthority)
+            load(&good, &other_ca, "n1", now),
+            Err(IdentityError::WrongCa)
         );
-        let expired = load(&good, &authority, "n1", now + 6 * DAY);
+        let expired = load(&good, &ca, "n1", now + 6 * DAY);
         assert_eq!(expired, Err(IdentityError::Expired { days: 1 }));
-        let early = load(&good, &authority, "n1", now - 3 * DAY);
+        let early = load(&good, &ca, "n1", now - 3 * DAY);
         assert!(
             matches!(early, Err(IdentityError::NotYetValid { .. })),
             "{early:?}"
         );
-        let misnamed = load(&good, &authority, "n2", now).unwrap_err().to_string();
+        let misnamed = load(&good, &ca, "n2", now).unwrap_err().to_string();
         assert!(
             misnamed.contains("n2.node.blue.castor.internal"),
             "{misnamed}"
         );
 
-        let mixed = Pem {
+        let mixed = CertifiedKeyPem {
             certificate: good.certificate.clone(),
             key: other.key.clone(),
         };
         assert_eq!(
-            load(&mixed, &authority, "n1", now),
+            load(&mixed, &ca, "n1", now),
             Err(IdentityError::KeyMismatch)
         );
-        let no_key = Pem {
+        let no_key = CertifiedKeyPem {
             certificate: good.certificate.clone(),
             key: good.certificate.clone(),
         };
-        assert_eq!(
-            load(&no_key, &authority, "n1", now),
-            Err(IdentityError::NoKey)
-        );
-        let empty = Pem {
+        assert_eq!(load(&no_key, &ca, "n1", now), Err(IdentityError::NoKey));
+        let empty = CertifiedKeyPem {
             certificate: String::new(),
             key: good.key.clone(),
         };
         assert_eq!(
-            load(&empty, &authority, "n1", now),
+            load(&empty, &ca, "n1", now),
             Err(IdentityError::NoCertificate)
         );
-        let web = Authority::create_web("web", now, 10).unwrap();
+        let web = CertificateAuthority::create_web("web", now, 10).unwrap();
         let web_pem = web.issue_web(&["localhost".to_owned()], now, 5).unwrap();
         assert_eq!(
-            load(&web_pem, &authority, "n1", now),
+            load(&web_pem, &ca, "n1", now),
             Err(IdentityError::NotEd25519)
         );
     }
@@ -506,18 +508,18 @@ mod tests {
     #[test]
     fn debug_output_shows_no_private_key() {
         let now = clock::wall_ms();
-        let authority = Authority::create("blue", now, 10).unwrap();
-        let pem = authority.issue_node(&node("n1"), now, 5).unwrap();
+        let ca = CertificateAuthority::create("blue", now, 10).unwrap();
+        let pem = ca.issue_node(&node("n1"), now, 5).unwrap();
         let files = IdentityPem {
             certificate: pem.certificate.as_bytes(),
             key: pem.key.as_bytes(),
-            authority: authority.certificate_pem().as_bytes(),
+            ca: ca.certificate_pem().as_bytes(),
         };
         let identity = NodeIdentity::from_pem(&files, "blue", &node("n1"), now).unwrap();
-        let shown = format!("{identity:?}");
+        let debug = format!("{identity:?}");
         assert!(
-            shown.contains("n1") && !shown.contains("PRIVATE") && shown.len() < 200,
-            "{shown}"
+            debug.contains("n1") && !debug.contains("PRIVATE") && debug.len() < 200,
+            "{debug}"
         );
     }
 }

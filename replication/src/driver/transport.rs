@@ -7,7 +7,7 @@ use castor_proto::message::{PeerMessage, Phase};
 use castor_proto::seal::KeyRing;
 use castor_proto::version::WireVersion;
 
-use crate::engine::{GossipMember, HostClock, Seeds, Upgrade};
+use crate::engine::{GossipMember, HostClock, SeedStatus, UpgradeState};
 
 /// What a transport reports.
 #[derive(Debug)]
@@ -15,7 +15,7 @@ pub enum NetEvent {
     /// The link to this member answers hellos.
     LinkUp(Member),
     /// The agreed wire version of the link that has just come up.
-    Speaks(Member, WireVersion),
+    WireNegotiated(Member, WireVersion),
     /// The link to this member is gone.
     LinkDown(Member),
     /// Messages of a member, authenticated.
@@ -27,7 +27,7 @@ pub enum NetEvent {
     /// Another node says that its operator has removed this member.
     Removed(Member),
     /// News about the configured seeds.
-    Seeds(Seeds),
+    Seeds(SeedStatus),
     /// The transport cannot continue; the process must exit with this message.
     Fatal(String),
 }
@@ -39,7 +39,7 @@ pub trait Transport: Send + 'static {
     fn send(&mut self, to: &Member, messages: Vec<PeerMessage>);
 
     /// Reports that the engine refused a message of this member.
-    fn refused(&mut self, from: &Member, reason: &'static str);
+    fn report_rejection(&mut self, from: &Member, reason: &'static str);
 
     /// Sets the phase that hellos and gossip name from now on.
     fn set_phase(&mut self, phase: Phase);
@@ -49,10 +49,10 @@ pub trait Transport: Send + 'static {
 
     /// Sets what gossip publishes about the cluster's upgrade from now on; once it is finished, older releases
     /// are refused.
-    fn set_upgrade(&mut self, upgrade: Upgrade);
+    fn set_upgrade(&mut self, upgrade: UpgradeState);
 
     /// An operator has removed this member here, and the other nodes have to be told.
-    fn removed(&mut self, member: &Member);
+    fn announce_removal(&mut self, member: &Member);
 
     /// Sets the keys for everything that is sealed and opened from now on. A transport within one process seals nothing.
     fn set_ring(&mut self, _ring: Arc<KeyRing>) {}

@@ -13,37 +13,41 @@ use castor_proto::ids::{ClaimId, NodeName};
 use castor_proto::seal::keyring::{ClusterKey, KeyId, KeyRing};
 use castor_proto::ticket::{Payload, Principal, St, Tgt, TicketId};
 use castor_proto::version::{CURRENT, VersionRange, WireVersion};
-use castor_replication::driver::pki::Authority;
+use castor_replication::driver::pki::CertificateAuthority;
 use castor_replication::driver::tls::{IdentityPem, NodeIdentity};
-use castor_replication::driver::{Cluster, Handle, LookUp, Readiness, Settings, wall_ms};
-use castor_replication::engine::{ClaimOutcome, NewReusable, NewSingleUse, Removal};
+use castor_replication::driver::{
+    Cluster, Readiness, ReplicationHandle, ReplicationSettings, TicketLookup, wall_ms,
+};
+use castor_replication::engine::{
+    ClaimOutcome, MemberRemoval, NewReusableTicket, NewSingleUseTicket,
+};
 
-struct Site {
-    authority: Authority,
+struct ClusterFixture {
+    ca: CertificateAuthority,
     keyring: Arc<KeyRing>,
     seeds: Vec<String>,
 }
 
-impl Site {
+impl ClusterFixture {
     fn new() -> Self {
         let secret = blake3::derive_key("test cluster", b"secret").into();
         let key = ClusterKey::new(KeyId(1), secret, wall_ms());
         Self {
-            authority: Authority::create("test", wall_ms(), 1).unwrap(),
+            ca: CertificateAuthority::create("test", wall_ms(), 1).unwrap(),
             keyring: Arc::new(KeyRing::new(None, key, None).unwrap()),
             seeds: Vec::new(),
         }
     }
 
     async fn start(&self, name: &str, port: u16) -> Cluster {
-        self.start_at(name, port, None).await
+        self.start_with_wire_max(name, port, None).await
     }
 
     /// A node whose wire version is capped.
-    async fn start_at(&self, name: &str, port: u16, wire_max: Option<u16>) -> Cluster {
+    async fn start_with_wire_max(&self, name: &str, port: u16, wire_max: Option<u16>) -> Cluster {
         let node = NodeName::parse(name).unwrap();
         let address = SocketAddr::from(([127, 0, 0, 1], port));
-        Cluster::start(Settings {
+        Cluster::start(ReplicationSettings {
             identity: self.identity(&node).into(),
             node,
             listen: address,
@@ -59,17 +63,17 @@ impl Site {
     }
 
     fn identity(&self, node: &NodeName) -> NodeIdentity {
-        let pem = self.authority.issue_node(node, wall_ms(), 1).unwrap();
+        let pem = self.ca.issue_node(node, wall_ms(), 1).unwrap();
         let identity = IdentityPem {
             certificate: pem.certificate.as_bytes(),
             key: pem.key.as_bytes(),
-            authority: self.authority.certificate_pem().as_bytes(),
+            ca: self.ca.certificate_pem().as_bytes(),
         };
         NodeIdentity::from_pem(&identity, "test", node, wall_ms()).unwrap()
     }
 
     /// Three nodes that know each other, ready.
-    async fn three(&mut self) -> Vec<Cluster> {
+    async fn start_three(&mut self) -> Vec<Cluster> {
         let mut nodes = Vec::new();
         for name in ["node-a", "node-b", "node-c"] {
             let node = self.start(name, 0).await;
@@ -77,13 +81,13 @@ impl Site {
             nodes.push(node);
         }
         for node in &nodes {
-            ready(node.handle()).await;
+            wait_ready(node.handle()).await;
         }
         nodes
     }
 }
 
-async fn until(what: &str, mut done: impl AsyncFnMut() -> bool) {
+async fn wait_until(description: &str, mut done: impl AsyncFnMut() -> bool) {
     let wait = async {
         while !done().await {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -91,29 +95,29 @@ async fn until(what: &str, mut done: impl AsyncFnMut() -> bool) {
     };
     tokio::time::timeout(Duration::from_secs(20), wait)
         .await
-        .unwrap_or_else(|_| panic!("{what}"));
+        .unwrap_or_else(|_| panic!("{description}"));
 }
 
-async fn ready(handle: &Handle) {
-    until("the node is ready", async || {
+async fn wait_ready(handle: &ReplicationHandle) {
+    wait_until("the node is ready", async || {
         handle.readiness() == Readiness::Ready
     })
     .await;
 }
 
 /// Returns when every node sees the others ready over its own links, and gossip knows them.
-async fn whole(nodes: &[&Cluster]) {
+async fn wait_fully_meshed(nodes: &[&Cluster]) {
     use castor_proto::message::Phase;
-    until("the cluster is whole", async || {
+    wait_until("the cluster is whole", async || {
         for node in nodes {
             let status = node.handle().status().await.unwrap();
-            let fit = status
+            let linked = status
                 .peers
                 .iter()
                 .filter(|p| p.link && p.phase == Some(Phase::Ready));
             // Gossip meets them later than the links do.
-            let met = node.members().iter().filter(|member| member.alive).count();
-            if [fit.count(), met] != [nodes.len() - 1; 2] {
+            let alive = node.members().iter().filter(|member| member.alive).count();
+            if [linked.count(), alive] != [nodes.len() - 1; 2] {
                 return false;
             }
         }
@@ -122,14 +126,14 @@ async fn whole(nodes: &[&Cluster]) {
     .await;
 }
 
-fn session(user: &str) -> NewReusable {
+fn session(user: &str) -> NewReusableTicket {
     let principal = Principal {
         id: user.into(),
         attributes: Vec::new(),
     };
-    NewReusable {
+    NewReusableTicket {
         id: None,
-        life_ms: 28_800_000,
+        lifetime_ms: 28_800_000,
         idle_ms: 7_200_000,
         ancestors: Vec::new(),
         payload: Payload::Tgt(Tgt {
@@ -144,30 +148,30 @@ fn session(user: &str) -> NewReusable {
     }
 }
 
-async fn issue(handle: &Handle, session: &TicketId) -> TicketId {
+async fn issue(handle: &ReplicationHandle, session: &TicketId) -> TicketId {
     let payload = Payload::St(St {
         service: "https://app.example.org/".into(),
         registered_service: 1,
         from_new_login: false,
     });
-    let new = NewSingleUse {
+    let request = NewSingleUseTicket {
         ancestors: vec![session.key()],
-        life_ms: 10_000,
+        lifetime_ms: 10_000,
         payload,
     };
-    handle.issue(new).await.unwrap().body.id.clone()
+    handle.issue(request).await.unwrap().body.id.clone()
 }
 
-fn valid(outcome: &ClaimOutcome) -> bool {
+fn is_valid(outcome: &ClaimOutcome) -> bool {
     matches!(outcome, ClaimOutcome::Won(_) | ClaimOutcome::Replayed(_))
 }
 
 #[tokio::test]
 async fn three_nodes_share_sessions_and_consume_tickets_once() {
-    let mut site = Site::new();
-    let nodes = site.three().await;
+    let mut fixture = ClusterFixture::new();
+    let nodes = fixture.start_three().await;
     let all: Vec<&Cluster> = nodes.iter().collect();
-    whole(&all).await;
+    wait_fully_meshed(&all).await;
     let created = nodes[0].handle().create(session("ada")).await.unwrap();
     assert_eq!((created.acked, created.missing), (2, 0));
     let id = created.body.id.clone();
@@ -181,7 +185,7 @@ async fn three_nodes_share_sessions_and_consume_tickets_once() {
         });
         let mut won = 0;
         for claim in claims.collect::<Vec<_>>() {
-            won += usize::from(valid(&claim.await.unwrap()));
+            won += usize::from(is_valid(&claim.await.unwrap()));
         }
         assert_eq!(won, 1, "round {round}");
     }
@@ -197,17 +201,17 @@ async fn three_nodes_share_sessions_and_consume_tickets_once() {
     for node in &nodes {
         assert!(matches!(
             node.handle().look_up(&id).await,
-            LookUp::Destroyed
+            TicketLookup::Destroyed
         ));
         node.handle().refresh_metrics().await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_node_that_went_away_comes_back_full_and_the_rest_goes_on() {
-    let mut site = Site::new();
-    let mut nodes = site.three().await;
-    whole(&nodes.iter().collect::<Vec<_>>()).await;
+async fn restarted_node_bootstraps_while_others_keep_serving() {
+    let mut fixture = ClusterFixture::new();
+    let mut nodes = fixture.start_three().await;
+    wait_fully_meshed(&nodes.iter().collect::<Vec<_>>()).await;
     let id = nodes[0]
         .handle()
         .create(session("ada"))
@@ -220,7 +224,7 @@ async fn a_node_that_went_away_comes_back_full_and_the_rest_goes_on() {
     let port = first.advertise().port();
     first.shutdown().await;
     let ticket = issue(nodes[0].handle(), &id).await;
-    assert!(valid(
+    assert!(is_valid(
         &nodes[1].handle().claim(&ticket, ClaimId([1; 16])).await
     ));
     let late = nodes[1]
@@ -231,67 +235,69 @@ async fn a_node_that_went_away_comes_back_full_and_the_rest_goes_on() {
         .body
         .id
         .clone();
-    let back = site.start("node-a", port).await;
-    ready(back.handle()).await;
-    assert!(back.handle().find(&id).is_some() && back.handle().find(&late).is_some());
-    let all = [&nodes[0], &nodes[1], &back];
-    whole(&all).await;
-    let ticket = issue(back.handle(), &id).await;
-    assert!(valid(
+    let restarted = fixture.start("node-a", port).await;
+    wait_ready(restarted.handle()).await;
+    assert!(restarted.handle().find(&id).is_some() && restarted.handle().find(&late).is_some());
+    let all = [&nodes[0], &nodes[1], &restarted];
+    wait_fully_meshed(&all).await;
+    let ticket = issue(restarted.handle(), &id).await;
+    assert!(is_valid(
         &nodes[0].handle().claim(&ticket, ClaimId([2; 16])).await
     ));
 }
 
-async fn knows(node: &Cluster, name: &NodeName) -> bool {
+async fn knows_member(node: &Cluster, name: &NodeName) -> bool {
     let status = node.handle().status().await.unwrap();
-    let links = node.members();
+    let members = node.members();
     status.peers.iter().any(|peer| peer.node == *name)
-        || links.iter().any(|member| member.member.node == *name)
+        || members.iter().any(|member| member.member.node == *name)
 }
 
 #[tokio::test]
-async fn a_node_that_an_operator_removes_is_forgotten_on_all_and_may_come_back() {
-    let mut site = Site::new();
-    let mut nodes = site.three().await;
-    whole(&nodes.iter().collect::<Vec<_>>()).await;
+async fn removed_node_is_forgotten_everywhere_and_can_rejoin() {
+    let mut fixture = ClusterFixture::new();
+    let mut nodes = fixture.start_three().await;
+    wait_fully_meshed(&nodes.iter().collect::<Vec<_>>()).await;
     let gone = nodes.remove(2);
     let (name, port) = (gone.handle().node().clone(), gone.advertise().port());
     let early = nodes[0].handle().remove_member(name.clone()).await;
-    assert_eq!(early.unwrap(), Removal::There, "it is alive");
+    assert_eq!(early.unwrap(), MemberRemoval::StillPresent, "it is alive");
     gone.shutdown().await;
-    until("the node is missed and then removed", async || {
+    wait_until("the node is missed and then removed", async || {
         let removal = nodes[0].handle().remove_member(name.clone()).await;
-        matches!(removal.unwrap(), Removal::Done(_))
+        matches!(removal.unwrap(), MemberRemoval::Done(_))
     })
     .await;
-    until("all have forgotten it", async || {
-        !knows(&nodes[0], &name).await && !knows(&nodes[1], &name).await
+    wait_until("all have forgotten it", async || {
+        !knows_member(&nodes[0], &name).await && !knows_member(&nodes[1], &name).await
     })
     .await;
     // A new process with that name is a member like any other.
-    let back = site.start(name.as_str(), port).await;
-    ready(back.handle()).await;
-    whole(&[&nodes[0], &nodes[1], &back]).await;
+    let restarted = fixture.start(name.as_str(), port).await;
+    wait_ready(restarted.handle()).await;
+    wait_fully_meshed(&[&nodes[0], &nodes[1], &restarted]).await;
 }
 
 #[tokio::test]
-async fn a_node_held_at_an_older_wire_version_joins_works_and_leaves_among_others() {
-    held_at(WireVersion::V2).await;
+async fn node_capped_at_older_wire_version_interoperates() {
+    check_mixed_versions(WireVersion::V2).await;
 }
 
-async fn held_at(held: WireVersion) {
-    let mut site = Site::new();
-    let old = site.start_at("node-c", 0, Some(held.number())).await;
-    site.seeds.push(old.advertise().to_string());
+async fn check_mixed_versions(version: WireVersion) {
+    let mut fixture = ClusterFixture::new();
+    let old = fixture
+        .start_with_wire_max("node-c", 0, Some(version.number()))
+        .await;
+    fixture.seeds.push(old.advertise().to_string());
     let mut nodes = vec![old];
     for name in ["node-a", "node-b"] {
-        let node = site.start(name, 0).await;
-        site.seeds.push(node.advertise().to_string());
+        let node = fixture.start(name, 0).await;
+        fixture.seeds.push(node.advertise().to_string());
         nodes.push(node);
     }
     let all: Vec<&Cluster> = nodes.iter().collect();
-    whole(&all).await;
-    let spoken = |node: &Cluster| {
+    wait_fully_meshed(&all).await;
+    let link_versions = |node: &Cluster| {
         let links = node.links();
         let mut links: Vec<_> = links
             .iter()
@@ -300,20 +306,23 @@ async fn held_at(held: WireVersion) {
         links.sort();
         links
     };
-    let expected = [("node-b".to_owned(), CURRENT), ("node-c".to_owned(), held)];
-    assert_eq!(spoken(&nodes[1]), expected);
+    let expected = [
+        ("node-b".to_owned(), CURRENT),
+        ("node-c".to_owned(), version),
+    ];
+    assert_eq!(link_versions(&nodes[1]), expected);
     // Sign in here, issue there, validate elsewhere.
     let mut ids = Vec::new();
-    for at in 0..3 {
-        let created = nodes[at].handle().create(session("ada")).await.unwrap();
+    for index in 0..3 {
+        let created = nodes[index].handle().create(session("ada")).await.unwrap();
         assert_eq!((created.acked, created.missing), (2, 0));
         let id = created.body.id.clone();
-        let ticket = issue(nodes[(at + 1) % 3].handle(), &id).await;
-        let claimed = nodes[(at + 2) % 3]
+        let ticket = issue(nodes[(index + 1) % 3].handle(), &id).await;
+        let claimed = nodes[(index + 2) % 3]
             .handle()
             .claim(&ticket, ClaimId([1; 16]))
             .await;
-        assert!(valid(&claimed));
+        assert!(is_valid(&claimed));
         ids.push(id);
     }
     // The node leaves; when it is back, with the newest version, it finds what has happened
@@ -323,26 +332,30 @@ async fn held_at(held: WireVersion) {
     old.shutdown().await;
     let late = nodes[0].handle().create(session("bob")).await.unwrap();
     ids.push(late.body.id.clone());
-    let new = site.start("node-c", port).await;
-    ready(new.handle()).await;
-    assert!(ids.iter().all(|id| new.handle().find(id).is_some()));
-    whole(&[&nodes[0], &nodes[1], &new]).await;
-    assert!(spoken(&new).iter().all(|(_, wire)| *wire == CURRENT));
-    until("it goes round", async || {
-        let stats = new.handle().stats();
+    let upgraded = fixture.start("node-c", port).await;
+    wait_ready(upgraded.handle()).await;
+    assert!(ids.iter().all(|id| upgraded.handle().find(id).is_some()));
+    wait_fully_meshed(&[&nodes[0], &nodes[1], &upgraded]).await;
+    assert!(
+        link_versions(&upgraded)
+            .iter()
+            .all(|(_, wire)| *wire == CURRENT)
+    );
+    wait_until("it goes round", async || {
+        let stats = upgraded.handle().stats();
         stats.rounds.load(std::sync::atomic::Ordering::Relaxed) > 1
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_node_without_seeds_is_ready_within_a_second() {
-    let site = Site::new();
-    let node = site.start("node-a", 0).await;
-    let soon = tokio::time::timeout(Duration::from_secs(1), ready(node.handle()));
+async fn node_without_seeds_is_ready_within_a_second() {
+    let fixture = ClusterFixture::new();
+    let node = fixture.start("node-a", 0).await;
+    let soon = tokio::time::timeout(Duration::from_secs(1), wait_ready(node.handle()));
     soon.await.expect("ready when there is nobody to wait for");
-    let made_up = "ST-1-aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa-AAAA";
-    let made_up = TicketId::parse(made_up).unwrap();
-    let outcome = node.handle().claim(&made_up, ClaimId([1; 16])).await;
+    let forged = "ST-1-aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa-AAAA";
+    let forged = TicketId::parse(forged).unwrap();
+    let outcome = node.handle().claim(&forged, ClaimId([1; 16])).await;
     assert!(matches!(outcome, ClaimOutcome::Unknown), "{outcome:?}");
 }

@@ -9,32 +9,32 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use castor_proto::ids::{ClaimId, Member, NodeName};
-use castor_replication::driver::surroundings::{
-    AsyncUdpSocket, RecvMeta, Surroundings, Transmit, UdpPoller,
+use castor_replication::driver::environment::{
+    AsyncUdpSocket, NetworkEnvironment, RecvMeta, Transmit, UdpPoller,
 };
-use castor_replication::driver::{Cluster, NetworkConfig, Parts, fresh_incarnation};
+use castor_replication::driver::{Cluster, EventLoopParts, NetworkConfig, fresh_incarnation};
 
-use crate::{Site, issue, ready, session, until, valid, whole};
+use crate::{ClusterFixture, is_valid, issue, session, wait_fully_meshed, wait_ready, wait_until};
 
 /// A socket that panics once when it is told to.
-struct Frail {
+struct PanickingSocket {
     socket: Arc<dyn AsyncUdpSocket>,
-    breaks: Arc<AtomicBool>,
+    trigger: Arc<AtomicBool>,
 }
 
-impl fmt::Debug for Frail {
+impl fmt::Debug for PanickingSocket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Frail")
+        f.write_str("PanickingSocket")
     }
 }
 
-impl AsyncUdpSocket for Frail {
+impl AsyncUdpSocket for PanickingSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Arc::clone(&self.socket).create_io_poller()
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        assert!(!self.breaks.swap(false, Ordering::Relaxed), "it breaks");
+        assert!(!self.trigger.swap(false, Ordering::Relaxed), "it breaks");
         self.socket.try_send(transmit)
     }
 
@@ -53,63 +53,67 @@ impl AsyncUdpSocket for Frail {
 }
 
 /// A node on a socket that can panic.
-async fn frail(site: &Site, name: &str, breaks: &Arc<AtomicBool>) -> Cluster {
+async fn start_faulty_node(
+    fixture: &ClusterFixture,
+    name: &str,
+    trigger: &Arc<AtomicBool>,
+) -> Cluster {
     let me = Member {
         node: NodeName::parse(name).unwrap(),
         incarnation: fresh_incarnation().unwrap(),
     };
-    let parts = Parts {
+    let parts = EventLoopParts {
         node: me.node.clone(),
         incarnation: me.incarnation,
-        keyring: Arc::clone(&site.keyring),
-        silent_seeds: site.seeds.len(),
+        keyring: Arc::clone(&fixture.keyring),
+        silent_seeds: fixture.seeds.len(),
         registry: prometheus::Registry::new(),
         tune: Box::new(|_| {}),
         digest_key: blake3::derive_key("castor 2026 state digests v1", b"test"),
         board: Arc::default(),
     };
-    let here = SocketAddr::from(([127, 0, 0, 1], 0));
-    let identity = Arc::new(site.identity(&me.node));
-    let mut config = NetworkConfig::new(me, here, here, site.seeds.clone());
-    let sound = Surroundings::default();
-    let (bind, breaks) = (sound.bind.clone(), Arc::clone(breaks));
-    config.surroundings = Surroundings {
+    let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
+    let identity = Arc::new(fixture.identity(&me.node));
+    let mut config = NetworkConfig::new(me, loopback, loopback, fixture.seeds.clone());
+    let system = NetworkEnvironment::default();
+    let (bind, trigger) = (system.bind.clone(), Arc::clone(trigger));
+    config.environment = NetworkEnvironment {
         bind: Arc::new(move |listen| {
-            let (socket, breaks) = (bind(listen)?, Arc::clone(&breaks));
-            let frail: Arc<dyn AsyncUdpSocket> = Arc::new(Frail { socket, breaks });
-            Ok(frail)
+            let (socket, trigger) = (bind(listen)?, Arc::clone(&trigger));
+            let faulty: Arc<dyn AsyncUdpSocket> = Arc::new(PanickingSocket { socket, trigger });
+            Ok(faulty)
         }),
-        ..sound
+        ..system
     };
     Cluster::run(config, identity, parts).await.unwrap()
 }
 
 #[tokio::test]
-async fn a_panic_in_the_network_starts_replication_again_in_the_same_process() {
-    let mut site = Site::new();
-    let sound = site.start("node-a", 0).await;
-    site.seeds.push(sound.advertise().to_string());
-    let breaks = Arc::new(AtomicBool::new(false));
-    let frail = frail(&site, "node-b", &breaks).await;
-    ready(frail.handle()).await;
-    whole(&[&sound, &frail]).await;
-    let address = frail.advertise();
-    let created = frail.handle().create(session("ada")).await.unwrap();
+async fn network_panic_restarts_replication_in_process() {
+    let mut fixture = ClusterFixture::new();
+    let healthy = fixture.start("node-a", 0).await;
+    fixture.seeds.push(healthy.advertise().to_string());
+    let trigger = Arc::new(AtomicBool::new(false));
+    let faulty = start_faulty_node(&fixture, "node-b", &trigger).await;
+    wait_ready(faulty.handle()).await;
+    wait_fully_meshed(&[&healthy, &faulty]).await;
+    let address = faulty.advertise();
+    let created = faulty.handle().create(session("ada")).await.unwrap();
     let id = created.body.id.clone();
-    let before = frail.handle().status().await.unwrap().me;
+    let before = faulty.handle().status().await.unwrap().me;
 
-    breaks.store(true, Ordering::Relaxed);
-    until("another incarnation serves", async || {
-        let status = frail.handle().status().await;
+    trigger.store(true, Ordering::Relaxed);
+    wait_until("another incarnation serves", async || {
+        let status = faulty.handle().status().await;
         status.is_ok_and(|status| status.me != before)
     })
     .await;
-    ready(frail.handle()).await;
-    whole(&[&sound, &frail]).await;
-    assert_eq!(frail.advertise(), address);
-    assert!(frail.handle().find(&id).is_some());
-    let ticket = issue(frail.handle(), &id).await;
-    let claimed = sound.handle().claim(&ticket, ClaimId([1; 16])).await;
-    assert!(valid(&claimed));
-    frail.shutdown().await;
+    wait_ready(faulty.handle()).await;
+    wait_fully_meshed(&[&healthy, &faulty]).await;
+    assert_eq!(faulty.advertise(), address);
+    assert!(faulty.handle().find(&id).is_some());
+    let ticket = issue(faulty.handle(), &id).await;
+    let claimed = healthy.handle().claim(&ticket, ClaimId([1; 16])).await;
+    assert!(is_valid(&claimed));
+    faulty.shutdown().await;
 }

@@ -11,17 +11,21 @@ use castor_proto::version::VersionRange;
 use castor_replication::driver::network::SendError;
 use castor_replication::driver::{NetEvent, Transport as _};
 
-use crate::world::{PATIENCE, World, bulk, fast, key, stream};
+use crate::fixture::{NetFixture, TIMEOUT, bulk_message, fast_message, key, stream_message};
 
 #[test]
-fn three_nodes_find_each_other_through_one_seed_and_every_lane_works() {
-    let world = World::new("blue");
-    let mut nodes = world.cluster(3);
+fn three_nodes_mesh_through_one_seed_on_all_lanes() {
+    let fixture = NetFixture::new("blue");
+    let mut nodes = fixture.cluster(3);
     let members: Vec<_> = nodes.iter().map(|node| node.me.clone()).collect();
     for (from, sender) in nodes.iter().enumerate() {
         for (to, member) in members.iter().enumerate().filter(|(to, _)| *to != from) {
             let number = (from * 10 + to) as u64;
-            for message in [fast(number), stream(number), bulk(number)] {
+            for message in [
+                fast_message(number),
+                stream_message(number),
+                bulk_message(number),
+            ] {
                 sender.network.post(member, &message).unwrap();
             }
         }
@@ -31,7 +35,7 @@ fn three_nodes_find_each_other_through_one_seed_and_every_lane_works() {
         // arrives once.
         let mut received: BTreeMap<Member, Vec<PeerMessage>> = BTreeMap::new();
         while received.values().map(Vec::len).sum::<usize>() < 6 {
-            let (from, messages) = node.expect("messages", PATIENCE, |event| match event {
+            let (from, messages) = node.expect("messages", TIMEOUT, |event| match event {
                 NetEvent::Messages(from, messages) => Some((from, messages)),
                 _ => None,
             });
@@ -39,13 +43,17 @@ fn three_nodes_find_each_other_through_one_seed_and_every_lane_works() {
         }
         for (from, member) in members.iter().enumerate().filter(|(from, _)| *from != to) {
             let number = (from * 10 + to) as u64;
-            for message in [fast(number), stream(number), bulk(number)] {
+            for message in [
+                fast_message(number),
+                stream_message(number),
+                bulk_message(number),
+            ] {
                 assert!(
                     received[member].contains(&message),
                     "{message:?} of {from} at {to}"
                 );
             }
-            node.until_alive(member, true, PATIENCE);
+            node.wait_alive(member, true, TIMEOUT);
         }
         assert_eq!(node.network.links().len(), 2);
         assert_eq!(node.metrics.rejected_count("replay"), 0);
@@ -53,23 +61,23 @@ fn three_nodes_find_each_other_through_one_seed_and_every_lane_works() {
 }
 
 #[test]
-fn a_lane_keeps_its_order_under_load() {
-    let world = World::new("blue");
-    let mut nodes = world.cluster(2);
+fn stream_lane_keeps_order_under_load() {
+    let fixture = NetFixture::new("blue");
+    let mut nodes = fixture.cluster(2);
     let to = nodes[1].me.clone();
     let from = nodes[0].me.clone();
     for number in 0..10_000 {
-        nodes[0].network.post(&to, &stream(number)).unwrap();
+        nodes[0].network.post(&to, &stream_message(number)).unwrap();
     }
-    let received = nodes[1].messages(&from, 10_000);
-    let expected: Vec<PeerMessage> = (0..10_000).map(stream).collect();
+    let received = nodes[1].receive(&from, 10_000);
+    let expected: Vec<PeerMessage> = (0..10_000).map(stream_message).collect();
     assert!(received == expected, "lost, doubled or out of order");
 }
 
 #[test]
-fn a_receiver_that_is_behind_fills_the_senders_queue_and_nothing_is_lost_or_grows() {
-    let world = World::new("blue");
-    let mut nodes = world.cluster(2);
+fn slow_receiver_causes_backpressure_without_loss() {
+    let fixture = NetFixture::new("blue");
+    let mut nodes = fixture.cluster(2);
     let to = nodes[1].me.clone();
     let from = nodes[0].me.clone();
     // The second node takes no events now; each message has the largest ticket body.
@@ -78,10 +86,13 @@ fn a_receiver_that_is_behind_fills_the_senders_queue_and_nothing_is_lost_or_grow
         rpc: number,
         body: Arc::clone(&body),
     };
-    let end = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let (mut sent, mut full) = (0, 0);
     while full < 1_000 {
-        assert!(Instant::now() < end, "{sent} messages of 64 KiB found room");
+        assert!(
+            Instant::now() < deadline,
+            "{sent} messages of 64 KiB found room"
+        );
         match nodes[0].network.post(&to, &message(sent)) {
             Ok(()) => {
                 sent += 1;
@@ -96,7 +107,7 @@ fn a_receiver_that_is_behind_fills_the_senders_queue_and_nothing_is_lost_or_grow
     }
     // The queue (8 MiB), what QUIC has under way, and the waiting events: all are limited.
     assert!(sent < 256 * 8 * 2, "{sent} messages of 64 KiB under way");
-    let received = nodes[1].messages(&from, sent as usize);
+    let received = nodes[1].receive(&from, sent as usize);
     let mut numbers: Vec<u64> = received
         .iter()
         .map(|message| match message {
@@ -110,9 +121,9 @@ fn a_receiver_that_is_behind_fills_the_senders_queue_and_nothing_is_lost_or_grow
 }
 
 #[test]
-fn a_message_beyond_every_batch_is_refused_counted_and_costs_no_link() {
-    let world = World::new("blue");
-    let mut nodes = world.cluster(2);
+fn oversized_message_is_rejected_and_link_survives() {
+    let fixture = NetFixture::new("blue");
+    let mut nodes = fixture.cluster(2);
     let (to, from) = (nodes[1].me.clone(), nodes[0].me.clone());
     let message = |bytes: usize| PeerMessage::Store {
         rpc: 1,
@@ -120,7 +131,7 @@ fn a_message_beyond_every_batch_is_refused_counted_and_costs_no_link() {
     };
     let posted = nodes[0]
         .network
-        .post(&to, &message(castor_proto::limits::DECODE_MAX));
+        .post(&to, &message(castor_proto::limits::MAX_DECODE_BYTES));
     assert_eq!(posted, Err(SendError::TooLarge));
     let lane = match message(0).lane() {
         castor_proto::message::Lane::Fast => "fast",
@@ -129,73 +140,78 @@ fn a_message_beyond_every_batch_is_refused_counted_and_costs_no_link() {
     };
     assert_eq!(nodes[0].metrics.oversize("n2", lane).get(), 1);
     nodes[0].network.post(&to, &message(1)).unwrap();
-    assert_eq!(nodes[1].messages(&from, 1), [message(1)]);
+    assert_eq!(nodes[1].receive(&from, 1), [message(1)]);
     nodes[0].expect_none(Duration::from_millis(1), |event| {
         matches!(event, NetEvent::LinkDown(_))
     });
 }
 
 #[test]
-fn a_key_installed_everywhere_as_next_can_be_used_without_a_pause() {
-    let world = World::new("blue");
-    let mut nodes = world.cluster(2);
+fn key_rotation_does_not_interrupt_links() {
+    let fixture = NetFixture::new("blue");
+    let mut nodes = fixture.cluster(2);
     let (to, from) = (nodes[1].me.clone(), nodes[0].me.clone());
     let ring = |previous, current, next| Arc::new(KeyRing::new(previous, current, next).unwrap());
-    nodes[0].network.post(&to, &stream(1)).unwrap();
-    assert_eq!(nodes[1].messages(&from, 1), [stream(1)]);
+    nodes[0].network.post(&to, &stream_message(1)).unwrap();
+    assert_eq!(nodes[1].receive(&from, 1), [stream_message(1)]);
     for node in &mut nodes {
         node.network.set_ring(ring(None, key(1), Some(key(2))));
     }
     // The sender has the new keys before the receiver, as in every change of keys.
     nodes[0].network.set_ring(ring(Some(key(1)), key(2), None));
-    nodes[0].network.post(&to, &stream(2)).unwrap();
-    assert_eq!(nodes[1].messages(&from, 1), [stream(2)]);
+    nodes[0].network.post(&to, &stream_message(2)).unwrap();
+    assert_eq!(nodes[1].receive(&from, 1), [stream_message(2)]);
     nodes[1].network.set_ring(ring(Some(key(1)), key(2), None));
-    nodes[1].network.post(&from, &stream(3)).unwrap();
-    assert_eq!(nodes[0].messages(&to, 1), [stream(3)]);
+    nodes[1].network.post(&from, &stream_message(3)).unwrap();
+    assert_eq!(nodes[0].receive(&to, 1), [stream_message(3)]);
     // A node that missed the change is refused with a reason that names the key, not with silence.
     nodes[0].network.set_ring(ring(None, key(3), None));
-    nodes[0].network.post(&to, &stream(4)).unwrap();
-    nodes[1].until_rejected("unknown_key", 1);
+    nodes[0].network.post(&to, &stream_message(4)).unwrap();
+    nodes[1].expect_rejections("unknown_key", 1);
 }
 
 #[test]
-fn phases_and_facts_travel_by_gossip() {
-    let world = World::new("blue");
-    let mut nodes = world.cluster(2);
+fn phase_and_wire_versions_spread_by_gossip() {
+    let fixture = NetFixture::new("blue");
+    let mut nodes = fixture.cluster(2);
     let first = nodes[0].me.clone();
-    nodes[1].until_alive(&first, true, PATIENCE);
+    nodes[1].wait_alive(&first, true, TIMEOUT);
     nodes[0].network.set_phase(Phase::Ready);
-    let end = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        let seen = nodes[1].network.members();
-        let info = seen.iter().find(|info| info.member == first).unwrap();
+        let members = nodes[1].network.members();
+        let info = members.iter().find(|info| info.member == first).unwrap();
         if info.phase == Some(Phase::Ready) {
             assert_eq!(info.wire, Some(VersionRange::SUPPORTED.to_string()));
             break;
         }
-        assert!(Instant::now() < end, "{info:?}");
+        assert!(Instant::now() < deadline, "{info:?}");
         std::thread::yield_now();
     }
 }
 
 #[test]
-fn a_farewell_is_noticed_at_once() {
-    let world = World::new("blue");
-    let mut nodes = world.cluster(2);
+fn graceful_shutdown_is_noticed_immediately() {
+    let fixture = NetFixture::new("blue");
+    let mut nodes = fixture.cluster(2);
     let leaving = nodes.remove(0);
     let member = leaving.me.clone();
-    leaving.network.post(&nodes[0].me, &stream(1)).unwrap();
+    leaving
+        .network
+        .post(&nodes[0].me, &stream_message(1))
+        .unwrap();
     let network = leaving.network.clone();
     let runtime = leaving.runtime.as_ref().unwrap();
     runtime.block_on(network.shutdown());
     // Different tasks report the two events, so they come in either order. The engine ignores deltas that follow
     // `LinkDown`, as it does at any break of a link: a write that must last has waited for its acknowledgement.
     let (mut is_delivered, mut is_down) = (false, false);
-    let what = "the queued message and the farewell";
-    nodes[0].expect(what, Duration::from_secs(1), |event| {
+    let description = "the queued message and the farewell";
+    nodes[0].expect(description, Duration::from_secs(1), |event| {
         match event {
-            NetEvent::Messages(_, messages) => is_delivered |= messages.contains(&stream(1)),
+            NetEvent::Messages(_, messages) => {
+                is_delivered |= messages.contains(&stream_message(1))
+            }
             NetEvent::LinkDown(down) => is_down |= down == member,
             _ => {}
         }
@@ -204,29 +220,29 @@ fn a_farewell_is_noticed_at_once() {
 }
 
 #[test]
-fn a_banned_node_is_refused_and_told() {
-    let world = World::new("blue");
-    let mut nodes = world.cluster(2);
+fn banned_node_is_refused_with_reason() {
+    let fixture = NetFixture::new("blue");
+    let mut nodes = fixture.cluster(2);
     let (first, second) = (nodes[0].me.clone(), nodes[1].me.clone());
     nodes[0]
         .network
         .board()
         .set_banned([(second.node.clone(), 0)].into_iter().collect());
-    let down = |event: NetEvent, who: &Member| match event {
-        NetEvent::LinkDown(member) if member == *who => Some(()),
+    let down = |event: NetEvent, peer: &Member| match event {
+        NetEvent::LinkDown(member) if member == *peer => Some(()),
         _ => None,
     };
-    nodes[0].expect("end of the link", PATIENCE, |event| down(event, &second));
-    let why = nodes[1].expect("end of the process", PATIENCE, |event| match event {
-        NetEvent::Fatal(why) => Some(why),
+    nodes[0].expect("end of the link", TIMEOUT, |event| down(event, &second));
+    let reason = nodes[1].expect("end of the process", TIMEOUT, |event| match event {
+        NetEvent::Fatal(reason) => Some(reason),
         _ => None,
     });
-    assert!(why.contains("banned"), "{why}");
+    assert!(reason.contains("banned"), "{reason}");
     assert!(nodes[0].metrics.rejected_count("banned") > 0);
     nodes[0]
         .network
         .board()
         .set_banned([].into_iter().collect());
-    nodes[0].until_linked(&second);
-    nodes[1].until_linked(&first);
+    nodes[0].wait_linked(&second);
+    nodes[1].wait_linked(&first);
 }

@@ -9,8 +9,8 @@
 )]
 
 mod failures;
+mod fixture;
 mod links;
 mod pairs;
+mod raw_peer;
 mod refusals;
-mod stranger;
-mod world;

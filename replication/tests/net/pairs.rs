@@ -12,41 +12,49 @@ use std::time::{Duration, Instant};
 use castor_proto::ids::Member;
 use castor_proto::message::{PeerMessage, Phase};
 use castor_proto::version::{CURRENT, VersionRange, WireVersion};
-use castor_replication::driver::surroundings::{
-    AsyncUdpSocket, RecvMeta, Surroundings, Transmit, UdpPoller,
+use castor_replication::driver::environment::{
+    AsyncUdpSocket, NetworkEnvironment, RecvMeta, Transmit, UdpPoller,
 };
 use castor_replication::driver::{
     LinkMetrics, NetEvent, Network, NetworkConfig, Transport, fresh_incarnation,
 };
-use castor_replication::engine::Upgrade;
+use castor_replication::engine::UpgradeState;
 use prometheus::Registry;
 
-use crate::world::{PATIENCE, POLL_INTERVAL, Process, World, bulk, fast, name, stream};
+use crate::fixture::{
+    NetFixture, POLL_INTERVAL, TIMEOUT, TestProcess, bulk_message, fast_message, name,
+    stream_message,
+};
 
 /// A node that speaks wire versions up to this one.
 fn start(
-    world: &World,
+    fixture: &NetFixture,
     node: &str,
-    at: SocketAddr,
+    address: SocketAddr,
     seeds: &[SocketAddr],
     newest: WireVersion,
-) -> Process {
-    world.start_with(config(node, at, seeds, newest))
+) -> TestProcess {
+    fixture.start_with(config(node, address, seeds, newest))
 }
 
-fn config(node: &str, at: SocketAddr, seeds: &[SocketAddr], newest: WireVersion) -> NetworkConfig {
+fn config(
+    node: &str,
+    address: SocketAddr,
+    seeds: &[SocketAddr],
+    newest: WireVersion,
+) -> NetworkConfig {
     let me = Member {
         node: name(node),
         incarnation: fresh_incarnation().unwrap(),
     };
     let seeds = seeds.iter().map(SocketAddr::to_string).collect();
-    let mut config = NetworkConfig::new(me, at, at, seeds);
+    let mut config = NetworkConfig::new(me, address, address, seeds);
     config.wire = VersionRange::capped(Some(newest.number()));
     config
 }
 
 /// An address on which no process listens.
-fn free() -> SocketAddr {
+fn unused_address() -> SocketAddr {
     UdpSocket::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
@@ -55,19 +63,22 @@ fn free() -> SocketAddr {
 
 /// Returns when both nodes are linked, keep this many connections, and receive each other's
 /// messages on every lane.
-fn sound(nodes: &mut [Process; 2], connections: usize) {
+fn assert_linked(nodes: &mut [TestProcess; 2], connections: usize) {
     let members = nodes.each_ref().map(|node| node.me.clone());
     let [first, second] = nodes;
-    first.until_linked(&members[1]);
-    second.until_linked(&members[0]);
+    first.wait_linked(&members[1]);
+    second.wait_linked(&members[0]);
     // A call to a node that is linked already makes another connection for a moment.
-    let (end, mut since) = (Instant::now() + PATIENCE, Instant::now());
+    let (deadline, mut since) = (Instant::now() + TIMEOUT, Instant::now());
     while since.elapsed() < Duration::from_millis(300) {
         let counts = [&*first, &*second].map(|node| node.network.connections());
         if counts != [connections; 2] {
             since = Instant::now();
         }
-        assert!(since < end, "{counts:?} connections, not {connections}");
+        assert!(
+            since < deadline,
+            "{counts:?} connections, not {connections}"
+        );
         std::thread::sleep(POLL_INTERVAL);
     }
     for node in [first, second] {
@@ -76,87 +87,96 @@ fn sound(nodes: &mut [Process; 2], connections: usize) {
         });
     }
     for (from, to) in [(0, 1), (1, 0)] {
-        let all = [fast(1), stream(2), bulk(3)];
+        let all = [fast_message(1), stream_message(2), bulk_message(3)];
         for message in &all {
             nodes[from].network.post(&members[to], message).unwrap();
         }
-        let heard = nodes[to].messages(&members[from], all.len());
-        assert!(all.iter().all(|said| heard.contains(said)), "{heard:?}");
+        let received = nodes[to].receive(&members[from], all.len());
+        assert!(
+            all.iter().all(|sent| received.contains(sent)),
+            "{received:?}"
+        );
     }
 }
 
 #[test]
-fn two_nodes_have_one_connection_whoever_knows_the_other() {
-    let world = World::new("blue");
-    for (known, caller) in [("n1", "n2"), ("n2", "n1")] {
-        let first = world.start(known, &[]);
-        let second = world.start(caller, &[first.address()]);
-        sound(&mut [first, second], 1);
+fn pair_shares_one_connection_whichever_node_dials() {
+    let fixture = NetFixture::new("blue");
+    for (seed, dialer) in [("n1", "n2"), ("n2", "n1")] {
+        let first = fixture.start(seed, &[]);
+        let second = fixture.start(dialer, &[first.address()]);
+        assert_linked(&mut [first, second], 1);
     }
 }
 
 #[test]
-fn two_nodes_that_call_each_other_at_the_same_moment_have_one_connection() {
-    let world = World::new("blue");
+fn simultaneous_dials_yield_one_connection() {
+    let fixture = NetFixture::new("blue");
     for _ in 0..5 {
-        let (one, other) = (free(), free());
-        let first = world.start_at("n1", one, &[other]);
-        let second = world.start_at("n2", other, &[one]);
-        sound(&mut [first, second], 1);
+        let (addr_a, addr_b) = (unused_address(), unused_address());
+        let first = fixture.start_at("n1", addr_a, &[addr_b]);
+        let second = fixture.start_at("n2", addr_b, &[addr_a]);
+        assert_linked(&mut [first, second], 1);
     }
 }
 
 #[test]
-fn a_node_of_an_older_version_has_a_connection_each_way() {
-    let world = World::new("blue");
-    let here = ([127, 0, 0, 1], 0).into();
-    for (known, caller) in [("n1", "n2"), ("n2", "n1")] {
-        for (one, other) in [(WireVersion::V2, CURRENT), (CURRENT, WireVersion::V2)] {
-            let first = start(&world, known, here, &[], one);
-            let second = start(&world, caller, here, &[first.address()], other);
-            sound(&mut [first, second], 2);
+fn older_version_uses_one_connection_per_direction() {
+    let fixture = NetFixture::new("blue");
+    let loopback = ([127, 0, 0, 1], 0).into();
+    for (seed, dialer) in [("n1", "n2"), ("n2", "n1")] {
+        for (wire_a, wire_b) in [(WireVersion::V2, CURRENT), (CURRENT, WireVersion::V2)] {
+            let first = start(&fixture, seed, loopback, &[], wire_a);
+            let second = start(&fixture, dialer, loopback, &[first.address()], wire_b);
+            assert_linked(&mut [first, second], 2);
         }
     }
 }
 
 #[test]
-fn a_node_that_starts_again_with_a_newer_version_needs_one_connection_less() {
-    let world = World::new("blue");
-    for (stays, restarts) in [("n1", "n2"), ("n2", "n1")] {
-        let here = ([127, 0, 0, 1], 0).into();
-        let first = start(&world, stays, here, &[], CURRENT);
+fn upgraded_node_switches_to_shared_connection() {
+    let fixture = NetFixture::new("blue");
+    for (survivor, restarted) in [("n1", "n2"), ("n2", "n1")] {
+        let loopback = ([127, 0, 0, 1], 0).into();
+        let first = start(&fixture, survivor, loopback, &[], CURRENT);
         let seeds = [first.address()];
-        let second = start(&world, restarts, here, &seeds, WireVersion::V2);
+        let second = start(&fixture, restarted, loopback, &seeds, WireVersion::V2);
         let mut nodes = [first, second];
-        sound(&mut nodes, 2);
+        assert_linked(&mut nodes, 2);
         let [first, second] = nodes;
-        let at = second.kill();
-        let second = start(&world, restarts, at, &seeds, CURRENT);
-        sound(&mut [first, second], 1);
+        let address = second.kill();
+        let second = start(&fixture, restarted, address, &seeds, CURRENT);
+        assert_linked(&mut [first, second], 1);
     }
 }
 
 /// A node that came while the upgrade was being finished is not half linked, and does not continue
 /// alone.
 #[test]
-fn once_the_upgrade_is_finished_a_node_of_an_older_version_loses_its_link_and_stops() {
-    let world = World::new("blue");
-    let here = ([127, 0, 0, 1], 0).into();
+fn finishing_upgrade_disconnects_and_stops_older_node() {
+    let fixture = NetFixture::new("blue");
+    let loopback = ([127, 0, 0, 1], 0).into();
     for (newer, older) in [("n1", "n2"), ("n2", "n1")] {
-        let first = start(&world, newer, here, &[], CURRENT);
-        let second = start(&world, older, here, &[first.address()], WireVersion::V2);
+        let first = start(&fixture, newer, loopback, &[], CURRENT);
+        let second = start(
+            &fixture,
+            older,
+            loopback,
+            &[first.address()],
+            WireVersion::V2,
+        );
         let mut nodes = [first, second];
-        sound(&mut nodes, 2);
+        assert_linked(&mut nodes, 2);
         let [first, second] = &mut nodes;
-        first.network.set_upgrade(Upgrade::Finished);
-        first.expect("end of the link", PATIENCE, |event| {
+        first.network.set_upgrade(UpgradeState::Finished);
+        first.expect("end of the link", TIMEOUT, |event| {
             matches!(event, NetEvent::LinkDown(_)).then_some(())
         });
-        let why = second.expect("end", PATIENCE, |event| match event {
-            NetEvent::Fatal(why) => Some(why),
+        let reason = second.expect("end", TIMEOUT, |event| match event {
+            NetEvent::Fatal(reason) => Some(reason),
             _ => None,
         });
-        assert!(why.contains("finished an upgrade"), "{why}");
+        assert!(reason.contains("finished an upgrade"), "{reason}");
         assert!(first.metrics.rejected_count("version") > 0);
     }
 }
@@ -164,54 +184,54 @@ fn once_the_upgrade_is_finished_a_node_of_an_older_version_loses_its_link_and_st
 /// Somebody has installed a release that is too new on one host. That is a reason to stop only for a node that would start
 /// alone: not for one that serves, and not for one that another peer takes.
 #[test]
-fn a_node_of_too_new_a_release_stops_only_who_would_start_alone() {
-    let world = World::new("blue");
-    let here = ([127, 0, 0, 1], 0).into();
-    let mut stranger = config("n1", here, &[], CURRENT);
+fn too_new_peer_stops_only_nodes_that_would_start_alone() {
+    let fixture = NetFixture::new("blue");
+    let loopback = ([127, 0, 0, 1], 0).into();
+    let mut too_new = config("n1", loopback, &[], CURRENT);
     let (min, max) = (CURRENT.number() + 1, CURRENT.number() + 2);
-    stranger.wire = VersionRange { min, max };
-    let stranger = world.start_with(stranger);
-    let peer = world.start("n3", &[]);
+    too_new.wire = VersionRange { min, max };
+    let too_new = fixture.start_with(too_new);
+    let peer = fixture.start("n3", &[]);
     // After so many refusals it has been refused for longer than it takes to stop.
-    for (phase, has_peer, enough) in [
+    for (phase, has_peer, refusals) in [
         (Phase::Ready, false, Some(2)),
         (Phase::Empty, true, Some(4)),
         (Phase::Empty, false, None),
     ] {
-        let mut seeds = vec![stranger.address()];
+        let mut seeds = vec![too_new.address()];
         seeds.extend(has_peer.then(|| peer.address()));
-        let mut caller = config("n2", here, &seeds, CURRENT);
-        caller.phase = phase;
-        let refused = stranger.metrics.rejected_count("version");
-        let mut caller = world.start_with(caller);
+        let mut dialer = config("n2", loopback, &seeds, CURRENT);
+        dialer.phase = phase;
+        let refused = too_new.metrics.rejected_count("version");
+        let mut dialer = fixture.start_with(dialer);
         let is_fatal = |event: &NetEvent| matches!(event, NetEvent::Fatal(_));
-        let Some(enough) = enough else {
-            caller.expect("end", PATIENCE, |event| is_fatal(&event).then_some(()));
+        let Some(refusals) = refusals else {
+            dialer.expect("end", TIMEOUT, |event| is_fatal(&event).then_some(()));
             continue;
         };
-        let end = Instant::now() + PATIENCE;
-        while stranger.metrics.rejected_count("version") < refused + enough {
-            assert!(Instant::now() < end, "it is called again");
+        let deadline = Instant::now() + TIMEOUT;
+        while too_new.metrics.rejected_count("version") < refused + refusals {
+            assert!(Instant::now() < deadline, "it is called again");
             std::thread::sleep(POLL_INTERVAL);
         }
-        caller.expect_none(Duration::from_millis(1), is_fatal);
+        dialer.expect_none(Duration::from_millis(1), is_fatal);
     }
 }
 
 /// Alone it would serve without any session, and sign out everybody whom the proxy sends to it.
 #[test]
-fn a_node_that_skips_a_release_stops_and_says_which_versions_do_not_meet() {
-    let world = World::new("blue");
-    let here = ([127, 0, 0, 1], 0).into();
-    let mut cluster = config("n1", here, &[], CURRENT);
+fn node_that_skips_release_stops_and_reports_versions() {
+    let fixture = NetFixture::new("blue");
+    let loopback = ([127, 0, 0, 1], 0).into();
+    let mut cluster = config("n1", loopback, &[], CURRENT);
     cluster.phase = Phase::Ready;
-    let mut cluster = world.start_with(cluster);
-    let mut newcomer = config("n2", here, &[cluster.address()], CURRENT);
+    let mut cluster = fixture.start_with(cluster);
+    let mut newcomer = config("n2", loopback, &[cluster.address()], CURRENT);
     let (min, max) = (CURRENT.number() + 2, CURRENT.number() + 3);
     newcomer.wire = VersionRange { min, max };
-    let mut newcomer = world.start_with(newcomer);
-    let why = newcomer.expect("end", PATIENCE, |event| match event {
-        NetEvent::Fatal(why) => Some(why),
+    let mut newcomer = fixture.start_with(newcomer);
+    let reason = newcomer.expect("end", TIMEOUT, |event| match event {
+        NetEvent::Fatal(reason) => Some(reason),
         _ => None,
     });
     for part in [
@@ -219,7 +239,7 @@ fn a_node_that_skips_a_release_stops_and_says_which_versions_do_not_meet() {
         &format!("the other one {}", VersionRange::SUPPORTED),
         "one release at a time",
     ] {
-        assert!(why.contains(part), "{why}");
+        assert!(reason.contains(part), "{reason}");
     }
     cluster.expect_none(Duration::from_millis(1), |event| {
         matches!(event, NetEvent::Fatal(_))
@@ -227,43 +247,43 @@ fn a_node_that_skips_a_release_stops_and_says_which_versions_do_not_meet() {
 }
 
 #[test]
-fn a_node_that_knows_nobody_is_found_again_after_its_restart() {
-    let world = World::new("blue");
-    for (restarts, stays) in [("n1", "n2"), ("n2", "n1")] {
-        let first = world.start(restarts, &[]);
+fn node_without_seeds_is_found_after_restart() {
+    let fixture = NetFixture::new("blue");
+    for (restarted, survivor) in [("n1", "n2"), ("n2", "n1")] {
+        let first = fixture.start(restarted, &[]);
         let seeds = [first.address()];
-        let second = world.start(stays, &seeds);
+        let second = fixture.start(survivor, &seeds);
         let mut nodes = [first, second];
-        sound(&mut nodes, 1);
+        assert_linked(&mut nodes, 1);
         let [first, second] = nodes;
-        let at = first.kill();
-        let first = world.start_at(restarts, at, &[]);
-        sound(&mut [first, second], 1);
+        let address = first.kill();
+        let first = fixture.start_at(restarted, address, &[]);
+        assert_linked(&mut [first, second], 1);
     }
 }
 
 /// Renews certificates while both nodes send; no message may be lost, doubled or reordered.
-fn renew(newest: WireVersion, connections: usize, renewed: &[usize]) {
-    let world = World::new("blue");
-    let here = ([127, 0, 0, 1], 0).into();
-    let first = start(&world, "n1", here, &[], newest);
-    let second = start(&world, "n2", here, &[first.address()], newest);
+fn check_renewal(newest: WireVersion, connections: usize, renewed: &[usize]) {
+    let fixture = NetFixture::new("blue");
+    let loopback = ([127, 0, 0, 1], 0).into();
+    let first = start(&fixture, "n1", loopback, &[], newest);
+    let second = start(&fixture, "n2", loopback, &[first.address()], newest);
     let mut nodes = [first, second];
-    sound(&mut nodes, connections);
+    assert_linked(&mut nodes, connections);
     let members = nodes.each_ref().map(|node| node.me.clone());
     let mut sent = 0;
     let mut received = [Vec::new(), Vec::new()];
     for round in 1..=3 {
         for node in renewed {
-            let identity = world.identity(members[*node].node.as_str());
+            let identity = fixture.identity(members[*node].node.as_str());
             nodes[*node].network.set_identity(&identity).unwrap();
         }
-        let end = Instant::now() + Duration::from_millis(500);
-        while sent < round * 20 || Instant::now() < end {
+        let deadline = Instant::now() + Duration::from_millis(500);
+        while sent < round * 20 || Instant::now() < deadline {
             for (from, to) in [(0, 1), (1, 0)] {
                 nodes[from]
                     .network
-                    .post(&members[to], &stream(sent))
+                    .post(&members[to], &stream_message(sent))
                     .unwrap();
             }
             sent += 1;
@@ -272,7 +292,7 @@ fn renew(newest: WireVersion, connections: usize, renewed: &[usize]) {
             }
         }
     }
-    let expected: Vec<PeerMessage> = (0..sent).map(stream).collect();
+    let expected: Vec<PeerMessage> = (0..sent).map(stream_message).collect();
     for (from, to) in [(0, 1), (1, 0)] {
         while received[to].len() < expected.len() {
             receive(&mut nodes[to], &members[from], &mut received[to]);
@@ -280,11 +300,11 @@ fn renew(newest: WireVersion, connections: usize, renewed: &[usize]) {
         assert!(received[to] == expected, "lost, doubled or out of order");
         assert_eq!(nodes[to].metrics.rejected_count("replay"), 0);
     }
-    sound(&mut nodes, connections);
+    assert_linked(&mut nodes, connections);
 }
 
-fn receive(node: &mut Process, from: &Member, all: &mut Vec<PeerMessage>) {
-    all.extend(node.expect("messages", PATIENCE, |event| match event {
+fn receive(node: &mut TestProcess, from: &Member, all: &mut Vec<PeerMessage>) {
+    all.extend(node.expect("messages", TIMEOUT, |event| match event {
         NetEvent::Messages(member, messages) if member == *from => Some(messages),
         NetEvent::LinkDown(member) => panic!("link to {member:?} went down"),
         _ => None,
@@ -292,47 +312,47 @@ fn receive(node: &mut Process, from: &Member, all: &mut Vec<PeerMessage>) {
 }
 
 #[test]
-fn the_certificate_of_whoever_made_the_connection_is_renewed_under_load() {
-    renew(CURRENT, 1, &[0]);
+fn dialer_certificate_is_renewed_under_load() {
+    check_renewal(CURRENT, 1, &[0]);
 }
 
 #[test]
-fn the_certificate_of_whoever_was_called_is_renewed_under_load() {
-    renew(CURRENT, 1, &[1]);
+fn listener_certificate_is_renewed_under_load() {
+    check_renewal(CURRENT, 1, &[1]);
 }
 
 #[test]
 fn both_certificates_are_renewed_at_once_under_load() {
-    renew(CURRENT, 1, &[1, 0]);
-    renew(WireVersion::V2, 2, &[0, 1]);
+    check_renewal(CURRENT, 1, &[1, 0]);
+    check_renewal(WireVersion::V2, 2, &[0, 1]);
 }
 
 /// What happens to the datagrams that a node sends.
 #[derive(Debug, Default)]
-struct Line {
+struct SocketTap {
     sent: AtomicUsize,
     /// They are lost.
-    cut: AtomicBool,
+    drop_all: AtomicBool,
 }
 
 #[derive(Debug)]
-struct Watched {
+struct TappedSocket {
     socket: Arc<dyn AsyncUdpSocket>,
-    line: Arc<Line>,
+    tap: Arc<SocketTap>,
 }
 
-impl AsyncUdpSocket for Watched {
+impl AsyncUdpSocket for TappedSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Arc::clone(&self.socket).create_io_poller()
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        if self.line.cut.load(Relaxed) {
+        if self.tap.drop_all.load(Relaxed) {
             return Ok(());
         }
         let bytes = transmit.contents.len();
         let count = bytes.div_ceil(transmit.segment_size.unwrap_or(bytes));
-        self.line.sent.fetch_add(count, Relaxed);
+        self.tap.sent.fetch_add(count, Relaxed);
         self.socket.try_send(transmit)
     }
 
@@ -351,46 +371,46 @@ impl AsyncUdpSocket for Watched {
 }
 
 /// The settings of a node whose datagrams are watched.
-fn watched(node: &str, seeds: &[SocketAddr]) -> (NetworkConfig, Arc<Line>) {
+fn tapped_config(node: &str, seeds: &[SocketAddr]) -> (NetworkConfig, Arc<SocketTap>) {
     let mut config = config(node, ([127, 0, 0, 1], 0).into(), seeds, CURRENT);
-    let line = Arc::new(Line::default());
-    let (watched, bind) = (Arc::clone(&line), Surroundings::default().bind);
-    config.surroundings.bind = Arc::new(move |listen| {
-        let (socket, line) = (bind(listen)?, Arc::clone(&watched));
-        Ok(Arc::new(Watched { socket, line }))
+    let tap = Arc::new(SocketTap::default());
+    let (shared_tap, bind) = (Arc::clone(&tap), NetworkEnvironment::default().bind);
+    config.environment.bind = Arc::new(move |listen| {
+        let (socket, tap) = (bind(listen)?, Arc::clone(&shared_tap));
+        Ok(Arc::new(TappedSocket { socket, tap }))
     });
-    (config, line)
+    (config, tap)
 }
 
 /// As in the server, the network has one thread, which it shares with the code that posts messages.
 #[tokio::test]
-async fn what_is_said_at_once_on_several_lanes_leaves_in_one_datagram() {
-    let world = World::new("blue");
-    let (config, line) = watched("n1", &[]);
-    let (me, identity) = (config.me.clone(), world.identity("n1"));
+async fn messages_on_several_lanes_share_one_datagram() {
+    let fixture = NetFixture::new("blue");
+    let (config, tap) = tapped_config("n1", &[]);
+    let (me, identity) = (config.me.clone(), fixture.identity("n1"));
     let metrics = LinkMetrics::register(&Registry::new()).unwrap();
-    let network = Network::start(config, &identity, Arc::clone(&world.ring), metrics);
+    let network = Network::start(config, &identity, Arc::clone(&fixture.ring), metrics);
     let (network, mut events) = network.await.unwrap();
     let seeds = [network.advertise()];
-    let mut other = tokio::task::spawn_blocking(move || world.start("n2", &seeds))
+    let mut other = tokio::task::spawn_blocking(move || fixture.start("n2", &seeds))
         .await
         .unwrap();
     while !matches!(events.recv().await, Some(NetEvent::LinkUp(_))) {}
     let mut fewest = usize::MAX;
     // Gossip and keep-alives send datagrams of their own now and then.
     for _ in 0..20 {
-        let before = line.sent.load(Relaxed);
-        for message in [fast(1), stream(2), bulk(3)] {
+        let before = tap.sent.load(Relaxed);
+        for message in [fast_message(1), stream_message(2), bulk_message(3)] {
             network.post(&other.me, &message).unwrap();
         }
-        let mut heard = 0;
-        while heard < 3 {
+        let mut received = 0;
+        while received < 3 {
             if let Some(NetEvent::Messages(from, messages)) = other.events.recv().await {
                 assert_eq!(from, me);
-                heard += messages.len();
+                received += messages.len();
             }
         }
-        fewest = fewest.min(line.sent.load(Relaxed) - before);
+        fewest = fewest.min(tap.sent.load(Relaxed) - before);
     }
     assert_eq!(fewest, 1);
     tokio::task::spawn_blocking(move || drop(other))
@@ -399,27 +419,27 @@ async fn what_is_said_at_once_on_several_lanes_leaves_in_one_datagram() {
 }
 
 #[test]
-fn a_cut_one_way_or_both_is_noticed_at_both_ends_and_heals() {
-    let world = World::new("blue");
+fn one_way_and_two_way_partitions_are_detected_and_heal() {
+    let fixture = NetFixture::new("blue");
     for cut in [[true, true], [true, false], [false, true]] {
-        let (config, one) = watched("n1", &[]);
-        let first = world.start_with(config);
-        let (config, other) = watched("n2", &[first.address()]);
-        let second = world.start_with(config);
+        let (config, tap_a) = tapped_config("n1", &[]);
+        let first = fixture.start_with(config);
+        let (config, tap_b) = tapped_config("n2", &[first.address()]);
+        let second = fixture.start_with(config);
         let mut nodes = [first, second];
-        sound(&mut nodes, 1);
+        assert_linked(&mut nodes, 1);
         let set = |cut: [bool; 2]| {
-            one.cut.store(cut[0], Relaxed);
-            other.cut.store(cut[1], Relaxed);
+            tap_a.drop_all.store(cut[0], Relaxed);
+            tap_b.drop_all.store(cut[1], Relaxed);
         };
         set(cut);
         for node in &mut nodes {
-            node.expect("end of the link", PATIENCE, |event| match event {
+            node.expect("end of the link", TIMEOUT, |event| match event {
                 NetEvent::LinkDown(_) => Some(()),
                 _ => None,
             });
         }
         set([false, false]);
-        sound(&mut nodes, 1);
+        assert_linked(&mut nodes, 1);
     }
 }

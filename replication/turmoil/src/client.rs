@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use castor_loadtest::http::{Answer, CallError, HttpRequest};
+use castor_loadtest::http::{CallError, HttpRequest, HttpResponse};
 use http::{Request, Uri, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1::{self, SendRequest};
@@ -14,39 +14,50 @@ use turmoil::net::TcpStream;
 use crate::node::{HTTP_PORT, NODES, name};
 
 /// Longer than any answer of a running node may take.
-const PATIENCE: Duration = Duration::from_secs(4);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Connections of one caller.
 #[derive(Default)]
-pub struct Client {
-    kept: [Option<SendRequest<Full<Bytes>>>; NODES],
+pub struct SimHttpClient {
+    connections: [Option<SendRequest<Full<Bytes>>>; NODES],
 }
 
 /// Base of a node's URLs.
-pub fn base(node: usize) -> String {
+pub fn base_url(node: usize) -> String {
     format!("http://{}/cas", name(node))
 }
 
-impl Client {
+impl SimHttpClient {
     /// Sends a request to a node. No request is sent twice: one that failed half-way may have had
     /// its effect.
-    pub async fn call(&mut self, node: usize, call: HttpRequest) -> Result<Answer, CallError> {
-        let answer = tokio::time::timeout(PATIENCE, self.try_call(node, call)).await;
-        let answer = answer.unwrap_or(Err(CallError::Timeout));
-        if answer.is_err() {
-            self.kept[node] = None;
+    pub async fn call(
+        &mut self,
+        node: usize,
+        call: HttpRequest,
+    ) -> Result<HttpResponse, CallError> {
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.try_call(node, call)).await;
+        let response = response.unwrap_or(Err(CallError::Timeout));
+        if response.is_err() {
+            self.connections[node] = None;
         }
-        answer
+        response
     }
 
-    async fn try_call(&mut self, node: usize, call: HttpRequest) -> Result<Answer, CallError> {
+    async fn try_call(
+        &mut self,
+        node: usize,
+        call: HttpRequest,
+    ) -> Result<HttpResponse, CallError> {
         let broken = |error: hyper::Error| CallError::Broken(error.to_string());
         let mut sender = self.sender(node).await?;
-        let answer = sender.send_request(request(call)?).await.map_err(broken)?;
-        let (head, body) = answer.into_parts();
+        let response = sender
+            .send_request(build_request(call)?)
+            .await
+            .map_err(broken)?;
+        let (head, body) = response.into_parts();
         let body = body.collect().await.map_err(broken)?.to_bytes();
-        self.kept[node] = Some(sender);
-        Ok(Answer {
+        self.connections[node] = Some(sender);
+        Ok(HttpResponse {
             status: head.status,
             headers: head.headers,
             body,
@@ -55,10 +66,10 @@ impl Client {
 
     /// The open connection, when it can still take a request, or a new one.
     async fn sender(&mut self, node: usize) -> Result<SendRequest<Full<Bytes>>, CallError> {
-        if let Some(mut kept) = self.kept[node].take()
-            && kept.ready().await.is_ok()
+        if let Some(mut existing) = self.connections[node].take()
+            && existing.ready().await.is_ok()
         {
-            return Ok(kept);
+            return Ok(existing);
         }
         let stream = TcpStream::connect((name(node), HTTP_PORT))
             .await
@@ -75,9 +86,9 @@ impl Client {
 }
 
 /// The request on the wire: a path, and what a browser sends besides.
-fn request(call: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
-    let odd = |error: &dyn std::fmt::Display| CallError::Url(format!("{}: {error}", call.url));
-    let url: Uri = call.url.parse().map_err(|error| odd(&error))?;
+fn build_request(call: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
+    let invalid = |error: &dyn std::fmt::Display| CallError::Url(format!("{}: {error}", call.url));
+    let url: Uri = call.url.parse().map_err(|error| invalid(&error))?;
     let path = url.path_and_query().map_or("/", |path| path.as_str());
     let mut request = Request::builder()
         .method(&call.method)
@@ -88,5 +99,5 @@ fn request(call: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
     }
     request
         .body(Full::new(call.body.clone()))
-        .map_err(|error| odd(&error))
+        .map_err(|error| invalid(&error))
 }

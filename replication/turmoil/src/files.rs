@@ -3,12 +3,12 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use castor_authn::password::{self, Cost};
-use castor_config::Sources;
+use castor_authn::password::{self, Argon2Cost};
+use castor_config::ConfigSources;
 use castor_util::clock::Rng;
 use tempfile::TempDir;
 
-use crate::node::{Fault, NODES, PORT, name};
+use crate::node::{BoxError, NODES, PEER_PORT, name};
 
 /// People who can sign in, `user0` and so on.
 pub const USERS: usize = 20;
@@ -18,15 +18,15 @@ pub const PASSWORD: &str = "correct horse";
 pub const SERVICES: u64 = 5;
 
 /// The least work that Argon2 allows: a run signs in hundreds of people.
-const CHEAP: Cost = Cost {
+const MIN_HASH_COST: Argon2Cost = Argon2Cost {
     memory_kib: 8,
     passes: 1,
     lanes: 1,
 };
 
-const RING: &str = "castor-key-v1 current 00c0ffee 1795000000000 \
+const KEYRING: &str = "castor-key-v1 current 00c0ffee 1795000000000 \
                     AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA";
-const AUTHORITY: &str = include_str!("../testdata/authority.pem");
+const CA_PEM: &str = include_str!("../testdata/authority.pem");
 const IDENTITIES: [(&str, &str); NODES] = [
     (
         include_str!("../testdata/n0.pem"),
@@ -54,40 +54,46 @@ const SERVICE: &str = r#"{
 "#;
 
 /// An application's URL.
-pub fn service(number: u64) -> String {
+pub fn service_url(number: u64) -> String {
     format!("http://app{number}.example.org/in?x=1")
 }
 
 /// A folder that is deleted after the run.
-pub struct Files(TempDir);
+pub struct ConfigFiles(TempDir);
 
-impl Files {
+impl ConfigFiles {
     /// Writes the files that nodes at these addresses need.
-    pub fn write(addresses: &[IpAddr]) -> Result<Self, Fault> {
+    pub fn write(addresses: &[IpAddr]) -> Result<Self, BoxError> {
         let files = Self(tempfile::tempdir()?);
         let put = |name: &str, text: &str| std::fs::write(files.path(name), text);
-        put("authority.pem", AUTHORITY)?;
-        put("keyring", RING)?;
-        put("users.toml", &users()?)?;
+        put("authority.pem", CA_PEM)?;
+        put("keyring", KEYRING)?;
+        put("users.toml", &render_users()?)?;
         std::fs::create_dir(files.path("services"))?;
         put("services/applications-1.json", SERVICE)?;
-        let seeds: Vec<String> = addresses.iter().map(|ip| format!("{ip}:{PORT}")).collect();
+        let seeds: Vec<String> = addresses
+            .iter()
+            .map(|ip| format!("{ip}:{PEER_PORT}"))
+            .collect();
         for (index, address) in addresses.iter().enumerate() {
             let name = name(index);
             let (certificate, key) = IDENTITIES[index];
             put(&format!("{name}.pem"), certificate)?;
             put(&format!("{name}.key"), key)?;
-            let own = SocketAddr::new(*address, PORT);
-            put(&format!("{name}.toml"), &config(&name, own, &seeds))?;
+            let advertise = SocketAddr::new(*address, PEER_PORT);
+            put(
+                &format!("{name}.toml"),
+                &render_config(&name, advertise, &seeds),
+            )?;
         }
         Ok(files)
     }
 
     /// Where a node finds its configuration.
-    pub fn sources(&self, index: usize) -> Sources {
-        Sources {
+    pub fn sources(&self, index: usize) -> ConfigSources {
+        ConfigSources {
             file: Some(self.path(&format!("{}.toml", name(index)))),
-            ..Sources::default()
+            ..ConfigSources::default()
         }
     }
 
@@ -97,10 +103,10 @@ impl Files {
     }
 }
 
-fn users() -> Result<String, Fault> {
+fn render_users() -> Result<String, BoxError> {
     let mut text = String::new();
     for number in 0..USERS {
-        let hash = password::hash(PASSWORD, CHEAP, &Rng::system())?;
+        let hash = password::hash(PASSWORD, MIN_HASH_COST, &Rng::system())?;
         text.push_str(&format!(
             "[[user]]\nname = \"user{number}\"\npassword = \"{hash}\"\n\
              attributes = {{ mail = [\"user{number}@example.org\"], shirt = {number} }}\n"
@@ -109,10 +115,10 @@ fn users() -> Result<String, Fault> {
     Ok(text)
 }
 
-fn config(name: &str, own: SocketAddr, seeds: &[String]) -> String {
+fn render_config(name: &str, advertise: SocketAddr, seeds: &[String]) -> String {
     format!(
         "[node]\nname = \"{name}\"\n\
-         [cluster]\nname = \"sim\"\nlisten = \"0.0.0.0:{PORT}\"\nadvertise = \"{own}\"\n\
+         [cluster]\nname = \"sim\"\nlisten = \"0.0.0.0:{PEER_PORT}\"\nadvertise = \"{advertise}\"\n\
          seeds = {seeds:?}\nca_file = \"authority.pem\"\ncertificate = \"{name}.pem\"\n\
          key = \"{name}.key\"\nkeyring_file = \"keyring\"\n\
          [authn.file]\npath = \"users.toml\"\n\

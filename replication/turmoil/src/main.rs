@@ -10,38 +10,38 @@
 //! same seed must give the same trace, to the byte of every datagram. `castor-turmoil --seed 7 --trace`
 //! replays one. Exits 1 on a violation.
 
-mod chance;
 mod client;
 mod clock;
 mod files;
+mod history;
 mod node;
 mod provider;
+mod random;
 mod run;
 mod socket;
-mod story;
+mod tcp;
 mod trace;
-mod wire;
-mod work;
+mod workload;
 
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use node::Fault;
+use node::BoxError;
 
 /// One seed in this many runs twice.
-const TWICE: u64 = 5;
+const REPEAT_ONE_IN: u64 = 5;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let number = |name: &str| {
-        let at = arguments.iter().position(|word| word == name)?;
-        arguments.get(at + 1)?.parse::<u64>().ok()
+        let index = arguments.iter().position(|argument| argument == name)?;
+        arguments.get(index + 1)?.parse::<u64>().ok()
     };
-    let trace = arguments.iter().any(|word| word == "--trace");
+    let trace = arguments.iter().any(|argument| argument == "--trace");
     let result = match (number("--seed"), number("--seeds")) {
-        (Some(seed), _) => one(seed, trace),
-        (None, Some(seeds)) => many(seeds, number("--from").unwrap_or(1)),
+        (Some(seed), _) => run_one(seed, trace),
+        (None, Some(seeds)) => run_many(seeds, number("--from").unwrap_or(1)),
         (None, None) => {
             Err("usage: castor-turmoil --seeds N [--from SEED] | --seed N [--trace]".into())
         }
@@ -56,8 +56,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs one seed here; prints what [`many`] reads.
-fn one(seed: u64, trace: bool) -> Result<bool, Fault> {
+/// Runs one seed here; prints what [`run_many`] reads.
+fn run_one(seed: u64, trace: bool) -> Result<bool, BoxError> {
     let thread =
         std::thread::spawn(move || run::run(seed, trace).map_err(|error| error.to_string()));
     let outcome = thread.join().map_err(|_| "the run panicked")??;
@@ -81,7 +81,7 @@ fn one(seed: u64, trace: bool) -> Result<bool, Fault> {
 }
 
 #[derive(Default)]
-struct Totals {
+struct RunTotals {
     seeds: u64,
     simulated: u64,
     calls: u64,
@@ -92,15 +92,15 @@ struct Totals {
 }
 
 /// Runs consecutive seeds, two at a time. Their number is fixed, so a slow machine tests the same as a fast one.
-fn many(seeds: u64, from: u64) -> Result<bool, Fault> {
-    let (next, totals) = (AtomicU64::new(0), Mutex::new(Totals::default()));
+fn run_many(seeds: u64, from: u64) -> Result<bool, BoxError> {
+    let (next, totals) = (AtomicU64::new(0), Mutex::new(RunTotals::default()));
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
                 let indexes = std::iter::repeat_with(|| next.fetch_add(1, Relaxed));
                 for index in indexes.take_while(|index| *index < seeds) {
                     let seed = from.wrapping_add(index);
-                    if let Err(error) = judged(seed, &totals) {
+                    if let Err(error) = check_seed(seed, &totals) {
                         println!("seed {seed}: {error}");
                         totals.lock().expect("not poisoned").violations += 1;
                     }
@@ -123,10 +123,10 @@ fn many(seeds: u64, from: u64) -> Result<bool, Fault> {
     Ok(totals.violations == 0 && totals.seeds > 0)
 }
 
-fn judged(seed: u64, totals: &Mutex<Totals>) -> Result<(), Fault> {
-    let (line, good) = child(seed)?;
-    let again = if seed.is_multiple_of(TWICE) {
-        Some(child(seed)?.0)
+fn check_seed(seed: u64, totals: &Mutex<RunTotals>) -> Result<(), BoxError> {
+    let (line, passed) = run_child(seed)?;
+    let second = if seed.is_multiple_of(REPEAT_ONE_IN) {
+        Some(run_child(seed)?.0)
     } else {
         None
     };
@@ -143,10 +143,10 @@ fn judged(seed: u64, totals: &Mutex<Totals>) -> Result<(), Fault> {
     totals.calls += field("calls");
     totals.valid += field("valid");
     totals.unanswered += field("unanswered");
-    totals.violations += u64::from(!good);
-    match again {
-        Some(again) if again != line => {
-            return Err(format!("two runs differ:\n  {line}\n  {again}").into());
+    totals.violations += u64::from(!passed);
+    match second {
+        Some(second) if second != line => {
+            return Err(format!("two runs differ:\n  {line}\n  {second}").into());
         }
         Some(_) => totals.repeated += 1,
         None => {}
@@ -155,7 +155,7 @@ fn judged(seed: u64, totals: &Mutex<Totals>) -> Result<(), Fault> {
 }
 
 /// Runs a seed in a process of its own; returns its last line, and whether all rules were kept.
-fn child(seed: u64) -> Result<(String, bool), Fault> {
+fn run_child(seed: u64) -> Result<(String, bool), BoxError> {
     let output = Command::new(std::env::current_exe()?)
         .args(["--seed", &seed.to_string()])
         .stdin(Stdio::null())

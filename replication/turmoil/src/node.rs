@@ -6,34 +6,36 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_authn::costs::NameKey;
+use castor_authn::costs::DummyHashKey;
 use castor_authn::file::FileAuthenticator;
 use castor_authn::password::HashPool;
 use castor_config as config;
 use castor_node::app::assembly::Assembly;
-use castor_node::app::parts::Base;
+use castor_node::app::components::BaseComponents;
 use castor_node::app::replica;
-use castor_node::app::routers::{closing, open_audit};
+use castor_node::app::routers::{close_when_draining, open_audit};
 use castor_ops::metrics::Metrics;
-use castor_ops::server::{self, Limits, Options, Running, ServerMetrics};
+use castor_ops::server::{self, ListenerLimits, ListenerOptions, RunningListener, ServerMetrics};
 use castor_preflight::problem;
-use castor_preflight::{self, Checked};
-use castor_replication::driver::surroundings::Surroundings;
-use castor_replication::driver::{Clock, Handle, LinkMetrics, MemberInfo, Network, assemble};
+use castor_preflight::{self, NodeInputs};
+use castor_replication::driver::environment::NetworkEnvironment;
+use castor_replication::driver::{
+    Clock, LinkMetrics, MemberInfo, Network, ReplicationHandle, assemble,
+};
 use castor_util::clock::{Clock as WallClock, Rng};
 
 use crate::clock::START_WALL_MS;
-use crate::files::Files;
-use crate::{provider, socket, wire};
+use crate::files::ConfigFiles;
+use crate::{provider, socket, tcp};
 
 /// Nodes of a cluster.
 pub const NODES: usize = 3;
 /// Where nodes reach each other.
-pub const PORT: u16 = 8445;
+pub const PEER_PORT: u16 = 8445;
 /// Where people and applications reach a node.
 pub const HTTP_PORT: u16 = 8443;
 
-pub type Fault = Box<dyn std::error::Error>;
+pub type BoxError = Box<dyn std::error::Error>;
 
 /// A node's name, also as a host of the simulated network.
 pub fn name(index: usize) -> String {
@@ -41,28 +43,32 @@ pub fn name(index: usize) -> String {
 }
 
 /// A running node.
-pub struct Node {
-    pub handle: Handle,
+pub struct TurmoilNode {
+    pub handle: ReplicationHandle,
     network: Network,
-    _http: Running,
+    _http: RunningListener,
 }
 
-impl Node {
+impl TurmoilNode {
     /// Starts a node on the simulated host that calls this.
-    pub async fn start(index: usize, address: IpAddr, files: Rc<Files>) -> Result<Self, Fault> {
+    pub async fn start(
+        index: usize,
+        address: IpAddr,
+        files: Rc<ConfigFiles>,
+    ) -> Result<Self, BoxError> {
         let since = turmoil::sim_elapsed().unwrap_or_default();
         let wall = START_WALL_MS + u64::try_from(since.as_millis())?;
         let wall_clock = WallClock::manual(wall);
-        let checked = checked(index, &files, &wall_clock)?;
+        let checked = load_config(index, &files, &wall_clock)?;
         let metrics = Metrics::new(castor_proto::version::CURRENT.number())?;
         let registry = metrics.registry().clone();
         // Bound before the peers learn of the node, as in the server.
-        let listener = wire::listen(HTTP_PORT).await?;
+        let listener = tcp::listen(HTTP_PORT).await?;
 
-        let advertise = SocketAddr::new(address, PORT);
+        let advertise = SocketAddr::new(address, PEER_PORT);
         let (mut net, parts) = replica::plan(&checked, advertise, &registry)?;
         net.generation = wall;
-        net.surroundings = Surroundings {
+        net.environment = NetworkEnvironment {
             bind: Arc::new(socket::bind),
             provider: provider::provider(),
             threads: false,
@@ -76,10 +82,10 @@ impl Node {
         tokio::spawn(event_loop);
 
         let audit = open_audit(&checked, listener.listen(), &wall_clock, &metrics)?;
-        let base = Base {
+        let base = BaseComponents {
             voter_file: None,
             handle: handle.clone(),
-            present: None,
+            network: None,
             stored: None,
             audit,
             metrics,
@@ -89,13 +95,13 @@ impl Node {
             mail_pauses: &[],
         };
         let routers = Assembly::new(&checked, base)?.routers;
-        let options = Options {
+        let options = ListenerOptions {
             name: "http",
-            limits: Limits::from(&checked.loaded.config.http),
+            limits: ListenerLimits::from(&checked.loaded.config.http),
             tls: None,
-            closing: closing(&routers.health),
+            closing: close_when_draining(&routers.health),
             admission: None,
-            turns_away: None,
+            should_reject: None,
             extra_time: None,
             metrics: ServerMetrics::register(&registry)?,
         };
@@ -107,7 +113,7 @@ impl Node {
     }
 
     /// Peers that gossip believes alive, and links that are up.
-    pub fn company(&self) -> (usize, usize) {
+    pub fn peer_counts(&self) -> (usize, usize) {
         let alive = |member: &MemberInfo| member.alive;
         let alive = self.network.members().into_iter().filter(alive).count();
         (alive, self.network.links().len())
@@ -115,19 +121,23 @@ impl Node {
 }
 
 /// Reads the files of a node as the server does, but without the threads that check passwords.
-fn checked(index: usize, files: &Files, clock: &WallClock) -> Result<Checked, Fault> {
+fn load_config(
+    index: usize,
+    files: &ConfigFiles,
+    clock: &WallClock,
+) -> Result<NodeInputs, BoxError> {
     let rng = Rng::system();
     let loaded = config::load(&files.sources(index))?;
     let mut checked = castor_preflight::check(loaded, clock, &rng)
-        .map_err(|problems| problem::lines(&problems))?;
-    let pool = Arc::new(HashPool::in_place());
-    let key = NameKey::of(checked.keys.ring());
+        .map_err(|problems| problem::format_lines(&problems))?;
+    let pool = Arc::new(HashPool::inline());
+    let key = DummyHashKey::from_keyring(checked.keys.ring());
     let users = FileAuthenticator::open(files.path("users.toml"), pool, key, rng)?;
     checked.users = Arc::new(users);
     Ok(checked)
 }
 
 /// Waits for a short simulated time.
-pub async fn pause(milliseconds: u64) {
+pub async fn sleep_ms(milliseconds: u64) {
     tokio::time::sleep(Duration::from_millis(milliseconds)).await;
 }

@@ -13,23 +13,23 @@ use rustls::crypto::{
 use rustls::{Error, NamedGroup, PeerMisbehaved};
 use x25519_dalek::{PublicKey, StaticSecret};
 
-use crate::chance;
+use crate::random;
 
 /// The server's provider, except for its random numbers.
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
-        kx_groups: vec![&Seeded],
-        secure_random: &Seeded,
+        kx_groups: vec![&SeededCrypto],
+        secure_random: &SeededCrypto,
         ..(*castor_replication::driver::tls::provider()).clone()
     })
 }
 
 #[derive(Debug)]
-struct Seeded;
+struct SeededCrypto;
 
-impl SecureRandom for Seeded {
+impl SecureRandom for SeededCrypto {
     fn fill(&self, buffer: &mut [u8]) -> Result<(), GetRandomFailed> {
-        if chance::fill(buffer) {
+        if random::fill(buffer) {
             Ok(())
         } else {
             Err(GetRandomFailed)
@@ -37,20 +37,20 @@ impl SecureRandom for Seeded {
     }
 }
 
-struct Exchange {
+struct X25519Exchange {
     secret: StaticSecret,
     public: PublicKey,
 }
 
-impl SupportedKxGroup for Seeded {
+impl SupportedKxGroup for SeededCrypto {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
         let mut secret = [0; 32];
-        if !chance::fill(&mut secret) {
+        if !random::fill(&mut secret) {
             return Err(Error::FailedToGetRandomBytes);
         }
         let secret = StaticSecret::from(secret);
         let public = PublicKey::from(&secret);
-        Ok(Box::new(Exchange { secret, public }))
+        Ok(Box::new(X25519Exchange { secret, public }))
     }
 
     fn name(&self) -> NamedGroup {
@@ -58,7 +58,7 @@ impl SupportedKxGroup for Seeded {
     }
 }
 
-impl ActiveKeyExchange for Exchange {
+impl ActiveKeyExchange for X25519Exchange {
     fn complete(self: Box<Self>, peer: &[u8]) -> Result<SharedSecret, Error> {
         let peer: [u8; 32] = peer
             .try_into()

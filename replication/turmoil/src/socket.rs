@@ -9,25 +9,25 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use castor_replication::driver::surroundings::{AsyncUdpSocket, RecvMeta, Transmit, UdpPoller};
+use castor_replication::driver::environment::{AsyncUdpSocket, RecvMeta, Transmit, UdpPoller};
 use turmoil::net::UdpSocket;
 
-use crate::{chance, trace};
+use crate::{random, trace};
 
 /// Of 1,000 datagrams, this many are lost, and as many are sent twice.
-pub static DISTURBED: AtomicU64 = AtomicU64::new(0);
+pub static FAULTS_PER_MILLE: AtomicU64 = AtomicU64::new(0);
 
 type Readable = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
 
 /// A socket of the simulated network, with the interface that QUIC needs.
-struct Simulated {
+struct SimUdpSocket {
     socket: Arc<UdpSocket>,
     readable: Mutex<Option<Readable>>,
 }
 
-impl fmt::Debug for Simulated {
+impl fmt::Debug for SimUdpSocket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Simulated")
+        f.write_str("SimUdpSocket")
     }
 }
 
@@ -36,7 +36,7 @@ pub fn bind(listen: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
     let bound = pin!(UdpSocket::bind(listen));
     // This never waits, because the port is an entry in the simulator's table.
     match bound.poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(socket) => Ok(Arc::new(Simulated {
+        Poll::Ready(socket) => Ok(Arc::new(SimUdpSocket {
             socket: Arc::new(socket?),
             readable: Mutex::new(None),
         })),
@@ -53,22 +53,22 @@ impl UdpPoller for AlwaysWritable {
     }
 }
 
-impl AsyncUdpSocket for Simulated {
+impl AsyncUdpSocket for SimUdpSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Box::pin(AlwaysWritable)
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         trace::datagram(transmit.destination, transmit.contents);
-        let disturbed = DISTURBED.load(Relaxed);
-        let fate = if disturbed == 0 {
+        let rate = FAULTS_PER_MILLE.load(Relaxed);
+        let roll = if rate == 0 {
             1_000
         } else {
-            chance::below(1_000)
+            random::below(1_000)
         };
-        let copies = if fate < disturbed {
+        let copies = if roll < rate {
             0
-        } else if fate < 2 * disturbed {
+        } else if roll < 2 * rate {
             2
         } else {
             1

@@ -6,13 +6,13 @@ use std::net::SocketAddr;
 struct Trace {
     events: blake3::Hasher,
     datagrams: blake3::Hasher,
-    counts: Counts,
+    counts: TraceCounts,
     print: bool,
 }
 
 /// Numbers of events and datagrams.
 #[derive(Clone, Copy, Default)]
-pub struct Counts {
+pub struct TraceCounts {
     /// Lines of [`event`].
     pub events: u64,
     /// Datagrams sent.
@@ -28,7 +28,7 @@ pub fn begin(print: bool) {
     TRACE.set(Some(Trace {
         events: blake3::Hasher::new(),
         datagrams: blake3::Hasher::new(),
-        counts: Counts::default(),
+        counts: TraceCounts::default(),
         print,
     }));
 }
@@ -39,7 +39,7 @@ pub fn now() -> u64 {
     u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)
 }
 
-fn with(record: impl FnOnce(&mut Trace)) {
+fn with_trace(record: impl FnOnce(&mut Trace)) {
     TRACE.with_borrow_mut(|trace| {
         if let Some(trace) = trace {
             record(trace);
@@ -55,7 +55,7 @@ pub fn event(text: &str) {
 /// Records a fault, or its end, at this many simulated microseconds.
 pub fn event_at(micros: u64, text: &str) {
     let line = format!("{micros:>11} {text}\n");
-    with(|trace| {
+    with_trace(|trace| {
         trace.events.update(line.as_bytes());
         trace.counts.events += 1;
         if trace.print {
@@ -67,7 +67,7 @@ pub fn event_at(micros: u64, text: &str) {
 /// Records a datagram that is sent, with every byte of it.
 pub fn datagram(to: SocketAddr, contents: &[u8]) {
     let head = format!("{} {to} {}\n", now(), contents.len());
-    with(|trace| {
+    with_trace(|trace| {
         trace.datagrams.update(head.as_bytes());
         trace.datagrams.update(contents);
         trace.counts.datagrams += 1;
@@ -75,7 +75,7 @@ pub fn datagram(to: SocketAddr, contents: &[u8]) {
 }
 
 /// Ends the trace: the digest of the events, the digest of the datagrams, and how many there were.
-pub fn end() -> (String, String, Counts) {
+pub fn end() -> (String, String, TraceCounts) {
     let trace = TRACE.take().expect("begun");
     let short = |hasher: &blake3::Hasher| hasher.finalize().to_hex()[..16].to_owned();
     (short(&trace.events), short(&trace.datagrams), trace.counts)

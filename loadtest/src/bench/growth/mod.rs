@@ -7,8 +7,8 @@
 //! Promises: sizes are measured one after the other, in several rounds of all of them, each with a new
 //! cluster; every answer is judged. Does not: predict the effect of more machines; all nodes share this one.
 
-mod death;
 mod namespaces;
+mod node_failure;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,38 +16,38 @@ use std::time::Duration;
 use clap::builder::TypedValueParser as _;
 use clap::{Args, value_parser};
 
-use super::ceiling::nginx_pid;
-use super::demo::Demo;
-use super::ended;
-use super::folder::Own;
-use super::load::target::{Target, Way};
-use super::load::{self, Measured, Operation, Plan};
-use super::saturate::{DONE, round};
-use super::usage::Group;
-use crate::cli::time::seconds;
+use super::ceiling::read_nginx_pid;
+use super::demo::DemoCluster;
+use super::load::target::{LoadTarget, RequestRoute};
+use super::load::{self, LoadOperation, LoadPlan, LoadResult};
+use super::record_end;
+use super::saturate::{MIN_COMPLETED_SHARE, round};
+use super::scratch_dir::ScratchDir;
+use super::usage::ProcessGroup;
+use crate::cli::parsers::seconds;
 use crate::clock;
-use crate::environment::Environment;
-use crate::judge::Tally;
-use crate::lab::Lab;
+use crate::environment::RunEnvironment;
+use crate::harness::Harness;
 use crate::metrics;
-use crate::progress::say;
-use crate::run::{Cell, Kind, Plot, Run, Style, Table};
-use crate::site::{Hosts, NODES_MAX};
-use crate::stop::Stop;
-use crate::swarm::gauge::Gauges;
-use death::Death;
+use crate::progress::print_status;
+use crate::run::{LineStyle, Plot, ReportTable, RunKind, RunRecord, TableCell};
+use crate::site::{MAX_NODES, VirtualHosts};
+use crate::stop::StopSignal;
+use crate::swarm::gauge::NodeGauges;
+use crate::verify::ResponseTally;
+use node_failure::NodeFailureCost;
 
-const WARM: Duration = Duration::from_secs(1);
+const WARMUP: Duration = Duration::from_secs(1);
 const MIB: f64 = 1024.0 * 1024.0;
 
 /// What to do.
 #[derive(Debug, Args)]
-pub struct Settings {
+pub struct GrowthOptions {
     /// Binary for castor demo
     #[arg(long, value_name = "FILE", default_value = "target/release/castor")]
     pub castor: PathBuf,
     /// Cluster sizes, each at most 30
-    #[arg(long, value_name = "N,N", value_delimiter = ',', default_value = "1,3,5,9", value_parser = value_parser!(u8).range(1..=NODES_MAX).map(usize::from))]
+    #[arg(long, value_name = "N,N", value_delimiter = ',', default_value = "1,3,5,9", value_parser = value_parser!(u8).range(1..=MAX_NODES).map(usize::from))]
     pub nodes: Vec<usize>,
     /// Pairs per second, for every size
     #[arg(long, value_name = "N", default_value_t = 300.0)]
@@ -78,20 +78,20 @@ pub struct Settings {
     pub folder: PathBuf,
 }
 
-impl Settings {
+impl GrowthOptions {
     /// Tickets per second for a cluster of this size.
-    fn rate_of(&self, nodes: usize) -> f64 {
-        let each = self.rate_per_node;
-        each.map_or(self.rate, |each| each * place(nodes))
+    fn rate_for(&self, nodes: usize) -> f64 {
+        let per_node = self.rate_per_node;
+        per_node.map_or(self.rate, |per_node| per_node * count_as_f64(nodes))
     }
 
-    fn plan(&self, operation: Operation, rate: f64) -> Plan {
-        Plan {
+    fn plan(&self, operation: LoadOperation, rate: f64) -> LoadPlan {
+        LoadPlan {
             operation,
             connections: self.connections,
             rate: Some(rate),
-            warm: Duration::ZERO,
-            time: self.time,
+            warmup: Duration::ZERO,
+            duration: self.time,
             replay_every: 0,
             progress: None,
         }
@@ -99,26 +99,26 @@ impl Settings {
 }
 
 /// What the nodes and nginx have used so far.
-struct Used {
+struct ResourceUsage {
     nodes: Duration,
     nginx: Duration,
     bytes: f64,
 }
 
 /// One size in one round.
-struct Size {
+struct SizeResult {
     nodes: usize,
     /// Resident MiB of the largest node before any load.
-    resident: f64,
+    resident_mib: f64,
     /// Processors in use, and bytes per second between nodes, without load.
     idle: (f64, f64),
     /// Per ticket at the common rate: microseconds of the nodes and of nginx, and bytes.
     cost: (f64, f64, f64),
-    paced: Measured,
-    most: Measured,
+    paced: LoadResult,
+    saturated: LoadResult,
     /// Microseconds of the nodes for a sign-in, and its load.
-    sign_in: Option<(f64, Measured)>,
-    death: Option<Death>,
+    login: Option<(f64, LoadResult)>,
+    node_failure: Option<NodeFailureCost>,
 }
 
 /// Runs it: with `castor demo`, or on these hosts with files in this folder.
@@ -127,56 +127,56 @@ struct Size {
 /// When the first cluster does not start or is not healthy; later errors and wrong answers are in the
 /// record.
 pub async fn run(
-    settings: &Settings,
-    stop: &Stop,
-    environment: Environment,
-    site: Option<(&Hosts, &Path)>,
-) -> anyhow::Result<Run> {
-    let began = clock::monotonic();
+    options: &GrowthOptions,
+    stop: &StopSignal,
+    environment: RunEnvironment,
+    site: Option<(&VirtualHosts, &Path)>,
+) -> anyhow::Result<RunRecord> {
+    let started = clock::monotonic();
     let mut sizes = Vec::new();
-    let done = match site {
-        Some((hosts, folder)) => rounds(&mut sizes, settings, Some(hosts), folder, stop).await,
+    let result = match site {
+        Some((hosts, folder)) => run_rounds(&mut sizes, options, Some(hosts), folder, stop).await,
         None => {
-            let folder = Own::make(&std::path::absolute(&settings.folder)?, "growth")?;
-            rounds(&mut sizes, settings, None, folder.path(), stop).await
+            let folder = ScratchDir::create(&std::path::absolute(&options.folder)?, "growth")?;
+            run_rounds(&mut sizes, options, None, folder.path(), stop).await
         }
     };
     if sizes.is_empty() {
-        done?;
+        result?;
         anyhow::bail!("interrupted before anything was measured");
     }
-    let mut run = Run::new(Kind::Growth, "The cost of growth", environment);
-    ended(&mut run, began, stop);
-    describe(&mut run, settings, &sizes);
-    if let Err(error) = done {
-        run.broke_off(&error);
+    let mut run = RunRecord::new(RunKind::Growth, "The cost of growth", environment);
+    record_end(&mut run, started, stop);
+    record_results(&mut run, options, &sizes);
+    if let Err(error) = result {
+        run.record_abort(&error);
     }
     Ok(run)
 }
 
-async fn rounds(
-    sizes: &mut Vec<Size>,
-    settings: &Settings,
-    hosts: Option<&Hosts>,
+async fn run_rounds(
+    sizes: &mut Vec<SizeResult>,
+    options: &GrowthOptions,
+    hosts: Option<&VirtualHosts>,
     folder: &Path,
-    stop: &Stop,
+    stop: &StopSignal,
 ) -> anyhow::Result<()> {
-    for number in 0..settings.rounds.max(1) {
-        for nodes in &settings.nodes {
+    for number in 0..options.rounds.max(1) {
+        for nodes in &options.nodes {
             if stop.is_set() {
                 break;
             }
-            let place = folder.join(format!("{nodes}-{number}"));
+            let dir = folder.join(format!("{nodes}-{number}"));
             let size = match hosts {
-                Some(hosts) => namespaces::size(hosts, &place, *nodes, settings, stop).await?,
-                None => with_demo(place, *nodes, settings, stop).await?,
+                Some(hosts) => namespaces::measure_size(hosts, &dir, *nodes, options, stop).await?,
+                None => measure_with_demo(dir, *nodes, options, stop).await?,
             };
-            say(&format!(
+            print_status(&format!(
                 "{nodes} nodes: {:.0} µs and {:.0} bytes a ticket at {:.0}/s; at most {:.0}/s",
                 size.cost.0,
                 size.cost.2,
-                settings.rate_of(*nodes),
-                size.most.rate()
+                options.rate_for(*nodes),
+                size.saturated.rate()
             ));
             sizes.push(size);
         }
@@ -184,17 +184,17 @@ async fn rounds(
     Ok(())
 }
 
-async fn with_demo(
+async fn measure_with_demo(
     folder: PathBuf,
     nodes: usize,
-    settings: &Settings,
-    stop: &Stop,
-) -> anyhow::Result<Size> {
-    let castor = std::path::absolute(&settings.castor)?;
-    let demo = Demo::start(&castor, folder, nodes, &[]).await?;
+    options: &GrowthOptions,
+    stop: &StopSignal,
+) -> anyhow::Result<SizeResult> {
+    let castor = std::path::absolute(&options.castor)?;
+    let demo = DemoCluster::start(&castor, folder, nodes, &[]).await?;
     let size = async {
-        let nginx = Group::tree("nginx", nginx_pid(&demo.nginx())?);
-        measure(&demo.lab(stop)?, nginx, settings, stop).await
+        let nginx = ProcessGroup::with_children("nginx", read_nginx_pid(&demo.nginx_config())?);
+        measure(&demo.harness(stop)?, nginx, options, stop).await
     };
     let size = size.await;
     demo.stop().await;
@@ -202,80 +202,88 @@ async fn with_demo(
 }
 
 async fn measure(
-    lab: &Lab,
-    nginx: Group,
-    settings: &Settings,
-    stop: &Stop,
-) -> anyhow::Result<Size> {
-    let nodes = Group::new("nodes", lab.cluster.nodes.iter().map(|node| node.pid));
-    let readings = Gauges::new(lab, &[], &[]).read().await;
+    harness: &Harness,
+    nginx: ProcessGroup,
+    options: &GrowthOptions,
+    stop: &StopSignal,
+) -> anyhow::Result<SizeResult> {
+    let nodes = ProcessGroup::new("nodes", harness.cluster.nodes.iter().map(|node| node.pid));
+    let readings = NodeGauges::new(harness, &[], &[]).read().await;
     let resident = readings
         .into_iter()
         .flatten()
         .map(|reading| reading.resident);
-    let resident = resident.fold(0.0, f64::max) / MIB;
-    let used = async || Used {
-        nodes: nodes.spent(),
-        nginx: nginx.spent(),
-        bytes: sent(lab).await,
+    let resident_mib = resident.fold(0.0, f64::max) / MIB;
+    let usage = async || ResourceUsage {
+        nodes: nodes.cpu_time(),
+        nginx: nginx.cpu_time(),
+        bytes: fetch_bytes_sent(harness).await,
     };
     // Links are still being made, and gossip still has news.
-    clock::pause(2 * WARM).await;
-    let (before, start) = (used().await, clock::monotonic());
+    clock::sleep(2 * WARMUP).await;
+    let (before, start) = (usage().await, clock::monotonic());
     tokio::select! {
-        () = clock::pause(settings.time) => {}
+        () = clock::sleep(options.time) => {}
         () = stop.wait() => {}
     }
-    let (after, seconds) = (used().await, clock::since(start).as_secs_f64());
-    let spent = after.nodes.saturating_sub(before.nodes).as_secs_f64();
-    let idle = (spent / seconds, (after.bytes - before.bytes) / seconds);
-    let target = Target::cluster(lab, Way::Front, settings.connections).await?;
-    let count = lab.cluster.nodes.len();
-    let mut plan = settings.plan(Operation::Pair, settings.rate_of(count));
+    let (after, seconds) = (usage().await, clock::since(start).as_secs_f64());
+    let cpu_seconds = after.nodes.saturating_sub(before.nodes).as_secs_f64();
+    let idle = (
+        cpu_seconds / seconds,
+        (after.bytes - before.bytes) / seconds,
+    );
+    let target = LoadTarget::for_cluster(harness, RequestRoute::Proxy, options.connections).await?;
+    let count = harness.cluster.nodes.len();
+    let mut plan = options.plan(LoadOperation::Pair, options.rate_for(count));
     // Warms up connections, code and tables, so that the measurement begins with the load.
     load::run(
         &target,
-        &Plan {
-            time: WARM,
+        &LoadPlan {
+            duration: WARMUP,
             ..plan.clone()
         },
         stop,
     )
     .await?;
-    let costed = async |plan: &Plan| {
-        let (before, start) = (used().await, clock::monotonic());
-        let done = load::run(&target, plan, stop).await?;
-        let (after, seconds) = (used().await, clock::since(start).as_secs_f64());
-        anyhow::Ok((cost(&before, &after, idle, seconds, &done), done))
+    let measure_cost = async |plan: &LoadPlan| {
+        let (before, start) = (usage().await, clock::monotonic());
+        let result = load::run(&target, plan, stop).await?;
+        let (after, seconds) = (usage().await, clock::since(start).as_secs_f64());
+        anyhow::Ok((
+            cost_per_ticket(&before, &after, idle, seconds, &result),
+            result,
+        ))
     };
-    let (cost, paced) = costed(&plan).await?;
-    let mut sign_in = None;
-    if let Some(each) = settings.sign_ins_per_node {
-        let (cost, done) = costed(&settings.plan(Operation::Login, each * place(count))).await?;
-        sign_in = Some((cost.0, done));
+    let (cost, paced) = measure_cost(&plan).await?;
+    let mut login = None;
+    if let Some(per_node) = options.sign_ins_per_node {
+        let (cost, result) =
+            measure_cost(&options.plan(LoadOperation::Login, per_node * count_as_f64(count)))
+                .await?;
+        login = Some((cost.0, result));
     }
     plan.rate = None;
-    plan.warm = WARM;
-    let most = load::run(&target, &plan, stop).await?;
-    Ok(Size {
+    plan.warmup = WARMUP;
+    let max = load::run(&target, &plan, stop).await?;
+    Ok(SizeResult {
         nodes: count,
-        resident,
+        resident_mib,
         idle,
         cost,
         paced,
-        most,
-        sign_in,
-        death: None,
+        saturated: max,
+        login,
+        node_failure: None,
     })
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
-fn cost(
-    before: &Used,
-    after: &Used,
+fn cost_per_ticket(
+    before: &ResourceUsage,
+    after: &ResourceUsage,
     idle: (f64, f64),
     seconds: f64,
-    paced: &Measured,
+    paced: &LoadResult,
 ) -> (f64, f64, f64) {
     let tickets = (paced.operations as f64).max(1.0);
     let nodes = after.nodes.saturating_sub(before.nodes).as_secs_f64() - idle.0 * seconds;
@@ -289,92 +297,103 @@ fn cost(
 }
 
 /// Bytes that all nodes have sent to each other.
-async fn sent(lab: &Lab) -> f64 {
-    let mut all = 0.0;
-    for node in &lab.cluster.nodes {
-        let page = lab.client.page(&format!("{}/metrics", node.ops_url)).await;
-        all += page.map_or(0.0, |page| sent_by(&page.text()));
+async fn fetch_bytes_sent(harness: &Harness) -> f64 {
+    let mut total = 0.0;
+    for node in &harness.cluster.nodes {
+        let page = harness
+            .client
+            .fetch_ok(&format!("{}/metrics", node.ops_url))
+            .await;
+        total += page.map_or(0.0, |page| parse_bytes_sent(&page.text()));
     }
-    all
+    total
 }
 
-fn sent_by(page: &str) -> f64 {
+fn parse_bytes_sent(page: &str) -> f64 {
     let name = "castor_replication_bytes_total{";
     metrics::values(page, name, "direction=\"sent\"").sum()
 }
 
-fn describe(run: &mut Run, settings: &Settings, sizes: &[Size]) {
-    let mut tally = Tally::default();
+fn record_results(run: &mut RunRecord, options: &GrowthOptions, sizes: &[SizeResult]) {
+    let mut tally = ResponseTally::default();
     for size in sizes {
         tally.merge(size.paced.tally.clone());
-        tally.merge(size.most.tally.clone());
-        let sign_ins = size.sign_in.iter().map(|(_, done)| done);
-        for done in sign_ins.chain(size.death.iter().map(|death| &death.before)) {
-            tally.merge(done.tally.clone());
+        tally.merge(size.saturated.tally.clone());
+        let logins = size.login.iter().map(|(_, result)| result);
+        for result in logins.chain(size.node_failure.iter().map(|failure| &failure.before)) {
+            tally.merge(result.tally.clone());
         }
     }
     run.verdict = (&tally).into();
-    run.tables.push(table(settings, sizes));
-    let deaths = sizes
+    run.tables.push(build_table(options, sizes));
+    let failures = sizes
         .iter()
-        .filter_map(|size| Some((size.nodes, size.death.as_ref()?)));
-    let deaths: Vec<_> = deaths.collect();
-    if !deaths.is_empty() {
-        run.tables.push(death::table(&deaths));
+        .filter_map(|size| Some((size.nodes, size.node_failure.as_ref()?)));
+    let failures: Vec<_> = failures.collect();
+    if !failures.is_empty() {
+        run.tables.push(node_failure::build_table(&failures));
     }
     for size in sizes {
-        let (rate, due) = (size.paced.rate(), settings.rate_of(size.nodes));
-        if rate < DONE * due {
+        let (rate, scheduled) = (size.paced.rate(), options.rate_for(size.nodes));
+        if rate < MIN_COMPLETED_SHARE * scheduled {
             let nodes = size.nodes;
-            run.short(format!(
-                "{nodes} nodes: completed {rate:.1}/s of the scheduled {due}/s"
+            run.note_shortfall(format!(
+                "{nodes} nodes: completed {rate:.1}/s of the scheduled {scheduled}/s"
             ));
         }
     }
-    figures(run, settings, sizes);
-    plots(run, settings, sizes);
+    add_figures(run, options, sizes);
+    add_plots(run, options, sizes);
 }
 
-fn figures(run: &mut Run, settings: &Settings, sizes: &[Size]) {
-    for nodes in &settings.nodes {
-        let of: Vec<&Size> = sizes.iter().filter(|size| size.nodes == *nodes).collect();
-        if of.is_empty() {
+fn add_figures(run: &mut RunRecord, options: &GrowthOptions, sizes: &[SizeResult]) {
+    for nodes in &options.nodes {
+        let samples: Vec<&SizeResult> = sizes.iter().filter(|size| size.nodes == *nodes).collect();
+        if samples.is_empty() {
             continue;
         }
-        let median = |value: &dyn Fn(&Size) -> f64| middle(of.iter().map(|size| value(size)));
-        let mut figure = |name: &str, value: f64, unit: &str| {
-            run.figure(&format!("{name}_{nodes}"), round(value, 1), unit);
+        let median_of = |value: &dyn Fn(&SizeResult) -> f64| {
+            compute_median(samples.iter().map(|size| value(size)))
         };
-        figure("ticket_cost", median(&|size| size.cost.0), "µs");
-        figure("ticket_bytes", median(&|size| size.cost.2), "bytes");
-        figure("most_tickets", median(&|size| size.most.rate()), "1/s");
-        figure("idle_resident", median(&|size| size.resident), "MiB");
+        let mut figure = |name: &str, value: f64, unit: &str| {
+            run.add_figure(&format!("{name}_{nodes}"), round(value, 1), unit);
+        };
+        figure("ticket_cost", median_of(&|size| size.cost.0), "µs");
+        figure("ticket_bytes", median_of(&|size| size.cost.2), "bytes");
+        figure(
+            "most_tickets",
+            median_of(&|size| size.saturated.rate()),
+            "1/s",
+        );
+        figure("idle_resident", median_of(&|size| size.resident_mib), "MiB");
         figure(
             "idle_processor",
-            median(&|size| size.idle.0) * 100.0 / place(*nodes),
+            median_of(&|size| size.idle.0) * 100.0 / count_as_f64(*nodes),
             "%",
         );
-        if settings.sign_ins_per_node.is_some() {
-            let costs = of.iter().filter_map(|size| Some(size.sign_in.as_ref()?.0));
-            figure("sign_in_cost", middle(costs), "µs");
+        if options.sign_ins_per_node.is_some() {
+            let costs = samples
+                .iter()
+                .filter_map(|size| Some(size.login.as_ref()?.0));
+            figure("sign_in_cost", compute_median(costs), "µs");
         }
-        let deaths = of.iter().filter_map(|size| size.death.as_ref());
-        if deaths.clone().next().is_some() {
+        let failures = samples.iter().filter_map(|size| size.node_failure.as_ref());
+        if failures.clone().next().is_some() {
             figure(
                 "death_cost",
-                middle(deaths.clone().map(|death| death.busiest * 1e3)),
+                compute_median(failures.clone().map(|failure| failure.max_extra_cpu * 1e3)),
                 "ms",
             );
             figure(
                 "full_bytes",
-                middle(deaths.map(|death| death.bytes)),
+                compute_median(failures.map(|failure| failure.bytes_per_second)),
                 "bytes/s",
             );
         }
     }
 }
 
-fn plots(run: &mut Run, settings: &Settings, sizes: &[Size]) {
+fn add_plots(run: &mut RunRecord, options: &GrowthOptions, sizes: &[SizeResult]) {
     let mut time = Plot::new(
         "CPU time of all nodes for a ticket and its validation",
         "nodes",
@@ -385,33 +404,41 @@ fn plots(run: &mut Run, settings: &Settings, sizes: &[Size]) {
         "nodes",
         "bytes",
     );
-    let mut most = Plot::new(
+    let mut throughput = Plot::new(
         "Tickets with validation, all nodes on this machine",
         "nodes",
         "1/s",
     );
     for (plot, value) in [
-        (&mut time, (|size| size.cost.0) as fn(&Size) -> f64),
+        (&mut time, (|size| size.cost.0) as fn(&SizeResult) -> f64),
         (&mut bytes, |size| size.cost.2),
-        (&mut most, |size| size.most.rate()),
+        (&mut throughput, |size| size.saturated.rate()),
     ] {
-        let dots = sizes.iter().map(|size| (place(size.nodes), value(size)));
-        plot.line("each round", Style::Dots, dots.collect());
-        let medians = settings.nodes.iter().filter_map(|nodes| {
-            let of: Vec<&Size> = sizes.iter().filter(|size| size.nodes == *nodes).collect();
-            (!of.is_empty()).then(|| (place(*nodes), middle(of.into_iter().map(value))))
+        let dots = sizes
+            .iter()
+            .map(|size| (count_as_f64(size.nodes), value(size)));
+        plot.add_line("each round", LineStyle::Dots, dots.collect());
+        let medians = options.nodes.iter().filter_map(|nodes| {
+            let samples: Vec<&SizeResult> =
+                sizes.iter().filter(|size| size.nodes == *nodes).collect();
+            (!samples.is_empty()).then(|| {
+                (
+                    count_as_f64(*nodes),
+                    compute_median(samples.into_iter().map(value)),
+                )
+            })
         });
-        plot.line("median", Style::Line, medians.collect());
+        plot.add_line("median", LineStyle::Line, medians.collect());
     }
-    run.plots.extend([time, bytes, most]);
+    run.plots.extend([time, bytes, throughput]);
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a handful of nodes")]
-fn place(nodes: usize) -> f64 {
+fn count_as_f64(nodes: usize) -> f64 {
     nodes as f64
 }
 
-fn middle(values: impl Iterator<Item = f64>) -> f64 {
+fn compute_median(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
     let (low, high) = (
@@ -422,26 +449,26 @@ fn middle(values: impl Iterator<Item = f64>) -> f64 {
         .map_or(0.0, |(low, high)| f64::midpoint(*low, *high))
 }
 
-fn table(settings: &Settings, sizes: &[Size]) -> Table {
-    let mut table = Table::of("Sizes", sizes, |size| {
+fn build_table(options: &GrowthOptions, sizes: &[SizeResult]) -> ReportTable {
+    let mut table = ReportTable::from_items("Sizes", sizes, |size| {
         let p99 = size.paced.validate.percentile_ms(99.0);
         [
-            ("nodes", Cell::from(size.nodes)),
+            ("nodes", TableCell::from(size.nodes)),
             ("done/s", round(size.paced.rate(), 1).into()),
             ("nodes, µs a ticket", round(size.cost.0, 0).into()),
             ("nginx, µs a ticket", round(size.cost.1, 0).into()),
             ("bytes a ticket", round(size.cost.2, 0).into()),
             ("validation p99, ms", round(p99, 2).into()),
-            ("at most: tickets/s", round(size.most.rate(), 0).into()),
+            ("at most: tickets/s", round(size.saturated.rate(), 0).into()),
             ("idle: CPUs", round(size.idle.0, 4).into()),
             ("idle: bytes/s", round(size.idle.1, 0).into()),
-            ("idle: MiB a node", round(size.resident, 1).into()),
+            ("idle: MiB a node", round(size.resident_mib, 1).into()),
         ]
     });
     if let Some(head) = table.columns.get_mut(1) {
-        *head = match settings.rate_per_node {
-            Some(each) => format!("at {each}/s a node: {head}"),
-            None => format!("at {}/s: {head}", settings.rate),
+        *head = match options.rate_per_node {
+            Some(per_node) => format!("at {per_node}/s a node: {head}"),
+            None => format!("at {}/s: {head}", options.rate),
         };
     }
     table
@@ -452,29 +479,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_sent_counts_so_that_nothing_counts_twice() {
+    fn received_bytes_are_not_counted() {
         let page = "# TYPE castor_replication_bytes_total counter\n\
             castor_replication_bytes_total{direction=\"received\",peer=\"a\"} 5\n\
             castor_replication_bytes_total{direction=\"sent\",peer=\"a\"} 70\n\
             castor_replication_bytes_total{direction=\"sent\",peer=\"b\"} 1e2\n";
-        assert!((sent_by(page) - 170.0).abs() < 1e-9);
-        assert!(sent_by("").abs() < 1e-9);
+        assert!((parse_bytes_sent(page) - 170.0).abs() < 1e-9);
+        assert!(parse_bytes_sent("").abs() < 1e-9);
     }
 
     #[test]
-    fn what_an_idle_cluster_uses_is_no_cost_of_a_ticket() {
-        let used = |millis, bytes| Used {
+    fn ticket_cost_excludes_idle_usage() {
+        let usage = |millis, bytes| ResourceUsage {
             nodes: Duration::from_millis(millis),
             nginx: Duration::from_millis(millis / 2),
             bytes,
         };
-        let paced = Measured {
+        let paced = LoadResult {
             operations: 1_000,
-            ..Measured::default()
+            ..LoadResult::default()
         };
-        let (nodes, nginx, bytes) = cost(
-            &used(0, 0.0),
-            &used(1_000, 52_000.0),
+        let (nodes, nginx, bytes) = cost_per_ticket(
+            &usage(0, 0.0),
+            &usage(1_000, 52_000.0),
             (0.05, 1_000.0),
             2.0,
             &paced,
@@ -485,9 +512,9 @@ mod tests {
     }
 
     #[test]
-    fn the_middle_of_an_even_number_is_between_two() {
-        assert!((middle([3.0, 1.0, 2.0].into_iter()) - 2.0).abs() < 1e-9);
-        assert!((middle([4.0, 1.0, 2.0, 3.0].into_iter()) - 2.5).abs() < 1e-9);
-        assert!(middle(std::iter::empty()).abs() < 1e-9);
+    fn median_of_even_count_is_the_midpoint() {
+        assert!((compute_median([3.0, 1.0, 2.0].into_iter()) - 2.0).abs() < 1e-9);
+        assert!((compute_median([4.0, 1.0, 2.0, 3.0].into_iter()) - 2.5).abs() < 1e-9);
+        assert!(compute_median(std::iter::empty()).abs() < 1e-9);
     }
 }

@@ -4,40 +4,40 @@
 
 use std::path::Path;
 
-use super::{Settings, Size, death, measure};
+use super::{GrowthOptions, SizeResult, measure, node_failure};
 use crate::bench::demo;
-use crate::bench::load::Operation;
-use crate::bench::load::target::{Target, Way};
-use crate::bench::usage::Group;
+use crate::bench::load::LoadOperation;
+use crate::bench::load::target::{LoadTarget, RequestRoute};
+use crate::bench::usage::ProcessGroup;
 use crate::clock;
-use crate::nemesis::run::until_converged;
-use crate::progress::say;
-use crate::site::cluster::READY_WITHIN;
+use crate::nemesis::run::wait_until_converged;
+use crate::progress::print_status;
+use crate::site::cluster::READY_TIMEOUT;
 use crate::site::files::node_name;
-use crate::site::{Hosts, Site};
-use crate::stop::Stop;
+use crate::site::{TestSite, VirtualHosts};
+use crate::stop::StopSignal;
 
-pub(super) async fn size(
-    hosts: &Hosts,
+pub(super) async fn measure_size(
+    hosts: &VirtualHosts,
     dir: &Path,
     nodes: usize,
-    settings: &Settings,
-    stop: &Stop,
-) -> anyhow::Result<Size> {
-    let castor = std::path::absolute(&settings.castor)?;
-    let mut site = Site::make(hosts, dir, &castor, [nodes; 2], clock::fresh_seed())?;
-    let size = on_site(&mut site, nodes, settings, stop).await;
+    options: &GrowthOptions,
+    stop: &StopSignal,
+) -> anyhow::Result<SizeResult> {
+    let castor = std::path::absolute(&options.castor)?;
+    let mut site = TestSite::create(hosts, dir, &castor, [nodes; 2], clock::fresh_seed())?;
+    let size = measure_on_site(&mut site, nodes, options, stop).await;
     site.stop().await;
     size
 }
 
-async fn on_site(
-    site: &mut Site<'_>,
+async fn measure_on_site(
+    site: &mut TestSite<'_>,
     nodes: usize,
-    settings: &Settings,
-    stop: &Stop,
-) -> anyhow::Result<Size> {
-    bring_up(site, nodes).await?;
+    options: &GrowthOptions,
+    stop: &StopSignal,
+) -> anyhow::Result<SizeResult> {
+    start_cluster(site, nodes).await?;
     let mut cluster = site.cluster(nodes);
     for (index, node) in cluster.nodes.iter_mut().enumerate() {
         node.pid = site
@@ -47,20 +47,27 @@ async fn on_site(
             .get()
             .unsigned_abs();
     }
-    let lab = demo::lab_of(cluster, stop)?;
-    let nginx = crate::bench::ceiling::nginx_pid(Path::new(&site.path("nginx/nginx.conf")))?;
-    let mut size = measure(&lab, Group::tree("nginx", nginx), settings, stop).await?;
-    if let Some(sessions) = settings.sessions.filter(|_| nodes > 1) {
-        say(&format!("{nodes} nodes: making {sessions} sessions"));
-        site.make_sessions(sessions, stop).await?;
-        let target = Target::cluster(&lab, Way::Front, settings.connections).await?;
-        let plan = settings.plan(Operation::Pair, settings.rate);
-        size.death = Some(death::measure(site, &target, plan, stop).await?);
+    let harness = demo::build_harness(cluster, stop)?;
+    let nginx = crate::bench::ceiling::read_nginx_pid(Path::new(&site.path("nginx/nginx.conf")))?;
+    let mut size = measure(
+        &harness,
+        ProcessGroup::with_children("nginx", nginx),
+        options,
+        stop,
+    )
+    .await?;
+    if let Some(sessions) = options.sessions.filter(|_| nodes > 1) {
+        print_status(&format!("{nodes} nodes: making {sessions} sessions"));
+        site.create_synthetic_sessions(sessions, stop).await?;
+        let target =
+            LoadTarget::for_cluster(&harness, RequestRoute::Proxy, options.connections).await?;
+        let plan = options.plan(LoadOperation::Pair, options.rate);
+        size.node_failure = Some(node_failure::measure(site, &target, plan, stop).await?);
     }
     Ok(size)
 }
 
-async fn bring_up(site: &mut Site<'_>, nodes: usize) -> anyhow::Result<()> {
+async fn start_cluster(site: &mut TestSite<'_>, nodes: usize) -> anyhow::Result<()> {
     let members: Vec<usize> = (0..nodes).collect();
     site.allow_synthetic_sessions()?;
     for index in &members {
@@ -72,9 +79,9 @@ async fn bring_up(site: &mut Site<'_>, nodes: usize) -> anyhow::Result<()> {
         site.start(*index)?;
     }
     for index in &members {
-        site.until_ready(*index, READY_WITHIN).await?;
+        site.wait_until_ready(*index, READY_TIMEOUT).await?;
     }
-    site.front(&members)?;
-    site.until_front(Site::FRONT).await?;
-    until_converged(site, &members).await
+    site.start_proxy(&members)?;
+    site.wait_for_proxy(TestSite::PROXY_PORT).await?;
+    wait_until_converged(site, &members).await
 }

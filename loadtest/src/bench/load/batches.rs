@@ -7,132 +7,139 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use super::worker::Worker;
-use super::{Measured, Operation, Plan};
-use crate::person::Person;
-use crate::stop::Stop;
-use crate::{clock, crowd};
+use super::worker::LoadWorker;
+use super::{LoadOperation, LoadPlan, LoadResult};
+use crate::stop::StopSignal;
+use crate::virtual_user::VirtualUser;
+use crate::{clock, concurrent};
 
 /// Well below the ten seconds that a ticket is valid.
-const PREPARE_FOR: Duration = Duration::from_millis(1500);
+const PREPARE_TIME: Duration = Duration::from_millis(1500);
 /// A server that validates much more slowly than it issues must not be asked about expired tickets.
-const OLDEST: Duration = Duration::from_secs(7);
+const MAX_TICKET_AGE: Duration = Duration::from_secs(7);
 /// Rounds that warm everything up.
-const WARM: u32 = 1;
+const WARMUP_ROUNDS: u32 = 1;
 /// How many times longer than the measurement the whole run may take: sessions are created slowly and
 /// ended fast.
-const LONGEST: u32 = 4;
+const MAX_DURATION_FACTOR: u32 = 4;
 
 /// What is prepared and used up.
-enum Ready {
+enum PreparedItem {
     /// A ticket, and the number it was issued under.
     Ticket(u64, String),
     /// A session.
-    Session(Person),
+    Session(VirtualUser),
 }
 
 pub(super) async fn run(
-    mut workers: Vec<Worker>,
-    plan: &Plan,
-    stop: &Stop,
-) -> anyhow::Result<Measured> {
+    mut workers: Vec<LoadWorker>,
+    plan: &LoadPlan,
+    stop: &StopSignal,
+) -> anyhow::Result<LoadResult> {
     let mut time = Duration::ZERO;
     let mut round = 0;
-    let longest = clock::monotonic() + plan.time * LONGEST;
-    let goes_on = |time, round| round <= WARM || (time < plan.time && clock::monotonic() < longest);
-    while goes_on(time, round) && !stop.is_set() {
-        let until = clock::monotonic() + PREPARE_FOR;
+    let deadline = clock::monotonic() + plan.duration * MAX_DURATION_FACTOR;
+    let should_continue = |time, round| {
+        round <= WARMUP_ROUNDS || (time < plan.duration && clock::monotonic() < deadline)
+    };
+    while should_continue(time, round) && !stop.is_set() {
+        let until = clock::monotonic() + PREPARE_TIME;
         let operation = plan.operation;
-        let ready = crowd::each(usize::MAX, workers, |worker| {
+        let batch = concurrent::try_map(usize::MAX, workers, |worker| {
             worker.prepare(operation, until, stop.clone())
         });
-        let ready = ready.await?;
-        let counts = round >= WARM;
+        let batch = batch.await?;
+        let is_measured = round >= WARMUP_ROUNDS;
         let start = clock::monotonic();
-        let last = until - PREPARE_FOR + OLDEST;
-        let used = crowd::each(usize::MAX, ready, |(worker, ready)| {
-            worker.use_up(ready, last, counts.then(|| plan.clone()), stop.clone())
+        let expiry = until - PREPARE_TIME + MAX_TICKET_AGE;
+        let tasks = concurrent::try_map(usize::MAX, batch, |(worker, batch)| {
+            worker.consume_batch(
+                batch,
+                expiry,
+                is_measured.then(|| plan.clone()),
+                stop.clone(),
+            )
         });
-        workers = used.await?;
-        if counts {
+        workers = tasks.await?;
+        if is_measured {
             time += clock::since(start);
         }
         round += 1;
     }
-    let mut all = Measured::default();
+    let mut total = LoadResult::default();
     for worker in workers {
-        all.merge(&worker.into_measured());
+        total.merge(&worker.into_result());
     }
-    all.seconds = time.as_secs_f64();
-    Ok(all)
+    total.seconds = time.as_secs_f64();
+    Ok(total)
 }
 
-impl Worker {
+impl LoadWorker {
     async fn prepare(
         mut self,
-        operation: Operation,
+        operation: LoadOperation,
         until: Instant,
-        stop: Stop,
-    ) -> anyhow::Result<(Self, Vec<Ready>)> {
-        let mut all = Vec::new();
+        stop: StopSignal,
+    ) -> anyhow::Result<(Self, Vec<PreparedItem>)> {
+        let mut items = Vec::new();
         let mut stopped = pin!(stop.wait());
         let mut index = self.first_index();
         while clock::monotonic() < until && !stop.is_set() {
-            let one = tokio::select! {
+            let item = tokio::select! {
                 biased;
-                one = self.make(operation, index) => one,
+                item = self.prepare_item(operation, index) => item,
                 () = &mut stopped => break,
             };
-            all.extend(one);
+            items.extend(item);
             index += 1;
         }
-        Ok((self, all))
+        Ok((self, items))
     }
 
-    async fn make(&mut self, operation: Operation, index: u64) -> Option<Ready> {
-        if operation == Operation::Logout {
-            return self.session().await.map(Ready::Session);
+    async fn prepare_item(&mut self, operation: LoadOperation, index: u64) -> Option<PreparedItem> {
+        if operation == LoadOperation::Logout {
+            return self.create_session().await.map(PreparedItem::Session);
         }
         let ticket = self.issue(index).await?;
-        Some(Ready::Ticket(index, ticket))
+        Some(PreparedItem::Ticket(index, ticket))
     }
 
     /// Measured only when there is a plan.
-    async fn use_up(
+    async fn consume_batch(
         mut self,
-        all: Vec<Ready>,
+        items: Vec<PreparedItem>,
         until: Instant,
-        plan: Option<Plan>,
-        stop: Stop,
+        plan: Option<LoadPlan>,
+        stop: StopSignal,
     ) -> anyhow::Result<Self> {
         let mut stopped = pin!(stop.wait());
-        for one in all {
+        for item in items {
             let start = clock::monotonic();
             if start >= until || stop.is_set() {
                 break;
             }
-            let wrong = self.wrong();
-            let right = tokio::select! {
+            let wrong = self.failure_count();
+            let is_correct = tokio::select! {
                 biased;
-                right = self.use_one(&one) => right,
+                is_correct = self.consume_item(&item) => is_correct,
                 () = &mut stopped => break,
             };
             let Some(plan) = &plan else {
                 continue;
             };
             let time = clock::since(start);
-            if right {
-                self.count(plan.operation, time);
+            if is_correct {
+                self.record_batched(plan.operation, time);
             }
-            plan.tell(self.wrong() - wrong);
+            plan.report_progress(self.failure_count() - wrong);
         }
         Ok(self)
     }
 
-    async fn use_one(&mut self, one: &Ready) -> bool {
-        match one {
-            Ready::Ticket(index, ticket) => self.validate(*index, 1, ticket, false).await,
-            Ready::Session(person) => self.end(person).await,
+    async fn consume_item(&mut self, item: &PreparedItem) -> bool {
+        match item {
+            PreparedItem::Ticket(index, ticket) => self.validate(*index, 1, ticket, false).await,
+            PreparedItem::Session(user) => self.end_session(user).await,
         }
     }
 }

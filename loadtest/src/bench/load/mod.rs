@@ -1,6 +1,6 @@
 //! One kind of load on one thread: as fast as its connections allow, or at a rate.
 //!
-//! The modules: [`pace`] (when each operation is due), [`batches`] (validations and logouts alone), [`worker`] (one connection to each
+//! The modules: [`pacer`] (when each operation is due), [`batches`] (validations and logouts alone), [`worker`] (one connection to each
 //! server, and its requests), [`target`] (the measured servers).
 //!
 //! Promises: at a rate, latencies count from the moment an operation was due, whether or not a
@@ -9,7 +9,7 @@
 //! Every answer is judged. Does not: share its thread with anything else.
 
 mod batches;
-pub mod pace;
+pub mod pacer;
 pub mod target;
 pub mod worker;
 
@@ -23,21 +23,21 @@ use serde::Serialize;
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 
-use crate::cli::time::seconds;
+use crate::cli::parsers::seconds;
 use crate::clock;
-use crate::histogram::Latencies;
-use crate::judge::{Mistake, Tally};
-use crate::progress::Progress;
-use crate::run::build::per;
-use crate::stop::Stop;
-use pace::Pace;
-use target::Target;
-use worker::Worker;
+use crate::histogram::LatencyHistogram;
+use crate::progress::ProgressReporter;
+use crate::run::build::rate_over;
+use crate::stop::StopSignal;
+use crate::verify::{FailureKind, ResponseTally};
+use pacer::Pacer;
+use target::LoadTarget;
+use worker::LoadWorker;
 
 /// The operation that is repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
-pub enum Operation {
+pub enum LoadOperation {
     /// A service ticket for a logged-in user
     Issue,
     /// The validation of a ticket that was issued beforehand
@@ -50,7 +50,7 @@ pub enum Operation {
     Logout,
 }
 
-impl Operation {
+impl LoadOperation {
     /// Its name in figures and plots.
     pub fn name(self) -> &'static str {
         match self {
@@ -63,12 +63,12 @@ impl Operation {
     }
 
     /// Whether something is prepared that is not part of the measurement.
-    pub fn is_prepared(self) -> bool {
+    pub fn needs_setup(self) -> bool {
         matches!(self, Self::Validate | Self::Logout)
     }
 
     /// Measured requests in one operation.
-    pub fn requests(self) -> f64 {
+    pub fn request_count(self) -> f64 {
         match self {
             Self::Pair | Self::Login => 2.0,
             _ => 1.0,
@@ -78,7 +78,7 @@ impl Operation {
 
 /// How much of it, as commands take it.
 #[derive(Debug, Clone, Copy, Args)]
-pub struct Effort {
+pub struct LoadOptions {
     /// Number of connections, each with one request at a time
     #[arg(long, value_name = "N", default_value = "64", value_parser = value_parser!(u16).range(1..=4096).map(usize::from))]
     pub connections: usize,
@@ -90,53 +90,58 @@ pub struct Effort {
     pub replay_every: u64,
 }
 
-impl Effort {
+impl LoadOptions {
     /// As fast as the workers can, after `warm`.
-    pub(super) fn plan(self, operation: Operation, warm: Duration, told: &Arc<Progress>) -> Plan {
-        Plan {
+    pub(super) fn plan(
+        self,
+        operation: LoadOperation,
+        warmup: Duration,
+        progress: &Arc<ProgressReporter>,
+    ) -> LoadPlan {
+        LoadPlan {
             operation,
             connections: self.connections,
             rate: None,
-            warm,
-            time: self.time,
+            warmup,
+            duration: self.time,
             replay_every: self.replay_every,
-            progress: Some(Arc::clone(told)),
+            progress: Some(Arc::clone(progress)),
         }
     }
 }
 
 /// The settings of one load.
 #[derive(Clone)]
-pub struct Plan {
+pub struct LoadPlan {
     /// The operation.
-    pub operation: Operation,
+    pub operation: LoadOperation,
     /// Workers; each has one request under way at a time.
     pub connections: usize,
     /// Operations per second; as fast as the workers can when absent.
     pub rate: Option<f64>,
     /// Time before the measurement.
-    pub warm: Duration,
+    pub warmup: Duration,
     /// Time of the measurement.
-    pub time: Duration,
+    pub duration: Duration,
     /// After this many tickets, a used one is tried again and must be refused; 0 for never.
     pub replay_every: u64,
     /// Gets a message for every operation.
-    pub progress: Option<Arc<Progress>>,
+    pub progress: Option<Arc<ProgressReporter>>,
 }
 
-impl Plan {
+impl LoadPlan {
     /// One more operation, with this many wrong answers.
-    fn tell(&self, wrong: u64) {
+    fn report_progress(&self, wrong: u64) {
         if let Some(progress) = &self.progress {
             progress.advance(1);
-            progress.wrong(wrong);
+            progress.add_failures(wrong);
         }
     }
 }
 
 /// The results of a load.
 #[derive(Clone, Default)]
-pub struct Measured {
+pub struct LoadResult {
     /// Seconds of measurement.
     pub seconds: f64,
     /// Operations completed in that time.
@@ -144,47 +149,47 @@ pub struct Measured {
     /// Operations that were due but not sent before the end.
     pub unsent: u64,
     /// Latency of whole operations.
-    pub whole: Latencies,
+    pub total: LatencyHistogram,
     /// Latency of ticket requests.
-    pub issue: Latencies,
+    pub issue: LatencyHistogram,
     /// Latency of validations, from the moment they were due: the delay with which their pair started,
     /// and then the time from when the ticket was there.
-    pub validate: Latencies,
+    pub validate: LatencyHistogram,
     /// The same only from when the ticket was there, which hides earlier delays.
-    pub asked: Latencies,
+    pub validate_uncorrected: LatencyHistogram,
     /// Judged answers, including those before the measurement.
-    pub tally: Tally,
+    pub tally: ResponseTally,
 }
 
-impl Measured {
+impl LoadResult {
     /// Operations per second.
     pub fn rate(&self) -> f64 {
-        per(self.operations, self.seconds)
+        rate_over(self.operations, self.seconds)
     }
 
     /// Adds the results of another worker, or of another round at the same time.
     pub fn merge(&mut self, other: &Self) {
         self.operations += other.operations;
         self.unsent += other.unsent;
-        self.whole.merge(&other.whole);
+        self.total.merge(&other.total);
         self.issue.merge(&other.issue);
         self.validate.merge(&other.validate);
-        self.asked.merge(&other.asked);
+        self.validate_uncorrected.merge(&other.validate_uncorrected);
         self.tally.merge(other.tally.clone());
     }
 
     /// `count` operations that have waited `time` without an answer.
-    fn waited(&mut self, operation: Operation, time: Duration, count: u64) {
-        self.whole.record_many(time, count);
-        if matches!(operation, Operation::Issue | Operation::Pair) {
+    fn record_unanswered(&mut self, operation: LoadOperation, time: Duration, count: u64) {
+        self.total.record_many(time, count);
+        if matches!(operation, LoadOperation::Issue | LoadOperation::Pair) {
             self.issue.record_many(time, count);
         }
-        if matches!(operation, Operation::Validate | Operation::Pair) {
+        if matches!(operation, LoadOperation::Validate | LoadOperation::Pair) {
             self.validate.record_many(time, count);
         }
     }
 
-    /// As [`Measured::merge`], for a later round.
+    /// As [`LoadResult::merge`], for a later round.
     pub fn append(&mut self, other: &Self) {
         self.merge(other);
         self.seconds += other.seconds;
@@ -195,43 +200,51 @@ impl Measured {
 ///
 /// # Errors
 /// When a server cannot be reached at all; wrong answers are in the tally.
-pub async fn run(target: &Arc<Target>, plan: &Plan, stop: &Stop) -> anyhow::Result<Measured> {
+pub async fn run(
+    target: &Arc<LoadTarget>,
+    plan: &LoadPlan,
+    stop: &StopSignal,
+) -> anyhow::Result<LoadResult> {
     let (target, plan, stop) = (Arc::clone(target), plan.clone(), stop.clone());
     let thread = tokio::task::spawn_blocking(move || {
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(one_thread(&target, &plan, &stop))
+        runtime.block_on(run_workers(&target, &plan, &stop))
     });
     thread.await.context("the load's thread ended")?
 }
 
-async fn one_thread(target: &Arc<Target>, plan: &Plan, stop: &Stop) -> anyhow::Result<Measured> {
-    let mut ready = Vec::with_capacity(plan.connections);
+async fn run_workers(
+    target: &Arc<LoadTarget>,
+    plan: &LoadPlan,
+    stop: &StopSignal,
+) -> anyhow::Result<LoadResult> {
+    let mut connected = Vec::with_capacity(plan.connections);
     for number in 0..plan.connections.max(1) {
-        ready.push(Worker::connect(target, number).await?);
+        connected.push(LoadWorker::connect(target, number).await?);
     }
-    if plan.operation.is_prepared() && plan.rate.is_none() {
-        return batches::run(ready, plan, stop).await;
+    if plan.operation.needs_setup() && plan.rate.is_none() {
+        return batches::run(connected, plan, stop).await;
     }
-    let pace = Arc::new(Pace::new(plan, target.client.timeout()));
+    let pacer = Arc::new(Pacer::new(plan, target.client.timeout()));
     let mut workers = JoinSet::new();
-    for worker in ready {
-        let (pace, plan, stop) = (Arc::clone(&pace), plan.clone(), stop.clone());
-        workers.spawn(worker.run(pace, plan, stop));
+    for worker in connected {
+        let (pacer, plan, stop) = (Arc::clone(&pacer), plan.clone(), stop.clone());
+        workers.spawn(worker.run(pacer, plan, stop));
     }
-    let mut all = Measured::default();
+    let mut total = LoadResult::default();
     while let Some(worker) = workers.join_next().await {
-        all.merge(&worker.context("a worker ended")?);
+        total.merge(&worker.context("a worker ended")?);
     }
     let now = clock::monotonic();
-    all.seconds = pace.measured(now).as_secs_f64();
-    for (time, count) in pace.unsent(now) {
-        all.unsent += count;
-        all.waited(plan.operation, time, count);
+    total.seconds = pacer.measured_time(now).as_secs_f64();
+    for (time, count) in pacer.unsent(now) {
+        total.unsent += count;
+        total.record_unanswered(plan.operation, time, count);
     }
-    Ok(all)
+    Ok(total)
 }
 
 /// Counts an operation whose answer did not come before the end of the run.
-fn too_late(tally: &mut Tally) {
-    tally.mistake(Mistake::Unanswered, || "no answer in time".to_owned());
+fn record_timeout(tally: &mut ResponseTally) {
+    tally.record_failure(FailureKind::NoResponse, || "no answer in time".to_owned());
 }

@@ -9,24 +9,24 @@ use std::sync::Arc;
 use anyhow::Context;
 use serde::Serialize;
 
-use crate::http::Client;
-use crate::issued::Issued;
-use crate::judge::Released;
-use crate::lab::Lab;
+use crate::harness::Harness;
+use crate::http::HttpClient;
+use crate::issued::IssuedTickets;
+use crate::verify::ExpectedAttributes;
 
 /// Most people that a load signs in; when there are more connections, they share these.
-const PEOPLE_MAX: usize = 32;
+const MAX_SESSIONS: usize = 32;
 /// Number of applications that are visited.
-const SERVICES: u64 = 3;
+const SERVICE_COUNT: u64 = 3;
 
 /// A server, or several, under load.
-pub struct Target {
+pub struct LoadTarget {
     /// Its name in tables.
     pub name: String,
     /// Opens the connections.
-    pub client: Client,
+    pub client: HttpClient,
     /// Base URLs with the context path; each worker has a connection to each.
-    pub doors: Vec<String>,
+    pub base_urls: Vec<String>,
     /// `Cookie` headers of people who are signed in.
     pub cookies: Vec<String>,
     /// The names of their sessions in the history.
@@ -36,85 +36,101 @@ pub struct Target {
     /// The user name that every validation must return.
     pub user: String,
     /// The attributes that every validation must return.
-    pub(super) released: Released,
+    pub(super) attributes: ExpectedAttributes,
     /// Tickets so far; `None` for a server that always returns the same answer.
-    pub(super) issued: Option<Issued>,
+    pub(super) issued: Option<IssuedTickets>,
     /// Used by operations that create and end sessions.
-    pub lab: Lab,
+    pub harness: Harness,
 }
 
 /// The way that requests take.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Way {
+pub enum RequestRoute {
     /// Through the front door.
     #[default]
-    Front,
+    #[serde(rename = "front")]
+    Proxy,
     /// Directly to the nodes: issue at one, validate at the next.
     Nodes,
 }
 
-impl Way {
+impl RequestRoute {
     /// In words, for people.
     pub fn description(self) -> &'static str {
         match self {
-            Self::Front => "through the reverse proxy",
+            Self::Proxy => "through the reverse proxy",
             Self::Nodes => "straight at the nodes",
         }
     }
 }
 
-impl Target {
+impl LoadTarget {
     /// The cluster of `lab`, with enough people for `connections` workers.
     ///
     /// # Errors
     /// When it is not healthy, or a person cannot sign in.
-    pub async fn cluster(lab: &Lab, way: Way, connections: usize) -> anyhow::Result<Arc<Self>> {
-        lab.preflight().await?;
-        let doors = match way {
-            Way::Front => vec![lab.cluster.front.clone()],
-            Way::Nodes => lab.cluster.nodes.iter().map(|n| n.url.clone()).collect(),
+    pub async fn for_cluster(
+        harness: &Harness,
+        route: RequestRoute,
+        connections: usize,
+    ) -> anyhow::Result<Arc<Self>> {
+        harness.preflight().await?;
+        let base_urls = match route {
+            RequestRoute::Proxy => vec![harness.cluster.proxy_url.clone()],
+            RequestRoute::Nodes => harness
+                .cluster
+                .nodes
+                .iter()
+                .map(|n| n.url.clone())
+                .collect(),
         };
-        let people = lab.sign_in_many(connections.clamp(1, PEOPLE_MAX)).await?;
-        let path = format!("{}/login", path_of(&lab.cluster.front));
-        let mut cookies = Vec::with_capacity(people.len());
-        for person in &people {
-            let cookie = person.cookies(&path).context("a session without cookie")?;
+        let users = harness
+            .create_sessions(connections.clamp(1, MAX_SESSIONS))
+            .await?;
+        let path = format!("{}/login", context_path(&harness.cluster.proxy_url));
+        let mut cookies = Vec::with_capacity(users.len());
+        for user in &users {
+            let cookie = user
+                .cookie_header(&path)
+                .context("a session without cookie")?;
             cookies.push(cookie.to_str()?.to_owned());
         }
         Ok(Arc::new(Self {
             name: "cluster".to_owned(),
-            client: lab.client.clone(),
-            doors,
+            client: harness.client.clone(),
+            base_urls,
             cookies,
-            sessions: people.into_iter().map(|person| person.session).collect(),
-            services: (0..SERVICES).map(|index| lab.service(index)).collect(),
-            user: lab.cluster.principal().to_owned(),
-            released: Released::default(),
-            issued: Some(Issued::default()),
-            lab: lab.clone(),
+            sessions: users.into_iter().map(|user| user.session).collect(),
+            services: (0..SERVICE_COUNT)
+                .map(|index| harness.service(index))
+                .collect(),
+            user: harness.cluster.principal().to_owned(),
+            attributes: ExpectedAttributes::default(),
+            issued: Some(IssuedTickets::default()),
+            harness: harness.clone(),
         }))
     }
 
     /// A server at `doors` that returns the answers of `like` without doing the work.
-    pub fn constant(like: &Self, doors: Vec<String>) -> Arc<Self> {
+    pub fn for_baseline(original: &Self, base_urls: Vec<String>) -> Arc<Self> {
         Arc::new(Self {
             name: "constant".to_owned(),
-            client: like.client.clone(),
-            doors,
-            cookies: like.cookies.clone(),
-            sessions: like.sessions.clone(),
-            services: like.services.first().cloned().into_iter().collect(),
-            user: like.user.clone(),
-            released: Released::default(),
+            client: original.client.clone(),
+            base_urls,
+            cookies: original.cookies.clone(),
+            sessions: original.sessions.clone(),
+            services: original.services.first().cloned().into_iter().collect(),
+            user: original.user.clone(),
+            attributes: ExpectedAttributes::default(),
             issued: None,
-            lab: like.lab.clone(),
+            harness: original.harness.clone(),
         })
     }
 }
 
 /// The path of a base URL: `/cas`.
-pub fn path_of(base: &str) -> &str {
+pub fn context_path(base: &str) -> &str {
     let rest = base.split_once("://").map_or(base, |(_, rest)| rest);
     rest.find('/')
         .and_then(|at| rest.get(at..))

@@ -2,7 +2,7 @@
 //! starts, and the judgement of the answers.
 //!
 //! Promises: an answer that is byte for byte the same as one that was right before is right; any
-//! other is parsed as a client would. Does not: decide when to send ([`super::pace`]).
+//! other is parsed as a client would. Does not: decide when to send ([`super::pacer`]).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,51 +10,51 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-use super::pace::Pace;
-use super::target::{Target, path_of};
-use super::{Measured, Operation, Plan, too_late};
-use crate::cas::validation::{self, Validation};
-use crate::cas::{self, TicketAnswer};
+use super::pacer::Pacer;
+use super::target::{LoadTarget, context_path};
+use super::{LoadOperation, LoadPlan, LoadResult, record_timeout};
+use crate::cas::validation::{self, ValidationResponse};
+use crate::cas::{self, TicketResponse};
 use crate::clock;
-use crate::history::Op;
-use crate::http::lean::{Lean, Reply};
+use crate::history::CallOp;
+use crate::http::raw::{RawConnection, RawResponse};
 use crate::http::{CallError, encode};
-use crate::judge::{self, Mistake};
-use crate::person::{self, Person, SignIn};
-use crate::schedule::Turn;
-use crate::stop::Stop;
+use crate::schedule::ScheduleSlot;
+use crate::stop::StopSignal;
+use crate::verify::{self, FailureKind};
+use crate::virtual_user::{self, LoginResponse, VirtualUser};
 
 /// One worker.
-pub struct Worker {
-    target: Arc<Target>,
-    doors: Vec<Door>,
+pub struct LoadWorker {
+    target: Arc<LoadTarget>,
+    endpoints: Vec<WorkerEndpoint>,
     number: usize,
     /// For each service, the last validation that was parsed and found right.
-    known: Vec<Vec<u8>>,
+    verified_bodies: Vec<Vec<u8>>,
     request: Vec<u8>,
-    measured: Measured,
+    result: LoadResult,
 }
 
-struct Door {
+struct WorkerEndpoint {
     /// Its base URL.
-    base: String,
-    lean: Lean,
+    base_url: String,
+    connection: RawConnection,
     /// Complete ticket requests, for each service.
-    issue: Vec<Vec<u8>>,
+    issue_requests: Vec<Vec<u8>>,
     /// Validations up to the ticket, for each service.
-    validate: Vec<Vec<u8>>,
+    validate_prefixes: Vec<Vec<u8>>,
     /// The rest of the request after the ticket.
-    tail: Vec<u8>,
+    validate_suffix: Vec<u8>,
 }
 
-impl Door {
-    fn new(target: &Target, base: &str, number: usize) -> anyhow::Result<Self> {
-        let lean = target.client.lean(base)?;
-        let path = path_of(base);
+impl WorkerEndpoint {
+    fn new(target: &LoadTarget, base: &str, number: usize) -> anyhow::Result<Self> {
+        let connection = target.client.raw_connection(base)?;
+        let path = context_path(base);
         let agent = concat!("castor-loadtest/", env!("CARGO_PKG_VERSION"));
         let rest = format!(
             " HTTP/1.1\r\nHost: {}\r\nUser-Agent: {agent}\r\n",
-            lean.authority()
+            connection.authority()
         );
         let cookies = target.cookies.len().max(1);
         let cookie = target.cookies.get(number % cookies).map(String::as_str);
@@ -68,151 +68,163 @@ impl Door {
             format!("GET {path}/serviceValidate?service={service}&ticket=").into_bytes()
         };
         Ok(Self {
-            issue: target.services.iter().map(issue).collect(),
-            validate: target.services.iter().map(validate).collect(),
-            tail: format!("{rest}\r\n").into_bytes(),
-            base: base.to_owned(),
-            lean,
+            issue_requests: target.services.iter().map(issue).collect(),
+            validate_prefixes: target.services.iter().map(validate).collect(),
+            validate_suffix: format!("{rest}\r\n").into_bytes(),
+            base_url: base.to_owned(),
+            connection,
         })
     }
 }
 
-impl Worker {
+impl LoadWorker {
     /// Opens its connections.
     ///
     /// # Errors
     /// When a server cannot be reached.
-    pub async fn connect(target: &Arc<Target>, number: usize) -> anyhow::Result<Self> {
-        let mut doors = Vec::with_capacity(target.doors.len());
-        for base in &target.doors {
-            let mut door = Door::new(target, base, number)?;
-            door.lean.open().await.with_context(|| base.clone())?;
-            doors.push(door);
+    pub async fn connect(target: &Arc<LoadTarget>, number: usize) -> anyhow::Result<Self> {
+        let mut endpoints = Vec::with_capacity(target.base_urls.len());
+        for base in &target.base_urls {
+            let mut endpoint = WorkerEndpoint::new(target, base, number)?;
+            endpoint
+                .connection
+                .open()
+                .await
+                .with_context(|| base.clone())?;
+            endpoints.push(endpoint);
         }
         Ok(Self {
             target: Arc::clone(target),
-            doors,
+            endpoints,
             number,
-            known: vec![Vec::new(); target.services.len()],
+            verified_bodies: vec![Vec::new(); target.services.len()],
             request: Vec::with_capacity(1024),
-            measured: Measured::default(),
+            result: LoadResult::default(),
         })
     }
 
     /// Works until the time is over.
-    pub async fn run(mut self, pace: Arc<Pace>, plan: Plan, stop: Stop) -> Measured {
+    pub async fn run(mut self, pacer: Arc<Pacer>, plan: LoadPlan, stop: StopSignal) -> LoadResult {
         // True when the time for answers is over, false when the whole run ends early.
-        let mut over = pin!(async {
+        let mut shutdown = pin!(async {
             tokio::select! {
-                () = clock::sleep_until(pace.deadline) => true,
+                () = clock::sleep_until(pacer.deadline) => true,
                 () = stop.wait() => false,
             }
         });
         while !stop.is_set() {
-            let turn = tokio::select! {
+            let slot = tokio::select! {
                 biased;
-                turn = pace.turn() => turn,
-                _ = &mut over => None,
+                slot = pacer.next_slot() => slot,
+                _ = &mut shutdown => None,
             };
-            let Some(turn) = turn else {
+            let Some(slot) = slot else {
                 break;
             };
-            let wrong = self.measured.tally.wrong();
+            let failures_before = self.result.tally.failure_count();
             let ended = tokio::select! {
                 biased;
-                right = self.operation(&plan, &pace, turn) => {
-                    if !right {
-                        self.lost(&plan, &pace, turn.due);
+                is_correct = self.run_operation(&plan, &pacer, slot) => {
+                    if !is_correct {
+                        self.record_if_timed_out(&plan, &pacer, slot.due);
                     }
                     false
                 }
-                late = &mut over => {
-                    if late {
-                        too_late(&mut self.measured.tally);
-                        self.lost(&plan, &pace, turn.due);
+                timed_out = &mut shutdown => {
+                    if timed_out {
+                        record_timeout(&mut self.result.tally);
+                        self.record_if_timed_out(&plan, &pacer, slot.due);
                     }
                     true
                 }
             };
-            plan.tell(self.measured.tally.wrong() - wrong);
+            plan.report_progress(self.result.tally.failure_count() - failures_before);
             if ended {
                 break;
             }
         }
-        self.measured
+        self.result
     }
 
     /// Whether the answer was right.
-    async fn operation(&mut self, plan: &Plan, pace: &Pace, turn: Turn) -> bool {
+    async fn run_operation(&mut self, plan: &LoadPlan, pacer: &Pacer, slot: ScheduleSlot) -> bool {
         match plan.operation {
-            Operation::Issue => self.issued(pace, turn).await.is_some(),
-            Operation::Validate | Operation::Pair => self.pair(plan, pace, turn).await,
-            Operation::Login => self.login(pace, turn).await,
-            Operation::Logout => self.logout(pace, turn).await,
+            LoadOperation::Issue => self.measure_issue(pacer, slot).await.is_some(),
+            LoadOperation::Validate | LoadOperation::Pair => {
+                self.measure_pair(plan, pacer, slot).await
+            }
+            LoadOperation::Login => self.measure_login(pacer, slot).await,
+            LoadOperation::Logout => self.measure_logout(pacer, slot).await,
         }
     }
 
     /// Counts an operation with a right answer at `end`, `time` after it was due.
-    fn done(&mut self, pace: &Pace, turn: Turn, end: Instant, time: Duration) -> bool {
-        let counts = pace.counts(turn.due, end);
-        if counts {
-            self.measured.whole.record(time);
+    fn record_success(
+        &mut self,
+        pacer: &Pacer,
+        slot: ScheduleSlot,
+        end: Instant,
+        time: Duration,
+    ) -> bool {
+        let is_measured = pacer.should_record(slot.due, end);
+        if is_measured {
+            self.result.total.record(time);
         }
-        self.measured.operations += u64::from(pace.is_done(end));
-        counts
+        self.result.operations += u64::from(pacer.is_in_window(end));
+        is_measured
     }
 
     /// An operation without an answer in time has waited at least this long.
-    fn lost(&mut self, plan: &Plan, pace: &Pace, due: Instant) {
+    fn record_if_timed_out(&mut self, plan: &LoadPlan, pacer: &Pacer, due: Instant) {
         let end = clock::monotonic();
         let time = end.saturating_duration_since(due);
-        if time >= self.target.client.timeout() && pace.counts(due, end) {
-            self.measured.waited(plan.operation, time, 1);
+        if time >= self.target.client.timeout() && pacer.should_record(due, end) {
+            self.result.record_unanswered(plan.operation, time, 1);
         }
     }
 
     /// Requests a ticket; only this is measured.
-    async fn issued(&mut self, pace: &Pace, turn: Turn) -> Option<String> {
-        let ticket = self.issue(turn.index).await?;
+    async fn measure_issue(&mut self, pacer: &Pacer, slot: ScheduleSlot) -> Option<String> {
+        let ticket = self.issue(slot.index).await?;
         let end = clock::monotonic();
-        let time = end.duration_since(turn.due);
-        if self.done(pace, turn, end, time) {
-            self.measured.issue.record(time);
+        let time = end.duration_since(slot.due);
+        if self.record_success(pacer, slot, end, time) {
+            self.result.issue.record(time);
         }
         Some(ticket)
     }
 
     /// A ticket and its validation. When only validations are measured, the ticket is not part of
     /// the measurement.
-    async fn pair(&mut self, plan: &Plan, pace: &Pace, turn: Turn) -> bool {
-        let late = clock::since(turn.due);
-        let Some(ticket) = self.issue(turn.index).await else {
+    async fn measure_pair(&mut self, plan: &LoadPlan, pacer: &Pacer, slot: ScheduleSlot) -> bool {
+        let start_delay = clock::since(slot.due);
+        let Some(ticket) = self.issue(slot.index).await else {
             return false;
         };
-        let between = clock::monotonic();
-        if !self.validate(turn.index, 1, &ticket, false).await {
+        let issued_at = clock::monotonic();
+        if !self.validate(slot.index, 1, &ticket, false).await {
             return false;
         }
         let end = clock::monotonic();
-        let took = end.duration_since(between);
-        let whole = plan.operation == Operation::Pair;
-        let time = match whole {
-            true => end.duration_since(turn.due),
-            false => late + took,
+        let elapsed = end.duration_since(issued_at);
+        let is_pair = plan.operation == LoadOperation::Pair;
+        let time = match is_pair {
+            true => end.duration_since(slot.due),
+            false => start_delay + elapsed,
         };
-        if self.done(pace, turn, end, time) {
-            if whole {
-                self.measured.issue.record(between.duration_since(turn.due));
+        if self.record_success(pacer, slot, end, time) {
+            if is_pair {
+                self.result.issue.record(issued_at.duration_since(slot.due));
             }
-            self.measured.validate.record(late + took);
-            self.measured.asked.record(took);
+            self.result.validate.record(start_delay + elapsed);
+            self.result.validate_uncorrected.record(elapsed);
         }
-        if whole
+        if is_pair
             && plan.replay_every > 0
-            && turn.index.is_multiple_of(plan.replay_every)
+            && slot.index.is_multiple_of(plan.replay_every)
             && self.target.issued.is_some()
         {
-            self.validate(turn.index, 2, &ticket, true).await;
+            self.validate(slot.index, 2, &ticket, true).await;
         }
         true
     }
@@ -223,93 +235,104 @@ impl Worker {
     }
 
     /// Counts an operation that was prepared earlier and took `time`.
-    pub(super) fn count(&mut self, operation: Operation, time: Duration) {
-        self.measured.operations += 1;
-        self.measured.whole.record(time);
-        if operation == Operation::Validate {
-            self.measured.validate.record(time);
-            self.measured.asked.record(time);
+    pub(super) fn record_batched(&mut self, operation: LoadOperation, time: Duration) {
+        self.result.operations += 1;
+        self.result.total.record(time);
+        if operation == LoadOperation::Validate {
+            self.result.validate.record(time);
+            self.result.validate_uncorrected.record(time);
         }
     }
 
     /// The mistakes so far.
-    pub(super) fn wrong(&self) -> u64 {
-        self.measured.tally.wrong()
+    pub(super) fn failure_count(&self) -> u64 {
+        self.result.tally.failure_count()
     }
 
-    pub(super) fn into_measured(self) -> Measured {
-        self.measured
+    pub(super) fn into_result(self) -> LoadResult {
+        self.result
     }
 
-    async fn login(&mut self, pace: &Pace, turn: Turn) -> bool {
-        let mut person = Person::new(&self.target.lab);
-        let answer = self.target.lab.try_sign_in(&mut person).await;
+    async fn measure_login(&mut self, pacer: &Pacer, slot: ScheduleSlot) -> bool {
+        let mut user = VirtualUser::new(&self.target.harness);
+        let response = self.target.harness.try_login(&mut user).await;
         let end = clock::monotonic();
-        let right = judge::sign_in(&mut self.measured.tally, answer);
-        if right {
-            self.done(pace, turn, end, end.duration_since(turn.due));
+        let is_correct = verify::login(&mut self.result.tally, response);
+        if is_correct {
+            self.record_success(pacer, slot, end, end.duration_since(slot.due));
         }
-        right
+        is_correct
     }
 
     /// Creating the session is not part of the measurement.
-    async fn logout(&mut self, pace: &Pace, turn: Turn) -> bool {
-        let late = clock::since(turn.due);
-        let Some(person) = self.session().await else {
+    async fn measure_logout(&mut self, pacer: &Pacer, slot: ScheduleSlot) -> bool {
+        let start_delay = clock::since(slot.due);
+        let Some(user) = self.create_session().await else {
             return false;
         };
         let start = clock::monotonic();
-        let right = self.end(&person).await;
+        let is_correct = self.end_session(&user).await;
         let end = clock::monotonic();
-        if right {
-            self.done(pace, turn, end, late + end.duration_since(start));
+        if is_correct {
+            self.record_success(pacer, slot, end, start_delay + end.duration_since(start));
         }
-        right
+        is_correct
     }
 
     /// Creates a session that is to be ended.
-    pub(super) async fn session(&mut self) -> Option<Person> {
-        let lab = self.target.lab.clone();
-        let mut person = Person::new(&lab);
-        if matches!(lab.try_sign_in(&mut person).await, SignIn::Done) {
-            return Some(person);
+    pub(super) async fn create_session(&mut self) -> Option<VirtualUser> {
+        let harness = self.target.harness.clone();
+        let mut user = VirtualUser::new(&harness);
+        if matches!(harness.try_login(&mut user).await, LoginResponse::Success) {
+            return Some(user);
         }
-        let what = || "a session to end could not be made".to_owned();
-        self.measured.tally.mistake(Mistake::Unanswered, what);
+        let message = || "a session to end could not be made".to_owned();
+        self.result
+            .tally
+            .record_failure(FailureKind::NoResponse, message);
         None
     }
 
     /// Ends a session; whether that was acknowledged.
-    pub(super) async fn end(&mut self, person: &Person) -> bool {
-        let answer = person.sign_out(&self.target.lab.cluster.front).await;
-        judge::sign_out(&mut self.measured.tally, answer)
+    pub(super) async fn end_session(&mut self, user: &VirtualUser) -> bool {
+        let response = user.logout(&self.target.harness.cluster.proxy_url).await;
+        verify::logout(&mut self.result.tally, response)
     }
 
     /// Asks for a ticket.
     pub(super) async fn issue(&mut self, index: u64) -> Option<String> {
-        let service = place(index, self.target.services.len());
-        let at = place(index, self.doors.len());
-        let door = self.doors.get_mut(at)?;
+        let service = wrap_index(index, self.target.services.len());
+        let endpoint_index = wrap_index(index, self.endpoints.len());
+        let endpoint = self.endpoints.get_mut(endpoint_index)?;
         let url = self.target.services.get(service)?;
         let session = self.number % self.target.sessions.len().max(1);
-        let pending = self.target.lab.history.begin(&door.base, || Op::Issue {
-            session: self
-                .target
-                .sessions
-                .get(session)
-                .cloned()
-                .unwrap_or_default(),
-            service: url.clone(),
-        });
-        let reply = door.lean.exchange(door.issue.get(service)?).await;
-        let answer = read_ticket(reply, url);
-        pending.end(|history| person::issued(history, &answer));
-        let ticket = judge::ticket(&mut self.measured.tally, answer)?;
+        let pending = self
+            .target
+            .harness
+            .history
+            .begin(&endpoint.base_url, || CallOp::Issue {
+                session: self
+                    .target
+                    .sessions
+                    .get(session)
+                    .cloned()
+                    .unwrap_or_default(),
+                service: url.clone(),
+            });
+        let reply = endpoint
+            .connection
+            .exchange(endpoint.issue_requests.get(service)?)
+            .await;
+        let response = read_ticket(reply, url);
+        pending.end(|history| virtual_user::ticket_outcome(history, &response));
+        let ticket = verify::ticket(&mut self.result.tally, response)?;
         if let Some(issued) = &self.target.issued
-            && !issued.is_new(&ticket)
+            && !issued.insert(&ticket)
         {
-            let what = || cas::mask(&ticket);
-            self.measured.tally.mistake(Mistake::IssuedTwice, what);
+            let message = || cas::mask(&ticket);
+            self.result
+                .tally
+                .record_failure(FailureKind::IssuedTwice, message);
         }
         Some(ticket)
     }
@@ -320,69 +343,73 @@ impl Worker {
         index: u64,
         step: u64,
         ticket: &str,
-        again: bool,
+        is_replay: bool,
     ) -> bool {
-        let service = place(index, self.target.services.len());
-        let at = place(index + step, self.doors.len());
-        let (Some(door), Some(known)) = (self.doors.get_mut(at), self.known.get_mut(service))
-        else {
+        let service = wrap_index(index, self.target.services.len());
+        let endpoint_index = wrap_index(index + step, self.endpoints.len());
+        let (Some(endpoint), Some(verified_body)) = (
+            self.endpoints.get_mut(endpoint_index),
+            self.verified_bodies.get_mut(service),
+        ) else {
             return false;
         };
         self.request.clear();
-        if let Some(head) = door.validate.get(service) {
+        if let Some(head) = endpoint.validate_prefixes.get(service) {
             self.request.extend_from_slice(head);
         }
         // A parsed ticket has no character that needs encoding.
         self.request.extend_from_slice(ticket.as_bytes());
-        self.request.extend_from_slice(&door.tail);
-        let history = &self.target.lab.history;
+        self.request.extend_from_slice(&endpoint.validate_suffix);
+        let history = &self.target.harness.history;
         let url = self.target.services.get(service).map_or("", String::as_str);
-        let pending = person::begin(history, &door.base, url, ticket);
-        let reply = door.lean.exchange(&self.request).await;
+        let pending = virtual_user::begin_validation(history, &endpoint.base_url, url, ticket);
+        let reply = endpoint.connection.exchange(&self.request).await;
         // Parsed at once only for a history: a known answer need not be parsed.
-        pending.end_with(|history| person::outcome(history, &read_validation(&reply)));
-        let tally = &mut self.measured.tally;
-        if again {
-            judge::replay(tally, &read_validation(&reply), ticket);
+        pending.end_with(|history| {
+            virtual_user::validation_outcome(history, &read_validation(&reply))
+        });
+        let tally = &mut self.result.tally;
+        if is_replay {
+            verify::replay(tally, &read_validation(&reply), ticket);
             return true;
         }
         if let Ok(reply) = &reply
             && reply.status == 200
-            && !known.is_empty()
-            && reply.body == known.as_slice()
+            && !verified_body.is_empty()
+            && reply.body == verified_body.as_slice()
         {
-            tally.right();
+            tally.record_correct();
             return true;
         }
-        let answer = read_validation(&reply);
-        let right = judge::validation(tally, &answer, ticket, &self.target.user)
-            && self.target.released.are_right(tally, &answer, ticket);
-        if right && let Ok(reply) = &reply {
-            known.clear();
-            known.extend_from_slice(reply.body);
+        let response = read_validation(&reply);
+        let is_correct = verify::validation(tally, &response, ticket, &self.target.user)
+            && self.target.attributes.verify(tally, &response, ticket);
+        if is_correct && let Ok(reply) = &reply {
+            verified_body.clear();
+            verified_body.extend_from_slice(reply.body);
         }
-        right
+        is_correct
     }
 }
 
-fn place(index: u64, count: usize) -> usize {
+fn wrap_index(index: u64, count: usize) -> usize {
     let count = u64::try_from(count).unwrap_or(1).max(1);
     usize::try_from(index % count).unwrap_or(0)
 }
 
-fn read_ticket(reply: Result<Reply<'_>, CallError>, service: &str) -> TicketAnswer {
+fn read_ticket(reply: Result<RawResponse<'_>, CallError>, service: &str) -> TicketResponse {
     match reply {
         Ok(reply) => {
             let location = reply.header("location");
-            cas::ticket_answer(reply.status, location, reply.body, service)
+            cas::parse_ticket_parts(reply.status, location, reply.body, service)
         }
-        Err(error) => TicketAnswer::Failed(error),
+        Err(error) => TicketResponse::Failed(error),
     }
 }
 
-fn read_validation(reply: &Result<Reply<'_>, CallError>) -> Validation {
+fn read_validation(reply: &Result<RawResponse<'_>, CallError>) -> ValidationResponse {
     match reply {
-        Ok(reply) => validation::read_parts(reply.status, reply.body),
-        Err(error) => Validation::Failed(CallError::Broken(error.to_string())),
+        Ok(reply) => validation::from_parts(reply.status, reply.body),
+        Err(error) => ValidationResponse::Failed(CallError::Broken(error.to_string())),
     }
 }

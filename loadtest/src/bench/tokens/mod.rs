@@ -20,39 +20,39 @@ use clap::{Args, value_parser};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
-use super::constant::{Answer as Same, Answers};
-use super::demo::Demo;
-use super::folder::Own;
-use super::stand_in::StandIns;
-use super::usage::{self, Group};
-use super::{Goal, compare, ended, want};
+use super::baseline::BaselineServers;
+use super::constant::{CannedResponse, CannedResponses};
+use super::demo::DemoCluster;
+use super::scratch_dir::ScratchDir;
+use super::usage::{self, ProcessGroup};
+use super::{Threshold, check_threshold, record_end, record_ratio};
 use crate::cas;
 use crate::clock;
-use crate::environment::Environment;
-use crate::http::{Answer, HttpRequest};
-use crate::judge::{self, Mistake, Tally};
-use crate::lab::Lab;
-use crate::logins::oidc::App;
-use crate::person::Person;
-use crate::progress::Progress;
+use crate::environment::RunEnvironment;
+use crate::harness::Harness;
+use crate::http::{HttpRequest, HttpResponse};
+use crate::logins::oidc::TestOidcClient;
+use crate::progress::ProgressReporter;
 use crate::run::build::as_f64;
-use crate::run::{Kind, Run};
-use crate::stop::Stop;
+use crate::run::{RunKind, RunRecord};
+use crate::stop::StopSignal;
+use crate::verify::{self, FailureKind, ResponseTally};
+use crate::virtual_user::VirtualUser;
 use repeat::{REPEATS, repeat};
 
 const NODES: usize = 3;
 /// Signatures in the measurement of one.
-const SIGNATURES: u32 = 1_000;
+const SIGNATURE_SAMPLES: u32 = 1_000;
 /// What a code exchange may cost: a validation and this many RSA signatures.
-const SIGNED: f64 = 1.2;
+const MAX_RSA_SIGNATURES: f64 = 1.2;
 /// With P-256, it may cost this many validations.
-const QUICK: f64 = 1.2;
+const MAX_P256_VALIDATIONS: f64 = 1.2;
 /// Share of the rate of a bare handler that `userinfo` and introspection should reach.
-const OF_BARE: f64 = 0.5;
+const MIN_BASELINE_SHARE: f64 = 0.5;
 
 /// What to do.
 #[derive(Debug, Args)]
-pub struct Settings {
+pub struct TokenBenchOptions {
     /// Binary for castor demo
     #[arg(long, value_name = "FILE", default_value = "target/release/castor")]
     pub castor: PathBuf,
@@ -75,21 +75,21 @@ pub struct Settings {
 
 /// Processor time for one request, by what was asked for.
 #[derive(Debug, Default)]
-struct Costs {
+struct RequestCosts {
     validation: Duration,
     rsa: Duration,
     p256: Duration,
     userinfo: Duration,
     introspection: Duration,
-    bare: Duration,
+    baseline: Duration,
 }
 
 /// The cluster under measurement.
-struct Bench<'a> {
-    lab: &'a Lab,
-    nodes: Group,
-    person: Person,
-    tally: Tally,
+struct TokenBench<'a> {
+    harness: &'a Harness,
+    nodes: ProcessGroup,
+    user: VirtualUser,
+    tally: ResponseTally,
     count: u64,
     connections: usize,
 }
@@ -99,237 +99,259 @@ struct Bench<'a> {
 /// # Errors
 /// When the cluster does not start, is not healthy or does not take the applications.
 pub async fn run(
-    settings: &Settings,
-    stop: &Stop,
-    environment: Environment,
-) -> anyhow::Result<Run> {
-    let castor = std::path::absolute(&settings.castor)?;
-    let folder = Own::make(&std::path::absolute(&settings.folder)?, "tokens")?;
-    let demo = Demo::start(&castor, folder.path().join("cluster"), NODES, &[]).await?;
-    let began = clock::monotonic();
-    let measured = async {
-        let lab = demo.lab(stop)?;
-        lab.preflight().await?;
-        register(&castor, folder.path(), &lab).await?;
-        let people = lab.sign_in_many(1).await?;
-        let mut bench = Bench {
-            lab: &lab,
-            nodes: Group::new("nodes", lab.cluster.nodes.iter().map(|node| node.pid)),
-            person: people.into_iter().next().context("no user logged in")?,
-            tally: Tally::default(),
-            count: settings.count,
-            connections: settings.connections.into(),
+    options: &TokenBenchOptions,
+    stop: &StopSignal,
+    environment: RunEnvironment,
+) -> anyhow::Result<RunRecord> {
+    let castor = std::path::absolute(&options.castor)?;
+    let folder = ScratchDir::create(&std::path::absolute(&options.folder)?, "tokens")?;
+    let demo = DemoCluster::start(&castor, folder.path().join("cluster"), NODES, &[]).await?;
+    let started = clock::monotonic();
+    let result = async {
+        let harness = demo.harness(stop)?;
+        harness.preflight().await?;
+        register_clients(&castor, folder.path(), &harness).await?;
+        let users = harness.create_sessions(1).await?;
+        let mut bench = TokenBench {
+            harness: &harness,
+            nodes: ProcessGroup::new("nodes", harness.cluster.nodes.iter().map(|node| node.pid)),
+            user: users.into_iter().next().context("no user logged in")?,
+            tally: ResponseTally::default(),
+            count: options.count,
+            connections: options.connections.into(),
         };
-        let costs = bench.measure(settings.turns, folder.path()).await?;
-        let races = bench.race(settings.races).await?;
+        let costs = bench.measure(options.turns, folder.path()).await?;
+        let races = bench.race(options.races).await?;
         anyhow::Ok((costs, races, bench.tally))
     };
-    let measured = measured.await;
+    let result = result.await;
     let title = "What OpenID Connect costs beside CAS";
-    let mut run = Run::new(Kind::Bench, title, environment);
-    ended(&mut run, began, stop);
+    let mut run = RunRecord::new(RunKind::Bench, title, environment);
+    record_end(&mut run, started, stop);
     demo.stop().await;
-    let (costs, races, tally) = measured?;
+    let (costs, races, tally) = result?;
     run.verdict = (&tally).into();
-    describe(&mut run, &costs, signature()?);
-    run.count("races_with_one_winner_at_most", races);
+    record_results(&mut run, &costs, measure_rsa_signature()?);
+    run.add_count("races_with_one_winner_at_most", races);
     Ok(run)
 }
 
 /// Gives the cluster a key of each kind and the applications, and waits until all nodes have them.
-async fn register(castor: &Path, folder: &Path, lab: &Lab) -> anyhow::Result<()> {
-    let config = lab.cluster.node(0).config.as_ref();
+async fn register_clients(castor: &Path, folder: &Path, harness: &Harness) -> anyhow::Result<()> {
+    let config = harness.cluster.node(0).config.as_ref();
     let config = config.context("the cluster names no configuration file")?;
     let run = async |arguments: &[&str]| {
         let mut command = Command::new(castor);
         command.args(arguments).arg("--config").arg(config);
-        let done = command.kill_on_drop(true).output().await?;
-        if !done.status.success() {
-            let said = String::from_utf8_lossy(&done.stderr);
-            bail!("castor {}: {}", arguments.join(" "), said.trim());
+        let output = command.kill_on_drop(true).output().await?;
+        if !output.status.success() {
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            bail!("castor {}: {}", arguments.join(" "), stderr.trim());
         }
         Ok(())
     };
     for algorithm in ["rs256", "es256"] {
         run(&["oidc", "keys", "init", "--algorithm", algorithm]).await?;
     }
-    for app in [App::RSA, App::P256] {
-        let file = folder.join(format!("{}.json", app.client_id));
-        std::fs::write(&file, app.definition()).with_context(|| file.display().to_string())?;
+    for client in [TestOidcClient::RSA, TestOidcClient::P256] {
+        let file = folder.join(format!("{}.json", client.client_id));
+        std::fs::write(&file, client.definition()).with_context(|| file.display().to_string())?;
         run(&["services", "put", &file.display().to_string()]).await?;
     }
     let deadline = clock::monotonic() + Duration::from_secs(10);
-    for node in &lab.cluster.nodes {
+    for node in &harness.cluster.nodes {
         let url = format!("{}/oidc/.well-known/openid-configuration", node.url);
-        while !(lab.client.page(&url).await).is_some_and(|page| page.text().contains("ES256")) {
+        while !(harness.client.fetch_ok(&url).await)
+            .is_some_and(|page| page.text().contains("ES256"))
+        {
             if clock::monotonic() > deadline {
                 bail!("{} has no signing key", node.name);
             }
-            clock::pause(Duration::from_millis(50)).await;
+            clock::sleep(Duration::from_millis(50)).await;
         }
     }
     Ok(())
 }
 
-impl Bench<'_> {
-    async fn measure(&mut self, turns: u64, folder: &Path) -> anyhow::Result<Costs> {
-        let mut all = Costs::default();
-        let token = self.access_token().await?;
-        let [first, ..] = self.lab.cluster.nodes.as_slice() else {
+impl TokenBench<'_> {
+    async fn measure(&mut self, rounds: u64, folder: &Path) -> anyhow::Result<RequestCosts> {
+        let mut costs = RequestCosts::default();
+        let token = self.request_access_token().await?;
+        let [first, ..] = self.harness.cluster.nodes.as_slice() else {
             bail!("the cluster has no nodes");
         };
         let example = self
-            .lab
+            .harness
             .client
-            .call(App::userinfo(&first.url, &token))
+            .call(TestOidcClient::userinfo_request(&first.url, &token))
             .await?;
-        let same = Same::from(&example);
-        let answers = Answers {
+        let canned = CannedResponse::from(&example);
+        let responses = CannedResponses {
             path: "/cas".to_owned(),
-            issue: same.clone(),
-            validate: same,
+            issue: canned.clone(),
+            validate: canned,
         };
-        let bare = StandIns::start(folder, &answers, &self.lab.cluster, None).await?;
-        let bare_url = bare.urls.first().context("no bare handler")?.clone();
-        let bare_group = bare.groups().into_iter().next().unwrap_or_default();
-        let node = Group::new("node", [first.pid]);
-        let userinfo = App::userinfo(&first.url, &token);
-        let introspection = App::RSA.introspection(&first.url, &token);
-        let constant = HttpRequest::get(format!("{bare_url}/login"));
-        let progress = Progress::new("turns", turns);
-        for _ in 0..turns {
-            if self.lab.stop.is_set() {
+        let baseline =
+            BaselineServers::start(folder, &responses, &self.harness.cluster, None).await?;
+        let baseline_url = baseline.urls.first().context("no bare handler")?.clone();
+        let baseline_group = baseline.groups().into_iter().next().unwrap_or_default();
+        let node = ProcessGroup::new("node", [first.pid]);
+        let userinfo = TestOidcClient::userinfo_request(&first.url, &token);
+        let introspection = TestOidcClient::RSA.introspection_request(&first.url, &token);
+        let baseline_request = HttpRequest::get(format!("{baseline_url}/login"));
+        let progress = ProgressReporter::new("turns", rounds);
+        for _ in 0..rounds {
+            if self.harness.stop.is_set() {
                 break;
             }
-            let calls = self.validations().await;
-            all.validation += self.cost(calls, "authenticationSuccess").await;
-            for (app, cost) in [(App::RSA, &mut all.rsa), (App::P256, &mut all.p256)] {
-                let calls = self.exchanges(app).await?;
-                *cost += self.cost(calls, "id_token").await;
+            let requests = self.prepare_validations().await;
+            costs.validation += self.measure_cpu(requests, "authenticationSuccess").await;
+            for (client, cost) in [
+                (TestOidcClient::RSA, &mut costs.rsa),
+                (TestOidcClient::P256, &mut costs.p256),
+            ] {
+                let requests = self.prepare_exchanges(client).await?;
+                *cost += self.measure_cpu(requests, "id_token").await;
             }
-            for (call, right, server, cost) in [
-                (&userinfo, "\"sub\"", &node, &mut all.userinfo),
+            for (request, expected, server, cost) in [
+                (&userinfo, "\"sub\"", &node, &mut costs.userinfo),
                 (
                     &introspection,
                     "\"active\":true",
                     &node,
-                    &mut all.introspection,
+                    &mut costs.introspection,
                 ),
-                (&constant, "\"sub\"", &bare_group, &mut all.bare),
+                (
+                    &baseline_request,
+                    "\"sub\"",
+                    &baseline_group,
+                    &mut costs.baseline,
+                ),
             ] {
-                let before = server.spent();
-                repeat(&self.lab.client, call, right).await?;
-                *cost += server.spent().saturating_sub(before);
+                let before = server.cpu_time();
+                repeat(&self.harness.client, request, expected).await?;
+                *cost += server.cpu_time().saturating_sub(before);
             }
             progress.tick();
         }
         progress.finish();
-        bare.stop().await;
-        let in_all = |each| u32::try_from(turns * each).unwrap_or(u32::MAX).max(1);
-        for cost in [&mut all.validation, &mut all.rsa, &mut all.p256] {
-            *cost /= in_all(self.count);
+        baseline.stop().await;
+        let total_requests =
+            |per_round| u32::try_from(rounds * per_round).unwrap_or(u32::MAX).max(1);
+        for cost in [&mut costs.validation, &mut costs.rsa, &mut costs.p256] {
+            *cost /= total_requests(self.count);
         }
-        for cost in [&mut all.userinfo, &mut all.introspection, &mut all.bare] {
-            *cost /= in_all(REPEATS);
+        for cost in [
+            &mut costs.userinfo,
+            &mut costs.introspection,
+            &mut costs.baseline,
+        ] {
+            *cost /= total_requests(REPEATS);
         }
-        Ok(all)
+        Ok(costs)
     }
 
-    fn url(&self, index: u64) -> &str {
+    fn node_url(&self, index: u64) -> &str {
         let index = usize::try_from(index).unwrap_or(0);
-        &self.lab.cluster.node(index % NODES).url
+        &self.harness.cluster.node(index % NODES).url
     }
 
     /// Tickets that wait for their validation at another node.
-    async fn validations(&mut self) -> Vec<HttpRequest> {
-        let mut calls = Vec::new();
+    async fn prepare_validations(&mut self) -> Vec<HttpRequest> {
+        let mut requests = Vec::new();
         for index in 0..self.count {
-            let (service, at) = (self.lab.service(index), self.url(index).to_owned());
-            let answer = self.person.ticket(&at, &service).await;
-            if let Some(ticket) = judge::ticket(&mut self.tally, answer) {
-                let url = cas::validate_url(self.url(index + 1), &service, &ticket);
-                calls.push(HttpRequest::get(url));
+            let (service, issuer_url) =
+                (self.harness.service(index), self.node_url(index).to_owned());
+            let response = self.user.request_ticket(&issuer_url, &service).await;
+            if let Some(ticket) = verify::ticket(&mut self.tally, response) {
+                let url = cas::validate_url(self.node_url(index + 1), &service, &ticket);
+                requests.push(HttpRequest::get(url));
             }
         }
-        calls
+        requests
     }
 
     /// Codes that wait for their exchange at another node.
-    async fn exchanges(&mut self, app: App) -> anyhow::Result<Vec<HttpRequest>> {
-        let mut calls = Vec::new();
+    async fn prepare_exchanges(
+        &mut self,
+        client: TestOidcClient,
+    ) -> anyhow::Result<Vec<HttpRequest>> {
+        let mut requests = Vec::new();
         for index in 0..self.count {
-            let code = self.code(app, index).await?;
-            calls.push(app.exchange(self.url(index + 1), &code));
+            let code = self.request_code(client, index).await?;
+            requests.push(client.token_request(self.node_url(index + 1), &code));
         }
-        Ok(calls)
+        Ok(requests)
     }
 
-    async fn code(&mut self, app: App, index: u64) -> anyhow::Result<String> {
-        let call = HttpRequest::get(app.request(self.url(index)));
-        let answer = self.person.call(call).await?;
-        let code = answer.location().and_then(App::code_in);
-        code.with_context(|| format!("status {} without a code", answer.status))
+    async fn request_code(&mut self, client: TestOidcClient, index: u64) -> anyhow::Result<String> {
+        let request = HttpRequest::get(client.authorization_url(self.node_url(index)));
+        let response = self.user.call(request).await?;
+        let code = response.location().and_then(TestOidcClient::extract_code);
+        code.with_context(|| format!("status {} without a code", response.status))
     }
 
-    async fn access_token(&mut self) -> anyhow::Result<String> {
-        let code = self.code(App::RSA, 0).await?;
-        let call = App::RSA.exchange(self.url(1), &code);
-        let answer = self.lab.client.call(call).await?;
-        App::access_token(&answer).context("no access token")
+    async fn request_access_token(&mut self) -> anyhow::Result<String> {
+        let code = self.request_code(TestOidcClient::RSA, 0).await?;
+        let request = TestOidcClient::RSA.token_request(self.node_url(1), &code);
+        let response = self.harness.client.call(request).await?;
+        TestOidcClient::access_token(&response).context("no access token")
     }
 
     /// Sends these requests, and returns the processor time that the nodes needed. Every answer must contain a text.
-    async fn cost(&mut self, calls: Vec<HttpRequest>, right: &str) -> Duration {
-        let before = self.nodes.spent();
-        let (mut calls, mut under_way) = (calls.into_iter(), JoinSet::new());
+    async fn measure_cpu(&mut self, requests: Vec<HttpRequest>, expected: &str) -> Duration {
+        let before = self.nodes.cpu_time();
+        let (mut requests, mut in_flight) = (requests.into_iter(), JoinSet::new());
         loop {
-            for call in calls.by_ref().take(self.connections - under_way.len()) {
-                let client = self.lab.client.clone();
-                under_way.spawn(async move { client.call(call).await });
+            for request in requests.by_ref().take(self.connections - in_flight.len()) {
+                let client = self.harness.client.clone();
+                in_flight.spawn(async move { client.call(request).await });
             }
-            match under_way.join_next().await {
-                None => return self.nodes.spent().saturating_sub(before),
-                Some(Ok(Ok(answer))) if answer.text().contains(right) => self.tally.right(),
-                Some(Ok(Ok(answer))) => refused(&mut self.tally, &answer),
-                Some(Ok(Err(error))) => self.unanswered(&error),
-                Some(Err(error)) => self.unanswered(&error),
+            match in_flight.join_next().await {
+                None => return self.nodes.cpu_time().saturating_sub(before),
+                Some(Ok(Ok(response))) if response.text().contains(expected) => {
+                    self.tally.record_correct()
+                }
+                Some(Ok(Ok(response))) => record_rejection(&mut self.tally, &response),
+                Some(Ok(Err(error))) => self.record_no_response(&error),
+                Some(Err(error)) => self.record_no_response(&error),
             }
         }
     }
 
-    fn unanswered(&mut self, error: &dyn std::error::Error) {
-        (self.tally).mistake(Mistake::Unanswered, || error.to_string());
+    fn record_no_response(&mut self, error: &dyn std::error::Error) {
+        (self.tally).record_failure(FailureKind::NoResponse, || error.to_string());
     }
 
     /// Shows codes at all nodes at the same moment. Returns how many of them had one winner at most, whose tokens had ended.
     async fn race(&mut self, races: u64) -> anyhow::Result<u64> {
-        let progress = Progress::new("races", races);
-        let mut good = 0;
+        let progress = ProgressReporter::new("races", races);
+        let mut passed = 0;
         for index in 0..races {
-            if self.lab.stop.is_set() {
+            if self.harness.stop.is_set() {
                 break;
             }
-            let code = self.code(App::P256, index).await?;
-            let call = |node| {
-                self.lab
+            let code = self.request_code(TestOidcClient::P256, index).await?;
+            let request = |node| {
+                self.harness
                     .client
-                    .call(App::P256.exchange(self.url(node), &code))
+                    .call(TestOidcClient::P256.token_request(self.node_url(node), &code))
             };
-            let answers: [_; NODES] = tokio::join!(call(0), call(1), call(2)).into();
-            let answers = answers.into_iter().filter_map(Result::ok);
-            let winners: Vec<String> = answers
-                .filter_map(|answer| App::access_token(&answer))
+            let responses: [_; NODES] = tokio::join!(request(0), request(1), request(2)).into();
+            let responses = responses.into_iter().filter_map(Result::ok);
+            let winners: Vec<String> = responses
+                .filter_map(|response| TestOidcClient::access_token(&response))
                 .collect();
-            let mut is_good = winners.len() <= 1;
+            let mut is_correct = winners.len() <= 1;
             for token in &winners {
-                let call = App::userinfo(self.url(index), token);
-                is_good &= self.lab.client.call(call).await?.status == 401;
+                let request = TestOidcClient::userinfo_request(self.node_url(index), token);
+                is_correct &= self.harness.client.call(request).await?.status == 401;
             }
-            if is_good {
-                good += 1;
-                self.tally.right();
+            if is_correct {
+                passed += 1;
+                self.tally.record_correct();
             } else {
-                (self.tally).mistake(Mistake::ValidatedTwice, || {
+                (self.tally).record_failure(FailureKind::ValidatedTwice, || {
                     format!(
                         "{} times one code yielded tokens twice, or its tokens were not revoked",
                         winners.len()
@@ -339,54 +361,64 @@ impl Bench<'_> {
             progress.tick();
         }
         progress.finish();
-        Ok(good)
+        Ok(passed)
     }
 }
 
-fn refused(tally: &mut Tally, answer: &Answer) {
-    let status = answer.status.as_u16();
-    let mistake = match status {
-        500..=599 => Mistake::Unavailable,
-        _ => Mistake::Refused,
+fn record_rejection(tally: &mut ResponseTally, response: &HttpResponse) {
+    let status = response.status.as_u16();
+    let kind = match status {
+        500..=599 => FailureKind::Unavailable,
+        _ => FailureKind::Refused,
     };
-    tally.mistake(mistake, || format!("status {status}"));
+    tally.record_failure(kind, || format!("status {status}"));
 }
 
 /// Processor time of an RSA signature on this machine.
-fn signature() -> anyhow::Result<Duration> {
+fn measure_rsa_signature() -> anyhow::Result<Duration> {
     let key = RsaKeyPair::generate(KeySize::Rsa2048).context("cannot make an RSA key")?;
-    let (mut signed, random) = (vec![0; key.public_modulus_len()], SystemRandom::new());
-    let before = usage::own().spent();
-    for _ in 0..SIGNATURES {
-        key.sign(&RSA_PKCS1_SHA256, &random, b"castor", &mut signed)
+    let (mut signature, random) = (vec![0; key.public_modulus_len()], SystemRandom::new());
+    let before = usage::generator_group().cpu_time();
+    for _ in 0..SIGNATURE_SAMPLES {
+        key.sign(&RSA_PKCS1_SHA256, &random, b"castor", &mut signature)
             .context("cannot sign")?;
     }
-    Ok(usage::own().spent().saturating_sub(before) / SIGNATURES)
+    Ok(usage::generator_group().cpu_time().saturating_sub(before) / SIGNATURE_SAMPLES)
 }
 
 fn micros(time: Duration) -> f64 {
     as_f64(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)) / 1_000.0
 }
 
-fn describe(run: &mut Run, costs: &Costs, signature: Duration) {
+fn record_results(run: &mut RunRecord, costs: &RequestCosts, signature: Duration) {
     let (validation, signature) = (micros(costs.validation), micros(signature));
-    run.figure("validation", validation.round(), "µs");
-    run.figure("rsa_signature", signature.round(), "µs");
-    let allowed = validation + SIGNED * signature;
-    for (name, cost, beside, most) in [
+    run.add_figure("validation", validation.round(), "µs");
+    run.add_figure("rsa_signature", signature.round(), "µs");
+    let allowed = validation + MAX_RSA_SIGNATURES * signature;
+    for (name, cost, reference, max) in [
         ("exchange_with_rsa", costs.rsa, allowed, 1.0),
-        ("exchange_with_p256", costs.p256, validation, QUICK),
+        (
+            "exchange_with_p256",
+            costs.p256,
+            validation,
+            MAX_P256_VALIDATIONS,
+        ),
     ] {
-        compare(run, (name, "µs"), micros(cost), micros(cost) / beside);
-        want(run, name, micros(cost) / beside, Goal::AtMost(most));
+        record_ratio(run, (name, "µs"), micros(cost), micros(cost) / reference);
+        check_threshold(run, name, micros(cost) / reference, Threshold::AtMost(max));
     }
-    let bare = micros(costs.bare);
-    run.figure("bare_handler", bare.round(), "µs");
+    let baseline = micros(costs.baseline);
+    run.add_figure("bare_handler", baseline.round(), "µs");
     for (name, cost) in [
         ("userinfo", costs.userinfo),
         ("introspection", costs.introspection),
     ] {
-        compare(run, (name, "µs"), micros(cost), bare / micros(cost));
-        want(run, name, bare / micros(cost), Goal::AtLeast(OF_BARE));
+        record_ratio(run, (name, "µs"), micros(cost), baseline / micros(cost));
+        check_threshold(
+            run,
+            name,
+            baseline / micros(cost),
+            Threshold::AtLeast(MIN_BASELINE_SHARE),
+        );
     }
 }

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use anyhow::ensure;
 use tokio::task::JoinSet;
 
-use crate::bench::load::target::path_of;
-use crate::http::{Client, HttpRequest};
+use crate::bench::load::target::context_path;
+use crate::http::{HttpClient, HttpRequest};
 
 const CONNECTIONS: u64 = 32;
 /// Requests in all. The kernel counts processor time in hundredths of a second, so a few would count as nothing.
@@ -17,19 +17,19 @@ pub(super) const REPEATS: u64 = CONNECTIONS * 400;
 /// # Errors
 /// When an answer is missing, or does not contain the text `right`.
 pub(super) async fn repeat(
-    client: &Client,
+    client: &HttpClient,
     call: &HttpRequest,
-    right: &'static str,
+    expected: &'static str,
 ) -> anyhow::Result<()> {
     let mut connections = JoinSet::new();
     for _ in 0..CONNECTIONS {
-        let mut lean = client.lean(&call.url)?;
-        let request = bytes_of(call, &lean.authority())?;
+        let mut connection = client.raw_connection(&call.url)?;
+        let request = serialize_request(call, &connection.authority())?;
         connections.spawn(async move {
             for _ in 0..REPEATS / CONNECTIONS {
-                let reply = lean.exchange(&request).await?;
-                let is_right = String::from_utf8_lossy(reply.body).contains(right);
-                ensure!(is_right, "status {} without {right}", reply.status);
+                let reply = connection.exchange(&request).await?;
+                let is_correct = String::from_utf8_lossy(reply.body).contains(expected);
+                ensure!(is_correct, "status {} without {expected}", reply.status);
             }
             Ok(())
         });
@@ -37,14 +37,14 @@ pub(super) async fn repeat(
     connections.join_all().await.into_iter().collect()
 }
 
-fn bytes_of(call: &HttpRequest, host: &str) -> anyhow::Result<Vec<u8>> {
+fn serialize_request(request: &HttpRequest, host: &str) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let (method, path) = (&call.method, path_of(&call.url));
+    let (method, path) = (&request.method, context_path(&request.url));
     write!(bytes, "{method} {path} HTTP/1.1\r\nHost: {host}\r\n")?;
-    for (name, value) in &call.headers {
+    for (name, value) in &request.headers {
         write!(bytes, "{name}: {}\r\n", value.to_str()?)?;
     }
-    write!(bytes, "Content-Length: {}\r\n\r\n", call.body.len())?;
-    bytes.extend_from_slice(&call.body);
+    write!(bytes, "Content-Length: {}\r\n\r\n", request.body.len())?;
+    bytes.extend_from_slice(&request.body);
     Ok(bytes)
 }

@@ -6,33 +6,36 @@ use serde::{Deserialize, Serialize};
 /// Whether the cluster has the right size, and why.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Advice {
+pub struct CapacityAdvice {
     /// The number of nodes, a loss at the peak, and what runs out first.
     pub sentences: Vec<String>,
     /// What the advice rests on.
     pub basis: Vec<String>,
-    pub verdict: Verdict,
+    pub verdict: SizingVerdict,
     /// Whether an operator should do something within weeks.
     pub needs_action: bool,
     /// With `add` the zone of the new node, with `remove` the node that can go.
-    pub which: Option<String>,
+    #[serde(rename = "which")]
+    pub target: Option<String>,
     /// With `add` and `remove`: the share of the processors after the worst loss, once that is done.
-    pub share_afterwards: Option<f64>,
+    #[serde(rename = "share_afterwards")]
+    pub utilization_after: Option<f64>,
     /// The loss of the node that would be missed most; absent if there is only one.
-    pub node_loss: Option<Loss>,
+    pub node_loss: Option<FailureImpact>,
     /// The same for zones, if there are several.
-    pub zone_loss: Option<Loss>,
+    pub zone_loss: Option<FailureImpact>,
     /// The same for machines with several nodes, if there are such and others.
-    pub machine_loss: Option<Loss>,
+    pub machine_loss: Option<FailureImpact>,
     /// Whether there are several nodes, and all share one machine.
     pub is_one_machine: bool,
     /// The zone without which too few voters are left.
-    pub zone_of_voters: Option<String>,
+    #[serde(rename = "zone_of_voters")]
+    pub quorum_critical_zone: Option<String>,
     /// Whether there is enough history for a trend.
     pub has_trend: bool,
     /// The figures that can run out: the first to do so, or else the nearest to its limit, comes first.
-    pub forecasts: Vec<Forecast>,
-    pub peaks: Vec<Peak>,
+    pub forecasts: Vec<CapacityForecast>,
+    pub peaks: Vec<MetricPeak>,
     /// Hours of the last 90 days of which some node has peaks.
     pub hours: usize,
     /// The greatest share of the processors on each day since the first, the last 24 hours last.
@@ -43,7 +46,7 @@ pub struct Advice {
 /// What to do about the number of nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+pub enum SizingVerdict {
     /// The number is right.
     Keep,
     /// There are fewer than three.
@@ -67,7 +70,7 @@ pub enum Verdict {
 /// Something that is measured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Figure {
+pub enum CapacityMetric {
     /// In a minute, of all nodes.
     SignIns,
     /// In a minute, of all nodes.
@@ -85,7 +88,7 @@ pub enum Figure {
     Unknown,
 }
 
-impl Figure {
+impl CapacityMetric {
     /// Its name in JSON, in metrics and in the keys of texts.
     pub fn name(self) -> &'static str {
         match self {
@@ -103,20 +106,24 @@ impl Figure {
 /// What the loss of some nodes would do at the peak.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Loss {
+pub struct FailureImpact {
     /// The node, the zone, or the nodes of the machine.
-    pub of: String,
+    #[serde(rename = "of")]
+    pub failure_domain: String,
     /// The share of their processors that the other nodes would need.
-    pub share: f64,
+    #[serde(rename = "share")]
+    pub utilization: f64,
 }
 
 /// When a figure reaches its limit.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Forecast {
-    pub figure: Figure,
+pub struct CapacityForecast {
+    #[serde(rename = "figure")]
+    pub metric: CapacityMetric,
     /// At the peak; for the processors, after the worst loss.
-    pub share: f64,
+    #[serde(rename = "share")]
+    pub utilization: f64,
     /// 0 if a peak has reached 95 % of the limit. Absent if no trend leads there within a year.
     pub days_left: Option<u32>,
 }
@@ -124,21 +131,23 @@ pub struct Forecast {
 /// The greatest value of a figure.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Peak {
-    pub figure: Figure,
+pub struct MetricPeak {
+    #[serde(rename = "figure")]
+    pub metric: CapacityMetric,
     pub peak: f64,
     /// When its hour began, in milliseconds since the Unix epoch; absent if nothing was counted.
     pub at_ms: Option<u64>,
     /// For sign-ins and tickets an estimate, which is absent if the load was too light for one.
     pub limit: Option<f64>,
-    pub share: Option<f64>,
+    #[serde(rename = "share")]
+    pub utilization: Option<f64>,
 }
 
-impl Peak {
+impl MetricPeak {
     /// When its hour began, in UTC: `2026-10-12 09:00`.
-    pub fn hour(&self) -> Option<String> {
-        let began = clock::timestamp(self.at_ms?);
-        Some(began.strftime("%Y-%m-%d %H:%M").to_string())
+    pub fn format_hour(&self) -> Option<String> {
+        let start = clock::timestamp(self.at_ms?);
+        Some(start.strftime("%Y-%m-%d %H:%M").to_string())
     }
 }
 
@@ -148,7 +157,7 @@ impl Peak {
 pub struct NodePeaks {
     pub node: String,
     pub zone: Option<String>,
-    pub source: Source,
+    pub source: HistoryStatus,
     /// Hours of which it has peaks.
     pub hours: usize,
     /// Processors that it used at its own peak, and those that it has.
@@ -164,7 +173,7 @@ pub struct NodePeaks {
 /// Where the figures of a node come from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Source {
+pub enum HistoryStatus {
     /// It has told them.
     Measured,
     /// It serves, but does not know the question.

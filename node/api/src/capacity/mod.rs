@@ -1,18 +1,24 @@
 //! Whether a cluster has the right size: what the nodes have measured, and what `castor capacity` makes of it.
 //!
-//! [`judge()`] is a pure function from a [`Cluster`] to an [`Advice`]; [`words`] says the advice in sentences.
+//! [`judge()`] is a pure function from a [`ClusterUsage`] to an [`CapacityAdvice`]; [`phrases`] says the advice in sentences.
 
 mod advice;
+mod analysis;
 mod history;
-mod judge;
 mod load;
-mod losses;
+pub mod phrases;
+mod topology;
 mod trend;
-pub mod words;
 
-pub use advice::{Advice, Figure, Forecast, Loss, NodePeaks, Peak, Source, Verdict};
-pub use history::{Cluster, HOUR_MS, HOURS_MAX, History, Hour, Limit, Machine, Node};
-pub use judge::judge;
+pub use advice::{
+    CapacityAdvice, CapacityForecast, CapacityMetric, FailureImpact, HistoryStatus, MetricPeak,
+    NodePeaks, SizingVerdict,
+};
+pub use analysis::evaluate;
+pub use history::{
+    ClusterUsage, HOUR_MS, HourlyPeaks, LoadHistory, MAX_HISTORY_HOURS, MachineLimits, NodeUsage,
+    ResourceLimit,
+};
 
 #[cfg(test)]
 mod tests;

@@ -4,51 +4,58 @@
 
 use std::collections::BTreeMap;
 
-use super::load::Load;
+use super::load::ClusterLoad;
 
 pub(super) const WEEK_HOURS: u32 = 7 * 24;
 /// With fewer hours, a week may lack its busiest day.
-const WEEK_HOURS_MIN: usize = 6 * 24;
+const MIN_HOURS_PER_WEEK: usize = 6 * 24;
 /// Weeks that a trend needs.
-pub(super) const WEEKS_MIN: usize = 4;
+pub(super) const MIN_WEEKS: usize = 4;
 /// The part of all pairs of weeks in which the later one must be higher; less is noise.
-const RISING_MIN: f64 = 0.75;
+const MIN_RISING_FRACTION: f64 = 0.75;
 /// No trend is followed for more days than this.
 const HORIZON_DAYS: f64 = 365.0;
 
 /// The peak of each week that was measured, with the day of its middle: today is 0, the past is below. The latest comes first.
-pub(super) fn weeks(hours: &BTreeMap<u32, Load>) -> Vec<(f64, Load)> {
-    let mut weeks: BTreeMap<u32, Vec<&Load>> = BTreeMap::new();
+pub(super) fn weekly_peaks(hours: &BTreeMap<u32, ClusterLoad>) -> Vec<(f64, ClusterLoad)> {
+    let mut weeks: BTreeMap<u32, Vec<&ClusterLoad>> = BTreeMap::new();
     for (age, load) in hours {
         weeks.entry(age / WEEK_HOURS).or_default().push(load);
     }
-    weeks.retain(|_, hours| hours.len() >= WEEK_HOURS_MIN);
-    let peak = |(week, hours)| (-7.0 * (f64::from(week) + 0.5), Load::peak(hours));
+    weeks.retain(|_, hours| hours.len() >= MIN_HOURS_PER_WEEK);
+    let peak = |(week, hours)| (-7.0 * (f64::from(week) + 0.5), ClusterLoad::peak(hours));
     weeks.into_iter().map(peak).collect()
 }
 
 /// A share that rises.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Trend {
+pub(super) struct UtilizationTrend {
     today: f64,
     per_day: f64,
 }
 
-impl Trend {
+impl UtilizationTrend {
     /// The trend of a share; `None` if there are too few weeks, or it does not clearly rise. A week with 0 was not measured.
-    pub(super) fn of(weeks: &[(f64, Load)], share: impl Fn(&Load) -> f64) -> Option<Self> {
-        let points = weeks.iter().map(|(day, load)| (*day, share(load)));
-        let points: Vec<(f64, f64)> = points.filter(|(_, share)| *share > 0.0).collect();
-        if points.len() < WEEKS_MIN {
+    pub(super) fn fit(
+        weeks: &[(f64, ClusterLoad)],
+        utilization: impl Fn(&ClusterLoad) -> f64,
+    ) -> Option<Self> {
+        let points = weeks.iter().map(|(day, load)| (*day, utilization(load)));
+        let points: Vec<(f64, f64)> = points
+            .filter(|(_, utilization)| *utilization > 0.0)
+            .collect();
+        if points.len() < MIN_WEEKS {
             return None;
         }
         let mut slopes = Vec::new();
-        for (at, (day, value)) in points.iter().enumerate() {
-            let earlier = points.iter().skip(at + 1);
-            slopes.extend(earlier.map(|(then, was)| (value - was) / (day - then)));
+        for (index, (day, value)) in points.iter().enumerate() {
+            let earlier = points.iter().skip(index + 1);
+            slopes.extend(
+                earlier.map(|(past_day, past_value)| (value - past_value) / (day - past_day)),
+            );
         }
         let rising = slopes.iter().filter(|slope| **slope > 0.0).count();
-        if (rising as f64) < RISING_MIN * slopes.len() as f64 {
+        if (rising as f64) < MIN_RISING_FRACTION * slopes.len() as f64 {
             return None;
         }
         let per_day = median(slopes)?;
@@ -59,7 +66,7 @@ impl Trend {
         })
     }
 
-    pub(super) fn share_in(self, days: u32) -> f64 {
+    pub(super) fn utilization_after(self, days: u32) -> f64 {
         self.today + self.per_day * f64::from(days)
     }
 

@@ -1,56 +1,56 @@
 //! Checks the account sources and their user names.
 
-use super::finding::{Outcome, finding};
-use super::picture::Picture;
+use super::diagnostics::ClusterDiagnostics;
+use super::finding::{CheckOutcome, finding};
 
 /// `None` if every source can be asked.
-pub(super) fn examine(picture: &Picture) -> Option<Outcome> {
-    let directories = picture
+pub(super) fn check_sources(diagnostics: &ClusterDiagnostics) -> Option<CheckOutcome> {
+    let directories = diagnostics
         .unchecked_directories
         .iter()
         .map(|name| match name.as_str() {
             "rest" => "the REST service cannot be searched".to_owned(),
             _ => format!("the directory {name} has no bind_dn"),
         });
-    let providers = picture
+    let providers = diagnostics
         .unchecked_providers
         .iter()
         .map(|name| format!("users of the IdP {name} have no account"));
     let reasons: Vec<String> = directories.chain(providers).collect();
-    let why = format!(
+    let message = format!(
         "{}, so a disabled user keeps sessions and offline tokens until they expire",
         reasons.join(", and ")
     );
-    (!reasons.is_empty()).then_some(Outcome::Untested(why))
+    (!reasons.is_empty()).then_some(CheckOutcome::Untested(message))
 }
 
 /// Castor cannot know whether the institution gives user names out again.
-pub(super) fn examine_subjects(picture: &Picture) -> Option<Outcome> {
-    const NAMED_MAX: usize = 5;
-    let all = &picture.clients_with_names;
-    let more = if all.len() > NAMED_MAX {
+pub(super) fn check_subject_reuse(diagnostics: &ClusterDiagnostics) -> Option<CheckOutcome> {
+    const MAX_LISTED: usize = 5;
+    let clients = &diagnostics.clients_with_names;
+    let more = if clients.len() > MAX_LISTED {
         " and others"
     } else {
         ""
     };
-    let named = all.get(..NAMED_MAX).unwrap_or(all).join(", ");
-    let why = format!(
-        "sub is the user name at {named}{more}, so the next owner of a name gets the account there. \
+    let listed = clients.get(..MAX_LISTED).unwrap_or(clients).join(", ");
+    let message = format!(
+        "sub is the user name at {listed}{more}, so the next owner of a name gets the account there. \
          If you reuse names, set subjectType to stable, and link the accounts there again"
     );
-    (!all.is_empty()).then_some(Outcome::Untested(why))
+    (!clients.is_empty()).then_some(CheckOutcome::Untested(message))
 }
 
 /// `None` if no conflict was found. Only a sample of the names is checked, so that proves nothing.
-pub(super) fn examine_names(picture: &Picture) -> Option<Outcome> {
-    let findings = picture.name_conflicts.iter().map(|(user, sources)| {
-        let says = format!(
+pub(super) fn check_name_conflicts(diagnostics: &ClusterDiagnostics) -> Option<CheckOutcome> {
+    let findings = diagnostics.name_conflicts.iter().map(|(user, sources)| {
+        let message = format!(
             "The user name {user} exists in several account sources: {}.",
             sources.join(", ")
         );
         let remedy =
             "If these are different users, rename one. Otherwise remove one of the accounts.";
-        finding("user-name-conflict", says, remedy)
+        finding("user-name-conflict", message, remedy)
     });
-    (!picture.name_conflicts.is_empty()).then(|| Outcome::Bad(findings.collect()))
+    (!diagnostics.name_conflicts.is_empty()).then(|| CheckOutcome::Failed(findings.collect()))
 }

@@ -1,26 +1,26 @@
 //! Judges Duo.
 
-use super::finding::{Outcome, finding};
-use super::picture::Picture;
+use super::diagnostics::ClusterDiagnostics;
+use super::finding::{CheckOutcome, finding};
 
 /// Most applications that a finding names.
-const NAMES_MAX: usize = 5;
+const MAX_LISTED_SERVICES: usize = 5;
 
 /// Whether Duo is set up where applications need it, and takes the requests of the asked node.
-pub(super) fn state(picture: &Picture) -> Outcome {
-    let names = &picture.without_duo;
+pub(super) fn check(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
+    let names = &diagnostics.without_duo;
     let missing = (!names.is_empty()).then(|| {
-        let says = format!(
+        let message = format!(
             "Users who need Duo cannot log in to services that accept only Duo, such as {}.",
-            names[..names.len().min(NAMES_MAX)].join(", ")
+            names[..names.len().min(MAX_LISTED_SERVICES)].join(", ")
         );
         let remedy = "Configure `[factors.duo]` on every node, with the `id` that the definitions use, or \
              allow another factor in the definitions.";
-        finding("duo", says, remedy)
+        finding("duo", message, remedy)
     });
-    let failed = picture.duo_failure.as_ref().map(|why| {
+    let failed = diagnostics.duo_failure.as_ref().map(|error| {
         let remedy = "Compare `[factors.duo]` with Duo's Admin Panel. Check the clock of the host, and that it reaches Duo.";
-        finding("duo", format!("The health check of Duo fails: {why}."), remedy)
+        finding("duo", format!("The health check of Duo fails: {error}."), remedy)
     });
-    Outcome::of(missing.into_iter().chain(failed).collect())
+    CheckOutcome::from_findings(missing.into_iter().chain(failed).collect())
 }

@@ -5,47 +5,47 @@
 pub struct Finding {
     pub code: &'static str,
     /// One sentence with the values.
-    pub says: String,
+    pub message: String,
     /// One sentence.
     pub remedy: String,
 }
 
 /// What a check has come to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    Good,
+pub enum CheckOutcome {
+    Passed,
     /// At least one finding.
-    Bad(Vec<Finding>),
+    Failed(Vec<Finding>),
     /// Why it could not be tested.
     Untested(String),
 }
 
-impl Outcome {
+impl CheckOutcome {
     /// Good without findings.
-    pub fn of(findings: Vec<Finding>) -> Self {
+    pub fn from_findings(findings: Vec<Finding>) -> Self {
         match findings.is_empty() {
-            true => Self::Good,
-            false => Self::Bad(findings),
+            true => Self::Passed,
+            false => Self::Failed(findings),
         }
     }
 
-    pub fn bad(code: &'static str, says: String, remedy: impl Into<String>) -> Self {
-        Self::Bad(vec![finding(code, says, remedy)])
+    pub fn failure(code: &'static str, message: String, remedy: impl Into<String>) -> Self {
+        Self::Failed(vec![finding(code, message, remedy)])
     }
 
     /// The same, unless nothing was found although a part could not be tested.
-    pub fn but(self, untested: Option<String>) -> Self {
+    pub fn or_untested(self, untested: Option<String>) -> Self {
         match (self, untested) {
-            (Self::Good, Some(why)) => Self::Untested(why),
+            (Self::Passed, Some(reason)) => Self::Untested(reason),
             (outcome, _) => outcome,
         }
     }
 }
 
-pub fn finding(code: &'static str, says: String, remedy: impl Into<String>) -> Finding {
+pub fn finding(code: &'static str, message: String, remedy: impl Into<String>) -> Finding {
     Finding {
         code,
-        says,
+        message,
         remedy: remedy.into(),
     }
 }
@@ -54,10 +54,10 @@ pub fn finding(code: &'static str, says: String, remedy: impl Into<String>) -> F
 #[doc(hidden)]
 #[expect(clippy::panic, reason = "only tests use it")]
 #[track_caller]
-pub fn only(outcome: Outcome, code: &str) -> String {
+pub fn expect_single_finding(outcome: CheckOutcome, code: &str) -> String {
     match outcome {
-        Outcome::Bad(findings) if findings.len() == 1 && findings[0].code == code => {
-            findings[0].says.clone()
+        CheckOutcome::Failed(findings) if findings.len() == 1 && findings[0].code == code => {
+            findings[0].message.clone()
         }
         other => panic!("{other:?}"),
     }

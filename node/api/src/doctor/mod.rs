@@ -1,61 +1,81 @@
 //! What the nodes of a cluster know of it, and what is wrong there. `castor doctor` and the console say the same.
 //!
-//! [`picture`] has what nodes tell; [`nodes`], [`hosts`] and [`upstreams`] judge it. It has no secrets, and no personal data
+//! [`diagnostics`] has what nodes tell; [`nodes`], [`hosts`] and [`upstreams`] judge it. It has no secrets, and no personal data
 //! except conflicting user names.
 
 mod accounts;
+mod connectivity;
+mod diagnostics;
 mod duo;
 mod finding;
 mod hosts;
 mod nodes;
-mod picture;
-mod reach;
 mod upstreams;
 mod voters;
 
-pub use finding::{Finding, Outcome, finding, only};
-pub use hosts::ending;
-pub use nodes::installed;
-pub use picture::{
-    About, Arrived, Certificates, Difference, Lacking, NodeUpstreams, Picture, ProxyChoice, Said,
-    Settings, SignIns, UnfitDefinition, Upstreams, What,
+pub use diagnostics::{
+    CertificateFile, ClusterDiagnostics, DiagnosticSettings, DifferenceKind, LoginAddressStats,
+    MisconfiguredDefinition, MissingSetting, NodeDifference, NodeInfo, NodeReport, NodeUpstreams,
+    PrimaryRouting, ProbeResponse, UpstreamDiagnostics,
 };
+pub use finding::{CheckOutcome, Finding, expect_single_finding, finding};
+pub use hosts::expiry_warning;
+pub use nodes::check_installed_version;
 
 /// Judges everything that the asked node knows of the cluster, with the subject of each check. `now` is in seconds since the
 /// Unix epoch.
-pub fn examine(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
+pub fn run_checks(diagnostics: &ClusterDiagnostics, now: i64) -> Vec<(&'static str, CheckOutcome)> {
     let mut checks = vec![
         // First, because an isolated node takes all others for dead.
-        ("seeds and majority", reach::examine(&picture.status)),
-        ("nodes", nodes::states(picture)),
-        ("links", nodes::links(picture)),
-        ("size of datagrams", nodes::datagrams(picture)),
-        ("clocks", nodes::clocks(&picture.status)),
-        ("key rings", nodes::keys(picture)),
-        ("join token", nodes::check_tokens(&picture.status)),
-        ("releases", nodes::versions(picture)),
-        ("definitions, settings and users", nodes::alike(picture)),
-        ("stored definitions and settings", nodes::documents(picture)),
-        ("one-time codes", voters::check_quorum(picture)),
-        ("voter list", voters::check_target(picture)),
-        ("Duo", duo::state(picture)),
-        ("OpenID Connect", nodes::provider(picture)),
+        (
+            "seeds and majority",
+            connectivity::check(&diagnostics.status),
+        ),
+        ("nodes", nodes::check_states(diagnostics)),
+        ("links", nodes::check_links(diagnostics)),
+        (
+            "size of datagrams",
+            nodes::check_datagram_sizes(diagnostics),
+        ),
+        ("clocks", nodes::check_clocks(&diagnostics.status)),
+        ("key rings", nodes::check_key_rings(diagnostics)),
+        ("join token", nodes::check_tokens(&diagnostics.status)),
+        ("releases", nodes::check_versions(diagnostics)),
+        (
+            "definitions, settings and users",
+            nodes::check_consistency(diagnostics),
+        ),
+        (
+            "stored definitions and settings",
+            nodes::check_documents(diagnostics),
+        ),
+        ("one-time codes", voters::check_quorum(diagnostics)),
+        ("voter list", voters::check_target(diagnostics)),
+        ("Duo", duo::check(diagnostics)),
+        ("OpenID Connect", nodes::check_oidc_provider(diagnostics)),
         (
             "API clients without MFA",
-            hosts::programs(&picture.settings),
+            hosts::check_mfa_exemptions(&diagnostics.settings),
         ),
-        ("certificates", hosts::certificates(picture, now)),
-        ("files", hosts::files(picture)),
-        ("receive buffers", hosts::buffers(picture)),
-        ("open files", hosts::limits(picture)),
-        ("space for logs", hosts::space(picture)),
-        ("containers", hosts::containers(picture)),
-        ("time-outs", hosts::times(&picture.settings)),
+        ("certificates", hosts::check_certificates(diagnostics, now)),
+        ("files", hosts::check_files(diagnostics)),
+        ("receive buffers", hosts::check_receive_buffers(diagnostics)),
+        ("open files", hosts::check_file_limits(diagnostics)),
+        ("space for logs", hosts::check_disk_space(diagnostics)),
+        ("containers", hosts::check_containers(diagnostics)),
+        ("time-outs", hosts::check_timeouts(&diagnostics.settings)),
     ];
-    checks.extend(accounts::examine(picture).map(|outcome| ("accounts after login", outcome)));
-    checks.extend(accounts::examine_names(picture).map(|outcome| ("user names", outcome)));
-    checks.extend(accounts::examine_subjects(picture).map(|outcome| ("reuse of sub", outcome)));
-    checks.extend(upstreams::examine_proxy(picture).map(|outcome| ("outbound proxy", outcome)));
-    checks.extend(upstreams::examine(picture, now).map(|outcome| ("other providers", outcome)));
+    checks.extend(
+        accounts::check_sources(diagnostics).map(|outcome| ("accounts after login", outcome)),
+    );
+    checks
+        .extend(accounts::check_name_conflicts(diagnostics).map(|outcome| ("user names", outcome)));
+    checks.extend(
+        accounts::check_subject_reuse(diagnostics).map(|outcome| ("reuse of sub", outcome)),
+    );
+    checks.extend(
+        upstreams::check_outbound_proxy(diagnostics).map(|outcome| ("outbound proxy", outcome)),
+    );
+    checks.extend(upstreams::check(diagnostics, now).map(|outcome| ("other providers", outcome)));
     checks
 }

@@ -2,11 +2,11 @@
 //! could pass a rule that denies by it.
 
 use super::Attributes;
-use super::errors::FetchError;
+use super::errors::DatabaseFetchError;
 
 /// The columns that a source reads. No other column can fail a login.
 #[derive(Debug)]
-pub(crate) enum Columns {
+pub(crate) enum ColumnSelection {
     All,
     /// Names are compared without case, because a database may have changed it.
     Named(Vec<String>),
@@ -17,7 +17,7 @@ pub(crate) enum Columns {
     },
 }
 
-impl Columns {
+impl ColumnSelection {
     pub(super) fn contains(&self, column: &str) -> bool {
         match self {
             Self::All => true,
@@ -32,7 +32,7 @@ impl Columns {
     }
 
     /// Checks that a row has each column. Columns with the same name, such as the keys of a join, must agree.
-    pub(super) fn check(&self, row: &Attributes) -> Result<(), FetchError> {
+    pub(super) fn check(&self, row: &Attributes) -> Result<(), DatabaseFetchError> {
         match self {
             Self::All => row
                 .iter()
@@ -45,24 +45,24 @@ impl Columns {
 }
 
 /// The values of a named column in a checked row.
-pub(crate) fn values_of<'a>(row: &'a Attributes, column: &str) -> &'a [String] {
-    let found = row
+pub(crate) fn column_values<'a>(row: &'a Attributes, column: &str) -> &'a [String] {
+    let entry = row
         .iter()
         .find(|(name, _)| name.eq_ignore_ascii_case(column));
-    found.map_or(&[], |(_, values)| values)
+    entry.map_or(&[], |(_, values)| values)
 }
 
 fn check_column(
     row: &Attributes,
     column: &str,
     is_same: fn(&str, &str) -> bool,
-) -> Result<(), FetchError> {
-    let mut found = row.iter().filter(|(name, _)| is_same(name, column));
-    let (_, first) = found
+) -> Result<(), DatabaseFetchError> {
+    let mut matches = row.iter().filter(|(name, _)| is_same(name, column));
+    let (_, first) = matches
         .next()
-        .ok_or_else(|| FetchError::NoColumn(column.to_owned()))?;
-    if found.any(|(_, values)| values != first) {
-        return Err(FetchError::AmbiguousColumn(column.to_owned()));
+        .ok_or_else(|| DatabaseFetchError::MissingColumn(column.to_owned()))?;
+    if matches.any(|(_, values)| values != first) {
+        return Err(DatabaseFetchError::AmbiguousColumn(column.to_owned()));
     }
     Ok(())
 }

@@ -17,17 +17,17 @@ use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{Connection as _, MySqlConnection};
 
-use super::errors::{ConnectError, OpenError, database_message};
+use super::errors::{DatabaseConfigError, DatabaseConnectError, database_message};
 use super::{mysql, postgres};
-use crate::ldap::secret;
+use crate::ldap::read_password_file;
 use castor_config as config;
 use castor_url::Url;
 use castor_util::clock;
 
 /// Firewalls drop idle connections without telling either side.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+const MAX_IDLE: Duration = Duration::from_secs(60);
 /// Older connections are not used again, because they may lead to a server that is no longer the primary.
-const AGE_MAX: Duration = Duration::from_secs(60 * 60);
+const MAX_AGE: Duration = Duration::from_secs(60 * 60);
 
 /// The address of a database and the account for it.
 #[derive(Clone)]
@@ -45,27 +45,32 @@ impl std::fmt::Debug for DatabaseAddress {
 
 impl DatabaseAddress {
     /// Parses the address and reads the files that belong to it.
-    pub(super) fn of(settings: &config::DatabaseSettings<'_>) -> Result<Self, OpenError> {
+    pub(super) fn from_settings(
+        settings: &config::DatabaseSettings<'_>,
+    ) -> Result<Self, DatabaseConfigError> {
         let url = settings.url;
-        let parts = Url::parse(url).ok_or(OpenError::MalformedUrl)?;
+        let parts = Url::parse(url).ok_or(DatabaseConfigError::MalformedUrl)?;
         let (scheme, rest) = (parts.scheme(), parts.without_scheme());
         if !["postgresql", "postgres", "mysql", "mariadb"].contains(&scheme) {
-            return Err(OpenError::UnsupportedScheme);
+            return Err(DatabaseConfigError::UnsupportedScheme);
         }
         // Not the authority alone: a password may contain a slash.
-        let account = rest.split_once('@').map(|(account, _)| account);
-        if account.is_some_and(|account| account.contains(':')) || rest.contains("password=") {
-            return Err(OpenError::PasswordInUrl);
+        let user_info = rest.split_once('@').map(|(user_info, _)| user_info);
+        if user_info.is_some_and(|user_info| user_info.contains(':')) || rest.contains("password=")
+        {
+            return Err(DatabaseConfigError::PasswordInUrl);
         }
-        if account.is_none_or(str::is_empty) {
-            return Err(OpenError::NoUser);
+        if user_info.is_none_or(str::is_empty) {
+            return Err(DatabaseConfigError::NoUser);
         }
         let password = match settings.password_file {
-            Some(path) => Some(secret(path).map_err(OpenError::PasswordFile)?),
+            Some(path) => {
+                Some(read_password_file(path).map_err(DatabaseConfigError::PasswordFile)?)
+            }
             None => None,
         };
-        let authorities = settings.ca_file.map(authorities).transpose()?;
-        let (place, is_local) = match scheme {
+        let ca_certs = settings.ca_file.map(read_ca_file).transpose()?;
+        let (address, is_local) = match scheme {
             "postgresql" | "postgres" => {
                 let mut options = PgConnectOptions::from_str(url)?;
                 let is_local = is_local(options.get_host()) || options.get_socket().is_some();
@@ -80,8 +85,8 @@ impl DatabaseAddress {
                 if let Some(password) = password {
                     options = options.password(&password);
                 }
-                if let Some(authorities) = authorities {
-                    options = options.ssl_root_cert_from_pem(authorities);
+                if let Some(ca_certs) = ca_certs {
+                    options = options.ssl_root_cert_from_pem(ca_certs);
                 }
                 (Self::Postgres(Box::new(options)), is_local)
             }
@@ -103,18 +108,18 @@ impl DatabaseAddress {
                 if let Some(password) = password {
                     options = options.password(&password);
                 }
-                if let Some(authorities) = authorities {
-                    options = options.ssl_ca_from_pem(authorities);
+                if let Some(ca_certs) = ca_certs {
+                    options = options.ssl_ca_from_pem(ca_certs);
                 }
                 (Self::MySql(Box::new(options)), is_local)
             }
         };
-        let is_allowed = (settings.tls || is_local).then_some(place);
-        is_allowed.ok_or(OpenError::RemoteWithoutTls)
+        let allowed = (settings.tls || is_local).then_some(address);
+        allowed.ok_or(DatabaseConfigError::RemoteWithoutTls)
     }
 
     /// Connects to the first address that answers. The certificate must have the name nevertheless.
-    async fn connect(&self, limit: Duration) -> Result<Connection, sqlx::Error> {
+    async fn connect(&self, timeout: Duration) -> Result<DatabaseConnection, sqlx::Error> {
         let (host, port, is_socket) = match self {
             Self::Postgres(options) => {
                 let is_socket =
@@ -127,35 +132,35 @@ impl DatabaseAddress {
             }
         };
         if is_socket {
-            return self.connect_to(None, limit).await;
+            return self.connect_to(None, timeout).await;
         }
         let host = host.trim_matches(['[', ']']);
-        let found = tokio::net::lookup_host((host, port)).await?;
-        let found: Vec<SocketAddr> = found.collect();
+        let resolved = tokio::net::lookup_host((host, port)).await?;
+        let resolved: Vec<SocketAddr> = resolved.collect();
         let connect = |address: SocketAddr| async move {
-            match self.connect_to(Some(address.ip()), limit).await {
+            match self.connect_to(Some(address.ip()), timeout).await {
                 Err(sqlx::Error::Io(error)) => Err(error),
                 // A database that refuses for another reason has answered.
-                answer => Ok(answer),
+                result => Ok(result),
             }
         };
-        let answer: Result<_, io::Error> = addresses::first(&found, limit, connect).await;
-        answer?
+        let result: Result<_, io::Error> = addresses::race(&resolved, timeout, connect).await;
+        result?
     }
 
     async fn connect_to(
         &self,
         address: Option<IpAddr>,
-        limit: Duration,
-    ) -> Result<Connection, sqlx::Error> {
+        timeout: Duration,
+    ) -> Result<DatabaseConnection, sqlx::Error> {
         match self {
             Self::Postgres(options) => {
                 let mut options = options.as_ref().clone();
                 if let Some(address) = address {
                     options = options.hostaddr(address);
                 }
-                let made = postgres::Session::connect(&options, limit).await?;
-                Ok(Connection::Postgres(Box::new(made)))
+                let connection = postgres::PostgresSession::connect(&options, timeout).await?;
+                Ok(DatabaseConnection::Postgres(Box::new(connection)))
             }
             Self::MySql(options) => {
                 let name = options.get_host().trim_matches(['[', ']']).to_owned();
@@ -163,8 +168,8 @@ impl DatabaseAddress {
                 if let Some(address) = address {
                     options = options.host(&address.to_string()).tls_sni_servername(&name);
                 }
-                let made = mysql::connect(options, limit).await?;
-                Ok(Connection::MySql(Box::new(made)))
+                let connection = mysql::connect(options, timeout).await?;
+                Ok(DatabaseConnection::MySql(Box::new(connection)))
             }
         }
     }
@@ -184,26 +189,26 @@ fn is_local(host: &str) -> bool {
     })
 }
 
-fn authorities(path: &Path) -> Result<Vec<u8>, OpenError> {
+fn read_ca_file(path: &Path) -> Result<Vec<u8>, DatabaseConfigError> {
     let text = config::pem::read_certificate_text(path).map(String::into_bytes);
-    text.map_err(|error| OpenError::CaFile(path.to_owned(), error))
+    text.map_err(|error| DatabaseConfigError::CaFile(path.to_owned(), error))
 }
 
 /// One connection.
 #[derive(Debug)]
-pub(super) enum Connection {
-    Postgres(Box<postgres::Session>),
+pub(super) enum DatabaseConnection {
+    Postgres(Box<postgres::PostgresSession>),
     MySql(Box<MySqlConnection>),
 }
 
 /// Counters of failures.
 #[derive(Debug, Default)]
-pub(super) struct Counters {
+pub(super) struct PoolCounters {
     timeouts: AtomicU64,
     failures: AtomicU64,
 }
 
-impl Counters {
+impl PoolCounters {
     pub(super) fn count_timeout(&self) {
         self.timeouts.fetch_add(1, Relaxed);
     }
@@ -211,81 +216,84 @@ impl Counters {
 
 /// Opens connections.
 #[derive(Debug)]
-pub(super) struct Maker {
-    place: DatabaseAddress,
-    is_encrypted: bool,
-    answer_time: Duration,
-    counters: Arc<Counters>,
+pub(super) struct SqlConnectionManager {
+    address: DatabaseAddress,
+    uses_tls: bool,
+    timeout: Duration,
+    counters: Arc<PoolCounters>,
     /// Connections from before this moment are not used any more, because one of them was silent.
-    given_up: Mutex<Option<Instant>>,
+    last_timeout: Mutex<Option<Instant>>,
 }
 
-impl Maker {
-    pub(super) fn new(place: DatabaseAddress, is_encrypted: bool, answer_time: Duration) -> Self {
+impl SqlConnectionManager {
+    pub(super) fn new(address: DatabaseAddress, uses_tls: bool, timeout: Duration) -> Self {
         Self {
-            place,
-            is_encrypted,
-            answer_time,
+            address,
+            uses_tls,
+            timeout,
             counters: Arc::default(),
-            given_up: Mutex::default(),
+            last_timeout: Mutex::default(),
         }
     }
 
-    pub(super) fn counters(&self) -> Arc<Counters> {
+    pub(super) fn counters(&self) -> Arc<PoolCounters> {
         Arc::clone(&self.counters)
     }
 
     /// Host and port, for messages.
     pub(super) fn server(&self) -> String {
-        self.place.server()
+        self.address.server()
     }
 
-    fn given_up(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        self.given_up.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_timeout(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
+        self.last_timeout
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl managed::Manager for Maker {
-    type Type = Connection;
-    type Error = ConnectError;
+impl managed::Manager for SqlConnectionManager {
+    type Type = DatabaseConnection;
+    type Error = DatabaseConnectError;
 
-    async fn create(&self) -> Result<Connection, ConnectError> {
-        let made = self.place.connect(self.answer_time).await;
-        made.map_err(|error| {
+    async fn create(&self) -> Result<DatabaseConnection, DatabaseConnectError> {
+        let result = self.address.connect(self.timeout).await;
+        result.map_err(|error| {
             self.counters.failures.fetch_add(1, Relaxed);
-            let says = database_message(&error);
+            let message = database_message(&error);
             // The library reports TLS problems as several kinds of errors.
-            let is_of_tls = matches!(error, sqlx::Error::Tls(_)) || says.contains("certificate");
-            if self.is_encrypted && is_of_tls {
-                ConnectError::Tls(says)
+            let is_tls_error =
+                matches!(error, sqlx::Error::Tls(_)) || message.contains("certificate");
+            if self.uses_tls && is_tls_error {
+                DatabaseConnectError::Tls(message)
             } else {
-                ConnectError::Failed(says)
+                DatabaseConnectError::Failed(message)
             }
         })
     }
 
     async fn recycle(
         &self,
-        connection: &mut Connection,
+        connection: &mut DatabaseConnection,
         metrics: &Metrics,
-    ) -> RecycleResult<ConnectError> {
-        let is_worth = self
-            .given_up()
-            .is_none_or(|moment| metrics.created > moment);
-        if !is_worth || metrics.age() > AGE_MAX || metrics.last_used() > IDLE_MAX {
+    ) -> RecycleResult<DatabaseConnectError> {
+        let is_reusable = self
+            .last_timeout()
+            .is_none_or(|timed_out_at| metrics.created > timed_out_at);
+        if !is_reusable || metrics.age() > MAX_AGE || metrics.last_used() > MAX_IDLE {
             return Err(RecycleError::message("not to be used again"));
         }
-        let asked = async {
+        let ping = async {
             match connection {
-                Connection::Postgres(connection) => connection.ping().await,
-                Connection::MySql(connection) => connection.ping().await,
+                DatabaseConnection::Postgres(connection) => connection.ping().await,
+                DatabaseConnection::MySql(connection) => connection.ping().await,
             }
         };
         // Leaves time for a new connection, which may lead to another server.
-        match tokio::time::timeout(self.answer_time / 4, asked).await {
-            Ok(answered) => answered.map_err(|error| RecycleError::message(error.to_string())),
+        match tokio::time::timeout(self.timeout / 4, ping).await {
+            Ok(result) => result.map_err(|error| RecycleError::message(error.to_string())),
             Err(_) => {
-                *self.given_up() = Some(clock::monotonic());
+                *self.last_timeout() = Some(clock::monotonic());
                 Err(RecycleError::message("does not answer"))
             }
         }
@@ -293,14 +301,18 @@ impl managed::Manager for Maker {
 }
 
 /// Metrics of the connections to a database, read at each scrape.
-pub(super) struct Connections {
-    pool: managed::Pool<Maker>,
-    counters: Arc<Counters>,
+pub(super) struct DatabasePoolMetrics {
+    pool: managed::Pool<SqlConnectionManager>,
+    counters: Arc<PoolCounters>,
     gauges: [Gauge; 5],
 }
 
-impl Connections {
-    pub(super) fn of(source: &str, pool: managed::Pool<Maker>, counters: Arc<Counters>) -> Self {
+impl DatabasePoolMetrics {
+    pub(super) fn new(
+        source: &str,
+        pool: managed::Pool<SqlConnectionManager>,
+        counters: Arc<PoolCounters>,
+    ) -> Self {
         let gauge = |metric: &str, help: &str| {
             let opts = Opts::new(metric, help).const_label("source", source);
             #[expect(
@@ -339,7 +351,7 @@ impl Connections {
     }
 }
 
-impl Collector for Connections {
+impl Collector for DatabasePoolMetrics {
     fn desc(&self) -> Vec<&Desc> {
         self.gauges.iter().flat_map(Collector::desc).collect()
     }

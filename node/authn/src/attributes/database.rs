@@ -7,20 +7,22 @@ use deadpool::managed::{self, PoolError};
 use prometheus::core::Collector;
 use tokio::time::timeout;
 
-use super::columns::{Columns, values_of};
-use super::connections::{Connection, Connections, Counters, DatabaseAddress, Maker};
-use super::errors::{FetchError, OpenError, QueryError};
-use super::query::{Dialect, Query};
+use super::columns::{ColumnSelection, column_values};
+use super::connections::{
+    DatabaseAddress, DatabaseConnection, DatabasePoolMetrics, PoolCounters, SqlConnectionManager,
+};
+use super::errors::{DatabaseConfigError, DatabaseFetchError, SqlQueryError};
+use super::query::{QueryTemplate, SqlDialect};
 use super::{Attributes, merge, mysql};
-use castor_config::{DatabaseSettings, Merge};
+use castor_config::{AttributeMergeStrategy, DatabaseSettings};
 use castor_user::Account;
 
 /// Most rows for one user.
-pub(crate) const ROWS_MAX: usize = 1_000;
+pub(crate) const MAX_ROWS: usize = 1_000;
 
 /// What a source has about a user.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Answer {
+pub(super) struct AttributeLookup {
     pub(super) attributes: Attributes,
     /// Whether the source may have more.
     pub(super) is_truncated: bool,
@@ -28,54 +30,58 @@ pub(super) struct Answer {
 
 /// A database and its query.
 #[derive(Debug)]
-pub(crate) struct Database {
-    pool: managed::Pool<Maker>,
-    counters: Arc<Counters>,
-    query: Query,
+pub(crate) struct SqlSource {
+    pool: managed::Pool<SqlConnectionManager>,
+    counters: Arc<PoolCounters>,
+    query: QueryTemplate,
     /// If each row has one attribute: the columns with its name and its value.
-    pairs: Option<(String, String)>,
-    columns: Columns,
-    answer_time: Duration,
+    name_value_columns: Option<(String, String)>,
+    columns: ColumnSelection,
+    timeout: Duration,
 }
 
-impl Database {
+impl SqlSource {
     /// Reads the settings without connecting.
     pub(crate) fn open(
         settings: &DatabaseSettings<'_>,
-        columns: Columns,
-    ) -> Result<Self, OpenError> {
-        let place = DatabaseAddress::of(settings)?;
-        let dialect = match &place {
-            DatabaseAddress::Postgres(_) => Dialect::Postgres,
-            DatabaseAddress::MySql(_) => Dialect::MySql,
+        columns: ColumnSelection,
+    ) -> Result<Self, DatabaseConfigError> {
+        let address = DatabaseAddress::from_settings(settings)?;
+        let dialect = match &address {
+            DatabaseAddress::Postgres(_) => SqlDialect::Postgres,
+            DatabaseAddress::MySql(_) => SqlDialect::MySql,
         };
-        let query = Query::parse(settings.query, dialect).map_err(OpenError::Query)?;
-        let answer_time = settings.answer_time;
-        let maker = Maker::new(place, settings.tls, answer_time);
-        let counters = maker.counters();
-        let pool = managed::Pool::builder(maker)
-            .max_size(settings.connections as usize)
-            .wait_timeout(Some(answer_time))
+        let query =
+            QueryTemplate::parse(settings.query, dialect).map_err(DatabaseConfigError::Query)?;
+        let timeout = settings.response_timeout;
+        let manager = SqlConnectionManager::new(address, settings.tls, timeout);
+        let counters = manager.counters();
+        let pool = managed::Pool::builder(manager)
+            .max_size(settings.max_connections as usize)
+            .wait_timeout(Some(timeout))
             .runtime(deadpool::Runtime::Tokio1)
             .build();
         Ok(Self {
             pool: pool?,
             counters,
             query,
-            pairs: None,
+            name_value_columns: None,
             columns,
-            answer_time,
+            timeout,
         })
     }
 
     /// Reads each row as one attribute, with its name and value in these columns.
-    pub(super) fn with_pairs(self, pairs: Option<(String, String)>) -> Self {
-        let columns = match pairs.clone() {
-            Some((name, value)) => Columns::Named(vec![name, value]),
+    pub(super) fn with_name_value_columns(
+        self,
+        name_value_columns: Option<(String, String)>,
+    ) -> Self {
+        let columns = match name_value_columns.clone() {
+            Some((name, value)) => ColumnSelection::Named(vec![name, value]),
             None => self.columns,
         };
         Self {
-            pairs,
+            name_value_columns,
             columns,
             ..self
         }
@@ -87,8 +93,8 @@ impl Database {
     }
 
     /// The metrics of its connections.
-    pub(crate) fn connections(&self, name: &str) -> Box<dyn Collector> {
-        Box::new(Connections::of(
+    pub(crate) fn pool_metrics(&self, name: &str) -> Box<dyn Collector> {
+        Box::new(DatabasePoolMetrics::new(
             name,
             self.pool.clone(),
             Arc::clone(&self.counters),
@@ -96,108 +102,115 @@ impl Database {
     }
 
     /// An attribute that the query needs and the user does not have.
-    pub(crate) fn lacks(&self, person: &Account) -> Option<&str> {
-        self.query.lacks(person)
+    pub(crate) fn missing_parameter(&self, user: &Account) -> Option<&str> {
+        self.query.missing_parameter(user)
     }
 
     /// The parameters of a query whose only placeholder is `{user}`.
-    pub(crate) fn values_for_name(&self, name: &str) -> Vec<String> {
-        self.query.values_for_name(name)
+    pub(crate) fn params_for_name(&self, name: &str) -> Vec<String> {
+        self.query.params_for_name(name)
     }
 
     /// The parameters for a user; `None` if one of them is missing.
-    pub(crate) fn values(&self, person: &Account) -> Option<Vec<String>> {
-        self.query.values(person)
+    pub(crate) fn params_for_user(&self, user: &Account) -> Option<Vec<String>> {
+        self.query.params_for_user(user)
     }
 
     /// The attributes of the user with these parameters.
-    pub(super) async fn ask(self: &Arc<Self>, values: &[String]) -> Result<Answer, FetchError> {
-        match self.fetch(values).await {
-            Ok(rows) => Ok(Answer {
-                is_truncated: rows.len() >= ROWS_MAX,
+    pub(super) async fn fetch_attributes(
+        self: &Arc<Self>,
+        params: &[String],
+    ) -> Result<AttributeLookup, DatabaseFetchError> {
+        match self.fetch(params).await {
+            Ok(rows) => Ok(AttributeLookup {
+                is_truncated: rows.len() >= MAX_ROWS,
                 attributes: self.merge_rows(rows),
             }),
-            Err(FetchError::Unrepresentable) => Ok(Answer {
+            Err(DatabaseFetchError::Unrepresentable) => Ok(AttributeLookup {
                 attributes: Attributes::new(),
                 // Another placeholder might have matched rows.
-                is_truncated: values.len() > 1,
+                is_truncated: params.len() > 1,
             }),
             Err(error) => Err(error),
         }
     }
 
-    /// The rows for these parameters, at most [`ROWS_MAX`].
+    /// The rows for these parameters, at most [`MAX_ROWS`].
     pub(crate) async fn fetch(
         self: &Arc<Self>,
-        values: &[String],
-    ) -> Result<Vec<Attributes>, FetchError> {
-        let (database, values) = (Arc::clone(self), values.to_vec());
+        params: &[String],
+    ) -> Result<Vec<Attributes>, DatabaseFetchError> {
+        let (database, params) = (Arc::clone(self), params.to_vec());
         // Goes on after the request has ended, because a connection in the middle of an answer cannot be used again.
-        let asked = tokio::spawn(async move { database.rows(&values).await });
-        asked.await?
+        let task = tokio::spawn(async move { database.fetch_rows(&params).await });
+        task.await?
     }
 
-    async fn rows(&self, values: &[String]) -> Result<Vec<Attributes>, FetchError> {
+    async fn fetch_rows(&self, params: &[String]) -> Result<Vec<Attributes>, DatabaseFetchError> {
         let server = || self.pool.manager().server();
-        let late = || FetchError::Late {
+        let timed_out = || DatabaseFetchError::Timeout {
             server: server(),
-            limit: self.answer_time,
+            limit: self.timeout,
         };
-        let mut connection = match timeout(self.answer_time, self.pool.get()).await {
+        let mut connection = match timeout(self.timeout, self.pool.get()).await {
             Ok(Ok(connection)) => connection,
             Ok(Err(PoolError::Backend(cause))) => {
-                return Err(FetchError::Unreachable {
+                return Err(DatabaseFetchError::Unreachable {
                     server: server(),
                     cause,
                 });
             }
             Ok(Err(_)) => {
                 self.counters.count_timeout();
-                return Err(FetchError::Busy { server: server() });
+                return Err(DatabaseFetchError::PoolExhausted { server: server() });
             }
-            Err(_) => return Err(late()),
+            Err(_) => return Err(timed_out()),
         };
-        let rows = timeout(self.answer_time, self.run(&mut connection, values)).await;
-        if matches!(rows, Err(_) | Ok(Err(QueryError::Failed(_)))) {
+        let rows = timeout(self.timeout, self.run_query(&mut connection, params)).await;
+        if matches!(rows, Err(_) | Ok(Err(SqlQueryError::Failed(_)))) {
             // The answer may still arrive, or a transaction be open, so the connection cannot be used again.
             drop(managed::Object::take(connection));
         }
-        let rows = rows.map_err(|_| late())?.map_err(|error| match error {
-            QueryError::Unrepresentable => FetchError::Unrepresentable,
-            QueryError::Failed(cause) => FetchError::Failed {
-                server: server(),
-                cause,
-            },
-        })?;
+        let rows = rows
+            .map_err(|_| timed_out())?
+            .map_err(|error| match error {
+                SqlQueryError::Unrepresentable => DatabaseFetchError::Unrepresentable,
+                SqlQueryError::Failed(cause) => DatabaseFetchError::Failed {
+                    server: server(),
+                    cause,
+                },
+            })?;
         rows.iter().try_for_each(|row| self.columns.check(row))?;
         Ok(rows)
     }
 
-    async fn run(
+    async fn run_query(
         &self,
-        connection: &mut Connection,
-        values: &[String],
-    ) -> Result<Vec<Attributes>, QueryError> {
+        connection: &mut DatabaseConnection,
+        params: &[String],
+    ) -> Result<Vec<Attributes>, SqlQueryError> {
         let (sql, columns) = (&self.query.sql, &self.columns);
         match connection {
-            Connection::Postgres(session) => session.fetch(sql, values, columns).await,
-            Connection::MySql(connection) => mysql::fetch(connection, sql, values, columns).await,
+            DatabaseConnection::Postgres(session) => session.fetch(sql, params, columns).await,
+            DatabaseConnection::MySql(connection) => {
+                mysql::fetch(connection, sql, params, columns).await
+            }
         }
     }
 
     /// The attributes of all rows, each value once.
     fn merge_rows(&self, rows: Vec<Attributes>) -> Attributes {
-        let mut all = Attributes::new();
+        let mut merged = Attributes::new();
         for row in rows {
-            let row = match &self.pairs {
+            let row = match &self.name_value_columns {
                 None => row,
-                Some((name, value)) => values_of(&row, name)
+                Some((name, value)) => column_values(&row, name)
                     .iter()
-                    .map(|name| (name.clone(), values_of(&row, value).to_vec()))
+                    .map(|name| (name.clone(), column_values(&row, value).to_vec()))
                     .collect(),
             };
-            merge(&mut all, &row, Merge::Append);
+            merge(&mut merged, &row, AttributeMergeStrategy::Append);
         }
-        all
+        merged
     }
 }

@@ -5,34 +5,34 @@ use std::time::Duration;
 
 use castor_config::pem;
 
-const EXAMPLE: &str = "such as postgresql://castor@db.example.edu/hr";
+const URL_EXAMPLE: &str = "such as postgresql://castor@db.example.edu/hr";
 
 /// Why the settings of a database cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub enum DatabaseConfigError {
     /// `url` is not a URL.
-    #[error("url: is not a valid URL: use a database URL, {EXAMPLE}")]
+    #[error("url: is not a valid URL: use a database URL, {URL_EXAMPLE}")]
     MalformedUrl,
     /// `url` is of another kind of database.
-    #[error("url: has an unsupported scheme: use a postgresql:// or mysql:// URL, {EXAMPLE}")]
+    #[error("url: has an unsupported scheme: use a postgresql:// or mysql:// URL, {URL_EXAMPLE}")]
     UnsupportedScheme,
     /// `url` contains a password.
     #[error(
-        "url: contains a password: move it to password_file, and use a URL with only the user name, {EXAMPLE}"
+        "url: contains a password: move it to password_file, and use a URL with only the user name, {URL_EXAMPLE}"
     )]
     PasswordInUrl,
     /// `url` has no user name.
-    #[error("url: has no user name: put one before the host, {EXAMPLE}")]
+    #[error("url: has no user name: put one before the host, {URL_EXAMPLE}")]
     NoUser,
     /// The driver refuses `url`.
     #[error("url: {0}")]
-    RefusedUrl(#[from] sqlx::Error),
+    InvalidUrl(#[from] sqlx::Error),
     /// `password_file` is unreadable or empty.
     #[error("password_file: {0}")]
     PasswordFile(String),
     /// `ca_file` has no readable certificates.
     #[error("ca_file: {}: {}", .0.display(), .1)]
-    CaFile(PathBuf, pem::Error),
+    CaFile(PathBuf, pem::PemFileError),
     /// TLS is off for another host.
     #[error("tls: can be false only for a database on this host")]
     RemoteWithoutTls,
@@ -44,7 +44,7 @@ pub enum OpenError {
     UnknownPlaceholder(String),
     /// A time is malformed or out of range.
     #[error("{0}")]
-    Time(String),
+    InvalidDuration(String),
     /// The connection pool cannot be built.
     #[error(transparent)]
     Pool(#[from] deadpool::managed::BuildError),
@@ -52,7 +52,7 @@ pub enum OpenError {
 
 /// Why there is no connection, with the message of the database or its driver.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ConnectError {
+pub(crate) enum DatabaseConnectError {
     #[error(
         "TLS: {0}; check ca_file, the host in url, and whether the server's certificate has expired. A database on this host may have tls = false"
     )]
@@ -63,21 +63,24 @@ pub(crate) enum ConnectError {
 
 /// Why a query has no result.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum FetchError {
+pub(crate) enum DatabaseFetchError {
     #[error("{server}: {cause}")]
-    Unreachable { server: String, cause: ConnectError },
+    Unreachable {
+        server: String,
+        cause: DatabaseConnectError,
+    },
     #[error(
         "{server}: all connections are in use: raise connections, or find out why the database is slow"
     )]
-    Busy { server: String },
+    PoolExhausted { server: String },
     #[error("{server}: no answer within {limit:?}")]
-    Late { server: String, limit: Duration },
+    Timeout { server: String, limit: Duration },
     #[error("{server}: {}", database_message(.cause))]
     Failed { server: String, cause: sqlx::Error },
     #[error(
         "the query returns no column {0}: add it to the query, or remove it from attributes or the setting that names it"
     )]
-    NoColumn(String),
+    MissingColumn(String),
     #[error(
         "the query returns several columns named {0} with different values: list the columns instead of *"
     )]
@@ -88,7 +91,7 @@ pub(crate) enum FetchError {
     Aborted(#[from] tokio::task::JoinError),
 }
 
-impl FetchError {
+impl DatabaseFetchError {
     /// Whether the query is likely to fail for other users, too.
     pub(super) fn is_outage(&self) -> bool {
         match self {
@@ -101,7 +104,7 @@ impl FetchError {
 
 /// Why a query fails on an open connection.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum QueryError {
+pub(super) enum SqlQueryError {
     #[error("a parameter does not fit its type or encoding")]
     Unrepresentable,
     #[error(transparent)]

@@ -13,37 +13,37 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use toml::Spanned;
 
-use super::database::Answer;
-use crate::file::FILE_MAX;
-use castor_config::SESSION_ATTRIBUTES_MAX;
+use super::database::AttributeLookup;
+use crate::file::MAX_FILE_BYTES;
+use castor_config::MAX_SESSION_ATTRIBUTE_BYTES;
 use castor_config::source::read_up_to;
 use castor_user::name::to_nfc;
 
 /// Most mistakes that are reported.
-const MISTAKES_MAX: usize = 100;
+const MAX_REPORTED_ERRORS: usize = 100;
 
 /// The content of the file.
 #[derive(Debug)]
-pub struct People {
+pub struct AttributeFile {
     path: PathBuf,
-    content: ArcSwap<Content>,
+    content: ArcSwap<AttributeFileContent>,
 }
 
 #[derive(Debug, Default)]
-struct Content {
-    by_name: HashMap<String, Answer>,
+struct AttributeFileContent {
+    by_name: HashMap<String, AttributeLookup>,
     /// Each with its line, and without the user name.
-    mistakes: Vec<String>,
+    errors: Vec<String>,
 }
 
-impl People {
+impl AttributeFile {
     /// Reads the file.
     ///
     /// # Errors
     /// What is wrong with the file.
     pub fn open(path: PathBuf) -> Result<Self, String> {
         Ok(Self {
-            content: ArcSwap::from_pointee(read(&path)?),
+            content: ArcSwap::from_pointee(load(&path)?),
             path,
         })
     }
@@ -58,7 +58,7 @@ impl People {
     /// # Errors
     /// What is wrong with the file.
     pub fn reload(&self) -> Result<(), String> {
-        self.content.store(read(&self.path)?.into());
+        self.content.store(load(&self.path)?.into());
         Ok(())
     }
 
@@ -66,15 +66,15 @@ impl People {
     pub fn problems(&self) -> Option<String> {
         let content = self.content.load();
         let lines = content
-            .mistakes
+            .errors
             .iter()
-            .map(|says| format!("{}: {says}", self.path.display()));
+            .map(|message| format!("{}: {message}", self.path.display()));
         let lines: Vec<String> = lines.collect();
         (!lines.is_empty()).then(|| lines.join("\n"))
     }
 
     /// The attributes of a user.
-    pub(super) fn get(&self, id: &str) -> Answer {
+    pub(super) fn get(&self, id: &str) -> AttributeLookup {
         let content = self.content.load();
         content
             .by_name
@@ -84,24 +84,24 @@ impl People {
     }
 }
 
-fn read(path: &Path) -> Result<Content, String> {
-    let text = read_up_to(path, FILE_MAX);
+fn load(path: &Path) -> Result<AttributeFileContent, String> {
+    let text = read_up_to(path, MAX_FILE_BYTES);
     let text = text.map_err(|error| format!("{}: cannot be read: {error}", path.display()))?;
     let is_json = path
         .extension()
-        .is_some_and(|ending| ending.eq_ignore_ascii_case("json"));
-    parse(&text, is_json).map_err(|says| format!("{}: {says}", path.display()))
+        .is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
+    parse(&text, is_json).map_err(|message| format!("{}: {message}", path.display()))
 }
 
-fn parse(text: &str, is_json: bool) -> Result<Content, String> {
+fn parse(text: &str, is_json: bool) -> Result<AttributeFileContent, String> {
     let line_of = |offset: usize| text.get(..offset).unwrap_or_default().matches('\n').count() + 1;
-    let mut content = Content::default();
+    let mut content = AttributeFileContent::default();
     let mut add = |name: &str, offset: usize, value: Option<Value>| {
-        for says in content.add(name, value) {
-            if content.mistakes.len() < MISTAKES_MAX {
+        for message in content.insert_user(name, value) {
+            if content.errors.len() < MAX_REPORTED_ERRORS {
                 content
-                    .mistakes
-                    .push(format!("line {}: {says}", line_of(offset)));
+                    .errors
+                    .push(format!("line {}: {message}", line_of(offset)));
             }
         }
     };
@@ -109,7 +109,7 @@ fn parse(text: &str, is_json: bool) -> Result<Content, String> {
     if is_json || text.trim_start().starts_with('{') {
         let mut reader = serde_json::Deserializer::from_str(text);
         let users = reader
-            .deserialize_map(Members)
+            .deserialize_map(MembersVisitor)
             .and_then(|users| reader.end().map(|()| users));
         let users = users.map_err(|error| {
             format!(
@@ -141,57 +141,57 @@ fn parse(text: &str, is_json: bool) -> Result<Content, String> {
     Ok(content)
 }
 
-impl Content {
+impl AttributeFileContent {
     /// Adds a user, and returns the mistakes in the entry.
-    fn add(&mut self, name: &str, value: Option<Value>) -> Vec<String> {
-        let answer = match self.by_name.entry(to_nfc(name).into_owned()) {
-            Entry::Vacant(place) => place.insert(Answer::default()),
+    fn insert_user(&mut self, name: &str, value: Option<Value>) -> Vec<String> {
+        let entry = match self.by_name.entry(to_nfc(name).into_owned()) {
+            Entry::Vacant(slot) => slot.insert(AttributeLookup::default()),
             Entry::Occupied(first) => {
                 first.into_mut().is_truncated = true;
                 return vec!["this user is in the file twice: merge the entries".to_owned()];
             }
         };
-        let (mut mistakes, mut bytes) = (Vec::new(), 0);
+        let (mut errors, mut bytes) = (Vec::new(), 0);
         match value {
             Some(Value::Null) => {}
             Some(Value::Object(attributes)) => {
                 for (name, value) in attributes {
-                    let Some(values) = texts(value).filter(|_| !name.is_empty()) else {
-                        mistakes.push(format!(
+                    let Some(values) = to_strings(value).filter(|_| !name.is_empty()) else {
+                        errors.push(format!(
                             "`{name}` must have a non-empty name, and a string, \
                                                integer, boolean or a list of these as its value"
                         ));
                         continue;
                     };
                     let size = name.len() + values.iter().map(String::len).sum::<usize>();
-                    if bytes + size > SESSION_ATTRIBUTES_MAX {
-                        mistakes.push(format!(
+                    if bytes + size > MAX_SESSION_ATTRIBUTE_BYTES {
+                        errors.push(format!(
                             "`{name}` is too large: a user's attributes are limited to \
-                             {SESSION_ATTRIBUTES_MAX} bytes"
+                             {MAX_SESSION_ATTRIBUTE_BYTES} bytes"
                         ));
                     } else if !values.is_empty() {
                         bytes += size;
-                        answer.attributes.push((name, values));
+                        entry.attributes.push((name, values));
                     }
                 }
             }
-            _ => mistakes.push(
+            _ => errors.push(
                 "a user must have a table of attributes, such as { \"mail\": [\"a@example.edu\"] }"
                     .to_owned(),
             ),
         }
         // *Security*: a rule must not take a value that was left out for one that the user does not have.
-        answer.is_truncated = !mistakes.is_empty();
-        mistakes
+        entry.is_truncated = !errors.is_empty();
+        errors
     }
 }
 
-fn texts(value: Value) -> Option<Vec<String>> {
+fn to_strings(value: Value) -> Option<Vec<String>> {
     let values = match value {
         Value::Array(values) => values,
-        one => vec![one],
+        value => vec![value],
     };
-    let texts = values
+    let strings = values
         .into_iter()
         .filter(|value| !value.is_null())
         .map(|value| match value {
@@ -200,13 +200,13 @@ fn texts(value: Value) -> Option<Vec<String>> {
             Value::Number(number) if !number.is_f64() => Some(number.to_string()),
             _ => None,
         });
-    texts.collect()
+    strings.collect()
 }
 
 /// Reads the members of a JSON object. A map would hide a name that is there twice.
-struct Members;
+struct MembersVisitor;
 
-impl<'de> Visitor<'de> for Members {
+impl<'de> Visitor<'de> for MembersVisitor {
     type Value = Vec<(String, &'de RawValue)>;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -222,17 +222,17 @@ impl<'de> Visitor<'de> for Members {
 mod tests {
     use super::*;
 
-    fn attributes(content: &Content, name: &str) -> Vec<String> {
-        let all = content.by_name[name].attributes.iter();
-        let mut all: Vec<String> = all
+    fn attributes(content: &AttributeFileContent, name: &str) -> Vec<String> {
+        let pairs = content.by_name[name].attributes.iter();
+        let mut pairs: Vec<String> = pairs
             .map(|(name, values)| format!("{name}={}", values.join("+")))
             .collect();
-        all.sort();
-        all
+        pairs.sort();
+        pairs
     }
 
     #[test]
-    fn json_and_toml_say_the_same() {
+    fn json_and_toml_are_equivalent() {
         let json = r#"{ "Ada": { "mail": ["a@example.edu", "b"], "staff": true, "room": 7 } }"#;
         let toml = "[Ada]\nmail = [\"a@example.edu\", \"b\"]\nstaff = true\nroom = 7\n";
         for content in [parse(json, true).unwrap(), parse(toml, false).unwrap()] {
@@ -244,17 +244,17 @@ mod tests {
     }
 
     #[test]
-    fn null_is_no_value() {
+    fn null_is_ignored() {
         let json = r#"{ "ada": { "badge": "7", "room": null }, "bob": { "badge": ["8", null] }, "cy": null }"#;
         let content = parse(json, true).unwrap();
         assert_eq!(attributes(&content, "ada"), ["badge=7"]);
         assert_eq!(attributes(&content, "bob"), ["badge=8"]);
-        assert!(content.mistakes.is_empty() && !content.by_name["ada"].is_truncated);
+        assert!(content.errors.is_empty() && !content.by_name["ada"].is_truncated);
     }
 
     #[test]
-    fn a_wrong_value_costs_only_itself() {
-        for (text, says) in [
+    fn invalid_value_is_skipped_and_reported() {
+        for (text, expected) in [
             (
                 "{\"bob\": {},\n\"ada\": {\"x\": 1.5, \"badge\": 7}}",
                 "line 2: `x` must have",
@@ -268,23 +268,23 @@ mod tests {
             let content = parse(text, false).unwrap();
             assert_eq!(attributes(&content, "ada"), ["badge=7"], "{text}");
             assert!(
-                content.mistakes[0].starts_with(says),
+                content.errors[0].starts_with(expected),
                 "{:?}",
-                content.mistakes
+                content.errors
             );
             assert!(content.by_name["ada"].is_truncated && !content.by_name["bob"].is_truncated);
         }
     }
 
     #[test]
-    fn what_is_no_such_file_is_refused() {
-        for (text, says) in [
+    fn rejects_malformed_file() {
+        for (text, expected) in [
             ("\n[ada", "line 2"),
             ("{\"ada\": ", "EOF"),
             ("{}{}", "trailing"),
         ] {
             let error = parse(text, false).unwrap_err();
-            assert!(error.contains(says), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

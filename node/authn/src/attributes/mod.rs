@@ -21,24 +21,24 @@ use moka::future::Cache;
 use prometheus::core::Collector;
 use prometheus::{IntCounterVec, Opts};
 
-use super::in_force::interned;
-use super::ldap::{LdapAuthenticator, renamed};
-use super::{Authenticator as _, InForce};
+use super::ldap::{LdapAuthenticator, parse_mappings};
+use super::reloadable::intern;
+use super::{Authenticator as _, ReloadableList};
 use crate::ldap::AttributeLookupError;
-use castor_config::{self as config, Merge};
+use castor_config::{self as config, AttributeMergeStrategy};
 use castor_user::Account;
 pub use castor_user::attributes::{Attributes, normalize};
 use castor_util::boxed;
 use castor_util::clock;
-use columns::Columns;
-use database::{Answer, Database};
-pub use errors::OpenError;
-pub use file::People;
+use columns::ColumnSelection;
+use database::{AttributeLookup, SqlSource};
+pub use errors::DatabaseConfigError;
+pub use file::AttributeFile;
 
 /// Most bytes of answers in the cache of a source.
-const KEPT_MAX: u64 = 64 << 20;
+const MAX_CACHE_BYTES: u64 = 64 << 20;
 /// Pause after an optional source did not answer; without it, each sign-in would wait for the source.
-const SILENT: Duration = Duration::from_secs(5);
+const OUTAGE_BACKOFF: Duration = Duration::from_secs(5);
 
 /// A source that did not answer in full, so that values of its attributes may be missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub struct IncompleteSource {
 
 /// What a source has added to a user.
 #[derive(Debug, Clone, Copy)]
-pub struct Added {
+pub struct AddedAttributes {
     /// The number of attributes.
     pub count: usize,
     /// Whether the source may have more values.
@@ -63,103 +63,111 @@ pub struct Added {
 }
 
 /// One source of attributes.
-pub struct Source {
+pub struct AttributeResolver {
     name: &'static str,
-    kind: Kind,
+    backend: AttributeBackend,
     /// Pairs of the name in the source and the name for applications; empty for all attributes.
-    attributes: Vec<(String, String)>,
+    mappings: Vec<(String, String)>,
     /// The names of its attributes for applications; empty if they are not listed.
-    names: Vec<String>,
-    merge: Merge,
+    output_names: Vec<String>,
+    merge: AttributeMergeStrategy,
     is_optional: bool,
     /// The handlers whose users it is asked about; empty for all.
     handlers: Vec<String>,
-    silent_since: Mutex<Option<Instant>>,
-    kept: Cache<Vec<String>, Arc<Answer>>,
+    failed_at: Mutex<Option<Instant>>,
+    cache: Cache<Vec<String>, Arc<AttributeLookup>>,
 }
 
-enum Kind {
-    Database(Arc<Database>),
-    File(Arc<People>),
+enum AttributeBackend {
+    Database(Arc<SqlSource>),
+    File(Arc<AttributeFile>),
     Ldap(Box<LdapAuthenticator>),
 }
 
-impl std::fmt::Debug for Source {
+impl std::fmt::Debug for AttributeResolver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Source({})", self.name)
+        write!(f, "AttributeResolver({})", self.name)
     }
 }
 
-impl Source {
+impl AttributeResolver {
     /// Reads the files that the settings name, without connecting.
     ///
     /// # Errors
     /// What is wrong, with key and remedy.
     pub fn open(settings: &config::AttributeSource) -> Result<Self, String> {
-        let wrong = |says: String| format!("authn.attributes ({}): {says}", settings.name);
-        let kind = match (&settings.file, &settings.ldap) {
-            (Some(path), _) => Kind::File(Arc::new(People::open(path.clone()).map_err(wrong)?)),
+        let with_context =
+            |message: String| format!("authn.attributes ({}): {message}", settings.name);
+        let backend = match (&settings.file, &settings.ldap) {
+            (Some(path), _) => AttributeBackend::File(Arc::new(
+                AttributeFile::open(path.clone()).map_err(with_context)?,
+            )),
             (None, Some(directory)) => {
                 let name = settings.name.clone();
-                let mut directory = config::Directory {
+                let mut directory = config::DirectoryConfig {
                     name,
                     ..(**directory).clone()
                 };
                 // The attributes can be listed in either section.
                 directory.attributes.extend(settings.attributes.clone());
                 let directory = LdapAuthenticator::open(&directory);
-                Kind::Ldap(Box::new(directory.map_err(wrong)?))
+                AttributeBackend::Ldap(Box::new(directory.map_err(with_context)?))
             }
             (None, None) => {
                 let columns = if settings.attributes.is_empty() {
-                    Columns::All
+                    ColumnSelection::All
                 } else {
-                    let listed = renamed(&settings.attributes).into_iter();
-                    Columns::Named(listed.map(|(column, _)| column).collect())
+                    let listed = parse_mappings(&settings.attributes).into_iter();
+                    ColumnSelection::Named(listed.map(|(column, _)| column).collect())
                 };
-                let database = Database::open(&settings.database().map_err(wrong)?, columns);
-                let database = database.map_err(|error| wrong(error.to_string()))?;
+                let database =
+                    SqlSource::open(&settings.database().map_err(with_context)?, columns);
+                let database = database.map_err(|error| with_context(error.to_string()))?;
                 let pairs = settings
                     .name_column
                     .clone()
                     .zip(settings.value_column.clone());
-                Kind::Database(Arc::new(database.with_pairs(pairs)))
+                AttributeBackend::Database(Arc::new(database.with_name_value_columns(pairs)))
             }
         };
-        let attributes = match &kind {
-            Kind::Ldap(_) => Vec::new(),
-            Kind::Database(_) | Kind::File(_) => renamed(&settings.attributes),
+        let mappings = match &backend {
+            AttributeBackend::Ldap(_) => Vec::new(),
+            AttributeBackend::Database(_) | AttributeBackend::File(_) => {
+                parse_mappings(&settings.attributes)
+            }
         };
-        let of_directory = settings.ldap.iter().flat_map(|directory| {
+        let ldap_names = settings.ldap.iter().flat_map(|directory| {
             let groups = directory.groups.iter().map(|groups| groups.name.clone());
-            renamed(&directory.attributes)
+            parse_mappings(&directory.attributes)
                 .into_iter()
                 .map(|(_, name)| name)
                 .chain(groups)
         });
-        let names = renamed(&settings.attributes)
+        let output_names = parse_mappings(&settings.attributes)
             .into_iter()
             .map(|(_, name)| name)
-            .chain(of_directory)
+            .chain(ldap_names)
             .collect();
-        let keep = match &kind {
+        let ttl = match &backend {
             // A file is in memory already and needs no cache.
-            Kind::File(_) => Duration::ZERO,
-            Kind::Database(_) | Kind::Ldap(_) => settings.cache().map_err(wrong)?,
+            AttributeBackend::File(_) => Duration::ZERO,
+            AttributeBackend::Database(_) | AttributeBackend::Ldap(_) => {
+                settings.cache_ttl().map_err(with_context)?
+            }
         };
         Ok(Self {
-            name: interned(&settings.name),
-            kind,
-            attributes,
-            names,
+            name: intern(&settings.name),
+            backend,
+            mappings,
+            output_names,
             merge: settings.merge,
             is_optional: settings.optional,
             handlers: settings.handlers.clone(),
-            silent_since: Mutex::default(),
-            kept: Cache::builder()
-                .weigher(|_, found: &Arc<Answer>| weight(&found.attributes))
-                .max_capacity(if keep.is_zero() { 0 } else { KEPT_MAX })
-                .time_to_live(keep)
+            failed_at: Mutex::default(),
+            cache: Cache::builder()
+                .weigher(|_, result: &Arc<AttributeLookup>| cache_weight(&result.attributes))
+                .max_capacity(if ttl.is_zero() { 0 } else { MAX_CACHE_BYTES })
+                .time_to_live(ttl)
                 .build(),
         })
     }
@@ -170,10 +178,10 @@ impl Source {
     }
 
     /// The file that a reload reads again, if the source is one.
-    pub fn file(&self) -> Option<&Arc<People>> {
-        match &self.kind {
-            Kind::File(people) => Some(people),
-            Kind::Database(_) | Kind::Ldap(_) => None,
+    pub fn file(&self) -> Option<&Arc<AttributeFile>> {
+        match &self.backend {
+            AttributeBackend::File(file) => Some(file),
+            AttributeBackend::Database(_) | AttributeBackend::Ldap(_) => None,
         }
     }
 
@@ -188,10 +196,10 @@ impl Source {
 
     /// The metrics of its connections.
     pub fn metrics(&self) -> Vec<Box<dyn Collector>> {
-        match &self.kind {
-            Kind::Database(database) => vec![database.connections(self.name)],
-            Kind::Ldap(directory) => directory.metrics(),
-            Kind::File(_) => Vec::new(),
+        match &self.backend {
+            AttributeBackend::Database(database) => vec![database.pool_metrics(self.name)],
+            AttributeBackend::Ldap(directory) => directory.metrics(),
+            AttributeBackend::File(_) => Vec::new(),
         }
     }
 
@@ -199,49 +207,51 @@ impl Source {
     ///
     /// # Errors
     /// The source gave no answer, or a wrong one; the text is for the log.
-    async fn ask(&self, person: &Account) -> Result<Arc<Answer>, String> {
-        let key = match &self.kind {
-            Kind::Database(database) => match database.values(person) {
+    async fn look_up(&self, user: &Account) -> Result<Arc<AttributeLookup>, String> {
+        let key = match &self.backend {
+            AttributeBackend::Database(database) => match database.params_for_user(user) {
                 Some(values) => values,
                 // The user lacks an attribute that the query needs.
                 None => return Ok(Arc::default()),
             },
-            Kind::File(_) | Kind::Ldap(_) => vec![person.name.to_string()],
+            AttributeBackend::File(_) | AttributeBackend::Ldap(_) => vec![user.name.to_string()],
         };
-        let asked = async {
-            let whole = |attributes| Answer {
+        let fetch = async {
+            let complete = |attributes| AttributeLookup {
                 attributes,
                 is_truncated: false,
             };
-            let mut answer = match &self.kind {
-                Kind::Database(database) => database.ask(&key).await.map_err(|error| {
-                    if error.is_outage() {
-                        self.pause();
-                    }
-                    error.to_string()
-                })?,
-                Kind::File(people) => people.get(person.name.as_str()),
-                Kind::Ldap(directory) => {
-                    let found = directory.attributes_of(person.name.as_str()).await;
-                    match found {
-                        Ok(attributes) => whole(attributes),
+            let mut result = match &self.backend {
+                AttributeBackend::Database(database) => {
+                    database.fetch_attributes(&key).await.map_err(|error| {
+                        if error.is_outage() {
+                            self.record_outage();
+                        }
+                        error.to_string()
+                    })?
+                }
+                AttributeBackend::File(file) => file.get(user.name.as_str()),
+                AttributeBackend::Ldap(directory) => {
+                    let lookup = directory.look_up_attributes(user.name.as_str()).await;
+                    match lookup {
+                        Ok(attributes) => complete(attributes),
                         Err(AttributeLookupError::Entry(cause)) => return Err(cause),
                         Err(AttributeLookupError::Outage(cause)) => {
-                            self.pause();
+                            self.record_outage();
                             return Err(cause);
                         }
                     }
                 }
             };
-            answer.attributes = normalize(self.taken(answer.attributes));
-            Ok::<_, String>(Arc::new(answer))
+            result.attributes = normalize(self.apply_mappings(result.attributes));
+            Ok::<_, String>(Arc::new(result))
         };
-        match self.kept.policy().max_capacity() {
-            Some(0) => asked.await,
+        match self.cache.policy().max_capacity() {
+            Some(0) => fetch.await,
             // Simultaneous sign-ins of one user share one query.
             _ => {
-                let kept = self.kept.try_get_with(key.clone(), asked).await;
-                kept.map_err(|error: Arc<String>| error.to_string())
+                let cached = self.cache.try_get_with(key.clone(), fetch).await;
+                cached.map_err(|error: Arc<String>| error.to_string())
             }
         }
     }
@@ -249,30 +259,32 @@ impl Source {
     /// Adds the attributes of this source to a user.
     ///
     /// # Errors
-    /// As [`Self::ask`].
+    /// As [`Self::look_up`].
     #[boxed]
-    pub async fn add_to(&self, person: &mut Account) -> Result<Added, String> {
-        let since = *self.silent_since();
-        if self.is_optional && since.is_some_and(|since| since.elapsed() < SILENT) {
+    pub async fn add_to(&self, user: &mut Account) -> Result<AddedAttributes, String> {
+        let failed_at = *self.failed_at();
+        if self.is_optional
+            && failed_at.is_some_and(|failed_at| failed_at.elapsed() < OUTAGE_BACKOFF)
+        {
             return Err("skipped because it failed a moment ago".to_owned());
         }
-        let found = self.ask(person).await?;
-        *self.silent_since() = None;
-        let mut merged = std::mem::take(&mut person.attributes).into();
-        merge(&mut merged, &found.attributes, self.merge);
-        person.attributes = normalize(merged).into();
-        Ok(Added {
-            count: found.attributes.len(),
-            is_truncated: found.is_truncated,
+        let result = self.look_up(user).await?;
+        *self.failed_at() = None;
+        let mut merged = std::mem::take(&mut user.attributes).into();
+        merge(&mut merged, &result.attributes, self.merge);
+        user.attributes = normalize(merged).into();
+        Ok(AddedAttributes {
+            count: result.attributes.len(),
+            is_truncated: result.is_truncated,
         })
     }
 
-    fn pause(&self) {
-        *self.silent_since() = Some(clock::monotonic());
+    fn record_outage(&self) {
+        *self.failed_at() = Some(clock::monotonic());
     }
 
-    fn silent_since(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.silent_since
+    fn failed_at(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.failed_at
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
@@ -280,17 +292,17 @@ impl Source {
     fn describe_incomplete(&self, is_truncated: bool) -> IncompleteSource {
         IncompleteSource {
             name: self.name,
-            attributes: self.names.clone(),
-            changes_values: is_truncated || self.merge != Merge::First,
+            attributes: self.output_names.clone(),
+            changes_values: is_truncated || self.merge != AttributeMergeStrategy::First,
             is_truncated,
         }
     }
 
     /// The attribute that the look-up needs and the user does not have.
-    pub fn lacks(&self, person: &Account) -> Option<&str> {
-        match &self.kind {
-            Kind::Database(database) => database.lacks(person),
-            Kind::File(_) | Kind::Ldap(_) => None,
+    pub fn missing_parameter(&self, user: &Account) -> Option<&str> {
+        match &self.backend {
+            AttributeBackend::Database(database) => database.missing_parameter(user),
+            AttributeBackend::File(_) | AttributeBackend::Ldap(_) => None,
         }
     }
 
@@ -300,78 +312,90 @@ impl Source {
     }
 
     /// Whether it is asked about the users of a handler.
-    pub fn is_for(&self, handler: &str) -> bool {
+    pub fn applies_to(&self, handler: &str) -> bool {
         self.handlers.is_empty() || self.handlers.iter().any(|name| name == handler)
     }
 
     /// The configured attributes, under their names for applications.
-    fn taken(&self, found: Attributes) -> Attributes {
-        if self.attributes.is_empty() {
-            return found;
+    fn apply_mappings(&self, attributes: Attributes) -> Attributes {
+        if self.mappings.is_empty() {
+            return attributes;
         }
-        let mut taken = Attributes::new();
-        for (here, there) in &self.attributes {
+        let mut mapped = Attributes::new();
+        for (source_name, output_name) in &self.mappings {
             // A database may have changed the case of the names.
-            let matching = found
+            let matching = attributes
                 .iter()
-                .filter(|(name, _)| name.eq_ignore_ascii_case(here));
-            let matching = matching.map(|(_, values)| (there.clone(), values.clone()));
-            merge(&mut taken, &matching.collect(), Merge::Append);
+                .filter(|(name, _)| name.eq_ignore_ascii_case(source_name));
+            let matching = matching.map(|(_, values)| (output_name.clone(), values.clone()));
+            merge(
+                &mut mapped,
+                &matching.collect(),
+                AttributeMergeStrategy::Append,
+            );
         }
-        taken
+        mapped
     }
 }
 
 /// All sources in the configured order.
 #[derive(Clone, Debug)]
-pub struct Sources {
-    all: InForce<Source>,
-    looked: IntCounterVec,
+pub struct AttributeResolvers {
+    sources: ReloadableList<AttributeResolver>,
+    lookups: IntCounterVec,
 }
 
-impl Sources {
+impl AttributeResolvers {
     /// Counts the answers of the sources in `metrics`.
     ///
     /// # Errors
     /// A metric is registered already.
     pub fn new(
-        all: InForce<Source>,
+        sources: ReloadableList<AttributeResolver>,
         metrics: &prometheus::Registry,
     ) -> Result<Self, prometheus::Error> {
         let opts = Opts::new(
             "castor_attributes_looked_up_total",
             "Attribute lookups: `found`, `nothing`, `failed`.",
         );
-        let looked = IntCounterVec::new(opts, &["source", "outcome"])?;
-        metrics.register(Box::new(looked.clone()))?;
-        for collector in all.iter().flat_map(|source| source.metrics()) {
+        let lookups = IntCounterVec::new(opts, &["source", "outcome"])?;
+        metrics.register(Box::new(lookups.clone()))?;
+        for collector in sources.iter().flat_map(|source| source.metrics()) {
             metrics.register(collector)?;
         }
-        Ok(Self { all, looked })
+        Ok(Self { sources, lookups })
     }
 
     /// Adds the attributes of all sources to a user. Returns those that did not answer in full; `None` if a
     /// required one failed.
     #[boxed]
-    pub async fn complete(
+    pub async fn add_all(
         &self,
-        person: &mut Account,
+        user: &mut Account,
         handler: &str,
     ) -> Option<Vec<IncompleteSource>> {
-        let mut missing = Vec::new();
-        for source in self.all.iter().filter(|source| source.is_for(handler)) {
-            let answer = source.add_to(person).await;
-            let outcome = match &answer {
-                Ok(Added { count: 0, .. }) => "nothing",
+        let mut incomplete = Vec::new();
+        for source in self
+            .sources
+            .iter()
+            .filter(|source| source.applies_to(handler))
+        {
+            let result = source.add_to(user).await;
+            let outcome = match &result {
+                Ok(AddedAttributes { count: 0, .. }) => "nothing",
                 Ok(_) => "found",
                 Err(_) => "failed",
             };
-            self.looked.with_label_values(&[source.name, outcome]).inc();
-            match answer {
-                Ok(added) if added.is_truncated => missing.push(source.describe_incomplete(true)),
+            self.lookups
+                .with_label_values(&[source.name, outcome])
+                .inc();
+            match result {
+                Ok(added) if added.is_truncated => {
+                    incomplete.push(source.describe_incomplete(true))
+                }
                 // Its query needs an attribute that an earlier source may have.
-                Ok(_) if !missing.is_empty() && source.lacks(person).is_some() => {
-                    missing.push(source.describe_incomplete(false))
+                Ok(_) if !incomplete.is_empty() && source.missing_parameter(user).is_some() => {
+                    incomplete.push(source.describe_incomplete(false))
                 }
                 Ok(_) => {}
                 Err(error) if source.is_optional => {
@@ -382,7 +406,7 @@ impl Sources {
                         error,
                         "a user signs in without the attributes of this source"
                     );
-                    missing.push(source.describe_incomplete(false));
+                    incomplete.push(source.describe_incomplete(false));
                 }
                 Err(error) => {
                     // Log reference: logins/attribute-source
@@ -395,26 +419,26 @@ impl Sources {
                 }
             }
         }
-        person.attributes = normalize(std::mem::take(&mut person.attributes).into()).into();
-        Some(missing)
+        user.attributes = normalize(std::mem::take(&mut user.attributes).into()).into();
+        Some(incomplete)
     }
 }
 
 /// Adds the attributes of a source to those that the user already has.
-pub(super) fn merge(into: &mut Attributes, found: &Attributes, rule: Merge) {
+pub(super) fn merge(target: &mut Attributes, incoming: &Attributes, rule: AttributeMergeStrategy) {
     // An attribute without values does not replace the values of another source.
-    for (name, values) in found.iter().filter(|(_, values)| !values.is_empty()) {
-        match into.iter_mut().find(|(there, _)| there == name) {
-            None => into.push((name.clone(), values.clone())),
-            Some((_, there)) => match rule {
-                Merge::First => {}
-                Merge::Replace => there.clone_from(values),
-                Merge::Append => {
-                    let mut known: HashSet<String> = there.iter().cloned().collect();
-                    there.extend(
+    for (name, values) in incoming.iter().filter(|(_, values)| !values.is_empty()) {
+        match target.iter_mut().find(|(existing, _)| existing == name) {
+            None => target.push((name.clone(), values.clone())),
+            Some((_, existing)) => match rule {
+                AttributeMergeStrategy::First => {}
+                AttributeMergeStrategy::Replace => existing.clone_from(values),
+                AttributeMergeStrategy::Append => {
+                    let mut seen: HashSet<String> = existing.iter().cloned().collect();
+                    existing.extend(
                         values
                             .iter()
-                            .filter(|value| known.insert((*value).clone()))
+                            .filter(|value| seen.insert((*value).clone()))
                             .cloned(),
                     );
                 }
@@ -423,7 +447,7 @@ pub(super) fn merge(into: &mut Attributes, found: &Attributes, rule: Merge) {
     }
 }
 
-fn weight(attributes: &Attributes) -> u32 {
+fn cache_weight(attributes: &Attributes) -> u32 {
     let bytes = attributes.iter().map(|(name, values)| {
         name.len() + values.iter().map(|value| value.len() + 32).sum::<usize>()
     });
@@ -443,22 +467,22 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_leaves_what_it_says() {
-        let found = [
+    fn merge_follows_each_rule() {
+        let incoming = [
             ("mail", &["new", "both"][..]),
             ("unit", &["x"]),
             ("none", &[]),
         ];
-        let found = attributes(&found);
+        let incoming = attributes(&incoming);
         for (rule, mail) in [
-            (Merge::Replace, &["new", "both"][..]),
-            (Merge::First, &["old", "both"]),
-            (Merge::Append, &["old", "both", "new"]),
+            (AttributeMergeStrategy::Replace, &["new", "both"][..]),
+            (AttributeMergeStrategy::First, &["old", "both"]),
+            (AttributeMergeStrategy::Append, &["old", "both", "new"]),
         ] {
-            let mut there = attributes(&[("mail", &["old", "both"])]);
-            merge(&mut there, &found, rule);
+            let mut existing = attributes(&[("mail", &["old", "both"])]);
+            merge(&mut existing, &incoming, rule);
             assert_eq!(
-                there,
+                existing,
                 attributes(&[("mail", mail), ("unit", &["x"])]),
                 "{rule:?}"
             );

@@ -12,10 +12,10 @@ use sqlx::{
 };
 
 use super::Attributes;
-use super::columns::Columns;
-use super::database::ROWS_MAX;
-use super::errors::QueryError;
-use crate::ldap::shown;
+use super::columns::ColumnSelection;
+use super::database::MAX_ROWS;
+use super::errors::SqlQueryError;
+use crate::ldap::format_value;
 
 /// The driver's handshake adds `IGNORE_SPACE`, and the padding of `CHAR` is no part of a value.
 const SQL_MODE: &str = "REPLACE(IF(FIND_IN_SET('IGNORE_SPACE', @@GLOBAL.sql_mode), @@sql_mode, \
@@ -28,7 +28,7 @@ const VALUE_ERRORS: [u16; 2] = [1411, 1525];
 /// Connects. The database itself ends a query after `limit`.
 pub(super) async fn connect(
     options: MySqlConnectOptions,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<MySqlConnection, sqlx::Error> {
     let is_plain = matches!(options.get_ssl_mode(), MySqlSslMode::Disabled);
     let mut connection = match options.connect().await {
@@ -54,30 +54,30 @@ pub(super) async fn connect(
     };
     let set = |time_limit: String| {
         AssertSqlSafe(format!(
-            "SET SESSION sql_mode = {SQL_MODE}, sql_select_limit = {ROWS_MAX}, {time_limit}"
+            "SET SESSION sql_mode = {SQL_MODE}, sql_select_limit = {MAX_ROWS}, {time_limit}"
         ))
     };
-    let mariadb = set(format!("max_statement_time = {}", limit.as_secs_f64()));
+    let mariadb = set(format!("max_statement_time = {}", timeout.as_secs_f64()));
     if connection.execute(mariadb).await.is_err() {
-        let mysql = set(format!("max_execution_time = {}", limit.as_millis()));
+        let mysql = set(format!("max_execution_time = {}", timeout.as_millis()));
         connection.execute(mysql).await?;
     }
     Ok(connection)
 }
 
-/// Returns at most [`ROWS_MAX`] rows.
+/// Returns at most [`MAX_ROWS`] rows.
 pub(super) async fn fetch(
     connection: &mut MySqlConnection,
     sql: &str,
     values: &[String],
-    columns: &Columns,
-) -> Result<Vec<Attributes>, QueryError> {
+    columns: &ColumnSelection,
+) -> Result<Vec<Attributes>, SqlQueryError> {
     let values: Vec<_> = values.iter().map(|value| Some(value.as_str())).collect();
     match run(connection, sql, &values, columns).await {
-        Err(error) if blames_parameter(&error, &values) => {
+        Err(error) if is_parameter_error(&error, &values) => {
             // A mistake in the query also fails without the parameters.
             run(connection, sql, &vec![None; values.len()], columns).await?;
-            Err(QueryError::Unrepresentable)
+            Err(SqlQueryError::Unrepresentable)
         }
         rows => Ok(rows?),
     }
@@ -87,7 +87,7 @@ async fn run(
     connection: &mut MySqlConnection,
     sql: &str,
     values: &[Option<&str>],
-    columns: &Columns,
+    columns: &ColumnSelection,
 ) -> Result<Vec<Attributes>, sqlx::Error> {
     let statement = connection
         .prepare(AssertSqlSafe(sql.to_owned()).into_sql_str())
@@ -105,14 +105,14 @@ async fn run(
     while let Some(row) = poll_fn(|context| stream.as_mut().poll_next(context)).await {
         let row = row?;
         // A `LIMIT` in the query overrides `sql_select_limit`.
-        if rows.len() < ROWS_MAX {
+        if rows.len() < MAX_ROWS {
             rows.push(read_row(&row, columns)?);
         }
     }
     Ok(rows)
 }
 
-fn blames_parameter(error: &sqlx::Error, values: &[Option<&str>]) -> bool {
+fn is_parameter_error(error: &sqlx::Error, values: &[Option<&str>]) -> bool {
     let error = error
         .as_database_error()
         .and_then(|error| error.try_downcast_ref::<MySqlDatabaseError>());
@@ -126,47 +126,47 @@ fn blames_parameter(error: &sqlx::Error, values: &[Option<&str>]) -> bool {
 }
 
 /// `NULL` and the zero date have no value.
-fn read_row(row: &MySqlRow, columns: &Columns) -> Result<Attributes, sqlx::Error> {
-    let wanted = row
+fn read_row(row: &MySqlRow, columns: &ColumnSelection) -> Result<Attributes, sqlx::Error> {
+    let selected = row
         .columns()
         .iter()
         .filter(|column| columns.contains(column.name()));
-    let read = wanted.map(|column| {
+    let pairs = selected.map(|column| {
         let values = read_column(row, column.ordinal())?.into_iter().collect();
         Ok((column.name().to_owned(), values))
     });
-    read.collect()
+    pairs.collect()
 }
 
-fn read_column(row: &MySqlRow, place: usize) -> Result<Option<String>, sqlx::Error> {
-    let raw = row.try_get_raw(place)?;
+fn read_column(row: &MySqlRow, index: usize) -> Result<Option<String>, sqlx::Error> {
+    let raw = row.try_get_raw(index)?;
     if raw.is_null() {
         return Ok(None);
     }
-    let bytes = row.try_get_unchecked::<&[u8], _>(place)?;
+    let bytes = row.try_get_unchecked::<&[u8], _>(index)?;
     Ok(Some(match raw.type_info().name() {
-        "FLOAT" => row.try_get::<f32, _>(place)?.to_string(),
-        "DOUBLE" => row.try_get::<f64, _>(place)?.to_string(),
-        "YEAR" => row.try_get_unchecked::<u16, _>(place)?.to_string(),
-        kind if kind.ends_with("UNSIGNED") => row.try_get_unchecked::<u64, _>(place)?.to_string(),
+        "FLOAT" => row.try_get::<f32, _>(index)?.to_string(),
+        "DOUBLE" => row.try_get::<f64, _>(index)?.to_string(),
+        "YEAR" => row.try_get_unchecked::<u16, _>(index)?.to_string(),
+        kind if kind.ends_with("UNSIGNED") => row.try_get_unchecked::<u64, _>(index)?.to_string(),
         kind if kind.ends_with("INT") || kind == "BOOLEAN" => {
-            row.try_get_unchecked::<i64, _>(place)?.to_string()
+            row.try_get_unchecked::<i64, _>(index)?.to_string()
         }
         "BIT" => bytes
             .iter()
             .fold(0_u64, |bits, byte| (bits << 8) | u64::from(*byte))
             .to_string(),
-        "DATE" => format_date(pad(bytes)),
-        "DATETIME" | "TIMESTAMP" => format_date_time(pad(bytes)),
-        "TIME" => format_time(pad(bytes)),
-        "GEOMETRY" | "VECTOR" => shown(bytes, true),
-        _ => shown(bytes, false),
+        "DATE" => format_date(pad_fields(bytes)),
+        "DATETIME" | "TIMESTAMP" => format_date_time(pad_fields(bytes)),
+        "TIME" => format_time(pad_fields(bytes)),
+        "GEOMETRY" | "VECTOR" => format_value(bytes, true),
+        _ => format_value(bytes, false),
     }))
 }
 
 /// The fields of a date or time. The binary protocol sends their length first, and omits zeros at the end.
-fn pad<const N: usize>(bytes: &[u8]) -> [u8; N] {
-    std::array::from_fn(|at| bytes.get(at + 1).copied().unwrap_or_default())
+fn pad_fields<const N: usize>(bytes: &[u8]) -> [u8; N] {
+    std::array::from_fn(|index| bytes.get(index + 1).copied().unwrap_or_default())
 }
 
 fn format_date([low, high, month, day]: [u8; 4]) -> String {

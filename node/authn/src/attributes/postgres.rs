@@ -13,9 +13,9 @@ use sqlx::{
 };
 
 use super::Attributes;
-use super::columns::Columns;
-use super::database::ROWS_MAX;
-use super::errors::{QueryError, is_data_error};
+use super::columns::ColumnSelection;
+use super::database::MAX_ROWS;
+use super::errors::{SqlQueryError, is_data_error};
 
 /// Returns commands that restore the settings which the driver overrides: from the URL's options in `$1`, the role or the
 /// database. The override hides the server's own `timezone`, so `log_timezone` stands in for it; `initdb` sets both alike.
@@ -32,28 +32,31 @@ const RESTORE_SETTINGS: &str = r"
 
 /// A connection and the settings of its transactions.
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct PostgresSession {
     connection: PgConnection,
     /// The commands that start a transaction.
-    begin: String,
+    begin_sql: String,
 }
 
-impl Session {
+impl PostgresSession {
     /// Connects. The database itself ends a query after `limit`.
     pub(super) async fn connect(
         options: &PgConnectOptions,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Self, sqlx::Error> {
         let mut session = Self {
             connection: options.connect().await?,
-            begin: format!("BEGIN; SET LOCAL statement_timeout = {}", limit.as_millis()),
+            begin_sql: format!(
+                "BEGIN; SET LOCAL statement_timeout = {}",
+                timeout.as_millis()
+            ),
         };
         session.begin().await?;
         for row in session
             .run(RESTORE_SETTINGS, &[options.get_options()])
             .await?
         {
-            session.begin.extend(["; ", row.try_get::<&str, _>(0)?]);
+            session.begin_sql.extend(["; ", row.try_get::<&str, _>(0)?]);
         }
         session.connection.execute("COMMIT").await?;
         Ok(session)
@@ -63,13 +66,13 @@ impl Session {
         self.connection.ping().await
     }
 
-    /// Returns at most [`ROWS_MAX`] rows. After [`QueryError::Failed`], a transaction may be open.
+    /// Returns at most [`MAX_ROWS`] rows. After [`SqlQueryError::Failed`], a transaction may be open.
     pub(super) async fn fetch(
         &mut self,
         sql: &str,
         values: &[String],
-        columns: &Columns,
-    ) -> Result<Vec<Attributes>, QueryError> {
+        columns: &ColumnSelection,
+    ) -> Result<Vec<Attributes>, SqlQueryError> {
         let values: Vec<_> = values.iter().map(|value| Some(value.as_str())).collect();
         self.begin().await?;
         let names = match self.list_columns(sql, &values).await {
@@ -79,7 +82,7 @@ impl Session {
                 self.begin().await?;
                 self.list_columns(sql, &vec![None; values.len()]).await?;
                 self.connection.execute("ROLLBACK").await?;
-                return Err(QueryError::Unrepresentable);
+                return Err(SqlQueryError::Unrepresentable);
             }
             names => names?,
         };
@@ -92,7 +95,7 @@ impl Session {
             .unzip();
         // The line break ends a comment at the end of the query.
         let sql = format!(
-            "SELECT {} FROM (SELECT * FROM ({sql}\n) AS castor_query LIMIT {ROWS_MAX}) AS castor_row({})",
+            "SELECT {} FROM (SELECT * FROM ({sql}\n) AS castor_query LIMIT {MAX_ROWS}) AS castor_row({})",
             selected.join(", "),
             aliases.join(", ")
         );
@@ -104,7 +107,7 @@ impl Session {
     }
 
     async fn begin(&mut self) -> Result<(), sqlx::Error> {
-        let begin = AssertSqlSafe(self.begin.clone());
+        let begin = AssertSqlSafe(self.begin_sql.clone());
         self.connection.execute(begin).await.map(drop)
     }
 
@@ -141,11 +144,15 @@ fn select_as_json(column: &str) -> String {
     )
 }
 
-fn read_row(row: &PgRow, names: &[String], wanted: &Columns) -> Result<Attributes, sqlx::Error> {
+fn read_row(
+    row: &PgRow,
+    names: &[String],
+    selection: &ColumnSelection,
+) -> Result<Attributes, sqlx::Error> {
     let columns = names.iter().enumerate().map(|(index, name)| {
         let json: Option<&str> = row.try_get(2 * index)?;
         let mut values = json.map(read_values).unwrap_or_default();
-        if row.try_get::<bool, _>(2 * index + 1)? && !wanted.keeps_padding(name) {
+        if row.try_get::<bool, _>(2 * index + 1)? && !selection.keeps_padding(name) {
             for value in &mut values {
                 value.truncate(value.trim_end_matches(' ').len());
             }

@@ -6,7 +6,7 @@ use castor_user::Account;
 
 /// The SQL text and the source of each parameter.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Query {
+pub(super) struct QueryTemplate {
     pub(super) sql: String,
     /// `user`, or the name of an attribute that the user already has.
     parameters: Vec<String>,
@@ -14,31 +14,31 @@ pub(super) struct Query {
 
 /// Whose SQL a query is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Dialect {
+pub(super) enum SqlDialect {
     Postgres,
     /// Also MariaDB's.
     MySql,
 }
 
-impl Query {
+impl QueryTemplate {
     /// Replaces each `{user}` and `{ATTRIBUTE}` by a parameter. Comments and quoted texts stay as they are.
     ///
     /// # Errors
     /// The query has no placeholder, so it would be the same for every user, or a placeholder is wrong.
-    pub(super) fn parse(text: &str, dialect: Dialect) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, dialect: SqlDialect) -> Result<Self, String> {
         let mut sql = String::with_capacity(text.len());
         let mut parameters: Vec<String> = Vec::new();
         let mut rest = text.trim();
         while let Some(first) = rest.chars().next() {
-            let quoted = dialect.quoted(&sql, rest);
-            let length = match quoted.or_else(|| dialect.comment(rest)) {
+            let quoted = dialect.quoted_len(&sql, rest);
+            let length = match quoted.or_else(|| dialect.comment_len(rest)) {
                 Some(length) => length,
                 // The query becomes a part of another one, in which it must not end.
-                None if first == ';' && dialect.is_over(rest) => break,
-                None => match placeholder(rest) {
+                None if first == ';' && dialect.is_at_end(rest) => break,
+                None => match parse_placeholder(rest) {
                     Some(name) => {
                         parameters.push(name.to_owned());
-                        sql.push_str(&dialect.parameter(parameters.len()));
+                        sql.push_str(&dialect.parameter_marker(parameters.len()));
                         rest = rest.get(name.len() + 2..).unwrap_or_default();
                         continue;
                     }
@@ -48,7 +48,7 @@ impl Query {
             let (part, after) = rest.split_at(length);
             let mut names = part.match_indices('{').map(|(at, _)| part.split_at(at).1);
             if quoted.is_some()
-                && let Some(name) = names.find_map(placeholder)
+                && let Some(name) = names.find_map(parse_placeholder)
             {
                 return Err(format!(
                     "{{{name}}} is in quotes: remove them, because it is passed as a bound \
@@ -76,7 +76,7 @@ impl Query {
             *word == column
                 || words
                     .windows(3)
-                    .any(|three| three == [*word, "as", column.as_str()])
+                    .any(|window| window == [*word, "as", column.as_str()])
         };
         let is_keyword =
             |word: &&str| matches!(*word, "from" | "where" | "or" | "group" | "order" | "union");
@@ -92,27 +92,27 @@ impl Query {
     }
 
     /// An attribute that the query needs and the user does not have.
-    pub(super) fn lacks(&self, person: &Account) -> Option<&str> {
+    pub(super) fn missing_parameter(&self, user: &Account) -> Option<&str> {
         let mut parameters = self.parameters.iter().map(String::as_str);
         parameters.find(|name| {
-            let mut attributes = person.attributes.iter();
-            *name != "user" && !attributes.any(|(known, _)| known == name)
+            let mut attributes = user.attributes.iter();
+            *name != "user" && !attributes.any(|(key, _)| key == name)
         })
     }
 
     /// The parameters of a query whose only placeholder is `{user}`.
-    pub(super) fn values_for_name(&self, name: &str) -> Vec<String> {
+    pub(super) fn params_for_name(&self, name: &str) -> Vec<String> {
         vec![name.to_owned(); self.parameters.len()]
     }
 
     /// The parameters for a user; `None` if one of them is missing.
-    pub(super) fn values(&self, person: &Account) -> Option<Vec<String>> {
+    pub(super) fn params_for_user(&self, user: &Account) -> Option<Vec<String>> {
         let value = |name: &String| {
             if name == "user" {
-                return Some(person.name.to_string());
+                return Some(user.name.to_string());
             }
-            let mut attributes = person.attributes.iter();
-            let (_, values) = attributes.find(|(known, _)| known == name)?;
+            let mut attributes = user.attributes.iter();
+            let (_, values) = attributes.find(|(key, _)| key == name)?;
             // Some databases read an empty text as the number 0.
             values.first().filter(|value| !value.is_empty()).cloned()
         };
@@ -121,15 +121,15 @@ impl Query {
 }
 
 /// The name in a placeholder at the beginning of a text.
-fn placeholder(text: &str) -> Option<&str> {
+fn parse_placeholder(text: &str) -> Option<&str> {
     let (name, _) = text.strip_prefix('{')?.split_once('}')?;
-    let symbol = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    (!name.is_empty() && name.chars().all(symbol)).then_some(name)
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    (!name.is_empty() && name.chars().all(is_name_char)).then_some(name)
 }
 
-impl Dialect {
+impl SqlDialect {
     /// The parameter with a number.
-    fn parameter(self, number: usize) -> String {
+    fn parameter_marker(self, number: usize) -> String {
         match self {
             Self::Postgres => format!("${number}"),
             // Compares characters exactly, whatever the encoding of the column: the usual comparison ignores case and
@@ -139,8 +139,8 @@ impl Dialect {
     }
 
     /// The length of a comment at the beginning of a text.
-    fn comment(self, text: &str) -> Option<usize> {
-        let is_line = match self {
+    fn comment_len(self, text: &str) -> Option<usize> {
+        let is_line_comment = match self {
             Self::Postgres => text.starts_with("--"),
             // Without a space, `--` is twice a minus.
             Self::MySql => {
@@ -151,34 +151,35 @@ impl Dialect {
                     })
             }
         };
-        if is_line {
+        if is_line_comment {
             return Some(text.find('\n').unwrap_or(text.len()));
         }
         // What stands in `/*! … */` is executed by MySQL.
-        let is_code = self == Self::MySql && (text.starts_with("/*!") || text.starts_with("/*M!"));
-        if !text.starts_with("/*") || is_code {
+        let is_executable =
+            self == Self::MySql && (text.starts_with("/*!") || text.starts_with("/*M!"));
+        if !text.starts_with("/*") || is_executable {
             return None;
         }
-        let (mut depth, mut at) = (0_usize, 0);
-        while let Some(rest) = text.get(at..).filter(|rest| !rest.is_empty()) {
+        let (mut depth, mut offset) = (0_usize, 0);
+        while let Some(rest) = text.get(offset..).filter(|rest| !rest.is_empty()) {
             if rest.starts_with("*/") {
                 depth -= 1;
-                at += 2;
+                offset += 2;
                 if depth == 0 {
-                    return Some(at);
+                    return Some(offset);
                 }
             } else if rest.starts_with("/*") && (depth == 0 || self == Self::Postgres) {
                 depth += 1;
-                at += 2;
+                offset += 2;
             } else {
-                at += rest.chars().next().map_or(1, char::len_utf8);
+                offset += rest.chars().next().map_or(1, char::len_utf8);
             }
         }
         Some(text.len())
     }
 
     /// The length of a quoted text or name at the beginning of a text that follows `before`.
-    fn quoted(self, before: &str, text: &str) -> Option<usize> {
+    fn quoted_len(self, before: &str, text: &str) -> Option<usize> {
         let quote = text.chars().next()?;
         let is_word = |c: char| c.is_alphanumeric() || c == '_';
         if self == Self::Postgres && quote == '$' && !before.ends_with(is_word) {
@@ -186,9 +187,9 @@ impl Dialect {
             if !tag.chars().all(is_word) || tag.starts_with(|c: char| c.is_ascii_digit()) {
                 return None;
             }
-            let mark = tag.len() + 2;
-            let (mark, inside) = text.split_at(mark);
-            let end = inside.find(mark).map(|end| end + 2 * mark.len());
+            let delimiter = tag.len() + 2;
+            let (delimiter, body) = text.split_at(delimiter);
+            let end = body.find(delimiter).map(|end| end + 2 * delimiter.len());
             return Some(end.unwrap_or(text.len()));
         }
         let has_escapes = match (self, quote) {
@@ -200,23 +201,23 @@ impl Dialect {
             (Self::Postgres, '"') | (Self::MySql, '`') => false,
             _ => return None,
         };
-        let mut letters = text.char_indices().skip(1);
-        while let Some((at, letter)) = letters.next() {
-            if letter == quote {
-                return Some(at + 1);
+        let mut chars = text.char_indices().skip(1);
+        while let Some((offset, c)) = chars.next() {
+            if c == quote {
+                return Some(offset + 1);
             }
-            if letter == '\\' && has_escapes {
-                letters.next();
+            if c == '\\' && has_escapes {
+                chars.next();
             }
         }
         Some(text.len())
     }
 
     /// Whether only spaces and comments follow.
-    fn is_over(self, text: &str) -> bool {
+    fn is_at_end(self, text: &str) -> bool {
         let rest = text.trim_start_matches(|c: char| c == ';' || c.is_whitespace());
-        match self.comment(rest) {
-            Some(length) => self.is_over(rest.split_at(length).1),
+        match self.comment_len(rest) {
+            Some(length) => self.is_at_end(rest.split_at(length).1),
             None => rest.is_empty(),
         }
     }
@@ -227,12 +228,12 @@ mod tests {
     use super::*;
     use castor_user::UserName;
 
-    fn parse(text: &str) -> Result<Query, String> {
-        Query::parse(text, Dialect::Postgres)
+    fn parse(text: &str) -> Result<QueryTemplate, String> {
+        QueryTemplate::parse(text, SqlDialect::Postgres)
     }
 
     #[test]
-    fn names_become_parameters() {
+    fn placeholders_become_parameters() {
         let query =
             parse("SELECT '{}'::text[], 'it''s' FROM p WHERE a = {user} AND b={no-1};\n").unwrap();
         assert_eq!(
@@ -243,15 +244,15 @@ mod tests {
             name: UserName::from_stored("ada'; --"),
             ..Account::default()
         };
-        assert_eq!(query.values(&ada), None);
+        assert_eq!(query.params_for_user(&ada), None);
         let numbers = vec!["7".to_owned(), "8".to_owned()];
         ada.attributes = vec![("no-1".to_owned(), numbers)].into();
-        assert_eq!(query.values(&ada).unwrap(), ["ada'; --", "7"]);
+        assert_eq!(query.params_for_user(&ada).unwrap(), ["ada'; --", "7"]);
     }
 
     #[test]
-    fn comments_and_quotes_hide_what_is_in_them() {
-        use Dialect::{MySql, Postgres};
+    fn comments_and_quotes_are_left_unchanged() {
+        use SqlDialect::{MySql, Postgres};
         let mysql = "(? COLLATE utf8mb4_bin)";
         for (dialect, text, expected) in [
             (
@@ -281,23 +282,23 @@ mod tests {
                 "/*! STRAIGHT_JOIN */ /* /* it's */ ?",
             ),
         ] {
-            let query = Query::parse(text, dialect).unwrap();
+            let query = QueryTemplate::parse(text, dialect).unwrap();
             assert_eq!(query.sql.trim_end().replace(mysql, "?"), expected);
         }
     }
 
     proptest::proptest! {
         #[test]
-        fn whatever_is_written_is_read_to_its_end(text in "([-/*#$'\"`;{}a\\\\\n ü]|\\{user\\}){0,40}") {
-            for dialect in [Dialect::Postgres, Dialect::MySql] {
-                drop(Query::parse(&text, dialect));
+        fn arbitrary_input_does_not_panic(text in "([-/*#$'\"`;{}a\\\\\n ü]|\\{user\\}){0,40}") {
+            for dialect in [SqlDialect::Postgres, SqlDialect::MySql] {
+                drop(QueryTemplate::parse(&text, dialect));
             }
         }
     }
 
     #[test]
-    fn a_question_about_nobody_is_refused() {
-        for (text, says) in [
+    fn rejects_missing_or_quoted_placeholder() {
+        for (text, expected) in [
             ("SELECT 1", "has no {user}"),
             ("SELECT 1 -- {user}", "has no {user}"),
             ("SELECT 1 WHERE a = '{user}'", "is in quotes"),
@@ -305,7 +306,7 @@ mod tests {
             ("SELECT 1 WHERE a LIKE '%{user}%'", "is in quotes"),
         ] {
             let error = parse(text).unwrap_err();
-            assert!(error.contains(says), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

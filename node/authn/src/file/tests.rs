@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::*;
 use crate::password::{hash, tests::CHEAP};
 
-fn file(extra: &str) -> String {
+fn users_toml(extra: &str) -> String {
     let hashed = hash("good", CHEAP, &Rng::seeded(3)).unwrap();
     format!(
         "[[user]]\nname = \"mlee7\"\npassword = \"{hashed}\"\n\
@@ -14,8 +14,8 @@ fn file(extra: &str) -> String {
     )
 }
 
-fn key() -> NameKey {
-    NameKey::drawn(&Rng::seeded(5))
+fn key() -> DummyHashKey {
+    DummyHashKey::random(&Rng::seeded(5))
 }
 
 fn authenticator(text: &str) -> (tempfile::TempDir, FileAuthenticator) {
@@ -23,44 +23,48 @@ fn authenticator(text: &str) -> (tempfile::TempDir, FileAuthenticator) {
     let path = dir.path().join("users.toml");
     std::fs::write(&path, text).unwrap();
     let pool = Arc::new(HashPool::start(1, 8).unwrap());
-    let opened = FileAuthenticator::open(path, pool, key(), Rng::seeded(4)).unwrap();
-    (dir, opened)
+    let handler = FileAuthenticator::open(path, pool, key(), Rng::seeded(4)).unwrap();
+    (dir, handler)
 }
 
 #[test]
-fn the_example_of_the_documents_is_read() {
+fn parses_documentation_example() {
     let page = include_str!("../../../../docs/operating/users.md");
     let (_, example) = page.split_once("```toml\n[[user]]").unwrap();
     let (example, _) = example.split_once("```").unwrap();
-    let users = Users::parse(&format!("[[user]]{example}"), &Rng::seeded(3)).unwrap();
-    let (person, _) = users.get("mlee7").unwrap();
-    assert_eq!(person.attributes.len(), 2);
+    let users = UsersFile::parse(&format!("[[user]]{example}"), &Rng::seeded(3)).unwrap();
+    let (user, _) = users.get("mlee7").unwrap();
+    assert_eq!(user.attributes.len(), 2);
     assert!(users.by_name["left"].disabled);
 }
 
-async fn ask(authenticator: &FileAuthenticator, name: &str, password: &str) -> Verdict {
-    let credential = Credential::new(name, password).unwrap();
+async fn authenticate(
+    authenticator: &FileAuthenticator,
+    name: &str,
+    password: &str,
+) -> HandlerOutcome {
+    let credential = PasswordCredential::new(name, password).unwrap();
     authenticator.authenticate(&credential).await
 }
 
 #[tokio::test]
-async fn processor_time_of_hashes_is_counted_whoever_signs_in() {
-    let (_dir, users) = authenticator(&file(""));
+async fn hash_cpu_time_is_counted_for_all_attempts() {
+    let (_dir, users) = authenticator(&users_toml(""));
     let metrics = prometheus::Registry::new();
     let users: Arc<dyn Authenticator> = Arc::new(users);
-    let chain = crate::Chain::new(vec![users], vec![], &metrics).unwrap();
-    let spent = || {
+    let chain = crate::AuthenticatorChain::new(vec![users], vec![], &metrics).unwrap();
+    let cpu_time = || {
         let families = metrics.gather();
         let mut families = families.iter();
-        let found = families.find(|one| one.name() == "castor_authn_hash_cpu_seconds_total");
-        found.unwrap().get_metric()[0].get_counter().get_value()
+        let family = families.find(|family| family.name() == "castor_authn_hash_cpu_seconds_total");
+        family.unwrap().get_metric()[0].get_counter().get_value()
     };
-    let mut before = spent();
+    let mut before = cpu_time();
     assert!(before.abs() < f64::EPSILON);
     for name in ["mlee7", "nobody", "gone"] {
-        let credential = Credential::new(name, "bad").unwrap();
+        let credential = PasswordCredential::new(name, "bad").unwrap();
         chain.authenticate(&credential).await;
-        let after = spent();
+        let after = cpu_time();
         // A cheap hash takes tens of microseconds of processor time, far less than the time for which a thread waits.
         assert!(after > before && after - before < 1.0, "{name}: {after}");
         before = after;
@@ -68,126 +72,138 @@ async fn processor_time_of_hashes_is_counted_whoever_signs_in() {
 }
 
 #[tokio::test]
-async fn users_are_told_apart_for_the_audit_only() {
-    let (_dir, users) = authenticator(&file(""));
-    let Verdict::Accepted(principal, _) = ask(&users, "mlee7", "good").await else {
+async fn rejections_carry_their_reason() {
+    let (_dir, users) = authenticator(&users_toml(""));
+    let HandlerOutcome::Accepted(principal, _) = authenticate(&users, "mlee7", "good").await else {
         panic!("refused")
     };
     let get = |name: &str| {
-        let found = principal.attributes.iter().find(|(n, _)| n == name);
-        found.unwrap().1.clone()
+        let attribute = principal.attributes.iter().find(|(n, _)| n == name);
+        attribute.unwrap().1.clone()
     };
     assert_eq!(get("mail"), ["a@b", "c@d"]);
     assert_eq!(get("uid"), ["7"]);
     for (name, password, rejection) in [
-        ("mlee7", "bad", Rejection::WrongPassword),
-        ("nobody", "good", Rejection::UnknownUser),
-        ("MLEE7", "good", Rejection::UnknownUser),
-        ("gone", "bad", Rejection::WrongPassword),
+        ("mlee7", "bad", AuthnRejection::WrongPassword),
+        ("nobody", "good", AuthnRejection::UnknownUser),
+        ("MLEE7", "good", AuthnRejection::UnknownUser),
+        ("gone", "bad", AuthnRejection::WrongPassword),
     ] {
-        let verdict = ask(&users, name, password).await;
-        assert_eq!(verdict, Verdict::Rejected(rejection), "{name}");
+        let verdict = authenticate(&users, name, password).await;
+        assert_eq!(verdict, HandlerOutcome::Rejected(rejection), "{name}");
     }
     // Only the right password tells that the account is disabled.
-    let verdict = ask(&users, "gone", "good").await;
-    assert_eq!(verdict, Verdict::Told(Rejection::Disabled));
+    let verdict = authenticate(&users, "gone", "good").await;
+    assert_eq!(
+        verdict,
+        HandlerOutcome::Restricted(AuthnRejection::Disabled)
+    );
 }
 
 #[test]
-fn unknown_names_take_the_costs_in_the_file() {
-    let dear = Cost { passes: 3, ..CHEAP };
-    let dear_hash = hash("good", dear, &Rng::seeded(3)).unwrap();
-    let text = file(&format!(
-        "[[user]]\nname = \"root\"\npassword = \"{dear_hash}\""
+fn unknown_names_use_costs_from_file() {
+    let expensive = Argon2Cost { passes: 3, ..CHEAP };
+    let expensive_hash = hash("good", expensive, &Rng::seeded(3)).unwrap();
+    let text = users_toml(&format!(
+        "[[user]]\nname = \"root\"\npassword = \"{expensive_hash}\""
     ));
-    let users = Users::parse(&text, &Rng::seeded(1)).unwrap();
+    let users = UsersFile::parse(&text, &Rng::seeded(1)).unwrap();
     let names = (0..100).map(|number| format!("nobody{number}"));
-    let costs: BTreeSet<Cost> = names
-        .map(|name| users.costs.dummy(&name, &key()).cost())
+    let costs: BTreeSet<Argon2Cost> = names
+        .map(|name| users.costs.dummy_hash(&name, &key()).cost())
         .collect();
-    assert_eq!(costs, [CHEAP, dear].into());
+    assert_eq!(costs, [CHEAP, expensive].into());
 }
 
 /// Names of the users who have left after the file was replaced by `text`.
-async fn left(users: &FileAuthenticator, text: &str) -> Vec<String> {
+async fn deprovisioned_after(users: &FileAuthenticator, text: &str) -> Vec<String> {
     std::fs::write(users.path(), text).unwrap();
     let _ = users.reload();
-    tokio::time::advance(REMOVED_AFTER).await;
-    let left = users.leavers();
-    users.forget_leavers(&left);
-    left.into_iter().collect()
+    tokio::time::advance(REMOVAL_GRACE_PERIOD).await;
+    let removed = users.deprovisioned_users();
+    users.forget_deprovisioned(&removed);
+    removed.into_iter().collect()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_name_that_is_missing_for_a_moment_or_perhaps_illegible_has_not_left() {
-    let both = file("");
-    let (_dir, users) = authenticator(&both);
-    let rest = both.replace("mlee7", "zoe1");
+async fn brief_absence_or_unidentified_entry_is_not_a_removal() {
+    let original = users_toml("");
+    let (_dir, users) = authenticator(&original);
+    let renamed = original.replace("mlee7", "zoe1");
     let reload = |text: &str| {
         std::fs::write(users.path(), text).unwrap();
         let _ = users.reload();
     };
-    reload(&rest);
-    assert!(!users.leavers().contains("mlee7"), "it may still be copied");
-    reload(&both);
-    tokio::time::advance(REMOVED_AFTER).await;
-    assert!(!users.leavers().contains("mlee7"), "it was");
-    reload(&format!("{rest}[[user]]\npassword = 7\n"));
-    tokio::time::advance(REMOVED_AFTER).await;
-    assert!(!users.leavers().contains("mlee7"), "whose is that entry?");
-    reload(&rest);
-    assert!(users.leavers().contains("mlee7"));
+    reload(&renamed);
+    assert!(
+        !users.deprovisioned_users().contains("mlee7"),
+        "it may still be copied"
+    );
+    reload(&original);
+    tokio::time::advance(REMOVAL_GRACE_PERIOD).await;
+    assert!(!users.deprovisioned_users().contains("mlee7"), "it was");
+    reload(&format!("{renamed}[[user]]\npassword = 7\n"));
+    tokio::time::advance(REMOVAL_GRACE_PERIOD).await;
+    assert!(
+        !users.deprovisioned_users().contains("mlee7"),
+        "whose is that entry?"
+    );
+    reload(&renamed);
+    assert!(users.deprovisioned_users().contains("mlee7"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_disabled_or_removed_has_left_whatever_else_is_wrong() {
-    let wrong = "[[user]]\nname = \"x\npassword = 7\n";
-    let other = file("")
+async fn deprovisioning_works_despite_other_errors() {
+    let broken = "[[user]]\nname = \"x\npassword = 7\n";
+    let base = users_toml("")
         .replace("gone", "b")
         .replace("disabled = true\n", "");
-    let (_dir, users) = authenticator(&other);
-    assert!(left(&users, &other).await.is_empty());
+    let (_dir, users) = authenticator(&base);
+    assert!(deprovisioned_after(&users, &base).await.is_empty());
     assert_eq!(
-        left(&users, &format!("{other}disabled = true\n{wrong}")).await,
+        deprovisioned_after(&users, &format!("{base}disabled = true\n{broken}")).await,
         ["b"]
     );
     // The missing name may belong to the entry that could not be read.
-    assert_eq!(left(&users, &other).await, ["x"]);
+    assert_eq!(deprovisioned_after(&users, &base).await, ["x"]);
     // An entry that cannot be read ends no session, unless it may disable.
     assert!(
-        left(&users, &other.replace("name = \"b\"", "name = \"b"))
+        deprovisioned_after(&users, &base.replace("name = \"b\"", "name = \"b"))
             .await
             .is_empty()
     );
-    assert!(left(&users, &other).await.is_empty());
-    let spoilt = format!("{other}disabled = treu\n");
-    assert_eq!(left(&users, &spoilt).await, ["b"]);
-    assert!(left(&users, &other).await.is_empty());
+    assert!(deprovisioned_after(&users, &base).await.is_empty());
+    let invalid = format!("{base}disabled = treu\n");
+    assert_eq!(deprovisioned_after(&users, &invalid).await, ["b"]);
+    assert!(deprovisioned_after(&users, &base).await.is_empty());
     // Some programs empty a file before they write it again.
-    assert!(left(&users, "").await.is_empty());
-    assert_eq!(left(&users, &other.replace("mlee7", "c")).await, ["mlee7"]);
+    assert!(deprovisioned_after(&users, "").await.is_empty());
+    assert_eq!(
+        deprovisioned_after(&users, &base.replace("mlee7", "c")).await,
+        ["mlee7"]
+    );
 }
 
 #[tokio::test]
-async fn whose_entry_is_wrong_cannot_sign_in() {
-    let (_dir, users) = authenticator(&file(""));
-    std::fs::write(users.path(), file("").replace("uid = 7", "uid = 7.5")).unwrap();
+async fn user_with_invalid_entry_cannot_log_in() {
+    let (_dir, users) = authenticator(&users_toml(""));
+    std::fs::write(users.path(), users_toml("").replace("uid = 7", "uid = 7.5")).unwrap();
     let error = users.reload().unwrap_err().to_string();
     assert!(
         error.contains("users.toml: line 2: the attributes"),
         "{error}"
     );
     assert!(!error.contains("mlee7"), "{error}");
-    let verdict = ask(&users, "mlee7", "good").await;
-    assert_eq!(verdict, Verdict::Rejected(Rejection::Disabled));
-    let latin = file("")
+    let verdict = authenticate(&users, "mlee7", "good").await;
+    assert_eq!(verdict, HandlerOutcome::Rejected(AuthnRejection::Disabled));
+    let latin1 = users_toml("")
         .replace("M. Lee", "Zo\u{eb}")
         .replace('\u{eb}', "\0");
-    let latin: Vec<u8> = latin
+    let latin1: Vec<u8> = latin1
         .bytes()
         .map(|b| if b == 0 { 0xeb } else { b })
         .collect();
-    std::fs::write(users.path(), latin).unwrap();
+    std::fs::write(users.path(), latin1).unwrap();
     let error = users.reload().unwrap_err().to_string();
     assert!(
         error.contains("users.toml: line 4: is not UTF-8"),
@@ -197,27 +213,27 @@ async fn whose_entry_is_wrong_cannot_sign_in() {
 }
 
 #[tokio::test]
-async fn a_bad_entry_is_named_and_costs_nobody_else() {
-    let (_dir, users) = authenticator(&file(""));
-    std::fs::write(users.path(), file("[[user]]\nname = 7\n")).unwrap();
+async fn invalid_entry_is_reported_and_does_not_affect_others() {
+    let (_dir, users) = authenticator(&users_toml(""));
+    std::fs::write(users.path(), users_toml("[[user]]\nname = 7\n")).unwrap();
     let error = users.reload().unwrap_err().to_string();
     assert!(error.contains("users.toml: line 10"), "{error}");
     assert!(matches!(
-        ask(&users, "mlee7", "good").await,
-        Verdict::Accepted(..)
+        authenticate(&users, "mlee7", "good").await,
+        HandlerOutcome::Accepted(..)
     ));
     std::fs::write(users.path(), "").unwrap();
     assert_eq!(users.reload(), Ok(0));
     assert!(matches!(
-        ask(&users, "mlee7", "good").await,
-        Verdict::Rejected(_)
+        authenticate(&users, "mlee7", "good").await,
+        HandlerOutcome::Rejected(_)
     ));
 }
 
 #[test]
-fn mistakes_are_told_with_their_line() {
+fn errors_include_line_number() {
     let hashed = hash("x", CHEAP, &Rng::seeded(3)).unwrap();
-    for (extra, part) in [
+    for (extra, expected) in [
         (
             "[[user]]\nname = \"a\"\npassword = \"plain\"".to_owned(),
             "line 11: the password is not",
@@ -248,8 +264,8 @@ fn mistakes_are_told_with_their_line() {
             "missing field `password`",
         ),
     ] {
-        let error = Users::parse(&file(&extra), &Rng::seeded(1)).unwrap_err();
-        assert!(error.0.contains(part), "{extra}: {error}");
+        let error = UsersFile::parse(&users_toml(&extra), &Rng::seeded(1)).unwrap_err();
+        assert!(error.0.contains(expected), "{extra}: {error}");
         assert!(
             !error.0.contains("argon2id$"),
             "no hash in a message: {error}"
@@ -259,38 +275,38 @@ fn mistakes_are_told_with_their_line() {
 
 /// A line that is appended to the file belongs to its last table.
 #[test]
-fn disabling_somebody_below_their_attributes_counts_and_is_told() {
+fn misplaced_disabled_applies_and_is_reported() {
     let hashed = hash("good", CHEAP, &Rng::seeded(3)).unwrap();
     let text = format!(
         "[[user]]\nname = \"ada\"\npassword = \"{hashed}\"\n[user.attributes]\nmail = \"a@b\"\ndisabled = true\n"
     );
     let users = parse(&text, None, &Rng::seeded(1)).unwrap();
     assert!(users.by_name["ada"].disabled);
-    assert!(users.mistakes[0].to_string().contains("move it above"));
+    assert!(users.errors[0].to_string().contains("move it above"));
 }
 
 /// Twelve people, and those of them who have left after each change.
-struct Staff {
+struct Fixture {
     _dir: tempfile::TempDir,
     users: FileAuthenticator,
-    place: PathBuf,
+    state_path: PathBuf,
 }
 
-impl Staff {
-    fn text(numbers: impl IntoIterator<Item = u32>) -> String {
+impl Fixture {
+    fn users_toml(numbers: impl IntoIterator<Item = u32>) -> String {
         let hashed = hash("good", CHEAP, &Rng::seeded(3)).unwrap();
         let user = |number| format!("[[user]]\nname = \"u{number}\"\npassword = \"{hashed}\"\n");
         numbers.into_iter().map(user).collect()
     }
 
     fn new() -> Self {
-        let (dir, users) = authenticator(&Self::text(1..=12));
-        let place = dir.path().join("state/people");
-        users.remember_in(place.clone());
+        let (dir, users) = authenticator(&Self::users_toml(1..=12));
+        let state_path = dir.path().join("state/people");
+        users.persist_state_in(state_path.clone());
         Self {
             _dir: dir,
             users,
-            place,
+            state_path,
         }
     }
 
@@ -299,110 +315,147 @@ impl Staff {
         let pool = Arc::new(HashPool::start(1, 1).unwrap());
         let path = self.users.path().to_owned();
         self.users = FileAuthenticator::open(path, pool, key(), Rng::seeded(9)).unwrap();
-        self.users.remember_in(self.place.clone());
+        self.users.persist_state_in(self.state_path.clone());
     }
 
-    async fn left(&self, text: &str) -> Vec<String> {
-        left(&self.users, text).await
+    async fn deprovisioned_after(&self, text: &str) -> Vec<String> {
+        deprovisioned_after(&self.users, text).await
     }
 
-    fn missing(&self) -> usize {
-        self.users.missing().names.len()
+    fn missing_count(&self) -> usize {
+        self.users.missing_users().names.len()
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_many_are_missing_nobody_has_left_but_the_disabled() {
-    let mut staff = Staff::new();
-    let half = Staff::text(1..=5);
-    assert!(staff.left(&half).await.is_empty());
-    assert_eq!((staff.missing(), staff.users.missing().of), (7, 12));
-    let misses = ["U6", "u5", "u13"].map(|name| staff.users.misses(name));
-    assert_eq!(misses, [true, false, false]);
-    staff.restart();
-    assert_eq!(staff.missing(), 7, "a restart forgets nothing");
+async fn bulk_removal_deprovisions_only_disabled_users() {
+    let mut fixture = Fixture::new();
+    let half = Fixture::users_toml(1..=5);
+    assert!(fixture.deprovisioned_after(&half).await.is_empty());
+    assert_eq!(
+        (fixture.missing_count(), fixture.users.missing_users().total),
+        (7, 12)
+    );
+    let missing = ["U6", "u5", "u13"].map(|name| fixture.users.is_bulk_removed(name));
+    assert_eq!(missing, [true, false, false]);
+    fixture.restart();
+    assert_eq!(fixture.missing_count(), 7, "a restart forgets nothing");
     let disabled = format!("{half}disabled = true\n");
-    assert_eq!(staff.left(&disabled).await, ["u5"]);
-    assert_eq!(staff.missing(), 7);
+    assert_eq!(fixture.deprovisioned_after(&disabled).await, ["u5"]);
+    assert_eq!(fixture.missing_count(), 7);
     // Most are back.
-    assert_eq!(staff.left(&Staff::text(2..=12)).await, ["u1"]);
-    assert_eq!(staff.missing(), 0);
+    assert_eq!(
+        fixture
+            .deprovisioned_after(&Fixture::users_toml(2..=12))
+            .await,
+        ["u1"]
+    );
+    assert_eq!(fixture.missing_count(), 0);
 
     // An operator confirms it, and the sessions end at once.
-    assert!(staff.left(&half.replace("u1\"", "u2b\"")).await.is_empty());
-    staff.users.forget_missing();
-    for leavers in [7, 0] {
-        assert_eq!(staff.users.leavers().len(), leavers);
-        staff.restart();
-        assert_eq!(staff.missing(), 0);
-        let left = staff.users.leavers();
-        assert_eq!(left.len(), leavers, "a restart forgets nothing");
-        staff.users.forget_leavers(&left);
+    assert!(
+        fixture
+            .deprovisioned_after(&half.replace("u1\"", "u2b\""))
+            .await
+            .is_empty()
+    );
+    fixture.users.confirm_missing_users();
+    for expected in [7, 0] {
+        assert_eq!(fixture.users.deprovisioned_users().len(), expected);
+        fixture.restart();
+        assert_eq!(fixture.missing_count(), 0);
+        let removed = fixture.users.deprovisioned_users();
+        assert_eq!(removed.len(), expected, "a restart forgets nothing");
+        fixture.users.forget_deprovisioned(&removed);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_confirmation_counts_in_a_file_that_ends_in_the_middle_of_an_entry() {
-    let mut staff = Staff::new();
-    let cut = format!("{}[[user]]\nname = \"u", Staff::text(1..=5));
-    assert!(staff.left(&cut).await.is_empty());
+async fn confirmation_applies_to_truncated_file() {
+    let mut fixture = Fixture::new();
+    let truncated = format!("{}[[user]]\nname = \"u", Fixture::users_toml(1..=5));
+    assert!(fixture.deprovisioned_after(&truncated).await.is_empty());
     // A node that starts has no previous entries.
-    staff.restart();
-    assert_eq!(staff.missing(), 7);
-    staff.users.forget_missing();
-    assert_eq!(staff.users.leavers().len(), 7);
+    fixture.restart();
+    assert_eq!(fixture.missing_count(), 7);
+    fixture.users.confirm_missing_users();
+    assert_eq!(fixture.users.deprovisioned_users().len(), 7);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_removed_alone_has_left_whoever_else_is_missing() {
-    let mut staff = Staff::new();
-    assert!(staff.left(&Staff::text(1..=6)).await.is_empty());
-    assert_eq!(staff.left(&Staff::text(2..=6)).await, ["u1"]);
+async fn single_removal_applies_during_bulk_removal() {
+    let mut fixture = Fixture::new();
+    assert!(
+        fixture
+            .deprovisioned_after(&Fixture::users_toml(1..=6))
+            .await
+            .is_empty()
+    );
+    assert_eq!(
+        fixture
+            .deprovisioned_after(&Fixture::users_toml(2..=6))
+            .await,
+        ["u1"]
+    );
     // A tool that changes the file and restarts the node.
-    std::fs::write(staff.users.path(), Staff::text(3..=6)).unwrap();
-    staff.users.reload().unwrap();
-    staff.restart();
-    assert_eq!(staff.users.leavers(), ["u2".to_owned()].into());
-    assert_eq!(staff.missing(), 6);
+    std::fs::write(fixture.users.path(), Fixture::users_toml(3..=6)).unwrap();
+    fixture.users.reload().unwrap();
+    fixture.restart();
+    assert_eq!(
+        fixture.users.deprovisioned_users(),
+        ["u2".to_owned()].into()
+    );
+    assert_eq!(fixture.missing_count(), 6);
 
-    let (_dir, users) = authenticator(&Staff::text(1..=1));
-    assert_eq!(left(&users, "# Nobody is left.\n").await, ["u1"]);
+    let (_dir, users) = authenticator(&Fixture::users_toml(1..=1));
+    assert_eq!(
+        deprovisioned_after(&users, "# Nobody is left.\n").await,
+        ["u1"]
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_file_that_was_cut_off_in_an_entry_ends_no_session() {
-    let staff = Staff::new();
-    let all = Staff::text(1..=12);
-    let end = all.rfind("$argon2id").unwrap() + 20;
-    let cut = &all[..end].replace("name = \"u11\"", "name = \"v\"");
-    assert!(staff.left(cut).await.is_empty());
-    assert_eq!(staff.left(&Staff::text(1..=11)).await, ["u12", "v"]);
+async fn truncated_file_ends_no_sessions() {
+    let fixture = Fixture::new();
+    let full = Fixture::users_toml(1..=12);
+    let end = full.rfind("$argon2id").unwrap() + 20;
+    let truncated = &full[..end].replace("name = \"u11\"", "name = \"v\"");
+    assert!(fixture.deprovisioned_after(truncated).await.is_empty());
+    assert_eq!(
+        fixture
+            .deprovisioned_after(&Fixture::users_toml(1..=11))
+            .await,
+        ["u12", "v"]
+    );
     // Removed one after the other within a moment, as by a tool.
     for last in (1..=10).rev() {
-        std::fs::write(staff.users.path(), Staff::text(1..=last)).unwrap();
-        staff.users.reload().unwrap();
+        std::fs::write(fixture.users.path(), Fixture::users_toml(1..=last)).unwrap();
+        fixture.users.reload().unwrap();
     }
-    assert_eq!(staff.missing(), 10);
+    assert_eq!(fixture.missing_count(), 10);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_was_removed_while_the_node_was_stopped_has_left() {
-    let mut staff = Staff::new();
-    std::fs::write(staff.users.path(), Staff::text(2..=12)).unwrap();
-    staff.restart();
-    tokio::time::advance(REMOVED_AFTER).await;
-    assert_eq!(staff.users.leavers(), ["u1".to_owned()].into());
+async fn detects_removal_while_node_was_stopped() {
+    let mut fixture = Fixture::new();
+    std::fs::write(fixture.users.path(), Fixture::users_toml(2..=12)).unwrap();
+    fixture.restart();
+    tokio::time::advance(REMOVAL_GRACE_PERIOD).await;
+    assert_eq!(
+        fixture.users.deprovisioned_users(),
+        ["u1".to_owned()].into()
+    );
 }
 
 #[tokio::test]
-async fn users_behind_a_truncation_can_still_log_in() {
+async fn users_after_truncation_can_still_log_in() {
     for end in [
         "[[us",
         "[[user]]\nname = \"u6\"\n",
         "[[user]]\nname = \"u6\"\npassword = \"$argon2",
     ] {
-        let (_dir, users) = authenticator(&Staff::text(1..=12));
-        let text = format!("{}disabled = true\n{end}", Staff::text(2..=5));
+        let (_dir, users) = authenticator(&Fixture::users_toml(1..=12));
+        let text = format!("{}disabled = true\n{end}", Fixture::users_toml(2..=5));
         std::fs::write(users.path(), text).unwrap();
         for _ in 0..2 {
             let error = users.reload().unwrap_err().to_string();
@@ -411,26 +464,26 @@ async fn users_behind_a_truncation_can_still_log_in() {
                 "{end}: {error}"
             );
             let can_log_in =
-                ["u1", "u2", "u5", "u6", "u12"].map(|name| users.person(name).is_some());
+                ["u1", "u2", "u5", "u6", "u12"].map(|name| users.account(name).is_some());
             assert_eq!(can_log_in, [false, true, false, true, true], "{end}");
         }
     }
 }
 
 #[tokio::test]
-async fn the_password_version_changes_with_the_hash() {
+async fn password_version_changes_with_hash() {
     let mut versions = Vec::new();
     for password in ["old", "old", "new"] {
         let hashed = hash(password, CHEAP, &Rng::seeded(3)).unwrap();
         let (_dir, users) = authenticator(&format!(
             "[[user]]\nname = \"ada\"\npassword = \"{hashed}\"\n"
         ));
-        let verdict = ask(&users, "ada", password).await;
-        assert_eq!(verdict, users.admit("ada").await);
-        let Verdict::Accepted(_, details) = verdict else {
+        let verdict = authenticate(&users, "ada", password).await;
+        assert_eq!(verdict, users.check_account("ada").await);
+        let HandlerOutcome::Accepted(_, details) = verdict else {
             panic!("refused")
         };
-        versions.push(details.password);
+        versions.push(details.password_version);
     }
     assert!(versions[0] == versions[1] && versions[1] != versions[2]);
 }

@@ -19,22 +19,23 @@ use prometheus::core::Collector;
 use zeroize::Zeroizing;
 
 use super::expiry;
-use super::in_force::interned;
-use super::pools::Pools;
-use super::spelling::composed_secret;
+use super::pool_metrics::LdapPoolMetrics;
+use super::reloadable::intern;
+use super::unicode::to_nfc_secret;
 use super::{
-    AccountDetails, Authenticator, BoxFuture, Credential, NewPassword, Rejection, Trace, Verdict,
+    AccountDetails, AccountTrace, Authenticator, AuthnRejection, BoxFuture, HandlerOutcome,
+    PasswordChangeOutcome, PasswordCredential,
 };
 use castor_config as config;
 use castor_user::attributes::{Attributes, normalize};
 use castor_user::name::to_nfc;
 use castor_user::{Account, AccountId, UserKey, UserName};
 use castor_util::boxed;
-pub(super) use settings::secret;
-use settings::{account, groups, ids, trust, user_search};
+pub(super) use settings::read_password_file;
+use settings::{group_search, id_attributes, search_account, tls_config, user_search};
 
 /// Attributes with binary values, even if a value looks like text.
-const BINARY: [&str; 5] = [
+const BINARY_ATTRIBUTES: [&str; 5] = [
     "objectGUID",
     "GUID",
     "objectSid",
@@ -44,10 +45,10 @@ const BINARY: [&str; 5] = [
 
 /// How long the node asks nothing by itself after the directory has refused the password of `bind_dn`: each further attempt could
 /// keep the account locked.
-const REFUSED_PAUSE: Duration = Duration::from_secs(15 * 60);
+const BIND_FAILURE_BACKOFF: Duration = Duration::from_secs(15 * 60);
 
 fn is_binary(attribute: &str) -> bool {
-    BINARY
+    BINARY_ATTRIBUTES
         .iter()
         .any(|name| name.eq_ignore_ascii_case(attribute))
 }
@@ -57,21 +58,21 @@ fn is_binary(attribute: &str) -> bool {
 pub struct LdapAuthenticator {
     name: &'static str,
     directory: Directory,
-    user_name: String,
+    name_attribute: String,
     /// Attributes by which users are found; empty if they are found in another way.
-    named_by: Vec<String>,
+    login_attributes: Vec<String>,
     /// Pairs of the name in the directory and the name for applications.
-    attributes: Vec<(String, String)>,
+    mappings: Vec<(String, String)>,
     /// Attributes with an id that people keep for life.
-    ids: Vec<String>,
-    groups_name: String,
+    id_attributes: Vec<String>,
+    groups_attribute: String,
     is_optional: bool,
-    tell_locked: bool,
-    changes_passwords: bool,
+    disclose_lockout: bool,
+    allows_password_change: bool,
     absent_after: Duration,
     warn_before: Duration,
     /// Whether it has judged a password.
-    judges: AtomicBool,
+    has_checked_password: AtomicBool,
 }
 
 impl LdapAuthenticator {
@@ -79,71 +80,80 @@ impl LdapAuthenticator {
     ///
     /// # Errors
     /// What is wrong, with key and remedy.
-    pub fn open(settings: &config::Directory) -> Result<Self, String> {
-        let wrong =
-            |key: &str, says: String| format!("authn.ldap ({}): {key}: {says}", settings.name);
-        let attributes = renamed(&settings.attributes);
-        let account = account(settings).map_err(|says| wrong("bind_password_file", says))?;
-        let template =
-            |key, text: &str| filter::FilterTemplate::parse(text).map_err(|says| wrong(key, says));
-        let groups = settings.groups.as_ref().map(groups).transpose();
-        let groups = groups.map_err(|says| wrong("groups.filter", says))?;
+    pub fn open(settings: &config::DirectoryConfig) -> Result<Self, String> {
+        let invalid = |key: &str, message: String| {
+            format!("authn.ldap ({}): {key}: {message}", settings.name)
+        };
+        let mappings = parse_mappings(&settings.attributes);
+        let account =
+            search_account(settings).map_err(|message| invalid("bind_password_file", message))?;
+        let template = |key, text: &str| {
+            filter::FilterTemplate::parse(text).map_err(|message| invalid(key, message))
+        };
+        let groups = settings.groups.as_ref().map(group_search).transpose();
+        let groups = groups.map_err(|message| invalid("groups.filter", message))?;
         let direct_bind = settings.bind_as.as_deref().map(dn::BindNameTemplate::parse);
         let direct_bind = direct_bind
             .transpose()
-            .map_err(|says| wrong("bind_as", says))?;
-        let answer = settings
-            .answer_time()
-            .map_err(|says| wrong("answer_time", says))?;
+            .map_err(|message| invalid("bind_as", message))?;
+        let timeout = settings
+            .response_timeout()
+            .map_err(|message| invalid("answer_time", message))?;
         let pool = PoolSettings {
             size: settings.connections,
             ..PoolSettings::default()
         };
         let filter = template("filter", &settings.filter)?;
         let named_by = filter.username_attributes().unwrap_or_default();
-        let named_by = named_by.into_iter().map(str::to_owned).collect();
-        let mut fetched: Vec<String> = attributes.iter().map(|(here, _)| here.clone()).collect();
-        fetched.push(settings.user_name.clone());
-        fetched.extend(expiry::list_attributes().into_iter().map(str::to_owned));
-        let ids = ids(settings);
+        let login_attributes = named_by.into_iter().map(str::to_owned).collect();
+        let mut requested: Vec<String> = mappings
+            .iter()
+            .map(|(source_name, _)| source_name.clone())
+            .collect();
+        requested.push(settings.user_name.clone());
+        requested.extend(expiry::required_attributes().into_iter().map(str::to_owned));
+        let id_attributes = id_attributes(settings);
         // Such attributes come only if they are asked for by name.
-        fetched.extend(ids.iter().cloned());
+        requested.extend(id_attributes.iter().cloned());
         let directory = Directory::new(DirectorySettings {
-            servers: settings.servers().map_err(|says| wrong("urls", says))?,
-            tls: trust(settings.ca_file.as_deref()).map_err(|says| wrong("ca_file", says))?,
+            servers: settings
+                .servers()
+                .map_err(|message| invalid("urls", message))?,
+            tls: tls_config(settings.ca_file.as_deref())
+                .map_err(|message| invalid("ca_file", message))?,
             limits: ConnectionLimits {
-                operation_timeout: answer,
+                operation_timeout: timeout,
                 ..ConnectionLimits::default()
             },
             account,
             user_search: user_search(settings, filter),
             direct_bind,
-            attributes: fetched,
+            attributes: requested,
             groups,
             search_pool: pool,
             bind_pool: pool,
         });
         Ok(Self {
-            name: interned(&settings.name),
+            name: intern(&settings.name),
             directory,
-            user_name: settings.user_name.clone(),
-            named_by,
-            attributes,
-            ids,
-            groups_name: settings
+            name_attribute: settings.user_name.clone(),
+            login_attributes,
+            mappings,
+            id_attributes,
+            groups_attribute: settings
                 .groups
                 .as_ref()
                 .map_or_else(String::new, |g| g.name.clone()),
             is_optional: settings.optional,
-            tell_locked: settings.tell_locked,
-            changes_passwords: settings.change_password,
+            disclose_lockout: settings.tell_locked,
+            allows_password_change: settings.change_password,
             absent_after: settings
-                .absent_after()
-                .map_err(|says| wrong("absent_after", says))?,
+                .deprovisioning_delay()
+                .map_err(|message| invalid("absent_after", message))?,
             warn_before: settings
-                .warn_before()
-                .map_err(|says| wrong("warn_before", says))?,
-            judges: AtomicBool::new(false),
+                .expiry_warning_period()
+                .map_err(|message| invalid("warn_before", message))?,
+            has_checked_password: AtomicBool::new(false),
         })
     }
 
@@ -157,33 +167,37 @@ impl LdapAuthenticator {
     /// # Errors
     /// The directory does not answer, or shows nobody.
     #[boxed]
-    pub async fn try_out(&self) -> Result<(), String> {
-        let (name, key) = (self.name, &self.user_name);
+    pub async fn probe(&self) -> Result<(), String> {
+        let (name, attribute) = (self.name, &self.name_attribute);
         if !self.directory.can_search() {
             return Ok(());
         }
-        match self.directory.find_by_attribute(key, None::<&str>).await {
-            Ok(some) if !some.is_empty() => Ok(()),
+        match self
+            .directory
+            .find_by_attribute(attribute, None::<&str>)
+            .await
+        {
+            Ok(entries) if !entries.is_empty() => Ok(()),
             Ok(_) => Err(format!(
-                "authn.ldap: the directory {name} returns no entry with {key} under its base"
+                "authn.ldap: the directory {name} returns no entry with {attribute} under its base"
             )),
-            Err(error) => Err(self.says(&error)),
+            Err(error) => Err(self.format_error(&error)),
         }
     }
 
     /// Whether people have signed in with this directory, or could have with another password. Some directories let nobody look
     /// for people in general, and are good for that.
-    pub fn judges_passwords(&self) -> bool {
-        self.judges.load(Ordering::Relaxed)
+    pub fn has_checked_password(&self) -> bool {
+        self.has_checked_password.load(Ordering::Relaxed)
     }
 
     /// Whether the node may ask by itself, and not only for somebody who signs in.
-    pub fn may_ask(&self) -> bool {
-        let refused = self.directory.time_since_search_account_rejected();
-        refused.is_none_or(|since| since >= REFUSED_PAUSE)
+    pub fn may_poll(&self) -> bool {
+        let since_rejection = self.directory.time_since_search_account_rejected();
+        since_rejection.is_none_or(|since| since >= BIND_FAILURE_BACKOFF)
     }
 
-    fn says(&self, error: &castor_ldap::LdapError) -> String {
+    fn format_error(&self, error: &castor_ldap::LdapError) -> String {
         format!("authn.ldap: the directory {}: {error}", self.name)
     }
 
@@ -193,42 +207,47 @@ impl LdapAuthenticator {
     }
 
     /// The attribute that has the user name.
-    pub fn user_name(&self) -> &str {
-        &self.user_name
+    pub fn name_attribute(&self) -> &str {
+        &self.name_attribute
     }
 
     /// The user name of an entry. If it has several, the one in its DN counts, otherwise the one that was typed,
     /// because any other could also belong to another user.
-    pub fn stored_name(&self, entry: &Entry, typed: &str) -> Option<String> {
-        let values = entry.values(&self.user_name).iter();
+    pub fn stored_name(&self, entry: &Entry, entered: &str) -> Option<String> {
+        let values = entry.values(&self.name_attribute).iter();
         let values: Vec<&str> = values
             .filter_map(|value| std::str::from_utf8(value).ok())
             .collect();
-        let own = dn::normalize(&entry.dn);
-        let names_entry = |value: &&&str| {
-            let first = dn::normalize(&format!("{}={}", self.user_name, dn::escape_value(value)));
-            own.strip_prefix(&first)
+        let entry_dn = dn::normalize(&entry.dn);
+        let is_rdn = |value: &&&str| {
+            let rdn = dn::normalize(&format!(
+                "{}={}",
+                self.name_attribute,
+                dn::escape_value(value)
+            ));
+            entry_dn
+                .strip_prefix(&rdn)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with([',', '+']))
         };
-        let is_typed = |value: &&&str| UserKey::of(value) == UserKey::of(typed);
-        let id = match values.as_slice() {
-            [one] => Some(one),
-            several => {
-                let named = several.iter().find(names_entry);
-                named.or_else(|| several.iter().find(is_typed))
+        let is_entered = |value: &&&str| UserKey::new(value) == UserKey::new(entered);
+        let name = match values.as_slice() {
+            [value] => Some(value),
+            values => {
+                let in_dn = values.iter().find(is_rdn);
+                in_dn.or_else(|| values.iter().find(is_entered))
             }
         };
-        id.map(|id| (*id).to_owned())
+        name.map(|name| (*name).to_owned())
     }
 
-    fn read_name(&self, entry: &Entry, typed: &str) -> Option<UserName> {
-        UserName::from_source(&to_nfc(&self.stored_name(entry, typed)?)).ok()
+    fn read_name(&self, entry: &Entry, entered: &str) -> Option<UserName> {
+        UserName::from_source(&to_nfc(&self.stored_name(entry, entered)?)).ok()
     }
 
     /// The principal for an entry that was found by the name `typed`; `None` if the entry has no user name.
-    pub fn principal(&self, person: &LdapUser, typed: &str) -> Option<Account> {
-        let name = self.read_name(&person.entry, typed)?;
-        let attributes = normalize(self.attributes_in(person));
+    pub fn to_account(&self, user: &LdapUser, entered: &str) -> Option<Account> {
+        let name = self.read_name(&user.entry, entered)?;
+        let attributes = normalize(self.map_attributes(user));
         Some(Account {
             name,
             attributes: attributes.into(),
@@ -236,32 +255,32 @@ impl LdapAuthenticator {
     }
 
     /// What tells the person of an entry from others who had the same name.
-    pub fn identity(&self, entry: &Entry) -> AccountId {
-        if self.ids.is_empty() {
+    pub fn account_id(&self, entry: &Entry) -> AccountId {
+        if self.id_attributes.is_empty() {
             return AccountId::NotSupported;
         }
-        let mut ids = self.ids.iter();
-        let found = ids.find_map(|name| {
+        let mut ids = self.id_attributes.iter();
+        let id = ids.find_map(|name| {
             let value = entry
                 .values(name)
                 .first()
                 .filter(|value| !value.is_empty())?;
-            Some(shown(value, is_binary(name)))
+            Some(format_value(value, is_binary(name)))
         });
-        found.map_or(AccountId::Unknown, |value| {
+        id.map_or(AccountId::Unknown, |value| {
             AccountId::new(self.name, &value)
         })
     }
 
     /// The present user name of the person with an id.
-    async fn called(&self, id: &str) -> Result<Option<UserName>, castor_ldap::LdapError> {
+    async fn find_name_by_id(&self, id: &str) -> Result<Option<UserName>, castor_ldap::LdapError> {
         let value = id
             .strip_prefix(self.name)
             .and_then(|rest| rest.strip_prefix(':'));
         let Some(value) = value else {
             return Ok(None);
         };
-        for name in &self.ids {
+        for name in &self.id_attributes {
             let bytes = match is_binary(name) {
                 true => STANDARD.decode(value).unwrap_or_default(),
                 false => value.as_bytes().to_vec(),
@@ -279,57 +298,64 @@ impl LdapAuthenticator {
 
     /// The person with a user name. People may type another attribute when they sign in, so the entry is searched by its own
     /// name first, and then by what its owner types: the filter may leave out somebody who cannot sign in.
-    async fn named(&self, name: &str) -> Result<UserLookup, castor_ldap::LdapError> {
-        let is_user_name = |one: &String| one.eq_ignore_ascii_case(&self.user_name);
-        if !self.named_by.is_empty() && !self.named_by.iter().any(is_user_name) {
+    async fn find_by_user_name(&self, name: &str) -> Result<UserLookup, castor_ldap::LdapError> {
+        let is_user_name =
+            |attribute: &String| attribute.eq_ignore_ascii_case(&self.name_attribute);
+        if !self.login_attributes.is_empty() && !self.login_attributes.iter().any(is_user_name) {
             let entries = self
                 .directory
-                .find_by_attribute(&self.user_name, Some(name))
+                .find_by_attribute(&self.name_attribute, Some(name))
                 .await?;
             if let [entry] = entries.as_slice() {
-                let mut typed = self.named_by.iter().filter_map(|one| entry.text(one));
-                let found = match typed.next() {
-                    Some(typed) => self.directory.look_up(typed).await?,
+                let mut login = self
+                    .login_attributes
+                    .iter()
+                    .filter_map(|attribute| entry.text(attribute));
+                let lookup = match login.next() {
+                    Some(login) => self.directory.look_up(login).await?,
                     None => UserLookup::NotFound,
                 };
-                return Ok(match found {
-                    UserLookup::Found(person) if person.entry.dn != entry.dn => {
-                        UserLookup::Ambiguous
-                    }
-                    found => found,
+                return Ok(match lookup {
+                    UserLookup::Found(user) if user.entry.dn != entry.dn => UserLookup::Ambiguous,
+                    lookup => lookup,
                 });
             }
         }
         self.directory.look_up(name).await
     }
 
-    fn is_named(&self, entry: &Entry, id: &str) -> bool {
-        let mut values = self.named_by.iter().flat_map(|name| entry.values(name));
-        let is_id = |value: &Vec<u8>| {
+    fn matches_login_name(&self, entry: &Entry, login: &str) -> bool {
+        let mut values = self
+            .login_attributes
+            .iter()
+            .flat_map(|name| entry.values(name));
+        let is_match = |value: &Vec<u8>| {
             let text = std::str::from_utf8(value);
-            text.is_ok_and(|text| UserKey::of(text) == UserKey::of(id))
+            text.is_ok_and(|text| UserKey::new(text) == UserKey::new(login))
         };
-        self.named_by.is_empty() || values.any(is_id)
+        self.login_attributes.is_empty() || values.any(is_match)
     }
 
-    fn attributes_in(&self, person: &LdapUser) -> Attributes {
-        let told = self
-            .attributes
-            .iter()
-            .map(|(here, there)| -> (String, Vec<String>) {
-                let is_binary = is_binary(here);
-                let values = person.entry.values(here).iter();
-                (
-                    there.clone(),
-                    values.map(|value| shown(value, is_binary)).collect(),
-                )
-            });
-        let groups: Vec<String> = person
+    fn map_attributes(&self, user: &LdapUser) -> Attributes {
+        let mapped =
+            self.mappings
+                .iter()
+                .map(|(source_name, output_name)| -> (String, Vec<String>) {
+                    let is_binary = is_binary(source_name);
+                    let values = user.entry.values(source_name).iter();
+                    (
+                        output_name.clone(),
+                        values.map(|value| format_value(value, is_binary)).collect(),
+                    )
+                });
+        let groups: Vec<String> = user
             .groups
             .iter()
-            .map(|group| shown(group, false))
+            .map(|group| format_value(group, false))
             .collect();
-        told.chain([(self.groups_name.clone(), groups)]).collect()
+        mapped
+            .chain([(self.groups_attribute.clone(), groups)])
+            .collect()
     }
 
     /// The attributes of a user who signs in with another handler.
@@ -337,13 +363,16 @@ impl LdapAuthenticator {
     /// # Errors
     /// The directory cannot be asked, or several entries have this name.
     #[boxed]
-    pub async fn attributes_of(&self, id: &str) -> Result<Attributes, AttributeLookupError> {
-        match self.directory.look_up(&to_nfc(id)).await {
+    pub async fn look_up_attributes(
+        &self,
+        username: &str,
+    ) -> Result<Attributes, AttributeLookupError> {
+        match self.directory.look_up(&to_nfc(username)).await {
             // A directory may treat different names as equal, so the name of the entry is compared here.
-            Ok(UserLookup::Found(person)) if !self.is_named(&person.entry, id) => {
+            Ok(UserLookup::Found(user)) if !self.matches_login_name(&user.entry, username) => {
                 Ok(Attributes::new())
             }
-            Ok(UserLookup::Found(person)) => Ok(self.attributes_in(&person)),
+            Ok(UserLookup::Found(user)) => Ok(self.map_attributes(&user)),
             Ok(UserLookup::NotFound) => Ok(Attributes::new()),
             Ok(UserLookup::Ambiguous) => Err(AttributeLookupError::Entry(
                 "several entries match one user name: narrow base or filter".to_owned(),
@@ -355,23 +384,28 @@ impl LdapAuthenticator {
         }
     }
 
-    fn accepted(&self, person: &LdapUser, notice: Option<ExpiryWarning>, typed: &str) -> Verdict {
+    fn on_bind_success(
+        &self,
+        user: &LdapUser,
+        warning: Option<ExpiryWarning>,
+        entered: &str,
+    ) -> HandlerOutcome {
         let now = castor_util::clock::Clock::system().timestamp();
-        if expiry::must_change(&person.entry, notice, now) {
-            return Verdict::Told(Rejection::MustChange);
+        if expiry::must_change(&user.entry, warning, now) {
+            return HandlerOutcome::Restricted(AuthnRejection::MustChange);
         }
-        let notice = expiry::notice(&person.entry, notice, self.warn_before, now);
-        match self.principal(person, typed) {
+        let warning = expiry::expiry_warning(&user.entry, warning, self.warn_before, now);
+        match self.to_account(user, entered) {
             Some(principal) => {
-                let identity = self.identity(&person.entry);
-                Verdict::Accepted(
+                let account_id = self.account_id(&user.entry);
+                HandlerOutcome::Accepted(
                     principal,
                     AccountDetails {
-                        stored_name: self.stored_name(&person.entry, typed),
-                        identity,
-                        password: Some(expiry::password_version(&person.entry)),
-                        password_loaded: None,
-                        notice,
+                        stored_name: self.stored_name(&user.entry, entered),
+                        account_id,
+                        password_version: Some(expiry::password_version(&user.entry)),
+                        password_loaded_at: None,
+                        expiry_warning: warning,
                         ..AccountDetails::default()
                     },
                 )
@@ -381,30 +415,32 @@ impl LdapAuthenticator {
                 // [directory settings](authentication.md#ldap-settings)
                 tracing::error!(
                     directory = self.name,
-                    attribute = self.user_name,
+                    attribute = self.name_attribute,
                     "a user cannot sign in: the entry has no value, or several, in the attribute that user_name in authn.ldap names"
                 );
-                Verdict::Unavailable(format!(
+                HandlerOutcome::Unavailable(format!(
                     "authn.ldap: the directory {}: the entry must have exactly one value in {}, \
                      the user_name attribute",
-                    self.name, self.user_name
+                    self.name, self.name_attribute
                 ))
             }
         }
     }
 
-    fn refused(&self, refusal: BindRejection) -> Verdict {
-        let rejection = match refusal.reason {
+    fn on_bind_failure(&self, failure: BindRejection) -> HandlerOutcome {
+        let rejection = match failure.reason {
             // Without a search nobody can tell whether the name or the password is wrong.
             RejectionReason::WrongPassword if !self.directory.can_search() => {
-                Rejection::UnknownUser
+                AuthnRejection::UnknownUser
             }
-            problem => rejection_of(problem),
+            reason => map_rejection(reason),
         };
-        if refusal.is_password_verified || (self.tell_locked && rejection == Rejection::Locked) {
-            Verdict::Told(rejection)
+        if failure.is_password_verified
+            || (self.disclose_lockout && rejection == AuthnRejection::Locked)
+        {
+            HandlerOutcome::Restricted(rejection)
         } else {
-            Verdict::Rejected(rejection)
+            HandlerOutcome::Rejected(rejection)
         }
     }
 }
@@ -424,26 +460,34 @@ impl Authenticator for LdapAuthenticator {
     }
 
     fn metrics(&self) -> Vec<Box<dyn Collector>> {
-        vec![Box::new(Pools::of(self.name, self.directory.clone()))]
+        vec![Box::new(LdapPoolMetrics::new(
+            self.name,
+            self.directory.clone(),
+        ))]
     }
 
-    fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Verdict> {
+    fn authenticate<'a>(
+        &'a self,
+        credential: &'a PasswordCredential,
+    ) -> BoxFuture<'a, HandlerOutcome> {
         Box::pin(async move {
             // Only one spelling is tried, because a second one would count as a second failure at the directory.
-            let user = to_nfc(credential.username());
-            let password = composed_secret(credential.password());
-            let answer = self.directory.authenticate(&user, &password).await;
+            let username = to_nfc(credential.username());
+            let password = to_nfc_secret(credential.password());
+            let result = self.directory.authenticate(&username, &password).await;
             if let Ok(AuthenticationResult::Accepted(..) | AuthenticationResult::Rejected(_)) =
-                answer
+                result
             {
-                self.judges.store(true, Ordering::Relaxed);
+                self.has_checked_password.store(true, Ordering::Relaxed);
             }
-            match answer {
-                Ok(AuthenticationResult::Accepted(person, notice)) => {
-                    self.accepted(&person, notice, &user)
+            match result {
+                Ok(AuthenticationResult::Accepted(user, warning)) => {
+                    self.on_bind_success(&user, warning, &username)
                 }
-                Ok(AuthenticationResult::Rejected(refusal)) => self.refused(refusal),
-                Ok(AuthenticationResult::NotFound) => Verdict::Rejected(Rejection::UnknownUser),
+                Ok(AuthenticationResult::Rejected(failure)) => self.on_bind_failure(failure),
+                Ok(AuthenticationResult::NotFound) => {
+                    HandlerOutcome::Rejected(AuthnRejection::UnknownUser)
+                }
                 Ok(AuthenticationResult::Ambiguous) => {
                     // Log reference: logins/user-entry
                     tracing::error!(
@@ -451,46 +495,49 @@ impl Authenticator for LdapAuthenticator {
                         "two entries match one user name, so neither user can log in: narrow base \
                          or filter in authn.ldap"
                     );
-                    Verdict::Rejected(Rejection::Ambiguous)
+                    HandlerOutcome::Rejected(AuthnRejection::Ambiguous)
                 }
                 Err(error) => {
                     // Log reference: logins/directory | A directory does not respond | See
                     // [Directory](../operating/directory.md#troubleshooting)
                     tracing::warn!(directory = self.name, %error, "a sign-in could not be decided");
-                    Verdict::Unavailable(self.says(&error))
+                    HandlerOutcome::Unavailable(self.format_error(&error))
                 }
             }
         })
     }
 
-    fn changes_passwords(&self) -> bool {
-        self.changes_passwords
+    fn supports_password_change(&self) -> bool {
+        self.allows_password_change
     }
 
     fn change_password<'a>(
         &'a self,
-        credential: &'a Credential,
+        credential: &'a PasswordCredential,
         new: &'a Zeroizing<String>,
-    ) -> BoxFuture<'a, Option<NewPassword>> {
-        if !self.changes_passwords {
-            return self.refuse_change(credential);
+    ) -> BoxFuture<'a, Option<PasswordChangeOutcome>> {
+        if !self.allows_password_change {
+            return self.reject_password_change(credential);
         }
         Box::pin(async move {
             // A directory that cannot search is the last handler, so it always answers itself.
-            if self.directory.can_search() && self.knows(credential.username()).await == Some(false)
+            if self.directory.can_search()
+                && self.has_user(credential.username()).await == Some(false)
             {
                 return None;
             }
-            let user = to_nfc(credential.username());
-            let (old, new) = (composed_secret(credential.password()), composed_secret(new));
+            let username = to_nfc(credential.username());
+            let (old, new) = (to_nfc_secret(credential.password()), to_nfc_secret(new));
             Some(
-                match self.directory.change_password(&user, &old, &new).await {
-                    Ok(castor_ldap::PasswordChangeResult::Changed) => NewPassword::Taken,
-                    Ok(castor_ldap::PasswordChangeResult::InvalidCredentials) => {
-                        NewPassword::Refused
+                match self.directory.change_password(&username, &old, &new).await {
+                    Ok(castor_ldap::PasswordChangeResult::Changed) => {
+                        PasswordChangeOutcome::Changed
                     }
-                    Ok(castor_ldap::PasswordChangeResult::PolicyViolation(weakness)) => {
-                        NewPassword::NotGood(weakness)
+                    Ok(castor_ldap::PasswordChangeResult::InvalidCredentials) => {
+                        PasswordChangeOutcome::Rejected
+                    }
+                    Ok(castor_ldap::PasswordChangeResult::PolicyViolation(violation)) => {
+                        PasswordChangeOutcome::PolicyViolation(violation)
                     }
                     Ok(castor_ldap::PasswordChangeResult::NotPermitted(says)) => {
                         // Log reference: logins/password-change | The directory refused the change, or did not respond | See
@@ -500,12 +547,12 @@ impl Authenticator for LdapAuthenticator {
                             says,
                             "a user could not change their password: check the rights that change_password needs"
                         );
-                        NewPassword::NotHere
+                        PasswordChangeOutcome::Unsupported
                     }
                     Err(error) => {
                         // Log reference: logins/password-change
                         tracing::warn!(directory = self.name, %error, "a password may not have been changed");
-                        NewPassword::NotNow
+                        PasswordChangeOutcome::Unavailable
                     }
                 },
             )
@@ -516,18 +563,18 @@ impl Authenticator for LdapAuthenticator {
         self.is_optional
     }
 
-    fn finds_names(&self) -> bool {
+    fn supports_lookup(&self) -> bool {
         self.directory.can_search()
     }
 
-    fn knows<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
+    fn has_user<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async move {
             // A directory that cannot search is the last handler, so no later one depends on this answer.
             if !self.directory.can_search() {
                 return Some(false);
             }
             match self.directory.has_user(&to_nfc(username)).await {
-                Ok(knows) => Some(knows),
+                Ok(exists) => Some(exists),
                 Err(error) => {
                     tracing::warn!(directory = self.name, %error, "a sign-in could not be decided");
                     None
@@ -536,106 +583,119 @@ impl Authenticator for LdapAuthenticator {
         })
     }
 
-    fn has_name<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
+    fn is_name_taken<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async move {
-            let named = self
+            let entries = self
                 .directory
-                .find_by_attribute(&self.user_name, Some(username))
+                .find_by_attribute(&self.name_attribute, Some(username))
                 .await;
-            Some(!named.ok()?.is_empty() || self.knows(username).await?)
+            Some(!entries.ok()?.is_empty() || self.has_user(username).await?)
         })
     }
 
-    fn trace<'a>(&'a self, username: &'a str, id: &'a str) -> BoxFuture<'a, Option<Trace>> {
+    fn trace_account<'a>(
+        &'a self,
+        username: &'a str,
+        id: &'a str,
+    ) -> BoxFuture<'a, Option<AccountTrace>> {
         Box::pin(async move {
-            let traced = async {
+            let lookup = async {
                 // The filter may leave out somebody for a while.
-                let named = self
+                let entries = self
                     .directory
-                    .find_by_attribute(&self.user_name, Some(username))
+                    .find_by_attribute(&self.name_attribute, Some(username))
                     .await?;
-                Ok::<_, castor_ldap::LdapError>(Trace {
-                    has_name: !named.is_empty(),
-                    now_called: self.called(id).await?,
+                Ok::<_, castor_ldap::LdapError>(AccountTrace {
+                    has_name: !entries.is_empty(),
+                    current_name: self.find_name_by_id(id).await?,
                 })
             };
-            let traced = traced.await.inspect_err(|error| {
+            let lookup = lookup.await.inspect_err(|error| {
                 // Log reference: logins/directory
                 tracing::warn!(directory = self.name, %error, "a user could not be looked up");
             });
-            traced.ok()
+            lookup.ok()
         })
     }
 
-    fn admit<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Verdict> {
+    fn check_account<'a>(&'a self, username: &'a str) -> BoxFuture<'a, HandlerOutcome> {
         Box::pin(async move {
             if !self.directory.can_search() {
-                return Verdict::Rejected(Rejection::UnknownUser);
+                return HandlerOutcome::Rejected(AuthnRejection::UnknownUser);
             }
-            let user = to_nfc(username);
-            let person = match self.named(&user).await {
-                Ok(UserLookup::Found(person)) => person,
-                Ok(UserLookup::NotFound) => return Verdict::Rejected(Rejection::UnknownUser),
-                Ok(UserLookup::Ambiguous) => return Verdict::Rejected(Rejection::Ambiguous),
+            let name = to_nfc(username);
+            let user = match self.find_by_user_name(&name).await {
+                Ok(UserLookup::Found(user)) => user,
+                Ok(UserLookup::NotFound) => {
+                    return HandlerOutcome::Rejected(AuthnRejection::UnknownUser);
+                }
+                Ok(UserLookup::Ambiguous) => {
+                    return HandlerOutcome::Rejected(AuthnRejection::Ambiguous);
+                }
                 Err(error) => {
                     tracing::warn!(directory = self.name, %error, "a user could not be looked up");
-                    return Verdict::Unavailable(self.says(&error));
+                    return HandlerOutcome::Unavailable(self.format_error(&error));
                 }
             };
             let now = castor_util::clock::Clock::system().timestamp();
-            if is_disabled(&person.entry) {
-                return Verdict::Rejected(Rejection::Disabled);
+            if is_disabled(&user.entry) {
+                return HandlerOutcome::Rejected(AuthnRejection::Disabled);
             }
-            if expiry::has_ended(&person.entry, now) {
-                return Verdict::Rejected(Rejection::AccountEnded);
+            if expiry::is_account_expired(&user.entry, now) {
+                return HandlerOutcome::Rejected(AuthnRejection::AccountExpired);
             }
-            match self.principal(&person, &user) {
+            match self.to_account(&user, &name) {
                 Some(principal) => {
-                    let identity = self.identity(&person.entry);
-                    let known = AccountDetails {
-                        identity,
-                        stored_name: self.stored_name(&person.entry, &user),
-                        password: Some(expiry::password_version(&person.entry)),
-                        password_loaded: None,
-                        notice: expiry::notice_without_bind(&person.entry, self.warn_before, now),
-                        must_change: expiry::is_reset(&person.entry, now),
-                        password_problem: expiry::find_password_problem(&person.entry, now),
+                    let account_id = self.account_id(&user.entry);
+                    let details = AccountDetails {
+                        account_id,
+                        stored_name: self.stored_name(&user.entry, &name),
+                        password_version: Some(expiry::password_version(&user.entry)),
+                        password_loaded_at: None,
+                        expiry_warning: expiry::expiry_warning_without_bind(
+                            &user.entry,
+                            self.warn_before,
+                            now,
+                        ),
+                        must_change: expiry::is_reset(&user.entry, now),
+                        password_problem: expiry::find_password_problem(&user.entry, now),
                     };
-                    Verdict::Accepted(principal, known)
+                    HandlerOutcome::Accepted(principal, details)
                 }
-                None => Verdict::Rejected(Rejection::Ambiguous),
+                None => HandlerOutcome::Rejected(AuthnRejection::Ambiguous),
             }
         })
     }
 }
 
 /// The reason for the audit record.
-pub fn rejection_of(problem: RejectionReason) -> Rejection {
-    match problem {
-        RejectionReason::WrongPassword => Rejection::WrongPassword,
-        RejectionReason::PasswordExpired => Rejection::PasswordExpired,
-        RejectionReason::MustChange => Rejection::MustChange,
-        RejectionReason::AccountExpired => Rejection::AccountEnded,
-        RejectionReason::Disabled => Rejection::Disabled,
-        RejectionReason::Locked => Rejection::Locked,
-        RejectionReason::OutsideHours => Rejection::OutsideHours,
-        RejectionReason::InvalidWorkstation => Rejection::NotHere,
-        RejectionReason::NoPassword => Rejection::NoPassword,
-        RejectionReason::NotAllowed => Rejection::NotAllowed,
+pub fn map_rejection(reason: RejectionReason) -> AuthnRejection {
+    match reason {
+        RejectionReason::WrongPassword => AuthnRejection::WrongPassword,
+        RejectionReason::PasswordExpired => AuthnRejection::PasswordExpired,
+        RejectionReason::MustChange => AuthnRejection::MustChange,
+        RejectionReason::AccountExpired => AuthnRejection::AccountExpired,
+        RejectionReason::Disabled => AuthnRejection::Disabled,
+        RejectionReason::Locked => AuthnRejection::Locked,
+        RejectionReason::OutsideHours => AuthnRejection::OutsideHours,
+        RejectionReason::InvalidWorkstation => AuthnRejection::InvalidWorkstation,
+        RejectionReason::NoPassword => AuthnRejection::NoPassword,
+        RejectionReason::NotAllowed => AuthnRejection::NotAllowed,
     }
 }
 
 /// Pairs of the name in the directory and the name for applications.
-pub(super) fn renamed(attributes: &[String]) -> Vec<(String, String)> {
-    let named = attributes.iter().map(|attribute| {
-        let (here, there) = attribute.split_once(':').unwrap_or((attribute, attribute));
-        (here.trim().to_owned(), there.trim().to_owned())
+pub(super) fn parse_mappings(attributes: &[String]) -> Vec<(String, String)> {
+    let mappings = attributes.iter().map(|attribute| {
+        let (source_name, output_name) =
+            attribute.split_once(':').unwrap_or((attribute, attribute));
+        (source_name.trim().to_owned(), output_name.trim().to_owned())
     });
-    named.collect()
+    mappings.collect()
 }
 
 /// A value as text; binary values are in base64.
-pub(super) fn shown(value: &[u8], is_binary: bool) -> String {
+pub(super) fn format_value(value: &[u8], is_binary: bool) -> String {
     match std::str::from_utf8(value) {
         Ok(text) if !is_binary => text.to_owned(),
         _ => STANDARD.encode(value),
@@ -647,26 +707,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_several_user_names_the_one_of_the_entry_counts() {
+    fn multi_valued_name_prefers_rdn() {
         let settings = toml::toml! {
             urls = ["ldaps://localhost"]
             base = "dc=example"
         };
         let settings = settings.try_into().unwrap();
         let directory = LdapAuthenticator::open(&settings).unwrap();
-        let id = |dn: &str, values: &[&str], typed: &str| {
+        let stored_name = |dn: &str, values: &[&str], entered: &str| {
             let values = values.iter().map(|value| value.as_bytes().to_vec());
             let entry = Entry {
                 dn: dn.to_owned(),
                 attributes: vec![("uid".to_owned(), values.collect())],
             };
-            directory.stored_name(&entry, typed)
+            directory.stored_name(&entry, entered)
         };
         let ada = Some("Ada".to_owned());
-        assert_eq!(id("cn=x,dc=example", &["Ada"], "a@example.edu"), ada);
-        assert_eq!(id("uid=ada,dc=example", &["office", "Ada"], "office"), ada);
-        assert_eq!(id("cn=x,dc=example", &["office", "Ada"], "ADA"), ada);
-        assert_eq!(id("cn=x,dc=example", &["office", "Ada"], "eva"), None);
-        assert_eq!(id("cn=x,dc=example", &[], "ada"), None);
+        assert_eq!(
+            stored_name("cn=x,dc=example", &["Ada"], "a@example.edu"),
+            ada
+        );
+        assert_eq!(
+            stored_name("uid=ada,dc=example", &["office", "Ada"], "office"),
+            ada
+        );
+        assert_eq!(
+            stored_name("cn=x,dc=example", &["office", "Ada"], "ADA"),
+            ada
+        );
+        assert_eq!(
+            stored_name("cn=x,dc=example", &["office", "Ada"], "eva"),
+            None
+        );
+        assert_eq!(stored_name("cn=x,dc=example", &[], "ada"), None);
     }
 }

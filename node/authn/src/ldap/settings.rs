@@ -16,7 +16,7 @@ use castor_user::name::to_skeleton;
 /// Attributes with an id that a person keeps for life: those of Active Directory, FreeIPA, 389 Directory Server, eDirectory, and
 /// OpenLDAP with most others. The first that an entry has counts. `entryUUID` is the last one, because a later release of
 /// another server may bring it along.
-const IDS: [&str; 5] = [
+const DEFAULT_ID_ATTRIBUTES: [&str; 5] = [
     "objectGUID",
     "ipaUniqueID",
     "nsUniqueId",
@@ -25,39 +25,41 @@ const IDS: [&str; 5] = [
 ];
 
 /// The attributes with an id that people keep for life.
-pub(super) fn ids(settings: &config::Directory) -> Vec<String> {
+pub(super) fn id_attributes(settings: &config::DirectoryConfig) -> Vec<String> {
     match settings.person_id.as_deref().map(str::trim) {
-        None => IDS.map(str::to_owned).to_vec(),
+        None => DEFAULT_ID_ATTRIBUTES.map(str::to_owned).to_vec(),
         Some("") => Vec::new(),
-        Some(one) => vec![one.to_owned()],
+        Some(attribute) => vec![attribute.to_owned()],
     }
 }
 
 /// Where the directory has its people.
 pub(super) fn user_search(
-    settings: &config::Directory,
+    settings: &config::DirectoryConfig,
     filter: filter::FilterTemplate,
 ) -> UserSearch {
     UserSearch {
-        bases: settings.base.all().to_vec(),
+        bases: settings.base.as_slice().to_vec(),
         scope: match settings.scope {
-            config::Scope::Subtree => Scope::Subtree,
-            config::Scope::One => Scope::One,
+            config::DirectoryScope::Subtree => Scope::Subtree,
+            config::DirectoryScope::One => Scope::One,
         },
         filter,
-        names_match: |one, other| to_skeleton(one) == to_skeleton(other),
+        names_match: |a, b| to_skeleton(a) == to_skeleton(b),
     }
 }
 
-pub(super) fn account(settings: &config::Directory) -> Result<Option<SearchAccount>, String> {
+pub(super) fn search_account(
+    settings: &config::DirectoryConfig,
+) -> Result<Option<SearchAccount>, String> {
     let (Some(dn), Some(path)) = (&settings.bind_dn, &settings.bind_password_file) else {
         return Ok(None);
     };
-    let (dn, password) = (dn.clone(), secret(path)?);
+    let (dn, password) = (dn.clone(), read_password_file(path)?);
     Ok(Some(SearchAccount { dn, password }))
 }
 
-pub(super) fn groups(settings: &config::Groups) -> Result<GroupSearch, String> {
+pub(super) fn group_search(settings: &config::GroupSearchConfig) -> Result<GroupSearch, String> {
     Ok(GroupSearch {
         base: settings.base.clone(),
         filter: filter::FilterTemplate::parse(&settings.filter)?,
@@ -68,39 +70,40 @@ pub(super) fn groups(settings: &config::Groups) -> Result<GroupSearch, String> {
 }
 
 /// The password in a file.
-pub(crate) fn secret(path: &Path) -> Result<Zeroizing<String>, String> {
-    let cannot = |error: std::io::Error| {
-        let shown = path.display();
+pub(crate) fn read_password_file(path: &Path) -> Result<Zeroizing<String>, String> {
+    let describe_error = |error: std::io::Error| {
+        let file = path.display();
         match error.kind() {
             std::io::ErrorKind::NotFound => format!(
-                "{shown}: is missing: write the password into it, such as with `install -D -m 600 \
-                 /dev/stdin {shown}`, and make it readable by the user that runs Castor"
+                "{file}: is missing: write the password into it, such as with `install -D -m 600 \
+                 /dev/stdin {file}`, and make it readable by the user that runs Castor"
             ),
             _ => format!(
-                "{shown}: cannot be read: {error}; make it readable by the user that runs Castor"
+                "{file}: cannot be read: {error}; make it readable by the user that runs Castor"
             ),
         }
     };
-    let text = Zeroizing::new(read_bounded(path).map_err(cannot)?);
-    let secret = text.trim_end_matches(['\n', '\r']);
-    if secret.is_empty() {
+    let text = Zeroizing::new(read_bounded(path).map_err(describe_error)?);
+    let password = text.trim_end_matches(['\n', '\r']);
+    if password.is_empty() {
         return Err(format!(
             "{}: is empty: write the password into it",
             path.display()
         ));
     }
-    Ok(Zeroizing::new(secret.to_owned()))
+    Ok(Zeroizing::new(password.to_owned()))
 }
 
-pub(super) fn trust(ca_file: Option<&Path>) -> Result<Arc<ClientConfig>, String> {
+pub(super) fn tls_config(ca_file: Option<&Path>) -> Result<Arc<ClientConfig>, String> {
     let mut roots = RootCertStore::empty();
     match ca_file {
         Some(path) => {
-            let wrong = |says: String| format!("{}: {says}", path.display());
-            let found = pem::read_certificates(path).map_err(|error| wrong(error.to_string()))?;
-            for (number, certificate) in (1..).zip(found) {
+            let with_path = |message: String| format!("{}: {message}", path.display());
+            let certificates =
+                pem::read_certificates(path).map_err(|error| with_path(error.to_string()))?;
+            for (number, certificate) in (1..).zip(certificates) {
                 roots.add(certificate).map_err(|error| {
-                    wrong(format!(
+                    with_path(format!(
                         "certificate number {number} cannot be used: {error}; replace or remove it"
                     ))
                 })?;
@@ -124,12 +127,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_password_file_is_told_with_the_command_that_makes_it() {
-        let says = secret(Path::new("/nowhere/ldap-password")).unwrap_err();
+    fn missing_password_file_error_suggests_command() {
+        let message = read_password_file(Path::new("/nowhere/ldap-password")).unwrap_err();
         let command = "`install -D -m 600 /dev/stdin /nowhere/ldap-password`";
         assert!(
-            says.contains("is missing") && says.contains(command),
-            "{says}"
+            message.contains("is missing") && message.contains(command),
+            "{message}"
         );
     }
 }

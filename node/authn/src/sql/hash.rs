@@ -17,23 +17,23 @@ use zeroize::Zeroizing;
 
 use super::plain_text::looks_like_hash;
 use super::sha_crypt::ShaCrypt;
-use crate::password::{Cost, MEMORY_KIB_MAX, Verifier};
+use crate::password::{Argon2Cost, MAX_MEMORY_KIB, PasswordVerifier};
 
 /// Each limit is a few seconds of one processor.
-const BCRYPT_COST_MAX: u32 = 15;
-const PBKDF2_ROUNDS_MAX: u32 = 5_000_000;
-const SHA_CRYPT_ROUNDS_MAX: u32 = 1_000_000;
-const SCRYPT_LANES_MAX: u32 = 4;
+const MAX_BCRYPT_COST: u32 = 15;
+const MAX_PBKDF2_ROUNDS: u32 = 5_000_000;
+const MAX_SHA_CRYPT_ROUNDS: u32 = 1_000_000;
+const MAX_SCRYPT_LANES: u32 = 4;
 /// A shorter hash could match a wrong password, and a longer one multiplies the cost of PBKDF2.
 const HASH_BYTES: std::ops::RangeInclusive<usize> = 16..=64;
 
 /// Why a stored value cannot be checked. No variant quotes the value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum UnusableHash {
+pub(super) enum ForeignHashError {
     #[error(
         "the password hash is in an unknown format; set hash_format if the value does not name its format"
     )]
-    Unknown,
+    UnknownFormat,
     #[error(
         "the stored password looks like a hash in an unsupported format, so it is not used as plain text; set a new password"
     )]
@@ -41,7 +41,7 @@ pub(super) enum UnusableHash {
     #[error("the password hash is malformed or truncated")]
     Malformed,
     #[error("the cost of the password hash is too high")]
-    Cost,
+    CostTooHigh,
     #[error(
         "the password is stored as plain text or as a digest; set allow_weak_hashes to accept it"
     )]
@@ -58,12 +58,12 @@ pub(super) struct HashRules {
 
 /// A stored hash, parsed and within the limits. It has no `Debug`, because it may be the password.
 pub(super) struct ForeignHash {
-    function: Function,
+    function: HashFunction,
     salt: Vec<u8>,
     expected: Zeroizing<Vec<u8>>,
 }
 
-enum Function {
+enum HashFunction {
     Argon2(argon2::Algorithm, argon2::Version, Params),
     Scrypt(scrypt::Params),
     Pbkdf2(pbkdf2::Algorithm, NonZeroU32),
@@ -76,11 +76,11 @@ enum Function {
     },
 }
 
-type Parsed = Result<ForeignHash, UnusableHash>;
+type ParseResult = Result<ForeignHash, ForeignHashError>;
 
 impl ForeignHash {
     /// Reads a stored value. `salt` is that of a column of its own.
-    pub(super) fn parse(stored: &str, salt: &str, rules: HashRules) -> Parsed {
+    pub(super) fn parse(stored: &str, salt: &str, rules: HashRules) -> ParseResult {
         let prefixed = stored
             .strip_prefix('{')
             .and_then(|rest| rest.split_once('}'));
@@ -88,7 +88,7 @@ impl ForeignHash {
             Some(parsed) => parsed,
             None => parse_self_describing(stored.trim_end()).unwrap_or_else(|| {
                 parse_in_format(
-                    rules.format.ok_or(UnusableHash::Unknown)?,
+                    rules.format.ok_or(ForeignHashError::UnknownFormat)?,
                     stored,
                     salt,
                     rules.salt_first,
@@ -96,12 +96,12 @@ impl ForeignHash {
             }),
         }?;
         match parsed.function {
-            Function::Weak { .. } if !rules.allow_weak => Err(UnusableHash::Weak),
+            HashFunction::Weak { .. } if !rules.allow_weak => Err(ForeignHashError::Weak),
             _ => Ok(parsed),
         }
     }
 
-    fn new(function: Function, salt: &[u8], expected: &[u8]) -> Parsed {
+    fn new(function: HashFunction, salt: &[u8], expected: &[u8]) -> ParseResult {
         let hash = Self {
             function,
             salt: salt.to_vec(),
@@ -110,10 +110,10 @@ impl ForeignHash {
         HASH_BYTES
             .contains(&expected.len())
             .then_some(hash)
-            .ok_or(UnusableHash::Malformed)
+            .ok_or(ForeignHashError::Malformed)
     }
 
-    fn of_text(function: Function) -> Self {
+    fn self_contained(function: HashFunction) -> Self {
         Self {
             function,
             salt: Vec::new(),
@@ -123,44 +123,44 @@ impl ForeignHash {
 }
 
 /// Each round of SHA-crypt hashes the password again, so its length multiplies the cost.
-const SHA_CRYPT_PASSWORD_MAX: usize = 128;
+const MAX_SHA_CRYPT_PASSWORD_BYTES: usize = 128;
 
-impl Verifier for ForeignHash {
+impl PasswordVerifier for ForeignHash {
     fn memory_kib(&self) -> u64 {
         match &self.function {
-            Function::Argon2(_, _, params) => params.m_cost().into(),
-            Function::Scrypt(params) => (u64::from(params.r()) << params.log_n()) / 8,
-            Function::Pbkdf2(..)
-            | Function::Bcrypt(_)
-            | Function::ShaCrypt(..)
-            | Function::Weak { .. } => 0,
+            HashFunction::Argon2(_, _, params) => params.m_cost().into(),
+            HashFunction::Scrypt(params) => (u64::from(params.r()) << params.log_n()) / 8,
+            HashFunction::Pbkdf2(..)
+            | HashFunction::Bcrypt(_)
+            | HashFunction::ShaCrypt(..)
+            | HashFunction::Weak { .. } => 0,
         }
     }
 
-    fn verify_in(&self, password: &[u8], memory: &mut Vec<Block>) -> bool {
+    fn verify_with_memory(&self, password: &[u8], memory: &mut Vec<Block>) -> bool {
         let mut out = Zeroizing::new(vec![0; self.expected.len()]);
         let is_computed = match &self.function {
-            Function::Bcrypt(text) => return bcrypt::verify(password, text).unwrap_or(false),
-            Function::ShaCrypt(..) if password.len() > SHA_CRYPT_PASSWORD_MAX => false,
-            Function::ShaCrypt(variant, params) => {
+            HashFunction::Bcrypt(text) => return bcrypt::verify(password, text).unwrap_or(false),
+            HashFunction::ShaCrypt(..) if password.len() > MAX_SHA_CRYPT_PASSWORD_BYTES => false,
+            HashFunction::ShaCrypt(variant, params) => {
                 *out = variant.compute(password, &self.salt, *params);
                 true
             }
-            Function::Argon2(algorithm, version, params) => {
+            HashFunction::Argon2(algorithm, version, params) => {
                 memory.resize(params.block_count(), Block::default());
                 let argon2 = Argon2::new(*algorithm, *version, params.clone());
                 argon2
                     .hash_password_into_with_memory(password, &self.salt, &mut out, memory)
                     .is_ok()
             }
-            Function::Scrypt(params) => {
+            HashFunction::Scrypt(params) => {
                 scrypt::scrypt(password, &self.salt, params, &mut out).is_ok()
             }
-            Function::Pbkdf2(algorithm, rounds) => {
+            HashFunction::Pbkdf2(algorithm, rounds) => {
                 pbkdf2::derive(*algorithm, *rounds, &self.salt, password, &mut out);
                 true
             }
-            Function::Weak { format, salt_first } => {
+            HashFunction::Weak { format, salt_first } => {
                 let parts = if *salt_first {
                     [self.salt.as_slice(), password]
                 } else {
@@ -188,35 +188,35 @@ fn compute_digest(format: HashFormat, data: &[u8]) -> Vec<u8> {
 }
 
 /// `None` if the id is not a prefix: a salt of Spring Security also stands in braces.
-fn parse_prefixed(id: &str, text: &str) -> Option<Parsed> {
+fn parse_prefixed(id: &str, text: &str) -> Option<ParseResult> {
     if let Some(format) = HashFormat::parse(id) {
         return Some(parse_in_format(format, text, "", false));
     }
     Some(match id.split('@').next()? {
         "bcrypt" | "argon2" | "scrypt" | "CRYPT" => {
-            parse_self_describing(text.trim_end()).unwrap_or(Err(UnusableHash::Malformed))
+            parse_self_describing(text.trim_end()).unwrap_or(Err(ForeignHashError::Malformed))
         }
         "ldap" => {
             let inner = text.strip_prefix('{').and_then(|rest| rest.split_once('}'));
             inner
                 .and_then(|(id, text)| parse_ldap(id, text))
-                .unwrap_or(Err(UnusableHash::Malformed))
+                .unwrap_or(Err(ForeignHashError::Malformed))
         }
         // These ids of Spring Security are not salts.
-        "MD4" | "sha256" => Err(UnusableHash::Unknown),
+        "MD4" | "sha256" => Err(ForeignHashError::UnknownFormat),
         _ => return parse_ldap(id, text),
     })
 }
 
-fn parse_ldap(id: &str, text: &str) -> Option<Parsed> {
+fn parse_ldap(id: &str, text: &str) -> Option<ParseResult> {
     const SHA1_BYTES: usize = 20;
     matches!(id, "SHA" | "SSHA").then(|| {
         let bytes = STANDARD.decode(text.trim_end()).unwrap_or_default();
         let (expected, salt) = bytes
             .split_at_checked(SHA1_BYTES)
-            .ok_or(UnusableHash::Malformed)?;
+            .ok_or(ForeignHashError::Malformed)?;
         ForeignHash::new(
-            Function::Weak {
+            HashFunction::Weak {
                 format: HashFormat::Sha1,
                 salt_first: false,
             },
@@ -227,13 +227,15 @@ fn parse_ldap(id: &str, text: &str) -> Option<Parsed> {
 }
 
 /// `None` if the text does not name its format.
-fn parse_self_describing(text: &str) -> Option<Parsed> {
+fn parse_self_describing(text: &str) -> Option<ParseResult> {
     let fields: Vec<&str> = text.split('$').collect();
     Some(match *fields.as_slice() {
         ["", "2a" | "2b" | "2y", ..] => match text.parse::<bcrypt::HashParts>() {
-            Ok(parts) if parts.get_cost() > BCRYPT_COST_MAX => Err(UnusableHash::Cost),
-            Ok(_) => Ok(ForeignHash::of_text(Function::Bcrypt(text.to_owned()))),
-            Err(_) => Err(UnusableHash::Malformed),
+            Ok(parts) if parts.get_cost() > MAX_BCRYPT_COST => Err(ForeignHashError::CostTooHigh),
+            Ok(_) => Ok(ForeignHash::self_contained(HashFunction::Bcrypt(
+                text.to_owned(),
+            ))),
+            Err(_) => Err(ForeignHashError::Malformed),
         },
         ["", "5", _, _, ..] => parse_sha_crypt(ShaCrypt::Sha256, &fields),
         ["", "6", _, _, ..] => parse_sha_crypt(ShaCrypt::Sha512, &fields),
@@ -254,46 +256,46 @@ fn parse_self_describing(text: &str) -> Option<Parsed> {
             "1" | "P" | "H" | "S" | "y" | "2x" | "apr1" | "argon2d",
             _,
             ..,
-        ] => Err(UnusableHash::Unknown),
+        ] => Err(ForeignHashError::UnknownFormat),
         ["", costs, salt, hash] => parse_scrypt(u32::from_str_radix(costs, 16).ok()?, salt, hash),
         _ => return None,
     })
 }
 
-fn parse_sha_crypt(variant: ShaCrypt, fields: &[&str]) -> Parsed {
+fn parse_sha_crypt(variant: ShaCrypt, fields: &[&str]) -> ParseResult {
     let (rounds, salt, digest) = match *fields {
         [_, _, salt, digest] => (sha_crypt::Params::RECOMMENDED_ROUNDS, salt, digest),
         [_, _, rounds, salt, digest] => {
             let rounds = rounds
                 .strip_prefix("rounds=")
                 .and_then(|number| number.parse().ok());
-            (rounds.ok_or(UnusableHash::Malformed)?, salt, digest)
+            (rounds.ok_or(ForeignHashError::Malformed)?, salt, digest)
         }
-        _ => return Err(UnusableHash::Malformed),
+        _ => return Err(ForeignHashError::Malformed),
     };
-    if rounds > SHA_CRYPT_ROUNDS_MAX {
-        return Err(UnusableHash::Cost);
+    if rounds > MAX_SHA_CRYPT_ROUNDS {
+        return Err(ForeignHashError::CostTooHigh);
     }
     match sha_crypt::Params::new(rounds) {
         Ok(params) if variant.is_digest(digest) => Ok(ForeignHash {
-            function: Function::ShaCrypt(variant, params),
+            function: HashFunction::ShaCrypt(variant, params),
             salt: salt.into(),
             expected: Zeroizing::new(digest.into()),
         }),
-        _ => Err(UnusableHash::Malformed),
+        _ => Err(ForeignHashError::Malformed),
     }
 }
 
-fn parse_argon2(text: &str) -> Parsed {
-    let phc = PasswordHash::new(text).map_err(|_| UnusableHash::Malformed)?;
-    let params = Params::try_from(&phc).map_err(|_| UnusableHash::Malformed)?;
-    let cost = Cost {
+fn parse_argon2(text: &str) -> ParseResult {
+    let phc = PasswordHash::new(text).map_err(|_| ForeignHashError::Malformed)?;
+    let params = Params::try_from(&phc).map_err(|_| ForeignHashError::Malformed)?;
+    let cost = Argon2Cost {
         memory_kib: params.m_cost(),
         passes: params.t_cost(),
         lanes: params.p_cost(),
     };
     if cost.is_too_high() {
-        return Err(UnusableHash::Cost);
+        return Err(ForeignHashError::CostTooHigh);
     }
     let algorithm = argon2::Algorithm::new(phc.algorithm.as_str());
     // Hashes of the first version do not name it.
@@ -301,23 +303,23 @@ fn parse_argon2(text: &str) -> Parsed {
     let (Ok(algorithm), Ok(version), Some(salt), Some(hash)) =
         (algorithm, version, phc.salt, phc.hash)
     else {
-        return Err(UnusableHash::Malformed);
+        return Err(ForeignHashError::Malformed);
     };
     ForeignHash::new(
-        Function::Argon2(algorithm, version, params),
+        HashFunction::Argon2(algorithm, version, params),
         salt.as_ref(),
         hash.as_bytes(),
     )
 }
 
 /// Spring Security packs the three costs into one number.
-fn parse_scrypt(costs: u32, salt: &str, hash: &str) -> Parsed {
+fn parse_scrypt(costs: u32, salt: &str, hash: &str) -> ParseResult {
     let [high, log_n, block, lanes] = costs.to_be_bytes();
     let (block, lanes) = (u32::from(block), u32::from(lanes));
     let is_cheap =
-        high == 0 && log_n < 32 && (u64::from(block) << log_n) / 8 <= u64::from(MEMORY_KIB_MAX);
-    if !is_cheap || lanes > SCRYPT_LANES_MAX {
-        return Err(UnusableHash::Cost);
+        high == 0 && log_n < 32 && (u64::from(block) << log_n) / 8 <= u64::from(MAX_MEMORY_KIB);
+    if !is_cheap || lanes > MAX_SCRYPT_LANES {
+        return Err(ForeignHashError::CostTooHigh);
     }
     match (
         scrypt::Params::new(log_n, block, lanes),
@@ -325,21 +327,21 @@ fn parse_scrypt(costs: u32, salt: &str, hash: &str) -> Parsed {
         STANDARD.decode(hash),
     ) {
         (Ok(params), Ok(salt), Ok(hash)) => {
-            ForeignHash::new(Function::Scrypt(params), &salt, &hash)
+            ForeignHash::new(HashFunction::Scrypt(params), &salt, &hash)
         }
-        _ => Err(UnusableHash::Malformed),
+        _ => Err(ForeignHashError::Malformed),
     }
 }
 
-fn make_pbkdf2(algorithm: pbkdf2::Algorithm, rounds: u32, salt: &[u8], hash: &[u8]) -> Parsed {
+fn make_pbkdf2(algorithm: pbkdf2::Algorithm, rounds: u32, salt: &[u8], hash: &[u8]) -> ParseResult {
     match NonZeroU32::new(rounds) {
-        None => Err(UnusableHash::Malformed),
-        Some(_) if rounds > PBKDF2_ROUNDS_MAX => Err(UnusableHash::Cost),
-        Some(rounds) => ForeignHash::new(Function::Pbkdf2(algorithm, rounds), salt, hash),
+        None => Err(ForeignHashError::Malformed),
+        Some(_) if rounds > MAX_PBKDF2_ROUNDS => Err(ForeignHashError::CostTooHigh),
+        Some(rounds) => ForeignHash::new(HashFunction::Pbkdf2(algorithm, rounds), salt, hash),
     }
 }
 
-fn parse_in_format(format: HashFormat, text: &str, salt: &str, salt_first: bool) -> Parsed {
+fn parse_in_format(format: HashFormat, text: &str, salt: &str, salt_first: bool) -> ParseResult {
     let decode = |text: &str| {
         hex::decode(text.trim_end())
             .or_else(|_| STANDARD.decode(text.trim_end()))
@@ -349,14 +351,14 @@ fn parse_in_format(format: HashFormat, text: &str, salt: &str, salt_first: bool)
         let bytes = decode(text);
         let (salt, hash) = bytes
             .split_at_checked(salt_bytes)
-            .ok_or(UnusableHash::Malformed)?;
+            .ok_or(ForeignHashError::Malformed)?;
         make_pbkdf2(algorithm, rounds, salt, hash)
     };
-    let function = Function::Weak { format, salt_first };
+    let function = HashFunction::Weak { format, salt_first };
     match format {
         HashFormat::Pbkdf2 => spring_pbkdf2(pbkdf2::PBKDF2_HMAC_SHA1, 185_000, 8),
         HashFormat::Pbkdf2V58 => spring_pbkdf2(pbkdf2::PBKDF2_HMAC_SHA256, 310_000, 16),
-        HashFormat::Plain if looks_like_hash(text) => Err(UnusableHash::NotPlainText),
+        HashFormat::Plain if looks_like_hash(text) => Err(ForeignHashError::NotPlainText),
         HashFormat::Plain => {
             ForeignHash::new(function, &[], &compute_digest(format, text.as_bytes()))
         }
@@ -367,7 +369,7 @@ fn parse_in_format(format: HashFormat, text: &str, salt: &str, salt_first: bool)
             let expected = decode(text);
             match expected.len() == compute_digest(format, &[]).len() {
                 true => ForeignHash::new(function, salt.as_bytes(), &expected),
-                false => Err(UnusableHash::Malformed),
+                false => Err(ForeignHashError::Malformed),
             }
         }
     }
@@ -381,7 +383,7 @@ mod tests {
 
     const PASSWORD: &str = "pässword";
     /// Made by Spring Security 6.5, PHP 8.2 and Django 5.2.
-    const STRONG: [&str; 11] = [
+    const STRONG_HASHES: [&str; 11] = [
         "{bcrypt}$2a$04$RU64Z5P89pzwT3Xoac.vouhsdbXQxr0loh4xPSlFYF2cTNmdceyoq",
         "{argon2@SpringSecurity_v5_8}$argon2id$v=19$m=64,t=2,p=1$xgWkTIn04OpIrjr/KwHjVg$SjPhUEJ7vS9YhBd/aVNcw5wDQk7FnZnQT+YW0l38y6Q",
         "{scrypt}$80801$ZQi0hnYSXiz+60iLL1czXw==$ysLYj7QniGcHkkJieoXHWq0F9faD+yH3RPTMKVP1qLc=",
@@ -395,7 +397,7 @@ mod tests {
         "pbkdf2_sha256$1000$saltsaltsalt$DKThDBrOuNjlvYAgzolIHQiv34tl7sCBRZwmD8ciwyo=",
     ];
 
-    fn weak(format: Option<HashFormat>) -> HashRules {
+    fn allow_weak(format: Option<HashFormat>) -> HashRules {
         HashRules {
             format,
             salt_first: true,
@@ -405,15 +407,15 @@ mod tests {
 
     fn accepts_only_the_password(hash: &ForeignHash, stored: &str) -> bool {
         [PASSWORD, "password", stored]
-            .map(|typed| hash.verify_in(typed.as_bytes(), &mut Vec::new()))
+            .map(|entered| hash.verify_with_memory(entered.as_bytes(), &mut Vec::new()))
             == [true, false, stored == PASSWORD]
     }
 
     #[test]
-    fn hashes_of_other_programs_accept_their_password_and_no_other() {
-        for stored in STRONG {
+    fn verifies_hashes_from_other_software() {
+        for stored in STRONG_HASHES {
             // Even where other rows are plain text, a hash is never the password.
-            let hash = ForeignHash::parse(stored, "", weak(Some(HashFormat::Plain))).unwrap();
+            let hash = ForeignHash::parse(stored, "", allow_weak(Some(HashFormat::Plain))).unwrap();
             assert!(accepts_only_the_password(&hash, stored), "{stored}");
             assert!(
                 ForeignHash::parse(stored, "", HashRules::default()).is_ok(),
@@ -423,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn weak_hashes_work_only_if_they_are_allowed() {
+    fn weak_hashes_must_be_allowed() {
         for (stored, format, salt) in [
             (
                 "{SHA-256}{L6y1NK31/BtekCZ5/ZUv7MtlFkeZ1YWDROOzqRJh+Xg=}3a3cccd88e89617706ae804511791351519a64e0a998f38b41817f2aca95d34d",
@@ -453,7 +455,7 @@ mod tests {
                 "pepper",
             ),
         ] {
-            let hash = ForeignHash::parse(stored, salt, weak(format)).unwrap();
+            let hash = ForeignHash::parse(stored, salt, allow_weak(format)).unwrap();
             assert!(accepts_only_the_password(&hash, stored), "{stored}");
             let strict = HashRules {
                 format,
@@ -461,15 +463,15 @@ mod tests {
             };
             assert_eq!(
                 ForeignHash::parse(stored, salt, strict).err(),
-                Some(UnusableHash::Weak)
+                Some(ForeignHashError::Weak)
             );
         }
     }
 
     #[test]
-    fn absurd_costs_and_truncated_hashes_are_refused() {
-        let refusal = |stored: &str| ForeignHash::parse(stored, "", HashRules::default()).err();
-        for (place, cheap, absurd) in [
+    fn rejects_excessive_costs_and_truncated_hashes() {
+        let error_for = |stored: &str| ForeignHash::parse(stored, "", HashRules::default()).err();
+        for (index, cheap, excessive) in [
             (0, "$04$", "$31$"),
             (1, "m=64", "m=4000000"),
             (2, "$80801$", "$1e0801$"),
@@ -478,9 +480,9 @@ mod tests {
             (10, "$1000$", "$2000000000$"),
         ] {
             assert_eq!(
-                refusal(&STRONG[place].replace(cheap, absurd)),
-                Some(UnusableHash::Cost),
-                "{absurd}"
+                error_for(&STRONG_HASHES[index].replace(cheap, excessive)),
+                Some(ForeignHashError::CostTooHigh),
+                "{excessive}"
             );
         }
         for stored in [
@@ -491,16 +493,20 @@ mod tests {
             "{SSHA}",
             "$6$saltsalt$rVIyJtXnL0mX",
         ] {
-            assert_eq!(refusal(stored), Some(UnusableHash::Malformed), "{stored}");
+            assert_eq!(
+                error_for(stored),
+                Some(ForeignHashError::Malformed),
+                "{stored}"
+            );
         }
         assert_eq!(
-            refusal("8e1843033a0f6ee52e2f618aa8ebbef4"),
-            Some(UnusableHash::Unknown)
+            error_for("8e1843033a0f6ee52e2f618aa8ebbef4"),
+            Some(ForeignHashError::UnknownFormat)
         );
     }
 
     #[test]
-    fn sha_crypt_takes_every_salt_that_php_takes() {
+    fn sha_crypt_accepts_php_salts() {
         for stored in [
             "$6$Oiayn_Ua$OiOegRV4OTnjdxiEPD0JqgMB68ml0Vu7ig9/sBo8/RC6z9I4D32bfP4553TzwsNROyo/Hzmin8/HeIP3t5/EF.",
             "$5$$PgdNlvRI90PRfZlHh5Wv264gCJGPH98R2A.Qp83CP87",
@@ -513,14 +519,14 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_is_never_a_plain_text_password() {
-        let is_password = |stored: &str, typed: &str| {
-            ForeignHash::parse(stored, "", weak(Some(HashFormat::Plain)))
-                .is_ok_and(|hash| hash.verify_in(typed.as_bytes(), &mut Vec::new()))
+    fn hash_is_never_treated_as_plain_text() {
+        let is_password = |stored: &str, entered: &str| {
+            ForeignHash::parse(stored, "", allow_weak(Some(HashFormat::Plain)))
+                .is_ok_and(|hash| hash.verify_with_memory(entered.as_bytes(), &mut Vec::new()))
         };
         for hash in [
-            STRONG[5],
-            STRONG[7],
+            STRONG_HASHES[5],
+            STRONG_HASHES[7],
             "8e1843033a0f6ee52e2f618aa8ebbef4",
             "*2470C0C06DEE42FD1618BB99005ADCA2EC9D1E19",
             "DKThDBrOuNjlvYAgzolIHQiv34tl7sCBRZwmD8ciwyo=",
@@ -568,9 +574,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_cut_or_altered_hash_is_read_without_a_panic(place in 0..STRONG.len(), end in 0..130_usize, more in "\\PC{0,9}") {
-            let cut: String = STRONG[place].chars().take(end).collect();
-            let _ = ForeignHash::parse(&(cut + &more), "", weak(Some(HashFormat::Md5)));
+        fn mutated_hash_does_not_panic(index in 0..STRONG_HASHES.len(), end in 0..130_usize, suffix in "\\PC{0,9}") {
+            let truncated: String = STRONG_HASHES[index].chars().take(end).collect();
+            let _ = ForeignHash::parse(&(truncated + &suffix), "", allow_weak(Some(HashFormat::Md5)));
         }
     }
 }

@@ -13,34 +13,37 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 
-use castor_config::{Merge, UserDatabase};
+use castor_config::{AttributeMergeStrategy, UserDatabaseConfig};
 use castor_user::name::{normalize_name, to_nfc};
 use castor_user::{Account, AccountId, UserKey, UserName};
 use prometheus::core::Collector;
 
-use super::attributes::columns::{Columns, values_of};
-use super::attributes::database::{Database, ROWS_MAX};
-use super::attributes::errors::{FetchError, OpenError};
+use super::attributes::columns::{ColumnSelection, column_values};
+use super::attributes::database::{MAX_ROWS, SqlSource};
+use super::attributes::errors::{DatabaseConfigError, DatabaseFetchError};
 use super::attributes::{Attributes, merge, normalize};
 
-use super::in_force::interned;
-use super::ldap::renamed;
+use super::ldap::parse_mappings;
 use super::password::HashPool;
-use super::spelling::{self};
-use super::{AccountDetails, Authenticator, BoxFuture, Credential, Rejection, Trace, Verdict};
-use hash::{ForeignHash, HashRules, UnusableHash};
+use super::reloadable::intern;
+use super::unicode::{self};
+use super::{
+    AccountDetails, AccountTrace, Authenticator, AuthnRejection, BoxFuture, HandlerOutcome,
+    PasswordCredential,
+};
+use hash::{ForeignHash, ForeignHashError, HashRules};
 
 /// The handler of one database.
 pub struct SqlAuthenticator {
     name: &'static str,
-    settings: UserDatabase,
+    settings: UserDatabaseConfig,
     absent_after: Duration,
     /// Whether the query is known to return every row that has a given user name.
     searches_by_name: bool,
-    database: Arc<Database>,
+    database: Arc<SqlSource>,
     pool: Arc<HashPool>,
     /// The hash that was last checked. Passwords for unknown names are checked against it, which takes as long.
-    decoy: ArcSwapOption<ForeignHash>,
+    dummy_hash: ArcSwapOption<ForeignHash>,
 }
 
 impl std::fmt::Debug for SqlAuthenticator {
@@ -52,9 +55,9 @@ impl std::fmt::Debug for SqlAuthenticator {
 /// A database whose settings cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("authn.sql ({name}): {cause}")]
-pub struct UnusableDatabase {
+pub struct SqlConfigError {
     name: String,
-    cause: OpenError,
+    cause: DatabaseConfigError,
 }
 
 /// A row without its attributes.
@@ -72,7 +75,7 @@ struct AccountRow {
 
 impl AccountRow {
     /// Without an id, only the hash tells two accounts with one name apart.
-    fn is_same_as(&self, other: &Self) -> bool {
+    fn is_same_account(&self, other: &Self) -> bool {
         self.stored_name == other.stored_name
             && self.identity == other.identity
             && (self.identity.id().is_some() || self.hash == other.hash)
@@ -81,7 +84,7 @@ impl AccountRow {
 
 /// Why a row may not use its name.
 #[derive(Debug, thiserror::Error)]
-enum NameError {
+enum RowNameError {
     #[error(
         "the user name of a row equals that of another row, apart from surrounding whitespace or Unicode form: rename one of them"
     )]
@@ -93,23 +96,23 @@ enum NameError {
 }
 
 /// Why a name has no account that could be checked.
-enum Miss {
-    Rejected(Rejection),
-    Unavailable(ReadError),
+enum SqlLookupError {
+    Rejected(AuthnRejection),
+    Unavailable(RowReadError),
 }
 
-impl From<ReadError> for Miss {
-    fn from(error: ReadError) -> Self {
+impl From<RowReadError> for SqlLookupError {
+    fn from(error: RowReadError) -> Self {
         Self::Unavailable(error)
     }
 }
 
 /// Why the rows of a user cannot be read. The messages name columns and never their values.
 #[derive(Debug, thiserror::Error)]
-enum ReadError {
+enum RowReadError {
     #[error(transparent)]
-    Fetch(FetchError),
-    #[error("the query returns {ROWS_MAX} rows or more for one user")]
+    Fetch(DatabaseFetchError),
+    #[error("the query returns {MAX_ROWS} rows or more for one user")]
     TooManyRows,
     #[error(
         "the column {0} is neither true nor false: return a condition in its place, such as {0} IS NOT NULL"
@@ -126,28 +129,33 @@ impl SqlAuthenticator {
     ///
     /// # Errors
     /// What is wrong, with the setting and a remedy.
-    pub fn open(settings: &UserDatabase, pool: Arc<HashPool>) -> Result<Self, UnusableDatabase> {
-        let wrong = |cause| UnusableDatabase {
+    pub fn open(
+        settings: &UserDatabaseConfig,
+        pool: Arc<HashPool>,
+    ) -> Result<Self, SqlConfigError> {
+        let config_error = |cause| SqlConfigError {
             name: settings.name.clone(),
             cause,
         };
-        let wrong_time = |says| wrong(OpenError::Time(says));
-        let database = Database::open(
-            &settings.database().map_err(wrong_time)?,
+        let duration_error = |message| config_error(DatabaseConfigError::InvalidDuration(message));
+        let database = SqlSource::open(
+            &settings.database().map_err(duration_error)?,
             list_columns(settings),
         )
-        .map_err(wrong)?;
-        if let Some(other) = database.lacks(&Account::default()) {
-            return Err(wrong(OpenError::UnknownPlaceholder(other.to_owned())));
+        .map_err(config_error)?;
+        if let Some(placeholder) = database.missing_parameter(&Account::default()) {
+            return Err(config_error(DatabaseConfigError::UnknownPlaceholder(
+                placeholder.to_owned(),
+            )));
         }
         Ok(Self {
-            name: interned(&settings.name),
-            absent_after: settings.absent_after().map_err(wrong_time)?,
+            name: intern(&settings.name),
+            absent_after: settings.deprovisioning_delay().map_err(duration_error)?,
             settings: settings.clone(),
             searches_by_name: database.searches_by(&settings.user_column),
             database: Arc::new(database),
             pool,
-            decoy: ArcSwapOption::empty(),
+            dummy_hash: ArcSwapOption::empty(),
         })
     }
 
@@ -156,18 +164,20 @@ impl SqlAuthenticator {
         self.absent_after
     }
 
-    async fn find(&self, name: &str) -> Result<(AccountRow, Attributes), Miss> {
+    async fn find_account(&self, name: &str) -> Result<(AccountRow, Attributes), SqlLookupError> {
         let name = to_nfc(name);
         let mut rows = self
             .database
-            .fetch(&self.database.values_for_name(&name))
+            .fetch(&self.database.params_for_name(&name))
             .await
             .map_err(|error| match error {
-                FetchError::Unrepresentable => Miss::Rejected(Rejection::UnknownUser),
-                error => ReadError::Fetch(error).into(),
+                DatabaseFetchError::Unrepresentable => {
+                    SqlLookupError::Rejected(AuthnRejection::UnknownUser)
+                }
+                error => RowReadError::Fetch(error).into(),
             })?;
-        if rows.len() >= ROWS_MAX {
-            return Err(ReadError::TooManyRows.into());
+        if rows.len() >= MAX_ROWS {
+            return Err(RowReadError::TooManyRows.into());
         }
         let stored_name = |row: &Attributes| read_text(row, &self.settings.user_column);
         // MariaDB also returns the row `admin ` for `admin`, which must not lock the owner of the name out.
@@ -182,32 +192,35 @@ impl SqlAuthenticator {
         if rows.iter().any(has_name) {
             rows.retain(has_name);
         }
-        let account =
-            self.read_account(rows.first().ok_or(Miss::Rejected(Rejection::UnknownUser))?)?;
-        let (wanted, mut attributes) = (renamed(&self.settings.attributes), Attributes::new());
+        let account = self.read_account(
+            rows.first()
+                .ok_or(SqlLookupError::Rejected(AuthnRejection::UnknownUser))?,
+        )?;
+        let (mappings, mut attributes) =
+            (parse_mappings(&self.settings.attributes), Attributes::new());
         for row in &rows {
             if self.read_account(row)? != account {
-                return Err(Miss::Rejected(Rejection::Ambiguous));
+                return Err(SqlLookupError::Rejected(AuthnRejection::Ambiguous));
             }
-            for (column, name) in &wanted {
-                let values = values_of(row, column);
+            for (column, name) in &mappings {
+                let values = column_values(row, column);
                 merge(
                     &mut attributes,
                     &vec![(name.clone(), values.to_vec())],
-                    Merge::Append,
+                    AttributeMergeStrategy::Append,
                 );
             }
         }
         Ok((account, normalize(attributes)))
     }
 
-    fn read_account(&self, row: &Attributes) -> Result<AccountRow, ReadError> {
+    fn read_account(&self, row: &Attributes) -> Result<AccountRow, RowReadError> {
         let settings = &self.settings;
         let optional = |column: &Option<String>| Some(read_text(row, column.as_ref()?));
         // An array with several values is not a flag.
         let flag = |column: &Option<String>| match column
             .as_ref()
-            .map(|column| values_of(row, column).join(","))
+            .map(|column| column_values(row, column).join(","))
             .unwrap_or_default()
             .trim()
             .to_ascii_lowercase()
@@ -215,11 +228,11 @@ impl SqlAuthenticator {
         {
             "" | "0" | "f" | "false" | "n" | "no" => Ok(false),
             "1" | "t" | "true" | "y" | "yes" => Ok(true),
-            _ => Err(ReadError::NotAFlag(column.clone().unwrap_or_default())),
+            _ => Err(RowReadError::NotAFlag(column.clone().unwrap_or_default())),
         };
         let stored_name = read_text(row, &settings.user_column);
         let name = UserName::from_source(&normalize_name(&stored_name))
-            .map_err(|_| ReadError::NotAName(settings.user_column.clone()))?;
+            .map_err(|_| RowReadError::NotAName(settings.user_column.clone()))?;
         Ok(AccountRow {
             name,
             stored_name,
@@ -235,28 +248,35 @@ impl SqlAuthenticator {
         })
     }
 
-    async fn check(&self, credential: &Credential) -> Result<Verdict, Miss> {
-        let (account, attributes) = self.find(credential.username()).await?;
+    async fn check_password(
+        &self,
+        credential: &PasswordCredential,
+    ) -> Result<HandlerOutcome, SqlLookupError> {
+        let (account, attributes) = self.find_account(credential.username()).await?;
         let hash = match self.parse_hash(&account) {
             Ok(Some(hash)) => Arc::new(hash),
             Ok(None) => {
-                self.imitate_check(credential).await;
-                return Err(Miss::Rejected(Rejection::NoPassword));
+                self.simulate_check(credential).await;
+                return Err(SqlLookupError::Rejected(AuthnRejection::NoPassword));
             }
-            Err(problem) => {
+            Err(error) => {
                 // An outage page would show that the name exists.
-                self.log_failure(&problem.to_string());
-                self.imitate_check(credential).await;
-                return Err(Miss::Rejected(Rejection::UnreadableHash));
+                self.log_failure(&error.to_string());
+                self.simulate_check(credential).await;
+                return Err(SqlLookupError::Rejected(AuthnRejection::UnreadableHash));
             }
         };
-        self.decoy.store(Some(Arc::clone(&hash)));
+        self.dummy_hash.store(Some(Arc::clone(&hash)));
         Ok(
-            match spelling::verify(&self.pool, &hash, credential.password(), false).await {
-                Err(_) => Verdict::Busy,
-                Ok(false) => Verdict::Rejected(Rejection::WrongPassword),
-                Ok(true) if account.is_disabled => Verdict::Told(Rejection::Disabled),
-                Ok(true) if account.is_expired => Verdict::Told(Rejection::PasswordExpired),
+            match unicode::verify_password(&self.pool, &hash, credential.password(), false).await {
+                Err(_) => HandlerOutcome::Busy,
+                Ok(false) => HandlerOutcome::Rejected(AuthnRejection::WrongPassword),
+                Ok(true) if account.is_disabled => {
+                    HandlerOutcome::Restricted(AuthnRejection::Disabled)
+                }
+                Ok(true) if account.is_expired => {
+                    HandlerOutcome::Restricted(AuthnRejection::PasswordExpired)
+                }
                 Ok(true) => {
                     self.check_name(&account, credential.username()).await?;
                     accept(account, attributes, None)
@@ -265,26 +285,31 @@ impl SqlAuthenticator {
         )
     }
 
-    async fn check_without_password(&self, username: &str) -> Result<Verdict, Miss> {
-        let (account, attributes) = self.find(username).await?;
+    async fn check_without_password(
+        &self,
+        username: &str,
+    ) -> Result<HandlerOutcome, SqlLookupError> {
+        let (account, attributes) = self.find_account(username).await?;
         if account.is_disabled {
-            return Err(Miss::Rejected(Rejection::Disabled));
+            return Err(SqlLookupError::Rejected(AuthnRejection::Disabled));
         }
         match self.check_name(&account, username).await {
             // The name is as stored, and no other row has it.
-            Err(Miss::Unavailable(ReadError::NotFindable(_))) => {}
+            Err(SqlLookupError::Unavailable(RowReadError::NotFindable(_))) => {}
             result => result?,
         }
         let password_problem = match self.parse_hash(&account) {
-            Ok(Some(_)) => account.is_expired.then_some(Rejection::PasswordExpired),
-            Ok(None) => Some(Rejection::NoPassword),
-            Err(_) => Some(Rejection::UnreadableHash),
+            Ok(Some(_)) => account
+                .is_expired
+                .then_some(AuthnRejection::PasswordExpired),
+            Ok(None) => Some(AuthnRejection::NoPassword),
+            Err(_) => Some(AuthnRejection::UnreadableHash),
         };
         Ok(accept(account, attributes, password_problem))
     }
 
     /// `None` if the account has no password.
-    fn parse_hash(&self, account: &AccountRow) -> Result<Option<ForeignHash>, UnusableHash> {
+    fn parse_hash(&self, account: &AccountRow) -> Result<Option<ForeignHash>, ForeignHashError> {
         if account.hash.trim().is_empty() {
             return Ok(None);
         }
@@ -297,38 +322,43 @@ impl SqlAuthenticator {
     }
 
     /// Checks that the name which services receive leads back to this account. Later checks know only that name.
-    async fn check_name(&self, account: &AccountRow, typed: &str) -> Result<(), Miss> {
+    async fn check_name(&self, account: &AccountRow, entered: &str) -> Result<(), SqlLookupError> {
         let found;
-        let owner = if account.name.as_str() == to_nfc(typed) {
+        let owner = if account.name.as_str() == to_nfc(entered) {
             Some(account)
         } else {
-            found = match self.find(account.name.as_str()).await {
+            found = match self.find_account(account.name.as_str()).await {
                 Ok((other, _)) => Some(other),
-                Err(Miss::Rejected(Rejection::UnknownUser)) => None,
-                Err(Miss::Rejected(_)) => return Err(self.refuse_name(&NameError::Taken)),
+                Err(SqlLookupError::Rejected(AuthnRejection::UnknownUser)) => None,
+                Err(SqlLookupError::Rejected(_)) => {
+                    return Err(self.reject_name(&RowNameError::Taken));
+                }
                 Err(unavailable) => return Err(unavailable),
             };
             found.as_ref().filter(|other| other.name == account.name)
         };
         let column = &self.settings.user_column;
         check_name_owner(account, owner, self.searches_by_name)
-            .map_err(|error| self.refuse_name(&error))?;
+            .map_err(|error| self.reject_name(&error))?;
         owner
             .map(drop)
-            .ok_or_else(|| ReadError::NotFindable(column.clone()).into())
+            .ok_or_else(|| RowReadError::NotFindable(column.clone()).into())
     }
 
-    fn refuse_name(&self, error: &NameError) -> Miss {
+    fn reject_name(&self, error: &RowNameError) -> SqlLookupError {
         self.log_failure(&error.to_string());
-        Miss::Rejected(Rejection::Ambiguous)
+        SqlLookupError::Rejected(AuthnRejection::Ambiguous)
     }
 
-    fn to_verdict(&self, result: Result<Verdict, Miss>) -> Verdict {
-        result.unwrap_or_else(|miss| match miss {
-            Miss::Rejected(rejection) => Verdict::Rejected(rejection),
-            Miss::Unavailable(error) => {
+    fn to_handler_result(&self, result: Result<HandlerOutcome, SqlLookupError>) -> HandlerOutcome {
+        result.unwrap_or_else(|error| match error {
+            SqlLookupError::Rejected(rejection) => HandlerOutcome::Rejected(rejection),
+            SqlLookupError::Unavailable(error) => {
                 self.log_failure(&error.to_string());
-                Verdict::Unavailable(format!("authn.sql: the database {}: {error}", self.name))
+                HandlerOutcome::Unavailable(format!(
+                    "authn.sql: the database {}: {error}",
+                    self.name
+                ))
             }
         })
     }
@@ -349,50 +379,61 @@ impl Authenticator for SqlAuthenticator {
         self.name
     }
 
-    fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Verdict> {
-        Box::pin(async move { self.to_verdict(self.check(credential).await) })
+    fn authenticate<'a>(
+        &'a self,
+        credential: &'a PasswordCredential,
+    ) -> BoxFuture<'a, HandlerOutcome> {
+        Box::pin(async move { self.to_handler_result(self.check_password(credential).await) })
     }
 
-    fn imitate_check<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, ()> {
+    fn simulate_check<'a>(&'a self, credential: &'a PasswordCredential) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            if let Some(decoy) = self.decoy.load_full() {
-                let _ = spelling::verify(&self.pool, &decoy, credential.password(), true).await;
+            if let Some(hash) = self.dummy_hash.load_full() {
+                let _ =
+                    unicode::verify_password(&self.pool, &hash, credential.password(), true).await;
             }
         })
     }
 
-    fn admit<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Verdict> {
-        Box::pin(async move { self.to_verdict(self.check_without_password(username).await) })
+    fn check_account<'a>(&'a self, username: &'a str) -> BoxFuture<'a, HandlerOutcome> {
+        Box::pin(async move { self.to_handler_result(self.check_without_password(username).await) })
     }
 
-    fn knows<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
+    fn has_user<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async move {
-            match self.admit(username).await {
-                Verdict::Unavailable(_) => None,
-                verdict => Some(verdict != Verdict::Rejected(Rejection::UnknownUser)),
+            match self.check_account(username).await {
+                HandlerOutcome::Unavailable(_) => None,
+                verdict => Some(verdict != HandlerOutcome::Rejected(AuthnRejection::UnknownUser)),
             }
         })
     }
 
-    fn has_name<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
+    fn is_name_taken<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async move {
-            Some(self.knows(username).await? || self.knows(UserKey::of(username).as_str()).await?)
+            Some(
+                self.has_user(username).await?
+                    || self.has_user(UserKey::new(username).as_str()).await?,
+            )
         })
     }
 
     /// The query takes a name and no id, so a renamed user is not found.
-    fn trace<'a>(&'a self, username: &'a str, id: &'a str) -> BoxFuture<'a, Option<Trace>> {
+    fn trace_account<'a>(
+        &'a self,
+        username: &'a str,
+        id: &'a str,
+    ) -> BoxFuture<'a, Option<AccountTrace>> {
         Box::pin(async move {
-            match self.find(username).await {
-                Ok((account, _)) => Some(Trace {
+            match self.find_account(username).await {
+                Ok((account, _)) => Some(AccountTrace {
                     has_name: true,
-                    now_called: account.identity.matches(id).then_some(account.name),
+                    current_name: account.identity.matches(id).then_some(account.name),
                 }),
-                Err(Miss::Rejected(rejection)) => Some(Trace {
-                    has_name: rejection != Rejection::UnknownUser,
-                    now_called: None,
+                Err(SqlLookupError::Rejected(rejection)) => Some(AccountTrace {
+                    has_name: rejection != AuthnRejection::UnknownUser,
+                    current_name: None,
                 }),
-                Err(Miss::Unavailable(_)) => None,
+                Err(SqlLookupError::Unavailable(_)) => None,
             }
         })
     }
@@ -402,17 +443,17 @@ impl Authenticator for SqlAuthenticator {
     }
 
     fn metrics(&self) -> Vec<Box<dyn Collector>> {
-        vec![self.database.connections(self.name)]
+        vec![self.database.pool_metrics(self.name)]
     }
 
     fn visit_attributes(&self, visit: &mut dyn FnMut(&str)) {
-        renamed(&self.settings.attributes)
+        parse_mappings(&self.settings.attributes)
             .iter()
             .for_each(|(_, name)| visit(name));
     }
 }
 
-fn list_columns(settings: &UserDatabase) -> Columns {
+fn list_columns(settings: &UserDatabaseConfig) -> ColumnSelection {
     let optional = [
         &settings.id_column,
         &settings.salt_column,
@@ -425,13 +466,13 @@ fn list_columns(settings: &UserDatabase) -> Columns {
     ];
     names.extend(optional.into_iter().flatten().cloned());
     names.extend(
-        renamed(&settings.attributes)
+        parse_mappings(&settings.attributes)
             .into_iter()
             .map(|(column, _)| column),
     );
     match settings.id_column.clone() {
-        Some(id) => Columns::WithId { names, id },
-        None => Columns::Named(names),
+        Some(id) => ColumnSelection::WithId { names, id },
+        None => ColumnSelection::Named(names),
     }
 }
 
@@ -440,28 +481,28 @@ fn check_name_owner(
     account: &AccountRow,
     owner: Option<&AccountRow>,
     searches_by_name: bool,
-) -> Result<(), NameError> {
+) -> Result<(), RowNameError> {
     match owner {
-        Some(owner) if !owner.is_same_as(account) => Err(NameError::Taken),
+        Some(owner) if !owner.is_same_account(account) => Err(RowNameError::Taken),
         Some(_) if searches_by_name => Ok(()),
         _ if account.name.as_str() == account.stored_name => Ok(()),
-        _ => Err(NameError::Unverified),
+        _ => Err(RowNameError::Unverified),
     }
 }
 
 fn accept(
     account: AccountRow,
     attributes: Attributes,
-    password_problem: Option<Rejection>,
-) -> Verdict {
+    password_problem: Option<AuthnRejection>,
+) -> HandlerOutcome {
     let details = AccountDetails {
-        password: Some(crate::PasswordVersion::of([&account.hash])),
-        identity: account.identity,
+        password_version: Some(crate::PasswordVersion::from_values([&account.hash])),
+        account_id: account.identity,
         stored_name: Some(account.stored_name),
         password_problem,
         ..AccountDetails::default()
     };
-    Verdict::Accepted(
+    HandlerOutcome::Accepted(
         Account {
             name: account.name,
             attributes: attributes.into(),
@@ -471,5 +512,8 @@ fn accept(
 }
 
 fn read_text(row: &Attributes, column: &str) -> String {
-    values_of(row, column).first().cloned().unwrap_or_default()
+    column_values(row, column)
+        .first()
+        .cloned()
+        .unwrap_or_default()
 }

@@ -11,31 +11,31 @@ const SCHEMES: [&str; 9] = [
     "argon", "crypt", "md4", "md5", "mysql", "pbkdf", "plain", "scram", "sha",
 ];
 /// The length of the shortest digest, 16 bytes, in each encoding.
-const HEX_DIGEST_MIN: usize = 32;
-const BASE64_DIGEST_MIN: usize = 22;
+const MIN_HEX_DIGEST_LEN: usize = 32;
+const MIN_BASE64_DIGEST_LEN: usize = 22;
 
 /// Whether a stored value has the shape of a hash, or of the `!` or `*` that replaces the hash of a locked account.
 pub(super) fn looks_like_hash(value: &str) -> bool {
-    if is_lock_mark(value.trim()) {
+    if is_lock_marker(value.trim()) {
         return true;
     }
     let value = value.trim().trim_start_matches(['!', '*']);
     value.is_empty()
         || value
             .split(|c: char| !c.is_ascii_hexdigit())
-            .any(|run| run.len() >= HEX_DIGEST_MIN)
+            .any(|run| run.len() >= MIN_HEX_DIGEST_LEN)
         || value.split([':', '$', '}']).any(is_base64_digest)
         || has_scheme(value)
 }
 
 /// Matches the marks of crypt(3) and of shadow files, and Django's unusable password.
-fn is_lock_mark(value: &str) -> bool {
+fn is_lock_marker(value: &str) -> bool {
     let is_random =
         |rest: &str| rest.len() == 40 && rest.bytes().all(|byte| byte.is_ascii_alphanumeric());
     matches!(value, "*0" | "*1")
         || ["*LK*", "*NP*", "*LOCKED*"]
             .iter()
-            .any(|mark| value.starts_with(mark))
+            .any(|marker| value.starts_with(marker))
         || value.strip_prefix('!').is_some_and(is_random)
 }
 
@@ -47,7 +47,7 @@ fn has_scheme(value: &str) -> bool {
     };
     let has_digest = value
         .split(|c: char| !c.is_ascii_alphanumeric() && !"+/.".contains(c))
-        .any(|run| run.len() >= BASE64_DIGEST_MIN);
+        .any(|run| run.len() >= MIN_BASE64_DIGEST_LEN);
     if let Some((name, _)) = value
         .strip_prefix('{')
         .and_then(|rest| rest.split_once('}'))

@@ -9,19 +9,19 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use castor_proto::ids::WallMs;
 
-use super::clients::counts_alone;
-use super::{By, Throttle, Throttled, network};
+use super::clients::is_limited_by_address;
+use super::{Throttle, ThrottleScope, Throttled, network_prefix};
 
 /// How many devices can begin at once, such as those of a class.
-const AT_ONCE: u64 = 100;
+const BURST: u64 = 100;
 /// After them, one more can begin in this time.
-const PACE_MS: u64 = 1_000;
+const INTERVAL_MS: u64 = 1_000;
 /// Addresses share so many places, so that no flood takes more memory.
-const PLACES: u64 = 4_096;
+const SLOTS: u64 = 4_096;
 
 /// For each address the time at which its devices so far would have begun, had they kept the pace.
-pub(super) struct Begun {
-    places: Box<[AtomicU64]>,
+pub(super) struct DeviceRateLimiter {
+    slots: Box<[AtomicU64]>,
     /// Nobody can choose an address that shares the place of another one.
     hasher: RandomState,
 }
@@ -31,35 +31,36 @@ impl Throttle {
     ///
     /// # Errors
     /// Too many have begun from this address.
-    pub fn admit_device(&self, address: Option<IpAddr>) -> Result<(), Throttled> {
+    pub fn check_device_request(&self, address: Option<IpAddr>) -> Result<(), Throttled> {
         let config = self.0.config.load();
-        let counted = address.filter(|address| counts_alone(&config.authn.throttle, *address));
-        if counted.is_none_or(|address| self.0.begun.admits(address, self.0.handle.now())) {
+        let limited =
+            address.filter(|address| is_limited_by_address(&config.authn.throttle, *address));
+        if limited.is_none_or(|address| self.0.devices.try_acquire(address, self.0.replica.now())) {
             return Ok(());
         }
-        Err(self.refused(Throttled {
-            by: By::Device,
-            seconds: PACE_MS.div_ceil(1_000),
+        Err(self.count_throttled(Throttled {
+            scope: ThrottleScope::Device,
+            seconds: INTERVAL_MS.div_ceil(1_000),
         }))
     }
 }
 
-impl Begun {
+impl DeviceRateLimiter {
     pub(super) fn new() -> Self {
         Self {
-            places: (0..PLACES).map(|_| AtomicU64::new(0)).collect(),
+            slots: (0..SLOTS).map(|_| AtomicU64::new(0)).collect(),
             hasher: RandomState::new(),
         }
     }
 
-    fn admits(&self, address: IpAddr, now: WallMs) -> bool {
-        let place = self.hasher.hash_one(network(address)) % PLACES;
-        let place = self.places.get(usize::try_from(place).unwrap_or_default());
-        let one_more = |until: u64| {
-            let until = until.max(now) + PACE_MS;
-            (until <= now + AT_ONCE * PACE_MS).then_some(until)
+    fn try_acquire(&self, address: IpAddr, now: WallMs) -> bool {
+        let slot = self.hasher.hash_one(network_prefix(address)) % SLOTS;
+        let slot = self.slots.get(usize::try_from(slot).unwrap_or_default());
+        let advance = |arrival: u64| {
+            let arrival = arrival.max(now) + INTERVAL_MS;
+            (arrival <= now + BURST * INTERVAL_MS).then_some(arrival)
         };
-        place.is_none_or(|place| place.fetch_update(Relaxed, Relaxed, one_more).is_ok())
+        slot.is_none_or(|slot| slot.fetch_update(Relaxed, Relaxed, advance).is_ok())
     }
 }
 
@@ -68,13 +69,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hundred_devices_of_a_network_begin_at_once_and_then_one_a_second() {
-        let begun = Begun::new();
-        let admitted = |now| {
+    fn allows_burst_of_100_then_one_per_second() {
+        let limiter = DeviceRateLimiter::new();
+        let allowed = |now| {
             let addresses = (0..500).map(|host| IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, host]));
-            addresses.filter(|one| begun.admits(*one, now)).count()
+            addresses
+                .filter(|address| limiter.try_acquire(*address, now))
+                .count()
         };
         let times = [5_000, 5_999, 8_000, 900_000];
-        assert_eq!(times.map(admitted), [100, 0, 3, 100]);
+        assert_eq!(times.map(allowed), [100, 0, 3, 100]);
     }
 }

@@ -8,22 +8,24 @@ use std::net::Ipv6Addr;
 
 use castor_proto::failures::FailureKey;
 use castor_proto::ids::WallMs;
-use castor_replication::driver::RequestError;
-use castor_replication::engine::Tally;
+use castor_replication::driver::ReplicationError;
+use castor_replication::engine::FailureTally;
 use castor_util::boxed;
 
-use super::clients::{DEVICES, unmarked};
-use super::names::{is_mask, masked};
-use super::{By, CODES, Purpose, Throttle, UNKNOWN, digest, rule_of};
+use super::clients::{USER_CODE_CLIENT_ID, untag_address};
+use super::masking::{format_mask, is_mask};
+use super::{
+    ANY_ADDRESS, KeyPurpose, Throttle, ThrottleScope, UNKNOWN_ADDRESS, name_digest, rule_for,
+};
 
 /// Length of a handle in bytes, before hexadecimal encoding.
 const HANDLE_BYTES: usize = 10;
 /// Most keys in one command, because each requires a look at every minute that is kept.
-const AT_ONCE: usize = 256;
+const CLEAR_BATCH_SIZE: usize = 256;
 
 /// Selects counters; a counter must match every given field.
 #[derive(Debug, Clone, Default)]
-pub struct Which {
+pub struct ThrottleFilter {
     /// The handle of the counter.
     pub handle: Option<String>,
     /// Counters of this user name, from any address.
@@ -31,18 +33,18 @@ pub struct Which {
     /// Counters of this address or its network, for any user name and for the address alone.
     pub address: Option<String>,
     /// Only counters that refuse sign-ins now.
-    pub refusing: bool,
+    pub only_blocked: bool,
     /// The client ids of all applications, which name their counters.
     pub clients: Vec<String>,
 }
 
 /// The failures of one user from one address, or of one address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Counted {
+pub struct ThrottleCounter {
     /// Name of the counter for operators, the same on every node.
     pub handle: String,
     /// What is counted.
-    pub by: By,
+    pub scope: ThrottleScope,
     /// The user name or the client id, if it is known.
     pub user: Option<String>,
     /// The address, or the network that it belongs to; `-` if it is not known or does not matter.
@@ -50,20 +52,20 @@ pub struct Counted {
     /// Failures within `authn.throttle.window`.
     pub failures: u64,
     /// Time of the latest failure.
-    pub last: WallMs,
+    pub last_failure: WallMs,
     /// When sign-ins are accepted again; `None` if they are not refused.
-    pub until: Option<WallMs>,
+    pub blocked_until: Option<WallMs>,
     key: FailureKey,
 }
 
 /// Clearing stopped before the end.
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
-pub struct PartlyCleared {
+pub struct PartialClearError {
     /// Number of counters that were cleared.
-    pub done: usize,
+    pub cleared: usize,
     /// Why the rest was not.
-    pub error: RequestError,
+    pub error: ReplicationError,
 }
 
 impl Throttle {
@@ -74,32 +76,41 @@ impl Throttle {
 
     /// The counters that matter now, the latest failure first. Goes through all counters and all user names, so call it
     /// on a blocking thread.
-    pub fn counted(&self, which: &Which) -> Vec<Counted> {
+    pub fn list_counters(&self, filter: &ThrottleFilter) -> Vec<ThrottleCounter> {
         let config = self.0.config.load();
         let limits = &config.authn.throttle;
-        let now = self.0.handle.now();
+        let now = self.0.replica.now();
         let since = now.saturating_sub(limits.window.as_millis());
-        let names = self.names(which);
+        let names = self.names_by_digest(filter);
         // An operator may have the mask of a name from the audit record.
-        let mask = which.user.as_deref().filter(|user| is_mask(user));
-        let tallies = self.0.handle.store().failures().all(since);
-        let ring = self.0.handle.keyring();
-        let devices: Vec<_> = ring.iter().map(|key| Some(digest(key, DEVICES))).collect();
-        let counted = tallies.into_iter().map(|(key, tally)| {
-            let by = match By::of(&key) {
-                By::Client if devices.contains(&key.user) => By::Device,
-                by => by,
+        let mask = filter.user.as_deref().filter(|user| is_mask(user));
+        let tallies = self.0.replica.store().failures().tally_all(since);
+        let keyring = self.0.replica.keyring();
+        let device_digests: Vec<_> = keyring
+            .iter()
+            .map(|key| Some(name_digest(key, USER_CODE_CLIENT_ID)))
+            .collect();
+        let entry = tallies.into_iter().map(|(key, tally)| {
+            let scope = match ThrottleScope::from_key(&key) {
+                ThrottleScope::Client if device_digests.contains(&key.user) => {
+                    ThrottleScope::Device
+                }
+                scope => scope,
             };
-            let until = rule_of(limits, by).until(&tally, now);
-            let mut counted = self.describe(key, by, &tally, until, &names);
+            let until = rule_for(limits, scope).blocked_until(&tally, now);
+            let mut entry = self.describe(key, scope, &tally, until, &names);
             if let (Some(mask), Some(user)) = (mask, &key.user) {
-                counted.user = (masked(user) == mask).then(|| mask.to_owned());
+                entry.user = (format_mask(user) == mask).then(|| mask.to_owned());
             }
-            counted
+            entry
         });
-        let mut counted: Vec<Counted> = counted.filter(|counted| which.has(counted)).collect();
-        counted.sort_by(|a, b| b.last.cmp(&a.last).then_with(|| a.key.cmp(&b.key)));
-        counted
+        let mut entry: Vec<ThrottleCounter> = entry.filter(|entry| filter.matches(entry)).collect();
+        entry.sort_by(|a, b| {
+            b.last_failure
+                .cmp(&a.last_failure)
+                .then_with(|| a.key.cmp(&b.key))
+        });
+        entry
     }
 
     /// Clears these counters on every node, so that sign-ins are accepted again.
@@ -107,13 +118,13 @@ impl Throttle {
     /// # Errors
     /// Too many requests are under way, or replication has stopped; some counters may be cleared already.
     #[boxed]
-    pub async fn clear(&self, counted: &[Counted]) -> Result<(), PartlyCleared> {
-        let mut done = 0;
-        for some in counted.chunks(AT_ONCE) {
-            let keys = some.iter().map(|counted| counted.key).collect();
-            let forgiven = self.0.handle.forgive(keys).await;
-            forgiven.map_err(|error| PartlyCleared { done, error })?;
-            done += some.len();
+    pub async fn clear(&self, counters: &[ThrottleCounter]) -> Result<(), PartialClearError> {
+        let mut cleared = 0;
+        for batch in counters.chunks(CLEAR_BATCH_SIZE) {
+            let keys = batch.iter().map(|counters| counters.key).collect();
+            let result = self.0.replica.clear_failures(keys).await;
+            result.map_err(|error| PartialClearError { cleared, error })?;
+            cleared += batch.len();
         }
         Ok(())
     }
@@ -121,51 +132,52 @@ impl Throttle {
     fn describe(
         &self,
         key: FailureKey,
-        by: By,
-        tally: &Tally,
+        scope: ThrottleScope,
+        tally: &FailureTally,
         until: Option<WallMs>,
         names: &HashMap<[u8; 16], String>,
-    ) -> Counted {
-        Counted {
-            handle: self.handle_of(&key),
-            by,
+    ) -> ThrottleCounter {
+        ThrottleCounter {
+            handle: self.counter_handle(&key),
+            scope,
             user: key.user.and_then(|user| names.get(&user).cloned()),
-            address: address_text(&key.address),
+            address: format_address(&key.address),
             failures: tally.failures,
-            last: self.0.handle.date(tally.last),
-            until: until.map(|until| self.0.handle.date(until)),
+            last_failure: self.0.replica.to_wall_time(tally.last),
+            blocked_until: until.map(|until| self.0.replica.to_wall_time(until)),
             key,
         }
     }
 
     /// The names behind the digests, as far as they are known. Computes the digests under every key of the ring,
     /// because a counter may be older than the last change of keys.
-    fn names(&self, which: &Which) -> HashMap<[u8; 16], String> {
-        let (ring, config) = (self.0.handle.keyring(), self.0.config.load());
+    fn names_by_digest(&self, filter: &ThrottleFilter) -> HashMap<[u8; 16], String> {
+        let (keyring, config) = (self.0.replica.keyring(), self.0.config.load());
         let mut names = HashMap::new();
-        let mut enter = |name: &str| {
-            let meant = config.authn.parse_typed_name(name);
-            let meant = meant.as_str();
-            for key in ring.iter() {
-                names.insert(digest(key, meant), name.to_owned());
+        let mut insert = |name: &str| {
+            let parsed = config.authn.parse_typed_name(name);
+            let parsed = parsed.as_str();
+            for key in keyring.iter() {
+                names.insert(name_digest(key, parsed), name.to_owned());
             }
         };
-        match &which.user {
+        match &filter.user {
             // The operator who asks for a name knows it already.
-            Some(name) => enter(name),
+            Some(name) => insert(name),
             None => {
-                which.clients.iter().for_each(|client| enter(client));
-                for handler in &self.0.people {
-                    handler.visit_names(&mut enter);
+                filter.clients.iter().for_each(|client| insert(client));
+                for handler in &self.0.handlers {
+                    handler.visit_names(&mut insert);
                 }
             }
         }
         names
     }
 
-    fn handle_of(&self, key: &FailureKey) -> String {
-        let ring = self.0.handle.keyring();
-        let mut hasher = blake3::Hasher::new_keyed(ring.current().subkey(Purpose::FailedName));
+    fn counter_handle(&self, key: &FailureKey) -> String {
+        let keyring = self.0.replica.keyring();
+        let mut hasher =
+            blake3::Hasher::new_keyed(keyring.current().subkey(KeyPurpose::FailedName));
         hasher.update(&key.address);
         hasher.update(key.user.as_ref().map_or(&[], |user| user.as_slice()));
         let hash = hasher.finalize();
@@ -174,26 +186,30 @@ impl Throttle {
     }
 }
 
-impl Which {
-    fn has(&self, counted: &Counted) -> bool {
-        let same = |wanted: &Option<String>, is: &str| wanted.as_deref().is_none_or(|w| w == is);
+impl ThrottleFilter {
+    fn matches(&self, counter: &ThrottleCounter) -> bool {
+        let equals = |expected: &Option<String>, actual: &str| {
+            expected.as_deref().is_none_or(|w| w == actual)
+        };
         // If a name was asked for, only its digest has a name.
-        let user = self.user.is_none() || counted.user.is_some();
-        let address = self.address.as_deref().is_none_or(|wanted| {
-            let wanted = wanted.parse().map(|ip| address_text(&super::network(ip)));
-            wanted.is_ok_and(|wanted| wanted == counted.address)
+        let user = self.user.is_none() || counter.user.is_some();
+        let address = self.address.as_deref().is_none_or(|expected| {
+            let expected = expected
+                .parse()
+                .map(|ip| format_address(&super::network_prefix(ip)));
+            expected.is_ok_and(|expected| expected == counter.address)
         });
-        user && (address || self.address.as_deref() == Some(&counted.address))
-            && same(&self.handle, &counted.handle)
-            && (!self.refusing || counted.until.is_some())
+        user && (address || self.address.as_deref() == Some(&counter.address))
+            && equals(&self.handle, &counter.handle)
+            && (!self.only_blocked || counter.blocked_until.is_some())
     }
 }
 
-fn address_text(address: &[u8; 16]) -> String {
-    if [UNKNOWN, CODES].contains(address) {
+fn format_address(address: &[u8; 16]) -> String {
+    if [UNKNOWN_ADDRESS, ANY_ADDRESS].contains(address) {
         return "-".to_owned();
     }
-    let address = Ipv6Addr::from(unmarked(address).unwrap_or(*address));
+    let address = Ipv6Addr::from(untag_address(address).unwrap_or(*address));
     match address.to_ipv4_mapped() {
         Some(address) => address.to_string(),
         None => format!("{address}/64"),

@@ -17,7 +17,7 @@
 mod clients;
 mod devices;
 mod list;
-mod names;
+mod masking;
 mod rule;
 
 use std::collections::HashMap;
@@ -27,27 +27,27 @@ use std::time::Duration;
 
 use castor_proto::failures::FailureKey;
 use castor_proto::ids::WallMs;
-use castor_proto::seal::keyring::{KeyEntry, Purpose};
-use castor_replication::driver::Handle;
-use castor_replication::engine::Tally;
+use castor_proto::seal::keyring::{KeyEntry, KeyPurpose};
+use castor_replication::driver::ReplicationHandle;
+use castor_replication::engine::FailureTally;
 use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
 
-use super::{Authenticator, InForce};
-use castor_config::{AuthnThrottle, Live};
+use super::{Authenticator, ReloadableList};
+use castor_config::{LiveConfig, ThrottleConfig};
 use castor_user::name::to_skeleton;
 use castor_util::boxed;
-use rule::Rule;
+use rule::BackoffRule;
 
-pub use list::{Counted, PartlyCleared, Which};
-pub use names::is_mask;
+pub use list::{PartialClearError, ThrottleCounter, ThrottleFilter};
+pub use masking::is_mask;
 
 /// How long a failure waits for a place in the queue of a busy replica before it is lost. Until then its attempt counts
 /// as running.
-const QUEUE_WAIT: Duration = Duration::from_millis(500);
+const RECORD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What the failures were counted for when an attempt is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum By {
+pub enum ThrottleScope {
     /// The user name from this address.
     User,
     /// The address, for all user names.
@@ -60,7 +60,7 @@ pub enum By {
     Device,
 }
 
-impl By {
+impl ThrottleScope {
     /// The word for metrics, audit record and lists.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -72,11 +72,11 @@ impl By {
         }
     }
 
-    fn of(key: &FailureKey) -> Self {
+    fn from_key(key: &FailureKey) -> Self {
         match key.user {
             None => Self::Address,
-            Some(_) if key.address == CODES => Self::Code,
-            Some(_) if clients::unmarked(&key.address).is_some() => Self::Client,
+            Some(_) if key.address == ANY_ADDRESS => Self::Code,
+            Some(_) if clients::untag_address(&key.address).is_some() => Self::Client,
             Some(_) => Self::User,
         }
     }
@@ -86,25 +86,25 @@ impl By {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Throttled {
     /// Which counter is over its limit.
-    pub by: By,
+    pub scope: ThrottleScope,
     /// Seconds until sign-ins are accepted again, if no other one fails.
     pub seconds: u64,
 }
 
 struct Inner {
-    handle: Handle,
-    config: Live,
-    people: InForce<dyn Authenticator>,
-    names: names::Names,
-    begun: devices::Begun,
-    under_way: Mutex<UnderWay>,
-    refused: IntCounterVec,
+    replica: ReplicationHandle,
+    config: LiveConfig,
+    handlers: ReloadableList<dyn Authenticator>,
+    names: masking::NameCache,
+    devices: devices::DeviceRateLimiter,
+    in_flight: Mutex<InFlightAttempts>,
+    throttled_total: IntCounterVec,
     /// Failures that could not be counted.
-    lost: IntCounter,
+    lost_total: IntCounter,
 }
 
 /// Number of attempts that this node is checking, by counter. Each is a request, so the limit on connections applies.
-type UnderWay = HashMap<FailureKey, u64>;
+type InFlightAttempts = HashMap<FailureKey, u64>;
 
 /// Counts failures and refuses attempts; cheap to clone.
 #[derive(Clone)]
@@ -119,20 +119,20 @@ impl std::fmt::Debug for Throttle {
 /// An attempt that may go on; the caller reports how it ended.
 #[derive(Debug)]
 #[must_use = "an attempt is counted only if its outcome is reported"]
-pub struct Attempt {
+pub struct ThrottleAttempt {
     /// `None` if failures are not counted.
-    counted: Option<(Throttle, Keys)>,
+    tracked: Option<(Throttle, CounterKeys)>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Keys {
+struct CounterKeys {
     user: FailureKey,
     /// `None` if the address is unknown or shared by many users.
     address: Option<FailureKey>,
 }
 
-impl Keys {
-    fn each(&self) -> impl Iterator<Item = FailureKey> {
+impl CounterKeys {
+    fn iter(&self) -> impl Iterator<Item = FailureKey> {
         [Some(self.user), self.address].into_iter().flatten()
     }
 }
@@ -144,36 +144,42 @@ impl Throttle {
     /// # Errors
     /// A metric is registered already.
     pub fn new(
-        handle: Handle,
-        config: Live,
-        people: impl Into<InForce<dyn Authenticator>>,
+        replica: ReplicationHandle,
+        config: LiveConfig,
+        handlers: impl Into<ReloadableList<dyn Authenticator>>,
         metrics: &Registry,
     ) -> Result<Self, prometheus::Error> {
-        let refused = IntCounterVec::new(
+        let throttled_total = IntCounterVec::new(
             Opts::new(
                 "castor_authn_throttled_total",
                 "Throttled logins; `by` is the rate limit.",
             ),
             &["by"],
         )?;
-        metrics.register(Box::new(refused.clone()))?;
-        for by in [By::User, By::Address, By::Code, By::Client, By::Device] {
-            refused.with_label_values(&[by.as_str()]);
+        metrics.register(Box::new(throttled_total.clone()))?;
+        for scope in [
+            ThrottleScope::User,
+            ThrottleScope::Address,
+            ThrottleScope::Code,
+            ThrottleScope::Client,
+            ThrottleScope::Device,
+        ] {
+            throttled_total.with_label_values(&[scope.as_str()]);
         }
-        let lost = IntCounter::new(
+        let lost_total = IntCounter::new(
             "castor_authn_failures_lost_total",
             "Failed logins not counted because replication was stopped or busy for 0.5 s.",
         )?;
-        metrics.register(Box::new(lost.clone()))?;
+        metrics.register(Box::new(lost_total.clone()))?;
         Ok(Self(Arc::new(Inner {
-            handle,
+            replica,
             config,
-            people: people.into(),
-            names: names::Names::new(),
-            begun: devices::Begun::new(),
-            under_way: Mutex::default(),
-            refused,
-            lost,
+            handlers: handlers.into(),
+            names: masking::NameCache::new(),
+            devices: devices::DeviceRateLimiter::new(),
+            in_flight: Mutex::default(),
+            throttled_total,
+            lost_total,
         })))
     }
 
@@ -181,101 +187,114 @@ impl Throttle {
     ///
     /// # Errors
     /// Too many attempts have failed.
-    pub fn admit(&self, username: &str, client: Option<IpAddr>) -> Result<Attempt, Throttled> {
+    pub fn begin_login_attempt(
+        &self,
+        username: &str,
+        client: Option<IpAddr>,
+    ) -> Result<ThrottleAttempt, Throttled> {
         let config = self.0.config.load();
         let limits = &config.authn.throttle;
         if !limits.enabled {
-            return Ok(Attempt { counted: None });
+            return Ok(ThrottleAttempt { tracked: None });
         }
-        let meant = config.authn.parse_typed_name(username);
-        let meant = meant.as_str();
-        self.admit_keys(limits, self.keys(limits, meant, client))
+        let name = config.authn.parse_typed_name(username);
+        let name = name.as_str();
+        self.begin_attempt(limits, self.login_keys(limits, name, client))
     }
 
     /// Allows a code of a second factor of this person, or refuses it.
     ///
     /// # Errors
     /// Too many were wrong.
-    pub fn admit_code(&self, person: &str) -> Result<Attempt, Throttled> {
+    pub fn begin_code_attempt(&self, user: &str) -> Result<ThrottleAttempt, Throttled> {
         let config = self.0.config.load();
-        self.admit_keys(&config.authn.throttle, self.code_keys(person))
+        self.begin_attempt(&config.authn.throttle, self.code_keys(user))
     }
 
-    fn admit_keys(&self, limits: &AuthnThrottle, keys: Keys) -> Result<Attempt, Throttled> {
-        let now = self.0.handle.now();
+    fn begin_attempt(
+        &self,
+        limits: &ThrottleConfig,
+        keys: CounterKeys,
+    ) -> Result<ThrottleAttempt, Throttled> {
+        let now = self.0.replica.now();
         {
             // One lock covers the check and the entry. Otherwise two threads could both take the last place. A failure
             // is counted before its attempt is removed here, so it is never missing in both.
-            let mut under_way = self.under_way();
-            if let Some(throttled) = self.refusal(limits, &keys, now, &under_way) {
-                return Err(self.refused(throttled));
+            let mut in_flight = self.in_flight();
+            if let Some(throttled) = self.check_limits(limits, &keys, now, &in_flight) {
+                return Err(self.count_throttled(throttled));
             }
-            for key in keys.each() {
-                *under_way.entry(key).or_default() += 1;
+            for key in keys.iter() {
+                *in_flight.entry(key).or_default() += 1;
             }
         }
-        Ok(Attempt {
-            counted: Some((self.clone(), keys)),
+        Ok(ThrottleAttempt {
+            tracked: Some((self.clone(), keys)),
         })
     }
 
-    fn refused(&self, throttled: Throttled) -> Throttled {
-        let by = throttled.by.as_str();
-        self.0.refused.with_label_values(&[by]).inc();
+    fn count_throttled(&self, throttled: Throttled) -> Throttled {
+        let scope = throttled.scope.as_str();
+        self.0.throttled_total.with_label_values(&[scope]).inc();
         throttled
     }
 
     /// Forgets the wrong codes of a person.
     #[boxed]
-    pub async fn forgive_codes(&self, person: &str) {
-        let key = self.code_keys(person).user;
-        if let Err(error) = self.0.handle.forgive(vec![key]).await {
+    pub async fn reset_code_failures(&self, user: &str) {
+        let key = self.code_keys(user).user;
+        if let Err(error) = self.0.replica.clear_failures(vec![key]).await {
             tracing::warn!(%error, "cannot reset the count of failures");
         }
     }
 
-    fn refusal(
+    fn check_limits(
         &self,
-        limits: &AuthnThrottle,
-        keys: &Keys,
+        limits: &ThrottleConfig,
+        keys: &CounterKeys,
         now: WallMs,
-        under_way: &UnderWay,
+        in_flight: &InFlightAttempts,
     ) -> Option<Throttled> {
-        let refused = |key: &FailureKey| {
-            let by = By::of(key);
+        let check = |key: &FailureKey| {
+            let scope = ThrottleScope::from_key(key);
             let tally = self.tally(limits, key, now);
-            let rule = rule_of(limits, by);
-            let until = rule.until(&tally, now).or_else(|| {
+            let rule = rule_for(limits, scope);
+            let until = rule.blocked_until(&tally, now).or_else(|| {
                 // One attempt at a time is always allowed; otherwise nobody could sign in any more.
-                let others = under_way.get(key).copied().unwrap_or(0);
-                let may_all_fail = others == 0 || tally.failures + others < rule.free;
-                (!may_all_fail).then(|| now + rule.first_ms)
+                let pending = in_flight.get(key).copied().unwrap_or(0);
+                let has_budget = pending == 0 || tally.failures + pending < rule.threshold;
+                (!has_budget).then(|| now + rule.initial_delay_ms)
             })?;
             let seconds = until.saturating_sub(now).div_ceil(1_000);
-            Some(Throttled { by, seconds })
+            Some(Throttled { scope, seconds })
         };
-        refused(&keys.user).or_else(|| refused(keys.address.as_ref()?))
+        check(&keys.user).or_else(|| check(keys.address.as_ref()?))
     }
 
-    fn tally(&self, limits: &AuthnThrottle, key: &FailureKey, now: WallMs) -> Tally {
+    fn tally(&self, limits: &ThrottleConfig, key: &FailureKey, now: WallMs) -> FailureTally {
         let since = now.saturating_sub(limits.window.as_millis());
-        self.0.handle.store().failures().of(key, since, now)
+        self.0.replica.store().failures().tally(key, since, now)
     }
 
-    fn keys(&self, limits: &AuthnThrottle, username: &str, client: Option<IpAddr>) -> Keys {
-        let ring = self.0.handle.keyring();
-        let address = client.map_or(UNKNOWN, network);
-        let shared = |client: IpAddr| {
+    fn login_keys(
+        &self,
+        limits: &ThrottleConfig,
+        username: &str,
+        client: Option<IpAddr>,
+    ) -> CounterKeys {
+        let keyring = self.0.replica.keyring();
+        let address = client.map_or(UNKNOWN_ADDRESS, network_prefix);
+        let is_shared = |client: IpAddr| {
             let mut ranges = limits.shared_addresses.iter();
             ranges.any(|range| range.contains(client))
         };
-        Keys {
+        CounterKeys {
             user: FailureKey {
                 address,
-                user: Some(digest(ring.current(), username)),
+                user: Some(name_digest(keyring.current(), username)),
             },
             address: client
-                .filter(|client| !shared(*client))
+                .filter(|client| !is_shared(*client))
                 .map(|_| FailureKey {
                     address,
                     user: None,
@@ -283,47 +302,50 @@ impl Throttle {
         }
     }
 
-    fn code_keys(&self, person: &str) -> Keys {
-        let ring = self.0.handle.keyring();
-        Keys {
+    fn code_keys(&self, user: &str) -> CounterKeys {
+        let keyring = self.0.replica.keyring();
+        CounterKeys {
             user: FailureKey {
-                address: CODES,
-                user: Some(digest(ring.current(), person)),
+                address: ANY_ADDRESS,
+                user: Some(name_digest(keyring.current(), user)),
             },
             address: None,
         }
     }
 
     /// Forgets failures before a success.
-    async fn forget(&self, key: FailureKey) {
-        let now = self.0.handle.now();
+    async fn reset_failures(&self, key: FailureKey) {
+        let now = self.0.replica.now();
         let tally = self.tally(&self.0.config.load().authn.throttle, &key, now);
         if tally.failures == 0 {
             return;
         }
-        if let Err(error) = self.0.handle.forgive(vec![key]).await {
+        if let Err(error) = self.0.replica.clear_failures(vec![key]).await {
             // Log reference: logins/throttle
             tracing::warn!(%error, "failures before a success are not forgotten");
         }
     }
 
-    fn under_way(&self) -> MutexGuard<'_, UnderWay> {
+    fn in_flight(&self) -> MutexGuard<'_, InFlightAttempts> {
         // Each number changes in one step, so the map is consistent even after a panic.
-        let lock = self.0.under_way.lock();
+        let lock = self.0.in_flight.lock();
         lock.unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Attempt {
+impl ThrottleAttempt {
     /// The credential was refused. Returns when this node has counted the failure; the others follow a moment later.
     #[boxed]
-    pub async fn failed(self) {
-        let Some((throttle, keys)) = &self.counted else {
+    pub async fn record_failure(self) {
+        let Some((throttle, keys)) = &self.tracked else {
             return;
         };
-        let handle = &throttle.0.handle;
-        if let Err(error) = handle.failed(keys.each().collect(), QUEUE_WAIT).await {
-            throttle.0.lost.inc();
+        let replica = &throttle.0.replica;
+        if let Err(error) = replica
+            .record_failure(keys.iter().collect(), RECORD_TIMEOUT)
+            .await
+        {
+            throttle.0.lost_total.inc();
             // Log reference: logins/throttle | The node is overloaded | Check the
             // [rate limit metrics](authentication.md#rate-limit-metrics)
             tracing::warn!(%error, "a failed sign-in is not counted");
@@ -332,62 +354,62 @@ impl Attempt {
 
     /// The credential was accepted.
     #[boxed]
-    pub async fn accepted(self) {
-        if let Some((throttle, keys)) = &self.counted {
-            throttle.forget(keys.user).await;
+    pub async fn record_success(self) {
+        if let Some((throttle, keys)) = &self.tracked {
+            throttle.reset_failures(keys.user).await;
         }
     }
 }
 
-impl Drop for Attempt {
+impl Drop for ThrottleAttempt {
     fn drop(&mut self) {
-        let Some((throttle, keys)) = &self.counted else {
+        let Some((throttle, keys)) = &self.tracked else {
             return;
         };
-        let mut under_way = throttle.under_way();
-        for key in keys.each() {
-            if let Some(count) = under_way.get_mut(&key) {
+        let mut in_flight = throttle.in_flight();
+        for key in keys.iter() {
+            if let Some(count) = in_flight.get_mut(&key) {
                 *count = count.saturating_sub(1);
                 if *count == 0 {
-                    under_way.remove(&key);
+                    in_flight.remove(&key);
                 }
             }
         }
     }
 }
 
-fn rule_of(limits: &AuthnThrottle, by: By) -> Rule {
-    let free = match by {
-        By::User => limits.user_failures,
-        By::Address => limits.address_failures,
-        By::Code => WRONG_CODES,
-        By::Client | By::Device => WRONG_SECRETS,
+fn rule_for(limits: &ThrottleConfig, scope: ThrottleScope) -> BackoffRule {
+    let free = match scope {
+        ThrottleScope::User => limits.user_failures,
+        ThrottleScope::Address => limits.address_failures,
+        ThrottleScope::Code => MAX_WRONG_CODES,
+        ThrottleScope::Client | ThrottleScope::Device => MAX_WRONG_SECRETS,
     };
-    let longest_ms = match by {
-        By::Client | By::Device => SECRET_PAUSE_MS,
-        By::User | By::Address | By::Code => u64::MAX,
+    let longest_ms = match scope {
+        ThrottleScope::Client | ThrottleScope::Device => MAX_CLIENT_DELAY_MS,
+        ThrottleScope::User | ThrottleScope::Address | ThrottleScope::Code => u64::MAX,
     };
-    Rule {
-        free: free as u64,
-        first_ms: limits.first_delay.as_millis(),
-        longest_ms: limits.max_delay.as_millis().min(longest_ms),
+    BackoffRule {
+        threshold: free as u64,
+        initial_delay_ms: limits.first_delay.as_millis(),
+        max_delay_ms: limits.max_delay.as_millis().min(longest_ms),
     }
 }
 
 /// Stands for an address that the proxy did not report.
-const UNKNOWN: [u8; 16] = [0; 16];
+const UNKNOWN_ADDRESS: [u8; 16] = [0; 16];
 /// Stands for all addresses in the counters of codes. No client has it.
-const CODES: [u8; 16] = [0xff; 16];
+const ANY_ADDRESS: [u8; 16] = [0xff; 16];
 /// Wrong codes that start a pause.
-const WRONG_CODES: usize = 5;
+const MAX_WRONG_CODES: usize = 5;
 /// Wrong secrets that start a pause. Some clients send each one twice, in the header and in the body.
-const WRONG_SECRETS: usize = 10;
+const MAX_WRONG_SECRETS: usize = 10;
 /// The longest pause of an application. It goes on asking with the old secret until an operator has corrected it, and should
 /// work soon after that.
-const SECRET_PAUSE_MS: u64 = 60_000;
+const MAX_CLIENT_DELAY_MS: u64 = 60_000;
 
 /// The part of an address that is counted: the first 64 bits of IPv6, because the client can choose the rest.
-fn network(client: IpAddr) -> [u8; 16] {
+fn network_prefix(client: IpAddr) -> [u8; 16] {
     match client.to_canonical() {
         IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).octets(),
@@ -395,9 +417,9 @@ fn network(client: IpAddr) -> [u8; 16] {
 }
 
 /// The digest of a user name, the same for every spelling. Otherwise each spelling would have its own free attempts.
-fn digest(key: &KeyEntry, username: &str) -> [u8; 16] {
+fn name_digest(key: &KeyEntry, username: &str) -> [u8; 16] {
     let name = to_skeleton(username);
-    let hash = blake3::keyed_hash(key.subkey(Purpose::FailedName), name.as_bytes());
+    let hash = blake3::keyed_hash(key.subkey(KeyPurpose::FailedName), name.as_bytes());
     let mut digest = [0; 16];
     for (to, from) in digest.iter_mut().zip(hash.as_bytes()) {
         *to = *from;

@@ -3,25 +3,25 @@
 
 use serde_json::{Map, Value, json};
 
-use super::xml::FACTS;
-use crate::outcome::{Failure, Outcome, ProxyOutcome, Success};
+use super::xml::AUTHENTICATION_ATTRIBUTES;
+use crate::outcome::{CasFailure, ProxyOutcome, ValidationOutcome, ValidationSuccess};
 
 /// How to write an attribute with a single value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Single {
+pub enum SingleValueStyle {
     /// As a list with one element.
     List,
     /// As a plain value.
     Scalar,
 }
 
-impl Single {
+impl SingleValueStyle {
     /// Follows the key `validation.json_lists`.
-    pub fn of(lists: bool) -> Self {
+    pub fn from_setting(lists: bool) -> Self {
         if lists { Self::List } else { Self::Scalar }
     }
 
-    fn value(self, value: impl Into<Value>) -> Value {
+    fn wrap(self, value: impl Into<Value>) -> Value {
         match self {
             Self::List => Value::Array(vec![value.into()]),
             Self::Scalar => value.into(),
@@ -30,12 +30,12 @@ impl Single {
 }
 
 /// The document for the result of a validation.
-pub fn write(outcome: &Outcome, single: Single) -> String {
+pub fn write(outcome: &ValidationOutcome, style: SingleValueStyle) -> String {
     let member = match outcome {
-        Outcome::Success(success) => {
-            json!({ "authenticationSuccess": success_of(success, single) })
+        ValidationOutcome::Success(success) => {
+            json!({ "authenticationSuccess": success_json(success, style) })
         }
-        Outcome::Failure(failure) => failure_of(failure),
+        ValidationOutcome::Failure(failure) => failure_json(failure),
     };
     json!({ "serviceResponse": member }).to_string()
 }
@@ -45,12 +45,12 @@ pub fn write(outcome: &Outcome, single: Single) -> String {
 pub fn write_proxy(outcome: &ProxyOutcome) -> String {
     let member = match outcome {
         ProxyOutcome::Success(ticket) => json!({ "proxySuccess": { "proxyTicket": ticket } }),
-        ProxyOutcome::Failure(failure) => failure_of(failure),
+        ProxyOutcome::Failure(failure) => failure_json(failure),
     };
     json!({ "serviceResponse": member }).to_string()
 }
 
-fn failure_of(failure: &Failure) -> Value {
+fn failure_json(failure: &CasFailure) -> Value {
     json!({
         "authenticationFailure": {
             "code": failure.code.as_str(),
@@ -59,7 +59,7 @@ fn failure_of(failure: &Failure) -> Value {
     })
 }
 
-fn success_of(success: &Success, single: Single) -> Value {
+fn success_json(success: &ValidationSuccess, style: SingleValueStyle) -> Value {
     let mut out = Map::new();
     out.insert("user".into(), success.user.trim().into());
     if let Some(iou) = &success.pgt_iou {
@@ -71,16 +71,16 @@ fn success_of(success: &Success, single: Single) -> Value {
     let mut attributes = Map::new();
     for (name, values) in &success.attributes {
         let value = match values.as_slice() {
-            [one] => single.value(one.as_str()),
+            [only] => style.wrap(only.as_str()),
             several => Value::from(several),
         };
         attributes.insert(name.clone(), value);
     }
     if let Some(facts) = &success.facts {
-        let [date, long_term, new_login] = FACTS;
-        attributes.insert(date.into(), single.value(success.authenticated_at.as_str()));
-        attributes.insert(long_term.into(), single.value(facts.long_term));
-        attributes.insert(new_login.into(), single.value(facts.new_login));
+        let [date, long_term, new_login] = AUTHENTICATION_ATTRIBUTES;
+        attributes.insert(date.into(), style.wrap(success.authenticated_at.as_str()));
+        attributes.insert(long_term.into(), style.wrap(facts.long_term));
+        attributes.insert(new_login.into(), style.wrap(facts.new_login));
     }
     if !attributes.is_empty() {
         out.insert("attributes".into(), attributes.into());

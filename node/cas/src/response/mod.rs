@@ -12,29 +12,29 @@ use axum::body::Body;
 use axum::response::Response;
 use http::{HeaderValue, StatusCode, header};
 
-use json::Single;
+use json::SingleValueStyle;
 
-use super::outcome::{Code, Failure, Outcome, ProxyOutcome};
+use super::outcome::{CasErrorCode, CasFailure, ProxyOutcome, ValidationOutcome};
 use castor_sso::sign_in::request::HttpRequest;
 use castor_web::form::{self, Form, FormError};
 use castor_web::headers;
 
 /// A format of the answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Format {
+pub enum ResponseFormat {
     /// CAS 2 and 3, the default.
     Xml,
     /// CAS 3 with `format=JSON`, and how to write attributes with a single value.
-    Json(Single),
+    Json(SingleValueStyle),
     /// CAS 1.
     Plain,
 }
 
-impl Format {
+impl ResponseFormat {
     /// Follows the parameter `format`; every value except JSON means XML.
-    pub fn of_parameter(value: Option<&str>, single: Single) -> Self {
+    pub fn from_parameter(value: Option<&str>, style: SingleValueStyle) -> Self {
         match value {
-            Some(value) if value.eq_ignore_ascii_case("json") => Self::Json(single),
+            Some(value) if value.eq_ignore_ascii_case("json") => Self::Json(style),
             _ => Self::Xml,
         }
     }
@@ -49,51 +49,61 @@ impl Format {
 }
 
 /// The HTTP answer with the result of a validation.
-pub fn respond(outcome: &Outcome, format: Format, https: bool) -> Response {
+pub fn respond(outcome: &ValidationOutcome, format: ResponseFormat, https: bool) -> Response {
     let body = match format {
-        Format::Xml => xml::write(outcome),
-        Format::Json(single) => json::write(outcome, single),
-        Format::Plain => plain::write(outcome),
+        ResponseFormat::Xml => xml::write(outcome),
+        ResponseFormat::Json(style) => json::write(outcome, style),
+        ResponseFormat::Plain => plain::write(outcome),
     };
     let failure = match outcome {
-        Outcome::Success(_) => None,
-        Outcome::Failure(failure) => Some(failure),
+        ValidationOutcome::Success(_) => None,
+        ValidationOutcome::Failure(failure) => Some(failure),
     };
-    answer(body, failure, format, https)
+    build_response(body, failure, format, https)
 }
 
 /// The HTTP answer with the result of a request for a proxy ticket, as XML or JSON.
-pub fn respond_proxy(outcome: &ProxyOutcome, format: Format, https: bool) -> Response {
+pub fn respond_proxy(outcome: &ProxyOutcome, format: ResponseFormat, https: bool) -> Response {
     let body = match format {
-        Format::Xml | Format::Plain => xml::write_proxy(outcome),
-        Format::Json(_) => json::write_proxy(outcome),
+        ResponseFormat::Xml | ResponseFormat::Plain => xml::write_proxy(outcome),
+        ResponseFormat::Json(_) => json::write_proxy(outcome),
     };
     let failure = match outcome {
         ProxyOutcome::Success(_) => None,
         ProxyOutcome::Failure(failure) => Some(failure),
     };
-    answer(body, failure, format, https)
+    build_response(body, failure, format, https)
 }
 
-fn answer(body: String, failure: Option<&Failure>, format: Format, https: bool) -> Response {
+fn build_response(
+    body: String,
+    failure: Option<&CasFailure>,
+    format: ResponseFormat,
+    https: bool,
+) -> Response {
     let mut response = Response::new(Body::from(body));
-    if failure.is_some_and(|failure| failure.code == Code::InternalError) {
+    if failure.is_some_and(|failure| failure.code == CasErrorCode::InternalError) {
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }
     let headers = response.headers_mut();
-    headers::of_any(headers, https);
+    headers::add_private_headers(headers, https);
     headers.insert(header::CONTENT_TYPE, format.media_type());
     response
 }
 
 /// The format that the query asks for, even if the rest of the query is malformed.
-pub(crate) fn select_format(request: &HttpRequest, query: &Result<Form, FormError>) -> Format {
-    let single = Single::of(request.context().sso.config.load().validation.json_lists);
+pub(crate) fn select_format(
+    request: &HttpRequest,
+    query: &Result<Form, FormError>,
+) -> ResponseFormat {
+    let style =
+        SingleValueStyle::from_setting(request.context().sso.config.load().validation.json_lists);
     match query {
-        Ok(form) => Format::of_parameter(form.one("format").ok().flatten(), single),
-        Err(_) => {
-            Format::of_parameter(form::only(request.raw_query(), "format").as_deref(), single)
-        }
+        Ok(form) => ResponseFormat::from_parameter(form.single("format").ok().flatten(), style),
+        Err(_) => ResponseFormat::from_parameter(
+            form::find_single(request.raw_query(), "format").as_deref(),
+            style,
+        ),
     }
 }
 

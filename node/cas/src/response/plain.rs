@@ -1,15 +1,15 @@
 //! The two lines of CAS 1: `yes` and the user name, or `no` and an empty line; line feeds only.
 
-use crate::outcome::Outcome;
+use crate::outcome::ValidationOutcome;
 
 /// The text for the result of a validation.
-pub fn write(outcome: &Outcome) -> String {
+pub fn write(outcome: &ValidationOutcome) -> String {
     match outcome {
-        Outcome::Success(success) => {
+        ValidationOutcome::Success(success) => {
             // A line break in a user name would end the line early.
             let user = success.user.replace(['\r', '\n'], " ");
             format!("yes\n{}\n", user.trim())
         }
-        Outcome::Failure(_) => "no\n\n".to_owned(),
+        ValidationOutcome::Failure(_) => "no\n\n".to_owned(),
     }
 }

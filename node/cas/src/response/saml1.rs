@@ -6,8 +6,8 @@
 
 use std::fmt::Write as _;
 
-use super::xml::{FACTS, escape};
-use crate::outcome::{Outcome, Success};
+use super::xml::{AUTHENTICATION_ATTRIBUTES, escape};
+use crate::outcome::{ValidationOutcome, ValidationSuccess};
 
 const ENVELOPE: &str = "http://schemas.xmlsoap.org/soap/envelope/";
 const PROTOCOL: &str = "urn:oasis:names:tc:SAML:1.0:protocol";
@@ -15,7 +15,7 @@ const ASSERTION: &str = "urn:oasis:names:tc:SAML:1.0:assertion";
 
 /// The parts of an answer that do not depend on the result.
 #[derive(Debug, Clone)]
-pub struct Frame<'a> {
+pub struct Saml1ResponseParams<'a> {
     /// Id of the request, if it has one.
     pub in_response_to: Option<&'a str>,
     /// Id of the answer, an XML name.
@@ -29,7 +29,7 @@ pub struct Frame<'a> {
     /// Namespace of the attribute names.
     pub attribute_namespace: &'a str,
     /// The present time, in UTC as ISO 8601.
-    pub issued: &'a str,
+    pub issue_instant: &'a str,
     /// Start of the validity of the assertion.
     pub not_before: &'a str,
     /// End of the validity of the assertion.
@@ -37,28 +37,28 @@ pub struct Frame<'a> {
 }
 
 /// The document for the result of a validation.
-pub fn write(outcome: &Outcome, frame: &Frame<'_>) -> String {
+pub fn write(outcome: &ValidationOutcome, params: &Saml1ResponseParams<'_>) -> String {
     let mut out = String::with_capacity(2048);
     let _ = write!(
         out,
         "<SOAP-ENV:Envelope xmlns:SOAP-ENV=\"{ENVELOPE}\"><SOAP-ENV:Body>\
          <saml1p:Response xmlns:saml1p=\"{PROTOCOL}\" MajorVersion=\"1\" MinorVersion=\"1\" \
          ResponseID=\"{}\" IssueInstant=\"{}\"",
-        frame.response_id, frame.issued
+        params.response_id, params.issue_instant
     );
-    attribute(&mut out, "Recipient", frame.audience);
-    if let Some(id) = frame.in_response_to {
-        attribute(&mut out, "InResponseTo", id);
+    write_xml_attribute(&mut out, "Recipient", params.audience);
+    if let Some(id) = params.in_response_to {
+        write_xml_attribute(&mut out, "InResponseTo", id);
     }
     out.push('>');
     match outcome {
-        Outcome::Success(success) => {
+        ValidationOutcome::Success(success) => {
             out.push_str(
                 "<saml1p:Status><saml1p:StatusCode Value=\"saml1p:Success\"/></saml1p:Status>",
             );
-            assertion(&mut out, success, frame);
+            write_assertion(&mut out, success, params);
         }
-        Outcome::Failure(failure) => {
+        ValidationOutcome::Failure(failure) => {
             out.push_str(
                 "<saml1p:Status><saml1p:StatusCode Value=\"saml1p:RequestDenied\"/>\
                  <saml1p:StatusMessage>",
@@ -71,21 +71,25 @@ pub fn write(outcome: &Outcome, frame: &Frame<'_>) -> String {
     out
 }
 
-fn assertion(out: &mut String, success: &Success, frame: &Frame<'_>) {
+fn write_assertion(
+    out: &mut String,
+    success: &ValidationSuccess,
+    params: &Saml1ResponseParams<'_>,
+) {
     let _ = write!(
         out,
         "<saml1:Assertion xmlns:saml1=\"{ASSERTION}\" AssertionID=\"{}\" IssueInstant=\"{}\" \
          MajorVersion=\"1\" MinorVersion=\"1\"",
-        frame.assertion_id, frame.issued
+        params.assertion_id, params.issue_instant
     );
-    attribute(out, "Issuer", frame.issuer);
+    write_xml_attribute(out, "Issuer", params.issuer);
     let _ = write!(
         out,
         "><saml1:Conditions NotBefore=\"{}\" NotOnOrAfter=\"{}\">\
          <saml1:AudienceRestrictionCondition><saml1:Audience>",
-        frame.not_before, frame.not_after
+        params.not_before, params.not_after
     );
-    escape(out, frame.audience);
+    escape(out, params.audience);
     let _ = write!(
         out,
         "</saml1:Audience></saml1:AudienceRestrictionCondition></saml1:Conditions>\
@@ -93,25 +97,25 @@ fn assertion(out: &mut String, success: &Success, frame: &Frame<'_>) {
          AuthenticationMethod=\"urn:oasis:names:tc:SAML:1.0:am:password\">",
         success.authenticated_at
     );
-    subject(out, &success.user);
+    write_subject(out, &success.user);
     out.push_str("</saml1:AuthenticationStatement>");
     let long_term = success.facts.as_ref().filter(|facts| facts.long_term);
     if long_term.is_some() || !success.attributes.is_empty() {
         out.push_str("<saml1:AttributeStatement>");
-        subject(out, &success.user);
+        write_subject(out, &success.user);
         for (name, values) in &success.attributes {
-            values_of(out, name, values, frame);
+            write_saml_attribute(out, name, values, params);
         }
         if long_term.is_some() {
-            let [_, name, _] = FACTS;
-            values_of(out, name, &["true".to_owned()], frame);
+            let [_, name, _] = AUTHENTICATION_ATTRIBUTES;
+            write_saml_attribute(out, name, &["true".to_owned()], params);
         }
         out.push_str("</saml1:AttributeStatement>");
     }
     out.push_str("</saml1:Assertion>");
 }
 
-fn subject(out: &mut String, user: &str) {
+fn write_subject(out: &mut String, user: &str) {
     out.push_str("<saml1:Subject><saml1:NameIdentifier>");
     escape(out, user.trim());
     out.push_str(
@@ -121,10 +125,15 @@ fn subject(out: &mut String, user: &str) {
     );
 }
 
-fn values_of(out: &mut String, name: &str, values: &[String], frame: &Frame<'_>) {
+fn write_saml_attribute(
+    out: &mut String,
+    name: &str,
+    values: &[String],
+    params: &Saml1ResponseParams<'_>,
+) {
     out.push_str("<saml1:Attribute");
-    attribute(out, "AttributeName", name);
-    attribute(out, "AttributeNamespace", frame.attribute_namespace);
+    write_xml_attribute(out, "AttributeName", name);
+    write_xml_attribute(out, "AttributeNamespace", params.attribute_namespace);
     out.push('>');
     for value in values {
         out.push_str("<saml1:AttributeValue>");
@@ -135,12 +144,12 @@ fn values_of(out: &mut String, name: &str, values: &[String], frame: &Frame<'_>)
 }
 
 /// Writes an attribute of an element. Line ends and tabs are escaped, because XML parsers read them as blanks.
-fn attribute(out: &mut String, name: &str, value: &str) {
+fn write_xml_attribute(out: &mut String, name: &str, value: &str) {
     let _ = write!(out, " {name}=\"");
-    let plain: String = value
+    let sanitized: String = value
         .chars()
         .map(|c| if c.is_control() { ' ' } else { c })
         .collect();
-    escape(out, &plain);
+    escape(out, &sanitized);
     out.push('"');
 }

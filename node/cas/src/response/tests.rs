@@ -1,23 +1,23 @@
 //! Compares answers byte for byte, and reads them with an XML parser.
 
 use super::*;
-use crate::outcome::{AuthenticationFacts, Success};
-use castor_ops::audit::Reason;
+use crate::outcome::{AuthenticationFacts, ValidationSuccess};
+use castor_ops::audit::RefusalReason;
 use proptest::prelude::*;
 
-fn pair(name: &str, values: &[&str]) -> (String, Vec<String>) {
+fn attribute(name: &str, values: &[&str]) -> (String, Vec<String>) {
     (
         name.to_owned(),
         values.iter().map(|v| (*v).to_owned()).collect(),
     )
 }
 
-fn full() -> Outcome {
-    Outcome::Success(Box::new(Success {
+fn full_success() -> ValidationOutcome {
+    ValidationOutcome::Success(Box::new(ValidationSuccess {
         user: "mlee7".into(),
         attributes: vec![
-            pair("mail", &["mlee7@example.edu"]),
-            pair("memberOf", &["staff", "R&D"]),
+            attribute("mail", &["mlee7@example.edu"]),
+            attribute("memberOf", &["staff", "R&D"]),
         ],
         facts: Some(AuthenticationFacts {
             long_term: false,
@@ -29,8 +29,8 @@ fn full() -> Outcome {
     }))
 }
 
-fn bare(user: &str) -> Success {
-    Success {
+fn minimal_success(user: &str) -> ValidationSuccess {
+    ValidationSuccess {
         user: user.into(),
         attributes: vec![],
         facts: None,
@@ -41,7 +41,7 @@ fn bare(user: &str) -> Success {
 }
 
 #[test]
-fn xml_of_a_success() {
+fn xml_success_has_the_expected_format() {
     let expected = "\
 <cas:serviceResponse xmlns:cas='http://www.yale.edu/tp/cas'>
   <cas:authenticationSuccess>
@@ -62,7 +62,7 @@ fn xml_of_a_success() {
   </cas:authenticationSuccess>
 </cas:serviceResponse>
 ";
-    assert_eq!(xml::write(&full()), expected);
+    assert_eq!(xml::write(&full_success()), expected);
 }
 
 #[test]
@@ -75,13 +75,15 @@ fn xml_without_attributes_has_no_empty_element() {
 </cas:serviceResponse>
 ";
     assert_eq!(
-        xml::write(&Outcome::Success(Box::new(bare("mlee7")))),
+        xml::write(&ValidationOutcome::Success(Box::new(minimal_success(
+            "mlee7"
+        )))),
         expected
     );
 }
 
 #[test]
-fn xml_of_a_failure_escapes_what_was_sent() {
+fn xml_failure_escapes_the_ticket() {
     let expected = "\
 <cas:serviceResponse xmlns:cas='http://www.yale.edu/tp/cas'>
   <cas:authenticationFailure code=\"INVALID_TICKET\">Ticket 'ST-&lt;&amp;&gt;' not recognized\
@@ -89,21 +91,21 @@ fn xml_of_a_failure_escapes_what_was_sent() {
 </cas:serviceResponse>
 ";
     assert_eq!(
-        xml::write(&Outcome::not_recognized("ST-<&>\u{0}")),
+        xml::write(&ValidationOutcome::not_recognized("ST-<&>\u{0}")),
         expected
     );
 }
 
 #[test]
-fn names_that_xml_cannot_hold_are_encoded() {
-    let mut success = bare("u");
+fn invalid_element_names_are_hex_encoded() {
+    let mut success = minimal_success("u");
     success.attributes = vec![
-        pair("urn:oid:1", &["x"]),
-        pair("a b", &["x"]),
-        pair("1st", &["x"]),
-        pair("eduPerson-x.y_z", &["x"]),
+        attribute("urn:oid:1", &["x"]),
+        attribute("a b", &["x"]),
+        attribute("1st", &["x"]),
+        attribute("eduPerson-x.y_z", &["x"]),
     ];
-    let text = xml::write(&Outcome::Success(Box::new(success)));
+    let text = xml::write(&ValidationOutcome::Success(Box::new(success)));
     for part in [
         "<cas:_75726e3a6f69643a31>x</",
         "<cas:_612062>x</",
@@ -115,7 +117,7 @@ fn names_that_xml_cannot_hold_are_encoded() {
 }
 
 #[test]
-fn json_of_outcomes() {
+fn json_has_the_expected_format() {
     let lists = concat!(
         r#"{"serviceResponse":{"authenticationSuccess":{"user":"mlee7","#,
         r#""proxyGrantingTicket":"PGTIOU-7-4dQ1kV0xAn9w3y-node1","#,
@@ -124,7 +126,7 @@ fn json_of_outcomes() {
         r#""authenticationDate":["2026-11-20T17:30:00.123Z"],"#,
         r#""longTermAuthenticationRequestTokenUsed":[false],"isFromNewLogin":[true]}}}}"#,
     );
-    assert_eq!(json::write(&full(), Single::List), lists);
+    assert_eq!(json::write(&full_success(), SingleValueStyle::List), lists);
     let scalars = concat!(
         r#"{"serviceResponse":{"authenticationSuccess":{"user":"mlee7","#,
         r#""proxyGrantingTicket":"PGTIOU-7-4dQ1kV0xAn9w3y-node1","#,
@@ -133,14 +135,23 @@ fn json_of_outcomes() {
         r#""authenticationDate":"2026-11-20T17:30:00.123Z","#,
         r#""longTermAuthenticationRequestTokenUsed":false,"isFromNewLogin":true}}}}"#,
     );
-    assert_eq!(json::write(&full(), Single::Scalar), scalars);
-    let bare = json::write(&Outcome::Success(Box::new(bare("u"))), Single::List);
+    assert_eq!(
+        json::write(&full_success(), SingleValueStyle::Scalar),
+        scalars
+    );
+    let bare = json::write(
+        &ValidationOutcome::Success(Box::new(minimal_success("u"))),
+        SingleValueStyle::List,
+    );
     assert_eq!(
         bare,
         r#"{"serviceResponse":{"authenticationSuccess":{"user":"u"}}}"#
     );
     assert_eq!(
-        json::write(&Outcome::other_service(), Single::List),
+        json::write(
+            &ValidationOutcome::service_mismatch(),
+            SingleValueStyle::List
+        ),
         "{\"serviceResponse\":{\"authenticationFailure\":{\"code\":\"INVALID_SERVICE\",\
          \"description\":\"The ticket was issued for another service than the one supplied\"}}}"
     );
@@ -148,37 +159,50 @@ fn json_of_outcomes() {
 
 #[test]
 fn plain_text_is_two_lines() {
-    assert_eq!(plain::write(&full()), "yes\nmlee7\n");
-    assert_eq!(plain::write(&Outcome::undecided()), "no\n\n");
-    let odd = Outcome::Success(Box::new(bare("a\r\nyes")));
-    assert_eq!(plain::write(&odd), "yes\na  yes\n");
+    assert_eq!(plain::write(&full_success()), "yes\nmlee7\n");
+    assert_eq!(plain::write(&ValidationOutcome::undecided()), "no\n\n");
+    let multiline = ValidationOutcome::Success(Box::new(minimal_success("a\r\nyes")));
+    assert_eq!(plain::write(&multiline), "yes\na  yes\n");
 }
 
 #[test]
-fn refusals_are_200_and_only_cannot_tell_is_503() {
+fn only_undecided_has_status_503() {
     for (outcome, status) in [
-        (full(), 200),
-        (Outcome::missing_parameters(), 200),
-        (Outcome::not_recognized("x"), 200),
-        (Outcome::unauthorized(Reason::NotRegistered), 200),
-        (Outcome::undecided(), 503),
+        (full_success(), 200),
+        (ValidationOutcome::missing_parameters(), 200),
+        (ValidationOutcome::not_recognized("x"), 200),
+        (
+            ValidationOutcome::unauthorized(RefusalReason::NotRegistered),
+            200,
+        ),
+        (ValidationOutcome::undecided(), 503),
     ] {
-        for format in [Format::Xml, Format::Json(Single::List), Format::Plain] {
+        for format in [
+            ResponseFormat::Xml,
+            ResponseFormat::Json(SingleValueStyle::List),
+            ResponseFormat::Plain,
+        ] {
             let response = respond(&outcome, format, false);
             assert_eq!(response.status().as_u16(), status, "{outcome:?}");
             assert_eq!(response.headers()["cache-control"], "no-store");
         }
     }
-    let get = |format| respond(&full(), format, true).headers()["content-type"].clone();
-    assert_eq!(get(Format::Xml), "application/xml;charset=UTF-8");
-    assert_eq!(get(Format::Json(Single::List)), "application/json");
-    let of = |text| Format::of_parameter(Some(text), Single::Scalar);
-    assert_eq!(of("jSoN"), Format::Json(Single::Scalar));
-    assert_eq!(of("yaml"), Format::Xml);
+    let get = |format| respond(&full_success(), format, true).headers()["content-type"].clone();
+    assert_eq!(get(ResponseFormat::Xml), "application/xml;charset=UTF-8");
+    assert_eq!(
+        get(ResponseFormat::Json(SingleValueStyle::List)),
+        "application/json"
+    );
+    let parse = |text| ResponseFormat::from_parameter(Some(text), SingleValueStyle::Scalar);
+    assert_eq!(
+        parse("jSoN"),
+        ResponseFormat::Json(SingleValueStyle::Scalar)
+    );
+    assert_eq!(parse("yaml"), ResponseFormat::Xml);
 }
 
 /// The texts of all elements of a document by local name, read with an XML parser.
-fn texts(document: &str) -> Vec<(String, String)> {
+fn element_texts(document: &str) -> Vec<(String, String)> {
     use quick_xml::events::Event;
     let mut reader = quick_xml::Reader::from_str(document);
     let mut open = Vec::new();
@@ -193,8 +217,8 @@ fn texts(document: &str) -> Vec<(String, String)> {
                 open.pop();
             }
             Event::Text(text) => {
-                if let Some(at) = open.last() {
-                    out[*at].1.push_str(&text);
+                if let Some(index) = open.last() {
+                    out[*index].1.push_str(&text);
                 }
             }
             Event::GeneralRef(reference) => {
@@ -205,8 +229,8 @@ fn texts(document: &str) -> Vec<(String, String)> {
                         .unwrap()
                         .to_owned(),
                 };
-                if let Some(at) = open.last() {
-                    out[*at].1.push_str(&c);
+                if let Some(index) = open.last() {
+                    out[*index].1.push_str(&c);
                 }
             }
             Event::Eof => return out,
@@ -217,22 +241,22 @@ fn texts(document: &str) -> Vec<(String, String)> {
 
 proptest! {
     #[test]
-    fn whatever_the_values_the_document_is_well_formed(
+    fn any_values_give_a_well_formed_document(
         user in "[ -~é\u{1}\u{fffe}]{1,30}",
         name in "[ -~é]{1,12}",
         value in "[ -~é\r\u{b}]{1,30}",
     ) {
         prop_assume!(!user.trim().is_empty());
-        let mut success = bare(&user);
+        let mut success = minimal_success(&user);
         success.attributes = vec![(name, vec![value.clone()])];
-        let outcome = Outcome::Success(Box::new(success));
-        let read = texts(&xml::write(&outcome));
+        let outcome = ValidationOutcome::Success(Box::new(success));
+        let elements = element_texts(&xml::write(&outcome));
         let keep = |text: &str| {
             text.trim().chars().filter(|c| !"\u{1}\u{fffe}\u{b}".contains(*c)).collect::<String>()
         };
-        prop_assert_eq!(&read[2], &("user".to_owned(), keep(&user)));
-        prop_assert_eq!(&read[4].1, &keep(&value));
-        let parsed: serde_json::Value = serde_json::from_str(&json::write(&outcome, Single::List)).unwrap();
+        prop_assert_eq!(&elements[2], &("user".to_owned(), keep(&user)));
+        prop_assert_eq!(&elements[4].1, &keep(&value));
+        let parsed: serde_json::Value = serde_json::from_str(&json::write(&outcome, SingleValueStyle::List)).unwrap();
         let success = &parsed["serviceResponse"]["authenticationSuccess"];
         prop_assert_eq!(success["user"].as_str().unwrap(), user.trim());
     }

@@ -7,21 +7,23 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-use crate::outcome::{AuthenticationFacts, Failure, Outcome, ProxyOutcome, Success};
+use crate::outcome::{
+    AuthenticationFacts, CasFailure, ProxyOutcome, ValidationOutcome, ValidationSuccess,
+};
 use castor_proto::text::all_bytes;
 
 /// Names of the facts about the authentication; attributes of the user with these names do not replace them.
-pub(super) const FACTS: [&str; 3] = [
+pub(super) const AUTHENTICATION_ATTRIBUTES: [&str; 3] = [
     "authenticationDate",
     "longTermAuthenticationRequestTokenUsed",
     "isFromNewLogin",
 ];
 
 /// The document for the result of a validation.
-pub fn write(outcome: &Outcome) -> String {
+pub fn write(outcome: &ValidationOutcome) -> String {
     document(|out| match outcome {
-        Outcome::Success(success) => write_success(out, success),
-        Outcome::Failure(failure) => write_failure(out, "authenticationFailure", failure),
+        ValidationOutcome::Success(success) => write_success(out, success),
+        ValidationOutcome::Failure(failure) => write_failure(out, "authenticationFailure", failure),
     })
 }
 
@@ -30,7 +32,7 @@ pub fn write_proxy(outcome: &ProxyOutcome) -> String {
     document(|out| match outcome {
         ProxyOutcome::Success(ticket) => {
             out.push_str("  <cas:proxySuccess>\n");
-            element(out, "    ", "proxyTicket", ticket);
+            write_element(out, "    ", "proxyTicket", ticket);
             out.push_str("  </cas:proxySuccess>\n");
         }
         ProxyOutcome::Failure(failure) => write_failure(out, "proxyFailure", failure),
@@ -45,39 +47,39 @@ fn document(body: impl FnOnce(&mut String)) -> String {
     out
 }
 
-fn write_failure(out: &mut String, name: &str, failure: &Failure) {
+fn write_failure(out: &mut String, name: &str, failure: &CasFailure) {
     let code = failure.code.as_str();
     let _ = write!(out, "  <cas:{name} code=\"{code}\">");
     escape(out, &failure.text);
     let _ = writeln!(out, "</cas:{name}>");
 }
 
-fn write_success(out: &mut String, success: &Success) {
+fn write_success(out: &mut String, success: &ValidationSuccess) {
     out.push_str("  <cas:authenticationSuccess>\n");
-    element(out, "    ", "user", &success.user);
+    write_element(out, "    ", "user", &success.user);
     if success.facts.is_some() || !success.attributes.is_empty() {
         out.push_str("    <cas:attributes>\n");
         if let Some(facts) = &success.facts {
             write_facts(out, &success.authenticated_at, facts);
         }
         for (name, values) in &success.attributes {
-            if success.facts.is_some() && FACTS.contains(&name.as_str()) {
+            if success.facts.is_some() && AUTHENTICATION_ATTRIBUTES.contains(&name.as_str()) {
                 continue;
             }
             let name = element_name(name);
             for value in values {
-                element(out, "      ", &name, value);
+                write_element(out, "      ", &name, value);
             }
         }
         out.push_str("    </cas:attributes>\n");
     }
     if let Some(iou) = &success.pgt_iou {
-        element(out, "    ", "proxyGrantingTicket", iou);
+        write_element(out, "    ", "proxyGrantingTicket", iou);
     }
     if !success.proxies.is_empty() {
         out.push_str("    <cas:proxies>\n");
         for proxy in &success.proxies {
-            element(out, "      ", "proxy", proxy);
+            write_element(out, "      ", "proxy", proxy);
         }
         out.push_str("    </cas:proxies>\n");
     }
@@ -85,14 +87,14 @@ fn write_success(out: &mut String, success: &Success) {
 }
 
 fn write_facts(out: &mut String, authenticated_at: &str, facts: &AuthenticationFacts) {
-    let word = |flag: bool| if flag { "true" } else { "false" };
-    let [date, long_term, new_login] = FACTS;
-    element(out, "      ", date, authenticated_at);
-    element(out, "      ", long_term, word(facts.long_term));
-    element(out, "      ", new_login, word(facts.new_login));
+    let bool_text = |flag: bool| if flag { "true" } else { "false" };
+    let [date, long_term, new_login] = AUTHENTICATION_ATTRIBUTES;
+    write_element(out, "      ", date, authenticated_at);
+    write_element(out, "      ", long_term, bool_text(facts.long_term));
+    write_element(out, "      ", new_login, bool_text(facts.new_login));
 }
 
-fn element(out: &mut String, indent: &str, name: &str, value: &str) {
+fn write_element(out: &mut String, indent: &str, name: &str, value: &str) {
     for part in [indent, "<cas:", name, ">"] {
         out.push_str(part);
     }
@@ -115,14 +117,14 @@ pub(super) fn escape(out: &mut String, text: &str) {
             '"' => out.push_str("&quot;"),
             // XML parsers read a literal carriage return as a line feed, so it is escaped.
             '\r' => out.push_str("&#13;"),
-            c if is_xml(c) => out.push(c),
+            c if is_xml_char(c) => out.push(c),
             _ => {}
         }
     }
 }
 
 /// Whether XML 1.0 allows a character.
-fn is_xml(c: char) -> bool {
+fn is_xml_char(c: char) -> bool {
     matches!(c, '\t' | '\n' | '\r' | ' '..='\u{d7ff}' | '\u{e000}'..='\u{fffd}' | '\u{10000}'..)
 }
 
@@ -130,8 +132,9 @@ fn is_xml(c: char) -> bool {
 /// of its bytes, as Apereo CAS does for names with `:` or `@`.
 fn element_name(name: &str) -> Cow<'_, str> {
     let mut chars = name.chars();
-    let starts = chars.next().is_some_and(|c| c.is_alphabetic() || c == '_');
-    let valid = starts && chars.all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | '.'));
+    let has_valid_start = chars.next().is_some_and(|c| c.is_alphabetic() || c == '_');
+    let valid =
+        has_valid_start && chars.all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | '.'));
     if valid && name.is_ascii() {
         return Cow::Borrowed(name);
     }

@@ -8,13 +8,13 @@ use super::{FORM, JSON, TEXT, respond};
 use castor_cluster::tickets::TicketError;
 use castor_services::factors::Factor;
 use castor_services::service_url::ServiceUrlError;
-use castor_sso::gate::{Denial, HookStop, ProgramLoginError};
+use castor_sso::gate::{ApiLoginError, Denial, HookStop};
 use castor_sso::sign_in::request::{RequestContext, set_retry_after};
 use castor_web::form::FormError;
-use castor_web::pages::ErrorKind;
+use castor_web::pages::ErrorPageKind;
 
 /// After how many seconds a client may repeat a request that this node could not serve.
-const RETRY_AFTER: u64 = 2;
+const RETRY_AFTER_SECS: u64 = 2;
 const NEEDS_PASSWORD: &str = "this ticket needs 'username' and 'password'";
 const NOT_AUTHORIZED: &str = "the service is not authorized to use CAS";
 
@@ -22,7 +22,7 @@ const NOT_AUTHORIZED: &str = "the service is not authorized to use CAS";
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RestError {
     #[error("the REST API is disabled")]
-    Off,
+    Disabled,
     #[error("the body must be {FORM}")]
     MediaType,
     #[error("the body is larger than {0} bytes")]
@@ -40,7 +40,7 @@ pub(super) enum RestError {
     #[error("{NOT_AUTHORIZED}")]
     NotRegistered,
     #[error("the login failed")]
-    Login(ProgramLoginError),
+    Login(ApiLoginError),
     #[error(transparent)]
     Denied(#[from] Denial),
 }
@@ -48,7 +48,7 @@ pub(super) enum RestError {
 impl RestError {
     pub(super) fn into_response(self, context: &RequestContext<'_>) -> Response {
         let status = match &self {
-            Self::Off => return context.error(ErrorKind::Missing),
+            Self::Disabled => return context.error(ErrorPageKind::NotFound),
             Self::Login(error) => return refuse_login(context, *error),
             Self::Denied(denial) => return deny(context, denial),
             Self::MediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
@@ -62,7 +62,7 @@ impl RestError {
     }
 }
 
-fn refuse_login(context: &RequestContext<'_>, error: ProgramLoginError) -> Response {
+fn refuse_login(context: &RequestContext<'_>, error: ApiLoginError) -> Response {
     let lock = |cause: &str, seconds| {
         retry_later(
             context,
@@ -72,20 +72,20 @@ fn refuse_login(context: &RequestContext<'_>, error: ProgramLoginError) -> Respo
         )
     };
     match error {
-        ProgramLoginError::Missing => respond(
+        ApiLoginError::Missing => respond(
             context,
             StatusCode::BAD_REQUEST,
             TEXT,
             "'username' and 'password' are both required".to_owned(),
         ),
         // Clients of Apereo CAS expect this text.
-        ProgramLoginError::Rejected => {
+        ApiLoginError::Rejected => {
             let body = json!({ "authentication_exceptions": ["FailedLoginException: the credentials are not accepted"] });
             respond(context, StatusCode::UNAUTHORIZED, JSON, body.to_string())
         }
-        ProgramLoginError::PasswordThrottled(seconds) => lock("too many failed logins", seconds),
-        ProgramLoginError::CodeThrottled(seconds) => lock("too many wrong codes", seconds),
-        ProgramLoginError::Unavailable => unavailable(context),
+        ApiLoginError::PasswordThrottled(seconds) => lock("too many failed logins", seconds),
+        ApiLoginError::CodeThrottled(seconds) => lock("too many wrong codes", seconds),
+        ApiLoginError::Unavailable => unavailable(context),
     }
 }
 
@@ -100,14 +100,16 @@ fn deny(context: &RequestContext<'_>, denial: &Denial) -> Response {
             StatusCode::INSUFFICIENT_STORAGE,
             "the cluster has reached its ticket limit",
         ),
-        Denial::Cluster(TicketError::TooMany) => (
+        Denial::Cluster(TicketError::SessionLimit) => (
             StatusCode::FORBIDDEN,
             "the user has reached the session limit",
         ),
         Denial::Cluster(_) | Denial::SourceDown | Denial::Hook(HookStop::Failed(_)) => {
             return unavailable(context);
         }
-        Denial::Hook(HookStop::Factor) => (StatusCode::FORBIDDEN, describe_missing(&Factor::ALL)),
+        Denial::Hook(HookStop::FactorRequired) => {
+            (StatusCode::FORBIDDEN, describe_missing(&Factor::ALL))
+        }
         Denial::LoginRequired => (StatusCode::BAD_REQUEST, NEEDS_PASSWORD),
         Denial::OtherUser => (StatusCode::FORBIDDEN, "the session belongs to another user"),
         Denial::ServiceClosed => (StatusCode::FORBIDDEN, NOT_AUTHORIZED),
@@ -124,7 +126,7 @@ fn deny(context: &RequestContext<'_>, denial: &Denial) -> Response {
 }
 
 fn describe_missing(factors: &[Factor]) -> &'static str {
-    if factors.contains(&Factor::Code) {
+    if factors.contains(&Factor::Totp) {
         "the service needs a second factor: start a session with 'username', 'password' and a code as 'gauthotp'"
     } else if factors == [Factor::Duo] {
         "the service needs Duo as second factor, which only a browser can use"
@@ -138,7 +140,7 @@ fn unavailable(context: &RequestContext<'_>) -> Response {
         context,
         StatusCode::SERVICE_UNAVAILABLE,
         "this node is temporarily unavailable; try again".to_owned(),
-        RETRY_AFTER,
+        RETRY_AFTER_SECS,
     )
 }
 

@@ -22,7 +22,7 @@ use axum::body::Body;
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
-use castor_sso::gate::{self, ProgramCredentials, ProgramLogin};
+use castor_sso::gate::{self, ApiCredentials, ApiLogin};
 use castor_sso::sign_in::request::RequestContext;
 use castor_web::form::{self, Form};
 use castor_web::headers;
@@ -36,12 +36,14 @@ const JSON: &str = "application/json";
 async fn read_form(context: &RequestContext<'_>, body: Body) -> Result<Form, RestError> {
     let config = context.sso.config.load();
     if !config.http.rest {
-        return Err(RestError::Off);
+        return Err(RestError::Disabled);
     }
-    let kind = context.headers.get(header::CONTENT_TYPE);
-    let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or(FORM);
-    let kind = kind.split(';').next().unwrap_or_default().trim();
-    if !kind.eq_ignore_ascii_case(FORM) {
+    let media_type = context.headers.get(header::CONTENT_TYPE);
+    let media_type = media_type
+        .and_then(|media_type| media_type.to_str().ok())
+        .unwrap_or(FORM);
+    let media_type = media_type.split(';').next().unwrap_or_default().trim();
+    if !media_type.eq_ignore_ascii_case(FORM) {
         return Err(RestError::MediaType);
     }
     let limit = config.http.max_body.0;
@@ -52,17 +54,17 @@ async fn read_form(context: &RequestContext<'_>, body: Body) -> Result<Form, Res
 }
 
 /// Checks the credentials in a form.
-async fn log_in(context: &RequestContext<'_>, form: &Form) -> Result<ProgramLogin, RestError> {
-    let credentials = ProgramCredentials {
-        username: form.one("username")?.unwrap_or_default(),
-        password: form.one("password")?.unwrap_or_default(),
+async fn log_in(context: &RequestContext<'_>, form: &Form) -> Result<ApiLogin, RestError> {
+    let credentials = ApiCredentials {
+        username: form.single("username")?.unwrap_or_default(),
+        password: form.single("password")?.unwrap_or_default(),
         code: form
-            .one("gauthotp")?
+            .single("gauthotp")?
             .map(str::trim)
             .filter(|code| !code.is_empty()),
-        service: form.one("service").ok().flatten(),
+        service: form.single("service").ok().flatten(),
     };
-    gate::log_in_program(context, credentials)
+    gate::authenticate_api_client(context, credentials)
         .await
         .map_err(RestError::Login)
 }
@@ -70,19 +72,19 @@ async fn log_in(context: &RequestContext<'_>, form: &Form) -> Result<ProgramLogi
 fn respond(
     context: &RequestContext<'_>,
     status: StatusCode,
-    kind: &'static str,
+    media_type: &'static str,
     body: String,
 ) -> Response {
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = status;
-    let out = response.headers_mut();
-    out.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    headers::of_any(out, context.client.https);
+    let response_headers = response.headers_mut();
+    response_headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
+    headers::add_private_headers(response_headers, context.client.https);
     response
 }
 
 /// Whether a client prefers HTML to plain text.
-fn wants_page(headers: &HeaderMap) -> bool {
+fn accepts_html(headers: &HeaderMap) -> bool {
     let Some(accept) = headers.get(header::ACCEPT) else {
         return true;
     };

@@ -8,13 +8,13 @@ use castor_proto::ticket::{TicketId, TicketKind};
 use http::StatusCode;
 
 use super::{RestError, TEXT, log_in, read_form, respond};
-use castor_cluster::tickets::Found;
-use castor_ops::audit::{Action, Reason, Why};
+use castor_cluster::tickets::SessionLookup;
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::service_url::ServiceUrl;
-use castor_sso::gate::{self, Denial, Destination, SsoSession};
-use castor_sso::sign_in::logout::Way;
+use castor_sso::gate::{self, Denial, SsoSession, TicketDestination};
+use castor_sso::sign_in::logout::LogoutInitiator;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, log_ticket};
-use castor_web::cookies::Presented;
+use castor_web::cookies::SessionCookie;
 
 /// Answers `POST /v1/tickets/{id}`.
 pub(crate) async fn post(Path(id): Path<String>, mut request: HttpRequest) -> Response {
@@ -60,24 +60,26 @@ fn parse_session_id(text: &str) -> Result<TicketId, Denial> {
 async fn find_session(context: &RequestContext<'_>, id: &str) -> Result<SsoSession, Denial> {
     match gate::find_session(context, &parse_session_id(id)?)
         .await
-        .settle(context.retry())
+        .resolve(context.retry())
     {
-        Found::Live(session) => Ok(session),
-        Found::Idle(_) | Found::Gone | Found::Unplaced => Err(Denial::SESSION_ENDED),
-        Found::Undecided => Err(Denial::UNDECIDED),
+        SessionLookup::Live(session) => Ok(session),
+        SessionLookup::Idle(_) | SessionLookup::Ended | SessionLookup::NotFound => {
+            Err(Denial::SESSION_ENDED)
+        }
+        SessionLookup::Undecided => Err(Denial::UNDECIDED),
     }
 }
 
 async fn end_session(context: &RequestContext<'_>, id: &str) -> Result<TicketId, RestError> {
     read_form(context, Body::empty()).await?;
     let id = parse_session_id(id)?;
-    let presented = Presented::Session {
+    let presented = SessionCookie::Session {
         id: id.clone(),
         stale_key: false,
         fields: Fields::default(),
     };
     context
-        .end(&presented, Way::Program, None)
+        .end_session(&presented, LogoutInitiator::ApiClient, None)
         .await
         .map_err(Denial::from)?;
     Ok(id)
@@ -90,37 +92,38 @@ async fn issue_service_ticket(
 ) -> Result<TicketId, RestError> {
     let form = read_form(context, body).await?;
     let session = find_session(context, id).await?;
-    let address = form.one("service")?.ok_or(RestError::NoService)?;
+    let address = form.single("service")?.ok_or(RestError::NoService)?;
     let url = ServiceUrl::parse(address)?;
     let found = context.sso.services.cas_service(&url);
     let (cause, reason) = match &found {
-        Some(_) => ("closed", Reason::Closed),
-        None => ("not registered", Reason::NotRegistered),
+        Some(_) => ("closed", RefusalReason::Closed),
+        None => ("not registered", RefusalReason::NotRegistered),
     };
-    let Some(service) = &found.filter(|service| service.is_open(&context.access_request())) else {
+    let Some(service) = &found.filter(|service| service.allows_request(&context.access_request()))
+    else {
         context.audit_refusal(
-            Action::ServiceAccessEnforcementTriggered,
+            AuditAction::ServiceAccessEnforcementTriggered,
             Some(session.user_name()),
             format!("{cause}: {address}"),
-            Why::new(reason, Some(address)),
+            RefusalDetails::new(reason, Some(address)),
         );
         return Err(RestError::NotRegistered);
     };
-    let fresh = if form.has("username") || form.has("password") {
+    let fresh_login = if form.has("username") || form.has("password") {
         Some(log_in(context, &form).await?)
-    } else if form.says_yes("renew") {
+    } else if form.is_truthy("renew") {
         return Err(RestError::Renew);
     } else {
         None
     };
-    Ok(gate::issue_to_program(
+    Ok(gate::issue_to_api_client(
         context,
         &session,
-        Destination {
+        TicketDestination {
             address: url.as_str(),
             service,
         },
-        fresh.as_ref(),
+        fresh_login.as_ref(),
     )
     .await?)
 }

@@ -5,7 +5,7 @@ use axum::response::Response;
 use castor_proto::ticket::TicketId;
 use http::{HeaderValue, StatusCode, header};
 
-use super::{RestError, TEXT, log_in, read_form, respond, wants_page};
+use super::{RestError, TEXT, accepts_html, log_in, read_form, respond};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_web::paths::REST_TICKETS;
 
@@ -20,7 +20,7 @@ pub(crate) async fn post(mut request: HttpRequest) -> Response {
 }
 
 /// Escapes a URL for use between quotes. Slashes stay, because clients find the URL with a regular expression.
-fn escaped(url: &str) -> String {
+fn escape_attribute(url: &str) -> String {
     url.replace('&', "&amp;")
         .replace('"', "&quot;")
         .replace('<', "&lt;")
@@ -39,15 +39,15 @@ async fn create_session(context: &RequestContext<'_>, body: Body) -> Result<Tick
 }
 
 fn respond_created(context: &RequestContext<'_>, id: &TicketId) -> Response {
-    let place = format!("{}{REST_TICKETS}/{}", context.sso.prefix(), id.as_str());
-    let location = own_url(context, &place);
-    let mut response = if wants_page(context.headers) {
+    let path = format!("{}{REST_TICKETS}/{}", context.sso.prefix(), id.as_str());
+    let location = absolute_url(context, &path);
+    let mut response = if accepts_html(context.headers) {
         let page = format!(
             "<!DOCTYPE html><html lang=\"en\"><head><title>201 Created</title></head><body>\
              <h1>TGT Created</h1><form action=\"{}\" method=\"POST\">Service:\
              <input type=\"text\" name=\"service\" value=\"\"><br>\
              <input type=\"submit\" value=\"Submit\"></form></body></html>",
-            escaped(&location)
+            escape_attribute(&location)
         );
         respond(
             context,
@@ -66,7 +66,7 @@ fn respond_created(context: &RequestContext<'_>, id: &TicketId) -> Response {
 }
 
 /// The URL at which the client reaches one of Castor's paths.
-fn own_url(context: &RequestContext<'_>, path: &str) -> String {
+fn absolute_url(context: &RequestContext<'_>, path: &str) -> String {
     let config = context.sso.config.load();
     if let Some(url) = config.http.public_url.as_ref().and_then(|url| url.url()) {
         return url.root() + path;

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::{JSON, RestError, log_in, read_form, respond};
 use crate::validation::iso_8601;
-use castor_sso::gate::ProgramLoginError;
+use castor_sso::gate::ApiLoginError;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 
 /// Answers `POST /v1/users`.
@@ -23,8 +23,8 @@ async fn describe_user(context: &RequestContext<'_>, body: Body) -> Result<Respo
     let login = log_in(context, &read_form(context, body).await?).await?;
     // The response must not show that the password was right.
     let user = login
-        .reveal(context)
-        .map_err(|_| RestError::Login(ProgramLoginError::Rejected))?;
+        .into_profile(context)
+        .map_err(|_| RestError::Login(ApiLoginError::Rejected))?;
     let attributes: Map<String, Value> = user
         .attributes
         .into_iter()

@@ -11,7 +11,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The change is stored, but this node is still loading it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the change is saved, but this node is still loading it")]
-pub struct StillLoading;
+pub struct StillLoadingError;
 
 impl Documents {
     /// The digest of the documents that a node has to apply. The other kinds change often, and are read when they are needed.
@@ -28,11 +28,11 @@ impl Documents {
     /// Waits a limited time until all stored documents are in force on this node.
     ///
     /// # Errors
-    /// [`StillLoading`]: the time is over.
-    pub async fn wait_until_applied(&self) -> Result<(), StillLoading> {
+    /// [`StillLoadingError`]: the time is over.
+    pub async fn wait_until_applied(&self) -> Result<(), StillLoadingError> {
         let mut applied = self.0.applied.subscribe();
         let current = applied.wait_for(|digest| *digest == Some(self.configuration_digest()));
-        let waited = tokio::time::timeout(APPLY_TIMEOUT, current).await;
-        waited.map(drop).map_err(|_| StillLoading)
+        let result = tokio::time::timeout(APPLY_TIMEOUT, current).await;
+        result.map(drop).map_err(|_| StillLoadingError)
     }
 }

@@ -6,16 +6,16 @@ use castor_proto::seal::{ClusterKey, KeyId, KeyRing};
 use castor_util::boxed;
 use zeroize::Zeroizing;
 
-use super::secrets::{self, ACTIVATION_MS, DATA_KEY, is_secret};
-use super::{Change, ChangeRefusal, Documents, Seen, Stored};
+use super::secrets::{self, ACTIVATION_DELAY_MS, DATA_KEY, is_secret};
+use super::{DocumentChange, DocumentChangeError, Documents, LocalDocuments, Precondition};
 
-impl Stored {
+impl LocalDocuments {
     /// The keys of the cluster's ring that wrap the stored data keys.
     pub(crate) fn wrapping_keys(&self) -> Vec<KeyId> {
         self.versions()
             .read()
-            .of_kind(DATA_KEY)
-            .filter_map(|version| secrets::wrapping(version.content()?))
+            .by_kind(DATA_KEY)
+            .filter_map(|version| secrets::wrapping_key_id(version.content()?))
             .collect()
     }
 }
@@ -28,66 +28,75 @@ impl Documents {
         &self,
         ring: &KeyRing,
         exposed_until: u64,
-    ) -> Result<Option<KeyId>, ChangeRefusal> {
+    ) -> Result<Option<KeyId>, DocumentChangeError> {
         let Some(newest) = self
             .0
             .vault
             .newest_date()
-            .filter(|date| date.saturating_sub(ACTIVATION_MS) <= exposed_until)
+            .filter(|date| date.saturating_sub(ACTIVATION_DELAY_MS) <= exposed_until)
         else {
             return Ok(None);
         };
-        let active_at = (self.0.handle.date_now() + ACTIVATION_MS).max(newest.saturating_add(1));
-        let key = self.0.vault.make(active_at, &self.0.rng);
-        self.keep_data_keys(std::slice::from_ref(&key), ring)
+        let active_at =
+            (self.0.handle.wall_now() + ACTIVATION_DELAY_MS).max(newest.saturating_add(1));
+        let key = self.0.vault.generate_key(active_at, &self.0.rng);
+        self.store_data_keys(std::slice::from_ref(&key), ring)
             .await?;
-        tokio::time::sleep(Duration::from_millis(ACTIVATION_MS + ACTIVATION_MS / 4)).await;
+        tokio::time::sleep(Duration::from_millis(
+            ACTIVATION_DELAY_MS + ACTIVATION_DELAY_MS / 4,
+        ))
+        .await;
         Ok(Some(key.id()))
     }
 
     /// Seals what is secret. The first secret of all makes the data key.
-    pub(super) async fn seal(
+    pub(super) async fn seal_secrets(
         &self,
-        mut changes: Vec<Change>,
-    ) -> Result<Vec<Change>, ChangeRefusal> {
-        let is_secret = |change: &Change| is_secret(&change.id.kind);
+        mut changes: Vec<DocumentChange>,
+    ) -> Result<Vec<DocumentChange>, DocumentChangeError> {
+        let is_secret = |change: &DocumentChange| is_secret(&change.id.kind);
         if self.0.vault.is_empty() && changes.iter().any(is_secret) {
-            let key = self.0.vault.make(self.0.handle.date_now(), &self.0.rng);
+            let key = self
+                .0
+                .vault
+                .generate_key(self.0.handle.wall_now(), &self.0.rng);
             let ring = self.0.handle.keyring();
-            self.keep_data_keys(&[key], &ring).await?;
+            self.store_data_keys(&[key], &ring).await?;
         }
         for change in changes.iter_mut().filter(|change| is_secret(change)) {
             if let Some(plain) = change.content.take().map(Zeroizing::new) {
                 let sealed =
                     self.0
                         .vault
-                        .seal(&change.id, &plain, self.0.handle.date_now(), &self.0.rng);
-                change.content = Some(sealed.map_err(ChangeRefusal::Wrong)?);
+                        .seal(&change.id, &plain, self.0.handle.wall_now(), &self.0.rng);
+                change.content = Some(sealed.map_err(DocumentChangeError::Rejected)?);
             }
         }
         Ok(changes)
     }
 
     /// Stores data keys, wrapped by the current key of this ring, on all nodes.
-    pub(super) async fn keep_data_keys(
+    pub(super) async fn store_data_keys(
         &self,
         keys: &[ClusterKey],
         ring: &KeyRing,
-    ) -> Result<(), ChangeRefusal> {
+    ) -> Result<(), DocumentChangeError> {
         let wrap = |key: &ClusterKey| {
-            let wrapped = secrets::wrap(key, ring, &self.0.rng);
-            let (id, content) = wrapped.map_err(|error| ChangeRefusal::Wrong(error.to_string()))?;
-            Ok(Change {
+            let wrapped = secrets::wrap_key(key, ring, &self.0.rng);
+            let (id, content) =
+                wrapped.map_err(|error| DocumentChangeError::Rejected(error.to_string()))?;
+            Ok(DocumentChange {
                 id,
                 content: Some(content),
-                seen: Seen::Any,
+                precondition: Precondition::Any,
             })
         };
-        let changes: Result<Vec<Change>, ChangeRefusal> = keys.iter().map(wrap).collect();
+        let changes: Result<Vec<DocumentChange>, DocumentChangeError> =
+            keys.iter().map(wrap).collect();
         let versions = self.new_versions(changes?, self.0.handle.node().as_str())?;
         let written = self.write(versions).await?;
-        self.0.vault.learn(written.new.iter(), ring);
-        self.give(&written.new).await;
+        self.0.vault.load(written.new.iter(), ring);
+        self.replicate(&written.new).await;
         Ok(())
     }
 
@@ -95,16 +104,16 @@ impl Documents {
     /// wraps them from now on.
     ///
     /// # Errors
-    /// [`ChangeRefusal::Disk`]: a key that is leaving is still needed.
-    pub async fn wrap_anew(
+    /// [`DocumentChangeError::Disk`]: a key that is leaving is still needed.
+    pub async fn rewrap_data_keys(
         &self,
         ring: &KeyRing,
-        is_leaving: impl Fn(KeyId) -> bool,
-    ) -> Result<(), ChangeRefusal> {
+        is_retiring: impl Fn(KeyId) -> bool,
+    ) -> Result<(), DocumentChangeError> {
         let (new, keys) = {
             let versions = self.0.versions.read();
-            let new = self.0.vault.learn(versions.of_kind(DATA_KEY), ring);
-            (new, self.0.vault.wrapped_by(&versions, is_leaving))
+            let new = self.0.vault.load(versions.by_kind(DATA_KEY), ring);
+            (new, self.0.vault.wrapped_by(&versions, is_retiring))
         };
         if !new.is_empty() {
             // Whoever uses secrets can open them now.
@@ -113,13 +122,13 @@ impl Documents {
         if keys.is_empty() {
             return Ok(());
         }
-        self.keep_data_keys(&keys, ring).await
+        self.store_data_keys(&keys, ring).await
     }
 
     /// Opens the data keys that have come from the disk or from other nodes.
-    pub(super) fn open_data_keys(&self) {
+    pub(super) fn load_data_keys(&self) {
         let versions = self.0.versions.read();
         let ring = self.0.handle.keyring();
-        self.0.vault.learn(versions.of_kind(DATA_KEY), &ring);
+        self.0.vault.load(versions.by_kind(DATA_KEY), &ring);
     }
 }

@@ -25,33 +25,35 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use castor_documents::{
-    DiskError, Id, Invalid, Loaded, SharedVersions, Sqlite, Stamp, Store, Version, Written,
+    DiskContents, DiskError, DocumentId, DocumentStore, DocumentVersion, InvalidVersionError,
+    SharedVersions, SqliteDisk, VersionStamp, WriteResult,
 };
-use castor_proto::error::ValueError;
+use castor_proto::error::SealedValueError;
 use castor_proto::ids::NodeName;
 
-use castor_replication::driver::{Handle, Readiness, Unanswered};
+use castor_replication::driver::{PeerQueryError, Readiness, ReplicationHandle};
 use prometheus::{IntGauge, Registry};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use zeroize::{Zeroize as _, Zeroizing};
 
-use crate::questions::Questions;
-use castor_api::documents::Shown;
+use crate::peer_query::PeerQueries;
+use castor_api::documents::DocumentVersionInfo;
 use castor_util::boxed;
 use castor_util::clock::{self, Rng};
-use exchange::{ABOUT, Question, Reply, batches};
+use exchange::{DocumentQuery, DocumentReply, TOPIC, batches};
 use name_ids::NAME_IDS;
-use secrets::{DATA_KEY, Vault};
+use secrets::{DATA_KEY, DataKeyVault};
 
-pub use applied::StillLoading;
-pub(crate) use quorum::VOTERS;
-pub use restore::{Naming, Restore};
+pub use applied::StillLoadingError;
+pub(crate) use quorum::VOTERS_TOPIC;
+pub use restore::{DocumentDescriber, DocumentRestore};
 pub use revocation::{
-    ServiceEdit, ServiceTransition, TransitionCheck, Transitions, list_revocations,
+    ServiceEdit, ServiceTransition, ServiceTransitions, TransitionCheck, list_revocations,
 };
 pub use secrets::{
-    CONSENT, OIDC_KEY, SAML_KEY, SAML_METADATA, SECOND_FACTOR, is_data_key, is_secret, unopened,
+    CONSENT, OIDC_KEY, SAML_KEY, SAML_METADATA, SECOND_FACTOR, count_undecryptable, is_data_key,
+    is_secret,
 };
 
 /// The kind of service definitions; the key is the id.
@@ -63,11 +65,11 @@ pub const SETTING: &str = "setting";
 pub const GENERATIONS: &str = "generations";
 
 /// How long a change waits for the other nodes. A node that is slower gets it later.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The same for so many changes at once, which the others have to read.
-fn patience(changes: usize) -> Duration {
-    PATIENCE + Duration::from_millis(changes as u64)
+fn batch_timeout(changes: usize) -> Duration {
+    PEER_TIMEOUT + Duration::from_millis(changes as u64)
 }
 
 /// How many versions of a document are kept. Of a data key only the latest: keys that the ring has removed wrap the others.
@@ -85,49 +87,51 @@ fn versions_kept(kind: &str) -> usize {
 /// What an author saw before the change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Seen {
+pub enum Precondition {
     /// It does not matter.
     Any,
     /// There was no such document.
-    Nothing,
+    #[serde(rename = "nothing")]
+    Absent,
     /// This version.
-    Version(Stamp),
+    Version(VersionStamp),
 }
 
 /// A wanted change.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Change {
+pub struct DocumentChange {
     /// The document.
-    pub id: Id,
+    pub id: DocumentId,
     /// What it is to say, plain; `None` deletes it.
     pub content: Option<String>,
     /// What the author saw.
-    pub seen: Seen,
+    #[serde(rename = "seen")]
+    pub precondition: Precondition,
 }
 
 /// Without the content: it may be a secret.
-impl std::fmt::Debug for Change {
+impl std::fmt::Debug for DocumentChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Change({}, {:?})", self.id, self.seen)
+        write!(f, "DocumentChange({}, {:?})", self.id, self.precondition)
     }
 }
 
 /// A change that was made.
 #[derive(Clone, Debug, Default)]
-pub struct Saved {
+pub struct SavedChanges {
     /// The new versions; none for what said the same before.
-    pub versions: Vec<Version>,
+    pub versions: Vec<DocumentVersion>,
     /// The other nodes that have them on their disks.
-    pub nodes: Vec<NodeName>,
+    pub stored_on: Vec<NodeName>,
     /// The other nodes that get them as soon as they can be reached.
-    pub missing: Vec<NodeName>,
+    pub pending_on: Vec<NodeName>,
     /// What the author should know, such as a file of a node that counts more.
     pub notes: Vec<String>,
 }
 
 /// Why a change was not made. Nothing has changed then, on any node.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum ChangeRefusal {
+pub enum DocumentChangeError {
     /// This node has yet to learn what the others have.
     #[error(
         "this node has not synchronized with its peers yet, or has no MFA quorum for a change of factors: try again in a moment, or on another \
@@ -135,29 +139,29 @@ pub enum ChangeRefusal {
     )]
     NotReady,
     /// Nodes of an older release would not have it.
-    #[error("{} of a release that keeps no documents: upgrade {} first", are(.0), them(.0))]
-    Older(Vec<NodeName>),
+    #[error("{} of a release that keeps no documents: upgrade {} first", list_with_verb(.0), pronoun(.0))]
+    OutdatedPeers(Vec<NodeName>),
     /// Somebody else was faster.
-    #[error("{} has changed this in the meantime: review that version, then try again", .0.by())]
-    Overtaken(Box<Version>),
+    #[error("{} has changed this in the meantime: review that version, then try again", .0.author())]
+    Conflict(Box<DocumentVersion>),
     /// The document was deleted, or never there.
     #[error("this document no longer exists: it has been deleted")]
-    Gone,
+    NotFound,
     /// It is wrong.
     #[error("{0}")]
-    Wrong(String),
+    Rejected(String),
     /// Another node cannot take it.
     #[error("{0} rejects this (if it runs an older release, upgrade it first): {1}")]
-    WrongThere(NodeName, String),
+    RejectedByPeer(NodeName, String),
     /// It is no document.
     #[error(transparent)]
-    Invalid(#[from] Invalid),
+    Invalid(#[from] InvalidVersionError),
     /// The disk does not take it.
     #[error("not saved: {0}")]
     Disk(#[from] DiskError),
 }
 
-fn are(nodes: &[NodeName]) -> String {
+fn list_with_verb(nodes: &[NodeName]) -> String {
     let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
     format!(
         "{} {}",
@@ -166,33 +170,34 @@ fn are(nodes: &[NodeName]) -> String {
     )
 }
 
-fn them(nodes: &[NodeName]) -> &'static str {
+fn pronoun(nodes: &[NodeName]) -> &'static str {
     if nodes.len() == 1 { "it" } else { "them" }
 }
 
 /// Says what is wrong with changes of one kind, for this node; or else what their author should know.
-pub type Judge = Arc<dyn Fn(&[Change]) -> Result<Vec<String>, String> + Send + Sync>;
+pub type ChangeValidator =
+    Arc<dyn Fn(&[DocumentChange]) -> Result<Vec<String>, String> + Send + Sync>;
 
 /// The documents on the disk of this node, before it has joined the others.
-pub struct Stored {
-    store: Store,
-    loaded: Loaded,
+pub struct LocalDocuments {
+    store: DocumentStore,
+    loaded: DiskContents,
 }
 
-impl std::fmt::Debug for Stored {
+impl std::fmt::Debug for LocalDocuments {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.store.fmt(f)
     }
 }
 
-impl Stored {
+impl LocalDocuments {
     /// Reads them.
     ///
     /// # Errors
     /// The disk cannot be read, or has something else.
     pub fn open(folder: &Path, cluster: &str, now_ms: u64) -> Result<Self, DiskError> {
-        let disk = Sqlite::new(folder, cluster, now_ms);
-        let (store, loaded) = Store::open(Box::new(disk), versions_kept)?;
+        let disk = SqliteDisk::new(folder, cluster, now_ms);
+        let (store, loaded) = DocumentStore::open(Box::new(disk), versions_kept)?;
         Ok(Self { store, loaded })
     }
 
@@ -203,19 +208,19 @@ impl Stored {
 
     /// What an operator has to mend, one line for each problem.
     pub fn problems(&self) -> Option<String> {
-        let Loaded {
+        let DiskContents {
             unreadable,
-            damaged,
+            quarantined,
             read_only,
             ..
         } = &self.loaded;
         let mut lines = Vec::new();
-        if let Some(aside) = damaged {
-            let aside = aside.display();
+        if let Some(moved_to) = quarantined {
+            let moved_to = moved_to.display();
             lines.push(format!(
                 // Log reference: documents/damaged | A disk fault | The node recovers the data from its peers. A single node needs a
                 // [restore from backup](../operating/keys.md). Check the disk, and delete the old file later
-                "the store was damaged and is now {aside}: this node copies the documents from \
+                "the store was damaged and is now {moved_to}: this node copies the documents from \
                  its peers; if there are none, run castor backup restore"
             ));
         }
@@ -229,17 +234,17 @@ impl Stored {
     }
 }
 
-struct Inner {
+struct DocumentsInner {
     versions: SharedVersions,
-    store: Arc<Mutex<Store>>,
-    vault: Vault,
+    store: Arc<Mutex<DocumentStore>>,
+    vault: DataKeyVault,
     rng: Rng,
-    handle: Handle,
-    questions: Questions,
-    judges: RwLock<BTreeMap<&'static str, Judge>>,
+    handle: ReplicationHandle,
+    queries: PeerQueries,
+    validators: RwLock<BTreeMap<&'static str, ChangeValidator>>,
     transition_check: TransitionCheck,
     /// Held during a change, so that two authors at one node see each other.
-    writing: tokio::sync::Mutex<()>,
+    write_lock: tokio::sync::Mutex<()>,
     /// The digest of the present versions.
     changed: watch::Sender<u128>,
     /// See [`Documents::mark_applied`].
@@ -252,13 +257,13 @@ struct Inner {
 }
 
 /// What [`Documents`] work with.
-pub struct Parts {
+pub struct DocumentsDeps {
     /// What was on the disk.
-    pub stored: Stored,
+    pub stored: LocalDocuments,
     /// The replica.
-    pub handle: Handle,
+    pub handle: ReplicationHandle,
     /// Asks the other nodes.
-    pub questions: Questions,
+    pub queries: PeerQueries,
     /// The source of keys for secrets.
     pub rng: Rng,
     /// Finds the changes that revoke the tokens of a service.
@@ -267,7 +272,7 @@ pub struct Parts {
 
 /// The documents of the cluster; cheap to clone.
 #[derive(Clone)]
-pub struct Documents(Arc<Inner>);
+pub struct Documents(Arc<DocumentsInner>);
 
 impl std::fmt::Debug for Documents {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -280,11 +285,11 @@ impl Documents {
     ///
     /// # Errors
     /// The metric is registered already.
-    pub fn start(parts: Parts, registry: &Registry) -> prometheus::Result<Self> {
-        let Parts {
+    pub fn start(parts: DocumentsDeps, registry: &Registry) -> prometheus::Result<Self> {
+        let DocumentsDeps {
             stored,
             handle,
-            questions,
+            queries,
             rng,
             transition_check,
         } = parts;
@@ -296,45 +301,45 @@ impl Documents {
         registry.register(Box::new(differing_nodes.clone()))?;
         let versions = stored.versions().clone();
         let digest = versions.read().digest();
-        let this = Self(Arc::new(Inner {
+        let this = Self(Arc::new(DocumentsInner {
             versions,
             store: Arc::new(Mutex::new(stored.store)),
-            vault: Vault::default(),
+            vault: DataKeyVault::default(),
             rng,
             handle,
-            questions,
-            judges: RwLock::default(),
+            queries,
+            validators: RwLock::default(),
             transition_check,
-            writing: tokio::sync::Mutex::default(),
+            write_lock: tokio::sync::Mutex::default(),
             changed: watch::channel(digest).0,
             applied: watch::channel(None).0,
             caught_up: watch::channel(false).0,
             differing: Mutex::default(),
             differing_nodes,
         }));
-        this.open_data_keys();
-        let answering = this.clone();
-        this.0.questions.answer(ABOUT, move |from, question| {
-            let this = answering.clone();
-            async move { this.answer(from, question).await }
+        this.load_data_keys();
+        let responder = this.clone();
+        this.0.queries.register(TOPIC, move |from, query| {
+            let this = responder.clone();
+            async move { this.handle_query(from, query).await }
         });
-        this.publish();
-        tokio::spawn(this.clone().follow());
+        this.publish_digest();
+        tokio::spawn(this.clone().run_anti_entropy());
         Ok(this)
     }
 
     /// What judges changes of this kind from now on.
-    pub fn judge_by(&self, kind: &'static str, judge: Judge) {
-        let mut judges = self
+    pub fn set_validator(&self, kind: &'static str, validator: ChangeValidator) {
+        let mut validators = self
             .0
-            .judges
+            .validators
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        judges.insert(kind, judge);
+        validators.insert(kind, validator);
     }
 
-    pub(crate) fn transport(&self) -> (Handle, Questions) {
-        (self.0.handle.clone(), self.0.questions.clone())
+    pub(crate) fn transport(&self) -> (ReplicationHandle, PeerQueries) {
+        (self.0.handle.clone(), self.0.queries.clone())
     }
 
     /// All documents.
@@ -346,14 +351,21 @@ impl Documents {
     ///
     /// # Errors
     /// It is a secret, and this node does not have its key, or the disk has changed it.
-    pub fn plain(&self, version: &Version) -> Result<Option<Zeroizing<String>>, ValueError> {
+    pub fn plaintext(
+        &self,
+        version: &DocumentVersion,
+    ) -> Result<Option<Zeroizing<String>>, SealedValueError> {
         let opened = version
             .content()
-            .map(|content| self.open(version.id(), content));
+            .map(|content| self.unseal(version.id(), content));
         opened.transpose()
     }
 
-    fn open(&self, id: &Id, content: &str) -> Result<Zeroizing<String>, ValueError> {
+    fn unseal(
+        &self,
+        id: &DocumentId,
+        content: &str,
+    ) -> Result<Zeroizing<String>, SealedValueError> {
         if is_secret(&id.kind) {
             self.0.vault.open(id, content)
         } else {
@@ -362,7 +374,7 @@ impl Documents {
     }
 
     /// Waits until this node has what the others had when it started.
-    pub async fn caught_up(&self) {
+    pub async fn wait_until_caught_up(&self) {
         let mut caught_up = self.0.caught_up.subscribe();
         // The sender lives as long as this.
         let _ = caught_up.wait_for(|caught_up| *caught_up).await;
@@ -374,33 +386,37 @@ impl Documents {
     }
 
     /// Tells of every change.
-    pub fn changes(&self) -> watch::Receiver<u128> {
+    pub fn subscribe(&self) -> watch::Receiver<u128> {
         self.0.changed.subscribe()
     }
 
     /// Makes changes, all or none.
     ///
     /// # Errors
-    /// [`ChangeRefusal`].
+    /// [`DocumentChangeError`].
     #[boxed]
-    pub async fn change(&self, changes: Vec<Change>, by: &str) -> Result<Saved, ChangeRefusal> {
+    pub async fn commit(
+        &self,
+        changes: Vec<DocumentChange>,
+        author: &str,
+    ) -> Result<SavedChanges, DocumentChangeError> {
         self.delay_reenabling(&changes).await?;
-        let _writing = self.0.writing.lock().await;
-        self.ready()?;
+        let _guard = self.0.write_lock.lock().await;
+        self.check_ready()?;
         let transitions = self.prepare_transitions(&changes).await?;
-        let changes = self.that_differ(changes)?;
+        let changes = self.effective_changes(changes)?;
         if changes.is_empty() {
-            return Ok(Saved::default());
+            return Ok(SavedChanges::default());
         }
-        let changes = self.seal(changes).await?;
-        let notes = self.judged(&changes).await?;
-        let versions = self.add_revocations(self.new_versions(changes, by)?, &transitions)?;
+        let changes = self.seal_secrets(changes).await?;
+        let notes = self.validate_on_all_nodes(&changes).await?;
+        let versions = self.add_revocations(self.new_versions(changes, author)?, &transitions)?;
         let written = self.write(versions).await?;
-        let (nodes, missing) = self.give(&written.new).await;
-        Ok(Saved {
+        let (stored_on, pending_on) = self.replicate(&written.new).await;
+        Ok(SavedChanges {
             versions: written.new,
-            nodes,
-            missing,
+            stored_on,
+            pending_on,
             notes,
         })
     }
@@ -408,84 +424,98 @@ impl Documents {
     /// What an author should know of changes without secrets. Changes nothing.
     ///
     /// # Errors
-    /// [`ChangeRefusal`]: [`Self::change`] would be refused, too.
+    /// [`DocumentChangeError`]: [`Self::commit`] would be refused, too.
     #[boxed]
-    pub async fn foresee(&self, changes: Vec<Change>) -> Result<Vec<String>, ChangeRefusal> {
-        self.ready()?;
-        self.judged(&self.that_differ(changes)?).await
+    pub async fn dry_run(
+        &self,
+        changes: Vec<DocumentChange>,
+    ) -> Result<Vec<String>, DocumentChangeError> {
+        self.check_ready()?;
+        self.validate_on_all_nodes(&self.effective_changes(changes)?)
+            .await
     }
 
     /// What all nodes note about changes in which secrets are sealed.
-    async fn judged(&self, changes: &[Change]) -> Result<Vec<String>, ChangeRefusal> {
+    async fn validate_on_all_nodes(
+        &self,
+        changes: &[DocumentChange],
+    ) -> Result<Vec<String>, DocumentChangeError> {
         let mut notes = self
-            .judge_aside(changes)
+            .validate_locally(changes)
             .await
-            .map_err(ChangeRefusal::Wrong)?;
-        notes.extend(self.ask_judges(changes).await?);
+            .map_err(DocumentChangeError::Rejected)?;
+        notes.extend(self.validate_on_peers(changes).await?);
         Ok(notes)
     }
 
     /// Whether this node knows what it changes.
-    fn ready(&self) -> Result<(), ChangeRefusal> {
+    fn check_ready(&self) -> Result<(), DocumentChangeError> {
         match self.0.handle.readiness() {
             Readiness::Ready | Readiness::Draining => Ok(()),
-            Readiness::Bootstrapping | Readiness::Unready => Err(ChangeRefusal::NotReady),
+            Readiness::Bootstrapping | Readiness::Unready => Err(DocumentChangeError::NotReady),
         }
     }
 
     /// The changes that change something.
-    fn that_differ(&self, changes: Vec<Change>) -> Result<Vec<Change>, ChangeRefusal> {
+    fn effective_changes(
+        &self,
+        changes: Vec<DocumentChange>,
+    ) -> Result<Vec<DocumentChange>, DocumentChangeError> {
         let versions = self.0.versions.read();
-        let mut wanted = Vec::new();
+        let mut proposed = Vec::new();
         for change in changes {
             let latest = versions.latest(&change.id);
-            let present = latest.and_then(Version::content_once);
-            let present = present.as_deref();
+            let current = latest.and_then(DocumentVersion::content_uncached);
+            let current = current.as_deref();
             // The same form sent twice changes nothing.
-            let is_same = match (present, &change.content) {
+            let is_same = match (current, &change.content) {
                 (None, None) => true,
-                (Some(present), Some(wanted)) => {
-                    let present = self.open(&change.id, present);
-                    present.is_ok_and(|present| *present == *wanted)
+                (Some(current), Some(proposed)) => {
+                    let current = self.unseal(&change.id, current);
+                    current.is_ok_and(|current| *current == *proposed)
                 }
                 _ => false,
             };
             if is_same {
                 continue;
             }
-            let stamp = latest.map(Version::stamp);
-            match (&change.seen, latest) {
-                (Seen::Any, _) => {}
-                (Seen::Nothing, _) if present.is_none() => {}
-                (Seen::Version(seen), _) if stamp == Some(seen) => {}
-                (_, Some(latest)) if present.is_some() => {
-                    return Err(ChangeRefusal::Overtaken(Box::new(latest.clone())));
+            let stamp = latest.map(DocumentVersion::stamp);
+            match (&change.precondition, latest) {
+                (Precondition::Any, _) => {}
+                (Precondition::Absent, _) if current.is_none() => {}
+                (Precondition::Version(expected), _) if stamp == Some(expected) => {}
+                (_, Some(latest)) if current.is_some() => {
+                    return Err(DocumentChangeError::Conflict(Box::new(latest.clone())));
                 }
-                _ => return Err(ChangeRefusal::Gone),
+                _ => return Err(DocumentChangeError::NotFound),
             }
-            wanted.push(change);
+            proposed.push(change);
         }
-        Ok(wanted)
+        Ok(proposed)
     }
 
     /// Judges on a thread that serves no requests: thousands of definitions take a while.
-    async fn judge_aside(&self, changes: &[Change]) -> Result<Vec<String>, String> {
+    async fn validate_locally(&self, changes: &[DocumentChange]) -> Result<Vec<String>, String> {
         let (this, changes) = (self.clone(), changes.to_vec());
-        let judging = tokio::task::spawn_blocking(move || this.judge(&changes));
-        judging.await.unwrap_or_else(|error| Err(error.to_string()))
+        let task = tokio::task::spawn_blocking(move || this.run_validators(&changes));
+        task.await.unwrap_or_else(|error| Err(error.to_string()))
     }
 
     /// Whether this node could take the changes, in which secrets are sealed.
-    fn judge(&self, changes: &[Change]) -> Result<Vec<String>, String> {
+    fn run_validators(&self, changes: &[DocumentChange]) -> Result<Vec<String>, String> {
         let mut notes = Vec::new();
-        let judges = self.0.judges.read().unwrap_or_else(PoisonError::into_inner);
-        let mut kinds: BTreeMap<String, Vec<Change>> = BTreeMap::new();
+        let validators = self
+            .0
+            .validators
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        let mut kinds: BTreeMap<String, Vec<DocumentChange>> = BTreeMap::new();
         for change in changes {
             let content = change.content.as_deref();
-            let plain = content.map(|content| self.open(&change.id, content));
+            let plain = content.map(|content| self.unseal(&change.id, content));
             let plain = plain.transpose();
             let mut plain = plain.map_err(|error| format!("{}: {error}", change.id))?;
-            let change = Change {
+            let change = DocumentChange {
                 content: plain.as_mut().map(|plain| std::mem::take(&mut **plain)),
                 ..change.clone()
             };
@@ -495,112 +525,122 @@ impl Documents {
                 .push(change);
         }
         for (kind, mut changes) in kinds {
-            let judge = judges.get(kind.as_str());
-            let judge = judge.ok_or_else(|| {
+            let validator = validators.get(kind.as_str());
+            let validator = validator.ok_or_else(|| {
                 format!("this release does not know documents of the kind {kind:?}")
             })?;
-            let judged = judge(&changes);
+            let result = validator(&changes);
             for change in &mut changes {
                 change.content.zeroize();
             }
-            notes.extend(judged?);
+            notes.extend(result?);
         }
         Ok(notes)
     }
 
     /// What the other nodes say.
-    async fn ask_judges(&self, changes: &[Change]) -> Result<Vec<String>, ChangeRefusal> {
-        let questions = &self.0.questions;
-        let nodes = questions.linked().await;
-        let (mut notes, mut older, mut judged) = (Vec::new(), Vec::new(), Vec::new());
-        let size = |change: &Change| change.content.as_ref().map_or(0, String::len);
+    async fn validate_on_peers(
+        &self,
+        changes: &[DocumentChange],
+    ) -> Result<Vec<String>, DocumentChangeError> {
+        let queries = &self.0.queries;
+        let nodes = queries.reachable_peers().await;
+        let (mut notes, mut outdated, mut results) = (Vec::new(), Vec::new(), Vec::new());
+        let size = |change: &DocumentChange| change.content.as_ref().map_or(0, String::len);
         for batch in batches(changes, size) {
-            let patience = patience(batch.len());
-            let question = Question::Judge(batch.to_vec());
-            let asked = questions.ask_each::<Reply>(nodes.clone(), ABOUT, &question, patience);
-            judged.extend(asked.await);
+            let timeout = batch_timeout(batch.len());
+            let query = DocumentQuery::Validate(batch.to_vec());
+            let responses =
+                queries.query_each::<DocumentReply>(nodes.clone(), TOPIC, &query, timeout);
+            results.extend(responses.await);
         }
-        for (node, judged) in judged {
-            match judged {
-                Ok(Reply::Judged(Err(why))) => return Err(ChangeRefusal::WrongThere(node, why)),
-                Ok(Reply::Judged(Ok(said))) => {
-                    notes.extend(said.into_iter().map(|note| format!("{node}: {note}")));
+        for (node, results) in results {
+            match results {
+                Ok(DocumentReply::Validated(Err(reason))) => {
+                    return Err(DocumentChangeError::RejectedByPeer(node, reason));
                 }
-                Err(Unanswered::Refused | Unanswered::NoLink)
-                    if !questions.nodes(ABOUT).contains(&node) =>
+                Ok(DocumentReply::Validated(Ok(peer_notes))) => {
+                    notes.extend(peer_notes.into_iter().map(|note| format!("{node}: {note}")));
+                }
+                Err(PeerQueryError::Refused | PeerQueryError::NoLink)
+                    if !queries.peers_supporting(TOPIC).contains(&node) =>
                 {
-                    older.push(node);
+                    outdated.push(node);
                 }
                 // A node that cannot be asked learns of the change later, and reports what it cannot take.
                 _ => {}
             }
         }
-        if older.is_empty() {
+        if outdated.is_empty() {
             Ok(notes)
         } else {
-            Err(ChangeRefusal::Older(older))
+            Err(DocumentChangeError::OutdatedPeers(outdated))
         }
     }
 
-    fn new_versions(&self, changes: Vec<Change>, by: &str) -> Result<Vec<Version>, Invalid> {
+    fn new_versions(
+        &self,
+        changes: Vec<DocumentChange>,
+        author: &str,
+    ) -> Result<Vec<DocumentVersion>, InvalidVersionError> {
         let (handle, versions) = (&self.0.handle, self.0.versions.read());
-        let now = handle.date_now();
-        let make = |change: Change| {
+        let now = handle.wall_now();
+        let to_version = |change: DocumentChange| {
             let stamp = versions.next_stamp(&change.id, now, handle.node());
             let base = versions
                 .latest(&change.id)
                 .map(|version| version.stamp().clone());
-            Version::new(change.id, stamp, base, by, change.content)
+            DocumentVersion::new(change.id, stamp, base, author, change.content)
         };
-        changes.into_iter().map(make).collect()
+        changes.into_iter().map(to_version).collect()
     }
 
     /// Writes versions to the disk of this node.
-    async fn write(&self, versions: Vec<Version>) -> Result<Written, DiskError> {
+    async fn write(&self, versions: Vec<DocumentVersion>) -> Result<WriteResult, DiskError> {
         let store = Arc::clone(&self.0.store);
-        let writing = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             let mut store = store.lock().unwrap_or_else(PoisonError::into_inner);
             store.write(versions)
         });
-        let written = writing.await;
+        let written = task.await;
         let written = written.map_err(|error| DiskError::Failed(error.to_string()))??;
         if !written.new.is_empty() {
-            self.tell();
+            self.notify_changed();
         }
         Ok(written)
     }
 
     /// Serves what the others have even if the disk takes nothing.
-    fn remember(&self, versions: &[Version]) {
+    fn keep_in_memory(&self, versions: &[DocumentVersion]) {
         let mut store = self.0.store.lock().unwrap_or_else(PoisonError::into_inner);
-        if store.closed().is_some() {
-            store.remember(versions);
+        if store.write_error().is_some() {
+            store.keep_in_memory(versions);
             drop(store);
-            self.tell();
+            self.notify_changed();
         }
     }
 
-    fn tell(&self) {
-        self.open_data_keys();
-        self.publish();
+    fn notify_changed(&self) {
+        self.load_data_keys();
+        self.publish_digest();
         let digest = self.0.versions.read().digest();
         self.0
             .changed
-            .send_if_modified(|told| std::mem::replace(told, digest) != digest);
+            .send_if_modified(|current| std::mem::replace(current, digest) != digest);
     }
 }
 
 /// A version, for people and programs.
-pub fn shown_version(version: &Version) -> Shown {
+pub fn describe_version(version: &DocumentVersion) -> DocumentVersionInfo {
     let content = version.content();
     let is_secret = is_secret(&version.id().kind);
     let content = content.map(|plain| if is_secret { "(secret)" } else { plain });
-    Shown {
+    DocumentVersionInfo {
         version: version.stamp().to_string(),
-        when: clock::stamp(version.stamp().ms),
-        by: version.by().to_owned(),
+        created_at: clock::format_timestamp(version.stamp().ms),
+        author: version.author().to_owned(),
         content: content.map(str::to_owned),
-        ..Shown::default()
+        ..DocumentVersionInfo::default()
     }
 }
 

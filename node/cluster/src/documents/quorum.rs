@@ -6,25 +6,25 @@
 
 use std::time::Duration;
 
-use castor_documents::Id;
+use castor_documents::DocumentId;
 use castor_proto::ids::NodeName;
 use castor_proto::voters::VoterList;
-use castor_replication::driver::Unanswered;
+use castor_replication::driver::PeerQueryError;
 use castor_util::boxed;
 use castor_util::clock::timer_now;
 
-use super::exchange::{ABOUT, Question, Reply};
-use super::{ChangeRefusal, Documents, PATIENCE};
+use super::exchange::{DocumentQuery, DocumentReply, TOPIC};
+use super::{DocumentChangeError, Documents, PEER_TIMEOUT};
 
 /// How long a read or write waits for a change of the voters.
-const CHANGE_WAIT: Duration = Duration::from_secs(4);
+const RECONFIGURATION_TIMEOUT: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The subject of the requests about the voter list. Releases before 0.3 do not know it.
-pub(crate) const VOTERS: &str = "voters";
+pub(crate) const VOTERS_TOPIC: &str = "voters";
 
-enum Access<'a> {
-    Read(Question),
+enum QuorumOperation<'a> {
+    Read(DocumentQuery),
     /// These peers have stored the change.
     Write(&'a [NodeName]),
 }
@@ -33,30 +33,35 @@ impl Documents {
     /// Takes the latest versions of these documents from a majority of the voters.
     ///
     /// # Errors
-    /// [`ChangeRefusal::NotReady`]: there is no quorum.
+    /// [`DocumentChangeError::NotReady`]: there is no quorum.
     #[boxed]
-    pub async fn read_from_quorum(&self, ids: Vec<Id>) -> Result<(), ChangeRefusal> {
-        self.access_quorum(Access::Read(Question::Give(ids, 0)))
+    pub async fn read_from_quorum(&self, ids: Vec<DocumentId>) -> Result<(), DocumentChangeError> {
+        self.run_on_quorum(QuorumOperation::Read(DocumentQuery::Fetch(ids, 0)))
             .await
     }
 
     /// Checks that this node and the peers that have stored a change include a majority of the voters.
     ///
     /// # Errors
-    /// [`ChangeRefusal::NotReady`]: they do not.
+    /// [`DocumentChangeError::NotReady`]: they do not.
     #[boxed]
-    pub async fn confirm_write(&self, peers: &[NodeName]) -> Result<(), ChangeRefusal> {
-        self.access_quorum(Access::Write(peers)).await
+    pub async fn confirm_write(&self, peers: &[NodeName]) -> Result<(), DocumentChangeError> {
+        self.run_on_quorum(QuorumOperation::Write(peers)).await
     }
 
-    async fn access_quorum(&self, access: Access<'_>) -> Result<(), ChangeRefusal> {
-        let began = timer_now();
-        while began.elapsed() < CHANGE_WAIT {
+    async fn run_on_quorum(
+        &self,
+        operation: QuorumOperation<'_>,
+    ) -> Result<(), DocumentChangeError> {
+        let started = timer_now();
+        while started.elapsed() < RECONFIGURATION_TIMEOUT {
             let view = self.0.handle.reachability();
             if let Some(list) = &view.voters.list {
-                let peers = match &access {
-                    Access::Read(question) => self.read_from_voters(list, question).await,
-                    Access::Write(peers) => list.names.select(|name| peers.contains(name)).to_vec(),
+                let peers = match &operation {
+                    QuorumOperation::Read(query) => self.read_from_voters(list, query).await,
+                    QuorumOperation::Write(peers) => {
+                        list.names.select(|name| peers.contains(name)).to_vec()
+                    }
                 };
                 if !list
                     .names
@@ -64,7 +69,7 @@ impl Documents {
                 {
                     break;
                 }
-                if self.is_in_force(list, peers).await {
+                if self.confirm_voter_list(list, peers).await {
                     return Ok(());
                 }
             }
@@ -74,47 +79,54 @@ impl Documents {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        Err(ChangeRefusal::NotReady)
+        Err(DocumentChangeError::NotReady)
     }
 
-    async fn read_from_voters(&self, list: &VoterList, question: &Question) -> Vec<NodeName> {
-        let mut voters = self.0.questions.linked().await;
+    async fn read_from_voters(&self, list: &VoterList, query: &DocumentQuery) -> Vec<NodeName> {
+        let mut voters = self.0.queries.reachable_peers().await;
         voters.retain(|node| list.names.contains(node));
-        let mut read = Vec::new();
-        for (node, given) in self
+        let mut responders = Vec::new();
+        for (node, reply) in self
             .0
-            .questions
-            .ask_each::<Reply>(voters, ABOUT, question, PATIENCE)
+            .queries
+            .query_each::<DocumentReply>(voters, TOPIC, query, PEER_TIMEOUT)
             .await
         {
             // A reply that is cut short may lack the latest version.
-            if let Ok(Reply::Given(texts, false)) = given
+            if let Ok(DocumentReply::Fetched(texts, false)) = reply
                 && self.store_received(&texts).await.is_ok()
             {
-                read.push(node);
+                responders.push(node);
             }
         }
-        read
+        responders
     }
 
-    async fn is_in_force(&self, list: &VoterList, peers: Vec<NodeName>) -> bool {
-        let questions = &self.0.questions;
-        let (upgraded, known) = (questions.nodes(VOTERS), questions.nodes(ABOUT));
-        let mut replies = questions
-            .ask_each::<Reply>(peers, ABOUT, &Question::VoterState, PATIENCE)
+    async fn confirm_voter_list(&self, list: &VoterList, peers: Vec<NodeName>) -> bool {
+        let queries = &self.0.queries;
+        let (upgraded, with_documents) = (
+            queries.peers_supporting(VOTERS_TOPIC),
+            queries.peers_supporting(TOPIC),
+        );
+        let mut replies = queries
+            .query_each::<DocumentReply>(peers, TOPIC, &DocumentQuery::VoterState, PEER_TIMEOUT)
             .await;
         replies.insert(self.0.handle.node().clone(), Ok(self.voter_state()));
         list.names.has_majority(|name| match replies.get(name) {
-            Some(Ok(Reply::VoterState { list_in_force, .. })) => *list_in_force == Some(list.id()),
+            Some(Ok(DocumentReply::VoterState { list_in_force, .. })) => {
+                *list_in_force == Some(list.id())
+            }
             // No change starts while an older release is a member.
-            Some(Err(Unanswered::Refused)) => known.contains(name) && !upgraded.contains(name),
+            Some(Err(PeerQueryError::Refused)) => {
+                with_documents.contains(name) && !upgraded.contains(name)
+            }
             _ => false,
         })
     }
 
-    pub(super) fn voter_state(&self) -> Reply {
+    pub(super) fn voter_state(&self) -> DocumentReply {
         let voters = &self.0.handle.reachability().voters;
-        Reply::VoterState {
+        DocumentReply::VoterState {
             list_in_force: voters
                 .list
                 .as_ref()
@@ -129,7 +141,7 @@ impl Documents {
         self.0
             .store
             .lock()
-            .is_ok_and(|store| store.closed().is_some())
+            .is_ok_and(|store| store.write_error().is_some())
     }
 
     /// Copies all documents of the old voters that this node lacks.
@@ -138,14 +150,14 @@ impl Documents {
         for node in sources.iter().filter(|node| *node != self.0.handle.node()) {
             let state = self
                 .0
-                .questions
-                .ask(node, ABOUT, &Question::VoterState, PATIENCE)
+                .queries
+                .query(node, TOPIC, &DocumentQuery::VoterState, PEER_TIMEOUT)
                 .await?;
-            let own = self.0.versions.read().digest();
-            if !matches!(state, Reply::VoterState { digest, .. } if digest == own)
-                && let Some(unstored) = self.fetch(node).await?
+            let local = self.0.versions.read().digest();
+            if !matches!(state, DocumentReply::VoterState { digest, .. } if digest == local)
+                && let Some(disk_error) = self.sync_from(node).await?
             {
-                return Err(unstored.into());
+                return Err(disk_error.into());
             }
         }
         Ok(())

@@ -6,27 +6,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use castor_documents::{Id, Invalid, Stamp, Version};
-use castor_proto::error::ValueError;
+use castor_documents::{DocumentId, DocumentVersion, InvalidVersionError, VersionStamp};
+use castor_proto::error::SealedValueError;
 use castor_proto::seal::KeyRing;
 use zeroize::Zeroizing;
 
-use super::saml_key::{KeyState, StoredKey};
-use super::secrets::{DATA_KEY, Vault};
+use super::saml_key::{SamlKeyState, StoredSamlKey};
+use super::secrets::{DATA_KEY, DataKeyVault};
 use super::{
-    CONSENT, Change, ChangeRefusal, Documents, GENERATIONS, OIDC_KEY, SAML_KEY, SAML_METADATA,
-    SECOND_FACTOR, SERVICE, SETTING, Saved, Seen, is_secret,
+    CONSENT, DocumentChange, DocumentChangeError, Documents, GENERATIONS, OIDC_KEY, Precondition,
+    SAML_KEY, SAML_METADATA, SECOND_FACTOR, SERVICE, SETTING, SavedChanges, is_secret,
 };
-use castor_api::backup::{Foreseen, Preview};
-use castor_config::cluster_settings::is_of_one_cluster;
+use castor_api::backup::{PlannedChange, RestorePreview};
+use castor_config::cluster_settings::is_cluster_specific;
 use castor_util::boxed;
-use castor_util::words::count_of;
+use castor_util::formatting::pluralize;
 
 /// What a restore does.
 #[derive(Clone, Debug, Default)]
-pub struct Restore {
+pub struct DocumentRestore {
     /// The versions of the backup.
-    pub versions: Vec<Version>,
+    pub versions: Vec<DocumentVersion>,
     /// The keys of the cluster that it was made from; they open its secrets.
     pub ring: Option<Arc<KeyRing>>,
     /// Whether documents that the backup does not have are deleted.
@@ -37,19 +37,19 @@ pub struct Restore {
 
 /// What to make of a document, given its plain content.
 #[derive(Clone, Copy, Debug)]
-pub struct Naming {
+pub struct DocumentDescriber {
     /// Says for people what it has.
-    pub says: fn(&Id, &str) -> String,
+    pub describe: fn(&DocumentId, &str) -> String,
     /// Tells its phones and keys from others with the same names. Does not depend on what changes with each use.
-    pub mark: fn(&Id, &str) -> String,
+    pub fingerprint: fn(&DocumentId, &str) -> String,
 }
 
 /// Whether a document of another cluster fits here. Its keys would sign answers that applications refuse, its second factors
 /// would open the accounts of people with the same name, and its persistent names are those of its own applications.
-fn fits_everywhere(id: &Id) -> bool {
+fn is_portable(id: &DocumentId) -> bool {
     match id.kind.as_str() {
         SERVICE => true,
-        SETTING => !is_of_one_cluster(&id.key),
+        SETTING => !is_cluster_specific(&id.key),
         _ => false,
     }
 }
@@ -60,40 +60,51 @@ impl Documents {
     /// The new versions have a higher epoch: a node that comes back with an old disk loses to them.
     ///
     /// # Errors
-    /// [`ChangeRefusal`]; nothing has changed.
+    /// [`DocumentChangeError`]; nothing has changed.
     #[boxed]
-    pub async fn restore(&self, mut restore: Restore, by: &str) -> Result<Saved, ChangeRefusal> {
-        let _writing = self.0.writing.lock().await;
-        self.ready()?;
-        let (left_out, kept_keys) = (
-            self.leave_out(&mut restore),
+    pub async fn restore(
+        &self,
+        mut restore: DocumentRestore,
+        author: &str,
+    ) -> Result<SavedChanges, DocumentChangeError> {
+        let _guard = self.0.write_lock.lock().await;
+        self.check_ready()?;
+        let (skipped, keys_note) = (
+            self.remove_unportable(&mut restore),
             self.keep_signing_keys(&mut restore),
         );
-        self.take_data_keys(&mut restore).await?;
-        let (keys, set_aside) = self.take_saml_keys(&mut restore, |version| self.plain(version))?;
-        let keys = self.seal(self.that_differ(keys)?).await?;
-        let Plan {
+        self.import_data_keys(&mut restore).await?;
+        let (keys, saml_note) =
+            self.extract_saml_keys(&mut restore, |version| self.plaintext(version))?;
+        let keys = self.seal_secrets(self.effective_changes(keys)?).await?;
+        let RestorePlan {
             mut changes,
-            settled,
-        } = self.plan(&mut restore);
+            merges,
+        } = self.plan_restore(&mut restore);
         changes.extend(keys);
-        let mut notes = self.judged(&changes).await?;
+        let mut notes = self.validate_on_all_nodes(&changes).await?;
         notes.extend(
-            left_behind(&left_out)
+            skipped_note(&skipped)
                 .into_iter()
-                .chain(set_aside)
-                .chain(kept_keys),
+                .chain(saml_note)
+                .chain(keys_note),
         );
         let transitions = self.prepare_transitions(&changes).await?;
-        let new = self.add_revocations(self.restored(&restore, changes, by)?, &transitions)?;
-        let settled = self.add_revocations(self.restored(&restore, settled, by)?, &transitions)?;
+        let new = self.add_revocations(
+            self.restored_versions(&restore, changes, author)?,
+            &transitions,
+        )?;
+        let settled = self.add_revocations(
+            self.restored_versions(&restore, merges, author)?,
+            &transitions,
+        )?;
         let versions = [restore.versions, settled, new.clone()].concat();
         let written = self.write(versions).await?;
-        let (nodes, missing) = self.give(&written.new).await;
-        Ok(Saved {
+        let (stored_on, pending_on) = self.replicate(&written.new).await;
+        Ok(SavedChanges {
             versions: new,
-            nodes,
-            missing,
+            stored_on,
+            pending_on,
             notes,
         })
     }
@@ -101,125 +112,143 @@ impl Documents {
     /// What a restore would change, and what its author should know.
     ///
     /// # Errors
-    /// [`ChangeRefusal`]: the restore would be refused, too.
+    /// [`DocumentChangeError`]: the restore would be refused, too.
     #[boxed]
     pub async fn preview(
         &self,
-        restore: Restore,
-        naming: Naming,
-    ) -> Result<Preview, ChangeRefusal> {
-        self.ready()?;
+        restore: DocumentRestore,
+        describer: DocumentDescriber,
+    ) -> Result<RestorePreview, DocumentChangeError> {
+        self.check_ready()?;
         let this = self.clone();
         // It opens every second factor.
-        let looking = tokio::task::spawn_blocking(move || this.look_ahead(restore, naming));
-        let looked = looking.await;
+        let task = tokio::task::spawn_blocking(move || this.build_preview(restore, describer));
+        let result = task.await;
         let (mut preview, changes) =
-            looked.map_err(|error| ChangeRefusal::Wrong(error.to_string()))??;
-        let judged = self.judge_aside(&changes).await;
-        preview.notes.extend(judged.map_err(ChangeRefusal::Wrong)?);
+            result.map_err(|error| DocumentChangeError::Rejected(error.to_string()))??;
+        let validation = self.validate_locally(&changes).await;
+        preview
+            .notes
+            .extend(validation.map_err(DocumentChangeError::Rejected)?);
         Ok(preview)
     }
 
     /// What a restore would change, and the changes that others have to judge. Blocking.
-    fn look_ahead(
+    fn build_preview(
         &self,
-        mut restore: Restore,
-        naming: Naming,
-    ) -> Result<(Preview, Vec<Change>), ChangeRefusal> {
+        mut restore: DocumentRestore,
+        describer: DocumentDescriber,
+    ) -> Result<(RestorePreview, Vec<DocumentChange>), DocumentChangeError> {
         // The keys of the backup are not taken over yet.
-        let theirs = Vault::default();
+        let backup_vault = DataKeyVault::default();
         if let Some(ring) = &restore.ring {
-            theirs.learn(restore.versions.iter(), ring);
+            backup_vault.load(restore.versions.iter(), ring);
         }
-        let open = |version: &Version| match version.content() {
+        let open = |version: &DocumentVersion| match version.content() {
             Some(sealed) if is_secret(&version.id().kind) => {
-                let opened = theirs.open(version.id(), sealed);
+                let opened = backup_vault.open(version.id(), sealed);
                 opened
-                    .or_else(|_| self.open(version.id(), sealed))
+                    .or_else(|_| self.unseal(version.id(), sealed))
                     .map(Some)
             }
             content => Ok(content.map(|plain| Zeroizing::new(plain.to_owned()))),
         };
-        let told = |version: &Version, tell: fn(&Id, &str) -> String| match open(version) {
-            Ok(plain) => plain.map(|plain| tell(version.id(), &plain)),
+        let render = |version: &DocumentVersion, format: fn(&DocumentId, &str) -> String| match open(
+            version,
+        ) {
+            Ok(plain) => plain.map(|plain| format(version.id(), &plain)),
             Err(_) => Some("(secret that cannot be decrypted)".to_owned()),
         };
-        let named = |version: &Version| told(version, naming.says);
-        let (left_out, kept_keys) = (
-            self.leave_out(&mut restore),
+        let describe = |version: &DocumentVersion| render(version, describer.describe);
+        let (skipped, keys_note) = (
+            self.remove_unportable(&mut restore),
             self.keep_signing_keys(&mut restore),
         );
-        let (keys, set_aside) = self.take_saml_keys(&mut restore, open)?;
-        let keys = self.that_differ(keys)?;
-        restore.versions.retain(|one| one.id().kind != DATA_KEY);
-        let foresee = |id: &Id, after: Option<String>| Foreseen {
+        let (keys, saml_note) = self.extract_saml_keys(&mut restore, open)?;
+        let keys = self.effective_changes(keys)?;
+        restore
+            .versions
+            .retain(|version| version.id().kind != DATA_KEY);
+        let entry = |id: &DocumentId, after: Option<String>| PlannedChange {
             kind: id.kind.clone(),
             key: id.key.clone(),
-            before: self.versions().read().latest(id).and_then(named),
+            before: self.versions().read().latest(id).and_then(describe),
             after,
         };
-        let marked = |version: &Version| told(version, naming.mark);
-        let is_other = |one: &&Version| {
-            let here = self.versions().read().latest(one.id()).map(marked);
-            one.content().is_some() && here.is_some_and(|here| here != marked(one))
+        let fingerprint = |version: &DocumentVersion| render(version, describer.fingerprint);
+        let differs = |version: &&DocumentVersion| {
+            let local = self.versions().read().latest(version.id()).map(fingerprint);
+            version.content().is_some() && local.is_some_and(|local| local != fingerprint(version))
         };
-        let factors = latest_of(&restore.versions).into_values();
-        let factors: Vec<Version> = factors.filter(|one| is_personal(one.id())).collect();
-        let kept = factors.iter().filter(is_other);
-        let kept = kept.map(|one| foresee(one.id(), named(one))).collect();
-        let changes = self.plan(&mut restore).changes;
-        let brought = latest_of(&restore.versions);
-        let of_keys = keys.iter().map(|key| {
+        let factors = latest_versions(&restore.versions).into_values();
+        let factors: Vec<DocumentVersion> = factors
+            .filter(|version| is_personal(version.id()))
+            .collect();
+        let kept = factors.iter().filter(differs);
+        let kept = kept
+            .map(|version| entry(version.id(), describe(version)))
+            .collect();
+        let changes = self.plan_restore(&mut restore).changes;
+        let imported = latest_versions(&restore.versions);
+        let key_entries = keys.iter().map(|key| {
             let after = key.content.as_deref();
-            foresee(&key.id, after.map(|plain| (naming.says)(&key.id, plain)))
+            entry(
+                &key.id,
+                after.map(|plain| (describer.describe)(&key.id, plain)),
+            )
         });
-        let of_changes = changes.iter().map(|change| {
-            let after = change.content.as_ref().and(brought.get(&change.id));
-            foresee(&change.id, after.and_then(named))
+        let change_entries = changes.iter().map(|change| {
+            let after = change.content.as_ref().and(imported.get(&change.id));
+            entry(&change.id, after.and_then(describe))
         });
-        let left = left_out.iter().map(|one| foresee(one.id(), named(one)));
-        let preview = Preview {
-            changes: of_changes.chain(of_keys).collect(),
-            left_out: Some(left.collect()),
+        let skipped_entries = skipped
+            .iter()
+            .map(|version| entry(version.id(), describe(version)));
+        let preview = RestorePreview {
+            changes: change_entries.chain(key_entries).collect(),
+            left_out: Some(skipped_entries.collect()),
             kept,
-            notes: left_behind(&left_out)
+            notes: skipped_note(&skipped)
                 .into_iter()
-                .chain(set_aside)
-                .chain(kept_keys)
+                .chain(saml_note)
+                .chain(keys_note)
                 .collect(),
         };
-        let is_open = |change: &Change| !is_secret(&change.id.kind);
-        let open = changes.into_iter().filter(is_open).collect();
+        let is_plain = |change: &DocumentChange| !is_secret(&change.id.kind);
+        let open = changes.into_iter().filter(is_plain).collect();
         Ok((preview, open))
     }
 
     /// Takes out of a backup of another cluster what does not fit here, and returns it. From now on `secrets` says whether
     /// everything comes along.
-    fn leave_out(&self, restore: &mut Restore) -> Vec<Version> {
-        let ours = self.0.handle.keyring();
-        let theirs = restore.ring.as_ref();
-        restore.secrets |= theirs.is_some_and(|theirs| theirs.shares_a_key_with(&ours));
+    fn remove_unportable(&self, restore: &mut DocumentRestore) -> Vec<DocumentVersion> {
+        let local_ring = self.0.handle.keyring();
+        let backup_ring = restore.ring.as_ref();
+        restore.secrets |=
+            backup_ring.is_some_and(|backup_ring| backup_ring.shares_a_key_with(&local_ring));
         if restore.secrets {
             return Vec::new();
         }
         restore.ring = None;
         let versions = std::mem::take(&mut restore.versions).into_iter();
-        let (fit, other): (Vec<_>, Vec<_>) = versions.partition(|one| fits_everywhere(one.id()));
-        restore.versions = fit;
-        let mut other = latest_of(&other);
+        let (portable, skipped): (Vec<_>, Vec<_>) =
+            versions.partition(|version| is_portable(version.id()));
+        restore.versions = portable;
+        let mut skipped = latest_versions(&skipped);
         // What was fetched is fetched again, and a data key has nothing of its own.
-        let counts = |id: &Id| ![DATA_KEY, GENERATIONS, SAML_METADATA].contains(&id.kind.as_str());
-        other.retain(|id, version| version.content().is_some() && counts(id));
-        other.into_values().collect()
+        let is_reported =
+            |id: &DocumentId| ![DATA_KEY, GENERATIONS, SAML_METADATA].contains(&id.kind.as_str());
+        skipped.retain(|id, version| version.content().is_some() && is_reported(id));
+        skipped.into_values().collect()
     }
 
     /// Replaces signing keys in a backup with their current state, where the backup would undo a rotation. Returns a note.
     ///
     /// *Security*: the keys from before a rotation of the data key may be stolen.
-    fn keep_signing_keys(&self, restore: &mut Restore) -> Option<String> {
+    fn keep_signing_keys(&self, restore: &mut DocumentRestore) -> Option<String> {
         let stored = self.0.versions.read();
         let in_backup: Vec<bool> = stored
-            .of_kind(DATA_KEY)
+            .by_kind(DATA_KEY)
             .map(|key| {
                 restore
                     .versions
@@ -232,18 +261,18 @@ impl Documents {
         for kind in [SAML_KEY, OIDC_KEY] {
             // Otherwise the old and the new OIDC key would both be active.
             let would_reactivate =
-                kind == OIDC_KEY && !restore.exact && stored.of_kind(kind).next().is_some();
+                kind == OIDC_KEY && !restore.exact && stored.by_kind(kind).next().is_some();
             if has_rotated || would_reactivate {
-                let known: Vec<Version> = restore
+                let replaced: Vec<DocumentVersion> = restore
                     .versions
                     .extract_if(.., |version| {
                         version.id().kind == kind && stored.latest(version.id()).is_some()
                     })
                     .collect();
-                is_any_kept |= latest_of(&known).iter().any(|(id, version)| {
-                    stored.latest(id).and_then(Version::content) != version.content()
+                is_any_kept |= latest_versions(&replaced).iter().any(|(id, version)| {
+                    stored.latest(id).and_then(DocumentVersion::content) != version.content()
                 });
-                restore.versions.extend(stored.of_kind(kind).cloned());
+                restore.versions.extend(stored.by_kind(kind).cloned());
             }
         }
         is_any_kept.then(|| {
@@ -254,139 +283,167 @@ impl Documents {
 
     /// Takes the SAML keys out of a backup, and returns what becomes of them, plain. Where a key signs, it goes on signing:
     /// applications know it. Those of the backup are published beside it, and a line tells of the one that signed there.
-    fn take_saml_keys(
+    fn extract_saml_keys(
         &self,
-        restore: &mut Restore,
-        open: impl Fn(&Version) -> Result<Option<Zeroizing<String>>, ValueError>,
-    ) -> Result<(Vec<Change>, Option<String>), ChangeRefusal> {
-        let is_key = |version: &Version| version.id().kind == SAML_KEY;
-        let theirs: Vec<Version> = restore.versions.extract_if(.., |one| is_key(one)).collect();
-        let theirs = latest_of(&theirs);
+        restore: &mut DocumentRestore,
+        open: impl Fn(&DocumentVersion) -> Result<Option<Zeroizing<String>>, SealedValueError>,
+    ) -> Result<(Vec<DocumentChange>, Option<String>), DocumentChangeError> {
+        let is_key = |version: &DocumentVersion| version.id().kind == SAML_KEY;
+        let backup_keys: Vec<DocumentVersion> = restore
+            .versions
+            .extract_if(.., |version| is_key(version))
+            .collect();
+        let backup_keys = latest_versions(&backup_keys);
         let versions = self.0.versions.read();
-        let signs = |version: &&Version| {
-            let plain = self.plain(version).ok().flatten();
-            let key = plain.and_then(|plain| StoredKey::read(&plain).ok());
-            key.is_some_and(|(key, _)| key.state == KeyState::Active)
+        let is_active = |version: &&DocumentVersion| {
+            let plain = self.plaintext(version).ok().flatten();
+            let key = plain.and_then(|plain| StoredSamlKey::parse(&plain).ok());
+            key.is_some_and(|(key, _)| key.state == SamlKeyState::Active)
         };
-        let signing = versions.of_kind(SAML_KEY).find(signs).map(Version::id);
-        let (mut changes, mut set_aside) = (Vec::new(), None);
-        for (id, version) in &theirs {
-            let plain =
-                open(version).map_err(|error| ChangeRefusal::Wrong(format!("{id}: {error}")))?;
+        let signing = versions
+            .by_kind(SAML_KEY)
+            .find(is_active)
+            .map(DocumentVersion::id);
+        let (mut changes, mut saml_note) = (Vec::new(), None);
+        for (id, version) in &backup_keys {
+            let plain = open(version)
+                .map_err(|error| DocumentChangeError::Rejected(format!("{id}: {error}")))?;
             let Some(plain) = plain.filter(|_| Some(id) != signing) else {
                 continue;
             };
             let mut content = plain.to_string();
             if let Some(signing) = signing {
-                let wrong = |error| ChangeRefusal::Wrong(format!("{id}: {error}"));
-                let (mut key, _) = StoredKey::read(&plain).map_err(wrong)?;
-                if key.state == KeyState::Active {
-                    set_aside = Some(format!(
+                let to_error = |error| DocumentChangeError::Rejected(format!("{id}: {error}"));
+                let (mut key, _) = StoredSamlKey::parse(&plain).map_err(to_error)?;
+                if key.state == SamlKeyState::Active {
+                    saml_note = Some(format!(
                         "the SAML key {} was the signing key when the backup was made, but {} \
                          remains the signing key here. If SPs know only the first, run castor \
                          saml keys activate {0}",
                         id.key, signing.key
                     ));
                 }
-                key.state = KeyState::Published;
+                key.state = SamlKeyState::Published;
                 content = key.to_text();
             }
-            changes.push(change(id, Some(&content)));
+            changes.push(unconditional_change(id, Some(&content)));
         }
         if restore.exact && restore.secrets {
-            let is_there = |id: &Id| theirs.get(id).is_some_and(|one| one.content().is_some());
-            let present = versions.of_kind(SAML_KEY).map(Version::id);
-            let gone = present.filter(|id| Some(*id) != signing && !is_there(id));
-            changes.extend(gone.map(|id| change(id, None)));
+            let exists = |id: &DocumentId| {
+                backup_keys
+                    .get(id)
+                    .is_some_and(|version| version.content().is_some())
+            };
+            let present = versions.by_kind(SAML_KEY).map(DocumentVersion::id);
+            let deleted = present.filter(|id| Some(*id) != signing && !exists(id));
+            changes.extend(deleted.map(|id| unconditional_change(id, None)));
         }
-        Ok((changes, set_aside))
+        Ok((changes, saml_note))
     }
 
     /// What a restore changes. Leaves only those versions of the backup that are taken over.
-    fn plan(&self, restore: &mut Restore) -> Plan {
+    fn plan_restore(&self, restore: &mut DocumentRestore) -> RestorePlan {
         let stored = self.0.versions.read();
         // *Security*: a stolen phone that was removed since must not count again.
-        let is_kept =
-            |id: &Id| (is_personal(id) || id.kind == GENERATIONS) && stored.latest(id).is_some();
+        let is_kept = |id: &DocumentId| {
+            (is_personal(id) || id.kind == GENERATIONS) && stored.latest(id).is_some()
+        };
         restore.versions.retain(|version| !is_kept(version.id()));
-        let is_there = |id: &Id| stored.latest(id).is_some_and(|v| v.content().is_some());
-        let mut wanted = latest_of(&restore.versions);
-        let mut gone = BTreeSet::new();
+        let exists = |id: &DocumentId| stored.latest(id).is_some_and(|v| v.content().is_some());
+        let mut target = latest_versions(&restore.versions);
+        let mut deleted = BTreeSet::new();
         if restore.exact {
-            let present = stored.iter().map(Version::id);
-            let is_open = |id: &Id| match restore.secrets {
+            let present = stored.iter().map(DocumentVersion::id);
+            let is_deletable = |id: &DocumentId| match restore.secrets {
                 true => {
                     ![DATA_KEY, GENERATIONS, SAML_KEY].contains(&id.kind.as_str())
                         && !is_personal(id)
                 }
-                false => fits_everywhere(id),
+                false => is_portable(id),
             };
-            let lacks = |id: &&Id| is_open(id) && !wanted.contains_key(id) && is_there(id);
-            gone.extend(present.filter(lacks));
+            let is_extra =
+                |id: &&DocumentId| is_deletable(id) && !target.contains_key(id) && exists(id);
+            deleted.extend(present.filter(is_extra));
         } else {
             // What was deleted before the backup may have come back since.
-            wanted.retain(|id, version| version.content().is_some() || !is_there(id));
+            target.retain(|id, version| version.content().is_some() || !exists(id));
             let versions = &mut restore.versions;
-            versions.retain(|version| wanted.contains_key(version.id()));
+            versions.retain(|version| target.contains_key(version.id()));
         }
-        let brought = restore.versions.iter();
-        let brought = brought.filter(|version| !stored.history(version.id()).contains(version));
-        let brought: BTreeSet<&Id> = brought.map(Version::id).collect();
-        let (same, other): (Vec<&Version>, Vec<&Version>) = wanted.values().partition(|version| {
-            stored.latest(version.id()).and_then(Version::content) == version.content()
-        });
+        let imported = restore.versions.iter();
+        let imported = imported.filter(|version| !stored.history(version.id()).contains(version));
+        let imported: BTreeSet<&DocumentId> = imported.map(DocumentVersion::id).collect();
+        let (unchanged, changed): (Vec<&DocumentVersion>, Vec<&DocumentVersion>) =
+            target.values().partition(|version| {
+                stored
+                    .latest(version.id())
+                    .and_then(DocumentVersion::content)
+                    == version.content()
+            });
         // A deletion needs a new epoch if it has a revocation, whose ticket time may be that of another cluster.
-        let is_merged = |version: &&Version| {
+        let is_merged = |version: &&DocumentVersion| {
             (version.content().is_some() || version.revokes_until().is_some())
-                && brought.contains(version.id())
+                && imported.contains(version.id())
         };
-        let change_to = |version: &Version| change(version.id(), version.content());
-        let gone = gone.into_iter().map(|id| change(id, None));
-        Plan {
-            changes: other.into_iter().map(change_to).chain(gone).collect(),
-            settled: same.into_iter().filter(is_merged).map(change_to).collect(),
+        let change_to =
+            |version: &DocumentVersion| unconditional_change(version.id(), version.content());
+        let deleted = deleted.into_iter().map(|id| unconditional_change(id, None));
+        RestorePlan {
+            changes: changed.into_iter().map(change_to).chain(deleted).collect(),
+            merges: unchanged
+                .into_iter()
+                .filter(is_merged)
+                .map(change_to)
+                .collect(),
         }
     }
 
     /// The versions that put these contents in force. Their author knows the history of the cluster and that of the backup, so
     /// nothing that they overtake is a conflict.
-    fn restored(
+    fn restored_versions(
         &self,
-        restore: &Restore,
-        changes: Vec<Change>,
-        by: &str,
-    ) -> Result<Vec<Version>, Invalid> {
+        restore: &DocumentRestore,
+        changes: Vec<DocumentChange>,
+        author: &str,
+    ) -> Result<Vec<DocumentVersion>, InvalidVersionError> {
         let (handle, versions) = (&self.0.handle, self.0.versions.read());
-        let stamps = restore.versions.iter().map(Version::stamp);
+        let stamps = restore.versions.iter().map(DocumentVersion::stamp);
         let epoch = stamps.map(|stamp| stamp.epoch).max().unwrap_or_default();
         let epoch = epoch.max(versions.epoch()).saturating_add(1);
-        let (now, brought) = (handle.date_now(), latest_of(&restore.versions));
-        let make = |change: Change| {
-            let stamp = Stamp::after(None, epoch, now, handle.node());
-            let known = [versions.latest(&change.id), brought.get(&change.id)];
-            let base = known.into_iter().flatten().map(Version::stamp).max();
-            Version::new(change.id, stamp, base.cloned(), by, change.content)
+        let (now, imported) = (handle.wall_now(), latest_versions(&restore.versions));
+        let to_version = |change: DocumentChange| {
+            let stamp = VersionStamp::after(None, epoch, now, handle.node());
+            let parents = [versions.latest(&change.id), imported.get(&change.id)];
+            let base = parents
+                .into_iter()
+                .flatten()
+                .map(DocumentVersion::stamp)
+                .max();
+            DocumentVersion::new(change.id, stamp, base.cloned(), author, change.content)
         };
-        changes.into_iter().map(make).collect()
+        changes.into_iter().map(to_version).collect()
     }
 }
 
 /// What a restore changes.
-struct Plan {
-    changes: Vec<Change>,
+struct RestorePlan {
+    changes: Vec<DocumentChange>,
     /// Documents that say the same already, although the backup has another history of them. They get a version that joins the
     /// two.
-    settled: Vec<Change>,
+    merges: Vec<DocumentChange>,
 }
 
 impl Documents {
     /// Takes the data keys out of a backup, and keeps them under the present key of this cluster.
-    async fn take_data_keys(&self, restore: &mut Restore) -> Result<(), ChangeRefusal> {
-        if let Some(theirs) = &restore.ring {
-            let new = self.0.vault.learn(restore.versions.iter(), theirs);
+    async fn import_data_keys(
+        &self,
+        restore: &mut DocumentRestore,
+    ) -> Result<(), DocumentChangeError> {
+        if let Some(backup_ring) = &restore.ring {
+            let new = self.0.vault.load(restore.versions.iter(), backup_ring);
             if !new.is_empty() {
                 let ring = self.0.handle.keyring();
-                self.keep_data_keys(&new, &ring).await?;
+                self.store_data_keys(&new, &ring).await?;
             }
         }
         restore
@@ -397,14 +454,14 @@ impl Documents {
 }
 
 /// Whether only the person changes it: what they removed or took back must not return.
-fn is_personal(id: &Id) -> bool {
+fn is_personal(id: &DocumentId) -> bool {
     [SECOND_FACTOR, CONSENT].contains(&id.kind.as_str())
 }
 
 /// What the author of a restore has to know of what was left out.
-fn left_behind(left_out: &[Version]) -> Option<String> {
-    (!left_out.is_empty()).then(|| {
-        let count = count_of(left_out.len(), "document", "documents");
+fn skipped_note(skipped: &[DocumentVersion]) -> Option<String> {
+    (!skipped.is_empty()).then(|| {
+        let count = pluralize(skipped.len(), "document", "documents");
         format!(
             "the backup has no key in common with this cluster, so only definitions and settings \
              are restored. Left out: {count} with keys, second factors, user names or addresses, \
@@ -415,22 +472,22 @@ fn left_behind(left_out: &[Version]) -> Option<String> {
 }
 
 /// Each document with its latest version.
-fn latest_of(versions: &[Version]) -> BTreeMap<Id, Version> {
-    let mut latest: BTreeMap<Id, Version> = BTreeMap::new();
+fn latest_versions(versions: &[DocumentVersion]) -> BTreeMap<DocumentId, DocumentVersion> {
+    let mut latest: BTreeMap<DocumentId, DocumentVersion> = BTreeMap::new();
     for version in versions {
-        let known = latest.entry(version.id().clone());
-        let known = known.or_insert_with(|| version.clone());
-        if known.stamp() < version.stamp() {
-            *known = version.clone();
+        let entry = latest.entry(version.id().clone());
+        let entry = entry.or_insert_with(|| version.clone());
+        if entry.stamp() < version.stamp() {
+            *entry = version.clone();
         }
     }
     latest
 }
 
-fn change(id: &Id, content: Option<&str>) -> Change {
-    Change {
+fn unconditional_change(id: &DocumentId, content: Option<&str>) -> DocumentChange {
+    DocumentChange {
         id: id.clone(),
         content: content.map(str::to_owned),
-        seen: Seen::Any,
+        precondition: Precondition::Any,
     }
 }

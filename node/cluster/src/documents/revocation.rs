@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_documents::{Id, Version, Versions};
+use castor_documents::{DocumentId, DocumentVersion, VersionSet};
 use castor_proto::ids::TicketTime;
 
-use super::{Change, ChangeRefusal, Documents, SERVICE};
+use super::{DocumentChange, DocumentChangeError, Documents, SERVICE};
 
 /// An upper bound for the difference between the ticket times of two healthy nodes. The engine corrects more than 600 ms.
 const CLOCK_SKEW_MS: u64 = 1_000;
@@ -28,36 +28,41 @@ pub enum ServiceTransition {
 #[derive(Debug)]
 pub struct ServiceEdit {
     /// The version that it replaces.
-    pub previous: Version,
+    pub previous: DocumentVersion,
     /// The new definition; `None` deletes the service.
     pub content: Option<String>,
 }
 
 /// The transitions in a set of changes.
-pub type Transitions = BTreeMap<Id, ServiceTransition>;
+pub type ServiceTransitions = BTreeMap<DocumentId, ServiceTransition>;
 
 /// Finds the transitions among edits. It may block.
-pub type TransitionCheck = Arc<dyn Fn(&[ServiceEdit]) -> Transitions + Send + Sync>;
+pub type TransitionCheck = Arc<dyn Fn(&[ServiceEdit]) -> ServiceTransitions + Send + Sync>;
 
 /// Lists the latest revocation of each service, with the key of the service.
-pub fn list_revocations(versions: &Versions) -> impl Iterator<Item = (&str, TicketTime)> {
-    let ids = versions.all_of_kind(SERVICE).map(Version::id);
+pub fn list_revocations(versions: &VersionSet) -> impl Iterator<Item = (&str, TicketTime)> {
+    let ids = versions
+        .by_kind_with_deleted(SERVICE)
+        .map(DocumentVersion::id);
     ids.filter_map(|id| Some((id.key.as_str(), find_revocation(versions, id)?)))
 }
 
 /// Searches the history, because a version may have lost to a concurrent one. Earlier epochs are left out, because a restore
 /// may have copied them from another cluster.
-fn find_revocation(versions: &Versions, id: &Id) -> Option<TicketTime> {
+fn find_revocation(versions: &VersionSet, id: &DocumentId) -> Option<TicketTime> {
     let epoch = versions.latest(id)?.stamp().epoch;
     let history = versions.history(id).iter();
-    let own = history.filter(|version| version.stamp().epoch == epoch);
-    own.filter_map(Version::revokes_until).max()
+    let in_epoch = history.filter(|version| version.stamp().epoch == epoch);
+    in_epoch.filter_map(DocumentVersion::revokes_until).max()
 }
 
 impl Documents {
     /// Does the waiting of [`Self::prepare_transitions`] before the write lock is taken. Logins need that lock for consents
     /// and second factors.
-    pub(super) async fn delay_reenabling(&self, changes: &[Change]) -> Result<(), ChangeRefusal> {
+    pub(super) async fn delay_reenabling(
+        &self,
+        changes: &[DocumentChange],
+    ) -> Result<(), DocumentChangeError> {
         let mut edits = self.list_edits(changes);
         edits.retain(|edit| !self.remaining_delay(&edit.previous).is_zero());
         self.classify_and_wait(edits).await.map(drop)
@@ -66,8 +71,8 @@ impl Documents {
     /// Finds the transitions, and waits until each service to enable has been disabled for twice the clock skew.
     pub(super) async fn prepare_transitions(
         &self,
-        changes: &[Change],
-    ) -> Result<Transitions, ChangeRefusal> {
+        changes: &[DocumentChange],
+    ) -> Result<ServiceTransitions, DocumentChangeError> {
         self.classify_and_wait(self.list_edits(changes)).await
     }
 
@@ -77,26 +82,26 @@ impl Documents {
     /// than every new one by any node's clock, so it keeps a distance of one clock skew from the transition.
     pub(super) fn add_revocations(
         &self,
-        mut versions: Vec<Version>,
-        transitions: &Transitions,
-    ) -> Result<Vec<Version>, ChangeRefusal> {
+        mut versions: Vec<DocumentVersion>,
+        transitions: &ServiceTransitions,
+    ) -> Result<Vec<DocumentVersion>, DocumentChangeError> {
         let (stored, now) = (self.0.versions.read(), self.0.handle.now());
         for version in &mut versions {
             let transition = transitions.get(version.id());
-            let own = transition.map(|transition| match transition {
+            let revocation = transition.map(|transition| match transition {
                 ServiceTransition::Disable => now.saturating_add(CLOCK_SKEW_MS),
                 ServiceTransition::Reenable => now.saturating_sub(CLOCK_SKEW_MS),
             });
-            if let Some(until) = own.max(find_revocation(&stored, version.id())) {
+            if let Some(until) = revocation.max(find_revocation(&stored, version.id())) {
                 *version = version.with_revocation(until)?;
             }
         }
         Ok(versions)
     }
 
-    fn list_edits(&self, changes: &[Change]) -> Vec<ServiceEdit> {
+    fn list_edits(&self, changes: &[DocumentChange]) -> Vec<ServiceEdit> {
         let versions = self.0.versions.read();
-        let to_edit = |change: &Change| {
+        let to_edit = |change: &DocumentChange| {
             let previous = versions.latest(&change.id)?;
             (previous.content() != change.content.as_deref()).then(|| ServiceEdit {
                 previous: previous.clone(),
@@ -107,11 +112,11 @@ impl Documents {
         services.filter_map(to_edit).collect()
     }
 
-    fn remaining_delay(&self, disabling: &Version) -> Duration {
+    fn remaining_delay(&self, disabling: &DocumentVersion) -> Duration {
         let disabled_ms = self
             .0
             .handle
-            .date_now()
+            .wall_now()
             .saturating_sub(disabling.stamp().ms);
         Duration::from_millis((2 * CLOCK_SKEW_MS).saturating_sub(disabled_ms))
     }
@@ -119,15 +124,15 @@ impl Documents {
     async fn classify_and_wait(
         &self,
         edits: Vec<ServiceEdit>,
-    ) -> Result<Transitions, ChangeRefusal> {
+    ) -> Result<ServiceTransitions, DocumentChangeError> {
         if edits.is_empty() {
-            return Ok(Transitions::new());
+            return Ok(ServiceTransitions::new());
         }
         let check = Arc::clone(&self.0.transition_check);
         // An import can have thousands of definitions, which the check parses.
         let checked = tokio::task::spawn_blocking(move || (check(&edits), edits)).await;
         let (transitions, edits) =
-            checked.map_err(|error| ChangeRefusal::Wrong(error.to_string()))?;
+            checked.map_err(|error| DocumentChangeError::Rejected(error.to_string()))?;
         let delays = edits
             .iter()
             .filter(|edit| {

@@ -1,106 +1,106 @@
 //! What the author of a change is told, on real nodes.
 
 use super::*;
-use crate::testing::{Site, until};
+use crate::testing::{TestCluster, wait_until};
 
-fn put(key: &str) -> Vec<Change> {
-    vec![Change {
-        id: Id::new(SAML_KEY, key),
+fn put(key: &str) -> Vec<DocumentChange> {
+    vec![DocumentChange {
+        id: DocumentId::new(SAML_KEY, key),
         content: Some("PRIVATE".to_owned()),
-        seen: Seen::Any,
+        precondition: Precondition::Any,
     }]
 }
 
 #[tokio::test]
-async fn a_change_is_reported_as_loading_until_it_is_applied() {
+async fn change_is_reported_as_loading_until_applied() {
     let folder = tempfile::tempdir().unwrap();
-    let node = Site::new("test", 1).start("n1", folder.path()).await;
-    node.is_ready().await;
+    let node = TestCluster::new("test", 1).start("n1", folder.path()).await;
+    node.wait_until_ready().await;
     let documents = &node.documents;
     documents.mark_applied(documents.configuration_digest());
-    documents.change(put("a"), "jane").await.unwrap();
-    assert_eq!(documents.wait_until_applied().await, Err(StillLoading));
+    documents.commit(put("a"), "jane").await.unwrap();
+    assert_eq!(documents.wait_until_applied().await, Err(StillLoadingError));
 
     documents.mark_applied(documents.configuration_digest());
     assert_eq!(documents.wait_until_applied().await, Ok(()));
 }
 
 #[tokio::test]
-async fn a_change_names_the_nodes_that_are_down() {
+async fn commit_reports_unreachable_peers() {
     let folder = tempfile::tempdir().unwrap();
-    let mut site = Site::new("test", 1);
-    let one = site.start("n1", folder.path()).await;
-    one.is_ready().await;
-    let two = site.start("n2", folder.path()).await;
-    two.is_ready().await;
-    until("the nodes know each other", || one.knows_another()).await;
+    let mut cluster = TestCluster::new("test", 1);
+    let n1 = cluster.start("n1", folder.path()).await;
+    n1.wait_until_ready().await;
+    let n2 = cluster.start("n2", folder.path()).await;
+    n2.wait_until_ready().await;
+    wait_until("the nodes know each other", || n1.has_document_peer()).await;
 
-    two.cluster.shutdown().await;
-    until("the link is down", || one.cluster.links().is_empty()).await;
-    let saved = one.documents.change(put("a"), "jane").await.unwrap();
-    assert_eq!(saved.nodes, []);
-    assert_eq!(saved.missing, [NodeName::parse("n2").unwrap()]);
+    n2.cluster.shutdown().await;
+    wait_until("the link is down", || n1.cluster.links().is_empty()).await;
+    let saved = n1.documents.commit(put("a"), "jane").await.unwrap();
+    assert_eq!(saved.stored_on, []);
+    assert_eq!(saved.pending_on, [NodeName::parse("n2").unwrap()]);
 }
 
 #[tokio::test]
-async fn a_new_node_does_not_wait_for_a_silent_peer_whose_documents_it_has() {
+async fn initial_sync_skips_unresponsive_peer_with_same_digest() {
     let folder = tempfile::tempdir().unwrap();
-    let mut site = Site::new("test", 1);
-    let one = site.start("n1", folder.path()).await;
-    one.is_ready().await;
-    one.documents.change(put("a"), "jane").await.unwrap();
-    let two = site.start("n2", folder.path()).await;
-    two.is_ready().await;
-    two.questions
-        .answer(ABOUT, |_, _: Question| std::future::pending::<()>());
+    let mut cluster = TestCluster::new("test", 1);
+    let n1 = cluster.start("n1", folder.path()).await;
+    n1.wait_until_ready().await;
+    n1.documents.commit(put("a"), "jane").await.unwrap();
+    let n2 = cluster.start("n2", folder.path()).await;
+    n2.wait_until_ready().await;
+    n2.queries
+        .register(TOPIC, |_, _: DocumentQuery| std::future::pending::<()>());
 
-    let three = site.start("n3", folder.path()).await;
-    three.is_ready().await;
+    let n3 = cluster.start("n3", folder.path()).await;
+    n3.wait_until_ready().await;
     assert_eq!(
-        three.documents.versions().read().digest(),
-        one.documents.versions().read().digest()
+        n3.documents.versions().read().digest(),
+        n1.documents.versions().read().digest()
     );
 }
 
 #[tokio::test]
-async fn a_stolen_data_key_opens_no_secret_from_after_the_ban() {
+async fn stolen_data_key_cannot_decrypt_secrets_after_ban() {
     let folder = tempfile::tempdir().unwrap();
-    let mut site = Site::new("test", 1);
-    let one = site.start("n1", folder.path()).await;
-    one.is_ready().await;
-    let two = site.start("n2", folder.path()).await;
-    two.is_ready().await;
-    until("the nodes know each other", || one.knows_another()).await;
-    let old = one
+    let mut cluster = TestCluster::new("test", 1);
+    let n1 = cluster.start("n1", folder.path()).await;
+    n1.wait_until_ready().await;
+    let n2 = cluster.start("n2", folder.path()).await;
+    n2.wait_until_ready().await;
+    wait_until("the nodes know each other", || n1.has_document_peer()).await;
+    let old = n1
         .documents
-        .change(put("old"), "jane")
+        .commit(put("old"), "jane")
         .await
         .unwrap()
         .versions
         .remove(0);
-    let (thief, stolen_ring) = (Vault::default(), one.cluster.handle().keyring());
-    thief.learn(one.documents.versions().read().iter(), &stolen_ring);
+    let (thief, stolen_ring) = (DataKeyVault::default(), n1.cluster.handle().keyring());
+    thief.load(n1.documents.versions().read().iter(), &stolen_ring);
 
-    one.keeper
-        .ban(&NodeName::parse("n3").unwrap(), true)
+    n1.key_manager
+        .set_ban(&NodeName::parse("n3").unwrap(), true)
         .await
         .unwrap();
 
-    let new = two
+    let new = n2
         .documents
-        .change(put("new"), "jane")
+        .commit(put("new"), "jane")
         .await
         .unwrap()
         .versions
         .remove(0);
-    thief.learn(one.documents.versions().read().iter(), &stolen_ring);
+    thief.load(n1.documents.versions().read().iter(), &stolen_ring);
     for (version, is_stolen) in [(old, true), (new, false)] {
         assert_eq!(
             thief.open(version.id(), version.content().unwrap()).is_ok(),
             is_stolen
         );
         assert_eq!(
-            one.documents.plain(&version).unwrap().unwrap().as_str(),
+            n1.documents.plaintext(&version).unwrap().unwrap().as_str(),
             "PRIVATE"
         );
     }

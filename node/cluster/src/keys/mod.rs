@@ -5,11 +5,11 @@
 //! a change that was cut off half way leaves a cluster that works with both keys; a node keeps what it has learnt in a file
 //! before it tells the others that it has it; a node that was away finds the keys that it missed.
 //!
-//! [`state`] has the rules, [`mod@file`] and [`notes`] carry them to the disk and to other nodes.
+//! [`state`] has the rules, [`mod@file`] and [`gossip`] carry them to the disk and to other nodes.
 
+mod background;
 mod file;
-mod follow;
-mod notes;
+mod gossip;
 pub mod state;
 mod stored;
 
@@ -18,39 +18,39 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use castor_proto::ids::NodeName;
-use castor_proto::seal::{ClusterKey, KeyId, Lineage};
+use castor_proto::seal::{ClusterKey, KeyId, KeyLineage};
 use castor_proto::ticket::{TicketBody, TicketKind};
-use castor_replication::driver::{Handle, RequestError};
-use castor_replication::engine::Upgrade;
+use castor_replication::driver::{ReplicationError, ReplicationHandle};
+use castor_replication::engine::UpgradeState;
 use prometheus::{GaugeVec, Opts, Registry};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use zeroize::Zeroizing;
 
 use crate::documents::Documents;
-use castor_config::Live;
+use castor_config::LiveConfig;
 use castor_util::boxed;
 use castor_util::clock::{Rng, timer_now};
-use state::{Ban, Fact, Held, State};
+use state::{BanEntry, ClusterKeyState, KeyRecord, ManagedKey};
 
-pub use file::ForeignState;
+pub use file::ForeignStateError;
 use stored::JoinKeys;
-pub use stored::Stored;
+pub use stored::StoredClusterKeys;
 
 /// How long the other nodes may take to store a change: gossip needs half a second.
-const PATIENCE: Duration = Duration::from_secs(8);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a ban waits for nodes that may be gone.
-const SHORT_PATIENCE: Duration = Duration::from_secs(3);
+const BAN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A key stays this much longer than the sessions that it sealed: the clocks of nodes differ.
-const MARGIN_MS: u64 = 600_000;
+const RETENTION_MARGIN_MS: u64 = 600_000;
 
 /// Why a change of keys or members was refused, or not finished.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyChangeError {
     /// Replication cannot answer.
     #[error(transparent)]
-    NotNow(#[from] RequestError),
+    Unavailable(#[from] ReplicationError),
     /// Another change is under way.
     #[error(
         "another change of keys is under way on this node; wait for it, then look at castor keys list"
@@ -61,25 +61,25 @@ pub enum KeyChangeError {
         "a rollback is still possible, and the older release does not support new keys: run \
          castor upgrade finish first"
     )]
-    Upgrade,
+    UpgradePending,
     /// These nodes have not stored the change.
     #[error("{} not applied the change yet. Start {}, or run castor members remove for a node that is \
          gone for good. If the node is running, its log gives the cause. Then run the same \
-         command again", has(.0), names(.0))]
-    Missing(Vec<NodeName>),
+         command again", list_with_verb(.0), join_names(.0))]
+    NotPropagated(Vec<NodeName>),
     /// There are too many keys.
     #[error("the key ring is full: its old keys are needed until {}; raise cluster.rotate_keys_after, \
          or shorten the session lifetime", .0)]
-    Full(String),
+    RingFull(String),
     /// The key is unknown.
     #[error("there is no such key; castor keys list shows all")]
-    Unknown,
+    UnknownKey,
     /// The key seals.
     #[error("this is the current key: run castor keys rotate first")]
-    Current,
+    CurrentKey,
     /// No key is installed that could be used.
     #[error("no key is installed that could be used: run castor keys install first")]
-    NoNext,
+    NoNextKey,
     /// Sessions that began under the key may still be there.
     #[error(
         "sessions that use this key may last until {0}, and would end; use --force to remove it \
@@ -91,7 +91,7 @@ pub enum KeyChangeError {
     NotBanned(NodeName),
     /// The node that is asked.
     #[error("{0} is this node: run the command on another one")]
-    Own(NodeName),
+    OwnNode(NodeName),
     /// Secrets among the documents of the cluster depend on the key.
     #[error(
         "secrets of the cluster still need the old key, because they cannot be stored under the new one: {0}"
@@ -102,75 +102,79 @@ pub enum KeyChangeError {
     Store(String),
 }
 
-fn has(nodes: &[NodeName]) -> String {
+fn list_with_verb(nodes: &[NodeName]) -> String {
     format!(
         "{} {}",
-        names(nodes),
+        join_names(nodes),
         if nodes.len() == 1 { "has" } else { "have" }
     )
 }
 
-fn names(nodes: &[NodeName]) -> String {
+fn join_names(nodes: &[NodeName]) -> String {
     let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
     names.join(", ")
 }
 
-/// What a [`Keeper`] works with.
+/// What a [`KeyManager`] works with.
 #[derive(Clone, Debug)]
-pub struct Parts {
+pub struct KeyManagerDeps {
     /// The replica.
-    pub handle: Handle,
+    pub handle: ReplicationHandle,
     /// The configuration in force.
-    pub live: Live,
+    pub live: LiveConfig,
     /// The source of new keys.
     pub rng: Rng,
     /// Their secrets depend on the keys of the cluster.
     pub documents: Option<Documents>,
 }
 
-struct Inner {
-    handle: Handle,
-    live: Live,
+struct KeyManagerInner {
+    handle: ReplicationHandle,
+    live: LiveConfig,
     rng: Rng,
     documents: Option<Documents>,
     path: PathBuf,
-    origin: Vec<KeyId>,
-    state: Mutex<State>,
+    initial_keys: Vec<KeyId>,
+    state: Mutex<ClusterKeyState>,
     join: watch::Sender<Option<JoinKeys>>,
-    lineage: Lineage,
+    lineage: KeyLineage,
     /// Held while the state changes, until it is stored and told. True if an earlier change was not.
     unsaved: tokio::sync::Mutex<bool>,
     /// Held during a command.
-    command: tokio::sync::Mutex<()>,
+    command_lock: tokio::sync::Mutex<()>,
     created: GaugeVec,
 }
 
 /// Keeps the keys of this node in step with the cluster's; cheap to clone.
 #[derive(Clone)]
-pub struct Keeper(Arc<Inner>);
+pub struct KeyManager(Arc<KeyManagerInner>);
 
-impl std::fmt::Debug for Keeper {
+impl std::fmt::Debug for KeyManager {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Keeper")
+        f.write_str("KeyManager")
     }
 }
 
 /// What a rotation has done.
 #[derive(Clone, Debug)]
-pub struct Rotated {
+pub struct KeyRotation {
     /// The key that seals now.
     pub key: KeyId,
     /// The keys that nothing needed any more.
     pub removed: Vec<KeyId>,
 }
 
-impl Keeper {
+impl KeyManager {
     /// Tells the other nodes what this one knows, and follows what they tell.
     ///
     /// # Errors
     /// The metric is registered already.
-    pub fn start(stored: Stored, parts: Parts, registry: &Registry) -> prometheus::Result<Self> {
-        let Parts {
+    pub fn start(
+        stored: StoredClusterKeys,
+        parts: KeyManagerDeps,
+        registry: &Registry,
+    ) -> prometheus::Result<Self> {
+        let KeyManagerDeps {
             handle,
             live,
             rng,
@@ -185,29 +189,29 @@ impl Keeper {
         )?;
         registry.register(Box::new(created.clone()))?;
         let unsaved = tokio::sync::Mutex::new(stored.is_being_replaced());
-        let keeper = Self(Arc::new(Inner {
+        let manager = Self(Arc::new(KeyManagerInner {
             handle,
             live,
             rng,
             documents,
             path: stored.path,
-            origin: stored.origin,
+            initial_keys: stored.initial_keys,
             lineage: stored.lineage,
             state: Mutex::new(stored.state),
             join: watch::Sender::new(stored.join),
             unsaved,
-            command: tokio::sync::Mutex::default(),
+            command_lock: tokio::sync::Mutex::default(),
             created,
         }));
-        let state = keeper.state();
-        keeper.ban_all(&state);
-        keeper.publish(&state);
-        tokio::spawn(keeper.clone().follow());
-        Ok(keeper)
+        let state = manager.state();
+        manager.enforce_bans(&state);
+        manager.publish(&state);
+        tokio::spawn(manager.clone().run());
+        Ok(manager)
     }
 
     /// What this node knows.
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> ClusterKeyState {
         let state = self.0.state.lock();
         state.unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -215,13 +219,13 @@ impl Keeper {
     /// The key file for another node.
     pub fn export(&self) -> String {
         let mut lineage = self.0.lineage.clone();
-        lineage.former_keys.extend(&self.0.origin);
+        lineage.former_keys.extend(&self.0.initial_keys);
         lineage
             .former_keys
-            .extend(self.state().facts().filter_map(|fact| match fact {
-                Fact::Key(held) => Some(held.key.id()),
-                Fact::Removed(id, _) => Some(id),
-                Fact::Ban(..) => None,
+            .extend(self.state().records().filter_map(|record| match record {
+                KeyRecord::Key(entry) => Some(entry.key.id()),
+                KeyRecord::Removed(id, _) => Some(id),
+                KeyRecord::Ban(..) => None,
             }));
         let ring = self.0.handle.keyring();
         // The file has no place for older keys than the previous one.
@@ -250,8 +254,8 @@ impl Keeper {
     }
 
     /// Whether a ban refuses the certificate with which this node was last seen.
-    pub fn is_refused(&self, node: &NodeName) -> bool {
-        let bans = self.state().bans_of_others(self.0.handle.node());
+    pub fn is_banned(&self, node: &NodeName) -> bool {
+        let bans = self.state().bans_except(self.0.handle.node());
         bans.refuses(node, self.0.handle.board().joined_at(node))
     }
 
@@ -260,11 +264,11 @@ impl Keeper {
     /// # Errors
     /// Their file cannot be read. The earlier keys stay in force.
     pub fn reload_join_keys(&self) -> anyhow::Result<()> {
-        let read = stored::read_join_keys(&self.0.live.load())?;
-        stored::announce(self.0.handle.board(), read.as_ref());
-        let label = read.as_ref().map(JoinKeys::label);
+        let keys = stored::read_join_keys(&self.0.live.load())?;
+        stored::announce(self.0.handle.board(), keys.as_ref());
+        let label = keys.as_ref().map(JoinKeys::label);
         self.0.join.send_if_modified(|join| {
-            std::mem::replace(join, read).as_ref().map(JoinKeys::label) != label
+            std::mem::replace(join, keys).as_ref().map(JoinKeys::label) != label
         });
         Ok(())
     }
@@ -275,39 +279,44 @@ impl Keeper {
     /// [`KeyChangeError`]. The key stays installed, so the command can be repeated.
     #[boxed]
     pub async fn install(&self) -> Result<KeyId, KeyChangeError> {
-        let _command = self
+        let _guard = self
             .0
-            .command
+            .command_lock
             .try_lock()
             .map_err(|_| KeyChangeError::Busy)?;
-        self.install_within(PATIENCE).await
+        self.install_within(PROPAGATION_TIMEOUT).await
     }
 
-    async fn install_within(&self, patience: Duration) -> Result<KeyId, KeyChangeError> {
-        if self.0.handle.status().await?.upgrade == Upgrade::Open {
-            return Err(KeyChangeError::Upgrade);
+    async fn install_within(&self, timeout: Duration) -> Result<KeyId, KeyChangeError> {
+        if self.0.handle.status().await?.upgrade == UpgradeState::Open {
+            return Err(KeyChangeError::UpgradePending);
         }
         let state = self.state();
-        let id = match state.next() {
+        let id = match state.next_key() {
             Some(next) => next.key.id(),
             None if state.is_full() => {
-                let oldest = state.in_order().first().map(|held| held.key.id());
-                return Err(KeyChangeError::Full(self.needed_until(&state, oldest)));
+                let oldest = state.sorted_keys().first().map(|entry| entry.key.id());
+                return Err(KeyChangeError::RingFull(self.format_expiry(&state, oldest)));
             }
-            None => self.make().await?,
+            None => self.generate_key().await?,
         };
-        let is_it = |fact: &Fact| matches!(fact, Fact::Key(held) if held.key.id() == id);
-        self.until_all_have(patience, is_it).await?;
+        let is_new_key =
+            |record: &KeyRecord| matches!(record, KeyRecord::Key(entry) if entry.key.id() == id);
+        self.wait_for_peers(timeout, is_new_key).await?;
         Ok(id)
     }
 
     /// Makes a key and tells the others of it.
-    async fn make(&self) -> Result<KeyId, KeyChangeError> {
+    async fn generate_key(&self) -> Result<KeyId, KeyChangeError> {
         let id = KeyId(u32::from_le_bytes(self.0.rng.bytes()));
         let secret = Zeroizing::new(self.0.rng.bytes());
-        let key = ClusterKey::new(id, secret, self.0.handle.date_now());
-        let held = Held { key, used: None };
-        self.change(|state| state.learn(Fact::Key(held))).await?;
+        let key = ClusterKey::new(id, secret, self.0.handle.wall_now());
+        let entry = ManagedKey {
+            key,
+            active_since: None,
+        };
+        self.update_state(|state| state.merge(KeyRecord::Key(entry)))
+            .await?;
         Ok(id)
     }
 
@@ -317,45 +326,47 @@ impl Keeper {
     /// [`KeyChangeError`].
     #[boxed]
     pub async fn promote(&self) -> Result<KeyId, KeyChangeError> {
-        let _command = self
+        let _guard = self
             .0
-            .command
+            .command_lock
             .try_lock()
             .map_err(|_| KeyChangeError::Busy)?;
-        if self.state().next().is_none() {
-            return Err(KeyChangeError::NoNext);
+        if self.state().next_key().is_none() {
+            return Err(KeyChangeError::NoNextKey);
         }
-        let id = self.install_within(PATIENCE).await?;
-        self.use_key(id, PATIENCE).await?;
+        let id = self.install_within(PROPAGATION_TIMEOUT).await?;
+        self.activate(id, PROPAGATION_TIMEOUT).await?;
         Ok(id)
     }
 
-    async fn use_key(&self, id: KeyId, patience: Duration) -> Result<(), KeyChangeError> {
+    async fn activate(&self, id: KeyId, timeout: Duration) -> Result<(), KeyChangeError> {
         let state = self.state();
         let newest = state
             .current()
-            .and_then(|held| held.used)
+            .and_then(|entry| entry.active_since)
             .unwrap_or_default();
-        let used = Some(self.0.handle.date_now().max(newest + 1));
-        let mut held = state.get(id).ok_or(KeyChangeError::Unknown)?.clone();
-        held.used = used;
-        self.change(|state| state.learn(Fact::Key(held.clone())))
+        let active_since = Some(self.0.handle.wall_now().max(newest + 1));
+        let mut entry = state.get(id).ok_or(KeyChangeError::UnknownKey)?.clone();
+        entry.active_since = active_since;
+        self.update_state(|state| state.merge(KeyRecord::Key(entry.clone())))
             .await?;
-        let in_use = |fact: &Fact| matches!(fact, Fact::Key(held) if held.key.id() == id && held.used >= used);
-        let told = self.until_all_have(patience, in_use).await;
+        let in_use = |record: &KeyRecord| matches!(record, KeyRecord::Key(entry) if entry.key.id() == id && entry.active_since >= active_since);
+        let result = self.wait_for_peers(timeout, in_use).await;
         // If the disk does not take it, the key before it stays until it does.
-        let _ = self.wrap_secrets(&self.state(), |wraps| wraps != id).await;
-        told
+        let _ = self
+            .rewrap_data_keys(&self.state(), |wrapping_key| wrapping_key != id)
+            .await;
+        result
     }
 
     /// Lets the current key protect the secrets among the documents, where a key does that which `is_leaving`.
-    async fn wrap_secrets(
+    async fn rewrap_data_keys(
         &self,
-        state: &State,
-        is_leaving: impl Fn(KeyId) -> bool,
+        state: &ClusterKeyState,
+        is_retiring: impl Fn(KeyId) -> bool,
     ) -> Result<(), KeyChangeError> {
         if let (Some(documents), Some(ring)) = (&self.0.documents, state.ring()) {
-            let wrapped = documents.wrap_anew(&ring, is_leaving).await;
+            let wrapped = documents.rewrap_data_keys(&ring, is_retiring).await;
             if let Err(error) = wrapped {
                 // Log reference: documents/old-key | The disk accepts no writes, so a key cannot be removed from the key ring | Free some
                 // space, or make the disk writable
@@ -371,16 +382,16 @@ impl Keeper {
     /// # Errors
     /// [`KeyChangeError`]. The command can be repeated.
     #[boxed]
-    pub async fn rotate(&self) -> Result<Rotated, KeyChangeError> {
-        let _command = self
+    pub async fn rotate(&self) -> Result<KeyRotation, KeyChangeError> {
+        let _guard = self
             .0
-            .command
+            .command_lock
             .try_lock()
             .map_err(|_| KeyChangeError::Busy)?;
-        let key = self.install_within(PATIENCE).await?;
-        self.use_key(key, PATIENCE).await?;
-        let removed = self.tidy().await?;
-        Ok(Rotated { key, removed })
+        let key = self.install_within(PROPAGATION_TIMEOUT).await?;
+        self.activate(key, PROPAGATION_TIMEOUT).await?;
+        let removed = self.remove_expired().await?;
+        Ok(KeyRotation { key, removed })
     }
 
     /// Removes a key on all nodes.
@@ -389,60 +400,61 @@ impl Keeper {
     /// It seals, or, unless `force` is given, sessions may still need it.
     #[boxed]
     pub async fn remove(&self, id: KeyId, force: bool) -> Result<(), KeyChangeError> {
-        let _command = self
+        let _guard = self
             .0
-            .command
+            .command_lock
             .try_lock()
             .map_err(|_| KeyChangeError::Busy)?;
         let state = self.state();
-        match state.get(id).map(|held| held.used) {
+        match state.get(id).map(|entry| entry.active_since) {
             // Removed here, but perhaps not by all.
-            None if state.has_met(id) => {}
-            None => return Err(KeyChangeError::Unknown),
-            Some(_) if state.current().is_some_and(|held| held.key.id() == id) => {
-                return Err(KeyChangeError::Current);
+            None if state.has_seen(id) => {}
+            None => return Err(KeyChangeError::UnknownKey),
+            Some(_) if state.current().is_some_and(|entry| entry.key.id() == id) => {
+                return Err(KeyChangeError::CurrentKey);
             }
-            Some(Some(_)) if !force && !self.is_outlived(&state, id) => {
-                return Err(KeyChangeError::InUse(self.needed_until(&state, Some(id))));
+            Some(Some(_)) if !force && !self.is_expired(&state, id) => {
+                return Err(KeyChangeError::InUse(self.format_expiry(&state, Some(id))));
             }
             Some(_) => {
                 // Whoever has this key could open every data key that it ever wrapped.
-                if let Some(until) = state.sealed_until(id).filter(|_| force) {
+                if let Some(until) = state.retired_at(id).filter(|_| force) {
                     self.rotate_data_key(until).await?;
                 }
-                self.forget(id).await?;
+                self.remove_key(id).await?;
             }
         }
-        let is_gone = |fact: &Fact| matches!(fact, Fact::Removed(removed, _) if *removed == id);
-        self.until_all_have(PATIENCE, is_gone).await
+        let is_removed =
+            |record: &KeyRecord| matches!(record, KeyRecord::Removed(removed, _) if *removed == id);
+        self.wait_for_peers(PROPAGATION_TIMEOUT, is_removed).await
     }
 
-    async fn forget(&self, id: KeyId) -> Result<(), KeyChangeError> {
-        let now = self.0.handle.date_now();
-        self.change(|state| state.learn(Fact::Removed(id, now)))
+    async fn remove_key(&self, id: KeyId) -> Result<(), KeyChangeError> {
+        let now = self.0.handle.wall_now();
+        self.update_state(|state| state.merge(KeyRecord::Removed(id, now)))
             .await
     }
 
     /// Removes the keys of which no session can be left.
-    async fn tidy(&self) -> Result<Vec<KeyId>, KeyChangeError> {
+    async fn remove_expired(&self) -> Result<Vec<KeyId>, KeyChangeError> {
         let state = self.state();
-        let keys = state.in_order().into_iter().map(|held| held.key.id());
-        let mut outlived: Vec<KeyId> = keys.filter(|id| self.is_outlived(&state, *id)).collect();
-        if !outlived.is_empty() {
+        let keys = state.sorted_keys().into_iter().map(|entry| entry.key.id());
+        let mut expired: Vec<KeyId> = keys.filter(|id| self.is_expired(&state, *id)).collect();
+        if !expired.is_empty() {
             // Sessions may have been allowed to live longer when they began.
-            let oldest = self.oldest_session().await;
-            outlived.retain(|id| state.sealed_until(*id) < oldest);
+            let oldest = self.oldest_session_start().await;
+            expired.retain(|id| state.retired_at(*id) < oldest);
         }
-        for id in &outlived {
-            self.forget(*id).await?;
+        for id in &expired {
+            self.remove_key(*id).await?;
         }
-        Ok(outlived)
+        Ok(expired)
     }
 
     /// When the oldest session began that is still there, or now.
-    async fn oldest_session(&self) -> Option<u64> {
+    async fn oldest_session_start(&self) -> Option<u64> {
         let handle = self.0.handle.clone();
-        let looking = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             let mut oldest = handle.now();
             handle.store().visit(TicketKind::Tgt, &mut |entry| {
                 let body = entry
@@ -452,27 +464,27 @@ impl Keeper {
                 oldest = body.map_or(oldest, |body| oldest.min(body.created));
                 true
             });
-            handle.date(oldest)
+            handle.to_wall_time(oldest)
         });
-        looking.await.ok()
+        task.await.ok()
     }
 
-    fn is_outlived(&self, state: &State, id: KeyId) -> bool {
-        let until = self.ends(state, id);
-        until.is_some_and(|until| until < self.0.handle.date_now())
+    fn is_expired(&self, state: &ClusterKeyState, id: KeyId) -> bool {
+        let until = self.expires_at(state, id);
+        until.is_some_and(|until| until < self.0.handle.wall_now())
     }
 
     /// When the last session ends that began under this key; `None` while it seals or has yet to.
-    fn ends(&self, state: &State, id: KeyId) -> Option<u64> {
-        let sealed_until = state.sealed_until(id)?;
-        Some(sealed_until + self.0.handle.longest_life_ms() + MARGIN_MS)
+    fn expires_at(&self, state: &ClusterKeyState, id: KeyId) -> Option<u64> {
+        let sealed_until = state.retired_at(id)?;
+        Some(sealed_until + self.0.handle.max_lifetime_ms() + RETENTION_MARGIN_MS)
     }
 
-    fn needed_until(&self, state: &State, id: Option<KeyId>) -> String {
-        let ends = id.and_then(|id| self.ends(state, id));
-        ends.map_or_else(
+    fn format_expiry(&self, state: &ClusterKeyState, id: Option<KeyId>) -> String {
+        let expiry = id.and_then(|id| self.expires_at(state, id));
+        expiry.map_or_else(
             || "another key is current".to_owned(),
-            castor_util::clock::stamp,
+            castor_util::clock::format_timestamp,
         )
     }
 
@@ -480,150 +492,158 @@ impl Keeper {
     /// that key, or `None` while the way back to an older release is open. With `banned` false it lets the node in again.
     ///
     /// # Errors
-    /// [`KeyChangeError::Missing`]: the node is banned, but these nodes do not have the new key yet.
+    /// [`KeyChangeError::NotPropagated`]: the node is banned, but these nodes do not have the new key yet.
     #[boxed]
-    pub async fn ban(
+    pub async fn set_ban(
         &self,
         node: &NodeName,
         banned: bool,
     ) -> Result<Option<KeyId>, KeyChangeError> {
         if node == self.0.handle.node() {
-            return Err(KeyChangeError::Own(node.clone()));
+            return Err(KeyChangeError::OwnNode(node.clone()));
         }
-        let _command = self.0.command.lock().await;
-        let known = self.state().ban(node);
-        if !banned && !known.is_some_and(|ban| ban.banned) {
+        let _guard = self.0.command_lock.lock().await;
+        let previous = self.state().ban(node);
+        if !banned && !previous.is_some_and(|ban| ban.banned) {
             return Err(KeyChangeError::NotBanned(node.clone()));
         }
-        let known = known.map_or(0, |ban| ban.since);
+        let previous = previous.map_or(0, |ban| ban.since);
         // The certificate in use may come from a host whose clock is ahead.
-        let in_use = self.0.handle.board().joined_at(node).unwrap_or_default();
-        let since = self.0.handle.date_now().max(known + 1).max(in_use);
-        let ban = Ban { since, banned };
-        self.change(|state| state.learn(Fact::Ban(node.clone(), ban)))
+        let joined_at = self.0.handle.board().joined_at(node).unwrap_or_default();
+        let since = self.0.handle.wall_now().max(previous + 1).max(joined_at);
+        let ban = BanEntry { since, banned };
+        self.update_state(|state| state.merge(KeyRecord::Ban(node.clone(), ban)))
             .await?;
-        let has_it =
-            |fact: &Fact| matches!(fact, Fact::Ban(other, told) if other == node && *told >= ban);
-        let told = self.until_all_have(SHORT_PATIENCE, has_it).await;
+        let has_ban = |record: &KeyRecord| matches!(record, KeyRecord::Ban(other, applied) if other == node && *applied >= ban);
+        let applied = self.wait_for_peers(BAN_TIMEOUT, has_ban).await;
         if !banned {
-            return told.map(|()| None);
+            return applied.map(|()| None);
         }
-        if self.0.handle.status().await?.upgrade == Upgrade::Open {
+        if self.0.handle.status().await?.upgrade == UpgradeState::Open {
             return Ok(None);
         }
         // Nobody who knows of the ban tells the node the new key. It may have those that only were installed. Who is away now
         // finds the key when it is back; the banned node must not wait for that.
-        for held in self
+        for entry in self
             .state()
-            .in_order()
+            .sorted_keys()
             .into_iter()
-            .filter(|held| held.used.is_none())
+            .filter(|entry| entry.active_since.is_none())
         {
-            self.forget(held.key.id()).await?;
+            self.remove_key(entry.key.id()).await?;
         }
-        let key = self.make().await?;
-        let is_it = |fact: &Fact| matches!(fact, Fact::Key(held) if held.key.id() == key);
-        let _ = self.until_all_have(SHORT_PATIENCE, is_it).await;
-        let used = self.use_key(key, SHORT_PATIENCE).await;
-        if matches!(used, Ok(()) | Err(KeyChangeError::Missing(_))) {
+        let key = self.generate_key().await?;
+        let is_new_key =
+            |record: &KeyRecord| matches!(record, KeyRecord::Key(entry) if entry.key.id() == key);
+        let _ = self.wait_for_peers(BAN_TIMEOUT, is_new_key).await;
+        let result = self.activate(key, BAN_TIMEOUT).await;
+        if matches!(result, Ok(()) | Err(KeyChangeError::NotPropagated(_))) {
             self.rotate_data_key(u64::MAX).await?;
         }
-        used.map(|()| Some(key))
+        result.map(|()| Some(key))
     }
 
     /// Changes the state: stores it, and only then tells the others.
-    async fn change(&self, change: impl FnOnce(&mut State) -> bool) -> Result<(), KeyChangeError> {
+    async fn update_state(
+        &self,
+        change: impl FnOnce(&mut ClusterKeyState) -> bool,
+    ) -> Result<(), KeyChangeError> {
         let mut unsaved = self.0.unsaved.lock().await;
-        let before = self.state();
-        let mut state = before.clone();
+        let previous = self.state();
+        let mut state = previous.clone();
         if !change(&mut state) && !*unsaved {
             return Ok(());
         }
         // A key that alone protects a secret stays, here and after a restart.
-        let is_gone = |id| state.get(id).is_none();
-        self.wrap_secrets(&state, is_gone).await?;
+        let is_removed = |id| state.get(id).is_none();
+        self.rewrap_data_keys(&state, is_removed).await?;
         *unsaved = true;
         *self.0.state.lock().unwrap_or_else(PoisonError::into_inner) = state.clone();
         if let Some(ring) = state.ring() {
             self.0.handle.set_keyring(Arc::new(ring)).await?;
         }
-        self.ban_all(&state);
-        let (keeper, stored) = (self.clone(), state.clone());
-        let writing = move || file::write(&keeper.0.path, &stored, &keeper.0.origin);
-        let written = tokio::task::spawn_blocking(writing).await;
+        self.enforce_bans(&state);
+        let (manager, stored) = (self.clone(), state.clone());
+        let write = move || file::write(&manager.0.path, &stored, &manager.0.initial_keys);
+        let written = tokio::task::spawn_blocking(write).await;
         let written = written.unwrap_or_else(|error| Err(error.into()));
         if let Err(error) = written {
-            let says = format!("{error:#}");
+            let message = format!("{error:#}");
             tracing::error!(
-                error = says,
+                error = message,
                 "the new cluster keys are in use here but cannot be stored, and the other nodes \
                  are waiting for that. Make node.state_folder writable for the service"
             );
             // A ban counts on the others all the same. They do not take this node for one that has the new keys.
-            let mut told = before;
-            let bans = state.facts().filter(|fact| matches!(fact, Fact::Ban(..)));
+            let mut announced = previous;
+            let bans = state
+                .records()
+                .filter(|record| matches!(record, KeyRecord::Ban(..)));
             for ban in bans {
-                told.learn(ban);
+                announced.merge(ban);
             }
-            self.publish(&told);
-            return Err(KeyChangeError::Store(says));
+            self.publish(&announced);
+            return Err(KeyChangeError::Store(message));
         }
         self.publish(&state);
         *unsaved = false;
         Ok(())
     }
 
-    fn ban_all(&self, state: &State) {
-        let bans = state.bans_of_others(self.0.handle.node());
+    fn enforce_bans(&self, state: &ClusterKeyState) {
+        let bans = state.bans_except(self.0.handle.node());
         self.0.handle.board().set_banned(bans);
     }
 
-    fn publish(&self, state: &State) {
+    fn publish(&self, state: &ClusterKeyState) {
         self.0.created.reset();
-        for held in state.in_order() {
+        for entry in state.sorted_keys() {
             let created = self
                 .0
                 .created
-                .with_label_values(&[&held.key.id().to_string()]);
-            created.set(held.key.created() as f64 / 1_000.0);
+                .with_label_values(&[&entry.key.id().to_string()]);
+            created.set(entry.key.created() as f64 / 1_000.0);
         }
         let (board, rng) = (self.0.handle.board(), &self.0.rng);
-        let for_joining = notes::write_for_joining(
+        let for_joining = gossip::encode_for_joining(
             state,
             self.0.join.borrow().as_ref().map(|join| &*join.ring),
             rng,
         );
-        let published = board.publish(notes::PART, &notes::write(state, rng));
-        if let Err(error) = published.and_then(|()| board.publish(notes::JOIN_PART, &for_joining)) {
+        let published = board.publish(gossip::RING_PREFIX, &gossip::encode(state, rng));
+        if let Err(error) =
+            published.and_then(|()| board.publish(gossip::JOIN_PREFIX, &for_joining))
+        {
             tracing::error!(%error, "cannot announce the keys to the other nodes");
         }
     }
 
     /// Waits until every other member has such a fact.
-    async fn until_all_have(
+    async fn wait_for_peers(
         &self,
-        patience: Duration,
-        has: impl Fn(&Fact) -> bool,
+        timeout: Duration,
+        matches: impl Fn(&KeyRecord) -> bool,
     ) -> Result<(), KeyChangeError> {
         let status = self.0.handle.status().await?;
         let members: Vec<NodeName> = status.peers.iter().map(|peer| peer.node.clone()).collect();
-        let mut others = self.0.handle.board().others();
-        let end: Instant = timer_now() + patience;
+        let mut peer_notes = self.0.handle.board().peer_notes();
+        let deadline: Instant = timer_now() + timeout;
         loop {
             let missing = {
-                let told = others.borrow_and_update();
+                let gossip = peer_notes.borrow_and_update();
                 let ring = self.0.handle.keyring();
                 let lacks = |node: &&NodeName| {
-                    let facts = told.get(*node).map(|notes| notes::read(notes, &ring));
-                    !self.is_refused(node) && !facts.is_some_and(|facts| facts.iter().any(&has))
+                    let records = gossip.get(*node).map(|notes| gossip::decode(notes, &ring));
+                    !self.is_banned(node)
+                        && !records.is_some_and(|records| records.iter().any(&matches))
                 };
                 members.iter().filter(lacks).cloned().collect::<Vec<_>>()
             };
             if missing.is_empty() {
                 return Ok(());
             }
-            if !matches!(timeout_at(end, others.changed()).await, Ok(Ok(()))) {
-                return Err(KeyChangeError::Missing(missing));
+            if !matches!(timeout_at(deadline, peer_notes.changed()).await, Ok(Ok(()))) {
+                return Err(KeyChangeError::NotPropagated(missing));
             }
         }
     }

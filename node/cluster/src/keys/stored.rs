@@ -7,45 +7,45 @@ use anyhow::Context as _;
 use castor_config::Config;
 use castor_config::source::read_bounded;
 use castor_proto::ids::NodeName;
-use castor_proto::seal::{KeyEntry, KeyId, KeyRing, Lineage};
-use castor_replication::driver::Board;
+use castor_proto::seal::{KeyEntry, KeyId, KeyLineage, KeyRing};
+use castor_replication::driver::GossipBoard;
 use zeroize::Zeroizing;
 
-use super::file::{self, ForeignState};
-use super::state::State;
+use super::file::{self, ForeignStateError};
+use super::state::ClusterKeyState;
 use crate::documents;
 
 /// What a node was started with, read from its disk.
 #[derive(Clone, Debug)]
-pub struct Stored {
+pub struct StoredClusterKeys {
     pub(super) path: PathBuf,
     /// The keys that the node was set up with.
-    pub(super) origin: Vec<KeyId>,
-    pub(super) state: State,
+    pub(super) initial_keys: Vec<KeyId>,
+    pub(super) state: ClusterKeyState,
     pub(super) join: Option<JoinKeys>,
-    pub(super) lineage: Lineage,
+    pub(super) lineage: KeyLineage,
     has_foreign_file: bool,
     ring: Arc<KeyRing>,
 }
 
-impl Stored {
+impl StoredClusterKeys {
     /// Reads what the node has received since it was set up with this ring.
     ///
     /// # Errors
     /// A file is there, but cannot be read.
-    pub fn open(config: &Config, ring: &KeyRing, lineage: &Lineage) -> anyhow::Result<Self> {
+    pub fn open(config: &Config, ring: &KeyRing, lineage: &KeyLineage) -> anyhow::Result<Self> {
         let path = config.node.state_folder.join("keys");
         let state = file::open(&path, ring, lineage)?;
         let (has_foreign_file, state) = (
             state.is_none(),
-            state.unwrap_or_else(|| State::of_ring(ring)),
+            state.unwrap_or_else(|| ClusterKeyState::from_ring(ring)),
         );
-        let origin = ring.iter().map(KeyEntry::id).collect();
+        let initial_keys = ring.iter().map(KeyEntry::id).collect();
         let ring = state.ring().context("no key is in use")?;
         let join = read_join_keys(config)?;
         Ok(Self {
             path,
-            origin,
+            initial_keys,
             state,
             join,
             lineage: lineage.clone(),
@@ -58,10 +58,13 @@ impl Stored {
     /// ring. Such a folder is adopted if its secrets open.
     ///
     /// # Errors
-    /// [`ForeignState`]
-    pub fn check_documents(&self, documents: &documents::Stored) -> Result<(), ForeignState> {
+    /// [`ForeignStateError`]
+    pub fn check_documents(
+        &self,
+        documents: &documents::LocalDocuments,
+    ) -> Result<(), ForeignStateError> {
         let wrapping = documents.wrapping_keys();
-        let is_own = |id: &KeyId| self.state.has_met(*id) || self.lineage.former_keys.contains(id);
+        let is_own = |id: &KeyId| self.state.has_seen(*id) || self.lineage.former_keys.contains(id);
         let has_own_secrets = wrapping.iter().any(is_own);
         let is_adopted = match self.has_foreign_file {
             true => {
@@ -77,19 +80,19 @@ impl Stored {
         };
         is_adopted
             .then_some(())
-            .ok_or_else(|| ForeignState::of_file(&self.path))
+            .ok_or_else(|| ForeignStateError::from_file(&self.path))
     }
 
     /// Tells the network whom to admit. Call it before any peer can connect.
-    pub fn set_admission(&self, board: &Board, own: &NodeName) {
-        board.set_banned(self.state.bans_of_others(own));
+    pub fn set_admission(&self, board: &GossipBoard, local: &NodeName) {
+        board.set_banned(self.state.bans_except(local));
         announce(board, self.join.as_ref());
     }
 
     /// Whether the ring is that of a token that is being replaced. The state must then be written even if nothing changes: the last
     /// token has only the new key, and a state that has never met that key would be taken for that of another cluster.
     pub(super) fn is_being_replaced(&self) -> bool {
-        self.join.is_some() && self.origin.len() > 1
+        self.join.is_some() && self.initial_keys.len() > 1
     }
 
     /// The ring in force.
@@ -104,11 +107,11 @@ pub(super) fn read_join_keys(config: &Config) -> anyhow::Result<Option<JoinKeys>
     let remedy = || format!("{}; `castor join` writes this file", path.display());
     let text = match read_bounded(&path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        read => Zeroizing::new(read.with_context(remedy)?),
+        result => Zeroizing::new(result.with_context(remedy)?),
     };
     Ok(Some(JoinKeys {
         ring: Arc::new(KeyRing::parse(&text).with_context(remedy)?),
-        round: Lineage::parse(&text).token_round,
+        round: KeyLineage::parse(&text).token_round,
     }))
 }
 
@@ -131,7 +134,7 @@ impl JoinKeys {
     }
 }
 
-pub(super) fn announce(board: &Board, join: Option<&JoinKeys>) {
+pub(super) fn announce(board: &GossipBoard, join: Option<&JoinKeys>) {
     board.set_join_keys(
         join.iter()
             .flat_map(|join| join.ring.iter())

@@ -1,18 +1,18 @@
 //! Tests that secrets among the documents outlive the keys that protected them, on real nodes.
 
-use castor_documents::{Id, Version};
+use castor_documents::{DocumentId, DocumentVersion};
 
 use castor_proto::seal::KeyRing;
 
 use super::*;
-use crate::documents::{Change, Restore, SAML_KEY, Seen, shown_version};
-use crate::testing::{Node, Site, until};
+use crate::documents::{DocumentChange, DocumentRestore, Precondition, SAML_KEY, describe_version};
+use crate::testing::{TestCluster, TestClusterNode, wait_until};
 
-fn wanted(key: &str) -> Change {
-    Change {
-        id: Id::new(SAML_KEY, key),
+fn put_secret(key: &str) -> DocumentChange {
+    DocumentChange {
+        id: DocumentId::new(SAML_KEY, key),
         content: Some(text(key)),
-        seen: Seen::Any,
+        precondition: Precondition::Any,
     }
 }
 
@@ -20,91 +20,96 @@ fn text(key: &str) -> String {
     format!("PRIVATE {key}")
 }
 
-impl Node {
-    fn opens(&self, key: &str) -> bool {
+impl TestClusterNode {
+    fn can_decrypt(&self, key: &str) -> bool {
         let versions = self.documents.versions().read();
-        let version = versions.latest(&Id::new(SAML_KEY, key)).cloned();
+        let version = versions.latest(&DocumentId::new(SAML_KEY, key)).cloned();
         drop(versions);
-        let plain = version.and_then(|version| self.documents.plain(&version).ok()?);
+        let plain = version.and_then(|version| self.documents.plaintext(&version).ok()?);
         plain.is_some_and(|plain| *plain == text(key))
     }
 
-    fn versions(&self) -> Vec<Version> {
+    fn versions(&self) -> Vec<DocumentVersion> {
         self.documents.versions().read().iter().cloned().collect()
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn secrets_outlive_their_keys_a_restart_of_all_nodes_and_a_move_to_another_cluster() {
+async fn secrets_survive_key_removal_restart_and_restore() {
     let dir = tempfile::tempdir().unwrap();
-    let mut site = Site::new("test", 1);
-    let one = site.start("n1", dir.path()).await;
-    one.is_ready().await;
-    let two = site.start("n2", dir.path()).await;
-    two.is_ready().await;
-    let know = || [&one, &two].iter().all(|node| node.knows_another());
-    until("the nodes know each other", know).await;
+    let mut cluster = TestCluster::new("test", 1);
+    let n1 = cluster.start("n1", dir.path()).await;
+    n1.wait_until_ready().await;
+    let n2 = cluster.start("n2", dir.path()).await;
+    n2.wait_until_ready().await;
+    let connected = || [&n1, &n2].iter().all(|node| node.has_document_peer());
+    wait_until("the nodes know each other", connected).await;
 
     // Both make a data key.
-    let (here, there) = (vec![wanted("a")], vec![wanted("b")]);
-    let (here, there) = tokio::join!(
-        one.documents.change(here, "jane"),
-        two.documents.change(there, "joe")
+    let (first, second) = (vec![put_secret("a")], vec![put_secret("b")]);
+    let (first, second) = tokio::join!(
+        n1.documents.commit(first, "jane"),
+        n2.documents.commit(second, "joe")
     );
-    let shown = format!("{here:?} {there:?} {:?}", wanted("a"));
-    assert!(!shown.contains("PRIVATE"), "{shown}");
-    let saved = here.unwrap().versions.remove(0);
-    assert_eq!(shown_version(&saved).content.as_deref(), Some("(secret)"));
-    there.unwrap();
-    let all = || {
-        [&one, &two]
+    let debug = format!("{first:?} {second:?} {:?}", put_secret("a"));
+    assert!(!debug.contains("PRIVATE"), "{debug}");
+    let saved = first.unwrap().versions.remove(0);
+    assert_eq!(
+        describe_version(&saved).content.as_deref(),
+        Some("(secret)")
+    );
+    second.unwrap();
+    let all_decrypt = || {
+        [&n1, &n2]
             .iter()
-            .all(|node| node.opens("a") && node.opens("b"))
+            .all(|node| node.can_decrypt("a") && node.can_decrypt("b"))
     };
-    until("both open everything", all).await;
-    let same = one.documents.change(vec![wanted("a")], "jane").await;
+    wait_until("both open everything", all_decrypt).await;
+    let same = n1.documents.commit(vec![put_secret("a")], "jane").await;
     assert!(same.unwrap().versions.is_empty(), "it says the same");
 
     // The first key of the ring is gone, on both nodes.
-    one.keeper.rotate().await.unwrap();
-    two.keeper.remove(KeyId(1), true).await.unwrap();
-    for node in [one, two] {
-        assert!(node.keeper.state().get(KeyId(1)).is_none());
+    n1.key_manager.rotate().await.unwrap();
+    n2.key_manager.remove(KeyId(1), true).await.unwrap();
+    for node in [n1, n2] {
+        assert!(node.key_manager.state().get(KeyId(1)).is_none());
         node.cluster.shutdown().await;
     }
-    site.seeds.clear();
+    cluster.seeds.clear();
     // A copy of the disk, because this process still has the file open.
-    let again = dir.path().join("again");
-    std::fs::create_dir_all(again.join("n1")).unwrap();
-    for part in ["documents", "documents-wal", "keys"] {
-        let from = dir.path().join("n1").join(part);
-        std::fs::copy(from, again.join("n1").join(part)).unwrap();
+    let copy = dir.path().join("again");
+    std::fs::create_dir_all(copy.join("n1")).unwrap();
+    for file in ["documents", "documents-wal", "keys"] {
+        let from = dir.path().join("n1").join(file);
+        std::fs::copy(from, copy.join("n1").join(file)).unwrap();
     }
-    let one = site.start("n1", &again).await;
-    one.is_ready().await;
-    assert!(one.opens("a") && one.opens("b"));
-    for part in ["documents", "documents-wal"] {
-        let disk = std::fs::read(dir.path().join("n1").join(part)).unwrap();
-        assert!(!disk.windows(7).any(|bytes| bytes == b"PRIVATE"), "{part}");
+    let n1 = cluster.start("n1", &copy).await;
+    n1.wait_until_ready().await;
+    assert!(n1.can_decrypt("a") && n1.can_decrypt("b"));
+    for file in ["documents", "documents-wal"] {
+        let disk = std::fs::read(dir.path().join("n1").join(file)).unwrap();
+        assert!(!disk.windows(7).any(|bytes| bytes == b"PRIVATE"), "{file}");
     }
 
     // A backup has versions and ring, and is enough for a cluster with other keys.
-    let ring = KeyRing::parse(&one.cluster.handle().keyring().format()).unwrap();
-    let other = Site::new("production", 9).start("m1", dir.path()).await;
-    other.is_ready().await;
-    let restore = |ring| Restore {
-        versions: one.versions(),
+    let ring = KeyRing::parse(&n1.cluster.handle().keyring().format()).unwrap();
+    let other = TestCluster::new("production", 9)
+        .start("m1", dir.path())
+        .await;
+    other.wait_until_ready().await;
+    let restore = |ring| DocumentRestore {
+        versions: n1.versions(),
         ring,
         secrets: true,
-        ..Restore::default()
+        ..DocumentRestore::default()
     };
-    let refused = other.documents.restore(restore(None), "jane").await;
-    assert!(refused.unwrap_err().to_string().contains("key"));
+    let result = other.documents.restore(restore(None), "jane").await;
+    assert!(result.unwrap_err().to_string().contains("key"));
     let ring = Some(Arc::new(ring));
     other
         .documents
         .restore(restore(ring), "jane")
         .await
         .unwrap();
-    assert!(other.opens("a") && other.opens("b"));
+    assert!(other.can_decrypt("a") && other.can_decrypt("b"));
 }

@@ -18,95 +18,97 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::message::Phase;
-use castor_proto::seal::Purpose;
+use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
-use castor_replication::driver::{Handle, Notes, RequestError, of_part};
-use castor_replication::engine::{PeerStatus, Upgrade};
+use castor_replication::driver::{
+    GossipNotes, ReplicationError, ReplicationHandle, notes_in_namespace,
+};
+use castor_replication::engine::{PeerStatus, UpgradeState};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use castor_config::Config;
-use castor_config::types::Snapshot;
+use castor_config::types::SnapshotMode;
 use castor_ops::lifecycle;
 use castor_util::clock::{Rng, timer_now};
-use file::{Head, Reader};
+use file::{SnapshotHeader, SnapshotReader};
 
 /// The note that stops all nodes: the processes that it is for.
 const ALL: &str = "stop-all";
 /// The note that says how far a node has come, and in which stop.
-const STEP: &str = "stop-step";
+const STEP_PREFIX: &str = "stop-step";
 /// How long the nodes may need to finish what was begun, beyond `cluster.drain_timeout`.
-const CLOSING: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the slowest disk may take.
-const WRITING: Duration = Duration::from_secs(300);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a node stays for the others to learn that it has finished: gossip needs half a second.
-const FAREWELL: Duration = Duration::from_secs(2);
+const COMMIT_LINGER: Duration = Duration::from_secs(2);
 /// How long a node without a file waits to hear of others that have one.
-const HEARSAY: Duration = Duration::from_secs(2);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before a busy replica is asked again.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Tickets end by ticket time. When that was set anew by more than this, they would end at a wrong time.
-const AHEAD_MAX_MS: u64 = 60_000;
+const MAX_CLOCK_SHIFT_MS: u64 = 60_000;
 
 /// How far a node has come. Each step includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Step {
+enum SnapshotStep {
     /// It takes no requests any more.
     Closed,
     /// Its file is written.
     Written,
     /// Its file counts.
-    Kept,
+    Committed,
     /// It has started again, and has the file.
-    Held,
+    Restarted,
     /// It will not use the file again.
-    Taken,
+    Consumed,
 }
 
-impl Step {
+impl SnapshotStep {
     const ALL: [(Self, &'static str); 5] = [
         (Self::Closed, "closed"),
         (Self::Written, "written"),
-        (Self::Kept, "kept"),
-        (Self::Held, "held"),
-        (Self::Taken, "taken"),
+        (Self::Committed, "kept"),
+        (Self::Restarted, "held"),
+        (Self::Consumed, "taken"),
     ];
 
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         Self::ALL
             .iter()
             .find(|(step, _)| *step == self)
-            .map_or("", |(_, word)| word)
+            .map_or("", |(_, name)| name)
     }
 
-    fn parse(word: &str) -> Option<Self> {
+    fn parse(name: &str) -> Option<Self> {
         Self::ALL
             .iter()
-            .find(|(_, known)| *known == word)
+            .find(|(_, other)| *other == name)
             .map(|(step, _)| *step)
     }
 }
 
 /// Knows how a node stops and starts together with the others; cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Snapshots {
-    handle: Handle,
+pub struct SessionSnapshots {
+    handle: ReplicationHandle,
     rng: Rng,
     path: PathBuf,
-    wanted: bool,
-    wait: Duration,
-    drain: Duration,
+    enabled: bool,
+    restore_timeout: Duration,
+    drain_timeout: Duration,
 }
 
-impl Snapshots {
+impl SessionSnapshots {
     /// For a node with this configuration.
-    pub fn new(config: &Config, handle: Handle, rng: Rng) -> Self {
+    pub fn new(config: &Config, handle: ReplicationHandle, rng: Rng) -> Self {
         Self {
             handle,
             rng,
             path: config.node.state_folder.join("sessions"),
-            wanted: config.tickets.snapshot == Snapshot::OnStop,
-            wait: config.tickets.snapshot_wait.0,
-            drain: config.cluster.drain_timeout.0,
+            enabled: config.tickets.snapshot == SnapshotMode::OnStop,
+            restore_timeout: config.tickets.snapshot_wait.0,
+            drain_timeout: config.cluster.drain_timeout.0,
         }
     }
 
@@ -116,45 +118,45 @@ impl Snapshots {
     ///
     /// # Errors
     /// Some node cannot be told, or replication cannot answer.
-    pub async fn ask_all(&self) -> anyhow::Result<Vec<NodeName>> {
+    pub async fn request_shutdown(&self) -> anyhow::Result<Vec<NodeName>> {
         let status = self.handle.status().await?;
         ensure!(
-            status.upgrade != Upgrade::Open,
+            status.upgrade != UpgradeState::Open,
             "an upgrade is not finished, and nodes of the older release do not support this \
              command: stop the services on all hosts"
         );
-        let away: Vec<&str> = status
+        let unreachable: Vec<&str> = status
             .peers
             .iter()
-            .filter(|peer| !(peer.there && peer.link))
+            .filter(|peer| !(peer.present && peer.link))
             .map(|peer| peer.node.as_str())
             .collect();
         ensure!(
-            away.is_empty(),
+            unreachable.is_empty(),
             "{} cannot be reached: start it, or run castor members remove if it is gone for good",
-            away.join(", ")
+            unreachable.join(", ")
         );
-        let members = members(status.me, &status.peers);
+        let members = sorted_members(status.me, &status.peers);
         let list: Vec<String> = members
             .iter()
             .map(|member| member.incarnation.to_string())
             .collect();
-        self.tell(ALL, &list.join(" "))?;
+        self.publish_sealed(ALL, &list.join(" "))?;
         Ok(members.into_iter().map(|member| member.node).collect())
     }
 
     /// Returns when an operator stops all nodes, this one included.
-    pub async fn asked(&self) {
+    pub async fn wait_for_shutdown(&self) {
         let board = self.handle.board();
-        let (mut own, mut others) = (board.own(), board.others());
+        let (mut local, mut others) = (board.own_notes(), board.peer_notes());
         loop {
-            own.mark_unchanged();
+            local.mark_unchanged();
             others.mark_unchanged();
-            if self.is_asked().await {
+            if self.is_shutdown_requested().await {
                 return;
             }
             let changed = tokio::select! {
-                changed = own.changed() => changed,
+                changed = local.changed() => changed,
                 changed = others.changed() => changed,
             };
             if changed.is_err() {
@@ -164,27 +166,28 @@ impl Snapshots {
     }
 
     /// Whether an operator has stopped all nodes while this process was one of them.
-    pub async fn is_asked(&self) -> bool {
+    pub async fn is_shutdown_requested(&self) -> bool {
         let Ok(status) = self.handle.status().await else {
             return false;
         };
         let me = status.me.incarnation.to_string();
-        let told = self.open_notes(&self.handle.notes(), ALL);
-        told.values()
+        let values = self.read_sealed(&self.handle.notes(), ALL);
+        values
+            .values()
             .any(|list| list.split(' ').any(|incarnation| incarnation == me))
     }
 
     /// When an operator stops the whole cluster: waits until all nodes know it, and keeps the sessions if that is wanted. Call
     /// it when this node takes no requests any more, and the others can still be reached.
-    pub async fn keep(&self) {
-        let part = self.path.with_extension("part");
-        match self.write_together(&part).await {
+    pub async fn save(&self) {
+        let temp_path = self.path.with_extension("part");
+        match self.try_save(&temp_path).await {
             Ok(Some(count)) => tracing::info!(
                 count,
                 "the sessions are kept until the cluster is started again"
             ),
             Ok(None) => {}
-            Err(error) if self.wanted => {
+            Err(error) if self.enabled => {
                 tracing::warn!(error = format!("{error:#}"), "the sessions are not kept");
             }
             Err(error) => tracing::warn!(
@@ -193,41 +196,58 @@ impl Snapshots {
             ),
         }
         // Whatever is left did not count.
-        let _ = std::fs::remove_file(&part);
+        let _ = std::fs::remove_file(&temp_path);
     }
 
     /// Returns how many entries were written; `None` if other nodes go on.
-    async fn write_together(&self, part: &Path) -> anyhow::Result<Option<u64>> {
+    async fn try_save(&self, temp_path: &Path) -> anyhow::Result<Option<u64>> {
         let status = self.handle.status().await?;
-        if !self.is_asked().await {
+        if !self.is_shutdown_requested().await {
             return Ok(None);
         }
-        let all = members(status.me, &status.peers);
-        let stop = name_of(&all);
-        lifecycle::extend(self.drain + CLOSING + WRITING + FAREWELL);
-        self.until(&all, all.len(), (Step::Closed, &stop), self.drain + CLOSING)
-            .await
-            .context("not every node has stopped")?;
+        let participants = sorted_members(status.me, &status.peers);
+        let stop_id = compute_stop_id(&participants);
+        lifecycle::extend_stop_timeout(
+            self.drain_timeout + CLOSE_TIMEOUT + WRITE_TIMEOUT + COMMIT_LINGER,
+        );
+        self.barrier(
+            &participants,
+            participants.len(),
+            (SnapshotStep::Closed, &stop_id),
+            self.drain_timeout + CLOSE_TIMEOUT,
+        )
+        .await
+        .context("not every node has stopped")?;
         // A node that has not started yet has nothing new, and may still have the file of the last stop.
-        if !self.wanted || !self.handle.progress().borrow().bootstrapped {
+        if !self.enabled || !self.handle.progress().borrow().bootstrapped {
             return Ok(None);
         }
-        let (now, date) = (self.handle.now(), self.handle.date_now());
-        let head = Head {
-            stop: stop.clone(),
-            members: all.clone(),
-            ahead_ms: now.cast_signed() - date.cast_signed(),
+        let (now, date) = (self.handle.now(), self.handle.wall_now());
+        let header = SnapshotHeader {
+            stop_id: stop_id.clone(),
+            members: participants.clone(),
+            clock_offset_ms: now.cast_signed() - date.cast_signed(),
         };
-        let (path, handle, rng) = (part.to_owned(), self.handle.clone(), self.rng.clone());
-        let writing = move || file::write(&path, &head, handle.store(), &handle.keyring(), &rng);
-        let count = tokio::task::spawn_blocking(writing).await??;
-        self.until(&all, all.len(), (Step::Written, &stop), WRITING)
-            .await
-            .context("not every node has written its file")?;
-        std::fs::rename(part, &self.path).with_context(|| self.path.display().to_string())?;
+        let (path, handle, rng) = (temp_path.to_owned(), self.handle.clone(), self.rng.clone());
+        let write = move || file::write(&path, &header, handle.store(), &handle.keyring(), &rng);
+        let count = tokio::task::spawn_blocking(write).await??;
+        self.barrier(
+            &participants,
+            participants.len(),
+            (SnapshotStep::Written, &stop_id),
+            WRITE_TIMEOUT,
+        )
+        .await
+        .context("not every node has written its file")?;
+        std::fs::rename(temp_path, &self.path).with_context(|| self.path.display().to_string())?;
         // Who does not hear of it in time does without its file: more than half are enough.
         let _ = self
-            .until(&all, all.len(), (Step::Kept, &stop), FAREWELL)
+            .barrier(
+                &participants,
+                participants.len(),
+                (SnapshotStep::Committed, &stop_id),
+                COMMIT_LINGER,
+            )
             .await;
         Ok(Some(count))
     }
@@ -235,91 +255,105 @@ impl Snapshots {
     // ---- starting ----------------------------------------------------------------------------
 
     /// Takes the sessions back that the cluster kept when it was stopped, and lets the node start.
-    pub async fn take_back(self) {
-        let taken = self.path.with_extension("taken");
-        match self.read_together(&taken).await {
+    pub async fn restore(self) {
+        let consumed_path = self.path.with_extension("taken");
+        match self.try_restore(&consumed_path).await {
             Ok(Some(count)) => tracing::info!(count, "restored the sessions from before the stop"),
             Ok(None) => {}
             Err(error) => {
-                let aside = self.path.with_extension("unused");
-                let _ = std::fs::rename(&self.path, &aside);
+                let unused_path = self.path.with_extension("unused");
+                let _ = std::fs::rename(&self.path, &unused_path);
                 tracing::warn!(
                     error = format!("{error:#}"),
-                    file = %aside.display(),
+                    file = %unused_path.display(),
                     "the sessions that were kept before the stop are not used"
                 );
             }
         }
-        let _ = std::fs::remove_file(&taken);
+        let _ = std::fs::remove_file(&consumed_path);
         // Others must not count on a file that is gone.
-        let _ = self.handle.board().publish(STEP, &Notes::new());
-        while let Err(RequestError::Busy) = self.handle.restore(Vec::new(), true).await {
-            tokio::time::sleep(RETRY).await;
+        let _ = self
+            .handle
+            .board()
+            .publish(STEP_PREFIX, &GossipNotes::new());
+        while let Err(ReplicationError::Busy) = self.handle.restore(Vec::new(), true).await {
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
-    async fn read_together(&self, taken: &Path) -> anyhow::Result<Option<u64>> {
+    async fn try_restore(&self, consumed_path: &Path) -> anyhow::Result<Option<u64>> {
         let ring = self.handle.keyring();
-        let Some(reader) =
-            Reader::open(&self.path, &ring).with_context(|| self.path.display().to_string())?
+        let Some(reader) = SnapshotReader::open(&self.path, &ring)
+            .with_context(|| self.path.display().to_string())?
         else {
-            self.hear_of_others().await;
+            self.wait_for_peer_restore().await;
             return Ok(None);
         };
-        ensure!(self.wanted, "tickets.snapshot is not `on-stop` any more");
-        let Head {
-            stop,
+        ensure!(self.enabled, "tickets.snapshot is not `on-stop` any more");
+        let SnapshotHeader {
+            stop_id,
             members,
-            ahead_ms,
-        } = reader.head.clone();
+            clock_offset_ms,
+        } = reader.header.clone();
         drop(reader);
-        let half = members.len() / 2 + 1;
+        let majority = members.len() / 2 + 1;
         tracing::info!(
-            nodes = half,
+            nodes = majority,
             of = members.len(),
-            within = ?self.wait,
+            within = ?self.restore_timeout,
             "there are sessions from before the stop: waiting until enough nodes are back"
         );
         let mut progress = self.handle.progress();
-        let company = async {
-            self.until(&members, half, (Step::Held, &stop), self.wait)
-                .await
-                .context("too few of the stopped nodes are back")?;
+        let quorum = async {
+            self.barrier(
+                &members,
+                majority,
+                (SnapshotStep::Restarted, &stop_id),
+                self.restore_timeout,
+            )
+            .await
+            .context("too few of the stopped nodes are back")?;
             // One that is missing may serve already, and sessions may have been ended there.
             let _ = self
-                .until(&members, members.len(), (Step::Held, &stop), HEARSAY)
+                .barrier(
+                    &members,
+                    members.len(),
+                    (SnapshotStep::Restarted, &stop_id),
+                    DISCOVERY_TIMEOUT,
+                )
                 .await;
             anyhow::Ok(())
         };
         tokio::select! {
             biased;
             _ = progress.wait_for(|progress| progress.bootstrapped) => bail!("the cluster has been started without them"),
-            company = company => company?,
+            quorum = quorum => quorum?,
         }
         let peers = self.handle.status().await?.peers;
         ensure!(
-            !peers.iter().any(serves),
+            !peers.iter().any(is_serving),
             "the cluster has been started without them"
         );
-        let ahead = self.handle.now().cast_signed() - self.handle.date_now().cast_signed();
+        let offset = self.handle.now().cast_signed() - self.handle.wall_now().cast_signed();
         ensure!(
-            ahead.abs_diff(ahead_ms) <= AHEAD_MAX_MS,
+            offset.abs_diff(clock_offset_ms) <= MAX_CLOCK_SHIFT_MS,
             "the clocks of the hosts were changed in the meantime"
         );
-        std::fs::rename(&self.path, taken).with_context(|| self.path.display().to_string())?;
-        std::fs::File::open(taken.parent().unwrap_or(taken))?.sync_all()?;
+        std::fs::rename(&self.path, consumed_path)
+            .with_context(|| self.path.display().to_string())?;
+        std::fs::File::open(consumed_path.parent().unwrap_or(consumed_path))?.sync_all()?;
         tokio::select! {
             biased;
-            gone_on = self.until(&members, half, (Step::Taken, &stop), self.wait) => {
-                gone_on.context("too few of the stopped nodes are resuming their sessions")?;
+            result = self.barrier(&members, majority, (SnapshotStep::Consumed, &stop_id), self.restore_timeout) => {
+                result.context("too few of the stopped nodes are resuming their sessions")?;
             }
             // The others were faster, and have given this node the sessions already.
             _ = progress.wait_for(|progress| progress.bootstrapped) => return Ok(None),
         }
-        let mut reader = Reader::open(taken, &ring)?.context("the file is gone")?;
+        let mut reader = SnapshotReader::open(consumed_path, &ring)?.context("the file is gone")?;
         let mut count = 0;
         loop {
-            let entries = reader.entries()?;
+            let entries = reader.next_entries()?;
             if entries.is_empty() {
                 return Ok(Some(count));
             }
@@ -329,20 +363,23 @@ impl Snapshots {
     }
 
     /// A node that has no file, because its disk is new, does not start an empty cluster beside others that have one.
-    async fn hear_of_others(&self) {
-        if !self.wanted {
+    async fn wait_for_peer_restore(&self) {
+        if !self.enabled {
             return;
         }
-        let mut notes = self.handle.board().others();
-        let holds = |notes: &BTreeMap<NodeName, Notes>| {
-            self.steps(notes)
+        let mut notes = self.handle.board().peer_notes();
+        let has_snapshot = |notes: &BTreeMap<NodeName, GossipNotes>| {
+            self.peer_steps(notes)
                 .values()
-                .any(|(step, _)| *step >= Step::Held)
+                .any(|(step, _)| *step >= SnapshotStep::Restarted)
         };
-        if timeout(HEARSAY, notes.wait_for(holds)).await.is_ok() {
+        if timeout(DISCOVERY_TIMEOUT, notes.wait_for(has_snapshot))
+            .await
+            .is_ok()
+        {
             let mut progress = self.handle.progress();
             let _ = timeout(
-                self.wait,
+                self.restore_timeout,
                 progress.wait_for(|progress| progress.bootstrapped),
             )
             .await;
@@ -352,99 +389,103 @@ impl Snapshots {
     // ---- what the nodes tell each other ------------------------------------------------------
 
     /// Says that this node has come so far, and waits until `enough` of the members have, too.
-    async fn until(
+    async fn barrier(
         &self,
         members: &[Member],
-        enough: usize,
-        step: (Step, &str),
+        required: usize,
+        step: (SnapshotStep, &str),
         limit: Duration,
     ) -> anyhow::Result<()> {
-        self.tell(STEP, &format!("{} {}", step.0.word(), step.1))?;
+        self.publish_sealed(STEP_PREFIX, &format!("{} {}", step.0.as_str(), step.1))?;
         let others: BTreeSet<&NodeName> = members
             .iter()
             .map(|member| &member.node)
             .filter(|node| *node != self.handle.node())
             .collect();
-        let mut notes = self.handle.board().others();
-        let end: Instant = timer_now() + limit;
+        let mut notes = self.handle.board().peer_notes();
+        let deadline: Instant = timer_now() + limit;
         loop {
-            let steps = self.steps(&notes.borrow_and_update().clone());
-            let is_there = |node: &&&NodeName| {
+            let steps = self.peer_steps(&notes.borrow_and_update().clone());
+            let has_reached = |node: &&&NodeName| {
                 steps
                     .get(**node)
-                    .is_some_and(|(at, stop)| *at >= step.0 && stop == step.1)
+                    .is_some_and(|(peer_step, stop_id)| *peer_step >= step.0 && stop_id == step.1)
             };
-            let there = others.iter().filter(is_there).count() + 1;
-            if there >= enough {
+            let reached = others.iter().filter(has_reached).count() + 1;
+            if reached >= required {
                 return Ok(());
             }
-            if !matches!(timeout_at(end, notes.changed()).await, Ok(Ok(()))) {
-                bail!("{there} of {} after {} s", members.len(), limit.as_secs());
+            if !matches!(timeout_at(deadline, notes.changed()).await, Ok(Ok(()))) {
+                bail!("{reached} of {} after {} s", members.len(), limit.as_secs());
             }
         }
     }
 
     /// Sealed, so that only a node with the cluster's keys can say it.
-    fn tell(&self, what: &str, text: &str) -> anyhow::Result<()> {
+    fn publish_sealed(&self, prefix: &str, text: &str) -> anyhow::Result<()> {
         let ring = self.handle.keyring();
         let nonce = self.rng.bytes();
         let sealed = SealedValue::seal(
             &ring,
-            Purpose::KeyExchange,
-            what.as_bytes(),
+            KeyPurpose::KeyExchange,
+            prefix.as_bytes(),
             nonce,
             text.as_bytes(),
         )?;
-        let notes = Notes::from([("now".to_owned(), sealed.to_text())]);
-        self.handle.board().publish(what, &notes)?;
+        let notes = GossipNotes::from([("now".to_owned(), sealed.to_text())]);
+        self.handle.board().publish(prefix, &notes)?;
         Ok(())
     }
 
-    fn open_notes(
+    fn read_sealed(
         &self,
-        notes: &BTreeMap<NodeName, Notes>,
-        what: &str,
+        notes: &BTreeMap<NodeName, GossipNotes>,
+        prefix: &str,
     ) -> BTreeMap<NodeName, String> {
         let ring = self.handle.keyring();
-        let open = |notes: &Notes| {
-            let (_, text) = of_part(notes, what).next()?;
+        let open = |notes: &GossipNotes| {
+            let (_, text) = notes_in_namespace(notes, prefix).next()?;
             let sealed = SealedValue::from_text(text).ok()?;
             let opened = sealed
-                .open(&ring, Purpose::KeyExchange, what.as_bytes())
+                .open(&ring, KeyPurpose::KeyExchange, prefix.as_bytes())
                 .ok()?;
             String::from_utf8(opened.plaintext.to_vec()).ok()
         };
-        let told = notes
+        let values = notes
             .iter()
             .filter_map(|(node, notes)| Some((node.clone(), open(notes)?)));
-        told.collect()
+        values.collect()
     }
 
-    fn steps(&self, notes: &BTreeMap<NodeName, Notes>) -> BTreeMap<NodeName, (Step, String)> {
+    fn peer_steps(
+        &self,
+        notes: &BTreeMap<NodeName, GossipNotes>,
+    ) -> BTreeMap<NodeName, (SnapshotStep, String)> {
         let parse = |text: String| {
-            let (step, stop) = text.split_once(' ')?;
-            Some((Step::parse(step)?, stop.to_owned()))
+            let (step, stop_id) = text.split_once(' ')?;
+            Some((SnapshotStep::parse(step)?, stop_id.to_owned()))
         };
-        let told = self.open_notes(notes, STEP).into_iter();
-        told.filter_map(|(node, text)| Some((node, parse(text)?)))
+        let values = self.read_sealed(notes, STEP_PREFIX).into_iter();
+        values
+            .filter_map(|(node, text)| Some((node, parse(text)?)))
             .collect()
     }
 }
 
-fn serves(peer: &PeerStatus) -> bool {
-    peer.there && matches!(peer.phase, Some(Phase::Ready | Phase::Draining))
+fn is_serving(peer: &PeerStatus) -> bool {
+    peer.present && matches!(peer.phase, Some(Phase::Ready | Phase::Draining))
 }
 
 /// All members, in the same order on every node.
-fn members(me: Member, peers: &[PeerStatus]) -> Vec<Member> {
+fn sorted_members(me: Member, peers: &[PeerStatus]) -> Vec<Member> {
     let peers = peers.iter().filter_map(|peer| peer.member.clone());
-    let mut all: Vec<Member> = peers.chain([me]).collect();
-    all.sort();
-    all
+    let mut members: Vec<Member> = peers.chain([me]).collect();
+    members.sort();
+    members
 }
 
 /// The name of a stop: the processes that end with it.
-fn name_of(members: &[Member]) -> String {
+fn compute_stop_id(members: &[Member]) -> String {
     let mut hasher = blake3::Hasher::new_derive_key("castor 2026 stop v1");
     for member in members {
         hasher.update(&member.incarnation.0);

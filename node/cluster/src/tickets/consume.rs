@@ -4,7 +4,7 @@
 //! trusted proxy sends the request again, it has the same claim id and gets the same answer.
 
 use castor_proto::ids::{ClaimId, WallMs};
-use castor_proto::seal::Purpose;
+use castor_proto::seal::KeyPurpose;
 use castor_proto::ticket::{Payload, TicketId, TicketKey, TicketKind};
 use castor_replication::engine::ClaimOutcome;
 
@@ -31,7 +31,7 @@ pub struct ClaimRequest<'a> {
 
 /// The content of a consumed ticket.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Granted {
+pub struct ClaimedTicket {
     /// The content of the ticket itself.
     pub payload: Payload,
     /// The session whose login it stands for.
@@ -44,58 +44,58 @@ pub struct Granted {
 
 /// What is known of a ticket that was presented.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Recalled {
+pub struct TicketDetails {
     /// The person, unless this node has forgotten the session.
-    pub person: Option<String>,
+    pub user: Option<String>,
     /// The URL for which the ticket was issued.
     pub service: String,
     /// When it was issued.
     pub created: WallMs,
 }
 
-impl Recalled {
-    fn new(person: Option<String>, payload: Payload, created: WallMs) -> Self {
+impl TicketDetails {
+    fn new(user: Option<String>, payload: Payload, created: WallMs) -> Self {
         let service = match payload {
             Payload::St(st) => st.service,
             Payload::Pt(pt) => pt.service,
             Payload::Tgt(_) | Payload::Pgt(_) | Payload::Tst(_) => String::new(),
         };
         Self {
-            person,
+            user,
             service,
             created,
         }
     }
 }
 
-impl From<&Granted> for Recalled {
-    fn from(granted: &Granted) -> Self {
-        let user = Some(granted.session.tgt.principal.name.to_string());
-        Self::new(user, granted.payload.clone(), granted.created)
+impl From<&ClaimedTicket> for TicketDetails {
+    fn from(ticket: &ClaimedTicket) -> Self {
+        let user = Some(ticket.session.tgt.principal.name.to_string());
+        Self::new(user, ticket.payload.clone(), ticket.created)
     }
 }
 
 /// Why a ticket is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
+pub enum TicketRejection {
     /// It was never issued.
     Unknown,
     /// It was issued, but no node remembers it any more.
     Forgotten,
     /// It was used before.
-    Used,
+    AlreadyUsed,
     /// It has expired.
     Expired,
     /// Its session has ended.
     SessionEnded,
 }
 
-impl Refusal {
+impl TicketRejection {
     /// The reason for the audit record.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Unknown | Self::Forgotten => "never issued, or forgotten",
-            Self::Used => "used before",
+            Self::AlreadyUsed => "used before",
             Self::Expired => "too old",
             Self::SessionEnded => "its session has ended",
         }
@@ -104,11 +104,11 @@ impl Refusal {
 
 /// The result of consuming a ticket.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Consumed {
+pub enum ConsumeOutcome {
     /// This request consumed it.
-    Granted(Box<Granted>),
+    Accepted(Box<ClaimedTicket>),
     /// The ticket is not valid.
-    Refused(Refusal),
+    Rejected(TicketRejection),
     /// No decision is possible now; another node may be able to decide.
     Undecided,
 }
@@ -119,40 +119,48 @@ impl Replica {
     pub(super) fn claim_id(&self, request: &ClaimRequest<'_>) -> ClaimId {
         let ring = self.keyring();
         // The current key comes first, and needs no check: it is the default.
-        let made_with = ring
+        let issuing_key = ring
             .iter()
             .skip(1)
-            .find(|key| request.ticket.is_genuine(key.subkey(Purpose::TicketCheck)))
+            .find(|key| {
+                request
+                    .ticket
+                    .is_genuine(key.subkey(KeyPurpose::TicketCheck))
+            })
             .unwrap_or_else(|| ring.current());
-        claim_id(made_with.subkey(Purpose::Claim), request)
+        claim_id(issuing_key.subkey(KeyPurpose::Claim), request)
     }
 }
 
 impl Tickets {
     /// Consumes a ticket.
-    pub async fn consume(&self, request: &ClaimRequest<'_>) -> Consumed {
+    pub async fn consume(&self, request: &ClaimRequest<'_>) -> ConsumeOutcome {
         let claim = self.claim_id(request);
         let body = match self.handle.claim(request.ticket, claim).await {
             ClaimOutcome::Won(body) | ClaimOutcome::Replayed(body) => body,
-            ClaimOutcome::Lost => return Consumed::Refused(Refusal::Used),
-            ClaimOutcome::Destroyed => return Consumed::Refused(Refusal::SessionEnded),
-            ClaimOutcome::Expired => return Consumed::Refused(Refusal::Expired),
-            ClaimOutcome::Unknown => return Consumed::Refused(self.unknown(request.ticket)),
-            ClaimOutcome::NoQuorum => return Consumed::Undecided,
+            ClaimOutcome::Lost => return ConsumeOutcome::Rejected(TicketRejection::AlreadyUsed),
+            ClaimOutcome::Destroyed => {
+                return ConsumeOutcome::Rejected(TicketRejection::SessionEnded);
+            }
+            ClaimOutcome::Expired => return ConsumeOutcome::Rejected(TicketRejection::Expired),
+            ClaimOutcome::Unknown => {
+                return ConsumeOutcome::Rejected(self.classify_unknown(request.ticket));
+            }
+            ClaimOutcome::NoQuorum => return ConsumeOutcome::Undecided,
         };
         // If this node did not have the session, the claim has fetched it.
         let Some(session) = self.handle.store().find(&body.root()) else {
-            return Consumed::Undecided;
+            return ConsumeOutcome::Undecided;
         };
         if session.destroyed.is_some() {
-            return Consumed::Refused(Refusal::SessionEnded);
+            return ConsumeOutcome::Rejected(TicketRejection::SessionEnded);
         }
         // A later release wrote something that this one does not understand. A node of that release can answer.
         if !(session.is_understood && self.handle.store().understands(&body.fields)) {
-            return Consumed::Undecided;
+            return ConsumeOutcome::Undecided;
         }
-        let Some(session) = Session::of_body(session.body, session.last_used) else {
-            return Consumed::Refused(Refusal::Unknown);
+        let Some(session) = Session::from_body(session.body, session.last_used) else {
+            return ConsumeOutcome::Rejected(TicketRejection::Unknown);
         };
         // The proxy-granting ticket may be from a session that this one has replaced.
         let proxy = body
@@ -164,7 +172,7 @@ impl Tickets {
         let session = proxy
             .and_then(|proxy| self.replaced_session(proxy.body.root()))
             .unwrap_or(session);
-        Consumed::Granted(Box::new(Granted {
+        ConsumeOutcome::Accepted(Box::new(ClaimedTicket {
             payload: body.payload.clone(),
             session,
             ancestors: body.ancestors.clone(),
@@ -172,27 +180,34 @@ impl Tickets {
         }))
     }
 
-    fn unknown(&self, ticket: &TicketId) -> Refusal {
+    fn classify_unknown(&self, ticket: &TicketId) -> TicketRejection {
         let is_single_use = ticket.kind().is_some_and(TicketKind::is_single_use);
-        if is_single_use && self.handle.is_genuine(ticket) {
-            Refusal::Forgotten
+        if is_single_use && self.handle.is_authentic(ticket) {
+            TicketRejection::Forgotten
         } else {
-            Refusal::Unknown
+            TicketRejection::Unknown
         }
     }
 
     /// What this node still knows of a refused ticket.
-    pub async fn recall(&self, ticket: &TicketId, refusal: Refusal) -> Option<Recalled> {
-        if matches!(refusal, Refusal::Unknown | Refusal::Forgotten) {
+    pub async fn describe_rejected(
+        &self,
+        ticket: &TicketId,
+        rejection: TicketRejection,
+    ) -> Option<TicketDetails> {
+        if matches!(
+            rejection,
+            TicketRejection::Unknown | TicketRejection::Forgotten
+        ) {
             return None;
         }
-        let body = self.handle.recall(ticket).await?;
+        let body = self.handle.peek(ticket).await?;
         let session = self.handle.store().find(&body.root());
-        let person = session.and_then(|session| match session.body.payload {
+        let user = session.and_then(|session| match session.body.payload {
             Payload::Tgt(tgt) => Some(tgt.principal.id),
             _ => None,
         });
-        Some(Recalled::new(person, body.payload.clone(), body.created))
+        Some(TicketDetails::new(user, body.payload.clone(), body.created))
     }
 }
 
@@ -238,18 +253,18 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_may_change_the_answer_changes_the_claim() {
-        let (one, two) = (ticket('a'), ticket('b'));
+    fn claim_id_depends_on_every_field() {
+        let (first, second) = (ticket('a'), ticket('b'));
         let base = ClaimRequest {
             request_id: "r1",
             endpoint: "/serviceValidate",
-            ticket: &one,
+            ticket: &first,
             service: "https://a/",
             pgt_url: None,
             renew: false,
             format: None,
         };
-        let others = [
+        let variants = [
             ClaimRequest {
                 request_id: "r2",
                 ..base
@@ -259,7 +274,7 @@ mod tests {
                 ..base
             },
             ClaimRequest {
-                ticket: &two,
+                ticket: &second,
                 ..base
             },
             ClaimRequest {
@@ -286,7 +301,7 @@ mod tests {
         ];
         let id = |request: &ClaimRequest<'_>| claim_id(&[7; 32], request);
         assert_eq!(id(&base), id(&base.clone()));
-        for other in others {
+        for other in variants {
             assert_ne!(id(&base), id(&other), "{other:?}");
         }
         assert_ne!(id(&base), claim_id(&[8; 32], &base));

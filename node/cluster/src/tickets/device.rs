@@ -6,7 +6,7 @@
 //! | the right to answer it | chance; it stands in the request, and in what the device holds | whoever wants to answer |
 //! | the answer | the right to answer | the node that the device asks |
 //!
-//! StoredDeviceRequest and answer are proxy-granting tickets whose ids nobody learns, like a [grant](super::Grant). All connected nodes have them
+//! StoredDeviceRequest and answer are proxy-granting tickets whose ids nobody learns, like a [grant](super::GrantId). All connected nodes have them
 //! before device or person hear of it, so they survive as long as one node does.
 //!
 //! The right to answer is a transient ticket. A majority of the nodes in its view, usually two of three, decides who uses it (rule 7).
@@ -19,40 +19,40 @@ use std::time::Duration;
 use castor_proto::delta::DestroyReason;
 use castor_proto::fields::Fields;
 use castor_proto::ids::NodeName;
-use castor_proto::seal::Purpose;
+use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::keyring::KeyEntry;
 use castor_proto::ticket::{
     IdKeys, IdParts, Payload, Pgt, Principal, TicketId, TicketKind, Tst, random_part,
 };
-use castor_replication::driver::LookUp;
-use castor_replication::engine::NewReusable;
+use castor_replication::driver::TicketLookup;
+use castor_replication::engine::NewReusableTicket;
 
 use super::{Replica, TicketError};
 
 /// Tells answers from other entries that belong to a ticket.
-const LABEL: &[u8] = b"device\0";
+const DECISION_LABEL: &[u8] = b"device\0";
 /// Devices begin without a sign-in. With this many transient tickets on a node they have to wait, so that they leave room for
 /// others.
-const REQUESTS_MAX: i64 = 50_000;
+const MAX_TRANSIENT_TICKETS: i64 = 50_000;
 /// What stands in the ids of requests in place of a node.
-const NOBODY: &str = "device";
+const PSEUDO_NODE: &str = "device";
 
 /// What a device wants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredDeviceRequest {
     /// The right to answer it.
-    pub right: TicketId,
+    pub decision_ticket: TicketId,
     /// What the caller has kept with it.
-    pub about: String,
+    pub payload: String,
 }
 
 /// What the person says.
 #[derive(Clone, PartialEq, Eq)]
-pub enum DeviceAnswer {
+pub enum DeviceDecision {
     /// Yes, and the device may have this.
-    Yes(String),
+    Approved(String),
     /// No.
-    No,
+    Denied,
 }
 
 impl Replica {
@@ -60,56 +60,59 @@ impl Replica {
     /// answer it; `None` if another device shows the same code now.
     ///
     /// # Errors
-    /// [`TicketError::Full`] or [`TicketError::NotNow`].
+    /// [`TicketError::Full`] or [`TicketError::Unavailable`].
     pub async fn store_device_request(
         &self,
-        code: &str,
-        application: &str,
-        about: String,
-        life: Duration,
+        user_code: &str,
+        client: &str,
+        payload: String,
+        lifetime: Duration,
     ) -> Result<Option<TicketId>, TicketError> {
         let (ring, store) = (self.keyring(), self.handle.store());
-        if store.gauges().tickets(TicketKind::Tst) >= REQUESTS_MAX {
+        if store.gauges().tickets(TicketKind::Tst) >= MAX_TRANSIENT_TICKETS {
             return Err(TicketError::Full);
         }
         let key = ring.current();
-        let id = id_of(key, code).ok_or(TicketError::NotNow)?;
+        let id = device_request_id(key, user_code).ok_or(TicketError::Unavailable)?;
         if store.has_body(&id.key()) {
             return Ok(None);
         }
         let state = Tst {
-            subject: application.to_owned(),
+            subject: client.to_owned(),
             properties: Vec::new(),
         };
-        let right = self.keep(state, life).await?;
-        let kept = vec![right.as_str().to_owned(), about];
-        self.keep_for_all((id, key.id().0), application, kept, life)
+        let decision_ticket = self.store_state(state, lifetime).await?;
+        let texts = vec![decision_ticket.as_str().to_owned(), payload];
+        self.store_replicated((id, key.id().0), client, texts, lifetime)
             .await?;
-        Ok(Some(right))
+        Ok(Some(decision_ticket))
     }
 
     /// The request of the device that shows this code, if there is one.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: another node may be able to answer.
+    /// [`TicketError::Unavailable`]: another node may be able to answer.
     pub async fn find_device_request(
         &self,
-        code: &str,
+        user_code: &str,
     ) -> Result<Option<StoredDeviceRequest>, TicketError> {
         for key in self.keyring().iter() {
-            let Some(id) = id_of(key, code) else {
+            let Some(id) = device_request_id(key, user_code) else {
                 continue;
             };
-            let found = match self.handle.look_up_key(id.key()).await {
-                LookUp::Live(ticket) => ticket,
-                LookUp::Unreachable => return Err(TicketError::NotNow),
+            let entry = match self.handle.look_up_key(id.key()).await {
+                TicketLookup::Live(ticket) => ticket,
+                TicketLookup::Unreachable => return Err(TicketError::Unavailable),
                 _ => continue,
             };
-            if let [right, about] = stored_texts(&found.body.payload)
-                && let Ok(right) = TicketId::parse(right)
+            if let [decision_ticket, payload] = stored_texts(&entry.body.payload)
+                && let Ok(decision_ticket) = TicketId::parse(decision_ticket)
             {
-                let about = about.clone();
-                return Ok(Some(StoredDeviceRequest { right, about }));
+                let payload = payload.clone();
+                return Ok(Some(StoredDeviceRequest {
+                    decision_ticket,
+                    payload,
+                }));
             }
         }
         Ok(None)
@@ -119,32 +122,32 @@ impl Replica {
     /// may have been quicker, or the code is too old.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: nobody has decided, so the person can try again.
-    pub async fn answer_device_request(
+    /// [`TicketError::Unavailable`]: nobody has decided, so the person can try again.
+    pub async fn decide_device_request(
         &self,
-        right: &TicketId,
-        who: &str,
-        application: &str,
-        said: DeviceAnswer,
-        life: Duration,
+        decision_ticket: &TicketId,
+        claimant: &str,
+        client: &str,
+        decision: DeviceDecision,
+        lifetime: Duration,
     ) -> Result<bool, TicketError> {
         // Another answer of the same person is another attempt.
-        let who = match &said {
-            DeviceAnswer::Yes(_) => format!("yes {who}"),
-            DeviceAnswer::No => format!("no {who}"),
+        let claimant = match &decision {
+            DeviceDecision::Approved(_) => format!("yes {claimant}"),
+            DeviceDecision::Denied => format!("no {claimant}"),
         };
-        if self.take_state(right, &who).await?.is_none() {
+        if self.take_state(decision_ticket, &claimant).await?.is_none() {
             return Ok(false);
         }
         let (id, key) = self
-            .beside(LABEL, TicketKind::Pgt, right)
-            .ok_or(TicketError::NotNow)?;
-        match said {
-            DeviceAnswer::Yes(text) => {
-                self.keep_for_all((id, key), application, vec![text], life)
+            .derive_id(DECISION_LABEL, TicketKind::Pgt, decision_ticket)
+            .ok_or(TicketError::Unavailable)?;
+        match decision {
+            DeviceDecision::Approved(text) => {
+                self.store_replicated((id, key), client, vec![text], lifetime)
                     .await?;
             }
-            DeviceAnswer::No => {
+            DeviceDecision::Denied => {
                 let reason = DestroyReason::Operator;
                 let destroyed = self.handle.destroy_key(id.key(), TicketKind::Pgt, reason);
                 destroyed.await?;
@@ -154,39 +157,39 @@ impl Replica {
     }
 
     /// What the person has said; `None` if nothing yet, or if only a node knows that does not answer.
-    pub async fn find_device_answer(&self, right: &TicketId) -> Option<DeviceAnswer> {
-        let (id, _) = self.beside(LABEL, TicketKind::Pgt, right)?;
+    pub async fn find_device_decision(&self, decision_ticket: &TicketId) -> Option<DeviceDecision> {
+        let (id, _) = self.derive_id(DECISION_LABEL, TicketKind::Pgt, decision_ticket)?;
         match self.handle.look_up_key(id.key()).await {
-            LookUp::Live(ticket) => stored_texts(&ticket.body.payload)
+            TicketLookup::Live(ticket) => stored_texts(&ticket.body.payload)
                 .first()
                 .cloned()
-                .map(DeviceAnswer::Yes),
-            LookUp::Destroyed => Some(DeviceAnswer::No),
-            LookUp::Unknown
-            | LookUp::Unplaced
-            | LookUp::Expired
-            | LookUp::Idle
-            | LookUp::Unreachable => None,
+                .map(DeviceDecision::Approved),
+            TicketLookup::Destroyed => Some(DeviceDecision::Denied),
+            TicketLookup::Unknown
+            | TicketLookup::Inconclusive
+            | TicketLookup::Expired
+            | TicketLookup::Idle
+            | TicketLookup::Unreachable => None,
         }
     }
 
-    async fn keep_for_all(
+    async fn store_replicated(
         &self,
         (id, key_id): (TicketId, u32),
-        application: &str,
-        kept: Vec<String>,
-        life: Duration,
+        client: &str,
+        texts: Vec<String>,
+        lifetime: Duration,
     ) -> Result<(), TicketError> {
-        let new = NewReusable {
+        let new = NewReusableTicket {
             id: Some(id),
-            life_ms: u64::try_from(life.as_millis()).unwrap_or(u64::MAX),
+            lifetime_ms: u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX),
             idle_ms: 0,
             ancestors: Vec::new(),
             payload: Payload::Pgt(Pgt {
                 principal: Principal::default(),
-                callback: application.to_owned(),
+                callback: client.to_owned(),
                 // Operators do not see them.
-                proxies: kept,
+                proxies: texts,
             }),
             key_id: Some(key_id),
             fields: Fields::default(),
@@ -204,17 +207,17 @@ fn stored_texts(payload: &Payload) -> &[String] {
 }
 
 /// The id of the request behind a code, the same on every node.
-fn id_of(key: &KeyEntry, code: &str) -> Option<TicketId> {
-    let mut hasher = blake3::Hasher::new_keyed(key.subkey(Purpose::Derive));
-    hasher.update(b"device code\0").update(code.as_bytes());
+fn device_request_id(key: &KeyEntry, user_code: &str) -> Option<TicketId> {
+    let mut hasher = blake3::Hasher::new_keyed(key.subkey(KeyPurpose::Derive));
+    hasher.update(b"device code\0").update(user_code.as_bytes());
     let mut digest = hasher.finalize_xof();
     let random = random_part(&mut |bytes| digest.fill(bytes));
     let parts = IdParts {
         kind: TicketKind::Pgt,
         sequence: 0,
         random: &random,
-        nodes: &[&NodeName::parse(NOBODY).ok()?],
+        nodes: &[&NodeName::parse(PSEUDO_NODE).ok()?],
     };
-    let check = key.subkey(Purpose::TicketCheck);
+    let check = key.subkey(KeyPurpose::TicketCheck);
     Some(TicketId::build(&parts, &IdKeys { check, tag: check }))
 }

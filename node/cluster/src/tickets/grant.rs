@@ -9,25 +9,25 @@
 //! too. Operators find it among the sessions of the person, and can end it there.
 
 use castor_proto::delta::DestroyReason;
-use castor_proto::fields::{Field, Fields, OFFLINE};
+use castor_proto::fields::{ExtensionField, Fields, OFFLINE};
 use castor_proto::ids::WallMs;
-use castor_proto::seal::Purpose;
+use castor_proto::seal::KeyPurpose;
 use castor_proto::ticket::{Payload, Pgt, Principal, TicketId, TicketKey, TicketKind, random_part};
-use castor_replication::engine::{NewReusable, Refreshed, Upgrade};
+use castor_replication::engine::{NewReusableTicket, TokenRotation, UpgradeState};
 use castor_user::{SessionData, User, UserName};
 
-use super::session::begun;
-use super::{Found, Replica, Retry, Session, TicketError, Tickets};
+use super::session::created_session;
+use super::{Replica, RetryMode, Session, SessionLookup, TicketError, Tickets};
 
 /// What nodes read that know sessions without a browser.
-pub const OFFLINE_ACCESS: &str = "offline-access";
+pub const OFFLINE_ACCESS_FORMAT: &str = "offline-access";
 
 /// Most sessions that one application keeps of one person, such as those of several devices.
-const OFFLINE_MAX: usize = 20;
+const MAX_OFFLINE_SESSIONS: usize = 20;
 
 /// Names a grant and the session that it hangs on. Only sealed values may have it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Grant {
+pub struct GrantId {
     /// The session.
     pub session: TicketKey,
     /// The grant itself.
@@ -36,28 +36,28 @@ pub struct Grant {
 
 /// To whom a session of `offline_access` belongs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Offline {
+pub struct OfflineAccess {
     /// The session in which somebody allowed it.
-    pub from: TicketKey,
+    pub browser_session: TicketKey,
     /// The client id of the application.
-    pub application: String,
+    pub client_id: String,
 }
 
-impl Offline {
+impl OfflineAccess {
     /// What the fields of a ticket say; `None` if it belongs to a browser.
-    pub fn of(fields: &Fields) -> Option<Self> {
+    pub fn from_fields(fields: &Fields) -> Option<Self> {
         let (from, application) = fields.get(OFFLINE)?.split_first_chunk()?;
         Some(Self {
-            from: TicketKey(*from),
-            application: String::from_utf8_lossy(application).into_owned(),
+            browser_session: TicketKey(*from),
+            client_id: String::from_utf8_lossy(application).into_owned(),
         })
     }
 
     fn to_fields(&self) -> Result<Fields, TicketError> {
-        let field = Field {
+        let field = ExtensionField {
             number: OFFLINE,
             essential: false,
-            content: [&self.from.0, self.application.as_bytes()].concat(),
+            content: [&self.browser_session.0, self.client_id.as_bytes()].concat(),
         };
         Fields::new(vec![field]).map_err(|_| TicketError::TooLarge)
     }
@@ -65,83 +65,85 @@ impl Offline {
 
 /// What an application gets for its refresh token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NextToken {
+pub enum RefreshOutcome {
     /// The token with this number, which may be the same.
-    Number(u64),
+    Next(u64),
     /// Nothing, because the grant has ended.
     Ended,
     /// Nothing, and the grant has ended now: this token was replaced long ago, so two have it.
-    Copied,
+    Reused,
 }
 
 impl Replica {
     /// The id of an entry that belongs to a ticket, and the key with which both were made; `None` if this cluster has not made the
     /// ticket. `label` tells such entries apart.
-    pub(super) fn beside(
+    pub(super) fn derive_id(
         &self,
         label: &[u8],
         kind: TicketKind,
-        code: &TicketId,
+        ticket: &TicketId,
     ) -> Option<(TicketId, u32)> {
         let ring = self.keyring();
         let mut keys = ring.iter();
-        let made_with = keys.find(|key| code.is_genuine(key.subkey(Purpose::TicketCheck)))?;
-        let mut hasher = blake3::Hasher::new_keyed(made_with.subkey(Purpose::Derive));
-        hasher.update(label).update(code.as_str().as_bytes());
+        let issuing_key =
+            keys.find(|key| ticket.is_genuine(key.subkey(KeyPurpose::TicketCheck)))?;
+        let mut hasher = blake3::Hasher::new_keyed(issuing_key.subkey(KeyPurpose::Derive));
+        hasher.update(label).update(ticket.as_str().as_bytes());
         let mut digest = hasher.finalize_xof();
         let random = random_part(&mut |bytes| digest.fill(bytes));
-        let check = made_with.subkey(Purpose::TicketCheck);
-        let id = TicketId::derived(kind, code, &random, check)?;
-        Some((id, made_with.id().0))
+        let check = issuing_key.subkey(KeyPurpose::TicketCheck);
+        let id = TicketId::derive(kind, ticket, &random, check)?;
+        Some((id, issuing_key.id().0))
     }
 }
 
 impl Tickets {
     /// The id of the grant that belongs to the ticket of a code, or of its session for `offline_access`, and the key behind them;
     /// `None` if this cluster has not made the code.
-    fn derived_from(&self, code: &TicketId, kind: TicketKind) -> Option<(TicketId, u32)> {
+    fn derive_from_code(&self, code: &TicketId, kind: TicketKind) -> Option<(TicketId, u32)> {
         match kind {
-            TicketKind::Tgt => self.beside(b"offline\0", kind, code),
-            _ => self.beside(b"grant\0", kind, code),
+            TicketKind::Tgt => self.derive_id(b"offline\0", kind, code),
+            _ => self.derive_id(b"grant\0", kind, code),
         }
     }
 
     /// The grant of the ticket of a code that was used within this session.
-    pub fn grant(&self, code: &TicketId, session: TicketKey) -> Option<Grant> {
-        let (id, _) = self.derived_from(code, TicketKind::Pgt)?;
-        Some(Grant {
+    pub fn grant_id(&self, code: &TicketId, session: TicketKey) -> Option<GrantId> {
+        let (id, _) = self.derive_from_code(code, TicketKind::Pgt)?;
+        Some(GrantId {
             session,
             key: id.key(),
         })
     }
 
     /// Whether an application can have `offline_access` now: every node must know that no browser has such a session.
-    pub fn may_go_offline(&self) -> bool {
-        self.is_read_by_all(OFFLINE_ACCESS) && self.handle.store().upgrade() != Upgrade::Open
+    pub fn supports_offline_access(&self) -> bool {
+        self.all_support_format(OFFLINE_ACCESS_FORMAT)
+            && self.handle.store().upgrade() != UpgradeState::Open
     }
 
     /// Gives the application a session of its own, which goes on when `session` ends. Returns when every peer has it, or after one
     /// second.
     ///
     /// # Errors
-    /// [`TicketError::Full`], [`TicketError::TooLarge`] or [`TicketError::NotNow`].
-    pub async fn go_offline(
+    /// [`TicketError::Full`], [`TicketError::TooLarge`] or [`TicketError::Unavailable`].
+    pub async fn start_offline_session(
         &self,
         code: &TicketId,
         session: &Session,
         principal: User,
-        application: &str,
-        life_ms: u64,
+        client_id: &str,
+        lifetime_ms: u64,
     ) -> Result<Session, TicketError> {
-        let derived = self.derived_from(code, TicketKind::Tgt);
-        let (id, key_id) = derived.ok_or(TicketError::NotNow)?;
-        let offline = Offline {
-            from: session.key(),
-            application: application.to_owned(),
+        let derived = self.derive_from_code(code, TicketKind::Tgt);
+        let (id, key_id) = derived.ok_or(TicketError::Unavailable)?;
+        let offline = OfflineAccess {
+            browser_session: session.key(),
+            client_id: client_id.to_owned(),
         };
-        let new = NewReusable {
+        let new = NewReusableTicket {
             id: Some(id),
-            life_ms,
+            lifetime_ms,
             idle_ms: 0,
             ancestors: Vec::new(),
             payload: Payload::Tgt(
@@ -155,24 +157,24 @@ impl Tickets {
             key_id: Some(key_id),
             fields: offline.to_fields()?,
         };
-        begun(self.handle.create(new).await?)
+        created_session(self.handle.create(new).await?)
     }
 
     /// Applications forget tokens, and ask for others. So only the newest sessions that they have of one user stay.
     /// Returns how many it has ended.
-    pub async fn end_oldest_offline(&self, user: &UserName, application: &str) -> usize {
+    pub async fn prune_offline_sessions(&self, user: &UserName, application: &str) -> usize {
         let store = self.handle.store();
-        let is_its_own = |key: &TicketKey| {
-            let found = store.find(key);
-            let offline = found.and_then(|found| Offline::of(&found.body.fields));
-            offline.is_some_and(|offline| offline.application == application)
+        let belongs_to_client = |key: &TicketKey| {
+            let entry = store.find(key);
+            let offline = entry.and_then(|entry| OfflineAccess::from_fields(&entry.body.fields));
+            offline.is_some_and(|offline| offline.client_id == application)
         };
-        let mut own = store.sessions_of(user.as_str());
-        own.retain(is_its_own);
-        let excess = own.len().saturating_sub(OFFLINE_MAX);
+        let mut sessions = store.sessions_of(user.as_str());
+        sessions.retain(belongs_to_client);
+        let excess = sessions.len().saturating_sub(MAX_OFFLINE_SESSIONS);
         let mut ended = 0;
-        for key in own.into_iter().take(excess) {
-            match self.end_offline(key).await {
+        for key in sessions.into_iter().take(excess) {
+            match self.end_offline_session(key).await {
                 Ok(()) => ended += 1,
                 Err(error) => {
                     tracing::warn!(%error, application, "an old session of the service could not be ended")
@@ -186,25 +188,25 @@ impl Tickets {
     /// every peer has it, or after one second.
     ///
     /// # Errors
-    /// [`TicketError::SessionEnded`], [`TicketError::Full`] or [`TicketError::NotNow`].
-    pub async fn begin_grant(
+    /// [`TicketError::SessionEnded`], [`TicketError::Full`] or [`TicketError::Unavailable`].
+    pub async fn start_grant(
         &self,
         code: &TicketId,
         session: TicketKey,
-        application: &str,
-        life_ms: u64,
+        client: &str,
+        lifetime_ms: u64,
     ) -> Result<(), TicketError> {
-        let derived = self.derived_from(code, TicketKind::Pgt);
-        let (id, key_id) = derived.ok_or(TicketError::NotNow)?;
-        let new = NewReusable {
+        let derived = self.derive_from_code(code, TicketKind::Pgt);
+        let (id, key_id) = derived.ok_or(TicketError::Unavailable)?;
+        let new = NewReusableTicket {
             id: Some(id),
-            life_ms,
+            lifetime_ms,
             idle_ms: 0,
             ancestors: vec![session],
             payload: Payload::Pgt(Pgt {
                 // The session has the person.
                 principal: Principal::default(),
-                callback: application.to_owned(),
+                callback: client.to_owned(),
                 proxies: Vec::new(),
             }),
             key_id: Some(key_id),
@@ -217,28 +219,28 @@ impl Tickets {
     /// When a grant with refresh tokens ends; `None` if it has ended. The caller checks its session.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: another node may be able to answer.
+    /// [`TicketError::Unavailable`]: another node may be able to answer.
     pub async fn find_grant(
         &self,
-        grant: Grant,
-        retry: Retry,
+        grant: GrantId,
+        retry: RetryMode,
     ) -> Result<Option<WallMs>, TicketError> {
-        let found = self.find_descendant(grant.key, retry).await?;
-        Ok(found.map(|ticket| ticket.body.hard_expiry))
+        let entry = self.find_descendant(grant.key, retry).await?;
+        Ok(entry.map(|ticket| ticket.body.hard_expiry))
     }
 
     /// When a grant was last refreshed, as far as this node knows; `None` if it has no refresh tokens.
-    pub fn last_refresh(&self, grant: Grant) -> Option<WallMs> {
+    pub fn last_refresh(&self, grant: GrantId) -> Option<WallMs> {
         Some(self.handle.store().find(&grant.key)?.last_used)
     }
 
     /// Records a refresh, so that neither the grant nor the session that keeps it alive becomes idle.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: they may become idle.
+    /// [`TicketError::Unavailable`]: they may become idle.
     pub async fn record_refresh(
         &self,
-        grant: Grant,
+        grant: GrantId,
         session: TicketKey,
     ) -> Result<(), TicketError> {
         self.handle.touch(grant.key).await?;
@@ -248,30 +250,34 @@ impl Tickets {
     /// Tells which refresh token follows the one with this number. [`Self::find_grant`] has found the grant.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: another node may be able to answer.
-    pub async fn refresh(&self, grant: Grant, shown: u64) -> Result<NextToken, TicketError> {
-        Ok(match self.handle.refresh(grant.key, shown).await? {
-            Ok(Refreshed::Next(number)) => NextToken::Number(number),
-            Ok(Refreshed::Ended) => NextToken::Ended,
-            Err(destroyed) if destroyed.already => NextToken::Ended,
-            Err(_) => NextToken::Copied,
+    /// [`TicketError::Unavailable`]: another node may be able to answer.
+    pub async fn refresh(
+        &self,
+        grant: GrantId,
+        presented: u64,
+    ) -> Result<RefreshOutcome, TicketError> {
+        Ok(match self.handle.refresh(grant.key, presented).await? {
+            Ok(TokenRotation::Next(number)) => RefreshOutcome::Next(number),
+            Ok(TokenRotation::Ended) => RefreshOutcome::Ended,
+            Err(destroyed) if destroyed.already => RefreshOutcome::Ended,
+            Err(_) => RefreshOutcome::Reused,
         })
     }
 
     /// Whether a grant was ended before its time.
-    pub fn has_ended(&self, grant: TicketKey) -> bool {
+    pub fn is_grant_revoked(&self, grant: TicketKey) -> bool {
         self.handle.store().is_destroyed(&grant)
     }
 
     /// Ends a grant with all its tokens, and the session that it has for itself. Returns when every peer knows, or after one second.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: the grant has not ended.
-    pub async fn end_grant(&self, grant: Grant) -> Result<(), TicketError> {
+    /// [`TicketError::Unavailable`]: the grant has not ended.
+    pub async fn end_grant(&self, grant: GrantId) -> Result<(), TicketError> {
         self.end_by_key(grant.key, TicketKind::Pgt).await?;
-        match self.session_by_key(grant.session).await {
-            Found::Live(session) if session.offline.is_some() => {
-                self.end_offline(grant.session).await
+        match self.find_session_by_key(grant.session).await {
+            SessionLookup::Live(session) if session.offline.is_some() => {
+                self.end_offline_session(grant.session).await
             }
             _ => Ok(()),
         }
@@ -280,18 +286,18 @@ impl Tickets {
     /// Ends the session that an application has for itself.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: it goes on.
-    pub async fn end_offline(&self, session: TicketKey) -> Result<(), TicketError> {
+    /// [`TicketError::Unavailable`]: it goes on.
+    pub async fn end_offline_session(&self, session: TicketKey) -> Result<(), TicketError> {
         self.end_by_key(session, TicketKind::Tgt).await
     }
 
     /// Ends what an application got for a code, or is about to get.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: its tokens may go on.
-    pub async fn end_grants_of(&self, code: &TicketId) -> Result<(), TicketError> {
+    /// [`TicketError::Unavailable`]: its tokens may go on.
+    pub async fn revoke_by_code(&self, code: &TicketId) -> Result<(), TicketError> {
         for kind in [TicketKind::Pgt, TicketKind::Tgt] {
-            if let Some((id, _)) = self.derived_from(code, kind) {
+            if let Some((id, _)) = self.derive_from_code(code, kind) {
                 self.end_by_key(id.key(), kind).await?;
             }
         }

@@ -1,7 +1,7 @@
 //! Issues service tickets.
 
 use castor_proto::ticket::{Payload, St, TicketId, TicketKey};
-use castor_replication::engine::NewSingleUse;
+use castor_replication::engine::NewSingleUseTicket;
 
 use super::{Session, TicketError, Tickets};
 
@@ -13,13 +13,13 @@ impl Tickets {
     ///
     /// # Errors
     /// [`TicketError::SessionEnded`] if the session has ended meanwhile.
-    pub async fn service_ticket(
+    pub async fn issue_service_ticket(
         &self,
         session: &Session,
         service: St,
-        life_seconds: Option<u32>,
+        lifetime_secs: Option<u32>,
     ) -> Result<TicketId, TicketError> {
-        let new = self.new_service_ticket(vec![session.key()], service, life_seconds);
+        let new = self.new_service_ticket(vec![session.key()], service, lifetime_secs);
         let issued = self.handle.issue(new).await?;
         Ok(issued.body.id.clone())
     }
@@ -28,11 +28,11 @@ impl Tickets {
         &self,
         ancestors: Vec<TicketKey>,
         service: St,
-        life_seconds: Option<u32>,
-    ) -> NewSingleUse {
-        NewSingleUse {
+        lifetime_secs: Option<u32>,
+    ) -> NewSingleUseTicket {
+        NewSingleUseTicket {
             ancestors,
-            life_ms: self.policy().of_service_ticket(life_seconds),
+            lifetime_ms: self.policy().service_ticket_lifetime_ms(lifetime_secs),
             payload: Payload::St(service),
         }
     }

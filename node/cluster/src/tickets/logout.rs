@@ -2,58 +2,58 @@
 
 use castor_proto::delta::{Entry, ServiceKey, ServiceUse};
 use castor_proto::ids::WallMs;
-use castor_proto::seal::keyring::Purpose;
+use castor_proto::seal::keyring::KeyPurpose;
 use castor_proto::ticket::{Payload, TicketBody, TicketId, TicketKey};
 use castor_user::User;
 
 use super::{Session, TicketError, Tickets};
 
 /// What stands before the key of a replaced session, in place of the id of a ticket.
-const REPLACED: &str = "session:";
+const ORIGIN_PREFIX: &str = "session:";
 /// Length of the id of a logout request in bytes, before hexadecimal encoding.
 const REQUEST_ID_BYTES: usize = 12;
 
 /// Applications visited in a session, each with its newest service ticket.
-pub type Visited = Vec<(ServiceKey, ServiceUse)>;
+pub type VisitedServices = Vec<(ServiceKey, ServiceUse)>;
 
 /// The session in which the person signed in to an application: `session`, or one that it has replaced.
 ///
 /// Applications that do not speak CAS know the person by names that follow from its key.
-pub fn began_in(used: &ServiceUse, session: &TicketKey) -> TicketKey {
-    let digits = used.ticket.strip_prefix(REPLACED);
+pub fn original_session(visit: &ServiceUse, session: &TicketKey) -> TicketKey {
+    let digits = visit.ticket.strip_prefix(ORIGIN_PREFIX);
     let key = digits.and_then(|digits| u128::from_str_radix(digits, 16).ok());
     key.map_or(*session, |key| TicketKey(key.to_be_bytes()))
 }
 
 /// Notes in which session the person signed in to an application, before another session takes the application over.
-pub fn keep_begin(used: &mut ServiceUse, session: &TicketKey) {
-    let TicketKey(key) = began_in(used, session);
-    used.ticket = format!("{REPLACED}{:032x}", u128::from_be_bytes(key));
+pub fn record_original_session(visit: &mut ServiceUse, session: &TicketKey) {
+    let TicketKey(key) = original_session(visit, session);
+    visit.ticket = format!("{ORIGIN_PREFIX}{:032x}", u128::from_be_bytes(key));
 }
 
 /// An ended session whose applications this node has to tell.
 #[derive(Debug, Clone)]
-pub struct Untold {
+pub struct PendingLogout {
     /// The key of the session in the replicas.
     pub key: TicketKey,
     /// Its masked id; empty if this node knows only that the session has ended.
-    pub masked: String,
+    pub masked_id: String,
     /// The person, if known.
     pub principal: Option<User>,
     /// Applications that have not been told.
-    pub visited: Visited,
+    pub visited: VisitedServices,
     /// Whether the session expired. Otherwise the node that took the logout has failed.
     pub expired: bool,
 }
 
-impl Untold {
-    fn of(entry: Entry) -> Self {
+impl PendingLogout {
+    fn from_entry(entry: Entry) -> Self {
         let body = entry.body.as_ref();
         let body = body.and_then(|bytes| TicketBody::decode(bytes).ok());
         Self {
             key: entry.key,
             visited: entry.pending_logouts().cloned().collect(),
-            masked: body.as_ref().map(|b| b.id.masked()).unwrap_or_default(),
+            masked_id: body.as_ref().map(|b| b.id.masked()).unwrap_or_default(),
             principal: body.and_then(|body| match body.payload {
                 Payload::Tgt(tgt) => Some(User::decode(tgt.principal)),
                 _ => None,
@@ -65,16 +65,19 @@ impl Untold {
 
 impl Tickets {
     /// The next session whose applications this node has to tell; `None` when replication has ended.
-    pub async fn next_untold(&self) -> Option<Untold> {
-        self.handle.next_logout_delivery().await.map(Untold::of)
+    pub async fn next_pending_logout(&self) -> Option<PendingLogout> {
+        self.handle
+            .next_logout_delivery()
+            .await
+            .map(PendingLogout::from_entry)
     }
 
     /// Records that applications have been told, so that no other node tells them again. The stamp says which visit of
     /// the application is meant.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: if this node fails soon, another one may tell them again.
-    pub async fn mark_told(
+    /// [`TicketError::Unavailable`]: if this node fails soon, another one may tell them again.
+    pub async fn mark_notified(
         &self,
         session: TicketKey,
         services: Vec<(ServiceKey, WallMs)>,
@@ -83,30 +86,30 @@ impl Tickets {
     }
 
     /// The applications of a session that have not been told, as far as this node knows.
-    pub fn untold(&self, session: &TicketKey) -> Visited {
+    pub fn unnotified_services(&self, session: &TicketKey) -> VisitedServices {
         let entry = self.handle.store().entry(session);
         entry
-            .map(|entry| Untold::of(entry).visited)
+            .map(|entry| PendingLogout::from_entry(entry).visited)
             .unwrap_or_default()
     }
 
     /// Moves the applications of a session to the one that replaces it. They are told when that one ends.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: they will not be told.
-    pub async fn adopt(
+    /// [`TicketError::Unavailable`]: they will not be told.
+    pub async fn transfer_visits(
         &self,
         old: &Session,
         new: &Session,
-        visited: Visited,
+        visited: VisitedServices,
     ) -> Result<(), TicketError> {
         if visited.is_empty() {
             return Ok(());
         }
-        let stamps = visited.iter().map(|(key, used)| (*key, used.stamp));
-        let told = stamps.collect();
-        self.handle.adopt(new.key(), visited).await?;
-        self.mark_told(old.key(), told).await
+        let stamps = visited.iter().map(|(key, visit)| (*key, visit.stamp));
+        let transferred = stamps.collect();
+        self.handle.adopt_services(new.key(), visited).await?;
+        self.mark_notified(old.key(), transferred).await
     }
 
     /// The id of the logout request for one ticket of a session. It is the same on every node and for every attempt, so
@@ -115,12 +118,12 @@ impl Tickets {
         let ring = self.keyring();
         // The key under which the ticket's id was made, so that the request id stays the same if the cluster changes
         // its keys.
-        let made_with = TicketId::parse(ticket).ok().and_then(|id| {
+        let issuing_key = TicketId::parse(ticket).ok().and_then(|id| {
             ring.iter()
-                .find(|key| id.is_genuine(key.subkey(Purpose::TicketCheck)))
+                .find(|key| id.is_genuine(key.subkey(KeyPurpose::TicketCheck)))
         });
-        let key = made_with.unwrap_or_else(|| ring.current());
-        let mut hasher = blake3::Hasher::new_keyed(key.subkey(Purpose::Derive));
+        let key = issuing_key.unwrap_or_else(|| ring.current());
+        let mut hasher = blake3::Hasher::new_keyed(key.subkey(KeyPurpose::Derive));
         hasher.update(b"logout request\0");
         hasher.update(&session.0);
         hasher.update(ticket.as_bytes());

@@ -1,4 +1,4 @@
-//! Replicated timestamps that only grow, and are forgotten after [`MARKER_LIFE_MS`].
+//! Replicated timestamps that only grow, and are forgotten after [`MARKER_LIFETIME_MS`].
 //!
 //! A marker is a tombstone without a ticket, and its expiry encodes the time. Expiries are joined by their maximum, so nodes of
 //! every release replicate markers, and a full store still accepts them.
@@ -10,7 +10,7 @@ use castor_proto::ticket::{TicketKey, TicketKind};
 use super::{Replica, TicketError};
 
 /// How long a marker is kept. This is part of the stored format.
-pub const MARKER_LIFE_MS: u64 = 2 * 3_600_000;
+pub const MARKER_LIFETIME_MS: u64 = 2 * 3_600_000;
 
 /// The name of a replicated timestamp.
 #[derive(Debug, Clone, Copy)]
@@ -31,16 +31,16 @@ impl Replica {
     /// The ticket time of a marker, as far as this node knows.
     pub fn read_marker(&self, marker: Marker) -> Option<WallMs> {
         let entry = self.handle.store().entry(&marker.0)?;
-        Some(entry.hard_expiry.saturating_sub(MARKER_LIFE_MS))
+        Some(entry.hard_expiry.saturating_sub(MARKER_LIFETIME_MS))
     }
 
     /// Advances a marker to the present, and by at least a millisecond. Returns when every peer knows, or after one second.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: the marker is unchanged.
+    /// [`TicketError::Unavailable`]: the marker is unchanged.
     pub async fn advance_marker(&self, marker: Marker) -> Result<(), TicketError> {
         let next = self.read_marker(marker).map_or(0, |time| time + 1);
-        let expiry = self.now().max(next) + MARKER_LIFE_MS;
+        let expiry = self.now().max(next) + MARKER_LIFETIME_MS;
         self.handle
             .write_tombstone(marker.0, TicketKind::Pgt, expiry, DestroyReason::Operator)
             .await?;

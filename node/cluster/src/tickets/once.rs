@@ -5,26 +5,26 @@
 use std::time::Duration;
 
 use castor_proto::ids::{ClaimId, WallMs};
-use castor_replication::engine::{ClaimOutcome, Code, Deciders, Once, Quorum, Value};
+use castor_replication::engine::{AcceptorSet, ClaimOutcome, Code, MfaQuorum, OneTimeToken, Value};
 use castor_util::clock::timer_now;
 
 use super::Replica;
 
 /// The longest life of a value that is used once, in milliseconds.
-pub const VALUE_LIFE_MAX_MS: u64 = Value::LIFE_MAX_MS;
+pub const MAX_VALUE_LIFETIME_MS: u64 = Value::MAX_LIFETIME_MS;
 
 /// How long a claim is retried while the voters change.
-const CHANGE_WAIT: Duration = Duration::from_secs(3);
+const RECONFIGURATION_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The result of using a one-time code or value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UsedOnce {
+pub enum SingleUseOutcome {
     /// This attempt has used the code. It gets the same answer when it is sent again within some seconds.
-    Won,
+    Accepted,
     /// Another attempt has used this code or a later one of the same credential, or it is too old. For people this is a
     /// wrong code.
-    Lost,
+    Rejected,
     /// Nobody can decide now, so the code may be unused. The person should try again with the next one.
     Undecided,
 }
@@ -32,16 +32,16 @@ pub enum UsedOnce {
 impl Replica {
     /// Whether the cluster has voters, or is to have some.
     pub fn has_voters(&self) -> bool {
-        self.handle.reachability().quorum != Quorum::NoVoters
+        self.handle.reachability().quorum != MfaQuorum::NoVoters
             || !self.config.load().target_voters().is_empty()
     }
 
     /// The voters if they have a quorum, otherwise the live nodes (rule 42).
-    pub fn available_deciders(&self) -> Deciders {
-        let now = self.handle.reachability();
-        match now.quorum {
-            Quorum::Lost => Deciders::Members(now.live.clone()),
-            Quorum::Present | Quorum::NoVoters => Deciders::Voters,
+    pub fn available_deciders(&self) -> AcceptorSet {
+        let reachability = self.handle.reachability();
+        match reachability.quorum {
+            MfaQuorum::Lost => AcceptorSet::Members(reachability.live.clone()),
+            MfaQuorum::Present | MfaQuorum::NoVoters => AcceptorSet::Voters,
         }
     }
 
@@ -56,15 +56,15 @@ impl Replica {
     ///
     /// # Security
     /// Whoever comes with the same `attempt` wins, too, so it must be hard to guess.
-    pub async fn use_once(
+    pub async fn use_code_once(
         &self,
-        what: &[u8],
+        credential: &[u8],
         step: u64,
         attempt: &str,
-        deciders: &Deciders,
-    ) -> UsedOnce {
-        let of = u128::from_le_bytes(short(what));
-        self.decide_once(Once::Code(Code { of, step }), attempt, deciders)
+        deciders: &AcceptorSet,
+    ) -> SingleUseOutcome {
+        let of = u128::from_le_bytes(digest_128(credential));
+        self.decide_once(OneTimeToken::Code(Code { of, step }), attempt, deciders)
             .await
     }
 
@@ -74,50 +74,59 @@ impl Replica {
     /// request is sent again.
     ///
     /// # Security
-    /// As for [`Replica::use_once`].
+    /// As for [`Replica::use_code_once`].
     pub async fn use_value_once(
         &self,
-        what: &[u8],
+        value: &[u8],
         (since, until): (WallMs, WallMs),
         attempt: &str,
-        deciders: &Deciders,
-    ) -> UsedOnce {
-        let of = u128::from_le_bytes(short(what));
-        self.decide_once(Once::Value(Value { of, since, until }), attempt, deciders)
-            .await
+        deciders: &AcceptorSet,
+    ) -> SingleUseOutcome {
+        let of = u128::from_le_bytes(digest_128(value));
+        self.decide_once(
+            OneTimeToken::Value(Value { of, since, until }),
+            attempt,
+            deciders,
+        )
+        .await
     }
 
-    async fn decide_once(&self, once: Once, attempt: &str, deciders: &Deciders) -> UsedOnce {
-        let claim = ClaimId(short(attempt.as_bytes()));
-        let (began, mut is_retry) = (timer_now(), false);
+    async fn decide_once(
+        &self,
+        once: OneTimeToken,
+        attempt: &str,
+        deciders: &AcceptorSet,
+    ) -> SingleUseOutcome {
+        let claim = ClaimId(digest_128(attempt.as_bytes()));
+        let (started, mut is_retry) = (timer_now(), false);
         let outcome = loop {
             let outcome = self.handle.use_once(once, deciders.clone(), claim).await;
             let may_retry = matches!(outcome, ClaimOutcome::NoQuorum)
                 && self.handle.reachability().voters.is_changing;
-            if !may_retry || began.elapsed() > CHANGE_WAIT {
+            if !may_retry || started.elapsed() > RECONFIGURATION_TIMEOUT {
                 break outcome;
             }
             is_retry = true;
             tokio::time::sleep(RETRY_PAUSE).await;
         };
         match outcome {
-            ClaimOutcome::Won(_) | ClaimOutcome::Replayed(_) => UsedOnce::Won,
+            ClaimOutcome::Won(_) | ClaimOutcome::Replayed(_) => SingleUseOutcome::Accepted,
             // The handover may have reported this very attempt as a use.
-            ClaimOutcome::Expired if is_retry => UsedOnce::Undecided,
-            ClaimOutcome::Lost | ClaimOutcome::Expired => UsedOnce::Lost,
+            ClaimOutcome::Expired if is_retry => SingleUseOutcome::Undecided,
+            ClaimOutcome::Lost | ClaimOutcome::Expired => SingleUseOutcome::Rejected,
             ClaimOutcome::NoQuorum | ClaimOutcome::Unknown | ClaimOutcome::Destroyed => {
-                UsedOnce::Undecided
+                SingleUseOutcome::Undecided
             }
         }
     }
 }
 
 /// The first half of a digest.
-fn short(text: &[u8]) -> [u8; 16] {
-    let mut half = [0; 16];
+fn digest_128(text: &[u8]) -> [u8; 16] {
+    let mut digest = [0; 16];
     blake3::Hasher::new()
         .update(text)
         .finalize_xof()
-        .fill(&mut half);
-    half
+        .fill(&mut digest);
+    digest
 }

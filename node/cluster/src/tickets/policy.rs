@@ -1,80 +1,80 @@
 //! Lifetimes of tickets, in milliseconds.
 
 use castor_config as config;
-use castor_config::types::AtUserLimit;
+use castor_config::types::SessionLimitPolicy;
 
 /// Lifetimes, from `[tickets]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Policy {
+pub struct TicketPolicy {
     /// An ordinary session.
-    pub session: Lifetime,
+    pub session: SessionLifetime,
     /// A remembered session; `None` if people cannot choose it.
-    pub remembered: Option<Lifetime>,
+    pub remember_me: Option<SessionLifetime>,
     /// A service ticket.
     pub service_ticket_ms: u64,
     /// A proxy ticket.
     pub proxy_ticket_ms: u64,
     /// Limit on the sessions of one person; `None` for any number.
-    pub per_user: Option<PerUser>,
+    pub per_user: Option<SessionLimit>,
 }
 
 /// Limit on the sessions of one person.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PerUser {
+pub struct SessionLimit {
     /// Most sessions, at least 1.
-    pub most: usize,
+    pub max_sessions: usize,
     /// What happens at a sign-in above the limit.
-    pub beyond: AtUserLimit,
+    pub on_excess: SessionLimitPolicy,
 }
 
 /// Lifetime and idle time of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Lifetime {
+pub struct SessionLifetime {
     /// The session ends this long after its start.
-    pub life_ms: u64,
+    pub max_ms: u64,
     /// The session ends when it has not been used for this long.
     pub idle_ms: u64,
 }
 
-impl From<&config::Tickets> for Policy {
-    fn from(config: &config::Tickets) -> Self {
-        let remembered = Lifetime {
-            life_ms: config.remember_me.max_life.as_millis(),
+impl From<&config::TicketsConfig> for TicketPolicy {
+    fn from(config: &config::TicketsConfig) -> Self {
+        let remembered = SessionLifetime {
+            max_ms: config.remember_me.max_life.as_millis(),
             idle_ms: config.remember_me.idle.as_millis(),
         };
         Self {
-            session: Lifetime {
-                life_ms: config.tgt.max_life.as_millis(),
+            session: SessionLifetime {
+                max_ms: config.tgt.max_life.as_millis(),
                 idle_ms: config.tgt.idle.as_millis(),
             },
-            remembered: config.remember_me.enabled.then_some(remembered),
+            remember_me: config.remember_me.enabled.then_some(remembered),
             service_ticket_ms: config.st.life.as_millis(),
             proxy_ticket_ms: config.pt.life.as_millis(),
-            per_user: (config.max_sessions_per_user > 0).then_some(PerUser {
-                most: config.max_sessions_per_user,
-                beyond: config.at_user_limit,
+            per_user: (config.max_sessions_per_user > 0).then_some(SessionLimit {
+                max_sessions: config.max_sessions_per_user,
+                on_excess: config.at_user_limit,
             }),
         }
     }
 }
 
-impl Policy {
+impl TicketPolicy {
     /// The lifetime of a session, and whether it is a remembered one.
-    pub fn of_session(&self, remember_me: bool) -> (Lifetime, bool) {
-        match self.remembered {
+    pub fn session_lifetime(&self, remember_me: bool) -> (SessionLifetime, bool) {
+        match self.remember_me {
             Some(remembered) if remember_me => (remembered, true),
             _ => (self.session, false),
         }
     }
 
     /// The lifetime of a service ticket; a service definition may set its own.
-    pub fn of_service_ticket(&self, own_seconds: Option<u32>) -> u64 {
-        own_seconds.map_or(self.service_ticket_ms, |s| u64::from(s) * 1000)
+    pub fn service_ticket_lifetime_ms(&self, override_secs: Option<u32>) -> u64 {
+        override_secs.map_or(self.service_ticket_ms, |s| u64::from(s) * 1000)
     }
 
     /// The lifetime of a proxy ticket; a service definition may set its own.
-    pub fn of_proxy_ticket(&self, own_seconds: Option<u32>) -> u64 {
-        own_seconds.map_or(self.proxy_ticket_ms, |s| u64::from(s) * 1000)
+    pub fn proxy_ticket_lifetime_ms(&self, override_secs: Option<u32>) -> u64 {
+        override_secs.map_or(self.proxy_ticket_ms, |s| u64::from(s) * 1000)
     }
 }
 
@@ -83,21 +83,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_those_of_the_protocol() {
+    fn default_lifetimes_match_cas() {
         let mut config = config::Config::defaults().unwrap().tickets;
-        let policy = Policy::from(&config);
+        let policy = TicketPolicy::from(&config);
         assert_eq!(
-            policy.of_session(true),
+            policy.session_lifetime(true),
             (policy.session, false),
             "not offered"
         );
-        assert_eq!(policy.session.life_ms, 8 * 3_600_000);
+        assert_eq!(policy.session.max_ms, 8 * 3_600_000);
         assert_eq!(policy.session.idle_ms, 2 * 3_600_000);
-        assert_eq!(policy.of_service_ticket(None), 10_000);
-        assert_eq!(policy.of_service_ticket(Some(5)), 5_000);
+        assert_eq!(policy.service_ticket_lifetime_ms(None), 10_000);
+        assert_eq!(policy.service_ticket_lifetime_ms(Some(5)), 5_000);
         config.remember_me.enabled = true;
-        let (lifetime, remembered) = Policy::from(&config).of_session(true);
+        let (lifetime, remembered) = TicketPolicy::from(&config).session_lifetime(true);
         assert!(remembered);
-        assert_eq!(lifetime.life_ms, 14 * 86_400_000);
+        assert_eq!(lifetime.max_ms, 14 * 86_400_000);
     }
 }

@@ -7,20 +7,20 @@
 use castor_proto::delta::DestroyReason;
 use castor_proto::fields::Fields;
 use castor_proto::ids::WallMs;
-use castor_proto::seal::Purpose;
+use castor_proto::seal::KeyPurpose;
 use castor_proto::ticket::{Payload, Pgt, Pt, TicketId, TicketKey, TicketKind, random_part};
-use castor_replication::engine::{NewReusable, NewSingleUse};
+use castor_replication::engine::{NewReusableTicket, NewSingleUseTicket};
 use castor_user::User;
 
-use super::consume::{ClaimRequest, Granted};
-use super::{Retry, TicketError, Tickets, Visited};
+use super::consume::{ClaimRequest, ClaimedTicket};
+use super::{RetryMode, TicketError, Tickets, VisitedServices};
 
 /// Longer than any session, because a ticket ends with its session at the latest.
-const WHOLE_LIFE_MS: u64 = 366 * 24 * 3_600_000;
+const UNLIMITED_LIFETIME_MS: u64 = 366 * 24 * 3_600_000;
 
 /// A new proxy-granting ticket that has not been delivered yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProxyGranting {
+pub struct IssuedPgt {
     /// Its id, a credential that only the callback may get.
     pub id: TicketId,
     /// The PGTIOU, for the answer to the validation.
@@ -54,28 +54,28 @@ impl Tickets {
     /// `life_seconds` is the lifetime in the service definition; without it, the ticket lives as long as its session.
     ///
     /// # Errors
-    /// [`TicketError::SessionEnded`], [`TicketError::Full`] or [`TicketError::NotNow`].
-    pub async fn proxy_granting_ticket(
+    /// [`TicketError::SessionEnded`], [`TicketError::Full`] or [`TicketError::Unavailable`].
+    pub async fn issue_pgt(
         &self,
         claim: &ClaimRequest<'_>,
-        granted: &Granted,
+        consumed: &ClaimedTicket,
         principal: User,
         callback: &str,
-        life_seconds: Option<u32>,
-    ) -> Result<ProxyGranting, TicketError> {
-        let (made, key_id) = self.derive(claim).ok_or(TicketError::NotNow)?;
-        let (proxies, ancestors) = match &granted.payload {
-            Payload::Pt(pt) => (pt.proxies.clone(), granted.ancestors.clone()),
-            _ => (Vec::new(), granted.ancestors.clone()),
+        lifetime_secs: Option<u32>,
+    ) -> Result<IssuedPgt, TicketError> {
+        let (ids, key_id) = self.derive_pgt_ids(claim).ok_or(TicketError::Unavailable)?;
+        let (proxies, ancestors) = match &consumed.payload {
+            Payload::Pt(pt) => (pt.proxies.clone(), consumed.ancestors.clone()),
+            _ => (Vec::new(), consumed.ancestors.clone()),
         };
         let pgt = Pgt {
             principal: principal.encode(),
             callback: callback.to_owned(),
             proxies,
         };
-        let new = NewReusable {
-            id: Some(made.id.clone()),
-            life_ms: life_seconds.map_or(WHOLE_LIFE_MS, |s| u64::from(s) * 1000),
+        let new = NewReusableTicket {
+            id: Some(ids.id.clone()),
+            lifetime_ms: lifetime_secs.map_or(UNLIMITED_LIFETIME_MS, |s| u64::from(s) * 1000),
             // It has no idle time of its own, because it ends with its session.
             idle_ms: 0,
             ancestors,
@@ -84,14 +84,14 @@ impl Tickets {
             fields: Fields::default(),
         };
         self.handle.create(new).await?;
-        Ok(made)
+        Ok(ids)
     }
 
     /// Destroys a proxy-granting ticket that could not be delivered.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: it lives until its session ends, but no application has its id.
-    pub async fn revoke_proxy_granting_ticket(&self, id: &TicketId) -> Result<(), TicketError> {
+    /// [`TicketError::Unavailable`]: it lives until its session ends, but no application has its id.
+    pub async fn revoke_pgt(&self, id: &TicketId) -> Result<(), TicketError> {
         self.handle.destroy(id, DestroyReason::Operator).await?;
         Ok(())
     }
@@ -99,13 +99,13 @@ impl Tickets {
     /// Looks up a proxy-granting ticket; `None` if it has ended. The caller checks its session.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: nodes that may know it do not answer.
-    pub async fn proxy_session(
+    /// [`TicketError::Unavailable`]: nodes that may know it do not answer.
+    pub async fn find_pgt(
         &self,
         id: &TicketId,
-        retry: Retry,
+        retry: RetryMode,
     ) -> Result<Option<ProxySession>, TicketError> {
-        if !self.handle.is_genuine(id) {
+        if !self.handle.is_authentic(id) {
             return Ok(None);
         }
         let found = self.find_descendant(id.key(), retry).await?;
@@ -127,7 +127,7 @@ impl Tickets {
     }
 
     /// The services visited in a session, as far as this node knows.
-    pub fn visited(&self, session: TicketKey) -> Visited {
+    pub fn visited_services(&self, session: TicketKey) -> VisitedServices {
         let entry = self.handle.store().entry(&session);
         entry.map(|entry| entry.services).unwrap_or_default()
     }
@@ -139,24 +139,24 @@ impl Tickets {
     ///
     /// # Errors
     /// [`TicketError::SessionEnded`] if the session has ended meanwhile.
-    pub async fn proxy_ticket(
+    pub async fn issue_proxy_ticket(
         &self,
-        from: &ProxySession,
+        pgt: &ProxySession,
         session: TicketKey,
         service: &str,
         registered_service: i64,
-        life_seconds: Option<u32>,
+        lifetime_secs: Option<u32>,
     ) -> Result<TicketId, TicketError> {
-        let mut proxies = vec![from.callback.clone()];
-        proxies.extend(from.proxies.iter().cloned());
-        let between = from.ancestors.iter().skip(1).copied();
+        let mut proxies = vec![pgt.callback.clone()];
+        proxies.extend(pgt.proxies.iter().cloned());
+        let chain = pgt.ancestors.iter().skip(1).copied();
         let ancestors = std::iter::once(session)
-            .chain(between)
-            .chain([from.key])
+            .chain(chain)
+            .chain([pgt.key])
             .collect();
-        let new = NewSingleUse {
+        let new = NewSingleUseTicket {
             ancestors,
-            life_ms: self.policy().of_proxy_ticket(life_seconds),
+            lifetime_ms: self.policy().proxy_ticket_lifetime_ms(lifetime_secs),
             payload: Payload::Pt(Pt {
                 service: service.to_owned(),
                 registered_service,
@@ -171,14 +171,14 @@ impl Tickets {
 
     /// The ids derived from a claim, and the key for them. It is the key under which the ticket's own id was made, so
     /// the ids stay the same if the cluster changes its keys before the request is sent again.
-    fn derive(&self, claim: &ClaimRequest<'_>) -> Option<(ProxyGranting, u32)> {
+    fn derive_pgt_ids(&self, claim: &ClaimRequest<'_>) -> Option<(IssuedPgt, u32)> {
         let ring = self.keyring();
         let entry = ring
             .iter()
-            .find(|key| claim.ticket.is_genuine(key.subkey(Purpose::TicketCheck)))?;
+            .find(|key| claim.ticket.is_genuine(key.subkey(KeyPurpose::TicketCheck)))?;
         let claim_id = self.claim_id(claim);
-        let make = |kind: TicketKind| {
-            let mut hasher = blake3::Hasher::new_keyed(entry.subkey(Purpose::Derive));
+        let derive = |kind: TicketKind| {
+            let mut hasher = blake3::Hasher::new_keyed(entry.subkey(KeyPurpose::Derive));
             hasher.update(kind.prefix().as_bytes());
             hasher.update(&[0]);
             hasher.update(claim.ticket.as_str().as_bytes());
@@ -186,13 +186,13 @@ impl Tickets {
             hasher.update(&claim_id.0);
             let mut reader = hasher.finalize_xof();
             let random = random_part(&mut |bytes| reader.fill(bytes));
-            let check = entry.subkey(Purpose::TicketCheck);
-            TicketId::derived(kind, claim.ticket, &random, check)
+            let check = entry.subkey(KeyPurpose::TicketCheck);
+            TicketId::derive(kind, claim.ticket, &random, check)
         };
-        let made = ProxyGranting {
-            id: make(TicketKind::Pgt)?,
-            iou: make(TicketKind::PgtIou)?,
+        let ids = IssuedPgt {
+            id: derive(TicketKind::Pgt)?,
+            iou: derive(TicketKind::PgtIou)?,
         };
-        Some((made, entry.id().0))
+        Some((ids, entry.id().0))
     }
 }

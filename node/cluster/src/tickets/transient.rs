@@ -3,40 +3,47 @@
 use std::time::Duration;
 
 use castor_proto::ticket::{Payload, TicketId, TicketKind, Tst};
-use castor_replication::driver::{Notes, of_part};
-use castor_replication::engine::{ClaimOutcome, NewSingleUse};
+use castor_replication::driver::{GossipNotes, notes_in_namespace};
+use castor_replication::engine::{ClaimOutcome, NewSingleUseTicket};
 
 use super::{ClaimRequest, Replica, TicketError};
 
 /// The part of the notes in which nodes tell what they read.
-const PART: &str = "reads";
+const FORMATS_PREFIX: &str = "reads";
 
 impl Replica {
     /// Tells the other nodes that this one reads these kinds of values, which older releases do not know.
-    pub fn reads(&self, kinds: &[&str]) {
-        let kinds = kinds.iter();
-        let notes: Notes = kinds
-            .map(|kind| ((*kind).to_owned(), "1".to_owned()))
+    pub fn announce_formats(&self, formats: &[&str]) {
+        let formats = formats.iter();
+        let notes: GossipNotes = formats
+            .map(|format| ((*format).to_owned(), "1".to_owned()))
             .collect();
-        if let Err(error) = self.handle.board().publish(PART, &notes) {
+        if let Err(error) = self.handle.board().publish(FORMATS_PREFIX, &notes) {
             tracing::error!(%error, "cannot announce this node's supported formats to its peers");
         }
     }
 
     /// Whether every node that is alive reads this kind of value.
-    pub fn is_read_by_all(&self, kind: &str) -> bool {
-        let others = self.handle.board().others();
-        others.borrow().values().all(|notes| is_read(notes, kind))
+    pub fn all_support_format(&self, format: &str) -> bool {
+        let peer_notes = self.handle.board().peer_notes();
+        peer_notes
+            .borrow()
+            .values()
+            .all(|notes| supports_format(notes, format))
     }
 
     /// Keeps a state for a while. Returns when a majority of the ticket's view has it.
     ///
     /// # Errors
-    /// [`TicketError::TooLarge`], [`TicketError::Full`] or [`TicketError::NotNow`].
-    pub async fn keep(&self, state: Tst, life: Duration) -> Result<TicketId, TicketError> {
-        let new = NewSingleUse {
+    /// [`TicketError::TooLarge`], [`TicketError::Full`] or [`TicketError::Unavailable`].
+    pub async fn store_state(
+        &self,
+        state: Tst,
+        lifetime: Duration,
+    ) -> Result<TicketId, TicketError> {
+        let new = NewSingleUseTicket {
             ancestors: Vec::new(),
-            life_ms: u64::try_from(life.as_millis()).unwrap_or(u64::MAX),
+            lifetime_ms: u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX),
             payload: Payload::Tst(state),
         };
         Ok(self.handle.issue(new).await?.body.id.clone())
@@ -46,7 +53,7 @@ impl Replica {
     /// get the same answer for a few seconds, so a request can be repeated.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: a majority of the ticket's view is unreachable. That lasts if those nodes are down.
+    /// [`TicketError::Unavailable`]: a majority of the ticket's view is unreachable. That lasts if those nodes are down.
     pub async fn take_state(
         &self,
         id: &TicketId,
@@ -69,7 +76,7 @@ impl Replica {
                 Payload::Tst(state) => Some(state.clone()),
                 _ => None,
             }),
-            ClaimOutcome::NoQuorum => Err(TicketError::NotNow),
+            ClaimOutcome::NoQuorum => Err(TicketError::Unavailable),
             ClaimOutcome::Lost
             | ClaimOutcome::Destroyed
             | ClaimOutcome::Expired
@@ -79,8 +86,8 @@ impl Replica {
 }
 
 /// Whether the node that wrote these notes reads this kind of value.
-fn is_read(notes: &Notes, kind: &str) -> bool {
-    of_part(notes, PART).any(|(known, _)| known == kind)
+fn supports_format(notes: &GossipNotes, format: &str) -> bool {
+    notes_in_namespace(notes, FORMATS_PREFIX).any(|(name, _)| name == format)
 }
 
 #[cfg(test)]
@@ -88,15 +95,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_reads_what_it_has_told_and_nothing_else() {
+    fn node_supports_only_announced_formats() {
         let notes = |names: &[&str]| {
             let names = names
                 .iter()
                 .map(|name| ((*name).to_owned(), "1".to_owned()));
-            names.collect::<Notes>()
+            names.collect::<GossipNotes>()
         };
-        assert!(is_read(&notes(&["keys.a", "reads.a"]), "a"));
-        assert!(!is_read(&notes(&["keys.a", "reads.b"]), "a"));
-        assert!(!is_read(&notes(&[]), "a"), "an earlier release");
+        assert!(supports_format(&notes(&["keys.a", "reads.a"]), "a"));
+        assert!(!supports_format(&notes(&["keys.a", "reads.b"]), "a"));
+        assert!(!supports_format(&notes(&[]), "a"), "an earlier release");
     }
 }

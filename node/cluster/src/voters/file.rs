@@ -8,13 +8,13 @@ use castor_proto::ids::NodeName;
 use castor_proto::voters::{VoterHistory, VoterRecord, VoterSet};
 use castor_util::files;
 
-const FORMAT: &str = "castor-voters-v1 ";
-const BYTES_MAX: u64 = 8 << 10;
+const HEADER_PREFIX: &str = "castor-voters-v1 ";
+const MAX_FILE_BYTES: u64 = 8 << 10;
 
 /// The file exists, and this release cannot read it.
 #[derive(Debug, thiserror::Error)]
 #[error("{} cannot be read: {reason}. Restore access to it, or make it empty so that this node copies the voter list from its peers", path.display())]
-pub struct UnreadableVoterFile {
+pub struct VoterFileError {
     path: PathBuf,
     reason: String,
 }
@@ -33,20 +33,20 @@ impl VoterFile {
     /// Reads the record, or creates it. Call this before the documents are opened: documents without a record show an upgrade.
     ///
     /// # Errors
-    /// [`UnreadableVoterFile`]
-    pub fn open(folder: &Path, node: &NodeName) -> Result<Self, UnreadableVoterFile> {
+    /// [`VoterFileError`]
+    pub fn open(folder: &Path, node: &NodeName) -> Result<Self, VoterFileError> {
         let path = folder.join("voters");
-        let unreadable = |reason: String| UnreadableVoterFile {
+        let unreadable = |reason: String| VoterFileError {
             path: path.clone(),
             reason,
         };
         let mut file = Self {
             path: path.clone(),
-            header: format!("{FORMAT}{node}\n"),
+            header: format!("{HEADER_PREFIX}{node}\n"),
             record: VoterRecord::default(),
             is_stored: false,
         };
-        match files::read_whole(&path, BYTES_MAX) {
+        match files::read_whole(&path, MAX_FILE_BYTES) {
             Ok(bytes) => match bytes.strip_prefix(file.header.as_bytes()) {
                 Some(encoded) => {
                     file.record =
@@ -54,7 +54,7 @@ impl VoterFile {
                     file.is_stored = true;
                 }
                 // A cloned or renamed host: the promises are those of another name.
-                None if bytes.is_empty() || bytes.starts_with(FORMAT.as_bytes()) => {}
+                None if bytes.is_empty() || bytes.starts_with(HEADER_PREFIX.as_bytes()) => {}
                 None => {
                     return Err(unreadable(
                         "it is damaged, or from a later release".to_owned(),
@@ -97,12 +97,12 @@ impl VoterFile {
 mod tests {
     use super::*;
 
-    fn open(folder: &Path, name: &str) -> Result<VoterFile, UnreadableVoterFile> {
+    fn open(folder: &Path, name: &str) -> Result<VoterFile, VoterFileError> {
         VoterFile::open(folder, &NodeName::parse(name).unwrap())
     }
 
     #[test]
-    fn the_first_format_is_read_only_under_its_own_name_and_never_in_part() {
+    fn version_1_file_needs_matching_name_and_full_record() {
         let folder = tempfile::tempdir().unwrap();
         let (folder, path) = (folder.path(), folder.path().join("voters"));
         let bytes = b"castor-voters-v1 a\n\x01\x00\x07\x02\x01a\x01b\x00\x01\x03\x09\x01\x03\x09\x00\x08\x01\x01b\x00";
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn only_documents_that_are_older_than_the_record_show_an_upgrade() {
+    fn documents_without_record_indicate_upgrade() {
         let (new, old) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         open(new.path(), "a").unwrap();
         for (folder, history) in [(new, VoterHistory::Unknown), (old, VoterHistory::Complete)] {

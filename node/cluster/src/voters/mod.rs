@@ -8,20 +8,22 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_config::Live;
+use castor_config::LiveConfig;
 use castor_proto::codec::{self, Decode, Encode};
 use castor_proto::ids::NodeName;
 use castor_proto::voters::{VoterList, VoterReply, VoterRequest, VoterStep};
-use castor_replication::driver::{Handle, Notes, Unanswered, of_part};
+use castor_replication::driver::{
+    GossipNotes, PeerQueryError, ReplicationHandle, notes_in_namespace,
+};
 use castor_replication::engine::{
-    ChangeBlocked, VoterAction, VoterEvent, VoterInput, VoterReplies,
+    VoterAction, VoterChangeBlocked, VoterEvent, VoterInput, VoterReplies,
 };
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::documents::{Documents, VOTERS};
-use crate::questions::Questions;
-pub use file::{UnreadableVoterFile, VoterFile};
+use crate::documents::{Documents, VOTERS_TOPIC};
+use crate::peer_query::PeerQueries;
+pub use file::{VoterFile, VoterFileError};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,7 +33,7 @@ const URGENT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Why `castor voters recover` changed nothing.
 #[derive(Debug, thiserror::Error)]
-pub enum RecoveryRefusal {
+pub enum VoterRecoveryError {
     #[error(
         "a majority of the voters is running, so there is nothing to recover; to change the voters, set factors.voters on every node"
     )]
@@ -44,10 +46,10 @@ pub enum RecoveryRefusal {
 
 /// The voter list of a running node; cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Voters {
-    handle: Handle,
-    config: Live,
-    questions: Questions,
+pub struct VoterManager {
+    handle: ReplicationHandle,
+    config: LiveConfig,
+    queries: PeerQueries,
     documents: Documents,
     /// Held from an input to the engine until its result is stored.
     file: Arc<Mutex<VoterFile>>,
@@ -55,32 +57,34 @@ pub struct Voters {
     proposer: Arc<Mutex<BTreeSet<NodeName>>>,
 }
 
-impl Voters {
+impl VoterManager {
     /// Answers the peers from now on.
-    pub fn new(file: VoterFile, config: Live, documents: Documents) -> Self {
-        let (handle, questions) = documents.transport();
+    pub fn new(file: VoterFile, config: LiveConfig, documents: Documents) -> Self {
+        let (handle, queries) = documents.transport();
         let voters = Self {
             handle,
             config,
-            questions,
+            queries,
             documents,
             file: Arc::new(Mutex::new(file)),
             proposer: Arc::default(),
         };
-        let answering = voters.clone();
-        voters.questions.answer(VOTERS, move |_, request: String| {
-            let voters = answering.clone();
-            async move { Some(encode(&voters.answer(decode(&request)?).await?)) }
-        });
+        let responder = voters.clone();
+        voters
+            .queries
+            .register(VOTERS_TOPIC, move |_, request: String| {
+                let voters = responder.clone();
+                async move { Some(encode(&voters.handle_request(decode(&request)?).await?)) }
+            });
         voters
     }
 
     /// Moves the list to the target, until it is aborted.
-    pub async fn follow(self) {
+    pub async fn run(self) {
         loop {
             // This also gives the record to an engine that has restarted.
-            let own = self.answer(VoterRequest::default()).await;
-            if own.is_some_and(|own| !self.compare_with_peers(&own))
+            let local = self.handle_request(VoterRequest::default()).await;
+            if local.is_some_and(|local| !self.compare_with_peers(&local))
                 && self.documents.is_caught_up()
             {
                 self.run_rounds(VoterEvent::Poll).await;
@@ -100,7 +104,7 @@ impl Voters {
                     })
                     .await
                 }
-                false => drop(timeout(POLL_INTERVAL, self.documents.caught_up()).await),
+                false => drop(timeout(POLL_INTERVAL, self.documents.wait_until_caught_up()).await),
             }
         }
     }
@@ -108,12 +112,12 @@ impl Voters {
     /// Replaces a list whose majority is lost.
     ///
     /// # Errors
-    /// [`RecoveryRefusal`]
-    pub async fn recover(&self) -> Result<VoterList, RecoveryRefusal> {
+    /// [`VoterRecoveryError`]
+    pub async fn recover(&self) -> Result<VoterList, VoterRecoveryError> {
         if self.handle.readiness() != castor_replication::driver::Readiness::Ready {
-            return Err(RecoveryRefusal::NotReady);
+            return Err(VoterRecoveryError::NotReady);
         }
-        let before = self
+        let recoveries = self
             .file
             .lock()
             .await
@@ -124,42 +128,44 @@ impl Voters {
         self.run_rounds(VoterEvent::Recover).await;
         let status = self.handle.reachability().voters.clone();
         match (status.list, status.blocked) {
-            (Some(list), _) if list.recoveries > before => Ok(list),
-            (None, None) => Err(RecoveryRefusal::NoVoters),
-            (None, _) | (_, Some(ChangeBlocked::NoQuorum(_))) => Err(RecoveryRefusal::NotReady),
-            _ => Err(RecoveryRefusal::QuorumExists),
+            (Some(list), _) if list.recoveries > recoveries => Ok(list),
+            (None, None) => Err(VoterRecoveryError::NoVoters),
+            (None, _) | (_, Some(VoterChangeBlocked::NoQuorum(_))) => {
+                Err(VoterRecoveryError::NotReady)
+            }
+            _ => Err(VoterRecoveryError::QuorumExists),
         }
     }
 
     /// Announces this node's state by gossip. Returns whether all nodes agree and nothing is pending, so that no poll is needed.
-    fn compare_with_peers(&self, own: &VoterReply) -> bool {
-        let (list, view) = (own.record.list.as_ref(), self.handle.reachability());
+    fn compare_with_peers(&self, local: &VoterReply) -> bool {
+        let (list, view) = (local.record.list.as_ref(), self.handle.reachability());
         let id = list.map(VoterList::id).unwrap_or_default();
         let is_settled = match list {
             Some(list) => {
-                (own.target.is_empty() || own.target == list.names)
+                (local.target.is_empty() || local.target == list.names)
                     && (view.voters.is_in_force || !list.names.contains(self.handle.node()))
             }
-            None => own.target.is_empty(),
+            None => local.target.is_empty(),
         };
         let state = format!("{id} {is_settled}");
         // Cannot fail: it is short.
-        let _ = self
-            .handle
-            .board()
-            .publish(VOTERS, &Notes::from([("state".to_owned(), state.clone())]));
-        let others = self.handle.board().others();
-        let others = others.borrow();
+        let _ = self.handle.board().publish(
+            VOTERS_TOPIC,
+            &GossipNotes::from([("state".to_owned(), state.clone())]),
+        );
+        let peer_notes = self.handle.board().peer_notes();
+        let peer_notes = peer_notes.borrow();
         let has_quorum = list.is_none_or(|list| {
             list.names
-                .has_majority(|name| name == self.handle.node() || others.contains_key(name))
+                .has_majority(|name| name == self.handle.node() || peer_notes.contains_key(name))
         });
         is_settled
             && has_quorum
             && view.voters.blocked.is_none()
-            && others
-                .values()
-                .all(|notes| of_part(notes, VOTERS).any(|(_, theirs)| theirs == state))
+            && peer_notes.values().all(|notes| {
+                notes_in_namespace(notes, VOTERS_TOPIC).any(|(_, peer_state)| peer_state == state)
+            })
     }
 
     async fn run_rounds(&self, mut event: VoterEvent) {
@@ -188,24 +194,28 @@ impl Voters {
             REQUEST_TIMEOUT
         };
         let encoded = encode(&request);
-        let own = async {
+        let local = async {
             if includes_me {
-                self.answer(request).await
+                self.handle_request(request).await
             } else {
                 None
             }
         };
-        let (own, answers) = tokio::join!(
-            own,
-            self.questions
-                .ask_each::<Option<String>>(nodes, VOTERS, &encoded, limit)
+        let (local, responses) = tokio::join!(
+            local,
+            self.queries
+                .query_each::<Option<String>>(nodes, VOTERS_TOPIC, &encoded, limit)
         );
-        let mut replies: VoterReplies = own.map(|reply| (me.clone(), reply)).into_iter().collect();
-        let (upgraded, mut refused) = (self.questions.nodes(VOTERS), BTreeSet::new());
-        for (node, answer) in answers {
-            match answer {
+        let mut replies: VoterReplies =
+            local.map(|reply| (me.clone(), reply)).into_iter().collect();
+        let (upgraded, mut refused) =
+            (self.queries.peers_supporting(VOTERS_TOPIC), BTreeSet::new());
+        for (node, response) in responses {
+            match response {
                 Ok(Some(text)) => replies.extend(decode(&text).map(|reply| (node, reply))),
-                Err(Unanswered::Refused | Unanswered::NoLink) if !upgraded.contains(&node) => {
+                Err(PeerQueryError::Refused | PeerQueryError::NoLink)
+                    if !upgraded.contains(&node) =>
+                {
                     _ = refused.insert(node)
                 }
                 Ok(None) | Err(_) => {}
@@ -214,7 +224,7 @@ impl Voters {
         (replies, refused)
     }
 
-    async fn answer(&self, request: VoterRequest) -> Option<VoterReply> {
+    async fn handle_request(&self, request: VoterRequest) -> Option<VoterReply> {
         if let VoterStep::Transfer { sources, .. } = &request.step {
             self.documents.copy_from(sources).await.ok()?;
         }

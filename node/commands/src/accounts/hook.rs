@@ -3,16 +3,16 @@
 use std::net::IpAddr;
 
 use castor_config::Config;
-use castor_ops::outbound::Outbound;
+use castor_ops::outbound::OutboundClient;
 use castor_services::RegisteredService;
-use castor_upstream::hook::{self, Event, Question, Verdict};
+use castor_upstream::hook::{self, HookEvent, HookRequest, HookVerdict};
 use castor_user::{HookScope, User};
 
 /// What a call has in common with the next one.
 #[derive(Clone, Copy)]
-pub(super) struct Trial<'a> {
+pub(super) struct HookTest<'a> {
     pub(super) config: &'a Config,
-    pub(super) outbound: &'a Outbound,
+    pub(super) outbound: &'a OutboundClient,
     pub(super) handler: &'a str,
     pub(super) service_url: Option<&'a str>,
     pub(super) service: Option<&'a RegisteredService>,
@@ -28,20 +28,20 @@ pub(super) struct HookReport {
     pub(super) is_refused: bool,
 }
 
-impl Trial<'_> {
+impl HookTest<'_> {
     /// Makes the calls of one login, and adds the hook's attributes to the user.
     pub(super) async fn run(self, user: &mut User) -> HookReport {
         let (settings, mut report) = (&self.config.hook, HookReport::default());
-        let covered = self
+        let service_id = self
             .service
             .map(|service| service.id)
-            .filter(|id| settings.covers(*id));
-        for scope in std::iter::once(HookScope::Login).chain(covered.map(HookScope::Service)) {
+            .filter(|id| settings.applies_to_service(*id));
+        for scope in std::iter::once(HookScope::Login).chain(service_id.map(HookScope::Service)) {
             let (event, name) = match scope {
-                HookScope::Login => (Event::Login, "login"),
-                HookScope::Service(_) => (Event::Service, "service"),
+                HookScope::Login => (HookEvent::Login, "login"),
+                HookScope::Service(_) => (HookEvent::Service, "service"),
             };
-            let question = Question {
+            let request = HookRequest {
                 event,
                 user,
                 handler: self.handler,
@@ -53,50 +53,50 @@ impl Trial<'_> {
                 request_id: None,
                 resumed: None,
             };
-            let verdict = hook::call(self.outbound, settings, question).await;
-            let (outcome, given) = match &verdict {
-                Ok(Verdict::Allow {
+            let verdict = hook::call(self.outbound, settings, request).await;
+            let (outcome, added) = match &verdict {
+                Ok(HookVerdict::Allow {
                     attributes,
                     require_mfa,
                 }) => {
-                    let listed = |name: &&String| {
+                    let is_listed = |name: &&String| {
                         settings
                             .attributes
                             .iter()
-                            .any(|one| one.eq_ignore_ascii_case(name))
+                            .any(|allowed| allowed.eq_ignore_ascii_case(name))
                     };
-                    let ignored = attributes.keys().filter(|name| !listed(name));
+                    let ignored = attributes.keys().filter(|name| !is_listed(name));
                     let ignored = ignored.map(|name| format!("; {name} is not in hook.attributes"));
-                    let allows = if *require_mfa {
+                    let summary = if *require_mfa {
                         "allows, and requires MFA"
                     } else {
                         "allows"
                     };
                     (
-                        std::iter::once(allows.to_owned())
+                        std::iter::once(summary.to_owned())
                             .chain(ignored)
                             .collect::<String>(),
                         Some(attributes),
                     )
                 }
-                Ok(Verdict::Deny { text }) => (format!("denies: {text}"), None),
-                Ok(Verdict::Interrupt(page)) => {
+                Ok(HookVerdict::Deny { text }) => (format!("denies: {text}"), None),
+                Ok(HookVerdict::Interrupt(page)) => {
                     (format!("interrupts: {}{}", page.text, page.url), None)
                 }
                 Err(error) => (format!("fails: {error}"), None),
             };
             report.outcomes.push(format!("{name}: {outcome}"));
             match verdict {
-                Ok(Verdict::Deny { .. }) => report.is_refused = true,
+                Ok(HookVerdict::Deny { .. }) => report.is_refused = true,
                 Err(_) => report.is_refused = !settings.optional,
-                Ok(Verdict::Interrupt(_)) => break,
-                Ok(Verdict::Allow { .. }) => {}
+                Ok(HookVerdict::Interrupt(_)) => break,
+                Ok(HookVerdict::Allow { .. }) => {}
             }
             if report.is_refused {
                 break;
             }
             if scope == HookScope::Login {
-                hook::add_attributes(settings, user, given);
+                hook::add_attributes(settings, user, added);
             }
         }
         report

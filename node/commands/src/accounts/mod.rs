@@ -17,23 +17,23 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::services::{at_node, find};
-use super::source::SourceArgs;
-use super::table::harmless;
-use super::{Done, Failure, password, print, print_json, say};
-use castor_authn::attributes::Source;
-use castor_authn::costs::NameKey;
+use super::services::{effective, find};
+use super::source::ConfigSourceArgs;
+use super::table::sanitize;
+use super::{CommandError, CommandResult, password, print, print_json, print_stderr};
+use castor_authn::attributes::AttributeResolver;
+use castor_authn::costs::DummyHashKey;
 use castor_authn::expiry::must_change;
 use castor_authn::file::FileAuthenticator;
-use castor_authn::ldap::{LdapAuthenticator, rejection_of};
+use castor_authn::ldap::{LdapAuthenticator, map_rejection};
 use castor_authn::password::HashPool;
-use castor_authn::spelling::composed_secret;
 use castor_authn::sql::SqlAuthenticator;
-use castor_authn::{Authenticator, Credential, ExpiryWarning, Verdict};
-use castor_config::{self as config, Config, Live};
-use castor_ops::outbound::{Outbound, OutboundMetrics, Trust, TrustError};
+use castor_authn::unicode::to_nfc_secret;
+use castor_authn::{Authenticator, ExpiryWarning, HandlerOutcome, PasswordCredential};
+use castor_config::{self as config, Config, LiveConfig};
+use castor_ops::outbound::{OutboundClient, OutboundMetrics, OutboundTrust, TrustError};
+use castor_services::dry_run::{DryRunResult, DryRunUser};
 use castor_services::service_url::ServiceUrl;
-use castor_services::trial::{Found, TrialPerson};
 use castor_upstream::rest::RestAuthenticator;
 use castor_user::name::{normalize_name, to_nfc};
 use castor_user::{Account, User};
@@ -84,14 +84,14 @@ struct TestArgs {
     #[arg(long, value_name = "IP", requires = "service")]
     address: Option<IpAddr>,
     #[command(flatten)]
-    source: SourceArgs,
+    source: ConfigSourceArgs,
     /// Prints JSON.
     #[arg(long)]
     json: bool,
 }
 
 /// The handlers, in the order in which they are asked.
-struct Handlers<'a> {
+struct AuthnHandlers<'a> {
     users: Option<&'a FileAuthenticator>,
     databases: &'a [SqlAuthenticator],
     directories: &'a [LdapAuthenticator],
@@ -99,61 +99,66 @@ struct Handlers<'a> {
 }
 
 /// The answer of one handler.
-struct Said {
+struct HandlerResult {
     handler: &'static str,
     /// The result, in a few words.
     outcome: String,
-    is_unknown: bool,
+    is_unknown_user: bool,
     /// Whether the directory did not answer the question.
-    is_silent: bool,
+    is_unavailable: bool,
     /// The entry in a directory.
     dn: Option<String>,
     stored_name: Option<String>,
     /// The person, if they can sign in.
-    person: Option<Account>,
+    account: Option<Account>,
 }
 
-const NOBODY: &str = "no such user";
+const NO_SUCH_USER: &str = "no such user";
 
 /// The answers of all handlers.
 #[derive(Default)]
-struct Report {
-    handlers: Vec<Said>,
+struct AccountTestReport {
+    handlers: Vec<HandlerResult>,
     /// The other account sources that have the user's name.
     conflicts: Vec<&'static str>,
     /// Sources of attributes, each with its result.
     sources: Vec<(&'static str, String)>,
     /// A source that is required did not answer.
-    lacks_source: bool,
+    required_source_failed: bool,
     /// Directories and sources that cannot be asked, each with the reason and the remedy.
     unusable: Vec<String>,
-    person: Option<(User, &'static str)>,
-    application: Option<(String, Found)>,
+    user: Option<(User, &'static str)>,
+    service: Option<(String, DryRunResult)>,
     hook: hook::HookReport,
 }
 
-pub(super) fn run(args: &AccountsArgs) -> Done {
+pub(super) fn run(args: &AccountsArgs) -> CommandResult {
     let AccountsCommand::Test(args) = &args.command;
-    let loaded = config::load(&args.source.clone().sources())
-        .map_err(|error| Failure::Usage(error.to_string()))?;
-    let config = &*at_node::in_force(&loaded, args.service.is_some())?;
+    let loaded = config::load(&args.source.clone().into_sources())
+        .map_err(|error| CommandError::Usage(error.to_string()))?;
+    let config = &*effective::load_config(&loaded, args.service.is_some())?;
     let url = args.service.as_deref().filter(|_| !args.saml);
     let url = url.map(ServiceUrl::parse).transpose();
-    let url = url.map_err(|error| Failure::Usage(error.to_string()))?;
+    let url = url.map_err(|error| CommandError::Usage(error.to_string()))?;
     if let Some(provider) = &args.upstream {
         return upstream::run(args, config, provider, url.as_ref());
     }
-    let typed = args.name.as_deref().unwrap_or_default();
-    let name = config.authn.parse_typed_name(typed);
+    let typed_name = args.name.as_deref().unwrap_or_default();
+    let name = config.authn.parse_typed_name(typed_name);
     let name = name.as_str();
     let mut unusable = Vec::new();
     let directories = config.authn.ldap.0.iter().map(LdapAuthenticator::open);
-    let directories = usable(directories, &mut unusable);
-    let sources = config.authn.attributes.0.iter().map(Source::open);
-    let sources = usable(sources, &mut unusable);
-    let users = users(config)?;
-    let (databases, rest) = open_others(config, &mut unusable)?;
-    let handlers = Handlers {
+    let directories = collect_usable(directories, &mut unusable);
+    let sources = config
+        .authn
+        .attributes
+        .0
+        .iter()
+        .map(AttributeResolver::open);
+    let sources = collect_usable(sources, &mut unusable);
+    let users = open_users_file(config)?;
+    let (databases, rest) = open_sql_and_rest(config, &mut unusable)?;
+    let handlers = AuthnHandlers {
         users: users.as_ref(),
         databases: &databases,
         directories: &directories,
@@ -163,254 +168,299 @@ pub(super) fn run(args: &AccountsArgs) -> Done {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let asked = ask_all(&handlers, &sources, name, password.as_ref());
-    let mut report = runtime.block_on(asked);
+    let query = query_all(&handlers, &sources, name, password.as_ref());
+    let mut report = runtime.block_on(query);
     report.unusable = unusable;
-    report.application =
-        at_application(args, config, url.as_ref(), (typed, report.person.clone()))?;
-    if config.hook.url.is_some() && report.person.is_some() {
+    report.service = evaluate_service(
+        args,
+        config,
+        url.as_ref(),
+        (typed_name, report.user.clone()),
+    )?;
+    if config.hook.url.is_some() && report.user.is_some() {
         runtime.block_on(call_hook(args, config, &mut report))?;
         // The rules of the service see the attributes of the hook.
-        report.application =
-            at_application(args, config, url.as_ref(), (typed, report.person.clone()))?;
+        report.service = evaluate_service(
+            args,
+            config,
+            url.as_ref(),
+            (typed_name, report.user.clone()),
+        )?;
     }
 
     if args.json {
-        print_json(&report.as_json())?;
+        print_json(&report.to_json())?;
     } else {
-        print(&report.as_text())?;
+        print(&report.to_text())?;
     }
-    report.refusal(typed).map_or(Ok(()), |says| {
-        Err(anyhow::anyhow!("{}", harmless(&says)).into())
+    report.failure_reason(typed_name).map_or(Ok(()), |message| {
+        Err(anyhow::anyhow!("{}", sanitize(&message)).into())
     })
 }
 
-async fn call_hook(args: &TestArgs, config: &Config, report: &mut Report) -> Result<(), Failure> {
-    let outbound = open_outbound(config).map_err(|error| Failure::Usage(error.to_string()))?;
-    let found = report
-        .application
+async fn call_hook(
+    args: &TestArgs,
+    config: &Config,
+    report: &mut AccountTestReport,
+) -> Result<(), CommandError> {
+    let outbound = open_outbound(config).map_err(|error| CommandError::Usage(error.to_string()))?;
+    let matched = report
+        .service
         .as_ref()
-        .and_then(|(_, found)| found.definition.as_ref().ok());
-    if let Some((person, handler)) = &mut report.person {
-        let trial = hook::Trial {
+        .and_then(|(_, matched)| matched.definition.as_ref().ok());
+    if let Some((user, handler)) = &mut report.user {
+        let trial = hook::HookTest {
             config,
             outbound: &outbound,
             handler,
             service_url: args.service.as_deref(),
-            service: found.map(|service| &**service),
+            service: matched.map(|service| &**service),
             address: args.address,
         };
-        report.hook = trial.run(person).await;
+        report.hook = trial.run(user).await;
     }
     Ok(())
 }
 
 /// Why outbound requests cannot be made.
 #[derive(Debug, thiserror::Error)]
-enum OutboundError {
+enum OutboundSetupError {
     #[error(transparent)]
     Trust(#[from] TrustError),
     #[error(transparent)]
     Metrics(#[from] prometheus::Error),
 }
 
-fn open_outbound(config: &Config) -> Result<Outbound, OutboundError> {
-    let trust = Trust::from_settings(&config.outbound)?;
+fn open_outbound(config: &Config) -> Result<OutboundClient, OutboundSetupError> {
+    let trust = OutboundTrust::from_settings(&config.outbound)?;
     let metrics = OutboundMetrics::register(&prometheus::Registry::new())?;
-    Ok(Outbound::new(Live::new(config.clone()), trust, metrics))
+    Ok(OutboundClient::new(
+        LiveConfig::new(config.clone()),
+        trust,
+        metrics,
+    ))
 }
 
 /// What the application of `--service` makes of a person, with their handler if one knows them. `url` is `None` with `--saml`.
-fn at_application(
+fn evaluate_service(
     args: &TestArgs,
     config: &Config,
     url: Option<&ServiceUrl>,
-    (name, known): (&str, Option<(User, &'static str)>),
-) -> Result<Option<(String, Found)>, Failure> {
+    (name, account): (&str, Option<(User, &'static str)>),
+) -> Result<Option<(String, DryRunResult)>, CommandError> {
     let Some(service) = &args.service else {
         return Ok(None);
     };
-    let user = Some(TrialPerson {
+    let user = Some(DryRunUser {
         name: name.to_owned(),
-        known,
+        account,
         address: args.address,
         factors: config.factors.clone(),
     });
-    let found = match url {
-        Some(url) => find::find(config, url, user)?,
-        None => find::find_provider(config, service, user)?,
+    let service_match = match url {
+        Some(url) => find::find_by_url(config, url, user)?,
+        None => find::find_by_entity_id(config, service, user)?,
     };
-    Ok(Some((service.clone(), found)))
+    Ok(Some((service.clone(), service_match)))
 }
 
 /// What can be opened: a missing password of one directory must not hide what the others say.
-fn usable<T>(
+fn collect_usable<T>(
     opened: impl Iterator<Item = Result<T, impl ToString>>,
     unusable: &mut Vec<String>,
 ) -> Vec<T> {
     opened
-        .filter_map(|one| one.map_err(|why| unusable.push(why.to_string())).ok())
+        .filter_map(|result| {
+            result
+                .map_err(|error| unusable.push(error.to_string()))
+                .ok()
+        })
         .collect()
 }
 
 /// The users file; `None` if there is none yet, as before a cluster is set up.
-pub(super) fn users(config: &Config) -> Result<Option<FileAuthenticator>, Failure> {
+pub(super) fn open_users_file(config: &Config) -> Result<Option<FileAuthenticator>, CommandError> {
     let path = config.authn.file.path.clone();
     if matches!(path.try_exists(), Ok(false)) {
-        say(&format!("there is no users file {} yet", path.display()));
+        print_stderr(&format!("there is no users file {} yet", path.display()));
         return Ok(None);
     }
     let rng = Rng::system();
     let pool = HashPool::start(1, 1).map_err(anyhow::Error::from)?;
-    let users = FileAuthenticator::open(path, Arc::new(pool), NameKey::drawn(&rng), rng);
-    let users = users.map_err(|error| Failure::Usage(error.to_string()))?;
-    Ok(Some(users.ignoring_case(config.authn.file.ignore_case)))
+    let users = FileAuthenticator::open(path, Arc::new(pool), DummyHashKey::random(&rng), rng);
+    let users = users.map_err(|error| CommandError::Usage(error.to_string()))?;
+    Ok(Some(users.with_ignore_case(config.authn.file.ignore_case)))
 }
 
-fn open_others(
+fn open_sql_and_rest(
     config: &Config,
     unusable: &mut Vec<String>,
-) -> Result<(Vec<SqlAuthenticator>, Option<RestAuthenticator>), Failure> {
+) -> Result<(Vec<SqlAuthenticator>, Option<RestAuthenticator>), CommandError> {
     let pool = Arc::new(HashPool::start(1, 1)?);
     let databases = config
         .authn
         .sql
         .0
         .iter()
-        .map(|one| SqlAuthenticator::open(one, Arc::clone(&pool)));
+        .map(|database| SqlAuthenticator::open(database, Arc::clone(&pool)));
     let rest = config.authn.rest.url.iter().map(|url| {
         let outbound = open_outbound(config).map_err(|error| error.to_string())?;
         RestAuthenticator::new(url, outbound)
     });
-    Ok((usable(databases, unusable), usable(rest, unusable).pop()))
+    Ok((
+        collect_usable(databases, unusable),
+        collect_usable(rest, unusable).pop(),
+    ))
 }
 
-async fn ask_all(
-    handlers: &Handlers<'_>,
-    sources: &[Source],
+async fn query_all(
+    handlers: &AuthnHandlers<'_>,
+    sources: &[AttributeResolver],
     name: &str,
     password: Option<&Zeroizing<String>>,
-) -> Report {
-    let mut report = Report::default();
+) -> AccountTestReport {
+    let mut report = AccountTestReport::default();
 
     if let Some(users) = handlers.users {
-        report.handlers.push(ask_file(users, name, password).await);
+        report
+            .handlers
+            .push(query_users_file(users, name, password).await);
     }
     let databases = handlers
         .databases
         .iter()
-        .map(|one| (one as &dyn Authenticator, None));
-    let directories = handlers.directories.iter().map(|one| (one as _, Some(one)));
-    let rest = handlers.rest.map(|one| (one as _, None));
-    let later: Vec<_> = databases.chain(directories).chain(rest).collect();
-    let mut all = Vec::from_iter(handlers.users.map(|one| one as &dyn Authenticator));
-    all.extend(later.iter().map(|(handler, _)| *handler));
-    for (handler, directory) in later {
+        .map(|handler| (handler as &dyn Authenticator, None));
+    let directories = handlers
+        .directories
+        .iter()
+        .map(|handler| (handler as _, Some(handler)));
+    let rest = handlers.rest.map(|handler| (handler as _, None));
+    let external: Vec<_> = databases.chain(directories).chain(rest).collect();
+    let mut chain = Vec::from_iter(handlers.users.map(|handler| handler as &dyn Authenticator));
+    chain.extend(external.iter().map(|(handler, _)| *handler));
+    for (handler, directory) in external {
         // As at a login: the handler that knows the name decides, and no other one gets the password.
         if report
             .handlers
             .last()
-            .is_some_and(|before| !before.is_unknown)
+            .is_some_and(|previous| !previous.is_unknown_user)
         {
             break;
         }
-        let mut said = match directory {
-            Some(directory) => ask(directory, name, password).await,
-            None => ask_handler(handler, name, password).await,
+        let mut result = match directory {
+            Some(directory) => query_directory(directory, name, password).await,
+            None => query_handler(handler, name, password).await,
         };
-        said.check_name(&all, report.handlers.len(), name).await;
-        report.handlers.push(said);
+        result
+            .reject_if_name_taken(&chain, report.handlers.len(), name)
+            .await;
+        report.handlers.push(result);
     }
     let mut handlers = report.handlers.iter();
-    let found = handlers.find_map(|said| Some((said.person.clone()?, said.handler)));
-    if let Some((mut person, handler)) = found {
-        for source in sources.iter().filter(|source| source.is_for(handler)) {
-            let lacks = source
-                .lacks(&person)
+    let first_match = handlers.find_map(|result| Some((result.account.clone()?, result.handler)));
+    if let Some((mut account, handler)) = first_match {
+        for source in sources.iter().filter(|source| source.applies_to(handler)) {
+            let skip_reason = source
+                .missing_parameter(&account)
                 .map(|name| format!("skipped: the user has no attribute for {{{name}}}"));
-            let outcome = match source.add_to(&mut person).await.map(|added| added.count) {
-                Ok(0) if lacks.is_some() => lacks.unwrap_or_default(),
+            let outcome = match source.add_to(&mut account).await.map(|added| added.count) {
+                Ok(0) if skip_reason.is_some() => skip_reason.unwrap_or_default(),
                 Ok(0) => "has no attributes for this user".to_owned(),
-                Ok(number) => format!("has {number} attributes"),
+                Ok(count) => format!("has {count} attributes"),
                 Err(error) => {
-                    report.lacks_source |= !source.is_optional();
+                    report.required_source_failed |= !source.is_optional();
                     error
                 }
             };
             report.sources.push((source.name(), outcome));
         }
-        report.conflicts = find_sources(&all, person.name.as_str(), Some(handler)).await;
-        report.person = Some((person.into(), handler));
+        report.conflicts = find_sources(&chain, account.name.as_str(), Some(handler)).await;
+        report.user = Some((account.into(), handler));
     }
     report
 }
 
-async fn ask_file(
+async fn query_users_file(
     users: &FileAuthenticator,
     name: &str,
     password: Option<&Zeroizing<String>>,
-) -> Said {
+) -> HandlerResult {
     if password.is_some() {
-        return ask_handler(users, name, password).await;
+        return query_handler(users, name, password).await;
     }
-    let said = |outcome, person| Said::new(users, outcome, person);
-    match users.person(name) {
-        Some(person) => said("found", Some(person)),
+    let result = |outcome, account| HandlerResult::new(users, outcome, account);
+    match users.account(name) {
+        Some(account) => result("found", Some(account)),
         None if users.is_disabled(name) => {
-            said("found, but disabled: the user cannot log in", None)
+            result("found, but disabled: the user cannot log in", None)
         }
-        None if users.knows(name).await == Some(true) => said(
+        None if users.has_user(name).await == Some(true) => result(
             "found, but cannot log in: castor config check shows what is wrong with the entry",
             None,
         ),
-        None => said(NOBODY, None),
+        None => result(NO_SUCH_USER, None),
     }
 }
 
-async fn ask_handler(
+async fn query_handler(
     handler: &dyn Authenticator,
     name: &str,
     password: Option<&Zeroizing<String>>,
-) -> Said {
-    let said = |outcome: &str, person| Said::new(handler, outcome, person);
-    let (verdict, found) = match password.map(|password| Credential::new(name, password)) {
-        None if !handler.finds_names() => {
-            return said(
-                "can check a user only with the password: try --password",
-                None,
-            );
-        }
-        None => (handler.admit(name).await, "found"),
-        Some(Ok(credential)) => (
-            handler.authenticate(&credential).await,
-            "the password is right",
-        ),
-        Some(Err(_)) => {
-            return said(
-                "the name or the password is empty, too long or malformed",
-                None,
-            );
-        }
-    };
+) -> HandlerResult {
+    let result = |outcome: &str, account| HandlerResult::new(handler, outcome, account);
+    let (verdict, success_text) =
+        match password.map(|password| PasswordCredential::new(name, password)) {
+            None if !handler.supports_lookup() => {
+                return result(
+                    "can check a user only with the password: try --password",
+                    None,
+                );
+            }
+            None => (handler.check_account(name).await, "found"),
+            Some(Ok(credential)) => (
+                handler.authenticate(&credential).await,
+                "the password is right",
+            ),
+            Some(Err(_)) => {
+                return result(
+                    "the name or the password is empty, too long or malformed",
+                    None,
+                );
+            }
+        };
     match verdict {
-        Verdict::Accepted(person, details) => Said {
+        HandlerOutcome::Accepted(account, details) => HandlerResult {
             stored_name: details.stored_name,
-            ..said(found, Some(person))
+            ..result(success_text, Some(account))
         },
-        Verdict::Rejected(castor_authn::Rejection::UnknownUser) => said(NOBODY, None),
-        Verdict::Rejected(why) | Verdict::Told(why) => {
-            said(&format!("refused: {}", in_words(why.as_str())), None)
+        HandlerOutcome::Rejected(castor_authn::AuthnRejection::UnknownUser) => {
+            result(NO_SUCH_USER, None)
         }
-        Verdict::Busy => said("does not answer", None),
-        Verdict::Unavailable(why) => said(&why, None),
+        HandlerOutcome::Rejected(reason) | HandlerOutcome::Restricted(reason) => {
+            result(&format!("refused: {}", humanize(reason.as_str())), None)
+        }
+        HandlerOutcome::Busy => result("does not answer", None),
+        HandlerOutcome::Unavailable(reason) => result(&reason, None),
     }
 }
 
-impl Said {
+impl HandlerResult {
     /// Refuses the account if a login would find its name taken.
-    async fn check_name(&mut self, all: &[&dyn Authenticator], position: usize, typed: &str) {
-        if let Some(Account { name, .. }) = &self.person
-            && check_name(all, position, typed, name, self.stored_name.as_deref()).await
+    async fn reject_if_name_taken(
+        &mut self,
+        chain: &[&dyn Authenticator],
+        position: usize,
+        typed_name: &str,
+    ) {
+        if let Some(Account { name, .. }) = &self.account
+            && check_name(
+                chain,
+                position,
+                typed_name,
+                name,
+                self.stored_name.as_deref(),
+            )
+            .await
                 == NameCheck::Taken
         {
             let _ = match self
@@ -427,50 +477,54 @@ impl Said {
                     ", but {name} is the name of another user in an earlier handler"
                 ),
             };
-            self.person = None;
+            self.account = None;
         }
     }
 
-    fn new(handler: &dyn Authenticator, outcome: &str, person: Option<Account>) -> Self {
+    fn new(handler: &dyn Authenticator, outcome: &str, account: Option<Account>) -> Self {
         Self {
             handler: handler.name(),
-            is_unknown: outcome == NOBODY,
-            is_silent: false,
+            is_unknown_user: outcome == NO_SUCH_USER,
+            is_unavailable: false,
             outcome: outcome.to_owned(),
             dn: None,
             stored_name: None,
-            person,
+            account,
         }
     }
 }
 
-async fn ask(of: &LdapAuthenticator, name: &str, password: Option<&Zeroizing<String>>) -> Said {
+async fn query_directory(
+    handler: &LdapAuthenticator,
+    name: &str,
+    password: Option<&Zeroizing<String>>,
+) -> HandlerResult {
     let name = &*to_nfc(name);
-    let several = || "several entries have this name: narrow base or filter".to_owned();
-    let mut is_silent = false;
-    let mut silent = |error: castor_ldap::LdapError| {
-        is_silent = true;
+    let ambiguous = || "several entries have this name: narrow base or filter".to_owned();
+    let mut is_unavailable = false;
+    let mut on_error = |error: castor_ldap::LdapError| {
+        is_unavailable = true;
         (error.to_string(), false, None)
     };
-    let (outcome, is_good, person) = match password {
-        None if !of.directory().can_search() => {
-            let says =
+    let (outcome, is_accepted, user) = match password {
+        None if !handler.directory().can_search() => {
+            let message =
                 "without bind_dn, a user can be looked up only with their password: try --password";
-            (says.to_owned(), false, None)
+            (message.to_owned(), false, None)
         }
-        None => match of.directory().look_up(name).await {
-            Ok(UserLookup::Found(person)) => ("found".to_owned(), true, Some(person)),
-            Ok(UserLookup::NotFound) => (NOBODY.to_owned(), false, None),
-            Ok(UserLookup::Ambiguous) => (several(), false, None),
-            Err(error) => silent(error),
+        None => match handler.directory().look_up(name).await {
+            Ok(UserLookup::Found(user)) => ("found".to_owned(), true, Some(user)),
+            Ok(UserLookup::NotFound) => (NO_SUCH_USER.to_owned(), false, None),
+            Ok(UserLookup::Ambiguous) => (ambiguous(), false, None),
+            Err(error) => on_error(error),
         },
         Some(password) => {
-            let password = composed_secret(password);
+            let password = to_nfc_secret(password);
             let now = Clock::system().timestamp();
-            match of.directory().authenticate(name, &password).await {
-                Ok(AuthenticationResult::Accepted(person, notice)) => {
-                    let must_change = must_change(&person.entry, notice, now);
-                    let says = match notice {
+            match handler.directory().authenticate(name, &password).await {
+                Ok(AuthenticationResult::Accepted(user, notice)) => {
+                    let must_change = must_change(&user.entry, notice, now);
+                    let message = match notice {
                         _ if must_change => "the password is right, and must be changed first",
                         Some(ExpiryWarning::GraceLogins(_)) => {
                             "the password is right, and has expired"
@@ -480,49 +534,49 @@ async fn ask(of: &LdapAuthenticator, name: &str, password: Option<&Zeroizing<Str
                         }
                         None => "the password is right",
                     };
-                    (says.to_owned(), !must_change, Some(person))
+                    (message.to_owned(), !must_change, Some(user))
                 }
                 Ok(AuthenticationResult::Rejected(refusal)) => {
-                    let why = rejection_of(refusal.reason).as_str();
-                    (format!("refused: {}", in_words(why)), false, None)
+                    let reason = map_rejection(refusal.reason).as_str();
+                    (format!("refused: {}", humanize(reason)), false, None)
                 }
-                Ok(AuthenticationResult::NotFound) => (NOBODY.to_owned(), false, None),
-                Ok(AuthenticationResult::Ambiguous) => (several(), false, None),
-                Err(error) => silent(error),
+                Ok(AuthenticationResult::NotFound) => (NO_SUCH_USER.to_owned(), false, None),
+                Ok(AuthenticationResult::Ambiguous) => (ambiguous(), false, None),
+                Err(error) => on_error(error),
             }
         }
     };
-    let mut said = Said {
-        handler: of.name(),
-        is_unknown: outcome == NOBODY,
-        is_silent,
+    let mut result = HandlerResult {
+        handler: handler.name(),
+        is_unknown_user: outcome == NO_SUCH_USER,
+        is_unavailable,
         outcome,
-        dn: person.as_ref().map(|person| person.entry.dn.clone()),
-        stored_name: person
+        dn: user.as_ref().map(|user| user.entry.dn.clone()),
+        stored_name: user
             .as_ref()
-            .and_then(|person| of.stored_name(&person.entry, name)),
-        person: None,
+            .and_then(|user| handler.stored_name(&user.entry, name)),
+        account: None,
     };
-    if let Some(person) = person.filter(|_| is_good) {
-        said.person = of.principal(&person, name);
-        if said.person.is_none() {
-            said.outcome.push_str(
+    if let Some(user) = user.filter(|_| is_accepted) {
+        result.account = handler.to_account(&user, name);
+        if result.account.is_none() {
+            result.outcome.push_str(
                 ", but the entry has no user name, or several: see user_name in authn.ldap",
             );
         }
     }
-    said
+    result
 }
 
-fn in_words(word: &str) -> String {
-    word.replace('_', " ")
+fn humanize(code: &str) -> String {
+    code.replace('_', " ")
 }
 
-impl Report {
+impl AccountTestReport {
     /// Why the person cannot sign in.
-    fn refusal(&self, name: &str) -> Option<String> {
-        match (&self.person, &self.application) {
-            (None, _) if self.handlers.iter().any(|said| said.is_silent) => Some(format!(
+    fn failure_reason(&self, name: &str) -> Option<String> {
+        match (&self.user, &self.service) {
+            (None, _) if self.handlers.iter().any(|result| result.is_unavailable) => Some(format!(
                 "{name} cannot log in with the configuration that this command has read. A \
                  running node that rejected a change still uses its previous directories: see \
                  castor status"
@@ -533,34 +587,34 @@ impl Report {
                  above"
                     .to_owned(),
             ),
-            _ if self.lacks_source => Some(format!(
+            _ if self.required_source_failed => Some(format!(
                 "{name} cannot log in while an attribute source does not answer; set optional = \
                  true to allow it"
             )),
             _ if self.hook.is_refused => Some(format!("{name} is refused by the login hook")),
-            (Some(_), Some((_, found))) => find::refusal(found),
+            (Some(_), Some((_, service_match))) => find::refusal_reason(service_match),
             (Some(_), None) => None,
         }
     }
 
-    fn as_json(&self) -> Value {
-        let handlers = self.handlers.iter().map(|said| {
+    fn to_json(&self) -> Value {
+        let handlers = self.handlers.iter().map(|result| {
             json!({
-                "handler": said.handler,
-                "outcome": said.outcome,
-                "good": said.person.is_some(),
-                "dn": said.dn,
+                "handler": result.handler,
+                "outcome": result.outcome,
+                "good": result.account.is_some(),
+                "dn": result.dn,
             })
         });
         let sources = self.sources.iter();
         let sources =
             sources.map(|(source, outcome)| json!({"source": source, "outcome": outcome}));
-        let person = self.person.as_ref().map(|(person, handler)| {
-            let attributes = person.attributes.iter();
+        let user = self.user.as_ref().map(|(user, handler)| {
+            let attributes = user.attributes.iter();
             let attributes: serde_json::Map<String, Value> = attributes
                 .map(|(name, values)| (name.clone(), json!(values)))
                 .collect();
-            json!({"user": person.name, "handler": handler, "attributes": attributes})
+            json!({"user": user.name, "handler": handler, "attributes": attributes})
         });
         json!({
             "handlers": handlers.collect::<Vec<_>>(),
@@ -568,17 +622,17 @@ impl Report {
             "conflicts": self.conflicts,
             "unusable": self.unusable,
             "hook": self.hook.outcomes,
-            "person": person,
-            "application": self.application.as_ref().map(|(url, found)| find::as_json(url, found)),
+            "person": user,
+            "application": self.service.as_ref().map(|(url, service_match)| find::render_json(url, service_match)),
         })
     }
 
-    fn as_text(&self) -> String {
+    fn to_text(&self) -> String {
         let mut out = String::new();
-        for said in &self.handlers {
-            let _ = writeln!(out, "{}: {}", said.handler, harmless(&said.outcome));
-            if let Some(dn) = &said.dn {
-                let _ = writeln!(out, "  entry: {}", harmless(dn));
+        for result in &self.handlers {
+            let _ = writeln!(out, "{}: {}", result.handler, sanitize(&result.outcome));
+            if let Some(dn) = &result.dn {
+                let _ = writeln!(out, "  entry: {}", sanitize(dn));
             }
         }
         for source in &self.conflicts {
@@ -587,23 +641,28 @@ impl Report {
                 "conflict: {source} also has this user name; if it is another user, rename one of them"
             );
         }
-        for why in &self.unusable {
-            let _ = writeln!(out, "not queried: {}", harmless(why));
+        for reason in &self.unusable {
+            let _ = writeln!(out, "not queried: {}", sanitize(reason));
         }
         for (source, outcome) in &self.sources {
-            let _ = writeln!(out, "{source}: {}", harmless(outcome));
+            let _ = writeln!(out, "{source}: {}", sanitize(outcome));
         }
         for outcome in &self.hook.outcomes {
-            let _ = writeln!(out, "hook, {}", harmless(outcome));
+            let _ = writeln!(out, "hook, {}", sanitize(outcome));
         }
-        if let Some((person, _)) = &self.person {
-            let _ = writeln!(out, "\nuser name: {}", harmless(person.name.as_str()));
-            for (name, values) in person.attributes.iter() {
-                let _ = writeln!(out, "{}: {}", harmless(name), harmless(&values.join(", ")));
+        if let Some((user, _)) = &self.user {
+            let _ = writeln!(out, "\nuser name: {}", sanitize(user.name.as_str()));
+            for (name, values) in user.attributes.iter() {
+                let _ = writeln!(out, "{}: {}", sanitize(name), sanitize(&values.join(", ")));
             }
         }
-        if let Some((url, found)) = &self.application {
-            let _ = writeln!(out, "\n{}:\n{}", harmless(url), find::as_text(found));
+        if let Some((url, service_match)) = &self.service {
+            let _ = writeln!(
+                out,
+                "\n{}:\n{}",
+                sanitize(url),
+                find::render_text(service_match)
+            );
         }
         out
     }
@@ -614,28 +673,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_that_does_not_answer_says_nothing_about_a_running_node() {
-        let refusal = |is_silent: bool| {
-            let said = Said {
+    fn unavailable_directory_adds_note_about_running_node() {
+        let reason = |is_unavailable: bool| {
+            let result = HandlerResult {
                 handler: "ldap",
                 stored_name: None,
                 outcome: "refuses a search with code 32".to_owned(),
-                is_unknown: !is_silent,
-                is_silent,
+                is_unknown_user: !is_unavailable,
+                is_unavailable,
                 dn: None,
-                person: None,
+                account: None,
             };
-            let report = Report {
-                handlers: vec![said],
-                ..Report::default()
+            let report = AccountTestReport {
+                handlers: vec![result],
+                ..AccountTestReport::default()
             };
-            report.refusal("ada").unwrap()
+            report.failure_reason("ada").unwrap()
         };
-        assert_eq!(refusal(false), "ada cannot log in");
-        let says = refusal(true);
+        assert_eq!(reason(false), "ada cannot log in");
+        let message = reason(true);
         assert!(
-            says.contains("A running node") && says.contains("castor status"),
-            "{says}"
+            message.contains("A running node") && message.contains("castor status"),
+            "{message}"
         );
     }
 }

@@ -9,99 +9,118 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use serde_json::{Map, Value, json};
 
-use super::{TestArgs, at_application};
-use crate::client::{Client, NodeArgs, read_answer};
+use super::{TestArgs, evaluate_service};
+use crate::client::{AdminClient, NodeArgs, parse_response};
 use crate::services::find;
-use crate::table::harmless;
-use crate::{Done, Failure, print, print_json, say};
-use castor_api::upstream::{TrialAnswer, UpstreamList, UpstreamState, UpstreamTrial};
+use crate::table::sanitize;
+use crate::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::upstream::{UpstreamList, UpstreamState, UpstreamTrial, UpstreamTrialResponse};
 use castor_config::Config;
 use castor_services::service_url::ServiceUrl;
-use castor_services::upstream::HANDLER;
+use castor_services::upstream::UPSTREAM_HANDLER;
 use castor_user::{Account, FactorProof, LoginMethod, User, UserName};
 use castor_util::clock::{Rng, monotonic};
+use castor_util::formatting::to_hex;
 use castor_util::percent::encode;
-use castor_util::words::hexadecimal;
 
 /// How long the command waits, in minutes.
-const MINUTES: u64 = 10;
+const TIMEOUT_MINUTES: u64 = 10;
 /// The pause between two questions to the node.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) fn run(args: &TestArgs, config: &Config, name: &str, url: Option<&ServiceUrl>) -> Done {
+pub(super) fn run(
+    args: &TestArgs,
+    config: &Config,
+    name: &str,
+    url: Option<&ServiceUrl>,
+) -> CommandResult {
     let socket = Some(config.ops.admin_socket.clone());
-    let client = Client::new(&NodeArgs::new(socket, PathBuf::new()))?;
-    let list: UpstreamList = read_answer(&client.get("/admin/v1/upstreams")?)?;
-    let provider = named(&list, name)?;
-    let id = hexadecimal(&Rng::system().bytes::<16>());
+    let client = AdminClient::new(&NodeArgs::new(socket, PathBuf::new()))?;
+    let list: UpstreamList = parse_response(&client.get("/admin/v1/upstreams")?)?;
+    let provider = find_usable_idp(&list, name)?;
+    let id = to_hex(&Rng::system().bytes::<16>());
     let link = format!(
         "{}/clientredirect?client_name={}&trial={id}",
         list.public_url,
         encode(&provider.name)
     );
-    say(&format!(
+    print_stderr(&format!(
         "{} must allow the redirect URL {}",
         provider.name, provider.return_url
     ));
-    if let Some(why) = &provider.problem {
-        say(&format!(
+    if let Some(reason) = &provider.problem {
+        print_stderr(&format!(
             "cannot fetch or use the IdP's metadata: {}",
-            harmless(why)
+            sanitize(reason)
         ));
     }
-    say(&format!(
+    print_stderr(&format!(
         "open this link in a browser, and log in there:\n{link}"
     ));
-    let trial = wait(&client, &id, provider)?;
-    let application = match person(&trial, &provider.name) {
-        Some(person) => {
-            let name = person.name.clone();
-            at_application(args, config, url, (name.as_str(), Some((person, HANDLER))))?
+    let trial = wait_for_result(&client, &id, provider)?;
+    let service = match build_user(&trial, &provider.name) {
+        Some(user) => {
+            let name = user.name.clone();
+            evaluate_service(
+                args,
+                config,
+                url,
+                (name.as_str(), Some((user, UPSTREAM_HANDLER))),
+            )?
         }
         None => None,
     };
     if args.json {
-        let mut all = as_json(&trial, provider);
-        all.insert(
+        let mut output = render_json(&trial, provider);
+        output.insert(
             "application".to_owned(),
             json!(
-                application
+                service
                     .as_ref()
-                    .map(|(url, found)| find::as_json(url, found))
+                    .map(|(url, service_match)| find::render_json(url, service_match))
             ),
         );
-        print_json(&all)?;
+        print_json(&output)?;
     } else {
-        print(&as_text(&trial, &provider.name))?;
-        if let Some((url, found)) = &application {
-            print(&format!("\n{}:\n{}", harmless(url), find::as_text(found)))?;
+        print(&render_text(&trial, &provider.name))?;
+        if let Some((url, service_match)) = &service {
+            print(&format!(
+                "\n{}:\n{}",
+                sanitize(url),
+                find::render_text(service_match)
+            ))?;
         }
     }
-    let refusal = match (&trial.user, &application) {
+    let refusal = match (&trial.user, &service) {
         (None, _) => {
-            let why = trial.failure.as_deref().unwrap_or_default();
-            Some(format!("the login would fail: {why}"))
+            let reason = trial.failure.as_deref().unwrap_or_default();
+            Some(format!("the login would fail: {reason}"))
         }
-        (Some(_), Some((_, found))) => find::refusal(found),
+        (Some(_), Some((_, service_match))) => find::refusal_reason(service_match),
         (Some(_), None) => None,
     };
-    refusal.map_or(Ok(()), |says| Err(anyhow!("{}", harmless(&says)).into()))
+    refusal.map_or(Ok(()), |message| {
+        Err(anyhow!("{}", sanitize(&message)).into())
+    })
 }
 
 /// The provider with this name, if people can be sent there.
-fn named<'a>(list: &'a UpstreamList, name: &str) -> Result<&'a UpstreamState, Failure> {
-    let all = &list.providers;
-    let Some(provider) = all.iter().find(|one| one.name.eq_ignore_ascii_case(name)) else {
-        let names: Vec<&str> = all.iter().map(|one| one.name.as_str()).collect();
-        let known = match names.as_slice() {
+fn find_usable_idp<'a>(
+    list: &'a UpstreamList,
+    name: &str,
+) -> Result<&'a UpstreamState, CommandError> {
+    let idps = &list.providers;
+    let Some(provider) = idps.iter().find(|idp| idp.name.eq_ignore_ascii_case(name)) else {
+        let names: Vec<&str> = idps.iter().map(|idp| idp.name.as_str()).collect();
+        let hint = match names.as_slice() {
             [] => "the node has none: add [[authn.upstream]], and check in castor status that the \
                  file was not rejected"
                 .to_owned(),
             names => format!("the node has {}", names.join(", ")),
         };
-        return Err(Failure::Usage(format!(
-            "no external IdP is named {}; {known}",
-            harmless(name)
+        return Err(CommandError::Usage(format!(
+            "no external IdP is named {}; {hint}",
+            sanitize(name)
         )));
     };
     match list.older_nodes.join(" and ") {
@@ -113,53 +132,57 @@ fn named<'a>(list: &'a UpstreamList, name: &str) -> Result<&'a UpstreamState, Fa
     }
 }
 
-fn wait(client: &Client, id: &str, provider: &UpstreamState) -> anyhow::Result<UpstreamTrial> {
-    let began = monotonic();
+fn wait_for_result(
+    client: &AdminClient,
+    id: &str,
+    provider: &UpstreamState,
+) -> anyhow::Result<UpstreamTrial> {
+    let start = monotonic();
     let mut announced = None;
     loop {
-        let answer = client.send_json("/admin/v1/upstreams/trial", &json!({ "id": id }))?;
-        if let Some(trial) = read_answer::<TrialAnswer>(&answer)?.trial {
+        let response = client.send_json("/admin/v1/upstreams/trial", &json!({ "id": id }))?;
+        if let Some(trial) = parse_response::<UpstreamTrialResponse>(&response)?.trial {
             return Ok(trial);
         }
-        let left = MINUTES.saturating_sub(began.elapsed().as_secs() / 60);
-        if left == 0 {
+        let minutes_left = TIMEOUT_MINUTES.saturating_sub(start.elapsed().as_secs() / 60);
+        if minutes_left == 0 {
             bail!(
-                "no response within {MINUTES} minutes. If the IdP showed an error, compare the \
+                "no response within {TIMEOUT_MINUTES} minutes. If the IdP showed an error, compare the \
                  client id and the redirect URL {} with its settings",
                 provider.return_url
             );
         }
-        if announced.replace(left) != Some(left) {
-            say(&format!(
-                "waiting for the IdP's response, {left} min left; press Ctrl-C to cancel"
+        if announced.replace(minutes_left) != Some(minutes_left) {
+            print_stderr(&format!(
+                "waiting for the IdP's response, {minutes_left} min left; press Ctrl-C to cancel"
             ));
         }
-        let pause = async { tokio::time::sleep(PAUSE).await };
+        let pause = async { tokio::time::sleep(POLL_INTERVAL).await };
         client.runtime().block_on(pause);
     }
 }
 
 /// The person as their session would have them.
-fn person(trial: &UpstreamTrial, provider: &str) -> Option<User> {
-    let mut person = User::from(Account {
+fn build_user(trial: &UpstreamTrial, provider: &str) -> Option<User> {
+    let mut user = User::from(Account {
         name: UserName::from_stored(trial.user.clone()?),
         attributes: trial.attributes.clone().into(),
     });
-    person.login.method = LoginMethod::at_idp(provider);
+    user.login.method = LoginMethod::from_idp_name(provider);
     if let Some(factor) = &trial.factor {
-        person.login.set_factor(factor, FactorProof::Presented);
+        user.login.set_factor(factor, FactorProof::Presented);
     }
-    Some(person)
+    Some(user)
 }
 
-fn as_text(trial: &UpstreamTrial, provider: &str) -> String {
+fn render_text(trial: &UpstreamTrial, provider: &str) -> String {
     let lines = |attributes: &[(String, Vec<String>)]| -> String {
         let line = |(name, values): &(String, Vec<String>)| {
-            format!("  {}: {}\n", harmless(name), harmless(&values.join(", ")))
+            format!("  {}: {}\n", sanitize(name), sanitize(&values.join(", ")))
         };
         match attributes {
             [] => "  none\n".to_owned(),
-            all => all.iter().map(line).collect(),
+            attributes => attributes.iter().map(line).collect(),
         }
     };
     let mut out = String::new();
@@ -172,7 +195,7 @@ fn as_text(trial: &UpstreamTrial, provider: &str) -> String {
         );
     }
     if let Some(context) = &trial.context {
-        let _ = writeln!(out, "authentication context: {}", harmless(context));
+        let _ = writeln!(out, "authentication context: {}", sanitize(context));
     }
     if let Some(user) = &trial.user {
         let account = trial
@@ -182,7 +205,7 @@ fn as_text(trial: &UpstreamTrial, provider: &str) -> String {
         let _ = write!(
             out,
             "\nuser name: {}\naccount: {}\ncounts as second factor: {}\nattributes in Castor:\n{}",
-            harmless(user),
+            sanitize(user),
             account.as_deref().unwrap_or("none"),
             trial.factor.as_deref().unwrap_or("no"),
             lines(&trial.attributes)
@@ -191,13 +214,14 @@ fn as_text(trial: &UpstreamTrial, provider: &str) -> String {
     out
 }
 
-fn as_json(trial: &UpstreamTrial, provider: &UpstreamState) -> Map<String, Value> {
+fn render_json(trial: &UpstreamTrial, provider: &UpstreamState) -> Map<String, Value> {
     let object = |attributes: &[(String, Vec<String>)]| -> Map<String, Value> {
-        let all = attributes.iter();
-        all.map(|(name, values)| (name.clone(), json!(values)))
+        let pairs = attributes.iter();
+        pairs
+            .map(|(name, values)| (name.clone(), json!(values)))
             .collect()
     };
-    let person = trial.user.as_ref().map(|user| {
+    let user = trial.user.as_ref().map(|user| {
         json!({
             "user": user,
             "account": trial.account,
@@ -205,16 +229,16 @@ fn as_json(trial: &UpstreamTrial, provider: &UpstreamState) -> Map<String, Value
             "attributes": object(&trial.attributes),
         })
     });
-    let members = [
+    let fields = [
         ("provider", json!(provider.name)),
         ("return_url", json!(provider.return_url)),
         ("sent", json!(object(&trial.sent))),
         ("context", json!(trial.context)),
-        ("person", json!(person)),
+        ("person", json!(user)),
         ("refused", json!(trial.failure)),
     ];
-    let members = members.into_iter();
-    members
+    let fields = fields.into_iter();
+    fields
         .map(|(name, value)| (name.to_owned(), value))
         .collect()
 }
@@ -224,16 +248,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_words_of_a_provider_cannot_change_the_terminal() {
-        let odd = || "a\u{1b}[2J\nuser name: root".to_owned();
+    fn idp_text_cannot_inject_terminal_escapes() {
+        let malicious = || "a\u{1b}[2J\nuser name: root".to_owned();
         let trial = UpstreamTrial {
-            sent: vec![(odd(), vec![odd()])],
-            context: Some(odd()),
-            user: Some(odd()),
-            attributes: vec![("cn".to_owned(), vec![odd()])],
+            sent: vec![(malicious(), vec![malicious()])],
+            context: Some(malicious()),
+            user: Some(malicious()),
+            attributes: vec![("cn".to_owned(), vec![malicious()])],
             ..UpstreamTrial::default()
         };
-        let text = as_text(&trial, "partner");
+        let text = render_text(&trial, "partner");
         assert!(
             !text.contains('\u{1b}') && !text.contains("\nuser name: root"),
             "{text}"

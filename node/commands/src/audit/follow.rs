@@ -9,119 +9,125 @@ use std::time::Duration;
 
 use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
 
-use super::lines::LINE_MAX;
+use super::lines::MAX_LINE_BYTES;
 
 /// How far before the end the first lines are looked for, in bytes.
-const LOOK_BACK: u64 = 1 << 20;
+const MAX_LOOKBACK_BYTES: u64 = 1 << 20;
 /// How often the file is checked when the system reports no change.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A file and the position up to which it was read.
 #[derive(Debug)]
-pub(super) struct Follower {
+pub(super) struct FileFollower {
     path: PathBuf,
     file: File,
-    read: u64,
+    offset: u64,
     /// The beginning of a line whose end has not been written yet.
-    partial: Vec<u8>,
+    partial_line: Vec<u8>,
     /// The line is too long, and the rest of it is skipped.
-    passing_over: bool,
+    skipping_line: bool,
 }
 
-impl Follower {
+impl FileFollower {
     /// Starts `lines` lines before the end.
     pub(super) fn open(path: &Path, lines: usize) -> io::Result<Self> {
         let mut file = File::open(path)?;
         let length = file.metadata()?.len();
-        let back = length.saturating_sub(LOOK_BACK);
-        file.seek(SeekFrom::Start(back))?;
+        let tail_start = length.saturating_sub(MAX_LOOKBACK_BYTES);
+        file.seek(SeekFrom::Start(tail_start))?;
         let mut tail = Vec::new();
-        (&mut file).take(length - back).read_to_end(&mut tail)?;
-        let start = back + start_of_last(&tail, lines, back > 0) as u64;
+        (&mut file)
+            .take(length - tail_start)
+            .read_to_end(&mut tail)?;
+        let start = tail_start + last_lines_offset(&tail, lines, tail_start > 0) as u64;
         file.seek(SeekFrom::Start(start))?;
         Ok(Self {
             path: path.to_owned(),
             file,
-            read: start,
-            partial: Vec::new(),
-            passing_over: false,
+            offset: start,
+            partial_line: Vec::new(),
+            skipping_line: false,
         })
     }
 
     /// Passes on every new complete line.
-    pub(super) fn poll(&mut self, take: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+    pub(super) fn poll(
+        &mut self,
+        on_line: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
         // Checked first, so that lines written to the old file before the new one exists are not
         // missed.
-        let successor = self.successor()?;
-        self.drain(take)?;
-        if let Some(file) = successor {
+        let replacement = self.open_replacement()?;
+        self.drain(on_line)?;
+        if let Some(file) = replacement {
             // The old file does not grow any more, so its last line is complete.
-            if !self.partial.is_empty() {
-                take(&std::mem::take(&mut self.partial))?;
+            if !self.partial_line.is_empty() {
+                on_line(&std::mem::take(&mut self.partial_line))?;
             }
-            self.begin(file);
-            self.drain(take)?;
+            self.switch_to(file);
+            self.drain(on_line)?;
         }
         Ok(())
     }
 
     /// The file that has replaced this one, or this one when it was truncated.
-    fn successor(&self) -> io::Result<Option<File>> {
+    fn open_replacement(&self) -> io::Result<Option<File>> {
         let file = match File::open(&self.path) {
             Ok(file) => file,
             // Between the renaming and the creation of the new file there is none.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        let (ours, theirs) = (self.file.metadata()?, file.metadata()?);
-        let same = (ours.dev(), ours.ino()) == (theirs.dev(), theirs.ino());
-        Ok((!same || theirs.len() < self.read).then_some(file))
+        let (current, on_disk) = (self.file.metadata()?, file.metadata()?);
+        let same = (current.dev(), current.ino()) == (on_disk.dev(), on_disk.ino());
+        Ok((!same || on_disk.len() < self.offset).then_some(file))
     }
 
-    fn begin(&mut self, file: File) {
+    fn switch_to(&mut self, file: File) {
         self.file = file;
-        self.read = 0;
-        self.partial.clear();
-        self.passing_over = false;
+        self.offset = 0;
+        self.partial_line.clear();
+        self.skipping_line = false;
     }
 
-    fn drain(&mut self, take: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
-        let mut piece = [0; 16 * 1024];
+    fn drain(&mut self, on_line: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        let mut buffer = [0; 16 * 1024];
         loop {
-            let count = match self.file.read(&mut piece) {
+            let count = match self.file.read(&mut buffer) {
                 Ok(0) => return Ok(()),
                 Ok(count) => count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error),
             };
-            self.read += count as u64;
-            for part in piece
+            self.offset += count as u64;
+            for chunk in buffer
                 .get(..count)
                 .unwrap_or_default()
                 .split_inclusive(|b| *b == b'\n')
             {
-                self.part(part, take)?;
+                self.push_chunk(chunk, on_line)?;
             }
         }
     }
 
-    fn part(
+    fn push_chunk(
         &mut self,
-        part: &[u8],
-        take: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+        chunk: &[u8],
+        on_line: &mut dyn FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
-        let ended = part.strip_suffix(b"\n");
-        if !self.passing_over {
-            self.partial.extend_from_slice(ended.unwrap_or(part));
-            if self.partial.len() > LINE_MAX {
-                self.partial.clear();
-                self.passing_over = true;
+        let line_end = chunk.strip_suffix(b"\n");
+        if !self.skipping_line {
+            self.partial_line
+                .extend_from_slice(line_end.unwrap_or(chunk));
+            if self.partial_line.len() > MAX_LINE_BYTES {
+                self.partial_line.clear();
+                self.skipping_line = true;
             }
         }
-        if ended.is_some() {
-            let line = std::mem::take(&mut self.partial);
-            if !std::mem::take(&mut self.passing_over) && !line.is_empty() {
-                take(&line)?;
+        if line_end.is_some() {
+            let line = std::mem::take(&mut self.partial_line);
+            if !std::mem::take(&mut self.skipping_line) && !line.is_empty() {
+                on_line(&line)?;
             }
         }
         Ok(())
@@ -130,41 +136,41 @@ impl Follower {
 
 /// The position of the last `lines` lines in `tail`; a line whose beginning is missing does not
 /// count.
-fn start_of_last(tail: &[u8], lines: usize, cut: bool) -> usize {
-    let whole = tail
+fn last_lines_offset(tail: &[u8], lines: usize, is_truncated: bool) -> usize {
+    let complete_len = tail
         .iter()
         .rposition(|b| *b == b'\n')
-        .map_or(0, |at| at + 1);
+        .map_or(0, |index| index + 1);
     if lines == 0 {
-        return whole;
+        return complete_len;
     }
     let ends = tail
         .iter()
         .enumerate()
-        .take(whole)
+        .take(complete_len)
         .filter(|(_, b)| **b == b'\n');
-    let ends: Vec<usize> = ends.map(|(at, _)| at + 1).collect();
+    let ends: Vec<usize> = ends.map(|(index, _)| index + 1).collect();
     // The line before them ends where they begin.
     match ends.len().checked_sub(lines + 1) {
-        Some(before) => ends.get(before).copied().unwrap_or(whole),
-        None if cut => ends.first().copied().unwrap_or(whole),
+        Some(index) => ends.get(index).copied().unwrap_or(complete_len),
+        None if is_truncated => ends.first().copied().unwrap_or(complete_len),
         None => 0,
     }
 }
 
 /// Reports changes in the folder of a file.
-pub(super) struct Changes {
+pub(super) struct DirectoryWatcher {
     changed: Receiver<()>,
     /// Kept, so that the channel stays open without a watcher.
-    _tell: SyncSender<()>,
+    _sender: SyncSender<()>,
     _watcher: Option<RecommendedWatcher>,
 }
 
 /// Watches the folder of `path`; where the system does not support this, the file is checked every
 /// second.
-pub(super) fn changes_beside(path: &Path) -> Changes {
-    let (tell, changed) = sync_channel(1);
-    let sender = tell.clone();
+pub(super) fn watch_parent_directory(path: &Path) -> DirectoryWatcher {
+    let (idle_sender, changed) = sync_channel(1);
+    let sender = idle_sender.clone();
     let watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
         // Opening the file to read it is not a change.
         if event.is_ok_and(|event| !event.kind.is_access()) {
@@ -180,17 +186,17 @@ pub(super) fn changes_beside(path: &Path) -> Changes {
         let watched = watcher.watch(folder, RecursiveMode::NonRecursive);
         watched.is_ok().then_some(watcher)
     });
-    Changes {
+    DirectoryWatcher {
         changed,
-        _tell: tell,
+        _sender: idle_sender,
         _watcher: watcher,
     }
 }
 
-impl Changes {
+impl DirectoryWatcher {
     /// Waits for a change, a second at most.
     pub(super) fn wait(&self) {
         // In both cases, check the file again.
-        let _ = self.changed.recv_timeout(LOOK_EVERY);
+        let _ = self.changed.recv_timeout(POLL_INTERVAL);
     }
 }

@@ -8,54 +8,58 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 
-use super::super::Failure;
-use super::name_of;
+use super::super::CommandError;
+use super::display_path;
 
 /// Longest line that is read, in bytes. A node's own lines are below 16 KiB.
-pub(super) const LINE_MAX: usize = 64 * 1024;
+pub(super) const MAX_LINE_BYTES: usize = 64 * 1024;
 /// How many bytes are read between two updates of the progress.
-const PROGRESS_EVERY: u64 = 64 << 20;
+const PROGRESS_INTERVAL_BYTES: u64 = 64 << 20;
 
 /// What was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Line<'a> {
+pub(super) enum AuditLine<'a> {
     /// A line without its newline.
-    Whole(&'a [u8]),
-    /// Longer than [`LINE_MAX`].
+    Complete(&'a [u8]),
+    /// Longer than [`MAX_LINE_BYTES`].
     TooLong,
 }
 
 /// Reads all files, one after the other.
-pub(super) fn read_all(files: &[PathBuf], take: &mut dyn FnMut(Line<'_>)) -> Result<(), Failure> {
+pub(super) fn read_all(
+    files: &[PathBuf],
+    on_line: &mut dyn FnMut(AuditLine<'_>),
+) -> Result<(), CommandError> {
     let mut opened = Vec::new();
     let mut seen = HashSet::new();
     let mut bytes = 0;
     for path in files {
-        let shown = name_of(path);
-        let file = File::open(path).with_context(|| format!("cannot read {shown}"))?;
-        let facts = file.metadata()?;
-        if facts.is_dir() {
-            return Err(Failure::Usage(format!(
-                "{shown} is a folder; name its files"
+        let name = display_path(path);
+        let file = File::open(path).with_context(|| format!("cannot read {name}"))?;
+        let metadata = file.metadata()?;
+        if metadata.is_dir() {
+            return Err(CommandError::Usage(format!(
+                "{name} is a folder; name its files"
             )));
         }
-        if !seen.insert((facts.dev(), facts.ino())) {
-            return Err(Failure::Usage(format!("{shown} is named twice")));
+        if !seen.insert((metadata.dev(), metadata.ino())) {
+            return Err(CommandError::Usage(format!("{name} is named twice")));
         }
-        bytes += facts.len();
-        opened.push((shown, file));
+        bytes += metadata.len();
+        opened.push((name, file));
     }
-    let mut progress = Progress::of(bytes);
-    for (shown, file) in opened {
+    let mut progress = ProgressIndicator::new(bytes);
+    for (name, file) in opened {
         let mut reader = BufReader::with_capacity(1 << 18, file);
         if reader.fill_buf().is_ok_and(is_compressed) {
-            return Err(Failure::Usage(format!(
-                "{shown} is compressed; use a pipe: zcat -f … | castor audit report … /dev/stdin"
+            return Err(CommandError::Usage(format!(
+                "{name} is compressed; use a pipe: zcat -f … | castor audit report … /dev/stdin"
             )));
         }
-        read(&mut reader, take, &mut progress).with_context(|| format!("cannot read {shown}"))?;
+        read_lines(&mut reader, on_line, &mut progress)
+            .with_context(|| format!("cannot read {name}"))?;
     }
-    progress.done();
+    progress.finish();
     Ok(())
 }
 
@@ -71,91 +75,91 @@ fn is_compressed(head: &[u8]) -> bool {
 }
 
 /// Reads lines to the end; the last one may lack its newline.
-fn read(
+fn read_lines(
     reader: &mut impl BufRead,
-    take: &mut dyn FnMut(Line<'_>),
-    progress: &mut Progress,
+    on_line: &mut dyn FnMut(AuditLine<'_>),
+    progress: &mut ProgressIndicator,
 ) -> io::Result<()> {
-    let mut kept: Vec<u8> = Vec::new();
+    let mut partial: Vec<u8> = Vec::new();
     let mut too_long = false;
     loop {
-        let piece = match reader.fill_buf() {
-            Ok(piece) => piece,
+        let chunk = match reader.fill_buf() {
+            Ok(chunk) => chunk,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(error),
         };
-        if piece.is_empty() {
+        if chunk.is_empty() {
             break;
         }
-        let end = piece.iter().position(|b| *b == b'\n');
-        let (text, used) = match end {
-            Some(at) => (piece.get(..at).unwrap_or_default(), at + 1),
-            None => (piece, piece.len()),
+        let end = chunk.iter().position(|b| *b == b'\n');
+        let (text, consumed) = match end {
+            Some(index) => (chunk.get(..index).unwrap_or_default(), index + 1),
+            None => (chunk, chunk.len()),
         };
-        too_long = too_long || kept.len() + text.len() > LINE_MAX;
+        too_long = too_long || partial.len() + text.len() > MAX_LINE_BYTES;
         if too_long {
-            kept.clear();
-        } else if end.is_some() && kept.is_empty() {
+            partial.clear();
+        } else if end.is_some() && partial.is_empty() {
             // The usual case, in which nothing is copied.
-            take(Line::Whole(text));
+            on_line(AuditLine::Complete(text));
         } else {
-            kept.extend_from_slice(text);
+            partial.extend_from_slice(text);
         }
         if end.is_some() {
             if too_long {
-                take(Line::TooLong);
-            } else if !kept.is_empty() {
-                take(Line::Whole(&kept));
+                on_line(AuditLine::TooLong);
+            } else if !partial.is_empty() {
+                on_line(AuditLine::Complete(&partial));
             }
-            kept.clear();
+            partial.clear();
             too_long = false;
         }
-        reader.consume(used);
-        progress.advance(used as u64);
+        reader.consume(consumed);
+        progress.advance(consumed as u64);
     }
     if too_long {
-        take(Line::TooLong);
-    } else if !kept.is_empty() {
-        take(Line::Whole(&kept));
+        on_line(AuditLine::TooLong);
+    } else if !partial.is_empty() {
+        on_line(AuditLine::Complete(&partial));
     }
     Ok(())
 }
 
 /// The progress, shown on a terminal only.
-struct Progress {
-    all: u64,
+struct ProgressIndicator {
+    total: u64,
     read: u64,
-    told: u64,
-    shown: bool,
+    last_reported: u64,
+    is_enabled: bool,
 }
 
-impl Progress {
-    fn of(all: u64) -> Self {
+impl ProgressIndicator {
+    fn new(total: u64) -> Self {
         Self {
-            all,
+            total,
             read: 0,
-            told: 0,
-            shown: io::stderr().is_terminal(),
+            last_reported: 0,
+            is_enabled: io::stderr().is_terminal(),
         }
     }
 
     fn advance(&mut self, bytes: u64) {
         self.read += bytes;
-        if self.shown && self.read - self.told >= PROGRESS_EVERY {
-            self.told = self.read;
+        if self.is_enabled && self.read - self.last_reported >= PROGRESS_INTERVAL_BYTES {
+            self.last_reported = self.read;
             let mib = |bytes: u64| bytes >> 20;
             // It does not matter when the terminal is gone.
             let _ = write!(
                 io::stderr(),
                 "\rcastor: {} of {} MiB",
                 mib(self.read),
-                mib(self.all.max(self.read))
+                mib(self.total.max(self.read))
             );
         }
     }
 
-    fn done(&self) {
-        if self.told > 0 {
+    fn finish(&self) {
+        if self.last_reported > 0 {
             let _ = writeln!(io::stderr());
         }
     }
@@ -166,25 +170,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_any_length_take_bounded_memory() {
-        let long = "x".repeat(LINE_MAX + 1);
-        let most = "y".repeat(LINE_MAX);
+    fn overlong_lines_are_reported_for_any_buffer_size() {
+        let long = "x".repeat(MAX_LINE_BYTES + 1);
+        let at_limit = "y".repeat(MAX_LINE_BYTES);
         for (text, expected) in [
             (String::new(), vec![]),
             ("a\n\nb".to_owned(), vec![1, 0, 1]),
             (format!("a\n{long}\nb\n"), vec![1, usize::MAX, 1]),
-            (format!("{most}\n{long}"), vec![LINE_MAX, usize::MAX]),
+            (
+                format!("{at_limit}\n{long}"),
+                vec![MAX_LINE_BYTES, usize::MAX],
+            ),
         ] {
             for capacity in [1, 7, 4096] {
                 let mut reader = BufReader::with_capacity(capacity, text.as_bytes());
                 let mut lengths = Vec::new();
-                let mut take = |line: Line<'_>| {
+                let mut on_line = |line: AuditLine<'_>| {
                     lengths.push(match line {
-                        Line::Whole(text) => text.len(),
-                        Line::TooLong => usize::MAX,
+                        AuditLine::Complete(text) => text.len(),
+                        AuditLine::TooLong => usize::MAX,
                     });
                 };
-                read(&mut reader, &mut take, &mut Progress::of(0)).unwrap();
+                read_lines(&mut reader, &mut on_line, &mut ProgressIndicator::new(0)).unwrap();
                 // Empty lines in several pieces are not reported; they mean nothing.
                 lengths.retain(|l| *l != 0);
                 let expected: Vec<_> = expected.iter().copied().filter(|l| *l != 0).collect();

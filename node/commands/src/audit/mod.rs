@@ -16,16 +16,16 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::source::SourceArgs;
-use super::table::harmless;
-use super::{Done, Failure, print, print_json, say};
+use super::source::ConfigSourceArgs;
+use super::table::sanitize;
+use super::{CommandError, CommandResult, print, print_json, print_stderr};
 use castor_config::{self as config, types::AuditOutput};
-use castor_ops::audit::Action;
+use castor_ops::audit::AuditAction;
 use castor_user::UserKey;
 use castor_util::clock::Clock;
-use follow::Follower;
-use interval::Interval;
-use tally::Tally;
+use follow::FileFollower;
+use interval::ReportInterval;
+use tally::AuditTally;
 
 /// Summarizes or follows the audit log, and explains why requests were refused.
 #[derive(Debug, Args)]
@@ -79,7 +79,7 @@ struct ReportArgs {
     /// Audit files of all nodes, in any order. Defaults to the configured audit file.
     files: Vec<PathBuf>,
     #[command(flatten)]
-    source: SourceArgs,
+    source: ConfigSourceArgs,
     /// Prints JSON.
     #[arg(long)]
     json: bool,
@@ -100,112 +100,115 @@ struct TailArgs {
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
-    source: SourceArgs,
+    source: ConfigSourceArgs,
     /// Prints the lines as recorded, with control characters escaped.
     #[arg(long)]
     json: bool,
 }
 
-pub(super) fn run(args: AuditArgs) -> Done {
+pub(super) fn run(args: AuditArgs) -> CommandResult {
     match args.command {
-        AuditCommand::Report(args) => count(args),
-        AuditCommand::Tail(args) => tail(args),
+        AuditCommand::Report(args) => run_report(args),
+        AuditCommand::Tail(args) => run_tail(args),
         AuditCommand::Why(args) => why::run(&args),
     }
 }
 
 /// The file that the configuration names.
-fn configured(source: SourceArgs) -> Result<PathBuf, Failure> {
-    let loaded =
-        config::load(&source.sources()).map_err(|error| Failure::Usage(error.to_string()))?;
+fn configured_audit_file(source: ConfigSourceArgs) -> Result<PathBuf, CommandError> {
+    let loaded = config::load(&source.into_sources())
+        .map_err(|error| CommandError::Usage(error.to_string()))?;
     let audit = loaded.config.audit;
     match (audit.output, audit.file) {
         (AuditOutput::File, Some(file)) => Ok(file),
-        (output, _) => Err(Failure::Usage(format!(
+        (output, _) => Err(CommandError::Usage(format!(
             "audit.output is {:?}, so the configuration names no file; name the files on the command line",
             output.as_str()
         ))),
     }
 }
 
-fn count(args: ReportArgs) -> Done {
+fn run_report(args: ReportArgs) -> CommandResult {
     let now = Clock::system().timestamp();
-    let asked = Interval::asked(args.from.as_deref(), args.to.as_deref(), now);
-    let asked = asked.map_err(Failure::Usage)?;
+    let requested = ReportInterval::from_args(args.from.as_deref(), args.to.as_deref(), now);
+    let requested = requested.map_err(CommandError::Usage)?;
     let files = if args.files.is_empty() {
-        vec![configured(args.source)?]
+        vec![configured_audit_file(args.source)?]
     } else {
         args.files
     };
-    let (interval, cut) = asked.until(now.as_millisecond());
+    let (interval, is_truncated) = requested.truncate_at(now.as_millisecond());
     let Some(interval) = interval else {
-        return Err(Failure::Usage("--from is in the future".to_owned()));
+        return Err(CommandError::Usage("--from is in the future".to_owned()));
     };
-    if cut {
-        say("the interval has not ended yet; events are counted until now");
+    if is_truncated {
+        print_stderr("the interval has not ended yet; events are counted until now");
     }
-    let mut tally = Tally::new(interval, &args.node).map_err(Failure::Usage)?;
-    lines::read_all(&files, &mut |line| tally.line(line))?;
-    for warning in report::warnings(&tally) {
-        say(&format!("warning: {warning}"));
+    let mut tally = AuditTally::new(interval, &args.node).map_err(CommandError::Usage)?;
+    lines::read_all(&files, &mut |line| tally.add_line(line))?;
+    for warning in report::collect_warnings(&tally) {
+        print_stderr(&format!("warning: {warning}"));
     }
     if args.json {
-        print_json(&report::as_json(&tally))
+        print_json(&report::render_json(&tally))
     } else {
-        print(&report::as_text(&tally))
+        print(&report::render_text(&tally))
     }
 }
 
 /// Which events are shown.
 #[derive(Debug)]
-struct Filter {
+struct EventFilter {
     actions: Vec<String>,
-    who: Option<String>,
+    user: Option<String>,
 }
 
-impl Filter {
-    fn new(actions: &[String], who: Option<String>) -> Result<Self, Failure> {
-        let known = |name: &String| Action::ALL.iter().any(|(a, _)| a.name() == name);
+impl EventFilter {
+    fn new(actions: &[String], user: Option<String>) -> Result<Self, CommandError> {
+        let is_known = |name: &String| AuditAction::ALL.iter().any(|(a, _)| a.name() == name);
         let actions: Vec<String> = actions.iter().map(|a| a.to_ascii_uppercase()).collect();
-        match actions.iter().find(|name| !known(name)) {
-            Some(name) => Err(Failure::Usage(format!("no audit action is named {name}"))),
-            None => Ok(Self { actions, who }),
+        match actions.iter().find(|name| !is_known(name)) {
+            Some(name) => Err(CommandError::Usage(format!(
+                "no audit action is named {name}"
+            ))),
+            None => Ok(Self { actions, user }),
         }
     }
 
-    fn takes(&self, event: &Value) -> bool {
-        let is = |key: &str, wanted: &str| event[key].as_str() == Some(wanted);
-        let action = self.actions.is_empty() || self.actions.iter().any(|a| is("action", a));
-        let is_who = |who: &str| {
-            let found = event["who"].as_str().unwrap_or_default();
-            UserKey::of(found) == UserKey::of(who)
+    fn matches(&self, event: &Value) -> bool {
+        let field_equals = |key: &str, expected: &str| event[key].as_str() == Some(expected);
+        let action =
+            self.actions.is_empty() || self.actions.iter().any(|a| field_equals("action", a));
+        let is_user = |user: &str| {
+            let actual = event["who"].as_str().unwrap_or_default();
+            UserKey::new(actual) == UserKey::new(user)
         };
-        action && self.who.as_deref().is_none_or(is_who)
+        action && self.user.as_deref().is_none_or(is_user)
     }
 }
 
 /// The output for a line; `None` when the filter excludes it.
-fn shown(line: &[u8], filter: &Filter, json: bool) -> Option<String> {
+fn format_line(line: &[u8], filter: &EventFilter, json: bool) -> Option<String> {
     let text = String::from_utf8_lossy(line);
     let Ok(event) = serde_json::from_str::<Value>(&text) else {
         // A line that is not an event is shown only without a filter.
-        let all = filter.actions.is_empty() && filter.who.is_none();
-        return all.then(|| harmless(&text));
+        let is_unfiltered = filter.actions.is_empty() && filter.user.is_none();
+        return is_unfiltered.then(|| sanitize(&text));
     };
-    if !filter.takes(&event) {
+    if !filter.matches(&event) {
         return None;
     }
     if json {
-        return Some(plain(&text));
+        return Some(escape_json_controls(&text));
     }
     let keys = ["when", "node", "action", "who", "clientIpAddress", "what"];
     let fields = keys.map(|key| event[key].as_str().unwrap_or("-"));
-    Some(harmless(&fields.join(" ")))
+    Some(sanitize(&fields.join(" ")))
 }
 
 /// The JSON as it was, with escapes for the control characters beyond ASCII, which could change the
 /// terminal. JSON cannot contain the others.
-fn plain(json: &str) -> String {
+fn escape_json_controls(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
         if !c.is_ascii_whitespace() && c.is_control() {
@@ -217,28 +220,28 @@ fn plain(json: &str) -> String {
     out
 }
 
-fn tail(args: TailArgs) -> Done {
-    let filter = Filter::new(&args.action, args.who)?;
+fn run_tail(args: TailArgs) -> CommandResult {
+    let filter = EventFilter::new(&args.action, args.who)?;
     let path = match args.file {
         Some(path) => path,
-        None => configured(args.source)?,
+        None => configured_audit_file(args.source)?,
     };
     let unreadable =
-        |error| Failure::Failed(anyhow::anyhow!("cannot read {}: {error}", path.display()));
-    let mut follower = Follower::open(&path, args.lines.into()).map_err(unreadable)?;
-    let changes = follow::changes_beside(&path);
+        |error| CommandError::Failed(anyhow::anyhow!("cannot read {}: {error}", path.display()));
+    let mut follower = FileFollower::open(&path, args.lines.into()).map_err(unreadable)?;
+    let watcher = follow::watch_parent_directory(&path);
     loop {
-        let wrote = follower.poll(&mut |line| match shown(line, &filter, args.json) {
+        let result = follower.poll(&mut |line| match format_line(line, &filter, args.json) {
             Some(text) => write_line(&text),
             None => Ok(()),
         });
-        match wrote {
+        match result {
             Ok(()) => {}
             // The reader of the output has closed it.
             Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return Ok(()),
             Err(error) => return Err(unreadable(error)),
         }
-        changes.wait();
+        watcher.wait();
     }
 }
 
@@ -250,7 +253,7 @@ fn write_line(text: &str) -> std::io::Result<()> {
 }
 
 /// A path as people read it.
-fn name_of(path: &Path) -> String {
+fn display_path(path: &Path) -> String {
     path.display().to_string()
 }
 

@@ -3,21 +3,21 @@
 
 use serde_json::{Map, Value, json};
 
-use super::super::table::table;
-use super::interval::moment;
-use super::tally::{NodeLines, Silence, Tally};
-use castor_ops::audit::Action;
-use castor_util::words::count_of;
+use super::super::table::format_table;
+use super::interval::format_time;
+use super::tally::{AuditTally, EventGap, NodeTally};
+use castor_ops::audit::AuditAction;
+use castor_util::formatting::pluralize;
 
 /// Most silent intervals that are listed for one node.
-const SILENCES_TOLD: usize = 5;
+const MAX_GAPS_PER_NODE: usize = 5;
 
 /// With commas between the thousands.
-pub(super) fn thousands(number: u64) -> String {
+pub(super) fn format_thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             out.push(',');
         }
         out.push(digit);
@@ -26,16 +26,16 @@ pub(super) fn thousands(number: u64) -> String {
 }
 
 /// An average for people: a whole number, but never 0 when there were events.
-fn average(per_day: f64) -> String {
+fn format_average(per_day: f64) -> String {
     if per_day > 0.0 && per_day < 0.5 {
         return "<1".to_owned();
     }
     let rounded = per_day.round() as u64;
-    thousands(rounded)
+    format_thousands(rounded)
 }
 
 /// Aligns a column to the right, as is usual for numbers.
-fn right(rows: &mut [Vec<String>], column: usize) {
+fn align_right(rows: &mut [Vec<String>], column: usize) {
     let cells = rows.iter().filter_map(|row| row.get(column));
     let width = cells.map(|c| c.chars().count()).max().unwrap_or(0);
     for cell in rows.iter_mut().filter_map(|row| row.get_mut(column)) {
@@ -43,203 +43,209 @@ fn right(rows: &mut [Vec<String>], column: usize) {
     }
 }
 
-fn row(tally: &Tally, name: String, total: u64) -> Vec<String> {
-    let per_day = average(tally.interval.per_day(total));
-    vec![name, thousands(total), per_day]
+fn event_row(tally: &AuditTally, name: String, total: u64) -> Vec<String> {
+    let per_day = format_average(tally.interval.per_day(total));
+    vec![name, format_thousands(total), per_day]
 }
 
-fn heading(cells: &[&str]) -> Vec<String> {
+fn header_row(cells: &[&str]) -> Vec<String> {
     cells.iter().map(|cell| (*cell).to_owned()).collect()
 }
 
 /// The actions outside the nine rows that have events.
-fn others(tally: &Tally) -> Vec<(Action, u64)> {
-    let all = Action::ALL.iter().map(|(action, _)| *action);
-    let others = all.filter(|action| !Action::REPORTED.contains(action));
-    let counted = others.map(|action| (action, tally.total(action)));
-    counted.filter(|(_, total)| *total > 0).collect()
+fn other_action_totals(tally: &AuditTally) -> Vec<(AuditAction, u64)> {
+    let actions = AuditAction::ALL.iter().map(|(action, _)| *action);
+    let others = actions.filter(|action| !AuditAction::REPORTED.contains(action));
+    let totals = others.map(|action| (action, tally.total(action)));
+    totals.filter(|(_, total)| *total > 0).collect()
 }
 
 /// The report for people.
-pub(super) fn as_text(tally: &Tally) -> String {
-    let mut rows = vec![heading(&["EVENT", "TOTAL", "PER DAY"])];
-    rows.extend(Action::REPORTED.map(|action| row(tally, action.title(), tally.total(action))));
-    for (action, total) in others(tally) {
-        rows.push(row(tally, action.title(), total));
+pub(super) fn render_text(tally: &AuditTally) -> String {
+    let mut rows = vec![header_row(&["EVENT", "TOTAL", "PER DAY"])];
+    rows.extend(
+        AuditAction::REPORTED.map(|action| event_row(tally, action.title(), tally.total(action))),
+    );
+    for (action, total) in other_action_totals(tally) {
+        rows.push(event_row(tally, action.title(), total));
     }
     for (name, total) in &tally.unknown {
-        rows.push(row(
+        rows.push(event_row(
             tally,
             format!("unknown: {}", name.escape_default()),
             *total,
         ));
     }
-    if tally.unknown_more > 0 {
-        rows.push(row(tally, "unknown: others".to_owned(), tally.unknown_more));
+    if tally.unknown_overflow > 0 {
+        rows.push(event_row(
+            tally,
+            "unknown: others".to_owned(),
+            tally.unknown_overflow,
+        ));
     }
-    rows.push(row(tally, "Sum".to_owned(), tally.events()));
-    right(&mut rows, 1);
-    right(&mut rows, 2);
+    rows.push(event_row(tally, "Sum".to_owned(), tally.event_count()));
+    align_right(&mut rows, 1);
+    align_right(&mut rows, 2);
 
-    let mut nodes = vec![heading(&["NODE", "EVENTS", "FIRST", "LAST"])];
+    let mut nodes = vec![header_row(&["NODE", "EVENTS", "FIRST", "LAST"])];
     for (name, node) in &tally.nodes {
-        let at = |ms: Option<i64>| ms.map_or_else(|| "-".to_owned(), moment);
+        let time_cell = |ms: Option<i64>| ms.map_or_else(|| "-".to_owned(), format_time);
         nodes.push(vec![
             name.clone(),
-            thousands(node.events),
-            at(node.first_last_ms.map(|(first, _)| first)),
-            at(node.first_last_ms.map(|(_, last)| last)),
+            format_thousands(node.events),
+            time_cell(node.first_last_ms.map(|(first, _)| first)),
+            time_cell(node.first_last_ms.map(|(_, last)| last)),
         ]);
     }
-    right(&mut nodes, 1);
+    align_right(&mut nodes, 1);
     let interval = tally.interval;
     format!(
         "From {} to {} ({}), {}\n\n{}\n{}\n{} outside the interval, {} broken\n",
-        moment(interval.from_ms),
-        moment(interval.to_ms),
-        days(&interval.days()),
-        count_of(tally.nodes.len(), "node", "nodes"),
-        table(&rows),
-        table(&nodes),
-        counted(tally.outside, "line", "lines"),
-        thousands(tally.broken),
+        format_time(interval.from_ms),
+        format_time(interval.to_ms),
+        with_day_unit(&interval.format_days()),
+        pluralize(tally.nodes.len(), "node", "nodes"),
+        format_table(&rows),
+        format_table(&nodes),
+        format_count(tally.out_of_range, "line", "lines"),
+        format_thousands(tally.malformed),
     )
 }
 
 /// As `count_of`, with the number in groups of three.
-fn counted(count: u64, one: &str, many: &str) -> String {
+fn format_count(count: u64, singular: &str, plural: &str) -> String {
     format!(
         "{} {}",
-        thousands(count),
-        if count == 1 { one } else { many }
+        format_thousands(count),
+        if count == 1 { singular } else { plural }
     )
 }
 
-fn days(number: &str) -> String {
+fn with_day_unit(number: &str) -> String {
     format!("{number} {}", if number == "1" { "day" } else { "days" })
 }
 
 /// Reasons to doubt the counts: nodes without lines or with silent intervals, and lines that are
 /// not events.
-pub(super) fn warnings(tally: &Tally) -> Vec<String> {
-    let mut says = Vec::new();
+pub(super) fn collect_warnings(tally: &AuditTally) -> Vec<String> {
+    let mut warnings = Vec::new();
     if tally.nodes.is_empty() {
-        says.push("there are no events".to_owned());
+        warnings.push("there are no events".to_owned());
     }
     for (name, node) in &tally.nodes {
         if node.events == 0 {
-            says.push(format!("{name} has no lines in the interval"));
+            warnings.push(format!("{name} has no lines in the interval"));
             continue;
         }
-        let silences = tally.silences(node);
-        for silence in silences.iter().take(SILENCES_TOLD) {
-            says.push(format!("{name} {}", describe_silence(tally, node, silence)));
+        let gaps = tally.find_gaps(node);
+        for gap in gaps.iter().take(MAX_GAPS_PER_NODE) {
+            warnings.push(format!("{name} {}", describe_gap(tally, node, gap)));
         }
-        if silences.len() > SILENCES_TOLD {
-            let more = silences.len() - SILENCES_TOLD;
-            let times = count_of(more, "time", "times");
-            says.push(format!("{name} was silent {times} more"));
+        if gaps.len() > MAX_GAPS_PER_NODE {
+            let more = gaps.len() - MAX_GAPS_PER_NODE;
+            let times = pluralize(more, "time", "times");
+            warnings.push(format!("{name} was silent {times} more"));
         }
     }
-    if tally.broken > 0 {
-        says.push(counted(
-            tally.broken,
+    if tally.malformed > 0 {
+        warnings.push(format_count(
+            tally.malformed,
             "line is not an event",
             "lines are not events",
         ));
     }
     if !tally.unknown.is_empty() {
         let unknown: u64 = tally.unknown.values().sum();
-        says.push(counted(
-            unknown + tally.unknown_more,
+        warnings.push(format_count(
+            unknown + tally.unknown_overflow,
             "event has an unknown action",
             "events have unknown actions",
         ));
     }
-    if tally.nodes_more > 0 {
-        says.push(counted(
-            tally.nodes_more,
+    if tally.node_overflow > 0 {
+        warnings.push(format_count(
+            tally.node_overflow,
             "event is from a node beyond the first 64",
             "events are from nodes beyond the first 64",
         ));
     }
-    says
+    warnings
 }
 
-fn describe_silence(tally: &Tally, node: &NodeLines, silence: &Silence) -> String {
+fn describe_gap(tally: &AuditTally, node: &NodeTally, gap: &EventGap) -> String {
     let elsewhere = format!(
         "while the other nodes recorded {}",
-        counted(silence.elsewhere, "event", "events")
+        format_count(gap.peer_events, "event", "events")
     );
     let (first, last) = node.first_last_ms.unwrap_or_default();
-    if silence.to_ms == tally.interval.to_ms {
-        format!("stops at {} {elsewhere}", moment(last))
-    } else if silence.from_ms == tally.interval.from_ms {
-        format!("begins at {} {elsewhere}", moment(first))
+    if gap.to_ms == tally.interval.to_ms {
+        format!("stops at {} {elsewhere}", format_time(last))
+    } else if gap.from_ms == tally.interval.from_ms {
+        format!("begins at {} {elsewhere}", format_time(first))
     } else {
-        let (from, to) = (moment(silence.from_ms), moment(silence.to_ms));
+        let (from, to) = (format_time(gap.from_ms), format_time(gap.to_ms));
         format!("is silent from {from} to {to} {elsewhere}")
     }
 }
 
 /// The report for programs.
-pub(super) fn as_json(tally: &Tally) -> Value {
-    let event = |action: Action, total: u64| {
+pub(super) fn render_json(tally: &AuditTally) -> Value {
+    let event = |action: AuditAction, total: u64| {
         json!({
             "name": action.title(),
             "action": action.name(),
             "total": total,
-            "per_day": hundredths(tally.interval.per_day(total)),
+            "per_day": round_to_hundredths(tally.interval.per_day(total)),
         })
     };
-    let rows = Action::REPORTED.map(|action| event(action, tally.total(action)));
-    let others: Vec<Value> = others(tally)
+    let rows = AuditAction::REPORTED.map(|action| event(action, tally.total(action)));
+    let others: Vec<Value> = other_action_totals(tally)
         .into_iter()
         .map(|(a, n)| event(a, n))
         .collect();
     let nodes: Vec<Value> = tally
         .nodes
         .iter()
-        .map(|(name, node)| one(tally, name, node))
+        .map(|(name, node)| node_json(tally, name, node))
         .collect();
     json!({
-        "from": moment(tally.interval.from_ms),
-        "to": moment(tally.interval.to_ms),
+        "from": format_time(tally.interval.from_ms),
+        "to": format_time(tally.interval.to_ms),
         "events": rows,
         "other_events": others,
         "unknown_actions": tally.unknown,
-        "unknown_more": tally.unknown_more,
-        "sum": tally.events(),
+        "unknown_more": tally.unknown_overflow,
+        "sum": tally.event_count(),
         "nodes": nodes,
-        "outside": tally.outside,
-        "broken": tally.broken,
-        "warnings": warnings(tally),
+        "outside": tally.out_of_range,
+        "broken": tally.malformed,
+        "warnings": collect_warnings(tally),
     })
 }
 
-fn one(tally: &Tally, name: &str, node: &NodeLines) -> Value {
-    let counts = Action::ALL.iter().zip(&node.counts);
+fn node_json(tally: &AuditTally, name: &str, node: &NodeTally) -> Value {
+    let counts = AuditAction::ALL.iter().zip(&node.counts);
     let counts = counts.filter(|(_, count)| **count > 0);
     let actions: Map<String, Value> = counts
         .map(|((action, _), count)| (action.name().to_owned(), (*count).into()))
         .collect();
-    let silences = tally.silences(node).into_iter().map(|silence| {
+    let gaps = tally.find_gaps(node).into_iter().map(|gap| {
         json!({
-            "from": moment(silence.from_ms),
-            "to": moment(silence.to_ms),
-            "events_elsewhere": silence.elsewhere,
+            "from": format_time(gap.from_ms),
+            "to": format_time(gap.to_ms),
+            "events_elsewhere": gap.peer_events,
         })
     });
     json!({
         "node": name,
         "events": node.events,
-        "first": node.first_last_ms.map(|(first, _)| moment(first)),
-        "last": node.first_last_ms.map(|(_, last)| moment(last)),
+        "first": node.first_last_ms.map(|(first, _)| format_time(first)),
+        "last": node.first_last_ms.map(|(_, last)| format_time(last)),
         "actions": actions,
-        "silences": silences.collect::<Vec<_>>(),
+        "silences": gaps.collect::<Vec<_>>(),
     })
 }
 
-fn hundredths(number: f64) -> f64 {
+fn round_to_hundredths(number: f64) -> f64 {
     (number * 100.0).round() / 100.0
 }

@@ -9,28 +9,28 @@ use std::collections::{BTreeMap, HashMap};
 use castor_proto::ids::NodeName;
 use serde::Deserialize;
 
-use super::interval::Interval;
-use super::lines::Line;
-use castor_ops::audit::Action;
+use super::interval::ReportInterval;
+use super::lines::AuditLine;
+use castor_ops::audit::AuditAction;
 
 /// Most nodes that are counted separately; a cluster has thirty at most, but nodes get new names over
 /// the years.
-const NODES_MAX: usize = 64;
+const MAX_NODES: usize = 64;
 /// Names of unknown actions that are kept.
-const UNKNOWN_MAX: usize = 20;
+const MAX_UNKNOWN_ACTIONS: usize = 20;
 /// Longest name of an unknown action that is kept, in characters.
-const UNKNOWN_CHARS: usize = 64;
+const MAX_ACTION_NAME_CHARS: usize = 64;
 /// Most time steps in an interval.
-const STEPS_MAX: i64 = 10_000;
+const MAX_BUCKETS: i64 = 10_000;
 /// The shortest time step.
-const STEP_MS_MIN: i64 = 60_000;
+const MIN_BUCKET_MS: i64 = 60_000;
 /// A node that records nothing counts as silent from this many events on, the average of the other
 /// nodes.
-const SILENCE_EVENTS: u64 = 50;
+const MIN_GAP_EVENTS: u64 = 50;
 
 /// The parts of a line that are read.
 #[derive(Deserialize)]
-struct Record<'a> {
+struct EventFields<'a> {
     #[serde(borrow)]
     action: Cow<'a, str>,
     #[serde(borrow)]
@@ -41,215 +41,225 @@ struct Record<'a> {
 
 /// What one node recorded.
 #[derive(Clone, Debug)]
-pub(super) struct NodeLines {
+pub(super) struct NodeTally {
     /// Events in the interval, in the order of [`Action::ALL`].
     pub(super) counts: Vec<u64>,
     /// Events in the interval, unknown actions included.
     pub(super) events: u64,
     /// First and last event in the interval.
     pub(super) first_last_ms: Option<(i64, i64)>,
-    steps: Vec<u32>,
+    buckets: Vec<u32>,
 }
 
 /// An interval in which a node recorded nothing although the others did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Silence {
+pub(super) struct EventGap {
     pub(super) from_ms: i64,
     pub(super) to_ms: i64,
     /// Events of the other nodes.
-    pub(super) elsewhere: u64,
+    pub(super) peer_events: u64,
 }
 
 /// All counts of a report.
 #[derive(Debug)]
-pub(super) struct Tally {
-    pub(super) interval: Interval,
+pub(super) struct AuditTally {
+    pub(super) interval: ReportInterval,
     /// Events in the interval, in the order of [`Action::ALL`].
     pub(super) totals: Vec<u64>,
-    pub(super) nodes: BTreeMap<String, NodeLines>,
+    pub(super) nodes: BTreeMap<String, NodeTally>,
     /// Actions that this version does not know, in the interval.
     pub(super) unknown: BTreeMap<String, u64>,
     /// Events of further unknown actions.
-    pub(super) unknown_more: u64,
+    pub(super) unknown_overflow: u64,
     /// Lines that are no event.
-    pub(super) broken: u64,
+    pub(super) malformed: u64,
     /// Events before or after the interval.
-    pub(super) outside: u64,
+    pub(super) out_of_range: u64,
     /// Events in the interval from nodes that are not counted separately.
-    pub(super) nodes_more: u64,
-    actions: HashMap<&'static str, usize>,
-    step_ms: i64,
+    pub(super) node_overflow: u64,
+    action_indexes: HashMap<&'static str, usize>,
+    bucket_ms: i64,
 }
 
-impl Tally {
+impl AuditTally {
     /// Counts the events in `interval`; `expected` nodes are reported even without lines.
-    pub(super) fn new(interval: Interval, expected: &[String]) -> Result<Self, String> {
-        let step = interval.length_ms().div_ceil_at_least(STEPS_MAX);
-        let names = Action::ALL.iter().enumerate();
+    pub(super) fn new(interval: ReportInterval, expected: &[String]) -> Result<Self, String> {
+        let bucket_ms = interval.length_ms().saturating_div_ceil(MAX_BUCKETS);
+        let names = AuditAction::ALL.iter().enumerate();
         let mut tally = Self {
             interval,
-            totals: vec![0; Action::ALL.len()],
+            totals: vec![0; AuditAction::ALL.len()],
             nodes: BTreeMap::new(),
             unknown: BTreeMap::new(),
-            unknown_more: 0,
-            broken: 0,
-            outside: 0,
-            nodes_more: 0,
-            actions: names.map(|(at, (action, _))| (action.name(), at)).collect(),
-            step_ms: step.max(STEP_MS_MIN),
+            unknown_overflow: 0,
+            malformed: 0,
+            out_of_range: 0,
+            node_overflow: 0,
+            action_indexes: names
+                .map(|(index, (action, _))| (action.name(), index))
+                .collect(),
+            bucket_ms: bucket_ms.max(MIN_BUCKET_MS),
         };
         for name in expected {
             if NodeName::parse(name).is_err() {
                 return Err(format!("--node {name:?} is not a valid node name"));
             }
-            tally.node(name);
+            tally.node_entry(name);
         }
         Ok(tally)
     }
 
     /// Counts one line.
-    pub(super) fn line(&mut self, line: Line<'_>) {
-        let Line::Whole(text) = line else {
-            self.broken += 1;
+    pub(super) fn add_line(&mut self, line: AuditLine<'_>) {
+        let AuditLine::Complete(text) = line else {
+            self.malformed += 1;
             return;
         };
         if text.trim_ascii().is_empty() {
             return;
         }
-        let record: Option<Record<'_>> = serde_json::from_slice(text).ok();
+        let record: Option<EventFields<'_>> = serde_json::from_slice(text).ok();
         let Some(record) = record.filter(|r| NodeName::parse(&r.node).is_ok()) else {
-            self.broken += 1;
+            self.malformed += 1;
             return;
         };
         match record.when.parse::<jiff::Timestamp>() {
-            Ok(when) => self.event(&record, when.as_millisecond()),
-            Err(_) => self.broken += 1,
+            Ok(time) => self.add_event(&record, time.as_millisecond()),
+            Err(_) => self.malformed += 1,
         }
     }
 
-    fn event(&mut self, record: &Record<'_>, at_ms: i64) {
-        let inside = self.interval.holds(at_ms);
-        let action = self.actions.get(&*record.action).copied();
-        let step = (at_ms - self.interval.from_ms) / self.step_ms;
-        let known = self.node(&record.node);
-        if !inside {
-            self.outside += 1;
+    fn add_event(&mut self, record: &EventFields<'_>, time_ms: i64) {
+        let in_range = self.interval.contains(time_ms);
+        let action = self.action_indexes.get(&*record.action).copied();
+        let bucket = (time_ms - self.interval.from_ms) / self.bucket_ms;
+        let node_tally = self.node_entry(&record.node);
+        if !in_range {
+            self.out_of_range += 1;
             return;
         }
-        match known {
-            Some(node) => {
-                node.count_event(action, at_ms, usize::try_from(step).unwrap_or(usize::MAX))
-            }
-            None => self.nodes_more += 1,
+        match node_tally {
+            Some(node) => node.count_event(
+                action,
+                time_ms,
+                usize::try_from(bucket).unwrap_or(usize::MAX),
+            ),
+            None => self.node_overflow += 1,
         }
-        match action.and_then(|at| self.totals.get_mut(at)) {
+        match action.and_then(|index| self.totals.get_mut(index)) {
             Some(total) => *total += 1,
-            None => self.unknown_action(&record.action),
+            None => self.add_unknown_action(&record.action),
         }
     }
 
-    fn unknown_action(&mut self, name: &str) {
-        let name: String = name.chars().take(UNKNOWN_CHARS).collect();
-        if self.unknown.len() < UNKNOWN_MAX || self.unknown.contains_key(&name) {
+    fn add_unknown_action(&mut self, name: &str) {
+        let name: String = name.chars().take(MAX_ACTION_NAME_CHARS).collect();
+        if self.unknown.len() < MAX_UNKNOWN_ACTIONS || self.unknown.contains_key(&name) {
             *self.unknown.entry(name).or_default() += 1;
         } else {
-            self.unknown_more += 1;
+            self.unknown_overflow += 1;
         }
     }
 
     /// The node of this name; `None` when there are too many.
-    fn node(&mut self, name: &str) -> Option<&mut NodeLines> {
+    fn node_entry(&mut self, name: &str) -> Option<&mut NodeTally> {
         if !self.nodes.contains_key(name) {
-            if self.nodes.len() >= NODES_MAX {
+            if self.nodes.len() >= MAX_NODES {
                 return None;
             }
-            let steps = self.interval.length_ms().div_ceil_at_least(self.step_ms);
-            let new = NodeLines {
-                counts: vec![0; Action::ALL.len()],
+            let bucket_count = self
+                .interval
+                .length_ms()
+                .saturating_div_ceil(self.bucket_ms);
+            let empty = NodeTally {
+                counts: vec![0; AuditAction::ALL.len()],
                 events: 0,
                 first_last_ms: None,
-                steps: vec![0; usize::try_from(steps).unwrap_or_default()],
+                buckets: vec![0; usize::try_from(bucket_count).unwrap_or_default()],
             };
-            self.nodes.insert(name.to_owned(), new);
+            self.nodes.insert(name.to_owned(), empty);
         }
         self.nodes.get_mut(name)
     }
 
     /// How often `action` happened.
-    pub(super) fn total(&self, action: Action) -> u64 {
-        let at = self.actions.get(action.name());
-        at.and_then(|at| self.totals.get(*at)).copied().unwrap_or(0)
+    pub(super) fn total(&self, action: AuditAction) -> u64 {
+        let index = self.action_indexes.get(action.name());
+        index
+            .and_then(|index| self.totals.get(*index))
+            .copied()
+            .unwrap_or(0)
     }
 
     /// Events in the interval.
-    pub(super) fn events(&self) -> u64 {
+    pub(super) fn event_count(&self) -> u64 {
         let unknown: u64 = self.unknown.values().sum();
-        self.totals.iter().sum::<u64>() + unknown + self.unknown_more
+        self.totals.iter().sum::<u64>() + unknown + self.unknown_overflow
     }
 
     /// The intervals in which `node` recorded nothing although the others recorded so much that it
     /// should have.
-    pub(super) fn silences(&self, node: &NodeLines) -> Vec<Silence> {
-        let living = self.nodes.values().filter(|n| n.events > 0).count();
-        let others = living.saturating_sub(1) as u64;
-        let mut found = Vec::new();
-        let mut begun: Option<(i64, u64)> = None;
-        for (at, own) in node.steps.iter().enumerate() {
-            let elsewhere: u64 = self
+    pub(super) fn find_gaps(&self, node: &NodeTally) -> Vec<EventGap> {
+        let active_nodes = self.nodes.values().filter(|n| n.events > 0).count();
+        let peer_count = active_nodes.saturating_sub(1) as u64;
+        let mut gaps = Vec::new();
+        let mut open_gap: Option<(i64, u64)> = None;
+        for (index, own_events) in node.buckets.iter().enumerate() {
+            let peer_events: u64 = self
                 .nodes
                 .values()
-                .filter_map(|n| n.steps.get(at))
+                .filter_map(|n| n.buckets.get(index))
                 .map(|c| u64::from(*c))
                 .sum();
             let start = self.interval.from_ms
-                + i64::try_from(at)
+                + i64::try_from(index)
                     .unwrap_or(i64::MAX)
-                    .saturating_mul(self.step_ms);
-            if *own == 0 {
-                let (since, so_far) = begun.unwrap_or((start, 0));
-                begun = Some((since, so_far + elsewhere));
-            } else if let Some((since, elsewhere)) = begun.take() {
-                found.push(Silence {
+                    .saturating_mul(self.bucket_ms);
+            if *own_events == 0 {
+                let (since, so_far) = open_gap.unwrap_or((start, 0));
+                open_gap = Some((since, so_far + peer_events));
+            } else if let Some((since, peer_events)) = open_gap.take() {
+                gaps.push(EventGap {
                     from_ms: since,
                     to_ms: start,
-                    elsewhere,
+                    peer_events,
                 });
             }
         }
-        if let Some((since, elsewhere)) = begun {
-            found.push(Silence {
+        if let Some((since, peer_events)) = open_gap {
+            gaps.push(EventGap {
                 from_ms: since,
                 to_ms: self.interval.to_ms,
-                elsewhere,
+                peer_events,
             });
         }
-        found.retain(|s| others > 0 && s.elsewhere >= SILENCE_EVENTS * others);
-        found
+        gaps.retain(|s| peer_count > 0 && s.peer_events >= MIN_GAP_EVENTS * peer_count);
+        gaps
     }
 }
 
-impl NodeLines {
-    fn count_event(&mut self, action: Option<usize>, at_ms: i64, step: usize) {
+impl NodeTally {
+    fn count_event(&mut self, action: Option<usize>, time_ms: i64, bucket: usize) {
         self.events += 1;
-        if let Some(count) = action.and_then(|at| self.counts.get_mut(at)) {
+        if let Some(count) = action.and_then(|index| self.counts.get_mut(index)) {
             *count += 1;
         }
-        if let Some(count) = self.steps.get_mut(step) {
+        if let Some(count) = self.buckets.get_mut(bucket) {
             *count = count.saturating_add(1);
         }
-        let (first, last) = self.first_last_ms.unwrap_or((at_ms, at_ms));
-        self.first_last_ms = Some((first.min(at_ms), last.max(at_ms)));
+        let (first, last) = self.first_last_ms.unwrap_or((time_ms, time_ms));
+        self.first_last_ms = Some((first.min(time_ms), last.max(time_ms)));
     }
 }
 
 /// Division that rounds up; signed numbers have none in the standard library yet.
 trait DivCeil {
-    fn div_ceil_at_least(self, by: i64) -> i64;
+    fn saturating_div_ceil(self, divisor: i64) -> i64;
 }
 
 impl DivCeil for i64 {
-    fn div_ceil_at_least(self, by: i64) -> i64 {
-        let by = by.max(1);
-        self.saturating_add(by - 1) / by
+    fn saturating_div_ceil(self, divisor: i64) -> i64 {
+        let divisor = divisor.max(1);
+        self.saturating_add(divisor - 1) / divisor
     }
 }

@@ -2,11 +2,11 @@
 
 use clap::Args;
 
-use crate::client::{Client, NodeArgs, encode, read_answer};
+use crate::client::{AdminClient, NodeArgs, encode_form, parse_response};
 use crate::sessions::age;
-use crate::table::harmless;
-use crate::{Done, print, print_json, say};
-use castor_api::refusals::{Refusal, Refusals};
+use crate::table::sanitize;
+use crate::{CommandResult, print, print_json, print_stderr};
+use castor_api::refusals::{RefusalList, RefusalRecord};
 
 #[derive(Debug, Args)]
 pub(super) struct WhyArgs {
@@ -39,7 +39,7 @@ pub(super) struct WhyArgs {
     json: bool,
 }
 
-pub(super) fn run(args: &WhyArgs) -> Done {
+pub(super) fn run(args: &WhyArgs) -> CommandResult {
     let number = |number: u64| number.to_string();
     let pairs = [
         ("user", args.user.clone()),
@@ -50,33 +50,33 @@ pub(super) fn run(args: &WhyArgs) -> Done {
         ("attributes", args.attributes.then(|| true.to_string())),
         ("limit", Some(args.limit.to_string())),
     ];
-    let path = format!("/admin/v1/refusals?{}", encode(&pairs));
-    let answer = Client::new(&args.node)?.get(&path)?;
-    let found: Refusals = read_answer(&answer)?;
+    let path = format!("/admin/v1/refusals?{}", encode_form(&pairs));
+    let response = AdminClient::new(&args.node)?.get(&path)?;
+    let result: RefusalList = parse_response(&response)?;
     if args.json {
-        print_json(&answer)?;
+        print_json(&response)?;
     } else {
-        let texts: Vec<String> = found.refusals.iter().map(shown).collect();
+        let texts: Vec<String> = result.refusals.iter().map(format_refusal).collect();
         print(&texts.join("\n"))?;
     }
-    for node in &found.silent_nodes {
-        let node = harmless(node);
-        say(&format!("{node} did not answer: its refusals are missing"));
+    for node in &result.silent_nodes {
+        let node = sanitize(node);
+        print_stderr(&format!("{node} did not answer: its refusals are missing"));
     }
-    if found.withheld {
-        say("some refusals are missing: their user may be an administrator");
+    if result.withheld {
+        print_stderr("some refusals are missing: their user may be an administrator");
     }
-    if found.more {
-        say("there are more; narrow the search or raise --limit");
+    if result.more {
+        print_stderr("there are more; narrow the search or raise --limit");
     }
-    match (found.refusals.is_empty(), &args.reference) {
+    match (result.refusals.is_empty(), &args.reference) {
         (false, _) => Ok(()),
         (true, None) if args.attributes => {
-            say("no matching login since the nodes started");
+            print_stderr("no matching login since the nodes started");
             Ok(())
         }
         (true, None) => {
-            say("no matching refusal since the nodes started");
+            print_stderr("no matching refusal since the nodes started");
             Ok(())
         }
         (true, Some(_)) => {
@@ -86,13 +86,13 @@ pub(super) fn run(args: &WhyArgs) -> Done {
 }
 
 /// A refusal in a few lines.
-fn shown(refusal: &Refusal) -> String {
-    let person = refusal.person.as_deref().unwrap_or("unknown user");
-    let mut lines = vec![format!("{} on {}: {person}", refusal.when, refusal.node)];
+fn format_refusal(refusal: &RefusalRecord) -> String {
+    let user = refusal.user.as_deref().unwrap_or("unknown user");
+    let mut lines = vec![format!("{} on {}: {user}", refusal.when, refusal.node)];
     if let (Some(first), Some(url)) = (lines.first_mut(), &refusal.application) {
         first.push_str(&format!(" at {url}"));
     }
-    lines.push(refusal.says.clone());
+    lines.push(refusal.explanation.clone());
     lines.extend(refusal.rule.iter().map(|rule| format!("rule: {rule}")));
     lines.extend(refusal.decisions.iter().map(ToString::to_string));
     if let Some(url) = &refusal.issued_for {
@@ -113,7 +113,7 @@ fn shown(refusal: &Refusal) -> String {
     if let Some(reference) = &refusal.reference {
         lines.push(format!("reference: {reference}"));
     }
-    let lines: Vec<String> = lines.iter().map(|line| harmless(line)).collect();
+    let lines: Vec<String> = lines.iter().map(|line| sanitize(line)).collect();
     format!("{}\n", lines.join("\n  "))
 }
 
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_told_in_a_few_lines_without_control_characters() {
+    fn refusal_is_formatted_with_control_characters_escaped() {
         let refusal = serde_json::json!({
             "when": "2026-07-01T08:15:30.123Z", "node": "cas1", "person": "jane\u{1b}[2J",
             "application": "https://b.example/", "issued_for": "https://a.example/", "registered": ["https://c.example/"],
@@ -131,7 +131,7 @@ mod tests {
             "address": null, "of_a_later_release": 1,
         });
         assert_eq!(
-            shown(&read_answer(&refusal).unwrap()),
+            format_refusal(&parse_response(&refusal).unwrap()),
             "2026-07-01T08:15:30.123Z on cas1: jane\\u{1b}[2J at https://b.example/\n  Told.\n  \
              issued for: https://a.example/\n  registered: https://c.example/\n  ticket: ST-1-*****abc, 1.2 s old\n  reference: 0123-4567\n"
         );

@@ -18,49 +18,54 @@ use zeroize::Zeroizing;
 use castor_authn::password;
 use castor_util::clock::Rng;
 
-const MARK: &str = "castor-backup-v1";
+const MAGIC: &str = "castor-backup-v1";
 
 /// What a backup has.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Backup {
+pub(super) struct BackupContents {
     /// The name of the cluster.
     pub(super) cluster: String,
     /// When it was made, in milliseconds since the Unix epoch.
-    pub(super) when: u64,
+    #[serde(rename = "when")]
+    pub(super) created_at: u64,
     /// All versions of all documents.
     pub(super) versions: Vec<String>,
     /// The key ring.
     pub(super) ring: String,
     /// The files of the authority, by name.
-    #[serde(default)]
-    pub(super) authority: BTreeMap<String, String>,
+    #[serde(rename = "authority", default)]
+    pub(super) ca_files: BTreeMap<String, String>,
 }
 
 /// Seals a backup.
-pub(super) fn seal(backup: &Backup, passphrase: &str, rng: &Rng) -> anyhow::Result<Vec<u8>> {
+pub(super) fn seal(
+    backup: &BackupContents,
+    passphrase: &str,
+    rng: &Rng,
+) -> anyhow::Result<Vec<u8>> {
     let (salt, nonce) = (rng.bytes::<16>(), rng.bytes::<{ aead::NONCE_BYTES }>());
-    let head = format!(
-        "{MARK} {} {}\n",
+    let header = format!(
+        "{MAGIC} {} {}\n",
         base64url::encode(&salt),
         base64url::encode(&nonce)
     );
-    let key =
-        password::key_of(passphrase, &salt).context("cannot derive a key from this passphrase")?;
-    let mut text = serde_json::to_vec(backup)?;
-    let tag = aead::seal_in_place(&key, &nonce, head.as_bytes(), &mut text)?;
-    Ok([head.as_bytes(), &text, &tag].concat())
+    let key = password::derive_key(passphrase, &salt)
+        .context("cannot derive a key from this passphrase")?;
+    let mut buffer = serde_json::to_vec(backup)?;
+    let tag = aead::seal_in_place(&key, &nonce, header.as_bytes(), &mut buffer)?;
+    Ok([header.as_bytes(), &buffer, &tag].concat())
 }
 
 /// Opens a backup.
-pub(super) fn open(bytes: &[u8], passphrase: &str) -> anyhow::Result<Backup> {
+pub(super) fn open(bytes: &[u8], passphrase: &str) -> anyhow::Result<BackupContents> {
     let end = bytes.iter().take(200).position(|byte| *byte == b'\n');
-    let (head, sealed) = bytes.split_at(end.map_or(0, |end| end + 1));
-    let words = std::str::from_utf8(head)
+    let (header, sealed) = bytes.split_at(end.map_or(0, |end| end + 1));
+    let fields = std::str::from_utf8(header)
         .unwrap_or_default()
         .trim_end()
         .split(' ');
-    let words: Vec<&str> = words.collect();
-    let [MARK, salt, nonce] = *words.as_slice() else {
+    let fields: Vec<&str> = fields.collect();
+    let [MAGIC, salt, nonce] = *fields.as_slice() else {
         bail!("this is not a backup that this release can read");
     };
     let nonce = base64url::decode(nonce).and_then(|nonce| aead::Nonce::try_from(nonce).ok());
@@ -70,13 +75,13 @@ pub(super) fn open(bytes: &[u8], passphrase: &str) -> anyhow::Result<Backup> {
     let Some((sealed, tag)) = sealed.split_last_chunk::<TAG_BYTES>() else {
         bail!("the backup is truncated");
     };
-    let key =
-        password::key_of(passphrase, &salt).context("the first line of the backup is damaged")?;
-    let mut text = Zeroizing::new(sealed.to_vec());
-    if !aead::open_in_place(&key, &nonce, head, &mut text, tag) {
+    let key = password::derive_key(passphrase, &salt)
+        .context("the first line of the backup is damaged")?;
+    let mut buffer = Zeroizing::new(sealed.to_vec());
+    if !aead::open_in_place(&key, &nonce, header, &mut buffer, tag) {
         bail!("the passphrase is wrong, or the backup is damaged");
     }
-    serde_json::from_slice(&text).context("this release cannot read the content of the backup")
+    serde_json::from_slice(&buffer).context("this release cannot read the content of the backup")
 }
 
 #[cfg(test)]
@@ -84,11 +89,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backup_opens_with_its_passphrase_and_no_byte_changed() {
-        let backup = Backup {
+    fn opening_needs_right_passphrase_and_intact_file() {
+        let backup = BackupContents {
             cluster: "blue".into(),
             versions: vec!["{}".into()],
-            ..Backup::default()
+            ..BackupContents::default()
         };
         let sealed = seal(&backup, "correct horse", &Rng::seeded(1)).unwrap();
         let opened = open(&sealed, "correct horse").unwrap();
@@ -96,12 +101,13 @@ mod tests {
             (opened.cluster, opened.versions),
             (backup.cluster, backup.versions)
         );
-        let says = |bytes: &[u8], passphrase| open(bytes, passphrase).unwrap_err().to_string();
-        assert!(says(&sealed, "wrong horse").contains("passphrase"));
-        assert!(says(b"hello\n", "correct horse").contains("not a backup"));
-        assert!(says(&sealed[..80], "correct horse").contains("truncated"));
+        let error_message =
+            |bytes: &[u8], passphrase| open(bytes, passphrase).unwrap_err().to_string();
+        assert!(error_message(&sealed, "wrong horse").contains("passphrase"));
+        assert!(error_message(b"hello\n", "correct horse").contains("not a backup"));
+        assert!(error_message(&sealed[..80], "correct horse").contains("truncated"));
         let mut changed = sealed.clone();
         *changed.last_mut().unwrap() ^= 1;
-        assert!(says(&changed, "correct horse").contains("damaged"));
+        assert!(error_message(&changed, "correct horse").contains("damaged"));
     }
 }

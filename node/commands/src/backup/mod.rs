@@ -7,28 +7,28 @@ use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
-use castor_documents::{Id, Version};
+use castor_documents::{DocumentId, DocumentVersion};
 use castor_proto::seal::KeyRing;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use super::client::{Client, NodeArgs, read_answer};
-use super::replacing::{self, Planned};
-use super::{Done, Failure, password, print, print_json, say, setup};
-use castor_api::backup::{self, Preview};
-use castor_api::documents::Changed;
-use castor_cluster::documents::{is_data_key, unopened};
+use super::client::{AdminClient, NodeArgs, parse_response};
+use super::preview::{self, DocumentDiff};
+use super::{CommandError, CommandResult, password, print, print_json, print_stderr, setup};
+use castor_api::backup::{self, RestorePreview};
+use castor_api::documents::DocumentsChanged;
+use castor_cluster::documents::{count_undecryptable, is_data_key};
 use castor_config::source::read_bounded;
 use castor_util::clock::{self, Rng};
 use castor_util::files::{self, PRIVATE};
-use castor_util::words::count_of;
-use file::Backup;
+use castor_util::formatting::pluralize;
+use file::BackupContents;
 
 /// Largest backup that is read.
-const BYTES_MAX: u64 = 512 << 20;
+const MAX_BACKUP_BYTES: u64 = 512 << 20;
 /// Shortest passphrase: the file may lie anywhere, and whoever has it can try as often as he likes.
-const PASSPHRASE_MIN: usize = 12;
+const MIN_PASSPHRASE_CHARS: usize = 12;
 
 /// Backs up and restores the data stored in the cluster: service definitions, settings and keys.
 #[derive(Debug, Args)]
@@ -38,7 +38,7 @@ pub(super) struct BackupArgs {
 }
 
 #[derive(Debug, Args)]
-struct Sealed {
+struct PassphraseArgs {
     /// File with the passphrase on its first line. If omitted, the command prompts for it.
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
@@ -65,7 +65,7 @@ enum BackupCommand {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        sealed: Sealed,
+        passphrase: PassphraseArgs,
         #[command(flatten)]
         node: NodeArgs,
     },
@@ -75,7 +75,7 @@ enum BackupCommand {
         /// Backup file, or - for standard input. Without --passphrase-file, the first line of the input is the passphrase.
         file: PathBuf,
         #[command(flatten)]
-        sealed: Sealed,
+        passphrase: PassphraseArgs,
         /// Prints JSON.
         #[arg(long)]
         json: bool,
@@ -125,7 +125,7 @@ struct RestoreArgs {
     #[arg(long, requires = "setup")]
     force: bool,
     #[command(flatten)]
-    sealed: Sealed,
+    passphrase: PassphraseArgs,
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -133,37 +133,41 @@ struct RestoreArgs {
     json: bool,
 }
 
-pub(super) fn run(args: &BackupArgs) -> Done {
+pub(super) fn run(args: &BackupArgs) -> CommandResult {
     match &args.command {
         BackupCommand::Create {
             file,
             setup,
             force,
-            sealed,
+            passphrase,
             node,
         } => {
-            if !is_standard(file) {
-                files::must_be_new(&[file], *force)?;
+            if !is_stdio(file) {
+                files::ensure_absent(&[file], *force)?;
             } else if std::io::stdout().is_terminal() {
-                return Err(Failure::Usage(
+                return Err(CommandError::Usage(
                     "a backup is binary: redirect standard output to a file".to_owned(),
                 ));
             }
-            create(file, setup.as_deref(), sealed, node)
+            create(file, setup.as_deref(), passphrase, node)
         }
-        BackupCommand::Verify { file, sealed, json } => verify(&read(file, sealed)?, *json),
+        BackupCommand::Verify {
+            file,
+            passphrase,
+            json,
+        } => verify(&read_backup(file, passphrase)?, *json),
         BackupCommand::Restore(args) => {
-            let backup = read(&args.file, &args.sealed)?;
+            let backup = read_backup(&args.file, &args.passphrase)?;
             match &args.setup {
-                Some(folder) => restore_authority(&backup, folder, args.force),
+                Some(folder) => restore_ca(&backup, folder, args.force),
                 None => restore(&backup, args),
             }
         }
     }
 }
 
-fn passphrase(sealed: &Sealed, is_new: bool) -> Result<Zeroizing<String>, Failure> {
-    let passphrase = match &sealed.passphrase_file {
+fn read_passphrase(args: &PassphraseArgs, is_new: bool) -> Result<Zeroizing<String>, CommandError> {
+    let passphrase = match &args.passphrase_file {
         Some(path) => {
             let text =
                 read_bounded(path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -173,24 +177,29 @@ fn passphrase(sealed: &Sealed, is_new: bool) -> Result<Zeroizing<String>, Failur
         None if is_new => password::read_new()?,
         None => password::read()?,
     };
-    if is_new && passphrase.chars().count() < PASSPHRASE_MIN {
-        return Err(Failure::Usage(format!(
-            "the passphrase needs {PASSPHRASE_MIN} characters or more"
+    if is_new && passphrase.chars().count() < MIN_PASSPHRASE_CHARS {
+        return Err(CommandError::Usage(format!(
+            "the passphrase needs {MIN_PASSPHRASE_CHARS} characters or more"
         )));
     }
     Ok(passphrase)
 }
 
-fn create(file: &Path, setup: Option<&Path>, sealed: &Sealed, node: &NodeArgs) -> Done {
-    let answer = Client::new(node)?.get("/admin/v1/backup")?;
-    let given: backup::Backup =
-        serde_json::from_value(answer).context("the node returned no backup")?;
-    let mut backup = Backup {
-        cluster: given.cluster,
-        when: given.when,
-        versions: given.versions,
-        ring: given.ring,
-        authority: BTreeMap::new(),
+fn create(
+    file: &Path,
+    setup: Option<&Path>,
+    sealed: &PassphraseArgs,
+    node: &NodeArgs,
+) -> CommandResult {
+    let response = AdminClient::new(node)?.get("/admin/v1/backup")?;
+    let export: backup::Backup =
+        serde_json::from_value(response).context("the node returned no backup")?;
+    let mut backup = BackupContents {
+        cluster: export.cluster,
+        created_at: export.created_at_ms,
+        versions: export.versions,
+        ring: export.ring,
+        ca_files: BTreeMap::new(),
     };
     if let Some(setup) = setup {
         let folder = setup.join("authority");
@@ -204,94 +213,93 @@ fn create(file: &Path, setup: Option<&Path>, sealed: &Sealed, node: &NodeArgs) -
             {
                 let text = read_bounded(&path)
                     .with_context(|| format!("cannot read {}", path.display()))?;
-                backup.authority.insert(name.to_owned(), text);
+                backup.ca_files.insert(name.to_owned(), text);
             }
         }
     }
-    let sealed = file::seal(&backup, &passphrase(sealed, true)?, &Rng::system())?;
-    let documents = count_of(documents(&backup).len(), "document", "documents");
-    let authority = if backup.authority.is_empty() {
+    let sealed = file::seal(&backup, &read_passphrase(sealed, true)?, &Rng::system())?;
+    let documents = pluralize(latest_documents(&backup).len(), "document", "documents");
+    let ca_note = if backup.ca_files.is_empty() {
         "without the cluster CA"
     } else {
         "with the cluster CA"
     };
-    if is_standard(file) {
+    if is_stdio(file) {
         // Unlike text, a backup that the reader did not take is a failure.
         let mut out = std::io::stdout().lock();
         out.write_all(&sealed).and_then(|()| out.flush())?;
-        say(&format!(
-            "{documents} and the key ring written, {authority}"
-        ));
+        print_stderr(&format!("{documents} and the key ring written, {ca_note}"));
         return Ok(());
     }
     files::write(file, &sealed, PRIVATE)?;
     print(&format!(
-        "{documents} and the key ring written to {}, {authority}\n",
+        "{documents} and the key ring written to {}, {ca_note}\n",
         file.display()
     ))
 }
 
-fn is_standard(file: &Path) -> bool {
+fn is_stdio(file: &Path) -> bool {
     file == Path::new("-")
 }
 
-fn read(file: &Path, sealed: &Sealed) -> Result<Backup, Failure> {
-    let (bytes, passphrase) = if is_standard(file) {
-        let passphrase = passphrase(sealed, false)?;
-        let bytes = files::read_stream(std::io::stdin().lock(), BYTES_MAX);
+fn read_backup(file: &Path, args: &PassphraseArgs) -> Result<BackupContents, CommandError> {
+    let (bytes, passphrase) = if is_stdio(file) {
+        let passphrase = read_passphrase(args, false)?;
+        let bytes = files::read_stream(std::io::stdin().lock(), MAX_BACKUP_BYTES);
         (bytes.context("cannot read standard input")?, passphrase)
     } else {
-        let bytes = files::read_whole(file, BYTES_MAX);
+        let bytes = files::read_whole(file, MAX_BACKUP_BYTES);
         (
             bytes.with_context(|| format!("cannot read {}", file.display()))?,
-            passphrase(sealed, false)?,
+            read_passphrase(args, false)?,
         )
     };
     let opened = file::open(&bytes, &passphrase);
-    let has_passphrase = is_standard(file) && sealed.passphrase_file.is_none();
-    Ok(opened.with_context(|| match has_passphrase {
+    let passphrase_on_stdin = is_stdio(file) && args.passphrase_file.is_none();
+    Ok(opened.with_context(|| match passphrase_on_stdin {
         true => "standard input, after its first line with the passphrase".to_owned(),
         false => file.display().to_string(),
     })?)
 }
 
 /// The documents, each with its latest version.
-fn documents(backup: &Backup) -> BTreeMap<Id, Version> {
+fn latest_documents(backup: &BackupContents) -> BTreeMap<DocumentId, DocumentVersion> {
     let mut latest = BTreeMap::new();
     for version in backup
         .versions
         .iter()
-        .filter_map(|text| Version::parse(text).ok())
+        .filter_map(|text| DocumentVersion::parse(text).ok())
     {
-        let known = latest
+        let newest = latest
             .entry(version.id().clone())
             .or_insert_with(|| version.clone());
-        if known.stamp() < version.stamp() {
-            *known = version;
+        if newest.stamp() < version.stamp() {
+            *newest = version;
         }
     }
     latest.retain(|id, version| version.content().is_some() && !is_data_key(&id.kind));
     latest
 }
 
-fn verify(backup: &Backup, json: bool) -> Done {
-    let broken = backup
+fn verify(backup: &BackupContents, json: bool) -> CommandResult {
+    let unparsable = backup
         .versions
         .iter()
-        .filter(|text| Version::parse(text).is_err())
+        .filter(|text| DocumentVersion::parse(text).is_err())
         .count();
     let versions = backup
         .versions
         .iter()
-        .filter_map(|text| Version::parse(text).ok());
+        .filter_map(|text| DocumentVersion::parse(text).ok());
     let ring = KeyRing::parse(&backup.ring).context("the key ring of the backup")?;
-    let closed = unopened(&versions.collect::<Vec<_>>(), &ring);
-    if closed > 0 {
-        return Err(
-            anyhow!("{closed} secrets cannot be decrypted with the keys of the backup").into(),
-        );
+    let undecryptable = count_undecryptable(&versions.collect::<Vec<_>>(), &ring);
+    if undecryptable > 0 {
+        return Err(anyhow!(
+            "{undecryptable} secrets cannot be decrypted with the keys of the backup"
+        )
+        .into());
     }
-    let documents = documents(backup);
+    let documents = latest_documents(backup);
     let count = |kind: &str| documents.keys().filter(|id| id.kind == kind).count();
     let (services, settings) = (
         count(castor_cluster::documents::SERVICE),
@@ -301,10 +309,10 @@ fn verify(backup: &Backup, json: bool) -> Done {
         count(castor_cluster::documents::SAML_KEY),
         count(castor_cluster::documents::SECOND_FACTOR),
     );
-    let when = clock::stamp(backup.when);
-    if broken > 0 {
+    let created = clock::format_timestamp(backup.created_at);
+    if unparsable > 0 {
         return Err(anyhow!(
-            "{broken} of {} versions cannot be read by this release",
+            "{unparsable} of {} versions cannot be read by this release",
             backup.versions.len()
         )
         .into());
@@ -312,101 +320,109 @@ fn verify(backup: &Backup, json: bool) -> Done {
     if json {
         return print_json(&json!({
             "cluster": backup.cluster,
-            "when": when,
+            "when": created,
             "services": services,
             "settings": settings,
             "saml_keys": saml_keys,
             "second_factors": factors,
             "versions": backup.versions.len(),
-            "authority": !backup.authority.is_empty(),
+            "authority": !backup.ca_files.is_empty(),
         }));
     }
-    let authority = if backup.authority.is_empty() {
+    let has_ca = if backup.ca_files.is_empty() {
         "no"
     } else {
         "yes"
     };
     print(&format!(
-        "cluster    {}\ncreated    {when}\nservices   {services}\nsettings   {settings}\nSAML \
+        "cluster    {}\ncreated    {created}\nservices   {services}\nsettings   {settings}\nSAML \
          keys  {saml_keys}\nfactors    {factors}\nversions   {}\nkey ring   yes\nCA         \
-         {authority}\n",
+         {has_ca}\n",
         backup.cluster,
         backup.versions.len(),
     ))
 }
 
-fn restore(backup: &Backup, args: &RestoreArgs) -> Done {
-    let given = json!({
+fn restore(backup: &BackupContents, args: &RestoreArgs) -> CommandResult {
+    let request = json!({
         "versions": backup.versions,
         "ring": backup.ring,
         "exact": args.exact,
         "secrets": args.secrets,
     });
-    let client = Client::new(&args.node)?;
-    let answer = client.post_json("/admin/v1/backup/preview", &given)?;
-    let preview: Preview = read_answer(&answer)?;
-    let mut planned = Planned::all(preview.changes, None);
-    let lost = replacing::replaced(&planned, 1);
-    let left_out = match preview.left_out {
-        Some(left_out) => left_out,
+    let client = AdminClient::new(&args.node)?;
+    let response = client.post_json("/admin/v1/backup/preview", &request)?;
+    let preview: RestorePreview = parse_response(&response)?;
+    let mut planned = DocumentDiff::from_previews(preview.changes, None);
+    let replaced = preview::replacement_warnings(&planned, 1);
+    let skipped = match preview.left_out {
+        Some(skipped) => skipped,
         None if args.secrets => Vec::new(),
         None => {
-            let says = "this node runs an earlier release, which also restores the keys and second factors of another cluster: \
+            let message = "this node runs an earlier release, which also restores the keys and second factors of another cluster: \
                         restart it with this release, or add --secrets if the backup is of this cluster";
-            return Err(anyhow!(says).into());
+            return Err(anyhow!(message).into());
         }
     };
     if !preview.kept.is_empty() {
-        say(&told_kept(preview.kept.len()));
+        print_stderr(&kept_factors_message(preview.kept.len()));
     }
     if args.dry_run {
-        planned.extend(Planned::all(left_out, Some(replacing::LEFT_OUT)));
-        planned.extend(Planned::all(preview.kept, Some(replacing::KEPT)));
-        preview.notes.iter().for_each(|note| say(note));
-        say(&lost.join("\n"));
+        planned.extend(DocumentDiff::from_previews(skipped, Some(preview::SKIPPED)));
+        planned.extend(DocumentDiff::from_previews(
+            preview.kept,
+            Some(preview::KEPT),
+        ));
+        preview.notes.iter().for_each(|note| print_stderr(note));
+        print_stderr(&replaced.join("\n"));
         if args.json {
-            return print_json(&planned.iter().map(Planned::as_json).collect::<Vec<_>>());
+            return print_json(
+                &planned
+                    .iter()
+                    .map(DocumentDiff::to_json)
+                    .collect::<Vec<_>>(),
+            );
         }
-        return print(&replacing::describe(&planned));
+        return print(&preview::render_table(&planned));
     }
-    replacing::confirm(&lost, args.yes)?;
-    let answer = client.send_json("/admin/v1/backup", &given)?;
-    let done: Changed = read_answer(&answer)?;
-    done.notes.iter().for_each(|note| say(note));
+    preview::confirm(&replaced, args.yes)?;
+    let response = client.send_json("/admin/v1/backup", &request)?;
+    let result: DocumentsChanged = parse_response(&response)?;
+    result.notes.iter().for_each(|note| print_stderr(note));
     if args.json {
-        return print_json(&answer);
+        return print_json(&response);
     }
     print(&format!(
         "{} changed; the history is complete\n",
-        count_of(done.changed.len(), "document", "documents")
+        pluralize(result.changed.len(), "document", "documents")
     ))
 }
 
 /// Why second factors stay as they are.
-fn told_kept(count: usize) -> String {
-    let documents = count_of(count, "document", "documents");
+fn kept_factors_message(count: usize) -> String {
+    let documents = pluralize(count, "document", "documents");
     format!(
         "kept: {documents} about second factors. Users have enrolled, changed or removed these in \
          this cluster, and a restore must not reactivate a lost phone. --dry-run lists the users"
     )
 }
 
-fn restore_authority(backup: &Backup, setup: &Path, force: bool) -> Done {
-    if backup.authority.is_empty() {
+fn restore_ca(backup: &BackupContents, setup: &Path, force: bool) -> CommandResult {
+    if backup.ca_files.is_empty() {
         return Err(anyhow!("the backup has no cluster CA: it was made without --setup").into());
     }
     let folder = setup.join("authority");
     std::fs::create_dir_all(&folder)?;
     let paths: Vec<PathBuf> = backup
-        .authority
+        .ca_files
         .keys()
         .map(|name| folder.join(name))
         .collect();
-    files::must_be_new(
+    files::ensure_absent(
         &paths.iter().map(PathBuf::as_path).collect::<Vec<_>>(),
         force,
     )?;
-    for (name, text) in &backup.authority {
+    for (name, text) in &backup.ca_files {
         // The ring of the cluster may have changed since the setup.
         let text = if name == "keyring" {
             &backup.ring
@@ -416,12 +432,12 @@ fn restore_authority(backup: &Backup, setup: &Path, force: bool) -> Done {
         // A name with a path would leave the folder.
         if Path::new(name)
             .file_name()
-            .is_some_and(|only| only == name.as_str())
+            .is_some_and(|base_name| base_name == name.as_str())
         {
             files::write(&folder.join(name), text.as_bytes(), PRIVATE)?;
         }
     }
-    setup::note_restored(setup)?;
+    setup::mark_restored(setup)?;
     print(&format!(
         "written to {}; now run castor setup write\n",
         folder.display()

@@ -2,7 +2,7 @@
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`front`] | judges the public address |
+//! | [`public_url`] | judges the public address |
 //! | [`ask`] | sends requests to the public address |
 //! | [`codes`] | lists and explains the findings |
 //! | [`report`] | shows what was found |
@@ -12,10 +12,10 @@
 //! asks no address but that node's socket and `http.public_url`. For a member of a federation, the node asks the MDQ servers of its
 //! definitions.
 
-pub(crate) mod ask;
 mod codes;
-mod front;
+pub(crate) mod probe;
 mod providers;
+mod public_url;
 mod report;
 
 use std::time::Duration;
@@ -23,17 +23,17 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 
-use super::client::{Client, NodeArgs, read_answer};
-use super::{Done, Failure, print, print_json};
-use castor_api::doctor::{self, Outcome, Picture};
-use castor_api::status::Status;
+use super::client::{AdminClient, NodeArgs, parse_response};
+use super::{CommandError, CommandResult, print, print_json};
+use castor_api::doctor::{self, CheckOutcome, ClusterDiagnostics};
+use castor_api::status::NodeStatus;
 use castor_ops::metrics::{VERSION, revision};
 use castor_util::clock::Clock;
 use codes::CODES;
-use report::Report;
+use report::DoctorReport;
 
 /// Longest time for the answer of the node. With that of the public address the command takes less than 10 s.
-const NODE_TIME: Duration = Duration::from_secs(5);
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The Helm chart sets this variable.
 const KUBERNETES_VARIABLE: &str = "CASTOR_KUBERNETES";
 
@@ -57,56 +57,56 @@ pub(super) struct DoctorArgs {
     accept: Vec<String>,
 }
 
-pub(super) fn run(args: &DoctorArgs) -> Done {
-    let client = Client::new(&args.node)?;
-    let picture = client.get_within("/admin/v1/doctor", NODE_TIME)?;
-    let picture: Picture = read_answer(&picture)?;
-    let mut checks = client.runtime().block_on(examine(&picture));
-    if picture.in_federation {
-        checks.extend(crate::saml::metadata::examine(&client));
+pub(super) fn run(args: &DoctorArgs) -> CommandResult {
+    let client = AdminClient::new(&args.node)?;
+    let diagnostics = client.get_with_timeout("/admin/v1/doctor", NODE_TIMEOUT)?;
+    let diagnostics: ClusterDiagnostics = parse_response(&diagnostics)?;
+    let mut checks = client.runtime().block_on(run_checks(&diagnostics));
+    if diagnostics.in_federation {
+        checks.extend(crate::saml::metadata::doctor_checks(&client));
     }
-    let report = Report {
-        node: picture.status.node.clone(),
+    let report = DoctorReport {
+        node: diagnostics.status.node.clone(),
         checks,
-        accepted: args.accept.clone(),
-        providers: picture.upstreams.summary(),
-        now: Clock::system().wall_ms(),
+        accepted_codes: args.accept.clone(),
+        providers: diagnostics.upstreams.summary(),
+        now_ms: Clock::system().wall_ms(),
     };
     if args.json {
-        print_json(&report.as_json())?;
+        print_json(&report.to_json())?;
     } else {
-        print(&report.as_text())?;
+        print(&report.to_text())?;
     }
     match report.is_clean() {
         true => Ok(()),
-        false => Err(Failure::NotHealthy),
+        false => Err(CommandError::Unhealthy),
     }
 }
 
-async fn examine(picture: &Picture) -> Vec<(&'static str, Outcome)> {
+async fn run_checks(diagnostics: &ClusterDiagnostics) -> Vec<(&'static str, CheckOutcome)> {
     let now = i64::try_from(Clock::system().wall_ms() / 1_000).unwrap_or(i64::MAX);
-    let mut checks = doctor::examine(picture, now);
-    name_mistakes(&mut checks, &picture.status);
-    let installed = doctor::installed(&picture.status, VERSION, revision());
+    let mut checks = doctor::run_checks(diagnostics, now);
+    add_local_error_details(&mut checks, &diagnostics.status);
+    let installed = doctor::check_installed_version(&diagnostics.status, VERSION, revision());
     checks.push(("installed binary", installed));
-    checks.extend(examine_front(picture, now).await);
+    checks.extend(check_public_url(diagnostics, now).await);
     if std::env::var_os(KUBERNETES_VARIABLE).is_some() {
-        advise_for_pods(&mut checks);
+        apply_kubernetes_remedies(&mut checks);
     }
     checks
 }
 
-fn list_findings<'a>(
-    checks: &'a mut [(&'static str, Outcome)],
+fn findings_mut<'a>(
+    checks: &'a mut [(&'static str, CheckOutcome)],
 ) -> impl Iterator<Item = &'a mut doctor::Finding> {
     checks.iter_mut().flat_map(|(_, outcome)| match outcome {
-        Outcome::Bad(findings) => findings.as_mut_slice(),
-        Outcome::Good | Outcome::Untested(_) => &mut [],
+        CheckOutcome::Failed(findings) => findings.as_mut_slice(),
+        CheckOutcome::Passed | CheckOutcome::Untested(_) => &mut [],
     })
 }
 
 /// A pod has no plan, no service manager and no writable configuration.
-fn advise_for_pods(checks: &mut [(&'static str, Outcome)]) {
+fn apply_kubernetes_remedies(checks: &mut [(&'static str, CheckOutcome)]) {
     const REMEDIES: [(&[&str], &str); 11] = [
         (
             &["certificate-ends"],
@@ -153,7 +153,7 @@ fn advise_for_pods(checks: &mut [(&'static str, Outcome)]) {
             "Install the release with `persistence.enabled: true`.",
         ),
     ];
-    for finding in list_findings(checks) {
+    for finding in findings_mut(checks) {
         if let Some((_, remedy)) = REMEDIES
             .iter()
             .find(|(codes, _)| codes.contains(&finding.code))
@@ -164,63 +164,77 @@ fn advise_for_pods(checks: &mut [(&'static str, Outcome)]) {
 }
 
 /// Adds to the number of the mistakes on the asked node what they are. Of other nodes only the number is known here.
-fn name_mistakes(checks: &mut [(&'static str, Outcome)], status: &Status) {
+fn add_local_error_details(checks: &mut [(&'static str, CheckOutcome)], status: &NodeStatus) {
     let lines = status.degraded.as_deref().unwrap_or_default();
-    for finding in list_findings(checks).filter(|one| one.code == "file-mistake") {
-        if finding.says.split(' ').next() == Some(&status.node) && !lines.is_empty() {
-            finding.says = format!("{} {}", finding.says, lines.join("; "));
+    for finding in findings_mut(checks).filter(|finding| finding.code == "file-mistake") {
+        if finding.message.split(' ').next() == Some(&status.node) && !lines.is_empty() {
+            finding.message = format!("{} {}", finding.message, lines.join("; "));
         }
     }
 }
 
-async fn examine_front(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
-    let settings = &picture.settings;
-    let sign_ins = picture.sign_ins.as_ref();
-    let asked = match &settings.public_url {
+async fn check_public_url(
+    diagnostics: &ClusterDiagnostics,
+    now: i64,
+) -> Vec<(&'static str, CheckOutcome)> {
+    let settings = &diagnostics.settings;
+    let logins = diagnostics.sign_ins.as_ref();
+    let result = match &settings.public_url {
         Some(url) => {
-            let answers = ask::ask(url, settings, &picture.token).await;
-            answers.map(|answers| (url, answers))
+            let probes = probe::probe_public_url(url, settings, &diagnostics.token).await;
+            probes.map(|probes| (url, probes))
         }
         None => Err("http.public_url is not set".to_owned()),
     };
-    let (url, answers) = match asked {
-        Ok(asked) => asked,
-        Err(why) => {
+    let (url, probes) = match result {
+        Ok(result) => result,
+        Err(reason) => {
             return vec![
-                ("public URL", Outcome::Untested(why)),
-                ("IP addresses of logins", front::sign_ins(sign_ins, None)),
+                ("public URL", CheckOutcome::Untested(reason)),
+                (
+                    "IP addresses of logins",
+                    public_url::check_login_addresses(logins, None),
+                ),
             ];
         }
     };
     let header = settings.request_id_header.as_deref();
-    let untested = |why: &String| Outcome::Untested(why.clone());
-    let (client, scheme, request_id, last_resort) = match &answers.arrived {
-        Ok((arrived, local)) => (
-            front::client(arrived, *local),
-            front::scheme(arrived),
-            front::request_id(arrived, header),
+    let untested = |reason: &String| CheckOutcome::Untested(reason.clone());
+    let (client, scheme, request_id, last_resort) = match &probes.echo {
+        Ok((echo, local)) => (
+            public_url::check_client_address(echo, *local),
+            public_url::check_scheme(echo),
+            public_url::check_request_id(echo, header),
             match std::env::var_os(KUBERNETES_VARIABLE) {
                 Some(_) => {
-                    Outcome::Untested("a Kubernetes Service has no backup servers".to_owned())
+                    CheckOutcome::Untested("a Kubernetes Service has no backup servers".to_owned())
                 }
-                None => front::last_resort(arrived, !picture.status.members.is_empty()),
+                None => public_url::check_last_resort(echo, !diagnostics.status.members.is_empty()),
             },
         ),
-        Err(why) => (untested(why), untested(why), untested(why), untested(why)),
+        Err(reason) => (
+            untested(reason),
+            untested(reason),
+            untested(reason),
+            untested(reason),
+        ),
     };
     vec![
-        ("public URL", front::door(url, &answers.home)),
+        (
+            "public URL",
+            public_url::check_login_redirect(url, &probes.home),
+        ),
         (
             "certificate of the public URL",
-            front::certificate(url, answers.certificate.as_ref(), now),
+            public_url::check_certificate(url, probes.certificate.as_ref(), now),
         ),
         (
             "long URLs",
-            front::long_address(&answers.home, &answers.long),
+            public_url::check_long_url(&probes.home, &probes.long_url),
         ),
         (
             "IP addresses of logins",
-            front::sign_ins(sign_ins, Some(&client)),
+            public_url::check_login_addresses(logins, Some(&client)),
         ),
         ("client IP addresses", client),
         ("scheme", scheme),
@@ -233,28 +247,29 @@ async fn examine_front(picture: &Picture, now: i64) -> Vec<(&'static str, Outcom
 mod tests {
     use clap::Parser as _;
 
-    use super::super::Castor;
+    use super::super::Cli;
     use super::*;
 
     #[test]
-    fn the_mistakes_of_the_asked_node_are_named() {
-        let says = |node: &str| format!("{node} works without 1 part of its files or directories.");
-        let bad = |node| Outcome::bad("file-mistake", says(node), "");
+    fn errors_of_queried_node_are_listed() {
+        let message =
+            |node: &str| format!("{node} works without 1 part of its files or directories.");
+        let bad = |node| CheckOutcome::failure("file-mistake", message(node), "");
         let mut checks = vec![("files", bad("cas1")), ("files", bad("cas2"))];
-        let status = Status {
+        let status = NodeStatus {
             node: "cas1".to_owned(),
             degraded: Some(vec!["directories: check base".to_owned()]),
-            ..Status::default()
+            ..NodeStatus::default()
         };
-        name_mistakes(&mut checks, &status);
-        let first = format!("{} directories: check base", says("cas1"));
-        let named = Outcome::bad("file-mistake", first, "");
-        assert_eq!(checks, [("files", named), ("files", bad("cas2"))]);
+        add_local_error_details(&mut checks, &status);
+        let first = format!("{} directories: check base", message("cas1"));
+        let detailed = CheckOutcome::failure("file-mistake", first, "");
+        assert_eq!(checks, [("files", detailed), ("files", bad("cas2"))]);
     }
 
     #[test]
     fn only_known_codes_can_be_accepted() {
-        let parse = |code| Castor::try_parse_from(["castor", "doctor", "--accept", code]);
+        let parse = |code| Cli::try_parse_from(["castor", "doctor", "--accept", code]);
         assert!(parse("no-link").is_ok());
         assert_eq!(parse("nonsense").unwrap_err().exit_code(), 2);
     }

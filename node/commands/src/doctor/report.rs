@@ -2,33 +2,33 @@
 
 use serde_json::{Value, json};
 
-use super::super::table::harmless;
+use super::super::table::sanitize;
 use super::providers;
-use castor_api::doctor::{Finding, Outcome};
+use castor_api::doctor::{CheckOutcome, Finding};
 use castor_api::upstream::UpstreamState;
-use castor_util::words::count_of;
+use castor_util::formatting::pluralize;
 
 /// The page with a section for each code.
-pub(super) const PAGE: &str = "docs/reference/doctor.md";
+pub(super) const MANUAL_PAGE: &str = "docs/reference/doctor.md";
 
 /// All checks, each with its subject.
-pub(super) struct Report {
+pub(super) struct DoctorReport {
     /// The node that was asked.
     pub(super) node: String,
-    pub(super) checks: Vec<(&'static str, Outcome)>,
+    pub(super) checks: Vec<(&'static str, CheckOutcome)>,
     /// Codes that do not count.
-    pub(super) accepted: Vec<String>,
+    pub(super) accepted_codes: Vec<String>,
     /// The other providers at which people sign in, over all nodes.
     pub(super) providers: Vec<UpstreamState>,
     /// In milliseconds since 1970.
-    pub(super) now: u64,
+    pub(super) now_ms: u64,
 }
 
-impl Report {
+impl DoctorReport {
     fn findings(&self) -> impl Iterator<Item = &Finding> {
         self.checks.iter().flat_map(|(_, outcome)| match outcome {
-            Outcome::Bad(findings) => findings.as_slice(),
-            Outcome::Good | Outcome::Untested(_) => &[],
+            CheckOutcome::Failed(findings) => findings.as_slice(),
+            CheckOutcome::Passed | CheckOutcome::Untested(_) => &[],
         })
     }
 
@@ -36,21 +36,21 @@ impl Report {
         self.checks
             .iter()
             .filter_map(|(subject, outcome)| match outcome {
-                Outcome::Untested(why) => Some((*subject, why.as_str())),
-                Outcome::Good | Outcome::Bad(_) => None,
+                CheckOutcome::Untested(reason) => Some((*subject, reason.as_str())),
+                CheckOutcome::Passed | CheckOutcome::Failed(_) => None,
             })
     }
 
-    fn good(&self) -> Vec<&str> {
-        let good = self
+    fn passed(&self) -> Vec<&str> {
+        let passed = self
             .checks
             .iter()
-            .filter(|(_, outcome)| *outcome == Outcome::Good);
-        good.map(|(subject, _)| *subject).collect()
+            .filter(|(_, outcome)| *outcome == CheckOutcome::Passed);
+        passed.map(|(subject, _)| *subject).collect()
     }
 
     fn is_accepted(&self, finding: &Finding) -> bool {
-        self.accepted.iter().any(|code| code == finding.code)
+        self.accepted_codes.iter().any(|code| code == finding.code)
     }
 
     /// Whether nothing was found that counts.
@@ -58,61 +58,65 @@ impl Report {
         self.findings().all(|finding| self.is_accepted(finding))
     }
 
-    pub(super) fn as_text(&self) -> String {
+    pub(super) fn to_text(&self) -> String {
         let count = self.findings().count();
-        let found = match count {
+        let summary = match count {
             0 => "nothing wrong was found".to_owned(),
-            count => count_of(count, "finding", "findings"),
+            count => pluralize(count, "finding", "findings"),
         };
-        let mut out = format!("asked {}: {found}\n", self.node);
+        let mut out = format!("asked {}: {summary}\n", self.node);
         for finding in self.findings() {
-            let Finding { code, says, remedy } = finding;
+            let Finding {
+                code,
+                message,
+                remedy,
+            } = finding;
             let accepted = if self.is_accepted(finding) {
                 " (accepted)"
             } else {
                 ""
             };
             out.push_str(&format!(
-                "\n{code}{accepted}\n  {}\n  {}\n  {PAGE}#{code}\n",
-                harmless(says),
-                harmless(remedy)
+                "\n{code}{accepted}\n  {}\n  {}\n  {MANUAL_PAGE}#{code}\n",
+                sanitize(message),
+                sanitize(remedy)
             ));
         }
         let untested: Vec<String> = self
             .untested()
-            .map(|(subject, why)| format!("  {subject}: {}\n", harmless(why)))
+            .map(|(subject, reason)| format!("  {subject}: {}\n", sanitize(reason)))
             .collect();
         if !untested.is_empty() {
             out.push_str(&format!("\nnot tested:\n{}", untested.concat()));
         }
-        let good = self.good();
-        if !good.is_empty() {
-            out.push_str(&format!("\ngood: {}\n", good.join(", ")));
+        let passed = self.passed();
+        if !passed.is_empty() {
+            out.push_str(&format!("\ngood: {}\n", passed.join(", ")));
         }
         for provider in &self.providers {
-            out.push_str(&providers::as_text(provider, self.now));
+            out.push_str(&providers::render_text(provider, self.now_ms));
         }
         out
     }
 
-    pub(super) fn as_json(&self) -> Value {
+    pub(super) fn to_json(&self) -> Value {
         let findings = self.findings().map(|finding| {
             json!({
                 "code": finding.code,
-                "says": finding.says,
+                "says": finding.message,
                 "remedy": finding.remedy,
-                "manual": format!("{PAGE}#{}", finding.code),
+                "manual": format!("{MANUAL_PAGE}#{}", finding.code),
                 "accepted": self.is_accepted(finding),
             })
         });
         let untested = self.untested();
-        let untested = untested.map(|(subject, why)| json!({ "check": subject, "why": why }));
+        let untested = untested.map(|(subject, reason)| json!({ "check": subject, "why": reason }));
         json!({
             "node": self.node,
             "findings": findings.collect::<Vec<_>>(),
             "not_tested": untested.collect::<Vec<_>>(),
-            "good": self.good(),
-            "providers": self.providers.iter().map(providers::as_json).collect::<Vec<_>>(),
+            "good": self.passed(),
+            "providers": self.providers.iter().map(providers::render_json).collect::<Vec<_>>(),
         })
     }
 }
@@ -121,31 +125,31 @@ impl Report {
 mod tests {
     use super::*;
 
-    fn report(accepted: &[&str]) -> Report {
-        let bad = Outcome::bad("no-link", "a has\nno link".to_owned(), "mend it");
-        Report {
+    fn sample_report(accepted: &[&str]) -> DoctorReport {
+        let bad = CheckOutcome::failure("no-link", "a has\nno link".to_owned(), "mend it");
+        DoctorReport {
             node: "cas1".to_owned(),
             checks: vec![
-                ("nodes", Outcome::Good),
+                ("nodes", CheckOutcome::Passed),
                 ("links", bad),
-                ("clocks", Outcome::Untested("one node".to_owned())),
+                ("clocks", CheckOutcome::Untested("one node".to_owned())),
             ],
-            accepted: accepted.iter().map(|code| (*code).to_owned()).collect(),
+            accepted_codes: accepted.iter().map(|code| (*code).to_owned()).collect(),
             providers: Vec::new(),
-            now: 0,
+            now_ms: 0,
         }
     }
 
     #[test]
-    fn what_is_bad_comes_first_and_an_accepted_finding_does_not_count() {
+    fn findings_come_first_and_accepted_ones_do_not_fail() {
         assert_eq!(
-            report(&[]).as_text(),
+            sample_report(&[]).to_text(),
             "asked cas1: 1 finding\n\nno-link\n  a has\\nno link\n  mend it\n  docs/reference/doctor.md#no-link\n\n\
              not tested:\n  clocks: one node\n\ngood: nodes\n"
         );
-        assert!(!report(&["clock-offset"]).is_clean());
-        let accepted = report(&["no-link"]);
+        assert!(!sample_report(&["clock-offset"]).is_clean());
+        let accepted = sample_report(&["no-link"]);
         assert!(accepted.is_clean());
-        assert_eq!(accepted.as_json()["findings"][0]["accepted"], true);
+        assert_eq!(accepted.to_json()["findings"][0]["accepted"], true);
     }
 }

@@ -6,15 +6,15 @@ use anyhow::anyhow;
 use clap::Args;
 use serde_json::json;
 
-use super::exported::Exported;
-use crate::client::{Client, NodeArgs, read_answer};
-use crate::table::harmless;
-use crate::{Done, Failure, print, print_json, say};
-use castor_api::factors::Imported;
-use castor_util::words::count_of;
+use super::apereo_export::ApereoMfaExport;
+use crate::client::{AdminClient, NodeArgs, parse_response};
+use crate::table::sanitize;
+use crate::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::factors::FactorImportResult;
+use castor_util::formatting::pluralize;
 
 /// People in one request.
-const PEOPLE_AT_ONCE: usize = 500;
+const USERS_PER_REQUEST: usize = 500;
 
 /// Imports TOTP authenticator apps and WebAuthn security keys from Apereo CAS, so that users can
 /// keep using them.
@@ -33,7 +33,7 @@ const PEOPLE_AT_ONCE: usize = 500;
     codes.\n\nExit codes: 0 all users were imported or already have other factors; 1 some could \
     not be imported."
 )]
-pub(super) struct ImportArgs {
+pub(super) struct ImportFactorsArgs {
     /// The unpacked directories, or JSON files from them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
@@ -51,31 +51,31 @@ pub(super) struct ImportArgs {
     json: bool,
 }
 
-pub(super) fn run(args: &ImportArgs) -> Done {
-    let mut found = Exported::read(&args.files)?;
-    if found.has_keys() && args.key_host.is_none() {
-        return Err(Failure::Usage(
+pub(super) fn run(args: &ImportFactorsArgs) -> CommandResult {
+    let mut export = ApereoMfaExport::read(&args.files)?;
+    if export.has_security_keys() && args.key_host.is_none() {
+        return Err(CommandError::Usage(
             "the export has security keys, which work only for the host that they were registered \
              for: pass it with --key-host. It is cas.authn.mfa.web-authn.core.relying-party-id in \
              the properties of Apereo CAS"
                 .to_owned(),
         ));
     }
-    let client = Client::new(&args.node)?;
-    let (mut taken, mut kept) = (0, Vec::new());
-    for some in found.people().chunks(PEOPLE_AT_ONCE) {
-        let mut body = json!({ "people": some, "trial": args.dry_run });
+    let client = AdminClient::new(&args.node)?;
+    let (mut imported, mut skipped) = (0, Vec::new());
+    for batch in export.users_json().chunks(USERS_PER_REQUEST) {
+        let mut body = json!({ "people": batch, "trial": args.dry_run });
         if let Some(host) = &args.key_host {
             body["key_host"] = json!(host);
         }
-        let answer = client.post_json("/admin/v1/factors/import", &body)?;
-        let some: Imported = read_answer(&answer)?;
-        taken += some.taken;
-        found
-            .refused
-            .extend(some.refused.iter().map(|why| harmless(why)));
-        kept.extend(some.known.iter().map(|name| {
-            let name = harmless(name);
+        let response = client.post_json("/admin/v1/factors/import", &body)?;
+        let batch: FactorImportResult = parse_response(&response)?;
+        imported += batch.imported;
+        export
+            .rejected
+            .extend(batch.refused.iter().map(|message| sanitize(message)));
+        skipped.extend(batch.existing.iter().map(|name| {
+            let name = sanitize(name);
             format!(
                 "{name}: skipped, because the user already has or had a second factor in Castor"
             )
@@ -83,14 +83,14 @@ pub(super) fn run(args: &ImportArgs) -> Done {
     }
     if args.json {
         print_json(&json!({
-            "taken": taken,
-            "kept": kept,
-            "refused": found.refused,
+            "taken": imported,
+            "kept": skipped,
+            "refused": export.rejected,
             "dry_run": args.dry_run,
         }))?;
     } else {
-        let said = kept.iter().chain(&found.refused);
-        said.for_each(|why| say(why));
+        let messages = skipped.iter().chain(&export.rejected);
+        messages.for_each(|message| print_stderr(message));
         let verb = if args.dry_run {
             "would be imported"
         } else {
@@ -98,10 +98,10 @@ pub(super) fn run(args: &ImportArgs) -> Done {
         };
         print(&format!(
             "second factors of {} {verb}\n",
-            count_of(taken, "user", "users")
+            pluralize(imported, "user", "users")
         ))?;
     }
-    match found.refused.len() {
+    match export.rejected.len() {
         0 => Ok(()),
         refused => Err(anyhow!("not imported: {refused}").into()),
     }

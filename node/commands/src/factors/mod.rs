@@ -1,18 +1,21 @@
 //! `castor factors list|show|reset|pass|tokens|import`.
 
-mod exported;
+mod apereo_export;
 mod import;
-mod people;
+mod ownership;
 mod tokens;
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::client::{Client, NodeArgs, encode, read_answer};
-use super::table::{self, Column, cell, harmless, moment};
-use super::{Done, Failure, print, print_json, say};
-use castor_api::factors::{DayPass, Doubt, Lent, Pass, People, Person, Reset, Thing, Waits};
-use castor_util::words::count_of;
+use super::client::{AdminClient, NodeArgs, encode_form, parse_response};
+use super::table::{self, Column, cell, format_timestamp, sanitize};
+use super::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::factors::{
+    ApprovalRequired, AuthenticatorSummary, BypassCodeInfo, BypassCodeResponse, DayBypassInfo,
+    MfaResetResponse, MfaUser, MfaUserError, MfaUserList,
+};
+use castor_util::formatting::pluralize;
 
 /// Manages MFA: shows users' second factors, and helps users who have lost theirs.
 #[derive(Debug, Args)]
@@ -100,29 +103,29 @@ enum FactorsCommand {
         json: bool,
     },
     Tokens(tokens::TokensArgs),
-    Import(import::ImportArgs),
-    Move(people::MoveArgs),
-    Clean(people::CleanArgs),
-    Rebind(people::RebindArgs),
+    Import(import::ImportFactorsArgs),
+    Move(ownership::MoveArgs),
+    Clean(ownership::CleanArgs),
+    Rebind(ownership::RebindArgs),
     WithoutQuorum(crate::outage::WithoutQuorumArgs),
 }
 
-pub(super) fn run(args: &FactorsArgs) -> Done {
+pub(super) fn run(args: &FactorsArgs) -> CommandResult {
     match &args.command {
         FactorsCommand::List { limit, node, json } => {
-            let answer = ask(node, &[("limit", Some(limit.to_string()))])?;
+            let response = fetch_factors(node, &[("limit", Some(limit.to_string()))])?;
             match json {
-                true => print_json(&answer),
-                false => list(&read_answer(&answer)?),
+                true => print_json(&response),
+                false => print_list(&parse_response(&response)?),
             }
         }
         FactorsCommand::Show { name, node, json } => {
-            let answer = ask(node, &[("user", Some(name.clone()))])?;
-            let found: People<Value> = read_answer(&answer)?;
-            let person = found.people.first().unwrap_or(&Value::Null);
+            let response = fetch_factors(node, &[("user", Some(name.clone()))])?;
+            let listing: MfaUserList<Value> = parse_response(&response)?;
+            let user = listing.users.first().unwrap_or(&Value::Null);
             match json {
-                true => print_json(person),
-                false => print(&as_text(&read_answer(person)?)),
+                true => print_json(user),
+                false => print(&render_user(&parse_response(user)?)),
             }
         }
         FactorsCommand::WithoutQuorum(args) => crate::outage::without_quorum(args),
@@ -137,159 +140,173 @@ pub(super) fn run(args: &FactorsArgs) -> Done {
             end,
             node,
             json,
-        } => pass((name, *end), node, *json),
+        } => manage_bypass_code((name, *end), node, *json),
         FactorsCommand::Tokens(args) => tokens::run(args),
         FactorsCommand::Import(args) => import::run(args),
-        FactorsCommand::Move(args) => people::relocate(args),
-        FactorsCommand::Clean(args) => people::clean(args),
-        FactorsCommand::Rebind(args) => people::rebind(args),
+        FactorsCommand::Move(args) => ownership::move_factors(args),
+        FactorsCommand::Clean(args) => ownership::clean(args),
+        FactorsCommand::Rebind(args) => ownership::rebind(args),
     }
 }
 
-fn ask(node: &NodeArgs, which: &[(&str, Option<String>)]) -> Result<Value, Failure> {
-    let path = format!("/admin/v1/factors?{}", encode(which));
-    Ok(Client::new(node)?.get(&path)?)
+fn fetch_factors(node: &NodeArgs, query: &[(&str, Option<String>)]) -> Result<Value, CommandError> {
+    let path = format!("/admin/v1/factors?{}", encode_form(query));
+    Ok(AdminClient::new(node)?.get(&path)?)
 }
 
-const COLUMNS: [Column<Person>; 6] = [
-    ("USER", |one| harmless(&one.user)),
-    ("APPS", |one| factors(&one.apps, "-")),
-    ("KEYS", |one| factors(&one.keys, "-")),
-    ("CODES", |one| cell(one.recovery_codes)),
-    ("BROWSERS", |one| cell(one.remembered_browsers)),
-    ("NOTE", |one| notes(one).join("; ")),
+const COLUMNS: [Column<MfaUser>; 6] = [
+    ("USER", |entry| sanitize(&entry.user)),
+    ("APPS", |entry| format_factors(&entry.apps, "-")),
+    ("KEYS", |entry| format_factors(&entry.keys, "-")),
+    ("CODES", |entry| cell(entry.recovery_codes)),
+    ("BROWSERS", |entry| cell(entry.remembered_browsers)),
+    ("NOTE", |entry| status_notes(entry).join("; ")),
 ];
 
-fn list(found: &People) -> Done {
-    print(&table::of(&COLUMNS, &found.people))?;
-    if found.total > found.people.len() {
-        say(&format!("{} users in total; raise --limit", found.total));
+fn print_list(listing: &MfaUserList) -> CommandResult {
+    print(&table::render(&COLUMNS, &listing.users))?;
+    if listing.total > listing.users.len() {
+        print_stderr(&format!("{} users in total; raise --limit", listing.total));
     }
-    if found.unreadable > 0 {
-        say(&format!(
+    if listing.unreadable > 0 {
+        print_stderr(&format!(
             "{} records cannot be decrypted: castor status shows which keys this node lacks",
-            found.unreadable
+            listing.unreadable
         ));
     }
     Ok(())
 }
 
 /// The apps or keys of a person. `none` stands for a person without.
-fn factors(all: &[Thing], none: &str) -> String {
-    let since = |one: &Thing| one.since.chars().take(10).collect::<String>();
-    let kind = |one: &Thing| if one.passkey { "passkey, " } else { "" };
-    let all: Vec<String> = all
+fn format_factors(factors: &[AuthenticatorSummary], placeholder: &str) -> String {
+    let since = |entry: &AuthenticatorSummary| entry.since.chars().take(10).collect::<String>();
+    let kind = |entry: &AuthenticatorSummary| if entry.passkey { "passkey, " } else { "" };
+    let factors: Vec<String> = factors
         .iter()
-        .map(|one| format!("{} ({}{})", harmless(&one.name), kind(one), since(one)))
+        .map(|entry| {
+            format!(
+                "{} ({}{})",
+                sanitize(&entry.name),
+                kind(entry),
+                since(entry)
+            )
+        })
         .collect();
-    match all.as_slice() {
-        [] => none.to_owned(),
-        all => all.join(", "),
+    match factors.as_slice() {
+        [] => placeholder.to_owned(),
+        factors => factors.join(", "),
     }
 }
 
 /// What an operator should know about a person.
-fn notes(person: &Person) -> Vec<String> {
+fn status_notes(user: &MfaUser) -> Vec<String> {
     let mut notes = Vec::new();
-    match person.known {
-        Some(Some(false)) => notes.push(Doubt::Nobody.to_string()),
-        Some(None) => notes.push(Doubt::Unknown.to_string()),
-        Some(Some(true)) if person.apps.is_empty() && person.keys.is_empty() => {
+    match user.known {
+        Some(Some(false)) => notes.push(MfaUserError::NoSuchUser.to_string()),
+        Some(None) => notes.push(MfaUserError::Unverifiable.to_string()),
+        Some(Some(true)) if user.apps.is_empty() && user.keys.is_empty() => {
             notes.push("known, without a second factor".to_owned());
         }
         _ => {}
     }
-    if person.codes_off {
+    if user.codes_locked {
         notes.push("one-time codes are locked after too many failed attempts".to_owned());
     }
-    if person.needs_pass {
-        let name = harmless(&person.user);
+    if user.needs_bypass_code {
+        let name = sanitize(&user.user);
         notes.push(format!(
             "needs a bypass code to enroll a new factor: castor factors reset {name}"
         ));
-    } else if let Some(until) = &person.pass_until {
-        let until = moment(until);
+    } else if let Some(until) = &user.bypass_until {
+        let until = format_timestamp(until);
         notes.push(format!(
             "removed; the bypass code to enroll a new factor is valid until {until}"
         ));
     }
-    if let Some(DayPass { until, uses, .. }) = &person.day_pass {
-        let until = moment(until);
+    if let Some(DayBypassInfo { until, uses, .. }) = &user.day_bypass {
+        let until = format_timestamp(until);
         notes.push(format!(
             "a one-day bypass code is valid until {until}, used {uses} times"
         ));
     }
-    if let Some(by) = &person.reset_wanted_by {
-        let by = harmless(by);
+    if let Some(operator) = &user.reset_wanted_by {
+        let operator = sanitize(operator);
         notes.push(format!(
-            "{by} has requested a reset, which a second operator must confirm"
+            "{operator} has requested a reset, which a second operator must confirm"
         ));
     }
     notes
 }
 
-fn as_text(person: &Person) -> String {
-    let mut out = format!("{}\n", harmless(&person.user));
-    out.push_str(&format!("apps: {}\n", factors(&person.apps, "none")));
-    out.push_str(&format!("keys: {}\n", factors(&person.keys, "none")));
-    out.push_str(&format!("recovery codes: {}\n", person.recovery_codes));
-    let browsers = person.remembered_browsers;
+fn render_user(user: &MfaUser) -> String {
+    let mut out = format!("{}\n", sanitize(&user.user));
+    out.push_str(&format!("apps: {}\n", format_factors(&user.apps, "none")));
+    out.push_str(&format!("keys: {}\n", format_factors(&user.keys, "none")));
+    out.push_str(&format!("recovery codes: {}\n", user.recovery_codes));
+    let browsers = user.remembered_browsers;
     out.push_str(&format!("remembered browsers: {browsers}\n"));
-    for note in notes(person) {
+    for note in status_notes(user) {
         out.push_str(&format!("{note}\n"));
     }
     out
 }
 
-fn reset((name, force): (&str, bool), node: &NodeArgs, json: bool) -> Done {
+fn reset((name, force): (&str, bool), node: &NodeArgs, json: bool) -> CommandResult {
     let force = force.then(|| "true".to_owned());
-    let form = encode(&[("user", Some(name.to_owned())), ("force", force)]);
-    let answer = Client::new(node)?.post("/admin/v1/factors/reset", form)?;
+    let form = encode_form(&[("user", Some(name.to_owned())), ("force", force)]);
+    let response = AdminClient::new(node)?.post("/admin/v1/factors/reset", form)?;
     if json {
-        return print_json(&answer);
+        return print_json(&response);
     }
-    let Reset { waits, done, .. } = read_answer(&answer)?;
-    let Some(done) = done else {
-        return print(&waiting(waits));
+    let MfaResetResponse {
+        pending,
+        completed: result,
+        ..
+    } = parse_response(&response)?;
+    let Some(result) = result else {
+        return print(&format_pending_approval(pending));
     };
-    let account = done.account.as_deref().map(harmless);
+    let account = result.account.as_deref().map(sanitize);
     let account = account.unwrap_or_else(|| "the page /account of Castor".to_owned());
-    print(&given(
-        &done.pass,
+    print(&format_bypass_code(
+        &result.bypass,
         &format!("opens {account}, and enters this bypass code after the password"),
     ))?;
-    tell_of_left(done.sessions_left, name);
+    warn_remaining_sessions(result.sessions_left, name);
     Ok(())
 }
 
-fn pass((name, end): (&str, bool), node: &NodeArgs, json: bool) -> Done {
+fn manage_bypass_code((name, end): (&str, bool), node: &NodeArgs, json: bool) -> CommandResult {
     let end = end.then(|| "true".to_owned());
-    let form = encode(&[("user", Some(name.to_owned())), ("end", end)]);
-    let answer = Client::new(node)?.post("/admin/v1/factors/pass", form)?;
+    let form = encode_form(&[("user", Some(name.to_owned())), ("end", end)]);
+    let response = AdminClient::new(node)?.post("/admin/v1/factors/pass", form)?;
     if json {
-        return print_json(&answer);
+        return print_json(&response);
     }
-    let Lent {
-        waits, pass, ended, ..
-    } = read_answer(&answer)?;
-    if let Some(done) = ended {
-        print(&told_end(done.ended, done.sessions_ended))?;
-        tell_of_left(done.sessions_left, name);
+    let BypassCodeResponse {
+        pending,
+        bypass,
+        revocation,
+        ..
+    } = parse_response(&response)?;
+    if let Some(result) = revocation {
+        print(&format_revocation(result.ended, result.sessions_ended))?;
+        warn_remaining_sessions(result.sessions_left, name);
         return Ok(());
     }
-    let Some(pass) = pass else {
-        return print(&waiting(waits));
+    let Some(pass) = bypass else {
+        return print(&format_pending_approval(pending));
     };
-    print(&given(
+    print(&format_bypass_code(
         &pass,
         "enters this bypass code after the password, as often as needed",
     ))
 }
 
 /// What became of a pass for a day. A node of the previous release says nothing about `sessions`.
-fn told_end(was_there: bool, sessions: Option<usize>) -> String {
-    let sessions = sessions.map(|count| count_of(count, "session", "sessions"));
-    match (was_there, sessions) {
+fn format_revocation(existed: bool, sessions: Option<usize>) -> String {
+    let sessions = sessions.map(|count| pluralize(count, "session", "sessions"));
+    match (existed, sessions) {
         (true, Some(sessions)) => format!("revoked; ended {sessions} that began with it\n"),
         (true, None) => "revoked\n".to_owned(),
         (false, Some(sessions)) => {
@@ -300,28 +317,29 @@ fn told_end(was_there: bool, sessions: Option<usize>) -> String {
 }
 
 /// A pass in the first line, and what the person does with it.
-fn given(given: &Pass, does: &str) -> String {
-    let user = harmless(&given.user);
+fn format_bypass_code(issued: &BypassCodeInfo, instruction: &str) -> String {
+    let user = sanitize(&issued.user);
     format!(
-        "{}\nvalid until {}, for {user}\n{user} {does}\n",
-        given.pass,
-        moment(&given.until),
+        "{}\nvalid until {}, for {user}\n{user} {instruction}\n",
+        issued.code,
+        format_timestamp(&issued.until),
     )
 }
 
-fn tell_of_left(sessions_left: bool, name: &str) {
+fn warn_remaining_sessions(sessions_left: bool, name: &str) {
     if sessions_left {
-        say(&format!(
+        print_stderr(&format!(
             "not all sessions have ended: run castor sessions end --user {}",
-            harmless(name)
+            sanitize(name)
         ));
     }
 }
 
-fn waiting(waits: Option<Waits>) -> String {
-    let by = waits.map_or_else(|| "-".to_owned(), |waits| harmless(&waits.wanted_by));
+fn format_pending_approval(pending: Option<ApprovalRequired>) -> String {
+    let operator =
+        pending.map_or_else(|| "-".to_owned(), |pending| sanitize(&pending.requested_by));
     format!(
-        "nothing has changed yet: {by} has requested it, and a second operator must do the same \
+        "nothing has changed yet: {operator} has requested it, and a second operator must do the same \
          within a day, here or in the console\n"
     )
 }
@@ -333,8 +351,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_repeated_end_tells_of_the_sessions_that_it_has_ended() {
-        for (was_there, sessions, says) in [
+    fn repeated_revocation_reports_ended_sessions() {
+        for (existed, sessions, expected) in [
             (true, Some(1), "revoked; ended 1 session that"),
             (
                 false,
@@ -344,34 +362,34 @@ mod tests {
             (true, None, "revoked\n"),
             (false, None, "no bypass code to revoke\n"),
         ] {
-            let text = told_end(was_there, sessions);
-            assert!(text.starts_with(says), "{text}");
+            let text = format_revocation(existed, sessions);
+            assert!(text.starts_with(expected), "{text}");
         }
     }
 
     #[test]
-    fn a_name_without_factors_may_be_nobodys() {
-        let nobody = json!({ "user": "jnae", "apps": [], "keys": [] });
-        let text = |person: &Value| as_text(&read_answer(person).unwrap());
-        let with = |member: &str, value: Value| {
-            let mut person = nobody.clone();
-            person[member] = value;
-            text(&person)
+    fn user_without_factors_may_be_unknown() {
+        let unknown_user = json!({ "user": "jnae", "apps": [], "keys": [] });
+        let rendered = |user: &Value| render_user(&parse_response(user).unwrap());
+        let render_with = |field: &str, value: Value| {
+            let mut user = unknown_user.clone();
+            user[field] = value;
+            rendered(&user)
         };
-        for (known, says) in [
+        for (known, expected) in [
             (json!(true), "known, without a second factor"),
             (json!(false), "no such user"),
             (Value::Null, "not every directory"),
         ] {
-            let text = with("known", known);
-            assert!(text.contains(says), "{text}");
+            let rendered = render_with("known", known);
+            assert!(rendered.contains(expected), "{rendered}");
         }
         // An older node does not say it.
-        assert_eq!(text(&nobody).lines().count(), 5);
-        let pass = with("needs_pass", json!(true));
+        assert_eq!(rendered(&unknown_user).lines().count(), 5);
+        let pass = render_with("needs_pass", json!(true));
         assert!(pass.contains("castor factors reset jnae"), "{pass}");
         let mut jane = json!({ "user": "jane", "known": true, "keys": [] });
         jane["apps"] = json!([{ "name": "Phone", "since": "2026-12-21T10:00:00Z" }]);
-        assert_eq!(text(&jane).lines().count(), 5);
+        assert_eq!(rendered(&jane).lines().count(), 5);
     }
 }

@@ -1,35 +1,35 @@
 //! `cas.authn.oidc.core.claims-map.*` and `.user-defined-scopes.*`: the names of claims, which are keys with a list here.
 
-use castor_config::IgnoredClaim;
+use castor_config::ClaimMappingError;
 use toml::Value;
 
-use super::directories::{Part, note};
-use super::judge::Outcome;
+use super::convert::PropertyOutcome;
+use super::directories::{FieldMapping, record_mapping};
 use super::properties::{Placeholders, Property, canonical};
 
 /// The properties with their keys; what follows a property's name is the claim or scope.
-const LISTS: [(&str, &str); 2] = [
+const LIST_SETTINGS: [(&str, &str); 2] = [
     ("claims-map.", "oidc.claims"),
     ("user-defined-scopes.", "oidc.scopes"),
 ];
 
 /// The keys that have such a list. The result for each property goes into `outcomes`, by its line.
-pub(super) fn found(
-    all: &[Property],
+pub(super) fn import(
+    properties: &[Property],
     placeholders: &Placeholders<'_>,
-    outcomes: &mut [Outcome],
+    outcomes: &mut [PropertyOutcome],
 ) -> Vec<(&'static str, Value)> {
     let list = |(part, key): (&str, &'static str)| {
         let mut items = Vec::new();
-        for property in all {
-            let Some(name) = name_in(&property.name, part) else {
+        for property in properties {
+            let Some(name) = map_key(&property.name, part) else {
                 continue;
             };
             let part = match placeholders.resolve(&property.value) {
-                Err(why) => Part::Yours(why),
-                Ok(value) if value.trim().is_empty() => Part::Anyway("not set"),
-                Ok(value) if let Some(why) = find_ignored(key, name, &value) => {
-                    Part::Yours(why.to_string())
+                Err(reason) => FieldMapping::Manual(reason),
+                Ok(value) if value.trim().is_empty() => FieldMapping::NotNeeded("not set"),
+                Ok(value) if let Some(reason) = find_mapping_error(key, name, &value) => {
+                    FieldMapping::Manual(reason.to_string())
                 }
                 Ok(value) => {
                     // The last line for a name takes precedence, as in Apereo CAS.
@@ -39,27 +39,27 @@ pub(super) fn found(
                     });
                     let item = Value::String(format!("{name}={}", value.trim()));
                     items.push(item.clone());
-                    Part::Set(key, item)
+                    FieldMapping::Set(key, item)
                 }
             };
-            note(outcomes, property.line, key, part);
+            record_mapping(outcomes, property.line, key, part);
         }
         (!items.is_empty()).then_some((key, Value::Array(items)))
     };
-    LISTS.into_iter().filter_map(list).collect()
+    LIST_SETTINGS.into_iter().filter_map(list).collect()
 }
 
-fn find_ignored(key: &str, claim: &str, value: &str) -> Option<IgnoredClaim> {
+fn find_mapping_error(key: &str, claim: &str, value: &str) -> Option<ClaimMappingError> {
     let attributes = value.split([',', ' ']).filter(|name| !name.is_empty());
-    IgnoredClaim::find(claim, attributes.count()).filter(|_| key == "oidc.claims")
+    ClaimMappingError::detect(claim, attributes.count()).filter(|_| key == "oidc.claims")
 }
 
 /// What follows `part` in the name of a property below `cas.authn.oidc`, in square brackets or not.
-fn name_in<'a>(property: &'a str, part: &str) -> Option<&'a str> {
-    let (first, name) = property.split_at_checked(property.rfind(['.', '['])? + 1)?;
-    let first = canonical(first).replace('[', ".");
-    let ours = ["cas.authn.oidc.core.", "cas.authn.oidc."]
-        .map(|begin| canonical(begin) + &canonical(part));
+fn map_key<'a>(property: &'a str, map_name: &str) -> Option<&'a str> {
+    let (parent, name) = property.split_at_checked(property.rfind(['.', '['])? + 1)?;
+    let parent = canonical(parent).replace('[', ".");
+    let parents = ["cas.authn.oidc.core.", "cas.authn.oidc."]
+        .map(|root| canonical(root) + &canonical(map_name));
     let name = name.trim_end_matches(']');
-    (ours.contains(&first) && !name.is_empty()).then_some(name)
+    (parents.contains(&parent) && !name.is_empty()).then_some(name)
 }

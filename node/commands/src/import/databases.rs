@@ -7,25 +7,25 @@ use std::collections::BTreeMap;
 use regex::Regex;
 use toml::{Table, Value};
 
-use super::directories::{self, Part, password_file};
+use super::convert::PropertyOutcome;
+use super::directories::{self, FieldMapping, password_file};
 use super::jdbc::{JdbcError, JdbcUrl, is_utf8};
-use super::judge::Outcome;
 use super::properties::{Placeholders, Property};
-use castor_config::value::Value as _;
-use castor_config::{HashFormat, UserDatabases};
+use castor_config::value::SettingValue as _;
+use castor_config::{HashFormat, UserDatabaseConfigs};
 
 /// The key that these tables belong to.
-pub(super) const KEY: &str = "authn.sql";
-const BEGINS: &str = "cas.authn.jdbc.";
-const NO_ENCODE: &str = "cas.authn.jdbc.encode is not imported: Castor has no iterated digests and no static salt. For one iteration \
+pub(super) const SETTING: &str = "authn.sql";
+const PREFIX: &str = "cas.authn.jdbc.";
+const ENCODE_UNSUPPORTED_NOTE: &str = "cas.authn.jdbc.encode is not imported: Castor has no iterated digests and no static salt. For one iteration \
      without a static salt, write [[authn.sql]] with hash_format, salt_column and salt_first = true";
-const OTHER_USER_NAME: &str = "services know users by this attribute, but the imported database gives them another column: name it in \
+const PRINCIPAL_ATTRIBUTE_NOTE: &str = "services know users by this attribute, but the imported database gives them another column: name it in \
      user_column, and let the query match it too";
-pub(super) const EXACT_NAMES: &str = "names are compared exactly, so write lower(column) = lower({user}) if users type other capitals";
-const OTHER_ENCODING: &str = "Castor hashes passwords as UTF-8: a user whose password has other bytes in this encoding cannot log in";
-const TOO_COSTLY: &str = "Castor refuses costly hashes, such as bcrypt above 15: see docs/operating/passwords.md#password-hashes";
+pub(super) const CASE_SENSITIVE_NOTE: &str = "names are compared exactly, so write lower(column) = lower({user}) if users type other capitals";
+const ENCODING_NOTE: &str = "Castor hashes passwords as UTF-8: a user whose password has other bytes in this encoding cannot log in";
+const HASH_COST_NOTE: &str = "Castor refuses costly hashes, such as bcrypt above 15: see docs/operating/passwords.md#password-hashes";
 /// Fields that say nothing about who may log in.
-const OF_DRIVER: [&str; 14] = [
+const DRIVER_FIELDS: [&str; 14] = [
     "driverclass",
     "dialect",
     "ddlauto",
@@ -44,7 +44,7 @@ const OF_DRIVER: [&str; 14] = [
 
 /// Why a group cannot be imported.
 #[derive(Debug, thiserror::Error)]
-enum GroupError {
+enum DatabaseImportError {
     #[error("{0} is missing")]
     Missing(&'static str),
     #[error("the value of {0} cannot be read")]
@@ -65,13 +65,13 @@ enum GroupError {
 
 /// The handlers of Apereo CAS that are imported, in the order in which they are asked.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum JdbcHandlerKind {
     Query,
     Search,
 }
 
 /// A query and the columns that it must return.
-struct Query {
+struct UserQuery {
     sql: String,
     user_column: String,
     password_column: String,
@@ -79,7 +79,7 @@ struct Query {
 
 /// The values of one group by their fields, and their lines.
 #[derive(Default)]
-struct Group {
+struct JdbcProperties {
     fields: BTreeMap<String, String>,
     lines: Vec<usize>,
     /// A field that decides who may log in, and whose value is encrypted or a placeholder.
@@ -87,116 +87,126 @@ struct Group {
 }
 
 /// The databases of a file. The result for each property goes into `outcomes`, by its line.
-pub(super) fn found(
-    all: &[Property],
+pub(super) fn import(
+    properties: &[Property],
     placeholders: &Placeholders<'_>,
-    outcomes: &mut [Outcome],
+    outcomes: &mut [PropertyOutcome],
 ) -> Option<Value> {
-    let mut groups: BTreeMap<(Kind, usize), Group> = BTreeMap::new();
-    for property in all {
+    let mut groups: BTreeMap<(JdbcHandlerKind, usize), JdbcProperties> = BTreeMap::new();
+    for property in properties {
         let canonical = property.canonical();
-        let rest = canonical.strip_prefix(BEGINS).unwrap_or_default();
+        let rest = canonical.strip_prefix(PREFIX).unwrap_or_default();
         if rest.starts_with("encode") {
-            directories::refuse(outcomes, &[property.line], NO_ENCODE);
+            directories::mark_unsupported(outcomes, &[property.line], ENCODE_UNSUPPORTED_NOTE);
         }
-        let kinds = [(Kind::Query, "query"), (Kind::Search, "search")];
-        let Some((kind, (number, field))) = kinds.into_iter().find_map(|(kind, word)| {
-            Some((kind, directories::numbered(rest.strip_prefix(word)?)?))
+        let kinds = [
+            (JdbcHandlerKind::Query, "query"),
+            (JdbcHandlerKind::Search, "search"),
+        ];
+        let Some((kind, (number, field))) = kinds.into_iter().find_map(|(kind, prefix)| {
+            Some((kind, directories::split_index(rest.strip_prefix(prefix)?)?))
         }) else {
             continue;
         };
         let group = groups.entry((kind, number)).or_default();
-        let file = password_file(&name(kind, number));
-        let part = match placeholders.resolve(&property.value) {
-            Ok(value) if value.starts_with("{c") => directories::encrypted(field, &file),
-            Ok(value) if value.is_empty() => Part::Anyway("not set"),
+        let file = password_file(&handler_name(kind, number));
+        let mapping = match placeholders.resolve(&property.value) {
+            Ok(value) if value.starts_with("{c") => directories::map_encrypted(field, &file),
+            Ok(value) if value.is_empty() => FieldMapping::NotNeeded("not set"),
             Ok(value) => {
                 group
                     .fields
                     .insert(field.to_owned(), value.trim().to_owned());
-                judge(field, value.trim(), &file)
+                map_field(field, value.trim(), &file)
             }
-            Err(why) => Part::Yours(why),
+            Err(reason) => FieldMapping::Manual(reason),
         };
-        let decides = ["passwordencoder", "fielddisabled", "fieldexpired"];
-        if matches!(part, Part::Yours(_))
+        let critical_fields = ["passwordencoder", "fielddisabled", "fieldexpired"];
+        if matches!(mapping, FieldMapping::Manual(_))
             && !group.fields.contains_key(field)
-            && decides.iter().any(|begins| field.starts_with(begins))
+            && critical_fields
+                .iter()
+                .any(|prefix| field.starts_with(prefix))
         {
             group.unreadable = Some(property.name.clone());
         }
-        if let Part::Set(..) | Part::Check(..) = part {
+        if let FieldMapping::Set(..) | FieldMapping::NeedsReview(..) = mapping {
             group.lines.push(property.line);
         }
-        directories::note(outcomes, property.line, KEY, part);
+        directories::record_mapping(outcomes, property.line, SETTING, mapping);
     }
     let mut tables = Vec::new();
     for ((kind, number), group) in groups {
         match group.to_table(kind, number) {
             Ok(table) => tables.push(table),
-            Err(why) => directories::refuse(
+            Err(reason) => directories::mark_unsupported(
                 outcomes,
                 &group.lines,
-                &format!("this database authentication cannot be imported: {why}"),
+                &format!("this database authentication cannot be imported: {reason}"),
             ),
         }
     }
-    let renames = |one: &&Property| one.canonical() == "cas.persondirectory.principalattribute";
-    if let Some(property) = all.iter().find(renames).filter(|_| !tables.is_empty()) {
-        directories::refuse(outcomes, &[property.line], OTHER_USER_NAME);
+    let is_principal_attribute =
+        |property: &&Property| property.canonical() == "cas.persondirectory.principalattribute";
+    if let Some(property) = properties
+        .iter()
+        .find(is_principal_attribute)
+        .filter(|_| !tables.is_empty())
+    {
+        directories::mark_unsupported(outcomes, &[property.line], PRINCIPAL_ATTRIBUTE_NOTE);
     }
     (!tables.is_empty()).then_some(Value::Array(tables))
 }
 
-fn name(kind: Kind, number: usize) -> String {
+fn handler_name(kind: JdbcHandlerKind, number: usize) -> String {
     match kind {
-        Kind::Query => format!("sql{number}"),
-        Kind::Search => format!("sql-search{number}"),
+        JdbcHandlerKind::Query => format!("sql{number}"),
+        JdbcHandlerKind::Search => format!("sql-search{number}"),
     }
 }
 
-fn judge(field: &str, value: &str, password_file: &str) -> Part {
-    const NO_ENCODER: &str =
+fn map_field(field: &str, value: &str, password_file: &str) -> FieldMapping {
+    const NO_ENCODER_NOTE: &str =
         "Without a password encoder, passwords are plain text, and allow_weak_hashes is set";
-    let set = |key| Part::Set(key, value.into());
-    let check = |note: &str| Part::Check(value.into(), note.to_owned());
+    let set = |key| FieldMapping::Set(key, value.into());
+    let review = |note: &str| FieldMapping::NeedsReview(value.into(), note.to_owned());
     match field {
-        "url" => JdbcUrl::judge(value),
+        "url" => JdbcUrl::map_property(value),
         "user" => set("the user in url"),
-        "name" => check("the database gets a new name. If service definitions require this handler, set name before the first login"),
-        "password" => Part::Yours(format!("write this password into {password_file}")),
-        "sql" => check(&format!("the query must return user_column and password_column; {EXACT_NAMES}. Set id_column to the primary key. {NO_ENCODER}")),
-        "tableusers" => check(&format!("the search has become a query; {EXACT_NAMES}. Add the primary key to it, and set id_column. {NO_ENCODER}")),
+        "name" => review("the database gets a new name. If service definitions require this handler, set name before the first login"),
+        "password" => FieldMapping::Manual(format!("write this password into {password_file}")),
+        "sql" => review(&format!("the query must return user_column and password_column; {CASE_SENSITIVE_NOTE}. Set id_column to the primary key. {NO_ENCODER_NOTE}")),
+        "tableusers" => review(&format!("the search has become a query; {CASE_SENSITIVE_NOTE}. Add the primary key to it, and set id_column. {NO_ENCODER_NOTE}")),
         "fielduser" => set("user_column"),
         "fieldpassword" => set("password_column"),
-        "fielddisabled" | "fieldexpired" => check("the column must hold a boolean: any other value fails the login, where Apereo CAS reads it as false"),
-        "passwordencoder.type" | "passwordencoder.encodingalgorithm" => check("see hash_format; plain text and digests also get allow_weak_hashes"),
-        "passwordencoder.characterencoding" => Part::same_if(is_utf8(value), OTHER_ENCODING),
-        "passwordencoder.strength" => Part::same_if(value.parse().is_ok_and(|cost: u32| cost <= 15), TOO_COSTLY),
-        _ if field.starts_with("principalattributelist") => Part::Check(value.into(), "the query must return every column in attributes, or logins fail; Apereo CAS skips a missing one".to_owned()),
-        _ if OF_DRIVER.contains(&field) || field.starts_with("pool.") => Part::Anyway("Castor uses its own limits and names for databases"),
-        _ => Part::Yours("has no equivalent: see docs/operating/passwords.md".to_owned()),
+        "fielddisabled" | "fieldexpired" => review("the column must hold a boolean: any other value fails the login, where Apereo CAS reads it as false"),
+        "passwordencoder.type" | "passwordencoder.encodingalgorithm" => review("see hash_format; plain text and digests also get allow_weak_hashes"),
+        "passwordencoder.characterencoding" => FieldMapping::manual_unless(is_utf8(value), ENCODING_NOTE),
+        "passwordencoder.strength" => FieldMapping::manual_unless(value.parse().is_ok_and(|cost: u32| cost <= 15), HASH_COST_NOTE),
+        _ if field.starts_with("principalattributelist") => FieldMapping::NeedsReview(value.into(), "the query must return every column in attributes, or logins fail; Apereo CAS skips a missing one".to_owned()),
+        _ if DRIVER_FIELDS.contains(&field) || field.starts_with("pool.") => FieldMapping::NotNeeded("Castor uses its own limits and names for databases"),
+        _ => FieldMapping::Manual("has no equivalent: see docs/operating/passwords.md".to_owned()),
     }
 }
 
-impl Group {
+impl JdbcProperties {
     fn field(&self, name: &str) -> Option<&str> {
         self.fields.get(name).map(String::as_str)
     }
 
-    fn require(&self, written: &'static str) -> Result<&str, GroupError> {
-        self.field(&written.replace('-', ""))
-            .ok_or(GroupError::Missing(written))
+    fn require(&self, name: &'static str) -> Result<&str, DatabaseImportError> {
+        self.field(&name.replace('-', ""))
+            .ok_or(DatabaseImportError::Missing(name))
     }
 
-    fn to_table(&self, kind: Kind, number: usize) -> Result<Value, GroupError> {
+    fn to_table(&self, kind: JdbcHandlerKind, number: usize) -> Result<Value, DatabaseImportError> {
         // *Security*: without its encoder, a stored digest would work as the password.
         if let Some(name) = &self.unreadable {
-            return Err(GroupError::Unreadable(name.clone()));
+            return Err(DatabaseImportError::Unreadable(name.clone()));
         }
         let query = match kind {
-            Kind::Query => self.read_query()?,
-            Kind::Search => self.read_search()?,
+            JdbcHandlerKind::Query => self.convert_query()?,
+            JdbcHandlerKind::Search => self.convert_search()?,
         };
         let jdbc = JdbcUrl::parse(self.require("url")?, self.field("user"))?;
         let lists = self
@@ -209,9 +219,12 @@ impl Group {
             .collect();
         let format = self.hash_format()?;
         let texts = [
-            ("name", Some(name(kind, number))),
+            ("name", Some(handler_name(kind, number))),
             ("url", Some(jdbc.url.clone())),
-            ("password_file", Some(password_file(&name(kind, number)))),
+            (
+                "password_file",
+                Some(password_file(&handler_name(kind, number))),
+            ),
             ("query", Some(query.sql)),
             ("user_column", Some(query.user_column)),
             ("password_column", Some(query.password_column)),
@@ -237,20 +250,22 @@ impl Group {
             table.insert("tls".to_owned(), false.into());
         }
         let table = Value::Table(table);
-        let read = UserDatabases::from_toml(&vec![table.clone()].into(), "".as_ref());
-        read.map(|_| table)
-            .map_err(|mismatch| GroupError::RefusedByLoader(mismatch.0.unwrap_or_default()))
+        let parsed = UserDatabaseConfigs::from_toml(&vec![table.clone()].into(), "".as_ref());
+        parsed
+            .map(|_| table)
+            .map_err(|error| DatabaseImportError::RefusedByLoader(error.0.unwrap_or_default()))
     }
 
-    fn read_query(&self) -> Result<Query, GroupError> {
+    fn convert_query(&self) -> Result<UserQuery, DatabaseImportError> {
         let sql = self.require("sql")?;
-        let named = self.field("fieldpassword");
-        if sql.contains(":password") || named.is_none() && sql.matches('?').count() > 1 {
-            return Err(GroupError::ComparesPassword);
+        let configured_column = self.field("fieldpassword");
+        if sql.contains(":password") || configured_column.is_none() && sql.matches('?').count() > 1
+        {
+            return Err(DatabaseImportError::ComparesPassword);
         }
         let capture = |pattern| Regex::new(pattern).ok()?.captures(sql)?.get(1);
         let user_column = capture(r#"(\w+)[`"]?\)?\s*=\s*(?:\w+\()?(?:\?|:username)"#)
-            .ok_or(GroupError::NoUserColumn)?
+            .ok_or(DatabaseImportError::NoUserColumn)?
             .as_str();
         // Only by its name: with plain text, any other column would become the password.
         let only_column = capture(r"(?i)^select\s+(\w*(?:pass|pw|hash)\w*)\s+from\s");
@@ -258,18 +273,18 @@ impl Group {
         if let Some(column) = only_column {
             sql.insert_str(column.end(), &format!(", {user_column}"));
         }
-        let password_column = named.or(only_column.map(|column| column.as_str()));
-        Ok(Query {
+        let password_column = configured_column.or(only_column.map(|column| column.as_str()));
+        Ok(UserQuery {
             sql: sql.replace('?', "{user}").replace(":username", "{user}"),
             user_column: user_column.to_owned(),
             password_column: password_column.unwrap_or("password").to_owned(),
         })
     }
 
-    fn read_search(&self) -> Result<Query, GroupError> {
+    fn convert_search(&self) -> Result<UserQuery, DatabaseImportError> {
         let (user, password) = (self.require("field-user")?, self.require("field-password")?);
         let table = self.require("table-users")?;
-        Ok(Query {
+        Ok(UserQuery {
             sql: format!("SELECT {user}, {password} FROM {table} WHERE {user} = {{user}}"),
             user_column: user.to_owned(),
             password_column: password.to_owned(),
@@ -283,7 +298,7 @@ impl Group {
     }
 
     /// `None` for hashes that name their format.
-    fn hash_format(&self) -> Result<Option<String>, GroupError> {
+    fn hash_format(&self) -> Result<Option<String>, DatabaseImportError> {
         let algorithm = self
             .field("passwordencoder.encodingalgorithm")
             .unwrap_or_default()
@@ -296,7 +311,7 @@ impl Group {
             }
             "DEFAULT" if algorithm == "SHA" || algorithm == "SHA1" => Ok(Some("SHA-1".to_owned())),
             "DEFAULT" if HashFormat::parse(&algorithm).is_some() => Ok(Some(algorithm)),
-            other => Err(GroupError::UnsupportedEncoder(format!(
+            other => Err(DatabaseImportError::UnsupportedEncoder(format!(
                 "{other} {algorithm}"
             ))),
         }

@@ -8,12 +8,12 @@ use castor_ldap::filter::FilterTemplate;
 use castor_ldap::{LdapServer, TlsMode};
 use toml::{Table, Value};
 
-use super::judge::{Outcome, Verdict};
+use super::convert::{ImportStatus, PropertyOutcome};
 use super::properties::{Placeholders, Property};
 use super::transformation;
-use super::values::flag;
-use castor_config::Directories;
-use castor_config::value::Value as _;
+use super::values::parse_bool;
+use castor_config::DirectoryConfigs;
+use castor_config::value::SettingValue as _;
 
 /// The file for the password of the account that searches a source of people.
 pub(super) fn password_file(name: &str) -> String {
@@ -21,25 +21,25 @@ pub(super) fn password_file(name: &str) -> String {
 }
 
 /// What to do about a value that only Apereo CAS can decrypt.
-pub(super) const ENCRYPTED: &str =
+pub(super) const ENCRYPTED_NOTE: &str =
     "is encrypted for Apereo CAS: replace it with the plain value, and import the file again";
 
 /// The same for a value of a directory or database, whose password has a file of its own.
-pub(super) fn encrypted(field: &str, password_file: &str) -> Part {
-    Part::Yours(match field {
+pub(super) fn map_encrypted(field: &str, password_file: &str) -> FieldMapping {
+    FieldMapping::Manual(match field {
         "bindcredential" | "password" => {
             format!("is encrypted for Apereo CAS: write the plain password into {password_file}")
         }
-        _ => ENCRYPTED.to_owned(),
+        _ => ENCRYPTED_NOTE.to_owned(),
     })
 }
 
 /// The key that these tables belong to.
-pub(super) const KEY: &str = "authn.ldap";
-const BEGINS: &str = "cas.authn.ldap";
+pub(super) const SETTING: &str = "authn.ldap";
+const PREFIX: &str = "cas.authn.ldap";
 
 /// Other names of attributes, under which no server sends them.
-const ALSO_CALLED: [(&str, &str); 4] = [
+const ATTRIBUTE_ALIASES: [(&str, &str); 4] = [
     ("userid", "uid"),
     ("rfc822Mailbox", "mail"),
     ("commonName", "cn"),
@@ -47,7 +47,7 @@ const ALSO_CALLED: [(&str, &str); 4] = [
 ];
 
 /// Attributes with addresses: people type them, but applications rarely know people by them.
-const ADDRESSES: [&str; 4] = [
+const EMAIL_ATTRIBUTES: [&str; 4] = [
     "mail",
     "userPrincipalName",
     "mailLocalAddress",
@@ -55,13 +55,13 @@ const ADDRESSES: [&str; 4] = [
 ];
 
 /// Keys without which a directory would be another one.
-const NEEDED: [&str; 5] = ["name", "urls", "start_tls", "base", "filter"];
+const ESSENTIAL_KEYS: [&str; 5] = ["name", "urls", "start_tls", "base", "filter"];
 
-const CLEAR: &str = "start_tls = true, so that passwords are not sent unencrypted: check that the server supports \
+const START_TLS_NOTE: &str = "start_tls = true, so that passwords are not sent unencrypted: check that the server supports \
      StartTLS, or use an ldaps:// URL";
 
 /// Fields for which Castor needs no key.
-const OWN_WAY: [&str; 13] = [
+const TUNING_FIELDS: [&str; 13] = [
     "order",
     "minpoolsize",
     "blockwaittime",
@@ -78,36 +78,36 @@ const OWN_WAY: [&str; 13] = [
 ];
 
 /// The result for one property.
-pub(super) enum Part {
+pub(super) enum FieldMapping {
     /// This key has the value.
     Set(&'static str, Value),
     /// Something has this value, but the operator has to look at it.
-    Check(Value, String),
+    NeedsReview(Value, String),
     /// Castor does this without a key.
-    Anyway(&'static str),
+    NotNeeded(&'static str),
     /// The operator has to decide.
-    Yours(String),
+    Manual(String),
 }
 
-impl Part {
+impl FieldMapping {
     /// The result for a property without a setting, which needs attention unless Castor behaves as its value says.
-    pub(super) fn same_if(is_same: bool, difference: &str) -> Self {
+    pub(super) fn manual_unless(is_same: bool, difference: &str) -> Self {
         if is_same {
-            Self::Anyway("Castor does the same")
+            Self::NotNeeded("Castor does the same")
         } else {
-            Self::Yours(difference.to_owned())
+            Self::Manual(difference.to_owned())
         }
     }
 }
 
 /// The number of the directory and the rest of the name, both in the form in which Spring compares
 /// them.
-pub(super) fn part_of(canonical: &str) -> Option<(usize, &str)> {
-    numbered(canonical.strip_prefix(BEGINS)?)
+pub(super) fn split_ldap_property(canonical: &str) -> Option<(usize, &str)> {
+    split_index(canonical.strip_prefix(PREFIX)?)
 }
 
 /// The number and the field of `[1].field`; without a number it is the first directory.
-pub(super) fn numbered(rest: &str) -> Option<(usize, &str)> {
+pub(super) fn split_index(rest: &str) -> Option<(usize, &str)> {
     match rest.strip_prefix('[') {
         Some(rest) => {
             let (number, field) = rest.split_once("].")?;
@@ -117,12 +117,12 @@ pub(super) fn numbered(rest: &str) -> Option<(usize, &str)> {
     }
 }
 
-pub(super) fn part(field: &str, value: &str, password_file: &str) -> Part {
-    let text = |key, value: &str| Part::Set(key, Value::String(value.to_owned()));
+pub(super) fn map_field(field: &str, value: &str, password_file: &str) -> FieldMapping {
+    let text = |key, value: &str| FieldMapping::Set(key, Value::String(value.to_owned()));
     let list = |key, value: &str| {
         let items = value.split([',', ' ']).filter(|item| !item.is_empty());
         let items = items.map(|item| Value::String(item.to_owned()));
-        Part::Set(key, Value::Array(items.collect()))
+        FieldMapping::Set(key, Value::Array(items.collect()))
     };
     match field {
         "name"
@@ -131,119 +131,128 @@ pub(super) fn part(field: &str, value: &str, password_file: &str) -> Part {
         {
             text("name", value)
         }
-        "type" => Part::Anyway("the other properties determine how users are looked up"),
+        "type" => FieldMapping::NotNeeded("the other properties determine how users are looked up"),
         "ldapurl" | "ldapurls" => list("urls", value),
         "basedn" if value.contains('|') => {
             let bases = value
                 .split('|')
                 .map(|base| Value::String(base.trim().to_owned()));
-            Part::Set("base", Value::Array(bases.collect()))
+            FieldMapping::Set("base", Value::Array(bases.collect()))
         }
         "basedn" => text("base", value),
         "searchfilter" | "userfilter" => text("filter", value),
-        "subtreesearch" if flag(value) == Ok(true) => {
-            Part::Anyway("the whole tree below base is searched")
+        "subtreesearch" if parse_bool(value) == Ok(true) => {
+            FieldMapping::NotNeeded("the whole tree below base is searched")
         }
         "subtreesearch" => text("scope", "one"),
         "passwordpolicy.warningdays" if value.parse::<u16>().is_ok() => {
             text("warn_before", &format!("{value}d"))
         }
         "binddn" => text("bind_dn", value),
-        "bindcredential" => Part::Yours(format!("write this password into {password_file}")),
+        "bindcredential" => {
+            FieldMapping::Manual(format!("write this password into {password_file}"))
+        }
         "dnformat" => text("bind_as", value),
-        "usestarttls" => Part::Set("start_tls", Value::Boolean(flag(value) == Ok(true))),
-        "usessl" => Part::Anyway("ldaps:// in the URL has the same effect"),
-        "principalattributeid" => text("user_name", usual(value)),
+        "usestarttls" => {
+            FieldMapping::Set("start_tls", Value::Boolean(parse_bool(value) == Ok(true)))
+        }
+        "usessl" => FieldMapping::NotNeeded("ldaps:// in the URL has the same effect"),
+        "principalattributeid" => text("user_name", primary_attribute_name(value)),
         "principalattributelist" | "additionalattributes" => list("attributes", value),
-        "trustcertificates" if value.starts_with("classpath:") => Part::Yours(
+        "trustcertificates" if value.starts_with("classpath:") => FieldMapping::Manual(
             "copy this file out of the Apereo CAS archive, and name it in ca_file".to_owned(),
         ),
         "trustcertificates" => text("ca_file", value.trim_start_matches("file:")),
         "maxpoolsize" => match value.parse::<i64>() {
-            Ok(size) => Part::Set("connections", Value::Integer(size)),
-            Err(_) => Part::Yours("is not a number".to_owned()),
+            Ok(size) => FieldMapping::Set("connections", Value::Integer(size)),
+            Err(_) => FieldMapping::Manual("is not a number".to_owned()),
         },
         "hostnameverifier" if !value.eq_ignore_ascii_case("any") => {
-            Part::Anyway("the host name is always verified")
+            FieldMapping::NotNeeded("the host name is always verified")
         }
         _ => compare_behavior(field, value),
     }
 }
 
 /// The result for a field for which Castor has no setting.
-fn compare_behavior(field: &str, value: &str) -> Part {
-    let is_off = flag(value) == Ok(false);
-    let is = |word: &str| value.eq_ignore_ascii_case(word);
+fn compare_behavior(field: &str, value: &str) -> FieldMapping {
+    let is_off = parse_bool(value) == Ok(false);
+    let equals = |expected: &str| value.eq_ignore_ascii_case(expected);
     match field {
-        "followreferrals" => Part::same_if(
+        "followreferrals" => FieldMapping::manual_unless(
             is_off,
             "Castor follows no referrals: add a directory for the users behind them",
         ),
-        "allowmultipledns" | "allowmultipleentries" => {
-            Part::same_if(is_off, "Castor refuses a name that matches several entries")
-        }
-        "allowmissingprincipalattributevalue" => Part::same_if(
+        "allowmultipledns" | "allowmultipleentries" => FieldMapping::manual_unless(
+            is_off,
+            "Castor refuses a name that matches several entries",
+        ),
+        "allowmissingprincipalattributevalue" => FieldMapping::manual_unless(
             is_off,
             "a user without the attribute in user_name cannot log in",
         ),
-        "allowmultipleprincipalattributevalues" => Part::Yours(
+        "allowmultipleprincipalattributevalues" => FieldMapping::Manual(
             "of several user names, Castor takes the one in the DN, or else the typed one"
                 .to_owned(),
         ),
-        "derefaliases" => Part::same_if(is("always"), "Castor always dereferences aliases"),
-        "enhancewithentryresolver" => {
-            Part::same_if(!is_off, "Castor always reads the entry and its attributes")
+        "derefaliases" => {
+            FieldMapping::manual_unless(equals("always"), "Castor always dereferences aliases")
         }
-        "connectionstrategy" => Part::same_if(
-            !is("dns_srv"),
+        "enhancewithentryresolver" => {
+            FieldMapping::manual_unless(!is_off, "Castor always reads the entry and its attributes")
+        }
+        "connectionstrategy" => FieldMapping::manual_unless(
+            !equals("dns_srv"),
             "Castor reads no SRV records: list the servers in urls",
         ),
-        "name" => Part::Yours(
+        "name" => FieldMapping::Manual(
             "the directory gets another name: check service definitions that require it".to_owned(),
         ),
-        "passwordpolicy.enabled" | "passwordpolicy.accountstatehandlingenabled" => Part::same_if(
-            !is_off,
-            "Castor always refuses expired, locked and disabled accounts",
-        ),
-        "passwordpolicy.strategy" => Part::same_if(
-            is("default"),
+        "passwordpolicy.enabled" | "passwordpolicy.accountstatehandlingenabled" => {
+            FieldMapping::manual_unless(
+                !is_off,
+                "Castor always refuses expired, locked and disabled accounts",
+            )
+        }
+        "passwordpolicy.strategy" => FieldMapping::manual_unless(
+            equals("default"),
             "Castor detects only the usual account states: exclude other users in filter",
         ),
         "passwordpolicy.type"
         | "passwordpolicy.loginfailures"
         | "passwordpolicy.displaywarningonmatch" => {
-            Part::Anyway("Castor detects account states automatically")
+            FieldMapping::NotNeeded("Castor detects account states automatically")
         }
         _ if field.starts_with("passwordpolicy.warn") => {
-            Part::Anyway("Castor warns before a password expires")
+            FieldMapping::NotNeeded("Castor warns before a password expires")
         }
-        _ if OWN_WAY.contains(&field) || field.starts_with("validator.") => {
-            Part::Anyway("Castor uses its own limits and order for LDAP directories")
+        _ if TUNING_FIELDS.contains(&field) || field.starts_with("validator.") => {
+            FieldMapping::NotNeeded("Castor uses its own limits and order for LDAP directories")
         }
-        _ => Part::Yours("has no equivalent: see docs/operating/directory.md".to_owned()),
+        _ => FieldMapping::Manual("has no equivalent: see docs/operating/directory.md".to_owned()),
     }
 }
 
 /// The name under which servers send an attribute.
-fn usual(attribute: &str) -> &str {
-    let mut names = ALSO_CALLED.iter();
-    let known = names.find(|(other, _)| other.eq_ignore_ascii_case(attribute));
-    known.map_or(attribute, |(_, usual)| usual)
+fn primary_attribute_name(attribute: &str) -> &str {
+    let mut names = ATTRIBUTE_ALIASES.iter();
+    let entry = names.find(|(alias, _)| alias.eq_ignore_ascii_case(attribute));
+    entry.map_or(attribute, |(_, primary)| primary)
 }
 
 /// The values for one directory so far, and the lines that they come from.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct DirectoryDraft {
     pub(super) table: Table,
     lines: Vec<(String, usize)>,
 }
 
-impl Found {
+impl DirectoryDraft {
     pub(super) fn set(&mut self, key: &str, value: Value, line: usize) {
         self.lines.push((key.to_owned(), line));
         match (self.table.get_mut(key), value) {
             // Two properties have lists of attributes.
-            (Some(Value::Array(there)), Value::Array(more)) => there.extend(more),
+            (Some(Value::Array(existing)), Value::Array(added)) => existing.extend(added),
             (_, value) => drop(self.table.insert(key.to_owned(), value)),
         }
     }
@@ -258,11 +267,11 @@ impl Found {
     }
 
     /// Adds what Apereo CAS does without a property.
-    pub(super) fn complete(
+    pub(super) fn fill_defaults(
         &mut self,
         name: Option<&str>,
         password_file: &str,
-        outcomes: &mut [Outcome],
+        outcomes: &mut [PropertyOutcome],
     ) {
         if let Some(name) = name {
             self.set_default("name", name);
@@ -271,19 +280,19 @@ impl Found {
             let file = Value::String(password_file.to_owned());
             self.table.insert("bind_password_file".to_owned(), file);
         }
-        self.find_as_bound();
-        self.choose_name(outcomes);
-        self.encrypt(outcomes);
+        self.derive_search_from_bind_dn();
+        self.choose_user_name_attribute(outcomes);
+        self.require_tls(outcomes);
     }
 
     /// Without a search, Apereo CAS knows people by the DN that it makes.
-    fn find_as_bound(&mut self) {
-        let Some((first, above)) = self.text("bind_as").and_then(|dn| dn.split_once(',')) else {
+    fn derive_search_from_bind_dn(&mut self) {
+        let Some((rdn, base)) = self.text("bind_as").and_then(|dn| dn.split_once(',')) else {
             return;
         };
-        let (attribute, above) = (first.strip_suffix("=%s"), above.trim().to_owned());
+        let (attribute, base) = (rdn.strip_suffix("=%s"), base.trim().to_owned());
         let filter = attribute.map(|attribute| format!("({}={{user}})", attribute.trim()));
-        self.set_default("base", above);
+        self.set_default("base", base);
         if let Some(filter) = filter {
             self.set_default("filter", filter);
         }
@@ -291,7 +300,7 @@ impl Found {
 
     /// Without `principalAttributeId`, Apereo CAS hands on what the person typed, which is the value of an attribute in the
     /// filter.
-    fn choose_name(&mut self, outcomes: &mut [Outcome]) {
+    fn choose_user_name_attribute(&mut self, outcomes: &mut [PropertyOutcome]) {
         if self.table.contains_key("user_name") {
             return;
         }
@@ -299,57 +308,76 @@ impl Found {
             return;
         };
         let template = FilterTemplate::parse(&filter).ok();
-        let typed = template
+        let login_attributes = template
             .as_ref()
             .and_then(FilterTemplate::username_attributes);
-        let mut typed: Vec<&str> = typed.unwrap_or_default().into_iter().map(usual).collect();
-        typed.sort_by_key(|name| ADDRESSES.iter().any(|one| one.eq_ignore_ascii_case(name)));
-        typed.dedup_by(|one, other| one.eq_ignore_ascii_case(other));
-        let Some(first) = typed.first() else {
+        let mut login_attributes: Vec<&str> = login_attributes
+            .unwrap_or_default()
+            .into_iter()
+            .map(primary_attribute_name)
+            .collect();
+        login_attributes.sort_by_key(|name| {
+            EMAIL_ATTRIBUTES
+                .iter()
+                .any(|entry| entry.eq_ignore_ascii_case(name))
+        });
+        login_attributes.dedup_by(|entry, other| entry.eq_ignore_ascii_case(other));
+        let Some(first) = login_attributes.first() else {
             return;
         };
         self.set_default("user_name", *first);
-        if typed.len() > 1 {
-            let why = format!(
+        if login_attributes.len() > 1 {
+            let reason = format!(
                 "user_name = {first:?}: Apereo CAS sends services the user name as typed ({}), \
                  but Castor sends one fixed name per user. Set the attribute by which your \
                  services identify users",
-                typed.join(" or ")
+                login_attributes.join(" or ")
             );
-            self.check("filter", &why, outcomes);
+            self.flag_for_review("filter", &reason, outcomes);
         }
     }
 
     /// Castor sends no password in clear over a network.
-    fn encrypt(&mut self, outcomes: &mut [Outcome]) {
-        let is_on = self.table.get("start_tls").and_then(Value::as_bool);
+    fn require_tls(&mut self, outcomes: &mut [PropertyOutcome]) {
+        let start_tls = self.table.get("start_tls").and_then(Value::as_bool);
         let urls = self.table.get("urls").and_then(Value::as_array);
         let urls = urls.into_iter().flatten().filter_map(Value::as_str);
         let mut servers = urls.filter_map(|url| LdapServer::parse(url, false).ok());
-        let is_open = servers.any(|one| one.tls_mode == TlsMode::Plain && !one.is_local());
-        if is_open && is_on != Some(true) {
+        let is_unencrypted =
+            servers.any(|server| server.tls_mode == TlsMode::Plain && !server.is_local());
+        if is_unencrypted && start_tls != Some(true) {
             self.table.insert("start_tls".to_owned(), true.into());
-            let told = if is_on.is_some() { "start_tls" } else { "urls" };
-            self.check(told, CLEAR, outcomes);
+            let key = if start_tls.is_some() {
+                "start_tls"
+            } else {
+                "urls"
+            };
+            self.flag_for_review(key, START_TLS_NOTE, outcomes);
         }
     }
 
     /// Asks the operator to look at what has become of a key.
-    fn check(&self, key: &str, why: &str, outcomes: &mut [Outcome]) {
-        for (_, line) in self.lines.iter().filter(|(of, _)| of == key) {
+    fn flag_for_review(&self, key: &str, reason: &str, outcomes: &mut [PropertyOutcome]) {
+        for (_, line) in self.lines.iter().filter(|(setting, _)| setting == key) {
             let value = self.table.get(key).cloned();
-            let part = Part::Check(value.unwrap_or_else(|| true.into()), why.to_owned());
-            note(outcomes, *line, KEY, part);
+            let mapping =
+                FieldMapping::NeedsReview(value.unwrap_or_else(|| true.into()), reason.to_owned());
+            record_mapping(outcomes, *line, SETTING, mapping);
         }
     }
 
     /// Takes another name if an earlier directory has it already.
-    fn rename(&mut self, before: &[Value], name: &str, outcomes: &mut [Outcome]) {
-        let own = self.table.get("name");
-        if own.is_some() && before.iter().any(|other| other.get("name") == own) {
+    fn deduplicate_name(
+        &mut self,
+        earlier: &[Value],
+        name: &str,
+        outcomes: &mut [PropertyOutcome],
+    ) {
+        let own_name = self.table.get("name");
+        if own_name.is_some() && earlier.iter().any(|other| other.get("name") == own_name) {
             self.table.insert("name".to_owned(), name.into());
-            let why = format!("name = {name:?}, because an earlier directory has this name");
-            self.check("name", &why, outcomes);
+            let reason = format!("name = {name:?}, because an earlier directory has this name");
+            self.flag_for_review("name", &reason, outcomes);
         }
     }
 
@@ -357,28 +385,32 @@ impl Found {
     ///
     /// # Errors
     /// Why the directory cannot be used as it is. Nothing is left out then.
-    pub(super) fn fit(&mut self, before: &[Value], outcomes: &mut [Outcome]) -> Result<(), String> {
-        let refusal = |table: &Table| {
-            let all: Vec<Value> = before
+    pub(super) fn drop_invalid_keys(
+        &mut self,
+        earlier: &[Value],
+        outcomes: &mut [PropertyOutcome],
+    ) -> Result<(), String> {
+        let find_error = |table: &Table| {
+            let tables: Vec<Value> = earlier
                 .iter()
                 .cloned()
                 .chain([table.clone().into()])
                 .collect();
-            let read = Directories::from_toml(&Value::Array(all), "".as_ref());
-            read.err().map(|mismatch| mismatch.0.unwrap_or_default())
+            let parsed = DirectoryConfigs::from_toml(&Value::Array(tables), "".as_ref());
+            parsed.err().map(|error| error.0.unwrap_or_default())
         };
-        if refusal(&self.table).is_none() {
+        if find_error(&self.table).is_none() {
             return Ok(());
         }
-        let is_needed = |key: &String| NEEDED.contains(&key.as_str());
+        let is_needed = |key: &String| ESSENTIAL_KEYS.contains(&key.as_str());
         let (needed, others): (Vec<_>, Vec<_>) = self
             .table
             .clone()
             .into_iter()
             .partition(|(key, _)| is_needed(key));
         let mut kept = Table::from_iter(needed);
-        if let Some(why) = refusal(&kept) {
-            return Err(why);
+        if let Some(reason) = find_error(&kept) {
+            return Err(reason);
         }
         for (key, value) in others {
             let mut next = kept.clone();
@@ -386,12 +418,12 @@ impl Found {
             if let ("bind_dn", Some(file)) = (&*key, self.table.get("bind_password_file")) {
                 next.insert("bind_password_file".to_owned(), file.clone());
             }
-            match refusal(&next) {
+            match find_error(&next) {
                 None => kept = next,
-                Some(why) => {
-                    let lines = self.lines.iter().filter(|(of, _)| *of == key);
+                Some(reason) => {
+                    let lines = self.lines.iter().filter(|(setting, _)| *setting == key);
                     let lines: Vec<usize> = lines.map(|(_, line)| *line).collect();
-                    refuse(outcomes, &lines, &format!("skipped: {why}"));
+                    mark_unsupported(outcomes, &lines, &format!("skipped: {reason}"));
                 }
             }
         }
@@ -406,99 +438,117 @@ impl Found {
 }
 
 /// Records the result for the property on a line.
-pub(super) fn note(outcomes: &mut [Outcome], line: usize, of: &'static str, part: Part) {
-    let (verdict, note) = match part {
-        Part::Set(key, value) => {
+pub(super) fn record_mapping(
+    outcomes: &mut [PropertyOutcome],
+    line: usize,
+    setting: &'static str,
+    mapping: FieldMapping,
+) {
+    let (verdict, note) = match mapping {
+        FieldMapping::Set(key, value) => {
             let note = format!("{key} = {value}");
-            (Verdict::Mapped(vec![(of, value)]), note)
+            (ImportStatus::Mapped(vec![(setting, value)]), note)
         }
-        Part::Check(value, why) => (Verdict::ToCheck(vec![(of, value)]), why),
-        Part::Anyway(why) => (Verdict::Anyway, why.to_owned()),
-        Part::Yours(why) => (Verdict::NotSupported { security: true }, why),
+        FieldMapping::NeedsReview(value, reason) => {
+            (ImportStatus::NeedsReview(vec![(setting, value)]), reason)
+        }
+        FieldMapping::NotNeeded(reason) => (ImportStatus::NotNeeded, reason.to_owned()),
+        FieldMapping::Manual(reason) => (ImportStatus::NotSupported { security: true }, reason),
     };
     if let Some(row) = outcomes.iter_mut().find(|row| row.line == line) {
-        (row.verdict, row.note) = (verdict, note);
+        (row.status, row.note) = (verdict, note);
     }
 }
 
 /// Records that nothing from these lines is taken over.
-pub(super) fn refuse(outcomes: &mut [Outcome], lines: &[usize], why: &str) {
+pub(super) fn mark_unsupported(outcomes: &mut [PropertyOutcome], lines: &[usize], reason: &str) {
     for row in outcomes.iter_mut().filter(|row| lines.contains(&row.line)) {
-        row.verdict = Verdict::NotSupported { security: true };
-        why.clone_into(&mut row.note);
+        row.status = ImportStatus::NotSupported { security: true };
+        reason.clone_into(&mut row.note);
     }
 }
 
 /// The directories of a file, and those that lack something: as text, with the reason. The result for each property goes
 /// into `outcomes`, by its line.
-pub(super) fn found(
-    all: &[Property],
+pub(super) fn import(
+    properties: &[Property],
     placeholders: &Placeholders<'_>,
-    outcomes: &mut [Outcome],
+    outcomes: &mut [PropertyOutcome],
 ) -> (Option<Value>, Vec<String>) {
-    let canonical = all.iter().map(Property::canonical);
+    let canonical = properties.iter().map(Property::canonical);
     let numbers: BTreeSet<usize> = canonical
-        .filter_map(|name| part_of(&name).map(|(number, _)| number))
+        .filter_map(|name| split_ldap_property(&name).map(|(number, _)| number))
         .collect();
-    let are_several = numbers.len() > 1;
-    let name_of = |number: usize| match are_several {
+    let has_several = numbers.len() > 1;
+    let name_of = |number: usize| match has_several {
         true => format!("ldap{number}"),
         false => "ldap".to_owned(),
     };
-    let mut directories: BTreeMap<usize, Found> = BTreeMap::new();
-    for property in all {
+    let mut directories: BTreeMap<usize, DirectoryDraft> = BTreeMap::new();
+    for property in properties {
         let canonical = property.canonical();
-        let Some((number, field)) = part_of(&canonical) else {
+        let Some((number, field)) = split_ldap_property(&canonical) else {
             continue;
         };
-        if field.starts_with(transformation::FIELD) {
+        if field.starts_with(transformation::FIELD_PREFIX) {
             continue;
         }
-        let part = match placeholders.resolve(&property.value) {
+        let mapping = match placeholders.resolve(&property.value) {
             Ok(value) if value.starts_with("{c") => {
-                encrypted(field, &password_file(&name_of(number)))
+                map_encrypted(field, &password_file(&name_of(number)))
             }
-            Ok(value) if value.is_empty() => Part::Anyway("not set"),
-            Ok(_) if field == "dnformat" && searches(all, placeholders, number) => {
-                Part::Anyway("Apereo CAS ignores it, because this type searches for users")
+            Ok(value) if value.is_empty() => FieldMapping::NotNeeded("not set"),
+            Ok(_) if field == "dnformat" && uses_search(properties, placeholders, number) => {
+                FieldMapping::NotNeeded(
+                    "Apereo CAS ignores it, because this type searches for users",
+                )
             }
-            Ok(value) => part(field, value.trim(), &password_file(&name_of(number))),
-            Err(why) => Part::Yours(why),
+            Ok(value) => map_field(field, value.trim(), &password_file(&name_of(number))),
+            Err(reason) => FieldMapping::Manual(reason),
         };
-        if let Part::Set(key, value) = &part {
+        if let FieldMapping::Set(key, value) = &mapping {
             let directory = directories.entry(number).or_default();
             directory.set(key, value.clone(), property.line);
         }
-        note(outcomes, property.line, KEY, part);
+        record_mapping(outcomes, property.line, SETTING, mapping);
     }
-    let (mut whole, mut lacking) = (Vec::new(), Vec::new());
+    let (mut complete, mut incomplete) = (Vec::new(), Vec::new());
     // One that knows people by their password only must be the last.
-    let mut ordered: Vec<(usize, Found)> = directories.into_iter().collect();
-    ordered.sort_by_key(|(_, one)| one.text("bind_as").is_some() && one.text("bind_dn").is_none());
+    let mut ordered: Vec<(usize, DirectoryDraft)> = directories.into_iter().collect();
+    ordered.sort_by_key(|(_, entry)| {
+        entry.text("bind_as").is_some() && entry.text("bind_dn").is_none()
+    });
     for (number, mut directory) in ordered {
         let name = name_of(number);
-        let own = are_several.then_some(name.as_str());
-        directory.complete(own, &password_file(&name), outcomes);
-        directory.rename(&whole, &name, outcomes);
-        match directory.fit(&whole, outcomes) {
-            Ok(()) => whole.push(Value::Table(directory.table)),
-            Err(why) => {
-                let says = format!(
-                    "commented out in castor.toml, because this directory is incomplete: {why}"
+        let own_name = has_several.then_some(name.as_str());
+        directory.fill_defaults(own_name, &password_file(&name), outcomes);
+        directory.deduplicate_name(&complete, &name, outcomes);
+        match directory.drop_invalid_keys(&complete, outcomes) {
+            Ok(()) => complete.push(Value::Table(directory.table)),
+            Err(reason) => {
+                let message = format!(
+                    "commented out in castor.toml, because this directory is incomplete: {reason}"
                 );
-                refuse(outcomes, &directory.all_lines(), &says);
-                lacking.push(format!("{why}\n[[{KEY}]]\n{}", directory.table));
+                mark_unsupported(outcomes, &directory.all_lines(), &message);
+                incomplete.push(format!("{reason}\n[[{SETTING}]]\n{}", directory.table));
             }
         }
     }
-    ((!whole.is_empty()).then_some(Value::Array(whole)), lacking)
+    (
+        (!complete.is_empty()).then_some(Value::Array(complete)),
+        incomplete,
+    )
 }
 
 /// Whether Apereo CAS searches for people in a directory, instead of making their DN from the name.
-fn searches(all: &[Property], placeholders: &Placeholders<'_>, number: usize) -> bool {
-    let value = |wanted: &str| {
-        let is_it = |one: &&Property| part_of(&one.canonical()) == Some((number, wanted));
-        let value = placeholders.resolve(&all.iter().find(is_it)?.value).ok()?;
+fn uses_search(properties: &[Property], placeholders: &Placeholders<'_>, number: usize) -> bool {
+    let value = |field: &str| {
+        let is_field = |property: &&Property| {
+            split_ldap_property(&property.canonical()) == Some((number, field))
+        };
+        let value = placeholders
+            .resolve(&properties.iter().find(is_field)?.value)
+            .ok()?;
         (!value.is_empty()).then(|| value.to_ascii_uppercase())
     };
     match value("type").as_deref() {

@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 
 use toml::Value;
 
-use super::directories::numbered;
-use super::group::{Group, OFF, Rule, Rules};
-use super::judge::{Outcome, Verdict, accepted, written};
+use super::convert::{ImportStatus, PropertyOutcome, render_settings, validate_toml};
+use super::directories::split_index;
+use super::group::{FALSE_VALUES, FieldRule, FieldRules, PropertyGroup};
 use super::properties::{Placeholders, Property};
-use super::values::Keys;
+use super::values::SettingList;
 
 /// The section that these keys belong to.
 pub(super) const SECTION: &str = "factors.duo";
-const BEGINS: &str = "cas.authn.mfa.duo";
+const PREFIX: &str = "cas.authn.mfa.duo";
 
 /// The file into which the operator writes the secret.
 const SECRET_FILE: &str = "/etc/castor/duo-secret";
 const SECRET_CHARS: usize = 40;
 
-const RULES: Rules = &[
+const RULES: FieldRules = &[
     (
         &["duoapplicationkey"],
-        Rule::Only(
+        FieldRule::ManualUnless(
             &[],
             "belongs to the iframe prompt, which Duo has retired. Castor uses the Universal \
              Prompt: check in Duo's Admin Panel that it is enabled for this application",
@@ -29,105 +29,108 @@ const RULES: Rules = &[
     ),
     (
         &["duoadmin"],
-        Rule::Dropped("Castor does not call Duo's Admin API: manage devices at Duo"),
+        FieldRule::Dropped("Castor does not call Duo's Admin API: manage devices at Duo"),
     ),
     (
         &["accountstatusenabled"],
-        Rule::Anyway("Duo's prompt checks the account status"),
+        FieldRule::NotNeeded("Duo's prompt checks the account status"),
     ),
     (
         &["collectduoattributes"],
-        Rule::Dropped("services receive no attributes from Duo"),
+        FieldRule::Dropped("services receive no attributes from Duo"),
     ),
     (
         &["sessionstoragetype"],
-        Rule::Anyway("users can return from Duo to any node"),
+        FieldRule::NotNeeded("users can return from Duo to any node"),
     ),
     (
         &["name", "order", "rank"],
-        Rule::Anyway("Castor supports one Duo provider, and uses its own order of factors"),
+        FieldRule::NotNeeded("Castor supports one Duo provider, and uses its own order of factors"),
     ),
     (
         &["trusteddeviceenabled"],
-        Rule::Dropped("factors.remember says how long a browser is remembered"),
+        FieldRule::Dropped("factors.remember says how long a browser is remembered"),
     ),
     (
         &["registration"],
-        Rule::Dropped(
+        FieldRule::Dropped(
             "Castor does not redirect to an enrollment page: let users enroll in Duo's prompt",
         ),
     ),
-    (&["bypass."], Rule::Dropped(super::sign_in::BYPASS)),
+    (
+        &["bypass."],
+        FieldRule::Dropped(super::sign_in::BYPASS_NOTE),
+    ),
     (
         &["passwordlessauthenticationenabled"],
-        Rule::Only(
-            OFF,
+        FieldRule::ManualUnless(
+            FALSE_VALUES,
             "Duo is only a second factor: users need a password or an external IdP",
         ),
     ),
 ];
 
 /// The keys for Duo. The result for each property goes into `outcomes`.
-pub(super) fn found(
-    all: &[Property],
+pub(super) fn import(
+    properties: &[Property],
     placeholders: &Placeholders<'_>,
     public_url: Option<&Value>,
-    outcomes: &mut [Outcome],
-) -> Keys {
-    let mut groups: BTreeMap<usize, Group> = BTreeMap::new();
-    for property in all {
+    outcomes: &mut [PropertyOutcome],
+) -> SettingList {
+    let mut groups: BTreeMap<usize, PropertyGroup> = BTreeMap::new();
+    for property in properties {
         let canonical = property.canonical();
-        if let Some((number, field)) = canonical.strip_prefix(BEGINS).and_then(numbered) {
+        if let Some((number, field)) = canonical.strip_prefix(PREFIX).and_then(split_index) {
             let group = groups.entry(number).or_default();
             group.add(field, property, placeholders);
         }
     }
-    let missing = Verdict::NotSupported { security: true };
+    let unsupported = ImportStatus::NotSupported { security: true };
     let mut groups = groups.into_values();
-    let mut keys = Keys::new();
+    let mut keys = SettingList::new();
     if let Some(mut first) = groups.next() {
-        keys = read(&mut first);
-        let together = keys.iter().map(|(key, value)| (*key, value));
-        let together = together.chain(public_url.map(|url| ("http.public_url", url)));
-        if first.lacks.is_empty() {
-            let text = written(together, |_| String::new());
-            first.lacks.extend(accepted(&text).err());
+        keys = convert_group(&mut first);
+        let settings = keys.iter().map(|(key, value)| (*key, value));
+        let settings = settings.chain(public_url.map(|url| ("http.public_url", url)));
+        if first.blockers.is_empty() {
+            let text = render_settings(settings, |_| String::new());
+            first.blockers.extend(validate_toml(&text).err());
         }
-        if !first.lacks.is_empty() {
-            let why = format!("Duo is not imported: {}", first.lacks.join("; "));
-            first.withdraw(&why);
-            first.refuse("duosecretkey", why);
+        if !first.blockers.is_empty() {
+            let note = format!("Duo is not imported: {}", first.blockers.join("; "));
+            first.revoke_mappings(&note);
+            first.mark_manual("duosecretkey", note);
             keys.clear();
         }
-        first.apply(RULES);
-        let why = "has no equivalent: see docs/operating/factors.md#duo";
-        first.report((missing.clone(), why), outcomes);
+        first.apply_rules(RULES);
+        let note = "has no equivalent: see docs/operating/factors.md#duo";
+        first.write_outcomes((unsupported.clone(), note), outcomes);
     }
     for other in groups {
-        let why = "only one Duo provider is supported, and the first is imported: use mfa-duo in the \
+        let note = "only one Duo provider is supported, and the first is imported: use mfa-duo in the \
              service definitions that name this one";
-        other.report((missing.clone(), why), outcomes);
+        other.write_outcomes((unsupported.clone(), note), outcomes);
     }
     if keys.is_empty() {
-        demanded_without_duo(all, outcomes);
+        warn_if_duo_required(properties, outcomes);
     }
     keys
 }
 
 /// A configuration with a stand-in for the secret: the loader would read the file, which the operator has yet to write.
-pub(super) fn with_any_secret(toml: &str) -> String {
+pub(super) fn with_dummy_secret(toml: &str) -> String {
     toml.replace(
         &format!("client_secret_file = \"{SECRET_FILE}\""),
         &format!("client_secret = \"{}\"", "0".repeat(SECRET_CHARS)),
     )
 }
 
-fn read(group: &mut Group) -> Keys {
+fn convert_group(group: &mut PropertyGroup) -> SettingList {
     let mut keys = vec![("factors.duo.client_secret_file", SECRET_FILE.into())];
-    let why = format!(
+    let note = format!(
         "write this secret, in plain text, into {SECRET_FILE}: Castor does not start without it"
     );
-    group.refuse("duosecretkey", why);
+    group.mark_manual("duosecretkey", note);
     for (field, key) in [
         ("duoapihost", "factors.duo.host"),
         ("duointegrationkey", "factors.duo.client_id"),
@@ -135,27 +138,31 @@ fn read(group: &mut Group) -> Keys {
         ("id", "factors.duo.id"),
         ("failuremode", "factors.duo.failure_mode"),
     ] {
-        let Some(value) = group.text(field) else {
+        let Some(value) = group.value(field) else {
             continue;
         };
         let lower = value.to_ascii_lowercase();
         let value = Value::from(match field {
             "duoapihost" => lower.trim_start_matches("https://").trim_end_matches('/'),
             "id" if !lower.contains("duo") => {
-                let why = "a Duo provider id must contain `duo`: use mfa-duo in the service definitions \
+                let note = "a Duo provider id must contain `duo`: use mfa-duo in the service definitions \
                      instead";
-                group.refuse(field, why);
+                group.mark_manual(field, note);
                 continue;
             }
             "failuremode" if ["open", "phantom"].contains(&lower.as_str()) => "open",
             "failuremode" => "closed",
             _ => value.as_str(),
         });
-        group.map(field, key, key, &value);
+        group.mark_mapped(field, key, key, &value);
         if (field, lower.as_str()) == ("failuremode", "phantom") {
-            let why = "failure_mode = \"open\": while Duo is down, users log in without it, and Castor \
+            let note = "failure_mode = \"open\": while Duo is down, users log in without it, and Castor \
                  does not report MFA to services";
-            group.say(field, Verdict::ToCheck(vec![(key, value.clone())]), why);
+            group.record(
+                field,
+                ImportStatus::NeedsReview(vec![(key, value.clone())]),
+                note,
+            );
         }
         keys.push((key, value));
     }
@@ -163,16 +170,16 @@ fn read(group: &mut Group) -> Keys {
 }
 
 /// Warns where everybody needs Duo, and the result has none.
-fn demanded_without_duo(all: &[Property], outcomes: &mut [Outcome]) {
-    let is_it = |one: &&Property| {
-        one.canonical().ends_with(".globalproviderid") && one.value.contains("duo")
+fn warn_if_duo_required(properties: &[Property], outcomes: &mut [PropertyOutcome]) {
+    let requires_duo = |property: &&Property| {
+        property.canonical().ends_with(".globalproviderid") && property.value.contains("duo")
     };
-    for property in all.iter().filter(is_it) {
+    for property in properties.iter().filter(requires_duo) {
         let mut rows = outcomes.iter_mut();
         if let Some(row) = rows.find(|row| row.line == property.line && row.name == property.name)
-            && let Verdict::Mapped(keys) = &row.verdict
+            && let ImportStatus::Mapped(keys) = &row.status
         {
-            row.verdict = Verdict::ToCheck(keys.clone());
+            row.status = ImportStatus::NeedsReview(keys.clone());
             row.note.push_str(
                 ": set up [factors.duo], or every user needs a TOTP app or a security key",
             );

@@ -4,60 +4,60 @@
 
 use toml::Value;
 
-use super::directories::ENCRYPTED;
-use super::judge::{Outcome, Verdict};
+use super::convert::{ImportStatus, PropertyOutcome};
+use super::directories::ENCRYPTED_NOTE;
 use super::properties::{Placeholders, Property};
 
 /// The result for a field that sets no key. Values are in lower case.
 #[derive(Clone, Copy)]
-pub(super) enum Rule {
+pub(super) enum FieldRule {
     /// Castor does this without a key, or does not need it.
-    Anyway(&'static str),
+    NotNeeded(&'static str),
     /// Not supported, without any effect on who gets in.
     Dropped(&'static str),
     /// The operator has to decide, unless the value is one of these.
-    Only(&'static [&'static str], &'static str),
+    ManualUnless(&'static [&'static str], &'static str),
 }
 
 /// Beginnings of fields, with the rule for them. The first match counts.
-pub(super) type Rules = &'static [(&'static [&'static str], Rule)];
+pub(super) type FieldRules = &'static [(&'static [&'static str], FieldRule)];
 
 /// What Spring takes for false.
-pub(super) const OFF: &[&str] = &["false", "no", "off", "0"];
+pub(super) const FALSE_VALUES: &[&str] = &["false", "no", "off", "0"];
 
 /// One property of a group.
-pub(super) struct Field {
+pub(super) struct GroupField {
     /// The canonical name below that of the group.
     pub(super) name: String,
     /// The whole name as written.
-    pub(super) written: String,
+    pub(super) original_name: String,
     line: usize,
     /// The value, or why it cannot be read.
     value: Result<String, String>,
-    result: Option<(Verdict, String)>,
+    result: Option<(ImportStatus, String)>,
 }
 
 /// Properties whose names begin alike.
 #[derive(Default)]
-pub(super) struct Group {
-    pub(super) fields: Vec<Field>,
+pub(super) struct PropertyGroup {
+    pub(super) fields: Vec<GroupField>,
     /// Why the thing cannot be taken over as it is.
-    pub(super) lacks: Vec<String>,
+    pub(super) blockers: Vec<String>,
 }
 
-impl Group {
-    pub(super) fn add(&mut self, name: &str, property: &Property, all: &Placeholders<'_>) {
-        let value = all.resolve(&property.value).and_then(|value| {
+impl PropertyGroup {
+    pub(super) fn add(&mut self, name: &str, property: &Property, placeholders: &Placeholders<'_>) {
+        let value = placeholders.resolve(&property.value).and_then(|value| {
             let mut text = value.chars().chain(property.name.chars());
             match value.starts_with("{c") {
-                true => Err(ENCRYPTED.to_owned()),
+                true => Err(ENCRYPTED_NOTE.to_owned()),
                 false if text.any(char::is_control) => Err("has a control character".to_owned()),
                 false => Ok(value),
             }
         });
-        self.fields.push(Field {
+        self.fields.push(GroupField {
             name: name.to_owned(),
-            written: property.name.clone(),
+            original_name: property.name.clone(),
             line: property.line,
             value,
             result: None,
@@ -65,17 +65,17 @@ impl Group {
     }
 
     /// The line of its first property.
-    pub(super) fn line(&self) -> usize {
+    pub(super) fn first_line(&self) -> usize {
         self.fields.first().map_or(0, |field| field.line)
     }
 
     /// Its name as written, such as `cas.authn.pac4j.saml[0]`.
     pub(super) fn name(&self) -> String {
-        let own = self.fields.first().and_then(|field| {
+        let prefix = self.fields.first().and_then(|field| {
             let parts = field.name.split('.').count();
-            field.written.rsplitn(parts + 1, '.').last()
+            field.original_name.rsplitn(parts + 1, '.').last()
         });
-        own.unwrap_or_default().to_owned()
+        prefix.unwrap_or_default().to_owned()
     }
 
     /// The value of a field, also an empty one, if it can be read.
@@ -90,94 +90,116 @@ impl Group {
     }
 
     /// Whether a field says false.
-    pub(super) fn is_off(&self, name: &str) -> bool {
+    pub(super) fn is_false(&self, name: &str) -> bool {
         let value = self.peek(name).map(str::to_ascii_lowercase);
-        value.is_some_and(|value| OFF.contains(&value.as_str()))
+        value.is_some_and(|value| FALSE_VALUES.contains(&value.as_str()))
     }
 
     /// The value of a field that is not empty. One that cannot be read is a lack, so that no default stands in for it.
-    pub(super) fn text(&mut self, name: &str) -> Option<String> {
+    pub(super) fn value(&mut self, name: &str) -> Option<String> {
         let field = self.fields.iter().find(|field| field.name == name)?;
         match field.value.clone() {
             Ok(value) => Some(value).filter(|value| !value.is_empty()),
-            Err(why) => {
-                let lack = format!("line {} cannot be read", field.line);
-                if !self.lacks.contains(&lack) {
-                    self.lacks.push(lack);
+            Err(note) => {
+                let blocker = format!("line {} cannot be read", field.line);
+                if !self.blockers.contains(&blocker) {
+                    self.blockers.push(blocker);
                 }
-                self.refuse(name, why);
+                self.mark_manual(name, note);
                 None
             }
         }
     }
 
     /// The first of these fields that has a value, with the value.
-    pub(super) fn first(&mut self, names: &[&'static str]) -> Option<(&'static str, String)> {
+    pub(super) fn first_value(&mut self, names: &[&'static str]) -> Option<(&'static str, String)> {
         let name = names.iter().find(|name| self.has(name))?;
-        Some((name, self.text(name)?))
+        Some((name, self.value(name)?))
     }
 
     /// The names of the fields that begin like this.
-    pub(super) fn below(&self, beginning: &str) -> Vec<String> {
+    pub(super) fn names_with_prefix(&self, prefix: &str) -> Vec<String> {
         let names = self.fields.iter().map(|field| field.name.clone());
-        names.filter(|name| name.starts_with(beginning)).collect()
+        names.filter(|name| name.starts_with(prefix)).collect()
     }
 
     /// Records the result for a field.
-    pub(super) fn say(&mut self, name: &str, verdict: Verdict, note: impl Into<String>) {
+    pub(super) fn record(&mut self, name: &str, status: ImportStatus, note: impl Into<String>) {
         if let Some(field) = self.fields.iter_mut().find(|field| field.name == name) {
-            field.result = Some((verdict, note.into()));
+            field.result = Some((status, note.into()));
         }
     }
 
     /// Records that a field has become `key` in the setting `of`.
-    pub(super) fn map(&mut self, name: &str, of: &'static str, key: &str, value: &Value) {
-        let verdict = Verdict::Mapped(vec![(of, value.clone())]);
-        self.say(name, verdict, format!("{key} = {value}"));
+    pub(super) fn mark_mapped(
+        &mut self,
+        name: &str,
+        setting: &'static str,
+        key: &str,
+        value: &Value,
+    ) {
+        let status = ImportStatus::Mapped(vec![(setting, value.clone())]);
+        self.record(name, status, format!("{key} = {value}"));
     }
 
     /// Records that the operator has to do something about a field.
-    pub(super) fn refuse(&mut self, name: &str, why: impl Into<String>) {
-        self.say(name, Verdict::NotSupported { security: true }, why);
+    pub(super) fn mark_manual(&mut self, name: &str, note: impl Into<String>) {
+        self.record(name, ImportStatus::NotSupported { security: true }, note);
     }
 
     /// Records that no key of these fields is in force.
-    pub(super) fn withdraw(&mut self, why: &str) {
+    pub(super) fn revoke_mappings(&mut self, note: &str) {
         for field in &mut self.fields {
-            if let Some((Verdict::Mapped(_), _)) = field.result {
-                field.result = Some((Verdict::NotSupported { security: true }, why.to_owned()));
+            if let Some((ImportStatus::Mapped(_), _)) = field.result {
+                field.result = Some((
+                    ImportStatus::NotSupported { security: true },
+                    note.to_owned(),
+                ));
             }
         }
     }
 
     /// Decides about the fields that have no result yet.
-    pub(super) fn apply(&mut self, rules: Rules) {
-        for field in self.fields.iter_mut().filter(|one| one.result.is_none()) {
+    pub(super) fn apply_rules(&mut self, rules: FieldRules) {
+        for field in self
+            .fields
+            .iter_mut()
+            .filter(|field| field.result.is_none())
+        {
             let value = field.value.as_deref().ok().map(str::to_ascii_lowercase);
-            let is_for = |names: &[&str]| names.iter().any(|name| field.name.starts_with(name));
-            let rule = rules.iter().find(|(names, _)| is_for(names));
-            let missing = |security| Verdict::NotSupported { security };
+            let matches_field =
+                |names: &[&str]| names.iter().any(|name| field.name.starts_with(name));
+            let rule = rules.iter().find(|(names, _)| matches_field(names));
+            let unsupported = |security| ImportStatus::NotSupported { security };
             let result = match (rule.map(|(_, rule)| *rule), value.as_deref()) {
-                (_, Some("")) => (Verdict::Anyway, "not set"),
+                (_, Some("")) => (ImportStatus::NotNeeded, "not set"),
                 (None, _) => continue,
-                (Some(Rule::Anyway(why)), _) => (Verdict::Anyway, why),
-                (Some(Rule::Dropped(why)), _) => (missing(false), why),
-                (Some(Rule::Only(fine, _)), Some(value)) if fine.contains(&value) => {
-                    (Verdict::Anyway, "Castor does the same")
+                (Some(FieldRule::NotNeeded(note)), _) => (ImportStatus::NotNeeded, note),
+                (Some(FieldRule::Dropped(note)), _) => (unsupported(false), note),
+                (Some(FieldRule::ManualUnless(accepted, _)), Some(value))
+                    if accepted.contains(&value) =>
+                {
+                    (ImportStatus::NotNeeded, "Castor does the same")
                 }
-                (Some(Rule::Only(_, why)), _) => (missing(true), why),
+                (Some(FieldRule::ManualUnless(_, note)), _) => (unsupported(true), note),
             };
             field.result = Some((result.0, result.1.to_owned()));
         }
     }
 
     /// Puts the results into `outcomes`. A field without one gets `otherwise`.
-    pub(super) fn report(self, otherwise: (Verdict, &str), outcomes: &mut [Outcome]) {
+    pub(super) fn write_outcomes(
+        self,
+        fallback: (ImportStatus, &str),
+        outcomes: &mut [PropertyOutcome],
+    ) {
         for field in self.fields {
-            let is_it = |row: &&mut Outcome| row.line == field.line && row.name == field.written;
-            if let Some(row) = outcomes.iter_mut().find(is_it) {
-                let otherwise = || (otherwise.0.clone(), otherwise.1.to_owned());
-                (row.verdict, row.note) = field.result.unwrap_or_else(otherwise);
+            let is_same_property = |row: &&mut PropertyOutcome| {
+                row.line == field.line && row.name == field.original_name
+            };
+            if let Some(row) = outcomes.iter_mut().find(is_same_property) {
+                let fallback = || (fallback.0.clone(), fallback.1.to_owned());
+                (row.status, row.note) = field.result.unwrap_or_else(fallback);
             }
         }
     }

@@ -6,52 +6,58 @@ use std::collections::BTreeMap;
 
 use toml::Value;
 
-use super::directories::numbered;
-use super::group::{Group, Rule, Rules};
-use super::judge::{Outcome, Verdict, accepted, written};
+use super::convert::{ImportStatus, PropertyOutcome, render_settings, validate_toml};
+use super::directories::split_index;
+use super::group::{FieldRule, FieldRules, PropertyGroup};
 use super::properties::{Placeholders, Property};
-use super::values::Keys;
+use super::values::SettingList;
 
 /// The section that these keys belong to.
 pub(super) const SECTION: &str = "hook";
 /// The file into which the operator writes the secret.
 const SECRET_FILE: &str = "/etc/castor/hook-secret";
 
-const RULES: Rules = &[
+const RULES: FieldRules = &[
     (
         &["method", "state"],
-        Rule::Only(&["get", "active"], "has no equivalent"),
+        FieldRule::ManualUnless(&["get", "active"], "has no equivalent"),
     ),
-    (&["order", "id"], Rule::Anyway("Castor has one login hook")),
+    (
+        &["order", "id"],
+        FieldRule::NotNeeded("Castor has one login hook"),
+    ),
     (
         &["maximumretryattempts"],
-        Rule::Dropped("Castor calls the hook once"),
+        FieldRule::Dropped("Castor calls the hook once"),
     ),
 ];
 
 /// Kinds of endpoints. An interrupt comes first, because it can keep users out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum EndpointKind {
     Interrupt,
     Attributes,
 }
 
 /// The keys for the hook. The result for each property goes into `outcomes`.
-pub(super) fn found(
-    all: &[Property],
+pub(super) fn import(
+    properties: &[Property],
     placeholders: &Placeholders<'_>,
     public_url: Option<&Value>,
-    outcomes: &mut [Outcome],
-) -> Keys {
+    outcomes: &mut [PropertyOutcome],
+) -> SettingList {
     let kinds = [
-        (Kind::Interrupt, "cas.interrupt.rest"),
-        (Kind::Attributes, "cas.authn.attributerepository.rest"),
+        (EndpointKind::Interrupt, "cas.interrupt.rest"),
+        (
+            EndpointKind::Attributes,
+            "cas.authn.attributerepository.rest",
+        ),
     ];
-    let mut groups: BTreeMap<(Kind, usize), Group> = BTreeMap::new();
-    for property in all {
+    let mut groups: BTreeMap<(EndpointKind, usize), PropertyGroup> = BTreeMap::new();
+    for property in properties {
         let canonical = property.canonical();
-        for (kind, begins) in kinds {
-            if let Some((number, field)) = canonical.strip_prefix(begins).and_then(numbered) {
+        for (kind, prefix) in kinds {
+            if let Some((number, field)) = canonical.strip_prefix(prefix).and_then(split_index) {
                 groups
                     .entry((kind, number))
                     .or_default()
@@ -59,25 +65,31 @@ pub(super) fn found(
             }
         }
     }
-    let mut keys = Keys::new();
+    let mut keys = SettingList::new();
     for ((kind, _), mut group) in groups {
-        let why = if keys.is_empty() {
-            keys = read(kind, &mut group, public_url);
-            match group.lacks.is_empty() {
+        let note = if keys.is_empty() {
+            keys = convert_group(kind, &mut group, public_url);
+            match group.blockers.is_empty() {
                 true => "has no equivalent: see docs/operating/hook.md#endpoints-for-apereo-cas"
                     .to_owned(),
-                false => format!("this endpoint is not imported: {}", group.lacks.join("; ")),
+                false => format!(
+                    "this endpoint is not imported: {}",
+                    group.blockers.join("; ")
+                ),
             }
         } else {
             "Castor has one login hook, and another endpoint is imported: call both from a hook of your own".to_owned()
         };
-        group.report((Verdict::NotSupported { security: true }, &why), outcomes);
+        group.write_outcomes(
+            (ImportStatus::NotSupported { security: true }, &note),
+            outcomes,
+        );
     }
     keys
 }
 
 /// A configuration with a stand-in for the secret: the loader would read the file, which the operator has yet to write.
-pub(super) fn with_any_secret(toml: &str) -> String {
+pub(super) fn with_dummy_secret(toml: &str) -> String {
     toml.replace(
         &format!("secret_file = \"{SECRET_FILE}\""),
         "secret = \"stand-in:stand-in\"",
@@ -85,66 +97,70 @@ pub(super) fn with_any_secret(toml: &str) -> String {
 }
 
 /// The keys of an endpoint; none if it lacks something.
-fn read(kind: Kind, group: &mut Group, public_url: Option<&Value>) -> Keys {
+fn convert_group(
+    kind: EndpointKind,
+    group: &mut PropertyGroup,
+    public_url: Option<&Value>,
+) -> SettingList {
     let (protocol, advice) = match kind {
-        Kind::Interrupt => (
+        EndpointKind::Interrupt => (
             "apereo-interrupt",
             "logins fail while it is down, unless you set hook.optional; ssoEnabled and autoRedirect are ignored",
         ),
-        Kind::Attributes => (
+        EndpointKind::Attributes => (
             "apereo-attributes",
             "list its attributes in hook.attributes, or none is added; logins fail while it is down, unless you set hook.optional",
         ),
     };
-    let url = group.text("url");
+    let url = group.value("url");
     let keys = vec![
         ("hook.url", url.clone().unwrap_or_default().into()),
         ("hook.protocol", protocol.into()),
         ("hook.secret_file", SECRET_FILE.into()),
     ];
-    let differs = |group: &mut Group, field, usual: &str| {
+    let differs = |group: &mut PropertyGroup, field, expected: &str| {
         group
-            .text(field)
-            .is_some_and(|value| !value.eq_ignore_ascii_case(usual))
+            .value(field)
+            .is_some_and(|value| !value.eq_ignore_ascii_case(expected))
     };
-    let sends_more = ["headers", "parameters", "usernameattribute"]
+    let has_extra_fields = ["headers", "parameters", "usernameattribute"]
         .iter()
-        .any(|field| !group.below(field).is_empty());
-    if differs(group, "method", "GET") || sends_more {
+        .any(|field| !group.names_with_prefix(field).is_empty());
+    if differs(group, "method", "GET") || has_extra_fields {
         group
-            .lacks
+            .blockers
             .push("Castor sends GET, without further headers or parameters".to_owned());
     }
     if differs(group, "state", "ACTIVE") {
-        group.lacks.push("it is not active".to_owned());
+        group.blockers.push("it is not active".to_owned());
     }
     if url.is_none() {
-        group.lacks.push("url is missing".to_owned());
+        group.blockers.push("url is missing".to_owned());
     }
     if public_url.is_none() {
-        let lack = "the hook needs http.public_url, which comes from cas.server.prefix";
-        group.lacks.push(lack.to_owned());
+        let blocker = "the hook needs http.public_url, which comes from cas.server.prefix";
+        group.blockers.push(blocker.to_owned());
     }
-    if group.lacks.is_empty() {
-        let together = keys.iter().map(|(key, value)| (*key, value));
-        let together = together.chain(public_url.map(|url| ("http.public_url", url)));
+    if group.blockers.is_empty() {
+        let settings = keys.iter().map(|(key, value)| (*key, value));
+        let settings = settings.chain(public_url.map(|url| ("http.public_url", url)));
         group
-            .lacks
-            .extend(accepted(&written(together, |_| String::new())).err());
+            .blockers
+            .extend(validate_toml(&render_settings(settings, |_| String::new())).err());
     }
-    if !group.lacks.is_empty() {
-        return Keys::new();
+    if !group.blockers.is_empty() {
+        return SettingList::new();
     }
-    let secret = format!(
+    let secret_note = format!(
         "write user:password, 16 characters or more, into {SECRET_FILE}: Castor does not start without it"
     );
-    group.say(
+    group.record(
         "url",
-        Verdict::ToCheck(keys.clone()),
-        format!("the endpoint is the login hook: {advice}; {secret}"),
+        ImportStatus::NeedsReview(keys.clone()),
+        format!("the endpoint is the login hook: {advice}; {secret_note}"),
     );
-    group.refuse("basicauthusername", secret.clone());
-    group.refuse("basicauthpassword", secret);
-    group.apply(RULES);
+    group.mark_manual("basicauthusername", secret_note.clone());
+    group.mark_manual("basicauthpassword", secret_note);
+    group.apply_rules(RULES);
     keys
 }

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 
 use regex::Regex;
 
-use super::directories::Part;
+use super::directories::FieldMapping;
 
 /// Parameters that turn TLS off, in lower case.
-const WITHOUT_TLS: [&str; 4] = [
+const TLS_OFF_PARAMETERS: [&str; 4] = [
     "usessl=false",
     "ssl=false",
     "sslmode=disable",
@@ -17,10 +17,10 @@ const WITHOUT_TLS: [&str; 4] = [
 ];
 
 /// Parameters that verify the server's certificate and name, in lower case.
-const VERIFIED_TLS: [&str; 2] = ["sslmode=verify-full", "sslmode=verify_identity"];
+const VERIFIED_TLS_PARAMETERS: [&str; 2] = ["sslmode=verify-full", "sslmode=verify_identity"];
 
 /// Parameters, in lower case, that change no result or that ask for what Castor does. A name alone stands for every value.
-const HARMLESS: [&str; 17] = [
+const IGNORABLE_PARAMETERS: [&str; 17] = [
     "allowpublickeyretrieval",
     "applicationname",
     "autoreconnect",
@@ -43,8 +43,8 @@ const HARMLESS: [&str; 17] = [
 /// A database in Castor's terms.
 pub(super) struct JdbcUrl {
     pub(super) url: String,
-    asks_for_plain: bool,
-    has_more_hosts: bool,
+    disables_tls: bool,
+    has_multiple_hosts: bool,
     /// The names of the dropped parameters that may matter.
     dropped: Vec<String>,
 }
@@ -57,7 +57,7 @@ pub(super) enum JdbcError {
     #[error("currentSchema is not a plain name: remove it, and name the schema in the query")]
     QuotedSchema,
     #[error("Castor takes one host: write the URL as jdbc:KIND://HOST:PORT/DATABASE")]
-    UnreadableHost,
+    InvalidHost,
 }
 
 impl JdbcUrl {
@@ -72,18 +72,19 @@ impl JdbcUrl {
         if !["postgresql", "mysql", "mariadb"].contains(&kind) {
             return Err(JdbcError::UnsupportedDatabase);
         }
-        let (_, place) = first.split_once("://").ok_or(JdbcError::UnreadableHost)?;
+        let (_, location) = first.split_once("://").ok_or(JdbcError::InvalidHost)?;
         // What stands before the host may be a password.
-        let (account, place) = place.rsplit_once('@').unwrap_or(("", place));
-        let (hosts, path) = place.split_at(place.find('/').unwrap_or(place.len()));
+        let (userinfo, location) = location.rsplit_once('@').unwrap_or(("", location));
+        let (hosts, path) = location.split_at(location.find('/').unwrap_or(location.len()));
         let host = hosts.split(',').next().unwrap_or_default().trim();
         if !Regex::new(r"^([\w.-]+|\[[[:xdigit:]:.]+\])(:\d+)?$")
-            .is_ok_and(|form| form.is_match(host))
+            .is_ok_and(|pattern| pattern.is_match(host))
         {
-            return Err(JdbcError::UnreadableHost);
+            return Err(JdbcError::InvalidHost);
         }
         let dropped = parts.clone().filter_map(name_if_relevant);
-        let dropped = dropped.chain((!account.is_empty()).then_some("the account before the host"));
+        let dropped =
+            dropped.chain((!userinfo.is_empty()).then_some("the account before the host"));
         let dropped = dropped.map(str::to_owned).collect();
         // The default user is that of Apereo CAS.
         let mut url = format!("{kind}://{}@{host}{path}", user.unwrap_or("sa"));
@@ -96,32 +97,32 @@ impl JdbcUrl {
             }
             url = format!("{url}?options=-csearch_path%3D{schema}");
         }
-        let asks_for_plain =
-            parts.any(|part| WITHOUT_TLS.contains(&part.to_ascii_lowercase().as_str()));
+        let disables_tls =
+            parts.any(|part| TLS_OFF_PARAMETERS.contains(&part.to_ascii_lowercase().as_str()));
         Ok(Self {
             url,
-            asks_for_plain,
-            has_more_hosts: hosts.contains(','),
+            disables_tls,
+            has_multiple_hosts: hosts.contains(','),
             dropped,
         })
     }
 
     /// The result for the property with this URL.
-    pub(super) fn judge(jdbc: &str) -> Part {
+    pub(super) fn map_property(jdbc: &str) -> FieldMapping {
         let parsed = match Self::parse(jdbc, Some("USER")) {
             Ok(parsed) => parsed,
-            Err(why) => return Part::Yours(why.to_string()),
+            Err(error) => return FieldMapping::Manual(error.to_string()),
         };
         let mut warnings = Vec::new();
-        if parsed.has_more_hosts {
+        if parsed.has_multiple_hosts {
             warnings.push("Castor takes one host, and uses the first: for failover, name a proxy or a virtual address");
         }
         if parsed.is_plain() {
             warnings.push("tls = false, as the JDBC URL says: the connection to the database is not encrypted");
-        } else if parsed.asks_for_plain {
+        } else if parsed.disables_tls {
             warnings.push("the JDBC URL turns TLS off, but Castor requires it for a database on another host: \
                 enable TLS there, and set ca_file");
-        } else if !VERIFIED_TLS
+        } else if !VERIFIED_TLS_PARAMETERS
             .iter()
             .any(|mode| jdbc.to_ascii_lowercase().contains(mode))
         {
@@ -135,9 +136,9 @@ impl JdbcUrl {
             warnings.push(&dropped);
         }
         if warnings.is_empty() {
-            Part::Set("url", parsed.url.into())
+            FieldMapping::Set("url", parsed.url.into())
         } else {
-            Part::Check(parsed.url.into(), warnings.join("; "))
+            FieldMapping::NeedsReview(parsed.url.into(), warnings.join("; "))
         }
     }
 
@@ -155,7 +156,7 @@ impl JdbcUrl {
                     .parse()
                     .is_ok_and(|address: IpAddr| address.is_loopback())
         };
-        self.asks_for_plain && host.is_some_and(is_local)
+        self.disables_tls && host.is_some_and(is_local)
     }
 }
 
@@ -167,10 +168,10 @@ pub(super) fn is_utf8(encoding: &str) -> bool {
 /// The name in `name=value`, unless the parameter is imported or harmless.
 fn name_if_relevant(parameter: &str) -> Option<&str> {
     let (name, value) = parameter.split_once('=')?;
-    let mut known = HARMLESS.iter().chain(&WITHOUT_TLS);
-    let is_covered = known
-        .any(|known| known.eq_ignore_ascii_case(name) || known.eq_ignore_ascii_case(parameter))
-        || name == "currentSchema"
+    let mut ignorable = IGNORABLE_PARAMETERS.iter().chain(&TLS_OFF_PARAMETERS);
+    let is_covered = ignorable.any(|ignorable| {
+        ignorable.eq_ignore_ascii_case(name) || ignorable.eq_ignore_ascii_case(parameter)
+    }) || name == "currentSchema"
         || (name == "characterEncoding" && is_utf8(value));
     (!is_covered).then_some(name)
 }

@@ -5,14 +5,15 @@
 //! the command fail. The values of such properties are never shown, because they may be secrets. The
 //! printed castor.toml has passed the loader of `castor serve`.
 
+mod attribute_sources;
 mod claims;
+mod convert;
 mod databases;
 mod directories;
 mod duo;
 mod group;
 mod hook;
 mod jdbc;
-mod judge;
 mod old_names;
 mod order;
 mod properties;
@@ -20,7 +21,6 @@ mod report;
 mod rest;
 mod rules;
 mod sign_in;
-mod sources;
 mod transformation;
 mod upstream;
 mod values;
@@ -31,18 +31,18 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::Args;
 
-use super::table::harmless;
-use super::{Done, Failure, print, print_json, say};
+use super::table::sanitize;
+use super::{CommandError, CommandResult, print, print_json, print_stderr};
 use castor_util::files;
-use castor_util::text::{NotText, decode};
-use properties::{Looks, Property};
-use report::{as_json, as_text, open_decisions};
+use castor_util::text::{TextDecodeError, decode};
+use properties::{DetectedFormat, Property};
+use report::{attention_summary, render_json, render_text};
 
 /// Largest file that is read, in bytes.
-const FILE_MAX: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Args)]
-pub(super) struct ImportArgs {
+pub(super) struct ImportConfigArgs {
     /// Apereo CAS configuration file, such as /etc/cas/config/cas.properties.
     file: PathBuf,
     /// Writes castor.toml to this file instead of standard output.
@@ -60,104 +60,111 @@ pub(super) struct ImportArgs {
     json: bool,
 }
 
-pub(super) fn run(args: &ImportArgs) -> Done {
+pub(super) fn run(args: &ImportConfigArgs) -> CommandResult {
     if let Some(out) = &args.out {
-        files::must_be_new(&[out], args.force)?;
+        files::ensure_absent(&[out], args.force)?;
     }
     let import = match &args.into {
-        Some(own) => judge::import_beside(found(&args.file)?, has_accounts(&read(own)?))?,
-        None => judge::import(found(&args.file)?)?,
+        Some(existing) => convert::import_with_accounts(
+            read_properties(&args.file)?,
+            has_account_source(&read_text(existing)?),
+        )?,
+        None => convert::import(read_properties(&args.file)?)?,
     };
-    if !import.is_of_cas() {
-        let shown = args.file.display();
+    if !import.has_known_properties() {
+        let file_name = args.file.display();
         return Err(anyhow::anyhow!(
-            "{shown} contains no Apereo CAS properties: is it the right file?"
+            "{file_name} contains no Apereo CAS properties: is it the right file?"
         )
         .into());
     }
     let name = args.file.file_name().unwrap_or_default().to_string_lossy();
-    let toml = import.toml(&harmless(&name));
+    let toml = import.to_toml(&sanitize(&name));
     if let Some(out) = &args.out {
         files::write(out, toml.as_bytes(), files::PUBLIC)?;
     }
-    if let Some(own) = &args.into {
-        add_to(own, &import)?;
+    if let Some(existing) = &args.into {
+        merge_into(existing, &import)?;
     }
     match (args.json, args.out.as_ref().or(args.into.as_ref())) {
-        (true, _) => print_json(&as_json(&import, &toml))?,
-        (false, Some(_)) => print(&as_text(&import))?,
+        (true, _) => print_json(&render_json(&import, &toml))?,
+        (false, Some(_)) => print(&render_text(&import))?,
         (false, None) => {
             print(&toml)?;
             // To standard error, so that `> castor.toml` gets only the configuration.
-            eprint(&as_text(&import));
+            write_stderr(&render_text(&import));
         }
     }
-    match open_decisions(&import) {
+    match attention_summary(&import) {
         None => Ok(()),
-        Some(says) => Err(anyhow::anyhow!("{says}: see the top of the table").into()),
+        Some(message) => Err(anyhow::anyhow!("{message}: see the top of the table").into()),
     }
 }
 
 /// Whether a configuration has a users file or a directory.
-fn has_accounts(text: &str) -> bool {
+fn has_account_source(text: &str) -> bool {
     let table = text.parse::<toml::Table>().unwrap_or_default();
-    let has = |source| table.get("authn").and_then(|all| all.get(source)).is_some();
+    let has = |source| {
+        table
+            .get("authn")
+            .and_then(|authn| authn.get(source))
+            .is_some()
+    };
     has("file") || has("ldap")
 }
 
 /// Adds the keys that a configuration lacks. Its owner and its mode stay, because the service has to read it.
-fn add_to(path: &Path, import: &judge::Import) -> Done {
-    let shown = path.display();
-    let own = read(path)?;
+fn merge_into(path: &Path, import: &convert::ConfigImport) -> CommandResult {
+    let file_name = path.display();
+    let existing = read_text(path)?;
     let (text, kept) = import
-        .added_to(&own)
-        .map_err(|says| anyhow::anyhow!("{shown} was not changed: {says}"))?;
+        .merge_into(&existing)
+        .map_err(|message| anyhow::anyhow!("{file_name} was not changed: {message}"))?;
     // The text from before the first import stays when a second one has nothing to add.
-    if text != own {
-        let mut before = path.as_os_str().to_owned();
-        before.push(".before");
-        std::fs::copy(path, &before).with_context(|| format!("cannot write {shown}.before"))?;
-        std::fs::write(path, text).with_context(|| format!("cannot write {shown}"))?;
+    if text != existing {
+        let mut backup = path.as_os_str().to_owned();
+        backup.push(".before");
+        std::fs::copy(path, &backup).with_context(|| format!("cannot write {file_name}.before"))?;
+        std::fs::write(path, text).with_context(|| format!("cannot write {file_name}"))?;
     }
     if !kept.is_empty() {
-        say(&format!("{shown} keeps its own {}", kept.join(", ")));
+        print_stderr(&format!("{file_name} keeps its own {}", kept.join(", ")));
     }
     Ok(())
 }
 
 /// The properties of a file, which is YAML when its name or its contents say so.
-fn found(path: &Path) -> Result<Vec<Property>, Failure> {
-    let (shown, text) = (path.display(), read(path)?);
+fn read_properties(path: &Path) -> Result<Vec<Property>, CommandError> {
+    let (file_name, text) = (path.display(), read_text(path)?);
     let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
-    match properties::looks(&text) {
-        Looks::Nothing => Err(anyhow::anyhow!(
-            "{shown} contains no properties: expected lines of the form NAME=VALUE"
+    match properties::detect_format(&text) {
+        DetectedFormat::Unrecognized => Err(anyhow::anyhow!(
+            "{file_name} contains no properties: expected lines of the form NAME=VALUE"
         )
         .into()),
-        Looks::Properties if extension != "yml" && extension != "yaml" => {
+        DetectedFormat::Properties if extension != "yml" && extension != "yaml" => {
             Ok(properties::parse(&text))
         }
-        Looks::Properties | Looks::Yaml => {
-            yaml::parse(&text).map_err(|says| anyhow::anyhow!("{shown} is YAML; {says}").into())
-        }
+        DetectedFormat::Properties | DetectedFormat::Yaml => yaml::parse(&text)
+            .map_err(|message| anyhow::anyhow!("{file_name} is YAML; {message}").into()),
     }
 }
 
-fn read(path: &Path) -> Result<String, Failure> {
-    let shown = path.display();
-    let bytes = files::read_whole(path, FILE_MAX);
-    let bytes = bytes.with_context(|| format!("cannot read {shown}"))?;
-    let text = properties::text_of(&bytes);
-    if let (Ok(_), Err(NotText::CodePage { line })) = (&text, decode(&bytes)) {
-        say(&format!(
-            "{shown}: line {line} is not UTF-8, so the file is read as Latin-1, as Java does; save it as UTF-8 if \
+fn read_text(path: &Path) -> Result<String, CommandError> {
+    let file_name = path.display();
+    let bytes = files::read_whole(path, MAX_FILE_BYTES);
+    let bytes = bytes.with_context(|| format!("cannot read {file_name}"))?;
+    let text = properties::decode_text(&bytes);
+    if let (Ok(_), Err(TextDecodeError::NotUtf8 { line })) = (&text, decode(&bytes)) {
+        print_stderr(&format!(
+            "{file_name}: line {line} is not UTF-8, so the file is read as Latin-1, as Java does; save it as UTF-8 if \
              letters come out wrong"
         ));
     }
-    text.map_err(|error| anyhow::anyhow!("{shown}: {error}").into())
+    text.map_err(|error| anyhow::anyhow!("{file_name}: {error}").into())
 }
 
-fn eprint(text: &str) {
+fn write_stderr(text: &str) {
     use std::io::Write as _;
     // It does not matter when standard error is closed.
     let _ = std::io::stderr().lock().write_all(text.as_bytes());

@@ -1,7 +1,7 @@
 //! The names since CAS 5 for the properties of CAS 3 and 4.
 
 /// Beginnings of names without case and hyphens, and their present form; the first match counts.
-const NAMES: &[(&str, &str)] = &[
+const RENAMED_PREFIXES: &[(&str, &str)] = &[
     ("server.name", "cas.server.name"),
     ("server.prefix", "cas.server.prefix"),
     (
@@ -116,8 +116,8 @@ const NAMES: &[(&str, &str)] = &[
 
 /// The present canonical name for a canonical name of any version. What each kind of registry or endpoint has under a name
 /// of its own gets one name.
-pub(super) fn today(name: &str) -> String {
-    let name = renamed(name);
+pub(super) fn current_name(name: &str) -> String {
+    let name = replace_prefix(name);
     let registry = name.strip_prefix("cas.ticket.registry.");
     if let Some((_, rest)) = registry.and_then(|rest| rest.split_once(".crypto")) {
         return format!("cas.ticket.crypto{rest}");
@@ -128,8 +128,8 @@ pub(super) fn today(name: &str) -> String {
     name
 }
 
-fn renamed(name: &str) -> String {
-    for (old, new) in NAMES {
+fn replace_prefix(name: &str) -> String {
+    for (old, new) in RENAMED_PREFIXES {
         if let Some(rest) = name.strip_prefix(old)
             && (rest.is_empty() || rest.starts_with(['.', '[']))
         {

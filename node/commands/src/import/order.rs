@@ -1,13 +1,16 @@
 //! Reports what differs only if a file has several sources: their order, and which of them decides about a password.
 
-use super::judge::{Outcome, Verdict};
+use super::convert::{ImportStatus, PropertyOutcome};
 use super::properties::canonical;
 
-const HANDLERS: [&str; 3] = ["cas.authn.jdbc", "cas.authn.ldap", "cas.authn.rest"];
-const REPOSITORIES: [&str; 1] = ["cas.authn.attributerepository"];
+const HANDLER_PREFIXES: [&str; 3] = ["cas.authn.jdbc", "cas.authn.ldap", "cas.authn.rest"];
+const REPOSITORY_PREFIXES: [&str; 1] = ["cas.authn.attributerepository"];
 
 /// The item for the operator if there are several password sources. `names` are in Castor's order.
-pub(super) fn report_handlers(names: &[String], outcomes: &mut [Outcome]) -> Option<Outcome> {
+pub(super) fn report_handlers(
+    names: &[String],
+    outcomes: &mut [PropertyOutcome],
+) -> Option<PropertyOutcome> {
     if names.len() < 2 {
         return None;
     }
@@ -17,42 +20,45 @@ pub(super) fn report_handlers(names: &[String], outcomes: &mut [Outcome]) -> Opt
          users. For several hash formats in one table, keep one [[authn.sql]] with hash_format",
         names.join(", then ")
     );
-    refuse_order(&HANDLERS, &note, outcomes);
-    let imported = outcomes
-        .iter()
-        .filter(|row| matches!(row.verdict, Verdict::Mapped(_) | Verdict::ToCheck(_)));
+    flag_order_properties(&HANDLER_PREFIXES, &note, outcomes);
+    let imported = outcomes.iter().filter(|row| {
+        matches!(
+            row.status,
+            ImportStatus::Mapped(_) | ImportStatus::NeedsReview(_)
+        )
+    });
     let first = imported
-        .filter(|row| is_below(row, &HANDLERS))
+        .filter(|row| has_prefix(row, &HANDLER_PREFIXES))
         .min_by_key(|row| row.line)?;
-    Some(Outcome {
-        verdict: Verdict::NotSupported { security: true },
+    Some(PropertyOutcome {
+        status: ImportStatus::NotSupported { security: true },
         note,
         ..first.clone()
     })
 }
 
 /// Reports each `order` if there are several attribute sources. `names` are in Castor's order.
-pub(super) fn report_repositories(names: &[String], outcomes: &mut [Outcome]) {
+pub(super) fn report_repositories(names: &[String], outcomes: &mut [PropertyOutcome]) {
     if names.len() > 1 {
         let note = format!(
             "Castor merges {}: reorder the tables [[authn.attributes]] if two have the same attribute",
             names.join(", then ")
         );
-        refuse_order(&REPOSITORIES, &note, outcomes);
+        flag_order_properties(&REPOSITORY_PREFIXES, &note, outcomes);
     }
 }
 
-fn refuse_order(prefixes: &[&str], note: &str, outcomes: &mut [Outcome]) {
+fn flag_order_properties(prefixes: &[&str], note: &str, outcomes: &mut [PropertyOutcome]) {
     for row in outcomes {
         let is_order = canonical(&row.name).rsplit('.').next() == Some("order");
-        if is_order && row.verdict == Verdict::Anyway && is_below(row, prefixes) {
-            row.verdict = Verdict::NotSupported { security: true };
+        if is_order && row.status == ImportStatus::NotNeeded && has_prefix(row, prefixes) {
+            row.status = ImportStatus::NotSupported { security: true };
             note.clone_into(&mut row.note);
         }
     }
 }
 
-fn is_below(row: &Outcome, prefixes: &[&str]) -> bool {
+fn has_prefix(row: &PropertyOutcome, prefixes: &[&str]) -> bool {
     let name = canonical(&row.name);
     prefixes.iter().any(|prefix| name.starts_with(prefix))
 }

@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use castor_util::text::{NotText, decode};
+use castor_util::text::{TextDecodeError, decode};
 
 /// How deeply placeholders may be nested.
-const DEPTH_MAX: usize = 8;
+const MAX_PLACEHOLDER_DEPTH: usize = 8;
 /// How many placeholders one value may need.
-const PLACEHOLDERS_MAX: usize = 1000;
+const MAX_EXPANSIONS: usize = 1000;
 /// Longest value after placeholders are resolved, in bytes.
-const VALUE_MAX: usize = 64 * 1024;
+const MAX_VALUE_BYTES: usize = 64 * 1024;
 
 /// One property.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,10 +27,10 @@ pub(super) struct Property {
 
 /// A property that appears again later in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Overridden {
+pub(super) struct OverriddenProperty {
     pub(super) property: Property,
     /// The line that replaces it.
-    pub(super) by: usize,
+    pub(super) by_line: usize,
 }
 
 impl Property {
@@ -53,23 +53,23 @@ pub(super) fn canonical(name: &str) -> String {
 /// # Errors
 ///
 /// As [`decode`], for a letter that Latin-1 does not have, and when other lines are UTF-8.
-pub(super) fn text_of(bytes: &[u8]) -> Result<String, NotText> {
+pub(super) fn decode_text(bytes: &[u8]) -> Result<String, TextDecodeError> {
     let mut lines = bytes.split(|byte| *byte == b'\n');
     match decode(bytes) {
-        Err(NotText::CodePage { .. })
+        Err(TextDecodeError::NotUtf8 { .. })
             if !bytes.iter().any(|byte| (0x80..0xa0).contains(byte))
                 && !lines.any(|line| !line.is_ascii() && std::str::from_utf8(line).is_ok()) =>
         {
             Ok(bytes.iter().map(|b| char::from(*b)).collect())
         }
-        read => read,
+        result => result,
     }
 }
 
 /// Every property of `text`, in the order of the file.
 pub(super) fn parse(text: &str) -> Vec<Property> {
     let properties = logical_lines(text).into_iter().map(|(line, logical)| {
-        let (name, value) = split(&logical);
+        let (name, value) = parse_line(&logical);
         Property { line, name, value }
     });
     properties
@@ -79,96 +79,96 @@ pub(super) fn parse(text: &str) -> Vec<Property> {
 
 /// The properties that count, in the order in which they first appear, and those that a later one
 /// overrides.
-pub(super) fn counting(all: Vec<Property>) -> (Vec<Property>, Vec<Overridden>) {
-    let mut found: Vec<Property> = Vec::new();
+pub(super) fn deduplicate(properties: Vec<Property>) -> (Vec<Property>, Vec<OverriddenProperty>) {
+    let mut effective: Vec<Property> = Vec::new();
     let mut overridden = Vec::new();
-    let mut places: BTreeMap<String, usize> = BTreeMap::new();
-    for property in all {
-        match places
+    let mut indexes: BTreeMap<String, usize> = BTreeMap::new();
+    for property in properties {
+        match indexes
             .get(&property.canonical())
-            .and_then(|at| found.get_mut(*at))
+            .and_then(|index| effective.get_mut(*index))
         {
             Some(earlier) => {
-                let by = property.line;
+                let by_line = property.line;
                 let property = std::mem::replace(earlier, property);
-                overridden.push(Overridden { property, by });
+                overridden.push(OverriddenProperty { property, by_line });
             }
             None => {
-                places.insert(property.canonical(), found.len());
-                found.push(property);
+                indexes.insert(property.canonical(), effective.len());
+                effective.push(property);
             }
         }
     }
-    (found, overridden)
+    (effective, overridden)
 }
 
 /// Lines with continuations joined, without comments and empty ones.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines = Vec::new();
-    let mut open: Option<(usize, String)> = None;
+    let mut pending: Option<(usize, String)> = None;
     let text = text.replace("\r\n", "\n");
     for (index, natural) in text.split(['\n', '\r']).enumerate() {
         let natural = natural.trim_start_matches([' ', '\t', '\u{c}']);
-        let (number, mut logical) = match open.take() {
-            Some(begun) => begun,
+        let (number, mut logical) = match pending.take() {
+            Some(partial) => partial,
             None if natural.is_empty() || natural.starts_with(['#', '!']) => continue,
             None => (index + 1, String::new()),
         };
         let slashes = natural.bytes().rev().take_while(|b| *b == b'\\').count();
         if slashes % 2 == 1 {
             logical.push_str(natural.strip_suffix('\\').unwrap_or(natural));
-            open = Some((number, logical));
+            pending = Some((number, logical));
         } else {
             logical.push_str(natural);
             lines.push((number, logical));
         }
     }
-    lines.extend(open);
+    lines.extend(pending);
     lines
 }
 
 /// The apparent format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Looks {
+pub(super) enum DetectedFormat {
     Properties,
     Yaml,
     /// No name has a value.
-    Nothing,
+    Unrecognized,
 }
 
 /// The apparent format of a text: Java reads any text as properties, even one in another format.
-pub(super) fn looks(text: &str) -> Looks {
-    let (mut heading, mut pair) = (false, false);
+pub(super) fn detect_format(text: &str) -> DetectedFormat {
+    let (mut has_yaml_parent, mut has_pair) = (false, false);
     for (_, line) in logical_lines(text) {
-        let (name, separator, value) = halves(&line);
+        let (name, separator, value) = split_raw_line(&line);
         match separator {
-            Some('=') if !name.is_empty() => return Looks::Properties,
+            Some('=') if !name.is_empty() => return DetectedFormat::Properties,
             // In YAML this is the name above indented lines.
-            Some(':') if value.is_empty() => heading = true,
+            Some(':') if value.is_empty() => has_yaml_parent = true,
             _ => {}
         }
-        pair |= !name.is_empty() && (separator.is_some() || !value.is_empty());
+        has_pair |= !name.is_empty() && (separator.is_some() || !value.is_empty());
     }
-    match (heading, pair) {
-        (true, _) => Looks::Yaml,
-        (false, true) => Looks::Properties,
-        (false, false) => Looks::Nothing,
+    match (has_yaml_parent, has_pair) {
+        (true, _) => DetectedFormat::Yaml,
+        (false, true) => DetectedFormat::Properties,
+        (false, false) => DetectedFormat::Unrecognized,
     }
 }
 
 /// Name and value of a logical line, unescaped.
-fn split(line: &str) -> (String, String) {
-    let (name, _, value) = halves(line);
-    (unescaped(name), unescaped(value))
+fn parse_line(line: &str) -> (String, String) {
+    let (name, _, value) = split_raw_line(line);
+    (unescape(name), unescape(value))
 }
 
 /// Name, separator and value of a logical line as they are written; a blank is a separator, too.
-fn halves(line: &str) -> (&str, Option<char>, &str) {
+fn split_raw_line(line: &str) -> (&str, Option<char>, &str) {
     let mut escaped = false;
     let end = line.find(|c: char| {
-        let ends = !escaped && matches!(c, '=' | ':' | ' ' | '\t' | '\u{c}');
+        let is_end = !escaped && matches!(c, '=' | ':' | ' ' | '\t' | '\u{c}');
         escaped = c == '\\' && !escaped;
-        ends
+        is_end
     });
     let (name, rest) = line
         .split_at_checked(end.unwrap_or(line.len()))
@@ -180,13 +180,13 @@ fn halves(line: &str) -> (&str, Option<char>, &str) {
     (name, separator, rest.trim_start_matches(blanks))
 }
 
-fn unescaped(text: &str) -> String {
+fn unescape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut units: Vec<u16> = Vec::new();
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         if c != '\\' {
-            flush(&mut units, &mut out);
+            flush_utf16(&mut units, &mut out);
             out.push(c);
             continue;
         }
@@ -201,7 +201,7 @@ fn unescaped(text: &str) -> String {
                 continue;
             }
         }
-        flush(&mut units, &mut out);
+        flush_utf16(&mut units, &mut out);
         match escape {
             Some('t') => out.push('\t'),
             Some('n') => out.push('\n'),
@@ -211,11 +211,11 @@ fn unescaped(text: &str) -> String {
             None => {}
         }
     }
-    flush(&mut units, &mut out);
+    flush_utf16(&mut units, &mut out);
     out
 }
 
-fn flush(units: &mut Vec<u16>, out: &mut String) {
+fn flush_utf16(units: &mut Vec<u16>, out: &mut String) {
     let decoded = char::decode_utf16(units.drain(..));
     out.extend(decoded.map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)));
 }
@@ -224,8 +224,8 @@ fn flush(units: &mut Vec<u16>, out: &mut String) {
 pub(super) struct Placeholders<'a>(BTreeMap<String, &'a str>);
 
 impl<'a> Placeholders<'a> {
-    pub(super) fn of(all: &'a [Property]) -> Self {
-        let pairs = all.iter().map(|p| (p.canonical(), p.value.as_str()));
+    pub(super) fn new(properties: &'a [Property]) -> Self {
+        let pairs = properties.iter().map(|p| (p.canonical(), p.value.as_str()));
         Self(pairs.collect())
     }
 
@@ -235,31 +235,33 @@ impl<'a> Placeholders<'a> {
     ///
     /// When a placeholder names something outside the file, or placeholders are nested too deeply.
     pub(super) fn resolve(&self, value: &str) -> Result<String, String> {
-        let mut left = PLACEHOLDERS_MAX;
-        let text = self.expand(value, DEPTH_MAX, &mut left)?;
+        let mut budget = MAX_EXPANSIONS;
+        let text = self.expand(value, MAX_PLACEHOLDER_DEPTH, &mut budget)?;
         Ok(text.trim().to_owned())
     }
 
-    fn expand(&self, value: &str, depth: usize, left: &mut usize) -> Result<String, String> {
+    fn expand(&self, value: &str, depth: usize, budget: &mut usize) -> Result<String, String> {
         let mut out = String::new();
         let mut rest = value;
         while let Some((before, after)) = rest.split_once("${") {
-            let (Some(depth), Some(less)) = (depth.checked_sub(1), left.checked_sub(1)) else {
+            let (Some(depth), Some(remaining)) = (depth.checked_sub(1), budget.checked_sub(1))
+            else {
                 return Err("its placeholders are circular or nested too deeply".to_owned());
             };
-            *left = less;
+            *budget = remaining;
             out.push_str(before);
-            let end = closing(after).ok_or("a placeholder is not closed")?;
+            let end = find_closing_brace(after).ok_or("a placeholder is not closed")?;
             let inner = after.get(..end).unwrap_or_default();
             rest = after.get(end + 1..).unwrap_or_default();
             let (name, default) = match inner.split_once(':') {
                 Some((name, default)) => (name, Some(default)),
                 None => (inner, None),
             };
-            let found = self.0.get(&canonical(name)).copied().or(default);
-            let found = found.ok_or_else(|| format!("${{{name}}} is set outside this file"))?;
-            out.push_str(&self.expand(found, depth, left)?);
-            if out.len() > VALUE_MAX {
+            let replacement = self.0.get(&canonical(name)).copied().or(default);
+            let replacement =
+                replacement.ok_or_else(|| format!("${{{name}}} is set outside this file"))?;
+            out.push_str(&self.expand(replacement, depth, budget)?);
+            if out.len() > MAX_VALUE_BYTES {
                 return Err("it is too long".to_owned());
             }
         }
@@ -269,12 +271,12 @@ impl<'a> Placeholders<'a> {
 }
 
 /// The position of the brace that ends a placeholder.
-fn closing(text: &str) -> Option<usize> {
+fn find_closing_brace(text: &str) -> Option<usize> {
     let mut depth = 0_usize;
-    for (at, c) in text.char_indices() {
+    for (index, c) in text.char_indices() {
         match c {
             '{' => depth += 1,
-            '}' if depth == 0 => return Some(at),
+            '}' if depth == 0 => return Some(index),
             '}' => depth -= 1,
             _ => {}
         }

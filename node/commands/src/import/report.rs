@@ -5,36 +5,36 @@
 
 use serde_json::{Value, json};
 
-use super::super::table::{harmless, table};
-use super::judge::{Import, Outcome, Verdict};
+use super::super::table::{format_table, sanitize};
+use super::convert::{ConfigImport, ImportStatus, PropertyOutcome};
 use super::rules;
-use castor_util::words::count_of;
+use castor_util::formatting::pluralize;
 
 /// Longest name and note shown in the table, in characters.
-const NAME_SHOWN: usize = 120;
-const NOTE_SHOWN: usize = 900;
+const MAX_NAME_CHARS: usize = 120;
+const MAX_NOTE_CHARS: usize = 900;
 
 /// Properties that need the same decision.
-struct Decision<'a> {
+struct PendingDecision<'a> {
     note: &'a str,
-    outcomes: Vec<&'a Outcome>,
+    outcomes: Vec<&'a PropertyOutcome>,
 }
 
-fn decisions(import: &Import) -> Vec<Decision<'_>> {
-    let mut decisions: Vec<Decision<'_>> = Vec::new();
-    for outcome in import.open() {
+fn group_decisions(import: &ConfigImport) -> Vec<PendingDecision<'_>> {
+    let mut decisions: Vec<PendingDecision<'_>> = Vec::new();
+    for outcome in import.attention_items() {
         // Among unknown properties, each kind is a decision of its own.
-        let same = |decision: &&mut Decision<'_>| {
+        let is_same = |decision: &&mut PendingDecision<'_>| {
             decision.note == outcome.note
                 && (outcome.is_known()
                     || decision
                         .outcomes
                         .iter()
-                        .all(|o| rules::kind(&o.name) == rules::kind(&outcome.name)))
+                        .all(|o| rules::category(&o.name) == rules::category(&outcome.name)))
         };
-        match decisions.iter_mut().find(same) {
+        match decisions.iter_mut().find(is_same) {
             Some(decision) => decision.outcomes.push(outcome),
-            None => decisions.push(Decision {
+            None => decisions.push(PendingDecision {
                 note: &outcome.note,
                 outcomes: vec![outcome],
             }),
@@ -43,9 +43,9 @@ fn decisions(import: &Import) -> Vec<Decision<'_>> {
     decisions
 }
 
-impl Decision<'_> {
+impl PendingDecision<'_> {
     /// `12-24, 31`.
-    fn lines(&self) -> String {
+    fn format_lines(&self) -> String {
         let mut ranges: Vec<(usize, usize)> = Vec::new();
         for line in self.outcomes.iter().map(|outcome| outcome.line) {
             match ranges.last_mut() {
@@ -53,59 +53,61 @@ impl Decision<'_> {
                 _ => ranges.push((line, line)),
             }
         }
-        let shown = ranges.iter().map(|(first, last)| match first == last {
+        let labels = ranges.iter().map(|(first, last)| match first == last {
             true => first.to_string(),
             false => format!("{first}-{last}"),
         });
-        shown.collect::<Vec<_>>().join(", ")
+        labels.collect::<Vec<_>>().join(", ")
     }
 
     /// Their names; the properties of one kind share one name.
-    fn names(&self) -> String {
-        let mut kinds: Vec<(String, Vec<&str>)> = Vec::new();
+    fn format_names(&self) -> String {
+        let mut categories: Vec<(String, Vec<&str>)> = Vec::new();
         for outcome in &self.outcomes {
-            let kind = rules::kind(&outcome.name);
-            match kinds.iter_mut().find(|(other, _)| *other == kind) {
+            let category = rules::category(&outcome.name);
+            match categories.iter_mut().find(|(other, _)| *other == category) {
                 Some((_, names)) => names.push(&outcome.name),
-                None => kinds.push((kind, vec![&outcome.name])),
+                None => categories.push((category, vec![&outcome.name])),
             }
         }
-        let shown = kinds.iter().map(|(kind, names)| match names.as_slice() {
-            [name] => (*name).to_owned(),
-            names => format!("{kind} ({})", names.len()),
-        });
-        shown.collect::<Vec<_>>().join(", ")
+        let labels = categories
+            .iter()
+            .map(|(category, names)| match names.as_slice() {
+                [name] => (*name).to_owned(),
+                names => format!("{category} ({})", names.len()),
+            });
+        labels.collect::<Vec<_>>().join(", ")
     }
 }
 
-pub(super) fn verdict(outcome: &Outcome) -> &'static str {
-    match outcome.verdict {
-        Verdict::Mapped(_) => "mapped",
-        Verdict::ToCheck(_) => "to check",
-        Verdict::Anyway => "default anyway",
-        Verdict::Overridden => "overridden",
-        Verdict::NotSupported { .. } => "not supported",
+pub(super) fn status_label(outcome: &PropertyOutcome) -> &'static str {
+    match outcome.status {
+        ImportStatus::Mapped(_) => "mapped",
+        ImportStatus::NeedsReview(_) => "to check",
+        ImportStatus::NotNeeded => "default anyway",
+        ImportStatus::Overridden => "overridden",
+        ImportStatus::NotSupported { .. } => "not supported",
     }
 }
 
-fn shown(text: &str, chars: usize) -> String {
-    let text: String = text.chars().take(chars).collect();
-    harmless(&text)
+fn format_cell(text: &str, max_chars: usize) -> String {
+    let text: String = text.chars().take(max_chars).collect();
+    sanitize(&text)
 }
 
-fn counted(decisions: usize) -> String {
-    let count = count_of(decisions, "item needs", "items need");
+fn format_attention_count(decisions: usize) -> String {
+    let count = pluralize(decisions, "item needs", "items need");
     format!("{count} your attention")
 }
 
 /// How many decisions there are, in the words of the table; `None` if there is none.
-pub(super) fn open_decisions(import: &Import) -> Option<String> {
-    let count = decisions(import).len();
-    (count > 0).then(|| counted(count))
+pub(super) fn attention_summary(import: &ConfigImport) -> Option<String> {
+    let count = group_decisions(import).len();
+    (count > 0).then(|| format_attention_count(count))
 }
 
-pub(super) fn as_text(import: &Import) -> String {
-    let (decisions, mut text) = (decisions(import), String::new());
+pub(super) fn render_text(import: &ConfigImport) -> String {
+    let (decisions, mut text) = (group_decisions(import), String::new());
     if !decisions.is_empty() {
         let mut rows = vec![
             ["LINES", "PROPERTY", "WHAT TO DO OR TO CHECK"]
@@ -114,18 +116,22 @@ pub(super) fn as_text(import: &Import) -> String {
         ];
         rows.extend(decisions.iter().map(|decision| {
             vec![
-                shown(&decision.lines(), NAME_SHOWN),
-                shown(&decision.names(), NAME_SHOWN),
-                shown(decision.note, NOTE_SHOWN),
+                format_cell(&decision.format_lines(), MAX_NAME_CHARS),
+                format_cell(&decision.format_names(), MAX_NAME_CHARS),
+                format_cell(decision.note, MAX_NOTE_CHARS),
             ]
         }));
-        text = format!("{}:\n\n{}", counted(decisions.len()), table(&rows));
+        text = format!(
+            "{}:\n\n{}",
+            format_attention_count(decisions.len()),
+            format_table(&rows)
+        );
         for commands in &import.commands {
             text.push_str(&format!(
                 "\nRun in bash, on the server with Apereo CAS:\n\n{commands}"
             ));
         }
-        if import.outcomes.iter().all(Outcome::matters) {
+        if import.outcomes.iter().all(PropertyOutcome::needs_attention) {
             return text;
         }
         text.push_str("\nEverything else:\n\n");
@@ -135,36 +141,42 @@ pub(super) fn as_text(import: &Import) -> String {
             .map(str::to_owned)
             .to_vec(),
     ];
-    for outcome in import.outcomes.iter().filter(|outcome| !outcome.matters()) {
+    for outcome in import
+        .outcomes
+        .iter()
+        .filter(|outcome| !outcome.needs_attention())
+    {
         rows.push(vec![
             outcome.line.to_string(),
-            shown(&outcome.name, NAME_SHOWN),
-            verdict(outcome).to_owned(),
-            shown(&outcome.note, NOTE_SHOWN),
+            format_cell(&outcome.name, MAX_NAME_CHARS),
+            status_label(outcome).to_owned(),
+            format_cell(&outcome.note, MAX_NOTE_CHARS),
         ]);
     }
-    text.push_str(&table(&rows));
+    text.push_str(&format_table(&rows));
     text
 }
 
-pub(super) fn as_json(import: &Import, toml: &str) -> Value {
+pub(super) fn render_json(import: &ConfigImport, toml: &str) -> Value {
     let outcomes = import.outcomes.iter().map(|outcome| {
-        let keys = match &outcome.verdict {
-            Verdict::Mapped(keys) | Verdict::ToCheck(keys) => {
+        let keys = match &outcome.status {
+            ImportStatus::Mapped(keys) | ImportStatus::NeedsReview(keys) => {
                 keys.iter().map(|(key, _)| *key).collect()
             }
-            Verdict::Anyway | Verdict::Overridden | Verdict::NotSupported { .. } => Vec::new(),
+            ImportStatus::NotNeeded
+            | ImportStatus::Overridden
+            | ImportStatus::NotSupported { .. } => Vec::new(),
         };
         json!({
             "line": outcome.line,
             "property": outcome.name,
-            "verdict": verdict(outcome),
-            "security": outcome.matters(),
+            "verdict": status_label(outcome),
+            "security": outcome.needs_attention(),
             "keys": keys,
             "note": outcome.note,
         })
     });
-    let decisions = decisions(import).into_iter().map(|decision| {
+    let decisions = group_decisions(import).into_iter().map(|decision| {
         let lines: Vec<usize> = decision
             .outcomes
             .iter()
@@ -177,6 +189,6 @@ pub(super) fn as_json(import: &Import, toml: &str) -> Value {
         "properties": outcomes.collect::<Vec<_>>(),
         "decisions": decisions.collect::<Vec<_>>(),
         "commands": import.commands,
-        "not_supported_security": import.security_relevant(),
+        "not_supported_security": import.attention_count(),
     })
 }

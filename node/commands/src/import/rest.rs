@@ -4,34 +4,43 @@ use std::collections::BTreeMap;
 
 use toml::Value;
 
-use super::directories::numbered;
-use super::group::{Group, Rule, Rules};
-use super::judge::{Outcome, Verdict, accepted, written};
+use super::convert::{ImportStatus, PropertyOutcome, render_settings, validate_toml};
+use super::directories::split_index;
+use super::group::{FieldRule, FieldRules, PropertyGroup};
 use super::properties::{Placeholders, Property};
 use castor_config::redaction::redact_url;
-use castor_config::upstream::is_protected;
+use castor_config::upstream::is_secure_url;
 
 /// The setting with the URL.
-pub(super) const KEY: &str = "authn.rest.url";
+pub(super) const SETTING: &str = "authn.rest.url";
 
-const RULES: Rules = &[
-    (&["method"], Rule::Only(&["post"], "Castor sends POST")),
-    (&["state"], Rule::Only(&["active"], "has no equivalent")),
-    (&["order"], Rule::Anyway("Castor has one REST service")),
+const RULES: FieldRules = &[
+    (
+        &["method"],
+        FieldRule::ManualUnless(&["post"], "Castor sends POST"),
+    ),
+    (
+        &["state"],
+        FieldRule::ManualUnless(&["active"], "has no equivalent"),
+    ),
+    (
+        &["order"],
+        FieldRule::NotNeeded("Castor has one REST service"),
+    ),
     (
         &["charset"],
-        Rule::Only(
+        FieldRule::ManualUnless(
             &["utf-8", "utf8"],
             "Castor sends the user name and password as UTF-8",
         ),
     ),
     (
         &["passwordencoder"],
-        Rule::Only(&["none"], "Castor sends the password as it was typed"),
+        FieldRule::ManualUnless(&["none"], "Castor sends the password as it was typed"),
     ),
     (
         &["name"],
-        Rule::Only(
+        FieldRule::ManualUnless(
             &[],
             "the handler gets a fixed name: check service definitions that require it",
         ),
@@ -40,9 +49,9 @@ const RULES: Rules = &[
 
 /// Why a service is not imported.
 #[derive(Debug, thiserror::Error)]
-enum RestError {
+enum RestImportError {
     #[error("Castor has one REST service, so the users of this one cannot log in")]
-    Second,
+    AlreadyImported,
     #[error("it is not active")]
     Inactive,
     #[error("uri is missing or cannot be read")]
@@ -50,22 +59,25 @@ enum RestError {
     #[error(
         "Castor sends passwords only over HTTPS, to a URL without a user name: give the service a certificate, and set authn.rest.url"
     )]
-    Unprotected,
+    InsecureUrl,
     #[error("{0}")]
     RefusedByLoader(String),
 }
 
 /// The URL of a service that fits the other imported `settings`. The result for each property goes into `outcomes`.
 pub(super) fn import(
-    all: &[Property],
+    properties: &[Property],
     placeholders: &Placeholders<'_>,
     settings: &str,
-    outcomes: &mut [Outcome],
+    outcomes: &mut [PropertyOutcome],
 ) -> Option<Value> {
-    let mut groups: BTreeMap<usize, Group> = BTreeMap::new();
-    for property in all {
+    let mut groups: BTreeMap<usize, PropertyGroup> = BTreeMap::new();
+    for property in properties {
         let canonical = property.canonical();
-        if let Some((number, field)) = canonical.strip_prefix("cas.authn.rest").and_then(numbered) {
+        if let Some((number, field)) = canonical
+            .strip_prefix("cas.authn.rest")
+            .and_then(split_index)
+        {
             groups
                 .entry(number)
                 .or_default()
@@ -76,38 +88,43 @@ pub(super) fn import(
     for mut group in groups.into_values() {
         let url = match imported {
             None => read_url(&mut group, settings),
-            Some(_) => Err(RestError::Second),
+            Some(_) => Err(RestImportError::AlreadyImported),
         };
-        let otherwise = match url {
+        let fallback_note = match url {
             Ok(url) => {
-                group.map("uri", KEY, KEY, &redact_url(&url).into());
-                group.apply(RULES);
+                group.mark_mapped("uri", SETTING, SETTING, &redact_url(&url).into());
+                group.apply_rules(RULES);
                 imported = Some(url.into());
                 "has no equivalent: see docs/operating/passwords.md".to_owned()
             }
-            Err(why) => format!("this REST service is not imported: {why}"),
+            Err(error) => format!("this REST service is not imported: {error}"),
         };
-        group.report(
-            (Verdict::NotSupported { security: true }, &otherwise),
+        group.write_outcomes(
+            (
+                ImportStatus::NotSupported { security: true },
+                &fallback_note,
+            ),
             outcomes,
         );
     }
     imported
 }
 
-fn read_url(group: &mut Group, settings: &str) -> Result<String, RestError> {
+fn read_url(group: &mut PropertyGroup, settings: &str) -> Result<String, RestImportError> {
     if group.has("state")
         && !group
-            .text("state")
+            .value("state")
             .is_some_and(|state| state.eq_ignore_ascii_case("active"))
     {
-        return Err(RestError::Inactive);
+        return Err(RestImportError::Inactive);
     }
-    let url = group.text("uri").ok_or(RestError::NoUrl)?;
-    if !is_protected(&url) {
-        return Err(RestError::Unprotected);
+    let url = group.value("uri").ok_or(RestImportError::NoUrl)?;
+    if !is_secure_url(&url) {
+        return Err(RestImportError::InsecureUrl);
     }
-    let section = written([(KEY, &url.as_str().into())].into_iter(), |_| String::new());
-    accepted(&format!("{settings}{section}")).map_err(RestError::RefusedByLoader)?;
+    let section = render_settings([(SETTING, &url.as_str().into())].into_iter(), |_| {
+        String::new()
+    });
+    validate_toml(&format!("{settings}{section}")).map_err(RestImportError::RefusedByLoader)?;
     Ok(url)
 }

@@ -1,9 +1,9 @@
 //! Flattens configuration in YAML to the names of a properties file, as Spring does.
 
 use super::properties::Property;
-use castor_services::json::{JsonError, Node, Value};
-use castor_services::yaml::documents;
-use castor_util::text::look_alike;
+use castor_services::json::{JsonError, JsonNode, JsonValue};
+use castor_services::yaml::parse_documents;
+use castor_util::text::look_alike_hint;
 
 /// Every value in `text`, in the order of the file, with the name that Spring gives it.
 ///
@@ -11,79 +11,82 @@ use castor_util::text::look_alike;
 ///
 /// The first line with a mistake, and the reason.
 pub(super) fn parse(text: &str) -> Result<Vec<Property>, String> {
-    let mut found = Vec::new();
-    let read = documents(text).and_then(|documents| {
+    let mut properties = Vec::new();
+    let result = parse_documents(text).and_then(|documents| {
         let mut documents = documents.iter();
-        documents.try_for_each(|document| names(document, &mut found))
+        documents.try_for_each(|document| flatten_document(document, &mut properties))
     });
-    read.map(|()| found).map_err(|JsonError { line, says }| {
-        let number = usize::try_from(line).unwrap_or(usize::MAX);
-        let hint = look_alike(
-            text.lines()
-                .nth(number.saturating_sub(1))
-                .unwrap_or_default(),
-        );
-        format!("line {line}: {says}{hint}")
-    })
+    result
+        .map(|()| properties)
+        .map_err(|JsonError { line, message }| {
+            let number = usize::try_from(line).unwrap_or(usize::MAX);
+            let hint = look_alike_hint(
+                text.lines()
+                    .nth(number.saturating_sub(1))
+                    .unwrap_or_default(),
+            );
+            format!("line {line}: {message}{hint}")
+        })
 }
 
-fn names(document: &Node, found: &mut Vec<Property>) -> Result<(), JsonError> {
+fn flatten_document(document: &JsonNode, properties: &mut Vec<Property>) -> Result<(), JsonError> {
     match &document.value {
-        Value::Null => Ok(()),
-        Value::Object(_) => {
-            flatten(String::new(), document, document.line, found);
+        JsonValue::Null => Ok(()),
+        JsonValue::Object(_) => {
+            flatten(String::new(), document, document.line, properties);
             Ok(())
         }
         _ => Err(JsonError {
             line: document.line,
-            says: "is not of the form `name: value`".to_owned(),
+            message: "is not of the form `name: value`".to_owned(),
         }),
     }
 }
 
-fn flatten(name: String, node: &Node, line: u32, found: &mut Vec<Property>) {
+fn flatten(name: String, node: &JsonNode, line: u32, properties: &mut Vec<Property>) {
     let value = match &node.value {
-        Value::Object(members) if !members.is_empty() => {
+        JsonValue::Object(members) if !members.is_empty() => {
             for member in members {
                 let key = &member.key;
                 let name = match name.as_str() {
                     "" => key.clone(),
-                    above if key.starts_with('[') => format!("{above}{key}"),
-                    above => format!("{above}.{key}"),
+                    parent if key.starts_with('[') => format!("{parent}{key}"),
+                    parent => format!("{parent}.{key}"),
                 };
-                flatten(name, &member.node, member.line, found);
+                flatten(name, &member.node, member.line, properties);
             }
             return;
         }
-        Value::Array(items) => {
+        JsonValue::Array(items) => {
             // A list of plain values is one value.
-            let plain: Option<Vec<String>> = items.iter().map(|item| plain(&item.value)).collect();
-            let Some(plain) = plain else {
+            let scalars: Option<Vec<String>> =
+                items.iter().map(|item| scalar_text(&item.value)).collect();
+            let Some(scalars) = scalars else {
                 for (number, item) in items.iter().enumerate() {
-                    flatten(format!("{name}[{number}]"), item, item.line, found);
+                    flatten(format!("{name}[{number}]"), item, item.line, properties);
                 }
                 return;
             };
-            plain.join(",")
+            scalars.join(",")
         }
         // The line break that ends a block of text is not meant.
-        value => plain(value)
+        value => scalar_text(value)
             .unwrap_or_default()
             .trim_end_matches('\n')
             .to_owned(),
     };
-    found.push(Property {
+    properties.push(Property {
         line: usize::try_from(line).unwrap_or(usize::MAX),
         name,
         value,
     });
 }
 
-fn plain(value: &Value) -> Option<String> {
+fn scalar_text(value: &JsonValue) -> Option<String> {
     match value {
-        Value::Null => Some(String::new()),
-        Value::Bool(value) => Some(value.to_string()),
-        Value::Number(value) | Value::String(value) => Some(value.clone()),
-        Value::Array(_) | Value::Object(_) => None,
+        JsonValue::Null => Some(String::new()),
+        JsonValue::Bool(value) => Some(value.to_string()),
+        JsonValue::Number(value) | JsonValue::String(value) => Some(value.clone()),
+        JsonValue::Array(_) | JsonValue::Object(_) => None,
     }
 }

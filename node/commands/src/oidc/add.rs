@@ -6,20 +6,20 @@ use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{NodeAndFormat, PATH};
-use crate::client::{Client, encode, read_answer};
+use super::{API_PATH, OidcCommonArgs};
+use crate::client::{AdminClient, encode_form, parse_response};
 use crate::documents::{self, SERVICES};
-use crate::table::harmless;
-use crate::{Done, Failure, print, print_json, say};
-use castor_api::documents::Change;
-use castor_api::oidc::{MissingClaims, OidcAddresses, OidcClient, OidcProvider};
-use castor_services::connect::applications::{APPLICATIONS, Application};
-use castor_services::connect::{self, SCOPES};
+use crate::table::sanitize;
+use crate::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::documents::DocumentChangeRequest;
+use castor_api::oidc::{MissingClaims, OidcClient, OidcEndpoints, OidcProvider};
+use castor_services::connect::applications::{CLIENT_PRESETS, ClientPreset};
+use castor_services::connect::{self, DEFAULT_SCOPES};
 use castor_services::stored::StoredDefinition;
 use castor_util::clock::{Clock, Rng};
 
 #[derive(Debug, Args)]
-pub(super) struct AddArgs {
+pub(super) struct AddClientArgs {
     /// One or more redirect URIs of the client, exactly as the client shows them. With --for, the
     /// URL of the application.
     #[arg(required = true, value_name = "ADDRESS")]
@@ -29,7 +29,7 @@ pub(super) struct AddArgs {
     #[arg(long)]
     name: Option<String>,
     #[command(flatten)]
-    words: Words,
+    preset: PresetArgs,
     /// Registers a public client without a secret, for browser or mobile apps. It must use PKCE
     /// with S256.
     #[arg(long, conflicts_with = "application")]
@@ -46,140 +46,147 @@ pub(super) struct AddArgs {
     #[arg(long)]
     ask: bool,
     #[command(flatten)]
-    asked: NodeAndFormat,
+    common: OidcCommonArgs,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct ShowArgs {
+pub(super) struct ShowClientArgs {
     /// Client id, or the id of the service definition.
     client: String,
     #[command(flatten)]
-    words: Words,
+    preset: PresetArgs,
     #[command(flatten)]
-    asked: NodeAndFormat,
+    common: OidcCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct Words {
+struct PresetArgs {
     /// Prints the client settings under the names that this application uses.
     #[arg(long = "for", value_name = "APP", value_parser = applications())]
-    application: Option<&'static Application>,
+    application: Option<&'static ClientPreset>,
 }
 
-fn applications() -> impl clap::builder::TypedValueParser<Value = &'static Application> {
-    let names = APPLICATIONS.iter().map(|one| one.name);
+fn applications() -> impl clap::builder::TypedValueParser<Value = &'static ClientPreset> {
+    let names = CLIENT_PRESETS.iter().map(|preset| preset.name);
     PossibleValuesParser::new(names)
-        .try_map(|name| Application::find(&name).ok_or("is not an application that Castor knows"))
+        .try_map(|name| ClientPreset::find(&name).ok_or("is not an application that Castor knows"))
 }
 
-pub(super) fn add(args: &AddArgs) -> Done {
-    let application = args.words.application;
-    let own = args.addresses.iter();
-    let uris: Vec<String> = match application {
-        Some(one) => own.flat_map(|address| one.redirect_uris(address)).collect(),
-        None => own.cloned().collect(),
+pub(super) fn add(args: &AddClientArgs) -> CommandResult {
+    let preset = args.preset.application;
+    let addresses = args.addresses.iter();
+    let uris: Vec<String> = match preset {
+        Some(preset) => addresses
+            .flat_map(|address| preset.redirect_uris(address))
+            .collect(),
+        None => addresses.cloned().collect(),
     };
     for uri in &uris {
-        let checked = connect::check(uri);
+        let checked = connect::check_redirect_uri(uri);
         checked.map_err(|error| {
-            let such = application.map(|one| format!(". Give a URL such as {}", one.example));
-            Failure::Usage(format!(
+            let hint = preset.map(|preset| format!(". Give a URL such as {}", preset.example_url));
+            CommandError::Usage(format!(
                 "{}: {error}{}",
-                harmless(uri),
-                such.unwrap_or_default()
+                sanitize(uri),
+                hint.unwrap_or_default()
             ))
         })?;
     }
-    let name = args.name.as_deref().or(application.map(|one| one.title));
+    let name = args.name.as_deref().or(preset.map(|preset| preset.title));
     let host = || {
         uris.first()
             .and_then(|uri| uri.split('/').find(|part| part.contains('.')))
     };
     let name = name.or_else(host).unwrap_or("Application");
-    let client = Client::new(&args.asked.node)?;
-    let provider = provider(&client)?;
+    let client = AdminClient::new(&args.common.node)?;
+    let provider = fetch_endpoints(&client)?;
     let id = Clock::system().wall_ms();
-    let mut document = connect::begin(id);
+    let mut document = connect::new_definition(id);
     document["name"] = json!(name);
-    document["serviceId"] = json!(connect::pattern_of(&uris));
-    connect::identify(&mut document, args.public, &Rng::system());
+    document["serviceId"] = json!(connect::uris_to_pattern(&uris));
+    connect::generate_credentials(&mut document, args.public, &Rng::system());
     document["bypassApprovalPrompt"] = json!(!args.ask);
     document["scopes"] = connect::scopes(args.offline);
-    if let Some(application) = application {
-        application.register_logout(&mut document);
+    if let Some(preset) = preset {
+        preset.register_logout(&mut document);
     }
     if !args.claims.is_empty() {
-        document["attributeReleasePolicy"] = connect::release(&args.claims);
+        document["attributeReleasePolicy"] = connect::release_policy(&args.claims);
     }
     let definition = StoredDefinition {
         key: id.to_string(),
         text: format!("{document:#}").into(),
     };
-    let made = definition.examine().service;
-    let made = made.and_then(|service| connect::client(&service));
-    let made = made.ok_or_else(|| anyhow!("{name} is not a valid service name"))?;
-    let change = Change {
+    let registered = definition.parse().service;
+    let registered = registered.and_then(|service| connect::describe_client(&service));
+    let registered = registered.ok_or_else(|| anyhow!("{name} is not a valid service name"))?;
+    let change = DocumentChangeRequest {
         key: definition.key.clone(),
         content: Some(definition.text.to_string()),
-        seen: Some("none".to_owned()),
+        expected_version: Some("none".to_owned()),
     };
-    documents::send(&client, SERVICES, &[change])?;
-    if !args.asked.json {
-        let says = format!("added {}, definition {id}\n\n", harmless(name));
-        print(&says)?;
+    documents::submit_changes(&client, SERVICES, &[change])?;
+    if !args.common.json {
+        let message = format!("added {}, definition {id}\n\n", sanitize(name));
+        print(&message)?;
     }
-    tell(&made, &provider, application, args.asked.json)?;
-    warn_of_claims(&client, &args.claims);
+    print_client(&registered, &provider, preset, args.common.json)?;
+    warn_missing_claims(&client, &args.claims);
     Ok(())
 }
 
 /// Names the claims that nobody has. The application is added already, so a node that cannot tell is no failure.
-fn warn_of_claims(client: &Client, claims: &[String]) {
+fn warn_missing_claims(client: &AdminClient, claims: &[String]) {
     if claims.is_empty() {
         return;
     }
-    let wanted = encode(&[("names", Some(claims.join(",")))]);
-    let answer = client.get(&format!("{PATH}/claims?{wanted}"));
-    if let Ok(found) = answer.and_then(|answer| read_answer(&answer))
-        && let Some(warning) = warning(&found)
+    let query = encode_form(&[("names", Some(claims.join(",")))]);
+    let response = client.get(&format!("{API_PATH}/claims?{query}"));
+    if let Ok(result) = response.and_then(|response| parse_response(&response))
+        && let Some(warning) = missing_claims_warning(&result)
     {
-        say(&harmless(&warning));
+        print_stderr(&sanitize(&warning));
     }
 }
 
-fn warning(found: &MissingClaims) -> Option<String> {
-    if found.missing.is_empty() {
+fn missing_claims_warning(result: &MissingClaims) -> Option<String> {
+    if result.missing.is_empty() {
         return None;
     }
-    let unless = match found.unlisted.as_slice() {
+    let caveat = match result.unlisted.as_slice() {
         [] => String::new(),
         sources => format!(", unless {} has one", sources.join(" or ")),
     };
-    let known = match found.attributes.as_slice() {
+    let attributes = match result.attributes.as_slice() {
         [] => "none".to_owned(),
         names => names.join(", "),
     };
     Some(format!(
-        "warning: the client will not receive {}: no user has a matching attribute{unless}. Known \
-         attributes: {known}. Correct allowedAttributes in the definition, or map the attribute \
+        "warning: the client will not receive {}: no user has a matching attribute{caveat}. Known \
+         attributes: {attributes}. Correct allowedAttributes in the definition, or map the attribute \
          in oidc.claims",
-        found.missing.join(", ")
+        result.missing.join(", ")
     ))
 }
 
-pub(super) fn show(args: &ShowArgs) -> Done {
-    let client = Client::new(&args.asked.node)?;
-    let wanted = encode(&[("id", Some(args.client.clone()))]);
-    let found: OidcClient = read_answer(&client.get(&format!("{PATH}/client?{wanted}"))?)?;
-    let provider = provider(&client)?;
-    tell(&found, &provider, args.words.application, args.asked.json)
+pub(super) fn show(args: &ShowClientArgs) -> CommandResult {
+    let client = AdminClient::new(&args.common.node)?;
+    let query = encode_form(&[("id", Some(args.client.clone()))]);
+    let result: OidcClient = parse_response(&client.get(&format!("{API_PATH}/client?{query}"))?)?;
+    let provider = fetch_endpoints(&client)?;
+    print_client(
+        &result,
+        &provider,
+        args.preset.application,
+        args.common.json,
+    )
 }
 
 /// The addresses of the provider. Says what else it needs.
-fn provider(client: &Client) -> Result<OidcAddresses, Failure> {
-    let provider: OidcProvider = read_answer(&client.get(&format!("{PATH}/provider"))?)?;
+fn fetch_endpoints(client: &AdminClient) -> Result<OidcEndpoints, CommandError> {
+    let provider: OidcProvider = parse_response(&client.get(&format!("{API_PATH}/provider"))?)?;
     if !provider.signs {
-        say("before users can log in, run: castor oidc keys init");
+        print_stderr("before users can log in, run: castor oidc keys init");
     }
     let addresses = provider.addresses.ok_or_else(|| {
         anyhow!(
@@ -192,53 +199,55 @@ fn provider(client: &Client) -> Result<OidcAddresses, Failure> {
 
 /// What `--json` prints.
 #[derive(Serialize)]
-struct AddedClient<'a> {
+struct ClientOutput<'a> {
     #[serde(flatten)]
     client: &'a OidcClient,
     #[serde(flatten)]
-    provider: &'a OidcAddresses,
+    provider: &'a OidcEndpoints,
     /// In the words of the application.
     #[serde(skip_serializing_if = "Option::is_none")]
     settings: Option<String>,
 }
 
-fn tell(
+fn print_client(
     client: &OidcClient,
-    provider: &OidcAddresses,
-    application: Option<&Application>,
+    provider: &OidcEndpoints,
+    preset: Option<&ClientPreset>,
     json: bool,
-) -> Done {
-    let settings = application.and_then(|one| one.settings(client, provider));
+) -> CommandResult {
+    let settings = preset.and_then(|preset| preset.render_settings(client, provider));
     if json {
-        return print_json(&AddedClient {
+        return print_json(&ClientOutput {
             client,
             provider,
             settings,
         });
     }
-    match (application, settings) {
-        (Some(one), Some(settings)) => print(&format!("{}:\n\n{settings}", one.place))?,
-        (application, _) => {
-            print(&as_text(client, provider))?;
-            if let Some(one) = application {
-                say(&format!(
+    match (preset, settings) {
+        (Some(preset), Some(settings)) => {
+            print(&format!("{}:\n\n{settings}", preset.settings_location))?
+        }
+        (preset, _) => {
+            print(&render_text(client, provider))?;
+            if let Some(preset) = preset {
+                print_stderr(&format!(
                     "a value has characters with a special meaning in the settings of {}: enter \
                      the values manually",
-                    one.title
+                    preset.title
                 ));
             }
         }
     }
     if let Some(file) = &client.file {
-        say(&format!(
+        print_stderr(&format!(
             "the secret is in {}. To replace it, change clientSecret there and in the application",
-            harmless(&file.display().to_string())
+            sanitize(&file.display().to_string())
         ));
     }
     Ok(())
 }
 
-fn as_text(client: &OidcClient, provider: &OidcAddresses) -> String {
+fn render_text(client: &OidcClient, provider: &OidcEndpoints) -> String {
     let secret = match (&client.client_secret, &*client.token_endpoint_auth_method) {
         (Some(secret), _) => secret.as_str(),
         (None, "none") => "none: it must use PKCE with S256",
@@ -246,7 +255,7 @@ fn as_text(client: &OidcClient, provider: &OidcAddresses) -> String {
         (None, _) => "in the file of its definition",
     };
     let scopes = match client.scopes.is_empty() {
-        true => SCOPES.join(" "),
+        true => DEFAULT_SCOPES.join(" "),
         false => client.scopes.join(" "),
     };
     let uris = match client.redirect_uris.is_empty() {
@@ -260,7 +269,7 @@ fn as_text(client: &OidcClient, provider: &OidcAddresses) -> String {
         ("scopes", &scopes),
         ("redirect URI", &uris),
     ];
-    let single = [
+    let endpoints = [
         ("authorization", &provider.authorization_endpoint),
         ("token", &provider.token_endpoint),
         ("userinfo", &provider.userinfo_endpoint),
@@ -268,15 +277,15 @@ fn as_text(client: &OidcClient, provider: &OidcAddresses) -> String {
         ("logout", &provider.end_session_endpoint),
     ];
     let row = |(name, value): (&str, &str)| {
-        let lines: Vec<String> = value.split('\n').map(harmless).collect();
+        let lines: Vec<String> = value.split('\n').map(sanitize).collect();
         format!("  {name:<15}{}\n", lines.join("\n"))
     };
     let rows: String = rows.into_iter().map(row).collect();
-    let single: String = single
+    let endpoints: String = endpoints
         .into_iter()
         .map(|(name, url)| row((name, url)))
         .collect();
-    format!("{rows}\nIf it asks for individual endpoints:\n\n{single}")
+    format!("{rows}\nIf it asks for individual endpoints:\n\n{endpoints}")
 }
 
 #[cfg(test)]
@@ -284,21 +293,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_warning_names_the_claims_and_the_sources_that_may_have_them() {
-        let mut found = MissingClaims {
+    fn warning_names_missing_claims_and_possible_sources() {
+        let mut result = MissingClaims {
             attributes: vec!["mail".to_owned(), "memberOf".to_owned()],
             unlisted: vec!["staff".to_owned()],
             ..MissingClaims::default()
         };
-        assert_eq!(warning(&found), None);
-        found.missing.push("gruops".to_owned());
-        let says = warning(&found).unwrap();
+        assert_eq!(missing_claims_warning(&result), None);
+        result.missing.push("gruops".to_owned());
+        let message = missing_claims_warning(&result).unwrap();
         for part in [
             "will not receive gruops",
             "unless staff has",
             "mail, memberOf",
         ] {
-            assert!(says.contains(part), "{says}");
+            assert!(message.contains(part), "{message}");
         }
     }
 }

@@ -5,18 +5,18 @@ mod add;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use castor_api::oidc::{NamedOidcKey, NewOidcKey, OidcKey, OidcKeys};
+use castor_api::oidc::{NewOidcKey, OidcKey, OidcKeyRequest, OidcKeys};
 use castor_oidc::jwk;
 use clap::{Args, Subcommand, ValueEnum};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_RSA_SHA256, RsaKeySize};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::client::{Client, NodeArgs, read_answer};
+use super::client::{AdminClient, NodeArgs, parse_response};
 use super::table::{self, Column, cell};
-use super::{Done, Failure, print, print_json};
+use super::{CommandError, CommandResult, print, print_json};
 
-const PATH: &str = "/admin/v1/oidc";
+const API_PATH: &str = "/admin/v1/oidc";
 
 /// Registers OpenID Connect (OIDC) clients, and manages the OIDC signing keys on all nodes.
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ pub(super) struct OidcArgs {
 }
 
 #[derive(Debug, Args)]
-struct NodeAndFormat {
+struct OidcCommonArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -47,22 +47,22 @@ enum OidcCommand {
         The service definition is stored in the cluster. Use castor services to show, change or \
         delete it, or to see its history. Exits with 2 if a redirect URI is not usable."
     )]
-    Add(add::AddArgs),
+    Add(add::AddClientArgs),
     /// Prints the settings of a registered OIDC client again.
     #[command(
         after_help = "Examples:\n  castor oidc show wiki-k7m2xq\n  castor oidc show wiki-k7m2xq --for grafana\n\n\
         To change the secret, edit clientSecret with castor services get and put, and update the \
         application."
     )]
-    Show(add::ShowArgs),
+    Show(add::ShowClientArgs),
     /// Lists and rotates the signing keys.
     #[command(subcommand)]
-    Keys(KeysCommand),
+    Keys(OidcKeysCommand),
 }
 
 /// Signature algorithm for tokens.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Algorithm {
+enum SigningAlgorithmArg {
     /// RSA with 2048 bits, which every client supports.
     Rs256,
     /// ECDSA with P-256, for service definitions that request it. Signing is ten times as fast.
@@ -70,10 +70,10 @@ enum Algorithm {
 }
 
 #[derive(Debug, Subcommand)]
-enum KeysCommand {
+enum OidcKeysCommand {
     /// Lists the signing keys.
     #[command(after_help = "Example:\n  castor oidc keys list --json")]
-    List(NodeAndFormat),
+    List(OidcCommonArgs),
     /// Generates a signing key. The first key is active immediately; later keys are only published
     /// until you activate them.
     #[command(
@@ -82,9 +82,9 @@ enum KeysCommand {
     Init {
         /// Signature algorithm.
         #[arg(long, value_enum, default_value = "rs256")]
-        algorithm: Algorithm,
+        algorithm: SigningAlgorithmArg,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: OidcCommonArgs,
     },
     /// Imports the signing keys of an Apereo CAS installation with their key ids, so that clients
     /// need no changes.
@@ -93,7 +93,7 @@ enum KeysCommand {
         /// The JWKS file named in `cas.authn.oidc.jwks.file-system.jwks-file`.
         file: PathBuf,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: OidcCommonArgs,
     },
     /// Makes another key the active signing key on all nodes.
     #[command(
@@ -106,7 +106,7 @@ enum KeysCommand {
         #[arg(allow_hyphen_values = true)]
         kid: String,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: OidcCommonArgs,
     },
     /// Removes an inactive signing key.
     #[command(
@@ -118,88 +118,95 @@ enum KeysCommand {
         #[arg(allow_hyphen_values = true)]
         kid: String,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: OidcCommonArgs,
     },
 }
 
-pub(super) fn run(args: &OidcArgs) -> Done {
+pub(super) fn run(args: &OidcArgs) -> CommandResult {
     match &args.command {
         OidcCommand::Add(args) => add::add(args),
         OidcCommand::Show(args) => add::show(args),
-        OidcCommand::Keys(command) => keys(command),
+        OidcCommand::Keys(command) => run_keys(command),
     }
 }
 
-fn keys(command: &KeysCommand) -> Done {
+fn run_keys(command: &OidcKeysCommand) -> CommandResult {
     match command {
-        KeysCommand::List(asked) => tell(asked, &Client::new(&asked.node)?.get(PATH)?),
-        KeysCommand::Init { algorithm, asked } => {
-            let private_key = make(*algorithm)?;
-            let new = NewOidcKey {
+        OidcKeysCommand::List(common) => {
+            print_keys(common, &AdminClient::new(&common.node)?.get(API_PATH)?)
+        }
+        OidcKeysCommand::Init { algorithm, common } => {
+            let private_key = generate_key(*algorithm)?;
+            let request = NewOidcKey {
                 kid: None,
                 private_key: private_key.to_string(),
             };
-            tell(asked, &post(asked, "/keys", &json!(new))?)
+            print_keys(common, &post(common, "/keys", &json!(request))?)
         }
-        KeysCommand::Import { file, asked } => import(file, asked),
-        KeysCommand::Activate { kid, asked } => change(asked, "/keys/activate", kid),
-        KeysCommand::Retire { kid, asked } => change(asked, "/keys/retire", kid),
+        OidcKeysCommand::Import { file, common } => import_keys(file, common),
+        OidcKeysCommand::Activate { kid, common } => change_key(common, "/keys/activate", kid),
+        OidcKeysCommand::Retire { kid, common } => change_key(common, "/keys/retire", kid),
     }
 }
 
-fn make(algorithm: Algorithm) -> anyhow::Result<Zeroizing<String>> {
+fn generate_key(algorithm: SigningAlgorithmArg) -> anyhow::Result<Zeroizing<String>> {
     let key = match algorithm {
-        Algorithm::Rs256 => KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048),
-        Algorithm::Es256 => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256),
+        SigningAlgorithmArg::Rs256 => {
+            KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048)
+        }
+        SigningAlgorithmArg::Es256 => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256),
     };
     Ok(key?.serialize_pem().into())
 }
 
-fn post(asked: &NodeAndFormat, path: &str, body: &Value) -> Result<Value, Failure> {
-    let client = Client::new(&asked.node)?;
-    Ok(client.post_json(&format!("{PATH}{path}"), body)?)
+fn post(common: &OidcCommonArgs, path: &str, body: &Value) -> Result<Value, CommandError> {
+    let client = AdminClient::new(&common.node)?;
+    Ok(client.post_json(&format!("{API_PATH}{path}"), body)?)
 }
 
-fn change(asked: &NodeAndFormat, path: &str, kid: &str) -> Done {
-    let named = NamedOidcKey {
+fn change_key(common: &OidcCommonArgs, path: &str, kid: &str) -> CommandResult {
+    let request = OidcKeyRequest {
         kid: kid.to_owned(),
     };
-    tell(asked, &post(asked, path, &json!(named))?)
+    print_keys(common, &post(common, path, &json!(request))?)
 }
 
 /// The key that signed there signs here, too.
-fn import(file: &std::path::Path, asked: &NodeAndFormat) -> Done {
-    let shown = || file.display().to_string();
+fn import_keys(file: &std::path::Path, common: &OidcCommonArgs) -> CommandResult {
+    let file_name = || file.display().to_string();
     let text = castor_config::source::read_bounded(file).map(Zeroizing::new);
-    let mut keys = jwk::read_keystore(&text.with_context(shown)?).with_context(shown)?;
-    keys.sort_by_key(|key| key.state != jwk::State::Current);
-    let mut answer = Value::Null;
+    let mut keys = jwk::parse_keystore(&text.with_context(file_name)?).with_context(file_name)?;
+    keys.sort_by_key(|key| key.state != jwk::KeystoreKeyState::Current);
+    let mut response = Value::Null;
     for key in &keys {
         let pem = key
             .key
             .to_pem()
             .map_err(|_| anyhow::anyhow!("a key cannot be written"))?;
-        let new = NewOidcKey {
+        let request = NewOidcKey {
             kid: Some(key.kid.clone()),
             private_key: pem.to_string(),
         };
-        answer = post(asked, "/keys", &json!(new))?;
+        response = post(common, "/keys", &json!(request))?;
     }
-    if let Some(current) = keys.iter().find(|key| key.state == jwk::State::Current) {
-        return change(asked, "/keys/activate", &current.kid);
+    if let Some(current) = keys
+        .iter()
+        .find(|key| key.state == jwk::KeystoreKeyState::Current)
+    {
+        return change_key(common, "/keys/activate", &current.kid);
     }
-    tell(asked, &answer)
+    print_keys(common, &response)
 }
 
-fn tell(asked: &NodeAndFormat, answer: &Value) -> Done {
-    if asked.json {
-        return print_json(answer);
+fn print_keys(common: &OidcCommonArgs, response: &Value) -> CommandResult {
+    if common.json {
+        return print_json(response);
     }
-    let known: OidcKeys = read_answer(answer)?;
+    let listing: OidcKeys = parse_response(response)?;
     let columns: [Column<OidcKey>; 3] = [
-        ("KEY", |one| cell(&one.kid)),
-        ("STATE", |one| cell(&one.state)),
-        ("ALGORITHM", |one| cell(&one.algorithm)),
+        ("KEY", |key| cell(&key.kid)),
+        ("STATE", |key| cell(&key.state)),
+        ("ALGORITHM", |key| cell(&key.algorithm)),
     ];
-    print(&table::of(&columns, &known.keys))
+    print(&table::render(&columns, &listing.keys))
 }

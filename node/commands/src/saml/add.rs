@@ -9,20 +9,20 @@ use castor_saml::xml::decode;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::NodeAndFormat;
-use crate::client::{Client, read_answer};
-use crate::documents::{self, SERVICES, Sent};
-use crate::table::harmless;
-use crate::{Done, print, print_json, say};
-use castor_api::documents::{Change, Changed};
-use castor_api::saml::Report;
-use castor_services::definition::whole;
-use castor_services::json::{self as source, TEXT_MAX};
+use super::SamlCommonArgs;
+use crate::client::{AdminClient, parse_response};
+use crate::documents::{self, FetchedVersion, SERVICES};
+use crate::table::sanitize;
+use crate::{CommandResult, print, print_json, print_stderr};
+use castor_api::documents::{DocumentChangeRequest, DocumentsChanged};
+use castor_api::saml::SamlReport;
+use castor_services::definition::to_json_with_secrets;
+use castor_services::json::{self as source, MAX_DEFINITION_BYTES};
 use castor_services::uploaded;
 use castor_util::clock::Clock;
 
 #[derive(Debug, Args)]
-pub(super) struct AddArgs {
+pub(super) struct AddSpArgs {
     /// File with the SP's metadata, or `-` for standard input.
     file: PathBuf,
     /// Name that users see on the login page. Defaults to the name in the metadata.
@@ -33,28 +33,32 @@ pub(super) struct AddArgs {
     #[arg(long, value_delimiter = ',', value_parser = attribute)]
     attributes: Vec<String>,
     #[command(flatten)]
-    asked: NodeAndFormat,
+    common: SamlCommonArgs,
 }
 
-pub(super) fn run(args: &AddArgs) -> Done {
+pub(super) fn run(args: &AddSpArgs) -> CommandResult {
     let file = args.file.display();
-    let text = read(&args.file).with_context(|| file.to_string())?;
+    let text = read_metadata(&args.file).with_context(|| file.to_string())?;
     let now = Clock::system().timestamp();
-    let provider = uploaded::read(&text, now);
+    let sp = uploaded::parse(&text, now);
     // The cause is in the message already.
-    let provider = provider.map_err(|error| anyhow!("{file}: {error}"))?;
-    let client = Client::new(&args.asked.node)?;
-    let known = documents::all(&client, SERVICES)?;
-    let former = former(&known, &provider);
-    let is_new = former.is_none();
-    let (key, mut document, seen) = former.unwrap_or_else(|| {
+    let sp = sp.map_err(|error| anyhow!("{file}: {error}"))?;
+    let client = AdminClient::new(&args.common.node)?;
+    let stored = documents::fetch_all(&client, SERVICES)?;
+    let existing = find_existing(&stored, &sp);
+    let is_new = existing.is_none();
+    let (key, mut document, base_version) = existing.unwrap_or_else(|| {
         let id = Clock::system().wall_ms();
-        (id.to_string(), uploaded::begin(id), "none".to_owned())
+        (
+            id.to_string(),
+            uploaded::new_definition(id),
+            "none".to_owned(),
+        )
     });
-    uploaded::put(&mut document, &provider, &text);
+    uploaded::embed_metadata(&mut document, &sp, &text);
     if is_new || args.name.is_some() {
         let name = args.name.as_deref();
-        document["name"] = json!(name.unwrap_or(uploaded::name_of(&provider)));
+        document["name"] = json!(name.unwrap_or(uploaded::display_name(&sp)));
     }
     if !args.attributes.is_empty() {
         document["attributeReleasePolicy"] = json!({
@@ -62,22 +66,22 @@ pub(super) fn run(args: &AddArgs) -> Done {
             "allowedAttributes": ["java.util.ArrayList", args.attributes],
         });
     }
-    let named_by = uploaded::naming_attribute(&provider).filter(|_| is_new);
-    if let Some(attribute) = named_by {
-        document["usernameAttributeProvider"] = uploaded::named_by(attribute);
+    let name_id_attribute = uploaded::name_id_attribute(&sp).filter(|_| is_new);
+    if let Some(attribute) = name_id_attribute {
+        document["usernameAttributeProvider"] = uploaded::username_provider(attribute);
     }
-    let change = Change {
+    let change = DocumentChangeRequest {
         key: key.clone(),
         content: Some(format!("{document:#}")),
-        seen: Some(seen),
+        expected_version: Some(base_version),
     };
-    let answer = documents::send(&client, SERVICES, &[change])?;
-    if args.asked.json {
-        return print_json(&answer);
+    let response = documents::submit_changes(&client, SERVICES, &[change])?;
+    if args.common.json {
+        return print_json(&response);
     }
-    let name = harmless(document["name"].as_str().unwrap_or_default());
-    let entity_id = harmless(&provider.entity_id);
-    let Changed { changed, .. } = read_answer(&answer)?;
+    let name = sanitize(document["name"].as_str().unwrap_or_default());
+    let entity_id = sanitize(&sp.entity_id);
+    let DocumentsChanged { changed, .. } = parse_response(&response)?;
     let verb = match (is_new, changed.is_empty()) {
         (true, _) => "added",
         (false, false) => "changed",
@@ -86,24 +90,24 @@ pub(super) fn run(args: &AddArgs) -> Done {
     print(&format!(
         "{verb} {name}, definition {key}, for {entity_id}\n"
     ))?;
-    for note in uploaded::notes(&provider, now) {
-        say(&harmless(&note));
+    for note in uploaded::warnings(&sp, now) {
+        print_stderr(&sanitize(&note));
     }
-    if let Some(attribute) = named_by {
-        say(&format!(
+    if let Some(attribute) = name_id_attribute {
+        print_stderr(&format!(
             "the SP asks for an email address as NameID, so it receives the attribute \
              {attribute}. For another NameID, remove or change usernameAttributeProvider: castor \
              services get {key}"
         ));
     }
-    let (wishes, _) = uploaded::wishes(&provider);
-    if is_new && args.attributes.is_empty() && !wishes.is_empty() {
-        let wishes = harmless(&wishes.join(","));
-        say(&format!(
-            "the SP requests attributes, but none are released: add --attributes {wishes}"
+    let (requested, _) = uploaded::requested_attributes(&sp);
+    if is_new && args.attributes.is_empty() && !requested.is_empty() {
+        let requested = sanitize(&requested.join(","));
+        print_stderr(&format!(
+            "the SP requests attributes, but none are released: add --attributes {requested}"
         ));
     }
-    tell_what_is_missing(&client);
+    warn_if_idp_incomplete(&client);
     Ok(())
 }
 
@@ -114,19 +118,22 @@ pub(super) fn attribute(name: &str) -> Result<String, String> {
     }
 }
 
-pub(super) fn read(path: &Path) -> anyhow::Result<String> {
-    let most = TEXT_MAX as u64 + 1;
+pub(super) fn read_metadata(path: &Path) -> anyhow::Result<String> {
+    let limit = MAX_DEFINITION_BYTES as u64 + 1;
     let mut bytes = Vec::new();
     if path == Path::new("-") {
-        std::io::stdin().lock().take(most).read_to_end(&mut bytes)?;
+        std::io::stdin()
+            .lock()
+            .take(limit)
+            .read_to_end(&mut bytes)?;
     } else {
         std::fs::File::open(path)?
-            .take(most)
+            .take(limit)
             .read_to_end(&mut bytes)?;
     }
-    if bytes.len() > TEXT_MAX {
+    if bytes.len() > MAX_DEFINITION_BYTES {
         bail!(
-            "is larger than {TEXT_MAX} bytes: use the metadata of this SP alone, or set \
+            "is larger than {MAX_DEFINITION_BYTES} bytes: use the metadata of this SP alone, or set \
              metadataLocation to its federation's server"
         );
     }
@@ -134,24 +141,27 @@ pub(super) fn read(path: &Path) -> anyhow::Result<String> {
 }
 
 /// The stored definition for this application alone: its id, what it says, and its version.
-fn former(known: &[Sent], provider: &ServiceProvider) -> Option<(String, Value, String)> {
-    let mut known = known.iter().filter_map(|one| {
-        let document = whole(&source::parse(one.content.as_deref()?).ok()?);
-        Some((one.key.clone(), document, one.version.clone()))
+fn find_existing(
+    stored: &[FetchedVersion],
+    sp: &ServiceProvider,
+) -> Option<(String, Value, String)> {
+    let mut stored = stored.iter().filter_map(|version| {
+        let document = to_json_with_secrets(&source::parse(version.content.as_deref()?).ok()?);
+        Some((version.key.clone(), document, version.version.clone()))
     });
-    known.find(|(_, document, _)| uploaded::is_for(document, &provider.entity_id))
+    stored.find(|(_, document, _)| uploaded::is_dedicated_to(document, &sp.entity_id))
 }
 
 /// Applications can be connected before anybody can sign in to them.
-pub(super) fn tell_what_is_missing(client: &Client) {
-    let answer = client.get("/admin/v1/saml");
-    let Ok(known) = answer.and_then(|answer| read_answer::<Report>(&answer)) else {
+pub(super) fn warn_if_idp_incomplete(client: &AdminClient) {
+    let response = client.get("/admin/v1/saml");
+    let Ok(status) = response.and_then(|response| parse_response::<SamlReport>(&response)) else {
         return;
     };
-    if known.entity_id.is_none() {
-        say("before users can log in, run: castor settings set http.public_url URL");
+    if status.entity_id.is_none() {
+        print_stderr("before users can log in, run: castor settings set http.public_url URL");
     }
-    if known.keys.is_empty() {
-        say("before users can log in, run: castor saml keys init");
+    if status.keys.is_empty() {
+        print_stderr("before users can log in, run: castor saml keys init");
     }
 }

@@ -9,25 +9,25 @@ use castor_saml::keys::Certificate;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::NodeAndFormat;
-use super::add::{attribute, tell_what_is_missing};
-use crate::client::{Client, read_answer};
-use crate::documents::{self, SERVICES, Sent};
-use crate::table::harmless;
-use crate::{Done, print, print_json, say};
-use castor_api::documents::{Change, Changed};
+use super::SamlCommonArgs;
+use super::add::{attribute, warn_if_idp_incomplete};
+use crate::client::{AdminClient, parse_response};
+use crate::documents::{self, FetchedVersion, SERVICES};
+use crate::table::sanitize;
+use crate::{CommandResult, print, print_json, print_stderr};
+use castor_api::documents::{DocumentChangeRequest, DocumentsChanged};
 use castor_config::pem;
 use castor_config::source::read_bounded;
-use castor_services::definition::{FEDERATION_POLICY, whole};
+use castor_services::definition::{FEDERATION_POLICY, to_json_with_secrets};
 use castor_services::{json as source, uploaded};
 use castor_util::clock::{Clock, Rng};
 use castor_util::text;
 
 /// Behind all other definitions. Those from Apereo CAS often have orders of several thousands.
-const ORDER: i64 = 2_000_000_000;
-const POLICY: &str = "attributeReleasePolicy";
-const PROVIDER: &str = "usernameAttributeProvider";
-const GENERATOR: &str = "persistentIdGenerator";
+const EVALUATION_ORDER: i64 = 2_000_000_000;
+const POLICY_FIELD: &str = "attributeReleasePolicy";
+const USERNAME_FIELD: &str = "usernameAttributeProvider";
+const GENERATOR_FIELD: &str = "persistentIdGenerator";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum FederationCommand {
@@ -40,11 +40,11 @@ pub(super) enum FederationCommand {
         Running the command again with the same URL changes only the options that you pass. Use \
         castor services to show, change or delete the service definition."
     )]
-    Add(Box<AddArgs>),
+    Add(Box<AddFederationArgs>),
 }
 
 #[derive(Debug, Args)]
-pub(super) struct AddArgs {
+pub(super) struct AddFederationArgs {
     /// URL of the metadata, or the absolute path of a file that exists on every node. A URL with
     /// `{0}` in place of the entity ID refers to a metadata query (MDQ) server.
     url: String,
@@ -87,79 +87,85 @@ pub(super) struct AddArgs {
     #[arg(long)]
     change_identifiers: bool,
     #[command(flatten)]
-    asked: NodeAndFormat,
+    common: SamlCommonArgs,
 }
 
-pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> Done {
-    let location = location(args);
-    let (certificate, signers) = signers(&args.certificate)?;
-    let client = Client::new(&args.asked.node)?;
-    let known = federations(&documents::all(&client, SERVICES)?);
-    let former = known
+pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> CommandResult {
+    let location = metadata_location(args);
+    let (certificate, signers) = read_signers(&args.certificate)?;
+    let client = AdminClient::new(&args.common.node)?;
+    let stored = find_federations(&documents::fetch_all(&client, SERVICES)?);
+    let existing = stored
         .iter()
-        .find(|(_, one, _)| one["metadataLocation"] == location);
-    let (key, mut document, seen) = former.cloned().unwrap_or_else(|| {
+        .find(|(_, entry, _)| entry["metadataLocation"] == location);
+    let (key, mut document, base_version) = existing.cloned().unwrap_or_else(|| {
         let id = Clock::system().wall_ms();
-        (id.to_string(), begin(id, &location), "none".to_owned())
+        (
+            id.to_string(),
+            new_definition(id, &location),
+            "none".to_owned(),
+        )
     });
     document["metadataSignatureLocation"] = json!(format!("file:{}", certificate.display()));
     if let Some(name) = &args.name {
         document["name"] = json!(name);
     }
     set_policy(&mut document, args);
-    let mut others = former
+    let mut providers = existing
         .into_iter()
-        .chain(&known)
-        .map(|(_, one, _)| &one[PROVIDER]);
-    let before = others.find(|provider| provider[GENERATOR]["salt"].is_string());
-    document[PROVIDER] = provider(before, args)?;
-    if before.is_some_and(|before| *before != document[PROVIDER]) && !args.change_identifiers {
+        .chain(&stored)
+        .map(|(_, entry, _)| &entry[USERNAME_FIELD]);
+    let previous = providers.find(|provider| provider[GENERATOR_FIELD]["salt"].is_string());
+    document[USERNAME_FIELD] = build_username_provider(previous, args)?;
+    if previous.is_some_and(|previous| *previous != document[USERNAME_FIELD])
+        && !args.change_identifiers
+    {
         return Err(anyhow!(
             "nothing was changed: services would receive different identifiers for the same \
              users. If that is what you want, add --change-identifiers"
         )
         .into());
     }
-    let change = Change {
+    let change = DocumentChangeRequest {
         key: key.clone(),
         content: Some(format!("{document:#}")),
-        seen: Some(seen),
+        expected_version: Some(base_version),
     };
-    let answer = documents::send(&client, SERVICES, &[change])?;
-    if args.asked.json {
-        return print_json(&answer);
+    let response = documents::submit_changes(&client, SERVICES, &[change])?;
+    if args.common.json {
+        return print_json(&response);
     }
-    let Changed { changed, .. } = read_answer(&answer)?;
-    let verb = match (former, changed.is_empty()) {
+    let DocumentsChanged { changed, .. } = parse_response(&response)?;
+    let verb = match (existing, changed.is_empty()) {
         (None, _) => "added",
         (Some(_), false) => "changed",
         (Some(_), true) => "unchanged:",
     };
-    let name = harmless(document["name"].as_str().unwrap_or_default());
-    let location = harmless(&location);
+    let name = sanitize(document["name"].as_str().unwrap_or_default());
+    let location = sanitize(&location);
     print(&format!(
         "{verb} {name}, definition {key}, for the services in {location}\n"
     ))?;
     for signer in signers {
         let fingerprint = signer.fingerprint();
-        say(&format!(
+        print_stderr(&format!(
             "compare with what the federation publishes: the certificate has the SHA-256 fingerprint {fingerprint}"
         ));
     }
-    say(&format!("every node needs {}", certificate.display()));
-    if former.is_none() && !known.is_empty() {
-        say(
+    print_stderr(&format!("every node needs {}", certificate.display()));
+    if existing.is_none() && !stored.is_empty() {
+        print_stderr(
             "its release policy comes only from these options: --categories, --requested-from and \
              --withheld of other federations do not apply",
         );
     }
-    tell_of_identifiers(before, &document[PROVIDER], args);
-    tell_of_scopes(&client);
-    tell_what_is_missing(&client);
+    warn_about_identifiers(previous, &document[USERNAME_FIELD], args);
+    warn_if_scopes_unset(&client);
+    warn_if_idp_incomplete(&client);
     Ok(())
 }
 
-fn location(args: &AddArgs) -> String {
+fn metadata_location(args: &AddFederationArgs) -> String {
     let url = args.url.trim();
     if !args.mdq || url.contains("{0}") {
         return url.to_owned();
@@ -170,64 +176,67 @@ fn location(args: &AddArgs) -> String {
 }
 
 /// The absolute path of the file, and its certificates.
-fn signers(file: &Path) -> anyhow::Result<(PathBuf, Vec<Certificate>)> {
+fn read_signers(file: &Path) -> anyhow::Result<(PathBuf, Vec<Certificate>)> {
     let name = || file.display().to_string();
     let text = pem::read_certificate_text(file).with_context(name)?;
-    let all = Certificate::read_all(&text).with_context(name)?;
-    let unused = text.matches("-----BEGIN").count().saturating_sub(all.len());
+    let certificates = Certificate::parse_all(&text).with_context(name)?;
+    let unused = text
+        .matches("-----BEGIN")
+        .count()
+        .saturating_sub(certificates.len());
     if unused > 0 {
-        say(&format!(
+        print_stderr(&format!(
             "{}: {unused} of the certificates cannot verify metadata: the key is neither RSA with 2048 to 8192 bits nor EC P-256",
             name()
         ));
     }
-    Ok((std::path::absolute(file)?, all))
+    Ok((std::path::absolute(file)?, certificates))
 }
 
 /// The stored definitions with Castor's policy for federations: id, what it says, and version.
-fn federations(known: &[Sent]) -> Vec<(String, Value, String)> {
-    let all = known.iter().filter_map(|one| {
-        let mut document = whole(&source::parse(one.content.as_deref()?).ok()?);
-        own_policy(document.get_mut(POLICY)?)?;
-        Some((one.key.clone(), document, one.version.clone()))
+fn find_federations(stored: &[FetchedVersion]) -> Vec<(String, Value, String)> {
+    let federations = stored.iter().filter_map(|entry| {
+        let mut document = to_json_with_secrets(&source::parse(entry.content.as_deref()?).ok()?);
+        federation_policy_mut(document.get_mut(POLICY_FIELD)?)?;
+        Some((entry.key.clone(), document, entry.version.clone()))
     });
-    all.collect()
+    federations.collect()
 }
 
 /// Castor's policy, or the first such one in a chain.
-fn own_policy(policy: &mut Value) -> Option<&mut Value> {
+fn federation_policy_mut(policy: &mut Value) -> Option<&mut Value> {
     if policy["@class"] == FEDERATION_POLICY {
         return Some(policy);
     }
     match policy {
-        Value::Array(list) => list.iter_mut().find_map(own_policy),
-        chain => own_policy(chain.get_mut("policies")?),
+        Value::Array(list) => list.iter_mut().find_map(federation_policy_mut),
+        chain => federation_policy_mut(chain.get_mut("policies")?),
     }
 }
 
-fn begin(id: u64, location: &str) -> Value {
-    let mut document = uploaded::begin(id);
+fn new_definition(id: u64, location: &str) -> Value {
+    let mut document = uploaded::new_definition(id);
     document["serviceId"] = json!(".+");
     document["name"] = json!("Federation");
-    document["evaluationOrder"] = json!(ORDER);
+    document["evaluationOrder"] = json!(EVALUATION_ORDER);
     document["metadataLocation"] = json!(location);
     // Federations publish keys for this, and expect it.
     document["encryptAssertions"] = json!(true);
     document["encryptionOptional"] = json!(true);
-    document[POLICY] = json!({
+    document[POLICY_FIELD] = json!({
         "@class": FEDERATION_POLICY,
         "categories": ["access", "research-and-scholarship", "code-of-conduct", "european-student-identifier"],
     });
     document
 }
 
-fn set_policy(document: &mut Value, args: &AddArgs) {
+fn set_policy(document: &mut Value, args: &AddFederationArgs) {
     let lists = [
         ("categories", &args.categories),
         ("requestedFrom", &args.requested_from),
         ("withheld", &args.withheld),
     ];
-    if let Some(policy) = own_policy(&mut document[POLICY]) {
+    if let Some(policy) = federation_policy_mut(&mut document[POLICY_FIELD]) {
         for (key, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
             policy[key] = json!(list);
         }
@@ -235,19 +244,22 @@ fn set_policy(document: &mut Value, args: &AddArgs) {
 }
 
 /// The `usernameAttributeProvider` with the salt: the one that there is, as far as the options say nothing else.
-fn provider(before: Option<&Value>, args: &AddArgs) -> anyhow::Result<Value> {
-    let mut provider = before.cloned().unwrap_or_else(|| {
+fn build_username_provider(
+    previous: Option<&Value>,
+    args: &AddFederationArgs,
+) -> anyhow::Result<Value> {
+    let mut provider = previous.cloned().unwrap_or_else(|| {
         let salt = Rng::system().bytes::<32>().map(|byte| format!("{byte:02x}"));
         json!({
             "@class": "org.apereo.cas.services.AnonymousRegisteredServiceUsernameAttributeProvider",
-            GENERATOR: {
+            GENERATOR_FIELD: {
                 "@class": "org.apereo.cas.authentication.principal.ShibbolethCompatiblePersistentIdGenerator",
                 "salt": salt.concat(),
                 "encoding": "BASE32",
             },
         })
     });
-    let generator = &mut provider[GENERATOR];
+    let generator = &mut provider[GENERATOR_FIELD];
     if let Some(file) = &args.salt_file {
         generator["salt"] = json!(read_salt(file).with_context(|| file.display().to_string())?);
     }
@@ -269,11 +281,11 @@ fn read_salt(file: &Path) -> anyhow::Result<String> {
     if salt.contains('\n') || salt.contains("idp.persistentId") {
         bail!("this file must contain only the salt: the value of idp.persistentId.salt");
     }
-    if let Some(hidden) = text::find_invisible(salt) {
+    if let Some(invisible) = text::find_invisible(salt) {
         bail!(
             "the salt has the blank or invisible character U+{:04X}, which changes all identifiers: remove it. If the old \
              server did use it, write the salt into the definition with castor services put",
-            u32::from(hidden)
+            u32::from(invisible)
         );
     }
     if salt.len() < 16 {
@@ -285,34 +297,34 @@ fn read_salt(file: &Path) -> anyhow::Result<String> {
     Ok(salt.to_owned())
 }
 
-fn tell_of_identifiers(before: Option<&Value>, now: &Value, args: &AddArgs) {
-    match before {
-        Some(before) if before == now => return,
-        Some(_) => {
-            say("the federation's services will receive different user identifiers than before")
-        }
+fn warn_about_identifiers(previous: Option<&Value>, current: &Value, args: &AddFederationArgs) {
+    match previous {
+        Some(previous) if previous == current => return,
+        Some(_) => print_stderr(
+            "the federation's services will receive different user identifiers than before",
+        ),
         None if args.salt_file.is_some() => {}
-        None => say(
+        None => print_stderr(
             "user identifiers depend on the new salt in this definition: keep backups. If \
              services already have identifiers from another IdP, run this again with --salt-file \
              and --change-identifiers before anyone logs in",
         ),
     }
-    if now[GENERATOR]["attribute"].is_null() {
-        say(
+    if current[GENERATOR_FIELD]["attribute"].is_null() {
+        print_stderr(
             "identifiers are derived from user names. If a user name can change or be reassigned, \
              run this again with --id-attribute and --change-identifiers",
         );
     }
 }
 
-fn tell_of_scopes(client: &Client) {
-    let Ok(settings) = documents::all(client, crate::settings::SETTINGS) else {
+fn warn_if_scopes_unset(client: &AdminClient) {
+    let Ok(settings) = documents::fetch_all(client, crate::settings::SETTINGS) else {
         return;
     };
     let mut settings = settings.iter();
-    if !settings.any(|one| one.key == "saml.scopes" && one.content.is_some()) {
-        say(
+    if !settings.any(|entry| entry.key == "saml.scopes" && entry.content.is_some()) {
+        print_stderr(
             "identifiers and affiliations need your domain as their scope. Unless it is set in \
              the nodes' files, run: castor settings set saml.scopes DOMAIN",
         );
@@ -323,27 +335,30 @@ fn tell_of_scopes(client: &Client) {
 mod tests {
     use super::*;
 
-    fn read(bytes: &[u8]) -> anyhow::Result<String> {
+    fn read_salt_from(bytes: &[u8]) -> anyhow::Result<String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), bytes).unwrap();
         read_salt(file.path())
     }
 
     #[test]
-    fn invisible_parts_of_a_salt_file_are_dropped_or_named() {
+    fn invisible_characters_in_salt_are_stripped_or_reported() {
         let salt = "Kq7-vb2_Hn9xTz4Lm0Rw";
         let saved = format!("\u{feff}{salt}\r\n");
-        let wide: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(read(saved.as_bytes()).unwrap(), salt);
-        assert_eq!(read(&wide).unwrap(), salt);
-        assert_eq!(read(b"a salt with blanks\n").unwrap(), "a salt with blanks");
-        for (text, says) in [
+        let utf16: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(read_salt_from(saved.as_bytes()).unwrap(), salt);
+        assert_eq!(read_salt_from(&utf16).unwrap(), salt);
+        assert_eq!(
+            read_salt_from(b"a salt with blanks\n").unwrap(),
+            "a salt with blanks"
+        );
+        for (text, expected) in [
             (format!("{salt} \r\n"), "U+0020"),
             (format!("\t{salt}"), "U+0009"),
             (format!("a\u{200b}{salt}"), "U+200B"),
         ] {
-            let error = read(text.as_bytes()).unwrap_err().to_string();
-            assert!(error.contains(says) && !error.contains(salt), "{error}");
+            let error = read_salt_from(text.as_bytes()).unwrap_err().to_string();
+            assert!(error.contains(expected) && !error.contains(salt), "{error}");
         }
     }
 }

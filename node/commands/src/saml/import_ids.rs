@@ -7,25 +7,25 @@ use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use serde_json::json;
 
-use super::NodeAndFormat;
-use super::looked_up::LookedUp;
-use super::owners::Unclear;
-use super::shibpid::{Entry, entries, is_damaged};
-use crate::client::{Client, read_answer};
-use crate::table::harmless;
-use crate::{Done, print, print_json, say};
-use castor_api::saml::Imported;
-use castor_cluster::documents::name_ids::{KnownName, Wish, place};
+use super::SamlCommonArgs;
+use super::id_conflicts::OwnerConflicts;
+use super::shibpid::{ShibpidRow, is_mangled, parse_rows};
+use super::user_sample::UserSample;
+use crate::client::{AdminClient, parse_response};
+use crate::table::sanitize;
+use crate::{CommandResult, print, print_json, print_stderr};
+use castor_api::saml::NameIdsImported;
+use castor_cluster::documents::name_ids::{ImportedNameId, NameIdAction, shard_id};
 use castor_config::source::read_up_to;
 use castor_user::UserKey;
-use castor_util::words::count_of;
+use castor_util::formatting::pluralize;
 
 /// Largest file that is read: about a million rows.
-const FILE_MAX: u64 = 256 << 20;
+const MAX_FILE_BYTES: u64 = 256 << 20;
 /// About so many names are in one request.
-const NAMES_AT_ONCE: usize = 5_000;
+const IDS_PER_REQUEST: usize = 5_000;
 /// So many lines that cannot be taken are named; the others are counted.
-const NAMED_MAX: usize = 20;
+const MAX_LISTED_ERRORS: usize = 20;
 
 /// Imports stored persistent IDs from the database of a Shibboleth IdP, so that SPs continue to
 /// recognize users.
@@ -60,91 +60,94 @@ pub(super) struct ImportIdsArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    asked: NodeAndFormat,
+    common: SamlCommonArgs,
 }
 
 /// What a table has.
 #[derive(Debug, Default)]
-struct Found {
+struct PersistentIdImport {
     /// By document, and within it by application and folded user name: so every document is written once.
-    names: BTreeMap<String, BTreeMap<(String, UserKey), KnownName>>,
+    ids_by_document: BTreeMap<String, BTreeMap<(String, UserKey), ImportedNameId>>,
     /// The identity providers that have given out names.
     issuers: BTreeSet<String>,
     deactivated: usize,
     /// How many rows have a name that the application has chosen.
     peer_provided: usize,
-    refused: Vec<String>,
+    rejected: Vec<String>,
 }
 
-pub(super) fn run(args: &ImportIdsArgs) -> Done {
-    let text = read(&args.file).with_context(|| args.file.display().to_string())?;
-    let wish = if args.remove {
-        Wish::Remove
+pub(super) fn run(args: &ImportIdsArgs) -> CommandResult {
+    let text = read_export(&args.file).with_context(|| args.file.display().to_string())?;
+    let action = if args.remove {
+        NameIdAction::Remove
     } else {
-        Wish::Take
+        NameIdAction::Import
     };
-    let found = Found::read(&text, args.local_entity.as_deref(), wish)?;
+    let import = PersistentIdImport::parse(&text, args.local_entity.as_deref(), action)?;
     drop(text);
-    let client = Client::new(&args.asked.node)?;
-    let people = found.names.values().flat_map(BTreeMap::values);
-    let applications: BTreeSet<&str> = people.clone().map(|one| one.application.as_str()).collect();
-    let (total, applications) = (people.clone().count(), applications.len());
-    let example = people
+    let client = AdminClient::new(&args.common.node)?;
+    let records = import.ids_by_document.values().flat_map(BTreeMap::values);
+    let sps: BTreeSet<&str> = records
         .clone()
-        .find_map(|one| Some((one, one.name.as_ref()?)));
+        .map(|item| item.entity_id.as_str())
+        .collect();
+    let (total, sps) = (records.clone().count(), sps.len());
+    let example = records
+        .clone()
+        .find_map(|item| Some((item, item.name.as_ref()?)));
     let mut changed = 0;
-    for names in found.requests() {
+    for names in import.batches() {
         let body = json!({ "names": names, "remove": args.remove, "trial": args.dry_run });
-        let answer = client.post_json("/admin/v1/saml/name-ids", &body)?;
-        changed += read_answer::<Imported>(&answer)?.changed;
+        let response = client.post_json("/admin/v1/saml/name-ids", &body)?;
+        changed += parse_response::<NameIdsImported>(&response)?.changed;
     }
-    let looked_up = match wish {
-        Wish::Take => LookedUp::ask(&client, people),
-        Wish::Remove => None,
+    let sample = match action {
+        NameIdAction::Import => UserSample::look_up(&client, records),
+        NameIdAction::Remove => None,
     };
-    if args.asked.json {
+    if args.common.json {
         print_json(&json!({
-            "people_looked_up": looked_up.as_ref().map(|one| one.people),
-            "people_unknown": looked_up.as_ref().map(|one| one.unknown.len()),
+            "people_looked_up": sample.as_ref().map(|item| item.size),
+            "people_unknown": sample.as_ref().map(|item| item.unknown.len()),
             "ids": total,
             "changed": changed,
-            "applications": applications,
-            "deactivated": found.deactivated,
-            "peer_provided": found.peer_provided,
-            "refused": found.refused,
+            "applications": sps,
+            "deactivated": import.deactivated,
+            "peer_provided": import.peer_provided,
+            "refused": import.rejected,
             "dry_run": args.dry_run,
         }))?;
     } else {
-        found.tell(wish);
-        if let Some(says) = looked_up.and_then(|one| one.says()) {
-            say(&says);
+        import.print_warnings(action);
+        if let Some(message) = sample.and_then(|item| item.warning()) {
+            print_stderr(&message);
         }
-        if let Some((known, name)) = example.filter(|_| args.dry_run) {
-            let [person, at, name] =
-                [&known.person, &known.application, name].map(|text| harmless(text));
-            say(&format!("for example, {person} is {name} at {at}"));
+        if let Some((record, name)) = example.filter(|_| args.dry_run) {
+            let [user, sp, name] =
+                [&record.user, &record.entity_id, name].map(|text| sanitize(text));
+            print_stderr(&format!("for example, {user} is {name} at {sp}"));
         }
-        let ids = count_of(total, "id", "ids");
-        let at = count_of(applications, "SP", "SPs");
+        let ids = pluralize(total, "id", "ids");
+        let sp = pluralize(sps, "SP", "SPs");
         let verb = match (args.dry_run, args.remove) {
             (true, _) => "would change",
             (false, true) => "removed",
             (false, false) => "changed",
         };
-        print(&format!("{ids} of {at}, {changed} {verb}\n"))?;
+        print(&format!("{ids} of {sp}, {changed} {verb}\n"))?;
     }
-    match found.refused.len() {
+    match import.rejected.len() {
         0 => Ok(()),
         refused => Err(anyhow!(
             "not imported, see above: {}",
-            count_of(refused, "case", "cases")
+            pluralize(refused, "case", "cases")
         )
         .into()),
     }
 }
 
-fn read(path: &Path) -> anyhow::Result<String> {
-    read_up_to(path, FILE_MAX).map_err(|error| match error.kind() {
+fn read_export(path: &Path) -> anyhow::Result<String> {
+    read_up_to(path, MAX_FILE_BYTES).map_err(|error| match error.kind() {
         std::io::ErrorKind::FileTooLarge => {
             anyhow!("it is {error}: export a few SPs at a time")
         }
@@ -152,18 +155,18 @@ fn read(path: &Path) -> anyhow::Result<String> {
     })
 }
 
-fn known(entry: &Entry) -> KnownName {
-    KnownName {
-        application: entry.application.clone(),
-        person: entry.person.clone(),
-        name: Some(entry.name.clone()),
-        ..KnownName::default()
+fn to_record(entry: &ShibpidRow) -> ImportedNameId {
+    ImportedNameId {
+        entity_id: entry.sp.clone(),
+        user: entry.user.clone(),
+        name: Some(entry.persistent_id.clone()),
+        ..ImportedNameId::default()
     }
 }
 
 /// Stops the import at a row that does not say whose id is in force. Without the row, an older id could be used.
-fn check_order(entry: &Entry, line: usize) -> anyhow::Result<()> {
-    if entry.local_id.is_empty() || !is_date(&entry.created) {
+fn check_required_columns(entry: &ShibpidRow, line: usize) -> anyhow::Result<()> {
+    if entry.local_id.is_empty() || !is_sortable_date(&entry.created) {
         bail!("line {line} needs a localId, and a creationDate such as 2026-01-31 10:00:00");
     }
     if entry.is_deactivation_unclear {
@@ -175,129 +178,135 @@ fn check_order(entry: &Entry, line: usize) -> anyhow::Result<()> {
 }
 
 /// Whether dates of this form can be sorted as text. Databases write none as zeros, which is the oldest.
-fn is_date(text: &str) -> bool {
-    let mut letters = text.chars();
-    let is_right = |wanted| match (wanted, letters.next()) {
-        ('0', Some(letter)) => letter.is_ascii_digit(),
-        (_, letter) => letter == Some(wanted),
+fn is_sortable_date(text: &str) -> bool {
+    let mut chars = text.chars();
+    let matches_pattern = |expected| match (expected, chars.next()) {
+        ('0', Some(c)) => c.is_ascii_digit(),
+        (_, c) => c == Some(expected),
     };
-    text.is_empty() || "0000-00-00".chars().all(is_right)
+    text.is_empty() || "0000-00-00".chars().all(matches_pattern)
 }
 
-impl Found {
+impl PersistentIdImport {
     /// Reads a table. Without a `wish` to remove ids, people whose ids may be those of somebody else are left out.
-    fn read(text: &str, issuer: Option<&str>, wish: Wish) -> anyhow::Result<Self> {
-        let mut found = Self::default();
+    fn parse(text: &str, issuer: Option<&str>, action: NameIdAction) -> anyhow::Result<Self> {
+        let mut import = Self::default();
         let mut rows = Vec::new();
-        for (line, entry) in entries(text)? {
+        for (line, entry) in parse_rows(text)? {
             let mut entry = match entry {
                 Ok(entry) => entry,
-                Err(why) => {
-                    found.refused.push(format!("line {line}: {why}"));
+                Err(reason) => {
+                    import.rejected.push(format!("line {line}: {reason}"));
                     continue;
                 }
             };
-            let own = entry.issuer.as_deref();
-            if own.is_some() && issuer.is_some() && own != issuer {
+            let row_issuer = entry.issuer.as_deref();
+            if row_issuer.is_some() && issuer.is_some() && row_issuer != issuer {
                 continue;
             }
-            check_order(&entry, line)?;
-            if is_damaged(&entry.name) {
-                let why = "a spreadsheet or an editor has changed the persistentId: use the file as it was exported";
-                found.refused.push(format!("line {line}: {why}"));
-                entry.name.clear();
-            } else if let Err(why) = known(&entry).check() {
-                found.refused.push(format!("line {line}: {why}"));
+            check_required_columns(&entry, line)?;
+            if is_mangled(&entry.persistent_id) {
+                let reason = "a spreadsheet or an editor has changed the persistentId: use the file as it was exported";
+                import.rejected.push(format!("line {line}: {reason}"));
+                entry.persistent_id.clear();
+            } else if let Err(reason) = to_record(&entry).validate() {
+                import.rejected.push(format!("line {line}: {reason}"));
             }
-            found.issuers.extend(entry.issuer.clone());
+            import.issuers.extend(entry.issuer.clone());
             rows.push(entry);
         }
-        if found.issuers.len() > 1 && issuer.is_none() {
-            let issuers: Vec<&str> = found.issuers.iter().map(String::as_str).collect();
-            let issuers = harmless(&issuers.join(", "));
+        if import.issuers.len() > 1 && issuer.is_none() {
+            let issuers: Vec<&str> = import.issuers.iter().map(String::as_str).collect();
+            let issuers = sanitize(&issuers.join(", "));
             bail!(
                 "the ids are of several identity providers ({issuers}): choose one with --local-entity"
             );
         }
-        if rows.is_empty() && found.refused.is_empty() {
+        if rows.is_empty() && import.rejected.is_empty() {
             bail!(
                 "there are no ids in it{}",
                 match issuer {
-                    Some(issuer) => format!(" whose localEntity is {}", harmless(issuer)),
+                    Some(issuer) => format!(" whose localEntity is {}", sanitize(issuer)),
                     None => String::new(),
                 }
             );
         }
-        let unclear = match wish {
-            Wish::Take => Unclear::among(&rows),
-            Wish::Remove => Unclear::default(),
+        let conflicts = match action {
+            NameIdAction::Import => OwnerConflicts::find(&rows),
+            NameIdAction::Remove => OwnerConflicts::default(),
         };
-        found.refused.extend(unclear.reasons);
-        rows.sort_by(|one, other| one.created.cmp(&other.created));
+        import.rejected.extend(conflicts.reasons);
+        rows.sort_by(|item, other| item.created.cmp(&other.created));
         for entry in rows {
-            if !unclear.names.contains(&UserKey::of(&entry.person)) {
-                found.add_row(&entry);
+            if !conflicts.users.contains(&UserKey::new(&entry.user)) {
+                import.add_row(&entry);
             }
         }
-        Ok(found)
+        Ok(import)
     }
 
     /// Takes a row that is newer than all before.
-    fn add_row(&mut self, entry: &Entry) {
-        let mut known = known(entry);
-        if known.check().is_err() {
+    fn add_row(&mut self, entry: &ShibpidRow) {
+        let mut record = to_record(entry);
+        if record.validate().is_err() {
             return;
         }
         self.peer_provided += usize::from(entry.is_peer_provided);
         if entry.is_deactivated {
             self.deactivated += 1;
-            known.ended.extend(known.name.take());
+            record.revoked.extend(record.name.take());
         }
-        let person = UserKey::of(&known.person);
-        let document = self.names.entry(place(person.as_str()).key).or_default();
-        let former = document.entry((known.application.clone(), person));
-        let former = former.or_default();
+        let user = UserKey::new(&record.user);
+        let document = self
+            .ids_by_document
+            .entry(shard_id(user.as_str()).key)
+            .or_default();
+        let previous = document.entry((record.entity_id.clone(), user));
+        let previous = previous.or_default();
         // Of several ids, a Shibboleth identity provider gives out the newest.
-        known.ended.append(&mut former.ended);
-        known.ended.extend(former.name.take());
-        *former = known;
+        record.revoked.append(&mut previous.revoked);
+        record.revoked.extend(previous.name.take());
+        *previous = record;
     }
 
     /// The names for each request: whole documents.
-    fn requests(&self) -> impl Iterator<Item = Vec<&KnownName>> {
-        let mut documents = self.names.values().peekable();
+    fn batches(&self) -> impl Iterator<Item = Vec<&ImportedNameId>> {
+        let mut documents = self.ids_by_document.values().peekable();
         std::iter::from_fn(move || {
-            let mut names: Vec<&KnownName> = documents.next()?.values().collect();
-            while let Some(more) =
-                documents.next_if(|more| names.len() + more.len() <= NAMES_AT_ONCE)
+            let mut names: Vec<&ImportedNameId> = documents.next()?.values().collect();
+            while let Some(next) =
+                documents.next_if(|next| names.len() + next.len() <= IDS_PER_REQUEST)
             {
-                names.extend(more.values());
+                names.extend(next.values());
             }
             Some(names)
         })
     }
 
-    fn tell(&self, wish: Wish) {
-        for why in self.refused.iter().take(NAMED_MAX) {
-            say(&harmless(why));
+    fn print_warnings(&self, action: NameIdAction) {
+        for reason in self.rejected.iter().take(MAX_LISTED_ERRORS) {
+            print_stderr(&sanitize(reason));
         }
-        if self.refused.len() > NAMED_MAX {
-            say(&format!("and {} more", self.refused.len() - NAMED_MAX));
+        if self.rejected.len() > MAX_LISTED_ERRORS {
+            print_stderr(&format!(
+                "and {} more",
+                self.rejected.len() - MAX_LISTED_ERRORS
+            ));
         }
         if self.deactivated > 0 {
-            let ids = count_of(self.deactivated, "deactivated id is", "deactivated ids are");
-            say(&format!("{ids} not issued again"));
+            let ids = pluralize(self.deactivated, "deactivated id is", "deactivated ids are");
+            print_stderr(&format!("{ids} not issued again"));
         }
-        let mut people = self.names.values().flat_map(BTreeMap::values);
-        if wish == Wish::Remove && people.any(|one| one.name.is_none()) {
-            say(
+        let mut records = self.ids_by_document.values().flat_map(BTreeMap::values);
+        if action == NameIdAction::Remove && records.any(|item| item.name.is_none()) {
+            print_stderr(
                 "the random ids that Castor issued in place of deactivated ones are deleted: \
                  after another import, users get different ones",
             );
         }
         if self.peer_provided > 0 {
-            let rows = count_of(self.peer_provided, "row has", "rows have");
-            say(&format!(
+            let rows = pluralize(self.peer_provided, "row has", "rows have");
+            print_stderr(&format!(
                 "{rows} a peerProvidedId, which Castor does not use: SPs receive the persistentId"
             ));
         }
@@ -315,45 +324,45 @@ mod tests {
         idp,moodle,D,joe,2,,2020-01-01,\n\
         idp,moodle,,jim,3,,2020-01-01,\n";
 
-    fn read(rows: &str) -> Found {
-        Found::read(rows, None, Wish::Take).unwrap()
+    fn parse(rows: &str) -> PersistentIdImport {
+        PersistentIdImport::parse(rows, None, NameIdAction::Import).unwrap()
     }
 
     /// Application, person, and the id if it counts.
-    fn ids(found: &Found) -> BTreeSet<(&str, &str, Option<&str>)> {
-        let names = found.requests().flatten().map(|one| {
-            let name = one.name.as_deref();
-            (one.application.as_str(), one.person.as_str(), name)
+    fn ids(import: &PersistentIdImport) -> BTreeSet<(&str, &str, Option<&str>)> {
+        let names = import.batches().flatten().map(|item| {
+            let name = item.name.as_deref();
+            (item.entity_id.as_str(), item.user.as_str(), name)
         });
         names.collect()
     }
 
     #[test]
-    fn the_newest_id_of_each_person_counts() {
-        let found = read(ROWS);
+    fn newest_id_of_each_user_wins() {
+        let import = parse(ROWS);
         let expected = [
             ("wiki", "Jane", Some("A")),
             ("wiki", "joe", None),
             ("moodle", "joe", Some("D")),
         ];
-        assert_eq!(ids(&found), BTreeSet::from(expected));
-        assert_eq!((found.deactivated, found.peer_provided), (1, 1));
+        assert_eq!(ids(&import), BTreeSet::from(expected));
+        assert_eq!((import.deactivated, import.peer_provided), (1, 1));
         assert!(
-            found.refused[0].starts_with("line 6: the persistent id must"),
+            import.rejected[0].starts_with("line 6: the persistent id must"),
             "{:?}",
-            found.refused
+            import.rejected
         );
-        let ended = read(&format!("{ROWS}idp,wiki,E,jane,1,,2022-01-01,2023-01-01\n"));
-        assert!(ids(&ended).contains(&("wiki", "jane", None)));
-        let empty = read(&format!("{ROWS}idp,moodle,,jane,1,,2020-01-01,\n"));
-        assert_eq!((ids(&empty), empty.refused.len()), (ids(&found), 2));
+        let deactivated = parse(&format!("{ROWS}idp,wiki,E,jane,1,,2022-01-01,2023-01-01\n"));
+        assert!(ids(&deactivated).contains(&("wiki", "jane", None)));
+        let empty = parse(&format!("{ROWS}idp,moodle,,jane,1,,2020-01-01,\n"));
+        assert_eq!((ids(&empty), empty.rejected.len()), (ids(&import), 2));
     }
 
     #[test]
-    fn nobody_gets_the_id_of_somebody_else() {
+    fn ids_with_ambiguous_owner_are_skipped() {
         let head = ROWS.lines().next().unwrap();
         let joe = "idp,wiki,J,joe,9,,2020-01-01,";
-        for (rows, says) in [
+        for (rows, expected) in [
             // The user name belongs to another person, also if she has been elsewhere alone, or has no id any more.
             (
                 "idp,wiki,A,jane,1,,2015-01-01,\nidp,wiki,B,jane,2,,2021-01-01,",
@@ -379,27 +388,33 @@ mod tests {
             ),
         ] {
             let table = format!("{head}\n{rows}\n{joe}\n");
-            let found = read(&table);
+            let import = parse(&table);
             let others = BTreeSet::from([("wiki", "joe", Some("J"))]);
-            assert_eq!(ids(&found), others, "{rows}");
-            assert_eq!(found.refused.len(), 1, "{:?}", found.refused);
-            assert!(found.refused[0].starts_with(says), "{:?}", found.refused);
-            let removed = Found::read(&table, None, Wish::Remove).unwrap();
-            assert!(ids(&removed).len() > 1 && removed.refused.is_empty());
+            assert_eq!(ids(&import), others, "{rows}");
+            assert_eq!(import.rejected.len(), 1, "{:?}", import.rejected);
+            assert!(
+                import.rejected[0].starts_with(expected),
+                "{:?}",
+                import.rejected
+            );
+            let removed = PersistentIdImport::parse(&table, None, NameIdAction::Remove).unwrap();
+            assert!(ids(&removed).len() > 1 && removed.rejected.is_empty());
         }
         let ended = "idp,wiki,A,jane,1,,2015-01-01,2020-01-01\nidp,wiki,B,jane,2,,2021-01-01,";
-        let found = read(&format!("{head}\n{ended}\n"));
+        let import = parse(&format!("{head}\n{ended}\n"));
         let present = BTreeSet::from([("wiki", "jane", Some("B"))]);
-        assert_eq!((ids(&found), found.refused.len()), (present, 0));
+        assert_eq!((ids(&import), import.rejected.len()), (present, 0));
     }
 
     #[test]
-    fn a_row_that_does_not_say_whose_id_it_has_stops_the_import() {
+    fn missing_local_id_or_invalid_date_aborts_import() {
         for row in [
             "idp,wiki,X,jane,,,2020-01-01,",
             "idp,wiki,X,jane,1,,31.1.2020,",
         ] {
-            let error = Found::read(&format!("{ROWS}{row}\n"), None, Wish::Take).unwrap_err();
+            let error =
+                PersistentIdImport::parse(&format!("{ROWS}{row}\n"), None, NameIdAction::Import)
+                    .unwrap_err();
             assert!(
                 error.to_string().starts_with("line 7 needs a localId"),
                 "{error}"
@@ -408,40 +423,42 @@ mod tests {
     }
 
     #[test]
-    fn only_the_names_of_one_identity_provider_are_taken() {
+    fn only_ids_of_one_idp_are_imported() {
         let rows = format!("{ROWS}test,wiki,X,jane,1,,2020-01-01,\n");
-        let read = |issuer| Found::read(&rows, issuer, Wish::Take);
-        let error = read(None).unwrap_err().to_string();
+        let parse_for = |issuer| PersistentIdImport::parse(&rows, issuer, NameIdAction::Import);
+        let error = parse_for(None).unwrap_err().to_string();
         assert!(
             error.contains("(idp, test): choose one with --local-entity"),
             "{error}"
         );
-        let found = read(Some("test")).unwrap();
-        assert_eq!(found.requests().flatten().count(), 1);
-        let error = read(Some("other")).unwrap_err().to_string();
+        let import = parse_for(Some("test")).unwrap();
+        assert_eq!(import.batches().flatten().count(), 1);
+        let error = parse_for(Some("other")).unwrap_err().to_string();
         assert!(error.contains("is other"), "{error}");
     }
 
     #[test]
-    fn each_document_is_in_one_request() {
+    fn documents_are_not_split_across_batches() {
         let row = |number| format!("idp,wiki,id{number},person{number},{number},,2020-01-01,\n");
         let rows: String = (0..12_000).map(row).collect();
-        let found = read(&rows);
-        let requests: Vec<Vec<&KnownName>> = found.requests().collect();
+        let import = parse(&rows);
+        let requests: Vec<Vec<&ImportedNameId>> = import.batches().collect();
         assert_eq!(requests.iter().map(Vec::len).sum::<usize>(), 12_000);
-        let places = requests.iter().flat_map(|names| {
-            let places: BTreeSet<String> = names.iter().map(|one| place(&one.person).key).collect();
-            places
+        let documents = requests.iter().flat_map(|names| {
+            let documents: BTreeSet<String> =
+                names.iter().map(|item| shard_id(&item.user).key).collect();
+            documents
         });
-        assert_eq!(places.count(), 256);
-        assert!(requests.len() < 5 && requests.iter().all(|names| names.len() <= NAMES_AT_ONCE));
+        assert_eq!(documents.count(), 256);
+        assert!(requests.len() < 5 && requests.iter().all(|names| names.len() <= IDS_PER_REQUEST));
     }
 
     #[test]
     fn only_a_date_deactivates_an_id() {
-        let table =
-            |end: &str| format!("idp,wiki,Xk3+9a=,ada,4711,(null),2019-03-04 10:00:00,{end}\n");
-        for (end, id) in [
+        let table = |deactivation: &str| {
+            format!("idp,wiki,Xk3+9a=,ada,4711,(null),2019-03-04 10:00:00,{deactivation}\n")
+        };
+        for (deactivation, id) in [
             ("(null)", Some("Xk3+9a=")),
             ("None", Some("Xk3+9a=")),
             ("2020-01-31", None),
@@ -449,25 +466,26 @@ mod tests {
             ("31-JAN-20", None),
         ] {
             assert_eq!(
-                ids(&read(&table(end))),
+                ids(&parse(&table(deactivation))),
                 BTreeSet::from([("wiki", "ada", id)]),
-                "{end}"
+                "{deactivation}"
             );
         }
-        for end in ["no", "0", "########", "00.00.0000", "1970-01-01 00:00:00"] {
-            let error = Found::read(&table(end), None, Wish::Take).unwrap_err();
+        for deactivation in ["no", "0", "########", "00.00.0000", "1970-01-01 00:00:00"] {
+            let error = PersistentIdImport::parse(&table(deactivation), None, NameIdAction::Import)
+                .unwrap_err();
             assert!(
                 error.to_string().contains("deactivationDate"),
-                "{end}: {error}"
+                "{deactivation}: {error}"
             );
         }
     }
 
     #[test]
-    fn a_placeholder_never_becomes_an_id() {
+    fn placeholder_is_never_imported_as_id() {
         for id in ["(null)", "#NAME?", "=+Xk3", "1.23E+27", "Xk\u{200b}3"] {
-            let found = read(&format!("idp,wiki,{id},ada,4711,,2019-03-04,\n"));
-            assert_eq!((ids(&found).len(), found.refused.len()), (0, 1), "{id}");
+            let import = parse(&format!("idp,wiki,{id},ada,4711,,2019-03-04,\n"));
+            assert_eq!((ids(&import).len(), import.rejected.len()), (0, 1), "{id}");
         }
     }
 }

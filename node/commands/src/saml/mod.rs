@@ -2,11 +2,11 @@
 
 mod add;
 mod federation;
+mod id_conflicts;
 mod import_ids;
-mod looked_up;
 pub(crate) mod metadata;
-mod owners;
 mod shibpid;
+mod user_sample;
 
 use std::path::{Path, PathBuf};
 
@@ -16,10 +16,12 @@ use rcgen::{CertificateParams, DnType, KeyPair, PKCS_RSA_SHA256, RsaKeySize};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::client::{Client, NodeArgs, read_answer};
-use super::table::{self, Column, cell, harmless};
-use super::{Done, Failure, print, print_json, say};
-use castor_api::saml::{Application, Changed, Key, KeyState, Report};
+use super::client::{AdminClient, NodeArgs, parse_response};
+use super::table::{self, Column, cell, sanitize};
+use super::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::saml::{
+    SamlKeyInfo, SamlKeyState, SamlKeysChanged, SamlReport, ServiceProviderInfo,
+};
 use castor_util::clock::Clock;
 
 /// Manages the SAML IdP: its SPs, its metadata, and its signing keys on all nodes.
@@ -31,7 +33,7 @@ pub(super) struct SamlArgs {
 }
 
 #[derive(Debug, Args)]
-struct NodeAndFormat {
+struct SamlCommonArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -43,7 +45,7 @@ struct NodeAndFormat {
 enum SamlCommand {
     /// Lists the signing keys and the SPs, with any problems in an SP's metadata.
     #[command(after_help = "Example:\n  castor saml list --json")]
-    List(NodeAndFormat),
+    List(SamlCommonArgs),
     /// Registers an SP from its metadata on all nodes. If the SP is already registered, replaces
     /// its metadata.
     #[command(
@@ -52,7 +54,7 @@ enum SamlCommand {
         The metadata is stored in the service definition. Use castor services to show, change or \
         delete the definition, or to see its history."
     )]
-    Add(add::AddArgs),
+    Add(add::AddSpArgs),
     /// Registers the SPs of a federation.
     #[command(subcommand)]
     Federation(federation::FederationCommand),
@@ -61,7 +63,7 @@ enum SamlCommand {
     Metadata(metadata::MetadataCommand),
     /// Manages the signing keys.
     #[command(subcommand)]
-    Keys(KeysCommand),
+    Keys(SamlKeysCommand),
     /// Imports the signing key of an Apereo CAS or Shibboleth installation.
     #[command(
         after_help = "Examples:\n  castor saml import /etc/cas/saml\n  castor saml import /opt/shibboleth-idp\n\n\
@@ -73,13 +75,13 @@ enum SamlCommand {
         /// Directory to import from.
         folder: PathBuf,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: SamlCommonArgs,
     },
     ImportIds(import_ids::ImportIdsArgs),
 }
 
 #[derive(Debug, Subcommand)]
-enum KeysCommand {
+enum SamlKeysCommand {
     /// Generates a signing key. The first key is active immediately; later keys are only published
     /// until you activate them.
     #[command(
@@ -93,7 +95,7 @@ enum KeysCommand {
         #[arg(long, default_value = "3650")]
         days: u32,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: SamlCommonArgs,
     },
     /// Adds an existing signing key.
     #[command(after_help = "Example:\n  castor saml keys add idp-signing.key idp-signing.crt")]
@@ -103,7 +105,7 @@ enum KeysCommand {
         /// PEM file with the key's certificate.
         certificate: PathBuf,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: SamlCommonArgs,
     },
     /// Makes another key the active signing key on all nodes.
     #[command(
@@ -115,7 +117,7 @@ enum KeysCommand {
         /// Key id, as shown by `castor saml list`.
         id: String,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: SamlCommonArgs,
     },
     /// Removes an inactive signing key.
     #[command(after_help = "Example:\n  castor saml keys retire 3f2a9c01d2e4b687")]
@@ -123,32 +125,32 @@ enum KeysCommand {
         /// Key id, as shown by `castor saml list`.
         id: String,
         #[command(flatten)]
-        asked: NodeAndFormat,
+        common: SamlCommonArgs,
     },
 }
 
-pub(super) fn run(args: &SamlArgs) -> Done {
+pub(super) fn run(args: &SamlArgs) -> CommandResult {
     match &args.command {
-        SamlCommand::List(asked) => list(asked),
+        SamlCommand::List(common) => list(common),
         SamlCommand::Add(args) => add::run(args),
         SamlCommand::Federation(command) => federation::run(command),
         SamlCommand::Metadata(command) => metadata::run(command),
-        SamlCommand::Import { folder, asked } => import(folder, asked),
+        SamlCommand::Import { folder, common } => import_key(folder, common),
         SamlCommand::ImportIds(args) => import_ids::run(args),
-        SamlCommand::Keys(KeysCommand::Init { bits, days, asked }) => {
-            let (key, certificate) = make(*bits, *days)?;
-            add(asked, &key, &certificate).map(drop)
+        SamlCommand::Keys(SamlKeysCommand::Init { bits, days, common }) => {
+            let (key, certificate) = generate_signing_key(*bits, *days)?;
+            add_key(common, &key, &certificate).map(drop)
         }
-        SamlCommand::Keys(KeysCommand::Add {
+        SamlCommand::Keys(SamlKeysCommand::Add {
             key,
             certificate,
-            asked,
-        }) => add(asked, &read_pem(key)?, &read_pem(certificate)?).map(drop),
-        SamlCommand::Keys(KeysCommand::Activate { id, asked }) => {
-            change(asked, "activate", id, "all nodes sign with the key")
+            common,
+        }) => add_key(common, &read_pem(key)?, &read_pem(certificate)?).map(drop),
+        SamlCommand::Keys(SamlKeysCommand::Activate { id, common }) => {
+            change_key(common, "activate", id, "all nodes sign with the key")
         }
-        SamlCommand::Keys(KeysCommand::Retire { id, asked }) => {
-            change(asked, "retire", id, "removed the key")
+        SamlCommand::Keys(SamlKeysCommand::Retire { id, common }) => {
+            change_key(common, "retire", id, "removed the key")
         }
     }
 }
@@ -158,18 +160,21 @@ fn read_pem(path: &Path) -> anyhow::Result<Zeroizing<String>> {
 }
 
 /// A new key, and a certificate for it that only carries the key: applications compare it with the metadata.
-pub fn make(bits: u32, days: u32) -> Result<(Zeroizing<String>, Zeroizing<String>), Failure> {
+pub fn generate_signing_key(
+    bits: u32,
+    days: u32,
+) -> Result<(Zeroizing<String>, Zeroizing<String>), CommandError> {
     let size = match bits {
         2048 => RsaKeySize::_2048,
         3072 => RsaKeySize::_3072,
         4096 => RsaKeySize::_4096,
         _ => {
-            return Err(Failure::Usage(
+            return Err(CommandError::Usage(
                 "--bits must be 2048, 3072 or 4096".to_owned(),
             ));
         }
     };
-    let made = || {
+    let generate = || {
         let key = KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, size)?;
         let mut params = CertificateParams::new(Vec::new())?;
         params
@@ -187,41 +192,49 @@ pub fn make(bits: u32, days: u32) -> Result<(Zeroizing<String>, Zeroizing<String
         let certificate = params.self_signed(&key)?;
         Ok::<_, rcgen::Error>((key.serialize_pem(), certificate.pem()))
     };
-    let (key, certificate) = made().map_err(anyhow::Error::from)?;
+    let (key, certificate) = generate().map_err(anyhow::Error::from)?;
     Ok((key.into(), certificate.into()))
 }
 
-fn add(asked: &NodeAndFormat, key: &str, certificate: &str) -> Result<Vec<String>, Failure> {
-    let new = json!({ "private_key": key, "certificate": certificate });
-    let answer = Client::new(&asked.node)?.post_json("/admin/v1/saml/keys", &new)?;
-    tell(asked, &answer, "all nodes have the key")
+fn add_key(
+    common: &SamlCommonArgs,
+    key: &str,
+    certificate: &str,
+) -> Result<Vec<String>, CommandError> {
+    let request = json!({ "private_key": key, "certificate": certificate });
+    let response = AdminClient::new(&common.node)?.post_json("/admin/v1/saml/keys", &request)?;
+    print_added_keys(common, &response, "all nodes have the key")
 }
 
-fn change(asked: &NodeAndFormat, what: &str, id: &str, says: &str) -> Done {
-    let path = format!("/admin/v1/saml/keys/{what}");
-    let answer = Client::new(&asked.node)?.post_json(&path, &json!({ "id": id }))?;
-    if asked.json {
-        return print_json(&answer);
+fn change_key(common: &SamlCommonArgs, action: &str, id: &str, message: &str) -> CommandResult {
+    let path = format!("/admin/v1/saml/keys/{action}");
+    let response = AdminClient::new(&common.node)?.post_json(&path, &json!({ "id": id }))?;
+    if common.json {
+        return print_json(&response);
     }
-    say(&format!("{says} {id}"));
+    print_stderr(&format!("{message} {id}"));
     Ok(())
 }
 
 /// Returns the ids of the keys in an answer.
-fn tell(asked: &NodeAndFormat, answer: &Value, says: &str) -> Result<Vec<String>, Failure> {
-    let Changed { keys } = read_answer(answer)?;
-    if asked.json {
-        print_json(answer)?;
+fn print_added_keys(
+    common: &SamlCommonArgs,
+    response: &Value,
+    message: &str,
+) -> Result<Vec<String>, CommandError> {
+    let SamlKeysChanged { keys } = parse_response(response)?;
+    if common.json {
+        print_json(response)?;
     } else {
-        say(&format!("{says} {}", keys.join(", ")));
+        print_stderr(&format!("{message} {}", keys.join(", ")));
     }
     Ok(keys)
 }
 
-fn import(folder: &Path, asked: &NodeAndFormat) -> Done {
-    let find = |below: &str, name: &str| {
-        let places = [folder.join(name), folder.join(below).join(name)];
-        places.into_iter().find(|place| place.is_file())
+fn import_key(folder: &Path, common: &SamlCommonArgs) -> CommandResult {
+    let find = |subdirectory: &str, name: &str| {
+        let candidates = [folder.join(name), folder.join(subdirectory).join(name)];
+        candidates.into_iter().find(|candidate| candidate.is_file())
     };
     let missing = |name: &str| anyhow!("there is no {name} in {}", folder.display());
     let key = find("credentials", "idp-signing.key").ok_or_else(|| missing("idp-signing.key"))?;
@@ -229,13 +242,14 @@ fn import(folder: &Path, asked: &NodeAndFormat) -> Done {
     let certificate = certificate.ok_or_else(|| missing("idp-signing.crt"))?;
     let is_shibboleth = folder.join("credentials").is_dir();
     let metadata = find("metadata", "idp-metadata.xml");
-    let read = |path: PathBuf| add::read(&path).with_context(|| path.display().to_string());
+    let read =
+        |path: PathBuf| add::read_metadata(&path).with_context(|| path.display().to_string());
     let text = metadata.map(read).transpose()?;
-    let ids = add(asked, &read_pem(&key)?, &read_pem(&certificate)?)?;
-    let known = Client::new(&asked.node)?.get("/admin/v1/saml")?;
-    for Key { id, state, .. } in read_answer::<Report>(&known)?.keys {
-        if ids.contains(&id) && state != KeyState::Active {
-            say(&format!(
+    let ids = add_key(common, &read_pem(&key)?, &read_pem(&certificate)?)?;
+    let status = AdminClient::new(&common.node)?.get("/admin/v1/saml")?;
+    for SamlKeyInfo { id, state, .. } in parse_response::<SamlReport>(&status)?.keys {
+        if ids.contains(&id) && state != SamlKeyState::Active {
+            print_stderr(&format!(
                 "another key is active. SPs that trust the old IdP reject its signatures, so run: \
                  castor saml keys activate {id}"
             ));
@@ -243,23 +257,23 @@ fn import(folder: &Path, asked: &NodeAndFormat) -> Done {
     }
     let text = text.unwrap_or_default();
     match castor_saml::metadata::entity_id(&text) {
-        Some(id) => say(&format!(
+        Some(id) => print_stderr(&format!(
             "SPs expect the entity id {id}, so run: castor settings set saml.entity_id {id}"
         )),
-        None => say(
+        None => print_stderr(
             "found no readable idp-metadata.xml: set saml.entity_id to the entity id that the SPs \
              expect",
         ),
     }
-    let scopes = castor_saml::metadata::scopes(&text).join(",");
+    let scopes = castor_saml::metadata::parse_scopes(&text).join(",");
     if !scopes.is_empty() {
-        say(&format!(
+        print_stderr(&format!(
             "SPs expect attributes with these scopes, so run: castor settings set saml.scopes \
              {scopes}"
         ));
     }
     if is_shibboleth {
-        say(
+        print_stderr(
             "Shibboleth names attributes by their OIDs. If SPs expect that, run: castor settings \
              set saml.oid_names true",
         );
@@ -268,42 +282,42 @@ fn import(folder: &Path, asked: &NodeAndFormat) -> Done {
 }
 
 /// The definitions of an application, by name and id; a federation has many.
-fn definitions(application: &Application) -> Option<String> {
-    let ids = application.definitions.iter().flatten();
-    let names = application.names.iter().zip(ids);
-    let names = names.map(|(name, id)| format!("{} ({id})", harmless(&cell(name))));
+fn format_definitions(sp: &ServiceProviderInfo) -> Option<String> {
+    let ids = sp.definitions.iter().flatten();
+    let names = sp.names.iter().zip(ids);
+    let names = names.map(|(name, id)| format!("{} ({id})", sanitize(&cell(name))));
     let names: Vec<String> = names.collect();
     match names.as_slice() {
         [] => None,
-        [one] => Some(one.clone()),
+        [only] => Some(only.clone()),
         [first, others @ ..] => Some(format!("{first} and {} more", others.len())),
     }
 }
 
-fn list(asked: &NodeAndFormat) -> Done {
-    let answer = Client::new(&asked.node)?.get("/admin/v1/saml")?;
-    if asked.json {
-        return print_json(&answer);
+fn list(common: &SamlCommonArgs) -> CommandResult {
+    let response = AdminClient::new(&common.node)?.get("/admin/v1/saml")?;
+    if common.json {
+        return print_json(&response);
     }
-    let known: Report = read_answer(&answer)?;
-    let keys: [Column<Key>; 4] = [
-        ("KEY", |one| cell(&one.id)),
-        ("STATE", |one| cell(one.state)),
-        ("KIND", |one| cell(&one.kind)),
-        ("ENDS", |one| cell(&one.ends)),
+    let status: SamlReport = parse_response(&response)?;
+    let keys: [Column<SamlKeyInfo>; 4] = [
+        ("KEY", |row| cell(&row.id)),
+        ("STATE", |row| cell(row.state)),
+        ("KIND", |row| cell(&row.kind)),
+        ("ENDS", |row| cell(&row.expires)),
     ];
-    print(&table::of(&keys, &known.keys))?;
-    let applications: [Column<Application>; 6] = [
-        ("SP", |one| cell(&one.entity_id)),
-        ("DEFINITION", |one| cell(definitions(one))),
-        ("SOURCE", |one| cell(&one.source)),
-        ("SINCE", |one| cell(&one.since)),
-        ("VALID UNTIL", |one| cell(&one.valid_until)),
-        ("PROBLEM", |one| match &one.problem {
+    print(&table::render(&keys, &status.keys))?;
+    let sp_columns: [Column<ServiceProviderInfo>; 6] = [
+        ("SP", |row| cell(&row.entity_id)),
+        ("DEFINITION", |row| cell(format_definitions(row))),
+        ("SOURCE", |row| cell(&row.source)),
+        ("SINCE", |row| cell(&row.since)),
+        ("VALID UNTIL", |row| cell(&row.valid_until)),
+        ("PROBLEM", |row| match &row.problem {
             Some(problem) => problem.clone(),
-            None => cell(&one.warning),
+            None => cell(&row.warning),
         }),
     ];
     print("\n")?;
-    print(&table::of(&applications, &known.applications))
+    print(&table::render(&sp_columns, &status.applications))
 }

@@ -3,7 +3,7 @@
 use anyhow::bail;
 use zeroize::Zeroizing;
 
-use crate::csv_rows::{self, Row};
+use crate::csv_rows::{self, CsvRow};
 
 /// The columns, in the order of a table without their names.
 const COLUMNS: [&str; 8] = [
@@ -17,9 +17,9 @@ const COLUMNS: [&str; 8] = [
     "deactivationDate",
 ];
 /// Without the others nobody can tell whose an id is, and whether it still counts.
-const NOT_NEEDED: [&str; 2] = ["localEntity", "peerProvidedId"];
+const OPTIONAL_COLUMNS: [&str; 2] = ["localEntity", "peerProvidedId"];
 /// What programs write for a missing date, besides a spelling of NULL.
-const NO_DATE: [&str; 6] = ["none", "nil", "n/a", "nan", "nat", "-"];
+const MISSING_DATE_MARKERS: [&str; 6] = ["none", "nil", "n/a", "nan", "nat", "-"];
 /// Dates that programs write in place of NULL, but that a database could also hold.
 const PLACEHOLDER_DATES: [&str; 5] = [
     "0001-01-01",
@@ -31,12 +31,12 @@ const PLACEHOLDER_DATES: [&str; 5] = [
 
 /// A row.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct ShibpidRow {
     /// The identity provider that gave out the name.
     pub(super) issuer: Option<String>,
-    pub(super) application: String,
-    pub(super) person: String,
-    pub(super) name: String,
+    pub(super) sp: String,
+    pub(super) user: String,
+    pub(super) persistent_id: String,
     /// By which the identity provider knows the person.
     pub(super) local_id: String,
     /// When it gave out the name, in a form that can be sorted; empty if that is not known.
@@ -52,21 +52,22 @@ pub(super) struct Entry {
 ///
 /// # Errors
 /// It is no such table.
-pub(super) fn entries(
+pub(super) fn parse_rows(
     text: &str,
-) -> anyhow::Result<impl Iterator<Item = (usize, Result<Entry, String>)>> {
-    let mut rows = csv_rows::read(text)?.peekable();
-    let head = rows.peek().map(|row| row.cells.clone()).unwrap_or_default();
-    let place = |column: &str| {
-        head.iter()
+) -> anyhow::Result<impl Iterator<Item = (usize, Result<ShibpidRow, String>)>> {
+    let mut rows = csv_rows::parse(text)?.peekable();
+    let header = rows.peek().map(|row| row.cells.clone()).unwrap_or_default();
+    let index = |column: &str| {
+        header
+            .iter()
             .position(|name| name.eq_ignore_ascii_case(column))
     };
-    let mut places = COLUMNS.map(place);
-    if places.iter().any(Option::is_some) {
+    let mut indexes = COLUMNS.map(index);
+    if indexes.iter().any(Option::is_some) {
         rows.next();
-        let missing = COLUMNS.iter().zip(places);
+        let missing = COLUMNS.iter().zip(indexes);
         let missing: Vec<&str> = missing
-            .filter(|(name, place)| place.is_none() && !NOT_NEEDED.contains(name))
+            .filter(|(name, index)| index.is_none() && !OPTIONAL_COLUMNS.contains(name))
             .map(|(name, _)| *name)
             .collect();
         if !missing.is_empty() {
@@ -76,17 +77,17 @@ pub(super) fn entries(
                 COLUMNS.join(", ")
             );
         }
-    } else if head.len() == COLUMNS.len() {
-        places = std::array::from_fn(Some);
+    } else if header.len() == COLUMNS.len() {
+        indexes = std::array::from_fn(Some);
     } else {
         bail!(
             "this is not the table shibpid as CSV: its first line must have the names of the columns, or all eight columns"
         );
     }
-    let width = head.len();
-    Ok(rows.map(move |Row { line, cells: row }| {
+    let width = header.len();
+    Ok(rows.map(move |CsvRow { line, cells: row }| {
         let entry = match row.len() == width {
-            true => Ok(entry(&row, places)),
+            true => Ok(parse_row(&row, indexes)),
             false => Err(format!(
                 "it has {} columns, and the first line has {width}",
                 row.len()
@@ -96,34 +97,36 @@ pub(super) fn entries(
     }))
 }
 
-fn entry(row: &[Zeroizing<String>], places: [Option<usize>; 8]) -> Entry {
+fn parse_row(row: &[Zeroizing<String>], indexes: [Option<usize>; 8]) -> ShibpidRow {
     // MySQL writes a backslash twice.
-    let cells = places.map(|place| Some(row.get(place?)?.replace("\\\\", "\\")));
+    let cells = indexes.map(|index| Some(row.get(index?)?.replace("\\\\", "\\")));
     let [
         issuer,
-        application,
-        name,
-        person,
+        sp,
+        id,
+        principal,
         local_id,
         peer,
         created,
-        end,
+        deactivation,
     ] = cells;
     let value = |cell: Option<String>| cell.filter(|cell| !is_null(cell));
     // A user can be called Null.
-    let user = |cell: Option<String>| {
+    let identifier = |cell: Option<String>| {
         cell.filter(|cell| !is_null(cell) || ["null", "Null"].contains(&cell.as_str()))
     };
-    let end = value(end).filter(|end| !NO_DATE.contains(&end.to_lowercase().as_str()));
-    Entry {
+    let deactivation = value(deactivation).filter(|deactivation| {
+        !MISSING_DATE_MARKERS.contains(&deactivation.to_lowercase().as_str())
+    });
+    ShibpidRow {
         issuer: value(issuer),
-        application: value(application).unwrap_or_default(),
-        person: user(person).unwrap_or_default(),
-        name: value(name).unwrap_or_default(),
-        local_id: user(local_id).unwrap_or_default(),
+        sp: value(sp).unwrap_or_default(),
+        user: identifier(principal).unwrap_or_default(),
+        persistent_id: value(id).unwrap_or_default(),
+        local_id: identifier(local_id).unwrap_or_default(),
         created: value(created).unwrap_or_default(),
-        is_deactivated: end.as_deref().is_some_and(is_date),
-        is_deactivation_unclear: end.is_some_and(|end| !is_date(&end)),
+        is_deactivated: deactivation.as_deref().is_some_and(is_date),
+        is_deactivation_unclear: deactivation.is_some_and(|deactivation| !is_date(&deactivation)),
         is_peer_provided: value(peer).is_some(),
     }
 }
@@ -150,7 +153,7 @@ fn is_date(cell: &str) -> bool {
 }
 
 /// Whether a spreadsheet or an editor has changed an id. Spreadsheets take one that begins with `+` for a formula.
-pub(super) fn is_damaged(id: &str) -> bool {
+pub(super) fn is_mangled(id: &str) -> bool {
     let is_error =
         id.starts_with('#') && (id.ends_with(['?', '!']) || id == "#N/A") || id.starts_with("Err:");
     let is_rounded =
@@ -165,19 +168,19 @@ pub(super) fn is_damaged(id: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Vec<(usize, Result<Entry, String>)> {
-        entries(text).unwrap().collect()
+    fn parse_all(text: &str) -> Vec<(usize, Result<ShibpidRow, String>)> {
+        parse_rows(text).unwrap().collect()
     }
 
     #[test]
-    fn tables_of_every_program_say_the_same() {
-        let head = "localEntity,peerEntity,persistentId,principalName,localId,peerProvidedId,creationDate,deactivationDate\n";
+    fn exports_of_all_tools_parse_identically() {
+        let header = "localEntity,peerEntity,persistentId,principalName,localId,peerProvidedId,creationDate,deactivationDate\n";
         let plain = "idp,https://a.edu/sp,x+/=,DOMAIN\\jane,1,,2020-01-01 00:00:00,\n";
-        let expected = Entry {
+        let expected = ShibpidRow {
             issuer: Some("idp".to_owned()),
-            application: "https://a.edu/sp".to_owned(),
-            person: "DOMAIN\\jane".to_owned(),
-            name: "x+/=".to_owned(),
+            sp: "https://a.edu/sp".to_owned(),
+            user: "DOMAIN\\jane".to_owned(),
+            persistent_id: "x+/=".to_owned(),
             local_id: "1".to_owned(),
             created: "2020-01-01 00:00:00".to_owned(),
             is_deactivated: false,
@@ -188,12 +191,12 @@ mod tests {
             r#""idp","https://a.edu/sp","x+/=","DOMAIN\\jane","1",\N,"2020-01-01 00:00:00",\N"#;
         for (text, line) in [
             (plain.to_owned(), 1),
-            (format!("{head}{plain}\n"), 2),
-            (format!("{head}{plain}").replace('\n', "\r\n"), 2),
-            (head.to_lowercase() + quoted, 2),
+            (format!("{header}{plain}\n"), 2),
+            (format!("{header}{plain}").replace('\n', "\r\n"), 2),
+            (header.to_lowercase() + quoted, 2),
             (quoted.replace("\\N", "\"0000-00-00 00:00:00\""), 1),
-            (format!("{head}{plain}").replace(',', ";"), 2),
-            (format!("sep=;\r\n{head}{plain}").replace(',', ";"), 3),
+            (format!("{header}{plain}").replace(',', ";"), 2),
+            (format!("sep=;\r\n{header}{plain}").replace(',', ";"), 3),
             (quoted.replace("\\N", "(null)"), 1),
             (quoted.replace("\\N", "<null>"), 1),
             (quoted.replace("\\N", "[NULL]"), 1),
@@ -206,16 +209,16 @@ mod tests {
                 2,
             ),
         ] {
-            let read = read(&text);
-            assert_eq!(read.len(), 1, "{text}");
-            assert_eq!(read[0].0, line, "{text}");
-            assert_eq!(read[0].1.as_ref(), Ok(&expected), "{text}");
+            let rows = parse_all(&text);
+            assert_eq!(rows.len(), 1, "{text}");
+            assert_eq!(rows[0].0, line, "{text}");
+            assert_eq!(rows[0].1.as_ref(), Ok(&expected), "{text}");
         }
     }
 
     #[test]
-    fn what_is_no_such_table_is_refused() {
-        for (text, says) in [
+    fn other_tables_are_rejected() {
+        for (text, expected) in [
             ("", "not the table shibpid"),
             ("a,b\n", "not the table shibpid"),
             (
@@ -228,10 +231,10 @@ mod tests {
                  principalName, localId, peerProvidedId, creationDate, deactivationDate FROM shibpid",
             ),
         ] {
-            let error = entries(text).err().unwrap().to_string();
-            assert!(error.contains(says), "{text}: {error}");
+            let error = parse_rows(text).err().unwrap().to_string();
+            assert!(error.contains(expected), "{text}: {error}");
         }
-        let short = read(
+        let short = parse_all(
             "peerEntity,persistentId,principalName,localId,creationDate,deactivationDate\n\"a\nb\",c\nd,e,f,1,,\n",
         );
         assert_eq!((short[0].0, short[1].0), (2, 4));
@@ -240,6 +243,6 @@ mod tests {
             Err("it has 2 columns, and the first line has 6".to_owned())
         );
         assert!(short[1].1.is_ok());
-        assert!(entries("1,2,3,4,5,6,7,8\n\"").is_err());
+        assert!(parse_rows("1,2,3,4,5,6,7,8\n\"").is_err());
     }
 }

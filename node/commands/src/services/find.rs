@@ -8,20 +8,20 @@ use std::sync::Arc;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{at_node, cells, heading, outline};
+use super::{effective, header_row, outline, outline_cells};
 use crate::accounts;
-use crate::client::{Client, NodeArgs};
-use crate::source::SourceArgs;
-use crate::table::{harmless, table};
-use crate::{Done, Failure, print, print_json, say};
-use castor_api::saml::SamlTrial;
+use crate::client::{AdminClient, NodeArgs};
+use crate::source::ConfigSourceArgs;
+use crate::table::{format_table, sanitize};
+use crate::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::saml::SamlPreview;
 use castor_authn::file::FileAuthenticator;
 use castor_config::{self as config, Config};
 use castor_services::RegisteredService;
-use castor_services::oidc::names;
-use castor_services::registry::Snapshot;
+use castor_services::dry_run::{self, DryRunResult, DryRunUrl, DryRunUser};
+use castor_services::oidc::claim_mapping;
+use castor_services::registry::RegistrySnapshot;
 use castor_services::service_url::ServiceUrl;
-use castor_services::trial::{self, Found, TrialAddress, TrialPerson};
 use castor_user::User;
 use castor_util::clock::Clock;
 
@@ -40,203 +40,199 @@ pub(super) struct FindArgs {
     #[arg(long, value_name = "IP", requires = "user")]
     address: Option<IpAddr>,
     #[command(flatten)]
-    source: SourceArgs,
+    source: ConfigSourceArgs,
     /// Prints JSON.
     #[arg(long)]
     json: bool,
 }
 
-pub(super) fn run(args: &FindArgs) -> Done {
-    let loaded = config::load(&args.source.clone().sources())
-        .map_err(|error| Failure::Usage(error.to_string()))?;
+pub(super) fn run(args: &FindArgs) -> CommandResult {
+    let loaded = config::load(&args.source.clone().into_sources())
+        .map_err(|error| CommandError::Usage(error.to_string()))?;
     let config = &loaded.config;
     let user = args.user.as_deref();
-    let in_file = || {
-        let asked = |user| {
-            let in_force = at_node::in_force(&loaded, true)?;
-            in_users_file(&in_force, user)
+    let load_user = || {
+        let subject = |user| {
+            let merged = effective::load_config(&loaded, true)?;
+            user_from_file(&merged, user)
         };
-        let asked = user.map(asked).transpose()?;
-        Ok::<_, Failure>(asked.map(|asked| TrialPerson {
+        let subject = user.map(subject).transpose()?;
+        Ok::<_, CommandError>(subject.map(|subject| DryRunUser {
             address: args.address,
-            ..asked
+            ..subject
         }))
     };
-    let found = if args.saml {
-        find_provider(config, &args.url, in_file()?)?
+    let result = if args.saml {
+        find_by_entity_id(config, &args.url, load_user()?)?
     } else {
         let url = ServiceUrl::parse(&args.url);
-        let url = url.map_err(|error| Failure::Usage(error.to_string()))?;
-        find(config, &url, in_file()?)?
+        let url = url.map_err(|error| CommandError::Usage(error.to_string()))?;
+        find_by_url(config, &url, load_user()?)?
     };
     if args.json {
-        print_json(&as_json(&args.url, &found))?;
+        print_json(&render_json(&args.url, &result))?;
     } else {
-        print(&as_text(&found))?;
+        print(&render_text(&result))?;
     }
-    match refusal(&found) {
+    match refusal_reason(&result) {
         None => Ok(()),
-        Some(says) => Err(anyhow::anyhow!(says).into()),
+        Some(message) => Err(anyhow::anyhow!(message).into()),
     }
 }
 
 /// Finds the definition for a URL, and what it means for a person.
-pub(crate) fn find(
+pub(crate) fn find_by_url(
     config: &Config,
     url: &ServiceUrl,
-    user: Option<TrialPerson>,
-) -> Result<Found, Failure> {
-    let snapshot = definitions(config)?;
-    let (matchable, plain) = (url.matchable(), url.plain());
-    let place = TrialAddress {
+    user: Option<DryRunUser>,
+) -> Result<DryRunResult, CommandError> {
+    let snapshot = load_registry(config)?;
+    let (matchable, plain) = (url.matchable(), url.normalized());
+    let address = DryRunUrl {
         url: &matchable,
-        plain: plain.as_deref(),
+        normalized: plain.as_deref(),
     };
     let now = Clock::system().wall_ms();
-    let names = names(&config.oidc);
-    Ok(trial::at(&snapshot, (place, &names), user, now))
+    let names = claim_mapping(&config.oidc);
+    Ok(dry_run::for_url(&snapshot, (address, &names), user, now))
 }
 
 /// The same for the entity id of a SAML 2 service provider.
-pub(crate) fn find_provider(
+pub(crate) fn find_by_entity_id(
     config: &Config,
     entity_id: &str,
-    user: Option<TrialPerson>,
-) -> Result<Found, Failure> {
+    user: Option<DryRunUser>,
+) -> Result<DryRunResult, CommandError> {
     let clock = Clock::system();
-    let snapshot = definitions(config)?;
-    let is_covered = snapshot.service_provider(entity_id, &[]).is_ok();
-    let mut told = SamlTrial::default();
-    if let Some((person, _)) = user
+    let snapshot = load_registry(config)?;
+    let is_registered = snapshot.service_provider(entity_id, &[]).is_ok();
+    let mut identity = SamlPreview::default();
+    if let Some((user, _)) = user
         .as_ref()
-        .and_then(|user| user.known.as_ref())
-        .filter(|_| is_covered)
+        .and_then(|user| user.account.as_ref())
+        .filter(|_| is_registered)
     {
         let socket = Some(config.ops.admin_socket.clone());
-        let client = Client::new(&NodeArgs::new(socket, PathBuf::new()))?;
-        match at_node::name_at(&client, entity_id, person) {
-            Ok(answer) => told = answer,
-            Err(error) => say(&format!(
+        let client = AdminClient::new(&NodeArgs::new(socket, PathBuf::new()))?;
+        match effective::fetch_saml_identity(&client, entity_id, user) {
+            Ok(response) => identity = response,
+            Err(error) => print_stderr(&format!(
                 "{entity_id} may have a stored NameID for {}, which only a running node can show: \
                  {error:#}",
-                person.name
+                user.name
             )),
         }
     }
-    let mut found = trial::at_provider(&snapshot, (entity_id, told), user, clock.wall_ms());
-    let service = found.definition.as_ref().ok();
-    found.problem =
-        service.and_then(|one| castor_metadata::problem(one, entity_id, clock.timestamp()));
-    Ok(found)
+    let mut result = dry_run::for_sp(&snapshot, (entity_id, identity), user, clock.wall_ms());
+    let service = result.definition.as_ref().ok();
+    result.metadata_error = service
+        .and_then(|item| castor_metadata::check_metadata(item, entity_id, clock.timestamp()));
+    Ok(result)
 }
 
 /// The definitions as the node has them; says which are refused.
-fn definitions(config: &Config) -> Result<Snapshot, Failure> {
-    let loaded = at_node::read(config, None)?;
+fn load_registry(config: &Config) -> Result<RegistrySnapshot, CommandError> {
+    let loaded = effective::load_services(config, None)?;
     for problem in &loaded.problems {
-        say(&format!("refused: {}", harmless(&problem.to_string())));
+        print_stderr(&format!("refused: {}", sanitize(&problem.to_string())));
     }
     Ok(loaded.into_snapshot())
 }
 
-fn in_users_file(config: &Config, user: &str) -> Result<TrialPerson, Failure> {
-    let users = accounts::users(config)?;
+fn user_from_file(config: &Config, name: &str) -> Result<DryRunUser, CommandError> {
+    let users = accounts::open_users_file(config)?;
     if let Some(problems) = users.as_ref().and_then(FileAuthenticator::problems) {
-        say(&format!("refused: {}", harmless(&problems)));
+        print_stderr(&format!("refused: {}", sanitize(&problems)));
     }
-    let person = users
-        .and_then(|users| users.person(config.authn.parse_typed_name(user).as_str()))
+    let user = users
+        .and_then(|users| users.account(config.authn.parse_typed_name(name).as_str()))
         .map(User::from);
-    Ok(TrialPerson {
-        name: user.to_owned(),
-        known: person.map(|person| (person, "file")),
+    Ok(DryRunUser {
+        name: name.to_owned(),
+        account: user.map(|user| (user, "file")),
         address: None,
         factors: config.factors.clone(),
     })
 }
 
 /// Why the URL or the person is refused.
-pub(crate) fn refusal(found: &Found) -> Option<String> {
-    let service = match &found.definition {
+pub(crate) fn refusal_reason(result: &DryRunResult) -> Option<String> {
+    let service = match &result.definition {
         Ok(service) => service,
-        Err(why) => return Some(format!("refused: {why}")),
+        Err(reason) => return Some(format!("refused: {reason}")),
     };
-    let refused = found.person.as_ref().and_then(|person| {
-        let why = person.refused.as_ref()?;
-        Some(format!("{} is refused: {why}", person.name))
+    let refused = result.user.as_ref().and_then(|user| {
+        let reason = user.denial.as_ref()?;
+        Some(format!("{} is refused: {reason}", user.name))
     });
-    let closed = || trial::closed(service).map(|why| format!("refused: {why}"));
-    let problem = || Some(format!("refused: {}", found.problem.as_ref()?));
-    refused.or_else(closed).or_else(problem)
+    let disabled = || dry_run::inactive_reason(service).map(|reason| format!("refused: {reason}"));
+    let problem = || Some(format!("refused: {}", result.metadata_error.as_ref()?));
+    refused.or_else(disabled).or_else(problem)
 }
 
-pub(crate) fn as_text(found: &Found) -> String {
+pub(crate) fn render_text(result: &DryRunResult) -> String {
     let mut out = String::new();
-    let counting = found.definition.as_ref().ok();
-    if !found.covering.is_empty() {
-        let mut rows = vec![heading(&[
+    let selected = result.definition.as_ref().ok();
+    if !result.matching.is_empty() {
+        let mut rows = vec![header_row(&[
             "COUNTS", "PROTOCOL", "ID", "NAME", "ORDER", "PATTERN",
         ])];
-        rows.extend(found.covering.iter().map(|service| {
-            let counts = counting.is_some_and(|counting| Arc::ptr_eq(counting, service));
-            let counts = if counts { "yes" } else { "no" };
-            let mut row = vec![counts.to_owned(), service.protocol.as_str().to_owned()];
-            row.extend(cells(&outline(service)));
+        rows.extend(result.matching.iter().map(|service| {
+            let applies = selected.is_some_and(|selected| Arc::ptr_eq(selected, service));
+            let applies = if applies { "yes" } else { "no" };
+            let mut row = vec![applies.to_owned(), service.protocol.as_str().to_owned()];
+            row.extend(outline_cells(&outline(service)));
             row
         }));
-        out.push_str(&table(&rows));
+        out.push_str(&format_table(&rows));
     }
-    if let Some(service) = counting {
-        let names = releases(service);
+    if let Some(service) = selected {
+        let names = describe_released_attributes(service);
         out.push('\n');
-        if let Some(ways) = ways(service) {
-            let _ = writeln!(out, "login: {}", harmless(&ways));
+        if let Some(methods) = describe_login_methods(service) {
+            let _ = writeln!(out, "login: {}", sanitize(&methods));
         }
         // The scopes of an OIDC client release claims without a policy.
-        if service.oidc.is_none() || !trial::releases(&service.release).is_empty() {
-            let _ = writeln!(out, "releases: {}", harmless(&names));
+        if service.oidc.is_none() || !dry_run::describe_release(&service.release).is_empty() {
+            let _ = writeln!(out, "releases: {}", sanitize(&names));
         }
     }
-    if let Some(released) = found
-        .person
-        .as_ref()
-        .and_then(|person| person.released.as_ref())
-    {
-        let name_id = found.person.as_ref().and_then(|one| one.name_id.as_ref());
+    if let Some(released) = result.user.as_ref().and_then(|user| user.released.as_ref()) {
+        let name_id = result.user.as_ref().and_then(|item| item.name_id.as_ref());
         match name_id {
             None => {
-                let _ = writeln!(out, "released user name: {}", harmless(&released.user));
+                let _ = writeln!(out, "released user name: {}", sanitize(&released.user));
             }
             Some(name) => {
                 let value = name
                     .value
                     .as_deref()
                     .unwrap_or("different for each session");
-                let format = harmless(name.short_format());
-                let _ = writeln!(out, "NameID: {} ({format})", harmless(value));
+                let format = sanitize(name.short_format());
+                let _ = writeln!(out, "NameID: {} ({format})", sanitize(value));
             }
         }
         if let Some(stored) = name_id.and_then(|name| name.stored.as_ref()) {
-            let stored = harmless(stored);
+            let stored = sanitize(stored);
             let _ = writeln!(out, "NameID, if the SP asks for a persistent one: {stored}");
         }
         for (name, values) in &released.attributes {
-            let _ = writeln!(out, "{}: {}", harmless(name), harmless(&values.join(", ")));
+            let _ = writeln!(out, "{}: {}", sanitize(name), sanitize(&values.join(", ")));
         }
         for decision in &released.decisions {
-            let _ = writeln!(out, "{}", harmless(&decision.to_string()));
+            let _ = writeln!(out, "{}", sanitize(&decision.to_string()));
         }
     }
-    if let Some(warning) = found.person.as_ref().and_then(|one| one.warning.as_ref()) {
-        let _ = writeln!(out, "warning: {}", harmless(warning));
+    if let Some(warning) = result.user.as_ref().and_then(|item| item.warning.as_ref()) {
+        let _ = writeln!(out, "warning: {}", sanitize(warning));
     }
-    if let Some(demand) = found.person.as_ref().and_then(|one| one.demand.as_ref()) {
-        let _ = writeln!(out, "second factor: {demand}");
+    if let Some(requirement) = result.user.as_ref().and_then(|item| item.mfa.as_ref()) {
+        let _ = writeln!(out, "second factor: {requirement}");
     }
     out
 }
 
-pub(crate) fn as_json(url: &str, found: &Found) -> Value {
+pub(crate) fn render_json(url: &str, result: &DryRunResult) -> Value {
     let service = |service: &Arc<RegisteredService>| {
         json!({
             "id": service.id,
@@ -246,26 +242,26 @@ pub(crate) fn as_json(url: &str, found: &Found) -> Value {
             "pattern": service.service_id,
         })
     };
-    let counting = found.definition.as_ref().ok();
+    let selected = result.definition.as_ref().ok();
     json!({
         "url": url,
-        "definition": counting.map(service),
-        "covering": found.covering.iter().map(service).collect::<Vec<_>>(),
-        "releases": counting.map(|service| releases(service)),
-        "takes_password": counting.map(|service| service.takes_way(None)),
-        "refused": refusal(found),
-        "user": found.person.as_ref().map(|person| json!({
-            "name": person.name,
-            "second_factor": person.demand.as_ref().map(|demand| json!({
-                "wanted": demand.wanted.iter().map(|factor| factor.id()).collect::<Vec<_>>(),
-                "rule": demand.why.as_str(),
-                "says": demand.to_string(),
+        "definition": selected.map(service),
+        "covering": result.matching.iter().map(service).collect::<Vec<_>>(),
+        "releases": selected.map(|service| describe_released_attributes(service)),
+        "takes_password": selected.map(|service| service.allows_login_method(None)),
+        "refused": refusal_reason(result),
+        "user": result.user.as_ref().map(|user| json!({
+            "name": user.name,
+            "second_factor": user.mfa.as_ref().map(|requirement| json!({
+                "wanted": requirement.factors.iter().map(|factor| factor.id()).collect::<Vec<_>>(),
+                "rule": requirement.reason.as_str(),
+                "says": requirement.to_string(),
             })),
-            "name_id": person.name_id,
-            "warning": person.warning,
-            "decisions": person.released.as_ref().map(|released| &released.decisions),
-            "user_name_there": person.released.as_ref().map(|released| &released.user),
-            "attributes": person.released.as_ref().map(|released| {
+            "name_id": user.name_id,
+            "warning": user.warning,
+            "decisions": user.released.as_ref().map(|released| &released.decisions),
+            "user_name_there": user.released.as_ref().map(|released| &released.user),
+            "attributes": user.released.as_ref().map(|released| {
                 let attributes = released.attributes.iter();
                 let attributes = attributes.map(|(name, values)| (name.clone(), json!(values)));
                 attributes.collect::<serde_json::Map<_, _>>()
@@ -275,10 +271,10 @@ pub(crate) fn as_json(url: &str, found: &Found) -> Value {
 }
 
 /// How people sign in there, in words; `None` unless its `delegatedAuthenticationPolicy` names providers or takes no password.
-fn ways(service: &RegisteredService) -> Option<String> {
-    let mut named = service.access.named_providers();
-    named.retain(|name| service.takes_way(Some(name)));
-    match (service.takes_way(None), named.join(" or ")) {
+fn describe_login_methods(service: &RegisteredService) -> Option<String> {
+    let mut idps = service.access.allowed_providers();
+    idps.retain(|name| service.allows_login_method(Some(name)));
+    match (service.allows_login_method(None), idps.join(" or ")) {
         (true, names) if names.is_empty() => None,
         (true, names) => Some(format!("with a password, or at {names}")),
         (false, names) if names.is_empty() => {
@@ -289,9 +285,9 @@ fn ways(service: &RegisteredService) -> Option<String> {
 }
 
 /// Which attributes an application may learn, in words.
-fn releases(service: &RegisteredService) -> String {
-    match trial::releases(&service.release) {
-        none if none.is_empty() => "no attribute".to_owned(),
+fn describe_released_attributes(service: &RegisteredService) -> String {
+    match dry_run::describe_release(&service.release) {
+        names if names.is_empty() => "no attribute".to_owned(),
         names => names,
     }
 }
@@ -301,7 +297,7 @@ mod tests {
     use super::*;
 
     /// The output for a URL and a person there, with these definitions.
-    fn said(definitions: &[&str], url: &str, user: Option<&str>) -> (String, Option<String>) {
+    fn run_find(definitions: &[&str], url: &str, user: Option<&str>) -> (String, Option<String>) {
         let dir = tempfile::tempdir().unwrap();
         let mut config = Config::defaults().unwrap();
         config.services.folder = dir.path().join("services");
@@ -326,27 +322,33 @@ mod tests {
         );
         std::fs::write(&config.authn.file.path, users).unwrap();
         let url = ServiceUrl::parse(url).unwrap();
-        let user = user.map(|user| in_users_file(&config, user));
-        let Ok(Ok(found)) = user.transpose().map(|user| find(&config, &url, user)) else {
+        let user = user.map(|user| user_from_file(&config, user));
+        let Ok(Ok(result)) = user
+            .transpose()
+            .map(|user| find_by_url(&config, &url, user))
+        else {
             panic!("the files cannot be read");
         };
-        assert_eq!(as_json("", &found)["refused"], json!(refusal(&found)));
-        (as_text(&found), refusal(&found))
+        assert_eq!(
+            render_json("", &result)["refused"],
+            json!(refusal_reason(&result))
+        );
+        (render_text(&result), refusal_reason(&result))
     }
 
-    const A: &str = r#""serviceId": "^https://a\\.edu/.*", "attributeReleasePolicy": {
+    const RELEASES_MAIL: &str = r#""serviceId": "^https://a\\.edu/.*", "attributeReleasePolicy": {
         "@class": "org.apereo.cas.services.ReturnAllowedAttributeReleasePolicy", "allowedAttributes": ["mail"]}"#;
-    const STUDENTS: &str = r#""serviceId": "^https://a\\.edu/.*", "accessStrategy": {
+    const STUDENTS_ONLY: &str = r#""serviceId": "^https://a\\.edu/.*", "accessStrategy": {
         "@class": "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy",
         "requiredAttributes": {"role": ["student"]}}"#;
-    const WIDE: &str = r#""serviceId": "^https://.*""#;
+    const CATCH_ALL: &str = r#""serviceId": "^https://.*""#;
 
     #[test]
-    fn an_address_has_one_definition_and_may_have_others_behind() {
-        let (text, refused) = said(&[A, WIDE], "https://a.edu/x", Some("lee"));
+    fn first_matching_definition_applies() {
+        let (text, refused) = run_find(&[RELEASES_MAIL, CATCH_ALL], "https://a.edu/x", Some("lee"));
         assert_eq!(refused, None);
-        let counts: Vec<&str> = text.lines().skip(1).take(2).map(|l| &l[..3]).collect();
-        assert_eq!(counts, ["yes", "no "], "{text}");
+        let applies: Vec<&str> = text.lines().skip(1).take(2).map(|l| &l[..3]).collect();
+        assert_eq!(applies, ["yes", "no "], "{text}");
         assert!(
             text.contains("releases: mail\nreleased user name: lee\nmail: l@x\n"),
             "{text}"
@@ -354,36 +356,36 @@ mod tests {
     }
 
     #[test]
-    fn the_second_factor_is_named_with_its_rule() {
+    fn mfa_requirement_names_its_rule() {
         let bank = format!(
-            r#"{A}, "multifactorPolicy": {{
+            r#"{RELEASES_MAIL}, "multifactorPolicy": {{
             "@class": "org.apereo.cas.services.DefaultRegisteredServiceMultifactorPolicy",
             "multifactorAuthenticationProviders": ["java.util.HashSet", ["mfa-gauth"]]}}"#
         );
-        for (definition, says) in [
+        for (definition, expected) in [
             (&*bank, "mfa-gauth, because the definition requires it"),
-            (A, "none, because no rule matches this user"),
-            (STUDENTS, ""),
+            (RELEASES_MAIL, "none, because no rule matches this user"),
+            (STUDENTS_ONLY, ""),
         ] {
-            let (text, _) = said(&[definition], "https://a.edu/x", Some("lee"));
+            let (text, _) = run_find(&[definition], "https://a.edu/x", Some("lee"));
             let line = text.lines().find_map(|l| l.strip_prefix("second factor: "));
-            assert_eq!(line.unwrap_or_default(), says, "{text}");
+            assert_eq!(line.unwrap_or_default(), expected, "{text}");
         }
     }
 
     #[test]
-    fn a_definition_that_takes_no_password_says_so() {
+    fn idp_only_definition_is_explained() {
         let exclusive = r#""serviceId": "^https://a\\.edu/.*", "accessStrategy": {
             "@class": "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy",
             "delegatedAuthenticationPolicy": {"allowedProviders": ["entra"], "exclusive": true,
                 "@class": "org.apereo.cas.services.DefaultRegisteredServiceDelegatedAuthenticationPolicy"}}"#;
-        let (text, refused) = said(&[exclusive], "https://a.edu/x", None);
+        let (text, refused) = run_find(&[exclusive], "https://a.edu/x", None);
         assert!(
             text.contains("login: not with a password, only at entra\n"),
             "{text}"
         );
         assert_eq!(refused, None);
-        let refused = said(&[exclusive], "https://a.edu/x", Some("lee"))
+        let refused = run_find(&[exclusive], "https://a.edu/x", Some("lee"))
             .1
             .unwrap();
         assert!(
@@ -393,57 +395,69 @@ mod tests {
     }
 
     #[test]
-    fn a_service_provider_is_found_by_its_entity_id() {
+    fn sp_is_found_by_entity_id() {
         let text = r#"{"@class": "org.apereo.cas.support.saml.services.SamlRegisteredService", "id": 1, "name": "Wiki",
             "serviceId": "urn:mace:wiki", "metadataLocation": "/sp.xml"}"#;
-        let service = RegisteredService::read(text, &mut Default::default());
-        let snapshot = Snapshot::new(vec![service.unwrap()]);
-        let user = TrialPerson {
+        let service = RegisteredService::parse(text, &mut Default::default());
+        let snapshot = RegistrySnapshot::new(vec![service.unwrap()]);
+        let user = DryRunUser {
             name: "lee".to_owned(),
-            known: None,
+            account: None,
             address: None,
             factors: Config::defaults().unwrap().factors,
         };
-        let found = trial::at_provider(
+        let result = dry_run::for_sp(
             &snapshot,
-            ("urn:mace:wiki", SamlTrial::default()),
+            ("urn:mace:wiki", SamlPreview::default()),
             Some(user),
             0,
         );
-        assert!(as_text(&found).contains("Wiki"), "{found:?}");
-        assert!(refusal(&found).unwrap().starts_with("lee is refused"));
-        let found =
-            trial::at_provider(&snapshot, ("urn:mace:other", SamlTrial::default()), None, 0);
+        assert!(render_text(&result).contains("Wiki"), "{result:?}");
+        assert!(
+            refusal_reason(&result)
+                .unwrap()
+                .starts_with("lee is refused")
+        );
+        let result = dry_run::for_sp(
+            &snapshot,
+            ("urn:mace:other", SamlPreview::default()),
+            None,
+            0,
+        );
         assert_eq!(
-            refusal(&found).unwrap(),
+            refusal_reason(&result).unwrap(),
             "refused: no service definition matches"
         );
     }
 
     #[test]
-    fn only_one_of_two_definitions_with_the_same_id_counts() {
-        let (text, _) = said(&[A, &format!("{WIDE}, \"id\": 1")], "https://a.edu/x", None);
-        let counts: Vec<&str> = text.lines().skip(1).take(2).map(|l| &l[..3]).collect();
-        assert_eq!(counts, ["yes", "no "], "{text}");
+    fn only_one_definition_with_duplicate_id_applies() {
+        let (text, _) = run_find(
+            &[RELEASES_MAIL, &format!("{CATCH_ALL}, \"id\": 1")],
+            "https://a.edu/x",
+            None,
+        );
+        let applies: Vec<&str> = text.lines().skip(1).take(2).map(|l| &l[..3]).collect();
+        assert_eq!(applies, ["yes", "no "], "{text}");
     }
 
     #[test]
-    fn a_refusal_has_its_reason() {
-        for (definitions, url, user, part) in [
+    fn refusal_includes_reason() {
+        for (definitions, url, user, expected) in [
             (
-                &[A][..],
+                &[RELEASES_MAIL][..],
                 "https://b.edu/",
                 None,
                 "no service definition matches",
             ),
             (
-                &[A],
+                &[RELEASES_MAIL],
                 "https://a.edu/",
                 Some("nobody"),
                 "no user of this name in the users file can log in",
             ),
             (
-                &[STUDENTS],
+                &[STUDENTS_ONLY],
                 "https://a.edu/",
                 Some("lee"),
                 "role does not match student",
@@ -454,10 +468,15 @@ mod tests {
                 None,
                 "its definition is invalid",
             ),
-            (&[A, WIDE], "https://a.edu:443/", None, "normalized form"),
+            (
+                &[RELEASES_MAIL, CATCH_ALL],
+                "https://a.edu:443/",
+                None,
+                "normalized form",
+            ),
         ] {
-            let refused = said(definitions, url, user).1.unwrap_or_default();
-            assert!(refused.contains(part), "{url}: {refused}");
+            let refused = run_find(definitions, url, user).1.unwrap_or_default();
+            assert!(refused.contains(expected), "{url}: {refused}");
         }
     }
 }

@@ -5,22 +5,22 @@ use castor_services::saml::MetadataSource;
 use castor_util::clock::Clock;
 
 /// What is wrong with the metadata of a definition. Nothing, if only a server could tell.
-pub(crate) fn problem(service: &RegisteredService) -> Option<String> {
-    let terms = service
+pub(crate) fn find_problem(service: &RegisteredService) -> Option<String> {
+    let saml = service
         .saml
         .as_ref()
         .filter(|_| service.access.is_enabled())?;
     let entity_id = &service.service_id;
-    let why = if entity_id.contains(['*', '+', '?', '[', '(', '|', '^', '$', '\\']) {
+    let reason = if entity_id.contains(['*', '+', '?', '[', '(', '|', '^', '$', '\\']) {
         // For many applications: nobody knows which ones should be in a file, but the file has to be there.
-        terms.metadata.sources.iter().find_map(missing)
+        saml.metadata.sources.iter().find_map(missing_file_error)
     } else {
-        castor_metadata::problem(service, entity_id, Clock::system().timestamp())
+        castor_metadata::check_metadata(service, entity_id, Clock::system().timestamp())
     };
-    why.map(|why| format!("its metadata cannot be used, so all logins are refused: {why}"))
+    reason.map(|reason| format!("its metadata cannot be used, so all logins are refused: {reason}"))
 }
 
-fn missing(source: &MetadataSource) -> Option<String> {
+fn missing_file_error(source: &MetadataSource) -> Option<String> {
     let MetadataSource::Path(path) = source else {
         return None;
     };

@@ -1,10 +1,10 @@
 //! `castor services`: the registered applications.
 
-pub(super) mod at_node;
+pub(super) mod effective;
 pub(super) mod find;
-mod mark;
 pub(super) mod metadata;
 mod stored;
+mod version_marker;
 
 use std::path::{Path, PathBuf};
 
@@ -12,26 +12,28 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::client::NodeArgs;
-use super::source::SourceArgs;
-use super::table::{harmless, table};
-use super::{Done, Failure, print, print_json};
+use super::source::ConfigSourceArgs;
+use super::table::{format_table, sanitize};
+use super::{CommandError, CommandResult, print, print_json};
 use castor_config as config;
 use castor_services::RegisteredService;
-use castor_services::definition::{Finding, Outline, Protocol, Standing};
-use castor_services::file::{self, Examination, Examined, LoadError};
-use castor_util::words::count_of;
+use castor_services::definition::{
+    DefinitionDiagnostic, DefinitionOutline, DefinitionStatus, ServiceProtocol,
+};
+use castor_services::file::{self, DefinitionFile, DefinitionLoadError, FolderScan};
+use castor_util::formatting::pluralize;
 
 /// Longest pattern shown in a table, in characters.
-const PATTERN_SHOWN: usize = 60;
+const MAX_PATTERN_CHARS: usize = 60;
 
 /// The note about a definition whose applications get logout requests only at public addresses.
-const PUBLIC_ONLY: &str = "serviceId matches more than one host, so Castor sends logout requests \
+const PUBLIC_LOGOUT_NOTE: &str = "serviceId matches more than one host, so Castor sends logout requests \
     to public IP addresses only: for a service at a private address, write a definition with the \
     whole host, such as ^https://app\\.example\\.edu/.*, or set logoutUrl, or add its network to \
     outbound.private_networks";
 
 /// The note about a pattern that covers one URL only.
-const ONE_ADDRESS: &str = "serviceId matches this one URL only, without a query or another page, \
+const SINGLE_URL_WARNING: &str = "serviceId matches this one URL only, without a query or another page, \
     but most applications send the URL of the requested page: end it with .*, unless the \
     application always sends the same URL";
 
@@ -53,7 +55,7 @@ enum ServicesCommand {
         about it.")]
     List {
         #[command(flatten)]
-        source: SourceArgs,
+        source: ConfigSourceArgs,
         /// Lists only the definitions stored in the cluster, including those that a file overrides.
         #[arg(long)]
         stored: bool,
@@ -100,24 +102,24 @@ enum ServicesCommand {
         and the URL differ, the command asks for confirmation; without a terminal, pass --yes. \
         Either all definitions are stored or none."
     )]
-    Put(stored::PutArgs),
+    Put(stored::PutServiceArgs),
     /// Prints a stored service definition.
     #[command(
         after_help = "Example:\n  castor services get 1001 > wiki-1001.json\n\n\
         The field storedVersion identifies the version. castor services put uses it to detect \
         changes that someone else has made since, and asks before it overwrites them."
     )]
-    Get(stored::IdArgs),
+    Get(stored::ServiceIdArgs),
     /// Deletes a stored service definition. Its history is kept.
     #[command(after_help = "Example:\n  castor services delete 1001")]
-    Delete(stored::IdArgs),
+    Delete(stored::ServiceIdArgs),
     /// Shows the history of a stored service definition: who changed what, and when.
     #[command(after_help = "Example:\n  castor services history 1001")]
-    History(stored::IdArgs),
+    History(stored::ServiceIdArgs),
     /// Restores an earlier version of a stored service definition, even if the definition was
     /// deleted.
     #[command(after_help = "Example:\n  castor services restore 1001 0.1766300000000.0.cas1")]
-    Restore(stored::RestoreArgs),
+    Restore(stored::RestoreServiceArgs),
     /// Stores all service definitions from a directory in the cluster.
     #[command(
         after_help = "Examples:\n  castor services import /etc/castor/services --dry-run\n  castor services \
@@ -127,13 +129,13 @@ enum ServicesCommand {
         everyone. The command asks for confirmation before it replaces a definition with one \
         that has a different name or URL; without a terminal, pass --yes."
     )]
-    Import(stored::ImportArgs),
+    Import(stored::ImportServicesArgs),
     /// Writes the stored service definitions to a directory, one file each.
     #[command(after_help = "Example:\n  castor services export ./services")]
-    Export(stored::FolderArgs),
+    Export(stored::ExportServicesArgs),
 }
 
-pub(super) fn run(args: &ServicesArgs) -> Done {
+pub(super) fn run(args: &ServicesArgs) -> CommandResult {
     match &args.command {
         ServicesCommand::Find(args) => find::run(args),
         ServicesCommand::List {
@@ -156,47 +158,49 @@ pub(super) fn run(args: &ServicesArgs) -> Done {
     }
 }
 
-fn list(source: &SourceArgs, socket: Option<PathBuf>, json: bool) -> Done {
-    let loaded = config::load(&source.clone().sources())
-        .map_err(|error| Failure::Usage(error.to_string()))?;
-    let mut services = at_node::read(&loaded.config, socket)?;
+fn list(source: &ConfigSourceArgs, socket: Option<PathBuf>, json: bool) -> CommandResult {
+    let loaded = config::load(&source.clone().into_sources())
+        .map_err(|error| CommandError::Usage(error.to_string()))?;
+    let mut services = effective::load_services(&loaded.config, socket)?;
     let problems = std::mem::take(&mut services.problems);
     let snapshot = services.into_snapshot();
-    let good: Vec<_> = snapshot
+    let valid: Vec<_> = snapshot
         .iter()
-        .filter(|service| service.standing == Standing::Good)
+        .filter(|service| service.status == DefinitionStatus::Valid)
         .collect();
-    let from = |service: &RegisteredService| match snapshot.file_of(service.id) {
+    let origin = |service: &RegisteredService| match snapshot.source_file(service.id) {
         Some(_) => "file",
         None => "cluster",
     };
     if json {
-        let documents = good.iter().map(|service| {
+        let documents = valid.iter().map(|service| {
             let mut document = service.document.clone();
-            if let Some(members) = document.as_object_mut() {
-                members.insert("from".to_owned(), from(service).into());
+            if let Some(fields) = document.as_object_mut() {
+                fields.insert("from".to_owned(), origin(service).into());
             }
             document
         });
         print_json(&documents.collect::<Vec<_>>())?;
     } else {
-        let mut rows = vec![heading(&["ID", "NAME", "ORDER", "PATTERN", "FROM"])];
-        rows.extend(good.iter().map(|service| {
-            let mut row = cells(&outline(service)).to_vec();
-            row.push(from(service).to_owned());
+        let mut rows = vec![header_row(&["ID", "NAME", "ORDER", "PATTERN", "FROM"])];
+        rows.extend(valid.iter().map(|service| {
+            let mut row = outline_cells(&outline(service)).to_vec();
+            row.push(origin(service).to_owned());
             row
         }));
-        print(&table(&rows))?;
+        print(&format_table(&rows))?;
     }
     if problems.is_empty() {
         Ok(())
     } else {
-        Err(Failure::Usage(LoadError { problems }.to_string()))
+        Err(CommandError::Usage(
+            DefinitionLoadError { problems }.to_string(),
+        ))
     }
 }
 
-fn outline(service: &RegisteredService) -> Outline {
-    Outline {
+fn outline(service: &RegisteredService) -> DefinitionOutline {
+    DefinitionOutline {
         id: Some(service.id),
         name: Some(service.name.clone()),
         order: Some(service.evaluation_order.into()),
@@ -204,18 +208,18 @@ fn outline(service: &RegisteredService) -> Outline {
     }
 }
 
-fn heading(names: &[&str]) -> Vec<String> {
+fn header_row(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-fn cells(outline: &Outline) -> [String; 4] {
+fn outline_cells(outline: &DefinitionOutline) -> [String; 4] {
     let dash = || "-".to_owned();
     let pattern = outline.pattern.as_ref().map_or_else(dash, |pattern| {
-        let mut shown: String = pattern.chars().take(PATTERN_SHOWN).collect();
-        if shown.len() < pattern.len() {
-            shown.push_str("...");
+        let mut label: String = pattern.chars().take(MAX_PATTERN_CHARS).collect();
+        if label.len() < pattern.len() {
+            label.push_str("...");
         }
-        shown
+        label
     });
     [
         outline.id.map_or_else(dash, |id| id.to_string()),
@@ -227,52 +231,49 @@ fn cells(outline: &Outline) -> [String; 4] {
 
 /// Reads a folder, and also looks for likely mistakes that are not worth a log line at every
 /// reload.
-fn examine(folder: &Path) -> Examination {
-    let mut examination = file::examine(folder);
-    for file in &mut examination.files {
+fn scan_folder(folder: &Path) -> FolderScan {
+    let mut scan = file::scan_folder(folder);
+    for file in &mut scan.files {
         let service = file.service.as_ref();
         if service.is_none() {
-            file.report.error(0, "", file::UNKNOWN);
+            file.report.error(0, "", file::UNKNOWN_URLS_MESSAGE);
         }
-        if service.is_some_and(|service| !service.is_skipped() && service.covers_one_address()) {
-            file.report.warn(0, "serviceId", ONE_ADDRESS);
+        if service.is_some_and(|service| !service.is_skipped() && service.matches_single_url()) {
+            file.report.warn(0, "serviceId", SINGLE_URL_WARNING);
         }
-        if let Some(says) = service.and_then(|service| metadata::problem(service)) {
-            file.report.warn(0, "metadataLocation", &says);
+        if let Some(message) = service.and_then(|service| metadata::find_problem(service)) {
+            file.report.warn(0, "metadataLocation", &message);
         }
     }
-    examination
+    scan
 }
 
-fn check(folder: &Path, json: bool) -> Done {
-    let examination = examine(folder);
+fn check(folder: &Path, json: bool) -> CommandResult {
+    let scan = scan_folder(folder);
     if json {
-        print_json(&as_json(folder, &examination))?;
+        print_json(&render_json(folder, &scan))?;
     } else {
-        print(&as_text(folder, &examination))?;
+        print(&render_text(folder, &scan))?;
     }
-    if examination.is_good() {
-        return if examination.files.is_empty() {
+    if scan.is_valid() {
+        return if scan.files.is_empty() {
             Err(anyhow::anyhow!("no definitions: a node would refuse every service").into())
         } else {
             Ok(())
         };
     }
-    let refused = examination
-        .files
-        .iter()
-        .filter(|f| !f.report.errors.is_empty());
-    let says = match (refused.count(), examination.files.len()) {
+    let refused = scan.files.iter().filter(|f| !f.report.errors.is_empty());
+    let message = match (refused.count(), scan.files.len()) {
         (0, _) => "the folder is refused".to_owned(),
-        (refused, all) => format!(
+        (refused, total) => format!(
             "{refused} of {} refused",
-            count_of(all, "definition", "definitions")
+            pluralize(total, "definition", "definitions")
         ),
     };
-    Err(anyhow::anyhow!(says).into())
+    Err(anyhow::anyhow!(message).into())
 }
 
-fn verdict(file: &Examined) -> &'static str {
+fn status_label(file: &DefinitionFile) -> &'static str {
     let report = &file.report;
     if !report.errors.is_empty() {
         "refused"
@@ -284,29 +285,31 @@ fn verdict(file: &Examined) -> &'static str {
         "skipped"
     } else if !report.warnings.is_empty() {
         "warnings"
-    } else if note(file).is_some() {
+    } else if migration_note(file).is_some() {
         "note"
     } else {
         "good"
     }
 }
 
-fn protocol(file: &Examined) -> &'static str {
+fn protocol_label(file: &DefinitionFile) -> &'static str {
     let service = file.service.as_ref();
     service
-        .map_or(Protocol::Unknown, |service| service.protocol)
+        .map_or(ServiceProtocol::Unknown, |service| service.protocol)
         .as_str()
 }
 
 /// The note about a definition that is correct but surprises operators who come from Apereo CAS.
-fn note(file: &Examined) -> Option<&'static str> {
+fn migration_note(file: &DefinitionFile) -> Option<&'static str> {
     let service = file.service.as_ref()?;
-    service.is_told_in_public_only().then_some(PUBLIC_ONLY)
+    service
+        .has_unpinned_logout_host()
+        .then_some(PUBLIC_LOGOUT_NOTE)
 }
 
 /// The files in the order in which their definitions are tried, those that could not be read last.
-fn ordered(examination: &Examination) -> Vec<&Examined> {
-    let mut files: Vec<&Examined> = examination.files.iter().collect();
+fn in_evaluation_order(scan: &FolderScan) -> Vec<&DefinitionFile> {
+    let mut files: Vec<&DefinitionFile> = scan.files.iter().collect();
     files.sort_by_cached_key(|file| {
         let outline = &file.outline;
         let name = outline.name.clone().unwrap_or_default().to_lowercase();
@@ -315,96 +318,101 @@ fn ordered(examination: &Examination) -> Vec<&Examined> {
     files
 }
 
-fn as_text(folder: &Path, examination: &Examination) -> String {
-    let mut rows = vec![heading(&[
+fn render_text(folder: &Path, scan: &FolderScan) -> String {
+    let mut rows = vec![header_row(&[
         "VERDICT", "PROTOCOL", "ID", "NAME", "ORDER", "PATTERN", "FILE",
     ])];
-    let mut says = String::new();
-    for file in ordered(examination) {
-        let shown = file.path.strip_prefix(folder).unwrap_or(&file.path);
-        let shown = harmless(&shown.display().to_string());
-        let mut row = vec![verdict(file).to_owned(), protocol(file).to_owned()];
-        row.extend(cells(&file.outline));
-        row.push(shown.clone());
+    let mut details = String::new();
+    for file in in_evaluation_order(scan) {
+        let label = file.path.strip_prefix(folder).unwrap_or(&file.path);
+        let label = sanitize(&label.display().to_string());
+        let mut row = vec![
+            status_label(file).to_owned(),
+            protocol_label(file).to_owned(),
+        ];
+        row.extend(outline_cells(&file.outline));
+        row.push(label.clone());
         rows.push(row);
-        let findings = |kind: &str, findings: &[Finding]| -> String {
-            let line =
-                |finding: &Finding| format!("{kind}: {shown}: {}\n", describe_finding(finding));
+        let findings = |kind: &str, findings: &[DefinitionDiagnostic]| -> String {
+            let line = |finding: &DefinitionDiagnostic| {
+                format!("{kind}: {label}: {}\n", describe_finding(finding))
+            };
             findings.iter().map(line).collect()
         };
-        says.push_str(&findings("error", &file.report.errors));
-        says.push_str(&findings("warning", &file.report.warnings));
-        if let Some(note) = note(file) {
-            says.push_str(&format!("note: {shown}: {note}\n"));
+        details.push_str(&findings("error", &file.report.errors));
+        details.push_str(&findings("warning", &file.report.warnings));
+        if let Some(note) = migration_note(file) {
+            details.push_str(&format!("note: {label}: {note}\n"));
         }
     }
-    for problem in &examination.problems {
-        says.push_str(&format!("error: {problem}\n"));
+    for problem in &scan.problems {
+        details.push_str(&format!("error: {problem}\n"));
     }
-    says.push_str(&ignored(folder, examination));
+    details.push_str(&format_ignored(folder, scan));
     let mut out = String::new();
-    if !examination.files.is_empty() {
-        out.push_str(&table(&rows));
+    if !scan.files.is_empty() {
+        out.push_str(&format_table(&rows));
     }
-    if !says.is_empty() {
+    if !details.is_empty() {
         if !out.is_empty() {
             out.push('\n');
         }
-        out.push_str(&says);
+        out.push_str(&details);
     }
     out
 }
 
 /// The files that were not read, one per line.
-fn ignored(folder: &Path, examination: &Examination) -> String {
-    let ignored = &examination.ignored;
+fn format_ignored(folder: &Path, scan: &FolderScan) -> String {
+    let ignored = &scan.ignored;
     let line = |path: &PathBuf| {
-        let shown = path.strip_prefix(folder).unwrap_or(path);
-        let shown = harmless(&shown.display().to_string());
-        format!("not read: {shown}: neither a .json file nor a definition in YAML\n")
+        let label = path.strip_prefix(folder).unwrap_or(path);
+        let label = sanitize(&label.display().to_string());
+        format!("not read: {label}: neither a .json file nor a definition in YAML\n")
     };
-    let mut says: String = ignored.files.iter().map(line).collect();
+    let mut lines: String = ignored.files.iter().map(line).collect();
     let more = ignored.count.saturating_sub(ignored.files.len());
     if more > 0 {
-        let files = count_of(more, "more file", "more files");
-        says.push_str(&format!("not read: {files}\n"));
+        let files = pluralize(more, "more file", "more files");
+        lines.push_str(&format!("not read: {files}\n"));
     }
-    says
+    lines
 }
 
-fn describe_finding(finding: &Finding) -> String {
+fn describe_finding(finding: &DefinitionDiagnostic) -> String {
     if finding.line == 0 {
-        finding.says.clone()
+        finding.message.clone()
     } else {
         finding.to_string()
     }
 }
 
-fn as_json(folder: &Path, examination: &Examination) -> Value {
-    let findings = |findings: &[Finding]| -> Vec<Value> {
-        let one = |f: &Finding| json!({ "line": f.line, "key": f.key, "says": f.says });
-        findings.iter().map(one).collect()
+fn render_json(folder: &Path, scan: &FolderScan) -> Value {
+    let findings = |findings: &[DefinitionDiagnostic]| -> Vec<Value> {
+        let to_json =
+            |f: &DefinitionDiagnostic| json!({ "line": f.line, "key": f.key, "says": f.message });
+        findings.iter().map(to_json).collect()
     };
-    let files = ordered(examination).into_iter().map(|file| {
+    let files = in_evaluation_order(scan).into_iter().map(|file| {
         json!({
             "file": file.path.display().to_string(),
-            "verdict": verdict(file),
-            "protocol": protocol(file),
+            "verdict": status_label(file),
+            "protocol": protocol_label(file),
             "id": file.outline.id,
             "name": file.outline.name,
             "order": file.outline.order,
             "pattern": file.outline.pattern,
             "errors": findings(&file.report.errors),
             "warnings": findings(&file.report.warnings),
-            "notes": note(file).into_iter().collect::<Vec<_>>(),
+            "notes": migration_note(file).into_iter().collect::<Vec<_>>(),
         })
     });
-    let problems = examination.problems.iter().map(ToString::to_string);
-    let ignored = &examination.ignored;
+    let problems = scan.problems.iter().map(ToString::to_string);
+    let ignored = &scan.ignored;
     let names = ignored.files.iter().map(|path| path.display().to_string());
     json!({
         "folder": folder.display().to_string(),
-        "good": examination.is_good(),
+        "good": scan.is_valid(),
         "problems": problems.collect::<Vec<_>>(),
         "not_read": names.collect::<Vec<_>>(),
         "not_read_count": ignored.count,
@@ -416,7 +424,7 @@ fn as_json(folder: &Path, examination: &Examination) -> Value {
 mod tests {
     use super::*;
 
-    fn write(folder: &Path, name: &str, id: u32, rest: &str) {
+    fn write_definition(folder: &Path, name: &str, id: u32, rest: &str) {
         let text = format!(
             r#"{{"@class": "org.apereo.cas.services.CasRegisteredService", "id": {id},
                 "name": "n{id}", {rest}}}"#
@@ -425,25 +433,26 @@ mod tests {
     }
 
     #[test]
-    fn a_definition_that_leaves_the_host_open_has_a_note() {
+    fn wildcard_host_gets_logout_note() {
         let dir = tempfile::tempdir().unwrap();
-        let open = r#""serviceId": "^https?://.*""#;
-        write(dir.path(), "open-1.json", 1, open);
-        let urls = format!(r#"{open}, "logoutUrl": "https://10.0.0.1/out", "evaluationOrder": 2"#);
-        write(
+        let any_host = r#""serviceId": "^https?://.*""#;
+        write_definition(dir.path(), "open-1.json", 1, any_host);
+        let urls =
+            format!(r#"{any_host}, "logoutUrl": "https://10.0.0.1/out", "evaluationOrder": 2"#);
+        write_definition(
             dir.path(),
             "urls-2.json",
             2,
             &urls.replace("^https?", "https?"),
         );
-        let front = format!(r#"{open}, "logoutType": "FRONT_CHANNEL", "evaluationOrder": 3"#);
-        write(
+        let front = format!(r#"{any_host}, "logoutType": "FRONT_CHANNEL", "evaluationOrder": 3"#);
+        write_definition(
             dir.path(),
             "front-3.json",
             3,
             &front.replace("^https?", "http"),
         );
-        write(
+        write_definition(
             dir.path(),
             "one-4.json",
             4,
@@ -451,22 +460,22 @@ mod tests {
         );
         check(dir.path(), false).unwrap();
         check(dir.path(), true).unwrap();
-        let examination = file::examine(dir.path());
-        let text = as_text(dir.path(), &examination);
+        let scan = file::scan_folder(dir.path());
+        let text = render_text(dir.path(), &scan);
         assert!(
             text.contains("note: open-1.json: serviceId matches more"),
             "{text}"
         );
         assert_eq!(text.matches("note: ").count(), 1, "{text}");
-        let json = as_json(dir.path(), &examination);
-        let verdicts: Vec<_> = json["definitions"].as_array().unwrap().iter().collect();
-        let verdicts: Vec<_> = verdicts.iter().map(|d| (&d["id"], &d["verdict"])).collect();
-        assert!(verdicts.contains(&(&json!(1), &json!("note"))), "{json:#}");
-        assert!(verdicts.contains(&(&json!(4), &json!("good"))), "{json:#}");
+        let json = render_json(dir.path(), &scan);
+        let statuses: Vec<_> = json["definitions"].as_array().unwrap().iter().collect();
+        let statuses: Vec<_> = statuses.iter().map(|d| (&d["id"], &d["verdict"])).collect();
+        assert!(statuses.contains(&(&json!(1), &json!("note"))), "{json:#}");
+        assert!(statuses.contains(&(&json!(4), &json!("good"))), "{json:#}");
     }
 
     #[test]
-    fn a_definition_for_service_providers_is_judged_as_such() {
+    fn saml_definitions_get_saml_checks() {
         let dir = tempfile::tempdir().unwrap();
         for (id, class, rest) in [
             (
@@ -491,12 +500,12 @@ mod tests {
             );
             std::fs::write(dir.path().join(format!("n-{id}.json")), text).unwrap();
         }
-        let examination = examine(dir.path());
-        let verdicts: Vec<_> = examination.files.iter().map(verdict).collect();
-        assert_eq!(verdicts, ["warnings", "refused", "skipped"]);
-        let text = as_text(dir.path(), &examination);
+        let scan = scan_folder(dir.path());
+        let statuses: Vec<_> = scan.files.iter().map(status_label).collect();
+        assert_eq!(statuses, ["warnings", "refused", "skipped"]);
+        let text = render_text(dir.path(), &scan);
         // An entity id is the same on every page, so there is no warning of a pattern for one page.
-        assert!(!text.contains(ONE_ADDRESS), "{text}");
+        assert!(!text.contains(SINGLE_URL_WARNING), "{text}");
         assert!(text.contains("/sp.xml: No such file"), "{text}");
         assert!(
             text.contains("error: n-2.json: line 1, key `metadataLocation`: is required"),
@@ -509,18 +518,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_read_is_named_and_a_folder_without_definitions_fails() {
+    fn ignored_files_are_listed_and_empty_folder_fails() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["README.md", ".app.json.swp", "app-1.yml", "b\u{1b}"] {
             std::fs::write(dir.path().join(name), "x").unwrap();
         }
         for json in [false, true] {
-            let Err(Failure::Failed(error)) = check(dir.path(), json) else {
+            let Err(CommandError::Failed(error)) = check(dir.path(), json) else {
                 panic!("a folder with nothing to read is good");
             };
             assert!(error.to_string().starts_with("no definitions"), "{error}");
         }
-        let text = as_text(dir.path(), &file::examine(dir.path()));
+        let text = render_text(dir.path(), &file::scan_folder(dir.path()));
         assert_eq!(
             text,
             "not read: app-1.yml: neither a .json file nor a definition in YAML\n\
@@ -529,17 +538,17 @@ mod tests {
         for number in 0..30 {
             std::fs::write(dir.path().join(format!("{number}.bak")), "x").unwrap();
         }
-        write(
+        write_definition(
             dir.path(),
             "a-1.json",
             1,
             r#""serviceId": "^https://a\\.edu/.*""#,
         );
         check(dir.path(), false).unwrap();
-        let examination = file::examine(dir.path());
-        let text = as_text(dir.path(), &examination);
+        let scan = file::scan_folder(dir.path());
+        let text = render_text(dir.path(), &scan);
         assert_eq!(text.matches("not read: ").count(), 21, "{text}");
         assert!(text.ends_with("not read: 12 more files\n"), "{text}");
-        assert_eq!(as_json(dir.path(), &examination)["not_read_count"], 32);
+        assert_eq!(render_json(dir.path(), &scan)["not_read_count"], 32);
     }
 }

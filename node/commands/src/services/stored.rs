@@ -7,23 +7,23 @@ use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::mark::{marked, unmarked};
-use super::{cells, heading};
-use crate::client::{Client, NodeArgs};
+use super::version_marker::{add_marker, strip_marker};
+use super::{header_row, outline_cells};
+use crate::client::{AdminClient, NodeArgs};
 use crate::documents::{self, SERVICES};
-use crate::replacing::{self, Planned};
-use crate::table::{harmless, table};
-use crate::{Done, Failure, print, print_json, say};
-use castor_api::documents::{Change, Shown};
+use crate::preview::{self, DocumentDiff};
+use crate::table::{format_table, sanitize};
+use crate::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::documents::{DocumentChangeRequest, DocumentVersionInfo};
 use castor_cluster::documents::SERVICE;
-use castor_services::definition::{Outline, whole};
-use castor_services::file::{self, Examined};
+use castor_services::definition::{DefinitionOutline, to_json_with_secrets};
+use castor_services::file::{self, DefinitionFile};
 use castor_services::json as source;
 use castor_util::files;
-use castor_util::words::count_of;
+use castor_util::formatting::pluralize;
 
 #[derive(Debug, Args)]
-pub(super) struct PutArgs {
+pub(super) struct PutServiceArgs {
     /// Files with one service definition each, or `-` to read one from standard input.
     #[arg(required = true)]
     files: Vec<PathBuf>,
@@ -39,7 +39,7 @@ pub(super) struct PutArgs {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct IdArgs {
+pub(super) struct ServiceIdArgs {
     /// Id of the service definition.
     id: i64,
     #[command(flatten)]
@@ -50,7 +50,7 @@ pub(super) struct IdArgs {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct RestoreArgs {
+pub(super) struct RestoreServiceArgs {
     /// Id of the service definition.
     id: i64,
     /// Version, as shown by `castor services history`.
@@ -63,7 +63,7 @@ pub(super) struct RestoreArgs {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct FolderArgs {
+pub(super) struct ExportServicesArgs {
     /// Directory with the definition files.
     folder: PathBuf,
     #[command(flatten)]
@@ -74,7 +74,7 @@ pub(super) struct FolderArgs {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct ImportArgs {
+pub(super) struct ImportServicesArgs {
     /// Directory with the service definitions.
     folder: PathBuf,
     /// Shows what would be added and changed, without changing anything.
@@ -92,61 +92,69 @@ pub(super) struct ImportArgs {
 }
 
 /// Lists the stored definitions.
-pub(super) fn list(node: &NodeArgs, json: bool) -> Done {
-    let stored = documents::all(&Client::new(node)?, SERVICES)?;
+pub(super) fn list(node: &NodeArgs, json: bool) -> CommandResult {
+    let stored = documents::fetch_all(&AdminClient::new(node)?, SERVICES)?;
     if json {
-        let texts = stored.iter().filter_map(|one| one.content.as_deref());
-        let all: Vec<Value> = texts
+        let texts = stored.iter().filter_map(|item| item.content.as_deref());
+        let definitions: Vec<Value> = texts
             .filter_map(|text| serde_json::from_str(text).ok())
             .collect();
-        return print_json(&all);
+        return print_json(&definitions);
     }
-    let mut outlines: Vec<Outline> = stored.iter().filter_map(|one| outline(one)).collect();
-    outlines.sort_by_cached_key(|one| {
+    let mut outlines: Vec<DefinitionOutline> = stored
+        .iter()
+        .filter_map(|item| parse_outline(item))
+        .collect();
+    outlines.sort_by_cached_key(|item| {
         (
-            one.order,
-            one.name.clone().unwrap_or_default().to_lowercase(),
-            one.id,
+            item.order,
+            item.name.clone().unwrap_or_default().to_lowercase(),
+            item.id,
         )
     });
-    let mut rows = vec![heading(&["ID", "NAME", "ORDER", "PATTERN"])];
-    rows.extend(outlines.iter().map(|outline| cells(outline).to_vec()));
-    print(&table(&rows))
+    let mut rows = vec![header_row(&["ID", "NAME", "ORDER", "PATTERN"])];
+    rows.extend(
+        outlines
+            .iter()
+            .map(|outline| outline_cells(outline).to_vec()),
+    );
+    print(&format_table(&rows))
 }
 
-fn outline(stored: &Shown) -> Option<Outline> {
-    Some(Outline::of(
+fn parse_outline(stored: &DocumentVersionInfo) -> Option<DefinitionOutline> {
+    Some(DefinitionOutline::from_node(
         &source::parse(stored.content.as_deref()?).ok()?,
     ))
 }
 
-pub(super) fn put(args: &PutArgs) -> Done {
-    let definitions = args.files.iter().map(|file| one(file));
+pub(super) fn put(args: &PutServiceArgs) -> CommandResult {
+    let definitions = args.files.iter().map(|file| read_definition(file));
     let definitions: anyhow::Result<Vec<(i64, String)>> = definitions.collect();
-    let client = Client::new(&args.node)?;
+    let client = AdminClient::new(&args.node)?;
     // Whoever edits a definition may change its name or its address. Both at once are another application with the same id.
-    let (planned, lost) = plan(&client, definitions?, 2)?;
-    replacing::confirm(&lost, args.yes)?;
-    send(&client, args.json, &planned)
+    let (planned, warnings) = plan_changes(&client, definitions?, 2)?;
+    preview::confirm(&warnings, args.yes)?;
+    apply(&client, args.json, &planned)
 }
 
 /// Reads a definition as a node does.
-fn one(path: &Path) -> anyhow::Result<(i64, String)> {
+fn read_definition(path: &Path) -> anyhow::Result<(i64, String)> {
     if path == Path::new("-") {
-        let bytes = files::read_stream(std::io::stdin().lock(), source::TEXT_MAX as u64);
+        let bytes =
+            files::read_stream(std::io::stdin().lock(), source::MAX_DEFINITION_BYTES as u64);
         let text = castor_util::text::decode(&bytes.context("standard input")?)
             .context("standard input")?;
         let parsed = source::parse(&text).map_err(|error| anyhow!("standard input: {error}"))?;
-        let id = Outline::of(&parsed)
+        let id = DefinitionOutline::from_node(&parsed)
             .id
             .context("standard input: the definition has no id")?;
         return Ok((id, text));
     }
-    taken(&file::examine_file(path.to_owned()))
+    to_storable(&file::parse_file(path.to_owned()))
 }
 
 /// The id of a definition and its text as JSON, if a node could take it.
-fn taken(file: &Examined) -> anyhow::Result<(i64, String)> {
+fn to_storable(file: &DefinitionFile) -> anyhow::Result<(i64, String)> {
     let path = file.path.display();
     let errors = file.report.errors.iter();
     let errors: Vec<String> = errors.map(|error| format!("{path}: {error}")).collect();
@@ -163,116 +171,135 @@ fn taken(file: &Examined) -> anyhow::Result<(i64, String)> {
     let text = if is_json {
         text
     } else {
-        let document = file::document_of(&file.path);
-        format!("{:#}", document.map_err(|says| anyhow!("{path}: {says}"))?)
+        let document = file::read_document(&file.path);
+        format!(
+            "{:#}",
+            document.map_err(|message| anyhow!("{path}: {message}"))?
+        )
     };
     Ok((service.id, text))
 }
 
 /// What storing these definitions would do, and a line for each whose author may not know what is lost: a change of somebody else,
 /// or a definition that differs in at least so many of name and address.
-fn plan(
-    client: &Client,
+fn plan_changes(
+    client: &AdminClient,
     definitions: Vec<(i64, String)>,
-    least: usize,
-) -> anyhow::Result<(Vec<Planned>, Vec<String>)> {
-    let stored = documents::all(client, SERVICES)?;
-    let stored: HashMap<&str, _> = stored.iter().map(|one| (one.key.as_str(), one)).collect();
-    let (mut planned, mut lost) = (Vec::new(), Vec::new());
+    min_differences: usize,
+) -> anyhow::Result<(Vec<DocumentDiff>, Vec<String>)> {
+    let stored = documents::fetch_all(client, SERVICES)?;
+    let stored: HashMap<&str, _> = stored
+        .iter()
+        .map(|item| (item.key.as_str(), item))
+        .collect();
+    let (mut planned, mut warnings) = (Vec::new(), Vec::new());
     for (id, text) in definitions {
-        let (text, seen) = unmarked(&text);
+        let (text, base_version) = strip_marker(&text);
         let key = id.to_string();
         let stored = stored.get(key.as_str());
-        let one = Planned {
+        let item = DocumentDiff {
             kind: SERVICE.to_owned(),
-            before: stored.and_then(|one| one.content.clone()),
+            before: stored.and_then(|item| item.content.clone()),
             after: Some(text),
             key,
-            stays: None,
+            skip_reason: None,
         };
-        let versions = match &seen {
-            Some(_) => documents::versions(client, SERVICES, &one.key).unwrap_or_default(),
+        let versions = match &base_version {
+            Some(_) => documents::fetch_versions(client, SERVICES, &item.key).unwrap_or_default(),
             None => Vec::new(),
         };
         let base = versions
             .iter()
-            .find(|one| Some(&one.version) == seen.as_ref());
+            .find(|item| Some(&item.version) == base_version.as_ref());
         match (versions.first(), base) {
-            _ if one.is_same() => {}
-            (Some(latest), Some(base)) => lost.extend(undone(&one, latest, base)),
+            _ if item.is_unchanged() => {}
+            (Some(latest), Some(base)) => warnings.extend(find_lost_update(&item, latest, base)),
             // It was not printed here.
-            _ => lost.extend(replacing::replaced(std::slice::from_ref(&one), least)),
+            _ => warnings.extend(preview::replacement_warnings(
+                std::slice::from_ref(&item),
+                min_differences,
+            )),
         }
-        planned.push(one);
+        planned.push(item);
     }
-    Ok((planned, lost))
+    Ok((planned, warnings))
 }
 
 /// What of the latest version a text would undo that was made from the version `base`.
-fn undone(one: &Planned, latest: &Shown, base: &Shown) -> Option<String> {
-    let who = harmless(&latest.by);
-    let key = &one.key;
+fn find_lost_update(
+    change: &DocumentDiff,
+    latest: &DocumentVersionInfo,
+    base: &DocumentVersionInfo,
+) -> Option<String> {
+    let author = sanitize(&latest.author);
+    let key = &change.key;
     if latest.content.is_none() {
         return Some(format!(
-            "{who} has deleted definition {key} since you fetched it"
+            "{author} has deleted definition {key} since you fetched it"
         ));
     }
-    let members = |text: Option<&str>| {
+    let fields = |text: Option<&str>| {
         let parsed = source::parse(text.unwrap_or_default()).ok();
-        let document = parsed.map(|node| whole(&node)).unwrap_or_default();
+        let document = parsed
+            .map(|node| to_json_with_secrets(&node))
+            .unwrap_or_default();
         document.as_object().cloned().unwrap_or_default()
     };
-    let [latest, base] = [latest, base].map(|version| members(version.content.as_deref()));
-    let own = members(one.after.as_deref());
+    let [latest, base] = [latest, base].map(|version| fields(version.content.as_deref()));
+    let edited = fields(change.after.as_deref());
     let names: BTreeSet<&String> = latest.keys().chain(base.keys()).collect();
     let names = names.into_iter().filter(|name| {
-        let now = latest.get(*name);
-        now != base.get(*name) && now != own.get(*name)
+        let current = latest.get(*name);
+        current != base.get(*name) && current != edited.get(*name)
     });
     // Who has typed another value decides about it.
-    let (undone, decided): (Vec<&str>, Vec<&str>) = names
+    let (reverted, overwritten): (Vec<&str>, Vec<&str>) = names
         .map(String::as_str)
-        .partition(|name| own.get(*name) == base.get(*name));
-    if !decided.is_empty() {
-        let names = harmless(&decided.join(", "));
-        say(&format!(
-            "{who} has changed {names} of definition {key} since you fetched it; castor services \
+        .partition(|name| edited.get(*name) == base.get(*name));
+    if !overwritten.is_empty() {
+        let names = sanitize(&overwritten.join(", "));
+        print_stderr(&format!(
+            "{author} has changed {names} of definition {key} since you fetched it; castor services \
              history {key} shows it"
         ));
     }
-    (!undone.is_empty()).then(|| {
-        let names = harmless(&undone.join(", "));
+    (!reverted.is_empty()).then(|| {
+        let names = sanitize(&reverted.join(", "));
         format!(
-            "this would undo what {who} has changed in definition {key} since you fetched it: \
+            "this would undo what {author} has changed in definition {key} since you fetched it: \
              {names}"
         )
     })
 }
 
-fn send(client: &Client, json: bool, planned: &[Planned]) -> Done {
-    documents::change(client, SERVICES, &changes(planned), json)
+fn apply(client: &AdminClient, json: bool, planned: &[DocumentDiff]) -> CommandResult {
+    documents::apply_changes(client, SERVICES, &to_api_changes(planned), json)
 }
 
 /// The changes as a node takes them.
-fn changes(planned: &[Planned]) -> Vec<Change> {
-    let changes = planned.iter().map(|one| {
+fn to_api_changes(planned: &[DocumentDiff]) -> Vec<DocumentChangeRequest> {
+    let changes = planned.iter().map(|item| {
         // What says the same stays as it was written.
-        let text = if one.is_same() {
-            &one.before
+        let text = if item.is_unchanged() {
+            &item.before
         } else {
-            &one.after
+            &item.after
         };
-        Change {
-            key: one.key.clone(),
+        DocumentChangeRequest {
+            key: item.key.clone(),
             content: text.clone(),
-            seen: None,
+            expected_version: None,
         }
     });
     changes.collect()
 }
 
-pub(super) fn get(args: &IdArgs) -> Done {
-    let latest = documents::latest(&Client::new(&args.node)?, SERVICES, &args.id.to_string())?;
+pub(super) fn get(args: &ServiceIdArgs) -> CommandResult {
+    let latest = documents::fetch_latest(
+        &AdminClient::new(&args.node)?,
+        SERVICES,
+        &args.id.to_string(),
+    )?;
     let text = latest
         .content
         .as_deref()
@@ -280,38 +307,41 @@ pub(super) fn get(args: &IdArgs) -> Done {
     if args.json {
         print_json(&latest.json)
     } else {
-        print(&format!("{}\n", marked(text, &latest.version).trim_end()))
+        print(&format!(
+            "{}\n",
+            add_marker(text, &latest.version).trim_end()
+        ))
     }
 }
 
-pub(super) fn delete(args: &IdArgs) -> Done {
-    let client = Client::new(&args.node)?;
+pub(super) fn delete(args: &ServiceIdArgs) -> CommandResult {
+    let client = AdminClient::new(&args.node)?;
     let key = args.id.to_string();
-    if documents::latest(&client, SERVICES, &key)?
+    if documents::fetch_latest(&client, SERVICES, &key)?
         .content
         .is_none()
     {
         return Err(anyhow!("it is deleted already").into());
     }
-    let deletion = Change {
+    let deletion = DocumentChangeRequest {
         key,
         content: None,
-        seen: None,
+        expected_version: None,
     };
-    documents::change(&client, SERVICES, &[deletion], args.json)
+    documents::apply_changes(&client, SERVICES, &[deletion], args.json)
 }
 
-pub(super) fn history(args: &IdArgs) -> Done {
-    documents::history(
-        &Client::new(&args.node)?,
+pub(super) fn history(args: &ServiceIdArgs) -> CommandResult {
+    documents::print_history(
+        &AdminClient::new(&args.node)?,
         SERVICES,
         &args.id.to_string(),
         args.json,
     )
 }
 
-pub(super) fn restore(args: &RestoreArgs) -> Done {
-    let client = Client::new(&args.node)?;
+pub(super) fn restore(args: &RestoreServiceArgs) -> CommandResult {
+    let client = AdminClient::new(&args.node)?;
     documents::restore(
         &client,
         SERVICES,
@@ -322,67 +352,70 @@ pub(super) fn restore(args: &RestoreArgs) -> Done {
 }
 
 /// Stores all definitions or none: without one of them, another that covers its addresses could let everybody in there.
-pub(super) fn import(args: &ImportArgs) -> Done {
-    let examination = file::examine(&args.folder);
-    let problems = examination.problems.iter().map(ToString::to_string);
-    let (mut wrong, mut definitions) = (problems.collect::<Vec<_>>(), Vec::new());
-    for file in &examination.files {
-        match taken(file) {
+pub(super) fn import(args: &ImportServicesArgs) -> CommandResult {
+    let scan = file::scan_folder(&args.folder);
+    let problems = scan.problems.iter().map(ToString::to_string);
+    let (mut errors, mut definitions) = (problems.collect::<Vec<_>>(), Vec::new());
+    for file in &scan.files {
+        match to_storable(file) {
             Ok(definition) => definitions.push(definition),
-            Err(error) => wrong.push(error.to_string()),
+            Err(error) => errors.push(error.to_string()),
         }
     }
-    if wrong.is_empty() && definitions.is_empty() {
+    if errors.is_empty() && definitions.is_empty() {
         return Err(anyhow!("{} has no definitions", args.folder.display()).into());
     }
-    let client = Client::new(&args.node)?;
-    let planned = plan(&client, definitions, 1);
-    if !wrong.is_empty() {
+    let client = AdminClient::new(&args.node)?;
+    let planned = plan_changes(&client, definitions, 1);
+    if !errors.is_empty() {
         // What the node refuses is named with the rest. Without a node the files are enough.
-        let refused = planned
-            .and_then(|(planned, _)| documents::refusal(&client, SERVICES, &changes(&planned)));
-        wrong.extend(refused.ok().flatten());
-        let says = wrong.join("\n");
-        return Err(Failure::Usage(format!(
-            "{says}\nnothing was imported: correct these definitions, or delete those that nobody needs"
+        let refused = planned.and_then(|(planned, _)| {
+            documents::preview_rejection(&client, SERVICES, &to_api_changes(&planned))
+        });
+        errors.extend(refused.ok().flatten());
+        let message = errors.join("\n");
+        return Err(CommandError::Usage(format!(
+            "{message}\nnothing was imported: correct these definitions, or delete those that nobody needs"
         )));
     }
-    let (planned, lost) = planned?;
+    let (planned, warnings) = planned?;
     if args.dry_run {
-        if let Some(says) = documents::refusal(&client, SERVICES, &changes(&planned))? {
-            return Err(anyhow!(says).into());
+        if let Some(message) =
+            documents::preview_rejection(&client, SERVICES, &to_api_changes(&planned))?
+        {
+            return Err(anyhow!(message).into());
         }
-        say(&lost.join("\n"));
-        return preview(&planned, args.json);
+        print_stderr(&warnings.join("\n"));
+        return print_preview(&planned, args.json);
     }
-    replacing::confirm(&lost, args.yes)?;
-    send(&client, args.json, &planned)
+    preview::confirm(&warnings, args.yes)?;
+    apply(&client, args.json, &planned)
 }
 
 /// Says what an import would do.
-fn preview(planned: &[Planned], json: bool) -> Done {
+fn print_preview(planned: &[DocumentDiff], json: bool) -> CommandResult {
     if !json {
-        return print(&replacing::describe(planned));
+        return print(&preview::render_table(planned));
     }
-    let all = planned.iter().map(|one| {
-        let mut shown = one.as_json();
-        shown["id"] = one.key.parse::<i64>().unwrap_or_default().into();
-        shown
+    let definitions = planned.iter().map(|item| {
+        let mut entry = item.to_json();
+        entry["id"] = item.key.parse::<i64>().unwrap_or_default().into();
+        entry
     });
-    print_json(&json!({ "definitions": all.collect::<Vec<_>>() }))
+    print_json(&json!({ "definitions": definitions.collect::<Vec<_>>() }))
 }
 
-pub(super) fn export(args: &FolderArgs) -> Done {
-    let stored = documents::all(&Client::new(&args.node)?, SERVICES)?;
+pub(super) fn export(args: &ExportServicesArgs) -> CommandResult {
+    let stored = documents::fetch_all(&AdminClient::new(&args.node)?, SERVICES)?;
     std::fs::create_dir_all(&args.folder)?;
     let mut names = Vec::new();
-    for one in &stored {
-        let (Some(text), Some(outline)) = (one.content.as_deref(), outline(one)) else {
+    for item in &stored {
+        let (Some(text), Some(outline)) = (item.content.as_deref(), parse_outline(item)) else {
             continue;
         };
         // As Apereo CAS names them. The name of a definition is no path.
         let name: String = outline.name.unwrap_or_default();
-        let name = name.replace(|letter: char| !letter.is_alphanumeric(), "_");
+        let name = name.replace(|c: char| !c.is_alphanumeric(), "_");
         let name = format!(
             "{}-{}.json",
             name.chars().take(60).collect::<String>(),
@@ -398,6 +431,6 @@ pub(super) fn export(args: &FolderArgs) -> Done {
     if args.json {
         return print_json(&json!({ "folder": args.folder.display().to_string(), "files": names }));
     }
-    let count = count_of(names.len(), "definition", "definitions");
+    let count = pluralize(names.len(), "definition", "definitions");
     print(&format!("{count} written to {}\n", args.folder.display()))
 }

@@ -1,6 +1,6 @@
 //! What all nodes have alike beyond the plan: settings, users, definitions, keys, and other files in their folder.
 //!
-//! A running node gives it out ([`export`]), and the folder of a setup takes it over ([`take_over`]). Each archive then has it, so
+//! A running node gives it out ([`export`]), and the folder of a setup takes it over ([`apply_export`]). Each archive then has it, so
 //! that a node that is added or replaced is like the others. Does not: carry what belongs to one node, such as its
 //! addresses and certificates.
 
@@ -13,25 +13,25 @@ use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use toml_edit::{DocumentMut, Item, Table, Value};
 
-use super::make_folder;
-use castor_config::{self as config, Config, Sources};
+use super::create_private_dir;
+use castor_config::{self as config, Config, ConfigSources};
 use castor_proto::ids::NodeName;
 use castor_proto::voters::VoterSet;
-use castor_services::file::definitions;
+use castor_services::file::list_definitions;
 use castor_util::files::{self, PRIVATE};
 
 /// The settings that all nodes get beyond the plan, in the folder of a setup.
-pub(super) const SETTINGS: &str = "common.toml";
+pub(super) const COMMON_SETTINGS_FILE: &str = "common.toml";
 /// The files that these settings name, as they lie in `/etc/castor`.
-pub(super) const FILES: &str = "files";
-/// What [`SETTINGS`] says as long as nobody has written into it.
-pub(super) const EMPTY: &str = "# Settings that all nodes get beyond the plan, such as [[authn.ldap]].\n\
+pub(super) const FILES_DIR: &str = "files";
+/// What [`COMMON_SETTINGS_FILE`] says as long as nobody has written into it.
+pub(super) const SETTINGS_HEADER: &str = "# Settings that all nodes get beyond the plan, such as [[authn.ldap]].\n\
     # Files that they name lie in files/: files/ldap-password becomes /etc/castor/ldap-password.\n";
 const FORMAT: &str = "castor-setup-v1";
 /// Most bytes of all files together.
-pub(super) const BYTES_MAX: u64 = 128 << 20;
+pub(super) const MAX_EXPORT_BYTES: u64 = 128 << 20;
 /// Each node has its own, or the setup knows them.
-const OWN: [&str; 15] = [
+const GENERATED_SETTINGS: [&str; 15] = [
     "node.name",
     "node.zone",
     "http.listen",
@@ -49,7 +49,7 @@ const OWN: [&str; 15] = [
     "cluster.keyring_file",
 ];
 /// Files that `install` and `castor join` put into the folder of a node, and that no other node may have.
-const INSTALLED: [&str; 9] = [
+const INSTALLED_FILES: [&str; 9] = [
     "castor.toml",
     "pki/ca.pem",
     "pki/keyring",
@@ -61,23 +61,24 @@ const INSTALLED: [&str; 9] = [
     "pki/join-keyring",
 ];
 /// The plan decides about these.
-const PLANNED: [&str; 4] = [
+const PLAN_SETTINGS: [&str; 4] = [
     "http.public_url",
     "http.prefix",
     "http.trusted_proxies",
     "ops.allow",
 ];
 /// Folders of the system and of the service, which every host has.
-const ELSEWHERE: [&str; 4] = ["/var/log/", "/var/lib/castor", "/run/", "/etc/ssl/"];
+const SYSTEM_DIRECTORIES: [&str; 4] = ["/var/log/", "/var/lib/castor", "/run/", "/etc/ssl/"];
 
 /// What a node gives out. It holds the keys of the cluster.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Common {
+pub(super) struct NodeExport {
     format: String,
     cluster: String,
     pub(super) node: String,
     /// The cluster's authority, by which the right folder is known.
-    authority: String,
+    #[serde(rename = "authority")]
+    ca_pem: String,
     /// The node's configuration.
     settings: String,
     /// The present key ring.
@@ -87,13 +88,14 @@ pub(super) struct Common {
     services: BTreeMap<String, String>,
     files: BTreeMap<String, String>,
     /// Paths in the settings that lead out of the folder.
-    elsewhere: Vec<String>,
+    #[serde(rename = "elsewhere")]
+    external_paths: Vec<String>,
 }
 
 /// Without secrets.
-impl std::fmt::Debug for Common {
+impl std::fmt::Debug for NodeExport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Common of {} in {}", self.node, self.cluster)
+        write!(f, "NodeExport of {} in {}", self.node, self.cluster)
     }
 }
 
@@ -101,30 +103,30 @@ impl std::fmt::Debug for Common {
 ///
 /// # Errors
 /// When a file cannot be read; when the files are too large together.
-pub(super) fn export(file: &Path, ring: String) -> anyhow::Result<Common> {
-    let sources = Sources {
+pub(super) fn export(file: &Path, ring: String) -> anyhow::Result<NodeExport> {
+    let sources = ConfigSources {
         file: Some(file.to_owned()),
-        ..Sources::default()
+        ..ConfigSources::default()
     };
     let loaded = config::load(&sources)?;
     let config = &loaded.config;
     let folder = file.parent().unwrap_or(Path::new("/"));
-    let mut room = BYTES_MAX;
-    let mut encoded = |path: &Path| encoded(path, &mut room);
+    let mut budget = MAX_EXPORT_BYTES;
+    let mut encode = |path: &Path| read_base64(path, &mut budget);
     let services = &config.services.folder;
-    let inside = |path: &Path, folder: &Path| {
+    let relative = |path: &Path, folder: &Path| {
         let path = path.strip_prefix(folder).unwrap_or(path);
         path.display().to_string()
     };
-    let known = definitions(services)?;
-    let found = known.iter().cloned();
-    let found = found.map(|path| Ok((inside(&path, services), encoded(&path)?)));
-    let found: BTreeMap<String, String> = found.collect::<anyhow::Result<_>>()?;
-    let others = others(folder, file, config, &known)?.into_iter();
-    let others = others.map(|path| Ok((inside(&path, folder), encoded(&path)?)));
-    let others: BTreeMap<String, String> = others.collect::<anyhow::Result<_>>()?;
-    let settings = text(file)?;
-    Ok(Common {
+    let definition_paths = list_definitions(services)?;
+    let service_files = definition_paths.iter().cloned();
+    let service_files = service_files.map(|path| Ok((relative(&path, services), encode(&path)?)));
+    let service_files: BTreeMap<String, String> = service_files.collect::<anyhow::Result<_>>()?;
+    let extra_files = list_extra_files(folder, file, config, &definition_paths)?.into_iter();
+    let extra_files = extra_files.map(|path| Ok((relative(&path, folder), encode(&path)?)));
+    let extra_files: BTreeMap<String, String> = extra_files.collect::<anyhow::Result<_>>()?;
+    let settings = read_text(file)?;
+    Ok(NodeExport {
         format: FORMAT.to_owned(),
         cluster: config.cluster.name.to_string(),
         node: config
@@ -132,25 +134,25 @@ pub(super) fn export(file: &Path, ring: String) -> anyhow::Result<Common> {
             .name
             .as_ref()
             .map_or_else(String::new, ToString::to_string),
-        authority: text(&config.cluster.ca_file)?,
-        elsewhere: elsewhere(&settings, folder),
+        ca_pem: read_text(&config.cluster.ca_file)?,
+        external_paths: find_external_paths(&settings, folder),
         settings,
         ring,
-        users: encoded(&config.authn.file.path)?,
-        services: found,
-        files: others,
+        users: encode(&config.authn.file.path)?,
+        services: service_files,
+        files: extra_files,
     })
 }
 
 /// All other files in the folder of a node: neither its own, nor those that have a place in the folder of a setup.
-fn others(
+fn list_extra_files(
     folder: &Path,
     file: &Path,
     config: &Config,
     definitions: &[PathBuf],
 ) -> anyhow::Result<Vec<PathBuf>> {
     let cluster = &config.cluster;
-    let known = [
+    let configured = [
         Some(file),
         Some(&config.authn.file.path),
         Some(&cluster.ca_file),
@@ -160,8 +162,8 @@ fn others(
         config.http.tls.certificate.as_deref(),
         config.http.tls.key.as_deref(),
     ];
-    let installed = INSTALLED.map(|name| folder.join(name));
-    let mut found = Vec::new();
+    let installed = INSTALLED_FILES.map(|name| folder.join(name));
+    let mut paths = Vec::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
         let entries = std::fs::read_dir(&folder);
@@ -169,77 +171,85 @@ fn others(
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             // What `install` and editors leave behind.
-            let is_left = name.starts_with('.')
+            let is_leftover = name.starts_with('.')
                 || name.ends_with('~')
                 || [".new", ".old", ".tmp"]
                     .iter()
-                    .any(|end| name.ends_with(end));
-            let has_place = installed.contains(&path) || definitions.contains(&path);
-            if is_left || has_place || known.contains(&Some(path.as_path())) {
+                    .any(|suffix| name.ends_with(suffix));
+            let is_handled = installed.contains(&path) || definitions.contains(&path);
+            if is_leftover || is_handled || configured.contains(&Some(path.as_path())) {
                 continue;
             }
             match path.is_dir() {
                 true => folders.push(path),
-                false => found.push(path),
+                false => paths.push(path),
             }
         }
     }
-    found.sort();
-    Ok(found)
+    paths.sort();
+    Ok(paths)
 }
 
-fn encoded(path: &Path, room: &mut u64) -> anyhow::Result<String> {
-    let shown = path.display();
+fn read_base64(path: &Path, budget: &mut u64) -> anyhow::Result<String> {
+    let display = path.display();
     let size = path
         .metadata()
-        .with_context(|| format!("cannot read {shown}"))?
+        .with_context(|| format!("cannot read {display}"))?
         .len();
-    let Some(left) = room.checked_sub(size) else {
+    let Some(remaining) = budget.checked_sub(size) else {
         bail!(
-            "{shown}: the files exceed {} MiB in total; remove what the nodes do not need",
-            BYTES_MAX >> 20
+            "{display}: the files exceed {} MiB in total; remove what the nodes do not need",
+            MAX_EXPORT_BYTES >> 20
         );
     };
-    *room = left;
-    let bytes = std::fs::read(path).with_context(|| format!("cannot read {shown}"))?;
+    *budget = remaining;
+    let bytes = std::fs::read(path).with_context(|| format!("cannot read {display}"))?;
     Ok(BASE64_STANDARD.encode(bytes))
 }
 
-fn text(path: &Path) -> anyhow::Result<String> {
-    castor_config::source::read_up_to(path, BYTES_MAX)
+fn read_text(path: &Path) -> anyhow::Result<String> {
+    castor_config::source::read_up_to(path, MAX_EXPORT_BYTES)
         .with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// The existing files and folders that settings name outside `folder`.
-fn elsewhere(settings: &str, folder: &Path) -> Vec<String> {
-    let mut found = Vec::new();
+fn find_external_paths(settings: &str, folder: &Path) -> Vec<String> {
+    let mut external = Vec::new();
     if let Ok(document) = settings.parse::<DocumentMut>() {
-        paths(document.as_item(), &mut found);
+        collect_item_paths(document.as_item(), &mut external);
     }
-    found.retain(|path| {
-        let is_known = ELSEWHERE.iter().any(|known| path.starts_with(known));
-        !is_known && !Path::new(path).starts_with(folder) && Path::new(path).exists()
+    external.retain(|path| {
+        let is_system = SYSTEM_DIRECTORIES
+            .iter()
+            .any(|prefix| path.starts_with(prefix));
+        !is_system && !Path::new(path).starts_with(folder) && Path::new(path).exists()
     });
-    found
+    external
 }
 
-fn paths(item: &Item, found: &mut Vec<String>) {
+fn collect_item_paths(item: &Item, out: &mut Vec<String>) {
     match item {
-        Item::Value(value) => paths_in(value, found),
-        Item::Table(table) => table.iter().for_each(|(_, item)| paths(item, found)),
+        Item::Value(value) => collect_value_paths(value, out),
+        Item::Table(table) => table
+            .iter()
+            .for_each(|(_, item)| collect_item_paths(item, out)),
         Item::ArrayOfTables(tables) => {
             let items = tables.iter().flat_map(Table::iter);
-            items.for_each(|(_, item)| paths(item, found));
+            items.for_each(|(_, item)| collect_item_paths(item, out));
         }
         Item::None => {}
     }
 }
 
-fn paths_in(value: &Value, found: &mut Vec<String>) {
+fn collect_value_paths(value: &Value, out: &mut Vec<String>) {
     match value {
-        Value::Array(all) => all.iter().for_each(|value| paths_in(value, found)),
-        Value::InlineTable(table) => table.iter().for_each(|(_, value)| paths_in(value, found)),
-        Value::String(text) if text.value().starts_with('/') => found.push(text.value().clone()),
+        Value::Array(items) => items
+            .iter()
+            .for_each(|value| collect_value_paths(value, out)),
+        Value::InlineTable(table) => table
+            .iter()
+            .for_each(|(_, value)| collect_value_paths(value, out)),
+        Value::String(text) if text.value().starts_with('/') => out.push(text.value().clone()),
         _ => {}
     }
 }
@@ -249,14 +259,14 @@ fn paths_in(value: &Value, found: &mut Vec<String>) {
 ///
 /// # Errors
 /// When it comes from another cluster, or cannot be read or written.
-pub(super) fn take_over(
-    common: &Common,
+pub(super) fn apply_export(
+    export: &NodeExport,
     dir: &Path,
     name: &str,
     planned: &str,
 ) -> anyhow::Result<Vec<String>> {
-    let Common { node, cluster, .. } = common;
-    if common.format != FORMAT {
+    let NodeExport { node, cluster, .. } = export;
+    if export.format != FORMAT {
         bail!(
             "this export comes from another release: run `castor setup write` with the same \
              release"
@@ -265,44 +275,50 @@ pub(super) fn take_over(
     if cluster != name {
         bail!("{node} belongs to the cluster {cluster:?}, and the plan is for {name:?}");
     }
-    let authority = dir.join("authority/ca.pem");
-    let known = text(&authority).context("restore this cluster's authority/ folder first")?;
+    let ca_path = dir.join("authority/ca.pem");
+    let ca_pem = read_text(&ca_path).context("restore this cluster's authority/ folder first")?;
     // The last line of a certificate tells it from others.
-    let last = known.lines().rfind(|line| !line.starts_with('-'));
-    if !last.is_some_and(|last| common.authority.contains(last)) {
+    let last = ca_pem.lines().rfind(|line| !line.starts_with('-'));
+    if !last.is_some_and(|last| export.ca_pem.contains(last)) {
         bail!(
             "{node} has a different CA than {}: use the setup folder of its cluster",
-            authority.display()
+            ca_path.display()
         );
     }
     let mut notes = Vec::new();
     let mut put = |name: &str, bytes: &[u8]| -> anyhow::Result<()> {
         let path = dir.join(name);
-        let before = std::fs::read(&path).ok().filter(|before| before != bytes);
-        if let Some(before) = before.filter(|before| before != EMPTY.as_bytes()) {
-            files::write(&dir.join(format!("{name}.old")), &before, PRIVATE)?;
+        let previous = std::fs::read(&path)
+            .ok()
+            .filter(|previous| previous != bytes);
+        if let Some(previous) = previous.filter(|previous| previous != SETTINGS_HEADER.as_bytes()) {
+            files::write(&dir.join(format!("{name}.old")), &previous, PRIVATE)?;
             notes.push(format!(
                 "copied {name} from {node}; the previous file is {name}.old"
             ));
         }
         files::write(&path, bytes, PRIVATE)
     };
-    let (settings, overruled) = beyond(&common.settings, planned)?;
-    put(SETTINGS, settings.as_bytes())?;
-    put("authority/keyring", common.ring.as_bytes())?;
-    put("users.toml", &decoded("users.toml", &common.users)?)?;
-    notes.extend(replace(&dir.join("services"), &common.services, node)?);
-    notes.extend(replace(&dir.join(FILES), &common.files, node)?);
-    notes.extend(overruled.into_iter().map(|key| {
+    let (settings, overridden) = extract_common_settings(&export.settings, planned)?;
+    put(COMMON_SETTINGS_FILE, settings.as_bytes())?;
+    put("authority/keyring", export.ring.as_bytes())?;
+    put("users.toml", &decode_base64("users.toml", &export.users)?)?;
+    notes.extend(sync_directory(
+        &dir.join("services"),
+        &export.services,
+        node,
+    )?);
+    notes.extend(sync_directory(&dir.join(FILES_DIR), &export.files, node)?);
+    notes.extend(overridden.into_iter().map(|key| {
         format!("{key} on {node} differs from the plan; the new archives follow the plan")
     }));
-    notes.extend(common.elsewhere.iter().map(|path| {
+    notes.extend(export.external_paths.iter().map(|path| {
         format!("{path} is not in the archives: copy it from {node} to each host that needs it")
     }));
     Ok(notes)
 }
 
-impl Common {
+impl NodeExport {
     /// The exporting node's `factors.voters`.
     pub(super) fn voters(&self) -> Option<VoterSet> {
         let settings: toml::Table = self.settings.parse().ok()?;
@@ -317,25 +333,25 @@ impl Common {
 }
 
 /// Makes the files in `folder` exactly these.
-fn replace(
+fn sync_directory(
     folder: &Path,
-    wanted: &BTreeMap<String, String>,
+    contents: &BTreeMap<String, String>,
     node: &str,
 ) -> anyhow::Result<Option<String>> {
-    let (name, shown) = (
+    let (name, display) = (
         folder.file_name().unwrap_or_default().to_string_lossy(),
         folder.display(),
     );
-    let wanted = wanted.iter().map(|(path, content)| {
+    let contents = contents.iter().map(|(path, content)| {
         let is_inside = Path::new(path)
             .components()
             .all(|part| matches!(part, std::path::Component::Normal(_)));
         anyhow::ensure!(is_inside, "{path}: not a path in {name}");
-        Ok((PathBuf::from(path), decoded(path, content)?))
+        Ok((PathBuf::from(path), decode_base64(path, content)?))
     });
-    let wanted: BTreeMap<PathBuf, Vec<u8>> = wanted.collect::<anyhow::Result<_>>()?;
-    let present = present(folder)?;
-    if present == wanted {
+    let contents: BTreeMap<PathBuf, Vec<u8>> = contents.collect::<anyhow::Result<_>>()?;
+    let existing = read_tree(folder)?;
+    if existing == contents {
         return Ok(None);
     }
     let new = folder.with_extension("new");
@@ -346,17 +362,17 @@ fn replace(
                 .with_context(|| format!("cannot remove {}", stale.display()))?;
         }
     }
-    make_folder(&new)?;
-    for (path, content) in &wanted {
+    create_private_dir(&new)?;
+    for (path, content) in &contents {
         let path = new.join(path);
-        make_folder(path.parent().unwrap_or(&new))?;
+        create_private_dir(path.parent().unwrap_or(&new))?;
         files::write(&path, content, PRIVATE)?;
     }
     if folder.exists() {
-        std::fs::rename(folder, &old).with_context(|| format!("cannot move {shown}"))?;
+        std::fs::rename(folder, &old).with_context(|| format!("cannot move {display}"))?;
     }
-    std::fs::rename(&new, folder).with_context(|| format!("cannot create {shown}"))?;
-    Ok((!present.is_empty())
+    std::fs::rename(&new, folder).with_context(|| format!("cannot create {display}"))?;
+    Ok((!existing.is_empty())
         .then(|| format!("copied {name}/ from {node}; the previous files are in {name}.old/")))
 }
 
@@ -364,8 +380,8 @@ fn replace(
 ///
 /// # Errors
 /// When one cannot be read.
-pub(super) fn present(folder: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
-    let mut found = BTreeMap::new();
+pub(super) fn read_tree(folder: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
+    let mut tree = BTreeMap::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(next) = folders.pop() {
         let entries = match std::fs::read_dir(&next) {
@@ -380,13 +396,13 @@ pub(super) fn present(folder: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>
             }
             let bytes =
                 std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-            found.insert(path.strip_prefix(folder)?.to_owned(), bytes);
+            tree.insert(path.strip_prefix(folder)?.to_owned(), bytes);
         }
     }
-    Ok(found)
+    Ok(tree)
 }
 
-fn decoded(name: &str, content: &str) -> anyhow::Result<Vec<u8>> {
+fn decode_base64(name: &str, content: &str) -> anyhow::Result<Vec<u8>> {
     BASE64_STANDARD
         .decode(content)
         .with_context(|| format!("{name}: not the output of `castor setup export`"))
@@ -394,7 +410,10 @@ fn decoded(name: &str, content: &str) -> anyhow::Result<Vec<u8>> {
 
 /// The settings of a node without those that the setup writes for each node, and the keys about which the plan, with
 /// `planned` for this node, says something else.
-fn beyond(settings: &str, planned: &str) -> anyhow::Result<(String, Vec<&'static str>)> {
+fn extract_common_settings(
+    settings: &str,
+    planned: &str,
+) -> anyhow::Result<(String, Vec<&'static str>)> {
     let mut settings: DocumentMut = settings.parse()?;
     let planned: DocumentMut = planned.parse()?;
     let value = |document: &DocumentMut, key: &str| {
@@ -406,19 +425,19 @@ fn beyond(settings: &str, planned: &str) -> anyhow::Result<(String, Vec<&'static
         item.and_then(Item::as_value)
             .map(|value| value.clone().decorated("", "").to_string())
     };
-    let overruled = PLANNED
+    let overridden = PLAN_SETTINGS
         .into_iter()
         .filter(|key| value(&settings, key) != value(&planned, key));
-    let overruled = overruled.collect();
-    for key in OWN.into_iter().chain(PLANNED) {
-        remove(settings.as_table_mut(), key);
+    let overridden = overridden.collect();
+    for key in GENERATED_SETTINGS.into_iter().chain(PLAN_SETTINGS) {
+        remove_key(settings.as_table_mut(), key);
     }
     let text = settings.to_string();
-    Ok((format!("{EMPTY}\n{}\n", text.trim()), overruled))
+    Ok((format!("{SETTINGS_HEADER}\n{}\n", text.trim()), overridden))
 }
 
 /// Removes a key, and the tables that become empty.
-fn remove(table: &mut Table, key: &str) {
+fn remove_key(table: &mut Table, key: &str) {
     let Some((first, rest)) = key.split_once('.') else {
         table.remove(key);
         return;
@@ -426,7 +445,7 @@ fn remove(table: &mut Table, key: &str) {
     let Some(inner) = table.get_mut(first).and_then(Item::as_table_mut) else {
         return;
     };
-    remove(inner, rest);
+    remove_key(inner, rest);
     if inner.is_empty() {
         table.remove(first);
     }
@@ -436,21 +455,23 @@ fn remove(table: &mut Table, key: &str) {
 ///
 /// # Errors
 /// When `common` is no TOML.
-pub(super) fn merge(own: &str, common: &str) -> anyhow::Result<String> {
-    let mut merged: DocumentMut = own.parse()?;
-    let mut common: DocumentMut = common.parse().with_context(|| SETTINGS.to_owned())?;
-    place_after(common.as_table_mut());
-    add(merged.as_table_mut(), common.as_table());
+pub(super) fn merge(generated: &str, common: &str) -> anyhow::Result<String> {
+    let mut merged: DocumentMut = generated.parse()?;
+    let mut common: DocumentMut = common
+        .parse()
+        .with_context(|| COMMON_SETTINGS_FILE.to_owned())?;
+    move_to_end(common.as_table_mut());
+    merge_tables(merged.as_table_mut(), common.as_table());
     Ok(merged.to_string())
 }
 
-fn add(to: &mut Table, from: &Table) {
+fn merge_tables(to: &mut Table, from: &Table) {
     for (key, item) in from {
         if let (Some(to), Some(from)) = (
             to.get_mut(key).and_then(Item::as_table_mut),
             item.as_table(),
         ) {
-            add(to, from);
+            merge_tables(to, from);
         } else if let Some(key) = from.key(key) {
             to.insert_formatted(key, item.clone());
         }
@@ -458,13 +479,13 @@ fn add(to: &mut Table, from: &Table) {
 }
 
 /// Lets tables stand behind all those of another document, in their order.
-fn place_after(table: &mut Table) {
-    const BEHIND: isize = 10_000;
-    table.set_position(table.position().map(|position| position + BEHIND));
+fn move_to_end(table: &mut Table) {
+    const POSITION_OFFSET: isize = 10_000;
+    table.set_position(table.position().map(|position| position + POSITION_OFFSET));
     for (_, item) in table.iter_mut() {
         match item {
-            Item::Table(table) => place_after(table),
-            Item::ArrayOfTables(tables) => tables.iter_mut().for_each(place_after),
+            Item::Table(table) => move_to_end(table),
+            Item::ArrayOfTables(tables) => tables.iter_mut().for_each(move_to_end),
             Item::None | Item::Value(_) => {}
         }
     }
@@ -478,15 +499,17 @@ mod tests {
         public_url = \"https://sso.example.org/cas\"\ntrusted_proxies = [\"10.0.0.10\"]\n\n[factors]\nvoters = [\"cas1\"]\n";
 
     #[test]
-    fn what_an_operator_wrote_goes_to_all_nodes_with_its_comments() {
+    fn operator_settings_and_comments_reach_all_nodes() {
         let settings = PLANNED_TEXT.replace("listen =", "rest = true\nlisten =")
             + "\n# Our people.\n[[authn.ldap]]\nurls = [\"ldaps://one\"] # the new one\n\n[[authn.ldap]]\nurls = [\"ldaps://two\"]\n";
-        let (common, overruled) = beyond(&settings, PLANNED_TEXT).unwrap();
-        assert!(overruled.is_empty(), "{overruled:?}");
-        for own in ["cas1\"\n", "10.0.0", "public_url", "Made by"] {
+        let (common, overridden) = extract_common_settings(&settings, PLANNED_TEXT).unwrap();
+        assert!(overridden.is_empty(), "{overridden:?}");
+        for per_node in ["cas1\"\n", "10.0.0", "public_url", "Made by"] {
             assert!(
-                !common.replace("voters = [\"cas1\"]\n", "").contains(own),
-                "{own} in {common}"
+                !common
+                    .replace("voters = [\"cas1\"]\n", "")
+                    .contains(per_node),
+                "{per_node} in {common}"
             );
         }
         let other = PLANNED_TEXT
@@ -496,8 +519,8 @@ mod tests {
         let expected = settings
             .replace("name = \"cas1\"", "name = \"cas4\"")
             .replace("10.0.0.1:", "10.0.0.4:");
-        let read = |text: &str| toml::from_str::<toml::Table>(text).unwrap();
-        assert_eq!(read(&merged), read(&expected), "{merged}");
+        let parse = |text: &str| toml::from_str::<toml::Table>(text).unwrap();
+        assert_eq!(parse(&merged), parse(&expected), "{merged}");
         assert!(
             merged.contains(
                 "# Our people.\n[[authn.ldap]]\nurls = [\"ldaps://one\"] # the new one\n"
@@ -512,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn providers_go_to_all_nodes_and_their_files_elsewhere_are_named() {
+    fn idp_tables_are_shared_and_external_files_reported() {
         let dir = tempfile::tempdir().unwrap();
         let key = dir.path().join("sp.pem").display().to_string();
         std::fs::write(&key, "").unwrap();
@@ -521,55 +544,61 @@ mod tests {
              [[authn.upstream]]\nname = \"b\"\nsaml = {{ key_files = [\"{key}\"] }}\n\n\
              [[authn.upstream]]\nname = \"c\"\n[authn.upstream.cas]\nurl = \"https://c\"\n"
         );
-        let (common, _) = beyond(&settings, PLANNED_TEXT).unwrap();
+        let (common, _) = extract_common_settings(&settings, PLANNED_TEXT).unwrap();
         let merged = merge(PLANNED_TEXT, &common).unwrap();
-        let read = |text: &str| toml::from_str::<toml::Table>(text).unwrap();
-        assert_eq!(read(&merged), read(&settings), "{merged}");
-        assert_eq!(elsewhere(&settings, Path::new("/etc/castor")), [key]);
+        let parse = |text: &str| toml::from_str::<toml::Table>(text).unwrap();
+        assert_eq!(parse(&merged), parse(&settings), "{merged}");
+        assert_eq!(
+            find_external_paths(&settings, Path::new("/etc/castor")),
+            [key]
+        );
     }
 
     #[test]
-    fn the_plan_counts_more_than_a_node_and_says_so() {
+    fn plan_overrides_exported_settings() {
         let settings = PLANNED_TEXT.replace("[\"10.0.0.10\"]", "[\"10.0.0.11\"]  # moved");
-        let (common, overruled) = beyond(&settings, PLANNED_TEXT).unwrap();
-        assert_eq!(overruled, ["http.trusted_proxies"]);
+        let (common, overridden) = extract_common_settings(&settings, PLANNED_TEXT).unwrap();
+        assert_eq!(overridden, ["http.trusted_proxies"]);
         assert!(!common.contains("10.0.0.11"), "{common}");
     }
 
     #[test]
-    fn files_of_a_node_replace_those_of_the_setup_and_never_lie_outside() {
+    fn exported_files_replace_directory_without_path_traversal() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join("services");
         std::fs::create_dir(&folder).unwrap();
         std::fs::write(folder.join("gone.json"), "old").unwrap();
-        let wanted =
+        let contents =
             |path: &str| BTreeMap::from([(path.to_owned(), BASE64_STANDARD.encode("new"))]);
-        let note = replace(&folder, &wanted("more/here.json"), "cas1").unwrap();
+        let note = sync_directory(&folder, &contents("more/here.json"), "cas1").unwrap();
         assert!(note.unwrap().contains("services.old/"));
-        let found = present(&folder).unwrap();
+        let tree = read_tree(&folder).unwrap();
         assert_eq!(
-            found,
+            tree,
             BTreeMap::from([(PathBuf::from("more/here.json"), b"new".to_vec())])
         );
         assert!(dir.path().join("services.old/gone.json").exists());
         assert_eq!(
-            replace(&folder, &wanted("more/here.json"), "cas1").unwrap(),
+            sync_directory(&folder, &contents("more/here.json"), "cas1").unwrap(),
             None
         );
         for path in ["../out.json", "/etc/out.json"] {
-            assert!(replace(&folder, &wanted(path), "cas1").is_err(), "{path}");
+            assert!(
+                sync_directory(&folder, &contents(path), "cas1").is_err(),
+                "{path}"
+            );
         }
     }
 
     #[test]
-    fn paths_outside_the_folder_are_named() {
+    fn external_paths_are_reported() {
         let dir = tempfile::tempdir().unwrap();
         let outside = dir.path().join("saml");
         std::fs::create_dir(&outside).unwrap();
         let settings = format!(
             "[a]\nb = {outside:?}\nc = [\"/etc/castor/x\", \"/no/such\"]\n[[d]]\ne = {{ f = \"/etc/ssl/certs\" }}\n"
         );
-        let found = elsewhere(&settings, Path::new("/etc/castor"));
-        assert_eq!(found, [outside.display().to_string()]);
+        let external = find_external_paths(&settings, Path::new("/etc/castor"));
+        assert_eq!(external, [outside.display().to_string()]);
     }
 }

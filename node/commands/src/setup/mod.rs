@@ -1,7 +1,7 @@
 //! `castor setup plan|write|export`: from one file that an operator fills in to archives that make bare hosts a cluster.
 //!
 //! The parts: [`plan`] (what was asked), [`mod@write`] (the folder and its archives), [`archive`], [`secrets`] (keys and
-//! certificates), [`texts`] (the starting configurations, which `castor demo` uses, too), [`common`] (what a running cluster
+//! certificates), [`templates`] (the starting configurations, which `castor demo` uses, too), [`common`] (what a running cluster
 //! has beyond the plan).
 //!
 //! Promises: nothing is written for a plan with mistakes; a second run keeps all keys and makes what is missing.
@@ -11,7 +11,7 @@ mod archive;
 mod common;
 mod plan;
 pub mod secrets;
-pub mod texts;
+pub mod templates;
 mod voters;
 mod write;
 
@@ -21,16 +21,16 @@ use anyhow::{Context as _, anyhow};
 use clap::{Args, Subcommand};
 use zeroize::Zeroizing;
 
-use super::client::{Client, NodeArgs, read_answer};
-use super::{Done, Failure, password, print, print_json};
-use castor_api::keys::Ring;
-use castor_api::missing::Everywhere;
+use super::client::{AdminClient, NodeArgs, parse_response};
+use super::{CommandError, CommandResult, password, print, print_json};
+use castor_api::keys::KeyRingExport;
+use castor_api::missing::ClusterMissingEntries;
 use castor_config as config;
 use castor_util::clock::{Clock, Rng};
 use castor_util::files;
-use common::Common;
-use plan::Plan;
-use write::{Folder, Written};
+use common::NodeExport;
+use plan::SetupPlan;
+use write::{SetupSummary, SetupWriter};
 
 /// Generates everything needed to install a cluster on a set of hosts.
 #[derive(Debug, Args)]
@@ -55,7 +55,7 @@ enum SetupCommand {
         and service definitions, creates the files for nodes added to the plan, and renews \
         certificates that expire within 60 days.\nExit codes: 0 written, 1 a file cannot be read \
         or written, 2 the plan has errors.")]
-    Write(WriteArgs),
+    Write(SetupWriteArgs),
     /// Exports the configuration that this node has in common with all others, for
     /// `setup write --from`.
     #[command(after_help = "Example:\n  \
@@ -63,18 +63,18 @@ enum SetupCommand {
         The export contains the settings that are not in the plan, the users, service \
         definitions and templates, and the current cluster keys. Anyone who has these keys can \
         forge sessions, so do not leave the export in a file.")]
-    Export(ExportArgs),
+    Export(SetupExportArgs),
 }
 
 #[derive(Debug, Args)]
-struct ExportArgs {
+struct SetupExportArgs {
     /// Configuration file of the node.
     #[arg(long, value_name = "FILE", default_value = config::DEFAULT_FILE, env = config::FILE_VARIABLE)]
     config: PathBuf,
 }
 
 #[derive(Debug, Args)]
-struct WriteArgs {
+struct SetupWriteArgs {
     /// Plan file.
     #[arg(value_name = "PLAN")]
     plan: PathBuf,
@@ -97,15 +97,15 @@ struct WriteArgs {
     json: bool,
 }
 
-pub(super) fn run(args: &SetupArgs) -> Done {
+pub(super) fn run(args: &SetupArgs) -> CommandResult {
     match &args.command {
-        SetupCommand::Plan => print(plan::EXAMPLE),
-        SetupCommand::Write(args) => write(args, &Clock::system(), &Rng::system()),
+        SetupCommand::Plan => print(plan::PLAN_TEMPLATE),
+        SetupCommand::Write(args) => run_write(args, &Clock::system(), &Rng::system()),
         SetupCommand::Export(args) => {
             let node = NodeArgs::new(None, args.config.clone());
-            let client = Client::new(&node)?;
+            let client = AdminClient::new(&node)?;
             let missing = client.get("/admin/v1/missing")?;
-            let Everywhere { nodes, .. } = read_answer(&missing)?;
+            let ClusterMissingEntries { nodes, .. } = parse_response(&missing)?;
             if nodes.iter().any(|node| !node.missing.is_empty()) {
                 return Err(anyhow!(
                     "many users or service definitions are missing from a node's files: restore \
@@ -114,83 +114,83 @@ pub(super) fn run(args: &SetupArgs) -> Done {
                 .into());
             }
             let keys = client.get("/admin/v1/keys/export")?;
-            let Ring { ring } = read_answer(&keys)?;
-            let common = common::export(&args.config, ring)?;
-            print(&serde_json::to_string(&common).context("the response")?)
+            let KeyRingExport { ring } = parse_response(&keys)?;
+            let export = common::export(&args.config, ring)?;
+            print(&serde_json::to_string(&export).context("the response")?)
         }
     }
 }
 
 /// Reads what a node gave out; `-` is standard input.
-fn given(from: &Path) -> anyhow::Result<Common> {
-    let shown = from.display();
+fn read_export(path: &Path) -> anyhow::Result<NodeExport> {
+    let file_name = path.display();
     // The files in it are in base64.
-    let bytes_max = 2 * common::BYTES_MAX;
-    let bytes = match from == Path::new("-") {
-        true => files::read_stream(std::io::stdin(), bytes_max),
-        false => files::read_whole(from, bytes_max),
+    let max_bytes = 2 * common::MAX_EXPORT_BYTES;
+    let bytes = match path == Path::new("-") {
+        true => files::read_stream(std::io::stdin(), max_bytes),
+        false => files::read_whole(path, max_bytes),
     };
-    let bytes = Zeroizing::new(bytes.with_context(|| format!("cannot read {shown}"))?);
+    let bytes = Zeroizing::new(bytes.with_context(|| format!("cannot read {file_name}"))?);
     let text =
-        Zeroizing::new(castor_util::text::decode(&bytes).with_context(|| shown.to_string())?);
+        Zeroizing::new(castor_util::text::decode(&bytes).with_context(|| file_name.to_string())?);
     serde_json::from_str(&text)
-        .with_context(|| format!("{shown}: not the output of `castor setup export`"))
+        .with_context(|| format!("{file_name}: not the output of `castor setup export`"))
 }
 
-fn write(args: &WriteArgs, clock: &Clock, rng: &Rng) -> Done {
+fn run_write(args: &SetupWriteArgs, clock: &Clock, rng: &Rng) -> CommandResult {
     let now_ms = clock.wall_ms();
-    let plan = Plan::read(&args.plan, now_ms).map_err(Failure::Usage)?;
+    let plan = SetupPlan::read(&args.plan, now_ms).map_err(CommandError::Usage)?;
     let dir = match &args.dir {
         Some(dir) => dir.clone(),
         None => args.plan.with_extension(""),
     };
     if dir == args.plan {
-        let says = format!("{}: specify the folder with --dir", args.plan.display());
-        return Err(Failure::Usage(says));
+        let message = format!("{}: specify the folder with --dir", args.plan.display());
+        return Err(CommandError::Usage(message));
     }
     let users = dir.join("users.toml");
     if args.password && users.exists() {
-        let says = format!(
+        let message = format!(
             "{} exists, and --password only sets the first user's password; put the output of \
              `castor password hash` into that file",
             users.display()
         );
-        return Err(Failure::Usage(says));
+        return Err(CommandError::Usage(message));
     }
-    let program = match &args.program {
-        Some(program) => program.clone(),
+    let binary = match &args.program {
+        Some(binary) => binary.clone(),
         None => std::env::current_exe().context("cannot find the castor binary")?,
     };
-    let program =
-        std::fs::read(&program).with_context(|| format!("cannot read {}", program.display()))?;
+    let binary =
+        std::fs::read(&binary).with_context(|| format!("cannot read {}", binary.display()))?;
     let password = args.password.then(password::read_new).transpose()?;
-    let folder = Folder {
+    let writer = SetupWriter {
         plan: &plan,
         dir: &dir,
         now_ms,
         rng,
     };
-    let given = args.from.as_deref().map(given).transpose()?;
-    let written = folder.write(&program, password, given.as_ref())?;
+    let export = args.from.as_deref().map(read_export).transpose()?;
+    let summary = writer.write(&binary, password, export.as_ref())?;
     if args.json {
-        let written = serde_json::to_value(&written).context("the response")?;
-        return print_json(&written);
+        let summary = serde_json::to_value(&summary).context("the response")?;
+        return print_json(&summary);
     }
-    print(&describe(&written))
+    print(&render_summary(&summary))
 }
 
 /// What was made, and what comes next.
-fn describe(written: &Written) -> String {
+fn render_summary(summary: &SetupSummary) -> String {
     let mut out = String::new();
-    for path in &written.made {
+    for path in &summary.created {
         out.push_str(&format!("created {}\n", path.display()));
     }
-    out.push_str(&format!("MFA voters: {}\n", written.voters.join(", ")));
-    for note in &written.notes {
+    out.push_str(&format!("MFA voters: {}\n", summary.voters.join(", ")));
+    for note in &summary.notes {
         out.push_str(&format!("{note}\n"));
     }
     out.push_str("\nInstall the hosts, one after the other:\n");
-    for host in &written.hosts {
+    for host in &summary.hosts {
         let (name, address) = (&host.name, host.address);
         let archive = host.archive.display();
         out.push_str(&format!(
@@ -198,17 +198,17 @@ fn describe(written: &Written) -> String {
         ));
     }
     // Only of a user made in this run is it known that it exists.
-    let Some(user) = &written.user else {
+    let Some(user) = &summary.user else {
         return out;
     };
     out.push_str(&format!(
         "\nThen log in at {}/login as {user}",
-        written.public_url
+        summary.public_url
     ));
-    match &written.password {
+    match &summary.password {
         Some(password) => out.push_str(&format!(
             " with the password {password}\n(shown only once; {} has its hash)\n",
-            written.folder.join("users.toml").display()
+            summary.folder.join("users.toml").display()
         )),
         None => out.push('\n'),
     }
@@ -219,15 +219,15 @@ fn describe(written: &Written) -> String {
 ///
 /// # Errors
 /// When it cannot be written.
-pub(super) fn note_restored(dir: &Path) -> anyhow::Result<()> {
-    files::write(&dir.join(write::APPLICATION), b"", files::PUBLIC)
+pub(super) fn mark_restored(dir: &Path) -> anyhow::Result<()> {
+    files::write(&dir.join(write::SERVICE_MARKER_FILE), b"", files::PUBLIC)
 }
 
 /// Makes `dir` (0700) and the folders above it; its absolute path.
 ///
 /// # Errors
 /// When it cannot be made.
-pub fn make_folder(dir: &Path) -> anyhow::Result<PathBuf> {
+pub fn create_private_dir(dir: &Path) -> anyhow::Result<PathBuf> {
     use std::os::unix::fs::DirBuilderExt as _;
     std::fs::DirBuilder::new()
         .recursive(true)
@@ -239,11 +239,11 @@ pub fn make_folder(dir: &Path) -> anyhow::Result<PathBuf> {
 
 /// 16 characters that are hard to mix up, about 80 bits.
 pub fn random_password(rng: &Rng) -> String {
-    const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-    let letters = rng
+    const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+    let chars = rng
         .bytes::<16>()
-        .map(|byte| char::from(LETTERS[usize::from(byte) % 32]));
-    let text: String = letters.iter().collect();
+        .map(|byte| char::from(ALPHABET[usize::from(byte) % 32]));
+    let text: String = chars.iter().collect();
     format!(
         "{}-{}-{}-{}",
         &text[..4],

@@ -7,27 +7,27 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use castor_proto::ids::{NodeName, ZoneName};
-use castor_proto::limits::NODES_MAX;
+use castor_proto::limits::MAX_NODES;
 use castor_proto::voters::VoterSet;
 use toml::{Table, Value};
 
-use super::secrets::{self, Identity};
+use super::secrets::{self, CertificateFiles};
 use castor_config::types::{Cidr, PublicUrl};
-use castor_config::value::Value as _;
+use castor_config::value::SettingValue as _;
 use castor_ops::server::tls;
 use castor_url::Url;
 
 /// The text that `castor setup plan` prints.
-pub(super) const EXAMPLE: &str = include_str!("plan.toml");
+pub(super) const PLAN_TEMPLATE: &str = include_str!("plan.toml");
 /// Names of other things in the folder of the setup.
-const TAKEN: [&str; 4] = ["authority", "keyring", "proxy", "services"];
+const RESERVED_NODE_NAMES: [&str; 4] = ["authority", "keyring", "proxy", "services"];
 
 /// A plan without mistakes.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(super) struct SetupPlan {
     pub(super) name: String,
     pub(super) public_url: PublicUrl,
-    pub(super) application: String,
+    pub(super) service_url: String,
     pub(super) user: String,
     pub(super) monitoring: Vec<String>,
     pub(super) accept_mfa_without_quorum: bool,
@@ -36,41 +36,41 @@ pub(super) struct Plan {
     /// Hosts of proxies that share `public_url`.
     pub(super) proxies: Vec<IpAddr>,
     /// The certificate that people see; `None` to have one made.
-    pub(super) front: Option<Identity>,
+    pub(super) public_certificate: Option<CertificateFiles>,
     pub(super) nodes: BTreeMap<NodeName, IpAddr>,
     /// The zones of those nodes that have one.
     pub(super) zones: BTreeMap<NodeName, ZoneName>,
 }
 
-impl Plan {
+impl SetupPlan {
     /// Reads `file`; paths in it begin where it is.
     ///
     /// # Errors
     /// Every mistake, one line each.
     pub(super) fn read(file: &Path, now_ms: u64) -> Result<Self, String> {
-        let shown = file.display();
+        let file_name = file.display();
         let text = castor_config::source::read_bounded(file).map_err(|error| {
-            format!("{shown}: cannot be read: {error}; `castor setup plan > {shown}` creates one")
+            format!("{file_name}: cannot be read: {error}; `castor setup plan > {file_name}` creates one")
         })?;
         let table: Table = toml::from_str(&text).map_err(|error| {
             let line = error
                 .span()
                 .map_or(0, |span| text[..span.start].matches('\n').count() + 1);
-            format!("{shown}:{line}: {}", error.message())
+            format!("{file_name}:{line}: {}", error.message())
         })?;
-        let mut reader = Reader {
+        let mut parser = PlanParser {
             table,
             problems: Vec::new(),
         };
         let folder = file.parent().unwrap_or(Path::new(""));
-        let plan = reader.plan(folder, now_ms);
+        let plan = parser.parse_plan(folder, now_ms);
         match plan {
-            Some(plan) if reader.problems.is_empty() => Ok(plan),
+            Some(plan) if parser.problems.is_empty() => Ok(plan),
             _ => {
-                let lines = reader
+                let lines = parser
                     .problems
                     .iter()
-                    .map(|says| format!("{shown}: {says}"));
+                    .map(|message| format!("{file_name}: {message}"));
                 Err(lines.collect::<Vec<_>>().join("\n"))
             }
         }
@@ -78,21 +78,21 @@ impl Plan {
 
     /// The host in the address that people see.
     pub(super) fn host(&self) -> &str {
-        self.authority().0
+        self.host_and_port().0
     }
 
     /// The port in the address that people see.
     pub(super) fn port(&self) -> u16 {
-        self.authority().1
+        self.host_and_port().1
     }
 
-    fn authority(&self) -> (&str, u16) {
-        authority(&self.public_url.0)
+    fn host_and_port(&self) -> (&str, u16) {
+        split_host_port(&self.public_url.0)
     }
 }
 
 /// Host and port of a URL with the scheme https.
-fn authority(url: &str) -> (&str, u16) {
+fn split_host_port(url: &str) -> (&str, u16) {
     let Some(url) = Url::parse(url) else {
         return (url, 443);
     };
@@ -103,34 +103,35 @@ fn authority(url: &str) -> (&str, u16) {
 }
 
 /// Takes keys out of the table; what is left nobody knows.
-struct Reader {
+struct PlanParser {
     table: Table,
     problems: Vec<String>,
 }
 
-impl Reader {
-    fn note(&mut self, key: &str, says: &str) {
-        self.problems.push(format!("{key}: {says}"));
+impl PlanParser {
+    fn report(&mut self, key: &str, message: &str) {
+        self.problems.push(format!("{key}: {message}"));
     }
 
-    fn plan(&mut self, folder: &Path, now_ms: u64) -> Option<Plan> {
-        let name = self.text("name", "a name such as \"example\"", |text| {
+    fn parse_plan(&mut self, folder: &Path, now_ms: u64) -> Option<SetupPlan> {
+        let name = self.take_required("name", "a name such as \"example\"", |text| {
             castor_proto::ids::is_cluster_name(text).then(|| text.to_owned())
         });
-        let public_url = self.text("public_url", PublicUrl::EXPECTED, |text| {
+        let public_url = self.take_required("public_url", PublicUrl::EXPECTED, |text| {
             PublicUrl::from_toml(&text.into(), Path::new("")).ok()
         });
-        let application = self.text(
+        let application = self.take_required(
             "application",
             "a URL such as \"https://app.example.org/\"",
-            application,
+            parse_service_url,
         );
-        let user = self.text("user", "a user name such as \"testuser\"", |text| {
-            let plain = !text.is_empty() && text.len() <= 256 && !text.contains(char::is_control);
-            plain.then(|| text.to_owned())
+        let user = self.take_required("user", "a user name such as \"testuser\"", |text| {
+            let is_valid =
+                !text.is_empty() && text.len() <= 256 && !text.contains(char::is_control);
+            is_valid.then(|| text.to_owned())
         });
-        let (monitoring, voters) = (self.monitoring(), self.voters());
-        let accept_mfa_without_quorum = self.flag("accept_mfa_without_quorum");
+        let (monitoring, voters) = (self.take_monitoring(), self.take_voters());
+        let accept_mfa_without_quorum = self.take_bool("accept_mfa_without_quorum");
         let mut proxy = match self.table.remove("proxy") {
             Some(Value::Table(table)) => Self {
                 table,
@@ -141,32 +142,36 @@ impl Reader {
                 problems: Vec::new(),
             },
         };
-        let proxies = proxy.addresses();
+        let proxies = proxy.take_addresses();
         let host = public_url
             .as_ref()
-            .map(|url: &PublicUrl| authority(&url.0).0);
-        let front = proxy.front(folder, host, now_ms);
-        proxy.leftover();
-        self.problems
-            .extend(proxy.problems.iter().map(|says| format!("proxy.{says}")));
-        let (nodes, zones) = self.nodes();
-        self.leftover();
-        Some(Plan {
+            .map(|url: &PublicUrl| split_host_port(&url.0).0);
+        let public_certificate = proxy.take_certificate(folder, host, now_ms);
+        proxy.report_unknown_keys();
+        self.problems.extend(
+            proxy
+                .problems
+                .iter()
+                .map(|message| format!("proxy.{message}")),
+        );
+        let (nodes, zones) = self.take_nodes();
+        self.report_unknown_keys();
+        Some(SetupPlan {
             name: name?,
             public_url: public_url?,
-            application: application?,
+            service_url: application?,
             user: user?,
             monitoring,
             accept_mfa_without_quorum,
             voters,
             proxies: proxies?,
-            front,
+            public_certificate,
             nodes,
             zones,
         })
     }
 
-    fn voters(&mut self) -> Option<VoterSet> {
+    fn take_voters(&mut self) -> Option<VoterSet> {
         let names = Vec::<NodeName>::from_toml(&self.table.remove("voters")?, Path::new(""));
         let voters = names
             .ok()
@@ -180,85 +185,90 @@ impl Reader {
     }
 
     /// The value of a key that must be there.
-    fn text<T>(
+    fn take_required<T>(
         &mut self,
         key: &str,
         expected: &str,
         parse: impl FnOnce(&str) -> Option<T>,
     ) -> Option<T> {
-        let found = self.table.remove(key);
-        let parsed = found.as_ref().and_then(Value::as_str).and_then(parse);
+        let raw = self.table.remove(key);
+        let parsed = raw.as_ref().and_then(Value::as_str).and_then(parse);
         if parsed.is_none() {
-            let says = match found {
+            let message = match raw {
                 Some(value) => format!("expected {expected}, found {value}"),
                 None => format!("is missing; set it to {expected}"),
             };
-            self.note(key, &says);
+            self.report(key, &message);
         }
         parsed
     }
 
     /// The value of a key that is false if it is missing.
-    fn flag(&mut self, key: &str) -> bool {
-        let found = self.table.remove(key).unwrap_or(Value::Boolean(false));
-        if !found.is_bool() {
-            self.note(key, &format!("expected true or false, found {found}"));
+    fn take_bool(&mut self, key: &str) -> bool {
+        let raw = self.table.remove(key).unwrap_or(Value::Boolean(false));
+        if !raw.is_bool() {
+            self.report(key, &format!("expected true or false, found {raw}"));
         }
-        found.as_bool() == Some(true)
+        raw.as_bool() == Some(true)
     }
 
     /// One address, or a list of them.
-    fn addresses(&mut self) -> Option<Vec<IpAddr>> {
+    fn take_addresses(&mut self) -> Option<Vec<IpAddr>> {
         let listed = self.table.get("address").and_then(Value::as_array);
-        let read = |value: &Value| value.as_str().and_then(address);
-        let listed: Option<Vec<IpAddr>> = listed.and_then(|all| all.iter().map(read).collect());
-        if let Some(listed) = listed.filter(|all| !all.is_empty()) {
+        let read = |value: &Value| value.as_str().and_then(parse_address);
+        let listed: Option<Vec<IpAddr>> = listed.and_then(|items| items.iter().map(read).collect());
+        if let Some(listed) = listed.filter(|items| !items.is_empty()) {
             self.table.remove("address");
             return Some(listed);
         }
-        self.text("address", ADDRESS, address).map(|one| vec![one])
+        self.take_required("address", EXPECTED_ADDRESS, parse_address)
+            .map(|ip| vec![ip])
     }
 
-    fn monitoring(&mut self) -> Vec<String> {
-        let found = match self.table.remove("monitoring") {
+    fn take_monitoring(&mut self) -> Vec<String> {
+        let raw = match self.table.remove("monitoring") {
             None => return Vec::new(),
-            Some(Value::Array(found)) => found,
+            Some(Value::Array(raw)) => raw,
             Some(other) => vec![other],
         };
-        for value in &found {
+        for value in &raw {
             if Cidr::from_toml(value, Path::new("")).is_err() {
-                let says = format!(
+                let message = format!(
                     "expected a list such as [\"10.0.0.20\"] or [\"10.0.0.0/24\"], found {value}"
                 );
-                self.note("monitoring", &says);
+                self.report("monitoring", &message);
             }
         }
-        found
-            .iter()
+        raw.iter()
             .filter_map(Value::as_str)
             .map(str::to_owned)
             .collect()
     }
 
     /// The certificate of the proxy, when one is named.
-    fn front(&mut self, folder: &Path, host: Option<&str>, now_ms: u64) -> Option<Identity> {
+    fn take_certificate(
+        &mut self,
+        folder: &Path,
+        host: Option<&str>,
+        now_ms: u64,
+    ) -> Option<CertificateFiles> {
         let mut path = |key: &str| -> Option<PathBuf> {
-            let found = self.table.remove(key)?;
-            let path = found.as_str().filter(|path| !path.is_empty());
+            let raw = self.table.remove(key)?;
+            let path = raw.as_str().filter(|path| !path.is_empty());
             path.map(|path| folder.join(path))
         };
         let (certificate, key) = match (path("certificate"), path("key")) {
             (None, None) => return None,
             (Some(certificate), Some(key)) => (certificate, key),
             (Some(_), None) => {
-                self.note(
+                self.report(
                     "key",
                     "is missing; name the file with the certificate's private key",
                 );
                 return None;
             }
             (None, Some(_)) => {
-                self.note(
+                self.report(
                     "certificate",
                     "is missing; name the file with the key's certificate",
                 );
@@ -267,71 +277,71 @@ impl Reader {
         };
         match tls::load(&certificate, &key, now_ms) {
             Ok(_) => {}
-            Err(tls::TlsError::Certificate(says)) => self.note("certificate", &says),
-            Err(tls::TlsError::Key(says)) => self.note("key", &says),
+            Err(tls::TlsError::Certificate(message)) => self.report("certificate", &message),
+            Err(tls::TlsError::Key(message)) => self.report("key", &message),
         }
         if let Some(host) = host
             && self.problems.is_empty()
-            && !secrets::names(&certificate, host)
+            && !secrets::is_valid_for_host(&certificate, host)
         {
-            let says = format!(
+            let message = format!(
                 "{} is not valid for {host}, the host in public_url; use another certificate",
                 certificate.display()
             );
-            self.note("certificate", &says);
+            self.report("certificate", &message);
         }
-        Some(Identity { certificate, key })
+        Some(CertificateFiles { certificate, key })
     }
 
     /// The address of each node, and the zones of those that name one.
-    fn nodes(&mut self) -> (BTreeMap<NodeName, IpAddr>, BTreeMap<NodeName, ZoneName>) {
+    fn take_nodes(&mut self) -> (BTreeMap<NodeName, IpAddr>, BTreeMap<NodeName, ZoneName>) {
         let (mut nodes, mut zones) = (BTreeMap::new(), BTreeMap::new());
-        let Some(Value::Table(found)) = self.table.remove("nodes") else {
-            self.note(
+        let Some(Value::Table(raw)) = self.table.remove("nodes") else {
+            self.report(
                 "nodes",
                 "is missing; list each node with its IP address: cas1 = \"10.0.0.1\"",
             );
             return (nodes, zones);
         };
-        if !(1..=NODES_MAX).contains(&found.len()) {
-            self.note(
+        if !(1..=MAX_NODES).contains(&raw.len()) {
+            self.report(
                 "nodes",
-                &format!("has {} nodes; a cluster has 1 to {NODES_MAX}", found.len()),
+                &format!("has {} nodes; a cluster has 1 to {MAX_NODES}", raw.len()),
             );
         }
-        for (name, value) in found {
+        for (name, value) in raw {
             let key = format!("nodes.{name}");
             let parsed = match NodeName::parse(&name) {
-                Ok(name) if !TAKEN.contains(&name.as_str()) => name,
+                Ok(name) if !RESERVED_NODE_NAMES.contains(&name.as_str()) => name,
                 Ok(_) => {
-                    self.note(&key, "this name is reserved; use one such as cas1");
+                    self.report(&key, "this name is reserved; use one such as cas1");
                     continue;
                 }
                 Err(error) => {
-                    self.note(&key, &error.to_string());
+                    self.report(&key, &error.to_string());
                     continue;
                 }
             };
-            let Some((at, zone)) = node(&value) else {
-                self.note(&key, &format!("expected {NODE}, found {value}"));
+            let Some((ip, zone)) = parse_node(&value) else {
+                self.report(&key, &format!("expected {EXPECTED_NODE}, found {value}"));
                 continue;
             };
             zones.extend(zone.map(|zone| (parsed.clone(), zone)));
-            if nodes.values().any(|other| *other == at) {
-                self.note(
+            if nodes.values().any(|other| *other == ip) {
+                self.report(
                     &key,
-                    &format!("another node already has the address {at}; each needs its own"),
+                    &format!("another node already has the address {ip}; each needs its own"),
                 );
             }
-            nodes.insert(parsed, at);
+            nodes.insert(parsed, ip);
         }
         (nodes, zones)
     }
 
-    fn leftover(&mut self) {
+    fn report_unknown_keys(&mut self) {
         let keys: Vec<String> = self.table.keys().cloned().collect();
         for key in keys {
-            self.note(
+            self.report(
                 &key,
                 "is not a plan setting; `castor setup plan` prints all settings",
             );
@@ -339,32 +349,32 @@ impl Reader {
     }
 }
 
-const ADDRESS: &str = "an IP address that the other hosts can reach, such as \"10.0.0.1\"";
+const EXPECTED_ADDRESS: &str = "an IP address that the other hosts can reach, such as \"10.0.0.1\"";
 
-const NODE: &str = "an IP address that the other hosts can reach, such as \"10.0.0.1\", or one with a zone: { \
+const EXPECTED_NODE: &str = "an IP address that the other hosts can reach, such as \"10.0.0.1\", or one with a zone: { \
      address = \"10.0.0.1\", zone = \"north\" }";
 
 /// A node's address, alone or in a table with its zone.
-fn node(value: &Value) -> Option<(IpAddr, Option<ZoneName>)> {
+fn parse_node(value: &Value) -> Option<(IpAddr, Option<ZoneName>)> {
     let Value::Table(table) = value else {
-        return Some((address(value.as_str()?)?, None));
+        return Some((parse_address(value.as_str()?)?, None));
     };
     let zone = ZoneName::parse(table.get("zone")?.as_str()?).ok()?;
-    let at = address(table.get("address")?.as_str()?)?;
-    (table.len() == 2).then_some((at, Some(zone)))
+    let ip = parse_address(table.get("address")?.as_str()?)?;
+    (table.len() == 2).then_some((ip, Some(zone)))
 }
 
-fn address(text: &str) -> Option<IpAddr> {
+fn parse_address(text: &str) -> Option<IpAddr> {
     let address: IpAddr = text.parse().ok()?;
     let reachable = !address.is_loopback() && !address.is_unspecified() && !address.is_multicast();
     reachable.then_some(address)
 }
 
 /// The address of an application, without what follows a question mark.
-fn application(text: &str) -> Option<String> {
+fn parse_service_url(text: &str) -> Option<String> {
     let uri: http::Uri = text.parse().ok()?;
-    let known = matches!(uri.scheme_str(), Some("https" | "http")) && uri.host().is_some();
-    (known && uri.query().is_none() && !text.contains(['@', '#'])).then(|| text.to_owned())
+    let is_http = matches!(uri.scheme_str(), Some("https" | "http")) && uri.host().is_some();
+    (is_http && uri.query().is_none() && !text.contains(['@', '#'])).then(|| text.to_owned())
 }
 
 #[cfg(test)]
@@ -373,36 +383,43 @@ mod tests {
 
     const NOW_MS: u64 = 1_795_000_000_000;
 
-    fn read(text: &str) -> Result<Plan, String> {
+    fn read_plan(text: &str) -> Result<SetupPlan, String> {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("cluster.toml");
         std::fs::write(&file, text).unwrap();
-        Plan::read(&file, NOW_MS)
+        SetupPlan::read(&file, NOW_MS)
     }
 
     #[test]
-    fn what_is_printed_is_a_plan() {
-        let plan = read(EXAMPLE).unwrap();
+    fn template_is_a_valid_plan() {
+        let plan = read_plan(PLAN_TEMPLATE).unwrap();
         assert_eq!((plan.host(), plan.port()), ("sso.example.org", 443));
         assert_eq!(plan.nodes.len(), 3);
-        assert!(plan.front.is_none());
-        assert_eq!(authority("https://[fd00::1]:8443/cas"), ("[fd00::1]", 8443));
-        assert_eq!(authority("https://[fd00::1]/cas"), ("[fd00::1]", 443));
+        assert!(plan.public_certificate.is_none());
+        assert_eq!(
+            split_host_port("https://[fd00::1]:8443/cas"),
+            ("[fd00::1]", 8443)
+        );
+        assert_eq!(split_host_port("https://[fd00::1]/cas"), ("[fd00::1]", 443));
     }
 
     #[test]
-    fn a_plan_has_at_most_thirty_nodes() {
-        let with = |last: usize| {
-            let more = (4..=last).map(|number| format!("cas{number} = \"10.0.1.{number}\"\n"));
-            read(&format!("{EXAMPLE}{}", more.collect::<String>()))
+    fn plan_allows_at_most_thirty_nodes() {
+        let with_nodes = |last: usize| {
+            let extra = (4..=last).map(|number| format!("cas{number} = \"10.0.1.{number}\"\n"));
+            read_plan(&format!("{PLAN_TEMPLATE}{}", extra.collect::<String>()))
         };
-        assert_eq!(with(30).unwrap().nodes.len(), 30);
-        assert!(with(31).unwrap_err().contains("a cluster has 1 to 30"));
+        assert_eq!(with_nodes(30).unwrap().nodes.len(), 30);
+        assert!(
+            with_nodes(31)
+                .unwrap_err()
+                .contains("a cluster has 1 to 30")
+        );
     }
 
     #[test]
-    fn every_mistake_is_named_with_its_key() {
-        for (from, to, says) in [
+    fn errors_name_the_setting() {
+        for (from, to, expected) in [
             (
                 "name = \"example\"",
                 "name = \"My Cluster\"",
@@ -451,12 +468,12 @@ mod tests {
             ),
             ("name = \"example\"", "name = example", "cluster.toml:4: "),
         ] {
-            let text = EXAMPLE.replacen(from, to, 1);
-            assert_ne!(text, EXAMPLE, "{from}");
-            let found = read(&text).unwrap_err();
-            assert!(found.contains(says), "{says} is not in {found}");
+            let text = PLAN_TEMPLATE.replacen(from, to, 1);
+            assert_ne!(text, PLAN_TEMPLATE, "{from}");
+            let error = read_plan(&text).unwrap_err();
+            assert!(error.contains(expected), "{expected} is not in {error}");
         }
-        let all = read("").unwrap_err();
-        assert_eq!(all.lines().count(), 6, "{all}");
+        let errors = read_plan("").unwrap_err();
+        assert_eq!(errors.lines().count(), 6, "{errors}");
     }
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use castor_proto::ids::NodeName;
 use castor_proto::seal::keyring::{ClusterKey, KeyId, KeyRing};
-use castor_replication::driver::pki::{Authority, Pem, PkiError};
+use castor_replication::driver::pki::{CertificateAuthority, CertifiedKeyPem, PkiError};
 use rustls_pki_types::{CertificateDer, ServerName};
 use zeroize::Zeroizing;
 
@@ -18,23 +18,23 @@ use castor_util::clock::Rng;
 use castor_util::files::{self, PRIVATE, PUBLIC};
 
 /// Days that an authority is valid.
-pub const AUTHORITY_DAYS: u64 = 3_650;
+pub const CA_VALIDITY_DAYS: u64 = 3_650;
 /// Days that a node's certificate is valid, between nodes and towards the proxy.
-pub(crate) const NODE_DAYS: u64 = 825;
+pub(crate) const NODE_VALIDITY_DAYS: u64 = 825;
 /// Browsers refuse certificates of more than 398 days.
-pub const BROWSER_DAYS: u64 = 397;
+pub const PUBLIC_VALIDITY_DAYS: u64 = 397;
 const DAY_SECONDS: u64 = 86_400;
 
 /// A certificate and its key, as files.
 #[derive(Debug, Clone)]
-pub struct Identity {
+pub struct CertificateFiles {
     pub certificate: PathBuf,
     pub key: PathBuf,
 }
 
-impl Identity {
+impl CertificateFiles {
     /// `NAME.pem` and `NAME.key` in `folder`.
-    pub fn at(folder: &Path, name: &str) -> Self {
+    pub fn new(folder: &Path, name: &str) -> Self {
         Self {
             certificate: folder.join(format!("{name}.pem")),
             key: folder.join(format!("{name}.key")),
@@ -42,7 +42,7 @@ impl Identity {
     }
 
     /// A key that exists is left alone: somebody may have had it signed by another authority.
-    fn write(&self, pem: &Pem) -> anyhow::Result<()> {
+    fn write(&self, pem: &CertifiedKeyPem) -> anyhow::Result<()> {
         if !self.key.exists() {
             files::write(&self.key, pem.key.as_bytes(), PRIVATE)?;
         }
@@ -50,34 +50,35 @@ impl Identity {
     }
 
     /// The key, if there is one.
-    fn kept_key(&self) -> anyhow::Result<Option<Zeroizing<String>>> {
-        self.key.exists().then(|| text(&self.key)).transpose()
+    fn read_existing_key(&self) -> anyhow::Result<Option<Zeroizing<String>>> {
+        self.key.exists().then(|| read_pem(&self.key)).transpose()
     }
 
     /// What to do about a key for which no certificate can be issued.
-    fn unusable(&self) -> String {
+    fn unusable_key_hint(&self) -> String {
         format!("{}: remove it to generate a new one", self.key.display())
     }
 }
 
 /// When certificates are issued anew.
 #[derive(Debug, Clone, Copy)]
-pub struct Term {
+pub struct RenewalPolicy {
     /// The present, in milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// Days that must be left.
-    pub days_left: u64,
+    pub min_days_left: u64,
 }
 
-impl Term {
+impl RenewalPolicy {
     /// Whether the certificate lasts long enough and its key is there.
-    fn holds(self, identity: &Identity) -> bool {
+    fn can_keep(self, paths: &CertificateFiles) -> bool {
         let expires = || {
-            let der = read_leaf(&identity.certificate)?;
+            let der = read_leaf(&paths.certificate)?;
             let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
             u64::try_from(parsed.validity().not_after.timestamp()).ok()
         };
-        identity.key.exists() && expires() > Some(self.now_ms / 1000 + self.days_left * DAY_SECONDS)
+        paths.key.exists()
+            && expires() > Some(self.now_ms / 1000 + self.min_days_left * DAY_SECONDS)
     }
 }
 
@@ -85,37 +86,41 @@ impl Term {
 ///
 /// # Errors
 /// When a file cannot be read, used or written; when only one of the two is there.
-pub fn authority(
-    place: &Identity,
+pub fn load_or_create_ca(
+    paths: &CertificateFiles,
     name: &str,
-    make: impl FnOnce() -> Result<Authority, PkiError>,
-) -> anyhow::Result<Authority> {
-    if place.certificate.exists() {
-        if !place.key.exists() {
+    create: impl FnOnce() -> Result<CertificateAuthority, PkiError>,
+) -> anyhow::Result<CertificateAuthority> {
+    if paths.certificate.exists() {
+        if !paths.key.exists() {
             bail!(
                 "{} is missing: restore it, because no certificate can be issued without it",
-                place.key.display()
+                paths.key.display()
             );
         }
-        return Authority::from_pem(name, &text(&place.certificate)?, &text(&place.key)?)
-            .with_context(|| place.certificate.display().to_string());
+        return CertificateAuthority::from_pem(
+            name,
+            &read_pem(&paths.certificate)?,
+            &read_pem(&paths.key)?,
+        )
+        .with_context(|| paths.certificate.display().to_string());
     }
-    if place.key.exists() {
+    if paths.key.exists() {
         bail!(
             "{} is missing: restore it, or remove {} to create a new CA",
-            place.certificate.display(),
-            place.key.display()
+            paths.certificate.display(),
+            paths.key.display()
         );
     }
-    let authority = make()?;
-    place.write(&Pem {
-        certificate: authority.certificate_pem().to_owned(),
-        key: authority.key_pem().to_owned(),
+    let ca = create()?;
+    paths.write(&CertifiedKeyPem {
+        certificate: ca.certificate_pem().to_owned(),
+        key: ca.key_pem().to_owned(),
     })?;
-    Ok(authority)
+    Ok(ca)
 }
 
-fn text(path: &Path) -> anyhow::Result<Zeroizing<String>> {
+fn read_pem(path: &Path) -> anyhow::Result<Zeroizing<String>> {
     pem::read_text(path).with_context(|| path.display().to_string())
 }
 
@@ -127,7 +132,7 @@ fn read_leaf(path: &Path) -> Option<CertificateDer<'static>> {
 ///
 /// # Errors
 /// When the library refuses.
-pub(crate) fn new_ring(now_ms: u64, rng: &Rng) -> anyhow::Result<Zeroizing<String>> {
+pub(crate) fn generate_keyring(now_ms: u64, rng: &Rng) -> anyhow::Result<Zeroizing<String>> {
     let secret = Zeroizing::new(rng.bytes::<32>());
     let id = KeyId(u32::from_le_bytes(rng.bytes()));
     let ring = KeyRing::new(None, ClusterKey::new(id, secret, now_ms), None)
@@ -139,11 +144,11 @@ pub(crate) fn new_ring(now_ms: u64, rng: &Rng) -> anyhow::Result<Zeroizing<Strin
 ///
 /// # Errors
 /// When it cannot be written.
-pub fn keyring(path: &Path, now_ms: u64, rng: &Rng) -> anyhow::Result<bool> {
+pub fn ensure_keyring(path: &Path, now_ms: u64, rng: &Rng) -> anyhow::Result<bool> {
     if path.exists() {
         return Ok(false);
     }
-    files::write(path, new_ring(now_ms, rng)?.as_bytes(), PRIVATE)?;
+    files::write(path, generate_keyring(now_ms, rng)?.as_bytes(), PRIVATE)?;
     Ok(true)
 }
 
@@ -151,22 +156,22 @@ pub fn keyring(path: &Path, now_ms: u64, rng: &Rng) -> anyhow::Result<bool> {
 ///
 /// # Errors
 /// When it cannot be made or written.
-pub fn node(
-    authority: &Authority,
-    place: &Identity,
+pub fn ensure_node_certificate(
+    ca: &CertificateAuthority,
+    paths: &CertificateFiles,
     name: &NodeName,
-    term: Term,
+    policy: RenewalPolicy,
 ) -> anyhow::Result<bool> {
-    if term.holds(place) {
+    if policy.can_keep(paths) {
         return Ok(false);
     }
-    let pem = match place.kept_key()? {
-        Some(key) => authority
-            .renew_node(&key, name, term.now_ms, NODE_DAYS)
-            .with_context(|| place.unusable())?,
-        None => authority.issue_node(name, term.now_ms, NODE_DAYS)?,
+    let pem = match paths.read_existing_key()? {
+        Some(key) => ca
+            .renew_node(&key, name, policy.now_ms, NODE_VALIDITY_DAYS)
+            .with_context(|| paths.unusable_key_hint())?,
+        None => ca.issue_node(name, policy.now_ms, NODE_VALIDITY_DAYS)?,
     };
-    place.write(&pem)?;
+    paths.write(&pem)?;
     Ok(true)
 }
 
@@ -174,52 +179,56 @@ pub fn node(
 ///
 /// # Errors
 /// When it cannot be made or written; when one of another authority should be replaced.
-pub fn web(
-    authority: &Authority,
-    place: &Identity,
+pub fn ensure_web_certificate(
+    ca: &CertificateAuthority,
+    paths: &CertificateFiles,
     hosts: &[String],
     days: u64,
-    term: Term,
+    policy: RenewalPolicy,
 ) -> anyhow::Result<bool> {
-    if term.holds(place) && hosts.iter().all(|host| names(&place.certificate, host)) {
+    if policy.can_keep(paths)
+        && hosts
+            .iter()
+            .all(|host| is_valid_for_host(&paths.certificate, host))
+    {
         return Ok(false);
     }
-    if is_foreign(&place.certificate, authority) {
+    if is_from_other_ca(&paths.certificate, ca) {
         bail!(
             "{} is from another CA, and it expires soon, lacks its key or is not valid for {}: \
              replace or remove it",
-            place.certificate.display(),
+            paths.certificate.display(),
             hosts.join(" and ")
         );
     }
-    let pem = match place.kept_key()? {
-        Some(key) => authority
-            .renew_web(&key, hosts, term.now_ms, days)
-            .with_context(|| place.unusable())?,
-        None => authority.issue_web(hosts, term.now_ms, days)?,
+    let pem = match paths.read_existing_key()? {
+        Some(key) => ca
+            .renew_web(&key, hosts, policy.now_ms, days)
+            .with_context(|| paths.unusable_key_hint())?,
+        None => ca.issue_web(hosts, policy.now_ms, days)?,
     };
-    place.write(&pem)?;
+    paths.write(&pem)?;
     Ok(true)
 }
 
 /// Whether there is a certificate that names another authority than this one.
-fn is_foreign(certificate: &Path, authority: &Authority) -> bool {
+fn is_from_other_ca(certificate: &Path, ca: &CertificateAuthority) -> bool {
     let names = |der: CertificateDer<'_>| {
         let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
         let raw = |name: &x509_parser::x509::X509Name<'_>| name.as_raw().to_vec();
         Some((raw(parsed.issuer()), raw(parsed.subject())))
     };
-    let found = read_leaf(certificate);
-    let own = pem::Pem::parse(authority.certificate_pem()).and_then(|pem| pem.certificates());
-    let own = own.unwrap_or_default().into_iter().next();
-    match (found.and_then(names), own.and_then(names)) {
+    let leaf = read_leaf(certificate);
+    let ca_der = pem::PemBundle::parse(ca.certificate_pem()).and_then(|pem| pem.certificates());
+    let ca_der = ca_der.unwrap_or_default().into_iter().next();
+    match (leaf.and_then(names), ca_der.and_then(names)) {
         (Some((issuer, _)), Some((_, subject))) => issuer != subject,
         _ => false,
     }
 }
 
 /// Whether the certificate is one for `host`.
-pub(super) fn names(certificate: &Path, host: &str) -> bool {
+pub(super) fn is_valid_for_host(certificate: &Path, host: &str) -> bool {
     let Some(der) = read_leaf(certificate) else {
         return false;
     };

@@ -10,38 +10,41 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use castor_proto::ids::NodeName;
 use castor_proto::voters::VoterSet;
-use castor_replication::driver::pki::Authority;
+use castor_replication::driver::pki::CertificateAuthority;
 use serde::Serialize;
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use super::archive::Archive;
-use super::common::{self, Common};
-use super::plan::Plan;
-use super::secrets::{self, AUTHORITY_DAYS, BROWSER_DAYS, Identity, NODE_DAYS, Term};
-use super::texts::{self, NginxText, NodeText, REQUEST_ID_HEADER};
-use super::{make_folder, random_password, voters};
+use super::archive::TarBuilder;
+use super::common::{self, NodeExport};
+use super::plan::SetupPlan;
+use super::secrets::{
+    self, CA_VALIDITY_DAYS, CertificateFiles, NODE_VALIDITY_DAYS, PUBLIC_VALIDITY_DAYS,
+    RenewalPolicy,
+};
+use super::templates::{self, NginxTemplateParams, NodeTemplateParams, REQUEST_ID_HEADER};
+use super::{create_private_dir, random_password, voters};
 use castor_authn::password;
-use castor_services::file::{LAST, ServiceFolder, definitions};
+use castor_services::file::{FALLBACK_ORDER, ServiceFolder, list_definitions};
 use castor_url::Url;
 use castor_util::clock::Rng;
 use castor_util::files::{self, PRIVATE, PUBLIC};
 
 /// The file that names the application for which a definition was made. It is empty in the folder of a cluster that comes from a
 /// backup, and so has its own definitions.
-pub(super) const APPLICATION: &str = ".application";
+pub(super) const SERVICE_MARKER_FILE: &str = ".application";
 /// Certificates with fewer days left are issued anew.
-const DAYS_LEFT: u64 = 60;
+const RENEW_BEFORE_DAYS: u64 = 60;
 /// Ports of the nodes: for people, operators, and each other.
 const HTTP_PORT: u16 = 8443;
 const OPS_PORT: u16 = 8444;
 const CLUSTER_PORT: u16 = 8445;
 const PRIMARY_PORT: u16 = 8446;
 /// The file that marks a node which was added to an existing cluster, beside its certificates.
-const ADDED: &str = "added";
+const ADDED_MARKER_FILE: &str = "added";
 /// Files in the archive of a node that do not come from the folder.
-const OWN: [&str; 8] = [
-    ADDED,
+const RESERVED_ARCHIVE_FILES: [&str; 8] = [
+    ADDED_MARKER_FILE,
     "install",
     "castor",
     "castor.service",
@@ -50,8 +53,8 @@ const OWN: [&str; 8] = [
     "users.toml",
     "files",
 ];
-const UNIT: &str = include_str!("../../../../docs/operating/castor.service");
-const RULES: &[u8] = include_bytes!("../../../../monitoring/castor-rules.yml");
+const SYSTEMD_UNIT: &str = include_str!("../../../../docs/operating/castor.service");
+const ALERT_RULES: &[u8] = include_bytes!("../../../../monitoring/castor-rules.yml");
 const SYSCTL: &str = "# Castor requests 4 MiB socket buffers for its cluster port. These are the kernel's \
      limits.\nnet.core.rmem_max = 4194304\nnet.core.wmem_max = 4194304\n";
 const INSTALL: &str = include_str!("install.sh");
@@ -60,7 +63,7 @@ const INSTALL_PROXY: &str = include_str!("install-proxy.sh");
 
 /// A host and what it gets.
 #[derive(Debug, Serialize)]
-pub(super) struct Host {
+pub(super) struct HostArchive {
     /// Name of the host in the plan.
     pub(super) name: String,
     pub(super) address: IpAddr,
@@ -69,13 +72,14 @@ pub(super) struct Host {
 
 /// What was written.
 #[derive(Debug, Serialize)]
-pub(super) struct Written {
+pub(super) struct SetupSummary {
     pub(super) folder: PathBuf,
     /// Files that were missing, or held certificates that end soon.
-    pub(super) made: Vec<PathBuf>,
+    #[serde(rename = "made")]
+    pub(super) created: Vec<PathBuf>,
     /// What was not made, and why.
     pub(super) notes: Vec<String>,
-    pub(super) hosts: Vec<Host>,
+    pub(super) hosts: Vec<HostArchive>,
     pub(super) voters: Vec<String>,
     pub(super) public_url: String,
     /// The first user, when it was made in this run.
@@ -85,115 +89,124 @@ pub(super) struct Written {
 }
 
 /// The users file.
-struct Users {
+struct InitialUsersFile {
     text: Zeroizing<Vec<u8>>,
     /// Whether it is to be written.
-    are_new: bool,
+    is_new: bool,
     /// The first user's password, when it was made in this run.
     password: Option<String>,
 }
 
 /// The folder, open for one run.
-pub(super) struct Folder<'a> {
-    pub(super) plan: &'a Plan,
+pub(super) struct SetupWriter<'a> {
+    pub(super) plan: &'a SetupPlan,
     pub(super) dir: &'a Path,
     pub(super) now_ms: u64,
     pub(super) rng: &'a Rng,
 }
 
-impl Folder<'_> {
+impl SetupWriter<'_> {
     /// Makes what is missing, and all archives; `program` is what the nodes will run. What a running node gave out comes first.
     ///
     /// # Errors
     /// When something cannot be read, used or written, with the remedy.
     pub(super) fn write(
         &self,
-        program: &[u8],
+        binary: &[u8],
         password: Option<Zeroizing<String>>,
-        from: Option<&Common>,
-    ) -> anyhow::Result<Written> {
-        make_folder(self.dir)?;
-        let previous = from
-            .and_then(Common::voters)
-            .map_or_else(|| voters::read_previous(&self.authority(), self.plan), Ok)?;
+        export: Option<&NodeExport>,
+    ) -> anyhow::Result<SetupSummary> {
+        create_private_dir(self.dir)?;
+        let previous = export
+            .and_then(NodeExport::voters)
+            .map_or_else(|| voters::read_previous(&self.ca_dir(), self.plan), Ok)?;
         let voters = voters::choose(self.plan, &previous);
-        let mut notes = from.map_or(Ok(Vec::new()), |common| self.take_over(common, &voters))?;
-        let mut made = self.secrets()?;
-        notes.extend(voters::record(&self.authority(), &previous, &voters)?);
-        let joined = voters.select(|name| !self.plan.nodes.contains_key(name));
-        notes.extend((!joined.is_empty()).then(|| {
-            format!("these voters are not in the plan, and must join with a token: {joined}")
+        let mut notes =
+            export.map_or(Ok(Vec::new()), |export| self.apply_export(export, &voters))?;
+        let mut created = self.ensure_secrets()?;
+        notes.extend(voters::record(&self.ca_dir(), &previous, &voters)?);
+        let unplanned = voters.select(|name| !self.plan.nodes.contains_key(name));
+        notes.extend((!unplanned.is_empty()).then(|| {
+            format!("these voters are not in the plan, and must join with a token: {unplanned}")
         }));
-        notes.extend(self.services(&mut made)?);
-        let settings = self.dir.join(common::SETTINGS);
+        notes.extend(self.ensure_services(&mut created)?);
+        let settings = self.dir.join(common::COMMON_SETTINGS_FILE);
         if !settings.exists() {
-            files::write(&settings, common::EMPTY.as_bytes(), PRIVATE)?;
-            made.push(settings);
+            files::write(&settings, common::SETTINGS_HEADER.as_bytes(), PRIVATE)?;
+            created.push(settings);
         }
-        let users = self.users(password)?;
+        let users = self.prepare_users(password)?;
         let mut hosts = Vec::new();
         for (name, address) in &self.plan.nodes {
-            let bytes = self.node(name, *address, &voters, program, &users.text)?;
-            hosts.push(self.host(name.as_str(), *address, &bytes)?);
+            let bytes = self.build_node_archive(name, *address, &voters, binary, &users.text)?;
+            hosts.push(self.write_archive(name.as_str(), *address, &bytes)?);
         }
-        let proxy = self.proxy()?;
+        let proxy = self.build_proxy_archive()?;
         for address in &self.plan.proxies {
-            hosts.push(self.host("proxy", *address, &proxy)?);
+            hosts.push(self.write_archive("proxy", *address, &proxy)?);
         }
-        self.prometheus()?;
-        if users.are_new {
+        self.write_prometheus_files()?;
+        if users.is_new {
             let path = self.dir.join("users.toml");
             files::write(&path, &users.text, PRIVATE)?;
-            made.push(path);
+            created.push(path);
         }
-        Ok(Written {
+        Ok(SetupSummary {
             folder: self.dir.to_owned(),
-            made,
+            created,
             notes,
             hosts,
             voters: voters.iter().map(ToString::to_string).collect(),
             public_url: self.plan.public_url.0.clone(),
-            user: users.are_new.then(|| self.plan.user.clone()),
+            user: users.is_new.then(|| self.plan.user.clone()),
             password: users.password,
         })
     }
 
     /// Takes over what a running node gave out.
-    fn take_over(&self, common: &Common, voters: &VoterSet) -> anyhow::Result<Vec<String>> {
+    fn apply_export(&self, export: &NodeExport, voters: &VoterSet) -> anyhow::Result<Vec<String>> {
         let mut nodes = self.plan.nodes.iter();
-        let node = nodes.find(|(name, _)| name.as_str() == common.node);
+        let node = nodes.find(|(name, _)| name.as_str() == export.node);
         // One that has left the plan had the same settings of the plan as any other.
         let Some((name, address)) = node.or(self.plan.nodes.first_key_value()) else {
             return Ok(Vec::new());
         };
-        let planned = configuration(self.plan, voters, name, *address).render()?;
-        common::take_over(common, self.dir, &self.plan.name, &planned)
+        let planned = node_params(self.plan, voters, name, *address).render()?;
+        common::apply_export(export, self.dir, &self.plan.name, &planned)
     }
 
-    fn host(&self, name: &str, address: IpAddr, bytes: &[u8]) -> anyhow::Result<Host> {
+    fn write_archive(
+        &self,
+        name: &str,
+        address: IpAddr,
+        bytes: &[u8],
+    ) -> anyhow::Result<HostArchive> {
         let archive = self.dir.join(format!("{name}.tar"));
         files::write(&archive, bytes, PRIVATE)?;
-        Ok(Host {
+        Ok(HostArchive {
             name: name.to_owned(),
             address,
             archive,
         })
     }
 
-    fn authority(&self) -> PathBuf {
+    fn ca_dir(&self) -> PathBuf {
         self.dir.join("authority")
     }
 
     /// The certificate that people see: the plan's, or one made for trying out.
-    fn front(&self) -> Identity {
-        let made = || Identity::at(&self.authority(), "front");
-        self.plan.front.clone().unwrap_or_else(made)
+    fn public_certificate(&self) -> CertificateFiles {
+        let generated = || CertificateFiles::new(&self.ca_dir(), "front");
+        self.plan
+            .public_certificate
+            .clone()
+            .unwrap_or_else(generated)
     }
 
     /// Authorities, key ring and certificates.
-    fn secrets(&self) -> anyhow::Result<Vec<PathBuf>> {
-        let (plan, now_ms, folder) = (self.plan, self.now_ms, self.authority());
-        make_folder(&folder)?;
+    fn ensure_secrets(&self) -> anyhow::Result<Vec<PathBuf>> {
+        let (plan, now_ms, folder) = (self.plan, self.now_ms, self.ca_dir());
+        create_private_dir(&folder)?;
         let ring = folder.join("keyring");
         let is_set_up = folder.join("ca.pem").exists() && self.dir.join("users.toml").exists();
         if is_set_up && !ring.exists() {
@@ -203,89 +216,114 @@ impl Folder<'_> {
                 ring.display()
             );
         }
-        let mut made = Vec::new();
-        let cluster = self.kept_or_new(&Identity::at(&folder, "ca"), &mut made, || {
-            Authority::create(&plan.name, now_ms, AUTHORITY_DAYS)
-        })?;
-        let web = self.kept_or_new(&Identity::at(&folder, "http-ca"), &mut made, || {
-            Authority::create_web(&plan.name, now_ms, AUTHORITY_DAYS)
-        })?;
-        let days = |days_left| Term { now_ms, days_left };
+        let mut created = Vec::new();
+        let cluster_ca =
+            self.ensure_ca(&CertificateFiles::new(&folder, "ca"), &mut created, || {
+                CertificateAuthority::create(&plan.name, now_ms, CA_VALIDITY_DAYS)
+            })?;
+        let web_ca = self.ensure_ca(
+            &CertificateFiles::new(&folder, "http-ca"),
+            &mut created,
+            || CertificateAuthority::create_web(&plan.name, now_ms, CA_VALIDITY_DAYS),
+        )?;
+        let policy = |min_days_left| RenewalPolicy {
+            now_ms,
+            min_days_left,
+        };
         // What an earlier authority issued is of no use to the nodes, however long it lasts.
-        let [of_cluster, of_web] = ["ca.pem", "http-ca.pem"].map(|authority| {
-            let is_new = made.contains(&folder.join(authority));
-            days(if is_new { AUTHORITY_DAYS } else { DAYS_LEFT })
+        let [cluster_policy, web_policy] = ["ca.pem", "http-ca.pem"].map(|ca_file| {
+            let is_new = created.contains(&folder.join(ca_file));
+            policy(if is_new {
+                CA_VALIDITY_DAYS
+            } else {
+                RENEW_BEFORE_DAYS
+            })
         });
-        let mut note = |was_made: bool, path: PathBuf| {
-            if was_made {
-                made.push(path);
+        let mut record = |was_created: bool, path: PathBuf| {
+            if was_created {
+                created.push(path);
             }
         };
-        note(secrets::keyring(&ring, now_ms, self.rng)?, ring);
+        record(secrets::ensure_keyring(&ring, now_ms, self.rng)?, ring);
         let host = plan.host().to_owned();
         for (name, address) in &plan.nodes {
             let folder = folder.join(name.as_str());
-            make_folder(&folder)?;
-            let node = Identity::at(&folder, "node");
+            create_private_dir(&folder)?;
+            let node = CertificateFiles::new(&folder, "node");
             if is_set_up && !node.certificate.exists() {
-                files::write(&folder.join(ADDED), b"", PUBLIC)?;
+                files::write(&folder.join(ADDED_MARKER_FILE), b"", PUBLIC)?;
             }
-            note(
-                secrets::node(&cluster, &node, name, of_cluster)?,
+            record(
+                secrets::ensure_node_certificate(&cluster_ca, &node, name, cluster_policy)?,
                 node.certificate,
             );
-            let http = Identity::at(&folder, "http");
+            let http = CertificateFiles::new(&folder, "http");
             let hosts = [host.clone(), address.to_string()];
-            let was_made = secrets::web(&web, &http, &hosts, NODE_DAYS, of_web)?;
-            note(was_made, http.certificate);
+            let was_created = secrets::ensure_web_certificate(
+                &web_ca,
+                &http,
+                &hosts,
+                NODE_VALIDITY_DAYS,
+                web_policy,
+            )?;
+            record(was_created, http.certificate);
         }
-        if plan.front.is_none() {
-            let front = self.front();
-            let was_made = secrets::web(&web, &front, &[host], BROWSER_DAYS, days(DAYS_LEFT))?;
-            note(was_made, front.certificate);
+        if plan.public_certificate.is_none() {
+            let public = self.public_certificate();
+            let was_created = secrets::ensure_web_certificate(
+                &web_ca,
+                &public,
+                &[host],
+                PUBLIC_VALIDITY_DAYS,
+                policy(RENEW_BEFORE_DAYS),
+            )?;
+            record(was_created, public.certificate);
         }
-        Ok(made)
+        Ok(created)
     }
 
-    fn kept_or_new(
+    fn ensure_ca(
         &self,
-        place: &Identity,
-        made: &mut Vec<PathBuf>,
-        make: impl FnOnce() -> Result<Authority, castor_replication::driver::pki::PkiError>,
-    ) -> anyhow::Result<Authority> {
-        if place.certificate.exists() {
-            let pem = std::fs::read_to_string(&place.certificate)
-                .with_context(|| format!("cannot read {}", place.certificate.display()))?;
+        paths: &CertificateFiles,
+        created: &mut Vec<PathBuf>,
+        create: impl FnOnce() -> Result<CertificateAuthority, castor_replication::driver::pki::PkiError>,
+    ) -> anyhow::Result<CertificateAuthority> {
+        if paths.certificate.exists() {
+            let pem = std::fs::read_to_string(&paths.certificate)
+                .with_context(|| format!("cannot read {}", paths.certificate.display()))?;
             let name = &self.plan.name;
             // That of web certificates is bound to no cluster.
-            if let Some(other) = super::super::pki::cluster_of(&pem)
+            if let Some(other) = super::super::pki::ca_cluster_name(&pem)
                 && other != *name
             {
                 bail!(
                     "{} belongs to the cluster {other:?} and not to {name:?}; specify another \
                      folder with --dir",
-                    place.certificate.display()
+                    paths.certificate.display()
                 );
             }
         } else {
-            made.push(place.certificate.clone());
+            created.push(paths.certificate.clone());
         }
-        secrets::authority(place, &self.plan.name, make)
+        secrets::load_or_create_ca(paths, &self.plan.name, create)
     }
 
     /// The users file, or a text for it with the first user, whose password is `password` or made.
-    fn users(&self, password: Option<Zeroizing<String>>) -> anyhow::Result<Users> {
+    fn prepare_users(
+        &self,
+        password: Option<Zeroizing<String>>,
+    ) -> anyhow::Result<InitialUsersFile> {
         let path = self.dir.join("users.toml");
         if path.exists() {
-            return Ok(Users {
+            return Ok(InitialUsersFile {
                 text: read(&path)?,
-                are_new: false,
+                is_new: false,
                 password: None,
             });
         }
-        let made_password = password.is_none().then(|| random_password(self.rng));
-        let password = match &made_password {
-            Some(made) => Zeroizing::new(made.clone()),
+        let generated = password.is_none().then(|| random_password(self.rng));
+        let password = match &generated {
+            Some(created) => Zeroizing::new(created.clone()),
             None => password.unwrap_or_default(),
         };
         let hash = password::hash(&password, password::DEFAULT_COST, self.rng)?;
@@ -294,40 +332,40 @@ impl Folder<'_> {
             "# One table for each user. Create password hashes with `castor password \
              hash`.\n[[user]]\nname = {name}\npassword = \"{hash}\"\n"
         );
-        Ok(Users {
+        Ok(InitialUsersFile {
             text: Zeroizing::new(text.into_bytes()),
-            are_new: true,
-            password: made_password,
+            is_new: true,
+            password: generated,
         })
     }
 
     /// The folder of definitions. That of the plan's application is made once: whoever removes it may have moved it to the
     /// cluster. Returns what should be known.
-    fn services(&self, made: &mut Vec<PathBuf>) -> anyhow::Result<Vec<String>> {
+    fn ensure_services(&self, created: &mut Vec<PathBuf>) -> anyhow::Result<Vec<String>> {
         let folder = self.dir.join("services");
-        make_folder(&folder)?;
-        let (note, application) = (self.dir.join(APPLICATION), &self.plan.application);
-        let known = std::fs::read_to_string(&note).ok();
+        create_private_dir(&folder)?;
+        let (marker, service_url) = (self.dir.join(SERVICE_MARKER_FILE), &self.plan.service_url);
+        let marked_url = std::fs::read_to_string(&marker).ok();
         let mut notes = Vec::new();
-        if known.as_deref() == Some("") {
+        if marked_url.as_deref() == Some("") {
             notes.push(format!(
-                "no service definition was created for {application}: this cluster and its \
+                "no service definition was created for {service_url}: this cluster and its \
                  definitions were restored from a backup"
             ));
-        } else if known.as_ref() != Some(application) {
-            let (name, text) = definition(application);
+        } else if marked_url.as_ref() != Some(service_url) {
+            let (name, text) = initial_definition(service_url);
             let path = folder.join(name);
             if !path.exists() {
                 files::write(&path, text.as_bytes(), PUBLIC)?;
-                made.push(path);
+                created.push(path);
             }
-            files::write(&note, application.as_bytes(), PUBLIC)?;
+            files::write(&marker, service_url.as_bytes(), PUBLIC)?;
         }
-        let read = ServiceFolder::open(folder)?;
+        let loaded = ServiceFolder::open(folder)?;
         // The keys of applications lie on the nodes.
-        let found = read.problems().iter();
-        let problems: Vec<String> = found
-            .filter(|problem| problem.finding.key != "publicKey.location")
+        let all_problems = loaded.problems().iter();
+        let problems: Vec<String> = all_problems
+            .filter(|problem| problem.diagnostic.key != "publicKey.location")
             .map(ToString::to_string)
             .collect();
         if !problems.is_empty() {
@@ -337,88 +375,96 @@ impl Folder<'_> {
     }
 
     /// Everything that one node gets.
-    fn node(
+    fn build_node_archive(
         &self,
         name: &NodeName,
         address: IpAddr,
         voters: &VoterSet,
-        program: &[u8],
+        binary: &[u8],
         users: &[u8],
     ) -> anyhow::Result<Vec<u8>> {
-        let mut archive = Archive::new(name.as_str(), self.now_ms)?;
-        let script = install(
+        let mut archive = TarBuilder::new(name.as_str(), self.now_ms)?;
+        let script = render_install_script(
             name.as_str(),
             &format!("the Castor node {name}"),
             INSTALL_NODE,
         )?;
-        archive.program("install", script.as_bytes())?;
-        archive.program("castor", program)?;
-        archive.file("castor.service", UNIT.as_bytes())?;
-        archive.file("60-castor.conf", SYSCTL.as_bytes())?;
-        let settings = std::fs::read_to_string(self.dir.join(common::SETTINGS))?;
-        let own = configuration(self.plan, voters, name, address).render()?;
-        archive.file("castor.toml", common::merge(&own, &settings)?.as_bytes())?;
-        let authority = self.authority();
-        let own = authority.join(name.as_str());
+        archive.add_executable("install", script.as_bytes())?;
+        archive.add_executable("castor", binary)?;
+        archive.add_file("castor.service", SYSTEMD_UNIT.as_bytes())?;
+        archive.add_file("60-castor.conf", SYSCTL.as_bytes())?;
+        let settings = std::fs::read_to_string(self.dir.join(common::COMMON_SETTINGS_FILE))?;
+        let per_node = node_params(self.plan, voters, name, address).render()?;
+        archive.add_file(
+            "castor.toml",
+            common::merge(&per_node, &settings)?.as_bytes(),
+        )?;
+        let ca_dir = self.ca_dir();
+        let per_node = ca_dir.join(name.as_str());
         let mut files = Vec::new();
         let pki = |folder: &Path, name: &str| (format!("pki/{name}"), folder.join(name));
-        files.extend(["ca.pem", "keyring"].map(|shared| pki(&authority, shared)));
-        files.extend(["node.pem", "node.key", "http.pem", "http.key"].map(|name| pki(&own, name)));
+        files.extend(["ca.pem", "keyring"].map(|shared| pki(&ca_dir, shared)));
+        files.extend(
+            ["node.pem", "node.key", "http.pem", "http.key"].map(|name| pki(&per_node, name)),
+        );
         let services = self.dir.join("services");
-        for path in definitions(&services)? {
-            let inside = path.strip_prefix(&services)?.display().to_string();
-            files.push((format!("services/{inside}"), path));
+        for path in list_definitions(&services)? {
+            let relative = path.strip_prefix(&services)?.display().to_string();
+            files.push((format!("services/{relative}"), path));
         }
-        for path in common::present(&self.dir.join(common::FILES))?.into_keys() {
-            let inside = path.display().to_string();
-            if OWN.contains(&&*inside) || files.iter().any(|(known, _)| *known == inside) {
+        for path in common::read_tree(&self.dir.join(common::FILES_DIR))?.into_keys() {
+            let relative = path.display().to_string();
+            if RESERVED_ARCHIVE_FILES.contains(&&*relative)
+                || files.iter().any(|(existing, _)| *existing == relative)
+            {
                 bail!(
-                    "files/{inside}: the archive already has a file with this name; rename or \
+                    "files/{relative}: the archive already has a file with this name; rename or \
                      remove it"
                 );
             }
-            files.push((inside, self.dir.join(common::FILES).join(path)));
+            files.push((relative, self.dir.join(common::FILES_DIR).join(path)));
         }
-        archive.file("users.toml", users)?;
-        if own.join(ADDED).exists() {
-            archive.file(ADDED, b"")?;
+        archive.add_file("users.toml", users)?;
+        if per_node.join(ADDED_MARKER_FILE).exists() {
+            archive.add_file(ADDED_MARKER_FILE, b"")?;
         }
-        let mut list = "users.toml\n".to_owned();
-        for (inside, path) in files {
-            archive.file(&inside, &read(&path)?)?;
-            list.push_str(&inside);
-            list.push('\n');
+        let mut manifest = "users.toml\n".to_owned();
+        for (relative, path) in files {
+            archive.add_file(&relative, &read(&path)?)?;
+            manifest.push_str(&relative);
+            manifest.push('\n');
         }
-        archive.file("files", list.as_bytes())?;
+        archive.add_file("files", manifest.as_bytes())?;
         Ok(archive.finish())
     }
 
     /// Everything that the host of nginx gets.
-    fn proxy(&self) -> anyhow::Result<Vec<u8>> {
-        let mut archive = Archive::new("proxy", self.now_ms)?;
-        let script = install("proxy", "nginx in front of the Castor nodes", INSTALL_PROXY)?;
-        archive.program("install", script.as_bytes())?;
-        archive.file("nginx.conf", nginx(self.plan).render()?.as_bytes())?;
-        let front = self.front();
+    fn build_proxy_archive(&self) -> anyhow::Result<Vec<u8>> {
+        let mut archive = TarBuilder::new("proxy", self.now_ms)?;
+        let script =
+            render_install_script("proxy", "nginx in front of the Castor nodes", INSTALL_PROXY)?;
+        archive.add_executable("install", script.as_bytes())?;
+        archive.add_file("nginx.conf", nginx_params(self.plan).render()?.as_bytes())?;
+        let public = self.public_certificate();
         for (name, path) in [
-            ("front.pem", &front.certificate),
-            ("front.key", &front.key),
-            ("http-ca.pem", &self.authority().join("http-ca.pem")),
+            ("front.pem", &public.certificate),
+            ("front.key", &public.key),
+            ("http-ca.pem", &self.ca_dir().join("http-ca.pem")),
         ] {
             // nginx reads only strict PEM.
             let text =
                 castor_config::pem::read_text(path).with_context(|| path.display().to_string())?;
-            archive.file(&format!("tls/{name}"), text.as_bytes())?;
+            archive.add_file(&format!("tls/{name}"), text.as_bytes())?;
         }
         Ok(archive.finish())
     }
 
     /// What Prometheus needs to find the nodes, and the alerts.
-    fn prometheus(&self) -> anyhow::Result<()> {
-        files::write(&self.dir.join("castor-rules.yml"), RULES, PUBLIC)?;
+    fn write_prometheus_files(&self) -> anyhow::Result<()> {
+        files::write(&self.dir.join("castor-rules.yml"), ALERT_RULES, PUBLIC)?;
         let nodes = self.plan.nodes.values();
         let nodes: Vec<String> = nodes
-            .map(|at| format!("\"{}\"", SocketAddr::new(*at, OPS_PORT)))
+            .map(|ip| format!("\"{}\"", SocketAddr::new(*ip, OPS_PORT)))
             .collect();
         let text = format!(
             "# For prometheus.yml, on a host listed under `monitoring` in the \
@@ -431,45 +477,50 @@ impl Folder<'_> {
 }
 
 fn read(path: &Path) -> anyhow::Result<Zeroizing<Vec<u8>>> {
-    let bytes = files::read_whole(path, common::BYTES_MAX)
+    let bytes = files::read_whole(path, common::MAX_EXPORT_BYTES)
         .with_context(|| format!("cannot read {}", path.display()))?;
     Ok(Zeroizing::new(bytes))
 }
 
 /// The script that installs a host: the beginning that all have, and what is its own.
-fn install(name: &str, what: &str, own: &str) -> anyhow::Result<String> {
-    texts::fill(
-        &format!("{INSTALL}{own}"),
-        &json!({ "name": name, "what": what }),
+fn render_install_script(name: &str, description: &str, body: &str) -> anyhow::Result<String> {
+    templates::render_template(
+        &format!("{INSTALL}{body}"),
+        &json!({ "name": name, "what": description }),
     )
 }
 
 /// One node's configuration: what differs between nodes, and what the plan says. A key that is missing has its default, or
 /// what the cluster sets for all nodes.
-fn configuration(plan: &Plan, voters: &VoterSet, name: &NodeName, address: IpAddr) -> NodeText {
-    let at = |address: IpAddr, port| SocketAddr::new(address, port).to_string();
+fn node_params(
+    plan: &SetupPlan,
+    voters: &VoterSet,
+    name: &NodeName,
+    address: IpAddr,
+) -> NodeTemplateParams {
+    let with_port = |address: IpAddr, port| SocketAddr::new(address, port).to_string();
     // Where others may read, the node itself still reads over loopback.
-    let any = if address.is_ipv4() { "0.0.0.0" } else { "[::]" };
+    let wildcard = if address.is_ipv4() { "0.0.0.0" } else { "[::]" };
     let ops = if plan.monitoring.is_empty() {
         String::new()
     } else {
-        format!("{any}:{OPS_PORT}")
+        format!("{wildcard}:{OPS_PORT}")
     };
     let prefix = match plan.public_url.path() {
         "" => "/",
         "/cas" => "",
         other => other,
     };
-    NodeText {
-        made_by: "Made by `castor setup write`.".to_owned(),
+    NodeTemplateParams {
+        header_comment: "Made by `castor setup write`.".to_owned(),
         node: name.to_string(),
         zone: plan
             .zones
             .get(name)
             .map(ToString::to_string)
             .unwrap_or_default(),
-        http: at(address, HTTP_PORT),
-        primary: at(address, PRIMARY_PORT),
+        http: with_port(address, HTTP_PORT),
+        primary: with_port(address, PRIMARY_PORT),
         public_url: plan.public_url.0.clone(),
         prefix: prefix.to_owned(),
         proxies: plan.proxies.iter().map(ToString::to_string).collect(),
@@ -479,34 +530,34 @@ fn configuration(plan: &Plan, voters: &VoterSet, name: &NodeName, address: IpAdd
         ops,
         monitoring: plan.monitoring.clone(),
         cluster: plan.name.clone(),
-        cluster_listen: at(address, CLUSTER_PORT),
+        cluster_listen: with_port(address, CLUSTER_PORT),
         seeds: plan
             .nodes
             .values()
-            .map(|node| at(*node, CLUSTER_PORT))
+            .map(|node| with_port(*node, CLUSTER_PORT))
             .collect(),
         voters: voters.iter().map(ToString::to_string).collect(),
         accept_without_quorum: plan.accept_mfa_without_quorum,
         audit: "/var/log/castor/audit.log".to_owned(),
-        more: String::new(),
+        extra_sections: String::new(),
     }
 }
 
 /// nginx's configuration.
-fn nginx(plan: &Plan) -> NginxText {
-    let at = |port| {
+fn nginx_params(plan: &SetupPlan) -> NginxTemplateParams {
+    let nodes_on_port = |port| {
         let nodes = plan.nodes.values();
         nodes
             .map(|node| SocketAddr::new(*node, port).to_string())
             .collect()
     };
     let port = plan.port();
-    NginxText {
+    NginxTemplateParams {
         pid: "/run/nginx.pid".to_owned(),
         logs: "/var/log/nginx".to_owned(),
         temp: String::new(),
-        nodes: at(HTTP_PORT),
-        primary: at(PRIMARY_PORT),
+        nodes: nodes_on_port(HTTP_PORT),
+        primary: nodes_on_port(PRIMARY_PORT),
         listen: vec![port.to_string(), format!("[::]:{port}")],
         host: plan.host().to_owned(),
         prefix: plan.public_url.path().to_owned(),
@@ -518,8 +569,8 @@ fn nginx(plan: &Plan) -> NginxText {
 }
 
 /// Name and text of the definition of an application: its address and all below it. Every other definition comes first.
-fn definition(application: &str) -> (String, String) {
-    let address = application.trim_end_matches('/');
+fn initial_definition(service_url: &str) -> (String, String) {
+    let address = service_url.trim_end_matches('/');
     let host = Url::parse(address).map_or(address, |url| url.without_scheme());
     let name: String = host
         .chars()
@@ -540,7 +591,7 @@ fn definition(application: &str) -> (String, String) {
         "serviceId": format!("^{}(/.*)?$", regex::escape(address)),
         "name": host,
         "id": id,
-        "evaluationOrder": LAST,
+        "evaluationOrder": FALLBACK_ORDER,
     });
     (format!("{name}-{id}.json"), format!("{definition:#}\n"))
 }

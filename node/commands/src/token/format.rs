@@ -1,6 +1,6 @@
 //! The content of a join token, and its text.
 //!
-//! Version 1 is `castor-token-v1.`, the JSON of [`Token`] in base64url, a dot, and a checksum. A later release must read it. The
+//! Version 1 is `castor-token-v1.`, the JSON of [`JoinToken`] in base64url, a dot, and a checksum. A later release must read it. The
 //! checksum finds a truncated copy; it does not protect against forgery.
 
 use std::collections::BTreeMap;
@@ -10,18 +10,18 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use castor_proto::ids::{NodeName, is_cluster_name};
 use castor_proto::seal::KeyRing;
-use castor_replication::driver::pki::{Authority, Pem};
+use castor_replication::driver::pki::{CertificateAuthority, CertifiedKeyPem};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::setup::secrets::NODE_DAYS;
+use crate::setup::secrets::NODE_VALIDITY_DAYS;
 
 const PREFIX: &str = "castor-token-v1.";
 const CHECKSUM_CHARS: usize = 16;
 
 /// Everything that a host needs to become a node. It has no `Debug`, because most of it is secret.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Token {
+pub(super) struct JoinToken {
     pub(super) cluster: String,
     pub(super) seeds: Vec<String>,
     /// The CA certificates of `castor pki`, PEM; none if the cluster began with a token.
@@ -34,35 +34,35 @@ pub(super) struct Token {
     pub(super) join_keyring: Option<String>,
     /// Files for the configuration directory, by their relative paths.
     pub(super) files: BTreeMap<String, String>,
-    pub(super) identity: Identity,
+    pub(super) identity: TokenIdentity,
 }
 
 /// Where the certificate of the joining node comes from.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Identity {
+pub(super) enum TokenIdentity {
     /// This CA signs it. `next` is trusted already, and signs after the next step of a replacement.
     Signer {
-        ca: Credential,
-        next: Option<Credential>,
+        ca: PemCredential,
+        next: Option<PemCredential>,
     },
     /// The token is for one node, and has its certificate.
     Node {
         name: String,
-        credential: Credential,
+        credential: PemCredential,
     },
 }
 
 /// A certificate and its private key, PEM.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Credential {
+pub(super) struct PemCredential {
     pub(super) certificate: String,
     pub(super) key: String,
 }
 
 /// Why a text is not a usable token. No variant quotes the text.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum TokenError {
+pub(super) enum JoinTokenError {
     #[error(
         "this is not a join token: a token begins with `{PREFIX}`, and `castor token new` prints one"
     )]
@@ -75,42 +75,42 @@ pub(super) enum TokenError {
     ForOneNode(String),
 }
 
-impl Token {
+impl JoinToken {
     /// Reads a token. White space is ignored, because mail and terminals wrap long lines.
-    pub(super) fn parse(text: &str) -> Result<Self, TokenError> {
+    pub(super) fn parse(text: &str) -> Result<Self, JoinTokenError> {
         let text: Zeroizing<String> = Zeroizing::new(text.split_whitespace().collect());
         let Some(rest) = text.strip_prefix(PREFIX) else {
             return Err(match text.as_str() {
-                "" => TokenError::NotAToken,
-                short if PREFIX.starts_with(short) => TokenError::Damaged,
-                other if other.starts_with("castor-token-v") => TokenError::LaterRelease,
-                _ => TokenError::NotAToken,
+                "" => JoinTokenError::NotAToken,
+                short if PREFIX.starts_with(short) => JoinTokenError::Damaged,
+                other if other.starts_with("castor-token-v") => JoinTokenError::LaterRelease,
+                _ => JoinTokenError::NotAToken,
             });
         };
         let (body, _) = rest
             .split_once('.')
             .filter(|(body, sum)| checksum(body) == *sum)
-            .ok_or(TokenError::Damaged)?;
+            .ok_or(JoinTokenError::Damaged)?;
         let json = Zeroizing::new(
             URL_SAFE_NO_PAD
                 .decode(body)
-                .map_err(|_| TokenError::Damaged)?,
+                .map_err(|_| JoinTokenError::Damaged)?,
         );
-        let token: Self = serde_json::from_slice(&json).map_err(|_| TokenError::Damaged)?;
+        let token: Self = serde_json::from_slice(&json).map_err(|_| JoinTokenError::Damaged)?;
 
         let has_rings = token
             .join_keyring
             .iter()
             .chain([&token.keyring])
             .all(|ring| KeyRing::parse(ring).is_ok());
-        let stays_inside = |path: &String| {
+        let is_safe_path = |path: &String| {
             Path::new(path)
                 .components()
                 .all(|part| matches!(part, Component::Normal(_)))
         };
-        let is_sound =
-            is_cluster_name(&token.cluster) && token.files.keys().all(stays_inside) && has_rings;
-        is_sound.then_some(token).ok_or(TokenError::Damaged)
+        let is_valid =
+            is_cluster_name(&token.cluster) && token.files.keys().all(is_safe_path) && has_rings;
+        is_valid.then_some(token).ok_or(JoinTokenError::Damaged)
     }
 
     /// The token as one line.
@@ -130,25 +130,31 @@ impl Token {
         node: &NodeName,
         installation: Option<&str>,
         now: u64,
-    ) -> anyhow::Result<Credential> {
+    ) -> anyhow::Result<PemCredential> {
         match &self.identity {
-            Identity::Signer { ca, .. } => {
-                let ca = Authority::from_pem(&self.cluster, &ca.certificate, &ca.key)?;
-                Ok(ca.issue_joined(node, installation, now, NODE_DAYS)?.into())
+            TokenIdentity::Signer { ca, .. } => {
+                let ca = CertificateAuthority::from_pem(&self.cluster, &ca.certificate, &ca.key)?;
+                Ok(ca
+                    .issue_joined(node, installation, now, NODE_VALIDITY_DAYS)?
+                    .into())
             }
-            Identity::Node { name, credential } if name == node.as_str() => Ok(credential.clone()),
-            Identity::Node { name, .. } => Err(TokenError::ForOneNode(name.clone()).into()),
+            TokenIdentity::Node { name, credential } if name == node.as_str() => {
+                Ok(credential.clone())
+            }
+            TokenIdentity::Node { name, .. } => {
+                Err(JoinTokenError::ForOneNode(name.clone()).into())
+            }
         }
     }
 
     /// Every CA certificate that a joined node trusts.
-    pub(super) fn trusted(&self) -> Vec<String> {
+    pub(super) fn trusted_cas(&self) -> Vec<String> {
         [self.cluster_cas.as_slice(), &self.join_cas].concat()
     }
 }
 
-impl From<Pem> for Credential {
-    fn from(Pem { certificate, key }: Pem) -> Self {
+impl From<CertifiedKeyPem> for PemCredential {
+    fn from(CertifiedKeyPem { certificate, key }: CertifiedKeyPem) -> Self {
         Self { certificate, key }
     }
 }

@@ -16,14 +16,14 @@ use clap::Args;
 use serde_json::json;
 use toml_edit::{Array, DocumentMut, Item, value};
 
-use super::format::{Identity, Token};
-use super::{CONFIG, generation, read_if_present, read_without_secrets};
+use super::format::{JoinToken, TokenIdentity};
+use super::{CONFIG_FILE_NAME, generation, read_if_present, read_without_secrets};
 use crate::pki::node_name;
 use crate::renewal::split_certificates;
-use crate::{Done, Failure, print, print_json};
+use crate::{CommandError, CommandResult, print, print_json};
 
 /// Mode of a secret that root writes for the service, which reads it through its group.
-const FOR_GROUP: u32 = 0o640;
+const GROUP_READABLE: u32 = 0o640;
 
 /// Makes this host a node of the cluster of a join token. It writes the node's certificate and
 /// keys, and keeps neither the token nor its CA key.
@@ -76,35 +76,35 @@ pub(crate) struct JoinArgs {
 
 /// Why this host does not take a token.
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+enum JoinError {
     #[error("the token is for the cluster {of_token}, but cluster.name is {configured}")]
-    OtherName {
+    ClusterNameMismatch {
         of_token: String,
         configured: String,
     },
     #[error(
         "{0} belongs to another cluster, or the token has been replaced. Use the current token, or --force if this is the current token or the host moves to another cluster"
     )]
-    Foreign(String),
+    ForeignCluster(String),
     #[error("the token has been replaced: {0} is from a later one. Use the current token")]
     Replaced(String),
     #[error("--trust-only needs an existing node, but {0} has no ca.pem")]
-    NoNode(String),
+    NotANode(String),
 }
 
 /// A file to write.
-struct NewFile {
+struct PlannedFile {
     path: PathBuf,
     text: String,
     is_secret: bool,
 }
 
-pub(crate) fn run(args: &JoinArgs) -> Done {
+pub(crate) fn run(args: &JoinArgs) -> CommandResult {
     let token = read_without_secrets(&args.token_file)?;
-    let planned = plan(args, &token, Clock::system().wall_ms());
-    let (node, planned) = planned.map_err(|error| Failure::Usage(format!("{error:#}")))?;
+    let planned = plan_files(args, &token, Clock::system().wall_ms());
+    let (node, planned) = planned.map_err(|error| CommandError::Usage(format!("{error:#}")))?;
     for file in &planned {
-        write(file)?;
+        write_file(file)?;
     }
     if args.json {
         let written: Vec<&Path> = planned.iter().map(|file| file.path.as_path()).collect();
@@ -125,7 +125,11 @@ pub(crate) fn run(args: &JoinArgs) -> Done {
     }
 }
 
-fn plan(args: &JoinArgs, token: &Token, now: u64) -> anyhow::Result<(NodeName, Vec<NewFile>)> {
+fn plan_files(
+    args: &JoinArgs,
+    token: &JoinToken,
+    now: u64,
+) -> anyhow::Result<(NodeName, Vec<PlannedFile>)> {
     let config = read_if_present(&args.config)?.map(|text| text.parse::<DocumentMut>());
     let config = config
         .transpose()
@@ -133,7 +137,7 @@ fn plan(args: &JoinArgs, token: &Token, now: u64) -> anyhow::Result<(NodeName, V
     let setting = |section: &str, key: &str| config.as_ref()?.get(section)?.get(key)?.as_str();
     let configured = args.cluster.as_deref().or(setting("cluster", "name"));
     if let Some(configured) = configured.filter(|name| *name != token.cluster) {
-        return Err(Refusal::OtherName {
+        return Err(JoinError::ClusterNameMismatch {
             of_token: token.cluster.clone(),
             configured: configured.to_owned(),
         }
@@ -143,7 +147,7 @@ fn plan(args: &JoinArgs, token: &Token, now: u64) -> anyhow::Result<(NodeName, V
         check_existing_files(args, token)?;
     }
     let node = choose_name(args, setting("node", "name"), token)?;
-    let file = |name: &str, text: String, is_secret| NewFile {
+    let file = |name: &str, text: String, is_secret| PlannedFile {
         path: args.dir.join(name),
         text,
         is_secret,
@@ -168,12 +172,12 @@ fn plan(args: &JoinArgs, token: &Token, now: u64) -> anyhow::Result<(NodeName, V
             args.installation.as_deref().filter(|name| !name.is_empty()),
             now,
         )?,
-        token.trusted().concat(),
+        token.trusted_cas().concat(),
     );
     let pem = IdentityPem {
         certificate: credential.certificate.as_bytes(),
         key: credential.key.as_bytes(),
-        authority: trusted.as_bytes(),
+        ca: trusted.as_bytes(),
     };
     NodeIdentity::from_pem(&pem, &token.cluster, &node, now)
         .context("the token gives no usable certificate")?;
@@ -198,53 +202,53 @@ fn plan(args: &JoinArgs, token: &Token, now: u64) -> anyhow::Result<(NodeName, V
 fn choose_name(
     args: &JoinArgs,
     configured: Option<&str>,
-    token: &Token,
+    token: &JoinToken,
 ) -> anyhow::Result<NodeName> {
     Ok(match (&args.name, configured, &token.identity) {
         (Some(name), ..) => name.clone(),
         (None, Some(name), _) => NodeName::parse(name)?,
-        (None, None, Identity::Node { name, .. }) => NodeName::parse(name)?,
-        (None, None, Identity::Signer { .. }) => {
-            host_node_name().map_err(|says| anyhow!("--name: {says}"))?
+        (None, None, TokenIdentity::Node { name, .. }) => NodeName::parse(name)?,
+        (None, None, TokenIdentity::Signer { .. }) => {
+            host_node_name().map_err(|message| anyhow!("--name: {message}"))?
         }
     })
 }
 
-fn check_existing_files(args: &JoinArgs, token: &Token) -> anyhow::Result<()> {
+fn check_existing_files(args: &JoinArgs, token: &JoinToken) -> anyhow::Result<()> {
     let dir = args.dir.display().to_string();
-    let held = read_if_present(&args.dir.join(JOIN_KEYRING))?;
-    let [held, offered] =
-        [&held, &token.join_keyring].map(|keys| KeyRing::parse(keys.as_deref()?).ok());
+    let installed = read_if_present(&args.dir.join(JOIN_KEYRING))?;
+    let [installed, offered] =
+        [&installed, &token.join_keyring].map(|keys| KeyRing::parse(keys.as_deref()?).ok());
     let trusted = read_if_present(&args.dir.join("ca.pem"))?;
-    let refusal = match (held, offered, trusted) {
-        (_, _, None) if args.trust_only => Some(Refusal::NoNode(dir)),
-        (Some(held), Some(offered), _) if held.shares_a_key_with(&offered) => {
-            (generation(&offered) < generation(&held)).then_some(Refusal::Replaced(dir))
+    let error = match (installed, offered, trusted) {
+        (_, _, None) if args.trust_only => Some(JoinError::NotANode(dir)),
+        (Some(installed), Some(offered), _) if installed.shares_a_key_with(&offered) => {
+            (generation(&offered) < generation(&installed)).then_some(JoinError::Replaced(dir))
         }
-        (Some(_), ..) => Some(Refusal::Foreign(dir)),
+        (Some(_), ..) => Some(JoinError::ForeignCluster(dir)),
         (None, _, Some(trusted)) => {
             let is_shared = split_certificates(&trusted)
                 .iter()
-                .any(|ca| token.trusted().contains(ca));
-            (!is_shared).then_some(Refusal::Foreign(dir))
+                .any(|ca| token.trusted_cas().contains(ca));
+            (!is_shared).then_some(JoinError::ForeignCluster(dir))
         }
         (None, _, None) => None,
     };
-    refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
+    error.map_or(Ok(()), |error| Err(error.into()))
 }
 
 /// The configuration of the token with what this host adds.
-fn plan_config(args: &JoinArgs, token: &Token, node: &NodeName) -> anyhow::Result<NewFile> {
+fn plan_config(args: &JoinArgs, token: &JoinToken, node: &NodeName) -> anyhow::Result<PlannedFile> {
     let mut config: DocumentMut = token
         .files
-        .get(CONFIG)
+        .get(CONFIG_FILE_NAME)
         .map_or("", String::as_str)
         .parse()
         .map_err(|_| anyhow!("the configuration in the token is not valid TOML"))?;
     let dir = std::path::absolute(&args.dir)?;
     let path = |name: &str| value(dir.join(name).display().to_string());
     let seeds = (!token.seeds.is_empty()).then(|| value(token.seeds.iter().collect::<Array>()));
-    let own = [
+    let host_settings = [
         ("node", "name", value(node.as_str())),
         ("cluster", "name", value(&token.cluster)),
         ("cluster", "ca_file", path("ca.pem")),
@@ -252,7 +256,7 @@ fn plan_config(args: &JoinArgs, token: &Token, node: &NodeName) -> anyhow::Resul
         ("cluster", "key", path("node.key")),
         ("cluster", "keyring_file", path("keyring")),
     ];
-    for (section, key, item) in own
+    for (section, key, item) in host_settings
         .into_iter()
         .chain(seeds.map(|seeds| ("cluster", "seeds", seeds)))
     {
@@ -261,16 +265,19 @@ fn plan_config(args: &JoinArgs, token: &Token, node: &NodeName) -> anyhow::Resul
             .context("the configuration in the token is malformed")?;
         section.insert(key, item);
     }
-    Ok(NewFile {
+    Ok(PlannedFile {
         path: args.config.clone(),
         text: config.to_string(),
         is_secret: true,
     })
 }
 
-fn plan_other_files(args: &JoinArgs, token: &Token) -> Vec<NewFile> {
-    let others = token.files.iter().filter(|(name, _)| *name != CONFIG);
-    let others = others.map(|(name, text)| NewFile {
+fn plan_other_files(args: &JoinArgs, token: &JoinToken) -> Vec<PlannedFile> {
+    let others = token
+        .files
+        .iter()
+        .filter(|(name, _)| *name != CONFIG_FILE_NAME);
+    let others = others.map(|(name, text)| PlannedFile {
         path: args.config.with_file_name(name),
         text: text.clone(),
         is_secret: true,
@@ -278,7 +285,7 @@ fn plan_other_files(args: &JoinArgs, token: &Token) -> Vec<NewFile> {
     others.filter(|file| !file.path.exists()).collect()
 }
 
-fn write(file: &NewFile) -> anyhow::Result<()> {
+fn write_file(file: &PlannedFile) -> anyhow::Result<()> {
     let folder = file
         .path
         .parent()
@@ -288,7 +295,7 @@ fn write(file: &NewFile) -> anyhow::Result<()> {
     create_folder(folder, group).with_context(|| format!("cannot create {}", folder.display()))?;
     let mode = match (file.is_secret, group) {
         (false, _) => PUBLIC,
-        (true, Some(_)) => FOR_GROUP,
+        (true, Some(_)) => GROUP_READABLE,
         (true, None) => PRIVATE,
     };
     files::write_for_group(&file.path, file.text.as_bytes(), mode, group)

@@ -16,28 +16,28 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow};
 use castor_config::source::read_bounded;
 use castor_config::types::HostPort;
-use castor_config::value::Value as _;
+use castor_config::value::SettingValue as _;
 use castor_config::{JOIN_CA, JOIN_KEYRING};
 use castor_proto::ids::NodeName;
-use castor_proto::seal::{KeyRing, KeyRole, Lineage};
-use castor_replication::driver::pki::Authority;
+use castor_proto::seal::{KeyLineage, KeyRing, KeyRole};
+use castor_replication::driver::pki::CertificateAuthority;
 use castor_util::clock::{Clock, Rng};
 use castor_util::files::{self, PRIVATE, PUBLIC};
 use clap::{Args, Subcommand};
 use zeroize::Zeroizing;
 
-use super::pki::{cluster_of, node_name, read_authority};
+use super::pki::{ca_cluster_name, node_name, read_ca};
 use super::renewal::split_certificates;
-use super::setup::secrets::{AUTHORITY_DAYS, NODE_DAYS, new_ring};
-use super::{Done, Failure, print, say};
-use format::{Credential, Identity, Token};
+use super::setup::secrets::{CA_VALIDITY_DAYS, NODE_VALIDITY_DAYS, generate_keyring};
+use super::{CommandError, CommandResult, print, print_stderr};
+use format::{JoinToken, PemCredential, TokenIdentity};
 pub(super) use join::{JoinArgs, run as join};
 
 /// The name of the configuration among the files of a token.
-const CONFIG: &str = "castor.toml";
-const FILES_BYTES_MAX: usize = 1 << 20;
+const CONFIG_FILE_NAME: &str = "castor.toml";
+const MAX_FILES_BYTES: usize = 1 << 20;
 /// Longest token that is read. JSON and base64 make its files longer.
-const TOKEN_BYTES_MAX: u64 = 4 << 20;
+const MAX_TOKEN_BYTES: u64 = 4 << 20;
 
 /// Creates and replaces the join token, with which `castor join` makes a host a node.
 #[derive(Debug, Args)]
@@ -55,14 +55,14 @@ enum TokenCommand {
         Without --node, the token contains a CA key: anyone who has it can add nodes and forge \
         sessions. With --dir, run `castor join --trust-only` on each existing node before the \
         first host joins.")]
-    New(NewArgs),
+    New(NewTokenArgs),
     /// Prints the same token with other files or seeds. Its keys stay, so the nodes need no change.
     #[command(
         after_help = "Example:\n  castor token update --files common --seed 10.0.0.2:8445 < token > next && mv next token\n\n\
         Run it whenever the users file, the settings, the voters or the seeds change. Hosts that have already joined keep their \
         files, and the old token still works."
     )]
-    Update(UpdateArgs),
+    Update(UpdateTokenArgs),
     /// Prints the next of the three tokens that replace a token without logging anybody out.
     #[command(
         after_help = "Example:\n  castor token renew --token-file token > token.1\n\n\
@@ -78,7 +78,7 @@ enum TokenCommand {
 
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("existing"))]
-struct NewArgs {
+struct NewTokenArgs {
     /// Name of the new cluster, as in cluster.name.
     #[arg(
         long,
@@ -108,7 +108,7 @@ struct NewArgs {
 
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
-struct UpdateArgs {
+struct UpdateTokenArgs {
     /// File with the current token, or - for standard input.
     #[arg(long, value_name = "FILE", default_value = "-")]
     token_file: PathBuf,
@@ -129,22 +129,22 @@ fn parse_seed(text: &str) -> Result<String, String> {
         .map_err(|_| format!("expected {}", HostPort::EXPECTED))
 }
 
-pub(super) fn run(args: &TokenArgs) -> Done {
+pub(super) fn run(args: &TokenArgs) -> CommandResult {
     let (now, rng) = (Clock::system().wall_ms(), Rng::system());
     let token = match &args.command {
         TokenCommand::New(args) => create(args, now, &rng)?,
         TokenCommand::Update(args) => update(args)?,
         TokenCommand::Renew { token_file } => {
             let (token, next_step) = renew(read_without_secrets(token_file)?, now, &rng)?;
-            say(next_step);
+            print_stderr(next_step);
             token
         }
     };
     print(&token.format().map_err(anyhow::Error::from)?)
 }
 
-fn create(args: &NewArgs, now: u64, rng: &Rng) -> Result<Token, Failure> {
-    let files = read_given_files(args.files.as_deref())?;
+fn create(args: &NewTokenArgs, now: u64, rng: &Rng) -> Result<JoinToken, CommandError> {
+    let files = read_files_option(args.files.as_deref())?;
     if let (Some(dir), Some(files)) = (&args.dir, &files) {
         // A refusal must come before the token is recorded in the directory.
         let (_, cas, _) = read_cluster(dir)?;
@@ -154,27 +154,27 @@ fn create(args: &NewArgs, now: u64, rng: &Rng) -> Result<Token, Failure> {
         (Some(dir), _, Some(node)) => create_for_node(dir, node, now)?,
         (Some(dir), _, None) => create_for_existing(dir, now, rng)?,
         (None, Some(file), Some(node)) => {
-            let token = read(file)?;
+            let token = read_token(file)?;
             let (name, credential) = (node.to_string(), token.credential_for(node, None, now)?);
-            Token {
-                identity: Identity::Node { name, credential },
+            JoinToken {
+                identity: TokenIdentity::Node { name, credential },
                 ..token
             }
         }
         (None, ..) => {
-            let token = create_signing(&args.cluster, &new_ring(now, rng)?, now, rng);
-            token.map_err(|error| Failure::Usage(error.to_string()))?
+            let token = create_signing(&args.cluster, &generate_keyring(now, rng)?, now, rng);
+            token.map_err(|error| CommandError::Usage(error.to_string()))?
         }
     };
     set_contents(token, &args.seed, files)
 }
 
-fn update(args: &UpdateArgs) -> Result<Token, Failure> {
+fn update(args: &UpdateTokenArgs) -> Result<JoinToken, CommandError> {
     let mut token = read_without_secrets(&args.token_file)?;
     if let Some(dir) = &args.dir {
         let (cluster, cas, _) = read_cluster(dir)?;
         if cluster != token.cluster {
-            return Err(Failure::Usage(format!(
+            return Err(CommandError::Usage(format!(
                 "{} is of the cluster {cluster}, and the token is for {}",
                 dir.display(),
                 token.cluster
@@ -182,58 +182,58 @@ fn update(args: &UpdateArgs) -> Result<Token, Failure> {
         }
         token.cluster_cas = cas;
     }
-    set_contents(token, &args.seed, read_given_files(args.files.as_deref())?)
+    set_contents(token, &args.seed, read_files_option(args.files.as_deref())?)
 }
 
-fn read_given_files(dir: Option<&Path>) -> Result<Option<BTreeMap<String, String>>, Failure> {
+fn read_files_option(dir: Option<&Path>) -> Result<Option<BTreeMap<String, String>>, CommandError> {
     dir.map(read_files)
         .transpose()
-        .map_err(|error| Failure::Usage(format!("{error:#}")))
+        .map_err(|error| CommandError::Usage(format!("{error:#}")))
 }
 
-impl From<secrets::SecretFile> for Failure {
-    fn from(file: secrets::SecretFile) -> Self {
+impl From<secrets::SecretFileError> for CommandError {
+    fn from(file: secrets::SecretFileError) -> Self {
         Self::Usage(file.to_string())
     }
 }
 
 fn set_contents(
-    mut token: Token,
+    mut token: JoinToken,
     seeds: &[String],
     files: Option<BTreeMap<String, String>>,
-) -> Result<Token, Failure> {
+) -> Result<JoinToken, CommandError> {
     if !seeds.is_empty() {
         token.seeds = seeds.to_vec();
     }
     token.files = files.unwrap_or(token.files);
-    secrets::check_files(&token.files, &token.trusted())?;
+    secrets::check_files(&token.files, &token.trusted_cas())?;
     Ok(token)
 }
 
-fn create_signing(cluster: &str, keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<Token> {
+fn create_signing(cluster: &str, keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<JoinToken> {
     let ca = create_ca(cluster, now)?;
-    Ok(Token {
+    Ok(JoinToken {
         cluster: cluster.to_owned(),
         seeds: Vec::new(),
         cluster_cas: Vec::new(),
         join_cas: split_certificates(&ca.certificate),
         keyring: keyring.to_owned(),
-        join_keyring: Some(new_ring(now, rng)?.to_string()),
+        join_keyring: Some(generate_keyring(now, rng)?.to_string()),
         files: BTreeMap::new(),
-        identity: Identity::Signer { ca, next: None },
+        identity: TokenIdentity::Signer { ca, next: None },
     })
 }
 
-fn create_ca(cluster: &str, now: u64) -> anyhow::Result<Credential> {
-    let ca = Authority::create(cluster, now, AUTHORITY_DAYS)?;
-    Ok(Credential {
+fn create_ca(cluster: &str, now: u64) -> anyhow::Result<PemCredential> {
+    let ca = CertificateAuthority::create(cluster, now, CA_VALIDITY_DAYS)?;
+    Ok(PemCredential {
         certificate: ca.certificate_pem().to_owned(),
         key: ca.key_pem().to_owned(),
     })
 }
 
 /// The cluster's CA allows no intermediate CAs, so the token gets a second CA, and `ca.key` stays where it is.
-fn create_for_existing(dir: &Path, now: u64, rng: &Rng) -> anyhow::Result<Token> {
+fn create_for_existing(dir: &Path, now: u64, rng: &Rng) -> anyhow::Result<JoinToken> {
     let (cluster, cluster_cas, keyring) = read_cluster(dir)?;
     if dir.join(JOIN_KEYRING).exists() {
         return Err(anyhow!(
@@ -241,7 +241,7 @@ fn create_for_existing(dir: &Path, now: u64, rng: &Rng) -> anyhow::Result<Token>
             dir.join(JOIN_KEYRING).display()
         ));
     }
-    let token = Token {
+    let token = JoinToken {
         cluster_cas,
         ..create_signing(&cluster, &keyring, now, rng)?
     };
@@ -252,24 +252,24 @@ fn create_for_existing(dir: &Path, now: u64, rng: &Rng) -> anyhow::Result<Token>
         PUBLIC,
     )?;
     files::write(&dir.join(JOIN_KEYRING), join_keyring.as_bytes(), PRIVATE)?;
-    say("run `castor join --trust-only` with this token on each existing node");
+    print_stderr("run `castor join --trust-only` with this token on each existing node");
     Ok(token)
 }
 
-fn create_for_node(dir: &Path, node: &NodeName, now: u64) -> anyhow::Result<Token> {
+fn create_for_node(dir: &Path, node: &NodeName, now: u64) -> anyhow::Result<JoinToken> {
     let (cluster, cluster_cas, keyring) = read_cluster(dir)?;
-    let credential = read_authority(dir)?
-        .issue_joined(node, None, now, NODE_DAYS)?
+    let credential = read_ca(dir)?
+        .issue_joined(node, None, now, NODE_VALIDITY_DAYS)?
         .into();
     let join_keyring = read_if_present(&dir.join(JOIN_KEYRING))?;
     if join_keyring.is_none() {
-        say(&format!(
+        print_stderr(&format!(
             "this cluster has no join key, so the token works only while the nodes have a key of {}; `castor keys export` prints \
              the current keys",
             dir.join("keyring").display()
         ));
     }
-    Ok(Token {
+    Ok(JoinToken {
         cluster,
         seeds: Vec::new(),
         cluster_cas,
@@ -277,7 +277,7 @@ fn create_for_node(dir: &Path, node: &NodeName, now: u64) -> anyhow::Result<Toke
         keyring,
         join_keyring,
         files: BTreeMap::new(),
-        identity: Identity::Node {
+        identity: TokenIdentity::Node {
             name: node.to_string(),
             credential,
         },
@@ -291,26 +291,28 @@ fn read_cluster(dir: &Path) -> anyhow::Result<(String, Vec<String>, String)> {
         read_bounded(&path).with_context(|| format!("cannot read {}", path.display()))
     };
     let (cas, keyring) = (read("ca.pem")?, read("keyring")?);
-    let cluster = cluster_of(&cas).context("ca.pem is not the CA of a cluster")?;
+    let cluster = ca_cluster_name(&cas).context("ca.pem is not the CA of a cluster")?;
     KeyRing::parse(&keyring).context("keyring")?;
     Ok((cluster, split_certificates(&cas), keyring))
 }
 
 /// Takes the next step of a replacement. After each step, every node trusts what every other node presents.
-fn renew(mut token: Token, now: u64, rng: &Rng) -> anyhow::Result<(Token, &'static str)> {
+fn renew(mut token: JoinToken, now: u64, rng: &Rng) -> anyhow::Result<(JoinToken, &'static str)> {
     let (ca, next) = match token.identity {
-        Identity::Signer { ca, next } => (ca, next),
-        Identity::Node { name, .. } => return Err(format::TokenError::ForOneNode(name).into()),
+        TokenIdentity::Signer { ca, next } => (ca, next),
+        TokenIdentity::Node { name, .. } => {
+            return Err(format::JoinTokenError::ForOneNode(name).into());
+        }
     };
     let join_keyring = token
         .join_keyring
         .as_deref()
         .context("the token has no join key")?;
-    let mut lineage = Lineage::parse(&token.keyring);
+    let mut lineage = KeyLineage::parse(&token.keyring);
     lineage
         .former_keys
         .insert(KeyRing::parse(&token.keyring)?.current().id());
-    let (ca, next, round, says) = match next {
+    let (ca, next, round, next_step) = match next {
         None if token.join_cas.len() == 1 => {
             let next = create_ca(&token.cluster, now)?;
             token.join_cas.extend(split_certificates(&next.certificate));
@@ -336,33 +338,33 @@ fn renew(mut token: Token, now: u64, rng: &Rng) -> anyhow::Result<(Token, &'stat
             (
                 ca,
                 None,
-                Lineage::LAST_ROUND,
+                KeyLineage::LAST_ROUND,
                 "step 3 of 3: give this token to all nodes. They then rotate the key ring. If the old token was stolen, also remove the \
                  older keys, because it contains one of them",
             )
         }
     };
-    token.identity = Identity::Signer { ca, next };
+    token.identity = TokenIdentity::Signer { ca, next };
     token.keyring = set_lineage(&token.keyring, &lineage)?;
-    let round = Lineage {
+    let round = KeyLineage {
         token_round: Some((round, now)),
-        ..Lineage::default()
+        ..KeyLineage::default()
     };
     token.join_keyring = token
         .join_keyring
         .map(|keys| set_lineage(&keys, &round))
         .transpose()?;
-    Ok((token, says))
+    Ok((token, next_step))
 }
 
-fn set_lineage(keyring: &str, lineage: &Lineage) -> anyhow::Result<String> {
+fn set_lineage(keyring: &str, lineage: &KeyLineage) -> anyhow::Result<String> {
     Ok(format!("{}{lineage}", *KeyRing::parse(keyring)?.format()))
 }
 
 /// The key file with a new current key. The old one stays as the previous key.
 fn add_key(keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<String> {
     let old = KeyRing::parse(keyring)?.current().key().clone();
-    let new = KeyRing::parse(&new_ring(now.max(old.created() + 1), rng)?)?;
+    let new = KeyRing::parse(&generate_keyring(now.max(old.created() + 1), rng)?)?;
     Ok(KeyRing::new(Some(old), new.current().key().clone(), None)?
         .format()
         .to_string())
@@ -398,26 +400,26 @@ fn generation(join_keys: &KeyRing) -> (u64, bool) {
     )
 }
 
-fn read(file: &Path) -> Result<Token, Failure> {
+fn read_token(file: &Path) -> Result<JoinToken, CommandError> {
     let bytes = if file != Path::new("-") {
-        files::read_whole(file, TOKEN_BYTES_MAX)
+        files::read_whole(file, MAX_TOKEN_BYTES)
             .with_context(|| format!("cannot read {}", file.display()))?
     } else if std::io::stdin().is_terminal() {
-        return Err(Failure::Usage(
+        return Err(CommandError::Usage(
             "pass the token on standard input, or name its file with --token-file".to_owned(),
         ));
     } else {
-        files::read_stream(std::io::stdin().lock(), TOKEN_BYTES_MAX)
+        files::read_stream(std::io::stdin().lock(), MAX_TOKEN_BYTES)
             .context("cannot read the token")?
     };
     let text = castor_util::text::decode(&Zeroizing::new(bytes)).unwrap_or_default();
-    Token::parse(&Zeroizing::new(text)).map_err(|error| Failure::Usage(error.to_string()))
+    JoinToken::parse(&Zeroizing::new(text)).map_err(|error| CommandError::Usage(error.to_string()))
 }
 
-fn read_without_secrets(file: &Path) -> Result<Token, Failure> {
-    let mut token = read(file)?;
+fn read_without_secrets(file: &Path) -> Result<JoinToken, CommandError> {
+    let mut token = read_token(file)?;
     for name in secrets::remove_secret_files(&mut token) {
-        say(&format!(
+        print_stderr(&format!(
             "the token's file {name} is left out, because it contains a credential of the cluster"
         ));
     }
@@ -426,7 +428,7 @@ fn read_without_secrets(file: &Path) -> Result<Token, Failure> {
 
 /// The files below a directory, without hidden ones and without the keys of a node.
 fn read_files(dir: &Path) -> anyhow::Result<BTreeMap<String, String>> {
-    let (mut found, mut folders, mut bytes) = (BTreeMap::new(), vec![dir.to_owned()], 0);
+    let (mut contents, mut folders, mut bytes) = (BTreeMap::new(), vec![dir.to_owned()], 0);
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder)
             .with_context(|| format!("cannot read {}", folder.display()))?
@@ -443,30 +445,33 @@ fn read_files(dir: &Path) -> anyhow::Result<BTreeMap<String, String>> {
                 let text = read_bounded(&path)
                     .with_context(|| format!("cannot read {}", path.display()))?;
                 bytes += text.len();
-                found.insert(name, text);
+                contents.insert(name, text);
             }
             anyhow::ensure!(
-                bytes <= FILES_BYTES_MAX,
+                bytes <= MAX_FILES_BYTES,
                 "{} has more than 1 MiB; install large files separately",
                 dir.display()
             );
         }
     }
-    if let Some(Err(error)) = found.get(CONFIG).map(|text| text.parse::<toml::Table>()) {
+    if let Some(Err(error)) = contents
+        .get(CONFIG_FILE_NAME)
+        .map(|text| text.parse::<toml::Table>())
+    {
         return Err(anyhow!(
             "{}: {}",
-            dir.join(CONFIG).display(),
+            dir.join(CONFIG_FILE_NAME).display(),
             error.message()
         ));
     }
-    Ok(found)
+    Ok(contents)
 }
 
 fn read_if_present(path: &Path) -> anyhow::Result<Option<String>> {
     match read_bounded(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        read => {
-            Ok(Some(read.with_context(|| {
+        result => {
+            Ok(Some(result.with_context(|| {
                 format!("cannot read {}", path.display())
             })?))
         }

@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_config::pem::Pem;
+use castor_config::pem::PemBundle;
 use rcgen::KeyPair;
 
-use crate::pki::cluster_of;
+use crate::pki::ca_cluster_name;
 use crate::renewal::split_certificates;
 
 /// How a token begins: as printed, and in base64 as in a Kubernetes secret.
-const TOKEN_MARKS: [&str; 2] = ["castor-token-v1.eyJ", "Y2FzdG9yLXRva2VuLXYx"];
+const TOKEN_PREFIXES: [&str; 2] = ["castor-token-v1.eyJ", "Y2FzdG9yLXRva2VuLXYx"];
 
 /// A file that a token must not carry, with its name.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum SecretFile {
+pub(super) enum SecretFileError {
     #[error(
         "the file {0} contains a join token, which every joining host would keep; pass --files a directory without it"
     )]
@@ -32,7 +32,7 @@ pub(super) enum SecretFile {
 pub(super) fn check_files(
     files: &BTreeMap<String, String>,
     cas: &[String],
-) -> Result<(), SecretFile> {
+) -> Result<(), SecretFileError> {
     let certificates = files
         .values()
         .chain(cas)
@@ -42,8 +42,11 @@ pub(super) fn check_files(
         .collect();
     for (name, text) in files {
         let unwrapped: String = text.split_whitespace().collect();
-        if TOKEN_MARKS.iter().any(|mark| unwrapped.contains(mark)) {
-            return Err(SecretFile::Token(name.clone()));
+        if TOKEN_PREFIXES
+            .iter()
+            .any(|prefix| unwrapped.contains(prefix))
+        {
+            return Err(SecretFileError::Token(name.clone()));
         }
         let decoded = text
             .split(|c: char| c.is_whitespace() || "\"'".contains(c))
@@ -57,17 +60,17 @@ pub(super) fn check_files(
             .filter_map(derive_public_key)
             .any(|key| cluster_keys.contains(&key))
         {
-            return Err(SecretFile::ClusterKey(name.clone()));
+            return Err(SecretFileError::ClusterKey(name.clone()));
         }
     }
     Ok(())
 }
 
 /// Removes the files that [`check_files`] refuses, and returns their names. Release 0.2 did not check them.
-pub(super) fn remove_secret_files(token: &mut super::Token) -> Vec<String> {
+pub(super) fn remove_secret_files(token: &mut super::JoinToken) -> Vec<String> {
     let mut removed = Vec::new();
-    while let Err(SecretFile::Token(name) | SecretFile::ClusterKey(name)) =
-        check_files(&token.files, &token.trusted())
+    while let Err(SecretFileError::Token(name) | SecretFileError::ClusterKey(name)) =
+        check_files(&token.files, &token.trusted_cas())
     {
         token.files.remove(&name);
         removed.push(name);
@@ -78,7 +81,7 @@ pub(super) fn remove_secret_files(token: &mut super::Token) -> Vec<String> {
 /// The public key in the certificate of a cluster's CA or of a node.
 fn read_cluster_key(pem: &str) -> Option<Vec<u8>> {
     use x509_parser::extensions::GeneralName::DNSName;
-    let der = Pem::parse(pem)
+    let der = PemBundle::parse(pem)
         .ok()?
         .certificates()
         .ok()?
@@ -92,11 +95,11 @@ fn read_cluster_key(pem: &str) -> Option<Vec<u8>> {
             let mut names = names.value.general_names.iter();
             names.any(|name| matches!(name, DNSName(name) if name.ends_with(".castor.internal")))
         });
-    (is_node || cluster_of(pem).is_some())
+    (is_node || ca_cluster_name(pem).is_some())
         .then(|| certificate.public_key().subject_public_key.data.to_vec())
 }
 
 fn derive_public_key(pem: &str) -> Option<Vec<u8>> {
-    let der = Pem::parse(pem).ok()?.private_key().ok()?;
+    let der = PemBundle::parse(pem).ok()?.private_key().ok()?;
     Some(KeyPair::try_from(&der).ok()?.public_key_raw().to_vec())
 }

@@ -2,55 +2,54 @@
 
 use proptest::{prop_assert, proptest};
 
-use super::format::TokenError;
+use super::format::JoinTokenError;
 use super::*;
 
 const NOW: u64 = 1_800_000_000_000;
 
-fn token() -> Token {
+fn signing_token() -> JoinToken {
     let rng = Rng::system();
-    create_signing("test", &new_ring(NOW, &rng).unwrap(), NOW, &rng).unwrap()
+    create_signing("test", &generate_keyring(NOW, &rng).unwrap(), NOW, &rng).unwrap()
 }
 
 #[test]
-fn a_token_that_is_cut_anywhere_is_refused_as_truncated() {
-    let line = token().format().unwrap();
+fn truncated_token_is_rejected() {
+    let line = signing_token().format().unwrap();
     let line = line.trim_end();
     for end in 1..line.len() {
         assert_eq!(
-            Token::parse(&line[..end]).err(),
-            Some(TokenError::Damaged),
+            JoinToken::parse(&line[..end]).err(),
+            Some(JoinTokenError::Damaged),
             "{end}"
         );
     }
     let wrapped = format!("{}\r\n {}", &line[..70], &line[70..]);
-    assert_eq!(Token::parse(&wrapped).unwrap().cluster, "test");
+    assert_eq!(JoinToken::parse(&wrapped).unwrap().cluster, "test");
     assert_eq!(
-        Token::parse("castor-token-v2.x").err(),
-        Some(TokenError::LaterRelease)
+        JoinToken::parse("castor-token-v2.x").err(),
+        Some(JoinTokenError::LaterRelease)
     );
 }
 
 #[test]
-fn neighbouring_steps_of_a_replacement_trust_each_other_and_the_last_shares_nothing_with_the_first()
-{
-    let mut steps = vec![token()];
+fn adjacent_renewal_steps_trust_each_other() {
+    let mut steps = vec![signing_token()];
     for _ in 0..3 {
         let last = steps.last().unwrap().clone();
         steps.push(renew(last, NOW, &Rng::system()).unwrap().0);
     }
-    let trusts = |one: &Token, other: &Token| match &other.identity {
-        Identity::Signer { ca, .. } => one
-            .trusted()
+    let trusts = |first: &JoinToken, other: &JoinToken| match &other.identity {
+        TokenIdentity::Signer { ca, .. } => first
+            .trusted_cas()
             .contains(&split_certificates(&ca.certificate)[0]),
-        Identity::Node { .. } => false,
+        TokenIdentity::Node { .. } => false,
     };
-    let keys = |token: &Token| {
+    let keys = |token: &JoinToken| {
         [&token.keyring, token.join_keyring.as_ref().unwrap()]
             .map(|ring| KeyRing::parse(ring).unwrap())
     };
-    let shares = |one: &Token, other: &Token| {
-        [0, 1].map(|ring| keys(one)[ring].shares_a_key_with(&keys(other)[ring]))
+    let shares = |first: &JoinToken, other: &JoinToken| {
+        [0, 1].map(|ring| keys(first)[ring].shares_a_key_with(&keys(other)[ring]))
     };
     for pair in steps.windows(2) {
         assert!(trusts(&pair[0], &pair[1]) && trusts(&pair[1], &pair[0]));
@@ -60,8 +59,8 @@ fn neighbouring_steps_of_a_replacement_trust_each_other_and_the_last_shares_noth
     assert_eq!(shares(&steps[3], &steps[0]), [false, false]);
 }
 
-fn new_args() -> NewArgs {
-    NewArgs {
+fn new_args() -> NewTokenArgs {
+    NewTokenArgs {
         cluster: "test".to_owned(),
         dir: None,
         token_file: None,
@@ -72,11 +71,11 @@ fn new_args() -> NewArgs {
 }
 
 #[test]
-fn a_token_for_one_node_carries_no_other_credential_of_the_cluster() {
+fn single_node_token_carries_no_other_credentials() {
     use base64::Engine as _;
-    let mut signing = token();
+    let mut signing = signing_token();
     let line = signing.format().unwrap().to_string();
-    let Identity::Signer { ca, .. } = signing.identity.clone() else {
+    let TokenIdentity::Signer { ca, .. } = signing.identity.clone() else {
         panic!("a signing token")
     };
     let other = signing
@@ -118,7 +117,7 @@ fn a_token_for_one_node_carries_no_other_credential_of_the_cluster() {
         );
         // Without --files, the new token inherits the files of the signing token.
         for files in [Some(common.path().to_owned()), None] {
-            let args = NewArgs {
+            let args = NewTokenArgs {
                 token_file: Some(token_file.path().to_owned()),
                 node: node_name("cas4").ok(),
                 files,
@@ -136,7 +135,7 @@ fn a_token_for_one_node_carries_no_other_credential_of_the_cluster() {
 }
 
 #[test]
-fn a_refused_file_leaves_the_cluster_without_a_token() {
+fn rejected_file_leaves_no_token_in_directory() {
     let (dir, ca) = (
         tempfile::tempdir().unwrap(),
         create_ca("test", NOW).unwrap(),
@@ -144,24 +143,24 @@ fn a_refused_file_leaves_the_cluster_without_a_token() {
     for (name, text) in [
         ("ca.pem", ca.certificate),
         ("ca.key", ca.key),
-        ("keyring", token().keyring),
+        ("keyring", signing_token().keyring),
     ] {
         std::fs::write(dir.path().join(name), text).unwrap();
     }
-    let args = NewArgs {
+    let args = NewTokenArgs {
         dir: Some(dir.path().to_owned()),
         files: Some(dir.path().to_owned()),
         ..new_args()
     };
     assert!(
-        matches!(create(&args, NOW, &Rng::system()), Err(Failure::Usage(says)) if says.contains("ca.key"))
+        matches!(create(&args, NOW, &Rng::system()), Err(CommandError::Usage(message)) if message.contains("ca.key"))
     );
     assert!(!dir.path().join(JOIN_KEYRING).exists());
 }
 
 proptest! {
     #[test]
-    fn any_text_is_refused_without_a_panic(text in "(castor-token-v1\\.)?\\PC{0,60}") {
-        prop_assert!(Token::parse(&text).is_err());
+    fn arbitrary_text_is_rejected_without_panic(text in "(castor-token-v1\\.)?\\PC{0,60}") {
+        prop_assert!(JoinToken::parse(&text).is_err());
     }
 }

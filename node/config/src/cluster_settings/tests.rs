@@ -1,25 +1,25 @@
 //! Tests what counts when several sources have a key, and what a node says about a setting that it cannot take.
 
 use super::*;
-use crate::Live;
-use crate::Sources;
+use crate::ConfigSources;
+use crate::LiveConfig;
 use crate::load;
 use crate::load_text;
 
-fn own(text: &str) -> Loaded {
-    let sources = Sources {
+fn load_local(text: &str) -> LoadedConfig {
+    let sources = ConfigSources {
         file: Some("castor.toml".into()),
-        ..Sources::default()
+        ..ConfigSources::default()
     };
     load_text(&sources, text).unwrap()
 }
 
-fn settings(pairs: &[(&str, &str)]) -> Settings {
+fn settings(pairs: &[(&str, &str)]) -> ClusterSettingMap {
     let pairs = pairs.iter().map(|(key, value)| {
-        let setting = Shared {
+        let setting = ClusterSetting {
             value: (*value).to_owned(),
-            who: "ada".to_owned(),
-            when: 0,
+            changed_by: "ada".to_owned(),
+            changed_at: 0,
         };
         ((*key).to_owned(), setting)
     });
@@ -27,63 +27,71 @@ fn settings(pairs: &[(&str, &str)]) -> Settings {
 }
 
 fn origin<'a>(
-    live: &Live,
-    resolved: &'a mut Vec<super::super::schema::Resolved>,
+    live: &LiveConfig,
+    resolved: &'a mut Vec<super::super::schema::ResolvedSetting>,
     key: &str,
-) -> &'a Origin {
+) -> &'a SettingOrigin {
     *resolved = live.resolved();
     &resolved.iter().find(|item| item.key == key).unwrap().origin
 }
 
 #[test]
-fn the_file_of_a_node_counts_more_than_the_cluster_and_that_more_than_the_default() {
+fn file_overrides_cluster_and_cluster_overrides_default() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("castor.toml");
     std::fs::write(&file, "[tickets.tgt]\nidle = \"1h\"\n").unwrap();
-    let sources = Sources {
+    let sources = ConfigSources {
         file: Some(file.clone()),
-        ..Sources::default()
+        ..ConfigSources::default()
     };
-    let live = Live::start(load(&sources).unwrap());
-    let changed = live.shares();
-    live.share(settings(&[
+    let live = LiveConfig::from_loaded(load(&sources).unwrap());
+    let changed = live.watch_cluster_settings();
+    live.apply_cluster_settings(settings(&[
         ("tickets.tgt.idle", "\"30m\""),
         ("tickets.tgt.max_life", "\"12h\""),
         ("web.title", "\"Ours\""),
     ]));
     assert!(changed.has_changed().unwrap());
-    let minutes = |live: &Live| {
+    let minutes = |live: &LiveConfig| {
         let tgt = live.load().tickets.tgt.clone();
         (tgt.idle.as_secs() / 60, tgt.max_life.as_secs() / 60)
     };
     assert_eq!(minutes(&live), (60, 720));
     assert_eq!(live.load().web.title, "Ours");
-    let mut all = Vec::new();
-    let by_ada = Origin::Cluster {
-        who: "ada".to_owned(),
-        when: 0,
+    let mut resolved = Vec::new();
+    let by_ada = SettingOrigin::Cluster {
+        changed_by: "ada".to_owned(),
+        changed_at: 0,
     };
-    assert_eq!(origin(&live, &mut all, "tickets.tgt.max_life"), &by_ada);
-    let place = origin(&live, &mut all, "tickets.tgt.idle");
-    assert!(matches!(place, Origin::File { line: 2, .. }), "{place}");
+    assert_eq!(
+        origin(&live, &mut resolved, "tickets.tgt.max_life"),
+        &by_ada
+    );
+    let idle_origin = origin(&live, &mut resolved, "tickets.tgt.idle");
+    assert!(
+        matches!(idle_origin, SettingOrigin::File { line: 2, .. }),
+        "{idle_origin}"
+    );
 
     std::fs::write(&file, "[web]\nprimary_color = \"#123456\"\n").unwrap();
     live.reload().unwrap();
     assert_eq!(minutes(&live), (30, 720), "over a reload");
     std::fs::write(&file, "[web]\nprimary_color = 5\n").unwrap();
     live.reload().unwrap_err();
-    live.share(settings(&[("web.title", "\"New\"")]));
+    live.apply_cluster_settings(settings(&[("web.title", "\"New\"")]));
     assert_eq!(live.load().web.title, "New", "beside a broken file");
     assert_eq!(live.load().web.primary_color.0, "#123456");
-    live.share(Settings::new());
+    live.apply_cluster_settings(ClusterSettingMap::new());
     assert_eq!(minutes(&live), (120, 480), "the defaults again");
     assert_eq!(live.load().web.title, "Castor");
 }
 
 #[test]
-fn what_this_release_cannot_read_is_left_out_and_told_and_the_rest_is_in_force() {
-    let live = Live::start(own("[tickets.tgt]\nmax_life = \"1h\"\nidle = \"1h\"\n"));
-    live.share(settings(&[
+fn invalid_settings_are_reported_and_valid_ones_apply() {
+    let live = LiveConfig::from_loaded(load_local(
+        "[tickets.tgt]\nmax_life = \"1h\"\nidle = \"1h\"\n",
+    ));
+    live.apply_cluster_settings(settings(&[
         ("a.later.key", "1"),
         ("cluster.name", "\"other\""),
         ("http.rest", "true"),
@@ -92,15 +100,15 @@ fn what_this_release_cannot_read_is_left_out_and_told_and_the_rest_is_in_force()
         ("tickets.remember_me.max_life", "\"30d\""),
         ("tickets.st.life", "\"1h\""),
         ("tickets.pt.life", "5"),
-        ("web.title", &format!("\"{}\"", "a".repeat(VALUE_BYTES_MAX))),
+        ("web.title", &format!("\"{}\"", "a".repeat(MAX_VALUE_BYTES))),
     ]));
     let config = live.load();
     assert!(config.http.rest);
     // Each of them alone would not fit the default of the other.
     assert_eq!(config.tickets.remember_me.idle.as_secs(), 30 * 86_400);
     assert_eq!(config.tickets.st.life.as_secs(), 10);
-    let told = live.left_out();
-    for (line, says) in told.iter().zip([
+    let rejected = live.rejected_settings();
+    for (line, expected) in rejected.iter().zip([
         "a.later.key: unknown setting",
         "cluster.name: cannot be set cluster-wide",
         "saml.issuer: the value is not valid TOML",
@@ -108,25 +116,25 @@ fn what_this_release_cannot_read_is_left_out_and_told_and_the_rest_is_in_force()
         "tickets.pt.life: expected a duration",
         "tickets.st.life: \"1h\" is out of range",
     ]) {
-        assert!(line.starts_with(says), "{line}");
+        assert!(line.starts_with(expected), "{line}");
     }
-    assert_eq!(told.len(), 6, "{told:?}");
+    assert_eq!(rejected.len(), 6, "{rejected:?}");
 }
 
 #[test]
-fn a_change_is_judged_by_everything_that_this_node_has() {
-    let live = Live::start(own("[tickets.tgt]\nidle = \"3h\"\n"));
-    live.share(settings(&[
+fn change_is_validated_against_all_sources() {
+    let live = LiveConfig::from_loaded(load_local("[tickets.tgt]\nidle = \"3h\"\n"));
+    live.apply_cluster_settings(settings(&[
         ("tickets.remember_me.max_life", "\"30d\""),
         ("tickets.remember_me.idle", "\"20d\""),
         ("a.later.key", "1"),
     ]));
-    let says = |key: &str, value: Option<&str>| match live.judge(key, value) {
+    let message = |key: &str, value: Option<&str>| match live.validate_change(key, value) {
         Ok(_) => String::new(),
-        Err(unfit) => unfit.to_string(),
+        Err(error) => error.to_string(),
     };
-    assert_eq!(says("web.title", Some("\"Ours\"")), "");
-    assert_eq!(says("web.title", None), "");
+    assert_eq!(message("web.title", Some("\"Ours\"")), "");
+    assert_eq!(message("web.title", None), "");
     for (key, value, expected) in [
         (
             "web.titel",
@@ -165,12 +173,17 @@ fn a_change_is_judged_by_everything_that_this_node_has() {
             "tickets.tgt.idle: is longer",
         ),
     ] {
-        let says = says(key, value);
-        assert!(says.starts_with(expected), "{key}: {says}");
+        let message = message(key, value);
+        assert!(message.starts_with(expected), "{key}: {message}");
     }
-    let hidden = live.judge("tickets.tgt.idle", Some("\"1h\"")).unwrap_err();
-    assert!(matches!(hidden, Unfit::Hidden { .. }), "{hidden}");
-    assert!(hidden.to_string().contains("castor.toml:2"), "{hidden}");
+    let error = live
+        .validate_change("tickets.tgt.idle", Some("\"1h\""))
+        .unwrap_err();
+    assert!(
+        matches!(error, ClusterSettingError::Overridden { .. }),
+        "{error}"
+    );
+    assert!(error.to_string().contains("castor.toml:2"), "{error}");
     assert_eq!(
         live.load().tickets.tgt.idle.as_secs(),
         3 * 3600,
@@ -179,8 +192,8 @@ fn a_change_is_judged_by_everything_that_this_node_has() {
 }
 
 #[test]
-fn a_value_is_written_as_people_type_it() {
-    for (key, typed, toml) in [
+fn input_is_converted_to_toml() {
+    for (key, input, toml) in [
         ("tickets.tgt.idle", "4h", "\"4h\""),
         ("tickets.tgt.idle", "\"4h\"", "\"4h\""),
         ("web.title", "5", "\"5\""),
@@ -194,19 +207,19 @@ fn a_value_is_written_as_people_type_it() {
             "[\"10.0.0.1\", \"::1\"]",
         ),
     ] {
-        let written = written(key, typed).unwrap();
-        assert_eq!(written, toml, "{key}");
-        let own = own("");
-        judge(&own, &Settings::new(), key, Some(&written)).unwrap();
+        let converted = input_to_toml(key, input).unwrap();
+        assert_eq!(converted, toml, "{key}");
+        let local = load_local("");
+        validate_change(&local, &ClusterSettingMap::new(), key, Some(&converted)).unwrap();
     }
-    assert!(written("node.name", "a").is_err());
-    assert!(written("passkeys.allowed", r#"["jdoe", "asmith""#).is_err());
+    assert!(input_to_toml("node.name", "a").is_err());
+    assert!(input_to_toml("passkeys.allowed", r#"["jdoe", "asmith""#).is_err());
 }
 
 /// What differs between hosts cannot be shared: addresses, paths, certificates, and what a node is.
 #[test]
-fn what_belongs_to_a_node_cannot_be_shared() {
-    let own = [
+fn per_node_settings_cannot_be_shared() {
+    let node_prefixes = [
         "node.",
         "ops.",
         "audit.",
@@ -217,34 +230,35 @@ fn what_belongs_to_a_node_cannot_be_shared() {
         "http.prefix",
         "cluster.",
     ];
-    let paths = ["path", "folder", "file"];
+    let path_suffixes = ["path", "folder", "file"];
     for spec in sections().into_iter().flat_map(|section| section.keys) {
         let key = spec.key.as_str();
-        let is_path = paths.iter().any(|end| key.ends_with(end));
-        let belongs = is_path || spec.secret || own.iter().any(|begin| key.starts_with(begin));
+        let is_path = path_suffixes.iter().any(|suffix| key.ends_with(suffix));
+        let is_per_node =
+            is_path || spec.secret || node_prefixes.iter().any(|prefix| key.starts_with(prefix));
         // One node changes the key for all.
-        if belongs && key != "cluster.rotate_keys_after" {
-            assert!(!spec.shared, "{key}");
+        if is_per_node && key != "cluster.rotate_keys_after" {
+            assert!(!spec.shareable, "{key}");
         }
     }
-    assert!(shareable("tickets.tgt.idle").is_ok());
+    assert!(find_shareable_spec("tickets.tgt.idle").is_ok());
 }
 
 proptest::proptest! {
     #[test]
-    fn any_setting_is_answered_not_crashed_on(index in 0_usize..100, value in ".{0,60}") {
+    fn validation_and_merge_agree_on_arbitrary_values(index in 0_usize..100, value in ".{0,60}") {
         let keys: Vec<_> = sections().into_iter().flat_map(|section| section.keys).collect();
         let key = &keys[index % keys.len()].key;
-        let live = Live::start(own(""));
-        let fits = live.judge(key, Some(&value)).is_ok();
-        live.share(settings(&[(key, &value)]));
-        proptest::prop_assert_eq!(fits, live.left_out().is_empty());
+        let live = LiveConfig::from_loaded(load_local(""));
+        let is_valid = live.validate_change(key, Some(&value)).is_ok();
+        live.apply_cluster_settings(settings(&[(key, &value)]));
+        proptest::prop_assert_eq!(is_valid, live.rejected_settings().is_empty());
     }
 }
 
 #[test]
-fn settings_of_one_cluster_are_settings() {
-    for key in OF_ONE_CLUSTER {
-        assert_eq!(check(key), Ok(()));
+fn cluster_specific_settings_are_shareable() {
+    for key in CLUSTER_SPECIFIC_SETTINGS {
+        assert_eq!(check_shareable(key), Ok(()));
     }
 }

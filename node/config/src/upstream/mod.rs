@@ -12,25 +12,26 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
 
-use super::federation::Translated;
-use super::ldap::{Directories, within};
-use super::types::Link;
-use super::value::{Mismatch, Value};
+use super::federation::TextByLanguage;
+use super::ldap::{DirectoryConfigs, parse_duration_in_range};
+use super::types::LinkUrl;
+use super::value::{SettingValue, ValueError};
 use castor_user::{UpstreamLogin, UserKey};
 
 pub use protocols::{
-    Cas, ClientAuthentication, GitHub, Header, Oidc, Protocol, Saml, is_protected,
+    CasUpstreamConfig, GitHubUpstreamConfig, HeaderUpstreamConfig, OidcUpstreamConfig,
+    SamlUpstreamConfig, UpstreamClientAuthMethod, UpstreamProtocolConfig, is_secure_url,
 };
 
 /// What Apereo CAS calls the handler of a sign-in at another provider.
-pub const HANDLER: &str = UpstreamLogin::HANDLER;
+pub const UPSTREAM_HANDLER: &str = UpstreamLogin::HANDLER;
 
 /// Most providers.
-const UPSTREAMS_MAX: usize = 32;
+const MAX_UPSTREAMS: usize = 32;
 /// Smallest and largest difference between the clocks that can be allowed.
-const SKEWS: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(300));
+const CLOCK_SKEW_RANGE: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(300));
 /// What providers call a mail address.
-const MAIL: [&str; 5] = [
+const EMAIL_CLAIMS: [&str; 5] = [
     "email",
     "mail",
     "emailaddress",
@@ -41,33 +42,35 @@ const MAIL: [&str; 5] = [
 /// Whether a claim or attribute of this name has a mail address.
 pub fn is_mail_claim(name: &str) -> bool {
     let last = name.rsplit('/').next().unwrap_or_default();
-    MAIL.iter().any(|mail| mail.eq_ignore_ascii_case(last))
+    EMAIL_CLAIMS
+        .iter()
+        .any(|mail| mail.eq_ignore_ascii_case(last))
 }
 
 /// The factors that a provider's proof can stand for.
-const FACTORS: [&str; 3] = ["mfa-gauth", "mfa-webauthn", "mfa-duo"];
+const MFA_PROVIDER_IDS: [&str; 3] = ["mfa-gauth", "mfa-webauthn", "mfa-duo"];
 
 /// A mistake in a table: the key and the reason.
-type Mistake = (&'static str, String);
+type InvalidSetting = (&'static str, String);
 
 /// The providers, in the order in which the login page shows them.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Upstreams(pub Vec<Upstream>);
+pub struct UpstreamConfigs(pub Vec<UpstreamConfig>);
 
 /// One provider.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Upstream {
+pub struct UpstreamConfig {
     /// Its name in addresses, definitions, the audit log and metrics: `client-name` of Apereo CAS.
     pub name: String,
     /// What people read; by default the name.
     #[serde(default, deserialize_with = "as_value")]
-    pub title: Option<Translated>,
+    pub title: Option<TextByLanguage>,
     /// The address of a picture beside the title.
     pub logo: Option<String>,
     /// Whom people ask if they cannot sign in this way.
     #[serde(default, deserialize_with = "as_value")]
-    pub help: Option<Link>,
+    pub help: Option<LinkUrl>,
     /// Whether people are sent there at once.
     #[serde(default)]
     pub automatic: bool,
@@ -84,7 +87,7 @@ pub struct Upstream {
     #[serde(default)]
     pub lower_case: bool,
     /// Whether the person has an account here.
-    pub account: Account,
+    pub account: LocalAccountPolicy,
     /// Attributes of which one value must be among these.
     #[serde(default)]
     pub require: BTreeMap<String, Vec<String>>,
@@ -104,23 +107,23 @@ pub struct Upstream {
     pub counts_as_fresh: bool,
     /// Whether people who sign out here are signed out there, too.
     #[serde(default)]
-    pub sign_out: SignOut,
+    pub sign_out: UpstreamLogoutMode,
     /// How the name stands in the address to which people return; by default as Apereo CAS has it.
-    pub return_by: Option<ReturnBy>,
+    pub return_by: Option<CallbackUrlStyle>,
     /// How far the clock of the provider may differ.
     #[serde(default = "clock_skew")]
     pub clock_skew: String,
-    oidc: Option<Oidc>,
-    github: Option<GitHub>,
-    saml: Option<Saml>,
-    cas: Option<Cas>,
-    header: Option<Header>,
+    oidc: Option<OidcUpstreamConfig>,
+    github: Option<GitHubUpstreamConfig>,
+    saml: Option<SamlUpstreamConfig>,
+    cas: Option<CasUpstreamConfig>,
+    header: Option<HeaderUpstreamConfig>,
 }
 
 /// Whether people of a provider have an account in the users file or a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Account {
+pub enum LocalAccountPolicy {
     /// They must have one.
     Required,
     /// They must not: a name that has one is refused.
@@ -130,7 +133,7 @@ pub enum Account {
 /// What happens at the provider when somebody signs out here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum SignOut {
+pub enum UpstreamLogoutMode {
     /// The last page has a link that signs out there.
     #[default]
     Offer,
@@ -143,7 +146,7 @@ pub enum SignOut {
 /// The form of the address to which people return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum ReturnBy {
+pub enum CallbackUrlStyle {
     /// `/login/NAME`
     Path,
     /// `/login?client_name=NAME`
@@ -155,41 +158,41 @@ fn clock_skew() -> String {
 }
 
 /// Reads a member of a table as a key of this type is read.
-fn as_value<'de, D: Deserializer<'de>, T: Value>(from: D) -> Result<T, D::Error> {
-    let value = toml::Value::deserialize(from)?;
-    T::from_toml(&value, Path::new("")).map_err(|Mismatch(detail)| {
+fn as_value<'de, D: Deserializer<'de>, T: SettingValue>(deserializer: D) -> Result<T, D::Error> {
+    let value = toml::Value::deserialize(deserializer)?;
+    T::from_toml(&value, Path::new("")).map_err(|ValueError(detail)| {
         let detail = detail.map(|detail| format!(": {detail}"));
         let detail = detail.unwrap_or_default();
         serde::de::Error::custom(format!("expected {}, found {value}{detail}", T::EXPECTED))
     })
 }
 
-impl Upstream {
+impl UpstreamConfig {
     /// How Castor speaks with it; `None` only in a table that is refused.
-    pub fn protocol(&self) -> Option<Protocol<'_>> {
-        let all = [
-            self.oidc.as_ref().map(Protocol::Oidc),
-            self.github.as_ref().map(Protocol::GitHub),
-            self.saml.as_ref().map(Protocol::Saml),
-            self.cas.as_ref().map(Protocol::Cas),
-            self.header.as_ref().map(Protocol::Header),
+    pub fn protocol(&self) -> Option<UpstreamProtocolConfig<'_>> {
+        let protocols = [
+            self.oidc.as_ref().map(UpstreamProtocolConfig::Oidc),
+            self.github.as_ref().map(UpstreamProtocolConfig::GitHub),
+            self.saml.as_ref().map(UpstreamProtocolConfig::Saml),
+            self.cas.as_ref().map(UpstreamProtocolConfig::Cas),
+            self.header.as_ref().map(UpstreamProtocolConfig::Header),
         ];
-        let mut given = all.into_iter().flatten();
-        given.next().filter(|_| given.next().is_none())
+        let mut configured = protocols.into_iter().flatten();
+        configured.next().filter(|_| configured.next().is_none())
     }
 
     /// The form of the address to which people return.
-    pub fn returns_by(&self) -> ReturnBy {
+    pub fn callback_style(&self) -> CallbackUrlStyle {
         let by_query = self.saml.is_some() || self.github.is_some();
         self.return_by.unwrap_or(match by_query {
-            true => ReturnBy::Query,
-            false => ReturnBy::Path,
+            true => CallbackUrlStyle::Query,
+            false => CallbackUrlStyle::Path,
         })
     }
 
     /// How far the clock of the provider may differ.
-    pub fn skew(&self) -> Duration {
-        within(&self.clock_skew, SKEWS).unwrap_or_default()
+    pub fn allowed_clock_skew(&self) -> Duration {
+        parse_duration_in_range(&self.clock_skew, CLOCK_SKEW_RANGE).unwrap_or_default()
     }
 
     /// Whether people choose one of many providers.
@@ -199,145 +202,158 @@ impl Upstream {
     }
 
     /// Whether a mail address names the person.
-    pub fn names_by_mail(&self) -> bool {
+    pub fn identifies_by_email(&self) -> bool {
         is_mail_claim(&self.user)
     }
 
     /// The files with secrets that the table names.
     pub fn secret_files(&self) -> Vec<&PathBuf> {
         match self.protocol() {
-            Some(Protocol::Oidc(oidc)) => vec![&oidc.client_secret_file],
-            Some(Protocol::GitHub(github)) => vec![&github.client_secret_file],
-            Some(Protocol::Saml(saml)) => saml.key_files.iter().collect(),
-            Some(Protocol::Header(header)) => vec![&header.secret_file],
-            Some(Protocol::Cas(_)) | None => Vec::new(),
+            Some(UpstreamProtocolConfig::Oidc(oidc)) => vec![&oidc.client_secret_file],
+            Some(UpstreamProtocolConfig::GitHub(github)) => vec![&github.client_secret_file],
+            Some(UpstreamProtocolConfig::Saml(saml)) => saml.key_files.iter().collect(),
+            Some(UpstreamProtocolConfig::Header(header)) => vec![&header.secret_file],
+            Some(UpstreamProtocolConfig::Cas(_)) | None => Vec::new(),
         }
     }
 
     /// All files that the table names.
     pub fn files(&self) -> Vec<PathBuf> {
-        let of_saml = self.saml.iter();
-        let of_saml = of_saml.flat_map(|saml| [&saml.metadata_file, &saml.signer_file]);
+        let saml_files = self.saml.iter();
+        let saml_files = saml_files.flat_map(|saml| [&saml.metadata_file, &saml.signer_file]);
         let secrets = self.secret_files().into_iter();
-        secrets.chain(of_saml.flatten()).cloned().collect()
+        secrets.chain(saml_files.flatten()).cloned().collect()
     }
 
     /// Lets relative paths start at `base`.
-    fn rebase(&mut self, base: &Path) {
+    fn resolve_paths(&mut self, base: &Path) {
         let secrets = [
-            self.oidc.as_mut().map(|it| &mut it.client_secret_file),
-            self.github.as_mut().map(|it| &mut it.client_secret_file),
-            self.header.as_mut().map(|it| &mut it.secret_file),
+            self.oidc
+                .as_mut()
+                .map(|config| &mut config.client_secret_file),
+            self.github
+                .as_mut()
+                .map(|config| &mut config.client_secret_file),
+            self.header.as_mut().map(|config| &mut config.secret_file),
         ];
-        let of_saml = self.saml.iter_mut().flat_map(|saml| {
+        let saml_files = self.saml.iter_mut().flat_map(|saml| {
             let others = [&mut saml.metadata_file, &mut saml.signer_file];
             let others = others.into_iter().flatten();
             saml.key_files.iter_mut().chain(others)
         });
-        for path in secrets.into_iter().flatten().chain(of_saml) {
+        for path in secrets.into_iter().flatten().chain(saml_files) {
             *path = base.join(&*path);
         }
     }
 
     /// Returns the first mistake.
-    fn check(&self) -> Result<(), Mistake> {
-        let wrong = |key, says: &str| Err((key, says.to_owned()));
-        let symbol = |c: char| c.is_alphanumeric() || "-_. ".contains(c);
+    fn validate(&self) -> Result<(), InvalidSetting> {
+        let invalid = |key, message: &str| Err((key, message.to_owned()));
+        let is_allowed = |c: char| c.is_alphanumeric() || "-_. ".contains(c);
         let name = self.name.as_str();
-        let is_name = name.starts_with(char::is_alphanumeric) && name.chars().all(symbol);
+        let is_name = name.starts_with(char::is_alphanumeric) && name.chars().all(is_allowed);
         if !is_name || name.len() > 64 || name.ends_with(' ') || ["login", "idp"].contains(&name) {
-            let says = "must be up to 64 letters, digits, spaces, `-`, `_` and `.`, and neither `login` \
+            let message = "must be up to 64 letters, digits, spaces, `-`, `_` and `.`, and neither `login` \
                  nor `idp`";
-            return wrong("name", says);
+            return invalid("name", message);
         }
         let Some(protocol) = self.protocol() else {
-            let says = "configure exactly one of them, for example with oidc.issuer";
-            return wrong("oidc, github, saml, cas, header", says);
+            let message = "configure exactly one of them, for example with oidc.issuer";
+            return invalid("oidc, github, saml, cas, header", message);
         };
-        protocol.check()?;
-        within(&self.clock_skew, SKEWS).map_err(|says| ("clock_skew", says))?;
-        let is_picture = |logo: &String| {
+        protocol.validate()?;
+        parse_duration_in_range(&self.clock_skew, CLOCK_SKEW_RANGE)
+            .map_err(|message| ("clock_skew", message))?;
+        let is_logo_url = |logo: &String| {
             (logo.starts_with("https://") || logo.starts_with('/') && !logo.starts_with("//"))
                 && logo.chars().all(|c| c.is_ascii_graphic() && c != ';')
         };
-        if !self.logo.as_ref().is_none_or(is_picture) {
-            return wrong("logo", "must begin with https://, or with / for this host");
+        if !self.logo.as_ref().is_none_or(is_logo_url) {
+            return invalid("logo", "must begin with https://, or with / for this host");
         }
-        if self.header.is_some() && self.return_by == Some(ReturnBy::Query) {
-            return wrong("return_by", "the header is accepted only at /login/NAME");
+        if self.header.is_some() && self.return_by == Some(CallbackUrlStyle::Query) {
+            return invalid("return_by", "the header is accepted only at /login/NAME");
         }
-        let is_unknown = |id: &&String| !FACTORS.contains(&id.as_str());
+        let is_unknown = |id: &&String| !MFA_PROVIDER_IDS.contains(&id.as_str());
         if let Some(id) = self.factors.values().find(is_unknown) {
-            let says = format!(
+            let message = format!(
                 "{id:?} is not an MFA provider id; use one of {}",
-                FACTORS.join(", ")
+                MFA_PROVIDER_IDS.join(", ")
             );
-            return wrong("factors", &says);
+            return invalid("factors", &message);
         }
-        if let Some((name, _)) = self.require.iter().find(|(_, all)| all.is_empty()) {
-            let says = format!("{name}: the list is empty, so no user could log in");
-            return wrong("require", &says);
+        if let Some((name, _)) = self.require.iter().find(|(_, values)| values.is_empty()) {
+            let message = format!("{name}: the list is empty, so no user could log in");
+            return invalid("require", &message);
         }
         if self.attributes.values().any(|name| name.trim().is_empty()) {
-            return wrong("attributes", "a name is empty");
+            return invalid("attributes", "a name is empty");
         }
-        self.check_names()
+        self.validate_user_mapping()
     }
 
     /// Refuses rules by which the provider could name somebody who is not its own.
-    fn check_names(&self) -> Result<(), Mistake> {
-        let wrong = |key, says: &str| Err((key, says.to_owned()));
+    fn validate_user_mapping(&self) -> Result<(), InvalidSetting> {
+        let invalid = |key, message: &str| Err((key, message.to_owned()));
         if self.user.trim().is_empty() {
-            return wrong(
+            return invalid(
                 "user",
                 "is empty: set the attribute that holds the user name",
             );
         }
-        let pattern = self.pattern().map_err(|says| ("user_pattern", says))?;
+        let pattern = self
+            .compile_user_pattern()
+            .map_err(|message| ("user_pattern", message))?;
         let groups = pattern.map_or(0, |pattern| pattern.captures_len() - 1);
         if groups > 1 {
-            let says = "has several capture groups, but only one can be the user name: write the others \
+            let message = "has several capture groups, but only one can be the user name: write the others \
                  as (?:…)";
-            return wrong("user_pattern", says);
+            return invalid("user_pattern", message);
         }
-        let symbol = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-        let is_bad = |domain: &&String| domain.is_empty() || !domain.chars().all(symbol);
-        if let Some(domain) = self.domains.iter().find(is_bad) {
-            let says = format!("{domain:?} is not a domain such as \"example.edu\"");
-            return wrong("domains", &says);
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        let is_invalid = |domain: &&String| domain.is_empty() || !domain.chars().all(is_allowed);
+        if let Some(domain) = self.domains.iter().find(is_invalid) {
+            let message = format!("{domain:?} is not a domain such as \"example.edu\"");
+            return invalid("domains", &message);
         }
-        if self.names_by_mail() && self.domains.is_empty() {
-            let says = "must list the domains in which only this IdP assigns addresses, because user is \
+        if self.identifies_by_email() && self.domains.is_empty() {
+            let message = "must list the domains in which only this IdP assigns addresses, because user is \
                  an email address, which users can often choose. Prefer an attribute that they \
                  cannot change";
-            return wrong("domains", says);
+            return invalid("domains", message);
         }
         let is_scoped = !self.domains.is_empty() || self.is_federation();
         match self.account {
-            Account::Required if self.prefix.is_some() => wrong(
+            LocalAccountPolicy::Required if self.prefix.is_some() => invalid(
                 "prefix",
                 "is only for account = \"none\": a local account already has a user name",
             ),
-            Account::Required if self.is_federation() && self.domains.is_empty() && groups > 0 => {
-                let says = "must list the domains whose users have local accounts: otherwise any IdP in \
+            LocalAccountPolicy::Required
+                if self.is_federation() && self.domains.is_empty() && groups > 0 =>
+            {
+                let message = "must list the domains whose users have local accounts: otherwise any IdP in \
                      the federation could log in to them";
-                wrong("domains", says)
+                invalid("domains", message)
             }
-            Account::Required if self.user_pattern.is_none() => wrong(
+            LocalAccountPolicy::Required if self.user_pattern.is_none() => invalid(
                 "user_pattern",
                 "must match the accounts that this IdP may log in to, such as \
                  '([a-z0-9]+)@example\\.edu', or '.+' for all",
             ),
-            Account::None if self.prefix.is_none() && (!is_scoped || groups > 0) => wrong(
-                "prefix",
-                "users without a local account need distinct names: set prefix, such as \
+            LocalAccountPolicy::None if self.prefix.is_none() && (!is_scoped || groups > 0) => {
+                invalid(
+                    "prefix",
+                    "users without a local account need distinct names: set prefix, such as \
                  \"github:\", or set domains and keep the domain in the name. prefix = \"\" lets \
                  this IdP use any name that is not taken",
-            ),
-            Account::None if self.is_federation() && groups > 0 && self.domains.len() != 1 => {
-                let says = "has a capture group, so users of two IdPs in the federation could get the \
+                )
+            }
+            LocalAccountPolicy::None
+                if self.is_federation() && groups > 0 && self.domains.len() != 1 =>
+            {
+                let message = "has a capture group, so users of two IdPs in the federation could get the \
                      same name";
-                wrong("user_pattern", says)
+                invalid("user_pattern", message)
             }
             _ => Ok(()),
         }
@@ -347,7 +363,7 @@ impl Upstream {
     ///
     /// # Errors
     /// What is wrong with `user_pattern`.
-    pub fn pattern(&self) -> Result<Option<regex::Regex>, String> {
+    pub fn compile_user_pattern(&self) -> Result<Option<regex::Regex>, String> {
         let compile = |source: &String| {
             // Alone first: `a)|(b` must not get out of the anchors.
             regex::Regex::new(source)?;
@@ -365,18 +381,19 @@ impl Upstream {
     }
 
     /// Whether both could give the same name to people without an account.
-    fn shares_names_with(&self, other: &Self) -> bool {
+    fn namespace_overlaps(&self, other: &Self) -> bool {
         let is_in_both = |domain: &String| {
             let mut others = other.domains.iter();
             others.any(|other| other.eq_ignore_ascii_case(domain))
         };
         let both = [self, other];
-        both.iter().all(|one| one.account == Account::None)
-            && match both.map(|one| one.prefix.as_deref().map(str::to_lowercase)) {
+        both.iter()
+            .all(|idp| idp.account == LocalAccountPolicy::None)
+            && match both.map(|idp| idp.prefix.as_deref().map(str::to_lowercase)) {
                 [Some(a), Some(b)] if a.is_empty() || b.is_empty() => a == b,
                 [Some(a), Some(b)] => a.starts_with(&b) || b.starts_with(&a),
                 [None, None] => {
-                    both.iter().all(|one| one.domains.is_empty())
+                    both.iter().all(|idp| idp.domains.is_empty())
                         || self.domains.iter().any(is_in_both)
                 }
                 _ => false,
@@ -384,69 +401,72 @@ impl Upstream {
     }
 }
 
-impl Upstreams {
+impl UpstreamConfigs {
     /// The provider that alone may give this name to somebody without an account.
-    pub fn owner_of(&self, name: &str) -> Option<&Upstream> {
-        let key = UserKey::of(name);
+    pub fn find_name_owner(&self, name: &str) -> Option<&UpstreamConfig> {
+        let key = UserKey::new(name);
         let name = key.as_str();
         let domain = name.rsplit_once('@').map(|(_, domain)| domain);
         // The most exact rule wins.
-        let rank = |one: &Upstream| match (one.prefix.as_deref(), domain) {
-            _ if one.account == Account::Required => None,
+        let rank = |idp: &UpstreamConfig| match (idp.prefix.as_deref(), domain) {
+            _ if idp.account == LocalAccountPolicy::Required => None,
             (Some(""), _) => Some(3),
-            (Some(prefix), _) => name.starts_with(UserKey::of(prefix).as_str()).then_some(0),
+            (Some(prefix), _) => name.starts_with(UserKey::new(prefix).as_str()).then_some(0),
             (None, None) => None,
-            (None, Some(_)) if one.domains.is_empty() => Some(2),
+            (None, Some(_)) if idp.domains.is_empty() => Some(2),
             (None, Some(domain)) => {
-                let mut own = one.domains.iter();
-                own.any(|own| own.eq_ignore_ascii_case(domain)).then_some(1)
+                let mut owned = idp.domains.iter();
+                owned
+                    .any(|owned| owned.eq_ignore_ascii_case(domain))
+                    .then_some(1)
             }
         };
-        let ranked = self.0.iter().filter_map(|one| Some((rank(one)?, one)));
-        ranked.min_by_key(|(rank, _)| *rank).map(|(_, one)| one)
+        let ranked = self.0.iter().filter_map(|idp| Some((rank(idp)?, idp)));
+        ranked.min_by_key(|(rank, _)| *rank).map(|(_, idp)| idp)
     }
 }
 
-impl Value for Upstreams {
+impl SettingValue for UpstreamConfigs {
     const EXPECTED: &'static str = "one table [[authn.upstream]] for each external IdP";
     const EMPTY_IS_A_VALUE: bool = true;
 
-    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
         let toml::Value::Array(tables) = value else {
-            return Err(Mismatch::default());
+            return Err(ValueError::default());
         };
-        if tables.len() > UPSTREAMS_MAX {
-            let says = format!("there are more than {UPSTREAMS_MAX} external IdPs");
-            return Err(Mismatch::because(says));
+        if tables.len() > MAX_UPSTREAMS {
+            let message = format!("there are more than {MAX_UPSTREAMS} external IdPs");
+            return Err(ValueError::with_detail(message));
         }
-        let mut all: Vec<Upstream> = Vec::new();
+        let mut idps: Vec<UpstreamConfig> = Vec::new();
         for (number, table) in (1..).zip(tables) {
             let name = table.get("name").and_then(toml::Value::as_str);
             let name = name.map_or_else(|| number.to_string(), |name| format!("{name:?}"));
-            let wrong = |says: String| Mismatch::because(format!("provider {name}: {says}"));
-            let read = Upstream::deserialize(table.clone());
-            let mut one = read.map_err(|error| wrong(error.message().replace('\n', ", ")))?;
-            one.check()
-                .map_err(|(key, says)| wrong(format!("{key}: {says}")))?;
-            let is_same = |other: &Upstream| other.name.eq_ignore_ascii_case(&one.name);
-            if all.iter().any(is_same) {
-                let says = "name: is used twice; give each IdP its own name";
-                return Err(wrong(says.to_owned()));
+            let invalid =
+                |message: String| ValueError::with_detail(format!("provider {name}: {message}"));
+            let parsed = UpstreamConfig::deserialize(table.clone());
+            let mut idp = parsed.map_err(|error| invalid(error.message().replace('\n', ", ")))?;
+            idp.validate()
+                .map_err(|(key, message)| invalid(format!("{key}: {message}")))?;
+            let is_same = |other: &UpstreamConfig| other.name.eq_ignore_ascii_case(&idp.name);
+            if idps.iter().any(is_same) {
+                let message = "name: is used twice; give each IdP its own name";
+                return Err(invalid(message.to_owned()));
             }
-            if let Some(other) = all.iter().find(|other| one.shares_names_with(other)) {
-                return Err(wrong(format!(
+            if let Some(other) = idps.iter().find(|other| idp.namespace_overlaps(other)) {
+                return Err(invalid(format!(
                     "could produce the same user names as {:?}; give each IdP its own prefix or \
                      domains",
                     other.name
                 )));
             }
-            one.rebase(base);
-            all.push(one);
+            idp.resolve_paths(base);
+            idps.push(idp);
         }
-        Ok(Self(all))
+        Ok(Self(idps))
     }
 
     fn text_to_toml(text: &str) -> toml::Value {
-        Directories::text_to_toml(text)
+        DirectoryConfigs::text_to_toml(text)
     }
 }

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-use super::{Mistake, as_value};
+use super::{InvalidSetting, as_value};
 use crate::types::Cidr;
 
 /// Parameters of a request that Castor sets itself.
-const OWN_PARAMETERS: [&str; 12] = [
+const RESERVED_PARAMETERS: [&str; 12] = [
     "client_id",
     "code_challenge",
     "code_challenge_method",
@@ -27,29 +27,29 @@ const OWN_PARAMETERS: [&str; 12] = [
 
 /// How Castor speaks with a provider.
 #[derive(Clone, Copy, Debug)]
-pub enum Protocol<'a> {
+pub enum UpstreamProtocolConfig<'a> {
     /// OpenID Connect.
-    Oidc(&'a Oidc),
+    Oidc(&'a OidcUpstreamConfig),
     /// The OAuth 2 of GitHub.
-    GitHub(&'a GitHub),
+    GitHub(&'a GitHubUpstreamConfig),
     /// SAML 2.
-    Saml(&'a Saml),
+    Saml(&'a SamlUpstreamConfig),
     /// CAS 2 or 3.
-    Cas(&'a Cas),
+    Cas(&'a CasUpstreamConfig),
     /// The proxy says who it is.
-    Header(&'a Header),
+    Header(&'a HeaderUpstreamConfig),
 }
 
 /// A provider of OpenID Connect.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Oidc {
+pub struct OidcUpstreamConfig {
     /// Its issuer, below which `/.well-known/openid-configuration` is.
     pub issuer: String,
     /// The address of its discovery document, if it is elsewhere or has parameters.
     pub discovery_url: Option<String>,
     /// How Castor sends its secret. By default in the form if the provider lists that, and else in the header.
-    pub client_authentication: Option<ClientAuthentication>,
+    pub client_authentication: Option<UpstreamClientAuthMethod>,
     /// What it calls Castor.
     pub client_id: String,
     /// The file with Castor's secret there.
@@ -67,7 +67,7 @@ pub struct Oidc {
 
 /// How a client sends its secret to the token endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-pub enum ClientAuthentication {
+pub enum UpstreamClientAuthMethod {
     /// In the `Authorization` header.
     #[serde(rename = "client_secret_basic")]
     Basic,
@@ -79,7 +79,7 @@ pub enum ClientAuthentication {
 /// GitHub, or a server of GitHub Enterprise.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct GitHub {
+pub struct GitHubUpstreamConfig {
     /// The address of GitHub Enterprise Server, or `https://NAME.ghe.com`.
     pub url: Option<String>,
     /// The address of its API, if it is not the usual one for `url`.
@@ -93,7 +93,7 @@ pub struct GitHub {
 /// An identity provider of SAML 2, or a federation of them.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Saml {
+pub struct SamlUpstreamConfig {
     /// Where its metadata is fetched. With `{0}`, each provider is looked up by its entity id when somebody needs it.
     pub metadata_url: Option<String>,
     /// The file with its metadata.
@@ -118,7 +118,7 @@ pub struct Saml {
 /// A CAS server.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Cas {
+pub struct CasUpstreamConfig {
     /// Its address, without `/login`.
     pub url: String,
     /// The version of the protocol: 2 or 3.
@@ -129,7 +129,7 @@ pub struct Cas {
 /// A proxy that has checked a Kerberos ticket or a certificate.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Header {
+pub struct HeaderUpstreamConfig {
     /// The addresses from which headers count. A proxy on a Unix socket needs none.
     #[serde(deserialize_with = "as_value")]
     pub proxies: Vec<Cidr>,
@@ -146,14 +146,16 @@ fn cas_version() -> u8 {
 }
 
 /// Whether nobody on the way can read or change what goes to this address: it has TLS, or is on this machine.
-pub fn is_protected(url: &str) -> bool {
+pub fn is_secure_url(url: &str) -> bool {
     let Ok(uri) = url.parse::<http::Uri>() else {
         return false;
     };
     let host = uri.host().unwrap_or_default();
     let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
     let is_local = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
-    let has_user = uri.authority().is_some_and(|it| it.as_str().contains('@'));
+    let has_user = uri
+        .authority()
+        .is_some_and(|authority| authority.as_str().contains('@'));
     match uri.scheme_str() {
         _ if host.is_empty() || has_user || url.contains('#') => false,
         Some("https") => true,
@@ -162,16 +164,20 @@ pub fn is_protected(url: &str) -> bool {
     }
 }
 
-fn address(key: &'static str, url: &str) -> Result<(), Mistake> {
-    let says = || format!("{url:?} is not an https:// URL");
-    is_protected(url).then_some(()).ok_or_else(|| (key, says()))
+fn require_secure_url(key: &'static str, url: &str) -> Result<(), InvalidSetting> {
+    let message = || format!("{url:?} is not an https:// URL");
+    is_secure_url(url)
+        .then_some(())
+        .ok_or_else(|| (key, message()))
 }
 
-fn ensure(holds: bool, key: &'static str, says: &str) -> Result<(), Mistake> {
-    holds.then_some(()).ok_or_else(|| (key, says.to_owned()))
+fn ensure(condition: bool, key: &'static str, message: &str) -> Result<(), InvalidSetting> {
+    condition
+        .then_some(())
+        .ok_or_else(|| (key, message.to_owned()))
 }
 
-impl Protocol<'_> {
+impl UpstreamProtocolConfig<'_> {
     /// The word for operators, which also begins its keys.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -183,34 +189,34 @@ impl Protocol<'_> {
         }
     }
 
-    pub(super) fn check(self) -> Result<(), Mistake> {
+    pub(super) fn validate(self) -> Result<(), InvalidSetting> {
         match self {
-            Self::Oidc(oidc) => oidc.check(),
+            Self::Oidc(oidc) => oidc.validate(),
             Self::GitHub(github) => {
                 let mut url = github.url.iter();
-                url.try_for_each(|url| address("github.url", url))?;
+                url.try_for_each(|url| require_secure_url("github.url", url))?;
                 github
                     .api_url
                     .iter()
-                    .try_for_each(|url| address("github.api_url", url))?;
+                    .try_for_each(|url| require_secure_url("github.api_url", url))?;
                 ensure(!github.client_id.is_empty(), "github.client_id", "is empty")
             }
-            Self::Saml(saml) => saml.check(),
+            Self::Saml(saml) => saml.validate(),
             Self::Cas(cas) => {
-                address("cas.url", &cas.url)?;
+                require_secure_url("cas.url", &cas.url)?;
                 let is_base = !cas.url.contains('?') && !cas.url.ends_with("/login");
                 ensure(is_base, "cas.url", "must end before /login")?;
-                let is_known = matches!(cas.version, 2 | 3);
-                ensure(is_known, "cas.version", "must be 2 or 3")
+                let is_supported = matches!(cas.version, 2 | 3);
+                ensure(is_supported, "cas.version", "must be 2 or 3")
             }
             Self::Header(_) => Ok(()),
         }
     }
 }
 
-impl Oidc {
-    fn check(&self) -> Result<(), Mistake> {
-        address("oidc.issuer", &self.issuer)?;
+impl OidcUpstreamConfig {
+    fn validate(&self) -> Result<(), InvalidSetting> {
+        require_secure_url("oidc.issuer", &self.issuer)?;
         let is_issuer = !self.issuer.contains('?') && !self.issuer.contains("/.well-known");
         ensure(
             is_issuer,
@@ -219,50 +225,50 @@ impl Oidc {
         )?;
         self.discovery_url
             .iter()
-            .try_for_each(|url| address("oidc.discovery_url", url))?;
+            .try_for_each(|url| require_secure_url("oidc.discovery_url", url))?;
         ensure(!self.client_id.is_empty(), "oidc.client_id", "is empty")?;
-        let has_openid = self.scope.split(' ').any(|one| one == "openid");
-        let says = "must contain openid, with spaces between the scopes";
-        ensure(has_openid, "oidc.scope", says)?;
+        let has_openid = self.scope.split(' ').any(|scope| scope == "openid");
+        let message = "must contain openid, with spaces between the scopes";
+        ensure(has_openid, "oidc.scope", message)?;
         let mut names = self.parameters.keys();
-        match names.find(|name| OWN_PARAMETERS.contains(&name.as_str())) {
+        match names.find(|name| RESERVED_PARAMETERS.contains(&name.as_str())) {
             Some(name) => Err(("oidc.parameters", format!("Castor sets {name} itself"))),
             None => Ok(()),
         }
     }
 }
 
-impl Saml {
+impl SamlUpstreamConfig {
     /// Whether each provider is looked up when somebody needs it.
-    pub fn looks_up(&self) -> bool {
+    pub fn uses_mdq(&self) -> bool {
         let url = self.metadata_url.as_ref();
         url.is_some_and(|url| url.contains("{0}"))
     }
 
-    fn check(&self) -> Result<(), Mistake> {
-        let has_one = self.metadata_url.is_some() != self.metadata_file.is_some();
-        let says = "set either this or saml.metadata_file";
-        ensure(has_one, "saml.metadata_url", says)?;
+    fn validate(&self) -> Result<(), InvalidSetting> {
+        let has_one_source = self.metadata_url.is_some() != self.metadata_file.is_some();
+        let message = "set either this or saml.metadata_file";
+        ensure(has_one_source, "saml.metadata_url", message)?;
         if let Some(url) = &self.metadata_url {
             let url = url.replace("{0}", "0");
             // A signature protects it on the way.
             let signed = self.signer_file.as_ref().and(url.strip_prefix("http://"));
-            let checked = signed.map_or_else(|| url.clone(), |rest| format!("https://{rest}"));
-            address("saml.metadata_url", &checked)?;
+            let url_to_check = signed.map_or_else(|| url.clone(), |rest| format!("https://{rest}"));
+            require_secure_url("saml.metadata_url", &url_to_check)?;
         }
         if let Some(url) = &self.discovery_url {
-            address("saml.discovery_url", url)?;
-            let says = "is for one IdP, and saml.discovery_url for many: remove one of them";
-            ensure(self.provider.is_none(), "saml.provider", says)?;
+            require_secure_url("saml.discovery_url", url)?;
+            let message = "is for one IdP, and saml.discovery_url for many: remove one of them";
+            ensure(self.provider.is_none(), "saml.provider", message)?;
             let is_signed = self.signer_file.is_some() || self.metadata_file.is_some();
-            let says = "must name the certificate with which the federation signs its metadata";
-            ensure(is_signed, "saml.signer_file", says)?;
+            let message = "must name the certificate with which the federation signs its metadata";
+            ensure(is_signed, "saml.signer_file", message)?;
         } else {
-            let is_named = self.provider.is_some() || !self.looks_up();
-            let says = "has {0}, so set saml.provider or saml.discovery_url";
-            ensure(is_named, "saml.metadata_url", says)?;
+            let has_provider = self.provider.is_some() || !self.uses_mdq();
+            let message = "has {0}, so set saml.provider or saml.discovery_url";
+            ensure(has_provider, "saml.metadata_url", message)?;
         }
-        let says = "is empty: name a PEM file with a private key and its certificate";
-        ensure(!self.key_files.is_empty(), "saml.key_files", says)
+        let message = "is empty: name a PEM file with a private key and its certificate";
+        ensure(!self.key_files.is_empty(), "saml.key_files", message)
     }
 }

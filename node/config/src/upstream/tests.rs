@@ -7,18 +7,19 @@ const OIDC: &str =
 const FEDERATION: &str = r#"saml = { metadata_url = "https://mdq.example.org/entities/{0}", signer_file = "f.pem", discovery_url = "https://ds.example.org", key_files = ["k.pem"] }"#;
 
 /// Each table has a protocol and further keys, with `;` between them.
-fn read(tables: &[(&str, &str)]) -> Result<Upstreams, String> {
+fn parse(tables: &[(&str, &str)]) -> Result<UpstreamConfigs, String> {
     let tables = tables.iter().enumerate().map(|(number, (protocol, keys))| {
         let keys = keys.replace("; ", "\n");
         format!("[[list]]\nname = \"p{number}\"\n{protocol}\n{keys}\n")
     });
     let file: toml::Table = toml::from_str(&tables.collect::<String>()).unwrap();
-    Upstreams::from_toml(&file["list"], Path::new("/etc/castor")).map_err(|why| why.0.unwrap())
+    UpstreamConfigs::from_toml(&file["list"], Path::new("/etc/castor"))
+        .map_err(|error| error.0.unwrap())
 }
 
 #[test]
-fn nothing_about_who_somebody_is_has_a_default() {
-    for (keys, says) in [
+fn user_mapping_must_be_explicit() {
+    for (keys, expected) in [
         ("account = 'none'; prefix = 'a:'", "`user`"),
         ("user = 'sub'", "`account`"),
         ("user = 'sub'; account = 'required'", "user_pattern: must"),
@@ -40,37 +41,41 @@ fn nothing_about_who_somebody_is_has_a_default() {
             "several capture groups",
         ),
     ] {
-        let found = read(&[(OIDC, keys)]).unwrap_err();
-        assert!(found.contains(says), "{keys}: {found}");
+        let error = parse(&[(OIDC, keys)]).unwrap_err();
+        assert!(error.contains(expected), "{keys}: {error}");
     }
 }
 
 #[test]
-fn a_federation_cannot_lose_the_scope_of_its_names() {
+fn stripping_federation_scope_requires_domains() {
     for account in ["'required'", "'none'; prefix = 'f:'"] {
         let keys = format!("user = 'eppn'; user_pattern = '(.+)@.+'; account = {account}");
-        assert!(read(&[(FEDERATION, &keys)]).is_err(), "{keys}");
+        assert!(parse(&[(FEDERATION, &keys)]).is_err(), "{keys}");
         let keys = format!("{keys}; domains = ['example.edu']");
-        assert!(read(&[(FEDERATION, &keys)]).is_ok(), "{keys}");
+        assert!(parse(&[(FEDERATION, &keys)]).is_ok(), "{keys}");
     }
 }
 
 #[test]
-fn two_providers_never_give_one_name() {
-    let none = |rule: &str| format!("user = 'sub'; account = 'none'; {rule}");
+fn idp_namespaces_must_not_overlap() {
+    let without_account = |rule: &str| format!("user = 'sub'; account = 'none'; {rule}");
     for (first, second) in [
         ("prefix = 'g'", "prefix = 'GitHub:'"),
         ("prefix = ''", "prefix = ''"),
         ("domains = ['a.edu']", "domains = ['b.edu', 'A.edu']"),
     ] {
-        let found = read(&[(OIDC, &none(first)), (OIDC, &none(second))]).unwrap_err();
-        assert!(found.contains("the same user names as \"p0\""), "{found}");
+        let error = parse(&[
+            (OIDC, &without_account(first)),
+            (OIDC, &without_account(second)),
+        ])
+        .unwrap_err();
+        assert!(error.contains("the same user names as \"p0\""), "{error}");
     }
-    let all = read(&[
-        (OIDC, &none("prefix = ''")),
-        (FEDERATION, &none("")),
-        (OIDC, &none("domains = ['a.edu']")),
-        (OIDC, &none("prefix = 'github:'")),
+    let idps = parse(&[
+        (OIDC, &without_account("prefix = ''")),
+        (FEDERATION, &without_account("")),
+        (OIDC, &without_account("domains = ['a.edu']")),
+        (OIDC, &without_account("prefix = 'github:'")),
     ])
     .unwrap();
     for (name, owner) in [
@@ -79,14 +84,14 @@ fn two_providers_never_give_one_name() {
         ("ada@A.edu", "p2"),
         ("GitHub:ada@a.edu", "p3"),
     ] {
-        assert_eq!(all.owner_of(name).unwrap().name, owner, "{name}");
+        assert_eq!(idps.find_name_owner(name).unwrap().name, owner, "{name}");
     }
 }
 
 #[test]
-fn only_protected_addresses_are_taken() {
+fn only_secure_urls_are_accepted() {
     for url in ["https://a.edu/x?y", "http://127.0.0.1:80", "http://[::1]/"] {
-        assert!(is_protected(url), "{url}");
+        assert!(is_secure_url(url), "{url}");
     }
     for url in [
         "http://a.edu",
@@ -96,13 +101,13 @@ fn only_protected_addresses_are_taken() {
         "/path",
         "",
     ] {
-        assert!(!is_protected(url), "{url}");
+        assert!(!is_secure_url(url), "{url}");
     }
 }
 
 #[test]
-fn files_are_found_beside_the_configuration() {
-    let all = read(&[(FEDERATION, "user = 'eppn'; account = 'none'")]).unwrap();
+fn paths_are_relative_to_config_file() {
+    let idps = parse(&[(FEDERATION, "user = 'eppn'; account = 'none'")]).unwrap();
     let files = ["/etc/castor/k.pem", "/etc/castor/f.pem"].map(PathBuf::from);
-    assert_eq!(all.0[0].files(), files);
+    assert_eq!(idps.0[0].files(), files);
 }

@@ -8,29 +8,29 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::super::nginx::UPSTREAM_HEADER;
-use super::Setup;
-use super::sessions::SignedInPerson;
+use super::AppSetup;
+use super::sessions::CasSession;
 use castor_util::clock;
 use castor_util::percent::encode;
 
 /// The balancer may ask three nodes for 3 s each.
-const VALIDATION_TIME: Duration = Duration::from_secs(12);
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(12);
 /// Longest ticket that is asked about.
-const TICKET_MAX: usize = 256;
+const MAX_TICKET_BYTES: usize = 256;
 
 /// Why a person is not let in.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum SignInFailure {
+pub(super) enum AppLoginError {
     /// Castor refused the ticket, with this code.
-    Code(String),
+    TicketRejected(String),
     /// A message of SAML does not count.
-    Message(String),
+    InvalidMessage(String),
     /// Castor could not be asked or its answer not be understood.
-    NoAnswer(String),
+    Unavailable(String),
 }
 
 #[derive(Deserialize)]
-struct Document {
+struct ValidationDocument {
     #[serde(rename = "serviceResponse")]
     response: ServiceResponse,
 }
@@ -38,79 +38,88 @@ struct Document {
 #[derive(Deserialize)]
 struct ServiceResponse {
     #[serde(rename = "authenticationSuccess")]
-    success: Option<Success>,
+    success: Option<AuthenticationSuccess>,
     #[serde(rename = "authenticationFailure")]
-    failure: Option<Failure>,
+    failure: Option<AuthenticationFailure>,
 }
 
 #[derive(Deserialize)]
-struct Success {
+struct AuthenticationSuccess {
     user: String,
     #[serde(default)]
     attributes: serde_json::Map<String, serde_json::Value>,
 }
 
 #[derive(Deserialize)]
-struct Failure {
+struct AuthenticationFailure {
     code: String,
 }
 
 /// Validates `ticket` for `service` at the front door.
 pub(super) async fn validate(
-    setup: &Setup,
+    setup: &AppSetup,
     service: &str,
     ticket: &str,
-) -> Result<SignedInPerson, SignInFailure> {
-    if ticket.len() > TICKET_MAX {
-        return Err(SignInFailure::Code("INVALID_TICKET".to_owned()));
+) -> Result<CasSession, AppLoginError> {
+    if ticket.len() > MAX_TICKET_BYTES {
+        return Err(AppLoginError::TicketRejected("INVALID_TICKET".to_owned()));
     }
     let url = format!(
         "{}/p3/serviceValidate?format=JSON&service={}&ticket={}",
-        setup.front,
+        setup.public_url,
         encode(service),
         encode(ticket)
     );
     let started = clock::monotonic();
-    let answer = setup
-        .fetch
-        .get(&url, VALIDATION_TIME)
+    let response = setup
+        .client
+        .get(&url, VALIDATION_TIMEOUT)
         .await
-        .map_err(|error| SignInFailure::NoAnswer(format!("{error:#}")))?;
+        .map_err(|error| AppLoginError::Unavailable(format!("{error:#}")))?;
     let millis = clock::monotonic().duration_since(started).as_secs_f64() * 1000.0;
-    if answer.status != 200 {
-        return Err(SignInFailure::NoAnswer(format!("status {}", answer.status)));
+    if response.status != 200 {
+        return Err(AppLoginError::Unavailable(format!(
+            "status {}",
+            response.status
+        )));
     }
-    let document: Document = serde_json::from_slice(&answer.body)
-        .map_err(|error| SignInFailure::NoAnswer(error.to_string()))?;
+    let document: ValidationDocument = serde_json::from_slice(&response.body)
+        .map_err(|error| AppLoginError::Unavailable(error.to_string()))?;
     let success = match (document.response.success, document.response.failure) {
         (Some(success), None) => success,
-        (None, Some(failure)) => return Err(SignInFailure::Code(failure.code)),
+        (None, Some(failure)) => return Err(AppLoginError::TicketRejected(failure.code)),
         _ => {
-            return Err(SignInFailure::NoAnswer(
+            return Err(AppLoginError::Unavailable(
                 "neither success nor failure".to_owned(),
             ));
         }
     };
-    let upstream = answer
+    let upstream = response
         .headers
         .get(UPSTREAM_HEADER)
         .and_then(|value| value.to_str().ok());
-    Ok(visit(setup, (service, ticket), success, upstream, millis))
+    Ok(build_session(
+        setup,
+        (service, ticket),
+        success,
+        upstream,
+        millis,
+    ))
 }
 
-fn visit(
-    setup: &Setup,
+fn build_session(
+    setup: &AppSetup,
     (service, ticket): (&str, &str),
-    success: Success,
+    success: AuthenticationSuccess,
     upstream: Option<&str>,
     millis: f64,
-) -> SignedInPerson {
+) -> CasSession {
     let tag = issuer_tag(ticket).to_owned();
-    let fresh = success.attributes.get("isFromNewLogin");
-    SignedInPerson {
+    let new_login = success.attributes.get("isFromNewLogin");
+    CasSession {
         user: success.user,
         service: service.to_owned(),
-        ticket: mask(ticket),
+        ticket: mask_ticket(ticket),
         issuer: setup.nodes_by_tag.get(&tag).cloned(),
         tag,
         validator: upstream
@@ -118,11 +127,11 @@ fn visit(
             .and_then(|port| setup.nodes_by_port.get(&port).cloned()),
         millis: format!("{millis:.1}"),
         since: setup.clock.timestamp().strftime("%H:%M:%S UTC").to_string(),
-        from_new_login: fresh.is_some_and(|value| texts(value) == ["true"]),
+        from_new_login: new_login.is_some_and(|value| attribute_values(value) == ["true"]),
         attributes: success
             .attributes
             .iter()
-            .map(|(k, v)| (k.clone(), texts(v)))
+            .map(|(k, v)| (k.clone(), attribute_values(v)))
             .collect(),
     }
 }
@@ -133,9 +142,9 @@ pub(super) fn issuer_tag(ticket: &str) -> &str {
     tags.get(..4).unwrap_or_default()
 }
 
-fn texts(value: &serde_json::Value) -> Vec<String> {
+fn attribute_values(value: &serde_json::Value) -> Vec<String> {
     match value {
-        serde_json::Value::Array(items) => items.iter().flat_map(texts).collect(),
+        serde_json::Value::Array(items) => items.iter().flat_map(attribute_values).collect(),
         serde_json::Value::String(text) => vec![text.clone()],
         other => vec![other.to_string()],
     }
@@ -153,7 +162,7 @@ fn last_port(upstreams: &str) -> Option<u16> {
 }
 
 /// Kind, sequence and the last three characters: what may be shown of a ticket.
-fn mask(ticket: &str) -> String {
+fn mask_ticket(ticket: &str) -> String {
     let mut parts = ticket.splitn(3, '-');
     let (kind, sequence) = (
         parts.next().unwrap_or_default(),
@@ -163,7 +172,7 @@ fn mask(ticket: &str) -> String {
         .char_indices()
         .rev()
         .nth(2)
-        .map_or("", |(at, _)| &ticket[at..]);
+        .map_or("", |(index, _)| &ticket[index..]);
     format!("{kind}-{sequence}-*****{tail}")
 }
 
@@ -180,20 +189,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attributes_are_read_as_a_list_and_as_one_value() {
+    fn attributes_may_be_lists_or_scalars() {
         use serde_json::json;
         for value in [json!([true]), json!(true), json!("true"), json!(["true"])] {
-            assert_eq!(texts(&value), ["true"], "{value}");
+            assert_eq!(attribute_values(&value), ["true"], "{value}");
         }
     }
 
     #[test]
-    fn small_readers() {
+    fn parses_ports_tickets_and_logout_requests() {
         assert_eq!(last_port("127.0.0.1:8501"), Some(8501));
         assert_eq!(last_port("127.0.0.1:8501, 127.0.0.1:8502"), Some(8502));
         assert_eq!(last_port(""), None);
-        assert_eq!(mask("ST-7-secretsecret-ab12-cd34"), "ST-7-*****d34");
-        assert_eq!(mask("x"), "x--*****");
+        assert_eq!(mask_ticket("ST-7-secretsecret-ab12-cd34"), "ST-7-*****d34");
+        assert_eq!(mask_ticket("x"), "x--*****");
         assert_eq!(issuer_tag("ST-7-secretsecret-ab12cd34"), "ab12");
         assert_eq!(issuer_tag("ü"), "");
         let logout = "<samlp:LogoutRequest><samlp:SessionIndex> ST-1-a </samlp:SessionIndex>";

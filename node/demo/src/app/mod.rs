@@ -22,25 +22,25 @@ use axum::Router;
 use axum::extract::{Form, Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use castor_saml::keys::Credential;
+use castor_saml::keys::SamlCredential;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use serde::Deserialize;
 
-use super::fetch::Fetch;
-use castor_config::Listen;
-use castor_ops::server::{self, Limits, Options, Running, ServerMetrics};
+use super::http_client::DemoClient;
+use castor_config::ListenAddress;
+use castor_ops::server::{self, ListenerLimits, ListenerOptions, RunningListener, ServerMetrics};
 use castor_util::clock::{Clock, Rng};
-use client::SignInFailure;
-use pages::Pages;
-use saml::Partner;
-use sessions::{Sessions, SignedInPerson};
+use client::AppLoginError;
+use pages::AppPages;
+use saml::SamlApp;
+use sessions::{AppSessions, CasSession};
 
 pub(super) use castor_util::percent::encode;
 pub(super) use saml::{credential, metadata};
-pub(super) use tags::learn as learn_tags;
+pub(super) use tags::discover as discover_tags;
 
 /// Bounds of the applications' listeners.
-const LIMITS: Limits = Limits {
+const LIMITS: ListenerLimits = ListenerLimits {
     connections: 256,
     head: Duration::from_secs(5),
     request: Duration::from_secs(15),
@@ -49,84 +49,85 @@ const LIMITS: Limits = Limits {
 
 /// Who an application is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
-pub(super) struct Identity {
+pub(super) struct AppIdentity {
     name: &'static str,
     title: &'static str,
     tagline: &'static str,
-    /// Whether it has the page [`SECRET`].
-    has_secret: bool,
+    /// Whether it has the page [`MFA_PAGE`].
+    #[serde(rename = "has_secret")]
+    has_mfa_page: bool,
     #[serde(skip)]
     icon: &'static str,
 }
 
-const IDENTITIES: [Identity; 4] = [
-    Identity {
+const IDENTITIES: [AppIdentity; 4] = [
+    AppIdentity {
         name: "library",
         title: "Library",
         tagline: "the first application",
-        has_secret: true,
+        has_mfa_page: true,
         icon: include_str!("../../app/library.svg"),
     },
-    Identity {
+    AppIdentity {
         name: "timetable",
         title: "Timetable",
         tagline: "the second application",
-        has_secret: false,
+        has_mfa_page: false,
         icon: include_str!("../../app/timetable.svg"),
     },
-    Identity {
+    AppIdentity {
         name: "laboratory",
         title: "Laboratory",
         tagline: "the SAML application",
-        has_secret: false,
+        has_mfa_page: false,
         icon: include_str!("../../app/laboratory.svg"),
     },
-    Identity {
+    AppIdentity {
         name: "observatory",
         title: "Observatory",
         tagline: "the OIDC application",
-        has_secret: false,
+        has_mfa_page: false,
         icon: include_str!("../../app/observatory.svg"),
     },
 ];
 
 /// Path of the page that needs a second factor.
-pub(super) const SECRET: &str = "secret";
+pub(super) const MFA_PAGE: &str = "secret";
 
 /// What all applications need to know.
 #[derive(Clone)]
-pub(super) struct Setup {
+pub(super) struct AppSetup {
     /// Front door, with the context path.
-    pub(super) front: String,
-    pub(super) fetch: Fetch,
+    pub(super) public_url: String,
+    pub(super) client: DemoClient,
     /// Nodes by the port of their listener, to name the one that answered.
     pub(super) nodes_by_port: BTreeMap<u16, String>,
     /// Nodes by their tag in ticket ids.
     pub(super) nodes_by_tag: BTreeMap<String, String>,
     /// What the SAML application signs with.
-    pub(super) credential: Arc<Credential>,
+    pub(super) credential: Arc<SamlCredential>,
     pub(super) clock: Clock,
     pub(super) rng: Rng,
 }
 
 /// One application, with what it knows of each visitor.
-struct Application<V> {
-    identity: Identity,
-    others: Vec<Link>,
+struct DemoApp<V> {
+    identity: AppIdentity,
+    other_apps: Vec<AppLink>,
     /// This application's own address, which is also the service that it asks tickets for.
     url: String,
-    setup: Setup,
-    sessions: Sessions<V>,
-    pages: Arc<Pages>,
+    setup: AppSetup,
+    sessions: AppSessions<V>,
+    pages: Arc<AppPages>,
 }
 
 #[derive(Debug, Clone, serde::Serialize)]
-struct Link {
+struct AppLink {
     title: &'static str,
     url: String,
 }
 
-type App = State<Arc<Application<SignedInPerson>>>;
+type CasAppState = State<Arc<DemoApp<CasSession>>>;
 
 /// The address of the application on `port`.
 pub(super) fn url(port: u16) -> String {
@@ -137,106 +138,112 @@ pub(super) fn url(port: u16) -> String {
 ///
 /// # Errors
 /// When a port is taken.
-pub(super) fn serve(ports: [u16; 4], setup: &Setup) -> anyhow::Result<Vec<Running>> {
-    let pages = Arc::new(Pages::new()?);
+pub(super) fn serve(ports: [u16; 4], setup: &AppSetup) -> anyhow::Result<Vec<RunningListener>> {
+    let pages = Arc::new(AppPages::new()?);
     let metrics = ServerMetrics::register(&prometheus::Registry::new())?;
     let [library, timetable, laboratory, observatory] = IDENTITIES;
     let routers = [
         (
             library,
-            router(Application::new(library, ports, setup, &pages)),
+            cas_router(DemoApp::new(library, ports, setup, &pages)),
         ),
         (
             timetable,
-            router(Application::new(timetable, ports, setup, &pages)),
+            cas_router(DemoApp::new(timetable, ports, setup, &pages)),
         ),
         (
             laboratory,
-            Partner::new(Application::new(laboratory, ports, setup, &pages)).router(),
+            SamlApp::new(DemoApp::new(laboratory, ports, setup, &pages)).router(),
         ),
         (
             observatory,
-            oidc::Client::new(Application::new(observatory, ports, setup, &pages)).router(),
+            oidc::OidcApp::new(DemoApp::new(observatory, ports, setup, &pages)).router(),
         ),
     ];
     let mut running = Vec::new();
     for ((identity, router), port) in routers.into_iter().zip(ports) {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let listener = server::bind(&Listen::Tcp(address), None)
+        let listener = server::bind(&ListenAddress::Tcp(address), None)
             .with_context(|| format!("the application {}", identity.title))?;
-        let options = Options {
+        let options = ListenerOptions {
             name: identity.name,
             limits: LIMITS,
             tls: None,
             closing: Arc::new(|| false),
             admission: None,
-            turns_away: None,
+            should_reject: None,
             extra_time: None,
             metrics: metrics.clone(),
         };
-        let router = router.merge(looks(identity));
-        let router = router.layer(axum::middleware::map_response(secure));
+        let router = router.merge(asset_routes(identity));
+        let router = router.layer(axum::middleware::map_response(add_security_headers));
         running.push(server::run(listener, router, options));
     }
     Ok(running)
 }
 
-impl<V: Clone> Application<V> {
-    fn new(identity: Identity, ports: [u16; 4], setup: &Setup, pages: &Arc<Pages>) -> Self {
-        let (own, others): (Vec<_>, Vec<_>) = IDENTITIES
+impl<V: Clone> DemoApp<V> {
+    fn new(
+        identity: AppIdentity,
+        ports: [u16; 4],
+        setup: &AppSetup,
+        pages: &Arc<AppPages>,
+    ) -> Self {
+        let (own, other_apps): (Vec<_>, Vec<_>) = IDENTITIES
             .iter()
             .zip(ports)
-            .map(|(one, port)| Link {
-                title: one.title,
+            .map(|(app, port)| AppLink {
+                title: app.title,
                 url: url(port),
             })
             .partition(|link| link.title == identity.title);
         Self {
             identity,
-            others,
+            other_apps,
             url: own.into_iter().map(|link| link.url).collect(),
             setup: setup.clone(),
-            sessions: Sessions::new(identity.name, setup.rng.clone()),
+            sessions: AppSessions::new(identity.name, setup.rng.clone()),
             pages: Arc::clone(pages),
         }
     }
 
     /// Begins a session, which `ticket` names at Castor, and goes on to `to`.
-    fn let_in(&self, ticket: &str, visit: V, to: &str) -> Response {
-        let cookie = self.sessions.create(ticket, visit);
-        let mut response = found(to);
+    fn start_session(&self, ticket: &str, session: V, target: &str) -> Response {
+        let cookie = self.sessions.create(ticket, session);
+        let mut response = redirect(target);
         response.headers_mut().insert(header::SET_COOKIE, cookie);
         response
     }
 
     /// The page of somebody who is not let in.
-    fn problem(&self, refused: &SignInFailure) -> Response {
-        self.pages.problem(&self.identity, &self.others, refused)
+    fn error_page(&self, error: &AppLoginError) -> Response {
+        self.pages
+            .login_error(&self.identity, &self.other_apps, error)
     }
 }
 
-fn router(application: Application<SignedInPerson>) -> Router {
+fn cas_router(application: DemoApp<CasSession>) -> Router {
     let mut router = Router::new()
         .route("/", get(home).post(logout_request))
-        .route("/again", get(again))
-        .route("/signout", get(sign_out));
-    if application.identity.has_secret {
-        let secret = get(secret).post(logout_request);
-        router = router.route(&format!("/{SECRET}"), secret);
+        .route("/again", get(login_again))
+        .route("/signout", get(logout));
+    if application.identity.has_mfa_page {
+        let handler = get(mfa_page).post(logout_request);
+        router = router.route(&format!("/{MFA_PAGE}"), handler);
     }
     router.with_state(Arc::new(application))
 }
 
 /// Style sheet and picture.
-fn looks(identity: Identity) -> Router {
+fn asset_routes(identity: AppIdentity) -> Router {
     let icon = ([(header::CONTENT_TYPE, "image/svg+xml")], identity.icon);
     Router::new()
-        .route("/app.css", get(style))
+        .route("/app.css", get(stylesheet))
         .route("/icon.svg", get(async move || icon))
 }
 
 /// Headers of every answer: nothing from elsewhere, never in a frame, never kept.
-async fn secure(mut response: Response) -> Response {
+async fn add_security_headers(mut response: Response) -> Response {
     let headers = response.headers_mut();
     for (name, value) in [
         (
@@ -262,59 +269,67 @@ struct HomeQuery {
     ticket: Option<String>,
 }
 
-async fn home(State(app): App, Query(query): Query<HomeQuery>, headers: HeaderMap) -> Response {
+async fn home(
+    State(app): CasAppState,
+    Query(query): Query<HomeQuery>,
+    headers: HeaderMap,
+) -> Response {
     if let Some(ticket) = query.ticket {
         return accept_ticket(&app, &app.url, &ticket).await;
     }
     match app.sessions.find(&headers) {
-        Some(visit) => app.pages.home(&app.identity, &app.others, &visit),
-        None => to_login(&app, &app.url),
+        Some(session) => app.pages.cas_home(&app.identity, &app.other_apps, &session),
+        None => redirect_to_login(&app, &app.url),
     }
 }
 
 /// The page that needs a second factor: the definition for its address demands it, so only a ticket for this address will
 /// do.
-async fn secret(State(app): App, Query(query): Query<HomeQuery>, headers: HeaderMap) -> Response {
-    let service = format!("{}{SECRET}", app.url);
+async fn mfa_page(
+    State(app): CasAppState,
+    Query(query): Query<HomeQuery>,
+    headers: HeaderMap,
+) -> Response {
+    let service = format!("{}{MFA_PAGE}", app.url);
     if let Some(ticket) = query.ticket {
         return accept_ticket(&app, &service, &ticket).await;
     }
     match app.sessions.find(&headers) {
-        Some(visit) if visit.service == service => app.pages.secret(&app.identity, &visit),
-        _ => to_login(&app, &service),
+        Some(session) if session.service == service => app.pages.mfa_page(&app.identity, &session),
+        _ => redirect_to_login(&app, &service),
     }
 }
 
-async fn again(State(app): App) -> Response {
-    to_login(&app, &app.url)
+async fn login_again(State(app): CasAppState) -> Response {
+    redirect_to_login(&app, &app.url)
 }
 
-fn to_login(app: &Application<SignedInPerson>, service: &str) -> Response {
+fn redirect_to_login(app: &DemoApp<CasSession>, service: &str) -> Response {
     let service = encode(service);
-    found(&format!("{}/login?service={service}", app.setup.front))
+    redirect(&format!("{}/login?service={service}", app.setup.public_url))
 }
 
-fn found(location: &str) -> Response {
+fn redirect(location: &str) -> Response {
     match HeaderValue::from_str(location) {
         Ok(location) => (StatusCode::FOUND, [(header::LOCATION, location)]).into_response(),
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
 }
 
-async fn accept_ticket(app: &Application<SignedInPerson>, service: &str, ticket: &str) -> Response {
+async fn accept_ticket(app: &DemoApp<CasSession>, service: &str, ticket: &str) -> Response {
     match client::validate(&app.setup, service, ticket).await {
         // The ticket leaves the address bar; it is used up anyway.
-        Ok(visit) => app.let_in(ticket, visit, service),
-        Err(refused) => app.problem(&refused),
+        Ok(session) => app.start_session(ticket, session, service),
+        Err(error) => app.error_page(&error),
     }
 }
 
-async fn sign_out(State(app): App, headers: HeaderMap) -> Response {
+async fn logout(State(app): CasAppState, headers: HeaderMap) -> Response {
     app.sessions.remove(&headers);
-    let mut response = found(&format!("{}/logout", app.setup.front));
+    let mut response = redirect(&format!("{}/logout", app.setup.public_url));
     response
         .headers_mut()
-        .insert(header::SET_COOKIE, app.sessions.removal());
+        .insert(header::SET_COOKIE, app.sessions.removal_cookie());
     response
 }
 
@@ -325,12 +340,12 @@ struct LogoutForm {
 }
 
 /// Back-channel logout, as CAS servers send it: names the ticket of the session that ended.
-async fn logout_request(State(app): App, Form(form): Form<LogoutForm>) -> Response {
-    let ended = form
+async fn logout_request(State(app): CasAppState, Form(form): Form<LogoutForm>) -> Response {
+    let index = form
         .logout_request
         .as_deref()
         .and_then(client::session_index);
-    match ended {
+    match index {
         Some(ticket) => {
             app.sessions.remove_by_ticket(ticket);
             StatusCode::OK.into_response()
@@ -339,9 +354,9 @@ async fn logout_request(State(app): App, Form(form): Form<LogoutForm>) -> Respon
     }
 }
 
-async fn style() -> Response {
-    let kind = [(header::CONTENT_TYPE, "text/css; charset=utf-8")];
-    (kind, include_str!("../../app/app.css")).into_response()
+async fn stylesheet() -> Response {
+    let content_type = [(header::CONTENT_TYPE, "text/css; charset=utf-8")];
+    (content_type, include_str!("../../app/app.css")).into_response()
 }
 
 #[cfg(test)]

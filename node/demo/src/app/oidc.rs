@@ -18,35 +18,35 @@ use axum::extract::{Form, Query, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
-use castor_api::oidc::OidcAddresses;
+use castor_api::oidc::OidcEndpoints;
 use castor_oidc::authorization::add_query;
-use castor_oidc::jwk::read_set;
+use castor_oidc::jwk::parse_jwks;
 use castor_oidc::jws::ClaimsSet;
-use castor_oidc::relying_party::{self, Expected};
-use castor_oidc::token::{at_hash, challenge};
+use castor_oidc::relying_party::{self, TokenValidator};
+use castor_oidc::token::{at_hash, s256_challenge};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use jiff::{SignedDuration, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::super::fetch::Target;
-use super::client::SignInFailure;
-use super::sessions::Sessions;
-use super::{Application, encode, found};
+use super::super::http_client::RequestTarget;
+use super::client::AppLoginError;
+use super::sessions::AppSessions;
+use super::{DemoApp, encode, redirect};
 use castor_web::paths::{LOGOUT, OIDC_DISCOVERY};
 
 /// By which name and secret Castor knows the application. Its definition has them, too.
 pub(super) const CLIENT_ID: &str = "observatory";
 pub(super) const CLIENT_SECRET: &str = "OnlyForTheDemoOnThisMachine";
 const SCOPES: &str = "openid profile email";
-const ANSWER_TIME: Duration = Duration::from_secs(12);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// How far the clocks of Castor and the application may be apart.
-const AHEAD: SignedDuration = SignedDuration::from_secs(60);
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(60);
 
 /// What is known of a person who came in.
 #[derive(Clone, Serialize)]
-pub(super) struct Member {
+pub(super) struct OidcSession {
     pub(super) name: String,
     id_token: Vec<(String, String)>,
     userinfo: Vec<(String, String)>,
@@ -56,14 +56,14 @@ pub(super) struct Member {
     #[serde(skip)]
     subject: String,
     #[serde(skip)]
-    session: Option<String>,
+    sid: Option<String>,
     #[serde(skip)]
-    tokens: Tokens,
+    tokens: TokenResponse,
 }
 
 /// What Castor gives for a code, or for a refresh token.
 #[derive(Clone, Deserialize)]
-struct Tokens {
+struct TokenResponse {
     access_token: String,
     refresh_token: Option<String>,
     id_token: String,
@@ -71,27 +71,27 @@ struct Tokens {
 
 /// A request for a sign-in that has no answer yet.
 #[derive(Clone)]
-struct PendingSignIn {
+struct PendingLogin {
     state: String,
     nonce: String,
     verifier: String,
 }
 
 /// The application, as a client of the provider.
-pub(super) struct Client {
-    app: Application<Member>,
+pub(super) struct OidcApp {
+    app: DemoApp<OidcSession>,
     /// Each browser has its own, so that nobody can bring a code of somebody else.
-    asked: Sessions<PendingSignIn>,
+    pending_logins: AppSessions<PendingLogin>,
 }
 
-type App = State<Arc<Client>>;
+type OidcAppState = State<Arc<OidcApp>>;
 
-fn refused(says: impl Display) -> SignInFailure {
-    SignInFailure::Message(says.to_string())
+fn invalid_message(message: impl Display) -> AppLoginError {
+    AppLoginError::InvalidMessage(message.to_string())
 }
 
 /// The claims as text.
-fn shown(claims: &Map<String, Value>) -> Vec<(String, String)> {
+fn claims_to_strings(claims: &Map<String, Value>) -> Vec<(String, String)> {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
         other => other.to_string(),
@@ -102,21 +102,24 @@ fn shown(claims: &Map<String, Value>) -> Vec<(String, String)> {
         .collect()
 }
 
-impl Client {
-    pub(super) fn new(app: Application<Member>) -> Self {
-        let asked = Sessions::new("observatory_request", app.setup.rng.clone());
-        Self { app, asked }
+impl OidcApp {
+    pub(super) fn new(app: DemoApp<OidcSession>) -> Self {
+        let pending = AppSessions::new("observatory_request", app.setup.rng.clone());
+        Self {
+            app,
+            pending_logins: pending,
+        }
     }
 
     pub(super) fn router(self) -> Router {
         Router::new()
             .route("/", get(home))
-            .route("/again", get(again))
+            .route("/again", get(login_again))
             .route("/callback", get(callback))
             .route("/refresh", get(refresh))
-            .route("/signout", get(sign_out))
-            .route("/signed-out", get(signed_out))
-            .route("/logout", post(logout))
+            .route("/signout", get(logout))
+            .route("/signed-out", get(logged_out))
+            .route("/logout", post(back_channel_logout))
             .with_state(Arc::new(self))
     }
 
@@ -124,25 +127,26 @@ impl Client {
         self.app.setup.clock.timestamp()
     }
 
-    fn random(&self) -> String {
+    fn random_token(&self) -> String {
         let bytes = self.app.setup.rng.bytes::<32>();
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
     /// Asks Castor, over verified HTTPS. With `fields` it sends a form.
-    async fn ask<T: DeserializeOwned>(
+    async fn request_json<T: DeserializeOwned>(
         &self,
         url: &str,
         bearer: Option<&str>,
         fields: Option<&[(&str, &str)]>,
-    ) -> Result<T, SignInFailure> {
+    ) -> Result<T, AppLoginError> {
         let mut headers = HeaderMap::new();
         if let Some(token) = bearer {
-            let value = HeaderValue::try_from(format!("Bearer {token}")).map_err(refused)?;
+            let value =
+                HeaderValue::try_from(format!("Bearer {token}")).map_err(invalid_message)?;
             headers.insert(header::AUTHORIZATION, value);
         }
-        let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
-        headers.insert(header::CONTENT_TYPE, kind);
+        let content_type = HeaderValue::from_static("application/x-www-form-urlencoded");
+        headers.insert(header::CONTENT_TYPE, content_type);
         let pairs = fields.unwrap_or_default().iter();
         let pairs = pairs.map(|(name, value)| format!("{name}={}", encode(value)));
         let body = Bytes::from(pairs.collect::<Vec<_>>().join("&"));
@@ -151,77 +155,78 @@ impl Client {
         } else {
             Method::GET
         };
-        let target = Target::Url(url.to_owned());
-        let fetch = &self.app.setup.fetch;
-        let answer = fetch
-            .call(method, &target, headers, body, ANSWER_TIME)
+        let target = RequestTarget::Url(url.to_owned());
+        let client = &self.app.setup.client;
+        let response = client
+            .call(method, &target, headers, body, REQUEST_TIMEOUT)
             .await;
-        let answer = answer.map_err(|error| SignInFailure::NoAnswer(format!("{error:#}")))?;
-        if answer.status.is_client_error() {
-            let error: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        let response =
+            response.map_err(|error| AppLoginError::Unavailable(format!("{error:#}")))?;
+        if response.status.is_client_error() {
+            let error: Value = serde_json::from_slice(&response.body).unwrap_or_default();
             let code = error["error"].as_str().unwrap_or("no reason given");
-            return Err(refused(format!("Castor says {code}")));
+            return Err(invalid_message(format!("Castor says {code}")));
         }
-        serde_json::from_slice(&answer.body).map_err(|_| {
+        serde_json::from_slice(&response.body).map_err(|_| {
             // The parser's message could have a part of a token.
-            SignInFailure::NoAnswer(format!("{url} says {}", answer.status))
+            AppLoginError::Unavailable(format!("{url} says {}", response.status))
         })
     }
 
     /// What Castor says about itself.
-    async fn provider(&self) -> Result<OidcAddresses, SignInFailure> {
-        let front = &self.app.setup.front;
+    async fn discover(&self) -> Result<OidcEndpoints, AppLoginError> {
+        let public_url = &self.app.setup.public_url;
         let [discovery, ..] = OIDC_DISCOVERY;
-        let url = format!("{front}{discovery}");
-        let provider: OidcAddresses = self.ask(&url, None, None).await?;
+        let url = format!("{public_url}{discovery}");
+        let provider: OidcEndpoints = self.request_json(&url, None, None).await?;
         // Otherwise another provider could answer for this one.
         match url.strip_suffix("/.well-known/openid-configuration") {
             Some(issuer) if issuer == provider.issuer => Ok(provider),
-            _ => Err(refused("the issuer does not match its URL")),
+            _ => Err(invalid_message("the issuer does not match its URL")),
         }
     }
 
     /// Sends the browser to Castor.
-    async fn ask_to_sign_in(&self) -> Result<Response, SignInFailure> {
-        let provider = self.provider().await?;
-        let asked = PendingSignIn {
-            state: self.random(),
-            nonce: self.random(),
-            verifier: self.random(),
+    async fn start_login(&self) -> Result<Response, AppLoginError> {
+        let provider = self.discover().await?;
+        let pending = PendingLogin {
+            state: self.random_token(),
+            nonce: self.random_token(),
+            verifier: self.random_token(),
         };
         let fields = [
             ("response_type", "code".to_owned()),
             ("client_id", CLIENT_ID.to_owned()),
             ("redirect_uri", format!("{}callback", self.app.url)),
             ("scope", SCOPES.to_owned()),
-            ("state", asked.state.clone()),
-            ("nonce", asked.nonce.clone()),
-            ("code_challenge", challenge(&asked.verifier)),
+            ("state", pending.state.clone()),
+            ("nonce", pending.nonce.clone()),
+            ("code_challenge", s256_challenge(&pending.verifier)),
             ("code_challenge_method", "S256".to_owned()),
         ];
-        let mut response = found(&add_query(&provider.authorization_endpoint, &fields));
-        let cookie = self.asked.create(&asked.state.clone(), asked);
+        let mut response = redirect(&add_query(&provider.authorization_endpoint, &fields));
+        let cookie = self.pending_logins.create(&pending.state.clone(), pending);
         response.headers_mut().insert(header::SET_COOKIE, cookie);
         Ok(response)
     }
 
     /// The person behind the code that a browser brings.
-    async fn accept(
+    async fn complete_login(
         &self,
-        came: &Came,
-        asked: Option<PendingSignIn>,
-    ) -> Result<Member, SignInFailure> {
-        let asked = asked.filter(|asked| came.state.as_ref() == Some(&asked.state));
-        let asked = asked.ok_or_else(|| refused("this browser did not request it"))?;
-        let provider = self.provider().await?;
-        if came.iss.as_ref() != Some(&provider.issuer) {
-            return Err(refused("it is from another IdP"));
+        query: &CallbackQuery,
+        pending: Option<PendingLogin>,
+    ) -> Result<OidcSession, AppLoginError> {
+        let pending = pending.filter(|pending| query.state.as_ref() == Some(&pending.state));
+        let pending = pending.ok_or_else(|| invalid_message("this browser did not request it"))?;
+        let provider = self.discover().await?;
+        if query.iss.as_ref() != Some(&provider.issuer) {
+            return Err(invalid_message("it is from another IdP"));
         }
-        let code = match (&came.code, &came.error) {
+        let code = match (&query.code, &query.error) {
             (Some(code), None) => code,
             (_, error) => {
                 let error = error.as_deref().unwrap_or("no code");
-                return Err(refused(format!("Castor says {error}")));
+                return Err(invalid_message(format!("Castor says {error}")));
             }
         };
         let redirect_uri = format!("{}callback", self.app.url);
@@ -229,189 +234,206 @@ impl Client {
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", &redirect_uri),
-            ("code_verifier", &asked.verifier),
+            ("code_verifier", &pending.verifier),
         ];
-        let tokens = self.redeem(&provider, &grant).await?;
-        self.learn(&provider, tokens, Some(&asked.nonce)).await
+        let tokens = self.request_tokens(&provider, &grant).await?;
+        self.build_session(&provider, tokens, Some(&pending.nonce))
+            .await
     }
 
-    async fn redeem(
+    async fn request_tokens(
         &self,
-        provider: &OidcAddresses,
+        provider: &OidcEndpoints,
         grant: &[(&str, &str)],
-    ) -> Result<Tokens, SignInFailure> {
-        let own = [("client_id", CLIENT_ID), ("client_secret", CLIENT_SECRET)];
-        let fields = [grant, &own].concat();
-        self.ask(&provider.token_endpoint, None, Some(&fields))
+    ) -> Result<TokenResponse, AppLoginError> {
+        let credentials = [("client_id", CLIENT_ID), ("client_secret", CLIENT_SECRET)];
+        let fields = [grant, &credentials].concat();
+        self.request_json(&provider.token_endpoint, None, Some(&fields))
             .await
     }
 
     /// Checks a token of Castor for this application.
-    async fn verify(
+    async fn verify_token(
         &self,
-        provider: &OidcAddresses,
-        check: impl FnOnce(&Expected<'_>) -> Result<ClaimsSet, relying_party::Error>,
-    ) -> Result<ClaimsSet, SignInFailure> {
-        let keys: Value = self.ask(&provider.jwks_uri, None, None).await?;
-        let expected = Expected {
+        provider: &OidcEndpoints,
+        check: impl FnOnce(
+            &TokenValidator<'_>,
+        ) -> Result<ClaimsSet, relying_party::TokenValidationError>,
+    ) -> Result<ClaimsSet, AppLoginError> {
+        let keys: Value = self.request_json(&provider.jwks_uri, None, None).await?;
+        let expected = TokenValidator {
             issuer: &provider.issuer,
             tenants: &[],
             client_id: CLIENT_ID,
-            keys: &read_set(&keys.to_string()).map_err(refused)?,
+            keys: &parse_jwks(&keys.to_string()).map_err(invalid_message)?,
             now: self.now(),
-            skew: AHEAD,
+            skew: MAX_CLOCK_SKEW,
         };
-        check(&expected).map_err(refused)
+        check(&expected).map_err(invalid_message)
     }
 
     /// What tokens say about a person. After a refresh there is no nonce.
-    async fn learn(
+    async fn build_session(
         &self,
-        provider: &OidcAddresses,
-        tokens: Tokens,
+        provider: &OidcEndpoints,
+        tokens: TokenResponse,
         nonce: Option<&str>,
-    ) -> Result<Member, SignInFailure> {
-        let check = |expected: &Expected<'_>| expected.id_token(&tokens.id_token, nonce);
-        let claims = self.verify(provider, check).await?;
-        let text = |name| claims.text(name).map_err(refused);
+    ) -> Result<OidcSession, AppLoginError> {
+        let check =
+            |expected: &TokenValidator<'_>| expected.verify_id_token(&tokens.id_token, nonce);
+        let claims = self.verify_token(provider, check).await?;
+        let text = |name| claims.string(name).map_err(invalid_message);
         if text("at_hash")?.is_some_and(|hash| hash != at_hash(&tokens.access_token)) {
-            return Err(refused("the two tokens do not belong together"));
+            return Err(invalid_message("the two tokens do not belong together"));
         }
-        let subject = text("sub")?.ok_or_else(|| refused("the token has no subject"))?;
+        let subject = text("sub")?.ok_or_else(|| invalid_message("the token has no subject"))?;
         let access = Some(tokens.access_token.as_str());
-        let userinfo: Map<String, Value> =
-            self.ask(&provider.userinfo_endpoint, access, None).await?;
+        let userinfo: Map<String, Value> = self
+            .request_json(&provider.userinfo_endpoint, access, None)
+            .await?;
         if userinfo.get("sub").and_then(Value::as_str) != Some(subject) {
-            return Err(refused("userinfo is for another user"));
+            return Err(invalid_message("userinfo is for another user"));
         }
         let name = userinfo.get("name").and_then(Value::as_str);
-        Ok(Member {
+        Ok(OidcSession {
             name: name.unwrap_or(subject).to_owned(),
-            id_token: shown(claims.all()),
-            userinfo: shown(&userinfo),
+            id_token: claims_to_strings(claims.as_map()),
+            userinfo: claims_to_strings(&userinfo),
             since: self.now().strftime("%H:%M:%S UTC").to_string(),
             refreshed: 0,
             subject: subject.to_owned(),
-            session: text("sid")?.map(str::to_owned),
+            sid: text("sid")?.map(str::to_owned),
             tokens,
         })
     }
 
     /// The same person with other tokens.
-    async fn renew(&self, member: &Member) -> Result<Member, SignInFailure> {
-        let token = member.tokens.refresh_token.as_deref();
-        let token = token.ok_or_else(|| refused("there is no refresh token"))?;
-        let provider = self.provider().await?;
+    async fn refresh_session(&self, session: &OidcSession) -> Result<OidcSession, AppLoginError> {
+        let token = session.tokens.refresh_token.as_deref();
+        let token = token.ok_or_else(|| invalid_message("there is no refresh token"))?;
+        let provider = self.discover().await?;
         let grant = [("grant_type", "refresh_token"), ("refresh_token", token)];
-        let mut tokens = self.redeem(&provider, &grant).await?;
+        let mut tokens = self.request_tokens(&provider, &grant).await?;
         // Castor may let the old one go on.
         tokens.refresh_token = tokens.refresh_token.or(Some(token.to_owned()));
-        let renewed = self.learn(&provider, tokens, None).await?;
-        if renewed.subject != member.subject {
-            return Err(refused("the tokens are for another user"));
+        let renewed = self.build_session(&provider, tokens, None).await?;
+        if renewed.subject != session.subject {
+            return Err(invalid_message("the tokens are for another user"));
         }
-        Ok(Member {
-            refreshed: member.refreshed + 1,
+        Ok(OidcSession {
+            refreshed: session.refreshed + 1,
             ..renewed
         })
     }
 
     /// Ends the sessions that a logout token means.
-    async fn end(&self, token: &str) -> Result<(), SignInFailure> {
-        let provider = self.provider().await?;
-        let check = |expected: &Expected<'_>| expected.logout_token(token);
-        let claims = self.verify(&provider, check).await?;
-        let (session, subject) = (claims.text("sid"), claims.text("sub"));
-        let (session, subject) = (session.map_err(refused)?, subject.map_err(refused)?);
-        self.app.sessions.remove_if(|member| match session {
-            Some(session) => member.session.as_deref() == Some(session),
-            None => Some(&*member.subject) == subject,
+    async fn process_logout_token(&self, token: &str) -> Result<(), AppLoginError> {
+        let provider = self.discover().await?;
+        let check = |expected: &TokenValidator<'_>| expected.verify_logout_token(token);
+        let claims = self.verify_token(&provider, check).await?;
+        let (sid, subject) = (claims.string("sid"), claims.string("sub"));
+        let (sid, subject) = (
+            sid.map_err(invalid_message)?,
+            subject.map_err(invalid_message)?,
+        );
+        self.app.sessions.remove_if(|session| match sid {
+            Some(sid) => session.sid.as_deref() == Some(sid),
+            None => Some(&*session.subject) == subject,
         });
         Ok(())
     }
 
-    fn let_in(&self, member: Result<Member, SignInFailure>) -> Response {
-        match member {
-            Ok(member) => {
-                let session = member.session.clone().unwrap_or_default();
-                self.app.let_in(&session, member, &self.app.url)
+    fn start_session(&self, session: Result<OidcSession, AppLoginError>) -> Response {
+        match session {
+            Ok(session) => {
+                let sid = session.sid.clone().unwrap_or_default();
+                self.app.start_session(&sid, session, &self.app.url)
             }
-            Err(refused) => self.app.problem(&refused),
+            Err(error) => self.app.error_page(&error),
         }
     }
 }
 
-async fn home(State(client): App, headers: HeaderMap) -> Response {
+async fn home(State(client): OidcAppState, headers: HeaderMap) -> Response {
     let app = &client.app;
     match app.sessions.find(&headers) {
-        Some(member) => app.pages.member(&app.identity, &app.others, &member),
-        None => again(State(client)).await,
+        Some(session) => app
+            .pages
+            .oidc_home(&app.identity, &app.other_apps, &session),
+        None => login_again(State(client)).await,
     }
 }
 
-async fn again(State(client): App) -> Response {
-    let asked = client.ask_to_sign_in().await;
-    asked.unwrap_or_else(|refused| client.app.problem(&refused))
+async fn login_again(State(client): OidcAppState) -> Response {
+    let result = client.start_login().await;
+    result.unwrap_or_else(|error| client.app.error_page(&error))
 }
 
 /// What a browser brings back.
 #[derive(Deserialize)]
-struct Came {
+struct CallbackQuery {
     code: Option<String>,
     state: Option<String>,
     iss: Option<String>,
     error: Option<String>,
 }
 
-async fn callback(State(client): App, Query(came): Query<Came>, headers: HeaderMap) -> Response {
-    let asked = client.asked.find(&headers);
+async fn callback(
+    State(client): OidcAppState,
+    Query(query): Query<CallbackQuery>,
+    headers: HeaderMap,
+) -> Response {
+    let pending = client.pending_logins.find(&headers);
     // Each request has one answer.
-    client.asked.remove(&headers);
-    client.let_in(client.accept(&came, asked).await)
+    client.pending_logins.remove(&headers);
+    client.start_session(client.complete_login(&query, pending).await)
 }
 
-async fn refresh(State(client): App, headers: HeaderMap) -> Response {
-    let Some(member) = client.app.sessions.find(&headers) else {
-        return again(State(client)).await;
+async fn refresh(State(client): OidcAppState, headers: HeaderMap) -> Response {
+    let Some(session) = client.app.sessions.find(&headers) else {
+        return login_again(State(client)).await;
     };
     client.app.sessions.remove(&headers);
-    client.let_in(client.renew(&member).await)
+    client.start_session(client.refresh_session(&session).await)
 }
 
-async fn sign_out(State(client): App, headers: HeaderMap) -> Response {
+async fn logout(State(client): OidcAppState, headers: HeaderMap) -> Response {
     let app = &client.app;
-    let member = app.sessions.find(&headers);
+    let session = app.sessions.find(&headers);
     app.sessions.remove(&headers);
-    let to = match (member, client.provider().await) {
-        (Some(member), Ok(provider)) => {
+    let target = match (session, client.discover().await) {
+        (Some(session), Ok(provider)) => {
             let fields = [
-                ("id_token_hint", member.tokens.id_token),
+                ("id_token_hint", session.tokens.id_token),
                 ("post_logout_redirect_uri", format!("{}signed-out", app.url)),
             ];
             add_query(&provider.end_session_endpoint, &fields)
         }
-        _ => format!("{}{LOGOUT}", app.setup.front),
+        _ => format!("{}{LOGOUT}", app.setup.public_url),
     };
-    let mut response = found(&to);
-    let cookie = app.sessions.removal();
+    let mut response = redirect(&target);
+    let cookie = app.sessions.removal_cookie();
     response.headers_mut().insert(header::SET_COOKIE, cookie);
     response
 }
 
-async fn signed_out(State(client): App) -> Response {
+async fn logged_out(State(client): OidcAppState) -> Response {
     let app = &client.app;
-    app.pages.signed_out(&app.identity, &app.others, true)
+    app.pages.logged_out(&app.identity, &app.other_apps, true)
 }
 
 #[derive(Deserialize)]
-struct Posted {
+struct LogoutTokenForm {
     #[serde(default)]
     logout_token: String,
 }
 
 /// Back-channel logout.
-async fn logout(State(client): App, Form(form): Form<Posted>) -> Response {
-    match client.end(&form.logout_token).await {
+async fn back_channel_logout(
+    State(client): OidcAppState,
+    Form(form): Form<LogoutTokenForm>,
+) -> Response {
+    match client.process_logout_token(&form.logout_token).await {
         Ok(()) => StatusCode::OK.into_response(),
         Err(_) => (StatusCode::BAD_REQUEST, "this token ends no session\n").into_response(),
     }

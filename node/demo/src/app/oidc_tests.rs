@@ -8,28 +8,28 @@ use axum::routing::{get, post};
 use axum::{Form, Json, Router};
 use bytes::Bytes;
 use castor_oidc::jwk::{self, Jwk};
-use castor_oidc::jws::{Kind, sign};
-use castor_oidc::token::challenge;
+use castor_oidc::jws::{JwtKind, sign};
+use castor_oidc::token::s256_challenge;
 use castor_signing::PrivateKey;
 use http::{HeaderMap, HeaderValue, Method, header};
 use serde_json::{Value, json};
 
-use super::super::fetch::Target;
-use super::tests::{Stage, location, stage};
+use super::super::http_client::RequestTarget;
+use super::tests::{Fixture, location, start_fixture};
 use super::{encode, url};
 
 const KEY: &str = include_str!("../../../saml/testdata/idp.key");
 
-fn signed(kind: Kind, claims: &Value) -> String {
-    let key = PrivateKey::read(KEY).unwrap();
+fn sign_token(kind: JwtKind, claims: &Value) -> String {
+    let key = PrivateKey::from_pem(KEY).unwrap();
     sign(kind, claims.as_object().unwrap(), "k", &key).unwrap()
 }
 
 /// The provider below this address. A code or refresh token is the claims that it gives.
-pub(super) fn provider(front: &Arc<OnceLock<String>>) -> Router {
-    let front = Arc::clone(front);
+pub(super) fn mock_provider(public_url: &Arc<OnceLock<String>>) -> Router {
+    let public_url = Arc::clone(public_url);
     let discovery = move || async move {
-        let base = format!("{}/oidc", front.get().unwrap());
+        let base = format!("{}/oidc", public_url.get().unwrap());
         Json(json!({
             "issuer": base,
             "authorization_endpoint": format!("{base}/ask"),
@@ -40,8 +40,8 @@ pub(super) fn provider(front: &Arc<OnceLock<String>>) -> Router {
         }))
     };
     let jwks = async || {
-        let key = PrivateKey::read(KEY).unwrap().public().clone();
-        Json(jwk::set([&Jwk {
+        let key = PrivateKey::from_pem(KEY).unwrap().public_key().clone();
+        Json(jwk::to_jwks([&Jwk {
             issuer: None,
             kid: None,
             key,
@@ -49,9 +49,9 @@ pub(super) fn provider(front: &Arc<OnceLock<String>>) -> Router {
     };
     let token = async |Form(form): Form<BTreeMap<String, String>>| {
         assert_eq!(form["client_secret"], "OnlyForTheDemoOnThisMachine");
-        let given = form.get("code").or(form.get("refresh_token")).unwrap();
-        let mut claims: Value = serde_json::from_str(given).unwrap();
-        let id_token = signed(Kind::IdToken, &claims);
+        let grant = form.get("code").or(form.get("refresh_token")).unwrap();
+        let mut claims: Value = serde_json::from_str(grant).unwrap();
+        let id_token = sign_token(JwtKind::IdToken, &claims);
         claims.as_object_mut().unwrap().remove("nonce");
         Json(json!({
             "access_token": "a", "id_token": id_token, "refresh_token": claims.to_string(),
@@ -70,9 +70,9 @@ fn cookie(headers: &HeaderMap) -> String {
     cookie.split(';').next().unwrap().to_owned()
 }
 
-impl Stage {
+impl Fixture {
     fn issuer(&self) -> String {
-        format!("{}/oidc", self.setup.front)
+        format!("{}/oidc", self.setup.public_url)
     }
 
     fn claims(&self) -> Value {
@@ -84,12 +84,12 @@ impl Stage {
     }
 
     /// What the application asks for, and the cookie of the browser.
-    async fn asked(&self) -> (BTreeMap<String, String>, String) {
-        let (status, headers, _) = self.ask(self.oidc, "/", "").await;
+    async fn start_oidc_login(&self) -> (BTreeMap<String, String>, String) {
+        let (status, headers, _) = self.get(self.oidc_port, "/", "").await;
         assert_eq!(status, 302);
         let location = location(&headers);
-        let (to, query) = location.split_once('?').unwrap();
-        assert_eq!(to, format!("{}/ask", self.issuer()));
+        let (target, query) = location.split_once('?').unwrap();
+        assert_eq!(target, format!("{}/ask", self.issuer()));
         let fields = query.split('&').map(|pair| {
             let (name, value) = pair.split_once('=').unwrap();
             (name.to_owned(), value.to_owned())
@@ -98,7 +98,7 @@ impl Stage {
     }
 
     /// Comes back with a code for these claims.
-    async fn come_back(
+    async fn send_callback(
         &self,
         state: &str,
         claims: &Value,
@@ -106,38 +106,42 @@ impl Stage {
     ) -> (u16, HeaderMap, String) {
         let (code, issuer) = (encode(&claims.to_string()), encode(&self.issuer()));
         let path = format!("/callback?code={code}&state={state}&iss={issuer}");
-        self.ask(self.oidc, &path, cookie).await
+        self.get(self.oidc_port, &path, cookie).await
     }
 
-    async fn sign_in_by_oidc(&self) -> String {
-        let (asked, own) = self.asked().await;
+    async fn oidc_login(&self) -> String {
+        let (params, browser_cookie) = self.start_oidc_login().await;
         let mut claims = self.claims();
-        claims["nonce"] = json!(asked["nonce"]);
-        let (status, headers, page) = self.come_back(&asked["state"], &claims, &own).await;
+        claims["nonce"] = json!(params["nonce"]);
+        let (status, headers, page) = self
+            .send_callback(&params["state"], &claims, &browser_cookie)
+            .await;
         assert_eq!(status, 302, "{page}");
         cookie(&headers)
     }
 
-    async fn tell(&self, token: &str) -> u16 {
-        let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
-        let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, kind)]);
-        let target = Target::Url(format!("{}logout", url(self.oidc)));
+    async fn post_logout_token(&self, token: &str) -> u16 {
+        let content_type = HeaderValue::from_static("application/x-www-form-urlencoded");
+        let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, content_type)]);
+        let target = RequestTarget::Url(format!("{}logout", url(self.oidc_port)));
         let body = Bytes::from(format!("logout_token={token}"));
-        let time = Duration::from_secs(10);
-        let fetch = &self.setup.fetch;
-        let answer = fetch.call(Method::POST, &target, headers, body, time).await;
-        answer.unwrap().status.as_u16()
+        let timeout = Duration::from_secs(10);
+        let client = &self.setup.client;
+        let response = client
+            .call(Method::POST, &target, headers, body, timeout)
+            .await;
+        response.unwrap().status.as_u16()
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_code_opens_the_application_and_a_refresh_token_renews_it() {
-    let stage = stage().await;
-    let (asked, _) = stage.asked().await;
-    assert_eq!(asked["code_challenge_method"], "S256");
-    assert_eq!(asked["code_challenge"].len(), challenge("x").len());
-    let cookie_of_session = stage.sign_in_by_oidc().await;
-    let (status, _, page) = stage.ask(stage.oidc, "/", &cookie_of_session).await;
+async fn code_flow_logs_in_refreshes_and_logs_out() {
+    let fixture = start_fixture().await;
+    let (params, _) = fixture.start_oidc_login().await;
+    assert_eq!(params["code_challenge_method"], "S256");
+    assert_eq!(params["code_challenge"].len(), s256_challenge("x").len());
+    let session_cookie = fixture.oidc_login().await;
+    let (status, _, page) = fixture.get(fixture.oidc_port, "/", &session_cookie).await;
     assert_eq!(status, 200);
     for part in [
         "Hello, &lt;Casey&gt;",
@@ -146,22 +150,26 @@ async fn a_code_opens_the_application_and_a_refresh_token_renews_it() {
     ] {
         assert!(page.contains(part), "{part}: {page}");
     }
-    let (_, headers, _) = stage.ask(stage.oidc, "/refresh", &cookie_of_session).await;
-    let (_, _, page) = stage.ask(stage.oidc, "/", &cookie(&headers)).await;
+    let (_, headers, _) = fixture
+        .get(fixture.oidc_port, "/refresh", &session_cookie)
+        .await;
+    let (_, _, page) = fixture.get(fixture.oidc_port, "/", &cookie(&headers)).await;
     assert!(page.contains("1 time,"), "{page}");
-    let (_, headers, _) = stage.ask(stage.oidc, "/signout", &cookie(&headers)).await;
-    let to = location(&headers);
+    let (_, headers, _) = fixture
+        .get(fixture.oidc_port, "/signout", &cookie(&headers))
+        .await;
+    let target = location(&headers);
     assert!(
-        to.starts_with(&format!("{}/end?id_token_hint=", stage.issuer())),
-        "{to}"
+        target.starts_with(&format!("{}/end?id_token_hint=", fixture.issuer())),
+        "{target}"
     );
-    assert!(to.contains("signed-out"), "{to}");
+    assert!(target.contains("signed-out"), "{target}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_token_for_this_request_counts() {
-    let stage = stage().await;
-    let now = stage.setup.clock.timestamp().as_second();
+async fn token_must_match_request() {
+    let fixture = start_fixture().await;
+    let now = fixture.setup.clock.timestamp().as_second();
     for (name, value) in [
         ("iss", json!("https://evil.example/oidc")),
         ("aud", json!("another")),
@@ -172,61 +180,85 @@ async fn only_a_token_for_this_request_counts() {
         ("at_hash", json!("another")),
         ("sub", json!("somebody")),
     ] {
-        let (asked, own) = stage.asked().await;
-        let mut claims = stage.claims();
-        claims["nonce"] = json!(asked["nonce"]);
+        let (params, browser_cookie) = fixture.start_oidc_login().await;
+        let mut claims = fixture.claims();
+        claims["nonce"] = json!(params["nonce"]);
         claims[name] = value;
-        let (status, headers, page) = stage.come_back(&asked["state"], &claims, &own).await;
+        let (status, headers, page) = fixture
+            .send_callback(&params["state"], &claims, &browser_cookie)
+            .await;
         assert_eq!(status, 403, "{name}: {page}");
         assert!(headers.get(header::SET_COOKIE).is_none(), "{name}");
     }
-    let (asked, own) = stage.asked().await;
-    let mut claims = stage.claims();
-    claims["nonce"] = json!(asked["nonce"]);
+    let (params, browser_cookie) = fixture.start_oidc_login().await;
+    let mut claims = fixture.claims();
+    claims["nonce"] = json!(params["nonce"]);
     // A browser that has not asked, another request, and then the same one twice.
     for (state, cookie, expected) in [
-        (&*asked["state"], "", 403),
-        (&asked["state"], &*own, 302),
-        (&asked["state"], &own, 403),
+        (&*params["state"], "", 403),
+        (&params["state"], &*browser_cookie, 302),
+        (&params["state"], &browser_cookie, 403),
     ] {
-        let (status, _, page) = stage.come_back(state, &claims, cookie).await;
+        let (status, _, page) = fixture.send_callback(state, &claims, cookie).await;
         assert_eq!(status, expected, "{page}");
     }
-    let (asked, own) = stage.asked().await;
+    let (params, browser_cookie) = fixture.start_oidc_login().await;
     let path = format!(
         "/callback?code=x&state={}&iss=https://evil.example",
-        asked["state"]
+        params["state"]
     );
-    assert_eq!(stage.ask(stage.oidc, &path, &own).await.0, 403);
+    assert_eq!(
+        fixture
+            .get(fixture.oidc_port, &path, &browser_cookie)
+            .await
+            .0,
+        403
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_logout_token_ends_its_session() {
-    let stage = stage().await;
-    let own = stage.sign_in_by_oidc().await;
-    let mut claims = stage.claims();
+async fn logout_token_ends_its_session() {
+    let fixture = start_fixture().await;
+    let browser_cookie = fixture.oidc_login().await;
+    let mut claims = fixture.claims();
     claims["events"] = json!({ "http://schemas.openid.net/event/backchannel-logout": {} });
-    let changed = |name: &str, value: Value| {
+    let token_with = |name: &str, value: Value| {
         let mut claims = claims.clone();
         claims[name] = value;
-        signed(Kind::LogoutToken, &claims)
+        sign_token(JwtKind::LogoutToken, &claims)
     };
-    for (what, token, expected) in [
+    for (case, token, expected) in [
         ("nothing", String::new(), 400),
-        ("an id_token", signed(Kind::IdToken, &stage.claims()), 400),
-        ("another purpose", changed("events", json!({})), 400),
-        ("with a nonce", changed("nonce", json!("n")), 400),
-        ("another session", changed("sid", json!("s2")), 200),
+        (
+            "an id_token",
+            sign_token(JwtKind::IdToken, &fixture.claims()),
+            400,
+        ),
+        ("another purpose", token_with("events", json!({})), 400),
+        ("with a nonce", token_with("nonce", json!("n")), 400),
+        ("another session", token_with("sid", json!("s2")), 200),
     ] {
-        assert_eq!(stage.tell(&token).await, expected, "{what}");
-        assert_eq!(stage.ask(stage.oidc, "/", &own).await.0, 200, "{what}");
+        assert_eq!(fixture.post_logout_token(&token).await, expected, "{case}");
+        assert_eq!(
+            fixture.get(fixture.oidc_port, "/", &browser_cookie).await.0,
+            200,
+            "{case}"
+        );
     }
-    assert_eq!(stage.tell(&signed(Kind::LogoutToken, &claims)).await, 200);
-    assert_eq!(stage.ask(stage.oidc, "/", &own).await.0, 302);
+    assert_eq!(
+        fixture
+            .post_logout_token(&sign_token(JwtKind::LogoutToken, &claims))
+            .await,
+        200
+    );
+    assert_eq!(
+        fixture.get(fixture.oidc_port, "/", &browser_cookie).await.0,
+        302
+    );
 }
 
 #[test]
-fn the_definition_has_the_same_name_and_secret() {
+fn definition_has_same_client_credentials() {
     let definition = include_str!("../../services/Observatory-5817420396617745.json");
     let definition: Value = serde_json::from_str(definition).unwrap();
     assert_eq!(definition["clientId"], super::oidc::CLIENT_ID);

@@ -6,20 +6,20 @@ use axum::response::{Html, IntoResponse, Response};
 use http::StatusCode;
 use minijinja::{Environment, context};
 
-use super::client::SignInFailure;
-use super::oidc::Member;
-use super::saml::Person;
-use super::sessions::SignedInPerson;
-use super::{Identity, Link};
+use super::client::AppLoginError;
+use super::oidc::OidcSession;
+use super::saml::SamlSession;
+use super::sessions::CasSession;
+use super::{AppIdentity, AppLink};
 
-fn to(value: &impl serde::Serialize) -> minijinja::Value {
+fn to_value(value: &impl serde::Serialize) -> minijinja::Value {
     minijinja::value::Serde(value).into()
 }
 
 /// The templates, parsed once.
-pub(super) struct Pages(Environment<'static>);
+pub(super) struct AppPages(Environment<'static>);
 
-impl Pages {
+impl AppPages {
     /// Parses the templates.
     ///
     /// # Errors
@@ -43,47 +43,67 @@ impl Pages {
     }
 
     /// The page of somebody who is signed in.
-    pub(super) fn home(&self, app: &Identity, others: &[Link], visit: &SignedInPerson) -> Response {
-        let greeting = greeting(&visit.attributes, &visit.user);
+    pub(super) fn cas_home(
+        &self,
+        app: &AppIdentity,
+        other_apps: &[AppLink],
+        session: &CasSession,
+    ) -> Response {
+        let greeting = display_name(&session.attributes, &session.user);
         self.render(
             StatusCode::OK,
             "home.html",
-            context! { app => to(app), others => to(&others), visit => to(visit), greeting },
+            context! { app => to_value(app), others => to_value(&other_apps), visit => to_value(session), greeting },
         )
     }
 
     /// The page of somebody who has shown a second factor.
-    pub(super) fn secret(&self, app: &Identity, visit: &SignedInPerson) -> Response {
-        let greeting = greeting(&visit.attributes, &visit.user);
+    pub(super) fn mfa_page(&self, app: &AppIdentity, session: &CasSession) -> Response {
+        let greeting = display_name(&session.attributes, &session.user);
         self.render(
             StatusCode::OK,
             "secret.html",
-            context! { app => to(app), greeting },
+            context! { app => to_value(app), greeting },
         )
     }
 
     /// The page of somebody who is signed in by SAML.
-    pub(super) fn person(&self, app: &Identity, others: &[Link], person: &Person) -> Response {
-        let greeting = greeting(&person.attributes, &person.user);
+    pub(super) fn saml_home(
+        &self,
+        app: &AppIdentity,
+        other_apps: &[AppLink],
+        session: &SamlSession,
+    ) -> Response {
+        let greeting = display_name(&session.attributes, &session.user);
         self.render(
             StatusCode::OK,
             "laboratory.html",
-            context! { app => to(app), others => to(&others), person => to(person), greeting },
+            context! { app => to_value(app), others => to_value(&other_apps), person => to_value(session), greeting },
         )
     }
 
     /// The page of somebody who is signed in by OpenID Connect.
-    pub(super) fn member(&self, app: &Identity, others: &[Link], member: &Member) -> Response {
+    pub(super) fn oidc_home(
+        &self,
+        app: &AppIdentity,
+        other_apps: &[AppLink],
+        session: &OidcSession,
+    ) -> Response {
         self.render(
             StatusCode::OK,
             "observatory.html",
-            context! { app => to(app), others => to(&others), member => to(member) },
+            context! { app => to_value(app), others => to_value(&other_apps), member => to_value(session) },
         )
     }
 
     /// The page after signing out by SAML or OpenID Connect.
-    pub(super) fn signed_out(&self, app: &Identity, others: &[Link], is_all: bool) -> Response {
-        let text = if is_all {
+    pub(super) fn logged_out(
+        &self,
+        app: &AppIdentity,
+        other_apps: &[AppLink],
+        is_complete: bool,
+    ) -> Response {
+        let text = if is_complete {
             "Castor has ended your session and is notifying the other applications."
         } else {
             "Some Castor nodes have not received the logout yet. Close the browser to be sure."
@@ -91,19 +111,19 @@ impl Pages {
         self.render(
             StatusCode::OK,
             "problem.html",
-            context! { app => to(app), others => to(&others), heading => "You are signed out", text },
+            context! { app => to_value(app), others => to_value(&other_apps), heading => "You are signed out", text },
         )
     }
 
     /// The page of somebody who is not let in.
-    pub(super) fn problem(
+    pub(super) fn login_error(
         &self,
-        app: &Identity,
-        others: &[Link],
-        refused: &SignInFailure,
+        app: &AppIdentity,
+        other_apps: &[AppLink],
+        error: &AppLoginError,
     ) -> Response {
-        let (status, heading, text) = match refused {
-            SignInFailure::Code(code) => (
+        let (status, heading, text) = match error {
+            AppLoginError::TicketRejected(code) => (
                 StatusCode::FORBIDDEN,
                 "This ticket is not valid",
                 format!(
@@ -111,21 +131,21 @@ impl Pages {
                      Reloading the page sends a used ticket."
                 ),
             ),
-            SignInFailure::Message(why) => (
+            AppLoginError::InvalidMessage(reason) => (
                 StatusCode::FORBIDDEN,
                 "This response is not valid",
-                format!("The application refused it: {why}."),
+                format!("The application refused it: {reason}."),
             ),
-            SignInFailure::NoAnswer(why) => (
+            AppLoginError::Unavailable(reason) => (
                 StatusCode::BAD_GATEWAY,
                 "Castor is not available",
-                format!("There was no usable response: {why}."),
+                format!("There was no usable response: {reason}."),
             ),
         };
         self.render(
             status,
             "problem.html",
-            context! { app => to(app), others => to(&others), heading, text },
+            context! { app => to_value(app), others => to_value(&other_apps), heading, text },
         )
     }
 
@@ -145,7 +165,7 @@ impl Pages {
 }
 
 /// What a person is called: by name if Castor releases it.
-fn greeting<'a>(attributes: &'a [(String, Vec<String>)], user: &'a str) -> &'a str {
+fn display_name<'a>(attributes: &'a [(String, Vec<String>)], user: &'a str) -> &'a str {
     let name = attributes.iter().find(|(name, _)| name == "displayName");
     name.and_then(|(_, values)| values.first())
         .map_or(user, String::as_str)

@@ -18,57 +18,57 @@ use axum::Router;
 use axum::extract::{Form, RawQuery, State};
 use axum::response::Response;
 use axum::routing::{get, post};
-use castor_saml::binding::{self, Kind, POST, REDIRECT};
-use castor_saml::keys::Credential;
+use castor_saml::binding::{self, POST, REDIRECT, SamlMessageKind};
+use castor_saml::keys::SamlCredential;
 use castor_saml::message::{
-    AuthnRequest, Code, Expected, Header, LogoutRequest, LogoutResponse, NameId, NotAccepted,
-    SignedIn, Status,
+    AuthnRequest, LogoutRequest, LogoutResponse, MessageHeader, NameId, ResponseExpectations,
+    ResponseValidationError, SamlStatus, SamlStatusCode, ValidatedAssertion,
 };
-use castor_saml::metadata::{Endpoint, RemoteProvider, identity_providers};
-use castor_saml::signature::{self, Sha1};
-use castor_saml::xml::{Limits, read};
+use castor_saml::metadata::{RemoteIdp, SamlEndpoint, parse_identity_providers};
+use castor_saml::signature::{self, Sha1Policy};
+use castor_saml::xml::{XmlLimits, parse};
 use http::{HeaderMap, header};
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::super::web_ca::WebCa;
-use super::client::SignInFailure;
-use super::{Application, found, url};
+use super::client::AppLoginError;
+use super::{DemoApp, redirect, url};
 use castor_web::paths::{LOGOUT, SAML_METADATA};
 
 /// The name by which Castor knows the application. Its definition has it, too.
 const ENTITY_ID: &str = "urn:example:castor-demo:laboratory";
-const METADATA: &str = include_str!("../../app/metadata.xml");
-const METADATA_TIME: Duration = Duration::from_secs(12);
+const METADATA_TEMPLATE: &str = include_str!("../../app/metadata.xml");
+const METADATA_TIMEOUT: Duration = Duration::from_secs(12);
 /// Most requests that wait for their answer; the oldest goes first.
-const OPEN_MAX: usize = 1_000;
+const MAX_PENDING_REQUESTS: usize = 1_000;
 /// How old a request to sign out may be.
-const AGE_MAX: SignedDuration = SignedDuration::from_mins(5);
+const MAX_MESSAGE_AGE: SignedDuration = SignedDuration::from_mins(5);
 
 /// The key that the application signs with, made once and kept.
 ///
 /// # Errors
 /// When its files cannot be written or used.
-pub(in super::super) fn credential(web_ca: &WebCa) -> anyhow::Result<Credential> {
-    let place = web_ca.identity("laboratory", &["127.0.0.1"])?;
+pub(in super::super) fn credential(web_ca: &WebCa) -> anyhow::Result<SamlCredential> {
+    let files = web_ca.load_or_issue("laboratory", &["127.0.0.1"])?;
     let read = |path: &std::path::Path| {
         let text = std::fs::read_to_string(path).map(zeroize::Zeroizing::new);
         text.with_context(|| path.display().to_string())
     };
-    let (key, certificate) = (read(&place.key)?, read(&place.certificate)?);
-    Credential::read(&key, &certificate).with_context(|| place.key.display().to_string())
+    let (key, certificate) = (read(&files.key)?, read(&files.certificate)?);
+    SamlCredential::from_pem(&key, &certificate).with_context(|| files.key.display().to_string())
 }
 
 /// The metadata of the application on `port`.
-pub(in super::super) fn metadata(port: u16, credential: &Credential) -> String {
-    METADATA
+pub(in super::super) fn metadata(port: u16, credential: &SamlCredential) -> String {
+    METADATA_TEMPLATE
         .replace("ADDRESS", &url(port))
-        .replace("CERTIFICATE", &credential.certificate().base64())
+        .replace("CERTIFICATE", &credential.certificate().to_base64())
 }
 
 /// What is known of a person who came in.
 #[derive(Clone, Serialize)]
-pub(super) struct Person {
+pub(super) struct SamlSession {
     pub(super) user: String,
     issuer: String,
     since: String,
@@ -81,32 +81,32 @@ pub(super) struct Person {
 }
 
 /// The application, as a partner of the identity provider.
-pub(super) struct Partner {
-    app: Application<Person>,
+pub(super) struct SamlApp {
+    app: DemoApp<SamlSession>,
     /// Ids of the requests that have no answer yet.
-    open: Mutex<VecDeque<String>>,
+    pending_requests: Mutex<VecDeque<String>>,
 }
 
-type App = State<Arc<Partner>>;
+type SamlAppState = State<Arc<SamlApp>>;
 
-fn refused(says: impl Display) -> SignInFailure {
-    SignInFailure::Message(says.to_string())
+fn invalid_message(message: impl Display) -> AppLoginError {
+    AppLoginError::InvalidMessage(message.to_string())
 }
 
-impl Partner {
-    pub(super) fn new(app: Application<Person>) -> Self {
+impl SamlApp {
+    pub(super) fn new(app: DemoApp<SamlSession>) -> Self {
         Self {
             app,
-            open: Mutex::default(),
+            pending_requests: Mutex::default(),
         }
     }
 
     pub(super) fn router(self) -> Router {
         Router::new()
             .route("/", get(home))
-            .route("/again", get(again))
-            .route("/signout", get(sign_out))
-            .route("/acs", post(accept))
+            .route("/again", get(login_again))
+            .route("/signout", get(logout))
+            .route("/acs", post(consume_assertion))
             .route("/slo", get(single_logout))
             .with_state(Arc::new(self))
     }
@@ -116,28 +116,30 @@ impl Partner {
     }
 
     /// What Castor says about itself, over verified HTTPS.
-    async fn provider(&self) -> Result<RemoteProvider, SignInFailure> {
-        let url = format!("{}{SAML_METADATA}", self.app.setup.front);
-        let answer = self.app.setup.fetch.get(&url, METADATA_TIME).await;
-        let answer = answer.map_err(|error| SignInFailure::NoAnswer(format!("{error:#}")))?;
-        if answer.status != 200 {
-            return Err(SignInFailure::NoAnswer(format!(
+    async fn fetch_idp_metadata(&self) -> Result<RemoteIdp, AppLoginError> {
+        let url = format!("{}{SAML_METADATA}", self.app.setup.public_url);
+        let response = self.app.setup.client.get(&url, METADATA_TIMEOUT).await;
+        let response =
+            response.map_err(|error| AppLoginError::Unavailable(format!("{error:#}")))?;
+        if response.status != 200 {
+            return Err(AppLoginError::Unavailable(format!(
                 "{url} says {}",
-                answer.status
+                response.status
             )));
         }
-        let providers = identity_providers(&answer.body, None, self.now());
+        let providers = parse_identity_providers(&response.body, None, self.now());
         let mut providers =
-            providers.map_err(|error| SignInFailure::NoAnswer(error.to_string()))?;
+            providers.map_err(|error| AppLoginError::Unavailable(error.to_string()))?;
         let provider = providers.pop();
-        provider.ok_or_else(|| SignInFailure::NoAnswer(format!("{url} names no identity provider")))
+        provider
+            .ok_or_else(|| AppLoginError::Unavailable(format!("{url} names no identity provider")))
     }
 
     /// The header of a message to `destination`.
-    fn header(&self, destination: &str) -> Header {
+    fn new_header(&self, destination: &str) -> MessageHeader {
         let id = self.app.setup.rng.bytes::<20>();
         let id: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
-        Header {
+        MessageHeader {
             id: format!("_{id}"),
             issue_instant: self.now(),
             destination: Some(destination.to_owned()),
@@ -146,41 +148,47 @@ impl Partner {
     }
 
     /// Remembers that a request waits for its answer.
-    fn open(&self, header: &Header) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if open.len() >= OPEN_MAX {
-            open.pop_front();
+    fn track_request(&self, header: &MessageHeader) {
+        let mut pending = self
+            .pending_requests
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if pending.len() >= MAX_PENDING_REQUESTS {
+            pending.pop_front();
         }
-        open.push_back(header.id.clone());
+        pending.push_back(header.id.clone());
     }
 
     /// Whether a request waits for its answer, which it does not any more.
-    fn close(&self, id: &str) -> bool {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = open.iter().position(|one| one == id);
-        place.and_then(|place| open.remove(place)).is_some()
+    fn take_request(&self, id: &str) -> bool {
+        let mut pending = self
+            .pending_requests
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let index = pending.iter().position(|candidate| candidate == id);
+        index.and_then(|index| pending.remove(index)).is_some()
     }
 
     /// Sends the browser to Castor with a signed message.
-    fn send(
+    fn redirect_with_message(
         &self,
-        to: &str,
-        kind: Kind,
+        endpoint: &str,
+        kind: SamlMessageKind,
         text: &str,
         state: Option<&str>,
-    ) -> Result<Response, SignInFailure> {
+    ) -> Result<Response, AppLoginError> {
         let credential = &self.app.setup.credential;
-        let url = binding::redirect::url(to, kind, text, state, Some(credential));
-        url.map(|url| found(&url)).map_err(refused)
+        let url = binding::redirect::build_url(endpoint, kind, text, state, Some(credential));
+        url.map(|url| redirect(&url)).map_err(invalid_message)
     }
 
-    async fn ask_to_sign_in(&self) -> Result<Response, SignInFailure> {
-        let provider = self.provider().await?;
-        let to = by_redirect(&provider.sign_in)?;
+    async fn start_login(&self) -> Result<Response, AppLoginError> {
+        let provider = self.fetch_idp_metadata().await?;
+        let endpoint = redirect_endpoint(&provider.sso_services)?;
         let request = AuthnRequest {
-            header: self.header(&to.location),
-            consumer_url: Some(format!("{}acs", self.app.url)),
-            consumer_index: None,
+            header: self.new_header(&endpoint.location),
+            acs_url: Some(format!("{}acs", self.app.url)),
+            acs_index: None,
             protocol_binding: Some(POST.to_owned()),
             force_authn: false,
             is_passive: false,
@@ -189,30 +197,41 @@ impl Partner {
             context: None,
             signed: false,
         };
-        self.open(&request.header);
-        self.send(&to.location, Kind::Request, request.write().text(), None)
+        self.track_request(&request.header);
+        self.redirect_with_message(
+            &endpoint.location,
+            SamlMessageKind::Request,
+            request.write().text(),
+            None,
+        )
     }
 
-    async fn ask_to_sign_out(&self, person: &Person) -> Result<Response, SignInFailure> {
-        let provider = self.provider().await?;
-        let to = by_redirect(&provider.sign_out)?;
+    async fn start_logout(&self, session: &SamlSession) -> Result<Response, AppLoginError> {
+        let provider = self.fetch_idp_metadata().await?;
+        let endpoint = redirect_endpoint(&provider.logout_services)?;
         let request = LogoutRequest {
-            header: self.header(&to.location),
-            not_on_or_after: Some(self.now() + AGE_MAX),
-            name_id: person.name_id.clone(),
-            session_indexes: person.session_index.iter().cloned().collect(),
+            header: self.new_header(&endpoint.location),
+            not_on_or_after: Some(self.now() + MAX_MESSAGE_AGE),
+            name_id: session.name_id.clone(),
+            session_indexes: session.session_index.iter().cloned().collect(),
             signed: false,
         };
-        self.open(&request.header);
-        self.send(&to.location, Kind::Request, request.write().text(), None)
+        self.track_request(&request.header);
+        self.redirect_with_message(
+            &endpoint.location,
+            SamlMessageKind::Request,
+            request.write().text(),
+            None,
+        )
     }
 
     /// The person in a response to a request for a sign-in.
-    async fn accept(&self, response: &str) -> Result<Person, SignInFailure> {
-        let message = binding::post::decode(Kind::Response, response, None).map_err(refused)?;
-        let root = read(&message, &Limits::MESSAGE).map_err(refused)?;
-        let provider = self.provider().await?;
-        let expected = Expected {
+    async fn validate_response(&self, response: &str) -> Result<SamlSession, AppLoginError> {
+        let message = binding::post::decode(SamlMessageKind::Response, response, None)
+            .map_err(invalid_message)?;
+        let root = parse(&message, &XmlLimits::MESSAGE).map_err(invalid_message)?;
+        let provider = self.fetch_idp_metadata().await?;
+        let expected = ResponseExpectations {
             issuer: &provider.entity_id,
             certificates: &provider.signing,
             destination: &format!("{}acs", self.app.url),
@@ -222,138 +241,158 @@ impl Partner {
             skew: SignedDuration::ZERO,
             keys: std::slice::from_ref(&*self.app.setup.credential),
         };
-        let signed_in = SignedIn::accept(&root, &expected, |request| self.close(request));
-        let signed_in = signed_in.map_err(refused)?;
-        let name_id = signed_in.name_id;
-        let name_id = name_id.ok_or_else(|| refused("the response has no NameID"))?;
-        let since = signed_in.authn_instant.strftime("%H:%M:%S UTC");
-        Ok(Person {
+        let assertion = ValidatedAssertion::from_response(&root, &expected, |request| {
+            self.take_request(request)
+        });
+        let assertion = assertion.map_err(invalid_message)?;
+        let name_id = assertion.name_id;
+        let name_id = name_id.ok_or_else(|| invalid_message("the response has no NameID"))?;
+        let since = assertion.authn_instant.strftime("%H:%M:%S UTC");
+        Ok(SamlSession {
             user: name_id.value.clone(),
             since: since.to_string(),
             issuer: provider.entity_id,
-            context: signed_in.authn_context,
-            attributes: signed_in.attributes,
+            context: assertion.authn_context,
+            attributes: assertion.attributes,
             name_id,
-            session_index: signed_in.session_index,
+            session_index: assertion.session_index,
         })
     }
 
     /// Takes a message about the end of a session, from either side.
-    async fn receive(&self, query: &str) -> Result<Response, SignInFailure> {
-        let received = binding::redirect::decode(query).map_err(refused)?;
-        let provider = self.provider().await?;
+    async fn handle_logout_message(&self, query: &str) -> Result<Response, AppLoginError> {
+        let received = binding::redirect::decode(query).map_err(invalid_message)?;
+        let provider = self.fetch_idp_metadata().await?;
         let signature = received.signature.as_ref();
-        let signature = signature.ok_or_else(|| refused(signature::Error::Unsigned))?;
-        let verified = signature.verify(&provider.signing, Sha1::Refused);
-        verified.map_err(refused)?;
-        let root = read(&received.message, &Limits::MESSAGE).map_err(refused)?;
-        if received.kind == Kind::Response {
-            let response = LogoutResponse::read(&root).map_err(refused)?;
-            self.check(&provider, &response.header)?;
+        let signature =
+            signature.ok_or_else(|| invalid_message(signature::XmlSignatureError::Unsigned))?;
+        let verified = signature.verify(&provider.signing, Sha1Policy::Deny);
+        verified.map_err(invalid_message)?;
+        let root = parse(&received.message, &XmlLimits::MESSAGE).map_err(invalid_message)?;
+        if received.kind == SamlMessageKind::Response {
+            let response = LogoutResponse::parse(&root).map_err(invalid_message)?;
+            self.check_logout_header(&provider, &response.header)?;
             let request = response.in_response_to.as_deref();
-            if !request.is_some_and(|request| self.close(request)) {
-                return Err(refused(NotAccepted::Request));
+            if !request.is_some_and(|request| self.take_request(request)) {
+                return Err(invalid_message(ResponseValidationError::UnknownRequest));
             }
-            let is_all = response.status == Status::SUCCESS;
-            if response.status.code != Code::Success {
-                return Err(refused(NotAccepted::Refused(response.status)));
+            let is_complete = response.status == SamlStatus::SUCCESS;
+            if response.status.code != SamlStatusCode::Success {
+                return Err(invalid_message(ResponseValidationError::ErrorStatus(
+                    response.status,
+                )));
             }
             let app = &self.app;
-            return Ok(app.pages.signed_out(&app.identity, &app.others, is_all));
+            return Ok(app
+                .pages
+                .logged_out(&app.identity, &app.other_apps, is_complete));
         }
-        let request = LogoutRequest::read(&root).map_err(refused)?;
-        self.check(&provider, &request.header)?;
+        let request = LogoutRequest::parse(&root).map_err(invalid_message)?;
+        self.check_logout_header(&provider, &request.header)?;
         if request.not_on_or_after.is_some_and(|end| end <= self.now()) {
-            return Err(self.out_of_time(&request.header));
+            return Err(self.expired_error(&request.header));
         }
-        self.app.sessions.remove_if(|person| {
+        self.app.sessions.remove_if(|session| {
             let indexes = &request.session_indexes;
             let is_index = |index| indexes.contains(index);
-            person.name_id == request.name_id
-                && (indexes.is_empty() || person.session_index.as_ref().is_some_and(is_index))
+            session.name_id == request.name_id
+                && (indexes.is_empty() || session.session_index.as_ref().is_some_and(is_index))
         });
-        let to = by_redirect(&provider.sign_out)?.for_responses();
+        let endpoint = redirect_endpoint(&provider.logout_services)?.response_url();
         let response = LogoutResponse {
-            header: self.header(to),
+            header: self.new_header(endpoint),
             in_response_to: Some(request.header.id),
-            status: Status::SUCCESS,
+            status: SamlStatus::SUCCESS,
             signed: false,
         };
         let state = received.relay_state.as_deref();
-        self.send(to, Kind::Response, response.write().text(), state)
+        self.redirect_with_message(
+            endpoint,
+            SamlMessageKind::Response,
+            response.write().text(),
+            state,
+        )
     }
 
     /// Whether a message about the end of a session is from Castor, for this address and recent.
-    fn check(&self, provider: &RemoteProvider, header: &Header) -> Result<(), SignInFailure> {
-        let own = format!("{}slo", self.app.url);
+    fn check_logout_header(
+        &self,
+        provider: &RemoteIdp,
+        header: &MessageHeader,
+    ) -> Result<(), AppLoginError> {
+        let slo_url = format!("{}slo", self.app.url);
         if header.issuer != provider.entity_id {
-            return Err(refused(NotAccepted::Issuer));
+            return Err(invalid_message(ResponseValidationError::WrongIssuer));
         }
-        if header.destination.as_ref() != Some(&own) {
-            return Err(refused(NotAccepted::Destination));
+        if header.destination.as_ref() != Some(&slo_url) {
+            return Err(invalid_message(ResponseValidationError::WrongDestination));
         }
-        if self.now().duration_since(header.issue_instant).abs() > AGE_MAX {
-            return Err(self.out_of_time(header));
+        if self.now().duration_since(header.issue_instant).abs() > MAX_MESSAGE_AGE {
+            return Err(self.expired_error(header));
         }
         Ok(())
     }
 
-    fn out_of_time(&self, header: &Header) -> SignInFailure {
+    fn expired_error(&self, header: &MessageHeader) -> AppLoginError {
         let difference = self.now().duration_since(header.issue_instant);
-        refused(NotAccepted::Time(difference.as_secs()))
+        invalid_message(ResponseValidationError::InvalidTime(difference.as_secs()))
     }
 
-    fn answer(&self, answer: Result<Response, SignInFailure>) -> Response {
-        answer.unwrap_or_else(|refused| self.app.problem(&refused))
+    fn respond(&self, result: Result<Response, AppLoginError>) -> Response {
+        result.unwrap_or_else(|error| self.app.error_page(&error))
     }
 }
 
-fn by_redirect(endpoints: &[Endpoint]) -> Result<&Endpoint, SignInFailure> {
-    let found = endpoints.iter().find(|one| one.binding == REDIRECT);
-    found.ok_or_else(|| refused("Castor's metadata has no endpoint for HTTP-Redirect"))
+fn redirect_endpoint(endpoints: &[SamlEndpoint]) -> Result<&SamlEndpoint, AppLoginError> {
+    let endpoint = endpoints
+        .iter()
+        .find(|candidate| candidate.binding == REDIRECT);
+    endpoint.ok_or_else(|| invalid_message("Castor's metadata has no endpoint for HTTP-Redirect"))
 }
 
-async fn home(State(partner): App, headers: HeaderMap) -> Response {
-    let app = &partner.app;
+async fn home(State(sp): SamlAppState, headers: HeaderMap) -> Response {
+    let app = &sp.app;
     match app.sessions.find(&headers) {
-        Some(person) => app.pages.person(&app.identity, &app.others, &person),
-        None => partner.answer(partner.ask_to_sign_in().await),
+        Some(session) => app
+            .pages
+            .saml_home(&app.identity, &app.other_apps, &session),
+        None => sp.respond(sp.start_login().await),
     }
 }
 
-async fn again(State(partner): App) -> Response {
-    partner.answer(partner.ask_to_sign_in().await)
+async fn login_again(State(sp): SamlAppState) -> Response {
+    sp.respond(sp.start_login().await)
 }
 
 #[derive(Deserialize)]
-struct Posted {
+struct AcsForm {
     #[serde(rename = "SAMLResponse", default)]
     response: String,
 }
 
-async fn accept(State(partner): App, Form(form): Form<Posted>) -> Response {
-    let app = &partner.app;
-    match partner.accept(&form.response).await {
-        Ok(person) => {
-            let index = person.session_index.clone().unwrap_or_default();
-            app.let_in(&index, person, &app.url)
+async fn consume_assertion(State(sp): SamlAppState, Form(form): Form<AcsForm>) -> Response {
+    let app = &sp.app;
+    match sp.validate_response(&form.response).await {
+        Ok(session) => {
+            let index = session.session_index.clone().unwrap_or_default();
+            app.start_session(&index, session, &app.url)
         }
-        Err(refused) => app.problem(&refused),
+        Err(error) => app.error_page(&error),
     }
 }
 
-async fn sign_out(State(partner): App, headers: HeaderMap) -> Response {
-    let sessions = &partner.app.sessions;
-    let Some(person) = sessions.find(&headers) else {
-        return found(&format!("{}{LOGOUT}", partner.app.setup.front));
+async fn logout(State(sp): SamlAppState, headers: HeaderMap) -> Response {
+    let sessions = &sp.app.sessions;
+    let Some(session) = sessions.find(&headers) else {
+        return redirect(&format!("{}{LOGOUT}", sp.app.setup.public_url));
     };
     sessions.remove(&headers);
-    let mut response = partner.answer(partner.ask_to_sign_out(&person).await);
-    let cookie = sessions.removal();
+    let mut response = sp.respond(sp.start_logout(&session).await);
+    let cookie = sessions.removal_cookie();
     response.headers_mut().insert(header::SET_COOKIE, cookie);
     response
 }
 
-async fn single_logout(State(partner): App, RawQuery(query): RawQuery) -> Response {
-    partner.answer(partner.receive(&query.unwrap_or_default()).await)
+async fn single_logout(State(sp): SamlAppState, RawQuery(query): RawQuery) -> Response {
+    sp.respond(sp.handle_logout_message(&query.unwrap_or_default()).await)
 }

@@ -3,72 +3,72 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use castor_saml::binding::{self, Kind, REDIRECT};
-use castor_saml::keys::Credential;
+use castor_saml::binding::{self, REDIRECT, SamlMessageKind};
+use castor_saml::keys::SamlCredential;
 use castor_saml::message::{
-    Assertion, AuthnRequest, Header, LogoutRequest, LogoutResponse, NameId, Protection, Response,
-    Status,
+    Assertion, AuthnRequest, AuthnResponse, LogoutRequest, LogoutResponse, MessageHeader, NameId,
+    ResponseProtection, SamlStatus,
 };
-use castor_saml::metadata::{Endpoint, IdentityProvider};
-use castor_saml::signature::Sha1;
-use castor_saml::xml::{Element, Limits, read};
+use castor_saml::metadata::{LocalIdpMetadata, SamlEndpoint};
+use castor_saml::signature::Sha1Policy;
+use castor_saml::xml::{Element, XmlLimits, parse};
 use http::{HeaderMap, HeaderValue, Method, header};
 use jiff::SignedDuration;
 
-use super::super::fetch::{Answer, Target};
-use super::tests::{Stage, location, stage};
+use super::super::http_client::{BufferedResponse, RequestTarget};
+use super::tests::{Fixture, location, start_fixture};
 use super::{encode, url};
 
-const PROVIDER: &str = "https://sso.example.org/idp";
-const SIGN_ON: &str = "https://sso.example.org/sso";
-const LOGOUT: &str = "https://sso.example.org/slo";
+const IDP_ENTITY_ID: &str = "https://sso.example.org/idp";
+const SSO_URL: &str = "https://sso.example.org/sso";
+const SLO_URL: &str = "https://sso.example.org/slo";
 
 /// What the front door says about itself.
-pub(super) fn metadata(provider: &Credential) -> String {
-    let endpoint = |location: &str| Endpoint {
+pub(super) fn idp_metadata(provider: &SamlCredential) -> String {
+    let endpoint = |location: &str| SamlEndpoint {
         binding: REDIRECT.to_owned(),
         location: location.to_owned(),
         response_location: None,
     };
-    let provider = IdentityProvider {
-        entity_id: PROVIDER.to_owned(),
+    let provider = LocalIdpMetadata {
+        entity_id: IDP_ENTITY_ID.to_owned(),
         signing: vec![provider.certificate().clone()],
-        logout_services: vec![endpoint(LOGOUT)],
-        sign_on_services: vec![endpoint(SIGN_ON)],
-        ..IdentityProvider::default()
+        logout_services: vec![endpoint(SLO_URL)],
+        sso_services: vec![endpoint(SSO_URL)],
+        ..LocalIdpMetadata::default()
     };
     provider.write()
 }
 
-impl Stage {
+impl Fixture {
     /// The message that the application sends to `place` by redirect. It must be signed.
-    fn sent(&self, headers: &HeaderMap, place: &str) -> Element {
+    fn decode_redirect(&self, headers: &HeaderMap, endpoint: &str) -> Element {
         let location = location(headers);
-        let (to, query) = location.split_once('?').unwrap();
-        assert_eq!(to, place);
+        let (target, query) = location.split_once('?').unwrap();
+        assert_eq!(target, endpoint);
         let received = binding::redirect::decode(query).unwrap();
-        let own = [self.setup.credential.certificate().clone()];
+        let certificates = [self.setup.credential.certificate().clone()];
         let signature = received.signature.unwrap();
-        signature.verify(&own, Sha1::Refused).unwrap();
-        read(&received.message, &Limits::MESSAGE).unwrap()
+        signature.verify(&certificates, Sha1Policy::Deny).unwrap();
+        parse(&received.message, &XmlLimits::MESSAGE).unwrap()
     }
 
-    fn header(&self, path: &str) -> Header {
-        Header {
+    fn header(&self, path: &str) -> MessageHeader {
+        MessageHeader {
             id: "_m".to_owned(),
             issue_instant: self.setup.clock.timestamp(),
-            destination: Some(format!("{}{path}", url(self.saml))),
-            issuer: PROVIDER.to_owned(),
+            destination: Some(format!("{}{path}", url(self.saml_port))),
+            issuer: IDP_ENTITY_ID.to_owned(),
         }
     }
 
     /// Posts the answer to `request`, as a browser does.
-    async fn respond(&self, request: &str) -> Answer {
+    async fn post_response(&self, request: &str) -> BufferedResponse {
         let now = self.setup.clock.timestamp();
-        let response = Response {
+        let response = AuthnResponse {
             header: self.header("acs"),
             in_response_to: Some(request.to_owned()),
-            status: Status::SUCCESS,
+            status: SamlStatus::SUCCESS,
             assertion: Some(Assertion {
                 id: "_a".to_owned(),
                 in_response_to: Some(request.to_owned()),
@@ -83,35 +83,35 @@ impl Stage {
                 attributes: Vec::new(),
             }),
         };
-        let protection = Protection {
-            sign_response: Some(&self.provider),
-            ..Protection::default()
+        let protection = ResponseProtection {
+            sign_response: Some(&self.idp_credential),
+            ..ResponseProtection::default()
         };
         let text = response.write(protection).unwrap().into_text();
-        let fields = binding::post::fields(Kind::Response, &text, None);
-        self.post(&encode(&fields[0].1)).await
+        let fields = binding::post::form_fields(SamlMessageKind::Response, &text, None);
+        self.post_to_acs(&encode(&fields[0].1)).await
     }
 
-    async fn post(&self, response: &str) -> Answer {
-        let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
-        let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, kind)]);
-        let target = Target::Url(format!("{}acs", url(self.saml)));
+    async fn post_to_acs(&self, response: &str) -> BufferedResponse {
+        let content_type = HeaderValue::from_static("application/x-www-form-urlencoded");
+        let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, content_type)]);
+        let target = RequestTarget::Url(format!("{}acs", url(self.saml_port)));
         let body = Bytes::from(format!("SAMLResponse={response}"));
-        let time = Duration::from_secs(10);
-        let answer = self
+        let timeout = Duration::from_secs(10);
+        let reply = self
             .setup
-            .fetch
-            .call(Method::POST, &target, headers, body, time);
-        answer.await.unwrap()
+            .client
+            .call(Method::POST, &target, headers, body, timeout);
+        reply.await.unwrap()
     }
 
     /// Signs in; the id of the request and the cookie.
-    async fn sign_in_by_saml(&self) -> (String, String) {
-        let (_, headers, _) = self.ask(self.saml, "/", "").await;
-        let request = AuthnRequest::read(&self.sent(&headers, SIGN_ON)).unwrap();
-        let answer = self.respond(&request.header.id).await;
-        assert_eq!(location(&answer.headers), url(self.saml));
-        let cookie = answer.headers[header::SET_COOKIE].to_str().unwrap();
+    async fn saml_login(&self) -> (String, String) {
+        let (_, headers, _) = self.get(self.saml_port, "/", "").await;
+        let request = AuthnRequest::parse(&self.decode_redirect(&headers, SSO_URL)).unwrap();
+        let reply = self.post_response(&request.header.id).await;
+        assert_eq!(location(&reply.headers), url(self.saml_port));
+        let cookie = reply.headers[header::SET_COOKIE].to_str().unwrap();
         let cookie = cookie.split(';').next().unwrap().to_owned();
         (request.header.id, cookie)
     }
@@ -125,28 +125,32 @@ fn name_id() -> NameId {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_response_opens_the_application_once() {
-    let stage = stage().await;
-    let (request, cookie) = stage.sign_in_by_saml().await;
-    let (status, _, page) = stage.ask(stage.saml, "/", &cookie).await;
+async fn response_is_accepted_once() {
+    let fixture = start_fixture().await;
+    let (request, cookie) = fixture.saml_login().await;
+    let (status, _, page) = fixture.get(fixture.saml_port, "/", &cookie).await;
     assert_eq!(status, 200);
     assert!(page.contains("Hello, casuser"), "{page}");
     for request in [&*request, "_made_up"] {
-        let answer = stage.respond(request).await;
-        assert_eq!(answer.status, 403, "{request}");
-        assert!(answer.headers.get(header::SET_COOKIE).is_none());
+        let reply = fixture.post_response(request).await;
+        assert_eq!(reply.status, 403, "{request}");
+        assert!(reply.headers.get(header::SET_COOKIE).is_none());
     }
-    for nonsense in ["", "%00", "PHg%2B"] {
-        assert_eq!(stage.post(nonsense).await.status, 403, "{nonsense}");
+    for malformed in ["", "%00", "PHg%2B"] {
+        assert_eq!(
+            fixture.post_to_acs(malformed).await.status,
+            403,
+            "{malformed}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn either_side_can_end_the_session() {
-    let stage = stage().await;
-    let (_, cookie) = stage.sign_in_by_saml().await;
+    let fixture = start_fixture().await;
+    let (_, cookie) = fixture.saml_login().await;
     let request = LogoutRequest {
-        header: stage.header("slo"),
+        header: fixture.header("slo"),
         not_on_or_after: None,
         name_id: name_id(),
         session_indexes: vec!["_s".to_owned()],
@@ -155,27 +159,28 @@ async fn either_side_can_end_the_session() {
     let text = request.write().into_text();
     for (credential, expected) in [
         (None, 403),
-        (Some(&*stage.setup.credential), 403),
-        (Some(&*stage.provider), 302),
+        (Some(&*fixture.setup.credential), 403),
+        (Some(&*fixture.idp_credential), 302),
     ] {
-        let (status, ..) = stage.ask(stage.saml, "/", &cookie).await;
+        let (status, ..) = fixture.get(fixture.saml_port, "/", &cookie).await;
         assert_eq!(status, 200, "the session is still there");
-        let path = binding::redirect::url("/slo", Kind::Request, &text, None, credential);
-        let (status, headers, _) = stage.ask(stage.saml, &path.unwrap(), "").await;
+        let path =
+            binding::redirect::build_url("/slo", SamlMessageKind::Request, &text, None, credential);
+        let (status, headers, _) = fixture.get(fixture.saml_port, &path.unwrap(), "").await;
         assert_eq!(status, expected);
         if expected == 302 {
-            let answer = LogoutResponse::read(&stage.sent(&headers, LOGOUT)).unwrap();
-            assert_eq!(answer.in_response_to.as_deref(), Some("_m"));
+            let reply = LogoutResponse::parse(&fixture.decode_redirect(&headers, SLO_URL)).unwrap();
+            assert_eq!(reply.in_response_to.as_deref(), Some("_m"));
         }
     }
-    assert_eq!(stage.ask(stage.saml, "/", &cookie).await.0, 302);
+    assert_eq!(fixture.get(fixture.saml_port, "/", &cookie).await.0, 302);
 
-    let (_, cookie) = stage.sign_in_by_saml().await;
-    let (_, headers, _) = stage.ask(stage.saml, "/signout", &cookie).await;
-    let request = LogoutRequest::read(&stage.sent(&headers, LOGOUT)).unwrap();
+    let (_, cookie) = fixture.saml_login().await;
+    let (_, headers, _) = fixture.get(fixture.saml_port, "/signout", &cookie).await;
+    let request = LogoutRequest::parse(&fixture.decode_redirect(&headers, SLO_URL)).unwrap();
     assert_eq!(
         (request.name_id, request.session_indexes),
         (name_id(), vec!["_s".to_owned()])
     );
-    assert_eq!(stage.ask(stage.saml, "/", &cookie).await.0, 302);
+    assert_eq!(fixture.get(fixture.saml_port, "/", &cookie).await.0, 302);
 }

@@ -1,6 +1,6 @@
 //! The applications' own sessions: a random cookie, and what Castor said at the time.
 //!
-//! Promises: at most [`SESSIONS_MAX`], the oldest goes first; only a digest of a ticket is kept.
+//! Promises: at most [`MAX_SESSIONS`], the oldest goes first; only a digest of a ticket is kept.
 //! Does not: outlive the process.
 
 use std::collections::VecDeque;
@@ -12,11 +12,11 @@ use serde::Serialize;
 use castor_util::clock::Rng;
 
 /// Most sessions of one application.
-const SESSIONS_MAX: usize = 1_000;
+const MAX_SESSIONS: usize = 1_000;
 
 /// What is known of a person who came in.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct SignedInPerson {
+pub(super) struct CasSession {
     pub(super) user: String,
     /// The address that the ticket was for.
     pub(super) service: String,
@@ -31,46 +31,46 @@ pub(super) struct SignedInPerson {
     pub(super) attributes: Vec<(String, Vec<String>)>,
 }
 
-struct Session<V> {
+struct SessionEntry<V> {
     id: String,
     ticket: blake3::Hash,
-    visit: V,
+    data: V,
 }
 
 /// The sessions of one application.
-pub(super) struct Sessions<V> {
-    cookie: String,
+pub(super) struct AppSessions<V> {
+    cookie_name: String,
     rng: Rng,
-    all: Mutex<VecDeque<Session<V>>>,
+    entries: Mutex<VecDeque<SessionEntry<V>>>,
 }
 
-impl<V: Clone> Sessions<V> {
-    pub(super) fn new(application: &str, rng: Rng) -> Self {
+impl<V: Clone> AppSessions<V> {
+    pub(super) fn new(app_name: &str, rng: Rng) -> Self {
         // Cookies do not know ports: the cookies of all applications are sent to each.
         Self {
-            cookie: format!("{application}_session"),
+            cookie_name: format!("{app_name}_session"),
             rng,
-            all: Mutex::new(VecDeque::new()),
+            entries: Mutex::new(VecDeque::new()),
         }
     }
 
-    fn all(&self) -> MutexGuard<'_, VecDeque<Session<V>>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, VecDeque<SessionEntry<V>>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Begins a session; the cookie to set.
-    pub(super) fn create(&self, ticket: &str, visit: V) -> HeaderValue {
+    pub(super) fn create(&self, ticket: &str, data: V) -> HeaderValue {
         let bytes = self.rng.bytes::<16>();
         let id: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        let cookie = format!("{}={id}; Path=/; HttpOnly; SameSite=Lax", self.cookie);
-        let mut all = self.all();
-        if all.len() >= SESSIONS_MAX {
-            all.pop_front();
+        let cookie = format!("{}={id}; Path=/; HttpOnly; SameSite=Lax", self.cookie_name);
+        let mut entries = self.lock();
+        if entries.len() >= MAX_SESSIONS {
+            entries.pop_front();
         }
-        all.push_back(Session {
+        entries.push_back(SessionEntry {
             id,
             ticket: blake3::hash(ticket.as_bytes()),
-            visit,
+            data,
         });
         // Letters, digits and punctuation only, so this cannot fail.
         HeaderValue::from_str(&cookie).unwrap_or(HeaderValue::from_static(""))
@@ -78,48 +78,48 @@ impl<V: Clone> Sessions<V> {
 
     /// What is known of the person behind this request.
     pub(super) fn find(&self, headers: &HeaderMap) -> Option<V> {
-        let id = self.id_of(headers)?;
-        self.all()
+        let id = self.session_id(headers)?;
+        self.lock()
             .iter()
             .find(|session| session.id == id)
-            .map(|session| session.visit.clone())
+            .map(|session| session.data.clone())
     }
 
     /// Ends the session of this request.
     pub(super) fn remove(&self, headers: &HeaderMap) {
-        if let Some(id) = self.id_of(headers) {
-            self.all().retain(|session| session.id != id);
+        if let Some(id) = self.session_id(headers) {
+            self.lock().retain(|session| session.id != id);
         }
     }
 
     /// Ends the session that began with `ticket`.
     pub(super) fn remove_by_ticket(&self, ticket: &str) {
         let digest = blake3::hash(ticket.as_bytes());
-        self.all().retain(|session| session.ticket != digest);
+        self.lock().retain(|session| session.ticket != digest);
     }
 
     /// Ends the sessions of visitors whom `is_meant` selects.
-    pub(super) fn remove_if(&self, is_meant: impl Fn(&V) -> bool) {
-        self.all().retain(|session| !is_meant(&session.visit));
+    pub(super) fn remove_if(&self, predicate: impl Fn(&V) -> bool) {
+        self.lock().retain(|session| !predicate(&session.data));
     }
 
     /// The cookie that removes the cookie.
-    pub(super) fn removal(&self) -> HeaderValue {
+    pub(super) fn removal_cookie(&self) -> HeaderValue {
         let cookie = format!(
             "{}=; Path=/; HttpOnly; SameSite=Lax; Max-Age=0",
-            self.cookie
+            self.cookie_name
         );
         HeaderValue::from_str(&cookie).unwrap_or(HeaderValue::from_static(""))
     }
 
-    fn id_of<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+    fn session_id<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
         let cookies = headers.get_all(header::COOKIE).into_iter();
         let mut pairs = cookies
             .filter_map(|value| value.to_str().ok())
             .flat_map(|value| value.split(';'))
             .filter_map(|pair| pair.trim().split_once('='));
         pairs
-            .find(|(name, _)| *name == self.cookie)
+            .find(|(name, _)| *name == self.cookie_name)
             .map(|(_, id)| id)
     }
 }

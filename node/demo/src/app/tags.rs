@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, bail};
 use http::header;
 
-use super::super::fetch::Fetch;
-use super::super::login::Person;
+use super::super::http_client::DemoClient;
+use super::super::login::ScriptedBrowser;
 use super::client::issuer_tag;
 use castor_util::percent::encode;
 
@@ -17,31 +17,33 @@ use castor_util::percent::encode;
 ///
 /// # Errors
 /// When a step does not go as a browser's would.
-pub(in super::super) async fn learn(
-    fetch: &Fetch,
-    front: &str,
-    user: (&str, &str),
+pub(in super::super) async fn discover(
+    client: &DemoClient,
+    public_url: &str,
+    credentials: (&str, &str),
     nodes: &[(String, String)],
     service: &str,
 ) -> anyhow::Result<BTreeMap<String, String>> {
-    let mut person = Person::new(fetch);
-    let answer = person.sign_in(&format!("{front}/login"), user).await?;
-    if !person.is_signed_in() {
-        bail!("the login returned {} without a cookie", answer.status);
+    let mut browser = ScriptedBrowser::new(client);
+    let response = browser
+        .login(&format!("{public_url}/login"), credentials)
+        .await?;
+    if !browser.is_logged_in() {
+        bail!("the login returned {} without a cookie", response.status);
     }
     let mut tags = BTreeMap::new();
     for (name, url) in nodes {
         let url = format!("{url}/login?service={}", encode(service));
-        let answer = person.open(&url).await?;
-        let tag = answer
+        let response = browser.open(&url).await?;
+        let tag = response
             .headers
             .get(header::LOCATION)
             .and_then(|location| location.to_str().ok())
             .and_then(|location| location.split("ticket=").nth(1))
             .map(issuer_tag)
-            .with_context(|| format!("{name} gave no ticket ({})", answer.status))?;
+            .with_context(|| format!("{name} gave no ticket ({})", response.status))?;
         tags.insert(tag.to_owned(), name.clone());
     }
-    person.open(&format!("{front}/logout")).await?;
+    browser.open(&format!("{public_url}/logout")).await?;
     Ok(tags)
 }

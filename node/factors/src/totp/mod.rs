@@ -1,13 +1,13 @@
 //! Time-based one-time codes (RFC 6238): the six digits of authenticator apps.
 //!
-//! - [`Secret`]: what Castor and the app share, in all forms in which a page shows it
-//! - [`check`]: whether a typed code is right, and for which step
+//! - [`TotpSecret`]: what Castor and the app share, in all forms in which a page shows it
+//! - [`verify`]: whether a typed code is right, and for which step
 //!
 //! There are only the values that all apps know: SHA-1, six digits and steps of 30 seconds. Several apps accept an address
 //! with other values and then show wrong codes. The weakness of SHA-1 does not matter inside HMAC.
 
-mod address;
-mod picture;
+mod qr;
+mod uri;
 
 use std::fmt;
 
@@ -16,11 +16,11 @@ use aws_lc_rs::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY};
 use jiff::Timestamp;
 use zeroize::Zeroizing;
 
-pub use address::issuer;
-pub use picture::picture;
+pub use qr::qr_code_svg;
+pub use uri::issuer;
 
 use crate::SecretText;
-use crate::letters::{self, BASE32};
+use crate::encoding::{self, BASE32};
 
 /// Length of a step in seconds.
 pub const STEP_SECONDS: u64 = 30;
@@ -29,35 +29,35 @@ pub const STEP_SECONDS: u64 = 30;
 const DIGITS: usize = 6;
 
 /// Steps before and after the present one whose codes are right: people type slowly, and clocks differ.
-const STEPS_ACCEPTED: i64 = 1;
+const WINDOW_STEPS: i64 = 1;
 
 /// Steps before and after the present one whose codes are recognised, only to say how wrong a clock is.
-const STEPS_RECOGNISED: i64 = 10;
+const SKEW_DETECTION_STEPS: i64 = 10;
 
 /// Shortest secret that is accepted. Other servers made such secrets; RFC 4226 asks for more.
-const SECRET_BYTES_MIN: usize = 10;
+const MIN_SECRET_BYTES: usize = 10;
 
 /// Longest secret that is accepted.
-const SECRET_BYTES_MAX: usize = 128;
+const MAX_SECRET_BYTES: usize = 128;
 
 /// Why a text is no secret for codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SecretError {
+pub enum TotpSecretError {
     #[error(
-        "is not Base32, which has the letters A to Z and the digits 2 to 7, or is longer than {SECRET_BYTES_MAX} bytes"
+        "is not Base32, which has the letters A to Z and the digits 2 to 7, or is longer than {MAX_SECRET_BYTES} bytes"
     )]
     NotBase32,
     #[error("is shorter than 80 bits (16 Base32 characters); generate a new one")]
-    Short,
-    #[error("is longer than {SECRET_BYTES_MAX} bytes")]
-    Long,
+    TooShort,
+    #[error("is longer than {MAX_SECRET_BYTES} bytes")]
+    TooLong,
 }
 
 /// The secret that Castor and an authenticator app share.
 #[derive(Clone)]
-pub struct Secret(Zeroizing<Vec<u8>>);
+pub struct TotpSecret(Zeroizing<Vec<u8>>);
 
-impl Secret {
+impl TotpSecret {
     /// Makes a secret from random bytes.
     pub fn new(random: &[u8; 20]) -> Self {
         Self(Zeroizing::new(random.to_vec()))
@@ -68,9 +68,10 @@ impl Secret {
     /// # Errors
     ///
     /// Other text, and secrets with less than 80 bits.
-    pub fn read(text: &str) -> Result<Self, SecretError> {
-        let bytes = letters::read(text, BASE32, SECRET_BYTES_MAX).ok_or(SecretError::NotBase32)?;
-        Self::of_bytes(&bytes)
+    pub fn from_base32(text: &str) -> Result<Self, TotpSecretError> {
+        let bytes =
+            encoding::decode(text, BASE32, MAX_SECRET_BYTES).ok_or(TotpSecretError::NotBase32)?;
+        Self::from_bytes(&bytes)
     }
 
     /// The secret with these bytes.
@@ -78,28 +79,28 @@ impl Secret {
     /// # Errors
     ///
     /// Less than 80 bits, and more than anybody needs.
-    pub fn of_bytes(bytes: &[u8]) -> Result<Self, SecretError> {
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, TotpSecretError> {
         match bytes.len() {
-            ..SECRET_BYTES_MIN => Err(SecretError::Short),
-            SECRET_BYTES_MIN..=SECRET_BYTES_MAX => Ok(Self(Zeroizing::new(bytes.to_vec()))),
-            _ => Err(SecretError::Long),
+            ..MIN_SECRET_BYTES => Err(TotpSecretError::TooShort),
+            MIN_SECRET_BYTES..=MAX_SECRET_BYTES => Ok(Self(Zeroizing::new(bytes.to_vec()))),
+            _ => Err(TotpSecretError::TooLong),
         }
     }
 
     /// The secret in Base32, to be stored encrypted.
     pub fn base32(&self) -> SecretText {
-        letters::write(&self.0, BASE32)
+        encoding::encode(&self.0, BASE32)
     }
 
     /// The secret in groups of four letters, for people who type it into their app.
-    pub fn grouped(&self) -> SecretText {
-        letters::grouped(&self.base32(), ' ')
+    pub fn grouped_base32(&self) -> SecretText {
+        encoding::group(&self.base32(), ' ')
     }
 
     /// The `otpauth` address that an app reads from a QR code, or that a phone opens. The app shows `issuer` and `name`
     /// above the code.
-    pub fn address(&self, issuer: &str, name: &str) -> SecretText {
-        address::write(&self.base32(), issuer, name)
+    pub fn otpauth_uri(&self, issuer: &str, name: &str) -> SecretText {
+        uri::build(&self.base32(), issuer, name)
     }
 
     /// The code of a step. Steps are counted from 1970.
@@ -123,8 +124,8 @@ impl Secret {
         let tag = hmac::sign(&key, &step.to_be_bytes());
         let tag = tag.as_ref();
         let offset = usize::from(tag.last().map_or(0, |last| last & 0xf));
-        let four = tag.iter().skip(offset).take(4);
-        let number = four.fold(0u32, |number, byte| number << 8 | u32::from(*byte));
+        let truncated = tag.iter().skip(offset).take(4);
+        let number = truncated.fold(0u32, |number, byte| number << 8 | u32::from(*byte));
         let mut number = number & 0x7fff_ffff;
         for digit in digits.iter_mut().rev() {
             *digit = b'0' + (number % 10) as u8;
@@ -133,53 +134,53 @@ impl Secret {
     }
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for TotpSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret")
+        f.write_str("TotpSecret")
     }
 }
 
 /// What a typed code is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Checked {
+pub enum TotpVerification {
     /// The code of this step. A step must be accepted once only, and none before it afterwards.
-    Right { step: u64 },
+    Valid { step: u64 },
     /// The code of a step that is too far away: the clock of the phone is wrong, or the code is old.
     ///
     /// *Security*: never accept this step later. Whoever guessed a code of the near future could otherwise wait for its time.
-    ClockOff {
+    ClockSkew {
         step: u64,
         /// How far the clock of the phone is ahead of ours, or behind if negative: 1 to 5 minutes.
         minutes: i64,
     },
     /// No code of these minutes.
-    Wrong,
+    Invalid,
 }
 
 /// Compares a code, as somebody typed it, with those around this moment.
-pub fn check(secret: &Secret, typed: &str, now: Timestamp) -> Checked {
+pub fn verify(secret: &TotpSecret, input: &str, now: Timestamp) -> TotpVerification {
     let mut code = Zeroizing::new([0; DIGITS]);
-    if !letters::read_digits(typed, &mut *code) {
-        return Checked::Wrong;
+    if !encoding::parse_digits(input, &mut *code) {
+        return TotpVerification::Invalid;
     }
-    let present = now.as_second().max(0).unsigned_abs() / STEP_SECONDS;
-    let mut found = Checked::Wrong;
+    let current = now.as_second().max(0).unsigned_abs() / STEP_SECONDS;
+    let mut result = TotpVerification::Invalid;
     // The nearest step is the last, and wins. All are compared, so that the time does not tell which one was right.
-    for distance in (0..=STEPS_RECOGNISED).rev() {
-        for ahead in [distance, -distance] {
-            let Some(step) = present.checked_add_signed(ahead) else {
+    for distance in (0..=SKEW_DETECTION_STEPS).rev() {
+        for offset in [distance, -distance] {
+            let Some(step) = current.checked_add_signed(offset) else {
                 continue;
             };
             let is_equal = verify_slices_are_equal(&*secret.digits(step), &*code).is_ok();
-            if is_equal && distance <= STEPS_ACCEPTED {
-                found = Checked::Right { step };
+            if is_equal && distance <= WINDOW_STEPS {
+                result = TotpVerification::Valid { step };
             } else if is_equal {
-                let minutes = (ahead + ahead.signum()) / 2;
-                found = Checked::ClockOff { step, minutes };
+                let minutes = (offset + offset.signum()) / 2;
+                result = TotpVerification::ClockSkew { step, minutes };
             }
         }
     }
-    found
+    result
 }
 
 #[cfg(test)]

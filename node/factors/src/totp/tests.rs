@@ -3,16 +3,16 @@
 use super::*;
 
 /// The secret of RFC 4226, appendix D, and of RFC 6238, appendix B.
-fn secret() -> Secret {
-    Secret::new(b"12345678901234567890")
+fn secret() -> TotpSecret {
+    TotpSecret::new(b"12345678901234567890")
 }
 
-fn at(second: i64) -> Timestamp {
+fn timestamp(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
 }
 
 #[test]
-fn codes_are_those_of_rfc_4226() {
+fn codes_match_rfc_4226() {
     let codes = [
         "755224", "287082", "359152", "969429", "338314", "254676", "287922", "162583", "399871",
         "520489",
@@ -23,7 +23,7 @@ fn codes_are_those_of_rfc_4226() {
 }
 
 #[test]
-fn codes_are_those_of_rfc_6238() {
+fn codes_match_rfc_6238() {
     // The last six of the eight digits there.
     let codes = [
         (59, "287082"),
@@ -35,22 +35,28 @@ fn codes_are_those_of_rfc_6238() {
     ];
     for (second, code) in codes {
         let step = second as u64 / 30;
-        assert_eq!(check(&secret(), code, at(second)), Checked::Right { step });
+        assert_eq!(
+            verify(&secret(), code, timestamp(second)),
+            TotpVerification::Valid { step }
+        );
     }
 }
 
 #[test]
-fn a_code_is_right_for_one_step_before_and_after() {
+fn adjacent_steps_are_accepted() {
     let now = 1_797_768_000;
-    let checked = |ahead: i64| {
-        let step = (now as u64 / 30).checked_add_signed(ahead).unwrap();
-        (step, check(&secret(), &secret().code(step), at(now)))
+    let outcome = |offset: i64| {
+        let step = (now as u64 / 30).checked_add_signed(offset).unwrap();
+        (
+            step,
+            verify(&secret(), &secret().code(step), timestamp(now)),
+        )
     };
-    for ahead in [-1, 0, 1] {
-        let (step, checked) = checked(ahead);
-        assert_eq!(checked, Checked::Right { step }, "{ahead}");
+    for offset in [-1, 0, 1] {
+        let (step, outcome) = outcome(offset);
+        assert_eq!(outcome, TotpVerification::Valid { step }, "{offset}");
     }
-    for (ahead, minutes) in [
+    for (offset, minutes) in [
         (-10, -5),
         (-3, -2),
         (-2, -1),
@@ -59,26 +65,30 @@ fn a_code_is_right_for_one_step_before_and_after() {
         (4, 2),
         (10, 5),
     ] {
-        let (step, checked) = checked(ahead);
-        assert_eq!(checked, Checked::ClockOff { step, minutes }, "{ahead}");
+        let (step, outcome) = outcome(offset);
+        assert_eq!(
+            outcome,
+            TotpVerification::ClockSkew { step, minutes },
+            "{offset}"
+        );
     }
-    for ahead in [-11, 11] {
-        assert_eq!(checked(ahead).1, Checked::Wrong, "{ahead}");
+    for offset in [-11, 11] {
+        assert_eq!(outcome(offset).1, TotpVerification::Invalid, "{offset}");
     }
 }
 
 #[test]
-fn the_nearest_of_two_steps_with_the_same_code_counts() {
+fn nearest_matching_step_wins() {
     let (step, far) = (2_394, 2_386);
     assert_eq!(&*secret().code(step), &*secret().code(far));
-    let checked = check(&secret(), &secret().code(far), at(step as i64 * 30));
-    assert_eq!(checked, Checked::Right { step });
+    let outcome = verify(&secret(), &secret().code(far), timestamp(step as i64 * 30));
+    assert_eq!(outcome, TotpVerification::Valid { step });
 }
 
 #[test]
-fn codes_are_read_as_people_type_them() {
-    let right = Checked::Right { step: 37_037_036 };
-    for typed in [
+fn input_may_have_separators_and_other_scripts() {
+    let valid = TotpVerification::Valid { step: 37_037_036 };
+    for input in [
         "081804",
         " 081 804\n",
         "081-804",
@@ -92,55 +102,61 @@ fn codes_are_read_as_people_type_them() {
         "\u{feff}081\u{200b}8\u{ad}04\u{200f}\u{2060}",
         "\u{202a}081\u{202f}804\u{202c}\0",
     ] {
-        assert_eq!(check(&secret(), typed, at(1_111_111_109)), right, "{typed}");
+        assert_eq!(
+            verify(&secret(), input, timestamp(1_111_111_109)),
+            valid,
+            "{input}"
+        );
     }
-    for typed in [
+    for input in [
         "", "81804", "0081804", "0818040", "08180a", "+81804", "081804,",
     ] {
         assert_eq!(
-            check(&secret(), typed, at(1_111_111_109)),
-            Checked::Wrong,
-            "{typed}"
+            verify(&secret(), input, timestamp(1_111_111_109)),
+            TotpVerification::Invalid,
+            "{input}"
         );
     }
 }
 
 #[test]
-fn secrets_are_read_down_to_80_bits() {
+fn secret_needs_at_least_80_bits() {
     let text = "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ";
     assert_eq!(&*secret().base32(), text);
     assert_eq!(
-        &*secret().grouped(),
+        &*secret().grouped_base32(),
         "GEZD GNBV GY3T QOJQ GEZD GNBV GY3T QOJQ"
     );
-    let read = |text: &str| Secret::read(text).map(|secret| secret.base32().to_string());
+    let parse =
+        |text: &str| TotpSecret::from_base32(text).map(|secret| secret.base32().to_string());
     assert_eq!(
-        read(&secret().grouped().to_lowercase()).as_deref(),
+        parse(&secret().grouped_base32().to_lowercase()).as_deref(),
         Ok(text)
     );
-    assert_eq!(read("GEZDGNBVGY3TQOJQ").as_deref(), Ok("GEZDGNBVGY3TQOJQ"));
-    assert_eq!(read("GEZDGNBVGY3TQOJ"), Err(SecretError::Short));
-    assert_eq!(read("GEZDGNBVGY3TQOJ1"), Err(SecretError::NotBase32));
-    assert_eq!(read(&"A".repeat(1_000)), Err(SecretError::NotBase32));
+    assert_eq!(parse("GEZDGNBVGY3TQOJQ").as_deref(), Ok("GEZDGNBVGY3TQOJQ"));
+    assert_eq!(parse("GEZDGNBVGY3TQOJ"), Err(TotpSecretError::TooShort));
+    assert_eq!(parse("GEZDGNBVGY3TQOJ1"), Err(TotpSecretError::NotBase32));
+    assert_eq!(parse(&"A".repeat(1_000)), Err(TotpSecretError::NotBase32));
 }
 
 #[test]
-fn the_address_avoids_what_apps_refuse() {
-    let address = secret().address("Université: Sorbonne", "ada+1@example.edu");
+fn uri_labels_are_escaped() {
+    let uri = secret().otpauth_uri("Université: Sorbonne", "ada+1@example.edu");
     assert_eq!(
-        &*address,
+        &*uri,
         "otpauth://totp/Universit%C3%A9%20Sorbonne:ada%2B1%40example.edu?secret=GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ\
          &issuer=Universit%C3%A9%20Sorbonne&algorithm=SHA1&digits=6&period=30"
     );
 }
 
 #[test]
-fn servers_of_one_owner_have_different_names() {
+fn issuer_includes_the_host() {
     let long = "大学".repeat(40);
     for title in ["Example University", &long] {
         let [test, live] =
-            ["sso-test.example.edu", "sso.example.edu"].map(|place| issuer(title, place));
-        let [test, live] = [test, live].map(|issuer| secret().address(&issuer, "jane").to_string());
+            ["sso-test.example.edu", "sso.example.edu"].map(|host| issuer(title, host));
+        let [test, live] =
+            [test, live].map(|issuer| secret().otpauth_uri(&issuer, "jane").to_string());
         assert!(test.contains("%28sso-test.example.edu%29:jane?"), "{test}");
         assert!(live.contains("%28sso.example.edu%29:jane?"), "{live}");
     }
@@ -156,15 +172,15 @@ fn servers_of_one_owner_have_different_names() {
 }
 
 #[test]
-fn the_longest_address_fits_into_a_picture() {
+fn longest_uri_fits_into_a_qr_code() {
     let long = "\u{10ffff}".repeat(1_000);
-    let secret = Secret::read(&"A".repeat(204)).unwrap();
-    let svg = picture(&secret.address(&long, &long)).unwrap();
+    let secret = TotpSecret::from_base32(&"A".repeat(204)).unwrap();
+    let svg = qr_code_svg(&secret.otpauth_uri(&long, &long)).unwrap();
     assert!(svg.starts_with("<svg ") && svg.ends_with("</svg>"));
-    for refused in ["<style", "style=", "<script", " on"] {
-        assert!(!svg.contains(refused), "{refused}");
+    for forbidden in ["<style", "style=", "<script", " on"] {
+        assert!(!svg.contains(forbidden), "{forbidden}");
     }
-    assert!(picture(&"x".repeat(3_000)).is_none());
+    assert!(qr_code_svg(&"x".repeat(3_000)).is_none());
 }
 
 #[test]
@@ -176,10 +192,10 @@ fn secrets_are_never_printed() {
 
 proptest::proptest! {
     #[test]
-    fn no_text_and_no_time_panic(text: String, second in -377_705_023_201i64..253_402_207_200) {
-        let _ = Secret::read(&text);
-        let _ = picture(&secret().address(&text, &text));
-        let _ = check(&secret(), &text, at(second));
-        let _ = check(&secret(), "000000", at(second));
+    fn arbitrary_input_never_panics(text: String, second in -377_705_023_201i64..253_402_207_200) {
+        let _ = TotpSecret::from_base32(&text);
+        let _ = qr_code_svg(&secret().otpauth_uri(&text, &text));
+        let _ = verify(&secret(), &text, timestamp(second));
+        let _ = verify(&secret(), "000000", timestamp(second));
     }
 }

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use aws_lc_rs::digest::{SHA256, digest};
 
-use super::cbor::Reader;
-use super::{Purpose, RelyingParty, WebauthnError, public_key};
+use super::cbor::CborReader;
+use super::{CredentialUse, RelyingParty, WebauthnError, public_key};
 
 const USER_PRESENT: u8 = 1;
 const USER_VERIFIED: u8 = 1 << 2;
@@ -14,7 +14,7 @@ const BACKUP_STATE: u8 = 1 << 4;
 const ATTESTED: u8 = 1 << 6;
 
 /// Longest credential id in bytes.
-const ID_MAX: usize = 1023;
+const MAX_CREDENTIAL_ID_BYTES: usize = 1023;
 
 const MALFORMED: WebauthnError = WebauthnError::Malformed("authenticator data");
 
@@ -26,7 +26,7 @@ pub(super) struct AuthenticatorData<'a> {
 }
 
 /// The credential that a key has made.
-pub(super) struct Attested<'a> {
+pub(super) struct AttestedCredential<'a> {
     pub(super) aaguid: String,
     pub(super) id: &'a [u8],
     /// As `COSE_Key`, and checked: signatures can be verified with it.
@@ -35,20 +35,20 @@ pub(super) struct Attested<'a> {
 
 impl<'a> AuthenticatorData<'a> {
     /// Reads the data, and checks for whom the key made it and whether the person took part.
-    pub(super) fn read(
+    pub(super) fn parse(
         bytes: &'a [u8],
-        purpose: Purpose,
+        purpose: CredentialUse,
         party: &RelyingParty,
     ) -> Result<Self, WebauthnError> {
         let data = Self::split(bytes).ok_or(MALFORMED)?;
         if *data.rp_id_hash != *digest(&SHA256, party.id().as_bytes()).as_ref() {
-            return Err(WebauthnError::OtherParty);
+            return Err(WebauthnError::RpIdMismatch);
         }
         if data.flags & USER_PRESENT == 0 {
-            return Err(WebauthnError::NotPresent);
+            return Err(WebauthnError::UserNotPresent);
         }
-        if purpose == Purpose::Passkey && !data.user_verified() {
-            return Err(WebauthnError::NotVerified);
+        if purpose == CredentialUse::Passkey && !data.user_verified() {
+            return Err(WebauthnError::UserNotVerified);
         }
         if data.backup_state() && !data.backup_eligible() {
             return Err(MALFORMED);
@@ -81,7 +81,7 @@ impl<'a> AuthenticatorData<'a> {
     }
 
     /// The credential in the answer to a registration. Extensions behind it are ignored: nobody asked for any.
-    pub(super) fn attested(&self) -> Result<Attested<'a>, WebauthnError> {
+    pub(super) fn attested_credential(&self) -> Result<AttestedCredential<'a>, WebauthnError> {
         if self.flags & ATTESTED == 0 {
             return Err(MALFORMED);
         }
@@ -89,25 +89,25 @@ impl<'a> AuthenticatorData<'a> {
         let (length, rest) = rest.split_first_chunk().ok_or(MALFORMED)?;
         let length = usize::from(u16::from_be_bytes(*length));
         let (id, key) = rest.split_at_checked(length).ok_or(MALFORMED)?;
-        if !(1..=ID_MAX).contains(&id.len()) {
+        if !(1..=MAX_CREDENTIAL_ID_BYTES).contains(&id.len()) {
             return Err(MALFORMED);
         }
-        let mut reader = Reader::new(key).map_err(|_| MALFORMED)?;
-        public_key::read(&mut reader).map_err(|_| WebauthnError::UnknownAlgorithm)?;
+        let mut reader = CborReader::new(key).map_err(|_| MALFORMED)?;
+        public_key::parse(&mut reader).map_err(|_| WebauthnError::UnknownAlgorithm)?;
         let length = key.len() - reader.rest().len();
         let public_key = key.get(..length).ok_or(MALFORMED)?;
-        Ok(Attested {
-            aaguid: uuid(aaguid),
+        Ok(AttestedCredential {
+            aaguid: format_uuid(aaguid),
             id,
             public_key,
         })
     }
 }
 
-fn uuid(bytes: &[u8; 16]) -> String {
+fn format_uuid(bytes: &[u8; 16]) -> String {
     let mut text = String::with_capacity(36);
-    for (at, byte) in bytes.iter().enumerate() {
-        if matches!(at, 4 | 6 | 8 | 10) {
+    for (index, byte) in bytes.iter().enumerate() {
+        if matches!(index, 4 | 6 | 8 | 10) {
             text.push('-');
         }
         // Writing to a string cannot fail.

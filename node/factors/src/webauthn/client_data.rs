@@ -7,7 +7,7 @@ use super::{Challenge, RelyingParty, WebauthnError};
 use crate::base64url;
 
 /// Longest part of a foreign origin that an error shows.
-const SHOWN_MAX: usize = 100;
+const MAX_QUOTED_CHARS: usize = 100;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -32,18 +32,18 @@ pub(super) fn check(
     let data: ClientData =
         serde_json::from_slice(json).map_err(|_| WebauthnError::Malformed("client data"))?;
     if data.kind != kind {
-        return Err(WebauthnError::OtherKind);
+        return Err(WebauthnError::TypeMismatch);
     }
     if data.challenge != base64url::encode(challenge) {
-        return Err(WebauthnError::OtherChallenge);
+        return Err(WebauthnError::ChallengeMismatch);
     }
-    if !party.allows(&data.origin) {
+    if !party.allows_origin(&data.origin) {
         return Err(WebauthnError::ForeignOrigin(
-            data.origin.chars().take(SHOWN_MAX).collect(),
+            data.origin.chars().take(MAX_QUOTED_CHARS).collect(),
         ));
     }
     if data.cross_origin == Some(true) || data.top_origin.is_some() {
-        return Err(WebauthnError::Embedded);
+        return Err(WebauthnError::CrossOrigin);
     }
     Ok(())
 }
@@ -53,15 +53,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_byte_order_mark_and_unknown_members_are_skipped() {
+    fn byte_order_mark_and_unknown_members_are_ignored() {
         let party = RelyingParty::new("a.edu", "A", &["https://a.edu"]).unwrap();
         let challenge = "A".repeat(43);
         let json = format!(
             "\u{feff}{{\"type\":\"webauthn.get\",\"challenge\":\"{challenge}\",\"origin\":\"https://a.edu\",\
              \"topOrigin\":null,\"tokenBinding\":{{\"status\":\"supported\"}}}}"
         );
-        let checked = |kind| check(json.as_bytes(), kind, &[0; 32], &party);
-        assert_eq!(checked("webauthn.get"), Ok(()));
-        assert_eq!(checked("webauthn.create"), Err(WebauthnError::OtherKind));
+        let verify = |kind| check(json.as_bytes(), kind, &[0; 32], &party);
+        assert_eq!(verify("webauthn.get"), Ok(()));
+        assert_eq!(verify("webauthn.create"), Err(WebauthnError::TypeMismatch));
     }
 }

@@ -2,19 +2,19 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::cbor::Reader;
+use super::cbor::CborReader;
 use super::{WebauthnError, public_key};
 use crate::base64url;
 
 /// Longest id, in bytes (WebAuthn Level 3, section 4).
-const ID_MAX: usize = 1023;
+const MAX_CREDENTIAL_ID_BYTES: usize = 1023;
 
 /// A credential record (WebAuthn Level 3, section 4). These records are stored for as long as people use their keys, so
 /// the names stay as they are, and a field that is added needs a default.
 ///
 /// Nothing in it is secret, but an id tells which person a key belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Credential {
+pub struct WebauthnCredential {
     /// The id in base64url without padding. No two persons have the same.
     pub id: String,
     /// The public key as `COSE_Key`.
@@ -40,26 +40,26 @@ pub struct Credential {
     pub aaguid: String,
 }
 
-impl Credential {
+impl WebauthnCredential {
     /// Whether somebody can sign in with it. Ask that of a record which another server has written.
     ///
     /// # Errors
     ///
     /// [`WebauthnError::Malformed`] or [`WebauthnError::UnknownAlgorithm`].
-    pub fn check(&self) -> Result<(), WebauthnError> {
+    pub fn validate(&self) -> Result<(), WebauthnError> {
         let id = base64url::decode(&self.id);
-        if !id.is_some_and(|id| (1..=ID_MAX).contains(&id.len())) {
+        if !id.is_some_and(|id| (1..=MAX_CREDENTIAL_ID_BYTES).contains(&id.len())) {
             return Err(WebauthnError::Malformed("id"));
         }
         let key =
-            Reader::new(&self.public_key).and_then(|mut reader| public_key::read(&mut reader));
+            CborReader::new(&self.public_key).and_then(|mut reader| public_key::parse(&mut reader));
         key.map(|_| ()).map_err(|_| WebauthnError::UnknownAlgorithm)
     }
 }
 
 /// How options name a credential.
 #[derive(Serialize)]
-pub(super) struct Descriptor<'a> {
+pub(super) struct CredentialDescriptor<'a> {
     #[serde(rename = "type")]
     kind: &'static str,
     id: &'a str,
@@ -67,10 +67,10 @@ pub(super) struct Descriptor<'a> {
     transports: &'a [String],
 }
 
-pub(super) fn descriptors(credentials: &[Credential]) -> Vec<Descriptor<'_>> {
+pub(super) fn descriptors(credentials: &[WebauthnCredential]) -> Vec<CredentialDescriptor<'_>> {
     let credentials = credentials.iter();
     credentials
-        .map(|credential| Descriptor {
+        .map(|credential| CredentialDescriptor {
             kind: "public-key",
             id: &credential.id,
             transports: &credential.transports,
@@ -83,9 +83,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stored_records_can_be_read_for_ever() {
+    fn stored_format_is_stable() {
         let stored = r#"{"id":"-_8","public_key":"pQEC","sign_count":7,"transports":["usb"],"uv_initialized":true,"backup_eligible":true,"backup_state":false,"aaguid":"00000000-0000-0000-0000-000000000000"}"#;
-        let credential = Credential {
+        let credential = WebauthnCredential {
             id: "-_8".to_owned(),
             public_key: vec![0xa5, 1, 2],
             sign_count: 7,
@@ -97,14 +97,14 @@ mod tests {
         };
         assert_eq!(serde_json::to_string(&credential).unwrap(), stored);
         assert_eq!(
-            serde_json::from_str::<Credential>(stored).unwrap(),
+            serde_json::from_str::<WebauthnCredential>(stored).unwrap(),
             credential
         );
         // What other servers export, and members of a later release.
-        let least = r#"{"id":"-_8","public_key":"pQEC","later":[1]}"#;
-        let read: Credential = serde_json::from_str(least).unwrap();
+        let minimal = r#"{"id":"-_8","public_key":"pQEC","later":[1]}"#;
+        let parsed: WebauthnCredential = serde_json::from_str(minimal).unwrap();
         assert_eq!(
-            (read.id, read.public_key),
+            (parsed.id, parsed.public_key),
             (credential.id, credential.public_key)
         );
     }

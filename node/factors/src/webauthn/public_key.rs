@@ -7,7 +7,7 @@ use aws_lc_rs::signature::{
     RsaPublicKeyComponents,
 };
 
-use super::cbor::{Item, Malformed, Reader, set};
+use super::cbor::{CborError, CborItem, CborReader, set_once};
 
 /// Signature algorithms, the preferred one first: ES256, which all keys know; `EdDSA`; RS256 for Windows Hello on some
 /// devices.
@@ -18,61 +18,68 @@ const RSA_BITS: RangeInclusive<usize> = 2048..=8192;
 
 /// The values of a key that matter, by their labels.
 #[derive(Default)]
-struct Parameters<'a> {
-    kind: Option<Item<'a>>,
-    algorithm: Option<Item<'a>>,
-    first: Option<Item<'a>>,
-    second: Option<Item<'a>>,
-    third: Option<Item<'a>>,
+struct CoseKeyParameters<'a> {
+    key_type: Option<CborItem<'a>>,
+    algorithm: Option<CborItem<'a>>,
+    curve_or_n: Option<CborItem<'a>>,
+    x_or_e: Option<CborItem<'a>>,
+    y: Option<CborItem<'a>>,
 }
 
 /// Reads a key of one of the [`ALGORITHMS`], with which signatures can be verified.
-pub(super) fn read(reader: &mut Reader<'_>) -> Result<ParsedPublicKey, Malformed> {
-    let mut found = Parameters::default();
-    reader.map(|label, value| match label {
-        Item::Integer(1) => set(&mut found.kind, value),
-        Item::Integer(3) => set(&mut found.algorithm, value),
-        Item::Integer(-1) => set(&mut found.first, value),
-        Item::Integer(-2) => set(&mut found.second, value),
-        Item::Integer(-3) => set(&mut found.third, value),
+pub(super) fn parse(reader: &mut CborReader<'_>) -> Result<ParsedPublicKey, CborError> {
+    let mut params = CoseKeyParameters::default();
+    reader.read_map(|label, value| match label {
+        CborItem::Integer(1) => set_once(&mut params.key_type, value),
+        CborItem::Integer(3) => set_once(&mut params.algorithm, value),
+        CborItem::Integer(-1) => set_once(&mut params.curve_or_n, value),
+        CborItem::Integer(-2) => set_once(&mut params.x_or_e, value),
+        CborItem::Integer(-3) => set_once(&mut params.y, value),
         _ => Ok(()),
     })?;
-    let (Some(Item::Integer(kind)), Some(Item::Integer(algorithm))) = (found.kind, found.algorithm)
+    let (Some(CborItem::Integer(key_type)), Some(CborItem::Integer(algorithm))) =
+        (params.key_type, params.algorithm)
     else {
-        return Err(Malformed);
+        return Err(CborError);
     };
-    let key = match (kind, algorithm, found.first, found.second, found.third) {
+    let key = match (
+        key_type,
+        algorithm,
+        params.curve_or_n,
+        params.x_or_e,
+        params.y,
+    ) {
         // Curve P-256, and the coordinates of the point.
-        (2, -7, Some(Item::Integer(1)), Some(Item::Bytes(x)), Some(Item::Bytes(y)))
+        (2, -7, Some(CborItem::Integer(1)), Some(CborItem::Bytes(x)), Some(CborItem::Bytes(y)))
             if x.len() == 32 && y.len() == 32 =>
         {
             ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, [&[4], x, y].concat())
         }
         // Curve Ed25519.
-        (1, -8, Some(Item::Integer(6)), Some(Item::Bytes(x)), None) => {
+        (1, -8, Some(CborItem::Integer(6)), Some(CborItem::Bytes(x)), None) => {
             ParsedPublicKey::new(&ED25519, x)
         }
         // Modulus and exponent.
-        (3, -257, Some(Item::Bytes(n)), Some(Item::Bytes(e)), None)
-            if RSA_BITS.contains(&bits(unsigned(n))) =>
+        (3, -257, Some(CborItem::Bytes(n)), Some(CborItem::Bytes(e)), None)
+            if RSA_BITS.contains(&bit_length(strip_sign_byte(n))) =>
         {
             RsaPublicKeyComponents {
-                n: unsigned(n),
-                e: unsigned(e),
+                n: strip_sign_byte(n),
+                e: strip_sign_byte(e),
             }
             .to_parsed_public_key(&RSA_PKCS1_2048_8192_SHA256)
         }
-        _ => return Err(Malformed),
+        _ => return Err(CborError),
     };
-    key.map_err(|_| Malformed)
+    key.map_err(|_| CborError)
 }
 
 /// Some authenticators write a signed number, which has a zero in front.
-fn unsigned(number: &[u8]) -> &[u8] {
+fn strip_sign_byte(number: &[u8]) -> &[u8] {
     number.strip_prefix(&[0]).unwrap_or(number)
 }
 
-fn bits(number: &[u8]) -> usize {
+fn bit_length(number: &[u8]) -> usize {
     let unused = number.first().map_or(0, |first| first.leading_zeros());
     number.len() * 8 - unused as usize
 }
@@ -85,18 +92,18 @@ mod tests {
     const X: &str = "6b17d1f2e12c4247f8bce6e563a440f277037d812deb33a0f4a13945d898c296";
     const Y: &str = "4fe342e2fe1a7f9b8ee7eb4a7c0f9e162bce33576b315ececbb6406837bf51f5";
 
-    fn is_key(hexadecimal: &str) -> bool {
+    fn is_valid_key(hexadecimal: &str) -> bool {
         let bytes: Vec<u8> = (0..hexadecimal.len())
             .step_by(2)
-            .map(|at| u8::from_str_radix(&hexadecimal[at..at + 2], 16).unwrap())
+            .map(|i| u8::from_str_radix(&hexadecimal[i..i + 2], 16).unwrap())
             .collect();
-        read(&mut Reader::new(&bytes).unwrap()).is_ok()
+        parse(&mut CborReader::new(&bytes).unwrap()).is_ok()
     }
 
     #[test]
-    fn points_must_lie_on_the_curve_that_the_algorithm_has() {
-        assert!(is_key(&format!("a5010203262001215820{X}225820{Y}")));
-        for (why, wrong) in [
+    fn point_must_be_on_the_curve() {
+        assert!(is_valid_key(&format!("a5010203262001215820{X}225820{Y}")));
+        for (case, invalid) in [
             (
                 "coordinates are exchanged",
                 format!("a5010203262001215820{Y}225820{X}"),
@@ -110,7 +117,7 @@ mod tests {
                 format!("a6010203262001215820{X}215820{X}225820{Y}"),
             ),
         ] {
-            assert!(!is_key(&wrong), "{why}");
+            assert!(!is_valid_key(&invalid), "{case}");
         }
     }
 
@@ -122,8 +129,8 @@ mod tests {
                 "ff".repeat(bytes - 1)
             )
         };
-        assert!(is_key(&key("80", 256)) && is_key(&key("80", 1024)));
-        assert!(!is_key(&key("7f", 256)) && !is_key(&key("01", 1025)));
-        assert!(is_key(&key("00", 257)) && !is_key(&key("00", 256)));
+        assert!(is_valid_key(&key("80", 256)) && is_valid_key(&key("80", 1024)));
+        assert!(!is_valid_key(&key("7f", 256)) && !is_valid_key(&key("01", 1025)));
+        assert!(is_valid_key(&key("00", 257)) && !is_valid_key(&key("00", 256)));
     }
 }

@@ -4,27 +4,27 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::authenticator_data::AuthenticatorData;
-use super::cbor::{Item, Reader, set};
+use super::cbor::{CborItem, CborReader, set_once};
 use super::credential::descriptors;
 use super::public_key::ALGORITHMS;
 use super::{
-    Challenge, Credential, Person, Purpose, RelyingParty, TIMEOUT_MS, WebauthnError, client_data,
-    for_page, read_answer,
+    Challenge, CredentialUse, RelyingParty, TIMEOUT_MS, WebauthnCredential, WebauthnError,
+    WebauthnUser, client_data, parse_response, to_embeddable_json,
 };
 use crate::base64url;
 
 /// Most transports that are kept, and the longest name of one.
-const TRANSPORTS_MAX: usize = 8;
-const TRANSPORT_BYTES_MAX: usize = 32;
+const MAX_TRANSPORTS: usize = 8;
+const MAX_TRANSPORT_BYTES: usize = 32;
 
 #[derive(Deserialize)]
-struct Answer {
-    response: Response,
+struct RegistrationResponse {
+    response: AttestationResponse,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Response {
+struct AttestationResponse {
     #[serde(rename = "clientDataJSON", with = "base64url")]
     client_data: Vec<u8>,
     #[serde(with = "base64url")]
@@ -37,26 +37,26 @@ impl RelyingParty {
     /// The options for `navigator.credentials.create`, as JSON with bytes in base64url.
     pub fn creation_options(
         &self,
-        person: &Person<'_>,
-        purpose: Purpose,
+        user: &WebauthnUser<'_>,
+        purpose: CredentialUse,
         challenge: &Challenge,
     ) -> String {
-        let algorithms = ALGORITHMS.map(|number| json!({"type": "public-key", "alg": number}));
+        let algorithms = ALGORITHMS.map(|alg| json!({"type": "public-key", "alg": alg}));
         // A passkey takes up memory in a hardware key, of which some have little.
         let mut selection =
             json!({"residentKey": "discouraged", "userVerification": purpose.user_verification()});
-        if purpose == Purpose::Passkey {
+        if purpose == CredentialUse::Passkey {
             selection["residentKey"] = "required".into();
             // Older browsers know only this word.
             selection["requireResidentKey"] = true.into();
         }
-        for_page(&json!({
+        to_embeddable_json(&json!({
             "rp": {"id": self.id(), "name": self.name()},
-            "user": {"id": base64url::encode(person.handle), "name": person.name, "displayName": person.name},
+            "user": {"id": base64url::encode(user.handle), "name": user.name, "displayName": user.name},
             "challenge": base64url::encode(challenge),
             "pubKeyCredParams": algorithms,
             "timeout": TIMEOUT_MS,
-            "excludeCredentials": descriptors(person.credentials),
+            "excludeCredentials": descriptors(user.credentials),
             "authenticatorSelection": selection,
             "attestation": "none",
         }))
@@ -72,19 +72,19 @@ impl RelyingParty {
     /// The first check that fails.
     pub fn register(
         &self,
-        answer: &str,
-        purpose: Purpose,
+        response_json: &str,
+        purpose: CredentialUse,
         challenge: &Challenge,
-    ) -> Result<Credential, WebauthnError> {
-        let Answer { response } = read_answer(answer)?;
+    ) -> Result<WebauthnCredential, WebauthnError> {
+        let RegistrationResponse { response } = parse_response(response_json)?;
         client_data::check(&response.client_data, "webauthn.create", challenge, self)?;
-        let data = authenticator_data_of(&response.attestation_object)?;
-        let data = AuthenticatorData::read(data, purpose, self)?;
-        let attested = data.attested()?;
+        let data = extract_authenticator_data(&response.attestation_object)?;
+        let data = AuthenticatorData::parse(data, purpose, self)?;
+        let attested = data.attested_credential()?;
         let mut transports = response.transports;
-        transports.retain(|name| name.len() <= TRANSPORT_BYTES_MAX);
-        transports.truncate(TRANSPORTS_MAX);
-        Ok(Credential {
+        transports.retain(|name| name.len() <= MAX_TRANSPORT_BYTES);
+        transports.truncate(MAX_TRANSPORTS);
+        Ok(WebauthnCredential {
             id: base64url::encode(attested.id),
             public_key: attested.public_key.to_owned(),
             sign_count: data.sign_count,
@@ -98,15 +98,16 @@ impl RelyingParty {
 }
 
 /// The authenticator data in an attestation object. The statement beside it is ignored.
-fn authenticator_data_of(attestation_object: &[u8]) -> Result<&[u8], WebauthnError> {
+fn extract_authenticator_data(attestation_object: &[u8]) -> Result<&[u8], WebauthnError> {
     let mut data = None;
-    let read = Reader::new(attestation_object).and_then(|mut reader| {
-        reader.map(|name, value| match (name, value) {
-            (Item::Text("authData"), Item::Bytes(bytes)) => set(&mut data, bytes),
+    let parsed = CborReader::new(attestation_object).and_then(|mut reader| {
+        reader.read_map(|name, value| match (name, value) {
+            (CborItem::Text("authData"), CborItem::Bytes(bytes)) => set_once(&mut data, bytes),
             _ => Ok(()),
         })
     });
-    read.ok()
+    parsed
+        .ok()
         .and(data)
         .ok_or(WebauthnError::Malformed("attestation object"))
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 /// Why keys cannot work with these settings.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SettingsError {
+pub enum RelyingPartyError {
     #[error(
         "the relying party id {0:?} must be a host name in lower case, without scheme, port and path: sso.example.edu"
     )]
@@ -36,20 +36,20 @@ impl RelyingParty {
     /// # Errors
     ///
     /// Settings with which browsers would refuse every key, or answers would never match.
-    pub fn new(id: &str, name: &str, origins: &[&str]) -> Result<Self, SettingsError> {
+    pub fn new(id: &str, name: &str, origins: &[&str]) -> Result<Self, RelyingPartyError> {
         if !is_host(id) || id.parse::<IpAddr>().is_ok() {
-            return Err(SettingsError::Id(id.to_owned()));
+            return Err(RelyingPartyError::Id(id.to_owned()));
         }
-        let mut belongs = false;
+        let mut has_matching_origin = false;
         for origin in origins {
-            let host =
-                host_of(origin).ok_or_else(|| SettingsError::Origin((*origin).to_owned()))?;
-            belongs |= host
+            let host = origin_host(origin)
+                .ok_or_else(|| RelyingPartyError::Origin((*origin).to_owned()))?;
+            has_matching_origin |= host
                 .strip_suffix(id)
-                .is_some_and(|below| below.is_empty() || below.ends_with('.'));
+                .is_some_and(|subdomain| subdomain.is_empty() || subdomain.ends_with('.'));
         }
-        if !belongs {
-            return Err(SettingsError::NoOrigin(id.to_owned()));
+        if !has_matching_origin {
+            return Err(RelyingPartyError::NoOrigin(id.to_owned()));
         }
         Ok(Self {
             id: id.to_owned(),
@@ -67,13 +67,13 @@ impl RelyingParty {
         &self.name
     }
 
-    pub(super) fn allows(&self, origin: &str) -> bool {
+    pub(super) fn allows_origin(&self, origin: &str) -> bool {
         self.origins.iter().any(|allowed| allowed == origin)
     }
 }
 
 /// The host of an origin that is written as browsers do. They offer keys over HTTPS, and to `localhost`.
-fn host_of(origin: &str) -> Option<&str> {
+fn origin_host(origin: &str) -> Option<&str> {
     let url = Url::parse_web(origin)?;
     let is_secure = url.has_scheme("https") || url.host() == "localhost";
     (is_secure && is_host(url.host()) && url.origin()? == origin).then(|| url.host())
@@ -81,8 +81,8 @@ fn host_of(origin: &str) -> Option<&str> {
 
 fn is_host(text: &str) -> bool {
     let is_label = |label: &str| {
-        let mut letters = label.bytes();
-        !label.is_empty() && letters.all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+        let mut bytes = label.bytes();
+        !label.is_empty() && bytes.all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
     };
     text.split('.').all(is_label)
 }
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn origins_are_accepted_as_browsers_write_them() {
+    fn only_canonical_origins_are_accepted() {
         let new = |id, origins: &[&str]| RelyingParty::new(id, "Castor", origins).map(|_| ());
         for (id, origin) in [
             ("sso.example.edu", "https://sso.example.edu"),
@@ -113,7 +113,7 @@ mod tests {
             "192.0.2.1",
             "a..b",
         ] {
-            let error = SettingsError::Id(id.to_owned());
+            let error = RelyingPartyError::Id(id.to_owned());
             assert_eq!(new(id, &["https://sso.example.edu"]), Err(error));
         }
         for origin in [
@@ -127,10 +127,10 @@ mod tests {
             "https://sso.example.edu:+84",
             "https://",
         ] {
-            let error = SettingsError::Origin(origin.to_owned());
+            let error = RelyingPartyError::Origin(origin.to_owned());
             assert_eq!(new("sso.example.edu", &[origin]), Err(error));
         }
-        let foreign = SettingsError::NoOrigin("sso.example.edu".to_owned());
+        let foreign = RelyingPartyError::NoOrigin("sso.example.edu".to_owned());
         for origins in [
             &[][..],
             &["https://example.edu"],

@@ -35,23 +35,23 @@ impl Signer {
     }
 
     /// The public key as `COSE_Key`.
-    fn cose(&self) -> Vec<u8> {
+    fn cose_key(&self) -> Vec<u8> {
         match self {
             Self::Es256(pair) => {
                 let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
                 let start = [0xa5, 0x01, 0x02, 0x03, 0x26, 0x20, 0x01, 0x21];
-                [&start, &*bytes(x), &[0x22], &*bytes(y)].concat()
+                [&start, &*cbor_bytes(x), &[0x22], &*cbor_bytes(y)].concat()
             }
             Self::EdDsa(pair) => {
                 let start = [0xa4, 0x01, 0x01, 0x03, 0x27, 0x20, 0x06, 0x21];
-                [&start, &*bytes(pair.public_key().as_ref())].concat()
+                [&start, &*cbor_bytes(pair.public_key().as_ref())].concat()
             }
             Self::Rs256(pair) => {
                 let public = pair.public_key();
                 let n = public.modulus().big_endian_without_leading_zero();
                 let e = public.exponent().big_endian_without_leading_zero();
                 let start = [0xa4, 0x01, 0x03, 0x03, 0x39, 0x01, 0x00, 0x20];
-                [&start, &*bytes(n), &[0x21], &*bytes(e)].concat()
+                [&start, &*cbor_bytes(n), &[0x21], &*cbor_bytes(e)].concat()
             }
         }
     }
@@ -72,13 +72,13 @@ impl Signer {
 }
 
 /// Bytes as CBOR.
-fn bytes(bytes: &[u8]) -> Vec<u8> {
+fn cbor_bytes(bytes: &[u8]) -> Vec<u8> {
     let length = u16::try_from(bytes.len()).unwrap().to_be_bytes();
     [&[0x59], &length[..], bytes].concat()
 }
 
 /// A key that holds one credential, and the browser before it. A test changes what shall be false.
-pub(crate) struct Key {
+pub(crate) struct SoftAuthenticator {
     pub(crate) signer: Signer,
     pub(crate) id: Vec<u8>,
     pub(crate) user_handle: Option<Vec<u8>>,
@@ -89,7 +89,7 @@ pub(crate) struct Key {
     pub(crate) client_data: Value,
 }
 
-impl Key {
+impl SoftAuthenticator {
     pub(crate) fn new(signer: Signer) -> Self {
         Self {
             signer,
@@ -106,14 +106,20 @@ impl Key {
     pub(crate) fn create(&self, options: &str) -> String {
         let client_data = self.client_data("webauthn.create", options);
         let id_length = u16::try_from(self.id.len()).unwrap().to_be_bytes();
-        let credential = [&[0xaa; 16], &id_length[..], &self.id, &self.signer.cose()].concat();
+        let credential = [
+            &[0xaa; 16],
+            &id_length[..],
+            &self.id,
+            &self.signer.cose_key(),
+        ]
+        .concat();
         let data = [self.authenticator_data(self.flags | ATTESTED), credential].concat();
         let object = [
             b"\xa3\x63fmt\x64none\x67attStmt\xa0\x68authData",
-            &*bytes(&data),
+            &*cbor_bytes(&data),
         ]
         .concat();
-        self.answer(json!({
+        self.credential_json(json!({
             "clientDataJSON": URL_SAFE_NO_PAD.encode(client_data),
             "attestationObject": URL_SAFE_NO_PAD.encode(object),
             "transports": ["usb"],
@@ -125,7 +131,7 @@ impl Key {
         let client_data = self.client_data("webauthn.get", options);
         let data = self.authenticator_data(self.flags);
         let signed = [&*data, digest(&SHA256, &client_data).as_ref()].concat();
-        self.answer(json!({
+        self.credential_json(json!({
             "clientDataJSON": URL_SAFE_NO_PAD.encode(client_data),
             "authenticatorData": URL_SAFE_NO_PAD.encode(data),
             "signature": URL_SAFE_NO_PAD.encode(self.signer.sign(&signed)),
@@ -133,7 +139,7 @@ impl Key {
         }))
     }
 
-    fn answer(&self, response: Value) -> String {
+    fn credential_json(&self, response: Value) -> String {
         let id = URL_SAFE_NO_PAD.encode(&self.id);
         json!({"id": id, "rawId": id, "type": "public-key", "response": response}).to_string()
     }

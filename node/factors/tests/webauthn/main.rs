@@ -9,10 +9,10 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use castor_factors::webauthn::{
-    ANSWER_MAX, Assertion, Challenge, Credential, Person, Proof, Purpose, RelyingParty,
-    WebauthnError,
+    Challenge, CredentialUse, MAX_RESPONSE_BYTES, RelyingParty, VerifiedCredential,
+    WebauthnAssertion, WebauthnCredential, WebauthnError, WebauthnUser,
 };
-use key::{ATTESTED, BACKUP_STATE, Key, Signer, USER_PRESENT, USER_VERIFIED};
+use key::{ATTESTED, BACKUP_STATE, Signer, SoftAuthenticator, USER_PRESENT, USER_VERIFIED};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -24,92 +24,102 @@ fn party() -> RelyingParty {
     RelyingParty::new("example.edu", "Example </script>", &origins).unwrap()
 }
 
-fn person(credentials: &[Credential]) -> Person<'_> {
-    Person {
+fn user(credentials: &[WebauthnCredential]) -> WebauthnUser<'_> {
+    WebauthnUser {
         handle: HANDLE,
         name: "ada",
         credentials,
     }
 }
 
-fn register(key: &Key, purpose: Purpose) -> Result<Credential, WebauthnError> {
-    let options = party().creation_options(&person(&[]), purpose, CHALLENGE);
+fn register(
+    key: &SoftAuthenticator,
+    purpose: CredentialUse,
+) -> Result<WebauthnCredential, WebauthnError> {
+    let options = party().creation_options(&user(&[]), purpose, CHALLENGE);
     party().register(&key.create(&options), purpose, CHALLENGE)
 }
 
-fn sign_in(key: &Key, credential: &Credential, purpose: Purpose) -> Result<Proof, WebauthnError> {
+fn authenticate(
+    key: &SoftAuthenticator,
+    credential: &WebauthnCredential,
+    purpose: CredentialUse,
+) -> Result<VerifiedCredential, WebauthnError> {
     let credentials = std::slice::from_ref(credential);
     let options = party().request_options(credentials, purpose, CHALLENGE);
-    let answer = Assertion::read(&key.get(&options))?;
-    party().verify(&answer, &person(credentials), purpose, CHALLENGE)
+    let response = WebauthnAssertion::parse(&key.get(&options))?;
+    party().verify(&response, &user(credentials), purpose, CHALLENGE)
 }
 
 /// Changes bytes in a member of an answer.
-fn changed(answer: &str, member: &str, change: impl FnOnce(&mut Vec<u8>)) -> String {
-    let mut answer: Value = serde_json::from_str(answer).unwrap();
-    let member = &mut answer["response"][member];
+fn tamper(response: &str, member: &str, change: impl FnOnce(&mut Vec<u8>)) -> String {
+    let mut response: Value = serde_json::from_str(response).unwrap();
+    let member = &mut response["response"][member];
     let mut bytes = URL_SAFE_NO_PAD.decode(member.as_str().unwrap()).unwrap();
     change(&mut bytes);
     *member = json!(URL_SAFE_NO_PAD.encode(bytes));
-    answer.to_string()
+    response.to_string()
 }
 
 /// Changes a key in one way, and returns why its registration and its sign-in are refused.
-fn refused(change: impl Fn(&mut Key), purpose: Purpose) -> (WebauthnError, WebauthnError) {
-    let mut key = Key::new(Signer::es256());
+fn ceremony_errors(
+    change: impl Fn(&mut SoftAuthenticator),
+    purpose: CredentialUse,
+) -> (WebauthnError, WebauthnError) {
+    let mut key = SoftAuthenticator::new(Signer::es256());
     key.flags |= USER_VERIFIED;
     let credential = register(&key, purpose).unwrap();
-    sign_in(&key, &credential, purpose).unwrap();
+    authenticate(&key, &credential, purpose).unwrap();
     change(&mut key);
     (
         register(&key, purpose).unwrap_err(),
-        sign_in(&key, &credential, purpose).unwrap_err(),
+        authenticate(&key, &credential, purpose).unwrap_err(),
     )
 }
 
 #[test]
-fn keys_of_all_algorithms_register_and_sign_in() {
+fn all_algorithms_register_and_authenticate() {
     for signer in [Signer::es256(), Signer::ed25519(), Signer::rs256()] {
-        let mut key = Key::new(signer);
-        let credential = register(&key, Purpose::SecondFactor).unwrap();
+        let mut key = SoftAuthenticator::new(signer);
+        let credential = register(&key, CredentialUse::SecondFactor).unwrap();
         key.sign_count = 1;
-        let proof = sign_in(&key, &credential, Purpose::SecondFactor).unwrap();
+        let verified = authenticate(&key, &credential, CredentialUse::SecondFactor).unwrap();
         assert_eq!(
-            proof.credential,
-            Credential {
+            verified.credential,
+            WebauthnCredential {
                 sign_count: 1,
                 ..credential
             }
         );
-        assert!(!proof.user_verified && !proof.may_be_copied);
+        assert!(!verified.user_verified && !verified.may_be_cloned);
     }
 }
 
 /// Chromium 156 and its virtual keys made these answers on a page of `localhost`.
 #[test]
-fn answers_of_a_real_browser_are_accepted() {
+fn recorded_chromium_responses_are_accepted() {
     let recorded: Value =
         serde_json::from_str(include_str!("../../testdata/chromium.json")).unwrap();
     let party = RelyingParty::new("localhost", "Castor", &["http://localhost:8017"]).unwrap();
     let challenge = &[7; 32];
     for recorded in recorded.as_array().unwrap() {
         let purpose = match recorded["name"].as_str().unwrap() {
-            "passkey" => Purpose::Passkey,
-            _ => Purpose::SecondFactor,
+            "passkey" => CredentialUse::Passkey,
+            _ => CredentialUse::SecondFactor,
         };
         let registration = recorded["registration"].to_string();
         let credentials = [party.register(&registration, purpose, challenge).unwrap()];
-        let person = Person {
+        let user = WebauthnUser {
             handle: b"0123456789abcdef",
             name: "ada",
             credentials: &credentials,
         };
-        let answer = Assertion::read(&recorded["sign_in"].to_string()).unwrap();
-        let proof = party.verify(&answer, &person, purpose, challenge).unwrap();
-        let is_passkey = purpose == Purpose::Passkey;
-        assert_eq!(answer.user_handle(), is_passkey.then_some(person.handle));
+        let response = WebauthnAssertion::parse(&recorded["sign_in"].to_string()).unwrap();
+        let verified = party.verify(&response, &user, purpose, challenge).unwrap();
+        let is_passkey = purpose == CredentialUse::Passkey;
+        assert_eq!(response.user_handle(), is_passkey.then_some(user.handle));
         assert_eq!(
-            (proof.user_verified, proof.may_be_copied),
+            (verified.user_verified, verified.may_be_cloned),
             (is_passkey, false)
         );
         let [credential] = credentials;
@@ -121,17 +131,20 @@ fn answers_of_a_real_browser_are_accepted() {
 }
 
 #[test]
-fn each_false_statement_of_the_browser_is_refused() {
-    let says = |name: &str, value: Value| {
-        let change = |key: &mut Key| key.client_data = json!({name: value});
-        let (registration, sign_in) = refused(change, Purpose::SecondFactor);
-        assert_eq!(registration, sign_in);
-        sign_in
+fn invalid_client_data_is_rejected() {
+    let error_for = |name: &str, value: Value| {
+        let change = |key: &mut SoftAuthenticator| key.client_data = json!({name: value});
+        let (registration, authentication) = ceremony_errors(change, CredentialUse::SecondFactor);
+        assert_eq!(registration, authentication);
+        authentication
     };
-    assert_eq!(says("type", json!("payment.get")), WebauthnError::OtherKind);
     assert_eq!(
-        says("challenge", json!("AAAA")),
-        WebauthnError::OtherChallenge
+        error_for("type", json!("payment.get")),
+        WebauthnError::TypeMismatch
+    );
+    assert_eq!(
+        error_for("challenge", json!("AAAA")),
+        WebauthnError::ChallengeMismatch
     );
     for origin in [
         "https://example.edu",
@@ -140,110 +153,119 @@ fn each_false_statement_of_the_browser_is_refused() {
         "null",
     ] {
         assert_eq!(
-            says("origin", json!(origin)),
+            error_for("origin", json!(origin)),
             WebauthnError::ForeignOrigin(origin.to_owned())
         );
     }
-    assert_eq!(says("crossOrigin", json!(true)), WebauthnError::Embedded);
     assert_eq!(
-        says("topOrigin", json!("https://sso.example.edu")),
-        WebauthnError::Embedded
+        error_for("crossOrigin", json!(true)),
+        WebauthnError::CrossOrigin
     );
     assert_eq!(
-        says("origin", json!(1)),
+        error_for("topOrigin", json!("https://sso.example.edu")),
+        WebauthnError::CrossOrigin
+    );
+    assert_eq!(
+        error_for("origin", json!(1)),
         WebauthnError::Malformed("client data")
     );
 }
 
 #[test]
-fn each_false_statement_of_the_key_is_refused() {
-    let both = |why: WebauthnError| (why.clone(), why);
-    let passkey = Purpose::Passkey;
-    let other_id = |key: &mut Key| key.rp_id = "sso.example.edu".to_owned();
-    assert_eq!(refused(other_id, passkey), both(WebauthnError::OtherParty));
-    let untouched = |key: &mut Key| key.flags &= !USER_PRESENT;
-    assert_eq!(refused(untouched, passkey), both(WebauthnError::NotPresent));
-    let unverified = |key: &mut Key| key.flags &= !USER_VERIFIED;
+fn invalid_authenticator_data_is_rejected() {
+    let both = |error: WebauthnError| (error.clone(), error);
+    let passkey = CredentialUse::Passkey;
+    let other_id = |key: &mut SoftAuthenticator| key.rp_id = "sso.example.edu".to_owned();
     assert_eq!(
-        refused(unverified, passkey),
-        both(WebauthnError::NotVerified)
+        ceremony_errors(other_id, passkey),
+        both(WebauthnError::RpIdMismatch)
     );
-    let copied = |key: &mut Key| key.flags |= BACKUP_STATE;
+    let untouched = |key: &mut SoftAuthenticator| key.flags &= !USER_PRESENT;
     assert_eq!(
-        refused(copied, passkey),
+        ceremony_errors(untouched, passkey),
+        both(WebauthnError::UserNotPresent)
+    );
+    let unverified = |key: &mut SoftAuthenticator| key.flags &= !USER_VERIFIED;
+    assert_eq!(
+        ceremony_errors(unverified, passkey),
+        both(WebauthnError::UserNotVerified)
+    );
+    let backed_up = |key: &mut SoftAuthenticator| key.flags |= BACKUP_STATE;
+    assert_eq!(
+        ceremony_errors(backed_up, passkey),
         both(WebauthnError::Malformed("authenticator data"))
     );
-    let endless = |key: &mut Key| key.id = vec![1; 1024];
+    let long_id = |key: &mut SoftAuthenticator| key.id = vec![1; 1024];
     let unknown = (
         WebauthnError::Malformed("authenticator data"),
         WebauthnError::UnknownKey,
     );
-    assert_eq!(refused(endless, passkey), unknown);
+    assert_eq!(ceremony_errors(long_id, passkey), unknown);
 }
 
 #[test]
-fn a_registration_without_a_credential_is_refused() {
-    let key = Key::new(Signer::es256());
-    let options = party().creation_options(&person(&[]), Purpose::SecondFactor, CHALLENGE);
-    let answer = changed(&key.create(&options), "attestationObject", |bytes| {
+fn registration_without_credential_is_rejected() {
+    let key = SoftAuthenticator::new(Signer::es256());
+    let options = party().creation_options(&user(&[]), CredentialUse::SecondFactor, CHALLENGE);
+    let response = tamper(&key.create(&options), "attestationObject", |bytes| {
         let hash = digest(&SHA256, key.rp_id.as_bytes());
-        let found = bytes.windows(32).position(|part| part == hash.as_ref());
-        bytes[found.unwrap() + 32] &= !ATTESTED;
+        let offset = bytes.windows(32).position(|part| part == hash.as_ref());
+        bytes[offset.unwrap() + 32] &= !ATTESTED;
     });
-    let refused = party().register(&answer, Purpose::SecondFactor, CHALLENGE);
-    assert_eq!(refused, Err(WebauthnError::Malformed("authenticator data")));
+    let result = party().register(&response, CredentialUse::SecondFactor, CHALLENGE);
+    assert_eq!(result, Err(WebauthnError::Malformed("authenticator data")));
 }
 
 #[test]
-fn only_the_registered_key_of_this_person_signs_in() {
-    let mut key = Key::new(Signer::es256());
-    let credential = register(&key, Purpose::SecondFactor).unwrap();
+fn other_key_or_user_handle_is_rejected() {
+    let mut key = SoftAuthenticator::new(Signer::es256());
+    let credential = register(&key, CredentialUse::SecondFactor).unwrap();
     key.user_handle = Some(b"other".to_vec());
     assert_eq!(
-        sign_in(&key, &credential, Purpose::SecondFactor),
-        Err(WebauthnError::OtherPerson)
+        authenticate(&key, &credential, CredentialUse::SecondFactor),
+        Err(WebauthnError::UserHandleMismatch)
     );
-    for same in [Some(HANDLE.to_vec()), Some(Vec::new()), None] {
-        key.user_handle = same;
-        sign_in(&key, &credential, Purpose::SecondFactor).unwrap();
+    for handle in [Some(HANDLE.to_vec()), Some(Vec::new()), None] {
+        key.user_handle = handle;
+        authenticate(&key, &credential, CredentialUse::SecondFactor).unwrap();
     }
     for signer in [Signer::es256(), Signer::ed25519(), Signer::rs256()] {
-        let other = Key::new(signer);
+        let other = SoftAuthenticator::new(signer);
         assert_eq!(
-            sign_in(&other, &credential, Purpose::SecondFactor),
-            Err(WebauthnError::WrongSignature)
+            authenticate(&other, &credential, CredentialUse::SecondFactor),
+            Err(WebauthnError::InvalidSignature)
         );
     }
 }
 
 #[test]
-fn the_signature_covers_what_the_browser_and_the_key_say() {
-    let key = Key::new(Signer::es256());
-    let credentials = [register(&key, Purpose::SecondFactor).unwrap()];
-    let options = party().request_options(&credentials, Purpose::SecondFactor, CHALLENGE);
-    let answer = key.get(&options);
-    let verify = |answer: &str| {
-        let answer = Assertion::read(answer)?;
+fn signature_covers_client_and_authenticator_data() {
+    let key = SoftAuthenticator::new(Signer::es256());
+    let credentials = [register(&key, CredentialUse::SecondFactor).unwrap()];
+    let options = party().request_options(&credentials, CredentialUse::SecondFactor, CHALLENGE);
+    let response = key.get(&options);
+    let verify = |response: &str| {
+        let response = WebauthnAssertion::parse(response)?;
         party().verify(
-            &answer,
-            &person(&credentials),
-            Purpose::SecondFactor,
+            &response,
+            &user(&credentials),
+            CredentialUse::SecondFactor,
             CHALLENGE,
         )
     };
-    verify(&answer).unwrap();
+    verify(&response).unwrap();
     // The same JSON with a blank behind it, and another counter.
-    let with_blank = changed(&answer, "clientDataJSON", |bytes| bytes.push(b' '));
-    assert_eq!(verify(&with_blank), Err(WebauthnError::WrongSignature));
-    let other_count = changed(&answer, "authenticatorData", |bytes| bytes[36] = 1);
-    assert_eq!(verify(&other_count), Err(WebauthnError::WrongSignature));
+    let with_space = tamper(&response, "clientDataJSON", |bytes| bytes.push(b' '));
+    assert_eq!(verify(&with_space), Err(WebauthnError::InvalidSignature));
+    let other_count = tamper(&response, "authenticatorData", |bytes| bytes[36] = 1);
+    assert_eq!(verify(&other_count), Err(WebauthnError::InvalidSignature));
 }
 
 #[test]
-fn a_counter_that_does_not_grow_is_a_hint() {
-    let mut key = Key::new(Signer::es256());
-    let mut credential = register(&key, Purpose::SecondFactor).unwrap();
-    for (sign_count, may_be_copied) in [
+fn stale_counter_indicates_a_clone() {
+    let mut key = SoftAuthenticator::new(Signer::es256());
+    let mut credential = register(&key, CredentialUse::SecondFactor).unwrap();
+    for (sign_count, may_be_cloned) in [
         (0, false),
         (5, false),
         (5, true),
@@ -252,19 +274,21 @@ fn a_counter_that_does_not_grow_is_a_hint() {
         (0, true),
     ] {
         key.sign_count = sign_count;
-        let proof = sign_in(&key, &credential, Purpose::SecondFactor).unwrap();
-        assert_eq!(proof.may_be_copied, may_be_copied, "{sign_count}");
-        credential = proof.credential;
+        let verified = authenticate(&key, &credential, CredentialUse::SecondFactor).unwrap();
+        assert_eq!(verified.may_be_cloned, may_be_cloned, "{sign_count}");
+        credential = verified.credential;
     }
 }
 
 #[test]
-fn options_are_what_browsers_expect() {
-    let key = Key::new(Signer::es256());
-    let credentials = [register(&key, Purpose::SecondFactor).unwrap()];
-    let options = party().creation_options(&person(&credentials), Purpose::SecondFactor, CHALLENGE);
+fn options_have_the_expected_format() {
+    let key = SoftAuthenticator::new(Signer::es256());
+    let credentials = [register(&key, CredentialUse::SecondFactor).unwrap()];
+    let options =
+        party().creation_options(&user(&credentials), CredentialUse::SecondFactor, CHALLENGE);
     assert!(!options.contains('<'), "{options}");
-    let known = json!([{"type": "public-key", "id": credentials[0].id, "transports": ["usb"]}]);
+    let descriptors =
+        json!([{"type": "public-key", "id": credentials[0].id, "transports": ["usb"]}]);
     let challenge = "_v7-_v7-_v7-_v7-_v7-_v7-_v7-_v7-_v7-_v7-_v4";
     let expected = json!({
         "rp": {"id": "example.edu", "name": "Example </script>"},
@@ -276,81 +300,81 @@ fn options_are_what_browsers_expect() {
             {"type": "public-key", "alg": -257},
         ],
         "timeout": 300_000,
-        "excludeCredentials": known,
+        "excludeCredentials": descriptors,
         "authenticatorSelection": {"residentKey": "discouraged", "userVerification": "discouraged"},
         "attestation": "none",
     });
     assert_eq!(serde_json::from_str::<Value>(&options).unwrap(), expected);
-    let options = party().request_options(&credentials, Purpose::Passkey, CHALLENGE);
+    let options = party().request_options(&credentials, CredentialUse::Passkey, CHALLENGE);
     let expected = json!({
         "challenge": challenge,
         "rpId": "example.edu",
         "timeout": 300_000,
-        "allowCredentials": known,
+        "allowCredentials": descriptors,
         "userVerification": "required",
     });
     assert_eq!(serde_json::from_str::<Value>(&options).unwrap(), expected);
 }
 
 #[test]
-fn an_endless_answer_is_refused() {
-    let answer = " ".repeat(ANSWER_MAX + 1);
+fn oversized_response_is_rejected() {
+    let response = " ".repeat(MAX_RESPONSE_BYTES + 1);
     assert_eq!(
-        Assertion::read(&answer).map(|_| ()),
+        WebauthnAssertion::parse(&response).map(|_| ()),
         Err(WebauthnError::TooLong)
     );
-    let refused = party().register(&answer, Purpose::Passkey, CHALLENGE);
-    assert_eq!(refused, Err(WebauthnError::TooLong));
+    let result = party().register(&response, CredentialUse::Passkey, CHALLENGE);
+    assert_eq!(result, Err(WebauthnError::TooLong));
 }
 
 proptest! {
     #[test]
-    fn no_answer_panics(text: String, places: Vec<(prop::sample::Index, u8)>, end: Vec<u8>) {
-        let _ = party().register(&text, Purpose::SecondFactor, CHALLENGE);
-        let _ = Assertion::read(&text);
-        let key = Key::new(Signer::es256());
-        let options = party().creation_options(&person(&[]), Purpose::SecondFactor, CHALLENGE);
+    fn arbitrary_response_never_panics(text: String, places: Vec<(prop::sample::Index, u8)>, end: Vec<u8>) {
+        let _ = party().register(&text, CredentialUse::SecondFactor, CHALLENGE);
+        let _ = WebauthnAssertion::parse(&text);
+        let key = SoftAuthenticator::new(Signer::es256());
+        let options = party().creation_options(&user(&[]), CredentialUse::SecondFactor, CHALLENGE);
         for member in ["attestationObject", "clientDataJSON"] {
-            let answer = changed(&key.create(&options), member, |bytes| {
+            let response = tamper(&key.create(&options), member, |bytes| {
                 for (place, byte) in places.iter().take(3) {
                     *place.get_mut(bytes) = *byte;
                 }
                 bytes.extend(&end);
             });
-            let _ = party().register(&answer, Purpose::SecondFactor, CHALLENGE);
+            let _ = party().register(&response, CredentialUse::SecondFactor, CHALLENGE);
         }
     }
 
     #[test]
-    fn no_stored_key_panics(public_key: Vec<u8>) {
-        let mut key = Key::new(Signer::es256());
+    fn arbitrary_stored_key_never_panics(public_key: Vec<u8>) {
+        let mut key = SoftAuthenticator::new(Signer::es256());
         key.sign_count = 1;
-        let credential = Credential { public_key, ..register(&key, Purpose::SecondFactor).unwrap() };
-        prop_assert_eq!(sign_in(&key, &credential, Purpose::SecondFactor), Err(WebauthnError::UnknownAlgorithm));
+        let credential = WebauthnCredential { public_key, ..register(&key, CredentialUse::SecondFactor).unwrap() };
+        prop_assert_eq!(authenticate(&key, &credential, CredentialUse::SecondFactor), Err(WebauthnError::UnknownAlgorithm));
     }
 }
 
 /// The private key to the registration in `testdata/apereo.json`, which Apereo CAS could have exported.
-const EXPORTED: &str =
+const EXPORTED_PRIVATE_KEY: &str =
     "MEECAQAwEwYHKoZIzj0CAQYIKoZIzj0DAQcEJzAlAgEBBCBKxjPQmGZQJRUE000Ten4gXnGZLPTXV7yuZ2U0WFRiuQ";
 
 #[test]
-fn a_key_that_another_server_has_registered_goes_on_working() {
+fn imported_credential_authenticates() {
     let exported: Value = serde_json::from_str(include_str!("../../testdata/apereo.json")).unwrap();
-    let known = &exported["credential"];
+    let record = &exported["credential"];
     let credential = json!({
-        "id": known["credentialId"],
-        "public_key": known["publicKeyCose"],
-        "sign_count": known["signatureCount"],
+        "id": record["credentialId"],
+        "public_key": record["publicKeyCose"],
+        "sign_count": record["signatureCount"],
     });
-    let credential: Credential = serde_json::from_value(credential).unwrap();
-    credential.check().unwrap();
-    let private = URL_SAFE_NO_PAD.decode(EXPORTED).unwrap();
+    let credential: WebauthnCredential = serde_json::from_value(credential).unwrap();
+    credential.validate().unwrap();
+    let private = URL_SAFE_NO_PAD.decode(EXPORTED_PRIVATE_KEY).unwrap();
     let pair = EcdsaKeyPair::from_private_key_der(&ECDSA_P256_SHA256_ASN1_SIGNING, &private);
-    let mut key = Key::new(Signer::Es256(pair.unwrap()));
+    let mut key = SoftAuthenticator::new(Signer::Es256(pair.unwrap()));
     key.id = URL_SAFE_NO_PAD.decode(&credential.id).unwrap();
     key.user_handle = Some(HANDLE.to_vec());
     key.sign_count = credential.sign_count + 1;
-    let proof = sign_in(&key, &credential, Purpose::SecondFactor).unwrap();
-    assert!(!proof.may_be_copied);
+    let verified = authenticate(&key, &credential, CredentialUse::SecondFactor).unwrap();
+    assert!(!verified.may_be_cloned);
 }

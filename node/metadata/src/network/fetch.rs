@@ -5,59 +5,69 @@ use std::time::Duration;
 use http::StatusCode;
 use jiff::Timestamp;
 
-use super::Network;
-use super::download::{download, length_max, unzip, unzipped_length, validators};
-use crate::attempts::{Failure, Outcome};
-use crate::copy::{Contents, Copy};
-use crate::feed::{Feed, after_requests};
-use castor_cluster::documents::{Change, Documents};
-use castor_ops::outbound::Answer;
+use super::MetadataFetcher;
+use super::download::{download, gunzip, gzip_original_len, max_body_bytes, parse_validators};
+use crate::attempts::{FetchOutcome, MetadataFetchError};
+use crate::cache::{CachedMetadata, DocumentContents};
+use crate::feed::{MetadataFeed, run_deprioritized};
+use castor_cluster::documents::{DocumentChange, Documents};
+use castor_ops::outbound::OutboundResponse;
 use castor_util::clock;
 
 /// Most applications that are kept of one server: more than any federation has.
-pub(super) const COPIES_MAX: usize = 10_000;
+pub(super) const MAX_MDQ_ENTRIES: usize = 10_000;
 /// How long an application counts as unknown to a server, at most. It may be one that is just joining.
-const UNKNOWN: Duration = Duration::from_mins(10);
+const MAX_NOT_FOUND_TTL: Duration = Duration::from_mins(10);
 
 /// What is to be fetched.
 #[derive(Clone, Debug)]
-pub(super) struct Fetch {
-    pub(super) feed: Feed,
+pub(super) struct FetchJob {
+    pub(super) feed: MetadataFeed,
     pub(super) url: String,
     /// What its definitions allow for the age of a copy.
-    pub(super) refresh: Duration,
+    pub(super) refresh_interval: Duration,
     /// Whether this node can use the copy that the cluster has.
-    pub(super) has_copy: bool,
+    pub(super) has_usable_cache: bool,
 }
 
-impl Network {
+impl MetadataFetcher {
     /// Fetches and stores what a URL has. `now` is the time at the start.
-    pub(super) async fn fetch(&self, fetch: &Fetch, now: Timestamp) -> Result<Outcome, Failure> {
-        let (feed, url, began) = (&fetch.feed, &*fetch.url, clock::timer_now());
-        let known = self.whole_copy(fetch, now).await;
-        let asked_with = known.as_ref().map(|copy| copy.validators.clone());
-        let answer = download(&self.outbound, (feed, url), &asked_with.unwrap_or_default()).await?;
-        let now = later(now, began.elapsed());
-        let former = self.copy(feed, url);
-        let (status, is_new) = (answer.status, former.is_none());
-        let unknown = Outcome::Unknown(fetch.refresh.min(UNKNOWN));
+    pub(super) async fn fetch(
+        &self,
+        job: &FetchJob,
+        now: Timestamp,
+    ) -> Result<FetchOutcome, MetadataFetchError> {
+        let (feed, url, started) = (&job.feed, &*job.url, clock::timer_now());
+        let cached = self.complete_entry(job, now).await;
+        let conditions = cached.as_ref().map(|entry| entry.validators.clone());
+        let response =
+            download(&self.outbound, (feed, url), &conditions.unwrap_or_default()).await?;
+        let now = add_elapsed(now, started.elapsed());
+        let previous = self.cached_entry(feed, url);
+        let (status, is_new) = (response.status, previous.is_none());
+        let not_found = FetchOutcome::NotFound(job.refresh_interval.min(MAX_NOT_FOUND_TTL));
         if status == StatusCode::NOT_MODIFIED
-            && let Some(known) = known
+            && let Some(cached) = cached
         {
             // Another node may have stored a newer text meanwhile.
-            let same = former.filter(|former| former.digest == known.digest);
-            self.save(same.into_iter().map(|copy| copy.confirm(now)).collect())
-                .await?;
-            return Ok(Outcome::Fetched);
+            let unchanged = previous.filter(|previous| previous.digest == cached.digest);
+            self.save(
+                unchanged
+                    .into_iter()
+                    .map(|entry| entry.mark_revalidated(now))
+                    .collect(),
+            )
+            .await?;
+            return Ok(FetchOutcome::Fetched);
         }
         // Without TLS anybody on the way can say that an application is gone.
         let is_gone =
             [404, 410].contains(&status.as_u16()) && url.to_ascii_lowercase().starts_with("https:");
         // Servers have many words for a name that they do not like, and anybody can send one.
-        let is_disliked = is_new && [400, 404, 410, 414].contains(&status.as_u16());
-        if feed.is_asked() && (is_gone || is_disliked) {
-            self.save(self.removal(former.as_slice())).await?;
-            return Ok(unknown);
+        let is_unknown_id = is_new && [400, 404, 410, 414].contains(&status.as_u16());
+        if feed.is_mdq() && (is_gone || is_unknown_id) {
+            self.save(self.removal_changes(previous.as_slice())).await?;
+            return Ok(not_found);
         }
         if !status.is_success() {
             let remedy = match status.is_redirection() {
@@ -68,94 +78,100 @@ impl Network {
             };
             return Err(format!("status {}{remedy}", status.as_u16()).into());
         }
-        let (checked, documents) = (fetch.clone(), self.documents.clone());
-        let checking = move || checked.check(answer, former, &documents, now);
-        let checked = tokio::task::spawn_blocking(checking).await;
-        let refusal = |why| Failure {
-            why,
-            is_refusal: !(feed.is_asked() && is_new),
+        let (checked, documents) = (job.clone(), self.documents.clone());
+        let validate = move || checked.validate_response(response, previous, &documents, now);
+        let checked = tokio::task::spawn_blocking(validate).await;
+        let rejection = |reason| MetadataFetchError {
+            reason,
+            is_rejected: !(feed.is_mdq() && is_new),
         };
         let changes = match checked
             .map_err(|error| error.to_string())?
-            .map_err(refusal)?
+            .map_err(rejection)?
         {
             Some(changes) => changes,
-            None if is_new => return Ok(unknown),
+            None if is_new => return Ok(not_found),
             None => {
-                let why = "the response does not contain the requested SP";
-                return Err(refusal(why.to_owned()));
+                let reason = "the response does not contain the requested SP";
+                return Err(rejection(reason.to_owned()));
             }
         };
-        let mut surplus = Vec::new();
-        if feed.is_asked() && is_new {
-            let others = feed.copies(&self.documents.versions().read());
-            surplus = self.removal(&Copy::beyond(COPIES_MAX - 1, others));
+        let mut evictions = Vec::new();
+        if feed.is_mdq() && is_new {
+            let others = feed.cached_entries(&self.documents.versions().read());
+            evictions = self.removal_changes(&CachedMetadata::select_evictions(
+                MAX_MDQ_ENTRIES - 1,
+                others,
+            ));
         }
-        self.save(changes.into_iter().chain(surplus).collect())
+        self.save(changes.into_iter().chain(evictions).collect())
             .await?;
-        Ok(Outcome::Fetched)
+        Ok(FetchOutcome::Fetched)
     }
 
     /// The copy that may go on if the server has nothing new.
-    async fn whole_copy(&self, fetch: &Fetch, now: Timestamp) -> Option<Copy> {
-        let copy = self.copy(&fetch.feed, &fetch.url);
-        let copy = copy.filter(|copy| fetch.has_copy && !copy.has_ended(now))?;
+    async fn complete_entry(&self, job: &FetchJob, now: Timestamp) -> Option<CachedMetadata> {
+        let entry = self.cached_entry(&job.feed, &job.url);
+        let entry = entry.filter(|entry| job.has_usable_cache && !entry.is_expired(now))?;
         let documents = self.documents.clone();
         // Two nodes that were divided can have overwritten parts of each other.
-        let whole = move || copy.packed(documents.versions()).map(|_| copy);
-        tokio::task::spawn_blocking(whole).await.ok()?
+        let check_parts = move || entry.load_compressed(documents.versions()).map(|_| entry);
+        tokio::task::spawn_blocking(check_parts).await.ok()?
     }
 
     /// What is stored of a URL.
-    pub(super) fn copy(&self, feed: &Feed, url: &str) -> Option<Copy> {
-        Copy::find(&feed.key(), url, &self.documents.versions().read())
+    pub(super) fn cached_entry(&self, feed: &MetadataFeed, url: &str) -> Option<CachedMetadata> {
+        CachedMetadata::find(&feed.key(), url, &self.documents.versions().read())
     }
 
     /// The changes that remove copies.
-    pub(super) fn removal(&self, copies: &[Copy]) -> Vec<Change> {
+    pub(super) fn removal_changes(&self, entries: &[CachedMetadata]) -> Vec<DocumentChange> {
         let versions = self.documents.versions().read();
-        let removal = |copy: &Copy| copy.replace(Contents::new(), &versions);
-        copies.iter().flat_map(removal).collect()
+        let removal =
+            |entry: &CachedMetadata| entry.replacement_changes(DocumentContents::new(), &versions);
+        entries.iter().flat_map(removal).collect()
     }
 
-    pub(super) async fn save(&self, changes: Vec<Change>) -> Result<(), String> {
+    pub(super) async fn save(&self, changes: Vec<DocumentChange>) -> Result<(), String> {
         if changes.is_empty() {
             return Ok(());
         }
-        let saved = self.documents.change(changes, self.node.as_str()).await;
+        let saved = self.documents.commit(changes, self.node.as_str()).await;
         saved.map(drop).map_err(|error| error.to_string())
     }
 }
 
-impl Fetch {
+impl FetchJob {
     /// The changes that store an answer, or nothing if it lacks the service that was asked for. Blocking.
-    fn check(
+    fn validate_response(
         &self,
-        answer: Answer,
-        former: Option<Copy>,
+        response: OutboundResponse,
+        previous: Option<CachedMetadata>,
         documents: &Documents,
         now: Timestamp,
-    ) -> Result<Option<Vec<Change>>, String> {
+    ) -> Result<Option<Vec<DocumentChange>>, String> {
         let (feed, url) = (&self.feed, &*self.url);
-        let (mut text, validators) = (answer.body, validators(&answer.headers));
-        let unzipped = unzipped_length(&text);
-        after_requests(text.len().max(unzipped.unwrap_or(0)), || {
-            let last = former.and_then(|copy| feed.stamp(&copy, documents.versions(), now));
-            if unzipped.is_some() {
-                text = unzip(&text, length_max(feed))?.into();
+        let (mut text, validators) = (response.body, parse_validators(&response.headers));
+        let gzip_len = gzip_original_len(&text);
+        run_deprioritized(text.len().max(gzip_len.unwrap_or(0)), || {
+            let version =
+                previous.and_then(|entry| feed.cached_version(&entry, documents.versions(), now));
+            if gzip_len.is_some() {
+                text = gunzip(&text, max_body_bytes(feed))?.into();
             }
-            let kept = feed.check((url, &text), last.as_ref(), now)?;
+            let validated = feed.validate((url, &text), version.as_ref(), now)?;
             drop(text);
-            Ok(kept.map(|kept| {
-                let (copy, contents) = Copy::pack((feed.key(), url), kept, validators, now);
-                copy.replace(contents, &documents.versions().read())
+            Ok(validated.map(|validated| {
+                let (entry, contents) =
+                    CachedMetadata::build((feed.key(), url), validated, validators, now);
+                entry.replacement_changes(contents, &documents.versions().read())
             }))
         })
     }
 }
 
 /// The time after something that took a while, in whole seconds as in copies.
-pub(super) fn later(start: Timestamp, took: Duration) -> Timestamp {
-    let took = Duration::from_secs(took.as_secs());
-    start.checked_add(took).unwrap_or(start)
+pub(super) fn add_elapsed(start: Timestamp, elapsed: Duration) -> Timestamp {
+    let elapsed = Duration::from_secs(elapsed.as_secs());
+    start.checked_add(elapsed).unwrap_or(start)
 }

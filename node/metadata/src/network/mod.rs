@@ -15,333 +15,356 @@ use jiff::Timestamp;
 use prometheus::IntCounterVec;
 use tokio::sync::watch;
 
-use super::attempts::{Outcome, PAUSE, Pace, Turn};
-use super::copy::Copy;
-use super::feed::Feed;
-use super::{Application, Inner, Lane, Providers, definitions};
+use super::attempts::{FetchDecision, FetchOutcome, FetchSchedule, RETRY_INTERVAL};
+use super::cache::CachedMetadata;
+use super::feed::MetadataFeed;
+use super::{Inner, MetadataResolver, ReloadLane, ResolvedSp, matching_definitions};
 use castor_cluster::documents::Documents;
-use castor_cluster::questions::Questions;
-use castor_ops::outbound::Outbound;
-use castor_services::Registry;
-use castor_services::saml::{MetadataSource, SamlTerms};
+use castor_cluster::peer_query::PeerQueries;
+use castor_ops::outbound::OutboundClient;
+use castor_services::ServiceRegistry;
+use castor_services::saml::{MetadataSource, SpSettings};
 use castor_util::boxed;
 use castor_util::clock;
-use fetch::{Fetch, later};
+use fetch::{FetchJob, add_elapsed};
 
 /// Most URLs that are followed at the same time.
-pub(crate) const FETCHES_MAX: usize = 8;
+pub(crate) const MAX_CONCURRENT_DOWNLOADS: usize = 8;
 /// After so many pauses, the last node tries what all others could not fetch.
-const PLACES_MAX: usize = 5;
+const MAX_RANK: usize = 5;
 /// What a node gives each one before it to begin, while nobody can sign in for lack of a copy.
-const HURRY: Duration = Duration::from_secs(5);
+const URGENT_DELAY_PER_RANK: Duration = Duration::from_secs(5);
 /// What is added to the pause before a long text is tried again, while its last copy serves.
-const LONG_PAUSE: Duration = Duration::from_mins(4);
+const LARGE_RETRY_DELAY: Duration = Duration::from_mins(4);
 /// How long a copy is kept that nobody needs.
-const UNUSED: Duration = Duration::from_secs(30 * 24 * 3600);
+const UNUSED_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The subject of the question which URLs a node is fetching.
-const ABOUT: &str = "metadata-fetches";
+const PEER_QUERY_TOPIC: &str = "metadata-fetches";
 /// How long a node may take to answer it.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PEER_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What fetching needs.
 #[derive(Debug)]
-pub struct Network {
+pub struct MetadataFetcher {
     /// Calls to other servers.
-    pub outbound: Outbound,
+    pub outbound: OutboundClient,
     /// The documents of the cluster.
     pub documents: Documents,
     /// Knows the other nodes.
-    pub questions: Questions,
+    pub peers: PeerQueries,
     /// This node.
     pub node: NodeName,
     /// Counts attempts by their `outcome`.
     pub fetches: IntCounterVec,
 }
 
-impl Providers {
+impl MetadataResolver {
     /// Fetches again what is due, as far as it is the turn of this node. On a slow line this takes long, and further calls
     /// meanwhile fetch the rest.
     #[boxed]
-    pub async fn fetch_due(&self, services: &Registry, now: Timestamp) {
-        let Some(network) = &self.0.network else {
+    pub async fn fetch_due(&self, services: &ServiceRegistry, now: Timestamp) {
+        let Some(fetcher) = &self.0.network else {
             return;
         };
-        let nodes = network.questions.linked().await;
-        let place = |url: &str| {
-            let turn =
+        let nodes = fetcher.peers.reachable_peers().await;
+        let rank = |url: &str| {
+            let score =
                 |node: &NodeName| *blake3::hash(format!("{node} {url}").as_bytes()).as_bytes();
-            let own = turn(&network.node);
-            let before = nodes.iter().filter(|node| turn(node) > own);
-            before.take(PLACES_MAX).count() as u32
+            let own_score = score(&fetcher.node);
+            let ahead = nodes.iter().filter(|node| score(node) > own_score);
+            ahead.take(MAX_RANK).count() as u32
         };
-        let mut copies = Copy::all(&network.documents.versions().read());
-        let is_reading = self.is_reading();
+        let mut entries = CachedMetadata::list(&fetcher.documents.versions().read());
+        let is_reloading = self.is_reloading();
         let (mut due, mut used) = (Vec::new(), Vec::new());
-        for (feed, refresh) in Feed::all_in(services) {
+        for (feed, refresh_interval) in MetadataFeed::refresh_intervals(services) {
             let MetadataSource::Url(url) = feed.source.clone() else {
                 used.push((feed.source.to_string(), Timestamp::MIN));
                 continue;
             };
             let key = feed.key();
-            let found = copies.iter().position(|copy| copy.feed == key);
-            let copy = found.map(|found| copies.swap_remove(found));
-            let fetched = copy.as_ref().map_or(Timestamp::MIN, Copy::fetched);
-            used.push((url.clone(), fetched));
-            let good = copy
+            let index = entries.iter().position(|cached| cached.feed == key);
+            let cached = index.map(|index| entries.swap_remove(index));
+            let fetched_at = cached
                 .as_ref()
-                .filter(|_| is_reading || !self.needs_another(&feed, &url));
-            if good.is_none_or(|copy| copy.is_due(refresh, now)) {
-                let pace = pace(place(&url), good.filter(|copy| !copy.has_ended(now)));
-                let has_copy = good.is_some();
+                .map_or(Timestamp::MIN, CachedMetadata::fetched_at);
+            used.push((url.clone(), fetched_at));
+            let usable = cached
+                .as_ref()
+                .filter(|_| is_reloading || !self.needs_refetch(&feed, &url));
+            if usable.is_none_or(|cached| cached.is_due(refresh_interval, now)) {
+                let schedule =
+                    schedule_for(rank(&url), usable.filter(|cached| !cached.is_expired(now)));
+                let has_usable_cache = usable.is_some();
                 due.push((
-                    Fetch {
+                    FetchJob {
                         feed,
                         url,
-                        refresh,
-                        has_copy,
+                        refresh_interval,
+                        has_usable_cache,
                     },
-                    pace,
-                    copy,
+                    schedule,
+                    cached,
                 ));
             }
         }
-        let elsewhere = if due.is_empty() {
+        let peer_fetches = if due.is_empty() {
             Vec::new()
         } else {
-            network.running().await
+            fetcher.peer_fetches().await
         };
-        due.retain(|(fetch, _, copy)| {
-            !elsewhere.contains(&fetch.url) && network.copy(&fetch.feed, &fetch.url) == *copy
+        due.retain(|(fetch, _, cached)| {
+            !peer_fetches.contains(&fetch.url)
+                && fetcher.cached_entry(&fetch.feed, &fetch.url) == *cached
         });
-        let begun = due.into_iter().filter_map(|(fetch, pace, _)| {
-            match self.0.attempts.begin(&fetch.url, pace, now) {
-                Turn::Now(running) => Some(self.spawn(fetch, running, now)),
+        let started = due.into_iter().filter_map(|(fetch, schedule, _)| {
+            match self.0.attempts.begin(&fetch.url, schedule, now) {
+                FetchDecision::Start(guard) => Some(self.spawn_fetch(fetch, guard, now)),
                 _ => None,
             }
         });
-        for fetch in begun.collect::<Vec<_>>() {
-            end_of(fetch).await;
+        for fetch in started.collect::<Vec<_>>() {
+            wait_for(fetch).await;
         }
-        let fetched = |source: &str| {
+        let fetched_at = |source: &str| {
             let mut used = used.iter().filter(|(used, _)| used == source);
-            used.next().map(|(_, fetched)| *fetched)
+            used.next().map(|(_, fetched_at)| *fetched_at)
         };
-        self.0.attempts.forget(fetched, now);
-        copies.retain(|copy| copy.is_older(UNUSED, now) && place(&copy.url) == 0);
-        let unused = network.removal(&copies);
-        if let Err(why) = network.save(unused).await {
+        self.0.attempts.prune_failures(fetched_at, now);
+        entries
+            .retain(|cached| cached.is_older_than(UNUSED_RETENTION, now) && rank(&cached.url) == 0);
+        let unused = fetcher.removal_changes(&entries);
+        if let Err(why) = fetcher.save(unused).await {
             tracing::debug!(why, "unused SAML metadata was not removed");
         }
     }
 
     /// Whether copies are being read, such as one whose parts were on their way.
-    fn is_reading(&self) -> bool {
-        let turn = self.0.followed.turn.try_lock();
-        matches!(turn, Err(TryLockError::WouldBlock))
+    fn is_reloading(&self) -> bool {
+        let guard = self.0.bulk_lane.reload_lock.try_lock();
+        matches!(guard, Err(TryLockError::WouldBlock))
     }
 
     /// Asks for an application that the cluster has not met yet, or not for long, where its definitions name a server for
     /// such questions. Waits for the answer only if there is no valid copy, or the old one does not `fit` the request at
     /// hand: the application may have another key or address by now.
-    pub async fn ask_for(
+    pub async fn query_mdq(
         &self,
-        services: &Registry,
+        services: &ServiceRegistry,
         entity_id: &str,
         now: Timestamp,
-        fits: impl Fn(&Application) -> bool,
+        matches: impl Fn(&ResolvedSp) -> bool,
     ) {
-        self.ask_for_earlier(services, entity_id, now).await;
-        if self.find(services, entity_id, now).is_ok() {
+        self.query_preceding_definitions(services, entity_id, now)
+            .await;
+        if self.resolve_fresh(services, entity_id, now).is_ok() {
             return;
         }
         // Another node may have asked.
-        self.catch_up_in(Lane::Asked, services, now);
-        if let Ok(application) = self.known(services, entity_id, now) {
-            let feeds = Feed::all_of(&application.terms).into_iter();
-            let old = feeds.filter(|feed| self.is_old(feed, &application, now));
-            let asked = old.filter_map(|feed| self.ask(feed, &application.terms, entity_id, now));
-            let asked: Vec<_> = asked.collect();
-            if !asked.is_empty() && !fits(&application) {
-                for fetch in asked {
-                    end_of(fetch).await;
+        self.catch_up_lane(ReloadLane::Query, services, now);
+        if let Ok(sp) = self.resolve(services, entity_id, now) {
+            let feeds = MetadataFeed::from_settings(&sp.settings).into_iter();
+            let stale = feeds.filter(|feed| self.is_stale(feed, &sp, now));
+            let lookups =
+                stale.filter_map(|feed| self.start_lookup(feed, &sp.settings, entity_id, now));
+            let lookups: Vec<_> = lookups.collect();
+            if !lookups.is_empty() && !matches(&sp) {
+                for lookup in lookups {
+                    wait_for(lookup).await;
                 }
-                self.catch_up_in(Lane::Asked, services, now);
+                self.catch_up_lane(ReloadLane::Query, services, now);
             }
             return;
         }
-        for registered in definitions(services, entity_id) {
-            let terms = registered.saml.as_deref();
-            let Some(terms) = terms.filter(|terms| terms.metadata.takes(entity_id)) else {
+        for service in matching_definitions(services, entity_id) {
+            let settings = service.saml.as_deref();
+            let Some(settings) = settings.filter(|settings| settings.metadata.accepts(entity_id))
+            else {
                 continue;
             };
-            for feed in Feed::all_of(terms).into_iter().filter(Feed::is_asked) {
-                if let Some(fetch) = self.ask(feed, terms, entity_id, now) {
-                    end_of(fetch).await;
+            for feed in MetadataFeed::from_settings(settings)
+                .into_iter()
+                .filter(MetadataFeed::is_mdq)
+            {
+                if let Some(lookup) = self.start_lookup(feed, settings, entity_id, now) {
+                    wait_for(lookup).await;
                 }
-                self.catch_up_in(Lane::Asked, services, now);
-                if self.of(&registered, entity_id, now).is_ok() {
+                self.catch_up_lane(ReloadLane::Query, services, now);
+                if self.resolve_in(&service, entity_id, now).is_ok() {
                     return;
                 }
             }
-            let found = self.of(&registered, entity_id, now);
-            if !found.is_err_and(|unknown| unknown.tries_next(&registered)) {
+            let result = self.resolve_in(&service, entity_id, now);
+            if !result.is_err_and(|error| error.allows_fallback(&service)) {
                 return;
             }
         }
     }
 
     /// Asks the servers of the definitions that come before the one that knows an application. They may be stricter.
-    async fn ask_for_earlier(&self, services: &Registry, entity_id: &str, now: Timestamp) {
-        let Ok(found) = self.known(services, entity_id, now) else {
+    async fn query_preceding_definitions(
+        &self,
+        services: &ServiceRegistry,
+        entity_id: &str,
+        now: Timestamp,
+    ) {
+        let Ok(resolved) = self.resolve(services, entity_id, now) else {
             return;
         };
-        let earlier = definitions(services, entity_id);
-        let earlier = earlier.take_while(|one| one.id != found.registered.id);
-        let terms = earlier.filter_map(|one| one.saml.clone());
-        let mut asked = Vec::new();
-        for terms in terms.filter(|terms| terms.metadata.takes(entity_id)) {
-            let feeds = Feed::all_of(&terms).into_iter().filter(Feed::is_asked);
+        let preceding = matching_definitions(services, entity_id);
+        let preceding = preceding.take_while(|service| service.id != resolved.service.id);
+        let settings = preceding.filter_map(|service| service.saml.clone());
+        let mut lookups = Vec::new();
+        for settings in settings.filter(|settings| settings.metadata.accepts(entity_id)) {
+            let feeds = MetadataFeed::from_settings(&settings)
+                .into_iter()
+                .filter(MetadataFeed::is_mdq);
             for feed in feeds {
                 // A server that is down must not keep the services of another definition waiting.
-                let answers = !self.0.attempts.is_silent(&feed.source.to_string());
-                asked.extend(self.ask(feed, &terms, entity_id, now).filter(|_| answers));
+                let is_reachable = !self.0.attempts.is_unreachable(&feed.source.to_string());
+                lookups.extend(
+                    self.start_lookup(feed, &settings, entity_id, now)
+                        .filter(|_| is_reachable),
+                );
             }
         }
-        for fetch in asked {
-            end_of(fetch).await;
-            self.catch_up_in(Lane::Asked, services, now);
+        for lookup in lookups {
+            wait_for(lookup).await;
+            self.catch_up_lane(ReloadLane::Query, services, now);
         }
     }
 
     /// Asks a server about an application, unless that was done a short while ago. All who come meanwhile share the question.
-    fn ask(
+    fn start_lookup(
         &self,
-        feed: Feed,
-        terms: &SamlTerms,
+        feed: MetadataFeed,
+        settings: &SpSettings,
         entity_id: &str,
         now: Timestamp,
     ) -> Option<watch::Receiver<()>> {
-        let (network, url) = (self.0.network.as_ref()?, feed.url_of(entity_id)?);
-        let refresh = Duration::from_secs(terms.metadata.refresh_s.into());
-        let copy = network.copy(&feed, &url);
-        let good = copy
+        let (fetcher, url) = (self.0.network.as_ref()?, feed.url_for(entity_id)?);
+        let refresh_interval = Duration::from_secs(settings.metadata.refresh_secs.into());
+        let cached = fetcher.cached_entry(&feed, &url);
+        let usable = cached
             .as_ref()
-            .filter(|copy| !copy.has_ended(now) && !self.needs_another(&feed, &url));
+            .filter(|cached| !cached.is_expired(now) && !self.needs_refetch(&feed, &url));
         // Such as the copy of a broken application: asking again does not mend it.
-        if good.is_some_and(|copy| !copy.is_due(refresh, now)) {
+        if usable.is_some_and(|cached| !cached.is_due(refresh_interval, now)) {
             return None;
         }
-        let pace = Pace {
-            is_stranger: copy.is_none(),
-            ..pace(0, None)
+        let schedule = FetchSchedule {
+            is_uncached: cached.is_none(),
+            ..schedule_for(0, None)
         };
-        let has_copy = good.is_some();
-        match self.0.attempts.begin(&url, pace, now) {
-            Turn::Now(running) => Some(self.spawn(
-                Fetch {
+        let has_usable_cache = usable.is_some();
+        match self.0.attempts.begin(&url, schedule, now) {
+            FetchDecision::Start(guard) => Some(self.spawn_fetch(
+                FetchJob {
                     feed,
                     url,
-                    refresh,
-                    has_copy,
+                    refresh_interval,
+                    has_usable_cache,
                 },
-                running,
+                guard,
                 now,
             )),
-            Turn::Running(ended) => Some(ended),
-            Turn::Later => None,
-            Turn::Limited => {
-                network.count("limited");
+            FetchDecision::InProgress(done) => Some(done),
+            FetchDecision::Later => None,
+            FetchDecision::RateLimited => {
+                fetcher.count_fetch("limited");
                 None
             }
         }
     }
 
     /// Fetches in a task of its own, which goes on when the browser that caused it has left.
-    fn spawn(
+    fn spawn_fetch(
         &self,
-        fetch: Fetch,
-        running: watch::Sender<()>,
+        job: FetchJob,
+        guard: watch::Sender<()>,
         now: Timestamp,
     ) -> watch::Receiver<()> {
-        let (this, ended) = (self.clone(), running.subscribe());
+        let (this, done) = (self.clone(), guard.subscribe());
         tokio::spawn(async move {
-            this.fetch(&fetch, now).await;
-            drop(running);
+            this.run_fetch(&job, now).await;
+            drop(guard);
         });
-        ended
+        done
     }
 
     /// Fetches one URL, and tells operators how it went.
-    async fn fetch(&self, fetch: &Fetch, now: Timestamp) {
-        let Some(network) = &self.0.network else {
+    async fn run_fetch(&self, job: &FetchJob, now: Timestamp) {
+        let Some(fetcher) = &self.0.network else {
             return;
         };
-        let began = clock::timer_now();
-        let _turn = match fetch.feed.is_asked() {
+        let started = clock::timer_now();
+        let _permit = match job.feed.is_mdq() {
             true => None,
             false => Some(self.0.downloads.acquire().await),
         };
-        let mut outcome = network.fetch(fetch, later(now, began.elapsed())).await;
-        network.count(match &outcome {
-            Ok(Outcome::Fetched) => "fetched",
-            Ok(Outcome::Unknown(_)) => "unknown",
+        let mut outcome = fetcher
+            .fetch(job, add_elapsed(now, started.elapsed()))
+            .await;
+        fetcher.count_fetch(match &outcome {
+            Ok(FetchOutcome::Fetched) => "fetched",
+            Ok(FetchOutcome::NotFound(_)) => "unknown",
             Err(_) => "failed",
         });
         if let Err(failure) = &mut outcome {
-            let copy = network.copy(&fetch.feed, &fetch.url);
-            if copy.is_some_and(|copy| fetch.has_copy && !copy.has_ended(now)) {
-                failure.why.push_str("; the last copy stays in use");
+            let cached = fetcher.cached_entry(&job.feed, &job.url);
+            if cached.is_some_and(|cached| job.has_usable_cache && !cached.is_expired(now)) {
+                failure.reason.push_str("; the last copy stays in use");
             }
-            let (url, why) = (&fetch.url, &failure.why);
+            let (url, why) = (&job.url, &failure.reason);
             tracing::warn!(url, why, "SAML metadata was not fetched");
         }
-        let place = (fetch.feed.source.to_string(), &*fetch.url);
+        let target = (job.feed.source.to_string(), &*job.url);
         self.0
             .attempts
-            .end(place, outcome, later(now, began.elapsed()));
+            .finish(target, outcome, add_elapsed(now, started.elapsed()));
     }
 }
 
-impl Network {
+impl MetadataFetcher {
     /// Tells other nodes what this one is fetching, so that they do not share a slow line with it.
-    pub(crate) fn tell_running(&self, providers: Weak<Inner>) {
-        self.questions.answer(ABOUT, move |_, (): ()| {
-            let providers: Option<Arc<Inner>> = providers.upgrade();
-            let running = providers.map(|inner| inner.attempts.running());
+    pub(crate) fn register_peer_query(&self, resolver: Weak<Inner>) {
+        self.peers.register(PEER_QUERY_TOPIC, move |_, (): ()| {
+            let resolver: Option<Arc<Inner>> = resolver.upgrade();
+            let running = resolver.map(|inner| inner.attempts.running_urls());
             std::future::ready(running.unwrap_or_default())
         });
     }
 
     /// The URLs that other nodes are fetching.
-    async fn running(&self) -> Vec<String> {
-        let nodes = self.questions.nodes(ABOUT);
-        let told = self
-            .questions
-            .ask_each::<Vec<String>>(nodes, ABOUT, &(), PATIENCE);
-        told.await.into_values().flatten().flatten().collect()
+    async fn peer_fetches(&self) -> Vec<String> {
+        let nodes = self.peers.peers_supporting(PEER_QUERY_TOPIC);
+        let responses =
+            self.peers
+                .query_each::<Vec<String>>(nodes, PEER_QUERY_TOPIC, &(), PEER_QUERY_TIMEOUT);
+        responses.await.into_values().flatten().flatten().collect()
     }
 
-    fn count(&self, outcome: &str) {
+    fn count_fetch(&self, outcome: &str) {
         self.fetches.with_label_values(&[outcome]).inc();
     }
 }
 
 /// How soon a node asks that has so many nodes before it, while this copy serves.
-fn pace(place: u32, serving: Option<&Copy>) -> Pace {
-    let again = PAUSE * place.max(1);
-    Pace {
-        first: serving.map_or(HURRY, |_| PAUSE) * place,
-        again: match serving.is_some_and(Copy::is_long) {
-            true => again + LONG_PAUSE,
-            false => again,
+fn schedule_for(rank: u32, cached: Option<&CachedMetadata>) -> FetchSchedule {
+    let interval = RETRY_INTERVAL * rank.max(1);
+    FetchSchedule {
+        initial_delay: cached.map_or(URGENT_DELAY_PER_RANK, |_| RETRY_INTERVAL) * rank,
+        retry_interval: match cached.is_some_and(CachedMetadata::is_large) {
+            true => interval + LARGE_RETRY_DELAY,
+            false => interval,
         },
-        is_stranger: false,
+        is_uncached: false,
     }
 }
 
-async fn end_of(mut fetch: watch::Receiver<()>) {
+async fn wait_for(mut done: watch::Receiver<()>) {
     // Nothing is ever sent: the channel closes.
-    let _ = fetch.changed().await;
+    let _ = done.changed().await;
 }
 
 #[cfg(test)]

@@ -9,15 +9,15 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::parameters::{ParameterLimits, Parameters, resources};
-use crate::redirect_uri::URI_MAX;
+use crate::parameters::{ParameterLimits, Parameters, parse_resources};
+use crate::redirect_uri::MAX_URI_BYTES;
 use crate::{ParameterError, Secret};
 
 /// The parameters that count. All others are ignored, among them `display` and `claims_locales`.
-const KNOWN: &ParameterLimits = &[
-    ("client_id", CLIENT_ID_MAX),
-    ("redirect_uri", URI_MAX),
-    ("state", STATE_MAX),
+const PARAMETER_LIMITS: &ParameterLimits = &[
+    ("client_id", MAX_CLIENT_ID_BYTES),
+    ("redirect_uri", MAX_URI_BYTES),
+    ("state", MAX_STATE_BYTES),
     ("response_mode", 32),
     ("response_type", 64),
     ("scope", 2048),
@@ -26,51 +26,51 @@ const KNOWN: &ParameterLimits = &[
     ("max_age", 16),
     ("login_hint", 512),
     ("ui_locales", 256),
-    ("id_token_hint", crate::jws::TOKEN_MAX),
+    ("id_token_hint", crate::jws::MAX_JWT_BYTES),
     ("acr_values", 1024),
     ("claims", 4096),
     ("code_challenge", 128),
     ("code_challenge_method", 16),
-    ("request", crate::jws::TOKEN_MAX),
-    ("request_uri", URI_MAX),
+    ("request", crate::jws::MAX_JWT_BYTES),
+    ("request_uri", MAX_URI_BYTES),
 ];
 
 /// Longest client id, in bytes.
-pub(crate) const CLIENT_ID_MAX: usize = 512;
+pub(crate) const MAX_CLIENT_ID_BYTES: usize = 512;
 
 /// Longest `state`, in bytes. Some applications put a whole address into it.
-const STATE_MAX: usize = 4096;
+const MAX_STATE_BYTES: usize = 4096;
 
 /// Why an application gets no code. The text is for its developers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum AuthorizationError {
     /// A parameter is missing, repeated, too long or malformed.
     #[error(transparent)]
     Parameter(#[from] ParameterError),
     /// Implicit and hybrid sign-ins put tokens into addresses.
     #[error("the only supported response_type is code")]
-    ResponseType,
+    UnsupportedResponseType,
     /// A challenge in clear text protects nothing.
     #[error("the only supported code_challenge_method is S256")]
-    ChallengeMethod,
+    UnsupportedChallengeMethod,
     /// The definition demands a challenge, and there is none.
     #[error("this client must send a code_challenge")]
-    NoChallenge,
+    MissingChallenge,
     /// Signed requests.
     #[error("the parameter request is not supported")]
-    Request,
+    RequestNotSupported,
     /// To fetch it would be a call to any address.
     #[error("the parameter request_uri is not supported")]
-    RequestUri,
+    RequestUriNotSupported,
     /// The definition does not allow this way to sign in.
     #[error("this client may not ask for a code")]
     UnauthorizedClient,
     /// The definition does not allow a scope.
     #[error("this client may not ask for one of the scopes")]
-    Scope,
+    InvalidScope,
     /// A `resource` is not among the audiences of the definition (RFC 8707).
     #[error("this client may not ask for one of the resources")]
-    Target,
+    InvalidTarget,
     /// The person or the definition says no.
     #[error("access was denied")]
     AccessDenied,
@@ -94,18 +94,20 @@ pub enum Error {
     Server,
 }
 
-impl Error {
+impl AuthorizationError {
     /// The value of `error` in an answer.
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
-            Self::Parameter(_) | Self::ChallengeMethod | Self::NoChallenge => "invalid_request",
-            Self::ResponseType => "unsupported_response_type",
-            Self::Request => "request_not_supported",
-            Self::RequestUri => "request_uri_not_supported",
+            Self::Parameter(_) | Self::UnsupportedChallengeMethod | Self::MissingChallenge => {
+                "invalid_request"
+            }
+            Self::UnsupportedResponseType => "unsupported_response_type",
+            Self::RequestNotSupported => "request_not_supported",
+            Self::RequestUriNotSupported => "request_uri_not_supported",
             Self::UnauthorizedClient => "unauthorized_client",
-            Self::Scope => "invalid_scope",
-            Self::Target => "invalid_target",
+            Self::InvalidScope => "invalid_scope",
+            Self::InvalidTarget => "invalid_target",
             Self::AccessDenied => "access_denied",
             Self::LoginRequired => "login_required",
             Self::ConsentRequired => "consent_required",
@@ -119,7 +121,7 @@ impl Error {
 
 /// Which application asks, and how it wants its answer.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sender {
+pub struct ClientCallback {
     /// Names the definition.
     pub client_id: String,
     /// Where the answer goes, once this address is known to be the application's.
@@ -144,7 +146,7 @@ pub enum ResponseMode {
 
 /// What an application asks for.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub struct Request {
+pub struct AuthorizationRequest {
     /// In the order of the request. With `openid` the application gets an `id_token`.
     pub scopes: Vec<String>,
     /// Goes into the `id_token`, unchanged.
@@ -204,26 +206,37 @@ pub struct RequestedClaims {
 ///
 /// The outer error concerns client or address, so nobody but the person may get an answer. The inner one is for the
 /// application.
-pub fn read<'a>(
+pub fn parse_request<'a>(
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
-) -> Result<(Sender, Result<Request, Error>), ParameterError> {
+) -> Result<
+    (
+        ClientCallback,
+        Result<AuthorizationRequest, AuthorizationError>,
+    ),
+    ParameterError,
+> {
     let pairs: Vec<_> = pairs.into_iter().collect();
-    let only = |name| {
-        let known = KNOWN.iter().copied().filter(|(known, _)| *known == name);
-        Parameters::read(pairs.iter().copied(), &known.collect::<Vec<_>>())
+    let parse_one = |name| {
+        let limit = PARAMETER_LIMITS
+            .iter()
+            .copied()
+            .filter(|(limit, _)| *limit == name);
+        Parameters::parse(pairs.iter().copied(), &limit.collect::<Vec<_>>())
     };
-    let optional = |name| only(name).ok().and_then(|one| one.get(name));
-    let mode = optional("response_mode").and_then(|mode| response_mode(mode).ok());
-    let sender = Sender {
-        client_id: only("client_id")?.required("client_id")?.to_owned(),
-        redirect_uri: only("redirect_uri")?.required("redirect_uri")?.to_owned(),
+    let optional = |name| parse_one(name).ok().and_then(|params| params.get(name));
+    let mode = optional("response_mode").and_then(|mode| parse_response_mode(mode).ok());
+    let sender = ClientCallback {
+        client_id: parse_one("client_id")?.required("client_id")?.to_owned(),
+        redirect_uri: parse_one("redirect_uri")?
+            .required("redirect_uri")?
+            .to_owned(),
         state: optional("state").map(str::to_owned),
         mode: mode.unwrap_or_default(),
     };
-    Ok((sender, Request::read(&pairs)))
+    Ok((sender, AuthorizationRequest::parse(&pairs)))
 }
 
-fn response_mode(mode: &str) -> Result<ResponseMode, ParameterError> {
+fn parse_response_mode(mode: &str) -> Result<ResponseMode, ParameterError> {
     match mode {
         "query" => Ok(ResponseMode::Query),
         "form_post" => Ok(ResponseMode::FormPost),
@@ -232,38 +245,41 @@ fn response_mode(mode: &str) -> Result<ResponseMode, ParameterError> {
     }
 }
 
-impl Request {
-    fn read(pairs: &[(&str, &str)]) -> Result<Self, Error> {
-        let given = Parameters::read(pairs.iter().copied(), KNOWN)?;
-        if given.get("request").is_some() {
-            return Err(Error::Request);
+impl AuthorizationRequest {
+    fn parse(pairs: &[(&str, &str)]) -> Result<Self, AuthorizationError> {
+        let params = Parameters::parse(pairs.iter().copied(), PARAMETER_LIMITS)?;
+        if params.get("request").is_some() {
+            return Err(AuthorizationError::RequestNotSupported);
         }
-        if given.get("request_uri").is_some() {
-            return Err(Error::RequestUri);
+        if params.get("request_uri").is_some() {
+            return Err(AuthorizationError::RequestUriNotSupported);
         }
-        if given.required("response_type")? != "code" {
-            return Err(Error::ResponseType);
+        if params.required("response_type")? != "code" {
+            return Err(AuthorizationError::UnsupportedResponseType);
         }
-        given.get("response_mode").map(response_mode).transpose()?;
-        let max_age = given.get("max_age").map(|age| match age.parse::<u64>() {
+        params
+            .get("response_mode")
+            .map(parse_response_mode)
+            .transpose()?;
+        let max_age = params.get("max_age").map(|age| match age.parse::<u64>() {
             Ok(age) => Ok(u32::try_from(age).unwrap_or(u32::MAX)),
             Err(_) => Err(ParameterError::Malformed("max_age")),
         });
-        let text = |name| given.get(name).map(str::to_owned);
+        let owned = |name| params.get(name).map(str::to_owned);
         Ok(Self {
-            scopes: given.words("scope"),
-            nonce: text("nonce"),
-            prompt: Prompt::read(&given.words("prompt"))?,
+            scopes: params.list("scope"),
+            nonce: owned("nonce"),
+            prompt: Prompt::parse(&params.list("prompt"))?,
             max_age: max_age.transpose()?,
-            login_hint: text("login_hint"),
-            ui_locales: given.words("ui_locales"),
-            id_token_hint: given.get("id_token_hint").map(Secret::from),
-            acr_values: given.words("acr_values"),
-            claims: given
+            login_hint: owned("login_hint"),
+            ui_locales: params.list("ui_locales"),
+            id_token_hint: params.get("id_token_hint").map(Secret::from),
+            acr_values: params.list("acr_values"),
+            claims: params
                 .get("claims")
-                .map_or(Ok(RequestedClaims::default()), RequestedClaims::read)?,
-            code_challenge: challenge(&given)?,
-            resources: resources(pairs.iter().copied())?,
+                .map_or(Ok(RequestedClaims::default()), RequestedClaims::parse)?,
+            code_challenge: parse_code_challenge(&params)?,
+            resources: parse_resources(pairs.iter().copied())?,
         })
     }
 
@@ -275,15 +291,15 @@ impl Request {
 }
 
 /// PKCE (RFC 7636). Without a method the challenge would be the verifier itself.
-fn challenge(given: &Parameters<'_>) -> Result<Option<String>, Error> {
-    let Some(challenge) = given.get("code_challenge") else {
+fn parse_code_challenge(params: &Parameters<'_>) -> Result<Option<String>, AuthorizationError> {
+    let Some(challenge) = params.get("code_challenge") else {
         return Ok(None);
     };
-    if given.get("code_challenge_method") != Some("S256") {
-        return Err(Error::ChallengeMethod);
+    if params.get("code_challenge_method") != Some("S256") {
+        return Err(AuthorizationError::UnsupportedChallengeMethod);
     }
-    let is_letter = |b: u8| b.is_ascii_alphanumeric() || b"-_".contains(&b);
-    if challenge.len() != 43 || !challenge.bytes().all(is_letter) {
+    let is_base64url = |b: u8| b.is_ascii_alphanumeric() || b"-_".contains(&b);
+    if challenge.len() != 43 || !challenge.bytes().all(is_base64url) {
         return Err(ParameterError::Malformed("code_challenge").into());
     }
     Ok(Some(challenge.to_owned()))
@@ -291,9 +307,9 @@ fn challenge(given: &Parameters<'_>) -> Result<Option<String>, Error> {
 
 impl Prompt {
     /// Unknown words are ignored, but none of the others may stand beside `none`.
-    fn read(words: &[String]) -> Result<Self, ParameterError> {
-        let has = |word: &str| words.iter().any(|other| other == word);
-        if has("none") && words.len() > 1 {
+    fn parse(values: &[String]) -> Result<Self, ParameterError> {
+        let has = |value: &str| values.iter().any(|other| other == value);
+        if has("none") && values.len() > 1 {
             return Err(ParameterError::Malformed("prompt"));
         }
         Ok(Self {
@@ -306,20 +322,20 @@ impl Prompt {
 }
 
 impl RequestedClaims {
-    fn read(text: &str) -> Result<Self, ParameterError> {
+    fn parse(text: &str) -> Result<Self, ParameterError> {
         #[derive(Deserialize)]
-        struct Both {
+        struct ClaimsParameter {
             id_token: Option<Map<String, Value>>,
             userinfo: Option<Map<String, Value>>,
         }
         let malformed = ParameterError::Malformed("claims");
-        let both: Both = serde_json::from_str(text).map_err(|_| malformed)?;
-        let id_token = both.id_token.unwrap_or_default();
-        let userinfo = both.userinfo.unwrap_or_default();
+        let parsed: ClaimsParameter = serde_json::from_str(text).map_err(|_| malformed)?;
+        let id_token = parsed.id_token.unwrap_or_default();
+        let userinfo = parsed.userinfo.unwrap_or_default();
         let acr = id_token.get("acr").filter(|acr| acr["essential"] == true);
-        let subjects = [&id_token, &userinfo].map(|claims| claims.get("sub").map(wanted));
+        let subjects = [&id_token, &userinfo].map(|claims| claims.get("sub").map(requested_values));
         Ok(Self {
-            essential_acr: acr.map(wanted).unwrap_or_default(),
+            essential_acr: acr.map(requested_values).unwrap_or_default(),
             subject: subjects.into_iter().flatten().flatten().next(),
             id_token: id_token.into_iter().map(|(name, _)| name).collect(),
             userinfo: userinfo.into_iter().map(|(name, _)| name).collect(),
@@ -328,30 +344,34 @@ impl RequestedClaims {
 }
 
 /// The values that a claim may have: `value` or `values`.
-fn wanted(claim: &Value) -> Vec<String> {
-    let several = claim["values"].as_array().into_iter().flatten();
-    let all = claim["value"]
+fn requested_values(claim: &Value) -> Vec<String> {
+    let list = claim["values"].as_array().into_iter().flatten();
+    let values = claim["value"]
         .as_str()
         .into_iter()
-        .chain(several.filter_map(Value::as_str));
-    all.map(str::to_owned).collect()
+        .chain(list.filter_map(Value::as_str));
+    values.map(str::to_owned).collect()
 }
 
 /// What the browser is told to do.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum AuthorizationResponse {
     /// Go to this address, with GET: status 303, because 307 would send a password on.
     Redirect(String),
     /// Send these fields to this address.
     Form(String, Vec<(&'static str, String)>),
 }
 
-impl Sender {
+impl ClientCallback {
     /// The answer with a code or an error. `issuer` is left out only for applications that cannot bear it: it shows them
     /// which provider has answered.
     #[must_use]
-    pub fn answer(&self, issuer: Option<&str>, outcome: Result<&Secret, Error>) -> Answer {
-        let mut fields = match outcome {
+    pub fn build_response(
+        &self,
+        issuer: Option<&str>,
+        result: Result<&Secret, AuthorizationError>,
+    ) -> AuthorizationResponse {
+        let mut fields = match result {
             Ok(code) => vec![("code", code.to_string())],
             Err(error) => vec![
                 ("error", error.code().to_owned()),
@@ -359,17 +379,21 @@ impl Sender {
             ],
         };
         let state = self.state.as_deref().map(|state| ("state", state));
-        let others = state
+        let extra = state
             .into_iter()
             .chain(issuer.map(|issuer| ("iss", issuer)));
-        fields.extend(others.map(|(name, value)| (name, value.to_owned())));
+        fields.extend(extra.map(|(name, value)| (name, value.to_owned())));
         match self.mode {
-            ResponseMode::FormPost => Answer::Form(self.redirect_uri.clone(), fields),
+            ResponseMode::FormPost => {
+                AuthorizationResponse::Form(self.redirect_uri.clone(), fields)
+            }
             ResponseMode::Fragment => {
                 let fragment = add_query("?", &fields).replacen('?', "#", 1);
-                Answer::Redirect(format!("{}{fragment}", self.redirect_uri))
+                AuthorizationResponse::Redirect(format!("{}{fragment}", self.redirect_uri))
             }
-            ResponseMode::Query => Answer::Redirect(add_query(&self.redirect_uri, &fields)),
+            ResponseMode::Query => {
+                AuthorizationResponse::Redirect(add_query(&self.redirect_uri, &fields))
+            }
         }
     }
 }
@@ -377,18 +401,18 @@ impl Sender {
 /// Adds parameters to an address, which may have a query of its own.
 #[must_use]
 pub fn add_query(uri: &str, fields: &[(&'static str, String)]) -> String {
-    let mut address = uri.to_owned();
+    let mut url = uri.to_owned();
     let mut separator = match uri.split_once('?') {
         None => "?",
         Some((_, "")) => "",
         Some(_) => "&",
     };
     for (name, value) in fields {
-        address.extend([separator, name, "="]);
-        address.extend(utf8_percent_encode(value, RESERVED));
+        url.extend([separator, name, "="]);
+        url.extend(utf8_percent_encode(value, RESERVED));
         separator = "&";
     }
-    address
+    url
 }
 
 /// Everything but letters, digits and `-._~`.
@@ -398,17 +422,17 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-impl fmt::Debug for Sender {
+impl fmt::Debug for ClientCallback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sender")
+        f.debug_struct("ClientCallback")
             .field("client_id", &self.client_id)
             .finish_non_exhaustive()
     }
 }
 
-impl fmt::Debug for Request {
+impl fmt::Debug for AuthorizationRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Request")
+        f.debug_struct("AuthorizationRequest")
             .field("scopes", &self.scopes)
             .field("prompt", &self.prompt)
             .finish_non_exhaustive()
@@ -416,7 +440,7 @@ impl fmt::Debug for Request {
 }
 
 /// Without its values, one of which is the code.
-impl fmt::Debug for Answer {
+impl fmt::Debug for AuthorizationResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Redirect(_) => "Redirect",

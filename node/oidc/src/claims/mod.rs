@@ -1,6 +1,6 @@
 //! What tokens and userinfo say: about a sign-in, and about a person.
 
-mod person;
+mod mapping;
 
 #[cfg(test)]
 mod tests;
@@ -8,7 +8,7 @@ mod tests;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-pub use person::{Names, SCOPES};
+pub use mapping::{ClaimMapping, STANDARD_SCOPES};
 
 use crate::token::at_hash;
 
@@ -16,7 +16,7 @@ use crate::token::at_hash;
 pub type Claims = Map<String, Value>;
 
 /// Claims that only the provider may make. An attribute of this name says nothing about a sign-in.
-const RESERVED: [&str; 17] = [
+const RESERVED_CLAIMS: [&str; 17] = [
     "iss",
     "sub",
     "aud",
@@ -36,9 +36,9 @@ const RESERVED: [&str; 17] = [
     "cnf",
 ];
 
-fn without_reserved(person: &Claims) -> Claims {
-    let claims = person.iter();
-    let allowed = claims.filter(|(name, _)| !RESERVED.contains(&name.as_str()));
+fn without_reserved(user_claims: &Claims) -> Claims {
+    let claims = user_claims.iter();
+    let allowed = claims.filter(|(name, _)| !RESERVED_CLAIMS.contains(&name.as_str()));
     allowed
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect()
@@ -56,9 +56,9 @@ pub struct IdToken<'a> {
     /// Others that may accept the token.
     pub audiences: &'a [String],
     /// Now.
-    pub issued: Timestamp,
+    pub issued_at: Timestamp,
     /// When the token ends. The session may go on.
-    pub expires: Timestamp,
+    pub expires_at: Timestamp,
     /// When the person last proved who it is.
     pub auth_time: Option<Timestamp>,
     /// From the request. `None` in tokens that follow a refresh token.
@@ -68,20 +68,20 @@ pub struct IdToken<'a> {
     /// With what, such as `pwd` and `otp` (RFC 8176).
     pub amr: &'a [&'a str],
     /// Names the session, also in the logout token. It must not be a credential.
-    pub session: &'a str,
+    pub sid: &'a str,
     /// The access token beside this one.
     pub access_token: Option<&'a str>,
     /// A random text.
     pub jti: &'a str,
     /// What the application learns about the person.
-    pub person: &'a Claims,
+    pub user_claims: &'a Claims,
 }
 
 impl IdToken<'_> {
     /// The claims, ready to sign.
     #[must_use]
     pub fn claims(&self) -> Claims {
-        let mut claims = without_reserved(self.person);
+        let mut claims = without_reserved(self.user_claims);
         let mut add = |name: &str, value: Value| claims.insert(name.to_owned(), value);
         add("iss", self.issuer.into());
         add("sub", self.subject.into());
@@ -96,13 +96,13 @@ impl IdToken<'_> {
             );
             add("azp", self.client_id.into());
         }
-        add("exp", self.expires.as_second().into());
-        add("iat", self.issued.as_second().into());
+        add("exp", self.expires_at.as_second().into());
+        add("iat", self.issued_at.as_second().into());
         if let Some(time) = self.auth_time {
             add("auth_time", time.as_second().into());
         }
         add("jti", self.jti.into());
-        add("sid", self.session.into());
+        add("sid", self.sid.into());
         if !self.amr.is_empty() {
             add("amr", self.amr.into());
         }
@@ -122,7 +122,7 @@ impl IdToken<'_> {
 
 /// What an access token says to an API: as a JWT (RFC 9068), or in the response of introspection (RFC 7662).
 #[derive(Clone)]
-pub struct AccessClaims<'a> {
+pub struct AccessTokenClaims<'a> {
     /// The provider.
     pub issuer: &'a str,
     /// The user, or the client itself.
@@ -134,34 +134,35 @@ pub struct AccessClaims<'a> {
     /// What was granted.
     pub scopes: &'a [String],
     /// When it was issued, if that is known.
-    pub issued: Option<Timestamp>,
+    pub issued_at: Option<Timestamp>,
     /// When it ends.
-    pub expires: Timestamp,
+    pub expires_at: Timestamp,
     /// Names it. It must not be a credential.
     pub jti: &'a str,
 }
 
-impl AccessClaims<'_> {
+impl AccessTokenClaims<'_> {
     /// The claims.
     #[must_use]
     pub fn claims(&self) -> Claims {
         let audience: Value = match self.audiences {
             [] => self.client_id.into(),
-            [one] => one.as_str().into(),
-            several => several.into(),
+            [audience] => audience.as_str().into(),
+            audiences => audiences.into(),
         };
-        let all = [
+        let required = [
             ("iss", self.issuer.into()),
             ("sub", self.subject.into()),
             ("aud", audience),
             ("client_id", self.client_id.into()),
             ("scope", self.scopes.join(" ").into()),
-            ("exp", self.expires.as_second().into()),
+            ("exp", self.expires_at.as_second().into()),
             ("jti", self.jti.into()),
         ];
-        let issued = self.issued.map(|time| ("iat", time.as_second().into()));
-        all.into_iter()
-            .chain(issued)
+        let iat = self.issued_at.map(|time| ("iat", time.as_second().into()));
+        required
+            .into_iter()
+            .chain(iat)
             .map(|(name, value)| (name.to_owned(), value))
             .collect()
     }
@@ -175,13 +176,13 @@ pub struct LogoutToken<'a> {
     /// The application.
     pub client_id: &'a str,
     /// Now.
-    pub issued: Timestamp,
+    pub issued_at: Timestamp,
     /// Two minutes later is usual.
-    pub expires: Timestamp,
+    pub expires_at: Timestamp,
     /// A random text.
     pub jti: &'a str,
     /// The `sid` of the session; `None` for all sessions of the person.
-    pub session: Option<&'a str>,
+    pub sid: Option<&'a str>,
     /// The person, as in the `id_token`. Without a session it must be there.
     pub subject: Option<&'a str>,
 }
@@ -194,12 +195,12 @@ impl LogoutToken<'_> {
         let mut add = |name: &str, value: Value| claims.insert(name.to_owned(), value);
         add("iss", self.issuer.into());
         add("aud", self.client_id.into());
-        add("iat", self.issued.as_second().into());
-        add("exp", self.expires.as_second().into());
+        add("iat", self.issued_at.as_second().into());
+        add("exp", self.expires_at.as_second().into());
         add("jti", self.jti.into());
         let event = "http://schemas.openid.net/event/backchannel-logout";
         add("events", json!({ event: {} }));
-        for (name, value) in [("sid", self.session), ("sub", self.subject)] {
+        for (name, value) in [("sid", self.sid), ("sub", self.subject)] {
             if let Some(value) = value {
                 add(name, value.into());
             }
@@ -210,7 +211,7 @@ impl LogoutToken<'_> {
 
 /// Where userinfo has the claims about a person.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Shape {
+pub enum UserinfoFormat {
     /// At the top, as the standard says.
     Flat,
     /// In `attributes`, as Apereo CAS has them by default.
@@ -232,18 +233,18 @@ pub struct Userinfo<'a> {
     /// When the person last proved who it is.
     pub auth_time: Option<Timestamp>,
     /// What the application learns about the person.
-    pub person: &'a Claims,
+    pub user_claims: &'a Claims,
 }
 
 impl Userinfo<'_> {
     /// The answer in one of the shapes. Beside `sub`, all of them have what Apereo CAS says about the sign-in.
     #[must_use]
-    pub fn claims(&self, shape: Shape) -> Claims {
-        let person = without_reserved(self.person);
-        let (mut claims, nested) = match shape {
-            Shape::Flat => (person, None),
-            Shape::Nested => (Claims::new(), Some(person)),
-            Shape::Both => (person.clone(), Some(person)),
+    pub fn claims(&self, format: UserinfoFormat) -> Claims {
+        let user_claims = without_reserved(self.user_claims);
+        let (mut claims, nested) = match format {
+            UserinfoFormat::Flat => (user_claims, None),
+            UserinfoFormat::Nested => (Claims::new(), Some(user_claims)),
+            UserinfoFormat::Both => (user_claims.clone(), Some(user_claims)),
         };
         let mut add = |name: &str, value: Value| claims.insert(name.to_owned(), value);
         add("sub", self.subject.into());
@@ -253,8 +254,8 @@ impl Userinfo<'_> {
         if let Some(time) = self.auth_time {
             add("auth_time", time.as_second().into());
         }
-        if let Some(person) = nested {
-            add("attributes", person.into());
+        if let Some(user_claims) = nested {
+            add("attributes", user_claims.into());
         }
         claims
     }

@@ -1,53 +1,55 @@
 //! Each claim has the type that clients expect, in all places.
 
 use super::*;
-use crate::jws::{Kind, sign, verify};
-use crate::testdata::{keys, private_keys};
+use crate::jws::{JwtKind, sign, verify};
+use crate::testdata::{private_keys, public_keys};
 
 fn time(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
 }
 
 fn attributes() -> Vec<(String, Vec<String>)> {
-    let several = |values: &[&str]| values.iter().map(|&value| value.to_owned()).collect();
+    let strings = |values: &[&str]| values.iter().map(|&value| value.to_owned()).collect();
     [
         (
             "mail",
-            several(&["ada@example.org", "countess@example.org"]),
+            strings(&["ada@example.org", "countess@example.org"]),
         ),
-        ("displayName", several(&["Ada Lovelace"])),
-        ("verified", several(&["TRUE"])),
-        ("updated_at", several(&["2026-12-22T00:00:00Z"])),
-        ("l", several(&["London"])),
-        ("memberOf", several(&["staff"])),
-        ("sub", several(&["root"])),
-        ("office", several(&["12"])),
-        ("course", several(&["math", "engines"])),
-        ("nickname", several(&[])),
+        ("displayName", strings(&["Ada Lovelace"])),
+        ("verified", strings(&["TRUE"])),
+        ("updated_at", strings(&["2026-12-22T00:00:00Z"])),
+        ("l", strings(&["London"])),
+        ("memberOf", strings(&["staff"])),
+        ("sub", strings(&["root"])),
+        ("office", strings(&["12"])),
+        ("course", strings(&["math", "engines"])),
+        ("nickname", strings(&[])),
     ]
     .map(|(name, values)| (name.to_owned(), values))
     .to_vec()
 }
 
-fn names() -> Names {
+fn claim_mapping() -> ClaimMapping {
     let campus = ["groups", "office", "course", "sub"].map(str::to_owned);
-    Names {
+    ClaimMapping {
         attributes: [("email_verified".to_owned(), "verified".to_owned())].into(),
         scopes: [("campus".to_owned(), campus.to_vec())].into(),
         is_email_verified: true,
     }
 }
 
-fn person(scopes: &[&str]) -> Claims {
-    let names = names();
-    let claims = scopes.iter().flat_map(|scope| names.of_scope(scope));
-    names.select(claims, &attributes())
+fn claims_for_scopes(scopes: &[&str]) -> Claims {
+    let mapping = claim_mapping();
+    let claims = scopes.iter().flat_map(|scope| mapping.scope_claims(scope));
+    mapping.build_claims(claims, &attributes())
 }
 
 #[test]
-fn scopes_bring_typed_claims() {
+fn scopes_yield_typed_claims() {
     assert_eq!(
-        Value::from(person(&["profile", "email", "address", "phone", "other"])),
+        Value::from(claims_for_scopes(&[
+            "profile", "email", "address", "phone", "other"
+        ])),
         json!({
             "name": "Ada Lovelace", "updated_at": 1_797_897_600,
             "email": "ada@example.org", "email_verified": true,
@@ -55,17 +57,17 @@ fn scopes_bring_typed_claims() {
         })
     );
     assert_eq!(
-        Value::from(person(&["campus"])),
+        Value::from(claims_for_scopes(&["campus"])),
         json!({ "groups": ["staff"], "office": "12", "course": ["math", "engines"], "sub": "root" })
     );
 }
 
 #[test]
-fn what_cannot_have_its_type_is_left_out() {
-    let names = Names::default();
+fn unconvertible_values_are_omitted() {
+    let mapping = ClaimMapping::default();
     let value = |claim: &str, value: &str| {
         let attributes = [(claim.to_owned(), vec![value.to_owned()])];
-        names.select([claim], &attributes).remove(claim)
+        mapping.build_claims([claim], &attributes).remove(claim)
     };
     assert_eq!(value("email_verified", "perhaps"), None);
     assert_eq!(value("updated_at", "yesterday"), None);
@@ -76,29 +78,29 @@ fn what_cannot_have_its_type_is_left_out() {
     );
 }
 
-fn id_token<'a>(person: &'a Claims, audiences: &'a [String]) -> IdToken<'a> {
+fn id_token<'a>(user_claims: &'a Claims, audiences: &'a [String]) -> IdToken<'a> {
     IdToken {
         issuer: "https://sso.example.org/cas/oidc",
         subject: "ada",
         client_id: "app",
         audiences,
-        issued: time(1000),
-        expires: time(4600),
+        issued_at: time(1000),
+        expires_at: time(4600),
         auth_time: Some(time(900)),
         nonce: Some("n"),
         acr: None,
         amr: &["pwd", "otp"],
-        session: "s1",
+        sid: "s1",
         access_token: Some("jHkWEdUXMU1BwAsC4vtUsZwnNvTIxEl0z9K3vx5KF0Y"),
         jti: "j1",
-        person,
+        user_claims,
     }
 }
 
 #[test]
-fn id_token_has_the_claims_of_the_standard() {
-    let person = person(&["campus", "email"]);
-    let claims = id_token(&person, &[]).claims();
+fn id_token_has_standard_claims() {
+    let released = claims_for_scopes(&["campus", "email"]);
+    let claims = id_token(&released, &[]).claims();
     assert_eq!(
         Value::from(claims.clone()),
         json!({
@@ -110,25 +112,25 @@ fn id_token_has_the_claims_of_the_standard() {
         })
     );
     let key = &private_keys()[0];
-    let token = sign(Kind::IdToken, &claims, &key.kid, &key.key).unwrap();
-    let read = verify(&token, Kind::IdToken, &keys()).unwrap();
-    assert_eq!(read.audiences(), Ok(vec!["app"]));
+    let token = sign(JwtKind::IdToken, &claims, &key.kid, &key.key).unwrap();
+    let verified = verify(&token, JwtKind::IdToken, &public_keys()).unwrap();
+    assert_eq!(verified.audiences(), Ok(vec!["app"]));
 
-    let others = ["api".to_owned()];
-    let claims = id_token(&person, &others).claims();
+    let audiences = ["api".to_owned()];
+    let claims = id_token(&released, &audiences).claims();
     assert_eq!(claims["aud"], json!(["app", "api"]));
     assert_eq!(claims["azp"], "app");
 }
 
 #[test]
-fn logout_token_cannot_pass_for_an_id_token() {
+fn logout_token_has_event_and_no_nonce() {
     let token = LogoutToken {
         issuer: "https://sso.example.org/cas/oidc",
         client_id: "app",
-        issued: time(1000),
-        expires: time(1120),
+        issued_at: time(1000),
+        expires_at: time(1120),
         jti: "j2",
-        session: Some("s1"),
+        sid: Some("s1"),
         subject: None,
     };
     assert_eq!(
@@ -142,26 +144,26 @@ fn logout_token_cannot_pass_for_an_id_token() {
 }
 
 #[test]
-fn userinfo_has_the_shape_that_the_application_reads() {
-    let person = person(&["campus", "email"]);
+fn userinfo_supports_flat_and_nested_formats() {
+    let released = claims_for_scopes(&["campus", "email"]);
     let userinfo = Userinfo {
         subject: "ada",
         client_id: "app",
         service: "https://app.example.org/cb",
         auth_time: Some(time(900)),
-        person: &person,
+        user_claims: &released,
     };
-    let flat = userinfo.claims(Shape::Flat);
+    let flat = userinfo.claims(UserinfoFormat::Flat);
     assert_eq!(
         (&flat["sub"], &flat["email"]),
         (&json!("ada"), &json!("ada@example.org"))
     );
     assert!(!flat.contains_key("attributes"));
-    let nested = userinfo.claims(Shape::Nested);
+    let nested = userinfo.claims(UserinfoFormat::Nested);
     assert!(!nested.contains_key("email"));
     assert_eq!(nested["attributes"]["email"], "ada@example.org");
     assert_eq!(nested["attributes"].get("sub"), None);
-    let both = userinfo.claims(Shape::default());
+    let both = userinfo.claims(UserinfoFormat::default());
     assert_eq!(both["attributes"]["groups"], both["groups"]);
     assert_eq!(both["id"], both["sub"]);
 }

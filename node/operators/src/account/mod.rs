@@ -4,25 +4,25 @@
 //! | file | subject |
 //! |---|---|
 //! | `page` | what the page shows |
-//! | [`add`] | adds apps and security keys |
-//! | [`registered`] | renames and removes them |
+//! | [`enroll`] | adds apps and security keys |
+//! | [`authenticators`] | renames and removes them |
 //! | [`passkeys`] | lets keys work without a password |
-//! | [`needed_factors`] | which of them something demands |
-//! | [`codes`] | makes recovery codes |
-//! | [`applications`] | what applications may learn, and takes it back |
-//! | [`places`] | forgets browsers, and ends sessions elsewhere |
+//! | [`requirements`] | which of them something demands |
+//! | [`recovery_codes`] | makes recovery codes |
+//! | [`consents`] | what applications may learn, and takes it back |
+//! | [`devices`] | forgets browsers, and ends sessions elsewhere |
 //!
 //! Whoever has a second factor needs it to come in. For a change it must have been shown a moment ago; without a factor, the
 //! password typed. Forms go to a place right below the page.
 
-mod add;
-mod applications;
-mod codes;
-mod needed_factors;
+mod authenticators;
+mod consents;
+mod devices;
+mod enroll;
 mod page;
 mod passkeys;
-mod places;
-mod registered;
+mod recovery_codes;
+mod requirements;
 
 use std::sync::Arc;
 
@@ -31,31 +31,31 @@ use axum::response::Response;
 use minijinja::{Value, context};
 
 use crate::admin::Admin;
-use crate::site::look::{Look, Templates};
+use crate::site::render::{SiteRenderer, TemplateSources};
 use crate::site::signed_in_request::UncheckedRequest;
-use crate::site::{Again, ProvenChange, Site, pending_form, signed_in_request};
+use crate::site::{LoginRequirement, Site, VerifiedForm, pending_form, signed_in_request};
 use castor_cluster::tickets::Session;
 use castor_ops::server::Peer;
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds;
-use castor_sso::factors::record::FRESH_MS;
-use castor_sso::factors::{Factors, Record};
-use castor_sso::mail::What;
+use castor_sso::factors::record::MAX_LOGIN_AGE_MS;
+use castor_sso::factors::{MfaManager, MfaRecord};
+use castor_sso::mail::MfaEvent;
 use castor_sso::sign_in::Sso;
-use castor_sso::sign_in::sites::{ACCOUNT, Entry};
+use castor_sso::sign_in::sites::{ACCOUNT, BuiltInSite};
 use castor_user::UserName;
 use castor_web::WebError;
-use castor_web::pages::ErrorKind;
+use castor_web::pages::ErrorPageKind;
 use castor_web::routing::{get, post};
 
 /// A request that was let in.
-type SignedInRequest = signed_in_request::SignedInRequest<Account>;
+type SignedInRequest = signed_in_request::SignedInRequest<AccountSite>;
 
 /// How old the sign-in may be when somebody types the first code of an app or touches a key, in milliseconds. They began within
-/// [`FRESH_MS`], but may have to install the app or to find the key first.
-const SETUP_MS: u64 = 20 * 60_000;
+/// [`MAX_LOGIN_AGE_MS`], but may have to install the app or to find the key first.
+const ENROLLMENT_WINDOW_MS: u64 = 20 * 60_000;
 
-const TEMPLATES: Templates = &[
+const TEMPLATES: TemplateSources = &[
     (
         "account.html",
         include_str!("../../templates/account/account.html"),
@@ -68,96 +68,126 @@ const TEMPLATES: Templates = &[
 
 /// The state of the page; cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Account {
+pub struct AccountSite {
     sso: Arc<Sso>,
     admin: Admin,
-    look: Arc<Look>,
+    renderer: Arc<SiteRenderer>,
 }
 
-impl Account {
+impl AccountSite {
     /// Puts the parts together.
     ///
     /// # Errors
     /// A built-in template or text is wrong, which the tests rule out.
     pub fn new(sso: Arc<Sso>, admin: Admin) -> Result<Self, WebError> {
-        let kinds = Factor::OWN.map(|factor| kinds::of(factor).account_page());
-        let pages: Vec<_> = kinds.into_iter().chain([TEMPLATES]).collect();
-        let look = Arc::new(Look::of_account(&pages)?);
-        Ok(Self { sso, admin, look })
+        let factor_templates =
+            Factor::BUILT_IN.map(|factor| kinds::for_factor(factor).account_templates());
+        let templates: Vec<_> = factor_templates.into_iter().chain([TEMPLATES]).collect();
+        let renderer = Arc::new(SiteRenderer::for_account(&templates)?);
+        Ok(Self {
+            sso,
+            admin,
+            renderer,
+        })
     }
 
     /// The routes, for the listener of browsers.
     pub fn router(&self) -> Router {
         let mut router = Router::new();
-        for factor in Factor::OWN {
-            let place = self.at(&format!("/{}", factor.names().thing));
-            let confirm = format!("{place}{}", add::CONFIRM);
+        for factor in Factor::BUILT_IN {
+            let path = self.full_path(&format!("/{}", factor.names().slug));
+            let confirm = format!("{path}{}", enroll::CONFIRM_SUFFIX);
             router = router
-                .route(&place, post(move |request| add::begin(request, factor)))
-                .route(&confirm, post(move |request| add::confirm(request, factor)));
+                .route(&path, post(move |request| enroll::begin(request, factor)))
+                .route(
+                    &confirm,
+                    post(move |request| enroll::confirm(request, factor)),
+                );
         }
         router
-            .route(&self.at(""), get(page::show))
-            .route(&self.at("/"), get(page::show))
+            .route(&self.full_path(""), get(page::show))
+            .route(&self.full_path("/"), get(page::show))
             .route(
-                &self.at(pending_form::PLACE),
+                &self.full_path(pending_form::ROUTE),
                 get(pending_form::show::<Self>),
             )
-            .route(&self.at(registered::RENAME), post(registered::rename))
-            .route(&self.at(registered::REMOVE), post(registered::remove))
-            .route(&self.at(passkeys::ALONE), post(passkeys::set_alone))
-            .route(&self.at(codes::NEW), post(codes::make))
-            .route(&self.at(places::FORGET), post(places::forget))
-            .route(&self.at(places::END), post(places::end))
             .route(
-                &self.at(applications::TAKE_BACK),
-                post(applications::take_back),
+                &self.full_path(authenticators::RENAME_PATH),
+                post(authenticators::rename),
+            )
+            .route(
+                &self.full_path(authenticators::REMOVE_PATH),
+                post(authenticators::remove),
+            )
+            .route(
+                &self.full_path(passkeys::PASSWORDLESS_PATH),
+                post(passkeys::set_passwordless),
+            )
+            .route(
+                &self.full_path(recovery_codes::GENERATE_PATH),
+                post(recovery_codes::generate),
+            )
+            .route(
+                &self.full_path(devices::FORGET_BROWSERS_PATH),
+                post(devices::forget_browsers),
+            )
+            .route(
+                &self.full_path(devices::END_SESSIONS_PATH),
+                post(devices::end_sessions),
+            )
+            .route(
+                &self.full_path(consents::REVOKE_PATH),
+                post(consents::revoke),
             )
             .with_state(self.clone())
     }
 }
 
-impl Site for Account {
+impl Site for AccountSite {
     type Role = ();
 
-    const ENTRY: Entry = ACCOUNT;
+    const ENTRY: BuiltInSite = ACCOUNT;
     const COOKIE: &'static str = "__Host-CASACCOUNT";
-    const ENDS_IDLE: bool = false;
+    const HAS_IDLE_TIMEOUT: bool = false;
 
     fn sso(&self) -> &Arc<Sso> {
         &self.sso
     }
 
-    fn look(&self) -> &Look {
-        &self.look
+    fn renderer(&self) -> &SiteRenderer {
+        &self.renderer
     }
 
-    fn is_open(
+    fn check_access(
         request: &UncheckedRequest<'_, Self>,
         _: Option<&Peer>,
     ) -> Result<(), Box<Response>> {
         match &request.site.sso.factors {
             Some(_) => Ok(()),
-            None => Err(Box::new(request.context.error(ErrorKind::Missing))),
+            None => Err(Box::new(request.context.error(ErrorPageKind::NotFound))),
         }
     }
 
-    fn role(_: &UncheckedRequest<'_, Self>, _: &Session, _: &str) -> Result<(), Box<Response>> {
+    fn authorize(
+        _: &UncheckedRequest<'_, Self>,
+        _: &Session,
+        _: &str,
+    ) -> Result<(), Box<Response>> {
         Ok(())
     }
 
-    fn may_change(
+    fn authorize_change(
         request: &UncheckedRequest<'_, Self>,
-        change: &ProvenChange<'_>,
+        change: &VerifiedForm<'_>,
         (): (),
-    ) -> Result<Option<Again>, Box<Response>> {
+    ) -> Result<Option<LoginRequirement>, Box<Response>> {
         let tgt = &change.session.tgt;
         let sso = &request.site.sso;
-        let limit = match change.place.ends_with(add::CONFIRM) {
-            true => SETUP_MS,
-            false => FRESH_MS,
+        let max_age = match change.path.ends_with(enroll::CONFIRM_SUFFIX) {
+            true => ENROLLMENT_WINDOW_MS,
+            false => MAX_LOGIN_AGE_MS,
         };
-        if tgt.principal.login.bypass_code_end().is_some() {
+        if tgt.principal.login.bypass_code_expiry().is_some() {
             // *Security*: who sets up a factor with it could go on after its end.
             return Err(Box::new(
                 request.refuse("pass", tgt.principal.name.as_str()),
@@ -166,55 +196,57 @@ impl Site for Account {
         let record = sso
             .factors
             .as_ref()
-            .map(|factors| factors.of(&tgt.principal.name));
-        let own = change.session.key();
-        let is_open = record.is_some_and(|record| record.is_ok_and(|one| one.is_open_to(&own)));
-        match request.age_of_proof(tgt) <= limit
+            .map(|factors| factors.load_record(&tgt.principal.name));
+        let session_key = change.session.key();
+        let is_open = record.is_some_and(|record| {
+            record.is_ok_and(|stored| stored.is_editable_without_mfa(&session_key))
+        });
+        match request.auth_age_ms(tgt) <= max_age
             && (is_open || tgt.principal.login.has_verified_factor())
         {
             true => Ok(None),
-            false => request.prove_again(tgt),
+            false => request.require_reauthentication(tgt),
         }
     }
 
-    fn frame(_: &SignedInRequest) -> Value {
+    fn layout_context(_: &SignedInRequest) -> Value {
         context! { may_change => true }
     }
 }
 
 impl SignedInRequest {
-    fn person(&self) -> &UserName {
+    fn user_name(&self) -> &UserName {
         &self.session.tgt.principal.name
     }
 
     /// The factors of everybody; the refusal is the answer.
-    fn factors(&self) -> Result<&Factors, Box<Response>> {
+    fn factors(&self) -> Result<&MfaManager, Box<Response>> {
         let factors = self.site.sso.factors.as_ref();
-        factors.ok_or_else(|| Box::new(self.context().error(ErrorKind::Unready)))
+        factors.ok_or_else(|| Box::new(self.context().error(ErrorPageKind::NotReady)))
     }
 
     /// What the person has registered; the refusal is the answer.
-    fn record(&self) -> Result<Record, Box<Response>> {
-        let record = self.factors()?.of(self.person());
-        record.map_err(|error| Box::new(self.hindered(&error.into())))
+    fn mfa_record(&self) -> Result<MfaRecord, Box<Response>> {
+        let record = self.factors()?.load_record(self.user_name());
+        record.map_err(|error| Box::new(self.admin_error_page(&error.into())))
     }
 
     /// A field of the form. One that is missing or repeated is empty.
-    fn given(&self, name: &'static str) -> &str {
-        self.form.one(name).ok().flatten().unwrap_or_default()
+    fn form_field(&self, name: &'static str) -> &str {
+        self.form.single(name).ok().flatten().unwrap_or_default()
     }
 
     /// Tells the person by mail. `event` is the same when a form is sent twice.
-    fn tell(&self, what: What, event: &str) {
-        let person = &self.session.tgt.principal;
+    fn notify_user(&self, notification: MfaEvent, event: &str) {
+        let user = &self.session.tgt.principal;
         let context = self.context();
-        context.tell((&person.name, &person.attributes), what, event);
+        context.notify_user((&user.name, &user.attributes), notification, event);
     }
 
     /// The answer to a change that could not be stored.
-    fn not_saved(&self, error: &castor_cluster::documents::ChangeRefusal) -> Response {
+    fn save_failed(&self, error: &castor_cluster::documents::DocumentChangeError) -> Response {
         tracing::warn!(%error, "a change of second factors was not saved");
-        self.refused("", "account_not_saved", &[])
+        self.flash_error("", "account_not_saved", &[])
     }
 }
 
@@ -223,21 +255,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_of_factor_has_its_texts() {
+    fn every_factor_has_its_messages() {
         let messages = castor_web::messages::Messages::load_account(None).unwrap();
-        let english = messages.first_of(&[]);
-        for factor in Factor::OWN {
-            let thing = factor.names().thing;
+        let english = messages.first_available(&[]);
+        for factor in Factor::BUILT_IN {
+            let slug = factor.names().slug;
             for key in [
-                format!("account_demanded_by_{thing}"),
-                format!("account_{thing}s"),
-                format!("account_{thing}s_none"),
-                format!("account_{thing}_new"),
-                format!("account_{thing}_remove_label"),
-                format!("account_{thing}_added"),
-                format!("account_{thing}_late"),
-                format!("{thing}_wrong"),
-                format!("{thing}_unnamed"),
+                format!("account_demanded_by_{slug}"),
+                format!("account_{slug}s"),
+                format!("account_{slug}s_none"),
+                format!("account_{slug}_new"),
+                format!("account_{slug}_remove_label"),
+                format!("account_{slug}_added"),
+                format!("account_{slug}_late"),
+                format!("{slug}_wrong"),
+                format!("{slug}_unnamed"),
             ] {
                 assert!(english.contains_key(&key), "{key} is missing");
             }

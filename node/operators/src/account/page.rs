@@ -4,128 +4,139 @@ use axum::response::Response;
 use minijinja::{Value, context};
 
 use super::SignedInRequest;
-use super::needed_factors::{Demand, is_missed};
-use crate::admin::{Filter, Pick, handle_of};
-use castor_cluster::tickets::Offline;
+use super::requirements::{FactorRequirement, is_removal_blocked};
+use crate::admin::{SessionFilter, SessionSelection, ticket_handle};
+use castor_cluster::tickets::OfflineAccess;
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds;
-use castor_sso::factors::{Browser, Record};
+use castor_sso::factors::{MfaRecord, TrustedBrowser};
 use castor_user::User;
 use castor_web::agent;
 
 /// Most sessions that are shown, the last used first.
-const SESSIONS: usize = 20;
+const MAX_LISTED_SESSIONS: usize = 20;
 /// With fewer recovery codes it is time for a new set.
-const CODES_FEW: usize = 4;
+const LOW_RECOVERY_CODES: usize = 4;
 
 /// `GET /account`
 pub(super) async fn show(request: SignedInRequest) -> Response {
     let factors = match request.factors() {
         Ok(factors) => factors,
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
-    let record = match request.record() {
+    let record = match request.mfa_record() {
         Ok(record) => record,
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
-    let filter = Filter {
-        limit: Some(SESSIONS),
-        ..Filter::of_user(request.person())
+    let filter = SessionFilter {
+        limit: Some(MAX_LISTED_SESSIONS),
+        ..SessionFilter::for_user(request.user_name())
     };
     let found = match request
         .site
         .admin
-        .find_sessions(&filter, Pick::LastUsed)
+        .find_sessions(&filter, SessionSelection::LastUsed)
         .await
     {
         Ok(found) => found,
-        Err(hindrance) => return request.hindered(&hindrance),
+        Err(error) => return request.admin_error_page(&error),
     };
     let tickets = &request.site.sso.replica;
     let ring = tickets.keyring();
     let sessions = found.sessions.iter().map(|session| {
         context! {
-            handle => handle_of(&ring, &session.entry.key),
+            handle => ticket_handle(&ring, &session.entry.key),
             address => session.tgt.client_address.as_str(),
-            provider => provider_of(&request, &session.tgt.principal),
+            provider => provider_title(&request, &session.tgt.principal),
             began => tickets.date(session.tgt.authenticated_at),
             used => tickets.date(session.entry.last_used),
             is_own => session.entry.key == request.session.key(),
-            offline => Offline::of(&session.body.fields).map(|one| request.name_of(&one.application)),
+            offline => OfflineAccess::from_fields(&session.body.fields).map(|grant| request.service_name(&grant.client_id)),
         }
     });
-    let applications = request.applications().await;
-    let (demands, passkeys) = (request.demands(), request.passkeys(&record).await);
-    let asks = |demand: &Demand| {
-        context! { by => demand.by.as_deref(), only => demand.only().map(|factor| factor.names().thing) }
+    let applications = request.consent_rows().await;
+    let (requirements, passkeys) = (
+        request.factor_requirements(),
+        request.passkey_context(&record).await,
+    );
+    let requirement_row = |requirement: &FactorRequirement| {
+        context! { by => requirement.service.as_deref(), only => requirement.sole_factor().map(|factor| factor.names().slug) }
     };
-    request.page(
+    request.render(
         "account.html",
         context! {
             sessions => sessions.collect::<Vec<_>>(),
-            provider => provider_of(&request, &request.session.tgt.principal),
+            provider => provider_title(&request, &request.session.tgt.principal),
             sessions_total => found.total,
             applications,
             passkeys,
-            demands => demands.iter().map(asks).collect::<Vec<_>>(),
-            frozen => !factors.can_change(),
+            demands => requirements.iter().map(requirement_row).collect::<Vec<_>>(),
+            frozen => !factors.is_writable(),
             // What most people choose comes first.
-            kinds => Factor::OWN.iter().rev().map(|factor| kind(&request, &record, &demands, *factor)).collect::<Vec<_>>(),
-            ..of_record(&request, &record),
+            kinds => Factor::BUILT_IN.iter().rev().map(|factor| factor_section(&request, &record, &requirements, *factor)).collect::<Vec<_>>(),
+            ..record_context(&request, &record),
         },
     )
 }
 
 /// What people call the other provider at which somebody has signed in.
-fn provider_of(request: &SignedInRequest, person: &User) -> Option<String> {
-    let name = person.login.provider()?;
+fn provider_title(request: &SignedInRequest, user: &User) -> Option<String> {
+    let name = user.login.provider()?;
     let provider = request.site.sso.upstreams.find(name);
-    Some(provider.map_or_else(|| name.to_owned(), |one| request.context().title_of(&one)))
+    Some(provider.map_or_else(
+        || name.to_owned(),
+        |upstream| request.context().provider_title(&upstream),
+    ))
 }
 
 /// The things of a kind that somebody has, and what they can do with them.
-fn kind(request: &SignedInRequest, record: &Record, demands: &[Demand], factor: Factor) -> Value {
-    let kind = kinds::of(factor);
-    let rows = kind.things(record).into_iter();
-    let rows = rows.map(|thing| {
-        let key = record.keys.iter().find(|key| key.credential.id == thing.id);
-        let (alone, used) = (key.map(|key| key.alone), key.and_then(|key| key.used));
-        context! { id => thing.id, name => thing.name, since => thing.since, alone, used }
+fn factor_section(
+    request: &SignedInRequest,
+    record: &MfaRecord,
+    requirements: &[FactorRequirement],
+    factor: Factor,
+) -> Value {
+    let kind = kinds::for_factor(factor);
+    let rows = kind.authenticators(record).into_iter();
+    let rows = rows.map(|authenticator| {
+        let key = record.keys.iter().find(|key| key.credential.id == authenticator.id);
+        let (alone, used) = (key.map(|key| key.is_passkey), key.and_then(|key| key.last_used));
+        context! { id => authenticator.id, name => authenticator.name, since => authenticator.enrolled_at, alone, used }
     });
     let rows: Vec<_> = rows.collect();
-    let had = record.factors();
-    let mut left = had.clone();
-    left.retain(|one| *one != factor || rows.len() > 1);
+    let before = record.factors();
+    let mut after = before.clone();
+    after.retain(|other| *other != factor || rows.len() > 1);
     context! {
-        word => factor.names().thing,
+        word => factor.names().slug,
         needs_script => kind.needs_script(),
-        stays => is_missed(demands, &had, &left),
-        can_add => kind.is_possible(&request.site.sso.config.load()),
+        stays => is_removal_blocked(requirements, &before, &after),
+        can_add => kind.is_available(&request.site.sso.config.load()),
         rows,
     }
 }
 
-fn of_record(request: &SignedInRequest, record: &Record) -> Value {
+fn record_context(request: &SignedInRequest, record: &MfaRecord) -> Value {
     let now = request.site.sso.replica.date_now();
-    let own = request.context().known_browser(record);
-    let own = own.map(|browser| browser.digest.clone());
-    let row = |browser: &Browser| {
-        let (program, system) = agent::names(&browser.name);
+    let current = request.context().trusted_browser(record);
+    let current = current.map(|browser| browser.digest.clone());
+    let row = |browser: &TrustedBrowser| {
+        let (program, system) = agent::browser_and_system(&browser.name);
         context! {
             id => browser.digest.as_str(),
             program,
             system,
             since => browser.since,
             until => browser.until,
-            is_own => own.as_ref() == Some(&browser.digest),
+            is_own => current.as_ref() == Some(&browser.digest),
         }
     };
-    let browsers = record.browsers.iter().filter(|one| now < one.until);
+    let browsers = record.browsers.iter().filter(|trusted| now < trusted.until);
     context! {
         has_factor => !record.factors().is_empty(),
-        mark => record.mark(),
+        mark => record.fingerprint(),
         codes => record.recovery.len(),
-        codes_few => record.recovery.len() < CODES_FEW,
+        codes_few => record.recovery.len() < LOW_RECOVERY_CODES,
         browsers => browsers.map(row).collect::<Vec<_>>(),
     }
 }

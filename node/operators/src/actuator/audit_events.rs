@@ -7,15 +7,15 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Actuator;
-use super::input::{ParsedQuery, bad, given};
+use super::input::{ParsedQuery, bad_request, non_empty};
 use crate::admin::Actor;
-use castor_ops::audit::Action;
+use castor_ops::audit::AuditAction;
 use castor_user::UserKey;
 
 /// Selects events; an event must match every given field.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Query {
+pub(super) struct AuditEventQuery {
     principal: Option<String>,
     after: Option<String>,
     #[serde(rename = "type")]
@@ -26,54 +26,59 @@ pub(super) struct Query {
 pub(super) async fn events(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
-    ParsedQuery(query): ParsedQuery<Query>,
+    ParsedQuery(query): ParsedQuery<AuditEventQuery>,
 ) -> Response {
-    let after = match given(query.after.as_ref()).map(str::parse::<jiff::Timestamp>) {
+    let after = match non_empty(query.after.as_ref()).map(str::parse::<jiff::Timestamp>) {
         None => None,
         Some(Ok(after)) => Some(after),
         Some(Err(_)) => {
-            return bad(
+            return bad_request(
                 "after must be a time with an offset from UTC, such as 2026-07-01T08:00:00Z",
             );
         }
     };
-    let (principal, kind) = (given(query.principal.as_ref()), given(query.kind.as_ref()));
-    let kept = actuator.sso.audit.recent();
-    let shown_principal = match principal {
-        Some(principal) => Some(actuator.admin.named(principal).await),
+    let (principal, kind) = (
+        non_empty(query.principal.as_ref()),
+        non_empty(query.kind.as_ref()),
+    );
+    let recent = actuator.sso.audit.recent();
+    let audit_name = match principal {
+        Some(principal) => Some(actuator.admin.audit_name(principal).await),
         None => None,
     };
-    let words = [
-        ("principal", shown_principal.as_deref()),
+    let criteria = [
+        ("principal", audit_name.as_deref()),
         ("type", kind),
-        ("after", given(query.after.as_ref())),
+        ("after", non_empty(query.after.as_ref())),
     ];
-    let words: Vec<String> = (words.into_iter())
+    let criteria: Vec<String> = (criteria.into_iter())
         .filter_map(|(name, text)| Some(format!("{name}={}", text?)))
         .collect();
-    let words = if words.is_empty() {
+    let criteria = if criteria.is_empty() {
         "all events".to_owned()
     } else {
-        words.join(" ")
+        criteria.join(" ")
     };
-    actuator.admin.record(&actor, Action::AuditListed, words);
-    let masks = principal.map(|principal| actuator.sso.throttle.masks(principal));
-    let is_asked = |who: &Value| {
-        let who = who.as_str().unwrap_or_default();
-        principal.is_none_or(|principal| UserKey::of(principal) == UserKey::of(who))
-            || masks.as_ref().is_some_and(|masks| masks.contains(who))
+    actuator
+        .admin
+        .audit_action(&actor, AuditAction::AuditListed, criteria);
+    let masks = principal.map(|principal| actuator.sso.throttle.all_masks(principal));
+    let matches_principal = |subject: &Value| {
+        let subject = subject.as_str().unwrap_or_default();
+        principal.is_none_or(|principal| UserKey::new(principal) == UserKey::new(subject))
+            || masks.as_ref().is_some_and(|masks| masks.contains(subject))
     };
-    let events: Vec<Value> = (kept.iter())
-        .filter(|kept| after.is_none_or(|after| kept.when > after))
-        .filter_map(|kept| serde_json::from_str::<Value>(&kept.json).ok())
-        .filter(|event| is_asked(&event["who"]))
+    let events: Vec<Value> = (recent.iter())
+        .filter(|recent| after.is_none_or(|after| recent.when > after))
+        .filter_map(|recent| serde_json::from_str::<Value>(&recent.json).ok())
+        .filter(|event| matches_principal(&event["who"]))
         .filter(|event| kind.is_none_or(|kind| event["action"] == kind))
-        .map(|event| shown(&event))
+        .map(|event| to_spring_event(&event))
         .collect();
     Json(json!({ "events": events })).into_response()
 }
 
-fn shown(event: &Value) -> Value {
+fn to_spring_event(event: &Value) -> Value {
     json!({
         "timestamp": event["when"],
         "principal": event["who"],

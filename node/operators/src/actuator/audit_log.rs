@@ -10,20 +10,20 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Actuator;
-use super::input::{Said, bad, given};
+use super::input::{JsonOrForm, bad_request, non_empty};
 use crate::admin::Actor;
-use castor_ops::audit::Action;
-use castor_services::pattern::{Extent, Pattern, TooHard};
+use castor_ops::audit::AuditAction;
+use castor_services::pattern::{MatchMode, Pattern, UndecidableMatchError};
 
 /// Longest interval, in days; the node keeps no older events.
-const INTERVAL_MAX_DAYS: i64 = 366;
+const MAX_INTERVAL_DAYS: i64 = 366;
 /// Longest text of an interval, in bytes.
-const INTERVAL_TEXT_MAX: usize = 64;
+const MAX_INTERVAL_BYTES: usize = 64;
 
 /// Selects events; an event must match every given field.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(super) struct Search {
+pub(super) struct AuditLogQuery {
     interval: Option<String>,
     action_performed: Option<String>,
     client_ip_address: Option<String>,
@@ -32,78 +32,81 @@ pub(super) struct Search {
 }
 
 /// `GET /auditLog`: all events that are kept.
-pub(super) async fn all(
+pub(super) async fn list(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    find(&actuator, &actor, &Search::default()).await
+    find_events(&actuator, &actor, &AuditLogQuery::default()).await
 }
 
 /// `GET /auditLog/{interval}`.
-pub(super) async fn within(
+pub(super) async fn list_interval(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
     Path(interval): Path<String>,
 ) -> Response {
-    let search = Search {
+    let query = AuditLogQuery {
         interval: Some(interval),
-        ..Search::default()
+        ..AuditLogQuery::default()
     };
-    find(&actuator, &actor, &search).await
+    find_events(&actuator, &actor, &query).await
 }
 
 /// `POST /auditLog`.
 pub(super) async fn search(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
-    Said(search): Said<Search>,
+    JsonOrForm(query): JsonOrForm<AuditLogQuery>,
 ) -> Response {
-    find(&actuator, &actor, &search).await
+    find_events(&actuator, &actor, &query).await
 }
 
-async fn find(actuator: &Actuator, actor: &Actor, search: &Search) -> Response {
-    let mut filter = match Filter::of(search, actuator.handle.date_now()) {
+async fn find_events(actuator: &Actuator, actor: &Actor, query: &AuditLogQuery) -> Response {
+    let mut filter = match AuditLogFilter::parse(query, actuator.handle.wall_now()) {
         Ok(filter) => filter,
-        Err(says) => return bad(says),
+        Err(message) => return bad_request(message),
     };
-    let principal = given(search.principal.as_ref());
+    let principal = non_empty(query.principal.as_ref());
     if let Some(name) = principal {
-        filter.masks = actuator.sso.throttle.masks(name);
+        filter.masks = actuator.sso.throttle.all_masks(name);
     }
-    let kept = actuator.sso.audit.recent();
-    let recorded = Search {
+    let buffered = actuator.sso.audit.recent();
+    let redacted = AuditLogQuery {
         principal: match principal {
-            Some(name) => Some(actuator.admin.named(name).await),
+            Some(name) => Some(actuator.admin.audit_name(name).await),
             None => None,
         },
-        ..search.clone()
+        ..query.clone()
     };
-    let words = recorded.words();
-    actuator.admin.record(actor, Action::AuditListed, words);
+    let criteria = redacted.describe();
+    actuator
+        .admin
+        .audit_action(actor, AuditAction::AuditListed, criteria);
     // A pattern from a client may run for long, so it does not run on a thread that serves requests.
-    let look = move |_: &_| {
-        let recent = kept
+    let scan = move |_: &_| {
+        let recent = buffered
             .iter()
-            .filter(|kept| filter.since.is_none_or(|since| kept.when > since));
-        let read = recent.filter_map(|kept| serde_json::from_str::<Value>(&kept.json).ok());
-        let mut found = Vec::new();
-        for event in read {
-            if filter.has(&event)? {
-                found.push(shown(&event));
+            .filter(|buffered| filter.since.is_none_or(|since| buffered.when > since));
+        let parsed =
+            recent.filter_map(|buffered| serde_json::from_str::<Value>(&buffered.json).ok());
+        let mut matches = Vec::new();
+        for event in parsed {
+            if filter.matches(&event)? {
+                matches.push(to_apereo_event(&event));
             }
         }
-        Ok::<_, TooHard>(found)
+        Ok::<_, UndecidableMatchError>(matches)
     };
-    match actuator.admin.look(look).await {
+    match actuator.admin.run_scan(scan).await {
         Ok(Ok(events)) => Json(events).into_response(),
-        Ok(Err(too_hard)) => bad(format!("{too_hard}; give a simpler pattern")),
-        Err(hindrance) => hindrance.answer(),
+        Ok(Err(error)) => bad_request(format!("{error}; give a simpler pattern")),
+        Err(error) => error.to_response(),
     }
 }
 
-impl Search {
+impl AuditLogQuery {
     /// Describes the search for the audit record.
-    fn words(&self) -> String {
+    fn describe(&self) -> String {
         let fields = [
             ("interval", &self.interval),
             ("actionPerformed", &self.action_performed),
@@ -111,19 +114,19 @@ impl Search {
             ("principal", &self.principal),
             ("resourceOperatedUpon", &self.resource_operated_upon),
         ];
-        let words: Vec<String> = (fields.into_iter())
-            .filter_map(|(name, text)| Some(format!("{name}={}", given(text.as_ref())?)))
+        let criteria: Vec<String> = (fields.into_iter())
+            .filter_map(|(name, text)| Some(format!("{name}={}", non_empty(text.as_ref())?)))
             .collect();
-        if words.is_empty() {
+        if criteria.is_empty() {
             "all events".to_owned()
         } else {
-            words.join(" ")
+            criteria.join(" ")
         }
     }
 }
 
 /// A parsed search.
-struct Filter {
+struct AuditLogFilter {
     since: Option<Timestamp>,
     /// Keys of an audit event, and the pattern that the whole value must match.
     patterns: Vec<(&'static str, Pattern)>,
@@ -131,30 +134,33 @@ struct Filter {
     masks: BTreeSet<String>,
 }
 
-impl Filter {
-    fn of(search: &Search, now_ms: u64) -> Result<Self, String> {
-        let since = match given(search.interval.as_ref()) {
+impl AuditLogFilter {
+    fn parse(query: &AuditLogQuery, now_ms: u64) -> Result<Self, String> {
+        let since = match non_empty(query.interval.as_ref()) {
             None => None,
-            Some(text) => Some(begin(text, castor_util::clock::timestamp(now_ms))?),
+            Some(text) => Some(parse_interval_start(
+                text,
+                castor_util::clock::timestamp(now_ms),
+            )?),
         };
         let fields = [
-            ("actionPerformed", "action", &search.action_performed),
+            ("actionPerformed", "action", &query.action_performed),
             (
                 "clientIpAddress",
                 "clientIpAddress",
-                &search.client_ip_address,
+                &query.client_ip_address,
             ),
-            ("principal", "who", &search.principal),
+            ("principal", "who", &query.principal),
             (
                 "resourceOperatedUpon",
                 "what",
-                &search.resource_operated_upon,
+                &query.resource_operated_upon,
             ),
         ];
         let mut patterns = Vec::new();
         for (name, key, text) in fields {
-            if let Some(text) = given(text.as_ref()) {
-                let pattern = Pattern::compile(text, Extent::Full, false)
+            if let Some(text) = non_empty(text.as_ref()) {
+                let pattern = Pattern::compile(text, MatchMode::Full, false)
                     .map_err(|error| format!("{name}: {}", error.0))?;
                 patterns.push((key, pattern));
             }
@@ -168,7 +174,7 @@ impl Filter {
 
     /// Whether an event matches. A pattern that takes too long ends the whole search, because each further event could
     /// take as long.
-    fn has(&self, event: &Value) -> Result<bool, TooHard> {
+    fn matches(&self, event: &Value) -> Result<bool, UndecidableMatchError> {
         for (key, pattern) in &self.patterns {
             let value = event[*key].as_str().unwrap_or_default();
             let is_masked = *key == "who" && self.masks.contains(value);
@@ -181,29 +187,29 @@ impl Filter {
 }
 
 /// The start of an interval such as `PT1H` or `P1D` that ends `now`.
-fn begin(text: &str, now: Timestamp) -> Result<Timestamp, String> {
-    let unfit = || {
+fn parse_interval_start(text: &str, now: Timestamp) -> Result<Timestamp, String> {
+    let invalid = || {
         format!(
             "the interval must be a duration such as PT1H or P1D, above zero and at most \
-             {INTERVAL_MAX_DAYS} days"
+             {MAX_INTERVAL_DAYS} days"
         )
     };
     // The parser would also accept a number without a unit, so this demands the `P`.
-    if text.len() > INTERVAL_TEXT_MAX || !text.starts_with(['P', 'p']) {
-        return Err(unfit());
+    if text.len() > MAX_INTERVAL_BYTES || !text.starts_with(['P', 'p']) {
+        return Err(invalid());
     }
-    let span: jiff::Span = text.parse().map_err(|_| unfit())?;
+    let span: jiff::Span = text.parse().map_err(|_| invalid())?;
     let length = span
         .to_duration(SpanRelativeTo::days_are_24_hours())
-        .map_err(|_| unfit())?;
-    if !length.is_positive() || length.as_secs() > INTERVAL_MAX_DAYS * 86_400 {
-        return Err(unfit());
+        .map_err(|_| invalid())?;
+    if !length.is_positive() || length.as_secs() > MAX_INTERVAL_DAYS * 86_400 {
+        return Err(invalid());
     }
-    now.checked_sub(length).map_err(|_| unfit())
+    now.checked_sub(length).map_err(|_| invalid())
 }
 
 /// An event in Apereo's shape, with the address under both the older and the newer key.
-fn shown(event: &Value) -> Value {
+fn to_apereo_event(event: &Value) -> Value {
     json!({
         "principal": event["who"],
         "resourceOperatedUpon": event["what"],
@@ -226,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_interval_is_a_bounded_duration() {
+    fn interval_is_bounded_duration() {
         let now: Timestamp = "2026-07-01T12:00:00Z".parse().unwrap();
         for (text, expected) in [
             ("PT1H", "2026-07-01T11:00:00Z"),
@@ -234,7 +240,11 @@ mod tests {
             ("P1DT1H", "2026-06-30T11:00:00Z"),
             ("PT90S", "2026-07-01T11:58:30Z"),
         ] {
-            assert_eq!(begin(text, now).unwrap().to_string(), expected, "{text}");
+            assert_eq!(
+                parse_interval_start(text, now).unwrap().to_string(),
+                expected,
+                "{text}"
+            );
         }
         let long = format!("PT{}S", "1".repeat(100));
         for text in [
@@ -251,7 +261,7 @@ mod tests {
             "yesterday",
             &long,
         ] {
-            assert!(begin(text, now).is_err(), "{text}");
+            assert!(parse_interval_start(text, now).is_err(), "{text}");
         }
     }
 
@@ -259,12 +269,12 @@ mod tests {
     fn patterns_match_whole_values() {
         let event = json!({"who": "jane", "action": "AUTHENTICATION_SUCCESS", "what": "x"});
         let filter = |principal: &str, action: &str| {
-            let search = Search {
+            let query = AuditLogQuery {
                 principal: Some(principal.to_owned()),
                 action_performed: Some(action.to_owned()),
-                ..Search::default()
+                ..AuditLogQuery::default()
             };
-            Filter::of(&search, 0).map(|filter| filter.has(&event).unwrap())
+            AuditLogFilter::parse(&query, 0).map(|filter| filter.matches(&event).unwrap())
         };
         assert_eq!(filter("jane", ""), Ok(true));
         assert_eq!(filter("ja.*", "AUTHENTICATION_.+"), Ok(true));

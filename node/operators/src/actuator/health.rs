@@ -9,7 +9,7 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::Actuator;
-use crate::admin::refusal;
+use crate::admin::error_response;
 use castor_ops::replica;
 
 const UP: &str = "UP";
@@ -23,12 +23,12 @@ const WARN_PERCENT: u128 = 90;
 /// `GET /health`.
 pub(super) async fn health(State(actuator): State<Actuator>) -> Response {
     let status = readiness(&actuator);
-    let answer = json!({
+    let body = json!({
         "status": status,
         "components": components(&actuator).await,
         "groups": ["liveness", "readiness"],
     });
-    with_code(status, answer)
+    health_response(status, body)
 }
 
 /// `GET /health/{component}`: one component, or one of the groups `liveness` and `readiness`.
@@ -36,35 +36,35 @@ pub(super) async fn component(
     State(actuator): State<Actuator>,
     Path(name): Path<String>,
 ) -> Response {
-    let of = match name.as_str() {
+    let key = match name.as_str() {
         "liveness" => "livenessState",
         "readiness" => "readinessState",
         other => other,
     };
     let mut components = components(&actuator).await;
-    let found = components.get_mut(of).map(Value::take);
-    let Some(found) = found else {
-        return refusal(
+    let details = components.get_mut(key).map(Value::take);
+    let Some(details) = details else {
+        return error_response(
             StatusCode::NOT_FOUND,
             "no such component; GET /health without a name lists them",
         );
     };
-    let status = found["status"].as_str().unwrap_or(UP).to_owned();
-    if of == name {
-        with_code(&status, found)
+    let status = details["status"].as_str().unwrap_or(UP).to_owned();
+    if key == name {
+        health_response(&status, details)
     } else {
-        let answer = json!({ "status": status, "components": { of: found } });
-        with_code(&status, answer)
+        let body = json!({ "status": status, "components": { key: details } });
+        health_response(&status, body)
     }
 }
 
-fn with_code(status: &str, answer: Value) -> Response {
+fn health_response(status: &str, body: Value) -> Response {
     let code = if status == OUT_OF_SERVICE {
         StatusCode::SERVICE_UNAVAILABLE
     } else {
         StatusCode::OK
     };
-    (code, Json(answer)).into_response()
+    (code, Json(body)).into_response()
 }
 
 fn readiness(actuator: &Actuator) -> &'static str {
@@ -75,35 +75,35 @@ fn readiness(actuator: &Actuator) -> &'static str {
 }
 
 async fn components(actuator: &Actuator) -> Value {
-    let state = replica::word(actuator.health.readiness());
+    let state = replica::readiness_label(actuator.health.readiness());
     json!({
         "livenessState": { "status": UP },
         "readinessState": { "status": readiness(actuator), "details": { "state": state } },
-        "session": sessions(actuator),
-        "cluster": cluster(actuator).await,
+        "session": session_health(actuator),
+        "cluster": cluster_health(actuator).await,
     })
 }
 
-fn sessions(actuator: &Actuator) -> Value {
+fn session_health(actuator: &Actuator) -> Value {
     let gauges = actuator.handle.store().gauges();
     let count = |kind| u64::try_from(gauges.tickets(kind)).unwrap_or(0);
     let (sessions, proxies) = (count(TicketKind::Tgt), count(TicketKind::Pgt));
-    let most = actuator.sso.config.load().tickets.max_sessions as u128;
-    let many = u128::from(sessions.max(proxies)) * 100 >= most * WARN_PERCENT;
+    let limit = actuator.sso.config.load().tickets.max_sessions as u128;
+    let is_near_limit = u128::from(sessions.max(proxies)) * 100 >= limit * WARN_PERCENT;
     json!({
-        "status": if many { WARN } else { UP },
+        "status": if is_near_limit { WARN } else { UP },
         "details": {
             "sessionCount": sessions,
             "proxyGrantingTicketCount": proxies,
-            "maximum": u64::try_from(most).unwrap_or(u64::MAX),
+            "maximum": u64::try_from(limit).unwrap_or(u64::MAX),
         },
     })
 }
 
-async fn cluster(actuator: &Actuator) -> Value {
+async fn cluster_health(actuator: &Actuator) -> Value {
     let status = actuator.health.status().await;
     let members = &status.members;
-    let shown: Vec<Value> = members
+    let details: Vec<Value> = members
         .iter()
         .map(|member| {
             json!({
@@ -116,14 +116,14 @@ async fn cluster(actuator: &Actuator) -> Value {
         })
         .collect();
     let lag = members.iter().filter_map(|member| member.lag_seconds);
-    let whole = members
+    let all_ready = members
         .iter()
         .all(|member| member.state == "ready" && member.link == Some(true));
     json!({
-        "status": if whole && status.problem.is_none() { UP } else { WARN },
+        "status": if all_ready && status.problem.is_none() { UP } else { WARN },
         "details": {
             "node": status.node,
-            "members": shown,
+            "members": details,
             "replicationLagSeconds": lag.fold(0.0, f64::max),
         },
     })

@@ -8,10 +8,10 @@ use http::request::Parts;
 use http::{StatusCode, header};
 use serde::de::DeserializeOwned;
 
-use crate::admin::{LIMIT_MAX, refusal};
+use crate::admin::{MAX_SESSION_LIMIT, error_response};
 
 /// Rows in one answer when the request does not set `count`.
-const COUNT_DEFAULT: usize = 100;
+const DEFAULT_COUNT: usize = 100;
 
 /// A parsed query string.
 pub(super) struct ParsedQuery<T>(pub(super) T);
@@ -20,16 +20,17 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for ParsedQuery<T>
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Response> {
-        let read = Query::try_from_uri(&parts.uri);
-        read.map(|Query(asked)| Self(asked))
-            .map_err(|error| bad(error.body_text()))
+        let parsed = Query::try_from_uri(&parts.uri);
+        parsed
+            .map(|Query(query)| Self(query))
+            .map_err(|error| bad_request(error.body_text()))
     }
 }
 
 /// A parsed body: JSON if the content type says so, otherwise a form.
-pub(super) struct Said<T>(pub(super) T);
+pub(super) struct JsonOrForm<T>(pub(super) T);
 
-impl<T, S> FromRequest<S> for Said<T>
+impl<T, S> FromRequest<S> for JsonOrForm<T>
 where
     T: DeserializeOwned + 'static,
     S: Send + Sync,
@@ -37,83 +38,90 @@ where
     type Rejection = Response;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Response> {
-        let kind = request.headers().get(header::CONTENT_TYPE);
-        let is_json = kind.is_some_and(|kind| {
-            let kind = String::from_utf8_lossy(kind.as_bytes()).to_ascii_lowercase();
-            kind.contains("json")
+        let content_type = request.headers().get(header::CONTENT_TYPE);
+        let is_json = content_type.is_some_and(|content_type| {
+            let content_type =
+                String::from_utf8_lossy(content_type.as_bytes()).to_ascii_lowercase();
+            content_type.contains("json")
         });
         if is_json {
-            let read: Result<Json<T>, JsonRejection> = request.extract().await;
-            read.map(|Json(said)| Self(said))
-                .map_err(|error| body(error.status(), error.body_text()))
+            let parsed: Result<Json<T>, JsonRejection> = request.extract().await;
+            parsed
+                .map(|Json(value)| Self(value))
+                .map_err(|error| body_rejection(error.status(), error.body_text()))
         } else {
-            let read: Result<Form<T>, FormRejection> = request.extract().await;
-            read.map(|Form(said)| Self(said))
-                .map_err(|error| body(error.status(), error.body_text()))
+            let parsed: Result<Form<T>, FormRejection> = request.extract().await;
+            parsed
+                .map(|Form(value)| Self(value))
+                .map_err(|error| body_rejection(error.status(), error.body_text()))
         }
     }
 }
 
-fn body(status: StatusCode, says: String) -> Response {
+fn body_rejection(status: StatusCode, message: String) -> Response {
     if status == StatusCode::PAYLOAD_TOO_LARGE {
-        refusal(status, says)
+        error_response(status, message)
     } else {
-        bad(format!(
-            "{says}; send a form, or JSON with its Content-Type"
+        bad_request(format!(
+            "{message}; send a form, or JSON with its Content-Type"
         ))
     }
 }
 
 /// Answers 400 with a message that says what to do.
-pub(super) fn bad(says: impl Into<String>) -> Response {
-    refusal(StatusCode::BAD_REQUEST, says)
+pub(super) fn bad_request(message: impl Into<String>) -> Response {
+    error_response(StatusCode::BAD_REQUEST, message)
 }
 
 /// The text of a parameter, unless it is empty.
-pub(super) fn given(text: Option<&String>) -> Option<&str> {
+pub(super) fn non_empty(text: Option<&String>) -> Option<&str> {
     text.map(String::as_str).filter(|text| !text.is_empty())
 }
 
 /// A range of the rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Slice {
+pub(super) struct PageRange {
     pub(super) from: usize,
     pub(super) count: usize,
 }
 
-impl Slice {
+impl PageRange {
     /// Parses `from` and `count`; `all` is the count if none is given.
-    pub(super) fn of(
+    pub(super) fn parse_with_default(
         from: Option<&String>,
         count: Option<&String>,
         default: usize,
     ) -> Result<Self, Box<Response>> {
-        let number = |name: &str, text: Option<&String>, default: usize| match given(text) {
+        let number = |name: &str, text: Option<&String>, default: usize| match non_empty(text) {
             None => Ok(default),
             Some(text) => text.parse::<usize>().map_err(|_| {
-                let says = format!("{name} must be a number from 0 to {LIMIT_MAX}");
-                Box::new(bad(says))
+                let message = format!("{name} must be a number from 0 to {MAX_SESSION_LIMIT}");
+                Box::new(bad_request(message))
             }),
         };
         let from = number("from", from, 0)?;
-        let count = number("count", count, default.min(LIMIT_MAX - from.min(LIMIT_MAX)))?;
+        let count = number(
+            "count",
+            count,
+            default.min(MAX_SESSION_LIMIT - from.min(MAX_SESSION_LIMIT)),
+        )?;
         match from.checked_add(count) {
-            Some(sum) if count > 0 && sum <= LIMIT_MAX => Ok(Self { from, count }),
+            Some(sum) if count > 0 && sum <= MAX_SESSION_LIMIT => Ok(Self { from, count }),
             _ => {
-                let says = format!(
-                    "count must be 1 or more, and from and count together at most {LIMIT_MAX}"
+                let message = format!(
+                    "count must be 1 or more, and from and count together at most {MAX_SESSION_LIMIT}"
                 );
-                Err(Box::new(bad(says)))
+                Err(Box::new(bad_request(message)))
             }
         }
     }
 
-    /// Like [`Self::of`], with the default count.
-    pub(super) fn shown(
+    /// Like [`Self::parse_with_default`], with the default count.
+    pub(super) fn parse(
         from: Option<&String>,
         count: Option<&String>,
     ) -> Result<Self, Box<Response>> {
-        Self::of(from, count, COUNT_DEFAULT)
+        Self::parse_with_default(from, count, DEFAULT_COUNT)
     }
 
     /// The index after the last row.
@@ -127,15 +135,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slice_is_bounded() {
-        let slice = |from: &str, count: &str| {
-            Slice::shown(Some(&from.to_owned()), Some(&count.to_owned()))
-                .map(|slice| (slice.from, slice.count))
-                .map_err(|refused| refused.status().as_u16())
+    fn page_range_is_bounded() {
+        let range = |from: &str, count: &str| {
+            PageRange::parse(Some(&from.to_owned()), Some(&count.to_owned()))
+                .map(|range| (range.from, range.count))
+                .map_err(|response| response.status().as_u16())
         };
-        assert_eq!(slice("", ""), Ok((0, COUNT_DEFAULT)));
-        assert_eq!(slice("5", "7"), Ok((5, 7)));
-        assert_eq!(slice("9990", ""), Ok((9990, 10)));
+        assert_eq!(range("", ""), Ok((0, DEFAULT_COUNT)));
+        assert_eq!(range("5", "7"), Ok((5, 7)));
+        assert_eq!(range("9990", ""), Ok((9990, 10)));
         for (from, count) in [
             ("", "0"),
             ("10000", ""),
@@ -145,7 +153,7 @@ mod tests {
             ("x", ""),
             ("18446744073709551615", "18446744073709551615"),
         ] {
-            assert_eq!(slice(from, count), Err(400), "{from} {count}");
+            assert_eq!(range(from, count), Err(400), "{from} {count}");
         }
     }
 }

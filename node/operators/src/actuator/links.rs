@@ -34,7 +34,7 @@ const ENDPOINTS: [(&str, &str); 19] = [
 ];
 
 pub(super) async fn links(State(actuator): State<Actuator>, headers: HeaderMap) -> Json<Value> {
-    let base = base(&headers, actuator.sso.prefix());
+    let base = base_url(&headers, actuator.sso.prefix());
     let links: Map<String, Value> = ENDPOINTS
         .into_iter()
         .map(|(name, path)| {
@@ -46,12 +46,12 @@ pub(super) async fn links(State(actuator): State<Actuator>, headers: HeaderMap) 
 }
 
 /// The address that the client used; only a path if its `Host` header is not a plain address.
-fn base(headers: &HeaderMap, prefix: &str) -> String {
+fn base_url(headers: &HeaderMap, prefix: &str) -> String {
     let host = headers.get(header::HOST);
     let host = host.and_then(|host| host.to_str().ok()).filter(|host| {
-        let plain =
+        let is_host_byte =
             |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b':' | b'[' | b']');
-        (1..=255).contains(&host.len()) && host.bytes().all(plain)
+        (1..=255).contains(&host.len()) && host.bytes().all(is_host_byte)
     });
     match host {
         Some(host) => format!("http://{host}{prefix}/actuator"),
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_plain_host_is_repeated() {
+    fn only_well_formed_host_is_echoed() {
         for (host, expected) in [
             ("127.0.0.1:8444", "http://127.0.0.1:8444/cas/actuator"),
             ("[::1]:8444", "http://[::1]:8444/cas/actuator"),
@@ -74,7 +74,7 @@ mod tests {
         ] {
             let mut headers = HeaderMap::new();
             headers.insert(header::HOST, host.parse().unwrap());
-            assert_eq!(base(&headers, "/cas"), expected);
+            assert_eq!(base_url(&headers, "/cas"), expected);
         }
     }
 }

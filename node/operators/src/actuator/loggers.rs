@@ -9,10 +9,10 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::Actuator;
-use super::input::{Said, bad};
-use crate::admin::{Actor, refusal};
-use castor_ops::audit::Action;
-use castor_ops::levels::{LEVELS, Level, is_target, level};
+use super::input::{JsonOrForm, bad_request};
+use crate::admin::{Actor, error_response};
+use castor_ops::audit::AuditAction;
+use castor_ops::levels::{LEVELS, TargetLevel, is_target, parse_level};
 use castor_ops::logging::Logging;
 
 /// Spring's name for the level of every logger that has none of its own.
@@ -21,27 +21,29 @@ const ROOT: &str = "ROOT";
 /// The new level; absent or null to go back to the configured one.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(super) struct NewLevel {
+pub(super) struct SetLevelRequest {
     configured_level: Option<String>,
 }
 
 /// `GET /loggers`.
 pub(super) async fn list(State(actuator): State<Actuator>) -> Response {
     let Some(logging) = &actuator.logging else {
-        return absent();
+        return logging_disabled();
     };
     let levels = logging.levels().all();
     let loggers: Map<String, Value> = (levels.iter())
-        .map(|level| (name(level).to_owned(), shown(level)))
+        .map(|level| (logger_name(level).to_owned(), level_to_json(level)))
         .collect();
     Json(json!({ "levels": LEVELS, "loggers": loggers, "groups": {} })).into_response()
 }
 
 /// `GET /loggers/{name}`.
 pub(super) async fn show(State(actuator): State<Actuator>, Path(name): Path<String>) -> Response {
-    match target(&actuator, &name) {
-        Ok((logging, target)) => Json(shown(&logging.levels().of(target))).into_response(),
-        Err(refusal) => *refusal,
+    match resolve_target(&actuator, &name) {
+        Ok((logging, target)) => {
+            Json(level_to_json(&logging.levels().level_for(target))).into_response()
+        }
+        Err(response) => *response,
     }
 }
 
@@ -50,67 +52,71 @@ pub(super) async fn set(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
     Path(name): Path<String>,
-    Said(wanted): Said<NewLevel>,
+    JsonOrForm(requested): JsonOrForm<SetLevelRequest>,
 ) -> Response {
-    let (logging, target) = match target(&actuator, &name) {
+    let (logging, target) = match resolve_target(&actuator, &name) {
         Ok(found) => found,
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
-    let wanted = match wanted
+    let requested = match requested
         .configured_level
         .as_deref()
         .filter(|text| !text.is_empty())
     {
         None => None,
-        Some(text) => match level(text) {
+        Some(text) => match parse_level(text) {
             Some(level) => Some(level),
             None => {
-                return bad(format!(
+                return bad_request(format!(
                     "configuredLevel must be one of {}",
                     LEVELS.join(", ")
                 ));
             }
         },
     };
-    let what = format!("{name} {}", wanted.unwrap_or("as configured"));
-    match logging.set_for_now(target, wanted) {
+    let resource = format!("{name} {}", requested.unwrap_or("as configured"));
+    match logging.set_override(target, requested) {
         Ok(()) => {
-            actuator.admin.record(&actor, Action::LogLevelChanged, what);
+            actuator
+                .admin
+                .audit_action(&actor, AuditAction::LogLevelChanged, resource);
             StatusCode::NO_CONTENT.into_response()
         }
-        Err(error) => bad(error.to_string()),
+        Err(error) => bad_request(error.to_string()),
     }
 }
 
-fn target<'a>(
+fn resolve_target<'a>(
     actuator: &'a Actuator,
     name: &'a str,
 ) -> Result<(&'a Logging, Option<&'a str>), Box<Response>> {
     let Some(logging) = &actuator.logging else {
-        return Err(Box::new(absent()));
+        return Err(Box::new(logging_disabled()));
     };
     if name.eq_ignore_ascii_case(ROOT) {
         Ok((logging, None))
     } else if is_target(name) {
         Ok((logging, Some(name)))
     } else {
-        Err(Box::new(bad(
+        Err(Box::new(bad_request(
             "the name of a logger is ROOT or a target of log lines, such as castor_cas",
         )))
     }
 }
 
-fn absent() -> Response {
-    refusal(StatusCode::NOT_FOUND, "this node writes no log")
+fn logging_disabled() -> Response {
+    error_response(StatusCode::NOT_FOUND, "this node writes no log")
 }
 
-fn name(level: &Level) -> &str {
+fn logger_name(level: &TargetLevel) -> &str {
     level.target.as_deref().unwrap_or(ROOT)
 }
 
-fn shown(level: &Level) -> Value {
-    match level.own {
-        Some(own) => json!({ "configuredLevel": own, "effectiveLevel": level.effective }),
+fn level_to_json(level: &TargetLevel) -> Value {
+    match level.explicit {
+        Some(configured) => {
+            json!({ "configuredLevel": configured, "effectiveLevel": level.effective })
+        }
         None => json!({ "effectiveLevel": level.effective }),
     }
 }

@@ -39,11 +39,11 @@ use axum::Router;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
-use castor_replication::driver::Handle;
+use castor_replication::driver::ReplicationHandle;
 use castor_web::routing::{any, delete, get, post};
 
-use crate::admin::{Access, Admin, authorise};
-use castor_ops::health::{Health, exposition};
+use crate::admin::{Admin, AdminAccess, authorize};
+use castor_ops::health::{Health, render_metrics};
 use castor_ops::logging::Logging;
 use castor_ops::metrics::Metrics;
 use castor_sso::sign_in::Sso;
@@ -51,23 +51,23 @@ use castor_util::clock;
 
 /// What the endpoints work with.
 #[derive(Clone, Debug)]
-pub struct Actuator(Arc<Inner>);
+pub struct Actuator(Arc<ActuatorInner>);
 
 #[derive(Debug)]
-struct Inner {
-    parts: Parts,
+struct ActuatorInner {
+    parts: ActuatorParts,
     started: Instant,
 }
 
 /// What [`Actuator`] is made of.
 #[derive(Debug)]
-pub struct Parts {
+pub struct ActuatorParts {
     /// Works on sessions and records who asked.
     pub admin: Admin,
     /// Service definitions, sources of users, and attribute release.
     pub sso: Arc<Sso>,
     /// The replica.
-    pub handle: Handle,
+    pub handle: ReplicationHandle,
     /// Whether this node serves.
     pub health: Health,
     /// Every metric.
@@ -77,80 +77,92 @@ pub struct Parts {
 }
 
 impl std::ops::Deref for Actuator {
-    type Target = Parts;
+    type Target = ActuatorParts;
 
-    fn deref(&self) -> &Parts {
+    fn deref(&self) -> &ActuatorParts {
         &self.0.parts
     }
 }
 
 impl Actuator {
     /// Puts the parts together; the uptime of the node starts here.
-    pub fn new(parts: Parts) -> Self {
+    pub fn new(parts: ActuatorParts) -> Self {
         let started = clock::monotonic();
-        Self(Arc::new(Inner { parts, started }))
+        Self(Arc::new(ActuatorInner { parts, started }))
     }
 
     /// Seconds since the node started.
-    fn uptime(&self) -> u64 {
+    fn uptime_secs(&self) -> u64 {
         self.0.started.elapsed().as_secs()
     }
 
     /// The router of all endpoints. Those that show personal data or change something require `access`.
-    pub fn router(&self, access: Access) -> Router {
-        let at = |path: &str| format!("{}/actuator{path}", self.sso.prefix());
-        let open = Router::new()
-            .route(&at(""), get(links::links))
-            .route(&at("/"), get(links::links))
-            .route(&at("/health"), get(health::health))
-            .route(&at("/health/{component}"), get(health::component))
-            .route(&at("/info"), get(info::info))
-            .route(&at("/prometheus"), get(prometheus))
-            .route(&at("/statistics"), get(statistics::statistics))
+    pub fn router(&self, access: AdminAccess) -> Router {
+        let full_path = |path: &str| format!("{}/actuator{path}", self.sso.prefix());
+        let public = Router::new()
+            .route(&full_path(""), get(links::links))
+            .route(&full_path("/"), get(links::links))
+            .route(&full_path("/health"), get(health::health))
+            .route(&full_path("/health/{component}"), get(health::component))
+            .route(&full_path("/info"), get(info::info))
+            .route(&full_path("/prometheus"), get(prometheus))
+            .route(&full_path("/statistics"), get(statistics::statistics))
             .with_state(self.clone());
-        open.merge(self.guarded(access))
+        public.merge(self.protected_router(access))
     }
 
-    fn guarded(&self, access: Access) -> Router {
-        let at = |path: &str| format!("{}/actuator{path}", self.sso.prefix());
-        let refused = registered_services::refused;
-        let definitions = get(registered_services::list).fallback(refused);
-        let definition = get(registered_services::show).fallback(refused);
-        let user = get(sso_sessions::of_user).merge(delete(sso_sessions::end_of_user));
+    fn protected_router(&self, access: AdminAccess) -> Router {
+        let full_path = |path: &str| format!("{}/actuator{path}", self.sso.prefix());
+        let read_only = registered_services::reject_write;
+        let definitions = get(registered_services::list).fallback(read_only);
+        let definition = get(registered_services::show).fallback(read_only);
+        let user = get(sso_sessions::list_for_user).merge(delete(sso_sessions::end_for_user));
         let body_limit = self.sso.config.load().http.max_body.0;
         Router::new()
             .route(
-                &at("/ssoSessions"),
+                &full_path("/ssoSessions"),
                 get(sso_sessions::list).merge(delete(sso_sessions::end_many)),
             )
-            .route(&at("/ssoSessions/users/{username}"), user)
-            .route(&at("/ssoSessions/{handle}"), delete(sso_sessions::end_one))
-            .route(&at("/ticketRegistry/query"), get(ticket_registry::query))
-            .route(&at("/ticketRegistry/clean"), any(ticket_registry::clean))
-            .route(&at("/registeredServices"), definitions)
-            .route(&at("/registeredServices/{id}"), definition)
+            .route(&full_path("/ssoSessions/users/{username}"), user)
             .route(
-                &at("/auditLog"),
-                get(audit_log::all).merge(post(audit_log::search)),
+                &full_path("/ssoSessions/{handle}"),
+                delete(sso_sessions::end_one),
             )
-            .route(&at("/auditLog/{interval}"), get(audit_log::within))
-            .route(&at("/auditevents"), get(audit_events::events))
             .route(
-                &at("/releaseAttributes"),
+                &full_path("/ticketRegistry/query"),
+                get(ticket_registry::query),
+            )
+            .route(
+                &full_path("/ticketRegistry/clean"),
+                any(ticket_registry::clean),
+            )
+            .route(&full_path("/registeredServices"), definitions)
+            .route(&full_path("/registeredServices/{id}"), definition)
+            .route(
+                &full_path("/auditLog"),
+                get(audit_log::list).merge(post(audit_log::search)),
+            )
+            .route(
+                &full_path("/auditLog/{interval}"),
+                get(audit_log::list_interval),
+            )
+            .route(&full_path("/auditevents"), get(audit_events::events))
+            .route(
+                &full_path("/releaseAttributes"),
                 get(release_attributes::get).merge(post(release_attributes::post)),
             )
-            .route(&at("/loggers"), get(loggers::list))
+            .route(&full_path("/loggers"), get(loggers::list))
             .route(
-                &at("/loggers/{name}"),
+                &full_path("/loggers/{name}"),
                 get(loggers::show).merge(post(loggers::set)),
             )
             .layer(DefaultBodyLimit::max(body_limit))
             .with_state(self.clone())
-            .layer(from_fn_with_state(Arc::new(access), authorise))
+            .layer(from_fn_with_state(Arc::new(access), authorize))
     }
 }
 
 /// `GET /prometheus`: the same as `/metrics`.
 async fn prometheus(State(actuator): State<Actuator>) -> Response {
-    exposition(&actuator.health, &actuator.metrics).await
+    render_metrics(&actuator.health, &actuator.metrics).await
 }

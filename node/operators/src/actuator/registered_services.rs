@@ -7,9 +7,9 @@ use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
 
 use super::Actuator;
-use super::input::bad;
-use crate::admin::refusal;
-use castor_services::definition::Standing;
+use super::input::bad_request;
+use crate::admin::error_response;
+use castor_services::definition::DefinitionStatus;
 
 /// `GET /registeredServices`: the definitions in order of evaluation.
 pub(super) async fn list(State(actuator): State<Actuator>) -> Json<Vec<Value>> {
@@ -17,7 +17,7 @@ pub(super) async fn list(State(actuator): State<Actuator>) -> Json<Vec<Value>> {
     Json(
         services
             .iter()
-            .filter(|service| service.standing == Standing::Good)
+            .filter(|service| service.status == DefinitionStatus::Valid)
             .map(|service| service.document.clone())
             .collect(),
     )
@@ -26,20 +26,20 @@ pub(super) async fn list(State(actuator): State<Actuator>) -> Json<Vec<Value>> {
 /// `GET /registeredServices/{id}`.
 pub(super) async fn show(State(actuator): State<Actuator>, Path(id): Path<String>) -> Response {
     let Ok(id) = id.parse::<i64>() else {
-        return bad(
+        return bad_request(
             "give the id of a definition, which is a number; GET registeredServices lists them",
         );
     };
     match actuator.sso.services.by_id(id) {
         Some(service) => Json(service.document.clone()).into_response(),
-        None => refusal(StatusCode::NOT_FOUND, "no definition has this id"),
+        None => error_response(StatusCode::NOT_FOUND, "no definition has this id"),
     }
 }
 
 /// Answers each request that would change a definition.
-pub(super) async fn refused() -> Response {
-    let says = "this endpoint is read-only: use `castor services put`, the console, or the files in services.folder";
-    let mut response = refusal(StatusCode::METHOD_NOT_ALLOWED, says);
+pub(super) async fn reject_write() -> Response {
+    let message = "this endpoint is read-only: use `castor services put`, the console, or the files in services.folder";
+    let mut response = error_response(StatusCode::METHOD_NOT_ALLOWED, message);
     let allowed = HeaderValue::from_static("GET,HEAD");
     response.headers_mut().insert(header::ALLOW, allowed);
     response

@@ -13,17 +13,17 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::Actuator;
-use super::input::{ParsedQuery, Said, bad, given};
-use crate::admin::{Actor, refusal};
-use castor_authn::{AccountDetails, Admission, Admitted};
-use castor_authn::{Credential, Decision};
-use castor_cas::outcome::{AuthenticationFacts, Outcome, Success};
-use castor_cas::response::json::{self, Single};
+use super::input::{JsonOrForm, ParsedQuery, bad_request, non_empty};
+use crate::admin::{Actor, error_response};
+use castor_authn::{AccountCheck, AccountDetails, ActiveAccount};
+use castor_authn::{AuthnOutcome, PasswordCredential};
+use castor_cas::outcome::{AuthenticationFacts, ValidationOutcome, ValidationSuccess};
+use castor_cas::response::json::{self, SingleValueStyle};
 use castor_cas::response::{plain, xml};
-use castor_ops::audit::{Action, Reason};
+use castor_ops::audit::{AuditAction, RefusalReason};
 use castor_services::RegisteredService;
-use castor_services::access::{Access, Asking};
-use castor_services::release::Released;
+use castor_services::access::{AccessDecision, AccessRequest};
+use castor_services::release::ReleasedAttributes;
 use castor_services::service_url::ServiceUrl;
 use castor_sso::gate;
 use castor_user::User;
@@ -32,7 +32,7 @@ use castor_util::clock;
 /// The person and the application. Contains a password: do not print it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Wish {
+pub(super) struct ReleasePreviewRequest {
     username: Option<String>,
     password: Option<String>,
     service: Option<String>,
@@ -42,130 +42,155 @@ pub(super) struct Wish {
 pub(super) async fn get(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
-    ParsedQuery(wish): ParsedQuery<Wish>,
+    ParsedQuery(request): ParsedQuery<ReleasePreviewRequest>,
 ) -> Response {
-    if wish.password.is_some() {
-        return bad("send the password in the body of a POST, because URLs end up in logs");
+    if request.password.is_some() {
+        return bad_request("send the password in the body of a POST, because URLs end up in logs");
     }
-    answer(&actuator, &actor, &wish).await
+    respond(&actuator, &actor, &request).await
 }
 
 /// `POST /releaseAttributes`.
 pub(super) async fn post(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
-    Said(wish): Said<Wish>,
+    JsonOrForm(request): JsonOrForm<ReleasePreviewRequest>,
 ) -> Response {
-    answer(&actuator, &actor, &wish).await
+    respond(&actuator, &actor, &request).await
 }
 
-async fn answer(actuator: &Actuator, actor: &Actor, wish: &Wish) -> Response {
-    match rehearse(actuator, actor, wish).await {
+async fn respond(actuator: &Actuator, actor: &Actor, request: &ReleasePreviewRequest) -> Response {
+    match preview_release(actuator, actor, request).await {
         Ok(value) => Json(value).into_response(),
-        Err(refusal) => *refusal,
+        Err(response) => *response,
     }
 }
 
-async fn rehearse(actuator: &Actuator, actor: &Actor, wish: &Wish) -> Result<Value, Box<Response>> {
-    let (Some(username), Some(service)) =
-        (given(wish.username.as_ref()), given(wish.service.as_ref()))
-    else {
-        return Err(Box::new(bad(
+async fn preview_release(
+    actuator: &Actuator,
+    actor: &Actor,
+    request: &ReleasePreviewRequest,
+) -> Result<Value, Box<Response>> {
+    let (Some(username), Some(service)) = (
+        non_empty(request.username.as_ref()),
+        non_empty(request.service.as_ref()),
+    ) else {
+        return Err(Box::new(bad_request(
             "username and service are required; password is optional",
         )));
     };
-    let url = ServiceUrl::parse(service).map_err(|error| Box::new(bad(error.to_string())))?;
+    let url =
+        ServiceUrl::parse(service).map_err(|error| Box::new(bad_request(error.to_string())))?;
     let Some(registered) = actuator.sso.services.cas_service(&url) else {
-        let says = "no definition matches this service URL; GET registeredServices lists them";
-        return Err(Box::new(refusal(StatusCode::NOT_FOUND, says)));
+        let message = "no definition matches this service URL; GET registeredServices lists them";
+        return Err(Box::new(error_response(StatusCode::NOT_FOUND, message)));
     };
-    let person = person(actuator, actor, username, given(wish.password.as_ref())).await;
-    let outcome = match &person {
+    let user = resolve_user(
+        actuator,
+        actor,
+        username,
+        non_empty(request.password.as_ref()),
+    )
+    .await;
+    let outcome = match &user {
         Ok(account) => format!("{}: shown", account.handler),
-        Err((why, _)) => (*why).to_owned(),
+        Err((reason, _)) => (*reason).to_owned(),
     };
-    let shown = actuator.admin.named(username).await;
-    let what = format!("{shown} for {}: {outcome}", url.as_str());
-    actuator.admin.record(actor, Action::AttributesShown, what);
-    let account = person.map_err(|(_, refusal)| refusal)?;
+    let audit_name = actuator.admin.audit_name(username).await;
+    let resource = format!("{audit_name} for {}: {outcome}", url.as_str());
+    actuator
+        .admin
+        .audit_action(actor, AuditAction::AttributesShown, resource);
+    let account = user.map_err(|(_, response)| response)?;
     let (handler, mut principal) = (account.handler, gate::to_principal(account));
     gate::fit_into_session(&actuator.sso, &mut principal);
-    Ok(described(actuator, &registered, &url, &principal, handler))
+    Ok(render_preview(
+        actuator,
+        &registered,
+        &url,
+        &principal,
+        handler,
+    ))
 }
 
 /// The person and the handler that knows them, or a word for the audit record and the answer.
-async fn person(
+async fn resolve_user(
     actuator: &Actuator,
     actor: &Actor,
     username: &str,
     password: Option<&str>,
-) -> Result<Admitted, (&'static str, Box<Response>)> {
+) -> Result<ActiveAccount, (&'static str, Box<Response>)> {
     let sso = &actuator.sso;
     let config = sso.config.load_full();
     let unavailable = || {
         (
             "not_now",
-            Box::new(refusal(
+            Box::new(error_response(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "this cannot be decided at the moment; try again",
             )),
         )
     };
     let Some(password) = password else {
-        let says = "no such user can log in, or Castor can only find this user with the password: send \
+        let message = "no such user can log in, or Castor can only find this user with the password: send \
              it in a POST";
         let unknown = || {
             (
                 "unknown_user",
-                Box::new(refusal(StatusCode::NOT_FOUND, says)),
+                Box::new(error_response(StatusCode::NOT_FOUND, message)),
             )
         };
-        let meant = config.authn.parse_typed_name(username);
-        let meant = meant.as_str();
-        return match sso.authn.admit(meant).await {
-            Admission::Yes(account) => Ok(*account),
-            Admission::No(_) => Err(unknown()),
-            Admission::NotNow => Err(unavailable()),
+        let name = config.authn.parse_typed_name(username);
+        let name = name.as_str();
+        return match sso.authn.check_by_name(name).await {
+            AccountCheck::Allowed(account) => Ok(*account),
+            AccountCheck::Denied(_) => Err(unknown()),
+            AccountCheck::Unavailable => Err(unavailable()),
         };
     };
-    let credential = Credential::typed(username, password, &config.authn)
-        .map_err(|error| ("malformed", Box::new(bad(error.to_string()))))?;
-    let attempt = sso.throttle.admit(credential.username(), actor.client);
+    let credential = PasswordCredential::from_input(username, password, &config.authn)
+        .map_err(|error| ("malformed", Box::new(bad_request(error.to_string()))))?;
+    let attempt = sso
+        .throttle
+        .begin_login_attempt(credential.username(), actor.client);
     let attempt = attempt.map_err(|throttled| {
-        let says = format!(
+        let message = format!(
             "too many logins have failed; try again in {} s, or DELETE throttles",
             throttled.seconds
         );
-        ("throttled", Box::new(refusal(StatusCode::LOCKED, says)))
+        (
+            "throttled",
+            Box::new(error_response(StatusCode::LOCKED, message)),
+        )
     })?;
     match sso.authn.authenticate(&credential).await {
-        Decision::Accepted {
+        AuthnOutcome::Accepted {
             principal,
             handler,
-            without,
+            incomplete_sources,
             ..
         } => {
-            attempt.accepted().await;
-            Ok(Admitted {
+            attempt.record_success().await;
+            Ok(ActiveAccount {
                 principal,
                 details: AccountDetails::default(),
                 handler,
-                without,
+                incomplete_sources,
             })
         }
-        Decision::Rejected(rejection) | Decision::Told { rejection, .. } => {
-            attempt.failed().await;
-            let says = "the user name and password are not accepted";
+        AuthnOutcome::Rejected(rejection) | AuthnOutcome::Restricted { rejection, .. } => {
+            attempt.record_failure().await;
+            let message = "the user name and password are not accepted";
             Err((
                 rejection.as_str(),
-                Box::new(refusal(StatusCode::FORBIDDEN, says)),
+                Box::new(error_response(StatusCode::FORBIDDEN, message)),
             ))
         }
-        Decision::NotNow(_) => Err(unavailable()),
+        AuthnOutcome::Unavailable(_) => Err(unavailable()),
     }
 }
 
-fn described(
+fn render_preview(
     actuator: &Actuator,
     registered: &Arc<RegisteredService>,
     url: &ServiceUrl,
@@ -173,17 +198,19 @@ fn described(
     handler: &str,
 ) -> Value {
     let headers = HeaderMap::new();
-    let asking = Asking {
-        now: actuator.handle.date_now(),
+    let access_request = AccessRequest {
+        now: actuator.handle.wall_now(),
         address: None,
         headers: &headers,
     };
-    let access = registered.access(principal, handler, &asking);
+    let access = registered.check_access(principal, handler, &access_request);
     let released = registered.release(principal, &url.matchable());
     let outcome = match &released {
-        Some(released) if access == Access::Granted => success(released, asking.now),
-        Some(_) => Outcome::unauthorized(Reason::AccessRefused),
-        None => Outcome::unauthorized(Reason::NoUserName),
+        Some(released) if access == AccessDecision::Granted => {
+            success_outcome(released, access_request.now)
+        }
+        Some(_) => ValidationOutcome::unauthorized(RefusalReason::AccessRefused),
+        None => ValidationOutcome::unauthorized(RefusalReason::NoUserName),
     };
     let attributes: Option<Map<String, Value>> = released.as_ref().map(|released| {
         let values = released.attributes.iter();
@@ -191,8 +218,9 @@ fn described(
             .map(|(name, values)| (name.clone(), json!(values)))
             .collect()
     });
-    let shown = xml::write(&outcome);
-    let single = Single::of(actuator.sso.config.load().validation.json_lists);
+    let xml_body = xml::write(&outcome);
+    let list_style =
+        SingleValueStyle::from_setting(actuator.sso.config.load().validation.json_lists);
     json!({
         "uid": principal.name,
         "username": released.as_ref().map(|released| &released.user),
@@ -200,26 +228,26 @@ fn described(
         "service": url.as_str(),
         "registeredService": { "id": registered.id, "name": registered.name },
         "access": match access {
-            Access::Granted => "granted",
-            Access::Closed => "closed",
-            Access::Refused | Access::Unknown => "refused",
+            AccessDecision::Granted => "granted",
+            AccessDecision::Closed => "closed",
+            AccessDecision::Denied | AccessDecision::Unknown => "refused",
         },
         "validationResponses": {
             "CAS1": plain::write(&outcome),
-            "CAS2": shown,
-            "CAS3": shown,
-            "CAS3_JSON": json::write(&outcome, single),
+            "CAS2": xml_body,
+            "CAS3": xml_body,
+            "CAS3_JSON": json::write(&outcome, list_style),
         },
     })
 }
 
 /// The answer to a validation right after a sign-in.
-fn success(released: &Released, now: u64) -> Outcome {
+fn success_outcome(released: &ReleasedAttributes, now: u64) -> ValidationOutcome {
     let facts = released.authentication.then_some(AuthenticationFacts {
         long_term: false,
         new_login: true,
     });
-    Outcome::Success(Box::new(Success {
+    ValidationOutcome::Success(Box::new(ValidationSuccess {
         user: released.user.clone(),
         attributes: released.attributes.clone(),
         facts,

@@ -9,25 +9,28 @@ use axum::Json;
 use axum::extract::{Extension, Path, State};
 use axum::response::{IntoResponse as _, Response};
 use castor_proto::seal::keyring::KeyRing;
-use castor_replication::driver::Handle;
+use castor_replication::driver::ReplicationHandle;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::Actuator;
-use super::input::{ParsedQuery, Slice, bad, given};
-use crate::admin::{Actor, Ended, Filter, LIMIT_MAX, Pick, Session, failed, handle_of, refusal};
-use castor_ops::audit::masked;
+use super::input::{PageRange, ParsedQuery, bad_request, non_empty};
+use crate::admin::{
+    Actor, MAX_SESSION_LIMIT, SessionFilter, SessionSelection, StoredSession, TerminationResult,
+    error_response, termination_error, ticket_handle,
+};
+use castor_ops::audit::mask_tickets;
 use castor_services::upstream;
 use castor_util::clock;
 
 /// Shown in place of attribute values.
-const HIDDEN: &str = "*****";
+const MASKED_VALUE: &str = "*****";
 
 /// Selects sessions.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Query {
+pub(super) struct SsoSessionQuery {
     #[serde(rename = "type")]
     kind: Option<String>,
     username: Option<String>,
@@ -35,25 +38,25 @@ pub(super) struct Query {
     count: Option<String>,
 }
 
-impl Query {
+impl SsoSessionQuery {
     /// Whether a type was given. `PROXIED` is refused: what Apereo calls a proxied session is a proxy-granting ticket
     /// here.
     fn has_type(&self) -> Result<bool, Box<Response>> {
-        match given(self.kind.as_ref()).map(str::to_ascii_uppercase) {
+        match non_empty(self.kind.as_ref()).map(str::to_ascii_uppercase) {
             None => Ok(false),
             Some(kind) if kind == "ALL" || kind == "DIRECT" => Ok(true),
-            Some(kind) if kind == "PROXIED" => Err(Box::new(bad(
+            Some(kind) if kind == "PROXIED" => Err(Box::new(bad_request(
                 "type must be ALL or DIRECT; proxy-granting tickets are at ticketRegistry/query?type=PGT",
             ))),
-            Some(_) => Err(Box::new(bad("type must be ALL or DIRECT"))),
+            Some(_) => Err(Box::new(bad_request("type must be ALL or DIRECT"))),
         }
     }
 
-    fn filter(&self, limit: usize) -> Filter {
-        Filter {
-            user: given(self.username.as_ref()).map(str::to_owned),
+    fn to_filter(&self, limit: usize) -> SessionFilter {
+        SessionFilter {
+            user: non_empty(self.username.as_ref()).map(str::to_owned),
             limit: Some(limit),
-            ..Filter::default()
+            ..SessionFilter::default()
         }
     }
 }
@@ -62,44 +65,44 @@ impl Query {
 pub(super) async fn list(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
-    ParsedQuery(query): ParsedQuery<Query>,
+    ParsedQuery(query): ParsedQuery<SsoSessionQuery>,
 ) -> Response {
-    answer(list_of(&actuator, &actor, &query).await)
+    json_response(list_matching(&actuator, &actor, &query).await)
 }
 
 /// `GET /ssoSessions/users/{username}`.
-pub(super) async fn of_user(
+pub(super) async fn list_for_user(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
     Path(username): Path<String>,
 ) -> Response {
-    let query = Query {
+    let query = SsoSessionQuery {
         username: Some(username),
-        ..Query::default()
+        ..SsoSessionQuery::default()
     };
-    answer(list_of(&actuator, &actor, &query).await)
+    json_response(list_matching(&actuator, &actor, &query).await)
 }
 
 /// `DELETE /ssoSessions`: ends the sessions of a person, or all sessions with `type=ALL`.
 pub(super) async fn end_many(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
-    ParsedQuery(query): ParsedQuery<Query>,
+    ParsedQuery(query): ParsedQuery<SsoSessionQuery>,
 ) -> Response {
-    answer(end_of(&actuator, &actor, &query).await)
+    json_response(end_matching(&actuator, &actor, &query).await)
 }
 
 /// `DELETE /ssoSessions/users/{username}`.
-pub(super) async fn end_of_user(
+pub(super) async fn end_for_user(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
     Path(username): Path<String>,
 ) -> Response {
-    let query = Query {
+    let query = SsoSessionQuery {
         username: Some(username),
-        ..Query::default()
+        ..SsoSessionQuery::default()
     };
-    answer(end_of(&actuator, &actor, &query).await)
+    json_response(end_matching(&actuator, &actor, &query).await)
 }
 
 /// `DELETE /ssoSessions/{handle}`.
@@ -109,100 +112,105 @@ pub(super) async fn end_one(
     Path(handle): Path<String>,
 ) -> Response {
     if handle.starts_with("TGT-") {
-        return bad("name the session by its handle, from GET ssoSessions; ticket ids are secret");
+        return bad_request(
+            "name the session by its handle, from GET ssoSessions; ticket ids are secret",
+        );
     }
-    let filter = Filter {
+    let filter = SessionFilter {
         handle: Some(handle),
-        ..Filter::default()
+        ..SessionFilter::default()
     };
     let ended = match actuator.admin.end_sessions(&actor, &filter).await {
         Ok(ended) => ended,
-        Err(hindrance) => return hindrance.answer(),
+        Err(error) => return error.to_response(),
     };
-    if let Some(failed) = failed(&ended) {
-        return failed;
+    if let Some(response) = termination_error(&ended) {
+        return response;
     }
-    match entries(&ended).into_iter().next() {
+    match results_by_handle(&ended).into_iter().next() {
         Some((_, entry)) => Json(entry).into_response(),
-        None => refusal(StatusCode::NOT_FOUND, "no session has this handle"),
+        None => error_response(StatusCode::NOT_FOUND, "no session has this handle"),
     }
 }
 
-fn answer(result: Result<Value, Box<Response>>) -> Response {
+fn json_response(result: Result<Value, Box<Response>>) -> Response {
     match result {
         Ok(value) => Json(value).into_response(),
-        Err(refusal) => *refusal,
+        Err(response) => *response,
     }
 }
 
-async fn list_of(
+async fn list_matching(
     actuator: &Actuator,
     actor: &Actor,
-    query: &Query,
+    query: &SsoSessionQuery,
 ) -> Result<Value, Box<Response>> {
     query.has_type()?;
-    let slice = Slice::shown(query.from.as_ref(), query.count.as_ref())?;
+    let range = PageRange::parse(query.from.as_ref(), query.count.as_ref())?;
     let admin = &actuator.admin;
-    let filter = admin.meaning(query.filter(slice.end())).await?;
-    admin.record_search(actor, &filter).await;
-    let found = admin.find_sessions(&filter, Pick::LastUsed).await?;
+    let filter = admin.resolve_filter(query.to_filter(range.end())).await?;
+    admin.audit_session_search(actor, &filter).await;
+    let found = admin
+        .find_sessions(&filter, SessionSelection::LastUsed)
+        .await?;
     let ring = actuator.handle.keyring();
-    let sessions: Vec<&Session> = found.sessions.iter().skip(slice.from).collect();
-    let people: BTreeSet<&str> = sessions
+    let sessions: Vec<&StoredSession> = found.sessions.iter().skip(range.from).collect();
+    let users: BTreeSet<&str> = sessions
         .iter()
         .map(|s| s.tgt.principal.name.as_str())
         .collect();
-    let shown: Vec<Value> = sessions
+    let rows: Vec<Value> = sessions
         .iter()
-        .map(|session| described(session, &ring, &actuator.handle))
+        .map(|session| session_to_json(session, &ring, &actuator.handle))
         .collect();
     Ok(json!({
-        "activeSsoSessions": shown,
+        "activeSsoSessions": rows,
         "totalSsoSessions": sessions.len(),
         "totalTicketGrantingTickets": sessions.len(),
         "totalProxyGrantingTickets": 0,
         "totalTickets": sessions.len(),
-        "totalPrincipals": people.len(),
+        "totalPrincipals": users.len(),
         "totalUsageCount": sessions.iter().map(|s| s.entry.services.len()).sum::<usize>(),
         "more": found.more,
     }))
 }
 
-fn described(session: &Session, ring: &KeyRing, handle: &Handle) -> Value {
-    let when = |ms| format!("{:.3}", clock::timestamp(handle.date(ms)));
-    let Session { entry, body, tgt } = session;
+fn session_to_json(session: &StoredSession, ring: &KeyRing, handle: &ReplicationHandle) -> Value {
+    let format_time = |ms| format!("{:.3}", clock::timestamp(handle.to_wall_time(ms)));
+    let StoredSession { entry, body, tgt } = session;
     let attributes: Map<String, Value> = tgt
         .principal
         .releasable_attributes()
         .iter()
-        .map(|(name, _)| (name.clone(), json!([HIDDEN])))
+        .map(|(name, _)| (name.clone(), json!([MASKED_VALUE])))
         .collect();
     let authentication = match tgt.principal.login.provider() {
         Some(name) => {
-            json!({ "successfulAuthenticationHandlers": [upstream::HANDLER], "clientName": [name] })
+            json!({ "successfulAuthenticationHandlers": [upstream::UPSTREAM_HANDLER], "clientName": [name] })
         }
         None => json!({ "successfulAuthenticationHandlers": [tgt.handler] }),
     };
     let services: Map<String, Value> = (entry.services.iter())
         .map(|(_, visited)| {
-            let service = json!({ "id": masked(&visited.url), "date": when(visited.stamp) });
-            (masked(&visited.ticket), service)
+            let service =
+                json!({ "id": mask_tickets(&visited.url), "date": format_time(visited.stamp) });
+            (mask_tickets(&visited.ticket), service)
         })
         .collect();
     json!({
         "authenticated_principal": tgt.principal.name,
-        "authentication_date": handle.date(tgt.authenticated_at),
-        "authentication_date_formatted": when(tgt.authenticated_at),
-        "creation_date_formatted": when(body.created),
-        "last_used_date_formatted": when(entry.last_used),
+        "authentication_date": handle.to_wall_time(tgt.authenticated_at),
+        "authentication_date_formatted": format_time(tgt.authenticated_at),
+        "creation_date_formatted": format_time(body.created),
+        "last_used_date_formatted": format_time(entry.last_used),
         "number_of_uses": entry.services.len(),
-        "ticket_granting_ticket": handle_of(ring, &entry.key),
+        "ticket_granting_ticket": ticket_handle(ring, &entry.key),
         "principal_attributes": attributes,
         "authentication_attributes": authentication,
         "expiration_policy": {
             "timeToLive": body.hard_expiry.saturating_sub(body.created) / 1000,
             "timeToIdle": body.idle_ms / 1000,
-            "maxExpirationTime": when(body.hard_expiry),
+            "maxExpirationTime": format_time(body.hard_expiry),
         },
         "remember_me": tgt.remember_me,
         "is_proxied": false,
@@ -211,40 +219,49 @@ fn described(session: &Session, ring: &KeyRing, handle: &Handle) -> Value {
     })
 }
 
-async fn end_of(actuator: &Actuator, actor: &Actor, query: &Query) -> Result<Value, Box<Response>> {
-    let by_user = given(query.username.as_ref()).is_some();
+async fn end_matching(
+    actuator: &Actuator,
+    actor: &Actor,
+    query: &SsoSessionQuery,
+) -> Result<Value, Box<Response>> {
+    let by_user = non_empty(query.username.as_ref()).is_some();
     if !query.has_type()? && !by_user {
-        return Err(Box::new(bad(
+        return Err(Box::new(bad_request(
             "specify which sessions to end: username=NAME, type=ALL for all of them, or the path \
              ssoSessions/{handle} for one",
         )));
     }
-    if given(query.from.as_ref()).is_some() {
-        return Err(Box::new(bad("from has no meaning here; leave it out")));
+    if non_empty(query.from.as_ref()).is_some() {
+        return Err(Box::new(bad_request(
+            "from has no meaning here; leave it out",
+        )));
     }
-    let slice = Slice::of(None, query.count.as_ref(), LIMIT_MAX)?;
-    let filter = query.filter(slice.count);
-    let (ended, _) = actuator.admin.end_meant(actor, filter).await?;
-    if let Some(failed) = failed(&ended) {
-        return Err(Box::new(failed));
+    let range = PageRange::parse_with_default(None, query.count.as_ref(), MAX_SESSION_LIMIT)?;
+    let filter = query.to_filter(range.count);
+    let (ended, _) = actuator
+        .admin
+        .resolve_and_end_sessions(actor, filter)
+        .await?;
+    if let Some(response) = termination_error(&ended) {
+        return Err(Box::new(response));
     }
-    let mut answer = entries(&ended);
+    let mut body = results_by_handle(&ended);
     if ended.more {
-        answer.insert("more".to_owned(), true.into());
+        body.insert("more".to_owned(), true.into());
     }
-    Ok(Value::Object(answer))
+    Ok(Value::Object(body))
 }
 
 /// The result for each session, by handle.
-fn entries(ended: &Ended) -> Map<String, Value> {
+fn results_by_handle(ended: &TerminationResult) -> Map<String, Value> {
     let entry = |session: &crate::admin::EndedSession| {
-        let told: Vec<Value> = (session.applications.iter())
+        let logout_requests: Vec<Value> = (session.notified_services.iter())
             .map(|url| json!({ "service": url, "status": "NOT_ATTEMPTED" }))
             .collect();
         let entry = json!({
             "status": 200,
             "ticketGrantingTicket": session.handle,
-            "singleLogoutRequests": told,
+            "singleLogoutRequests": logout_requests,
         });
         (session.handle.clone(), entry)
     };

@@ -15,33 +15,33 @@ pub(super) async fn statistics(State(actuator): State<Actuator>) -> Json<Value> 
     let store = actuator.handle.store();
     let gauges = store.gauges();
     let live = gauges.tickets(TicketKind::Tgt) + gauges.tickets(TicketKind::Pgt);
-    let held = i64::try_from(store.len()).unwrap_or(i64::MAX);
+    let stored = i64::try_from(store.len()).unwrap_or(i64::MAX);
     let status = actuator.handle.status().await.ok();
     Json(json!({
-        "upTime": actuator.uptime(),
-        "totalMemory": machine::resident_memory().map(shown),
-        "maxMemory": machine::memory_limit().map(shown),
-        "freeMemory": machine::available_memory().map(shown),
+        "upTime": actuator.uptime_secs(),
+        "totalMemory": machine::resident_memory().map(format_size),
+        "maxMemory": machine::memory_limit().map(format_size),
+        "freeMemory": machine::available_memory().map(format_size),
         "unexpiredTgts": live,
-        "unexpiredSts": status.map(|status| status.singles),
-        "expiredTgts": held.saturating_sub(live).max(0),
+        "unexpiredSts": status.map(|status| status.single_use_tickets),
+        "expiredTgts": stored.saturating_sub(live).max(0),
         "expiredSts": null,
     }))
 }
 
 /// The size in the largest unit that gives at least 1, rounded down.
-fn shown(bytes: u64) -> String {
+fn format_size(bytes: u64) -> String {
     let units = ["KB", "MB", "GB", "TB", "PB", "EB"];
-    let mut shown = format!("{bytes} bytes");
-    let mut rest = bytes;
+    let mut text = format!("{bytes} bytes");
+    let mut value = bytes;
     for unit in units {
-        rest /= 1024;
-        if rest == 0 {
+        value /= 1024;
+        if value == 0 {
             break;
         }
-        shown = format!("{rest} {unit}");
+        text = format!("{value} {unit}");
     }
-    shown
+    text
 }
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ mod tests {
             (2 * 1024 * 1024 - 1, "1 MB"),
             (u64::MAX, "15 EB"),
         ] {
-            assert_eq!(shown(bytes), text);
+            assert_eq!(format_size(bytes), text);
         }
     }
 }

@@ -9,21 +9,21 @@ use axum::response::{IntoResponse as _, Response};
 use castor_proto::delta::Entry;
 use castor_proto::seal::keyring::KeyRing;
 use castor_proto::ticket::{Payload, TicketBody, TicketKind};
-use castor_replication::driver::Handle;
+use castor_replication::driver::ReplicationHandle;
 use http::{StatusCode, header};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Actuator;
-use super::input::{ParsedQuery, Slice, bad, given};
-use crate::admin::{Actor, by_handle, handle_of, refusal};
-use castor_ops::audit::Action;
+use super::input::{PageRange, ParsedQuery, bad_request, non_empty};
+use crate::admin::{Actor, error_response, find_by_handle, ticket_handle};
+use castor_ops::audit::AuditAction;
 use castor_util::clock;
 
 /// Selects tickets.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Query {
+pub(super) struct TicketRegistryQuery {
     #[serde(rename = "type")]
     kind: Option<String>,
     /// Handle of the ticket.
@@ -37,70 +37,72 @@ pub(super) struct Query {
 pub(super) async fn query(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
-    ParsedQuery(query): ParsedQuery<Query>,
+    ParsedQuery(query): ParsedQuery<TicketRegistryQuery>,
 ) -> Response {
-    match found(&actuator, &actor, &query).await {
+    match find_tickets(&actuator, &actor, &query).await {
         Ok(tickets) => Json(tickets).into_response(),
-        Err(refusal) => *refusal,
+        Err(response) => *response,
     }
 }
 
 /// `/ticketRegistry/clean`: refused, with the reason.
 pub(super) async fn clean() -> Response {
-    let says = "every node removes expired tickets by itself; there is nothing to clean";
-    let mut response = refusal(StatusCode::METHOD_NOT_ALLOWED, says);
-    let none = http::HeaderValue::from_static("");
-    response.headers_mut().insert(header::ALLOW, none);
+    let message = "every node removes expired tickets by itself; there is nothing to clean";
+    let mut response = error_response(StatusCode::METHOD_NOT_ALLOWED, message);
+    let no_methods = http::HeaderValue::from_static("");
+    response.headers_mut().insert(header::ALLOW, no_methods);
     response
 }
 
-async fn found(
+async fn find_tickets(
     actuator: &Actuator,
     actor: &Actor,
-    query: &Query,
+    query: &TicketRegistryQuery,
 ) -> Result<Vec<Value>, Box<Response>> {
-    let kind = kind_of(query).map_err(|says| Box::new(bad(says)))?;
-    let count = Slice::shown(None, query.count.as_ref())?.count;
-    let wanted = given(query.id.as_ref()).map(str::to_owned);
+    let kind = parse_kind(query).map_err(|message| Box::new(bad_request(message)))?;
+    let count = PageRange::parse(None, query.count.as_ref())?.count;
+    let requested = non_empty(query.id.as_ref()).map(str::to_owned);
     let (action, prefix) = match kind {
-        TicketKind::Tgt => (Action::SessionsListed, "TGT"),
-        _ => (Action::TicketsListed, "PGT"),
+        TicketKind::Tgt => (AuditAction::SessionsListed, "TGT"),
+        _ => (AuditAction::TicketsListed, "PGT"),
     };
-    let words = wanted
+    let criteria = requested
         .as_ref()
         .map_or_else(|| format!("all {prefix}"), |id| format!("handle={id}"));
-    actuator.admin.record(actor, action, words);
+    actuator.admin.audit_action(actor, action, criteria);
     let admin = &actuator.admin;
-    if let Some(named) = wanted {
-        let look_up = move |handle: &Handle| {
-            let entry = handle.store().entry(&by_handle(handle, &named)?)?;
+    if let Some(ticket_handle) = requested {
+        let lookup = move |handle: &ReplicationHandle| {
+            let entry = handle
+                .store()
+                .entry(&find_by_handle(handle, &ticket_handle)?)?;
             let entry = Some(entry).filter(|entry| entry.kind == kind)?;
-            described(handle, &handle.keyring(), &entry, prefix)
+            ticket_to_json(handle, &handle.keyring(), &entry, prefix)
         };
-        return Ok(admin.look_up(look_up).await?.into_iter().collect());
+        return Ok(admin.run_lookup(lookup).await?.into_iter().collect());
     }
-    let look = move |handle: &Handle| {
+    let scan = move |handle: &ReplicationHandle| {
         let ring = handle.keyring();
         let mut tickets = Vec::new();
         handle.store().visit(kind, &mut |entry| {
-            tickets.extend(described(handle, &ring, &entry, prefix));
+            tickets.extend(ticket_to_json(handle, &ring, &entry, prefix));
             tickets.len() < count
         });
         tickets
     };
-    Ok(actuator.admin.look(look).await?)
+    Ok(actuator.admin.run_scan(scan).await?)
 }
 
 /// The requested kind of ticket, or a message that says what to do instead.
-fn kind_of(query: &Query) -> Result<TicketKind, &'static str> {
-    if given(query.decode.as_ref()).is_some_and(|decode| decode != "true") {
+fn parse_kind(query: &TicketRegistryQuery) -> Result<TicketKind, &'static str> {
+    if non_empty(query.decode.as_ref()).is_some_and(|decode| decode != "true") {
         return Err("tickets are never shown raw; leave decode out");
     }
-    let id = given(query.id.as_ref()).unwrap_or_default();
+    let id = non_empty(query.id.as_ref()).unwrap_or_default();
     if id.contains('-') {
         return Err("id must be a handle that this endpoint has returned; ticket ids are secret");
     }
-    match given(query.kind.as_ref())
+    match non_empty(query.kind.as_ref())
         .map(str::to_ascii_uppercase)
         .as_deref()
     {
@@ -115,29 +117,34 @@ fn kind_of(query: &Query) -> Result<TicketKind, &'static str> {
 }
 
 /// Describes a ticket; `None` if this node knows that it cannot be used any more.
-fn described(handle: &Handle, ring: &KeyRing, entry: &Entry, prefix: &str) -> Option<Value> {
+fn ticket_to_json(
+    handle: &ReplicationHandle,
+    ring: &KeyRing,
+    entry: &Entry,
+    prefix: &str,
+) -> Option<Value> {
     let body = TicketBody::decode(entry.body.as_ref()?).ok()?;
     let now = handle.now();
-    let idle = body.idle_ms > 0 && now.saturating_sub(entry.last_used) > body.idle_ms;
-    let ended = |key| handle.store().is_destroyed(key);
-    let over = entry.destroyed.is_some() || body.hard_expiry <= now || idle;
-    if over || body.ancestors.iter().any(ended) {
+    let is_idle = body.idle_ms > 0 && now.saturating_sub(entry.last_used) > body.idle_ms;
+    let is_destroyed = |key| handle.store().is_destroyed(key);
+    let has_ended = entry.destroyed.is_some() || body.hard_expiry <= now || is_idle;
+    if has_ended || body.ancestors.iter().any(is_destroyed) {
         return None;
     }
-    let when = |ms| format!("{:.3}", clock::timestamp(handle.date(ms)));
+    let format_time = |ms| format!("{:.3}", clock::timestamp(handle.to_wall_time(ms)));
     let (principal, callback) = match &body.payload {
         Payload::Tgt(tgt) => (&tgt.principal.id, None),
         Payload::Pgt(pgt) => (&pgt.principal.id, Some(&pgt.callback)),
         Payload::St(_) | Payload::Pt(_) | Payload::Tst(_) => return None,
     };
     Some(json!({
-        "id": handle_of(ring, &entry.key),
+        "id": ticket_handle(ring, &entry.key),
         "prefix": prefix,
         "principal": principal,
         "proxiedBy": callback,
-        "creationTime": when(body.created),
-        "lastTimeUsed": (entry.last_used > 0).then(|| when(entry.last_used)),
-        "expirationTime": when(body.hard_expiry),
+        "creationTime": format_time(body.created),
+        "lastTimeUsed": (entry.last_used > 0).then(|| format_time(entry.last_used)),
+        "expirationTime": format_time(body.hard_expiry),
         "expired": false,
     }))
 }

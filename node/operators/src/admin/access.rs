@@ -14,7 +14,7 @@ use castor_ops::server::{Peer, PeerAddress};
 
 /// How a client proves that it may administer.
 #[derive(Clone, Debug)]
-pub enum Access {
+pub enum AdminAccess {
     /// It has opened the administration socket, whose mode and group decide who can.
     Socket,
     /// The same for the socket of the help desk.
@@ -25,7 +25,7 @@ pub enum Access {
     Closed,
 }
 
-impl Access {
+impl AdminAccess {
     /// The access rule of the operations listener.
     pub fn over_tcp(token: Option<&Secret>) -> Self {
         token.map_or(Self::Closed, |token| Self::Token(token.clone()))
@@ -38,54 +38,54 @@ pub struct Actor {
     /// Name in the audit record.
     pub name: String,
     /// The person behind it, where two different ones are needed.
-    pub person: String,
+    pub identity: String,
     /// Their address; `None` for a process on this machine.
     pub client: Option<IpAddr>,
 }
 
 /// Somebody who helps people with their second factors; a request extension.
 #[derive(Clone, Debug)]
-pub struct Helper {
+pub struct SupportAgent {
     pub(crate) actor: Actor,
     /// Whether that is all they may do. Then they cannot help those who may do more.
     pub(crate) is_help_desk: bool,
 }
 
 /// Lets a request through with its [`Actor`], or refuses it.
-pub async fn authorise(
-    State(access): State<Arc<Access>>,
+pub async fn authorize(
+    State(access): State<Arc<AdminAccess>>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    match actor(&access, &request) {
+    match authenticate(&access, &request) {
         Ok(actor) => {
-            let is_help_desk = matches!(*access, Access::HelpDesk);
-            let helper = Helper {
+            let is_help_desk = matches!(*access, AdminAccess::HelpDesk);
+            let agent = SupportAgent {
                 actor: actor.clone(),
                 is_help_desk,
             };
-            request.extensions_mut().insert(helper);
+            request.extensions_mut().insert(agent);
             request.extensions_mut().insert(actor);
             next.run(request).await
         }
-        Err(refusal) => refusal.answer(),
+        Err(error) => error.into_error_response(),
     }
 }
 
 /// Why a client may not administer here.
-enum AccessRefusal {
+enum AdminAccessError {
     /// No token, or a wrong one.
-    NoToken,
+    InvalidToken,
     /// The request did not come over the socket.
     NotLocal,
     /// No token is configured.
     Closed,
 }
 
-impl AccessRefusal {
-    fn answer(self) -> Response {
+impl AdminAccessError {
+    fn into_error_response(self) -> Response {
         match self {
-            Self::NoToken => (
+            Self::InvalidToken => (
                 StatusCode::UNAUTHORIZED,
                 [(header::WWW_AUTHENTICATE, "Bearer")],
                 "This needs the bearer token of ops.token_file.\n",
@@ -103,49 +103,49 @@ impl AccessRefusal {
     }
 }
 
-fn actor(access: &Access, request: &Request) -> Result<Actor, AccessRefusal> {
+fn authenticate(access: &AdminAccess, request: &Request) -> Result<Actor, AdminAccessError> {
     let peer = request.extensions().get::<Peer>();
     match (access, peer.map(|peer| peer.address)) {
-        (Access::Socket | Access::HelpDesk, Some(PeerAddress::Unix { uid, pid, .. })) => {
+        (AdminAccess::Socket | AdminAccess::HelpDesk, Some(PeerAddress::Unix { uid, pid, .. })) => {
             Ok(Actor {
-                name: unix_name(uid, pid),
-                person: local_name(uid).unwrap_or_else(|| format!("uid {uid}")),
+                name: describe_unix_peer(uid, pid),
+                identity: local_user_name(uid).unwrap_or_else(|| format!("uid {uid}")),
                 client: None,
             })
         }
-        (Access::Token(token), Some(_)) if has_token(request, token) => Ok(Actor {
+        (AdminAccess::Token(token), Some(_)) if has_valid_token(request, token) => Ok(Actor {
             name: "token".to_owned(),
-            person: "token".to_owned(),
+            identity: "token".to_owned(),
             client: peer.and_then(Peer::ip),
         }),
-        (Access::Token(_), _) => Err(AccessRefusal::NoToken),
-        (Access::Closed, _) => Err(AccessRefusal::Closed),
-        (Access::Socket | Access::HelpDesk, _) => Err(AccessRefusal::NotLocal),
+        (AdminAccess::Token(_), _) => Err(AdminAccessError::InvalidToken),
+        (AdminAccess::Closed, _) => Err(AdminAccessError::Closed),
+        (AdminAccess::Socket | AdminAccess::HelpDesk, _) => Err(AdminAccessError::NotLocal),
     }
 }
 
-fn has_token(request: &Request, token: &Secret) -> bool {
-    let given = request
+fn has_valid_token(request: &Request, token: &Secret) -> bool {
+    let presented = request
         .headers()
         .get(header::AUTHORIZATION)
         .and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
     // Digests have the same length, so the time of the comparison does not even show the length of the token.
-    given.is_some_and(|given| {
-        let given = blake3::hash(given);
-        let right = blake3::hash(token.reveal().as_bytes());
-        given.as_bytes().ct_eq(right.as_bytes()).into()
+    presented.is_some_and(|presented| {
+        let presented = blake3::hash(presented);
+        let expected = blake3::hash(token.reveal().as_bytes());
+        presented.as_bytes().ct_eq(expected.as_bytes()).into()
     })
 }
 
 /// A name such as `uid 1000 (jane), pid 4711`.
-fn unix_name(uid: u32, pid: Option<i32>) -> String {
-    let name = local_name(uid).map(|name| format!(" ({name})"));
+fn describe_unix_peer(uid: u32, pid: Option<i32>) -> String {
+    let name = local_user_name(uid).map(|name| format!(" ({name})"));
     let pid = pid.map(|pid| format!(", pid {pid}")).unwrap_or_default();
     format!("uid {uid}{}{pid}", name.unwrap_or_default())
 }
 
 /// Only local names: asking a directory service could block, and the number already identifies the user.
-fn local_name(uid: u32) -> Option<String> {
+fn local_user_name(uid: u32) -> Option<String> {
     let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     users.lines().find_map(|line| {
         let mut fields = line.split(':');

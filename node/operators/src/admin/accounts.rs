@@ -9,48 +9,56 @@ use http::StatusCode;
 use serde::Deserialize;
 
 use super::Admin;
-use super::api::refusal;
-use castor_api::accounts::Unknown;
+use super::api::error_response;
+use castor_api::accounts::UnknownAccounts;
 
 /// Most names in one request: a directory is asked for each.
-const NAMES_MAX: usize = 200;
+const MAX_NAMES: usize = 200;
 /// Time for all of them.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Names to look up.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Named {
-    people: Vec<String>,
+pub(super) struct AccountLookupRequest {
+    #[serde(rename = "people")]
+    users: Vec<String>,
 }
 
 /// `POST /admin/v1/accounts/unknown`: the names that no source of accounts has; `null` if that cannot be told.
-pub(super) async fn unknown(State(admin): State<Admin>, Json(named): Json<Named>) -> Response {
-    if named.people.len() > NAMES_MAX {
-        let says = format!("more than {NAMES_MAX} at once");
-        return refusal(StatusCode::BAD_REQUEST, says);
+pub(super) async fn list_unknown(
+    State(admin): State<Admin>,
+    Json(request): Json<AccountLookupRequest>,
+) -> Response {
+    if request.users.len() > MAX_NAMES {
+        let message = format!("more than {MAX_NAMES} at once");
+        return error_response(StatusCode::BAD_REQUEST, message);
     }
-    let asking = tokio::time::timeout(PATIENCE, admin.unknown(named.people));
-    let unknown = asking.await.ok().flatten();
-    Json(Unknown { unknown }).into_response()
+    let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, admin.find_unknown_users(request.users));
+    let unknown = lookup.await.ok().flatten();
+    Json(UnknownAccounts { unknown }).into_response()
 }
 
 impl Admin {
     /// `None` if a source cannot say without a password that nobody has a name, or does not answer.
-    async fn unknown(&self, mut people: Vec<String>) -> Option<Vec<String>> {
-        if !self.people.iter().all(|source| source.finds_names()) {
+    async fn find_unknown_users(&self, mut names: Vec<String>) -> Option<Vec<String>> {
+        if !self
+            .account_sources
+            .iter()
+            .all(|source| source.supports_lookup())
+        {
             return None;
         }
-        people.retain(|name| !self.is_of_provider(name));
-        for source in &self.people {
-            let mut left = Vec::new();
-            for name in people {
-                if !source.knows(&name).await? {
-                    left.push(name);
+        names.retain(|name| !self.is_upstream_user(name));
+        for source in &self.account_sources {
+            let mut remaining = Vec::new();
+            for name in names {
+                if !source.has_user(&name).await? {
+                    remaining.push(name);
                 }
             }
-            people = left;
+            names = remaining;
         }
-        Some(people)
+        Some(names)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Extension, State};
 use axum::response::{IntoResponse, Response};
-use castor_documents::{Id, Version};
+use castor_documents::{DocumentId, DocumentVersion};
 use castor_proto::seal::{KeyRing, KeyRole};
 use http::StatusCode;
 use serde::Deserialize;
@@ -14,28 +14,30 @@ use zeroize::Zeroizing;
 
 use super::Admin;
 use super::access::Actor;
-use super::api::refusal;
-use super::documents::{answer, refused};
+use super::api::error_response;
+use super::documents::{change_error_response, saved_response};
 use castor_api::backup::Backup;
 use castor_cluster::documents::name_ids::NAME_IDS;
-use castor_cluster::documents::saml_key::{KeyState, StoredKey};
+use castor_cluster::documents::saml_key::{SamlKeyState, StoredSamlKey};
 use castor_cluster::documents::{
-    CONSENT, Documents, GENERATIONS, Naming, OIDC_KEY, Restore, SAML_KEY, SAML_METADATA,
-    SECOND_FACTOR,
+    CONSENT, DocumentDescriber, DocumentRestore, Documents, GENERATIONS, OIDC_KEY, SAML_KEY,
+    SAML_METADATA, SECOND_FACTOR,
 };
-use castor_ops::audit::Action;
+use castor_ops::audit::AuditAction;
 use castor_services::factors::Factor;
-use castor_sso::consents::Answers;
-use castor_sso::factors::Record;
+use castor_sso::consents::ConsentRecord;
+use castor_sso::factors::MfaRecord;
 use castor_sso::factors::kinds;
 
 /// Most bytes of documents in one request.
-pub(super) const BYTES_MAX: usize = 256 << 20;
+pub(super) const MAX_BODY_BYTES: usize = 256 << 20;
 
 /// Only processes of this machine get keys, or replace everything.
-fn is_remote(actor: &Actor) -> Option<Response> {
-    let says = "only the Unix socket ops.admin_socket makes and restores backups";
-    actor.client.map(|_| refusal(StatusCode::FORBIDDEN, says))
+fn reject_remote(actor: &Actor) -> Option<Response> {
+    let message = "only the Unix socket ops.admin_socket makes and restores backups";
+    actor
+        .client
+        .map(|_| error_response(StatusCode::FORBIDDEN, message))
 }
 
 /// `GET /admin/v1/backup`: all versions of all documents, and the keys of the cluster.
@@ -43,18 +45,18 @@ pub(super) async fn create(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    if let Some(refusal) = is_remote(&actor) {
-        return refusal;
+    if let Some(response) = reject_remote(&actor) {
+        return response;
     }
     let documents = match admin.documents() {
         Ok(documents) => documents,
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
     let ring = admin.handle.keyring();
     // The backup has the keys that a key file has, without the older ones.
     let is_old = |id| ring.get(id).is_none_or(|key| key.role() == KeyRole::Old);
-    if let Err(error) = documents.wrap_anew(&ring, is_old).await {
-        return refused(&error);
+    if let Err(error) = documents.rewrap_data_keys(&ring, is_old).await {
+        return change_error_response(&error);
     }
     let stored = documents.versions().read();
     let versions: Vec<String> = stored
@@ -62,14 +64,14 @@ pub(super) async fn create(
         .map(|version| version.text().to_owned())
         .collect();
     drop(stored);
-    admin.record(
+    admin.audit_action(
         &actor,
-        Action::BackupCreated,
+        AuditAction::BackupCreated,
         format!("{} versions", versions.len()),
     );
     Json(Backup {
         cluster: admin.config.load().cluster.name.clone(),
-        when: admin.handle.date_now(),
+        created_at_ms: admin.handle.wall_now(),
         versions,
         ring: ring.format().as_str().to_owned(),
     })
@@ -77,7 +79,7 @@ pub(super) async fn create(
 }
 
 #[derive(Deserialize)]
-pub(super) struct Given {
+pub(super) struct RestoreRequest {
     versions: Vec<String>,
     /// The key ring of the backup.
     #[serde(default)]
@@ -89,14 +91,17 @@ pub(super) struct Given {
     secrets: bool,
 }
 
-impl Given {
-    fn read(self) -> Result<Restore, String> {
-        let versions = self.versions.iter().map(|text| Version::parse(text));
-        let versions: Result<Vec<Version>, _> = versions.collect();
+impl RestoreRequest {
+    fn parse(self) -> Result<DocumentRestore, String> {
+        let versions = self
+            .versions
+            .iter()
+            .map(|text| DocumentVersion::parse(text));
+        let versions: Result<Vec<DocumentVersion>, _> = versions.collect();
         let ring = Zeroizing::new(self.ring);
         let ring = Some(&ring).filter(|ring| !ring.is_empty());
         let ring = ring.map(|ring| KeyRing::parse(ring)).transpose();
-        Ok(Restore {
+        Ok(DocumentRestore {
             versions: versions.map_err(|error| error.to_string())?,
             ring: ring.map_err(|error| error.to_string())?.map(Arc::new),
             exact: self.exact,
@@ -107,17 +112,18 @@ impl Given {
 
 impl Admin {
     /// The documents, and what to do with them, if this client may restore a backup.
-    fn restoring(
+    fn prepare_restore(
         &self,
         actor: &Actor,
-        given: Given,
-    ) -> Result<(Documents, Restore), Box<Response>> {
-        if let Some(refusal) = is_remote(actor) {
-            return Err(Box::new(refusal));
+        request: RestoreRequest,
+    ) -> Result<(Documents, DocumentRestore), Box<Response>> {
+        if let Some(response) = reject_remote(actor) {
+            return Err(Box::new(response));
         }
         let documents = self.documents()?.clone();
-        let wrong = |says: String| Box::new(refusal(StatusCode::BAD_REQUEST, says));
-        Ok((documents, given.read().map_err(wrong)?))
+        let bad_request =
+            |message: String| Box::new(error_response(StatusCode::BAD_REQUEST, message));
+        Ok((documents, request.parse().map_err(bad_request)?))
     }
 }
 
@@ -125,110 +131,117 @@ impl Admin {
 pub(super) async fn preview(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(given): Json<Given>,
+    Json(request): Json<RestoreRequest>,
 ) -> Response {
-    let (documents, restore) = match admin.restoring(&actor, given) {
-        Ok(restoring) => restoring,
-        Err(refusal) => return *refusal,
+    let (documents, restore) = match admin.prepare_restore(&actor, request) {
+        Ok(prepared) => prepared,
+        Err(response) => return *response,
     };
-    match documents.preview(restore, NAMING).await {
+    match documents.preview(restore, DESCRIBERS).await {
         Ok(preview) => Json(preview).into_response(),
-        Err(error) => refused(&error),
+        Err(error) => change_error_response(&error),
     }
 }
 
-const NAMING: Naming = Naming {
-    says: named,
-    mark: marked,
+const DESCRIBERS: DocumentDescriber = DocumentDescriber {
+    describe: describe_document,
+    fingerprint: describe_with_ids,
 };
 
 /// The same with the ids of phones and keys, whose names people choose.
-fn marked(id: &Id, plain: &str) -> String {
-    let record = serde_json::from_str::<Record>(plain);
+fn describe_with_ids(id: &DocumentId, plaintext: &str) -> String {
+    let record = serde_json::from_str::<MfaRecord>(plaintext);
     let record = record.ok().filter(|_| id.kind == SECOND_FACTOR);
-    let things = record.iter().flat_map(|record| {
-        let things = Factor::OWN.into_iter();
-        things.flat_map(|factor| kinds::of(factor).things(record))
+    let authenticators = record.iter().flat_map(|record| {
+        let authenticators = Factor::BUILT_IN.into_iter();
+        authenticators.flat_map(|factor| kinds::for_factor(factor).authenticators(record))
     });
-    let ids: Vec<&str> = things.map(|thing| thing.id).collect();
-    format!("{} {}", named(id, plain), ids.join(" "))
+    let ids: Vec<&str> = authenticators
+        .map(|authenticator| authenticator.id)
+        .collect();
+    format!("{} {}", describe_document(id, plaintext), ids.join(" "))
 }
 
 /// What an operator learns of a document: of a secret whose it is and what it is for, never what proves it.
-fn named(id: &Id, plain: &str) -> String {
+fn describe_document(id: &DocumentId, plaintext: &str) -> String {
     match id.kind.as_str() {
-        SAML_KEY => saml_key(plain),
+        SAML_KEY => describe_saml_key(plaintext),
         OIDC_KEY => format!("key {} of the OpenID Connect provider", id.key),
-        SECOND_FACTOR => second_factors(id, plain),
-        CONSENT => consents(plain),
+        SECOND_FACTOR => describe_mfa_document(id, plaintext),
+        CONSENT => describe_consents(plaintext),
         GENERATIONS => "when services were disabled or deleted".to_owned(),
         NAME_IDS => "persistent NameIDs of users at SAML SPs".to_owned(),
         SAML_METADATA => "fetched SAML metadata".to_owned(),
-        _ => plain.to_owned(),
+        _ => plaintext.to_owned(),
     }
 }
 
-fn consents(plain: &str) -> String {
-    match Answers::read(plain) {
-        Ok(answers) => format!("attribute consents of {}", answers.person),
+fn describe_consents(plaintext: &str) -> String {
+    match ConsentRecord::decode(plaintext) {
+        Ok(record) => format!("attribute consents of {}", record.user),
         Err(_) => "consents that cannot be read".to_owned(),
     }
 }
 
-fn saml_key(plain: &str) -> String {
-    let Ok((key, credential)) = StoredKey::read(plain) else {
+fn describe_saml_key(plaintext: &str) -> String {
+    let Ok((key, credential)) = StoredSamlKey::parse(plaintext) else {
         return "SAML key that cannot be read".to_owned();
     };
     let state = match key.state {
-        KeyState::Active => "signs",
-        KeyState::Published => "is published",
+        SamlKeyState::Active => "signs",
+        SamlKeyState::Published => "is published",
     };
-    let ends = credential.certificate().not_after();
-    format!("SAML key that {state}, until {ends}")
+    let expires = credential.certificate().not_after();
+    format!("SAML key that {state}, until {expires}")
 }
 
 /// What the documents about second factors have in common, and what only some have.
 #[derive(Deserialize)]
-struct About {
-    person: String,
+struct MfaDocumentHeader {
+    #[serde(rename = "person")]
+    user: String,
     /// Only that of a hardware token.
     serial: Option<String>,
     /// Only that of a pass for a day.
-    stands_for: Option<IgnoredAny>,
+    #[serde(rename = "stands_for")]
+    replaces: Option<IgnoredAny>,
 }
 
-fn second_factors(id: &Id, plain: &str) -> String {
-    let unread = || "second factors that cannot be read".to_owned();
-    let Ok(about) = serde_json::from_str::<About>(plain) else {
-        return unread();
+fn describe_mfa_document(id: &DocumentId, plaintext: &str) -> String {
+    let unreadable = || "second factors that cannot be read".to_owned();
+    let Ok(header) = serde_json::from_str::<MfaDocumentHeader>(plaintext) else {
+        return unreadable();
     };
-    let person = about.person;
-    let of_person = if person.is_empty() {
+    let user = header.user;
+    let suffix = if user.is_empty() {
         String::new()
     } else {
-        format!(" of {person}")
+        format!(" of {user}")
     };
-    if let Some(serial) = about.serial {
-        return format!("hardware token {serial}{of_person}");
+    if let Some(serial) = header.serial {
+        return format!("hardware token {serial}{suffix}");
     }
-    if about.stands_for.is_some() {
-        return format!("bypass code for today{of_person}");
+    if header.replaces.is_some() {
+        return format!("bypass code for today{suffix}");
     }
     if id.key.ends_with("-roles") {
-        return format!("roles that IdPs have granted{of_person}");
+        return format!("roles that IdPs have granted{suffix}");
     }
     if id.key.ends_with("-owner") {
-        return format!("owner of the second factors{of_person}");
+        return format!("owner of the second factors{suffix}");
     }
-    let Ok(record) = serde_json::from_str::<Record>(plain) else {
-        return unread();
+    let Ok(record) = serde_json::from_str::<MfaRecord>(plaintext) else {
+        return unreadable();
     };
-    let things = Factor::OWN.into_iter();
-    let things = things.flat_map(|factor| kinds::of(factor).things(&record));
-    let names: Vec<&str> = things.map(|thing| thing.name).collect();
+    let authenticators = Factor::BUILT_IN.into_iter();
+    let authenticators =
+        authenticators.flat_map(|factor| kinds::for_factor(factor).authenticators(&record));
+    let names: Vec<&str> = authenticators
+        .map(|authenticator| authenticator.name)
+        .collect();
     match names.as_slice() {
-        [] => format!("wrong codes or recovery codes{of_person}"),
-        names => format!("second factors{of_person}: {}", names.join(", ")),
+        [] => format!("wrong codes or recovery codes{suffix}"),
+        names => format!("second factors{suffix}: {}", names.join(", ")),
     }
 }
 
@@ -236,30 +249,30 @@ fn second_factors(id: &Id, plain: &str) -> String {
 pub(super) async fn restore(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(given): Json<Given>,
+    Json(request): Json<RestoreRequest>,
 ) -> Response {
-    let (documents, restore) = match admin.restoring(&actor, given) {
-        Ok(restoring) => restoring,
-        Err(refusal) => return *refusal,
+    let (documents, restore) = match admin.prepare_restore(&actor, request) {
+        Ok(job) => job,
+        Err(response) => return *response,
     };
     // In a task of its own: the record must have the change even if the client has gone.
-    let restoring = tokio::spawn(async move {
-        let asked = if restore.secrets {
+    let job = tokio::spawn(async move {
+        let suffix = if restore.secrets {
             ", with --secrets"
         } else {
             ""
         };
         let mut saved = documents.restore(restore, &actor.name).await?;
-        let what = format!("{} documents changed{asked}", saved.versions.len());
-        admin.record(&actor, Action::BackupRestored, what);
-        if let Err(loading) = documents.wait_until_applied().await {
-            saved.notes.push(loading.to_string());
+        let resource = format!("{} documents changed{suffix}", saved.versions.len());
+        admin.audit_action(&actor, AuditAction::BackupRestored, resource);
+        if let Err(error) = documents.wait_until_applied().await {
+            saved.notes.push(error.to_string());
         }
         Ok(saved)
     });
-    match restoring.await {
-        Ok(Ok(saved)) => answer(saved.versions.len(), &saved),
-        Ok(Err(error)) => refused(&error),
-        Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    match job.await {
+        Ok(Ok(saved)) => saved_response(saved.versions.len(), &saved),
+        Ok(Err(error)) => change_error_response(&error),
+        Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }

@@ -5,34 +5,36 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use castor_api::capacity::{self, Advice, Cluster, History, Node, Source};
-use castor_api::status::order;
-use castor_ops::capacity::Recorder;
+use castor_api::capacity::{
+    self, CapacityAdvice, ClusterUsage, HistoryStatus, LoadHistory, NodeUsage,
+};
+use castor_api::status::node_sort_key;
+use castor_ops::capacity::PeakRecorder;
 use castor_proto::ids::{NodeName, ZoneName};
 
-use super::{Admin, Hindrance};
+use super::{Admin, AdminError};
 
 /// The subject of the question.
-const ABOUT: &str = "peaks";
+const QUERY_TOPIC: &str = "peaks";
 /// After a start, the other nodes can be asked within this time.
-const SETTLES: Duration = Duration::from_secs(60);
+const STARTUP_DELAY: Duration = Duration::from_secs(60);
 /// How often the metrics are made anew.
-const REFRESH: Duration = Duration::from_secs(3_600);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// `GET /admin/v1/capacity`.
 pub(super) async fn show(State(admin): State<Admin>) -> Response {
     match admin.capacity().await {
         Ok(advice) => Json(advice).into_response(),
-        Err(hindrance) => hindrance.answer(),
+        Err(error) => error.to_response(),
     }
 }
 
 impl Admin {
-    /// Answers `castor capacity`, and tells the other nodes of its peaks. Call it after [`Self::with_questions`].
+    /// Answers `castor capacity`, and tells the other nodes of its peaks. Call it after [`Self::with_peer_queries`].
     #[must_use]
-    pub fn with_recorder(mut self, recorder: Option<Recorder>) -> Self {
-        if let (Some(questions), Some(recorder)) = (&self.questions, recorder.clone()) {
-            questions.answer(ABOUT, move |_, (): ()| {
+    pub fn with_recorder(mut self, recorder: Option<PeakRecorder>) -> Self {
+        if let (Some(queries), Some(recorder)) = (&self.peer_queries, recorder.clone()) {
+            queries.register(QUERY_TOPIC, move |_, (): ()| {
                 let recorder = recorder.clone();
                 async move { recorder.history().await }
             });
@@ -42,59 +44,67 @@ impl Admin {
     }
 
     /// Keeps the advice in the metrics current, until it is aborted.
-    pub async fn follow_capacity(self) {
-        tokio::time::sleep(SETTLES).await;
+    pub async fn run_capacity_updates(self) {
+        tokio::time::sleep(STARTUP_DELAY).await;
         loop {
             if let Err(error) = self.capacity().await {
                 tracing::debug!(%error, "the capacity metrics could not be updated");
             }
-            tokio::time::sleep(REFRESH).await;
+            tokio::time::sleep(REFRESH_INTERVAL).await;
         }
     }
 
     /// Judges the size of the cluster, and shows the result in the metrics, too.
-    pub(crate) async fn capacity(&self) -> Result<Advice, Hindrance> {
-        let cluster = self.histories().await?;
-        let advice = tokio::task::spawn_blocking(move || capacity::judge(&cluster)).await;
-        let advice = advice.map_err(|error| Hindrance::Failed(error.to_string()))?;
+    pub(crate) async fn capacity(&self) -> Result<CapacityAdvice, AdminError> {
+        let cluster = self.collect_usage().await?;
+        let advice = tokio::task::spawn_blocking(move || capacity::evaluate(&cluster)).await;
+        let advice = advice.map_err(|error| AdminError::Internal(error.to_string()))?;
         if let Some(recorder) = &self.recorder {
-            recorder.show(&advice);
+            recorder.update_metrics(&advice);
         }
         Ok(advice)
     }
 
-    async fn histories(&self) -> Result<Cluster, Hindrance> {
-        let mut older = Vec::new();
-        if let Some(questions) = &self.questions {
-            older = questions.older(ABOUT).await;
+    async fn collect_usage(&self) -> Result<ClusterUsage, AdminError> {
+        let mut older_nodes = Vec::new();
+        if let Some(queries) = &self.peer_queries {
+            older_nodes = queries.peers_lacking(QUERY_TOPIC).await;
         }
-        let (mut answers, _) = self.ask_others::<History>(ABOUT, &()).await?;
+        let (mut histories, _) = self.query_peers::<LoadHistory>(QUERY_TOPIC, &()).await?;
         if let Some(recorder) = &self.recorder {
-            answers.push(recorder.history().await);
+            histories.push(recorder.history().await);
         }
         let node = |(name, zone): (NodeName, Option<ZoneName>)| {
-            let at = answers.iter().position(|one| one.node == name.as_str());
-            let why = match older.contains(&name) {
-                true => Source::OlderRelease,
-                false => Source::NoAnswer,
+            let index = histories.iter().position(|item| item.node == name.as_str());
+            let reason = match older_nodes.contains(&name) {
+                true => HistoryStatus::OlderRelease,
+                false => HistoryStatus::NoAnswer,
             };
-            Node {
+            NodeUsage {
                 name: name.to_string(),
                 zone: zone.map(|zone| zone.to_string()),
-                history: at.map(|at| answers.swap_remove(at)).ok_or(why),
+                history: index
+                    .map(|index| histories.swap_remove(index))
+                    .ok_or(reason),
             }
         };
-        let status = self.handle.status().await.map_err(Hindrance::NotNow)?;
+        let status = self
+            .handle
+            .status()
+            .await
+            .map_err(AdminError::Replication)?;
         let peers = status.peers.into_iter().map(|peer| (peer.node, peer.zone));
         let mut members: Vec<_> = peers.chain([(status.me.node, status.zone)]).collect();
-        members.sort_by(|one, other| order(one.0.as_str()).cmp(&order(other.0.as_str())));
-        members.dedup_by(|one, other| one.0 == other.0);
+        members.sort_by(|item, other| {
+            node_sort_key(item.0.as_str()).cmp(&node_sort_key(other.0.as_str()))
+        });
+        members.dedup_by(|item, other| item.0 == other.0);
         let config = self.config.load();
-        Ok(Cluster {
-            now_ms: self.handle.date_now(),
+        Ok(ClusterUsage {
+            now_ms: self.handle.wall_now(),
             nodes: members.into_iter().map(node).collect(),
             max_sessions: config.tickets.max_sessions,
-            max_ticket_bytes: status.bytes_max,
+            max_ticket_bytes: status.max_bytes,
             voters: self.list_voters(),
             view_size: config.cluster.view_size,
         })

@@ -7,10 +7,10 @@ use axum::extract::{Query, State};
 use axum::response::{IntoResponse as _, Response};
 use serde::Deserialize;
 
-use super::{Admin, Hindrance};
+use super::{Admin, AdminError};
 use castor_api::oidc::MissingClaims;
-use castor_config::Authn;
-use castor_services::oidc::names;
+use castor_config::AuthnConfig;
+use castor_services::oidc::claim_mapping;
 
 /// Claims, with commas between them.
 #[derive(Deserialize)]
@@ -20,14 +20,14 @@ pub(super) struct ClaimsQuery {
 }
 
 /// `GET /admin/v1/oidc/claims`
-pub(super) async fn missing(
+pub(super) async fn list_missing(
     State(admin): State<Admin>,
-    Query(wanted): Query<ClaimsQuery>,
+    Query(query): Query<ClaimsQuery>,
 ) -> Response {
-    let claims = wanted.names.split(',').map(str::to_owned).collect();
+    let claims = query.names.split(',').map(str::to_owned).collect();
     match admin.missing_claims(claims).await {
         Ok(missing) => Json(missing).into_response(),
-        Err(hindrance) => hindrance.answer(),
+        Err(error) => error.to_response(),
     }
 }
 
@@ -36,19 +36,19 @@ impl Admin {
     pub(crate) async fn missing_claims(
         &self,
         mut claims: Vec<String>,
-    ) -> Result<MissingClaims, Hindrance> {
-        let (config, people) = (self.config.load_full(), self.people.clone());
-        self.look_up(move |_| {
-            let (mut known, unlisted) = configured(&config.authn);
-            for source in &people {
+    ) -> Result<MissingClaims, AdminError> {
+        let (config, sources) = (self.config.load_full(), self.account_sources.clone());
+        self.run_lookup(move |_| {
+            let (mut available, unlisted) = configured_attributes(&config.authn);
+            for source in &sources {
                 source.visit_attributes(&mut |name| {
-                    if !known.contains(name) {
-                        known.insert(name.to_owned());
+                    if !available.contains(name) {
+                        available.insert(name.to_owned());
                     }
                 });
             }
-            let (names, attributes) = (names(&config.oidc), Vec::from_iter(known));
-            claims.retain(|claim| !names.has(claim, &attributes));
+            let (names, attributes) = (claim_mapping(&config.oidc), Vec::from_iter(available));
+            claims.retain(|claim| !names.has_attribute_for(claim, &attributes));
             MissingClaims {
                 missing: claims,
                 attributes,
@@ -60,33 +60,42 @@ impl Admin {
 }
 
 /// The attributes that the configuration takes from its sources, and the sources of which it takes all.
-fn configured(authn: &Authn) -> (BTreeSet<String>, Vec<String>) {
+fn configured_attributes(authn: &AuthnConfig) -> (BTreeSet<String>, Vec<String>) {
     let sources = &authn.attributes.0;
-    let further = sources.iter().filter_map(|one| one.ldap.as_deref());
-    let directories = authn.ldap.0.iter().chain(further).flat_map(|one| {
-        let groups = one.groups.iter().map(|groups| &groups.name);
-        one.attributes.iter().chain(groups)
-    });
-    let listed = directories.chain(sources.iter().flat_map(|one| &one.attributes));
+    let attribute_directories = sources.iter().filter_map(|source| source.ldap.as_deref());
+    let directories = authn
+        .ldap
+        .0
+        .iter()
+        .chain(attribute_directories)
+        .flat_map(|source| {
+            let groups = source.groups.iter().map(|groups| &groups.name);
+            source.attributes.iter().chain(groups)
+        });
+    let listed = directories.chain(sources.iter().flat_map(|source| &source.attributes));
     // `empno:employeeNumber` renames one.
-    let renamed = |name: &String| {
+    let effective_name = |name: &String| {
         name.split_once(':')
             .map_or(&**name, |(_, new)| new)
             .trim()
             .to_owned()
     };
     let unlisted = sources.iter();
-    let unlisted = unlisted.filter(|one| one.ldap.is_none() && one.attributes.is_empty());
+    let unlisted = unlisted.filter(|source| source.ldap.is_none() && source.attributes.is_empty());
     let rest = authn
         .rest
         .url
         .as_ref()
         .map(|_| castor_config::REST_HANDLER.to_owned());
-    let unlisted = unlisted.map(|one| one.name.clone()).chain(rest);
-    let of_providers = authn.upstream.0.iter();
-    let of_providers = of_providers.flat_map(|one| one.attributes.values().cloned());
+    let unlisted = unlisted.map(|source| source.name.clone()).chain(rest);
+    let upstream_attributes = authn.upstream.0.iter();
+    let upstream_attributes =
+        upstream_attributes.flat_map(|source| source.attributes.values().cloned());
     (
-        listed.map(renamed).chain(of_providers).collect(),
+        listed
+            .map(effective_name)
+            .chain(upstream_attributes)
+            .collect(),
         unlisted.collect(),
     )
 }

@@ -4,14 +4,14 @@ use axum::Json;
 use axum::extract::State;
 
 use super::Admin;
-use castor_api::settings::Running;
-use castor_config::reference::Shown;
+use castor_api::settings::RunningConfig;
+use castor_config::reference::EffectiveSetting;
 
 /// `GET /admin/v1/config`: every key with its value and origin; secrets are hidden.
-pub(super) async fn show(State(admin): State<Admin>) -> Json<Running<Shown>> {
-    Json(Running {
+pub(super) async fn show(State(admin): State<Admin>) -> Json<RunningConfig<EffectiveSetting>> {
+    Json(RunningConfig {
         node: admin.handle.node().to_string(),
-        settings: Shown::all(&admin.config.resolved()),
-        left_out: admin.config.left_out(),
+        settings: EffectiveSetting::list(&admin.config.resolved()),
+        rejected: admin.config.rejected_settings(),
     })
 }

@@ -9,26 +9,31 @@ use axum::response::{IntoResponse as _, Response};
 
 use super::Admin;
 use super::access::Actor;
-use super::documents::refused;
-use super::owners::{Named, PEOPLE_MAX, Part, Silent, unavailable};
-use castor_api::factors::{Cleaned, Owned, Owner, Owners};
-use castor_cluster::documents::ChangeRefusal;
-use castor_ops::audit::Action;
-use castor_sso::consents::{Answers, Consents};
-use castor_sso::factors::source_of;
+use super::documents::change_error_response;
+use super::ownership::{
+    OwnerLookupError, PAGE_SIZE, PageCursor, UserListRequest, lookup_error_response,
+};
+use castor_api::factors::{FactorsCleaned, OwnerStatus, OwnershipEntry, OwnershipReport};
+use castor_cluster::documents::DocumentChangeError;
+use castor_ops::audit::AuditAction;
+use castor_sso::consents::{ConsentRecord, ConsentStore};
+use castor_sso::factors::account_source;
 use castor_user::UserName;
 
 impl Admin {
-    fn consents(&self) -> Option<Consents> {
+    fn consents(&self) -> Option<ConsentStore> {
         let documents = self.documents.clone();
         documents
-            .filter(|all| all.is_caught_up())
-            .map(Consents::new)
+            .filter(|store| store.is_caught_up())
+            .map(ConsentStore::new)
     }
 
-    async fn has_left(&self, answers: &Answers) -> Result<bool, Silent> {
-        let found = self.owner_of_name((answers.person.as_str(), &answers.owner));
-        Ok(!matches!(found.await?.0, Owner::Same | Owner::Unasked(_)))
+    async fn is_consent_orphaned(&self, record: &ConsentRecord) -> Result<bool, OwnerLookupError> {
+        let lookup = self.check_name_ownership((record.user.as_str(), &record.owner));
+        Ok(!matches!(
+            lookup.await?.0,
+            OwnerStatus::Same | OwnerStatus::SourceNotConfigured(_)
+        ))
     }
 }
 
@@ -36,68 +41,68 @@ impl Admin {
 pub(super) async fn list(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Query(Part { after }): Query<Part>,
+    Query(PageCursor { after }): Query<PageCursor>,
 ) -> Response {
     let Some(consents) = admin.consents() else {
-        return refused(&ChangeRefusal::NotReady);
+        return change_error_response(&DocumentChangeError::NotReady);
     };
     if after.is_empty() {
-        admin.record(&actor, Action::ConsentsListed, "owners".to_owned());
+        admin.audit_action(&actor, AuditAction::ConsentsListed, "owners".to_owned());
     }
-    let (some, next) = match admin.look(move |_| consents.some(&after, PEOPLE_MAX)).await {
-        Ok(found) => found,
-        Err(hindrance) => return hindrance.answer(),
+    let (records, next) = match admin
+        .run_scan(move |_| consents.list_page(&after, PAGE_SIZE))
+        .await
+    {
+        Ok(page) => page,
+        Err(error) => return error.to_response(),
     };
-    let mut owners = Owners {
-        looked_at: some.len(),
+    let mut report = OwnershipReport {
+        checked: records.len(),
         next,
-        ..Owners::default()
+        ..OwnershipReport::default()
     };
-    for answers in some {
-        let source = source_of(&answers.owner).to_owned();
-        *owners.sources.entry(source.clone()).or_default() += 1;
-        match admin.has_left(&answers).await {
-            Ok(true) => owners.people.push(Owned {
-                user: answers.person.into(),
-                owner: Owner::Gone,
+    for record in records {
+        let source = account_source(&record.owner).to_owned();
+        *report.sources.entry(source.clone()).or_default() += 1;
+        match admin.is_consent_orphaned(&record).await {
+            Ok(true) => report.users.push(OwnershipEntry {
+                user: record.user.into(),
+                owner: OwnerStatus::Gone,
                 source,
             }),
             Ok(false) => {}
-            Err(silent) => return unavailable(&silent),
+            Err(error) => return lookup_error_response(&error),
         }
     }
-    Json(owners).into_response()
+    Json(report).into_response()
 }
 
 /// `POST /admin/v1/consents/clean`: removes the answers of those of the named people who have left.
 pub(super) async fn clean(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(Named { users }): Json<Named>,
+    Json(UserListRequest { users }): Json<UserListRequest>,
 ) -> Response {
     let Some(consents) = admin.consents() else {
-        return refused(&ChangeRefusal::NotReady);
+        return change_error_response(&DocumentChangeError::NotReady);
     };
     let mut removed = Vec::new();
     // The command sends back the names of stored documents.
-    for answers in users
+    for record in users
         .iter()
-        .filter_map(|user| consents.under(&UserName::from_stored(user)))
+        .filter_map(|user| consents.find_by_name(&UserName::from_stored(user)))
     {
-        match admin.has_left(&answers).await {
+        match admin.is_consent_orphaned(&record).await {
             Ok(true) => {}
             Ok(false) => continue,
-            Err(silent) => return unavailable(&silent),
+            Err(error) => return lookup_error_response(&error),
         }
-        if let Err(error) = consents.forget(&answers.person).await {
-            return refused(&error);
+        if let Err(error) = consents.delete_all(&record.user).await {
+            return change_error_response(&error);
         }
-        let what = format!(
-            "of {}, who does not have this name any more",
-            answers.person
-        );
-        admin.record(&actor, Action::ConsentsRemoved, what);
-        removed.push(answers.person.into());
+        let resource = format!("of {}, who does not have this name any more", record.user);
+        admin.audit_action(&actor, AuditAction::ConsentsRemoved, resource);
+        removed.push(record.user.into());
     }
-    Json(Cleaned { removed }).into_response()
+    Json(FactorsCleaned { removed }).into_response()
 }

@@ -5,30 +5,32 @@ use std::collections::{BTreeSet, HashSet};
 use axum::Json;
 use axum::extract::{Extension, Path, State};
 use axum::response::{IntoResponse, Response};
-use castor_documents::{Id, Version};
+use castor_documents::{DocumentId, DocumentVersion};
 use castor_proto::ids::NodeName;
 use http::StatusCode;
 
 use super::Admin;
 use super::access::Actor;
-use super::api::refusal;
+use super::api::error_response;
 use castor_api::documents::{
-    Change as ChangeRequest, Changed, Documents as Answer, Judged, Shown, Versions,
+    ChangePreview, DocumentChangeRequest as ChangeRequest, DocumentHistory, DocumentList,
+    DocumentVersionInfo, DocumentsChanged,
 };
 use castor_cluster::documents::{
-    Change, ChangeRefusal, Documents, SERVICE, SETTING, Saved, Seen, shown_version,
+    DocumentChange, DocumentChangeError, Documents, Precondition, SERVICE, SETTING, SavedChanges,
+    describe_version,
 };
-use castor_ops::audit::Action;
-use castor_services::twins::{self, Single};
+use castor_ops::audit::AuditAction;
+use castor_services::duplicates::{self, ServiceIdentity};
 
 /// Most documents of one request.
-const CHANGES_MAX: usize = 10_000;
+const MAX_CHANGES: usize = 10_000;
 
 /// For more new definitions, searching every stored text for each takes longer than parsing it once.
-const FEW_CHANGES: usize = 16;
+const MAX_PREFILTERED_CHANGES: usize = 16;
 
 /// The kind that a path names.
-fn kind_of(name: &str) -> Option<&'static str> {
+fn parse_kind(name: &str) -> Option<&'static str> {
     match name {
         "services" => Some(SERVICE),
         "settings" => Some(SETTING),
@@ -38,7 +40,7 @@ fn kind_of(name: &str) -> Option<&'static str> {
 
 impl Admin {
     pub(super) fn documents(&self) -> Result<&Documents, Box<Response>> {
-        let missing = || refusal(StatusCode::NOT_FOUND, "this node keeps no documents");
+        let missing = || error_response(StatusCode::NOT_FOUND, "this node keeps no documents");
         self.documents.as_ref().ok_or_else(|| Box::new(missing()))
     }
 
@@ -50,141 +52,157 @@ impl Admin {
     /// Makes changes in the name of an operator, and waits until this node uses them.
     ///
     /// # Errors
-    /// [`ChangeRefusal`].
-    pub(crate) async fn change(
+    /// [`DocumentChangeError`].
+    pub(crate) async fn apply_changes(
         &self,
         documents: &Documents,
         actor: &Actor,
-        changes: Vec<Change>,
-    ) -> Result<Saved, ChangeRefusal> {
-        let (changes, wanted) = self.without_twins(documents, changes).await?;
-        let making = &self.services.making;
-        let changed: HashSet<String> = changes.iter().map(|one| one.id.key.clone()).collect();
-        making.forget(&changed, &wanted);
-        making.begin(&wanted).map_err(ChangeRefusal::Wrong)?;
-        let saved = documents.change(changes, &actor.name).await;
-        let mut saved = saved.inspect_err(|_| making.end(&wanted))?;
+        changes: Vec<DocumentChange>,
+    ) -> Result<SavedChanges, DocumentChangeError> {
+        let (changes, providers) = self.reject_duplicate_sps(documents, changes).await?;
+        let pending = &self.services.reservations;
+        let changed: HashSet<String> = changes.iter().map(|change| change.id.key.clone()).collect();
+        pending.release_changed(&changed, &providers);
+        pending
+            .reserve(&providers)
+            .map_err(DocumentChangeError::Rejected)?;
+        let saved = documents.commit(changes, &actor.name).await;
+        let mut saved = saved.inspect_err(|_| pending.release(&providers))?;
         for version in &saved.versions {
-            let Id { kind, key } = version.id();
+            let DocumentId { kind, key } = version.id();
             let action = match (kind.as_str(), version.content()) {
-                (SERVICE, Some(_)) => Action::ServiceSaved,
-                (SERVICE, None) => Action::ServiceDeleted,
-                _ => Action::SettingChanged,
+                (SERVICE, Some(_)) => AuditAction::ServiceSaved,
+                (SERVICE, None) => AuditAction::ServiceDeleted,
+                _ => AuditAction::SettingChanged,
             };
-            self.record(actor, action, format!("{key}, version {}", version.stamp()));
+            self.audit_action(actor, action, format!("{key}, version {}", version.stamp()));
         }
-        if let Err(loading) = documents.wait_until_applied().await {
-            saved.notes.push(loading.to_string());
+        if let Err(error) = documents.wait_until_applied().await {
+            saved.notes.push(error.to_string());
         }
         Ok(saved)
     }
 
     /// The documents, and the changes that a request wants; the refusal is the answer.
-    fn wanted(
+    fn prepare_changes(
         &self,
         kind: &str,
-        wanted: Vec<ChangeRequest>,
-    ) -> Result<(Documents, Vec<Change>), Box<Response>> {
-        let kind = kind_of(kind).ok_or_else(|| Box::new(unknown()))?;
+        requests: Vec<ChangeRequest>,
+    ) -> Result<(Documents, Vec<DocumentChange>), Box<Response>> {
+        let kind = parse_kind(kind).ok_or_else(|| Box::new(unknown_kind()))?;
         let documents = self.documents()?.clone();
-        let changes = changes(kind, wanted);
-        let changes = changes.map_err(|says| Box::new(refusal(StatusCode::BAD_REQUEST, says)))?;
+        let changes = parse_changes(kind, requests);
+        let changes = changes
+            .map_err(|message| Box::new(error_response(StatusCode::BAD_REQUEST, message)))?;
         Ok((documents, changes))
     }
 
     /// Gives the changes back, with their definitions for SAML applications, unless one would have a second definition after
     /// them.
-    async fn without_twins(
+    async fn reject_duplicate_sps(
         &self,
         documents: &Documents,
-        changes: Vec<Change>,
-    ) -> Result<(Vec<Change>, Vec<Single>), ChangeRefusal> {
-        let (admin, kept) = (self.clone(), documents.clone());
+        changes: Vec<DocumentChange>,
+    ) -> Result<(Vec<DocumentChange>, Vec<ServiceIdentity>), DocumentChangeError> {
+        let (admin, store) = (self.clone(), documents.clone());
         // It may read thousands of definitions.
-        let looking = tokio::task::spawn_blocking(move || {
-            let (twins, wanted) = admin.twins(&kept, &changes);
-            match twins.as_slice() {
-                [] => Ok((changes, wanted)),
-                twins => Err(ChangeRefusal::Wrong(twins.join("\n"))),
+        let job = tokio::task::spawn_blocking(move || {
+            let (duplicates, providers) = admin.find_duplicate_sps(&store, &changes);
+            match duplicates.as_slice() {
+                [] => Ok((changes, providers)),
+                duplicates => Err(DocumentChangeError::Rejected(duplicates.join("\n"))),
             }
         });
-        let failed = |error: tokio::task::JoinError| ChangeRefusal::Wrong(error.to_string());
-        looking.await.map_err(failed)?
+        let join_error =
+            |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
+        job.await.map_err(join_error)?
     }
 
     /// Says which definitions would be a second one for a SAML application after these changes, and returns all that are for
     /// one.
-    fn twins(&self, documents: &Documents, changes: &[Change]) -> (Vec<String>, Vec<Single>) {
-        let read = |id: &Id, content: Option<&str>| Single::read(&id.key, content?);
+    fn find_duplicate_sps(
+        &self,
+        documents: &Documents,
+        changes: &[DocumentChange],
+    ) -> (Vec<String>, Vec<ServiceIdentity>) {
+        let parse =
+            |id: &DocumentId, content: Option<&str>| ServiceIdentity::parse(&id.key, content?);
         let changes = changes.iter().filter(|change| change.id.kind == SERVICE);
-        let wanted = changes
+        let providers = changes
             .clone()
-            .filter_map(|one| read(&one.id, one.content.as_deref()));
-        let wanted: Vec<Single> = wanted.collect();
-        if wanted.is_empty() {
-            return (Vec::new(), wanted);
+            .filter_map(|item| parse(&item.id, item.content.as_deref()));
+        let providers: Vec<ServiceIdentity> = providers.collect();
+        if providers.is_empty() {
+            return (Vec::new(), providers);
         }
-        let stored: Vec<Version> = documents
+        let stored: Vec<DocumentVersion> = documents
             .versions()
             .read()
-            .of_kind(SERVICE)
+            .by_kind(SERVICE)
             .cloned()
             .collect();
-        let may_be_twin =
-            |text: &str| wanted.len() > FEW_CHANGES || wanted.iter().any(|one| one.may_be_in(text));
+        let may_be_duplicate = |text: &str| {
+            providers.len() > MAX_PREFILTERED_CHANGES
+                || providers.iter().any(|item| item.may_appear_in(text))
+        };
         let stored = stored
             .iter()
-            .filter(|one| one.content().is_some_and(may_be_twin))
-            .filter_map(|one| read(one.id(), one.content()));
+            .filter(|item| item.content().is_some_and(may_be_duplicate))
+            .filter_map(|item| parse(item.id(), item.content()));
         let snapshot = self.services.snapshot();
         let files = snapshot
             .iter()
-            .filter(|one| snapshot.file_of(one.id).is_some());
-        let files = files.filter_map(|service| Single::of_service(service));
-        let before: Vec<Single> = stored.chain(files).collect();
+            .filter(|item| snapshot.source_file(item.id).is_some());
+        let files = files.filter_map(|service| ServiceIdentity::from_service(service));
+        let existing: Vec<ServiceIdentity> = stored.chain(files).collect();
         let changed = changes.map(|change| change.id.key.clone()).collect();
-        (twins::find(&before, &changed, &wanted), wanted)
+        (
+            duplicates::find_conflicts(&existing, &changed, &providers),
+            providers,
+        )
     }
 }
 
-pub(super) fn refused(error: &ChangeRefusal) -> Response {
+pub(super) fn change_error_response(error: &DocumentChangeError) -> Response {
     let code = match error {
-        ChangeRefusal::NotReady | ChangeRefusal::Older(_) => StatusCode::SERVICE_UNAVAILABLE,
-        ChangeRefusal::Overtaken(_) | ChangeRefusal::Gone => StatusCode::CONFLICT,
-        ChangeRefusal::Wrong(_) | ChangeRefusal::WrongThere(..) | ChangeRefusal::Invalid(_) => {
-            StatusCode::BAD_REQUEST
+        DocumentChangeError::NotReady | DocumentChangeError::OutdatedPeers(_) => {
+            StatusCode::SERVICE_UNAVAILABLE
         }
-        ChangeRefusal::Disk(_) => StatusCode::INSUFFICIENT_STORAGE,
+        DocumentChangeError::Conflict(_) | DocumentChangeError::NotFound => StatusCode::CONFLICT,
+        DocumentChangeError::Rejected(_)
+        | DocumentChangeError::RejectedByPeer(..)
+        | DocumentChangeError::Invalid(_) => StatusCode::BAD_REQUEST,
+        DocumentChangeError::Disk(_) => StatusCode::INSUFFICIENT_STORAGE,
     };
-    refusal(code, error.to_string())
+    error_response(code, error.to_string())
 }
 
-fn shown(version: &Version, lost: Option<&Version>) -> Shown {
-    Shown {
+fn version_info(version: &DocumentVersion, loser: Option<&DocumentVersion>) -> DocumentVersionInfo {
+    DocumentVersionInfo {
         key: version.id().key.clone(),
-        overtook: lost.map(|lost| Box::new(shown_version(lost))),
-        ..shown_version(version)
+        superseded: loser.map(|loser| Box::new(describe_version(loser))),
+        ..describe_version(version)
     }
 }
 
 /// `GET /admin/v1/documents/{kind}`: all that are not deleted.
 pub(super) async fn list(State(admin): State<Admin>, Path(kind): Path<String>) -> Response {
-    let Some(kind) = kind_of(&kind) else {
-        return unknown();
+    let Some(kind) = parse_kind(&kind) else {
+        return unknown_kind();
     };
     let documents = match admin.documents() {
         Ok(documents) => documents,
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
     let versions = documents.versions().read();
-    let all = versions
-        .of_kind(kind)
-        .map(|version| shown(version, versions.conflict(version.id())));
-    let all = all.collect();
+    let current = versions
+        .by_kind(kind)
+        .map(|version| version_info(version, versions.conflict(version.id())));
+    let current = current.collect();
     drop(versions);
-    Json(Answer {
-        documents: all,
-        differing_nodes: names(&documents.differing()),
+    Json(DocumentList {
+        documents: current,
+        differing_nodes: node_names(&documents.diverged_peers()),
     })
     .into_response()
 }
@@ -194,40 +212,47 @@ pub(super) async fn history(
     State(admin): State<Admin>,
     Path((kind, key)): Path<(String, String)>,
 ) -> Response {
-    let Some(kind) = kind_of(&kind) else {
-        return unknown();
+    let Some(kind) = parse_kind(&kind) else {
+        return unknown_kind();
     };
     let documents = match admin.documents() {
         Ok(documents) => documents,
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
     let stored = documents.versions().read();
-    let versions = stored.history(&Id::new(kind, key)).iter().rev();
-    let versions: Vec<Shown> = versions.map(|version| shown(version, None)).collect();
+    let versions = stored.history(&DocumentId::new(kind, key)).iter().rev();
+    let versions: Vec<DocumentVersionInfo> = versions
+        .map(|version| version_info(version, None))
+        .collect();
     if versions.is_empty() {
-        return refusal(StatusCode::NOT_FOUND, "no such document has ever existed");
+        return error_response(StatusCode::NOT_FOUND, "no such document has ever existed");
     }
-    Json(Versions { versions }).into_response()
+    Json(DocumentHistory { versions }).into_response()
 }
 
 /// Reads the changes that a request wants.
-fn changes(kind: &'static str, wanted: Vec<ChangeRequest>) -> Result<Vec<Change>, String> {
-    if wanted.len() > CHANGES_MAX {
-        return Err(format!("more than {CHANGES_MAX} at once"));
+fn parse_changes(
+    kind: &'static str,
+    requested: Vec<ChangeRequest>,
+) -> Result<Vec<DocumentChange>, String> {
+    if requested.len() > MAX_CHANGES {
+        return Err(format!("more than {MAX_CHANGES} at once"));
     }
-    let change = |wanted: ChangeRequest| {
-        let seen = match wanted.seen.as_deref() {
-            None => Seen::Any,
-            Some("none") => Seen::Nothing,
-            Some(version) => Seen::Version(version.parse().map_err(|error| format!("{error}"))?),
+    let change = |requested: ChangeRequest| {
+        let precondition = match requested.expected_version.as_deref() {
+            None => Precondition::Any,
+            Some("none") => Precondition::Absent,
+            Some(version) => {
+                Precondition::Version(version.parse().map_err(|error| format!("{error}"))?)
+            }
         };
-        Ok(Change {
-            id: Id::new(kind, wanted.key),
-            content: wanted.content,
-            seen,
+        Ok(DocumentChange {
+            id: DocumentId::new(kind, requested.key),
+            content: requested.content,
+            precondition,
         })
     };
-    wanted.into_iter().map(change).collect()
+    requested.into_iter().map(change).collect()
 }
 
 /// `POST /admin/v1/documents/{kind}`: changes some, all or none.
@@ -235,19 +260,19 @@ pub(super) async fn change(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
     Path(kind): Path<String>,
-    Json(wanted): Json<Vec<ChangeRequest>>,
+    Json(requests): Json<Vec<ChangeRequest>>,
 ) -> Response {
-    let (documents, changes) = match admin.wanted(&kind, wanted) {
-        Ok(wanted) => wanted,
-        Err(refusal) => return *refusal,
+    let (documents, changes) = match admin.prepare_changes(&kind, requests) {
+        Ok(requests) => requests,
+        Err(response) => return *response,
     };
     let keys: BTreeSet<String> = changes.iter().map(|change| change.id.key.clone()).collect();
     // In a task of its own: the record must have the change even if the client has gone.
-    let changing = tokio::spawn(async move { admin.change(&documents, &actor, changes).await });
-    match changing.await {
-        Ok(Ok(saved)) => answer(keys.len(), &saved),
-        Ok(Err(error)) => refused(&error),
-        Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    let job = tokio::spawn(async move { admin.apply_changes(&documents, &actor, changes).await });
+    match job.await {
+        Ok(Ok(saved)) => saved_response(keys.len(), &saved),
+        Ok(Err(error)) => change_error_response(&error),
+        Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }
 
@@ -255,48 +280,51 @@ pub(super) async fn change(
 pub(super) async fn preview(
     State(admin): State<Admin>,
     Path(kind): Path<String>,
-    Json(wanted): Json<Vec<ChangeRequest>>,
+    Json(requests): Json<Vec<ChangeRequest>>,
 ) -> Response {
-    let (documents, changes) = match admin.wanted(&kind, wanted) {
-        Ok(wanted) => wanted,
-        Err(refusal) => return *refusal,
+    let (documents, changes) = match admin.prepare_changes(&kind, requests) {
+        Ok(requests) => requests,
+        Err(response) => return *response,
     };
-    let foreseen = match admin.without_twins(&documents, changes).await {
-        Ok((changes, _)) => documents.foresee(changes).await,
+    let result = match admin.reject_duplicate_sps(&documents, changes).await {
+        Ok((changes, _)) => documents.dry_run(changes).await,
         Err(error) => Err(error),
     };
-    let judged = match foreseen {
-        Ok(notes) => Judged {
+    let body = match result {
+        Ok(notes) => ChangePreview {
             refused: None,
             notes,
         },
-        Err(error) => Judged {
+        Err(error) => ChangePreview {
             refused: Some(error.to_string()),
             notes: Vec::new(),
         },
     };
-    Json(judged).into_response()
+    Json(body).into_response()
 }
 
 /// What has changed, of so many documents that were named.
-pub(super) fn answer(asked: usize, saved: &Saved) -> Response {
-    let changed = saved.versions.iter().map(|version| shown(version, None));
-    Json(Changed {
-        asked,
+pub(super) fn saved_response(requested: usize, saved: &SavedChanges) -> Response {
+    let changed = saved
+        .versions
+        .iter()
+        .map(|version| version_info(version, None));
+    Json(DocumentsChanged {
+        requested,
         changed: changed.collect(),
-        nodes: names(&saved.nodes),
-        missing: names(&saved.missing),
+        nodes: node_names(&saved.stored_on),
+        missing: node_names(&saved.pending_on),
         notes: saved.notes.clone(),
     })
     .into_response()
 }
 
-fn names(nodes: &[NodeName]) -> Vec<String> {
+fn node_names(nodes: &[NodeName]) -> Vec<String> {
     nodes.iter().map(ToString::to_string).collect()
 }
 
-fn unknown() -> Response {
-    refusal(
+fn unknown_kind() -> Response {
+    error_response(
         StatusCode::NOT_FOUND,
         "unknown kind of document: use services or settings",
     )

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use castor_proto::ids::{NodeName, WallMs};
 use serde::{Deserialize, Serialize};
 
-use super::{Admin, Hindrance};
-use castor_cluster::questions::Questions;
-use castor_ops::audit::{Action, KEPT_MAX};
+use super::{Admin, AdminError};
+use castor_cluster::peer_query::PeerQueries;
+use castor_ops::audit::{AuditAction, MAX_RECENT_EVENTS};
 
 /// The subject of the question.
-const ABOUT: &str = "events";
+const QUERY_TOPIC: &str = "events";
 /// Steps of the plot.
-const STEPS: usize = 60;
+const HISTOGRAM_BUCKETS: usize = 60;
 
 /// The newest events of a node.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Newest {
+struct NodeEvents {
     /// Date and action of each.
     events: Vec<(WallMs, String)>,
     /// Whether the node has forgotten earlier ones.
@@ -25,82 +25,85 @@ struct Newest {
 
 /// The events of all nodes in an interval that each of them still knows as a whole.
 #[derive(Debug)]
-pub(crate) struct Counted {
+pub(crate) struct AuditEventCounts {
     /// The date of the first event.
     pub(crate) from: WallMs,
     /// Events by action: first those of every report, then the others that have happened.
-    pub(crate) actions: Vec<(Action, usize)>,
+    pub(crate) actions: Vec<(AuditAction, usize)>,
     /// All events in equal steps, the latest last.
-    pub(crate) steps: [usize; STEPS],
+    pub(crate) histogram: [usize; HISTOGRAM_BUCKETS],
     /// The nodes that did not answer.
-    pub(crate) silent: Vec<NodeName>,
+    pub(crate) unresponsive: Vec<NodeName>,
 }
 
 impl Admin {
-    pub(super) fn answer_events(&self, questions: &Questions) {
+    pub(super) fn serve_event_queries(&self, queries: &PeerQueries) {
         let admin = self.clone();
-        questions.answer(ABOUT, move |_, (): ()| {
-            let newest = admin.newest();
-            async move { newest }
+        queries.register(QUERY_TOPIC, move |_, (): ()| {
+            let recent = admin.local_events();
+            async move { recent }
         });
     }
 
-    fn newest(&self) -> Newest {
+    fn local_events(&self) -> NodeEvents {
         #[derive(Deserialize)]
-        struct Line {
+        struct ActionField {
             action: String,
         }
-        let kept = self.audit.recent();
-        let events = kept.iter().filter_map(|event| {
-            let line: Line = serde_json::from_str(&event.json).ok()?;
-            let when = u64::try_from(event.when.as_millisecond()).ok()?;
-            Some((when, line.action))
+        let buffered = self.audit.recent();
+        let events = buffered.iter().filter_map(|event| {
+            let line: ActionField = serde_json::from_str(&event.json).ok()?;
+            let time = u64::try_from(event.when.as_millisecond()).ok()?;
+            Some((time, line.action))
         });
-        Newest {
+        NodeEvents {
             events: events.collect(),
-            is_full: kept.len() >= KEPT_MAX,
+            is_full: buffered.len() >= MAX_RECENT_EVENTS,
         }
     }
 
     /// Counts the newest events of all nodes.
-    pub(crate) async fn count_events(&self) -> Result<Counted, Hindrance> {
-        let (mut all, silent) = self.ask_others::<Newest>(ABOUT, &()).await?;
-        all.push(self.newest());
-        Ok(Counted {
-            silent,
-            ..counted(&all, self.handle.date_now())
+    pub(crate) async fn count_events(&self) -> Result<AuditEventCounts, AdminError> {
+        let (mut nodes, unresponsive) = self.query_peers::<NodeEvents>(QUERY_TOPIC, &()).await?;
+        nodes.push(self.local_events());
+        Ok(AuditEventCounts {
+            unresponsive,
+            ..aggregate(&nodes, self.handle.wall_now())
         })
     }
 }
 
-fn counted(all: &[Newest], now: WallMs) -> Counted {
-    let oldest = |newest: &Newest| newest.events.iter().map(|(when, _)| *when).min();
-    let full = all.iter().filter(|newest| newest.is_full);
+fn aggregate(nodes: &[NodeEvents], now: WallMs) -> AuditEventCounts {
+    let oldest = |recent: &NodeEvents| recent.events.iter().map(|(time, _)| *time).min();
+    let full = nodes.iter().filter(|recent| recent.is_full);
     // A node that has forgotten events would make the time before look quiet.
     let from = full.filter_map(oldest).max();
-    let from = from.or_else(|| all.iter().filter_map(oldest).min());
+    let from = from.or_else(|| nodes.iter().filter_map(oldest).min());
     let from = from.unwrap_or(now).min(now);
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut steps = [0; STEPS];
+    let mut histogram = [0; HISTOGRAM_BUCKETS];
     let length = (now - from).max(1);
-    let events = all.iter().flat_map(|newest| &newest.events);
-    for (when, action) in events.filter(|(when, _)| *when >= from) {
+    let events = nodes.iter().flat_map(|recent| &recent.events);
+    for (time, action) in events.filter(|(time, _)| *time >= from) {
         *counts.entry(action).or_default() += 1;
-        let step = (when - from).saturating_mul(STEPS as u64) / length;
-        let step = usize::try_from(step).unwrap_or(STEPS).min(STEPS - 1);
-        if let Some(count) = steps.get_mut(step) {
+        let bucket = (time - from).saturating_mul(HISTOGRAM_BUCKETS as u64) / length;
+        let bucket = usize::try_from(bucket)
+            .unwrap_or(HISTOGRAM_BUCKETS)
+            .min(HISTOGRAM_BUCKETS - 1);
+        if let Some(count) = histogram.get_mut(bucket) {
             *count += 1;
         }
     }
-    let count = |action: Action| counts.get(action.name()).copied().unwrap_or(0);
-    let others = Action::ALL.iter().map(|(action, _)| *action);
-    let others = others.filter(|action| !Action::REPORTED.contains(action) && count(*action) > 0);
-    let actions = Action::REPORTED.into_iter().chain(others);
-    Counted {
+    let count = |action: AuditAction| counts.get(action.name()).copied().unwrap_or(0);
+    let others = AuditAction::ALL.iter().map(|(action, _)| *action);
+    let others =
+        others.filter(|action| !AuditAction::REPORTED.contains(action) && count(*action) > 0);
+    let actions = AuditAction::REPORTED.into_iter().chain(others);
+    AuditEventCounts {
         from,
         actions: actions.map(|action| (action, count(action))).collect(),
-        steps,
-        silent: Vec::new(),
+        histogram,
+        unresponsive: Vec::new(),
     }
 }
 
@@ -108,31 +111,35 @@ fn counted(all: &[Newest], now: WallMs) -> Counted {
 mod tests {
     use super::*;
 
-    fn newest(is_full: bool, events: &[(WallMs, Action)]) -> Newest {
+    fn node_events(is_full: bool, events: &[(WallMs, AuditAction)]) -> NodeEvents {
         let events = events
             .iter()
-            .map(|(when, action)| (*when, action.name().to_owned()));
-        Newest {
+            .map(|(time, action)| (*time, action.name().to_owned()));
+        NodeEvents {
             events: events.collect(),
             is_full,
         }
     }
 
     #[test]
-    fn only_the_time_that_every_node_remembers_is_counted() {
-        let (made, drained) = (Action::ServiceTicketCreated, Action::NodeDrained);
-        let one = newest(true, &[(500, made), (400, drained)]);
-        let other = newest(false, &[(999, made), (100, made)]);
-        let found = counted(&[one, other], 1_000);
-        assert_eq!(found.from, 400);
-        let happened: Vec<_> = found
+    fn counts_only_interval_covered_by_all_nodes() {
+        let (created, drained) = (AuditAction::ServiceTicketCreated, AuditAction::NodeDrained);
+        let truncated = node_events(true, &[(500, created), (400, drained)]);
+        let complete = node_events(false, &[(999, created), (100, created)]);
+        let counts = aggregate(&[truncated, complete], 1_000);
+        assert_eq!(counts.from, 400);
+        let nonzero: Vec<_> = counts
             .actions
             .iter()
             .filter(|(_, count)| *count > 0)
             .collect();
-        assert_eq!(happened, [&(made, 2), &(drained, 1)]);
+        assert_eq!(nonzero, [&(created, 2), &(drained, 1)]);
         assert_eq!(
-            (found.steps[0], found.steps[10], found.steps[59]),
+            (
+                counts.histogram[0],
+                counts.histogram[10],
+                counts.histogram[59]
+            ),
             (1, 1, 1)
         );
     }

@@ -7,35 +7,36 @@ use castor_factors::SecretText;
 use http::StatusCode;
 use serde::Deserialize;
 
-use super::access::{Actor, Helper};
-use super::api::refusal;
-use super::documents::refused;
-use super::help_desk::NotHelped;
-use super::sessions::{Filter, LIMIT_MAX, Pick};
-use super::{Admin, Hindrance};
+use super::access::{Actor, SupportAgent};
+use super::api::error_response;
+use super::documents::change_error_response;
+use super::help_desk::HelpDeskError;
+use super::sessions::{MAX_SESSION_LIMIT, SessionFilter, SessionSelection};
+use super::{Admin, AdminError};
 use castor_api::factors::{
-    DayPass, Doubt, Imported, Pass, People, Person, Removed, Reset as Answer, Thing, Waits,
+    ApprovalRequired, AuthenticatorSummary, BypassCodeInfo, CompletedMfaReset, DayBypassInfo,
+    FactorImportResult, MfaResetResponse, MfaUser, MfaUserError, MfaUserList,
 };
-use castor_cluster::documents::ChangeRefusal;
-use castor_ops::audit::Action;
+use castor_cluster::documents::DocumentChangeError;
+use castor_ops::audit::AuditAction;
 use castor_services::factors::Factor;
-use castor_sso::factors::kinds::{self, key::work_here};
-use castor_sso::factors::operators::{LeftOut, Newcomer, Reset};
-use castor_sso::factors::{Factors, Record, Unreadable};
-use castor_sso::mail::{Notice, What};
+use castor_sso::factors::kinds::{self, key::check_rp_id};
+use castor_sso::factors::operators::{ImportedFactors, MfaResetOutcome, SkippedImports};
+use castor_sso::factors::{MfaManager, MfaReadError, MfaRecord};
+use castor_sso::mail::{MfaEvent, MfaNotification};
 use castor_user::{TypedName, UserName};
 use castor_util::clock;
 use castor_web::paths::ACCOUNT;
 
 /// Most bytes of factors in one request.
-pub(super) const BYTES_MAX: usize = 16 << 20;
+pub(super) const MAX_BODY_BYTES: usize = 16 << 20;
 /// People in one answer, unless the request says how many.
-const LIMIT_DEFAULT: usize = 100;
+const DEFAULT_LIMIT: usize = 100;
 
 /// Selects people.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Which {
+pub(super) struct MfaUserQuery {
     user: Option<String>,
     limit: Option<usize>,
 }
@@ -43,7 +44,7 @@ pub(super) struct Which {
 /// Whose factors to remove.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Named {
+pub(super) struct MfaResetRequest {
     user: String,
     /// Even if the person has no second factor, or nobody is known by this name.
     #[serde(default)]
@@ -53,40 +54,50 @@ pub(super) struct Named {
 /// Factors of another server.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Import {
-    people: Vec<Newcomer>,
-    trial: bool,
+pub(super) struct FactorImportRequest {
+    #[serde(rename = "people")]
+    users: Vec<ImportedFactors>,
+    #[serde(rename = "trial")]
+    dry_run: bool,
     /// The host that security keys were made for.
     #[serde(default)]
     key_host: Option<String>,
 }
 
 /// What a reset did.
-pub(crate) enum ResetDone {
+pub(crate) enum MfaResetResult {
     /// A second operator has to ask for it, after this one.
-    Waits(String),
+    AwaitingApproval(String),
     /// Nothing: something has happened to the factors since the operator saw them.
-    Changed,
+    Conflict,
     /// The factors are gone.
     Done {
-        person: UserName,
-        pass: SecretText,
+        owner: UserName,
+        bypass_code: SecretText,
         until: u64,
-        ended: usize,
+        sessions_ended: usize,
         /// Whether some sessions could not be ended.
-        partly: bool,
+        sessions_left: bool,
     },
 }
 
 impl Admin {
-    pub(super) fn second_factors(&self) -> Result<&Factors, Unreadable> {
-        self.factors.as_ref().ok_or(Unreadable::NotReady)
+    pub(super) fn second_factors(&self) -> Result<&MfaManager, MfaReadError> {
+        self.factors.as_ref().ok_or(MfaReadError::NotReady)
     }
 
     /// The factors of one person; an empty record for somebody without.
-    pub(crate) async fn factors_of(&self, actor: &Actor, user: &str) -> Result<Record, Hindrance> {
-        let shown = self.named(user).await;
-        self.record(actor, Action::SecondFactorsListed, format!("user={shown}"));
+    pub(crate) async fn user_factors(
+        &self,
+        actor: &Actor,
+        user: &str,
+    ) -> Result<MfaRecord, AdminError> {
+        let audit_name = self.audit_name(user).await;
+        self.audit_action(
+            actor,
+            AuditAction::SecondFactorsListed,
+            format!("user={audit_name}"),
+        );
         Ok(self.second_factors()?.find(&TypedName::new(user))?)
     }
 
@@ -94,67 +105,71 @@ impl Admin {
     pub(crate) async fn all_factors(
         &self,
         actor: &Actor,
-    ) -> Result<(Vec<Record>, usize), Hindrance> {
-        self.record(actor, Action::SecondFactorsListed, "everybody".to_owned());
+    ) -> Result<(Vec<MfaRecord>, usize), AdminError> {
+        self.audit_action(
+            actor,
+            AuditAction::SecondFactorsListed,
+            "everybody".to_owned(),
+        );
         let factors = self.second_factors()?.clone();
-        Ok(self.look(move |_| factors.all()).await??)
+        Ok(self.run_scan(move |_| factors.list_records()).await??)
     }
 
     /// Where people see their second factors; `None` if no setting tells the address of Castor.
-    pub(crate) fn account_address(&self) -> Option<String> {
+    pub(crate) fn account_url(&self) -> Option<String> {
         let config = self.config.load();
         let url = config.http.public_url.as_ref()?;
         Some(format!("{}{ACCOUNT}", url.0.trim_end_matches('/')))
     }
 
     /// Whether a name may be mistyped, so that a pass for it would help nobody.
-    pub(crate) async fn doubt(&self, user: &str) -> Option<Doubt> {
+    pub(crate) async fn check_reset_target(&self, user: &str) -> Option<MfaUserError> {
         let record = self
             .second_factors()
             .ok()?
             .find(&TypedName::new(user))
             .ok()?;
-        if record.is_guarded() || record.is_off() || record.wish.is_some() {
+        if record.is_protected() || record.is_locked_out() || record.pending_reset.is_some() {
             return None;
         }
-        Some(self.doubt_without_record(user).await)
+        Some(self.classify_unenrolled_user(user).await)
     }
 
     /// The same for somebody who may have got a pass already: the name may have been mistyped then, too.
-    pub(crate) async fn doubt_anew(&self, record: &Record) -> Option<Doubt> {
+    pub(crate) async fn check_record_owner(&self, record: &MfaRecord) -> Option<MfaUserError> {
         match record.factors().is_empty() {
-            true => Some(self.doubt_without_record(record.person.as_str()).await),
+            true => Some(self.classify_unenrolled_user(record.user.as_str()).await),
             false => None,
         }
     }
 
-    pub(crate) async fn doubt_without_record(&self, user: &str) -> Doubt {
-        let filter = Filter {
+    pub(crate) async fn classify_unenrolled_user(&self, user: &str) -> MfaUserError {
+        let filter = SessionFilter {
             user: Some(user.to_owned()),
             limit: Some(1),
-            ..Filter::default()
+            ..SessionFilter::default()
         };
-        let sessions = self.find_sessions(&filter, Pick::Any).await;
+        let sessions = self.find_sessions(&filter, SessionSelection::Any).await;
         if sessions.is_ok_and(|found| found.total > 0) {
-            return Doubt::NoFactor;
+            return MfaUserError::NoFactor;
         }
-        let mut doubt = Doubt::Nobody;
-        for source in &self.people {
-            match source.knows(user).await {
-                Some(true) => return Doubt::NoFactor,
-                Some(false) if source.finds_names() => {}
-                _ => doubt = Doubt::Unknown,
+        let mut problem = MfaUserError::NoSuchUser;
+        for source in &self.account_sources {
+            match source.has_user(user).await {
+                Some(true) => return MfaUserError::NoFactor,
+                Some(false) if source.supports_lookup() => {}
+                _ => problem = MfaUserError::Unverifiable,
             }
         }
-        doubt
+        problem
     }
 
     /// Whether somebody has the name in a record; `None` if Castor cannot tell.
-    async fn knows(&self, record: &Record) -> Option<bool> {
-        match self.doubt_anew(record).await {
-            None | Some(Doubt::NoFactor) => Some(true),
-            Some(Doubt::Nobody) => Some(false),
-            Some(Doubt::Unknown) => None,
+    async fn owner_exists(&self, record: &MfaRecord) -> Option<bool> {
+        match self.check_record_owner(record).await {
+            None | Some(MfaUserError::NoFactor) => Some(true),
+            Some(MfaUserError::NoSuchUser) => Some(false),
+            Some(MfaUserError::Unverifiable) => None,
         }
     }
 
@@ -162,112 +177,132 @@ impl Admin {
     /// client has disconnected.
     pub(crate) async fn reset_factors(
         &self,
-        helper: &Helper,
+        agent: &SupportAgent,
         user: &TypedName,
-        seen: Option<&str>,
-    ) -> Result<ResetDone, NotHelped> {
-        let user = self.authorize_help(helper, user).await?;
-        let (admin, actor) = (self.clone(), helper.actor.clone());
-        let seen = seen.map(str::to_owned);
-        let resetting =
-            tokio::spawn(async move { admin.reset_now(&actor, &user, seen.as_deref()).await });
-        let failed = |error: tokio::task::JoinError| ChangeRefusal::Wrong(error.to_string());
-        Ok(resetting.await.map_err(failed)??)
+        expected_version: Option<&str>,
+    ) -> Result<MfaResetResult, HelpDeskError> {
+        let user = self.authorize_mfa_change(agent, user).await?;
+        let (admin, actor) = (self.clone(), agent.actor.clone());
+        let expected_version = expected_version.map(str::to_owned);
+        let job = tokio::spawn(async move {
+            admin
+                .perform_reset(&actor, &user, expected_version.as_deref())
+                .await
+        });
+        let join_error =
+            |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
+        Ok(job.await.map_err(join_error)??)
     }
 
-    async fn reset_now(
+    async fn perform_reset(
         &self,
         actor: &Actor,
         user: &UserName,
-        seen: Option<&str>,
-    ) -> Result<ResetDone, ChangeRefusal> {
-        let factors = self.second_factors().map_err(|_| ChangeRefusal::NotReady)?;
-        let needs_two = self.config.load().factors.reset_needs_two;
-        let seen = self.keep_for_renamed(factors, (user, seen), &actor.person);
-        let seen = seen.await?;
-        let seen = seen.as_deref();
-        let before = factors.of(user);
+        expected_version: Option<&str>,
+    ) -> Result<MfaResetResult, DocumentChangeError> {
+        let factors = self
+            .second_factors()
+            .map_err(|_| DocumentChangeError::NotReady)?;
+        let needs_approval = self.config.load().factors.reset_needs_two;
+        let expected_version =
+            self.move_factors_of_renamed_owner(factors, (user, expected_version), &actor.identity);
+        let expected_version = expected_version.await?;
+        let expected_version = expected_version.as_deref();
+        let before = factors.load_record(user);
         let had_none = before.is_ok_and(|record| record.factors().is_empty());
-        let (person, pass, until, asked_by) = match factors
-            .reset(user, &actor.person, (needs_two, seen))
+        let (owner, bypass_code, until, requested_by) = match factors
+            .reset(user, &actor.identity, (needs_approval, expected_version))
             .await?
         {
-            Reset::Changed => return Ok(ResetDone::Changed),
-            Reset::Waits { asked_by } => {
-                let what = format!("{user}, wanted by {asked_by}");
-                self.record(actor, Action::SecondFactorResetWanted, what);
-                return Ok(ResetDone::Waits(asked_by));
+            MfaResetOutcome::Conflict => return Ok(MfaResetResult::Conflict),
+            MfaResetOutcome::AwaitingApproval { requested_by } => {
+                let resource = format!("{user}, wanted by {requested_by}");
+                self.audit_action(actor, AuditAction::MfaResetRequested, resource);
+                return Ok(MfaResetResult::AwaitingApproval(requested_by));
             }
-            Reset::Done {
-                person,
-                pass,
+            MfaResetOutcome::Done {
+                user: owner,
+                code: bypass_code,
                 until,
-                asked_by,
-            } => (person, pass, until, asked_by),
+                requested_by,
+            } => (owner, bypass_code, until, requested_by),
         };
-        let first = asked_by.map(|first| format!(", wanted by {first}"));
-        let what = format!("{person}{}", first.unwrap_or_default());
-        self.record(actor, Action::SecondFactorReset, what);
-        let notice = Notice {
-            what: if had_none { What::Pass } else { What::Reset },
-            person: person.clone(),
+        let requester = requested_by.map(|requester| format!(", wanted by {requester}"));
+        let resource = format!("{owner}{}", requester.unwrap_or_default());
+        self.audit_action(actor, AuditAction::SecondFactorReset, resource);
+        let notice = MfaNotification {
+            event: if had_none {
+                MfaEvent::EnrollmentCodeIssued
+            } else {
+                MfaEvent::Reset
+            },
+            user: owner.clone(),
             attributes: Vec::new(),
             origin: None,
         };
         // Each pass is an event of its own.
-        factors.tell(notice, &format!("reset {until}"));
-        let filter = Filter {
-            user: Some(person.to_string()),
-            limit: Some(LIMIT_MAX),
-            ..Filter::default()
+        factors.notify(notice, &format!("reset {until}"));
+        let filter = SessionFilter {
+            user: Some(owner.to_string()),
+            limit: Some(MAX_SESSION_LIMIT),
+            ..SessionFilter::default()
         };
-        let (ended, partly) = match self.end_sessions(actor, &filter).await {
+        let (sessions_ended, sessions_left) = match self.end_sessions(actor, &filter).await {
             Ok(ended) => (
                 ended.sessions.len(),
                 ended.failure().is_some() || ended.more,
             ),
             Err(_) => (0, true),
         };
-        Ok(ResetDone::Done {
-            person,
-            pass,
+        Ok(MfaResetResult::Done {
+            owner,
+            bypass_code,
             until,
-            ended,
-            partly,
+            sessions_ended,
+            sessions_left,
         })
     }
 }
 
-fn shown(record: &Record, now: u64, factors: Option<&Factors>) -> Person {
-    let day_pass = factors.and_then(|factors| factors.day_pass(record));
-    let day_pass = day_pass.map(|pass| DayPass {
-        until: clock::stamp(pass.until),
-        uses: pass.uses,
-        given_by: pass.by,
+fn to_mfa_user(record: &MfaRecord, now: u64, factors: Option<&MfaManager>) -> MfaUser {
+    let day_pass = factors.and_then(|factors| factors.active_bypass_code(record));
+    let day_bypass = day_pass.map(|bypass| DayBypassInfo {
+        until: clock::format_timestamp(bypass.until),
+        uses: bypass.uses,
+        given_by: bypass.issued_by,
     });
     // Whoever gave back their last token never had one.
-    let pass = record.pass.as_ref().filter(|pass| pass.until > 0);
-    let pass = pass.map(|pass| clock::stamp(pass.until));
-    let things = |factor| {
-        let things = kinds::of(factor).things(record).into_iter();
-        let things = things.map(|one| Thing {
-            name: one.name.to_owned(),
-            since: clock::stamp(one.since),
-            passkey: record.is_passkey(one.id),
+    let bypass = record
+        .enrollment_code
+        .as_ref()
+        .filter(|bypass| bypass.until > 0);
+    let bypass = bypass.map(|bypass| clock::format_timestamp(bypass.until));
+    let authenticators = |factor| {
+        let authenticators = kinds::for_factor(factor).authenticators(record).into_iter();
+        let authenticators = authenticators.map(|item| AuthenticatorSummary {
+            name: item.name.to_owned(),
+            since: clock::format_timestamp(item.enrolled_at),
+            passkey: record.is_passkey(item.id),
         });
-        things.collect()
+        authenticators.collect()
     };
-    Person {
-        user: record.person.to_string(),
+    MfaUser {
+        user: record.user.to_string(),
         recovery_codes: record.recovery.len(),
-        remembered_browsers: record.browsers.iter().filter(|one| now < one.until).count(),
-        codes_off: record.is_off(),
-        pass_until: pass,
-        needs_pass: record.lacks_pass(now),
-        day_pass,
-        reset_wanted_by: record.open_wish(now).map(|wish| wish.by.clone()),
-        keys: things(Factor::Key),
-        apps: things(Factor::Code),
+        remembered_browsers: record
+            .browsers
+            .iter()
+            .filter(|item| now < item.until)
+            .count(),
+        codes_locked: record.is_locked_out(),
+        bypass_until: bypass,
+        needs_bypass_code: record.is_enrollment_code_expired(now),
+        day_bypass,
+        reset_wanted_by: record
+            .active_reset_request(now)
+            .map(|reset| reset.requested_by.clone()),
+        keys: authenticators(Factor::SecurityKey),
+        apps: authenticators(Factor::Totp),
         known: None,
     }
 }
@@ -276,33 +311,33 @@ fn shown(record: &Record, now: u64, factors: Option<&Factors>) -> Person {
 pub(super) async fn list(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Query(which): Query<Which>,
+    Query(query): Query<MfaUserQuery>,
 ) -> Response {
-    let found = match &which.user {
+    let found = match &query.user {
         Some(user) => admin
-            .factors_of(&actor, user)
+            .user_factors(&actor, user)
             .await
-            .map(|one| (vec![one], 0)),
+            .map(|single| (vec![single], 0)),
         None => admin.all_factors(&actor).await,
     };
-    let (records, closed) = match found {
+    let (records, unreadable) = match found {
         Ok(found) => found,
-        Err(hindrance) => return hindrance.answer(),
+        Err(error) => return error.to_response(),
     };
-    let now = admin.handle.date_now();
-    let limit = which.limit.unwrap_or(LIMIT_DEFAULT);
-    let mut people: Vec<Person> = records
+    let now = admin.handle.wall_now();
+    let limit = query.limit.unwrap_or(DEFAULT_LIMIT);
+    let mut users: Vec<MfaUser> = records
         .iter()
         .take(limit)
-        .map(|record| shown(record, now, admin.factors.as_ref()))
+        .map(|record| to_mfa_user(record, now, admin.factors.as_ref()))
         .collect();
-    if let (Some(_), [record], [person]) = (&which.user, &*records, &mut *people) {
-        person.known = Some(admin.knows(record).await);
+    if let (Some(_), [record], [entry]) = (&query.user, &*records, &mut *users) {
+        entry.known = Some(admin.owner_exists(record).await);
     }
-    Json(People {
-        people,
+    Json(MfaUserList {
+        users,
         total: records.len(),
-        unreadable: closed,
+        unreadable,
     })
     .into_response()
 }
@@ -310,56 +345,62 @@ pub(super) async fn list(
 /// `POST /admin/v1/factors/reset`
 pub(super) async fn reset(
     State(admin): State<Admin>,
-    Extension(helper): Extension<Helper>,
-    Form(Named { user, force }): Form<Named>,
+    Extension(agent): Extension<SupportAgent>,
+    Form(MfaResetRequest { user, force }): Form<MfaResetRequest>,
 ) -> Response {
     let user = &TypedName::new(&user);
     if user.is_empty() {
-        return refusal(
+        return error_response(
             StatusCode::BAD_REQUEST,
             "specify the user whose factors to remove",
         );
     }
 
-    if let Some(doubt) = admin.doubt(user.as_str()).await.filter(|_| !force) {
-        let says = format!(
-            "{user}: {doubt}. Check the spelling. To issue a bypass code for enrolling a first \
+    if let Some(problem) = admin
+        .check_reset_target(user.as_str())
+        .await
+        .filter(|_| !force)
+    {
+        let message = format!(
+            "{user}: {problem}. Check the spelling. To issue a bypass code for enrolling a first \
              factor, repeat with --force"
         );
-        return refusal(StatusCode::NOT_FOUND, says);
+        return error_response(StatusCode::NOT_FOUND, message);
     }
-    match admin.reset_factors(&helper, user, None).await {
-        Ok(ResetDone::Changed) => refusal(StatusCode::CONFLICT, "the factors have changed"),
-        Ok(ResetDone::Waits(first)) => Json(Answer {
-            waits: Some(Waits {
-                wanted_by: first,
-                you: helper.actor.person,
+    match admin.reset_factors(&agent, user, None).await {
+        Ok(MfaResetResult::Conflict) => {
+            error_response(StatusCode::CONFLICT, "the factors have changed")
+        }
+        Ok(MfaResetResult::AwaitingApproval(requester)) => Json(MfaResetResponse {
+            pending: Some(ApprovalRequired {
+                requested_by: requester,
+                current_operator: agent.actor.identity,
             }),
-            ..Answer::default()
+            ..MfaResetResponse::default()
         })
         .into_response(),
-        Ok(ResetDone::Done {
-            person,
-            pass,
+        Ok(MfaResetResult::Done {
+            owner,
+            bypass_code,
             until,
-            ended,
-            partly,
-        }) => Json(Answer {
+            sessions_ended,
+            sessions_left,
+        }) => Json(MfaResetResponse {
             reset: true,
-            waits: None,
-            done: Some(Removed {
-                pass: Pass {
-                    user: person.into(),
-                    pass: pass.to_string(),
-                    until: clock::stamp(until),
+            pending: None,
+            completed: Some(CompletedMfaReset {
+                bypass: BypassCodeInfo {
+                    user: owner.into(),
+                    code: bypass_code.to_string(),
+                    until: clock::format_timestamp(until),
                 },
-                account: admin.account_address(),
-                ended,
-                sessions_left: partly,
+                account: admin.account_url(),
+                ended: sessions_ended,
+                sessions_left,
             }),
         })
         .into_response(),
-        Err(error) => refused(&error.into()),
+        Err(error) => change_error_response(&error.into()),
     }
 }
 
@@ -367,48 +408,48 @@ pub(super) async fn reset(
 pub(super) async fn import(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(Import {
-        people,
-        trial,
+    Json(FactorImportRequest {
+        users,
+        dry_run,
         key_host,
-    }): Json<Import>,
+    }): Json<FactorImportRequest>,
 ) -> Response {
     if actor.client.is_some() {
-        let says = "only the Unix socket ops.admin_socket accepts secrets";
-        return refusal(StatusCode::FORBIDDEN, says);
+        let message = "only the Unix socket ops.admin_socket accepts secrets";
+        return error_response(StatusCode::FORBIDDEN, message);
     }
     let Ok(factors) = admin.second_factors().cloned() else {
-        return refused(&ChangeRefusal::NotReady);
+        return change_error_response(&DocumentChangeError::NotReady);
     };
-    let has_keys = people.iter().any(|one| !one.keys.is_empty());
+    let has_keys = users.iter().any(|user| !user.keys.is_empty());
     if has_keys || key_host.is_some() {
-        let fit = work_here(&admin.config.load(), &key_host.unwrap_or_default());
-        if let Err(says) = fit {
-            return refusal(StatusCode::BAD_REQUEST, says);
+        let host_check = check_rp_id(&admin.config.load(), &key_host.unwrap_or_default());
+        if let Err(message) = host_check {
+            return error_response(StatusCode::BAD_REQUEST, message);
         }
     }
-    let asked = people.len();
+    let requested = users.len();
     // In a task of its own: the record must have the change even if the client has gone.
-    let importing = tokio::spawn(async move {
-        let left_out = factors.import(people, &actor.name, trial).await?;
-        let taken = asked.saturating_sub(left_out.count());
-        if !trial && taken > 0 {
-            let what = format!("second factors of {taken} people");
-            admin.record(&actor, Action::SecondFactorsImported, what);
+    let job = tokio::spawn(async move {
+        let skipped = factors.import(users, &actor.name, dry_run).await?;
+        let imported = requested.saturating_sub(skipped.count());
+        if !dry_run && imported > 0 {
+            let resource = format!("second factors of {imported} people");
+            admin.audit_action(&actor, AuditAction::SecondFactorsImported, resource);
         }
-        Ok::<_, ChangeRefusal>((taken, left_out))
+        Ok::<_, DocumentChangeError>((imported, skipped))
     });
-    match importing.await {
-        Ok(Ok((taken, left_out))) => {
-            let LeftOut { known, refused } = left_out;
-            Json(Imported {
-                taken,
-                known,
-                refused,
+    match job.await {
+        Ok(Ok((imported, skipped))) => {
+            let SkippedImports { existing, invalid } = skipped;
+            Json(FactorImportResult {
+                imported,
+                existing,
+                refused: invalid,
             })
             .into_response()
         }
-        Ok(Err(error)) => refused(&error),
-        Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        Ok(Err(error)) => change_error_response(&error),
+        Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }

@@ -9,45 +9,49 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use castor_saml::keys::Certificate;
-use castor_saml::metadata::{LENGTH_MAX, entity, entity_id};
-use castor_saml::xml::Limits;
+use castor_saml::metadata::{MAX_METADATA_BYTES, entity_id, find_entity};
+use castor_saml::xml::XmlLimits;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use jiff::Timestamp;
 use tokio::task::{JoinSet, spawn_blocking};
 
 use super::Admin;
-use super::api::refusal;
-use castor_api::federation::{Copies, CopyQuery, FederationCopy, OwnMetadata};
+use super::api::error_response;
+use castor_api::federation::{
+    FederationCopies, FederationCopy, FederationCopyQuery, IdpMetadataResponse,
+};
 use castor_config::pem;
-use castor_metadata::query_url;
-use castor_ops::outbound::{Outbound, OutboundRequest, Patience, Purpose, Reach, Target};
-use castor_saml_idp::Saml;
+use castor_metadata::mdq_url;
+use castor_ops::outbound::{
+    CallPurpose, CallTarget, DownloadTimeouts, NetworkScope, OutboundClient, OutboundRequest,
+};
+use castor_saml_idp::SamlIdp;
 use castor_services::RegisteredService;
 use castor_services::saml::MetadataSource;
 use castor_util::clock;
 
 /// Stands for the entity id in the URL of an MDQ server.
-const ENTITY_ID: &str = "{0}";
+const ENTITY_ID_PLACEHOLDER: &str = "{0}";
 /// Most MDQ servers that are asked.
-const SERVERS_MAX: usize = 8;
+const MAX_MDQ_SERVERS: usize = 8;
 /// How long the file of a federation may be on its way.
-const DOWNLOAD: Patience = Patience {
-    pause: Duration::from_secs(30),
-    step: 1,
-    most: Duration::from_secs(300),
+const AGGREGATE_TIMEOUTS: DownloadTimeouts = DownloadTimeouts {
+    stall: Duration::from_secs(30),
+    step_bytes: 1,
+    total: Duration::from_secs(300),
 };
 const ACCEPT: HeaderValue = HeaderValue::from_static("application/samlmetadata+xml, */*;q=0.1");
 
 /// What these endpoints need.
 #[derive(Clone, Debug)]
-pub(super) struct Federation {
-    pub(super) saml: Saml,
-    pub(super) outbound: Outbound,
+pub(super) struct FederationClient {
+    pub(super) saml: SamlIdp,
+    pub(super) outbound: OutboundClient,
 }
 
 /// Where a copy is.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Source {
+struct FederationSource {
     url: String,
     /// The PEM text of those who may have signed it, or why it cannot be read.
     signers: Option<Result<String, String>>,
@@ -55,66 +59,71 @@ struct Source {
 
 /// `GET /admin/v1/saml/metadata`
 pub(super) async fn show(State(admin): State<Admin>) -> Response {
-    let Some(text) = admin.own_metadata() else {
+    let Some(text) = admin.idp_metadata() else {
         return no_metadata();
     };
     let services = admin.services.snapshot();
-    let released = services.iter().flat_map(|service| categories(service));
+    let released = services
+        .iter()
+        .flat_map(|service| released_categories(service));
     let released: BTreeSet<String> = released.collect();
-    let own = OwnMetadata {
+    let body = IdpMetadataResponse {
         text,
         released: released.into_iter().collect(),
         ca_file: admin.config.load().outbound.ca_file.clone(),
     };
-    Json(own).into_response()
+    Json(body).into_response()
 }
 
 /// `POST /admin/v1/saml/metadata/copies`: asks federations for the identity provider. Changes nothing.
-pub(super) async fn copies(State(admin): State<Admin>, Json(query): Json<CopyQuery>) -> Response {
-    let id = admin.own_metadata().and_then(|text| entity_id(&text));
+pub(super) async fn copies(
+    State(admin): State<Admin>,
+    Json(query): Json<FederationCopyQuery>,
+) -> Response {
+    let id = admin.idp_metadata().and_then(|text| entity_id(&text));
     let (Some(id), Some(federation)) = (id, admin.federation.clone()) else {
         return no_metadata();
     };
-    let now = clock::timestamp(admin.handle.date_now());
+    let now = clock::timestamp(admin.handle.wall_now());
     let signers = query.certificates.map(Ok);
     let sources = match query.url {
-        Some(url) => vec![Source { url, signers }],
+        Some(url) => vec![FederationSource { url, signers }],
         None => {
             let servers = spawn_blocking(move || admin.mdq_servers());
             servers.await.unwrap_or_default()
         }
     };
-    let mut asking = JoinSet::new();
+    let mut fetches = JoinSet::new();
     for source in sources {
         let (outbound, id) = (federation.outbound.clone(), id.clone());
-        asking.spawn(async move {
-            let answer = source.ask(&outbound, id, now).await;
-            let is_refused = matches!(answer, Ok(Err(_)));
-            let found = answer.flatten();
+        fetches.spawn(async move {
+            let result = source.fetch_entity(&outbound, id, now).await;
+            let is_refused = matches!(result, Ok(Err(_)));
+            let copy = result.flatten();
             FederationCopy {
                 is_verified: source.signers.is_some(),
                 source: source.url,
                 is_refused,
-                problem: found.as_ref().err().cloned(),
-                text: found.ok().flatten(),
+                problem: copy.as_ref().err().cloned(),
+                text: copy.ok().flatten(),
             }
         });
     }
-    let mut copies = asking.join_all().await;
-    copies.sort_by(|one, other| one.source.cmp(&other.source));
-    Json(Copies { copies }).into_response()
+    let mut copies = fetches.join_all().await;
+    copies.sort_by(|a, b| a.source.cmp(&b.source));
+    Json(FederationCopies { copies }).into_response()
 }
 
 fn no_metadata() -> Response {
-    let says = "there is no metadata yet: set http.public_url, and run `castor saml keys init`";
-    refusal(StatusCode::NOT_FOUND, says)
+    let message = "there is no metadata yet: set http.public_url, and run `castor saml keys init`";
+    error_response(StatusCode::NOT_FOUND, message)
 }
 
 /// The entity categories to which a definition releases attributes.
-fn categories(service: &RegisteredService) -> Vec<String> {
+fn released_categories(service: &RegisteredService) -> Vec<String> {
     // A category counts only in signed metadata.
-    let terms = service.saml.as_ref();
-    let is_signed = terms.is_some_and(|terms| terms.metadata.signature.is_some());
+    let saml = service.saml.as_ref();
+    let is_signed = saml.is_some_and(|saml| saml.metadata.signature.is_some());
     let categories = service.release.categories().into_iter();
     categories
         .filter(|_| is_signed)
@@ -123,26 +132,26 @@ fn categories(service: &RegisteredService) -> Vec<String> {
 }
 
 impl Admin {
-    fn own_metadata(&self) -> Option<String> {
+    fn idp_metadata(&self) -> Option<String> {
         let federation = self.federation.as_ref()?;
         federation.saml.metadata(&self.config.load())
     }
 
     /// Whether the settings say that the institution is in a federation, or wants to join one.
     pub(super) fn is_in_federation(&self) -> bool {
-        let own = &self.config.load().federation;
-        own.organization.name.is_some() || !own.categories.is_empty()
+        let federation = &self.config.load().federation;
+        federation.organization.name.is_some() || !federation.categories.is_empty()
     }
 
     /// The MDQ servers of the definitions. If some of these release by category, the others are no federations. Blocking.
-    fn mdq_servers(&self) -> Vec<Source> {
-        let (mut of_federations, mut others) = (BTreeSet::new(), BTreeSet::new());
+    fn mdq_servers(&self) -> Vec<FederationSource> {
+        let (mut federations, mut others) = (BTreeSet::new(), BTreeSet::new());
         for service in self.services.snapshot().iter() {
-            let Some(metadata) = service.saml.as_ref().map(|terms| &terms.metadata) else {
+            let Some(metadata) = service.saml.as_ref().map(|saml| &saml.metadata) else {
                 continue;
             };
-            for place in &metadata.sources {
-                let MetadataSource::Query(url) = place else {
+            for source in &metadata.sources {
+                let MetadataSource::Query(url) = source else {
                     continue;
                 };
                 let signers = metadata.signature.as_ref().map(|signature| {
@@ -151,57 +160,60 @@ impl Admin {
                     text.map_err(|error| format!("{}: {error}", path.display()))
                 });
                 let url = url.clone();
-                match categories(service).is_empty() {
-                    true => others.insert(Source { url, signers }),
-                    false => of_federations.insert(Source { url, signers }),
+                match released_categories(service).is_empty() {
+                    true => others.insert(FederationSource { url, signers }),
+                    false => federations.insert(FederationSource { url, signers }),
                 };
             }
         }
-        let servers = match of_federations.is_empty() {
+        let servers = match federations.is_empty() {
             true => others,
-            false => of_federations,
+            false => federations,
         };
-        servers.into_iter().take(SERVERS_MAX).collect()
+        servers.into_iter().take(MAX_MDQ_SERVERS).collect()
     }
 }
 
-impl Source {
+impl FederationSource {
     /// The entity as this source has it; `None` if it does not know it. The inner error is about the text that has come.
-    async fn ask(
+    async fn fetch_entity(
         &self,
-        outbound: &Outbound,
+        outbound: &OutboundClient,
         id: String,
         now: Timestamp,
     ) -> Result<Result<Option<String>, String>, String> {
         let signers = self.signers.clone().transpose()?;
-        let signers = signers.map(|text| Certificate::read_all(&text)).transpose();
+        let signers = signers
+            .map(|text| Certificate::parse_all(&text))
+            .transpose();
         let signers = signers.map_err(|error| format!("the federation's certificate: {error}"))?;
-        let is_mdq = self.url.contains(ENTITY_ID);
-        let url = query_url(&self.url, &id);
-        let call = OutboundRequest {
-            purpose: Purpose::Metadata,
-            target: Target::parse(&url).map_err(|error| error.to_string())?,
-            reach: Reach::Public,
-            plain: signers.is_some(),
-            posted: None,
-            answer_max: if is_mdq {
-                Limits::METADATA.bytes
+        let is_mdq = self.url.contains(ENTITY_ID_PLACEHOLDER);
+        let url = mdq_url(&self.url, &id);
+        let request = OutboundRequest {
+            purpose: CallPurpose::Metadata,
+            target: CallTarget::parse(&url).map_err(|error| error.to_string())?,
+            scope: NetworkScope::Public,
+            allow_http: signers.is_some(),
+            body: None,
+            max_response_bytes: if is_mdq {
+                XmlLimits::METADATA.max_bytes
             } else {
-                LENGTH_MAX
+                MAX_METADATA_BYTES
             },
         };
         let headers = HeaderMap::from_iter([(header::ACCEPT, ACCEPT)]);
-        let answer = outbound
-            .download(call, headers, (!is_mdq).then_some(DOWNLOAD))
+        let response = outbound
+            .download(request, headers, (!is_mdq).then_some(AGGREGATE_TIMEOUTS))
             .await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        match answer.status {
+        let response = response.map_err(|error| error.to_string())?;
+        match response.status {
             StatusCode::NOT_FOUND | StatusCode::GONE if is_mdq => return Ok(Ok(None)),
             status if !status.is_success() => return Err(format!("status {}", status.as_u16())),
             _ => {}
         }
-        let found = spawn_blocking(move || entity(&answer.body, (signers.as_deref(), now), &id));
-        let found = found.await.map_err(|error| error.to_string())?;
-        Ok(found.map_err(|error| error.to_string()))
+        let parsed =
+            spawn_blocking(move || find_entity(&response.body, (signers.as_deref(), now), &id));
+        let parsed = parsed.await.map_err(|error| error.to_string())?;
+        Ok(parsed.map_err(|error| error.to_string()))
     }
 }

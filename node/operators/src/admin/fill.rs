@@ -14,31 +14,31 @@ use axum::extract::{Extension, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Form, Json};
 use castor_proto::ticket::{Payload, Principal, Tgt};
-use castor_replication::driver::Handle;
-use castor_replication::engine::NewReusable;
+use castor_replication::driver::ReplicationHandle;
+use castor_replication::engine::NewReusableTicket;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::access::Actor;
-use super::api::refusal;
-use super::{Admin, DemoFill};
-use castor_ops::audit::Action;
+use super::api::error_response;
+use super::{Admin, DemoFillConfig};
+use castor_ops::audit::AuditAction;
 
 /// Most sessions in one request.
-const COUNT_MAX: u64 = 20_000;
+const MAX_SESSIONS_PER_REQUEST: u64 = 20_000;
 /// Sessions that are created at the same time: enough to fill the batches between nodes.
-const AT_ONCE: u64 = 128;
+const CONCURRENCY: u64 = 128;
 /// Number of different principals; after them the names repeat.
 const PRINCIPALS: u64 = 100_000;
 /// The file by which a folder of `castor demo` is recognised.
-const MARK: &str = "demo.json";
+const MARKER_FILE: &str = "demo.json";
 
 /// Which sessions to create.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Fill {
+pub(super) struct FillRequest {
     /// Number of the first session.
     from: u64,
     /// Number of sessions.
@@ -48,41 +48,45 @@ pub(super) struct Fill {
 pub(super) async fn fill(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(fill): Form<Fill>,
+    Form(request): Form<FillRequest>,
 ) -> Response {
     let Some(demo) = admin.demo.clone().filter(|demo| is_demo(&demo.folder)) else {
-        return refusal(
+        return error_response(
             StatusCode::FORBIDDEN,
             "synthetic sessions are made only on nodes that castor demo has set up",
         );
     };
-    if fill.count > COUNT_MAX {
-        return refusal(
+    if request.count > MAX_SESSIONS_PER_REQUEST {
+        return error_response(
             StatusCode::BAD_REQUEST,
-            format!("at most {COUNT_MAX} sessions at a time"),
+            format!("at most {MAX_SESSIONS_PER_REQUEST} sessions at a time"),
         );
     }
-    let what = format!("{} synthetic sessions", fill.count);
-    admin.record(&actor, Action::TicketGrantingTicketCreated, what);
-    match create_all(&admin.handle, &demo, fill).await {
-        Ok(()) => Json(json!({ "created": fill.count })).into_response(),
-        Err(says) => refusal(StatusCode::SERVICE_UNAVAILABLE, says),
+    let resource = format!("{} synthetic sessions", request.count);
+    admin.audit_action(&actor, AuditAction::TicketGrantingTicketCreated, resource);
+    match create_all(&admin.handle, &demo, request).await {
+        Ok(()) => Json(json!({ "created": request.count })).into_response(),
+        Err(message) => error_response(StatusCode::SERVICE_UNAVAILABLE, message),
     }
 }
 
 fn is_demo(folder: &Path) -> bool {
-    let Ok(text) = std::fs::read_to_string(folder.join(MARK)) else {
+    let Ok(text) = std::fs::read_to_string(folder.join(MARKER_FILE)) else {
         return false;
     };
     serde_json::from_str::<serde_json::Value>(&text)
-        .is_ok_and(|mark| mark["version"].is_u64() && mark["nodes"].is_array())
+        .is_ok_and(|marker| marker["version"].is_u64() && marker["nodes"].is_array())
 }
 
-async fn create_all(handle: &Handle, demo: &Arc<DemoFill>, fill: Fill) -> Result<(), String> {
-    let next = Arc::new(AtomicU64::new(fill.from));
-    let end = fill.from.saturating_add(fill.count);
+async fn create_all(
+    handle: &ReplicationHandle,
+    demo: &Arc<DemoFillConfig>,
+    request: FillRequest,
+) -> Result<(), String> {
+    let next = Arc::new(AtomicU64::new(request.from));
+    let end = request.from.saturating_add(request.count);
     let mut workers: JoinSet<Result<(), String>> = JoinSet::new();
-    for _ in 0..AT_ONCE.min(fill.count) {
+    for _ in 0..CONCURRENCY.min(request.count) {
         let (handle, demo, next) = (handle.clone(), Arc::clone(demo), Arc::clone(&next));
         workers.spawn(async move {
             loop {
@@ -90,28 +94,28 @@ async fn create_all(handle: &Handle, demo: &Arc<DemoFill>, fill: Fill) -> Result
                 if number >= end {
                     return Ok(());
                 }
-                let new = session(number, handle.now(), &demo);
+                let ticket = synthetic_session(number, handle.now(), &demo);
                 handle
-                    .create(new)
+                    .create(ticket)
                     .await
                     .map_err(|error| error.to_string())?;
             }
         });
     }
-    while let Some(done) = workers.join_next().await {
-        done.map_err(|error| error.to_string())??;
+    while let Some(result) = workers.join_next().await {
+        result.map_err(|error| error.to_string())??;
     }
     Ok(())
 }
 
-fn session(number: u64, now: u64, demo: &DemoFill) -> NewReusable {
-    NewReusable {
+fn synthetic_session(number: u64, now: u64, demo: &DemoFillConfig) -> NewReusableTicket {
+    NewReusableTicket {
         id: None,
-        life_ms: demo.life_ms,
+        lifetime_ms: demo.lifetime_ms,
         idle_ms: demo.idle_ms,
         ancestors: Vec::new(),
         payload: Payload::Tgt(Tgt {
-            principal: principal(number % PRINCIPALS),
+            principal: synthetic_principal(number % PRINCIPALS),
             authenticated_at: now,
             handler: "demo".to_owned(),
             remember_me: false,
@@ -128,17 +132,17 @@ fn session(number: u64, now: u64, demo: &DemoFill) -> NewReusable {
 }
 
 /// An invented principal with 10 attributes.
-fn principal(number: u64) -> Principal {
+fn synthetic_principal(number: u64) -> Principal {
     let id = format!("user{number:06}");
     let department = ["Library", "Physics", "History", "Design", "Music"];
     let department = department[usize::try_from(number % 5).unwrap_or(0)];
-    let one = |name: &str, value: String| (name.to_owned(), vec![value]);
+    let single = |name: &str, value: String| (name.to_owned(), vec![value]);
     let attributes = vec![
-        one("displayName", format!("Person {number:06}")),
-        one("givenName", "Person".to_owned()),
-        one("sn", format!("{number:06}")),
-        one("mail", format!("{id}@example.org")),
-        one("eduPersonPrincipalName", format!("{id}@example.org")),
+        single("displayName", format!("Person {number:06}")),
+        single("givenName", "Person".to_owned()),
+        single("sn", format!("{number:06}")),
+        single("mail", format!("{id}@example.org")),
+        single("eduPersonPrincipalName", format!("{id}@example.org")),
         (
             "eduPersonAffiliation".to_owned(),
             vec!["member".to_owned(), "student".to_owned()],
@@ -147,9 +151,9 @@ fn principal(number: u64) -> Principal {
             "memberOf".to_owned(),
             vec![format!("{department} students"), "library".to_owned()],
         ),
-        one("department", department.to_owned()),
-        one("employeeNumber", (100_000 + number).to_string()),
-        one("preferredLanguage", "en".to_owned()),
+        single("department", department.to_owned()),
+        single("employeeNumber", (100_000 + number).to_string()),
+        single("preferredLanguage", "en".to_owned()),
     ];
     Principal { id, attributes }
 }
@@ -159,16 +163,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_repeat_after_a_hundred_thousand_and_have_ten_attributes() {
-        assert_eq!(principal(7), principal(7));
-        assert_ne!(principal(7), principal(8));
-        assert_eq!(principal(99_999).attributes.len(), 10);
-        let demo = DemoFill {
+    fn principals_repeat_and_have_ten_attributes() {
+        assert_eq!(synthetic_principal(7), synthetic_principal(7));
+        assert_ne!(synthetic_principal(7), synthetic_principal(8));
+        assert_eq!(synthetic_principal(99_999).attributes.len(), 10);
+        let demo = DemoFillConfig {
             folder: "/d".into(),
-            life_ms: 5,
+            lifetime_ms: 5,
             idle_ms: 3,
         };
-        let name = |number| match session(number, 1, &demo).payload {
+        let name = |number| match synthetic_session(number, 1, &demo).payload {
             Payload::Tgt(tgt) => tgt.principal.id,
             other => panic!("{other:?}"),
         };
@@ -176,12 +180,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_folder_of_the_demo_counts() {
+    fn demo_folder_needs_valid_marker() {
         let dir = tempfile::tempdir().unwrap();
         assert!(!is_demo(dir.path()));
-        std::fs::write(dir.path().join(MARK), "{}").unwrap();
+        std::fs::write(dir.path().join(MARKER_FILE), "{}").unwrap();
         assert!(!is_demo(dir.path()));
-        std::fs::write(dir.path().join(MARK), r#"{"version":1,"nodes":[]}"#).unwrap();
+        std::fs::write(dir.path().join(MARKER_FILE), r#"{"version":1,"nodes":[]}"#).unwrap();
         assert!(is_demo(dir.path()));
     }
 }

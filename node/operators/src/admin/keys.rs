@@ -10,48 +10,48 @@ use serde::Deserialize;
 
 use super::Admin;
 use super::access::Actor;
-use super::api::{Named, refusal};
-use super::sessions::{Filter, LIMIT_MAX};
-use castor_api::keys::{Changed, Key, Keys, Ring};
-use castor_api::members::Judged;
+use super::api::{NodeRequest, error_response};
+use super::sessions::{MAX_SESSION_LIMIT, SessionFilter};
+use castor_api::keys::{ClusterKeyInfo, ClusterKeyList, KeyRingChanged, KeyRingExport};
+use castor_api::members::BanResponse;
 use castor_cluster::keys::KeyChangeError;
-use castor_cluster::keys::state::key_id;
-use castor_ops::audit::Action;
+use castor_cluster::keys::state::parse_key_id;
+use castor_ops::audit::AuditAction;
 use castor_util::clock;
 
 /// Selects a key.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Which {
+pub(super) struct RemoveKeyRequest {
     id: String,
     #[serde(default)]
     force: bool,
 }
 
-fn refused(error: KeyChangeError) -> Response {
+fn key_error_response(error: KeyChangeError) -> Response {
     let code = match error {
-        KeyChangeError::NotNow(_) | KeyChangeError::Busy => StatusCode::SERVICE_UNAVAILABLE,
-        KeyChangeError::Unknown | KeyChangeError::NotBanned(_) => StatusCode::NOT_FOUND,
+        KeyChangeError::Unavailable(_) | KeyChangeError::Busy => StatusCode::SERVICE_UNAVAILABLE,
+        KeyChangeError::UnknownKey | KeyChangeError::NotBanned(_) => StatusCode::NOT_FOUND,
         KeyChangeError::Store(_) | KeyChangeError::Secrets(_) => StatusCode::INTERNAL_SERVER_ERROR,
         _ => StatusCode::CONFLICT,
     };
-    refusal(code, error.to_string())
+    error_response(code, error.to_string())
 }
 
 /// `GET /admin/v1/keys`: the keys by their public ids, without any secret.
-pub(super) async fn list(State(admin): State<Admin>) -> Json<Keys> {
+pub(super) async fn list(State(admin): State<Admin>) -> Json<ClusterKeyList> {
     let (ring, state) = (admin.handle.keyring(), admin.keys.state());
-    let shown = |entry: &castor_proto::seal::KeyEntry| {
-        let used = state.get(entry.id()).and_then(|held| held.used);
-        Key {
+    let to_info = |entry: &castor_proto::seal::KeyEntry| {
+        let used = state.get(entry.id()).and_then(|stored| stored.active_since);
+        ClusterKeyInfo {
             id: entry.id().to_string(),
             role: entry.role().as_str().to_owned(),
-            created: clock::stamp(entry.key().created()),
-            used: used.map(clock::stamp),
+            created: clock::format_timestamp(entry.key().created()),
+            used: used.map(clock::format_timestamp),
         }
     };
-    let keys = ring.iter().map(shown).collect();
-    Json(Keys { keys })
+    let keys = ring.iter().map(to_info).collect();
+    Json(ClusterKeyList { keys })
 }
 
 /// `GET /admin/v1/keys/export`: the keys themselves, for processes of this machine only.
@@ -60,14 +60,14 @@ pub(super) async fn export(
     Extension(actor): Extension<Actor>,
 ) -> Response {
     if actor.client.is_some() {
-        return refusal(
+        return error_response(
             StatusCode::FORBIDDEN,
             "only the Unix socket ops.admin_socket gives out keys",
         );
     }
-    admin.record(&actor, Action::KeysExported, "keys".to_owned());
+    admin.audit_action(&actor, AuditAction::KeysExported, "keys".to_owned());
     let ring = admin.keys.export();
-    Json(Ring { ring }).into_response()
+    Json(KeyRingExport { ring }).into_response()
 }
 
 /// `POST /admin/v1/keys/install`: gives all nodes a new key.
@@ -75,8 +75,8 @@ pub(super) async fn install(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    let done = admin.keys.install().await;
-    answer(&admin, &actor, Action::KeyInstalled, done)
+    let result = admin.keys.install().await;
+    audit_and_respond(&admin, &actor, AuditAction::KeyInstalled, result)
 }
 
 /// `POST /admin/v1/keys/use`: has all nodes use the installed key.
@@ -84,26 +84,26 @@ pub(super) async fn promote(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    let done = admin.keys.promote().await;
-    answer(&admin, &actor, Action::KeyUsed, done)
+    let result = admin.keys.promote().await;
+    audit_and_respond(&admin, &actor, AuditAction::KeyUsed, result)
 }
 
-fn answer(
+fn audit_and_respond(
     admin: &Admin,
     actor: &Actor,
-    action: Action,
-    done: Result<KeyId, KeyChangeError>,
+    action: AuditAction,
+    result: Result<KeyId, KeyChangeError>,
 ) -> Response {
-    match done {
+    match result {
         Ok(key) => {
-            admin.record(actor, action, format!("key {key}"));
-            Json(Changed {
+            admin.audit_action(actor, action, format!("key {key}"));
+            Json(KeyRingChanged {
                 key: key.to_string(),
-                ..Changed::default()
+                ..KeyRingChanged::default()
             })
             .into_response()
         }
-        Err(error) => refused(error),
+        Err(error) => key_error_response(error),
     }
 }
 
@@ -114,19 +114,19 @@ pub(super) async fn rotate(
 ) -> Response {
     match admin.keys.rotate().await {
         Ok(rotated) => {
-            admin.record(&actor, Action::KeyUsed, format!("key {}", rotated.key));
+            admin.audit_action(&actor, AuditAction::KeyUsed, format!("key {}", rotated.key));
             let removed: Vec<String> = rotated.removed.iter().map(ToString::to_string).collect();
             for key in &removed {
-                admin.record(&actor, Action::KeyRemoved, format!("key {key}"));
+                admin.audit_action(&actor, AuditAction::KeyRemoved, format!("key {key}"));
             }
-            Json(Changed {
+            Json(KeyRingChanged {
                 key: rotated.key.to_string(),
                 removed: Some(removed),
                 sessions: None,
             })
             .into_response()
         }
-        Err(error) => refused(error),
+        Err(error) => key_error_response(error),
     }
 }
 
@@ -136,8 +136,8 @@ pub(super) async fn rotate_data_key(
     Extension(actor): Extension<Actor>,
 ) -> Response {
     match admin.keys.rotate_data_key(u64::MAX).await.transpose() {
-        Some(done) => answer(&admin, &actor, Action::DataKeyRotated, done),
-        None => refusal(
+        Some(result) => audit_and_respond(&admin, &actor, AuditAction::DataKeyRotated, result),
+        None => error_response(
             StatusCode::CONFLICT,
             "the cluster stores no secrets yet, so it has no data key",
         ),
@@ -148,23 +148,23 @@ pub(super) async fn rotate_data_key(
 pub(super) async fn remove(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(Which { id, force }): Form<Which>,
+    Form(RemoveKeyRequest { id, force }): Form<RemoveKeyRequest>,
 ) -> Response {
-    let Some(id) = key_id(&id) else {
-        return refused(KeyChangeError::Unknown);
+    let Some(id) = parse_key_id(&id) else {
+        return key_error_response(KeyChangeError::UnknownKey);
     };
     let removed = admin.keys.remove(id, force).await;
     let missing = match removed {
-        Err(error @ KeyChangeError::Missing(_)) => Some(error),
-        Err(error) => return refused(error),
+        Err(error @ KeyChangeError::NotPropagated(_)) => Some(error),
+        Err(error) => return key_error_response(error),
         Ok(()) => None,
     };
-    admin.record(&actor, Action::KeyRemoved, format!("key {id}"));
+    admin.audit_action(&actor, AuditAction::KeyRemoved, format!("key {id}"));
     // Nobody can use these sessions any more. Ending them tells their applications, and the record.
-    let filter = Filter {
-        without_key: true,
-        limit: Some(LIMIT_MAX),
-        ..Filter::default()
+    let filter = SessionFilter {
+        key_removed: true,
+        limit: Some(MAX_SESSION_LIMIT),
+        ..SessionFilter::default()
     };
     let mut sessions = 0;
     loop {
@@ -175,12 +175,12 @@ pub(super) async fn remove(
                     break;
                 }
             }
-            Err(hindrance) => return hindrance.answer(),
+            Err(error) => return error.to_response(),
         }
     }
     match missing {
-        Some(error) => refused(error),
-        None => Json(Changed {
+        Some(error) => key_error_response(error),
+        None => Json(KeyRingChanged {
             key: id.to_string(),
             removed: None,
             sessions: Some(sessions),
@@ -193,42 +193,42 @@ pub(super) async fn remove(
 pub(super) async fn ban(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(Named { node }): Form<Named>,
+    Form(NodeRequest { node }): Form<NodeRequest>,
 ) -> Response {
-    judge(&admin, &actor, &node, true).await
+    set_banned(&admin, &actor, &node, true).await
 }
 
 /// `POST /admin/v1/members/unban`: lets a banned node in again.
 pub(super) async fn unban(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(Named { node }): Form<Named>,
+    Form(NodeRequest { node }): Form<NodeRequest>,
 ) -> Response {
-    judge(&admin, &actor, &node, false).await
+    set_banned(&admin, &actor, &node, false).await
 }
 
-async fn judge(admin: &Admin, actor: &Actor, node: &str, banned: bool) -> Response {
+async fn set_banned(admin: &Admin, actor: &Actor, node: &str, banned: bool) -> Response {
     let Ok(name) = NodeName::parse(node) else {
-        return refusal(StatusCode::BAD_REQUEST, "this is not the name of a node");
+        return error_response(StatusCode::BAD_REQUEST, "this is not the name of a node");
     };
     let status = admin.handle.status().await;
     let is_member = status.is_ok_and(|status| status.peers.iter().any(|peer| peer.node == name));
-    let done = admin.keys.ban(&name, banned).await;
+    let result = admin.keys.set_ban(&name, banned).await;
     if matches!(
-        done,
-        Ok(_) | Err(KeyChangeError::Missing(_) | KeyChangeError::Store(_))
+        result,
+        Ok(_) | Err(KeyChangeError::NotPropagated(_) | KeyChangeError::Store(_))
     ) {
         let action = if banned {
-            Action::NodeBanned
+            AuditAction::NodeBanned
         } else {
-            Action::NodeAllowed
+            AuditAction::NodeUnbanned
         };
-        admin.record(actor, action, name.to_string());
+        admin.audit_action(actor, action, name.to_string());
     }
-    match done {
+    match result {
         Ok(key) => {
             let key = key.map(|key| key.to_string());
-            Json(Judged {
+            Json(BanResponse {
                 node: name.to_string(),
                 banned,
                 was_member: is_member,
@@ -236,6 +236,6 @@ async fn judge(admin: &Admin, actor: &Actor, node: &str, banned: bool) -> Respon
             })
             .into_response()
         }
-        Err(error) => refused(error),
+        Err(error) => key_error_response(error),
     }
 }

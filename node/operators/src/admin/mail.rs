@@ -8,38 +8,38 @@ use serde::Deserialize;
 
 use super::Admin;
 use super::access::Actor;
-use super::api::refusal;
-use castor_api::mail::Sent;
-use castor_ops::audit::Action;
-use castor_sso::factors::Factors;
+use super::api::error_response;
+use castor_api::mail::TestMailResponse;
+use castor_ops::audit::AuditAction;
+use castor_sso::factors::MfaManager;
 
 /// Who gets the mail.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct To {
+pub(super) struct TestMailRequest {
     address: String,
 }
 
 /// `POST /admin/v1/mail/test`: sends one mail, and says what the server has answered.
-pub(super) async fn test(
+pub(super) async fn send_test(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(To { address }): Form<To>,
+    Form(TestMailRequest { address }): Form<TestMailRequest>,
 ) -> Response {
-    let Some(mail) = admin.factors.as_ref().and_then(Factors::mail) else {
-        let says = "this node sends no mail";
-        return refusal(StatusCode::SERVICE_UNAVAILABLE, says);
+    let Some(mail) = admin.factors.as_ref().and_then(MfaManager::mail) else {
+        let message = "this node sends no mail";
+        return error_response(StatusCode::SERVICE_UNAVAILABLE, message);
     };
-    match mail.try_out(&address).await {
+    match mail.send_test(&address).await {
         Ok(server) => {
-            admin.record(&actor, Action::PersonTold, format!("test: {address}"));
-            Json(Sent {
+            admin.audit_action(&actor, AuditAction::MfaMailSent, format!("test: {address}"));
+            Json(TestMailResponse {
                 sent: true,
                 address,
                 server: Some(server),
             })
             .into_response()
         }
-        Err(error) => refusal(StatusCode::BAD_GATEWAY, error.to_string()),
+        Err(error) => error_response(StatusCode::BAD_GATEWAY, error.to_string()),
     }
 }

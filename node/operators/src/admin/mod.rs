@@ -18,18 +18,18 @@ mod consents;
 pub mod doctor;
 mod documents;
 mod events;
-mod everywhere;
 mod factors;
 mod federation;
 mod fill;
-mod find;
 mod help_desk;
 mod keys;
+mod lookup;
 mod mail;
 mod name_ids;
 mod oidc;
 mod outage;
-mod owners;
+mod ownership;
+mod peers;
 mod provider;
 mod refusals;
 mod saml;
@@ -43,141 +43,144 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
-use castor_cluster::voters::Voters;
-use castor_replication::driver::{Handle, RequestError};
+use castor_cluster::voters::VoterManager;
+use castor_replication::driver::{ReplicationError, ReplicationHandle};
 use castor_web::routing::{delete, get, post};
 use tokio::sync::Semaphore;
 
-use castor_api::saml::Application;
-use castor_api::status::Status;
-use castor_authn::{Authenticator, Chain, InForce, Throttle};
+use castor_api::saml::ServiceProviderInfo;
+use castor_api::status::NodeStatus;
+use castor_authn::{Authenticator, AuthenticatorChain, ReloadableList, Throttle};
 use castor_cluster::documents::Documents;
-use castor_cluster::keys::Keeper;
-use castor_cluster::questions::Questions;
-use castor_cluster::snapshot::Snapshots;
-use castor_config::Live;
+use castor_cluster::keys::KeyManager;
+use castor_cluster::peer_query::PeerQueries;
+use castor_cluster::snapshot::SessionSnapshots;
+use castor_config::LiveConfig;
 use castor_ops::audit::Audit;
-use castor_ops::capacity::Recorder;
+use castor_ops::capacity::PeakRecorder;
 use castor_ops::health::Health;
-use castor_ops::outbound::Outbound;
-use castor_saml_idp::Saml;
-use castor_services::Registry;
-use castor_sso::factors::{Factors, Unreadable};
+use castor_ops::outbound::OutboundClient;
+use castor_saml_idp::SamlIdp;
+use castor_services::ServiceRegistry;
+use castor_sso::factors::{MfaManager, MfaReadError};
 use castor_sso::sign_in::Sso;
-use castor_sso::slo::Slo;
+use castor_sso::slo::SingleLogout;
 
-pub use access::{Actor, Helper, authorise};
-pub(crate) use api::refusal;
-pub(crate) use api::sessions::failed;
-pub(crate) use factors::ResetDone;
-pub(crate) use find::by_handle;
-pub(crate) use help_desk::NotHelped;
-pub use sessions::{Activity, Ended, EndedSession, Filter, LIMIT_MAX, Pick, Session};
-pub(crate) use throttles::Throttled;
-pub(crate) use tokens::Wish as TokenWish;
+pub use access::{Actor, SupportAgent, authorize};
+pub(crate) use api::error_response;
+pub(crate) use api::sessions::termination_error;
+pub(crate) use factors::MfaResetResult;
+pub(crate) use help_desk::HelpDeskError;
+pub(crate) use lookup::find_by_handle;
+pub use sessions::{
+    EndedSession, MAX_SESSION_LIMIT, SessionActivity, SessionFilter, SessionSelection,
+    StoredSession, TerminationResult,
+};
+pub(crate) use throttles::ThrottleQuery;
+pub(crate) use tokens::TokenOperation;
 
-pub use access::Access;
+pub use access::AdminAccess;
 pub use doctor::Doctor;
-pub use find::handle_of;
-pub use saml::{RunSamlTrial, SamlReport};
+pub use lookup::ticket_handle;
+pub use saml::{SamlPreviewFn, SamlReportFn};
 
 /// Requests that may end sessions at the same time. Each goes on after its client has disconnected.
-const ENDING_MAX: usize = 4;
+const MAX_CONCURRENT_TERMINATIONS: usize = 4;
 /// Searches through all sessions at the same time: each keeps a processor busy for seconds.
-const SCANS_MAX: usize = 2;
+const MAX_CONCURRENT_SCANS: usize = 2;
 /// Look-ups at the same time; more of them wait.
-const LOOK_UPS_MAX: usize = 8;
+const MAX_CONCURRENT_LOOKUPS: usize = 8;
 
 /// What the API works on.
 #[derive(Clone)]
 pub struct Admin {
-    handle: Handle,
-    keys: Keeper,
-    snapshots: Snapshots,
+    handle: ReplicationHandle,
+    keys: KeyManager,
+    snapshots: SessionSnapshots,
     audit: Audit,
-    slo: Slo,
+    slo: SingleLogout,
     throttle: Throttle,
     prefix: String,
-    config: Live,
-    services: Arc<Registry>,
+    config: LiveConfig,
+    services: Arc<ServiceRegistry>,
     /// Permits for searches through all sessions.
-    scans: Arc<Semaphore>,
+    scan_permits: Arc<Semaphore>,
     /// Permits for searches that take only a moment.
-    look_ups: Arc<Semaphore>,
+    lookup_permits: Arc<Semaphore>,
     /// Permits for requests that end sessions.
-    endings: Arc<Semaphore>,
-    demo: Option<Arc<DemoFill>>,
+    termination_permits: Arc<Semaphore>,
+    demo: Option<Arc<DemoFillConfig>>,
     health: Health,
     doctor: Option<Doctor>,
     documents: Option<Documents>,
-    factors: Option<Factors>,
+    factors: Option<MfaManager>,
     /// Who can sign in.
-    people: InForce<dyn Authenticator>,
+    account_sources: ReloadableList<dyn Authenticator>,
     /// The same with all their attributes, which say who is an operator.
-    chain: Option<Chain>,
-    questions: Option<Questions>,
-    recorder: Option<Recorder>,
-    voters: Option<Voters>,
-    saml: Option<SamlReport>,
-    saml_trial: Option<RunSamlTrial>,
-    federation: Option<federation::Federation>,
+    chain: Option<AuthenticatorChain>,
+    peer_queries: Option<PeerQueries>,
+    recorder: Option<PeakRecorder>,
+    voters: Option<VoterManager>,
+    saml: Option<SamlReportFn>,
+    saml_preview: Option<SamlPreviewFn>,
+    federation: Option<federation::FederationClient>,
     /// Has the other providers at which people sign in.
     sso: Option<Arc<Sso>>,
 }
 
 /// Why a request of an operator cannot be done now.
 #[derive(Debug, thiserror::Error)]
-pub enum Hindrance {
+pub enum AdminError {
     /// Enough searches walk through the store.
     #[error(
         "other searches are running; try again in a moment, or search sessions by user or handle, which never has to wait \
          for them"
     )]
-    Searching,
+    TooManyScans,
     /// Enough requests are ending sessions.
     #[error("other requests are ending sessions; try again in a moment")]
-    Ending,
+    TooManyTerminations,
     /// Replication refuses.
     #[error("{0}")]
-    NotNow(RequestError),
+    Replication(ReplicationError),
     /// Second factors cannot be read.
     #[error(transparent)]
-    Unreadable(#[from] Unreadable),
+    UnreadableFactors(#[from] MfaReadError),
     /// A defect; the text is for the log.
     #[error("{0}")]
-    Failed(String),
+    Internal(String),
 }
 
 /// What [`Admin`] is made of.
 #[derive(Debug)]
-pub struct Parts {
+pub struct AdminParts {
     /// The replica.
-    pub handle: Handle,
+    pub handle: ReplicationHandle,
     /// The keys of the cluster.
-    pub keys: Keeper,
+    pub keys: KeyManager,
     /// Stops all nodes together.
-    pub snapshots: Snapshots,
+    pub snapshots: SessionSnapshots,
     /// The audit record.
     pub audit: Audit,
     /// Sends logout requests.
-    pub slo: Slo,
+    pub slo: SingleLogout,
     /// Failed sign-ins.
     pub throttle: Throttle,
     /// Path of the CAS endpoints, such as `/cas`.
     pub prefix: String,
     /// The configuration in force.
-    pub config: Live,
+    pub config: LiveConfig,
     /// The service definitions.
-    pub services: Arc<Registry>,
+    pub services: Arc<ServiceRegistry>,
 }
 
 /// What creating synthetic sessions needs; only nodes of `castor demo` have it.
 #[derive(Clone, Debug)]
-pub struct DemoFill {
+pub struct DemoFillConfig {
     /// The folder of the demo (`node.demo_folder`); every request checks its mark.
     pub folder: PathBuf,
     /// Lifetime of a session, in milliseconds.
-    pub life_ms: u64,
+    pub lifetime_ms: u64,
     /// Longest time between two uses, in milliseconds.
     pub idle_ms: u64,
 }
@@ -190,7 +193,7 @@ impl std::fmt::Debug for Admin {
 
 impl Admin {
     /// Puts the parts together.
-    pub fn new(parts: Parts) -> Self {
+    pub fn new(parts: AdminParts) -> Self {
         Self {
             health: Health::new(parts.handle.clone()),
             handle: parts.handle,
@@ -202,20 +205,20 @@ impl Admin {
             prefix: parts.prefix,
             config: parts.config,
             services: parts.services,
-            scans: Arc::new(Semaphore::new(SCANS_MAX)),
-            look_ups: Arc::new(Semaphore::new(LOOK_UPS_MAX)),
-            endings: Arc::new(Semaphore::new(ENDING_MAX)),
+            scan_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
+            lookup_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS)),
+            termination_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_TERMINATIONS)),
             demo: None,
             doctor: None,
             documents: None,
             factors: None,
-            people: Vec::new().into(),
+            account_sources: Vec::new().into(),
             chain: None,
-            questions: None,
+            peer_queries: None,
             recorder: None,
             voters: None,
             saml: None,
-            saml_trial: None,
+            saml_preview: None,
             federation: None,
             sso: None,
         }
@@ -223,14 +226,14 @@ impl Admin {
 
     /// Allows synthetic sessions if `castor demo` made the folder.
     #[must_use]
-    pub fn with_demo(mut self, demo: Option<DemoFill>) -> Self {
+    pub fn with_demo(mut self, demo: Option<DemoFillConfig>) -> Self {
         self.demo = demo.map(Arc::new);
         self
     }
 
     /// Allows `castor voters recover`.
     #[must_use]
-    pub fn with_voters(mut self, voters: Option<Voters>) -> Self {
+    pub fn with_voters(mut self, voters: Option<VoterManager>) -> Self {
         self.voters = voters;
         self
     }
@@ -267,53 +270,53 @@ impl Admin {
 
     /// Shows the second factors of people, and removes them.
     #[must_use]
-    pub fn with_factors(mut self, factors: Option<Factors>) -> Self {
+    pub fn with_factors(mut self, factors: Option<MfaManager>) -> Self {
         self.factors = factors;
         self
     }
 
     /// Notices names that nobody has.
     #[must_use]
-    pub fn with_people(mut self, people: &InForce<dyn Authenticator>) -> Self {
-        self.people = people.clone();
+    pub fn with_account_sources(mut self, sources: &ReloadableList<dyn Authenticator>) -> Self {
+        self.account_sources = sources.clone();
         self
     }
 
     /// Knows whom the help desk may not help.
     #[must_use]
-    pub fn with_chain(mut self, chain: &Chain) -> Self {
+    pub fn with_chain(mut self, chain: &AuthenticatorChain) -> Self {
         self.chain = Some(chain.clone());
         self
     }
 
     /// Shows the SAML applications, and what they learn of people.
     #[must_use]
-    pub fn with_saml(mut self, report: SamlReport, trial: RunSamlTrial) -> Self {
+    pub fn with_saml(mut self, report: SamlReportFn, preview: SamlPreviewFn) -> Self {
         self.saml = Some(report);
-        self.saml_trial = Some(trial);
+        self.saml_preview = Some(preview);
         self
     }
 
     /// Shows the metadata of the identity provider, and fetches the copies that federations have of it.
     #[must_use]
-    pub fn with_federation(mut self, saml: Saml, outbound: Outbound) -> Self {
-        self.federation = Some(federation::Federation { saml, outbound });
+    pub fn with_federation(mut self, saml: SamlIdp, outbound: OutboundClient) -> Self {
+        self.federation = Some(federation::FederationClient { saml, outbound });
         self
     }
 
     /// The SAML applications that this node knows.
-    pub(crate) fn saml_applications(&self) -> Vec<Application> {
+    pub(crate) fn service_providers(&self) -> Vec<ServiceProviderInfo> {
         let report = self.saml.as_ref().map(|report| report());
         report.unwrap_or_default().applications
     }
 
     /// The status of this node and its peers.
-    pub(crate) async fn status(&self) -> Status {
+    pub(crate) async fn status(&self) -> NodeStatus {
         self.health.status().await
     }
 
     /// The API below `/admin/v1`, for clients that pass `access`.
-    pub fn router(&self, access: Access) -> Router {
+    pub fn router(&self, access: AdminAccess) -> Router {
         Router::new()
             .route("/admin/v1/status", get(api::status))
             .route("/admin/v1/members", get(api::members))
@@ -335,23 +338,23 @@ impl Admin {
                 "/admin/v1/documents/{kind}",
                 get(documents::list)
                     .merge(post(documents::change))
-                    .layer(DefaultBodyLimit::max(backup::BYTES_MAX)),
+                    .layer(DefaultBodyLimit::max(backup::MAX_BODY_BYTES)),
             )
             .route("/admin/v1/documents/{kind}/{key}", get(documents::history))
             .route(
                 "/admin/v1/preview/documents/{kind}",
-                post(documents::preview).layer(DefaultBodyLimit::max(backup::BYTES_MAX)),
+                post(documents::preview).layer(DefaultBodyLimit::max(backup::MAX_BODY_BYTES)),
             )
-            .route("/admin/v1/accounts/unknown", post(accounts::unknown))
-            .merge(Self::owner_routes())
+            .route("/admin/v1/accounts/unknown", post(accounts::list_unknown))
+            .merge(Self::ownership_routes())
             .route(
                 "/admin/v1/factors/import",
-                post(factors::import).layer(DefaultBodyLimit::max(factors::BYTES_MAX)),
+                post(factors::import).layer(DefaultBodyLimit::max(factors::MAX_BODY_BYTES)),
             )
             .merge(Self::help_desk_routes())
             .merge(Self::token_routes())
             .merge(outage::routes())
-            .route("/admin/v1/mail/test", post(mail::test))
+            .route("/admin/v1/mail/test", post(mail::send_test))
             .merge(Self::saml_routes())
             .merge(Self::oidc_routes())
             .merge(Self::upstream_routes())
@@ -360,14 +363,14 @@ impl Admin {
                 "/admin/v1/backup",
                 get(backup::create)
                     .merge(post(backup::restore))
-                    .layer(DefaultBodyLimit::max(backup::BYTES_MAX)),
+                    .layer(DefaultBodyLimit::max(backup::MAX_BODY_BYTES)),
             )
             .route(
                 "/admin/v1/backup/preview",
-                post(backup::preview).layer(DefaultBodyLimit::max(backup::BYTES_MAX)),
+                post(backup::preview).layer(DefaultBodyLimit::max(backup::MAX_BODY_BYTES)),
             )
             .route("/admin/v1/capacity", get(capacity::show))
-            .route("/admin/v1/doctor", get(doctor::picture))
+            .route("/admin/v1/doctor", get(doctor::show))
             .route("/admin/v1/drain", post(api::drain))
             .route("/admin/v1/resume", post(api::resume))
             .route("/admin/v1/shutdown", post(api::shutdown))
@@ -377,12 +380,12 @@ impl Admin {
             .route("/admin/v1/sessions/{handle}", get(api::sessions::show))
             .route(
                 &format!("{}/actuator/throttles", self.prefix),
-                get(api::throttles::submissions).merge(delete(api::throttles::release)),
+                get(api::throttles::submissions).merge(delete(api::throttles::clear_all)),
             )
             .with_state(self.clone())
             .layer(axum::middleware::from_fn_with_state(
                 Arc::new(access),
-                authorise,
+                authorize,
             ))
     }
 
@@ -391,7 +394,7 @@ impl Admin {
         Router::new()
             .route("/admin/v1/factors", get(factors::list))
             .route("/admin/v1/factors/reset", post(factors::reset))
-            .route("/admin/v1/factors/pass", post(help_desk::pass))
+            .route("/admin/v1/factors/pass", post(help_desk::day_bypass))
             .route("/admin/v1/throttles", get(api::throttles::list))
             .route("/admin/v1/throttles/clear", post(api::throttles::clear))
             .route("/admin/v1/refusals", get(refusals::list))
@@ -402,10 +405,10 @@ impl Admin {
             .route("/admin/v1/factors/tokens", get(tokens::list))
             .route(
                 "/admin/v1/factors/tokens/import",
-                post(tokens::import).layer(DefaultBodyLimit::max(factors::BYTES_MAX)),
+                post(tokens::import).layer(DefaultBodyLimit::max(factors::MAX_BODY_BYTES)),
             )
-            .route("/admin/v1/factors/tokens/give", post(tokens::give))
-            .route("/admin/v1/factors/tokens/take", post(tokens::take_away))
+            .route("/admin/v1/factors/tokens/give", post(tokens::assign))
+            .route("/admin/v1/factors/tokens/take", post(tokens::unassign))
             .route("/admin/v1/factors/tokens/remove", post(tokens::remove))
     }
 
@@ -413,20 +416,20 @@ impl Admin {
     pub fn help_desk_router(&self) -> Router {
         Self::help_desk_routes()
             .route("/admin/v1/status", get(help_desk::status))
-            .fallback(help_desk::elsewhere)
+            .fallback(help_desk::fallback)
             .with_state(self.clone())
             .layer(axum::middleware::from_fn_with_state(
-                Arc::new(Access::HelpDesk),
-                authorise,
+                Arc::new(AdminAccess::HelpDesk),
+                authorize,
             ))
     }
 
     fn oidc_routes() -> Router<Self> {
         Router::new()
             .route("/admin/v1/oidc", get(oidc::show))
-            .route("/admin/v1/oidc/provider", get(oidc::provider))
-            .route("/admin/v1/oidc/client", get(oidc::client))
-            .route("/admin/v1/oidc/claims", get(claims::missing))
+            .route("/admin/v1/oidc/provider", get(oidc::show_provider))
+            .route("/admin/v1/oidc/client", get(oidc::show_client))
+            .route("/admin/v1/oidc/claims", get(claims::list_missing))
             .route("/admin/v1/oidc/keys", post(oidc::add))
             .route("/admin/v1/oidc/keys/activate", post(oidc::activate))
             .route("/admin/v1/oidc/keys/retire", post(oidc::retire))
@@ -435,7 +438,7 @@ impl Admin {
     fn saml_routes() -> Router<Self> {
         Router::new()
             .route("/admin/v1/saml", get(saml::show))
-            .route("/admin/v1/saml/trial", post(saml::try_visit))
+            .route("/admin/v1/saml/trial", post(saml::preview))
             .route("/admin/v1/saml/metadata", get(federation::show))
             .route("/admin/v1/saml/metadata/copies", post(federation::copies))
             .route("/admin/v1/saml/keys", post(saml::add))
@@ -443,7 +446,7 @@ impl Admin {
             .route("/admin/v1/saml/keys/retire", post(saml::retire))
             .route(
                 "/admin/v1/saml/name-ids",
-                post(name_ids::post).layer(DefaultBodyLimit::max(name_ids::BYTES_MAX)),
+                post(name_ids::post).layer(DefaultBodyLimit::max(name_ids::MAX_BODY_BYTES)),
             )
     }
 }

@@ -8,76 +8,80 @@ use serde::Deserialize;
 
 use super::Admin;
 use super::access::Actor;
-use super::api::refusal;
-use super::documents::refused;
-use castor_api::saml::Imported;
-use castor_cluster::documents::name_ids::{KnownName, Wish};
-use castor_cluster::documents::{ChangeRefusal, Documents};
-use castor_ops::audit::Action;
+use super::api::error_response;
+use super::documents::change_error_response;
+use castor_api::saml::NameIdsImported;
+use castor_cluster::documents::name_ids::{ImportedNameId, NameIdAction};
+use castor_cluster::documents::{DocumentChangeError, Documents};
+use castor_ops::audit::AuditAction;
 use castor_user::UserKey;
 use castor_user::name::to_nfc;
 
 /// Most bytes of names in one request.
-pub(super) const BYTES_MAX: usize = 16 << 20;
+pub(super) const MAX_BODY_BYTES: usize = 16 << 20;
 
 /// Names to take over.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Import {
-    names: Vec<KnownName>,
+pub(super) struct NameIdImportRequest {
+    names: Vec<ImportedNameId>,
     /// Removes them instead.
     #[serde(default)]
     remove: bool,
     /// Changes nothing.
-    #[serde(default)]
-    trial: bool,
+    #[serde(rename = "trial", default)]
+    dry_run: bool,
 }
 
 /// `POST /admin/v1/saml/name-ids`
 pub(super) async fn post(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(wanted): Json<Import>,
+    Json(request): Json<NameIdImportRequest>,
 ) -> Response {
     let documents = match admin.documents() {
         Ok(documents) => documents.clone(),
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
     // In a task of its own: the record must have the change even if the client has gone.
-    let importing = tokio::spawn(async move { admin.import(&documents, &actor, wanted).await });
-    match importing.await {
-        Ok(Ok(changed)) => Json(Imported { changed }).into_response(),
-        Ok(Err(error)) => refused(&error),
-        Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    let job = tokio::spawn(async move { admin.import_name_ids(&documents, &actor, request).await });
+    match job.await {
+        Ok(Ok(changed)) => Json(NameIdsImported { changed }).into_response(),
+        Ok(Err(error)) => change_error_response(&error),
+        Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }
 
 impl Admin {
     /// Returns how many names have changed.
-    async fn import(
+    async fn import_name_ids(
         &self,
         documents: &Documents,
         actor: &Actor,
-        wanted: Import,
-    ) -> Result<usize, ChangeRefusal> {
-        let Import {
+        request: NameIdImportRequest,
+    ) -> Result<usize, DocumentChangeError> {
+        let NameIdImportRequest {
             mut names,
             remove,
-            trial,
-        } = wanted;
-        for known in &mut names {
-            let written = to_nfc(&known.person).into_owned();
-            known.person = UserKey::of(&written).into();
-            known.written = (written != known.person).then_some(written);
+            dry_run,
+        } = request;
+        for entry in &mut names {
+            let spelling = to_nfc(&entry.user).into_owned();
+            entry.user = UserKey::new(&spelling).into();
+            entry.exact_name = (spelling != entry.user).then_some(spelling);
         }
-        let wish = if remove { Wish::Remove } else { Wish::Take };
-        let changed = documents.import_names((wish, names), trial, &actor.name);
+        let operation = if remove {
+            NameIdAction::Remove
+        } else {
+            NameIdAction::Import
+        };
+        let changed = documents.import_name_ids((operation, names), dry_run, &actor.name);
         let changed = changed.await?;
-        if !trial && changed > 0 {
+        if !dry_run && changed > 0 {
             let verb = if remove { "removed" } else { "taken over" };
-            self.record(
+            self.audit_action(
                 actor,
-                Action::SamlNamesImported,
+                AuditAction::SamlNamesImported,
                 format!("{changed} {verb}"),
             );
         }

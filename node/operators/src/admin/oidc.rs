@@ -3,8 +3,8 @@
 use axum::Json;
 use axum::extract::{Extension, Query, State};
 use axum::response::{IntoResponse, Response};
-use castor_api::oidc::{NamedOidcKey, NewOidcKey, OidcClient, OidcKey, OidcKeys, OidcProvider};
-use castor_documents::Version;
+use castor_api::oidc::{NewOidcKey, OidcClient, OidcKey, OidcKeyRequest, OidcKeys, OidcProvider};
+use castor_documents::DocumentVersion;
 use castor_oidc::jwk;
 use castor_signing::{KeyKind, PrivateKey};
 use http::StatusCode;
@@ -12,29 +12,29 @@ use serde::Deserialize;
 
 use super::Admin;
 use super::access::Actor;
-use super::api::refusal;
-use super::provider::addresses;
-use castor_cluster::documents::oidc_key::StoredKey;
-use castor_cluster::documents::saml_key::KeyState;
-use castor_cluster::documents::{Documents, OIDC_KEY, Seen};
-use castor_ops::audit::Action;
+use super::api::error_response;
+use super::provider::oidc_endpoints;
+use castor_cluster::documents::oidc_key::StoredOidcKey;
+use castor_cluster::documents::saml_key::SamlKeyState;
+use castor_cluster::documents::{Documents, OIDC_KEY, Precondition};
+use castor_ops::audit::AuditAction;
 use castor_services::connect;
 
 /// Most client ids that a message names.
-const NAMED_MAX: usize = 20;
+const MAX_LISTED_CLIENTS: usize = 20;
 /// Longest name of a key. Keys of other servers keep theirs.
-const KID_MAX: usize = 128;
+const MAX_KID_BYTES: usize = 128;
 
 /// The keys that this node can open.
-fn keys(documents: &Documents) -> Vec<(StoredKey, PrivateKey)> {
+fn load_keys(documents: &Documents) -> Vec<(StoredOidcKey, PrivateKey)> {
     let stored = documents.versions().read();
-    let versions: Vec<Version> = stored.of_kind(OIDC_KEY).cloned().collect();
+    let versions: Vec<DocumentVersion> = stored.by_kind(OIDC_KEY).cloned().collect();
     drop(stored);
-    let plain = versions
+    let plaintexts = versions
         .iter()
-        .filter_map(|version| documents.plain(version).ok()?);
-    plain
-        .filter_map(|text| StoredKey::read(&text).ok())
+        .filter_map(|version| documents.plaintext(version).ok()?);
+    plaintexts
+        .filter_map(|text| StoredOidcKey::parse(&text).ok())
         .collect()
 }
 
@@ -42,22 +42,22 @@ fn keys(documents: &Documents) -> Vec<(StoredKey, PrivateKey)> {
 pub(super) async fn show(State(admin): State<Admin>) -> Response {
     let documents = match admin.documents() {
         Ok(documents) => documents,
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
-    let shown = |(stored, key): &(StoredKey, PrivateKey)| OidcKey {
+    let to_info = |(stored, key): &(StoredOidcKey, PrivateKey)| OidcKey {
         kid: stored.kid.clone(),
         state: match stored.state {
-            KeyState::Active => "active".to_owned(),
-            KeyState::Published => "published".to_owned(),
+            SamlKeyState::Active => "active".to_owned(),
+            SamlKeyState::Published => "published".to_owned(),
         },
         algorithm: jwk::algorithm(key.kind()).to_owned(),
     };
-    let keys = keys(documents).iter().map(shown).collect();
+    let keys = load_keys(documents).iter().map(to_info).collect();
     Json(OidcKeys { keys }).into_response()
 }
 
 /// `GET /admin/v1/oidc/provider`
-pub(super) async fn provider(State(admin): State<Admin>) -> Response {
+pub(super) async fn show_provider(State(admin): State<Admin>) -> Response {
     Json(admin.oidc_provider()).into_response()
 }
 
@@ -70,63 +70,69 @@ pub(super) struct ClientQuery {
 }
 
 /// `GET /admin/v1/oidc/client`
-pub(super) async fn client(
+pub(super) async fn show_client(
     State(admin): State<Admin>,
-    Query(wanted): Query<ClientQuery>,
+    Query(query): Query<ClientQuery>,
 ) -> Response {
-    let all = admin.oidc_clients();
-    let is_wanted =
-        |one: &&OidcClient| one.client_id == wanted.id || one.definition.to_string() == wanted.id;
-    if let Some(found) = all.iter().find(is_wanted) {
-        return Json(found).into_response();
+    let clients = admin.oidc_clients();
+    let is_match = |client: &&OidcClient| {
+        client.client_id == query.id || client.definition.to_string() == query.id
+    };
+    if let Some(entry) = clients.iter().find(is_match) {
+        return Json(entry).into_response();
     }
-    let names: Vec<&str> = all.iter().map(|one| one.client_id.as_str()).collect();
-    let says = match names.as_slice() {
+    let names: Vec<&str> = clients
+        .iter()
+        .map(|client| client.client_id.as_str())
+        .collect();
+    let message = match names.as_slice() {
         [] => "there are no clients: add one with castor oidc add".to_owned(),
-        names if names.len() > NAMED_MAX => "castor services list shows all definitions".to_owned(),
+        names if names.len() > MAX_LISTED_CLIENTS => {
+            "castor services list shows all definitions".to_owned()
+        }
         names => format!("there are {}", names.join(", ")),
     };
-    let says = format!("no definition has the client id {}; {says}", wanted.id);
-    refusal(StatusCode::NOT_FOUND, says)
+    let message = format!("no definition has the client id {}; {message}", query.id);
+    error_response(StatusCode::NOT_FOUND, message)
 }
 
 /// `POST /admin/v1/oidc/keys`: adds a key. The first one of its kind signs at once.
 pub(super) async fn add(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(new): Json<NewOidcKey>,
+    Json(request): Json<NewOidcKey>,
 ) -> Response {
     let documents = match admin.documents() {
         Ok(documents) => documents.clone(),
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
-    let key = match PrivateKey::read(&new.private_key) {
+    let key = match PrivateKey::from_pem(&request.private_key) {
         Ok(key) => key,
-        Err(error) => return refusal(StatusCode::BAD_REQUEST, error.to_string()),
+        Err(error) => return error_response(StatusCode::BAD_REQUEST, error.to_string()),
     };
-    let kid = new
+    let kid = request
         .kid
         .clone()
-        .unwrap_or_else(|| jwk::thumbprint(key.public()));
-    if kid.is_empty() || kid.len() > KID_MAX || kid.chars().any(char::is_control) {
-        let says = format!("the name of a key has 1 to {KID_MAX} characters");
-        return refusal(StatusCode::BAD_REQUEST, says);
+        .unwrap_or_else(|| jwk::thumbprint(key.public_key()));
+    if kid.is_empty() || kid.len() > MAX_KID_BYTES || kid.chars().any(char::is_control) {
+        let message = format!("the name of a key has 1 to {MAX_KID_BYTES} characters");
+        return error_response(StatusCode::BAD_REQUEST, message);
     }
-    let is_first = keys(&documents)
+    let is_first = load_keys(&documents)
         .iter()
         .all(|(_, other)| other.kind() != key.kind());
-    let stored = StoredKey {
+    let stored = StoredOidcKey {
         state: if is_first {
-            KeyState::Active
+            SamlKeyState::Active
         } else {
-            KeyState::Published
+            SamlKeyState::Published
         },
         kid,
-        private_key: new.private_key.clone(),
+        private_key: request.private_key.clone(),
     };
-    let saved = vec![(stored.kid.clone(), Some(stored))];
+    let changes = vec![(stored.kid.clone(), Some(stored))];
     admin
-        .save_oidc(&documents, &actor, saved, Seen::Nothing)
+        .save_oidc_keys(&documents, &actor, changes, Precondition::Absent)
         .await
 }
 
@@ -134,93 +140,99 @@ pub(super) async fn add(
 pub(super) async fn activate(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(named): Json<NamedOidcKey>,
+    Json(request): Json<OidcKeyRequest>,
 ) -> Response {
     let documents = match admin.documents() {
         Ok(documents) => documents.clone(),
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
-    let keys = keys(&documents);
-    let Some(kind) = kind_of(&keys, &named.kid) else {
-        return no_such_key(&named.kid);
+    let keys = load_keys(&documents);
+    let Some(kind) = key_kind(&keys, &request.kid) else {
+        return no_such_key(&request.kid);
     };
-    let same = keys.into_iter().filter(|(_, key)| key.kind() == kind);
-    let saved = same.map(|(mut stored, _)| {
-        stored.state = match stored.kid == named.kid {
-            true => KeyState::Active,
-            false => KeyState::Published,
+    let same_kind = keys.into_iter().filter(|(_, key)| key.kind() == kind);
+    let changes = same_kind.map(|(mut stored, _)| {
+        stored.state = match stored.kid == request.kid {
+            true => SamlKeyState::Active,
+            false => SamlKeyState::Published,
         };
         (stored.kid.clone(), Some(stored))
     });
-    let saved = saved.collect();
-    admin.save_oidc(&documents, &actor, saved, Seen::Any).await
+    let changes = changes.collect();
+    admin
+        .save_oidc_keys(&documents, &actor, changes, Precondition::Any)
+        .await
 }
 
 /// `POST /admin/v1/oidc/keys/retire`: removes a key that does not sign any more.
 pub(super) async fn retire(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(named): Json<NamedOidcKey>,
+    Json(request): Json<OidcKeyRequest>,
 ) -> Response {
     let documents = match admin.documents() {
         Ok(documents) => documents.clone(),
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
-    let keys = keys(&documents);
-    let found = keys.iter().find(|(stored, _)| stored.kid == named.kid);
-    match found.map(|(stored, _)| stored.state) {
-        None => no_such_key(&named.kid),
-        Some(KeyState::Active) => refusal(
+    let keys = load_keys(&documents);
+    let entry = keys.iter().find(|(stored, _)| stored.kid == request.kid);
+    match entry.map(|(stored, _)| stored.state) {
+        None => no_such_key(&request.kid),
+        Some(SamlKeyState::Active) => error_response(
             StatusCode::CONFLICT,
             "this is the signing key: activate another one first, and wait two days, because \
              clients cache the keys",
         ),
-        Some(KeyState::Published) => {
-            let saved = vec![(named.kid, None)];
-            admin.save_oidc(&documents, &actor, saved, Seen::Any).await
+        Some(SamlKeyState::Published) => {
+            let changes = vec![(request.kid, None)];
+            admin
+                .save_oidc_keys(&documents, &actor, changes, Precondition::Any)
+                .await
         }
     }
 }
 
-fn kind_of(keys: &[(StoredKey, PrivateKey)], kid: &str) -> Option<KeyKind> {
-    let found = keys.iter().find(|(stored, _)| stored.kid == kid);
-    found.map(|(_, key)| key.kind())
+fn key_kind(keys: &[(StoredOidcKey, PrivateKey)], kid: &str) -> Option<KeyKind> {
+    let entry = keys.iter().find(|(stored, _)| stored.kid == kid);
+    entry.map(|(_, key)| key.kind())
 }
 
 fn no_such_key(kid: &str) -> Response {
-    let says = format!("there is no key {kid}; `castor oidc keys list` shows them");
-    refusal(StatusCode::NOT_FOUND, says)
+    let message = format!("there is no key {kid}; `castor oidc keys list` shows them");
+    error_response(StatusCode::NOT_FOUND, message)
 }
 
 impl Admin {
     /// What the provider calls itself, and whether it can sign.
     pub(crate) fn oidc_provider(&self) -> OidcProvider {
-        let keys = self.documents.as_ref().map(keys).unwrap_or_default();
+        let keys = self.documents.as_ref().map(load_keys).unwrap_or_default();
         OidcProvider {
-            addresses: addresses(&self.config.load()),
-            signs: keys.iter().any(|(key, _)| key.state == KeyState::Active),
+            addresses: oidc_endpoints(&self.config.load()),
+            signs: keys
+                .iter()
+                .any(|(key, _)| key.state == SamlKeyState::Active),
         }
     }
 
     /// Creates an RSA key that signs, unless there is a key already.
     pub(crate) async fn create_first_oidc_key(&self, actor: &Actor) -> Result<(), Box<Response>> {
         let documents = self.documents()?;
-        if !keys(documents).is_empty() {
+        if !load_keys(documents).is_empty() {
             return Ok(());
         }
         let generate = || {
             let key = PrivateKey::generate_rsa()?;
-            Some((jwk::thumbprint(key.public()), key.to_pem().ok()?))
+            Some((jwk::thumbprint(key.public_key()), key.to_pem().ok()?))
         };
         let generated = tokio::task::spawn_blocking(generate).await.ok().flatten();
         let (kid, pem) = generated.ok_or_else(|| {
-            Box::new(refusal(
+            Box::new(error_response(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "no key could be generated",
             ))
         })?;
-        let key = StoredKey {
-            state: KeyState::Active,
+        let key = StoredOidcKey {
+            state: SamlKeyState::Active,
             kid: kid.clone(),
             private_key: pem.to_string(),
         };
@@ -228,9 +240,9 @@ impl Admin {
         self.save_signing_keys(
             documents,
             actor,
-            (OIDC_KEY, Action::OidcKeyChanged),
+            (OIDC_KEY, AuditAction::OidcKeyChanged),
             texts,
-            &Seen::Nothing,
+            &Precondition::Absent,
         )
         .await
     }
@@ -239,8 +251,8 @@ impl Admin {
     pub(super) fn oidc_clients(&self) -> Vec<OidcClient> {
         let snapshot = self.services.snapshot();
         let clients = snapshot.iter().filter_map(|service| {
-            let client = connect::client(service)?;
-            Some(match snapshot.file_of(service.id) {
+            let client = connect::describe_client(service)?;
+            Some(match snapshot.source_file(service.id) {
                 None => client,
                 Some(file) => OidcClient {
                     file: Some(file.to_owned()),
@@ -252,23 +264,23 @@ impl Admin {
         clients.collect()
     }
 
-    async fn save_oidc(
+    async fn save_oidc_keys(
         &self,
         documents: &Documents,
         actor: &Actor,
-        keys: Vec<(String, Option<StoredKey>)>,
-        seen: Seen,
+        keys: Vec<(String, Option<StoredOidcKey>)>,
+        precondition: Precondition,
     ) -> Response {
         let texts = keys
             .into_iter()
             .map(|(kid, key)| (kid, key.map(|key| key.to_text())));
-        let kind = (OIDC_KEY, Action::OidcKeyChanged);
+        let kind = (OIDC_KEY, AuditAction::OidcKeyChanged);
         match self
-            .save_signing_keys(documents, actor, kind, texts, &seen)
+            .save_signing_keys(documents, actor, kind, texts, &precondition)
             .await
         {
             Ok(()) => show(State(self.clone())).await,
-            Err(refusal) => *refusal,
+            Err(response) => *response,
         }
     }
 }

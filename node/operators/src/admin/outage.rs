@@ -10,14 +10,14 @@ use serde::Deserialize;
 
 use super::Admin;
 use super::access::Actor;
-use super::api::{not_now, refusal};
-use castor_api::lifecycle::{self, WITHOUT_QUORUM_MAX, WithoutQuorum};
-use castor_ops::audit::Action;
+use super::api::{error_response, replication_error};
+use castor_api::lifecycle::{self, MAX_QUORUM_OVERRIDE, QuorumOverrideStatus};
+use castor_ops::audit::AuditAction;
 use castor_ops::replica;
 use castor_web::routing::{get, post};
 
 /// Longer than the default of `cluster.bootstrap_wait`, which a node that has just started still waits.
-const READY_WAIT: Duration = Duration::from_secs(8);
+const READY_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) fn routes() -> Router<Admin> {
     Router::new()
@@ -33,14 +33,14 @@ pub(super) fn routes() -> Router<Admin> {
 async fn start_alone(State(admin): State<Admin>, Extension(actor): Extension<Actor>) -> Response {
     if !admin.health.has_started() {
         let node = admin.handle.node().to_string();
-        admin.record(&actor, Action::NodeStartedAlone, node);
+        admin.audit_action(&actor, AuditAction::NodeStartedAlone, node);
         if let Err(error) = admin.handle.start_alone().await {
-            return not_now(error);
+            return replication_error(error);
         }
-        admin.handle.ready_within(READY_WAIT).await;
+        admin.handle.ready_within(READY_TIMEOUT).await;
     }
-    let state = replica::word(admin.health.readiness()).to_owned();
-    Json(lifecycle::State { state }).into_response()
+    let state = replica::readiness_label(admin.health.readiness()).to_owned();
+    Json(lifecycle::NodeStateResponse { state }).into_response()
 }
 
 async fn show_voters(State(admin): State<Admin>) -> Response {
@@ -55,20 +55,20 @@ async fn recover_voters(
     Extension(actor): Extension<Actor>,
 ) -> Response {
     let Some(voters) = admin.voters.clone() else {
-        return refusal(StatusCode::NOT_FOUND, "this node stores no voter list");
+        return error_response(StatusCode::NOT_FOUND, "this node stores no voter list");
     };
     // In its own task, so that the audit event is written even if the client disconnects.
     let recovery = tokio::spawn(async move {
         match voters.recover().await {
             Ok(list) => {
-                admin.record(
+                admin.audit_action(
                     &actor,
-                    Action::VotersRecovered,
+                    AuditAction::VotersRecovered,
                     format!("{} (epoch {})", list.names, list.epoch),
                 );
                 show_voters(State(admin)).await
             }
-            Err(error) => refusal(StatusCode::CONFLICT, error.to_string()),
+            Err(error) => error_response(StatusCode::CONFLICT, error.to_string()),
         }
     });
     recovery
@@ -78,35 +78,35 @@ async fn recover_voters(
 
 async fn show_without_quorum(State(admin): State<Admin>) -> Response {
     let Some(factors) = &admin.factors else {
-        return refusal(StatusCode::NOT_FOUND, "this node keeps no second factors");
+        return error_response(StatusCode::NOT_FOUND, "this node keeps no second factors");
     };
-    Json(WithoutQuorum {
+    Json(QuorumOverrideStatus {
         node: admin.handle.node().to_string(),
         setting: admin.config.load().factors.accept_without_quorum,
-        seconds_left: factors.without_quorum().time_left().as_secs(),
+        seconds_left: factors.quorum_override().time_left().as_secs(),
     })
     .into_response()
 }
 
 #[derive(Deserialize)]
-struct Permission {
+struct QuorumOverrideRequest {
     seconds: u64,
 }
 
 async fn allow_without_quorum(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(Permission { seconds }): Form<Permission>,
+    Form(QuorumOverrideRequest { seconds }): Form<QuorumOverrideRequest>,
 ) -> Response {
-    let time = Duration::from_secs(seconds);
-    if time > WITHOUT_QUORUM_MAX {
-        let says = "the longest time is 24h; for more, set factors.accept_without_quorum";
-        return refusal(StatusCode::BAD_REQUEST, says);
+    let duration = Duration::from_secs(seconds);
+    if duration > MAX_QUORUM_OVERRIDE {
+        let message = "the longest time is 24h; for more, set factors.accept_without_quorum";
+        return error_response(StatusCode::BAD_REQUEST, message);
     }
     if let Some(factors) = &admin.factors {
-        factors.without_quorum().allow_for(time);
-        let what = format!("{} for {seconds} s", admin.handle.node());
-        admin.record(&actor, Action::WithoutQuorumAllowed, what);
+        factors.quorum_override().allow_for(duration);
+        let resource = format!("{} for {seconds} s", admin.handle.node());
+        admin.audit_action(&actor, AuditAction::WithoutQuorumAllowed, resource);
     }
     show_without_quorum(State(admin)).await
 }

@@ -1,20 +1,20 @@
 //! What the OpenID Connect provider calls itself, and its addresses, for people who connect applications.
 
-use castor_api::oidc::OidcAddresses;
+use castor_api::oidc::OidcEndpoints;
 use castor_config::Config;
-use castor_oidc_provider::Issuer;
+use castor_oidc_provider::OidcIssuer;
 use castor_web::paths::{OIDC_AUTHORIZE, OIDC_JWKS, OIDC_LOGOUT, OIDC_TOKEN, OIDC_USERINFO};
 
 /// The same as in the discovery document; `None` if neither `http.public_url` nor `oidc.issuer` is set.
-pub(super) fn addresses(config: &Config) -> Option<OidcAddresses> {
-    let issuer = Issuer::of(config)?;
+pub(super) fn oidc_endpoints(config: &Config) -> Option<OidcEndpoints> {
+    let issuer = OidcIssuer::from_config(config)?;
     let url = |paths: &[&str]| issuer.url(paths.first().copied().unwrap_or_default());
-    Some(OidcAddresses {
+    Some(OidcEndpoints {
         authorization_endpoint: url(&OIDC_AUTHORIZE),
         token_endpoint: url(&OIDC_TOKEN),
         userinfo_endpoint: url(&OIDC_USERINFO),
         jwks_uri: url(&OIDC_JWKS),
         end_session_endpoint: url(&OIDC_LOGOUT),
-        issuer: issuer.name,
+        issuer: issuer.identifier,
     })
 }

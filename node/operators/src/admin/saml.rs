@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Extension, State};
 use axum::response::{IntoResponse, Response};
-use castor_documents::Id;
+use castor_documents::DocumentId;
 use castor_proto::ticket::Principal;
 use castor_saml::keys::Certificate;
 use http::StatusCode;
@@ -13,24 +13,24 @@ use serde::Deserialize;
 
 use super::Admin;
 use super::access::Actor;
-use super::api::refusal;
-use super::documents::refused;
-use castor_api::saml::{Changed, Key, Report, SamlTrial};
-use castor_cluster::documents::saml_key::{KeyState, StoredKey};
-use castor_cluster::documents::{Change, Documents, SAML_KEY, Seen};
-use castor_metadata::Unknown;
-use castor_ops::audit::Action;
+use super::api::error_response;
+use super::documents::change_error_response;
+use castor_api::saml::{SamlKeyInfo, SamlKeysChanged, SamlPreview, SamlReport};
+use castor_cluster::documents::saml_key::{SamlKeyState, StoredSamlKey};
+use castor_cluster::documents::{DocumentChange, Documents, Precondition, SAML_KEY};
+use castor_metadata::SpLookupError;
+use castor_ops::audit::AuditAction;
 use castor_services::RegisteredService;
-use castor_services::registry::Snapshot;
+use castor_services::registry::RegistrySnapshot;
 use castor_user::User;
 use castor_user::attributes::Attributes;
 
 /// Says which SAML applications this node knows.
-pub type SamlReport = Arc<dyn Fn() -> Report + Send + Sync>;
+pub type SamlReportFn = Arc<dyn Fn() -> SamlReport + Send + Sync>;
 
 /// Says what a SAML application with this definition would be told of a person; `None` if it would get no response. Blocking.
-pub type RunSamlTrial = Arc<
-    dyn Fn(&Arc<RegisteredService>, &str, &User) -> Result<Option<SamlTrial>, Unknown>
+pub type SamlPreviewFn = Arc<
+    dyn Fn(&Arc<RegisteredService>, &str, &User) -> Result<Option<SamlPreview>, SpLookupError>
         + Send
         + Sync,
 >;
@@ -38,7 +38,7 @@ pub type RunSamlTrial = Arc<
 /// Somebody at a SAML application.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct TrialRequest {
+pub(super) struct SamlPreviewRequest {
     /// The entity id.
     application: String,
     user: String,
@@ -48,7 +48,7 @@ pub(super) struct TrialRequest {
 /// A key with its certificate, both as PEM text.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct NewKey {
+pub(super) struct NewSamlKey {
     certificate: String,
     private_key: String,
 }
@@ -56,72 +56,78 @@ pub(super) struct NewKey {
 /// Selects a key.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Named {
+pub(super) struct SamlKeyRequest {
     id: String,
 }
 
 /// The keys that this node can open, by their ids.
-fn keys(documents: &Documents) -> Vec<(String, StoredKey)> {
+fn load_keys(documents: &Documents) -> Vec<(String, StoredSamlKey)> {
     let stored = documents.versions().read();
-    let versions: Vec<_> = stored.of_kind(SAML_KEY).cloned().collect();
+    let versions: Vec<_> = stored.by_kind(SAML_KEY).cloned().collect();
     drop(stored);
-    let read = |version: castor_documents::Version| {
-        let text = documents.plain(&version).ok()??;
-        Some((version.id().key.clone(), StoredKey::read(&text).ok()?.0))
+    let decrypt = |version: castor_documents::DocumentVersion| {
+        let text = documents.plaintext(&version).ok()??;
+        Some((
+            version.id().key.clone(),
+            StoredSamlKey::parse(&text).ok()?.0,
+        ))
     };
-    versions.into_iter().filter_map(read).collect()
+    versions.into_iter().filter_map(decrypt).collect()
 }
 
 /// `GET /admin/v1/saml`
 pub(super) async fn show(State(admin): State<Admin>) -> Response {
     let documents = match admin.documents() {
         Ok(documents) => documents,
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
-    let shown = |(id, key): (String, StoredKey)| {
+    let to_info = |(id, key): (String, StoredSamlKey)| {
         let certificate = key.credential().ok()?.certificate().clone();
-        Some(Key {
+        Some(SamlKeyInfo {
             id,
             state: key.state,
             kind: format!("{:?}", certificate.kind()).to_uppercase(),
-            ends: certificate.not_after().to_string(),
+            expires: certificate.not_after().to_string(),
             fingerprint: certificate.fingerprint(),
         })
     };
-    let keys = keys(documents).into_iter().filter_map(shown).collect();
+    let keys = load_keys(documents)
+        .into_iter()
+        .filter_map(to_info)
+        .collect();
     let report = admin.saml.as_ref().map(|report| report());
-    let mut answer = Report {
+    let mut body = SamlReport {
         keys,
         ..report.unwrap_or_default()
     };
-    for one in &mut answer.applications {
-        let definitions = one.definitions.iter().flatten();
+    for provider in &mut body.applications {
+        let definitions = provider.definitions.iter().flatten();
         let services = definitions.map(|id| admin.services.by_id(*id));
         let names = services.map(|service| Some(service?.name.clone()));
-        one.names = names.collect();
+        provider.names = names.collect();
     }
-    Json(answer).into_response()
+    Json(body).into_response()
 }
 
 /// `POST /admin/v1/saml/keys`: adds a key. The first one signs at once.
 pub(super) async fn add(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(new): Json<NewKey>,
+    Json(request): Json<NewSamlKey>,
 ) -> Response {
     let documents = match admin.documents() {
         Ok(documents) => documents.clone(),
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
-    let is_first = keys(&documents).is_empty();
-    let key = StoredKey {
+    let is_first = load_keys(&documents).is_empty();
+    let key = StoredSamlKey {
         state: if is_first {
-            KeyState::Active
+            SamlKeyState::Active
         } else {
-            KeyState::Published
+            SamlKeyState::Published
         },
-        certificate: new.certificate,
-        private_key: new.private_key,
+        certificate: request.certificate,
+        private_key: request.private_key,
     };
     let id = match key.credential() {
         Ok(credential) => credential
@@ -130,11 +136,11 @@ pub(super) async fn add(
             .chars()
             .take(16)
             .collect(),
-        Err(error) => return refusal(StatusCode::BAD_REQUEST, error.to_string()),
+        Err(error) => return error_response(StatusCode::BAD_REQUEST, error.to_string()),
     };
-    let saved = [(id, Some(key))];
+    let updates = [(id, Some(key))];
     admin
-        .save_keys(&documents, actor, saved.into(), Seen::Nothing)
+        .save_saml_keys(&documents, actor, updates.into(), Precondition::Absent)
         .await
 }
 
@@ -142,25 +148,25 @@ pub(super) async fn add(
 pub(super) async fn activate(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(named): Json<Named>,
+    Json(request): Json<SamlKeyRequest>,
 ) -> Response {
     let documents = match admin.documents() {
         Ok(documents) => documents.clone(),
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
-    let mut keys = keys(&documents);
-    if !keys.iter().any(|(id, _)| *id == named.id) {
-        return no_such_key(&named.id);
+    let mut keys = load_keys(&documents);
+    if !keys.iter().any(|(id, _)| *id == request.id) {
+        return no_such_key(&request.id);
     }
     for (id, key) in &mut keys {
-        key.state = match *id == named.id {
-            true => KeyState::Active,
-            false => KeyState::Published,
+        key.state = match *id == request.id {
+            true => SamlKeyState::Active,
+            false => SamlKeyState::Published,
         };
     }
-    let saved = keys.into_iter().map(|(id, key)| (id, Some(key)));
+    let updates = keys.into_iter().map(|(id, key)| (id, Some(key)));
     admin
-        .save_keys(&documents, actor, saved.collect(), Seen::Any)
+        .save_saml_keys(&documents, actor, updates.collect(), Precondition::Any)
         .await
 }
 
@@ -168,19 +174,19 @@ pub(super) async fn activate(
 pub(super) async fn retire(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(named): Json<Named>,
+    Json(request): Json<SamlKeyRequest>,
 ) -> Response {
     let documents = match admin.documents() {
         Ok(documents) => documents.clone(),
-        Err(refusal) => return *refusal,
+        Err(response) => return *response,
     };
-    let (gone, left): (Vec<_>, Vec<_>) = keys(&documents)
+    let (retired, remaining): (Vec<_>, Vec<_>) = load_keys(&documents)
         .into_iter()
-        .partition(|(id, _)| *id == named.id);
-    match gone.first() {
-        None => return no_such_key(&named.id),
-        Some((_, key)) if key.state == KeyState::Active => {
-            return refusal(
+        .partition(|(id, _)| *id == request.id);
+    match retired.first() {
+        None => return no_such_key(&request.id),
+        Some((_, key)) if key.state == SamlKeyState::Active => {
+            return error_response(
                 StatusCode::CONFLICT,
                 "this is the signing key: activate another one first, and wait until all SPs have \
                  it",
@@ -188,115 +194,118 @@ pub(super) async fn retire(
         }
         Some(_) => {}
     }
-    if let Some(name) = admin.application_without(&gone, &left) {
-        let says = format!(
+    if let Some(name) = admin.find_dependent_service(&retired, &remaining) {
+        let message = format!(
             "this key still signs for {name}: remove signingCredentialFingerprint or signingKeyAlgorithm from its \
              definition first"
         );
-        return refusal(StatusCode::CONFLICT, says);
+        return error_response(StatusCode::CONFLICT, message);
     }
-    let saved = vec![(named.id, None)];
-    admin.save_keys(&documents, actor, saved, Seen::Any).await
+    let updates = vec![(request.id, None)];
+    admin
+        .save_saml_keys(&documents, actor, updates, Precondition::Any)
+        .await
 }
 
 /// `POST /admin/v1/saml/trial`: what an application would be told of a person. Changes nothing.
-pub(super) async fn try_visit(
+pub(super) async fn preview(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(visit): Json<TrialRequest>,
+    Json(request): Json<SamlPreviewRequest>,
 ) -> Response {
-    let TrialRequest {
+    let SamlPreviewRequest {
         application,
         user: id,
         attributes,
-    } = visit;
-    admin.record(
+    } = request;
+    admin.audit_action(
         &actor,
-        Action::AttributesShown,
+        AuditAction::AttributesShown,
         format!("{id} for {application}"),
     );
-    let person = User::decode(Principal { id, attributes });
-    let trying = tokio::task::spawn_blocking(move || {
+    let user = User::decode(Principal { id, attributes });
+    let job = tokio::task::spawn_blocking(move || {
         let snapshot = admin.services.snapshot();
-        admin.saml_trial(&snapshot, &application, &person)
+        admin.preview_saml_response(&snapshot, &application, &user)
     });
     // There is none if the application is not set up.
-    let told = trying.await.ok().flatten();
-    Json(told.unwrap_or_default()).into_response()
+    let result = job.await.ok().flatten();
+    Json(result.unwrap_or_default()).into_response()
 }
 
 fn no_such_key(id: &str) -> Response {
-    let says = format!("there is no key {id}; `castor saml list` shows them");
-    refusal(StatusCode::NOT_FOUND, says)
+    let message = format!("there is no key {id}; `castor saml list` shows them");
+    error_response(StatusCode::NOT_FOUND, message)
 }
 
 impl Admin {
     /// What a SAML application would be told of a person, by the first definition whose metadata has it. `None` if none
     /// has, or the identity provider is not set up. Blocking.
-    pub(crate) fn saml_trial(
+    pub(crate) fn preview_saml_response(
         &self,
-        snapshot: &Snapshot,
+        snapshot: &RegistrySnapshot,
         entity_id: &str,
-        person: &User,
-    ) -> Option<SamlTrial> {
-        let trial = self.saml_trial.as_ref()?;
-        let mut passed_over = Vec::new();
+        user: &User,
+    ) -> Option<SamlPreview> {
+        let run_preview = self.saml_preview.as_ref()?;
+        let mut skipped = Vec::new();
         loop {
-            let service = snapshot.service_provider(entity_id, &passed_over).ok()?;
-            match trial(service, entity_id, person) {
-                Ok(told) => {
-                    return Some(SamlTrial {
-                        passed_over,
-                        ..told?
+            let service = snapshot.service_provider(entity_id, &skipped).ok()?;
+            match run_preview(service, entity_id, user) {
+                Ok(result) => {
+                    return Some(SamlPreview {
+                        skipped_definitions: skipped,
+                        ..result?
                     });
                 }
-                Err(unknown) if unknown.tries_next(service) => passed_over.push(service.id),
+                Err(error) if error.allows_fallback(service) => skipped.push(service.id),
                 Err(_) => return None,
             }
         }
     }
 
     /// The name of an application whose definition wants one of the keys that go, and none of those that are left.
-    fn application_without(
+    fn find_dependent_service(
         &self,
-        gone: &[(String, StoredKey)],
-        left: &[(String, StoredKey)],
+        retired: &[(String, StoredSamlKey)],
+        remaining: &[(String, StoredSamlKey)],
     ) -> Option<String> {
-        let certificates = |keys: &[(String, StoredKey)]| {
-            let read = keys.iter().filter_map(|(_, key)| key.credential().ok());
-            read.map(|key| key.certificate().clone())
+        let certificates = |keys: &[(String, StoredSamlKey)]| {
+            let credentials = keys.iter().filter_map(|(_, key)| key.credential().ok());
+            credentials
+                .map(|key| key.certificate().clone())
                 .collect::<Vec<_>>()
         };
-        let (gone, left) = (certificates(gone), certificates(left));
+        let (retired, remaining) = (certificates(retired), certificates(remaining));
         let services = self.services.snapshot();
-        let found = services.iter().find(|service| {
-            let signing = service.saml.as_ref().map(|terms| &terms.signing);
-            let takes = |keys: &[Certificate]| {
-                signing.is_some_and(|signing| keys.iter().any(|key| signing.takes(key)))
+        let dependent = services.iter().find(|service| {
+            let signing = service.saml.as_ref().map(|saml| &saml.signing);
+            let accepts = |keys: &[Certificate]| {
+                signing.is_some_and(|signing| keys.iter().any(|key| signing.allows_key(key)))
             };
-            takes(&gone) && !takes(&left)
+            accepts(&retired) && !accepts(&remaining)
         });
-        found.map(|service| service.name.clone())
+        dependent.map(|service| service.name.clone())
     }
 
-    async fn save_keys(
+    async fn save_saml_keys(
         self,
         documents: &Documents,
         actor: Actor,
-        keys: Vec<(String, Option<StoredKey>)>,
-        seen: Seen,
+        keys: Vec<(String, Option<StoredSamlKey>)>,
+        precondition: Precondition,
     ) -> Response {
         let ids = keys.iter().map(|(id, _)| id.clone()).collect();
         let texts = keys
             .into_iter()
             .map(|(id, key)| (id, key.map(|key| key.to_text())));
-        let kind = (SAML_KEY, Action::SamlKeyChanged);
+        let kind = (SAML_KEY, AuditAction::SamlKeyChanged);
         match self
-            .save_signing_keys(documents, &actor, kind, texts, &seen)
+            .save_signing_keys(documents, &actor, kind, texts, &precondition)
             .await
         {
-            Ok(()) => Json(Changed { keys: ids }).into_response(),
-            Err(refusal) => *refusal,
+            Ok(()) => Json(SamlKeysChanged { keys: ids }).into_response(),
+            Err(response) => *response,
         }
     }
 
@@ -305,19 +314,22 @@ impl Admin {
         &self,
         documents: &Documents,
         actor: &Actor,
-        (kind, action): (&str, Action),
+        (kind, action): (&str, AuditAction),
         keys: impl Iterator<Item = (String, Option<String>)>,
-        seen: &Seen,
+        precondition: &Precondition,
     ) -> Result<(), Box<Response>> {
-        let changes = keys.map(|(id, content)| Change {
-            id: Id::new(kind, id),
+        let changes = keys.map(|(id, content)| DocumentChange {
+            id: DocumentId::new(kind, id),
             content,
-            seen: seen.clone(),
+            precondition: precondition.clone(),
         });
-        let saved = documents.change(changes.collect(), &actor.name).await;
-        for version in &saved.map_err(|error| refused(&error))?.versions {
-            let what = format!("{}, version {}", version.id().key, version.stamp());
-            self.record(actor, action, what);
+        let result = documents.commit(changes.collect(), &actor.name).await;
+        for version in &result
+            .map_err(|error| change_error_response(&error))?
+            .versions
+        {
+            let resource = format!("{}, version {}", version.id().key, version.stamp());
+            self.audit_action(actor, action, resource);
         }
         // The response lists the stored keys, which is right while they are loaded, too.
         documents.wait_until_applied().await.ok();

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use castor_proto::delta::{DestroyReason, Entry};
-use castor_proto::seal::keyring::{KeyRing, Purpose};
+use castor_proto::seal::keyring::{KeyPurpose, KeyRing};
 use castor_proto::ticket::{Payload, TicketBody, TicketKey, TicketKind};
-use castor_replication::driver::Handle;
+use castor_replication::driver::ReplicationHandle;
 use castor_replication::engine::Destroyed;
 use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
@@ -18,36 +18,36 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::access::Actor;
-use super::find;
-use super::find::handle_of;
-use super::{Admin, Hindrance};
+use super::lookup;
+use super::lookup::ticket_handle;
+use super::{Admin, AdminError};
 
-use castor_cluster::tickets::{Offline, TicketError, Tickets};
-use castor_ops::audit::{self, Action};
-use castor_sso::gate::Revocation;
-use castor_sso::slo::{By, Reason, SessionEnd};
+use castor_cluster::tickets::{OfflineAccess, TicketError, Tickets};
+use castor_ops::audit::{self, AuditAction};
+use castor_sso::gate::LoginRevocation;
+use castor_sso::slo::{LogoutOrigin, SessionEnd, SessionEndReason};
 use castor_user::name::is_equivalent;
 use castor_user::{SessionData, UserKey, UserName};
 
 /// Sessions in one answer: the default, then the maximum.
-const LIMIT_DEFAULT: usize = 100;
-pub const LIMIT_MAX: usize = 10_000;
+const DEFAULT_SESSION_LIMIT: usize = 100;
+pub const MAX_SESSION_LIMIT: usize = 10_000;
 /// Sessions that are ended at the same time; each waits for every other node.
-const END_AT_ONCE: usize = 32;
+const TERMINATION_CONCURRENCY: usize = 32;
 /// How long a walk through the store waits for others.
-const SCAN_WAIT: Duration = Duration::from_secs(2);
+const SCAN_PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Selects sessions; a session must match every given field.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Filter {
+pub struct SessionFilter {
     /// Handle of the session.
     pub handle: Option<String>,
     /// Name of the person, in any form of Unicode.
     pub user: Option<String>,
     /// The name of the person without differences in spelling and case. Set only by the program.
     #[serde(skip)]
-    pub folded: Option<UserKey>,
+    pub user_key: Option<UserKey>,
     /// The session must belong to exactly this user. Set only by the program.
     #[serde(skip)]
     pub owner: Option<UserName>,
@@ -62,10 +62,10 @@ pub struct Filter {
     pub handler: Option<String>,
     /// The key that the session began under was removed. Set only by the program.
     #[serde(skip)]
-    pub without_key: bool,
+    pub key_removed: bool,
     /// The session began with a pass for a day. Set only by the program.
     #[serde(skip)]
-    pub by_day_pass: bool,
+    pub by_day_bypass: bool,
     /// Not this session. Set only by the program.
     #[serde(skip)]
     pub except: Option<TicketKey>,
@@ -79,9 +79,9 @@ pub struct Filter {
     pub limit: Option<usize>,
 }
 
-impl Filter {
+impl SessionFilter {
     /// Selects the sessions of one user, and of no other with a similar name.
-    pub(crate) fn of_user(user: &UserName) -> Self {
+    pub(crate) fn for_user(user: &UserName) -> Self {
         Self {
             user: Some(user.to_string()),
             owner: Some(user.clone()),
@@ -99,64 +99,69 @@ impl Filter {
     }
 
     /// The pending logins that end with these sessions: those of every user who loses all sessions, or all but the current one.
-    fn revocations(&self) -> Vec<Revocation> {
+    fn revocations(&self) -> Vec<LoginRevocation> {
         // A login of a name's previous owner fails at the account check, and must not end that of the new owner.
         let is_partial = self.accounts.is_some()
             || self.handle.is_some()
             || self.service.is_some()
             || self.address.is_some()
             || self.older_than.is_some_and(|age| age > 0)
-            || self.without_key
-            || self.by_day_pass;
+            || self.key_removed
+            || self.by_day_bypass;
         match (
             self.user
                 .as_deref()
-                .or(self.folded.as_ref().map(UserKey::as_str)),
+                .or(self.user_key.as_ref().map(UserKey::as_str)),
             &self.users,
         ) {
             _ if is_partial => Vec::new(),
             // The name is that of the session that stays.
-            (Some(user), _) if self.except.is_some() => vec![Revocation::of_user(user)],
-            (Some(typed), _) => vec![Revocation::of_typed_name(typed)],
-            (None, Some(users)) => users.iter().map(|user| Revocation::of_user(user)).collect(),
-            (None, None) => vec![Revocation::of_all()],
+            (Some(user), _) if self.except.is_some() => vec![LoginRevocation::for_user(user)],
+            (Some(typed), _) => vec![LoginRevocation::for_typed_name(typed)],
+            (None, Some(users)) => users
+                .iter()
+                .map(|user| LoginRevocation::for_user(user))
+                .collect(),
+            (None, None) => vec![LoginRevocation::for_all()],
         }
     }
 
     fn limit(&self) -> usize {
-        self.limit.unwrap_or(LIMIT_DEFAULT).clamp(1, LIMIT_MAX)
+        self.limit
+            .unwrap_or(DEFAULT_SESSION_LIMIT)
+            .clamp(1, MAX_SESSION_LIMIT)
     }
 
     /// Describes the search for the audit record.
-    pub(crate) fn words(&self) -> String {
-        let texts = [
+    pub(crate) fn describe(&self) -> String {
+        let fields = [
             ("handle", &self.handle),
             ("user", &self.user),
             ("service", &self.service),
             ("address", &self.address),
         ];
-        let mut words: Vec<String> = texts
+        let mut criteria: Vec<String> = fields
             .into_iter()
             .filter_map(|(name, text)| Some(format!("{name}={}", text.as_ref()?)))
             .collect();
-        words.extend(self.older_than.map(|age| format!("older_than={age}s")));
-        if words.is_empty() {
+        criteria.extend(self.older_than.map(|age| format!("older_than={age}s")));
+        if criteria.is_empty() {
             "all sessions".to_owned()
         } else {
-            words.join(" ")
+            criteria.join(" ")
         }
     }
 }
 
 /// A session of the replica.
-pub struct Session {
+pub struct StoredSession {
     pub(crate) entry: Entry,
     pub(crate) body: TicketBody,
     pub(crate) tgt: SessionData,
 }
 
-impl Session {
-    fn read(entry: Entry) -> Option<Self> {
+impl StoredSession {
+    fn decode(entry: Entry) -> Option<Self> {
         let body = TicketBody::decode(entry.body.as_ref()?).ok()?;
         let Payload::Tgt(tgt) = body.payload.clone() else {
             return None;
@@ -172,25 +177,27 @@ impl Session {
         is_live(&self.entry, &self.body, now)
     }
 
-    fn matches(&self, filter: &Filter, ring: &KeyRing, now: u64) -> bool {
-        let same = |wanted: &Option<String>, is: &str| wanted.as_deref().is_none_or(|w| w == is);
-        let is_person = |user: &str| is_equivalent(user, self.tgt.principal.name.as_str());
+    fn matches(&self, filter: &SessionFilter, ring: &KeyRing, now: u64) -> bool {
+        let equals = |expected: &Option<String>, actual: &str| {
+            expected.as_deref().is_none_or(|value| value == actual)
+        };
+        let is_user = |user: &str| is_equivalent(user, self.tgt.principal.name.as_str());
         let age = now.saturating_sub(self.tgt.authenticated_at) / 1000;
         let id = &self.body.id;
         let has_key = || {
             ring.iter()
-                .any(|key| id.is_genuine(key.subkey(Purpose::TicketCheck)))
+                .any(|key| id.is_genuine(key.subkey(KeyPurpose::TicketCheck)))
         };
         self.is_live(now)
-            && (!filter.without_key || !has_key())
+            && (!filter.key_removed || !has_key())
             && filter.except != Some(self.entry.key)
-            && (!filter.by_day_pass || self.tgt.principal.login.bypass_code_end().is_some())
-            && filter.user.as_deref().is_none_or(is_person)
+            && (!filter.by_day_bypass || self.tgt.principal.login.bypass_code_expiry().is_some())
+            && filter.user.as_deref().is_none_or(is_user)
             && filter
                 .owner
                 .as_ref()
                 .is_none_or(|owner| *owner == self.tgt.principal.name)
-            && (filter.folded.as_ref()).is_none_or(|name| *name == self.tgt.principal.name.key())
+            && (filter.user_key.as_ref()).is_none_or(|name| *name == self.tgt.principal.name.key())
             && filter
                 .users
                 .as_ref()
@@ -202,14 +209,14 @@ impl Session {
                 );
                 id.is_some_and(|id| accounts.contains(&(user.to_string(), id.to_owned())))
             })
-            && same(&filter.handler, &self.tgt.handler)
-            && same(&filter.address, &self.tgt.client_address)
-            && filter.older_than.is_none_or(|least| age >= least)
+            && equals(&filter.handler, &self.tgt.handler)
+            && equals(&filter.address, &self.tgt.client_address)
+            && filter.older_than.is_none_or(|min_age| age >= min_age)
             && filter.service.as_deref().is_none_or(|part| {
                 let mut services = self.entry.services.iter();
-                let offline = Offline::of(&self.body.fields);
+                let offline = OfflineAccess::from_fields(&self.body.fields);
                 services.any(|(_, visited)| visited.url.contains(part))
-                    || offline.is_some_and(|offline| offline.application.contains(part))
+                    || offline.is_some_and(|offline| offline.client_id.contains(part))
             })
     }
 }
@@ -220,9 +227,9 @@ fn is_live(entry: &Entry, body: &TicketBody, now: u64) -> bool {
 }
 
 /// The result of a search.
-pub(crate) struct Found {
-    pub(crate) sessions: Vec<Session>,
-    /// How many sessions match; with [`Pick::Any`] only as many as were needed.
+pub(crate) struct SessionMatches {
+    pub(crate) sessions: Vec<StoredSession>,
+    /// How many sessions match; with [`SessionSelection::Any`] only as many as were needed.
     pub(crate) total: usize,
     /// More sessions match than the limit allows.
     pub(crate) more: bool,
@@ -230,15 +237,15 @@ pub(crate) struct Found {
 
 /// How many people are signed in, and how many of them signed in lately.
 #[derive(Clone, Debug)]
-pub struct Activity {
+pub struct SessionActivity {
     pub(crate) sessions: usize,
     /// Sign-ins of each of the last minutes, the present one first. Sessions that have ended are missing.
-    pub(crate) minutes: [usize; 60],
+    pub(crate) logins_per_minute: [usize; 60],
 }
 
 /// Which sessions the result has when more match than the limit allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pick {
+pub enum SessionSelection {
     /// The most recently used; the search goes through all sessions.
     LastUsed,
     /// The first that are found.
@@ -247,68 +254,70 @@ pub enum Pick {
 
 impl Admin {
     /// Does work that takes long, such as a walk through the store, on a blocking thread. Refuses it while others do.
-    pub(crate) async fn look<T: Send + 'static>(
+    pub(crate) async fn run_scan<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Handle) -> T + Send + 'static,
-    ) -> Result<T, Hindrance> {
-        let place = timeout(SCAN_WAIT, Arc::clone(&self.scans).acquire_owned());
-        let Ok(Ok(place)) = place.await else {
-            return Err(Hindrance::Searching);
+        work: impl FnOnce(&ReplicationHandle) -> T + Send + 'static,
+    ) -> Result<T, AdminError> {
+        let permit = timeout(
+            SCAN_PERMIT_TIMEOUT,
+            Arc::clone(&self.scan_permits).acquire_owned(),
+        );
+        let Ok(Ok(permit)) = permit.await else {
+            return Err(AdminError::TooManyScans);
         };
-        self.aside(place, work).await
+        self.run_blocking(permit, work).await
     }
 
     /// Looks up something on a blocking thread that takes only a moment, such as the sessions of a person.
-    pub(crate) async fn look_up<T: Send + 'static>(
+    pub(crate) async fn run_lookup<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Handle) -> T + Send + 'static,
-    ) -> Result<T, Hindrance> {
-        let place = Arc::clone(&self.look_ups).acquire_owned().await;
-        let place = place.map_err(|closed| Hindrance::Failed(closed.to_string()))?;
-        self.aside(place, work).await
+        work: impl FnOnce(&ReplicationHandle) -> T + Send + 'static,
+    ) -> Result<T, AdminError> {
+        let permit = Arc::clone(&self.lookup_permits).acquire_owned().await;
+        let permit = permit.map_err(|error| AdminError::Internal(error.to_string()))?;
+        self.run_blocking(permit, work).await
     }
 
-    async fn aside<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
-        place: OwnedSemaphorePermit,
-        work: impl FnOnce(&Handle) -> T + Send + 'static,
-    ) -> Result<T, Hindrance> {
+        permit: OwnedSemaphorePermit,
+        work: impl FnOnce(&ReplicationHandle) -> T + Send + 'static,
+    ) -> Result<T, AdminError> {
         let handle = self.handle.clone();
-        let looked = tokio::task::spawn_blocking(move || {
-            let _place = place;
+        let job = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
             work(&handle)
         });
-        looked
-            .await
-            .map_err(|error| Hindrance::Failed(error.to_string()))
+        job.await
+            .map_err(|error| AdminError::Internal(error.to_string()))
     }
 
     /// Finds sessions, the most recently used first.
     pub(crate) async fn find_sessions(
         &self,
-        filter: &Filter,
-        pick: Pick,
-    ) -> Result<Found, Hindrance> {
-        let wanted = filter.clone();
-        let found = self.look_up(move |handle| {
-            let keys = find::candidates(handle, &wanted)?;
-            Some(search(handle, &wanted, pick, Some(keys)))
+        filter: &SessionFilter,
+        selection: SessionSelection,
+    ) -> Result<SessionMatches, AdminError> {
+        let query = filter.clone();
+        let found = self.run_lookup(move |handle| {
+            let keys = lookup::candidate_sessions(handle, &query)?;
+            Some(search(handle, &query, selection, Some(keys)))
         });
         if let Some(found) = found.await? {
             return Ok(found);
         }
-        let wanted = filter.clone();
-        self.look(move |handle| search(handle, &wanted, pick, None))
+        let query = filter.clone();
+        self.run_scan(move |handle| search(handle, &query, selection, None))
             .await
     }
 
     /// Counts the sessions of the whole cluster.
-    pub(crate) async fn activity(&self) -> Result<Activity, Hindrance> {
-        self.look(|handle| {
+    pub(crate) async fn activity(&self) -> Result<SessionActivity, AdminError> {
+        self.run_scan(|handle| {
             let now = handle.now();
-            let mut activity = Activity {
+            let mut activity = SessionActivity {
                 sessions: 0,
-                minutes: [0; 60],
+                logins_per_minute: [0; 60],
             };
             handle.store().visit(TicketKind::Tgt, &mut |entry| {
                 let body = entry.body.as_ref();
@@ -319,7 +328,7 @@ impl Admin {
                     activity.sessions += 1;
                     let minute = now.saturating_sub(tgt.authenticated_at) / 60_000;
                     let minute = usize::try_from(minute).unwrap_or(usize::MAX);
-                    if let Some(count) = activity.minutes.get_mut(minute) {
+                    if let Some(count) = activity.logins_per_minute.get_mut(minute) {
                         *count += 1;
                     }
                 }
@@ -332,15 +341,19 @@ impl Admin {
 
     /// Ends every session that the filter finds, up to its limit, and sends the logout requests. Goes on to the end
     /// after the client has disconnected. If the filter selects all sessions of a user, the user's pending logins end too.
-    pub async fn end_sessions(&self, actor: &Actor, filter: &Filter) -> Result<Ended, Hindrance> {
-        let Ok(place) = Arc::clone(&self.endings).try_acquire_owned() else {
-            return Err(Hindrance::Ending);
+    pub async fn end_sessions(
+        &self,
+        actor: &Actor,
+        filter: &SessionFilter,
+    ) -> Result<TerminationResult, AdminError> {
+        let Ok(permit) = Arc::clone(&self.termination_permits).try_acquire_owned() else {
+            return Err(AdminError::TooManyTerminations);
         };
         let (admin, actor, filter) = (self.clone(), actor.clone(), filter.clone());
         let work = async move {
-            let _place = place;
+            let _permit = permit;
             let revoked = revoke_logins(&admin, &filter).await;
-            let found = admin.find_sessions(&filter, Pick::Any).await?;
+            let found = admin.find_sessions(&filter, SessionSelection::Any).await?;
             let mut ended = end_all(&admin, &actor, found).await;
             ended.failure = ended
                 .failure
@@ -348,34 +361,39 @@ impl Admin {
             Ok(ended)
         };
         let ended = tokio::spawn(work).await;
-        ended.unwrap_or_else(|error| Err(Hindrance::Failed(error.to_string())))
+        ended.unwrap_or_else(|error| Err(AdminError::Internal(error.to_string())))
     }
 }
 
-async fn revoke_logins(admin: &Admin, filter: &Filter) -> Result<(), TicketError> {
+async fn revoke_logins(admin: &Admin, filter: &SessionFilter) -> Result<(), TicketError> {
     let tickets = Tickets::new(admin.handle.clone(), admin.config.clone());
-    for batch in filter.revocations().chunks(END_AT_ONCE) {
+    for batch in filter.revocations().chunks(TERMINATION_CONCURRENCY) {
         let mut writes = JoinSet::new();
         for &revocation in batch {
             let tickets = tickets.clone();
             writes.spawn(async move { revocation.publish(&tickets).await });
         }
-        for written in writes.join_all().await {
-            written?;
+        for result in writes.join_all().await {
+            result?;
         }
     }
     Ok(())
 }
 
 /// Searches these sessions; all of them without `keys`.
-fn search(handle: &Handle, filter: &Filter, pick: Pick, keys: Option<Vec<TicketKey>>) -> Found {
+fn search(
+    handle: &ReplicationHandle,
+    filter: &SessionFilter,
+    selection: SessionSelection,
+    keys: Option<Vec<TicketKey>>,
+) -> SessionMatches {
     let ring = handle.keyring();
     let now = handle.now();
     let limit = filter.limit();
     let mut latest = BTreeMap::new();
     let (mut total, mut more) = (0, false);
     let mut visit = |entry: Entry| {
-        let session = Session::read(entry).filter(|s| s.matches(filter, &ring, now));
+        let session = StoredSession::decode(entry).filter(|s| s.matches(filter, &ring, now));
         if let Some(session) = session {
             total += 1;
             more |= latest.len() == limit;
@@ -385,7 +403,7 @@ fn search(handle: &Handle, filter: &Filter, pick: Pick, keys: Option<Vec<TicketK
                 latest.pop_first();
             }
         }
-        !(more && pick == Pick::Any)
+        !(more && selection == SessionSelection::Any)
     };
     let store = handle.store();
     match keys {
@@ -395,79 +413,85 @@ fn search(handle: &Handle, filter: &Filter, pick: Pick, keys: Option<Vec<TicketK
         }
         None => store.visit(TicketKind::Tgt, &mut visit),
     }
-    Found {
+    SessionMatches {
         sessions: latest.into_values().rev().collect(),
         total,
         more,
     }
 }
 
-async fn end_all(admin: &Admin, actor: &Actor, found: Found) -> Ended {
-    let mut done = Ended {
+async fn end_all(admin: &Admin, actor: &Actor, found: SessionMatches) -> TerminationResult {
+    let mut result = TerminationResult {
         more: found.more,
-        ..Ended::default()
+        ..TerminationResult::default()
     };
     let ring = admin.handle.keyring();
-    let mut under_way = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     let mut sessions = found.sessions.into_iter();
     loop {
         // After a failure no further session is ended, but those already begun are awaited and counted.
-        while done.failure.is_none() && under_way.len() < END_AT_ONCE {
+        while result.failure.is_none() && in_flight.len() < TERMINATION_CONCURRENCY {
             let Some(session) = sessions.next() else {
                 break;
             };
             let handle = admin.handle.clone();
-            under_way.spawn(async move {
+            in_flight.spawn(async move {
                 let key = session.entry.key;
                 let reason = DestroyReason::Operator;
                 let destroyed = handle.destroy_key(key, TicketKind::Tgt, reason).await;
                 (session, destroyed)
             });
         }
-        match under_way.join_next().await {
+        match in_flight.join_next().await {
             Some(Ok((session, Ok(destroyed)))) => {
-                done.unconfirmed += usize::from(destroyed.missing > 0);
+                result.unconfirmed += usize::from(destroyed.missing > 0);
                 let id = session.body.id.masked();
-                let what = format!("{id} of {}", session.tgt.principal.name);
-                admin.record(actor, Action::TicketGrantingTicketDestroyed, what);
-                let handle = handle_of(&ring, &session.entry.key);
-                let applications = tell(admin, actor, session, destroyed);
-                done.sessions.push(EndedSession {
+                let resource = format!("{id} of {}", session.tgt.principal.name);
+                admin.audit_action(actor, AuditAction::TicketGrantingTicketDestroyed, resource);
+                let handle = ticket_handle(&ring, &session.entry.key);
+                let notified_services = notify_services(admin, actor, session, destroyed);
+                result.sessions.push(EndedSession {
                     handle,
-                    applications,
+                    notified_services,
                 });
             }
-            Some(Ok((_, Err(error)))) => done.failure = Some(error.to_string()),
-            Some(Err(error)) => done.failure = Some(error.to_string()),
+            Some(Ok((_, Err(error)))) => result.failure = Some(error.to_string()),
+            Some(Err(error)) => result.failure = Some(error.to_string()),
             None => break,
         }
     }
-    done
+    result
 }
 
 /// Sends the logout requests of an ended session, without waiting for the applications. Returns the URLs of those that get one.
-fn tell(admin: &Admin, actor: &Actor, session: Session, destroyed: Destroyed) -> Vec<String> {
+fn notify_services(
+    admin: &Admin,
+    actor: &Actor,
+    session: StoredSession,
+    destroyed: Destroyed,
+) -> Vec<String> {
     // The request that ended the session first has sent the logout requests.
     if destroyed.already {
         return Vec::new();
     }
     let visited = destroyed.services.clone();
-    let told = admin.slo.tell(SessionEnd {
+    let notified = admin.slo.notify(SessionEnd {
         key: session.entry.key,
         masked: session.body.id.masked(),
         principal: Some(session.tgt.principal),
         partial: destroyed.missing > 0,
         visited: destroyed.services,
-        reason: Reason::Operator,
-        by: By {
+        reason: SessionEndReason::Operator,
+        origin: LogoutOrigin {
             actor: Some(actor.name.clone()),
             client: actor.client,
             request: None,
         },
-        asked_by: None,
+        requester: None,
     });
-    let told = visited.iter().filter(|(key, _)| told.contains(key));
-    told.map(|(_, visited)| audit::masked(&visited.url))
+    let notified = visited.iter().filter(|(key, _)| notified.contains(key));
+    notified
+        .map(|(_, visited)| audit::mask_tickets(&visited.url))
         .collect()
 }
 
@@ -476,12 +500,12 @@ fn tell(admin: &Admin, actor: &Actor, session: Session, destroyed: Destroyed) ->
 pub struct EndedSession {
     pub(crate) handle: String,
     /// URLs of the applications that get a logout request.
-    pub(crate) applications: Vec<String>,
+    pub(crate) notified_services: Vec<String>,
 }
 
 /// The result of ending sessions.
 #[derive(Debug, Default)]
-pub struct Ended {
+pub struct TerminationResult {
     pub sessions: Vec<EndedSession>,
     /// How many of these not every node has confirmed.
     pub(crate) unconfirmed: usize,
@@ -490,7 +514,7 @@ pub struct Ended {
     failure: Option<String>,
 }
 
-impl Ended {
+impl TerminationResult {
     /// Why not all sessions could be ended.
     pub fn failure(&self) -> Option<String> {
         let error = self.failure.as_ref()?;

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use axum::body::Body;
-use castor_proto::seal::Purpose;
+use castor_proto::seal::KeyPurpose;
 use castor_proto::ticket::{Payload, Principal, TicketId};
 use castor_replication::driver::Readiness;
-use castor_replication::engine::NewReusable;
+use castor_replication::engine::NewReusableTicket;
 use http::Request;
 use http_body_util::BodyExt as _;
 use serde_json::Value;
@@ -15,67 +15,67 @@ use tower::ServiceExt as _;
 
 use super::*;
 use castor_authn::Authenticator;
-use castor_cluster::keys::Stored;
+use castor_cluster::keys::StoredClusterKeys;
 use castor_cluster::tickets::Tickets;
-use castor_config::value::{Secret, Value as _};
-use castor_config::{self as config, Config, Live};
-use castor_ops::audit::{self, NodeAddress};
-use castor_ops::outbound::{Outbound, OutboundMetrics, Trust};
+use castor_config::value::{Secret, SettingValue as _};
+use castor_config::{self as config, Config, LiveConfig};
+use castor_ops::audit::{self, AuditOrigin};
+use castor_ops::outbound::{OutboundClient, OutboundMetrics, OutboundTrust};
 use castor_ops::server::{Peer, PeerAddress};
-use castor_ops::testing::{self, Node};
-use castor_sso::slo::{self, Slo};
+use castor_ops::testing::{self, TestReplica};
+use castor_sso::slo::{self, SingleLogout};
 use castor_util::clock::{Clock, Rng};
 
 const TOKEN: &str = "0123456789abcdef-token";
 
 struct Fixture {
-    node: Node,
+    node: TestReplica,
     admin: Admin,
     audit: Audit,
-    record: PathBuf,
+    audit_file: PathBuf,
     _dir: tempfile::TempDir,
 }
 
 async fn fixture() -> Fixture {
-    let node = testing::node(0);
-    node.until(Readiness::Ready).await;
+    let node = testing::start_replica(0);
+    node.wait_for(Readiness::Ready).await;
     let dir = tempfile::tempdir().unwrap();
-    let record = dir.path().join("audit.log");
+    let audit_file = dir.path().join("audit.log");
     let mut config = Config::defaults().unwrap().audit;
     config.output = config::types::AuditOutput::File;
-    config.file = Some(record.clone());
-    let place = NodeAddress {
+    config.file = Some(audit_file.clone());
+    let address = AuditOrigin {
         node: "cas1".to_owned(),
         server: None,
     };
     let registry = node.metrics.registry();
-    let audit = audit::start(&config, place, Clock::system(), registry).unwrap();
-    let people: Vec<Arc<dyn Authenticator>> = Vec::new();
-    let live = Live::start(config::load(&config::Sources::default()).unwrap());
-    let stored = Stored::open(
+    let audit = audit::start(&config, address, Clock::system(), registry).unwrap();
+    let sources: Vec<Arc<dyn Authenticator>> = Vec::new();
+    let live = LiveConfig::from_loaded(config::load(&config::ConfigSources::default()).unwrap());
+    let stored = StoredClusterKeys::open(
         &live.load(),
         &node.handle.keyring(),
-        &castor_proto::seal::Lineage::default(),
+        &castor_proto::seal::KeyLineage::default(),
     )
     .unwrap();
-    let parts = castor_cluster::keys::Parts {
+    let parts = castor_cluster::keys::KeyManagerDeps {
         handle: node.handle.clone(),
         live: live.clone(),
         rng: Rng::system(),
         documents: None,
     };
-    let keys = Keeper::start(stored, parts, registry).unwrap();
-    let admin = Admin::new(Parts {
+    let keys = KeyManager::start(stored, parts, registry).unwrap();
+    let admin = Admin::new(AdminParts {
         handle: node.handle.clone(),
         keys,
-        snapshots: Snapshots::new(
+        snapshots: SessionSnapshots::new(
             &Config::defaults().unwrap(),
             node.handle.clone(),
             Rng::system(),
         ),
         audit: audit.clone(),
-        slo: slo(&node, &audit),
-        throttle: Throttle::new(node.handle.clone(), live.clone(), people, registry).unwrap(),
+        slo: start_slo(&node, &audit),
+        throttle: Throttle::new(node.handle.clone(), live.clone(), sources, registry).unwrap(),
         prefix: "/cas".to_owned(),
         config: live,
         services: Arc::default(),
@@ -84,31 +84,31 @@ async fn fixture() -> Fixture {
         node,
         admin,
         audit,
-        record,
+        audit_file,
         _dir: dir,
     }
 }
 
 /// Sends logout requests; no service definition here covers any application.
-fn slo(node: &Node, audit: &Audit) -> Slo {
-    let live = Live::new(Config::defaults().unwrap());
+fn start_slo(node: &TestReplica, audit: &Audit) -> SingleLogout {
+    let live = LiveConfig::new(Config::defaults().unwrap());
     let registry = node.metrics.registry();
-    Slo::start(slo::Parts {
+    SingleLogout::start(slo::SloDependencies {
         tickets: Tickets::new(node.handle.clone(), live.clone()),
         services: Arc::default(),
-        outbound: Outbound::new(
+        outbound: OutboundClient::new(
             live.clone(),
-            Trust::load(None).unwrap(),
+            OutboundTrust::load(None).unwrap(),
             OutboundMetrics::register(registry).unwrap(),
         ),
         audit: audit.clone(),
         metrics: slo::SloMetrics::register(registry).unwrap(),
-        letters: Vec::new(),
+        builders: Vec::new(),
         config: live.clone(),
     })
 }
 
-fn unix() -> PeerAddress {
+fn unix_peer() -> PeerAddress {
     PeerAddress::Unix {
         uid: 0,
         gid: 0,
@@ -116,16 +116,16 @@ fn unix() -> PeerAddress {
     }
 }
 
-fn tcp() -> PeerAddress {
+fn tcp_peer() -> PeerAddress {
     PeerAddress::Tcp(SocketAddr::from(([127, 0, 0, 1], 9)))
 }
 
-fn token() -> Access {
+fn token_access() -> AdminAccess {
     let text = toml::Value::String(TOKEN.to_owned());
-    Access::Token(Secret::from_toml(&text, std::path::Path::new("")).unwrap())
+    AdminAccess::Token(Secret::from_toml(&text, std::path::Path::new("")).unwrap())
 }
 
-struct Ask<'a> {
+struct TestRequest<'a> {
     method: &'a str,
     path: &'a str,
     peer: Option<PeerAddress>,
@@ -133,18 +133,18 @@ struct Ask<'a> {
     form: &'a str,
 }
 
-impl<'a> Ask<'a> {
+impl<'a> TestRequest<'a> {
     fn new(method: &'a str, path: &'a str) -> Self {
         Self {
             method,
             path,
-            peer: Some(unix()),
+            peer: Some(unix_peer()),
             bearer: None,
             form: "",
         }
     }
 
-    async fn of(self, router: &Router) -> (u16, Value) {
+    async fn send(self, router: &Router) -> (u16, Value) {
         let mut request = Request::builder().method(self.method).uri(self.path);
         if let Some(bearer) = self.bearer {
             request = request.header("authorization", bearer);
@@ -164,10 +164,10 @@ impl<'a> Ask<'a> {
 
 impl Fixture {
     fn socket(&self) -> Router {
-        self.admin.router(Access::Socket)
+        self.admin.router(AdminAccess::Socket)
     }
 
-    async fn sign_in(&self, user: &str, address: &str) -> TicketId {
+    async fn create_session(&self, user: &str, address: &str) -> TicketId {
         let now = self.node.handle.now();
         let tgt = castor_proto::ticket::Tgt {
             principal: Principal {
@@ -179,22 +179,22 @@ impl Fixture {
             remember_me: false,
             client_address: address.to_owned(),
         };
-        let new = NewReusable {
+        let ticket = NewReusableTicket {
             id: None,
-            life_ms: 8 * 3_600_000,
+            lifetime_ms: 8 * 3_600_000,
             idle_ms: 2 * 3_600_000,
             ancestors: Vec::new(),
             payload: Payload::Tgt(tgt),
             key_id: None,
             fields: Default::default(),
         };
-        let created = self.node.handle.create(new).await.unwrap();
+        let created = self.node.handle.create(ticket).await.unwrap();
         created.body.id.clone()
     }
 
-    fn recorded(&self) -> Vec<Value> {
+    fn audit_events(&self) -> Vec<Value> {
         self.audit.flush(std::time::Duration::from_secs(10));
-        std::fs::read_to_string(&self.record)
+        std::fs::read_to_string(&self.audit_file)
             .unwrap()
             .lines()
             .map(|line| serde_json::from_str(line).unwrap())
@@ -203,64 +203,76 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn the_socket_is_for_unix_peers_and_the_token_for_the_rest() {
+async fn socket_needs_unix_peer_and_tcp_needs_token() {
     let fixture = fixture().await;
     let socket = fixture.socket();
-    let by_token = fixture.admin.router(token());
-    let right = format!("Bearer {TOKEN}");
-    let wrong = format!("Bearer {TOKEN}x");
+    let by_token = fixture.admin.router(token_access());
+    let valid = format!("Bearer {TOKEN}");
+    let invalid = format!("Bearer {TOKEN}x");
     for path in ["/admin/v1/status", "/admin/v1/sessions", "/admin/v1/keys"] {
-        let ask = || Ask::new("GET", path);
-        assert_eq!(ask().of(&socket).await.0, 200, "{path}");
-        for peer in [Some(tcp()), None] {
-            let refused = Ask { peer, ..ask() };
-            assert_eq!(refused.of(&socket).await.0, 403, "{path} {peer:?}");
+        let request = || TestRequest::new("GET", path);
+        assert_eq!(request().send(&socket).await.0, 200, "{path}");
+        for peer in [Some(tcp_peer()), None] {
+            let remote = TestRequest { peer, ..request() };
+            assert_eq!(remote.send(&socket).await.0, 403, "{path} {peer:?}");
         }
         for (bearer, code) in [
-            (Some(right.as_str()), 200),
-            (Some(wrong.as_str()), 401),
+            (Some(valid.as_str()), 200),
+            (Some(invalid.as_str()), 401),
             (Some(TOKEN), 401),
             (Some("Bearer "), 401),
             (None, 401),
         ] {
-            for peer in [tcp(), unix()] {
+            for peer in [tcp_peer(), unix_peer()] {
                 let peer = Some(peer);
-                let asked = Ask {
+                let authorized = TestRequest {
                     peer,
                     bearer,
-                    ..ask()
+                    ..request()
                 };
-                assert_eq!(asked.of(&by_token).await.0, code, "{path} {bearer:?}");
+                assert_eq!(
+                    authorized.send(&by_token).await.0,
+                    code,
+                    "{path} {bearer:?}"
+                );
             }
         }
     }
 }
 
 #[tokio::test]
-async fn draining_and_resuming_is_done_and_audited_with_the_actor() {
+async fn drain_and_resume_are_audited_with_actor() {
     let fixture = fixture().await;
     let socket = fixture.socket();
-    let (code, answer) = Ask::new("POST", "/admin/v1/drain").of(&socket).await;
-    assert_eq!((code, &answer["state"]), (200, &"draining".into()));
-    fixture.node.until(Readiness::Draining).await;
-    let (code, _) = Ask::new("POST", "/admin/v1/resume").of(&socket).await;
+    let (code, body) = TestRequest::new("POST", "/admin/v1/drain")
+        .send(&socket)
+        .await;
+    assert_eq!((code, &body["state"]), (200, &"draining".into()));
+    fixture.node.wait_for(Readiness::Draining).await;
+    let (code, _) = TestRequest::new("POST", "/admin/v1/resume")
+        .send(&socket)
+        .await;
     assert_eq!(code, 200);
-    fixture.node.until(Readiness::Ready).await;
-    let (code, _) = Ask::new("GET", "/admin/v1/drain").of(&socket).await;
+    fixture.node.wait_for(Readiness::Ready).await;
+    let (code, _) = TestRequest::new("GET", "/admin/v1/drain")
+        .send(&socket)
+        .await;
     assert_eq!(code, 405, "reading changes nothing");
-    let record = fixture.recorded();
-    let actions: Vec<_> = record.iter().map(|line| &line["action"]).collect();
+    let events = fixture.audit_events();
+    let actions: Vec<_> = events.iter().map(|line| &line["action"]).collect();
     assert_eq!(actions, ["NODE_DRAINED", "NODE_RESUMED"]);
-    assert_eq!(record[0]["who"], "uid 0 (root), pid 4711");
-    assert_eq!(record[0]["clientIpAddress"], "local");
+    assert_eq!(events[0]["who"], "uid 0 (root), pid 4711");
+    assert_eq!(events[0]["clientIpAddress"], "local");
 }
 
 #[tokio::test]
-async fn of_many_sessions_those_used_last_are_shown_and_all_are_ended() {
+async fn lists_most_recent_sessions_and_ends_all() {
     let fixture = fixture().await;
     let socket = fixture.socket();
     for number in 0..100 {
-        fixture.sign_in(&format!("user{number}"), "192.0.2.1").await;
+        fixture
+            .create_session(&format!("user{number}"), "192.0.2.1")
+            .await;
     }
     // Waits until the clock of the replica has moved on, so that the next sessions are used later than the first. Two
     // milliseconds, because readers and the engine may round differently.
@@ -269,38 +281,40 @@ async fn of_many_sessions_those_used_last_are_shown_and_all_are_ended() {
         tokio::task::yield_now().await;
     }
     for name in ["late1", "late2", "late3"] {
-        fixture.sign_in(name, "192.0.2.1").await;
+        fixture.create_session(name, "192.0.2.1").await;
     }
     let path = "/admin/v1/sessions?limit=3";
-    let (_, answer) = Ask::new("GET", path).of(&socket).await;
-    let shown = answer["sessions"].as_array().unwrap().iter();
-    let mut users: Vec<_> = shown
+    let (_, body) = TestRequest::new("GET", path).send(&socket).await;
+    let listed = body["sessions"].as_array().unwrap().iter();
+    let mut users: Vec<_> = listed
         .map(|session| session["user"].as_str().unwrap())
         .collect();
     users.sort_unstable();
-    assert_eq!(users, ["late1", "late2", "late3"], "{answer}");
-    assert_eq!(answer["more"], true);
+    assert_eq!(users, ["late1", "late2", "late3"], "{body}");
+    assert_eq!(body["more"], true);
 
-    let mut ask = Ask::new("POST", "/admin/v1/sessions/end");
-    ask.form = "address=192.0.2.1&limit=1000";
-    let (code, answer) = ask.of(&socket).await;
-    assert_eq!((code, &answer["ended"]), (200, &103.into()), "{answer}");
-    assert_eq!(answer["more"], false);
-    let (_, answer) = Ask::new("GET", "/admin/v1/sessions").of(&socket).await;
-    assert_eq!(answer["sessions"].as_array().unwrap().len(), 0);
-    let record = fixture.recorded();
+    let mut request = TestRequest::new("POST", "/admin/v1/sessions/end");
+    request.form = "address=192.0.2.1&limit=1000";
+    let (code, body) = request.send(&socket).await;
+    assert_eq!((code, &body["ended"]), (200, &103.into()), "{body}");
+    assert_eq!(body["more"], false);
+    let (_, body) = TestRequest::new("GET", "/admin/v1/sessions")
+        .send(&socket)
+        .await;
+    assert_eq!(body["sessions"].as_array().unwrap().len(), 0);
+    let events = fixture.audit_events();
     let ended = |line: &&Value| line["action"] == "TICKET_GRANTING_TICKET_DESTROYED";
-    assert_eq!(record.iter().filter(ended).count(), 103);
+    assert_eq!(events.iter().filter(ended).count(), 103);
 }
 
 #[tokio::test]
-async fn sessions_are_found_by_what_is_asked_and_never_show_an_id() {
+async fn filters_sessions_without_exposing_ticket_ids() {
     let fixture = fixture().await;
     let socket = fixture.socket();
     let ids = [
-        fixture.sign_in("jane", "192.0.2.1").await,
-        fixture.sign_in("jane", "192.0.2.2").await,
-        fixture.sign_in("joe", "192.0.2.1").await,
+        fixture.create_session("jane", "192.0.2.1").await,
+        fixture.create_session("jane", "192.0.2.2").await,
+        fixture.create_session("joe", "192.0.2.1").await,
     ];
     for (query, count) in [
         ("", 3),
@@ -314,49 +328,49 @@ async fn sessions_are_found_by_what_is_asked_and_never_show_an_id() {
         ("?limit=2", 2),
     ] {
         let path = format!("/admin/v1/sessions{query}");
-        let (code, answer) = Ask::new("GET", &path).of(&socket).await;
+        let (code, body) = TestRequest::new("GET", &path).send(&socket).await;
         assert_eq!(code, 200, "{query}");
-        let found = answer["sessions"].as_array().unwrap().len();
-        assert_eq!(found, count, "{query}: {answer}");
-        assert_eq!(answer["more"], query == "?limit=2", "{query}");
+        let found = body["sessions"].as_array().unwrap().len();
+        assert_eq!(found, count, "{query}: {body}");
+        assert_eq!(body["more"], query == "?limit=2", "{query}");
         for id in &ids {
             let secret = id.as_str().rsplit('-').nth(1).unwrap();
-            assert!(!answer.to_string().contains(secret), "{answer}");
+            assert!(!body.to_string().contains(secret), "{body}");
         }
     }
-    let (code, _) = Ask::new("GET", "/admin/v1/sessions?usr=x")
-        .of(&socket)
+    let (code, _) = TestRequest::new("GET", "/admin/v1/sessions?usr=x")
+        .send(&socket)
         .await;
     assert_eq!(code, 400, "an unknown filter must not mean all sessions");
-    assert_eq!(fixture.recorded()[1]["what"], "user=jane");
+    assert_eq!(fixture.audit_events()[1]["what"], "user=jane");
 }
 
 #[tokio::test]
-async fn a_session_is_shown_and_ended_by_its_handle() {
+async fn shows_and_ends_session_by_handle() {
     let fixture = fixture().await;
     let socket = fixture.socket();
-    let id = fixture.sign_in("jane", "192.0.2.1").await;
-    let other = fixture.sign_in("joe", "192.0.2.1").await;
-    let handle = handle_of(&fixture.node.handle.keyring(), &id.key());
+    let id = fixture.create_session("jane", "192.0.2.1").await;
+    let other = fixture.create_session("joe", "192.0.2.1").await;
+    let handle = ticket_handle(&fixture.node.handle.keyring(), &id.key());
     let path = format!("/admin/v1/sessions/{handle}");
-    let (code, shown) = Ask::new("GET", &path).of(&socket).await;
-    assert_eq!((code, &shown["user"]), (200, &"jane".into()));
-    assert_eq!(shown["attributes"], serde_json::json!(["mail"]));
-    assert!(!shown.to_string().contains("secret@example.org"));
+    let (code, details) = TestRequest::new("GET", &path).send(&socket).await;
+    assert_eq!((code, &details["user"]), (200, &"jane".into()));
+    assert_eq!(details["attributes"], serde_json::json!(["mail"]));
+    assert!(!details.to_string().contains("secret@example.org"));
 
     let form = format!("handle={handle}");
-    let end = Ask {
+    let end = TestRequest {
         form: &form,
-        ..Ask::new("POST", "/admin/v1/sessions/end")
+        ..TestRequest::new("POST", "/admin/v1/sessions/end")
     };
-    let (code, answer) = end.of(&socket).await;
-    assert_eq!((code, &answer["ended"]), (200, &1.into()), "{answer}");
+    let (code, body) = end.send(&socket).await;
+    assert_eq!((code, &body["ended"]), (200, &1.into()), "{body}");
     assert!(fixture.node.handle.store().is_destroyed(&id.key()));
     assert!(!fixture.node.handle.store().is_destroyed(&other.key()));
-    let (code, _) = Ask::new("GET", &path).of(&socket).await;
+    let (code, _) = TestRequest::new("GET", &path).send(&socket).await;
     assert_eq!(code, 404);
-    let record = fixture.recorded();
-    let line = record
+    let events = fixture.audit_events();
+    let line = events
         .iter()
         .find(|line| line["action"] == "TICKET_GRANTING_TICKET_DESTROYED")
         .unwrap();
@@ -364,79 +378,76 @@ async fn a_session_is_shown_and_ended_by_its_handle() {
 }
 
 #[tokio::test]
-async fn a_handle_from_an_older_node_names_the_same_session() {
+async fn legacy_handle_finds_same_session() {
     let fixture = fixture().await;
-    let id = fixture.sign_in("jane", "192.0.2.1").await;
-    fixture.sign_in("joe", "192.0.2.1").await;
+    let id = fixture.create_session("jane", "192.0.2.1").await;
+    fixture.create_session("joe", "192.0.2.1").await;
     let ring = fixture.node.handle.keyring();
-    let secret = ring.current().subkey(Purpose::SessionHandle);
-    let old = blake3::keyed_hash(secret, &id.key().0).to_hex();
-    let old = old.get(..20).unwrap();
-    let shown = handle_of(&ring, &id.key());
-    assert_eq!((shown.len(), shown == old), (20, false));
+    let secret = ring.current().subkey(KeyPurpose::SessionHandle);
+    let legacy = blake3::keyed_hash(secret, &id.key().0).to_hex();
+    let legacy = legacy.get(..20).unwrap();
+    let current = ticket_handle(&ring, &id.key());
+    assert_eq!((current.len(), current == legacy), (20, false));
     for (handle, code) in [
-        (old, 200),
-        (&shown, 200),
-        (&shown.to_uppercase(), 404),
+        (legacy, 200),
+        (&current, 200),
+        (&current.to_uppercase(), 404),
         ("+0000000000000000000", 404),
         ("6f2d0c9a41b7e85d3c10", 404),
         ("6f2d", 404),
     ] {
         let path = format!("/admin/v1/sessions/{handle}");
-        let (found, answer) = Ask::new("GET", &path).of(&fixture.socket()).await;
-        assert_eq!(found, code, "{handle}");
-        assert!(code == 404 || answer["handle"] == *shown, "{answer}");
+        let (status, body) = TestRequest::new("GET", &path).send(&fixture.socket()).await;
+        assert_eq!(status, code, "{handle}");
+        assert!(code == 404 || body["handle"] == *current, "{body}");
     }
 }
 
 #[tokio::test]
-async fn a_person_is_found_while_others_search_and_two_may_search_at_once() {
+async fn scan_limit_does_not_block_lookup_by_user() {
     let fixture = fixture().await;
     let socket = fixture.socket();
     // As some keyboards write it: neither composed nor in single parts.
     let mixed = "nguy\u{ea}\u{303}n";
     for user in ["jane", mixed] {
-        fixture.sign_in(user, "192.0.2.1").await;
+        fixture.create_session(user, "192.0.2.1").await;
     }
-    let (walk, jane) = (
+    let (scan, jane) = (
         "/admin/v1/sessions?address=192.0.2.1",
         "/admin/v1/sessions?user=jane",
     );
-    let place = || {
-        Arc::clone(&fixture.admin.scans)
+    let take_permit = || {
+        Arc::clone(&fixture.admin.scan_permits)
             .try_acquire_owned()
             .unwrap()
     };
-    let first = place();
-    assert_eq!(Ask::new("GET", walk).of(&socket).await.0, 200);
-    let second = place();
-    let (code, answer) = Ask::new("GET", walk).of(&socket).await;
+    let first = take_permit();
+    assert_eq!(TestRequest::new("GET", scan).send(&socket).await.0, 200);
+    let second = take_permit();
+    let (code, body) = TestRequest::new("GET", scan).send(&socket).await;
     assert_eq!(code, 503);
-    assert!(answer.to_string().contains("by user or handle"), "{answer}");
-    let (code, answer) = Ask::new("GET", jane).of(&socket).await;
-    assert_eq!(
-        (code, &answer["sessions"][0]["user"]),
-        (200, &"jane".into())
-    );
+    assert!(body.to_string().contains("by user or handle"), "{body}");
+    let (code, body) = TestRequest::new("GET", jane).send(&socket).await;
+    assert_eq!((code, &body["sessions"][0]["user"]), (200, &"jane".into()));
     drop((first, second));
-    for spelt in [mixed, "nguy\u{1ec5}n", "nguye\u{302}\u{303}n"] {
+    for spelling in [mixed, "nguy\u{1ec5}n", "nguye\u{302}\u{303}n"] {
         let path = format!(
             "/admin/v1/sessions?user={}",
-            castor_web::form::encode(spelt)
+            castor_web::form::encode(spelling)
         );
-        let (_, answer) = Ask::new("GET", &path).of(&socket).await;
-        assert_eq!(answer["sessions"][0]["user"], mixed, "{spelt:?}");
+        let (_, body) = TestRequest::new("GET", &path).send(&socket).await;
+        assert_eq!(body["sessions"][0]["user"], mixed, "{spelling:?}");
     }
 }
 
 #[tokio::test]
-async fn ending_needs_a_filter_and_ends_every_match() {
+async fn ending_needs_filter_and_ends_every_match() {
     let fixture = fixture().await;
     let socket = fixture.socket();
     for _ in 0..3 {
-        fixture.sign_in("jane", "192.0.2.1").await;
+        fixture.create_session("jane", "192.0.2.1").await;
     }
-    fixture.sign_in("joe", "192.0.2.1").await;
+    fixture.create_session("joe", "192.0.2.1").await;
     for (form, code, ended) in [
         ("", 400, Value::Null),
         ("limit=5", 400, Value::Null),
@@ -444,26 +455,28 @@ async fn ending_needs_a_filter_and_ends_every_match() {
         ("user=jane", 200, 3.into()),
         ("user=jane", 200, 0.into()),
     ] {
-        let end = Ask {
+        let end = TestRequest {
             form,
-            ..Ask::new("POST", "/admin/v1/sessions/end")
+            ..TestRequest::new("POST", "/admin/v1/sessions/end")
         };
-        let (found, answer) = end.of(&socket).await;
-        assert_eq!((found, &answer["ended"]), (code, &ended), "{form}");
+        let (status, body) = end.send(&socket).await;
+        assert_eq!((status, &body["ended"]), (code, &ended), "{form}");
     }
-    let (_, left) = Ask::new("GET", "/admin/v1/sessions").of(&socket).await;
-    assert_eq!(left["sessions"].as_array().unwrap().len(), 1);
+    let (_, remaining) = TestRequest::new("GET", "/admin/v1/sessions")
+        .send(&socket)
+        .await;
+    assert_eq!(remaining["sessions"].as_array().unwrap().len(), 1);
 }
 
 #[tokio::test]
-async fn keys_are_named_and_never_shown() {
+async fn key_list_has_no_secrets() {
     let fixture = fixture().await;
-    let (code, answer) = Ask::new("GET", "/admin/v1/keys")
-        .of(&fixture.socket())
+    let (code, body) = TestRequest::new("GET", "/admin/v1/keys")
+        .send(&fixture.socket())
         .await;
     assert_eq!(code, 200);
     assert_eq!(
-        answer,
+        body,
         serde_json::json!({"keys": [
             {
                 "id": "00000007", "role": "current",
@@ -473,100 +486,110 @@ async fn keys_are_named_and_never_shown() {
     );
 }
 
-async fn fail(fixture: &Fixture, user: &str, address: &str, times: usize) {
+async fn fail_logins(fixture: &Fixture, user: &str, address: &str, times: usize) {
     let address = Some(address.parse().unwrap());
     for _ in 0..times {
-        let attempt = fixture.admin.throttle.admit(user, address).unwrap();
-        attempt.failed().await;
+        let attempt = fixture
+            .admin
+            .throttle
+            .begin_login_attempt(user, address)
+            .unwrap();
+        attempt.record_failure().await;
     }
 }
 
 #[tokio::test]
-async fn who_is_refused_is_shown_and_cleared_and_audited() {
+async fn throttles_are_listed_cleared_and_audited() {
     let fixture = fixture().await;
     let socket = fixture.socket();
-    fail(&fixture, "jane", "192.0.2.7", 5).await;
-    fail(&fixture, "joe", "192.0.2.8", 1).await;
+    fail_logins(&fixture, "jane", "192.0.2.7", 5).await;
+    fail_logins(&fixture, "joe", "192.0.2.8", 1).await;
     // A source has her name, so the record may have it, too.
-    fixture.admin.throttle.learn("jane");
+    fixture.admin.throttle.remember_name("jane");
     let path = "/admin/v1/throttles";
-    let (code, answer) = Ask::new("GET", path).of(&socket).await;
-    assert_eq!((code, &answer["enabled"]), (200, &true.into()));
-    let rows = answer["throttles"].as_array().unwrap();
-    assert_eq!(rows.len(), 1, "{answer}");
+    let (code, body) = TestRequest::new("GET", path).send(&socket).await;
+    assert_eq!((code, &body["enabled"]), (200, &true.into()));
+    let rows = body["throttles"].as_array().unwrap();
+    assert_eq!(rows.len(), 1, "{body}");
     assert_eq!(rows[0]["by"], "user");
     assert_eq!(rows[0]["address"], "192.0.2.7");
     assert_eq!(rows[0]["failures"], 5);
     assert!(rows[0]["until"].is_string() && rows[0]["user"].is_null());
-    let (_, all) = Ask::new("GET", "/admin/v1/throttles?all=true")
-        .of(&socket)
+    let (_, all) = TestRequest::new("GET", "/admin/v1/throttles?all=true")
+        .send(&socket)
         .await;
     assert_eq!(all["throttles"].as_array().unwrap().len(), 4);
-    let (_, jane) = Ask::new("GET", "/admin/v1/throttles?user=jane")
-        .of(&socket)
+    let (_, jane) = TestRequest::new("GET", "/admin/v1/throttles?user=jane")
+        .send(&socket)
         .await;
     assert_eq!(jane["throttles"][0]["user"], "jane");
 
-    let (code, submissions) = Ask::new("GET", "/cas/actuator/throttles").of(&socket).await;
+    let (code, submissions) = TestRequest::new("GET", "/cas/actuator/throttles")
+        .send(&socket)
+        .await;
     assert_eq!(code, 200);
     assert_eq!(submissions.as_array().unwrap().len(), 1);
     assert_eq!(submissions[0]["clientIpAddress"], "192.0.2.7");
     assert!(submissions[0]["expiration"].is_string());
 
-    let post = |form| Ask {
+    let post = |form| TestRequest {
         form,
-        ..Ask::new("POST", "/admin/v1/throttles/clear")
+        ..TestRequest::new("POST", "/admin/v1/throttles/clear")
     };
     for form in ["", "all=true&user=jane", "who=jane"] {
-        let (code, _) = post(form).of(&socket).await;
+        let (code, _) = post(form).send(&socket).await;
         assert!(code == 400 || code == 422, "{form}: {code}");
     }
-    let (code, answer) = post("user=jane").of(&socket).await;
-    assert_eq!((code, &answer["cleared"]), (200, &1.into()));
+    let (code, body) = post("user=jane").send(&socket).await;
+    assert_eq!((code, &body["cleared"]), (200, &1.into()));
     assert!(
         fixture
             .admin
             .throttle
-            .admit("jane", Some([192, 0, 2, 7].into()))
+            .begin_login_attempt("jane", Some([192, 0, 2, 7].into()))
             .is_ok()
     );
-    let (_, answer) = Ask::new("DELETE", "/cas/actuator/throttles")
-        .of(&socket)
+    let (_, body) = TestRequest::new("DELETE", "/cas/actuator/throttles")
+        .send(&socket)
         .await;
-    assert_eq!(answer["cleared"], 3);
-    let (_, all) = Ask::new("GET", "/admin/v1/throttles?all=true")
-        .of(&socket)
+    assert_eq!(body["cleared"], 3);
+    let (_, all) = TestRequest::new("GET", "/admin/v1/throttles?all=true")
+        .send(&socket)
         .await;
     assert_eq!(all["throttles"], serde_json::json!([]));
-    let record = fixture.recorded();
-    let cleared: Vec<_> = record
+    let events = fixture.audit_events();
+    let cleared: Vec<_> = events
         .iter()
         .filter(|line| line["action"] == "THROTTLES_CLEARED")
         .map(|line| line["what"].as_str().unwrap())
         .collect();
     assert_eq!(cleared, ["user=jane: 1 cleared", "all: 3 cleared"]);
-    assert_eq!(record[0]["action"], "THROTTLES_LISTED");
-    let by_token = fixture.admin.router(token());
+    assert_eq!(events[0]["action"], "THROTTLES_LISTED");
+    let by_token = fixture.admin.router(token_access());
     for path in ["/admin/v1/throttles", "/cas/actuator/throttles"] {
-        assert_eq!(Ask::new("GET", path).of(&by_token).await.0, 401, "{path}");
+        assert_eq!(
+            TestRequest::new("GET", path).send(&by_token).await.0,
+            401,
+            "{path}"
+        );
     }
 }
 
 #[tokio::test]
-async fn sessions_are_ended_though_nobody_waits_for_the_answer() {
+async fn sessions_are_ended_after_client_disconnects() {
     let fixture = fixture().await;
     let socket = fixture.socket();
     let mut ids = Vec::new();
     for _ in 0..50 {
-        ids.push(fixture.sign_in("jane", "192.0.2.1").await);
+        ids.push(fixture.create_session("jane", "192.0.2.1").await);
     }
-    let end = Ask {
+    let end = TestRequest {
         form: "user=jane",
-        ..Ask::new("POST", "/admin/v1/sessions/end")
+        ..TestRequest::new("POST", "/admin/v1/sessions/end")
     };
     tokio::select! {
         biased;
-        (code, _) = end.of(&socket) => panic!("answered {code} before it could be given up"),
+        (code, _) = end.send(&socket) => panic!("answered {code} before it could be given up"),
         () = tokio::task::yield_now() => {}
     }
     let store = fixture.node.handle.store();

@@ -3,14 +3,14 @@
 use serde::Deserialize;
 
 use super::access::Actor;
-use super::{Admin, Hindrance};
-use castor_authn::throttle::{Counted, PartlyCleared, Which};
-use castor_ops::audit::Action;
+use super::{Admin, AdminError};
+use castor_authn::throttle::{PartialClearError, ThrottleCounter, ThrottleFilter};
+use castor_ops::audit::AuditAction;
 
 /// Selects counters; a counter must match every given field.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Throttled {
+pub(crate) struct ThrottleQuery {
     /// The handle of the counter.
     pub(crate) handle: Option<String>,
     /// Name of the person.
@@ -24,92 +24,96 @@ pub(crate) struct Throttled {
     pub(crate) limit: Option<usize>,
 }
 
-impl Throttled {
+impl ThrottleQuery {
     /// Whether it selects by more than `all`.
-    pub(crate) fn names_somebody(&self) -> bool {
+    pub(crate) fn has_selector(&self) -> bool {
         self.handle.is_some() || self.user.is_some() || self.address.is_some()
     }
 
-    fn which(&self, refusing: bool) -> Which {
-        Which {
+    fn to_filter(&self, only_blocked: bool) -> ThrottleFilter {
+        ThrottleFilter {
             handle: self.handle.clone(),
             user: self.user.clone(),
             address: self.address.clone(),
-            refusing,
+            only_blocked,
             clients: Vec::new(),
         }
     }
 
     /// Describes the selection for the audit record.
-    fn words(&self) -> String {
-        let texts = [
+    fn describe(&self) -> String {
+        let fields = [
             ("handle", &self.handle),
             ("user", &self.user),
             ("address", &self.address),
         ];
-        let words: Vec<String> = texts
+        let criteria: Vec<String> = fields
             .into_iter()
             .filter_map(|(name, text)| Some(format!("{name}={}", text.as_ref()?)))
             .collect();
-        match words.as_slice() {
+        match criteria.as_slice() {
             [] if self.all => "all".to_owned(),
             [] => "refused".to_owned(),
-            words => words.join(" "),
+            criteria => criteria.join(" "),
         }
     }
 }
 
 impl Admin {
     /// Records that somebody looked for counters.
-    pub(crate) async fn record_throttled(&self, actor: &Actor, wanted: &Throttled) {
-        let words = self.throttled_words(wanted).await;
-        self.record(actor, Action::ThrottlesListed, words);
+    pub(crate) async fn audit_throttle_search(&self, actor: &Actor, query: &ThrottleQuery) {
+        let criteria = self.describe_throttle_query(query).await;
+        self.audit_action(actor, AuditAction::ThrottlesListed, criteria);
     }
 
-    async fn throttled_words(&self, wanted: &Throttled) -> String {
-        let shown = Throttled {
-            user: self.named_if_any(wanted.user.as_ref()).await,
-            ..wanted.clone()
+    async fn describe_throttle_query(&self, query: &ThrottleQuery) -> String {
+        let redacted = ThrottleQuery {
+            user: self.optional_audit_name(query.user.as_ref()).await,
+            ..query.clone()
         };
-        shown.words()
+        redacted.describe()
     }
 
     /// The counters that match; without `all` only those that refuse sign-ins now.
-    pub(crate) async fn find_throttled(
+    pub(crate) async fn find_throttles(
         &self,
-        wanted: &Throttled,
-    ) -> Result<Vec<Counted>, Hindrance> {
-        self.count(wanted.which(!wanted.all)).await
+        query: &ThrottleQuery,
+    ) -> Result<Vec<ThrottleCounter>, AdminError> {
+        self.scan_throttles(query.to_filter(!query.all)).await
     }
 
     /// Clears every counter that matches, and returns their number.
-    pub(crate) async fn clear_throttled(
+    pub(crate) async fn clear_throttles(
         &self,
         actor: &Actor,
-        wanted: &Throttled,
-    ) -> Result<usize, Hindrance> {
-        let counted = self.count(wanted.which(false)).await?;
-        let (words, all) = (self.throttled_words(wanted).await, counted.len());
-        match self.throttle.clear(&counted).await {
+        query: &ThrottleQuery,
+    ) -> Result<usize, AdminError> {
+        let counters = self.scan_throttles(query.to_filter(false)).await?;
+        let (criteria, total) = (self.describe_throttle_query(query).await, counters.len());
+        match self.throttle.clear(&counters).await {
             Ok(()) => {
-                let what = format!("{words}: {all} cleared");
-                self.record(actor, Action::ThrottlesCleared, what);
-                Ok(all)
+                let resource = format!("{criteria}: {total} cleared");
+                self.audit_action(actor, AuditAction::ThrottlesCleared, resource);
+                Ok(total)
             }
-            Err(PartlyCleared { done, error }) => {
-                let what = format!("{words}: {done} of {all} cleared: {error}");
-                self.record(actor, Action::ThrottlesCleared, what);
-                Err(Hindrance::NotNow(error))
+            Err(PartialClearError { cleared, error }) => {
+                let resource = format!("{criteria}: {cleared} of {total} cleared: {error}");
+                self.audit_action(actor, AuditAction::ThrottlesCleared, resource);
+                Err(AdminError::Replication(error))
             }
         }
     }
 
     /// Searches the counters on a blocking thread.
-    async fn count(&self, mut which: Which) -> Result<Vec<Counted>, Hindrance> {
+    async fn scan_throttles(
+        &self,
+        mut filter: ThrottleFilter,
+    ) -> Result<Vec<ThrottleCounter>, AdminError> {
         let services = self.services.snapshot();
-        let clients = services.iter().filter_map(|one| one.oidc.as_ref());
-        which.clients = clients.map(|terms| terms.client_id.clone()).collect();
+        let clients = services.iter().filter_map(|service| service.oidc.as_ref());
+        filter.clients = clients.map(|client| client.client_id.clone()).collect();
         let throttle = self.throttle.clone();
-        self.look(move |_| throttle.counted(&which)).await
+        self.run_scan(move |_| throttle.list_counters(&filter))
+            .await
     }
 }

@@ -3,36 +3,39 @@
 use axum::extract::{Extension, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Form, Json};
-use castor_factors::token::Algorithm;
+use castor_factors::token::TotpAlgorithm;
 use http::StatusCode;
 use serde::Deserialize;
 
 use super::access::Actor;
-use super::api::refusal;
-use super::documents::refused;
-use super::{Admin, Hindrance};
-use castor_api::factors::{Doubt, Imported};
-use castor_api::tokens::{Changed, ListedToken, NewToken, Tokens};
-use castor_cluster::documents::ChangeRefusal;
-use castor_ops::audit::Action;
+use super::api::error_response;
+use super::documents::change_error_response;
+use super::{Admin, AdminError};
+use castor_api::factors::{FactorImportResult, MfaUserError};
+use castor_api::tokens::{
+    HardwareTokenChanged, HardwareTokenList, HardwareTokenSummary, NewHardwareToken,
+};
+use castor_cluster::documents::DocumentChangeError;
+use castor_ops::audit::AuditAction;
 use castor_services::factors::Factor;
-use castor_sso::factors::tokens::{Listed, NotGiven, NotTaken};
-use castor_sso::mail::{Notice, What};
+use castor_sso::factors::tokens::{SkippedTokens, TokenAssignmentError, TokenInventoryEntry};
+use castor_sso::mail::{MfaEvent, MfaNotification};
 use castor_user::{TypedName, UserName};
 use castor_util::clock;
 
 /// Tokens of a maker.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Import {
-    tokens: Vec<NewToken>,
-    trial: bool,
+pub(super) struct TokenImportRequest {
+    tokens: Vec<NewHardwareToken>,
+    #[serde(rename = "trial")]
+    dry_run: bool,
 }
 
 /// Selects a token.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Named {
+pub(super) struct TokenChangeRequest {
     serial: String,
     /// Who gets it.
     user: Option<String>,
@@ -43,21 +46,24 @@ pub(super) struct Named {
 
 /// What an operator wants with a token.
 #[derive(Clone, Debug)]
-pub(crate) enum Wish {
+pub(crate) enum TokenOperation {
     /// This person gets it.
-    Give(UserName),
+    Assign(UserName),
     /// It comes back.
-    Take,
+    Unassign,
     /// It leaves the list.
     Remove,
 }
 
 impl Admin {
     /// The list of tokens.
-    pub(crate) async fn tokens(&self, actor: &Actor) -> Result<Vec<Listed>, Hindrance> {
-        self.record(actor, Action::SecondFactorsListed, "tokens".to_owned());
+    pub(crate) async fn list_hardware_tokens(
+        &self,
+        actor: &Actor,
+    ) -> Result<Vec<TokenInventoryEntry>, AdminError> {
+        self.audit_action(actor, AuditAction::SecondFactorsListed, "tokens".to_owned());
         let factors = self.second_factors()?.clone();
-        Ok(self.look(move |_| factors.tokens()).await??)
+        Ok(self.run_scan(move |_| factors.list_tokens()).await??)
     }
 
     /// Does what an operator wants with a token. Returns the person who has it, or had it. Goes on to the end after the client
@@ -66,78 +72,83 @@ impl Admin {
         &self,
         actor: &Actor,
         serial: &str,
-        wish: Wish,
-    ) -> Result<Result<UserName, NotGiven>, ChangeRefusal> {
+        operation: TokenOperation,
+    ) -> Result<Result<UserName, TokenAssignmentError>, DocumentChangeError> {
         let (admin, actor, serial) = (self.clone(), actor.clone(), serial.trim().to_owned());
-        let changing =
-            tokio::spawn(async move { admin.change_token_now(&actor, &serial, wish).await });
-        let failed = |error: tokio::task::JoinError| ChangeRefusal::Wrong(error.to_string());
-        changing.await.map_err(failed)?
+        let job =
+            tokio::spawn(
+                async move { admin.perform_token_change(&actor, &serial, operation).await },
+            );
+        let join_error =
+            |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
+        job.await.map_err(join_error)?
     }
 
-    async fn change_token_now(
+    async fn perform_token_change(
         &self,
         actor: &Actor,
         serial: &str,
-        wish: Wish,
-    ) -> Result<Result<UserName, NotGiven>, ChangeRefusal> {
-        let factors = self.second_factors().map_err(|_| ChangeRefusal::NotReady)?;
-        let by = actor.person.as_str();
-        let (done, action, what) = match wish {
-            Wish::Give(person) => (
-                factors.give_token(serial, &person, by).await?,
-                Action::TokenGiven,
-                Some(What::Added(Factor::Code)),
+        operation: TokenOperation,
+    ) -> Result<Result<UserName, TokenAssignmentError>, DocumentChangeError> {
+        let factors = self
+            .second_factors()
+            .map_err(|_| DocumentChangeError::NotReady)?;
+        let author = actor.identity.as_str();
+        let (result, action, notification) = match operation {
+            TokenOperation::Assign(user) => (
+                factors.assign_token(serial, &user, author).await?,
+                AuditAction::TokenAssigned,
+                Some(MfaEvent::Added(Factor::Totp)),
             ),
-            Wish::Take => (
-                factors.take_token(serial, by).await?,
-                Action::TokenTaken,
-                Some(What::Removed(Factor::Code)),
+            TokenOperation::Unassign => (
+                factors.unassign_token(serial, author).await?,
+                AuditAction::TokenUnassigned,
+                Some(MfaEvent::Removed(Factor::Totp)),
             ),
-            Wish::Remove => {
-                let removed = factors.forget_token(serial, by).await?;
+            TokenOperation::Remove => {
+                let removed = factors.delete_token(serial, author).await?;
                 let removed = removed.map(|()| UserName::default());
-                (removed, Action::TokensChanged, None)
+                (removed, AuditAction::TokensChanged, None)
             }
         };
-        if let Ok(person) = &done {
-            let whom = match what {
-                Some(_) => format!("{serial}: {person}"),
+        if let Ok(user) = &result {
+            let resource = match notification {
+                Some(_) => format!("{serial}: {user}"),
                 None => format!("{serial}: removed"),
             };
-            self.record(actor, action, whom);
-            if let Some(what) = what {
-                let notice = Notice {
-                    what,
-                    person: person.clone(),
+            self.audit_action(actor, action, resource);
+            if let Some(notification) = notification {
+                let notice = MfaNotification {
+                    event: notification,
+                    user: user.clone(),
                     attributes: Vec::new(),
                     origin: None,
                 };
-                factors.tell(
+                factors.notify(
                     notice,
-                    &format!("token {serial} {}", self.handle.date_now()),
+                    &format!("token {serial} {}", self.handle.wall_now()),
                 );
             }
         }
-        Ok(done)
+        Ok(result)
     }
 }
 
-fn shown(token: Listed) -> ListedToken {
-    let (digits, seconds) = token.shape;
+fn token_info(token: TokenInventoryEntry) -> HardwareTokenSummary {
+    let (digits, seconds) = token.digits_and_period;
     let algorithm = match token.algorithm {
-        Algorithm::Sha1 => "SHA-1",
-        Algorithm::Sha256 => "SHA-256",
-        Algorithm::Sha512 => "SHA-512",
+        TotpAlgorithm::Sha1 => "SHA-1",
+        TotpAlgorithm::Sha256 => "SHA-256",
+        TotpAlgorithm::Sha512 => "SHA-512",
     };
-    ListedToken {
+    HardwareTokenSummary {
         serial: token.serial,
-        user: token.person,
+        user: token.user,
         digits,
         seconds,
         algorithm: algorithm.to_owned(),
-        ahead_seconds: token.ahead_seconds,
-        used: (token.used_at > 0).then(|| clock::stamp(token.used_at)),
+        drift_seconds: token.drift_seconds,
+        used: (token.used_at > 0).then(|| clock::format_timestamp(token.used_at)),
     }
 }
 
@@ -146,12 +157,12 @@ pub(super) async fn list(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    match admin.tokens(&actor).await {
+    match admin.list_hardware_tokens(&actor).await {
         Ok(tokens) => {
-            let tokens: Vec<ListedToken> = tokens.into_iter().map(shown).collect();
-            Json(Tokens { tokens }).into_response()
+            let tokens: Vec<HardwareTokenSummary> = tokens.into_iter().map(token_info).collect();
+            Json(HardwareTokenList { tokens }).into_response()
         }
-        Err(hindrance) => hindrance.answer(),
+        Err(error) => error.to_response(),
     }
 }
 
@@ -159,103 +170,116 @@ pub(super) async fn list(
 pub(super) async fn import(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(Import { tokens, trial }): Json<Import>,
+    Json(TokenImportRequest { tokens, dry_run }): Json<TokenImportRequest>,
 ) -> Response {
     if actor.client.is_some() {
-        let says = "only the Unix socket ops.admin_socket accepts secrets";
-        return refusal(StatusCode::FORBIDDEN, says);
+        let message = "only the Unix socket ops.admin_socket accepts secrets";
+        return error_response(StatusCode::FORBIDDEN, message);
     }
     let Ok(factors) = admin.second_factors().cloned() else {
-        return refused(&ChangeRefusal::NotReady);
+        return change_error_response(&DocumentChangeError::NotReady);
     };
-    let asked = tokens.len();
-    let importing = tokio::spawn(async move {
-        let not_taken = factors.import_tokens(tokens, &actor.person, trial).await?;
-        let left_out = not_taken.known.len() + not_taken.refused.len();
-        let taken = asked.saturating_sub(left_out);
-        if !trial && taken > 0 {
-            let what = format!("{taken} tokens imported");
-            admin.record(&actor, Action::TokensChanged, what);
+    let requested = tokens.len();
+    let job = tokio::spawn(async move {
+        let skipped = factors
+            .import_tokens(tokens, &actor.identity, dry_run)
+            .await?;
+        let skipped_count = skipped.existing.len() + skipped.invalid.len();
+        let imported = requested.saturating_sub(skipped_count);
+        if !dry_run && imported > 0 {
+            let resource = format!("{imported} tokens imported");
+            admin.audit_action(&actor, AuditAction::TokensChanged, resource);
         }
-        Ok::<_, ChangeRefusal>((taken, not_taken))
+        Ok::<_, DocumentChangeError>((imported, skipped))
     });
-    match importing.await {
-        Ok(Ok((taken, NotTaken { known, refused }))) => Json(Imported {
-            taken,
-            known,
-            refused,
+    match job.await {
+        Ok(Ok((imported, SkippedTokens { existing, invalid }))) => Json(FactorImportResult {
+            imported,
+            existing,
+            refused: invalid,
         })
         .into_response(),
-        Ok(Err(error)) => refused(&error),
-        Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        Ok(Err(error)) => change_error_response(&error),
+        Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }
 
-async fn change(admin: &Admin, actor: &Actor, serial: &str, wish: Wish) -> Response {
-    answer(serial, admin.change_token(actor, serial, wish).await)
+async fn change(admin: &Admin, actor: &Actor, serial: &str, operation: TokenOperation) -> Response {
+    change_response(serial, admin.change_token(actor, serial, operation).await)
 }
 
-fn answer(serial: &str, done: Result<Result<UserName, NotGiven>, ChangeRefusal>) -> Response {
-    match done {
-        Ok(Ok(user)) => Json(Changed {
+fn change_response(
+    serial: &str,
+    result: Result<Result<UserName, TokenAssignmentError>, DocumentChangeError>,
+) -> Response {
+    match result {
+        Ok(Ok(user)) => Json(HardwareTokenChanged {
             serial: serial.trim().to_owned(),
             user: user.into(),
-            needs_pass: None,
+            needs_bypass_code: None,
         })
         .into_response(),
-        Ok(Err(why @ NotGiven::Unknown(_))) => refusal(StatusCode::NOT_FOUND, why.to_string()),
-        Ok(Err(why)) => refusal(StatusCode::CONFLICT, why.to_string()),
-        Err(error) => refused(&error),
+        Ok(Err(error @ TokenAssignmentError::Unknown(_))) => {
+            error_response(StatusCode::NOT_FOUND, error.to_string())
+        }
+        Ok(Err(error)) => error_response(StatusCode::CONFLICT, error.to_string()),
+        Err(error) => change_error_response(&error),
     }
 }
 
 /// `POST /admin/v1/factors/tokens/give`
-pub(super) async fn give(
+pub(super) async fn assign(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(Named {
+    Form(TokenChangeRequest {
         serial,
         user,
         force,
-    }): Form<Named>,
+    }): Form<TokenChangeRequest>,
 ) -> Response {
     let user = TypedName::new(&user.unwrap_or_default());
     if user.is_empty() {
-        return refusal(
+        return error_response(
             StatusCode::BAD_REQUEST,
             "specify the user who gets the token",
         );
     }
-    let doubt = admin.doubt(user.as_str()).await;
+    let problem = admin.check_reset_target(user.as_str()).await;
     // Somebody without a factor is whom tokens are for.
-    let doubt = doubt.filter(|doubt| !force && *doubt != Doubt::NoFactor);
-    if let Some(doubt) = doubt {
-        let says =
-            format!("{user}: {doubt}. Check the spelling. If it is correct, repeat with --force");
-        return refusal(StatusCode::NOT_FOUND, says);
+    let problem = problem.filter(|problem| !force && *problem != MfaUserError::NoFactor);
+    if let Some(problem) = problem {
+        let message =
+            format!("{user}: {problem}. Check the spelling. If it is correct, repeat with --force");
+        return error_response(StatusCode::NOT_FOUND, message);
     }
     match admin.find_factor_owner(&user).await {
-        Ok(user) => change(&admin, &actor, &serial, Wish::Give(user)).await,
-        Err(error) => refused(&error.into()),
+        Ok(user) => change(&admin, &actor, &serial, TokenOperation::Assign(user)).await,
+        Err(error) => change_error_response(&error.into()),
     }
 }
 
 /// `POST /admin/v1/factors/tokens/take`
-pub(super) async fn take_away(
+pub(super) async fn unassign(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(Named { serial, .. }): Form<Named>,
+    Form(TokenChangeRequest { serial, .. }): Form<TokenChangeRequest>,
 ) -> Response {
-    let person = match admin.change_token(&actor, &serial, Wish::Take).await {
-        Ok(Ok(person)) => person,
-        not_done => return answer(&serial, not_done),
+    let user = match admin
+        .change_token(&actor, &serial, TokenOperation::Unassign)
+        .await
+    {
+        Ok(Ok(user)) => user,
+        failure => return change_response(&serial, failure),
     };
-    let record = admin.second_factors().and_then(|all| all.of(&person));
-    let needs_pass = record.is_ok_and(|one| one.lacks_pass(admin.handle.date_now()));
-    Json(Changed {
+    let record = admin
+        .second_factors()
+        .and_then(|factors| factors.load_record(&user));
+    let needs_pass =
+        record.is_ok_and(|stored| stored.is_enrollment_code_expired(admin.handle.wall_now()));
+    Json(HardwareTokenChanged {
         serial: serial.trim().to_owned(),
-        user: person.into(),
-        needs_pass: Some(needs_pass),
+        user: user.into(),
+        needs_bypass_code: Some(needs_pass),
     })
     .into_response()
 }
@@ -264,7 +288,7 @@ pub(super) async fn take_away(
 pub(super) async fn remove(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(Named { serial, .. }): Form<Named>,
+    Form(TokenChangeRequest { serial, .. }): Form<TokenChangeRequest>,
 ) -> Response {
-    change(&admin, &actor, &serial, Wish::Remove).await
+    change(&admin, &actor, &serial, TokenOperation::Remove).await
 }

@@ -12,37 +12,39 @@ use serde::Deserialize;
 
 use super::Admin;
 use super::access::Actor;
-use castor_api::doctor::{NodeUpstreams, UnfitDefinition, Upstreams};
-use castor_api::upstream::{TrialAnswer, UpstreamList, UpstreamState, UpstreamTrial};
-use castor_config::upstream::Account;
-use castor_ops::audit::Action;
-use castor_services::{RegisteredService, trial};
+use castor_api::doctor::{MisconfiguredDefinition, NodeUpstreams, UpstreamDiagnostics};
+use castor_api::upstream::{UpstreamList, UpstreamState, UpstreamTrial, UpstreamTrialResponse};
+use castor_config::upstream::LocalAccountPolicy;
+use castor_ops::audit::AuditAction;
+use castor_services::{RegisteredService, dry_run};
 use castor_sso::sign_in::Sso;
 use castor_util::clock;
 use castor_web::routing::{get, post};
 
 /// The subjects of the questions of one node to the others.
-const STATES: &str = "upstreams";
-const TRIAL: &str = "upstream-trial";
+const STATES_TOPIC: &str = "upstreams";
+const TRIAL_TOPIC: &str = "upstream-trial";
 /// How long the other nodes may take.
-const PATIENCE: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What stands in the link of a trial.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct TrialId {
+struct TrialResultRequest {
     id: String,
 }
 
 impl Admin {
-    /// Shows the other providers, also to the other nodes. Call it after [`Self::with_questions`].
+    /// Shows the other providers, also to the other nodes. Call it after [`Self::with_peer_queries`].
     #[must_use]
     pub fn with_upstreams(mut self, sso: &Arc<Sso>) -> Self {
-        if let Some(questions) = &self.questions {
-            let own = Arc::clone(sso);
-            questions.answer(STATES, move |_, (): ()| std::future::ready(of_node(&own)));
+        if let Some(queries) = &self.peer_queries {
+            let local = Arc::clone(sso);
+            queries.register(STATES_TOPIC, move |_, (): ()| {
+                std::future::ready(local_upstreams(&local))
+            });
             let upstreams = sso.upstreams.clone();
-            questions.answer(TRIAL, move |_, id: String| {
+            queries.register(TRIAL_TOPIC, move |_, id: String| {
                 std::future::ready(upstreams.take_trial(&id))
             });
         }
@@ -57,35 +59,50 @@ impl Admin {
     }
 
     /// What `castor doctor` judges.
-    pub(super) async fn upstreams(&self) -> Upstreams {
+    pub(super) async fn upstream_diagnostics(&self) -> UpstreamDiagnostics {
         let Some(sso) = &self.sso else {
-            return Upstreams::default();
+            return UpstreamDiagnostics::default();
         };
-        let mut all = Upstreams::default();
-        all.nodes
-            .insert(self.handle.node().to_string(), of_node(sso));
-        if let Some(questions) = &self.questions {
-            let answers = questions.ask_all(STATES, &(), PATIENCE).await.into_iter();
-            let answers =
-                answers.filter_map(|(node, answer)| Some((node.to_string(), answer.ok()?)));
-            all.nodes.extend(answers);
+        let mut diagnostics = UpstreamDiagnostics::default();
+        diagnostics
+            .nodes
+            .insert(self.handle.node().to_string(), local_upstreams(sso));
+        if let Some(queries) = &self.peer_queries {
+            let responses = queries
+                .query_all(STATES_TOPIC, &(), QUERY_TIMEOUT)
+                .await
+                .into_iter();
+            let responses =
+                responses.filter_map(|(node, response)| Some((node.to_string(), response.ok()?)));
+            diagnostics.nodes.extend(responses);
         }
         let snapshot = self.services.snapshot();
-        all.definitions = snapshot.iter().filter_map(|one| unfit(sso, one)).collect();
-        let unsearchable = self.people.iter().filter(|source| !source.finds_names());
-        all.unsearchable = unsearchable
+        diagnostics.definitions = snapshot
+            .iter()
+            .filter_map(|item| check_definition(sso, item))
+            .collect();
+        let unsearchable = self
+            .account_sources
+            .iter()
+            .filter(|source| !source.supports_lookup());
+        diagnostics.unsearchable = unsearchable
             .map(|source| source.name().to_owned())
             .collect();
         let config = self.config.load();
-        let tables = config.authn.upstream.0.iter();
-        let tables = tables.filter(|one| one.account == Account::None);
-        all.without_accounts = tables.map(|one| one.name.clone()).collect();
-        all
+        let providers = config.authn.upstream.0.iter();
+        let providers = providers.filter(|item| item.account == LocalAccountPolicy::None);
+        diagnostics.without_accounts = providers.map(|item| item.name.clone()).collect();
+        diagnostics
     }
 
     /// Whether a provider may give this name to somebody without an account. No source of accounts knows such people.
-    pub(super) fn is_of_provider(&self, name: &str) -> bool {
-        self.config.load().authn.upstream.owner_of(name).is_some()
+    pub(super) fn is_upstream_user(&self, name: &str) -> bool {
+        self.config
+            .load()
+            .authn
+            .upstream
+            .find_name_owner(name)
+            .is_some()
     }
 
     /// The result of a trial, from whichever node has it. Each is handed out once.
@@ -93,23 +110,27 @@ impl Admin {
         if let Some(trial) = self.sso.as_ref()?.upstreams.take_trial(&id) {
             return Some(trial);
         }
-        let questions = self.questions.as_ref()?;
-        let answers = questions.ask_all::<Option<UpstreamTrial>>(TRIAL, &id, PATIENCE);
-        let mut answers = answers.await.into_values();
-        answers.find_map(|answer| answer.ok().flatten())
+        let queries = self.peer_queries.as_ref()?;
+        let responses = queries.query_all::<Option<UpstreamTrial>>(TRIAL_TOPIC, &id, QUERY_TIMEOUT);
+        let mut responses = responses.await.into_values();
+        responses.find_map(|response| response.ok().flatten())
     }
 }
 
 /// `GET /admin/v1/upstreams`
 async fn list(State(admin): State<Admin>) -> Response {
     let mut older = Vec::new();
-    if let Some(questions) = &admin.questions {
-        older = questions.older(TRIAL).await;
+    if let Some(queries) = &admin.peer_queries {
+        older = queries.peers_lacking(TRIAL_TOPIC).await;
     }
     let config = admin.config.load();
     let public_url = config.http.public_url.as_ref();
     Json(UpstreamList {
-        providers: admin.sso.as_deref().map(states).unwrap_or_default(),
+        providers: admin
+            .sso
+            .as_deref()
+            .map(upstream_states)
+            .unwrap_or_default(),
         public_url: public_url.map(|url| url.0.clone()).unwrap_or_default(),
         older_nodes: older.iter().map(ToString::to_string).collect(),
     })
@@ -120,30 +141,30 @@ async fn list(State(admin): State<Admin>) -> Response {
 async fn trial_result(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Json(TrialId { id }): Json<TrialId>,
+    Json(TrialResultRequest { id }): Json<TrialResultRequest>,
 ) -> Response {
     let trial = admin.take_trial(id).await;
     if let Some(trial) = &trial {
         let user = trial.user.as_deref().unwrap_or("somebody");
-        let what = format!("{user}: in a trial of another provider");
-        admin.record(&actor, Action::AttributesShown, what);
+        let resource = format!("{user}: in a trial of another provider");
+        admin.audit_action(&actor, AuditAction::AttributesShown, resource);
     }
-    Json(TrialAnswer { trial }).into_response()
+    Json(UpstreamTrialResponse { trial }).into_response()
 }
 
-fn states(sso: &Sso) -> Vec<UpstreamState> {
+fn upstream_states(sso: &Sso) -> Vec<UpstreamState> {
     let now = clock::timestamp(sso.replica.date_now());
     sso.upstreams.states(&sso.config.load(), now)
 }
 
-fn of_node(sso: &Sso) -> NodeUpstreams {
-    let providers = states(sso);
+fn local_upstreams(sso: &Sso) -> NodeUpstreams {
+    let providers = upstream_states(sso);
     let mut templates = match providers.is_empty() {
         true => Vec::new(),
-        false => sso.web.look().lacks_for_upstreams(),
+        false => sso.web.renderer().upstream_template_warnings(),
     };
-    if sso.config.load().passkeys.is_on() {
-        templates.extend(sso.web.look().lacks_for_passkeys());
+    if sso.config.load().passkeys.is_enabled() {
+        templates.extend(sso.web.renderer().passkey_template_warning());
     }
     NodeUpstreams {
         providers,
@@ -152,18 +173,20 @@ fn of_node(sso: &Sso) -> NodeUpstreams {
 }
 
 /// What keeps a definition from working with the providers that there are.
-fn unfit(sso: &Sso, service: &RegisteredService) -> Option<UnfitDefinition> {
-    let mut unknown = service.access.named_providers();
+fn check_definition(sso: &Sso, service: &RegisteredService) -> Option<MisconfiguredDefinition> {
+    let mut unknown = service.access.allowed_providers();
     unknown.retain(|name| sso.upstreams.find(name).is_none());
-    let has_provider = sso.upstreams.all().iter().any(|one| {
-        service.takes_way(Some(one.name())) && (one.can_force() || service.access.sso_enabled())
+    let has_provider = sso.upstreams.all().iter().any(|provider| {
+        service.allows_login_method(Some(provider.name()))
+            && (provider.can_force_authn() || service.access.sso_enabled())
     });
-    let is_shut = !service.takes_way(None) && !has_provider;
-    let is_unfit = (is_shut || !unknown.is_empty()) && trial::closed(service).is_none();
-    is_unfit.then(|| UnfitDefinition {
+    let blocks_all_logins = !service.allows_login_method(None) && !has_provider;
+    let is_misconfigured =
+        (blocks_all_logins || !unknown.is_empty()) && dry_run::inactive_reason(service).is_none();
+    is_misconfigured.then(|| MisconfiguredDefinition {
         id: service.id,
         name: service.name.clone(),
         unknown: unknown.into_iter().map(str::to_owned).collect(),
-        is_shut,
+        blocks_all_logins,
     })
 }

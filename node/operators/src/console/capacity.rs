@@ -5,19 +5,19 @@ use axum::response::Response;
 use minijinja::value::Serde;
 use minijinja::{Value, context};
 
-use super::{Console, Page, SignedInRequest};
-use castor_api::capacity::words::{self, Phrase, percent};
-use castor_api::capacity::{Figure, NodePeaks, Peak, Source};
+use super::{Console, ConsolePage, SignedInRequest};
+use castor_api::capacity::phrases::{self, AdvicePhrase, percent};
+use castor_api::capacity::{CapacityMetric, HistoryStatus, MetricPeak, NodePeaks};
 use castor_web::routing::get;
 
-pub(super) const PAGE: Page = Page {
+pub(super) const PAGE: ConsolePage = ConsolePage {
     name: "capacity",
     path: PATH,
     templates: &[(
         "capacity.html",
         include_str!("../../templates/console/capacity.html"),
     )],
-    texts: [
+    messages: [
         include_str!("../../templates/console/capacity.en.toml"),
         include_str!("../../templates/console/capacity.de.toml"),
     ],
@@ -26,36 +26,41 @@ pub(super) const PAGE: Page = Page {
 
 const PATH: &str = "/capacity";
 /// Width of a day in the plot. Its height is 100 %.
-const DAY: usize = 8;
+const BAR_WIDTH: usize = 8;
 /// Fewer days make no plot.
-const DAYS_MIN: usize = 3;
+const MIN_PLOT_DAYS: usize = 3;
 
 fn routes(console: &Console) -> Router<Console> {
-    Router::new().route(&console.at(PATH), get(show))
+    Router::new().route(&console.full_path(PATH), get(show))
 }
 
 async fn show(request: SignedInRequest) -> Response {
     let advice = match request.site.admin.capacity().await {
         Ok(advice) => advice,
-        Err(hindrance) => return request.hindered(&hindrance),
+        Err(error) => return request.admin_error_page(&error),
     };
-    let sentences = words::sentences(&advice).map(|one| one.iter().map(phrase).collect::<Value>());
-    let days = advice.days.iter().map(|share| percent(*share));
-    let bars = days.clone().enumerate().map(|(at, high)| {
-        let high = high.min(100);
-        format!("M{} 100v-{high}h{}v{high}z", at * DAY, DAY - 1)
+    let sentences = phrases::sentences(&advice)
+        .map(|sentence| sentence.iter().map(phrase_context).collect::<Value>());
+    let days = advice.days.iter().map(|utilization| percent(*utilization));
+    let bars = days.clone().enumerate().map(|(index, height)| {
+        let height = height.min(100);
+        format!(
+            "M{} 100v-{height}h{}v{height}z",
+            index * BAR_WIDTH,
+            BAR_WIDTH - 1
+        )
     });
-    request.page(
+    request.render(
         "capacity.html",
         context! {
             sentences => Vec::from(sentences),
             needs_action => advice.needs_action,
-            basis => words::basis(&advice).iter().map(phrase).collect::<Value>(),
-            peaks => advice.peaks.iter().map(peak).collect::<Value>(),
-            nodes => advice.nodes.iter().map(node).collect::<Value>(),
-            plot => (advice.days.len() >= DAYS_MIN).then(|| context! {
+            basis => phrases::basis(&advice).iter().map(phrase_context).collect::<Value>(),
+            peaks => advice.peaks.iter().map(peak_row).collect::<Value>(),
+            nodes => advice.nodes.iter().map(node_row).collect::<Value>(),
+            plot => (advice.days.len() >= MIN_PLOT_DAYS).then(|| context! {
                 days => advice.days.len(),
-                width => advice.days.len() * DAY,
+                width => advice.days.len() * BAR_WIDTH,
                 bars => bars.collect::<String>(),
                 most => days.clone().max(),
                 last => days.clone().next_back(),
@@ -65,42 +70,42 @@ async fn show(request: SignedInRequest) -> Response {
 }
 
 /// The English words are those of the command. Other languages have a text for each key.
-fn phrase(phrase: &Phrase) -> Value {
+fn phrase_context(phrase: &AdvicePhrase) -> Value {
     context! {
         key => format!("capacity_{}", phrase.key),
         arguments => Value::from(Serde(&phrase.values)),
-        english => phrase.english(),
+        english => phrase.to_english(),
         is_spaced => phrase.is_spaced,
     }
 }
 
-fn peak(peak: &Peak) -> Value {
-    let number = |value: f64| match peak.figure {
-        Figure::Processor => Value::from(format!("{value:.2}")),
+fn peak_row(peak: &MetricPeak) -> Value {
+    let number = |value: f64| match peak.metric {
+        CapacityMetric::Processor => Value::from(format!("{value:.2}")),
         _ => Value::from(value as u64),
     };
     context! {
-        figure => peak.figure.name(),
+        figure => peak.metric.name(),
         peak => number(peak.peak),
         limit => peak.limit.map(number),
-        percent => peak.share.map(percent),
-        hour => peak.hour(),
+        percent => peak.utilization.map(percent),
+        hour => peak.format_hour(),
     }
 }
 
-fn node(node: &NodePeaks) -> Value {
-    let share = |peak: Option<f64>, limit: Option<f64>| Some(percent(peak? / limit?));
+fn node_row(node: &NodePeaks) -> Value {
+    let utilization = |peak: Option<f64>, limit: Option<f64>| Some(percent(peak? / limit?));
     context! {
         name => node.node.as_str(),
         zone => node.zone.as_deref(),
         lacks => match node.source {
-            Source::Measured => None,
-            Source::OlderRelease => Some("older"),
-            Source::NoAnswer => Some("silent"),
+            HistoryStatus::Measured => None,
+            HistoryStatus::OlderRelease => Some("older"),
+            HistoryStatus::NoAnswer => Some("silent"),
         },
         hours => node.hours,
-        processor => share(node.processor, node.processor_limit),
-        memory => share(node.memory, node.memory_limit),
+        processor => utilization(node.processor, node.processor_limit),
+        memory => utilization(node.memory, node.memory_limit),
     }
 }
 
@@ -109,20 +114,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_phrase_has_a_german_text_with_the_same_values() {
-        let german: toml::Table = PAGE.texts[1].parse().unwrap();
-        let names = |text: &str| {
-            let names = text.split('{').skip(1).map(|rest| rest.split('}').next());
-            names
+    fn every_phrase_has_german_text_with_same_placeholders() {
+        let german: toml::Table = PAGE.messages[1].parse().unwrap();
+        let placeholders = |text: &str| {
+            let placeholders = text.split('{').skip(1).map(|rest| rest.split('}').next());
+            placeholders
                 .flatten()
                 .map(str::to_owned)
                 .collect::<std::collections::BTreeSet<_>>()
         };
-        for (key, english) in words::ENGLISH {
+        for (key, english) in phrases::ENGLISH {
             let text = german
                 .get(&format!("capacity_{key}"))
                 .and_then(|text| text.as_str());
-            assert_eq!(text.map(names), Some(names(english)), "{key}");
+            assert_eq!(text.map(placeholders), Some(placeholders(english)), "{key}");
         }
     }
 }

@@ -4,18 +4,18 @@ use axum::Router;
 use axum::response::Response;
 use minijinja::{Value, context};
 
-use super::overview::bars;
-use super::{Console, Page, SignedInRequest};
+use super::overview::bar_chart_path;
+use super::{Console, ConsolePage, SignedInRequest};
 use castor_web::routing::get;
 
-pub(super) const PAGE: Page = Page {
+pub(super) const PAGE: ConsolePage = ConsolePage {
     name: "events",
     path: PATH,
     templates: &[(
         "events.html",
         include_str!("../../templates/console/events.html"),
     )],
-    texts: [
+    messages: [
         include_str!("../../templates/console/events.en.toml"),
         include_str!("../../templates/console/events.de.toml"),
     ],
@@ -24,40 +24,48 @@ pub(super) const PAGE: Page = Page {
 
 const PATH: &str = "/events";
 /// Height of the plot, and the width of a step in it.
-const PLOT: (usize, usize) = (60, 8);
+const PLOT_SIZE: (usize, usize) = (60, 8);
 
 fn routes(console: &Console) -> Router<Console> {
-    Router::new().route(&console.at(PATH), get(show))
+    Router::new().route(&console.full_path(PATH), get(show))
 }
 
 async fn show(request: SignedInRequest) -> Response {
-    let counted = match request.site.admin.count_events().await {
-        Ok(counted) => counted,
-        Err(hindrance) => return request.hindered(&hindrance),
+    let counts = match request.site.admin.count_events().await {
+        Ok(counts) => counts,
+        Err(error) => return request.admin_error_page(&error),
     };
     let now = request.site.sso.replica.date_now();
-    let length = now.saturating_sub(counted.from);
-    let rows = counted.actions.iter().map(|(action, count)| {
+    let length = now.saturating_sub(counts.from);
+    let rows = counts.actions.iter().map(|(action, count)| {
         context! { name => action.title(), action => action.name(), count }
     });
-    let silent: Vec<String> = counted.silent.iter().map(ToString::to_string).collect();
+    let unresponsive: Vec<String> = counts
+        .unresponsive
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     // Each row of the table has ten steps of the plot.
-    let parts = counted.steps.chunks(10).enumerate().map(|(at, steps)| {
-        let begin = counted.from + length * (at as u64 * 10) / counted.steps.len() as u64;
-        context! { begin, count => steps.iter().sum::<usize>() }
-    });
-    request.page(
+    let intervals = counts
+        .histogram
+        .chunks(10)
+        .enumerate()
+        .map(|(index, buckets)| {
+            let begin = counts.from + length * (index as u64 * 10) / counts.histogram.len() as u64;
+            context! { begin, count => buckets.iter().sum::<usize>() }
+        });
+    request.render(
         "events.html",
         context! {
-            from => counted.from,
+            from => counts.from,
             rows => rows.collect::<Vec<Value>>(),
-            sum => counted.steps.iter().sum::<usize>(),
-            most => counted.steps.iter().max(),
-            bars => bars(counted.steps.iter().copied(), PLOT),
-            height => PLOT.0,
-            width => PLOT.1 * counted.steps.len(),
-            parts => parts.collect::<Vec<Value>>(),
-            silent => silent.join(", "),
+            sum => counts.histogram.iter().sum::<usize>(),
+            most => counts.histogram.iter().max(),
+            bars => bar_chart_path(counts.histogram.iter().copied(), PLOT_SIZE),
+            height => PLOT_SIZE.0,
+            width => PLOT_SIZE.1 * counts.histogram.len(),
+            parts => intervals.collect::<Vec<Value>>(),
+            silent => unresponsive.join(", "),
         },
     )
 }

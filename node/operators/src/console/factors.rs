@@ -4,20 +4,20 @@ use axum::Router;
 use axum::response::Response;
 use minijinja::{Value, context};
 
-use super::{Console, Page, SignedInRequest};
-use crate::admin::{Helper, NotHelped, ResetDone, TokenWish};
-use castor_api::factors::Doubt;
-use castor_cluster::documents::ChangeRefusal;
+use super::{Console, ConsolePage, SignedInRequest};
+use crate::admin::{HelpDeskError, MfaResetResult, SupportAgent, TokenOperation};
+use castor_api::factors::MfaUserError;
+use castor_cluster::documents::DocumentChangeError;
 use castor_services::factors::Factor;
-use castor_sso::factors::day_pass::Lent;
-use castor_sso::factors::tokens::NotGiven;
-use castor_sso::factors::{Record, kinds};
+use castor_sso::factors::bypass_code::BypassCodeOutcome;
+use castor_sso::factors::tokens::TokenAssignmentError;
+use castor_sso::factors::{MfaRecord, kinds};
 use castor_user::{TypedName, UserKey};
 use castor_web::paths::ACCOUNT;
 use castor_web::routing::{get, post};
 use castor_web::{client_ip, form};
 
-pub(super) const PAGE: Page = Page {
+pub(super) const PAGE: ConsolePage = ConsolePage {
     name: "factors",
     path: PATH,
     templates: &[
@@ -42,7 +42,7 @@ pub(super) const PAGE: Page = Page {
             include_str!("../../templates/console/factors_sure.html"),
         ),
     ],
-    texts: [
+    messages: [
         include_str!("../../templates/console/factors.en.toml"),
         include_str!("../../templates/console/factors.de.toml"),
     ],
@@ -50,57 +50,57 @@ pub(super) const PAGE: Page = Page {
 };
 
 pub(super) const PATH: &str = "/factors";
-pub(super) const RESET: &str = "/factors/reset";
-pub(super) const PASS: &str = "/factors/pass";
-const TOKEN: &str = "/factors/token";
+pub(super) const RESET_PATH: &str = "/factors/reset";
+pub(super) const BYPASS_PATH: &str = "/factors/pass";
+const TOKEN_PATH: &str = "/factors/token";
 /// Most people in the list; a search finds the others.
-const ROWS: usize = 200;
+const MAX_ROWS: usize = 200;
 
 fn routes(console: &Console) -> Router<Console> {
     Router::new()
-        .route(&console.at(PATH), get(list))
-        .route(&console.at(RESET), post(reset))
-        .route(&console.at(PASS), post(lend))
-        .route(&console.at(TOKEN), post(give_token))
+        .route(&console.full_path(PATH), get(list))
+        .route(&console.full_path(RESET_PATH), post(reset))
+        .route(&console.full_path(BYPASS_PATH), post(day_bypass))
+        .route(&console.full_path(TOKEN_PATH), post(assign_token))
 }
 
 async fn list(request: SignedInRequest) -> Response {
-    let user = request.asked("user").unwrap_or_default().to_owned();
+    let user = request.query_param("user").unwrap_or_default().to_owned();
     let (admin, actor) = (&request.site.admin, request.actor());
     let found = match user.as_str() {
         "" => admin.all_factors(&actor).await,
         user => admin
-            .factors_of(&actor, user)
+            .user_factors(&actor, user)
             .await
-            .map(|one| (vec![one], 0)),
+            .map(|entry| (vec![entry], 0)),
     };
     let (records, closed) = match found {
         Ok(found) => found,
-        Err(hindrance) => return request.hindered(&hindrance),
+        Err(error) => return request.admin_error_page(&error),
     };
     let doubt = match records.as_slice() {
-        [record] if !user.is_empty() => admin.doubt_anew(record).await,
+        [record] if !user.is_empty() => admin.check_record_owner(record).await,
         _ => None,
     };
-    let is_nobody = doubt == Some(Doubt::Nobody);
+    let is_nobody = doubt == Some(MfaUserError::NoSuchUser);
     let doubt = doubt.and_then(|doubt| match doubt {
-        Doubt::Nobody => Some("factors_nobody"),
-        Doubt::Unknown => Some("factors_unknown"),
+        MfaUserError::NoSuchUser => Some("factors_nobody"),
+        MfaUserError::Unverifiable => Some("factors_unknown"),
         // The button says that it only gives a pass.
-        Doubt::NoFactor => None,
+        MfaUserError::NoFactor => None,
     });
     if let ([record], true) = (records.as_slice(), request.query.has("reset") && !is_nobody) {
         let row = row(&request, record);
-        return request.page("factors_sure.html", context! { row, doubt });
+        return request.render("factors_sure.html", context! { row, doubt });
     }
     // A name that is nobody's is only worth a line if somebody has given it a pass.
-    let shown = records
+    let visible = records
         .iter()
-        .filter(|record| !is_nobody || record.is_guarded());
-    let rows = shown.take(ROWS).map(|record| row(&request, record));
-    let guarded = records.iter().filter(|one| !one.factors().is_empty());
+        .filter(|record| !is_nobody || record.is_protected());
+    let rows = visible.take(MAX_ROWS).map(|record| row(&request, record));
+    let guarded = records.iter().filter(|entry| !entry.factors().is_empty());
     let guarded = guarded.count();
-    request.page(
+    request.render(
         "factors.html",
         context! {
             rows => rows.collect::<Vec<_>>(),
@@ -115,49 +115,49 @@ async fn list(request: SignedInRequest) -> Response {
     )
 }
 
-pub(super) fn row(request: &SignedInRequest, record: &Record) -> Value {
+pub(super) fn row(request: &SignedInRequest, record: &MfaRecord) -> Value {
     let now = request.site.sso.replica.date_now();
     // What most people have comes first.
-    let factors = Factor::OWN.into_iter().rev().flat_map(|factor| {
-        let things = kinds::of(factor).things(record).into_iter();
-        things.map(move |one| {
-            let mut apps = record.apps.iter();
-            let is_token = apps.any(|app| app.id == one.id && app.token().is_some());
+    let factors = Factor::BUILT_IN.into_iter().rev().flat_map(|factor| {
+        let authenticators = kinds::for_factor(factor).authenticators(record).into_iter();
+        authenticators.map(move |item| {
+            let mut apps = record.totp.iter();
+            let is_token = apps.any(|app| app.id == item.id && app.token_serial().is_some());
             let kind = if is_token {
                 "token"
-            } else if record.is_passkey(one.id) {
+            } else if record.is_passkey(item.id) {
                 "passkey"
             } else {
-                factor.names().shown
+                factor.names().label
             };
-            context! { name => one.name, since => one.since, kind }
+            context! { name => item.name, since => item.enrolled_at, kind }
         })
     });
-    let own = request.session.tgt.principal.name.as_str();
-    let known = request.site.sso.factors.as_ref();
-    let day_pass = known.and_then(|known| known.day_pass(record));
-    let day_pass = day_pass.map(|pass| context! { until => pass.until, uses => pass.uses });
-    let wish = record.open_wish(now);
+    let operator = request.session.tgt.principal.name.as_str();
+    let store = request.site.sso.factors.as_ref();
+    let day_pass = store.and_then(|store| store.active_bypass_code(record));
+    let day_pass = day_pass.map(|bypass| context! { until => bypass.until, uses => bypass.uses });
+    let pending_reset = record.active_reset_request(now);
     context! {
-        user => record.person.as_str(),
-        mark => record.mark(),
+        user => record.user.as_str(),
+        mark => record.fingerprint(),
         factors => factors.collect::<Vec<_>>(),
         codes => record.recovery.len(),
-        browsers => record.browsers.iter().filter(|one| now < one.until).count(),
-        is_off => record.is_off(),
+        browsers => record.browsers.iter().filter(|item| now < item.until).count(),
+        is_off => record.is_locked_out(),
         day_pass,
-        pass_until => record.pass.as_ref().map(|pass| pass.until),
-        lacks_pass => record.lacks_pass(now),
-        is_own => record.person.key() == UserKey::of(own),
-        wanted_by => wish.map(|wish| wish.by.as_str()),
-        is_wanted_by_me => wish.is_some_and(|wish| UserKey::of(&wish.by) == UserKey::of(own)),
+        pass_until => record.enrollment_code.as_ref().map(|bypass| bypass.until),
+        lacks_pass => record.is_enrollment_code_expired(now),
+        is_own => record.user.key() == UserKey::new(operator),
+        wanted_by => pending_reset.map(|pending_reset| pending_reset.requested_by.as_str()),
+        is_wanted_by_me => pending_reset.is_some_and(|pending_reset| UserKey::new(&pending_reset.requested_by) == UserKey::new(operator)),
     }
 }
 
 impl SignedInRequest {
     /// The operator, and whether they can help everybody.
-    fn helper(&self) -> Helper {
-        Helper {
+    fn support_agent(&self) -> SupportAgent {
+        SupportAgent {
             actor: self.actor(),
             is_help_desk: !self.role.is_admin(),
         }
@@ -165,40 +165,44 @@ impl SignedInRequest {
 
     /// The person in a form. The refusal is the answer if that is nobody, or the operator: whoever sits at their browser could
     /// otherwise take over the account.
-    fn whom(&self) -> Result<(TypedName, String), Box<Response>> {
-        let user = self.form.one("user").ok().flatten().unwrap_or_default();
+    fn target_user(&self) -> Result<(TypedName, String), Box<Response>> {
+        let user = self.form.single("user").ok().flatten().unwrap_or_default();
         let user = TypedName::new(user);
-        let back = format!("{PATH}?user={}", form::encode(user.as_str()));
+        let return_path = format!("{PATH}?user={}", form::encode(user.as_str()));
         match user.is_empty() || user.key() == self.session.tgt.principal.name.key() {
-            true => Err(Box::new(self.refused(&back, "factors_own", &[]))),
-            false => Ok((user, back)),
+            true => Err(Box::new(self.flash_error(&return_path, "factors_own", &[]))),
+            false => Ok((user, return_path)),
         }
     }
 
     /// Says why somebody got no help.
-    fn not_helped(&self, back: &str, error: &NotHelped) -> Response {
+    fn help_desk_error(&self, return_path: &str, error: &HelpDeskError) -> Response {
         let (key, name) = match error {
-            NotHelped::Yourself => ("factors_own", None),
-            NotHelped::Operator(name) => ("factors_operator", Some(name)),
-            NotHelped::Unclear(name) => ("factors_unclear", Some(name)),
-            NotHelped::Namesake(name) => ("factors_namesake", Some(name)),
-            NotHelped::Refused(error) => return self.not_changed(back, error),
+            HelpDeskError::OwnAccount => ("factors_own", None),
+            HelpDeskError::PrivilegedUser(name) => ("factors_operator", Some(name)),
+            HelpDeskError::RoleUnknown(name) => ("factors_unclear", Some(name)),
+            HelpDeskError::AmbiguousName(name) => ("factors_namesake", Some(name)),
+            HelpDeskError::Refused(error) => return self.change_error(return_path, error),
         };
         let name = name.map(|name| ("name", name.clone()));
-        self.refused(back, key, name.as_slice())
+        self.flash_error(return_path, key, name.as_slice())
     }
 
-    fn not_changed(&self, back: &str, error: &ChangeRefusal) -> Response {
+    fn change_error(&self, return_path: &str, error: &DocumentChangeError) -> Response {
         match error {
-            ChangeRefusal::NotReady => self.refused(back, "factors_not_now", &[]),
+            DocumentChangeError::NotReady => self.flash_error(return_path, "factors_not_now", &[]),
             // A fault of the installation, for an operator.
-            error => self.refused(back, "factors_refused", &[("why", error.to_string())]),
+            error => self.flash_error(
+                return_path,
+                "factors_refused",
+                &[("why", error.to_string())],
+            ),
         }
     }
 
     /// The address of everybody's own page, as a help desk reads it out.
-    fn account_address(&self) -> String {
-        let public = self.site.admin.account_address();
+    fn account_url(&self) -> String {
+        let public = self.site.admin.account_url();
         public.unwrap_or_else(|| {
             let host = client_ip::host(&self.head.headers).unwrap_or_default();
             let scheme = if self.client.https { "https" } else { "http" };
@@ -209,103 +213,123 @@ impl SignedInRequest {
 
 /// `POST /console/factors/reset`: removes the factors of `user`. The answer shows the pass, and nothing else ever does.
 async fn reset(request: SignedInRequest) -> Response {
-    let (ref user, back) = match request.whom() {
-        Ok(whom) => whom,
-        Err(refusal) => return *refusal,
+    let (ref user, return_path) = match request.target_user() {
+        Ok(target) => target,
+        Err(response) => return *response,
     };
     let name = |name: &str| [("name", name.to_owned())];
     // A page that is loaded again must not take away what the person has set up since.
-    let seen = request.form.one("seen").ok().flatten();
+    let expected_version = request.form.single("seen").ok().flatten();
     let admin = &request.site.admin;
-    if matches!(admin.doubt(user.as_str()).await, Some(Doubt::Nobody)) {
-        return request.refused(&back, "factors_nobody", &[]);
+    if matches!(
+        admin.check_reset_target(user.as_str()).await,
+        Some(MfaUserError::NoSuchUser)
+    ) {
+        return request.flash_error(&return_path, "factors_nobody", &[]);
     }
-    match admin.reset_factors(&request.helper(), user, seen).await {
-        Ok(ResetDone::Changed) => request.refused(&back, "factors_changed", &name(user.as_str())),
-        Ok(ResetDone::Waits(_)) => request.done(&back, "factors_waits", &name(user.as_str())),
-        Ok(ResetDone::Done {
-            person,
-            pass,
+    match admin.reset_factors(&request.support_agent(), user, expected_version).await {
+        Ok(MfaResetResult::Conflict) => request.flash_error(&return_path, "factors_changed", &name(user.as_str())),
+        Ok(MfaResetResult::AwaitingApproval(_)) => request.flash_success(&return_path, "factors_waits", &name(user.as_str())),
+        Ok(MfaResetResult::Done {
+            owner,
+            bypass_code: code,
             until,
-            partly,
+            sessions_left,
             ..
-        }) => request.page(
+        }) => request.render(
             "factors_reset.html",
-            context! { user => person.as_str(), pass => &*pass, until, partly, account => request.account_address() },
+            context! { user => owner.as_str(), pass => &*code, until, partly => sessions_left, account => request.account_url() },
         ),
-        Err(error) => request.not_helped(&back, &error),
+        Err(error) => request.help_desk_error(&return_path, &error),
     }
 }
 
 /// `POST /console/factors/pass`: gives `user` a pass for a day, or ends it with `end`.
-async fn lend(request: SignedInRequest) -> Response {
-    let (ref user, back) = match request.whom() {
-        Ok(whom) => whom,
-        Err(refusal) => return *refusal,
+async fn day_bypass(request: SignedInRequest) -> Response {
+    let (ref user, return_path) = match request.target_user() {
+        Ok(target) => target,
+        Err(response) => return *response,
     };
     let (admin, name) = (&request.site.admin, [("name", user.to_string())]);
     if request.form.has("end") {
-        return match admin.end_day_pass(&request.helper(), user).await {
+        return match admin
+            .revoke_day_bypass(&request.support_agent(), user)
+            .await
+        {
             Ok(ended) if ended.sessions_left => {
-                request.refused(&back, "factors_pass_partly", &name)
+                request.flash_error(&return_path, "factors_pass_partly", &name)
             }
-            Ok(_) => request.done(&back, "factors_pass_ended", &name),
-            Err(error) => request.not_helped(&back, &error),
+            Ok(_) => request.flash_success(&return_path, "factors_pass_ended", &name),
+            Err(error) => request.help_desk_error(&return_path, &error),
         };
     }
-    match admin.lend(&request.helper(), user).await {
-        Ok(Lent::Done {
-            pass,
+    match admin.issue_day_bypass(&request.support_agent(), user).await {
+        Ok(BypassCodeOutcome::Issued {
+            code,
             until,
-            person,
+            user: owner,
             ..
-        }) => request.page(
+        }) => request.render(
             "factors_pass.html",
-            context! { user => person.as_str(), pass => &*pass, until },
+            context! { user => owner.as_str(), pass => &*code, until },
         ),
-        Ok(Lent::Waits { .. }) => request.done(&back, "factors_waits", &name),
-        Ok(Lent::NoFactor) => request.refused(&back, "factors_pass_nothing", &name),
-        Err(error) => request.not_helped(&back, &error),
+        Ok(BypassCodeOutcome::AwaitingApproval { .. }) => {
+            request.flash_success(&return_path, "factors_waits", &name)
+        }
+        Ok(BypassCodeOutcome::NoFactor) => {
+            request.flash_error(&return_path, "factors_pass_nothing", &name)
+        }
+        Err(error) => request.help_desk_error(&return_path, &error),
     }
 }
 
 /// `POST /console/factors/token`: gives `user` the token with the number `serial`.
-async fn give_token(request: SignedInRequest) -> Response {
-    let (ref user, back) = match request.whom() {
-        Ok(whom) => whom,
-        Err(refusal) => return *refusal,
+async fn assign_token(request: SignedInRequest) -> Response {
+    let (ref user, return_path) = match request.target_user() {
+        Ok(target) => target,
+        Err(response) => return *response,
     };
     let admin = &request.site.admin;
-    if matches!(admin.doubt(user.as_str()).await, Some(Doubt::Nobody)) {
-        return request.refused(&back, "factors_nobody", &[]);
+    if matches!(
+        admin.check_reset_target(user.as_str()).await,
+        Some(MfaUserError::NoSuchUser)
+    ) {
+        return request.flash_error(&return_path, "factors_nobody", &[]);
     }
     let serial = request
         .form
-        .one("serial")
+        .single("serial")
         .ok()
         .flatten()
         .unwrap_or_default();
     let owner = match admin.find_factor_owner(user).await {
         Ok(owner) => owner,
-        Err(error) => return request.not_helped(&back, &error),
+        Err(error) => return request.help_desk_error(&return_path, &error),
     };
-    let (actor, wish) = (request.actor(), TokenWish::Give(owner));
-    let why = match admin.change_token(&actor, serial, wish).await {
-        Ok(Ok(person)) => {
-            return request.done(&back, "factors_token_given", &[("name", person.into())]);
+    let (actor, operation) = (request.actor(), TokenOperation::Assign(owner));
+    let reason = match admin.change_token(&actor, serial, operation).await {
+        Ok(Ok(holder)) => {
+            return request.flash_success(
+                &return_path,
+                "factors_token_given",
+                &[("name", holder.into())],
+            );
         }
-        Ok(Err(why)) => why,
-        Err(error) => return request.not_changed(&back, &error),
+        Ok(Err(reason)) => reason,
+        Err(error) => return request.change_error(&return_path, &error),
     };
-    let (key, name) = match why {
-        NotGiven::Unknown(serial) => ("factors_token_unknown", serial),
-        NotGiven::Taken(person) | NotGiven::Needed { person, .. } => {
-            ("factors_token_taken", person.into())
+    let (key, name) = match reason {
+        TokenAssignmentError::Unknown(serial) => ("factors_token_unknown", serial),
+        TokenAssignmentError::AlreadyAssigned(holder)
+        | TokenAssignmentError::StillAssigned { person: holder, .. } => {
+            ("factors_token_taken", holder.into())
         }
-        NotGiven::Full(_) => ("factors_token_full", user.to_string()),
-        NotGiven::Free | NotGiven::Changed => ("factors_token_changed", String::new()),
+        TokenAssignmentError::Full(_) => ("factors_token_full", user.to_string()),
+        TokenAssignmentError::Unassigned | TokenAssignmentError::Conflict => {
+            ("factors_token_changed", String::new())
+        }
     };
-    request.refused(&back, key, &[("name", name)])
+    request.flash_error(&return_path, key, &[("name", name)])
 }
 
 #[cfg(test)]
@@ -313,21 +337,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_of_factor_has_its_names() {
-        let applications = [
+    fn every_factor_has_its_messages() {
+        let service_messages = [
             include_str!("../../templates/console/applications.en.toml"),
             include_str!("../../templates/console/applications.de.toml"),
         ];
-        for (own, applications) in std::iter::zip(PAGE.texts, applications) {
-            let texts: toml::Table = format!("{own}\n{applications}").parse().unwrap();
-            for factor in Factor::OWN {
-                let kind = factor.names().shown;
+        for (factor_messages, service_messages) in std::iter::zip(PAGE.messages, service_messages) {
+            let messages: toml::Table = format!("{factor_messages}\n{service_messages}")
+                .parse()
+                .unwrap();
+            for factor in Factor::BUILT_IN {
+                let kind = factor.names().label;
                 for key in [
                     format!("factors_{kind}"),
                     format!("demand_{kind}"),
                     format!("factor_{kind}"),
                 ] {
-                    assert!(texts.contains_key(&key), "{key} is missing");
+                    assert!(messages.contains_key(&key), "{key} is missing");
                 }
             }
         }

@@ -10,12 +10,12 @@
 
 mod role;
 
-mod applications;
 mod capacity;
 mod events;
 mod factors;
 mod overview;
 mod refusals;
+mod services;
 mod sessions;
 mod settings;
 mod throttled;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 use axum::Router;
 
 use crate::admin::Admin;
-use crate::site::look::{Look, Templates, Texts};
+use crate::site::render::{MessageSources, SiteRenderer, TemplateSources};
 use crate::site::{Site, pending_form, signed_in_request};
 use castor_sso::sign_in::Sso;
 use castor_web::WebError;
@@ -36,32 +36,32 @@ use castor_web::routing::get;
 type SignedInRequest = signed_in_request::SignedInRequest<Console>;
 
 /// A page of the console.
-struct Page {
+struct ConsolePage {
     /// Its name in the navigation: the text `nav_` and this name.
     name: &'static str,
     /// Its path below `/console`.
     path: &'static str,
     /// Its templates, by name.
-    templates: Templates,
+    templates: TemplateSources,
     /// Its texts in English and German.
-    texts: Texts,
-    /// Its routes, each with the whole path that [`Console::at`] gives.
+    messages: MessageSources,
+    /// Its routes, each with the whole path that [`Console::full_path`] gives.
     routes: fn(&Console) -> Router<Console>,
 }
 
 /// The texts of all pages.
-const TEXTS: Texts = [
+const SHARED_MESSAGES: MessageSources = [
     include_str!("../../templates/console/frame.en.toml"),
     include_str!("../../templates/console/frame.de.toml"),
 ];
 
 /// The path of the page about one user, to which other pages lead back.
-const USER: &str = "/user";
+const USER_PATH: &str = "/user";
 
 /// The pages in the order of the navigation.
-const PAGES: [&Page; 10] = [
+const PAGES: [&ConsolePage; 10] = [
     &overview::PAGE,
-    &applications::PAGE,
+    &services::PAGE,
     &user::PAGE,
     &sessions::PAGE,
     &throttled::PAGE,
@@ -77,7 +77,7 @@ const PAGES: [&Page; 10] = [
 pub struct Console {
     sso: Arc<Sso>,
     admin: Admin,
-    look: Arc<Look>,
+    renderer: Arc<SiteRenderer>,
 }
 
 impl Console {
@@ -86,22 +86,28 @@ impl Console {
     /// # Errors
     /// A built-in template or text is wrong, which the tests rule out.
     pub fn new(sso: Arc<Sso>, admin: Admin) -> Result<Self, WebError> {
-        let pages = PAGES.iter().map(|page| (page.templates, page.texts));
-        let all: Vec<_> = pages.chain([(&[] as Templates, TEXTS)]).collect();
-        let look = Arc::new(Look::new(&all)?);
+        let pages = PAGES.iter().map(|page| (page.templates, page.messages));
+        let resources: Vec<_> = pages
+            .chain([(&[] as TemplateSources, SHARED_MESSAGES)])
+            .collect();
+        let renderer = Arc::new(SiteRenderer::for_console(&resources)?);
 
-        Ok(Self { sso, admin, look })
+        Ok(Self {
+            sso,
+            admin,
+            renderer,
+        })
     }
 
     /// The whole path of a place within the console.
-    fn at(&self, place: &str) -> String {
-        Site::at(self, place)
+    fn full_path(&self, path: &str) -> String {
+        Site::full_path(self, path)
     }
 
     /// The routes of all pages, for the listener of browsers.
     pub fn router(&self) -> Router {
         let mut router = Router::new().route(
-            &self.at(pending_form::PLACE),
+            &self.full_path(pending_form::ROUTE),
             get(pending_form::show::<Self>),
         );
         for page in PAGES {

@@ -4,12 +4,12 @@ use axum::Router;
 use axum::response::Response;
 use minijinja::{Value, context};
 
-use super::{Console, Page, SignedInRequest};
-use crate::admin::Helper;
-use castor_api::refusals::{Refusal, RefusalQuery};
+use super::{Console, ConsolePage, SignedInRequest};
+use crate::admin::SupportAgent;
+use castor_api::refusals::{RefusalQuery, RefusalRecord};
 use castor_web::routing::get;
 
-pub(super) const PAGE: Page = Page {
+pub(super) const PAGE: ConsolePage = ConsolePage {
     name: "refusals",
     path: PATH,
     templates: &[
@@ -22,7 +22,7 @@ pub(super) const PAGE: Page = Page {
             include_str!("../../templates/console/refusals.html"),
         ),
     ],
-    texts: [
+    messages: [
         include_str!("../../templates/console/refusals.en.toml"),
         include_str!("../../templates/console/refusals.de.toml"),
     ],
@@ -31,47 +31,51 @@ pub(super) const PAGE: Page = Page {
 
 pub(super) const PATH: &str = "/refusals";
 /// Most refusals on the page.
-const ROWS: usize = 100;
+const MAX_ROWS: usize = 100;
 /// The times that can be chosen, in seconds; 0 stands for all.
-const TIMES: [u64; 5] = [900, 3_600, 86_400, 604_800, 0];
+const TIME_RANGES_SECS: [u64; 5] = [900, 3_600, 86_400, 604_800, 0];
 
 fn routes(console: &Console) -> Router<Console> {
-    Router::new().route(&console.at(PATH), get(list))
+    Router::new().route(&console.full_path(PATH), get(list))
 }
 
 async fn list(request: SignedInRequest) -> Response {
-    let text = |name| request.asked(name).unwrap_or_default().to_owned();
-    let given = |text: &String| (!text.is_empty()).then(|| text.clone());
-    let (user, application, reference) = (text("user"), text("application"), text("reference"));
-    let since = request.asked("since").and_then(|since| since.parse().ok());
-    let since = since.filter(|since| TIMES.contains(since)).unwrap_or(0);
+    let param = |name| request.query_param(name).unwrap_or_default().to_owned();
+    let non_empty = |param: &String| (!param.is_empty()).then(|| param.clone());
+    let (user, application, reference) = (param("user"), param("application"), param("reference"));
+    let since = request
+        .query_param("since")
+        .and_then(|since| since.parse().ok());
+    let since = since
+        .filter(|since| TIME_RANGES_SECS.contains(since))
+        .unwrap_or(0);
     let query = RefusalQuery {
-        user: given(&user),
-        application: given(&application),
-        reference: given(&reference),
+        user: non_empty(&user),
+        application: non_empty(&application),
+        reference: non_empty(&reference),
         since: Some(since).filter(|since| *since > 0),
-        limit: Some(ROWS),
+        limit: Some(MAX_ROWS),
         ..RefusalQuery::default()
     };
-    let helper = Helper {
+    let agent = SupportAgent {
         actor: request.actor(),
-        is_help_desk: !request.role.sees_all,
+        is_help_desk: !request.role.can_view_all,
     };
-    let found = match request.site.admin.refusals_for(&helper, &query).await {
-        Ok(found) => found,
-        Err(hindrance) => return request.hindered(&hindrance),
+    let results = match request.site.admin.visible_refusals(&agent, &query).await {
+        Ok(results) => results,
+        Err(error) => return request.admin_error_page(&error),
     };
-    let is_asked = found.is_some();
-    let found = found.unwrap_or_default();
-    request.page(
+    let is_asked = results.is_some();
+    let results = results.unwrap_or_default();
+    request.render(
         "refusals.html",
         context! {
             is_asked,
-            rows => found.refusals.iter().map(row).collect::<Vec<_>>(),
-            more => found.more,
-            silent => found.silent_nodes.join(", "),
-            withheld => found.withheld,
-            times => TIMES,
+            rows => results.refusals.iter().map(row).collect::<Vec<_>>(),
+            more => results.more,
+            silent => results.silent_nodes.join(", "),
+            withheld => results.withheld,
+            times => TIME_RANGES_SECS,
             user,
             application,
             reference,
@@ -81,33 +85,31 @@ async fn list(request: SignedInRequest) -> Response {
 }
 
 /// What is said about a refusal in languages other than English.
-fn text_of(refusal: &Refusal) -> String {
-    let application = refusal.application.as_deref().unwrap_or_default();
+fn message_key(refusal: &RefusalRecord) -> String {
+    let service = refusal.application.as_deref().unwrap_or_default();
     let reason = match refusal.reason.as_str() {
         _ if !refusal.registered.is_empty() => "other_redirect_uri",
         // Addresses and entity ids have a colon.
-        "not_registered" if !application.is_empty() && !application.contains(':') => {
-            "unknown_client"
-        }
+        "not_registered" if !service.is_empty() && !service.contains(':') => "unknown_client",
         reason => reason,
     };
     format!("reason_{reason}")
 }
 
-pub(super) fn row(refusal: &Refusal) -> Value {
-    let when: Option<jiff::Timestamp> = refusal.when.parse().ok();
-    let when = when.and_then(|when| u64::try_from(when.as_millisecond()).ok());
+pub(super) fn row(refusal: &RefusalRecord) -> Value {
+    let time: Option<jiff::Timestamp> = refusal.when.parse().ok();
+    let time = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
     context! {
-        when => when.unwrap_or_default(),
+        when => time.unwrap_or_default(),
         node => refusal.node.as_str(),
-        person => refusal.person.as_deref(),
+        person => refusal.user.as_deref(),
         application => refusal.application.as_deref(),
         issued_for => refusal.issued_for.as_deref(),
         registered => &refusal.registered,
         action => refusal.action.as_str(),
         reason => refusal.reason.as_str(),
-        text => text_of(refusal),
-        says => refusal.says.as_str(),
+        text => message_key(refusal),
+        says => refusal.explanation.as_str(),
         rule => refusal.rule.as_deref(),
         reference => refusal.reference.as_deref(),
         request => refusal.request_id.as_deref(),

@@ -6,111 +6,121 @@ use std::sync::Arc;
 use axum::response::Response;
 use minijinja::{Value, context};
 
-use super::{Console, PAGES, SignedInRequest, USER, factors, refusals, throttled};
-use crate::site::look::Look;
+use super::{Console, PAGES, SignedInRequest, USER_PATH, factors, refusals, throttled};
+use crate::site::render::SiteRenderer;
 use crate::site::signed_in_request::UncheckedRequest;
-use crate::site::{Again, ProvenChange, Site, pending_form};
+use crate::site::{LoginRequirement, Site, VerifiedForm, pending_form};
 use castor_cluster::tickets::Session;
 use castor_config::Config;
 use castor_ops::server::Peer;
-use castor_services::roles::Roles;
+use castor_services::roles::OperatorRoles;
 use castor_sso::sign_in::Sso;
-use castor_sso::sign_in::sites::{CONSOLE, Entry};
+use castor_sso::sign_in::sites::{BuiltInSite, CONSOLE};
 use castor_user::User;
-use castor_web::pages::ErrorKind;
+use castor_web::pages::ErrorPageKind;
 
 /// For a change, the password must have been typed within this time, in milliseconds.
-const PASSWORD_MS: u64 = 15 * 60_000;
+const MAX_AUTH_AGE_MS: u64 = 15 * 60_000;
 /// Where an untrusted proxy names the browser.
-const FORWARDED: &str = "x-forwarded-for";
+const FORWARDED_FOR: &str = "x-forwarded-for";
 
 /// What somebody may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Role {
+pub(crate) struct ConsoleRole {
     /// Whether they see everything, or only what they may change.
-    pub(crate) sees_all: bool,
+    pub(crate) can_view_all: bool,
     /// What they may change.
-    pub(crate) changes: Changes,
+    pub(crate) write_access: WriteAccess,
 }
 
 /// What somebody may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Changes {
+pub(crate) enum WriteAccess {
     /// Nothing.
-    Nothing,
+    ReadOnly,
     /// What the help desk does: resets, passes and waits.
     HelpDesk,
     /// Everything.
-    Everything,
+    Full,
 }
 
-impl Role {
+impl ConsoleRole {
     /// The role of a person, if they have one. It is looked up for every request, so that a change counts at once.
-    pub(super) fn of(person: &User, config: &Config) -> Option<Self> {
-        let roles = Roles::of(person, config);
+    pub(super) fn for_user(user: &User, config: &Config) -> Option<Self> {
+        let roles = OperatorRoles::for_user(user, config);
         if roles.admin.is_certain() {
             return Some(Self {
-                sees_all: true,
-                changes: Changes::Everything,
+                can_view_all: true,
+                write_access: WriteAccess::Full,
             });
         }
-        let (sees_all, helps) = (roles.viewer.is_certain(), roles.help_desk.is_certain());
-        let changes = match helps {
-            true => Changes::HelpDesk,
-            false => Changes::Nothing,
+        let (can_view_all, is_help_desk) =
+            (roles.viewer.is_certain(), roles.help_desk.is_certain());
+        let write_access = match is_help_desk {
+            true => WriteAccess::HelpDesk,
+            false => WriteAccess::ReadOnly,
         };
-        (sees_all || helps).then_some(Self { sees_all, changes })
+        (can_view_all || is_help_desk).then_some(Self {
+            can_view_all,
+            write_access,
+        })
     }
 
     /// Whether this role may do everything.
     pub(crate) fn is_admin(self) -> bool {
-        self.changes == Changes::Everything
+        self.write_access == WriteAccess::Full
     }
 
     /// Whether a page is for this role.
-    fn sees(self, page: &str) -> bool {
-        self.sees_all || [USER, factors::PATH, throttled::PATH, refusals::PATH].contains(&page)
+    fn can_view(self, page: &str) -> bool {
+        self.can_view_all
+            || [USER_PATH, factors::PATH, throttled::PATH, refusals::PATH].contains(&page)
     }
 
     /// Whether this role may send a form to this place.
-    fn may_change(self, place: &str) -> bool {
-        match self.changes {
-            Changes::Nothing => false,
-            Changes::HelpDesk => [factors::RESET, factors::PASS, throttled::FREE].contains(&place),
-            Changes::Everything => true,
+    fn can_submit(self, path: &str) -> bool {
+        match self.write_access {
+            WriteAccess::ReadOnly => false,
+            WriteAccess::HelpDesk => [
+                factors::RESET_PATH,
+                factors::BYPASS_PATH,
+                throttled::CLEAR_PATH,
+            ]
+            .contains(&path),
+            WriteAccess::Full => true,
         }
     }
 }
 
 /// The page to which a place belongs.
-fn page_of(place: &str) -> &str {
-    let mut letters = place.char_indices().skip(1);
-    let end = letters.find(|(_, letter)| *letter == '/');
-    place.split_at(end.map_or(place.len(), |(at, _)| at)).0
+fn page_path(path: &str) -> &str {
+    let mut chars = path.char_indices().skip(1);
+    let end = chars.find(|(_, c)| *c == '/');
+    path.split_at(end.map_or(path.len(), |(index, _)| index)).0
 }
 
 impl Site for Console {
-    type Role = Role;
+    type Role = ConsoleRole;
 
-    const ENTRY: Entry = CONSOLE;
+    const ENTRY: BuiltInSite = CONSOLE;
     const COOKIE: &'static str = "__Host-CASCONSOLE";
-    const ENDS_IDLE: bool = true;
+    const HAS_IDLE_TIMEOUT: bool = true;
 
     fn sso(&self) -> &Arc<Sso> {
         &self.sso
     }
 
-    fn look(&self) -> &Look {
-        &self.look
+    fn renderer(&self) -> &SiteRenderer {
+        &self.renderer
     }
 
-    fn is_open(
+    fn check_access(
         request: &UncheckedRequest<'_, Self>,
         peer: Option<&Peer>,
     ) -> Result<(), Box<Response>> {
         let config = request.context.sso.config.load();
-        if !config.console.is_on() {
-            return Err(Box::new(request.context.error(ErrorKind::Missing)));
+        if !config.console.is_enabled() {
+            return Err(Box::new(request.context.error(ErrorPageKind::NotFound)));
         }
         let client = request.context.client.client.address;
         let peer = peer.and_then(Peer::ip);
@@ -119,65 +129,67 @@ impl Site for Console {
             trusted.iter().any(|range| range.contains(ip))
         };
         // The address is that of a proxy which is not configured, so it says nothing about the browser.
-        let is_hidden = request.context.headers.contains_key(FORWARDED)
+        let is_untrusted_proxy = request.context.headers.contains_key(FORWARDED_FOR)
             && peer.is_some_and(|peer| !is_trusted(peer));
         let allowed = &config.console.allow;
-        match client.filter(|_| !is_hidden) {
+        match client.filter(|_| !is_untrusted_proxy) {
             Some(address) if allowed.iter().any(|range| range.contains(address)) => Ok(()),
             Some(address) => Err(Box::new(request.refuse("address", &address.to_string()))),
             None => Err(Box::new(request.refuse("proxy", ""))),
         }
     }
 
-    fn role(
+    fn authorize(
         request: &UncheckedRequest<'_, Self>,
         session: &Session,
-        place: &str,
-    ) -> Result<Role, Box<Response>> {
+        path: &str,
+    ) -> Result<ConsoleRole, Box<Response>> {
         let config = request.context.sso.config.load();
-        let person = &session.tgt.principal;
-        let role = Role::of(person, &config);
-        let role = role.ok_or_else(|| Box::new(request.refuse("person", person.name.as_str())))?;
-        match page_of(place) {
+        let user = &session.tgt.principal;
+        let role = ConsoleRole::for_user(user, &config);
+        let role = role.ok_or_else(|| Box::new(request.refuse("person", user.name.as_str())))?;
+        match page_path(path) {
             // What waits there goes on to its own place.
-            pending_form::PAGE => Ok(role),
-            page if role.sees(page) => Ok(role),
-            "" | "/" => Err(Box::new(request.send_to(USER))),
-            _ => Err(Box::new(request.refuse("help_desk", person.name.as_str()))),
+            pending_form::PATH_PREFIX => Ok(role),
+            page if role.can_view(page) => Ok(role),
+            "" | "/" => Err(Box::new(request.redirect(USER_PATH))),
+            _ => Err(Box::new(request.refuse("help_desk", user.name.as_str()))),
         }
     }
 
-    fn may_change(
+    fn authorize_change(
         request: &UncheckedRequest<'_, Self>,
-        change: &ProvenChange<'_>,
-        role: Role,
-    ) -> Result<Option<Again>, Box<Response>> {
+        change: &VerifiedForm<'_>,
+        role: ConsoleRole,
+    ) -> Result<Option<LoginRequirement>, Box<Response>> {
         let tgt = &change.session.tgt;
-        if !role.may_change(change.place) {
+        if !role.can_submit(change.path) {
             return Err(Box::new(
                 request.refuse("viewer", tgt.principal.name.as_str()),
             ));
         }
-        match request.age_of_proof(tgt) > PASSWORD_MS {
-            true => request.prove_again(tgt),
+        match request.auth_age_ms(tgt) > MAX_AUTH_AGE_MS {
+            true => request.require_reauthentication(tgt),
             false => Ok(None),
         }
     }
 
-    fn frame(request: &SignedInRequest) -> Value {
-        let here = request.head.uri.path();
-        let here = here.strip_prefix(&request.site.at("")).unwrap_or_default();
-        let here = here.split('/').nth(1).unwrap_or_default();
-        let places = PAGES.iter().filter(|page| request.role.sees(page.path));
-        let places = places.map(|page| {
-            let is_here = page.path.trim_start_matches('/') == here;
+    fn layout_context(request: &SignedInRequest) -> Value {
+        let current = request.head.uri.path();
+        let current = current
+            .strip_prefix(&request.site.full_path(""))
+            .unwrap_or_default();
+        let current = current.split('/').nth(1).unwrap_or_default();
+        let pages = PAGES.iter().filter(|page| request.role.can_view(page.path));
+        let pages = pages.map(|page| {
+            let is_here = page.path.trim_start_matches('/') == current;
             context! { name => page.name, path => page.path, is_here }
         });
         context! {
-            places => places.collect::<Vec<_>>(),
+            places => pages.collect::<Vec<_>>(),
             may_change => request.role.is_admin(),
-            may_help => request.role.changes != Changes::Nothing,
-            sees_all => request.role.sees_all,
+            may_help => request.role.write_access != WriteAccess::ReadOnly,
+            sees_all => request.role.can_view_all,
         }
     }
 }
@@ -189,60 +201,69 @@ mod tests {
     use castor_user::{Account, UserName};
 
     #[test]
-    fn names_and_attributes_decide_and_more_wins() {
-        let config = config::load(&config::Sources {
+    fn highest_role_by_name_or_attribute_applies() {
+        let config = config::load(&config::ConfigSources {
             set: vec![
                 "console.admins=jane,memberOf=cn=admins".to_owned(),
                 "console.viewers=jane,memberOf=desk".to_owned(),
                 "console.help_desk=jane,memberOf=help,memberOf=desk".to_owned(),
             ],
-            ..config::Sources::default()
+            ..config::ConfigSources::default()
         });
         let config = config.unwrap().config;
-        let role = |sees_all, changes| Some(Role { sees_all, changes });
-        let admin = role(true, Changes::Everything);
+        let role = |can_view_all, write_access| {
+            Some(ConsoleRole {
+                can_view_all,
+                write_access,
+            })
+        };
+        let admin = role(true, WriteAccess::Full);
         for (name, group, role) in [
             ("jane", "", admin),
             ("Jane", "", None),
             ("joe", "cn=admins", admin),
-            ("joe", "desk", role(true, Changes::HelpDesk)),
-            ("joe", "help", role(false, Changes::HelpDesk)),
+            ("joe", "desk", role(true, WriteAccess::HelpDesk)),
+            ("joe", "help", role(false, WriteAccess::HelpDesk)),
             ("joe", "des", None),
             ("memberOf=desk", "", None),
         ] {
-            let person = User::from(Account {
+            let user = User::from(Account {
                 name: UserName::from_stored(name),
                 attributes: vec![("memberOf".to_owned(), vec![group.to_owned()])].into(),
             });
-            assert_eq!(Role::of(&person, &config), role, "{name} {group}");
+            assert_eq!(
+                ConsoleRole::for_user(&user, &config),
+                role,
+                "{name} {group}"
+            );
         }
     }
 
     #[test]
-    fn the_help_desk_sees_four_pages_and_changes_three_things() {
-        let help_desk = Role {
-            sees_all: false,
-            changes: Changes::HelpDesk,
+    fn help_desk_is_limited_to_its_pages_and_forms() {
+        let help_desk = ConsoleRole {
+            can_view_all: false,
+            write_access: WriteAccess::HelpDesk,
         };
-        let seen = PAGES.iter().filter(|page| help_desk.sees(page.path));
-        let seen: Vec<_> = seen.map(|page| page.path).collect();
-        assert_eq!(seen, ["/user", "/throttled", "/factors", "/refusals"]);
-        for (place, page) in [
+        let visible = PAGES.iter().filter(|page| help_desk.can_view(page.path));
+        let visible: Vec<_> = visible.map(|page| page.path).collect();
+        assert_eq!(visible, ["/user", "/throttled", "/factors", "/refusals"]);
+        for (path, page) in [
             ("", ""),
             ("/", "/"),
             ("/factors", "/factors"),
             ("/factors/reset", "/factors"),
         ] {
-            assert_eq!(page_of(place), page);
+            assert_eq!(page_path(path), page);
         }
-        assert!(help_desk.may_change("/factors/pass") && help_desk.may_change("/throttled/free"));
-        for place in [
+        assert!(help_desk.can_submit("/factors/pass") && help_desk.can_submit("/throttled/free"));
+        for path in [
             "/factors/token",
             "/factors",
             "/settings/save",
             "/sessions/end",
         ] {
-            assert!(!help_desk.may_change(place), "{place}");
+            assert!(!help_desk.can_submit(path), "{path}");
         }
     }
 }

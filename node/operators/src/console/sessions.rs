@@ -4,16 +4,18 @@ use axum::Router;
 use axum::response::Response;
 use minijinja::{Value, context};
 
-use super::{Console, Page, SignedInRequest};
-use crate::admin::{Filter, LIMIT_MAX, Pick, Session, handle_of};
-use castor_cluster::tickets::Offline;
-use castor_ops::audit::masked;
-use castor_services::url::without_session;
+use super::{Console, ConsolePage, SignedInRequest};
+use crate::admin::{
+    MAX_SESSION_LIMIT, SessionFilter, SessionSelection, StoredSession, ticket_handle,
+};
+use castor_cluster::tickets::OfflineAccess;
+use castor_ops::audit::mask_tickets;
+use castor_services::url::strip_jsessionid;
 use castor_sso::sign_in::sites::SCHEME;
 use castor_web::form;
 use castor_web::routing::{get, post};
 
-pub(super) const PAGE: Page = Page {
+pub(super) const PAGE: ConsolePage = ConsolePage {
     name: "sessions",
     path: PATH,
     templates: &[
@@ -26,7 +28,7 @@ pub(super) const PAGE: Page = Page {
             include_str!("../../templates/console/sessions.html"),
         ),
     ],
-    texts: [
+    messages: [
         include_str!("../../templates/console/sessions.en.toml"),
         include_str!("../../templates/console/sessions.de.toml"),
     ],
@@ -35,46 +37,46 @@ pub(super) const PAGE: Page = Page {
 
 const PATH: &str = "/sessions";
 /// Sessions on one page.
-const ROWS: usize = 50;
+const PAGE_SIZE: usize = 50;
 /// Most applications that are named for one session.
-const APPLICATIONS: usize = 20;
+const MAX_LISTED_SERVICES: usize = 20;
 
 fn routes(console: &Console) -> Router<Console> {
     Router::new()
-        .route(&console.at(PATH), get(list))
-        .route(&console.at("/sessions/end"), post(end))
+        .route(&console.full_path(PATH), get(list))
+        .route(&console.full_path("/sessions/end"), post(end))
 }
 
 /// What people search for.
-struct Search {
+struct SessionSearch {
     user: String,
     service: String,
     address: String,
 }
 
-impl Search {
-    fn of(request: &SignedInRequest) -> Self {
-        let text = |name| request.asked(name).unwrap_or_default().to_owned();
+impl SessionSearch {
+    fn from_request(request: &SignedInRequest) -> Self {
+        let param = |name| request.query_param(name).unwrap_or_default().to_owned();
         Self {
-            user: text("user"),
-            service: text("service"),
-            address: text("address"),
+            user: param("user"),
+            service: param("service"),
+            address: param("address"),
         }
     }
 
-    fn filter(&self, limit: usize) -> Filter {
-        let given = |text: &String| (!text.is_empty()).then(|| text.clone());
-        Filter {
-            user: given(&self.user),
-            service: given(&self.service),
-            address: given(&self.address),
+    fn to_filter(&self, limit: usize) -> SessionFilter {
+        let non_empty = |text: &String| (!text.is_empty()).then(|| text.clone());
+        SessionFilter {
+            user: non_empty(&self.user),
+            service: non_empty(&self.service),
+            address: non_empty(&self.address),
             limit: Some(limit),
-            ..Filter::default()
+            ..SessionFilter::default()
         }
     }
 
     /// This search as a query, for links to its other pages.
-    fn query(&self) -> String {
+    fn query_string(&self) -> String {
         let pairs = [
             ("user", &self.user),
             ("service", &self.service),
@@ -88,37 +90,44 @@ impl Search {
 }
 
 async fn list(request: SignedInRequest) -> Response {
-    let search = Search::of(&request);
-    let asked = request.asked("page").and_then(|page| page.parse().ok());
-    let page: usize = asked.unwrap_or(1).clamp(1, LIMIT_MAX / ROWS);
-    let filter = search.filter(page * ROWS);
+    let search = SessionSearch::from_request(&request);
+    let requested = request
+        .query_param("page")
+        .and_then(|page| page.parse().ok());
+    let page: usize = requested
+        .unwrap_or(1)
+        .clamp(1, MAX_SESSION_LIMIT / PAGE_SIZE);
+    let filter = search.to_filter(page * PAGE_SIZE);
     let admin = &request.site.admin;
-    let filter = match admin.meaning(filter).await {
+    let filter = match admin.resolve_filter(filter).await {
         Ok(filter) => filter,
-        Err(hindrance) => return request.hindered(&hindrance),
+        Err(error) => return request.admin_error_page(&error),
     };
-    admin.record_search(&request.actor(), &filter).await;
-    let found = match admin.find_sessions(&filter, Pick::LastUsed).await {
+    admin.audit_session_search(&request.actor(), &filter).await;
+    let found = match admin
+        .find_sessions(&filter, SessionSelection::LastUsed)
+        .await
+    {
         Ok(found) => found,
-        Err(hindrance) => return request.hindered(&hindrance),
+        Err(error) => return request.admin_error_page(&error),
     };
-    let pages = found.total.div_ceil(ROWS).max(1);
+    let pages = found.total.div_ceil(PAGE_SIZE).max(1);
     // Sessions have ended since the link to this page was made.
     if page > pages {
-        let target = format!("{PATH}?{}page={pages}", search.query());
-        return request.go(&target);
+        let target = format!("{PATH}?{}page={pages}", search.query_string());
+        return request.redirect(&target);
     }
-    let shown = found.sessions.iter().skip((page - 1) * ROWS);
-    let rows: Vec<Value> = shown.map(|session| row(&request, session)).collect();
-    request.page(
+    let visible = found.sessions.iter().skip((page - 1) * PAGE_SIZE);
+    let rows: Vec<Value> = visible.map(|session| row(&request, session)).collect();
+    request.render(
         "sessions.html",
         context! {
             rows,
             page,
             pages,
-            last => pages.min(LIMIT_MAX / ROWS),
+            last => pages.min(MAX_SESSION_LIMIT / PAGE_SIZE),
             total => found.total,
-            query => search.query(),
+            query => search.query_string(),
             is_search => !filter.is_empty(),
             user => search.user,
             service => search.service,
@@ -127,28 +136,28 @@ async fn list(request: SignedInRequest) -> Response {
     )
 }
 
-pub(super) fn row(request: &SignedInRequest, session: &Session) -> Value {
+pub(super) fn row(request: &SignedInRequest, session: &StoredSession) -> Value {
     let tickets = &request.site.sso.replica;
-    let Session { entry, body, tgt } = session;
+    let StoredSession { entry, body, tgt } = session;
     let visited = entry.services.iter().map(|(_, visited)| visited);
     let mut visited: Vec<_> = visited
         .filter(|visited| !visited.url.starts_with(SCHEME))
         .collect();
     visited.sort_by_key(|visited| std::cmp::Reverse(visited.stamp));
-    let applications = visited.iter().take(APPLICATIONS).map(|visited| {
+    let services = visited.iter().take(MAX_LISTED_SERVICES).map(|visited| {
         let definition = request
             .site
             .sso
             .services
-            .find(&without_session(&visited.url));
+            .find(&strip_jsessionid(&visited.url));
         context! {
             name => definition.map(|definition| definition.name.clone()),
-            url => masked(&visited.url),
+            url => mask_tickets(&visited.url),
             at => tickets.date(visited.stamp),
         }
     });
     context! {
-        handle => handle_of(&tickets.keyring(), &entry.key),
+        handle => ticket_handle(&tickets.keyring(), &entry.key),
         user => tgt.principal.name.as_str(),
         user_query => form::encode(tgt.principal.name.as_str()),
         address => tgt.client_address.as_str(),
@@ -157,32 +166,40 @@ pub(super) fn row(request: &SignedInRequest, session: &Session) -> Value {
         ends => tickets.date(body.hard_expiry),
         provider => tgt.principal.login.provider(),
         remembered => tgt.remember_me,
-        offline => Offline::of(&body.fields).map(|offline| offline.application),
+        offline => OfflineAccess::from_fields(&body.fields).map(|offline| offline.client_id),
         is_own => entry.key == request.session.key(),
         count => visited.len(),
-        applications => applications.collect::<Vec<_>>(),
+        applications => services.collect::<Vec<_>>(),
     }
 }
 
 /// `POST /console/sessions/end`: ends the session `handle`, or all sessions of `user`.
 async fn end(request: SignedInRequest) -> Response {
-    let given = |name| request.form.one(name).ok().flatten().map(str::to_owned);
-    let (handle, user) = (given("handle"), given("user"));
-    let filter = Filter {
+    let param = |name| request.form.single(name).ok().flatten().map(str::to_owned);
+    let (handle, user) = (param("handle"), param("user"));
+    let filter = SessionFilter {
         user: user.clone().filter(|_| handle.is_none()),
         handle,
-        limit: Some(LIMIT_MAX),
-        ..Filter::default()
+        limit: Some(MAX_SESSION_LIMIT),
+        ..SessionFilter::default()
     };
-    let back = format!("{PATH}?{}", given("back").unwrap_or_default());
+    let return_path = format!("{PATH}?{}", param("back").unwrap_or_default());
     if filter.is_empty() {
-        return request.done(&back, "sessions_none", &[]);
+        return request.flash_success(&return_path, "sessions_none", &[]);
     }
-    let ended = match request.site.admin.end_meant(&request.actor(), filter).await {
+    let ended = match request
+        .site
+        .admin
+        .resolve_and_end_sessions(&request.actor(), filter)
+        .await
+    {
         Ok((ended, _)) => ended,
-        Err(hindrance) => return request.hindered(&hindrance),
+        Err(error) => return request.admin_error_page(&error),
     };
-    let told = ended.sessions.iter().map(|one| one.applications.len());
+    let notified = ended
+        .sessions
+        .iter()
+        .map(|session| session.notified_services.len());
     let key = match (ended.failure(), ended.sessions.len()) {
         (Some(why), _) => {
             tracing::warn!(why, "the console could not end all sessions");
@@ -195,8 +212,8 @@ async fn end(request: SignedInRequest) -> Response {
     };
     let values = [
         ("number", ended.sessions.len().to_string()),
-        ("told", told.sum::<usize>().to_string()),
+        ("told", notified.sum::<usize>().to_string()),
         ("name", user.unwrap_or_default()),
     ];
-    request.done(&back, key, &values)
+    request.flash_success(&return_path, key, &values)
 }

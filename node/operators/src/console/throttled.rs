@@ -4,13 +4,13 @@ use axum::Router;
 use axum::response::Response;
 use minijinja::{Value, context};
 
-use super::{Console, Page, SignedInRequest, USER};
-use crate::admin::Throttled;
-use castor_authn::throttle::{By, Counted};
+use super::{Console, ConsolePage, SignedInRequest, USER_PATH};
+use crate::admin::ThrottleQuery;
+use castor_authn::throttle::{ThrottleCounter, ThrottleScope};
 use castor_web::form;
 use castor_web::routing::{get, post};
 
-pub(super) const PAGE: Page = Page {
+pub(super) const PAGE: ConsolePage = ConsolePage {
     name: "throttled",
     path: PATH,
     templates: &[
@@ -23,7 +23,7 @@ pub(super) const PAGE: Page = Page {
             include_str!("../../templates/console/throttled.html"),
         ),
     ],
-    texts: [
+    messages: [
         include_str!("../../templates/console/throttled.en.toml"),
         include_str!("../../templates/console/throttled.de.toml"),
     ],
@@ -31,38 +31,38 @@ pub(super) const PAGE: Page = Page {
 };
 
 pub(super) const PATH: &str = "/throttled";
-pub(super) const FREE: &str = "/throttled/free";
+pub(super) const CLEAR_PATH: &str = "/throttled/free";
 /// Most rows; the latest failures come first.
-const ROWS: usize = 200;
+const MAX_ROWS: usize = 200;
 
 fn routes(console: &Console) -> Router<Console> {
     Router::new()
-        .route(&console.at(PATH), get(list))
-        .route(&console.at(FREE), post(free))
+        .route(&console.full_path(PATH), get(list))
+        .route(&console.full_path(CLEAR_PATH), post(clear))
 }
 
 async fn list(request: SignedInRequest) -> Response {
-    let text = |name| request.asked(name).map(str::to_owned);
-    let (user, address) = (text("user"), text("address"));
-    let wanted = Throttled {
+    let param = |name| request.query_param(name).map(str::to_owned);
+    let (user, address) = (param("user"), param("address"));
+    let query = ThrottleQuery {
         user: user.clone(),
         address: address.clone(),
         all: request.query.has("all"),
-        ..Throttled::default()
+        ..ThrottleQuery::default()
     };
     let admin = &request.site.admin;
-    admin.record_throttled(&request.actor(), &wanted).await;
-    let found = match admin.find_throttled(&wanted).await {
-        Ok(found) => found,
-        Err(hindrance) => return request.hindered(&hindrance),
+    admin.audit_throttle_search(&request.actor(), &query).await;
+    let counters = match admin.find_throttles(&query).await {
+        Ok(counters) => counters,
+        Err(error) => return request.admin_error_page(&error),
     };
-    let rows: Vec<Value> = found.iter().take(ROWS).map(row).collect();
-    request.page(
+    let rows: Vec<Value> = counters.iter().take(MAX_ROWS).map(row).collect();
+    request.render(
         "throttled.html",
         context! {
             rows,
-            total => found.len(),
-            all => wanted.all,
+            total => counters.len(),
+            all => query.all,
             is_on => request.site.sso.throttle.is_enabled(),
             user => user.unwrap_or_default(),
             address => address.unwrap_or_default(),
@@ -70,38 +70,38 @@ async fn list(request: SignedInRequest) -> Response {
     )
 }
 
-pub(super) fn row(counted: &Counted) -> Value {
+pub(super) fn row(counter: &ThrottleCounter) -> Value {
     context! {
-        handle => counted.handle.as_str(),
-        by_address => counted.by == By::Address,
-        by_code => counted.by == By::Code,
-        by_client => counted.by == By::Client,
-        by_device => counted.by == By::Device,
-        user => counted.user.as_deref(),
-        address => counted.address.as_str(),
-        failures => counted.failures,
-        last => counted.last,
-        until => counted.until,
+        handle => counter.handle.as_str(),
+        by_address => counter.scope == ThrottleScope::Address,
+        by_code => counter.scope == ThrottleScope::Code,
+        by_client => counter.scope == ThrottleScope::Client,
+        by_device => counter.scope == ThrottleScope::Device,
+        user => counter.user.as_deref(),
+        address => counter.address.as_str(),
+        failures => counter.failures,
+        last => counter.last_failure,
+        until => counter.blocked_until,
     }
 }
 
 /// `POST /console/throttled/free`: clears the counter `handle`. Goes on to the page of the user `back`, if the form came from there.
-async fn free(request: SignedInRequest) -> Response {
-    let Ok(Some(handle)) = request.form.one("handle") else {
-        return request.done(PATH, "throttled_none", &[]);
+async fn clear(request: SignedInRequest) -> Response {
+    let Ok(Some(handle)) = request.form.single("handle") else {
+        return request.flash_success(PATH, "throttled_none", &[]);
     };
-    let wanted = Throttled {
+    let query = ThrottleQuery {
         handle: Some(handle.to_owned()),
-        ..Throttled::default()
+        ..ThrottleQuery::default()
     };
-    let back = match request.form.one("back") {
-        Ok(Some(user)) => format!("{USER}?user={}", form::encode(user)),
+    let return_path = match request.form.single("back") {
+        Ok(Some(user)) => format!("{USER_PATH}?user={}", form::encode(user)),
         _ => PATH.to_owned(),
     };
     let actor = request.actor();
-    match request.site.admin.clear_throttled(&actor, &wanted).await {
-        Ok(0) => request.done(&back, "throttled_none", &[]),
-        Ok(_) => request.done(&back, "throttled_freed", &[]),
-        Err(hindrance) => request.hindered(&hindrance),
+    match request.site.admin.clear_throttles(&actor, &query).await {
+        Ok(0) => request.flash_success(&return_path, "throttled_none", &[]),
+        Ok(_) => request.flash_success(&return_path, "throttled_freed", &[]),
+        Err(error) => request.admin_error_page(&error),
     }
 }

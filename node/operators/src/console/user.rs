@@ -8,22 +8,24 @@ use axum::Router;
 use axum::response::Response;
 use minijinja::{Value, context};
 
-use super::{Console, Page, SignedInRequest, USER, factors, refusals, sessions, throttled};
-use crate::admin::{Filter, Helper, Pick, Throttled};
-use castor_api::factors::Doubt;
-use castor_api::refusals::{RefusalQuery, Refusals};
-use castor_authn::{Admission, Rejection};
+use super::{
+    Console, ConsolePage, SignedInRequest, USER_PATH, factors, refusals, sessions, throttled,
+};
+use crate::admin::{SessionFilter, SessionSelection, SupportAgent, ThrottleQuery};
+use castor_api::factors::MfaUserError;
+use castor_api::refusals::{RefusalList, RefusalQuery};
+use castor_authn::{AccountCheck, AuthnRejection};
 use castor_user::UserKey;
 use castor_web::routing::get;
 
-pub(super) const PAGE: Page = Page {
+pub(super) const PAGE: ConsolePage = ConsolePage {
     name: "user",
-    path: USER,
+    path: USER_PATH,
     templates: &[(
         "user.html",
         include_str!("../../templates/console/user.html"),
     )],
-    texts: [
+    messages: [
         include_str!("../../templates/console/user.en.toml"),
         include_str!("../../templates/console/user.de.toml"),
     ],
@@ -31,35 +33,35 @@ pub(super) const PAGE: Page = Page {
 };
 
 /// Most rows of each list; the newest come first.
-const ROWS: usize = 10;
+const MAX_ROWS: usize = 10;
 
 fn routes(console: &Console) -> Router<Console> {
-    Router::new().route(&console.at(USER), get(show))
+    Router::new().route(&console.full_path(USER_PATH), get(show))
 }
 
 async fn show(request: SignedInRequest) -> Response {
-    let typed = request.asked("user").unwrap_or_default();
+    let typed = request.query_param("user").unwrap_or_default();
     if typed.is_empty() {
-        return request.page("user.html", context! { typed });
+        return request.render("user.html", context! { typed });
     }
     let admin = &request.site.admin;
-    let filter = Filter {
+    let filter = SessionFilter {
         user: Some(typed.to_owned()),
-        limit: Some(ROWS),
-        ..Filter::default()
+        limit: Some(MAX_ROWS),
+        ..SessionFilter::default()
     };
-    let filter = match admin.meaning(filter).await {
+    let filter = match admin.resolve_filter(filter).await {
         Ok(filter) => filter,
-        Err(hindrance) => return request.hindered(&hindrance),
+        Err(error) => return request.admin_error_page(&error),
     };
     let user = filter.user.as_deref().unwrap_or(typed);
-    let may_see = match request.role.sees_all {
+    let may_see = match request.role.can_view_all {
         true => Some(true),
         false => admin.help_desk_may_see(user).await,
     };
     if may_see != Some(true) {
         let hidden = may_see.map_or("user_unclear", |_| "user_operator");
-        return request.page("user.html", context! { typed, hidden });
+        return request.render("user.html", context! { typed, hidden });
     }
     // Failed logins are recorded under the name that was typed, which may be another one of the same account.
     let mut names = vec![user];
@@ -71,117 +73,120 @@ async fn show(request: SignedInRequest) -> Response {
         .authn
         .parse_typed_name(typed)
         .key()
-        != UserKey::of(user)
+        != UserKey::new(user)
     {
         names.push(typed);
     }
     let actor = request.actor();
     // Each part may wait for a directory or a node.
     let (account, refusals, throttled, factors, sessions) = tokio::join!(
-        describe_account(&request, user),
+        account_status_key(&request, user),
         list_refusals(&request, &names),
         list_throttled(&request, &names),
-        admin.factors_of(&actor, user),
+        admin.user_factors(&actor, user),
         list_sessions(&request, &filter),
     );
     let factors = factors.ok().map(|record| {
         context! { rows => vec![factors::row(&request, &record)] }
     });
-    request.page(
+    request.render(
         "user.html",
         context! { typed, user, account, refusals, throttled, factors, sessions },
     )
 }
 
 /// The key of the text about the state of the account.
-async fn describe_account(request: &SignedInRequest, user: &str) -> &'static str {
-    match request.site.sso.authn.admit(user).await {
-        Admission::Yes(found) => match found.details.password_problem {
-            Some(problem) => describe_rejection(problem),
-            None if found.without.is_empty() => "user_active",
+async fn account_status_key(request: &SignedInRequest, user: &str) -> &'static str {
+    match request.site.sso.authn.check_by_name(user).await {
+        AccountCheck::Allowed(account) => match account.details.password_problem {
+            Some(problem) => rejection_key(problem),
+            None if account.incomplete_sources.is_empty() => "user_active",
             None => "user_incomplete",
         },
-        Admission::NotNow => "user_silent",
-        Admission::No(Rejection::UnknownUser) => {
-            match request.site.admin.doubt_without_record(user).await {
-                Doubt::Nobody => "factors_nobody",
-                Doubt::Unknown | Doubt::NoFactor => "user_elsewhere",
+        AccountCheck::Unavailable => "user_silent",
+        AccountCheck::Denied(AuthnRejection::UnknownUser) => {
+            match request.site.admin.classify_unenrolled_user(user).await {
+                MfaUserError::NoSuchUser => "factors_nobody",
+                MfaUserError::Unverifiable | MfaUserError::NoFactor => "user_elsewhere",
             }
         }
-        Admission::No(rejection) => describe_rejection(rejection),
+        AccountCheck::Denied(rejection) => rejection_key(rejection),
     }
 }
 
-fn describe_rejection(rejection: Rejection) -> &'static str {
+fn rejection_key(rejection: AuthnRejection) -> &'static str {
     match rejection {
-        Rejection::Disabled => "user_disabled",
-        Rejection::AccountEnded => "user_expired",
-        Rejection::Locked => "user_locked",
-        Rejection::PasswordExpired | Rejection::MustChange => "user_password",
-        Rejection::NoPassword => "user_no_password",
-        Rejection::UnreadableHash => "user_unreadable_hash",
-        Rejection::Ambiguous => "user_ambiguous",
+        AuthnRejection::Disabled => "user_disabled",
+        AuthnRejection::AccountExpired => "user_expired",
+        AuthnRejection::Locked => "user_locked",
+        AuthnRejection::PasswordExpired | AuthnRejection::MustChange => "user_password",
+        AuthnRejection::NoPassword => "user_no_password",
+        AuthnRejection::UnreadableHash => "user_unreadable_hash",
+        AuthnRejection::Ambiguous => "user_ambiguous",
         _ => "user_barred",
     }
 }
 
 /// `None`, here and below, if this node cannot find out now.
 async fn list_refusals(request: &SignedInRequest, names: &[&str]) -> Option<Value> {
-    let helper = Helper {
+    let agent = SupportAgent {
         actor: request.actor(),
-        is_help_desk: !request.role.sees_all,
+        is_help_desk: !request.role.can_view_all,
     };
-    let mut all = Refusals::default();
+    let mut merged = RefusalList::default();
     for name in names {
         let query = RefusalQuery {
             user: Some((*name).to_owned()),
-            limit: Some(ROWS),
+            limit: Some(MAX_ROWS),
             ..RefusalQuery::default()
         };
-        let found = request.site.admin.refusals_for(&helper, &query).await;
-        let found = found.ok()??;
-        all.refusals.extend(found.refusals);
-        all.silent_nodes.extend(found.silent_nodes);
-        all.more |= found.more;
-        all.withheld |= found.withheld;
+        let results = request.site.admin.visible_refusals(&agent, &query).await;
+        let results = results.ok()??;
+        merged.refusals.extend(results.refusals);
+        merged.silent_nodes.extend(results.silent_nodes);
+        merged.more |= results.more;
+        merged.withheld |= results.withheld;
     }
-    all.refusals.sort_by(|one, other| other.when.cmp(&one.when));
-    all.silent_nodes.sort();
-    all.silent_nodes.dedup();
+    merged.refusals.sort_by(|a, b| b.when.cmp(&a.when));
+    merged.silent_nodes.sort();
+    merged.silent_nodes.dedup();
     Some(context! {
-        rows => all.refusals.iter().take(ROWS).map(refusals::row).collect::<Vec<_>>(),
-        more => all.more || all.refusals.len() > ROWS,
-        silent => all.silent_nodes.join(", "),
-        withheld => all.withheld,
+        rows => merged.refusals.iter().take(MAX_ROWS).map(refusals::row).collect::<Vec<_>>(),
+        more => merged.more || merged.refusals.len() > MAX_ROWS,
+        silent => merged.silent_nodes.join(", "),
+        withheld => merged.withheld,
     })
 }
 
 async fn list_throttled(request: &SignedInRequest, names: &[&str]) -> Option<Value> {
-    let (admin, mut all) = (&request.site.admin, Vec::new());
+    let (admin, mut counters) = (&request.site.admin, Vec::new());
     for name in names {
-        let wanted = Throttled {
+        let query = ThrottleQuery {
             user: Some((*name).to_owned()),
             all: true,
-            ..Throttled::default()
+            ..ThrottleQuery::default()
         };
-        admin.record_throttled(&request.actor(), &wanted).await;
-        all.extend(admin.find_throttled(&wanted).await.ok()?);
+        admin.audit_throttle_search(&request.actor(), &query).await;
+        counters.extend(admin.find_throttles(&query).await.ok()?);
     }
     // What keeps the user out now must not be cut off.
-    all.sort_by_key(|counted| counted.until.is_none());
+    counters.sort_by_key(|counter| counter.blocked_until.is_none());
     Some(context! {
-        rows => all.iter().take(ROWS).map(throttled::row).collect::<Vec<_>>(),
-        more => all.len().saturating_sub(ROWS),
+        rows => counters.iter().take(MAX_ROWS).map(throttled::row).collect::<Vec<_>>(),
+        more => counters.len().saturating_sub(MAX_ROWS),
     })
 }
 
-async fn list_sessions(request: &SignedInRequest, filter: &Filter) -> Option<Value> {
+async fn list_sessions(request: &SignedInRequest, filter: &SessionFilter) -> Option<Value> {
     let admin = &request.site.admin;
-    admin.record_search(&request.actor(), filter).await;
-    let found = admin.find_sessions(filter, Pick::LastUsed).await.ok()?;
+    admin.audit_session_search(&request.actor(), filter).await;
+    let found = admin
+        .find_sessions(filter, SessionSelection::LastUsed)
+        .await
+        .ok()?;
     let rows = found.sessions.iter();
     Some(context! {
-        rows => rows.map(|one| sessions::row(request, one)).collect::<Vec<_>>(),
-        more => found.total.saturating_sub(ROWS),
+        rows => rows.map(|session| sessions::row(request, session)).collect::<Vec<_>>(),
+        more => found.total.saturating_sub(MAX_ROWS),
     })
 }

@@ -11,16 +11,16 @@ use castor_sso::gate::{self, Denial};
 use castor_sso::sign_in::request::set_cookie;
 use castor_user::SessionData;
 use castor_web::form;
-use castor_web::pages::ErrorKind;
+use castor_web::pages::ErrorPageKind;
 use castor_web::paths::LOGIN;
 
 /// What somebody needs before they are let in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Again {
+pub(crate) enum LoginRequirement {
     /// A session, from whenever.
-    Session,
+    AnySession,
     /// To type the password or to sign in anew at their provider, and to show the second factor if there is one.
-    Password,
+    Reauthenticate,
 }
 
 /// A place within a site, with its query but without a ticket: empty, or beginning with `/` or `?`.
@@ -48,11 +48,15 @@ impl PagePath {
 
 impl<S: Site> UncheckedRequest<'_, S> {
     /// Sends the browser to the sign-in, and from there to this place.
-    pub(super) fn send_to_sign_in(&self, to: &PagePath, again: Again) -> Response {
-        let service = form::encode(&format!("{}?{}", S::ENTRY.service, to.0));
-        let renew = match again {
-            Again::Session => "",
-            Again::Password => "&renew=true",
+    pub(super) fn redirect_to_login(
+        &self,
+        return_to: &PagePath,
+        requirement: LoginRequirement,
+    ) -> Response {
+        let service = form::encode(&format!("{}?{}", S::ENTRY.service, return_to.0));
+        let renew = match requirement {
+            LoginRequirement::AnySession => "",
+            LoginRequirement::Reauthenticate => "&renew=true",
         };
         let prefix = self.context.sso.prefix();
         let target = format!("{prefix}{LOGIN}?service={service}{renew}");
@@ -60,41 +64,46 @@ impl<S: Site> UncheckedRequest<'_, S> {
     }
 
     /// How many milliseconds ago somebody has proved who they are.
-    pub(crate) fn age_of_proof(&self, tgt: &SessionData) -> u64 {
+    pub(crate) fn auth_age_ms(&self, tgt: &SessionData) -> u64 {
         let now = self.context.sso.replica.now();
         now.saturating_sub(tgt.authentication_time().unwrap_or(0))
     }
 
     /// Asks somebody to prove anew who they are. The refusal says that their provider cannot be made to ask them.
-    pub(crate) fn prove_again(&self, tgt: &SessionData) -> Result<Option<Again>, Box<Response>> {
+    pub(crate) fn require_reauthentication(
+        &self,
+        tgt: &SessionData,
+    ) -> Result<Option<LoginRequirement>, Box<Response>> {
         let name = tgt
             .principal
             .login
             .provider()
-            .filter(|_| tgt.handler == upstream::HANDLER);
+            .filter(|_| tgt.handler == upstream::UPSTREAM_HANDLER);
         let provider = name.and_then(|name| self.context.sso.upstreams.find(name));
-        match provider.filter(|provider| !provider.can_force()) {
+        match provider.filter(|provider| !provider.can_force_authn()) {
             // Without an account, the password form would be of no use.
             Some(_) => Err(Box::new(self.refuse("old", tgt.principal.name.as_str()))),
-            None => Ok(Some(Again::Password)),
+            None => Ok(Some(LoginRequirement::Reauthenticate)),
         }
     }
 
     /// Takes the ticket with which the browser comes back. The address without it is what people see and keep.
-    pub(super) async fn take_ticket(&self, place: &PagePath, ticket: &str) -> Response {
+    pub(super) async fn redeem_ticket(&self, page: &PagePath, ticket: &str) -> Response {
         let consumed = match TicketId::parse(ticket) {
             Ok(id) => gate::consume_site_ticket(&self.context, &S::ENTRY, &id).await,
             Err(_) => Err(Denial::SESSION_ENDED),
         };
         let session = match consumed {
             Ok(session) => session,
-            Err(denial) if denial.is_temporary() => return self.context.error(ErrorKind::Unready),
+            Err(denial) if denial.is_temporary() => {
+                return self.context.error(ErrorPageKind::NotReady);
+            }
             Err(_) => return self.refuse("ticket", ""),
         };
-        let mut response = self.context.redirect(&self.site.at(&place.0));
+        let mut response = self.context.redirect(&self.site.full_path(&page.0));
         set_cookie(
             &mut response,
-            self.new_pass(session.id(), session.user_name()),
+            self.issue_cookie(session.id(), session.user_name()),
         );
         response
     }
@@ -105,8 +114,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_has_no_ticket() {
-        for (text, place, path) in [
+    fn page_path_drops_ticket() {
+        for (text, expected, path) in [
             ("", "", ""),
             ("?ticket=ST-1", "", ""),
             (
@@ -120,8 +129,12 @@ mod tests {
                 "/sessions",
             ),
         ] {
-            let found = PagePath::new(text);
-            assert_eq!((found.0.as_str(), found.path()), (place, path), "{text}");
+            let parsed = PagePath::new(text);
+            assert_eq!(
+                (parsed.0.as_str(), parsed.path()),
+                (expected, path),
+                "{text}"
+            );
         }
     }
 }

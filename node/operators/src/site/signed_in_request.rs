@@ -14,10 +14,10 @@ use castor_proto::ticket::TicketId;
 use http::{HeaderValue, Method, StatusCode, header, request};
 use minijinja::context;
 
-use super::pass::{self, Pass};
 use super::pending_form::PendingForm;
-use super::sign_in::{Again, PagePath};
-use super::{ProvenChange, Site, proof};
+use super::sign_in::{LoginRequirement, PagePath};
+use super::site_cookie::{self, SiteCookie};
+use super::{Site, VerifiedForm, csrf};
 use crate::admin::Actor;
 use castor_ops::server::Peer;
 use castor_sso::gate::{self, SiteSession};
@@ -25,7 +25,7 @@ use castor_sso::sign_in::request::{ClientInfo, HttpRequest, RequestContext, set_
 use castor_web::form::{self, Form};
 use castor_web::headers;
 use castor_web::multipart;
-use castor_web::pages::ErrorKind;
+use castor_web::pages::ErrorPageKind;
 
 /// A request that was let in.
 pub(crate) struct SignedInRequest<S: Site> {
@@ -42,19 +42,21 @@ pub(crate) struct SignedInRequest<S: Site> {
     /// The form of a POST.
     pub(crate) form: Form,
     /// The cookie with a newer time, if it is due.
-    pass: Option<HeaderValue>,
+    refreshed_cookie: Option<HeaderValue>,
 }
 
 impl<S: Site> FromRequest<S> for SignedInRequest<S> {
     type Rejection = Response;
 
     async fn from_request(request: Request, site: &S) -> Result<Self, Response> {
-        Self::of(request, site).await.map_err(|refusal| *refusal)
+        Self::authenticate(request, site)
+            .await
+            .map_err(|response| *response)
     }
 }
 
 impl<S: Site> SignedInRequest<S> {
-    async fn of(request: Request, site: &S) -> Result<Self, Box<Response>> {
+    async fn authenticate(request: Request, site: &S) -> Result<Self, Box<Response>> {
         let received = HttpRequest::from_request(request, site.sso()).await;
         let mut received = received.map_err(|status| Box::new(status.into_response()))?;
         let body = received.take_body();
@@ -62,25 +64,26 @@ impl<S: Site> SignedInRequest<S> {
             site,
             context: received.context(),
         };
-        S::is_open(&request, received.head.extensions.get::<Peer>())?;
+        S::check_access(&request, received.head.extensions.get::<Peer>())?;
         let query = Form::parse(received.head.uri.query().unwrap_or_default().as_bytes());
-        let query = query.map_err(|_| Box::new(request.context.error(ErrorKind::Request)))?;
-        let place = request.place(&received);
-        let entered = match received.head.method {
-            Method::POST => request.change(&place, body).await?,
-            _ => match query.one("ticket") {
+        let query =
+            query.map_err(|_| Box::new(request.context.error(ErrorPageKind::BadRequest)))?;
+        let page = request.page_path(&received);
+        let authorized = match received.head.method {
+            Method::POST => request.authorize_post(&page, body).await?,
+            _ => match query.single("ticket") {
                 Ok(Some(ticket)) => {
-                    return Err(Box::new(request.take_ticket(&place, ticket).await));
+                    return Err(Box::new(request.redeem_ticket(&page, ticket).await));
                 }
-                _ => request.look(&place).await?,
+                _ => request.authorize_read(&page).await?,
             },
         };
-        let Entered {
+        let AuthorizedParts {
             session,
             role,
             form,
-            pass,
-        } = entered;
+            refreshed_cookie,
+        } = authorized;
         Ok(Self {
             site: site.clone(),
             client: received.client,
@@ -89,7 +92,7 @@ impl<S: Site> SignedInRequest<S> {
             role,
             query,
             form,
-            pass,
+            refreshed_cookie,
         })
     }
 }
@@ -109,37 +112,37 @@ impl<S: Site> SignedInRequest<S> {
         let name = &self.session.tgt.principal.name;
         Actor {
             name: name.to_string(),
-            person: name.to_string(),
+            identity: name.to_string(),
             client: self.client.client.address,
         }
     }
 
     /// A parameter of the query that may be missing. One that is repeated or malformed counts as missing, because it only
     /// selects what is shown.
-    pub(crate) fn asked(&self, name: &'static str) -> Option<&str> {
-        self.query.one(name).ok().flatten().map(str::trim)
+    pub(crate) fn query_param(&self, name: &'static str) -> Option<&str> {
+        self.query.single(name).ok().flatten().map(str::trim)
     }
 
     /// Writes the time of this use into the cookie, if it is due.
-    pub(crate) fn seen(&self, response: &mut Response) {
-        set_cookie(response, self.pass.clone());
+    pub(crate) fn refresh_cookie(&self, response: &mut Response) {
+        set_cookie(response, self.refreshed_cookie.clone());
     }
 }
 
 /// What a [`SignedInRequest`] needs to know about the person.
-struct Entered<S: Site> {
+struct AuthorizedParts<S: Site> {
     session: SiteSession,
     role: S::Role,
     form: Form,
-    pass: Option<HeaderValue>,
+    refreshed_cookie: Option<HeaderValue>,
 }
 
 /// Who sent a request.
-enum Sender {
+enum SessionStatus {
     /// Somebody with a live session.
-    Here(Box<SiteSession>),
+    Active(Box<SiteSession>),
     /// Nobody, until they sign in.
-    Nobody(Again),
+    LoginRequired(LoginRequirement),
 }
 
 /// A request that is not let in yet.
@@ -151,130 +154,153 @@ pub(crate) struct UncheckedRequest<'a, S: Site> {
 impl<S: Site> UncheckedRequest<'_, S> {
     /// The page that says why somebody is not let in: the texts `refused_` and `why`.
     pub(crate) fn refuse(&self, why: &str, name: &str) -> Response {
-        self.refuse_as(StatusCode::FORBIDDEN, why, name)
+        self.refuse_with_status(StatusCode::FORBIDDEN, why, name)
     }
 
     /// The page that says that a form is longer than this node takes, or than the cluster keeps while its sender signs in.
     pub(super) fn too_large(&self) -> Response {
-        self.refuse_as(StatusCode::PAYLOAD_TOO_LARGE, "large", "")
+        self.refuse_with_status(StatusCode::PAYLOAD_TOO_LARGE, "large", "")
     }
 
-    fn refuse_as(&self, status: StatusCode, why: &str, name: &str) -> Response {
-        let own = context! { why, name };
-        let look = self.site.look();
-        look.page::<S>(&self.context, status, "refused.html", own)
+    fn refuse_with_status(&self, status: StatusCode, why: &str, name: &str) -> Response {
+        let values = context! { why, name };
+        let renderer = self.site.renderer();
+        renderer.render_page::<S>(&self.context, status, "refused.html", values)
     }
 
     /// Sends the browser to another place of the site.
-    pub(crate) fn send_to(&self, place: &str) -> Response {
+    pub(crate) fn redirect(&self, path: &str) -> Response {
         let mut response = Response::new(Body::empty());
-        headers::of_any(response.headers_mut(), self.context.client.https);
-        see_other(response, &self.site.at(place))
+        headers::add_private_headers(response.headers_mut(), self.context.client.https);
+        see_other(response, &self.site.full_path(path))
     }
 
-    fn place(&self, received: &HttpRequest) -> PagePath {
-        let whole = received.head.uri.path_and_query();
-        let whole = whole.map_or("", |whole| whole.as_str());
-        PagePath::new(whole.strip_prefix(&self.site.at("")).unwrap_or_default())
+    fn page_path(&self, received: &HttpRequest) -> PagePath {
+        let target = received.head.uri.path_and_query();
+        let target = target.map_or("", |target| target.as_str());
+        PagePath::new(
+            target
+                .strip_prefix(&self.site.full_path(""))
+                .unwrap_or_default(),
+        )
     }
 
-    fn pass(&self) -> Option<Pass> {
-        let pin = self.context.pin();
+    fn read_cookie(&self) -> Option<SiteCookie> {
+        let pin = self.context.cookie_pin();
         let ring = self.context.sso.replica.keyring();
-        Pass::read::<S>(self.context.headers, &ring, pin.as_deref())
+        SiteCookie::read::<S>(self.context.headers, &ring, pin.as_deref())
     }
 
     /// The cookie for a session that is used now.
-    pub(crate) fn new_pass(&self, session: &TicketId, user: &str) -> Option<HeaderValue> {
+    pub(crate) fn issue_cookie(&self, session: &TicketId, user: &str) -> Option<HeaderValue> {
         let tickets = &self.context.sso.replica;
-        let pass = Pass {
+        let cookie = SiteCookie {
             session: session.clone(),
-            person: pass::digest(user),
-            seen: tickets.now(),
+            user_digest: site_cookie::hash_user_name(user),
+            last_used: tickets.now(),
         };
         let nonce = self.context.sso.rng.bytes::<NONCE_BYTES>();
-        pass.set::<S>(&tickets.keyring(), nonce, self.context.pin().as_deref())
+        cookie.to_header::<S>(
+            &tickets.keyring(),
+            nonce,
+            self.context.cookie_pin().as_deref(),
+        )
     }
 
-    async fn known(&self, pass: &Pass) -> Result<Sender, Box<Response>> {
+    async fn check_session(&self, cookie: &SiteCookie) -> Result<SessionStatus, Box<Response>> {
         let tickets = &self.context.sso.replica;
-        if S::ENDS_IDLE && pass.is_idle(tickets.now()) {
-            return Ok(Sender::Nobody(Again::Password));
+        if S::HAS_IDLE_TIMEOUT && cookie.is_idle(tickets.now()) {
+            return Ok(SessionStatus::LoginRequired(
+                LoginRequirement::Reauthenticate,
+            ));
         }
-        match gate::authorize_site(&self.context, &S::ENTRY, &pass.session).await {
-            Ok(session) => Ok(Sender::Here(Box::new(session))),
+        match gate::authorize_site(&self.context, &S::ENTRY, &cookie.session).await {
+            Ok(session) => Ok(SessionStatus::Active(Box::new(session))),
             Err(denial) if denial.is_temporary() => {
-                Err(Box::new(self.context.error(ErrorKind::Unready)))
+                Err(Box::new(self.context.error(ErrorPageKind::NotReady)))
             }
-            Err(_) => Ok(Sender::Nobody(Again::Session)),
+            Err(_) => Ok(SessionStatus::LoginRequired(LoginRequirement::AnySession)),
         }
     }
 
     /// Lets somebody in who only looks.
-    async fn look(&self, place: &PagePath) -> Result<Entered<S>, Box<Response>> {
-        let Some(pass) = self.pass() else {
-            return Err(Box::new(self.send_to_sign_in(place, Again::Session)));
+    async fn authorize_read(&self, page: &PagePath) -> Result<AuthorizedParts<S>, Box<Response>> {
+        let Some(cookie) = self.read_cookie() else {
+            return Err(Box::new(
+                self.redirect_to_login(page, LoginRequirement::AnySession),
+            ));
         };
-        let session = match self.known(&pass).await? {
-            Sender::Here(session) => session,
-            Sender::Nobody(again) => return Err(Box::new(self.send_to_sign_in(place, again))),
+        let session = match self.check_session(&cookie).await? {
+            SessionStatus::Active(session) => session,
+            SessionStatus::LoginRequired(requirement) => {
+                return Err(Box::new(self.redirect_to_login(page, requirement)));
+            }
         };
-        self.enter(*session, &pass, place, Form::default())
+        self.authorize_session(*session, &cookie, page, Form::default())
     }
 
     /// Lets somebody in who changes something.
-    async fn change(&self, place: &PagePath, body: Body) -> Result<Entered<S>, Box<Response>> {
+    async fn authorize_post(
+        &self,
+        page: &PagePath,
+        body: Body,
+    ) -> Result<AuthorizedParts<S>, Box<Response>> {
         let limit = self.context.sso.config.load().http.max_body.0;
         let Some(body) = form::read_body(body, limit).await else {
             return Err(Box::new(self.too_large()));
         };
-        let kind = self.context.headers.get(header::CONTENT_TYPE);
-        let body = multipart::plain(kind.and_then(|kind| kind.to_str().ok()), body);
-        let form =
-            Form::parse(&body).map_err(|_| Box::new(self.context.error(ErrorKind::Request)))?;
+        let content_type = self.context.headers.get(header::CONTENT_TYPE);
+        let body = multipart::to_urlencoded(
+            content_type.and_then(|content_type| content_type.to_str().ok()),
+            body,
+        );
+        let form = Form::parse(&body)
+            .map_err(|_| Box::new(self.context.error(ErrorPageKind::BadRequest)))?;
         let ring = self.context.sso.replica.keyring();
-        let token = form.one(proof::FIELD).ok().flatten().unwrap_or_default();
-        let pass = self.pass().filter(|pass| {
-            proof::is_from_here(&self.context)
-                && proof::is_good::<S>(&ring, &pass.session.key(), place.path(), token)
+        let token = form.single(csrf::FIELD).ok().flatten().unwrap_or_default();
+        let cookie = self.read_cookie().filter(|cookie| {
+            csrf::is_same_origin(&self.context)
+                && csrf::is_valid_token::<S>(&ring, &cookie.session.key(), page.path(), token)
         });
-        let Some(pass) = pass else {
+        let Some(cookie) = cookie else {
             return Err(Box::new(self.refuse("form", "")));
         };
-        let again = match self.known(&pass).await? {
-            Sender::Here(session) => {
-                let entered = self.enter(*session, &pass, place, form)?;
-                let change = ProvenChange {
-                    session: &entered.session,
-                    place: place.path(),
+        let requirement = match self.check_session(&cookie).await? {
+            SessionStatus::Active(session) => {
+                let authorized = self.authorize_session(*session, &cookie, page, form)?;
+                let change = VerifiedForm {
+                    session: &authorized.session,
+                    path: page.path(),
                 };
-                match S::may_change(self, &change, entered.role)? {
-                    None => return Ok(entered),
-                    Some(again) => again,
+                match S::authorize_change(self, &change, authorized.role)? {
+                    None => return Ok(authorized),
+                    Some(requirement) => requirement,
                 }
             }
-            Sender::Nobody(again) => again,
+            SessionStatus::LoginRequired(requirement) => requirement,
         };
-        let waiting = PendingForm {
-            place: place.path(),
-            person: &pass.person,
+        let pending = PendingForm {
+            path: page.path(),
+            user_digest: &cookie.user_digest,
             body: &body,
         };
-        Err(Box::new(self.keep(&waiting, again).await))
+        Err(Box::new(
+            self.save_form_and_login(&pending, requirement).await,
+        ))
     }
 
-    fn enter(
+    fn authorize_session(
         &self,
         session: SiteSession,
-        pass: &Pass,
-        place: &PagePath,
+        cookie: &SiteCookie,
+        page: &PagePath,
         form: Form,
-    ) -> Result<Entered<S>, Box<Response>> {
-        let role = S::role(self, &session, place.path())?;
-        let is_stale = pass.is_stale(self.context.sso.replica.now());
-        Ok(Entered {
-            pass: is_stale
-                .then(|| self.new_pass(&session.id, session.tgt.principal.name.as_str()))
+    ) -> Result<AuthorizedParts<S>, Box<Response>> {
+        let role = S::authorize(self, &session, page.path())?;
+        let is_stale = cookie.is_stale(self.context.sso.replica.now());
+        Ok(AuthorizedParts {
+            refreshed_cookie: is_stale
+                .then(|| self.issue_cookie(&session.id, session.tgt.principal.name.as_str()))
                 .flatten(),
             session,
             role,

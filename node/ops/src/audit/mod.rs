@@ -6,8 +6,8 @@
 //!
 //! A changed configuration gets a thread and a queue of its own. It begins with what the earlier output has left.
 
+mod connection;
 mod line;
-mod link;
 mod recent;
 mod refusal;
 mod remote;
@@ -26,23 +26,23 @@ use arc_swap::ArcSwap;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
 use castor_util::clock::Clock;
-use line::Fixed;
-use recent::Recent;
-use sink::{Home, Sink};
-use writer::Writer;
+use line::StaticFields;
+use recent::RingBuffer;
+use sink::{AuditSink, SinkContext};
+use writer::AuditWriter;
 
-pub use line::masked;
-pub use recent::{KEPT_MAX, RecentEvent};
-pub use refusal::{Reason, RecentRefusal, Why, reference};
+pub use line::mask_tickets;
+pub use recent::{MAX_RECENT_EVENTS, RecentEvent};
+pub use refusal::{RecentRefusal, RefusalDetails, RefusalReason, reference};
 
 /// Declares the actions, each with its name in the record.
 macro_rules! actions {
     ($($(#[doc = $doc:literal])+ $Action:ident = $name:literal,)+) => {
         /// What was done.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        pub enum Action { $($(#[doc = $doc])+ $Action,)+ }
+        pub enum AuditAction { $($(#[doc = $doc])+ $Action,)+ }
 
-        impl Action {
+        impl AuditAction {
             /// Every action, with a sentence about it.
             pub const ALL: &'static [(Self, &'static str)] =
                 &[$((Self::$Action, concat!($($doc),+)),)+];
@@ -73,7 +73,7 @@ actions! {
     /// Accompanies `AUTHENTICATION_FAILED`: the password must be changed first.
     PasswordMustChange = "PASSWORD_MUST_CHANGE",
     /// Accompanies `AUTHENTICATION_FAILED`: the account has expired. Recorded even if the page hid it.
-    AccountEnded = "ACCOUNT_ENDED",
+    AccountExpired = "ACCOUNT_ENDED",
     /// Accompanies `AUTHENTICATION_FAILED`: the account is disabled. Recorded even if the page hid it.
     AccountDisabled = "ACCOUNT_DISABLED",
     /// Accompanies `AUTHENTICATION_FAILED`: the account is locked. Recorded even if the page hid it.
@@ -81,7 +81,7 @@ actions! {
     /// Accompanies `AUTHENTICATION_FAILED`: login is not allowed at this time.
     AccountOutsideHours = "ACCOUNT_OUTSIDE_HOURS",
     /// Accompanies `AUTHENTICATION_FAILED`: login is not allowed from this place.
-    AccountNotHere = "ACCOUNT_NOT_HERE",
+    AccountWrongLocation = "ACCOUNT_NOT_HERE",
     /// A user confirmed a message, accepted terms or returned from a redirect of the [login hook](../operating/hook.md). `what` says which.
     HookInterruptCompleted = "HOOK_INTERRUPT_COMPLETED",
     /// An optional login hook failed, and the login continued. `what` has the cause.
@@ -92,7 +92,7 @@ actions! {
     PasswordNotChanged = "PASSWORD_NOT_CHANGED",
     /// A [second factor](../operating/factors.md) was accepted. `what` has its kind and notes a one-day bypass code; for Duo, the Duo user
     /// name, `factor`, `reason` and `txid`.
-    SecondFactorShown = "MFA_SUCCESS",
+    SecondFactorVerified = "MFA_SUCCESS",
     /// The factor was wrong or reused, or the user has no acceptable one. For Duo, `what` quotes fields such as `message_detail`.
     SecondFactorFailed = "MFA_FAILED",
     /// MFA was skipped because [Duo was down](../operating/factors.md#duo-outages-fail-open-or-fail-closed). `what` has the service and the
@@ -108,9 +108,9 @@ actions! {
     /// A user removed a factor or a remembered browser.
     SecondFactorRemoved = "MFA_REMOVED",
     /// The mail server accepted a [notification](../operating/factors.md#email-notifications). `what` has the occasion and the address.
-    PersonTold = "MFA_MAIL_SENT",
+    MfaMailSent = "MFA_MAIL_SENT",
     /// A notification was not sent. `what` has the occasion and the error.
-    PersonNotTold = "MFA_MAIL_FAILED",
+    MfaMailFailed = "MFA_MAIL_FAILED",
 
     // Sessions and tickets
     /// A session began.
@@ -167,7 +167,7 @@ actions! {
     /// A user declined consent.
     ConsentDeclined = "CONSENT_DECLINED",
     /// A user revoked consent.
-    ConsentTakenBack = "CONSENT_TAKEN_BACK",
+    ConsentRevoked = "CONSENT_TAKEN_BACK",
     /// A user confirmed a SAML [attribute release notice](../operating/saml.md#attribute-release-notice). `what` has the entity id and the
     /// attribute names.
     NoticeConfirmed = "ATTRIBUTE_NOTICE_CONFIRMED",
@@ -211,7 +211,7 @@ actions! {
     /// An operator banned a node. `what` has the name.
     NodeBanned = "NODE_BANNED",
     /// An operator unbanned a node. `what` has the name.
-    NodeAllowed = "NODE_ALLOWED",
+    NodeUnbanned = "NODE_ALLOWED",
     /// An operator added a key to the key ring. `what` has the key id.
     KeyInstalled = "KEY_INSTALLED",
     /// An operator made a key of the key ring the current one. `what` has the key id.
@@ -245,21 +245,21 @@ actions! {
     /// An operator listed second factors.
     SecondFactorsListed = "MFA_LISTED",
     /// An operator requested an MFA reset that needs a second operator's approval.
-    SecondFactorResetWanted = "MFA_RESET_WANTED",
+    MfaResetRequested = "MFA_RESET_WANTED",
     /// An operator requested a one-day bypass code that needs a second operator's approval.
-    DayPassWanted = "MFA_DAY_PASS_WANTED",
+    DayBypassRequested = "MFA_DAY_PASS_WANTED",
     /// An operator removed a user's factors and issued a bypass code. `what` has the user, and the requester if approval was needed.
     SecondFactorReset = "MFA_RESET",
     /// An operator issued a [one-day bypass code](../operating/help-desk.md#issue-a-bypass-code). `what` is as for `MFA_RESET`.
-    DayPassGiven = "MFA_DAY_PASS",
+    DayBypassIssued = "MFA_DAY_PASS",
     /// An operator revoked a one-day bypass code.
-    DayPassEnded = "MFA_DAY_PASS_ENDED",
+    DayBypassRevoked = "MFA_DAY_PASS_ENDED",
     /// An operator changed the [hardware token](../operating/factors.md#hardware-tokens) inventory.
     TokensChanged = "MFA_TOKENS_CHANGED",
     /// An operator assigned a hardware token. `what` has the serial number and user.
-    TokenGiven = "MFA_TOKEN_GIVEN",
+    TokenAssigned = "MFA_TOKEN_GIVEN",
     /// An operator unassigned a hardware token. `what` has the serial number and user.
-    TokenTaken = "MFA_TOKEN_TAKEN",
+    TokenUnassigned = "MFA_TOKEN_TAKEN",
     /// An operator imported factors from another server.
     SecondFactorsImported = "MFA_IMPORTED",
     /// An operator moved factors to a user's new name or id.
@@ -272,9 +272,9 @@ actions! {
 
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
+pub struct AuditEvent {
     /// The action.
-    pub action: Action,
+    pub action: AuditAction,
     /// Who did it: the user name as typed or as found; `None` when unknown.
     pub who: Option<String>,
     /// What was affected or used, with ticket ids masked.
@@ -287,53 +287,53 @@ pub struct Event {
 
 /// The place of the events.
 #[derive(Clone, Debug)]
-pub struct NodeAddress {
+pub struct AuditOrigin {
     /// Name of the node.
     pub node: String,
     /// Address of the listener, when it has one.
     pub server: Option<IpAddr>,
 }
 
-enum Message {
+enum WriterMessage {
     Line {
-        action: Action,
+        action: AuditAction,
         json: String,
         when: jiff::Timestamp,
-        refused: Option<Box<RecentRefusal>>,
+        refusal: Option<Box<RecentRefusal>>,
     },
     Reopen,
     Flush(SyncSender<()>),
 }
 
 /// The output in force.
-struct Running {
+struct ActiveOutput {
     /// Its configuration, to notice a change.
     config: String,
     /// Gets the events that it could not write, at its end.
-    left: Receiver<remote::Unsent>,
+    unsent: Receiver<remote::UnsentEvents>,
 }
 
-struct Inner {
-    queue: ArcSwap<SyncSender<Message>>,
-    running: Mutex<Option<Running>>,
-    home: Home,
+struct AuditInner {
+    queue: ArcSwap<SyncSender<WriterMessage>>,
+    output: Mutex<Option<ActiveOutput>>,
+    sink_context: SinkContext,
     reopen: Arc<AtomicBool>,
     clock: Clock,
-    fixed: Fixed,
+    static_fields: StaticFields,
     /// One counter per action, in the order of their declaration.
     events: Vec<IntCounter>,
     dropped: IntCounter,
-    recent: Recent<RecentEvent>,
-    refusals: Recent<RecentRefusal>,
+    recent: RingBuffer<RecentEvent>,
+    refusals: RingBuffer<RecentRefusal>,
     /// Apart from the refusals, which many sign-ins would replace.
-    releases: Recent<RecentRefusal>,
+    releases: RingBuffer<RecentRefusal>,
     /// Also apart, because anybody can cause them.
-    error_pages: Recent<RecentRefusal>,
+    error_pages: RingBuffer<RecentRefusal>,
 }
 
 /// The way to the record; cheap to clone.
 #[derive(Clone)]
-pub struct Audit(Arc<Inner>);
+pub struct Audit(Arc<AuditInner>);
 
 impl std::fmt::Debug for Audit {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -368,12 +368,12 @@ pub enum AuditError {
 ///
 /// When the output cannot be opened.
 pub fn start(
-    config: &castor_config::Audit,
-    place: NodeAddress,
+    config: &castor_config::AuditConfig,
+    origin: AuditOrigin,
     clock: Clock,
     registry: &Registry,
 ) -> Result<Audit, AuditError> {
-    start_with(config, None, place, clock, registry)
+    start_with_spool(config, None, origin, clock, registry)
 }
 
 /// The same, with a file in which events for an absent collector outlast a restart of the node.
@@ -381,10 +381,10 @@ pub fn start(
 /// # Errors
 ///
 /// When the output cannot be opened.
-pub fn start_with(
-    config: &castor_config::Audit,
-    file: Option<PathBuf>,
-    place: NodeAddress,
+pub fn start_with_spool(
+    config: &castor_config::AuditConfig,
+    spool: Option<PathBuf>,
+    origin: AuditOrigin,
     clock: Clock,
     registry: &Registry,
 ) -> Result<Audit, AuditError> {
@@ -399,40 +399,40 @@ pub fn start_with(
         "castor_audit_dropped_total",
         "Audit events lost to a full queue or a failed output.",
     )?;
-    let waiting = IntGauge::new(
+    let pending_gauge = IntGauge::new(
         "castor_audit_waiting",
         "Audit events buffered for the collector.",
     )?;
     registry.register(Box::new(events.clone()))?;
     // Every action has its counter from the start, so that a rate can be computed.
-    let events = Action::ALL
+    let events = AuditAction::ALL
         .iter()
         .map(|(action, _)| events.with_label_values(&[action.name()]))
         .collect();
     registry.register(Box::new(dropped.clone()))?;
-    registry.register(Box::new(waiting.clone()))?;
+    registry.register(Box::new(pending_gauge.clone()))?;
     // Nothing reads it: the first output replaces it at once.
     let (queue, _) = sync_channel(0);
-    let audit = Audit(Arc::new(Inner {
+    let audit = Audit(Arc::new(AuditInner {
         queue: ArcSwap::from_pointee(queue),
-        running: Mutex::default(),
-        home: Home {
-            host: place.node.clone(),
-            waiting,
-            file,
-            has_read: Arc::default(),
+        output: Mutex::default(),
+        sink_context: SinkContext {
+            host: origin.node.clone(),
+            pending_gauge,
+            spool,
+            spool_loaded: Arc::default(),
         },
         reopen: Arc::default(),
         clock,
-        fixed: Fixed::new(&place),
+        static_fields: StaticFields::new(&origin),
         events,
         dropped,
-        recent: Recent::events(),
-        refusals: Recent::refusals(),
-        releases: Recent::releases(),
-        error_pages: Recent::error_pages(),
+        recent: RingBuffer::events(),
+        refusals: RingBuffer::refusals(),
+        releases: RingBuffer::releases(),
+        error_pages: RingBuffer::error_pages(),
     }));
-    audit.change(config)?;
+    audit.reconfigure(config)?;
     Ok(audit)
 }
 
@@ -441,8 +441,8 @@ pub fn start_with(
 /// # Errors
 ///
 /// When it cannot be reached.
-pub fn check(config: &castor_config::Audit) -> Result<(), AuditError> {
-    Sink::check(config)
+pub fn check(config: &castor_config::AuditConfig) -> Result<(), AuditError> {
+    AuditSink::check(config)
 }
 
 impl Audit {
@@ -451,20 +451,20 @@ impl Audit {
     /// # Errors
     ///
     /// The new output cannot be opened; the present one stays.
-    pub fn change(&self, config: &castor_config::Audit) -> Result<(), AuditError> {
+    pub fn reconfigure(&self, config: &castor_config::AuditConfig) -> Result<(), AuditError> {
         let inner = &*self.0;
-        let mut running = inner.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut output = inner.output.lock().unwrap_or_else(PoisonError::into_inner);
         let text = format!("{config:?}");
-        if running
+        if output
             .as_ref()
-            .is_some_and(|present| present.config == text)
+            .is_some_and(|current| current.config == text)
         {
             return Ok(());
         }
-        let sink = Sink::open(config, &inner.home)?;
+        let sink = AuditSink::open(config, &inner.sink_context)?;
         let (queue, receiver) = sync_channel(config.queue);
-        let (end, left) = sync_channel(1);
-        let mut writer = Writer {
+        let (unsent_tx, unsent) = sync_channel(1);
+        let mut writer = AuditWriter {
             sink,
             reopen: Arc::clone(&inner.reopen),
             dropped: inner.dropped.clone(),
@@ -473,40 +473,40 @@ impl Audit {
             recent: inner.recent.clone(),
             refusals: inner.refusals.clone(),
             releases: inner.releases.clone(),
-            before: None,
+            handover: None,
         };
         // The present thread ends when it has written what is in its queue.
-        let (begin, before) = sync_channel(1);
+        let (handover_tx, previous) = sync_channel(1);
         let thread = std::thread::Builder::new().name("audit".to_owned());
         let thread = thread.spawn(move || {
-            writer.before = before.recv().ok().flatten();
-            writer.take_over();
+            writer.handover = previous.recv().ok().flatten();
+            writer.await_handover();
             // Without a reader the process ends.
-            let _ = end.send(writer.run(&receiver));
+            let _ = unsent_tx.send(writer.run(&receiver));
         });
         thread.map_err(AuditError::Thread)?;
         inner.queue.store(Arc::new(queue));
         let config = text;
-        let before = running.replace(Running { config, left });
-        let _ = begin.send(before.map(|before| before.left));
+        let previous = output.replace(ActiveOutput { config, unsent });
+        let _ = handover_tx.send(previous.map(|previous| previous.unsent));
         Ok(())
     }
 
     /// Records an event; never waits.
-    pub fn record(&self, event: &Event) {
+    pub fn record(&self, event: &AuditEvent) {
         self.send(event, None);
     }
 
     /// Records that a request was refused; never waits.
-    pub fn record_refusal(&self, event: &Event, why: Why) {
-        self.send(event, Some(why));
+    pub fn record_refusal(&self, event: &AuditEvent, details: RefusalDetails) {
+        self.send(event, Some(details));
     }
 
     /// Remembers an error page, so that the help desk finds its reference. The audit log does not get it.
-    pub fn keep_error_page(&self, event: &Event, why: Why) {
+    pub fn remember_error_page(&self, event: &AuditEvent, details: RefusalDetails) {
         self.0
             .error_pages
-            .keep(RecentRefusal::new(event, why, self.0.clock.timestamp()));
+            .push(RecentRefusal::new(event, details, self.0.clock.timestamp()));
     }
 
     /// The newest error pages of this node, newest first.
@@ -514,18 +514,18 @@ impl Audit {
         self.0.error_pages.newest_first()
     }
 
-    fn send(&self, event: &Event, why: Option<Why>) {
+    fn send(&self, event: &AuditEvent, details: Option<RefusalDetails>) {
         let inner = &*self.0;
         if let Some(counter) = inner.events.get(event.action as usize) {
             counter.inc();
         }
         let when = inner.clock.timestamp();
-        let refused = why.map(|why| Box::new(RecentRefusal::new(event, why, when)));
-        let message = Message::Line {
+        let refusal = details.map(|details| Box::new(RecentRefusal::new(event, details, when)));
+        let message = WriterMessage::Line {
             action: event.action,
-            json: line::json(event, refused.as_deref(), &inner.fixed, when),
+            json: line::format_event(event, refusal.as_deref(), &inner.static_fields, when),
             when,
-            refused: refused.filter(|refused| !refused.why.is_pending),
+            refusal: refusal.filter(|refusal| !refusal.details.is_pending),
         };
         if inner.queue.load().try_send(message).is_err() {
             inner.dropped.inc();
@@ -533,7 +533,7 @@ impl Audit {
     }
 
     /// How often this has happened since the start.
-    pub fn count(&self, action: Action) -> u64 {
+    pub fn count(&self, action: AuditAction) -> u64 {
         self.0
             .events
             .get(action as usize)
@@ -559,15 +559,15 @@ impl Audit {
     pub fn reopen(&self) {
         self.0.reopen.store(true, Ordering::Release);
         // A full queue means that a line will be written soon; the flag is read then.
-        let _ = self.0.queue.load().try_send(Message::Reopen);
+        let _ = self.0.queue.load().try_send(WriterMessage::Reopen);
     }
 
     /// Waits until everything recorded so far is written, at most `within`; blocks the thread.
-    pub fn flush(&self, within: Duration) {
-        let (done, wait) = sync_channel(1);
+    pub fn flush(&self, timeout: Duration) {
+        let (done_tx, done_rx) = sync_channel(1);
         let queue = self.0.queue.load_full();
-        if queue.try_send(Message::Flush(done)).is_ok() {
-            let _ = wait.recv_timeout(within);
+        if queue.try_send(WriterMessage::Flush(done_tx)).is_ok() {
+            let _ = done_rx.recv_timeout(timeout);
         }
     }
 }

@@ -11,13 +11,13 @@ use super::refusal::RecentRefusal;
 
 /// Number of events that are kept; a new one replaces the oldest. Each has a few hundred bytes, 10
 /// KiB at most.
-pub const KEPT_MAX: usize = 1_000;
+pub const MAX_RECENT_EVENTS: usize = 1_000;
 
 /// Number of refusals that are kept besides. Each has up to 3 KiB, and usually a tenth of it.
-const REFUSALS_MAX: usize = 4_000;
+const MAX_RECENT_REFUSALS: usize = 4_000;
 
 /// Number of SAML responses whose decisions about attributes are kept. Each has about 1 KiB, and 20 KiB at most.
-const RELEASES_MAX: usize = 4_000;
+const MAX_RECENT_RELEASES: usize = 4_000;
 
 /// An event as it was recorded.
 #[derive(Debug)]
@@ -30,62 +30,62 @@ pub struct RecentEvent {
 
 /// The newest events of one kind; cheap to clone.
 #[derive(Debug)]
-pub(super) struct Recent<T> {
-    kept: Arc<Mutex<VecDeque<Arc<T>>>>,
-    most: usize,
+pub(super) struct RingBuffer<T> {
+    entries: Arc<Mutex<VecDeque<Arc<T>>>>,
+    capacity: usize,
 }
 
-impl<T> Clone for Recent<T> {
+impl<T> Clone for RingBuffer<T> {
     fn clone(&self) -> Self {
         Self {
-            kept: Arc::clone(&self.kept),
-            most: self.most,
+            entries: Arc::clone(&self.entries),
+            capacity: self.capacity,
         }
     }
 }
 
-impl Recent<RecentEvent> {
+impl RingBuffer<RecentEvent> {
     pub(super) fn events() -> Self {
-        Self::of(KEPT_MAX)
+        Self::with_capacity(MAX_RECENT_EVENTS)
     }
 }
 
-impl Recent<RecentRefusal> {
+impl RingBuffer<RecentRefusal> {
     pub(super) fn refusals() -> Self {
-        Self::of(REFUSALS_MAX)
+        Self::with_capacity(MAX_RECENT_REFUSALS)
     }
 
     pub(super) fn error_pages() -> Self {
-        Self::of(REFUSALS_MAX)
+        Self::with_capacity(MAX_RECENT_REFUSALS)
     }
 
     pub(super) fn releases() -> Self {
-        Self::of(RELEASES_MAX)
+        Self::with_capacity(MAX_RECENT_RELEASES)
     }
 }
 
-impl<T> Recent<T> {
-    fn of(most: usize) -> Self {
+impl<T> RingBuffer<T> {
+    fn with_capacity(capacity: usize) -> Self {
         Self {
-            kept: Arc::default(),
-            most,
+            entries: Arc::default(),
+            capacity,
         }
     }
 
-    fn locked(&self) -> MutexGuard<'_, VecDeque<Arc<T>>> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<T>>> {
         // Events are moved in and out as a whole, so a panic elsewhere leaves no half-written one.
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn keep(&self, event: T) {
-        let mut kept = self.locked();
-        if kept.len() >= self.most {
-            kept.pop_front();
+    pub(super) fn push(&self, event: T) {
+        let mut entries = self.lock();
+        if entries.len() >= self.capacity {
+            entries.pop_front();
         }
-        kept.push_back(Arc::new(event));
+        entries.push_back(Arc::new(event));
     }
 
     pub(super) fn newest_first(&self) -> Vec<Arc<T>> {
-        self.locked().iter().rev().cloned().collect()
+        self.lock().iter().rev().cloned().collect()
     }
 }

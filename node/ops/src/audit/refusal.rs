@@ -3,15 +3,15 @@
 //! A refusal is an ordinary event with some fields more. The newest refusals are also kept in memory by themselves, so
 //! that the many events of a busy node do not replace them.
 
-use castor_api::decisions::Decision;
+use castor_api::decisions::ReleaseDecision;
 
-use super::{Event, line};
+use super::{AuditEvent, line};
 
 /// Longest URL that is kept, in characters.
-const URL_CHARS_MAX: usize = 900;
+const MAX_URL_CHARS: usize = 900;
 /// Most decisions about attributes that are kept of one response, and the longest text in one.
-const DECISIONS_MAX: usize = 80;
-const DECISION_CHARS_MAX: usize = 100;
+const MAX_DECISIONS: usize = 80;
+const MAX_DECISION_CHARS: usize = 100;
 
 /// Declares the reasons, each with its name in the record and what to tell the support desk.
 macro_rules! reasons {
@@ -19,9 +19,9 @@ macro_rules! reasons {
         /// Why a request was refused.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[expect(missing_docs, reason = "`says` has a sentence for each")]
-        pub enum Reason { $($Reason,)+ }
+        pub enum RefusalReason { $($Reason,)+ }
 
-        impl Reason {
+        impl RefusalReason {
             /// Every reason.
             pub const ALL: &'static [Self] = &[$(Self::$Reason,)+];
 
@@ -31,7 +31,7 @@ macro_rules! reasons {
             }
 
             /// What happened and what to do, in plain English.
-            pub fn says(self) -> &'static str {
+            pub fn explanation(self) -> &'static str {
                 match self { $(Self::$Reason => $says,)+ }
             }
         }
@@ -44,7 +44,7 @@ reasons! {
     UnknownUser = "unknown_user":
         "No account has this user name. Check the spelling. An administrator can look it up with \
          `castor accounts test NAME`.",
-    Missing = "missing_from_users_file":
+    MissingFromUsersFile = "missing_from_users_file":
         "This user and many others disappeared from the users file at once, so the file may be \
          incomplete. An administrator must repair it, or run `castor config confirm` if they \
          were removed on purpose.",
@@ -67,14 +67,14 @@ reasons! {
         "The password was correct but has expired. The user must set a new one.",
     MustChange = "must_change_password":
         "The password was correct but must be changed first. The user must set a new one.",
-    AccountEnded = "account_ended":
+    AccountExpired = "account_ended":
         "The account has expired. Extend it in the directory.",
     Locked = "locked":
         "The directory has locked the account after too many wrong passwords. Unlock it there, or \
          wait.",
     OutsideHours = "outside_hours":
         "The account may not log in at this time of day. Change its logon hours in the directory.",
-    NotHere = "not_from_here":
+    WrongLocation = "not_from_here":
         "The account may not log in from this location. Change the restriction in the directory.",
     WrongFactor = "wrong_second_factor":
         "The code from the authenticator app was wrong, expired or already used. Ask the user to \
@@ -96,7 +96,7 @@ reasons! {
          password. `castor factors show NAME` lists the user's keys.",
     KeyNotRegistered = "key_not_registered":
         "A new security key or passkey could not be registered. The details say why.",
-    PasswordWanted = "password_wanted":
+    PasswordRequired = "password_wanted":
         "This key cannot be used without a password, or passkeys.allowed does not include this \
          user. Ask the user to log in with the password. Passwordless login can be enabled for \
          the key on the account page.",
@@ -104,18 +104,18 @@ reasons! {
         "The recovery code was wrong or already used. Each works once, so ask the user to try the \
          next one. If none is left, issue a bypass code for a day with `castor factors pass \
          NAME`. If the phone or key is lost, run `castor factors reset NAME`.",
-    WrongPass = "wrong_pass":
+    WrongBypassCode = "wrong_pass":
         "The bypass code was mistyped or has expired. `castor factors show NAME` shows whether \
          one is valid, and until when. Issue a new one with `castor factors pass NAME`, or run \
          `castor factors reset NAME` if the phone or key is lost.",
     FactorThrottled = "too_many_wrong_codes":
         "Too many codes were wrong, so this one was not checked. Wait, or run `castor throttle clear --user NAME`.",
-    FactorOff = "codes_off":
+    CodesLocked = "codes_off":
         "One-time codes are disabled for this user after too many wrong ones. An attacker may \
          know the password. Verify the user's identity, have the password changed, and issue a \
          bypass code with `castor factors pass NAME`. Codes work again once the bypass code is \
          used.",
-    FactorNotNow = "second_factor_not_checked":
+    FactorUnavailable = "second_factor_not_checked":
         "The code may have been correct, but could not be checked. There was no MFA quorum: most \
          of `factors.voters` were down, unreachable or had just started. Ask the user to try \
          again. If the problem persists, an administrator should run `castor doctor`.",
@@ -128,7 +128,7 @@ reasons! {
     DuoBroken = "duo_failed":
         "Duo rejected Castor's request, or its response was invalid. Ask the user to try again. \
          If the problem persists, an administrator should run `castor doctor`.",
-    DuoNameless = "duo_no_name":
+    DuoNameMissing = "duo_no_name":
         "The user's name at Duo is unknown: the attribute in factors.duo.user_attribute is \
          missing, or its source did not respond. Check the attribute and its source.",
     DuoMissing = "duo_not_set_up":
@@ -138,13 +138,13 @@ reasons! {
         "The service requires a second factor that the user does not have. Ask the user to enroll \
          one from a network in factors.setup_networks, or issue a bypass code with `castor \
          factors reset --force NAME`.",
-    FactorWanted = "second_factor_wanted":
+    FactorRequired = "second_factor_wanted":
         "The service requires MFA, but the session or API client has not completed it. Users are \
          prompted for a second factor on the login page.",
     OtherContext = "other_way_of_signing_in":
         "The SAML SP requests MFA, but its service definition exempts this user. An administrator \
          must change its multifactorPolicy, or the SP's request.",
-    UpstreamSilent = "provider_silent":
+    UpstreamUnavailable = "provider_silent":
         "The external IdP did not respond. Ask the user to try again later, or to use another \
          login method. An administrator can check the connection with `castor doctor`.",
     UpstreamInvalid = "provider_answer_invalid":
@@ -166,7 +166,7 @@ reasons! {
     Throttled = "throttled":
         "Too many logins have failed, so the password was not checked. Wait, or run `castor \
          throttle clear --user NAME`.",
-    ForeignForm = "foreign_form":
+    CrossSiteForm = "foreign_form":
         "The login form was submitted from another host. An administrator should make the reverse \
          proxy forward `Host`, or set http.public_url.",
     TooManySessions = "too_many_sessions":
@@ -178,7 +178,7 @@ reasons! {
     TooLarge = "too_large":
         "The user's attributes are too large for a ticket. An administrator must exclude the \
          large ones from the attribute source.",
-    NotNow = "not_now":
+    Unavailable = "not_now":
         "The node was temporarily unable to handle the request. Ask the user to try again. If the \
          problem persists, an administrator should run `castor doctor`.",
     MalformedRequest = "malformed_request":
@@ -227,7 +227,7 @@ reasons! {
          user reloaded the page. Ask the user to open the service again.",
     SessionEnded = "session_ended":
         "The user's session ended before the ticket was used. Ask the user to log in again.",
-    OtherApplication = "other_application":
+    ServiceMismatch = "other_application":
         "The ticket was issued for a different service URL. The service must send the same \
          `service` at login and at validation.",
     WrongKind = "wrong_kind":
@@ -301,7 +301,7 @@ reasons! {
     NoSamlResponse = "no_saml_response":
         "Castor could not create a SAML response. An administrator should check the node's log, \
          and the keys and SPs in `castor saml list`.",
-    AttributesHeldBack = "attributes_held_back":
+    AttributesWithheld = "attributes_held_back":
         "The user logged in, but the SAML SP may lack attributes. An administrator can see what \
          it would receive now with `castor accounts test NAME --saml --service ENTITY-ID`.",
     AttributesReleased = "attributes_released":
@@ -317,15 +317,15 @@ reasons! {
 
 /// Why a request was refused, and what it was about.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Why {
+pub struct RefusalDetails {
     /// The reason.
-    pub reason: Reason,
+    pub reason: RefusalReason,
     /// What exactly was wrong, for people who know the application.
     pub detail: Option<String>,
     /// The access rule that has refused the user. Unlike the detail, the help desk sees it.
     pub rule: Option<String>,
     /// URL of the application, as asked.
-    pub application: Option<String>,
+    pub service: Option<String>,
     /// The URL for which the ticket was issued, if it is another one.
     pub issued_for: Option<String>,
     /// The masked id of the refused ticket.
@@ -333,19 +333,19 @@ pub struct Why {
     /// Age of the ticket when it was refused, in milliseconds.
     pub age_ms: Option<u64>,
     /// Why a SAML application got each attribute, or did not. With these, the request as a whole was served.
-    pub decisions: Vec<Decision>,
+    pub decisions: Vec<ReleaseDecision>,
     /// The user can still continue, so the event is logged but not listed as a refusal.
     pub is_pending: bool,
 }
 
-impl Why {
+impl RefusalDetails {
     /// A refusal that concerns no ticket.
-    pub fn new(reason: Reason, application: Option<&str>) -> Self {
+    pub fn new(reason: RefusalReason, application: Option<&str>) -> Self {
         Self {
             reason,
             detail: None,
             rule: None,
-            application: application.map(str::to_owned),
+            service: application.map(str::to_owned),
             issued_for: None,
             ticket: None,
             age_ms: None,
@@ -355,10 +355,10 @@ impl Why {
     }
 
     /// Why a SAML application got these attributes, and no others.
-    pub fn of_release(entity_id: &str, decisions: Vec<Decision>) -> Self {
-        let reason = match decisions.iter().any(Decision::may_hinder) {
-            true => Reason::AttributesHeldBack,
-            false => Reason::AttributesReleased,
+    pub fn for_release(entity_id: &str, decisions: Vec<ReleaseDecision>) -> Self {
+        let reason = match decisions.iter().any(ReleaseDecision::may_affect_service) {
+            true => RefusalReason::AttributesWithheld,
+            false => RefusalReason::AttributesReleased,
         };
         Self {
             decisions,
@@ -368,7 +368,7 @@ impl Why {
 
     /// The same with what exactly was wrong.
     #[must_use]
-    pub fn saying(self, detail: &str) -> Self {
+    pub fn with_detail(self, detail: &str) -> Self {
         Self {
             detail: Some(detail.to_owned()),
             ..self
@@ -376,29 +376,29 @@ impl Why {
     }
 
     /// What happened and what to do, in plain English.
-    pub fn says(&self) -> String {
-        let says = self.reason.says();
+    pub fn explanation(&self) -> String {
+        let text = self.reason.explanation();
         match &self.detail {
-            Some(detail) => format!("{says} Details: {detail}"),
-            None => says.to_owned(),
+            Some(detail) => format!("{text} Details: {detail}"),
+            None => text.to_owned(),
         }
     }
 
     /// Cuts long URLs, and masks the tickets in them.
-    fn tidy(&mut self) {
-        let urls = [
-            &mut self.application,
+    fn sanitize(&mut self) {
+        let fields = [
+            &mut self.service,
             &mut self.issued_for,
             &mut self.detail,
             &mut self.rule,
         ];
-        for url in urls.into_iter().flatten() {
-            *url = line::masked(&line::cut(url, URL_CHARS_MAX));
+        for field in fields.into_iter().flatten() {
+            *field = line::mask_tickets(&line::truncate(field, MAX_URL_CHARS));
         }
-        self.decisions.truncate(DECISIONS_MAX);
+        self.decisions.truncate(MAX_DECISIONS);
         let decisions = self.decisions.iter_mut();
-        for text in decisions.flat_map(|one| [&mut one.attribute, &mut one.detail]) {
-            *text = line::cut(text, DECISION_CHARS_MAX).into_owned();
+        for text in decisions.flat_map(|decision| [&mut decision.attribute, &mut decision.detail]) {
+            *text = line::truncate(text, MAX_DECISION_CHARS).into_owned();
         }
     }
 }
@@ -409,26 +409,30 @@ pub struct RecentRefusal {
     /// When it happened.
     pub when: jiff::Timestamp,
     /// The event in the record.
-    pub event: Event,
+    pub event: AuditEvent,
     /// The short form of the request id.
     pub reference: Option<String>,
     /// Why it was refused.
-    pub why: Why,
+    pub details: RefusalDetails,
 }
 
 impl RecentRefusal {
-    pub(super) fn new(event: &Event, mut why: Why, when: jiff::Timestamp) -> Self {
-        why.tidy();
+    pub(super) fn new(
+        event: &AuditEvent,
+        mut details: RefusalDetails,
+        when: jiff::Timestamp,
+    ) -> Self {
+        details.sanitize();
         Self {
             when,
             reference: event.request.as_deref().map(reference),
-            event: Event {
+            event: AuditEvent {
                 // The other fields have all that a search needs.
                 what: String::new(),
-                who: event.who.as_deref().map(line::who),
+                who: event.who.as_deref().map(line::sanitize_who),
                 ..event.clone()
             },
-            why,
+            details,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The outputs of the record: standard output, a file, syslog.
 //!
 //! Writing may block; only the audit thread does it. A file is opened again on request, and a
-//! syslog socket after a failure. A collector behind TCP has a [queue](Remote) of its own.
+//! syslog socket after a failure. A collector behind TCP has a [queue](RemoteSink) of its own.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, Write as _};
@@ -18,55 +18,58 @@ use prometheus::IntGauge;
 use serde_json::Value;
 
 use super::AuditError;
-use super::link::Peer;
-use super::remote::{Remote, Unsent, left_in};
+use super::connection::Collector;
+use super::remote::{RemoteSink, UnsentEvents, read_spool};
 use castor_config::types::{AuditOutput, SyslogTarget};
 
 /// Facility authpriv, severity informational.
 const SYSLOG_PRIORITY: u8 = 10 * 8 + 6;
 /// Longest message id of RFC 5424. Longer action names are cut here, but complete in the event.
-const MSGID_MAX: usize = 32;
+const MAX_MSGID_LEN: usize = 32;
 /// How long an output that is replaced may go on with what it has.
-const LAST: Duration = Duration::from_secs(2);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node that stops waits for its collector.
-const SETTLE: Duration = Duration::from_millis(700);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// What outputs need besides their configuration.
 #[derive(Clone)]
-pub(super) struct Home {
+pub(super) struct SinkContext {
     /// Name of this node.
     pub(super) host: String,
     /// Events that wait for a collector.
-    pub(super) waiting: IntGauge,
+    pub(super) pending_gauge: IntGauge,
     /// The file in which they outlast a restart of the node.
-    pub(super) file: Option<PathBuf>,
+    pub(super) spool: Option<PathBuf>,
     /// Whether an output has taken what an earlier process has left in it.
-    pub(super) has_read: Arc<AtomicBool>,
+    pub(super) spool_loaded: Arc<AtomicBool>,
 }
 
-pub(super) enum Sink {
+pub(super) enum AuditSink {
     Stdout(BufWriter<io::Stdout>),
     File {
         path: PathBuf,
         file: BufWriter<File>,
     },
-    Syslog(Box<Syslog>),
-    Remote(Remote),
+    Syslog(Box<DatagramSyslog>),
+    Remote(RemoteSink),
 }
 
-pub(super) struct Syslog {
+pub(super) struct DatagramSyslog {
     target: SyslogTarget,
     host: String,
-    socket: Option<Socket>,
+    socket: Option<SyslogSocket>,
 }
 
-enum Socket {
+enum SyslogSocket {
     Udp(UdpSocket),
     Unix(UnixDatagram),
 }
 
-impl Sink {
-    pub(super) fn open(config: &castor_config::Audit, home: &Home) -> Result<Self, AuditError> {
+impl AuditSink {
+    pub(super) fn open(
+        config: &castor_config::AuditConfig,
+        context: &SinkContext,
+    ) -> Result<Self, AuditError> {
         let stdout = || Self::Stdout(BufWriter::new(io::stdout()));
         match config.output {
             AuditOutput::Stdout => Ok(stdout()),
@@ -86,7 +89,7 @@ impl Sink {
                 },
             ),
             AuditOutput::Syslog => {
-                Self::open_syslog(config, home).map_err(|error| AuditError::Open {
+                Self::open_syslog(config, context).map_err(|error| AuditError::Open {
                     key: "audit.syslog",
                     place: config.syslog.to_string(),
                     error,
@@ -95,21 +98,23 @@ impl Sink {
         }
     }
 
-    fn open_syslog(config: &castor_config::Audit, home: &Home) -> io::Result<Self> {
-        if let Some(peer) = peer(config, &home.host) {
+    fn open_syslog(config: &castor_config::AuditConfig, context: &SinkContext) -> io::Result<Self> {
+        if let Some(collector) = tcp_collector(config, &context.host) {
             // The collector need not be there yet.
-            peer.check()?;
-            let (waiting, file) = (home.waiting.clone(), home.file.clone());
-            let left = match &file {
-                Some(file) if !home.has_read.swap(true, Ordering::SeqCst) => left_in(file),
+            collector.check_tls_files()?;
+            let (gauge, spool) = (context.pending_gauge.clone(), context.spool.clone());
+            let spooled = match &spool {
+                Some(spool) if !context.spool_loaded.swap(true, Ordering::SeqCst) => {
+                    read_spool(spool)
+                }
                 _ => Vec::new(),
             };
-            let remote = Remote::start(peer, config.queue, waiting, (file, &left))?;
+            let remote = RemoteSink::start(collector, config.queue, gauge, (spool, &spooled))?;
             return Ok(Self::Remote(remote));
         }
-        let mut syslog = Syslog {
+        let mut syslog = DatagramSyslog {
             target: config.syslog.clone(),
-            host: home.host.clone(),
+            host: context.host.clone(),
             socket: None,
         };
         syslog.connect()?;
@@ -117,12 +122,12 @@ impl Sink {
     }
 
     /// Whether the output can be reached; sends nothing.
-    pub(super) fn check(config: &castor_config::Audit) -> Result<(), AuditError> {
-        let checked = match (config.output, peer(config, "")) {
+    pub(super) fn check(config: &castor_config::AuditConfig) -> Result<(), AuditError> {
+        let result = match (config.output, tcp_collector(config, "")) {
             (AuditOutput::Stdout | AuditOutput::File, _) => return Ok(()),
-            (AuditOutput::Syslog, Some(peer)) => peer.check(),
+            (AuditOutput::Syslog, Some(collector)) => collector.check_tls_files(),
             (AuditOutput::Syslog, None) => {
-                let mut syslog = Syslog {
+                let mut syslog = DatagramSyslog {
                     target: config.syslog.clone(),
                     host: String::new(),
                     socket: None,
@@ -130,7 +135,7 @@ impl Sink {
                 syslog.connect().map(drop)
             }
         };
-        checked.map_err(|error| AuditError::Open {
+        result.map_err(|error| AuditError::Open {
             key: "audit.syslog",
             place: config.syslog.to_string(),
             error,
@@ -160,26 +165,30 @@ impl Sink {
     }
 
     /// Makes sure that nothing is lost if the process ends soon.
-    pub(super) fn settle(&self) {
+    pub(super) fn persist_pending(&self) {
         if let Self::Remote(remote) = self {
-            remote.settle(SETTLE);
+            remote.flush_or_spool(SHUTDOWN_TIMEOUT);
         }
     }
 
     /// Ends the output. Returns the events that it could not write.
-    pub(super) fn finish(self) -> Unsent {
-        let left = match self {
-            Self::Remote(remote) => return remote.finish(LAST),
-            Self::Syslog(_) => return Unsent::default(),
+    pub(super) fn finish(self) -> UnsentEvents {
+        let unwritten = match self {
+            Self::Remote(remote) => return remote.finish(FINISH_TIMEOUT),
+            Self::Syslog(_) => return UnsentEvents::default(),
             Self::Stdout(mut out) => out.flush().err().map(|_| out.into_parts().1),
             Self::File { mut file, .. } => file.flush().err().map(|_| file.into_parts().1),
         };
-        let left = left.and_then(Result::ok).unwrap_or_default();
-        let left = String::from_utf8_lossy(&left);
+        let unwritten = unwritten.and_then(Result::ok).unwrap_or_default();
+        let unwritten = String::from_utf8_lossy(&unwritten);
         // The first line may have been written in part.
         let is_event = |line: &&str| serde_json::from_str::<Value>(line).is_ok();
-        Unsent {
-            events: left.lines().filter(is_event).map(str::to_owned).collect(),
+        UnsentEvents {
+            events: unwritten
+                .lines()
+                .filter(is_event)
+                .map(str::to_owned)
+                .collect(),
             spool: None,
         }
     }
@@ -213,33 +222,33 @@ fn open_file(path: &Path) -> io::Result<BufWriter<File>> {
 }
 
 /// The collector behind TCP, if the configuration names one.
-fn peer(config: &castor_config::Audit, host: &str) -> Option<Peer> {
-    let (place, tls) = match &config.syslog {
-        SyslogTarget::Tcp(place) => (place, None),
-        SyslogTarget::Tls(place) => (place, Some(Box::new(config.clone()))),
+fn tcp_collector(config: &castor_config::AuditConfig, host: &str) -> Option<Collector> {
+    let (address, tls) = match &config.syslog {
+        SyslogTarget::Tcp(address) => (address, None),
+        SyslogTarget::Tls(address) => (address, Some(Box::new(config.clone()))),
         SyslogTarget::Udp(_) | SyslogTarget::Unix(_) => return None,
     };
-    Some(Peer {
-        place: place.clone(),
+    Some(Collector {
+        address: address.clone(),
         tls,
         host: host.to_owned(),
     })
 }
 
 /// A message of RFC 5424, with its structured data.
-pub(super) fn of_network(
+pub(super) fn format_rfc5424(
     host: &str,
     data: &str,
     (action, when): (&str, jiff::Timestamp),
     json: &str,
 ) -> String {
-    let process = std::process::id();
-    let id = action.get(..MSGID_MAX).unwrap_or(action);
-    format!("<{SYSLOG_PRIORITY}>1 {when:.6} {host} castor {process} {id} {data} {json}")
+    let pid = std::process::id();
+    let id = action.get(..MAX_MSGID_LEN).unwrap_or(action);
+    format!("<{SYSLOG_PRIORITY}>1 {when:.6} {host} castor {pid} {id} {data} {json}")
 }
 
-impl Syslog {
-    fn connect(&mut self) -> io::Result<&Socket> {
+impl DatagramSyslog {
+    fn connect(&mut self) -> io::Result<&SyslogSocket> {
         let socket = match &self.target {
             SyslogTarget::Udp(address) => {
                 let any: SocketAddr = match address {
@@ -248,12 +257,12 @@ impl Syslog {
                 };
                 let socket = UdpSocket::bind(any)?;
                 socket.connect(address)?;
-                Socket::Udp(socket)
+                SyslogSocket::Udp(socket)
             }
             SyslogTarget::Unix(path) => {
                 let socket = UnixDatagram::unbound()?;
                 socket.connect(path)?;
-                Socket::Unix(socket)
+                SyslogSocket::Unix(socket)
             }
             // They have a queue of their own.
             SyslogTarget::Tcp(_) | SyslogTarget::Tls(_) => {
@@ -265,7 +274,7 @@ impl Syslog {
 
     /// Sends one message; after a failure it connects again and tries once more.
     fn send(&mut self, action: &str, json: &str, when: jiff::Timestamp) -> io::Result<()> {
-        let message = self.message(action, json, when);
+        let message = self.format_message(action, json, when);
         let sent = self.socket.as_ref().map(|s| s.send(message.as_bytes()));
         if matches!(sent, Some(Ok(()))) {
             return Ok(());
@@ -280,22 +289,22 @@ impl Syslog {
 
     /// Network receivers read RFC 5424. The local ones, rsyslogd and journald, read the format of the C
     /// library's `syslog`: without a host and in local time.
-    fn message(&self, action: &str, json: &str, when: jiff::Timestamp) -> String {
+    fn format_message(&self, action: &str, json: &str, when: jiff::Timestamp) -> String {
         match &self.target {
             SyslogTarget::Udp(_) | SyslogTarget::Tcp(_) | SyslogTarget::Tls(_) => {
-                of_network(&self.host, "-", (action, when), json)
+                format_rfc5424(&self.host, "-", (action, when), json)
             }
             SyslogTarget::Unix(_) => {
-                let process = std::process::id();
+                let pid = std::process::id();
                 let local = when.to_zoned(TimeZone::system());
                 let local = local.strftime("%b %e %H:%M:%S");
-                format!("<{SYSLOG_PRIORITY}>{local} castor[{process}]: {json}")
+                format!("<{SYSLOG_PRIORITY}>{local} castor[{pid}]: {json}")
             }
         }
     }
 }
 
-impl Socket {
+impl SyslogSocket {
     fn send(&self, message: &[u8]) -> io::Result<()> {
         match self {
             Self::Udp(socket) => socket.send(message),

@@ -9,22 +9,22 @@ use castor_config::types::{AuditOutput, SyslogTarget};
 
 const WHEN_MS: u64 = 1_782_864_000_123;
 
-fn config(output: AuditOutput) -> castor_config::Audit {
+fn config(output: AuditOutput) -> castor_config::AuditConfig {
     let mut config = castor_config::Config::defaults().unwrap().audit;
     config.output = output;
     config
 }
 
-fn place() -> NodeAddress {
-    NodeAddress {
+fn origin() -> AuditOrigin {
+    AuditOrigin {
         node: "cas1".to_owned(),
         server: Some("192.0.2.1".parse().unwrap()),
     }
 }
 
-fn event() -> Event {
-    Event {
-        action: Action::ServiceTicketCreated,
+fn event() -> AuditEvent {
+    AuditEvent {
+        action: AuditAction::ServiceTicketCreated,
         who: Some("jane".to_owned()),
         what: "ST-12-abcdefghijklmnopqrstuvwxyz012345-aaaa for https://app.example/".to_owned(),
         client: Some("198.51.100.7".parse().unwrap()),
@@ -32,13 +32,13 @@ fn event() -> Event {
     }
 }
 
-fn started(config: &castor_config::Audit) -> (Audit, Registry) {
+fn start_audit(config: &castor_config::AuditConfig) -> (Audit, Registry) {
     let registry = Registry::new();
-    let audit = start(config, place(), Clock::manual(WHEN_MS), &registry).unwrap();
+    let audit = start(config, origin(), Clock::manual(WHEN_MS), &registry).unwrap();
     (audit, registry)
 }
 
-fn value(registry: &Registry, name: &str) -> f64 {
+fn counter_value(registry: &Registry, name: &str) -> f64 {
     registry
         .gather()
         .iter()
@@ -48,7 +48,7 @@ fn value(registry: &Registry, name: &str) -> f64 {
         .sum()
 }
 
-fn lines(path: &Path) -> Vec<serde_json::Value> {
+fn read_events(path: &Path) -> Vec<serde_json::Value> {
     std::fs::read_to_string(path)
         .unwrap()
         .lines()
@@ -57,23 +57,23 @@ fn lines(path: &Path) -> Vec<serde_json::Value> {
 }
 
 #[test]
-fn a_file_gets_one_json_object_a_line_with_apereos_keys() {
+fn file_has_one_json_object_per_line_with_apereo_keys() {
     use std::os::unix::fs::PermissionsExt as _;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
     let mut config = config(AuditOutput::File);
     config.file = Some(path.clone());
-    let (audit, registry) = started(&config);
+    let (audit, registry) = start_audit(&config);
     audit.record(&event());
-    audit.record(&Event {
-        action: Action::AuthenticationFailed,
+    audit.record(&AuditEvent {
+        action: AuditAction::AuthenticationFailed,
         who: Some("eve\n\"\u{7}".to_owned()),
         what: "x".repeat(10_000),
         client: None,
         request: None,
     });
     audit.flush(Duration::from_secs(10));
-    let lines = lines(&path);
+    let lines = read_events(&path);
     assert_eq!(
         lines[0],
         serde_json::json!({
@@ -95,47 +95,47 @@ fn a_file_gets_one_json_object_a_line_with_apereos_keys() {
     assert_eq!(lines.len(), 2);
     let mode = std::fs::metadata(&path).unwrap().permissions().mode();
     assert_eq!(mode & 0o137, 0, "not for everyone: {mode:o}");
-    assert_eq!(value(&registry, "castor_audit_events_total"), 2.0);
-    assert_eq!(value(&registry, "castor_audit_dropped_total"), 0.0);
+    assert_eq!(counter_value(&registry, "castor_audit_events_total"), 2.0);
+    assert_eq!(counter_value(&registry, "castor_audit_dropped_total"), 0.0);
 }
 
 #[test]
-fn a_rotated_file_is_opened_again() {
+fn rotated_file_is_reopened() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
     let old = dir.path().join("audit.log.1");
     let mut config = config(AuditOutput::File);
     config.file = Some(path.clone());
-    let (audit, _) = started(&config);
+    let (audit, _) = start_audit(&config);
     audit.record(&event());
     audit.flush(Duration::from_secs(10));
     std::fs::rename(&path, &old).unwrap();
     audit.reopen();
     audit.record(&event());
     audit.flush(Duration::from_secs(10));
-    assert_eq!((lines(&old).len(), lines(&path).len()), (1, 1));
+    assert_eq!((read_events(&old).len(), read_events(&path).len()), (1, 1));
 }
 
 #[test]
-fn a_file_that_cannot_be_opened_is_named_before_anything_starts() {
+fn start_fails_if_file_cannot_be_opened() {
     let mut config = config(AuditOutput::File);
     config.file = Some("/nonexistent/audit.log".into());
-    let says = start(&config, place(), Clock::system(), &Registry::new())
+    let message = start(&config, origin(), Clock::system(), &Registry::new())
         .unwrap_err()
         .to_string();
     assert!(
-        says.starts_with("audit.file: /nonexistent/audit.log: "),
-        "{says}"
+        message.starts_with("audit.file: /nonexistent/audit.log: "),
+        "{message}"
     );
 }
 
 #[test]
-fn syslog_gets_what_receivers_of_the_network_and_of_this_machine_read() {
+fn syslog_format_depends_on_transport() {
     let dir = tempfile::tempdir().unwrap();
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
     let path = dir.path().join("log");
     let unix = UnixDatagram::bind(&path).unwrap();
-    let process = std::process::id();
+    let pid = std::process::id();
     let time = Clock::manual(WHEN_MS).timestamp();
     let local = time.to_zoned(jiff::tz::TimeZone::system());
     let mut config = config(AuditOutput::Syslog);
@@ -144,21 +144,18 @@ fn syslog_gets_what_receivers_of_the_network_and_of_this_machine_read() {
             SyslogTarget::Udp(udp.local_addr().unwrap()),
             // An id has at most 32 characters.
             format!(
-                "<86>1 2026-07-01T00:00:00.123000Z cas1 castor {process} SERVICE_ACCESS_ENFORCEMENT_TRIGG - "
+                "<86>1 2026-07-01T00:00:00.123000Z cas1 castor {pid} SERVICE_ACCESS_ENFORCEMENT_TRIGG - "
             ),
         ),
         (
             SyslogTarget::Unix(path),
-            format!(
-                "<86>{} castor[{process}]: ",
-                local.strftime("%b %e %H:%M:%S")
-            ),
+            format!("<86>{} castor[{pid}]: ", local.strftime("%b %e %H:%M:%S")),
         ),
     ] {
         config.syslog = target.clone();
-        let (audit, _) = started(&config);
-        audit.record(&Event {
-            action: Action::ServiceAccessEnforcementTriggered,
+        let (audit, _) = start_audit(&config);
+        audit.record(&AuditEvent {
+            action: AuditAction::ServiceAccessEnforcementTriggered,
             ..event()
         });
         let mut buffer = [0; 4096];
@@ -175,15 +172,15 @@ fn syslog_gets_what_receivers_of_the_network_and_of_this_machine_read() {
 }
 
 #[test]
-fn a_receiver_of_the_network_that_is_not_there_is_noticed() {
+fn unreachable_udp_receiver_counts_drops() {
     // A socket that is connected elsewhere rejects our datagrams, and keeps other sockets from getting its port.
-    let deaf = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let address = deaf.local_addr().unwrap();
-    deaf.connect(address).unwrap();
+    let rejecting = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let address = rejecting.local_addr().unwrap();
+    rejecting.connect(address).unwrap();
     let mut config = config(AuditOutput::Syslog);
     config.syslog = SyslogTarget::Udp(address);
-    let (audit, registry) = started(&config);
-    let dropped = || value(&registry, "castor_audit_dropped_total");
+    let (audit, registry) = start_audit(&config);
+    let dropped = || counter_value(&registry, "castor_audit_dropped_total");
     // The kernel reports a rejection with a later send, and several of them as one.
     let mut sent = 0;
     while dropped() < 9.0 {
@@ -196,48 +193,48 @@ fn a_receiver_of_the_network_that_is_not_there_is_noticed() {
 }
 
 #[test]
-fn a_receiver_that_went_away_is_counted_and_found_again() {
+fn syslog_reconnects_after_receiver_restart() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
     let receiver = UnixDatagram::bind(&path).unwrap();
     let mut config = config(AuditOutput::Syslog);
     config.syslog = SyslogTarget::Unix(path.clone());
-    let (audit, registry) = started(&config);
+    let (audit, registry) = start_audit(&config);
     drop(receiver);
     std::fs::remove_file(&path).unwrap();
     audit.record(&event());
     audit.flush(Duration::from_secs(10));
-    assert_eq!(value(&registry, "castor_audit_dropped_total"), 1.0);
+    assert_eq!(counter_value(&registry, "castor_audit_dropped_total"), 1.0);
     let receiver = UnixDatagram::bind(&path).unwrap();
     audit.record(&event());
     audit.flush(Duration::from_secs(10));
     assert!(receiver.recv(&mut [0; 4096]).unwrap() > 0);
-    assert_eq!(value(&registry, "castor_audit_dropped_total"), 1.0);
+    assert_eq!(counter_value(&registry, "castor_audit_dropped_total"), 1.0);
 }
 
 #[test]
-fn a_full_disk_is_told_once_until_a_line_has_arrived() {
+fn full_disk_stays_failed_until_line_is_flushed() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
     let mut config = config(AuditOutput::File);
     std::os::unix::fs::symlink("/dev/full", &path).unwrap();
     config.file = Some(path.clone());
-    let home = Home {
+    let context = SinkContext {
         host: "cas1".to_owned(),
-        waiting: IntGauge::new("waiting", "None.").unwrap(),
-        file: None,
-        has_read: Arc::default(),
+        pending_gauge: IntGauge::new("waiting", "None.").unwrap(),
+        spool: None,
+        spool_loaded: Arc::default(),
     };
-    let mut writer = Writer {
-        sink: Sink::open(&config, &home).unwrap(),
+    let mut writer = AuditWriter {
+        sink: AuditSink::open(&config, &context).unwrap(),
         reopen: Arc::default(),
         dropped: IntCounter::new("dropped", "Lost.").unwrap(),
         failing: false,
         written: false,
-        recent: Recent::events(),
-        refusals: Recent::refusals(),
-        releases: Recent::releases(),
-        before: None,
+        recent: RingBuffer::events(),
+        refusals: RingBuffer::refusals(),
+        releases: RingBuffer::releases(),
+        handover: None,
     };
     let when = Clock::manual(WHEN_MS).timestamp();
     writer.write("A", "{}", when);
@@ -257,11 +254,11 @@ fn a_full_disk_is_told_once_until_a_line_has_arrived() {
     writer.write("A", "{}", when);
     writer.flush();
     assert!(!writer.failing);
-    assert_eq!(lines(&path).len(), 1);
+    assert_eq!(read_events(&path).len(), 1);
 }
 
 #[test]
-fn a_full_queue_drops_and_counts_and_never_waits() {
+fn full_queue_drops_events_without_blocking() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
     // The socket is bound but never read: the system's queue fills, the writer blocks, and then the
@@ -270,22 +267,22 @@ fn a_full_queue_drops_and_counts_and_never_waits() {
     let mut config = config(AuditOutput::Syslog);
     config.syslog = SyslogTarget::Unix(path);
     config.queue = 100;
-    let (audit, registry) = started(&config);
+    let (audit, registry) = start_audit(&config);
     let total = 10_000;
     for _ in 0..total {
         audit.record(&event());
     }
-    let dropped = value(&registry, "castor_audit_dropped_total");
+    let dropped = counter_value(&registry, "castor_audit_dropped_total");
     assert!(dropped > 0.0, "nothing was dropped");
     assert_eq!(
-        value(&registry, "castor_audit_events_total"),
+        counter_value(&registry, "castor_audit_events_total"),
         f64::from(total)
     );
 }
 
 #[test]
-fn ticket_ids_are_masked_wherever_they_stand() {
-    for (text, shown) in [
+fn ticket_ids_are_masked_anywhere_in_text() {
+    for (text, expected) in [
         ("TGT-3-secretsecretabc", "TGT-3-*****abc"),
         ("PGTIOU-1-secretsecretabc", "PGTIOU-1-*****abc"),
         ("ST-1-short", "ST-1-*****"),
@@ -310,17 +307,17 @@ fn ticket_ids_are_masked_wherever_they_stand() {
         ("ST-x-y TGT- ST-1-", "ST-x-y TGT- ST-1-"),
         ("héllo ST-1-secretsecretabc", "héllo ST-1-*****abc"),
     ] {
-        assert_eq!(masked(text), shown);
+        assert_eq!(mask_tickets(text), expected);
     }
 }
 
 #[test]
-fn action_names_are_written_like_apereos_and_are_unique() {
-    let names: std::collections::BTreeSet<_> = Action::ALL
+fn action_names_are_unique_and_upper_snake_case() {
+    let names: std::collections::BTreeSet<_> = AuditAction::ALL
         .iter()
         .map(|(action, _)| action.name())
         .collect();
-    assert_eq!(names.len(), Action::ALL.len());
+    assert_eq!(names.len(), AuditAction::ALL.len());
     for name in names {
         assert!(
             name.bytes()
@@ -334,67 +331,71 @@ proptest::proptest! {
     #[test]
     fn masking_is_total_and_leaves_no_secret(before in ".{0,20}", secret in "[a-zA-Z0-9]{12,40}") {
         let text = format!("{before} TGT-7-{secret}");
-        let shown = masked(&text);
-        proptest::prop_assert!(!shown.contains(&secret));
+        let output = mask_tickets(&text);
+        proptest::prop_assert!(!output.contains(&secret));
     }
 }
 
 #[test]
-fn the_newest_events_are_kept_whatever_the_output_and_no_more_than_the_bound() {
+fn recent_events_are_bounded_and_independent_of_output() {
     let mut config = config(AuditOutput::Syslog);
     let receiver = UdpSocket::bind("127.0.0.1:0").unwrap();
     config.syslog = SyslogTarget::Udp(receiver.local_addr().unwrap());
-    let (audit, _) = started(&config);
-    for number in 0..KEPT_MAX + 7 {
-        audit.record(&Event {
+    let (audit, _) = start_audit(&config);
+    for number in 0..MAX_RECENT_EVENTS + 7 {
+        audit.record(&AuditEvent {
             who: Some(format!("user{number}")),
             ..event()
         });
     }
     audit.flush(Duration::from_secs(10));
-    let kept = audit.recent();
-    assert_eq!(kept.len(), KEPT_MAX);
-    let who = |at: usize| {
-        let event: serde_json::Value = serde_json::from_str(&kept[at].json).unwrap();
+    let recent = audit.recent();
+    assert_eq!(recent.len(), MAX_RECENT_EVENTS);
+    let who = |index: usize| {
+        let event: serde_json::Value = serde_json::from_str(&recent[index].json).unwrap();
         event["who"].as_str().unwrap().to_owned()
     };
-    assert_eq!(who(0), format!("user{}", KEPT_MAX + 6), "the newest first");
-    assert_eq!(who(KEPT_MAX - 1), "user7");
-    assert!(!kept[0].json.contains("abcdefghijklmnopqrstuvwxyz"));
+    assert_eq!(
+        who(0),
+        format!("user{}", MAX_RECENT_EVENTS + 6),
+        "the newest first"
+    );
+    assert_eq!(who(MAX_RECENT_EVENTS - 1), "user7");
+    assert!(!recent[0].json.contains("abcdefghijklmnopqrstuvwxyz"));
 }
 
 #[test]
-fn a_refusal_has_fields_of_its_own_and_outlives_the_events_of_a_busy_node() {
+fn refusal_has_extra_fields_and_is_not_evicted_by_events() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(AuditOutput::File);
     config.file = Some(dir.path().join("audit.log"));
-    let (audit, _) = started(&config);
+    let (audit, _) = start_audit(&config);
     let ticket = "ST-12-abcdefghijklmnopqrstuvwxyz012345-aaaa";
-    let why = Why {
+    let details = RefusalDetails {
         age_ms: Some(12_345),
-        ..Why::new(
-            Reason::ExpiredTicket,
+        ..RefusalDetails::new(
+            RefusalReason::ExpiredTicket,
             Some(&format!(
                 "https://app.example/?ticket={ticket}{}",
                 "x".repeat(2_000)
             )),
         )
     };
-    audit.record_refusal(&event(), why);
-    for _ in 0..=KEPT_MAX {
+    audit.record_refusal(&event(), details);
+    for _ in 0..=MAX_RECENT_EVENTS {
         audit.record(&event());
         audit.flush(Duration::from_secs(10));
     }
-    let [refused] = &audit.refusals()[..] else {
+    let [refusal] = &audit.refusals()[..] else {
         panic!("one refusal")
     };
-    let url = refused.why.application.as_deref().unwrap();
+    let url = refusal.details.service.as_deref().unwrap();
     assert!(
         url.starts_with("https://app.example/?ticket=ST-12-*****"),
         "{url}"
     );
     assert!(url.chars().count() <= 901);
-    let line = &lines(config.file.as_deref().unwrap())[0];
+    let line = &read_events(config.file.as_deref().unwrap())[0];
     assert_eq!(line["reason"], "expired_ticket");
     assert_eq!(line["ticketAgeMs"], 12_345);
     assert_eq!(line["applicationUrl"], url);
@@ -403,14 +404,17 @@ fn a_refusal_has_fields_of_its_own_and_outlives_the_events_of_a_busy_node() {
 }
 
 #[test]
-fn every_reason_has_a_name_of_its_own_and_says_what_to_do() {
-    let mut names: Vec<&str> = Reason::ALL.iter().map(|reason| reason.name()).collect();
+fn every_reason_has_unique_name_and_remedy() {
+    let mut names: Vec<&str> = RefusalReason::ALL
+        .iter()
+        .map(|reason| reason.name())
+        .collect();
     names.sort_unstable();
     names.dedup();
-    assert_eq!(names.len(), Reason::ALL.len());
-    for reason in Reason::ALL {
-        let says = reason.says();
-        let what_and_remedy = says.split_inclusive(['.', ':', ',']).count() >= 2;
-        assert!(what_and_remedy && says.ends_with('.'), "{says}");
+    assert_eq!(names.len(), RefusalReason::ALL.len());
+    for reason in RefusalReason::ALL {
+        let message = reason.explanation();
+        let has_cause_and_remedy = message.split_inclusive(['.', ':', ',']).count() >= 2;
+        assert!(has_cause_and_remedy && message.ends_with('.'), "{message}");
     }
 }

@@ -1,8 +1,8 @@
 //! How reports name the actions.
 
-use super::Action;
+use super::AuditAction;
 
-impl Action {
+impl AuditAction {
     /// The actions that every report has, in its order: those that operators of CAS compare.
     pub const REPORTED: [Self; 9] = [
         Self::AuthenticationEventTriggered,
@@ -38,15 +38,15 @@ fn title_case(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Action, title_case};
+    use super::{AuditAction, title_case};
 
     #[test]
     fn abbreviations_keep_their_usual_spelling() {
         assert_eq!(
-            Action::SamlNamesImported.title(),
+            AuditAction::SamlNamesImported.title(),
             "SAML 2 Name IDs Imported"
         );
-        assert_eq!(Action::TokenRefused.title(), "OAuth 2 Token Refused");
+        assert_eq!(AuditAction::TokenRefused.title(), "OAuth 2 Token Refused");
         for word in ["CAS", "MFA", "OIDC"] {
             assert_eq!(title_case(word), word);
         }

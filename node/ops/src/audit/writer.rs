@@ -8,82 +8,82 @@ use std::time::Duration;
 use prometheus::IntCounter;
 use serde_json::Value;
 
-use super::Message;
-use super::line::head;
-use super::recent::{Recent, RecentEvent};
+use super::WriterMessage;
+use super::line::action_and_time;
+use super::recent::{RecentEvent, RingBuffer};
 use super::refusal::RecentRefusal;
-use super::remote::Unsent;
-use super::sink::Sink;
+use super::remote::UnsentEvents;
+use super::sink::AuditSink;
 
-pub(super) struct Writer {
-    pub(super) sink: Sink,
+pub(super) struct AuditWriter {
+    pub(super) sink: AuditSink,
     pub(super) reopen: Arc<AtomicBool>,
     pub(super) dropped: IntCounter,
     /// The output failed, and no line is known to have arrived since.
     pub(super) failing: bool,
     /// A line was accepted since the last failure, but may still be in a buffer.
     pub(super) written: bool,
-    pub(super) recent: Recent<RecentEvent>,
-    pub(super) refusals: Recent<RecentRefusal>,
-    pub(super) releases: Recent<RecentRefusal>,
+    pub(super) recent: RingBuffer<RecentEvent>,
+    pub(super) refusals: RingBuffer<RecentRefusal>,
+    pub(super) releases: RingBuffer<RecentRefusal>,
     /// Gets what an earlier output could not write, at its end.
-    pub(super) before: Option<Receiver<Unsent>>,
+    pub(super) handover: Option<Receiver<UnsentEvents>>,
 }
 
 /// How often a failed output is tried again when no event comes.
-const TRY_AGAIN: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// After writing, the thread lets further lines gather for this long. It then need not be woken for
 /// each event, which costs more than the event itself, and it writes many lines at once.
-const GATHER: Duration = Duration::from_millis(10);
+const BATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// How long a new output waits for the end of the earlier one.
-const HANDOVER: Duration = Duration::from_secs(5);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Writer {
+impl AuditWriter {
     /// Waits a moment for the end of the earlier output, so that events stay in order.
-    pub(super) fn take_over(&mut self) {
-        let left = self
-            .before
+    pub(super) fn await_handover(&mut self) {
+        let received = self
+            .handover
             .as_ref()
-            .map(|before| before.recv_timeout(HANDOVER));
-        self.continue_with(left);
+            .map(|handover| handover.recv_timeout(HANDOVER_TIMEOUT));
+        self.write_handover(received);
     }
 
-    fn continue_with(&mut self, left: Option<Result<Unsent, RecvTimeoutError>>) {
-        let lines = match left {
+    fn write_handover(&mut self, received: Option<Result<UnsentEvents, RecvTimeoutError>>) {
+        let lines = match received {
             None | Some(Err(RecvTimeoutError::Timeout)) => return,
             Some(Err(RecvTimeoutError::Disconnected)) => Vec::new(),
-            Some(Ok(unsent)) => unsent.take(),
+            Some(Ok(unsent)) => unsent.into_events(),
         };
-        self.before = None;
+        self.handover = None;
         for json in lines {
             let event: Value = serde_json::from_str(&json).unwrap_or_default();
-            let (action, when) = head(&event);
+            let (action, when) = action_and_time(&event);
             self.write(action, &json, when);
         }
     }
 
     /// Writes until the record is closed or gets another output. Returns the events that could not be written.
-    pub(super) fn run(mut self, queue: &Receiver<Message>) -> Unsent {
+    pub(super) fn run(mut self, queue: &Receiver<WriterMessage>) -> UnsentEvents {
         let mut busy = false;
         loop {
             let message = match queue.try_recv() {
                 Ok(message) => message,
                 Err(TryRecvError::Empty) => {
-                    let left = self
-                        .before
+                    let received = self
+                        .handover
                         .as_ref()
-                        .map(|before| before.recv_timeout(Duration::ZERO));
-                    self.continue_with(left);
+                        .map(|handover| handover.recv_timeout(Duration::ZERO));
+                    self.write_handover(received);
                     self.flush();
                     if std::mem::take(&mut busy) {
-                        std::thread::park_timeout(GATHER);
+                        std::thread::park_timeout(BATCH_DELAY);
                         continue;
                     }
                     // No line is left to be written, unless the output fails.
-                    let next = if self.failing || self.before.is_some() {
-                        queue.recv_timeout(TRY_AGAIN)
+                    let next = if self.failing || self.handover.is_some() {
+                        queue.recv_timeout(RETRY_INTERVAL)
                     } else {
                         queue.recv().map_err(|_| RecvTimeoutError::Disconnected)
                     };
@@ -101,28 +101,30 @@ impl Writer {
             if self.reopen.swap(false, Ordering::AcqRel)
                 && let Err(error) = self.sink.reopen()
             {
-                self.failed(&error);
+                self.record_failure(&error);
             }
             match message {
-                Message::Line {
+                WriterMessage::Line {
                     action,
                     json,
                     when,
-                    refused,
+                    refusal,
                 } => {
                     busy = true;
                     self.write(action.name(), &json, when);
-                    self.recent.keep(RecentEvent { when, json });
-                    match refused {
-                        Some(one) if one.why.decisions.is_empty() => self.refusals.keep(*one),
-                        Some(one) => self.releases.keep(*one),
+                    self.recent.push(RecentEvent { when, json });
+                    match refusal {
+                        Some(entry) if entry.details.decisions.is_empty() => {
+                            self.refusals.push(*entry)
+                        }
+                        Some(entry) => self.releases.push(*entry),
                         None => {}
                     }
                 }
-                Message::Reopen => {}
-                Message::Flush(done) => {
+                WriterMessage::Reopen => {}
+                WriterMessage::Flush(done) => {
                     self.flush();
-                    self.sink.settle();
+                    self.sink.persist_pending();
                     let _ = done.send(());
                 }
             }
@@ -134,7 +136,7 @@ impl Writer {
             Ok(()) => self.written = true,
             Err(error) => {
                 self.dropped.inc();
-                self.failed(&error);
+                self.record_failure(&error);
             }
         }
     }
@@ -147,12 +149,12 @@ impl Writer {
                 self.failing = false;
             }
             Ok(()) => {}
-            Err(error) => self.failed(&error),
+            Err(error) => self.record_failure(&error),
         }
     }
 
     /// Logs once that the output fails.
-    fn failed(&mut self, error: &std::io::Error) {
+    fn record_failure(&mut self, error: &std::io::Error) {
         self.written = false;
         if !self.failing {
             // Log reference: listeners/audit | The disk is full, or the collector is unreachable | Free some space.

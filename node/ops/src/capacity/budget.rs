@@ -1,22 +1,22 @@
 //! Divides the memory limit of this process among everything that grows with the load.
 
 use castor_config::Config;
-use castor_replication::engine::BYTES_MAX;
+use castor_replication::engine::DEFAULT_MAX_BYTES;
 
 use super::machine;
 
 const MIB: u64 = 1 << 20;
 /// A node without tickets and requests.
-const BASE: u64 = 48 * MIB;
+const BASE_BYTES: u64 = 48 * MIB;
 /// One password check at the default cost.
-const PASSWORD_CHECK: u64 = 19 * MIB;
+const PASSWORD_CHECK_BYTES: u64 = 19 * MIB;
 /// The buffers of HTTP and TLS with the longest request head, and the state of a request.
-const CONNECTION: u64 = 128 << 10;
-const CONNECTIONS_MIN: u64 = 64;
+const CONNECTION_BYTES: u64 = 128 << 10;
+const MIN_CONNECTIONS: u64 = 64;
 /// Each thread has its own heap, which keeps some free memory. So a small limit gets few threads.
 const LIMIT_PER_THREAD: u64 = 64 * MIB;
 /// Some thousand sessions. A node that has no room for them cannot check a password either.
-const STORE_MIN: u64 = 2 * MIB;
+const MIN_STORE_BYTES: u64 = 2 * MIB;
 
 /// The shares of one process. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,29 +37,29 @@ pub struct MemoryBudget {
 
 impl MemoryBudget {
     /// The budget for the limit of this process's control group, or else for the host's memory.
-    pub fn of_process(config: &Config) -> Self {
+    pub fn for_process(config: &Config) -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         Self::divide(machine::memory_limit().unwrap_or(u64::MAX), cpus, config)
     }
 
     fn divide(limit: u64, cpus: usize, config: &Config) -> Self {
-        let usable = limit.saturating_sub(BASE);
-        let at_most = |wanted: usize, allowed: u64| {
-            wanted.min(usize::try_from(allowed).unwrap_or(usize::MAX))
+        let usable = limit.saturating_sub(BASE_BYTES);
+        let at_most = |requested: usize, allowed: u64| {
+            requested.min(usize::try_from(allowed).unwrap_or(usize::MAX))
         };
-        let password_bytes = (usable / 5).max(PASSWORD_CHECK);
+        let password_bytes = (usable / 5).max(PASSWORD_CHECK_BYTES);
         let password_threads = at_most(
             config.authn.password.threads.unwrap_or(cpus),
-            password_bytes / PASSWORD_CHECK,
+            password_bytes / PASSWORD_CHECK_BYTES,
         );
         let listeners = 1 + usize::from(config.http.primary_listen.is_some());
         let connections = at_most(
             listeners * config.http.max_connections,
-            (usable / 5 / CONNECTION).max(CONNECTIONS_MIN),
+            (usable / 5 / CONNECTION_BYTES).max(MIN_CONNECTIONS),
         );
         let body_bytes = (usable / 20).clamp(2 * MIB, 1_024 * MIB);
-        let reserved = (password_threads as u64 * PASSWORD_CHECK).max(password_bytes / 4)
-            + connections as u64 * CONNECTION
+        let reserved = (password_threads as u64 * PASSWORD_CHECK_BYTES).max(password_bytes / 4)
+            + connections as u64 * CONNECTION_BYTES
             + body_bytes;
         Self {
             request_threads: config
@@ -71,7 +71,8 @@ impl MemoryBudget {
             connections,
             body_bytes,
             // The rest is for service tickets, the latest changes, maps that grow, and peers that bootstrap from this node.
-            store_bytes: (usable.saturating_sub(reserved) / 5 * 3).clamp(STORE_MIN, BYTES_MAX),
+            store_bytes: (usable.saturating_sub(reserved) / 5 * 3)
+                .clamp(MIN_STORE_BYTES, DEFAULT_MAX_BYTES),
         }
     }
 }
@@ -86,9 +87,9 @@ mod tests {
         for limit in [96, 128, 512, 1_024, 4_096, 65_536].map(|mib| mib * MIB) {
             for cpus in [1, 2, 48, 256] {
                 let budget = MemoryBudget::divide(limit, cpus, &config);
-                let sum = BASE
+                let sum = BASE_BYTES
                     + budget.password_bytes
-                    + budget.connections as u64 * CONNECTION
+                    + budget.connections as u64 * CONNECTION_BYTES
                     + budget.body_bytes
                     + budget.store_bytes / 4 * 5;
                 assert!(sum <= limit, "{limit} {cpus} {budget:?}");
@@ -109,6 +110,6 @@ mod tests {
             )
         };
         assert_eq!(shares(512 * MIB), (8, 4, 742, 163));
-        assert_eq!(shares(u64::MAX), (48, 48, 10_000, BYTES_MAX / MIB));
+        assert_eq!(shares(u64::MAX), (48, 48, 10_000, DEFAULT_MAX_BYTES / MIB));
     }
 }

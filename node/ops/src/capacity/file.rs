@@ -1,6 +1,6 @@
 //! The file `peaks` in the state folder, in the format `castor-peaks 1`: that line, then a line for each hour.
 //!
-//! Such a line has the numbers of an [`Hour`], and the first 8 hexadecimal digits of their SHA-256, all divided by spaces.
+//! Such a line has the numbers of an [`HourlyPeaks`], and the first 8 hexadecimal digits of their SHA-256, all divided by spaces.
 //! Promises: a crash or a full disk leaves the file as it was; damage costs only the lines that it hits; a file of a later
 //! format is never replaced.
 
@@ -9,21 +9,21 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use castor_api::capacity::Hour;
+use castor_api::capacity::HourlyPeaks;
 use castor_util::files::{self, PRIVATE};
-use castor_util::words::hexadecimal;
+use castor_util::formatting::to_hex;
 
 const FORMAT: &str = "castor-peaks";
 const VERSION: u32 = 1;
 /// More is not read. The largest file that is written has a third of it.
-const BYTES_MAX: u64 = 1_000_000;
+const MAX_FILE_BYTES: u64 = 1_000_000;
 
 /// Hours by their number.
-pub(super) type Hours = BTreeMap<u32, Hour>;
+pub(super) type PeaksByHour = BTreeMap<u32, HourlyPeaks>;
 
 /// Why a file must be left alone.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ReadError {
+pub(super) enum PeaksFileError {
     #[error("has the format {FORMAT} {0} of a later release")]
     Newer(u32),
     #[error("cannot be read: {0}")]
@@ -31,23 +31,23 @@ pub(super) enum ReadError {
 }
 
 /// The hours of the file that are intact; none if there is no file.
-pub(super) fn read(path: &Path) -> Result<Hours, ReadError> {
-    remove_leftovers(path);
-    let bytes = match files::read_up_to(path, BYTES_MAX) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Hours::new()),
-        other => other.map_err(ReadError::Unreadable)?,
+pub(super) fn read(path: &Path) -> Result<PeaksByHour, PeaksFileError> {
+    remove_temp_files(path);
+    let bytes = match files::read_up_to(path, MAX_FILE_BYTES) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(PeaksByHour::new()),
+        other => other.map_err(PeaksFileError::Unreadable)?,
     };
     let text = String::from_utf8_lossy(&bytes);
     let mut lines = text.lines();
     let version = lines.next().and_then(|line| line.strip_prefix(FORMAT));
     let version = version.and_then(|rest| rest.split_whitespace().next()?.parse().ok());
     if let Some(version) = version.filter(|version| *version > VERSION) {
-        return Err(ReadError::Newer(version));
+        return Err(PeaksFileError::Newer(version));
     }
-    let hours: Hours = lines
+    let hours: PeaksByHour = lines
         .clone()
-        .filter_map(hour)
-        .map(|one| (one.hour, one))
+        .filter_map(parse_line)
+        .map(|peaks| (peaks.hour, peaks))
         .collect();
     let damaged = lines.count() - hours.len();
     if damaged > 0 || version.is_none() {
@@ -58,35 +58,36 @@ pub(super) fn read(path: &Path) -> Result<Hours, ReadError> {
 }
 
 /// Replaces the file as a whole, or says why it cannot.
-pub(super) fn write(path: &Path, hours: &[Hour]) -> Result<(), String> {
+pub(super) fn write(path: &Path, hours: &[HourlyPeaks]) -> Result<(), String> {
     let mut text = format!("{FORMAT} {VERSION}\n");
-    for one in hours {
-        let numbers: Vec<String> = Vec::from(*one).iter().map(u32::to_string).collect();
+    for peaks in hours {
+        let numbers: Vec<String> = Vec::from(*peaks).iter().map(u32::to_string).collect();
         let numbers = numbers.join(" ");
         text.push_str(&format!("{numbers} {}\n", checksum(&numbers)));
     }
     files::write(path, text.as_bytes(), PRIVATE).map_err(|error| format!("{error:#}"))
 }
 
-fn hour(line: &str) -> Option<Hour> {
+fn parse_line(line: &str) -> Option<HourlyPeaks> {
     let (numbers, sum) = line.rsplit_once(' ')?;
-    let row: Option<Vec<u32>> = numbers.split(' ').map(|one| one.parse().ok()).collect();
-    row.filter(|_| checksum(numbers) == sum).map(Hour::from)
+    let row: Option<Vec<u32>> = numbers.split(' ').map(|field| field.parse().ok()).collect();
+    row.filter(|_| checksum(numbers) == sum)
+        .map(HourlyPeaks::from)
 }
 
 fn checksum(numbers: &str) -> String {
     let sum = digest(&SHA256, numbers.as_bytes());
-    hexadecimal(sum.as_ref().get(..4).unwrap_or_default())
+    to_hex(sum.as_ref().get(..4).unwrap_or_default())
 }
 
 /// Removes what a crash has left of a write. It would be in the way of a process with the same id, as in a container.
-fn remove_leftovers(path: &Path) {
+fn remove_temp_files(path: &Path) {
     let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else {
         return;
     };
-    let begins = format!(".{}.", name.to_string_lossy());
+    let prefix = format!(".{}.", name.to_string_lossy());
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().starts_with(&begins) {
+        if entry.file_name().to_string_lossy().starts_with(&prefix) {
             // If it stays, the next write says so.
             let _ = std::fs::remove_file(entry.path());
         }

@@ -6,31 +6,31 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use castor_api::capacity::{Limit, Machine};
+use castor_api::capacity::{MachineLimits, ResourceLimit};
 use castor_util::files;
 
 /// Largest system file that is read, in bytes.
-const FILE_MAX: u64 = 64 * 1024;
+const MAX_FILE_BYTES: u64 = 64 * 1024;
 
 /// Resident memory of this process, in bytes.
 pub fn resident_memory() -> Option<u64> {
-    kilobytes(&text("/proc/self/status"), "VmRSS:")
+    parse_kb_field(&read_text("/proc/self/status"), "VmRSS:")
 }
 
 /// Memory that programs of this machine can still get, in bytes.
 pub fn available_memory() -> Option<u64> {
-    kilobytes(&text("/proc/meminfo"), "MemAvailable:")
+    parse_kb_field(&read_text("/proc/meminfo"), "MemAvailable:")
 }
 
 /// The tightest limit for the memory of this process, in bytes.
 pub fn memory_limit() -> Option<u64> {
-    let limits = describe("").memory.into_iter();
+    let limits = read_limits("").memory.into_iter();
     limits.map(|limit| u64::from(limit.amount) << 20).min()
 }
 
 /// Processor time that this process has used so far.
-pub(super) fn processor_time() -> Option<Duration> {
-    let stat = text("/proc/self/stat");
+pub(super) fn cpu_time() -> Option<Duration> {
+    let stat = read_text("/proc/self/stat");
     // The name of the program stands in brackets, and may have spaces.
     let fields = stat.rsplit_once(')')?.1.split_whitespace();
     let ticks = fields
@@ -43,42 +43,42 @@ pub(super) fn processor_time() -> Option<Duration> {
 }
 
 /// The limits of this process. If the kernel has no id, the machine counts as that of this `node` alone.
-pub(super) fn describe(node: &str) -> Machine {
-    describe_below(Path::new("/"), node)
+pub(super) fn read_limits(node: &str) -> MachineLimits {
+    read_limits_under(Path::new("/"), node)
 }
 
-fn describe_below(root: &Path, node: &str) -> Machine {
-    let boot = text(root.join("proc/sys/kernel/random/boot_id"));
+fn read_limits_under(root: &Path, node: &str) -> MachineLimits {
+    let boot = read_text(root.join("proc/sys/kernel/random/boot_id"));
     let id = boot.split_whitespace().next().unwrap_or(node).to_owned();
     let limit = |name: &str, amount: Option<u64>| {
-        Some(Limit {
+        Some(ResourceLimit {
             id: format!("{id} {name}"),
             // The first version of control groups writes "no limit" as a huge number.
             amount: u32::try_from(amount?).ok()?,
         })
     };
-    let status = text(root.join("proc/self/status"));
-    let allowed = value(&status, "Cpus_allowed_list:").unwrap_or_default();
-    let count = listed(allowed).or_else(|| {
+    let status = read_text(root.join("proc/self/status"));
+    let allowed = field_value(&status, "Cpus_allowed_list:").unwrap_or_default();
+    let count = count_cpu_list(allowed).or_else(|| {
         let count = std::thread::available_parallelism().ok()?;
         u64::try_from(count.get()).ok()
     });
-    let total = kilobytes(&text(root.join("proc/meminfo")), "MemTotal:");
+    let total = parse_kb_field(&read_text(root.join("proc/meminfo")), "MemTotal:");
     let mut processors = Vec::from_iter(limit(allowed, count.map(|count| count * 1000)));
     let mut memory = Vec::from_iter(limit("all", total.map(|bytes| bytes >> 20)));
-    for group in groups(root) {
+    for group in cgroup_dirs(root) {
         // In containers different groups have the same path.
         let Ok(name) = group
             .metadata()
-            .map(|about| format!("group {}", about.ino()))
+            .map(|metadata| format!("group {}", metadata.ino()))
         else {
             continue;
         };
-        let read = |file: &str| text(group.join(file));
-        let old = || read("cpu.cfs_quota_us") + " " + &read("cpu.cfs_period_us");
+        let read = |file: &str| read_text(group.join(file));
+        let v1 = || read("cpu.cfs_quota_us") + " " + &read("cpu.cfs_period_us");
         processors.extend(limit(
             &name,
-            quota(&read("cpu.max")).or_else(|| quota(&old())),
+            parse_cpu_quota(&read("cpu.max")).or_else(|| parse_cpu_quota(&v1())),
         ));
         let bytes = ["memory.max", "memory.high", "memory.limit_in_bytes"];
         let bytes = bytes
@@ -86,18 +86,18 @@ fn describe_below(root: &Path, node: &str) -> Machine {
             .filter_map(|file| read(file).trim().parse::<u64>().ok());
         memory.extend(limit(&name, bytes.min().map(|bytes| bytes >> 20)));
     }
-    Machine {
+    MachineLimits {
         id,
         processors,
         memory,
-        ..Machine::default()
+        ..MachineLimits::default()
     }
 }
 
 /// The folders of the control groups of this process and of all above them, in both versions.
-fn groups(root: &Path) -> Vec<PathBuf> {
-    let mut all = Vec::new();
-    for line in text(root.join("proc/self/cgroup")).lines() {
+fn cgroup_dirs(root: &Path) -> Vec<PathBuf> {
+    let mut dirs = Vec::new();
+    for line in read_text(root.join("proc/self/cgroup")).lines() {
         let Some((controllers, path)) = line
             .split_once(':')
             .and_then(|(_, rest)| rest.split_once(":/"))
@@ -106,24 +106,24 @@ fn groups(root: &Path) -> Vec<PathBuf> {
         };
         if controllers
             .split(',')
-            .any(|one| matches!(one, "" | "cpu" | "memory"))
+            .any(|controller| matches!(controller, "" | "cpu" | "memory"))
         {
-            let top = root.join("sys/fs/cgroup").join(controllers);
-            all.extend(Path::new(path).ancestors().map(|group| top.join(group)));
+            let mount = root.join("sys/fs/cgroup").join(controllers);
+            dirs.extend(Path::new(path).ancestors().map(|group| mount.join(group)));
         }
     }
-    all
+    dirs
 }
 
 /// Thousandths of a processor, from a quota and its period.
-fn quota(text: &str) -> Option<u64> {
+fn parse_cpu_quota(text: &str) -> Option<u64> {
     let mut numbers = text.split_whitespace().map(str::parse::<u64>);
     let (quota, period) = (numbers.next()?.ok()?, numbers.next()?.ok()?);
     quota.checked_mul(1000)?.checked_div(period)
 }
 
 /// How many numbers a list such as `0-3,8` has.
-fn listed(list: &str) -> Option<u64> {
+fn count_cpu_list(list: &str) -> Option<u64> {
     let ranges = list.split(',').map(|range| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         let (first, last) = (first.parse::<u16>().ok()?, last.parse::<u16>().ok()?);
@@ -133,12 +133,12 @@ fn listed(list: &str) -> Option<u64> {
 }
 
 /// A file that cannot be read gives an empty text.
-fn text(path: impl AsRef<Path>) -> String {
-    let bytes = files::read_up_to(path.as_ref(), FILE_MAX).unwrap_or_default();
+fn read_text(path: impl AsRef<Path>) -> String {
+    let bytes = files::read_up_to(path.as_ref(), MAX_FILE_BYTES).unwrap_or_default();
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+fn field_value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     Some(
         text.lines()
             .find_map(|line| line.strip_prefix(name))?
@@ -147,8 +147,8 @@ fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// The value of a line such as `VmRSS:   1234 kB`, in bytes.
-fn kilobytes(text: &str, name: &str) -> Option<u64> {
-    let value = value(text, name)?.strip_suffix("kB")?;
+fn parse_kb_field(text: &str, name: &str) -> Option<u64> {
+    let value = field_value(text, name)?.strip_suffix("kB")?;
     value.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 
@@ -170,12 +170,13 @@ mod tests {
         for (path, text) in groups {
             write(&format!("sys/fs/cgroup/{path}"), text);
         }
-        let machine = describe_below(root.path(), "cas1");
-        [machine.processors, machine.memory].map(|all| all.iter().map(|one| one.amount).collect())
+        let machine = read_limits_under(root.path(), "cas1");
+        [machine.processors, machine.memory]
+            .map(|list| list.iter().map(|limit| limit.amount).collect())
     }
 
     #[test]
-    fn control_groups_of_both_versions_limit_a_node() {
+    fn reads_cgroup_v1_and_v2_limits() {
         assert_eq!(limits("", &[]), [[5_000], [4_096]]);
         let unit = [
             ("system.slice/castor.service/cpu.max", "50000 100000\n"),
@@ -183,28 +184,28 @@ mod tests {
             ("system.slice/cpu.max", "max 100000\n"),
             ("system.slice/memory.max", "1073741824\n"),
         ];
-        let found = limits("0::/system.slice/castor.service\n", &unit);
-        assert_eq!(found, [[5_000, 500], [4_096, 1_024]]);
+        let actual = limits("0::/system.slice/castor.service\n", &unit);
+        assert_eq!(actual, [[5_000, 500], [4_096, 1_024]]);
         let container = [
             ("cpu.max", "150000 100000\n"),
             ("memory.high", "536870912\n"),
         ];
         assert_eq!(limits("0::/\n", &container), [[5_000, 1_500], [4_096, 512]]);
-        let old = [
+        let v1 = [
             ("cpu,cpuacct/cpu.cfs_quota_us", "200000\n"),
             ("cpu,cpuacct/cpu.cfs_period_us", "100000\n"),
             ("memory/a/memory.limit_in_bytes", "268435456\n"),
             ("memory/memory.limit_in_bytes", "9223372036854771712\n"),
         ];
-        let found = limits("4:memory:/a\n2:cpu,cpuacct:/docker/a\n0::/\n", &old);
-        assert_eq!(found, [[5_000, 2_000], [4_096, 256]]);
+        let actual = limits("4:memory:/a\n2:cpu,cpuacct:/docker/a\n0::/\n", &v1);
+        assert_eq!(actual, [[5_000, 2_000], [4_096, 256]]);
     }
 
     #[test]
-    fn this_process_is_measured() {
+    fn measures_current_process() {
         assert!(resident_memory().is_some_and(|bytes| bytes > 0));
         assert!(memory_limit() >= resident_memory() && available_memory().is_some());
-        assert!(processor_time().is_some());
-        assert_eq!(kilobytes("MemTotal: x kB", "MemTotal:"), None);
+        assert!(cpu_time().is_some());
+        assert_eq!(parse_kb_field("MemTotal: x kB", "MemTotal:"), None);
     }
 }

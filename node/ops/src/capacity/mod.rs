@@ -5,69 +5,72 @@
 mod budget;
 mod file;
 pub mod machine;
-mod minute;
 mod peaks;
+mod window;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 pub use budget::MemoryBudget;
-use castor_api::capacity::{Advice, History, Hour};
-use castor_config::Live;
+use castor_api::capacity::{CapacityAdvice, HourlyPeaks, LoadHistory};
+use castor_config::LiveConfig;
 use castor_proto::message::Phase;
 use castor_proto::ticket::TicketKind;
-use castor_replication::driver::{Handle, Readiness, state_of};
+use castor_replication::driver::{Readiness, ReplicationHandle, member_state_label};
 use castor_util::clock;
 use prometheus::{Counter, GaugeVec, IntGauge, Opts, Registry};
 use tokio::time::MissedTickBehavior;
 
-use crate::audit::{Action, Audit};
-use minute::{Minute, Reading};
-use peaks::{Peaks, lock};
+use crate::audit::{Audit, AuditAction};
+use peaks::{PeakStore, lock};
+use window::{CounterSample, RateWindow};
 
 /// The name of the file in the state folder.
-const FILE: &str = "peaks";
+const PEAKS_FILE: &str = "peaks";
 /// How often the counters are read.
-const SAMPLE: Duration = Duration::from_secs(10);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the file is written, besides at a stop: a crash loses at most this much.
-const SAVE: Duration = Duration::from_secs(600);
+const SAVE_INTERVAL: Duration = Duration::from_secs(600);
 /// What counts as a ticket. Sign-ins with SAML and OpenID Connect have a service ticket, too.
-const TICKETS: [Action; 2] = [Action::ServiceTicketCreated, Action::ProxyTicketCreated];
+const TICKET_ACTIONS: [AuditAction; 2] = [
+    AuditAction::ServiceTicketCreated,
+    AuditAction::ProxyTicketCreated,
+];
 
-/// What a [`Recorder`] reads.
+/// What a [`PeakRecorder`] reads.
 #[derive(Debug)]
-pub struct Parts {
+pub struct PeakRecorderParts {
     /// The replica.
-    pub handle: Handle,
+    pub handle: ReplicationHandle,
     /// The configuration in force.
-    pub live: Live,
+    pub live: LiveConfig,
     /// Counts sign-ins and tickets.
     pub audit: Audit,
     /// Seconds of processor time for password hashes.
-    pub passwords: Counter,
+    pub password_cpu: Counter,
 }
 
 /// Keeps the peaks of this node; cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Recorder(Arc<Inner>);
+pub struct PeakRecorder(Arc<RecorderInner>);
 
 #[derive(Debug)]
-struct Inner {
-    parts: Parts,
-    peaks: Peaks,
-    minute: Mutex<Minute>,
-    share: GaugeVec,
-    left: GaugeVec,
+struct RecorderInner {
+    parts: PeakRecorderParts,
+    peaks: PeakStore,
+    window: Mutex<RateWindow>,
+    utilization: GaugeVec,
+    time_left: GaugeVec,
     stored: IntGauge,
 }
 
-impl Recorder {
+impl PeakRecorder {
     /// Goes on from the file in the state folder.
     ///
     /// # Errors
     /// A metric is registered already.
-    pub fn open(parts: Parts, registry: &Registry) -> prometheus::Result<Self> {
-        let by_figure = |name: &str, help: &str| {
+    pub fn open(parts: PeakRecorderParts, registry: &Registry) -> prometheus::Result<Self> {
+        let register_gauges = |name: &str, help: &str| {
             let gauges = GaugeVec::new(Opts::new(name, help), &["figure"])?;
             registry.register(Box::new(gauges.clone())).map(|()| gauges)
         };
@@ -76,18 +79,18 @@ impl Recorder {
             "1 while the node can save its hourly peaks to disk.",
         )?;
         registry.register(Box::new(stored.clone()))?;
-        let peaks = Peaks::open(parts.live.load().node.state_folder.join(FILE));
+        let peaks = PeakStore::open(parts.live.load().node.state_folder.join(PEAKS_FILE));
         stored.set(peaks.problem().is_none().into());
-        Ok(Self(Arc::new(Inner {
+        Ok(Self(Arc::new(RecorderInner {
             parts,
             peaks,
-            minute: Mutex::default(),
-            share: by_figure(
+            window: Mutex::default(),
+            utilization: register_gauges(
                 "castor_capacity_peak_ratio",
                 "90-day peak as a fraction of the limit; for `processor`, after the worst-case \
                  node loss. Replicated.",
             )?,
-            left: by_figure(
+            time_left: register_gauges(
                 "castor_capacity_left_seconds",
                 "Time until the weekly peaks reach the limit; 0 after a peak of 95 %, absent if \
                  the trend stays below it for a year. Replicated.",
@@ -97,12 +100,12 @@ impl Recorder {
     }
 
     /// Reads the counters and writes the file from time to time, until it is aborted.
-    pub async fn follow(self) {
+    pub async fn run(self) {
         let mut progress = self.0.parts.handle.progress();
         // Without replication the node stops anyway.
         let _ = progress.wait_for(|progress| progress.bootstrapped).await;
         let sampling = async {
-            let mut ticks = tokio::time::interval(SAMPLE);
+            let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 ticks.tick().await;
@@ -112,7 +115,7 @@ impl Recorder {
         // By itself, so that a disk that hangs does not stop the samples.
         let saving = async {
             loop {
-                tokio::time::sleep(SAVE).await;
+                tokio::time::sleep(SAVE_INTERVAL).await;
                 self.save().await;
             }
         };
@@ -129,12 +132,12 @@ impl Recorder {
     }
 
     /// The peaks up to this moment, and the limits of this node.
-    pub async fn history(&self) -> History {
+    pub async fn history(&self) -> LoadHistory {
         self.sample().await;
         let node = self.0.parts.handle.node().to_string();
-        let mut machine = machine::describe(&node);
+        let mut machine = machine::read_limits(&node);
         let config = self.0.parts.live.load();
-        let budget = MemoryBudget::of_process(&config);
+        let budget = MemoryBudget::for_process(&config);
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let if_limited = |threads: usize, setting: Option<usize>| {
             (setting.is_some() || threads < cpus).then_some(threads)
@@ -142,7 +145,7 @@ impl Recorder {
         machine.request_threads = if_limited(budget.request_threads, config.node.threads);
         machine.password_threads =
             if_limited(budget.password_threads, config.authn.password.threads);
-        History {
+        LoadHistory {
             node,
             machine,
             hours: self.0.peaks.hours(),
@@ -151,26 +154,29 @@ impl Recorder {
     }
 
     /// Shows the advice in the metrics.
-    pub fn show(&self, advice: &Advice) {
+    pub fn update_metrics(&self, advice: &CapacityAdvice) {
         for forecast in &advice.forecasts {
-            let figure = [forecast.figure.name()];
-            self.0.share.with_label_values(&figure).set(forecast.share);
+            let labels = [forecast.metric.name()];
+            self.0
+                .utilization
+                .with_label_values(&labels)
+                .set(forecast.utilization);
             match forecast.days_left {
                 Some(days) => {
-                    let left = self.0.left.with_label_values(&figure);
-                    left.set(f64::from(days) * 86_400.0);
+                    let gauge = self.0.time_left.with_label_values(&labels);
+                    gauge.set(f64::from(days) * 86_400.0);
                 }
                 // An error says that there was none.
-                None => drop(self.0.left.remove_label_values(&figure)),
+                None => drop(self.0.time_left.remove_label_values(&labels)),
             }
         }
     }
 
     async fn sample(&self) {
-        let Parts {
+        let PeakRecorderParts {
             handle,
             audit,
-            passwords,
+            password_cpu,
             ..
         } = &self.0.parts;
         let peers = handle
@@ -180,31 +186,31 @@ impl Recorder {
             .unwrap_or_default();
         let ready = peers
             .iter()
-            .filter(|peer| state_of(peer.phase, peer.there) == "ready");
-        let reading = Reading {
+            .filter(|peer| member_state_label(peer.phase, peer.present) == "ready");
+        let reading = CounterSample {
             at: clock::monotonic(),
-            nodes: may_be_serving(peers.iter().map(|peer| peer.phase)),
-            sign_ins: audit.count(Action::TicketGrantingTicketCreated) as f64,
-            tickets: TICKETS
+            nodes: count_serving_nodes(peers.iter().map(|peer| peer.phase)),
+            logins: audit.count(AuditAction::TicketGrantingTicketCreated) as f64,
+            tickets: TICKET_ACTIONS
                 .iter()
                 .map(|action| audit.count(*action) as f64)
                 .sum(),
-            processor: machine::processor_time().unwrap_or_default().as_secs_f64(),
-            passwords: passwords.get(),
+            cpu_secs: machine::cpu_time().unwrap_or_default().as_secs_f64(),
+            password_cpu_secs: password_cpu.get(),
         };
         // Filling itself is no load of people, and the node may not know the date yet.
         if handle.readiness() == Readiness::Bootstrapping {
-            *lock(&self.0.minute) = Minute::starting_with(reading);
+            *lock(&self.0.window) = RateWindow::starting_with(reading);
             return;
         }
-        let rates = lock(&self.0.minute).until(reading);
+        let rates = lock(&self.0.window).advance(reading);
         // A node also refuses sign-ins when it holds twice its limit, ended sessions included.
         let gauges = handle.store().gauges();
-        let held = gauges.held(TicketKind::Tgt);
-        let sessions = gauges.tickets(TicketKind::Tgt).max(held / 2);
+        let stored = gauges.entries(TicketKind::Tgt);
+        let sessions = gauges.tickets(TicketKind::Tgt).max(stored / 2);
         let memory = machine::resident_memory().unwrap_or_default() >> 20;
-        self.0.peaks.raise(Hour {
-            hour: Hour::of(handle.date_now()),
+        self.0.peaks.record(HourlyPeaks {
+            hour: HourlyPeaks::hour_number(handle.wall_now()),
             nodes: u32::try_from(ready.count() + 1).unwrap_or_default(),
             sessions: u32::try_from(sessions).unwrap_or_default(),
             memory: u32::try_from(memory).unwrap_or_default(),
@@ -215,7 +221,7 @@ impl Recorder {
 }
 
 /// This node, and the peers that have not said that they leave or start. A silent one may be serving behind a cut.
-fn may_be_serving(peers: impl Iterator<Item = Option<Phase>>) -> u32 {
+fn count_serving_nodes(peers: impl Iterator<Item = Option<Phase>>) -> u32 {
     let peers = peers.filter(|phase| matches!(phase, None | Some(Phase::Ready)));
     u32::try_from(peers.count() + 1).unwrap_or(u32::MAX)
 }

@@ -3,19 +3,19 @@
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use castor_api::capacity::{HOURS_MAX, Hour};
+use castor_api::capacity::{HourlyPeaks, MAX_HISTORY_HOURS};
 
-use super::file::{self, Hours};
+use super::file::{self, PeaksByHour};
 
 #[derive(Debug)]
-pub(super) struct Peaks {
-    hours: Mutex<Hours>,
+pub(super) struct PeakStore {
+    hours: Mutex<PeaksByHour>,
     /// Absent if the file must be left alone. The lock lets one write at a time.
     path: Option<Mutex<PathBuf>>,
     problem: Mutex<Option<String>>,
 }
 
-impl Peaks {
+impl PeakStore {
     /// Goes on from the file. No file keeps a node from starting.
     pub(super) fn open(path: PathBuf) -> Self {
         let (hours, problem) = match file::read(&path) {
@@ -25,7 +25,7 @@ impl Peaks {
                 tracing::warn!(%path, %error, "new peaks are kept in memory only");
                 let problem =
                     format!("{path} {error}; to start over, remove it and restart the node");
-                (Hours::new(), Some(problem))
+                (PeaksByHour::new(), Some(problem))
             }
         };
         Self {
@@ -36,21 +36,21 @@ impl Peaks {
     }
 
     /// Raises the peaks of the present hour.
-    pub(super) fn raise(&self, now: Hour) {
+    pub(super) fn record(&self, sample: HourlyPeaks) {
         let mut hours = lock(&self.hours);
-        let peaks = hours.entry(now.hour).or_default();
-        *peaks = peaks.join(now);
+        let peaks = hours.entry(sample.hour).or_default();
+        *peaks = peaks.merge(sample);
         // By number and not by date, so that a clock that jumps ahead wipes nothing out.
-        while hours.len() > HOURS_MAX as usize {
+        while hours.len() > MAX_HISTORY_HOURS as usize {
             let farthest = hours
                 .keys()
                 .copied()
-                .max_by_key(|hour| hour.abs_diff(now.hour));
+                .max_by_key(|hour| hour.abs_diff(sample.hour));
             hours.remove(&farthest.unwrap_or_default());
         }
     }
 
-    pub(super) fn hours(&self) -> Vec<Hour> {
+    pub(super) fn hours(&self) -> Vec<HourlyPeaks> {
         lock(&self.hours).values().copied().collect()
     }
 
@@ -65,8 +65,8 @@ impl Peaks {
             return;
         };
         let problem = file::write(&path, &self.hours()).err();
-        let before = std::mem::replace(&mut *lock(&self.problem), problem.clone());
-        if let (None, Some(error)) = (before, problem) {
+        let previous = std::mem::replace(&mut *lock(&self.problem), problem.clone());
+        if let (None, Some(error)) = (previous, problem) {
             tracing::warn!(error, "new peaks are kept in memory only");
         }
     }
@@ -83,15 +83,15 @@ mod tests {
     /// As the first release with this format wrote it.
     const STORED: &str = "castor-peaks 1\n500000 3 60 900 12000 450 300 180 e3daa230\n500001 3 5 70 11000 40 20 179 6f20902a\n";
 
-    fn at(hour: u32, sessions: u32) -> Hour {
-        Hour {
+    fn sample_at(hour: u32, sessions: u32) -> HourlyPeaks {
+        HourlyPeaks {
             hour,
             sessions,
-            ..Hour::default()
+            ..HourlyPeaks::default()
         }
     }
 
-    fn stored(text: impl AsRef<[u8]>) -> (tempfile::TempDir, PathBuf) {
+    fn peaks_file(text: impl AsRef<[u8]>) -> (tempfile::TempDir, PathBuf) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("peaks");
         std::fs::write(&path, text).unwrap();
@@ -99,85 +99,85 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_goes_on_with_the_same_hour_whatever_a_crash_has_left() {
-        let (folder, path) = stored(STORED);
+    fn restart_continues_same_hour_despite_temp_file() {
+        let (folder, path) = peaks_file(STORED);
         let leftover = folder.path().join(format!(".peaks.{}", std::process::id()));
         std::fs::write(leftover, "castor-pea").unwrap();
-        let peaks = Peaks::open(path.clone());
-        peaks.raise(at(500_001, 10));
+        let peaks = PeakStore::open(path.clone());
+        peaks.record(sample_at(500_001, 10));
         peaks.save();
         assert_eq!(peaks.problem(), None);
-        assert_eq!(Peaks::open(path.clone()).hours(), peaks.hours());
+        assert_eq!(PeakStore::open(path.clone()).hours(), peaks.hours());
         let row = Vec::from(peaks.hours()[0]);
         assert_eq!(row[..9], [500_000, 3, 60, 900, 12_000, 450, 300, 180, 0]);
         assert_eq!(row[9..], [u32::MAX; 4]);
-        peaks.raise(at(500_001, 20_000));
+        peaks.record(sample_at(500_001, 20_000));
         let next = Vec::from_iter(500_002..500_015);
-        peaks.raise(Hour::from(next.clone()));
+        peaks.record(HourlyPeaks::from(next.clone()));
         peaks.save();
-        let hours = Peaks::open(path).hours();
+        let hours = PeakStore::open(path).hours();
         assert_eq!(Vec::from(hours[2]), next);
         let row = Vec::from(hours[1]);
         assert_eq!(row[..8], [500_001, 3, 5, 70, 20_000, 40, 20, 179]);
     }
 
     #[test]
-    fn damage_costs_only_the_lines_that_it_hits() {
-        for (text, left) in [
+    fn corruption_loses_only_affected_lines() {
+        for (text, intact) in [
             (STORED.replace("12000", "92000").into_bytes(), 1),
             (STORED.as_bytes()[..STORED.len() - 4].to_vec(), 1),
             (STORED.replace("castor-", "\0\0").into_bytes(), 2),
             (vec![0xff; 2_000_000], 0),
             (Vec::new(), 0),
         ] {
-            let (_folder, path) = stored(text);
-            let peaks = Peaks::open(path.clone());
-            assert_eq!(peaks.hours().len(), left);
-            peaks.raise(at(500_002, 1));
+            let (_folder, path) = peaks_file(text);
+            let peaks = PeakStore::open(path.clone());
+            assert_eq!(peaks.hours().len(), intact);
+            peaks.record(sample_at(500_002, 1));
             peaks.save();
-            assert_eq!(Peaks::open(path).hours().len(), left + 1);
+            assert_eq!(PeakStore::open(path).hours().len(), intact + 1);
         }
     }
 
     #[test]
-    fn the_file_of_a_later_release_stays_as_it_is() {
-        let (_folder, path) = stored("castor-peaks 2\nanything");
-        let peaks = Peaks::open(path.clone());
-        peaks.raise(at(1, 1));
+    fn newer_format_is_not_overwritten() {
+        let (_folder, path) = peaks_file("castor-peaks 2\nanything");
+        let peaks = PeakStore::open(path.clone());
+        peaks.record(sample_at(1, 1));
         peaks.save();
-        assert_eq!(peaks.hours(), [at(1, 1)]);
+        assert_eq!(peaks.hours(), [sample_at(1, 1)]);
         assert!(peaks.problem().unwrap().contains("of a later release"));
         assert_eq!(std::fs::read(path).unwrap(), b"castor-peaks 2\nanything");
     }
 
     #[test]
-    fn what_cannot_be_written_is_written_later() {
-        let (folder, path) = stored(STORED);
-        let peaks = Peaks::open(path.clone());
+    fn failed_save_is_retried() {
+        let (folder, path) = peaks_file(STORED);
+        let peaks = PeakStore::open(path.clone());
         std::fs::remove_dir_all(folder.path()).unwrap();
         peaks.save();
         assert!(peaks.problem().unwrap().starts_with("cannot write"));
         std::fs::create_dir(folder.path()).unwrap();
         peaks.save();
         assert_eq!(
-            (peaks.problem(), Peaks::open(path).hours().len()),
+            (peaks.problem(), PeakStore::open(path).hours().len()),
             (None, 2)
         );
     }
 
     #[test]
-    fn ninety_days_are_small_and_outlast_a_clock_that_jumps() {
-        let (_folder, path) = stored("");
-        let peaks = Peaks::open(path.clone());
-        let largest = |hour| Hour {
+    fn history_is_bounded_and_survives_clock_jumps() {
+        let (_folder, path) = peaks_file("");
+        let peaks = PeakStore::open(path.clone());
+        let largest = |hour| HourlyPeaks {
             hour,
-            ..Hour::from(vec![u32::MAX; 13])
+            ..HourlyPeaks::from(vec![u32::MAX; 13])
         };
-        let last = 500_000 + HOURS_MAX;
+        let last = 500_000 + MAX_HISTORY_HOURS;
         for hour in (500_000..=last).chain([900_000, 7, last + 1, last + 2]) {
-            peaks.raise(largest(hour));
+            peaks.record(largest(hour));
         }
-        let hours: Vec<u32> = peaks.hours().iter().map(|one| one.hour).collect();
+        let hours: Vec<u32> = peaks.hours().iter().map(|entry| entry.hour).collect();
         assert_eq!(hours, Vec::from_iter(500_003..=last + 2));
         peaks.save();
         assert!(path.metadata().unwrap().len() < 330_000);

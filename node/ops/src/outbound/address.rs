@@ -9,37 +9,37 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use super::{CallError, Reach, Target};
+use super::{CallError, CallTarget, NetworkScope};
 use castor_config::Cidr;
 
 /// Most addresses of one name that are tried.
-pub(super) const ADDRESSES_MAX: usize = 4;
+pub(super) const MAX_ADDRESSES: usize = 4;
 
 /// Most look-ups at the same time. The resolver of the system can block its thread for any time, even after the caller
 /// has given up.
-const LOOK_UPS_MAX: usize = 16;
+const MAX_CONCURRENT_LOOKUPS: usize = 16;
 
 /// The network of an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Network {
+pub(super) enum AddressClass {
     /// A public address.
     Public,
     /// Private, shared, loopback or link-local address.
     Private,
     /// An address to which no connection is possible.
-    Nowhere,
+    Unroutable,
 }
 
 /// Looks up addresses.
 #[derive(Clone, Debug)]
 pub(super) struct Resolver {
-    look_ups: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Resolver {
     pub(super) fn new() -> Self {
         Self {
-            look_ups: Arc::new(Semaphore::new(LOOK_UPS_MAX)),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS)),
         }
     }
 
@@ -48,83 +48,88 @@ impl Resolver {
         &self,
         host: &str,
         port: u16,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Vec<SocketAddr>, CallError> {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(ip, port)]);
         }
-        let unknown = || CallError::Name(host.to_owned());
-        let look_up = async {
-            let turn = Arc::clone(&self.look_ups).acquire_owned().await;
-            let turn = turn.map_err(|_| CallError::Busy)?;
+        let unknown = || CallError::Dns(host.to_owned());
+        let lookup = async {
+            let permit = Arc::clone(&self.permits).acquire_owned().await;
+            let permit = permit.map_err(|_| CallError::Busy)?;
             let name = host.to_owned();
-            let found = tokio::task::spawn_blocking(move || {
+            let resolved = tokio::task::spawn_blocking(move || {
                 // The thread holds the permit, because the caller may have given up long before the look-up ends.
-                let _turn = turn;
+                let _permit = permit;
                 (name.as_str(), port)
                     .to_socket_addrs()
-                    .map(|found| found.take(64).collect::<Vec<_>>())
+                    .map(|resolved| resolved.take(64).collect::<Vec<_>>())
             });
-            match found.await {
-                Ok(Ok(found)) if !found.is_empty() => Ok(found),
+            match resolved.await {
+                Ok(Ok(resolved)) if !resolved.is_empty() => Ok(resolved),
                 _ => Err(unknown()),
             }
         };
-        let found = tokio::time::timeout(limit, look_up).await;
-        found.unwrap_or_else(|_| Err(unknown()))
+        let resolved = tokio::time::timeout(timeout, lookup).await;
+        resolved.unwrap_or_else(|_| Err(unknown()))
     }
 }
 
-/// The addresses that may be called, at most [`ADDRESSES_MAX`].
-pub(super) fn allowed(
-    target: &Target,
-    found: Vec<SocketAddr>,
-    reach: Reach,
+/// The addresses that may be called, at most [`MAX_ADDRESSES`].
+pub(super) fn filter_allowed(
+    target: &CallTarget,
+    resolved: Vec<SocketAddr>,
+    scope: NetworkScope,
     private: &[Cidr],
 ) -> Result<Vec<SocketAddr>, CallError> {
-    let may = |address: &SocketAddr| may_call(address.ip(), reach, private);
-    let allowed: Vec<_> = found.into_iter().filter(may).take(ADDRESSES_MAX).collect();
+    let is_allowed = |address: &SocketAddr| may_call(address.ip(), scope, private);
+    let allowed: Vec<_> = resolved
+        .into_iter()
+        .filter(is_allowed)
+        .take(MAX_ADDRESSES)
+        .collect();
     if allowed.is_empty() {
-        return Err(CallError::Private(target.host.clone()));
+        return Err(CallError::PrivateAddress(target.host.clone()));
     }
     Ok(allowed)
 }
 
 /// Whether a call may go to an address.
-pub(super) fn may_call(ip: IpAddr, reach: Reach, private: &[Cidr]) -> bool {
-    match network_of(ip) {
-        Network::Public => true,
-        Network::Private => {
-            reach == Reach::Named || private.iter().any(|net| net.contains(canonical(ip)))
+pub(super) fn may_call(ip: IpAddr, scope: NetworkScope, private: &[Cidr]) -> bool {
+    match classify_address(ip) {
+        AddressClass::Public => true,
+        AddressClass::Private => {
+            scope == NetworkScope::AllowPrivate
+                || private.iter().any(|net| net.contains(canonical(ip)))
         }
-        Network::Nowhere => false,
+        AddressClass::Unroutable => false,
     }
 }
 
 /// What a host is, judged by its text alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Host {
+pub(super) enum HostKind {
     /// An address, in any notation.
     Address(IpAddr),
     /// It ends in a number but is not an address, so other programs may read it in different ways.
-    Odd,
+    Ambiguous,
     /// A name.
     Name,
 }
 
 /// Reads a host like browsers and the resolver of the system (the IPv4 parser of the WHATWG's URL standard): `127.1`,
 /// `0x7f.1` and `2130706433` are addresses as well.
-pub(super) fn read_host(host: &str) -> Host {
+pub(super) fn classify_host(host: &str) -> HostKind {
     if let Ok(ip) = host.parse() {
-        return Host::Address(ip);
+        return HostKind::Address(ip);
     }
     let last = host.rsplit('.').next().unwrap_or_default();
-    let is_number =
-        !last.is_empty() && (last.bytes().all(|b| b.is_ascii_digit()) || number(last).is_some());
+    let is_number = !last.is_empty()
+        && (last.bytes().all(|b| b.is_ascii_digit()) || parse_ipv4_number(last).is_some());
     if !is_number {
-        return Host::Name;
+        return HostKind::Name;
     }
-    let numbers: Option<Vec<u64>> = host.split('.').map(number).collect();
+    let numbers: Option<Vec<u64>> = host.split('.').map(parse_ipv4_number).collect();
     let address = numbers.and_then(|numbers| {
         let (last, first) = numbers.split_last()?;
         let shift = 8 * first.len().min(4);
@@ -134,17 +139,17 @@ pub(super) fn read_host(host: &str) -> Host {
         let high = first
             .iter()
             .enumerate()
-            .map(|(at, part)| part << (24 - 8 * at.min(3)))
+            .map(|(index, part)| part << (24 - 8 * index.min(3)))
             .sum::<u64>();
         fits.then(|| u32::try_from(high + last).ok()).flatten()
     });
-    address.map_or(Host::Odd, |bits| {
-        Host::Address(IpAddr::V4(Ipv4Addr::from_bits(bits)))
+    address.map_or(HostKind::Ambiguous, |bits| {
+        HostKind::Address(IpAddr::V4(Ipv4Addr::from_bits(bits)))
     })
 }
 
 /// A number in an address: decimal, hexadecimal after `0x`, or octal after `0`.
-fn number(text: &str) -> Option<u64> {
+fn parse_ipv4_number(text: &str) -> Option<u64> {
     let (digits, radix) = match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         Some("") => return Some(0),
         Some(digits) => (digits, 16),
@@ -168,17 +173,17 @@ fn canonical(ip: IpAddr) -> IpAddr {
     ip.to_canonical()
 }
 
-pub(super) fn network_of(ip: IpAddr) -> Network {
+pub(super) fn classify_address(ip: IpAddr) -> AddressClass {
     match canonical(ip) {
-        IpAddr::V4(ip) => network_of_v4(ip),
-        IpAddr::V6(ip) => network_of_v6(ip),
+        IpAddr::V4(ip) => classify_v4(ip),
+        IpAddr::V6(ip) => classify_v6(ip),
     }
 }
 
-fn network_of_v4(ip: Ipv4Addr) -> Network {
+fn classify_v4(ip: Ipv4Addr) -> AddressClass {
     let [a, b, c, _] = ip.octets();
     match (a, b, c) {
-        (0 | 224..=255, _, _) => Network::Nowhere,
+        (0 | 224..=255, _, _) => AddressClass::Unroutable,
         (10 | 127, _, _)
         | (172, 16..=31, _)
         | (192, 168, _)
@@ -187,32 +192,34 @@ fn network_of_v4(ip: Ipv4Addr) -> Network {
         | (198, 18..=19, _)
         | (192, 0, 0 | 2)
         | (198, 51, 100)
-        | (203, 0, 113) => Network::Private,
-        _ => Network::Public,
+        | (203, 0, 113) => AddressClass::Private,
+        _ => AddressClass::Public,
     }
 }
 
-fn network_of_v6(ip: Ipv6Addr) -> Network {
-    let words = ip.segments();
-    let [a, b, c, ..] = words;
-    let [.., y, z] = words;
+fn classify_v6(ip: Ipv6Addr) -> AddressClass {
+    let segments = ip.segments();
+    let [a, b, c, ..] = segments;
+    let [.., y, z] = segments;
     let embedded = |high: u16, low: u16| {
         let [one, two] = high.to_be_bytes();
         let [three, four] = low.to_be_bytes();
-        network_of_v4(Ipv4Addr::new(one, two, three, four))
+        classify_v4(Ipv4Addr::new(one, two, three, four))
     };
     match (a, b) {
-        _ if ip.is_unspecified() => Network::Nowhere,
-        _ if ip.is_loopback() => Network::Private,
-        (0xff00..=0xffff, _) => Network::Nowhere,
+        _ if ip.is_unspecified() => AddressClass::Unroutable,
+        _ if ip.is_loopback() => AddressClass::Private,
+        (0xff00..=0xffff, _) => AddressClass::Unroutable,
         // Unique local, link-local, and the former site-local addresses.
-        (0xfc00..=0xfdff | 0xfe80..=0xfeff, _) => Network::Private,
+        (0xfc00..=0xfdff | 0xfe80..=0xfeff, _) => AddressClass::Private,
         // Translated and tunnelled IPv4 addresses; the IPv4 address at the end of the tunnel counts.
         (0x64, 0xff9b) if c == 0 => embedded(y, z),
         (0x2002, high) => embedded(high, c),
-        (0x2001, 0..=0x1ff | 0xdb8) | (0x64, 0xff9b) | (0, _) | (0x3fff, _) => Network::Private,
-        (0x2000..=0x3fff, _) => Network::Public,
-        _ => Network::Nowhere,
+        (0x2001, 0..=0x1ff | 0xdb8) | (0x64, 0xff9b) | (0, _) | (0x3fff, _) => {
+            AddressClass::Private
+        }
+        (0x2000..=0x3fff, _) => AddressClass::Public,
+        _ => AddressClass::Unroutable,
     }
 }
 
@@ -221,8 +228,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_told_apart() {
-        use Network::{Nowhere, Private, Public};
+    fn classifies_addresses() {
+        use AddressClass::{Private, Public, Unroutable};
         for (text, network) in [
             ("8.8.8.8", Public),
             ("172.15.0.1", Public),
@@ -237,16 +244,16 @@ mod tests {
             ("100.128.0.1", Public),
             ("192.0.2.1", Private),
             ("192.0.1.1", Public),
-            ("0.0.0.0", Nowhere),
-            ("0.1.2.3", Nowhere),
-            ("224.0.0.1", Nowhere),
-            ("255.255.255.255", Nowhere),
+            ("0.0.0.0", Unroutable),
+            ("0.1.2.3", Unroutable),
+            ("224.0.0.1", Unroutable),
+            ("255.255.255.255", Unroutable),
             ("2a00:1450::1", Public),
             ("::1", Private),
-            ("::", Nowhere),
+            ("::", Unroutable),
             ("fe80::1", Private),
             ("fd00::1", Private),
-            ("ff02::1", Nowhere),
+            ("ff02::1", Unroutable),
             ("::ffff:127.0.0.1", Private),
             ("::ffff:8.8.8.8", Public),
             ("::127.0.0.1", Private),
@@ -257,56 +264,60 @@ mod tests {
             ("2002:808:808::", Public),
             ("2001::1", Private),
             ("2001:db8::1", Private),
-            ("4000::1", Nowhere),
+            ("4000::1", Unroutable),
         ] {
-            assert_eq!(network_of(text.parse().unwrap()), network, "{text}");
+            assert_eq!(classify_address(text.parse().unwrap()), network, "{text}");
         }
     }
 
     #[test]
-    fn private_addresses_are_called_only_where_that_is_allowed() {
-        let inside: IpAddr = "10.1.2.3".parse().unwrap();
+    fn private_addresses_need_permission() {
+        let internal: IpAddr = "10.1.2.3".parse().unwrap();
         let mapped: IpAddr = "::ffff:10.1.2.3".parse().unwrap();
-        let nowhere: IpAddr = "0.0.0.0".parse().unwrap();
-        let campus = [read_cidr("10.0.0.0/8")];
-        assert!(!may_call(inside, Reach::Public, &[]));
-        assert!(may_call(inside, Reach::Named, &[]));
-        assert!(may_call(inside, Reach::Public, &campus));
-        assert!(may_call(mapped, Reach::Public, &campus));
+        let unroutable: IpAddr = "0.0.0.0".parse().unwrap();
+        let campus = [parse_cidr("10.0.0.0/8")];
+        assert!(!may_call(internal, NetworkScope::Public, &[]));
+        assert!(may_call(internal, NetworkScope::AllowPrivate, &[]));
+        assert!(may_call(internal, NetworkScope::Public, &campus));
+        assert!(may_call(mapped, NetworkScope::Public, &campus));
         assert!(!may_call(
             "127.0.0.1".parse().unwrap(),
-            Reach::Public,
+            NetworkScope::Public,
             &campus
         ));
-        assert!(!may_call(nowhere, Reach::Named, &[read_cidr("0.0.0.0/0")]));
+        assert!(!may_call(
+            unroutable,
+            NetworkScope::AllowPrivate,
+            &[parse_cidr("0.0.0.0/0")]
+        ));
     }
 
-    fn read_cidr(text: &str) -> Cidr {
-        use castor_config::value::Value as _;
+    fn parse_cidr(text: &str) -> Cidr {
+        use castor_config::value::SettingValue as _;
         let text = toml::Value::String(text.to_owned());
         Cidr::from_toml(&text, std::path::Path::new("")).unwrap()
     }
 
     #[test]
-    fn names_that_mix_networks_are_called_where_they_may() {
-        let target = Target::parse("https://a.example/").unwrap();
-        let found = || {
+    fn mixed_dns_results_are_filtered() {
+        let target = CallTarget::parse("https://a.example/").unwrap();
+        let resolved = || {
             vec![
                 "10.0.0.1:443".parse().unwrap(),
                 "8.8.8.8:443".parse().unwrap(),
             ]
         };
-        let public = allowed(&target, found(), Reach::Public, &[]).unwrap();
+        let public = filter_allowed(&target, resolved(), NetworkScope::Public, &[]).unwrap();
         assert_eq!(public, ["8.8.8.8:443".parse().unwrap()]);
-        let all = allowed(&target, found(), Reach::Named, &[]).unwrap();
+        let all = filter_allowed(&target, resolved(), NetworkScope::AllowPrivate, &[]).unwrap();
         assert_eq!(all.len(), 2);
-        let inside = vec!["10.0.0.1:443".parse().unwrap()];
-        let refused = allowed(&target, inside, Reach::Public, &[]);
-        assert_eq!(refused, Err(CallError::Private("a.example".into())));
+        let internal = vec!["10.0.0.1:443".parse().unwrap()];
+        let refused = filter_allowed(&target, internal, NetworkScope::Public, &[]);
+        assert_eq!(refused, Err(CallError::PrivateAddress("a.example".into())));
     }
 
     #[test]
-    fn an_address_is_one_however_it_is_written() {
+    fn recognizes_all_address_notations() {
         for (text, address) in [
             ("127.0.0.1", "127.0.0.1"),
             ("127.1", "127.0.0.1"),
@@ -319,10 +330,10 @@ mod tests {
             ("0x", "0.0.0.0"),
             ("::1", "::1"),
         ] {
-            let address = Host::Address(address.parse().unwrap());
-            assert_eq!(read_host(text), address, "{text}");
+            let address = HostKind::Address(address.parse().unwrap());
+            assert_eq!(classify_host(text), address, "{text}");
         }
-        for odd in [
+        for host in [
             "1.2.3.4.5",
             "256.1",
             "1.2.3.256",
@@ -333,28 +344,28 @@ mod tests {
             "1..1",
             "127.0.0.08",
         ] {
-            assert_eq!(read_host(odd), Host::Odd, "{odd}");
+            assert_eq!(classify_host(host), HostKind::Ambiguous, "{host}");
         }
         for name in ["a.example", "1.example", "0xg", "x1", "1e3", "a"] {
-            assert_eq!(read_host(name), Host::Name, "{name}");
+            assert_eq!(classify_host(name), HostKind::Name, "{name}");
         }
     }
 
     #[tokio::test]
-    async fn other_spellings_of_an_address_end_as_the_address() {
+    async fn alternative_notations_do_not_bypass_check() {
         let resolver = Resolver::new();
-        let limit = Duration::from_secs(5);
+        let timeout = Duration::from_secs(5);
         // The system either reads it as an address, which is then checked, or finds none.
-        for odd in ["127.1", "0x7f000001", "2130706433"] {
-            if let Ok(found) = resolver.resolve(odd, 443, limit).await {
-                let target = Target::parse(&format!("https://{odd}/")).unwrap();
+        for host in ["127.1", "0x7f000001", "2130706433"] {
+            if let Ok(resolved) = resolver.resolve(host, 443, timeout).await {
+                let target = CallTarget::parse(&format!("https://{host}/")).unwrap();
                 assert!(
-                    allowed(&target, found, Reach::Public, &[]).is_err(),
-                    "{odd}"
+                    filter_allowed(&target, resolved, NetworkScope::Public, &[]).is_err(),
+                    "{host}"
                 );
             }
         }
-        let local = resolver.resolve("localhost", 443, limit).await.unwrap();
-        assert!(local.iter().all(|at| at.ip().is_loopback()));
+        let local = resolver.resolve("localhost", 443, timeout).await.unwrap();
+        assert!(local.iter().all(|address| address.ip().is_loopback()));
     }
 }

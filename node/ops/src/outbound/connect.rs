@@ -9,98 +9,106 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::address::{self, Host, Resolver};
-use super::trust::Trust;
-use super::{CallError, Reach, Target};
+use super::address::{self, HostKind, Resolver};
+use super::trust::OutboundTrust;
+use super::{CallError, CallTarget, NetworkScope};
 use castor_config as config;
 
 /// Longest answer of a proxy to `CONNECT`.
-const PROXY_ANSWER_MAX: usize = 8192;
+const MAX_PROXY_RESPONSE_BYTES: usize = 8192;
 
 /// A connection for HTTP.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+pub(super) trait ClientStream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ClientStream for T {}
 
-pub(super) struct Connected {
-    pub(super) stream: Box<dyn Stream>,
+pub(super) struct OutboundConnection {
+    pub(super) stream: Box<dyn ClientStream>,
     /// Whether requests need the whole URL, because they go through a proxy without TLS.
     pub(super) by_proxy: bool,
 }
 
 /// Connects to a target, or to the proxy if one is configured.
 pub(super) async fn connect(
-    target: &Target,
-    reach: Reach,
-    config: &config::Outbound,
+    target: &CallTarget,
+    scope: NetworkScope,
+    config: &config::OutboundConfig,
     resolver: &Resolver,
-    trust: &Trust,
-) -> Result<Connected, CallError> {
-    let limit = config.connect_timeout.0;
-    let (addresses, by_proxy) = find(target, reach, config, resolver).await?;
-    let opened = tokio::time::timeout(limit, async {
-        let mut stream = open(target, &addresses, limit).await?;
+    trust: &OutboundTrust,
+) -> Result<OutboundConnection, CallError> {
+    let timeout = config.connect_timeout.0;
+    let (addresses, by_proxy) = resolve_route(target, scope, config, resolver).await?;
+    let connection = tokio::time::timeout(timeout, async {
+        let mut stream = connect_tcp(target, &addresses, timeout).await?;
         if by_proxy && target.tls {
-            tunnel(&mut stream, target, trust).await?;
+            open_tunnel(&mut stream, target, trust).await?;
         }
-        secure(target, stream, trust).await
+        start_tls(target, stream, trust).await
     });
-    let stream = opened
+    let stream = connection
         .await
         .unwrap_or_else(|_| Err(CallError::Timeout(target.host.clone())))?;
-    Ok(Connected { stream, by_proxy })
+    Ok(OutboundConnection { stream, by_proxy })
 }
 
 /// The addresses of a target that may be called, or those of the proxy; says which.
-pub(super) async fn find(
-    target: &Target,
-    reach: Reach,
-    config: &config::Outbound,
+pub(super) async fn resolve_route(
+    target: &CallTarget,
+    scope: NetworkScope,
+    config: &config::OutboundConfig,
     resolver: &Resolver,
 ) -> Result<(Vec<SocketAddr>, bool), CallError> {
-    let limit = config.connect_timeout.0;
+    let timeout = config.connect_timeout.0;
     // *Security*: passwords and secrets may use plain HTTP on loopback only because they stay on this host.
     let direct = (!target.tls && target.is_loopback())
-        || config.no_proxy.iter().any(|host| host.covers(&target.host));
+        || config
+            .no_proxy
+            .iter()
+            .any(|host| host.matches(&target.host));
     match config.proxy.as_ref().filter(|_| !direct) {
         None => {
-            let found = resolver.resolve(&target.host, target.port, limit).await?;
-            let allowed = address::allowed(target, found, reach, &config.private_networks)?;
+            let resolved = resolver.resolve(&target.host, target.port, timeout).await?;
+            let allowed =
+                address::filter_allowed(target, resolved, scope, &config.private_networks)?;
             Ok((allowed, false))
         }
         Some(proxy) => {
-            check_unresolved(target, reach, config)?;
-            let place = &proxy.0;
-            let found = resolver.resolve(&place.host, place.port, limit).await?;
-            Ok((found, true))
+            check_unresolved(target, scope, config)?;
+            let endpoint = &proxy.0;
+            let resolved = resolver
+                .resolve(&endpoint.host, endpoint.port, timeout)
+                .await?;
+            Ok((resolved, true))
         }
     }
 }
 
 /// Checks what is possible without the address, which the proxy will look up.
 fn check_unresolved(
-    target: &Target,
-    reach: Reach,
-    config: &config::Outbound,
+    target: &CallTarget,
+    scope: NetworkScope,
+    config: &config::OutboundConfig,
 ) -> Result<(), CallError> {
-    let refused = match address::read_host(&target.host) {
-        Host::Address(ip) => !address::may_call(ip, reach, &config.private_networks),
-        Host::Odd => true,
-        Host::Name => reach != Reach::Named && address::is_local_name(&target.host),
+    let refused = match address::classify_host(&target.host) {
+        HostKind::Address(ip) => !address::may_call(ip, scope, &config.private_networks),
+        HostKind::Ambiguous => true,
+        HostKind::Name => {
+            scope != NetworkScope::AllowPrivate && address::is_local_name(&target.host)
+        }
     };
     if refused {
-        return Err(CallError::Private(target.host.clone()));
+        return Err(CallError::PrivateAddress(target.host.clone()));
     }
     Ok(())
 }
 
 /// Connects to the first address that answers.
-async fn open(
-    target: &Target,
+async fn connect_tcp(
+    target: &CallTarget,
     addresses: &[SocketAddr],
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<TcpStream, CallError> {
-    let opened = addresses::first(addresses, limit, TcpStream::connect).await;
-    let stream = opened.map_err(|error: std::io::Error| {
+    let connection = addresses::race(addresses, timeout, TcpStream::connect).await;
+    let stream = connection.map_err(|error: std::io::Error| {
         CallError::Connect(target.host.clone(), error.kind().to_string())
     })?;
     // Sends each write at once; there is only one.
@@ -109,10 +117,14 @@ async fn open(
 }
 
 /// Asks the proxy for a tunnel.
-async fn tunnel(stream: &mut TcpStream, target: &Target, trust: &Trust) -> Result<(), CallError> {
-    let refused = |says: &str| CallError::Proxy(target.host.clone(), says.to_owned());
-    let failed = |says: String| CallError::ProxyFailed(target.host.clone(), says);
-    let place = target.authority();
+async fn open_tunnel(
+    stream: &mut TcpStream,
+    target: &CallTarget,
+    trust: &OutboundTrust,
+) -> Result<(), CallError> {
+    let refused = |message: &str| CallError::Proxy(target.host.clone(), message.to_owned());
+    let failed = |message: String| CallError::ProxyFailed(target.host.clone(), message);
+    let endpoint = target.authority();
     let credentials = trust
         .proxy_authorization
         .as_ref()
@@ -120,21 +132,21 @@ async fn tunnel(stream: &mut TcpStream, target: &Target, trust: &Trust) -> Resul
     let credentials = credentials
         .map(|value| format!("Proxy-Authorization: {value}\r\n"))
         .unwrap_or_default();
-    let ask = format!("CONNECT {place} HTTP/1.1\r\nHost: {place}\r\n{credentials}\r\n");
-    let sent = stream.write_all(ask.as_bytes()).await;
+    let request = format!("CONNECT {endpoint} HTTP/1.1\r\nHost: {endpoint}\r\n{credentials}\r\n");
+    let sent = stream.write_all(request.as_bytes()).await;
     sent.map_err(|error| failed(error.kind().to_string()))?;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // Reads single bytes, because the data after the head belongs to TLS.
-    while !answer.ends_with(b"\r\n\r\n") {
-        if answer.len() >= PROXY_ANSWER_MAX {
+    while !response.ends_with(b"\r\n\r\n") {
+        if response.len() >= MAX_PROXY_RESPONSE_BYTES {
             return Err(refused("its answer is too long"));
         }
         match stream.read_u8().await {
-            Ok(byte) => answer.push(byte),
+            Ok(byte) => response.push(byte),
             Err(error) => return Err(failed(error.kind().to_string())),
         }
     }
-    let text = String::from_utf8_lossy(&answer);
+    let text = String::from_utf8_lossy(&response);
     let status = text.strip_prefix("HTTP/1.").and_then(|rest| rest.get(2..5));
     match status.and_then(|status| status.parse::<u16>().ok()) {
         Some(200..=299) => Ok(()),
@@ -145,29 +157,31 @@ async fn tunnel(stream: &mut TcpStream, target: &Target, trust: &Trust) -> Resul
     }
 }
 
-async fn secure(
-    target: &Target,
+async fn start_tls(
+    target: &CallTarget,
     stream: TcpStream,
-    trust: &Trust,
-) -> Result<Box<dyn Stream>, CallError> {
+    trust: &OutboundTrust,
+) -> Result<Box<dyn ClientStream>, CallError> {
     if !target.tls {
         return Ok(Box::new(stream));
     }
-    let wrong = |says: String| CallError::Tls(target.host.clone(), says);
+    let tls_error = |message: String| CallError::Tls(target.host.clone(), message);
     let name = ServerName::try_from(target.host.clone())
-        .map_err(|_| wrong("its name is not valid in a certificate".to_owned()))?;
+        .map_err(|_| tls_error("its name is not valid in a certificate".to_owned()))?;
     let connector = TlsConnector::from(trust.config.clone());
     let stream = connector.connect(name, stream).await;
-    Ok(Box::new(stream.map_err(|error| wrong(message(&error)))?))
+    Ok(Box::new(
+        stream.map_err(|error| tls_error(describe_tls_error(&error)))?,
+    ))
 }
 
 /// The problem in words for operators. A common mistake in certificates made by hand gets its own text, because that of
 /// the library does not explain it.
-fn message(error: &std::io::Error) -> String {
-    let says = error.to_string();
-    if says.contains("CaUsedAsEndEntity") {
+fn describe_tls_error(error: &std::io::Error) -> String {
+    let message = error.to_string();
+    if message.contains("CaUsedAsEndEntity") {
         "its certificate is a CA certificate (CA:TRUE), which a server must not use".to_owned()
     } else {
-        says
+        message
     }
 }

@@ -8,16 +8,16 @@ pub enum CallError {
     Url(&'static str),
     /// The URL is plain HTTP, but the call requires TLS.
     #[error("the URL is not https")]
-    Plain,
+    TlsRequired,
     /// Too many calls are waiting, or this one waited too long.
     #[error("too many requests to services are under way")]
     Busy,
     /// The name has no address, or the look-up took too long.
     #[error("no address was found for {0}")]
-    Name(String),
+    Dns(String),
     /// The host is in a network where this application may not be called.
     #[error("{0} is in a private network, and the service definition does not name it")]
-    Private(String),
+    PrivateAddress(String),
     /// The connection was refused or failed.
     #[error("cannot connect to {0}: {1}")]
     Connect(String, String),
@@ -46,10 +46,10 @@ impl CallError {
     pub fn outcome(&self) -> &'static str {
         match self {
             Self::Url(_) => "bad_url",
-            Self::Plain => "plain",
+            Self::TlsRequired => "plain",
             Self::Busy => "busy",
-            Self::Name(_) => "no_address",
-            Self::Private(_) => "private",
+            Self::Dns(_) => "no_address",
+            Self::PrivateAddress(_) => "private",
             Self::Connect(..) => "connect",
             Self::Proxy(..) | Self::ProxyFailed(..) => "proxy",
             Self::Tls(..) => "tls",
@@ -61,29 +61,29 @@ impl CallError {
 
     /// The cause in a few words, without the host.
     pub fn reason(&self) -> String {
-        let says = match self {
-            Self::Url(why) => return format!("the URL cannot be called: {why}"),
-            Self::Plain => "not https",
+        let text = match self {
+            Self::Url(detail) => return format!("the URL cannot be called: {detail}"),
+            Self::TlsRequired => "not https",
             Self::Busy => "too many requests under way",
-            Self::Name(_) => "no address found",
-            Self::Private(_) => "private address",
+            Self::Dns(_) => "no address found",
+            Self::PrivateAddress(_) => "private address",
             Self::Timeout(_) => "timeout",
             Self::TooLarge(_) => "the answer is too large",
-            Self::Connect(_, why) => return why.clone(),
-            Self::Proxy(_, why) | Self::ProxyFailed(_, why) => {
-                return format!("refused by the proxy: {why}");
+            Self::Connect(_, detail) => return detail.clone(),
+            Self::Proxy(_, detail) | Self::ProxyFailed(_, detail) => {
+                return format!("refused by the proxy: {detail}");
             }
-            Self::Tls(_, why) => return format!("TLS: {why}"),
-            Self::Broken(_, why) => return format!("no answer: {why}"),
+            Self::Tls(_, detail) => return format!("TLS: {detail}"),
+            Self::Broken(_, detail) => return format!("no answer: {detail}"),
         };
-        says.to_owned()
+        text.to_owned()
     }
 
     /// Whether the same call may succeed a little later.
-    pub fn is_passing(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         !matches!(
             self,
-            Self::Url(_) | Self::Plain | Self::Private(_) | Self::TooLarge(_)
+            Self::Url(_) | Self::TlsRequired | Self::PrivateAddress(_) | Self::TooLarge(_)
         )
     }
 }

@@ -48,15 +48,15 @@ impl OutboundMetrics {
     }
 
     /// Counts a call as running until the returned value is dropped.
-    pub(super) fn enter(&self) -> InFlight {
+    pub(super) fn track_in_flight(&self) -> InFlightGuard {
         self.in_flight.inc();
-        InFlight(self.in_flight.clone())
+        InFlightGuard(self.in_flight.clone())
     }
 }
 
-pub(super) struct InFlight(IntGauge);
+pub(super) struct InFlightGuard(IntGauge);
 
-impl Drop for InFlight {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.0.dec();
     }

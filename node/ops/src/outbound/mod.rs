@@ -34,30 +34,30 @@ use hyper::body::Body as _;
 use hyper_util::rt::TokioIo;
 
 use crate::metrics::VERSION;
-use castor_config::Live;
+use castor_config::LiveConfig;
 use castor_util::boxed;
 use castor_util::clock;
 
 pub use error::CallError;
 pub use metrics::OutboundMetrics;
-pub use target::Target;
-pub use trust::authorities;
-pub use trust::{Trust, TrustError};
+pub use target::CallTarget;
+pub use trust::load_root_store;
+pub use trust::{OutboundTrust, TrustError};
 
 use address::Resolver;
-use connect::Connected;
-use slots::Slots;
+use connect::OutboundConnection;
+use slots::CallLimiter;
 
 /// Largest head of an answer.
-const HEAD_MAX: usize = 32 * 1024;
+const MAX_HEAD_BYTES: usize = 32 * 1024;
 /// Most headers of an answer.
-const HEADERS_MAX: usize = 100;
+const MAX_HEADERS: usize = 100;
 /// From this length on, in bytes, a body gets all the room that it may need.
-const LONG: usize = 4 << 20;
+const LARGE_BODY_BYTES: usize = 4 << 20;
 
 /// The reason for a call; label of the metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub enum CallPurpose {
     /// A session has ended.
     Logout,
     /// A proxy-granting ticket has to be delivered.
@@ -74,7 +74,7 @@ pub enum Purpose {
     Hook,
 }
 
-impl Purpose {
+impl CallPurpose {
     fn as_str(self) -> &'static str {
         match self {
             Self::Logout => "logout",
@@ -90,23 +90,23 @@ impl Purpose {
 
 /// The networks to which a call may go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reach {
+pub enum NetworkScope {
     /// Public networks, and `outbound.private_networks`.
     Public,
     /// Also private, loopback and link-local networks, because the service definition names this very host.
-    Named,
+    AllowPrivate,
 }
 
 /// The body of a POST.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Posted {
+pub struct PostBody {
     /// Its media type.
     pub media_type: &'static str,
     /// Its content.
     pub content: Bytes,
 }
 
-impl Posted {
+impl PostBody {
     /// An encoded form.
     pub fn form(content: impl Into<Bytes>) -> Self {
         Self {
@@ -120,33 +120,33 @@ impl Posted {
 #[derive(Clone)]
 pub struct OutboundRequest {
     /// The reason for the call.
-    pub purpose: Purpose,
+    pub purpose: CallPurpose,
     /// The URL.
-    pub target: Target,
+    pub target: CallTarget,
     /// The networks to which the call may go.
-    pub reach: Reach,
+    pub scope: NetworkScope,
     /// Whether the URL may be plain `http`.
-    pub plain: bool,
+    pub allow_http: bool,
     /// The body of a POST, sent in one write with its head. Without it, the request is a GET.
-    pub posted: Option<Posted>,
+    pub body: Option<PostBody>,
     /// Most bytes of the answer's body to read; 0 to ignore the body.
-    pub answer_max: usize,
+    pub max_response_bytes: usize,
 }
 
 /// How slowly a long answer may come.
 #[derive(Debug, Clone, Copy)]
-pub struct Patience {
+pub struct DownloadTimeouts {
     /// For the head of the answer, and then for each `step` of its body.
-    pub pause: Duration,
+    pub stall: Duration,
     /// In bytes.
-    pub step: usize,
+    pub step_bytes: usize,
     /// For the whole body.
-    pub most: Duration,
+    pub total: Duration,
 }
 
 /// The answer of an application.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct OutboundResponse {
     /// The status. A redirect is not followed, so its status appears here.
     pub status: StatusCode,
     /// Its headers.
@@ -157,31 +157,31 @@ pub struct Answer {
 
 /// Calls applications; cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Outbound {
-    shared: Arc<Shared>,
+pub struct OutboundClient {
+    shared: Arc<ClientInner>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    config: Live,
-    trust: ArcSwap<Trust>,
+struct ClientInner {
+    config: LiveConfig,
+    trust: ArcSwap<OutboundTrust>,
     resolver: Resolver,
-    slots: Slots,
+    slots: CallLimiter,
     /// For calls that a login waits for, so that a burst of logouts does not delay them.
-    login_slots: Slots,
+    login_slots: CallLimiter,
     /// A hook that hangs must not delay other calls.
-    hook_slots: Slots,
+    hook_slots: CallLimiter,
     metrics: OutboundMetrics,
 }
 
-impl Outbound {
+impl OutboundClient {
     /// Creates a caller that follows `config`, also after a reload.
-    pub fn new(config: Live, trust: Trust, metrics: OutboundMetrics) -> Self {
+    pub fn new(config: LiveConfig, trust: OutboundTrust, metrics: OutboundMetrics) -> Self {
         Self {
-            shared: Arc::new(Shared {
-                slots: Slots::new(),
-                login_slots: Slots::new(),
-                hook_slots: Slots::new(),
+            shared: Arc::new(ClientInner {
+                slots: CallLimiter::new(),
+                login_slots: CallLimiter::new(),
+                hook_slots: CallLimiter::new(),
                 config,
                 trust: ArcSwap::from_pointee(trust),
                 resolver: Resolver::new(),
@@ -191,16 +191,16 @@ impl Outbound {
     }
 
     /// Replaces the trusted certificates, from the next call on.
-    pub fn set_trust(&self, trust: Trust) {
+    pub fn set_trust(&self, trust: OutboundTrust) {
         self.shared.trust.store(Arc::new(trust));
     }
 
     /// Whether a call to this host would be tried at all; calls nobody.
-    pub async fn allows(&self, target: &Target, reach: Reach) -> bool {
+    pub async fn allows(&self, target: &CallTarget, scope: NetworkScope) -> bool {
         let shared = &*self.shared;
         let config = shared.config.load().outbound.clone();
-        let found = connect::find(target, reach, &config, &shared.resolver).await;
-        found.is_ok()
+        let route = connect::resolve_route(target, scope, &config, &shared.resolver).await;
+        route.is_ok()
     }
 
     /// Calls an application; takes at most `outbound.timeout`.
@@ -210,7 +210,7 @@ impl Outbound {
     /// # Errors
     /// [`CallError`]; an answer with any status is not an error.
     #[boxed]
-    pub async fn call(&self, call: OutboundRequest) -> Result<Answer, CallError> {
+    pub async fn call(&self, call: OutboundRequest) -> Result<OutboundResponse, CallError> {
         self.download(call, HeaderMap::new(), None).await
     }
 
@@ -223,21 +223,21 @@ impl Outbound {
         &self,
         call: OutboundRequest,
         headers: HeaderMap,
-        patience: Option<Patience>,
-    ) -> Result<Answer, CallError> {
+        timeouts: Option<DownloadTimeouts>,
+    ) -> Result<OutboundResponse, CallError> {
         let shared = &*self.shared;
-        let began = clock::monotonic();
+        let start = clock::monotonic();
         let purpose = call.purpose.as_str();
-        let _in_flight = shared.metrics.enter();
-        let result = shared.bounded(call, headers, patience).await;
-        let took = began.elapsed().as_secs_f64();
+        let _in_flight = shared.metrics.track_in_flight();
+        let result = shared.execute(call, headers, timeouts).await;
+        let seconds = start.elapsed().as_secs_f64();
         shared
             .metrics
             .duration
             .with_label_values(&[purpose])
-            .observe(took);
+            .observe(seconds);
         let outcome = match &result {
-            Ok(answer) => class(answer.status),
+            Ok(response) => status_class(response.status),
             Err(error) => error.outcome(),
         };
         shared
@@ -250,10 +250,10 @@ impl Outbound {
 }
 
 /// Calls to IdPs and Duo that may run at once, at least. A whole class returns from one provider within a second.
-const LOGINS_MIN: usize = 512;
+const MIN_LOGIN_SLOTS: usize = 512;
 
 /// The label for an answered call.
-fn class(status: StatusCode) -> &'static str {
+fn status_class(status: StatusCode) -> &'static str {
     match status.as_u16() {
         200..=299 => "2xx",
         300..=399 => "3xx",
@@ -263,135 +263,137 @@ fn class(status: StatusCode) -> &'static str {
     }
 }
 
-impl Shared {
-    async fn bounded(
+impl ClientInner {
+    async fn execute(
         &self,
         call: OutboundRequest,
         mut headers: HeaderMap,
-        patience: Option<Patience>,
-    ) -> Result<Answer, CallError> {
+        timeouts: Option<DownloadTimeouts>,
+    ) -> Result<OutboundResponse, CallError> {
         let config = self.config.load().outbound.clone();
-        if !call.target.tls && !call.plain {
-            return Err(CallError::Plain);
+        if !call.target.tls && !call.allow_http {
+            return Err(CallError::TlsRequired);
         }
-        let usual = match call.purpose {
-            Purpose::Hook => self.config.load().hook.timeout.0,
+        let default_timeout = match call.purpose {
+            CallPurpose::Hook => self.config.load().hook.timeout.0,
             _ => config.timeout.0,
         };
-        let limit = patience.map_or(usual, |patience| patience.pause);
-        let began = clock::timer_now();
-        let (most, per_host) = (config.max_concurrent, config.max_per_host);
-        let (slots, most, per_host) = match call.purpose {
-            Purpose::Upstream | Purpose::Duo | Purpose::Password => (
+        let limit = timeouts.map_or(default_timeout, |timeouts| timeouts.stall);
+        let start = clock::timer_now();
+        let (max_total, per_host) = (config.max_concurrent, config.max_per_host);
+        let (slots, max_total, per_host) = match call.purpose {
+            CallPurpose::Upstream | CallPurpose::Duo | CallPurpose::Password => (
                 &self.login_slots,
-                most.max(LOGINS_MIN),
-                per_host.max(LOGINS_MIN / 2),
+                max_total.max(MIN_LOGIN_SLOTS),
+                per_host.max(MIN_LOGIN_SLOTS / 2),
             ),
-            Purpose::Hook => (&self.hook_slots, LOGINS_MIN / 2, LOGINS_MIN / 2),
-            Purpose::Logout | Purpose::ProxyCallback | Purpose::Metadata => {
-                (&self.slots, most, per_host)
+            CallPurpose::Hook => (&self.hook_slots, MIN_LOGIN_SLOTS / 2, MIN_LOGIN_SLOTS / 2),
+            CallPurpose::Logout | CallPurpose::ProxyCallback | CallPurpose::Metadata => {
+                (&self.slots, max_total, per_host)
             }
         };
-        let turn = slots.acquire(&call.target.host, most, per_host);
-        let turn = tokio::time::timeout(limit, turn).await;
-        let _turn = turn.unwrap_or(Err(CallError::Busy))?;
-        let left = || {
-            let left = limit.saturating_sub(began.elapsed());
-            left.max(Duration::from_millis(1))
+        let permit = slots.acquire(&call.target.host, max_total, per_host);
+        let permit = tokio::time::timeout(limit, permit).await;
+        let _permit = permit.unwrap_or(Err(CallError::Busy))?;
+        let remaining = || {
+            let remaining = limit.saturating_sub(start.elapsed());
+            remaining.max(Duration::from_millis(1))
         };
-        let late = |_| CallError::Timeout(call.target.host.clone());
-        let asked = async {
+        let timed_out = |_| CallError::Timeout(call.target.host.clone());
+        let pending = async {
             let trust = self.trust.load_full();
             let connected =
-                connect::connect(&call.target, call.reach, &config, &self.resolver, &trust).await?;
+                connect::connect(&call.target, call.scope, &config, &self.resolver, &trust).await?;
             if connected.by_proxy
                 && !call.target.tls
                 && let Some(value) = &trust.proxy_authorization
             {
                 headers.insert(header::PROXY_AUTHORIZATION, value.clone());
             }
-            ask(&call, headers, connected).await
+            send_request(&call, headers, connected).await
         };
-        let asked = tokio::time::timeout(left(), asked).await.map_err(late)??;
-        let patience = patience.unwrap_or(Patience {
-            pause: limit,
-            step: 1,
-            most: left(),
-        });
-        let reading = read(&call, asked, patience);
-        tokio::time::timeout(patience.most, reading)
+        let pending = tokio::time::timeout(remaining(), pending)
             .await
-            .map_err(late)?
+            .map_err(timed_out)??;
+        let timeouts = timeouts.unwrap_or(DownloadTimeouts {
+            stall: limit,
+            step_bytes: 1,
+            total: remaining(),
+        });
+        let body = read_body(&call, pending, timeouts);
+        tokio::time::timeout(timeouts.total, body)
+            .await
+            .map_err(timed_out)?
     }
 }
 
 /// An answer whose body is still to come.
 struct OpenResponse {
-    answer: http::Response<hyper::body::Incoming>,
+    response: http::Response<hyper::body::Incoming>,
     _driver: AbortOnDrop,
 }
 
 /// Sends one request and reads the head of its answer.
-async fn ask(
+async fn send_request(
     call: &OutboundRequest,
     headers: HeaderMap,
-    connected: Connected,
+    connected: OutboundConnection,
 ) -> Result<OpenResponse, CallError> {
     let host = call.target.host.clone();
-    let broken = |error: &hyper::Error| CallError::Broken(host.clone(), cause(error));
-    let mut request = request(call, connected.by_proxy)?;
+    let broken = |error: &hyper::Error| CallError::Broken(host.clone(), describe_error(error));
+    let mut request = build_request(call, connected.by_proxy)?;
     request.headers_mut().extend(headers);
     let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
         // Sends head and body in one write, because some applications read a posted body only once.
         .writev(false)
-        .max_buf_size(HEAD_MAX)
-        .max_headers(HEADERS_MAX)
+        .max_buf_size(MAX_HEAD_BYTES)
+        .max_headers(MAX_HEADERS)
         .handshake(TokioIo::new(connected.stream))
         .await
         .map_err(|error| broken(&error))?;
     // The answer shows whether the connection failed.
     let driver = tokio::spawn(async move { drop(connection.await) });
     let driver = AbortOnDrop(driver);
-    let answer = sender.send_request(request).await;
+    let response = sender.send_request(request).await;
     Ok(OpenResponse {
-        answer: answer.map_err(|error| broken(&error))?,
+        response: response.map_err(|error| broken(&error))?,
         _driver: driver,
     })
 }
 
 /// Reads the body of an answer, as long as it makes progress.
-async fn read(
+async fn read_body(
     call: &OutboundRequest,
-    asked: OpenResponse,
-    patience: Patience,
-) -> Result<Answer, CallError> {
+    pending: OpenResponse,
+    timeouts: DownloadTimeouts,
+) -> Result<OutboundResponse, CallError> {
     let host = || call.target.host.clone();
-    let (head, body) = asked.answer.into_parts();
+    let (head, body) = pending.response.into_parts();
     let (status, headers) = (head.status, head.headers);
-    if call.answer_max == 0 {
-        return Ok(Answer {
+    if call.max_response_bytes == 0 {
+        return Ok(OutboundResponse {
             status,
             headers,
             body: Bytes::new(),
         });
     }
-    let mut body = Limited::new(body, call.answer_max);
+    let mut body = Limited::new(body, call.max_response_bytes);
     // A long body is in memory only once.
     let length = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    let mut text = Vec::with_capacity(length.min(call.answer_max));
+    let mut buffer = Vec::with_capacity(length.min(call.max_response_bytes));
     let mut progress = (clock::timer_now(), 0);
     loop {
-        if text.len() - progress.1 >= patience.step {
-            progress = (clock::timer_now(), text.len());
+        if buffer.len() - progress.1 >= timeouts.step_bytes {
+            progress = (clock::timer_now(), buffer.len());
         }
-        if length == 0 && text.len() >= LONG {
+        if length == 0 && buffer.len() >= LARGE_BODY_BYTES {
             // The system gives memory only where something is written. If it refuses, the text grows in steps.
-            let _ = text.try_reserve_exact(call.answer_max.saturating_sub(text.len()));
+            let _ = buffer.try_reserve_exact(call.max_response_bytes.saturating_sub(buffer.len()));
         }
-        let left = patience.pause.saturating_sub(progress.0.elapsed());
-        let frame = tokio::time::timeout(left, body.frame()).await;
+        let remaining = timeouts.stall.saturating_sub(progress.0.elapsed());
+        let frame = tokio::time::timeout(remaining, body.frame()).await;
         match frame.map_err(|_| CallError::Timeout(host()))? {
-            Some(Ok(frame)) => text.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
+            Some(Ok(frame)) => buffer.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
             Some(Err(error)) if error.is::<LengthLimitError>() => {
                 return Err(CallError::TooLarge(host()));
             }
@@ -401,38 +403,41 @@ async fn read(
             None => break,
         }
     }
-    Ok(Answer {
+    Ok(OutboundResponse {
         status,
         headers,
-        body: text.into(),
+        body: buffer.into(),
     })
 }
 
 /// Why the exchange failed, without any data that was sent or received.
-fn cause(error: &hyper::Error) -> String {
-    let words = match () {
+fn describe_error(error: &hyper::Error) -> String {
+    let description = match () {
         () if error.is_parse() => "it is not HTTP",
         () if error.is_incomplete_message() => "the connection ended early",
         () if error.is_timeout() => "it timed out",
         () => "the connection broke",
     };
-    words.to_owned()
+    description.to_owned()
 }
 
-fn request(call: &OutboundRequest, by_proxy: bool) -> Result<Request<Full<Bytes>>, CallError> {
+fn build_request(
+    call: &OutboundRequest,
+    by_proxy: bool,
+) -> Result<Request<Full<Bytes>>, CallError> {
     let target = &call.target;
     let malformed = || CallError::Url("it is malformed");
-    let line = if by_proxy && !target.tls {
+    let uri = if by_proxy && !target.tls {
         format!("http://{}{}", target.authority(), target.path)
     } else {
         target.path.clone()
     };
-    let line: Uri = line.parse().map_err(|_| malformed())?;
+    let uri: Uri = uri.parse().map_err(|_| malformed())?;
     let host = HeaderValue::try_from(target.host_header()).map_err(|_| malformed())?;
-    let content = call.posted.as_ref().map(|posted| posted.content.clone());
+    let content = call.body.as_ref().map(|body| body.content.clone());
     let mut request = Request::new(Full::new(content.unwrap_or_default()));
-    *request.uri_mut() = line;
-    if call.posted.is_some() {
+    *request.uri_mut() = uri;
+    if call.body.is_some() {
         *request.method_mut() = Method::POST;
     }
     let headers = request.headers_mut();
@@ -442,8 +447,8 @@ fn request(call: &OutboundRequest, by_proxy: bool) -> Result<Request<Full<Bytes>
     }
     headers.insert(header::ACCEPT, HeaderValue::from_static("*/*"));
     headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
-    if let Some(posted) = &call.posted {
-        let media_type = HeaderValue::from_static(posted.media_type);
+    if let Some(body) = &call.body {
+        let media_type = HeaderValue::from_static(body.media_type);
         headers.insert(header::CONTENT_TYPE, media_type);
     }
     Ok(request)

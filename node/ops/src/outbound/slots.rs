@@ -10,41 +10,41 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::CallError;
 
 /// Most calls that run or wait; further ones fail at once. This also limits the number of hosts kept here.
-const CALLS_MAX: usize = 4096;
+const MAX_PENDING_CALLS: usize = 4096;
 
 /// The permits for calls.
 #[derive(Debug)]
-pub(super) struct Slots {
+pub(super) struct CallLimiter {
     admitted: Arc<Semaphore>,
-    all: Arc<Semaphore>,
+    global: Arc<Semaphore>,
     /// The number of permits in `all`.
     size: Mutex<usize>,
-    hosts: Arc<Mutex<BTreeMap<String, Host>>>,
+    hosts: Arc<Mutex<BTreeMap<String, HostLimit>>>,
 }
 
 #[derive(Debug)]
-struct Host {
-    turns: Arc<Semaphore>,
+struct HostLimit {
+    permits: Arc<Semaphore>,
     /// Calls to this host that run or wait; at zero the host is removed.
     calls: usize,
 }
 
 /// A permit, returned when it is dropped.
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(super) struct CallPermit {
     _admitted: OwnedSemaphorePermit,
-    _own: OwnedSemaphorePermit,
-    _all: OwnedSemaphorePermit,
-    _known: HostEntry,
+    _host: OwnedSemaphorePermit,
+    _global: OwnedSemaphorePermit,
+    _entry: HostGuard,
 }
 
 #[derive(Debug)]
-struct HostEntry {
+struct HostGuard {
     host: String,
-    hosts: Arc<Mutex<BTreeMap<String, Host>>>,
+    hosts: Arc<Mutex<BTreeMap<String, HostLimit>>>,
 }
 
-impl Drop for HostEntry {
+impl Drop for HostGuard {
     fn drop(&mut self) {
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(host) = hosts.get_mut(&self.host) {
@@ -56,11 +56,11 @@ impl Drop for HostEntry {
     }
 }
 
-impl Slots {
+impl CallLimiter {
     pub(super) fn new() -> Self {
         Self {
-            admitted: Arc::new(Semaphore::new(CALLS_MAX)),
-            all: Arc::new(Semaphore::new(0)),
+            admitted: Arc::new(Semaphore::new(MAX_PENDING_CALLS)),
+            global: Arc::new(Semaphore::new(0)),
             size: Mutex::new(0),
             hosts: Arc::default(),
         }
@@ -71,46 +71,46 @@ impl Slots {
     pub(super) async fn acquire(
         &self,
         host: &str,
-        most: usize,
+        limit: usize,
         per_host: usize,
-    ) -> Result<Slot, CallError> {
-        self.resize(most);
+    ) -> Result<CallPermit, CallError> {
+        self.resize(limit);
         let admitted = Arc::clone(&self.admitted).try_acquire_owned();
         let admitted = admitted.map_err(|_| CallError::Busy)?;
-        let (turns, known) = self.host(host, per_host);
-        let own = turns.acquire_owned().await.map_err(|_| CallError::Busy)?;
-        let all = Arc::clone(&self.all).acquire_owned().await;
-        Ok(Slot {
+        let (permits, guard) = self.register_host(host, per_host);
+        let host_permit = permits.acquire_owned().await.map_err(|_| CallError::Busy)?;
+        let global_permit = Arc::clone(&self.global).acquire_owned().await;
+        Ok(CallPermit {
             _admitted: admitted,
-            _own: own,
-            _all: all.map_err(|_| CallError::Busy)?,
-            _known: known,
+            _host: host_permit,
+            _global: global_permit.map_err(|_| CallError::Busy)?,
+            _entry: guard,
         })
     }
 
-    fn resize(&self, most: usize) {
+    fn resize(&self, limit: usize) {
         let mut size = self.size.lock().unwrap_or_else(PoisonError::into_inner);
-        if most > *size {
-            self.all.add_permits(most - *size);
-            *size = most;
+        if limit > *size {
+            self.global.add_permits(limit - *size);
+            *size = limit;
         } else {
             // Permits in use are removed by a later call, when they have been returned.
-            *size -= self.all.forget_permits(*size - most);
+            *size -= self.global.forget_permits(*size - limit);
         }
     }
 
-    fn host(&self, name: &str, most: usize) -> (Arc<Semaphore>, HostEntry) {
+    fn register_host(&self, name: &str, limit: usize) -> (Arc<Semaphore>, HostGuard) {
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
-        let host = hosts.entry(name.to_owned()).or_insert_with(|| Host {
-            turns: Arc::new(Semaphore::new(most)),
+        let host = hosts.entry(name.to_owned()).or_insert_with(|| HostLimit {
+            permits: Arc::new(Semaphore::new(limit)),
             calls: 0,
         });
         host.calls += 1;
-        let known = HostEntry {
+        let guard = HostGuard {
             host: name.to_owned(),
             hosts: Arc::clone(&self.hosts),
         };
-        (Arc::clone(&host.turns), known)
+        (Arc::clone(&host.permits), guard)
     }
 }
 
@@ -119,53 +119,56 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    async fn is_free(slots: &Slots, host: &str) -> bool {
-        let waited =
-            tokio::time::timeout(Duration::from_millis(20), slots.acquire(host, 3, 2)).await;
-        waited.is_ok()
+    async fn is_free(limiter: &CallLimiter, host: &str) -> bool {
+        let attempt =
+            tokio::time::timeout(Duration::from_millis(20), limiter.acquire(host, 3, 2)).await;
+        attempt.is_ok()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_host_keeps_only_its_own_callers_waiting() {
-        let slots = Slots::new();
-        let first = slots.acquire("slow", 3, 2).await.unwrap();
-        let _second = slots.acquire("slow", 3, 2).await.unwrap();
-        assert!(!is_free(&slots, "slow").await);
-        assert!(is_free(&slots, "other").await);
-        let _third = slots.acquire("other", 3, 2).await.unwrap();
-        assert!(!is_free(&slots, "third").await, "three in all");
+    async fn slow_host_delays_only_its_own_calls() {
+        let limiter = CallLimiter::new();
+        let first = limiter.acquire("slow", 3, 2).await.unwrap();
+        let _second = limiter.acquire("slow", 3, 2).await.unwrap();
+        assert!(!is_free(&limiter, "slow").await);
+        assert!(is_free(&limiter, "other").await);
+        let _third = limiter.acquire("other", 3, 2).await.unwrap();
+        assert!(!is_free(&limiter, "third").await, "three in all");
         drop(first);
-        assert!(is_free(&slots, "slow").await);
+        assert!(is_free(&limiter, "slow").await);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_changed_limit_counts_from_the_next_call_on() {
-        let slots = Slots::new();
+    async fn changed_limit_applies_to_next_call() {
+        let limiter = CallLimiter::new();
         let held = [
-            slots.acquire("a", 2, 9).await.unwrap(),
-            slots.acquire("a", 2, 9).await.unwrap(),
+            limiter.acquire("a", 2, 9).await.unwrap(),
+            limiter.acquire("a", 2, 9).await.unwrap(),
         ];
-        let waited = |most| {
-            let limit = Duration::from_millis(20);
-            tokio::time::timeout(limit, slots.acquire("a", most, 9))
+        let attempt = |limit| {
+            let timeout = Duration::from_millis(20);
+            tokio::time::timeout(timeout, limiter.acquire("a", limit, 9))
         };
-        assert!(waited(2).await.is_err());
-        let third = waited(3).await.unwrap().unwrap();
+        assert!(attempt(2).await.is_err());
+        let third = attempt(3).await.unwrap().unwrap();
         drop((held, third));
-        let only = waited(1).await.unwrap().unwrap();
-        assert!(waited(1).await.is_err(), "all but one are gone");
+        let only = attempt(1).await.unwrap().unwrap();
+        assert!(attempt(1).await.is_err(), "all but one are gone");
         drop(only);
-        assert!(waited(1).await.is_ok());
+        assert!(attempt(1).await.is_ok());
     }
 
     #[tokio::test]
-    async fn hosts_are_forgotten_and_a_flood_is_refused() {
-        let slots = Slots::new();
-        drop(slots.acquire("a", 1, 1).await.unwrap());
-        assert!(slots.hosts.lock().unwrap().is_empty());
-        let _all = Arc::clone(&slots.admitted)
-            .try_acquire_many_owned(CALLS_MAX as u32)
+    async fn idle_hosts_are_removed_and_excess_calls_refused() {
+        let limiter = CallLimiter::new();
+        drop(limiter.acquire("a", 1, 1).await.unwrap());
+        assert!(limiter.hosts.lock().unwrap().is_empty());
+        let _all = Arc::clone(&limiter.admitted)
+            .try_acquire_many_owned(MAX_PENDING_CALLS as u32)
             .unwrap();
-        assert_eq!(slots.acquire("a", 1, 1).await.unwrap_err(), CallError::Busy);
+        assert_eq!(
+            limiter.acquire("a", 1, 1).await.unwrap_err(),
+            CallError::Busy
+        );
     }
 }

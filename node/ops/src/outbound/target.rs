@@ -7,11 +7,11 @@ use http::Uri;
 use super::CallError;
 
 /// Longest URL, including what the caller added.
-const URL_MAX: usize = 8192;
+const MAX_URL_BYTES: usize = 8192;
 
 /// The destination of a call.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Target {
+pub struct CallTarget {
     pub(super) tls: bool,
     /// In lower case, without brackets and without a final dot.
     pub(super) host: String,
@@ -21,15 +21,15 @@ pub struct Target {
 }
 
 /// Leaves out the path, because it may contain a ticket.
-impl std::fmt::Debug for Target {
+impl std::fmt::Debug for CallTarget {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Target({}:{})", self.host, self.port)
+        write!(f, "CallTarget({}:{})", self.host, self.port)
     }
 }
 
-impl Target {
+impl CallTarget {
     /// Whether both URLs name the same host, whatever the port.
-    pub fn has_host_of(&self, other: &Self) -> bool {
+    pub fn has_same_host(&self, other: &Self) -> bool {
         self.host == other.host
     }
 
@@ -38,11 +38,11 @@ impl Target {
     /// # Errors
     /// [`CallError::Url`].
     pub fn parse(url: &str) -> Result<Self, CallError> {
-        if url.len() > URL_MAX {
+        if url.len() > MAX_URL_BYTES {
             return Err(CallError::Url("it is too long"));
         }
         let url = url.split('#').next().unwrap_or(url);
-        let uri: Uri = ascii(url)
+        let uri: Uri = encode_for_request_line(url)
             .parse()
             .map_err(|_| CallError::Url("it is malformed"))?;
         let tls = match uri.scheme_str() {
@@ -59,12 +59,12 @@ impl Target {
             .trim_start_matches('[')
             .trim_end_matches(']');
         let host = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
-        let named = !host.is_empty()
+        let is_valid_host = !host.is_empty()
             && host.len() <= 253
             && host
                 .bytes()
                 .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_' | b':'));
-        if !named {
+        if !is_valid_host {
             return Err(CallError::Url("its host is not a name or an address"));
         }
         // An invalid port must not be replaced by the default port.
@@ -111,18 +111,18 @@ impl Target {
 
     /// Host and port as in a `CONNECT` line.
     pub(super) fn authority(&self) -> String {
-        format!("{}:{}", self.bracketed(), self.port)
+        format!("{}:{}", self.bracketed_host(), self.port)
     }
 
     /// The value of the header `Host`; it has the port only if it is not the default one.
     pub(super) fn host_header(&self) -> String {
         match (self.tls, self.port) {
-            (true, 443) | (false, 80) => self.bracketed(),
+            (true, 443) | (false, 80) => self.bracketed_host(),
             _ => self.authority(),
         }
     }
 
-    fn bracketed(&self) -> String {
+    fn bracketed_host(&self) -> String {
         if self.host.contains(':') {
             format!("[{}]", self.host)
         } else {
@@ -132,7 +132,7 @@ impl Target {
 }
 
 /// Percent-encodes characters that a request line cannot contain.
-fn ascii(url: &str) -> String {
+fn encode_for_request_line(url: &str) -> String {
     const ENCODE: percent_encoding::AsciiSet = percent_encoding::CONTROLS
         .add(b' ')
         .add(b'"')
@@ -152,28 +152,35 @@ mod tests {
     use super::*;
 
     fn parts(url: &str) -> (bool, String, u16, String) {
-        let target = Target::parse(url).unwrap();
+        let target = CallTarget::parse(url).unwrap();
         (target.tls, target.host, target.port, target.path)
     }
 
     #[test]
-    fn urls_are_taken_apart() {
-        let is = |tls, host: &str, port, path: &str| (tls, host.to_owned(), port, path.to_owned());
+    fn parses_urls() {
+        let expect =
+            |tls, host: &str, port, path: &str| (tls, host.to_owned(), port, path.to_owned());
         for (url, expected) in [
             (
                 "https://App.example.edu",
-                is(true, "app.example.edu", 443, "/"),
+                expect(true, "app.example.edu", 443, "/"),
             ),
             (
                 "http://a.edu:8080/x?y=1#z",
-                is(false, "a.edu", 8080, "/x?y=1"),
+                expect(false, "a.edu", 8080, "/x?y=1"),
             ),
-            ("https://[2001:db8::1]/", is(true, "2001:db8::1", 443, "/")),
-            ("https://[::1]:8443/", is(true, "::1", 8443, "/")),
-            ("https://a.edu.?q=a b", is(true, "a.edu", 443, "/?q=a%20b")),
+            (
+                "https://[2001:db8::1]/",
+                expect(true, "2001:db8::1", 443, "/"),
+            ),
+            ("https://[::1]:8443/", expect(true, "::1", 8443, "/")),
+            (
+                "https://a.edu.?q=a b",
+                expect(true, "a.edu", 443, "/?q=a%20b"),
+            ),
             (
                 "https://a.edu/é;jsessionid=1",
-                is(true, "a.edu", 443, "/%C3%A9;jsessionid=1"),
+                expect(true, "a.edu", 443, "/%C3%A9;jsessionid=1"),
             ),
         ] {
             assert_eq!(parts(url), expected, "{url}");
@@ -181,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_be_read_in_two_ways_is_refused() {
+    fn ambiguous_urls_are_refused() {
         for bad in [
             "",
             "/x",
@@ -199,18 +206,21 @@ mod tests {
             "https://a.edu\r\nX: y/",
             "https://a b/",
         ] {
-            assert!(Target::parse(bad).is_err(), "{bad:?}");
+            assert!(CallTarget::parse(bad).is_err(), "{bad:?}");
         }
-        let long = format!("https://a.edu/{}", "x".repeat(URL_MAX));
-        assert!(Target::parse(&long).is_err());
-        let shown = format!("{:?}", Target::parse("https://a.edu/?pgtId=PGT-1").unwrap());
-        assert!(!shown.contains("PGT"), "{shown}");
+        let long = format!("https://a.edu/{}", "x".repeat(MAX_URL_BYTES));
+        assert!(CallTarget::parse(&long).is_err());
+        let debug = format!(
+            "{:?}",
+            CallTarget::parse("https://a.edu/?pgtId=PGT-1").unwrap()
+        );
+        assert!(!debug.contains("PGT"), "{debug}");
     }
 
     proptest::proptest! {
         #[test]
-        fn whatever_is_called_a_url_is_one_or_is_refused(url in "(https?://)?\\PC{0,60}") {
-            if let Ok(target) = Target::parse(&url) {
+        fn parsed_target_is_always_well_formed(url in "(https?://)?\\PC{0,60}") {
+            if let Ok(target) = CallTarget::parse(&url) {
                 assert!(target.port > 0 && target.path.starts_with('/'));
                 assert!(!target.host.contains(['/', '@', '?', '#', '\\', ' ']));
                 assert!(!target.path.contains([' ', '\r', '\n']));
@@ -219,8 +229,8 @@ mod tests {
     }
 
     #[test]
-    fn the_host_header_has_the_port_that_is_not_usual() {
-        let host = |url| Target::parse(url).unwrap().host_header();
+    fn host_header_omits_default_port() {
+        let host = |url| CallTarget::parse(url).unwrap().host_header();
         assert_eq!(host("https://a.edu/"), "a.edu");
         assert_eq!(host("https://a.edu:80/"), "a.edu:80");
         assert_eq!(host("http://[::1]:8080/"), "[::1]:8080");

@@ -14,39 +14,45 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 use castor_config::Config;
-use castor_config::value::Value as _;
+use castor_config::value::SettingValue as _;
 
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 /// Creates a caller; `tune` changes its configuration.
-fn outbound_with(ca_file: Option<&Path>, tune: impl FnOnce(&mut Config)) -> (Outbound, Registry) {
+fn outbound_with(
+    ca_file: Option<&Path>,
+    configure: impl FnOnce(&mut Config),
+) -> (OutboundClient, Registry) {
     let mut config = Config::defaults().unwrap();
     config.outbound.timeout = period("2s");
     config.outbound.connect_timeout = period("1s");
-    tune(&mut config);
+    configure(&mut config);
     let registry = Registry::new();
     let metrics = OutboundMetrics::register(&registry).unwrap();
-    let trust = Trust::load(ca_file).unwrap();
-    (Outbound::new(Live::new(config), trust, metrics), registry)
+    let trust = OutboundTrust::load(ca_file).unwrap();
+    (
+        OutboundClient::new(LiveConfig::new(config), trust, metrics),
+        registry,
+    )
 }
 
-fn outbound() -> Outbound {
+fn outbound() -> OutboundClient {
     outbound_with(None, |_| {}).0
 }
 
-fn period(text: &str) -> castor_config::Period {
+fn period(text: &str) -> castor_config::ConfigDuration {
     let text = toml::Value::String(text.to_owned());
-    castor_config::Period::from_toml(&text, Path::new("")).unwrap()
+    castor_config::ConfigDuration::from_toml(&text, Path::new("")).unwrap()
 }
 
-fn call(url: &str) -> OutboundRequest {
+fn request_to(url: &str) -> OutboundRequest {
     OutboundRequest {
-        purpose: Purpose::Logout,
-        target: Target::parse(url).unwrap(),
-        reach: Reach::Named,
-        plain: true,
-        posted: None,
-        answer_max: 1024,
+        purpose: CallPurpose::Logout,
+        target: CallTarget::parse(url).unwrap(),
+        scope: NetworkScope::AllowPrivate,
+        allow_http: true,
+        body: None,
+        max_response_bytes: 1024,
     }
 }
 
@@ -78,20 +84,20 @@ async fn read_head<S: AsyncRead + Unpin>(stream: &mut S) -> String {
 }
 
 /// Answers every connection with `answer`.
-async fn always(answer: impl Into<String>) -> SocketAddr {
-    let answer: String = answer.into();
+async fn serve_fixed(response: impl Into<String>) -> SocketAddr {
+    let response: String = response.into();
     listen(move |mut stream| {
-        let answer = answer.clone();
+        let response = response.clone();
         async move {
             read_head(&mut stream).await;
-            let _ = stream.write_all(answer.as_bytes()).await;
+            let _ = stream.write_all(response.as_bytes()).await;
         }
     })
     .await
 }
 
 /// Reads a request like an application that expects it in one read. Returns the size of each read and all data.
-async fn reads<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S) -> Vec<String> {
+async fn record_reads<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S) -> Vec<String> {
     let mut reads = Vec::new();
     let mut buffer = vec![0; 65_536];
     loop {
@@ -114,12 +120,12 @@ async fn reads<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S) -> Vec<String>
     }
 }
 
-struct Authority {
+struct TestCa {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl TestCa {
     fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -152,32 +158,34 @@ impl Authority {
 }
 
 /// A TLS listener that reports the reads of each connection.
-async fn tls_peer(acceptor: TlsAcceptor) -> (SocketAddr, tokio::sync::mpsc::Receiver<Vec<String>>) {
-    let (told, reads_of) = tokio::sync::mpsc::channel(8);
+async fn tls_server(
+    acceptor: TlsAcceptor,
+) -> (SocketAddr, tokio::sync::mpsc::Receiver<Vec<String>>) {
+    let (sender, received) = tokio::sync::mpsc::channel(8);
     let address = listen(move |stream| {
-        let (acceptor, told) = (acceptor.clone(), told.clone());
+        let (acceptor, sender) = (acceptor.clone(), sender.clone());
         async move {
             if let Ok(mut stream) = acceptor.accept(stream).await {
-                let reads = reads(&mut stream).await;
-                let _ = told.send(reads).await;
+                let reads = record_reads(&mut stream).await;
+                let _ = sender.send(reads).await;
             }
         }
     })
     .await;
-    (address, reads_of)
+    (address, received)
 }
 
-fn ca_file(authority: &Authority) -> tempfile::NamedTempFile {
+fn ca_file(ca: &TestCa) -> tempfile::NamedTempFile {
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), &authority.pem).unwrap();
+    std::fs::write(file.path(), &ca.pem).unwrap();
     file
 }
 
-fn form() -> Posted {
-    Posted::form(format!("logoutRequest={}", "x".repeat(1000)))
+fn form() -> PostBody {
+    PostBody::form(format!("logoutRequest={}", "x".repeat(1000)))
 }
 
-fn check_post(reads: &[String], host: &str) {
+fn assert_post(reads: &[String], host: &str) {
     assert_eq!(reads.len(), 1, "head and body come in one read: {reads:?}");
     let (head, body) = reads[0].split_once("\r\n\r\n").unwrap();
     assert!(head.starts_with("POST /x?y=1 HTTP/1.1\r\n"), "{head}");
@@ -195,83 +203,84 @@ fn check_post(reads: &[String], host: &str) {
 }
 
 #[tokio::test]
-async fn a_form_arrives_in_one_read() {
-    let (told, mut reads_of) = tokio::sync::mpsc::channel(8);
+async fn form_arrives_in_one_read() {
+    let (sender, mut received) = tokio::sync::mpsc::channel(8);
     let address = listen(move |mut stream| {
-        let told = told.clone();
+        let sender = sender.clone();
         async move {
-            let reads = reads(&mut stream).await;
-            let _ = told.send(reads).await;
+            let reads = record_reads(&mut stream).await;
+            let _ = sender.send(reads).await;
         }
     })
     .await;
     let outbound = outbound();
     for _ in 0..20 {
         let post = OutboundRequest {
-            posted: Some(form()),
-            ..call(&format!("http://{address}/x?y=1"))
+            body: Some(form()),
+            ..request_to(&format!("http://{address}/x?y=1"))
         };
-        let answer = outbound.call(post).await.unwrap();
+        let response = outbound.call(post).await.unwrap();
         assert_eq!(
-            (answer.status, &answer.body[..]),
+            (response.status, &response.body[..]),
             (StatusCode::OK, &b"ok"[..])
         );
-        check_post(&reads_of.recv().await.unwrap(), &address.to_string());
+        assert_post(&received.recv().await.unwrap(), &address.to_string());
     }
 }
 
 #[tokio::test]
-async fn a_form_over_tls_is_one_record() {
-    let authority = Authority::new();
-    let (address, mut reads_of) = tls_peer(authority.acceptor("localhost")).await;
-    let file = ca_file(&authority);
+async fn form_over_tls_is_one_record() {
+    let ca = TestCa::new();
+    let (address, mut received) = tls_server(ca.acceptor("localhost")).await;
+    let file = ca_file(&ca);
     let (outbound, _) = outbound_with(Some(file.path()), |_| {});
-    let place = format!("localhost:{}", address.port());
+    let host = format!("localhost:{}", address.port());
     let post = OutboundRequest {
-        posted: Some(form()),
-        plain: false,
-        ..call(&format!("https://{place}/x?y=1"))
+        body: Some(form()),
+        allow_http: false,
+        ..request_to(&format!("https://{host}/x?y=1"))
     };
     assert_eq!(outbound.call(post).await.unwrap().status, StatusCode::OK);
-    check_post(&reads_of.recv().await.unwrap(), &place);
+    assert_post(&received.recv().await.unwrap(), &host);
 }
 
 #[tokio::test]
-async fn certificates_are_verified_and_authorities_can_be_reloaded() {
-    let (ours, foreign) = (Authority::new(), Authority::new());
-    let file = ca_file(&ours);
+async fn certificates_are_verified_and_cas_can_be_reloaded() {
+    let (trusted, untrusted) = (TestCa::new(), TestCa::new());
+    let file = ca_file(&trusted);
     let (outbound, registry) = outbound_with(Some(file.path()), |_| {});
-    let (unknown, _) = tls_peer(foreign.acceptor("localhost")).await;
-    let (other_name, _) = tls_peer(ours.acceptor("other.example")).await;
+    let (unknown, _) = tls_server(untrusted.acceptor("localhost")).await;
+    let (other_name, _) = tls_server(trusted.acceptor("other.example")).await;
     for address in [unknown, other_name] {
         let url = format!("https://localhost:{}/", address.port());
-        let error = outbound.call(call(&url)).await.unwrap_err();
+        let error = outbound.call(request_to(&url)).await.unwrap_err();
         assert!(matches!(error, CallError::Tls(..)), "{error}");
-        assert!(error.is_passing(), "a certificate may be renewed");
+        assert!(error.is_transient(), "a certificate may be renewed");
     }
-    assert_eq!(counted(&registry, "tls"), 2);
-    let file = ca_file(&foreign);
-    outbound.set_trust(Trust::load(Some(file.path())).unwrap());
+    assert_eq!(outcome_count(&registry, "tls"), 2);
+    let file = ca_file(&untrusted);
+    outbound.set_trust(OutboundTrust::load(Some(file.path())).unwrap());
     let url = format!("https://localhost:{}/", unknown.port());
     assert_eq!(
-        outbound.call(call(&url)).await.unwrap().status,
+        outbound.call(request_to(&url)).await.unwrap().status,
         StatusCode::OK
     );
 }
 
 #[tokio::test]
-async fn a_server_with_the_certificate_of_an_authority_is_refused_in_words() {
-    let ours = Authority::new();
-    let file = ca_file(&ours);
+async fn ca_certificate_on_server_gets_clear_error() {
+    let trusted = TestCa::new();
+    let file = ca_file(&trusted);
     let (outbound, _) = outbound_with(Some(file.path()), |_| {});
     let (address, _) =
-        tls_peer(ours.acceptor_as("localhost", IsCa::Ca(BasicConstraints::Unconstrained))).await;
+        tls_server(trusted.acceptor_as("localhost", IsCa::Ca(BasicConstraints::Unconstrained)))
+            .await;
     let url = format!("https://localhost:{}/", address.port());
-    let error = outbound.call(call(&url)).await.unwrap_err();
+    let error = outbound.call(request_to(&url)).await.unwrap_err();
     assert!(error.to_string().contains("CA:TRUE"), "{error}");
 }
 
-fn counted(registry: &Registry, outcome: &str) -> u64 {
+fn outcome_count(registry: &Registry, outcome: &str) -> u64 {
     let families = registry.gather();
     let family = families
         .iter()
@@ -284,82 +293,91 @@ fn counted(registry: &Registry, outcome: &str) -> u64 {
 }
 
 #[test]
-fn a_useless_authority_file_is_told() {
+fn unusable_ca_file_is_reported() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let says = Trust::load(Some(file.path())).unwrap_err().to_string();
-    assert!(says.starts_with("outbound.ca_file: ") && says.contains("holds no certificate"));
-    let says = Trust::load(Some(Path::new("/nowhere/x"))).unwrap_err();
-    assert!(says.to_string().contains("/nowhere/x"), "{says}");
+    let message = OutboundTrust::load(Some(file.path()))
+        .unwrap_err()
+        .to_string();
+    assert!(message.starts_with("outbound.ca_file: ") && message.contains("holds no certificate"));
+    let message = OutboundTrust::load(Some(Path::new("/nowhere/x"))).unwrap_err();
+    assert!(message.to_string().contains("/nowhere/x"), "{message}");
 }
 
 #[tokio::test]
-async fn redirects_are_answers() {
+async fn redirects_are_not_followed() {
     let address =
-        always("HTTP/1.1 302 Found\r\nLocation: /else\r\nContent-Length: 0\r\n\r\n").await;
-    let answer = outbound().call(call(&format!("http://{address}/"))).await;
-    assert_eq!(answer.unwrap().status, StatusCode::FOUND);
+        serve_fixed("HTTP/1.1 302 Found\r\nLocation: /else\r\nContent-Length: 0\r\n\r\n").await;
+    let response = outbound()
+        .call(request_to(&format!("http://{address}/")))
+        .await;
+    assert_eq!(response.unwrap().status, StatusCode::FOUND);
 }
 
 #[tokio::test]
-async fn private_networks_need_to_be_named() {
-    let address = always(OK).await;
+async fn private_networks_need_permission() {
+    let address = serve_fixed(OK).await;
     let public = |url: String| OutboundRequest {
-        reach: Reach::Public,
-        ..call(&url)
+        scope: NetworkScope::Public,
+        ..request_to(&url)
     };
     let (outbound, registry) = outbound_with(None, |_| {});
     for host in ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]"] {
         let url = format!("http://{host}:{}/", address.port());
         let error = outbound.call(public(url)).await.unwrap_err();
-        assert!(matches!(error, CallError::Private(_)), "{error}");
+        assert!(matches!(error, CallError::PrivateAddress(_)), "{error}");
     }
-    assert_eq!(counted(&registry, "private"), 3);
+    assert_eq!(outcome_count(&registry, "private"), 3);
     let loopback = toml::Value::Array(vec!["127.0.0.0/8".into()]);
     let (outbound, _) = outbound_with(None, |config| {
         config.outbound.private_networks = Vec::from_toml(&loopback, Path::new("")).unwrap();
     });
-    let answer = outbound.call(public(format!("http://{address}/"))).await;
-    assert_eq!(answer.unwrap().status, StatusCode::OK);
+    let response = outbound.call(public(format!("http://{address}/"))).await;
+    assert_eq!(response.unwrap().status, StatusCode::OK);
 }
 
 #[tokio::test]
-async fn plain_text_is_spoken_only_where_allowed() {
+async fn plain_http_needs_permission() {
     let tls_only = OutboundRequest {
-        plain: false,
-        ..call("http://127.0.0.1:9/")
+        allow_http: false,
+        ..request_to("http://127.0.0.1:9/")
     };
     let refused = outbound().call(tls_only).await.unwrap_err();
-    assert_eq!(refused, CallError::Plain);
+    assert_eq!(refused, CallError::TlsRequired);
 }
 
 #[tokio::test]
-async fn answers_are_bounded_in_size() {
+async fn response_size_is_limited() {
     let body = "x".repeat(2000);
-    let long = always(format!(
+    let long = serve_fixed(format!(
         "HTTP/1.1 200 OK\r\nContent-Length: 2000\r\n\r\n{body}"
     ))
     .await;
     let outbound = outbound();
     let url = format!("http://{long}/");
-    let error = outbound.call(call(&url)).await.unwrap_err();
+    let error = outbound.call(request_to(&url)).await.unwrap_err();
     assert!(matches!(error, CallError::TooLarge(_)), "{error}");
-    let unwanted = OutboundRequest {
-        answer_max: 0,
-        ..call(&url)
+    let ignore_body = OutboundRequest {
+        max_response_bytes: 0,
+        ..request_to(&url)
     };
     assert_eq!(
-        outbound.call(unwanted).await.unwrap().status,
+        outbound.call(ignore_body).await.unwrap().status,
         StatusCode::OK
     );
 
-    let head = format!("HTTP/1.1 200 OK\r\nX: {}\r\n\r\n", "y".repeat(HEAD_MAX * 2));
-    let endless = always(head).await;
-    let error = outbound.call(call(&format!("http://{endless}/"))).await;
+    let head = format!(
+        "HTTP/1.1 200 OK\r\nX: {}\r\n\r\n",
+        "y".repeat(MAX_HEAD_BYTES * 2)
+    );
+    let endless = serve_fixed(head).await;
+    let error = outbound
+        .call(request_to(&format!("http://{endless}/")))
+        .await;
     assert!(matches!(error, Err(CallError::Broken(..))), "{error:?}");
 }
 
 #[tokio::test]
-async fn a_long_answer_may_take_longer_than_others_while_it_comes() {
+async fn download_may_exceed_timeout_while_it_progresses() {
     let slow = listen(|mut stream| async move {
         let path = read_head(&mut stream).await;
         let parts = if path.contains("/all") { 8 } else { 1 };
@@ -376,16 +394,16 @@ async fn a_long_answer_may_take_longer_than_others_while_it_comes() {
     let (outbound, _) = outbound_with(None, |config| {
         config.outbound.timeout = period("500ms");
     });
-    let [all, part] = ["all", "part"].map(|path| call(&format!("http://{slow}/{path}")));
-    let late = CallError::Timeout("127.0.0.1".into());
-    assert_eq!(outbound.call(all.clone()).await.unwrap_err(), late);
-    let download = |call: &OutboundRequest, step, most_ms| {
-        let patience = Patience {
-            pause: Duration::from_millis(500),
-            step,
-            most: Duration::from_millis(most_ms),
+    let [all, part] = ["all", "part"].map(|path| request_to(&format!("http://{slow}/{path}")));
+    let timeout = CallError::Timeout("127.0.0.1".into());
+    assert_eq!(outbound.call(all.clone()).await.unwrap_err(), timeout);
+    let download = |call: &OutboundRequest, step_bytes, total_ms| {
+        let timeouts = DownloadTimeouts {
+            stall: Duration::from_millis(500),
+            step_bytes,
+            total: Duration::from_millis(total_ms),
         };
-        outbound.download(call.clone(), HeaderMap::new(), Some(patience))
+        outbound.download(call.clone(), HeaderMap::new(), Some(timeouts))
     };
     let (slow, stalled, trickling, endless) = tokio::join!(
         download(&all, 1, 60_000),
@@ -395,12 +413,12 @@ async fn a_long_answer_may_take_longer_than_others_while_it_comes() {
     );
     assert_eq!(&*slow.unwrap().body, b"xxxxxxxx");
     for ended in [stalled, trickling, endless] {
-        assert_eq!(ended.unwrap_err(), late);
+        assert_eq!(ended.unwrap_err(), timeout);
     }
 }
 
 #[tokio::test]
-async fn whoever_does_not_answer_is_left_in_time() {
+async fn unreachable_servers_give_distinct_errors() {
     let silent = listen(|mut stream| async move {
         read_head(&mut stream).await;
         // Stays open until the client disconnects.
@@ -410,44 +428,52 @@ async fn whoever_does_not_answer_is_left_in_time() {
     let (outbound, registry) = outbound_with(None, |config| {
         config.outbound.timeout = period("500ms");
     });
-    let began = clock::timer_now();
-    let error = outbound.call(call(&format!("http://{silent}/"))).await;
+    let start = clock::timer_now();
+    let error = outbound
+        .call(request_to(&format!("http://{silent}/")))
+        .await;
     assert_eq!(error.unwrap_err(), CallError::Timeout("127.0.0.1".into()));
-    assert!(began.elapsed() >= Duration::from_millis(500));
-    assert_eq!(counted(&registry, "timeout"), 1);
-    let nobody = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let closed = nobody.local_addr().unwrap();
-    drop(nobody);
-    let error = outbound.call(call(&format!("http://{closed}/"))).await;
+    assert!(start.elapsed() >= Duration::from_millis(500));
+    assert_eq!(outcome_count(&registry, "timeout"), 1);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let closed = listener.local_addr().unwrap();
+    drop(listener);
+    let error = outbound
+        .call(request_to(&format!("http://{closed}/")))
+        .await;
     assert!(matches!(error, Err(CallError::Connect(..))), "{error:?}");
-    let no_http = always("SSH-2.0-x\r\n").await;
-    let error = outbound.call(call(&format!("http://{no_http}/"))).await;
+    let no_http = serve_fixed("SSH-2.0-x\r\n").await;
+    let error = outbound
+        .call(request_to(&format!("http://{no_http}/")))
+        .await;
     assert!(matches!(error, Err(CallError::Broken(..))), "{error:?}");
-    let error = outbound.call(call("http://no-such-host.invalid/")).await;
-    assert!(matches!(error, Err(CallError::Name(_))), "{error:?}");
+    let error = outbound
+        .call(request_to("http://no-such-host.invalid/"))
+        .await;
+    assert!(matches!(error, Err(CallError::Dns(_))), "{error:?}");
 }
 
 #[tokio::test]
-async fn errors_do_not_show_what_was_sent() {
-    let address = always("nonsense\r\n\r\n").await;
+async fn errors_do_not_contain_query() {
+    let address = serve_fixed("nonsense\r\n\r\n").await;
     let url = format!("http://{address}/cb?pgtId=PGT-1-secret&pgtIou=PGTIOU-secret");
-    let error = outbound().call(call(&url)).await.unwrap_err();
-    let shown = format!("{error} {error:?} {:?}", Target::parse(&url).unwrap());
-    assert!(!shown.contains("secret"), "{shown}");
+    let error = outbound().call(request_to(&url)).await.unwrap_err();
+    let output = format!("{error} {error:?} {:?}", CallTarget::parse(&url).unwrap());
+    assert!(!output.contains("secret"), "{output}");
 }
 
 /// A proxy that answers `CONNECT` with a tunnel to `to`, and reports each request head.
-async fn proxy(to: SocketAddr) -> (SocketAddr, tokio::sync::mpsc::Receiver<String>) {
-    let (told, heads) = tokio::sync::mpsc::channel(8);
+async fn start_proxy(target: SocketAddr) -> (SocketAddr, tokio::sync::mpsc::Receiver<String>) {
+    let (sender, heads) = tokio::sync::mpsc::channel(8);
     let address = listen(move |mut stream| {
-        let told = told.clone();
+        let sender = sender.clone();
         async move {
             let head = read_head(&mut stream).await;
             let tunnel = head.starts_with("CONNECT ");
-            let _ = told.send(head).await;
+            let _ = sender.send(head).await;
             if tunnel {
                 let _ = stream.write_all(b"HTTP/1.1 200 Established\r\n\r\n").await;
-                if let Ok(mut other) = TcpStream::connect(to).await {
+                if let Ok(mut other) = TcpStream::connect(target).await {
                     let _ = tokio::io::copy_bidirectional(&mut stream, &mut other).await;
                 }
             } else {
@@ -460,11 +486,11 @@ async fn proxy(to: SocketAddr) -> (SocketAddr, tokio::sync::mpsc::Receiver<Strin
 }
 
 #[tokio::test]
-async fn a_proxy_is_asked_for_a_tunnel_and_tls_is_still_the_applications() {
-    let authority = Authority::new();
-    let (app, mut reads_of) = tls_peer(authority.acceptor("app.example")).await;
-    let (proxy, mut heads) = proxy(app).await;
-    let file = ca_file(&authority);
+async fn tls_is_tunneled_through_proxy() {
+    let ca = TestCa::new();
+    let (app, mut received) = tls_server(ca.acceptor("app.example")).await;
+    let (proxy, mut heads) = start_proxy(app).await;
+    let file = ca_file(&ca);
     let (outbound, _) = outbound_with(Some(file.path()), |config| {
         let text = toml::Value::String(format!("http://{proxy}"));
         config.outbound.proxy = Option::from_toml(&text, Path::new("")).unwrap();
@@ -472,18 +498,18 @@ async fn a_proxy_is_asked_for_a_tunnel_and_tls_is_still_the_applications() {
         config.outbound.no_proxy = Vec::from_toml(&direct, Path::new("")).unwrap();
     });
     let public = |url: &str| OutboundRequest {
-        reach: Reach::Public,
-        ..call(url)
+        scope: NetworkScope::Public,
+        ..request_to(url)
     };
     // Only the proxy can resolve this name.
     let post = OutboundRequest {
-        posted: Some(form()),
+        body: Some(form()),
         ..public("https://app.example:8443/x?y=1")
     };
     assert_eq!(outbound.call(post).await.unwrap().status, StatusCode::OK);
     let head = heads.recv().await.unwrap();
     assert!(head.starts_with("CONNECT app.example:8443 HTTP/1.1\r\nHost: app.example:8443\r\n"));
-    check_post(&reads_of.recv().await.unwrap(), "app.example:8443");
+    assert_post(&received.recv().await.unwrap(), "app.example:8443");
 
     outbound
         .call(public("http://plain.example/x"))
@@ -494,13 +520,16 @@ async fn a_proxy_is_asked_for_a_tunnel_and_tls_is_still_the_applications() {
         head.starts_with("GET http://plain.example:80/x HTTP/1.1\r\n"),
         "{head}"
     );
-    for inside in ["http://localhost/", "https://10.0.0.1/"] {
-        let refused = outbound.call(public(inside)).await;
-        assert!(matches!(refused, Err(CallError::Private(_))), "{inside}");
+    for internal in ["http://localhost/", "https://10.0.0.1/"] {
+        let refused = outbound.call(public(internal)).await;
+        assert!(
+            matches!(refused, Err(CallError::PrivateAddress(_))),
+            "{internal}"
+        );
     }
-    let direct = always(OK).await;
+    let direct = serve_fixed(OK).await;
     outbound
-        .call(call(&format!("http://{direct}/")))
+        .call(request_to(&format!("http://{direct}/")))
         .await
         .unwrap();
     assert!(heads.try_recv().is_err(), "not through the proxy");
@@ -508,10 +537,10 @@ async fn a_proxy_is_asked_for_a_tunnel_and_tls_is_still_the_applications() {
 
 #[tokio::test]
 async fn plain_http_to_loopback_and_hosts_in_no_proxy_bypass_the_proxy() {
-    let authority = Authority::new();
-    let (secure, _reads) = tls_peer(authority.acceptor("localhost")).await;
-    let (plain, file) = (always(OK).await, ca_file(&authority));
-    let (proxy, mut heads) = proxy(secure).await;
+    let ca = TestCa::new();
+    let (secure, _reads) = tls_server(ca.acceptor("localhost")).await;
+    let (plain, file) = (serve_fixed(OK).await, ca_file(&ca));
+    let (proxy, mut heads) = start_proxy(secure).await;
     for (url, no_proxy) in [
         (format!("http://{plain}/"), vec![]),
         (format!("http://localhost:{}/", plain.port()), vec![]),
@@ -525,13 +554,16 @@ async fn plain_http_to_loopback_and_hosts_in_no_proxy_bypass_the_proxy() {
                 Option::from_toml(&format!("http://{proxy}").into(), Path::new("")).unwrap();
             config.outbound.no_proxy = Vec::from_toml(&no_proxy.into(), Path::new("")).unwrap();
         });
-        assert_eq!(outbound.call(call(&url)).await.unwrap().body, "ok");
+        assert_eq!(outbound.call(request_to(&url)).await.unwrap().body, "ok");
         let public = OutboundRequest {
-            reach: Reach::Public,
-            ..call(&url)
+            scope: NetworkScope::Public,
+            ..request_to(&url)
         };
         assert!(
-            matches!(outbound.call(public).await, Err(CallError::Private(_))),
+            matches!(
+                outbound.call(public).await,
+                Err(CallError::PrivateAddress(_))
+            ),
             "{url}"
         );
         assert!(heads.try_recv().is_err(), "{url}");
@@ -539,14 +571,14 @@ async fn plain_http_to_loopback_and_hosts_in_no_proxy_bypass_the_proxy() {
 }
 
 #[tokio::test]
-async fn a_proxy_that_refuses_is_told() {
-    let refusing = always("HTTP/1.1 403 Forbidden\r\n\r\n").await;
+async fn proxy_refusal_is_reported() {
+    let refusing = serve_fixed("HTTP/1.1 403 Forbidden\r\n\r\n").await;
     let (outbound, _) = outbound_with(None, |config| {
         let text = toml::Value::String(format!("http://{refusing}"));
         config.outbound.proxy = Option::from_toml(&text, Path::new("")).unwrap();
     });
     let error = outbound
-        .call(call("https://app.example/"))
+        .call(request_to("https://app.example/"))
         .await
         .unwrap_err();
     assert_eq!(
@@ -556,11 +588,11 @@ async fn a_proxy_that_refuses_is_told() {
 }
 
 #[tokio::test]
-async fn the_proxy_gets_its_password_and_the_application_does_not() {
-    let authority = Authority::new();
-    let (app, mut reads_of) = tls_peer(authority.acceptor("app.example")).await;
-    let (proxy, mut heads) = proxy(app).await;
-    let (file, credentials) = (ca_file(&authority), tempfile::NamedTempFile::new().unwrap());
+async fn proxy_credentials_do_not_reach_service() {
+    let ca = TestCa::new();
+    let (app, mut received) = tls_server(ca.acceptor("app.example")).await;
+    let (proxy, mut heads) = start_proxy(app).await;
+    let (file, credentials) = (ca_file(&ca), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&credentials, "castor:secret\r\n").unwrap();
     let (outbound, _) = outbound_with(None, |config| {
         config.outbound.proxy =
@@ -569,9 +601,9 @@ async fn the_proxy_gets_its_password_and_the_application_does_not() {
     let mut settings = Config::defaults().unwrap().outbound;
     (settings.ca_file, settings.proxy_credentials_file) =
         (Some(file.path().into()), Some(credentials.path().into()));
-    outbound.set_trust(Trust::from_settings(&settings).unwrap());
+    outbound.set_trust(OutboundTrust::from_settings(&settings).unwrap());
     for url in ["https://app.example:8443/", "http://plain.example/"] {
-        outbound.call(call(url)).await.unwrap();
+        outbound.call(request_to(url)).await.unwrap();
         assert!(
             heads
                 .recv()
@@ -581,18 +613,18 @@ async fn the_proxy_gets_its_password_and_the_application_does_not() {
             "{url}"
         );
     }
-    assert!(!reads_of.recv().await.unwrap().concat().contains("Basic"));
+    assert!(!received.recv().await.unwrap().concat().contains("Basic"));
 }
 
 #[tokio::test]
 async fn sixty_calls_to_one_idp_run_at_once() {
     const USERS: usize = 60;
-    let all_there = Arc::new(tokio::sync::Barrier::new(USERS));
+    let barrier = Arc::new(tokio::sync::Barrier::new(USERS));
     let idp = listen(move |mut stream| {
-        let all_there = Arc::clone(&all_there);
+        let barrier = Arc::clone(&barrier);
         async move {
             read_head(&mut stream).await;
-            all_there.wait().await;
+            barrier.wait().await;
             let _ = stream.write_all(OK.as_bytes()).await;
         }
     })
@@ -602,8 +634,8 @@ async fn sixty_calls_to_one_idp_run_at_once() {
         let (outbound, request) = (
             outbound.clone(),
             OutboundRequest {
-                purpose: Purpose::Upstream,
-                ..call(&format!("http://{idp}/"))
+                purpose: CallPurpose::Upstream,
+                ..request_to(&format!("http://{idp}/"))
             },
         );
         calls.spawn(async move { outbound.call(request).await });

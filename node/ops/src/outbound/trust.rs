@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_config::Outbound;
+use castor_config::OutboundConfig;
 use castor_config::pem;
 use castor_config::source::read_bounded;
 use http::HeaderValue;
@@ -16,42 +16,42 @@ use zeroize::Zeroizing;
 
 /// The trusted authorities; cheap to clone.
 #[derive(Clone)]
-pub struct Trust {
+pub struct OutboundTrust {
     pub(super) config: Arc<ClientConfig>,
-    authorities: usize,
+    ca_count: usize,
     /// The value of `Proxy-Authorization`.
     pub(super) proxy_authorization: Option<HeaderValue>,
 }
 
-impl std::fmt::Debug for Trust {
+impl std::fmt::Debug for OutboundTrust {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Trust({} authorities)", self.authorities)
+        write!(f, "OutboundTrust({} authorities)", self.ca_count)
     }
 }
 
 /// What is wrong with a file of `[outbound]`, in one line with the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("outbound.{key}: {says}")]
+#[error("outbound.{key}: {message}")]
 pub struct TrustError {
     key: &'static str,
-    says: String,
+    message: String,
 }
 
 impl TrustError {
-    fn of_ca_file(says: String) -> Self {
+    fn ca_file(message: String) -> Self {
         Self {
             key: "ca_file",
-            says,
+            message,
         }
     }
 }
 
-impl Trust {
+impl OutboundTrust {
     /// Reads all files that the settings name.
     ///
     /// # Errors
     /// One of them cannot be used.
-    pub fn from_settings(settings: &Outbound) -> Result<Self, TrustError> {
+    pub fn from_settings(settings: &OutboundConfig) -> Result<Self, TrustError> {
         let proxy_authorization = settings
             .proxy_credentials_file
             .as_deref()
@@ -68,7 +68,7 @@ impl Trust {
     /// # Errors
     /// `ca_file` cannot be read or contains no usable certificate.
     pub fn load(ca_file: Option<&Path>) -> Result<Self, TrustError> {
-        let roots = authorities(ca_file)?;
+        let roots = load_root_store(ca_file)?;
         if roots.is_empty() {
             // Log reference: files/trusted-cas | The host lacks CA certificates | Run `apt install ca-certificates`
             tracing::warn!(
@@ -76,34 +76,34 @@ impl Trust {
                  install ca-certificates or set outbound.ca_file"
             );
         }
-        let authorities = roots.len();
+        let ca_count = roots.len();
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(|error| TrustError::of_ca_file(error.to_string()))?
+            .map_err(|error| TrustError::ca_file(error.to_string()))?
             .with_root_certificates(roots)
             .with_no_client_auth();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self {
             config: Arc::new(config),
-            authorities,
+            ca_count,
             proxy_authorization: None,
         })
     }
 }
 
 fn read_proxy_credentials(path: &Path) -> Result<HeaderValue, TrustError> {
-    let wrong = |says: &dyn std::fmt::Display| TrustError {
+    let invalid = |message: &dyn std::fmt::Display| TrustError {
         key: "proxy_credentials_file",
-        says: format!("{}: {says}; write USER:PASSWORD into it", path.display()),
+        message: format!("{}: {message}; write USER:PASSWORD into it", path.display()),
     };
-    let text = Zeroizing::new(read_bounded(path).map_err(|error| wrong(&error))?);
+    let text = Zeroizing::new(read_bounded(path).map_err(|error| invalid(&error))?);
     let line = text.trim_start_matches('\u{feff}').trim();
     if !line.contains(':') || line.contains(char::is_control) {
-        return Err(wrong(&"it is not one line with a colon"));
+        return Err(invalid(&"it is not one line with a colon"));
     }
     let mut value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(line)))
-        .map_err(|error| wrong(&error))?;
+        .map_err(|error| invalid(&error))?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -111,8 +111,8 @@ fn read_proxy_credentials(path: &Path) -> Result<HeaderValue, TrustError> {
 /// The authorities of the system and those in `ca_file`.
 ///
 /// # Errors
-/// As [`Trust::load`].
-pub fn authorities(ca_file: Option<&Path>) -> Result<RootCertStore, TrustError> {
+/// As [`OutboundTrust::load`].
+pub fn load_root_store(ca_file: Option<&Path>) -> Result<RootCertStore, TrustError> {
     let mut roots = RootCertStore::empty();
     let system = rustls_native_certs::load_native_certs();
     for error in &system.errors {
@@ -127,11 +127,11 @@ pub fn authorities(ca_file: Option<&Path>) -> Result<RootCertStore, TrustError> 
 }
 
 fn add_file(roots: &mut RootCertStore, path: &Path) -> Result<(), TrustError> {
-    let wrong = |says: String| TrustError::of_ca_file(format!("{}: {says}", path.display()));
-    let certificates = pem::read_certificates(path).map_err(|error| wrong(error.to_string()))?;
+    let invalid = |message: String| TrustError::ca_file(format!("{}: {message}", path.display()));
+    let certificates = pem::read_certificates(path).map_err(|error| invalid(error.to_string()))?;
     for (number, certificate) in (1..).zip(certificates) {
         roots.add(certificate).map_err(|error| {
-            wrong(format!(
+            invalid(format!(
                 "certificate number {number} cannot be used: {error}; replace or remove it"
             ))
         })?;

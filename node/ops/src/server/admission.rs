@@ -12,23 +12,23 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::capacity::MemoryBudget;
 
 /// A body up to this size is part of its connection's share, so logins never wait behind slow uploads.
-const SMALL_BODY: u64 = 16 << 10;
+const SMALL_BODY_BYTES: u64 = 16 << 10;
 /// The longest SAML response, which may exceed `http.max_body`.
-const SAML_BODY_MAX: u64 = 1 << 20;
+const MAX_SAML_BODY_BYTES: u64 = 1 << 20;
 /// A body exists raw, decoded and parsed.
-const COPIES: u64 = 3;
+const BODY_COPIES: u64 = 3;
 
 /// What the listeners for users share.
 #[derive(Debug)]
-pub struct Admission {
+pub struct AdmissionControl {
     connections: Arc<Semaphore>,
     spare_connections: usize,
     /// A permit is one KiB.
     bodies: Arc<Semaphore>,
-    body_kib_max: u32,
+    max_body_kib: u32,
 }
 
-impl Admission {
+impl AdmissionControl {
     /// `max_body` is `http.max_body`.
     pub fn new(budget: &MemoryBudget, max_body: usize) -> Self {
         let total = to_kib(budget.body_bytes);
@@ -36,7 +36,7 @@ impl Admission {
             connections: Arc::new(Semaphore::new(budget.connections)),
             spare_connections: budget.connections / 4,
             bodies: Arc::new(Semaphore::new(total as usize)),
-            body_kib_max: to_kib(COPIES * SAML_BODY_MAX.max(max_body as u64)).min(total),
+            max_body_kib: to_kib(BODY_COPIES * MAX_SAML_BODY_BYTES.max(max_body as u64)).min(total),
         }
     }
 
@@ -45,23 +45,23 @@ impl Admission {
     }
 
     /// Whether keep-alive must stop, because idle connections would lock out new ones.
-    pub(super) fn is_crowded(&self) -> bool {
+    pub(super) fn is_nearly_full(&self) -> bool {
         self.connections.available_permits() < self.spare_connections
     }
 
     /// Makes a body wait for its share once it has proved large. One of unknown length is taken for the longest.
-    pub(super) fn admit_body(&self, body: Body) -> (Body, Option<BodyShare>) {
+    pub(super) fn admit_body(&self, body: Body) -> (Body, Option<BodyPermit>) {
         let length = body.size_hint().exact().unwrap_or(u64::MAX);
-        if length <= SMALL_BODY {
+        if length <= SMALL_BODY_BYTES {
             return (body, None);
         }
-        let (bodies, share) = (Arc::clone(&self.bodies), BodyShare::default());
-        let kib = to_kib(length.saturating_mul(COPIES)).min(self.body_kib_max);
+        let (bodies, share) = (Arc::clone(&self.bodies), BodyPermit::default());
+        let kib = to_kib(length.saturating_mul(BODY_COPIES)).min(self.max_body_kib);
         let acquire = Box::pin(async move { bodies.acquire_many_owned(kib).await.ok() });
         (
             Body::new(AdmittedBody {
                 body,
-                read: 0,
+                bytes_read: 0,
                 acquire,
                 share: Arc::clone(&share),
             }),
@@ -71,13 +71,13 @@ impl Admission {
 }
 
 /// Hold it until the request is answered.
-pub(super) type BodyShare = Arc<OnceLock<Option<OwnedSemaphorePermit>>>;
+pub(super) type BodyPermit = Arc<OnceLock<Option<OwnedSemaphorePermit>>>;
 
 struct AdmittedBody<F> {
     body: Body,
-    read: u64,
+    bytes_read: u64,
     acquire: Pin<Box<F>>,
-    share: BodyShare,
+    share: BodyPermit,
 }
 
 impl<F: Future<Output = Option<OwnedSemaphorePermit>>> HttpBody for AdmittedBody<F> {
@@ -88,13 +88,13 @@ impl<F: Future<Output = Option<OwnedSemaphorePermit>>> HttpBody for AdmittedBody
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        if self.read > SMALL_BODY && self.share.get().is_none() {
+        if self.bytes_read > SMALL_BODY_BYTES && self.share.get().is_none() {
             let permit = ready!(self.acquire.as_mut().poll(cx));
             self.share.get_or_init(|| permit);
         }
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
         if let Some(Ok(frame)) = &frame {
-            self.read += frame.data_ref().map_or(0, Bytes::len) as u64;
+            self.bytes_read += frame.data_ref().map_or(0, Bytes::len) as u64;
         }
         Poll::Ready(frame)
     }
@@ -113,12 +113,12 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_large_body_waits_for_the_answer_to_an_earlier_one_and_a_small_one_does_not() {
+    async fn only_large_bodies_wait_for_memory() {
         let budget = MemoryBudget {
             body_bytes: 1 << 20,
-            ..MemoryBudget::of_process(&castor_config::Config::defaults().unwrap())
+            ..MemoryBudget::for_process(&castor_config::Config::defaults().unwrap())
         };
-        let admission = Admission::new(&budget, 64 << 10);
+        let admission = AdmissionControl::new(&budget, 64 << 10);
         let read = async |length| {
             let (body, share) = admission.admit_body(Body::from(vec![0; length]));
             let read = tokio::time::timeout(

@@ -12,10 +12,10 @@ use rustix::fs::{XattrFlags, getxattr, setxattr};
 use rustix::io::Errno;
 
 /// The kernel's name for the access control list of a file.
-const LIST: &str = "system.posix_acl_access";
-const VERSION: [u8; 4] = [2, 0, 0, 0];
+const ACL_XATTR: &str = "system.posix_acl_access";
+const ACL_VERSION: [u8; 4] = [2, 0, 0, 0];
 /// Longest list that is read, in bytes: 127 groups and users in addition to those of the file.
-const LIST_MAX: usize = 1024;
+const MAX_ACL_BYTES: usize = 1024;
 
 /// Kinds of entries, with the kernel's numbers, by which it sorts them.
 const OWNER: u16 = 0x01;
@@ -24,29 +24,30 @@ const GROUP: u16 = 0x08;
 const MASK: u16 = 0x10;
 const OTHERS: u16 = 0x20;
 /// The id in entries without a user or group.
-const NOBODY: u32 = u32::MAX;
+const UNDEFINED_ID: u32 = u32::MAX;
 
 const READ_WRITE: u16 = 0o6;
-const ENTER: u16 = 0o1;
+const EXECUTE: u16 = 0o1;
 
 /// Lets `group` connect to the socket at `path`. The mode of the socket allows its owner and group.
 ///
 /// # Errors
 ///
 /// Neither the group nor the access control list of the socket can be changed.
-pub(super) fn admit(path: &Path, group: u32) -> io::Result<()> {
+pub(super) fn grant_socket_access(path: &Path, group: u32) -> io::Result<()> {
     match chown(path, None, Some(group)) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            allow(path, group, READ_WRITE)?;
+            add_acl_entry(path, group, READ_WRITE)?;
         }
-        done => done?,
+        result => result?,
     }
     let Some(folder) = path.parent().filter(|f| !f.as_os_str().is_empty()) else {
         return Ok(());
     };
-    let data = std::fs::metadata(folder)?;
-    let enters = data.mode() & 0o001 != 0 || data.gid() == group && data.mode() & 0o010 != 0;
-    if !enters && let Err(error) = allow(folder, group, ENTER) {
+    let metadata = std::fs::metadata(folder)?;
+    let can_enter =
+        metadata.mode() & 0o001 != 0 || metadata.gid() == group && metadata.mode() & 0o010 != 0;
+    if !can_enter && let Err(error) = add_acl_entry(folder, group, EXECUTE) {
         // The folder belongs to another user, who may have given the group access already.
         // Log reference: files/socket-group | The folder does not accept an ACL for `ops.admin_group` or `ops.help_desk_group` | `chgrp`
         // the folder to that group
@@ -56,35 +57,35 @@ pub(super) fn admit(path: &Path, group: u32) -> io::Result<()> {
 }
 
 /// Adds `group` to the access control list of `path`, with the given permission bits.
-fn allow(path: &Path, group: u32, bits: u16) -> io::Result<()> {
-    let mut list = entries(path)?;
+fn add_acl_entry(path: &Path, group: u32, bits: u16) -> io::Result<()> {
+    let mut acl = read_acl(path)?;
     // Permissions that the old mask took away must not come back.
-    let mask = list.iter().find(|(kind, ..)| *kind == MASK);
+    let mask = acl.iter().find(|(kind, ..)| *kind == MASK);
     let mask = mask.map_or(0o7, |(_, bits, _)| *bits);
-    for (_, bits, _) in list.iter_mut().filter(|e| !matches!(e.0, OWNER | OTHERS)) {
+    for (_, bits, _) in acl.iter_mut().filter(|e| !matches!(e.0, OWNER | OTHERS)) {
         *bits &= mask;
     }
-    list.retain(|(kind, _, id)| *kind != MASK && (*kind, *id) != (GROUP, group));
-    list.push((GROUP, bits, group));
-    let of_groups = list.iter().filter(|e| !matches!(e.0, OWNER | OTHERS));
-    let most = of_groups.fold(0, |most, (_, bits, _)| most | bits);
-    list.push((MASK, most, NOBODY));
-    list.sort_unstable_by_key(|(kind, _, id)| (*kind, *id));
-    let mut bytes = VERSION.to_vec();
-    for (kind, bits, id) in list {
+    acl.retain(|(kind, _, id)| *kind != MASK && (*kind, *id) != (GROUP, group));
+    acl.push((GROUP, bits, group));
+    let group_class = acl.iter().filter(|e| !matches!(e.0, OWNER | OTHERS));
+    let new_mask = group_class.fold(0, |new_mask, (_, bits, _)| new_mask | bits);
+    acl.push((MASK, new_mask, UNDEFINED_ID));
+    acl.sort_unstable_by_key(|(kind, _, id)| (*kind, *id));
+    let mut bytes = ACL_VERSION.to_vec();
+    for (kind, bits, id) in acl {
         bytes.extend(kind.to_le_bytes());
         bytes.extend(bits.to_le_bytes());
         bytes.extend(id.to_le_bytes());
     }
-    Ok(setxattr(path, LIST, &bytes, XattrFlags::empty())?)
+    Ok(setxattr(path, ACL_XATTR, &bytes, XattrFlags::empty())?)
 }
 
 /// The present access control list, or one made from the mode.
-fn entries(path: &Path) -> io::Result<Vec<(u16, u16, u32)>> {
-    let mut bytes = [0; LIST_MAX];
-    match getxattr(path, LIST, &mut bytes) {
+fn read_acl(path: &Path) -> io::Result<Vec<(u16, u16, u32)>> {
+    let mut bytes = [0; MAX_ACL_BYTES];
+    match getxattr(path, ACL_XATTR, &mut bytes) {
         Ok(length) => {
-            let entries = bytes.get(VERSION.len()..length).unwrap_or_default();
+            let entries = bytes.get(ACL_VERSION.len()..length).unwrap_or_default();
             let (entries, _) = entries.as_chunks::<8>();
             let entry = |&[a, b, c, d, e, f, g, h]: &[u8; 8]| {
                 let id = u32::from_le_bytes([e, f, g, h]);
@@ -96,9 +97,9 @@ fn entries(path: &Path) -> io::Result<Vec<(u16, u16, u32)>> {
             let mode = std::fs::metadata(path)?.mode();
             let bits = |shift: u32| u16::try_from(mode >> shift & 0o7).unwrap_or(0);
             Ok(vec![
-                (OWNER, bits(6), NOBODY),
-                (OWNING_GROUP, bits(3), NOBODY),
-                (OTHERS, bits(0), NOBODY),
+                (OWNER, bits(6), UNDEFINED_ID),
+                (OWNING_GROUP, bits(3), UNDEFINED_ID),
+                (OTHERS, bits(0), UNDEFINED_ID),
             ])
         }
         Err(error) => Err(error.into()),
@@ -112,23 +113,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_join_the_access_list_and_nobody_else_gains() {
+    fn adding_groups_does_not_widen_other_permissions() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join("run");
         std::fs::create_dir(&folder).unwrap();
         std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o750)).unwrap();
-        for (group, bits) in [(4243, ENTER), (4242, READ_WRITE), (4242, ENTER)] {
-            allow(&folder, group, bits).unwrap();
+        for (group, bits) in [(4243, EXECUTE), (4242, READ_WRITE), (4242, EXECUTE)] {
+            add_acl_entry(&folder, group, bits).unwrap();
         }
         let expected = [
-            (OWNER, 0o7, NOBODY),
-            (OWNING_GROUP, 0o5, NOBODY),
-            (GROUP, ENTER, 4242),
-            (GROUP, ENTER, 4243),
-            (MASK, 0o5, NOBODY),
-            (OTHERS, 0o0, NOBODY),
+            (OWNER, 0o7, UNDEFINED_ID),
+            (OWNING_GROUP, 0o5, UNDEFINED_ID),
+            (GROUP, EXECUTE, 4242),
+            (GROUP, EXECUTE, 4243),
+            (MASK, 0o5, UNDEFINED_ID),
+            (OTHERS, 0o0, UNDEFINED_ID),
         ];
-        assert_eq!(entries(&folder).unwrap(), expected);
+        assert_eq!(read_acl(&folder).unwrap(), expected);
         assert_eq!(std::fs::metadata(&folder).unwrap().mode() & 0o777, 0o750);
     }
 }

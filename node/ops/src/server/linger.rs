@@ -17,39 +17,39 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::runtime::Handle;
 
 /// How long the rest of a body is read.
-const LINGER: Duration = Duration::from_secs(5);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether the client is still sending a body that was answered early. The connection cannot be used again then.
 #[derive(Clone, Default)]
-pub(super) struct Left(Arc<AtomicBool>);
+pub(super) struct UnreadBodyFlag(Arc<AtomicBool>);
 
-impl Left {
-    pub(super) fn is_some(&self) -> bool {
+impl UnreadBodyFlag {
+    pub(super) fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 /// The body of a request. If it is dropped early, its rest is still read.
-pub(super) struct Lingering {
+pub(super) struct LingeringBody {
     /// `None` after it was read or dropped.
     body: Option<Incoming>,
     /// Whether the client sends the body without waiting for `100 Continue`.
-    comes: bool,
-    left: Left,
+    is_sending: bool,
+    unread: UnreadBodyFlag,
 }
 
-impl Lingering {
+impl LingeringBody {
     /// Wraps the body of a request with these headers. Sets `left` if it is dropped early.
-    pub(super) fn new(body: Incoming, headers: &HeaderMap, left: Left) -> Self {
+    pub(super) fn new(body: Incoming, headers: &HeaderMap, unread: UnreadBodyFlag) -> Self {
         Self {
             body: Some(body),
-            comes: !headers.contains_key(header::EXPECT),
-            left,
+            is_sending: !headers.contains_key(header::EXPECT),
+            unread,
         }
     }
 }
 
-impl Body for Lingering {
+impl Body for LingeringBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -58,7 +58,7 @@ impl Body for Lingering {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         // Reading the body sends `100 Continue`, so the client sends it from here on.
-        self.comes = true;
+        self.is_sending = true;
         let Some(body) = &mut self.body else {
             return Poll::Ready(None);
         };
@@ -79,15 +79,15 @@ impl Body for Lingering {
     }
 }
 
-impl Drop for Lingering {
+impl Drop for LingeringBody {
     fn drop(&mut self) {
         let rest = self.body.take();
-        let rest = rest.filter(|body| self.comes && !body.is_end_stream());
+        let rest = rest.filter(|body| self.is_sending && !body.is_end_stream());
         // Without a runtime the program is about to exit.
         if let (Some(mut rest), Ok(runtime)) = (rest, Handle::try_current()) {
-            self.left.0.store(true, Ordering::Relaxed);
+            self.unread.0.store(true, Ordering::Relaxed);
             // This task ends with its connection at the latest, so the limit on connections applies to it.
-            runtime.spawn(tokio::time::timeout(LINGER, async move {
+            runtime.spawn(tokio::time::timeout(LINGER_TIMEOUT, async move {
                 while let Some(Ok(_)) = rest.frame().await {}
             }));
         }

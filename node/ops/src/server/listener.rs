@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 use super::peer::PeerAddress;
-use castor_config::Listen;
+use castor_config::ListenAddress;
 
 /// Most connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
@@ -24,13 +24,13 @@ const BACKLOG: i32 = 1024;
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {listen}: {error}{}", remedy(.error))]
 pub struct BindError {
-    listen: Listen,
+    listen: ListenAddress,
     error: io::Error,
 }
 
 impl BindError {
     /// Whether the error will occur again at the next start, until the configuration changes.
-    pub fn is_lasting(&self) -> bool {
+    pub fn is_permanent(&self) -> bool {
         use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
         let kind = self.error.kind();
         matches!(kind, InvalidInput | PermissionDenied | ReadOnlyFilesystem)
@@ -54,39 +54,39 @@ fn remedy(error: &io::Error) -> &'static str {
 /// A bound listener.
 #[derive(Debug)]
 pub struct Listener {
-    socket: Bound,
-    listen: Listen,
+    socket: BoundSocket,
+    listen: ListenAddress,
     pub(super) is_primary: bool,
-    _path: Option<UnixPath>,
+    _path: Option<SocketFileGuard>,
 }
 
 #[derive(Debug)]
-enum Bound {
+enum BoundSocket {
     Tcp(TcpListener),
     Unix(UnixListener),
-    Foreign(Box<dyn Foreign>),
+    Simulated(Box<dyn SimulatedListener>),
 }
 
 /// A source of connections other than the system: a simulated network.
-pub trait Foreign: fmt::Debug + Send + Sync {
+pub trait SimulatedListener: fmt::Debug + Send + Sync {
     /// Accepts the next connection.
-    fn accept(&self) -> Arriving<'_>;
+    fn accept(&self) -> AcceptFuture<'_>;
 }
 
-/// A connection of a [`Foreign`] network.
-pub trait Wire: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin {}
+/// A connection of a [`SimulatedListener`] network.
+pub trait SimulatedStream: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin> Wire for T {}
+impl<T: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin> SimulatedStream for T {}
 
-/// The next connection of a [`Foreign`] network, and its client.
-pub type Arriving<'a> =
-    Pin<Box<dyn Future<Output = io::Result<(Box<dyn Wire>, SocketAddr)>> + Send + 'a>>;
+/// The next connection of a [`SimulatedListener`] network, and its client.
+pub type AcceptFuture<'a> =
+    Pin<Box<dyn Future<Output = io::Result<(Box<dyn SimulatedStream>, SocketAddr)>> + Send + 'a>>;
 
 /// Removes the file of the socket when the listener is dropped.
 #[derive(Debug)]
-struct UnixPath(PathBuf);
+struct SocketFileGuard(PathBuf);
 
-impl Drop for UnixPath {
+impl Drop for SocketFileGuard {
     fn drop(&mut self) {
         // A failure does no harm: the next start replaces the file.
         let _ = std::fs::remove_file(&self.0);
@@ -95,10 +95,10 @@ impl Drop for UnixPath {
 
 /// An accepted connection, before TLS.
 #[derive(Debug)]
-pub(super) enum Stream {
+pub(super) enum AcceptedStream {
     Tcp(TcpStream),
     Unix(UnixStream),
-    Foreign(Box<dyn Wire>),
+    Simulated(Box<dyn SimulatedStream>),
 }
 
 /// Binds `listen`. A Unix socket gets mode 0660 and, if given, `group`.
@@ -106,10 +106,10 @@ pub(super) enum Stream {
 /// # Errors
 ///
 /// The address is in use, is not one of this machine, or is not allowed.
-pub fn bind(listen: &Listen, group: Option<u32>) -> Result<Listener, BindError> {
+pub fn bind(listen: &ListenAddress, group: Option<u32>) -> Result<Listener, BindError> {
     let bound = match listen {
-        Listen::Tcp(address) => bind_tcp(*address),
-        Listen::Unix(path) => bind_unix(path, group),
+        ListenAddress::Tcp(address) => bind_tcp(*address),
+        ListenAddress::Unix(path) => bind_unix(path, group),
     };
     bound.map_err(|error| BindError {
         listen: listen.clone(),
@@ -134,8 +134,8 @@ fn bind_tcp(address: SocketAddr) -> io::Result<Listener> {
     socket.listen(BACKLOG)?;
     let socket = TcpListener::from_std(socket.into())?;
     // The real port, if port 0 was requested.
-    let listen = Listen::Tcp(socket.local_addr()?);
-    Ok(Listener::new(Bound::Tcp(socket), listen))
+    let listen = ListenAddress::Tcp(socket.local_addr()?);
+    Ok(Listener::new(BoundSocket::Tcp(socket), listen))
 }
 
 fn bind_unix(path: &Path, group: Option<u32>) -> io::Result<Listener> {
@@ -154,32 +154,35 @@ fn bind_unix(path: &Path, group: Option<u32>) -> io::Result<Listener> {
     }
     // Binds under another name first, so that no client can connect before the mode is right. The name is short,
     // because a path of the greatest length must still fit.
-    let hidden = path.with_file_name(format!(".{}", std::process::id()));
-    let _ = std::fs::remove_file(&hidden);
-    let socket = UnixListener::bind(&hidden)?;
-    let ready = std::fs::set_permissions(&hidden, std::fs::Permissions::from_mode(0o660))
+    let temporary = path.with_file_name(format!(".{}", std::process::id()));
+    let _ = std::fs::remove_file(&temporary);
+    let socket = UnixListener::bind(&temporary)?;
+    let result = std::fs::set_permissions(&temporary, std::fs::Permissions::from_mode(0o660))
         .and_then(|()| match group {
-            Some(gid) => super::group::admit(&hidden, gid),
+            Some(gid) => super::group::grant_socket_access(&temporary, gid),
             None => Ok(()),
         })
-        .and_then(|()| std::fs::rename(&hidden, path));
-    if let Err(error) = ready {
-        let _ = std::fs::remove_file(&hidden);
+        .and_then(|()| std::fs::rename(&temporary, path));
+    if let Err(error) = result {
+        let _ = std::fs::remove_file(&temporary);
         return Err(error);
     }
     Ok(Listener {
-        _path: Some(UnixPath(path.to_owned())),
-        ..Listener::new(Bound::Unix(socket), Listen::Unix(path.to_owned()))
+        _path: Some(SocketFileGuard(path.to_owned())),
+        ..Listener::new(
+            BoundSocket::Unix(socket),
+            ListenAddress::Unix(path.to_owned()),
+        )
     })
 }
 
 impl Listener {
     /// Accepts connections from a simulated network.
-    pub fn foreign(network: Box<dyn Foreign>, address: SocketAddr) -> Self {
-        Self::new(Bound::Foreign(network), Listen::Tcp(address))
+    pub fn simulated(network: Box<dyn SimulatedListener>, address: SocketAddr) -> Self {
+        Self::new(BoundSocket::Simulated(network), ListenAddress::Tcp(address))
     }
 
-    fn new(socket: Bound, listen: Listen) -> Self {
+    fn new(socket: BoundSocket, listen: ListenAddress) -> Self {
         Self {
             socket,
             listen,
@@ -198,31 +201,31 @@ impl Listener {
     }
 
     /// The address of the listener; the real port if port 0 was requested.
-    pub fn listen(&self) -> &Listen {
+    pub fn listen(&self) -> &ListenAddress {
         &self.listen
     }
 
-    pub(super) async fn accept(&self) -> io::Result<(Stream, PeerAddress)> {
+    pub(super) async fn accept(&self) -> io::Result<(AcceptedStream, PeerAddress)> {
         match &self.socket {
-            Bound::Tcp(socket) => {
+            BoundSocket::Tcp(socket) => {
                 let (stream, address) = socket.accept().await?;
                 // Answers are small and complete, so waiting for more data would only delay them.
                 stream.set_nodelay(true)?;
-                Ok((Stream::Tcp(stream), PeerAddress::Tcp(address)))
+                Ok((AcceptedStream::Tcp(stream), PeerAddress::Tcp(address)))
             }
-            Bound::Unix(socket) => {
+            BoundSocket::Unix(socket) => {
                 let (stream, _) = socket.accept().await?;
-                let who = stream.peer_cred()?;
+                let credentials = stream.peer_cred()?;
                 let address = PeerAddress::Unix {
-                    uid: who.uid(),
-                    gid: who.gid(),
-                    pid: who.pid(),
+                    uid: credentials.uid(),
+                    gid: credentials.gid(),
+                    pid: credentials.pid(),
                 };
-                Ok((Stream::Unix(stream), address))
+                Ok((AcceptedStream::Unix(stream), address))
             }
-            Bound::Foreign(network) => {
+            BoundSocket::Simulated(network) => {
                 let (stream, address) = network.accept().await?;
-                Ok((Stream::Foreign(stream), PeerAddress::Tcp(address)))
+                Ok((AcceptedStream::Simulated(stream), PeerAddress::Tcp(address)))
             }
         }
     }

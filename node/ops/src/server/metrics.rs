@@ -7,7 +7,7 @@ use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 pub struct ServerMetrics {
     open: IntGaugeVec,
     /// The same under the name that it had first. OpenMetrics counts it as the name of [`Self::accepted`], too.
-    connections: IntGaugeVec,
+    legacy_open: IntGaugeVec,
     pub(super) accepted: IntCounterVec,
     pub(super) ended: IntCounterVec,
 }
@@ -26,7 +26,7 @@ impl ServerMetrics {
             ),
             &["listener"],
         )?;
-        let connections = IntGaugeVec::new(
+        let legacy_open = IntGaugeVec::new(
             Opts::new(
                 "castor_http_connections",
                 "Older name of `castor_http_open_connections`. In OpenMetrics it conflicts with \
@@ -46,18 +46,18 @@ impl ServerMetrics {
             &["listener", "reason"],
         )?;
         registry.register(Box::new(open.clone()))?;
-        registry.register(Box::new(connections.clone()))?;
+        registry.register(Box::new(legacy_open.clone()))?;
         registry.register(Box::new(accepted.clone()))?;
         registry.register(Box::new(ended.clone()))?;
         Ok(Self {
             open,
-            connections,
+            legacy_open,
             accepted,
             ended,
         })
     }
     /// The gauges of open connections at `listener`.
-    pub(super) fn open(&self, listener: &str) -> [IntGauge; 2] {
-        [&self.open, &self.connections].map(|gauge| gauge.with_label_values(&[listener]))
+    pub(super) fn open_gauges(&self, listener: &str) -> [IntGauge; 2] {
+        [&self.open, &self.legacy_open].map(|gauge| gauge.with_label_values(&[listener]))
     }
 }

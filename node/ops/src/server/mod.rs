@@ -12,15 +12,15 @@ mod metrics;
 mod observe;
 mod peer;
 mod serve;
-mod timed;
+mod timeouts;
 pub mod tls;
 
 #[cfg(test)]
 mod tests;
 
-pub use admission::Admission;
-pub use listener::{Arriving, BindError, Foreign, Listener, Wire, bind};
+pub use admission::AdmissionControl;
+pub use listener::{AcceptFuture, BindError, Listener, SimulatedListener, SimulatedStream, bind};
 pub use metrics::ServerMetrics;
-pub use observe::{Observation, RequestMetrics, observe};
+pub use observe::{RequestMetrics, RequestObservation, observe};
 pub use peer::{OnPrimaryPort, Peer, PeerAddress};
-pub use serve::{Limits, Options, Running, run};
+pub use serve::{ListenerLimits, ListenerOptions, RunningListener, run};

@@ -57,13 +57,13 @@ impl RequestMetrics {
     }
 
     /// Begins to measure a request that has been routed.
-    pub fn start(self, request: &Request) -> Observation {
-        Observation {
-            to: self,
+    pub fn start(self, request: &Request) -> RequestObservation {
+        RequestObservation {
+            metrics: self,
             started: clock::monotonic(),
             matched: request.extensions().get::<MatchedPath>().cloned(),
             method: method_label(request.method()),
-            time_up: request.extensions().get::<TimeUp>().cloned(),
+            timeout_flag: request.extensions().get::<TimeoutFlag>().cloned(),
             code: None,
         }
     }
@@ -72,9 +72,9 @@ impl RequestMetrics {
 /// Request extension by which the listener marks a request that exceeded its time limit and gets 503. That ends the
 /// connection, so its requests share one mark.
 #[derive(Clone, Debug, Default)]
-pub(super) struct TimeUp(Arc<AtomicBool>);
+pub(super) struct TimeoutFlag(Arc<AtomicBool>);
 
-impl TimeUp {
+impl TimeoutFlag {
     /// Sets the mark. Call it before the work on the request is dropped.
     pub(super) fn set(&self) {
         self.0.store(true, Ordering::Relaxed);
@@ -86,16 +86,16 @@ impl TimeUp {
 }
 
 /// A running request. It is counted when it ends, even if its time limit ends it.
-pub struct Observation {
-    to: RequestMetrics,
+pub struct RequestObservation {
+    metrics: RequestMetrics,
     started: Instant,
     matched: Option<MatchedPath>,
     method: &'static str,
-    time_up: Option<TimeUp>,
+    timeout_flag: Option<TimeoutFlag>,
     code: Option<StatusCode>,
 }
 
-impl Observation {
+impl RequestObservation {
     /// When the request arrived.
     pub fn started(&self) -> Instant {
         self.started
@@ -107,20 +107,20 @@ impl Observation {
     }
 }
 
-impl Drop for Observation {
+impl Drop for RequestObservation {
     fn drop(&mut self) {
-        let time_up = self.time_up.as_ref().is_some_and(TimeUp::is_set);
-        let cut = time_up.then_some(StatusCode::SERVICE_UNAVAILABLE);
+        let timed_out = self.timeout_flag.as_ref().is_some_and(TimeoutFlag::is_set);
+        let timeout_status = timed_out.then_some(StatusCode::SERVICE_UNAVAILABLE);
         // The client has disconnected and got no answer.
-        let Some(code) = self.code.or(cut) else {
+        let Some(code) = self.code.or(timeout_status) else {
             return;
         };
         let endpoint = self.matched.as_ref().map_or("other", MatchedPath::as_str);
-        self.to
+        self.metrics
             .requests
             .with_label_values(&[endpoint, self.method, code.as_str()])
             .inc();
-        self.to
+        self.metrics
             .duration
             .with_label_values(&[endpoint])
             .observe(self.started.elapsed().as_secs_f64());
@@ -128,8 +128,12 @@ impl Drop for Observation {
 }
 
 /// Middleware for [`Router::layer`](axum::Router::layer), with the metrics as its state.
-pub async fn observe(State(to): State<RequestMetrics>, request: Request, next: Next) -> Response {
-    let observation = to.start(&request);
+pub async fn observe(
+    State(metrics): State<RequestMetrics>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let observation = metrics.start(&request);
     let response = next.run(request).await;
     observation.finish(&response);
     response

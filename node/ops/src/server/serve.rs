@@ -1,7 +1,7 @@
 //! The accept loop. It runs one task for each connection and limits their number and time.
 //!
 //! A stop loses no request of a proxy that reuses its connections. While `closing` returns true, every answer has
-//! `Connection: close`. [`Running::stop`] then serves the connections that the system has already accepted, and accepts
+//! `Connection: close`. [`RunningListener::stop`] then serves the connections that the system has already accepted, and accepts
 //! no others. For a moment it still answers new requests on open connections. After that it closes idle connections,
 //! waits for busy ones, and cuts those that are left at the deadline.
 
@@ -24,30 +24,30 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tower::Service as _;
 
-use super::Admission;
-use super::linger::{Left, Lingering};
-use super::listener::{Listener, Stream};
+use super::AdmissionControl;
+use super::linger::{LingeringBody, UnreadBodyFlag};
+use super::listener::{AcceptedStream, Listener};
 use super::metrics::ServerMetrics;
-use super::observe::TimeUp;
+use super::observe::TimeoutFlag;
 use super::peer::{OnPrimaryPort, Peer};
-use super::timed::{Patience, Shared, Timed};
+use super::timeouts::{ConnectionState, ConnectionTimeouts, TimeoutStream};
 use super::tls::TlsAcceptor;
-use castor_config::Http;
+use castor_config::HttpConfig;
 
 /// Most headers of a request; more are answered with 431.
-const HEADERS_MAX: usize = 64;
+const MAX_HEADERS: usize = 64;
 /// Longest head of a request in bytes: enough for a long service URL, encoded twice, and cookies.
-const HEAD_BYTES_MAX: usize = 64 << 10;
+const MAX_HEAD_BYTES: usize = 64 << 10;
 /// Pause after a failed accept. The process has probably no file descriptors left and must free some first.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// How long open connections may bring another request when the listener stops. A proxy that uses a connection does so
 /// within this time, so an idle one can be closed afterwards.
-const LINGER: Duration = Duration::from_secs(1);
+const SHUTDOWN_LINGER: Duration = Duration::from_secs(1);
 
 /// The limits of a listener.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct ListenerLimits {
     /// Most connections at one time.
     pub connections: usize,
     /// Time for a request head, and for a TLS handshake.
@@ -58,8 +58,8 @@ pub struct Limits {
     pub idle: Duration,
 }
 
-impl From<&Http> for Limits {
-    fn from(http: &Http) -> Self {
+impl From<&HttpConfig> for ListenerLimits {
+    fn from(http: &HttpConfig) -> Self {
         Self {
             connections: http.max_connections,
             head: http.header_timeout.0,
@@ -71,20 +71,20 @@ impl From<&Http> for Limits {
 
 /// The options of a listener.
 #[derive(Clone)]
-pub struct Options {
+pub struct ListenerOptions {
     /// Name in metrics and logs.
     pub name: &'static str,
     /// The limits.
-    pub limits: Limits,
+    pub limits: ListenerLimits,
     /// The memory that it shares with other listeners.
-    pub admission: Option<Arc<Admission>>,
+    pub admission: Option<Arc<AdmissionControl>>,
     /// TLS; `None` for plain HTTP.
     pub tls: Option<TlsAcceptor>,
     /// Whether answers ask the client to close the connection.
     pub closing: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Whether a connection from this address is closed before the TLS handshake.
-    pub turns_away: Option<Arc<dyn Fn(IpAddr) -> bool + Send + Sync>>,
-    /// Time that a request gets beyond [`Limits::request`], by settings that can be reloaded.
+    pub should_reject: Option<Arc<dyn Fn(IpAddr) -> bool + Send + Sync>>,
+    /// Time that a request gets beyond [`ListenerLimits::request`], by settings that can be reloaded.
     pub extra_time: Option<Arc<dyn Fn() -> Duration + Send + Sync>>,
     /// Metrics.
     pub metrics: ServerMetrics,
@@ -92,40 +92,40 @@ pub struct Options {
 
 /// The stages of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
+enum ListenerStage {
     /// It accepts connections.
     Serving,
     /// It accepts no new connections, and answers close the open ones.
     Lingering,
     /// Open connections close as soon as they are idle.
-    Ending,
+    Closing,
 }
 
 /// A running listener.
 #[derive(Debug)]
-pub struct Running {
-    stage: watch::Sender<Stage>,
+pub struct RunningListener {
+    stage: watch::Sender<ListenerStage>,
     task: JoinHandle<JoinSet<()>>,
     name: &'static str,
 }
 
-impl Running {
+impl RunningListener {
     /// Stops accepting, lets busy connections finish until `grace` has passed, then cuts the rest.
     ///
     /// *Cancel safety*: dropping the future leaves the connections to finish on their own.
     pub async fn stop(self, grace: Duration) {
-        self.stage.send_replace(Stage::Lingering);
+        self.stage.send_replace(ListenerStage::Lingering);
         let Ok(mut connections) = self.task.await else {
             return;
         };
         let finished = async {
-            let linger = LINGER.min(grace / 2);
-            if tokio::time::timeout(linger, all(&mut connections))
+            let linger = SHUTDOWN_LINGER.min(grace / 2);
+            if tokio::time::timeout(linger, join_all(&mut connections))
                 .await
                 .is_err()
             {
-                self.stage.send_replace(Stage::Ending);
-                all(&mut connections).await;
+                self.stage.send_replace(ListenerStage::Closing);
+                join_all(&mut connections).await;
             }
         };
         if tokio::time::timeout(grace, finished).await.is_err() {
@@ -140,32 +140,32 @@ impl Running {
     }
 }
 
-async fn all(connections: &mut JoinSet<()>) {
+async fn join_all(connections: &mut JoinSet<()>) {
     while connections.join_next().await.is_some() {}
 }
 
 /// Serves `router` on `listener` in tasks of its own.
-pub fn run(listener: Listener, router: Router, options: Options) -> Running {
-    let (sender, stage) = watch::channel(Stage::Serving);
+pub fn run(listener: Listener, router: Router, options: ListenerOptions) -> RunningListener {
+    let (sender, stage) = watch::channel(ListenerStage::Serving);
     let name = options.name;
-    let task = tokio::spawn(accept(listener, router, options, stage));
-    Running {
+    let task = tokio::spawn(accept_loop(listener, router, options, stage));
+    RunningListener {
         stage: sender,
         task,
         name,
     }
 }
 
-async fn accept(
+async fn accept_loop(
     listener: Listener,
     router: Router,
-    options: Options,
-    mut stage: watch::Receiver<Stage>,
+    options: ListenerOptions,
+    mut stage: watch::Receiver<ListenerStage>,
 ) -> JoinSet<()> {
     let mut connections = JoinSet::new();
     let slots = Arc::new(Semaphore::new(options.limits.connections));
     let options = Arc::new(options);
-    let mut begin = |accepted, slot, stage: &watch::Receiver<Stage>| {
+    let mut spawn_connection = |accepted, slot, stage: &watch::Receiver<ListenerStage>| {
         while connections.try_join_next().is_some() {}
         let (stream, address) = accepted;
         let connection = Connection {
@@ -187,24 +187,24 @@ async fn accept(
         let next = async {
             // The semaphore is never closed. If it were, only the limit would be missing.
             let slot = Arc::clone(&slots).acquire_owned().await.ok();
-            let share = match &options.admission {
+            let memory_permit = match &options.admission {
                 Some(admission) => admission.admit_connection().await,
                 None => None,
             };
-            ((slot, share), listener.accept().await)
+            ((slot, memory_permit), listener.accept().await)
         };
         let (slot, accepted) = tokio::select! {
             biased;
-            _ = stage.wait_for(|stage| *stage > Stage::Serving) => break,
+            _ = stage.wait_for(|stage| *stage > ListenerStage::Serving) => break,
             next = next => next,
         };
         match accepted {
-            Ok(accepted) => begin(accepted, slot, &stage),
+            Ok(accepted) => spawn_connection(accepted, slot, &stage),
             Err(error) => {
                 // Log reference: listeners/accept | Usually too many open files | Raise `LimitNOFILE` in the
                 // [systemd unit](../operating/castor.service) above `http.max_connections`
                 tracing::warn!(listener = options.name, %error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
@@ -212,7 +212,7 @@ async fn accept(
     // and their requests would be lost.
     while let Ok(slot) = Arc::clone(&slots).try_acquire_owned() {
         match tokio::time::timeout(Duration::ZERO, listener.accept()).await {
-            Ok(Ok(accepted)) => begin(accepted, (Some(slot), None), &stage),
+            Ok(Ok(accepted)) => spawn_connection(accepted, (Some(slot), None), &stage),
             Ok(Err(_)) | Err(_) => break,
         }
     }
@@ -220,16 +220,16 @@ async fn accept(
 }
 
 /// Counts a connection as open until it is dropped, however it ends.
-struct Open([IntGauge; 2]);
+struct OpenConnectionGuard([IntGauge; 2]);
 
-impl Open {
-    fn count(gauges: [IntGauge; 2]) -> Self {
+impl OpenConnectionGuard {
+    fn new(gauges: [IntGauge; 2]) -> Self {
         gauges.iter().for_each(IntGauge::inc);
         Self(gauges)
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenConnectionGuard {
     fn drop(&mut self) {
         self.0.iter().for_each(IntGauge::dec);
     }
@@ -239,31 +239,31 @@ struct Connection {
     peer: Peer,
     is_primary: bool,
     router: Router,
-    options: Arc<Options>,
-    stage: watch::Receiver<Stage>,
+    options: Arc<ListenerOptions>,
+    stage: watch::Receiver<ListenerStage>,
 }
 
 impl Connection {
-    async fn run(self, stream: Stream) {
+    async fn run(self, stream: AcceptedStream) {
         let metrics = &self.options.metrics;
         let name = self.options.name;
         metrics.accepted.with_label_values(&[name]).inc();
-        let _open = Open::count(metrics.open(name));
+        let _open = OpenConnectionGuard::new(metrics.open_gauges(name));
         let ended = metrics.ended.clone();
-        let turns_away = self.options.turns_away.as_ref().zip(self.peer.ip());
-        let is_turned_away = turns_away.is_some_and(|(turns_away, ip)| turns_away(ip));
+        let should_reject = self.options.should_reject.as_ref().zip(self.peer.ip());
+        let is_rejected = should_reject.is_some_and(|(should_reject, ip)| should_reject(ip));
         let result = match (stream, self.options.tls.clone()) {
-            (_, Some(_)) if is_turned_away => Err("starting"),
-            (Stream::Tcp(stream), Some(tls)) => {
+            (_, Some(_)) if is_rejected => Err("starting"),
+            (AcceptedStream::Tcp(stream), Some(tls)) => {
                 match tokio::time::timeout(self.options.limits.head, tls.accept(stream)).await {
                     Ok(Ok(stream)) => self.serve(stream).await,
                     Ok(Err(_)) => Err("tls_handshake"),
                     Err(_) => Err("tls_timeout"),
                 }
             }
-            (Stream::Tcp(stream), None) => self.serve(stream).await,
-            (Stream::Unix(stream), _) => self.serve(stream).await,
-            (Stream::Foreign(stream), _) => self.serve(stream).await,
+            (AcceptedStream::Tcp(stream), None) => self.serve(stream).await,
+            (AcceptedStream::Unix(stream), _) => self.serve(stream).await,
+            (AcceptedStream::Simulated(stream), _) => self.serve(stream).await,
         };
         if let Err(reason) = result {
             ended.with_label_values(&[name, reason]).inc();
@@ -275,36 +275,36 @@ impl Connection {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let limits = self.options.limits;
-        let patience = Patience {
+        let timeouts = ConnectionTimeouts {
             idle: limits.idle,
             head: limits.head,
             stall: limits.request,
         };
-        let shared = Shared::default();
-        let io = TokioIo::new(Timed::new(stream, patience, shared.clone()));
+        let shared = ConnectionState::default();
+        let io = TokioIo::new(TimeoutStream::new(stream, timeouts, shared.clone()));
         let router = self.router.clone();
         let options = Arc::clone(&self.options);
         let stage = self.stage.clone();
         let (peer, is_primary) = (self.peer, self.is_primary);
         let state = shared.clone();
-        let time_up = TimeUp::default();
+        let timeout_flag = TimeoutFlag::default();
         let service = service_fn(move |mut request: Request<Incoming>| {
             if is_primary {
                 request.extensions_mut().insert(OnPrimaryPort);
             }
-            let guard = state.enter();
-            let answer = answer(
+            let guard = state.mark_busy();
+            let pending = handle_request(
                 router.clone(),
                 request,
                 peer,
-                time_up.clone(),
+                timeout_flag.clone(),
                 Arc::clone(&options),
             );
             let stage = stage.clone();
             async move {
-                let mut response = answer.await;
-                if *stage.borrow() > Stage::Serving {
-                    close(&mut response);
+                let mut response = pending.await;
+                if *stage.borrow() > ListenerStage::Serving {
+                    set_connection_close(&mut response);
                 }
                 drop(guard);
                 Ok::<_, Infallible>(response)
@@ -312,18 +312,20 @@ impl Connection {
         });
         let mut builder = http1::Builder::new();
         builder
-            .max_headers(HEADERS_MAX)
-            .max_buf_size(HEAD_BYTES_MAX)
+            .max_headers(MAX_HEADERS)
+            .max_buf_size(MAX_HEAD_BYTES)
             // `Timed` distinguishes an idle connection from an incomplete head; the timer of hyper does not.
             .header_read_timeout(None);
         let mut connection = std::pin::pin!(builder.serve_connection(io, service));
-        let ending = async {
-            let reached = self.stage.wait_for(|stage| *stage == Stage::Ending);
+        let closing = async {
+            let reached = self
+                .stage
+                .wait_for(|stage| *stage == ListenerStage::Closing);
             reached.await.is_ok()
         };
         let early = tokio::select! {
             result = connection.as_mut() => Some(result),
-            _ = ending => None,
+            _ = closing => None,
         };
         let result = match early {
             Some(result) => result,
@@ -334,59 +336,59 @@ impl Connection {
         };
         match (shared.timed_out(), result) {
             (Some(reason), _) => Err(reason),
-            (None, result) => result.map_err(|error| reason(&error)),
+            (None, result) => result.map_err(|error| error_label(&error)),
         }
     }
 }
 
-async fn answer(
+async fn handle_request(
     mut router: Router,
     request: Request<Incoming>,
     peer: Peer,
-    time_up: TimeUp,
-    options: Arc<Options>,
+    timeout_flag: TimeoutFlag,
+    options: Arc<ListenerOptions>,
 ) -> Response {
     let (head, body) = request.into_parts();
 
-    let left = (!body.is_end_stream()).then(Left::default);
-    let body = match left.clone() {
-        Some(left) => Body::new(Lingering::new(body, &head.headers, left)),
+    let unread = (!body.is_end_stream()).then(UnreadBodyFlag::default);
+    let body = match unread.clone() {
+        Some(unread) => Body::new(LingeringBody::new(body, &head.headers, unread)),
         None => Body::empty(),
     };
-    let (body, _share) = match &options.admission {
+    let (body, _body_permit) = match &options.admission {
         Some(admission) => admission.admit_body(body),
         None => (body, None),
     };
     let mut request = Request::from_parts(head, body);
     request.extensions_mut().insert(peer);
-    request.extensions_mut().insert(time_up.clone());
-    let answered = {
-        let mut work = std::pin::pin!(router.call(request));
-        let mut answered = tokio::time::timeout(options.limits.request, &mut work).await;
-        if answered.is_err()
+    request.extensions_mut().insert(timeout_flag.clone());
+    let result = {
+        let mut handler = std::pin::pin!(router.call(request));
+        let mut result = tokio::time::timeout(options.limits.request, &mut handler).await;
+        if result.is_err()
             && let Some(extra_time) = &options.extra_time
         {
-            answered = tokio::time::timeout(extra_time(), work).await;
+            result = tokio::time::timeout(extra_time(), handler).await;
         }
-        answered.inspect_err(|_| time_up.set())
+        result.inspect_err(|_| timeout_flag.set())
     };
-    let mut response = match answered {
+    let mut response = match result {
         Ok(Ok(response)) => response,
-        Err(_) => time_out(&options),
+        Err(_) => timeout_response(&options),
     };
     if (options.closing)()
         || options
             .admission
             .as_deref()
-            .is_some_and(Admission::is_crowded)
-        || left.is_some_and(|left| left.is_some())
+            .is_some_and(AdmissionControl::is_nearly_full)
+        || unread.is_some_and(|unread| unread.is_set())
     {
-        close(&mut response);
+        set_connection_close(&mut response);
     }
     response
 }
 
-fn time_out(options: &Options) -> Response {
+fn timeout_response(options: &ListenerOptions) -> Response {
     options
         .metrics
         .ended
@@ -397,17 +399,17 @@ fn time_out(options: &Options) -> Response {
         "The request took too long. Try again.\n",
     )
         .into_response();
-    close(&mut response);
+    set_connection_close(&mut response);
     response
 }
 
-fn close(response: &mut Response) {
+fn set_connection_close(response: &mut Response) {
     response
         .headers_mut()
         .insert(header::CONNECTION, HeaderValue::from_static("close"));
 }
 
-fn reason(error: &hyper::Error) -> &'static str {
+fn error_label(error: &hyper::Error) -> &'static str {
     if error.is_parse() {
         "malformed"
     } else if error.is_incomplete_message() {

@@ -18,19 +18,19 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{Notify, Semaphore};
 
 use super::*;
-use castor_config::Listen;
+use castor_config::ListenAddress;
 use castor_util::clock;
 
-const LIMITS: Limits = Limits {
+const LIMITS: ListenerLimits = ListenerLimits {
     connections: 100,
     head: Duration::from_secs(5),
     request: Duration::from_secs(10),
     idle: Duration::from_secs(75),
 };
 
-struct Server {
-    running: Running,
-    listen: Listen,
+struct TestServer {
+    running: RunningListener,
+    listen: ListenAddress,
     metrics: ServerMetrics,
     registry: Registry,
     closing: Arc<AtomicBool>,
@@ -39,7 +39,11 @@ struct Server {
     entered: Arc<Semaphore>,
 }
 
-fn serve_on(listen: &Listen, limits: Limits, tls: Option<tls::TlsAcceptor>) -> Server {
+fn serve_on(
+    listen: &ListenAddress,
+    limits: ListenerLimits,
+    tls: Option<tls::TlsAcceptor>,
+) -> TestServer {
     let release = Arc::new(Notify::new());
     let released = Arc::clone(&release);
     let entered = Arc::new(Semaphore::new(0));
@@ -67,17 +71,17 @@ fn serve_on(listen: &Listen, limits: Limits, tls: Option<tls::TlsAcceptor>) -> S
     let listener = bind(listen, None).unwrap();
     let listen = listener.listen().clone();
     let is_closing = Arc::clone(&closing);
-    let options = Options {
+    let options = ListenerOptions {
         name: "test",
         limits,
         tls,
         closing: Arc::new(move || is_closing.load(Ordering::SeqCst)),
         admission: None,
-        turns_away: None,
+        should_reject: None,
         extra_time: None,
         metrics: metrics.clone(),
     };
-    Server {
+    TestServer {
         running: run(listener, router, options),
         listen,
         metrics,
@@ -88,19 +92,23 @@ fn serve_on(listen: &Listen, limits: Limits, tls: Option<tls::TlsAcceptor>) -> S
     }
 }
 
-fn serve(limits: Limits) -> Server {
-    serve_on(&Listen::Tcp(([127, 0, 0, 1], 0).into()), limits, None)
+fn serve(limits: ListenerLimits) -> TestServer {
+    serve_on(
+        &ListenAddress::Tcp(([127, 0, 0, 1], 0).into()),
+        limits,
+        None,
+    )
 }
 
-impl Server {
+impl TestServer {
     async fn connect(&self) -> TcpStream {
         match &self.listen {
-            Listen::Tcp(address) => TcpStream::connect(address).await.unwrap(),
-            Listen::Unix(path) => panic!("{} is no TCP address", path.display()),
+            ListenAddress::Tcp(address) => TcpStream::connect(address).await.unwrap(),
+            ListenAddress::Unix(path) => panic!("{} is no TCP address", path.display()),
         }
     }
 
-    fn ended(&self, reason: &str) -> u64 {
+    fn ended_count(&self, reason: &str) -> u64 {
         self.metrics
             .ended
             .with_label_values(&["test", reason])
@@ -108,8 +116,8 @@ impl Server {
     }
 
     /// The counted requests by endpoint and code, and the measured durations by endpoint.
-    fn observed(&self) -> (Vec<String>, Vec<String>) {
-        let (mut counted, mut measured) = (Vec::new(), Vec::new());
+    fn request_metrics(&self) -> (Vec<String>, Vec<String>) {
+        let (mut requests, mut durations) = (Vec::new(), Vec::new());
         for family in self.registry.gather() {
             for metric in family.get_metric() {
                 let label = |name: &str| {
@@ -119,12 +127,12 @@ impl Server {
                 };
                 let endpoint = label("endpoint");
                 match family.name() {
-                    "castor_http_requests_total" => counted.push(format!(
+                    "castor_http_requests_total" => requests.push(format!(
                         "{endpoint} {} {}",
                         label("code"),
                         metric.get_counter().get_value()
                     )),
-                    "castor_http_request_duration_seconds" => measured.push(format!(
+                    "castor_http_request_duration_seconds" => durations.push(format!(
                         "{endpoint} {}",
                         metric.get_histogram().get_sample_count()
                     )),
@@ -132,31 +140,31 @@ impl Server {
                 }
             }
         }
-        (counted, measured)
+        (requests, durations)
     }
 
     /// Open connections, under both names of the gauge.
-    fn open(&self) -> [i64; 2] {
-        self.metrics.open("test").map(|gauge| gauge.get())
+    fn open_connections(&self) -> [i64; 2] {
+        self.metrics.open_gauges("test").map(|gauge| gauge.get())
     }
 }
 
 /// Sends a GET and reads one whole answer with a Content-Length.
-async fn get_on<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, path: &str) -> String {
+async fn send_get<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, path: &str) -> String {
     let head = format!("GET {path} HTTP/1.1\r\nHost: t\r\n\r\n");
     stream.write_all(head.as_bytes()).await.unwrap();
-    read_answer(stream).await
+    read_response(stream).await
 }
 
-async fn read_answer<S: AsyncRead + Unpin>(stream: &mut S) -> String {
-    let mut answer = Vec::new();
+async fn read_response<S: AsyncRead + Unpin>(stream: &mut S) -> String {
+    let mut response = Vec::new();
     loop {
         let mut byte = [0];
         if stream.read(&mut byte).await.unwrap_or(0) == 0 {
-            return String::from_utf8(answer).unwrap();
+            return String::from_utf8(response).unwrap();
         }
-        answer.extend(byte);
-        let text = String::from_utf8_lossy(&answer);
+        response.extend(byte);
+        let text = String::from_utf8_lossy(&response);
         if let Some((head, body)) = text.split_once("\r\n\r\n") {
             let length = head
                 .lines()
@@ -170,7 +178,7 @@ async fn read_answer<S: AsyncRead + Unpin>(stream: &mut S) -> String {
 }
 
 /// Seconds until the server closes the connection, and what it sent before.
-async fn until_closed<S: AsyncRead + Unpin>(stream: &mut S) -> (u64, String) {
+async fn wait_for_close<S: AsyncRead + Unpin>(stream: &mut S) -> (u64, String) {
     let started = clock::timer_now();
     let mut rest = Vec::new();
     // A reset also closes the connection.
@@ -182,69 +190,69 @@ async fn until_closed<S: AsyncRead + Unpin>(stream: &mut S) -> (u64, String) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_half_sent_head_is_given_the_header_timeout() {
+async fn partial_head_hits_header_timeout() {
     let server = serve(LIMITS);
-    for begun in ["", "GET / HT", "GET / HTTP/1.1\r\nHost: t\r\n"] {
+    for partial_head in ["", "GET / HT", "GET / HTTP/1.1\r\nHost: t\r\n"] {
         let mut stream = server.connect().await;
-        stream.write_all(begun.as_bytes()).await.unwrap();
-        assert_eq!(until_closed(&mut stream).await.0, 5, "{begun:?}");
+        stream.write_all(partial_head.as_bytes()).await.unwrap();
+        assert_eq!(wait_for_close(&mut stream).await.0, 5, "{partial_head:?}");
     }
     let mut stream = server.connect().await;
-    get_on(&mut stream, "/").await;
+    send_get(&mut stream, "/").await;
     stream.write_all(b"GET / HT").await.unwrap();
-    assert_eq!(until_closed(&mut stream).await.0, 5, "the second head");
-    assert_eq!(server.ended("header_timeout"), 4);
-    assert_eq!(server.open(), [0, 0]);
+    assert_eq!(wait_for_close(&mut stream).await.0, 5, "the second head");
+    assert_eq!(server.ended_count("header_timeout"), 4);
+    assert_eq!(server.open_connections(), [0, 0]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_connection_outlives_the_header_timeout_and_ends_at_the_idle_timeout() {
+async fn idle_connection_lasts_until_idle_timeout() {
     let server = serve(LIMITS);
     let mut stream = server.connect().await;
     for _ in 0..3 {
-        assert!(get_on(&mut stream, "/").await.ends_with("hello"));
+        assert!(send_get(&mut stream, "/").await.ends_with("hello"));
         tokio::time::sleep(Duration::from_secs(60)).await;
     }
-    assert!(get_on(&mut stream, "/").await.ends_with("hello"));
-    assert_eq!(until_closed(&mut stream).await.0, 75);
-    assert_eq!(server.ended("idle_timeout"), 1);
+    assert!(send_get(&mut stream, "/").await.ends_with("hello"));
+    assert_eq!(wait_for_close(&mut stream).await.0, 75);
+    assert_eq!(server.ended_count("idle_timeout"), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_answer_is_a_503_at_the_request_timeout() {
+async fn slow_handler_gets_503_at_request_timeout() {
     let server = serve(LIMITS);
     let mut stream = server.connect().await;
     let started = clock::timer_now();
-    let answer = get_on(&mut stream, "/slow").await;
-    assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
-    assert!(answer.contains("connection: close"), "{answer}");
+    let response = send_get(&mut stream, "/slow").await;
+    assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+    assert!(response.contains("connection: close"), "{response}");
     assert_eq!(started.elapsed().as_secs(), 10);
-    assert_eq!(server.ended("request_timeout"), 1);
-    let (counted, measured) = server.observed();
-    assert_eq!(counted, ["/slow 503 1"]);
-    assert_eq!(measured, ["/slow 1"]);
+    assert_eq!(server.ended_count("request_timeout"), 1);
+    let (requests, durations) = server.request_metrics();
+    assert_eq!(requests, ["/slow 503 1"]);
+    assert_eq!(durations, ["/slow 1"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_nobody_waits_for_any_more_is_not_counted_as_answered() {
+async fn abandoned_request_is_not_counted() {
     let server = serve(LIMITS);
-    let mut leaving = server.connect().await;
-    leaving
+    let mut abandoned = server.connect().await;
+    abandoned
         .write_all(b"GET /slow HTTP/1.1\r\nHost: t\r\n\r\n")
         .await
         .unwrap();
     server.entered.acquire().await.unwrap().forget();
-    drop(leaving);
-    while server.open() != [0, 0] {
+    drop(abandoned);
+    while server.open_connections() != [0, 0] {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let mut stream = server.connect().await;
-    get_on(&mut stream, "/").await;
-    assert_eq!(server.observed().0, ["/ 200 1"]);
+    send_get(&mut stream, "/").await;
+    assert_eq!(server.request_metrics().0, ["/ 200 1"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_that_never_comes_is_a_503_at_the_request_timeout() {
+async fn incomplete_body_gets_503_at_request_timeout() {
     let server = serve(LIMITS);
     let mut stream = server.connect().await;
     let started = clock::timer_now();
@@ -252,13 +260,13 @@ async fn a_body_that_never_comes_is_a_503_at_the_request_timeout() {
         .write_all(b"POST /body HTTP/1.1\r\nHost: t\r\nContent-Length: 10\r\n\r\nabc")
         .await
         .unwrap();
-    let answer = read_answer(&mut stream).await;
-    assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
+    let response = read_response(&mut stream).await;
+    assert!(response.starts_with("HTTP/1.1 503"), "{response}");
     assert_eq!(started.elapsed().as_secs(), 10);
 }
 
 #[tokio::test]
-async fn who_still_sends_a_body_that_is_too_large_hears_so() {
+async fn client_still_sending_oversized_body_receives_413() {
     let server = serve(LIMITS);
     let mut stream = server.connect().await;
     let head = "POST /body HTTP/1.1\r\nHost: t\r\nContent-Length: 33554432\r\n\r\n";
@@ -268,14 +276,14 @@ async fn who_still_sends_a_body_that_is_too_large_hears_so() {
     for _ in 0..32 {
         stream.write_all(&part).await.unwrap();
     }
-    let answer = read_answer(&mut stream).await;
-    assert!(answer.starts_with("HTTP/1.1 413"), "{answer}");
-    assert!(answer.contains("connection: close"), "{answer}");
+    let response = read_response(&mut stream).await;
+    assert!(response.starts_with("HTTP/1.1 413"), "{response}");
+    assert!(response.contains("connection: close"), "{response}");
     assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "closed, not reset");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_without_end_is_not_read_for_ever() {
+async fn endless_body_is_not_drained_forever() {
     let server = serve(LIMITS);
     let mut stream = server.connect().await;
     let head = "POST /body HTTP/1.1\r\nHost: t\r\nTransfer-Encoding: chunked\r\n\r\n";
@@ -289,30 +297,30 @@ async fn a_body_without_end_is_not_read_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_connections_than_allowed_wait_for_a_free_place() {
-    let server = serve(Limits {
+async fn excess_connections_wait_for_free_slot() {
+    let server = serve(ListenerLimits {
         connections: 1,
         ..LIMITS
     });
     let mut first = server.connect().await;
-    get_on(&mut first, "/").await;
+    send_get(&mut first, "/").await;
     let mut second = server.connect().await;
     second
         .write_all(b"GET / HTTP/1.1\r\nHost: t\r\n\r\n")
         .await
         .unwrap();
-    let early = tokio::time::timeout(Duration::from_secs(30), read_answer(&mut second)).await;
+    let early = tokio::time::timeout(Duration::from_secs(30), read_response(&mut second)).await;
     assert!(early.is_err(), "answered beside the first");
-    assert_eq!(server.open(), [1, 1]);
+    assert_eq!(server.open_connections(), [1, 1]);
     drop(first);
-    assert!(read_answer(&mut second).await.ends_with("hello"));
+    assert!(read_response(&mut second).await.ends_with("hello"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn stopping_takes_no_connection_and_lets_a_request_finish() {
+async fn stop_refuses_connections_and_lets_request_finish() {
     let server = serve(LIMITS);
     let mut idle = server.connect().await;
-    get_on(&mut idle, "/").await;
+    send_get(&mut idle, "/").await;
     let mut busy = server.connect().await;
     busy.write_all(b"GET /slow HTTP/1.1\r\nHost: t\r\n\r\n")
         .await
@@ -320,42 +328,42 @@ async fn stopping_takes_no_connection_and_lets_a_request_finish() {
     server.entered.acquire().await.unwrap().forget();
     let address = server.listen.clone();
     let stop = tokio::spawn(server.running.stop(Duration::from_secs(9)));
-    assert_eq!(until_closed(&mut idle).await.0, 1, "after the linger");
-    let Listen::Tcp(address) = address else {
+    assert_eq!(wait_for_close(&mut idle).await.0, 1, "after the linger");
+    let ListenAddress::Tcp(address) = address else {
         panic!("TCP")
     };
     assert!(TcpStream::connect(address).await.is_err(), "still accepts");
     assert!(!stop.is_finished());
     server.release.notify_waiters();
-    assert!(read_answer(&mut busy).await.ends_with("at last"));
+    assert!(read_response(&mut busy).await.ends_with("at last"));
     stop.await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn stopping_answers_what_an_open_connection_still_brings() {
+async fn stop_serves_late_requests_on_open_connections() {
     let server = serve(LIMITS);
-    let mut kept = server.connect().await;
-    get_on(&mut kept, "/").await;
-    let Listen::Tcp(address) = server.listen.clone() else {
+    let mut keep_alive = server.connect().await;
+    send_get(&mut keep_alive, "/").await;
+    let ListenAddress::Tcp(address) = server.listen.clone() else {
         panic!("TCP")
     };
     // The system has accepted this connection, but the server has not.
     let mut queued = TcpStream::connect(address).await.unwrap();
     let stop = tokio::spawn(server.running.stop(Duration::from_secs(9)));
     while TcpStream::connect(address).await.is_ok() {}
-    for stream in [&mut kept, &mut queued] {
-        let answer = get_on(stream, "/").await;
+    for stream in [&mut keep_alive, &mut queued] {
+        let response = send_get(stream, "/").await;
         assert!(
-            answer.contains("connection: close") && answer.ends_with("hello"),
-            "{answer}"
+            response.contains("connection: close") && response.ends_with("hello"),
+            "{response}"
         );
-        assert_eq!(until_closed(stream).await.0, 0);
+        assert_eq!(wait_for_close(stream).await.0, 0);
     }
     stop.await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn stopping_ends_what_does_not_finish_in_time() {
+async fn stop_aborts_requests_after_grace_period() {
     let server = serve(LIMITS);
     let mut busy = server.connect().await;
     busy.write_all(b"GET /slow HTTP/1.1\r\nHost: t\r\n\r\n")
@@ -365,22 +373,26 @@ async fn stopping_ends_what_does_not_finish_in_time() {
     let started = clock::timer_now();
     server.running.stop(Duration::from_secs(3)).await;
     assert_eq!(started.elapsed().as_secs(), 3);
-    assert_eq!(until_closed(&mut busy).await.1, "");
+    assert_eq!(wait_for_close(&mut busy).await.1, "");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_closing_server_says_so_with_each_answer() {
+async fn closing_server_sends_connection_close() {
     let server = serve(LIMITS);
     let mut stream = server.connect().await;
-    assert!(!get_on(&mut stream, "/").await.contains("connection: close"));
+    assert!(
+        !send_get(&mut stream, "/")
+            .await
+            .contains("connection: close")
+    );
     server.closing.store(true, Ordering::SeqCst);
-    let answer = get_on(&mut stream, "/").await;
-    assert!(answer.contains("connection: close") && answer.ends_with("hello"));
-    assert_eq!(until_closed(&mut stream).await.0, 0);
+    let response = send_get(&mut stream, "/").await;
+    assert!(response.contains("connection: close") && response.ends_with("hello"));
+    assert_eq!(wait_for_close(&mut stream).await.0, 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn junk_and_oversize_are_refused() {
+async fn malformed_and_oversized_heads_are_refused() {
     let server = serve(LIMITS);
     let many: String = (0..100).map(|n| format!("h{n}: x\r\n")).collect();
     let long = "x".repeat(200_000);
@@ -390,70 +402,76 @@ async fn junk_and_oversize_are_refused() {
         (format!("GET / HTTP/1.1\r\nlong: {long}\r\n\r\n"), "431"),
     ] {
         let mut stream = server.connect().await;
-        let (mut from, mut to) = stream.split();
-        let (_, answer) = tokio::join!(to.write_all(request.as_bytes()), until_closed(&mut from));
+        let (mut reader, mut writer) = stream.split();
+        let (_, response) = tokio::join!(
+            writer.write_all(request.as_bytes()),
+            wait_for_close(&mut reader)
+        );
         let expected = format!("HTTP/1.1 {status}");
-        assert!(answer.1.starts_with(&expected), "{status}: {answer:?}");
+        assert!(response.1.starts_with(&expected), "{status}: {response:?}");
     }
 }
 
 #[tokio::test]
-async fn the_peer_is_known_to_the_handlers() {
+async fn handlers_receive_peer_address() {
     let server = serve(LIMITS);
     let mut stream = server.connect().await;
-    let own = stream.local_addr().unwrap();
-    let answer = get_on(&mut stream, "/peer").await;
+    let local = stream.local_addr().unwrap();
+    let response = send_get(&mut stream, "/peer").await;
     assert!(
-        answer.contains(&format!("Tcp({own})")) && answer.contains("tls: false"),
-        "{answer}"
+        response.contains(&format!("Tcp({local})")) && response.contains("tls: false"),
+        "{response}"
     );
 }
 
 #[tokio::test]
-async fn a_unix_socket_is_private_names_its_peer_and_is_removed() {
+async fn unix_socket_is_private_reports_peer_and_is_removed() {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("http.sock");
     // Like the socket of a dead process: the file exists, but no process listens.
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
-    let listen = Listen::Unix(path.clone());
+    let listen = ListenAddress::Unix(path.clone());
     let server = serve_on(&listen, LIMITS, None);
     let meta = std::fs::metadata(&path).unwrap();
     assert_eq!(meta.permissions().mode() & 0o777, 0o660);
     let mut stream = UnixStream::connect(&path).await.unwrap();
-    let answer = get_on(&mut stream, "/peer").await;
-    assert!(answer.contains(&format!("uid: {}", meta.uid())), "{answer}");
-    let taken = bind(&listen, None).unwrap_err().to_string();
-    assert!(taken.contains("stop the process that listens"), "{taken}");
+    let response = send_get(&mut stream, "/peer").await;
+    assert!(
+        response.contains(&format!("uid: {}", meta.uid())),
+        "{response}"
+    );
+    let error = bind(&listen, None).unwrap_err().to_string();
+    assert!(error.contains("stop the process that listens"), "{error}");
     server.running.stop(Duration::from_secs(1)).await;
     assert!(!path.exists());
 }
 
 #[tokio::test]
-async fn a_file_that_is_no_socket_is_left_alone() {
+async fn regular_file_at_socket_path_is_not_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("precious");
     std::fs::write(&path, "data").unwrap();
-    let says = bind(&Listen::Unix(path.clone()), None).unwrap_err();
-    assert!(says.to_string().contains("not a socket"), "{says}");
+    let message = bind(&ListenAddress::Unix(path.clone()), None).unwrap_err();
+    assert!(message.to_string().contains("not a socket"), "{message}");
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "data");
 }
 
 #[tokio::test]
-async fn a_taken_port_is_named_with_the_remedy() {
+async fn port_in_use_error_includes_remedy() {
     let server = serve(LIMITS);
-    let says = bind(&server.listen, None).unwrap_err().to_string();
+    let message = bind(&server.listen, None).unwrap_err().to_string();
     assert!(
-        says.contains(&server.listen.to_string()) && says.contains("another address"),
-        "{says}"
+        message.contains(&server.listen.to_string()) && message.contains("another address"),
+        "{message}"
     );
 }
 
-struct Pki {
+struct TestPki {
     dir: tempfile::TempDir,
 }
 
-impl Pki {
+impl TestPki {
     fn new() -> Self {
         Self {
             dir: tempfile::tempdir().unwrap(),
@@ -467,23 +485,23 @@ impl Pki {
         params.not_before = rcgen::date_time_ymd(years.0, 1, 1);
         params.not_after = rcgen::date_time_ymd(years.1, 1, 1);
         let certificate = params.self_signed(&key).unwrap();
-        let at = |end: &str| self.dir.path().join(format!("{name}.{end}"));
-        std::fs::write(at("pem"), certificate.pem()).unwrap();
-        std::fs::write(at("key"), key.serialize_pem()).unwrap();
-        (at("pem"), at("key"))
+        let path = |extension: &str| self.dir.path().join(format!("{name}.{extension}"));
+        std::fs::write(path("pem"), certificate.pem()).unwrap();
+        std::fs::write(path("key"), key.serialize_pem()).unwrap();
+        (path("pem"), path("key"))
     }
 }
 
 /// 1 July 2026.
 const NOW_MS: u64 = 1_782_864_000_000;
 
-fn load(pair: &(PathBuf, PathBuf)) -> Result<tls::Identity, String> {
+fn load(pair: &(PathBuf, PathBuf)) -> Result<tls::TlsIdentity, String> {
     tls::load(&pair.0, &pair.1, NOW_MS).map_err(|error| error.to_string())
 }
 
 #[test]
-fn a_certificate_that_cannot_be_used_is_told_in_one_line_with_the_remedy() {
-    let pki = Pki::new();
+fn certificate_errors_are_one_line_with_remedy() {
+    let pki = TestPki::new();
     let good = pki.issue("good", (2026, 2030));
     let other = pki.issue("other", (2026, 2030));
     let old = pki.issue("old", (2020, 2021));
@@ -491,7 +509,7 @@ fn a_certificate_that_cannot_be_used_is_told_in_one_line_with_the_remedy() {
     let junk = pki.dir.path().join("junk");
     std::fs::write(&junk, "junk").unwrap();
     load(&good).unwrap();
-    for (pair, key, says) in [
+    for (pair, key, message) in [
         (
             (good.0.clone(), other.1.clone()),
             "http.tls.key: ",
@@ -517,13 +535,13 @@ fn a_certificate_that_cannot_be_used_is_told_in_one_line_with_the_remedy() {
         ((good.0.clone(), junk), "http.tls.key", "PEM"),
     ] {
         let error = load(&pair).unwrap_err();
-        assert!(error.starts_with(key) && error.contains(says), "{error}");
+        assert!(error.starts_with(key) && error.contains(message), "{error}");
         assert!(!error.contains('\n'), "{error}");
     }
 }
 
 async fn tls_connect(
-    server: &Server,
+    server: &TestServer,
     certificate: &Path,
     name: &str,
 ) -> io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
@@ -545,23 +563,23 @@ async fn tls_connect(
 }
 
 #[tokio::test]
-async fn a_replaced_certificate_serves_new_connections_and_keeps_old_ones() {
-    let pki = Pki::new();
+async fn replaced_certificate_applies_only_to_new_connections() {
+    let pki = TestPki::new();
     let before = pki.issue("before.example", (2020, 2040));
     let after = pki.issue("after.example", (2020, 2040));
     let acceptor = tls::TlsAcceptor::new(&load(&before).unwrap());
-    let any = Listen::Tcp(([127, 0, 0, 1], 0).into());
+    let any = ListenAddress::Tcp(([127, 0, 0, 1], 0).into());
     let server = serve_on(&any, LIMITS, Some(acceptor.clone()));
     let mut old = tls_connect(&server, &before.0, "before.example")
         .await
         .unwrap();
-    assert!(get_on(&mut old, "/peer").await.contains("tls: true"));
+    assert!(send_get(&mut old, "/peer").await.contains("tls: true"));
     acceptor.replace(&load(&after).unwrap());
     let mut new = tls_connect(&server, &after.0, "after.example")
         .await
         .unwrap();
-    assert!(get_on(&mut new, "/").await.ends_with("hello"));
-    assert!(get_on(&mut old, "/").await.ends_with("hello"));
+    assert!(send_get(&mut new, "/").await.ends_with("hello"));
+    assert!(send_get(&mut old, "/").await.ends_with("hello"));
     assert!(
         tls_connect(&server, &before.0, "before.example")
             .await
@@ -571,12 +589,12 @@ async fn a_replaced_certificate_serves_new_connections_and_keeps_old_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_tls_client_is_given_the_header_timeout() {
-    let pki = Pki::new();
+async fn stalled_tls_handshake_hits_header_timeout() {
+    let pki = TestPki::new();
     let acceptor = tls::TlsAcceptor::new(&load(&pki.issue("a.example", (2020, 2040))).unwrap());
-    let any = Listen::Tcp(([127, 0, 0, 1], 0).into());
+    let any = ListenAddress::Tcp(([127, 0, 0, 1], 0).into());
     let server = serve_on(&any, LIMITS, Some(acceptor));
     let mut stream = server.connect().await;
-    assert_eq!(until_closed(&mut stream).await.0, 5);
-    assert_eq!(server.ended("tls_timeout"), 1);
+    assert_eq!(wait_for_close(&mut stream).await.0, 5);
+    assert_eq!(server.ended_count("tls_timeout"), 1);
 }

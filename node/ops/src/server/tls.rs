@@ -27,15 +27,15 @@ pub enum TlsError {
 }
 
 /// A certificate that is valid now, and its key.
-pub struct Identity {
+pub struct TlsIdentity {
     config: Arc<ServerConfig>,
     /// When the certificate expires, in seconds since the Unix epoch.
     pub expires: i64,
 }
 
-impl std::fmt::Debug for Identity {
+impl std::fmt::Debug for TlsIdentity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Identity")
+        f.debug_struct("TlsIdentity")
             .field("expires", &self.expires)
             .finish_non_exhaustive()
     }
@@ -47,24 +47,24 @@ impl std::fmt::Debug for Identity {
 ///
 /// A file cannot be read or contains nothing usable, the key does not belong to the certificate, or the certificate has
 /// expired or is not valid yet.
-pub fn load(certificate: &Path, key: &Path, now_ms: u64) -> Result<Identity, TlsError> {
-    let shown = certificate.display();
-    let bad_certificate = |says: String| TlsError::Certificate(format!("{shown}: {says}"));
-    let bad_key = |says: String| TlsError::Key(format!("{}: {says}", key.display()));
+pub fn load(certificate: &Path, key: &Path, now_ms: u64) -> Result<TlsIdentity, TlsError> {
+    let path = certificate.display();
+    let bad_certificate = |message: String| TlsError::Certificate(format!("{path}: {message}"));
+    let bad_key = |message: String| TlsError::Key(format!("{}: {message}", key.display()));
 
     let chain =
         pem::read_certificates(certificate).map_err(|error| bad_certificate(error.to_string()))?;
     let leaf = chain
         .first()
         .ok_or_else(|| bad_certificate("is empty".to_owned()))?;
-    let expires = check_dates(leaf, now_ms).map_err(bad_certificate)?;
-    let private = pem::read_private_key(key).map_err(|error| bad_key(error.to_string()))?;
+    let expires = check_validity(leaf, now_ms).map_err(bad_certificate)?;
+    let private_key = pem::read_private_key(key).map_err(|error| bad_key(error.to_string()))?;
     let provider = Arc::new(aws_lc_rs::default_provider());
     // `from_der` also checks that the key belongs to the certificate.
     let certified =
-        CertifiedKey::from_der(chain, private, &provider).map_err(|error| match error {
+        CertifiedKey::from_der(chain, private_key, &provider).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => bad_key(format!(
-                "does not belong to the certificate in {shown}; give the key it was issued for"
+                "does not belong to the certificate in {path}; give the key it was issued for"
             )),
             other => bad_key(format!("cannot be used: {other}")),
         })?;
@@ -74,24 +74,24 @@ pub fn load(certificate: &Path, key: &Path, now_ms: u64) -> Result<Identity, Tls
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(certified)));
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(Identity {
+    Ok(TlsIdentity {
         config: Arc::new(config),
         expires,
     })
 }
 
 /// Whether a certificate and key that [`load`] refuses are good at another time, so that the clock may be wrong.
-pub fn are_good_at_another_time(certificate: &Path, key: &Path) -> bool {
+pub fn is_valid_ignoring_time(certificate: &Path, key: &Path) -> bool {
     let chain = pem::read_certificates(certificate).unwrap_or_default();
-    let ends = chain.first().and_then(|leaf| {
+    let expires = chain.first().and_then(|leaf| {
         let (_, parsed) = x509_parser::parse_x509_certificate(leaf).ok()?;
         u64::try_from(parsed.validity().not_after.timestamp()).ok()
     });
-    ends.is_some_and(|ends| load(certificate, key, ends.saturating_mul(1000)).is_ok())
+    expires.is_some_and(|expires| load(certificate, key, expires.saturating_mul(1000)).is_ok())
 }
 
 /// When the certificate expires, in seconds since the Unix epoch.
-fn check_dates(leaf: &CertificateDer<'_>, now_ms: u64) -> Result<i64, String> {
+fn check_validity(leaf: &CertificateDer<'_>, now_ms: u64) -> Result<i64, String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(leaf)
         .map_err(|error| format!("the certificate cannot be read: {error}"))?;
     let now = i64::try_from(now_ms / 1000).unwrap_or(i64::MAX);
@@ -123,12 +123,12 @@ impl std::fmt::Debug for TlsAcceptor {
 
 impl TlsAcceptor {
     /// Starts with `identity`.
-    pub fn new(identity: &Identity) -> Self {
+    pub fn new(identity: &TlsIdentity) -> Self {
         Self(Arc::new(ArcSwap::new(Arc::clone(&identity.config))))
     }
 
     /// Uses `identity` for new connections.
-    pub fn replace(&self, identity: &Identity) {
+    pub fn replace(&self, identity: &TlsIdentity) {
         self.0.store(Arc::clone(&identity.config));
     }
 

@@ -22,19 +22,19 @@ pub const SOAP: &str = "urn:oasis:names:tc:SAML:2.0:bindings:SOAP";
 pub const PAOS: &str = "urn:oasis:names:tc:SAML:2.0:bindings:PAOS";
 
 /// Longest message that is unpacked, in bytes.
-const MESSAGE_MAX: usize = 128 * 1024;
+const MAX_MESSAGE_BYTES: usize = 128 * 1024;
 
 /// Longest relay state that is accepted, in bytes. The standard says 80, and common products send whole URLs.
-pub const RELAY_STATE_MAX: usize = 2 * 1024;
+pub const MAX_RELAY_STATE_BYTES: usize = 2 * 1024;
 
 /// Whether a message asks or answers. The parameter that carries it is named after this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum SamlMessageKind {
     Request,
     Response,
 }
 
-impl Kind {
+impl SamlMessageKind {
     /// `SAMLRequest` or `SAMLResponse`.
     pub fn parameter(self) -> &'static str {
         match self {
@@ -45,21 +45,23 @@ impl Kind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum BindingError {
     #[error("there is neither SAMLRequest nor SAMLResponse")]
-    NoMessage,
+    MissingMessage,
     #[error("the parameter {0} is repeated, or conflicts with another one")]
     Repeated(&'static str),
     #[error("the parameter {0} is not encoded as the binding prescribes")]
     Encoding(&'static str),
-    #[error("the message is longer than {MESSAGE_MAX} bytes, or 700 KiB for a posted response")]
+    #[error(
+        "the message is longer than {MAX_MESSAGE_BYTES} bytes, or 700 KiB for a posted response"
+    )]
     TooLong,
-    #[error("RelayState is longer than {RELAY_STATE_MAX} bytes")]
-    RelayState,
+    #[error("RelayState is longer than {MAX_RELAY_STATE_BYTES} bytes")]
+    RelayStateTooLong,
     #[error("SigAlg and Signature must be sent together")]
-    HalfSigned,
+    IncompleteSignature,
     #[error(transparent)]
-    Signature(#[from] signature::Error),
+    Signature(#[from] signature::XmlSignatureError),
 }
 
 /// Everything but letters, digits and `-._~`.
@@ -71,33 +73,38 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
 
 /// The name of a binding in the letter case of the standard.
 pub(crate) fn normalize(name: &str) -> String {
-    let mut known = [REDIRECT, POST, SIMPLE_SIGN, SOAP, PAOS].into_iter();
-    let found = known.find(|one| one.eq_ignore_ascii_case(name.trim()));
-    found.unwrap_or(name).to_owned()
+    let mut bindings = [REDIRECT, POST, SIMPLE_SIGN, SOAP, PAOS].into_iter();
+    let standard = bindings.find(|binding| binding.eq_ignore_ascii_case(name.trim()));
+    standard.unwrap_or(name).to_owned()
 }
 
-pub(crate) fn encode(value: &str) -> String {
+pub(crate) fn percent_encode(value: &str) -> String {
     utf8_percent_encode(value, RESERVED).to_string()
 }
 
 /// Decodes base64 with any white space in it, which some products add.
-fn decode_base64(value: &str, parameter: &'static str) -> Result<Vec<u8>, Error> {
+fn decode_base64(value: &str, parameter: &'static str) -> Result<Vec<u8>, BindingError> {
     let text: String = value.split_ascii_whitespace().collect();
     STANDARD
         .decode(text)
-        .map_err(|_| Error::Encoding(parameter))
+        .map_err(|_| BindingError::Encoding(parameter))
 }
 
 /// Unpacks a compressed message.
-fn inflate(message: &[u8], kind: Kind) -> Result<Vec<u8>, Error> {
-    decompress_to_vec_with_limit(message, MESSAGE_MAX).map_err(|error| match error.status {
-        TINFLStatus::HasMoreOutput => Error::TooLong,
-        _ => Error::Encoding(kind.parameter()),
+fn inflate(message: &[u8], kind: SamlMessageKind) -> Result<Vec<u8>, BindingError> {
+    decompress_to_vec_with_limit(message, MAX_MESSAGE_BYTES).map_err(|error| match error.status {
+        TINFLStatus::HasMoreOutput => BindingError::TooLong,
+        _ => BindingError::Encoding(kind.parameter()),
     })
 }
 
 /// The text that the sender signed. The standard fixes the order of the parameters, whatever the order in which they came.
-fn signed(kind: Kind, message: &str, relay_state: Option<&str>, algorithm: &str) -> String {
+fn signing_input(
+    kind: SamlMessageKind,
+    message: &str,
+    relay_state: Option<&str>,
+    algorithm: &str,
+) -> String {
     let relay_state = relay_state.map(|value| format!("&RelayState={value}"));
     let relay_state = relay_state.unwrap_or_default();
     format!(
@@ -106,9 +113,9 @@ fn signed(kind: Kind, message: &str, relay_state: Option<&str>, algorithm: &str)
     )
 }
 
-fn check_relay_state(relay_state: Option<&str>) -> Result<(), Error> {
+fn check_relay_state(relay_state: Option<&str>) -> Result<(), BindingError> {
     match relay_state {
-        Some(value) if value.len() > RELAY_STATE_MAX => Err(Error::RelayState),
+        Some(value) if value.len() > MAX_RELAY_STATE_BYTES => Err(BindingError::RelayStateTooLong),
         _ => Ok(()),
     }
 }

@@ -4,9 +4,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::{Error, Kind, MESSAGE_MAX, check_relay_state, decode_base64, inflate, signed};
-use crate::keys::Credential;
-use crate::signature::{self, Detached};
+use super::{
+    BindingError, MAX_MESSAGE_BYTES, SamlMessageKind, check_relay_state, decode_base64, inflate,
+    signing_input,
+};
+use crate::keys::SamlCredential;
+use crate::signature::{self, DetachedSignature};
 
 /// Decodes the value of the field `SAMLRequest` or `SAMLResponse`.
 ///
@@ -15,24 +18,28 @@ use crate::signature::{self, Detached};
 /// A value that is not base64, or too long. Also a relay state that is too long.
 ///
 /// Some products also compress what they post, although the binding does not say so.
-pub fn decode(kind: Kind, value: &str, relay_state: Option<&str>) -> Result<Vec<u8>, Error> {
+pub fn decode(
+    kind: SamlMessageKind,
+    value: &str,
+    relay_state: Option<&str>,
+) -> Result<Vec<u8>, BindingError> {
     check_relay_state(relay_state)?;
-    let most = match kind {
-        Kind::Response => crate::xml::Limits::RESPONSE.bytes,
-        Kind::Request => MESSAGE_MAX,
+    let max_bytes = match kind {
+        SamlMessageKind::Response => crate::xml::XmlLimits::RESPONSE.max_bytes,
+        SamlMessageKind::Request => MAX_MESSAGE_BYTES,
     };
     // Base64 needs four characters for three bytes. The rest is for line ends.
-    if value.len() > most * 3 / 2 {
-        return Err(Error::TooLong);
+    if value.len() > max_bytes * 3 / 2 {
+        return Err(BindingError::TooLong);
     }
     let message = decode_base64(value, kind.parameter())?;
-    if message.len() > most {
-        return Err(Error::TooLong);
+    if message.len() > max_bytes {
+        return Err(BindingError::TooLong);
     }
     if !message.trim_ascii_start().starts_with(b"<") {
         match inflate(&message, kind) {
             // The reader says what is wrong with the text.
-            Err(Error::Encoding(_)) => {}
+            Err(BindingError::Encoding(_)) => {}
             inflated => return inflated,
         }
     }
@@ -45,47 +52,52 @@ pub fn decode(kind: Kind, value: &str, relay_state: Option<&str>) -> Result<Vec<
 /// # Errors
 ///
 /// One of the two fields alone, and values that are wrongly encoded.
-pub fn signature(
-    kind: Kind,
+pub fn parse_signature(
+    kind: SamlMessageKind,
     message: &[u8],
     relay_state: Option<&str>,
     (algorithm, value): (Option<&str>, Option<&str>),
-) -> Result<Option<Detached>, Error> {
+) -> Result<Option<DetachedSignature>, BindingError> {
     let (algorithm, value) = match (algorithm, value) {
         (None | Some(""), None | Some("")) => return Ok(None),
         (Some(algorithm), Some(value)) => (algorithm, value),
-        _ => return Err(Error::HalfSigned),
+        _ => return Err(BindingError::IncompleteSignature),
     };
-    let message = std::str::from_utf8(message).map_err(|_| Error::Encoding(kind.parameter()))?;
-    Ok(Some(Detached {
-        signed: signed(kind, message, relay_state, algorithm),
+    let message =
+        std::str::from_utf8(message).map_err(|_| BindingError::Encoding(kind.parameter()))?;
+    Ok(Some(DetachedSignature {
+        signing_input: signing_input(kind, message, relay_state, algorithm),
         algorithm: algorithm.to_owned(),
         value: decode_base64(value, "Signature")?,
     }))
 }
 
-/// The [`fields`] of a message with a signature beside it.
+/// The [`form_fields`] of a message with a signature beside it.
 ///
 /// # Errors
 ///
 /// [`signature::Error::Signing`] if the cryptographic library fails.
-pub fn signed_fields(
-    kind: Kind,
+pub fn signed_form_fields(
+    kind: SamlMessageKind,
     message: &str,
     relay_state: Option<&str>,
-    credential: &Credential,
-) -> Result<Vec<(String, String)>, signature::Error> {
-    let algorithm = signature::method_of(credential);
-    let text = signed(kind, message, relay_state, algorithm);
+    credential: &SamlCredential,
+) -> Result<Vec<(String, String)>, signature::XmlSignatureError> {
+    let algorithm = signature::algorithm_uri(credential);
+    let text = signing_input(kind, message, relay_state, algorithm);
     let value = STANDARD.encode(signature::sign_text(&text, credential)?);
-    let mut fields = fields(kind, message, relay_state);
+    let mut fields = form_fields(kind, message, relay_state);
     fields.push(("SigAlg".to_owned(), algorithm.to_owned()));
     fields.push(("Signature".to_owned(), value));
     Ok(fields)
 }
 
 /// The hidden fields of a form that sends a message, as names and values. The caller escapes them for HTML.
-pub fn fields(kind: Kind, message: &str, relay_state: Option<&str>) -> Vec<(String, String)> {
+pub fn form_fields(
+    kind: SamlMessageKind,
+    message: &str,
+    relay_state: Option<&str>,
+) -> Vec<(String, String)> {
     let message = (kind.parameter().to_owned(), STANDARD.encode(message));
     let relay_state = relay_state.map(|value| ("RelayState".to_owned(), value.to_owned()));
     std::iter::once(message).chain(relay_state).collect()

@@ -7,29 +7,32 @@ use base64::engine::general_purpose::STANDARD;
 use miniz_oxide::deflate::compress_to_vec;
 use percent_encoding::percent_decode_str;
 
-use super::{Error, Kind, check_relay_state, decode_base64, encode, inflate, signed};
-use crate::keys::Credential;
-use crate::signature::{Detached, sign_query};
+use super::{
+    BindingError, SamlMessageKind, check_relay_state, decode_base64, inflate, percent_encode,
+    signing_input,
+};
+use crate::keys::SamlCredential;
+use crate::signature::{DetachedSignature, sign_query};
 
 /// The default of zlib, a compromise between time and size.
-const LEVEL: u8 = 6;
+const COMPRESSION_LEVEL: u8 = 6;
 
-const DEFLATE: &str = "urn:oasis:names:tc:SAML:2.0:bindings:URL-Encoding:DEFLATE";
+const DEFLATE_ENCODING: &str = "urn:oasis:names:tc:SAML:2.0:bindings:URL-Encoding:DEFLATE";
 
 /// What came in a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Received {
-    pub kind: Kind,
+pub struct RedirectMessage {
+    pub kind: SamlMessageKind,
     /// The XML text.
     pub message: Vec<u8>,
     pub relay_state: Option<String>,
     /// Not verified yet.
-    pub signature: Option<Detached>,
+    pub signature: Option<DetachedSignature>,
 }
 
 /// The parameters that count, as they were sent.
 #[derive(Default)]
-struct Raw<'a> {
+struct RawParams<'a> {
     request: Option<&'a str>,
     response: Option<&'a str>,
     relay_state: Option<&'a str>,
@@ -38,13 +41,13 @@ struct Raw<'a> {
     encoding: Option<&'a str>,
 }
 
-impl<'a> Raw<'a> {
-    fn read(query: &'a str) -> Result<Self, Error> {
+impl<'a> RawParams<'a> {
+    fn parse(query: &'a str) -> Result<Self, BindingError> {
         let mut raw = Self::default();
         for pair in query.split('&') {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             // Decoded, so that another spelling of a name cannot add a second value.
-            let (place, name) = match &*percent_decode_str(name).decode_utf8_lossy() {
+            let (slot, name) = match &*percent_decode_str(name).decode_utf8_lossy() {
                 "SAMLRequest" => (&mut raw.request, "SAMLRequest"),
                 "SAMLResponse" => (&mut raw.response, "SAMLResponse"),
                 "RelayState" => (&mut raw.relay_state, "RelayState"),
@@ -53,8 +56,8 @@ impl<'a> Raw<'a> {
                 "SAMLEncoding" => (&mut raw.encoding, "SAMLEncoding"),
                 _ => continue,
             };
-            if place.replace(value).is_some() {
-                return Err(Error::Repeated(name));
+            if slot.replace(value).is_some() {
+                return Err(BindingError::Repeated(name));
             }
         }
         Ok(raw)
@@ -66,35 +69,38 @@ impl<'a> Raw<'a> {
 /// # Errors
 ///
 /// Parameters that are missing, repeated or wrongly encoded, and messages that are too long.
-pub fn decode(query: &str) -> Result<Received, Error> {
-    let raw = Raw::read(query)?;
+pub fn decode(query: &str) -> Result<RedirectMessage, BindingError> {
+    let raw = RawParams::parse(query)?;
     let (kind, message) = match (raw.request, raw.response) {
-        (Some(message), None) => (Kind::Request, message),
-        (None, Some(message)) => (Kind::Response, message),
-        (None, None) => return Err(Error::NoMessage),
-        (Some(_), Some(_)) => return Err(Error::Repeated("SAMLResponse")),
+        (Some(message), None) => (SamlMessageKind::Request, message),
+        (None, Some(message)) => (SamlMessageKind::Response, message),
+        (None, None) => return Err(BindingError::MissingMessage),
+        (Some(_), Some(_)) => return Err(BindingError::Repeated("SAMLResponse")),
     };
     if let Some(encoding) = raw.encoding.filter(|encoding| !encoding.is_empty())
-        && text(encoding, "SAMLEncoding")? != DEFLATE
+        && percent_decode(encoding, "SAMLEncoding")? != DEFLATE_ENCODING
     {
-        return Err(Error::Encoding("SAMLEncoding"));
+        return Err(BindingError::Encoding("SAMLEncoding"));
     }
     let relay_state = match raw.relay_state {
-        Some(value) => Some(text(&value.replace('+', " "), "RelayState")?.into_owned()),
+        Some(value) => Some(percent_decode(&value.replace('+', " "), "RelayState")?.into_owned()),
         None => None,
     };
     check_relay_state(relay_state.as_deref())?;
     let signature = match (raw.algorithm, raw.signature) {
         (None | Some(""), None | Some("")) => None,
-        (Some(algorithm), Some(signature)) => Some(Detached {
-            signed: signed(kind, message, raw.relay_state, algorithm),
-            algorithm: text(algorithm, "SigAlg")?.into_owned(),
-            value: decode_base64(&text(signature, "Signature")?, "Signature")?,
+        (Some(algorithm), Some(signature)) => Some(DetachedSignature {
+            signing_input: signing_input(kind, message, raw.relay_state, algorithm),
+            algorithm: percent_decode(algorithm, "SigAlg")?.into_owned(),
+            value: decode_base64(&percent_decode(signature, "Signature")?, "Signature")?,
         }),
-        _ => return Err(Error::HalfSigned),
+        _ => return Err(BindingError::IncompleteSignature),
     };
-    let message = decode_base64(&text(message, kind.parameter())?, kind.parameter())?;
-    Ok(Received {
+    let message = decode_base64(
+        &percent_decode(message, kind.parameter())?,
+        kind.parameter(),
+    )?;
+    Ok(RedirectMessage {
         kind,
         message: inflate(&message, kind)?,
         relay_state,
@@ -103,36 +109,39 @@ pub fn decode(query: &str) -> Result<Received, Error> {
 }
 
 /// The message alone, of a query that is refused, for the record.
-pub fn message(query: &str) -> Option<Vec<u8>> {
-    let raw = Raw::read(query).ok()?;
-    let message = text(raw.request.or(raw.response)?, "SAMLRequest").ok()?;
+pub fn extract_message(query: &str) -> Option<Vec<u8>> {
+    let raw = RawParams::parse(query).ok()?;
+    let message = percent_decode(raw.request.or(raw.response)?, "SAMLRequest").ok()?;
     let message = decode_base64(&message, "SAMLRequest").ok()?;
-    inflate(&message, Kind::Request).ok()
+    inflate(&message, SamlMessageKind::Request).ok()
 }
 
-fn text<'a>(value: &'a str, parameter: &'static str) -> Result<Cow<'a, str>, Error> {
+fn percent_decode<'a>(
+    value: &'a str,
+    parameter: &'static str,
+) -> Result<Cow<'a, str>, BindingError> {
     percent_decode_str(value)
         .decode_utf8()
-        .map_err(|_| Error::Encoding(parameter))
+        .map_err(|_| BindingError::Encoding(parameter))
 }
 
 /// The URL that takes a message to `location`, signed if there is a credential.
 ///
 /// # Errors
 ///
-/// [`Error::Signature`] if the cryptographic library fails.
-pub fn url(
+/// [`BindingError::Signature`] if the cryptographic library fails.
+pub fn build_url(
     location: &str,
-    kind: Kind,
+    kind: SamlMessageKind,
     message: &str,
     relay_state: Option<&str>,
-    credential: Option<&Credential>,
-) -> Result<String, Error> {
-    let message = STANDARD.encode(compress_to_vec(message.as_bytes(), LEVEL));
-    let mut query = format!("{}={}", kind.parameter(), encode(&message));
+    credential: Option<&SamlCredential>,
+) -> Result<String, BindingError> {
+    let message = STANDARD.encode(compress_to_vec(message.as_bytes(), COMPRESSION_LEVEL));
+    let mut query = format!("{}={}", kind.parameter(), percent_encode(&message));
     if let Some(relay_state) = relay_state {
         query.push_str("&RelayState=");
-        query.push_str(&encode(relay_state));
+        query.push_str(&percent_encode(relay_state));
     }
     if let Some(credential) = credential {
         sign_query(&mut query, credential)?;

@@ -3,67 +3,67 @@
 use miniz_oxide::deflate::compress_to_vec;
 use proptest::prelude::*;
 
-use super::redirect::{decode, url};
-use super::{Error, Kind, MESSAGE_MAX, encode, post, soap};
+use super::redirect::{build_url, decode};
+use super::{BindingError, MAX_MESSAGE_BYTES, SamlMessageKind, percent_encode, post, soap};
 use crate::namespace::PROTOCOL;
-use crate::signature::{self, Sha1};
-use crate::testdata::{curve, idp, sample, sp};
-use crate::xml::{self, Draft, Limits, canonical};
+use crate::signature::{self, Sha1Policy};
+use crate::testdata::{ec_credential, idp_credential, sample, sp_certificate};
+use crate::xml::{self, CanonicalXml, XmlLimits, canonicalize};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-const RSA: &str = sample!("query-rsa.txt");
+const RSA_QUERY: &str = sample!("query-rsa.txt");
 
-fn verify(query: &str) -> Result<(), signature::Error> {
-    let certificates = [sp(), curve().certificate().clone()];
+fn verify(query: &str) -> Result<(), signature::XmlSignatureError> {
+    let certificates = [sp_certificate(), ec_credential().certificate().clone()];
     decode(query)
         .unwrap()
         .signature
         .unwrap()
-        .verify(&certificates, Sha1::Refused)
+        .verify(&certificates, Sha1Policy::Deny)
 }
 
 #[test]
-fn signed_queries_of_other_implementations_are_verified() {
+fn verifies_queries_from_other_implementations() {
     for query in [
-        RSA,
+        RSA_QUERY,
         sample!("query-ecdsa.txt"),
         sample!("query-ecdsa-der.txt"),
     ] {
         assert_eq!(verify(query), Ok(()));
-        let received = decode(query).unwrap();
-        assert_eq!(received.kind, Kind::Request);
+        let decoded = decode(query).unwrap();
+        assert_eq!(decoded.kind, SamlMessageKind::Request);
         assert_eq!(
-            received.relay_state.as_deref(),
+            decoded.relay_state.as_deref(),
             Some("https://app.example.org/a b?c=d&e")
         );
-        assert!(received.message.starts_with(b"<samlp:AuthnRequest "));
+        assert!(decoded.message.starts_with(b"<samlp:AuthnRequest "));
     }
 }
 
 #[test]
-fn the_order_of_the_query_does_not_matter_and_its_contents_do() {
-    let mut parts: Vec<&str> = RSA.split('&').collect();
+fn signature_covers_values_but_not_parameter_order() {
+    let mut parts: Vec<&str> = RSA_QUERY.split('&').collect();
     parts.reverse();
     assert_eq!(verify(&parts.join("&")), Ok(()));
-    assert_eq!(verify(&format!("{RSA}&lang=de")), Ok(()));
+    assert_eq!(verify(&format!("{RSA_QUERY}&lang=de")), Ok(()));
     assert_eq!(
-        verify(&RSA.replace("c%3dd", "c%3de")),
-        Err(signature::Error::Invalid)
+        verify(&RSA_QUERY.replace("c%3dd", "c%3de")),
+        Err(signature::XmlSignatureError::Invalid)
     );
     assert_eq!(
-        verify(&RSA.replace("rsa-sha256", "hmac-sha256")),
-        Err(signature::Error::Algorithm)
+        verify(&RSA_QUERY.replace("rsa-sha256", "hmac-sha256")),
+        Err(signature::XmlSignatureError::UnsupportedAlgorithm)
     );
     let relay_state = parts.iter().find(|p| p.starts_with("RelayState")).unwrap();
     assert_eq!(
-        verify(&RSA.replace(&format!("&{relay_state}"), "")),
-        Err(signature::Error::Invalid)
+        verify(&RSA_QUERY.replace(&format!("&{relay_state}"), "")),
+        Err(signature::XmlSignatureError::Invalid)
     );
 }
 
 #[test]
-fn queries_that_can_be_read_in_two_ways_are_refused() {
+fn rejects_ambiguous_queries() {
     let query = "SAMLRequest=AAAA";
     for name in [
         "SAMLRequest",
@@ -73,175 +73,217 @@ fn queries_that_can_be_read_in_two_ways_are_refused() {
         "SAMLEncoding",
     ] {
         assert_eq!(
-            decode(&format!("{RSA}&SAMLEncoding=&{name}=")),
-            Err(Error::Repeated(name))
+            decode(&format!("{RSA_QUERY}&SAMLEncoding=&{name}=")),
+            Err(BindingError::Repeated(name))
         );
     }
     assert_eq!(
         decode(&format!("{query}&SAMLReques%74=")),
-        Err(Error::Repeated("SAMLRequest"))
+        Err(BindingError::Repeated("SAMLRequest"))
     );
     assert_eq!(
         decode(&format!("{query}&SAMLResponse=")),
-        Err(Error::Repeated("SAMLResponse"))
+        Err(BindingError::Repeated("SAMLResponse"))
     );
-    assert_eq!(decode(&format!("{query}&SigAlg=x")), Err(Error::HalfSigned));
+    assert_eq!(
+        decode(&format!("{query}&SigAlg=x")),
+        Err(BindingError::IncompleteSignature)
+    );
     assert_eq!(
         decode(&format!("{query}&Signature=x")),
-        Err(Error::HalfSigned)
+        Err(BindingError::IncompleteSignature)
     );
     assert_eq!(
         decode(&format!("{query}&SAMLEncoding=x")),
-        Err(Error::Encoding("SAMLEncoding"))
+        Err(BindingError::Encoding("SAMLEncoding"))
     );
-    assert_eq!(decode("RelayState=x"), Err(Error::NoMessage));
+    assert_eq!(decode("RelayState=x"), Err(BindingError::MissingMessage));
 }
 
 #[test]
-fn messages_that_unpack_to_too_much_are_refused() {
+fn rejects_oversized_messages() {
     let query = |length| {
-        let packed = compress_to_vec(&vec![b' '; length], 9);
-        format!("SAMLRequest={}", encode(&STANDARD.encode(packed)))
+        let compressed = compress_to_vec(&vec![b' '; length], 9);
+        format!(
+            "SAMLRequest={}",
+            percent_encode(&STANDARD.encode(compressed))
+        )
     };
     assert_eq!(
-        decode(&query(MESSAGE_MAX)).unwrap().message.len(),
-        MESSAGE_MAX
-    );
-    assert_eq!(decode(&query(MESSAGE_MAX + 1)), Err(Error::TooLong));
-    assert_eq!(decode(&query(50_000_000)), Err(Error::TooLong));
-    let text = STANDARD.encode(vec![b' '; MESSAGE_MAX + 1]);
-    assert_eq!(
-        post::decode(Kind::Request, &text, None),
-        Err(Error::TooLong)
+        decode(&query(MAX_MESSAGE_BYTES)).unwrap().message.len(),
+        MAX_MESSAGE_BYTES
     );
     assert_eq!(
-        post::decode(Kind::Request, "", Some(&"x".repeat(2049))),
-        Err(Error::RelayState)
+        decode(&query(MAX_MESSAGE_BYTES + 1)),
+        Err(BindingError::TooLong)
+    );
+    assert_eq!(decode(&query(50_000_000)), Err(BindingError::TooLong));
+    let text = STANDARD.encode(vec![b' '; MAX_MESSAGE_BYTES + 1]);
+    assert_eq!(
+        post::decode(SamlMessageKind::Request, &text, None),
+        Err(BindingError::TooLong)
     );
     assert_eq!(
-        post::decode(Kind::Request, "?", None),
-        Err(Error::Encoding("SAMLRequest"))
+        post::decode(SamlMessageKind::Request, "", Some(&"x".repeat(2049))),
+        Err(BindingError::RelayStateTooLong)
+    );
+    assert_eq!(
+        post::decode(SamlMessageKind::Request, "?", None),
+        Err(BindingError::Encoding("SAMLRequest"))
     );
 }
 
 #[test]
-fn a_posted_message_may_be_compressed_as_node_saml_does() {
+fn post_accepts_compressed_message_from_node_saml() {
     let text = b"\n<a/>".repeat(100);
-    for sent in [text.clone(), compress_to_vec(&text, 6)] {
-        let value = STANDARD.encode(sent);
-        assert_eq!(post::decode(Kind::Request, &value, None), Ok(text.clone()));
+    for payload in [text.clone(), compress_to_vec(&text, 6)] {
+        let value = STANDARD.encode(payload);
+        assert_eq!(
+            post::decode(SamlMessageKind::Request, &value, None),
+            Ok(text.clone())
+        );
     }
-    let bomb = STANDARD.encode(compress_to_vec(&vec![b'<'; MESSAGE_MAX + 1], 6));
-    let refused = post::decode(Kind::Request, &bomb, None);
-    assert_eq!(refused, Err(Error::TooLong));
+    let bomb = STANDARD.encode(compress_to_vec(&vec![b'<'; MAX_MESSAGE_BYTES + 1], 6));
+    let result = post::decode(SamlMessageKind::Request, &bomb, None);
+    assert_eq!(result, Err(BindingError::TooLong));
 }
 
 #[test]
-fn a_signed_url_is_read_back() {
-    for credential in [idp(), curve()] {
+fn signed_url_round_trips() {
+    for credential in [idp_credential(), ec_credential()] {
         let location = "https://app.example.org/slo?a=b";
-        let url = url(
+        let url = build_url(
             location,
-            Kind::Response,
+            SamlMessageKind::Response,
             "<x/>",
             Some("a+b c"),
             Some(&credential),
         )
         .unwrap();
         let query = url.strip_prefix("https://app.example.org/slo?").unwrap();
-        let received = decode(query).unwrap();
-        assert_eq!(received.message, b"<x/>");
-        assert_eq!(received.relay_state.as_deref(), Some("a+b c"));
+        let decoded = decode(query).unwrap();
+        assert_eq!(decoded.message, b"<x/>");
+        assert_eq!(decoded.relay_state.as_deref(), Some("a+b c"));
         let certificate = credential.certificate().clone();
         assert_eq!(
-            received
+            decoded
                 .signature
                 .unwrap()
-                .verify(&[certificate], Sha1::Refused),
+                .verify(&[certificate], Sha1Policy::Deny),
             Ok(())
         );
     }
 }
 
 #[test]
-fn a_signature_beside_a_form_covers_what_is_in_it() {
-    let certificates = [idp().certificate().clone()];
-    let fields = post::signed_fields(Kind::Request, "<x/>", Some("a+b &c"), &idp()).unwrap();
+fn simple_sign_covers_message_and_relay_state() {
+    let certificates = [idp_credential().certificate().clone()];
+    let fields = post::signed_form_fields(
+        SamlMessageKind::Request,
+        "<x/>",
+        Some("a+b &c"),
+        &idp_credential(),
+    )
+    .unwrap();
     let value = |name: &str| {
-        let found = fields.iter().find(|(other, _)| other == name);
-        found.map(|(_, value)| value.as_str())
+        let field = fields.iter().find(|(other, _)| other == name);
+        field.map(|(_, value)| value.as_str())
     };
     let signature = (value("SigAlg"), value("Signature"));
     for (message, relay_state, expected) in [
         ("<x/>", Some("a+b &c"), Ok(())),
-        ("<y/>", Some("a+b &c"), Err(signature::Error::Invalid)),
-        ("<x/>", Some("a+b &d"), Err(signature::Error::Invalid)),
-        ("<x/>", None, Err(signature::Error::Invalid)),
+        (
+            "<y/>",
+            Some("a+b &c"),
+            Err(signature::XmlSignatureError::Invalid),
+        ),
+        (
+            "<x/>",
+            Some("a+b &d"),
+            Err(signature::XmlSignatureError::Invalid),
+        ),
+        ("<x/>", None, Err(signature::XmlSignatureError::Invalid)),
     ] {
-        let read = post::signature(Kind::Request, message.as_bytes(), relay_state, signature);
-        let verified = read.unwrap().unwrap().verify(&certificates, Sha1::Refused);
+        let parse = post::parse_signature(
+            SamlMessageKind::Request,
+            message.as_bytes(),
+            relay_state,
+            signature,
+        );
+        let verified = parse
+            .unwrap()
+            .unwrap()
+            .verify(&certificates, Sha1Policy::Deny);
         assert_eq!(verified, expected, "{message} {relay_state:?}");
     }
-    let read = |signature| post::signature(Kind::Request, b"<x/>", None, signature);
-    assert_eq!(read((None, None)), Ok(None));
-    assert_eq!(read((signature.0, None)), Err(Error::HalfSigned));
+    let parse =
+        |signature| post::parse_signature(SamlMessageKind::Request, b"<x/>", None, signature);
+    assert_eq!(parse((None, None)), Ok(None));
     assert_eq!(
-        read((signature.0, Some("?"))),
-        Err(Error::Encoding("Signature"))
+        parse((signature.0, None)),
+        Err(BindingError::IncompleteSignature)
+    );
+    assert_eq!(
+        parse((signature.0, Some("?"))),
+        Err(BindingError::Encoding("Signature"))
     );
 }
 
 #[test]
-fn an_envelope_has_one_message() {
+fn envelope_needs_exactly_one_message() {
     let (head, tail) = (
         "<a:Envelope xmlns:a='http://schemas.xmlsoap.org/soap/envelope/'><a:Header/>",
         "</a:Envelope>",
     );
-    let read = |text: &str| {
-        let envelope = xml::read(text.as_bytes(), &Limits::MESSAGE).unwrap();
-        soap::message(&envelope).map(|message| message.local_name().to_owned())
+    let parse = |text: &str| {
+        let envelope = xml::parse(text.as_bytes(), &XmlLimits::MESSAGE).unwrap();
+        soap::extract_message(&envelope).map(|message| message.local_name().to_owned())
     };
-    let around = |body: &str| read(&format!("{head}{body}{tail}"));
-    assert_eq!(around("<a:Body> <x/> </a:Body>"), Ok("x".to_owned()));
+    let with_body = |body: &str| parse(&format!("{head}{body}{tail}"));
+    assert_eq!(with_body("<a:Body> <x/> </a:Body>"), Ok("x".to_owned()));
     for body in [
         "<a:Body><x/><y/></a:Body>",
         "<a:Body/>",
         "",
         "<Body><x/></Body>",
     ] {
-        assert!(around(body).is_err(), "{body}");
+        assert!(with_body(body).is_err(), "{body}");
     }
-    assert!(read("<Envelope><Body><x/></Body></Envelope>").is_err());
+    assert!(parse("<Envelope><Body><x/></Body></Envelope>").is_err());
 
-    let message = Draft::write(PROTOCOL, "Response", [], |_| {});
-    let answer = soap::client_answer(&message, "https://app.example.org/ecp?a&b");
-    let envelope = xml::read(answer.as_bytes(), &Limits::MESSAGE).unwrap();
-    assert_eq!(canonical(&envelope, &[], None), answer);
-    assert!(soap::message(&envelope).unwrap().is(PROTOCOL, "Response"));
+    let message = CanonicalXml::write(PROTOCOL, "Response", [], |_| {});
+    let response = soap::ecp_response(&message, "https://app.example.org/ecp?a&b");
+    let envelope = xml::parse(response.as_bytes(), &XmlLimits::MESSAGE).unwrap();
+    assert_eq!(canonicalize(&envelope, &[], None), response);
+    assert!(
+        soap::extract_message(&envelope)
+            .unwrap()
+            .is(PROTOCOL, "Response")
+    );
     let fault = soap::fault("<no>");
     assert!(
         fault.contains("<faultstring>&lt;no&gt;</faultstring>"),
         "{fault}"
     );
-    assert_eq!(read(&fault), Ok("Fault".to_owned()));
+    assert_eq!(parse(&fault), Ok("Fault".to_owned()));
 }
 
 proptest! {
     #[test]
     fn decoding_never_panics(query in "(SAMLRequest|SAMLResponse|RelayState|SigAlg|Signature|=|&|%|\\+|\\PC){0,20}") {
         let _ = decode(&query);
-        let _ = post::decode(Kind::Response, &query, None);
+        let _ = post::decode(SamlMessageKind::Response, &query, None);
     }
 
     #[test]
-    fn what_is_sent_arrives(message in "<\\PC*", relay_state in any::<Option<String>>()) {
+    fn messages_round_trip(message in "<\\PC*", relay_state in any::<Option<String>>()) {
         let relay_state = relay_state.as_deref();
-        let url = url("https://a.example/", Kind::Request, &message, relay_state, None).unwrap();
-        let received = decode(url.split_once('?').unwrap().1).unwrap();
-        prop_assert_eq!(&received.message, message.as_bytes());
-        prop_assert_eq!(received.relay_state.as_deref(), relay_state);
-        let fields = post::fields(Kind::Request, &message, relay_state);
-        prop_assert_eq!(post::decode(Kind::Request, &fields[0].1, None).unwrap(), message.as_bytes());
+        let url = build_url("https://a.example/", SamlMessageKind::Request, &message, relay_state, None).unwrap();
+        let decoded = decode(url.split_once('?').unwrap().1).unwrap();
+        prop_assert_eq!(&decoded.message, message.as_bytes());
+        prop_assert_eq!(decoded.relay_state.as_deref(), relay_state);
+        let fields = post::form_fields(SamlMessageKind::Request, &message, relay_state);
+        prop_assert_eq!(post::decode(SamlMessageKind::Request, &fields[0].1, None).unwrap(), message.as_bytes());
         prop_assert_eq!(fields.get(1).map(|f| &*f.1), relay_state);
     }
 }

@@ -2,13 +2,13 @@
 
 use jiff::Timestamp;
 
-use super::{Header, NameId, write_time};
+use super::{MessageHeader, NameId, format_time};
 use crate::namespace::ASSERTION;
-use crate::xml::{Attributes, Draft, Writer};
+use crate::xml::{CanonicalXml, XmlAttributes, XmlWriter};
 
 /// One value of an attribute.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Value {
+pub enum SamlAttributeValue {
     Text(String),
     /// What eduPersonTargetedID has.
     NameId(NameId),
@@ -16,12 +16,12 @@ pub enum Value {
 
 /// An attribute of a person.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Attribute {
+pub struct SamlAttribute {
     pub name: String,
     /// A URN such as `urn:oasis:names:tc:SAML:2.0:attrname-format:uri`.
     pub name_format: Option<String>,
     pub friendly_name: Option<String>,
-    pub values: Vec<Value>,
+    pub values: Vec<SamlAttributeValue>,
 }
 
 /// An `Assertion` for the holder of the browser ("bearer"). Issuer, time and recipient are those of the response.
@@ -44,23 +44,23 @@ pub struct Assertion {
     /// Names the session in a request to log out.
     pub session_index: Option<String>,
     pub session_not_on_or_after: Option<Timestamp>,
-    pub attributes: Vec<Attribute>,
+    pub attributes: Vec<SamlAttribute>,
 }
 
 impl Assertion {
-    pub(super) fn write(&self, response: &Header) -> Draft {
-        let instant = write_time(response.issue_instant);
+    pub(super) fn write(&self, response: &MessageHeader) -> CanonicalXml {
+        let instant = format_time(response.issue_instant);
         let attributes = [
             ("ID", &*self.id),
             ("Version", "2.0"),
             ("IssueInstant", &*instant),
         ];
-        Draft::write(ASSERTION, "Assertion", attributes, |assertion| {
+        CanonicalXml::write(ASSERTION, "Assertion", attributes, |assertion| {
             assertion.leaf(ASSERTION, "Issuer", [], &response.issuer);
-            assertion.signature_place();
+            assertion.mark_signature_position();
             self.write_subject(response, assertion);
             self.write_conditions(assertion);
-            self.write_authentication(assertion);
+            self.write_authn_statement(assertion);
             // The standard does not allow an empty statement.
             if !self.attributes.is_empty() {
                 assertion.element(ASSERTION, "AttributeStatement", [], |statement| {
@@ -72,25 +72,25 @@ impl Assertion {
         })
     }
 
-    fn write_subject(&self, response: &Header, writer: &mut Writer) {
+    fn write_subject(&self, response: &MessageHeader, writer: &mut XmlWriter) {
         writer.element(ASSERTION, "Subject", [], |subject| {
             self.name_id.write(subject);
             let method = [("Method", "urn:oasis:names:tc:SAML:2.0:cm:bearer")];
             subject.element(ASSERTION, "SubjectConfirmation", method, |confirmation| {
-                let end = write_time(self.not_on_or_after);
-                let data = Attributes::new()
+                let end = format_time(self.not_on_or_after);
+                let data = XmlAttributes::new()
                     .with("NotOnOrAfter", &end)
-                    .with_some("Recipient", response.destination.as_deref())
-                    .with_some("InResponseTo", self.in_response_to.as_deref());
+                    .with_optional("Recipient", response.destination.as_deref())
+                    .with_optional("InResponseTo", self.in_response_to.as_deref());
                 confirmation.leaf(ASSERTION, "SubjectConfirmationData", data, "");
             });
         });
     }
 
-    fn write_conditions(&self, writer: &mut Writer) {
+    fn write_conditions(&self, writer: &mut XmlWriter) {
         let (start, end) = (
-            write_time(self.not_before),
-            write_time(self.not_on_or_after),
+            format_time(self.not_before),
+            format_time(self.not_on_or_after),
         );
         let window = [("NotBefore", &*start), ("NotOnOrAfter", &*end)];
         writer.element(ASSERTION, "Conditions", window, |conditions| {
@@ -104,13 +104,13 @@ impl Assertion {
         });
     }
 
-    fn write_authentication(&self, writer: &mut Writer) {
-        let instant = write_time(self.authn_instant);
-        let end = self.session_not_on_or_after.map(write_time);
-        let attributes = Attributes::new()
+    fn write_authn_statement(&self, writer: &mut XmlWriter) {
+        let instant = format_time(self.authn_instant);
+        let end = self.session_not_on_or_after.map(format_time);
+        let attributes = XmlAttributes::new()
             .with("AuthnInstant", &instant)
-            .with_some("SessionIndex", self.session_index.as_deref())
-            .with_some("SessionNotOnOrAfter", end.as_deref());
+            .with_optional("SessionIndex", self.session_index.as_deref())
+            .with_optional("SessionNotOnOrAfter", end.as_deref());
         writer.element(ASSERTION, "AuthnStatement", attributes, |statement| {
             statement.element(ASSERTION, "AuthnContext", [], |context| {
                 context.leaf(ASSERTION, "AuthnContextClassRef", [], &self.authn_context);
@@ -119,17 +119,17 @@ impl Assertion {
     }
 }
 
-impl Attribute {
-    fn write(&self, writer: &mut Writer) {
-        let attributes = Attributes::new()
+impl SamlAttribute {
+    fn write(&self, writer: &mut XmlWriter) {
+        let attributes = XmlAttributes::new()
             .with("Name", &self.name)
-            .with_some("NameFormat", self.name_format.as_deref())
-            .with_some("FriendlyName", self.friendly_name.as_deref());
+            .with_optional("NameFormat", self.name_format.as_deref())
+            .with_optional("FriendlyName", self.friendly_name.as_deref());
         writer.element(ASSERTION, "Attribute", attributes, |attribute| {
             for value in &self.values {
                 attribute.element(ASSERTION, "AttributeValue", [], |writer| match value {
-                    Value::Text(text) => writer.text(text),
-                    Value::NameId(name_id) => name_id.write(writer),
+                    SamlAttributeValue::Text(text) => writer.text(text),
+                    SamlAttributeValue::NameId(name_id) => name_id.write(writer),
                 });
             }
         });

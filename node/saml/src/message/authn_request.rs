@@ -1,14 +1,14 @@
 //! The request of a service to sign somebody in.
 
-use super::{Detail, Error, Header, read_flag};
+use super::{MessageHeader, SamlMessageError, SamlStatusDetail, parse_bool_attribute};
 use crate::binding;
 use crate::namespace::{ASSERTION, PROTOCOL};
 use crate::signature::is_signed;
-use crate::xml::{Attributes, Draft, Element, Writer};
+use crate::xml::{CanonicalXml, Element, XmlAttributes, XmlWriter};
 
 /// How a requested class of authentication compares with the one that is used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Comparison {
+pub enum ContextComparison {
     #[default]
     Exact,
     Minimum,
@@ -18,8 +18,8 @@ pub enum Comparison {
 
 /// How the person shall sign in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RequestedContext {
-    pub comparison: Comparison,
+pub struct RequestedAuthnContext {
+    pub comparison: ContextComparison,
     /// URIs of classes, the preferred one first. Empty if the request names only declarations, which nobody uses.
     pub classes: Vec<String>,
 }
@@ -27,11 +27,11 @@ pub struct RequestedContext {
 /// An `AuthnRequest`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthnRequest {
-    pub header: Header,
+    pub header: MessageHeader,
     /// Where the response shall go. Compare it with the metadata: a stranger may have written it.
-    pub consumer_url: Option<String>,
+    pub acs_url: Option<String>,
     /// The same as a number of the metadata.
-    pub consumer_index: Option<u16>,
+    pub acs_index: Option<u16>,
     /// The binding of the response, as a URN.
     pub protocol_binding: Option<String>,
     /// The person must sign in again, even with a session.
@@ -41,7 +41,7 @@ pub struct AuthnRequest {
     pub name_id_format: Option<String>,
     /// Whether a persistent name may be made up for this request.
     pub allow_create: bool,
-    pub context: Option<RequestedContext>,
+    pub context: Option<RequestedAuthnContext>,
     /// Whether there is a signature inside the message, valid or not.
     pub signed: bool,
 }
@@ -52,10 +52,10 @@ impl AuthnRequest {
     /// # Errors
     ///
     /// Another message, another version, and values that SAML does not allow.
-    pub fn read(request: &Element) -> Result<Self, Error> {
-        match Self::read_any(request)? {
+    pub fn parse(request: &Element) -> Result<Self, SamlMessageError> {
+        match Self::parse_any_version(request)? {
             (request, None) => Ok(request),
-            (_, Some(_)) => Err(Error::Version),
+            (_, Some(_)) => Err(SamlMessageError::UnsupportedVersion),
         }
     }
 
@@ -64,46 +64,53 @@ impl AuthnRequest {
     /// # Errors
     ///
     /// Another message, and values that SAML does not allow.
-    pub fn read_any(request: &Element) -> Result<(Self, Option<Detail>), Error> {
-        let (header, other) = Header::read_any(request, "AuthnRequest")?;
+    pub fn parse_any_version(
+        request: &Element,
+    ) -> Result<(Self, Option<SamlStatusDetail>), SamlMessageError> {
+        let (header, version_error) = MessageHeader::parse_any_version(request, "AuthnRequest")?;
         let policy = request.child(PROTOCOL, "NameIDPolicy")?;
-        let index = request.value("AssertionConsumerServiceIndex");
+        let index = request.trimmed_attribute("AssertionConsumerServiceIndex");
         let index = index.map(str::parse).transpose();
         let request = Self {
             header,
-            consumer_url: request
-                .value("AssertionConsumerServiceURL")
+            acs_url: request
+                .trimmed_attribute("AssertionConsumerServiceURL")
                 .map(str::to_owned),
-            consumer_index: index.map_err(|_| Error::Value("AssertionConsumerServiceIndex"))?,
-            protocol_binding: request.value("ProtocolBinding").map(binding::normalize),
-            force_authn: read_flag(request, "ForceAuthn")?,
-            is_passive: read_flag(request, "IsPassive")?,
-            name_id_format: policy.and_then(|p| p.value("Format")).map(str::to_owned),
-            allow_create: policy.map_or(Ok(false), |p| read_flag(p, "AllowCreate"))?,
+            acs_index: index
+                .map_err(|_| SamlMessageError::InvalidValue("AssertionConsumerServiceIndex"))?,
+            protocol_binding: request
+                .trimmed_attribute("ProtocolBinding")
+                .map(binding::normalize),
+            force_authn: parse_bool_attribute(request, "ForceAuthn")?,
+            is_passive: parse_bool_attribute(request, "IsPassive")?,
+            name_id_format: policy
+                .and_then(|p| p.trimmed_attribute("Format"))
+                .map(str::to_owned),
+            allow_create: policy.map_or(Ok(false), |p| parse_bool_attribute(p, "AllowCreate"))?,
             context: match request.child(PROTOCOL, "RequestedAuthnContext")? {
-                Some(context) => Some(RequestedContext::read(context)?),
+                Some(context) => Some(RequestedAuthnContext::parse(context)?),
                 None => None,
             },
             signed: is_signed(request),
         };
-        Ok((request, other))
+        Ok((request, version_error))
     }
 
     /// Writes the message. [`signature::sign`](crate::signature::sign) signs it for a form.
-    pub fn write(&self) -> Draft {
-        let index = self.consumer_index.map(|index| index.to_string());
+    pub fn write(&self) -> CanonicalXml {
+        let index = self.acs_index.map(|index| index.to_string());
         let flag = |is_set: bool| is_set.then_some("true");
-        let attributes = Attributes::new()
-            .with_some("AssertionConsumerServiceURL", self.consumer_url.as_deref())
-            .with_some("AssertionConsumerServiceIndex", index.as_deref())
-            .with_some("ProtocolBinding", self.protocol_binding.as_deref())
-            .with_some("ForceAuthn", flag(self.force_authn))
-            .with_some("IsPassive", flag(self.is_passive));
+        let attributes = XmlAttributes::new()
+            .with_optional("AssertionConsumerServiceURL", self.acs_url.as_deref())
+            .with_optional("AssertionConsumerServiceIndex", index.as_deref())
+            .with_optional("ProtocolBinding", self.protocol_binding.as_deref())
+            .with_optional("ForceAuthn", flag(self.force_authn))
+            .with_optional("IsPassive", flag(self.is_passive));
         self.header.write("AuthnRequest", attributes, |request| {
             if self.name_id_format.is_some() || self.allow_create {
-                let policy = Attributes::new()
-                    .with_some("Format", self.name_id_format.as_deref())
-                    .with_some("AllowCreate", flag(self.allow_create));
+                let policy = XmlAttributes::new()
+                    .with_optional("Format", self.name_id_format.as_deref())
+                    .with_optional("AllowCreate", flag(self.allow_create));
                 request.leaf(PROTOCOL, "NameIDPolicy", policy, "");
             }
             if let Some(context) = &self.context {
@@ -113,28 +120,28 @@ impl AuthnRequest {
     }
 
     /// The `AttributeConsumingServiceIndex` of a request, if it is a number.
-    pub fn attribute_set(request: &Element) -> Option<u16> {
+    pub fn attribute_service_index(request: &Element) -> Option<u16> {
         request
-            .value("AttributeConsumingServiceIndex")?
+            .trimmed_attribute("AttributeConsumingServiceIndex")?
             .parse()
             .ok()
     }
 
     /// The entity ids on whose behalf a proxy sends this request. Believe them only if it has a good signature.
-    pub fn requesters(request: &Element) -> impl Iterator<Item = &str> {
+    pub fn requester_ids(request: &Element) -> impl Iterator<Item = &str> {
         let scoping = request.children(PROTOCOL, "Scoping");
         let ids = scoping.flat_map(|scoping| scoping.children(PROTOCOL, "RequesterID"));
         ids.filter_map(|id| id.text().ok())
     }
 }
 
-impl RequestedContext {
-    fn write(&self, writer: &mut Writer) {
+impl RequestedAuthnContext {
+    fn write(&self, writer: &mut XmlWriter) {
         let comparison = match self.comparison {
-            Comparison::Exact => "exact",
-            Comparison::Minimum => "minimum",
-            Comparison::Maximum => "maximum",
-            Comparison::Better => "better",
+            ContextComparison::Exact => "exact",
+            ContextComparison::Minimum => "minimum",
+            ContextComparison::Maximum => "maximum",
+            ContextComparison::Better => "better",
         };
         let attributes = [("Comparison", comparison)];
         writer.element(PROTOCOL, "RequestedAuthnContext", attributes, |context| {
@@ -144,14 +151,16 @@ impl RequestedContext {
         });
     }
 
-    fn read(context: &Element) -> Result<Self, Error> {
-        let comparison = context.value("Comparison").map(str::to_ascii_lowercase);
+    fn parse(context: &Element) -> Result<Self, SamlMessageError> {
+        let comparison = context
+            .trimmed_attribute("Comparison")
+            .map(str::to_ascii_lowercase);
         let comparison = match comparison.as_deref() {
-            None | Some("exact") => Comparison::Exact,
-            Some("minimum") => Comparison::Minimum,
-            Some("maximum") => Comparison::Maximum,
-            Some("better") => Comparison::Better,
-            Some(_) => return Err(Error::Value("Comparison")),
+            None | Some("exact") => ContextComparison::Exact,
+            Some("minimum") => ContextComparison::Minimum,
+            Some("maximum") => ContextComparison::Maximum,
+            Some("better") => ContextComparison::Better,
+            Some(_) => return Err(SamlMessageError::InvalidValue("Comparison")),
         };
         let mut classes = Vec::new();
         for class in context.children(ASSERTION, "AuthnContextClassRef") {
@@ -168,17 +177,17 @@ impl RequestedContext {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::xml::{Limits, read};
+    use crate::xml::{XmlLimits, parse};
 
     #[test]
-    fn empty_values_blanks_and_letter_case_do_not_change_a_request() {
+    fn ignores_empty_values_white_space_and_case() {
         let parse = |attributes: &str, content: &str| {
             let text = format!(
                 "<AuthnRequest xmlns='{}' xmlns:a='{}' IssueInstant='2030-01-01T00:00:00Z' {attributes}>\
                  <a:Issuer>sp</a:Issuer>{content}</AuthnRequest>",
                 PROTOCOL.uri, ASSERTION.uri
             );
-            AuthnRequest::read(&read(text.as_bytes(), &Limits::MESSAGE).unwrap()).unwrap()
+            AuthnRequest::parse(&parse(text.as_bytes(), &XmlLimits::MESSAGE).unwrap()).unwrap()
         };
         let empty = parse(
             "ID=' _1' Version='2.0 ' Destination='' AssertionConsumerServiceURL='' AssertionConsumerServiceIndex=' ' \
@@ -190,38 +199,41 @@ mod tests {
             empty,
             parse("ID='_1' Version='2.0'", "<RequestedAuthnContext/>")
         );
-        let respelt = parse(
+        let mixed_case = parse(
             "ID='_1' Version='2.0' ProtocolBinding=' urn:oasis:names:tc:SAML:2.0:bindings:HTTP-Post '",
             "<RequestedAuthnContext Comparison=' Minimum'/>",
         );
-        assert_eq!(respelt.protocol_binding.as_deref(), Some(binding::POST));
-        assert_eq!(respelt.context.unwrap().comparison, Comparison::Minimum);
+        assert_eq!(mixed_case.protocol_binding.as_deref(), Some(binding::POST));
+        assert_eq!(
+            mixed_case.context.unwrap().comparison,
+            ContextComparison::Minimum
+        );
     }
 
     #[test]
-    fn a_request_is_read_as_it_was_written() {
+    fn request_round_trips() {
         let request = AuthnRequest {
-            header: Header {
+            header: MessageHeader {
                 id: "_q".to_owned(),
                 issue_instant: "2030-01-01T00:00:00Z".parse().unwrap(),
                 destination: None,
                 issuer: "https://app.example.org/sp".to_owned(),
             },
-            consumer_url: Some("https://app.example.org/acs".to_owned()),
-            consumer_index: Some(7),
+            acs_url: Some("https://app.example.org/acs".to_owned()),
+            acs_index: Some(7),
             protocol_binding: Some(binding::POST.to_owned()),
             force_authn: true,
             is_passive: true,
             name_id_format: Some("urn:example:format".to_owned()),
             allow_create: true,
-            context: Some(RequestedContext {
-                comparison: Comparison::Better,
+            context: Some(RequestedAuthnContext {
+                comparison: ContextComparison::Better,
                 classes: vec!["a".to_owned(), "b".to_owned()],
             }),
             signed: false,
         };
         let draft = request.write();
-        let root = read(draft.text().as_bytes(), &Limits::MESSAGE).unwrap();
-        assert_eq!(AuthnRequest::read(&root), Ok(request));
+        let root = parse(draft.text().as_bytes(), &XmlLimits::MESSAGE).unwrap();
+        assert_eq!(AuthnRequest::parse(&root), Ok(request));
     }
 }

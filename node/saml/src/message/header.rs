@@ -4,17 +4,17 @@ use std::cmp::Ordering;
 
 use jiff::Timestamp;
 
-use super::{Detail, Error, read_time, write_time};
+use super::{SamlMessageError, SamlStatusDetail, format_time, parse_time_attribute};
 use crate::namespace::{ASSERTION, PROTOCOL};
-use crate::xml::{Attributes, Draft, Element, Writer, is_name_token};
+use crate::xml::{CanonicalXml, Element, XmlAttributes, XmlWriter, is_name_token};
 
 /// The standard's limit for the name of an entity.
-const ISSUER_MAX: usize = 1_024;
-const ID_MAX: usize = 256;
+const MAX_ISSUER_BYTES: usize = 1_024;
+const MAX_ID_BYTES: usize = 256;
 
 /// The fields that all messages share.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Header {
+pub struct MessageHeader {
     /// Unique: `_` and at least 128 random bits in hexadecimal.
     pub id: String,
     pub issue_instant: Timestamp,
@@ -24,19 +24,22 @@ pub struct Header {
     pub issuer: String,
 }
 
-impl Header {
+impl MessageHeader {
     /// Reads the header of the message that `name` calls.
-    pub(super) fn read(message: &Element, name: &str) -> Result<Self, Error> {
-        match Self::read_any(message, name)? {
+    pub(super) fn parse(message: &Element, name: &str) -> Result<Self, SamlMessageError> {
+        match Self::parse_any_version(message, name)? {
             (header, None) => Ok(header),
-            (_, Some(_)) => Err(Error::Version),
+            (_, Some(_)) => Err(SamlMessageError::UnsupportedVersion),
         }
     }
 
     /// The same for a message of any version. Says what is wrong with one that is not 2.0.
-    pub(super) fn read_any(message: &Element, name: &str) -> Result<(Self, Option<Detail>), Error> {
+    pub(super) fn parse_any_version(
+        message: &Element,
+        name: &str,
+    ) -> Result<(Self, Option<SamlStatusDetail>), SamlMessageError> {
         if !message.is(PROTOCOL, name) {
-            return Err(Error::Kind);
+            return Err(SamlMessageError::UnexpectedType);
         }
         let version = message
             .required_attribute("Version")?
@@ -44,45 +47,48 @@ impl Header {
             .split_once('.');
         let version: Option<(u16, u16)> =
             version.and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
-        let other = match version.ok_or(Error::Version)?.cmp(&(2, 0)) {
-            Ordering::Less => Some(Detail::RequestVersionTooLow),
+        let version_error = match version
+            .ok_or(SamlMessageError::UnsupportedVersion)?
+            .cmp(&(2, 0))
+        {
+            Ordering::Less => Some(SamlStatusDetail::RequestVersionTooLow),
             Ordering::Equal => None,
-            Ordering::Greater => Some(Detail::RequestVersionTooHigh),
+            Ordering::Greater => Some(SamlStatusDetail::RequestVersionTooHigh),
         };
         let id = message.required_attribute("ID")?.trim();
-        if !is_name_token(id) || id.len() > ID_MAX {
-            return Err(Error::Id);
+        if !is_name_token(id) || id.len() > MAX_ID_BYTES {
+            return Err(SamlMessageError::InvalidId);
         }
-        let issuer = message.required(ASSERTION, "Issuer")?.text()?;
-        if issuer.is_empty() || issuer.len() > ISSUER_MAX {
-            return Err(Error::Value("Issuer"));
+        let issuer = message.required_child(ASSERTION, "Issuer")?.text()?;
+        if issuer.is_empty() || issuer.len() > MAX_ISSUER_BYTES {
+            return Err(SamlMessageError::InvalidValue("Issuer"));
         }
         let header = Self {
             id: id.to_owned(),
-            issue_instant: read_time(message, "IssueInstant")?
-                .ok_or(Error::Value("IssueInstant"))?,
-            destination: message.value("Destination").map(str::to_owned),
+            issue_instant: parse_time_attribute(message, "IssueInstant")?
+                .ok_or(SamlMessageError::InvalidValue("IssueInstant"))?,
+            destination: message.trimmed_attribute("Destination").map(str::to_owned),
             issuer: issuer.to_owned(),
         };
-        Ok((header, other))
+        Ok((header, version_error))
     }
 
     /// Writes a message: `attributes` are those beyond the header, `content` what follows the issuer and the signature.
     pub(super) fn write<'a>(
         &'a self,
         name: &str,
-        attributes: Attributes<'a>,
-        content: impl FnOnce(&mut Writer),
-    ) -> Draft {
-        let instant = write_time(self.issue_instant);
+        attributes: XmlAttributes<'a>,
+        content: impl FnOnce(&mut XmlWriter),
+    ) -> CanonicalXml {
+        let instant = format_time(self.issue_instant);
         let attributes = attributes
             .with("ID", &self.id)
             .with("Version", "2.0")
             .with("IssueInstant", &instant)
-            .with_some("Destination", self.destination.as_deref());
-        Draft::write(PROTOCOL, name, attributes, |message| {
+            .with_optional("Destination", self.destination.as_deref());
+        CanonicalXml::write(PROTOCOL, name, attributes, |message| {
             message.leaf(ASSERTION, "Issuer", [], &self.issuer);
-            message.signature_place();
+            message.mark_signature_position();
             content(message);
         })
     }

@@ -2,17 +2,20 @@
 
 use jiff::Timestamp;
 
-use super::{Code, Detail, Error, Header, NameId, Status, read_time, write_time};
-use crate::decryption::{Cbc, Decrypter};
-use crate::keys::Credential;
+use super::{
+    MessageHeader, NameId, SamlMessageError, SamlStatus, SamlStatusCode, SamlStatusDetail,
+    format_time, parse_time_attribute,
+};
+use crate::decryption::{CbcPolicy, Decrypter};
+use crate::keys::SamlCredential;
 use crate::namespace::PROTOCOL;
 use crate::signature::is_signed;
-use crate::xml::{Attributes, Draft, Element};
+use crate::xml::{CanonicalXml, Element, XmlAttributes};
 
 /// A `LogoutRequest`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogoutRequest {
-    pub header: Header,
+    pub header: MessageHeader,
     /// From then on the request does not count.
     pub not_on_or_after: Option<Timestamp>,
     pub name_id: NameId,
@@ -28,9 +31,9 @@ impl LogoutRequest {
     /// # Errors
     ///
     /// Another message, another version, values that SAML does not allow, and an encrypted name.
-    pub fn read(request: &Element) -> Result<Self, Error> {
-        Self::read_with(request, &[]).map_err(|error| match error {
-            Error::Decryption => Error::EncryptedId,
+    pub fn parse(request: &Element) -> Result<Self, SamlMessageError> {
+        Self::parse_with_keys(request, &[]).map_err(|error| match error {
+            SamlMessageError::Decryption => SamlMessageError::EncryptedId,
             error => error,
         })
     }
@@ -40,11 +43,14 @@ impl LogoutRequest {
     ///
     /// # Errors
     ///
-    /// Another message, another version, values that SAML does not allow, and [`Error::Decryption`].
-    pub fn read_with(request: &Element, keys: &[Credential]) -> Result<Self, Error> {
-        let header = Header::read(request, "LogoutRequest")?;
-        let name_id = NameId::find(request, &mut Decrypter::new(keys), Cbc::Refused)?;
-        let name_id = name_id.ok_or_else(|| request.missing("NameID"))?;
+    /// Another message, another version, values that SAML does not allow, and [`SamlMessageError::Decryption`].
+    pub fn parse_with_keys(
+        request: &Element,
+        keys: &[SamlCredential],
+    ) -> Result<Self, SamlMessageError> {
+        let header = MessageHeader::parse(request, "LogoutRequest")?;
+        let name_id = NameId::parse_child(request, &mut Decrypter::new(keys), CbcPolicy::Deny)?;
+        let name_id = name_id.ok_or_else(|| request.missing_error("NameID"))?;
         let mut session_indexes = Vec::new();
         for index in request.children(PROTOCOL, "SessionIndex") {
             session_indexes.push(index.text()?.to_owned());
@@ -52,7 +58,7 @@ impl LogoutRequest {
         session_indexes.retain(|index| !index.is_empty());
         Ok(Self {
             header,
-            not_on_or_after: read_time(request, "NotOnOrAfter")?,
+            not_on_or_after: parse_time_attribute(request, "NotOnOrAfter")?,
             name_id,
             session_indexes,
             signed: is_signed(request),
@@ -60,9 +66,9 @@ impl LogoutRequest {
     }
 
     /// Writes the message. [`signature::sign`](crate::signature::sign) signs it for a form.
-    pub fn write(&self) -> Draft {
-        let end = self.not_on_or_after.map(write_time);
-        let attributes = Attributes::new().with_some("NotOnOrAfter", end.as_deref());
+    pub fn write(&self) -> CanonicalXml {
+        let end = self.not_on_or_after.map(format_time);
+        let attributes = XmlAttributes::new().with_optional("NotOnOrAfter", end.as_deref());
         self.header.write("LogoutRequest", attributes, |request| {
             self.name_id.write(request);
             for index in &self.session_indexes {
@@ -75,9 +81,9 @@ impl LogoutRequest {
 /// A `LogoutResponse`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogoutResponse {
-    pub header: Header,
+    pub header: MessageHeader,
     pub in_response_to: Option<String>,
-    pub status: Status,
+    pub status: SamlStatus,
     /// Whether a message that was read has a signature inside, valid or not. Writing ignores it.
     pub signed: bool,
 }
@@ -88,28 +94,30 @@ impl LogoutResponse {
     /// # Errors
     ///
     /// Another message, another version, and values that SAML does not allow.
-    pub fn read(response: &Element) -> Result<Self, Error> {
+    pub fn parse(response: &Element) -> Result<Self, SamlMessageError> {
         Ok(Self {
-            header: Header::read(response, "LogoutResponse")?,
-            in_response_to: response.value("InResponseTo").map(str::to_owned),
-            status: Status::read(response)?,
+            header: MessageHeader::parse(response, "LogoutResponse")?,
+            in_response_to: response
+                .trimmed_attribute("InResponseTo")
+                .map(str::to_owned),
+            status: SamlStatus::parse(response)?,
             signed: is_signed(response),
         })
     }
 
     /// Why the other side did not end the session; `None` also if nobody was signed in there.
-    pub fn refusal(&self) -> Option<String> {
+    pub fn failure_reason(&self) -> Option<String> {
         match (self.status.code, self.status.detail) {
-            (Code::Success, None) | (_, Some(Detail::UnknownPrincipal)) => None,
+            (SamlStatusCode::Success, None) | (_, Some(SamlStatusDetail::UnknownPrincipal)) => None,
             (code, None) => Some(format!("it answered {code:?}")),
             (_, Some(detail)) => Some(format!("it answered {detail:?}")),
         }
     }
 
     /// Writes the message. [`signature::sign`](crate::signature::sign) signs it for a form.
-    pub fn write(&self) -> Draft {
+    pub fn write(&self) -> CanonicalXml {
         let attributes =
-            Attributes::new().with_some("InResponseTo", self.in_response_to.as_deref());
+            XmlAttributes::new().with_optional("InResponseTo", self.in_response_to.as_deref());
         self.header.write("LogoutResponse", attributes, |response| {
             self.status.write(response)
         })

@@ -1,7 +1,7 @@
 //! The messages that identity providers and services read and write, as structs.
 //!
 //! Reading checks the form of a message. Whether it is signed, meant for this endpoint, recent, and from a known service
-//! is for the caller to check. Only [`SignedIn::accept`] checks all that itself.
+//! is for the caller to check. Only [`ValidatedAssertion::from_response`] checks all that itself.
 
 mod assertion;
 mod authn_request;
@@ -9,20 +9,20 @@ mod header;
 mod logout;
 mod name_id;
 mod response;
-mod signed_in;
 mod status;
+mod validation;
 
 #[cfg(test)]
 mod tests;
 
-pub use assertion::{Assertion, Attribute, Value};
-pub use authn_request::{AuthnRequest, Comparison, RequestedContext};
-pub use header::Header;
+pub use assertion::{Assertion, SamlAttribute, SamlAttributeValue};
+pub use authn_request::{AuthnRequest, ContextComparison, RequestedAuthnContext};
+pub use header::MessageHeader;
 pub use logout::{LogoutRequest, LogoutResponse};
 pub use name_id::NameId;
-pub use response::{Protection, Response};
-pub use signed_in::{Expected, NotAccepted, SignedIn};
-pub use status::{Code, Detail, Status};
+pub use response::{AuthnResponse, ResponseProtection};
+pub use status::{SamlStatus, SamlStatusCode, SamlStatusDetail};
+pub use validation::{ResponseExpectations, ResponseValidationError, ValidatedAssertion};
 
 use jiff::Timestamp;
 
@@ -31,17 +31,17 @@ use crate::{encryption, signature, time};
 
 /// Why a message cannot be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum SamlMessageError {
     #[error(transparent)]
-    Xml(#[from] xml::Error),
+    Xml(#[from] xml::XmlError),
     #[error("unexpected message type")]
-    Kind,
+    UnexpectedType,
     #[error("the message is not SAML 2.0")]
-    Version,
+    UnsupportedVersion,
     #[error("the ID of a message must have only letters, digits and -._")]
-    Id,
+    InvalidId,
     #[error("{0} has a value that SAML does not allow")]
-    Value(&'static str),
+    InvalidValue(&'static str),
     #[error("EncryptedID is not supported; send a NameID")]
     EncryptedId,
     /// The same for every cause: whoever can tell them apart can learn what is encrypted.
@@ -52,25 +52,30 @@ pub enum Error {
     )]
     Decryption,
     #[error(transparent)]
-    Signature(#[from] signature::Error),
+    Signature(#[from] signature::XmlSignatureError),
     #[error(transparent)]
-    Encryption(#[from] encryption::Error),
+    Encryption(#[from] encryption::EncryptionError),
 }
 
 /// Whole seconds, because some products do not read fractions.
-fn write_time(time: Timestamp) -> String {
+fn format_time(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-fn read_time(element: &Element, name: &'static str) -> Result<Option<Timestamp>, Error> {
-    let Some(text) = element.value(name) else {
+fn parse_time_attribute(
+    element: &Element,
+    name: &'static str,
+) -> Result<Option<Timestamp>, SamlMessageError> {
+    let Some(text) = element.trimmed_attribute(name) else {
         return Ok(None);
     };
-    time::read(text).map(Some).ok_or(Error::Value(name))
+    time::parse(text)
+        .map(Some)
+        .ok_or(SamlMessageError::InvalidValue(name))
 }
 
 /// An attribute that is false if it is absent.
-fn read_flag(element: &Element, name: &'static str) -> Result<bool, Error> {
-    let value = element.value(name).unwrap_or("false");
-    xml::truth(value).ok_or(Error::Value(name))
+fn parse_bool_attribute(element: &Element, name: &'static str) -> Result<bool, SamlMessageError> {
+    let value = element.trimmed_attribute(name).unwrap_or("false");
+    xml::parse_bool(value).ok_or(SamlMessageError::InvalidValue(name))
 }

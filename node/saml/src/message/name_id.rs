@@ -1,9 +1,9 @@
 //! The name by which an identity provider and a service call a person.
 
-use super::Error;
-use crate::decryption::{Cbc, Decrypter};
+use super::SamlMessageError;
+use crate::decryption::{CbcPolicy, Decrypter};
 use crate::namespace::ASSERTION;
-use crate::xml::{Attributes, Element, Writer};
+use crate::xml::{Element, XmlAttributes, XmlWriter};
 
 /// A `NameID`. At logout it must come back with all its fields as they were issued.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,38 +19,38 @@ pub struct NameId {
 
 impl NameId {
     /// Reads the `NameID` or the `EncryptedID` inside `parent`, if there is one.
-    pub(super) fn find(
+    pub(super) fn parse_child(
         parent: &Element,
         decrypter: &mut Decrypter<'_>,
-        cbc: Cbc,
-    ) -> Result<Option<Self>, Error> {
+        cbc: CbcPolicy,
+    ) -> Result<Option<Self>, SamlMessageError> {
         let plain = parent.child(ASSERTION, "NameID")?;
         match (parent.child(ASSERTION, "EncryptedID")?, plain) {
-            (None, plain) => plain.map(Self::read).transpose(),
-            (Some(_), Some(_)) => Err(Error::Value("NameID")),
+            (None, plain) => plain.map(Self::parse).transpose(),
+            (Some(_), Some(_)) => Err(SamlMessageError::InvalidValue("NameID")),
             (Some(encrypted), None) => {
                 let name = decrypter.decrypt(encrypted, "NameID", cbc);
-                let name = name.and_then(|name| Self::read(&name).ok());
-                name.map(Some).ok_or(Error::Decryption)
+                let name = name.and_then(|name| Self::parse(&name).ok());
+                name.map(Some).ok_or(SamlMessageError::Decryption)
             }
         }
     }
 
-    pub(super) fn read(name: &Element) -> Result<Self, Error> {
-        let attribute = |key| name.attribute(key).map(str::to_owned);
+    pub(super) fn parse(element: &Element) -> Result<Self, SamlMessageError> {
+        let attribute = |key| element.attribute(key).map(str::to_owned);
         Ok(Self {
-            value: name.text()?.to_owned(),
+            value: element.text()?.to_owned(),
             format: attribute("Format"),
             name_qualifier: attribute("NameQualifier"),
             sp_name_qualifier: attribute("SPNameQualifier"),
         })
     }
 
-    pub(super) fn write(&self, writer: &mut Writer) {
-        let attributes = Attributes::new()
-            .with_some("Format", self.format.as_deref())
-            .with_some("NameQualifier", self.name_qualifier.as_deref())
-            .with_some("SPNameQualifier", self.sp_name_qualifier.as_deref());
+    pub(super) fn write(&self, writer: &mut XmlWriter) {
+        let attributes = XmlAttributes::new()
+            .with_optional("Format", self.format.as_deref())
+            .with_optional("NameQualifier", self.name_qualifier.as_deref())
+            .with_optional("SPNameQualifier", self.sp_name_qualifier.as_deref());
         writer.leaf(ASSERTION, "NameID", attributes, &self.value);
     }
 }

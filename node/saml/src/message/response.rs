@@ -1,46 +1,49 @@
 //! The answer to a service: an assertion, or the reason why there is none.
 
-use super::{Assertion, Error, Header, Status};
-use crate::encryption::{Cipher, Recipient, encrypt};
-use crate::keys::Credential;
+use super::{Assertion, MessageHeader, SamlMessageError, SamlStatus};
+use crate::encryption::{AssertionCipher, EncryptionRecipient, encrypt};
+use crate::keys::SamlCredential;
 use crate::signature::sign;
-use crate::xml::{Attributes, Draft};
+use crate::xml::{CanonicalXml, XmlAttributes};
 
 /// A `Response`. With an assertion, `header.destination` is the URL of the service that takes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Response {
-    pub header: Header,
+pub struct AuthnResponse {
+    pub header: MessageHeader,
     /// The id of the request. Nothing if the service did not ask.
     pub in_response_to: Option<String>,
-    pub status: Status,
+    pub status: SamlStatus,
     pub assertion: Option<Assertion>,
 }
 
 /// Which parts of a response are signed and encrypted. The assertion is signed before it is encrypted, the response
 /// after that.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Protection<'a> {
-    pub sign_assertion: Option<&'a Credential>,
-    pub sign_response: Option<&'a Credential>,
-    pub encrypt_assertion: Option<(&'a Recipient, Cipher)>,
+pub struct ResponseProtection<'a> {
+    pub sign_assertion: Option<&'a SamlCredential>,
+    pub sign_response: Option<&'a SamlCredential>,
+    pub encrypt_assertion: Option<(&'a EncryptionRecipient, AssertionCipher)>,
 }
 
-impl Response {
+impl AuthnResponse {
     /// Writes the message.
     ///
     /// # Errors
     ///
     /// A certificate that cannot encrypt, and failures of the cryptographic library.
-    pub fn write(&self, protection: Protection<'_>) -> Result<Draft, Error> {
+    pub fn write(
+        &self,
+        protection: ResponseProtection<'_>,
+    ) -> Result<CanonicalXml, SamlMessageError> {
         let assertion = match &self.assertion {
             Some(assertion) => {
                 let draft = assertion.write(&self.header);
-                Some(protect(draft, protection)?)
+                Some(protect_assertion(draft, protection)?)
             }
             None => None,
         };
         let attributes =
-            Attributes::new().with_some("InResponseTo", self.in_response_to.as_deref());
+            XmlAttributes::new().with_optional("InResponseTo", self.in_response_to.as_deref());
         let response = self.header.write("Response", attributes, |response| {
             self.status.write(response);
             if let Some(assertion) = &assertion {
@@ -54,12 +57,15 @@ impl Response {
     }
 }
 
-fn protect(mut assertion: Draft, protection: Protection<'_>) -> Result<Draft, Error> {
+fn protect_assertion(
+    mut assertion: CanonicalXml,
+    protection: ResponseProtection<'_>,
+) -> Result<CanonicalXml, SamlMessageError> {
     if let Some(credential) = protection.sign_assertion {
         assertion = sign(assertion, credential)?;
     }
-    if let Some((reader, cipher)) = protection.encrypt_assertion {
-        assertion = encrypt(&assertion, reader, cipher)?;
+    if let Some((recipient, cipher)) = protection.encrypt_assertion {
+        assertion = encrypt(&assertion, recipient, cipher)?;
     }
     Ok(assertion)
 }

@@ -2,17 +2,17 @@
 
 use std::fmt;
 
-use super::Error;
+use super::SamlMessageError;
 use crate::namespace::PROTOCOL;
-use crate::xml::{Element, Writer, one_line};
+use crate::xml::{Element, XmlWriter, to_single_line};
 
-const PREFIX: &str = "urn:oasis:names:tc:SAML:2.0:status:";
+const URN_PREFIX: &str = "urn:oasis:names:tc:SAML:2.0:status:";
 /// So much of a message is printed, in characters.
-const PRINTED_MAX: usize = 500;
+const MAX_DISPLAY_CHARS: usize = 500;
 
 /// Who is responsible for the outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Code {
+pub enum SamlStatusCode {
     Success,
     /// The request was wrong.
     Requester,
@@ -23,7 +23,7 @@ pub enum Code {
 
 /// What went wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Detail {
+pub enum SamlStatusDetail {
     AuthnFailed,
     InvalidNameIdPolicy,
     NoAuthnContext,
@@ -37,57 +37,63 @@ pub enum Detail {
     UnsupportedBinding,
 }
 
-const CODES: [(Code, &str); 4] = [
-    (Code::Success, "Success"),
-    (Code::Requester, "Requester"),
-    (Code::Responder, "Responder"),
-    (Code::VersionMismatch, "VersionMismatch"),
+const CODES: [(SamlStatusCode, &str); 4] = [
+    (SamlStatusCode::Success, "Success"),
+    (SamlStatusCode::Requester, "Requester"),
+    (SamlStatusCode::Responder, "Responder"),
+    (SamlStatusCode::VersionMismatch, "VersionMismatch"),
 ];
 
-const DETAILS: [(Detail, &str); 11] = [
-    (Detail::AuthnFailed, "AuthnFailed"),
-    (Detail::InvalidNameIdPolicy, "InvalidNameIDPolicy"),
-    (Detail::NoAuthnContext, "NoAuthnContext"),
-    (Detail::NoPassive, "NoPassive"),
-    (Detail::PartialLogout, "PartialLogout"),
-    (Detail::RequestDenied, "RequestDenied"),
-    (Detail::RequestUnsupported, "RequestUnsupported"),
-    (Detail::RequestVersionTooHigh, "RequestVersionTooHigh"),
-    (Detail::RequestVersionTooLow, "RequestVersionTooLow"),
-    (Detail::UnknownPrincipal, "UnknownPrincipal"),
-    (Detail::UnsupportedBinding, "UnsupportedBinding"),
+const DETAILS: [(SamlStatusDetail, &str); 11] = [
+    (SamlStatusDetail::AuthnFailed, "AuthnFailed"),
+    (SamlStatusDetail::InvalidNameIdPolicy, "InvalidNameIDPolicy"),
+    (SamlStatusDetail::NoAuthnContext, "NoAuthnContext"),
+    (SamlStatusDetail::NoPassive, "NoPassive"),
+    (SamlStatusDetail::PartialLogout, "PartialLogout"),
+    (SamlStatusDetail::RequestDenied, "RequestDenied"),
+    (SamlStatusDetail::RequestUnsupported, "RequestUnsupported"),
+    (
+        SamlStatusDetail::RequestVersionTooHigh,
+        "RequestVersionTooHigh",
+    ),
+    (
+        SamlStatusDetail::RequestVersionTooLow,
+        "RequestVersionTooLow",
+    ),
+    (SamlStatusDetail::UnknownPrincipal, "UnknownPrincipal"),
+    (SamlStatusDetail::UnsupportedBinding, "UnsupportedBinding"),
 ];
 
 /// The URN of a value of one of the tables.
-fn urn<T: Copy + PartialEq>(table: &[(T, &str)], value: T) -> String {
-    let found = table.iter().find(|(entry, _)| *entry == value);
-    format!("{PREFIX}{}", found.map_or("", |(_, name)| name))
+fn to_urn<T: Copy + PartialEq>(table: &[(T, &str)], value: T) -> String {
+    let row = table.iter().find(|(entry, _)| *entry == value);
+    format!("{URN_PREFIX}{}", row.map_or("", |(_, name)| name))
 }
 
-fn find<T: Copy>(table: &[(T, &str)], code: &Element) -> Option<T> {
-    let name = code.attribute("Value")?.strip_prefix(PREFIX)?;
-    let found = table.iter().find(|(_, entry)| *entry == name);
-    found.map(|(value, _)| *value)
+fn parse_code<T: Copy>(table: &[(T, &str)], code: &Element) -> Option<T> {
+    let name = code.attribute("Value")?.strip_prefix(URN_PREFIX)?;
+    let row = table.iter().find(|(_, entry)| *entry == name);
+    row.map(|(value, _)| *value)
 }
 
 /// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Status {
-    pub code: Code,
+pub struct SamlStatus {
+    pub code: SamlStatusCode,
     /// Nothing if there is none, or one that the standard does not have.
-    pub detail: Option<Detail>,
+    pub detail: Option<SamlStatusDetail>,
     /// A sentence for the log of the other side.
     pub message: Option<String>,
 }
 
-impl Status {
+impl SamlStatus {
     pub const SUCCESS: Self = Self {
-        code: Code::Success,
+        code: SamlStatusCode::Success,
         detail: None,
         message: None,
     };
 
-    pub fn failure(code: Code, detail: Detail) -> Self {
+    pub fn failure(code: SamlStatusCode, detail: SamlStatusDetail) -> Self {
         Self {
             code,
             detail: Some(detail),
@@ -96,31 +102,31 @@ impl Status {
     }
 
     /// Reads the `Status` inside a response.
-    pub(super) fn read(response: &Element) -> Result<Self, Error> {
-        let status = response.required(PROTOCOL, "Status")?;
-        let code = status.required(PROTOCOL, "StatusCode")?;
+    pub(super) fn parse(response: &Element) -> Result<Self, SamlMessageError> {
+        let status = response.required_child(PROTOCOL, "Status")?;
+        let code = status.required_child(PROTOCOL, "StatusCode")?;
         let inner = code.child(PROTOCOL, "StatusCode")?;
         let message = match status.child(PROTOCOL, "StatusMessage")? {
             Some(message) => Some(message.text()?.to_owned()),
             None => None,
         };
         // Some IdPs put a second-level code at the top. It can only mean a failure.
-        let misplaced = find(&DETAILS, code);
+        let misplaced = parse_code(&DETAILS, code);
         Ok(Self {
-            code: find(&CODES, code)
-                .or(misplaced.map(|_| Code::Responder))
-                .ok_or(Error::Value("StatusCode"))?,
-            detail: misplaced.or_else(|| find(&DETAILS, inner?)),
+            code: parse_code(&CODES, code)
+                .or(misplaced.map(|_| SamlStatusCode::Responder))
+                .ok_or(SamlMessageError::InvalidValue("StatusCode"))?,
+            detail: misplaced.or_else(|| parse_code(&DETAILS, inner?)),
             message,
         })
     }
 
-    pub(super) fn write(&self, writer: &mut Writer) {
+    pub(super) fn write(&self, writer: &mut XmlWriter) {
         writer.element(PROTOCOL, "Status", [], |status| {
-            let code = urn(&CODES, self.code);
+            let code = to_urn(&CODES, self.code);
             status.element(PROTOCOL, "StatusCode", [("Value", &*code)], |code| {
                 if let Some(detail) = self.detail {
-                    let detail = urn(&DETAILS, detail);
+                    let detail = to_urn(&DETAILS, detail);
                     code.leaf(PROTOCOL, "StatusCode", [("Value", &*detail)], "");
                 }
             });
@@ -132,14 +138,14 @@ impl Status {
 }
 
 /// One short line: a stranger may have written the message.
-impl fmt::Display for Status {
+impl fmt::Display for SamlStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.code)?;
         if let Some(detail) = self.detail {
             write!(f, ", {detail:?}")?;
         }
         match &self.message {
-            Some(message) => write!(f, ": {}", one_line(message, PRINTED_MAX)),
+            Some(message) => write!(f, ": {}", to_single_line(message, MAX_DISPLAY_CHARS)),
             None => Ok(()),
         }
     }
@@ -150,13 +156,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_level_code_at_the_top_is_a_failure() {
+    fn second_level_code_at_top_level_is_a_failure() {
         let text = "<Response xmlns='urn:oasis:names:tc:SAML:2.0:protocol'><Status>\
             <StatusCode Value='urn:oasis:names:tc:SAML:2.0:status:AuthnFailed'/></Status></Response>";
-        let response = crate::xml::read(text.as_bytes(), &crate::xml::Limits::MESSAGE).unwrap();
+        let response = crate::xml::parse(text.as_bytes(), &crate::xml::XmlLimits::MESSAGE).unwrap();
         assert_eq!(
-            Status::read(&response).unwrap(),
-            Status::failure(Code::Responder, Detail::AuthnFailed)
+            SamlStatus::parse(&response).unwrap(),
+            SamlStatus::failure(SamlStatusCode::Responder, SamlStatusDetail::AuthnFailed)
         );
     }
 }

@@ -1,12 +1,12 @@
 //! Messages are read as they were written, and wrong ones are refused.
 
 use super::*;
-use crate::encryption::{Cipher, Recipient};
+use crate::encryption::{AssertionCipher, EncryptionRecipient};
 use crate::keys::Certificate;
 use crate::namespace::{ASSERTION, ENCRYPTION, SIGNATURE};
-use crate::signature::{Sha1, sign, verify};
-use crate::testdata::{curve, idp, sample, sp};
-use crate::xml::{Element, Limits, canonical, read};
+use crate::signature::{Sha1Policy, sign, verify};
+use crate::testdata::{ec_credential, idp_credential, sample, sp_certificate};
+use crate::xml::{Element, XmlLimits, canonicalize, parse};
 use aws_lc_rs::aead::{AES_128_GCM, AES_256_GCM, Aad, Algorithm, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::cipher;
 use aws_lc_rs::rsa::{OAEP_SHA1_MGF1SHA1, OaepPrivateDecryptingKey, PrivateDecryptingKey};
@@ -17,12 +17,12 @@ use rustls_pki_types::pem::PemObject as _;
 
 const REQUEST: &str = sample!("request-rsa.xml");
 
-fn parse(text: &str) -> Element {
-    read(text.as_bytes(), &Limits::MESSAGE).unwrap()
+fn parse_xml(text: &str) -> Element {
+    parse(text.as_bytes(), &XmlLimits::MESSAGE).unwrap()
 }
 
-fn header() -> Header {
-    Header {
+fn header() -> MessageHeader {
+    MessageHeader {
         id: "_h".to_owned(),
         issue_instant: "2030-01-01T00:00:00Z".parse().unwrap(),
         destination: Some("https://app.example.org/acs?a=1&b=2".to_owned()),
@@ -39,18 +39,18 @@ fn name_id() -> NameId {
     }
 }
 
-fn response() -> Response {
-    let attribute = |name: &str, values| Attribute {
+fn response() -> AuthnResponse {
+    let attribute = |name: &str, values| SamlAttribute {
         name: name.to_owned(),
         name_format: Some("urn:oasis:names:tc:SAML:2.0:attrname-format:uri".to_owned()),
         friendly_name: None,
         values,
     };
-    let text = |value: &str| Value::Text(value.to_owned());
-    Response {
+    let text = |value: &str| SamlAttributeValue::Text(value.to_owned());
+    AuthnResponse {
         header: header(),
         in_response_to: Some("_r1".to_owned()),
-        status: Status::SUCCESS,
+        status: SamlStatus::SUCCESS,
         assertion: Some(Assertion {
             id: "_a".to_owned(),
             in_response_to: Some("_r1".to_owned()),
@@ -67,7 +67,7 @@ fn response() -> Response {
                 attribute("urn:oid:2.5.4.4", vec![text("O'Néill\r\n\u{1}")]),
                 attribute(
                     "urn:oid:1.3.6.1.4.1.5923.1.1.1.10",
-                    vec![Value::NameId(name_id()), text("")],
+                    vec![SamlAttributeValue::NameId(name_id()), text("")],
                 ),
             ],
         }),
@@ -75,8 +75,8 @@ fn response() -> Response {
 }
 
 #[test]
-fn a_request_is_read_with_all_its_fields() {
-    let request = AuthnRequest::read(&parse(REQUEST)).unwrap();
+fn parses_all_request_fields() {
+    let request = AuthnRequest::parse(&parse_xml(REQUEST)).unwrap();
     assert_eq!(request.header.id, "_r1");
     assert_eq!(request.header.issuer, "https://app.example.org/sp");
     assert_eq!(
@@ -84,7 +84,7 @@ fn a_request_is_read_with_all_its_fields() {
         Some("https://sso.example.org/idp")
     );
     assert_eq!(
-        request.consumer_url.as_deref(),
+        request.acs_url.as_deref(),
         Some("https://app.example.org/acs")
     );
     assert!(
@@ -93,7 +93,7 @@ fn a_request_is_read_with_all_its_fields() {
             .is_some_and(|format| format.ends_with(":persistent"))
     );
     assert!(request.signed && request.force_authn && request.allow_create && !request.is_passive);
-    assert_eq!((request.consumer_index, request.context), (None, None));
+    assert_eq!((request.acs_index, request.context), (None, None));
 
     let policy = "<samlp:NameIDPolicy";
     let context = "<samlp:RequestedAuthnContext Comparison='minimum'><saml:AuthnContextClassRef>a</saml:AuthnContextClassRef>\
@@ -104,29 +104,35 @@ fn a_request_is_read_with_all_its_fields() {
             "AssertionConsumerServiceURL=\"https://app.example.org/acs\"",
             "AssertionConsumerServiceIndex='7'",
         );
-    let request = AuthnRequest::read(&parse(&text)).unwrap();
-    assert_eq!(request.consumer_index, Some(7));
+    let request = AuthnRequest::parse(&parse_xml(&text)).unwrap();
+    assert_eq!(request.acs_index, Some(7));
     let context = request.context.unwrap();
     assert_eq!(
         (context.comparison, context.classes),
-        (Comparison::Minimum, vec!["a".to_owned(), "b".to_owned()])
+        (
+            ContextComparison::Minimum,
+            vec!["a".to_owned(), "b".to_owned()]
+        )
     );
 }
 
 #[test]
-fn wrong_requests_are_refused() {
-    let refused = |from: &str, to: &str| {
+fn rejects_invalid_requests() {
+    let error_with = |from: &str, to: &str| {
         assert!(REQUEST.contains(from));
-        AuthnRequest::read(&parse(&REQUEST.replace(from, to))).unwrap_err()
+        AuthnRequest::parse(&parse_xml(&REQUEST.replace(from, to))).unwrap_err()
     };
-    assert_eq!(refused("AuthnRequest", "AuthnQuery"), Error::Kind);
     assert_eq!(
-        refused("SAML:2.0:protocol", "SAML:1.0:protocol"),
-        Error::Kind
+        error_with("AuthnRequest", "AuthnQuery"),
+        SamlMessageError::UnexpectedType
     );
     assert_eq!(
-        refused("Version=\"2.0\"", "Version=\"2.1\""),
-        Error::Version
+        error_with("SAML:2.0:protocol", "SAML:1.0:protocol"),
+        SamlMessageError::UnexpectedType
+    );
+    assert_eq!(
+        error_with("Version=\"2.0\"", "Version=\"2.1\""),
+        SamlMessageError::UnsupportedVersion
     );
     for id in [
         "",
@@ -135,58 +141,69 @@ fn wrong_requests_are_refused() {
         "&quot;&gt;&lt;script&gt;",
         &"x".repeat(300),
     ] {
-        assert_eq!(refused("ID=\"_r1\"", &format!("ID=\"{id}\"")), Error::Id);
+        assert_eq!(
+            error_with("ID=\"_r1\"", &format!("ID=\"{id}\"")),
+            SamlMessageError::InvalidId
+        );
     }
     assert!(matches!(
-        refused("ID=\"_r1\"", "samlp:ID=\"_r1\""),
-        Error::Xml(_)
+        error_with("ID=\"_r1\"", "samlp:ID=\"_r1\""),
+        SamlMessageError::Xml(_)
     ));
     assert_eq!(
-        refused("2030-01-02", "2030-13-02"),
-        Error::Value("IssueInstant")
+        error_with("2030-01-02", "2030-13-02"),
+        SamlMessageError::InvalidValue("IssueInstant")
     );
-    let digit = REQUEST.replace("ID=\"_r1\"", "ID=\"1\"");
-    assert_eq!(AuthnRequest::read(&parse(&digit)).unwrap().header.id, "1");
-    let python = REQUEST.replace(
+    let numeric_id = REQUEST.replace("ID=\"_r1\"", "ID=\"1\"");
+    assert_eq!(
+        AuthnRequest::parse(&parse_xml(&numeric_id))
+            .unwrap()
+            .header
+            .id,
+        "1"
+    );
+    let capitalized = REQUEST.replace(
         "ForceAuthn=\"true\"",
         "ForceAuthn=\"True\" IsPassive='False'",
     );
-    let python = AuthnRequest::read(&parse(&python)).unwrap();
-    assert!(python.force_authn && !python.is_passive);
+    let capitalized = AuthnRequest::parse(&parse_xml(&capitalized)).unwrap();
+    assert!(capitalized.force_authn && !capitalized.is_passive);
     assert_eq!(
-        refused("ForceAuthn=\"true\"", "ForceAuthn=\"yes\""),
-        Error::Value("ForceAuthn")
+        error_with("ForceAuthn=\"true\"", "ForceAuthn=\"yes\""),
+        SamlMessageError::InvalidValue("ForceAuthn")
     );
     assert_eq!(
-        refused("https://app.example.org/sp", ""),
-        Error::Value("Issuer")
+        error_with("https://app.example.org/sp", ""),
+        SamlMessageError::InvalidValue("Issuer")
     );
     assert!(matches!(
-        refused("https://app.example.org/sp", "a<b/>c"),
-        Error::Xml(_)
+        error_with("https://app.example.org/sp", "a<b/>c"),
+        SamlMessageError::Xml(_)
     ));
 }
 
 #[test]
-fn a_response_is_canonical_and_both_signatures_count() {
-    for credential in [idp(), curve()] {
-        let protection = Protection {
+fn response_is_canonical_and_both_signatures_verify() {
+    for credential in [idp_credential(), ec_credential()] {
+        let protection = ResponseProtection {
             sign_assertion: Some(&credential),
             sign_response: Some(&credential),
             encrypt_assertion: None,
         };
         let draft = response().write(protection).unwrap();
-        let root = parse(draft.text());
-        assert_eq!(canonical(&root, &[], None), draft.text());
+        let root = parse_xml(draft.text());
+        assert_eq!(canonicalize(&root, &[], None), draft.text());
         let certificates = [credential.certificate().clone()];
-        assert_eq!(verify(&root, &certificates, Sha1::Refused), Ok(()));
-        let assertion = root.required(ASSERTION, "Assertion").unwrap();
-        assert_eq!(verify(assertion, &certificates, Sha1::Refused), Ok(()));
+        assert_eq!(verify(&root, &certificates, Sha1Policy::Deny), Ok(()));
+        let assertion = root.required_child(ASSERTION, "Assertion").unwrap();
+        assert_eq!(verify(assertion, &certificates, Sha1Policy::Deny), Ok(()));
 
-        let subject = assertion.required(ASSERTION, "Subject").unwrap();
-        let name = subject.required(ASSERTION, "NameID").unwrap();
-        assert_eq!(NameId::read(name), Ok(name_id()));
-        let attributes = assertion.required(ASSERTION, "AttributeStatement").unwrap();
+        let subject = assertion.required_child(ASSERTION, "Subject").unwrap();
+        let name = subject.required_child(ASSERTION, "NameID").unwrap();
+        assert_eq!(NameId::parse(name), Ok(name_id()));
+        let attributes = assertion
+            .required_child(ASSERTION, "AttributeStatement")
+            .unwrap();
         let value = attributes
             .elements()
             .next()
@@ -199,33 +216,36 @@ fn a_response_is_canonical_and_both_signatures_count() {
 }
 
 #[test]
-fn an_unasked_response_refers_to_no_request() {
-    let mut unasked = response();
-    unasked.in_response_to = None;
-    unasked.assertion.as_mut().unwrap().in_response_to = None;
-    let text = unasked.write(Protection::default()).unwrap().into_text();
+fn unsolicited_response_has_no_in_response_to() {
+    let mut unsolicited = response();
+    unsolicited.in_response_to = None;
+    unsolicited.assertion.as_mut().unwrap().in_response_to = None;
+    let text = unsolicited
+        .write(ResponseProtection::default())
+        .unwrap()
+        .into_text();
     assert!(!text.contains("InResponseTo") && !text.contains("Signature"));
 }
 
 #[test]
-fn an_error_says_why_and_has_no_assertion() {
-    let status = Status::failure(Code::Responder, Detail::NoPassive);
-    let error = Response {
+fn error_response_has_status_and_no_assertion() {
+    let status = SamlStatus::failure(SamlStatusCode::Responder, SamlStatusDetail::NoPassive);
+    let error = AuthnResponse {
         status: status.clone(),
         assertion: None,
         ..response()
     };
-    let root = parse(error.write(Protection::default()).unwrap().text());
-    assert_eq!(Status::read(&root), Ok(status));
+    let root = parse_xml(error.write(ResponseProtection::default()).unwrap().text());
+    assert_eq!(SamlStatus::parse(&root), Ok(status));
     assert!(root.child(ASSERTION, "Assertion").unwrap().is_none());
 }
 
 /// The bytes of the `CipherValue` inside an element.
 fn cipher_value(element: &Element) -> Vec<u8> {
-    let data = element.required(ENCRYPTION, "CipherData").unwrap();
+    let data = element.required_child(ENCRYPTION, "CipherData").unwrap();
     STANDARD
         .decode(
-            data.required(ENCRYPTION, "CipherValue")
+            data.required_child(ENCRYPTION, "CipherValue")
                 .unwrap()
                 .text()
                 .unwrap(),
@@ -233,81 +253,85 @@ fn cipher_value(element: &Element) -> Vec<u8> {
         .unwrap()
 }
 
-fn open_gcm(algorithm: &'static Algorithm, secret: &[u8], content: &[u8]) -> Vec<u8> {
+fn decrypt_gcm(algorithm: &'static Algorithm, secret: &[u8], content: &[u8]) -> Vec<u8> {
     let secret = LessSafeKey::new(UnboundKey::new(algorithm, secret).unwrap());
     let (nonce, text) = content.split_at(12);
     let nonce = Nonce::try_assume_unique_for_key(nonce).unwrap();
     let mut text = text.to_owned();
-    let opened = secret.open_in_place(nonce, Aad::empty(), &mut text);
-    opened.unwrap().to_owned()
+    let plaintext = secret.open_in_place(nonce, Aad::empty(), &mut text);
+    plaintext.unwrap().to_owned()
 }
 
-fn open_cbc(secret: &[u8], content: &[u8]) -> Vec<u8> {
+fn decrypt_cbc(secret: &[u8], content: &[u8]) -> Vec<u8> {
     let algorithm = match secret.len() {
         16 => &cipher::AES_128,
         _ => &cipher::AES_256,
     };
     let secret = cipher::UnboundCipherKey::new(algorithm, secret).unwrap();
     let secret = cipher::PaddedBlockDecryptingKey::cbc_pkcs7(secret).unwrap();
-    let (start, text) = content.split_first_chunk::<16>().unwrap();
+    let (iv, text) = content.split_first_chunk::<16>().unwrap();
     let mut text = text.to_owned();
-    let context = cipher::DecryptionContext::Iv128(start.into());
+    let context = cipher::DecryptionContext::Iv128(iv.into());
     secret.decrypt(&mut text, context).unwrap().to_owned()
 }
 
 #[test]
-fn an_encrypted_assertion_is_the_signed_one() {
-    let credential = idp();
+fn assertion_is_signed_before_encryption() {
+    let credential = idp_credential();
     let key = PrivatePkcs8KeyDer::from_pem_slice(sample!("sp.key").as_bytes()).unwrap();
     let key = PrivateDecryptingKey::from_pkcs8(key.secret_pkcs8_der()).unwrap();
     let key = OaepPrivateDecryptingKey::new(key).unwrap();
     for (cipher, algorithm) in [
-        (Cipher::Aes128Gcm, Some(&AES_128_GCM)),
-        (Cipher::Aes256Gcm, Some(&AES_256_GCM)),
-        (Cipher::Aes128Cbc, None),
-        (Cipher::Aes256Cbc, None),
+        (AssertionCipher::Aes128Gcm, Some(&AES_128_GCM)),
+        (AssertionCipher::Aes256Gcm, Some(&AES_256_GCM)),
+        (AssertionCipher::Aes128Cbc, None),
+        (AssertionCipher::Aes256Cbc, None),
     ] {
-        let reader = Recipient::from(sp());
-        let protection = Protection {
+        let recipient = EncryptionRecipient::from(sp_certificate());
+        let protection = ResponseProtection {
             sign_assertion: Some(&credential),
             sign_response: Some(&credential),
-            encrypt_assertion: Some((&reader, cipher)),
+            encrypt_assertion: Some((&recipient, cipher)),
         };
         let draft = response().write(protection).unwrap();
         assert!(!draft.text().contains("alice"));
-        let root = parse(draft.text());
+        let root = parse_xml(draft.text());
         let certificates: [Certificate; 1] = [credential.certificate().clone()];
-        assert_eq!(verify(&root, &certificates, Sha1::Refused), Ok(()));
+        assert_eq!(verify(&root, &certificates, Sha1Policy::Deny), Ok(()));
 
-        let encrypted = root.required(ASSERTION, "EncryptedAssertion").unwrap();
-        let data = encrypted.required(ENCRYPTION, "EncryptedData").unwrap();
-        let info = data.required(SIGNATURE, "KeyInfo").unwrap();
-        let wrapped = cipher_value(info.required(ENCRYPTION, "EncryptedKey").unwrap());
+        let encrypted = root
+            .required_child(ASSERTION, "EncryptedAssertion")
+            .unwrap();
+        let data = encrypted
+            .required_child(ENCRYPTION, "EncryptedData")
+            .unwrap();
+        let info = data.required_child(SIGNATURE, "KeyInfo").unwrap();
+        let wrapped = cipher_value(info.required_child(ENCRYPTION, "EncryptedKey").unwrap());
         let mut buffer = vec![0; 256];
         let secret = key
             .decrypt(&OAEP_SHA1_MGF1SHA1, &wrapped, &mut buffer, None)
             .unwrap();
         let content = cipher_value(data);
         let text = match algorithm {
-            Some(algorithm) => open_gcm(algorithm, secret, &content),
-            None => open_cbc(secret, &content),
+            Some(algorithm) => decrypt_gcm(algorithm, secret, &content),
+            None => decrypt_cbc(secret, &content),
         };
-        let assertion = read(&text, &Limits::MESSAGE).unwrap();
-        assert_eq!(verify(&assertion, &certificates, Sha1::Refused), Ok(()));
+        let assertion = parse(&text, &XmlLimits::MESSAGE).unwrap();
+        assert_eq!(verify(&assertion, &certificates, Sha1Policy::Deny), Ok(()));
     }
-    let reader = Recipient::from(curve().certificate().clone());
-    let protection = Protection {
-        encrypt_assertion: Some((&reader, Cipher::default())),
-        ..Protection::default()
+    let recipient = EncryptionRecipient::from(ec_credential().certificate().clone());
+    let protection = ResponseProtection {
+        encrypt_assertion: Some((&recipient, AssertionCipher::default())),
+        ..ResponseProtection::default()
     };
     assert!(matches!(
         response().write(protection),
-        Err(Error::Encryption(_))
+        Err(SamlMessageError::Encryption(_))
     ));
 }
 
 #[test]
-fn messages_of_a_logout_are_read_as_they_were_written() {
+fn logout_messages_round_trip() {
     let mut request = LogoutRequest {
         header: header(),
         not_on_or_after: Some("2030-01-01T00:05:00Z".parse().unwrap()),
@@ -316,13 +340,13 @@ fn messages_of_a_logout_are_read_as_they_were_written() {
         signed: false,
     };
     assert_eq!(
-        LogoutRequest::read(&parse(request.write().text())),
+        LogoutRequest::parse(&parse_xml(request.write().text())),
         Ok(request.clone())
     );
     request.signed = true;
-    let signed = sign(request.write(), &idp()).unwrap();
+    let signed = sign(request.write(), &idp_credential()).unwrap();
     assert_eq!(
-        LogoutRequest::read(&parse(signed.text())),
+        LogoutRequest::parse(&parse_xml(signed.text())),
         Ok(request.clone())
     );
 
@@ -331,22 +355,25 @@ fn messages_of_a_logout_are_read_as_they_were_written() {
         .into_text()
         .replace("saml2:NameID", "saml2:EncryptedID");
     assert_eq!(
-        LogoutRequest::read(&parse(&encrypted)),
-        Err(Error::EncryptedId)
+        LogoutRequest::parse(&parse_xml(&encrypted)),
+        Err(SamlMessageError::EncryptedId)
     );
-    assert_eq!(LogoutResponse::read(&parse(&encrypted)), Err(Error::Kind));
+    assert_eq!(
+        LogoutResponse::parse(&parse_xml(&encrypted)),
+        Err(SamlMessageError::UnexpectedType)
+    );
 
     let response = LogoutResponse {
         header: header(),
         in_response_to: Some("_r1".to_owned()),
-        status: Status {
+        status: SamlStatus {
             message: Some("two services did not answer".to_owned()),
-            ..Status::failure(Code::Responder, Detail::PartialLogout)
+            ..SamlStatus::failure(SamlStatusCode::Responder, SamlStatusDetail::PartialLogout)
         },
         signed: false,
     };
     assert_eq!(
-        LogoutResponse::read(&parse(response.write().text())),
+        LogoutResponse::parse(&parse_xml(response.write().text())),
         Ok(response)
     );
 }

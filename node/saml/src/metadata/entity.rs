@@ -2,10 +2,10 @@
 
 use jiff::Timestamp;
 
-use super::source::pass_whole;
-use super::{Error, METADATA, Trust};
+use super::document::for_each_chunk;
+use super::{METADATA, MetadataError, TrustPolicy};
 use crate::keys::Certificate;
-use crate::xml::{Element, canonical};
+use crate::xml::{Element, canonicalize};
 
 /// Returns the entity with this id as a document of its own. The text must be valid `now`, and signed by one of `certificates`
 /// if there are some.
@@ -13,32 +13,32 @@ use crate::xml::{Element, canonical};
 /// # Errors
 ///
 /// Nothing of the text can be used, or it has the entity twice.
-pub fn entity(
+pub fn find_entity(
     text: &[u8],
     (certificates, now): (Option<&[Certificate]>, Timestamp),
     id: &str,
-) -> Result<Option<String>, Error> {
-    let trust = Trust {
+) -> Result<Option<String>, MetadataError> {
+    let trust = TrustPolicy {
         now,
         certificates,
         max_validity: None,
-        last: None,
-        by_hand: false,
+        previous: None,
+        ignore_expiry: false,
     };
     let mut found = None;
-    pass_whole(text, &trust, |piece| search(&piece.root, id, &mut found))?;
+    for_each_chunk(text, &trust, |chunk| search(&chunk.root, id, &mut found))?;
     Ok(found)
 }
 
-fn search(element: &Element, id: &str, found: &mut Option<String>) -> Result<(), Error> {
+fn search(element: &Element, id: &str, found: &mut Option<String>) -> Result<(), MetadataError> {
     if element.is(METADATA, "EntitiesDescriptor") {
-        let mut parts = element.elements();
-        return parts.try_for_each(|part| search(part, id, found));
+        let mut children = element.elements();
+        return children.try_for_each(|child| search(child, id, found));
     }
-    let is_meant =
-        element.is(METADATA, "EntityDescriptor") && element.value("entityID") == Some(id);
-    match is_meant && found.replace(canonical(element, &[], None)).is_some() {
-        true => Err(Error::Repeated),
+    let is_match = element.is(METADATA, "EntityDescriptor")
+        && element.trimmed_attribute("entityID") == Some(id);
+    match is_match && found.replace(canonicalize(element, &[], None)).is_some() {
+        true => Err(MetadataError::DuplicateEntity),
         false => Ok(()),
     }
 }

@@ -4,11 +4,11 @@ use crate::{keys, signature, xml};
 
 /// Messages name elements and attributes, never their contents.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum MetadataError {
     #[error(transparent)]
-    Xml(#[from] xml::Error),
+    Xml(#[from] xml::XmlError),
     #[error("the metadata is not trusted: {0}")]
-    Signature(#[from] signature::Error),
+    Signature(#[from] signature::XmlSignatureError),
     #[error(
         "the metadata is larger than {} MiB; set metadataLocation to the federation's metadata \
          query (MDQ) server, or use the metadata of the SP alone",
@@ -16,46 +16,46 @@ pub enum Error {
     )]
     TooLong(usize),
     #[error("the root is neither EntityDescriptor nor EntitiesDescriptor; give SAML 2 metadata")]
-    Kind,
+    UnexpectedRoot,
     #[error("the metadata has expired; get a newer copy from its publisher")]
     Expired,
     #[error("the metadata must have a validUntil within the maximum validity period")]
-    Validity,
+    ValidityTooLong,
     #[error(
         "the metadata was issued in the future; check the clocks of this host and its publisher"
     )]
-    Future,
+    IssuedInFuture,
     #[error("the metadata is older than the copy that was accepted before")]
-    Older,
+    Rollback,
     #[error("two entities have this entity id, so neither is used")]
-    Repeated,
+    DuplicateEntity,
     #[error("the entity is not a SAML 2 service provider")]
-    Role,
+    NotServiceProvider,
     #[error("the entity is not a SAML 2 identity provider; use the IdP's metadata")]
-    NoIdentityProvider,
+    NotIdentityProvider,
     #[error(
         "the identity provider has no SingleSignOnService with an http or https URL for \
          HTTP-Redirect or HTTP-POST"
     )]
-    NoSignIn,
+    NoSsoService,
     #[error(
         "the identity provider has no signing certificate with an RSA key of 2048 to 8192 bits or \
          an EC P-256 key"
     )]
     NoSigningKey,
     #[error("the service has no AssertionConsumerService, so no response can reach it")]
-    NoConsumer,
+    NoAcs,
     #[error(
         "the service has no AssertionConsumerService with the binding HTTP-POST (or PAOS, for \
          ECP), so no response can reach it"
     )]
-    ConsumerBinding,
+    UnsupportedAcsBinding,
     #[error("{0} has a value that metadata does not allow")]
-    Value(&'static str),
+    InvalidValue(&'static str),
     #[error("{0} is not an http or https URL")]
-    Url(&'static str),
+    InvalidUrl(&'static str),
     #[error("there are too many {0} elements")]
     TooMany(&'static str),
     #[error(transparent)]
-    Certificate(#[from] keys::Error),
+    Certificate(#[from] keys::SamlKeyError),
 }

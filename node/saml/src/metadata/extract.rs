@@ -1,14 +1,14 @@
 //! Makes the metadata of a federation shorter: what only identity providers and people need is left out.
 
-use super::source::{is_no_service, pass};
-use super::{Error, METADATA, Trust, UI, Validity, ui};
+use super::document::{for_each_sp_chunk, is_non_sp_entity};
+use super::{METADATA, MetadataError, MetadataValidity, TrustPolicy, UI, ui};
 use crate::keys::Certificate;
 use crate::namespace::SIGNATURE;
 use crate::xml::Element;
 use jiff::Timestamp;
 
 /// The parts of an entity that no service provider is read from.
-const UNNEEDED: [&str; 8] = [
+const UNNEEDED_ELEMENTS: [&str; 8] = [
     "AdditionalMetadataLocation",
     "AffiliationDescriptor",
     "AttributeAuthorityDescriptor",
@@ -21,11 +21,11 @@ const UNNEEDED: [&str; 8] = [
 
 /// What an extract does not say itself.
 #[derive(Clone, Debug)]
-pub struct Extract {
-    pub validity: Validity,
+pub struct ExtractInfo {
+    pub validity: MetadataValidity,
     /// When the publisher made the longer text.
-    pub issued: Option<Timestamp>,
-    /// Who signed the longer text, if [`Trust`] demands a signature.
+    pub issued_at: Option<Timestamp>,
+    /// Who signed the longer text, if [`TrustPolicy`] demands a signature.
     pub signer: Option<Certificate>,
 }
 
@@ -38,24 +38,26 @@ pub struct Extract {
 /// Nothing of the text can be used, and nothing that `take` got.
 pub fn extract(
     text: &[u8],
-    trust: &Trust<'_>,
-    mut take: impl FnMut(&str),
-) -> Result<Extract, Error> {
-    let head = pass(text, trust, |piece| {
-        take(&piece.canonical(&[], None, false));
+    trust: &TrustPolicy<'_>,
+    mut write: impl FnMut(&str),
+) -> Result<ExtractInfo, MetadataError> {
+    let info = for_each_sp_chunk(text, trust, |chunk| {
+        write(&chunk.canonical(&[], None, false));
         Ok(())
     })?;
-    Ok(Extract {
-        validity: head.validity,
-        issued: head.stamp.issued,
-        signer: head.signer,
+    Ok(ExtractInfo {
+        validity: info.validity,
+        issued_at: info.version.issued_at,
+        signer: info.signer,
     })
 }
 
 /// Whether no service provider is read from an element.
 pub(super) fn is_unneeded(element: &Element) -> bool {
-    is_no_service(element)
-        || UNNEEDED.iter().any(|name| element.is(METADATA, name))
+    is_non_sp_entity(element)
+        || UNNEEDED_ELEMENTS
+            .iter()
+            .any(|name| element.is(METADATA, name))
         || element.is(SIGNATURE, "Signature")
-        || element.is(UI, "Logo") && ui::logo(element).is_none()
+        || element.is(UI, "Logo") && ui::parse_logo(element).is_none()
 }

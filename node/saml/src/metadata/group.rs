@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::parts::Parts;
-use super::pieces::Piece;
-use super::source::{is_part, registrar};
-use super::{EntityAttributes, Error, METADATA, Validity};
-use crate::xml::{Element, Limits};
+use super::chunks::MetadataChunk;
+use super::document::{is_entity_or_group, registration_authority};
+use super::entity_parser::EntityParser;
+use super::{EntityAttributes, METADATA, MetadataError, MetadataValidity};
+use crate::xml::{Element, XmlLimits};
 
 /// What the groups around an entity say about it.
 #[derive(Clone)]
-pub(super) struct Around {
-    pub(super) validity: Result<Validity, Error>,
+pub(super) struct GroupContext {
+    pub(super) validity: Result<MetadataValidity, MetadataError>,
     pub(super) registrar: Option<String>,
     /// Of each group that has some, the nearest first. Thousands of entities share them.
     pub(super) attributes: Vec<Arc<EntityAttributes>>,
@@ -20,56 +20,62 @@ pub(super) struct Around {
 
 /// Finds the entities in the pieces of one document.
 #[derive(Default)]
-pub(super) struct Groups {
+pub(super) struct GroupWalker {
     /// The last group at each depth: a piece repeats only the tags of the groups that it continues.
-    open: BTreeMap<usize, Around>,
+    open: BTreeMap<usize, GroupContext>,
 }
 
-impl Groups {
+impl GroupWalker {
     /// Gives each entity of the next piece to `take`. A mistake in a group costs only what is in it.
     pub(super) fn visit(
         &mut self,
-        piece: &Piece,
-        mut take: impl FnMut(&Element, &Around) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let top = Around {
-            validity: Ok(Validity::default()),
+        chunk: &MetadataChunk,
+        mut visitor: impl FnMut(&Element, &GroupContext) -> Result<(), MetadataError>,
+    ) -> Result<(), MetadataError> {
+        let root_context = GroupContext {
+            validity: Ok(MetadataValidity::default()),
             registrar: None,
             attributes: Vec::new(),
         };
-        self.descend(&piece.root, &top, 0, piece.continued, &mut take)
+        self.descend(
+            &chunk.root,
+            &root_context,
+            0,
+            chunk.continued_groups,
+            &mut visitor,
+        )
     }
 
-    /// `continued` is as in [`Piece`], from this element on.
+    /// `continued` is as in [`MetadataChunk`], from this element on.
     fn descend(
         &mut self,
         element: &Element,
-        around: &Around,
+        parent: &GroupContext,
         depth: usize,
         continued: usize,
-        take: &mut impl FnMut(&Element, &Around) -> Result<(), Error>,
-    ) -> Result<(), Error> {
+        visitor: &mut impl FnMut(&Element, &GroupContext) -> Result<(), MetadataError>,
+    ) -> Result<(), MetadataError> {
         if !element.is(METADATA, "EntitiesDescriptor") {
-            return take(element, around);
+            return visitor(element, parent);
         }
-        let known = self.open.remove(&depth).filter(|_| continued > 0);
-        let mut inside = known.unwrap_or_else(|| around.clone());
-        inside.validity = inside
+        let resumed = self.open.remove(&depth).filter(|_| continued > 0);
+        let mut context = resumed.unwrap_or_else(|| parent.clone());
+        context.validity = context
             .validity
-            .and_then(|outer| Validity::read(element, outer));
-        inside.registrar = registrar(element).or(inside.registrar);
-        let attributes = Parts::default().entity_attributes(element);
-        if !attributes.is_empty() && inside.attributes.len() < Limits::METADATA.depth {
-            inside.attributes.insert(0, Arc::new(attributes));
+            .and_then(|outer| MetadataValidity::parse(element, outer));
+        context.registrar = registration_authority(element).or(context.registrar);
+        let attributes = EntityParser::default().entity_attributes(element);
+        if !attributes.is_empty() && context.attributes.len() < XmlLimits::METADATA.max_depth {
+            context.attributes.insert(0, Arc::new(attributes));
         }
         let mut continued = continued.saturating_sub(1);
         for child in element.elements() {
-            if is_part(child) {
-                self.descend(child, &inside, depth + 1, continued, take)?;
+            if is_entity_or_group(child) {
+                self.descend(child, &context, depth + 1, continued, visitor)?;
             }
             continued = 0;
         }
-        self.open.insert(depth, inside);
+        self.open.insert(depth, context);
         Ok(())
     }
 }

@@ -1,9 +1,9 @@
 //! The metadata of the identity provider. Equal values give equal bytes, so that all nodes publish the same document.
 
-use super::{Endpoint, METADATA, Texts, UI, XML, scope};
+use super::{LocalizedStrings, METADATA, SamlEndpoint, UI, XML, scope};
 use crate::keys::Certificate;
 use crate::namespace::{ASSERTION, PROTOCOL, SIGNATURE};
-use crate::xml::{self, Attributes, Draft, Limits, Namespace, Writer};
+use crate::xml::{self, CanonicalXml, Namespace, XmlAttributes, XmlLimits, XmlWriter};
 
 const ALGORITHM: Namespace = Namespace::new("alg", "urn:oasis:names:tc:SAML:metadata:algsupport");
 /// Of `Scope`.
@@ -23,17 +23,17 @@ pub const CERTIFICATION: &str = "urn:oasis:names:tc:SAML:attribute:assurance-cer
 /// Its values for the versions of Sirtfi. Who follows the second also names the first.
 pub const SIRTFI: [&str; 2] = ["https://refeds.org/sirtfi", "https://refeds.org/sirtfi2"];
 
-pub(super) const URI: &str = "urn:oasis:names:tc:SAML:2.0:attrname-format:uri";
+pub(super) const URI_NAME_FORMAT: &str = "urn:oasis:names:tc:SAML:2.0:attrname-format:uri";
 
 /// What services may sign with. Some take the first entry that they know, so nothing weaker stands here.
-const SIGNING: [&str; 2] = [
+const SIGNING_METHODS: [&str; 2] = [
     "http://www.w3.org/2001/04/xmldsig-more#rsa-sha256",
     "http://www.w3.org/2001/04/xmldsig-more#ecdsa-sha256",
 ];
 
 /// What the identity provider says about itself. Lists keep their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct IdentityProvider {
+pub struct LocalIdpMetadata {
     pub entity_id: String,
     /// The domains that may stand behind the `@` of people's attributes.
     pub scopes: Vec<String>,
@@ -44,14 +44,14 @@ pub struct IdentityProvider {
     pub signing: Vec<Certificate>,
     /// Services that find one encrypt the names in their logout requests. Leave it empty if nobody decrypts them.
     pub encryption: Vec<Certificate>,
-    pub logout_services: Vec<Endpoint>,
+    pub logout_services: Vec<SamlEndpoint>,
     pub name_id_formats: Vec<String>,
     /// At least one.
-    pub sign_on_services: Vec<Endpoint>,
-    pub display_names: Texts,
-    pub descriptions: Texts,
-    pub information_urls: Texts,
-    pub privacy_urls: Texts,
+    pub sso_services: Vec<SamlEndpoint>,
+    pub display_names: LocalizedStrings,
+    pub descriptions: LocalizedStrings,
+    pub information_urls: LocalizedStrings,
+    pub privacy_urls: LocalizedStrings,
     /// Each with its language, unless it is for all.
     pub logos: Vec<(Option<String>, Logo)>,
     /// The values of [`CATEGORY_SUPPORT`].
@@ -59,7 +59,7 @@ pub struct IdentityProvider {
     /// The values of [`CERTIFICATION`].
     pub certifications: Vec<String>,
     pub organization: Option<Organization>,
-    pub contacts: Vec<Contact>,
+    pub contacts: Vec<ContactPerson>,
 }
 
 /// The picture that services show beside the name.
@@ -74,14 +74,14 @@ pub struct Logo {
 /// Who runs an entity. The schema demands at least one text of each kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Organization {
-    pub names: Texts,
-    pub display_names: Texts,
-    pub urls: Texts,
+    pub names: LocalizedStrings,
+    pub display_names: LocalizedStrings,
+    pub urls: LocalizedStrings,
 }
 
 /// Somebody to write to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Contact {
+pub struct ContactPerson {
     pub kind: ContactKind,
     pub name: Option<String>,
     /// The address without `mailto:`.
@@ -97,19 +97,19 @@ pub enum ContactKind {
     Security,
 }
 
-impl IdentityProvider {
+impl LocalIdpMetadata {
     /// Writes the document. Its content type is `application/samlmetadata+xml`.
     pub fn write(&self) -> String {
         let attributes = [("entityID", &*self.entity_id)];
-        let draft = Draft::write(METADATA, "EntityDescriptor", attributes, |entity| {
+        let draft = CanonicalXml::write(METADATA, "EntityDescriptor", attributes, |entity| {
             entity.element(METADATA, "Extensions", [], |extensions| {
                 let digest = [("Algorithm", "http://www.w3.org/2001/04/xmlenc#sha256")];
                 extensions.leaf(ALGORITHM, "DigestMethod", digest, "");
-                for method in SIGNING {
+                for method in SIGNING_METHODS {
                     extensions.leaf(ALGORITHM, "SigningMethod", [("Algorithm", method)], "");
                 }
                 let categories = (CATEGORY_SUPPORT, &*self.categories);
-                write_attributes(
+                write_entity_attributes(
                     extensions,
                     &[categories, (CERTIFICATION, &self.certifications)],
                 );
@@ -126,19 +126,19 @@ impl IdentityProvider {
     }
 
     /// The schema prescribes the order.
-    fn write_role(&self, writer: &mut Writer) {
+    fn write_role(&self, writer: &mut XmlWriter) {
         let want_signed = self.want_requests_signed.to_string();
-        let attributes = Attributes::new()
+        let attributes = XmlAttributes::new()
             .with("protocolSupportEnumeration", PROTOCOL.uri)
             .with("WantAuthnRequestsSigned", &want_signed)
-            .with_some("errorURL", self.error_url.as_deref());
+            .with_optional("errorURL", self.error_url.as_deref());
         writer.element(METADATA, "IDPSSODescriptor", attributes, |role| {
             self.write_extensions(role);
             for certificate in &self.signing {
-                write_key(role, "signing", certificate, &[]);
+                write_key_descriptor(role, "signing", certificate, &[]);
             }
             for certificate in &self.encryption {
-                write_key(role, "encryption", certificate, &[]);
+                write_key_descriptor(role, "encryption", certificate, &[]);
             }
             for service in &self.logout_services {
                 service.write(role, "SingleLogoutService");
@@ -146,42 +146,42 @@ impl IdentityProvider {
             for format in &self.name_id_formats {
                 role.leaf(METADATA, "NameIDFormat", [], format);
             }
-            for service in &self.sign_on_services {
+            for service in &self.sso_services {
                 service.write(role, "SingleSignOnService");
             }
         });
     }
 
-    fn write_extensions(&self, role: &mut Writer) {
+    fn write_extensions(&self, role: &mut XmlWriter) {
         let texts = [
             ("DisplayName", &self.display_names),
             ("Description", &self.descriptions),
             ("InformationURL", &self.information_urls),
             ("PrivacyStatementURL", &self.privacy_urls),
         ];
-        let has_information =
+        let has_ui_info =
             !self.logos.is_empty() || texts.iter().any(|(_, texts)| !texts.is_empty());
-        if self.scopes.is_empty() && !has_information {
+        if self.scopes.is_empty() && !has_ui_info {
             return;
         }
         role.element(METADATA, "Extensions", [], |extensions| {
             for scope in &self.scopes {
                 extensions.leaf(SCOPE, "Scope", [("regexp", "false")], scope);
             }
-            if !has_information {
+            if !has_ui_info {
                 return;
             }
-            extensions.element(UI, "UIInfo", [], |information| {
+            extensions.element(UI, "UIInfo", [], |info| {
                 for (name, texts) in texts {
-                    write_texts(information, UI, name, texts);
+                    write_localized(info, UI, name, texts);
                 }
                 for (language, logo) in &self.logos {
                     let (width, height) = (logo.width.to_string(), logo.height.to_string());
-                    let mut size = Attributes::from([("width", &*width), ("height", &*height)]);
+                    let mut size = XmlAttributes::from([("width", &*width), ("height", &*height)]);
                     if let Some(language) = language {
-                        size = size.with_in(XML, "lang", language);
+                        size = size.with_ns(XML, "lang", language);
                     }
-                    information.leaf(UI, "Logo", size, &logo.url);
+                    info.leaf(UI, "Logo", size, &logo.url);
                 }
             });
         });
@@ -189,60 +189,60 @@ impl IdentityProvider {
 }
 
 impl Organization {
-    pub(super) fn write(&self, writer: &mut Writer) {
+    pub(super) fn write(&self, writer: &mut XmlWriter) {
         writer.element(METADATA, "Organization", [], |writer| {
-            write_texts(writer, METADATA, "OrganizationName", &self.names);
-            write_texts(
+            write_localized(writer, METADATA, "OrganizationName", &self.names);
+            write_localized(
                 writer,
                 METADATA,
                 "OrganizationDisplayName",
                 &self.display_names,
             );
-            write_texts(writer, METADATA, "OrganizationURL", &self.urls);
+            write_localized(writer, METADATA, "OrganizationURL", &self.urls);
         });
     }
 }
 
-impl Contact {
-    pub(super) fn write(&self, writer: &mut Writer) {
-        let of_type = |name| Attributes::new().with("contactType", name);
+impl ContactPerson {
+    pub(super) fn write(&self, writer: &mut XmlWriter) {
+        let with_type = |name| XmlAttributes::new().with("contactType", name);
         let kind = match self.kind {
-            ContactKind::Technical => of_type("technical"),
-            ContactKind::Support => of_type("support"),
-            ContactKind::Administrative => of_type("administrative"),
+            ContactKind::Technical => with_type("technical"),
+            ContactKind::Support => with_type("support"),
+            ContactKind::Administrative => with_type("administrative"),
             // The schema of SAML has no type for it.
             ContactKind::Security => {
-                of_type("other").with_in(REFEDS, "contactType", SECURITY_CONTACT)
+                with_type("other").with_ns(REFEDS, "contactType", SECURITY_CONTACT)
             }
         };
-        writer.element(METADATA, "ContactPerson", kind, |person| {
+        writer.element(METADATA, "ContactPerson", kind, |contact| {
             if let Some(name) = &self.name {
-                person.leaf(METADATA, "GivenName", [], name);
+                contact.leaf(METADATA, "GivenName", [], name);
             }
             let address = format!("mailto:{}", self.email);
-            person.leaf(METADATA, "EmailAddress", [], &address);
+            contact.leaf(METADATA, "EmailAddress", [], &address);
         });
     }
 }
 
-impl Endpoint {
-    pub(super) fn write(&self, writer: &mut Writer, name: &str) {
-        let attributes = Attributes::new()
+impl SamlEndpoint {
+    pub(super) fn write(&self, writer: &mut XmlWriter, name: &str) {
+        let attributes = XmlAttributes::new()
             .with("Binding", &self.binding)
             .with("Location", &self.location)
-            .with_some("ResponseLocation", self.response_location.as_deref());
+            .with_optional("ResponseLocation", self.response_location.as_deref());
         writer.leaf(METADATA, name, attributes, "");
     }
 }
 
 /// Writes those entity attributes that have values.
-pub(super) fn write_attributes(extensions: &mut Writer, all: &[(&str, &[String])]) {
-    if all.iter().all(|(_, values)| values.is_empty()) {
+pub(super) fn write_entity_attributes(extensions: &mut XmlWriter, entries: &[(&str, &[String])]) {
+    if entries.iter().all(|(_, values)| values.is_empty()) {
         return;
     }
     extensions.element(ENTITY_ATTRIBUTES, "EntityAttributes", [], |attributes| {
-        for (name, values) in all.iter().filter(|(_, values)| !values.is_empty()) {
-            let name = [("Name", *name), ("NameFormat", URI)];
+        for (name, values) in entries.iter().filter(|(_, values)| !values.is_empty()) {
+            let name = [("Name", *name), ("NameFormat", URI_NAME_FORMAT)];
             attributes.element(ASSERTION, "Attribute", name, |attribute| {
                 for value in *values {
                     attribute.leaf(ASSERTION, "AttributeValue", [], value);
@@ -252,24 +252,29 @@ pub(super) fn write_attributes(extensions: &mut Writer, all: &[(&str, &[String])
     });
 }
 
-pub(super) fn write_texts(writer: &mut Writer, namespace: Namespace, name: &str, texts: &Texts) {
+pub(super) fn write_localized(
+    writer: &mut XmlWriter,
+    namespace: Namespace,
+    name: &str,
+    texts: &LocalizedStrings,
+) {
     for (language, text) in texts {
-        let attributes = Attributes::new().with_in(XML, "lang", language);
+        let attributes = XmlAttributes::new().with_ns(XML, "lang", language);
         writer.leaf(namespace, name, attributes, text);
     }
 }
 
 /// `methods` are the algorithms that others may encrypt with.
-pub(super) fn write_key(
-    writer: &mut Writer,
+pub(super) fn write_key_descriptor(
+    writer: &mut XmlWriter,
     usage: &str,
     certificate: &Certificate,
     methods: &[&str],
 ) {
     writer.element(METADATA, "KeyDescriptor", [("use", usage)], |key| {
-        key.element(SIGNATURE, "KeyInfo", [], |information| {
-            information.element(SIGNATURE, "X509Data", [], |data| {
-                data.leaf(SIGNATURE, "X509Certificate", [], &certificate.base64());
+        key.element(SIGNATURE, "KeyInfo", [], |info| {
+            info.element(SIGNATURE, "X509Data", [], |data| {
+                data.leaf(SIGNATURE, "X509Certificate", [], &certificate.to_base64());
             });
         });
         for method in methods {
@@ -280,18 +285,18 @@ pub(super) fn write_key(
 
 /// The domains in the metadata of an identity provider, whose attributes applications take from nobody else.
 #[must_use]
-pub fn scopes(text: &str) -> Vec<String> {
-    let Ok(entity) = xml::read(text.as_bytes(), &Limits::METADATA) else {
+pub fn parse_scopes(text: &str) -> Vec<String> {
+    let Ok(entity) = xml::parse(text.as_bytes(), &XmlLimits::METADATA) else {
         return Vec::new();
     };
-    let parts = std::iter::once(&entity).chain(entity.elements());
-    let scopes = parts.flat_map(scope::elements);
-    let mut found = Vec::new();
+    let parents = std::iter::once(&entity).chain(entity.elements());
+    let scopes = parents.flat_map(scope::scope_elements);
+    let mut domains = Vec::new();
     for scope in scopes.filter_map(|scope| scope.text().ok()) {
         let scope = scope.trim().to_owned();
-        if !found.contains(&scope) {
-            found.push(scope);
+        if !domains.contains(&scope) {
+            domains.push(scope);
         }
     }
-    found
+    domains
 }

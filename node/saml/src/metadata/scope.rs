@@ -4,34 +4,34 @@ use std::sync::OnceLock;
 
 use regex::bytes::{Regex, RegexBuilder};
 
-use super::parts::flag;
+use super::entity_parser::bool_attribute;
 use super::{METADATA, SCOPE};
 use crate::xml::Element;
 
 /// Longest domain, and longest regular expression, in bytes.
-const LENGTH_MAX: usize = 255;
+const MAX_SCOPE_BYTES: usize = 255;
 /// Most regular expressions of one identity provider. Further ones match nothing.
-const PATTERNS_MAX: usize = 16;
+const MAX_PATTERNS: usize = 16;
 /// Most memory of one regular expression, in bytes.
-const COMPILED_MAX: usize = 256 * 1024;
+const MAX_COMPILED_BYTES: usize = 256 * 1024;
 
 /// All `shibmd:Scope` of one identity provider.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Scopes {
+pub(super) struct IdpScopes {
     domains: Vec<String>,
     /// Each is compiled at its first use: most members of a federation never send anybody.
     patterns: Vec<(String, OnceLock<Option<Regex>>)>,
 }
 
-impl Scopes {
+impl IdpScopes {
     /// A broken scope stays, and matches nothing. Without it, the provider would look like one that declares none.
-    pub(super) fn read(parents: [&Element; 2]) -> Self {
+    pub(super) fn parse(parents: [&Element; 2]) -> Self {
         let mut scopes = Self::default();
-        for scope in parents.into_iter().flat_map(elements) {
+        for scope in parents.into_iter().flat_map(scope_elements) {
             let text = scope.text().unwrap_or_default().to_owned();
-            if !flag(scope, "regexp") {
+            if !bool_attribute(scope, "regexp") {
                 scopes.domains.push(text);
-            } else if scopes.patterns.len() < PATTERNS_MAX {
+            } else if scopes.patterns.len() < MAX_PATTERNS {
                 scopes.patterns.push((text, OnceLock::new()));
             }
         }
@@ -43,7 +43,7 @@ impl Scopes {
     }
 
     pub(super) fn contains(&self, scope: &str) -> bool {
-        if scope.is_empty() || scope.len() > LENGTH_MAX || scope.contains('@') {
+        if scope.is_empty() || scope.len() > MAX_SCOPE_BYTES || scope.contains('@') {
             return false;
         }
         let mut patterns = self
@@ -52,20 +52,20 @@ impl Scopes {
             .filter_map(|(text, compiled)| compiled.get_or_init(|| compile(text)).as_ref());
         self.domains
             .iter()
-            .any(|one| one.eq_ignore_ascii_case(scope))
+            .any(|domain| domain.eq_ignore_ascii_case(scope))
             || patterns.any(|pattern| pattern.is_match(scope.as_bytes()))
     }
 }
 
 /// The `Scope` elements of an entity or a role.
-pub(super) fn elements(parent: &Element) -> impl Iterator<Item = &Element> {
+pub(super) fn scope_elements(parent: &Element) -> impl Iterator<Item = &Element> {
     let extensions = parent.children(METADATA, "Extensions");
     extensions.flat_map(|extensions| extensions.children(SCOPE, "Scope"))
 }
 
 /// An expression that must match the whole domain.
 fn compile(pattern: &str) -> Option<Regex> {
-    if pattern.len() > LENGTH_MAX {
+    if pattern.len() > MAX_SCOPE_BYTES {
         return None;
     }
     let build = |pattern: &str| {
@@ -73,8 +73,8 @@ fn compile(pattern: &str) -> Option<Regex> {
         // Unicode takes the Kelvin sign for a K.
         builder.unicode(false).case_insensitive(true);
         builder
-            .size_limit(COMPILED_MAX)
-            .dfa_size_limit(COMPILED_MAX)
+            .size_limit(MAX_COMPILED_BYTES)
+            .dfa_size_limit(MAX_COMPILED_BYTES)
             .build()
             .ok()
     };

@@ -2,47 +2,52 @@
 
 use std::sync::Arc;
 
-use super::endpoint::{Consumer, Endpoint, order};
-use super::group::Around;
-use super::parts::{Parts, flag, is_only_for, role, text};
-use super::source::registrar;
-use super::{EntityAttributes, Error, Logo, METADATA, Texts, Trust, Validity, ui};
-use crate::encryption::{Cipher, Recipient};
+use super::document::registration_authority;
+use super::endpoint::{AssertionConsumer, SamlEndpoint, default_rank};
+use super::entity_parser::{
+    EntityParser, bool_attribute, find_saml2_role, is_only_for, owned_text,
+};
+use super::group::GroupContext;
+use super::{
+    EntityAttributes, LocalizedStrings, Logo, METADATA, MetadataError, MetadataValidity,
+    TrustPolicy, ui,
+};
+use crate::encryption::{AssertionCipher, EncryptionRecipient};
 use crate::keys::Certificate;
 use crate::namespace::ASSERTION;
-use crate::xml::{self, Element, Limits, truth};
+use crate::xml::{self, Element, XmlLimits, parse_bool};
 
-const CONSUMER: &str = "AssertionConsumerService";
-const ATTRIBUTE_SET: &str = "AttributeConsumingService";
+const ACS_ELEMENT: &str = "AssertionConsumerService";
+const ATTRIBUTE_SERVICE_ELEMENT: &str = "AttributeConsumingService";
 
 /// An entity with an `SPSSODescriptor` for SAML 2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceProvider {
     pub entity_id: String,
     /// The shortest that the entity, its role and the groups around it have.
-    pub validity: Validity,
+    pub validity: MetadataValidity,
     /// At least one.
-    pub consumers: Vec<Consumer>,
-    pub logout_services: Vec<Endpoint>,
+    pub consumers: Vec<AssertionConsumer>,
+    pub logout_services: Vec<SamlEndpoint>,
     /// In the order of preference.
     pub name_id_formats: Vec<String>,
     /// Verify what the service signs.
     pub signing: Vec<Certificate>,
     /// Encrypt for the service. All are RSA.
-    pub encryption: Vec<Recipient>,
+    pub encryption: Vec<EncryptionRecipient>,
     /// Whether the metadata has a key for encryption, usable or not.
     pub has_encryption_key: bool,
     /// `AuthnRequestsSigned`, if there is a key to verify with: a request without a signature is not from this service.
     pub requests_signed: bool,
     pub want_assertions_signed: bool,
     /// Empty if the metadata has none.
-    pub display_names: Texts,
+    pub display_names: LocalizedStrings,
     /// What the service is for. Each is one line of about 1,000 characters at most.
-    pub descriptions: Texts,
+    pub descriptions: LocalizedStrings,
     /// Where it says what it does with people's data. All are http or https addresses.
-    pub privacy_urls: Texts,
+    pub privacy_urls: LocalizedStrings,
     /// Where it says more about itself. All are http or https addresses.
-    pub information_urls: Texts,
+    pub information_urls: LocalizedStrings,
     /// At most four. Each address is https, or `data:` with a PNG, GIF, JPEG or WebP of at most 16 KiB.
     pub logos: Vec<Logo>,
     /// Who has registered it: the `registrationAuthority` of the entity, or else of the nearest group around it.
@@ -59,7 +64,7 @@ pub struct ServiceProvider {
     /// Those of the groups around it, the nearest first.
     pub group_attributes: Vec<Arc<EntityAttributes>>,
     /// The parts of the metadata that are wrong or unsupported, and why. The service goes without them.
-    pub left_out: Vec<String>,
+    pub skipped: Vec<String>,
 }
 
 /// An attribute of people that a service asks for.
@@ -80,19 +85,19 @@ pub struct EncryptionSupport {
     /// Whether it has a key for encryption, usable or not.
     pub has_key: bool,
     /// Whether it asks for encrypted assertions.
-    pub is_asked: bool,
+    pub is_requested: bool,
     /// The ciphers that work with one of its keys.
-    pub ciphers: [Option<Cipher>; Cipher::ALL.len()],
+    pub ciphers: [Option<AssertionCipher>; AssertionCipher::ALL.len()],
 }
 
 impl RequestedAttribute {
     /// Whether the service wants this value. Letter case does not matter, as for most attributes of a directory.
-    pub fn wants(&self, value: &str) -> bool {
+    pub fn accepts_value(&self, value: &str) -> bool {
         self.values.is_empty()
             || self
                 .values
                 .iter()
-                .any(|one| one.eq_ignore_ascii_case(value))
+                .any(|accepted| accepted.eq_ignore_ascii_case(value))
     }
 }
 
@@ -112,112 +117,135 @@ impl ServiceProvider {
     /// What an entity attribute says, if it is there and a truth value. The entity takes precedence over its groups.
     pub fn entity_flag(&self, name: &str) -> Option<bool> {
         match self.entity_attribute_lists(name).next()?.as_slice() {
-            [value] => truth(value),
+            [value] => parse_bool(value),
             _ => None,
         }
     }
 
     fn entity_attribute_lists<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Vec<String>> {
         let groups = self.group_attributes.iter().map(|group| &**group);
-        let all = std::iter::once(&self.entity_attributes).chain(groups);
-        all.filter_map(move |attributes| attributes.get(name))
+        let maps = std::iter::once(&self.entity_attributes).chain(groups);
+        maps.filter_map(move |attributes| attributes.get(name))
     }
 
     /// What a request with this `AttributeConsumingServiceIndex` asks for. Without a known index, the default applies.
-    pub fn requested(&self, index: Option<u16>) -> &[RequestedAttribute] {
+    pub fn requested_attributes_for(&self, index: Option<u16>) -> &[RequestedAttribute] {
         let mut sets = self.other_attribute_sets.iter();
-        let named = sets.find(|(own, _)| Some(*own) == index);
-        named.map_or(&self.requested_attributes, |(_, set)| set)
+        let selected = sets.find(|(set_index, _)| Some(*set_index) == index);
+        selected.map_or(&self.requested_attributes, |(_, set)| set)
     }
 
     /// Whether and how assertions can be encrypted for it.
     pub fn encryption_support(&self) -> EncryptionSupport {
-        let usable = |cipher| self.encryption.iter().find_map(|one| one.choose(&[cipher]));
+        let usable = |cipher| {
+            self.encryption
+                .iter()
+                .find_map(|recipient| recipient.select_cipher(&[cipher]))
+        };
         EncryptionSupport {
             has_key: self.has_encryption_key,
-            is_asked: self.entity_flag(Self::ENCRYPT_ASSERTIONS) == Some(true),
-            ciphers: Cipher::ALL.map(usable),
+            is_requested: self.entity_flag(Self::ENCRYPT_ASSERTIONS) == Some(true),
+            ciphers: AssertionCipher::ALL.map(usable),
         }
     }
 
-    /// Reads the canonical text of an element that [`read_as`](super::read_as) has accepted, with what the service had there
+    /// Reads the canonical text of an element that [`parse_metadata_with`](super::parse_metadata_with) has accepted, with what the service had there
     /// from the groups around it. Checks no signature and no time.
     ///
     /// # Errors
     ///
     /// It is another text.
-    pub fn read_again(
+    pub fn from_canonical(
         text: &[u8],
-        validity: Validity,
+        validity: MetadataValidity,
         registrar: Option<String>,
         group_attributes: Vec<Arc<EntityAttributes>>,
-    ) -> Result<Self, Error> {
-        let entity = xml::read(text, &Limits::METADATA)?;
-        let around = Around {
+    ) -> Result<Self, MetadataError> {
+        let entity = xml::parse(text, &XmlLimits::METADATA)?;
+        let group = GroupContext {
             validity: Ok(validity),
             registrar,
             attributes: group_attributes,
         };
-        Self::read(&entity, &around, None)
+        Self::parse(&entity, &group, None)
     }
 
     /// Reads an `EntityDescriptor`. `around` is what the groups say that it is in.
-    pub(super) fn read(
+    pub(super) fn parse(
         entity: &Element,
-        around: &Around,
-        trust: Option<&Trust<'_>>,
-    ) -> Result<Self, Error> {
-        let role = role(entity, "SPSSODescriptor").ok_or(Error::Role)?;
-        let validity = Validity::read(role, Validity::read(entity, around.validity.clone()?)?)?;
-        if trust.is_some_and(|trust| trust.is_over(validity.until)) {
-            return Err(Error::Expired);
+        group: &GroupContext,
+        trust: Option<&TrustPolicy<'_>>,
+    ) -> Result<Self, MetadataError> {
+        let role =
+            find_saml2_role(entity, "SPSSODescriptor").ok_or(MetadataError::NotServiceProvider)?;
+        let validity = MetadataValidity::parse(
+            role,
+            MetadataValidity::parse(entity, group.validity.clone()?)?,
+        )?;
+        if trust.is_some_and(|trust| trust.is_expired(validity.valid_until)) {
+            return Err(MetadataError::Expired);
         }
-        let mut parts = Parts::default();
-        let consumers = parts.list(role, METADATA, CONSUMER, Consumer::read);
-        if !consumers.iter().any(Consumer::takes_responses) {
-            let broken = parts.left_out.into_iter().next();
-            return Err(match (broken, consumers.as_slice()) {
+        let mut parser = EntityParser::default();
+        let consumers =
+            parser.parse_children(role, METADATA, ACS_ELEMENT, AssertionConsumer::parse);
+        if !consumers
+            .iter()
+            .any(AssertionConsumer::has_supported_binding)
+        {
+            let first_error = parser.skipped.into_iter().next();
+            return Err(match (first_error, consumers.as_slice()) {
                 (Some((_, error)), _) => error,
-                (None, []) => Error::NoConsumer,
-                (None, _) => Error::ConsumerBinding,
+                (None, []) => MetadataError::NoAcs,
+                (None, _) => MetadataError::UnsupportedAcsBinding,
             });
         }
-        let (signing, encryption) = parts.certificates(role);
-        let consuming = role.children(METADATA, ATTRIBUTE_SET);
-        let consuming =
-            consuming.min_by_key(|service| order(service.attribute("isDefault").and_then(truth)));
-        let mut name_id_formats = parts.list(role, METADATA, "NameIDFormat", text);
+        let (signing, encryption) = parser.certificates(role);
+        let default_set = role.children(METADATA, ATTRIBUTE_SERVICE_ELEMENT);
+        let default_set = default_set.min_by_key(|service| {
+            default_rank(service.attribute("isDefault").and_then(parse_bool))
+        });
+        let mut name_id_formats = parser.parse_children(role, METADATA, "NameIDFormat", owned_text);
         name_id_formats.retain(|format| !format.is_empty());
         let mut keys = role.children(METADATA, "KeyDescriptor");
-        let entity_id = entity.value("entityID");
+        let entity_id = entity.trimmed_attribute("entityID");
         Ok(Self {
             entity_id: entity_id
-                .ok_or_else(|| entity.missing("entityID"))?
+                .ok_or_else(|| entity.missing_error("entityID"))?
                 .to_owned(),
             validity,
             consumers,
-            logout_services: parts.list(role, METADATA, "SingleLogoutService", Endpoint::read),
+            logout_services: parser.parse_children(
+                role,
+                METADATA,
+                "SingleLogoutService",
+                SamlEndpoint::parse,
+            ),
             name_id_formats,
             // Without a key, nobody could meet the demand.
-            requests_signed: flag(role, "AuthnRequestsSigned") && !signing.is_empty(),
+            requests_signed: bool_attribute(role, "AuthnRequestsSigned") && !signing.is_empty(),
             signing,
             encryption,
             has_encryption_key: keys.any(|key| !is_only_for(key, "signing")),
-            want_assertions_signed: flag(role, "WantAssertionsSigned"),
-            display_names: parts.display_names(entity, role, consuming),
+            want_assertions_signed: bool_attribute(role, "WantAssertionsSigned"),
+            display_names: parser.display_names(entity, role, default_set),
             descriptions: ui::descriptions(role),
-            privacy_urls: ui::pages(role, "PrivacyStatementURL"),
-            information_urls: ui::pages(role, "InformationURL"),
+            privacy_urls: ui::page_urls(role, "PrivacyStatementURL"),
+            information_urls: ui::page_urls(role, "InformationURL"),
             logos: ui::logos(role),
-            registrar: registrar(entity).or_else(|| around.registrar.clone()),
-            requested_attributes: consuming.map_or_else(Vec::new, |service| {
-                parts.list(service, METADATA, "RequestedAttribute", requested)
+            registrar: registration_authority(entity).or_else(|| group.registrar.clone()),
+            requested_attributes: default_set.map_or_else(Vec::new, |service| {
+                parser.parse_children(
+                    service,
+                    METADATA,
+                    "RequestedAttribute",
+                    parse_requested_attribute,
+                )
             }),
-            other_attribute_sets: other_sets(&mut parts, role, consuming),
-            entity_attributes: parts.entity_attributes(entity),
-            group_attributes: around.attributes.clone(),
-            left_out: parts
-                .left_out
+            other_attribute_sets: parse_other_attribute_sets(&mut parser, role, default_set),
+            entity_attributes: parser.entity_attributes(entity),
+            group_attributes: group.attributes.clone(),
+            skipped: parser
+                .skipped
                 .into_iter()
                 .map(|(name, error)| format!("{name}: {error}"))
                 .collect(),
@@ -226,35 +254,44 @@ impl ServiceProvider {
 }
 
 /// What each `AttributeConsumingService` but the default asks for.
-fn other_sets(
-    parts: &mut Parts,
+fn parse_other_attribute_sets(
+    parser: &mut EntityParser,
     role: &Element,
     default: Option<&Element>,
 ) -> Vec<(u16, Vec<RequestedAttribute>)> {
-    let index = |set: &Element| set.value("index")?.parse::<u16>().ok();
+    let index = |set: &Element| set.trimmed_attribute("index")?.parse::<u16>().ok();
     let default = default.and_then(index);
-    let sets = parts.list(role, METADATA, ATTRIBUTE_SET, Ok).into_iter();
+    let sets = parser
+        .parse_children(role, METADATA, ATTRIBUTE_SERVICE_ELEMENT, Ok)
+        .into_iter();
     let others = sets.filter_map(|set| {
         let index = index(set).filter(|index| Some(*index) != default)?;
         Some((
             index,
-            parts.list(set, METADATA, "RequestedAttribute", requested),
+            parser.parse_children(
+                set,
+                METADATA,
+                "RequestedAttribute",
+                parse_requested_attribute,
+            ),
         ))
     });
     others.collect()
 }
 
-fn requested(attribute: &Element) -> Result<RequestedAttribute, Error> {
-    let value = |name| attribute.value(name).map(str::to_owned);
+fn parse_requested_attribute(attribute: &Element) -> Result<RequestedAttribute, MetadataError> {
+    let value = |name| attribute.trimmed_attribute(name).map(str::to_owned);
     // Skipping a value that cannot be read could turn a request for one value into a request for all.
-    let values = attribute.children(ASSERTION, "AttributeValue").map(text);
+    let values = attribute
+        .children(ASSERTION, "AttributeValue")
+        .map(owned_text);
     let mut values = values.collect::<Result<Vec<_>, _>>()?;
     values.retain(|value| !value.is_empty());
     Ok(RequestedAttribute {
-        name: value("Name").ok_or_else(|| attribute.missing("Name"))?,
+        name: value("Name").ok_or_else(|| attribute.missing_error("Name"))?,
         name_format: value("NameFormat"),
         friendly_name: value("FriendlyName"),
-        is_required: flag(attribute, "isRequired"),
+        is_required: bool_attribute(attribute, "isRequired"),
         values,
     })
 }

@@ -4,20 +4,20 @@ use jiff::civil::date;
 use jiff::fmt::temporal::SpanParser;
 use jiff::{SignedDuration, Timestamp};
 
-use super::Error;
+use super::MetadataError;
 use crate::time;
 use crate::xml::Element;
 
 /// `validUntil` and `cacheDuration`. Nothing where the publisher sets no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Validity {
-    pub until: Option<Timestamp>,
-    pub cache: Option<SignedDuration>,
+pub struct MetadataValidity {
+    pub valid_until: Option<Timestamp>,
+    pub cache_duration: Option<SignedDuration>,
 }
 
-impl Validity {
+impl MetadataValidity {
     /// What an element says, within what the elements around it say.
-    pub(super) fn read(element: &Element, around: Self) -> Result<Self, Error> {
+    pub(super) fn parse(element: &Element, inherited: Self) -> Result<Self, MetadataError> {
         let cache = element.attribute("cacheDuration").and_then(|text| {
             let span = SpanParser::new().parse_span(text.trim()).ok()?;
             // Months and years have no fixed length. Any day will do to count from.
@@ -26,18 +26,24 @@ impl Validity {
             (!duration.is_negative()).then_some(duration)
         });
         Ok(Self {
-            until: shorter(around.until, moment(element, "validUntil")?),
-            cache: shorter(around.cache, cache),
+            valid_until: min_some(
+                inherited.valid_until,
+                parse_time_attribute(element, "validUntil")?,
+            ),
+            cache_duration: min_some(inherited.cache_duration, cache),
         })
     }
 }
 
-fn shorter<T: Ord>(a: Option<T>, b: Option<T>) -> Option<T> {
+fn min_some<T: Ord>(a: Option<T>, b: Option<T>) -> Option<T> {
     a.into_iter().chain(b).min()
 }
 
-pub(super) fn moment(element: &Element, name: &'static str) -> Result<Option<Timestamp>, Error> {
-    let text = element.value(name);
-    text.map(|text| time::read(text).ok_or(Error::Value(name)))
+pub(super) fn parse_time_attribute(
+    element: &Element,
+    name: &'static str,
+) -> Result<Option<Timestamp>, MetadataError> {
+    let text = element.trimmed_attribute(name);
+    text.map(|text| time::parse(text).ok_or(MetadataError::InvalidValue(name)))
         .transpose()
 }

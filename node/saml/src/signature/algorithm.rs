@@ -8,8 +8,8 @@ use aws_lc_rs::signature::{
     UnparsedPublicKey, VerificationAlgorithm,
 };
 
-use super::Error;
-use crate::keys::{Certificate, Credential, KeyKind};
+use super::XmlSignatureError;
+use crate::keys::{Certificate, KeyKind, SamlCredential};
 
 pub(super) const RSA_SHA256: &str = "http://www.w3.org/2001/04/xmldsig-more#rsa-sha256";
 pub(super) const ECDSA_SHA256: &str = "http://www.w3.org/2001/04/xmldsig-more#ecdsa-sha256";
@@ -20,22 +20,25 @@ pub(super) const DIGEST_SHA256: &str = "http://www.w3.org/2001/04/xmlenc#sha256"
 /// *Security*: whoever can make two texts with the same SHA-1 can change a signed message. Accept it only from a
 /// service that cannot do better.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Sha1 {
+pub enum Sha1Policy {
     #[default]
-    Refused,
-    Accepted,
+    Deny,
+    Allow,
 }
 
-impl Sha1 {
-    fn check(self) -> Result<(), Error> {
+impl Sha1Policy {
+    fn check(self) -> Result<(), XmlSignatureError> {
         match self {
-            Self::Accepted => Ok(()),
-            Self::Refused => Err(Error::Sha1),
+            Self::Allow => Ok(()),
+            Self::Deny => Err(XmlSignatureError::Sha1NotAllowed),
         }
     }
 }
 
-pub(super) fn digest_method(uri: &str, sha1: Sha1) -> Result<&'static digest::Algorithm, Error> {
+pub(super) fn digest_method(
+    uri: &str,
+    sha1: Sha1Policy,
+) -> Result<&'static digest::Algorithm, XmlSignatureError> {
     match uri {
         DIGEST_SHA256 => Ok(&SHA256),
         "http://www.w3.org/2001/04/xmldsig-more#sha224" => Ok(&SHA224),
@@ -45,19 +48,19 @@ pub(super) fn digest_method(uri: &str, sha1: Sha1) -> Result<&'static digest::Al
         "http://www.w3.org/2000/09/xmldsig#sha1" => {
             sha1.check().map(|()| &SHA1_FOR_LEGACY_USE_ONLY)
         }
-        _ => Err(Error::Algorithm),
+        _ => Err(XmlSignatureError::UnsupportedAlgorithm),
     }
 }
 
 /// A way to verify, and the keys that it works with.
-pub(super) struct Method {
+pub(super) struct SignatureMethod {
     kind: KeyKind,
     /// Tried in this order. ECDSA has two encodings.
     algorithms: &'static [&'static dyn VerificationAlgorithm],
 }
 
-impl Method {
-    pub(super) fn new(uri: &str, sha1: Sha1) -> Result<Self, Error> {
+impl SignatureMethod {
+    pub(super) fn from_uri(uri: &str, sha1: Sha1Policy) -> Result<Self, XmlSignatureError> {
         let algorithms: &'static [&'static dyn VerificationAlgorithm] = match uri {
             RSA_SHA256 => &[&RSA_PKCS1_2048_8192_SHA256],
             "http://www.w3.org/2001/04/xmldsig-more#rsa-sha384" => &[&RSA_PKCS1_2048_8192_SHA384],
@@ -76,7 +79,7 @@ impl Method {
                 &[&RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY]
             }
             ECDSA_SHA256 => &[&ECDSA_P256_SHA256_FIXED, &ECDSA_P256_SHA256_ASN1],
-            _ => return Err(Error::Algorithm),
+            _ => return Err(XmlSignatureError::UnsupportedAlgorithm),
         };
         let kind = if uri == ECDSA_SHA256 {
             KeyKind::P256
@@ -89,34 +92,41 @@ impl Method {
     /// Succeeds if one of the keys made the signature.
     pub(super) fn verify(
         &self,
-        text: &[u8],
+        message: &[u8],
         signature: &[u8],
         certificates: &[Certificate],
-    ) -> Result<(), Error> {
+    ) -> Result<(), XmlSignatureError> {
         if certificates.is_empty() {
-            return Err(Error::NoCertificate);
+            return Err(XmlSignatureError::NoCertificate);
         }
         let mut keys = certificates.iter().filter(|c| c.kind() == self.kind);
         let valid = keys.any(|certificate| {
             self.algorithms.iter().any(|algorithm| {
-                let key = UnparsedPublicKey::new(*algorithm, certificate.key());
-                key.verify(text, signature).is_ok()
+                let key = UnparsedPublicKey::new(*algorithm, certificate.public_key());
+                key.verify(message, signature).is_ok()
             })
         });
-        if valid { Ok(()) } else { Err(Error::Invalid) }
+        if valid {
+            Ok(())
+        } else {
+            Err(XmlSignatureError::Invalid)
+        }
     }
 }
 
 /// The URI of the algorithm that a key signs with.
-pub(super) fn signature_method(credential: &Credential) -> &'static str {
-    match credential.key().kind() {
+pub(super) fn signature_method(credential: &SamlCredential) -> &'static str {
+    match credential.private_key().kind() {
         KeyKind::Rsa => RSA_SHA256,
         KeyKind::P256 => ECDSA_SHA256,
     }
 }
 
 /// An ECDSA signature is the two numbers one after the other, as XML signatures have them.
-pub(super) fn sign_bytes(text: &[u8], credential: &Credential) -> Result<Vec<u8>, Error> {
-    let signature = credential.key().sign(text);
-    signature.map_err(|_| Error::Signing)
+pub(super) fn sign_bytes(
+    message: &[u8],
+    credential: &SamlCredential,
+) -> Result<Vec<u8>, XmlSignatureError> {
+    let signature = credential.private_key().sign(message);
+    signature.map_err(|_| XmlSignatureError::Signing)
 }

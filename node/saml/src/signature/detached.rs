@@ -3,29 +3,33 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::Error;
-use super::algorithm::{Method, Sha1, sign_bytes, signature_method};
-use crate::binding::encode;
-use crate::keys::{Certificate, Credential};
+use super::XmlSignatureError;
+use super::algorithm::{Sha1Policy, SignatureMethod, sign_bytes, signature_method};
+use crate::binding::percent_encode;
+use crate::keys::{Certificate, SamlCredential};
 
 /// A signature that came beside a message, not verified yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Detached {
+pub struct DetachedSignature {
     /// The signed parameters, in the order that the standard gives them.
-    pub(crate) signed: String,
+    pub(crate) signing_input: String,
     pub(crate) algorithm: String,
     pub(crate) value: Vec<u8>,
 }
 
-impl Detached {
+impl DetachedSignature {
     /// Verifies that the sender signed the message and its relay state.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if no certificate fits, and others for algorithms that are not accepted.
-    pub fn verify(&self, certificates: &[Certificate], sha1: Sha1) -> Result<(), Error> {
-        Method::new(&self.algorithm, sha1)?.verify(
-            self.signed.as_bytes(),
+    /// [`XmlSignatureError::Invalid`] if no certificate fits, and others for algorithms that are not accepted.
+    pub fn verify(
+        &self,
+        certificates: &[Certificate],
+        sha1: Sha1Policy,
+    ) -> Result<(), XmlSignatureError> {
+        SignatureMethod::from_uri(&self.algorithm, sha1)?.verify(
+            self.signing_input.as_bytes(),
             &self.value,
             certificates,
         )
@@ -33,21 +37,27 @@ impl Detached {
 }
 
 /// The URI of the algorithm with which a credential signs.
-pub(crate) fn method_of(credential: &Credential) -> &'static str {
+pub(crate) fn algorithm_uri(credential: &SamlCredential) -> &'static str {
     signature_method(credential)
 }
 
 /// The signature over a text.
-pub(crate) fn sign_text(text: &str, credential: &Credential) -> Result<Vec<u8>, Error> {
+pub(crate) fn sign_text(
+    text: &str,
+    credential: &SamlCredential,
+) -> Result<Vec<u8>, XmlSignatureError> {
     sign_bytes(text.as_bytes(), credential)
 }
 
 /// Adds algorithm and signature to the encoded parameters.
-pub(crate) fn sign_query(query: &mut String, credential: &Credential) -> Result<(), Error> {
+pub(crate) fn sign_query(
+    query: &mut String,
+    credential: &SamlCredential,
+) -> Result<(), XmlSignatureError> {
     query.push_str("&SigAlg=");
-    query.push_str(&encode(signature_method(credential)));
+    query.push_str(&percent_encode(signature_method(credential)));
     let signature = STANDARD.encode(sign_bytes(query.as_bytes(), credential)?);
     query.push_str("&Signature=");
-    query.push_str(&encode(&signature));
+    query.push_str(&percent_encode(&signature));
     Ok(())
 }

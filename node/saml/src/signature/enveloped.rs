@@ -12,14 +12,18 @@ use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::Error;
-use super::algorithm::{DIGEST_SHA256, Method, Sha1, digest_method, sign_bytes, signature_method};
-use crate::keys::{Certificate, Credential};
-use crate::namespace::{EXCLUSIVE, SIGNATURE};
-use crate::xml::{ALL_PREFIXES, Draft, Element, Writer, canonical, canonical_with_comments};
+use super::XmlSignatureError;
+use super::algorithm::{
+    DIGEST_SHA256, Sha1Policy, SignatureMethod, digest_method, sign_bytes, signature_method,
+};
+use crate::keys::{Certificate, SamlCredential};
+use crate::namespace::{EXCLUSIVE_C14N, SIGNATURE};
+use crate::xml::{
+    ALL_PREFIXES, CanonicalXml, Element, XmlWriter, canonicalize, canonicalize_with_comments,
+};
 
 /// Canonical XML 1.0 and 1.1. They differ only in the attributes that an element inherits.
-const INCLUSIVE: [&str; 2] = [
+const INCLUSIVE_C14N: [&str; 2] = [
     "http://www.w3.org/TR/2001/REC-xml-c14n-20010315",
     "http://www.w3.org/2006/12/xml-c14n11",
 ];
@@ -28,26 +32,29 @@ const WITH_COMMENTS: &str = "WithComments";
 const ENVELOPED: &str = "http://www.w3.org/2000/09/xmldsig#enveloped-signature";
 
 /// Longest list of prefixes that a signature may add to the canonical text.
-const PREFIXES: usize = 32;
+const MAX_PREFIXES: usize = 32;
 
 /// Signs an element. Its `ID` must be unique in the message that it becomes part of.
 ///
 /// # Errors
 ///
-/// [`Error::NoId`], and [`Error::Signing`] if the cryptographic library fails.
-pub fn sign(draft: Draft, credential: &Credential) -> Result<Draft, Error> {
-    let (before, after) = draft.around_signature();
+/// [`XmlSignatureError::MissingId`], and [`XmlSignatureError::Signing`] if the cryptographic library fails.
+pub fn sign(
+    draft: CanonicalXml,
+    credential: &SamlCredential,
+) -> Result<CanonicalXml, XmlSignatureError> {
+    let (before, after) = draft.split_at_signature();
     let mut context = Context::new(&SHA256);
     context.update(before.as_bytes());
     context.update(after.as_bytes());
-    let info = Info {
-        reference: format!("#{}", draft.id().ok_or(Error::NoId)?),
+    let info = SignedInfo {
+        reference: format!("#{}", draft.id().ok_or(XmlSignatureError::MissingId)?),
         digest: STANDARD.encode(context.finish()),
         method: signature_method(credential),
     };
-    let signed = Draft::write(SIGNATURE, "SignedInfo", [], |writer| info.write(writer));
+    let signed = CanonicalXml::write(SIGNATURE, "SignedInfo", [], |writer| info.write(writer));
     let value = STANDARD.encode(sign_bytes(signed.text().as_bytes(), credential)?);
-    let signature = Draft::write(SIGNATURE, "Signature", [], |signature| {
+    let signature = CanonicalXml::write(SIGNATURE, "Signature", [], |signature| {
         signature.element(SIGNATURE, "SignedInfo", [], |writer| info.write(writer));
         signature.leaf(SIGNATURE, "SignatureValue", [], &value);
         signature.element(SIGNATURE, "KeyInfo", [], |info| {
@@ -56,7 +63,7 @@ pub fn sign(draft: Draft, credential: &Credential) -> Result<Draft, Error> {
                     SIGNATURE,
                     "X509Certificate",
                     [],
-                    &credential.certificate().base64(),
+                    &credential.certificate().to_base64(),
                 );
             });
         });
@@ -65,33 +72,33 @@ pub fn sign(draft: Draft, credential: &Credential) -> Result<Draft, Error> {
 }
 
 /// What the signature value covers.
-struct Info {
+struct SignedInfo {
     reference: String,
     digest: String,
     method: &'static str,
 }
 
-impl Info {
-    fn write(&self, writer: &mut Writer) {
-        empty(writer, "CanonicalizationMethod", EXCLUSIVE.uri);
-        empty(writer, "SignatureMethod", self.method);
+impl SignedInfo {
+    fn write(&self, writer: &mut XmlWriter) {
+        write_algorithm(writer, "CanonicalizationMethod", EXCLUSIVE_C14N.uri);
+        write_algorithm(writer, "SignatureMethod", self.method);
         writer.element(
             SIGNATURE,
             "Reference",
             [("URI", &*self.reference)],
             |writer| {
                 writer.element(SIGNATURE, "Transforms", [], |writer| {
-                    empty(writer, "Transform", ENVELOPED);
-                    empty(writer, "Transform", EXCLUSIVE.uri);
+                    write_algorithm(writer, "Transform", ENVELOPED);
+                    write_algorithm(writer, "Transform", EXCLUSIVE_C14N.uri);
                 });
-                empty(writer, "DigestMethod", DIGEST_SHA256);
+                write_algorithm(writer, "DigestMethod", DIGEST_SHA256);
                 writer.leaf(SIGNATURE, "DigestValue", [], &self.digest);
             },
         );
     }
 }
 
-fn empty(writer: &mut Writer, name: &str, algorithm: &str) {
+fn write_algorithm(writer: &mut XmlWriter, name: &str, algorithm: &str) {
     writer.leaf(SIGNATURE, name, [("Algorithm", algorithm)], "");
 }
 
@@ -106,26 +113,30 @@ pub fn is_signed(element: &Element) -> bool {
 ///
 /// # Errors
 ///
-/// [`Error::Unsigned`] if there is no signature, and others if it does not count.
-pub fn verify(root: &Element, certificates: &[Certificate], sha1: Sha1) -> Result<(), Error> {
+/// [`XmlSignatureError::Unsigned`] if there is no signature, and others if it does not count.
+pub fn verify(
+    root: &Element,
+    certificates: &[Certificate],
+    sha1: Sha1Policy,
+) -> Result<(), XmlSignatureError> {
     let reference = verify_reference(root, certificates, sha1)?;
     let signature = root.child(SIGNATURE, "Signature")?;
-    let is_digest = |text: &str| {
-        let mut context = Context::new(reference.method);
-        context.update(reference.before(root).as_bytes());
+    let digest_matches = |text: &str| {
+        let mut context = Context::new(reference.digest_method);
+        context.update(reference.signed_prolog(root).as_bytes());
         context.update(text.as_bytes());
         context.finish().as_ref() == reference.digest
     };
-    let prefixes = reference.form.prefixes();
+    let prefixes = reference.c14n.prefixes();
     // The standard leaves comments out of what an ID refers to, whatever the name of the form says. Some products sign them
     // all the same. Nothing that is read depends on them.
-    if is_digest(&canonical(root, &prefixes, signature))
-        || (reference.form.comments
-            && is_digest(&canonical_with_comments(root, &prefixes, signature)))
+    if digest_matches(&canonicalize(root, &prefixes, signature))
+        || (reference.c14n.with_comments
+            && digest_matches(&canonicalize_with_comments(root, &prefixes, signature)))
     {
         Ok(())
     } else {
-        Err(Error::Changed)
+        Err(XmlSignatureError::DigestMismatch)
     }
 }
 
@@ -135,91 +146,105 @@ pub fn verify(root: &Element, certificates: &[Certificate], sha1: Sha1) -> Resul
 pub(crate) fn verify_reference(
     root: &Element,
     certificates: &[Certificate],
-    sha1: Sha1,
-) -> Result<Reference, Error> {
-    let signature = root.child(SIGNATURE, "Signature")?.ok_or(Error::Unsigned)?;
+    sha1: Sha1Policy,
+) -> Result<SignatureReference, XmlSignatureError> {
+    let signature = root
+        .child(SIGNATURE, "Signature")?
+        .ok_or(XmlSignatureError::Unsigned)?;
     let (info, value) = match children(signature).as_slice() {
         [info, value] => (*info, *value),
         [info, value, key] if key.is(SIGNATURE, "KeyInfo") => (*info, *value),
         _ => {
-            return Err(Error::Shape(
+            return Err(XmlSignatureError::Malformed(
                 "Signature needs SignedInfo, SignatureValue and at most KeyInfo",
             ));
         }
     };
-    expect(info, "SignedInfo")?;
-    expect(value, "SignatureValue")?;
-    let [canonicalization, method, reference] = exactly(info)?;
-    let form = Form::read(canonicalization, "CanonicalizationMethod")?;
-    let method = Method::new(algorithm(method, "SignatureMethod")?, sha1)?;
-    let reference = Reference::read(reference, root, sha1)?;
-    check_ids(root.all())?;
-    let text = if form.comments {
-        canonical_with_comments(info, &form.prefixes(), None)
+    expect_element(info, "SignedInfo")?;
+    expect_element(value, "SignatureValue")?;
+    let [canonicalization, method, reference] = exact_children(info)?;
+    let c14n = Canonicalization::parse(canonicalization, "CanonicalizationMethod")?;
+    let method = SignatureMethod::from_uri(parse_algorithm(method, "SignatureMethod")?, sha1)?;
+    let reference = SignatureReference::parse(reference, root, sha1)?;
+    check_unique_ids(root.subtree())?;
+    let text = if c14n.with_comments {
+        canonicalize_with_comments(info, &c14n.prefixes(), None)
     } else {
-        canonical(info, &form.prefixes(), None)
+        canonicalize(info, &c14n.prefixes(), None)
     };
-    method.verify(text.as_bytes(), &decode(value)?, certificates)?;
+    method.verify(text.as_bytes(), &decode_base64(value)?, certificates)?;
     Ok(reference)
 }
 
 /// A canonical form.
-pub(crate) struct Form {
+pub(crate) struct Canonicalization {
     prefixes: Vec<String>,
     /// Whether its name says that it has comments.
-    pub(crate) comments: bool,
+    pub(crate) with_comments: bool,
 }
 
 /// What a signature says about the signed text.
-pub(crate) struct Reference {
+pub(crate) struct SignatureReference {
     /// Whether it names the document, and not the ID of an element.
     is_document: bool,
-    pub(crate) form: Form,
-    pub(crate) method: &'static aws_lc_rs::digest::Algorithm,
+    pub(crate) c14n: Canonicalization,
+    pub(crate) digest_method: &'static aws_lc_rs::digest::Algorithm,
     pub(crate) digest: Vec<u8>,
 }
 
-impl Reference {
+impl SignatureReference {
     /// What the digest covers before the signed element.
-    pub(crate) fn before<'a>(&self, signed: &'a Element) -> &'a str {
-        let prolog = signed.prolog().filter(|_| self.is_document);
+    pub(crate) fn signed_prolog<'a>(&self, element: &'a Element) -> &'a str {
+        let prolog = element.prolog().filter(|_| self.is_document);
         prolog.unwrap_or_default()
     }
 
-    fn read(reference: &Element, signed: &Element, sha1: Sha1) -> Result<Self, Error> {
-        expect(reference, "Reference")?;
-        let [transforms, method, value] = exactly(reference)?;
-        expect(transforms, "Transforms")?;
-        expect(value, "DigestValue")?;
-        let (enveloped, form) = match *children(transforms) {
+    fn parse(
+        reference: &Element,
+        element: &Element,
+        sha1: Sha1Policy,
+    ) -> Result<Self, XmlSignatureError> {
+        expect_element(reference, "Reference")?;
+        let [transforms, method, value] = exact_children(reference)?;
+        expect_element(transforms, "Transforms")?;
+        expect_element(value, "DigestValue")?;
+        let (enveloped, c14n) = match *children(transforms) {
             // The default of XML signatures.
-            [enveloped] => (enveloped, Form::inclusive(false)),
-            [enveloped, form] => (enveloped, Form::read(form, "Transform")?),
-            _ => return Err(Error::Shape("Transforms needs one or two transforms")),
+            [enveloped] => (enveloped, Canonicalization::inclusive(false)),
+            [enveloped, c14n] => (enveloped, Canonicalization::parse(c14n, "Transform")?),
+            _ => {
+                return Err(XmlSignatureError::Malformed(
+                    "Transforms needs one or two transforms",
+                ));
+            }
         };
-        if algorithm(enveloped, "Transform")? != ENVELOPED {
-            return Err(Error::Shape(
+        if parse_algorithm(enveloped, "Transform")? != ENVELOPED {
+            return Err(XmlSignatureError::Malformed(
                 "the first Transform must be enveloped-signature",
             ));
         }
         let uri = reference.required_attribute("URI")?.trim();
-        let is_document = signed.prolog().is_some() && ["", "#xpointer(/)"].contains(&uri);
-        if !is_document && signed.value("ID").is_none_or(|id| id_in(uri) != Some(id)) {
-            return Err(Error::Shape(
+        let is_document = element.prolog().is_some() && ["", "#xpointer(/)"].contains(&uri);
+        if !is_document
+            && element
+                .trimmed_attribute("ID")
+                .is_none_or(|id| referenced_id(uri) != Some(id))
+        {
+            return Err(XmlSignatureError::Malformed(
                 "Reference does not point to the enclosing element",
             ));
         }
         Ok(Self {
             is_document,
-            form,
-            method: digest_method(algorithm(method, "DigestMethod")?, sha1)?,
-            digest: decode(value)?,
+            c14n,
+            digest_method: digest_method(parse_algorithm(method, "DigestMethod")?, sha1)?,
+            digest: decode_base64(value)?,
         })
     }
 }
 
 /// The ID in `#ID` or `#xpointer(id('ID'))`.
-fn id_in(uri: &str) -> Option<&str> {
+fn referenced_id(uri: &str) -> Option<&str> {
     match uri.strip_prefix("#xpointer(id(") {
         Some(rest) => Some(rest.strip_suffix("))")?.trim_matches(['\'', '"'])),
         None => uri.strip_prefix('#'),
@@ -230,81 +255,96 @@ fn children(element: &Element) -> Vec<&Element> {
     element.elements().collect()
 }
 
-fn exactly<const N: usize>(element: &Element) -> Result<[&Element; N], Error> {
+fn exact_children<const N: usize>(element: &Element) -> Result<[&Element; N], XmlSignatureError> {
     let children = children(element).try_into();
-    children.map_err(|_| Error::Shape("an element is missing or unexpected"))
+    children.map_err(|_| XmlSignatureError::Malformed("an element is missing or unexpected"))
 }
 
-fn expect(element: &Element, name: &str) -> Result<(), Error> {
+fn expect_element(element: &Element, name: &str) -> Result<(), XmlSignatureError> {
     if element.is(SIGNATURE, name) {
         Ok(())
     } else {
-        Err(Error::Shape("an element is in the wrong place"))
+        Err(XmlSignatureError::Malformed(
+            "an element is in the wrong place",
+        ))
     }
 }
 
 /// The algorithm of an element that has no parameters.
-fn algorithm<'a>(element: &'a Element, name: &str) -> Result<&'a str, Error> {
-    expect(element, name)?;
+fn parse_algorithm<'a>(element: &'a Element, name: &str) -> Result<&'a str, XmlSignatureError> {
+    expect_element(element, name)?;
     if element.elements().next().is_some() {
-        return Err(Error::Shape("an algorithm has parameters"));
+        return Err(XmlSignatureError::Malformed("an algorithm has parameters"));
     }
     Ok(element.required_attribute("Algorithm")?.trim())
 }
 
-impl Form {
-    /// The inclusive prefixes, as [`canonical`] takes them.
+impl Canonicalization {
+    /// The inclusive prefixes, as [`canonicalize`] takes them.
     pub(crate) fn prefixes(&self) -> Vec<&str> {
         self.prefixes.iter().map(String::as_str).collect()
     }
 
-    fn inclusive(comments: bool) -> Self {
+    fn inclusive(with_comments: bool) -> Self {
         Self {
             prefixes: vec![ALL_PREFIXES.to_owned()],
-            comments,
+            with_comments,
         }
     }
 
     /// Reads an element that names a canonical form.
-    fn read(element: &Element, name: &str) -> Result<Self, Error> {
-        expect(element, name)?;
+    fn parse(element: &Element, name: &str) -> Result<Self, XmlSignatureError> {
+        expect_element(element, name)?;
         let algorithm = element.required_attribute("Algorithm")?.trim();
-        let plain = algorithm.strip_suffix(WITH_COMMENTS);
-        let (comments, plain) = (plain.is_some(), plain.unwrap_or(algorithm));
-        let is_inclusive = INCLUSIVE.contains(&plain.trim_end_matches('#'));
-        if !is_inclusive && plain != EXCLUSIVE.uri {
-            return Err(Error::Shape("an algorithm is not canonical XML"));
+        let base_uri = algorithm.strip_suffix(WITH_COMMENTS);
+        let (with_comments, base_uri) = (base_uri.is_some(), base_uri.unwrap_or(algorithm));
+        let is_inclusive = INCLUSIVE_C14N.contains(&base_uri.trim_end_matches('#'));
+        if !is_inclusive && base_uri != EXCLUSIVE_C14N.uri {
+            return Err(XmlSignatureError::Malformed(
+                "an algorithm is not canonical XML",
+            ));
         }
         let prefixes = match children(element).as_slice() {
-            [] if is_inclusive => return Ok(Self::inclusive(comments)),
+            [] if is_inclusive => return Ok(Self::inclusive(with_comments)),
             [] => None,
-            [list] if !is_inclusive && list.is(EXCLUSIVE, "InclusiveNamespaces") => {
+            [list] if !is_inclusive && list.is(EXCLUSIVE_C14N, "InclusiveNamespaces") => {
                 list.attribute("PrefixList")
             }
-            _ => return Err(Error::Shape("an algorithm has unknown parameters")),
+            _ => {
+                return Err(XmlSignatureError::Malformed(
+                    "an algorithm has unknown parameters",
+                ));
+            }
         };
         let prefixes = prefixes.unwrap_or("").split_ascii_whitespace();
-        let prefixes: Vec<String> = prefixes.take(PREFIXES + 1).map(str::to_owned).collect();
-        if prefixes.len() > PREFIXES {
-            return Err(Error::Shape("PrefixList is too long"));
+        let prefixes: Vec<String> = prefixes.take(MAX_PREFIXES + 1).map(str::to_owned).collect();
+        if prefixes.len() > MAX_PREFIXES {
+            return Err(XmlSignatureError::Malformed("PrefixList is too long"));
         }
-        Ok(Self { prefixes, comments })
+        Ok(Self {
+            prefixes,
+            with_comments,
+        })
     }
 }
 
-fn decode(element: &Element) -> Result<Vec<u8>, Error> {
+fn decode_base64(element: &Element) -> Result<Vec<u8>, XmlSignatureError> {
     let text: String = element.text()?.split_ascii_whitespace().collect();
     STANDARD
         .decode(text)
-        .map_err(|_| Error::Shape("a value is not base64"))
+        .map_err(|_| XmlSignatureError::Malformed("a value is not base64"))
 }
 
 /// Fails if two of these elements have the same ID: a reference could then mean either.
-pub(crate) fn check_ids<'a>(elements: impl Iterator<Item = &'a Element>) -> Result<(), Error> {
+pub(crate) fn check_unique_ids<'a>(
+    elements: impl Iterator<Item = &'a Element>,
+) -> Result<(), XmlSignatureError> {
     let mut seen = HashSet::new();
-    let mut ids = elements.filter_map(|element| element.value("ID"));
+    let mut ids = elements.filter_map(|element| element.trimmed_attribute("ID"));
     match ids.all(|id| seen.insert(id)) {
         true => Ok(()),
-        false => Err(Error::Shape("two elements have the same ID")),
+        false => Err(XmlSignatureError::Malformed(
+            "two elements have the same ID",
+        )),
     }
 }

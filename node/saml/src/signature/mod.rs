@@ -9,37 +9,37 @@ mod enveloped;
 #[cfg(test)]
 mod tests;
 
-pub use algorithm::Sha1;
-pub use detached::Detached;
-pub(crate) use detached::{method_of, sign_query, sign_text};
-pub(crate) use enveloped::{Reference, check_ids, verify_reference};
+pub use algorithm::Sha1Policy;
+pub use detached::DetachedSignature;
+pub(crate) use detached::{algorithm_uri, sign_query, sign_text};
+pub(crate) use enveloped::{SignatureReference, check_unique_ids, verify_reference};
 pub use enveloped::{is_signed, sign, verify};
 
 use crate::xml;
 
 /// Why a message cannot be signed, or why its signature does not count.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum XmlSignatureError {
     #[error("the message is not signed")]
     Unsigned,
     #[error("the signature does not follow the SAML profile: {0}")]
-    Shape(&'static str),
+    Malformed(&'static str),
     #[error("the signature cannot be read: {0}")]
-    Xml(#[from] xml::Error),
+    Xml(#[from] xml::XmlError),
     #[error(
         "the signature uses an algorithm that is not accepted; use RSA or ECDSA P-256 with SHA-256"
     )]
-    Algorithm,
+    UnsupportedAlgorithm,
     #[error("the signature uses SHA-1; use SHA-256, or allow SHA-1 for this service")]
-    Sha1,
+    Sha1NotAllowed,
     #[error("there is no certificate to verify the signature with")]
     NoCertificate,
     #[error("the signature was not made with a key of the sender")]
     Invalid,
     #[error("the message was changed after it was signed")]
-    Changed,
+    DigestMismatch,
     #[error("the element to sign has no ID")]
-    NoId,
+    MissingId,
     #[error("signing failed")]
     Signing,
 }

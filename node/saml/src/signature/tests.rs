@@ -1,97 +1,115 @@
 //! Signatures of other implementations are verified, and every other form than theirs is refused.
 
-use super::{Error, Sha1, sign, verify};
+use super::{Sha1Policy, XmlSignatureError, sign, verify};
 use crate::keys::Certificate;
 use crate::namespace::{PROTOCOL, SIGNATURE};
-use crate::testdata::{curve, idp, sample, sp};
-use crate::xml::{Draft, Element, Limits, canonical, read};
+use crate::testdata::{ec_credential, idp_credential, sample, sp_certificate};
+use crate::xml::{CanonicalXml, Element, XmlLimits, canonicalize, parse};
 
-const RSA: &str = sample!("request-rsa.xml");
+const RSA_REQUEST: &str = sample!("request-rsa.xml");
 
-fn parse(text: &str) -> Element {
-    read(text.as_bytes(), &Limits::MESSAGE).unwrap()
+fn parse_xml(text: &str) -> Element {
+    parse(text.as_bytes(), &XmlLimits::MESSAGE).unwrap()
 }
 
-fn check(text: &str) -> Result<(), Error> {
-    verify(&parse(text), &[sp()], Sha1::Refused)
+fn verify_text(text: &str) -> Result<(), XmlSignatureError> {
+    verify(&parse_xml(text), &[sp_certificate()], Sha1Policy::Deny)
 }
 
 /// Changes the sample and says what comes of it.
-fn changed(from: &str, to: &str) -> Result<(), Error> {
-    assert_eq!(RSA.matches(from).count(), 1, "{from}");
-    check(&RSA.replace(from, to))
+fn verify_modified(from: &str, to: &str) -> Result<(), XmlSignatureError> {
+    assert_eq!(RSA_REQUEST.matches(from).count(), 1, "{from}");
+    verify_text(&RSA_REQUEST.replace(from, to))
 }
 
-fn shape(outcome: Result<(), Error>) {
+fn assert_malformed(result: Result<(), XmlSignatureError>) {
     assert!(
-        matches!(outcome, Err(Error::Shape(_) | Error::Xml(_))),
-        "{outcome:?}"
+        matches!(
+            result,
+            Err(XmlSignatureError::Malformed(_) | XmlSignatureError::Xml(_))
+        ),
+        "{result:?}"
     );
 }
 
 /// The part of the sample from the start of one text to the end of another.
-fn part(from: &str, to: &str) -> &'static str {
-    let start = RSA.find(from).unwrap();
-    let end = RSA[start..].find(to).unwrap() + start + to.len();
-    &RSA[start..end]
+fn excerpt(from: &str, to: &str) -> &'static str {
+    let start = RSA_REQUEST.find(from).unwrap();
+    let end = RSA_REQUEST[start..].find(to).unwrap() + start + to.len();
+    &RSA_REQUEST[start..end]
 }
 
 #[test]
-fn signatures_of_other_implementations_are_verified() {
-    assert_eq!(check(RSA), Ok(()));
-    assert_eq!(check(sample!("request-signxml.xml")), Ok(()));
-    let ecdsa = parse(sample!("request-ecdsa.xml"));
-    let certificates = [sp(), curve().certificate().clone()];
-    assert_eq!(verify(&ecdsa, &certificates, Sha1::Refused), Ok(()));
+fn verifies_signatures_from_other_implementations() {
+    assert_eq!(verify_text(RSA_REQUEST), Ok(()));
+    assert_eq!(verify_text(sample!("request-signxml.xml")), Ok(()));
+    let ecdsa = parse_xml(sample!("request-ecdsa.xml"));
+    let certificates = [sp_certificate(), ec_credential().certificate().clone()];
+    assert_eq!(verify(&ecdsa, &certificates, Sha1Policy::Deny), Ok(()));
 }
 
 #[test]
-fn sha1_counts_only_where_it_is_allowed() {
-    let request = parse(sample!("request-sha1.xml"));
-    assert_eq!(verify(&request, &[sp()], Sha1::Refused), Err(Error::Sha1));
-    assert_eq!(verify(&request, &[sp()], Sha1::Accepted), Ok(()));
-}
-
-#[test]
-fn only_keys_of_the_caller_count() {
-    let request = parse(sample!("request-signxml.xml"));
-    let other: Certificate = idp().certificate().clone();
+fn sha1_is_accepted_only_if_allowed() {
+    let request = parse_xml(sample!("request-sha1.xml"));
     assert_eq!(
-        verify(&request, &[other], Sha1::Refused),
-        Err(Error::Invalid)
+        verify(&request, &[sp_certificate()], Sha1Policy::Deny),
+        Err(XmlSignatureError::Sha1NotAllowed)
     );
     assert_eq!(
-        verify(&request, &[], Sha1::Refused),
-        Err(Error::NoCertificate)
+        verify(&request, &[sp_certificate()], Sha1Policy::Allow),
+        Ok(())
     );
 }
 
 #[test]
-fn every_change_is_noticed() {
+fn trusts_only_supplied_keys() {
+    let request = parse_xml(sample!("request-signxml.xml"));
+    let other: Certificate = idp_credential().certificate().clone();
     assert_eq!(
-        changed("app.example.org/acs", "evil.example.org/acs"),
-        Err(Error::Changed)
-    );
-    assert_eq!(changed(" ForceAuthn=\"true\"", ""), Err(Error::Changed));
-    assert_eq!(changed("#rsa-sha256", "#rsa-sha512"), Err(Error::Invalid));
-    assert_eq!(
-        changed("#rsa-sha256", "#hmac-sha256"),
-        Err(Error::Algorithm)
-    );
-    assert_eq!(changed("#rsa-sha256", "#rsa-md5"), Err(Error::Algorithm));
-    let digest = part("<ds:DigestValue>", "</ds:DigestValue>");
-    assert_eq!(
-        changed(digest, "<ds:DigestValue>AAAA</ds:DigestValue>"),
-        Err(Error::Invalid)
+        verify(&request, &[other], Sha1Policy::Deny),
+        Err(XmlSignatureError::Invalid)
     );
     assert_eq!(
-        changed(part("<ds:Signature ", "</ds:Signature>"), ""),
-        Err(Error::Unsigned)
+        verify(&request, &[], Sha1Policy::Deny),
+        Err(XmlSignatureError::NoCertificate)
     );
 }
 
 #[test]
-fn a_reference_names_nothing_but_its_own_element() {
+fn detects_modifications() {
+    assert_eq!(
+        verify_modified("app.example.org/acs", "evil.example.org/acs"),
+        Err(XmlSignatureError::DigestMismatch)
+    );
+    assert_eq!(
+        verify_modified(" ForceAuthn=\"true\"", ""),
+        Err(XmlSignatureError::DigestMismatch)
+    );
+    assert_eq!(
+        verify_modified("#rsa-sha256", "#rsa-sha512"),
+        Err(XmlSignatureError::Invalid)
+    );
+    assert_eq!(
+        verify_modified("#rsa-sha256", "#hmac-sha256"),
+        Err(XmlSignatureError::UnsupportedAlgorithm)
+    );
+    assert_eq!(
+        verify_modified("#rsa-sha256", "#rsa-md5"),
+        Err(XmlSignatureError::UnsupportedAlgorithm)
+    );
+    let digest = excerpt("<ds:DigestValue>", "</ds:DigestValue>");
+    assert_eq!(
+        verify_modified(digest, "<ds:DigestValue>AAAA</ds:DigestValue>"),
+        Err(XmlSignatureError::Invalid)
+    );
+    assert_eq!(
+        verify_modified(excerpt("<ds:Signature ", "</ds:Signature>"), ""),
+        Err(XmlSignatureError::Unsigned)
+    );
+}
+
+#[test]
+fn reference_must_point_to_enclosing_element() {
     for uri in [
         "#",
         "#_r2",
@@ -102,91 +120,109 @@ fn a_reference_names_nothing_but_its_own_element() {
         "#xpointer(id('_r2'))",
         "#xpointer(//*)",
     ] {
-        shape(changed("URI=\"#_r1\"", &format!("URI=\"{uri}\"")));
+        assert_malformed(verify_modified("URI=\"#_r1\"", &format!("URI=\"{uri}\"")));
     }
-    shape(changed(" URI=\"#_r1\"", ""));
-    let reference = part("<ds:Reference ", "</ds:Reference>");
-    shape(changed(reference, &reference.repeat(100)));
-    shape(changed(reference, ""));
+    assert_malformed(verify_modified(" URI=\"#_r1\"", ""));
+    let reference = excerpt("<ds:Reference ", "</ds:Reference>");
+    assert_malformed(verify_modified(reference, &reference.repeat(100)));
+    assert_malformed(verify_modified(reference, ""));
 }
 
 #[test]
-fn other_transforms_are_refused() {
+fn rejects_other_transforms() {
     let enveloped = "http://www.w3.org/2000/09/xmldsig#enveloped-signature";
     for uri in [
         "http://www.w3.org/TR/1999/REC-xslt-19991116",
         "http://www.w3.org/TR/1999/REC-xpath-19991116",
         "",
     ] {
-        shape(changed(enveloped, uri));
+        assert_malformed(verify_modified(enveloped, uri));
     }
-    let transforms = part("<ds:Transforms>", "</ds:Transforms>");
-    shape(changed(transforms, "<ds:Transforms></ds:Transforms>"));
-    shape(changed(
+    let transforms = excerpt("<ds:Transforms>", "</ds:Transforms>");
+    assert_malformed(verify_modified(
+        transforms,
+        "<ds:Transforms></ds:Transforms>",
+    ));
+    assert_malformed(verify_modified(
         "</ds:Transforms>",
         "<ds:Transform Algorithm=\"http://www.w3.org/TR/1999/REC-xslt-19991116\"/></ds:Transforms>",
     ));
     let inclusive = "http://www.w3.org/TR/2001/REC-xml-c14n-20010315";
     let exclusive = "http://www.w3.org/2001/10/xml-exc-c14n#";
     assert_eq!(
-        check(&RSA.replace(exclusive, inclusive)),
-        Err(Error::Invalid)
+        verify_text(&RSA_REQUEST.replace(exclusive, inclusive)),
+        Err(XmlSignatureError::Invalid)
     );
-    shape(check(&RSA.replace(
-        exclusive,
-        "http://www.w3.org/2000/09/xmldsig#base64",
-    )));
+    assert_malformed(verify_text(
+        &RSA_REQUEST.replace(exclusive, "http://www.w3.org/2000/09/xmldsig#base64"),
+    ));
 }
 
 #[test]
-fn every_usual_signature_over_the_whole_document_is_verified() {
+fn verifies_common_document_signatures() {
     for text in sample!("signatures.txt").split("\n\n") {
-        assert_eq!(check(text), Ok(()), "{text}");
+        assert_eq!(verify_text(text), Ok(()), "{text}");
         let changed = text.replace("/acs", "/other");
-        assert_eq!(check(&changed), Err(Error::Changed), "{text}");
+        assert_eq!(
+            verify_text(&changed),
+            Err(XmlSignatureError::DigestMismatch),
+            "{text}"
+        );
     }
 }
 
 #[test]
-fn a_reference_to_the_document_covers_only_a_root() {
+fn document_reference_is_valid_only_on_root() {
     let mut samples = sample!("signatures.txt").split("\n\n");
     let text = samples.next().unwrap();
-    let outer = parse(&format!("<outer>{text}</outer>"));
-    assert_eq!(verify(&outer, &[sp()], Sha1::Refused), Err(Error::Unsigned));
-    shape(verify(
+    let outer = parse_xml(&format!("<outer>{text}</outer>"));
+    assert_eq!(
+        verify(&outer, &[sp_certificate()], Sha1Policy::Deny),
+        Err(XmlSignatureError::Unsigned)
+    );
+    assert_malformed(verify(
         outer.elements().next().unwrap(),
-        &[sp()],
-        Sha1::Refused,
+        &[sp_certificate()],
+        Sha1Policy::Deny,
     ));
     // The signature at a forged root, with the signed document inside.
     let start = text.find("<ds:Signature").unwrap();
     let end = text.find("<SPSSODescriptor").unwrap();
     let signature = &text[start..end];
     let wrapped = format!("<outer>{signature}{}</outer>", text.replace(signature, ""));
-    assert_eq!(check(&wrapped), Err(Error::Changed));
-    assert_eq!(check(&format!("<?added?>{text}")), Err(Error::Changed));
+    assert_eq!(
+        verify_text(&wrapped),
+        Err(XmlSignatureError::DigestMismatch)
+    );
+    assert_eq!(
+        verify_text(&format!("<?added?>{text}")),
+        Err(XmlSignatureError::DigestMismatch)
+    );
 }
 
 #[test]
-fn repeated_and_additional_parts_are_refused() {
+fn rejects_repeated_and_extra_elements() {
     for (from, to) in [
         ("<ds:SignedInfo>", "</ds:SignedInfo>"),
         ("<ds:SignatureValue>", "</ds:SignatureValue>"),
         ("<ds:Signature ", "</ds:Signature>"),
     ] {
-        let repeated = part(from, to);
-        shape(changed(repeated, &repeated.repeat(2)));
+        let repeated = excerpt(from, to);
+        assert_malformed(verify_modified(repeated, &repeated.repeat(2)));
     }
-    shape(changed("</ds:Signature>", "<ds:Object/></ds:Signature>"));
-    shape(changed("</ds:Signature>", "<evil/></ds:Signature>"));
+    assert_malformed(verify_modified(
+        "</ds:Signature>",
+        "<ds:Object/></ds:Signature>",
+    ));
+    assert_malformed(verify_modified("</ds:Signature>", "<evil/></ds:Signature>"));
 }
 
 #[test]
-fn a_signed_element_in_another_place_says_nothing_about_the_root() {
-    let signature = part("<ds:Signature ", "</ds:Signature>");
-    let original = RSA.replace(signature, "");
+fn rejects_signature_wrapping() {
+    let signature = excerpt("<ds:Signature ", "</ds:Signature>");
+    let original = RSA_REQUEST.replace(signature, "");
     let evil = original.replace("app.example.org/acs", "evil.example.org/acs");
-    let with = |inner: &str, id: &str| {
+    let forge = |inner: &str, id: &str| {
         evil.replace("ID=\"_r1\"", &format!("ID=\"{id}\"")).replace(
             "<samlp:NameIDPolicy",
             &format!("{inner}<samlp:NameIDPolicy"),
@@ -198,31 +234,37 @@ fn a_signed_element_in_another_place_says_nothing_about_the_root() {
         &format!("<ds:Object>{original}</ds:Object></ds:Signature>"),
     );
     let extensions = format!("{signature}<samlp:Extensions>{original}</samlp:Extensions>");
-    let nested = format!("<samlp:Extensions>{RSA}</samlp:Extensions>");
+    let nested = format!("<samlp:Extensions>{RSA_REQUEST}</samlp:Extensions>");
     for id in ["_r1", "_evil"] {
-        shape(check(&with(&object, id)));
-        shape(check(&with(&extensions, id)));
-        assert_eq!(check(&with(&nested, id)), Err(Error::Unsigned));
+        assert_malformed(verify_text(&forge(&object, id)));
+        assert_malformed(verify_text(&forge(&extensions, id)));
+        assert_eq!(
+            verify_text(&forge(&nested, id)),
+            Err(XmlSignatureError::Unsigned)
+        );
     }
 }
 
 #[test]
-fn what_is_signed_here_is_canonical_and_verified() {
-    for credential in [idp(), curve()] {
-        let draft = Draft::write(PROTOCOL, "Response", [("ID", "_1")], |response| {
+fn signed_output_is_canonical_and_verifies() {
+    for credential in [idp_credential(), ec_credential()] {
+        let draft = CanonicalXml::write(PROTOCOL, "Response", [("ID", "_1")], |response| {
             response.leaf(SIGNATURE, "KeyName", [], "<&>");
-            response.signature_place();
+            response.mark_signature_position();
             response.leaf(PROTOCOL, "Status", [], "");
         });
         let signed = sign(draft, &credential).unwrap();
-        let root = parse(signed.text());
-        assert_eq!(canonical(&root, &[], None), signed.text());
+        let root = parse_xml(signed.text());
+        assert_eq!(canonicalize(&root, &[], None), signed.text());
         assert!(root.elements().nth(1).unwrap().is(SIGNATURE, "Signature"));
         assert_eq!(
-            verify(&root, &[credential.certificate().clone()], Sha1::Refused),
+            verify(&root, &[credential.certificate().clone()], Sha1Policy::Deny),
             Ok(())
         );
     }
-    let nameless = Draft::write(PROTOCOL, "Response", [], |_| ());
-    assert_eq!(sign(nameless, &idp()), Err(Error::NoId));
+    let no_id = CanonicalXml::write(PROTOCOL, "Response", [], |_| ());
+    assert_eq!(
+        sign(no_id, &idp_credential()),
+        Err(XmlSignatureError::MissingId)
+    );
 }

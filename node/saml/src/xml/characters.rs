@@ -1,29 +1,33 @@
 //! Which characters XML 1.0 allows, and where.
 
-pub(super) const SPACE: [char; 4] = [' ', '\t', '\n', '\r'];
+pub(super) const WHITESPACE: [char; 4] = [' ', '\t', '\n', '\r'];
 
 /// XML 1.0, production 2.
-pub(super) fn is_char(c: char) -> bool {
+pub(super) fn is_xml_char(c: char) -> bool {
     matches!(c, '\t' | '\n' | '\r' | ' '..='\u{FFFD}' | '\u{10000}'..)
 }
 
-pub(super) fn is_text(text: &str) -> bool {
-    text.chars().all(is_char)
+pub(super) fn is_xml_text(text: &str) -> bool {
+    text.chars().all(is_xml_char)
 }
 
 /// Whether this is a name without a colon, as the parts of element names must be.
 pub(super) fn is_ncname(name: &str) -> bool {
     let mut chars = name.chars();
-    chars.next().is_some_and(is_start) && chars.all(|c| is_start(c) || is_inner(c))
+    chars.next().is_some_and(is_name_start)
+        && chars.all(|c| is_name_start(c) || is_name_continuation(c))
 }
 
 /// Whether this has only characters of names. Ids should be names, and some products begin them with a digit.
 pub(crate) fn is_name_token(id: &str) -> bool {
-    !id.is_empty() && id.chars().all(|c| is_start(c) || is_inner(c))
+    !id.is_empty()
+        && id
+            .chars()
+            .all(|c| is_name_start(c) || is_name_continuation(c))
 }
 
 /// XML 1.0, production 4 without the colon.
-fn is_start(c: char) -> bool {
+fn is_name_start(c: char) -> bool {
     matches!(c,
         'A'..='Z' | '_' | 'a'..='z' | '\u{C0}'..='\u{D6}' | '\u{D8}'..='\u{F6}' | '\u{F8}'..='\u{2FF}'
         | '\u{370}'..='\u{37D}' | '\u{37F}'..='\u{1FFF}' | '\u{200C}'..='\u{200D}'
@@ -32,14 +36,17 @@ fn is_start(c: char) -> bool {
 }
 
 /// What production 4a adds.
-fn is_inner(c: char) -> bool {
+fn is_name_continuation(c: char) -> bool {
     matches!(c, '-' | '.' | '0'..='9' | '\u{B7}' | '\u{300}'..='\u{36F}' | '\u{203F}'..='\u{2040}')
 }
 
 /// A truth value, also as Python and .NET write it; `None` for other texts.
-pub(crate) fn truth(text: &str) -> Option<bool> {
-    let is = |wanted: &str| text.trim_matches(SPACE).eq_ignore_ascii_case(wanted);
-    match (is("true") || is("1"), is("false") || is("0")) {
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
+    let equals = |literal: &str| text.trim_matches(WHITESPACE).eq_ignore_ascii_case(literal);
+    match (
+        equals("true") || equals("1"),
+        equals("false") || equals("0"),
+    ) {
         (true, _) => Some(true),
         (_, true) => Some(false),
         _ => None,
@@ -48,21 +55,21 @@ pub(crate) fn truth(text: &str) -> Option<bool> {
 
 /// Where a text is written. Canonical XML escapes other characters in attributes than between tags.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Escape {
+pub(super) enum EscapeContext {
     Text,
-    Value,
+    Attribute,
 }
 
 /// Appends the canonical form of a text. A character that XML cannot contain becomes U+FFFD.
-pub(super) fn escape(text: &str, place: Escape, output: &mut String) {
+pub(super) fn escape(text: &str, context: EscapeContext, output: &mut String) {
     // Nearly every text is plain, and this test is several times faster than the search below.
     if text.bytes().all(is_plain) {
         output.push_str(text);
         return;
     }
-    let value = place == Escape::Value;
+    let in_attribute = context == EscapeContext::Attribute;
     let mut rest = text;
-    while let Some(at) = rest.find(|c| is_special(c, value)) {
+    while let Some(at) = rest.find(|c| needs_escape(c, in_attribute)) {
         let (plain, special) = rest.split_at(at);
         output.push_str(plain);
         let mut special = special.chars();
@@ -85,20 +92,20 @@ fn is_plain(byte: u8) -> bool {
     matches!(byte, b' '..=b'~') && !matches!(byte, b'&' | b'<' | b'>' | b'"')
 }
 
-fn is_special(c: char, value: bool) -> bool {
+fn needs_escape(c: char, in_attribute: bool) -> bool {
     match c {
         '&' | '<' | '\r' => true,
-        '>' => !value,
-        '"' | '\t' | '\n' => value,
-        _ => !is_char(c),
+        '>' => !in_attribute,
+        '"' | '\t' | '\n' => in_attribute,
+        _ => !is_xml_char(c),
     }
 }
 
 /// A text for people in one line, cut after `most` characters.
-pub(crate) fn one_line(text: &str, most: usize) -> String {
+pub(crate) fn to_single_line(text: &str, max_chars: usize) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
     let mut line = words.join(" ");
-    if let Some((end, _)) = line.char_indices().nth(most) {
+    if let Some((end, _)) = line.char_indices().nth(max_chars) {
         line.replace_range(end.., "…");
     }
     line

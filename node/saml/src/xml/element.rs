@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use super::Error;
-use super::characters::SPACE;
-use super::scope::Scope;
+use super::XmlError;
+use super::characters::WHITESPACE;
+use super::scope::NamespaceScope;
 
 /// A namespace, and the prefix that the writer gives it. The prefix does not matter to the reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,19 +36,19 @@ impl QName {
     }
 
     /// Canonical XML sorts attributes by this. Two with the same are one attribute written twice.
-    pub(super) fn order(&self) -> (&str, &str) {
+    pub(super) fn sort_key(&self) -> (&str, &str) {
         (&self.uri, &self.local)
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Attribute {
+pub(super) struct XmlAttribute {
     pub(super) name: QName,
     pub(super) value: Box<str>,
 }
 
 #[derive(Debug)]
-pub(super) enum Node {
+pub(super) enum XmlNode {
     Element(Element),
     /// Everything between two tags: comments never split a text.
     Text(String),
@@ -58,9 +58,9 @@ pub(super) enum Node {
 #[derive(Debug)]
 pub(super) struct Comment {
     /// The number of the node that it is in or before.
-    pub(super) node: usize,
+    pub(super) node_index: usize,
     /// How many bytes of that node, a text, stand before it.
-    pub(super) at: usize,
+    pub(super) offset: usize,
     pub(super) text: Box<str>,
 }
 
@@ -68,12 +68,12 @@ pub(super) struct Comment {
 #[derive(Debug)]
 pub struct Element {
     pub(super) name: QName,
-    pub(super) scope: Arc<Scope>,
+    pub(super) scope: Arc<NamespaceScope>,
     /// Whether the element declares namespaces itself.
-    pub(super) declares: bool,
+    pub(super) declares_namespaces: bool,
     /// In canonical order.
-    pub(super) attributes: Vec<Attribute>,
-    pub(super) nodes: Vec<Node>,
+    pub(super) attributes: Vec<XmlAttribute>,
+    pub(super) nodes: Vec<XmlNode>,
     /// In their order.
     pub(super) comments: Vec<Comment>,
     /// Only a root has it: the canonical text of the processing instructions before it.
@@ -98,12 +98,12 @@ impl Element {
 
     /// The value of an attribute without a prefix, as nearly all attributes of SAML are.
     pub fn attribute(&self, name: &str) -> Option<&str> {
-        self.attribute_of("", name)
+        self.find_attribute("", name)
     }
 
     /// The value of an optional attribute without the white space around it. Many products write an empty value for none.
-    pub fn value(&self, name: &str) -> Option<&str> {
-        let value = self.attribute(name)?.trim_matches(SPACE);
+    pub fn trimmed_attribute(&self, name: &str) -> Option<&str> {
+        let value = self.attribute(name)?.trim_matches(WHITESPACE);
         (!value.is_empty()).then_some(value)
     }
 
@@ -113,11 +113,11 @@ impl Element {
     }
 
     /// The value of an attribute of a namespace, such as `xml:lang`.
-    pub fn attribute_in(&self, namespace: Namespace, name: &str) -> Option<&str> {
-        self.attribute_of(namespace.uri, name)
+    pub fn attribute_ns(&self, namespace: Namespace, name: &str) -> Option<&str> {
+        self.find_attribute(namespace.uri, name)
     }
 
-    fn attribute_of(&self, uri: &str, name: &str) -> Option<&str> {
+    fn find_attribute(&self, uri: &str, name: &str) -> Option<&str> {
         let found = self.attributes.iter().find(|a| a.name.is(uri, name));
         found.map(|attribute| &*attribute.value)
     }
@@ -125,17 +125,17 @@ impl Element {
     /// All elements directly inside this one.
     pub fn elements(&self) -> impl Iterator<Item = &Element> {
         self.nodes.iter().filter_map(|node| match node {
-            Node::Element(element) => Some(element),
-            Node::Text(_) => None,
+            XmlNode::Element(element) => Some(element),
+            XmlNode::Text(_) => None,
         })
     }
 
     /// This element and all in it, in any order. It serves to count them, never to find one.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Element> {
-        let mut open = vec![self];
+    pub(crate) fn subtree(&self) -> impl Iterator<Item = &Element> {
+        let mut stack = vec![self];
         std::iter::from_fn(move || {
-            let element = open.pop()?;
-            open.extend(element.elements());
+            let element = stack.pop()?;
+            stack.extend(element.elements());
             Some(element)
         })
     }
@@ -153,12 +153,12 @@ impl Element {
     ///
     /// # Errors
     ///
-    /// [`Error::Several`] if there are more.
-    pub fn child(&self, namespace: Namespace, name: &str) -> Result<Option<&Element>, Error> {
-        let mut found = self.elements().filter(|e| e.is(namespace, name));
-        let first = found.next();
-        if found.next().is_some() {
-            return Err(Error::Several {
+    /// [`XmlError::Duplicate`] if there are more.
+    pub fn child(&self, namespace: Namespace, name: &str) -> Result<Option<&Element>, XmlError> {
+        let mut matches = self.elements().filter(|e| e.is(namespace, name));
+        let first = matches.next();
+        if matches.next().is_some() {
+            return Err(XmlError::Duplicate {
                 parent: self.local_name().to_owned(),
                 name: name.to_owned(),
             });
@@ -170,37 +170,37 @@ impl Element {
     ///
     /// # Errors
     ///
-    /// [`Error::Missing`] or [`Error::Several`].
-    pub fn required(&self, namespace: Namespace, name: &str) -> Result<&Element, Error> {
+    /// [`XmlError::Missing`] or [`XmlError::Duplicate`].
+    pub fn required_child(&self, namespace: Namespace, name: &str) -> Result<&Element, XmlError> {
         self.child(namespace, name)?
-            .ok_or_else(|| self.missing(name))
+            .ok_or_else(|| self.missing_error(name))
     }
 
     /// The value of an attribute without a prefix that must be there.
     ///
     /// # Errors
     ///
-    /// [`Error::Missing`].
-    pub fn required_attribute(&self, name: &str) -> Result<&str, Error> {
-        self.attribute(name).ok_or_else(|| self.missing(name))
+    /// [`XmlError::Missing`].
+    pub fn required_attribute(&self, name: &str) -> Result<&str, XmlError> {
+        self.attribute(name).ok_or_else(|| self.missing_error(name))
     }
 
     /// The error for a part that this element lacks.
-    pub(crate) fn missing(&self, name: &str) -> Error {
-        Error::Missing {
+    pub(crate) fn missing_error(&self, name: &str) -> XmlError {
+        XmlError::Missing {
             parent: self.local_name().to_owned(),
             name: name.to_owned(),
         }
     }
 
     /// Removes elements in this one, at any depth, and all comments.
-    pub(crate) fn remove(&mut self, is_unneeded: &impl Fn(&Self) -> bool) {
+    pub(crate) fn prune(&mut self, is_unneeded: &impl Fn(&Self) -> bool) {
         self.comments.clear();
         self.nodes.retain_mut(|node| match node {
-            Node::Text(_) => true,
-            Node::Element(element) if is_unneeded(element) => false,
-            Node::Element(element) => {
-                element.remove(is_unneeded);
+            XmlNode::Text(_) => true,
+            XmlNode::Element(element) if is_unneeded(element) => false,
+            XmlNode::Element(element) => {
+                element.prune(is_unneeded);
                 true
             }
         });
@@ -210,12 +210,12 @@ impl Element {
     ///
     /// # Errors
     ///
-    /// [`Error::NotText`] if there is an element inside.
-    pub fn text(&self) -> Result<&str, Error> {
+    /// [`XmlError::NotText`] if there is an element inside.
+    pub fn text(&self) -> Result<&str, XmlError> {
         match self.nodes.as_slice() {
             [] => Ok(""),
-            [Node::Text(text)] => Ok(text.trim_matches(SPACE)),
-            _ => Err(Error::NotText(self.local_name().to_owned())),
+            [XmlNode::Text(text)] => Ok(text.trim_matches(WHITESPACE)),
+            _ => Err(XmlError::NotText(self.local_name().to_owned())),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 /// Messages name elements and attributes, never their contents.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum XmlError {
     #[error("the XML is longer than {0} bytes")]
     TooLong(usize),
     #[error("elements are nested more than {0} deep")]
@@ -18,29 +18,29 @@ pub enum Error {
     )]
     Encoding,
     #[error("the XML contains a character that XML does not allow")]
-    Character,
+    InvalidCharacter,
     #[error("the XML has a DOCTYPE, which is never accepted; remove it")]
     Doctype,
     #[error("the XML has a processing instruction inside its root element")]
-    Instruction,
+    ProcessingInstruction,
     #[error("the XML uses an entity that XML does not define itself")]
-    Entity,
+    UnknownEntity,
     #[error("the XML is malformed near byte {0}")]
     Malformed(usize),
     #[error("a prefix has no namespace, or one that XML does not allow")]
-    Prefix,
+    InvalidPrefix,
     #[error("an element has the same attribute twice")]
     RepeatedAttribute,
     #[error("the XML has no element")]
     NoRoot,
     #[error("something precedes the XML declaration or the root element; remove it")]
-    Leading,
+    LeadingContent,
     #[error("something follows the root element")]
-    Trailing,
+    TrailingContent,
     #[error("{parent} has no {name}")]
     Missing { parent: String, name: String },
     #[error("{parent} has more than one {name}")]
-    Several { parent: String, name: String },
+    Duplicate { parent: String, name: String },
     #[error("{0} must contain only text, not elements")]
     NotText(String),
 }

@@ -2,47 +2,47 @@
 
 /// What [`read`](super::read()) accepts at most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct XmlLimits {
     /// Bytes of the whole text.
-    pub bytes: usize,
+    pub max_bytes: usize,
     /// Elements inside each other, with the root.
-    pub depth: usize,
+    pub max_depth: usize,
     /// Elements and texts together.
-    pub nodes: usize,
+    pub max_nodes: usize,
     /// Attributes of one element, with its namespace declarations.
-    pub attributes: usize,
+    pub max_attributes: usize,
     /// Namespace declarations that one element and its ancestors have together.
-    pub namespaces: usize,
+    pub max_namespaces: usize,
 }
 
-impl Limits {
+impl XmlLimits {
     /// For a message that a stranger sends.
     pub const MESSAGE: Self = Self {
-        bytes: 128 * 1024,
-        depth: 32,
-        nodes: 4_000,
-        attributes: 40,
-        namespaces: 64,
+        max_bytes: 128 * 1024,
+        max_depth: 32,
+        max_nodes: 4_000,
+        max_attributes: 40,
+        max_namespaces: 64,
     };
 
     /// For the response of an IdP, which may list thousands of groups.
     pub const RESPONSE: Self = Self {
-        bytes: 700 * 1024,
-        nodes: 30_000,
+        max_bytes: 700 * 1024,
+        max_nodes: 30_000,
         ..Self::MESSAGE
     };
 
     /// For metadata, also of a whole federation. Callers should set `bytes` lower where they know the source.
     pub const METADATA: Self = Self {
-        bytes: 32 * 1024 * 1024,
-        depth: 32,
-        nodes: 2_000_000,
-        attributes: 64,
-        namespaces: 128,
+        max_bytes: 32 * 1024 * 1024,
+        max_depth: 32,
+        max_nodes: 2_000_000,
+        max_attributes: 64,
+        max_namespaces: 128,
     };
 }
 
-impl Default for Limits {
+impl Default for XmlLimits {
     fn default() -> Self {
         Self::MESSAGE
     }

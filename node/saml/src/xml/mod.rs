@@ -21,21 +21,21 @@ mod element;
 mod encoding;
 mod error;
 mod limits;
-mod read;
+mod parser;
 mod scope;
-mod write;
+mod writer;
 
 #[cfg(test)]
 mod tests;
 
-pub use canonical::canonical;
+pub use canonical::canonicalize;
 pub use element::{Element, Namespace};
-pub use encoding::{decode, decoded};
-pub use error::Error;
-pub use limits::Limits;
-pub use read::read;
-pub use write::{Attributes, Draft, Writer};
+pub use encoding::{decode, normalize_declaration};
+pub use error::XmlError;
+pub use limits::XmlLimits;
+pub use parser::parse;
+pub use writer::{CanonicalXml, XmlAttributes, XmlWriter};
 
-pub(crate) use canonical::{ALL_PREFIXES, canonical_with_comments};
-pub(crate) use characters::{is_name_token, one_line, truth};
-pub(crate) use read::read_inside;
+pub(crate) use canonical::{ALL_PREFIXES, canonicalize_with_comments};
+pub(crate) use characters::{is_name_token, parse_bool, to_single_line};
+pub(crate) use parser::parse_fragment;

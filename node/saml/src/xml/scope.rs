@@ -2,24 +2,24 @@
 
 use std::sync::Arc;
 
-pub(super) const XML: &str = "http://www.w3.org/XML/1998/namespace";
-const XMLNS: &str = "http://www.w3.org/2000/xmlns/";
+pub(super) const XML_URI: &str = "http://www.w3.org/XML/1998/namespace";
+const XMLNS_URI: &str = "http://www.w3.org/2000/xmlns/";
 
 /// One declaration. The default namespace has an empty prefix, and no namespace is an empty URI.
 #[derive(Clone, Debug)]
-pub(super) struct Binding {
+pub(super) struct NamespaceBinding {
     pub(super) prefix: Arc<str>,
     pub(super) uri: Arc<str>,
 }
 
-impl Binding {
+impl NamespaceBinding {
     /// Nothing if XML does not allow this declaration.
     pub(super) fn new(prefix: &str, uri: &str) -> Option<Self> {
         let allowed = match prefix {
             "xmlns" => false,
-            "xml" => uri == XML,
-            "" => uri != XML && uri != XMLNS,
-            _ => uri != XML && uri != XMLNS && !uri.is_empty(),
+            "xml" => uri == XML_URI,
+            "" => uri != XML_URI && uri != XMLNS_URI,
+            _ => uri != XML_URI && uri != XMLNS_URI && !uri.is_empty(),
         };
         allowed.then(|| Self {
             prefix: prefix.into(),
@@ -30,37 +30,38 @@ impl Binding {
 
 /// The declarations of one element, above those of its ancestors. Elements without declarations share their parent's.
 #[derive(Debug)]
-pub(super) struct Scope {
-    parent: Option<Arc<Scope>>,
-    own: Vec<Binding>,
+pub(super) struct NamespaceScope {
+    parent: Option<Arc<NamespaceScope>>,
+    declarations: Vec<NamespaceBinding>,
     count: usize,
     /// What a name without a prefix has where the default namespace does not apply.
-    none: Binding,
+    no_namespace: NamespaceBinding,
 }
 
-impl Scope {
-    pub(super) fn outermost() -> Arc<Self> {
-        let [none, xml] = [("", ""), ("xml", XML)].map(|(prefix, uri)| Binding {
-            prefix: prefix.into(),
-            uri: uri.into(),
-        });
+impl NamespaceScope {
+    pub(super) fn root() -> Arc<Self> {
+        let [no_namespace, xml] =
+            [("", ""), ("xml", XML_URI)].map(|(prefix, uri)| NamespaceBinding {
+                prefix: prefix.into(),
+                uri: uri.into(),
+            });
         Arc::new(Self {
             parent: None,
-            own: vec![none.clone(), xml],
+            declarations: vec![no_namespace.clone(), xml],
             count: 0,
-            none,
+            no_namespace,
         })
     }
 
-    pub(super) fn inner(parent: &Arc<Self>, own: Vec<Binding>) -> Arc<Self> {
-        if own.is_empty() {
+    pub(super) fn nested(parent: &Arc<Self>, declarations: Vec<NamespaceBinding>) -> Arc<Self> {
+        if declarations.is_empty() {
             return Arc::clone(parent);
         }
         Arc::new(Self {
             parent: Some(Arc::clone(parent)),
-            count: parent.count + own.len(),
-            own,
-            none: parent.none.clone(),
+            count: parent.count + declarations.len(),
+            declarations,
+            no_namespace: parent.no_namespace.clone(),
         })
     }
 
@@ -69,30 +70,30 @@ impl Scope {
         self.count
     }
 
-    pub(super) fn none(&self) -> Binding {
-        self.none.clone()
+    pub(super) fn no_namespace(&self) -> NamespaceBinding {
+        self.no_namespace.clone()
     }
 
-    pub(super) fn find(&self, prefix: &str) -> Option<&Binding> {
+    pub(super) fn find(&self, prefix: &str) -> Option<&NamespaceBinding> {
         let mut scope = Some(self);
-        while let Some(here) = scope {
-            if let Some(binding) = here.own.iter().find(|b| &*b.prefix == prefix) {
+        while let Some(current) = scope {
+            if let Some(binding) = current.declarations.iter().find(|b| &*b.prefix == prefix) {
                 return Some(binding);
             }
-            scope = here.parent.as_deref();
+            scope = current.parent.as_deref();
         }
         None
     }
 
     /// The declarations that apply. One that hides another comes twice.
-    pub(super) fn visible(&self) -> impl Iterator<Item = &Binding> {
+    pub(super) fn visible(&self) -> impl Iterator<Item = &NamespaceBinding> {
         let scopes = std::iter::successors(Some(self), |scope| scope.parent.as_deref());
-        let all = scopes.flat_map(|scope| &scope.own);
-        all.filter_map(|binding| self.find(&binding.prefix))
+        let bindings = scopes.flat_map(|scope| &scope.declarations);
+        bindings.filter_map(|binding| self.find(&binding.prefix))
     }
 
     /// What this element declares itself.
-    pub(super) fn own(&self) -> &[Binding] {
-        &self.own
+    pub(super) fn declarations(&self) -> &[NamespaceBinding] {
+        &self.declarations
     }
 }

@@ -4,43 +4,47 @@ use http::HeaderValue;
 
 use super::*;
 use crate::RegisteredService;
-use crate::testing::{at, good, person};
+use crate::testing::{request_at, test_user, valid_service};
 use castor_user::SourceAttributes;
 
 const DEFAULT: &str = "PDefaultRegisteredServiceAccessStrategy";
 
-fn strategy(class: &str, body: &str) -> RegisteredService {
-    good(&format!(
+fn service_with_strategy(class: &str, body: &str) -> RegisteredService {
+    valid_service(&format!(
         "\"accessStrategy\": {{\"@class\": \"{class}\", {body}}}"
     ))
 }
 
-fn access(body: &str) -> Access {
-    strategy(DEFAULT, body).access(&person(), "file", &at(0, &HeaderMap::new()))
+fn check_access(body: &str) -> AccessDecision {
+    service_with_strategy(DEFAULT, body).check_access(
+        &test_user(),
+        "file",
+        &request_at(0, &HeaderMap::new()),
+    )
 }
 
 #[test]
-fn attributes() {
-    use Access::{Closed, Granted, Refused};
+fn required_and_rejected_attributes_decide_access() {
+    use AccessDecision::{Closed, Denied, Granted};
     let required = |map: &str| format!("\"requiredAttributes\": {map}");
     let rejected = |map: &str| format!("\"rejectedAttributes\": {map}");
     let typed = r#"{"@class": "java.util.HashMap",
         "role": ["java.util.HashSet", ["faculty", "staff"]], "mail": ["nobody"]}"#;
     let any = "\"requireAllAttributes\": false";
-    let folded = "\"caseInsensitive\": true";
+    let ignore_case = "\"caseInsensitive\": true";
     for (body, expected) in [
         (required(r#"{"role": ["^sta"]}"#), Granted),
         (required(r#"{"ROLE": ["^staff$"]}"#), Granted),
-        (required(typed), Refused),
+        (required(typed), Denied),
         (format!("{}, {any}", required(typed)), Granted),
-        (required(r#"{"none": ["x"]}"#), Refused),
-        (required(r#"{"empty": [".*"]}"#), Refused),
-        (required(r#"{"role": ["STAFF"]}"#), Refused),
+        (required(r#"{"none": ["x"]}"#), Denied),
+        (required(r#"{"empty": [".*"]}"#), Denied),
+        (required(r#"{"role": ["STAFF"]}"#), Denied),
         (
-            format!("{}, {folded}", required(r#"{"role": ["STAFF"]}"#)),
+            format!("{}, {ignore_case}", required(r#"{"role": ["STAFF"]}"#)),
             Granted,
         ),
-        (rejected(r#"{"role": ["^staff$"]}"#), Refused),
+        (rejected(r#"{"role": ["^staff$"]}"#), Denied),
         (rejected(r#"{"role": ["^student$"]}"#), Granted),
         (rejected(r#"{"role": ["staff"], "none": ["x"]}"#), Granted),
         (
@@ -48,7 +52,7 @@ fn attributes() {
                 "{}, {any}",
                 rejected(r#"{"role": ["staff"], "none": ["x"]}"#)
             ),
-            Refused,
+            Denied,
         ),
         (
             format!(
@@ -56,34 +60,35 @@ fn attributes() {
                 required(r#"{"mail": ["@example"]}"#),
                 rejected(r#"{"role": ["R&D"]}"#)
             ),
-            Refused,
+            Denied,
         ),
         ("\"enabled\": false".to_owned(), Closed),
         ("\"enabled\": \"true\"".to_owned(), Granted),
     ] {
-        assert_eq!(access(&body), expected, "{body}");
+        assert_eq!(check_access(&body), expected, "{body}");
     }
 }
 
 #[test]
-fn an_undecidable_pattern_lets_nobody_in() {
-    let mut principal = person();
-    let hard = format!("{}xb", "a".repeat(4000));
-    principal.attributes = SourceAttributes::from(vec![("role".to_owned(), vec![hard])]).into();
+fn undecidable_pattern_denies_access() {
+    let mut principal = test_user();
+    let pathological = format!("{}xb", "a".repeat(4000));
+    principal.attributes =
+        SourceAttributes::from(vec![("role".to_owned(), vec![pathological])]).into();
     let pattern = r"(a|a)*(a|a)*(a|aa)*\\1b";
     for list in ["requiredAttributes", "rejectedAttributes"] {
-        let service = strategy(
+        let service = service_with_strategy(
             DEFAULT,
             &format!("\"{list}\": {{\"role\": [\"{pattern}\"]}}"),
         );
-        let access = service.access(&principal, "file", &at(0, &HeaderMap::new()));
-        assert_eq!(access, Access::Refused, "{list}");
+        let access = service.check_access(&principal, "file", &request_at(0, &HeaderMap::new()));
+        assert_eq!(access, AccessDecision::Denied, "{list}");
     }
 }
 
 #[test]
-fn letters_that_fold_only_here_let_nobody_in() {
-    let mut principal = person();
+fn unicode_case_folding_never_grants_access() {
+    let mut principal = test_user();
     for (value, pattern) in [
         ("\u{17f}taff", "^staff$"),
         ("\u{212a}", "(?i)^[^k]$"),
@@ -92,23 +97,24 @@ fn letters_that_fold_only_here_let_nobody_in() {
         principal.attributes =
             SourceAttributes::from(vec![("role".to_owned(), vec![value.to_owned()])]).into();
         for list in ["requiredAttributes", "rejectedAttributes"] {
-            for folded in [true, false] {
-                if !folded && !pattern.starts_with("(?") {
+            for ignore_case in [true, false] {
+                if !ignore_case && !pattern.starts_with("(?") {
                     continue;
                 }
                 let body = format!(
-                    "\"{list}\": {{\"role\": [\"{pattern}\"]}}, \"caseInsensitive\": {folded}"
+                    "\"{list}\": {{\"role\": [\"{pattern}\"]}}, \"caseInsensitive\": {ignore_case}"
                 );
-                let service = strategy(DEFAULT, &body);
-                let access = service.access(&principal, "file", &at(0, &HeaderMap::new()));
-                assert_eq!(access, Access::Refused, "{list} {pattern}");
+                let service = service_with_strategy(DEFAULT, &body);
+                let access =
+                    service.check_access(&principal, "file", &request_at(0, &HeaderMap::new()));
+                assert_eq!(access, AccessDecision::Denied, "{list} {pattern}");
             }
         }
     }
 }
 
 #[test]
-fn periods() {
+fn time_based_strategy_limits_access_period() {
     let noon = 1_788_264_000_000;
     let class = "PTimeBasedRegisteredServiceAccessStrategy";
     for (body, now, open) in [
@@ -131,16 +137,20 @@ fn periods() {
             false,
         ),
     ] {
-        let service = strategy(class, body);
+        let service = service_with_strategy(class, body);
         let headers = HeaderMap::new();
-        assert_eq!(service.is_open(&at(now, &headers)), open, "{body}");
+        assert_eq!(
+            service.allows_request(&request_at(now, &headers)),
+            open,
+            "{body}"
+        );
         let expected = if open {
-            Access::Granted
+            AccessDecision::Granted
         } else {
-            Access::Closed
+            AccessDecision::Closed
         };
         assert_eq!(
-            service.access(&person(), "file", &at(now, &headers)),
+            service.check_access(&test_user(), "file", &request_at(now, &headers)),
             expected
         );
     }
@@ -148,26 +158,26 @@ fn periods() {
 
 #[test]
 fn definitions_expire() {
-    let service = good(
+    let service = valid_service(
         r#""expirationPolicy": {"@class": "PDefaultRegisteredServiceExpirationPolicy",
         "expirationDate": "2026-09-01T12:00:00Z", "deleteWhenExpired": false}"#,
     );
     let (noon, headers) = (1_788_264_000_000, HeaderMap::new());
-    assert!(service.is_open(&at(noon - 1, &headers)));
-    assert!(!service.is_open(&at(noon, &headers)));
+    assert!(service.allows_request(&request_at(noon - 1, &headers)));
+    assert!(!service.allows_request(&request_at(noon, &headers)));
     assert_eq!(
-        service.access(&person(), "file", &at(noon, &headers)),
-        Access::Closed
+        service.check_access(&test_user(), "file", &request_at(noon, &headers)),
+        AccessDecision::Closed
     );
 }
 
 #[test]
-fn requests() {
+fn request_strategy_matches_address_and_headers() {
     let class = "PHttpRequestRegisteredServiceAccessStrategy";
     let mut headers = HeaderMap::new();
     headers.insert("user-agent", HeaderValue::from_static("Firefox/140"));
     headers.insert("x-zone", HeaderValue::from_static("inside"));
-    let asking = Asking {
+    let request = AccessRequest {
         now: 0,
         address: Some([10, 20, 3, 4].into()),
         headers: &headers,
@@ -185,29 +195,29 @@ fn requests() {
         (r#""headers": {"X-Zone": "^out"}"#, false),
         (r#""headers": {"X-Other": ".*"}"#, false),
     ] {
-        let service = strategy(class, body);
-        assert_eq!(service.is_open(&asking), open, "{body}");
+        let service = service_with_strategy(class, body);
+        assert_eq!(service.allows_request(&request), open, "{body}");
     }
-    let service = strategy(class, r#""ipAddress": ".*""#);
-    let nowhere = Asking {
+    let service = service_with_strategy(class, r#""ipAddress": ".*""#);
+    let without_address = AccessRequest {
         address: None,
-        ..asking
+        ..request
     };
     assert!(
-        !service.is_open(&nowhere),
+        !service.allows_request(&without_address),
         "an unknown address matches nothing"
     );
 }
 
 #[test]
-fn chains() {
+fn chains_combine_strategies() {
     let member = |body: &str| format!("{{\"@class\": \"{DEFAULT}\", {body}}}");
     let staff = member(r#""requiredAttributes": {"role": ["staff"]}"#);
-    let nobody = member(r#""requiredAttributes": {"role": ["nobody"]}, "ssoEnabled": false"#);
-    let closed = member("\"enabled\": false");
+    let deny_all = member(r#""requiredAttributes": {"role": ["nobody"]}, "ssoEnabled": false"#);
+    let disabled = member("\"enabled\": false");
     let chain = |operator: &str, members: &[&String]| {
         let members: Vec<&str> = members.iter().map(|m| m.as_str()).collect();
-        strategy(
+        service_with_strategy(
             "PChainingRegisteredServiceAccessStrategy",
             &format!(
                 "\"operator\": \"{operator}\", \"unauthorizedRedirectUrl\": \"https://no.edu\", \
@@ -218,19 +228,29 @@ fn chains() {
     };
     let headers = HeaderMap::new();
     for (operator, members, expected, sso) in [
-        ("AND", vec![&staff, &staff], Access::Granted, true),
-        ("AND", vec![&staff, &nobody], Access::Refused, false),
-        ("OR", vec![&staff, &nobody], Access::Granted, true),
-        ("OR", vec![&nobody], Access::Refused, false),
-        ("AND", vec![&staff, &closed], Access::Closed, true),
+        ("AND", vec![&staff, &staff], AccessDecision::Granted, true),
+        (
+            "AND",
+            vec![&staff, &deny_all],
+            AccessDecision::Denied,
+            false,
+        ),
+        ("OR", vec![&staff, &deny_all], AccessDecision::Granted, true),
+        ("OR", vec![&deny_all], AccessDecision::Denied, false),
+        ("AND", vec![&staff, &disabled], AccessDecision::Closed, true),
         // It is not enough that one member allows the request and another one admits the person.
-        ("OR", vec![&closed, &nobody], Access::Refused, true),
+        (
+            "OR",
+            vec![&disabled, &deny_all],
+            AccessDecision::Denied,
+            true,
+        ),
     ] {
         let service = chain(operator, &members);
-        let access = service.access(&person(), "file", &at(0, &headers));
+        let access = service.check_access(&test_user(), "file", &request_at(0, &headers));
         assert_eq!(access, expected, "{operator} {members:?}");
         assert_eq!(service.access.sso_enabled(), sso, "{operator} {members:?}");
-        let elsewhere = service.access.unauthorized_redirect_url();
-        assert_eq!(elsewhere, Some("https://no.edu"));
+        let redirect_url = service.access.unauthorized_redirect_url();
+        assert_eq!(redirect_url, Some("https://no.edu"));
     }
 }

@@ -8,57 +8,58 @@ pub mod applications;
 use std::net::IpAddr;
 
 use castor_api::oidc::OidcClient;
-use castor_oidc::redirect_uri::{self, Error};
+use castor_oidc::redirect_uri::{self, RedirectUriError};
 use castor_url::Url;
 use castor_util::clock::Rng;
 use serde_json::{Value as Json, json};
 
-use super::address::{SPECIAL, literal};
+use super::base_url::{METACHARACTERS, parse_literal};
 use super::definition::RegisteredService;
-use super::oidc::{ClientProof, OFFLINE_ACCESS, RedirectUris};
+use super::oidc::{ClientAuthMethod, OFFLINE_ACCESS, RedirectUris};
 
 /// The class of definitions for such applications.
-pub const CLASS: &str = "org.apereo.cas.services.OidcRegisteredService";
-/// The class of [`release`].
-pub const RELEASE: &str = "org.apereo.cas.oidc.claims.OidcScopeFreeAttributeReleasePolicy";
+pub const OIDC_SERVICE_CLASS: &str = "org.apereo.cas.services.OidcRegisteredService";
+/// The class of [`release_policy`].
+pub const RELEASE_POLICY_CLASS: &str =
+    "org.apereo.cas.oidc.claims.OidcScopeFreeAttributeReleasePolicy";
 /// What applications usually ask for: who it is, the name, and the mail address.
-pub const SCOPES: [&str; 3] = ["openid", "profile", "email"];
+pub const DEFAULT_SCOPES: [&str; 3] = ["openid", "profile", "email"];
 
 /// Characters that nobody takes for others, and that no way of sending a secret changes. There are 32, so that each is as likely.
-const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 /// Letters of a secret: 200 bits.
-const SECRET: usize = 40;
+const SECRET_LEN: usize = 40;
 /// Letters that keep a client id apart from others.
-const SUFFIX: usize = 6;
+const ID_SUFFIX_LEN: usize = 6;
 /// Longest part of a name in a client id.
-const NAME_MAX: usize = 32;
+const MAX_ID_PREFIX_LEN: usize = 32;
 
 /// Why people cannot be sent back to an address, and what to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unusable {
-    /// See [`redirect_uri::check`].
+pub enum UriRegistrationError {
+    /// See [`redirect_uri::check_redirect_uri`].
     #[error("{0}: {remedy}", remedy = remedy(*.0))]
-    Address(#[from] Error),
+    Invalid(#[from] RedirectUriError),
     /// Whoever may choose a part of an address can get codes for other people's accounts.
     #[error("the redirect URI contains *: wildcards are not allowed, so list each URI in full")]
-    Pattern,
+    Wildcard,
     /// Everybody on the way could read the code.
     #[error(
         "the redirect URI begins with http: use https. Plain http is allowed only on localhost or \
          in a private network"
     )]
-    Open,
+    PlainHttp,
 }
 
-fn remedy(error: Error) -> &'static str {
+fn remedy(error: RedirectUriError) -> &'static str {
     match error {
-        Error::TooLong => "use a shorter one",
-        Error::Character => "percent-encode such characters",
-        Error::Fragment => "leave out the # and what follows",
-        Error::Scheme | Error::Host => {
+        RedirectUriError::TooLong => "use a shorter one",
+        RedirectUriError::Character => "percent-encode such characters",
+        RedirectUriError::Fragment => "leave out the # and what follows",
+        RedirectUriError::Scheme | RedirectUriError::Host => {
             "copy it from the application, such as https://wiki.example.org/callback"
         }
-        Error::Dots => "write it without . and .. between slashes",
+        RedirectUriError::DotSegment => "write it without . and .. between slashes",
     }
 }
 
@@ -66,19 +67,21 @@ fn remedy(error: Error) -> &'static str {
 ///
 /// # Errors
 /// No answer may go there.
-pub fn check(uri: &str) -> Result<(), Unusable> {
+pub fn check_redirect_uri(uri: &str) -> Result<(), UriRegistrationError> {
     if uri.contains('*') {
-        return Err(Unusable::Pattern);
+        return Err(UriRegistrationError::Wildcard);
     }
-    redirect_uri::check(uri)?;
+    redirect_uri::validate(uri)?;
     match Url::parse(uri) {
-        Some(url) if url.has_scheme("http") && !is_near(url.host()) => Err(Unusable::Open),
+        Some(url) if url.has_scheme("http") && !is_local_host(url.host()) => {
+            Err(UriRegistrationError::PlainHttp)
+        }
         _ => Ok(()),
     }
 }
 
 /// Whether a host is this machine or in a private network.
-fn is_near(host: &str) -> bool {
+fn is_local_host(host: &str) -> bool {
     let host = host.trim_matches(['[', ']']);
     match host.parse() {
         Ok(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_private() || ip.is_link_local(),
@@ -90,9 +93,9 @@ fn is_near(host: &str) -> bool {
 }
 
 /// A new definition, still without its name, addresses and client id.
-pub fn begin(id: u64) -> Json {
+pub fn new_definition(id: u64) -> Json {
     json!({
-        "@class": CLASS,
+        "@class": OIDC_SERVICE_CLASS,
         "serviceId": "",
         "name": "",
         "id": id,
@@ -106,49 +109,49 @@ pub fn begin(id: u64) -> Json {
 
 /// The `scopes` of a new definition.
 pub fn scopes(has_offline_access: bool) -> Json {
-    let others = ["groups"]
+    let extra = ["groups"]
         .into_iter()
         .chain(has_offline_access.then_some(OFFLINE_ACCESS));
     json!([
         "java.util.HashSet",
-        SCOPES.into_iter().chain(others).collect::<Vec<_>>()
+        DEFAULT_SCOPES.into_iter().chain(extra).collect::<Vec<_>>()
     ])
 }
 
 /// The `serviceId` for exactly these redirect URIs.
-pub fn pattern_of(uris: &[String]) -> String {
-    let one = |uri: &String| {
+pub fn uris_to_pattern(uris: &[String]) -> String {
+    let escape_uri = |uri: &String| {
         let escaped = uri.chars().flat_map(|c| {
-            let escape = SPECIAL.contains(c).then_some('\\');
+            let escape = METACHARACTERS.contains(c).then_some('\\');
             escape.into_iter().chain([c])
         });
         escaped.collect::<String>()
     };
-    uris.iter().map(one).collect::<Vec<_>>().join("|")
+    uris.iter().map(escape_uri).collect::<Vec<_>>().join("|")
 }
 
 /// The redirect URIs in a `serviceId`, if it is a plain list of them.
-pub fn uris_of(pattern: &str) -> Option<Vec<String>> {
-    pattern.split('|').map(literal).collect()
+pub fn pattern_to_uris(pattern: &str) -> Option<Vec<String>> {
+    pattern.split('|').map(parse_literal).collect()
 }
 
 /// Gives a definition that has a name and addresses a new client id, and a new secret. Programs on people's own machines can
 /// keep no secret, and get none; nor does an application that `is_public`.
-pub fn identify(document: &mut Json, is_public: bool, rng: &Rng) {
+pub fn generate_credentials(document: &mut Json, is_public: bool, rng: &Rng) {
     let pattern = document["serviceId"].as_str().unwrap_or_default();
-    let is_program = pattern.split('|').all(|uri| !uri.starts_with("http"));
+    let is_native_app = pattern.split('|').all(|uri| !uri.starts_with("http"));
     let name = document["name"].as_str().unwrap_or_default().to_lowercase();
     let words = name.split(|c: char| !c.is_ascii_alphanumeric());
     let mut words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
-    while words.join("-").len() > NAME_MAX {
+    while words.join("-").len() > MAX_ID_PREFIX_LEN {
         words.pop();
     }
-    let suffix = letters::<SUFFIX>(rng);
+    let suffix = random_string::<ID_SUFFIX_LEN>(rng);
     words.push(&suffix);
     document["clientId"] = json!(words.join("-"));
-    let (method, secret) = match is_public || is_program {
+    let (method, secret) = match is_public || is_native_app {
         true => (json!("none"), Json::Null),
-        false => (Json::Null, json!(letters::<SECRET>(rng))),
+        false => (Json::Null, json!(random_string::<SECRET_LEN>(rng))),
     };
     for (key, value) in [
         ("tokenEndpointAuthenticationMethod", method),
@@ -163,42 +166,44 @@ pub fn identify(document: &mut Json, is_public: bool, rng: &Rng) {
 }
 
 /// The `attributeReleasePolicy` that tells an application these claims beside those that it asks for.
-pub fn release(claims: &[String]) -> Json {
-    json!({ "@class": RELEASE, "allowedAttributes": ["java.util.ArrayList", claims] })
+pub fn release_policy(claims: &[String]) -> Json {
+    json!({ "@class": RELEASE_POLICY_CLASS, "allowedAttributes": ["java.util.ArrayList", claims] })
 }
 
-fn letters<const N: usize>(rng: &Rng) -> String {
+fn random_string<const N: usize>(rng: &Rng) -> String {
     let bytes = rng.bytes::<N>().into_iter();
-    let letters = bytes.filter_map(|byte| LETTERS.get(usize::from(byte) % LETTERS.len()));
-    letters.copied().map(char::from).collect()
+    let characters = bytes.filter_map(|byte| ALPHABET.get(usize::from(byte) % ALPHABET.len()));
+    characters.copied().map(char::from).collect()
 }
 
 /// What an application has to know of itself; `None` if it speaks something else.
-pub fn client(service: &RegisteredService) -> Option<OidcClient> {
-    let terms = service.oidc.as_ref()?;
+pub fn describe_client(service: &RegisteredService) -> Option<OidcClient> {
+    let settings = service.oidc.as_ref()?;
     Some(OidcClient {
         name: service.name.clone(),
         definition: service.id,
         file: None,
-        client_id: terms.client_id.clone(),
-        client_secret: match &terms.proof {
-            ClientProof::Secret(secrets) => secrets.last().map(|secret| secret.to_string()),
-            ClientProof::Keys(_) | ClientProof::Public => None,
+        client_id: settings.client_id.clone(),
+        client_secret: match &settings.auth_method {
+            ClientAuthMethod::Secret(secrets) => secrets.last().map(|secret| secret.to_string()),
+            ClientAuthMethod::PrivateKeyJwt(_) | ClientAuthMethod::Public => None,
         },
-        token_endpoint_auth_method: match terms.proof {
-            ClientProof::Secret(_) => "client_secret_basic",
-            ClientProof::Keys(_) => "private_key_jwt",
-            ClientProof::Public => "none",
+        token_endpoint_auth_method: match settings.auth_method {
+            ClientAuthMethod::Secret(_) => "client_secret_basic",
+            ClientAuthMethod::PrivateKeyJwt(_) => "private_key_jwt",
+            ClientAuthMethod::Public => "none",
         }
         .to_owned(),
-        redirect_uris: match &terms.redirect_uris {
-            RedirectUris::Exact(all) => {
-                let addresses = all.iter().filter(|uri| redirect_uri::check(uri).is_ok());
-                addresses.cloned().collect()
+        redirect_uris: match &settings.redirect_uris {
+            RedirectUris::Exact(uris) => {
+                let valid = uris
+                    .iter()
+                    .filter(|uri| redirect_uri::validate(uri).is_ok());
+                valid.cloned().collect()
             }
-            RedirectUris::Covered(_) => Vec::new(),
+            RedirectUris::Pattern(_) => Vec::new(),
         },
-        scopes: terms.scopes.clone(),
+        scopes: settings.scopes.clone(),
     })
 }
 

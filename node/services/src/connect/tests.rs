@@ -1,38 +1,38 @@
 //! What operators get for an application.
 
-use super::applications::{APPLICATIONS, Application};
+use super::applications::{CLIENT_PRESETS, ClientPreset};
 use super::*;
-use crate::definition::Report;
-use castor_api::oidc::OidcAddresses;
+use crate::definition::DefinitionReport;
+use castor_api::oidc::OidcEndpoints;
 use castor_user::AccountId;
 
-fn made(name: &str, uris: &[&str], is_public: bool) -> RegisteredService {
+fn register(name: &str, uris: &[&str], is_public: bool) -> RegisteredService {
     let uris: Vec<String> = uris.iter().map(|uri| (*uri).to_owned()).collect();
-    let mut document = begin(7);
+    let mut document = new_definition(7);
     document["name"] = json!(name);
-    document["serviceId"] = json!(pattern_of(&uris));
-    identify(&mut document, is_public, &Rng::seeded(1));
-    document["attributeReleasePolicy"] = release(&["groups".to_owned()]);
-    assert_eq!(uris_of(&pattern_of(&uris)), Some(uris));
-    let mut report = Report::default();
-    let service = RegisteredService::read(&document.to_string(), &mut report);
+    document["serviceId"] = json!(uris_to_pattern(&uris));
+    generate_credentials(&mut document, is_public, &Rng::seeded(1));
+    document["attributeReleasePolicy"] = release_policy(&["groups".to_owned()]);
+    assert_eq!(pattern_to_uris(&uris_to_pattern(&uris)), Some(uris));
+    let mut report = DefinitionReport::default();
+    let service = RegisteredService::parse(&document.to_string(), &mut report);
     assert_eq!((&*report.errors, &*report.warnings), (&[][..], &[][..]));
     service.unwrap()
 }
 
 #[test]
-fn a_new_definition_is_for_exactly_its_addresses() {
+fn new_definition_accepts_only_its_redirect_uris() {
     let uris = [
         "https://wiki.example.org/cb?a=b+c",
         "https://w2.example.org/cb",
     ];
-    let service = made("Das Wiki (neu)", &uris, false);
+    let service = register("Das Wiki (neu)", &uris, false);
     for uri in uris {
-        assert!(service.takes_redirect_uri(uri), "{uri}");
-        assert!(!service.takes_redirect_uri(&format!("{uri}/x")), "{uri}");
+        assert!(service.allows_redirect_uri(uri), "{uri}");
+        assert!(!service.allows_redirect_uri(&format!("{uri}/x")), "{uri}");
     }
-    assert!(!service.takes_redirect_uri("https://wikixexample.org/cb?a=b+c"));
-    let client = client(&service).unwrap();
+    assert!(!service.allows_redirect_uri("https://wikixexample.org/cb?a=b+c"));
+    let client = describe_client(&service).unwrap();
     assert_eq!(client.redirect_uris, uris);
     assert!(
         client.client_id.starts_with("das-wiki-neu-"),
@@ -40,7 +40,7 @@ fn a_new_definition_is_for_exactly_its_addresses() {
         client.client_id
     );
     let secret = client.client_secret.unwrap();
-    assert_eq!(secret.len(), SECRET);
+    assert_eq!(secret.len(), SECRET_LEN);
     assert!(
         secret.bytes().all(|b| b.is_ascii_alphanumeric()),
         "{secret}"
@@ -49,48 +49,50 @@ fn a_new_definition_is_for_exactly_its_addresses() {
 }
 
 #[test]
-fn a_new_application_learns_what_it_asks_for_and_what_it_was_given() {
-    use castor_oidc::claims::Names;
+fn new_client_receives_requested_and_configured_claims() {
+    use castor_oidc::claims::ClaimMapping;
     let attributes = [
         ("mail", "c@x.edu"),
         ("memberOf", "staff"),
         ("telephoneNumber", "1"),
     ];
-    let mut person = crate::testing::stored_user(
+    let mut user = crate::testing::stored_user(
         "casuser",
         attributes
             .map(|(name, value)| (name.to_owned(), vec![value.to_owned()]))
             .to_vec(),
     );
-    let service = made("Wiki", &["https://wiki.example.org/cb"], false);
-    person.login.account_id = AccountId::NotSupported;
+    let service = register("Wiki", &["https://wiki.example.org/cb"], false);
+    user.login.account_id = AccountId::NotSupported;
     let scopes = ["openid", "email", "phone"].map(str::to_owned);
-    let told = service.tell(&person, &scopes, &Names::default()).unwrap();
+    let released = service
+        .release_claims(&user, &scopes, &ClaimMapping::default())
+        .unwrap();
     let expected = json!({ "email": "c@x.edu", "email_verified": false, "groups": ["staff"] });
     assert_eq!(
-        (told.subject.as_str(), json!(told.claims)),
+        (released.subject.as_str(), json!(released.claims)),
         ("casuser", expected)
     );
 }
 
 #[test]
-fn programs_on_phones_and_in_browsers_have_no_secret() {
+fn native_and_browser_apps_get_no_secret() {
     for (uri, is_public) in [
         ("org.example.app:/cb", false),
         ("https://spa.example.org/", true),
         ("http://127.0.0.1/cb", true),
     ] {
-        let service = made("App", &[uri], is_public);
-        assert!(service.takes_redirect_uri(uri), "{uri}");
-        let client = client(&service).unwrap();
+        let service = register("App", &[uri], is_public);
+        assert!(service.allows_redirect_uri(uri), "{uri}");
+        let client = describe_client(&service).unwrap();
         assert_eq!(client.token_endpoint_auth_method, "none", "{uri}");
         assert_eq!(client.client_secret, None, "{uri}");
     }
 }
 
 #[test]
-fn bad_addresses_are_refused_with_a_remedy() {
-    for (uri, says) in [
+fn invalid_redirect_uris_are_rejected_with_remedy() {
+    for (uri, expected) in [
         ("http://wiki.example.org/cb", "use https"),
         ("HTTP://wiki.example.org/cb", "use https"),
         ("http://[2001:db8::1]/cb", "use https"),
@@ -103,8 +105,8 @@ fn bad_addresses_are_refused_with_a_remedy() {
         ("https://wiki.example.org/a/../b", "without . and .."),
         ("https://wiki.example.org/ä", "percent-encode"),
     ] {
-        let error = check(uri).unwrap_err().to_string();
-        assert!(error.contains(says), "{uri}: {error}");
+        let error = check_redirect_uri(uri).unwrap_err().to_string();
+        assert!(error.contains(expected), "{uri}: {error}");
     }
     for uri in [
         "https://wiki.example.org/cb",
@@ -114,32 +116,36 @@ fn bad_addresses_are_refused_with_a_remedy() {
         "http://wiki/cb",
         "org.example.app:/cb",
     ] {
-        assert_eq!(check(uri), Ok(()), "{uri}");
+        assert_eq!(check_redirect_uri(uri), Ok(()), "{uri}");
     }
 }
 
 #[test]
-fn each_application_gets_every_value_in_its_own_words() {
+fn every_preset_renders_all_values() {
     let base = "https://sso.example.org/cas/oidc";
-    let provider = OidcAddresses {
+    let provider = OidcEndpoints {
         issuer: base.to_owned(),
         authorization_endpoint: format!("{base}/oidcAuthorize"),
         token_endpoint: format!("{base}/oidcAccessToken"),
         userinfo_endpoint: format!("{base}/oidcProfile"),
-        ..OidcAddresses::default()
+        ..OidcEndpoints::default()
     };
-    for one in &APPLICATIONS {
-        assert!(std::ptr::eq(Application::find(one.name).unwrap(), one));
-        let uris = one.redirect_uris(&format!("{}/", one.example));
-        uris.iter().for_each(|uri| assert_eq!(check(uri), Ok(())));
+    for preset in &CLIENT_PRESETS {
+        assert!(std::ptr::eq(
+            ClientPreset::find(preset.name).unwrap(),
+            preset
+        ));
+        let uris = preset.redirect_uris(&format!("{}/", preset.example_url));
+        uris.iter()
+            .for_each(|uri| assert_eq!(check_redirect_uri(uri), Ok(())));
         assert_eq!(
-            one.redirect_uris(&uris[0]),
+            preset.redirect_uris(&uris[0]),
             uris[..1],
             "as the application shows it"
         );
         let uris: Vec<&str> = uris.iter().map(String::as_str).collect();
-        let mut client = client(&made(one.title, &uris, false)).unwrap();
-        let text = one.settings(&client, &provider).unwrap();
+        let mut client = describe_client(&register(preset.title, &uris, false)).unwrap();
+        let text = preset.render_settings(&client, &provider).unwrap();
         let secret = client.client_secret.take().unwrap();
         for value in [base, &*client.client_id, &*secret] {
             assert!(text.contains(value), "{value}: {text}");
@@ -148,10 +154,10 @@ fn each_application_gets_every_value_in_its_own_words() {
             !text.contains("{issuer}") && !text.contains("_endpoint}"),
             "{text}"
         );
-        let without = one.settings(&client, &provider).unwrap();
-        assert_eq!(without, text.replace(&secret, "CLIENT-SECRET"));
+        let without_secret = preset.render_settings(&client, &provider).unwrap();
+        assert_eq!(without_secret, text.replace(&secret, "CLIENT-SECRET"));
         // It would end the text of the application.
         client.client_id = "a\", x: \"b".to_owned();
-        assert_eq!(one.settings(&client, &provider), None);
+        assert_eq!(preset.render_settings(&client, &provider), None);
     }
 }

@@ -3,86 +3,86 @@
 use http::HeaderName;
 use jiff::tz::TimeZone;
 
-use super::moment::{self, Edge};
-use super::reader::{Fields, Unknown};
-use super::scripted;
-use crate::access::{AccessStrategy, AttributeRule, RequestPart, RequestRule, Rules};
-use crate::pattern::{Extent, Pattern};
+use super::datetime::{self, DayBoundary};
+use super::is_script;
+use super::reader::{FieldReader, UnknownKeys};
+use crate::access::{AccessRules, AccessStrategy, AttributeRule, RequestPart, RequestRule};
+use crate::pattern::{MatchMode, Pattern};
 use crate::upstream::UpstreamPolicy;
 
-const SUPPORTED: &str = "supported are Default..., TimeBased..., HttpRequest... and \
+const SUPPORTED_CLASSES: &str = "supported are Default..., TimeBased..., HttpRequest... and \
                          ChainingRegisteredServiceAccessStrategy";
 
 /// `accessStrategy`; when absent, everybody may use the application.
-pub(super) fn read(fields: &mut Fields<'_, '_>) -> AccessStrategy {
+pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> AccessStrategy {
     match fields.object("accessStrategy") {
-        Some(policy) => strategy(policy),
+        Some(policy) => read_strategy(policy),
         None => AccessStrategy::default(),
     }
 }
 
-fn strategy(mut policy: Fields<'_, '_>) -> AccessStrategy {
-    let mut rules = Rules::default();
+fn read_strategy(mut policy: FieldReader<'_, '_>) -> AccessStrategy {
+    let mut rules = AccessRules::default();
     match policy.short_class().as_str() {
         "DefaultRegisteredServiceAccessStrategy" => {}
-        "TimeBasedRegisteredServiceAccessStrategy" => period(&mut policy, &mut rules),
-        "HttpRequestRegisteredServiceAccessStrategy" => request(&mut policy, &mut rules),
-        "ChainingRegisteredServiceAccessStrategy" => return chain(policy),
+        "TimeBasedRegisteredServiceAccessStrategy" => read_time_rules(&mut policy, &mut rules),
+        "HttpRequestRegisteredServiceAccessStrategy" => read_request_rules(&mut policy, &mut rules),
+        "ChainingRegisteredServiceAccessStrategy" => return read_chain(policy),
         other => {
-            policy.unsupported_class(other, SUPPORTED);
-            policy.abandon();
+            policy.unsupported_class(other, SUPPORTED_CLASSES);
+            policy.ignore_rest();
             return AccessStrategy::default();
         }
     }
-    common(&mut policy, &mut rules);
+    read_common_rules(&mut policy, &mut rules);
     // A disabled application admits nobody, whatever the other keys say.
     policy.finish(if rules.enabled {
-        Unknown::Refuse
+        UnknownKeys::Reject
     } else {
-        Unknown::Tell
+        UnknownKeys::Warn
     });
     AccessStrategy::Rules(Box::new(rules))
 }
 
-fn common(policy: &mut Fields<'_, '_>, rules: &mut Rules) {
+fn read_common_rules(policy: &mut FieldReader<'_, '_>, rules: &mut AccessRules) {
     rules.enabled = policy.flag("enabled", true);
     rules.sso_enabled = policy.flag("ssoEnabled", true);
     rules.unauthorized_redirect_url = policy.web_url("unauthorizedRedirectUrl");
     rules.require_all = policy.flag("requireAllAttributes", true);
     let ignore_case = policy.flag("caseInsensitive", false);
-    rules.required = attributes(policy, "requiredAttributes", ignore_case);
-    rules.rejected = attributes(policy, "rejectedAttributes", ignore_case);
+    rules.required = read_attribute_rules(policy, "requiredAttributes", ignore_case);
+    rules.rejected = read_attribute_rules(policy, "rejectedAttributes", ignore_case);
     if let Some(delegated) = policy.object("delegatedAuthenticationPolicy") {
-        rules.upstream = upstream(delegated);
+        rules.upstream = read_upstream_policy(delegated);
     }
     policy.ignore(&["order"]);
 }
 
 /// `delegatedAuthenticationPolicy`
-fn upstream(mut policy: Fields<'_, '_>) -> UpstreamPolicy {
-    let named = policy.texts("allowedProviders").unwrap_or_default();
-    let allows_all = policy.flag("permitUndefined", true) && named.is_empty();
+fn read_upstream_policy(mut policy: FieldReader<'_, '_>) -> UpstreamPolicy {
+    let providers = policy.text_list("allowedProviders").unwrap_or_default();
+    let allows_all = policy.flag("permitUndefined", true) && providers.is_empty();
     let exclusive = policy.flag("exclusive", false);
-    if exclusive && !allows_all && named.iter().all(String::is_empty) {
-        let says =
+    if exclusive && !allows_all && providers.iter().all(String::is_empty) {
+        let message =
             "allows no password login, and allowedProviders allows no IdP: no user could log in";
-        policy.error_at("exclusive", says);
+        policy.error_at("exclusive", message);
     }
     if policy.text("selectionStrategy").is_some() {
-        let says = "scripts are not run, so users choose among allowedProviders; to redirect them \
+        let message = "scripts are not run, so users choose among allowedProviders; to redirect them \
                     automatically, list one IdP there and set exclusive";
-        policy.warn_at("selectionStrategy", says);
+        policy.warn_at("selectionStrategy", message);
     }
-    policy.abandon();
+    policy.ignore_rest();
     UpstreamPolicy {
-        allowed: (!allows_all).then_some(named),
+        allowed: (!allows_all).then_some(providers),
         exclusive,
     }
 }
 
 /// Facts about a sign-in that rules in Apereo CAS see besides a person's attributes. The kind of
 /// credential is missing here, because Castor knows it, too.
-const FACTS: [&str; 13] = [
+const AUTHENTICATION_ATTRIBUTES: [&str; 13] = [
     "authenticationDate",
     "authenticationMethod",
     "authnContextClass",
@@ -100,41 +100,49 @@ const FACTS: [&str; 13] = [
 
 /// Refuses a rule about a fact of the sign-in: it would never match, and so admit people or keep them
 /// out by mistake.
-pub(super) fn refuse_fact(policy: &mut Fields<'_, '_>, key: &str, attribute: &str) {
-    if FACTS
+pub(super) fn reject_authentication_attribute(
+    policy: &mut FieldReader<'_, '_>,
+    key: &str,
+    attribute: &str,
+) {
+    if AUTHENTICATION_ATTRIBUTES
         .iter()
-        .any(|fact| fact.eq_ignore_ascii_case(attribute))
+        .any(|name| name.eq_ignore_ascii_case(attribute))
     {
-        let says = format!(
+        let message = format!(
             "{attribute} is an authentication attribute, but rules see only the user's attributes \
              and credentialType"
         );
-        policy.error_at(key, &says);
+        policy.error_at(key, &message);
     }
 }
 
-fn attributes(policy: &mut Fields<'_, '_>, key: &str, ignore_case: bool) -> Vec<AttributeRule> {
+fn read_attribute_rules(
+    policy: &mut FieldReader<'_, '_>,
+    key: &str,
+    ignore_case: bool,
+) -> Vec<AttributeRule> {
     let map = policy.text_map(key).unwrap_or_default();
     let mut rules = Vec::with_capacity(map.len());
     for (attribute, sources) in map {
         if sources.is_empty() {
             policy.error_at(key, &format!("attribute {attribute}: the list is empty"));
         }
-        refuse_fact(policy, key, &attribute);
+        reject_authentication_attribute(policy, key, &attribute);
         let mut patterns = Vec::with_capacity(sources.len());
         for source in &sources {
             if source.trim() != source {
-                let says = format!(
+                let message = format!(
                     "attribute {attribute}: a pattern begins or ends with a space, which is part \
                      of the pattern"
                 );
-                policy.warn_at(key, &says);
+                policy.warn_at(key, &message);
             }
-            if scripted(source) || scripted(&attribute) {
+            if is_script(source) || is_script(&attribute) {
                 policy.error_at(key, &format!("attribute {attribute}: scripts are not run"));
                 continue;
             }
-            match Pattern::compile(source, Extent::Part, ignore_case) {
+            match Pattern::compile(source, MatchMode::Partial, ignore_case) {
                 Ok(pattern) => patterns.push(pattern),
                 Err(e) => policy.error_at(key, &format!("attribute {attribute}: {e}")),
             }
@@ -148,10 +156,10 @@ fn attributes(policy: &mut Fields<'_, '_>, key: &str, ignore_case: bool) -> Vec<
 }
 
 /// `TimeBasedRegisteredServiceAccessStrategy`
-fn period(policy: &mut Fields<'_, '_>, rules: &mut Rules) {
+fn read_time_rules(policy: &mut FieldReader<'_, '_>, rules: &mut AccessRules) {
     let zone = match policy.text("zoneId") {
         None => TimeZone::UTC,
-        Some(name) => moment::zone(&name).unwrap_or_else(|| {
+        Some(name) => datetime::parse_zone(&name).unwrap_or_else(|| {
             policy.error_at(
                 "zoneId",
                 "is not a known time zone such as Europe/Berlin or UTC+2",
@@ -159,17 +167,17 @@ fn period(policy: &mut Fields<'_, '_>, rules: &mut Rules) {
             TimeZone::UTC
         }),
     };
-    let mut moment = |key: &str, edge| {
+    let mut read_time = |key: &str, edge| {
         let text = policy.text(key)?;
-        let read = moment::read(&text, &zone, edge);
-        if read.is_none() {
+        let time = datetime::parse(&text, &zone, edge);
+        if time.is_none() {
             policy.error_at(key, "is not a date and time such as 2026-09-01T08:00:00Z");
         }
-        read
+        time
     };
-    rules.from = moment("startingDateTime", Edge::Begin);
-    rules.until = moment("endingDateTime", Edge::End);
-    if let (Some(from), Some(until)) = (rules.from, rules.until)
+    rules.not_before = read_time("startingDateTime", DayBoundary::Start);
+    rules.not_after = read_time("endingDateTime", DayBoundary::End);
+    if let (Some(from), Some(until)) = (rules.not_before, rules.not_after)
         && from > until
     {
         policy.error_at(
@@ -177,15 +185,15 @@ fn period(policy: &mut Fields<'_, '_>, rules: &mut Rules) {
             "is before startingDateTime: no user could log in",
         );
     }
-    if rules.from.is_none() && rules.until.is_none() {
+    if rules.not_before.is_none() && rules.not_after.is_none() {
         policy.warn_at("@class", "has neither startingDateTime nor endingDateTime");
     }
 }
 
 /// `HttpRequestRegisteredServiceAccessStrategy`
-fn request(policy: &mut Fields<'_, '_>, rules: &mut Rules) {
-    let mut add = |policy: &mut Fields<'_, '_>, key: &str, part: RequestPart, source: &str| {
-        match Pattern::compile(source, Extent::Part, true) {
+fn read_request_rules(policy: &mut FieldReader<'_, '_>, rules: &mut AccessRules) {
+    let mut add = |policy: &mut FieldReader<'_, '_>, key: &str, part: RequestPart, source: &str| {
+        match Pattern::compile(source, MatchMode::Partial, true) {
             Ok(pattern) => rules.request.push(RequestRule { part, pattern }),
             Err(e) => policy.error_at(key, &e.0),
         }
@@ -225,13 +233,13 @@ fn request(policy: &mut Fields<'_, '_>, rules: &mut Rules) {
 }
 
 /// `ChainingRegisteredServiceAccessStrategy`
-fn chain(mut policy: Fields<'_, '_>) -> AccessStrategy {
+fn read_chain(mut policy: FieldReader<'_, '_>) -> AccessStrategy {
     let mut members = Vec::new();
-    policy.each("strategies", |member| members.push(strategy(member)));
+    policy.for_each_object("strategies", |member| members.push(read_strategy(member)));
     if members.is_empty() {
         policy.error_at("strategies", "is empty; name at least one strategy");
     }
-    let all = match policy.text("operator").as_deref() {
+    let require_all = match policy.text("operator").as_deref() {
         None | Some("AND") => true,
         Some("OR") => false,
         Some(_) => {
@@ -241,9 +249,9 @@ fn chain(mut policy: Fields<'_, '_>) -> AccessStrategy {
     };
     let unauthorized_redirect_url = policy.web_url("unauthorizedRedirectUrl");
     policy.ignore(&["order"]);
-    policy.finish(Unknown::Refuse);
+    policy.finish(UnknownKeys::Reject);
     AccessStrategy::Chain {
-        all,
+        require_all,
         members,
         unauthorized_redirect_url,
     }

@@ -3,15 +3,15 @@
 
 use serde_json::{Map, Value as Json};
 
-use super::reader::Report;
-use crate::json::{Node, Value};
+use super::reader::DefinitionReport;
+use crate::json::{JsonNode, JsonValue};
 
 /// The keys whose values are secrets.
-const SECRET: [&str; 3] = ["salt", "clientSecret", "clientSecrets"];
+const SECRET_KEYS: [&str; 3] = ["salt", "clientSecret", "clientSecrets"];
 
 /// What identifies a definition, as far as it can be read, even when the definition is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Outline {
+pub struct DefinitionOutline {
     /// `id`
     pub id: Option<i64>,
     /// `name`
@@ -22,10 +22,10 @@ pub struct Outline {
     pub pattern: Option<String>,
 }
 
-impl Outline {
+impl DefinitionOutline {
     /// Reads the keys that are there.
-    pub fn of(node: &Node) -> Self {
-        let document = of(node);
+    pub fn from_node(node: &JsonNode) -> Self {
+        let document = to_masked_json(node);
         let text = |key: &str| document[key].as_str().map(str::to_owned);
         Self {
             id: document["id"].as_i64(),
@@ -37,60 +37,61 @@ impl Outline {
 }
 
 /// Warns of every key that is given twice; `path` is the position of the node.
-pub(super) fn warn_of_repeated(node: &Node, path: &str, report: &mut Report) {
+pub(super) fn warn_of_duplicate_keys(node: &JsonNode, path: &str, report: &mut DefinitionReport) {
     match &node.value {
-        Value::Object(members) => {
+        JsonValue::Object(members) => {
             for member in members {
                 let dot = if path.is_empty() { "" } else { "." };
                 let path = format!("{path}{dot}{}", member.key);
-                if member.again {
+                if member.is_duplicate {
                     report.warn(member.line, &path, "is given twice; the last one is used");
                 }
-                warn_of_repeated(&member.node, &path, report);
+                warn_of_duplicate_keys(&member.node, &path, report);
             }
         }
-        Value::Array(items) => items
+        JsonValue::Array(items) => items
             .iter()
-            .for_each(|item| warn_of_repeated(item, path, report)),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+            .for_each(|item| warn_of_duplicate_keys(item, path, report)),
+        JsonValue::Null | JsonValue::Bool(_) | JsonValue::Number(_) | JsonValue::String(_) => {}
     }
 }
 
 /// Makes JSON of parsed text, without secrets.
-pub(super) fn of(node: &Node) -> Json {
-    let mut json = whole(node);
-    hide_secrets(&mut json);
+pub(super) fn to_masked_json(node: &JsonNode) -> Json {
+    let mut json = to_json_with_secrets(node);
+    mask_secrets(&mut json);
     json
 }
 
 /// Makes JSON of parsed text, for its author: with its secrets.
-pub fn whole(node: &Node) -> Json {
+pub fn to_json_with_secrets(node: &JsonNode) -> Json {
     match &node.value {
-        Value::Null => Json::Null,
-        Value::Bool(value) => Json::Bool(*value),
-        Value::Number(text) => {
+        JsonValue::Null => Json::Null,
+        JsonValue::Bool(value) => Json::Bool(*value),
+        JsonValue::Number(text) => {
             serde_json::from_str(text).unwrap_or_else(|_| Json::String(text.clone()))
         }
-        Value::String(text) => Json::String(text.clone()),
-        Value::Array(items) => Json::Array(items.iter().map(whole).collect()),
-        Value::Object(members) => {
-            let shown = members.iter();
-            let shown = shown.map(|member| (member.key.clone(), whole(&member.node)));
-            Json::Object(shown.collect::<Map<String, Json>>())
+        JsonValue::String(text) => Json::String(text.clone()),
+        JsonValue::Array(items) => Json::Array(items.iter().map(to_json_with_secrets).collect()),
+        JsonValue::Object(members) => {
+            let entries = members.iter();
+            let entries =
+                entries.map(|member| (member.key.clone(), to_json_with_secrets(&member.node)));
+            Json::Object(entries.collect::<Map<String, Json>>())
         }
     }
 }
 
 /// Replaces every secret in a definition.
-pub fn hide_secrets(json: &mut Json) {
+pub fn mask_secrets(json: &mut Json) {
     match json {
-        Json::Array(items) => items.iter_mut().for_each(hide_secrets),
+        Json::Array(items) => items.iter_mut().for_each(mask_secrets),
         Json::Object(members) => {
             for (key, value) in members {
-                if SECRET.contains(&key.as_str()) {
+                if SECRET_KEYS.contains(&key.as_str()) {
                     *value = Json::String("*****".to_owned());
                 } else {
-                    hide_secrets(value);
+                    mask_secrets(value);
                 }
             }
         }

@@ -4,12 +4,12 @@ use castor_proto::ids::WallMs;
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo};
 
-use super::moment::{self, Edge};
-use super::reader::{Fields, Unknown};
+use super::datetime::{self, DayBoundary};
+use super::reader::{FieldReader, UnknownKeys};
 
 /// The lifetimes of an application; `None` where the cluster's lifetimes apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Lifetimes {
+pub struct ServiceLifetimes {
     /// Of its service tickets, in seconds, 1..=300.
     pub service_ticket: Option<u32>,
     /// Of proxy tickets for it, in seconds, 1..=300.
@@ -25,22 +25,22 @@ pub struct Lifetimes {
 }
 
 /// Reads all of them.
-pub(super) fn read(fields: &mut Fields<'_, '_>) -> Lifetimes {
-    let (session, session_idle) = session(fields);
-    Lifetimes {
-        service_ticket: single_use(fields, "serviceTicketExpirationPolicy"),
-        proxy_ticket: single_use(fields, "proxyTicketExpirationPolicy"),
-        proxy_granting_ticket: proxy_granting(fields),
+pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> ServiceLifetimes {
+    let (session, session_idle) = read_session_policy(fields);
+    ServiceLifetimes {
+        service_ticket: read_single_use_policy(fields, "serviceTicketExpirationPolicy"),
+        proxy_ticket: read_single_use_policy(fields, "proxyTicketExpirationPolicy"),
+        proxy_granting_ticket: read_pgt_policy(fields),
         session,
         session_idle,
     }
 }
 
 /// Seconds, as a number or as in `PT10S`; a day has 24 hours.
-pub(super) fn seconds(text: &str) -> Option<u32> {
+pub(super) fn parse_seconds(text: &str) -> Option<u32> {
     let text = text.trim();
-    let whole = text.parse::<u32>().ok();
-    whole.or_else(|| {
+    let plain = text.parse::<u32>().ok();
+    plain.or_else(|| {
         let span: Span = text.parse().ok()?;
         let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
         u32::try_from(duration.as_secs()).ok()
@@ -48,75 +48,75 @@ pub(super) fn seconds(text: &str) -> Option<u32> {
 }
 
 /// `numberOfUses` and `timeToLive`
-fn single_use(fields: &mut Fields<'_, '_>, key: &str) -> Option<u32> {
+fn read_single_use_policy(fields: &mut FieldReader<'_, '_>, key: &str) -> Option<u32> {
     let mut policy = fields.object(key)?;
     let uses = policy.number("numberOfUses").unwrap_or(1);
     if !(0..=1).contains(&uses) {
         policy.error_at("numberOfUses", "must be 1: such a ticket can be used once");
     }
     let text = policy.scalar("timeToLive");
-    let life = text.as_deref().and_then(seconds);
-    let valid = life.filter(|s| (1..=300).contains(s));
+    let lifetime = text.as_deref().and_then(parse_seconds);
+    let valid = lifetime.filter(|s| (1..=300).contains(s));
     if text.is_some() && valid.is_none() {
         policy.error_at(
             "timeToLive",
             "must be 1 to 300 seconds, such as 10 or PT10S",
         );
     }
-    policy.finish(Unknown::Refuse);
+    policy.finish(UnknownKeys::Reject);
     valid
 }
 
 /// `ticketGrantingTicketExpirationPolicy`: longest life and longest pause.
-fn session(fields: &mut Fields<'_, '_>) -> (Option<u32>, Option<u32>) {
+fn read_session_policy(fields: &mut FieldReader<'_, '_>) -> (Option<u32>, Option<u32>) {
     let Some(mut policy) = fields.object("ticketGrantingTicketExpirationPolicy") else {
         return (None, None);
     };
-    let life = reusable(&mut policy, "maxTimeToLiveInSeconds");
-    let idle = reusable(&mut policy, "timeToKillInSeconds");
-    let says =
+    let lifetime = read_lifetime(&mut policy, "maxTimeToLiveInSeconds");
+    let idle = read_lifetime(&mut policy, "timeToKillInSeconds");
+    let message =
         "the lifetime is the same for all browsers and IP addresses: use maxTimeToLiveInSeconds";
     for key in ["userAgents", "ipAddresses"] {
-        policy.refuse_if_set(key, says);
+        policy.reject_if_set(key, message);
     }
-    policy.finish(Unknown::Refuse);
-    (life, idle)
+    policy.finish(UnknownKeys::Reject);
+    (lifetime, idle)
 }
 
 /// `proxyGrantingTicketExpirationPolicy`
-fn proxy_granting(fields: &mut Fields<'_, '_>) -> Option<u32> {
+fn read_pgt_policy(fields: &mut FieldReader<'_, '_>) -> Option<u32> {
     let mut policy = fields.object("proxyGrantingTicketExpirationPolicy")?;
-    let life = reusable(&mut policy, "maxTimeToLiveInSeconds");
-    policy.refuse_if_set(
+    let lifetime = read_lifetime(&mut policy, "maxTimeToLiveInSeconds");
+    policy.reject_if_set(
         "timeToKillInSeconds",
         "the ticket expires with its SSO session",
     );
-    policy.finish(Unknown::Refuse);
-    life
+    policy.finish(UnknownKeys::Reject);
+    lifetime
 }
 
 /// Seconds of a reusable ticket; with zero the cluster's lifetime applies.
-fn reusable(policy: &mut Fields<'_, '_>, key: &'static str) -> Option<u32> {
+fn read_lifetime(policy: &mut FieldReader<'_, '_>, key: &'static str) -> Option<u32> {
     let text = policy.scalar(key);
-    let read = text.as_deref().and_then(seconds);
-    if text.is_some() && read.is_none() {
+    let seconds = text.as_deref().and_then(parse_seconds);
+    if text.is_some() && seconds.is_none() {
         policy.error_at(key, "must be seconds, such as 28800 or PT8H");
     }
-    read.filter(|s| *s > 0)
+    seconds.filter(|s| *s > 0)
 }
 
 /// `expirationPolicy` of the definition itself: the time from which it counts as disabled.
-pub(super) fn expiry(fields: &mut Fields<'_, '_>) -> Option<WallMs> {
+pub(super) fn read_expiry(fields: &mut FieldReader<'_, '_>) -> Option<WallMs> {
     let mut policy = fields.object("expirationPolicy")?;
     let text = policy.text("expirationDate");
-    let moment = text
+    let expires = text
         .as_deref()
-        .and_then(|text| moment::read(text, &TimeZone::UTC, Edge::Begin));
-    if text.is_some() && moment.is_none() {
-        let says = "is not a date and time such as 2026-09-01T08:00:00Z";
-        policy.error_at("expirationDate", says);
+        .and_then(|text| datetime::parse(text, &TimeZone::UTC, DayBoundary::Start));
+    if text.is_some() && expires.is_none() {
+        let message = "is not a date and time such as 2026-09-01T08:00:00Z";
+        policy.error_at("expirationDate", message);
     }
-    for (key, says) in [
+    for (key, message) in [
         (
             "deleteWhenExpired",
             "the service is refused after it expires, but you must delete the file yourself",
@@ -125,9 +125,9 @@ pub(super) fn expiry(fields: &mut Fields<'_, '_>) -> Option<WallMs> {
         ("notifyWhenExpired", "no notification is sent"),
     ] {
         if policy.flag(key, false) && text.is_some() {
-            policy.warn_at(key, says);
+            policy.warn_at(key, message);
         }
     }
-    policy.finish(Unknown::Refuse);
-    moment
+    policy.finish(UnknownKeys::Reject);
+    expires
 }

@@ -1,6 +1,6 @@
 //! Reading `logoutType` and `logoutUrl`.
 
-use super::reader::{self, Fields};
+use super::reader::{self, FieldReader};
 
 /// How the application is told of a logout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub enum LogoutType {
     None,
 }
 
-pub(super) fn logout_type(fields: &mut Fields<'_, '_>) -> LogoutType {
+pub(super) fn read_type(fields: &mut FieldReader<'_, '_>) -> LogoutType {
     match fields.text("logoutType").as_deref() {
         None | Some("BACK_CHANNEL") => LogoutType::BackChannel,
         Some("FRONT_CHANNEL") => LogoutType::FrontChannel,
@@ -25,7 +25,7 @@ pub(super) fn logout_type(fields: &mut Fields<'_, '_>) -> LogoutType {
     }
 }
 
-pub(super) fn logout_urls(fields: &mut Fields<'_, '_>) -> Vec<String> {
+pub(super) fn read_urls(fields: &mut FieldReader<'_, '_>) -> Vec<String> {
     let urls: Vec<String> = fields
         .text("logoutUrl")
         .iter()

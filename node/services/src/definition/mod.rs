@@ -3,15 +3,16 @@
 //! Existing definitions work unchanged or are refused with a message. A setting that Castor does not
 //! support and that would change who gets in or what is released is an error with line and key. A
 //! setting that only changes the appearance, or no longer has a meaning, is a warning. Castor also
-//! notes which URLs a refused or skipped definition covers: see [`Standing`]. Nothing here reads
+//! notes which URLs a refused or skipped definition covers: see [`DefinitionStatus`]. Nothing here reads
 //! files.
 
 mod access;
 mod consent;
+mod datetime;
 mod document;
 mod lifetimes;
+mod login_policies;
 mod logout;
-mod moment;
 mod oidc;
 mod participation;
 mod protocol;
@@ -19,8 +20,7 @@ mod proxy;
 mod reader;
 mod release;
 mod saml;
-mod sign_in_policies;
-mod standing;
+mod status;
 mod username;
 
 use std::borrow::Cow;
@@ -29,30 +29,32 @@ use std::sync::Arc;
 
 use castor_proto::ids::WallMs;
 
-use super::access::{Access, AccessStrategy, Asking};
+use super::access::{AccessDecision, AccessRequest, AccessStrategy};
 use super::factor_policy::FactorPolicy;
-use super::handlers::Handlers;
-use super::json::{self, JsonError, Node};
-use super::key::EncryptingKey;
-use super::oidc::OidcTerms;
-use super::participation::{Participation, SessionFacts};
-use super::pattern::{Extent, Needles, Pattern, TooHard};
+use super::handlers::HandlerPolicy;
+use super::json::{self, JsonError, JsonNode};
+use super::key::ServicePublicKey;
+use super::oidc::OidcClientSettings;
+use super::participation::{SessionFacts, SsoParticipation};
+use super::pattern::{LiteralSet, MatchMode, Pattern, UndecidableMatchError};
 use super::proxy::ProxyPolicy;
-use super::release::{AttributeRelease, Choice, Provider, Released, UsernameProvider};
-use super::rules::{Condition, Truth};
-use super::saml::SamlTerms;
-use castor_config::types::SignInProtocol;
+use super::release::{
+    AttributeRelease, AttributeSelection, ReleasedAttributes, RequestingSp, UsernameProvider,
+};
+use super::rules::{AttributeCondition, Truth};
+use super::saml::SpSettings;
+use castor_config::types::AccessProtocol;
 use castor_user::User;
-use castor_util::text::look_alike;
-use reader::{Fields, Unknown};
+use castor_util::text::look_alike_hint;
+use reader::{FieldReader, UnknownKeys};
 
-pub use document::{Outline, hide_secrets, whole};
-pub use lifetimes::Lifetimes;
+pub use document::{DefinitionOutline, mask_secrets, to_json_with_secrets};
+pub use lifetimes::ServiceLifetimes;
 pub use logout::LogoutType;
-pub use protocol::Protocol;
-pub use reader::{Finding, Report};
+pub use protocol::ServiceProtocol;
+pub use reader::{DefinitionDiagnostic, DefinitionReport};
 pub use saml::FEDERATION_POLICY;
-pub use standing::Standing;
+pub use status::DefinitionStatus;
 
 /// How the ticket is sent to the application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,13 +83,13 @@ impl ResponseType {
 
 /// What `serviceId` is compared with, and how.
 #[derive(Debug, Clone)]
-enum Matcher {
+enum ServiceMatcher {
     Pattern(Pattern),
     Literal { ignore_case: bool },
-    Prefix { begins: String },
+    Prefix { prefix: String },
 }
 
-impl Matcher {
+impl ServiceMatcher {
     fn pattern(&self) -> Option<&Pattern> {
         match self {
             Self::Pattern(pattern) => Some(pattern),
@@ -100,13 +102,13 @@ impl Matcher {
 #[derive(Clone)]
 pub struct RegisteredService {
     /// Whether it is in force, or only keeps other definitions from the URLs that it covers.
-    pub standing: Standing,
+    pub status: DefinitionStatus,
     /// The protocol of its applications.
-    pub protocol: Protocol,
+    pub protocol: ServiceProtocol,
     /// The terms for service providers; there are some when it is in force and for SAML 2.
-    pub saml: Option<Arc<SamlTerms>>,
+    pub saml: Option<Arc<SpSettings>>,
     /// The terms for clients; there are some when it is in force and for OpenID Connect or OAuth 2.
-    pub oidc: Option<Arc<OidcTerms>>,
+    pub oidc: Option<Arc<OidcClientSettings>>,
     /// Unique number.
     pub id: i64,
     /// A name for people; at most 255 characters. Without one in the definition, its description or
@@ -135,28 +137,28 @@ pub struct RegisteredService {
     /// Where logout requests go, when not to the service URL.
     pub logout_urls: Vec<String>,
     /// The application's own lifetimes.
-    pub lifetimes: Lifetimes,
+    pub lifetimes: ServiceLifetimes,
     /// What the application learns.
     pub release: AttributeRelease,
     /// Who gets in.
     pub access: AccessStrategy,
     /// The handlers whose people may use it.
-    pub handlers: Handlers,
+    pub handlers: HandlerPolicy,
     /// The second factors that it wants.
     pub factors: FactorPolicy,
     /// The user name that the application gets.
     pub username: UsernameProvider,
     /// Whether an existing session is enough.
-    pub participation: Participation,
+    pub participation: SsoParticipation,
     /// Whether it may proxy.
     pub proxy: ProxyPolicy,
     /// The time from which it is refused.
     pub expires: Option<WallMs>,
     /// The definition as it was written, including keys without effect here, without secrets.
     pub document: serde_json::Value,
-    public_key: Option<KeyPlace>,
-    key: Option<EncryptingKey>,
-    matcher: Matcher,
+    public_key: Option<PublicKeyLocation>,
+    key: Option<ServicePublicKey>,
+    matcher: ServiceMatcher,
 }
 
 impl fmt::Debug for RegisteredService {
@@ -167,7 +169,7 @@ impl fmt::Debug for RegisteredService {
 
 /// Where an application's public key is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyPlace {
+pub struct PublicKeyLocation {
     /// Absolute path of the file.
     pub path: String,
     /// The line of the definition that names it.
@@ -175,7 +177,7 @@ pub struct KeyPlace {
 }
 
 /// Whether Apereo CAS would run a text as a script.
-fn scripted(text: &str) -> bool {
+fn is_script(text: &str) -> bool {
     let text = text.trim();
     let inline = text
         .strip_prefix("groovy")
@@ -187,128 +189,129 @@ fn scripted(text: &str) -> bool {
         || (is_file
             && [".groovy", ".js", ".py", ".rb"]
                 .iter()
-                .any(|end| text.ends_with(end)))
+                .any(|extension| text.ends_with(extension)))
 }
 
 impl RegisteredService {
     /// Reads a definition that is to be in force; errors and warnings go to `report`.
     ///
     /// Returns `None` when the report has errors, and for an application that uses another protocol.
-    pub fn read(text: &str, report: &mut Report) -> Option<Self> {
-        Self::examine(text, report).filter(|service| service.standing == Standing::Good)
+    pub fn parse(text: &str, report: &mut DefinitionReport) -> Option<Self> {
+        Self::parse_lenient(text, report)
+            .filter(|service| service.status == DefinitionStatus::Valid)
     }
 
     /// Reads a definition as far as possible; its standing says whether it can be used. `None` when
     /// the URLs that it covers cannot be found out.
-    pub fn examine(text: &str, report: &mut Report) -> Option<Self> {
-        Self::of_parsed(text, &json::parse(text), report)
+    pub fn parse_lenient(text: &str, report: &mut DefinitionReport) -> Option<Self> {
+        Self::from_parse_result(text, &json::parse(text), report)
     }
 
     /// The same for a text that was parsed elsewhere.
-    pub(super) fn of_parsed(
+    pub(super) fn from_parse_result(
         text: &str,
-        parsed: &Result<Node, JsonError>,
-        report: &mut Report,
+        parsed: &Result<JsonNode, JsonError>,
+        report: &mut DefinitionReport,
     ) -> Option<Self> {
         match parsed {
-            Ok(node) => Self::of_document(node, report),
+            Ok(node) => Self::from_document(node, report),
             Err(e) => {
                 let line = text.lines().nth(e.line.saturating_sub(1) as usize);
-                let hint = look_alike(line.unwrap_or_default());
-                report.error(e.line, "", &format!("{}{hint}", e.says));
-                Self::of_broken(text)
+                let hint = look_alike_hint(line.unwrap_or_default());
+                report.error(e.line, "", &format!("{}{hint}", e.message));
+                Self::from_malformed(text)
             }
         }
     }
 
     /// The replacement for a definition whose text is broken; `None` when the URLs that it covers cannot
     /// be found out.
-    pub(super) fn of_broken(text: &str) -> Option<Self> {
-        standing::of_broken(text)
+    pub(super) fn from_malformed(text: &str) -> Option<Self> {
+        status::placeholder_from_text(text)
     }
 
     /// Reads a parsed definition, in JSON or another format with the same structure.
-    pub(super) fn of_document(node: &Node, report: &mut Report) -> Option<Self> {
-        document::warn_of_repeated(node, "", report);
-        let mut fields = Fields::of_document(node, report)?;
+    pub(super) fn from_document(node: &JsonNode, report: &mut DefinitionReport) -> Option<Self> {
+        document::warn_of_duplicate_keys(node, "", report);
+        let mut fields = FieldReader::from_document(node, report)?;
         let class = fields.class().unwrap_or_default();
-        let protocol = Protocol::of(&class);
-        if let Protocol::Other(what) = protocol {
-            fields.warn_at("@class", &protocol::skipped(what));
-            fields.abandon();
-            return standing::of_members(node, Standing::Aside, protocol);
+        let protocol = ServiceProtocol::from_class(&class);
+        if let ServiceProtocol::Unsupported(protocol_name) = protocol {
+            fields.warn_at("@class", &protocol::skipped_message(protocol_name));
+            fields.ignore_rest();
+            return status::placeholder_from_json(node, DefinitionStatus::Skipped, protocol);
         }
-        if protocol == Protocol::Unknown {
-            fields.error_at("@class", &protocol::unsupported(&class));
-            fields.abandon();
-            return standing::of_members(node, Standing::Refused, protocol);
+        if protocol == ServiceProtocol::Unknown {
+            fields.error_at("@class", &protocol::unknown_class_message(&class));
+            fields.ignore_rest();
+            return status::placeholder_from_json(node, DefinitionStatus::Rejected, protocol);
         }
         if class.starts_with("org.jasig.") {
-            fields.warn_at("@class", protocol::renamed(protocol));
+            fields.warn_at("@class", protocol::legacy_class_message(protocol));
         }
-        let service = Self::from_fields(&mut fields, document::of(node), protocol);
-        fields.finish(Unknown::Warn);
+        let service = Self::from_fields(&mut fields, document::to_masked_json(node), protocol);
+        fields.finish(UnknownKeys::RejectPolicies);
         report.sort();
         if report.errors.is_empty() {
             return service;
         }
-        standing::of_members(node, Standing::Refused, protocol)
+        status::placeholder_from_json(node, DefinitionStatus::Rejected, protocol)
     }
 
     fn from_fields(
-        fields: &mut Fields<'_, '_>,
+        fields: &mut FieldReader<'_, '_>,
         document: serde_json::Value,
-        protocol: Protocol,
+        protocol: ServiceProtocol,
     ) -> Option<Self> {
-        let saml = (protocol == Protocol::Saml).then(|| Arc::new(saml::read(fields)));
-        let handlers = sign_in_policies::read(fields);
+        let saml = (protocol == ServiceProtocol::Saml).then(|| Arc::new(saml::read(fields)));
+        let handlers = login_policies::read(fields);
         let id = fields.required_number("id");
-        let name = name(fields);
-        let service_id = trimmed(fields, "serviceId");
-        let matcher = matcher(fields, service_id.as_deref());
+        let name = read_name(fields);
+        let service_id = read_trimmed(fields, "serviceId");
+        let matcher = read_matcher(fields, service_id.as_deref());
         let service_id = service_id.unwrap_or_default();
         let oidc = protocol.has_clients().then(|| {
-            let pattern = matcher.as_ref().and_then(Matcher::pattern);
+            let pattern = matcher.as_ref().and_then(ServiceMatcher::pattern);
             Arc::new(oidc::read(fields, protocol, &service_id, pattern))
         });
         let description = fields.text("description");
-        let shown = || {
+        let fallback_name = || {
             let text = description.as_ref().unwrap_or(&service_id);
-            text.chars().take(NAME_SHOWN).collect()
+            text.chars().take(MAX_FALLBACK_NAME_CHARS).collect()
         };
         let mut service = Self {
-            standing: Standing::Good,
+            status: DefinitionStatus::Valid,
             protocol,
             saml,
             oidc,
             id: id.unwrap_or_default(),
-            name: name.unwrap_or_else(shown),
-            evaluation_order: fields.order(),
+            name: name.unwrap_or_else(fallback_name),
+            evaluation_order: fields.evaluation_order(),
             description: description.clone(),
             logo: fields.text("logo"),
             theme: fields.scalar("theme"),
             information_url: fields.web_url("informationUrl"),
             privacy_url: fields.web_url("privacyUrl"),
-            response_type: response_type(fields),
+            response_type: read_response_type(fields),
             redirect_url: fields.web_url("redirectUrl"),
-            logout_type: logout::logout_type(fields),
-            logout_urls: logout::logout_urls(fields),
+            logout_type: logout::read_type(fields),
+            logout_urls: logout::read_urls(fields),
             lifetimes: lifetimes::read(fields),
             release: release::read(fields, protocol),
             access: access::read(fields),
             handlers,
-            factors: sign_in_policies::factors(fields),
+            factors: login_policies::read_mfa_policy(fields),
             username: username::read(fields, protocol),
             participation: participation::read(fields),
             proxy: proxy::read(fields, &service_id),
-            expires: lifetimes::expiry(fields),
+            expires: lifetimes::read_expiry(fields),
             document,
-            public_key: public_key(fields),
+            public_key: read_public_key(fields),
             key: None,
             service_id,
             matcher: matcher?,
         };
-        service.review(fields);
+        service.check_consistency(fields);
         Some(service)
     }
 
@@ -321,19 +324,19 @@ impl RegisteredService {
     /// The client id that it is for, also when it is refused.
     pub fn client_id(&self) -> Option<&str> {
         match &self.oidc {
-            Some(terms) => Some(&terms.client_id),
+            Some(settings) => Some(&settings.client_id),
             None if self.protocol.has_clients() => self.document["clientId"].as_str(),
             None => None,
         }
     }
 
     /// Of two definitions with one client id, the one with the lower value counts: the older one, as far as ids tell.
-    pub(super) fn seniority(&self) -> (i64, bool) {
-        (self.id, self.standing != Standing::Good)
+    pub(super) fn client_precedence(&self) -> (i64, bool) {
+        (self.id, self.status != DefinitionStatus::Valid)
     }
 
     /// Reports values that do not fit together.
-    fn review(&mut self, fields: &mut Fields<'_, '_>) {
+    fn check_consistency(&mut self, fields: &mut FieldReader<'_, '_>) {
         if self.id < 0 {
             fields.error_at("id", "must be a number from 0 upwards");
         }
@@ -344,46 +347,49 @@ impl RegisteredService {
         {
             fields.warn_at("logoutUrl", "has no effect with logoutType NONE");
         }
-        if self.encrypts() && self.public_key.is_none() {
+        if self.uses_encryption() && self.public_key.is_none() {
             let key = if self.username.encrypt {
                 "usernameAttributeProvider"
             } else {
                 "attributeReleasePolicy"
             };
-            let says = "requires encryption, but publicKey is missing";
-            fields.error_at(key, says);
+            let message = "requires encryption, but publicKey is missing";
+            fields.error_at(key, message);
         }
         if let Some(entity_id) = self.entity_id()
-            && self.covers(entity_id) == Ok(false)
+            && self.matches(entity_id) == Ok(false)
         {
-            let says = format!("does not match {entity_id}, the entity id in `metadata`");
-            fields.error_at("serviceId", &says);
+            let message = format!("does not match {entity_id}, the entity id in `metadata`");
+            fields.error_at("serviceId", &message);
         }
-        if self.protocol == Protocol::Cas && self.service_id.contains(oidc::DETOUR) {
-            let says = "is Apereo CAS's internal callback for OAuth and OIDC logins. Castor does \
+        if self.protocol == ServiceProtocol::Cas
+            && self.service_id.contains(oidc::APEREO_CALLBACK_PATH)
+        {
+            let message = "is Apereo CAS's internal callback for OAuth and OIDC logins. Castor does \
                         not need it and skips this definition: delete it once Apereo CAS no \
                         longer reads it";
-            fields.warn_at("serviceId", says);
-            self.standing = Standing::Aside;
+            fields.warn_at("serviceId", message);
+            self.status = DefinitionStatus::Skipped;
         }
-        if let Some(terms) = &self.saml {
-            self.handlers.wants_password |= saml::wants_password(terms);
-            self.factors = saml::insist(fields, terms, std::mem::take(&mut self.factors));
+        if let Some(settings) = &self.saml {
+            self.handlers.requires_password |= saml::requires_password(settings);
+            self.factors =
+                saml::require_asserted_factors(fields, settings, std::mem::take(&mut self.factors));
             if let Some(pattern) = self.matcher.pattern() {
-                saml::warn_of_plain_text(fields, pattern);
+                saml::warn_of_unescaped_entity_id(fields, pattern);
             }
         }
-        saml::review(fields, self);
+        saml::check_release(fields, self);
         if (self.saml.is_some() || self.oidc.is_some()) && self.proxy.may_proxy() {
-            let says = "has no effect: only CAS services can proxy";
-            fields.warn_at("proxyPolicy", says);
+            let message = "has no effect: only CAS services can proxy";
+            fields.warn_at("proxyPolicy", message);
             self.proxy = ProxyPolicy::Refuse;
         }
     }
 
     /// The name by which definitions with the same `evaluationOrder` are sorted: as written, but in
     /// one case.
-    pub(super) fn sorted_by(&self) -> String {
+    pub(super) fn sort_name(&self) -> String {
         match &self.document["name"] {
             serde_json::Value::String(name) => name.to_lowercase(),
             serde_json::Value::Number(name) => name.to_string(),
@@ -392,84 +398,96 @@ impl RegisteredService {
     }
 
     /// Whether anything is encrypted for the application.
-    fn encrypts(&self) -> bool {
-        let encrypted =
-            |policy: &super::release::ReleasePolicy| matches!(policy.choice, Choice::Encrypted(_));
+    fn uses_encryption(&self) -> bool {
+        let encrypted = |policy: &super::release::ReleasePolicy| {
+            matches!(policy.selection, AttributeSelection::Encrypted(_))
+        };
         self.username.encrypt || self.release.policies.iter().any(encrypted)
     }
 
     /// The place of its public key, when something is encrypted for it; the code that reads files
     /// must then pass the key to [`Self::set_key`].
-    pub fn wants_key(&self) -> Option<&KeyPlace> {
-        self.public_key.as_ref().filter(|_| self.encrypts())
+    pub fn required_key(&self) -> Option<&PublicKeyLocation> {
+        self.public_key.as_ref().filter(|_| self.uses_encryption())
     }
 
     /// Sets its public key.
-    pub fn set_key(&mut self, key: EncryptingKey) {
+    pub fn set_key(&mut self, key: ServicePublicKey) {
         self.key = Some(key);
     }
 
-    fn key(&self) -> Option<&EncryptingKey> {
+    fn key(&self) -> Option<&ServicePublicKey> {
         self.key.as_ref()
     }
 
     /// What this service learns about a principal; `service` is its URL without `;jsessionid`, or its entity id. `None` when the
     /// definition cannot make a user name for this principal; treat it as a refusal.
-    pub fn release(&self, principal: &User, service: &str) -> Option<Released> {
-        let principal = &self.factors.duo.shown_to(self.id, principal);
+    pub fn release(&self, principal: &User, service: &str) -> Option<ReleasedAttributes> {
+        let principal = &self.factors.duo.apply_phantom_mode(self.id, principal);
         self.release
-            .to(principal, &self.username, (service, self.key()), None)
+            .release_to(principal, &self.username, (service, self.key()), None)
     }
 
     /// The same for a SAML application whose metadata is known.
-    pub fn release_to(&self, principal: &User, provider: &Provider<'_>) -> Option<Released> {
+    pub fn release_to_sp(
+        &self,
+        principal: &User,
+        provider: &RequestingSp<'_>,
+    ) -> Option<ReleasedAttributes> {
         let service = (&*provider.metadata.entity_id, self.key());
         self.release
-            .to(principal, &self.username, service, Some(provider))
+            .release_to(principal, &self.username, service, Some(provider))
     }
 
     /// The protocol with which browsers come in to it.
-    pub fn sign_in_protocol(&self) -> Option<SignInProtocol> {
+    pub fn login_protocol(&self) -> Option<AccessProtocol> {
         match self.protocol {
             // Castor's own pages have no definition, and ids below 0.
             _ if self.id < 0 => None,
-            Protocol::Cas => Some(SignInProtocol::Cas),
-            Protocol::Saml => Some(SignInProtocol::Saml),
-            Protocol::Oidc | Protocol::OAuth => Some(SignInProtocol::Oidc),
-            Protocol::Other(_) | Protocol::Unknown => None,
+            ServiceProtocol::Cas => Some(AccessProtocol::Cas),
+            ServiceProtocol::Saml => Some(AccessProtocol::Saml),
+            ServiceProtocol::Oidc | ServiceProtocol::OAuth => Some(AccessProtocol::Oidc),
+            ServiceProtocol::Unsupported(_) | ServiceProtocol::Unknown => None,
         }
     }
 
     /// Whether the definition is in force, enabled and not expired.
     pub fn is_active(&self, now: WallMs) -> bool {
-        self.standing == Standing::Good
+        self.status == DefinitionStatus::Valid
             && self.expires.is_none_or(|expires| now < expires)
             && self.access.is_enabled()
     }
 
     /// Whether the service may be used at all with such a request.
-    pub fn is_open(&self, asking: &Asking<'_>) -> bool {
-        self.is_active(asking.now) && self.access.is_open(asking)
+    pub fn allows_request(&self, request: &AccessRequest<'_>) -> bool {
+        self.is_active(request.now) && self.access.allows_request(request)
     }
 
     /// Whether a principal from this handler may use this service with such a request.
-    pub fn access(&self, principal: &User, handler: &str, asking: &Asking<'_>) -> Access {
-        if !self.is_open(asking) {
-            return Access::Closed;
+    pub fn check_access(
+        &self,
+        principal: &User,
+        handler: &str,
+        request: &AccessRequest<'_>,
+    ) -> AccessDecision {
+        if !self.allows_request(request) {
+            return AccessDecision::Closed;
         }
         match self
             .access
-            .admits(principal, asking)
-            .min(self.takes_sign_in(principal, handler).into())
+            .evaluate(principal, request)
+            .min(self.accepts_login(principal, handler).into())
         {
-            Truth::True => Access::Granted,
-            Truth::Unknown if self.access.find_unknown(principal).is_some() => Access::Unknown,
-            Truth::Unknown | Truth::False => Access::Refused,
+            Truth::True => AccessDecision::Granted,
+            Truth::Unknown if self.access.find_unknown(principal).is_some() => {
+                AccessDecision::Unknown
+            }
+            Truth::Unknown | Truth::False => AccessDecision::Denied,
         }
     }
 
     /// All conditions of its rules.
-    pub fn conditions(&self) -> impl Iterator<Item = Condition<'_>> {
+    pub fn conditions(&self) -> impl Iterator<Item = AttributeCondition<'_>> {
         let triggers = self.factors.trigger.iter().chain(&self.factors.bypass);
         let others = self
             .access
@@ -482,32 +500,35 @@ impl RegisteredService {
     }
 
     /// Whether an existing session is enough; otherwise the person must sign in again.
-    pub fn takes_session(&self, session: &SessionFacts<'_>) -> bool {
-        let wants_new =
-            self.factors.force && !self.factors.wanted(session.principal, false).is_empty();
-        !wants_new
-            && self.takes_way_of(session.principal)
+    pub fn accepts_session(&self, session: &SessionFacts<'_>) -> bool {
+        let forces_login = self.factors.force
+            && !self
+                .factors
+                .required_factors(session.principal, false)
+                .is_empty();
+        !forces_login
+            && self.accepts_method_of(session.principal)
             && self.access.sso_enabled()
             && self.participation.accepts(session)
     }
 
     /// Whether matching a URL may need many steps.
     pub fn backtracks(&self) -> bool {
-        matches!(&self.matcher, Matcher::Pattern(pattern) if pattern.backtracks())
+        matches!(&self.matcher, ServiceMatcher::Pattern(pattern) if pattern.backtracks())
     }
 
     /// Whether the URLs that it covers are decided by `serviceId` alone, as a pattern.
     pub(super) fn is_pattern(&self) -> bool {
-        matches!(&self.matcher, Matcher::Pattern(_))
+        matches!(&self.matcher, ServiceMatcher::Pattern(_))
     }
 
     /// Sets of literals, in lower case: every URL that it covers contains at least one literal of
     /// each set.
-    pub(super) fn needles(&self) -> Cow<'_, [Needles]> {
+    pub(super) fn required_literals(&self) -> Cow<'_, [LiteralSet]> {
         let text = match &self.matcher {
-            Matcher::Pattern(pattern) => return pattern.needles().into(),
-            Matcher::Literal { .. } => &self.service_id,
-            Matcher::Prefix { begins } => begins,
+            ServiceMatcher::Pattern(pattern) => return pattern.required_literals().into(),
+            ServiceMatcher::Literal { .. } => &self.service_id,
+            ServiceMatcher::Prefix { prefix } => prefix,
         };
         let ascii = text.bytes().take_while(u8::is_ascii);
         let literal: Vec<u8> = ascii.map(|byte| byte.to_ascii_lowercase()).collect();
@@ -520,93 +541,95 @@ impl RegisteredService {
     /// Whether this definition covers a service URL.
     ///
     /// # Errors
-    /// [`TooHard`] when the pattern cannot be decided within its limits; treat it as a refusal.
-    pub fn covers(&self, url: &str) -> Result<bool, TooHard> {
+    /// [`UndecidableMatchError`] when the pattern cannot be decided within its limits; treat it as a refusal.
+    pub fn matches(&self, url: &str) -> Result<bool, UndecidableMatchError> {
         match &self.matcher {
-            Matcher::Pattern(pattern) => pattern.matches(url),
-            Matcher::Literal { ignore_case: true } => Ok(self.service_id.eq_ignore_ascii_case(url)),
-            Matcher::Literal { ignore_case: false } => Ok(self.service_id == url),
-            Matcher::Prefix { begins } => Ok(url
-                .get(..begins.len())
-                .is_some_and(|begin| begin.eq_ignore_ascii_case(begins))),
+            ServiceMatcher::Pattern(pattern) => pattern.matches(url),
+            ServiceMatcher::Literal { ignore_case: true } => {
+                Ok(self.service_id.eq_ignore_ascii_case(url))
+            }
+            ServiceMatcher::Literal { ignore_case: false } => Ok(self.service_id == url),
+            ServiceMatcher::Prefix { prefix } => Ok(url
+                .get(..prefix.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(prefix))),
         }
     }
 
     /// Whether the definition covers a service URL and also names its host. Then its author meant
     /// this very host, and nobody can put another one in its place.
-    pub fn names_host(&self, url: &str) -> bool {
-        self.covers(url) == Ok(true)
+    pub fn pins_host(&self, url: &str) -> bool {
+        self.matches(url) == Ok(true)
             && match &self.matcher {
-                Matcher::Pattern(pattern) => pattern.names_host(url),
-                Matcher::Literal { .. } => true,
-                Matcher::Prefix { begins } => {
-                    beginning(begins).is_some_and(|pattern| pattern.names_host(url))
+                ServiceMatcher::Pattern(pattern) => pattern.pins_host(url),
+                ServiceMatcher::Literal { .. } => true,
+                ServiceMatcher::Prefix { prefix } => {
+                    prefix_pattern(prefix).is_some_and(|pattern| pattern.pins_host(url))
                 }
             }
     }
 
     /// Whether all URLs that it covers are on one host, which it names. For service providers, a list of entity ids is as
     /// narrow.
-    pub(super) fn is_narrow(&self) -> bool {
-        let is_list = self.protocol == Protocol::Saml && self.is_bounded();
+    pub(super) fn is_single_host(&self) -> bool {
+        let is_list = self.protocol == ServiceProtocol::Saml && self.is_bounded();
         is_list
             || match &self.matcher {
-                Matcher::Pattern(pattern) => pattern.has_one_host(),
-                Matcher::Literal { .. } => true,
-                Matcher::Prefix { begins } => {
-                    beginning(begins).is_some_and(|pattern| pattern.has_one_host())
+                ServiceMatcher::Pattern(pattern) => pattern.is_single_host(),
+                ServiceMatcher::Literal { .. } => true,
+                ServiceMatcher::Prefix { prefix } => {
+                    prefix_pattern(prefix).is_some_and(|pattern| pattern.is_single_host())
                 }
             }
     }
 
     /// Whether it is for a protocol that Castor does not serve, or another definition has the same id.
     pub fn is_skipped(&self) -> bool {
-        self.standing == Standing::Aside
+        self.status == DefinitionStatus::Skipped
     }
 
     /// Whether it compares URLs character by character.
     pub(super) fn is_literal(&self) -> bool {
-        matches!(&self.matcher, Matcher::Literal { .. })
+        matches!(&self.matcher, ServiceMatcher::Literal { .. })
     }
 
     /// Whether its pattern covers only one URL, so that a query or another page is excluded. An entity id is never longer.
-    pub fn covers_one_address(&self) -> bool {
-        self.protocol == Protocol::Cas && self.is_bounded()
+    pub fn matches_single_url(&self) -> bool {
+        self.protocol == ServiceProtocol::Cas && self.is_bounded()
     }
 
     fn is_bounded(&self) -> bool {
-        matches!(&self.matcher, Matcher::Pattern(pattern) if pattern.is_bounded())
+        matches!(&self.matcher, ServiceMatcher::Pattern(pattern) if pattern.is_bounded())
     }
 
     /// Whether its applications get logout requests at their service URLs, and some of these have a
     /// host that it does not name: such an application is not told when its address is private.
-    pub fn is_told_in_public_only(&self) -> bool {
-        self.protocol == Protocol::Cas
+    pub fn has_unpinned_logout_host(&self) -> bool {
+        self.protocol == ServiceProtocol::Cas
             && self.logout_type == LogoutType::BackChannel
             && self.logout_urls.is_empty()
             && match &self.matcher {
-                Matcher::Pattern(pattern) => pattern.leaves_host_open(),
-                Matcher::Literal { .. } => false,
-                Matcher::Prefix { begins } => {
-                    beginning(begins).is_none_or(|pattern| pattern.leaves_host_open())
+                ServiceMatcher::Pattern(pattern) => pattern.leaves_host_open(),
+                ServiceMatcher::Literal { .. } => false,
+                ServiceMatcher::Prefix { prefix } => {
+                    prefix_pattern(prefix).is_none_or(|pattern| pattern.leaves_host_open())
                 }
             }
     }
 }
 
 /// A prefix, as a pattern that consists of literal characters only.
-fn beginning(begins: &str) -> Option<Pattern> {
-    Pattern::compile(&format!("\\Q{begins}\\E.*"), Extent::Full, true).ok()
+fn prefix_pattern(prefix: &str) -> Option<Pattern> {
+    Pattern::compile(&format!("\\Q{prefix}\\E.*"), MatchMode::Full, true).ok()
 }
 
 /// Most characters of a description that is used as a name.
-const NAME_SHOWN: usize = 100;
+const MAX_FALLBACK_NAME_CHARS: usize = 100;
 
 /// `name`; `None` when it is empty, which Apereo CAS takes.
-fn name(fields: &mut Fields<'_, '_>) -> Option<String> {
+fn read_name(fields: &mut FieldReader<'_, '_>) -> Option<String> {
     if fields.is_blank("name") {
-        let says = "is empty: users see the description, or else serviceId";
-        fields.warn_at("name", says);
+        let message = "is empty: users see the description, or else serviceId";
+        fields.warn_at("name", message);
         fields.ignore(&["name"]);
         return None;
     }
@@ -614,34 +637,38 @@ fn name(fields: &mut Fields<'_, '_>) -> Option<String> {
 }
 
 /// A text without the blanks at its ends, which are a typing mistake: no URL has them.
-fn trimmed(fields: &mut Fields<'_, '_>, key: &str) -> Option<String> {
-    let text = fields.required_text(key, super::pattern::PATTERN_MAX)?;
-    let inner = text.trim();
-    if inner.len() < text.len() {
+fn read_trimmed(fields: &mut FieldReader<'_, '_>, key: &str) -> Option<String> {
+    let text = fields.required_text(key, super::pattern::MAX_PATTERN_BYTES)?;
+    let trimmed = text.trim();
+    if trimmed.len() < text.len() {
         fields.warn_at(key, "begins or ends with a space, which Castor removes");
     }
-    Some(inner.to_owned())
+    Some(trimmed.to_owned())
 }
 
-fn matcher(fields: &mut Fields<'_, '_>, service_id: Option<&str>) -> Option<Matcher> {
-    let mut extent = Extent::Full;
+fn read_matcher(
+    fields: &mut FieldReader<'_, '_>,
+    service_id: Option<&str>,
+) -> Option<ServiceMatcher> {
+    let mut extent = MatchMode::Full;
     if let Some(mut strategy) = fields.object("matchingStrategy") {
         match strategy.short_class().as_str() {
             "FullRegexRegisteredServiceMatchingStrategy" => {}
-            "PartialRegexRegisteredServiceMatchingStrategy" => extent = Extent::Part,
+            "PartialRegexRegisteredServiceMatchingStrategy" => extent = MatchMode::Partial,
             "LiteralRegisteredServiceMatchingStrategy" => {
                 let ignore_case = strategy.flag("caseInsensitive", false);
-                strategy.finish(Unknown::Refuse);
+                strategy.finish(UnknownKeys::Reject);
                 if service_id.is_some_and(|id| id.starts_with('^') || id.contains(".*")) {
-                    let says = "looks like a pattern and is compared literally";
-                    fields.warn_at("serviceId", says);
+                    let message = "looks like a pattern and is compared literally";
+                    fields.warn_at("serviceId", message);
                 }
-                return Some(Matcher::Literal { ignore_case });
+                return Some(ServiceMatcher::Literal { ignore_case });
             }
             "StartsWithRegisteredServiceMatchingStrategy" => {
-                let begins = strategy.required_text("expectedUrl", super::pattern::PATTERN_MAX);
-                strategy.finish(Unknown::Refuse);
-                return begins.map(|begins| Matcher::Prefix { begins });
+                let prefix =
+                    strategy.required_text("expectedUrl", super::pattern::MAX_PATTERN_BYTES);
+                strategy.finish(UnknownKeys::Reject);
+                return prefix.map(|prefix| ServiceMatcher::Prefix { prefix });
             }
             other => strategy.unsupported_class(
                 other,
@@ -649,10 +676,10 @@ fn matcher(fields: &mut Fields<'_, '_>, service_id: Option<&str>) -> Option<Matc
                  StartsWithRegisteredServiceMatchingStrategy",
             ),
         }
-        strategy.finish(Unknown::Refuse);
+        strategy.finish(UnknownKeys::Reject);
     }
     match Pattern::compile(service_id?, extent, true) {
-        Ok(pattern) => Some(Matcher::Pattern(pattern)),
+        Ok(pattern) => Some(ServiceMatcher::Pattern(pattern)),
         Err(e) => {
             fields.error_at("serviceId", &e.0);
             None
@@ -661,7 +688,7 @@ fn matcher(fields: &mut Fields<'_, '_>, service_id: Option<&str>) -> Option<Matc
 }
 
 /// `publicKey`
-fn public_key(fields: &mut Fields<'_, '_>) -> Option<KeyPlace> {
+fn read_public_key(fields: &mut FieldReader<'_, '_>) -> Option<PublicKeyLocation> {
     let mut key = fields.object("publicKey")?;
     let line = key.line("location");
     let algorithm = key.text("algorithm");
@@ -669,20 +696,20 @@ fn public_key(fields: &mut Fields<'_, '_>) -> Option<KeyPlace> {
         key.error_at("algorithm", "must be RSA");
     }
     let location = key.text("location");
-    key.finish(Unknown::Refuse);
+    key.finish(UnknownKeys::Reject);
     let location = location?;
-    let Some(path) = reader::path_of(&location) else {
-        let says = "publicKey.location must name a file, such as file:/etc/castor/keys/app.pem";
-        fields.error_at("publicKey", says);
+    let Some(path) = reader::local_path(&location) else {
+        let message = "publicKey.location must name a file, such as file:/etc/castor/keys/app.pem";
+        fields.error_at("publicKey", message);
         return None;
     };
-    Some(KeyPlace {
+    Some(PublicKeyLocation {
         path: path.to_owned(),
         line,
     })
 }
 
-fn response_type(fields: &mut Fields<'_, '_>) -> Option<ResponseType> {
+fn read_response_type(fields: &mut FieldReader<'_, '_>) -> Option<ResponseType> {
     let text = fields.text("responseType")?;
     let parsed = ResponseType::parse(&text);
     if parsed.is_none() {

@@ -1,35 +1,33 @@
 //! Reading `singleSignOnParticipationPolicy`.
 
-use super::reader::{Fields, Unknown};
-use super::scripted;
-use crate::participation::Participation;
-use crate::pattern::{Extent, Pattern};
+use super::is_script;
+use super::reader::{FieldReader, UnknownKeys};
+use crate::participation::SsoParticipation;
+use crate::pattern::{MatchMode, Pattern};
 
 /// `singleSignOnParticipationPolicy`; when absent, every session is enough.
-pub(super) fn read(fields: &mut Fields<'_, '_>) -> Participation {
+pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> SsoParticipation {
     match fields.object("singleSignOnParticipationPolicy") {
-        Some(policy) => policy_of(policy),
-        None => Participation::Always,
+        Some(policy) => read_policy(policy),
+        None => SsoParticipation::Always,
     }
 }
 
-fn policy_of(mut policy: Fields<'_, '_>) -> Participation {
+fn read_policy(mut policy: FieldReader<'_, '_>) -> SsoParticipation {
     let class = policy.short_class();
     let kind = class.strip_suffix("RegisteredServiceSingleSignOnParticipationPolicy");
-    let read = match kind {
-        Some("Default") => Participation::Always,
-        Some("Never") => Participation::Never,
-        Some("AuthenticationDate") => {
-            period(&mut policy).map_or(Participation::Always, Participation::SinceAuthentication)
-        }
-        Some("LastUsedTime") => {
-            period(&mut policy).map_or(Participation::Always, Participation::SinceUse)
-        }
-        Some("AttributeBased") => attributes(&mut policy),
+    let participation = match kind {
+        Some("Default") => SsoParticipation::Always,
+        Some("Never") => SsoParticipation::Never,
+        Some("AuthenticationDate") => read_max_age_ms(&mut policy)
+            .map_or(SsoParticipation::Always, SsoParticipation::MaxLoginAge),
+        Some("LastUsedTime") => read_max_age_ms(&mut policy)
+            .map_or(SsoParticipation::Always, SsoParticipation::MaxIdleTime),
+        Some("AttributeBased") => read_attribute_policy(&mut policy),
         Some("Chaining") => {
             let mut members = Vec::new();
-            policy.each("policies", |member| members.push(policy_of(member)));
-            Participation::All(members)
+            policy.for_each_object("policies", |member| members.push(read_policy(member)));
+            SsoParticipation::All(members)
         }
         _ => {
             policy.unsupported_class(
@@ -37,12 +35,12 @@ fn policy_of(mut policy: Fields<'_, '_>) -> Participation {
                 "supported are Default, Never, AuthenticationDate, LastUsedTime, AttributeBased \
                  and Chaining; accessStrategy.ssoEnabled=false asks for credentials every time",
             );
-            policy.abandon();
-            return Participation::Never;
+            policy.ignore_rest();
+            return SsoParticipation::Never;
         }
     };
     let cookie = policy.scalar("createCookieOnRenewedAuthentication");
-    if cookie.is_some_and(|says| says.eq_ignore_ascii_case("FALSE")) {
+    if cookie.is_some_and(|value| value.eq_ignore_ascii_case("FALSE")) {
         policy.error_at(
             "createCookieOnRenewedAuthentication",
             "a login with credentials always creates an SSO session; remove it or set it to \
@@ -51,17 +49,17 @@ fn policy_of(mut policy: Fields<'_, '_>) -> Participation {
     }
     policy.ignore(&["order"]);
     // Then no session is enough, whatever the other keys say.
-    let is_strictest = matches!(read, Participation::Never);
+    let is_strictest = matches!(participation, SsoParticipation::Never);
     policy.finish(if is_strictest {
-        Unknown::Tell
+        UnknownKeys::Warn
     } else {
-        Unknown::Refuse
+        UnknownKeys::Reject
     });
-    read
+    participation
 }
 
 /// `timeUnit` and `timeValue` in milliseconds; `None` when the time is not positive.
-fn period(policy: &mut Fields<'_, '_>) -> Option<u64> {
+fn read_max_age_ms(policy: &mut FieldReader<'_, '_>) -> Option<u64> {
     let unit = match policy.text("timeUnit").as_deref() {
         None | Some("SECONDS") => 1000,
         Some("MILLISECONDS") => 1,
@@ -69,8 +67,8 @@ fn period(policy: &mut Fields<'_, '_>) -> Option<u64> {
         Some("HOURS") => 3_600_000,
         Some("DAYS") => 86_400_000,
         Some(_) => {
-            let says = "must be MILLISECONDS, SECONDS, MINUTES, HOURS or DAYS";
-            policy.error_at("timeUnit", says);
+            let message = "must be MILLISECONDS, SECONDS, MINUTES, HOURS or DAYS";
+            policy.error_at("timeUnit", message);
             1000
         }
     };
@@ -85,18 +83,18 @@ fn period(policy: &mut Fields<'_, '_>) -> Option<u64> {
     value.map(|value| value.saturating_mul(unit))
 }
 
-fn attributes(policy: &mut Fields<'_, '_>) -> Participation {
-    let all = policy.flag("requireAllAttributes", false);
+fn read_attribute_policy(policy: &mut FieldReader<'_, '_>) -> SsoParticipation {
+    let require_all = policy.flag("requireAllAttributes", false);
     let mut rules = Vec::new();
     for (name, sources) in policy.text_map("attributes").unwrap_or_default() {
-        super::access::refuse_fact(policy, "attributes", &name);
+        super::access::reject_authentication_attribute(policy, "attributes", &name);
         let mut patterns = Vec::new();
         for source in &sources {
-            if scripted(source) || source.contains("#{") {
+            if is_script(source) || source.contains("#{") {
                 policy.error_at("attributes", "scripts and expressions are not run");
                 continue;
             }
-            match Pattern::compile(source, Extent::Part, true) {
+            match Pattern::compile(source, MatchMode::Partial, true) {
                 Ok(pattern) => patterns.push(pattern),
                 Err(e) => policy.error_at("attributes", &format!("attribute {name}: {e}")),
             }
@@ -106,5 +104,5 @@ fn attributes(policy: &mut Fields<'_, '_>) -> Participation {
     if rules.is_empty() {
         policy.error_at("attributes", "is empty; name at least one attribute");
     }
-    Participation::Attributes { all, rules }
+    SsoParticipation::Attributes { require_all, rules }
 }

@@ -4,7 +4,7 @@ use super::reader;
 
 /// The protocol of the applications that a definition is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Protocol {
+pub enum ServiceProtocol {
     /// CAS.
     Cas,
     /// SAML 2: the definition is for service providers and covers their entity ids.
@@ -14,44 +14,54 @@ pub enum Protocol {
     /// OAuth 2 without OpenID Connect.
     OAuth,
     /// One that Castor does not serve; the text says what the application is.
-    Other(&'static str),
+    Unsupported(&'static str),
     /// The class is missing or unknown.
     Unknown,
 }
 
-const CAS: [&str; 4] = [
+const CAS_CLASSES: [&str; 4] = [
     "org.apereo.cas.services.CasRegisteredService",
     "org.apereo.cas.services.RegexRegisteredService",
     "org.jasig.cas.services.RegexRegisteredService",
     "org.jasig.cas.services.RegisteredServiceImpl",
 ];
 
-const SERVED: [(&str, Protocol); 3] = [
-    ("SamlRegisteredService", Protocol::Saml),
-    ("OidcRegisteredService", Protocol::Oidc),
-    ("OAuthRegisteredService", Protocol::OAuth),
+const SUPPORTED_CLASSES: [(&str, ServiceProtocol); 3] = [
+    ("SamlRegisteredService", ServiceProtocol::Saml),
+    ("OidcRegisteredService", ServiceProtocol::Oidc),
+    ("OAuthRegisteredService", ServiceProtocol::OAuth),
 ];
 
-const OTHERS: [(&str, &str); 1] = [(
+const UNSUPPORTED_CLASSES: [(&str, &str); 1] = [(
     "WSFederationRegisteredService",
     "a WS-Federation relying party",
 )];
 
-impl Protocol {
+impl ServiceProtocol {
     /// The protocol for a complete `@class`.
-    pub fn of(class: &str) -> Self {
-        if CAS.contains(&class) {
+    pub fn from_class(class: &str) -> Self {
+        if CAS_CLASSES.contains(&class) {
             return Self::Cas;
         }
-        let own = class.rsplit_once('.');
-        let own = own.filter(|(package, _)| reader::is_own(package));
-        let Some((_, short)) = own else {
+        let parts = class.rsplit_once('.');
+        let parts = parts.filter(|(package, _)| reader::is_apereo_package(package));
+        let Some((_, short_name)) = parts else {
             return Self::Unknown;
         };
-        let served = SERVED.iter().find(|(name, _)| *name == short);
-        let other = || OTHERS.iter().find(|(name, _)| *name == short);
-        let other = || other().map_or(Self::Unknown, |(_, what)| Self::Other(what));
-        served.map_or_else(other, |(_, protocol)| *protocol)
+        let supported = SUPPORTED_CLASSES
+            .iter()
+            .find(|(name, _)| *name == short_name);
+        let unsupported = || {
+            UNSUPPORTED_CLASSES
+                .iter()
+                .find(|(name, _)| *name == short_name)
+        };
+        let unsupported = || {
+            unsupported().map_or(Self::Unknown, |(_, description)| {
+                Self::Unsupported(description)
+            })
+        };
+        supported.map_or_else(unsupported, |(_, protocol)| *protocol)
     }
 
     /// Whether applications have a client id, and `serviceId` is for redirect URIs.
@@ -66,23 +76,23 @@ impl Protocol {
             Self::Saml => "saml",
             Self::Oidc => "oidc",
             Self::OAuth => "oauth",
-            Self::Other(_) => "other",
+            Self::Unsupported(_) => "other",
             Self::Unknown => "unknown",
         }
     }
 }
 
 /// The message about a definition for another protocol.
-pub(super) fn skipped(what: &str) -> String {
+pub(super) fn skipped_message(description: &str) -> String {
     format!(
-        "is {what}: Castor serves CAS, SAML 2, OpenID Connect and OAuth 2, so it skips this \
+        "is {description}: Castor serves CAS, SAML 2, OpenID Connect and OAuth 2, so it skips this \
          definition and refuses the URLs that it matches, even if a broader definition also \
          matches them"
     )
 }
 
 /// Why a class of definitions is refused.
-pub(super) fn unsupported(class: &str) -> String {
+pub(super) fn unknown_class_message(class: &str) -> String {
     if class.is_empty() {
         return "is missing; write org.apereo.cas.services.CasRegisteredService".to_owned();
     }
@@ -94,12 +104,12 @@ pub(super) fn unsupported(class: &str) -> String {
 }
 
 /// What to write in place of a class name of CAS 4.
-pub(super) fn renamed(protocol: Protocol) -> &'static str {
+pub(super) fn legacy_class_message(protocol: ServiceProtocol) -> &'static str {
     match protocol {
-        Protocol::Saml => {
+        ServiceProtocol::Saml => {
             "is the name that CAS 4 used; write org.apereo.cas.support.saml.services.SamlRegisteredService"
         }
-        Protocol::Oidc | Protocol::OAuth => {
+        ServiceProtocol::Oidc | ServiceProtocol::OAuth => {
             "is the name that CAS 4 used; write org.apereo.cas.support.oauth.services.OAuthRegisteredService"
         }
         _ => "is the name that CAS 4 used; write org.apereo.cas.services.CasRegisteredService",

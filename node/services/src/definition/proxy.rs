@@ -1,49 +1,49 @@
 //! Reading `proxyPolicy`.
 
-use super::reader::{Fields, Unknown};
-use crate::pattern::{Extent, PATTERN_MAX, Pattern};
+use super::reader::{FieldReader, UnknownKeys};
+use crate::pattern::{MAX_PATTERN_BYTES, MatchMode, Pattern};
 use crate::proxy::ProxyPolicy;
 
 /// `proxyPolicy`; when absent, the application may not proxy.
-pub(super) fn read(fields: &mut Fields<'_, '_>, service_id: &str) -> ProxyPolicy {
+pub(super) fn read(fields: &mut FieldReader<'_, '_>, service_id: &str) -> ProxyPolicy {
     let Some(mut policy) = fields.object("proxyPolicy") else {
         return ProxyPolicy::Refuse;
     };
-    let mut unknown = Unknown::Refuse;
-    let read = match policy.short_class().as_str() {
+    let mut unknown_keys = UnknownKeys::Reject;
+    let parsed = match policy.short_class().as_str() {
         "RefuseRegisteredServiceProxyPolicy" => {
             // No unknown key can allow more than a policy that refuses everything.
-            unknown = Unknown::Tell;
+            unknown_keys = UnknownKeys::Warn;
             ProxyPolicy::Refuse
         }
-        "RegexMatchingRegisteredServiceProxyPolicy" => matching(&mut policy, service_id),
+        "RegexMatchingRegisteredServiceProxyPolicy" => read_regex_policy(&mut policy, service_id),
         other => {
             policy.unsupported_class(
                 other,
                 "supported are Refuse and RegexMatchingRegisteredServiceProxyPolicy",
             );
-            policy.abandon();
+            policy.ignore_rest();
             return ProxyPolicy::Refuse;
         }
     };
-    policy.finish(unknown);
-    read
+    policy.finish(unknown_keys);
+    parsed
 }
 
-fn matching(policy: &mut Fields<'_, '_>, service_id: &str) -> ProxyPolicy {
-    let by_service = policy.flag("useServiceId", false);
+fn read_regex_policy(policy: &mut FieldReader<'_, '_>, service_id: &str) -> ProxyPolicy {
+    let use_service_id = policy.flag("useServiceId", false);
     let exact = policy.flag("exactMatch", false);
-    let source = if by_service {
+    let source = if use_service_id {
         policy.warn_if_set("pattern", "has no effect with useServiceId");
         service_id.to_owned()
     } else {
-        let pattern = policy.required_text("pattern", PATTERN_MAX);
+        let pattern = policy.required_text("pattern", MAX_PATTERN_BYTES);
         pattern.unwrap_or_default()
     };
     if exact {
-        return ProxyPolicy::Exactly(source);
+        return ProxyPolicy::Exact(source);
     }
-    match Pattern::compile(&source, Extent::Part, true) {
+    match Pattern::compile(&source, MatchMode::Partial, true) {
         Ok(pattern) => {
             let anchored = source.starts_with('^') || source.starts_with("\\A");
             if !anchored {
@@ -52,7 +52,7 @@ fn matching(policy: &mut Fields<'_, '_>, service_id: &str) -> ProxyPolicy {
                     "matches anywhere in a callback URL, as in Apereo CAS; begin it with ^",
                 );
             }
-            ProxyPolicy::Matching(pattern)
+            ProxyPolicy::Pattern(pattern)
         }
         Err(e) => {
             policy.error_at("pattern", &e.0);

@@ -4,100 +4,107 @@
 //! maps with an `@class`, numbers and booleans in quotes, and `null` for an absent value. Keys that
 //! the program did not read are reported at the end.
 
-use crate::json::{Member, Node, Value};
+use crate::json::{JsonMember, JsonNode, JsonValue};
 use castor_url::Url;
 
 /// One error or warning, with its line and key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
+pub struct DefinitionDiagnostic {
     /// 1-based line.
     pub line: u32,
     /// Path of the key, such as `accessStrategy.enabled`; empty for the whole text.
     pub key: String,
     /// What is wrong and how to correct it.
-    pub says: String,
+    pub message: String,
 }
 
-impl std::fmt::Display for Finding {
+impl std::fmt::Display for DefinitionDiagnostic {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.key.is_empty() {
-            write!(f, "line {}: {}", self.line, self.says)
+            write!(f, "line {}: {}", self.line, self.message)
         } else {
-            write!(f, "line {}, key `{}`: {}", self.line, self.key, self.says)
+            write!(
+                f,
+                "line {}, key `{}`: {}",
+                self.line, self.key, self.message
+            )
         }
     }
 }
 
 /// The findings about a definition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct DefinitionReport {
     /// Because of these the definition cannot be used.
-    pub errors: Vec<Finding>,
+    pub errors: Vec<DefinitionDiagnostic>,
     /// The definition can be used, but its author should know these.
-    pub warnings: Vec<Finding>,
+    pub warnings: Vec<DefinitionDiagnostic>,
 }
 
-impl Report {
+impl DefinitionReport {
     /// Adds an error.
-    pub fn error(&mut self, line: u32, key: &str, says: &str) {
-        self.errors.push(Finding {
+    pub fn error(&mut self, line: u32, key: &str, message: &str) {
+        self.errors.push(DefinitionDiagnostic {
             line,
             key: key.to_owned(),
-            says: says.to_owned(),
+            message: message.to_owned(),
         });
     }
 
     /// Puts findings in the order of the lines.
     pub(super) fn sort(&mut self) {
-        self.errors.sort_by_key(|finding| finding.line);
-        self.warnings.sort_by_key(|finding| finding.line);
+        self.errors.sort_by_key(|diagnostic| diagnostic.line);
+        self.warnings.sort_by_key(|diagnostic| diagnostic.line);
     }
 
     /// Adds a warning.
-    pub fn warn(&mut self, line: u32, key: &str, says: &str) {
-        self.warnings.push(Finding {
+    pub fn warn(&mut self, line: u32, key: &str, message: &str) {
+        self.warnings.push(DefinitionDiagnostic {
             line,
             key: key.to_owned(),
-            says: says.to_owned(),
+            message: message.to_owned(),
         });
     }
 }
 
 /// The packages of Apereo CAS's classes, today and until version 4.
-const OWN_PACKAGES: [&str; 2] = ["org.apereo.cas", "org.jasig.cas"];
+const APEREO_PACKAGES: [&str; 2] = ["org.apereo.cas", "org.jasig.cas"];
 
 /// How unknown keys are treated.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unknown {
+pub(super) enum UnknownKeys {
     /// Warn, but refuse a key whose name looks like a policy.
-    Warn,
+    RejectPolicies,
     /// Warn, whatever the name: no key here can admit more people or release more.
-    Tell,
+    Warn,
     /// Refuse: inside a policy every key may decide who gets in.
-    Refuse,
+    Reject,
 }
 
 /// The keys of one object; each is marked once it was read.
-pub(super) struct Fields<'n, 'r> {
+pub(super) struct FieldReader<'n, 'r> {
     path: String,
     line: u32,
-    members: Vec<(&'n Member, bool)>,
-    report: &'r mut Report,
+    members: Vec<(&'n JsonMember, bool)>,
+    report: &'r mut DefinitionReport,
 }
 
-impl<'n, 'r> Fields<'n, 'r> {
+impl<'n, 'r> FieldReader<'n, 'r> {
     /// The document itself; reports and returns `None` when it is not an object.
-    pub(super) fn of_document(node: &'n Node, report: &'r mut Report) -> Option<Self> {
+    pub(super) fn from_document(
+        node: &'n JsonNode,
+        report: &'r mut DefinitionReport,
+    ) -> Option<Self> {
         match &node.value {
-            Value::Object(members) => Some(Self {
+            JsonValue::Object(members) => Some(Self {
                 path: String::new(),
                 line: node.line,
                 members: members.iter().map(|m| (m, false)).collect(),
                 report,
             }),
             other => {
-                let says = format!("a definition is an object `{{..}}`, not {other}");
-                report.error(node.line, "", &says);
+                let message = format!("a definition is an object `{{..}}`, not {other}");
+                report.error(node.line, "", &message);
                 None
             }
         }
@@ -111,25 +118,26 @@ impl<'n, 'r> Fields<'n, 'r> {
         }
     }
 
-    fn member(&mut self, key: &str) -> Option<&'n Member> {
+    fn member(&mut self, key: &str) -> Option<&'n JsonMember> {
         let exact = self.members.iter().position(|(m, _)| m.key == key);
-        let place = exact.or_else(|| self.misspelt(key))?;
-        let (member, used) = self.members.get_mut(place)?;
+        let index = exact.or_else(|| self.find_misspelled(key))?;
+        let (member, used) = self.members.get_mut(index)?;
         *used = true;
-        (member.node.value != Value::Null).then_some(*member)
+        (member.node.value != JsonValue::Null).then_some(*member)
     }
 
     /// A key that is a misspelling of another one: ignoring it could admit people by mistake.
-    fn misspelt(&mut self, key: &str) -> Option<usize> {
-        let is_meant = |(m, used): &(&Member, bool)| !used && is_nearly(&m.key, key);
-        let place = self.members.iter().position(is_meant)?;
-        let (member, _) = self.members.get(place)?;
+    fn find_misspelled(&mut self, key: &str) -> Option<usize> {
+        let is_candidate =
+            |(m, used): &(&JsonMember, bool)| !used && keys_match_loosely(&m.key, key);
+        let index = self.members.iter().position(is_candidate)?;
+        let (member, _) = self.members.get(index)?;
         let (line, path) = (member.line, self.key_path(&member.key));
-        let says = format!(
+        let message = format!(
             "is read as `{key}`; Apereo CAS ignores it because of its letter case or a space"
         );
-        self.report.warn(line, &path, &says);
-        Some(place)
+        self.report.warn(line, &path, &message);
+        Some(index)
     }
 
     fn line_of(&self, key: &str) -> u32 {
@@ -140,21 +148,21 @@ impl<'n, 'r> Fields<'n, 'r> {
     }
 
     /// Reports an error at a key, or at the object when the key is absent.
-    pub(super) fn error_at(&mut self, key: &str, says: &str) {
+    pub(super) fn error_at(&mut self, key: &str, message: &str) {
         let (line, path) = (self.line_of(key), self.key_path(key));
-        self.report.error(line, &path, says);
+        self.report.error(line, &path, message);
     }
 
     /// Reports a warning at a key.
-    pub(super) fn warn_at(&mut self, key: &str, says: &str) {
+    pub(super) fn warn_at(&mut self, key: &str, message: &str) {
         let (line, path) = (self.line_of(key), self.key_path(key));
-        self.report.warn(line, &path, says);
+        self.report.warn(line, &path, message);
     }
 
-    fn wrong_type(&mut self, member: &Member, wanted: &str) {
-        let says = format!("must be {wanted}, not {}", member.node.value);
+    fn report_wrong_type(&mut self, member: &JsonMember, expected: &str) {
+        let message = format!("must be {expected}, not {}", member.node.value);
         let path = self.key_path(&member.key);
-        self.report.error(member.node.line, &path, &says);
+        self.report.error(member.node.line, &path, &message);
     }
 
     /// The complete `@class`.
@@ -167,7 +175,7 @@ impl<'n, 'r> Fields<'n, 'r> {
     pub(super) fn short_class(&mut self) -> String {
         let class = self.class().unwrap_or_default();
         let (package, short) = class.rsplit_once('.').unwrap_or(("", &class));
-        if is_own(package) || package.is_empty() {
+        if is_apereo_package(package) || package.is_empty() {
             short.to_owned()
         } else {
             class
@@ -176,18 +184,20 @@ impl<'n, 'r> Fields<'n, 'r> {
 
     /// Refuses the object because of its class, and says how to correct it.
     pub(super) fn unsupported_class(&mut self, class: &str, remedy: &str) {
-        let says = if class.is_empty() {
+        let message = if class.is_empty() {
             format!("is missing; {remedy}")
         } else {
             format!("{class} is not supported; {remedy}")
         };
-        self.error_at("@class", &says);
+        self.error_at("@class", &message);
     }
 
     /// Whether a text is there but consists of blanks only.
     pub(super) fn is_blank(&self, key: &str) -> bool {
-        let found = self.members.iter().find(|(m, _)| m.key == key);
-        found.is_some_and(|(m, _)| matches!(&m.node.value, Value::String(s) if s.trim().is_empty()))
+        let entry = self.members.iter().find(|(m, _)| m.key == key);
+        entry.is_some_and(
+            |(m, _)| matches!(&m.node.value, JsonValue::String(s) if s.trim().is_empty()),
+        )
     }
 
     /// A text; `None` when absent, empty or of another type (which is reported). A number without quotes
@@ -195,9 +205,11 @@ impl<'n, 'r> Fields<'n, 'r> {
     pub(super) fn text(&mut self, key: &str) -> Option<String> {
         let member = self.member(key)?;
         match &member.node.value {
-            Value::String(s) | Value::Number(s) => (!s.trim().is_empty()).then(|| s.clone()),
+            JsonValue::String(s) | JsonValue::Number(s) => {
+                (!s.trim().is_empty()).then(|| s.clone())
+            }
             _ => {
-                self.wrong_type(member, "a string");
+                self.report_wrong_type(member, "a string");
                 None
             }
         }
@@ -206,21 +218,28 @@ impl<'n, 'r> Fields<'n, 'r> {
     /// A text, number or boolean, as text.
     pub(super) fn scalar(&mut self, key: &str) -> Option<String> {
         let member = self.member(key)?;
-        let text = text_of(&member.node);
+        let text = to_text(&member.node);
         if text.is_none() {
-            self.wrong_type(member, "a string or a number");
+            self.report_wrong_type(member, "a string or a number");
         }
         text.filter(|text| !text.trim().is_empty())
     }
 
     /// A text that must be there, of at most `max` bytes.
     pub(super) fn required_text(&mut self, key: &str, max: usize) -> Option<String> {
-        let before = self.report.errors.len();
+        let error_count = self.report.errors.len();
         let text = self.text(key);
         match &text {
-            None if self.report.errors.len() == before => {
-                let there = self.members.iter().any(|(m, _)| m.key == key);
-                self.error_at(key, if there { "is empty" } else { "is required" });
+            None if self.report.errors.len() == error_count => {
+                let is_present = self.members.iter().any(|(m, _)| m.key == key);
+                self.error_at(
+                    key,
+                    if is_present {
+                        "is empty"
+                    } else {
+                        "is required"
+                    },
+                );
             }
             Some(text) if text.len() > max => {
                 self.error_at(key, &format!("is longer than {max} bytes"));
@@ -233,13 +252,13 @@ impl<'n, 'r> Fields<'n, 'r> {
     /// The member `salt`. It is used as written, because identifiers may already depend on every character.
     pub(super) fn salt(&mut self) -> String {
         let salt = self.required_text("salt", 1024).unwrap_or_default();
-        if let Some(hidden) = castor_util::text::find_invisible(&salt) {
-            let says = format!(
+        if let Some(invisible) = castor_util::text::find_invisible(&salt) {
+            let message = format!(
                 "contains the space or invisible character U+{:04X}, and identifiers depend on \
                  it; remove it unless services already know users by these identifiers",
-                u32::from(hidden)
+                u32::from(invisible)
             );
-            self.warn_at("salt", &says);
+            self.warn_at("salt", &message);
         }
         salt
     }
@@ -248,27 +267,27 @@ impl<'n, 'r> Fields<'n, 'r> {
     pub(super) fn number(&mut self, key: &str) -> Option<i64> {
         let member = self.member(key)?;
         let parsed = match &member.node.value {
-            Value::Number(n) | Value::String(n) => n.trim().parse().ok(),
+            JsonValue::Number(n) | JsonValue::String(n) => n.trim().parse().ok(),
             _ => None,
         };
         if parsed.is_none() {
-            self.wrong_type(member, "a whole number");
+            self.report_wrong_type(member, "a whole number");
         }
         parsed
     }
 
     /// A whole number that must be there.
     pub(super) fn required_number(&mut self, key: &str) -> Option<i64> {
-        let before = self.report.errors.len();
+        let error_count = self.report.errors.len();
         let number = self.number(key);
-        if number.is_none() && self.report.errors.len() == before {
+        if number.is_none() && self.report.errors.len() == error_count {
             self.error_at(key, "is required");
         }
         number
     }
 
     /// `evaluationOrder`, 0 when absent.
-    pub(super) fn order(&mut self) -> i32 {
+    pub(super) fn evaluation_order(&mut self) -> i32 {
         let order = self.number("evaluationOrder").unwrap_or(0);
         i32::try_from(order).unwrap_or_else(|_| {
             self.error_at("evaluationOrder", "does not fit 32 bits");
@@ -282,11 +301,11 @@ impl<'n, 'r> Fields<'n, 'r> {
             return default;
         };
         match &member.node.value {
-            Value::Bool(b) => *b,
-            Value::String(s) if s.eq_ignore_ascii_case("true") => true,
-            Value::String(s) if s.eq_ignore_ascii_case("false") => false,
+            JsonValue::Bool(b) => *b,
+            JsonValue::String(s) if s.eq_ignore_ascii_case("true") => true,
+            JsonValue::String(s) if s.eq_ignore_ascii_case("false") => false,
             _ => {
-                self.wrong_type(member, "true or false");
+                self.report_wrong_type(member, "true or false");
                 default
             }
         }
@@ -303,24 +322,24 @@ impl<'n, 'r> Fields<'n, 'r> {
     }
 
     /// A nested object.
-    pub(super) fn object(&mut self, key: &str) -> Option<Fields<'n, '_>> {
+    pub(super) fn object(&mut self, key: &str) -> Option<FieldReader<'n, '_>> {
         let member = self.member(key)?;
         let path = self.key_path(key);
         match &member.node.value {
-            Value::Object(members) => Some(self.inner(&path, member.node.line, members)),
+            JsonValue::Object(members) => Some(self.nested(&path, member.node.line, members)),
             _ => {
-                self.wrong_type(member, "an object");
+                self.report_wrong_type(member, "an object");
                 None
             }
         }
     }
 
     /// A list of texts, plain or typed; `None` when absent.
-    pub(super) fn texts(&mut self, key: &str) -> Option<Vec<String>> {
+    pub(super) fn text_list(&mut self, key: &str) -> Option<Vec<String>> {
         let member = self.member(key)?;
-        let list = texts_of(&member.node);
+        let list = to_text_list(&member.node);
         if list.is_none() {
-            self.wrong_type(member, "a list of strings");
+            self.report_wrong_type(member, "a list of strings");
         }
         list
     }
@@ -329,58 +348,62 @@ impl<'n, 'r> Fields<'n, 'r> {
     pub(super) fn text_map(&mut self, key: &str) -> Option<Vec<(String, Vec<String>)>> {
         let member = self.member(key)?;
         let map = match &member.node.value {
-            Value::Object(members) => members
+            JsonValue::Object(members) => members
                 .iter()
                 .filter(|m| m.key != "@class")
-                .map(|m| texts_of(&m.node).map(|list| (m.key.clone(), list)))
+                .map(|m| to_text_list(&m.node).map(|list| (m.key.clone(), list)))
                 .collect(),
             _ => None,
         };
         if map.is_none() {
-            self.wrong_type(member, "a map from attribute names to lists of strings");
+            self.report_wrong_type(member, "a map from attribute names to lists of strings");
         }
         map
     }
 
     /// Calls a function for each object of a list, plain or typed.
-    pub(super) fn each(&mut self, key: &str, mut read: impl FnMut(Fields<'n, '_>)) {
+    pub(super) fn for_each_object(&mut self, key: &str, mut read: impl FnMut(FieldReader<'n, '_>)) {
         let Some(member) = self.member(key) else {
             return;
         };
         let path = self.key_path(key);
-        for item in items_of(&member.node).unwrap_or_default() {
-            let Value::Object(members) = &item.value else {
-                self.wrong_type(member, "a list of objects");
+        for item in as_list(&member.node).unwrap_or_default() {
+            let JsonValue::Object(members) = &item.value else {
+                self.report_wrong_type(member, "a list of objects");
                 return;
             };
-            read(self.inner(&path, item.line, members));
+            read(self.nested(&path, item.line, members));
         }
-        if items_of(&member.node).is_none() {
-            self.wrong_type(member, "a list of objects");
+        if as_list(&member.node).is_none() {
+            self.report_wrong_type(member, "a list of objects");
         }
     }
 
     /// Calls a function for each member of an object; the members are objects, too.
-    pub(super) fn each_named(&mut self, key: &str, mut read: impl FnMut(&str, Fields<'n, '_>)) {
+    pub(super) fn for_each_entry(
+        &mut self,
+        key: &str,
+        mut read: impl FnMut(&str, FieldReader<'n, '_>),
+    ) {
         let Some(member) = self.member(key) else {
             return;
         };
-        let Value::Object(members) = &member.node.value else {
-            self.wrong_type(member, "an object of objects");
+        let JsonValue::Object(members) = &member.node.value else {
+            self.report_wrong_type(member, "an object of objects");
             return;
         };
         for inner in members.iter().filter(|m| m.key != "@class") {
             let path = format!("{}.{}", self.key_path(key), inner.key);
-            let Value::Object(fields) = &inner.node.value else {
-                self.wrong_type(member, "an object of objects");
+            let JsonValue::Object(fields) = &inner.node.value else {
+                self.report_wrong_type(member, "an object of objects");
                 return;
             };
-            read(&inner.key, self.inner(&path, inner.line, fields));
+            read(&inner.key, self.nested(&path, inner.line, fields));
         }
     }
 
-    fn inner(&mut self, path: &str, line: u32, members: &'n [Member]) -> Fields<'n, '_> {
-        Fields {
+    fn nested(&mut self, path: &str, line: u32, members: &'n [JsonMember]) -> FieldReader<'n, '_> {
+        FieldReader {
             path: path.to_owned(),
             line,
             members: members.iter().map(|m| (m, false)).collect(),
@@ -389,9 +412,9 @@ impl<'n, 'r> Fields<'n, 'r> {
     }
 
     /// Whether a key is there and has a value; does not mark it as read.
-    pub(super) fn says(&self, key: &str) -> bool {
-        let found = self.members.iter().find(|(m, _)| m.key == key);
-        found.is_some_and(|(m, _)| says_something(&m.node))
+    pub(super) fn is_set(&self, key: &str) -> bool {
+        let entry = self.members.iter().find(|(m, _)| m.key == key);
+        entry.is_some_and(|(m, _)| has_value(&m.node))
     }
 
     /// The line of a key, for later findings.
@@ -400,22 +423,22 @@ impl<'n, 'r> Fields<'n, 'r> {
     }
 
     /// Warns of a key that is there and has a value.
-    pub(super) fn warn_if_set(&mut self, key: &str, says: &str) {
-        if self.member(key).is_some_and(|m| says_something(&m.node)) {
-            self.warn_at(key, says);
+    pub(super) fn warn_if_set(&mut self, key: &str, message: &str) {
+        if self.member(key).is_some_and(|m| has_value(&m.node)) {
+            self.warn_at(key, message);
         }
     }
 
     /// Reports an error at a line and a path below this object.
-    pub(super) fn error_on(&mut self, line: u32, key: &str, says: &str) {
+    pub(super) fn error_at_line(&mut self, line: u32, key: &str, message: &str) {
         let path = self.key_path(key);
-        self.report.error(line, &path, says);
+        self.report.error(line, &path, message);
     }
 
     /// Reports a warning at a line and a path below this object.
-    pub(super) fn warn_on(&mut self, line: u32, key: &str, says: &str) {
+    pub(super) fn warn_at_line(&mut self, line: u32, key: &str, message: &str) {
         let path = self.key_path(key);
-        self.report.warn(line, &path, says);
+        self.report.warn(line, &path, message);
     }
 
     /// Marks keys as read without a message.
@@ -426,34 +449,36 @@ impl<'n, 'r> Fields<'n, 'r> {
     }
 
     /// Refuses a key that is there and has a value.
-    pub(super) fn refuse_if_set(&mut self, key: &str, remedy: &str) {
-        let set = self.member(key).is_some_and(|m| says_something(&m.node));
-        if set {
+    pub(super) fn reject_if_set(&mut self, key: &str, remedy: &str) {
+        let is_set = self.member(key).is_some_and(|m| has_value(&m.node));
+        if is_set {
             self.error_at(key, &format!("is not supported: {remedy}"));
         }
     }
 
     /// Drops the object without reporting unread keys.
-    pub(super) fn abandon(mut self) {
+    pub(super) fn ignore_rest(mut self) {
         self.members.clear();
     }
 
     /// Reports the keys that were not read.
-    pub(super) fn finish(mut self, unknown: Unknown) {
-        let left: Vec<&Member> = self
+    pub(super) fn finish(mut self, unknown: UnknownKeys) {
+        let unread: Vec<&JsonMember> = self
             .members
             .iter()
-            .filter(|(m, used)| !used && m.key != "@class" && says_something(&m.node))
+            .filter(|(m, used)| !used && m.key != "@class" && has_value(&m.node))
             .map(|(m, _)| *m)
             .collect();
-        for member in left {
+        for member in unread {
             let policy_like = ["Policy", "Strategy", "Provider"]
                 .iter()
-                .any(|end| member.key.ends_with(end));
-            if unknown == Unknown::Refuse || (policy_like && unknown == Unknown::Warn) {
-                let says = "is unknown and could affect access or attribute release; remove it if \
+                .any(|suffix| member.key.ends_with(suffix));
+            if unknown == UnknownKeys::Reject
+                || (policy_like && unknown == UnknownKeys::RejectPolicies)
+            {
+                let message = "is unknown and could affect access or attribute release; remove it if \
                             it is not needed";
-                self.error_at(&member.key, says);
+                self.error_at(&member.key, message);
             } else {
                 self.warn_at(&member.key, "is unknown and ignored");
             }
@@ -462,13 +487,15 @@ impl<'n, 'r> Fields<'n, 'r> {
 }
 
 /// Whether a package of classes is Apereo's.
-pub(super) fn is_own(package: &str) -> bool {
-    OWN_PACKAGES.iter().any(|own| package.starts_with(own))
+pub(super) fn is_apereo_package(package: &str) -> bool {
+    APEREO_PACKAGES
+        .iter()
+        .any(|prefix| package.starts_with(prefix))
 }
 
 /// Whether a key differs from another one only in upper and lower case or in blanks around it.
-pub(super) fn is_nearly(written: &str, key: &str) -> bool {
-    written.trim().eq_ignore_ascii_case(key)
+pub(super) fn keys_match_loosely(actual: &str, key: &str) -> bool {
+    actual.trim().eq_ignore_ascii_case(key)
 }
 
 /// Whether a URL is http or https, without user, control characters or blanks.
@@ -479,32 +506,32 @@ pub(super) fn is_web_url(url: &str) -> bool {
 }
 
 /// The absolute path that a location names, written plainly or as a `file:` URL.
-pub(super) fn path_of(location: &str) -> Option<&str> {
+pub(super) fn local_path(location: &str) -> Option<&str> {
     let path = location.strip_prefix("file:").unwrap_or(location);
     let path = path.strip_prefix("//").unwrap_or(path);
     path.starts_with('/').then_some(path)
 }
 
-fn says_something(node: &Node) -> bool {
+fn has_value(node: &JsonNode) -> bool {
     match &node.value {
-        Value::Null => false,
-        Value::Array(items) => items.iter().any(|i| match &i.value {
-            Value::String(s) => !s.starts_with("java.util."),
-            _ => says_something(i),
+        JsonValue::Null => false,
+        JsonValue::Array(items) => items.iter().any(|i| match &i.value {
+            JsonValue::String(s) => !s.starts_with("java.util."),
+            _ => has_value(i),
         }),
-        Value::Object(members) => members.iter().any(|m| m.key != "@class"),
-        Value::String(s) => !s.is_empty(),
+        JsonValue::Object(members) => members.iter().any(|m| m.key != "@class"),
+        JsonValue::String(s) => !s.is_empty(),
         _ => true,
     }
 }
 
 /// The items of a list, plain or typed as in `["java.util.ArrayList", [..]]`.
-fn items_of(node: &Node) -> Option<&[Node]> {
-    let Value::Array(items) = &node.value else {
+fn as_list(node: &JsonNode) -> Option<&[JsonNode]> {
+    let JsonValue::Array(items) = &node.value else {
         return None;
     };
     if let [tag, list] = items.as_slice()
-        && let (Value::String(tag), Value::Array(inner)) = (&tag.value, &list.value)
+        && let (JsonValue::String(tag), JsonValue::Array(inner)) = (&tag.value, &list.value)
         && tag.starts_with("java.util.")
     {
         return Some(inner);
@@ -513,17 +540,17 @@ fn items_of(node: &Node) -> Option<&[Node]> {
 }
 
 /// A list of texts, or a single text. Numbers and booleans count as text.
-fn texts_of(node: &Node) -> Option<Vec<String>> {
-    match items_of(node) {
-        Some(items) => items.iter().map(text_of).collect(),
-        None => text_of(node).map(|text| vec![text]),
+fn to_text_list(node: &JsonNode) -> Option<Vec<String>> {
+    match as_list(node) {
+        Some(items) => items.iter().map(to_text).collect(),
+        None => to_text(node).map(|text| vec![text]),
     }
 }
 
-fn text_of(node: &Node) -> Option<String> {
+fn to_text(node: &JsonNode) -> Option<String> {
     match &node.value {
-        Value::String(text) | Value::Number(text) => Some(text.clone()),
-        Value::Bool(value) => Some(value.to_string()),
-        Value::Null | Value::Array(_) | Value::Object(_) => None,
+        JsonValue::String(text) | JsonValue::Number(text) => Some(text.clone()),
+        JsonValue::Bool(value) => Some(value.to_string()),
+        JsonValue::Null | JsonValue::Array(_) | JsonValue::Object(_) => None,
     }
 }

@@ -1,29 +1,32 @@
 //! Reading `attributeReleasePolicy`.
 
-use super::reader::{Fields, Unknown};
-use super::{Protocol, oidc, saml, scripted};
-use crate::pattern::{Extent, Pattern};
+use super::reader::{FieldReader, UnknownKeys};
+use super::{ServiceProtocol, is_script, oidc, saml};
+use crate::pattern::{MatchMode, Pattern};
 use crate::release::{
-    AttributeRelease, Choice, Condition, Extraction, Filter, FilterRule, Merging, RESERVED_NAMES,
-    ReleasePolicy,
+    AttributeRelease, AttributeSelection, ExtractionRule, FilterRule, MergeStrategy,
+    RESERVED_NAMES, ReleasePolicy, SpCondition, ValueFilter,
 };
 
-const SUPPORTED: &str = "supported are DenyAll, ReturnAll, ReturnAllowed, ReturnMapped, \
+const SUPPORTED_CLASSES: &str = "supported are DenyAll, ReturnAll, ReturnAllowed, ReturnMapped, \
                          ReturnMultiMapped, ReturnLinked, ReturnStatic, ReturnEncrypted, \
                          PatternMatching and ChainingAttributeReleasePolicy";
 
-const FOR_PROVIDERS: &str = "supported are the policies of CAS services, and Federation, \
+const SUPPORTED_SAML_CLASSES: &str = "supported are the policies of CAS services, and Federation, \
     RefedsRS, InCommonRS, AnonymousAccess, PseudonymousAccess, PersonalizedAccess, \
     MetadataEntityAttributes, MetadataRequestedAttributes, MetadataRegistrationAuthority, \
     AuthnRequestRequesterId, EduPersonTargetedId and \
     PatternMatchingEntityIdAttributeReleasePolicy";
 
 /// `attributeReleasePolicy`; when absent, no attribute is released.
-pub(super) fn read(fields: &mut Fields<'_, '_>, protocol: Protocol) -> AttributeRelease {
+pub(super) fn read(
+    fields: &mut FieldReader<'_, '_>,
+    protocol: ServiceProtocol,
+) -> AttributeRelease {
     let mut release = AttributeRelease {
-        reserved: reserved_by(protocol),
+        reserved: reserved_names(protocol),
         policies: Vec::new(),
-        merging: Merging::default(),
+        merging: MergeStrategy::default(),
         authentication: !protocol.has_clients(),
     };
     let Some(mut policy) = fields.object("attributeReleasePolicy") else {
@@ -31,31 +34,35 @@ pub(super) fn read(fields: &mut Fields<'_, '_>, protocol: Protocol) -> Attribute
     };
     let class = policy.short_class();
     if class == "ChainingAttributeReleasePolicy" {
-        chain(policy, protocol, &mut release);
+        read_chain(policy, protocol, &mut release);
         return release;
     }
-    if let Some((_, one)) = member(policy, &class, protocol, &mut release.authentication) {
-        release.policies.push(one);
+    if let Some((_, parsed)) = read_policy(policy, &class, protocol, &mut release.authentication) {
+        release.policies.push(parsed);
     }
     release
 }
 
-fn chain(mut policy: Fields<'_, '_>, protocol: Protocol, release: &mut AttributeRelease) {
+fn read_chain(
+    mut policy: FieldReader<'_, '_>,
+    protocol: ServiceProtocol,
+    release: &mut AttributeRelease,
+) {
     release.merging = match policy.text("mergingPolicy") {
-        None => Merging::Replace,
-        Some(text) if text.eq_ignore_ascii_case("REPLACE") => Merging::Replace,
-        Some(text) if text.eq_ignore_ascii_case("ADD") => Merging::Add,
-        Some(text) if text.eq_ignore_ascii_case("MULTIVALUED") => Merging::Multivalued,
+        None => MergeStrategy::Replace,
+        Some(text) if text.eq_ignore_ascii_case("REPLACE") => MergeStrategy::Replace,
+        Some(text) if text.eq_ignore_ascii_case("ADD") => MergeStrategy::Add,
+        Some(text) if text.eq_ignore_ascii_case("MULTIVALUED") => MergeStrategy::Multivalued,
         Some(_) => {
             policy.error_at("mergingPolicy", "must be REPLACE, ADD or MULTIVALUED");
-            Merging::Replace
+            MergeStrategy::Replace
         }
     };
     let mut members = Vec::new();
     let mut authentication = true;
-    policy.each("policies", |mut inner| {
+    policy.for_each_object("policies", |mut inner| {
         let class = inner.short_class();
-        members.extend(member(inner, &class, protocol, &mut authentication));
+        members.extend(read_policy(inner, &class, protocol, &mut authentication));
     });
     if members.is_empty() {
         policy.error_at("policies", "is empty; name at least one policy");
@@ -65,91 +72,108 @@ fn chain(mut policy: Fields<'_, '_>, protocol: Protocol, release: &mut Attribute
     release.policies = members.into_iter().map(|(_, policy)| policy).collect();
     release.authentication = authentication;
     policy.ignore(&["order"]);
-    policy.finish(Unknown::Refuse);
+    policy.finish(UnknownKeys::Reject);
 }
 
 /// One policy with its place in a chain. Each member of a chain can withhold the facts about the
 /// sign-in.
-fn member(
-    mut policy: Fields<'_, '_>,
+fn read_policy(
+    mut policy: FieldReader<'_, '_>,
     class: &str,
-    protocol: Protocol,
+    protocol: ServiceProtocol,
     authentication: &mut bool,
 ) -> Option<(i64, ReleasePolicy)> {
-    let reserved = reserved_by(protocol);
+    let reserved = reserved_names(protocol);
     let mut condition = None;
-    let Some(choice) = choice(&mut policy, class, protocol, &mut condition) else {
-        policy.abandon();
+    let Some(selection) = read_selection(&mut policy, class, protocol, &mut condition) else {
+        policy.ignore_rest();
         return None;
     };
     // An application that gets nothing about the person gets nothing about the sign-in either.
-    let deny = matches!(choice, Choice::None);
+    let deny = matches!(selection, AttributeSelection::None);
     // Federations count whatever goes beyond the set of a category as a fault.
-    let usually = !deny && !matches!(choice, Choice::Federation(_));
-    *authentication &= policy.flag("authorizedToReleaseAuthenticationAttributes", usually) && !deny;
+    let default = !deny && !matches!(selection, AttributeSelection::Federation(_));
+    *authentication &= policy.flag("authorizedToReleaseAuthenticationAttributes", default) && !deny;
     let order = policy.number("order").unwrap_or(0);
-    let filter = policy.object("attributeFilter").and_then(filter);
+    let filter = policy.object("attributeFilter").and_then(read_filter);
     let principal_id_attribute = policy.text("principalIdAttribute");
     let is_reserved = |name: &str| reserved.contains(&name);
     if principal_id_attribute.as_deref().is_some_and(is_reserved) {
         policy.error_at("principalIdAttribute", "is the name of a protocol element");
     }
-    extras(&mut policy);
+    check_common_keys(&mut policy);
     let notice = super::consent::read(&mut policy, protocol);
     // A policy that releases nothing cannot release more because of an unknown key.
-    policy.finish(if deny { Unknown::Tell } else { Unknown::Refuse });
-    let one = ReleasePolicy {
-        choice,
+    policy.finish(if deny {
+        UnknownKeys::Warn
+    } else {
+        UnknownKeys::Reject
+    });
+    let parsed = ReleasePolicy {
+        selection,
         filter: filter.map(|(_, filter)| filter),
         principal_id_attribute: principal_id_attribute.filter(|_| !deny),
         notice,
         condition,
     };
-    Some((order, one))
+    Some((order, parsed))
 }
 
 /// What a policy selects; `None` if its class is not supported, which is reported.
-fn choice(
-    policy: &mut Fields<'_, '_>,
+fn read_selection(
+    policy: &mut FieldReader<'_, '_>,
     class: &str,
-    protocol: Protocol,
-    condition: &mut Option<Condition>,
-) -> Option<Choice> {
-    let reserved = reserved_by(protocol);
-    let is_provider = protocol == Protocol::Saml;
+    protocol: ServiceProtocol,
+    condition: &mut Option<SpCondition>,
+) -> Option<AttributeSelection> {
+    let reserved = reserved_names(protocol);
+    let is_saml = protocol == ServiceProtocol::Saml;
     Some(match class {
         "DenyAllAttributeReleasePolicy" => {
             policy.ignore(&["principalIdAttribute"]);
-            Choice::None
+            AttributeSelection::None
         }
-        "ReturnAllAttributeReleasePolicy" => Choice::AllBut(names(policy, "excludedAttributes")),
-        "ReturnAllowedAttributeReleasePolicy" => Choice::Allowed(allowed(policy, reserved)),
-        "ReturnEncryptedAttributeReleasePolicy" => Choice::Encrypted(allowed(policy, reserved)),
+        "ReturnAllAttributeReleasePolicy" => {
+            AttributeSelection::AllExcept(read_names(policy, "excludedAttributes"))
+        }
+        "ReturnAllowedAttributeReleasePolicy" => {
+            AttributeSelection::Allowed(read_allowed(policy, reserved))
+        }
+        "ReturnEncryptedAttributeReleasePolicy" => {
+            AttributeSelection::Encrypted(read_allowed(policy, reserved))
+        }
         "ReturnMappedAttributeReleasePolicy" | "ReturnMultiMappedAttributeReleasePolicy" => {
-            Choice::Mapped(map(policy, reserved))
+            AttributeSelection::Mapped(read_mapping(policy, reserved))
         }
-        "ReturnLinkedAttributeReleasePolicy" => Choice::Linked(map(policy, reserved)),
-        "ReturnStaticAttributeReleasePolicy" => Choice::Static(fixed(policy, reserved)),
-        "PatternMatchingAttributeReleasePolicy" => Choice::Extracted(extractions(policy)),
-        "EduPersonTargetedIdAttributeReleasePolicy" if is_provider => saml::targeted_id(policy),
-        "PatternMatchingEntityIdAttributeReleasePolicy" if is_provider => {
-            *condition = saml::entity_ids(policy).map(Condition::EntityIds);
-            Choice::Allowed(allowed(policy, reserved))
+        "ReturnLinkedAttributeReleasePolicy" => {
+            AttributeSelection::Linked(read_mapping(policy, reserved))
+        }
+        "ReturnStaticAttributeReleasePolicy" => {
+            AttributeSelection::Static(read_static_values(policy, reserved))
+        }
+        "PatternMatchingAttributeReleasePolicy" => {
+            AttributeSelection::Extracted(read_extractions(policy))
+        }
+        "EduPersonTargetedIdAttributeReleasePolicy" if is_saml => saml::read_targeted_id(policy),
+        "PatternMatchingEntityIdAttributeReleasePolicy" if is_saml => {
+            *condition = saml::read_entity_ids(policy).map(SpCondition::EntityIds);
+            AttributeSelection::Allowed(read_allowed(policy, reserved))
         }
         other => {
-            let of_federations = is_provider.then(|| saml::federation_policy(policy, other));
-            if let Some((choice, only_for)) = of_federations.flatten() {
-                *condition = only_for;
-                return Some(choice);
+            let federation = is_saml.then(|| saml::read_federation_policy(policy, other));
+            if let Some((selection, restriction)) = federation.flatten() {
+                *condition = restriction;
+                return Some(selection);
             }
-            let scope = (protocol == Protocol::Oidc).then(|| oidc::scope(policy, other));
+            let scope =
+                (protocol == ServiceProtocol::Oidc).then(|| oidc::read_scope_policy(policy, other));
             if let Some(scope) = scope.flatten() {
-                return Some(Choice::Scope(scope));
+                return Some(AttributeSelection::Scope(scope));
             }
-            let supported = if is_provider {
-                FOR_PROVIDERS
+            let supported = if is_saml {
+                SUPPORTED_SAML_CLASSES
             } else {
-                SUPPORTED
+                SUPPORTED_CLASSES
             };
             policy.unsupported_class(other, supported);
             return None;
@@ -158,19 +182,19 @@ fn choice(
 }
 
 /// Names that the protocol needs for itself.
-type Reserved = &'static [&'static str];
+type ReservedNames = &'static [&'static str];
 
-fn reserved_by(protocol: Protocol) -> Reserved {
-    if protocol == Protocol::Saml || protocol.has_clients() {
+fn reserved_names(protocol: ServiceProtocol) -> ReservedNames {
+    if protocol == ServiceProtocol::Saml || protocol.has_clients() {
         &[]
     } else {
         &RESERVED_NAMES
     }
 }
 
-pub(super) fn names(policy: &mut Fields<'_, '_>, key: &str) -> Vec<String> {
-    let names = policy.texts(key).unwrap_or_default();
-    if names.iter().any(|name| scripted(name)) {
+pub(super) fn read_names(policy: &mut FieldReader<'_, '_>, key: &str) -> Vec<String> {
+    let names = policy.text_list(key).unwrap_or_default();
+    if names.iter().any(|name| is_script(name)) {
         policy.error_at(
             key,
             "holds a script, and scripts are not run; name attributes",
@@ -179,78 +203,85 @@ pub(super) fn names(policy: &mut Fields<'_, '_>, key: &str) -> Vec<String> {
     names
 }
 
-fn allowed(policy: &mut Fields<'_, '_>, reserved: Reserved) -> Vec<String> {
-    let names = names(policy, "allowedAttributes");
+fn read_allowed(policy: &mut FieldReader<'_, '_>, reserved: ReservedNames) -> Vec<String> {
+    let names = read_names(policy, "allowedAttributes");
     warn_of_reserved(policy, reserved, names.iter());
     names
 }
 
 fn warn_of_reserved<'a>(
-    policy: &mut Fields<'_, '_>,
-    reserved: Reserved,
+    policy: &mut FieldReader<'_, '_>,
+    reserved: ReservedNames,
     mut names: impl Iterator<Item = &'a String>,
 ) {
     if let Some(name) = names.find(|name| reserved.contains(&name.as_str())) {
-        let says = format!("`{name}` is the name of a protocol element and is never released");
-        policy.warn_at("allowedAttributes", &says);
+        let message = format!("`{name}` is the name of a protocol element and is never released");
+        policy.warn_at("allowedAttributes", &message);
     }
 }
 
 /// Names and lists of names.
-fn map(policy: &mut Fields<'_, '_>, reserved: Reserved) -> Vec<(String, Vec<String>)> {
+fn read_mapping(
+    policy: &mut FieldReader<'_, '_>,
+    reserved: ReservedNames,
+) -> Vec<(String, Vec<String>)> {
     let map = policy.text_map("allowedAttributes").unwrap_or_default();
     for (name, list) in &map {
-        if let Some(script) = list.iter().find(|text| scripted(text)) {
+        if let Some(script) = list.iter().find(|text| is_script(text)) {
             let script: String = script.trim().chars().take(12).collect();
-            let says = format!(
+            let message = format!(
                 "attribute {name}: `{script}...` is a script, and scripts are not run; \
                  let an attribute source compute the value"
             );
-            policy.error_at("allowedAttributes", &says);
+            policy.error_at("allowedAttributes", &message);
         }
     }
-    let all = map
+    let names = map
         .iter()
         .flat_map(|(name, list)| list.iter().chain([name]));
-    warn_of_reserved(policy, reserved, all);
+    warn_of_reserved(policy, reserved, names);
     map
 }
 
 /// Names and values.
-fn fixed(policy: &mut Fields<'_, '_>, reserved: Reserved) -> Vec<(String, Vec<String>)> {
-    let map = map(policy, reserved);
-    let expression = |text: &String| text.contains("${") || text.contains("#{");
+fn read_static_values(
+    policy: &mut FieldReader<'_, '_>,
+    reserved: ReservedNames,
+) -> Vec<(String, Vec<String>)> {
+    let map = read_mapping(policy, reserved);
+    let is_expression = |text: &String| text.contains("${") || text.contains("#{");
     for (name, values) in &map {
-        if values.iter().any(expression) {
-            let says = format!("attribute {name}: expressions are not evaluated; write the value");
-            policy.error_at("allowedAttributes", &says);
+        if values.iter().any(is_expression) {
+            let message =
+                format!("attribute {name}: expressions are not evaluated; write the value");
+            policy.error_at("allowedAttributes", &message);
         }
     }
     map
 }
 
-fn extractions(policy: &mut Fields<'_, '_>) -> Vec<Extraction> {
+fn read_extractions(policy: &mut FieldReader<'_, '_>) -> Vec<ExtractionRule> {
     let mut rules = Vec::new();
-    policy.each_named("allowedAttributes", |attribute, mut rule| {
+    policy.for_each_entry("allowedAttributes", |attribute, mut rule| {
         rule.ignore(&["@class"]);
-        let source = rule.required_text("pattern", crate::pattern::PATTERN_MAX);
+        let source = rule.required_text("pattern", crate::pattern::MAX_PATTERN_BYTES);
         let transform = rule.required_text("transform", 1024).unwrap_or_default();
-        if scripted(&transform) {
+        if is_script(&transform) {
             rule.error_at(
                 "transform",
                 "is a script, and scripts are not run; use ${1}",
             );
         }
-        match source.map(|source| Pattern::compile(&source, Extent::Part, true)) {
+        match source.map(|source| Pattern::compile(&source, MatchMode::Partial, true)) {
             Some(Ok(pattern)) => {
-                let beyond = format!("${{{}}}", pattern.group_count() + 1);
-                if transform.contains(&beyond) {
+                let missing_group = format!("${{{}}}", pattern.group_count() + 1);
+                if transform.contains(&missing_group) {
                     rule.error_at(
                         "transform",
-                        &format!("{beyond}: the pattern has no such group"),
+                        &format!("{missing_group}: the pattern has no such group"),
                     );
                 }
-                rules.push(Extraction {
+                rules.push(ExtractionRule {
                     attribute: attribute.to_owned(),
                     pattern,
                     transform,
@@ -259,14 +290,14 @@ fn extractions(policy: &mut Fields<'_, '_>) -> Vec<Extraction> {
             Some(Err(e)) => rule.error_at("pattern", &e.0),
             None => {}
         }
-        rule.finish(Unknown::Refuse);
+        rule.finish(UnknownKeys::Reject);
     });
     rules
 }
 
 /// The keys that every release policy can have, as far as they would change something.
-fn extras(policy: &mut Fields<'_, '_>) {
-    for (key, what) in [
+fn check_common_keys(policy: &mut FieldReader<'_, '_>) {
+    for (key, feature) in [
         (
             "authorizedToReleaseCredentialPassword",
             "releasing passwords",
@@ -281,7 +312,7 @@ fn extras(policy: &mut Fields<'_, '_>) {
         ),
     ] {
         if policy.flag(key, false) {
-            policy.error_at(key, &format!("{what} is not supported; set it to false"));
+            policy.error_at(key, &format!("{feature} is not supported; set it to false"));
         }
     }
     let canonical = policy.text("canonicalizationMode");
@@ -296,42 +327,46 @@ fn extras(policy: &mut Fields<'_, '_>) {
                 "attributes are resolved at login; remove it or use \
                  DefaultPrincipalAttributesRepository",
             );
-        } else if repository.says("attributeRepositoryIds") {
-            let says = "has no effect: the policy releases all attributes that it names, from whatever source";
-            repository.warn_at("attributeRepositoryIds", says);
+        } else if repository.is_set("attributeRepositoryIds") {
+            let message = "has no effect: the policy releases all attributes that it names, from whatever source";
+            repository.warn_at("attributeRepositoryIds", message);
         }
-        repository.abandon();
+        repository.ignore_rest();
     }
     // Castor has no default attributes, so there is nothing to exclude.
     policy.ignore(&["excludeDefaultAttributes"]);
 }
 
 /// `attributeFilter`, with its place in a chain.
-fn filter(mut fields: Fields<'_, '_>) -> Option<(i64, Filter)> {
+fn read_filter(mut fields: FieldReader<'_, '_>) -> Option<(i64, ValueFilter)> {
     let class = fields.short_class();
     let order = fields.number("order").unwrap_or(0);
     let filter = match class.as_str() {
         "RegisteredServiceRegexAttributeFilter" => {
-            let source = fields.required_text("pattern", crate::pattern::PATTERN_MAX);
-            match Pattern::compile(&source?, Extent::Full, true) {
-                Ok(pattern) => Some(Filter::Values(pattern)),
+            let source = fields.required_text("pattern", crate::pattern::MAX_PATTERN_BYTES);
+            match Pattern::compile(&source?, MatchMode::Full, true) {
+                Ok(pattern) => Some(ValueFilter::Pattern(pattern)),
                 Err(e) => {
                     fields.error_at("pattern", &e.0);
                     None
                 }
             }
         }
-        "RegisteredServiceMappedRegexAttributeFilter" => Some(mapped(&mut fields, Kind::Plain)),
-        "RegisteredServiceReverseMappedRegexAttributeFilter" => {
-            Some(mapped(&mut fields, Kind::Reverse))
+        "RegisteredServiceMappedRegexAttributeFilter" => {
+            Some(read_mapped_filter(&mut fields, MappedFilterKind::Plain))
         }
-        "RegisteredServiceMutantRegexAttributeFilter" => Some(mapped(&mut fields, Kind::Mutant)),
+        "RegisteredServiceReverseMappedRegexAttributeFilter" => {
+            Some(read_mapped_filter(&mut fields, MappedFilterKind::Reverse))
+        }
+        "RegisteredServiceMutantRegexAttributeFilter" => {
+            Some(read_mapped_filter(&mut fields, MappedFilterKind::Mutant))
+        }
         "RegisteredServiceChainingAttributeFilter" => {
             let mut members = Vec::new();
-            fields.each("filters", |member| members.extend(filter(member)));
+            fields.for_each_object("filters", |member| members.extend(read_filter(member)));
             members.sort_by_key(|(order, _)| *order);
             let members = members.into_iter().map(|(_, filter)| filter);
-            Some(Filter::Any(members.collect()))
+            Some(ValueFilter::Chain(members.collect()))
         }
         other => {
             fields.unsupported_class(
@@ -339,52 +374,54 @@ fn filter(mut fields: Fields<'_, '_>) -> Option<(i64, Filter)> {
                 "supported are RegisteredService...AttributeFilter of the kinds Regex, \
                  MappedRegex, ReverseMappedRegex, MutantRegex and Chaining",
             );
-            fields.abandon();
+            fields.ignore_rest();
             return None;
         }
     };
-    fields.finish(Unknown::Refuse);
+    fields.finish(UnknownKeys::Reject);
     Some((order, filter?))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum MappedFilterKind {
     Plain,
     Reverse,
     Mutant,
 }
 
-fn mapped(fields: &mut Fields<'_, '_>, kind: Kind) -> Filter {
+fn read_mapped_filter(fields: &mut FieldReader<'_, '_>, kind: MappedFilterKind) -> ValueFilter {
     let ignore_case = fields.flag("caseInsensitive", true);
     let extent = if fields.flag("completeMatch", false) {
-        Extent::Full
+        MatchMode::Full
     } else {
-        Extent::Part
+        MatchMode::Partial
     };
     let mut rules = Vec::new();
     for (name, sources) in fields.text_map("patterns").unwrap_or_default() {
-        if kind != Kind::Mutant && sources.len() != 1 {
+        if kind != MappedFilterKind::Mutant && sources.len() != 1 {
             fields.error_at("patterns", &format!("attribute {name}: needs one pattern"));
         }
-        let mut own = Vec::new();
+        let mut attribute_rules = Vec::new();
         for source in &sources {
             let (source, replacement) = match source.split_once("->") {
-                Some((source, to)) if kind == Kind::Mutant => (source.trim(), to.trim()),
+                Some((source, to)) if kind == MappedFilterKind::Mutant => {
+                    (source.trim(), to.trim())
+                }
                 _ => (source.trim(), ""),
             };
             match Pattern::compile(source, extent, ignore_case) {
-                Ok(pattern) => own.push(FilterRule {
+                Ok(pattern) => attribute_rules.push(FilterRule {
                     pattern,
                     replacement: (!replacement.is_empty()).then(|| replacement.to_owned()),
                 }),
                 Err(e) => fields.error_at("patterns", &format!("attribute {name}: {e}")),
             }
         }
-        rules.push((name, own));
+        rules.push((name, attribute_rules));
     }
-    Filter::Mapped {
+    ValueFilter::Mapped {
         rules,
-        reverse: kind == Kind::Reverse,
+        reverse: kind == MappedFilterKind::Reverse,
         exclude_unmapped: fields.flag("excludeUnmappedAttributes", false),
     }
 }

@@ -2,41 +2,46 @@
 
 use zeroize::Zeroizing;
 
-use super::reader::{Fields, Unknown};
-use super::{Protocol, oidc, scripted};
-use crate::pattern::{Extent, Pattern};
-use crate::release::{Encoding, PersistentId, UsernameCase, UsernameProvider, UsernameSource};
+use super::reader::{FieldReader, UnknownKeys};
+use super::{ServiceProtocol, is_script, oidc};
+use crate::pattern::{MatchMode, Pattern};
+use crate::release::{
+    PersistentIdGenerator, PseudonymEncoding, UsernameCase, UsernameProvider, UsernameSource,
+};
 
 /// `usernameAttributeProvider`; when absent, applications get the principal's id.
-pub(super) fn read(fields: &mut Fields<'_, '_>, protocol: Protocol) -> UsernameProvider {
-    let mut name = UsernameProvider::default();
+pub(super) fn read(
+    fields: &mut FieldReader<'_, '_>,
+    protocol: ServiceProtocol,
+) -> UsernameProvider {
+    let mut username = UsernameProvider::default();
     let Some(mut provider) = fields.object("usernameAttributeProvider") else {
-        return name;
+        return username;
     };
-    name.source = match provider.short_class().as_str() {
+    username.source = match provider.short_class().as_str() {
         "DefaultRegisteredServiceUsernameProvider" => UsernameSource::Principal,
         "PrincipalAttributeRegisteredServiceUsernameProvider" => {
             let attribute = provider.required_text("usernameAttribute", 255);
             let attribute = attribute.unwrap_or_default();
             if attribute.contains(',') {
-                let says = "names several attributes, so the user name is the principal's id, as in Apereo CAS 6 \
+                let message = "names several attributes, so the user name is the principal's id, as in Apereo CAS 6 \
                             (newer versions use the first attribute that has a value); name one";
-                provider.warn_at("usernameAttribute", says);
+                provider.warn_at("usernameAttribute", message);
             }
             UsernameSource::Attribute(attribute)
         }
-        "AnonymousRegisteredServiceUsernameAttributeProvider" => anonymous(&mut provider),
+        "AnonymousRegisteredServiceUsernameAttributeProvider" => read_anonymous(&mut provider),
         "StaticRegisteredServiceUsernameProvider" => {
             let value = provider.required_text("value", 255).unwrap_or_default();
-            if value.contains("${") || value.contains("#{") || scripted(&value) {
+            if value.contains("${") || value.contains("#{") || is_script(&value) {
                 provider.error_at("value", "expressions are not evaluated; write the name");
             }
             UsernameSource::Static(value)
         }
         // [`oidc`] reads it.
-        oidc::PAIRWISE if protocol == Protocol::Oidc => {
-            provider.abandon();
-            return name;
+        oidc::PAIRWISE_CLASS if protocol == ServiceProtocol::Oidc => {
+            provider.ignore_rest();
+            return username;
         }
         other => {
             provider.unsupported_class(
@@ -44,11 +49,11 @@ pub(super) fn read(fields: &mut Fields<'_, '_>, protocol: Protocol) -> UsernameP
                 "supported are Default..., PrincipalAttribute..., Anonymous... and \
                  StaticRegisteredServiceUsernameProvider",
             );
-            provider.abandon();
-            return name;
+            provider.ignore_rest();
+            return username;
         }
     };
-    name.case = match provider.text("canonicalizationMode").as_deref() {
+    username.case = match provider.text("canonicalizationMode").as_deref() {
         None | Some("NONE") => UsernameCase::AsIs,
         Some("UPPER") => UsernameCase::Upper,
         Some("LOWER") => UsernameCase::Lower,
@@ -57,20 +62,21 @@ pub(super) fn read(fields: &mut Fields<'_, '_>, protocol: Protocol) -> UsernameP
             UsernameCase::AsIs
         }
     };
-    name.scope = provider.text("scope");
-    name.encrypt = provider.flag("encryptUsername", false);
+    username.scope = provider.text("scope");
+    username.encrypt = provider.flag("encryptUsername", false);
     // In Java, the dot matches line ends there.
     let remove = provider.text("removePattern");
-    match remove.map(|source| Pattern::compile(&format!("(?s){source}"), Extent::Part, false)) {
-        Some(Ok(pattern)) => name.remove = Some(pattern),
+    match remove.map(|source| Pattern::compile(&format!("(?s){source}"), MatchMode::Partial, false))
+    {
+        Some(Ok(pattern)) => username.remove = Some(pattern),
         Some(Err(e)) => provider.error_at("removePattern", &e.0),
         None => {}
     }
-    provider.finish(Unknown::Refuse);
-    name
+    provider.finish(UnknownKeys::Reject);
+    username
 }
 
-fn anonymous(provider: &mut Fields<'_, '_>) -> UsernameSource {
+fn read_anonymous(provider: &mut FieldReader<'_, '_>) -> UsernameSource {
     let Some(mut generator) = provider.object("persistentIdGenerator") else {
         provider.error_at(
             "persistentIdGenerator",
@@ -84,22 +90,22 @@ fn anonymous(provider: &mut Fields<'_, '_>) -> UsernameSource {
             &class,
             "supported is ShibbolethCompatiblePersistentIdGenerator",
         );
-        generator.abandon();
+        generator.ignore_rest();
         return UsernameSource::Principal;
     }
     let salt = generator.salt();
     let attribute = generator.text("attribute");
     // Apereo CAS has no such member, but institutions that come from Shibboleth need it.
     let encoding = match generator.text("encoding").as_deref() {
-        None | Some("BASE64") => Encoding::Base64,
-        Some("BASE32") => Encoding::Base32,
+        None | Some("BASE64") => PseudonymEncoding::Base64,
+        Some("BASE32") => PseudonymEncoding::Base32,
         Some(_) => {
             generator.error_at("encoding", "must be BASE64 or BASE32");
-            Encoding::Base64
+            PseudonymEncoding::Base64
         }
     };
-    generator.finish(Unknown::Refuse);
-    UsernameSource::Anonymous(PersistentId {
+    generator.finish(UnknownKeys::Reject);
+    UsernameSource::Anonymous(PersistentIdGenerator {
         salt: Zeroizing::new(salt),
         attribute,
         encoding,

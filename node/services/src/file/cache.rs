@@ -5,41 +5,41 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-use super::{Examined, examine_bytes, read_bounded};
+use super::{DefinitionFile, parse_bytes, read_bounded};
 use crate::json;
 
 /// The files of the last reading, each with the hash of its content.
 #[derive(Debug, Default)]
-pub(crate) struct Cache(HashMap<PathBuf, (blake3::Hash, Examined)>);
+pub(crate) struct ParseCache(HashMap<PathBuf, (blake3::Hash, DefinitionFile)>);
 
-impl Cache {
+impl ParseCache {
     /// Examines these files, and forgets all others. Blocking.
-    pub(super) fn examine(&mut self, paths: Vec<PathBuf>) -> Vec<Examined> {
-        let mut known = std::mem::take(&mut self.0);
-        let examine = |path: PathBuf| {
-            let bytes = read_bounded(&path, json::TEXT_MAX);
+    pub(super) fn parse_files(&mut self, paths: Vec<PathBuf>) -> Vec<DefinitionFile> {
+        let mut previous = std::mem::take(&mut self.0);
+        let parse = |path: PathBuf| {
+            let bytes = read_bounded(&path, json::MAX_DEFINITION_BYTES);
             let Ok(hash) = bytes.as_deref().map(blake3::hash) else {
-                return examine_bytes(path, &bytes);
+                return parse_bytes(path, &bytes);
             };
-            let examined = match known.remove(&path) {
-                Some((before, examined)) if before == hash => examined,
-                _ => examine_bytes(path.clone(), &bytes),
+            let file = match previous.remove(&path) {
+                Some((old_hash, file)) if old_hash == hash => file,
+                _ => parse_bytes(path.clone(), &bytes),
             };
-            if is_self_contained(&examined) {
-                self.0.insert(path, (hash, examined.clone()));
+            if is_self_contained(&file) {
+                self.0.insert(path, (hash, file.clone()));
             }
-            examined
+            file
         };
-        paths.into_iter().map(examine).collect()
+        paths.into_iter().map(parse).collect()
     }
 }
 
 /// Whether the result depends on this file alone. A key file can change while the definition stays the same.
-fn is_self_contained(examined: &Examined) -> bool {
-    let service = examined.service.as_ref();
-    examined.report.errors.is_empty()
+fn is_self_contained(file: &DefinitionFile) -> bool {
+    let service = file.service.as_ref();
+    file.report.errors.is_empty()
         && service.is_some_and(|service| {
-            service.wants_key().is_none() && service.wants_client_keys().is_none()
+            service.required_key().is_none() && service.jwks_location().is_none()
         })
 }
 
@@ -53,17 +53,21 @@ mod tests {
     fn only_a_changed_file_is_parsed_again() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("app-1.json");
-        let mut cache = Cache::default();
-        let mut examine = |name: &str| {
+        let mut cache = ParseCache::default();
+        let mut parse = |name: &str| {
             let text = format!(
                 r#"{{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 1, "name": "{name}",
                 "serviceId": "^https://app\\.example\\.org/.*"}}"#
             );
             std::fs::write(&path, text).unwrap();
-            cache.examine(vec![path.clone()]).remove(0).service.unwrap()
+            cache
+                .parse_files(vec![path.clone()])
+                .remove(0)
+                .service
+                .unwrap()
         };
-        let first = examine("a");
-        assert!(Arc::ptr_eq(&first, &examine("a")));
-        assert_eq!(examine("b").name, "b");
+        let first = parse("a");
+        assert!(Arc::ptr_eq(&first, &parse("a")));
+        assert_eq!(parse("b").name, "b");
     }
 }

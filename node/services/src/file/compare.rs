@@ -4,47 +4,48 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::{Examined, number_of};
-use crate::definition::Standing;
+use super::{DefinitionFile, id_from_file_name};
+use crate::definition::DefinitionStatus;
 
 /// Reports an id that is used twice, and a pattern that is never tried because an earlier definition has the same one.
-pub(super) fn all(files: &mut [Examined]) {
-    let good = |file: &Examined| {
+pub(super) fn check_duplicates(files: &mut [DefinitionFile]) {
+    let is_valid = |file: &DefinitionFile| {
         let service = file.service.as_ref();
-        service.is_some_and(|service| service.standing == Standing::Good)
+        service.is_some_and(|service| service.status == DefinitionStatus::Valid)
     };
     let mut ids: HashMap<i64, PathBuf> = HashMap::new();
     // An id belongs to the file that has it in its name; the other file is a copy. Clients come last: Castor did not read
     // them for a long time, and they must not switch off what has worked beside them.
-    for (is_client, named) in [(false, true), (false, false), (true, true), (true, false)] {
-        for file in files.iter_mut().filter(|file| good(file)) {
+    for (is_client, id_in_name) in [(false, true), (false, false), (true, true), (true, false)] {
+        for file in files.iter_mut().filter(|file| is_valid(file)) {
             let Some(service) = &mut file.service else {
                 continue;
             };
-            let is_named = number_of(&file.path) == Some(service.id);
-            if (service.protocol.has_clients(), is_named) != (is_client, named) {
+            let has_id_in_name = id_from_file_name(&file.path) == Some(service.id);
+            if (service.protocol.has_clients(), has_id_in_name) != (is_client, id_in_name) {
                 continue;
             }
             if let Some(other) = ids.get(&service.id) {
-                let says = format!(
+                let message = format!(
                     "id {} is also used by {}; give this one another",
                     service.id,
                     other.display()
                 );
-                file.report.error(0, "", &says);
-                Arc::make_mut(service).standing = Standing::Aside;
+                file.report.error(0, "", &message);
+                Arc::make_mut(service).status = DefinitionStatus::Skipped;
             } else {
                 ids.insert(service.id, file.path.clone());
             }
         }
     }
-    clients(files);
+    check_client_ids(files);
     // For service providers, the next definition counts where the metadata of the first one lacks them.
     let mut patterns = HashMap::new();
-    let mut ordered: Vec<&mut Examined> = files.iter_mut().filter(|file| good(file)).collect();
+    let mut ordered: Vec<&mut DefinitionFile> =
+        files.iter_mut().filter(|file| is_valid(file)).collect();
     ordered.sort_by_cached_key(|file| {
         let service = file.service.as_ref();
-        service.map(|s| (s.evaluation_order, s.sorted_by(), s.id))
+        service.map(|s| (s.evaluation_order, s.sort_name(), s.id))
     });
     for file in ordered {
         let Some(service) = &file.service else {
@@ -56,24 +57,28 @@ pub(super) fn all(files: &mut [Examined]) {
             .as_ref()
             .map(|saml| saml.metadata.sources.clone());
         let client_id = service.client_id().map(str::to_owned);
-        let covered = (service.service_id.clone(), sources, client_id);
-        let first = *patterns.entry(covered).or_insert(entry);
+        let match_key = (service.service_id.clone(), sources, client_id);
+        let first = *patterns.entry(match_key).or_insert(entry);
         if first.1 != service.id && service.is_pattern() {
-            let says = format!(
+            let message = format!(
                 "is never used: the definition with id {} has the same serviceId and comes first (evaluationOrder \
                  {})",
                 first.1, first.0
             );
-            file.report.warn(0, "", &says);
+            file.report.warn(0, "", &message);
         }
     }
 }
 
 /// Refuses each definition whose client id an older one has.
-fn clients(files: &mut [Examined]) {
-    let mut clients: Vec<&mut Examined> = files.iter_mut().collect();
-    clients.sort_by_key(|file| file.service.as_ref().map(|service| service.seniority()));
-    let mut first: HashMap<String, PathBuf> = HashMap::new();
+fn check_client_ids(files: &mut [DefinitionFile]) {
+    let mut clients: Vec<&mut DefinitionFile> = files.iter_mut().collect();
+    clients.sort_by_key(|file| {
+        file.service
+            .as_ref()
+            .map(|service| service.client_precedence())
+    });
+    let mut owners: HashMap<String, PathBuf> = HashMap::new();
     for file in clients {
         let Some(service) = &mut file.service else {
             continue;
@@ -81,17 +86,17 @@ fn clients(files: &mut [Examined]) {
         let Some(client_id) = service.client_id().map(str::to_owned) else {
             continue;
         };
-        if let Some(other) = first.get(&client_id) {
-            if service.standing == Standing::Good {
-                let says = format!(
+        if let Some(other) = owners.get(&client_id) {
+            if service.status == DefinitionStatus::Valid {
+                let message = format!(
                     "clientId {client_id} is also used by {}; give this one another",
                     other.display()
                 );
-                file.report.error(0, "clientId", &says);
-                Arc::make_mut(service).standing = Standing::Refused;
+                file.report.error(0, "clientId", &message);
+                Arc::make_mut(service).status = DefinitionStatus::Rejected;
             }
         } else {
-            first.insert(client_id, file.path.clone());
+            owners.insert(client_id, file.path.clone());
         }
     }
 }

@@ -4,7 +4,7 @@
 //! affects only its own definition: the URLs that it covers are refused, all other definitions are taken, and every problem is
 //! reported with file, line and key. When the URLs of a broken file cannot be found out, its last good version decides them;
 //! without one, all definitions for more than one host are switched off. What cannot be read stays as it was, and so do many
-//! definitions that are gone at once ([`super::before`]). Symbolic links are followed only to files, so that a folder cannot
+//! definitions that are gone at once ([`super::history`]). Symbolic links are followed only to files, so that a folder cannot
 //! contain itself.
 
 mod cache;
@@ -15,55 +15,58 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use super::before::{Before, Missing};
-use super::copies::Copies;
-use super::definition::{self, Finding, Outline, RegisteredService, Report, Standing};
+use super::backup::DefinitionBackup;
+use super::definition::{
+    self, DefinitionDiagnostic, DefinitionOutline, DefinitionReport, DefinitionStatus,
+    RegisteredService,
+};
+use super::history::{FolderHistory, MissingDefinitions};
 use super::json;
-use super::key::{EncryptingKey, KEY_MAX};
-use super::registry::{Registry, Snapshot};
-use super::stored::{Stored, StoredDefinition};
+use super::key::{MAX_KEY_BYTES, ServicePublicKey};
+use super::registry::{RegistrySnapshot, ServiceRegistry};
+use super::stored::{StoredDefinition, StoredDefinitions};
 use super::yaml;
-pub(crate) use cache::Cache;
+pub(crate) use cache::ParseCache;
 use castor_oidc::jwk;
 use castor_util::{files, text};
 
 /// Most definitions in a folder.
-pub const FILES_MAX: usize = 10_000;
+pub const MAX_FILES: usize = 10_000;
 /// Deepest sub-folder that is read.
-pub const DEPTH_MAX: usize = 8;
+pub const MAX_DEPTH: usize = 8;
 /// The last place among definitions. A file there is for a cluster that has nothing else: it also gives way to a stored
 /// definition with its id.
-pub const LAST: i32 = i32::MAX;
+pub const FALLBACK_ORDER: i32 = i32::MAX;
 /// Most files that are listed although they are not read.
-const IGNORED_MAX: usize = 20;
+const MAX_IGNORED_LISTED: usize = 20;
 
 /// A finding in a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FileFinding {
+pub struct FileDiagnostic {
     /// The file, or the folder when it is about the folder.
     pub path: PathBuf,
     /// What was found; line 0 when it is about the whole file.
-    pub finding: Finding,
+    pub diagnostic: DefinitionDiagnostic,
 }
 
-impl fmt::Display for FileFinding {
+impl fmt::Display for FileDiagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.finding.line == 0 {
-            write!(f, "{}: {}", self.path.display(), self.finding.says)
+        if self.diagnostic.line == 0 {
+            write!(f, "{}: {}", self.path.display(), self.diagnostic.message)
         } else {
-            write!(f, "{}: {}", self.path.display(), self.finding)
+            write!(f, "{}: {}", self.path.display(), self.diagnostic)
         }
     }
 }
 
 /// The mistakes in a folder, in the order of the file names.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub struct LoadError {
+pub struct DefinitionLoadError {
     /// At least one.
-    pub problems: Vec<FileFinding>,
+    pub problems: Vec<FileDiagnostic>,
 }
 
-impl fmt::Display for LoadError {
+impl fmt::Display for DefinitionLoadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, problem) in self.problems.iter().enumerate() {
             if index > 0 {
@@ -77,26 +80,26 @@ impl fmt::Display for LoadError {
 
 /// A folder that was taken, except for its mistakes.
 #[derive(Debug, Default)]
-pub struct Loaded {
+pub struct LoadedDefinitions {
     /// The services, not sorted yet, including those that only keep other definitions from their
     /// URLs.
     pub services: Vec<Arc<RegisteredService>>,
     /// The findings that led to a refusal.
-    pub problems: Vec<FileFinding>,
+    pub problems: Vec<FileDiagnostic>,
     /// The warnings for the authors.
-    pub warnings: Vec<FileFinding>,
+    pub warnings: Vec<FileDiagnostic>,
     /// Whether the URLs of some definition are unknown.
-    pub is_blind: bool,
+    pub has_unknown_urls: bool,
     /// The files of those that are not stored ones, by id.
     pub files: HashMap<i64, PathBuf>,
 }
 
-impl Loaded {
+impl LoadedDefinitions {
     /// Sorts them.
-    pub fn into_snapshot(self) -> Snapshot {
-        let snapshot = Snapshot::of(self.services).from_files(self.files);
-        if self.is_blind {
-            snapshot.blind()
+    pub fn into_snapshot(self) -> RegistrySnapshot {
+        let snapshot = RegistrySnapshot::from_shared(self.services).with_files(self.files);
+        if self.has_unknown_urls {
+            snapshot.with_unknown_urls()
         } else {
             snapshot
         }
@@ -105,37 +108,37 @@ impl Loaded {
 
 /// One file of a folder, read.
 #[derive(Clone, Debug)]
-pub struct Examined {
+pub struct DefinitionFile {
     /// The file.
     pub path: PathBuf,
     /// What was found in it.
-    pub report: Report,
+    pub report: DefinitionReport,
     /// What identifies the definition, as far as it can be read.
-    pub outline: Outline,
+    pub outline: DefinitionOutline,
     /// The definition or its replacement; `None` when the URLs that it covers cannot be found out.
     pub service: Option<Arc<RegisteredService>>,
     /// Whether the system did not let it be read. That is no mistake in the definition.
-    pub is_unread: bool,
+    pub is_unreadable: bool,
 }
 
 /// Files that are not read, because they neither end in `.json` nor are definitions in YAML. Hidden files and a README are not
 /// listed: nobody expects them to be read.
 #[derive(Debug, Default)]
-pub struct Ignored {
+pub struct IgnoredFiles {
     /// Some of them.
     pub files: Vec<PathBuf>,
     /// How many there are.
     pub count: usize,
 }
 
-impl Ignored {
+impl IgnoredFiles {
     fn add(&mut self, path: PathBuf) {
         let name = path.file_name().map(std::ffi::OsStr::to_string_lossy);
         if name.is_some_and(|name| name.to_ascii_uppercase().starts_with("README")) {
             return;
         }
         self.count += 1;
-        if self.files.len() < IGNORED_MAX {
+        if self.files.len() < MAX_IGNORED_LISTED {
             self.files.push(path);
         }
     }
@@ -143,20 +146,20 @@ impl Ignored {
 
 /// The contents of a folder, not evaluated yet.
 #[derive(Debug)]
-pub struct Examination {
+pub struct FolderScan {
     /// Every definition, in the order of the file names.
-    pub files: Vec<Examined>,
+    pub files: Vec<DefinitionFile>,
     /// Mistakes of the folder itself, or of one below it.
-    pub problems: Vec<FileFinding>,
+    pub problems: Vec<FileDiagnostic>,
     /// Too little was read to judge the folder.
-    pub is_cut: bool,
+    pub is_incomplete: bool,
     /// Files in the folder that were not read.
-    pub ignored: Ignored,
+    pub ignored: IgnoredFiles,
 }
 
-impl Examination {
+impl FolderScan {
     /// Whether nothing is wrong.
-    pub fn is_good(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         self.problems.is_empty() && self.files.iter().all(|f| f.report.errors.is_empty())
     }
 }
@@ -165,45 +168,53 @@ impl Examination {
 ///
 /// # Errors
 /// A folder cannot be read, or contains too much.
-pub fn definitions(folder: &Path) -> Result<Vec<PathBuf>, LoadError> {
-    let mut found = Collected::default();
-    collect(folder, 0, &mut found);
-    found.files.sort();
-    let problems = found.problems;
+pub fn list_definitions(folder: &Path) -> Result<Vec<PathBuf>, DefinitionLoadError> {
+    let mut listing = FolderListing::default();
+    collect(folder, 0, &mut listing);
+    listing.files.sort();
+    let problems = listing.problems;
     if problems.is_empty() {
-        Ok(found.files)
+        Ok(listing.files)
     } else {
-        Err(LoadError { problems })
+        Err(DefinitionLoadError { problems })
     }
 }
 
 /// Reads every definition of a folder, and the key files that they name. Blocking: do not call it
 /// on a thread that serves requests.
-pub fn examine(folder: &Path) -> Examination {
-    examine_with(folder, &mut Stored::default(), &mut Cache::default())
+pub fn scan_folder(folder: &Path) -> FolderScan {
+    scan_with_stored(
+        folder,
+        &mut StoredDefinitions::default(),
+        &mut ParseCache::default(),
+    )
 }
 
 /// The same with the stored definitions beside them.
-fn examine_with(folder: &Path, stored: &mut Stored, cache: &mut Cache) -> Examination {
-    let mut found = Collected::default();
-    collect(folder, 0, &mut found);
-    found.files.sort();
-    found.ignored.files.sort();
-    let mut files = cache.examine(found.files);
+fn scan_with_stored(
+    folder: &Path,
+    stored: &mut StoredDefinitions,
+    cache: &mut ParseCache,
+) -> FolderScan {
+    let mut listing = FolderListing::default();
+    collect(folder, 0, &mut listing);
+    listing.files.sort();
+    listing.ignored.files.sort();
+    let mut files = cache.parse_files(listing.files);
     files.retain(|file| {
         let id = file
             .outline
             .id
-            .filter(|_| file.outline.order == Some(LAST.into()));
-        id.is_none_or(|id| !stored.has(&id.to_string()))
+            .filter(|_| file.outline.order == Some(FALLBACK_ORDER.into()));
+        id.is_none_or(|id| !stored.contains(&id.to_string()))
     });
-    files.extend(stored.beside(&files));
-    compare::all(&mut files);
-    Examination {
+    files.extend(stored.parse_unless_overridden(&files));
+    compare::check_duplicates(&mut files);
+    FolderScan {
         files,
-        problems: found.problems,
-        is_cut: found.is_cut,
-        ignored: found.ignored,
+        problems: listing.problems,
+        is_incomplete: listing.is_incomplete,
+        ignored: listing.ignored,
     }
 }
 
@@ -216,21 +227,21 @@ fn is_yaml(path: &Path) -> bool {
 
 /// Whether a YAML file is a definition; many other files have this format.
 fn has_yaml_definition(path: &Path) -> bool {
-    let bytes = read_bounded(path, json::TEXT_MAX).unwrap_or_default();
+    let bytes = read_bounded(path, json::MAX_DEFINITION_BYTES).unwrap_or_default();
     let text = text::decode(&bytes);
     yaml::is_definition(&text.unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 /// Reads one file, as it is in a folder of definitions. Blocking.
-pub fn examine_file(path: PathBuf) -> Examined {
-    let bytes = read_bounded(&path, json::TEXT_MAX);
-    examine_bytes(path, &bytes)
+pub fn parse_file(path: PathBuf) -> DefinitionFile {
+    let bytes = read_bounded(&path, json::MAX_DEFINITION_BYTES);
+    parse_bytes(path, &bytes)
 }
 
-fn examine_bytes(path: PathBuf, bytes: &Result<Vec<u8>, String>) -> Examined {
-    let mut report = Report::default();
-    let mut outline = Outline::default();
-    let is_unread = bytes.is_err();
+fn parse_bytes(path: PathBuf, bytes: &Result<Vec<u8>, String>) -> DefinitionFile {
+    let mut report = DefinitionReport::default();
+    let mut outline = DefinitionOutline::default();
+    let is_unreadable = bytes.is_err();
     let mut service = match bytes.as_deref().map(text::decode) {
         Ok(Ok(text)) => {
             let parsed = if is_yaml(&path) {
@@ -238,35 +249,40 @@ fn examine_bytes(path: PathBuf, bytes: &Result<Vec<u8>, String>) -> Examined {
             } else {
                 json::parse(&text)
             };
-            outline = parsed.as_ref().map(Outline::of).unwrap_or_default();
-            judged(&text, &parsed, &mut report)
+            outline = parsed
+                .as_ref()
+                .map(DefinitionOutline::from_node)
+                .unwrap_or_default();
+            parse_and_load_keys(&text, &parsed, &mut report)
         }
-        Ok(Err(not_text)) => {
-            report.error(0, "", &not_text.to_string());
+        Ok(Err(error)) => {
+            report.error(0, "", &error.to_string());
             let bytes = bytes.as_deref().unwrap_or_default();
-            RegisteredService::of_broken(&String::from_utf8_lossy(bytes))
+            RegisteredService::from_malformed(&String::from_utf8_lossy(bytes))
         }
-        Err(says) => {
-            report.error(0, "", says);
+        Err(message) => {
+            report.error(0, "", message);
             None
         }
     };
     if let Some(service) = &mut service {
-        let number = number_of(&path);
-        if service.standing == Standing::Good && number.is_some_and(|number| number != service.id) {
-            let says = format!(
+        let number = id_from_file_name(&path);
+        if service.status == DefinitionStatus::Valid
+            && number.is_some_and(|number| number != service.id)
+        {
+            let message = format!(
                 "the number in the file name differs from the id, {}",
                 service.id
             );
-            report.warn(0, "", &says);
+            report.warn(0, "", &message);
         }
     }
-    Examined {
+    DefinitionFile {
         path,
         report,
         outline,
         service: service.map(Arc::new),
-        is_unread,
+        is_unreadable,
     }
 }
 
@@ -274,8 +290,8 @@ fn examine_bytes(path: PathBuf, bytes: &Result<Vec<u8>, String>) -> Examined {
 ///
 /// # Errors
 /// It cannot be read.
-pub fn document_of(path: &Path) -> Result<serde_json::Value, String> {
-    let bytes = read_bounded(path, json::TEXT_MAX)?;
+pub fn read_document(path: &Path) -> Result<serde_json::Value, String> {
+    let bytes = read_bounded(path, json::MAX_DEFINITION_BYTES)?;
     let text = text::decode(&bytes).map_err(|error| error.to_string())?;
     let parsed = if is_yaml(path) {
         yaml::parse(&text)
@@ -283,36 +299,36 @@ pub fn document_of(path: &Path) -> Result<serde_json::Value, String> {
         json::parse(&text)
     };
     let node = parsed.map_err(|error| error.to_string())?;
-    Ok(definition::whole(&node))
+    Ok(definition::to_json_with_secrets(&node))
 }
 
 /// The definition in a parsed text, with the key file that it names.
-pub(super) fn judged(
+pub(super) fn parse_and_load_keys(
     text: &str,
-    parsed: &Result<json::Node, json::JsonError>,
-    report: &mut Report,
+    parsed: &Result<json::JsonNode, json::JsonError>,
+    report: &mut DefinitionReport,
 ) -> Option<RegisteredService> {
-    let mut service = RegisteredService::of_parsed(text, parsed, report)?;
-    if let Some(place) = service.wants_key().cloned() {
-        let key = read_bounded(Path::new(&place.path), KEY_MAX);
-        match key.and_then(|bytes| EncryptingKey::read(&bytes)) {
+    let mut service = RegisteredService::from_parse_result(text, parsed, report)?;
+    if let Some(location) = service.required_key().cloned() {
+        let key = read_bounded(Path::new(&location.path), MAX_KEY_BYTES);
+        match key.and_then(|bytes| ServicePublicKey::parse(&bytes)) {
             Ok(key) => service.set_key(key),
-            Err(says) => {
-                let says = format!("{}: {says}", place.path);
-                report.error(place.line, "publicKey.location", &says);
-                service.standing = Standing::Refused;
+            Err(message) => {
+                let message = format!("{}: {message}", location.path);
+                report.error(location.line, "publicKey.location", &message);
+                service.status = DefinitionStatus::Rejected;
             }
         }
     }
-    if let Some(place) = service.wants_client_keys().cloned() {
-        let text = read_bounded(Path::new(&place.path), jwk::SET_MAX);
+    if let Some(location) = service.jwks_location().cloned() {
+        let text = read_bounded(Path::new(&location.path), jwk::MAX_JWKS_BYTES);
         let text = text.and_then(|bytes| text::decode(&bytes).map_err(|error| error.to_string()));
-        match text.and_then(|text| jwk::read_set(&text).map_err(|error| error.to_string())) {
+        match text.and_then(|text| jwk::parse_jwks(&text).map_err(|error| error.to_string())) {
             Ok(keys) => service.set_client_keys(keys),
-            Err(says) => {
-                let says = format!("{}: {says}", place.path);
-                report.error(place.line, "jwks", &says);
-                service.standing = Standing::Refused;
+            Err(message) => {
+                let message = format!("{}: {message}", location.path);
+                report.error(location.line, "jwks", &message);
+                service.status = DefinitionStatus::Rejected;
             }
         }
     }
@@ -320,7 +336,7 @@ pub(super) fn judged(
 }
 
 /// The number at the end of a file's name, which Apereo CAS takes from the id.
-fn number_of(path: &Path) -> Option<i64> {
+fn id_from_file_name(path: &Path) -> Option<i64> {
     let stem = path.file_stem()?.to_str()?;
     stem.rsplit_once('-')?.1.parse().ok()
 }
@@ -329,105 +345,117 @@ fn number_of(path: &Path) -> Option<i64> {
 ///
 /// # Errors
 /// The folder cannot be read, or contains too much; mistakes in single files are part of the result.
-pub fn load(folder: &Path) -> Result<Loaded, LoadError> {
-    load_again(folder, &mut Stored::default(), &mut Before::default())
+pub fn load(folder: &Path) -> Result<LoadedDefinitions, DefinitionLoadError> {
+    load_with_history(
+        folder,
+        &mut StoredDefinitions::default(),
+        &mut FolderHistory::default(),
+    )
 }
 
 /// Reads a folder; `before` has its definitions as they were last read without a mistake.
-pub(super) fn load_again(
+pub(super) fn load_with_history(
     folder: &Path,
-    stored: &mut Stored,
-    before: &mut Before,
-) -> Result<Loaded, LoadError> {
-    let examination = examine_with(folder, stored, &mut before.cache);
-    if examination.is_cut {
-        let problems = examination.problems;
-        return Err(LoadError { problems });
+    stored: &mut StoredDefinitions,
+    history: &mut FolderHistory,
+) -> Result<LoadedDefinitions, DefinitionLoadError> {
+    let scan = scan_with_stored(folder, stored, &mut history.cache);
+    if scan.is_incomplete {
+        let problems = scan.problems;
+        return Err(DefinitionLoadError { problems });
     }
-    let mut loaded = Loaded {
-        problems: examination.problems,
-        ..Loaded::default()
+    let mut loaded = LoadedDefinitions {
+        problems: scan.problems,
+        ..LoadedDefinitions::default()
     };
-    let mut read = HashMap::new();
+    let mut definitions = HashMap::new();
     for problem in &loaded.problems {
         // Nobody knows what is there.
-        loaded.is_blind |= !before.knows(&problem.path);
-        read.extend(before.below(&problem.path));
+        loaded.has_unknown_urls |= !history.has_definitions_in(&problem.path);
+        definitions.extend(history.take_below(&problem.path));
     }
-    for file in examination.files {
-        let in_file = |finding: Finding| FileFinding {
+    for file in scan.files {
+        let in_file = |diagnostic: DefinitionDiagnostic| FileDiagnostic {
             path: file.path.clone(),
-            finding,
+            diagnostic,
         };
         let errors = file.report.errors.into_iter().map(in_file);
         loaded.problems.extend(errors);
         let warnings = file.report.warnings.into_iter().map(in_file);
         loaded.warnings.extend(warnings);
-        let last = || {
-            let last = before.known.get(&file.path).cloned()?;
-            Some(if file.is_unread { last } else { refused(last) })
+        let previous = || {
+            let previous = history.definitions.get(&file.path).cloned()?;
+            Some(if file.is_unreadable {
+                previous
+            } else {
+                mark_rejected(previous)
+            })
         };
-        let service = file.service.or_else(last);
+        let service = file.service.or_else(previous);
         match service {
-            Some(service) => drop(read.insert(file.path, service)),
+            Some(service) => drop(definitions.insert(file.path, service)),
             None => {
-                loaded.problems.push(about(&file.path, UNKNOWN));
-                loaded.is_blind = true;
+                loaded
+                    .problems
+                    .push(file_diagnostic(&file.path, UNKNOWN_URLS_MESSAGE));
+                loaded.has_unknown_urls = true;
             }
         }
     }
-    before.keep(folder, &mut read);
-    let in_folder = read.iter().filter(|(path, _)| path.starts_with(folder));
+    history.retain_missing(folder, &mut definitions);
+    let in_folder = definitions
+        .iter()
+        .filter(|(path, _)| path.starts_with(folder));
     let files = in_folder.map(|(path, service)| (service.id, path.clone()));
     loaded.files = files.collect();
-    loaded.services = read.values().cloned().collect();
-    before.known = read;
+    loaded.services = definitions.values().cloned().collect();
+    history.definitions = definitions;
     Ok(loaded)
 }
 
 /// The message about a file whose URLs are unknown.
-pub const UNKNOWN: &str = "Castor cannot tell which URLs it matches, so all definitions for more \
+pub const UNKNOWN_URLS_MESSAGE: &str = "Castor cannot tell which URLs it matches, so all definitions for more \
     than one host are disabled until you repair or remove this file";
 
 /// A definition that could be read before, but not now.
-fn refused(mut service: Arc<RegisteredService>) -> Arc<RegisteredService> {
-    if service.standing == Standing::Good {
-        Arc::make_mut(&mut service).standing = Standing::Refused;
+fn mark_rejected(mut service: Arc<RegisteredService>) -> Arc<RegisteredService> {
+    if service.status == DefinitionStatus::Valid {
+        Arc::make_mut(&mut service).status = DefinitionStatus::Rejected;
     }
     service
 }
 
-fn about(path: &Path, says: &str) -> FileFinding {
-    FileFinding {
+fn file_diagnostic(path: &Path, message: &str) -> FileDiagnostic {
+    FileDiagnostic {
         path: path.to_owned(),
-        finding: Finding {
+        diagnostic: DefinitionDiagnostic {
             line: 0,
             key: String::new(),
-            says: says.to_owned(),
+            message: message.to_owned(),
         },
     }
 }
 
 /// The files in a folder and its sub-folders.
 #[derive(Default)]
-struct Collected {
+struct FolderListing {
     files: Vec<PathBuf>,
-    ignored: Ignored,
-    problems: Vec<FileFinding>,
-    is_cut: bool,
+    ignored: IgnoredFiles,
+    problems: Vec<FileDiagnostic>,
+    is_incomplete: bool,
 }
 
-fn collect(folder: &Path, depth: usize, found: &mut Collected) {
-    if depth > DEPTH_MAX {
-        let says = format!("more than {DEPTH_MAX} folders deep");
-        found.problems.push(about(folder, &says));
+fn collect(folder: &Path, depth: usize, listing: &mut FolderListing) {
+    if depth > MAX_DEPTH {
+        let message = format!("more than {MAX_DEPTH} folders deep");
+        listing.problems.push(file_diagnostic(folder, &message));
         return;
     }
     let entries = std::fs::read_dir(folder).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
     let entries = entries.unwrap_or_else(|e| {
-        let says = format!("cannot read the folder: {e}");
-        found.problems.push(about(folder, &says));
-        found.is_cut |= depth == 0;
+        let message = format!("cannot read the folder: {e}");
+        listing.problems.push(file_diagnostic(folder, &message));
+        listing.is_incomplete |= depth == 0;
         Vec::new()
     });
     for entry in entries {
@@ -437,46 +465,46 @@ fn collect(folder: &Path, depth: usize, found: &mut Collected) {
         if hidden {
             // Editors and version control keep their own files here.
         } else if is_folder {
-            collect(&path, depth + 1, found);
+            collect(&path, depth + 1, listing);
         } else if path
             .extension()
             .is_some_and(|e| e.eq_ignore_ascii_case("json"))
             || (is_yaml(&path) && has_yaml_definition(&path))
         {
-            if found.files.len() >= FILES_MAX {
-                let says = format!("more than {FILES_MAX} definitions");
-                found.problems.push(about(folder, &says));
-                found.is_cut = true;
+            if listing.files.len() >= MAX_FILES {
+                let message = format!("more than {MAX_FILES} definitions");
+                listing.problems.push(file_diagnostic(folder, &message));
+                listing.is_incomplete = true;
                 return;
             }
-            found.files.push(path);
+            listing.files.push(path);
         } else {
-            found.ignored.add(path);
+            listing.ignored.add(path);
         }
     }
 }
 
 /// The contents of a file; one byte more than `max` when it is larger.
 fn read_bounded(path: &Path, max: usize) -> Result<Vec<u8>, String> {
-    let cannot = |e: std::io::Error| format!("cannot read the file: {e}");
+    let read_error = |e: std::io::Error| format!("cannot read the file: {e}");
     // Checked first, because opening a pipe would wait for a writer.
-    if !std::fs::metadata(path).map_err(cannot)?.is_file() {
+    if !std::fs::metadata(path).map_err(read_error)?.is_file() {
         return Err("is not a file".into());
     }
-    files::read_up_to(path, max as u64).map_err(cannot)
+    files::read_up_to(path, max as u64).map_err(read_error)
 }
 
 /// A folder whose definitions go into a registry.
 #[derive(Debug)]
 pub struct ServiceFolder {
     folder: PathBuf,
-    registry: Arc<Registry>,
-    before: Mutex<Before>,
-    stored: Mutex<Stored>,
-    copies: OnceLock<Copies>,
+    registry: Arc<ServiceRegistry>,
+    history: Mutex<FolderHistory>,
+    stored: Mutex<StoredDefinitions>,
+    backup: OnceLock<DefinitionBackup>,
     /// The warnings of the last reading, which are in the log already.
-    warned: Mutex<BTreeSet<String>>,
-    problems: Vec<FileFinding>,
+    logged_warnings: Mutex<BTreeSet<String>>,
+    problems: Vec<FileDiagnostic>,
 }
 
 impl ServiceFolder {
@@ -484,22 +512,22 @@ impl ServiceFolder {
     ///
     /// # Errors
     /// The folder cannot be read; there is no last good version yet.
-    pub fn open(folder: PathBuf) -> Result<Self, LoadError> {
+    pub fn open(folder: PathBuf) -> Result<Self, DefinitionLoadError> {
         let mut this = Self {
             folder,
             registry: Arc::default(),
-            before: Mutex::default(),
+            history: Mutex::default(),
             stored: Mutex::default(),
-            copies: OnceLock::new(),
-            warned: Mutex::default(),
+            backup: OnceLock::new(),
+            logged_warnings: Mutex::default(),
             problems: Vec::new(),
         };
-        this.problems = this.read_again()?;
+        this.problems = this.load_into_registry()?;
         Ok(this)
     }
 
     /// The registry with these definitions.
-    pub fn registry(&self) -> Arc<Registry> {
+    pub fn registry(&self) -> Arc<ServiceRegistry> {
         Arc::clone(&self.registry)
     }
 
@@ -510,22 +538,23 @@ impl ServiceFolder {
 
     /// The files that count more than a stored definition with the same id, by this id.
     pub fn files(&self) -> HashMap<i64, PathBuf> {
-        let before = self.before();
-        let files = before.known.iter();
-        let files = files
-            .filter(|(path, one)| path.starts_with(&self.folder) && one.evaluation_order != LAST);
+        let history = self.history();
+        let files = history.definitions.iter();
+        let files = files.filter(|(path, service)| {
+            path.starts_with(&self.folder) && service.evaluation_order != FALLBACK_ORDER
+        });
         files
             .map(|(path, service)| (service.id, path.clone()))
             .collect()
     }
 
     /// The stored definitions that a file replaces, each with the file.
-    pub fn hidden(&self) -> BTreeMap<String, PathBuf> {
+    pub fn overridden(&self) -> BTreeMap<String, PathBuf> {
         let files = self.files().into_iter();
         let mut files: BTreeMap<String, PathBuf> =
             files.map(|(id, path)| (id.to_string(), path)).collect();
         let stored = self.stored();
-        files.retain(|id, _| stored.has(id));
+        files.retain(|id, _| stored.contains(id));
         files
     }
 
@@ -534,28 +563,28 @@ impl ServiceFolder {
         self.stored().set(definitions);
     }
 
-    fn before(&self) -> MutexGuard<'_, Before> {
-        self.before.lock().unwrap_or_else(PoisonError::into_inner)
+    fn history(&self) -> MutexGuard<'_, FolderHistory> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps copies of the definitions in `place`, and puts those in force again that have gone while no node ran here.
     /// Blocking.
-    pub fn remember_in(&self, place: &Path) {
-        let copies = Copies::new(&self.folder, place);
-        let gone = {
-            let mut before = self.before();
-            let gone = copies.gone(&before.known);
-            let are_gone = !gone.is_empty();
-            let missing = copies.missing().unwrap_or_else(|error| {
-                tracing::warn!(place = %place.display(), %error, "cannot read the saved list of missing definitions");
+    pub fn enable_backup(&self, backup_root: &Path) {
+        let backup = DefinitionBackup::new(&self.folder, backup_root);
+        let restored = {
+            let mut history = self.history();
+            let restored = backup.load_removed(&history.definitions);
+            let has_restored = !restored.is_empty();
+            let missing = backup.read_missing_list().unwrap_or_else(|error| {
+                tracing::warn!(place = %backup_root.display(), %error, "cannot read the saved list of missing definitions");
                 BTreeSet::new()
             });
-            before.remember(gone, missing);
-            are_gone
+            history.restore(restored, missing);
+            has_restored
         };
-        let copies = self.copies.get_or_init(|| copies);
-        if !gone {
-            copies.write(&self.before());
+        let backup = self.backup.get_or_init(|| backup);
+        if !restored {
+            backup.write(&self.history());
         } else if let Err(error) = self.reload() {
             // They were reported at the first reading.
             tracing::debug!(%error, "some definitions have errors");
@@ -563,25 +592,25 @@ impl ServiceFolder {
     }
 
     /// The definitions that are gone from the folder, and still in force because many were gone at once.
-    pub fn missing(&self) -> Missing {
-        self.before().missing(&self.folder)
+    pub fn missing(&self) -> MissingDefinitions {
+        self.history().missing(&self.folder)
     }
 
     /// Takes these definitions out of force: an operator says that they were removed on purpose. Blocking.
     ///
     /// # Errors
     /// Those of [`Self::reload`].
-    pub fn forget_missing(&self) -> Result<usize, LoadError> {
-        self.before().forget_missing();
+    pub fn forget_missing(&self) -> Result<usize, DefinitionLoadError> {
+        self.history().forget_missing();
         self.reload()
     }
 
-    fn stored(&self) -> MutexGuard<'_, Stored> {
+    fn stored(&self) -> MutexGuard<'_, StoredDefinitions> {
         self.stored.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The mistakes of the first reading.
-    pub fn problems(&self) -> &[FileFinding] {
+    pub fn problems(&self) -> &[FileDiagnostic] {
         &self.problems
     }
 
@@ -591,35 +620,38 @@ impl ServiceFolder {
     /// # Errors
     /// All mistakes. Everything else is in force, unless the folder cannot be read: then everything
     /// stays as it was.
-    pub fn reload(&self) -> Result<usize, LoadError> {
-        let problems = self.read_again()?;
+    pub fn reload(&self) -> Result<usize, DefinitionLoadError> {
+        let problems = self.load_into_registry()?;
         if problems.is_empty() {
-            Ok(self.registry.snapshot().in_force())
+            Ok(self.registry.snapshot().valid_count())
         } else {
-            Err(LoadError { problems })
+            Err(DefinitionLoadError { problems })
         }
     }
 
     /// Those warnings that the last reading did not have.
-    fn not_told(&self, warnings: &[FileFinding]) -> Vec<String> {
+    fn unlogged_warnings(&self, warnings: &[FileDiagnostic]) -> Vec<String> {
         let warnings: BTreeSet<String> = warnings.iter().map(ToString::to_string).collect();
-        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
-        let news = warnings.difference(&warned).cloned().collect();
-        *warned = warnings;
-        news
+        let mut logged = self
+            .logged_warnings
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let new_warnings = warnings.difference(&logged).cloned().collect();
+        *logged = warnings;
+        new_warnings
     }
 
-    fn read_again(&self) -> Result<Vec<FileFinding>, LoadError> {
-        let mut before = self.before();
-        let mut loaded = load_again(&self.folder, &mut self.stored(), &mut before)?;
-        for warning in self.not_told(&loaded.warnings) {
+    fn load_into_registry(&self) -> Result<Vec<FileDiagnostic>, DefinitionLoadError> {
+        let mut history = self.history();
+        let mut loaded = load_with_history(&self.folder, &mut self.stored(), &mut history)?;
+        for warning in self.unlogged_warnings(&loaded.warnings) {
             // Log reference: files/definition | The definition was skipped, or behaves differently than in Apereo CAS | Run
             // `castor services check FOLDER`
             tracing::warn!("service definition {warning}");
         }
         let problems = std::mem::take(&mut loaded.problems);
         let snapshot = loaded.into_snapshot();
-        if snapshot.in_force() == 0 {
+        if snapshot.valid_count() == 0 {
             // Log reference: files/no-definitions | `services.folder` is empty, or is the wrong folder | Put service definitions in it
             tracing::warn!(
                 folder = %self.folder.display(),
@@ -627,8 +659,8 @@ impl ServiceFolder {
             );
         }
         self.registry.replace(snapshot);
-        if let Some(copies) = self.copies.get() {
-            copies.write(&before);
+        if let Some(backup) = self.backup.get() {
+            backup.write(&history);
         }
         Ok(problems)
     }

@@ -5,13 +5,13 @@ use proptest::prelude::*;
 
 fn keys(text: &str) -> Vec<(String, u32)> {
     match parse(text).unwrap().value {
-        Value::Object(members) => members.into_iter().map(|m| (m.key, m.line)).collect(),
+        JsonValue::Object(members) => members.into_iter().map(|m| (m.key, m.line)).collect(),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn lines_and_tolerances() {
+fn tracks_lines_across_comments() {
     let text = "// note\n{\n  # hash\n  \"a\": 1, /* two\nlines */ b: 'it''s'\n}";
     assert!(parse(text).is_err(), "two strings side by side");
     let text = "// note\n{\n  # hash\n  \"a\": 1, /* two\nlines */ b: 'x',\n}\n";
@@ -20,7 +20,7 @@ fn lines_and_tolerances() {
 
 #[test]
 fn errors_name_the_line() {
-    for (text, line, part) in [
+    for (text, line, expected) in [
         ("{\n \"a\": 1 \"b\": 2 }", 2, "double quotes"),
         ("{\n \"a\": [] \"b\": 2 }", 2, "`,` or `}`"),
         ("{\na: some text,\n}", 2, "ends in a comma"),
@@ -36,30 +36,33 @@ fn errors_name_the_line() {
     ] {
         let error = parse(text).unwrap_err();
         assert_eq!(error.line, line, "{text}: {error}");
-        assert!(error.says.contains(part), "{text}: {error}");
+        assert!(error.message.contains(expected), "{text}: {error}");
     }
 }
 
 #[test]
-fn of_a_key_given_twice_the_last_counts() {
-    let Value::Object(members) = parse("{\"a\": 1, \"b\": 2,\n\"a\": 3}").unwrap().value else {
+fn last_duplicate_key_wins() {
+    let JsonValue::Object(members) = parse("{\"a\": 1, \"b\": 2,\n\"a\": 3}").unwrap().value else {
         panic!("no object");
     };
-    let told: Vec<_> = members.iter().map(|m| (&*m.key, m.line, m.again)).collect();
-    assert_eq!(told, [("b", 1, false), ("a", 2, true)]);
-    assert_eq!(members[1].node.value, Value::Number("3".into()));
+    let actual: Vec<_> = members
+        .iter()
+        .map(|m| (&*m.key, m.line, m.is_duplicate))
+        .collect();
+    assert_eq!(actual, [("b", 1, false), ("a", 2, true)]);
+    assert_eq!(members[1].node.value, JsonValue::Number("3".into()));
 }
 
-fn one(text: &str) -> Value {
+fn first_value(text: &str) -> JsonValue {
     match parse(text).unwrap_or_else(|e| panic!("{text}: {e}")).value {
-        Value::Object(mut members) => members.remove(0).node.value,
+        JsonValue::Object(mut members) => members.remove(0).node.value,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn values_without_quotes_are_those_of_hjson() {
-    let text = |text: &str| Value::String(text.to_owned());
+fn parses_unquoted_hjson_values() {
+    let text = |text: &str| JsonValue::String(text.to_owned());
     for (json, expected) in [
         ("{a: ^https://a\\.edu/.*\n}", text("^https://a\\.edu/.*")),
         (
@@ -67,19 +70,19 @@ fn values_without_quotes_are_those_of_hjson() {
             text("two words # no comment"),
         ),
         ("{a: 5 times\n}", text("5 times")),
-        ("{a: 5 # times\n}", Value::Number("5".into())),
-        ("{a: 5, b: 6}", Value::Number("5".into())),
-        ("{a: true // yes\n}", Value::Bool(true)),
+        ("{a: 5 # times\n}", JsonValue::Number("5".into())),
+        ("{a: 5, b: 6}", JsonValue::Number("5".into())),
+        ("{a: true // yes\n}", JsonValue::Bool(true)),
         ("{a: trueish\n}", text("trueish")),
-        ("{a: null}", Value::Null),
+        ("{a: null}", JsonValue::Null),
         ("{a: inf\n}", text("inf")),
         ("{a: '''x'''}", text("x")),
         ("{\n  a:\n  '''\n  x\n    y\n  '''\n}", text("x\n  y")),
-        ("a: 1\nb: 2", Value::Number("1".into())),
+        ("a: 1\nb: 2", JsonValue::Number("1".into())),
         ("\"a\": \"x\"", text("x")),
-        ("java.util.x: 1", Value::Number("1".into())),
+        ("java.util.x: 1", JsonValue::Number("1".into())),
     ] {
-        assert_eq!(one(json), expected, "{json}");
+        assert_eq!(first_value(json), expected, "{json}");
     }
     // A bracket at the end of text without quotes could mean either.
     assert!(parse("{a: [x\n y]\n]}").is_err());
@@ -90,36 +93,36 @@ fn values_without_quotes_are_those_of_hjson() {
 }
 
 #[test]
-fn a_long_line_of_numbers_is_read_once() {
-    let numbers = vec!["1"; VALUES_MAX - 2].join(",");
-    let padding = " ".repeat(TEXT_MAX - numbers.len() - 10);
+fn long_line_is_not_rescanned() {
+    let numbers = vec!["1"; MAX_VALUES - 2].join(",");
+    let padding = " ".repeat(MAX_DEFINITION_BYTES - numbers.len() - 10);
     assert!(parse(&format!("[{numbers}{padding}]")).is_ok());
 }
 
 #[test]
-fn bounds_hold() {
+fn enforces_limits() {
     assert!(parse(&"[".repeat(100_000)).is_err());
-    assert!(parse(&" ".repeat(TEXT_MAX + 1)).is_err());
-    let many = format!("[{}]", "1,".repeat(VALUES_MAX + 1));
+    assert!(parse(&" ".repeat(MAX_DEFINITION_BYTES + 1)).is_err());
+    let many = format!("[{}]", "1,".repeat(MAX_VALUES + 1));
     assert!(parse(&many).is_err());
 }
 
 #[test]
-fn escapes_are_those_of_json() {
+fn parses_json_escapes() {
     let node = parse(r#""a\u00e9\ud83d\ude00\n\/""#).unwrap();
-    assert_eq!(node.value, Value::String("a\u{e9}\u{1f600}\n/".into()));
+    assert_eq!(node.value, JsonValue::String("a\u{e9}\u{1f600}\n/".into()));
 }
 
-fn to_plain(node: &Node) -> serde_json::Value {
+fn to_serde(node: &JsonNode) -> serde_json::Value {
     match &node.value {
-        Value::Null => serde_json::Value::Null,
-        Value::Bool(b) => (*b).into(),
-        Value::Number(n) => serde_json::from_str(n).unwrap(),
-        Value::String(s) => s.clone().into(),
-        Value::Array(items) => items.iter().map(to_plain).collect(),
-        Value::Object(members) => members
+        JsonValue::Null => serde_json::Value::Null,
+        JsonValue::Bool(b) => (*b).into(),
+        JsonValue::Number(n) => serde_json::from_str(n).unwrap(),
+        JsonValue::String(s) => s.clone().into(),
+        JsonValue::Array(items) => items.iter().map(to_serde).collect(),
+        JsonValue::Object(members) => members
             .iter()
-            .map(|m| (m.key.clone(), to_plain(&m.node)))
+            .map(|m| (m.key.clone(), to_serde(&m.node)))
             .collect::<serde_json::Map<_, _>>()
             .into(),
     }
@@ -143,9 +146,9 @@ fn any_json() -> impl Strategy<Value = serde_json::Value> {
 
 proptest! {
     #[test]
-    fn reads_what_strict_json_reads(value in any_json()) {
+    fn accepts_all_strict_json(value in any_json()) {
         let text = serde_json::to_string_pretty(&value).unwrap();
-        prop_assert_eq!(to_plain(&parse(&text).unwrap()), value);
+        prop_assert_eq!(to_serde(&parse(&text).unwrap()), value);
     }
 
     #[test]

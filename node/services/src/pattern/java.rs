@@ -8,11 +8,11 @@
 use super::PatternError;
 
 /// A translated pattern and what it needs to run.
-pub(super) struct Translated {
+pub(super) struct TranslatedPattern {
     pub(super) text: String,
     pub(super) needs_backtracking: bool,
     /// Whether a flag in the pattern makes a part of it ignore upper and lower case.
-    pub(super) folds: bool,
+    pub(super) has_case_flag: bool,
     /// A pattern that covers at least what `text` covers, without constructs that need
     /// backtracking.
     pub(super) superset: String,
@@ -21,18 +21,18 @@ pub(super) struct Translated {
 /// Rewrites a Java pattern.
 ///
 /// With `part`, `$` also matches before a line end at the end of the text, as in Java's `find`.
-pub(super) fn translate(source: &str, part: bool) -> Result<Translated, PatternError> {
+pub(super) fn translate(source: &str, partial: bool) -> Result<TranslatedPattern, PatternError> {
     let mut translator = Translator {
         rest: source,
-        loose_end: part,
+        dollar_allows_newline: partial,
         out: String::with_capacity(source.len() + 16),
         superset: String::with_capacity(source.len() + 16),
         groups: Vec::new(),
         classes: Vec::new(),
-        item: Item::Start,
+        last_item: ClassItem::Start,
         needs_backtracking: false,
-        folds: false,
-        quantified: Quantified::No,
+        has_case_flag: false,
+        repeat: RepeatState::Repeatable,
     };
     while translator.step()? {}
     if !translator.classes.is_empty() {
@@ -41,40 +41,40 @@ pub(super) fn translate(source: &str, part: bool) -> Result<Translated, PatternE
     if !translator.groups.is_empty() {
         return Err(error("unclosed group: a `(` has no `)`"));
     }
-    Ok(Translated {
+    Ok(TranslatedPattern {
         text: translator.out,
         needs_backtracking: translator.needs_backtracking,
-        folds: translator.folds,
+        has_case_flag: translator.has_case_flag,
         superset: translator.superset,
     })
 }
 
-fn error(says: impl Into<String>) -> PatternError {
-    PatternError(says.into())
+fn error(message: impl Into<String>) -> PatternError {
+    PatternError(message.into())
 }
 
 /// What precedes a quantifier.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Quantified {
+enum RepeatState {
     /// Something that can be repeated.
-    No,
+    Repeatable,
     /// A quantifier, which may be followed by `?` or `+`.
-    Once,
+    AfterQuantifier,
     /// Something that Java cannot repeat, or repeats in a special way.
-    Never,
+    NotRepeatable,
 }
 
 /// What precedes a dash in a class.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Item {
+enum ClassItem {
     /// Nothing.
     Start,
     /// A character, with which a range may begin.
-    Single,
+    Char,
     /// The dash of a range.
     Dash,
     /// A range or another class: a dash after it is a character.
-    Whole,
+    Set,
 }
 
 struct Translator<'a> {
@@ -87,12 +87,12 @@ struct Translator<'a> {
     /// Of each open class: whether it is negated.
     classes: Vec<bool>,
     /// The last thing in the innermost class.
-    item: Item,
+    last_item: ClassItem,
     needs_backtracking: bool,
-    folds: bool,
-    quantified: Quantified,
+    has_case_flag: bool,
+    repeat: RepeatState,
     /// Whether `$` also matches before the last line end.
-    loose_end: bool,
+    dollar_allows_newline: bool,
 }
 
 impl Translator<'_> {
@@ -102,12 +102,12 @@ impl Translator<'_> {
         Some(c)
     }
 
-    fn put(&mut self, c: char) {
+    fn emit(&mut self, c: char) {
         self.out.push(c);
         self.superset.push(c);
     }
 
-    fn put_str(&mut self, text: &str) {
+    fn emit_str(&mut self, text: &str) {
         self.out.push_str(text);
         self.superset.push_str(text);
     }
@@ -119,62 +119,62 @@ impl Translator<'_> {
         if c == '\\' {
             // An empty quotation matches nothing and is left out.
             if !self.rest.starts_with("Q\\E") {
-                self.quantified = Quantified::No;
+                self.repeat = RepeatState::Repeatable;
             }
-            self.escape()?;
+            self.translate_escape()?;
         } else if self.classes.is_empty() {
-            self.outside(c)?;
+            self.translate_outside_class(c)?;
         } else {
-            self.in_class(c)?;
+            self.translate_in_class(c)?;
         }
         Ok(true)
     }
 
-    fn outside(&mut self, c: char) -> Result<(), PatternError> {
-        let before = std::mem::replace(&mut self.quantified, Quantified::No);
+    fn translate_outside_class(&mut self, c: char) -> Result<(), PatternError> {
+        let previous = std::mem::replace(&mut self.repeat, RepeatState::Repeatable);
         match c {
-            '+' | '?' if before == Quantified::Once => {
-                self.quantified = Quantified::Never;
+            '+' | '?' if previous == RepeatState::AfterQuantifier => {
+                self.repeat = RepeatState::NotRepeatable;
                 if c == '+' {
                     self.needs_backtracking = true;
                     // Without the possessive `+`, the superset covers more.
                     self.out.push(c);
                 } else {
-                    self.put(c);
+                    self.emit(c);
                 }
             }
-            '*' | '+' | '?' | '{' if before != Quantified::No => {
+            '*' | '+' | '?' | '{' if previous != RepeatState::Repeatable => {
                 return Err(error(format!(
                     "`{c}` follows another quantifier, or what cannot be repeated"
                 )));
             }
             '*' | '+' | '?' => {
-                self.quantified = Quantified::Once;
-                self.put(c);
+                self.repeat = RepeatState::AfterQuantifier;
+                self.emit(c);
             }
-            '{' => self.counted()?,
+            '{' => self.translate_count()?,
             '[' => self.open_class()?,
-            '(' => self.group()?,
-            ')' => self.end_of_group()?,
-            '.' => self.put_str(r"[^\n\r\x{85}\x{2028}\x{2029}]"),
+            '(' => self.open_group()?,
+            ')' => self.close_group()?,
+            '.' => self.emit_str(r"[^\n\r\x{85}\x{2028}\x{2029}]"),
             '$' => {
-                self.quantified = Quantified::Never;
-                if self.loose_end {
-                    self.put_str(r"(?:\r\n|[\n\r\x{85}\x{2028}\x{2029}])?\z");
+                self.repeat = RepeatState::NotRepeatable;
+                if self.dollar_allows_newline {
+                    self.emit_str(r"(?:\r\n|[\n\r\x{85}\x{2028}\x{2029}])?\z");
                 } else {
-                    self.put(c);
+                    self.emit(c);
                 }
             }
             '^' => {
-                self.quantified = Quantified::Never;
-                self.put(c);
+                self.repeat = RepeatState::NotRepeatable;
+                self.emit(c);
             }
-            _ => self.put(c),
+            _ => self.emit(c),
         }
         Ok(())
     }
 
-    fn counted(&mut self) -> Result<(), PatternError> {
+    fn translate_count(&mut self) -> Result<(), PatternError> {
         let inner = self.rest.split('}').next().unwrap_or("");
         let mut parts = inner.split(',');
         let low_ok = parts.next().is_some_and(is_number);
@@ -186,18 +186,18 @@ impl Translator<'_> {
                 "`{` must begin a count such as {2} or {1,3}; a literal brace is `\\{`",
             ));
         }
-        self.put('{');
-        self.put_str(inner);
-        self.put('}');
+        self.emit('{');
+        self.emit_str(inner);
+        self.emit('}');
         self.rest = self.rest.get(inner.len() + 1..).unwrap_or("");
-        self.quantified = Quantified::Once;
+        self.repeat = RepeatState::AfterQuantifier;
         Ok(())
     }
 
-    fn group(&mut self) -> Result<(), PatternError> {
+    fn open_group(&mut self) -> Result<(), PatternError> {
         let Some(spec) = self.rest.strip_prefix('?') else {
             self.groups.push(None);
-            self.put('(');
+            self.emit('(');
             return Ok(());
         };
         for kind in ["=", "!", "<=", "<!", ">"] {
@@ -213,7 +213,7 @@ impl Translator<'_> {
             }
         }
         self.groups.push(None);
-        self.put('(');
+        self.emit('(');
         if spec.starts_with(':') || spec.starts_with('<') {
             return Ok(());
         }
@@ -222,8 +222,8 @@ impl Translator<'_> {
             .take_while(|c| !matches!(c, ':' | ')'))
             .collect();
         // With `(?m)`, `$` has the same meaning in Java and here.
-        self.loose_end &= !flags.contains('m');
-        self.folds |= flags.contains('i');
+        self.dollar_allows_newline &= !flags.contains('m');
+        self.has_case_flag |= flags.contains('i');
         match flags.chars().find(|c| !matches!(c, 'i' | 's' | 'm' | '-')) {
             None if !flags.is_empty() => Ok(()),
             Some(flag) => Err(error(format!(
@@ -233,13 +233,13 @@ impl Translator<'_> {
         }
     }
 
-    fn end_of_group(&mut self) -> Result<(), PatternError> {
+    fn close_group(&mut self) -> Result<(), PatternError> {
         let Some(group) = self.groups.pop() else {
             return Err(error("a `)` has no `(`; a literal one is `\\)`"));
         };
-        self.put(')');
-        if let Some(began) = group {
-            self.superset.truncate(began);
+        self.emit(')');
+        if let Some(start) = group {
+            self.superset.truncate(start);
             self.superset.push_str("(?:)");
         }
         Ok(())
@@ -252,11 +252,11 @@ impl Translator<'_> {
                 "a class within a negated class `[^...]`; write what it holds without brackets",
             ));
         }
-        self.put('[');
+        self.emit('[');
         let negated = self.rest.strip_prefix('^');
         if let Some(rest) = negated {
             self.rest = rest;
-            self.put('^');
+            self.emit('^');
         }
         if self.rest.starts_with(']') {
             return Err(error("a character class is empty; a literal `]` is `\\]`"));
@@ -267,126 +267,126 @@ impl Translator<'_> {
             ));
         }
         self.classes.push(negated.is_some());
-        self.item = Item::Start;
+        self.last_item = ClassItem::Start;
         Ok(())
     }
 
-    fn in_class(&mut self, c: char) -> Result<(), PatternError> {
+    fn translate_in_class(&mut self, c: char) -> Result<(), PatternError> {
         match c {
             // The end of a range is a literal character, whichever it is.
-            _ if self.item == Item::Dash => self.member(c),
+            _ if self.last_item == ClassItem::Dash => self.emit_class_char(c),
             '[' => self.open_class()?,
             ']' => {
                 self.classes.pop();
-                self.item = Item::Whole;
-                self.put(']');
+                self.last_item = ClassItem::Set;
+                self.emit(']');
             }
             '-' if self.rest.starts_with('-') => {
                 return Err(error(
                     "`--` inside a character class; a literal dash is `\\-`",
                 ));
             }
-            '-' if self.item == Item::Single && !self.rest.starts_with(['[', ']']) => {
-                self.item = Item::Dash;
-                self.put('-');
+            '-' if self.last_item == ClassItem::Char && !self.rest.starts_with(['[', ']']) => {
+                self.last_item = ClassItem::Dash;
+                self.emit('-');
             }
             '-' => {
-                self.literal('-');
-                self.item = Item::Whole;
+                self.emit_escaped('-');
+                self.last_item = ClassItem::Set;
             }
-            '&' if self.rest.starts_with('&') => self.intersection()?,
-            _ => self.member(c),
+            '&' if self.rest.starts_with('&') => self.translate_intersection()?,
+            _ => self.emit_class_char(c),
         }
         Ok(())
     }
 
     /// `&&` between two classes.
-    fn intersection(&mut self) -> Result<(), PatternError> {
+    fn translate_intersection(&mut self) -> Result<(), PatternError> {
         let right = self.rest.get(1..).unwrap_or_default();
         let negated = self.classes.last() == Some(&true);
-        if negated || self.item == Item::Start || right.starts_with(['&', ']']) {
+        if negated || self.last_item == ClassItem::Start || right.starts_with(['&', ']']) {
             return Err(error(
                 "`&&` must stand between two classes, as in [a-z&&[^x]], and not in `[^...]`",
             ));
         }
         self.rest = right;
-        self.item = Item::Start;
-        self.put_str("&&");
+        self.last_item = ClassItem::Start;
+        self.emit_str("&&");
         Ok(())
     }
 
     /// A character of a class that was written without a backslash.
-    fn member(&mut self, c: char) {
+    fn emit_class_char(&mut self, c: char) {
         if matches!(c, '^' | '&' | '~' | '-' | '[' | ']') {
-            self.literal(c);
+            self.emit_escaped(c);
         } else {
-            self.put(c);
+            self.emit(c);
         }
-        self.is_single();
+        self.record_char();
     }
 
     /// A character that stands for itself, in a class or not.
-    fn single(&mut self, c: char) {
-        self.literal(c);
-        self.is_single();
+    fn emit_literal(&mut self, c: char) {
+        self.emit_escaped(c);
+        self.record_char();
     }
 
     /// Notes that the last output is one character, which may also end a range.
-    fn is_single(&mut self) {
-        self.item = match self.item {
-            Item::Dash => Item::Whole,
-            Item::Start | Item::Single | Item::Whole => Item::Single,
+    fn record_char(&mut self) {
+        self.last_item = match self.last_item {
+            ClassItem::Dash => ClassItem::Set,
+            ClassItem::Start | ClassItem::Char | ClassItem::Set => ClassItem::Char,
         };
     }
 
     /// A class that stands for several characters.
-    fn set(&mut self, class: &str) -> Result<(), PatternError> {
-        if self.item == Item::Dash && !self.classes.is_empty() {
+    fn emit_class(&mut self, class: &str) -> Result<(), PatternError> {
+        if self.last_item == ClassItem::Dash && !self.classes.is_empty() {
             return Err(error("a range in a character class ends in a class"));
         }
-        self.item = Item::Whole;
-        self.put_str(class);
+        self.last_item = ClassItem::Set;
+        self.emit_str(class);
         Ok(())
     }
 
-    fn escape(&mut self) -> Result<(), PatternError> {
+    fn translate_escape(&mut self) -> Result<(), PatternError> {
         let Some(c) = self.next_char() else {
             return Err(error("the pattern ends in a single backslash"));
         };
         let in_class = !self.classes.is_empty();
         match c {
-            'Q' => self.quoted()?,
-            'd' => self.set("[0-9]")?,
-            'w' => self.set("[a-zA-Z0-9_]")?,
-            's' => self.set(r"[\t\n\x0B\x0C\r\x20]")?,
-            'D' => self.set("[^0-9]")?,
-            'W' => self.set("[^a-zA-Z0-9_]")?,
-            'S' => self.set(r"[^\t\n\x0B\x0C\r\x20]")?,
+            'Q' => self.translate_quote()?,
+            'd' => self.emit_class("[0-9]")?,
+            'w' => self.emit_class("[a-zA-Z0-9_]")?,
+            's' => self.emit_class(r"[\t\n\x0B\x0C\r\x20]")?,
+            'D' => self.emit_class("[^0-9]")?,
+            'W' => self.emit_class("[^a-zA-Z0-9_]")?,
+            'S' => self.emit_class(r"[^\t\n\x0B\x0C\r\x20]")?,
             't' | 'n' | 'r' | 'f' | 'a' => {
                 self.copy_escape(c);
-                self.is_single();
+                self.record_char();
             }
             'A' | 'z' | 'b' if !in_class => self.copy_escape(c),
-            'x' | 'u' => self.hex(c)?,
-            'p' | 'P' => self.property(c == 'P')?,
+            'x' | 'u' => self.translate_hex(c)?,
+            'p' | 'P' => self.translate_property(c == 'P')?,
             '1'..='9' if !in_class => {
                 let digits = self.rest.trim_start_matches(|c: char| c.is_ascii_digit());
-                self.reference(c, self.rest.len() - digits.len());
+                self.emit_backreference(c, self.rest.len() - digits.len());
             }
             'k' if !in_class && self.rest.starts_with('<') => {
                 let name = self.rest.find('>').map_or(self.rest.len(), |end| end + 1);
-                self.reference(c, name);
+                self.emit_backreference(c, name);
             }
             _ if c.is_ascii_alphanumeric() => {
                 return Err(error(format!("the escape `\\{c}` is not supported here")));
             }
-            _ => self.single(c),
+            _ => self.emit_literal(c),
         }
         Ok(())
     }
 
     /// A back-reference with `len` more bytes; the superset accepts any text in its place.
-    fn reference(&mut self, c: char, len: usize) {
+    fn emit_backreference(&mut self, c: char, len: usize) {
         self.needs_backtracking = true;
         self.out.push('\\');
         self.out.push(c);
@@ -396,20 +396,20 @@ impl Translator<'_> {
     }
 
     fn copy_escape(&mut self, c: char) {
-        self.put('\\');
-        self.put(c);
+        self.emit('\\');
+        self.emit(c);
     }
 
-    fn literal(&mut self, c: char) {
+    fn emit_escaped(&mut self, c: char) {
         if c.is_ascii_punctuation() && !matches!(c, '<' | '>' | '/' | '"' | '\'' | '%' | '@') {
-            self.put('\\');
+            self.emit('\\');
         }
-        self.put(c);
+        self.emit(c);
     }
 
     /// `\Q..\E`: everything between is literal; without `\E` it runs to the end.
-    fn quoted(&mut self) -> Result<(), PatternError> {
-        if self.item == Item::Dash && !self.classes.is_empty() {
+    fn translate_quote(&mut self) -> Result<(), PatternError> {
+        if self.last_item == ClassItem::Dash && !self.classes.is_empty() {
             return Err(error("a range in a character class ends in `\\Q`"));
         }
         let (text, rest) = match self.rest.split_once("\\E") {
@@ -418,14 +418,14 @@ impl Translator<'_> {
         };
         self.rest = rest;
         for c in text.chars() {
-            self.single(c);
+            self.emit_literal(c);
         }
         Ok(())
     }
 
-    fn hex(&mut self, kind: char) -> Result<(), PatternError> {
+    fn translate_hex(&mut self, kind: char) -> Result<(), PatternError> {
         let braced = self.rest.strip_prefix('{').filter(|_| kind == 'x');
-        let (digits, used) = match braced {
+        let (digits, consumed) = match braced {
             Some(inner) => {
                 let digits = inner.split('}').next().unwrap_or("");
                 (digits, digits.len() + 2)
@@ -443,28 +443,28 @@ impl Translator<'_> {
                 "`\\{kind}` needs a hexadecimal character code"
             )));
         };
-        self.rest = self.rest.get(used..).unwrap_or("");
-        self.put_str(&format!(r"\x{{{:x}}}", u32::from(c)));
-        self.is_single();
+        self.rest = self.rest.get(consumed..).unwrap_or("");
+        self.emit_str(&format!(r"\x{{{:x}}}", u32::from(c)));
+        self.record_char();
         Ok(())
     }
 
-    fn property(&mut self, negated: bool) -> Result<(), PatternError> {
+    fn translate_property(&mut self, negated: bool) -> Result<(), PatternError> {
         let name = match self.rest.strip_prefix('{') {
             Some(inner) => inner.split('}').next().unwrap_or(""),
             None => self.rest.get(..1).unwrap_or(""),
         };
-        let used = name.len() + if self.rest.starts_with('{') { 2 } else { 0 };
-        if let Some(class) = posix(name) {
+        let consumed = name.len() + if self.rest.starts_with('{') { 2 } else { 0 };
+        if let Some(class) = posix_class(name) {
             let caret = if negated { "^" } else { "" };
-            self.set(&format!("[{caret}[:{class}:]]"))?;
+            self.emit_class(&format!("[{caret}[:{class}:]]"))?;
         } else if let Some(category) = general_category(name) {
             let p = if negated { 'P' } else { 'p' };
-            self.set(&format!(r"\{p}{{{category}}}"))?;
+            self.emit_class(&format!(r"\{p}{{{category}}}"))?;
         } else {
             return Err(error(format!("the class `\\p{{{name}}}` is not supported")));
         }
-        self.rest = self.rest.get(used..).unwrap_or("");
+        self.rest = self.rest.get(consumed..).unwrap_or("");
         Ok(())
     }
 }
@@ -474,7 +474,7 @@ fn is_number(text: &str) -> bool {
 }
 
 /// Java's POSIX classes are ASCII only.
-fn posix(name: &str) -> Option<&'static str> {
+fn posix_class(name: &str) -> Option<&'static str> {
     Some(match name {
         "Alpha" => "alpha",
         "Digit" => "digit",
@@ -495,9 +495,9 @@ fn posix(name: &str) -> Option<&'static str> {
 
 /// General categories such as `L` or `Lu`, also with Java's prefix `Is`.
 fn general_category(name: &str) -> Option<&str> {
-    const KNOWN: [&str; 14] = [
+    const CATEGORIES: [&str; 14] = [
         "L", "Lu", "Ll", "Lt", "Lm", "Lo", "M", "N", "Nd", "P", "S", "Z", "Zs", "C",
     ];
     let name = name.strip_prefix("Is").unwrap_or(name);
-    KNOWN.contains(&name).then_some(name)
+    CATEGORIES.contains(&name).then_some(name)
 }

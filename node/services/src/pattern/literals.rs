@@ -8,21 +8,21 @@ use regex_syntax::hir::literal::{ExtractKind, Extractor};
 use regex_syntax::hir::{Hir, HirKind};
 
 /// Literals of which a text must contain at least one.
-pub type Needles = Vec<Vec<u8>>;
+pub type LiteralSet = Vec<Vec<u8>>;
 
 /// Most places of a pattern at which literals are looked for.
-const PLACES_MAX: usize = 16;
+const MAX_POSITIONS: usize = 16;
 /// Most parts of a pattern that make up one literal.
-const PARTS_MAX: usize = 8;
+const MAX_PARTS: usize = 8;
 /// Most literals of a set.
-const SET_MAX: usize = 32;
+const MAX_SET_SIZE: usize = 32;
 /// Longest literal; a longer one would not exclude more.
-const LITERAL_MAX: usize = 64;
+const MAX_LITERAL_LEN: usize = 64;
 /// Shorter ones occur in every URL.
-const LITERAL_MIN: usize = 2;
+const MIN_LITERAL_LEN: usize = 2;
 
 /// Finds the sets; the pattern is in the syntax of the linear engine.
-pub(super) fn needles(pattern: &str) -> Vec<Needles> {
+pub(super) fn required_literals(pattern: &str) -> Vec<LiteralSet> {
     let Ok(hir) = regex_syntax::parse(pattern) else {
         return Vec::new();
     };
@@ -33,18 +33,24 @@ pub(super) fn needles(pattern: &str) -> Vec<Needles> {
         .kind(ExtractKind::Prefix)
         .limit_class(8)
         .limit_repeat(4)
-        .limit_literal_len(LITERAL_MAX)
-        .limit_total(SET_MAX);
-    let places = parts.iter().enumerate().filter(|(_, part)| {
+        .limit_literal_len(MAX_LITERAL_LEN)
+        .limit_total(MAX_SET_SIZE);
+    let positions = parts.iter().enumerate().filter(|(_, part)| {
         // Other parts begin with nothing that a later literal would not cover as well.
         matches!(part.kind(), HirKind::Literal(_) | HirKind::Alternation(_))
     });
-    places
-        .take(PLACES_MAX)
-        .filter_map(|(at, _)| {
-            let rest = parts.get(at..)?.iter().take(PARTS_MAX);
-            let found = extractor.extract(&Hir::concat(rest.map(|part| (*part).clone()).collect()));
-            set(found.literals()?.iter().map(|literal| literal.as_bytes()))
+    positions
+        .take(MAX_POSITIONS)
+        .filter_map(|(index, _)| {
+            let rest = parts.get(index..)?.iter().take(MAX_PARTS);
+            let prefixes =
+                extractor.extract(&Hir::concat(rest.map(|part| (*part).clone()).collect()));
+            normalize_set(
+                prefixes
+                    .literals()?
+                    .iter()
+                    .map(|literal| literal.as_bytes()),
+            )
         })
         .collect()
 }
@@ -60,7 +66,7 @@ fn flatten<'h>(hir: &'h Hir, parts: &mut Vec<&'h Hir>) {
 
 /// A usable set, in which only ASCII occurs: the pattern and the search treat other letters
 /// differently. `None` when one literal is useless, because then the whole set is.
-fn set<'l>(literals: impl Iterator<Item = &'l [u8]>) -> Option<Vec<Vec<u8>>> {
+fn normalize_set<'l>(literals: impl Iterator<Item = &'l [u8]>) -> Option<Vec<Vec<u8>>> {
     let mut set: Vec<Vec<u8>> = literals
         .map(|literal| {
             let ascii = literal.iter().take_while(|byte| byte.is_ascii());
@@ -75,7 +81,7 @@ fn set<'l>(literals: impl Iterator<Item = &'l [u8]>) -> Option<Vec<Vec<u8>>> {
             kept.push(literal);
         }
     }
-    let useful = !kept.is_empty() && kept.iter().all(|literal| literal.len() >= LITERAL_MIN);
+    let useful = !kept.is_empty() && kept.iter().all(|literal| literal.len() >= MIN_LITERAL_LEN);
     useful.then_some(kept)
 }
 
@@ -87,34 +93,34 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    fn has(pattern: &str, set: &[&str]) -> bool {
-        let wanted: Vec<Vec<u8>> = set.iter().map(|l| l.as_bytes().to_vec()).collect();
-        needles(pattern).contains(&wanted)
+    fn requires(pattern: &str, set: &[&str]) -> bool {
+        let expected: Vec<Vec<u8>> = set.iter().map(|l| l.as_bytes().to_vec()).collect();
+        required_literals(pattern).contains(&expected)
     }
 
     #[test]
-    fn hosts_are_found_wherever_they_stand() {
-        assert!(has(
+    fn finds_literals_at_any_position() {
+        assert!(requires(
             r"^https?://App1\.example\.edu/.*",
             &["http://app1.example.edu/", "https://app1.example.edu/"]
         ));
-        assert!(has(
+        assert!(requires(
             r"^https://([a-z0-9-]+\.)*dept7\.example\.edu(:[0-9]+)?(/.*)?$",
             &["dept7.example.edu"]
         ));
-        assert!(has(r".*/(one|two)\.php", &["/one.php", "/two.php"]));
-        assert!(has(
+        assert!(requires(r".*/(one|two)\.php", &["/one.php", "/two.php"]));
+        assert!(requires(
             r"^(https://(a\.b|c\.d)/.*)$",
             &["https://a.b/", "https://c.d/"]
         ));
-        assert!(needles(".*").is_empty());
-        assert!(needles("[^a]+").is_empty());
-        assert!(needles("(").is_empty());
+        assert!(required_literals(".*").is_empty());
+        assert!(required_literals("[^a]+").is_empty());
+        assert!(required_literals("(").is_empty());
     }
 
     #[test]
-    fn what_folds_beyond_ascii_is_cut() {
-        assert!(has("abcé", &["abc"]));
-        assert!(needles("éa").is_empty());
+    fn literals_end_at_first_non_ascii_character() {
+        assert!(requires("abcé", &["abc"]));
+        assert!(required_literals("éa").is_empty());
     }
 }

@@ -3,12 +3,12 @@
 use super::*;
 use proptest::prelude::*;
 
-fn full(pattern: &str) -> Pattern {
-    Pattern::compile(pattern, Extent::Full, true).unwrap()
+fn compile_full(pattern: &str) -> Pattern {
+    Pattern::compile(pattern, MatchMode::Full, true).unwrap()
 }
 
 #[test]
-fn patterns_mean_what_they_mean_in_java() {
+fn patterns_match_as_in_java() {
     for (pattern, text, expected) in [
         (
             r"^https://portal\.example\.edu/.*",
@@ -79,7 +79,7 @@ fn patterns_mean_what_they_mean_in_java() {
         (r"a{2,3}", "aaa", true),
         (r"a{2,3}?", "aa", true),
     ] {
-        let compiled = full(pattern);
+        let compiled = compile_full(pattern);
         assert_eq!(
             compiled.matches(text),
             Ok(expected),
@@ -89,26 +89,38 @@ fn patterns_mean_what_they_mean_in_java() {
 }
 
 #[test]
-fn letters_that_fold_to_ascii_only_here_are_not_decided() {
+fn non_ascii_case_folding_is_undecidable() {
     for text in ["a\u{17f}k", "as\u{212a}"] {
-        assert_eq!(full("ask").matches(text), Err(TooHard), "{text}");
-        assert_eq!(full("ask").groups(text), Err(TooHard), "{text}");
-        assert_eq!(full("ask").remove_from(text), Err(TooHard), "{text}");
+        assert_eq!(
+            compile_full("ask").matches(text),
+            Err(UndecidableMatchError),
+            "{text}"
+        );
+        assert_eq!(
+            compile_full("ask").groups(text),
+            Err(UndecidableMatchError),
+            "{text}"
+        );
+        assert_eq!(
+            compile_full("ask").remove_from(text),
+            Err(UndecidableMatchError),
+            "{text}"
+        );
     }
 }
 
 #[test]
-fn possessive_quantifiers_do_not_give_back() {
-    assert_eq!(full("a*+a").matches("aaa"), Ok(false));
-    assert_eq!(full("a*a").matches("aaa"), Ok(true));
-    assert_eq!(full("a{1,3}+a").matches("aaa"), Ok(false));
-    assert_eq!(full("(?>a*)a").matches("aaa"), Ok(false));
-    assert_eq!(full("a++b").matches("aab"), Ok(true));
+fn possessive_quantifiers_do_not_backtrack() {
+    assert_eq!(compile_full("a*+a").matches("aaa"), Ok(false));
+    assert_eq!(compile_full("a*a").matches("aaa"), Ok(true));
+    assert_eq!(compile_full("a{1,3}+a").matches("aaa"), Ok(false));
+    assert_eq!(compile_full("(?>a*)a").matches("aaa"), Ok(false));
+    assert_eq!(compile_full("a++b").matches("aab"), Ok(true));
 }
 
 #[test]
-fn what_cannot_be_translated_is_named() {
-    for (pattern, part) in [
+fn errors_name_the_unsupported_construct() {
+    for (pattern, expected) in [
         (r"(?U)\w", "`(?U)`"),
         (r"(?x) a", "`(?x)`"),
         (r"\h", r"`\h`"),
@@ -143,23 +155,23 @@ fn what_cannot_be_translated_is_named() {
         ("a\\", "single backslash"),
         (r"(a{999}){999}", "size limit"),
     ] {
-        let error = Pattern::compile(pattern, Extent::Full, true).unwrap_err();
-        assert!(error.0.contains(part), "{pattern}: {error}");
+        let error = Pattern::compile(pattern, MatchMode::Full, true).unwrap_err();
+        assert!(error.0.contains(expected), "{pattern}: {error}");
         assert!(!error.0.contains('\n'));
     }
-    assert!(Pattern::compile(&"a".repeat(5000), Extent::Full, true).is_err());
+    assert!(Pattern::compile(&"a".repeat(5000), MatchMode::Full, true).is_err());
 }
 
 #[test]
 fn partial_and_case_sensitive_patterns() {
-    let part = Pattern::compile("staff", Extent::Part, false).unwrap();
+    let part = Pattern::compile("staff", MatchMode::Partial, false).unwrap();
     assert_eq!(part.matches("nonstaff"), Ok(true));
     assert_eq!(part.matches("STAFF"), Ok(false));
 }
 
 #[test]
-fn the_end_of_a_text_is_before_its_last_line_end() {
-    for (pattern, text, part) in [
+fn dollar_matches_before_final_line_break() {
+    for (pattern, text, expected) in [
         ("^staff$", "staff\n", true),
         ("^staff$", "staff\r\n", true),
         ("^staff$", "staff\n\n", false),
@@ -169,23 +181,31 @@ fn the_end_of_a_text_is_before_its_last_line_end() {
         (r"a\$", "a$", true),
         ("[$]", "$", true),
     ] {
-        let compiled = Pattern::compile(pattern, Extent::Part, false).unwrap();
-        assert_eq!(compiled.matches(text), Ok(part), "{pattern} on {text:?}");
+        let compiled = Pattern::compile(pattern, MatchMode::Partial, false).unwrap();
+        assert_eq!(
+            compiled.matches(text),
+            Ok(expected),
+            "{pattern} on {text:?}"
+        );
     }
-    assert_eq!(full("^a$").matches("a\n"), Ok(false), "the whole text");
+    assert_eq!(
+        compile_full("^a$").matches("a\n"),
+        Ok(false),
+        "the whole text"
+    );
 }
 
 #[test]
-fn a_hard_text_ends_in_bounded_steps() {
-    let hard = full(r"(a|a)*(a|a)*(a|aa)*\1b");
+fn backtracking_stops_at_step_limit() {
+    let pathological = compile_full(r"(a|a)*(a|a)*(a|aa)*\1b");
     let text = format!("{}xb", "a".repeat(4000));
-    assert_eq!(hard.matches(&text), Err(TooHard));
+    assert_eq!(pathological.matches(&text), Err(UndecidableMatchError));
     // The linear engine notices at once that there is no `b` at the end.
-    assert_eq!(hard.matches(&"a".repeat(4000)), Ok(false));
+    assert_eq!(pathological.matches(&"a".repeat(4000)), Ok(false));
 }
 
 #[test]
-fn the_linear_superset_never_says_no_to_a_match() {
+fn prefilter_never_rejects_a_match() {
     for (pattern, text) in [
         (r"(?<!x)a(?=b)b(?!c)", "ab"),
         (r"(?>a|ab)c", "ac"),
@@ -195,14 +215,14 @@ fn the_linear_superset_never_says_no_to_a_match() {
         (r"a++(?i)B", "aab"),
         (r"x(?=(y))y\1", "xyy"),
     ] {
-        assert_eq!(full(pattern).matches(text), Ok(true), "{pattern}");
-        assert!(full(pattern).backtracks());
+        assert_eq!(compile_full(pattern).matches(text), Ok(true), "{pattern}");
+        assert!(compile_full(pattern).backtracks());
     }
 }
 
 #[test]
 fn groups_and_removal() {
-    let pattern = Pattern::compile(r"(\w+)@(\w+)(\.x)?", Extent::Part, true).unwrap();
+    let pattern = Pattern::compile(r"(\w+)@(\w+)(\.x)?", MatchMode::Partial, true).unwrap();
     let groups = pattern.groups("to jane@example now").unwrap().unwrap();
     let texts: Vec<Option<&str>> = groups.iter().map(Option::as_deref).collect();
     assert_eq!(
@@ -211,18 +231,18 @@ fn groups_and_removal() {
     );
     assert_eq!(pattern.group_count(), 3);
     assert_eq!(pattern.groups("nobody"), Ok(None));
-    let domain = Pattern::compile("@.+", Extent::Part, false).unwrap();
+    let domain = Pattern::compile("@.+", MatchMode::Partial, false).unwrap();
     assert_eq!(domain.remove_from("jane@example.edu").unwrap(), "jane");
-    let ahead = Pattern::compile("(?<=a)b", Extent::Part, false).unwrap();
-    assert_eq!(ahead.remove_from("abcb").unwrap(), "acb");
-    assert_eq!(ahead.groups("ab").unwrap().unwrap().len(), 1);
+    let lookbehind = Pattern::compile("(?<=a)b", MatchMode::Partial, false).unwrap();
+    assert_eq!(lookbehind.remove_from("abcb").unwrap(), "acb");
+    assert_eq!(lookbehind.groups("ab").unwrap().unwrap().len(), 1);
 }
 
 proptest! {
     #[test]
     fn quoting_matches_exactly_itself(text in "[ -~]{1,40}", other in "[ -~]{1,40}") {
         prop_assume!(!text.contains("\\E"));
-        let pattern = Pattern::compile(&format!("\\Q{text}\\E"), Extent::Full, false).unwrap();
+        let pattern = Pattern::compile(&format!("\\Q{text}\\E"), MatchMode::Full, false).unwrap();
         prop_assert_eq!(pattern.matches(&text), Ok(true));
         prop_assert_eq!(pattern.matches(&other), Ok(other == text));
     }
@@ -230,7 +250,7 @@ proptest! {
     /// Comparing the literal beginning separately gives the same result as one expression for the
     /// whole pattern.
     #[test]
-    fn a_literal_beginning_changes_nothing(
+    fn literal_prefix_optimization_preserves_matches(
         pattern in "\\^?[ask:/.é]{0,4}(\\(\\?-i\\)k)?[ask\\[\\]^.]{0,4}(\\(b\\|c\\))?(\\.\\*|[a-c]\\+|\\?)?\\$?",
         text in "[aAsSkK:/.éÉbcBC]{0,8}",
     ) {
@@ -242,7 +262,7 @@ proptest! {
                 .ok()
         });
         if let (Some(plain), Ok(compiled)) =
-            (plain, Pattern::compile(&pattern, Extent::Full, true))
+            (plain, Pattern::compile(&pattern, MatchMode::Full, true))
         {
             prop_assert_eq!(compiled.matches(&text), Ok(plain.is_match(&text)));
         }
@@ -251,8 +271,8 @@ proptest! {
     /// A pattern that covers a whole text is also found in it.
     #[test]
     fn compiling_never_panics(pattern in "[\\[\\](){}?*+.^$|\\\\a-cQEdwpu0-9<>=!:&~,-]{0,40}") {
-        let full = Pattern::compile(&pattern, Extent::Full, true);
-        let part = Pattern::compile(&pattern, Extent::Part, true);
+        let full = Pattern::compile(&pattern, MatchMode::Full, true);
+        let part = Pattern::compile(&pattern, MatchMode::Partial, true);
         if let (Ok(full), Ok(part)) = (full, part) {
             for text in ["", "a", "abc", "a-1", "https://a.example.edu/aaaa"] {
                 if let (Ok(true), Ok(found)) = (full.matches(text), part.matches(text)) {
@@ -264,22 +284,22 @@ proptest! {
 
     /// Brackets that do not pair up are refused wherever they stand.
     #[test]
-    fn a_bracket_too_many_is_refused(
+    fn unbalanced_bracket_is_rejected(
         before in "[a-c.|]{0,3}(\\([a-c]{1,2}\\))?",
         after in "[a-c.]{0,3}(\\([a-c]{1,2}\\))?",
     ) {
         for bracket in ["(", ")", "["] {
             let pattern = format!("{before}{bracket}{after}");
-            prop_assert!(Pattern::compile(&pattern, Extent::Full, true).is_err(), "{}", pattern);
+            prop_assert!(Pattern::compile(&pattern, MatchMode::Full, true).is_err(), "{}", pattern);
         }
         let pattern = format!("{before}{after}");
-        prop_assert!(Pattern::compile(&pattern, Extent::Full, true).is_ok(), "{}", pattern);
+        prop_assert!(Pattern::compile(&pattern, MatchMode::Full, true).is_ok(), "{}", pattern);
     }
 
     /// Where a pattern names a host, it names no other host at the same place, and with escaped dots it
     /// covers none.
     #[test]
-    fn a_named_host_is_the_only_one(
+    fn pinned_host_cannot_be_substituted(
         host in "(a|b|\\.|\\\\\\.|\\.\\?|\\[\\^/\\]|\\[ab\\]|\\(a\\|b\\)|a\\?|a\\+|\\(a\\|\\.\\*\\)|\\.\\*|\\\\w|ab|\\(b:\\)\\?){1,4}",
         path in "(/|:[0-9]+/|\\(/|\\.\\*\\)|\\(:\\\\d\\+\\)\\?/|\\[/:\\]|){1}(\\.\\*)?",
         text in "[ab.]{1,4}(:1)?/?[ab]{0,2}",
@@ -290,11 +310,11 @@ proptest! {
         // Repeated or optional dots stay as they are.
         let escaped = source.replace(r"\.", ".").replace('.', r"\.");
         let escaped = escaped.replace(r"\.*", ".*").replace(r"\.?", ".?");
-        if let Ok(pattern) = Pattern::compile(&source, Extent::Full, true)
+        if let Ok(pattern) = Pattern::compile(&source, MatchMode::Full, true)
             && pattern.matches(&url) == Ok(true)
         {
-            let escaped = Pattern::compile(&escaped, Extent::Full, true).unwrap();
-            let named = pattern.names_host(&url);
+            let escaped = Pattern::compile(&escaped, MatchMode::Full, true).unwrap();
+            let named = pattern.pins_host(&url);
             let as_written = escaped.matches(&url) == Ok(true);
             prop_assert!(named || pattern.leaves_host_open() || !as_written, "{:?} {}", pattern, url);
             if !named {
@@ -306,7 +326,7 @@ proptest! {
                 let elsewhere = format!("https://{host}{}", &text[end..]);
                 prop_assert_ne!(escaped.matches(&elsewhere), Ok(true), "{:?} {}", escaped, elsewhere);
                 prop_assert!(
-                    pattern.matches(&elsewhere) != Ok(true) || !pattern.names_host(&elsewhere),
+                    pattern.matches(&elsewhere) != Ok(true) || !pattern.pins_host(&elsewhere),
                     "{:?} {}", pattern, elsewhere
                 );
             }

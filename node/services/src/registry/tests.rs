@@ -1,7 +1,7 @@
 //! Tests which definition applies, and how many are tried.
 
 use super::*;
-use crate::definition::Report;
+use crate::definition::DefinitionReport;
 use proptest::prelude::*;
 
 fn service(id: i64, name: &str, order: i32, pattern: &str) -> RegisteredService {
@@ -9,29 +9,29 @@ fn service(id: i64, name: &str, order: i32, pattern: &str) -> RegisteredService 
         "@class": "org.apereo.cas.services.CasRegisteredService",
         "id": id, "name": name, "evaluationOrder": order, "serviceId": pattern,
     });
-    RegisteredService::read(&text.to_string(), &mut Report::default()).unwrap()
+    RegisteredService::parse(&text.to_string(), &mut DefinitionReport::default()).unwrap()
 }
 
 #[test]
 fn first_match_wins_in_evaluation_order_then_name() {
-    let registry = Registry::new(Snapshot::new(vec![
+    let registry = ServiceRegistry::new(RegistrySnapshot::new(vec![
         service(1, "all", 100, ".*"),
         service(2, "b", 5, "https://a.edu/.*"),
         service(3, "a", 5, "https://a.edu/.*"),
     ]));
     assert_eq!(registry.find("https://a.edu/x").unwrap().id, 3);
     assert_eq!(registry.find("https://b.edu/x").unwrap().id, 1);
-    registry.replace(Snapshot::new(vec![service(9, "z", 0, "x")]));
+    registry.replace(RegistrySnapshot::new(vec![service(9, "z", 0, "x")]));
     assert!(registry.find("https://a.edu/x").is_none());
     assert_eq!(registry.by_id(9).unwrap().name, "z");
 }
 
 #[test]
-fn an_undecidable_pattern_refuses_instead_of_falling_through() {
-    let hard = r"(a|a)*(a|a)*(a|aa)*\1b";
+fn undecidable_pattern_does_not_fall_through() {
+    let pathological = r"(a|a)*(a|a)*(a|aa)*\1b";
     let text = format!("{}xb", "a".repeat(4000));
-    let registry = Registry::new(Snapshot::new(vec![
-        service(1, "hard", 0, hard),
+    let registry = ServiceRegistry::new(RegistrySnapshot::new(vec![
+        service(1, "hard", 0, pathological),
         service(2, "all", 9, ".*"),
     ]));
     assert!(registry.find(&text).is_none());
@@ -39,8 +39,8 @@ fn an_undecidable_pattern_refuses_instead_of_falling_through() {
 }
 
 #[test]
-fn names_are_ordered_whatever_the_case_then_by_pattern() {
-    let snapshot = Snapshot::new(vec![
+fn sorts_by_lowercase_name_then_pattern() {
+    let snapshot = RegistrySnapshot::new(vec![
         service(1, "beta", 5, "https://b.edu/.*"),
         service(2, "Alpha", 5, "https://b.edu/.*"),
         service(3, "alpha", 5, "https://a.edu/.*"),
@@ -53,107 +53,114 @@ fn names_are_ordered_whatever_the_case_then_by_pattern() {
 /// The sender of a request must not choose the definition through the spelling of a URL; an author who
 /// writes a spelling into a definition means it.
 #[test]
-fn a_spelling_counts_where_a_definition_has_it() {
-    let a = |path: &str| format!("https://a.edu{path}");
+fn unnormalized_url_needs_literal_match() {
+    let url_for = |path: &str| format!("https://a.edu{path}");
     let wide = "^https://.*";
-    for (first, second, url, plain, expected) in [
+    for (first, second, url, normalized, expected) in [
         // Otherwise the strict definition could be bypassed.
-        (r"^https://a\.edu/.*", wide, a(":443/x"), a("/x"), None),
+        (
+            r"^https://a\.edu/.*",
+            wide,
+            url_for(":443/x"),
+            url_for("/x"),
+            None,
+        ),
         (
             r"^https://a\.edu/admin/.*",
             wide,
-            a("/%61dmin/"),
-            a("/admin/"),
+            url_for("/%61dmin/"),
+            url_for("/admin/"),
             None,
         ),
         (
             r"^https://a\.edu/admin/.*",
             r"^https://a\.edu/(?!admin).*",
-            a("/%61dmin/"),
-            a("/admin/"),
+            url_for("/%61dmin/"),
+            url_for("/admin/"),
             None,
         ),
         (
             r"^https://a\.edu/admin/.*",
             r"^https://a\.edu/[^a].*",
-            a("/%61dmin/"),
-            a("/admin/"),
+            url_for("/%61dmin/"),
+            url_for("/admin/"),
             None,
         ),
         (
             r"^https://a\.edu/admin/.*",
             wide,
-            a("//admin/"),
-            a("/admin/"),
+            url_for("//admin/"),
+            url_for("/admin/"),
             None,
         ),
         (
             r"^https://a\.edu:443/admin/.*",
             r"^https://a\.edu:443/.*",
-            a(":443//admin/"),
-            a("/admin/"),
+            url_for(":443//admin/"),
+            url_for("/admin/"),
             None,
         ),
         (
             r"^https://a\.edu/.*",
             r"^https://a\.edu:\d+/.*",
-            a(":443/x"),
-            a("/x"),
+            url_for(":443/x"),
+            url_for("/x"),
             None,
         ),
         // The definition contains this spelling.
         (
             r"^https://a\.edu:443/.*",
             wide,
-            a(":443/x"),
-            a("/x"),
+            url_for(":443/x"),
+            url_for("/x"),
             Some(1),
         ),
         (
             r"^https?://a\.edu(:443)?/app/.*",
             wide,
-            a(":443/app/x"),
-            a("/app/x"),
+            url_for(":443/app/x"),
+            url_for("/app/x"),
             Some(1),
         ),
         (
             r"^https://a\.edu:443/app/.*",
             r"^https://a\.edu/.*",
-            a(":443/app/x"),
-            a("/app/x"),
+            url_for(":443/app/x"),
+            url_for("/app/x"),
             Some(1),
         ),
         (
             r"^https://a\.edu/caf%C3%A9/.*",
             wide,
-            a("/caf%C3%A9/x%20y"),
-            a("/caf\u{e9}/x y"),
+            url_for("/caf%C3%A9/x%20y"),
+            url_for("/caf\u{e9}/x y"),
             Some(1),
         ),
         (
             r"^https://a\.edu//app/.*",
             wide,
-            a("//app/x"),
-            a("/app/x"),
+            url_for("//app/x"),
+            url_for("/app/x"),
             Some(1),
         ),
         // The same rules for both.
         (
             r"^https://a\.edu:443/.*",
             r"^https://a\.edu/.*",
-            a(":443/x"),
-            a("/x"),
+            url_for(":443/x"),
+            url_for("/x"),
             Some(1),
         ),
     ] {
-        let snapshot = Snapshot::new(vec![service(1, "a", 1, first), service(2, "b", 2, second)]);
-        let found = snapshot.definition_for(&url, Some(&plain));
+        let snapshot =
+            RegistrySnapshot::new(vec![service(1, "a", 1, first), service(2, "b", 2, second)]);
+        let found = snapshot.definition_for(&url, Some(&normalized));
         assert_eq!(found.ok().map(|s| s.id), expected, "{first} {second} {url}");
     }
 }
 
 #[test]
-fn a_laxer_definition_is_not_chosen_by_the_port() {
+fn default_port_cannot_select_laxer_definition() {
     let lax = service(1, "lax", 2, r"^https://a\.edu:443/.*");
     let text = serde_json::json!({
         "@class": "org.apereo.cas.services.CasRegisteredService",
@@ -163,71 +170,83 @@ fn a_laxer_definition_is_not_chosen_by_the_port() {
             "requiredAttributes": {"role": ["staff"]},
         },
     });
-    let strict = RegisteredService::read(&text.to_string(), &mut Report::default()).unwrap();
-    let snapshot = Snapshot::new(vec![lax, strict]);
+    let strict =
+        RegisteredService::parse(&text.to_string(), &mut DefinitionReport::default()).unwrap();
+    let snapshot = RegistrySnapshot::new(vec![lax, strict]);
     let found = snapshot.definition_for("https://a.edu:443/x", Some("https://a.edu/x"));
     assert_eq!(
         found.unwrap_err(),
-        Uncovered::Spelling { found: 1, other: 2 }
+        ServiceLookupError::AmbiguousUrl { found: 1, other: 2 }
     );
 }
 
 /// A definition for service providers.
-fn provider(id: i64, order: i32, pattern: &str, extra: &serde_json::Value) -> RegisteredService {
+fn saml_service(
+    id: i64,
+    order: i32,
+    pattern: &str,
+    extra: &serde_json::Value,
+) -> RegisteredService {
     let mut text = serde_json::json!({
         "@class": "org.apereo.cas.support.saml.services.SamlRegisteredService", "metadataLocation": "/sp.xml",
         "id": id, "name": "n", "evaluationOrder": order, "serviceId": pattern,
     });
     let members = extra.as_object().unwrap().clone();
     text.as_object_mut().unwrap().extend(members);
-    RegisteredService::examine(&text.to_string(), &mut Report::default()).unwrap()
+    RegisteredService::parse_lenient(&text.to_string(), &mut DefinitionReport::default()).unwrap()
 }
 
 #[test]
-fn a_request_is_served_by_definitions_for_its_protocol() {
-    let plain = serde_json::json!({});
-    let registry = Registry::new(Snapshot::new(vec![
+fn lookup_is_restricted_to_protocol() {
+    let no_extra = serde_json::json!({});
+    let registry = ServiceRegistry::new(RegistrySnapshot::new(vec![
         service(1, "campus", 1, r"^https://.*"),
         service(2, "app", 2, r"^https://app\.edu/.*"),
-        provider(3, 3, "https://wiki.edu/sp", &plain),
-        provider(4, 4, r"^https://.*", &plain),
+        saml_service(3, 3, "https://wiki.edu/sp", &no_extra),
+        saml_service(4, 4, r"^https://.*", &no_extra),
     ]));
     let found = |entity: &str| registry.service_provider(entity, &[]).map(|s| s.id);
     assert_eq!(found("https://wiki.edu/sp"), Ok(3));
     assert_eq!(found("HTTPS://wiki.edu/SP"), Ok(3));
     assert_eq!(found("https://app.edu/sp"), Ok(4), "a name, not an address");
-    assert_eq!(found("urn:sp"), Err(Uncovered::Unknown));
+    assert_eq!(found("urn:sp"), Err(ServiceLookupError::NotRegistered));
     assert_eq!(registry.find("https://wiki.edu/x").unwrap().id, 1);
 
-    let only = Registry::new(Snapshot::new(vec![
-        provider(3, 3, r"^https://wiki\.edu/.*", &plain),
+    let saml_first = ServiceRegistry::new(RegistrySnapshot::new(vec![
+        saml_service(3, 3, r"^https://wiki\.edu/.*", &no_extra),
         service(5, "campus", 5, r"^https://.*"),
     ]));
-    let url = only.definition_for("https://wiki.edu/x", None);
+    let url = saml_first.definition_for("https://wiki.edu/x", None);
     assert_eq!(
         url.unwrap_err(),
-        Uncovered::Aside { aside: 3, wider: 5 },
+        ServiceLookupError::BlockedBySkipped {
+            skipped: 3,
+            wider: 5
+        },
         "a wider definition does not get the URLs of a service provider"
     );
 }
 
 #[test]
-fn a_service_provider_does_not_fall_to_a_wider_definition() {
-    let plain = serde_json::json!({});
-    let wide = || provider(9, 9, "^https://.*", &plain);
-    let narrow = |extra| provider(1, 1, "https://wiki.edu/sp", &extra);
+fn sp_does_not_fall_through_to_broader_definition() {
+    let no_extra = serde_json::json!({});
+    let wide = || saml_service(9, 9, "^https://.*", &no_extra);
+    let narrow = |extra| saml_service(1, 1, "https://wiki.edu/sp", &extra);
     let found = |first: RegisteredService| {
-        let registry = Registry::new(Snapshot::new(vec![first, wide()]));
+        let registry = ServiceRegistry::new(RegistrySnapshot::new(vec![first, wide()]));
         let found = registry.service_provider("https://wiki.edu/sp", &[]);
-        found.map(|service| (service.id, service.standing == Standing::Good))
+        found.map(|service| (service.id, service.status == DefinitionStatus::Valid))
     };
-    assert_eq!(found(narrow(plain.clone())), Ok((1, true)));
-    let wrong = narrow(serde_json::json!({"skipValidatingAuthnRequest": true}));
-    assert_eq!(found(wrong), Ok((1, false)), "refused, but in its place");
-    let unplaced = narrow(serde_json::json!({"evaluationOrder": "soon"}));
+    assert_eq!(found(narrow(no_extra.clone())), Ok((1, true)));
+    let invalid = narrow(serde_json::json!({"skipValidatingAuthnRequest": true}));
+    assert_eq!(found(invalid), Ok((1, false)), "refused, but in its place");
+    let unordered = narrow(serde_json::json!({"evaluationOrder": "soon"}));
     assert_eq!(
-        found(unplaced),
-        Err(Uncovered::Aside { aside: 1, wider: 9 })
+        found(unordered),
+        Err(ServiceLookupError::BlockedBySkipped {
+            skipped: 1,
+            wider: 9
+        })
     );
     for (class, expected) in [
         (
@@ -243,31 +262,38 @@ fn a_service_provider_does_not_fall_to_a_wider_definition() {
         let text = format!(
             r#"{{ {class} "id": 1, "serviceId": "https://wiki.edu/sp", "evaluationOrder": 1, "policy": {{ "@class": "x" ]"#
         );
-        let broken = RegisteredService::examine(&text, &mut Report::default()).unwrap();
+        let broken =
+            RegisteredService::parse_lenient(&text, &mut DefinitionReport::default()).unwrap();
         assert_eq!(found(broken), Ok(expected), "{class}");
     }
 }
 
 #[test]
-fn the_next_definition_counts_where_the_metadata_of_the_first_lacks_a_provider() {
-    let plain = serde_json::json!({});
-    let federation = |id| provider(id, 1, "^https://.*", &plain);
-    let snapshot = Snapshot::new(vec![federation(1), federation(2)]);
-    let find = |snapshot: &Snapshot, without: &[i64]| {
-        let found = snapshot.service_provider("https://a.edu/sp", without);
+fn sp_missing_from_metadata_uses_next_definition() {
+    let no_extra = serde_json::json!({});
+    let federation = |id| saml_service(id, 1, "^https://.*", &no_extra);
+    let snapshot = RegistrySnapshot::new(vec![federation(1), federation(2)]);
+    let find = |snapshot: &RegistrySnapshot, excluded: &[i64]| {
+        let found = snapshot.service_provider("https://a.edu/sp", excluded);
         found.map(|service| service.id)
     };
     assert_eq!(find(&snapshot, &[]), Ok(1));
     assert_eq!(find(&snapshot, &[1]), Ok(2));
-    assert_eq!(find(&snapshot, &[1, 2]), Err(Uncovered::Unknown));
-    assert_eq!(find(&snapshot.blind(), &[]), Err(Uncovered::Blind(1)));
-    let named = provider(3, 1, "urn:sp", &plain);
-    let blind = Snapshot::new(vec![named]).blind();
-    assert_eq!(blind.service_provider("urn:sp", &[]).unwrap().id, 3);
+    assert_eq!(
+        find(&snapshot, &[1, 2]),
+        Err(ServiceLookupError::NotRegistered)
+    );
+    assert_eq!(
+        find(&snapshot.with_unknown_urls(), &[]),
+        Err(ServiceLookupError::MultiHostDisabled(1))
+    );
+    let literal = saml_service(3, 1, "urn:sp", &no_extra);
+    let restricted = RegistrySnapshot::new(vec![literal]).with_unknown_urls();
+    assert_eq!(restricted.service_provider("urn:sp", &[]).unwrap().id, 3);
 }
 
 /// `count` definitions of the kinds that institutions have.
-fn campus(count: i64) -> Snapshot {
+fn campus_snapshot(count: i64) -> RegistrySnapshot {
     let pattern = |n: i64| match n % 6 {
         0 => format!(r"^https://app{n}\.example\.edu/.*"),
         1 => format!(r"^https?://(www\.)?app{n}\.example\.edu(:\d+)?(/.*)?$"),
@@ -285,11 +311,11 @@ fn campus(count: i64) -> Snapshot {
         9000,
         r"^https://([^/]+\.)?example\.edu/.*",
     ));
-    Snapshot::new(services)
+    RegistrySnapshot::new(services)
 }
 
 fn urls(count: i64) -> Vec<String> {
-    let of = |n: i64| {
+    let urls_for = |n: i64| {
         [
             format!("https://app{n}.example.edu/x?y=1"),
             format!("https://www.APP{n}.example.edu:8443/"),
@@ -297,16 +323,16 @@ fn urls(count: i64) -> Vec<String> {
             format!("https://vendor.example/tenant/{n}/home"),
         ]
     };
-    let mut urls: Vec<String> = (0..12).flat_map(|n| of(n * count / 12)).collect();
+    let mut urls: Vec<String> = (0..12).flat_map(|n| urls_for(n * count / 12)).collect();
     urls.push("https://unknown.example.edu/".to_owned());
     urls.push("https://elsewhere.org/".to_owned());
     urls
 }
 
 #[test]
-fn a_thousand_definitions_are_not_tried_one_by_one() {
+fn index_limits_definitions_tried() {
     for count in [10, 100, 1000] {
-        let snapshot = campus(count);
+        let snapshot = campus_snapshot(count);
         for url in urls(count) {
             let search = snapshot.search(&url);
             assert!(
@@ -314,25 +340,29 @@ fn a_thousand_definitions_are_not_tried_one_by_one() {
                 "{url}: {} of {count} tried",
                 search.tried
             );
-            let first = snapshot.iter().find(|s| s.covers(&url) == Ok(true));
+            let first = snapshot.iter().find(|s| s.matches(&url) == Ok(true));
             assert_eq!(search.found.map(|s| s.id), first.map(|s| s.id), "{url}");
         }
     }
 }
 
 #[test]
-fn hard_patterns_are_bounded_in_number() {
-    let hard = |id: i64| service(id, "n", 0, &format!(r"https://(?!x{id}).*x{{0,{id}}}y$"));
-    let snapshot = Snapshot::new((1..=400).map(hard).collect());
+fn backtracking_patterns_per_lookup_are_limited() {
+    let pathological = |id: i64| service(id, "n", 0, &format!(r"https://(?!x{id}).*x{{0,{id}}}y$"));
+    let snapshot = RegistrySnapshot::new((1..=400).map(pathological).collect());
     let search = snapshot.search("https://a.edu/");
     assert!(search.found.is_none());
-    assert!(search.tried <= BACKTRACKING_MAX + 1, "{}", search.tried);
+    assert!(
+        search.tried <= MAX_BACKTRACKING_PATTERNS + 1,
+        "{}",
+        search.tried
+    );
 }
 
 proptest! {
     /// The index leaves out only definitions that do not match.
     #[test]
-    fn an_index_finds_what_trying_all_finds(
+    fn index_agrees_with_linear_scan(
         patterns in prop::collection::vec(
             "(\\^?https?://)?(\\(\\?![ab]\\))?[ab.]{0,3}(\\(a\\|bé\\))?[a-bé]{0,3}(\\[a-c\\]\\+|\\.\\*|\\?)?(\\$|/.*)?",
             1..12,
@@ -349,12 +379,12 @@ proptest! {
                     "org.apereo.cas.services.PartialRegexRegisteredServiceMatchingStrategy"
                 }},
             });
-            let report = &mut Report::default();
-            services.extend(RegisteredService::read(&text.to_string(), report));
+            let report = &mut DefinitionReport::default();
+            services.extend(RegisteredService::parse(&text.to_string(), report));
         }
-        let snapshot = Snapshot::new(services);
+        let snapshot = RegistrySnapshot::new(services);
         for url in &urls {
-            let first = snapshot.iter().find(|s| s.covers(url) == Ok(true));
+            let first = snapshot.iter().find(|s| s.matches(url) == Ok(true));
             let found = snapshot.search(url).found;
             prop_assert_eq!(found.map(|s| s.id), first.map(|s| s.id), "{}", url);
         }

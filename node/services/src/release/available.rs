@@ -3,23 +3,23 @@
 use castor_user::attributes::{Attribute, Attributes};
 
 /// Borrows them, so that a validation copies only what it releases.
-pub(super) struct Available<'a>(Vec<&'a Attribute>);
+pub(super) struct AvailableAttributes<'a>(Vec<&'a Attribute>);
 
-impl<'a> Available<'a> {
+impl<'a> AvailableAttributes<'a> {
     /// The user's own attributes, overridden by those that earlier policies have released.
-    pub(super) fn new(own: &'a [Attribute], released: &'a Attributes) -> Self {
-        let mut all = Vec::with_capacity(own.len() + released.len());
-        all.extend(own);
+    pub(super) fn new(source: &'a [Attribute], released: &'a Attributes) -> Self {
+        let mut merged = Vec::with_capacity(source.len() + released.len());
+        merged.extend(source);
         for attribute in released {
-            match all
+            match merged
                 .iter()
                 .position(|(name, _)| name.eq_ignore_ascii_case(&attribute.0))
             {
-                Some(at) => all[at] = attribute,
-                None => all.push(attribute),
+                Some(index) => merged[index] = attribute,
+                None => merged.push(attribute),
             }
         }
-        Self(all)
+        Self(merged)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &'a Attribute> {

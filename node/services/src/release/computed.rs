@@ -6,12 +6,12 @@
 use aws_lc_rs::digest;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_api::decisions::{Decision, Rule};
-use castor_config::{self as config, SubjectId};
+use castor_api::decisions::{ReleaseDecision, ReleaseRule};
+use castor_config::{self as config, SubjectIdFormat};
 
-use super::provider::Provider;
-use super::username::{Encoding, PersistentId, base32};
-use crate::official::{PAIRWISE_ID, SUBJECT_ID, TARGETED_ID};
+use super::provider::RequestingSp;
+use super::username::{PersistentIdGenerator, PseudonymEncoding, base32};
+use crate::attribute_names::{PAIRWISE_ID, SUBJECT_ID, TARGETED_ID};
 use castor_user::attributes::{self, Attributes};
 use castor_user::{AttributeOrigin, User};
 
@@ -31,189 +31,195 @@ const ASSURANCE: &str = "eduPersonAssurance";
 /// Whoever sends a value of the REFEDS Assurance Framework sends this one, too.
 const REFEDS_ASSURANCE: &str = "https://refeds.org/assurance";
 /// Most characters on each side of the `@` of an identifier.
-const PART_MAX: usize = 127;
+const MAX_PART_LEN: usize = 127;
 
 /// Why an attribute cannot be made, and what that is about.
-type Lack = (Rule, String);
+type MissingReason = (ReleaseRule, String);
 
 /// A person at a service.
-struct Subject<'a> {
+struct IdentifierContext<'a> {
     principal: &'a User,
-    provider: &'a Provider<'a>,
+    provider: &'a RequestingSp<'a>,
     /// Salt and source of the definition's pseudonyms.
-    generator: Option<&'a PersistentId>,
+    generator: Option<&'a PersistentIdGenerator>,
 }
 
 /// The attributes of a person with those that are computed, and the reason for each that cannot be.
-pub(super) fn complete(
+pub(super) fn compute_attributes(
     principal: &User,
-    provider: &Provider<'_>,
-    generator: Option<&PersistentId>,
-) -> (Attributes, Vec<Decision>) {
+    provider: &RequestingSp<'_>,
+    generator: Option<&PersistentIdGenerator>,
+) -> (Attributes, Vec<ReleaseDecision>) {
     // *Security*: the login hook must not give the source of an identifier.
-    let account = principal.without(AttributeOrigin::Hook);
-    let subject = Subject {
+    let account = principal.without_origin(AttributeOrigin::Hook);
+    let context = IdentifierContext {
         principal: &account,
         provider,
         generator,
     };
-    let mut all = principal.releasable_attributes().into_owned();
-    add_values(&mut all, provider.settings);
-    let one = |value: Result<String, Lack>| value.map(|value| vec![value]);
+    let mut merged = principal.releasable_attributes().into_owned();
+    add_configured_values(&mut merged, provider.settings);
+    let single = |value: Result<String, MissingReason>| value.map(|value| vec![value]);
     let computed = [
-        ("eduPersonPrincipalName", one(subject.principal_name())),
-        ("eduPersonScopedAffiliation", subject.affiliations(&all)),
+        ("eduPersonPrincipalName", single(context.principal_name())),
+        ("eduPersonScopedAffiliation", context.affiliations(&merged)),
         (
             "schacHomeOrganization",
-            one(subject.scope().map(str::to_owned)),
+            single(context.scope().map(str::to_owned)),
         ),
-        (SUBJECT_ID, one(subject.subject_id())),
-        (PAIRWISE_ID, one(subject.pairwise_id())),
-        (TARGETED_ID, one(subject.targeted_id())),
+        (SUBJECT_ID, single(context.subject_id())),
+        (PAIRWISE_ID, single(context.pairwise_id())),
+        (TARGETED_ID, single(context.targeted_id())),
     ];
-    let mut lacks = Vec::new();
+    let mut failures = Vec::new();
     for (name, computed) in computed {
-        let own = attributes::get(&all, name).filter(|values| !values.is_empty());
-        let mut values = own.map_or(computed, |own| Ok(own.to_vec()));
-        let is_malformed = |values: &Vec<String>| !matches!(&**values, [one] if is_identifier(one));
+        let existing = attributes::get(&merged, name).filter(|values| !values.is_empty());
+        let mut values = existing.map_or(computed, |existing| Ok(existing.to_vec()));
+        let is_malformed =
+            |values: &Vec<String>| !matches!(&**values, [single] if is_valid_identifier(single));
         if [SUBJECT_ID, PAIRWISE_ID].contains(&name) && values.as_ref().is_ok_and(is_malformed) {
-            values = Err((Rule::Malformed, String::new()));
+            values = Err((ReleaseRule::Malformed, String::new()));
         }
         match values {
-            Ok(values) => attributes::set(&mut all, name.to_owned(), values),
+            Ok(values) => attributes::set(&mut merged, name.to_owned(), values),
             Err((rule, detail)) => {
-                all.retain(|(other, _)| !other.eq_ignore_ascii_case(name));
-                lacks.push(Decision::held_back(name, rule, &detail));
+                merged.retain(|(other, _)| !other.eq_ignore_ascii_case(name));
+                failures.push(ReleaseDecision::withheld(name, rule, &detail));
             }
         }
     }
-    (all, lacks)
+    (merged, failures)
 }
 
 /// Adds `saml.attribute_values`. Each entry sees those before it.
-fn add_values(all: &mut Attributes, settings: &config::Saml) {
-    let has = |all: &Attributes, name: &str, value: &str| {
-        let mut values = attributes::get(all, name).unwrap_or_default().iter();
-        values.any(|one| one.eq_ignore_ascii_case(value))
+fn add_configured_values(merged: &mut Attributes, settings: &config::SamlConfig) {
+    let has_value = |merged: &Attributes, name: &str, value: &str| {
+        let mut values = attributes::get(merged, name).unwrap_or_default().iter();
+        values.any(|item| item.eq_ignore_ascii_case(value))
     };
-    let add = |all: &mut Attributes, name: &str, value: &str| {
-        if !has(all, name, value) {
-            let mut values = attributes::get(all, name).unwrap_or_default().to_vec();
+    let add = |merged: &mut Attributes, name: &str, value: &str| {
+        if !has_value(merged, name, value) {
+            let mut values = attributes::get(merged, name).unwrap_or_default().to_vec();
             values.push(value.to_owned());
-            attributes::set(all, name.to_owned(), values);
+            attributes::set(merged, name.to_owned(), values);
         }
     };
     for entry in &settings.attribute_values.0 {
         let mut condition = entry.condition.iter();
-        if condition.all(|(name, value)| has(all, name, value)) {
-            add(all, &entry.attribute, &entry.value);
+        if condition.all(|(name, value)| has_value(merged, name, value)) {
+            add(merged, &entry.attribute, &entry.value);
         }
     }
-    let mut assurance = attributes::get(all, ASSURANCE).unwrap_or_default().iter();
+    let mut assurance = attributes::get(merged, ASSURANCE)
+        .unwrap_or_default()
+        .iter();
     if assurance.any(|value| value.starts_with(REFEDS_ASSURANCE)) {
-        add(all, ASSURANCE, REFEDS_ASSURANCE);
+        add(merged, ASSURANCE, REFEDS_ASSURANCE);
     }
 }
 
-impl Subject<'_> {
-    fn scope(&self) -> Result<&str, Lack> {
+impl IdentifierContext<'_> {
+    fn scope(&self) -> Result<&str, MissingReason> {
         let first = self.provider.settings.scopes.first();
-        Ok(first.ok_or((Rule::NoScope, String::new()))?)
+        Ok(first.ok_or((ReleaseRule::NoScope, String::new()))?)
     }
 
-    fn scoped(&self, value: &str) -> Result<String, Lack> {
+    fn add_scope(&self, value: &str) -> Result<String, MissingReason> {
         Ok(format!("{value}@{}", self.scope()?))
     }
 
-    fn generator(&self) -> Result<&PersistentId, Lack> {
-        self.generator.ok_or((Rule::NoSalt, String::new()))
+    fn generator(&self) -> Result<&PersistentIdGenerator, MissingReason> {
+        self.generator.ok_or((ReleaseRule::NoSalt, String::new()))
     }
 
     /// What stands for the person in an identifier.
     ///
     /// *Security*: the user name does not replace a missing attribute, because it may be somebody else's value of it.
-    fn source(&self, attribute: Option<&String>) -> Result<&str, Lack> {
+    fn source_value(&self, attribute: Option<&String>) -> Result<&str, MissingReason> {
         let Some(name) = attribute else {
             return Ok(self.principal.name.as_str());
         };
         let first = attributes::get(&self.principal.attributes, name).and_then(<[String]>::first);
         let first = first.filter(|value| !value.trim().is_empty());
-        Ok(first.ok_or_else(|| (Rule::NoSource, name.clone()))?)
+        Ok(first.ok_or_else(|| (ReleaseRule::NoSource, name.clone()))?)
     }
 
-    fn principal_name(&self) -> Result<String, Lack> {
+    fn principal_name(&self) -> Result<String, MissingReason> {
         match self.principal.name.as_str().contains('@') {
             true => Ok(self.principal.name.to_string()),
-            false => self.scoped(self.principal.name.as_str()),
+            false => self.add_scope(self.principal.name.as_str()),
         }
     }
 
-    fn affiliations(&self, all: &Attributes) -> Result<Vec<String>, Lack> {
-        let own = attributes::get(all, AFFILIATION).unwrap_or_default();
-        let has = |value: &&str| own.iter().any(|one| one.eq_ignore_ascii_case(value));
-        let known: Vec<&str> = AFFILIATIONS.into_iter().filter(has).collect();
-        if known.is_empty() {
-            return Err((Rule::NoSource, AFFILIATION.to_owned()));
+    fn affiliations(&self, merged: &Attributes) -> Result<Vec<String>, MissingReason> {
+        let existing = attributes::get(merged, AFFILIATION).unwrap_or_default();
+        let has_value = |value: &&str| existing.iter().any(|item| item.eq_ignore_ascii_case(value));
+        let allowed: Vec<&str> = AFFILIATIONS.into_iter().filter(has_value).collect();
+        if allowed.is_empty() {
+            return Err((ReleaseRule::NoSource, AFFILIATION.to_owned()));
         }
-        known.into_iter().map(|one| self.scoped(one)).collect()
+        allowed
+            .into_iter()
+            .map(|item| self.add_scope(item))
+            .collect()
     }
 
-    fn subject_id(&self) -> Result<String, Lack> {
+    fn subject_id(&self) -> Result<String, MissingReason> {
         let settings = self.provider.settings;
         let attribute = settings.subject_id_attribute.as_ref();
-        let source = self.source(attribute.or_else(|| self.generator?.attribute.as_ref()))?;
+        let source = self.source_value(attribute.or_else(|| self.generator?.attribute.as_ref()))?;
         match settings.subject_id {
-            SubjectId::Plain if source.contains('@') => Ok(source.to_owned()),
-            SubjectId::Plain => self.scoped(source),
-            SubjectId::Hashed => {
+            SubjectIdFormat::Plain if source.contains('@') => Ok(source.to_owned()),
+            SubjectIdFormat::Plain => self.add_scope(source),
+            SubjectIdFormat::Hashed => {
                 let mut context = digest::Context::new(&digest::SHA256);
                 context.update(source.as_bytes());
                 context.update(self.generator()?.salt.as_bytes());
                 let digest = context.finish();
                 let digits = digest.as_ref().iter().map(|byte| format!("{byte:02x}"));
-                self.scoped(&digits.collect::<String>())
+                self.add_scope(&digits.collect::<String>())
             }
         }
     }
 
     /// Services ignore case in it, so a stored name in Base64 is written in Base32: the same digest, as federations demand.
-    fn pairwise_id(&self) -> Result<String, Lack> {
+    fn pairwise_id(&self) -> Result<String, MissingReason> {
         let stored = self.provider.stored_name.and_then(|name| {
-            let is_mixed = name != name.to_lowercase() && name != name.to_uppercase();
+            let is_mixed_case = name != name.to_lowercase() && name != name.to_uppercase();
             match STANDARD.decode(name) {
                 Ok(digest) if digest.len() == digest::SHA1_OUTPUT_LEN => Some(base32(&digest)),
-                _ => (is_part(name, '=') && !is_mixed).then(|| name.to_owned()),
+                _ => (is_valid_part(name, '=') && !is_mixed_case).then(|| name.to_owned()),
             }
         });
         match stored {
-            Some(stored) => self.scoped(&stored),
-            None => self.scoped(&self.pseudonym(Encoding::Base32)?),
+            Some(stored) => self.add_scope(&stored),
+            None => self.add_scope(&self.pseudonym(PseudonymEncoding::Base32)?),
         }
     }
 
-    fn targeted_id(&self) -> Result<String, Lack> {
+    fn targeted_id(&self) -> Result<String, MissingReason> {
         match self.provider.stored_name {
             Some(stored) => Ok(stored.to_owned()),
             None => self.pseudonym(self.generator()?.encoding),
         }
     }
 
-    fn pseudonym(&self, encoding: Encoding) -> Result<String, Lack> {
+    fn pseudonym(&self, encoding: PseudonymEncoding) -> Result<String, MissingReason> {
         let generator = self.generator()?;
-        let source = self.source(generator.attribute.as_ref())?;
-        Ok(generator.of_value(source, &self.provider.metadata.entity_id, encoding))
+        let source = self.source_value(generator.attribute.as_ref())?;
+        Ok(generator.generate_from_value(source, &self.provider.metadata.entity_id, encoding))
     }
 }
 
 /// Whether a value has the form of `subject-id` and `pairwise-id`.
-fn is_identifier(value: &str) -> bool {
+fn is_valid_identifier(value: &str) -> bool {
     let parts = value.split_once('@');
-    parts.is_some_and(|(id, scope)| is_part(id, '=') && is_part(scope, '.'))
+    parts.is_some_and(|(id, scope)| is_valid_part(id, '=') && is_valid_part(scope, '.'))
 }
 
-fn is_part(text: &str, sign: char) -> bool {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == sign;
+fn is_valid_part(text: &str, punctuation: char) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == punctuation;
     text.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && text.len() <= PART_MAX
+        && text.len() <= MAX_PART_LEN
         && text.chars().all(is_allowed)
 }

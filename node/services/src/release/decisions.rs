@@ -1,77 +1,86 @@
 //! Sums up what the policies of a definition have decided for a SAML application: one reason for each attribute.
 
-use castor_api::decisions::{Decision, Rule};
+use castor_api::decisions::{ReleaseDecision, ReleaseRule};
 
-use super::provider::Provider;
-use crate::official::{is_same, is_scoped, plain};
+use super::provider::RequestingSp;
+use crate::attribute_names::{is_same_attribute, is_scoped, short_name};
 use castor_user::attributes::Attributes;
 
 /// Most attributes that are said to be held back: metadata can request a thousand.
-const HELD_BACK_MAX: usize = 40;
+const MAX_WITHHELD: usize = 40;
 
 /// The reason for each released attribute, then for each that a policy or the application wanted in vain. `lacks` says why
 /// attributes could not be computed.
-pub(super) fn sum_up(
+pub(super) fn summarize(
     released: &Attributes,
-    provider: &Provider<'_>,
-    mut decided: Vec<Decision>,
-    lacks: &[Decision],
-) -> Vec<Decision> {
+    provider: &RequestingSp<'_>,
+    mut decisions: Vec<ReleaseDecision>,
+    failures: &[ReleaseDecision],
+) -> Vec<ReleaseDecision> {
     let requested = provider.requested.iter();
-    decided.extend(requested.map(|one| {
-        let rule = match one.is_required {
-            true => Rule::NotGranted,
-            false => Rule::NotRequired,
+    decisions.extend(requested.map(|entry| {
+        let rule = match entry.is_required {
+            true => ReleaseRule::NotGranted,
+            false => ReleaseRule::NotRequired,
         };
-        Decision::held_back(plain(&one.name), rule, "")
+        ReleaseDecision::withheld(short_name(&entry.name), rule, "")
     }));
     let reason = |(name, _): &(String, Vec<String>)| {
-        let mut decided = decided.iter();
-        match decided.find(|one| one.released && is_same(&one.attribute, name)) {
-            Some(one) => Decision::released(name, one.rule, &one.detail),
-            None => Decision::released(name, Rule::Definition, ""),
+        let mut decisions = decisions.iter();
+        match decisions.find(|entry| entry.released && is_same_attribute(&entry.attribute, name)) {
+            Some(entry) => ReleaseDecision::released(name, entry.rule, &entry.detail),
+            None => ReleaseDecision::released(name, ReleaseRule::Definition, ""),
         }
     };
-    let mut all: Vec<Decision> = released.iter().map(reason).collect();
+    let mut summary: Vec<ReleaseDecision> = released.iter().map(reason).collect();
     // What a policy would have released says more than that another one would not.
-    decided.sort_by_key(|one| match one.rule {
-        _ if one.released => 0,
-        Rule::NoValue | Rule::NoRequestedValue | Rule::NoStudentIdentifier => 1,
-        Rule::NotGranted | Rule::NotRequestable | Rule::CategoryOff => 3,
-        Rule::NotRequired | Rule::Stricter => 4,
+    decisions.sort_by_key(|entry| match entry.rule {
+        _ if entry.released => 0,
+        ReleaseRule::NoValue | ReleaseRule::NoRequestedValue | ReleaseRule::NoStudentIdentifier => {
+            1
+        }
+        ReleaseRule::NotGranted | ReleaseRule::NotRequestable | ReleaseRule::CategoryOff => 3,
+        ReleaseRule::NotRequired | ReleaseRule::Stricter => 4,
         _ => 2,
     });
-    for one in decided {
-        let is_it = |other: &&Decision| is_same(&other.attribute, &one.attribute);
-        if all.len() >= released.len() + HELD_BACK_MAX {
+    for entry in decisions {
+        let is_same_name =
+            |other: &&ReleaseDecision| is_same_attribute(&other.attribute, &entry.attribute);
+        if summary.len() >= released.len() + MAX_WITHHELD {
             break;
         }
-        if all.iter().any(|other| is_it(&other)) {
+        if summary.iter().any(|other| is_same_name(&other)) {
             continue;
         }
-        all.push(match lacks.iter().find(is_it) {
-            _ if one.released => Decision::held_back(&one.attribute, Rule::Filtered, ""),
-            Some(lack) if one.rule == Rule::NoValue => lack.clone(),
-            _ => one,
+        summary.push(match failures.iter().find(is_same_name) {
+            _ if entry.released => {
+                ReleaseDecision::withheld(&entry.attribute, ReleaseRule::Filtered, "")
+            }
+            Some(failure) if entry.rule == ReleaseRule::NoValue => failure.clone(),
+            _ => entry,
         });
     }
-    all
+    summary
 }
 
 /// A warning for each attribute with a scope that the metadata of the identity provider does not have. Services compare them
 /// letter by letter.
-pub(super) fn foreign_scopes(released: &Attributes, scopes: &[String]) -> Vec<Decision> {
-    let foreign = |(name, values): &(String, Vec<String>)| {
+pub(super) fn scope_warnings(released: &Attributes, scopes: &[String]) -> Vec<ReleaseDecision> {
+    let check = |(name, values): &(String, Vec<String>)| {
         let is_scoped = is_scoped(name);
-        if !is_scoped && !is_same(name, "schacHomeOrganization") {
+        if !is_scoped && !is_same_attribute(name, "schacHomeOrganization") {
             return None;
         }
-        let mut own = values.iter().map(|value| match is_scoped {
+        let mut value_scopes = values.iter().map(|value| match is_scoped {
             true => value.split_once('@').map_or("", |(_, scope)| scope),
             false => value,
         });
-        let scope = own.find(|scope| !scopes.iter().any(|one| one == scope))?;
-        Some(Decision::released(name, Rule::ForeignScope, scope))
+        let scope = value_scopes.find(|scope| !scopes.iter().any(|allowed| allowed == scope))?;
+        Some(ReleaseDecision::released(
+            name,
+            ReleaseRule::ForeignScope,
+            scope,
+        ))
     };
-    released.iter().filter_map(foreign).collect()
+    released.iter().filter_map(check).collect()
 }

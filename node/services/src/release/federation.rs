@@ -2,22 +2,22 @@
 //!
 //! Of the three access categories the strictest counts. All others add up.
 
-use castor_api::decisions::{Decision, Rule};
+use castor_api::decisions::{ReleaseDecision, ReleaseRule};
 
-use super::Merging;
-use super::available::Available;
-use super::provider::{CATEGORY, Ground, Provider};
-use crate::official::{PAIRWISE_ID, SUBJECT_ID, TARGETED_ID, is_same, plain};
+use super::MergeStrategy;
+use super::available::AvailableAttributes;
+use super::provider::{ENTITY_CATEGORY, ReleaseVerdict, RequestingSp};
+use crate::attribute_names::{PAIRWISE_ID, SUBJECT_ID, TARGETED_ID, is_same_attribute, short_name};
 use castor_user::attributes::Attributes;
 
 /// The entity attribute with which a service asks for `subject-id` or `pairwise-id`.
-const IDENTIFIER_REQUEST: &str = "urn:oasis:names:tc:SAML:profiles:subject-id:req";
+const SUBJECT_ID_REQUEST: &str = "urn:oasis:names:tc:SAML:profiles:subject-id:req";
 /// The attribute that has the European Student Identifier among its values, and what that begins with.
 const UNIQUE_CODE: &str = "schacPersonalUniqueCode";
-const STUDENT_IDENTIFIER: &str = "urn:schac:personalUniqueCode:int:esi:";
+const ESI_PREFIX: &str = "urn:schac:personalUniqueCode:int:esi:";
 
 /// What every service may require that may require anything: who somebody is, and where they belong.
-const REQUESTABLE: &[&str] = &[
+const DEFAULT_REQUESTABLE: &[&str] = &[
     SUBJECT_ID,
     PAIRWISE_ID,
     TARGETED_ID,
@@ -44,7 +44,7 @@ const REQUESTABLE: &[&str] = &[
 
 /// An entity category.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Category {
+pub enum EntityCategory {
     /// REFEDS Anonymous Access.
     Anonymous,
     /// REFEDS Pseudonymous Access.
@@ -59,7 +59,7 @@ pub enum Category {
     StudentIdentifier,
 }
 
-impl Category {
+impl EntityCategory {
     /// All of them; the access categories come first, the strictest before the others.
     pub const ALL: [Self; 6] = [
         Self::Anonymous,
@@ -71,11 +71,13 @@ impl Category {
     ];
 
     /// The categories that a word in a definition stands for; none if it is unknown.
-    pub fn named(word: &str) -> Vec<Self> {
-        let is_meant = |one: &Self| {
-            one.name() == word || one.uris().contains(&word) || word == "access" && one.is_access()
+    pub fn parse(name: &str) -> Vec<Self> {
+        let matches = |category: &Self| {
+            category.name() == name
+                || category.uris().contains(&name)
+                || name == "access" && category.is_access()
         };
-        Self::ALL.into_iter().filter(is_meant).collect()
+        Self::ALL.into_iter().filter(matches).collect()
     }
 
     /// Its word in definitions.
@@ -115,7 +117,7 @@ impl Category {
     }
 
     /// What a service gets without requesting it.
-    fn attributes(self) -> &'static [&'static str] {
+    fn bundle(self) -> &'static [&'static str] {
         match self {
             Self::Anonymous => &["eduPersonScopedAffiliation", "schacHomeOrganization"],
             Self::Pseudonymous => &[
@@ -150,9 +152,9 @@ impl Category {
 
 /// The members of a `FederationAttributeReleasePolicy`.
 #[derive(Debug, Clone, Default)]
-pub struct Federation {
+pub struct FederationPolicy {
     /// The categories that it serves.
-    pub categories: Vec<Category>,
+    pub categories: Vec<EntityCategory>,
     /// Registrars whose services get what they require without a category.
     pub requested_from: Vec<String>,
     /// What services may require besides the usual attributes.
@@ -170,202 +172,241 @@ pub struct Federation {
 }
 
 /// Attributes, each with a ground for or against it. One ground in favour is enough.
-type Grounds<'a> = Vec<(&'a str, Ground<'a>)>;
+type AttributeVerdicts<'a> = Vec<(&'a str, ReleaseVerdict<'a>)>;
 
-impl Federation {
+impl FederationPolicy {
     /// What a service gets of these attributes. Adds a decision for each ground.
-    pub(super) fn of(
+    pub(super) fn select(
         &self,
-        available: &Available<'_>,
-        provider: &Provider<'_>,
-        decisions: &mut Vec<Decision>,
+        available: &AvailableAttributes<'_>,
+        provider: &RequestingSp<'_>,
+        decisions: &mut Vec<ReleaseDecision>,
     ) -> Attributes {
-        let mut chosen = Attributes::new();
-        for (name, ground) in self.grounds(provider) {
-            let values = match ground.holds {
-                true => self.values(available, provider, name, ground),
-                false => Err(ground),
+        let mut selected = Attributes::new();
+        for (name, verdict) in self.verdicts(provider) {
+            let values = match verdict.is_allowed {
+                true => self.select_values(available, provider, name, verdict),
+                false => Err(verdict),
             };
             decisions.push(match values {
                 Ok(values) => {
                     // One ground may stand for other values than another.
-                    Merging::Multivalued.merge(&mut chosen, vec![(name.to_owned(), values)]);
-                    Decision::released(name, ground.rule, ground.detail)
+                    MergeStrategy::Multivalued
+                        .merge(&mut selected, vec![(name.to_owned(), values)]);
+                    ReleaseDecision::released(name, verdict.rule, verdict.detail)
                 }
-                Err(against) => Decision::held_back(name, against.rule, against.detail),
+                Err(denial) => ReleaseDecision::withheld(name, denial.rule, denial.detail),
             });
         }
-        chosen
+        selected
     }
 
-    fn values(
+    fn select_values(
         &self,
-        available: &Available<'_>,
-        provider: &Provider<'_>,
+        available: &AvailableAttributes<'_>,
+        provider: &RequestingSp<'_>,
         name: &str,
-        ground: Ground<'_>,
-    ) -> Result<Vec<String>, Ground<'static>> {
-        if self.withheld.iter().any(|one| is_same(one, name)) {
-            return Err(Ground::hold_back(Rule::Withheld, ""));
+        verdict: ReleaseVerdict<'_>,
+    ) -> Result<Vec<String>, ReleaseVerdict<'static>> {
+        if self
+            .withheld
+            .iter()
+            .any(|entry| is_same_attribute(entry, name))
+        {
+            return Err(ReleaseVerdict::deny(ReleaseRule::Withheld, ""));
         }
         let mut values = available.get(name).unwrap_or_default().to_vec();
-        let mut lack = Rule::NoValue;
-        if name == UNIQUE_CODE && ground.rule == Rule::Category && !values.is_empty() {
+        let mut empty_reason = ReleaseRule::NoValue;
+        if name == UNIQUE_CODE && verdict.rule == ReleaseRule::Category && !values.is_empty() {
             values.retain(|value| {
-                let begin = value.get(..STUDENT_IDENTIFIER.len());
-                begin.is_some_and(|begin| begin.eq_ignore_ascii_case(STUDENT_IDENTIFIER))
+                let prefix = value.get(..ESI_PREFIX.len());
+                prefix.is_some_and(|prefix| prefix.eq_ignore_ascii_case(ESI_PREFIX))
             });
-            lack = Rule::NoStudentIdentifier;
+            empty_reason = ReleaseRule::NoStudentIdentifier;
         }
-        if matches!(ground.rule, Rule::Required | Rule::RequiredFrom) && !values.is_empty() {
-            provider.retain_requested(&mut values, |one| {
-                one.is_required && is_same(&one.name, name)
+        if matches!(
+            verdict.rule,
+            ReleaseRule::Required | ReleaseRule::RequiredFrom
+        ) && !values.is_empty()
+        {
+            provider.retain_requested(&mut values, |entry| {
+                entry.is_required && is_same_attribute(&entry.name, name)
             });
-            lack = Rule::NoRequestedValue;
+            empty_reason = ReleaseRule::NoRequestedValue;
         }
         match values.is_empty() {
-            true => Err(Ground::hold_back(lack, "")),
+            true => Err(ReleaseVerdict::deny(empty_reason, "")),
             false => Ok(values),
         }
     }
 
-    fn grounds<'a>(&'a self, provider: &Provider<'a>) -> Grounds<'a> {
-        let mut gate = Ground::DEFINITION;
+    fn verdicts<'a>(&'a self, provider: &RequestingSp<'a>) -> AttributeVerdicts<'a> {
+        let mut baseline = ReleaseVerdict::UNCONDITIONAL;
         if !self.registrars.is_empty() {
-            let Some(registrar) = provider.registrar_among(&self.registrars) else {
-                return Grounds::new();
+            let Some(registrar) = provider.find_registrar(&self.registrars) else {
+                return AttributeVerdicts::new();
             };
-            gate = provider.confirmed(Rule::Registrar, registrar);
+            baseline = provider.allow_if_verified(ReleaseRule::Registrar, registrar);
         }
-        let categories = self.categories_of(provider);
-        let has = |wanted| {
-            let found = categories.iter().find(|(one, _)| *one == wanted);
-            found.map(|(_, ground)| *ground)
+        let categories = self.evaluate_categories(provider);
+        let verdict_for = |target| {
+            let found = categories.iter().find(|(entry, _)| *entry == target);
+            found.map(|(_, verdict)| *verdict)
         };
-        let (research, may_require) = (
-            has(Category::ResearchAndScholarship),
-            self.may_require(provider, has(Category::CodeOfConduct)),
+        let (research, request_permission) = (
+            verdict_for(EntityCategory::ResearchAndScholarship),
+            self.request_permission(provider, verdict_for(EntityCategory::CodeOfConduct)),
         );
-        let mut grounds = Grounds::new();
-        grounds.extend(self.always.iter().map(|name| (plain(name), gate)));
-        grounds.extend(
-            may_require
+        let mut verdicts = AttributeVerdicts::new();
+        verdicts.extend(self.always.iter().map(|name| (short_name(name), baseline)));
+        verdicts.extend(
+            request_permission
                 .iter()
-                .flat_map(|may| self.required(provider, *may)),
+                .flat_map(|permission| self.evaluate_requests(provider, *permission)),
         );
-        for (category, ground) in &categories {
-            grounds.extend(category.attributes().iter().map(|name| (*name, *ground)));
+        for (category, verdict) in &categories {
+            verdicts.extend(category.bundle().iter().map(|name| (*name, *verdict)));
         }
         let mut requested = provider.requested.iter();
-        if self.targeted_id || requested.any(|one| is_same(&one.name, TARGETED_ID)) {
-            grounds.extend(research.map(|ground| (TARGETED_ID, ground)));
+        if self.targeted_id || requested.any(|entry| is_same_attribute(&entry.name, TARGETED_ID)) {
+            verdicts.extend(research.map(|verdict| (TARGETED_ID, verdict)));
         }
         // Research and Scholarship names the person anyway.
-        let for_all = self.identifier_for_all.then_some(gate);
-        let may_ask = best([may_require, research, for_all]);
-        grounds.extend(self.identifier(provider, may_ask, &grounds));
-        if !gate.holds {
-            grounds.iter_mut().for_each(|(_, ground)| *ground = gate);
+        let for_all = self.identifier_for_all.then_some(baseline);
+        let id_permission = best_verdict([request_permission, research, for_all]);
+        verdicts.extend(self.requested_identifier(provider, id_permission, &verdicts));
+        if !baseline.is_allowed {
+            verdicts
+                .iter_mut()
+                .for_each(|(_, verdict)| *verdict = baseline);
         }
-        grounds
+        verdicts
     }
 
     /// The categories that a service claims, and whether each counts.
-    fn categories_of(&self, provider: &Provider<'_>) -> Vec<(Category, Ground<'static>)> {
-        let claimed = Category::ALL.into_iter().filter(|category| {
-            let mut claims = provider.claims(CATEGORY);
+    fn evaluate_categories(
+        &self,
+        provider: &RequestingSp<'_>,
+    ) -> Vec<(EntityCategory, ReleaseVerdict<'static>)> {
+        let claimed = EntityCategory::ALL.into_iter().filter(|category| {
+            let mut claims = provider.claimed_values(ENTITY_CATEGORY);
             claims.any(|claim| category.uris().contains(&claim))
         });
         let mut strictest = None;
-        let judged = claimed.map(|category| {
+        let verdicts = claimed.map(|category| {
             // A strict category that is switched off does not open the way for a wider one.
             let has_stricter =
                 category.is_access() && *strictest.get_or_insert(category) != category;
-            let ground = if !self.categories.contains(&category) {
-                Ground::hold_back(Rule::CategoryOff, category.name())
+            let verdict = if !self.categories.contains(&category) {
+                ReleaseVerdict::deny(ReleaseRule::CategoryOff, category.name())
             } else if has_stricter {
-                Ground::hold_back(Rule::Stricter, strictest.map_or("", Category::name))
+                ReleaseVerdict::deny(
+                    ReleaseRule::Stricter,
+                    strictest.map_or("", EntityCategory::name),
+                )
             } else {
-                provider.confirmed(Rule::Category, category.name())
+                provider.allow_if_verified(ReleaseRule::Category, category.name())
             };
-            (category, ground)
+            (category, verdict)
         });
-        judged.collect()
+        verdicts.collect()
     }
 
     /// Why a service gets what it requires, or does not although it claims a reason.
-    fn may_require<'a>(
+    fn request_permission<'a>(
         &self,
-        provider: &Provider<'a>,
-        code_of_conduct: Option<Ground<'a>>,
-    ) -> Option<Ground<'a>> {
-        let by_category = code_of_conduct.map(|ground| match ground.holds {
-            true => Ground::release(Rule::Required, ground.detail),
-            false => ground,
+        provider: &RequestingSp<'a>,
+        code_of_conduct: Option<ReleaseVerdict<'a>>,
+    ) -> Option<ReleaseVerdict<'a>> {
+        let by_category = code_of_conduct.map(|verdict| match verdict.is_allowed {
+            true => ReleaseVerdict::allow(ReleaseRule::Required, verdict.detail),
+            false => verdict,
         });
-        let registrar = provider.registrar_among(&self.requested_from);
-        let by_registrar = registrar.map(|one| provider.confirmed(Rule::RequiredFrom, one));
-        best([by_category, by_registrar])
+        let registrar = provider.find_registrar(&self.requested_from);
+        let by_registrar =
+            registrar.map(|entry| provider.allow_if_verified(ReleaseRule::RequiredFrom, entry));
+        best_verdict([by_category, by_registrar])
     }
 
     /// *Security*: only `Name` says which attribute is meant. The registrar has checked that one, and not `FriendlyName`.
-    fn required<'a>(&self, provider: &Provider<'a>, may: Ground<'a>) -> Grounds<'a> {
+    fn evaluate_requests<'a>(
+        &self,
+        provider: &RequestingSp<'a>,
+        permission: ReleaseVerdict<'a>,
+    ) -> AttributeVerdicts<'a> {
         let requested = provider.requested.iter();
-        let judged = requested.map(|one| {
-            let name = plain(&one.name);
-            let more = self.requestable.iter().map(|one| plain(one));
-            let mut requestable = REQUESTABLE.iter().copied().chain(more);
-            let ground = if !one.is_required {
-                Ground::hold_back(Rule::NotRequired, "")
-            } else if may.holds && !requestable.any(|one| one.eq_ignore_ascii_case(name)) {
-                Ground::hold_back(Rule::NotRequestable, "")
+        let verdicts = requested.map(|entry| {
+            let name = short_name(&entry.name);
+            let extra = self.requestable.iter().map(|entry| short_name(entry));
+            let mut requestable = DEFAULT_REQUESTABLE.iter().copied().chain(extra);
+            let verdict = if !entry.is_required {
+                ReleaseVerdict::deny(ReleaseRule::NotRequired, "")
+            } else if permission.is_allowed
+                && !requestable.any(|entry| entry.eq_ignore_ascii_case(name))
+            {
+                ReleaseVerdict::deny(ReleaseRule::NotRequestable, "")
             } else {
-                may
+                permission
             };
-            (name, ground)
+            (name, verdict)
         });
-        judged.collect()
+        verdicts.collect()
     }
 
     /// The identifier that a service asks for with `subject-id:req`. For `any` it gets only one.
-    fn identifier<'a>(
+    fn requested_identifier<'a>(
         &self,
-        provider: &Provider<'a>,
-        may_ask: Option<Ground<'a>>,
-        others: &Grounds<'_>,
-    ) -> Option<(&'a str, Ground<'a>)> {
-        let is_withheld = |name| self.withheld.iter().any(|one| is_same(one, name));
+        provider: &RequestingSp<'a>,
+        id_permission: Option<ReleaseVerdict<'a>>,
+        others: &AttributeVerdicts<'_>,
+    ) -> Option<(&'a str, ReleaseVerdict<'a>)> {
+        let is_withheld = |name| {
+            self.withheld
+                .iter()
+                .any(|entry| is_same_attribute(entry, name))
+        };
         let is_granted = |name| {
             let mut others = others.iter();
-            !is_withheld(name) && others.any(|(one, ground)| ground.holds && *one == name)
+            !is_withheld(name)
+                && others.any(|(entry, verdict)| verdict.is_allowed && *entry == name)
         };
-        let wish = provider.claims(IDENTIFIER_REQUEST).next()?;
-        let name = match wish.to_ascii_lowercase().as_str() {
+        let requested = provider.claimed_values(SUBJECT_ID_REQUEST).next()?;
+        let name = match requested.to_ascii_lowercase().as_str() {
             SUBJECT_ID => SUBJECT_ID,
             "any" if is_granted(SUBJECT_ID) => return None,
             PAIRWISE_ID | "any" => PAIRWISE_ID,
             _ => return None,
         };
-        let ground = match may_ask {
-            Some(may) if may.holds => Ground::release(Rule::Identifier, wish),
-            Some(against) => against,
-            None => Ground::hold_back(Rule::NotGranted, ""),
+        let verdict = match id_permission {
+            Some(permission) if permission.is_allowed => {
+                ReleaseVerdict::allow(ReleaseRule::Identifier, requested)
+            }
+            Some(denial) => denial,
+            None => ReleaseVerdict::deny(ReleaseRule::NotGranted, ""),
         };
-        Some((name, ground))
+        Some((name, verdict))
     }
 
     /// The categories whose services get all that the category stands for.
-    pub(super) fn supported(&self) -> impl Iterator<Item = Category> {
-        let is_withheld = |name: &&str| self.withheld.iter().any(|one| is_same(one, name));
+    pub(super) fn supported_categories(&self) -> impl Iterator<Item = EntityCategory> {
+        let is_withheld = |name: &&str| {
+            self.withheld
+                .iter()
+                .any(|entry| is_same_attribute(entry, name))
+        };
         let categories = self.categories.iter().copied();
-        categories.filter(move |one| !one.attributes().iter().any(is_withheld))
+        categories.filter(move |entry| !entry.bundle().iter().any(is_withheld))
     }
 
     /// What it releases, in words.
-    pub fn says(&self) -> String {
-        let categories: Vec<&str> = self.categories.iter().map(|one| one.name()).collect();
+    pub fn describe(&self) -> String {
+        let categories: Vec<&str> = self
+            .categories
+            .iter()
+            .map(|category| category.name())
+            .collect();
         let list =
-            |begin: &str, names: String| (!names.is_empty()).then(|| format!("{begin}{names}"));
+            |prefix: &str, names: String| (!names.is_empty()).then(|| format!("{prefix}{names}"));
         let parts = [
             list("", self.always.join(", ")),
             list("by category: ", categories.join(", ")),
@@ -381,9 +422,13 @@ impl Federation {
 }
 
 /// The first ground that holds, or else the first. A category that is not served explains least.
-fn best<const N: usize>(grounds: [Option<Ground<'_>>; N]) -> Option<Ground<'_>> {
-    grounds
-        .into_iter()
-        .flatten()
-        .min_by_key(|one| (!one.holds, one.rule == Rule::CategoryOff))
+fn best_verdict<const N: usize>(
+    verdicts: [Option<ReleaseVerdict<'_>>; N],
+) -> Option<ReleaseVerdict<'_>> {
+    verdicts.into_iter().flatten().min_by_key(|verdict| {
+        (
+            !verdict.is_allowed,
+            verdict.rule == ReleaseRule::CategoryOff,
+        )
+    })
 }

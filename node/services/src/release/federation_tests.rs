@@ -1,40 +1,40 @@
 //! What the services of a federation get, and the reasons.
 
-use castor_api::decisions::Rule;
-use castor_config::{AttributeValue, Config, SubjectId};
+use castor_api::decisions::ReleaseRule;
+use castor_config::{AttributeValueRule, Config, SubjectIdFormat};
 use castor_saml::metadata::ServiceProvider;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{CATEGORY, Category, Provider, Released};
-use crate::definition::{RegisteredService, Report};
+use super::{ENTITY_CATEGORY, EntityCategory, ReleasedAttributes, RequestingSp};
+use crate::definition::{DefinitionReport, RegisteredService};
 use crate::uploaded;
 use castor_user::attributes;
 use castor_user::{User, UserAttributes};
 
-const SERVICE: &str = "https://sp.example.org/shibboleth";
+const ENTITY_ID: &str = "https://sp.example.org/shibboleth";
 const REGISTRAR: &str = "https://federation.example.org/";
-const ASKS: &str = "urn:oasis:names:tc:SAML:profiles:subject-id:req";
+const SUBJECT_ID_REQUEST: &str = "urn:oasis:names:tc:SAML:profiles:subject-id:req";
 const RESEARCH: &str =
     "displayName eduPersonPrincipalName eduPersonScopedAffiliation givenName mail sn";
 const ANONYMOUS: &str = "eduPersonScopedAffiliation schacHomeOrganization";
 
 /// A person at a service.
-struct ServiceAtHand {
+struct SpFixture {
     definition: Value,
     metadata: ServiceProvider,
     is_verified: bool,
-    person: User,
+    user: User,
     stored_name: Option<&'static str>,
-    settings: castor_config::Saml,
+    settings: castor_config::SamlConfig,
 }
 
-fn own(mut members: Value) -> Value {
+fn castor_policy(mut members: Value) -> Value {
     members["@class"] = json!("FederationAttributeReleasePolicy");
     members
 }
 
-fn apereo(class: &str, mut members: Value) -> Value {
+fn apereo_policy(class: &str, mut members: Value) -> Value {
     members["@class"] = json!(format!(
         "org.apereo.cas.support.saml.services.{class}AttributeReleasePolicy"
     ));
@@ -45,7 +45,7 @@ fn chain(policies: &[Value]) -> Value {
     json!({ "@class": "ChainingAttributeReleasePolicy", "policies": policies })
 }
 
-impl ServiceAtHand {
+impl SpFixture {
     /// `requested` has `Name`s, each with `?` behind it unless it is required.
     fn new(policy: Value, categories: &str, requested: &str) -> Self {
         let requested = requested.split_whitespace().map(|name| {
@@ -54,24 +54,24 @@ impl ServiceAtHand {
             format!(r#"<RequestedAttribute Name="{name}" FriendlyName="mail" isRequired="{is_required}"/>"#)
         });
         let text = format!(
-            r#"<EntityDescriptor xmlns="urn:oasis:names:tc:SAML:2.0:metadata" entityID="{SERVICE}"><SPSSODescriptor>
-            <AssertionConsumerService index="0" Binding="urn:oasis:names:tc:SAML:2.0:bindings:HTTP-POST" Location="{SERVICE}"/>
+            r#"<EntityDescriptor xmlns="urn:oasis:names:tc:SAML:2.0:metadata" entityID="{ENTITY_ID}"><SPSSODescriptor>
+            <AssertionConsumerService index="0" Binding="urn:oasis:names:tc:SAML:2.0:bindings:HTTP-POST" Location="{ENTITY_ID}"/>
             <AttributeConsumingService index="0">{}</AttributeConsumingService></SPSSODescriptor></EntityDescriptor>"#,
             requested.collect::<String>()
         );
-        let mut metadata = uploaded::read(&text, Timestamp::UNIX_EPOCH).unwrap();
+        let mut metadata = uploaded::parse(&text, Timestamp::UNIX_EPOCH).unwrap();
         let uris = categories
             .split_whitespace()
-            .map(|name| Category::named(name)[0].uris()[0].to_owned());
+            .map(|name| EntityCategory::parse(name)[0].uris()[0].to_owned());
         metadata
             .entity_attributes
-            .insert(CATEGORY.to_owned(), uris.collect());
+            .insert(ENTITY_CATEGORY.to_owned(), uris.collect());
         metadata.registrar = Some(REGISTRAR.into());
         let mut settings = Config::defaults().unwrap().saml;
         settings.scopes = vec!["example.edu".to_owned()];
-        let visit = Self {
+        let sp = Self {
             definition: json!({
-                "@class": uploaded::CLASS, "id": 1, "name": "Federation", "serviceId": ".+",
+                "@class": uploaded::SAML_SERVICE_CLASS, "id": 1, "name": "Federation", "serviceId": ".+",
                 "metadataLocation": "/all.xml", "metadataSignatureLocation": "/federation.crt",
                 "attributeReleasePolicy": policy,
                 "usernameAttributeProvider": {
@@ -84,55 +84,54 @@ impl ServiceAtHand {
             }),
             metadata,
             is_verified: true,
-            person: crate::testing::stored_user("ada", Vec::new()),
+            user: crate::testing::stored_user("ada", Vec::new()),
             stored_name: None,
             settings,
         };
-        visit
-            .with("mail", "ada@example.edu")
-            .with("displayName", "Ada")
-            .with("givenName", "Ada")
-            .with("sn", "Lovelace")
-            .with("employeeNumber", "1815")
-            .with("eduPersonAffiliation", "Staff member guest")
-            .with("eduPersonAssurance", "https://refeds.org/assurance/IAP/low")
+        sp.with_attribute("mail", "ada@example.edu")
+            .with_attribute("displayName", "Ada")
+            .with_attribute("givenName", "Ada")
+            .with_attribute("sn", "Lovelace")
+            .with_attribute("employeeNumber", "1815")
+            .with_attribute("eduPersonAffiliation", "Staff member guest")
+            .with_attribute("eduPersonAssurance", "https://refeds.org/assurance/IAP/low")
     }
 
-    fn with(mut self, name: &str, values: &str) -> Self {
+    fn with_attribute(mut self, name: &str, values: &str) -> Self {
         let values = values.split_whitespace().map(str::to_owned).collect();
-        let mut stored = self.person.encode();
+        let mut stored = self.user.encode();
         attributes::set(&mut stored.attributes, name.to_owned(), values);
-        self.person = User::decode(stored);
+        self.user = User::decode(stored);
         self
     }
 
-    fn claiming(mut self, name: &str, value: &str) -> Self {
+    fn with_entity_attribute(mut self, name: &str, value: &str) -> Self {
         self.metadata
             .entity_attributes
             .insert(name.to_owned(), vec![value.to_owned()]);
         self
     }
 
-    fn read(&self) -> (Option<RegisteredService>, Report) {
-        let mut report = Report::default();
+    fn parse(&self) -> (Option<RegisteredService>, DefinitionReport) {
+        let mut report = DefinitionReport::default();
         (
-            RegisteredService::read(&self.definition.to_string(), &mut report),
+            RegisteredService::parse(&self.definition.to_string(), &mut report),
             report,
         )
     }
 
-    fn released(&self) -> Released {
-        let (service, report) = self.read();
-        let provider = Provider {
+    fn released(&self) -> ReleasedAttributes {
+        let (service, report) = self.parse();
+        let provider = RequestingSp {
             metadata: &self.metadata,
-            requested: self.metadata.requested(None),
+            requested: self.metadata.requested_attributes_for(None),
             is_verified: self.is_verified,
             requesters: &[],
             stored_name: self.stored_name,
             settings: &self.settings,
         };
         let service = service.unwrap_or_else(|| panic!("{report:?}"));
-        service.release_to(&self.person, &provider).unwrap()
+        service.release_to_sp(&self.user, &provider).unwrap()
     }
 
     /// The released attributes, sorted.
@@ -154,87 +153,87 @@ impl ServiceAtHand {
     }
 
     /// The rules of all decisions about an attribute.
-    fn rules(&self, name: &str) -> Vec<Rule> {
+    fn rules(&self, name: &str) -> Vec<ReleaseRule> {
         let decisions = self.released().decisions.into_iter();
         decisions
-            .filter(|one| one.attribute == name)
-            .map(|one| one.rule)
+            .filter(|entry| entry.attribute == name)
+            .map(|entry| entry.rule)
             .collect()
     }
 }
 
-fn of(categories: &str, requested: &str) -> ServiceAtHand {
-    ServiceAtHand::new(own(json!({})), categories, requested)
+fn default_sp(categories: &str, requested: &str) -> SpFixture {
+    SpFixture::new(castor_policy(json!({})), categories, requested)
 }
 
 /// Gets these, whatever it is.
-fn getting(names: &[&str]) -> ServiceAtHand {
-    ServiceAtHand::new(own(json!({ "always": names })), "", "")
+fn always_releasing(names: &[&str]) -> SpFixture {
+    SpFixture::new(castor_policy(json!({ "always": names })), "", "")
 }
 
 #[test]
-fn the_strictest_access_category_counts_and_others_add_up() {
-    let all = of("personalized anonymous pseudonymous", "");
+fn strictest_access_category_wins_and_others_are_additive() {
+    let all = default_sp("personalized anonymous pseudonymous", "");
     assert_eq!(all.names(), ANONYMOUS);
-    assert_eq!(all.rules("mail"), [Rule::Stricter]);
+    assert_eq!(all.rules("mail"), [ReleaseRule::Stricter]);
     assert_eq!(
-        of("personalized pseudonymous", "").names(),
+        default_sp("personalized pseudonymous", "").names(),
         "eduPersonAssurance eduPersonScopedAffiliation pairwise-id schacHomeOrganization"
     );
-    let both = of("anonymous research-and-scholarship", "");
+    let both = default_sp("anonymous research-and-scholarship", "");
     assert_eq!(
         both.names(),
         RESEARCH.replace(" sn", " schacHomeOrganization sn")
     );
-    let off = ServiceAtHand::new(
-        own(json!({ "categories": ["access"] })),
+    let disabled = SpFixture::new(
+        castor_policy(json!({ "categories": ["access"] })),
         "research-and-scholarship",
         "",
     );
     assert_eq!(
-        (&*off.names(), off.rules("sn")),
-        ("", vec![Rule::CategoryOff])
+        (&*disabled.names(), disabled.rules("sn")),
+        ("", vec![ReleaseRule::CategoryOff])
     );
 }
 
 #[test]
-fn a_strict_category_counts_also_when_it_is_not_served() {
-    let policy = own(json!({ "categories": ["personalized"] }));
-    let service = ServiceAtHand::new(policy, "anonymous personalized", "");
+fn disabled_strict_category_still_suppresses_broader_ones() {
+    let policy = castor_policy(json!({ "categories": ["personalized"] }));
+    let service = SpFixture::new(policy, "anonymous personalized", "");
     assert_eq!(service.names(), "");
-    assert_eq!(service.rules("mail"), [Rule::Stricter]);
+    assert_eq!(service.rules("mail"), [ReleaseRule::Stricter]);
 }
 
 #[test]
-fn a_misspelt_name_among_the_withheld_gets_a_warning() {
+fn misspelled_withheld_name_causes_warning() {
     for (name, warnings) in [("email", 1), ("mail", 0), ("subject-id", 0)] {
-        let service = ServiceAtHand::new(own(json!({ "withheld": [name] })), "", "");
-        assert_eq!(service.read().1.warnings.len(), warnings, "{name}");
+        let service = SpFixture::new(castor_policy(json!({ "withheld": [name] })), "", "");
+        assert_eq!(service.parse().1.warnings.len(), warnings, "{name}");
     }
 }
 
 #[test]
-fn a_trial_without_metadata_admits_nobody_and_shows_no_name() {
-    let service = of("personalized", "");
-    let snapshot = crate::registry::Snapshot::new(vec![service.read().0.unwrap()]);
-    let user = crate::trial::TrialPerson {
+fn dry_run_without_metadata_denies_access() {
+    let service = default_sp("personalized", "");
+    let snapshot = crate::registry::RegistrySnapshot::new(vec![service.parse().0.unwrap()]);
+    let user = crate::dry_run::DryRunUser {
         name: "ada".to_owned(),
-        known: Some((service.person, "file")),
+        account: Some((service.user, "file")),
         address: None,
         factors: Config::defaults().unwrap().factors,
     };
-    let nothing = castor_api::saml::SamlTrial::default();
-    let found = crate::trial::at_provider(&snapshot, (SERVICE, nothing), Some(user), 0);
-    let person = found.person.unwrap();
-    assert!(person.refused.is_some() && person.released.is_none());
+    let no_metadata = castor_api::saml::SamlPreview::default();
+    let found = crate::dry_run::for_sp(&snapshot, (ENTITY_ID, no_metadata), Some(user), 0);
+    let result = found.user.unwrap();
+    assert!(result.denial.is_some() && result.released.is_none());
 }
 
 #[test]
-fn a_service_gets_only_the_values_that_it_requests() {
+fn sp_receives_only_requested_values() {
     const NAME: &str = "eduPersonEntitlement";
     for policy in [
-        own(json!({ "categories": ["code-of-conduct"], "requestable": [NAME] })),
-        apereo("MetadataRequestedAttributes", json!({})),
+        castor_policy(json!({ "categories": ["code-of-conduct"], "requestable": [NAME] })),
+        apereo_policy("MetadataRequestedAttributes", json!({})),
     ] {
         for (requested, expected) in [
             (["urn:a", "urn:x"], &["urn:a"][..]),
@@ -243,22 +242,22 @@ fn a_service_gets_only_the_values_that_it_requests() {
             (["urn:x", "urn:y"], &[]),
         ] {
             let twice = format!("{NAME} {NAME}");
-            let service = ServiceAtHand::new(policy.clone(), "code-of-conduct", &twice);
-            let mut service = service.with(NAME, "urn:a urn:b urn:c");
-            for (one, values) in service
+            let service = SpFixture::new(policy.clone(), "code-of-conduct", &twice);
+            let mut service = service.with_attribute(NAME, "urn:a urn:b urn:c");
+            for (entry, values) in service
                 .metadata
                 .requested_attributes
                 .iter_mut()
                 .zip(requested)
             {
-                one.values = values.split_whitespace().map(str::to_owned).collect();
+                entry.values = values.split_whitespace().map(str::to_owned).collect();
             }
             let released = service.released();
             let values = attributes::get(&released.attributes, NAME);
             assert_eq!(values.unwrap_or_default(), expected, "{policy}");
-            let mut rules = released.decisions.iter().map(|one| one.rule);
+            let mut rules = released.decisions.iter().map(|entry| entry.rule);
             assert_eq!(
-                rules.any(|rule| rule == Rule::NoRequestedValue),
+                rules.any(|rule| rule == ReleaseRule::NoRequestedValue),
                 expected.is_empty()
             );
         }
@@ -266,102 +265,110 @@ fn a_service_gets_only_the_values_that_it_requests() {
 }
 
 #[test]
-fn the_second_factor_is_no_attribute_of_a_category() {
-    let service = of("anonymous", "").with("authnContextClass", "mfa-gauth");
+fn categories_do_not_release_mfa_attributes() {
+    let service = default_sp("anonymous", "").with_attribute("authnContextClass", "mfa-gauth");
     assert_eq!(service.names(), ANONYMOUS);
 }
 
 #[test]
-fn a_definition_that_gives_user_names_to_a_whole_federation_gets_a_warning() {
+fn releasing_user_names_to_federation_causes_warning() {
     let persistent = "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent";
     let plain = json!({ "@class": "DefaultRegisteredServiceUsernameProvider" });
-    for (policy, format, says) in [
-        (own(json!({})), Value::Null, "only transient NameIDs"),
-        (own(json!({})), json!(persistent), "can get the user name"),
+    for (policy, format, message) in [
         (
-            apereo("RefedsRS", json!({})),
+            castor_policy(json!({})),
+            Value::Null,
+            "only transient NameIDs",
+        ),
+        (
+            castor_policy(json!({})),
+            json!(persistent),
+            "can get the user name",
+        ),
+        (
+            apereo_policy("RefedsRS", json!({})),
             Value::Null,
             "can get the user name",
         ),
     ] {
-        let mut service = ServiceAtHand::new(policy, "", "");
-        assert_eq!(service.read().1.warnings.len(), 0);
+        let mut service = SpFixture::new(policy, "", "");
+        assert_eq!(service.parse().1.warnings.len(), 0);
         service.definition["usernameAttributeProvider"] = plain.clone();
         service.definition["requiredNameIdFormat"] = format;
-        let warnings = service.read().1.warnings;
+        let warnings = service.parse().1.warnings;
         assert!(
-            warnings.iter().any(|one| one.says.contains(says)),
+            warnings.iter().any(|entry| entry.message.contains(message)),
             "{warnings:?}"
         );
     }
 }
 
 #[test]
-fn nothing_counts_that_a_service_claims_in_unsigned_metadata() {
+fn claims_in_unsigned_metadata_are_ignored() {
     let (sn, tag) = (json!(["sn"]), "https://federation.example.org/tag");
     for policy in [
-        own(json!({ "categories": ["research-and-scholarship"] })),
-        own(json!({ "categories": ["code-of-conduct"] })),
-        own(json!({ "categories": [], "requestedFrom": [REGISTRAR] })),
-        own(json!({ "categories": [], "registrars": [REGISTRAR], "always": sn })),
-        apereo("RefedsRS", json!({})),
-        apereo(
+        castor_policy(json!({ "categories": ["research-and-scholarship"] })),
+        castor_policy(json!({ "categories": ["code-of-conduct"] })),
+        castor_policy(json!({ "categories": [], "requestedFrom": [REGISTRAR] })),
+        castor_policy(json!({ "categories": [], "registrars": [REGISTRAR], "always": sn })),
+        apereo_policy("RefedsRS", json!({})),
+        apereo_policy(
             "MetadataRegistrationAuthority",
             json!({ "registrationAuthority": "federation", "allowedAttributes": sn }),
         ),
-        apereo(
+        apereo_policy(
             "MetadataEntityAttributes",
             json!({ "entityAttribute": tag, "entityAttributeValues": ["a"], "allowedAttributes": sn }),
         ),
     ] {
         let categories = "research-and-scholarship code-of-conduct";
-        let mut visit = ServiceAtHand::new(policy.clone(), categories, "sn")
-            .claiming(tag, "a")
-            .claiming(ASKS, "any");
-        assert_eq!(visit.value("sn"), "Lovelace", "{policy}");
-        visit.is_verified = false;
-        assert_eq!(visit.names(), "", "{policy}");
-        assert_eq!(visit.rules("sn"), [Rule::Unverified], "{policy}");
-        visit.definition["metadataSignatureLocation"] = Value::Null;
+        let mut sp = SpFixture::new(policy.clone(), categories, "sn")
+            .with_entity_attribute(tag, "a")
+            .with_entity_attribute(SUBJECT_ID_REQUEST, "any");
+        assert_eq!(sp.value("sn"), "Lovelace", "{policy}");
+        sp.is_verified = false;
+        assert_eq!(sp.names(), "", "{policy}");
+        assert_eq!(sp.rules("sn"), [ReleaseRule::Unverified], "{policy}");
+        sp.definition["metadataSignatureLocation"] = Value::Null;
         assert!(
-            visit.read().1.warnings[0]
-                .says
+            sp.parse().1.warnings[0]
+                .message
                 .contains("metadataSignatureLocation")
         );
     }
 }
 
 #[test]
-fn a_service_gets_what_it_requires_and_may_have() {
+fn sp_receives_required_and_requestable_attributes() {
     let requested = "urn:oid:2.5.4.4 urn:mace:dir:attribute-def:givenName displayName? urn:oid:2.16.840.1.113730.3.1.3 cn urn:x";
-    let visit = of("code-of-conduct", requested);
-    assert_eq!(visit.names(), "givenName sn", "FriendlyName says nothing");
+    let sp = default_sp("code-of-conduct", requested);
+    assert_eq!(sp.names(), "givenName sn", "FriendlyName says nothing");
     for (name, rule) in [
-        ("sn", Rule::Required),
-        ("displayName", Rule::NotRequired),
-        ("employeeNumber", Rule::NotRequestable),
-        ("cn", Rule::NoValue),
+        ("sn", ReleaseRule::Required),
+        ("displayName", ReleaseRule::NotRequired),
+        ("employeeNumber", ReleaseRule::NotRequestable),
+        ("cn", ReleaseRule::NoValue),
     ] {
-        assert_eq!(visit.rules(name), [rule], "{name}");
+        assert_eq!(sp.rules(name), [rule], "{name}");
     }
-    let nobody = of("", requested);
+    let uncategorized = default_sp("", requested);
     assert_eq!(
-        (&*nobody.names(), nobody.rules("sn")),
-        ("", vec![Rule::NotGranted])
+        (&*uncategorized.names(), uncategorized.rules("sn")),
+        ("", vec![ReleaseRule::NotGranted])
     );
     let policy = json!({ "requestedFrom": [REGISTRAR], "requestable": ["employeeNumber"], "withheld": ["urn:oid:2.5.4.4"] });
-    let mut home = ServiceAtHand::new(own(policy), "", requested);
+    let mut home = SpFixture::new(castor_policy(policy), "", requested);
     assert_eq!(
         (&*home.names(), home.rules("sn")),
-        ("employeeNumber givenName", vec![Rule::Withheld])
+        ("employeeNumber givenName", vec![ReleaseRule::Withheld])
     );
     home.metadata.registrar = Some(format!("{REGISTRAR}other"));
     assert_eq!(home.names(), "");
 }
 
 #[test]
-fn a_service_gets_the_one_identifier_that_it_asks_for() {
-    for (categories, wish, expected) in [
+fn sp_receives_only_requested_identifier() {
+    for (categories, requested, expected) in [
         ("code-of-conduct", "any", "pairwise-id"),
         ("code-of-conduct", "pairwise-id", "pairwise-id"),
         ("code-of-conduct", "subject-id", "subject-id"),
@@ -372,61 +379,67 @@ fn a_service_gets_the_one_identifier_that_it_asks_for() {
         ("anonymous", "any", ""),
         ("", "subject-id", ""),
     ] {
-        let names = of(categories, "").claiming(ASKS, wish).names();
+        let names = default_sp(categories, "")
+            .with_entity_attribute(SUBJECT_ID_REQUEST, requested)
+            .names();
         let ids: Vec<&str> = names
             .split(' ')
             .filter(|name| name.ends_with("-id"))
             .collect();
-        assert_eq!(ids.join(" "), expected, "{categories}: {wish}");
+        assert_eq!(ids.join(" "), expected, "{categories}: {requested}");
     }
-    let all = ServiceAtHand::new(own(json!({ "identifierForAll": true })), "", "");
-    assert_eq!(all.claiming(ASKS, "any").names(), "pairwise-id");
+    let all = SpFixture::new(castor_policy(json!({ "identifierForAll": true })), "", "");
+    assert_eq!(
+        all.with_entity_attribute(SUBJECT_ID_REQUEST, "any").names(),
+        "pairwise-id"
+    );
 }
 
 #[test]
-fn only_the_student_identifier_leaves_of_all_codes() {
+fn esi_category_releases_only_student_identifier() {
     let (name, esi) = (
         "schacPersonalUniqueCode",
         "urn:schac:personalUniqueCode:int:esi:example.edu:7",
     );
     let other = "urn:schac:personalUniqueCode:de:library:9";
-    let visit = of("european-student-identifier", "").with(name, &format!("{other} {esi}"));
-    assert_eq!((&*visit.names(), &*visit.value(name)), (name, esi));
+    let sp = default_sp("european-student-identifier", "")
+        .with_attribute(name, &format!("{other} {esi}"));
+    assert_eq!((&*sp.names(), &*sp.value(name)), (name, esi));
     assert_eq!(
-        visit.with(name, other).rules(name),
-        [Rule::NoStudentIdentifier]
+        sp.with_attribute(name, other).rules(name),
+        [ReleaseRule::NoStudentIdentifier]
     );
 }
 
 /// The values are those of `openssl dgst`, `base32` and `base64` for the texts that Shibboleth digests.
 #[test]
-fn the_login_hook_gives_no_identifier_and_no_source_of_one() {
-    let mut visit = getting(&["subject-id", "pairwise-id", "eduPersonPrincipalName"]);
-    visit.person.attributes = UserAttributes::default();
-    let without_hook = visit.released();
+fn login_hook_cannot_influence_identifiers() {
+    let mut sp = always_releasing(&["subject-id", "pairwise-id", "eduPersonPrincipalName"]);
+    sp.user.attributes = UserAttributes::default();
+    let without_hook = sp.released();
     for name in ["employeeNumber", "subject-id", "eduPersonPrincipalName"] {
         let value = ["rector@example.edu".to_owned()];
-        crate::hook_attributes::add_hook_attribute(&mut visit.person, name, Some(&value));
+        crate::hook_attributes::add_hook_attribute(&mut sp.user, name, Some(&value));
     }
 
-    let released = visit.released();
+    let released = sp.released();
 
     assert_eq!(released.attributes, without_hook.attributes);
-    let service = visit.read().0.unwrap();
+    let service = sp.parse().0.unwrap();
     let pseudonyms = service.username.generator().unwrap();
-    assert_eq!(pseudonyms.of(&visit.person, SERVICE), without_hook.user);
+    assert_eq!(pseudonyms.generate(&sp.user, ENTITY_ID), without_hook.user);
 }
 
 #[test]
-fn identifiers_are_those_that_shibboleth_computed_or_stored() {
+fn identifiers_match_shibboleth() {
     let ids = ["subject-id", "pairwise-id", "eduPersonTargetedID"];
-    let mut visit = getting(&ids);
+    let mut sp = always_releasing(&ids);
     let computed = [
         "a1d61e69781f8a765f4734f1110ca8f3fbbfe7520bf5786cabb4f7d3d4fb9920@example.edu",
         "G6WBJJP532JQXHCX7NOVYQ33R5DD74FF@example.edu",
         "N6wUpf3ekwucV/tdXEN7j0Y/8KU=",
     ];
-    assert_eq!(ids.map(|name| visit.value(name)), computed);
+    assert_eq!(ids.map(|name| sp.value(name)), computed);
     for (stored, pairwise) in [
         (
             "AAECAwQFBgcICQoLDA0ODxAREhM=",
@@ -442,57 +455,59 @@ fn identifiers_are_those_that_shibboleth_computed_or_stored() {
         ),
         ("Mixed-Case", computed[1]),
     ] {
-        visit.stored_name = Some(stored);
+        sp.stored_name = Some(stored);
         assert_eq!(
-            ids.map(|name| visit.value(name)),
+            ids.map(|name| sp.value(name)),
             [computed[0], pairwise, stored]
         );
     }
-    visit.settings.subject_id = SubjectId::Plain;
-    assert_eq!(visit.value("subject-id"), "1815@example.edu");
-    visit.settings.subject_id_attribute = Some("sn".to_owned());
-    assert_eq!(visit.value("subject-id"), "Lovelace@example.edu");
+    sp.settings.subject_id = SubjectIdFormat::Plain;
+    assert_eq!(sp.value("subject-id"), "1815@example.edu");
+    sp.settings.subject_id_attribute = Some("sn".to_owned());
+    assert_eq!(sp.value("subject-id"), "Lovelace@example.edu");
     assert_eq!(
-        visit
-            .with("subject-id", "own@example.edu")
+        sp.with_attribute("subject-id", "own@example.edu")
             .value("subject-id"),
         "own@example.edu"
     );
 }
 
 #[test]
-fn an_identifier_that_cannot_be_made_stays_back_with_its_reason() {
-    let visit = || getting(&["subject-id", "pairwise-id"]);
-    let (mut unscoped, mut unsalted) = (visit(), visit());
+fn uncomputable_identifier_is_withheld_with_reason() {
+    let sp = || always_releasing(&["subject-id", "pairwise-id"]);
+    let (mut unscoped, mut unsalted) = (sp(), sp());
     unscoped.settings.scopes.clear();
     unsalted.definition["usernameAttributeProvider"] = Value::Null;
-    let malformed = visit()
-        .with("subject-id", "a.b@example.edu")
-        .with("pairwise-id", "a@example.edu b@example.edu");
-    for (visit, rule) in [
-        (visit().with("employeeNumber", ""), Rule::NoSource),
-        (malformed, Rule::Malformed),
-        (unscoped, Rule::NoScope),
-        (unsalted, Rule::NoSalt),
+    let malformed = sp()
+        .with_attribute("subject-id", "a.b@example.edu")
+        .with_attribute("pairwise-id", "a@example.edu b@example.edu");
+    for (sp, rule) in [
+        (
+            sp().with_attribute("employeeNumber", ""),
+            ReleaseRule::NoSource,
+        ),
+        (malformed, ReleaseRule::Malformed),
+        (unscoped, ReleaseRule::NoScope),
+        (unsalted, ReleaseRule::NoSalt),
     ] {
-        assert_eq!(visit.names(), "", "{rule:?}");
+        assert_eq!(sp.names(), "", "{rule:?}");
         assert_eq!(
-            [visit.rules("subject-id"), visit.rules("pairwise-id")],
+            [sp.rules("subject-id"), sp.rules("pairwise-id")],
             [[rule], [rule]]
         );
     }
 }
 
 #[test]
-fn scoped_values_are_computed_and_foreign_scopes_are_noticed() {
+fn computes_scoped_values_and_warns_of_foreign_scopes() {
     let names = [
         "eduPersonPrincipalName",
         "eduPersonScopedAffiliation",
         "schacHomeOrganization",
     ];
-    let visit = getting(&names);
+    let sp = always_releasing(&names);
     assert_eq!(
-        names.map(|name| visit.value(name)),
+        names.map(|name| sp.value(name)),
         [
             "ada@example.edu",
             "staff@example.edu member@example.edu",
@@ -504,52 +519,55 @@ fn scoped_values_are_computed_and_foreign_scopes_are_noticed() {
             .into_iter()
             .zip(["ada@edu", "staff@example.edu staff", "Example.edu"])
     {
-        assert_eq!(visit.rules(name), [Rule::Definition]);
-        let foreign = getting(&names).with(name, value);
-        assert_eq!(foreign.rules(name), [Rule::Definition, Rule::ForeignScope]);
+        assert_eq!(sp.rules(name), [ReleaseRule::Definition]);
+        let foreign = always_releasing(&names).with_attribute(name, value);
+        assert_eq!(
+            foreign.rules(name),
+            [ReleaseRule::Definition, ReleaseRule::ForeignScope]
+        );
     }
 }
 
 #[test]
-fn settings_add_values_for_everybody_or_by_attribute() {
-    let mut visit = getting(&["eduPersonAssurance"])
-        .with("eduPersonAssurance", "")
-        .with("memberOf", "CN=Checked");
-    assert_eq!(visit.names(), "", "nothing is promised by itself");
+fn configured_values_are_added_by_condition() {
+    let mut sp = always_releasing(&["eduPersonAssurance"])
+        .with_attribute("eduPersonAssurance", "")
+        .with_attribute("memberOf", "CN=Checked");
+    assert_eq!(sp.names(), "", "nothing is promised by itself");
     for (level, group) in [
         ("low", None),
         ("medium", Some("cn=checked")),
         ("high", Some("cn=other")),
     ] {
-        visit.settings.attribute_values.0.push(AttributeValue {
+        sp.settings.attribute_values.0.push(AttributeValueRule {
             attribute: "eduPersonAssurance".to_owned(),
             value: format!("https://refeds.org/assurance/IAP/{level}"),
             condition: group.map(|group| ("memberOf".to_owned(), group.to_owned())),
         });
     }
-    let values = visit
+    let values = sp
         .value("eduPersonAssurance")
         .replace("https://refeds.org/", "");
     assert_eq!(values, "assurance/IAP/low assurance/IAP/medium assurance");
 }
 
 #[test]
-fn other_definitions_release_nothing_that_is_computed() {
-    let visit = ServiceAtHand::new(
+fn ordinary_policies_release_no_computed_attributes() {
+    let sp = SpFixture::new(
         json!({ "@class": "ReturnAllAttributeReleasePolicy" }),
         "personalized",
         "cn",
     );
-    let released = visit.released();
+    let released = sp.released();
     assert_eq!(
         (released.attributes, released.decisions),
-        (visit.person.attributes.to_vec(), vec![])
+        (sp.user.attributes.to_vec(), vec![])
     );
 }
 
 #[test]
-fn policies_of_apereo_release_their_sets_alone_and_in_chains() {
-    let plain = |class, categories| ServiceAtHand::new(apereo(class, json!({})), categories, "");
+fn apereo_policies_release_their_bundles() {
+    let plain = |class, categories| SpFixture::new(apereo_policy(class, json!({})), categories, "");
     assert_eq!(plain("AnonymousAccess", "anonymous").names(), ANONYMOUS);
     assert_eq!(
         plain("PseudonymousAccess", "pseudonymous").names(),
@@ -564,20 +582,23 @@ fn policies_of_apereo_release_their_sets_alone_and_in_chains() {
     );
     assert_eq!(plain("PersonalizedAccess", "anonymous").names(), "");
     assert_eq!(plain("InCommonRS", "research-and-scholarship").names(), "");
-    let incommon = plain("InCommonRS", "").claiming(
-        CATEGORY,
+    let incommon = plain("InCommonRS", "").with_entity_attribute(
+        ENTITY_CATEGORY,
         "http://id.incommon.org/category/research-and-scholarship",
     );
-    assert_eq!(incommon.with("surname", "L").value("surname"), "L");
+    assert_eq!(
+        incommon.with_attribute("surname", "L").value("surname"),
+        "L"
+    );
     let listed =
         json!({ "entityIds": ["https://sp\\.example\\.org/.*"], "useUniformResourceName": true });
-    let listed = ServiceAtHand::new(apereo("RefedsRS", listed), "", "")
-        .with("mail", "")
-        .with("email", "a@b");
+    let listed = SpFixture::new(apereo_policy("RefedsRS", listed), "", "")
+        .with_attribute("mail", "")
+        .with_attribute("email", "a@b");
     assert_eq!(listed.value("urn:oid:0.9.2342.19200300.100.1.3"), "a@b");
     let requested = |members| {
-        ServiceAtHand::new(
-            apereo("MetadataRequestedAttributes", members),
+        SpFixture::new(
+            apereo_policy("MetadataRequestedAttributes", members),
             "",
             "sn? givenName urn:oid:2.5.4.3",
         )
@@ -594,52 +615,65 @@ fn policies_of_apereo_release_their_sets_alone_and_in_chains() {
     let filter =
         json!({ "@class": "RegisteredServiceRegexAttributeFilter", "pattern": "staff@.*" });
     let policies = chain(&[
-        apereo("AnonymousAccess", json!({ "attributeFilter": filter })),
-        apereo(
+        apereo_policy("AnonymousAccess", json!({ "attributeFilter": filter })),
+        apereo_policy(
             "MetadataRegistrationAuthority",
             json!({ "registrationAuthority": "elsewhere", "allowedAttributes": ["sn"] }),
         ),
-        own(json!({ "categories": ["code-of-conduct"] })),
+        castor_policy(json!({ "categories": ["code-of-conduct"] })),
     ]);
-    let visit = ServiceAtHand::new(policies, "anonymous code-of-conduct", "mail");
-    assert_eq!(visit.names(), "eduPersonScopedAffiliation mail");
-    assert_eq!(visit.rules("eduPersonScopedAffiliation"), [Rule::Category]);
-    assert_eq!(visit.rules("schacHomeOrganization"), [Rule::Filtered]);
-    let service = visit.read().0.unwrap();
-    let expected = [Category::CodeOfConduct.uris(), Category::Anonymous.uris()].concat();
-    assert_eq!(service.release.categories(), expected);
-    let blind = service.release(&visit.person, SERVICE).unwrap();
+    let sp = SpFixture::new(policies, "anonymous code-of-conduct", "mail");
+    assert_eq!(sp.names(), "eduPersonScopedAffiliation mail");
     assert_eq!(
-        (blind.attributes, blind.decisions[0].rule),
-        (vec![], Rule::NoMetadata)
+        sp.rules("eduPersonScopedAffiliation"),
+        [ReleaseRule::Category]
+    );
+    assert_eq!(sp.rules("schacHomeOrganization"), [ReleaseRule::Filtered]);
+    let service = sp.parse().0.unwrap();
+    let expected = [
+        EntityCategory::CodeOfConduct.uris(),
+        EntityCategory::Anonymous.uris(),
+    ]
+    .concat();
+    assert_eq!(service.release.categories(), expected);
+    let without_metadata = service.release(&sp.user, ENTITY_ID).unwrap();
+    assert_eq!(
+        (
+            without_metadata.attributes,
+            without_metadata.decisions[0].rule
+        ),
+        (vec![], ReleaseRule::NoMetadata)
     );
 }
 
 #[test]
-fn a_policy_with_a_mistake_is_refused() {
+fn invalid_policy_is_rejected() {
     for (policy, key) in [
-        (own(json!({ "categories": ["research"] })), "categories"),
-        (own(json!({ "withhold": ["mail"] })), "withhold"),
         (
-            apereo("MetadataRegistrationAuthority", json!({})),
+            castor_policy(json!({ "categories": ["research"] })),
+            "categories",
+        ),
+        (castor_policy(json!({ "withhold": ["mail"] })), "withhold"),
+        (
+            apereo_policy("MetadataRegistrationAuthority", json!({})),
             "registrationAuthority",
         ),
         (
-            apereo(
+            apereo_policy(
                 "AuthnRequestRequesterId",
                 json!({ "requesterIdPattern": "(" }),
             ),
             "requesterIdPattern",
         ),
         (
-            apereo(
+            apereo_policy(
                 "MetadataEntityAttributes",
-                json!({ "entityAttribute": CATEGORY }),
+                json!({ "entityAttribute": ENTITY_CATEGORY }),
             ),
             "entityAttributeValues",
         ),
     ] {
-        let (service, report) = ServiceAtHand::new(policy, "", "").read();
+        let (service, report) = SpFixture::new(policy, "", "").parse();
         assert!(service.is_none(), "{key}");
         assert_eq!(
             report.errors[0].key,

@@ -5,9 +5,9 @@ use castor_user::attributes::{self, Attributes};
 
 /// A filter of attribute values; an attribute of which no value is left is not released.
 #[derive(Debug, Clone)]
-pub enum Filter {
+pub enum ValueFilter {
     /// Releases values that the pattern covers, of every attribute.
-    Values(Pattern),
+    Pattern(Pattern),
     /// Rules for single attributes.
     Mapped {
         /// The name of an attribute and its rules: a value that one of them accepts is released.
@@ -19,7 +19,7 @@ pub enum Filter {
     },
     /// Everything that one of these releases; when several release the same attribute, the last
     /// one's values count.
-    Any(Vec<Filter>),
+    Chain(Vec<ValueFilter>),
 }
 
 /// One rule of an attribute.
@@ -31,16 +31,16 @@ pub struct FilterRule {
     pub replacement: Option<String>,
 }
 
-impl Filter {
+impl ValueFilter {
     /// What remains of the attributes.
-    pub(super) fn of(&self, given: &Attributes) -> Attributes {
-        let mut left = Attributes::new();
+    pub(super) fn apply(&self, input: &Attributes) -> Attributes {
+        let mut kept = Attributes::new();
         match self {
             // A pattern that cannot be decided releases nothing.
-            Self::Values(pattern) => {
-                for (name, values) in given {
-                    let covered = values.iter().filter(|v| pattern.matches(v) == Ok(true));
-                    left.push((name.clone(), covered.cloned().collect()));
+            Self::Pattern(pattern) => {
+                for (name, values) in input {
+                    let matching = values.iter().filter(|v| pattern.matches(v) == Ok(true));
+                    kept.push((name.clone(), matching.cloned().collect()));
                 }
             }
             Self::Mapped {
@@ -48,61 +48,70 @@ impl Filter {
                 reverse,
                 exclude_unmapped,
             } => {
-                for (name, values) in given {
-                    let own = rules.iter().find(|(of, _)| of.eq_ignore_ascii_case(name));
-                    match own {
-                        Some((_, own)) => {
-                            let take = |rule: &FilterRule| rule.matching(values, *reverse);
-                            left.push((name.clone(), own.iter().flat_map(take).collect()));
+                for (name, values) in input {
+                    let entry = rules
+                        .iter()
+                        .find(|(attribute, _)| attribute.eq_ignore_ascii_case(name));
+                    match entry {
+                        Some((_, entry)) => {
+                            let apply = |rule: &FilterRule| rule.apply(values, *reverse);
+                            kept.push((name.clone(), entry.iter().flat_map(apply).collect()));
                         }
                         None if *exclude_unmapped => {}
-                        None => left.push((name.clone(), values.clone())),
+                        None => kept.push((name.clone(), values.clone())),
                     }
                 }
             }
-            Self::Any(filters) => {
+            Self::Chain(filters) => {
                 for filter in filters {
-                    for (name, values) in filter.of(given) {
-                        attributes::set(&mut left, name, values);
+                    for (name, values) in filter.apply(input) {
+                        attributes::set(&mut kept, name, values);
                     }
                 }
             }
         }
-        left.retain(|(_, values)| !values.is_empty());
-        left
+        kept.retain(|(_, values)| !values.is_empty());
+        kept
     }
 }
 
 impl FilterRule {
-    fn matching(&self, values: &[String], reverse: bool) -> Vec<String> {
-        let take = |value: &String| match &self.replacement {
+    fn apply(&self, values: &[String], reverse: bool) -> Vec<String> {
+        let apply = |value: &String| match &self.replacement {
             None => (self.pattern.matches(value) == Ok(!reverse)).then(|| value.clone()),
             Some(replacement) => {
                 let groups = self.pattern.groups(value).ok()??;
-                Some(expand(replacement, "$", "", &groups))
+                Some(expand_template(replacement, "$", "", &groups))
             }
         };
-        values.iter().filter_map(take).collect()
+        values.iter().filter_map(apply).collect()
     }
 }
 
 /// Puts the texts of groups into a template: `${1}` or `$1`, with `begin` and `end` around the
 /// number. A group that did not take part is empty. The inserted texts are not searched again.
-pub(super) fn expand(template: &str, begin: &str, end: &str, groups: &[Option<String>]) -> String {
+pub(super) fn expand_template(
+    template: &str,
+    open: &str,
+    close: &str,
+    groups: &[Option<String>],
+) -> String {
     let mut out = String::with_capacity(template.len());
     let mut rest = template;
-    while let Some((before, after)) = rest.split_once(begin) {
+    while let Some((before, after)) = rest.split_once(open) {
         out.push_str(before);
         let digits = after.len() - after.trim_start_matches(|c: char| c.is_ascii_digit()).len();
         let number = after.get(..digits).and_then(|n| n.parse::<usize>().ok());
-        let follows = after.get(digits..).and_then(|tail| tail.strip_prefix(end));
-        match (number.and_then(|n| groups.get(n)), follows) {
+        let remainder = after
+            .get(digits..)
+            .and_then(|tail| tail.strip_prefix(close));
+        match (number.and_then(|n| groups.get(n)), remainder) {
             (Some(text), Some(tail)) => {
                 out.push_str(text.as_deref().unwrap_or_default());
                 rest = tail;
             }
             _ => {
-                out.push_str(begin);
+                out.push_str(open);
                 rest = after;
             }
         }
@@ -116,11 +125,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_filled_once() {
+    fn placeholders_are_expanded_once() {
         let groups = [Some("all".to_owned()), Some("$2 ${2}".to_owned()), None];
-        assert_eq!(expand("a$1b$2c$9$", "$", "", &groups), "a$2 ${2}bc$9$");
         assert_eq!(
-            expand("${1}/${2}${x}${1", "${", "}", &groups),
+            expand_template("a$1b$2c$9$", "$", "", &groups),
+            "a$2 ${2}bc$9$"
+        );
+        assert_eq!(
+            expand_template("${1}/${2}${x}${1", "${", "}", &groups),
             "$2 ${2}/${x}${1"
         );
     }

@@ -1,9 +1,9 @@
 //! What a policy may know of a SAML application, and the conditions that look at it.
 //!
 //! *Security*: an application writes its own metadata. Entity attributes and the registrar count only if the signature of the
-//! metadata was checked, so every policy reads them through [`Provider::confirmed`].
+//! metadata was checked, so every policy reads them through [`RequestingSp::allow_if_verified`].
 
-use castor_api::decisions::Rule;
+use castor_api::decisions::ReleaseRule;
 use castor_config as config;
 use castor_saml::metadata::{RequestedAttribute, ServiceProvider};
 
@@ -11,11 +11,11 @@ use crate::pattern::Pattern;
 use crate::saml::EntityFilter;
 
 /// The entity attribute whose values are categories.
-pub const CATEGORY: &str = "http://macedir.org/entity-category";
+pub const ENTITY_CATEGORY: &str = "http://macedir.org/entity-category";
 
 /// A SAML application that asks for a person.
 #[derive(Clone, Copy, Debug)]
-pub struct Provider<'a> {
+pub struct RequestingSp<'a> {
     /// What its metadata says.
     pub metadata: &'a ServiceProvider,
     /// The attributes that it requests: the set of its metadata that the request selects.
@@ -27,41 +27,44 @@ pub struct Provider<'a> {
     /// The persistent name that another identity provider has given the person there.
     pub stored_name: Option<&'a str>,
     /// The settings from which attributes are computed.
-    pub settings: &'a config::Saml,
+    pub settings: &'a config::SamlConfig,
 }
 
 /// Why a policy releases attributes, or would if a signature confirmed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ground<'a> {
-    pub(super) holds: bool,
-    pub(super) rule: Rule,
+pub(super) struct ReleaseVerdict<'a> {
+    pub(super) is_allowed: bool,
+    pub(super) rule: ReleaseRule,
     pub(super) detail: &'a str,
 }
 
-impl<'a> Ground<'a> {
+impl<'a> ReleaseVerdict<'a> {
     /// The definition says so, whatever the application is.
-    pub(super) const DEFINITION: Self = Self::release(Rule::Definition, "");
+    pub(super) const UNCONDITIONAL: Self = Self::allow(ReleaseRule::Definition, "");
 
-    pub(super) const fn release(rule: Rule, detail: &'a str) -> Self {
+    pub(super) const fn allow(rule: ReleaseRule, detail: &'a str) -> Self {
         Self {
-            holds: true,
+            is_allowed: true,
             rule,
             detail,
         }
     }
 
-    pub(super) const fn hold_back(rule: Rule, detail: &'a str) -> Self {
+    pub(super) const fn deny(rule: ReleaseRule, detail: &'a str) -> Self {
         Self {
-            holds: false,
+            is_allowed: false,
             rule,
             detail,
         }
     }
 }
 
-impl<'a> Provider<'a> {
+impl<'a> RequestingSp<'a> {
     /// The values that the metadata has for an entity attribute, confirmed or not.
-    pub(super) fn claims<'n>(&self, name: &'n str) -> impl Iterator<Item = &'a str> + use<'a, 'n> {
+    pub(super) fn claimed_values<'n>(
+        &self,
+        name: &'n str,
+    ) -> impl Iterator<Item = &'a str> + use<'a, 'n> {
         self.metadata
             .entity_attribute(name)
             .map(|value| value.trim())
@@ -71,31 +74,39 @@ impl<'a> Provider<'a> {
     pub(super) fn retain_requested(
         &self,
         values: &mut Vec<String>,
-        is_meant: impl Fn(&RequestedAttribute) -> bool,
+        applies: impl Fn(&RequestedAttribute) -> bool,
     ) {
-        let requests: Vec<_> = self.requested.iter().filter(|one| is_meant(one)).collect();
-        values.retain(|value| requests.iter().any(|one| one.wants(value)));
+        let requests: Vec<_> = self
+            .requested
+            .iter()
+            .filter(|request| applies(request))
+            .collect();
+        values.retain(|value| requests.iter().any(|request| request.accepts_value(value)));
     }
 
     /// What follows from a claim of the metadata.
-    pub(super) fn confirmed<'c>(&self, rule: Rule, claim: &'c str) -> Ground<'c> {
+    pub(super) fn allow_if_verified<'c>(
+        &self,
+        rule: ReleaseRule,
+        claim: &'c str,
+    ) -> ReleaseVerdict<'c> {
         match self.is_verified {
-            true => Ground::release(rule, claim),
-            false => Ground::hold_back(Rule::Unverified, claim),
+            true => ReleaseVerdict::allow(rule, claim),
+            false => ReleaseVerdict::deny(ReleaseRule::Unverified, claim),
         }
     }
 
     /// The registrar that the metadata names, if it is one of these.
-    pub(super) fn registrar_among(&self, registrars: &[String]) -> Option<&'a str> {
+    pub(super) fn find_registrar(&self, registrars: &[String]) -> Option<&'a str> {
         let registrar = self.metadata.registrar.as_deref()?;
-        let is_among = registrars.iter().any(|one| one == registrar);
-        is_among.then_some(registrar)
+        let is_listed = registrars.iter().any(|item| item == registrar);
+        is_listed.then_some(registrar)
     }
 }
 
 /// For which SAML applications a policy releases anything.
 #[derive(Debug, Clone)]
-pub enum Condition {
+pub enum SpCondition {
     /// Those with certain entity ids.
     EntityIds(EntityFilter),
     /// Those with an entity attribute.
@@ -105,7 +116,7 @@ pub enum Condition {
         /// It must have all of these values; at least one.
         values: Vec<String>,
         /// Entity ids that count as if they had it.
-        also: Vec<Pattern>,
+        entity_ids: Vec<Pattern>,
     },
     /// Those whose registrar has a part that the pattern finds.
     Registrar(Pattern),
@@ -113,37 +124,46 @@ pub enum Condition {
     Requester(Pattern),
 }
 
-impl Condition {
+impl SpCondition {
     /// `None` if the application does not even claim to meet it.
-    pub(super) fn judge<'a>(
+    pub(super) fn evaluate<'a>(
         &'a self,
         entity_id: &str,
-        provider: Option<&Provider<'a>>,
-    ) -> Option<Ground<'a>> {
-        let finds = |pattern: &Pattern, text: &str| pattern.matches(text) == Ok(true);
+        provider: Option<&RequestingSp<'a>>,
+    ) -> Option<ReleaseVerdict<'a>> {
+        let matches = |pattern: &Pattern, text: &str| pattern.matches(text) == Ok(true);
         match self {
-            Self::EntityIds(filter) => filter.takes(entity_id).then_some(Ground::DEFINITION),
-            Self::EntityAttribute { also, .. } if also.iter().any(|one| finds(one, entity_id)) => {
-                Some(Ground::DEFINITION)
+            Self::EntityIds(filter) => filter
+                .accepts(entity_id)
+                .then_some(ReleaseVerdict::UNCONDITIONAL),
+            Self::EntityAttribute { entity_ids, .. }
+                if entity_ids.iter().any(|item| matches(item, entity_id)) =>
+            {
+                Some(ReleaseVerdict::UNCONDITIONAL)
             }
             Self::EntityAttribute { name, values, .. } => {
                 let provider = provider?;
-                let has = |value: &String| provider.claims(name).any(|one| one == value);
+                let has_value =
+                    |value: &String| provider.claimed_values(name).any(|item| item == value);
                 let (rule, claim) = match name.as_str() {
-                    CATEGORY => (Rule::Category, values.first()?),
-                    _ => (Rule::EntityAttribute, name),
+                    ENTITY_CATEGORY => (ReleaseRule::Category, values.first()?),
+                    _ => (ReleaseRule::EntityAttribute, name),
                 };
-                let is_met = values.iter().all(has);
-                is_met.then(|| provider.confirmed(rule, claim))
+                let is_met = values.iter().all(has_value);
+                is_met.then(|| provider.allow_if_verified(rule, claim))
             }
             Self::Registrar(pattern) => {
                 let provider = provider?;
                 let registrar = provider.metadata.registrar.as_deref()?;
-                finds(pattern, registrar).then(|| provider.confirmed(Rule::Registrar, registrar))
+                matches(pattern, registrar)
+                    .then(|| provider.allow_if_verified(ReleaseRule::Registrar, registrar))
             }
             Self::Requester(pattern) => {
-                let found = provider?.requesters.iter().find(|one| finds(pattern, one));
-                Some(Ground::release(Rule::Requester, found?))
+                let requester = provider?
+                    .requesters
+                    .iter()
+                    .find(|item| matches(pattern, item));
+                Some(ReleaseVerdict::allow(ReleaseRule::Requester, requester?))
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::RegisteredService;
-use crate::testing::{good, person, read};
+use crate::testing::{parse_with, test_user, valid_service};
 use castor_user::{SourceAttributes, User, UserName};
 
 const URL: &str = "https://app.edu/x";
@@ -13,19 +13,19 @@ fn policy(body: &str) -> String {
 }
 
 fn released(service: &RegisteredService) -> Vec<(String, String)> {
-    let released = service.release(&person(), URL).unwrap();
+    let released = service.release(&test_user(), URL).unwrap();
     let joined = |(name, values): (String, Vec<String>)| (name, values.join("|"));
     released.attributes.into_iter().map(joined).collect()
 }
 
-fn check(policy: &str, expected: &[(&str, &str)]) {
-    let service = good(&format!("\"attributeReleasePolicy\": {policy}"));
-    let found = released(&service);
-    let found: Vec<(&str, &str)> = found
+fn assert_releases(policy: &str, expected: &[(&str, &str)]) {
+    let service = valid_service(&format!("\"attributeReleasePolicy\": {policy}"));
+    let actual = released(&service);
+    let actual: Vec<(&str, &str)> = actual
         .iter()
         .map(|(n, v)| (n.as_str(), v.as_str()))
         .collect();
-    assert_eq!(found, expected, "{policy}");
+    assert_eq!(actual, expected, "{policy}");
 }
 
 const MAIL: (&str, &str) = ("mail", "M.Lee@example.edu");
@@ -33,7 +33,7 @@ const ROLE: (&str, &str) = ("role", "staff|R&D");
 const GROUPS: (&str, &str) = ("memberOf", "cn=lab,ou=physics,o=x|plain");
 
 #[test]
-fn single_policies() {
+fn each_policy_selects_its_attributes() {
     for (body, expected) in [
         ("DenyAll\"", &[][..]),
         ("ReturnAll\"", &[MAIL, ROLE, GROUPS]),
@@ -85,9 +85,9 @@ fn single_policies() {
             &[MAIL],
         ),
     ] {
-        check(&policy(body), expected);
+        assert_releases(&policy(body), expected);
     }
-    assert!(released(&good("\"tags\": []")).is_empty());
+    assert!(released(&valid_service("\"tags\": []")).is_empty());
 }
 
 #[test]
@@ -108,17 +108,17 @@ fn chains_merge_in_order() {
             "Chaining\", \"mergingPolicy\": \"{merging}\", \
              \"policies\": [\"java.util.ArrayList\", [{first}, {second}, {third}]]"
         ));
-        check(&chain, &[("role", role), ("n", "1"), ("m", "1")]);
+        assert_releases(&chain, &[("role", role), ("n", "1"), ("m", "1")]);
     }
     let source = policy(&format!(
         "Chaining\", \"mergingPolicy\": \"SOURCE\", \"policies\": [{first}]"
     ));
-    let (none, report) = read(&format!("\"attributeReleasePolicy\": {source}"));
-    assert!(none.is_none(), "{report:?}");
+    let (service, report) = parse_with(&format!("\"attributeReleasePolicy\": {source}"));
+    assert!(service.is_none(), "{report:?}");
 }
 
 #[test]
-fn filters_of_values() {
+fn filters_select_values() {
     let filter = |body: &str| {
         let (class, rest) = body.split_once('"').unwrap();
         format!("{{\"@class\": \"Psupport.RegisteredService{class}AttributeFilter\"{rest}}}")
@@ -166,7 +166,7 @@ fn filters_of_values() {
             &[MAIL, ("role", "R&D"), GROUPS],
         ),
     ] {
-        check(
+        assert_releases(
             &policy(&format!("ReturnAll\", \"attributeFilter\": {filter}")),
             expected,
         );
@@ -174,35 +174,35 @@ fn filters_of_values() {
 }
 
 #[test]
-fn facts_about_the_sign_in() {
-    let facts = |body: &str| {
-        let service = good(&format!("\"attributeReleasePolicy\": {}", policy(body)));
-        service.release(&person(), URL).unwrap().authentication
+fn policies_can_withhold_authentication_attributes() {
+    let is_released = |body: &str| {
+        let service = valid_service(&format!("\"attributeReleasePolicy\": {}", policy(body)));
+        service.release(&test_user(), URL).unwrap().authentication
     };
-    assert!(facts("ReturnAll\""));
-    assert!(!facts(
+    assert!(is_released("ReturnAll\""));
+    assert!(!is_released(
         "ReturnAll\", \"authorizedToReleaseAuthenticationAttributes\": false"
     ));
-    assert!(!facts("DenyAll\""));
-    let silent = policy("ReturnAll\", \"authorizedToReleaseAuthenticationAttributes\": false");
-    assert!(!facts(&format!(
-        "Chaining\", \"policies\": [{silent}, {}]",
+    assert!(!is_released("DenyAll\""));
+    let withholding = policy("ReturnAll\", \"authorizedToReleaseAuthenticationAttributes\": false");
+    assert!(!is_released(&format!(
+        "Chaining\", \"policies\": [{withholding}, {}]",
         policy("ReturnAll\"")
     )));
 }
 
-fn name(provider: &str) -> Option<String> {
+fn released_name(provider: &str) -> Option<String> {
     let (class, rest) = provider.split_once('"').unwrap();
-    let service = good(&format!(
+    let service = valid_service(&format!(
         "\"attributeReleasePolicy\": {}, \"usernameAttributeProvider\": \
          {{\"@class\": \"P{class}\"{rest}}}",
         policy("ReturnMapped\", \"allowedAttributes\": {\"role\": \"position\"}")
     ));
-    Some(service.release(&person(), URL)?.user)
+    Some(service.release(&test_user(), URL)?.user)
 }
 
 #[test]
-fn user_names() {
+fn providers_produce_user_names() {
     for (provider, expected) in [
         ("Default\"", Some("mLee7")),
         (
@@ -231,13 +231,13 @@ fn user_names() {
     ] {
         let (kind, rest) = provider.split_once('"').unwrap();
         let class = format!("{kind}RegisteredServiceUsernameProvider\"{rest}");
-        assert_eq!(name(&class).as_deref(), expected, "{provider}");
+        assert_eq!(released_name(&class).as_deref(), expected, "{provider}");
     }
 }
 
 /// The first pair of salt and pseudonym comes from the tests of Apereo CAS.
 #[test]
-fn pseudonyms_are_those_of_shibboleth() {
+fn pseudonyms_match_shibboleth() {
     let generator = |body: &str| {
         format!(
             "\"usernameAttributeProvider\": {{\"@class\": \
@@ -246,8 +246,8 @@ fn pseudonyms_are_those_of_shibboleth() {
              ShibbolethCompatiblePersistentIdGenerator\", {body}}}}}"
         )
     };
-    let service = good(&generator("\"salt\": \"thisisasalt\""));
-    let mut principal = person();
+    let service = valid_service(&generator("\"salt\": \"thisisasalt\""));
+    let mut principal = test_user();
     principal.name = UserName::from_stored("grudkin");
     let url = "https://shibboleth.irbmanager.com/";
     let user = |service: &RegisteredService, principal: &User, url: &str| {
@@ -261,7 +261,7 @@ fn pseudonyms_are_those_of_shibboleth() {
         user(&service, &principal, URL),
         "jvZO/wYedArYIEIORGdHoMO4qkw="
     );
-    let by_attribute = good(&generator(
+    let by_attribute = valid_service(&generator(
         "\"salt\": \"thisisasalt\", \"attribute\": \"uid\"",
     ));
     assert_eq!(
@@ -276,7 +276,7 @@ fn pseudonyms_are_those_of_shibboleth() {
         "jvZO/wYedArYIEIORGdHoMO4qkw="
     );
     assert!(
-        read(&generator("\"attribute\": \"uid\"")).0.is_none(),
+        parse_with(&generator("\"attribute\": \"uid\"")).0.is_none(),
         "no salt"
     );
     assert!(!format!("{:?}", service.username).contains("thisisasalt"));
@@ -285,34 +285,34 @@ fn pseudonyms_are_those_of_shibboleth() {
 
 /// The values come from the classes of Apereo CAS 6.6 and from the encoder of Shibboleth.
 #[test]
-fn pseudonyms_for_service_providers_are_those_of_apereo_and_shibboleth() {
+fn sp_pseudonyms_match_apereo_and_shibboleth() {
     for (salt, name, entity, encoding, expected) in [
         (
             "OqmG80fEKBQt",
             "casuser",
             "https://sp.testshib.org/shibboleth-sp",
-            Encoding::Base64,
+            PseudonymEncoding::Base64,
             "bhb1if0QzFdkKSS5xkcNCALXtGE=",
         ),
         (
             "a salt of 16 bytes",
             "mLee7",
             "https://sp.example.edu/shibboleth",
-            Encoding::Base64,
+            PseudonymEncoding::Base64,
             "zhvgJge0R3qRW2PXnC2PPH3rIEU=",
         ),
         (
             "a salt of 16 bytes",
             "mLee7",
             "https://sp.example.edu/shibboleth",
-            Encoding::Base32,
+            PseudonymEncoding::Base32,
             "ZYN6AJQHWRDXVEK3MPLZYLMPHR66WICF",
         ),
         (
             "line\nend and more of it",
             "Zoë",
             "urn:mace:example.edu:sp",
-            Encoding::Base64,
+            PseudonymEncoding::Base64,
             "hlfZQIwhJGjNt5k4iy/+xDJ4pS0=",
         ),
     ] {
@@ -320,17 +320,17 @@ fn pseudonyms_for_service_providers_are_those_of_apereo_and_shibboleth() {
             name: UserName::from_stored(name),
             ..User::default()
         };
-        let persistent = PersistentId {
+        let generator = PersistentIdGenerator {
             salt: salt.to_owned().into(),
             attribute: None,
             encoding,
         };
-        assert_eq!(persistent.of(&principal, entity), expected);
+        assert_eq!(generator.generate(&principal, entity), expected);
     }
 }
 
 #[test]
-fn what_is_encrypted_needs_a_key() {
+fn encryption_requires_public_key() {
     use aws_lc_rs::encoding::AsDer as _;
     use aws_lc_rs::rsa::{KeySize, Pkcs1PrivateDecryptingKey, PrivateDecryptingKey};
     use base64::Engine as _;
@@ -343,25 +343,25 @@ fn what_is_encrypted_needs_a_key() {
          \"PDefaultRegisteredServiceUsernameProvider\", \"encryptUsername\": true}}",
         policy("ReturnEncrypted\", \"allowedAttributes\": [\"mail\"]")
     );
-    let mut service = good(&body);
-    assert_eq!(service.wants_key().unwrap().path, "/keys/app.pem");
+    let mut service = valid_service(&body);
+    assert_eq!(service.required_key().unwrap().path, "/keys/app.pem");
     assert_eq!(
-        service.release(&person(), URL),
+        service.release(&test_user(), URL),
         None,
         "without the key nothing is told"
     );
-    let owner = PrivateDecryptingKey::generate(KeySize::Rsa2048).unwrap();
-    let der = owner.public_key().as_der().unwrap();
-    service.set_key(EncryptingKey::read(der.as_ref()).unwrap());
-    let told = service.release(&person(), URL).unwrap();
-    let owner = Pkcs1PrivateDecryptingKey::new(owner).unwrap();
-    let open = |text: &str| {
-        let mut out = vec![0; owner.min_output_size()];
-        let plain = owner.decrypt(&STANDARD.decode(text).unwrap(), &mut out);
+    let private_key = PrivateDecryptingKey::generate(KeySize::Rsa2048).unwrap();
+    let der = private_key.public_key().as_der().unwrap();
+    service.set_key(ServicePublicKey::parse(der.as_ref()).unwrap());
+    let result = service.release(&test_user(), URL).unwrap();
+    let private_key = Pkcs1PrivateDecryptingKey::new(private_key).unwrap();
+    let decrypt = |text: &str| {
+        let mut out = vec![0; private_key.min_output_size()];
+        let plain = private_key.decrypt(&STANDARD.decode(text).unwrap(), &mut out);
         String::from_utf8(plain.unwrap().to_vec()).unwrap()
     };
-    assert_eq!(open(&told.user), "mLee7");
-    assert_eq!(open(&told.attributes[0].1[0]), "M.Lee@example.edu");
-    let without = body.replace("\"publicKey\"", "\"contacts\"");
-    assert!(read(&without).0.is_none());
+    assert_eq!(decrypt(&result.user), "mLee7");
+    assert_eq!(decrypt(&result.attributes[0].1[0]), "M.Lee@example.edu");
+    let without_key = body.replace("\"publicKey\"", "\"contacts\"");
+    assert!(parse_with(&without_key).0.is_none());
 }

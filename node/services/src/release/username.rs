@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
-use crate::key::EncryptingKey;
+use crate::key::ServicePublicKey;
 use crate::pattern::Pattern;
 use castor_user::attributes::{self, Attributes};
 use castor_user::{AttributeOrigin, User};
@@ -36,7 +36,7 @@ pub enum UsernameSource {
     /// The first value of an attribute; the principal's id when there is none.
     Attribute(String),
     /// A pseudonym that differs from application to application.
-    Anonymous(PersistentId),
+    Anonymous(PersistentIdGenerator),
     /// The same name for everybody.
     Static(String),
 }
@@ -44,19 +44,19 @@ pub enum UsernameSource {
 /// A pseudonym as Apereo CAS and the Shibboleth identity provider compute it: the SHA-1 digest of
 /// service, `!`, person, `!` and salt.
 #[derive(Clone)]
-pub struct PersistentId {
+pub struct PersistentIdGenerator {
     /// Known only to this definition: anybody who knows it can find out the person behind a
     /// pseudonym.
     pub salt: Zeroizing<String>,
     /// Attribute whose first value stands for the person, instead of the principal's id.
     pub attribute: Option<String>,
     /// How the digest is written.
-    pub encoding: Encoding,
+    pub encoding: PseudonymEncoding,
 }
 
 /// How the digest of a pseudonym is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Encoding {
+pub enum PseudonymEncoding {
     /// Base64, as Apereo CAS writes it, and Shibboleth in its older settings.
     #[default]
     Base64,
@@ -64,9 +64,9 @@ pub enum Encoding {
     Base32,
 }
 
-impl fmt::Debug for PersistentId {
+impl fmt::Debug for PersistentIdGenerator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PersistentId({:?})", self.attribute)
+        write!(f, "PersistentIdGenerator({:?})", self.attribute)
     }
 }
 
@@ -82,63 +82,68 @@ pub enum UsernameCase {
     Lower,
 }
 
-impl PersistentId {
+impl PersistentIdGenerator {
     /// The pseudonym of a person at an application. `service` is its URL, or the entity id of a SAML 2 service provider.
-    pub fn of(&self, principal: &User, service: &str) -> String {
+    pub fn generate(&self, principal: &User, service: &str) -> String {
         // *Security*: the login hook must not choose whose pseudonym a user has.
-        let account = principal.without(AttributeOrigin::Hook);
-        let own = self
+        let account = principal.without_origin(AttributeOrigin::Hook);
+        let source = self
             .attribute
             .as_ref()
-            .and_then(|name| first(&account.attributes, name));
-        self.of_value(
-            own.unwrap_or(principal.name.as_str()),
+            .and_then(|name| first_value(&account.attributes, name));
+        self.generate_from_value(
+            source.unwrap_or(principal.name.as_str()),
             service,
             self.encoding,
         )
     }
 
     /// The same for the value that stands for a person.
-    pub(super) fn of_value(&self, person: &str, service: &str, encoding: Encoding) -> String {
+    pub(super) fn generate_from_value(
+        &self,
+        value: &str,
+        service: &str,
+        encoding: PseudonymEncoding,
+    ) -> String {
         let mut context = digest::Context::new(&digest::SHA1_FOR_LEGACY_USE_ONLY);
         if !service.trim().is_empty() {
             context.update(service.as_bytes());
             context.update(b"!");
         }
-        context.update(person.as_bytes());
+        context.update(value.as_bytes());
         context.update(b"!");
         context.update(self.salt.replace('\n', " ").as_bytes());
         let digest = context.finish();
         match encoding {
-            Encoding::Base64 => STANDARD.encode(digest),
-            Encoding::Base32 => base32(digest.as_ref()),
+            PseudonymEncoding::Base64 => STANDARD.encode(digest),
+            PseudonymEncoding::Base32 => base32(digest.as_ref()),
         }
     }
 }
 
 /// Base32 in upper case (RFC 4648). Without padding: a SHA-1 digest needs none.
 pub(super) fn base32(bytes: &[u8]) -> String {
-    const LETTERS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
-    let fives = bytes.chunks(5).flat_map(|chunk| {
+    const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
+    let quintets = bytes.chunks(5).flat_map(|chunk| {
         let number = chunk
             .iter()
             .fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte));
-        (0..8).rev().map(move |at| number >> (5 * at) & 31)
+        (0..8).rev().map(move |index| number >> (5 * index) & 31)
     });
-    fives
-        .filter_map(|five| LETTERS.get(usize::try_from(five).ok()?))
-        .map(|letter| char::from(*letter))
+    quintets
+        .filter_map(|quintet| ALPHABET.get(usize::try_from(quintet).ok()?))
+        .map(|symbol| char::from(*symbol))
         .collect()
 }
 
-fn first<'a>(attributes: &'a [(String, Vec<String>)], name: &str) -> Option<&'a str> {
+fn first_value<'a>(attributes: &'a [(String, Vec<String>)], name: &str) -> Option<&'a str> {
     let values = attributes::get(attributes, name)?;
     values.first().map(String::as_str)
 }
 
 impl UsernameProvider {
     /// Salt and source of the pseudonyms, if it makes any.
-    pub(super) fn generator(&self) -> Option<&PersistentId> {
+    pub(super) fn generator(&self) -> Option<&PersistentIdGenerator> {
         match &self.source {
             UsernameSource::Anonymous(generator) => Some(generator),
             _ => None,
@@ -147,10 +152,12 @@ impl UsernameProvider {
 
     /// Whether it makes pseudonyms of an attribute that this person does not have.
     pub fn lacks_source(&self, principal: &User) -> bool {
-        let attribute = self.generator().and_then(|one| one.attribute.as_ref());
+        let attribute = self
+            .generator()
+            .and_then(|generator| generator.attribute.as_ref());
         attribute.is_some_and(|name| {
-            let account = principal.without(AttributeOrigin::Hook);
-            let value = first(&account.attributes, name).unwrap_or_default();
+            let account = principal.without_origin(AttributeOrigin::Hook);
+            let value = first_value(&account.attributes, name).unwrap_or_default();
             value.trim().is_empty()
         })
     }
@@ -158,21 +165,21 @@ impl UsernameProvider {
     /// The user name. An attribute is taken as it is released, or otherwise as the person has it.
     /// `None` when nothing is left of the name, or it cannot be encrypted: the application is then
     /// told nothing.
-    pub(super) fn name(
+    pub(super) fn resolve(
         &self,
         principal: &User,
         released: &Attributes,
         service: &str,
-        key: Option<&EncryptingKey>,
+        key: Option<&ServicePublicKey>,
     ) -> Option<String> {
         let name = match &self.source {
             UsernameSource::Principal => principal.name.to_string(),
-            UsernameSource::Attribute(name) => first(released, name)
-                .or_else(|| first(&principal.attributes, name))
+            UsernameSource::Attribute(name) => first_value(released, name)
+                .or_else(|| first_value(&principal.attributes, name))
                 .unwrap_or(principal.name.as_str())
                 .trim()
                 .to_owned(),
-            UsernameSource::Anonymous(persistent) => persistent.of(principal, service),
+            UsernameSource::Anonymous(generator) => generator.generate(principal, service),
             UsernameSource::Static(name) => name.clone(),
         };
         let name = match &self.remove {

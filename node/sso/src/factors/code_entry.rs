@@ -2,94 +2,110 @@
 
 use castor_factors::recovery::CodeHash;
 
-use super::kinds::Judged;
-use super::metrics::{DAY_PASS, PASS, RECOVERY};
-use super::{Factors, Record, Shown, without_quorum};
-use castor_cluster::tickets::Deciders;
-use castor_ops::audit::Action;
+use super::kinds::FactorOutcome;
+use super::metrics::{BYPASS_CODE, ENROLLMENT_CODE, RECOVERY};
+use super::{CodeVerification, MfaManager, MfaRecord, quorum_override};
+use castor_cluster::tickets::AcceptorSet;
+use castor_ops::audit::AuditAction;
 use castor_services::factors::Factor;
 use castor_util::boxed;
 
-impl Factors {
+impl MfaManager {
     /// Judges a code from an app, or a recovery code. `attempt` is the id of the sign-in: the same request, sent again,
     /// gets the same answer.
     #[boxed]
-    pub async fn check(&self, record: &Record, typed: &str, attempt: &str) -> Judged {
-        let deciders = self.without_quorum.deciders();
-        let key = self.recovery_key(record.hashed_for());
-        let recovery = record.recovery_code(typed, &key);
+    pub async fn verify_code(
+        &self,
+        record: &MfaRecord,
+        input: &str,
+        attempt_id: &str,
+    ) -> FactorOutcome {
+        let deciders = self.quorum_override.deciders();
+        let key = self.recovery_key(record.name_for_hashing());
+        let recovery = record.find_recovery_code(input, &key);
         let is_recovery = recovery.is_some();
-        let shown = self
-            .judge(record, (typed, recovery), attempt, &deciders)
+        let verification = self
+            .verify_throttled(record, (input, recovery), attempt_id, &deciders)
             .await;
-        let code = Factor::Code.names().shown;
-        let what = match shown {
-            Shown::DayPass { .. } => DAY_PASS,
+        let code = Factor::Totp.names().label;
+        let kind = match verification {
+            CodeVerification::BypassCode { .. } => BYPASS_CODE,
             // Whoever has a pass has nothing else.
-            _ if record.pass.is_some() => PASS,
+            _ if record.enrollment_code.is_some() => ENROLLMENT_CODE,
             // *Security*: nobody may learn whether a code was right that was not judged.
-            Shown::Throttled(_) => code,
+            CodeVerification::Throttled(_) => code,
             _ if is_recovery => RECOVERY,
             _ => code,
         };
-        self.count_shown(what, shown);
-        let noted = (shown == Shown::Right && deciders != Deciders::Voters).then(|| {
-            self.without_quorum.count_accepted(&record.person);
-            (Action::AcceptedWithoutQuorum, without_quorum::NOTE)
-        });
-        Judged { shown, noted }
+        self.count_verification(kind, verification);
+        let audit_note = (verification == CodeVerification::Valid
+            && deciders != AcceptorSet::Voters)
+            .then(|| {
+                self.quorum_override.count_accepted(&record.user);
+                (
+                    AuditAction::AcceptedWithoutQuorum,
+                    quorum_override::AUDIT_NOTE,
+                )
+            });
+        FactorOutcome {
+            verification,
+            audit_note,
+        }
     }
 
-    async fn judge(
+    async fn verify_throttled(
         &self,
-        record: &Record,
-        (typed, recovery): (&str, Option<CodeHash>),
-        attempt: &str,
-        deciders: &Deciders,
-    ) -> Shown {
-        let admitted = match self.throttle.admit_code(record.person.as_str()) {
-            Ok(admitted) => admitted,
-            Err(throttled) => return Shown::Throttled(throttled.seconds),
+        record: &MfaRecord,
+        (input, recovery): (&str, Option<CodeHash>),
+        attempt_id: &str,
+        deciders: &AcceptorSet,
+    ) -> CodeVerification {
+        let permit = match self.throttle.begin_code_attempt(record.user.as_str()) {
+            Ok(permit) => permit,
+            Err(throttled) => return CodeVerification::Throttled(throttled.seconds),
         };
-        let has_quorum = *deciders == Deciders::Voters;
-        if !has_quorum && !self.without_quorum.take_guess(&record.person) {
-            return Shown::NotNow;
+        let has_quorum = *deciders == AcceptorSet::Voters;
+        if !has_quorum && !self.quorum_override.try_count_attempt(&record.user) {
+            return CodeVerification::NotNow;
         }
-        let key = self.recovery_key(record.hashed_for());
-        let shown = match recovery {
-            _ if record.is_pass(typed, &key, self.tickets.date_now()) => Shown::Pass,
-            Some(code) => self.check_recovery(record, code, attempt).await,
-            None => match self.check_day_pass(record, typed).await {
-                Some(shown) => shown,
-                None if record.is_off() => Shown::Off,
+        let key = self.recovery_key(record.name_for_hashing());
+        let verification = match recovery {
+            _ if record.matches_enrollment_code(input, &key, self.tickets.date_now()) => {
+                CodeVerification::Pass
+            }
+            Some(code) => self.consume_recovery_code(record, code, attempt_id).await,
+            None => match self.verify_bypass_code(record, input).await {
+                Some(verification) => verification,
+                None if record.is_locked_out() => CodeVerification::Off,
                 None => {
-                    self.check_code(&record.apps, typed, attempt, deciders)
+                    self.verify_totp(&record.totp, input, attempt_id, deciders)
                         .await
                 }
             },
         };
-        match shown {
-            Shown::Right | Shown::DayPass { .. } => {
-                admitted.accepted().await;
-                self.forget_wrong(record).await;
+        match verification {
+            CodeVerification::Valid | CodeVerification::BypassCode { .. } => {
+                permit.record_success().await;
+                self.reset_failures(record).await;
             }
             // It is used up when the factor is registered.
-            Shown::Pass => {
-                admitted.accepted().await;
-                self.forget_wrong(record).await;
+            CodeVerification::Pass => {
+                permit.record_success().await;
+                self.reset_failures(record).await;
             }
-            Shown::Wrong | Shown::ClockOff(_) => {
+            CodeVerification::Wrong | CodeVerification::ClockOff(_) => {
                 // Without factors there is nothing to guess.
-                let is_counted =
-                    !record.is_guarded() || !has_quorum || self.count_wrong(&record.person).await;
-                admitted.failed().await;
+                let is_counted = !record.is_protected()
+                    || !has_quorum
+                    || self.record_failure(&record.user).await;
+                permit.record_failure().await;
                 if !is_counted {
                     // *Security*: whoever learns that a code was wrong has made a guess.
-                    return Shown::NotNow;
+                    return CodeVerification::NotNow;
                 }
             }
-            Shown::Throttled(_) | Shown::Off | Shown::NotNow => {}
+            CodeVerification::Throttled(_) | CodeVerification::Off | CodeVerification::NotNow => {}
         }
-        shown
+        verification
     }
 }

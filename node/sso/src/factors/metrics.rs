@@ -2,38 +2,43 @@
 
 use prometheus::{IntCounterVec, Opts, Registry};
 
-use super::Shown;
-use castor_cluster::documents::ChangeRefusal;
+use super::CodeVerification;
+use castor_cluster::documents::DocumentChangeError;
 use castor_services::factors::Factor;
 
 /// What people show in place of a factor, beside the names of the factors.
 pub(super) const RECOVERY: &str = "recovery";
 pub(super) const PASSKEY: &str = "passkey";
-pub(super) const PASS: &str = "pass";
-pub(super) const DAY_PASS: &str = "day_pass";
+pub(super) const ENROLLMENT_CODE: &str = "pass";
+pub(super) const BYPASS_CODE: &str = "day_pass";
 
 /// What a person meets at a sign-in that needs a second factor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Met {
+pub enum MfaPromptOutcome {
     /// The page that asks for it.
-    Asked,
+    Prompted,
     /// Nothing, because the browser is remembered.
-    Remembered,
+    TrustedBrowser,
     /// The page that sets up the first one.
-    SetUp,
+    Enrollment,
     /// A page that says why they cannot go on.
-    Stuck,
+    Blocked,
 }
 
-impl Met {
-    const ALL: [Self; 4] = [Self::Asked, Self::Remembered, Self::SetUp, Self::Stuck];
+impl MfaPromptOutcome {
+    const ALL: [Self; 4] = [
+        Self::Prompted,
+        Self::TrustedBrowser,
+        Self::Enrollment,
+        Self::Blocked,
+    ];
 
     fn as_str(self) -> &'static str {
         match self {
-            Self::Asked => "asked",
-            Self::Remembered => "remembered",
-            Self::SetUp => "set_up",
-            Self::Stuck => "stuck",
+            Self::Prompted => "asked",
+            Self::TrustedBrowser => "remembered",
+            Self::Enrollment => "set_up",
+            Self::Blocked => "stuck",
         }
     }
 }
@@ -42,7 +47,7 @@ impl Met {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DuoOutcome {
     /// The browser goes to Duo.
-    Sent,
+    Redirected,
     /// Duo has confirmed the person.
     Allowed,
     /// Duo or the person said no.
@@ -57,7 +62,7 @@ pub enum DuoOutcome {
 
 impl DuoOutcome {
     const ALL: [Self; 6] = [
-        Self::Sent,
+        Self::Redirected,
         Self::Allowed,
         Self::Denied,
         Self::Down,
@@ -67,7 +72,7 @@ impl DuoOutcome {
 
     fn as_str(self) -> &'static str {
         match self {
-            Self::Sent => "sent",
+            Self::Redirected => "sent",
             Self::Allowed => "allowed",
             Self::Denied => "denied",
             Self::Down => "down",
@@ -80,36 +85,38 @@ impl DuoOutcome {
 /// All outcomes of a check.
 const OUTCOMES: [&str; 6] = ["right", "wrong", "clock", "throttled", "off", "undecided"];
 
-fn outcome(shown: Shown) -> &'static str {
-    match shown {
-        Shown::Right | Shown::Pass | Shown::DayPass { .. } => "right",
-        Shown::Wrong => "wrong",
-        Shown::ClockOff(_) => "clock",
-        Shown::Throttled(_) => "throttled",
-        Shown::Off => "off",
-        Shown::NotNow => "undecided",
+fn outcome_label(verification: CodeVerification) -> &'static str {
+    match verification {
+        CodeVerification::Valid | CodeVerification::Pass | CodeVerification::BypassCode { .. } => {
+            "right"
+        }
+        CodeVerification::Wrong => "wrong",
+        CodeVerification::ClockOff(_) => "clock",
+        CodeVerification::Throttled(_) => "throttled",
+        CodeVerification::Off => "off",
+        CodeVerification::NotNow => "undecided",
     }
 }
 
 /// The counters; cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct Counters {
-    asked: IntCounterVec,
+pub(super) struct MfaMetrics {
+    prompts: IntCounterVec,
     checks: IntCounterVec,
-    registered: IntCounterVec,
-    changes: IntCounterVec,
+    enrollments: IntCounterVec,
+    updates: IntCounterVec,
     duo: IntCounterVec,
 }
 
-impl Counters {
+impl MfaMetrics {
     pub(super) fn register(registry: &Registry) -> prometheus::Result<Self> {
         let counter = |name, help, labels: &[&str]| {
             let counter = IntCounterVec::new(Opts::new(name, help), labels)?;
             registry.register(Box::new(counter.clone()))?;
             prometheus::Result::Ok(counter)
         };
-        let counters = Self {
-            asked: counter(
+        let metrics = Self {
+            prompts: counter(
                 "castor_factors_asked_total",
                 "Browser logins that required a second factor.",
                 &["outcome"],
@@ -119,12 +126,12 @@ impl Counters {
                 "Factor checks, including REST.",
                 &["kind", "outcome"],
             )?,
-            registered: counter(
+            enrollments: counter(
                 "castor_factors_registered_total",
                 "Enrolled TOTP apps (`code`) and security keys (`key`), excluding imports.",
                 &["kind"],
             )?,
-            changes: counter(
+            updates: counter(
                 "castor_factors_changes_total",
                 "Updates to a user's factors or wrong-code count.",
                 &["outcome"],
@@ -136,54 +143,56 @@ impl Counters {
             )?,
         };
         // A counter that begins with its first event has no rate for it.
-        for met in Met::ALL {
-            counters.asked.with_label_values(&[met.as_str()]);
+        for outcome in MfaPromptOutcome::ALL {
+            metrics.prompts.with_label_values(&[outcome.as_str()]);
         }
         for outcome in DuoOutcome::ALL {
-            counters.duo.with_label_values(&[outcome.as_str()]);
+            metrics.duo.with_label_values(&[outcome.as_str()]);
         }
-        let factors = Factor::OWN.map(|factor| factor.names().shown);
-        for what in factors
+        let factors = Factor::BUILT_IN.map(|factor| factor.names().label);
+        for kind in factors
             .into_iter()
-            .chain([RECOVERY, PASS, DAY_PASS, PASSKEY])
+            .chain([RECOVERY, ENROLLMENT_CODE, BYPASS_CODE, PASSKEY])
         {
             for outcome in OUTCOMES {
-                counters.checks.with_label_values(&[what, outcome]);
+                metrics.checks.with_label_values(&[kind, outcome]);
             }
         }
         for factor in factors {
-            counters.registered.with_label_values(&[factor]);
+            metrics.enrollments.with_label_values(&[factor]);
         }
         for outcome in ["saved", "no_quorum", "refused"] {
-            counters.changes.with_label_values(&[outcome]);
+            metrics.updates.with_label_values(&[outcome]);
         }
-        Ok(counters)
+        Ok(metrics)
     }
 
-    pub(super) fn met(&self, met: Met) {
-        self.asked.with_label_values(&[met.as_str()]).inc();
+    pub(super) fn count_prompt(&self, outcome: MfaPromptOutcome) {
+        self.prompts.with_label_values(&[outcome.as_str()]).inc();
     }
 
-    pub(super) fn duo(&self, outcome: DuoOutcome) {
+    pub(super) fn count_duo(&self, outcome: DuoOutcome) {
         self.duo.with_label_values(&[outcome.as_str()]).inc();
     }
 
-    pub(super) fn checked(&self, what: &str, shown: Shown) {
-        self.checks.with_label_values(&[what, outcome(shown)]).inc();
+    pub(super) fn count_verification(&self, kind: &str, verification: CodeVerification) {
+        self.checks
+            .with_label_values(&[kind, outcome_label(verification)])
+            .inc();
     }
 
-    pub(super) fn registered(&self, factor: &str, number: usize) {
-        let counter = self.registered.with_label_values(&[factor]);
-        counter.inc_by(number as u64);
+    pub(super) fn count_enrollments(&self, factor: &str, count: usize) {
+        let counter = self.enrollments.with_label_values(&[factor]);
+        counter.inc_by(count as u64);
     }
 
-    pub(super) fn changed(&self, result: Result<(), &ChangeRefusal>) {
+    pub(super) fn count_update(&self, result: Result<(), &DocumentChangeError>) {
         let outcome = match result {
             Ok(()) => "saved",
-            Err(ChangeRefusal::NotReady) => "no_quorum",
+            Err(DocumentChangeError::NotReady) => "no_quorum",
             Err(_) => "refused",
         };
-        self.changes.with_label_values(&[outcome]).inc();
+        self.updates.with_label_values(&[outcome]).inc();
     }
 }
 
@@ -192,38 +201,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_series_is_there_before_its_first_event() {
+    fn all_series_are_initialized() {
         let registry = Registry::new();
-        let counters = Counters::register(&registry).unwrap();
+        let metrics = MfaMetrics::register(&registry).unwrap();
         let series = || {
             let families = registry.gather();
             let all = families.iter().map(|family| family.get_metric().len());
             all.sum::<usize>()
         };
         let before = series();
-        for shown in [
-            Shown::Right,
-            Shown::Pass,
-            Shown::DayPass { until: 1 },
-            Shown::Wrong,
-            Shown::ClockOff(-2),
-            Shown::Throttled(1),
-            Shown::Off,
-            Shown::NotNow,
+        for verification in [
+            CodeVerification::Valid,
+            CodeVerification::Pass,
+            CodeVerification::BypassCode { until: 1 },
+            CodeVerification::Wrong,
+            CodeVerification::ClockOff(-2),
+            CodeVerification::Throttled(1),
+            CodeVerification::Off,
+            CodeVerification::NotNow,
         ] {
-            for what in ["code", "key", RECOVERY, PASS, DAY_PASS] {
-                counters.checked(what, shown);
+            for kind in ["code", "key", RECOVERY, ENROLLMENT_CODE, BYPASS_CODE] {
+                metrics.count_verification(kind, verification);
             }
         }
         for factor in ["code", "key"] {
-            counters.registered(factor, 1);
+            metrics.count_enrollments(factor, 1);
         }
         for result in [
             Ok(()),
-            Err(&ChangeRefusal::NotReady),
-            Err(&ChangeRefusal::Gone),
+            Err(&DocumentChangeError::NotReady),
+            Err(&DocumentChangeError::NotFound),
         ] {
-            counters.changed(result);
+            metrics.count_update(result);
         }
         assert_eq!(series(), before);
     }

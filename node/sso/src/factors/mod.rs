@@ -13,89 +13,89 @@
 //! | [`passkeys`] | keys that work without a password |
 //! | [`mod@guesses`] | the count of wrong codes |
 //! | [`operators`] | what operators do: look, reset, import |
-//! | [`day_pass`] | the pass for a day |
+//! | [`bypass_code`] | the pass for a day |
 //! | [`tokens`] | the list of hardware tokens |
 //! | [`upstream_roles`] | operators whom the help desk may not act on |
-//! | [`without_quorum`] | codes and passkeys while the MFA quorum is lost |
-//! | [`metrics`], [`mails`] | what is counted; mails to people |
+//! | [`quorum_override`] | codes and passkeys while the MFA quorum is lost |
+//! | [`metrics`], [`notifications`] | what is counted; mails to people |
 
+pub mod bypass_code;
 mod code_entry;
-pub mod day_pass;
-mod guesses;
 pub mod kinds;
-mod mails;
+mod lockout;
 pub mod metrics;
-mod namesakes;
+mod name_conflicts;
+mod notifications;
 pub mod operators;
-mod owners;
+mod ownership;
 mod passkeys;
+pub mod quorum_override;
 pub mod record;
 mod recovery;
 mod store;
 pub mod tokens;
 pub mod upstream_roles;
-pub mod without_quorum;
 
 use std::sync::Arc;
 
-use castor_documents::Id;
+use castor_documents::DocumentId;
 use prometheus::Registry;
 use tokio::sync::Semaphore;
 
-use crate::mail::Mail;
+use crate::mail::Mailer;
 use castor_authn::Throttle;
-use castor_cluster::documents::{ChangeRefusal, Documents, SECOND_FACTOR};
+use castor_cluster::documents::{DocumentChangeError, Documents, SECOND_FACTOR};
 use castor_cluster::tickets::Tickets;
 use castor_services::factors::Factor;
 use castor_user::UserName;
 use castor_util::boxed;
 use castor_util::clock::Rng;
-use kinds::duo::calls::HealthChecks;
-use metrics::{Counters, DuoOutcome, Met};
-use owners::{BINDING_MAX, Renumbered};
-use without_quorum::WithoutQuorum;
+use kinds::duo::client::DuoHealthChecks;
+use metrics::{DuoOutcome, MfaMetrics, MfaPromptOutcome};
+use ownership::{MAX_CONCURRENT_BINDINGS, RenumberingCache};
+use quorum_override::QuorumOverride;
 
-pub use owners::source_of;
-pub use owners::{NotMoved, Whose};
-pub use record::{Browser, Pass, Record};
+pub use ownership::account_source;
+pub use ownership::{MoveFactorsError, RecordOwnership};
+pub use record::{EnrollmentCode, MfaRecord, TrustedBrowser};
 
 /// The factors of all people; cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Factors {
+pub struct MfaManager {
     documents: Documents,
     tickets: Tickets,
     throttle: Throttle,
     rng: Rng,
-    counters: Counters,
-    mail: Option<Mail>,
-    renumbered: Renumbered,
-    handles: passkeys::Handles,
+    metrics: MfaMetrics,
+    mail: Option<Mailer>,
+    renumbering_cache: RenumberingCache,
+    handles: passkeys::SharedHandleIndex,
     /// Turns of those whose owners are being noted.
-    binding: Arc<Semaphore>,
-    duo_checks: Arc<HealthChecks>,
-    without_quorum: WithoutQuorum,
+    binding_permits: Arc<Semaphore>,
+    duo_checks: Arc<DuoHealthChecks>,
+    quorum_override: QuorumOverride,
 }
 
 /// Why nothing can be said about a person's factors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unreadable {
+pub enum MfaReadError {
     /// This node has yet to learn what the others know.
     #[error("this node has not synchronized with its peers yet")]
     NotReady,
     /// The document is sealed with a key that this node does not have, or damaged.
     #[error("the record of the second factors cannot be decrypted")]
-    Closed,
+    Undecryptable,
 }
 
 /// What became of a code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum CodeVerification {
     /// It is right, and was not used before.
-    Right,
+    Valid,
     /// It is the pass of the help desk: the person can set up a factor.
     Pass,
     /// It is the pass for a day, which stands for a factor until then, in milliseconds since 1970.
-    DayPass { until: u64 },
+    BypassCode { until: u64 },
     /// It is wrong, or was used before.
     Wrong,
     /// The clock of the phone is wrong by so many minutes; ahead if positive.
@@ -108,27 +108,27 @@ pub enum Shown {
     NotNow,
 }
 
-impl Shown {
+impl CodeVerification {
     /// When the bypass code ends, if it was one.
-    pub(crate) fn bypass_code_end(self) -> Option<u64> {
+    pub(crate) fn bypass_code_expiry(self) -> Option<u64> {
         match self {
-            Self::DayPass { until } => Some(until),
+            Self::BypassCode { until } => Some(until),
             _ => None,
         }
     }
 }
 
 /// The author of changes that nobody has asked for.
-const CASTOR: &str = "castor";
+const SYSTEM_AUTHOR: &str = "castor";
 
 /// Where a person's record is. The name itself stays out of the place, which is not sealed.
-fn place(person: &UserName) -> Id {
+fn record_id(user: &UserName) -> DocumentId {
     let mut hasher = blake3::Hasher::new_derive_key("castor 2026 second factor record v1");
-    hasher.update(person.key().as_bytes());
-    Id::new(SECOND_FACTOR, hasher.finalize().to_hex().as_str())
+    hasher.update(user.key().as_bytes());
+    DocumentId::new(SECOND_FACTOR, hasher.finalize().to_hex().as_str())
 }
 
-impl Factors {
+impl MfaManager {
     /// Keeps them in `documents`. Wrong codes count in `throttle`.
     ///
     /// # Errors
@@ -141,122 +141,127 @@ impl Factors {
         metrics: &Registry,
     ) -> prometheus::Result<Self> {
         Ok(Self {
-            without_quorum: WithoutQuorum::register(tickets.clone(), metrics)?,
+            quorum_override: QuorumOverride::register(tickets.clone(), metrics)?,
             documents,
             tickets,
             throttle,
             rng,
-            counters: Counters::register(metrics)?,
+            metrics: MfaMetrics::register(metrics)?,
             mail: None,
-            renumbered: Renumbered::default(),
-            handles: passkeys::Handles::default(),
-            binding: Arc::new(Semaphore::new(BINDING_MAX)),
+            renumbering_cache: RenumberingCache::default(),
+            handles: passkeys::SharedHandleIndex::default(),
+            binding_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_BINDINGS)),
             duo_checks: Arc::default(),
         })
     }
 
     /// Whether this node accepts codes and passkeys without the MFA quorum.
-    pub fn without_quorum(&self) -> &WithoutQuorum {
-        &self.without_quorum
+    pub fn quorum_override(&self) -> &QuorumOverride {
+        &self.quorum_override
     }
 
     /// Counts what a person meets at a sign-in.
-    pub fn count_met(&self, met: Met) {
-        self.counters.met(met);
+    pub fn count_prompt(&self, outcome: MfaPromptOutcome) {
+        self.metrics.count_prompt(outcome);
     }
 
     /// Counts a step of a sign-in with Duo.
     pub fn count_duo(&self, outcome: DuoOutcome) {
-        self.counters.duo(outcome);
+        self.metrics.count_duo(outcome);
     }
 
     /// Counts what somebody has shown, and what became of it.
-    fn count_shown(&self, what: &str, shown: Shown) {
-        self.counters.checked(what, shown);
+    fn count_verification(&self, kind: &str, verification: CodeVerification) {
+        self.metrics.count_verification(kind, verification);
     }
 
     /// Whether anybody's factors can change: `factors.voters` names nodes.
-    pub fn can_change(&self) -> bool {
+    pub fn is_writable(&self) -> bool {
         self.tickets.has_voters()
     }
 
     /// What a person has registered; an empty record for somebody without factors.
     ///
     /// # Errors
-    /// [`Unreadable`]: the person may have factors, so do not let them in without.
-    pub fn of(&self, person: &UserName) -> Result<Record, Unreadable> {
-        let (record, _) = self.read(&place(person))?;
-        Ok(record.unwrap_or_else(|| Record::of(person)))
+    /// [`MfaReadError`]: the person may have factors, so do not let them in without.
+    pub fn load_record(&self, user: &UserName) -> Result<MfaRecord, MfaReadError> {
+        let (record, _) = self.read(&record_id(user))?;
+        Ok(record.unwrap_or_else(|| MfaRecord::new(user)))
     }
 
     /// Whether a person needs more than the password to change their factors. So it is if nothing can be said about them.
-    pub fn guard(&self, person: &UserName) -> bool {
-        self.of(person).map_or(true, |record| record.is_guarded())
+    pub fn is_protected(&self, user: &UserName) -> bool {
+        self.load_record(user)
+            .map_or(true, |record| record.is_protected())
     }
 
     /// Changes a record in the name of `by`. `change` may run several times, and returns false to change nothing.
     /// Returns whether it has changed something.
     ///
     /// # Errors
-    /// [`ChangeRefusal`]
-    pub async fn change(
+    /// [`DocumentChangeError`]
+    pub async fn update(
         &self,
-        person: &UserName,
-        by: &str,
-        change: impl Fn(&mut Record) -> bool,
-    ) -> Result<bool, ChangeRefusal> {
-        let told = |record: &mut Record| match change(record) {
+        user: &UserName,
+        author: &str,
+        change: impl Fn(&mut MfaRecord) -> bool,
+    ) -> Result<bool, DocumentChangeError> {
+        let apply = |record: &mut MfaRecord| match change(record) {
             true => Ok(()),
             false => Err(()),
         };
-        let changed = self.revise(person, by, told).await?;
+        let changed = self.try_update(user, author, apply).await?;
         Ok(changed.is_ok())
     }
 
     /// The same for a change that can say why it changes nothing.
     ///
     /// # Errors
-    /// [`ChangeRefusal`]
-    pub async fn revise<T, E>(
+    /// [`DocumentChangeError`]
+    pub async fn try_update<T, E>(
         &self,
-        person: &UserName,
-        by: &str,
-        revise: impl Fn(&mut Record) -> Result<T, E>,
-    ) -> Result<Result<T, E>, ChangeRefusal> {
-        let named = |record: &mut Record| {
-            let is_by_user = by == person.as_str();
-            let is_free = record.person != *person && !record.is_in_use();
+        user: &UserName,
+        author: &str,
+        change: impl Fn(&mut MfaRecord) -> Result<T, E>,
+    ) -> Result<Result<T, E>, DocumentChangeError> {
+        let apply = |record: &mut MfaRecord| {
+            let is_by_user = author == user.as_str();
+            let is_free = record.user != *user && !record.is_in_use();
             record.is_self_enrolled &= !is_free;
             if is_by_user || is_free {
                 // An operator may have spelt the name in another way, and sessions are found by it.
-                person.clone_into(&mut record.person);
+                user.clone_into(&mut record.user);
             }
-            let number =
-                |record: &Record| Factor::OWN.map(|one| kinds::of(one).things(record).len());
-            let before = number(record);
-            let done = revise(record)?;
-            let after = number(record);
+            let count = |record: &MfaRecord| {
+                Factor::BUILT_IN
+                    .map(|factor| kinds::for_factor(factor).authenticators(record).len())
+            };
+            let before = count(record);
+            let value = change(record)?;
+            let after = count(record);
             record.is_self_enrolled |= is_by_user && after > before;
-            Ok((done, before, after))
+            Ok((value, before, after))
         };
-        let empty = || Record::of(person);
-        let revised = self.revise_kept(place(person), by, empty, named).await?;
-        Ok(revised.map(|(done, before, after)| {
-            for ((factor, before), after) in Factor::OWN.iter().zip(before).zip(after) {
-                let number = after.saturating_sub(before);
-                self.counters.registered(factor.names().shown, number);
+        let empty = || MfaRecord::new(user);
+        let result = self
+            .update_document(record_id(user), author, empty, apply)
+            .await?;
+        Ok(result.map(|(value, before, after)| {
+            for ((factor, before), after) in Factor::BUILT_IN.iter().zip(before).zip(after) {
+                let count = after.saturating_sub(before);
+                self.metrics.count_enrollments(factor.names().label, count);
             }
-            done
+            value
         }))
     }
 
     /// Forgets the remembered browsers of somebody who has a new password: the old one may have been stolen.
     #[boxed]
-    pub async fn forget_browsers(&self, person: &UserName) {
-        let forget = |record: &mut Record| !std::mem::take(&mut record.browsers).is_empty();
-        let has_none = |record: Record| record.browsers.is_empty();
-        if !self.of(person).is_ok_and(has_none)
-            && let Err(error) = self.change(person, CASTOR, forget).await
+    pub async fn revoke_trusted_browsers(&self, user: &UserName) {
+        let revoke = |record: &mut MfaRecord| !std::mem::take(&mut record.browsers).is_empty();
+        let has_none = |record: MfaRecord| record.browsers.is_empty();
+        if !self.load_record(user).is_ok_and(has_none)
+            && let Err(error) = self.update(user, SYSTEM_AUTHOR, revoke).await
         {
             tracing::warn!(%error, "remembered browsers could not be forgotten");
         }

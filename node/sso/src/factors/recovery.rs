@@ -1,63 +1,66 @@
 //! Codes that stand in for an app or key, each once: recovery codes, and the pass of the help desk.
 
-use castor_factors::recovery::{Code, CodeHash};
+use castor_factors::recovery::{CodeHash, RecoveryCode};
 
-use super::{Factors, Record, Shown};
-use castor_cluster::tickets::UsedOnce;
+use super::{CodeVerification, MfaManager, MfaRecord};
+use castor_cluster::tickets::SingleUseOutcome;
 use castor_user::UserName;
 
-impl Record {
+impl MfaRecord {
     /// Whether this is the pass of the help desk, and still good.
-    pub fn is_pass(&self, typed: &str, key: &[u8; 32], now_ms: u64) -> bool {
-        let hash = Code::read(typed).map(|code| code.hash(key));
-        let pass = self.pass.as_ref().filter(|pass| now_ms < pass.until);
-        pass.is_some_and(|pass| Some(&pass.hash) == hash.as_ref())
+    pub fn matches_enrollment_code(&self, input: &str, key: &[u8; 32], now_ms: u64) -> bool {
+        let hash = RecoveryCode::parse(input).map(|code| code.hash(key));
+        let stored = self
+            .enrollment_code
+            .as_ref()
+            .filter(|stored| now_ms < stored.until);
+        stored.is_some_and(|stored| Some(&stored.hash) == hash.as_ref())
     }
 
     /// The place of a recovery code.
-    pub fn recovery_code(&self, typed: &str, key: &[u8; 32]) -> Option<CodeHash> {
-        let hash = Code::read(typed)?.hash(key);
+    pub fn find_recovery_code(&self, input: &str, key: &[u8; 32]) -> Option<CodeHash> {
+        let hash = RecoveryCode::parse(input)?.hash(key);
         // All are compared, so that the time does not tell the place.
-        let same = self.recovery.iter().filter(|one| **one == hash);
-        same.fold(None, |_, one| Some(one.clone()))
+        let matches = self.recovery.iter().filter(|stored| **stored == hash);
+        matches.fold(None, |_, stored| Some(stored.clone()))
     }
 }
 
-impl Factors {
+impl MfaManager {
     /// The key under which the hashes of recovery codes are made. They stand in a sealed document, so the key only has to
     /// differ between people.
-    pub fn recovery_key(&self, person: &UserName) -> [u8; 32] {
-        blake3::derive_key("castor 2026 recovery code v1", person.key().as_bytes())
+    pub fn recovery_key(&self, user: &UserName) -> [u8; 32] {
+        blake3::derive_key("castor 2026 recovery code v1", user.key().as_bytes())
     }
 
     /// Uses up a recovery code.
-    pub(super) async fn check_recovery(
+    pub(super) async fn consume_recovery_code(
         &self,
-        record: &Record,
+        record: &MfaRecord,
         code: CodeHash,
-        attempt: &str,
-    ) -> Shown {
-        let Ok(what) = serde_json::to_vec(&code) else {
-            return Shown::NotNow;
+        attempt_id: &str,
+    ) -> CodeVerification {
+        let Ok(value) = serde_json::to_vec(&code) else {
+            return CodeVerification::NotNow;
         };
-        match self.use_up(&what, attempt).await {
-            UsedOnce::Won => {}
-            UsedOnce::Lost => return Shown::Wrong,
-            UsedOnce::Undecided => return Shown::NotNow,
+        match self.claim_once(&value, attempt_id).await {
+            SingleUseOutcome::Accepted => {}
+            SingleUseOutcome::Rejected => return CodeVerification::Wrong,
+            SingleUseOutcome::Undecided => return CodeVerification::NotNow,
         }
-        let remove = |record: &mut Record| {
+        let remove = |record: &mut MfaRecord| {
             let before = record.recovery.len();
-            record.recovery.retain(|one| *one != code);
+            record.recovery.retain(|stored| *stored != code);
             record.recovery.len() < before
         };
         match self
-            .change(&record.person, record.person.as_str(), remove)
+            .update(&record.user, record.user.as_str(), remove)
             .await
         {
-            Ok(_) => Shown::Right,
+            Ok(_) => CodeVerification::Valid,
             Err(error) => {
                 tracing::warn!(%error, "a recovery code could not be used up");
-                Shown::NotNow
+                CodeVerification::NotNow
             }
         }
     }

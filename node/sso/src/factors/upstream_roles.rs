@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
-use castor_documents::Id;
+use castor_documents::DocumentId;
 use serde::{Deserialize, Serialize};
 
-use super::{CASTOR, Factors, Unreadable, place};
-use castor_cluster::documents::ChangeRefusal;
+use super::{MfaManager, MfaReadError, SYSTEM_AUTHOR, record_id};
+use castor_cluster::documents::DocumentChangeError;
 use castor_user::UserName;
 
 /// For each IdP, the attributes and values of the last login that make the user an operator.
@@ -15,23 +15,24 @@ pub type UpstreamRoles = BTreeMap<String, Vec<(String, String)>>;
 
 /// A release that does not know this document reads it as a record without factors.
 #[derive(Serialize, Deserialize)]
-struct Document {
-    person: UserName,
+struct UpstreamRolesDocument {
+    #[serde(rename = "person")]
+    user: UserName,
     upstream_roles: UpstreamRoles,
 }
 
-fn place_of_roles(user: &UserName) -> Id {
-    let record = place(user);
-    Id::new(&record.kind, format!("{}-roles", record.key))
+fn roles_document_id(user: &UserName) -> DocumentId {
+    let record = record_id(user);
+    DocumentId::new(&record.kind, format!("{}-roles", record.key))
 }
 
-impl Factors {
+impl MfaManager {
     /// What is remembered of a user.
     ///
     /// # Errors
     /// This node cannot read it now.
-    pub fn upstream_roles(&self, user: &UserName) -> Result<UpstreamRoles, Unreadable> {
-        let (document, _) = self.read::<Document>(&place_of_roles(user))?;
+    pub fn upstream_roles(&self, user: &UserName) -> Result<UpstreamRoles, MfaReadError> {
+        let (document, _) = self.read::<UpstreamRolesDocument>(&roles_document_id(user))?;
         Ok(document
             .map(|document| document.upstream_roles)
             .unwrap_or_default())
@@ -40,13 +41,13 @@ impl Factors {
     /// Remembers what an IdP has granted at a login, in place of what it granted before.
     ///
     /// # Errors
-    /// [`ChangeRefusal`]
-    pub async fn remember_upstream_roles(
+    /// [`DocumentChangeError`]
+    pub async fn store_upstream_roles(
         &self,
         user: &UserName,
         provider: &str,
         granted: &[(String, String)],
-    ) -> Result<(), ChangeRefusal> {
+    ) -> Result<(), DocumentChangeError> {
         if self
             .upstream_roles(user)?
             .get(provider)
@@ -55,16 +56,16 @@ impl Factors {
         {
             return Ok(());
         }
-        let empty = || Document {
-            person: user.to_owned(),
+        let empty = || UpstreamRolesDocument {
+            user: user.to_owned(),
             upstream_roles: UpstreamRoles::new(),
         };
-        let revise = |document: &mut Document| {
+        let apply = |document: &mut UpstreamRolesDocument| {
             // *Security*: a user whose name differs in case must not make the help desk forget an operator.
-            if granted.is_empty() && document.person != *user {
+            if granted.is_empty() && document.user != *user {
                 return Ok(());
             }
-            user.clone_into(&mut document.person);
+            user.clone_into(&mut document.user);
             document
                 .upstream_roles
                 .insert(provider.to_owned(), granted.to_vec());
@@ -74,7 +75,7 @@ impl Factors {
             Ok::<_, Infallible>(())
         };
         let Ok(()) = self
-            .revise_kept(place_of_roles(user), CASTOR, empty, revise)
+            .update_document(roles_document_id(user), SYSTEM_AUTHOR, empty, apply)
             .await?;
         Ok(())
     }

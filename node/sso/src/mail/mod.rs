@@ -3,14 +3,14 @@
 //! Promises: nobody waits for a mail; an event makes one mail, and its failure has an audit event; a mail has no code, no pass,
 //! no link that signs in, and no text that a stranger has chosen. Without `mail.server` nothing happens.
 //!
-//! [`letter`] has what a mail says, [`queue`] the places where it waits, [`post`] takes it to the server, under the name that
-//! [`own_name`] finds. The caller decides
+//! [`content`] has what a mail says, [`queue`] the places where it waits, [`smtp`] takes it to the server, under the name that
+//! [`ehlo_name`] finds. The caller decides
 //! whether another node tells the person.
 
-mod letter;
-mod own_name;
-mod post;
+mod content;
+mod ehlo_name;
 mod queue;
+mod smtp;
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -22,24 +22,24 @@ use prometheus::{IntCounterVec, IntGauge, Opts, Registry};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
-use castor_authn::Chain;
+use castor_authn::AuthenticatorChain;
 use castor_cluster::tickets::Tickets;
-use castor_config::Live;
-use castor_ops::audit::{Action, Audit, Event};
+use castor_config::LiveConfig;
+use castor_ops::audit::{Audit, AuditAction, AuditEvent};
 use castor_user::UserName;
 use castor_util::boxed;
 use castor_util::clock::{self, Rng};
 use castor_web::Web;
-use castor_web::language::Tag;
+use castor_web::language::LocaleTag;
 
-pub use letter::What;
-use queue::{Full, Queue};
+pub use content::MfaEvent;
+use queue::{MailQueue, MailQueueFullError};
 
 /// Most connections to the server at the same time.
-const SENDING_MAX: usize = 4;
+const MAX_CONNECTIONS: usize = 4;
 /// How long to wait before each further attempt. A server that does not know the sender may want to be asked again after five
 /// minutes.
-pub const PAUSES: [Duration; 4] = [
+pub const RETRY_DELAYS: [Duration; 4] = [
     Duration::from_secs(10),
     Duration::from_secs(60),
     Duration::from_secs(300),
@@ -59,39 +59,39 @@ const OUTCOMES: [&str; 7] = [
 
 /// Something that a person has to know.
 #[derive(Clone, Debug)]
-pub struct Notice {
+pub struct MfaNotification {
     /// What has happened.
-    pub what: What,
+    pub event: MfaEvent,
     /// The person, as sessions name them.
-    pub person: UserName,
+    pub user: UserName,
     /// The attributes that the person signed in with; empty if somebody else did this.
     pub attributes: Vec<(String, Vec<String>)>,
     /// Where the person, or who pretends to be them, was at that time; `None` if somebody else did this.
-    pub origin: Option<Origin>,
+    pub origin: Option<NotificationOrigin>,
 }
 
 /// A request that has changed something.
 #[derive(Clone, Debug)]
-pub struct Origin {
+pub struct NotificationOrigin {
     /// Address of the client.
     pub address: Option<IpAddr>,
     /// What the browser says about itself.
-    pub agent: String,
+    pub user_agent: String,
     /// The languages of the browser, the preferred one first.
-    pub languages: Vec<Tag>,
+    pub languages: Vec<LocaleTag>,
     /// The id of the request.
-    pub request: String,
+    pub request_id: String,
 }
 
 /// What mail needs.
 #[derive(Debug)]
-pub struct Parts {
+pub struct MailerDependencies {
     /// The configuration in force.
-    pub config: Live,
+    pub config: LiveConfig,
     /// The texts.
     pub web: Arc<Web>,
     /// Finds the address of somebody who has not signed in.
-    pub people: Chain,
+    pub sources: AuthenticatorChain,
     /// Knows the date.
     pub tickets: Tickets,
     /// The audit record.
@@ -102,81 +102,81 @@ pub struct Parts {
 
 /// Why a mail did not reach the server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{says}")]
-pub struct NotSent {
+#[error("{message}")]
+pub struct SendMailError {
     /// For the audit record: it may have the address.
-    says: String,
-    cause: Cause,
+    message: String,
+    kind: SendFailureKind,
 }
 
 /// What a failure is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Cause {
+enum SendFailureKind {
     /// Another attempt may succeed, perhaps after somebody has mended something.
-    Passing,
+    Transient,
     /// Another attempt would have the same end.
-    Lasting,
+    Permanent,
     /// The same, because the server takes no mail for this address.
-    Recipient,
+    RecipientRejected,
     /// The whole mail was sent, and no answer came: another attempt may bring it twice.
-    Unsure,
+    Unconfirmed,
 }
 
-impl NotSent {
-    fn for_good(says: impl Into<String>) -> Self {
+impl SendMailError {
+    fn permanent(message: impl Into<String>) -> Self {
         Self {
-            says: says.into(),
-            cause: Cause::Lasting,
+            message: message.into(),
+            kind: SendFailureKind::Permanent,
         }
     }
 
-    fn for_now(says: impl Into<String>) -> Self {
+    fn transient(message: impl Into<String>) -> Self {
         Self {
-            says: says.into(),
-            cause: Cause::Passing,
+            message: message.into(),
+            kind: SendFailureKind::Transient,
         }
     }
 
-    fn for_this_address(says: impl Into<String>) -> Self {
+    fn recipient_rejected(message: impl Into<String>) -> Self {
         Self {
-            says: says.into(),
-            cause: Cause::Recipient,
+            message: message.into(),
+            kind: SendFailureKind::RecipientRejected,
         }
     }
 }
 
-struct Inner {
-    parts: Parts,
-    queue: Arc<Queue>,
-    sending: Semaphore,
+struct MailerInner {
+    deps: MailerDependencies,
+    queue: Arc<MailQueue>,
+    connections: Semaphore,
     /// When the node stops, the moment at which it waits no longer.
-    closing: watch::Sender<Option<Instant>>,
-    pauses: &'static [Duration],
-    notices: IntCounterVec,
+    shutdown: watch::Sender<Option<Instant>>,
+    retry_delays: &'static [Duration],
+    outcomes: IntCounterVec,
     queued: IntGauge,
 }
 
 /// Sends mail; cheap to clone.
 #[derive(Clone)]
-pub struct Mail(Arc<Inner>);
+pub struct Mailer(Arc<MailerInner>);
 
-impl std::fmt::Debug for Mail {
+impl std::fmt::Debug for Mailer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Mail")
+        f.write_str("Mailer")
     }
 }
 
-impl Mail {
+impl Mailer {
     /// Counts the mails in `registry`, and tries again after these pauses.
     ///
     /// # Errors
     /// A metric is registered already.
     pub fn new(
-        parts: Parts,
+        deps: MailerDependencies,
         registry: &Registry,
-        pauses: &'static [Duration],
+        retry_delays: &'static [Duration],
     ) -> prometheus::Result<Self> {
-        let notices = IntCounterVec::new(
+        let outcomes = IntCounterVec::new(
             Opts::new("castor_mail_notices_total", "MFA notifications."),
             &["outcome"],
         )?;
@@ -184,47 +184,51 @@ impl Mail {
             "castor_mail_notices_waiting",
             "Queued mails; at most 1,000.",
         )?;
-        registry.register(Box::new(notices.clone()))?;
+        registry.register(Box::new(outcomes.clone()))?;
         registry.register(Box::new(queued.clone()))?;
         // Starts each counter at 0, so that a rate can be computed from the first event on.
         for outcome in OUTCOMES {
-            notices.with_label_values(&[outcome]);
+            outcomes.with_label_values(&[outcome]);
         }
-        Ok(Self(Arc::new(Inner {
-            parts,
-            queue: Queue::new(),
-            sending: Semaphore::new(SENDING_MAX),
-            closing: watch::Sender::new(None),
-            pauses,
-            notices,
+        Ok(Self(Arc::new(MailerInner {
+            deps,
+            queue: MailQueue::new(),
+            connections: Semaphore::new(MAX_CONNECTIONS),
+            shutdown: watch::Sender::new(None),
+            retry_delays,
+            outcomes,
             queued,
         })))
     }
 
     /// Tells a person, unless `is_ours` says that another node does, or that there is no reason. Never waits.
-    pub fn tell(&self, mut notice: Notice, is_ours: impl Future<Output = bool> + Send + 'static) {
+    pub fn notify(
+        &self,
+        mut notification: MfaNotification,
+        should_send: impl Future<Output = bool> + Send + 'static,
+    ) {
         let inner = &self.0;
-        if inner.parts.config.load().mail.server.is_none() {
+        if inner.deps.config.load().mail.server.is_none() {
             return;
         }
-        let turn = match inner.queue.decide() {
-            Ok(turn) => turn,
-            Err(full) => return self.leave_out(&notice, full),
+        let permit = match inner.queue.begin_decision() {
+            Ok(permit) => permit,
+            Err(error) => return self.record_dropped(&notification, error),
         };
-        let (mail, when) = (self.clone(), inner.parts.tickets.date_now());
+        let (mailer, time_ms) = (self.clone(), inner.deps.tickets.date_now());
         tokio::spawn(async move {
-            if !is_ours.await {
+            if !should_send.await {
                 return;
             }
-            let place = mail.0.queue.enter(notice.person.as_str());
-            drop(turn);
-            match place {
-                Ok(_place) => {
-                    mail.0.queued.inc();
-                    mail.carry(&mut notice, when).await;
-                    mail.0.queued.dec();
+            let slot = mailer.0.queue.reserve(notification.user.as_str());
+            drop(permit);
+            match slot {
+                Ok(_slot) => {
+                    mailer.0.queued.inc();
+                    mailer.process(&mut notification, time_ms).await;
+                    mailer.0.queued.dec();
                 }
-                Err(full) => mail.leave_out(&notice, full),
+                Err(error) => mailer.record_dropped(&notification, error),
             }
         });
     }
@@ -234,155 +238,168 @@ impl Mail {
     /// # Errors
     /// Why the mail was not sent.
     #[boxed]
-    pub async fn try_out(&self, address: &str) -> Result<String, NotSent> {
+    pub async fn send_test(&self, address: &str) -> Result<String, SendMailError> {
         let to = address.parse::<Address>();
-        let to = to.map_err(|error| NotSent::for_good(format!("{address}: {error}")))?;
-        let config = self.0.parts.config.load_full();
+        let to = to.map_err(|error| SendMailError::permanent(format!("{address}: {error}")))?;
+        let config = self.0.deps.config.load_full();
         let server = config.mail.server.as_ref().ok_or_else(|| {
-            NotSent::for_good(
+            SendMailError::permanent(
                 "no mail server is configured: set mail.server and mail.from in castor.toml of \
                  this node",
             )
         })?;
-        let notice = Notice {
-            what: What::Test,
-            person: UserName::default(),
+        let notification = MfaNotification {
+            event: MfaEvent::Test,
+            user: UserName::default(),
             attributes: Vec::new(),
             origin: None,
         };
-        let message = self.write(&notice, to, self.0.parts.tickets.date_now())?;
-        post::send(&config, message).await?;
+        let message = self.compose(&notification, to, self.0.deps.tickets.date_now())?;
+        smtp::send(&config, message).await?;
         Ok(server.to_string())
     }
 
     /// Waits at most `limit` for the mails that are left. The audit record has those that the server does not take by then.
-    pub async fn finish(&self, limit: Duration) {
+    pub async fn drain(&self, timeout: Duration) {
         let inner = &self.0;
-        let end = clock::timer_now() + limit;
-        inner.closing.send_replace(Some(end));
+        let deadline = clock::timer_now() + timeout;
+        inner.shutdown.send_replace(Some(deadline));
         // A little longer, for the audit record.
-        let end = end + Duration::from_millis(200);
-        if !inner.queue.is_empty_by(end).await {
+        let deadline = deadline + Duration::from_millis(200);
+        if !inner.queue.wait_until_empty(deadline).await {
             // Log reference: logins/mail
             tracing::warn!("some people are not told what has happened to their second factors");
         }
     }
 
-    async fn carry(&self, notice: &mut Notice, when: u64) {
-        let Some(to) = self.address(notice).await else {
-            return self.note(notice, "no_address", "no address is known");
+    async fn process(&self, notification: &mut MfaNotification, time_ms: u64) {
+        let Some(to) = self.find_address(notification).await else {
+            return self.record_outcome(notification, "no_address", "no address is known");
         };
         let address = to.to_string();
-        let sent = match self.write(notice, to, when) {
+        let result = match self.compose(notification, to, time_ms) {
             Ok(message) => self.deliver(&message).await,
             Err(error) => Err(error),
         };
-        match sent {
-            Ok(()) => self.note(notice, "sent", &address),
+        match result {
+            Ok(()) => self.record_outcome(notification, "sent", &address),
             Err(error) => {
-                let outcome = match error.cause {
-                    Cause::Recipient => "refused",
-                    Cause::Passing | Cause::Lasting | Cause::Unsure => "failed",
+                let outcome = match error.kind {
+                    SendFailureKind::RecipientRejected => "refused",
+                    SendFailureKind::Transient
+                    | SendFailureKind::Permanent
+                    | SendFailureKind::Unconfirmed => "failed",
                 };
-                self.note(notice, outcome, &format!("{address}: {error}"));
+                self.record_outcome(notification, outcome, &format!("{address}: {error}"));
             }
         }
     }
 
     /// The address of a person: among the attributes of the session, or where the accounts are. The notice then has the
     /// attributes from there, since they also tell the language.
-    async fn address(&self, notice: &mut Notice) -> Option<Address> {
-        let parts = &self.0.parts;
-        let attribute = parts.config.load().mail.attribute.clone();
+    async fn find_address(&self, notification: &mut MfaNotification) -> Option<Address> {
+        let deps = &self.0.deps;
+        let attribute = deps.config.load().mail.attribute.clone();
         let find = |attributes: &[(String, Vec<String>)]| {
-            let value = value(attributes, &attribute)?;
+            let value = first_value(attributes, &attribute)?;
             value.trim().parse::<Address>().ok()
         };
-        if let Some(address) = find(&notice.attributes) {
+        if let Some(address) = find(&notification.attributes) {
             return Some(address);
         }
-        let (person, _) = parts.people.look_up(notice.person.as_str()).await?;
-        notice.attributes = person.attributes.into();
-        find(&notice.attributes)
+        let (user, _) = deps
+            .sources
+            .look_up_user(notification.user.as_str())
+            .await?;
+        notification.attributes = user.attributes.into();
+        find(&notification.attributes)
     }
 
-    fn write(&self, notice: &Notice, to: Address, when: u64) -> Result<Message, NotSent> {
-        let parts = &self.0.parts;
-        let config = parts.config.load();
-        let look = parts.web.look();
-        let languages = letter::languages(&config.mail, notice);
-        let letter = letter::write(&look, &languages, &config, notice, when);
-        let id = u128::from_be_bytes(parts.rng.bytes());
-        letter.seal(&config.mail, to, id, when)
+    fn compose(
+        &self,
+        notification: &MfaNotification,
+        to: Address,
+        time_ms: u64,
+    ) -> Result<Message, SendMailError> {
+        let deps = &self.0.deps;
+        let config = deps.config.load();
+        let renderer = deps.web.renderer();
+        let languages = content::languages(&config.mail, notification);
+        let content = content::render(&renderer, &languages, &config, notification, time_ms);
+        let id = u128::from_be_bytes(deps.rng.bytes());
+        content.into_message(&config.mail, to, id, time_ms)
     }
 
     /// Tries until the server takes the mail, or refuses it for good.
-    async fn deliver(&self, message: &Message) -> Result<(), NotSent> {
+    async fn deliver(&self, message: &Message) -> Result<(), SendMailError> {
         let inner = &self.0;
-        let mut pauses = inner.pauses.iter();
+        let mut retry_delays = inner.retry_delays.iter();
         let mut may_repeat = true;
         loop {
             let attempt = async {
-                let _turn = inner.sending.acquire().await;
-                let config = inner.parts.config.load_full();
-                post::send(&config, message.clone()).await
+                let _permit = inner.connections.acquire().await;
+                let config = inner.deps.config.load_full();
+                smtp::send(&config, message.clone()).await
             };
-            let sent = tokio::select! {
-                sent = attempt => sent,
-                () = self.closed() => Err(NotSent::for_good("the node stopped before the mail server accepted it")),
+            let result = tokio::select! {
+                result = attempt => result,
+                () = self.wait_for_shutdown_deadline() => Err(SendMailError::permanent("the node stopped before the mail server accepted it")),
             };
-            let error = match sent {
-                Err(error) if error.cause == Cause::Passing => error,
+            let error = match result {
+                Err(error) if error.kind == SendFailureKind::Transient => error,
                 // Once more, and no further: the person gets the mail twice at most.
-                Err(error) if error.cause == Cause::Unsure && std::mem::take(&mut may_repeat) => {
+                Err(error)
+                    if error.kind == SendFailureKind::Unconfirmed
+                        && std::mem::take(&mut may_repeat) =>
+                {
                     error
                 }
-                done => return done,
+                outcome => return outcome,
             };
-            let pause = match *inner.closing.borrow() {
-                None => pauses.next(),
+            let delay = match *inner.shutdown.borrow() {
+                None => retry_delays.next(),
                 Some(_) => None,
             };
-            let Some(pause) = pause else {
+            let Some(delay) = delay else {
                 return Err(error);
             };
-            inner.notices.with_label_values(&["retried"]).inc();
-            let mut closing = inner.closing.subscribe();
-            let stops = closing.wait_for(Option::is_some);
+            inner.outcomes.with_label_values(&["retried"]).inc();
+            let mut shutdown = inner.shutdown.subscribe();
+            let shutdown_started = shutdown.wait_for(Option::is_some);
             // The last attempt comes at once when the node stops.
-            let _ = tokio::time::timeout(*pause, stops).await;
+            let _ = tokio::time::timeout(*delay, shutdown_started).await;
         }
     }
 
     /// Ends when the node waits no longer.
-    async fn closed(&self) {
-        let mut closing = self.0.closing.subscribe();
-        let end = closing.wait_for(Option::is_some).await;
-        let end = end.ok().and_then(|end| *end);
-        match end {
-            Some(end) => tokio::time::sleep_until(end).await,
+    async fn wait_for_shutdown_deadline(&self) {
+        let mut shutdown = self.0.shutdown.subscribe();
+        let deadline = shutdown.wait_for(Option::is_some).await;
+        let deadline = deadline.ok().and_then(|deadline| *deadline);
+        match deadline {
+            Some(deadline) => tokio::time::sleep_until(deadline).await,
             None => std::future::pending().await,
         }
     }
 
     /// Records that a mail has no place to wait.
-    fn leave_out(&self, notice: &Notice, full: Full) {
-        let outcome = match full {
-            Full::Everywhere => "dropped",
-            Full::ForOne => "too_many",
+    fn record_dropped(&self, notification: &MfaNotification, error: MailQueueFullError) {
+        let outcome = match error {
+            MailQueueFullError::Total => "dropped",
+            MailQueueFullError::PerUser => "too_many",
         };
-        self.note(notice, outcome, &full.to_string());
+        self.record_outcome(notification, outcome, &error.to_string());
     }
 
     /// Records what became of a notice.
-    fn note(&self, notice: &Notice, outcome: &str, says: &str) {
+    fn record_outcome(&self, notification: &MfaNotification, outcome: &str, detail: &str) {
         let inner = &self.0;
-        inner.notices.with_label_values(&[outcome]).inc();
+        inner.outcomes.with_label_values(&[outcome]).inc();
         let action = match outcome {
-            "sent" => Action::PersonTold,
-            _ => Action::PersonNotTold,
+            "sent" => AuditAction::MfaMailSent,
+            _ => AuditAction::MfaMailFailed,
         };
-        if action == Action::PersonNotTold {
+        if action == AuditAction::MfaMailFailed {
             // Log reference: logins/mail | The SMTP server does not accept mail, or the user has no email address | See
             // [Email notifications](../operating/factors.md#email-notifications)
             tracing::warn!(
@@ -390,20 +407,20 @@ impl Mail {
                 "somebody is not told what has happened to their second factors; the audit log says who and why"
             );
         }
-        let origin = notice.origin.as_ref();
-        inner.parts.audit.record(&Event {
+        let origin = notification.origin.as_ref();
+        inner.deps.audit.record(&AuditEvent {
             action,
-            who: Some(notice.person.to_string()),
-            what: format!("{}: {says}", notice.what.word()),
+            who: Some(notification.user.to_string()),
+            what: format!("{}: {detail}", notification.event.audit_name()),
             client: origin.and_then(|origin| origin.address),
-            request: origin.map(|origin| origin.request.clone()),
+            request: origin.map(|origin| origin.request_id.clone()),
         });
     }
 }
 
 /// The first value of an attribute.
-fn value<'a>(attributes: &'a [(String, Vec<String>)], name: &str) -> Option<&'a str> {
+fn first_value<'a>(attributes: &'a [(String, Vec<String>)], name: &str) -> Option<&'a str> {
     let mut attributes = attributes.iter();
-    let (_, values) = attributes.find(|(known, _)| known.eq_ignore_ascii_case(name))?;
+    let (_, values) = attributes.find(|(key, _)| key.eq_ignore_ascii_case(name))?;
     values.first().map(String::as_str)
 }

@@ -11,92 +11,92 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 /// Most mails that wait for the server.
-const WAITING_MAX: u32 = 1_000;
+const MAX_QUEUED: u32 = 1_000;
 /// Most of them to one person.
-const TO_ONE_MAX: usize = 5;
+const MAX_QUEUED_PER_USER: usize = 5;
 /// Most notices of which the nodes decide at the same time whether they become a mail. That takes a moment.
-const DECIDING_MAX: u32 = 1_000;
+const MAX_UNDECIDED: u32 = 1_000;
 
 /// Why a mail cannot wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Full {
+pub(super) enum MailQueueFullError {
     /// For anybody.
     #[error("too many mails are waiting for the mail server")]
-    Everywhere,
+    Total,
     /// For this person.
-    #[error("{TO_ONE_MAX} other mails to this user are waiting for the mail server")]
-    ForOne,
+    #[error("{MAX_QUEUED_PER_USER} other mails to this user are waiting for the mail server")]
+    PerUser,
 }
 
 /// The places.
 #[derive(Debug)]
-pub(super) struct Queue {
-    deciding: Arc<Semaphore>,
-    waiting: Arc<Semaphore>,
+pub(super) struct MailQueue {
+    undecided: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     /// The number of places that somebody has.
-    people: Mutex<HashMap<UserKey, usize>>,
+    per_user: Mutex<HashMap<UserKey, usize>>,
 }
 
 /// The place of a mail, until it is dropped.
 #[derive(Debug)]
 pub(super) struct QueuedMail {
-    queue: Arc<Queue>,
-    person: UserKey,
+    queue: Arc<MailQueue>,
+    user: UserKey,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Queue {
+impl MailQueue {
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self {
-            deciding: Arc::new(Semaphore::new(DECIDING_MAX as usize)),
-            waiting: Arc::new(Semaphore::new(WAITING_MAX as usize)),
-            people: Mutex::default(),
+            undecided: Arc::new(Semaphore::new(MAX_UNDECIDED as usize)),
+            slots: Arc::new(Semaphore::new(MAX_QUEUED as usize)),
+            per_user: Mutex::default(),
         })
     }
 
     /// What a notice holds until it is decided whether it becomes a mail.
-    pub(super) fn decide(&self) -> Result<OwnedSemaphorePermit, Full> {
-        let turn = Arc::clone(&self.deciding).try_acquire_owned();
-        turn.map_err(|_| Full::Everywhere)
+    pub(super) fn begin_decision(&self) -> Result<OwnedSemaphorePermit, MailQueueFullError> {
+        let permit = Arc::clone(&self.undecided).try_acquire_owned();
+        permit.map_err(|_| MailQueueFullError::Total)
     }
 
     /// A place for a mail to this person.
-    pub(super) fn enter(self: &Arc<Self>, person: &str) -> Result<QueuedMail, Full> {
-        let person = UserKey::of(person);
-        let mut people = self.people.lock().unwrap_or_else(PoisonError::into_inner);
-        let taken = people.get(&person).copied().unwrap_or_default();
-        if taken >= TO_ONE_MAX {
-            return Err(Full::ForOne);
+    pub(super) fn reserve(self: &Arc<Self>, user: &str) -> Result<QueuedMail, MailQueueFullError> {
+        let user = UserKey::new(user);
+        let mut per_user = self.per_user.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = per_user.get(&user).copied().unwrap_or_default();
+        if count >= MAX_QUEUED_PER_USER {
+            return Err(MailQueueFullError::PerUser);
         }
-        let permit = Arc::clone(&self.waiting).try_acquire_owned();
-        let permit = permit.map_err(|_| Full::Everywhere)?;
-        people.insert(person.clone(), taken + 1);
+        let permit = Arc::clone(&self.slots).try_acquire_owned();
+        let permit = permit.map_err(|_| MailQueueFullError::Total)?;
+        per_user.insert(user.clone(), count + 1);
         Ok(QueuedMail {
             queue: Arc::clone(self),
-            person,
+            user,
             _permit: permit,
         })
     }
 
     /// Waits until nothing is left. Returns false if that takes longer than until `end`.
-    pub(super) async fn is_empty_by(&self, end: Instant) -> bool {
-        let all = async {
+    pub(super) async fn wait_until_empty(&self, deadline: Instant) -> bool {
+        let drained = async {
             // A notice that becomes a mail has its place before it gives this back.
-            drop(self.deciding.acquire_many(DECIDING_MAX).await);
-            drop(self.waiting.acquire_many(WAITING_MAX).await);
+            drop(self.undecided.acquire_many(MAX_UNDECIDED).await);
+            drop(self.slots.acquire_many(MAX_QUEUED).await);
         };
-        tokio::time::timeout_at(end, all).await.is_ok()
+        tokio::time::timeout_at(deadline, drained).await.is_ok()
     }
 }
 
 impl Drop for QueuedMail {
     fn drop(&mut self) {
-        let people = self.queue.people.lock();
-        let mut people = people.unwrap_or_else(PoisonError::into_inner);
-        if let Some(taken) = people.get_mut(&self.person) {
-            *taken -= 1;
-            if *taken == 0 {
-                people.remove(&self.person);
+        let per_user = self.queue.per_user.lock();
+        let mut per_user = per_user.unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = per_user.get_mut(&self.user) {
+            *count -= 1;
+            if *count == 0 {
+                per_user.remove(&self.user);
             }
         }
     }
@@ -107,26 +107,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_takes_the_places_of_others() {
-        let queue = Queue::new();
-        let enter = |person: &str| queue.enter(person);
-        let mut places: Vec<QueuedMail> = (0..TO_ONE_MAX).map(|_| enter("jane").unwrap()).collect();
-        assert_eq!(enter("Jane").unwrap_err(), Full::ForOne);
-        let other = enter("joe").unwrap();
-        places.pop();
-        places.push(enter("JANE").unwrap());
-        assert_eq!(enter("jane").unwrap_err(), Full::ForOne);
-        drop((places, other));
-        assert!(queue.people.lock().unwrap().is_empty());
+    fn one_user_cannot_fill_the_queue() {
+        let queue = MailQueue::new();
+        let reserve = |user: &str| queue.reserve(user);
+        let mut slots: Vec<QueuedMail> = (0..MAX_QUEUED_PER_USER)
+            .map(|_| reserve("jane").unwrap())
+            .collect();
+        assert_eq!(reserve("Jane").unwrap_err(), MailQueueFullError::PerUser);
+        let other = reserve("joe").unwrap();
+        slots.pop();
+        slots.push(reserve("JANE").unwrap());
+        assert_eq!(reserve("jane").unwrap_err(), MailQueueFullError::PerUser);
+        drop((slots, other));
+        assert!(queue.per_user.lock().unwrap().is_empty());
     }
 
     #[test]
-    fn the_places_have_an_end() {
-        let queue = Queue::new();
-        let enter = |number: u32| queue.enter(&format!("user{number}"));
-        let places: Vec<QueuedMail> = (0..WAITING_MAX).map(|one| enter(one).unwrap()).collect();
-        assert_eq!(enter(WAITING_MAX).unwrap_err(), Full::Everywhere);
-        drop(places);
-        enter(0).unwrap();
+    fn queue_is_bounded() {
+        let queue = MailQueue::new();
+        let reserve = |number: u32| queue.reserve(&format!("user{number}"));
+        let slots: Vec<QueuedMail> = (0..MAX_QUEUED)
+            .map(|number| reserve(number).unwrap())
+            .collect();
+        assert_eq!(reserve(MAX_QUEUED).unwrap_err(), MailQueueFullError::Total);
+        drop(slots);
+        reserve(0).unwrap();
     }
 }

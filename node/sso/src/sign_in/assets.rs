@@ -13,8 +13,9 @@ use super::request::ClientInfo;
 use castor_web::headers;
 
 /// The URL of an asset contains the digest of its content, so the content behind a URL never changes.
-const FOR_EVER: HeaderValue = HeaderValue::from_static("public, max-age=31536000, immutable");
-pub(crate) const ASK_AGAIN: HeaderValue = HeaderValue::from_static("no-cache");
+const CACHE_IMMUTABLE: HeaderValue =
+    HeaderValue::from_static("public, max-age=31536000, immutable");
+pub(crate) const CACHE_REVALIDATE: HeaderValue = HeaderValue::from_static("no-cache");
 
 /// Serves an asset. A node that is not ready does so too, for the page that says this.
 pub async fn get(
@@ -24,39 +25,43 @@ pub async fn get(
     RawQuery(query): RawQuery,
     request: HeaderMap,
 ) -> Response {
-    let look = sso.web.look();
+    let renderer = sso.web.renderer();
     let mut response = Response::new(Body::empty());
-    let Some(asset) = look.assets.find(&name) else {
+    let Some(asset) = renderer.assets.find(&name) else {
         *response.status_mut() = StatusCode::NOT_FOUND;
         return response;
     };
-    let tag = format!("\"{}\"", asset.digest);
-    let current = query.as_deref().and_then(|q| q.strip_prefix("v=")) == Some(&asset.digest);
-    if knows(&request, &tag) {
+    let etag = format!("\"{}\"", asset.digest);
+    let is_current = query.as_deref().and_then(|q| q.strip_prefix("v=")) == Some(&asset.digest);
+    if matches_etag(&request, &etag) {
         *response.status_mut() = StatusCode::NOT_MODIFIED;
     } else {
         *response.body_mut() = Body::from(asset.content.clone());
     }
-    let out = response.headers_mut();
-    out.insert(
+    let response_headers = response.headers_mut();
+    response_headers.insert(
         header::CONTENT_TYPE,
         HeaderValue::from_static(asset.media_type),
     );
-    out.insert(
+    response_headers.insert(
         header::CACHE_CONTROL,
-        if current { FOR_EVER } else { ASK_AGAIN },
+        if is_current {
+            CACHE_IMMUTABLE
+        } else {
+            CACHE_REVALIDATE
+        },
     );
-    if let Ok(tag) = HeaderValue::try_from(tag) {
-        out.insert(header::ETAG, tag);
+    if let Ok(etag) = HeaderValue::try_from(etag) {
+        response_headers.insert(header::ETAG, etag);
     }
-    headers::of_asset(out, client.https);
+    headers::add_asset_headers(response_headers, client.https);
     response
 }
 
 /// Whether the client has what this tag stands for.
-pub(crate) fn knows(request: &HeaderMap, tag: &str) -> bool {
+pub(crate) fn matches_etag(request: &HeaderMap, etag: &str) -> bool {
     request.get_all(header::IF_NONE_MATCH).iter().any(|value| {
         let tags = value.to_str().unwrap_or_default();
-        tags.split(',').any(|one| one.trim() == tag)
+        tags.split(',').any(|candidate| candidate.trim() == etag)
     })
 }

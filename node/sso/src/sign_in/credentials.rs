@@ -3,18 +3,18 @@
 use zeroize::Zeroizing;
 
 use super::gate::{self, LoginStart};
-use super::hand_back::Dependency;
+use super::hand_back::ExternalDependency;
 use super::request::RequestContext;
 use castor_authn::attributes::IncompleteSource;
-use castor_authn::credential::{CredentialError, PASSWORD_MAX};
-use castor_authn::throttle::Attempt;
+use castor_authn::credential::{CredentialError, MAX_PASSWORD_BYTES};
+use castor_authn::throttle::ThrottleAttempt;
 use castor_authn::{
-    AccountDetails, Admitted, Credential, Decision, ExpiryWarning, NewPassword, PasswordViolation,
-    Rejection, Throttled,
+    AccountDetails, ActiveAccount, AuthnOutcome, AuthnRejection, ExpiryWarning,
+    PasswordChangeOutcome, PasswordCredential, PasswordViolation, Throttled,
 };
-use castor_ops::audit::{Action, Reason, Why};
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_user::{Account, AccountId, User};
-use castor_web::pages::AccountState;
+use castor_web::pages::AccountProblem;
 
 /// The result of a check of credentials.
 #[expect(
@@ -34,9 +34,9 @@ pub(crate) enum CredentialResult {
     /// No handler accepts the credentials, or they are malformed.
     Rejected,
     /// The credentials are right, but something is wrong with the account.
-    Account {
+    AccountUnusable {
         /// The problem.
-        rejection: Rejection,
+        rejection: AuthnRejection,
         /// Whether a new password solves the problem, and can be set here.
         can_change: bool,
     },
@@ -45,84 +45,93 @@ pub(crate) enum CredentialResult {
     /// Too many sign-ins have failed, so the password was not checked.
     Throttled(Throttled),
     /// No decision is possible now.
-    NotNow,
+    Unavailable,
 }
 
 impl RequestContext<'_> {
     /// Checks a user name and a password for the application `at`, and records the result.
-    pub(crate) async fn judge_credentials(
+    pub(crate) async fn verify_credentials(
         &self,
         username: &str,
         password: &str,
-        at: Option<&str>,
+        service: Option<&str>,
     ) -> CredentialResult {
-        if self.has_failed(Dependency::Password) || self.has_failed(Dependency::Hook) {
-            return CredentialResult::NotNow;
+        if self.has_failed(ExternalDependency::Password)
+            || self.has_failed(ExternalDependency::Hook)
+        {
+            return CredentialResult::Unavailable;
         }
 
-        let began = self.sso.tickets.now();
-        let typed = Credential::typed(username, password, &self.sso.config.load().authn);
-        let credential = match typed {
+        let started_at = self.sso.tickets.now();
+        let parsed =
+            PasswordCredential::from_input(username, password, &self.sso.config.load().authn);
+        let credential = match parsed {
             Ok(credential) => credential,
             Err(CredentialError::Missing) => return CredentialResult::Missing,
             Err(CredentialError::TooLong | CredentialError::Malformed) => {
-                self.record_malformed(at);
+                self.record_malformed(service);
                 return CredentialResult::Rejected;
             }
         };
         let username = credential.username();
-        let revoked = gate::find_revocation(&self.sso.replica, username);
-        let attempt = match self.admitted(username, at).await {
+        let revoked_at = gate::find_revocation(&self.sso.replica, username);
+        let attempt = match self.check_throttle(username, service).await {
             Ok(attempt) => attempt,
             Err(throttled) => return CredentialResult::Throttled(throttled),
         };
-        self.audit(Action::AuthenticationEventTriggered, None, "password");
+        self.audit(AuditAction::AuthenticationEventTriggered, None, "password");
         match self.sso.authn.authenticate(&credential).await {
-            Decision::Accepted {
+            AuthnOutcome::Accepted {
                 principal,
                 handler,
-                notice,
-                without,
-                identity,
-                password,
+                expiry_warning,
+                incomplete_sources,
+                account_id,
+                password_version,
             } => {
-                let start = LoginStart::new(&self.sso.replica, &principal.name, began, password)
-                    .revocable_after(began.max(revoked));
-                self.sso.throttle.learn(username);
-                attempt.accepted().await;
-                let principal = self.accept_account(principal, identity, handler, without);
+                let start = LoginStart::new(
+                    &self.sso.replica,
+                    &principal.name,
+                    started_at,
+                    password_version,
+                )
+                .revocable_after(started_at.max(revoked_at));
+                self.sso.throttle.remember_name(username);
+                attempt.record_success().await;
+                let principal =
+                    self.accept_account(principal, account_id, handler, incomplete_sources);
                 CredentialResult::Accepted {
                     principal,
                     handler,
-                    notice,
+                    notice: expiry_warning,
                     start,
                 }
             }
-            Decision::Rejected(rejection) => {
+            AuthnOutcome::Rejected(rejection) => {
                 // Counts before the answer, so that no client can try again before its failure counts.
-                attempt.failed().await;
-                self.record_refusal(username, rejection, at).await;
+                attempt.record_failure().await;
+                self.record_refusal(username, rejection, service).await;
                 CredentialResult::Rejected
             }
-            Decision::Told {
+            AuthnOutcome::Restricted {
                 rejection,
                 can_change,
             } => {
                 // The lock can be reported before the password is checked, so it counts as a failure.
-                if rejection == Rejection::Locked {
-                    attempt.failed().await;
+                if rejection == AuthnRejection::Locked {
+                    attempt.record_failure().await;
                 } else {
-                    attempt.accepted().await;
+                    attempt.record_success().await;
                 }
-                self.record_refusal(username, rejection, at).await;
-                CredentialResult::Account {
+                self.record_refusal(username, rejection, service).await;
+                CredentialResult::AccountUnusable {
                     rejection,
                     can_change,
                 }
             }
-            Decision::NotNow(cause) => {
-                self.record_not_now(username, at, &cause).await;
-                CredentialResult::NotNow
+            AuthnOutcome::Unavailable(cause) => {
+                self.record_unavailable(username, service, &cause).await;
+                CredentialResult::Unavailable
             }
         }
     }
@@ -131,192 +140,217 @@ impl RequestContext<'_> {
     fn accept_account(
         &self,
         principal: Account,
-        identity: AccountId,
+        account_id: AccountId,
         handler: &'static str,
-        without: Vec<IncompleteSource>,
+        incomplete_sources: Vec<IncompleteSource>,
     ) -> User {
         let details = AccountDetails {
-            identity,
+            account_id,
             ..AccountDetails::default()
         };
-        let account = Admitted {
+        let account = ActiveAccount {
             principal,
             details,
             handler,
-            without,
+            incomplete_sources,
         };
-        let mut what = format!("{}: accepted", account.handler);
-        if !account.without.is_empty() {
-            let names: Vec<&str> = account.without.iter().map(|source| source.name).collect();
-            what.push_str(&format!(", without attributes of {}", names.join(", ")));
+        let mut message = format!("{}: accepted", account.handler);
+        if !account.incomplete_sources.is_empty() {
+            let names: Vec<&str> = account
+                .incomplete_sources
+                .iter()
+                .map(|source| source.name)
+                .collect();
+            message.push_str(&format!(", without attributes of {}", names.join(", ")));
         }
         self.audit(
-            Action::AuthenticationSuccess,
+            AuditAction::AuthenticationSuccess,
             Some(account.principal.name.as_str()),
-            what,
+            message,
         );
         let mut principal = gate::to_principal(account);
         gate::fit_into_session(self.sso, &mut principal);
         principal
     }
 
-    fn record_malformed(&self, at: Option<&str>) {
-        self.audit(Action::AuthenticationEventTriggered, None, "password");
-        let what = "malformed user name or password";
-        let why = Why::new(Reason::MalformedCredentials, at);
-        self.audit_refusal(Action::AuthenticationFailed, None, what, why);
+    fn record_malformed(&self, service: Option<&str>) {
+        self.audit(AuditAction::AuthenticationEventTriggered, None, "password");
+        let message = "malformed user name or password";
+        let details = RefusalDetails::new(RefusalReason::MalformedCredentials, service);
+        self.audit_refusal(AuditAction::AuthenticationFailed, None, message, details);
     }
 
-    async fn record_not_now(&self, username: &str, at: Option<&str>, cause: &str) {
-        self.record_failure(Dependency::Password).await;
-        let why = Why::new(Reason::NotNow, at).saying(cause);
-        let who = self.sso.throttle.shown(username).await;
+    async fn record_unavailable(&self, username: &str, service: Option<&str>, cause: &str) {
+        self.record_failure(ExternalDependency::Password).await;
+        let details = RefusalDetails::new(RefusalReason::Unavailable, service).with_detail(cause);
+        let audit_name = self.sso.throttle.loggable_name(username).await;
         self.audit_refusal(
-            Action::AuthenticationFailed,
-            Some(&who),
+            AuditAction::AuthenticationFailed,
+            Some(&audit_name),
             "not checked: a directory does not answer, or too many sign-ins are waiting",
-            why,
+            details,
         );
     }
 
     /// Records a refusal. A problem with the account also has an event of its own.
-    async fn record_refusal(&self, username: &str, rejection: Rejection, at: Option<&str>) {
-        if rejection != Rejection::UnknownUser {
-            self.sso.throttle.learn(username);
+    async fn record_refusal(
+        &self,
+        username: &str,
+        rejection: AuthnRejection,
+        service: Option<&str>,
+    ) {
+        if rejection != AuthnRejection::UnknownUser {
+            self.sso.throttle.remember_name(username);
         }
-        let who = self.sso.throttle.shown(username).await;
+        let audit_name = self.sso.throttle.loggable_name(username).await;
         // *Security*: looked up for every name alike, so that the time does not tell who is known.
-        let is_missing = self.sso.authn.misses(username);
+        let is_missing = self.sso.authn.is_bulk_removed(username);
         let reason = match rejection {
-            Rejection::UnknownUser if is_missing => Reason::Missing,
-            other => reason_of(other),
+            AuthnRejection::UnknownUser if is_missing => RefusalReason::MissingFromUsersFile,
+            other => audit_reason(other),
         };
-        let (what, why) = (rejection.as_str(), Why::new(reason, at));
-        self.audit_refusal(Action::AuthenticationFailed, Some(&who), what, why);
+        let (message, details) = (rejection.as_str(), RefusalDetails::new(reason, service));
+        self.audit_refusal(
+            AuditAction::AuthenticationFailed,
+            Some(&audit_name),
+            message,
+            details,
+        );
         let action = match rejection {
-            Rejection::PasswordExpired => Action::PasswordExpired,
-            Rejection::MustChange => Action::PasswordMustChange,
-            Rejection::AccountEnded => Action::AccountEnded,
-            Rejection::Disabled
-            | Rejection::NoPassword
-            | Rejection::UnreadableHash
-            | Rejection::NotAllowed => Action::AccountDisabled,
-            Rejection::Locked => Action::AccountLocked,
-            Rejection::OutsideHours => Action::AccountOutsideHours,
-            Rejection::NotHere => Action::AccountNotHere,
-            Rejection::WrongPassword | Rejection::UnknownUser | Rejection::Ambiguous => return,
+            AuthnRejection::PasswordExpired => AuditAction::PasswordExpired,
+            AuthnRejection::MustChange => AuditAction::PasswordMustChange,
+            AuthnRejection::AccountExpired => AuditAction::AccountExpired,
+            AuthnRejection::Disabled
+            | AuthnRejection::NoPassword
+            | AuthnRejection::UnreadableHash
+            | AuthnRejection::NotAllowed => AuditAction::AccountDisabled,
+            AuthnRejection::Locked => AuditAction::AccountLocked,
+            AuthnRejection::OutsideHours => AuditAction::AccountOutsideHours,
+            AuthnRejection::InvalidWorkstation => AuditAction::AccountWrongLocation,
+            AuthnRejection::WrongPassword
+            | AuthnRejection::UnknownUser
+            | AuthnRejection::Ambiguous => return,
         };
-        self.audit(action, Some(&who), "sign-in");
+        self.audit(action, Some(&audit_name), "sign-in");
     }
 
     /// Changes a password, with the throttle and the audit events of a sign-in. An attacker therefore gets no
     /// additional guesses here.
-    pub(crate) async fn judge_new_password(
+    pub(crate) async fn change_password(
         &self,
         username: &str,
         old: &str,
         new: &Zeroizing<String>,
-    ) -> Result<NewPassword, Throttled> {
-        let typed = Credential::typed(username, old, &self.sso.config.load().authn);
-        let Ok(credential) = typed else {
-            return Ok(NewPassword::Refused);
+    ) -> Result<PasswordChangeOutcome, Throttled> {
+        let parsed = PasswordCredential::from_input(username, old, &self.sso.config.load().authn);
+        let Ok(credential) = parsed else {
+            return Ok(PasswordChangeOutcome::Rejected);
         };
-        if let Some(weakness) = weakness_of(old, new) {
-            return Ok(NewPassword::NotGood(weakness));
+        if let Some(violation) = find_password_violation(old, new) {
+            return Ok(PasswordChangeOutcome::PolicyViolation(violation));
         }
         let username = credential.username();
-        let attempt = self.admitted(username, None).await?;
-        let changed = self.sso.authn.change_password(&credential, new).await;
-        match changed {
-            NewPassword::Taken => {
-                self.sso.throttle.learn(username);
-                attempt.accepted().await;
+        let attempt = self.check_throttle(username, None).await?;
+        let outcome = self.sso.authn.change_password(&credential, new).await;
+        match outcome {
+            PasswordChangeOutcome::Changed => {
+                self.sso.throttle.remember_name(username);
+                attempt.record_success().await;
                 self.audit(
-                    Action::PasswordChanged,
+                    AuditAction::PasswordChanged,
                     Some(username),
                     "at the sign-in page",
                 );
             }
-            NewPassword::Refused => {
-                attempt.failed().await;
-                let who = self.sso.throttle.shown(username).await;
+            PasswordChangeOutcome::Rejected => {
+                attempt.record_failure().await;
+                let audit_name = self.sso.throttle.loggable_name(username).await;
                 self.audit(
-                    Action::PasswordNotChanged,
-                    Some(&who),
+                    AuditAction::PasswordNotChanged,
+                    Some(&audit_name),
                     "the old password is refused",
                 );
             }
-            NewPassword::NotGood(weakness) => {
-                let who = self.sso.throttle.shown(username).await;
-                let what = format!("{weakness:?}");
-                self.audit(Action::PasswordNotChanged, Some(&who), what);
+            PasswordChangeOutcome::PolicyViolation(violation) => {
+                let audit_name = self.sso.throttle.loggable_name(username).await;
+                let message = format!("{violation:?}");
+                self.audit(AuditAction::PasswordNotChanged, Some(&audit_name), message);
             }
             // The old password was right.
-            NewPassword::NotHere => attempt.accepted().await,
-            NewPassword::NotNow => {}
+            PasswordChangeOutcome::Unsupported => attempt.record_success().await,
+            PasswordChangeOutcome::Unavailable => {}
         }
-        Ok(changed)
+        Ok(outcome)
     }
 
     /// Allows an attempt unless too many have failed.
-    async fn admitted(&self, username: &str, at: Option<&str>) -> Result<Attempt, Throttled> {
-        let admitted = self
+    async fn check_throttle(
+        &self,
+        username: &str,
+        service: Option<&str>,
+    ) -> Result<ThrottleAttempt, Throttled> {
+        let result = self
             .sso
             .throttle
-            .admit(username, self.client.client.address);
-        if let Err(throttled) = &admitted {
-            let who = self.sso.throttle.shown(username).await;
-            let (by, seconds) = (throttled.by.as_str(), throttled.seconds);
-            let what = format!("by {by}, for {seconds} s");
-            let why = Why::new(Reason::Throttled, at);
-            self.audit_refusal(Action::ThrottledLoginAttempt, Some(&who), what, why);
+            .begin_login_attempt(username, self.client.client.address);
+        if let Err(throttled) = &result {
+            let audit_name = self.sso.throttle.loggable_name(username).await;
+            let (limit, seconds) = (throttled.scope.as_str(), throttled.seconds);
+            let message = format!("by {limit}, for {seconds} s");
+            let details = RefusalDetails::new(RefusalReason::Throttled, service);
+            self.audit_refusal(
+                AuditAction::ThrottledLoginAttempt,
+                Some(&audit_name),
+                message,
+                details,
+            );
         }
-        admitted
+        result
     }
 }
 
 /// What the page says about the state of an account.
-pub(super) fn state_of(rejection: Rejection) -> AccountState {
+pub(super) fn account_state(rejection: AuthnRejection) -> AccountProblem {
     match rejection {
-        Rejection::PasswordExpired => AccountState::PasswordExpired,
-        Rejection::MustChange => AccountState::MustChange,
-        Rejection::AccountEnded => AccountState::Ended,
-        Rejection::Locked => AccountState::Locked,
-        Rejection::OutsideHours => AccountState::OutsideHours,
-        Rejection::NotHere => AccountState::NotHere,
-        Rejection::Disabled
-        | Rejection::NoPassword
-        | Rejection::UnreadableHash
-        | Rejection::NotAllowed
-        | Rejection::WrongPassword
-        | Rejection::UnknownUser
-        | Rejection::Ambiguous => AccountState::Disabled,
+        AuthnRejection::PasswordExpired => AccountProblem::PasswordExpired,
+        AuthnRejection::MustChange => AccountProblem::MustChange,
+        AuthnRejection::AccountExpired => AccountProblem::Expired,
+        AuthnRejection::Locked => AccountProblem::Locked,
+        AuthnRejection::OutsideHours => AccountProblem::OutsideHours,
+        AuthnRejection::InvalidWorkstation => AccountProblem::WorkstationRestricted,
+        AuthnRejection::Disabled
+        | AuthnRejection::NoPassword
+        | AuthnRejection::UnreadableHash
+        | AuthnRejection::NotAllowed
+        | AuthnRejection::WrongPassword
+        | AuthnRejection::UnknownUser
+        | AuthnRejection::Ambiguous => AccountProblem::Disabled,
     }
 }
 
-pub(super) fn reason_of(rejection: Rejection) -> Reason {
+pub(super) fn audit_reason(rejection: AuthnRejection) -> RefusalReason {
     match rejection {
-        Rejection::WrongPassword => Reason::WrongPassword,
-        Rejection::UnknownUser => Reason::UnknownUser,
-        Rejection::Disabled => Reason::Disabled,
-        Rejection::PasswordExpired => Reason::PasswordExpired,
-        Rejection::MustChange => Reason::MustChange,
-        Rejection::AccountEnded => Reason::AccountEnded,
-        Rejection::Locked => Reason::Locked,
-        Rejection::OutsideHours => Reason::OutsideHours,
-        Rejection::NotHere => Reason::NotHere,
-        Rejection::Ambiguous => Reason::Ambiguous,
-        Rejection::NoPassword => Reason::NoPassword,
-        Rejection::UnreadableHash => Reason::UnreadableHash,
-        Rejection::NotAllowed => Reason::NotAllowed,
+        AuthnRejection::WrongPassword => RefusalReason::WrongPassword,
+        AuthnRejection::UnknownUser => RefusalReason::UnknownUser,
+        AuthnRejection::Disabled => RefusalReason::Disabled,
+        AuthnRejection::PasswordExpired => RefusalReason::PasswordExpired,
+        AuthnRejection::MustChange => RefusalReason::MustChange,
+        AuthnRejection::AccountExpired => RefusalReason::AccountExpired,
+        AuthnRejection::Locked => RefusalReason::Locked,
+        AuthnRejection::OutsideHours => RefusalReason::OutsideHours,
+        AuthnRejection::InvalidWorkstation => RefusalReason::WrongLocation,
+        AuthnRejection::Ambiguous => RefusalReason::Ambiguous,
+        AuthnRejection::NoPassword => RefusalReason::NoPassword,
+        AuthnRejection::UnreadableHash => RefusalReason::UnreadableHash,
+        AuthnRejection::NotAllowed => RefusalReason::NotAllowed,
     }
 }
 
 /// Problems with a new password that can be found without a handler.
-fn weakness_of(old: &str, new: &str) -> Option<PasswordViolation> {
+fn find_password_violation(old: &str, new: &str) -> Option<PasswordViolation> {
     if new.is_empty() {
         Some(PasswordViolation::TooShort)
-    } else if new.len() > PASSWORD_MAX {
+    } else if new.len() > MAX_PASSWORD_BYTES {
         Some(PasswordViolation::TooLong)
     } else if new == old {
         Some(PasswordViolation::UsedBefore)

@@ -3,66 +3,88 @@
 use http::header;
 
 use super::request::RequestContext;
-use crate::factors::{Record, Shown};
-use crate::mail::{Notice, Origin, What};
+use crate::factors::{CodeVerification, MfaRecord};
+use crate::mail::{MfaEvent, MfaNotification, NotificationOrigin};
 use castor_user::UserName;
 
 /// Most letters of what a browser says about itself that are looked at.
-const AGENT_MAX: usize = 500;
+const MAX_USER_AGENT_CHARS: usize = 500;
 
 /// Attributes, each with its values.
 type Attributes = [(String, Vec<String>)];
 
 impl RequestContext<'_> {
     /// Tells a person with these attributes, and does not wait. `event` is the same when the request is sent again.
-    pub fn tell(&self, (person, attributes): (&UserName, &Attributes), what: What, event: &str) {
+    pub fn notify_user(
+        &self,
+        (user, attributes): (&UserName, &Attributes),
+        event: MfaEvent,
+        event_id: &str,
+    ) {
         if let Some(factors) = &self.sso.factors {
-            factors.tell(self.mail_notice(person, attributes, what), event);
+            factors.notify(self.build_notification(user, attributes, event), event_id);
         }
     }
 
     /// The same after a code was judged, if the person has to know of it: a recovery code was used, or somebody guesses.
-    pub(super) fn tell_of_code(
+    pub(super) fn notify_code_result(
         &self,
-        (record, attributes): (&Record, &Attributes),
-        (typed, shown): (&str, Shown),
-        event: &str,
+        (record, attributes): (&MfaRecord, &Attributes),
+        (input, verification): (&str, CodeVerification),
+        event_id: &str,
     ) {
         let Some(factors) = &self.sso.factors else {
             return;
         };
-        let person = &record.person;
-        match shown {
-            Shown::Right => {
-                let key = factors.recovery_key(record.hashed_for());
-                if record.recovery_code(typed, &key).is_some() {
-                    let left = record.recovery.len().saturating_sub(1);
-                    self.tell((person, attributes), What::Recovered { left }, event);
+        let user = &record.user;
+        match verification {
+            CodeVerification::Valid => {
+                let key = factors.recovery_key(record.name_for_hashing());
+                if record.find_recovery_code(input, &key).is_some() {
+                    let remaining = record.recovery.len().saturating_sub(1);
+                    self.notify_user(
+                        (user, attributes),
+                        MfaEvent::RecoveryCodeUsed { remaining },
+                        event_id,
+                    );
                 }
             }
-            Shown::Wrong | Shown::ClockOff(_) => {
-                factors.tell_of_guesses(self.mail_notice(person, attributes, What::Guessed));
+            CodeVerification::Wrong | CodeVerification::ClockOff(_) => {
+                factors.notify_failed_attempts(self.build_notification(
+                    user,
+                    attributes,
+                    MfaEvent::FailedAttempts,
+                ));
             }
-            Shown::Pass
-            | Shown::DayPass { .. }
-            | Shown::Throttled(_)
-            | Shown::Off
-            | Shown::NotNow => {}
+            CodeVerification::Pass
+            | CodeVerification::BypassCode { .. }
+            | CodeVerification::Throttled(_)
+            | CodeVerification::Off
+            | CodeVerification::NotNow => {}
         }
     }
 
-    fn mail_notice(&self, person: &UserName, attributes: &Attributes, what: What) -> Notice {
-        let agent = self.headers.get(header::USER_AGENT);
-        let agent = agent.and_then(|agent| agent.to_str().ok());
-        Notice {
-            what,
-            person: person.to_owned(),
+    fn build_notification(
+        &self,
+        user: &UserName,
+        attributes: &Attributes,
+        event: MfaEvent,
+    ) -> MfaNotification {
+        let user_agent = self.headers.get(header::USER_AGENT);
+        let user_agent = user_agent.and_then(|user_agent| user_agent.to_str().ok());
+        MfaNotification {
+            event,
+            user: user.to_owned(),
             attributes: attributes.to_vec(),
-            origin: Some(Origin {
+            origin: Some(NotificationOrigin {
                 address: self.client.client.address,
-                agent: agent.unwrap_or_default().chars().take(AGENT_MAX).collect(),
+                user_agent: user_agent
+                    .unwrap_or_default()
+                    .chars()
+                    .take(MAX_USER_AGENT_CHARS)
+                    .collect(),
                 languages: self.languages().tags(),
-                request: self.client.request_id.clone(),
+                request_id: self.client.request_id.clone(),
             }),
         }
     }

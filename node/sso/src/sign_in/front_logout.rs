@@ -13,20 +13,20 @@ use axum::response::Response;
 use castor_proto::ticket::{TicketId, Tst};
 use serde::{Deserialize, Serialize};
 
-use super::login::upstream::errand_stop;
-use super::logout::Outcome;
+use super::login::upstream::idp_logout_hop;
+use super::logout::LogoutOutcome;
 use super::request::{RequestContext, set_cookie};
-use crate::slo::FrontNotice;
-use castor_cluster::tickets::{Retry, TicketError};
+use crate::slo::FrontChannelRequest;
+use castor_cluster::tickets::{RetryMode, TicketError};
 use castor_util::boxed;
 use castor_web::cookies;
-use castor_web::pages::{ErrorKind, ProviderSession};
+use castor_web::pages::{ErrorPageKind, ProviderSession};
 use castor_web::paths::SAML_REDIRECT_SLO;
 
 /// How long an application may keep the browser.
-const LIFE: Duration = Duration::from_secs(600);
+const STATE_LIFETIME: Duration = Duration::from_secs(600);
 /// Name of the property with the rest of the round.
-const REST: &str = "rest";
+const STATE_PROPERTY: &str = "rest";
 
 /// A place on the way of the browser.
 #[derive(Debug, Clone)]
@@ -40,24 +40,28 @@ pub struct LogoutHop {
 
 /// Where the browser stays.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Last {
+pub enum LogoutDestination {
     /// A redirect leads there.
     Url(String),
     /// At the application that asked for the logout, which gets an answer.
-    Errand(String),
+    #[serde(rename = "Errand")]
+    Response(String),
 }
 
 /// The rest of a round.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct FrontChannelLogout {
     /// Names of the applications that are left, each with the errand there.
-    left: Vec<(String, String)>,
+    #[serde(rename = "left")]
+    remaining: Vec<(String, String)>,
     /// Without it, the browser returns to a page that says that the person is signed out.
-    last: Option<Last>,
+    #[serde(rename = "last")]
+    destination: Option<LogoutDestination>,
     /// Some nodes do not know yet that the session has ended.
     partial: bool,
     /// Some applications do not know it.
-    untold: bool,
+    #[serde(rename = "untold")]
+    has_undelivered: bool,
     /// All that are not on this round have confirmed the logout.
     #[serde(default)]
     confirmed: bool,
@@ -71,53 +75,63 @@ struct FrontChannelLogout {
 impl RequestContext<'_> {
     /// Answers a logout: the browser tells applications, and ends at `last` or on a page of Castor.
     #[boxed]
-    pub async fn leave(&self, outcome: Outcome, last: Option<Last>) -> Response {
-        let noted = self.note_signed_out().filter(|_| outcome.had_session());
-        let mut response = self.begin_round(outcome, last).await;
-        set_cookie(&mut response, noted);
+    pub async fn respond_to_logout(
+        &self,
+        outcome: LogoutOutcome,
+        destination: Option<LogoutDestination>,
+    ) -> Response {
+        let cookie = self.logged_out_cookie().filter(|_| outcome.had_session());
+        let mut response = self.start_logout_chain(outcome, destination).await;
+        set_cookie(&mut response, cookie);
         response
     }
 
-    async fn begin_round(&self, mut outcome: Outcome, last: Option<Last>) -> Response {
+    async fn start_logout_chain(
+        &self,
+        mut outcome: LogoutOutcome,
+        destination: Option<LogoutDestination>,
+    ) -> Response {
         // Programs, and browsers that go elsewhere, read no page, and so need not wait for its text.
-        let accepted = self.headers.get(http::header::ACCEPT);
-        let is_read = accepted.is_some_and(|kinds| kinds.as_bytes().starts_with(b"text/html"));
-        let receipt = std::mem::take(&mut outcome.receipt);
-        let mut round = FrontChannelLogout {
-            confirmed: receipt.is_given(is_read && last.is_none()).await,
-            last,
+        let accept = self.headers.get(http::header::ACCEPT);
+        let wants_html = accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"));
+        let receipt = std::mem::take(&mut outcome.confirmation);
+        let mut chain = FrontChannelLogout {
+            confirmed: receipt
+                .is_confirmed(wants_html && destination.is_none())
+                .await,
+            destination,
             partial: outcome.partial,
-            untold: outcome.untold,
+            has_undelivered: outcome.has_undelivered,
             upstream: outcome.upstream.clone(),
             ..FrontChannelLogout::default()
         };
         for notice in std::mem::take(&mut outcome.front) {
-            match notice.errand {
-                Some(errand) => round.left.push((notice.name, errand)),
+            match notice.task {
+                Some(task) => chain.remaining.push((notice.name, task)),
                 None => outcome.front.push(notice),
             }
         }
-        let is_over = round.left.is_empty() && round.last.is_none();
-        if outcome.front.is_empty() && !is_over {
-            return self.go_round(round).await;
+        let is_finished = chain.remaining.is_empty() && chain.destination.is_none();
+        if outcome.front.is_empty() && !is_finished {
+            return self.advance_logout_chain(chain).await;
         }
         // The page tells the others by pictures, and then goes on.
-        match &round.last {
-            _ if is_over => {
-                outcome.confirmed = round.confirmed;
-                self.signed_out(outcome, None)
+        match &chain.destination {
+            _ if is_finished => {
+                outcome.confirmed = chain.confirmed;
+                self.render_logged_out(outcome, None)
             }
-            Some(Last::Url(url)) if round.left.is_empty() => {
-                self.signed_out(outcome, Some(url.clone()))
+            Some(LogoutDestination::Url(url)) if chain.remaining.is_empty() => {
+                self.render_logged_out(outcome, Some(url.clone()))
             }
-            _ => match self.keep_round(&round).await {
+            _ => match self.store_logout_chain(&chain).await {
                 Ok(id) => {
                     let next = format!("{}{SAML_REDIRECT_SLO}", self.sso.prefix());
-                    let mut response = self.signed_out(outcome, Some(next));
-                    set_cookie(&mut response, self.sso.cookies().set_round(&id));
+                    let mut response = self.render_logged_out(outcome, Some(next));
+                    set_cookie(&mut response, self.sso.cookies().set_logout_chain(&id));
                     response
                 }
-                Err(error) => self.without_round(outcome, round, &error),
+                Err(error) => self.render_logout_links(outcome, chain, &error),
             },
         }
     }
@@ -125,17 +139,24 @@ impl RequestContext<'_> {
     /// Goes on when an application has sent the browser back. `is_told` is false if it says that it did not sign the person
     /// out.
     #[boxed]
-    pub async fn next_stop(&self, is_told: bool) -> Response {
-        self.go_on(is_told, None).await
+    pub async fn continue_logout(&self, succeeded: bool) -> Response {
+        self.resume_logout_chain(succeeded, None).await
     }
 
     /// The same after the person's provider. `still` says that it did not sign them out.
-    pub(super) async fn next_stop_after(&self, still: Option<ProviderSession>) -> Response {
-        self.go_on(true, still).await
+    pub(super) async fn continue_logout_after_upstream(
+        &self,
+        active_upstream: Option<ProviderSession>,
+    ) -> Response {
+        self.resume_logout_chain(true, active_upstream).await
     }
 
-    async fn go_on(&self, is_told: bool, still: Option<ProviderSession>) -> Response {
-        let mut ids = cookies::values(self.headers, cookies::ROUND);
+    async fn resume_logout_chain(
+        &self,
+        succeeded: bool,
+        active_upstream: Option<ProviderSession>,
+    ) -> Response {
+        let mut ids = cookies::values(self.headers, cookies::LOGOUT_CHAIN);
         let id = ids.next().and_then(|id| TicketId::parse(id).ok());
         let state = match id {
             Some(id) => self.sso.tickets.take_state(&id, "").await,
@@ -143,131 +164,146 @@ impl RequestContext<'_> {
         };
         let state = match state {
             Ok(state) => state,
-            Err(_) if self.retry() == Retry::ByProxy => return self.error(ErrorKind::Unready),
+            Err(_) if self.retry() == RetryMode::ByProxy => {
+                return self.error(ErrorPageKind::NotReady);
+            }
             // The session has ended, but the list of the remaining services is on a node that is down.
             Err(_) => {
-                let mut outcome = Outcome::ended(false, Vec::new());
-                outcome.untold = true;
-                return self.signed_out(outcome, None);
+                let mut outcome = LogoutOutcome::ended(false, Vec::new());
+                outcome.has_undelivered = true;
+                return self.render_logged_out(outcome, None);
             }
         };
         let properties = state.into_iter().flat_map(|state| state.properties);
-        let rest = properties.into_iter().find(|(name, _)| name == REST);
-        match rest.and_then(|(_, rest)| serde_json::from_str::<FrontChannelLogout>(&rest).ok()) {
-            Some(mut round) => {
-                if !is_told {
-                    round.visited.pop();
-                    round.untold = true;
+        let json = properties
+            .into_iter()
+            .find(|(name, _)| name == STATE_PROPERTY);
+        match json.and_then(|(_, json)| serde_json::from_str::<FrontChannelLogout>(&json).ok()) {
+            Some(mut chain) => {
+                if !succeeded {
+                    chain.visited.pop();
+                    chain.has_undelivered = true;
                 }
-                round.upstream = still.or(round.upstream);
-                self.go_round(round).await
+                chain.upstream = active_upstream.or(chain.upstream);
+                self.advance_logout_chain(chain).await
             }
-            None => self.signed_out(Outcome::default(), None),
+            None => self.render_logged_out(LogoutOutcome::default(), None),
         }
     }
 
-    async fn go_round(&self, mut round: FrontChannelLogout) -> Response {
-        while !round.left.is_empty() {
-            let (name, errand) = round.left.remove(0);
-            let Some(stop) = self.stop(&errand, false) else {
+    async fn advance_logout_chain(&self, mut chain: FrontChannelLogout) -> Response {
+        while !chain.remaining.is_empty() {
+            let (name, task) = chain.remaining.remove(0);
+            let Some(hop) = self.resolve_logout_hop(&task, false) else {
                 // Its metadata may have ended meanwhile.
                 tracing::warn!(application = name, "logout request not delivered");
-                round.untold = true;
+                chain.has_undelivered = true;
                 continue;
             };
-            let before = round.visited.len();
-            match errand_stop(&errand) {
-                None => round.visited.push(name.clone()),
+            let visited_count = chain.visited.len();
+            match idp_logout_hop(&task) {
+                None => chain.visited.push(name.clone()),
                 Some(_) => {
                     let title = name.clone();
-                    round.upstream = Some(ProviderSession {
+                    chain.upstream = Some(ProviderSession {
                         title,
                         url: None,
                         has_ended: true,
                     });
                 }
             }
-            return match self.keep_round(&round).await {
+            return match self.store_logout_chain(&chain).await {
                 Ok(id) => {
-                    let mut response = self.go_to(stop);
-                    set_cookie(&mut response, self.sso.cookies().set_round(&id));
+                    let mut response = self.send_to_hop(hop);
+                    set_cookie(&mut response, self.sso.cookies().set_logout_chain(&id));
                     response
                 }
                 Err(error) => {
-                    round.visited.truncate(before);
-                    round.left.insert(0, (name, errand));
-                    let visited = std::mem::take(&mut round.visited);
-                    let outcome = Outcome::ended(round.partial, visited);
-                    self.without_round(outcome, round, &error)
+                    chain.visited.truncate(visited_count);
+                    chain.remaining.insert(0, (name, task));
+                    let visited = std::mem::take(&mut chain.visited);
+                    let outcome = LogoutOutcome::ended(chain.partial, visited);
+                    self.render_logout_links(outcome, chain, &error)
                 }
             };
         }
-        let mut response = match self.last_stop(&round) {
-            Some(stop) => self.go_to(stop),
+        let mut response = match self.final_logout_hop(&chain) {
+            Some(hop) => self.send_to_hop(hop),
             None => {
-                let mut outcome = Outcome::ended(round.partial, round.visited);
-                outcome.confirmed = round.confirmed && !round.untold;
-                outcome.upstream = round.upstream;
-                self.signed_out(outcome, None)
+                let mut outcome = LogoutOutcome::ended(chain.partial, chain.visited);
+                outcome.confirmed = chain.confirmed && !chain.has_undelivered;
+                outcome.upstream = chain.upstream;
+                self.render_logged_out(outcome, None)
             }
         };
-        let mut ids = cookies::values(self.headers, cookies::ROUND);
-        let remove = self.sso.cookies().remove_round();
+        let mut ids = cookies::values(self.headers, cookies::LOGOUT_CHAIN);
+        let remove = self.sso.cookies().remove_logout_chain();
         set_cookie(&mut response, remove.filter(|_| ids.next().is_some()));
         response
     }
 
-    fn stop(&self, errand: &str, is_partial: bool) -> Option<LogoutHop> {
+    fn resolve_logout_hop(&self, task: &str, is_partial: bool) -> Option<LogoutHop> {
         let mut protocols = self.sso.protocols.iter();
-        let of_application = protocols.find_map(|it| it.stop(self, errand, is_partial));
-        of_application.or_else(|| errand_stop(errand))
+        let service_hop =
+            protocols.find_map(|protocol| protocol.logout_hop(self, task, is_partial));
+        service_hop.or_else(|| idp_logout_hop(task))
     }
 
-    fn go_to(&self, stop: LogoutHop) -> Response {
-        match stop.form.is_empty() {
-            true => self.redirect(&stop.url),
-            false => self.post_page(&stop.url, &stop.name, stop.form),
+    fn send_to_hop(&self, hop: LogoutHop) -> Response {
+        match hop.form.is_empty() {
+            true => self.redirect(&hop.url),
+            false => self.auto_post_page(&hop.url, &hop.name, hop.form),
         }
     }
 
-    fn last_stop(&self, round: &FrontChannelLogout) -> Option<LogoutHop> {
-        match round.last.as_ref()? {
-            Last::Url(url) => Some(LogoutHop {
+    fn final_logout_hop(&self, chain: &FrontChannelLogout) -> Option<LogoutHop> {
+        match chain.destination.as_ref()? {
+            LogoutDestination::Url(url) => Some(LogoutHop {
                 url: url.clone(),
                 name: String::new(),
                 form: Vec::new(),
             }),
-            Last::Errand(errand) => self.stop(errand, round.partial || round.untold),
+            LogoutDestination::Response(task) => {
+                self.resolve_logout_hop(task, chain.partial || chain.has_undelivered)
+            }
         }
     }
 
-    async fn keep_round(&self, round: &FrontChannelLogout) -> Result<TicketId, TicketError> {
+    async fn store_logout_chain(
+        &self,
+        chain: &FrontChannelLogout,
+    ) -> Result<TicketId, TicketError> {
         let state = Tst {
             subject: "logout".to_owned(),
-            properties: vec![(REST.to_owned(), serde_json::json!(round).to_string())],
+            properties: vec![(
+                STATE_PROPERTY.to_owned(),
+                serde_json::json!(chain).to_string(),
+            )],
         };
-        self.sso.tickets.keep(state, LIFE).await
+        self.sso.tickets.store_state(state, STATE_LIFETIME).await
     }
 
     /// A page with links to the applications, which reach some of them.
-    fn without_round(
+    fn render_logout_links(
         &self,
-        mut outcome: Outcome,
-        round: FrontChannelLogout,
+        mut outcome: LogoutOutcome,
+        chain: FrontChannelLogout,
         error: &TicketError,
     ) -> Response {
         tracing::warn!(%error, "the browser cannot be redirected through the services for front-channel logout");
-        let last = self.last_stop(&round).filter(|stop| stop.form.is_empty());
-        for (name, errand) in round.left {
-            let stop = self.stop(&errand, false);
-            let stop = stop.filter(|stop| stop.form.is_empty());
-            outcome.front.extend(stop.map(|stop| FrontNotice {
+        let destination = self
+            .final_logout_hop(&chain)
+            .filter(|hop| hop.form.is_empty());
+        for (name, task) in chain.remaining {
+            let hop = self.resolve_logout_hop(&task, false);
+            let hop = hop.filter(|hop| hop.form.is_empty());
+            outcome.front.extend(hop.map(|hop| FrontChannelRequest {
                 name,
-                url: stop.url,
-                errand: None,
+                url: hop.url,
+                task: None,
                 framed: false,
             }));
         }
-        self.signed_out(outcome, last.map(|stop| stop.url))
+        self.render_logged_out(outcome, destination.map(|hop| hop.url))
     }
 }

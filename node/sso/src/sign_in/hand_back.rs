@@ -17,7 +17,7 @@ use moka::future::Cache;
 use moka::policy::EvictionPolicy;
 use prometheus::{IntCounter, Registry};
 
-use castor_cluster::tickets::{Retry, TicketError};
+use castor_cluster::tickets::{RetryMode, TicketError};
 use castor_proto::ticket::{TicketId, Tst};
 use castor_util::boxed;
 
@@ -26,12 +26,12 @@ use super::request::RequestContext;
 const HEADER: &str = "castor-hand-back";
 const DEFER_HEADER: &str = "castor-defer";
 /// How long a node remembers what happened to a request, and for how many.
-const NOTE_LIFE: Duration = Duration::from_secs(30);
-const NOTES_MAX: u64 = 10_000;
+const NOTE_TTL: Duration = Duration::from_secs(30);
+const MAX_NOTES: u64 = 10_000;
 
 /// An external system that a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Dependency {
+pub(super) enum ExternalDependency {
     /// The login hook.
     Hook,
     /// The login hook with `hook.optional`, whose failure stops no login.
@@ -44,15 +44,15 @@ pub(super) enum Dependency {
 
 /// What happened to a request on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Note {
-    Failed(Dependency),
+enum RequestNote {
+    Failed(ExternalDependency),
     Deferred,
     /// The proxy has returned after a failure that is already in the audit log.
     Repeated,
 }
 
 /// The status with which a request may be handed back.
-pub(super) fn status_of(headers: &HeaderMap) -> Option<StatusCode> {
+pub(super) fn requested_status(headers: &HeaderMap) -> Option<StatusCode> {
     match headers.get(HEADER)?.as_bytes() {
         b"404" => Some(StatusCode::NOT_FOUND),
         b"503" => Some(StatusCode::SERVICE_UNAVAILABLE),
@@ -61,8 +61,8 @@ pub(super) fn status_of(headers: &HeaderMap) -> Option<StatusCode> {
 }
 
 /// Whether another node gets this request if this one answers 503.
-pub fn retry_of(headers: &HeaderMap) -> Retry {
-    status_of(headers).map_or(Retry::Unknown, |_| Retry::ByProxy)
+pub fn retry_mode(headers: &HeaderMap) -> RetryMode {
+    requested_status(headers).map_or(RetryMode::Unknown, |_| RetryMode::ByProxy)
 }
 
 impl RequestContext<'_> {
@@ -72,37 +72,37 @@ impl RequestContext<'_> {
     /// undecided state is treated like an expired one. That grants nothing and ends no session.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: the reverse proxy should ask another node.
+    /// [`TicketError::Unavailable`]: the reverse proxy should ask another node.
     pub async fn take_state(
         &self,
         id: &TicketId,
         claimant: &str,
     ) -> Result<Option<Tst>, TicketError> {
         match self.sso.tickets.take_state(id, claimant).await {
-            Err(TicketError::NotNow) if self.retry() != Retry::ByProxy => Ok(None),
-            taken => taken,
+            Err(TicketError::Unavailable) if self.retry() != RetryMode::ByProxy => Ok(None),
+            result => result,
         }
     }
 
     /// Whether a dependency has failed for this request on this node, perhaps in an earlier attempt of the proxy.
-    pub(super) fn has_failed(&self, dependency: Dependency) -> bool {
+    pub(super) fn has_failed(&self, dependency: ExternalDependency) -> bool {
         self.sso
             .hand_back
-            .has_note(&self.client.request_id, Note::Failed(dependency))
+            .has_note(&self.client.request_id, RequestNote::Failed(dependency))
     }
 
     /// Keeps this node from calling a dependency again for this request.
-    pub(super) async fn record_failure(&self, dependency: Dependency) {
-        self.add_note(Note::Failed(dependency)).await;
+    pub(super) async fn record_failure(&self, dependency: ExternalDependency) {
+        self.add_note(RequestNote::Failed(dependency)).await;
     }
 
     /// Asks the proxy for a longer timeout if the hook needs one. If this returns true, answer 503 and change nothing.
     pub(super) async fn defer_for_hook(&self) -> bool {
         let defers = self.headers.contains_key(DEFER_HEADER)
-            && self.retry() == Retry::ByProxy
+            && self.retry() == RetryMode::ByProxy
             && self.sso.config.load().hook.url.is_some();
         if defers {
-            self.add_note(Note::Deferred).await;
+            self.add_note(RequestNote::Deferred).await;
         }
         defers
     }
@@ -111,27 +111,27 @@ impl RequestContext<'_> {
     pub(super) fn is_deferred(&self) -> bool {
         self.sso
             .hand_back
-            .has_note(&self.client.request_id, Note::Deferred)
+            .has_note(&self.client.request_id, RequestNote::Deferred)
     }
 
     /// Whether the hook has failed in an earlier attempt of the proxy. The refusal is then not audited again.
     pub(super) async fn repeats_hook_failure(&self) -> bool {
-        let has_failed = self.has_failed(Dependency::Hook);
+        let has_failed = self.has_failed(ExternalDependency::Hook);
         if has_failed {
-            self.add_note(Note::Repeated).await;
+            self.add_note(RequestNote::Repeated).await;
         }
         has_failed
     }
 
     /// Whether another attempt of the proxy has audited the result of this request, or will.
     pub(super) fn is_audited_elsewhere(&self) -> bool {
-        [Note::Deferred, Note::Repeated]
+        [RequestNote::Deferred, RequestNote::Repeated]
             .into_iter()
             .any(|note| self.sso.hand_back.has_note(&self.client.request_id, note))
     }
 
     #[boxed]
-    async fn add_note(&self, note: Note) {
+    async fn add_note(&self, note: RequestNote) {
         self.sso
             .hand_back
             .notes
@@ -145,7 +145,7 @@ impl RequestContext<'_> {
 pub struct HandBack {
     counter: IntCounter,
     /// By request id.
-    notes: Cache<(String, Note), ()>,
+    notes: Cache<(String, RequestNote), ()>,
 }
 
 impl HandBack {
@@ -161,8 +161,8 @@ impl HandBack {
         registry.register(Box::new(counter.clone()))?;
         let notes = Cache::builder()
             .eviction_policy(EvictionPolicy::lru())
-            .max_capacity(NOTES_MAX)
-            .time_to_live(NOTE_LIFE)
+            .max_capacity(MAX_NOTES)
+            .time_to_live(NOTE_TTL)
             .build();
         Ok(Self { counter, notes })
     }
@@ -171,24 +171,24 @@ impl HandBack {
     #[boxed]
     pub(super) async fn apply(
         &self,
-        wanted: StatusCode,
+        status: StatusCode,
         request_id: &str,
         response: &mut Response,
     ) {
         if self
             .notes
-            .remove(&(request_id.to_owned(), Note::Deferred))
+            .remove(&(request_id.to_owned(), RequestNote::Deferred))
             .await
             .is_some()
         {
             *response = StatusCode::TOO_EARLY.into_response();
         } else {
-            *response.status_mut() = wanted;
+            *response.status_mut() = status;
             self.counter.inc();
         }
     }
 
-    fn has_note(&self, request_id: &str, note: Note) -> bool {
+    fn has_note(&self, request_id: &str, note: RequestNote) -> bool {
         self.notes.contains_key(&(request_id.to_owned(), note))
     }
 }

@@ -5,49 +5,52 @@
 //! It says that all applications know only if they have said so, and waits a moment for that.
 
 use axum::response::Response;
-use castor_proto::seal::Purpose;
+use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
 use castor_proto::ticket::TicketId;
 use http::{HeaderValue, StatusCode};
 
-use super::front_logout::Last;
+use super::front_logout::LogoutDestination;
 use super::gate::end_other_session;
 use super::request::{RequestContext, set_cookie};
-use crate::slo::{By, ForBrowser, FrontNotice, Reason, Receipt, SessionEnd};
-use castor_cluster::tickets::{Found, Retry, TicketError};
-use castor_ops::audit::Action;
+use crate::slo::{
+    BrowserLogout, FrontChannelRequest, LogoutConfirmation, LogoutOrigin, SessionEnd,
+    SessionEndReason,
+};
+use castor_cluster::tickets::{RetryMode, SessionLookup, TicketError};
+use castor_ops::audit::AuditAction;
 use castor_util::boxed;
-use castor_web::cookies::{self, Presented};
-use castor_web::headers::Needs;
-use castor_web::pages::{ErrorKind, Page, ProviderSession, SignedOutPage, ToldByBrowser};
+use castor_web::cookies::{self, SessionCookie};
+use castor_web::headers::CspOptions;
+use castor_web::pages::{ErrorPageKind, FrontChannelService, LoggedOutPage, Page, ProviderSession};
 use castor_web::paths::LOGOUT;
 use castor_web::proof;
 
 /// Parameter whose value the cookie of an older browser confirms ([`proof`]).
-pub const PROOF: &str = "execution";
+pub const PROOF_PARAMETER: &str = "execution";
 /// Parameter with the application that wants the logout, sealed.
-const ASKED_BY: &str = "asked_by";
-const CONTEXT: &[u8] = b"logout question";
+const REQUESTER_PARAMETER: &str = "asked_by";
+const SEALING_CONTEXT: &[u8] = b"logout question";
 
 /// The result of signing out.
 #[derive(Default)]
-pub struct Outcome {
+pub struct LogoutOutcome {
     had_session: bool,
     /// Some nodes do not know yet that the session has ended.
     pub(crate) partial: bool,
     /// There are applications that nobody can tell.
-    pub untold: bool,
-    pub(crate) receipt: Receipt,
+    pub has_undelivered: bool,
+    pub(crate) confirmation: LogoutConfirmation,
     /// Every application has confirmed the logout.
     pub(crate) confirmed: bool,
-    pub front: Vec<FrontNotice>,
+    pub front: Vec<FrontChannelRequest>,
     /// Names of applications where the browser has been to sign out.
     pub visited: Vec<String>,
     /// The session of the person at their provider.
     pub upstream: Option<ProviderSession>,
 }
 
-impl Outcome {
+impl LogoutOutcome {
     /// A session has ended, and the browser has been to these applications.
     pub fn ended(partial: bool, visited: Vec<String>) -> Self {
         Self {
@@ -66,122 +69,142 @@ impl Outcome {
 
 /// The client that signs out. Only a browser can carry front-channel logout requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum LogoutInitiator {
     Browser,
     /// A browser that comes from the person's provider, where it has signed out.
-    FromProvider,
+    IdpFrontChannel,
     /// The server of that provider.
-    ByProvider,
-    Program,
+    IdpBackChannel,
+    ApiClient,
 }
 
 impl RequestContext<'_> {
     /// Signs the browser out, tells the applications, and goes on to the last stop.
     #[boxed]
-    pub async fn sign_out(&self, asked_by: Option<String>, last: Option<Last>) -> Response {
-        let presented = self.presented();
+    pub async fn log_out(
+        &self,
+        requester: Option<String>,
+        destination: Option<LogoutDestination>,
+    ) -> Response {
+        let cookie = self.read_session_cookie();
         // Only a node that has the session knows its user and its services.
-        if self.retry() == Retry::ByProxy
-            && let Some(id) = presented.held()
-            && matches!(self.sso.tickets.session(id).await, Found::Unplaced)
+        if self.retry() == RetryMode::ByProxy
+            && let Some(id) = cookie.id_for_logout()
+            && matches!(
+                self.sso.tickets.find_session(id).await,
+                SessionLookup::NotFound
+            )
         {
-            return self.error(ErrorKind::Unready);
+            return self.error(ErrorPageKind::NotReady);
         }
-        let outcome = match self.end(&presented, Way::Browser, asked_by).await {
+        let outcome = match self
+            .end_session(&cookie, LogoutInitiator::Browser, requester)
+            .await
+        {
             Ok(outcome) => outcome,
             // The cookie stays, so that the person can try again.
             Err(error) => {
                 tracing::warn!(%error, "a session could not be ended");
-                return self.error(ErrorKind::Unready);
+                return self.error(ErrorPageKind::NotReady);
             }
         };
-        let mut response = self.leave(outcome, last).await;
+        let mut response = self.respond_to_logout(outcome, destination).await;
         let cookies = self.sso.cookies();
-        if presented != Presented::None {
+        if cookie != SessionCookie::None {
             set_cookie(&mut response, cookies.remove());
         }
-        if cookies::warns(self.headers) {
+        if cookies::has_warn_cookie(self.headers) {
             set_cookie(&mut response, cookies.remove_warn());
         }
-        set_cookie(&mut response, self.forget_attempts());
-        set_cookie(&mut response, self.forget_interrupts());
+        set_cookie(&mut response, self.clear_attempt_cookie());
+        set_cookie(&mut response, self.clear_interrupt_cookie());
         response
     }
 
     /// Ends the session and sends its logout requests, except to the application that asked for it.
     #[boxed]
-    pub async fn end(
+    pub async fn end_session(
         &self,
-        presented: &Presented,
-        way: Way,
-        asked_by: Option<String>,
-    ) -> Result<Outcome, TicketError> {
-        let Some(id) = presented.held() else {
-            return Ok(Outcome::default());
+        cookie: &SessionCookie,
+        initiator: LogoutInitiator,
+        requester: Option<String>,
+    ) -> Result<LogoutOutcome, TicketError> {
+        let Some(id) = cookie.id_for_logout() else {
+            return Ok(LogoutOutcome::default());
         };
-        let found = self.sso.tickets.session(id).await;
-        let is_unplaced = matches!(found, Found::Unplaced | Found::Undecided);
+        let found = self.sso.tickets.find_session(id).await;
+        let is_unplaced = matches!(found, SessionLookup::NotFound | SessionLookup::Undecided);
         let principal = match found {
-            Found::Live(session) | Found::Idle(session) => Some(session.tgt.principal),
-            Found::Gone | Found::Unplaced | Found::Undecided => None,
+            SessionLookup::Live(session) | SessionLookup::Idle(session) => {
+                Some(session.tgt.principal)
+            }
+            SessionLookup::Ended | SessionLookup::NotFound | SessionLookup::Undecided => None,
         };
         let ended = self.sso.tickets.end_session(id).await?;
         if ended.existed {
-            let who = principal.as_ref().map(|principal| principal.name.as_str());
-            let what = match way {
-                Way::Browser | Way::Program => id.masked(),
-                Way::FromProvider | Way::ByProvider => {
+            let user_name = principal.as_ref().map(|principal| principal.name.as_str());
+            let message = match initiator {
+                LogoutInitiator::Browser | LogoutInitiator::ApiClient => id.masked(),
+                LogoutInitiator::IdpFrontChannel | LogoutInitiator::IdpBackChannel => {
                     format!("{} signed out at its provider", id.masked())
                 }
             };
-            self.audit(Action::TicketGrantingTicketDestroyed, who, what);
+            self.audit(
+                AuditAction::TicketGrantingTicketDestroyed,
+                user_name,
+                message,
+            );
         }
         if let Some(login) = principal
             .as_ref()
             .map(|user| &user.login)
             .filter(|login| login.family.is_some())
         {
-            self.end_siblings(login.family_alias(id.key())).await;
+            self.end_sibling_sessions(login.family_alias(id.key()))
+                .await;
         }
-        let partial = (ended.existed || is_unplaced) && ended.missing > 0;
+        let partial = (ended.existed || is_unplaced) && ended.unacknowledged > 0;
         let end = SessionEnd {
             principal: principal.clone(),
             visited: ended.visited,
-            partial: ended.missing > 0,
-            asked_by,
-            ..self.session_end(id, Reason::Logout)
+            partial: ended.unacknowledged > 0,
+            requester,
+            ..self.session_end(id, SessionEndReason::Logout)
         };
-        let left = match way {
-            Way::Browser | Way::FromProvider => self.sso.slo.tell_with_browser(end).await,
-            Way::Program | Way::ByProvider => {
-                self.sso.slo.tell(end);
-                ForBrowser::default()
+        let browser = match initiator {
+            LogoutInitiator::Browser | LogoutInitiator::IdpFrontChannel => {
+                self.sso.slo.notify_with_browser(end).await
+            }
+            LogoutInitiator::ApiClient | LogoutInitiator::IdpBackChannel => {
+                self.sso.slo.notify(end);
+                BrowserLogout::default()
             }
         };
-        let mut outcome = Outcome {
+        let mut outcome = LogoutOutcome {
             had_session: ended.existed,
             partial,
-            untold: left.untold,
-            receipt: left.receipt,
-            front: left.front,
-            ..Outcome::default()
+            has_undelivered: browser.has_undelivered,
+            confirmation: browser.confirmation,
+            front: browser.front,
+            ..LogoutOutcome::default()
         };
-        if let Some(person) = principal.filter(|_| way == Way::Browser) {
-            Box::pin(self.leave_provider(&person, &mut outcome)).await;
+        if let Some(user) = principal.filter(|_| initiator == LogoutInitiator::Browser) {
+            Box::pin(self.add_idp_logout(&user, &mut outcome)).await;
         }
         Ok(outcome)
     }
 
     /// Two tabs may have replaced one session at once. The browser has lost the cookie of one successor, which would keep
     /// tokens alive after the logout.
-    async fn end_siblings(&self, family: String) {
+    async fn end_sibling_sessions(&self, family: String) {
         for id in self.sso.tickets.sessions_with_aliases(&[family]) {
-            if let Found::Live(sibling) | Found::Idle(sibling) = self.sso.tickets.session(&id).await
+            if let SessionLookup::Live(sibling) | SessionLookup::Idle(sibling) =
+                self.sso.tickets.find_session(&id).await
             {
                 end_other_session(
                     self,
                     *sibling,
-                    Reason::Logout,
+                    SessionEndReason::Logout,
                     "ended with another session of its browser",
                 )
                 .await;
@@ -190,7 +213,7 @@ impl RequestContext<'_> {
     }
 
     /// The end of a session by this request, without its applications.
-    pub(super) fn session_end(&self, id: &TicketId, reason: Reason) -> SessionEnd {
+    pub(super) fn session_end(&self, id: &TicketId, reason: SessionEndReason) -> SessionEnd {
         SessionEnd {
             key: id.key(),
             masked: id.masked(),
@@ -198,90 +221,107 @@ impl RequestContext<'_> {
             visited: Vec::new(),
             partial: false,
             reason,
-            by: By {
+            origin: LogoutOrigin {
                 actor: None,
                 client: self.client.client.address,
                 request: Some(self.client.request_id.clone()),
             },
-            asked_by: None,
+            requester: None,
         }
     }
 
     /// The page that asks whether somebody wants to sign out. Its form goes to `/logout` with the parameters of `query`.
-    pub fn ask_whether_to_sign_out(&self, query: Option<&str>) -> Response {
-        let (proof, cookie) = self.new_proof().unzip();
-        let asked = query.unwrap_or_default().split('&');
-        let asked = asked.filter(|pair| !pair.is_empty() && pair.split('=').next() != Some(PROOF));
-        let pairs: Vec<&str> = asked.chain(proof.as_deref()).collect();
+    pub fn confirm_logout(&self, query: Option<&str>) -> Response {
+        let (proof, cookie) = self.new_origin_proof().unzip();
+        let original = query.unwrap_or_default().split('&');
+        let original = original
+            .filter(|pair| !pair.is_empty() && pair.split('=').next() != Some(PROOF_PARAMETER));
+        let pairs: Vec<&str> = original.chain(proof.as_deref()).collect();
         let action = match pairs.as_slice() {
             [] => format!("{}{LOGOUT}", self.sso.prefix()),
             pairs => format!("{}{LOGOUT}?{}", self.sso.prefix(), pairs.join("&")),
         };
-        let needs = Needs {
-            leads_anywhere: true,
-            ..Needs::default()
+        let needs = CspOptions {
+            any_form_action: true,
+            ..CspOptions::default()
         };
-        let mut response = self.page(StatusCode::OK, &Page::SignOut { action }, &needs);
+        let mut response = self.page(StatusCode::OK, &Page::ConfirmLogout { action }, &needs);
         set_cookie(&mut response, cookie);
         response
     }
 
     /// A parameter and the cookie that confirms it, for an older browser.
-    fn new_proof(&self) -> Option<(String, HeaderValue)> {
-        if !proof::may_need(self.headers, false) {
+    fn new_origin_proof(&self) -> Option<(String, HeaderValue)> {
+        if !proof::may_need_cookie(self.headers, false) {
             return None;
         }
-        let number: [u8; 16] = self.sso.rng.bytes();
-        let written = format!("{:032x}", u128::from_be_bytes(number));
-        let cookie = proof::cookie(&written)?;
-        Some((format!("{PROOF}={written}"), cookie))
+        let random: [u8; 16] = self.sso.rng.bytes();
+        let token = format!("{:032x}", u128::from_be_bytes(random));
+        let cookie = proof::cookie(&token)?;
+        Some((format!("{PROOF_PARAMETER}={token}"), cookie))
     }
 
     /// The same page for a logout that an application wants, but has not proven to want. After a "yes", the browser ends at
     /// `last`, and all applications are told but `application`.
-    pub fn ask_for_application(
+    pub fn confirm_service_logout(
         &self,
-        application: Option<&str>,
-        last: Option<Last>,
+        service: Option<&str>,
+        destination: Option<LogoutDestination>,
     ) -> Option<Response> {
         let (ring, nonce) = (self.sso.tickets.keyring(), self.sso.nonce());
         // A text in any case, as older nodes read it. No address is empty.
-        let text = serde_json::to_vec(&(application.unwrap_or_default(), last)).ok()?;
-        let sealed = SealedValue::seal(&ring, Purpose::LoginFlow, CONTEXT, nonce, &text).ok()?;
-        let query = format!("{ASKED_BY}={}", sealed.to_text());
-        Some(self.ask_whether_to_sign_out(Some(&query)))
+        let json = serde_json::to_vec(&(service.unwrap_or_default(), destination)).ok()?;
+        let sealed =
+            SealedValue::seal(&ring, KeyPurpose::LoginFlow, SEALING_CONTEXT, nonce, &json).ok()?;
+        let query = format!("{REQUESTER_PARAMETER}={}", sealed.to_text());
+        Some(self.confirm_logout(Some(&query)))
     }
 
-    /// The application that [asked](Self::ask_for_application), and where the browser ends.
-    pub fn asked_by(&self, query: Option<&str>) -> Option<(String, Option<Last>)> {
+    /// The application that [asked](Self::confirm_service_logout), and where the browser ends.
+    pub fn logout_requester(
+        &self,
+        query: Option<&str>,
+    ) -> Option<(String, Option<LogoutDestination>)> {
         let mut pairs = query?.split('&');
-        let sealed = pairs.find_map(|pair| pair.strip_prefix(ASKED_BY)?.strip_prefix('='))?;
+        let sealed =
+            pairs.find_map(|pair| pair.strip_prefix(REQUESTER_PARAMETER)?.strip_prefix('='))?;
         let sealed = SealedValue::from_text(sealed).ok()?;
-        let opened = sealed.open(&self.sso.tickets.keyring(), Purpose::LoginFlow, CONTEXT);
+        let opened = sealed.open(
+            &self.sso.tickets.keyring(),
+            KeyPurpose::LoginFlow,
+            SEALING_CONTEXT,
+        );
         serde_json::from_slice(&opened.ok()?.plaintext).ok()
     }
 
     /// The page after signing out. It has a link to `continue_url`.
-    pub(crate) fn signed_out(&self, outcome: Outcome, continue_url: Option<String>) -> Response {
-        let urls = outcome.front.iter().map(|notice| notice.url.clone());
-        let framed = outcome.front.iter().filter(|notice| notice.framed);
-        let needs = Needs {
+    pub(crate) fn render_logged_out(
+        &self,
+        outcome: LogoutOutcome,
+        continue_url: Option<String>,
+    ) -> Response {
+        let urls = outcome.front.iter().map(|request| request.url.clone());
+        let framed = outcome.front.iter().filter(|request| request.framed);
+        let needs = CspOptions {
             // Templates that know no frames load all of them as pictures.
-            fetched: urls.collect(),
-            framed: framed.map(|notice| notice.url.clone()).collect(),
+            image_urls: urls.collect(),
+            frame_urls: framed.map(|request| request.url.clone()).collect(),
             script: continue_url.is_some(),
-            ..Needs::default()
+            ..CspOptions::default()
         };
-        let told = outcome.front.into_iter().map(|notice| ToldByBrowser {
-            name: notice.name,
-            url: notice.url,
-            framed: notice.framed,
-        });
-        let page = Page::SignedOut(Box::new(SignedOutPage {
+        let services = outcome
+            .front
+            .into_iter()
+            .map(|request| FrontChannelService {
+                name: request.name,
+                url: request.url,
+                framed: request.framed,
+            });
+        let page = Page::LoggedOut(Box::new(LoggedOutPage {
             had_session: outcome.had_session,
             partial: outcome.partial,
             confirmed: outcome.confirmed,
-            applications: told.collect(),
+            services: services.collect(),
             visited: outcome.visited,
             continue_url,
             upstream: outcome.upstream,

@@ -22,6 +22,7 @@ mod factor_mail;
 pub mod front_logout;
 pub mod gate;
 pub mod hand_back;
+pub mod in_flight;
 pub mod institution;
 pub mod login;
 pub mod logout;
@@ -30,7 +31,6 @@ mod refused_factor;
 pub mod request;
 pub mod sites;
 pub mod target;
-pub mod under_way;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,51 +39,51 @@ use castor_proto::seal::aead::NONCE_BYTES;
 use castor_replication::driver::Readiness;
 use tokio::sync::Semaphore;
 
-use crate::consents::{self, Consents};
-use crate::factors::{Factors, tokens};
-use crate::slo::Slo;
-use castor_authn::{Chain, Throttle};
+use crate::consents::{self, ConsentStore};
+use crate::factors::{MfaManager, tokens};
+use crate::slo::SingleLogout;
+use castor_authn::{AuthenticatorChain, Throttle};
 use castor_cluster::documents::Documents;
-use castor_cluster::tickets::{OFFLINE_ACCESS, Replica, Tickets};
-use castor_config::Live;
+use castor_cluster::tickets::{OFFLINE_ACCESS_FORMAT, Replica, Tickets};
+use castor_config::LiveConfig;
 use castor_ops::audit::Audit;
-use castor_ops::outbound::Outbound;
-use castor_services::Registry;
+use castor_ops::outbound::OutboundClient;
+use castor_services::ServiceRegistry;
 use castor_upstream::Upstreams;
 use castor_url::Url;
 use castor_util::clock::Rng;
 use castor_web::Web;
 use castor_web::cookies::CookieJar;
-use castor_web::pin::Pins;
+use castor_web::pin::CookiePins;
 use hand_back::HandBack;
-use target::Protocol;
-use under_way::UnderWay;
+use in_flight::InFlightRequests;
+use target::ProtocolAdapter;
 
 /// What nodes tell each other that let people sign in with OpenID Connect.
-pub const OPENID_CONNECT: &str = "openid-connect";
+pub const OIDC_FEATURE: &str = "openid-connect";
 /// The same of a node that gives tokens to applications themselves and to devices.
-pub const OTHER_GRANTS: &str = "oauth-grants";
+pub const OAUTH_GRANTS_FEATURE: &str = "oauth-grants";
 /// The same of a node that goes on with a logout that was posted to another one.
-pub const POSTED_LOGOUT: &str = "posted-logout";
+pub const POSTED_LOGOUT_FEATURE: &str = "posted-logout";
 
 /// How long a sign-in waits until the node is ready. A node that was suspended, or has just started, needs some hundred
 /// milliseconds.
-const PATIENCE: Duration = Duration::from_secs(2);
+const READINESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Most sign-ins that wait in this way at the same time. Further ones get 503.
-const PATIENT: usize = 256;
+const MAX_READINESS_WAITERS: usize = 256;
 
 /// What all endpoints for people and applications share.
 #[derive(Debug)]
 pub struct Sso {
     /// The configuration in force.
-    pub config: Live,
+    pub config: LiveConfig,
     /// Pages.
     pub web: Arc<Web>,
     /// Registered services.
-    pub services: Arc<Registry>,
+    pub services: Arc<ServiceRegistry>,
     /// Checks credentials.
-    pub authn: Chain,
+    pub authn: AuthenticatorChain,
     /// Other providers at which people sign in.
     pub upstreams: Upstreams,
     /// Slows down clients that guess passwords.
@@ -93,21 +93,21 @@ pub struct Sso {
     /// The audit record.
     pub audit: Audit,
     /// Calls to applications.
-    pub outbound: Outbound,
+    pub outbound: OutboundClient,
     /// Randomness for nonces and request ids.
     pub rng: Rng,
     /// Sends logout requests.
-    pub slo: Slo,
+    pub slo: SingleLogout,
     /// Second factors; absent where nothing keeps documents.
-    pub factors: Option<Factors>,
+    pub factors: Option<MfaManager>,
     /// What people allow applications to learn; absent where nothing keeps documents, so that they are asked each time.
-    pub consents: Option<Consents>,
+    pub consents: Option<ConsentStore>,
     /// Private, so that no protocol can reach around the gate.
     tickets: Tickets,
-    protocols: Vec<Box<dyn Protocol>>,
+    protocols: Vec<Box<dyn ProtocolAdapter>>,
     prefix: String,
-    patient: Semaphore,
-    under_way: UnderWay,
+    readiness_waiters: Semaphore,
+    in_flight: InFlightRequests,
     hand_back: HandBack,
     pending: pending::PendingLogins,
     hook_metrics: gate::HookMetrics,
@@ -115,15 +115,15 @@ pub struct Sso {
 
 /// What [`Sso`] is made of.
 #[derive(Debug)]
-pub struct Parts {
+pub struct SsoDependencies {
     /// The configuration in force.
-    pub config: Live,
+    pub config: LiveConfig,
     /// Pages.
     pub web: Arc<Web>,
     /// Registered services.
-    pub services: Arc<Registry>,
+    pub services: Arc<ServiceRegistry>,
     /// Checks credentials.
-    pub authn: Chain,
+    pub authn: AuthenticatorChain,
     /// Other providers at which people sign in.
     pub upstreams: Upstreams,
     /// Slows down clients that guess passwords.
@@ -133,13 +133,13 @@ pub struct Parts {
     /// The audit record.
     pub audit: Audit,
     /// Calls to applications.
-    pub outbound: Outbound,
+    pub outbound: OutboundClient,
     /// Randomness for nonces and request ids.
     pub rng: Rng,
     /// Sends logout requests.
-    pub slo: Slo,
+    pub slo: SingleLogout,
     /// Permits for requests that go on after their client has disconnected.
-    pub under_way: UnderWay,
+    pub in_flight: InFlightRequests,
     /// Counts requests that are handed back to the reverse proxy.
     pub hand_back: HandBack,
     /// Stores pending logins.
@@ -150,53 +150,56 @@ pub struct Parts {
 
 impl Sso {
     /// Puts the parts together.
-    pub fn new(parts: Parts) -> Self {
-        let prefix = parts.config.load().http.prefix.0.clone();
+    pub fn new(deps: SsoDependencies) -> Self {
+        let prefix = deps.config.load().http.prefix.0.clone();
         Self {
-            config: parts.config,
-            web: parts.web,
-            services: parts.services,
-            authn: parts.authn,
-            upstreams: parts.upstreams,
-            throttle: parts.throttle,
-            replica: Replica::clone(&parts.tickets),
-            tickets: parts.tickets,
-            audit: parts.audit,
-            outbound: parts.outbound,
-            rng: parts.rng,
-            slo: parts.slo,
+            config: deps.config,
+            web: deps.web,
+            services: deps.services,
+            authn: deps.authn,
+            upstreams: deps.upstreams,
+            throttle: deps.throttle,
+            replica: Replica::clone(&deps.tickets),
+            tickets: deps.tickets,
+            audit: deps.audit,
+            outbound: deps.outbound,
+            rng: deps.rng,
+            slo: deps.slo,
             factors: None,
             consents: None,
             protocols: Vec::new(),
             prefix,
-            patient: Semaphore::new(PATIENT),
-            under_way: parts.under_way,
-            hand_back: parts.hand_back,
-            pending: parts.pending,
-            hook_metrics: parts.hook_metrics,
+            readiness_waiters: Semaphore::new(MAX_READINESS_WAITERS),
+            in_flight: deps.in_flight,
+            hand_back: deps.hand_back,
+            pending: deps.pending,
+            hook_metrics: deps.hook_metrics,
         }
     }
 
     /// Checks second factors.
     #[must_use]
-    pub fn with_factors(mut self, factors: Option<Factors>) -> Self {
-        let of_factors = [login::attempt::CONTEXT, tokens::KNOWN_AS];
-        let of_factors = factors.iter().flat_map(|_| of_factors);
-        let own = [
-            OPENID_CONNECT,
-            OTHER_GRANTS,
-            POSTED_LOGOUT,
-            OFFLINE_ACCESS,
-            gate::KNOWN_AS,
-            gate::HOOK_KNOWN_AS,
-            consents::KNOWN_AS,
-            consents::TELLS,
-            login::upstream::KNOWN_AS,
-            login::passkey::KNOWN_AS,
-            login::challenge::KNOWN_AS,
+    pub fn with_factors(mut self, factors: Option<MfaManager>) -> Self {
+        let mfa_features = [
+            login::attempt::SEALED_ATTEMPT_FEATURE,
+            tokens::HARDWARE_TOKENS_FEATURE,
         ];
-        let known: Vec<&str> = of_factors.chain(own).collect();
-        self.tickets.reads(&known);
+        let mfa_features = factors.iter().flat_map(|_| mfa_features);
+        let base_features = [
+            OIDC_FEATURE,
+            OAUTH_GRANTS_FEATURE,
+            POSTED_LOGOUT_FEATURE,
+            OFFLINE_ACCESS_FORMAT,
+            gate::GATE_FEATURE,
+            gate::HOOK_FEATURE,
+            consents::CONSENT_FEATURE,
+            consents::NOTICE_FEATURE,
+            login::upstream::UPSTREAM_FEATURE,
+            login::passkey::PASSKEYS_FEATURE,
+            login::challenge::CHALLENGE_DECIDERS_FEATURE,
+        ];
+        let features: Vec<&str> = mfa_features.chain(base_features).collect();
+        self.tickets.announce_formats(&features);
         self.factors = factors;
         self
     }
@@ -204,20 +207,20 @@ impl Sso {
     /// Remembers what people allow applications to learn.
     #[must_use]
     pub fn with_consents(mut self, documents: Option<Documents>) -> Self {
-        self.consents = documents.map(Consents::new);
+        self.consents = documents.map(ConsentStore::new);
         self
     }
 
     /// Adds a protocol by which applications use the login page. The first that knows a request answers it.
     #[must_use]
-    pub fn with_protocol(mut self, protocol: impl Protocol + 'static) -> Self {
+    pub fn with_protocol(mut self, protocol: impl ProtocolAdapter + 'static) -> Self {
         self.protocols.push(Box::new(protocol));
         self
     }
 
     /// Waits at most `limit` for requests that go on after their client has disconnected.
-    pub async fn finish(&self, limit: Duration) {
-        if !self.under_way.finish(limit).await {
+    pub async fn drain(&self, timeout: Duration) {
+        if !self.in_flight.drain(timeout).await {
             // Log reference: listeners/drain
             tracing::warn!("stopping before all requests are finished");
         }
@@ -231,13 +234,16 @@ impl Sso {
     /// Makes the cookies of the pages.
     pub fn cookies(&self) -> CookieJar {
         let config = self.config.load();
-        CookieJar::new(config.http.prefix.of_cookies(), config.web.cookie.same_site)
+        CookieJar::new(
+            config.http.prefix.cookie_path(),
+            config.web.cookie.same_site,
+        )
     }
 
     /// What the cookies of sessions are bound to.
-    fn pins(&self) -> Pins {
+    fn cookie_pins(&self) -> CookiePins {
         let cookie = &self.config.load().web.cookie;
-        Pins {
+        CookiePins {
             address: cookie.pin_to_address,
             user_agent: cookie.pin_to_user_agent,
         }
@@ -251,7 +257,7 @@ impl Sso {
     }
 
     /// Whether the node answers requests that belong to an earlier sign-in. A draining node still does.
-    pub fn serves(&self) -> bool {
+    pub fn is_serving(&self) -> bool {
         matches!(
             self.tickets.readiness(),
             Readiness::Ready | Readiness::Draining
@@ -259,15 +265,15 @@ impl Sso {
     }
 
     /// Waits a moment until the node is ready; false at once if too many requests wait already.
-    async fn serves_soon(&self) -> bool {
-        match self.patient.try_acquire() {
-            Ok(_waiting) => self.tickets.ready_within(PATIENCE).await,
+    async fn wait_until_ready(&self) -> bool {
+        match self.readiness_waiters.try_acquire() {
+            Ok(_permit) => self.tickets.wait_until_ready(READINESS_TIMEOUT).await,
             Err(_) => false,
         }
     }
 
     /// Whether people can start a sign-in here.
-    pub fn receives(&self) -> bool {
+    pub fn accepts_logins(&self) -> bool {
         self.tickets.readiness() == Readiness::Ready
     }
 

@@ -16,40 +16,40 @@ use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
 use tokio::sync::Mutex;
 
 use super::request::RequestContext;
-use castor_cluster::questions::Questions;
-use castor_cluster::tickets::{MARKER_LIFE_MS, Marker, TicketError};
+use castor_cluster::peer_query::PeerQueries;
+use castor_cluster::tickets::{MARKER_LIFETIME_MS, Marker, TicketError};
 use castor_util::boxed;
 use castor_util::clock::Rng;
-use castor_util::words::hexadecimal;
+use castor_util::formatting::to_hex;
 
 /// Most states of one user that a node replicates, and most that it keeps locally.
-const USER_STATES_MAX: usize = 32;
+const MAX_STATES_PER_USER: usize = 32;
 /// The same in bytes.
-const USER_BYTES_MAX: usize = 128 << 10;
+const MAX_BYTES_PER_USER: usize = 128 << 10;
 /// Most users whose states a node counts.
-const USERS_MAX: u64 = 100_000;
+const MAX_TRACKED_USERS: u64 = 100_000;
 /// Most bytes of all local states.
-const LOCAL_BYTES_MAX: u64 = 32 << 20;
+const MAX_LOCAL_BYTES: u64 = 32 << 20;
 /// No page stays valid for longer.
-const LIFE_MAX: Duration = Duration::from_secs(20 * 60);
+const MAX_LIFETIME: Duration = Duration::from_secs(20 * 60);
 const LOCAL_PREFIX: &str = "TST-local-";
 /// The subject of the request for another node's local state.
-const ABOUT: &str = "pending-login";
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const QUERY_TOPIC: &str = "pending-login";
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pending logins that this node has stored.
 pub struct PendingLogins {
     users: Cache<String, Arc<Mutex<UserStates>>>,
     local: Cache<String, String>,
-    questions: Option<Questions>,
-    witness: Witness,
+    peer_queries: Option<PeerQueries>,
+    witness: RestartWitness,
     kept_locally: IntCounter,
     evicted: IntCounter,
 }
 
 /// Names a marker that only one process writes. If all nodes restart, it is lost together with the revocations.
 #[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
-pub(super) struct Witness(u64);
+pub(super) struct RestartWitness(u64);
 
 /// The page at which a login waits.
 #[derive(Clone, Copy)]
@@ -83,26 +83,26 @@ impl PendingLogins {
     /// The metric is registered already.
     pub fn register(
         registry: &Registry,
-        questions: Option<Questions>,
+        peer_queries: Option<PeerQueries>,
         rng: &Rng,
     ) -> prometheus::Result<Self> {
-        let limited = IntCounterVec::new(
+        let counter = IntCounterVec::new(
             Opts::new(
                 "castor_tickets_pending_login_limit_total",
                 "Pending logins above the per-user limit: `local` if kept on one node only, `evicted` if ended for a newer one.",
             ),
             &["outcome"],
         )?;
-        registry.register(Box::new(limited.clone()))?;
+        registry.register(Box::new(counter.clone()))?;
         let local: Cache<String, String> = Cache::builder()
             .eviction_policy(EvictionPolicy::lru())
             .weigher(|_, text: &String| u32::try_from(text.len()).unwrap_or(u32::MAX))
-            .max_capacity(LOCAL_BYTES_MAX)
-            .time_to_live(LIFE_MAX)
+            .max_capacity(MAX_LOCAL_BYTES)
+            .time_to_live(MAX_LIFETIME)
             .build();
-        if let Some(questions) = &questions {
+        if let Some(peer_queries) = &peer_queries {
             let local = local.clone();
-            questions.answer(ABOUT, move |_, id: String| {
+            peer_queries.register(QUERY_TOPIC, move |_, id: String| {
                 let local = local.clone();
                 async move { local.remove(&id).await }
             });
@@ -110,14 +110,14 @@ impl PendingLogins {
         Ok(Self {
             users: Cache::builder()
                 .eviction_policy(EvictionPolicy::lru())
-                .max_capacity(USERS_MAX)
-                .time_to_idle(LIFE_MAX)
+                .max_capacity(MAX_TRACKED_USERS)
+                .time_to_idle(MAX_LIFETIME)
                 .build(),
             local,
-            questions,
-            witness: Witness(u64::from_le_bytes(rng.bytes())),
-            kept_locally: limited.with_label_values(&["local"]),
-            evicted: limited.with_label_values(&["evicted"]),
+            peer_queries,
+            witness: RestartWitness(u64::from_le_bytes(rng.bytes())),
+            kept_locally: counter.with_label_values(&["local"]),
+            evicted: counter.with_label_values(&["evicted"]),
         })
     }
 
@@ -138,12 +138,12 @@ impl PendingLogins {
         if let Some(text) = self.local.remove(&id).await {
             return Some(text);
         }
-        let answers = self
-            .questions
+        let responses = self
+            .peer_queries
             .as_ref()?
-            .ask_all::<Option<String>>(ABOUT, &id, ASK_TIMEOUT)
+            .query_all::<Option<String>>(QUERY_TOPIC, &id, QUERY_TIMEOUT)
             .await;
-        answers.into_values().find_map(|answer| answer.ok()?)
+        responses.into_values().find_map(|response| response.ok()?)
     }
 }
 
@@ -160,7 +160,7 @@ impl RequestContext<'_> {
         let (pending, tickets) = (&self.sso.pending, &self.sso.tickets);
         let now = tickets.now();
         // Not zero, so that the next request finds out that it is too late.
-        let life_ms = deadline.saturating_sub(now).max(1_000);
+        let lifetime_ms = deadline.saturating_sub(now).max(1_000);
         let states = pending
             .users
             .entry_by_ref(user)
@@ -170,18 +170,21 @@ impl RequestContext<'_> {
         if states
             .lock()
             .await
-            .reserve_ticket(text.len(), now..now + life_ms)
+            .reserve_ticket(text.len(), now..now + lifetime_ms)
         {
             match tickets
-                .keep(kind.to_ticket(text.clone()), Duration::from_millis(life_ms))
+                .store_state(
+                    kind.to_ticket(text.clone()),
+                    Duration::from_millis(lifetime_ms),
+                )
                 .await
             {
                 // Otherwise a user with many attributes could never log in.
                 Err(TicketError::TooLarge) => {}
-                kept => return Ok(kept?.as_str().to_owned()),
+                result => return Ok(result?.as_str().to_owned()),
             }
         }
-        let id = format!("{LOCAL_PREFIX}{}", hexadecimal(&self.sso.rng.bytes::<16>()));
+        let id = format!("{LOCAL_PREFIX}{}", to_hex(&self.sso.rng.bytes::<16>()));
         pending
             .store_locally(
                 &mut states.lock().await.local,
@@ -224,22 +227,22 @@ impl RequestContext<'_> {
 
     /// A witness for a sealed login, which would otherwise outlive its revocation. It costs one write in an hour.
     #[boxed]
-    pub(super) async fn renew_witness(&self) -> Option<Witness> {
+    pub(super) async fn renew_witness(&self) -> Option<RestartWitness> {
         let (witness, tickets) = (self.sso.pending.witness, &self.sso.tickets);
-        let written = tickets.read_marker(witness.marker());
-        if written.is_none_or(|time| time + MARKER_LIFE_MS / 2 < tickets.now()) {
+        let written_at = tickets.read_marker(witness.marker());
+        if written_at.is_none_or(|time| time + MARKER_LIFETIME_MS / 2 < tickets.now()) {
             tickets.advance_marker(witness.marker()).await.ok()?;
         }
         Some(witness)
     }
 
     /// Whether the cluster has kept its state since the witness was written.
-    pub(super) fn has_witness(&self, witness: Witness) -> bool {
+    pub(super) fn has_witness(&self, witness: RestartWitness) -> bool {
         self.sso.tickets.read_marker(witness.marker()).is_some()
     }
 }
 
-impl Witness {
+impl RestartWitness {
     fn marker(self) -> Marker {
         Marker::new("witness", &self.0.to_le_bytes())
     }
@@ -271,11 +274,13 @@ impl PendingKind {
 
 impl UserStates {
     /// Counts a new ticket if there is room. A consumed ticket counts too, because it stays in memory until it expires.
-    fn reserve_ticket(&mut self, bytes: usize, life: std::ops::Range<WallMs>) -> bool {
-        self.replicated.0.retain(|(expiry, _)| *expiry > life.start);
+    fn reserve_ticket(&mut self, bytes: usize, validity: std::ops::Range<WallMs>) -> bool {
+        self.replicated
+            .0
+            .retain(|(expiry, _)| *expiry > validity.start);
         let has_room = self.replicated.has_room(bytes);
         if has_room {
-            self.replicated.0.push_back((life.end, bytes));
+            self.replicated.0.push_back((validity.end, bytes));
         }
         has_room
     }
@@ -284,6 +289,6 @@ impl UserStates {
 impl<T> Quota<T> {
     fn has_room(&self, bytes: usize) -> bool {
         let used: usize = self.0.iter().map(|(_, bytes)| bytes).sum();
-        self.0.len() < USER_STATES_MAX && used + bytes <= USER_BYTES_MAX
+        self.0.len() < MAX_STATES_PER_USER && used + bytes <= MAX_BYTES_PER_USER
     }
 }

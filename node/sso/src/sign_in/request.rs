@@ -15,69 +15,69 @@ use jiff::Timestamp;
 use tokio::runtime::Handle;
 use tracing::Instrument as _;
 
-use super::under_way::Permit;
+use super::in_flight::InFlightPermit;
 use super::{Sso, hand_back};
-use castor_cluster::tickets::Retry;
-use castor_config::types::SignInProtocol;
-use castor_ops::audit::{self, Action, Event, Reason, Why};
+use castor_cluster::tickets::RetryMode;
+use castor_config::types::AccessProtocol;
+use castor_ops::audit::{self, AuditAction, AuditEvent, RefusalDetails, RefusalReason};
 use castor_ops::server::Peer;
 use castor_services::RegisteredService;
-use castor_services::access::Asking;
+use castor_services::access::AccessRequest;
 use castor_util::clock;
-use castor_web::client_ip::{self, Client, Connection};
-use castor_web::cookies::{self, Presented};
+use castor_web::client_ip::{self, PeerConnection, RemoteClient};
+use castor_web::cookies::{self, SessionCookie};
 use castor_web::form::{Form, FormError};
-use castor_web::headers::{self, Needs};
-use castor_web::language::{self, LanguageWishes, Tag};
+use castor_web::headers::{self, CspOptions};
+use castor_web::language::{self, LanguagePreferences, LocaleTag};
 use castor_web::messages;
-use castor_web::origin::{self, Origin};
-use castor_web::pages::{ErrorKind, Page};
+use castor_web::origin::{self, FormOrigin};
+use castor_web::pages::{ErrorPageKind, Page};
 use castor_web::paths::{
-    ASSETS, LOGIN, LOGIN_AT, OIDC_AUTHORIZE, OIDC_DEVICE, OIDC_DEVICE_AUTHORIZATION, OIDC_TOKEN,
-    OIDC_USERINFO, P3_PROXY_VALIDATE, P3_SERVICE_VALIDATE, PROXY, PROXY_VALIDATE, REST_TICKETS,
-    REST_USERS, SAML_ECP, SAML_POST_SLO, SAML_POST_SSO, SAML_SIMPLE_SIGN_SSO, SAML_VALIDATE,
-    SERVICE_VALIDATE, VALIDATE,
+    ASSETS, LOGIN, LOGIN_CALLBACK, OIDC_AUTHORIZE, OIDC_DEVICE, OIDC_DEVICE_AUTHORIZATION,
+    OIDC_TOKEN, OIDC_USERINFO, P3_PROXY_VALIDATE, P3_SERVICE_VALIDATE, PROXY, PROXY_VALIDATE,
+    REST_TICKETS, REST_USERS, SAML_ECP, SAML_POST_SLO, SAML_POST_SSO, SAML_SIMPLE_SIGN_SSO,
+    SAML_VALIDATE, SERVICE_VALIDATE, VALIDATE,
 };
 use castor_web::proof;
 
 /// Marks a request whose path differs from the one that the browser sees, so that relative links would be wrong.
 #[derive(Debug, Clone, Copy)]
-pub struct Respelt;
+pub struct PathRewritten;
 
-/// The client of a request; [`identify`] adds it to every request.
+/// The client of a request; [`request_middleware`] adds it to every request.
 #[derive(Debug, Clone)]
 pub struct ClientInfo {
     /// The client, without the proxies in between.
-    pub client: Client,
+    pub client: RemoteClient,
     /// The request id, from a trusted proxy or random. The claim id is derived from it.
     pub request_id: String,
     /// When the request arrived.
-    pub began: Instant,
+    pub started: Instant,
     /// The same in ticket time. All rules judge the request at this time.
     pub arrived_at: WallMs,
     /// Whether the browser uses TLS.
     pub https: bool,
     /// The language in the parameter `locale`.
-    pub locale: Option<Tag>,
+    pub locale: Option<LocaleTag>,
     /// The second factor in the parameter `authn_method`, which the application wants for this request.
     pub authn_method: Option<String>,
     /// The protocol of a program that signs in without a browser.
-    pub program: Option<SignInProtocol>,
+    pub api_protocol: Option<AccessProtocol>,
     /// Whether the browser sees another path than the usual one of the login page, so that its form needs a whole path.
-    pub respelt: bool,
+    pub is_path_rewritten: bool,
     /// The theme of the service, once the request is known to be for one.
     pub theme: OnceLock<String>,
 }
 
 impl ClientInfo {
-    fn of(sso: &Sso, request: &Request, began: Instant) -> Self {
+    fn new(sso: &Sso, request: &Request, started: Instant) -> Self {
         let connection = request.extensions().get::<Peer>().map_or(
-            Connection {
+            PeerConnection {
                 // The client is unknown, so it is not trusted as a proxy.
                 peer: Some(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
                 tls: false,
             },
-            |peer| Connection {
+            |peer| PeerConnection {
                 peer: peer.ip(),
                 tls: peer.tls,
             },
@@ -86,7 +86,7 @@ impl ClientInfo {
         let http = &config.http;
         let header = http.request_id_header.as_ref().map(|h| &h.0);
         let client =
-            client_ip::client(connection, request.headers(), &http.trusted_proxies, header);
+            client_ip::resolve_client(connection, request.headers(), &http.trusted_proxies, header);
         let random_id = || {
             let mut digits = vec![0; 32];
             // The length fits, and the digits are ASCII.
@@ -98,12 +98,12 @@ impl ClientInfo {
             https: client.https || http.public_url.is_some(),
             client,
             request_id,
-            began,
+            started,
             arrived_at: sso.tickets.now(),
-            locale: request.uri().query().and_then(language::locale_of),
-            authn_method: request.uri().query().and_then(authn_method_of),
-            program: program_of(sso.prefix(), request.uri().path()),
-            respelt: request.extensions().get::<Respelt>().is_some()
+            locale: request.uri().query().and_then(language::locale_from_query),
+            authn_method: request.uri().query().and_then(parse_authn_method),
+            api_protocol: api_protocol(sso.prefix(), request.uri().path()),
+            is_path_rewritten: request.extensions().get::<PathRewritten>().is_some()
                 || !request.uri().path().ends_with(LOGIN),
             theme: OnceLock::new(),
         }
@@ -111,21 +111,21 @@ impl ClientInfo {
 }
 
 /// The protocol for programs that a path belongs to.
-fn program_of(prefix: &str, path: &str) -> Option<SignInProtocol> {
+fn api_protocol(prefix: &str, path: &str) -> Option<AccessProtocol> {
     match path.strip_prefix(prefix)? {
-        SAML_ECP => Some(SignInProtocol::Ecp),
-        path if path.starts_with(REST_TICKETS) || path == REST_USERS => Some(SignInProtocol::Rest),
+        SAML_ECP => Some(AccessProtocol::Ecp),
+        path if path.starts_with(REST_TICKETS) || path == REST_USERS => Some(AccessProtocol::Rest),
         _ => None,
     }
 }
 
 /// The value of `authn_method` in a query that can be read.
-fn authn_method_of(query: &str) -> Option<String> {
+fn parse_authn_method(query: &str) -> Option<String> {
     if !query.contains("authn_method=") {
         return None;
     }
     let form = Form::parse(query.as_bytes()).ok()?;
-    let value = form.one("authn_method").ok()??;
+    let value = form.single("authn_method").ok()??;
     Some(value.to_owned()).filter(|value| !value.is_empty())
 }
 
@@ -137,13 +137,13 @@ fn authn_method_of(query: &str) -> Option<String> {
 ///
 /// A request that changes something goes on after its client has disconnected: people close the page while it signs them
 /// out, and a proxy may stop waiting for a validation and ask another node.
-pub async fn identify<F: Future<Output = Response> + Send + 'static>(
+pub async fn request_middleware<F: Future<Output = Response> + Send + 'static>(
     sso: &Sso,
     mut request: Request,
-    began: Instant,
+    started: Instant,
     handler: impl FnOnce(Request) -> F,
 ) -> Response {
-    let mut client = ClientInfo::of(sso, &request, began);
+    let mut client = ClientInfo::new(sso, &request, started);
     let matched = request.extensions().get::<MatchedPath>().cloned();
     let endpoint = matched.as_ref().map_or("other", MatchedPath::as_str);
     // The highest level, so that log lines of every level have the request id.
@@ -155,12 +155,12 @@ pub async fn identify<F: Future<Output = Response> + Send + 'static>(
         ticket = tracing::field::Empty,
         reference = tracing::field::Empty,
     );
-    let answered = async {
-        let mut finish = Finish {
-            started: client.began,
+    let respond = async {
+        let mut log_guard = RequestLogGuard {
+            started: client.started,
             status: None,
         };
-        let hand_back = hand_back::status_of(request.headers());
+        let hand_back = hand_back::requested_status(request.headers());
         // Only this function reads the proxy's copy of the id, so taking it saves an allocation.
         let proxy_id = client.client.request_id.take();
         let hand_back = hand_back.map(|status| {
@@ -170,17 +170,17 @@ pub async fn identify<F: Future<Output = Response> + Send + 'static>(
             )
         });
         let method = request.method();
-        let mut serves = sso.serves() || answers_unready(sso, method, endpoint);
-        if !serves && is_form(sso, method, endpoint) {
-            serves = sso.serves_soon().await;
+        let mut is_serving = sso.is_serving() || is_served_when_unready(sso, method, endpoint);
+        if !is_serving && is_form_post(sso, method, endpoint) {
+            is_serving = sso.wait_until_ready().await;
             // A node that starts has only now agreed on ticket time with its peers.
             client.arrived_at = sso.tickets.now();
         }
-        let mut response = if serves {
-            let keep = sso.under_way(method, endpoint, request.uri().query());
+        let mut response = if is_serving {
+            let permit = sso.completion_permit(method, endpoint, request.uri().query());
             request.extensions_mut().insert(client);
-            match keep {
-                Some(place) => ToTheEnd::new(place, handler(request)).await,
+            match permit {
+                Some(permit) => RunToCompletion::new(permit, handler(request)).await,
                 None => handler(request).await,
             }
         } else {
@@ -189,59 +189,62 @@ pub async fn identify<F: Future<Output = Response> + Send + 'static>(
                 client: &client,
                 headers: request.headers(),
             };
-            context.error(ErrorKind::Unready)
+            context.error(ErrorPageKind::NotReady)
         };
         if response.status() == StatusCode::SERVICE_UNAVAILABLE
             && let Some((status, id)) = &hand_back
         {
             sso.hand_back.apply(*status, id, &mut response).await;
         }
-        finish.status = Some(response.status());
+        log_guard.status = Some(response.status());
         response
     };
-    answered.instrument(span).await
+    respond.instrument(span).await
 }
 
 /// Moves the work to a task of its own if the client disconnects before the answer.
-struct ToTheEnd(Option<Pin<Box<dyn Future<Output = Response> + Send>>>);
+struct RunToCompletion(Option<Pin<Box<dyn Future<Output = Response> + Send>>>);
 
-impl ToTheEnd {
-    fn new(place: Permit, work: impl Future<Output = Response> + Send + 'static) -> Self {
+impl RunToCompletion {
+    fn new(
+        permit: InFlightPermit,
+        future: impl Future<Output = Response> + Send + 'static,
+    ) -> Self {
         Self(Some(Box::pin(async move {
-            let _place = place;
-            work.await
+            let _permit = permit;
+            future.await
         })))
     }
 }
 
-impl Future for ToTheEnd {
+impl Future for RunToCompletion {
     type Output = Response;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Response> {
         // The work is missing only if it panicked.
-        let Some(mut work) = self.0.take() else {
+        let Some(mut future) = self.0.take() else {
             return Poll::Pending;
         };
-        let polled = work.as_mut().poll(context);
+        let polled = future.as_mut().poll(context);
         if polled.is_pending() {
-            self.0 = Some(work);
+            self.0 = Some(future);
         }
         polled
     }
 }
 
-impl Drop for ToTheEnd {
+impl Drop for RunToCompletion {
     fn drop(&mut self) {
         // Without a runtime the program is about to exit.
-        if let (Some(work), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
-            runtime.spawn(work.in_current_span());
+        if let (Some(future), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
+            runtime.spawn(future.in_current_span());
         }
     }
 }
 
 /// Whether a node that is not ready answers a request itself. Its page needs the style sheet, and a validation gets its
 /// answer in the format that it asked for.
-fn answers_unready(sso: &Sso, method: &Method, endpoint: &str) -> bool {
+fn is_served_when_unready(sso: &Sso, method: &Method, endpoint: &str) -> bool {
     let validations = [
         VALIDATE,
         SERVICE_VALIDATE,
@@ -257,24 +260,25 @@ fn answers_unready(sso: &Sso, method: &Method, endpoint: &str) -> bool {
     })
 }
 
-fn is_form(sso: &Sso, method: &Method, endpoint: &str) -> bool {
+fn is_form_post(sso: &Sso, method: &Method, endpoint: &str) -> bool {
     let forms = [
         LOGIN,
-        LOGIN_AT,
+        LOGIN_CALLBACK,
         SAML_POST_SSO,
         SAML_SIMPLE_SIGN_SSO,
         SAML_ECP,
         SAML_POST_SLO,
     ];
     let path = endpoint.strip_prefix(sso.prefix()).unwrap_or(endpoint);
-    let programs = [
+    let oidc_paths = [
         OIDC_TOKEN.as_slice(),
         &OIDC_AUTHORIZE,
         &OIDC_USERINFO,
         &OIDC_DEVICE_AUTHORIZATION,
         &OIDC_DEVICE,
     ];
-    let is_known = forms.contains(&path) || programs.iter().any(|all| all.contains(&path));
+    let is_known =
+        forms.contains(&path) || oidc_paths.iter().any(|aliases| aliases.contains(&path));
     *method == Method::POST && is_known
 }
 
@@ -284,12 +288,12 @@ pub fn log_ticket(masked: &str) {
 }
 
 /// Logs the end of a request, even if it is cut short.
-struct Finish {
+struct RequestLogGuard {
     started: Instant,
     status: Option<StatusCode>,
 }
 
-impl Drop for Finish {
+impl Drop for RequestLogGuard {
     fn drop(&mut self) {
         // The fields are computed only if the line is written.
         let milliseconds = || self.started.elapsed().as_secs_f64() * 1000.0;
@@ -333,13 +337,19 @@ impl FromRequest<Arc<Sso>> for HttpRequest {
 
 impl Sso {
     /// A permit to go on after the client has disconnected; `None` for a request that changes nothing.
-    fn under_way(&self, method: &Method, endpoint: &str, query: Option<&str>) -> Option<Permit> {
+    fn completion_permit(
+        &self,
+        method: &Method,
+        endpoint: &str,
+        query: Option<&str>,
+    ) -> Option<InFlightPermit> {
         let path = endpoint.strip_prefix(self.prefix())?;
         // An IdP may return to the login page, and its answer can be used only once.
         let is_from_idp =
             || query.is_some_and(|query| query.contains(castor_upstream::NAME_PARAMETER));
-        let changes = *method != Method::GET || is_from_idp() || (path != LOGIN && path != ASSETS);
-        changes.then(|| self.under_way.place())?
+        let has_side_effects =
+            *method != Method::GET || is_from_idp() || (path != LOGIN && path != ASSETS);
+        has_side_effects.then(|| self.in_flight.try_acquire())?
     }
 }
 
@@ -376,63 +386,64 @@ pub struct RequestContext<'a> {
 
 impl RequestContext<'_> {
     /// The languages that the person wants.
-    pub fn languages(&self) -> LanguageWishes<'_> {
-        let accepted = self.headers.get(header::ACCEPT_LANGUAGE);
-        LanguageWishes {
+    pub fn languages(&self) -> LanguagePreferences<'_> {
+        let accept_language = self.headers.get(header::ACCEPT_LANGUAGE);
+        LanguagePreferences {
             locale: self.client.locale.as_ref(),
-            accept_language: accepted.and_then(|value| value.to_str().ok()),
+            accept_language: accept_language.and_then(|value| value.to_str().ok()),
         }
     }
 
     /// The text of a key in the language of the person. A key without a text stands for itself.
-    pub fn text(&self, key: &str) -> String {
-        let look = self.sso.web.look();
-        messages::text(look.messages.pick(&self.languages()), key).to_owned()
+    pub fn message(&self, key: &str) -> String {
+        let renderer = self.sso.web.renderer();
+        messages::text(renderer.messages.negotiate(&self.languages()), key).to_owned()
     }
 
     /// Shows every page that answers this request in the theme of a service.
-    pub fn use_theme_of(&self, service: &RegisteredService) {
+    pub fn use_service_theme(&self, service: &RegisteredService) {
         if let Some(theme) = &service.theme {
             self.client.theme.get_or_init(|| theme.clone());
         }
     }
 
     /// A page.
-    pub fn page(&self, status: StatusCode, page: &Page, needs: &Needs) -> Response {
+    pub fn page(&self, status: StatusCode, page: &Page, needs: &CspOptions) -> Response {
         let theme = self.client.theme.get().map(String::as_str);
-        let look = self.sso.web.look();
-        let html = look.render_themed(page, &self.languages(), theme);
+        let renderer = self.sso.web.renderer();
+        let html = renderer.render_themed(page, &self.languages(), theme);
         let mut response = Response::new(Body::from(html));
         *response.status_mut() = status;
-        headers::of_page(response.headers_mut(), needs, self.client.https);
+        headers::add_page_headers(response.headers_mut(), needs, self.client.https);
         response
     }
 
     /// An error page with its usual status.
-    pub fn error(&self, kind: ErrorKind) -> Response {
+    pub fn error(&self, kind: ErrorPageKind) -> Response {
         let status = match kind {
-            ErrorKind::Service
-            | ErrorKind::Access
-            | ErrorKind::Attributes
-            | ErrorKind::Sessions => StatusCode::FORBIDDEN,
-            ErrorKind::Request => StatusCode::BAD_REQUEST,
-            ErrorKind::Busy | ErrorKind::Unready => StatusCode::SERVICE_UNAVAILABLE,
+            ErrorPageKind::UnknownService
+            | ErrorPageKind::AccessDenied
+            | ErrorPageKind::MissingAttribute
+            | ErrorPageKind::SessionLimit => StatusCode::FORBIDDEN,
+            ErrorPageKind::BadRequest => StatusCode::BAD_REQUEST,
+            ErrorPageKind::Busy | ErrorPageKind::NotReady => StatusCode::SERVICE_UNAVAILABLE,
             // Every other node is full as well. With this status, a proxy neither asks another node nor marks this one
             // as failed.
-            ErrorKind::Full => StatusCode::INSUFFICIENT_STORAGE,
-            ErrorKind::Failed => StatusCode::INTERNAL_SERVER_ERROR,
-            ErrorKind::Missing => StatusCode::NOT_FOUND,
+            ErrorPageKind::Full => StatusCode::INSUFFICIENT_STORAGE,
+            ErrorPageKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            ErrorPageKind::NotFound => StatusCode::NOT_FOUND,
         };
-        self.error_as(status, kind)
+        self.error_with_status(status, kind)
     }
 
     /// An error page with another status.
-    pub fn error_as(&self, status: StatusCode, kind: ErrorKind) -> Response {
+    pub fn error_with_status(&self, status: StatusCode, kind: ErrorPageKind) -> Response {
         let page = Page::Error {
             kind,
-            reference: (kind != ErrorKind::Missing).then(|| self.keep_error_page(status, kind)),
+            reference: (kind != ErrorPageKind::NotFound)
+                .then(|| self.record_error_page(status, kind)),
         };
-        let mut response = self.page(status, &page, &Needs::default());
+        let mut response = self.page(status, &page, &CspOptions::default());
         if matches!(
             status,
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::INSUFFICIENT_STORAGE
@@ -444,11 +455,16 @@ impl RequestContext<'_> {
     }
 
     /// A page whose form goes to an application by itself, or by a button where there is no script.
-    pub fn post_page(&self, to: &str, service: &str, fields: Vec<(String, String)>) -> Response {
-        let needs = Needs {
-            leads_anywhere: true,
+    pub fn auto_post_page(
+        &self,
+        to: &str,
+        service: &str,
+        fields: Vec<(String, String)>,
+    ) -> Response {
+        let needs = CspOptions {
+            any_form_action: true,
             script: true,
-            ..Needs::default()
+            ..CspOptions::default()
         };
         let page = Page::Post {
             action: to.to_owned(),
@@ -461,51 +477,53 @@ impl RequestContext<'_> {
     /// A redirect that is never cached.
     pub fn redirect(&self, target: &str) -> Response {
         let Ok(location) = HeaderValue::try_from(target) else {
-            return self.error(ErrorKind::Request);
+            return self.error(ErrorPageKind::BadRequest);
         };
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::FOUND;
         let headers = response.headers_mut();
-        headers::of_any(headers, self.client.https);
+        headers::add_private_headers(headers, self.client.https);
         headers.insert(header::LOCATION, location);
         response
     }
 
     /// Whether another node gets this request if this one answers 503.
-    pub fn retry(&self) -> Retry {
-        hand_back::retry_of(self.headers)
+    pub fn retry(&self) -> RetryMode {
+        hand_back::retry_mode(self.headers)
     }
 
     /// The cookie of the session.
-    pub fn presented(&self) -> Presented {
-        let pin = self.pin();
+    pub fn read_session_cookie(&self) -> SessionCookie {
+        let pin = self.cookie_pin();
         cookies::read(self.headers, &self.sso.tickets.keyring(), pin.as_deref())
     }
 
     /// The address or browser that the cookie of a session is bound to, if any.
-    pub fn pin(&self) -> Option<String> {
-        let pins = self.sso.pins();
-        pins.of(self.client.client.address, self.headers)
+    pub fn cookie_pin(&self) -> Option<String> {
+        let pins = self.sso.cookie_pins();
+        pins.compute(self.client.client.address, self.headers)
     }
 
     /// Whether a form comes from Castor's own page. The headers of the browser decide. If they say nothing, the cookie
     /// of the page counts, which must match the value `written` in the form.
-    pub fn origin_of(&self, written: Option<&str>) -> Origin {
+    pub fn check_origin(&self, token: Option<&str>) -> FormOrigin {
         let public_host = self.sso.public_host();
-        let is_known = || written.is_some_and(|written| proof::knows(self.headers, written));
-        match origin::of_form(
+        let has_proof = || token.is_some_and(|token| proof::verify(self.headers, token));
+        match origin::check_form(
             self.headers,
             public_host.as_deref(),
             self.client.client.https,
         ) {
-            Origin::Foreign if !origin::is_open(self.headers) && is_known() => Origin::Own,
-            found => found,
+            FormOrigin::Foreign if !origin::is_insecure(self.headers) && has_proof() => {
+                FormOrigin::Own
+            }
+            origin => origin,
         }
     }
 
     /// The facts about the request that access rules use.
-    pub fn access_request(&self) -> Asking<'_> {
-        Asking {
+    pub fn access_request(&self) -> AccessRequest<'_> {
+        AccessRequest {
             now: self.arrival_date(),
             address: self.client.client.address,
             headers: self.headers,
@@ -523,24 +541,26 @@ impl RequestContext<'_> {
     }
 
     /// Records an event.
-    pub fn audit(&self, action: Action, who: Option<&str>, what: impl Into<String>) {
-        self.sso.audit.record(&self.event(action, who, what.into()));
+    pub fn audit(&self, action: AuditAction, who: Option<&str>, what: impl Into<String>) {
+        self.sso
+            .audit
+            .record(&self.audit_event(action, who, what.into()));
     }
 
     /// Records a refusal, so that the support desk can find out why.
     pub fn audit_refusal(
         &self,
-        action: Action,
+        action: AuditAction,
         who: Option<&str>,
         what: impl Into<String>,
-        why: Why,
+        details: RefusalDetails,
     ) {
         if self.is_audited_elsewhere() {
             return;
         }
-        self.refer();
-        let event = self.event(action, who, what.into());
-        self.sso.audit.record_refusal(&event, why);
+        self.log_reference();
+        let event = self.audit_event(action, who, what.into());
+        self.sso.audit.record_refusal(&event, details);
     }
 
     /// Records a response to a SAML application, with the reasons for its attributes.
@@ -548,21 +568,21 @@ impl RequestContext<'_> {
         &self,
         who: &str,
         entity_id: &str,
-        decisions: Vec<castor_api::decisions::Decision>,
+        decisions: Vec<castor_api::decisions::ReleaseDecision>,
     ) {
         let what = format!("SAML response for {entity_id}");
-        let event = self.event(Action::SamlResponseCreated, Some(who), what);
+        let event = self.audit_event(AuditAction::SamlResponseCreated, Some(who), what);
         match decisions.is_empty() {
             true => self.sso.audit.record(&event),
             false => self
                 .sso
                 .audit
-                .record_refusal(&event, Why::of_release(entity_id, decisions)),
+                .record_refusal(&event, RefusalDetails::for_release(entity_id, decisions)),
         }
     }
 
-    fn event(&self, action: Action, who: Option<&str>, what: String) -> Event {
-        Event {
+    fn audit_event(&self, action: AuditAction, who: Option<&str>, what: String) -> AuditEvent {
+        AuditEvent {
             action,
             who: who.map(str::to_owned),
             what,
@@ -572,30 +592,36 @@ impl RequestContext<'_> {
     }
 
     /// Lets `castor audit why` know an error page. Returns its reference.
-    fn keep_error_page(&self, status: StatusCode, kind: ErrorKind) -> String {
+    fn record_error_page(&self, status: StatusCode, kind: ErrorPageKind) -> String {
         let (reason, cause) = match kind {
-            ErrorKind::Service => (Reason::NotRegistered, "unknown service"),
-            ErrorKind::Access | ErrorKind::Attributes => (Reason::AccessRefused, "access denied"),
-            ErrorKind::Busy => (Reason::NotNow, "busy, or a source does not answer"),
-            ErrorKind::Unready => (Reason::NotNow, "the node is not ready"),
-            ErrorKind::Full => (Reason::Full, "full"),
-            ErrorKind::Sessions => (Reason::TooManySessions, "too many sessions"),
-            ErrorKind::Request | ErrorKind::Missing => (
-                Reason::ErrorPage,
+            ErrorPageKind::UnknownService => (RefusalReason::NotRegistered, "unknown service"),
+            ErrorPageKind::AccessDenied | ErrorPageKind::MissingAttribute => {
+                (RefusalReason::AccessRefused, "access denied")
+            }
+            ErrorPageKind::Busy => (
+                RefusalReason::Unavailable,
+                "busy, or a source does not answer",
+            ),
+            ErrorPageKind::NotReady => (RefusalReason::Unavailable, "the node is not ready"),
+            ErrorPageKind::Full => (RefusalReason::Full, "full"),
+            ErrorPageKind::SessionLimit => (RefusalReason::TooManySessions, "too many sessions"),
+            ErrorPageKind::BadRequest | ErrorPageKind::NotFound => (
+                RefusalReason::ErrorPage,
                 "the request is malformed, too large or too old",
             ),
-            ErrorKind::Failed => (Reason::ErrorPage, "an internal error"),
+            ErrorPageKind::Internal => (RefusalReason::ErrorPage, "an internal error"),
         };
-        let why = Why::new(reason, None).saying(&format!("status {}: {cause}", status.as_u16()));
-        self.sso.audit.keep_error_page(
-            &self.event(Action::AuthenticationFailed, None, String::new()),
-            why,
+        let details = RefusalDetails::new(reason, None)
+            .with_detail(&format!("status {}: {cause}", status.as_u16()));
+        self.sso.audit.remember_error_page(
+            &self.audit_event(AuditAction::AuthenticationFailed, None, String::new()),
+            details,
         );
-        self.refer()
+        self.log_reference()
     }
 
     /// The reference of this request for people, which its further log lines have from now on.
-    fn refer(&self) -> String {
+    fn log_reference(&self) -> String {
         let reference = audit::reference(&self.client.request_id);
         tracing::Span::current().record("reference", &reference);
         reference
@@ -617,7 +643,7 @@ pub fn set_cookie(response: &mut Response, cookie: Option<HeaderValue>) {
 }
 
 /// The page for an unknown path.
-pub async fn not_found(received: HttpRequest) -> Response {
-    let context = received.context();
-    context.error(ErrorKind::Missing)
+pub async fn not_found(request: HttpRequest) -> Response {
+    let context = request.context();
+    context.error(ErrorPageKind::NotFound)
 }

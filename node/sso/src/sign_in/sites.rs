@@ -9,8 +9,8 @@ use std::sync::Arc;
 use crate::sign_in::request::RequestContext;
 use castor_config::Config;
 use castor_services::RegisteredService;
-use castor_services::definition::Report;
-use castor_services::dots::has_dots;
+use castor_services::definition::DefinitionReport;
+use castor_services::dot_segments::has_dot_segment;
 use castor_services::service_url::ServiceUrl;
 use castor_web::paths;
 
@@ -19,7 +19,7 @@ pub const SCHEME: &str = "castor://";
 
 /// How a site is known at the login page.
 #[derive(Debug)]
-pub struct Entry {
+pub struct BuiltInSite {
     /// Its service URL. After a `?` it can have a place within the site.
     pub service: &'static str,
     /// Its path below the prefix.
@@ -29,56 +29,60 @@ pub struct Entry {
     /// Its name on the login page, or the key of the text with it.
     name: &'static str,
     /// Whether it exists.
-    is_on: fn(&Config) -> bool,
+    is_enabled: fn(&Config) -> bool,
     /// Whether an earlier second factor in the same browser does not count.
-    asks_again: bool,
+    ignores_trusted_browser: bool,
 }
 
 /// The console for operators.
-pub const CONSOLE: Entry = Entry {
+pub const CONSOLE: BuiltInSite = BuiltInSite {
     service: "castor://console",
     path: paths::CONSOLE,
     id: -1,
     name: "Castor Console",
-    is_on: |config| config.console.is_on(),
-    asks_again: false,
+    is_enabled: |config| config.console.is_enabled(),
+    ignores_trusted_browser: false,
 };
 
 /// Everybody's own account.
-pub const ACCOUNT: Entry = Entry {
+pub const ACCOUNT: BuiltInSite = BuiltInSite {
     service: "castor://account",
     path: paths::ACCOUNT,
     id: -2,
     name: "account",
-    is_on: |_| true,
-    asks_again: true,
+    is_enabled: |_| true,
+    ignores_trusted_browser: true,
 };
 
-impl Entry {
+impl BuiltInSite {
     /// The place within this site that a service URL names; `None` for the URL of something else.
-    fn place<'u>(&self, url: &'u str) -> Option<&'u str> {
-        let place = match url.strip_prefix(self.service)? {
+    fn location<'u>(&self, url: &'u str) -> Option<&'u str> {
+        let location = match url.strip_prefix(self.service)? {
             "" => "",
-            more => more.strip_prefix('?')?,
+            rest => rest.strip_prefix('?')?,
         };
-        let begins = place.is_empty() || place.starts_with(['/', '?']);
-        let path = place.split('?').next().unwrap_or_default();
-        (begins && !has_dots(path)).then_some(place)
+        let has_valid_start = location.is_empty() || location.starts_with(['/', '?']);
+        let path = location.split('?').next().unwrap_or_default();
+        (has_valid_start && !has_dot_segment(path)).then_some(location)
     }
 
-    pub(super) fn definition(&self, name: &str, report: &mut Report) -> Option<RegisteredService> {
-        let text = serde_json::json!({
+    pub(super) fn definition(
+        &self,
+        name: &str,
+        report: &mut DefinitionReport,
+    ) -> Option<RegisteredService> {
+        let json = serde_json::json!({
             "@class": "org.apereo.cas.services.CasRegisteredService",
             "id": 0,
             "name": name,
             "serviceId": self.service,
             "logoutType": "NONE",
         });
-        let mut entry = RegisteredService::read(&text.to_string(), report)?;
-        entry.id = self.id;
-        entry.factors.of_owners = true;
-        entry.factors.no_remembered = self.asks_again;
-        Some(entry)
+        let mut service = RegisteredService::parse(&json.to_string(), report)?;
+        service.id = self.id;
+        service.factors.require_if_enrolled = true;
+        service.factors.ignore_trusted_browser = self.ignores_trusted_browser;
+        Some(service)
     }
 }
 
@@ -88,13 +92,14 @@ impl RequestContext<'_> {
     pub fn find_site(&self, url: &ServiceUrl) -> Option<(ServiceUrl, Arc<RegisteredService>)> {
         let config = self.sso.config.load();
         let mut sites = [CONSOLE, ACCOUNT].into_iter();
-        let (site, place) = sites.find_map(|site| {
-            let place = site.place(url.as_str())?;
-            (site.is_on)(&config).then_some((site, place))
+        let (site, location) = sites.find_map(|site| {
+            let location = site.location(url.as_str())?;
+            (site.is_enabled)(&config).then_some((site, location))
         })?;
-        let mut entry = site.definition(&self.text(site.name), &mut Report::default())?;
-        entry.redirect_url = Some(format!("{}{}{place}", self.sso.prefix(), site.path));
-        Some((ServiceUrl::parse(site.service).ok()?, Arc::new(entry)))
+        let mut service =
+            site.definition(&self.message(site.name), &mut DefinitionReport::default())?;
+        service.redirect_url = Some(format!("{}{}{location}", self.sso.prefix(), site.path));
+        Some((ServiceUrl::parse(site.service).ok()?, Arc::new(service)))
     }
 }
 
@@ -103,11 +108,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_entries_are_good_definitions() {
+    fn site_definitions_are_valid() {
         for site in [CONSOLE, ACCOUNT] {
-            let mut report = Report::default();
+            let mut report = DefinitionReport::default();
             assert!(site.definition(site.name, &mut report).is_some());
-            assert_eq!(format!("{report:?}"), format!("{:?}", Report::default()));
+            assert_eq!(
+                format!("{report:?}"),
+                format!("{:?}", DefinitionReport::default())
+            );
             assert!(site.service.starts_with(SCHEME));
         }
     }

@@ -11,10 +11,10 @@ use castor_proto::ids::WallMs;
 use castor_user::UserName;
 
 use super::front_logout::LogoutHop;
-use super::gate::{Destination, IssuedTicket};
+use super::gate::{IssuedTicket, TicketDestination};
 use super::request::RequestContext;
-use crate::consents::Disclosure;
-use castor_ops::audit::{Action, Reason, Why};
+use crate::consents::ConsentRequest;
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
 use castor_services::user_view::UserView;
 use castor_web::flow::FlowState;
@@ -22,25 +22,25 @@ use castor_web::form::FormError;
 use castor_web::pages::ServiceInfo;
 
 /// A protocol by which applications send people to the login page.
-pub trait Protocol: Debug + Send + Sync {
+pub trait ProtocolAdapter: Debug + Send + Sync {
     /// The application that the parameters of a login request name; `None` if they are those of another protocol.
-    fn target(
+    fn find_target(
         &self,
         context: &RequestContext<'_>,
         flow: &FlowState,
-    ) -> Option<Result<Target, LoginRefusal>>;
+    ) -> Option<Result<LoginTarget, LoginRefusal>>;
 
     /// What people read as the name of an application of which they were told; `None` if it is unknown, or of another protocol.
-    fn name_of(&self, _context: &RequestContext<'_>, _application: &str) -> Option<String> {
+    fn display_name(&self, _context: &RequestContext<'_>, _service: &str) -> Option<String> {
         None
     }
 
     /// Writes the message of an errand after a logout. `is_partial` says whether some applications or nodes do not know
     /// of the logout. `None` if it is an errand of another protocol, or cannot be done now.
-    fn stop(
+    fn logout_hop(
         &self,
         _context: &RequestContext<'_>,
-        _errand: &str,
+        _task: &str,
         _is_partial: bool,
     ) -> Option<LogoutHop> {
         None
@@ -48,26 +48,31 @@ pub trait Protocol: Debug + Send + Sync {
 }
 
 /// Takes a browser from the login page to an application.
-pub trait Onward: Debug + Send + Sync {
+pub trait ServiceResponder: Debug + Send + Sync {
     /// Goes to the application with the ticket that was granted for it.
-    fn send(&self, context: &RequestContext<'_>, ticket: &IssuedTicket<'_>) -> Response;
+    fn send_ticket(&self, context: &RequestContext<'_>, ticket: &IssuedTicket<'_>) -> Response;
 
     /// Goes back to the application without a ticket.
-    fn send_back(&self, context: &RequestContext<'_>, why: NoTicket) -> Response;
+    fn send_without_ticket(&self, context: &RequestContext<'_>, reason: NoTicketReason)
+    -> Response;
 
     /// The other spelling of the user's name, if the service would get an identifier that was stored for that spelling.
-    fn find_namesake(&self, _context: &RequestContext<'_>, _user: &UserName) -> Option<String> {
+    fn find_conflicting_name(
+        &self,
+        _context: &RequestContext<'_>,
+        _user: &UserName,
+    ) -> Option<String> {
         None
     }
 
     /// What the application learns about somebody who typed the password at this time; `None` if nobody has to allow it, or to
     /// be told.
-    fn discloses(
+    fn consent_request(
         &self,
         _context: &RequestContext<'_>,
         _user: UserView<'_>,
         _authenticated_at: WallMs,
-    ) -> Option<Disclosure> {
+    ) -> Option<ConsentRequest> {
         None
     }
 
@@ -77,12 +82,12 @@ pub trait Onward: Debug + Send + Sync {
     }
 
     /// The same request for the login page, now that the person has typed the password for it; `None` if it has not changed.
-    fn after_password(&self, _context: &RequestContext<'_>) -> Option<FlowState> {
+    fn flow_after_password(&self, _context: &RequestContext<'_>) -> Option<FlowState> {
         None
     }
 
     /// If the service wants the user to choose an account: the same request for a login with another one.
-    fn with_other_account(&self, _context: &RequestContext<'_>) -> Option<FlowState> {
+    fn flow_for_other_account(&self, _context: &RequestContext<'_>) -> Option<FlowState> {
         None
     }
 
@@ -94,28 +99,28 @@ pub trait Onward: Debug + Send + Sync {
 
 /// Why the browser goes back to an application without a ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NoTicket {
+pub enum NoTicketReason {
     /// The application asked that no page is shown, but one would be necessary.
-    Page,
+    InteractionRequired,
     /// The same, and the page would ask what the application may learn.
-    Consent,
+    ConsentRequired,
     /// The person does not allow what the application would learn.
     Declined,
     /// The person may not use the application.
-    Access,
+    AccessDenied,
 }
 
 /// An application that a person wants to use.
 #[derive(Debug, Clone)]
-pub struct Target {
+pub struct LoginTarget {
     /// What the application calls itself, such as its service URL. Tickets are issued for it.
     pub address: String,
     /// Its definition.
-    pub registered: Arc<RegisteredService>,
+    pub service: Arc<RegisteredService>,
     /// Whether the application requires fresh credentials, whatever the rest of the request says.
     pub renew: bool,
     /// The way there.
-    pub onward: Arc<dyn Onward>,
+    pub responder: Arc<dyn ServiceResponder>,
 }
 
 /// Why a login request is refused.
@@ -124,13 +129,13 @@ pub enum LoginRefusal {
     /// The request is malformed; the text says how.
     Malformed(String),
     /// The application is not registered, or is closed now.
-    Service,
+    ServiceNotAllowed,
     /// The request does not come from the application that it names.
     Untrusted,
     /// The application is closed now, and its definition names another URL for its users.
-    Elsewhere(String),
+    Redirect(String),
     /// Castor could not answer the application after the sign-in.
-    NotSetUp,
+    NotConfigured,
     /// The server that knows the service does not answer. The user should try again.
     Unavailable,
 }
@@ -141,20 +146,20 @@ impl From<FormError> for LoginRefusal {
     }
 }
 
-impl Target {
-    pub fn destination(&self) -> Destination<'_> {
-        Destination {
+impl LoginTarget {
+    pub fn destination(&self) -> TicketDestination<'_> {
+        TicketDestination {
             address: &self.address,
-            service: &self.registered,
+            service: &self.service,
         }
     }
 }
 
 impl RequestContext<'_> {
     /// What people read as the name of an application of which they were told.
-    pub fn name_of_noticed(&self, application: &str) -> Option<String> {
+    pub fn notice_display_name(&self, service: &str) -> Option<String> {
         let mut protocols = self.sso.protocols.iter();
-        protocols.find_map(|protocol| protocol.name_of(self, application))
+        protocols.find_map(|protocol| protocol.display_name(self, service))
     }
 
     /// Checks that a service may be used at all with this request.
@@ -166,30 +171,30 @@ impl RequestContext<'_> {
         address: &str,
         service: &RegisteredService,
     ) -> Result<(), LoginRefusal> {
-        if service.is_open(&self.access_request()) {
+        if service.allows_request(&self.access_request()) {
             return Ok(());
         }
-        let why = Why::new(Reason::Closed, Some(address));
+        let details = RefusalDetails::new(RefusalReason::Closed, Some(address));
         self.audit_refusal(
-            Action::ServiceAccessEnforcementTriggered,
+            AuditAction::ServiceAccessEnforcementTriggered,
             None,
             format!("closed: {address}"),
-            why,
+            details,
         );
-        let instead = service.access.unauthorized_redirect_url();
-        Err(instead.map_or(LoginRefusal::Service, |url| {
-            LoginRefusal::Elsewhere(url.to_owned())
+        let redirect_url = service.access.unauthorized_redirect_url();
+        Err(redirect_url.map_or(LoginRefusal::ServiceNotAllowed, |url| {
+            LoginRefusal::Redirect(url.to_owned())
         }))
     }
 
     /// Records that no definition covers an application.
-    pub fn not_registered(&self, address: &str) -> LoginRefusal {
+    pub fn refuse_unregistered(&self, address: &str) -> LoginRefusal {
         self.audit_refusal(
-            Action::ServiceAccessEnforcementTriggered,
+            AuditAction::ServiceAccessEnforcementTriggered,
             None,
             format!("not registered: {address}"),
-            Why::new(Reason::NotRegistered, Some(address)),
+            RefusalDetails::new(RefusalReason::NotRegistered, Some(address)),
         );
-        LoginRefusal::Service
+        LoginRefusal::ServiceNotAllowed
     }
 }

@@ -5,26 +5,26 @@ use std::time::Duration;
 
 use castor_proto::delta::ServiceKey;
 use castor_proto::ids::WallMs;
-use castor_proto::limits::SERVICES_MAX;
+use castor_proto::limits::MAX_VISITED_SERVICES;
 use http::StatusCode;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 
-use super::answer::{ANSWER_MAX, refusal};
-use super::message::Message;
-use super::recipients::{Notice, Plan, Unwritten};
-use super::untold::{self, Untold};
-use super::{Carrier, FrontNotice, SessionEnd, Shared};
-use castor_ops::audit::{Action, Event, masked};
-use castor_ops::outbound::{CallError, OutboundRequest, Posted, Purpose, Target};
+use super::message::CasLogoutRequest;
+use super::recipients::{DeferredRecipient, LogoutPlan, LogoutRecipient};
+use super::saml_response::{MAX_RESPONSE_BYTES, find_refusal};
+use super::undelivered::{self, UndeliveredLogout};
+use super::{FrontChannelRequest, LogoutChannel, SessionEnd, SloShared};
+use castor_ops::audit::{AuditAction, AuditEvent, mask_tickets};
+use castor_ops::outbound::{CallError, CallPurpose, CallTarget, OutboundRequest, PostBody};
 use castor_util::clock;
 
 /// Pause before the second attempt; each further pause is five times as long.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// If some nodes did not learn in time that a session had ended, they may know further applications. After these
 /// pauses, this node looks for them.
-const SECOND_LOOKS: [Duration; 3] = [
+const RECHECK_DELAYS: [Duration; 3] = [
     Duration::from_secs(5),
     Duration::from_secs(60),
     Duration::from_secs(300),
@@ -32,317 +32,337 @@ const SECOND_LOOKS: [Duration; 3] = [
 
 /// The result of one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Outcome {
+enum DeliveryOutcome {
     /// The application has the request.
-    Told,
+    Delivered,
     /// The application answered that it does not accept the request; another attempt would not help.
     Refused,
     /// The attempt failed, but another one may succeed.
-    Passing,
+    TransientFailure,
     /// The URL cannot be called.
-    Never,
+    PermanentFailure,
 }
 
 /// The logout requests of one session.
-pub(super) struct Job {
-    shared: Arc<Shared>,
+pub(super) struct LogoutJob {
+    shared: Arc<SloShared>,
     end: SessionEnd,
     /// Applications to record as settled with the next attempt: the browser tells them, or they need no request.
     settled: Vec<(ServiceKey, WallMs)>,
-    left: Vec<Notice>,
+    remaining: Vec<LogoutRecipient>,
     /// Applications whose requests cannot be written yet.
-    later: Vec<Unwritten>,
-    told: usize,
+    deferred: Vec<DeferredRecipient>,
+    delivered: usize,
     front: usize,
     /// Whether a browser carries the front-channel requests.
-    browser: bool,
+    has_browser: bool,
     /// Applications that could not be told.
-    failed: Vec<Untold>,
+    failed: Vec<UndeliveredLogout>,
     /// Returned when every known application has been told or given up.
-    place: Option<(OwnedSemaphorePermit, Waiting)>,
+    permit: Option<(OwnedSemaphorePermit, PendingGaugeGuard)>,
     /// Learns whether the first attempt has told everybody.
-    receipt: Option<oneshot::Sender<bool>>,
+    confirmation: Option<oneshot::Sender<bool>>,
 }
 
 /// Counts as waiting until it is dropped.
-struct Waiting(prometheus::IntGauge);
+struct PendingGaugeGuard(prometheus::IntGauge);
 
-impl Drop for Waiting {
+impl Drop for PendingGaugeGuard {
     fn drop(&mut self) {
         self.0.dec();
     }
 }
 
-impl Shared {
+impl SloShared {
     /// The URLs that the browser fetches.
-    pub(super) fn front_notices(&self, end: &SessionEnd, plan: &Plan) -> Vec<FrontNotice> {
-        let notices = plan.front.iter();
-        let front = notices.map(|notice| FrontNotice {
-            name: notice.name.clone(),
-            url: match &notice.letter {
-                Some(letter) => letter.url.clone(),
-                None => self.with_message(end, notice, |message| message.front_url(&notice.url)),
+    pub(super) fn front_channel_requests(
+        &self,
+        end: &SessionEnd,
+        plan: &LogoutPlan,
+    ) -> Vec<FrontChannelRequest> {
+        let recipients = plan.front.iter();
+        let front = recipients.map(|recipient| FrontChannelRequest {
+            name: recipient.name.clone(),
+            url: match &recipient.message {
+                Some(message) => message.url.clone(),
+                None => self.with_cas_request(end, recipient, |message| message.front_channel_url(&recipient.url)),
             },
-            errand: match notice.letter.as_ref().map(|letter| &letter.carrier) {
-                Some(Carrier::Browser(errand)) => Some(errand.clone()),
+            task: match recipient.message.as_ref().map(|message| &message.channel) {
+                Some(LogoutChannel::Redirect(task)) => Some(task.clone()),
                 _ => None,
             },
-            framed: matches!(&notice.letter, Some(letter) if letter.carrier == Carrier::Frame),
+            framed: matches!(&recipient.message, Some(message) if message.channel == LogoutChannel::Frame),
         });
         front.collect()
     }
 
-    fn with_message<T>(
+    fn with_cas_request<T>(
         &self,
         end: &SessionEnd,
-        notice: &Notice,
-        make: impl FnOnce(&Message<'_>) -> T,
+        recipient: &LogoutRecipient,
+        render: impl FnOnce(&CasLogoutRequest<'_>) -> T,
     ) -> T {
         let id = self
-            .parts
+            .deps
             .tickets
-            .logout_request_id(&end.key, &notice.ticket);
-        make(&Message {
+            .logout_request_id(&end.key, &recipient.ticket);
+        render(&CasLogoutRequest {
             id: &id,
-            now: clock::timestamp(self.parts.tickets.date_now()),
-            user: notice.user.as_deref(),
-            ticket: &notice.ticket,
+            now: clock::timestamp(self.deps.tickets.date_now()),
+            user: recipient.user.as_deref(),
+            ticket: &recipient.ticket,
         })
     }
 
     /// Makes one attempt. Returns the result and its description.
-    async fn send(&self, notice: &Notice, posted: Posted) -> (Outcome, String) {
-        let sent = async {
-            let call = OutboundRequest {
-                purpose: Purpose::Logout,
-                target: Target::parse(&notice.url)?,
-                reach: notice.reach,
-                plain: true,
-                posted: Some(posted),
+    async fn send(&self, recipient: &LogoutRecipient, body: PostBody) -> (DeliveryOutcome, String) {
+        let send = async {
+            let request = OutboundRequest {
+                purpose: CallPurpose::Logout,
+                target: CallTarget::parse(&recipient.url)?,
+                scope: recipient.reach,
+                allow_http: true,
+                body: Some(body),
                 // A CAS application has the request, whatever it answers.
-                answer_max: notice.letter.as_ref().map_or(0, |_| ANSWER_MAX),
+                max_response_bytes: recipient.message.as_ref().map_or(0, |_| MAX_RESPONSE_BYTES),
             };
-            self.parts.outbound.call(call).await
+            self.deps.outbound.call(request).await
         };
-        let result = sent.await;
-        let refused = result
+        let result = send.await;
+        let saml_refusal = result
             .as_ref()
             .ok()
-            .and_then(|answer| refusal(&answer.body));
+            .and_then(|response| find_refusal(&response.body));
         match &result {
-            Ok(answer) => tracing::debug!(
-                application = notice.name,
-                status = answer.status.as_u16(),
+            Ok(response) => tracing::debug!(
+                application = recipient.name,
+                status = response.status.as_u16(),
                 "logout request delivered"
             ),
             Err(error) => {
-                tracing::debug!(application = notice.name, %error, "logout request not delivered")
+                tracing::debug!(application = recipient.name, %error, "logout request not delivered")
             }
         }
-        let result = result.map(|answer| answer.status);
-        let why = match &result {
+        let result = result.map(|response| response.status);
+        let reason = match &result {
             Ok(status) => format!("status {}", status.as_u16()),
             Err(error) => error.reason(),
         };
-        match (judge(&result), refused) {
-            (Outcome::Told, Some(why)) => (Outcome::Refused, why),
-            (outcome, _) => (outcome, why),
+        match (classify(&result), saml_refusal) {
+            (DeliveryOutcome::Delivered, Some(reason)) => (DeliveryOutcome::Refused, reason),
+            (outcome, _) => (outcome, reason),
         }
     }
 }
 
-fn judge(result: &Result<StatusCode, CallError>) -> Outcome {
+fn classify(result: &Result<StatusCode, CallError>) -> DeliveryOutcome {
     match result {
-        Ok(status) if status.is_server_error() => Outcome::Passing,
-        Ok(StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS) => Outcome::Passing,
+        Ok(status) if status.is_server_error() => DeliveryOutcome::TransientFailure,
+        Ok(StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS) => {
+            DeliveryOutcome::TransientFailure
+        }
         // To follow a redirect means to send a GET without the logout request, so it counts as a refusal.
-        Ok(status) if status.is_client_error() || status.is_redirection() => Outcome::Refused,
-        Ok(_) => Outcome::Told,
-        Err(error) if error.is_passing() => Outcome::Passing,
-        Err(_) => Outcome::Never,
+        Ok(status) if status.is_client_error() || status.is_redirection() => {
+            DeliveryOutcome::Refused
+        }
+        Ok(_) => DeliveryOutcome::Delivered,
+        Err(error) if error.is_transient() => DeliveryOutcome::TransientFailure,
+        Err(_) => DeliveryOutcome::PermanentFailure,
     }
 }
 
-impl Job {
+impl LogoutJob {
     pub(super) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<SloShared>,
         end: SessionEnd,
-        plan: Plan,
-        (place, browser): (OwnedSemaphorePermit, bool),
+        plan: LogoutPlan,
+        (permit, has_browser): (OwnedSemaphorePermit, bool),
     ) -> Self {
-        let metrics = &shared.parts.metrics;
+        let metrics = &shared.deps.metrics;
         metrics.waiting.inc();
         if !end.visited.is_empty() {
             let sessions = &metrics.sessions;
             sessions.with_label_values(&[end.reason.as_str()]).inc();
         }
-        let waiting = Waiting(metrics.waiting.clone());
+        let guard = PendingGaugeGuard(metrics.waiting.clone());
         // They are on the page that the browser shows. Nothing reports whether the browser fetched them.
-        let front = plan.front.iter().map(|notice| (notice.key, notice.stamp));
-        let gone = plan.unreachable.iter().map(|n| (n.key, n.stamp));
-        let settled = front.chain(gone).chain(plan.nobody).collect();
+        let front = plan
+            .front
+            .iter()
+            .map(|recipient| (recipient.key, recipient.stamp));
+        let unreachable = plan
+            .unreachable
+            .iter()
+            .map(|entry| (entry.key, entry.stamp));
+        let settled = front.chain(unreachable).chain(plan.skipped).collect();
         Self {
             shared,
             end,
             settled,
-            left: plan.back,
-            later: plan.later,
-            told: 0,
+            remaining: plan.back,
+            deferred: plan.deferred,
+            delivered: 0,
             front: plan.front.len(),
-            browser,
-            failed: plan.unreachable.iter().map(Untold::by_no_browser).collect(),
-            place: Some((place, waiting)),
-            receipt: None,
+            has_browser,
+            failed: plan
+                .unreachable
+                .iter()
+                .map(UndeliveredLogout::without_browser)
+                .collect(),
+            permit: Some((permit, guard)),
+            confirmation: None,
         }
     }
 
-    pub(super) fn with_receipt(self, receipt: oneshot::Sender<bool>) -> Self {
+    pub(super) fn with_confirmation(self, confirmation: oneshot::Sender<bool>) -> Self {
         Self {
-            receipt: Some(receipt),
+            confirmation: Some(confirmation),
             ..self
         }
     }
 
     pub(super) async fn run(mut self) {
-        self.tell().await;
-        self.place = None;
+        self.deliver_all().await;
+        self.permit = None;
         if !self.end.partial {
             return;
         }
         let shared = Arc::clone(&self.shared);
-        let Ok(_again) = shared.again.try_acquire() else {
+        let Ok(_permit) = shared.rechecks.try_acquire() else {
             return;
         };
-        for pause in SECOND_LOOKS {
-            tokio::time::sleep(pause).await;
-            self.look_again();
-            self.tell().await;
+        for delay in RECHECK_DELAYS {
+            tokio::time::sleep(delay).await;
+            self.add_late_visits();
+            self.deliver_all().await;
         }
     }
 
     /// Adds applications that were not known before.
-    fn look_again(&mut self) {
-        let parts = &self.shared.parts;
-        let known = &self.end.visited;
+    fn add_late_visits(&mut self) {
+        let deps = &self.shared.deps;
+        let visited = &self.end.visited;
         let is_known = |key: &ServiceKey, stamp: WallMs| {
-            let mut known = known.iter();
-            known.any(|(other, used)| other == key && used.stamp >= stamp)
+            let mut visited = visited.iter();
+            visited.any(|(other, visit)| other == key && visit.stamp >= stamp)
         };
-        let mut late = parts.tickets.untold(&self.end.key);
-        late.retain(|(key, used)| !is_known(key, used.stamp));
+        let mut late = deps.tickets.unnotified_services(&self.end.key);
+        late.retain(|(key, visit)| !is_known(key, visit.stamp));
         let plan = self.shared.plan(&self.end, &late);
         self.end.visited.extend(late);
-        (self.told, self.front) = (0, 0);
+        (self.delivered, self.front) = (0, 0);
         self.failed.clear();
-        self.add(plan);
+        self.add_plan(plan);
     }
 
     /// Adds requests after the browser has gone.
-    fn add(&mut self, plan: Plan) {
+    fn add_plan(&mut self, plan: LogoutPlan) {
         for _ in &plan.front {
-            self.shared.parts.metrics.count("front", "no_browser");
+            self.shared.deps.metrics.count("front", "no_browser");
         }
-        self.settled.extend(plan.nobody);
-        self.left.extend(plan.back);
-        self.later.extend(plan.later);
-        for notice in plan.front.into_iter().chain(plan.unreachable) {
-            self.settled.push((notice.key, notice.stamp));
-            self.failed.push(Untold::by_no_browser(&notice));
+        self.settled.extend(plan.skipped);
+        self.remaining.extend(plan.back);
+        self.deferred.extend(plan.deferred);
+        for recipient in plan.front.into_iter().chain(plan.unreachable) {
+            self.settled.push((recipient.key, recipient.stamp));
+            self.failed
+                .push(UndeliveredLogout::without_browser(&recipient));
         }
     }
 
     /// Writes the requests that could not be written before.
-    fn write_again(&mut self, is_last: bool) {
-        let later = std::mem::take(&mut self.later);
-        if later.is_empty() {
+    fn rebuild_deferred(&mut self, is_last: bool) {
+        let deferred = std::mem::take(&mut self.deferred);
+        if deferred.is_empty() {
             return;
         }
-        let visits = later.into_iter().map(|one| one.visit).collect();
+        let visits = deferred.into_iter().map(|entry| entry.visit).collect();
         let plan = self.shared.plan(&self.end, &visits);
-        self.add(plan);
+        self.add_plan(plan);
         if is_last {
-            for one in std::mem::take(&mut self.later) {
-                self.shared.parts.metrics.count("back", "failed");
-                self.give_up(Untold::unwritten(&one));
+            for entry in std::mem::take(&mut self.deferred) {
+                self.shared.deps.metrics.count("back", "failed");
+                self.give_up(UndeliveredLogout::from_deferred(&entry));
             }
         }
     }
 
     /// Another node may take over an application that could not be told.
-    fn give_up(&mut self, untold: Untold) {
+    fn give_up(&mut self, failure: UndeliveredLogout) {
         // Log reference: tickets/slo-failed | A logout request failed. The field `why` has the reason | See
         // [Single logout](../operating/sessions.md#single-logout)
         tracing::warn!(
-            application = untold.name,
-            url = masked(&untold.place),
-            why = untold.why,
+            application = failure.name,
+            url = mask_tickets(&failure.url),
+            why = failure.reason,
             session = self.end.masked,
             "an application could not be told of a logout"
         );
-        self.failed.push(untold);
+        self.failed.push(failure);
     }
 
     /// Sends the remaining requests, repeats failed ones, and records the result.
-    async fn tell(&mut self) {
-        let retries = self.shared.parts.config.load().logout.retries;
-        let mut pause = FIRST_PAUSE;
+    async fn deliver_all(&mut self) {
+        let retries = self.shared.deps.config.load().logout.retries;
+        let mut delay = INITIAL_RETRY_DELAY;
         for attempt in 0..=retries {
-            self.write_again(attempt == retries);
+            self.rebuild_deferred(attempt == retries);
             self.attempt(attempt == retries).await;
-            if let Some(receipt) = self.receipt.take() {
-                let _ = receipt.send(self.left.is_empty() && self.failed.is_empty());
+            if let Some(confirmation) = self.confirmation.take() {
+                let _ = confirmation.send(self.remaining.is_empty() && self.failed.is_empty());
             }
-            self.note().await;
-            if self.left.is_empty() && self.later.is_empty() {
+            self.mark_settled().await;
+            if self.remaining.is_empty() && self.deferred.is_empty() {
                 break;
             }
-            tokio::time::sleep(pause).await;
-            pause *= 5;
+            tokio::time::sleep(delay).await;
+            delay *= 5;
         }
-        self.record();
+        self.audit();
     }
 
     /// Sends all remaining requests at the same time; the module `outbound` limits their number.
     async fn attempt(&mut self, is_last: bool) {
         let shared = Arc::clone(&self.shared);
-        let _turn = shared.calling.acquire().await;
+        let _permit = shared.active.acquire().await;
         let mut calls = JoinSet::new();
-        for notice in std::mem::take(&mut self.left) {
-            let posted = match notice.letter.as_ref().map(|letter| &letter.carrier) {
-                Some(Carrier::Node { posted, .. }) => posted.clone(),
-                _ => {
-                    shared.with_message(&self.end, &notice, |message| Posted::form(message.body()))
-                }
+        for recipient in std::mem::take(&mut self.remaining) {
+            let body = match recipient.message.as_ref().map(|message| &message.channel) {
+                Some(LogoutChannel::Back { body, .. }) => body.clone(),
+                _ => shared.with_cas_request(&self.end, &recipient, |message| {
+                    PostBody::form(message.body())
+                }),
             };
             let shared = Arc::clone(&shared);
             calls.spawn(async move {
-                let (outcome, why) = shared.send(&notice, posted).await;
-                (notice, outcome, why)
+                let (outcome, reason) = shared.send(&recipient, body).await;
+                (recipient, outcome, reason)
             });
         }
-        while let Some(done) = calls.join_next().await {
-            let Ok((notice, outcome, why)) = done else {
+        while let Some(joined) = calls.join_next().await {
+            let Ok((recipient, outcome, reason)) = joined else {
                 continue;
             };
-            let count = |label| shared.parts.metrics.count("back", label);
+            let count = |label| shared.deps.metrics.count("back", label);
             match outcome {
-                Outcome::Told => {
+                DeliveryOutcome::Delivered => {
                     count("told");
-                    self.told += 1;
-                    self.settled.push((notice.key, notice.stamp));
+                    self.delivered += 1;
+                    self.settled.push((recipient.key, recipient.stamp));
                 }
-                Outcome::Refused => {
+                DeliveryOutcome::Refused => {
                     count("refused");
-                    self.failed.push(Untold::of(&notice, &why));
-                    self.settled.push((notice.key, notice.stamp));
+                    self.failed
+                        .push(UndeliveredLogout::from_recipient(&recipient, &reason));
+                    self.settled.push((recipient.key, recipient.stamp));
                 }
-                Outcome::Passing if !is_last => {
+                DeliveryOutcome::TransientFailure if !is_last => {
                     count("retried");
-                    self.left.push(notice);
+                    self.remaining.push(recipient);
                 }
-                Outcome::Passing | Outcome::Never => {
+                DeliveryOutcome::TransientFailure | DeliveryOutcome::PermanentFailure => {
                     count("failed");
-                    self.give_up(Untold::of(&notice, &why));
+                    self.give_up(UndeliveredLogout::from_recipient(&recipient, &reason));
                 }
             }
         }
@@ -350,52 +370,63 @@ impl Job {
 
     /// Records which applications have been told, so that no other node tells them again. An application with several
     /// URLs counts as told when all of them are done.
-    async fn note(&mut self) {
-        let left = &self.left;
-        let is_left = |key: &ServiceKey| left.iter().any(|notice| notice.key == *key);
+    async fn mark_settled(&mut self) {
+        let remaining = &self.remaining;
+        let is_remaining =
+            |key: &ServiceKey| remaining.iter().any(|recipient| recipient.key == *key);
         let settled = std::mem::take(&mut self.settled);
-        let (later, now): (Vec<_>, Vec<_>) = settled.into_iter().partition(|(key, _)| is_left(key));
-        self.settled = later;
-        if now.is_empty() {
+        let (incomplete, complete): (Vec<_>, Vec<_>) =
+            settled.into_iter().partition(|(key, _)| is_remaining(key));
+        self.settled = incomplete;
+        if complete.is_empty() {
             return;
         }
-        if let Err(error) = self.shared.parts.tickets.mark_told(self.end.key, now).await {
+        if let Err(error) = self
+            .shared
+            .deps
+            .tickets
+            .mark_notified(self.end.key, complete)
+            .await
+        {
             // Log reference: tickets/slo-peer | A peer was unreachable | None. A service may get the logout request twice, or not at all
             tracing::warn!(%error, "the other nodes could not be informed that applications were told of a logout");
         }
     }
 
-    fn record(&self) {
-        let (told, front) = (self.told, self.front);
-        if told + front + self.failed.len() == 0 {
+    fn audit(&self) {
+        let (delivered, front) = (self.delivered, self.front);
+        if delivered + front + self.failed.len() == 0 {
             return;
         }
-        let mut what = format!("{}: {told} told", self.end.masked);
-        match self.browser {
+        let mut summary = format!("{}: {delivered} told", self.end.masked);
+        match self.has_browser {
             _ if front == 0 => {}
-            true => what.push_str(&format!(", {front} by the browser")),
-            false => what.push_str(&format!(", {front} not told without a browser")),
+            true => summary.push_str(&format!(", {front} by the browser")),
+            false => summary.push_str(&format!(", {front} not told without a browser")),
         }
-        let is_full = self.end.visited.len() >= SERVICES_MAX;
+        let is_full = self.end.visited.len() >= MAX_VISITED_SERVICES;
         if is_full {
-            what.push_str(&format!(
-                ", not told: those visited before the last {SERVICES_MAX}, which the session no longer lists"
+            summary.push_str(&format!(
+                ", not told: those visited before the last {MAX_VISITED_SERVICES}, which the session no longer lists"
             ));
         }
         if !self.failed.is_empty() {
-            what.push_str(&format!(", not told: {}", untold::list(&self.failed)));
+            summary.push_str(&format!(
+                ", not told: {}",
+                undelivered::format_list(&self.failed)
+            ));
         }
-        let owner = self.end.principal.as_ref().map(|p| p.name.clone());
-        self.shared.parts.audit.record(&Event {
+        let owner = self.end.principal.as_ref().map(|user| user.name.clone());
+        self.shared.deps.audit.record(&AuditEvent {
             action: if self.failed.is_empty() && !is_full {
-                Action::LogoutSuccess
+                AuditAction::LogoutSuccess
             } else {
-                Action::LogoutFailed
+                AuditAction::LogoutFailed
             },
-            who: self.end.by.actor.clone().or(owner.map(String::from)),
-            what,
-            client: self.end.by.client,
-            request: self.end.by.request.clone(),
+            who: self.end.origin.actor.clone().or(owner.map(String::from)),
+            what: summary,
+            client: self.end.origin.client,
+            request: self.end.origin.request.clone(),
         });
     }
 }
@@ -405,20 +436,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_may_go_better_is_tried_again() {
-        let status = |code: u16| judge(&Ok(StatusCode::from_u16(code).unwrap()));
+    fn only_transient_failures_are_retried() {
+        let status = |code: u16| classify(&Ok(StatusCode::from_u16(code).unwrap()));
         for code in [200, 202, 204] {
-            assert_eq!(status(code), Outcome::Told, "{code}");
+            assert_eq!(status(code), DeliveryOutcome::Delivered, "{code}");
         }
         for code in [301, 302, 303, 307, 308, 400, 401, 403, 404, 405] {
-            assert_eq!(status(code), Outcome::Refused, "{code}");
+            assert_eq!(status(code), DeliveryOutcome::Refused, "{code}");
         }
         for code in [408, 429, 500, 502, 503] {
-            assert_eq!(status(code), Outcome::Passing, "{code}");
+            assert_eq!(status(code), DeliveryOutcome::TransientFailure, "{code}");
         }
         let host = || "a.edu".to_owned();
-        assert_eq!(judge(&Err(CallError::Timeout(host()))), Outcome::Passing);
-        assert_eq!(judge(&Err(CallError::Busy)), Outcome::Passing);
-        assert_eq!(judge(&Err(CallError::Private(host()))), Outcome::Never);
+        assert_eq!(
+            classify(&Err(CallError::Timeout(host()))),
+            DeliveryOutcome::TransientFailure
+        );
+        assert_eq!(
+            classify(&Err(CallError::Busy)),
+            DeliveryOutcome::TransientFailure
+        );
+        assert_eq!(
+            classify(&Err(CallError::PrivateAddress(host()))),
+            DeliveryOutcome::PermanentFailure
+        );
     }
 }

@@ -13,20 +13,20 @@ use miniz_oxide::deflate::compress_to_vec_zlib;
 use castor_web::form;
 
 /// Longest encoded body, including the name of the parameter.
-pub(super) const BODY_MAX: usize = 1023;
+pub(super) const MAX_BODY_BYTES: usize = 1023;
 
 /// Longest user name that is sent, in its encoded form.
-const USER_MAX: usize = 100;
+const MAX_USER_BYTES: usize = 100;
 
 /// The default of zlib, a compromise between time and size.
-const LEVEL: u8 = 6;
+const COMPRESSION_LEVEL: u8 = 6;
 
 /// Sent in place of a user name that is unknown or too long.
 const NOT_USED: &str = "@NOT_USED@";
 
 /// The content of a request.
 #[derive(Debug, Clone)]
-pub(super) struct Message<'a> {
+pub(super) struct CasLogoutRequest<'a> {
     /// The request's id.
     pub(super) id: &'a str,
     /// The time of the request.
@@ -37,11 +37,11 @@ pub(super) struct Message<'a> {
     pub(super) ticket: &'a str,
 }
 
-impl Message<'_> {
+impl CasLogoutRequest<'_> {
     /// The XML document.
     pub(super) fn xml(&self) -> String {
-        let user = self.user.filter(|user| is_xml(user)).map(escape);
-        let user = user.filter(|user| form::encode(user).len() <= USER_MAX);
+        let user = self.user.filter(|user| is_valid_xml_text(user)).map(escape);
+        let user = user.filter(|user| form::encode(user).len() <= MAX_USER_BYTES);
         let user = user.as_deref().unwrap_or(NOT_USED);
         let (id, ticket) = (escape(self.id), escape(self.ticket));
         // Without fractions of a second, because old parsers do not accept them.
@@ -56,27 +56,28 @@ impl Message<'_> {
 
     /// The form body of a back-channel request.
     pub(super) fn body(&self) -> String {
-        let of = |message: &Self| format!("logoutRequest={}", form::encode(&message.xml()));
-        let body = of(self);
-        if body.len() <= BODY_MAX {
+        let encode = |message: &Self| format!("logoutRequest={}", form::encode(&message.xml()));
+        let body = encode(self);
+        if body.len() <= MAX_BODY_BYTES {
             return body;
         }
         let user = None;
-        of(&Self { user, ..*self })
+        encode(&Self { user, ..*self })
     }
 
     /// A logout URL with the parameters of a front-channel request.
-    pub(super) fn front_url(&self, url: &str) -> String {
+    pub(super) fn front_channel_url(&self, url: &str) -> String {
         let (base, fragment) = match url.split_once('#') {
             Some((base, fragment)) => (base, Some(fragment)),
             None => (url, None),
         };
-        let joint = if base.contains('?') { '&' } else { '?' };
+        let separator = if base.contains('?') { '&' } else { '?' };
         // The format of zlib with its header, because the Java client reads no other.
-        let packed = compress_to_vec_zlib(self.xml().as_bytes(), LEVEL);
-        let packed = form::encode(&STANDARD.encode(packed));
+        let compressed = compress_to_vec_zlib(self.xml().as_bytes(), COMPRESSION_LEVEL);
+        let compressed = form::encode(&STANDARD.encode(compressed));
         let time = self.now.as_millisecond();
-        let mut out = format!("{base}{joint}callback=castor&logoutRequest={packed}&_={time}");
+        let mut out =
+            format!("{base}{separator}callback=castor&logoutRequest={compressed}&_={time}");
         if let Some(fragment) = fragment {
             out.push('#');
             out.push_str(fragment);
@@ -86,7 +87,7 @@ impl Message<'_> {
 }
 
 /// Whether XML allows every character of the text.
-fn is_xml(text: &str) -> bool {
+fn is_valid_xml_text(text: &str) -> bool {
     text.chars().all(|c| {
         matches!(c, ' '..='\u{7e}' | '\u{a0}'..='\u{d7ff}' | '\u{e000}'..='\u{fffd}' | '\u{10000}'..)
     })
@@ -113,8 +114,8 @@ mod tests {
 
     const ID: &str = "LR-1-0123456789abcdef01234567";
 
-    fn message<'a>(user: &'a str, ticket: &'a str) -> Message<'a> {
-        Message {
+    fn message<'a>(user: &'a str, ticket: &'a str) -> CasLogoutRequest<'a> {
+        CasLogoutRequest {
             id: ID,
             now: "2026-11-20T17:31:00.123Z".parse().unwrap(),
             user: Some(user),
@@ -123,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_body_is_what_clients_look_for() {
+    fn body_has_the_format_that_clients_expect() {
         let xml = message("mlee7", "ST-5-x-node1").xml();
         assert_eq!(
             xml,
@@ -137,21 +138,22 @@ mod tests {
         assert!(body.starts_with("logoutRequest=%3Csamlp%3ALogoutRequest%20xmlns"));
         assert!(!body.contains(['+', '&', '<', '\n']));
         let parsed = form::Form::parse(body.as_bytes()).unwrap();
-        assert_eq!(parsed.one("logoutRequest"), Ok(Some(xml.as_str())));
+        assert_eq!(parsed.single("logoutRequest"), Ok(Some(xml.as_str())));
     }
 
     #[test]
-    fn whoever_the_user_is_the_body_fits() {
+    fn body_fits_for_any_user_name() {
         let ticket = format!("ST-{}", "9".repeat(61));
         for user in ["", "a", "é", "<&>\"'", "a\u{1}b", "\u{202e}x", "𝒳"] {
             for repeat in [1, 10, 50, 1000] {
                 let user = user.repeat(repeat);
                 let message = message(&user, &ticket);
                 let (xml, body) = (message.xml(), message.body());
-                assert!(body.len() <= BODY_MAX, "{user:?}: {}", body.len());
-                let told = xml.contains(NOT_USED);
-                let fits = is_xml(&user) && form::encode(&escape(&user)).len() <= USER_MAX;
-                assert_eq!(told, !fits, "{user:?}");
+                assert!(body.len() <= MAX_BODY_BYTES, "{user:?}: {}", body.len());
+                let is_omitted = xml.contains(NOT_USED);
+                let fits = is_valid_xml_text(&user)
+                    && form::encode(&escape(&user)).len() <= MAX_USER_BYTES;
+                assert_eq!(is_omitted, !fits, "{user:?}");
                 assert!(xml.contains(&format!(
                     "<samlp:SessionIndex>{ticket}</samlp:SessionIndex>"
                 )));
@@ -160,20 +162,20 @@ mod tests {
             }
         }
         assert!(message(&"a".repeat(101), "ST-1-x").xml().contains(NOT_USED));
-        let nobody = Message {
+        let anonymous = CasLogoutRequest {
             user: None,
             ..message("", "ST-1-x")
         };
-        assert!(nobody.xml().contains(">@NOT_USED@</saml:NameID>"));
+        assert!(anonymous.xml().contains(">@NOT_USED@</saml:NameID>"));
     }
 
     proptest::proptest! {
         #[test]
-        fn any_user_and_ticket_give_a_document_and_a_body_that_fits(
+        fn any_input_gives_well_formed_xml_within_the_limit(
             user in "\\PC{0,200}", ticket in "ST-[0-9]{1,20}-[A-Za-z0-9-]{1,40}",
         ) {
             let message = message(&user, &ticket);
-            assert!(message.body().len() <= BODY_MAX);
+            assert!(message.body().len() <= MAX_BODY_BYTES);
             let xml = message.xml();
             let mut reader = quick_xml::Reader::from_str(&xml);
             while reader.read_event().unwrap() != quick_xml::events::Event::Eof {}
@@ -191,7 +193,7 @@ mod tests {
                 "#z",
             ),
         ] {
-            let front = message.front_url(url);
+            let front = message.front_channel_url(url);
             assert!(
                 front.starts_with(before) && front.ends_with(after),
                 "{front}"
@@ -200,8 +202,8 @@ mod tests {
             let (_, query) = front.split_once('?').unwrap();
             let query = query.split('#').next().unwrap();
             let form = form::Form::parse(query.as_bytes()).unwrap();
-            let packed = form.one("logoutRequest").unwrap().unwrap();
-            let bytes = STANDARD.decode(packed).unwrap();
+            let compressed = form.single("logoutRequest").unwrap().unwrap();
+            let bytes = STANDARD.decode(compressed).unwrap();
             assert_eq!((bytes[0] & 0x0f, bytes[0] >> 4), (8, 7), "RFC 1950, 2.2");
             let request = decompress_to_vec_zlib(&bytes).unwrap();
             assert_eq!(request, message.xml().as_bytes());

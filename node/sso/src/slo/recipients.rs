@@ -5,190 +5,200 @@ use std::sync::Arc;
 use castor_proto::delta::{ServiceKey, ServiceUse};
 use castor_proto::ids::WallMs;
 
-use super::{Carrier, Letter, NoLetter};
-use castor_ops::outbound::Reach;
-use castor_services::Registry;
+use super::{LogoutChannel, LogoutMessage, NoLogoutMessage};
+use castor_ops::outbound::NetworkScope;
+use castor_services::ServiceRegistry;
 use castor_services::definition::{LogoutType, RegisteredService};
-use castor_services::url::without_session;
+use castor_services::url::strip_jsessionid;
 use castor_user::User;
 use castor_web::headers;
 
 /// How the addresses of the console and of the account page begin. They end with the session.
-const OWN_SITES: &str = "castor://";
+const BUILT_IN_SCHEME: &str = "castor://";
 
 /// A logout request to one URL of an application.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Notice {
+pub(super) struct LogoutRecipient {
     pub(super) key: ServiceKey,
     pub(super) stamp: WallMs,
     pub(super) ticket: String,
     /// The user name under which the application knows the person.
     pub(super) user: Option<String>,
     pub(super) url: String,
-    pub(super) reach: Reach,
+    pub(super) reach: NetworkScope,
     /// Name of the application.
     pub(super) name: String,
     /// The request, if it is not one of CAS.
-    pub(super) letter: Option<Letter>,
+    pub(super) message: Option<LogoutMessage>,
 }
 
 /// An application whose request could not be written.
 #[derive(Debug, Clone)]
-pub(super) struct Unwritten {
+pub(super) struct DeferredRecipient {
     pub(super) visit: (ServiceKey, ServiceUse),
     /// Name of the application.
     pub(super) name: String,
-    pub(super) why: String,
+    pub(super) reason: String,
 }
 
 /// The logout requests of a session.
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct LogoutPlan {
     /// Back-channel requests, sent by this node.
-    pub(super) back: Vec<Notice>,
+    pub(super) back: Vec<LogoutRecipient>,
     /// Front-channel requests, sent by the browser.
-    pub(super) front: Vec<Notice>,
+    pub(super) front: Vec<LogoutRecipient>,
     /// Front-channel requests that no browser would send to their URL.
-    pub(super) unreachable: Vec<Notice>,
+    pub(super) unreachable: Vec<LogoutRecipient>,
     /// Applications without a request: they are disabled, no longer registered, or do not want one.
-    pub(super) nobody: Vec<(ServiceKey, WallMs)>,
+    pub(super) skipped: Vec<(ServiceKey, WallMs)>,
     /// Applications whose requests may be written later.
-    pub(super) later: Vec<Unwritten>,
+    pub(super) deferred: Vec<DeferredRecipient>,
     /// Whether an application keeps its session because it cannot be told.
-    pub(super) untold: bool,
+    pub(super) has_undelivered: bool,
     /// Whether an application keeps its session because it wants no request, or has no definition.
-    left_out: bool,
+    has_opted_out: bool,
 }
 
-impl Plan {
+impl LogoutPlan {
     /// Sorts the applications of a session by their current definitions. `write` writes the request for an application
     /// that does not speak CAS.
     pub(super) fn new(
-        registry: &Registry,
+        registry: &ServiceRegistry,
         principal: Option<&User>,
         visited: &[(ServiceKey, ServiceUse)],
-        write: impl Fn(&Arc<RegisteredService>, &ServiceUse) -> Result<Letter, NoLetter>,
+        build: impl Fn(&Arc<RegisteredService>, &ServiceUse) -> Result<LogoutMessage, NoLogoutMessage>,
     ) -> Self {
         let mut plan = Self::default();
-        for (key, used) in visited {
-            let service = registry.of_visit(*key, used);
+        for (key, usage) in visited {
+            let service = registry.find_visited(*key, usage);
             let service = service.filter(|service| service.access.is_enabled());
             let logout_type = service.as_ref().map(|service| service.logout_type);
             if matches!(logout_type, Some(LogoutType::None) | None) {
-                plan.left_out |= !used.url.starts_with(OWN_SITES);
-                plan.nobody.push((*key, used.stamp));
+                plan.has_opted_out |= !usage.url.starts_with(BUILT_IN_SCHEME);
+                plan.skipped.push((*key, usage.stamp));
                 continue;
             }
             let Some(service) = service else { continue };
             if service.saml.is_some() || service.oidc.is_some() {
-                let letter = write(&service, used);
-                plan.add((*key, used), &service, letter);
+                let message = build(&service, usage);
+                plan.add_message((*key, usage), &service, message);
                 continue;
             }
             let user = principal.and_then(|principal| {
-                let url = without_session(&used.url);
+                let url = strip_jsessionid(&usage.url);
                 service
                     .release(principal, &url)
                     .map(|released| released.user)
             });
-            let notice = |url: &str, reach| Notice {
+            let recipient = |url: &str, reach| LogoutRecipient {
                 key: *key,
-                stamp: used.stamp,
-                ticket: used.ticket.clone(),
+                stamp: usage.stamp,
+                ticket: usage.ticket.clone(),
                 user: user.clone(),
                 url: url.to_owned(),
                 reach,
                 name: service.name.clone(),
-                letter: None,
+                message: None,
             };
-            let notices = if service.logout_urls.is_empty() {
-                vec![notice(&used.url, reach(&service, &used.url))]
+            let recipients = if service.logout_urls.is_empty() {
+                vec![recipient(&usage.url, reach(&service, &usage.url))]
             } else {
                 // The definition names these URLs itself, so they may lead into private networks.
                 let urls = service.logout_urls.iter();
-                urls.map(|url| notice(url, Reach::Named)).collect()
+                urls.map(|url| recipient(url, NetworkScope::AllowPrivate))
+                    .collect()
             };
-            for notice in notices {
-                let to = match logout_type {
-                    Some(LogoutType::FrontChannel) if !headers::is_fetchable(&notice.url) => {
-                        plan.untold = true;
+            for recipient in recipients {
+                let list = match logout_type {
+                    Some(LogoutType::FrontChannel) if !headers::is_fetchable(&recipient.url) => {
+                        plan.has_undelivered = true;
                         &mut plan.unreachable
                     }
                     Some(LogoutType::FrontChannel) => &mut plan.front,
                     _ => &mut plan.back,
                 };
-                to.push(notice);
+                list.push(recipient);
             }
         }
         plan
     }
 }
 
-impl Plan {
+impl LogoutPlan {
     /// Whether every application that needs a request gets one to which it answers. Nothing says what became of pictures and frames.
-    pub(super) fn all_answer(&self) -> bool {
-        let answers = |notice: &Notice| {
-            let carrier = notice.letter.as_ref().map(|letter| &letter.carrier);
-            matches!(carrier, Some(Carrier::Browser(_)))
+    pub(super) fn can_be_confirmed(&self) -> bool {
+        let responds = |recipient: &LogoutRecipient| {
+            let channel = recipient.message.as_ref().map(|message| &message.channel);
+            matches!(channel, Some(LogoutChannel::Redirect(_)))
         };
-        !self.untold && !self.left_out && self.front.iter().all(answers)
+        !self.has_undelivered && !self.has_opted_out && self.front.iter().all(responds)
     }
 
     /// An application that does not speak CAS.
-    fn add(
+    fn add_message(
         &mut self,
-        (key, used): (ServiceKey, &ServiceUse),
+        (key, usage): (ServiceKey, &ServiceUse),
         service: &RegisteredService,
-        letter: Result<Letter, NoLetter>,
+        message: Result<LogoutMessage, NoLogoutMessage>,
     ) {
-        self.untold |= matches!(letter, Err(NoLetter::NoAddress | NoLetter::NotNow(_)));
-        self.left_out |= letter == Err(NoLetter::NotNeeded);
-        let letter = match letter {
-            Ok(letter) => letter,
-            Err(NoLetter::Knows | NoLetter::NotNeeded | NoLetter::NoAddress) => {
-                self.nobody.push((key, used.stamp));
+        self.has_undelivered |= matches!(
+            message,
+            Err(NoLogoutMessage::NoEndpoint | NoLogoutMessage::Unavailable(_))
+        );
+        self.has_opted_out |= message == Err(NoLogoutMessage::NotNeeded);
+        let message = match message {
+            Ok(message) => message,
+            Err(
+                NoLogoutMessage::Requester
+                | NoLogoutMessage::NotNeeded
+                | NoLogoutMessage::NoEndpoint,
+            ) => {
+                self.skipped.push((key, usage.stamp));
                 return;
             }
-            Err(NoLetter::NotNow(why)) => {
-                self.later.push(Unwritten {
-                    visit: (key, used.clone()),
+            Err(NoLogoutMessage::Unavailable(reason)) => {
+                self.deferred.push(DeferredRecipient {
+                    visit: (key, usage.clone()),
                     name: service.name.clone(),
-                    why,
+                    reason,
                 });
                 return;
             }
         };
-        let (to, reach) = match letter.carrier {
-            Carrier::Node { reach, .. } => (&mut self.back, reach),
-            Carrier::Browser(_) | Carrier::Frame => (&mut self.front, Reach::Public),
+        let (list, reach) = match message.channel {
+            LogoutChannel::Back { reach, .. } => (&mut self.back, reach),
+            LogoutChannel::Redirect(_) | LogoutChannel::Frame => {
+                (&mut self.front, NetworkScope::Public)
+            }
         };
-        to.push(Notice {
+        list.push(LogoutRecipient {
             key,
-            stamp: used.stamp,
-            ticket: used.ticket.clone(),
+            stamp: usage.stamp,
+            ticket: usage.ticket.clone(),
             user: None,
-            url: letter.url.clone(),
+            url: message.url.clone(),
             reach,
             name: service.name.clone(),
-            letter: Some(letter),
+            message: Some(message),
         });
     }
 }
 
 /// The networks into which a call to the service URL may go.
-fn reach(service: &RegisteredService, url: &str) -> Reach {
-    if service.names_host(&without_session(url)) {
-        Reach::Named
+fn reach(service: &RegisteredService, url: &str) -> NetworkScope {
+    if service.pins_host(&strip_jsessionid(url)) {
+        NetworkScope::AllowPrivate
     } else {
-        Reach::Public
+        NetworkScope::Public
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use castor_services::definition::Report;
-    use castor_services::registry::Snapshot;
+    use castor_services::definition::DefinitionReport;
+    use castor_services::registry::RegistrySnapshot;
     use castor_user::UserName;
 
     fn service(id: i64, pattern: &str, extra: &str) -> RegisteredService {
@@ -196,32 +206,35 @@ mod tests {
             r#"{{"@class": "org.apereo.cas.services.CasRegisteredService", "id": {id},
                 "name": "app {id}", "serviceId": {pattern:?}, "evaluationOrder": {id} {extra}}}"#
         );
-        let mut report = Report::default();
-        RegisteredService::read(&text, &mut report).unwrap_or_else(|| panic!("{report:?}"))
+        let mut report = DefinitionReport::default();
+        RegisteredService::parse(&text, &mut report).unwrap_or_else(|| panic!("{report:?}"))
     }
 
     fn visit(id: i64, url: &str) -> (ServiceKey, ServiceUse) {
-        let used = ServiceUse {
+        let usage = ServiceUse {
             stamp: 7,
             ticket: format!("ST-{id}-abc"),
             url: url.to_owned(),
         };
-        (ServiceKey::new(id, url), used)
+        (ServiceKey::new(id, url), usage)
     }
 
-    fn reached(notices: &[Notice]) -> Vec<(&str, Reach)> {
-        notices.iter().map(|n| (n.url.as_str(), n.reach)).collect()
+    fn targets(recipients: &[LogoutRecipient]) -> Vec<(&str, NetworkScope)> {
+        recipients
+            .iter()
+            .map(|r| (r.url.as_str(), r.reach))
+            .collect()
     }
 
     #[test]
-    fn each_application_is_told_as_its_definition_says() {
+    fn channel_follows_the_service_definition() {
         let upper = r#", "usernameAttributeProvider": {"@class":
             "org.apereo.cas.services.DefaultRegisteredServiceUsernameProvider",
             "canonicalizationMode": "UPPER"}"#;
         let disabled = r#", "accessStrategy": {"@class":
             "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy", "enabled": false}"#;
         let urls = r#", "logoutUrl": "https://10.0.0.1/out,https://b.edu/out""#;
-        let registry = Registry::new(Snapshot::new(vec![
+        let registry = ServiceRegistry::new(RegistrySnapshot::new(vec![
             service(1, "https://a\\.edu/.*", upper),
             service(2, "https://b\\.edu/.*", urls),
             service(
@@ -250,26 +263,32 @@ mod tests {
             // Another definition covers the URL by now.
             visit(9, "https://a.edu/old"),
         ];
-        let plan = Plan::new(&registry, Some(&principal), &visited, |_, _| {
-            Err(NoLetter::NotNeeded)
+        let plan = LogoutPlan::new(&registry, Some(&principal), &visited, |_, _| {
+            Err(NoLogoutMessage::NotNeeded)
         });
         assert_eq!(
-            reached(&plan.back),
+            targets(&plan.back),
             [
-                ("https://a.edu/x;jsessionid=1?y=2#z", Reach::Named),
-                ("https://10.0.0.1/out", Reach::Named),
-                ("https://b.edu/out", Reach::Named),
-                ("https://10.0.0.1/", Reach::Public),
-                ("https://a.edu/old", Reach::Public),
+                (
+                    "https://a.edu/x;jsessionid=1?y=2#z",
+                    NetworkScope::AllowPrivate
+                ),
+                ("https://10.0.0.1/out", NetworkScope::AllowPrivate),
+                ("https://b.edu/out", NetworkScope::AllowPrivate),
+                ("https://10.0.0.1/", NetworkScope::Public),
+                ("https://a.edu/old", NetworkScope::Public),
             ]
         );
         assert_eq!(plan.back[0].user.as_deref(), Some("JANE"));
-        assert_eq!(reached(&plan.front), [("https://c.edu/", Reach::Named)]);
         assert_eq!(
-            reached(&plan.unreachable),
-            [("app://phone/", Reach::Public)]
+            targets(&plan.front),
+            [("https://c.edu/", NetworkScope::AllowPrivate)]
         );
-        let skipped: Vec<_> = plan.nobody.iter().map(|(key, _)| *key).collect();
+        assert_eq!(
+            targets(&plan.unreachable),
+            [("app://phone/", NetworkScope::Public)]
+        );
+        let skipped: Vec<_> = plan.skipped.iter().map(|(key, _)| *key).collect();
         assert_eq!(skipped, [visited[3].0, visited[4].0, visited[6].0]);
     }
 }

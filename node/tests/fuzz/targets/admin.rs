@@ -12,43 +12,43 @@ use castor_node::app::assembly::Assembly;
 use castor_ops::server::{Peer, PeerAddress};
 use castor_proto::ticket::{Payload, Principal, Tgt, TicketId};
 use castor_replication::driver::memory::MemoryNet;
-use castor_replication::driver::{Handle, Readiness};
-use castor_replication::engine::NewReusable;
+use castor_replication::driver::{Readiness, ReplicationHandle};
+use castor_replication::engine::NewReusableTicket;
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use tokio::runtime::Runtime;
 use tower::{Service, ServiceExt as _};
 
-use super::common::{self, Files, TOKEN};
+use super::common::{self, ClusterFiles, TOKEN};
 
 const SESSIONS: usize = 4;
 /// Number of sessions after which a replica is replaced, because it remembers ended sessions for hours.
-const REPLACED: usize = 400;
+const MAX_SESSIONS_PER_REPLICA: usize = 400;
 
 const FORM: &str = "application/x-www-form-urlencoded";
 const JSON: &str = "application/json";
 
-type Answered = Pin<Box<dyn Future<Output = (StatusCode, Bytes)>>>;
-type Ask = Box<dyn Fn(Request<Full<Bytes>>) -> Answered>;
+type ResponseFuture = Pin<Box<dyn Future<Output = (StatusCode, Bytes)>>>;
+type RequestHandler = Box<dyn Fn(Request<Full<Bytes>>) -> ResponseFuture>;
 
 /// A node with its listeners for operators.
-struct World {
+struct AdminFixture {
     runtime: Runtime,
-    handle: Handle,
-    socket: Ask,
-    ops: Ask,
+    handle: ReplicationHandle,
+    socket: RequestHandler,
+    ops: RequestHandler,
     sessions: Vec<TicketId>,
-    made: usize,
+    sessions_created: usize,
 }
 
 thread_local! {
-    static WORLD: RefCell<Option<World>> = const { RefCell::new(None) };
+    static FIXTURE: RefCell<Option<AdminFixture>> = const { RefCell::new(None) };
 }
 
 /// The input: a byte that chooses the listener, whether the token is right, and whether the body is JSON; a line with
 /// method and path; a line with another value for `Authorization`; and the body.
 pub fn admin(bytes: &[u8]) {
-    let Some((&how, rest)) = bytes.split_first() else {
+    let Some((&flags, rest)) = bytes.split_first() else {
         return;
     };
     let mut lines = rest.splitn(3, |byte| *byte == b'\n');
@@ -60,35 +60,46 @@ pub fn admin(bytes: &[u8]) {
     else {
         return;
     };
-    let (local, right, json) = (how & 1 == 0, how & 2 == 0, how & 4 != 0);
+    let (via_socket, has_valid_token, json) = (flags & 1 == 0, flags & 2 == 0, flags & 4 != 0);
     let token = format!("Bearer {TOKEN}");
-    let bearer = if right { token.as_bytes() } else { bearer };
-    let may = local || bearer == token.as_bytes();
+    let bearer = if has_valid_token {
+        token.as_bytes()
+    } else {
+        bearer
+    };
+    let is_authorized = via_socket || bearer == token.as_bytes();
     let request = Request::builder()
         .method(method)
         .uri(target)
         .header(header::AUTHORIZATION, bearer)
         .header(header::CONTENT_TYPE, if json { JSON } else { FORM })
-        .extension(peer(local))
+        .extension(peer(via_socket))
         .body(Full::new(Bytes::copy_from_slice(form)));
     let Ok(request) = request else {
         return;
     };
-    WORLD.with_borrow_mut(|slot| {
-        if slot.as_ref().is_some_and(|world| world.made > REPLACED) {
+    FIXTURE.with_borrow_mut(|slot| {
+        if slot
+            .as_ref()
+            .is_some_and(|fixture| fixture.sessions_created > MAX_SESSIONS_PER_REPLICA)
+        {
             *slot = None;
         }
-        let world = slot.get_or_insert_with(World::start);
-        let asked = RequestKind::of(&request);
-        let ask = if local { &world.socket } else { &world.ops };
+        let fixture = slot.get_or_insert_with(AdminFixture::start);
+        let kind = RequestKind::classify(&request);
+        let handler = if via_socket {
+            &fixture.socket
+        } else {
+            &fixture.ops
+        };
         // An answer may contain all recent events, each with text from earlier requests.
         let is_audit = request.uri().path().starts_with("/cas/actuator/audit");
-        let most = 64 * bytes.len() + if is_audit { 32 << 20 } else { 1 << 20 };
-        let (status, answer) = super::within(most, || {
-            world.runtime.block_on(async { ask(request).await })
+        let max_bytes = 64 * bytes.len() + if is_audit { 32 << 20 } else { 1 << 20 };
+        let (status, response) = super::within(max_bytes, || {
+            fixture.runtime.block_on(async { handler(request).await })
         });
-        world.judge(asked, may, status, &answer);
-        world.mend();
+        fixture.check_response(kind, is_authorized, status, &response);
+        fixture.reset();
     });
 }
 
@@ -98,16 +109,16 @@ enum RequestKind {
     /// The administration API.
     Admin,
     /// An actuator endpoint that requires the token or the socket.
-    Guarded {
+    Protected {
         /// Whether it may end sessions.
-        ends: bool,
+        ends_sessions: bool,
     },
     /// Any other path.
-    Open,
+    Public,
 }
 
 impl RequestKind {
-    fn of<B>(request: &Request<B>) -> Self {
+    fn classify<B>(request: &Request<B>) -> Self {
         let path = request.uri().path();
         if path.starts_with("/admin/") {
             return Self::Admin;
@@ -116,16 +127,16 @@ impl RequestKind {
             .strip_prefix("/cas/actuator/")
             .and_then(|rest| rest.split('/').next());
         match first {
-            None | Some("" | "health" | "info" | "prometheus" | "statistics") => Self::Open,
-            Some(name) => Self::Guarded {
-                ends: name == "ssoSessions" && request.method() == "DELETE",
+            None | Some("" | "health" | "info" | "prometheus" | "statistics") => Self::Public,
+            Some(name) => Self::Protected {
+                ends_sessions: name == "ssoSessions" && request.method() == "DELETE",
             },
         }
     }
 }
 
-fn peer(local: bool) -> Peer {
-    let address = if local {
+fn peer(via_socket: bool) -> Peer {
+    let address = if via_socket {
         PeerAddress::Unix {
             uid: 0,
             gid: 0,
@@ -141,7 +152,7 @@ fn peer(local: bool) -> Peer {
 }
 
 /// A listener's routes as a function.
-fn ask<S, B>(routes: S) -> Ask
+fn box_handler<S, B>(routes: S) -> RequestHandler
 where
     S: Service<Request<Full<Bytes>>, Response = http::Response<B>, Error = Infallible>,
     S: Clone + 'static,
@@ -150,16 +161,16 @@ where
     B::Error: std::fmt::Debug,
 {
     Box::new(move |request| {
-        let answer = routes.clone().oneshot(request);
+        let response = routes.clone().oneshot(request);
         Box::pin(async move {
-            let (head, body) = answer.await.expect("infallible").into_parts();
+            let (head, body) = response.await.expect("infallible").into_parts();
             let body = body.collect().await.expect("a whole body").to_bytes();
             (head.status, body)
         })
     })
 }
 
-impl World {
+impl AdminFixture {
     fn start() -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -172,24 +183,24 @@ impl World {
         let set = ["audit.file=/dev/null", "authn.password.threads=1"];
         let set = set.map(str::to_owned).to_vec();
         let token = format!("token = \"{TOKEN}\"");
-        let checked = Files::write(folder.path()).check("cas1", &token, set);
+        let preflight = ClusterFiles::write(folder.path()).load_node_config("cas1", &token, set);
         let (assembly, ..) = {
             let _entered = runtime.enter();
-            common::start(&checked, &MemoryNet::default(), false, |_| {})
+            common::start_node(&preflight, &MemoryNet::default(), false, |_| {})
         };
         let Assembly {
             shared, routers, ..
         } = assembly;
-        let mut world = Self {
+        let mut fixture = Self {
             runtime,
             handle: shared.handle,
-            socket: ask(routers.admin),
-            ops: ask(routers.ops),
+            socket: box_handler(routers.admin),
+            ops: box_handler(routers.ops),
             sessions: Vec::new(),
-            made: 0,
+            sessions_created: 0,
         };
-        world.mend();
-        world
+        fixture.reset();
+        fixture
     }
 
     fn is_live(&self, id: &TicketId) -> bool {
@@ -198,12 +209,12 @@ impl World {
     }
 
     /// Makes the node ready again, with its initial sessions.
-    fn mend(&mut self) {
+    fn reset(&mut self) {
         let live: Vec<bool> = self.sessions.iter().map(|id| self.is_live(id)).collect();
         let mut live = live.into_iter();
         self.sessions.retain(|_| live.next() == Some(true));
         let handle = self.handle.clone();
-        let serves = async {
+        let ready = async {
             while handle.readiness() != Readiness::Ready {
                 if handle.readiness() == Readiness::Draining {
                     handle.resume().await.expect("resumed");
@@ -211,61 +222,76 @@ impl World {
                 tokio::task::yield_now().await;
             }
         };
-        let serves = async { tokio::time::timeout(Duration::from_secs(5), serves).await };
-        self.runtime.block_on(serves).expect("the node serves");
+        let ready = async { tokio::time::timeout(Duration::from_secs(5), ready).await };
+        self.runtime.block_on(ready).expect("the node serves");
         while self.sessions.len() < SESSIONS {
-            let new = session(self.handle.now(), self.made % SESSIONS);
+            let new = new_session(self.handle.now(), self.sessions_created % SESSIONS);
             let created = self.runtime.block_on(self.handle.create(new));
             self.sessions
                 .push(created.expect("a session").body.id.clone());
-            self.made += 1;
+            self.sessions_created += 1;
         }
     }
 
-    fn judge(&self, asked: RequestKind, may: bool, status: StatusCode, answer: &[u8]) {
-        let known = [200, 400, 401, 403, 404, 405, 413, 414, 415, 422, 423, 503];
-        assert!(known.contains(&status.as_u16()), "{status}");
-        let text = String::from_utf8_lossy(answer);
+    fn check_response(
+        &self,
+        kind: RequestKind,
+        is_authorized: bool,
+        status: StatusCode,
+        response: &[u8],
+    ) {
+        let allowed_statuses = [200, 400, 401, 403, 404, 405, 413, 414, 415, 422, 423, 503];
+        assert!(allowed_statuses.contains(&status.as_u16()), "{status}");
+        let text = String::from_utf8_lossy(response);
         for id in &self.sessions {
             let secret = id.as_str().rsplit('-').nth(1).expect("a ticket's secret");
             assert!(!text.contains(secret), "the answer has a ticket in it");
         }
-        let left = self.sessions.iter().filter(|id| self.is_live(id)).count();
-        if !may {
+        let remaining = self.sessions.iter().filter(|id| self.is_live(id)).count();
+        if !is_authorized {
             assert!(
-                asked == RequestKind::Open || status != StatusCode::OK,
+                kind == RequestKind::Public || status != StatusCode::OK,
                 "let in without a token"
             );
-            assert_eq!(left, SESSIONS, "ended without a token");
+            assert_eq!(remaining, SESSIONS, "ended without a token");
             assert_eq!(
                 self.handle.readiness(),
                 Readiness::Ready,
                 "drained without a token"
             );
         }
-        if asked != (RequestKind::Guarded { ends: true }) && asked != RequestKind::Admin {
-            assert_eq!(left, SESSIONS, "ended by a request that ends none");
+        if kind
+            != (RequestKind::Protected {
+                ends_sessions: true,
+            })
+            && kind != RequestKind::Admin
+        {
+            assert_eq!(remaining, SESSIONS, "ended by a request that ends none");
         }
-        if asked != RequestKind::Admin || status != StatusCode::OK {
+        if kind != RequestKind::Admin || status != StatusCode::OK {
             return;
         }
-        let answer: serde_json::Value = serde_json::from_slice(answer).expect("JSON");
-        if let Some(ended) = answer.get("ended") {
-            assert_eq!(ended.as_u64(), Some((SESSIONS - left) as u64), "{answer}");
+        let response: serde_json::Value = serde_json::from_slice(response).expect("JSON");
+        if let Some(ended) = response.get("ended") {
+            assert_eq!(
+                ended.as_u64(),
+                Some((SESSIONS - remaining) as u64),
+                "{response}"
+            );
         } else {
-            assert_eq!(left, SESSIONS, "only one request ends sessions");
+            assert_eq!(remaining, SESSIONS, "only one request ends sessions");
         }
-        if let Some(shown) = answer.get("sessions").and_then(|list| list.as_array()) {
-            assert!(shown.len() <= SESSIONS, "{answer}");
+        if let Some(listed) = response.get("sessions").and_then(|list| list.as_array()) {
+            assert!(listed.len() <= SESSIONS, "{response}");
         }
     }
 }
 
 /// The session of one of a few people, each with another address.
-fn session(now: u64, number: usize) -> NewReusable {
-    NewReusable {
+fn new_session(now: u64, number: usize) -> NewReusableTicket {
+    NewReusableTicket {
         id: None,
-        life_ms: 8 * 3_600_000,
+        lifetime_ms: 8 * 3_600_000,
         idle_ms: 2 * 3_600_000,
         ancestors: Vec::new(),
         payload: Payload::Tgt(Tgt {

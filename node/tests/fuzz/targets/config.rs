@@ -2,13 +2,13 @@
 
 use std::sync::LazyLock;
 
-use castor_config::{Loaded, Sources, load_text, reference, sections};
+use castor_config::{ConfigSources, LoadedConfig, load_text, reference, sections};
 use toml::de::DeTable;
 
 const FILE: &str = "/nowhere/castor.toml";
 
 /// Keys that name the file of a secret, without their section. Such a file is read at once.
-static FILES: LazyLock<Vec<String>> = LazyLock::new(|| {
+static SECRET_FILE_SETTINGS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let keys = sections().into_iter().flat_map(|section| section.keys);
     let secret = keys.filter(|key| key.secret);
     let last = |key: String| key.rsplit('.').next().map(|name| format!("{name}_file"));
@@ -21,7 +21,7 @@ pub fn config(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
     };
-    if opens_files(text) {
+    if may_open_files(text) {
         return;
     }
     let mut parts = text.split('\0');
@@ -32,24 +32,28 @@ pub fn config(bytes: &[u8]) {
         let (name, value) = part.split_once('=')?;
         Some((name.to_owned(), value.to_owned()))
     };
-    let sources = Sources {
+    let sources = ConfigSources {
         file: Some(FILE.into()),
         env: env.into_iter().filter_map(variable).collect(),
         set: set.into_iter().map(str::to_owned).collect(),
     };
-    let most = 512 * bytes.len() + (1 << 20);
-    match super::within(most, || load_text(&sources, file)) {
-        Ok(loaded) => taken(&loaded),
+    let max_bytes = 512 * bytes.len() + (1 << 20);
+    match super::within(max_bytes, || load_text(&sources, file)) {
+        Ok(loaded) => check_round_trip(&loaded),
         Err(error) => {
             let problems: Vec<&str> = error.problems.iter().map(|problem| &*problem.0).collect();
             assert!(!problems.is_empty());
             for problem in &problems {
                 check_message(problem, file.matches('\n').count() + 1);
             }
-            if let Some(other) = with_another_token(file) {
-                let again = load_text(&sources, &other).expect_err("as wrong as before");
-                let again: Vec<&str> = again.problems.iter().map(|problem| &*problem.0).collect();
-                assert_eq!(problems, again, "what is said depends on a secret");
+            if let Some(other) = replace_token(file) {
+                let reloaded = load_text(&sources, &other).expect_err("as wrong as before");
+                let reloaded: Vec<&str> = reloaded
+                    .problems
+                    .iter()
+                    .map(|problem| &*problem.0)
+                    .collect();
+                assert_eq!(problems, reloaded, "what is said depends on a secret");
             }
         }
     }
@@ -57,11 +61,13 @@ pub fn config(bytes: &[u8]) {
 
 /// Whether the text may name a file of this machine as a secret. Plain names are harmless, because their folder does
 /// not exist. With escapes, both the key and the path could be hidden.
-fn opens_files(text: &str) -> bool {
+fn may_open_files(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
-    let spelt = text.contains("\\u") || text.contains("\\x");
-    let names_one = FILES.iter().any(|name| text.contains(name.as_str()));
-    spelt || (names_one && text.contains('/'))
+    let has_escapes = text.contains("\\u") || text.contains("\\x");
+    let names_secret_file = SECRET_FILE_SETTINGS
+        .iter()
+        .any(|name| text.contains(name.as_str()));
+    has_escapes || (names_secret_file && text.contains('/'))
 }
 
 /// Checks that a problem is one line, and that it names an existing line of the file.
@@ -70,10 +76,10 @@ fn check_message(problem: &str, lines: usize) {
         !problem.is_empty() && !problem.chars().any(char::is_control),
         "not one line: {problem:?}"
     );
-    let place = problem
+    let location = problem
         .strip_prefix(FILE)
         .and_then(|rest| rest.strip_prefix(':'));
-    let line = place.and_then(|rest| rest.split(':').next()?.parse::<usize>().ok());
+    let line = location.and_then(|rest| rest.split(':').next()?.parse::<usize>().ok());
     assert!(
         line.is_none_or(|line| (1..=lines).contains(&line)),
         "{problem:?}"
@@ -81,36 +87,41 @@ fn check_message(problem: &str, lines: usize) {
 }
 
 /// Checks that the resulting configuration, written as a file, gives the same configuration again.
-fn taken(loaded: &Loaded) {
+fn check_round_trip(loaded: &LoadedConfig) {
     let mut text = String::new();
     for item in &loaded.resolved {
         if let Some(value) = &item.value {
             text.push_str(&format!("{} = {value}\n", item.key));
         }
     }
-    let sources = Sources {
+    let sources = ConfigSources {
         file: Some(FILE.into()),
-        ..Sources::default()
+        ..ConfigSources::default()
     };
-    let again = load_text(&sources, &text).unwrap_or_else(|error| panic!("{error}\n{text}"));
-    for (item, other) in loaded.resolved.iter().zip(&again.resolved) {
+    let reloaded = load_text(&sources, &text).unwrap_or_else(|error| panic!("{error}\n{text}"));
+    for (item, other) in loaded.resolved.iter().zip(&reloaded.resolved) {
         assert_eq!((&item.key, &item.value), (&other.key, &other.value));
         assert!(
             !item.secret || item.value.is_none() || {
-                let shown = reference::show(std::slice::from_ref(item));
-                shown.starts_with(&format!("{} = ***  # ", item.key))
+                let rendered = reference::render_effective(std::slice::from_ref(item));
+                rendered.starts_with(&format!("{} = ***  # ", item.key))
             }
         );
     }
 }
 
 /// The file with another secret of the same length, if it has one.
-fn with_another_token(file: &str) -> Option<String> {
+fn replace_token(file: &str) -> Option<String> {
     let table = DeTable::parse(file).ok()?;
     let ops = table.get_ref().get("ops")?.get_ref().as_table()?;
     let token = ops.get("token")?;
-    let (secret, place) = (token.get_ref().as_str()?, token.span());
+    let (secret, location) = (token.get_ref().as_str()?, token.span());
     let other = format!("\"{}\"", "x".repeat(secret.len()));
-    (!file.get(place.clone())?.contains('\n'))
-        .then(|| format!("{}{other}{}", &file[..place.start], &file[place.end..]))
+    (!file.get(location.clone())?.contains('\n')).then(|| {
+        format!(
+            "{}{other}{}",
+            &file[..location.start],
+            &file[location.end..]
+        )
+    })
 }

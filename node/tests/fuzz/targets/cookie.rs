@@ -1,28 +1,28 @@
 //! The ticket-granting cookie, together with other cookies.
 
-use castor_proto::seal::Purpose;
+use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
 use castor_proto::ticket::TicketKind;
-use castor_web::cookies::{self, Presented};
+use castor_web::cookies::{self, SessionCookie};
 use http::{HeaderMap, HeaderValue, header};
 
 /// The input: cookie headers, one in each line. The same bytes are also sealed with the right keys.
 pub fn cookie(bytes: &[u8]) {
-    let ring = super::ring();
+    let ring = super::test_key_ring();
     let mut headers = HeaderMap::new();
     for line in bytes.split(|byte| *byte == b'\n').take(16) {
         if let Ok(value) = HeaderValue::from_bytes(line) {
             headers.append(header::COOKIE, value);
         }
     }
-    let most = 16 * bytes.len() + 16_384;
-    let presented = super::within(most, || cookies::read(&headers, &ring, None));
+    let max_bytes = 16 * bytes.len() + 16_384;
+    let cookie = super::within(max_bytes, || cookies::read(&headers, &ring, None));
     assert!(
-        !matches!(presented, Presented::Session { .. }),
+        !matches!(cookie, SessionCookie::Session { .. }),
         "nobody has these keys"
     );
 
-    let Ok(sealed) = SealedValue::seal(&ring, Purpose::Cookie, b"TGC", [1; 24], bytes) else {
+    let Ok(sealed) = SealedValue::seal(&ring, KeyPurpose::Cookie, b"TGC", [1; 24], bytes) else {
         return;
     };
     let value = format!("TGC={}", sealed.to_text());
@@ -30,10 +30,13 @@ pub fn cookie(bytes: &[u8]) {
         header::COOKIE,
         HeaderValue::try_from(value).expect("base64url"),
     );
-    if let Presented::Session { id, stale_key, .. } = cookies::read(&headers, &ring, None) {
+    if let SessionCookie::Session { id, stale_key, .. } = cookies::read(&headers, &ring, None) {
         // The text after the mark is the pin.
-        let before = bytes.split(|byte| *byte == b'@').next();
-        assert_eq!((Some(id.as_str().as_bytes()), stale_key), (before, false));
+        let ticket_id = bytes.split(|byte| *byte == b'@').next();
+        assert_eq!(
+            (Some(id.as_str().as_bytes()), stale_key),
+            (ticket_id, false)
+        );
         assert_eq!(id.kind(), Some(TicketKind::Tgt));
     }
 }

@@ -1,6 +1,6 @@
 //! The state of a login form, both sealed and as plaintext.
 
-use castor_proto::seal::Purpose;
+use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
 use castor_web::flow::FlowState;
 
@@ -9,20 +9,21 @@ const NOW: u64 = 1 << 40;
 
 /// Uses the bytes twice: as the text of the hidden field, and as plaintext that is sealed with the right keys.
 pub fn flow(bytes: &[u8]) {
-    let ring = super::ring();
-    let most = 8 * bytes.len() + 16_384;
+    let ring = super::test_key_ring();
+    let max_bytes = 8 * bytes.len() + 16_384;
     if let Ok(text) = std::str::from_utf8(bytes) {
-        let opened = super::within(most, || FlowState::open(text, &ring, NOW, u64::MAX));
+        let opened = super::within(max_bytes, || FlowState::open(text, &ring, NOW, u64::MAX));
         assert!(opened.is_err(), "nobody has these keys");
     }
-    let sealed = SealedValue::seal(&ring, Purpose::LoginFlow, b"execution", [1; 24], bytes);
+    let sealed = SealedValue::seal(&ring, KeyPurpose::LoginFlow, b"execution", [1; 24], bytes);
     let Ok(sealed) = sealed.map(|sealed| sealed.to_text()) else {
         return;
     };
-    let Ok(state) = super::within(most, || FlowState::open(&sealed, &ring, NOW, u64::MAX)) else {
+    let Ok(state) = super::within(max_bytes, || FlowState::open(&sealed, &ring, NOW, u64::MAX))
+    else {
         return;
     };
-    if let Ok(again) = state.seal(&ring, [2; 24], NOW) {
-        assert_eq!(FlowState::open(&again, &ring, NOW, 0), Ok(state));
+    if let Ok(resealed) = state.seal(&ring, [2; 24], NOW) {
+        assert_eq!(FlowState::open(&resealed, &ring, NOW, 0), Ok(state));
     }
 }

@@ -6,7 +6,7 @@ use castor_web::multipart;
 /// The bytes of a query or of a body.
 pub fn form(bytes: &[u8]) {
     // A form with a file, whose separator is short enough to be guessed.
-    let plain = multipart::plain(
+    let plain = multipart::to_urlencoded(
         Some("multipart/form-data; boundary=x"),
         bytes.to_vec().into(),
     );
@@ -23,13 +23,13 @@ pub fn form(bytes: &[u8]) {
         "username",
         "password",
     ] {
-        let Ok(Some(value)) = form.one(name) else {
+        let Ok(Some(value)) = form.single(name) else {
             continue;
         };
         assert!(form.has(name) && !value.is_empty());
-        let again = format!("{name}={}", encode(value));
-        let again = Form::parse(again.as_bytes()).expect("our own text");
-        assert_eq!(again.one(name), Ok(Some(value)));
+        let round_trip = format!("{name}={}", encode(value));
+        let round_trip = Form::parse(round_trip.as_bytes()).expect("our own text");
+        assert_eq!(round_trip.single(name), Ok(Some(value)));
     }
     let _ = format!("{form:?}");
 }

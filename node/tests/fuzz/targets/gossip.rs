@@ -2,34 +2,34 @@
 
 use std::sync::Once;
 
-use castor_proto::limits::GOSSIP_MAX;
-use castor_replication::driver::gossip_wire::{CONTENT_MAX, Own, decode};
+use castor_proto::limits::MAX_GOSSIP_BYTES;
+use castor_replication::driver::gossip_wire::{LocalProcess, MAX_CONTENT_BYTES, decode};
 
 /// The bytes of one message.
 pub fn gossip(bytes: &[u8]) {
     // The caller catches the panics of the library's decoder. libFuzzer would stop at their messages, so these are
     // suppressed. Any other panic still stops it.
-    static QUIET: Once = Once::new();
-    QUIET.call_once(|| {
-        let loud = std::panic::take_hook();
+    static INSTALL_PANIC_HOOK: Once = Once::new();
+    INSTALL_PANIC_HOOK.call_once(|| {
+        let default_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
-            let ours = info
+            let is_outside_library = info
                 .location()
-                .is_none_or(|at| !at.file().contains("chitchat"));
-            if ours {
-                loud(info);
+                .is_none_or(|location| !location.file().contains("chitchat"));
+            if is_outside_library {
+                default_hook(info);
             }
         }));
     });
-    let own = Own {
+    let local_node = LocalProcess {
         node: "n1",
         generation: 1,
         address: ([127, 0, 0, 1], 8_445).into(),
-        said: 3,
+        max_version: 3,
     };
     // The content exists twice while it is assembled. In the form of the library, the smallest change (9 bytes) takes
     // up to 16 times as much.
-    let most = 18 * CONTENT_MAX + 16 * bytes.len();
-    let message = super::within(most, || decode(bytes, own));
-    assert!(message.is_none() || bytes.len() <= GOSSIP_MAX);
+    let max_bytes = 18 * MAX_CONTENT_BYTES + 16 * bytes.len();
+    let message = super::within(max_bytes, || decode(bytes, local_node));
+    assert!(message.is_none() || bytes.len() <= MAX_GOSSIP_BYTES);
 }

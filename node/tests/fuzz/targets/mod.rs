@@ -68,7 +68,7 @@ pub const ALL: [(&str, Target); 17] = [
 ];
 
 /// A key ring that only these targets have.
-fn ring() -> KeyRing {
+fn test_key_ring() -> KeyRing {
     let text = "castor-key-v1 current 00c0ffee 1795000000000 \
                 AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA";
     KeyRing::parse(text).expect("a ring")

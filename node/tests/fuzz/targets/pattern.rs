@@ -1,9 +1,9 @@
 //! Java regular expressions, and the URLs that they are matched with.
 
-use castor_services::pattern::{Extent, PATTERN_MAX, Pattern};
+use castor_services::pattern::{MAX_PATTERN_BYTES, MatchMode, Pattern};
 
 /// Most memory for a compiled pattern, with as much again while it is compiled or matched.
-const MOST: usize = 64 << 20;
+const MAX_MEMORY_BYTES: usize = 64 << 20;
 
 /// A pattern, a line feed, a text.
 pub fn pattern(bytes: &[u8]) {
@@ -13,19 +13,20 @@ pub fn pattern(bytes: &[u8]) {
     let (source, url) = text
         .split_once('\n')
         .unwrap_or((text, "https://a.example.edu/"));
-    let compile = |extent| super::within(MOST, || Pattern::compile(source, extent, true));
-    let (full, part) = (compile(Extent::Full), compile(Extent::Part));
-    if source.len() > PATTERN_MAX {
+    let compile =
+        |extent| super::within(MAX_MEMORY_BYTES, || Pattern::compile(source, extent, true));
+    let (full, part) = (compile(MatchMode::Full), compile(MatchMode::Partial));
+    if source.len() > MAX_PATTERN_BYTES {
         assert!(full.is_err() && part.is_err());
     }
     if !is_balanced(source) {
         assert!(full.is_err() && part.is_err(), "Java refuses it");
     }
-    let matches = |pattern: &Pattern| super::within(MOST, || pattern.matches(url));
+    let matches = |pattern: &Pattern| super::within(MAX_MEMORY_BYTES, || pattern.matches(url));
     if let Ok(pattern) = &full
         && matches(pattern) == Ok(true)
-        && super::within(MOST, || pattern.names_host(url))
-        && let Some(other) = elsewhere(url)
+        && super::within(MAX_MEMORY_BYTES, || pattern.pins_host(url))
+        && let Some(other) = with_unknown_host(url)
         && !source.contains("nobody")
     {
         assert_ne!(pattern.matches(&other), Ok(true), "{other} too");
@@ -65,7 +66,7 @@ fn is_balanced(source: &str) -> bool {
 }
 
 /// The same URL on another host, which no definition names.
-fn elsewhere(url: &str) -> Option<String> {
+fn with_unknown_host(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     let (authority, after) = rest.split_at(end);

@@ -2,39 +2,41 @@
 
 use std::sync::LazyLock;
 
-use castor_saml::keys::Credential;
-use castor_saml::message::{AuthnRequest, Expected, LogoutRequest, LogoutResponse, SignedIn};
-use castor_saml::signature::{Sha1, verify};
-use castor_saml::xml::{Limits, canonical, read};
+use castor_saml::keys::SamlCredential;
+use castor_saml::message::{
+    AuthnRequest, LogoutRequest, LogoutResponse, ResponseExpectations, ValidatedAssertion,
+};
+use castor_saml::signature::{Sha1Policy, verify};
+use castor_saml::xml::{XmlLimits, canonicalize, parse};
 use jiff::{SignedDuration, Timestamp};
 
-static KEYS: LazyLock<[Credential; 1]> = LazyLock::new(|| {
+static KEYS: LazyLock<[SamlCredential; 1]> = LazyLock::new(|| {
     let key = include_str!("../../../saml/testdata/sp.key");
     let certificate = include_str!("../../../saml/testdata/sp.crt");
-    [Credential::read(key, certificate).expect("the samples belong together")]
+    [SamlCredential::from_pem(key, certificate).expect("the samples belong together")]
 });
 
 /// The bytes of a message.
 pub fn saml_message(bytes: &[u8]) {
-    let most = 64 * bytes.len() + 65_536;
-    let Ok(root) = super::within(most, || read(bytes, &Limits::MESSAGE)) else {
+    let max_bytes = 64 * bytes.len() + 65_536;
+    let Ok(root) = super::within(max_bytes, || parse(bytes, &XmlLimits::MESSAGE)) else {
         return;
     };
-    let text = canonical(&root, &[], None);
-    let open = Limits {
-        bytes: usize::MAX,
-        ..Limits::MESSAGE
+    let text = canonicalize(&root, &[], None);
+    let unlimited = XmlLimits {
+        max_bytes: usize::MAX,
+        ..XmlLimits::MESSAGE
     };
-    let again = read(text.as_bytes(), &open).expect("canonical text is XML");
-    assert_eq!(canonical(&again, &[], None), text);
+    let reparsed = parse(text.as_bytes(), &unlimited).expect("canonical text is XML");
+    assert_eq!(canonicalize(&reparsed, &[], None), text);
     assert!(
-        verify(&root, &[], Sha1::Refused).is_err(),
+        verify(&root, &[], Sha1Policy::Deny).is_err(),
         "nobody signed it"
     );
-    let _ = AuthnRequest::read(&root);
-    let _ = LogoutRequest::read_with(&root, &*KEYS);
-    let _ = LogoutResponse::read(&root);
-    let expected = Expected {
+    let _ = AuthnRequest::parse(&root);
+    let _ = LogoutRequest::parse_with_keys(&root, &*KEYS);
+    let _ = LogoutResponse::parse(&root);
+    let expected = ResponseExpectations {
         issuer: "https://sso.example.org/idp",
         certificates: &[],
         destination: "https://app.example.org/acs",
@@ -43,6 +45,6 @@ pub fn saml_message(bytes: &[u8]) {
         skew: SignedDuration::from_mins(1),
         keys: &*KEYS,
     };
-    let signed_in = SignedIn::accept(&root, &expected, |_| true);
-    assert!(signed_in.is_err(), "nobody signed it");
+    let result = ValidatedAssertion::from_response(&root, &expected, |_| true);
+    assert!(result.is_err(), "nobody signed it");
 }

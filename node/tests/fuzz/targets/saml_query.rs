@@ -1,20 +1,20 @@
 //! The query of a SAML request: compressed XML, and perhaps a signature.
 
 use castor_saml::binding::redirect::decode;
-use castor_saml::signature::Sha1;
-use castor_saml::xml::Limits;
+use castor_saml::signature::Sha1Policy;
+use castor_saml::xml::XmlLimits;
 
 /// The text behind the question mark.
 pub fn saml_query(bytes: &[u8]) {
     let Ok(query) = std::str::from_utf8(bytes) else {
         return;
     };
-    let most = 16 * bytes.len() + 4 * Limits::MESSAGE.bytes;
-    if let Ok(received) = super::within(most, || decode(query)) {
-        assert!(received.message.len() <= Limits::MESSAGE.bytes);
+    let max_bytes = 16 * bytes.len() + 4 * XmlLimits::MESSAGE.max_bytes;
+    if let Ok(received) = super::within(max_bytes, || decode(query)) {
+        assert!(received.message.len() <= XmlLimits::MESSAGE.max_bytes);
         if let Some(signature) = received.signature {
             assert!(
-                signature.verify(&[], Sha1::Refused).is_err(),
+                signature.verify(&[], Sha1Policy::Deny).is_err(),
                 "nobody signed it"
             );
         }

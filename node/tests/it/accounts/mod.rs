@@ -18,27 +18,31 @@ mod wait;
 
 use serde_json::json;
 
-use crate::upstream::stage::definition;
-use crate::util::{Answer, Browser, Node};
+use crate::upstream::fixture::cas_definition;
+use crate::util::{Browser, TestNode, TestResponse};
 
-/// The login page of [`define_vault`].
-pub(crate) const VAULT: &str = "/cas/login?service=https://vault.example.edu/";
+/// The login page of [`vault_definition`].
+pub(crate) const VAULT_LOGIN: &str = "/cas/login?service=https://vault.example.edu/";
 pub(crate) const CONSOLE: &str = "/cas/console";
 
 /// A service that requires an authenticator app.
-pub(crate) fn define_vault() -> &'static str {
+pub(crate) fn vault_definition() -> &'static str {
     let policy = json!({ "multifactorAuthenticationProviders": ["mfa-gauth"] });
-    definition(41, "vault", json!({ "multifactorPolicy": policy }))
+    cas_definition(41, "vault", json!({ "multifactorPolicy": policy }))
 }
 
 /// Requests a path, and follows redirects until one leads to a service.
-pub(crate) async fn visit(browser: &mut Browser, node: &Node, path: &str) -> Answer {
+pub(crate) async fn follow_redirects(
+    browser: &mut Browser,
+    node: &TestNode,
+    path: &str,
+) -> TestResponse {
     let mut path = path.to_owned();
     for _ in 0..10 {
-        let answer = browser.get(&node.router, &path).await;
-        path = answer.header("location").to_owned();
+        let response = browser.get(&node.router, &path).await;
+        path = response.header("location").to_owned();
         if !path.starts_with("/cas/") {
-            return answer;
+            return response;
         }
     }
     panic!("redirect loop at {path}");

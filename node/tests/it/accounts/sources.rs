@@ -8,16 +8,16 @@ use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_authn::password::{self, Cost};
+use castor_authn::password::{self, Argon2Cost};
 use castor_util::clock::Rng;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use super::database::{Database, USER};
+use super::database::{TestDatabase, USER};
 use crate::util::slapd::Slapd;
 
 /// Names of login facts, in several spellings.
-pub(super) const RESERVED: [&str; 13] = [
+pub(super) const RESERVED_ATTRIBUTES: [&str; 13] = [
     "castor:hook-mfa=",
     "Castor:hook-mfa=",
     "CASTOR:id=file:1",
@@ -34,21 +34,21 @@ pub(super) const RESERVED: [&str; 13] = [
 ];
 
 /// A key and a value, as for `--set`.
-pub(crate) type Setting = (&'static str, &'static str);
+pub(crate) type SettingOverride = (&'static str, &'static str);
 
 /// An account as its source stores it. An empty value is missing there.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Account {
+pub(crate) struct TestAccount {
     /// The password and the `mail` attribute. LDAP, SQL and REST also find the account by it.
     pub(crate) key: String,
     pub(crate) name: String,
     /// The `memberOf` attribute.
     pub(super) group: String,
-    /// The value of all attributes in [`RESERVED`].
+    /// The value of all attributes in [`RESERVED_ATTRIBUTES`].
     pub(super) forged: String,
 }
 
-impl Account {
+impl TestAccount {
     pub(crate) fn new(number: usize, name: &str) -> Self {
         Self {
             key: format!("u{number}@example.edu"),
@@ -58,13 +58,14 @@ impl Account {
     }
 
     fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
-        let own = [("mail", &*self.key), ("memberOf", &*self.group)];
-        own.into_iter()
-            .chain(RESERVED.map(|name| (name, &*self.forged)))
+        let regular = [("mail", &*self.key), ("memberOf", &*self.group)];
+        regular
+            .into_iter()
+            .chain(RESERVED_ATTRIBUTES.map(|name| (name, &*self.forged)))
     }
 
     fn hash_password(&self) -> String {
-        let cost = Cost {
+        let cost = Argon2Cost {
             memory_kib: 64,
             passes: 1,
             lanes: 1,
@@ -73,7 +74,7 @@ impl Account {
     }
 }
 
-pub(crate) fn write_users_file(accounts: &[Account]) -> (NamedTempFile, Setting) {
+pub(crate) fn write_users_file(accounts: &[TestAccount]) -> (NamedTempFile, SettingOverride) {
     let mut file = NamedTempFile::new().unwrap();
     for account in accounts {
         let (name, hash) = (json!(account.name), account.hash_password());
@@ -91,7 +92,7 @@ pub(crate) fn write_users_file(accounts: &[Account]) -> (NamedTempFile, Setting)
 }
 
 /// The user name is not in the DN, where the directory would reject similar names as duplicates.
-pub(super) async fn start_ldap(accounts: &[Account]) -> (Slapd, Setting) {
+pub(super) async fn start_ldap(accounts: &[TestAccount]) -> (Slapd, SettingOverride) {
     let slapd = Slapd::start().await;
     for account in accounts {
         let mut ldif = String::new();
@@ -118,45 +119,45 @@ pub(super) async fn start_ldap(accounts: &[Account]) -> (Slapd, Setting) {
     (slapd, ("authn.ldap", table))
 }
 
-pub(super) fn start_postgres(accounts: &[Account]) -> (Database, Setting) {
-    let database = Database::postgres(&build_table(accounts, ""));
+pub(super) fn start_postgres(accounts: &[TestAccount]) -> (TestDatabase, SettingOverride) {
+    let database = TestDatabase::postgres(&build_table(accounts, ""));
     let url = format!("postgresql://{USER}@localhost:{}/postgres", database.port);
     configure_sql(database, &url)
 }
 
-pub(super) fn start_mariadb(accounts: &[Account]) -> (Database, Setting) {
+pub(super) fn start_mariadb(accounts: &[TestAccount]) -> (TestDatabase, SettingOverride) {
     let table = build_table(accounts, "CHARACTER SET utf8mb4");
-    let database = Database::mariadb(&format!("SET NAMES utf8mb4;\n{table}"));
+    let database = TestDatabase::mariadb(&format!("SET NAMES utf8mb4;\n{table}"));
     let url = format!("mysql://{USER}@localhost:{}/hr", database.port);
     configure_sql(database, &url)
 }
 
 /// The service answers 503 while the returned flag is set.
-pub(crate) async fn start_rest(accounts: &[Account]) -> (Arc<AtomicBool>, Setting) {
+pub(crate) async fn start_rest(accounts: &[TestAccount]) -> (Arc<AtomicBool>, SettingOverride) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url: &str = format!("http://{}/", listener.local_addr().unwrap()).leak();
     let is_down = Arc::new(AtomicBool::new(false));
     let (accounts, flag) = (accounts.to_vec(), Arc::clone(&is_down));
-    let answer = move |headers: HeaderMap| async move {
+    let handler = move |headers: HeaderMap| async move {
         if flag.load(Ordering::Relaxed) {
             return Err(StatusCode::SERVICE_UNAVAILABLE);
         }
         check_password(&accounts, &headers).ok_or(StatusCode::UNAUTHORIZED)
     };
-    tokio::spawn(axum::serve(listener, Router::new().fallback(answer)).into_future());
+    tokio::spawn(axum::serve(listener, Router::new().fallback(handler)).into_future());
     (is_down, ("authn.rest.url", url))
 }
 
-fn check_password(accounts: &[Account], headers: &HeaderMap) -> Option<String> {
+fn check_password(accounts: &[TestAccount], headers: &HeaderMap) -> Option<String> {
     let basic = headers["authorization"]
         .to_str()
         .ok()?
         .strip_prefix("Basic ")?;
     let pair = String::from_utf8(STANDARD.decode(basic).ok()?).ok()?;
-    let (typed, password) = pair.split_once(':')?;
+    let (username, password) = pair.split_once(':')?;
     let account = accounts
         .iter()
-        .find(|one| one.key == typed || one.name == typed)?;
+        .find(|account| account.key == username || account.name == username)?;
     let mut user = json!({ "id": account.name, "attributes": {} });
     for (name, value) in account.attributes() {
         user["attributes"][name] = json!((!value.is_empty()).then_some(value));
@@ -164,7 +165,7 @@ fn check_password(accounts: &[Account], headers: &HeaderMap) -> Option<String> {
     (account.key == password).then(|| user.to_string())
 }
 
-fn build_table(accounts: &[Account], options: &str) -> String {
+fn build_table(accounts: &[TestAccount], options: &str) -> String {
     let mut sql = format!(
         "CREATE TABLE account (id int, username text, password text, mail text, team text, forged text) {options};\n"
     );
@@ -191,7 +192,7 @@ fn build_table(accounts: &[Account], options: &str) -> String {
     sql
 }
 
-fn configure_sql(database: Database, url: &str) -> (Database, Setting) {
+fn configure_sql(database: TestDatabase, url: &str) -> (TestDatabase, SettingOverride) {
     let table: &str = format!(
         "[{{ name = 'staff', url = '{url}', ca_file = '{}', password_file = '{}', answer_time = '4s', \
          query = 'SELECT * FROM account WHERE username = {{user}} OR mail = {{user}}', \
@@ -204,5 +205,7 @@ fn configure_sql(database: Database, url: &str) -> (Database, Setting) {
 }
 
 fn map_to_reserved(column: &str) -> String {
-    RESERVED.map(|name| format!("'{column}:{name}'")).join(", ")
+    RESERVED_ATTRIBUTES
+        .map(|name| format!("'{column}:{name}'"))
+        .join(", ")
 }

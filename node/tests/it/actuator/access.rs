@@ -1,10 +1,10 @@
 //! Endpoints that show personal data or change something require the socket or the token, and record every request.
 
-use crate::util::operators::Who;
-use crate::util::{Browser, Cluster};
+use crate::util::operators::AdminCaller;
+use crate::util::{Browser, TestCluster};
 
 /// Every endpoint that requires the socket or the token, with a body where it takes one.
-const GUARDED: [(&str, &str, &str); 26] = [
+const PROTECTED_ENDPOINTS: [(&str, &str, &str); 26] = [
     ("GET", "/ssoSessions", ""),
     ("DELETE", "/ssoSessions?type=ALL", ""),
     ("DELETE", "/ssoSessions?username=casuser", ""),
@@ -42,84 +42,102 @@ const GUARDED: [(&str, &str, &str); 26] = [
 ];
 
 #[tokio::test]
-async fn nobody_gets_in_without_the_token_or_the_socket_and_nothing_is_changed() {
-    let cluster = Cluster::one().await;
+async fn unauthorized_requests_are_rejected_without_effect() {
+    let cluster = TestCluster::single_node().await;
     let node = &cluster.nodes[0];
-    Browser::new().sign_in(&node.router, "/cas/login").await;
+    Browser::new().log_in(&node.router, "/cas/login").await;
     let operators = &node.operators;
-    let without_token = Cluster::without_token().await;
-    let closed = &without_token.nodes[0].operators;
-    for (method, path, body) in GUARDED {
-        for (operators, who, expected) in [
-            (operators, Who::Local, 401),
-            (operators, Who::WrongToken, 401),
-            (closed, Who::Local, 403),
-            (operators, Who::Foreign, 403),
+    let without_token = TestCluster::without_token().await;
+    let tokenless = &without_token.nodes[0].operators;
+    for (method, path, body) in PROTECTED_ENDPOINTS {
+        for (operators, caller, expected) in [
+            (operators, AdminCaller::NoToken, 401),
+            (operators, AdminCaller::WrongToken, 401),
+            (tokenless, AdminCaller::NoToken, 403),
+            (operators, AdminCaller::Remote, 403),
         ] {
-            let (code, text) = operators.ask(who, method, path, body).await;
+            let (status, text) = operators.actuator(caller, method, path, body).await;
             // A missing method gets the same answer for every client.
-            let expected = if method == "PUT" && who != Who::Foreign {
+            let expected = if method == "PUT" && caller != AdminCaller::Remote {
                 [405, expected]
             } else {
                 [expected; 2]
             };
             assert!(
-                expected.contains(&code),
-                "{method} {path} {who:?}: {code} {text}"
+                expected.contains(&status),
+                "{method} {path} {caller:?}: {status} {text}"
             );
             for personal in ["casuser", "Portal", "AUTHENTICATION_SUCCESS"] {
-                assert!(!text.contains(personal), "{method} {path} {who:?}: {text}");
+                assert!(
+                    !text.contains(personal),
+                    "{method} {path} {caller:?}: {text}"
+                );
             }
-            if who == Who::Local && code == 403 {
+            if caller == AdminCaller::NoToken && status == 403 {
                 assert!(text.contains("ops.token_file"), "{text}");
             }
         }
     }
-    let (_, sessions) = operators.json("GET", "/ssoSessions", "").await;
+    let (_, sessions) = operators.actuator_json("GET", "/ssoSessions", "").await;
     assert_eq!(sessions["totalSsoSessions"], 1, "{sessions}");
-    let operators_did =
+    let is_operator_action =
         |action: &String| !action.starts_with("TICKET") && !action.starts_with("AUTH");
     let actions: Vec<_> = cluster
-        .actions(0)
+        .audit_actions(0)
         .into_iter()
-        .filter(operators_did)
+        .filter(is_operator_action)
         .collect();
     assert_eq!(actions, ["SESSIONS_LISTED"], "what was refused is no look");
 }
 
 #[tokio::test]
-async fn who_looked_and_changed_is_in_the_record() {
-    let cluster = Cluster::one().await;
+async fn reads_and_changes_are_audited() {
+    let cluster = TestCluster::single_node().await;
     let node = &cluster.nodes[0];
-    Browser::new().sign_in(&node.router, "/cas/login").await;
+    Browser::new().log_in(&node.router, "/cas/login").await;
     let operators = &node.operators;
     let portal = "username=casuser&service=https://portal.example.edu/";
-    for (who, method, path, body) in [
-        (Who::Token, "GET", "/ssoSessions?username=casuser", ""),
-        (Who::Socket, "GET", "/ticketRegistry/query?type=PGT", ""),
-        (Who::Token, "GET", "/auditLog/PT1H", ""),
+    for (caller, method, path, body) in [
         (
-            Who::Socket,
+            AdminCaller::Token,
+            "GET",
+            "/ssoSessions?username=casuser",
+            "",
+        ),
+        (
+            AdminCaller::Socket,
+            "GET",
+            "/ticketRegistry/query?type=PGT",
+            "",
+        ),
+        (AdminCaller::Token, "GET", "/auditLog/PT1H", ""),
+        (
+            AdminCaller::Socket,
             "GET",
             "/auditevents?type=AUTHENTICATION_SUCCESS",
             "",
         ),
-        (Who::Socket, "POST", "/releaseAttributes", portal),
-        (Who::Token, "GET", "/throttles", ""),
-        (Who::Token, "DELETE", "/ssoSessions?username=casuser", ""),
+        (AdminCaller::Socket, "POST", "/releaseAttributes", portal),
+        (AdminCaller::Token, "GET", "/throttles", ""),
+        (
+            AdminCaller::Token,
+            "DELETE",
+            "/ssoSessions?username=casuser",
+            "",
+        ),
     ] {
-        let (code, text) = operators.ask(who, method, path, body).await;
-        assert_eq!(code, 200, "{method} {path}: {text}");
+        let (status, text) = operators.actuator(caller, method, path, body).await;
+        assert_eq!(status, 200, "{method} {path}: {text}");
     }
-    let record = cluster.audit(0);
+    let events = cluster.audit_events(0);
     let text = |event: &serde_json::Value, key: &str| event[key].as_str().unwrap().to_owned();
-    let by = |event: &&serde_json::Value| {
-        let who = event["who"].as_str().unwrap();
-        who == "token" || who.starts_with("uid 0")
+    let is_by_operator = |event: &&serde_json::Value| {
+        let caller = event["who"].as_str().unwrap();
+        caller == "token" || caller.starts_with("uid 0")
     };
-    let done: Vec<_> = record
+    let operator_events: Vec<_> = events
         .iter()
-        .filter(by)
+        .filter(is_by_operator)
         .map(|event| {
             (
                 text(event, "action"),
@@ -128,27 +146,31 @@ async fn who_looked_and_changed_is_in_the_record() {
             )
         })
         .collect();
-    let unix = done[1].1.clone();
-    assert!(unix.ends_with(", pid 4711"), "{unix}");
+    let socket_caller = operator_events[1].1.clone();
+    assert!(socket_caller.ends_with(", pid 4711"), "{socket_caller}");
     let expected = [
         ("SESSIONS_LISTED", "token", "user=casuser"),
-        ("TICKETS_LISTED", &unix, "all PGT"),
+        ("TICKETS_LISTED", &socket_caller, "all PGT"),
         ("AUDIT_LISTED", "token", "interval=PT1H"),
-        ("AUDIT_LISTED", &unix, "type=AUTHENTICATION_SUCCESS"),
+        (
+            "AUDIT_LISTED",
+            &socket_caller,
+            "type=AUTHENTICATION_SUCCESS",
+        ),
         (
             "ATTRIBUTES_SHOWN",
-            &unix,
+            &socket_caller,
             "casuser for https://portal.example.edu/: file: shown",
         ),
         ("THROTTLES_LISTED", "token", "refused"),
     ];
-    for (found, expected) in done.iter().zip(expected) {
+    for (actual, expected) in operator_events.iter().zip(expected) {
         assert_eq!(
-            (found.0.as_str(), found.1.as_str(), found.2.as_str()),
+            (actual.0.as_str(), actual.1.as_str(), actual.2.as_str()),
             expected
         );
     }
-    let last = done.last().unwrap();
+    let last = operator_events.last().unwrap();
     assert_eq!(
         (last.0.as_str(), last.1.as_str()),
         ("TICKET_GRANTING_TICKET_DESTROYED", "token")

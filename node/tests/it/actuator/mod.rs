@@ -1,7 +1,7 @@
 //! The actuator endpoints: access, answers and changes.
 
 mod access;
-mod open;
+mod public;
 mod records;
 mod release;
 mod sessions;

@@ -2,17 +2,17 @@
 
 use serde_json::Value;
 
-use crate::util::{Browser, Cluster};
+use crate::util::{Browser, TestCluster};
 
 const PORTAL: &str = "/cas/login?service=https://portal.example.edu/";
 
-async fn signed_in() -> Cluster {
-    let cluster = Cluster::one().await;
+async fn cluster_with_session() -> TestCluster {
+    let cluster = TestCluster::single_node().await;
     Browser::new()
-        .sign_in(&cluster.nodes[0].router, PORTAL)
+        .log_in(&cluster.nodes[0].router, PORTAL)
         .await;
     // Waits until all events are written, because only these are shown.
-    let actions = cluster.actions(0);
+    let actions = cluster.audit_actions(0);
     assert_eq!(actions.last().unwrap(), "SERVICE_TICKET_CREATED");
     cluster
 }
@@ -25,12 +25,12 @@ fn actions(events: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn the_audit_log_has_the_newest_first_and_masks_tickets() {
-    let cluster = signed_in().await;
+async fn audit_log_lists_newest_first_and_masks_tickets() {
+    let cluster = cluster_with_session().await;
     let operators = &cluster.nodes[0].operators;
     for path in ["/auditLog", "/auditLog/PT1H", "/auditLog/p1d"] {
-        let (code, events) = operators.json("GET", path, "").await;
-        assert_eq!(code, 200, "{path}");
+        let (status, events) = operators.actuator_json("GET", path, "").await;
+        assert_eq!(status, 200, "{path}");
         let found: Vec<_> = actions(&events)
             .into_iter()
             .filter(|a| *a != "AUDIT_LISTED")
@@ -43,7 +43,7 @@ async fn the_audit_log_has_the_newest_first_and_masks_tickets() {
         ];
         assert_eq!(found, expected, "{path}");
     }
-    let (_, events) = operators.json("GET", "/auditLog/PT1H", "").await;
+    let (_, events) = operators.actuator_json("GET", "/auditLog/PT1H", "").await;
     let created = |event: &&Value| event["actionPerformed"] == "SERVICE_TICKET_CREATED";
     let event = events.as_array().unwrap().iter().find(created).unwrap();
     assert_eq!(event["principal"], "casuser");
@@ -62,18 +62,18 @@ async fn the_audit_log_has_the_newest_first_and_masks_tickets() {
         "/auditLog/-PT1H",
         "/auditLog/x",
     ] {
-        let (code, answer) = operators.json("GET", path, "").await;
-        assert_eq!(code, 400, "{path}");
+        let (status, response) = operators.actuator_json("GET", path, "").await;
+        assert_eq!(status, 400, "{path}");
         assert!(
-            answer["error"].as_str().unwrap().contains("PT1H"),
-            "{answer}"
+            response["error"].as_str().unwrap().contains("PT1H"),
+            "{response}"
         );
     }
 }
 
 #[tokio::test]
-async fn the_audit_log_is_filtered_by_patterns() {
-    let cluster = signed_in().await;
+async fn audit_log_is_filtered_by_patterns() {
+    let cluster = cluster_with_session().await;
     let operators = &cluster.nodes[0].operators;
     for (body, count) in [
         (
@@ -100,8 +100,8 @@ async fn the_audit_log_is_filtered_by_patterns() {
         ),
         ("actionPerformed=SERVICE.*&principal=casuser", 1),
     ] {
-        let (code, events) = operators.json("POST", "/auditLog", body).await;
-        assert_eq!(code, 200, "{body}: {events}");
+        let (status, events) = operators.actuator_json("POST", "/auditLog", body).await;
+        assert_eq!(status, 200, "{body}: {events}");
         assert_eq!(events.as_array().unwrap().len(), count, "{body}: {events}");
     }
     for body in [
@@ -112,26 +112,34 @@ async fn the_audit_log_is_filtered_by_patterns() {
         "{",
         "principal=a&principal=b",
     ] {
-        let (code, answer) = operators.json("POST", "/auditLog", body).await;
-        assert_eq!(code, 400, "{body}");
-        assert!(answer["error"].is_string(), "{body}: {answer}");
+        let (status, response) = operators.actuator_json("POST", "/auditLog", body).await;
+        assert_eq!(status, 400, "{body}");
+        assert!(response["error"].is_string(), "{body}: {response}");
     }
-    let hard = r#"{"resourceOperatedUpon":"(.|.)*(.|.)*(.|..)*\\1\\1\\1\\1\\1/"}"#;
-    let (code, answer) = operators.json("POST", "/auditLog", hard).await;
-    assert_eq!(code, 400, "{answer}");
+    let expensive = r#"{"resourceOperatedUpon":"(.|.)*(.|.)*(.|..)*\\1\\1\\1\\1\\1/"}"#;
+    let (status, response) = operators
+        .actuator_json("POST", "/auditLog", expensive)
+        .await;
+    assert_eq!(status, 400, "{response}");
     assert!(
-        answer["error"].as_str().unwrap().contains("simpler"),
-        "{answer}"
+        response["error"].as_str().unwrap().contains("simpler"),
+        "{response}"
     );
     let long = format!("{{\"principal\":\"{}\"}}", "a".repeat(5_000));
-    assert_eq!(operators.json("POST", "/auditLog", &long).await.0, 400);
+    assert_eq!(
+        operators.actuator_json("POST", "/auditLog", &long).await.0,
+        400
+    );
     let huge = format!("{{\"principal\":\"{}\"}}", "a".repeat(80_000));
-    assert_eq!(operators.json("POST", "/auditLog", &huge).await.0, 413);
+    assert_eq!(
+        operators.actuator_json("POST", "/auditLog", &huge).await.0,
+        413
+    );
 }
 
 #[tokio::test]
-async fn audit_events_are_those_of_spring() {
-    let cluster = signed_in().await;
+async fn audit_events_use_spring_format() {
+    let cluster = cluster_with_session().await;
     let operators = &cluster.nodes[0].operators;
     for (query, count) in [
         ("type=AUTHENTICATION_SUCCESS", 1),
@@ -144,11 +152,11 @@ async fn audit_events_are_those_of_spring() {
         ),
         ("type=AUTHENTICATION_SUCCESS&after=2999-01-01T00:00:00Z", 0),
     ] {
-        let (code, answer) = operators
-            .json("GET", &format!("/auditevents?{query}"), "")
+        let (status, response) = operators
+            .actuator_json("GET", &format!("/auditevents?{query}"), "")
             .await;
-        assert_eq!(code, 200, "{query}");
-        let events = answer["events"].as_array().unwrap();
+        assert_eq!(status, 200, "{query}");
+        let events = response["events"].as_array().unwrap();
         assert_eq!(events.len(), count, "{query}");
         for event in events {
             assert_eq!(event["principal"], "casuser");
@@ -157,19 +165,21 @@ async fn audit_events_are_those_of_spring() {
         }
     }
     for query in ["after=yesterday", "kind=x", "after=2020-01-01"] {
-        let (code, _) = operators
-            .json("GET", &format!("/auditevents?{query}"), "")
+        let (status, _) = operators
+            .actuator_json("GET", &format!("/auditevents?{query}"), "")
             .await;
-        assert_eq!(code, 400, "{query}");
+        assert_eq!(status, 400, "{query}");
     }
 }
 
 #[tokio::test]
-async fn definitions_are_shown_as_written_and_changed_in_files_only() {
-    let cluster = Cluster::one().await;
+async fn file_definitions_are_shown_verbatim_and_read_only() {
+    let cluster = TestCluster::single_node().await;
     let operators = &cluster.nodes[0].operators;
-    let (code, all) = operators.json("GET", "/registeredServices", "").await;
-    assert_eq!(code, 200);
+    let (status, all) = operators
+        .actuator_json("GET", "/registeredServices", "")
+        .await;
+    assert_eq!(status, 200);
     let names: Vec<_> = all
         .as_array()
         .unwrap()
@@ -177,14 +187,16 @@ async fn definitions_are_shown_as_written_and_changed_in_files_only() {
         .map(|s| s["name"].as_str().unwrap())
         .collect();
     assert_eq!(names, ["Portal", "Payroll", "Faculty", "Closed"]);
-    let (code, one) = operators.json("GET", "/registeredServices/1", "").await;
-    assert_eq!((code, &one), (200, &all[0]));
+    let (status, definition) = operators
+        .actuator_json("GET", "/registeredServices/1", "")
+        .await;
+    assert_eq!((status, &definition), (200, &all[0]));
     assert_eq!(
-        one["@class"],
+        definition["@class"],
         "org.apereo.cas.services.CasRegisteredService"
     );
     assert_eq!(
-        one["attributeReleasePolicy"]["allowedAttributes"][1][0],
+        definition["attributeReleasePolicy"]["allowedAttributes"][1][0],
         "mail"
     );
     for (method, path, expected) in [
@@ -195,10 +207,13 @@ async fn definitions_are_shown_as_written_and_changed_in_files_only() {
         ("DELETE", "/registeredServices/1", 405),
         ("POST", "/registeredServices/import", 405),
     ] {
-        let (code, answer) = operators.json(method, path, "").await;
-        assert_eq!(code, expected, "{method} {path}");
-        let says = answer["error"].as_str().unwrap();
-        assert!(code != 405 || says.contains("services.folder"), "{says}");
+        let (status, response) = operators.actuator_json(method, path, "").await;
+        assert_eq!(status, expected, "{method} {path}");
+        let message = response["error"].as_str().unwrap();
+        assert!(
+            status != 405 || message.contains("services.folder"),
+            "{message}"
+        );
     }
     assert_eq!(cluster.nodes[0].sso.services.snapshot().len(), 4);
 }

@@ -2,32 +2,34 @@
 
 use serde_json::json;
 
-use crate::util::{Cluster, Options};
+use crate::util::{ClusterOptions, TestCluster};
 
 const PORTAL: &str = "https://portal.example.edu/";
 
-fn wish(username: &str, service: &str) -> String {
+fn release_path(username: &str, service: &str) -> String {
     format!("/releaseAttributes?username={username}&service={service}")
 }
 
 #[tokio::test]
-async fn it_is_told_without_a_password_as_a_validation_would() {
-    let cluster = Cluster::one().await;
+async fn preview_matches_validation_and_needs_no_password() {
+    let cluster = TestCluster::single_node().await;
     let operators = &cluster.nodes[0].operators;
-    let (code, answer) = operators.json("GET", &wish("casuser", PORTAL), "").await;
-    assert_eq!(code, 200, "{answer}");
+    let (status, response) = operators
+        .actuator_json("GET", &release_path("casuser", PORTAL), "")
+        .await;
+    assert_eq!(status, 200, "{response}");
     assert_eq!(
-        (&answer["uid"], &answer["username"]),
+        (&response["uid"], &response["username"]),
         (&"casuser".into(), &"casuser".into())
     );
     let attributes = json!({ "mail": ["casuser@example.edu"], "memberOf": ["staff", "R&D"] });
-    assert_eq!(answer["attributes"], attributes);
-    assert_eq!(answer["access"], "granted");
+    assert_eq!(response["attributes"], attributes);
+    assert_eq!(response["access"], "granted");
     assert_eq!(
-        answer["registeredService"],
+        response["registeredService"],
         json!({ "id": 1, "name": "Portal" })
     );
-    let responses = &answer["validationResponses"];
+    let responses = &response["validationResponses"];
     assert_eq!(responses["CAS1"], "yes\ncasuser\n");
     let xml = responses["CAS3"].as_str().unwrap();
     assert!(
@@ -39,7 +41,7 @@ async fn it_is_told_without_a_password_as_a_validation_would() {
         json.contains("\"mail\":[\"casuser@example.edu\"]"),
         "{json}"
     );
-    assert!(!answer.to_string().contains("ssn"), "{answer}");
+    assert!(!response.to_string().contains("ssn"), "{response}");
     assert!(
         cluster.nodes[0].handle.store().is_empty(),
         "nothing was issued"
@@ -47,8 +49,8 @@ async fn it_is_told_without_a_password_as_a_validation_would() {
 }
 
 #[tokio::test]
-async fn who_may_not_is_told_and_would_be_refused() {
-    let cluster = Cluster::one().await;
+async fn preview_reports_denied_access() {
+    let cluster = TestCluster::single_node().await;
     let operators = &cluster.nodes[0].operators;
     let faculty = "https://faculty.example.edu/x";
     for (user, service, access) in [
@@ -56,42 +58,51 @@ async fn who_may_not_is_told_and_would_be_refused() {
         ("professor", faculty, "granted"),
         ("casuser", "https://closed.example.edu/x", "closed"),
     ] {
-        let (code, answer) = operators.json("GET", &wish(user, service), "").await;
-        assert_eq!((code, &answer["access"]), (200, &access.into()), "{user}");
-        let xml = answer["validationResponses"]["CAS2"].as_str().unwrap();
+        let (status, response) = operators
+            .actuator_json("GET", &release_path(user, service), "")
+            .await;
+        assert_eq!(
+            (status, &response["access"]),
+            (200, &access.into()),
+            "{user}"
+        );
+        let xml = response["validationResponses"]["CAS2"].as_str().unwrap();
         let refused = xml.contains("code=\"UNAUTHORIZED_SERVICE\"");
         assert_eq!(refused, access != "granted", "{xml}");
     }
 }
 
 #[tokio::test]
-async fn what_cannot_be_told_says_why() {
-    let cluster = Cluster::one().await;
+async fn invalid_request_returns_error() {
+    let cluster = TestCluster::single_node().await;
     let operators = &cluster.nodes[0].operators;
     for (path, expected) in [
-        (wish("", PORTAL), 400),
-        (wish("casuser", ""), 400),
-        (wish("casuser", "portal"), 400),
-        (wish("casuser", "javascript://x/%250a"), 400),
-        (wish("casuser", "https://unknown.example.edu/"), 404),
-        (wish("nobody", PORTAL), 404),
-        (wish("former", PORTAL), 404),
-        (format!("{}&password=Mellon", wish("casuser", PORTAL)), 400),
-        (format!("{}&x=1", wish("casuser", PORTAL)), 400),
+        (release_path("", PORTAL), 400),
+        (release_path("casuser", ""), 400),
+        (release_path("casuser", "portal"), 400),
+        (release_path("casuser", "javascript://x/%250a"), 400),
+        (release_path("casuser", "https://unknown.example.edu/"), 404),
+        (release_path("nobody", PORTAL), 404),
+        (release_path("former", PORTAL), 404),
+        (
+            format!("{}&password=Mellon", release_path("casuser", PORTAL)),
+            400,
+        ),
+        (format!("{}&x=1", release_path("casuser", PORTAL)), 400),
     ] {
-        let (code, answer) = operators.json("GET", &path, "").await;
-        assert_eq!(code, expected, "{path}: {answer}");
-        assert!(answer["error"].is_string() && !answer.to_string().contains("Mellon"));
+        let (status, response) = operators.actuator_json("GET", &path, "").await;
+        assert_eq!(status, expected, "{path}: {response}");
+        assert!(response["error"].is_string() && !response.to_string().contains("Mellon"));
     }
 }
 
 #[tokio::test]
-async fn a_password_is_judged_under_the_throttle_and_nowhere_repeated() {
-    let options = Options {
-        set: vec![("authn.throttle.user_failures", "2")],
-        ..Options::default()
+async fn password_check_is_throttled_and_never_echoed() {
+    let options = ClusterOptions {
+        settings: vec![("authn.throttle.user_failures", "2")],
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(1, options).await;
+    let cluster = TestCluster::start(1, options).await;
     let operators = &cluster.nodes[0].operators;
     let json = |password| {
         format!(r#"{{"username":"casuser","password":"{password}","service":"{PORTAL}"}}"#)
@@ -106,26 +117,28 @@ async fn a_password_is_judged_under_the_throttle_and_nowhere_repeated() {
         (json("Wrong-Horse"), 403),
         (json("Mellon"), 423),
     ] {
-        let (code, answer) = operators.json("POST", "/releaseAttributes", &body).await;
-        assert_eq!(code, expected, "{answer}");
-        let text = answer.to_string();
+        let (status, response) = operators
+            .actuator_json("POST", "/releaseAttributes", &body)
+            .await;
+        assert_eq!(status, expected, "{response}");
+        let text = response.to_string();
         assert!(
             !text.contains("Mellon") && !text.contains("Wrong-Horse"),
             "{text}"
         );
     }
-    let record = cluster.audit(0);
-    let shown: Vec<_> = record
+    let events = cluster.audit_events(0);
+    let actual: Vec<_> = events
         .iter()
         .map(|event| event["what"].as_str().unwrap())
         .collect();
-    let words = [
+    let outcomes = [
         "file: shown",
         "file: shown",
         "wrong_password",
         "wrong_password",
         "throttled",
     ];
-    let expected = words.map(|word| format!("casuser for {PORTAL}: {word}"));
-    assert_eq!(shown, expected);
+    let expected = outcomes.map(|outcome| format!("casuser for {PORTAL}: {outcome}"));
+    assert_eq!(actual, expected);
 }

@@ -1,46 +1,44 @@
 //! Sessions and other tickets: finds them, shows them without secrets, and ends them on all nodes.
 
 use castor_proto::ticket::{Payload, Pgt, Principal, TicketKind};
-use castor_replication::engine::NewReusable;
+use castor_replication::engine::NewReusableTicket;
 use serde_json::Value;
 
-use crate::util::cluster::Node;
-use crate::util::{Browser, Cluster};
+use crate::util::cluster::TestNode;
+use crate::util::{Browser, TestCluster};
 
 const PORTAL: &str = "/cas/login?service=https://portal.example.edu/%3Fa=1";
 
 /// Number of sessions on a node that have not ended.
-fn live(node: &Node) -> usize {
-    let mut live = 0;
+fn active_sessions(node: &TestNode) -> usize {
+    let mut count = 0;
     node.handle.store().visit(TicketKind::Tgt, &mut |entry| {
-        live += usize::from(entry.destroyed.is_none());
+        count += usize::from(entry.destroyed.is_none());
         true
     });
-    live
+    count
 }
 
 #[tokio::test]
-async fn a_session_is_shown_as_apereo_does_but_for_its_id_and_values() {
-    let cluster = Cluster::one().await;
+async fn session_uses_apereo_format_without_id_or_attribute_values() {
+    let cluster = TestCluster::single_node().await;
     let node = &cluster.nodes[0];
     let mut browser = Browser::new();
-    let ticket = browser
-        .sign_in(&node.router, PORTAL)
-        .await
-        .ticket()
-        .unwrap();
+    let ticket = browser.log_in(&node.router, PORTAL).await.ticket().unwrap();
     let operators = &node.operators;
-    let (code, answer) = operators.json("GET", "/ssoSessions?type=ALL", "").await;
-    assert_eq!(code, 200);
+    let (status, response) = operators
+        .actuator_json("GET", "/ssoSessions?type=ALL", "")
+        .await;
+    assert_eq!(status, 200);
     for key in [
         "totalSsoSessions",
         "totalTicketGrantingTickets",
         "totalTickets",
         "totalPrincipals",
     ] {
-        assert_eq!(answer[key], 1, "{key}");
+        assert_eq!(response[key], 1, "{key}");
     }
-    let session = &answer["activeSsoSessions"][0];
+    let session = &response["activeSsoSessions"][0];
     assert_eq!(session["authenticated_principal"], "casuser");
     assert_eq!(session["is_proxied"], false);
     assert_eq!(session["number_of_uses"], 1);
@@ -65,7 +63,7 @@ async fn a_session_is_shown_as_apereo_does_but_for_its_id_and_values() {
     assert_eq!(service["id"], "https://portal.example.edu/?a=1");
     let handle = session["ticket_granting_ticket"].as_str().unwrap();
     assert!(handle.len() == 20 && handle.bytes().all(|b| b.is_ascii_hexdigit()));
-    let text = answer.to_string();
+    let text = response.to_string();
     let secret = ticket.rsplit('-').nth(1).unwrap();
     for hidden in ["casuser@example.edu", "secret", "R&D", "TGT-", secret] {
         assert!(!text.contains(hidden), "{hidden}: {text}");
@@ -73,14 +71,14 @@ async fn a_session_is_shown_as_apereo_does_but_for_its_id_and_values() {
 }
 
 #[tokio::test]
-async fn sessions_are_found_by_user_and_in_parts() {
-    let cluster = Cluster::one().await;
+async fn sessions_are_filtered_by_user_and_paginated() {
+    let cluster = TestCluster::single_node().await;
     let node = &cluster.nodes[0];
     for _ in 0..3 {
-        Browser::new().sign_in(&node.router, "/cas/login").await;
+        Browser::new().log_in(&node.router, "/cas/login").await;
     }
     let operators = &node.operators;
-    for (path, shown) in [
+    for (path, expected) in [
         ("/ssoSessions", 3),
         ("/ssoSessions?type=direct&username=&from=", 3),
         ("/ssoSessions?username=casuser&count=2", 2),
@@ -91,11 +89,11 @@ async fn sessions_are_found_by_user_and_in_parts() {
         ("/ssoSessions/users/casuser", 3),
         ("/ssoSessions/users/nobody", 0),
     ] {
-        let (code, answer) = operators.json("GET", path, "").await;
-        assert_eq!(code, 200, "{path}");
-        let found = answer["activeSsoSessions"].as_array().unwrap().len();
-        assert_eq!(found, shown, "{path}");
-        assert_eq!(answer["more"], path.ends_with("count=2"), "{path}");
+        let (status, response) = operators.actuator_json("GET", path, "").await;
+        assert_eq!(status, 200, "{path}");
+        let actual = response["activeSsoSessions"].as_array().unwrap().len();
+        assert_eq!(actual, expected, "{path}");
+        assert_eq!(response["more"], path.ends_with("count=2"), "{path}");
     }
     for path in [
         "/ssoSessions?type=PROXIED",
@@ -112,36 +110,43 @@ async fn sessions_are_found_by_user_and_in_parts() {
         "/ticketRegistry/query?type=TGT&decode=false",
         "/ticketRegistry/query?type=TGT&count=99999",
     ] {
-        let (code, answer) = operators.json("GET", path, "").await;
-        assert_eq!(code, 400, "{path}");
+        let (status, response) = operators.actuator_json("GET", path, "").await;
+        assert_eq!(status, 400, "{path}");
         assert!(
-            answer["error"].as_str().is_some_and(|says| says.len() > 10),
-            "{path}: {answer}"
+            response["error"]
+                .as_str()
+                .is_some_and(|message| message.len() > 10),
+            "{path}: {response}"
         );
     }
-    assert_eq!(live(node), 3);
+    assert_eq!(active_sessions(node), 3);
 }
 
 #[tokio::test]
-async fn one_session_is_ended_by_its_handle_on_every_node() {
-    let cluster = Cluster::three().await;
+async fn deleting_by_handle_ends_session_on_all_nodes() {
+    let cluster = TestCluster::three_nodes().await;
     Browser::new()
-        .sign_in(&cluster.nodes[0].router, PORTAL)
+        .log_in(&cluster.nodes[0].router, PORTAL)
         .await;
     Browser::new()
-        .sign_in(&cluster.nodes[0].router, "/cas/login")
+        .log_in(&cluster.nodes[0].router, "/cas/login")
         .await;
-    let everywhere = |count| cluster.nodes.iter().all(|node| live(node) == count);
-    cluster.until("replicated", || everywhere(2)).await;
+    let all_nodes_have = |count| {
+        cluster
+            .nodes
+            .iter()
+            .all(|node| active_sessions(node) == count)
+    };
+    cluster.wait_until("replicated", || all_nodes_have(2)).await;
     let operators = &cluster.nodes[1].operators;
-    let (_, all) = operators.json("GET", "/ssoSessions", "").await;
+    let (_, all) = operators.actuator_json("GET", "/ssoSessions", "").await;
     let sessions = all["activeSsoSessions"].as_array().unwrap();
     let visited = |session: &&Value| session["number_of_uses"] == 1;
-    let one = sessions.iter().find(visited).unwrap();
-    let handle = one["ticket_granting_ticket"].as_str().unwrap();
+    let session = sessions.iter().find(visited).unwrap();
+    let handle = session["ticket_granting_ticket"].as_str().unwrap();
     let path = format!("/ssoSessions/{handle}");
-    let (code, ended) = operators.json("DELETE", &path, "").await;
-    assert_eq!(code, 200, "{ended}");
+    let (status, ended) = operators.actuator_json("DELETE", &path, "").await;
+    assert_eq!(status, 200, "{ended}");
     assert_eq!(
         (&ended["status"], &ended["ticketGrantingTicket"]),
         (&200.into(), &handle.into())
@@ -150,21 +155,23 @@ async fn one_session_is_ended_by_its_handle_on_every_node() {
         ended["singleLogoutRequests"][0]["service"],
         "https://portal.example.edu/?a=1"
     );
-    cluster.until("ended everywhere", || everywhere(1)).await;
-    let (code, _) = operators.json("DELETE", &path, "").await;
-    assert_eq!(code, 404, "there is none any more");
-    let (code, _) = operators
-        .json("DELETE", "/ssoSessions/TGT-1-abcdefghijk-n1", "")
+    cluster
+        .wait_until("ended everywhere", || all_nodes_have(1))
         .await;
-    assert_eq!(code, 400);
+    let (status, _) = operators.actuator_json("DELETE", &path, "").await;
+    assert_eq!(status, 404, "there is none any more");
+    let (status, _) = operators
+        .actuator_json("DELETE", "/ssoSessions/TGT-1-abcdefghijk-n1", "")
+        .await;
+    assert_eq!(status, 400);
 }
 
 #[tokio::test]
-async fn many_sessions_are_ended_only_when_it_is_said_which() {
-    let cluster = Cluster::one().await;
+async fn bulk_delete_requires_explicit_filter() {
+    let cluster = TestCluster::single_node().await;
     let node = &cluster.nodes[0];
     for _ in 0..4 {
-        Browser::new().sign_in(&node.router, "/cas/login").await;
+        Browser::new().log_in(&node.router, "/cas/login").await;
     }
     let operators = &node.operators;
     for path in [
@@ -175,30 +182,34 @@ async fn many_sessions_are_ended_only_when_it_is_said_which() {
         "/ssoSessions?type=ALL&from=1",
         "/ssoSessions?type=ALL&count=0",
     ] {
-        let (code, answer) = operators.json("DELETE", path, "").await;
-        assert_eq!(code, 400, "{path}: {answer}");
+        let (status, response) = operators.actuator_json("DELETE", path, "").await;
+        assert_eq!(status, 400, "{path}: {response}");
     }
-    assert_eq!(live(node), 4);
-    for (path, ended, more) in [
+    assert_eq!(active_sessions(node), 4);
+    for (path, ended, has_more) in [
         ("/ssoSessions/users/nobody", 0, false),
         ("/ssoSessions?username=casuser&count=1", 1, true),
         ("/ssoSessions/users/casuser", 3, false),
         ("/ssoSessions?type=ALL", 0, false),
     ] {
-        let (code, answer) = operators.json("DELETE", path, "").await;
-        assert_eq!(code, 200, "{path}: {answer}");
-        let entries = answer.as_object().unwrap();
-        assert_eq!(entries.contains_key("more"), more, "{path}");
-        assert_eq!(entries.len() - usize::from(more), ended, "{path}: {answer}");
+        let (status, response) = operators.actuator_json("DELETE", path, "").await;
+        assert_eq!(status, 200, "{path}: {response}");
+        let entries = response.as_object().unwrap();
+        assert_eq!(entries.contains_key("more"), has_more, "{path}");
+        assert_eq!(
+            entries.len() - usize::from(has_more),
+            ended,
+            "{path}: {response}"
+        );
     }
-    assert_eq!(live(node), 0);
+    assert_eq!(active_sessions(node), 0);
 }
 
 #[tokio::test]
-async fn the_registry_tells_tickets_of_one_kind_while_their_root_lives() {
-    let cluster = Cluster::one().await;
+async fn registry_lists_tickets_by_type_until_root_ends() {
+    let cluster = TestCluster::single_node().await;
     let node = &cluster.nodes[0];
-    Browser::new().sign_in(&node.router, "/cas/login").await;
+    Browser::new().log_in(&node.router, "/cas/login").await;
     let mut root = None;
     node.handle.store().visit(TicketKind::Tgt, &mut |entry| {
         root = Some(entry.key);
@@ -212,9 +223,9 @@ async fn the_registry_tells_tickets_of_one_kind_while_their_root_lives() {
         callback: "https://portal.example.edu/callback".to_owned(),
         proxies: Vec::new(),
     };
-    let new = NewReusable {
+    let new = NewReusableTicket {
         id: None,
-        life_ms: 3_600_000,
+        lifetime_ms: 3_600_000,
         idle_ms: 0,
         ancestors: vec![root.unwrap()],
         payload: Payload::Pgt(pgt),
@@ -224,11 +235,13 @@ async fn the_registry_tells_tickets_of_one_kind_while_their_root_lives() {
     let created = node.handle.create(new).await.unwrap();
     let operators = &node.operators;
     let query = "/ticketRegistry/query?type=";
-    let (_, tgts) = operators.json("GET", &format!("{query}TGT"), "").await;
-    let (code, pgts) = operators
-        .json("GET", &format!("{query}pgt&count=5"), "")
+    let (_, tgts) = operators
+        .actuator_json("GET", &format!("{query}TGT"), "")
         .await;
-    assert_eq!(code, 200);
+    let (status, pgts) = operators
+        .actuator_json("GET", &format!("{query}pgt&count=5"), "")
+        .await;
+    assert_eq!(status, 200);
     assert_eq!(
         (&tgts[0]["prefix"], &tgts[0]["principal"]),
         (&"TGT".into(), &"casuser".into())
@@ -244,18 +257,24 @@ async fn the_registry_tells_tickets_of_one_kind_while_their_root_lives() {
     let secret = created.body.id.as_str().rsplit('-').nth(1).unwrap();
     assert!(!pgts.to_string().contains(secret));
     let handle = pgts[0]["id"].as_str().unwrap();
-    let (_, one) = operators
-        .json("GET", &format!("{query}PGT&id={handle}"), "")
+    let (_, by_handle) = operators
+        .actuator_json("GET", &format!("{query}PGT&id={handle}"), "")
         .await;
-    assert_eq!(one, pgts);
-    let (_, none) = operators
-        .json("GET", &format!("{query}TGT&id={handle}"), "")
+    assert_eq!(by_handle, pgts);
+    let (_, wrong_type) = operators
+        .actuator_json("GET", &format!("{query}TGT&id={handle}"), "")
         .await;
-    assert_eq!(none, serde_json::json!([]));
-    operators.json("DELETE", "/ssoSessions?type=ALL", "").await;
-    let (_, pgts) = operators.json("GET", &format!("{query}PGT"), "").await;
+    assert_eq!(wrong_type, serde_json::json!([]));
+    operators
+        .actuator_json("DELETE", "/ssoSessions?type=ALL", "")
+        .await;
+    let (_, pgts) = operators
+        .actuator_json("GET", &format!("{query}PGT"), "")
+        .await;
     assert_eq!(pgts, serde_json::json!([]), "its root has ended");
-    let (code, answer) = operators.json("DELETE", "/ticketRegistry/clean", "").await;
-    assert_eq!(code, 405);
-    assert!(answer["error"].as_str().unwrap().contains("by itself"));
+    let (status, response) = operators
+        .actuator_json("DELETE", "/ticketRegistry/clean", "")
+        .await;
+    assert_eq!(status, 405);
+    assert!(response["error"].as_str().unwrap().contains("by itself"));
 }

@@ -6,40 +6,44 @@
 use quick_xml::Reader;
 use quick_xml::events::Event;
 
-use super::folder;
+use super::snapshot_dir;
 
 /// The recorded answers of a group (`validation`, `proxy`, `saml`) with this ending: case, status and body.
-fn recorded(room: &str, ending: &str) -> Vec<(String, String, String)> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder()).unwrap() {
+fn load_snapshots(group: &str, extension: &str) -> Vec<(String, String, String)> {
+    let mut snapshots = Vec::new();
+    for entry in std::fs::read_dir(snapshot_dir()).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap();
-        let case = name.strip_prefix(&format!("{room}."));
-        let case = case.and_then(|rest| rest.strip_suffix(&format!(".{ending}")));
+        let case = name.strip_prefix(&format!("{group}."));
+        let case = case.and_then(|rest| rest.strip_suffix(&format!(".{extension}")));
         if let Some(case) = case {
             let text = std::fs::read_to_string(&path).unwrap();
             let (head, body) = text.split_once("\n\n").unwrap();
             let status = head.lines().next().unwrap();
-            found.push((case.to_owned(), status.to_owned(), body.to_owned()));
+            snapshots.push((case.to_owned(), status.to_owned(), body.to_owned()));
         }
     }
-    assert!(found.len() >= 5, "{room}.{ending}: {}", found.len());
-    found
+    assert!(
+        snapshots.len() >= 5,
+        "{group}.{extension}: {}",
+        snapshots.len()
+    );
+    snapshots
 }
 
-fn is_good(case: &str) -> bool {
+fn is_success(case: &str) -> bool {
     case.starts_with("success")
 }
 
 /// The text of all elements with this local name, at any depth, joined together, as in the Java client.
-fn text_of(body: &str, wanted: &str) -> String {
+fn element_text(body: &str, local_name: &str) -> String {
     let mut reader = Reader::from_str(body);
-    let (mut inside, mut text) = (0, String::new());
+    let (mut depth, mut text) = (0, String::new());
     loop {
         match reader.read_event().unwrap() {
-            Event::Start(start) if start.local_name().as_ref() == wanted => inside += 1,
-            Event::End(end) if end.local_name().as_ref() == wanted => inside -= 1,
-            Event::Text(piece) if inside > 0 => text.push_str(&piece),
+            Event::Start(start) if start.local_name().as_ref() == local_name => depth += 1,
+            Event::End(end) if end.local_name().as_ref() == local_name => depth -= 1,
+            Event::Text(piece) if depth > 0 => text.push_str(&piece),
             Event::Eof => return text,
             _ => {}
         }
@@ -61,13 +65,13 @@ fn first_child(body: &str) -> String {
 }
 
 #[test]
-fn the_java_client_tells_success_from_failure_by_texts_alone() {
-    for (case, _, body) in recorded("validation", "xml") {
+fn java_client_can_detect_failure_from_element_text() {
+    for (case, _, body) in load_snapshots("validation", "xml") {
         let (user, failure) = (
-            text_of(&body, "user"),
-            text_of(&body, "authenticationFailure"),
+            element_text(&body, "user"),
+            element_text(&body, "authenticationFailure"),
         );
-        if is_good(&case) {
+        if is_success(&case) {
             assert_eq!((user.as_str(), failure.trim()), ("casuser", ""), "{case}");
         } else {
             assert_eq!(user, "", "{case}");
@@ -77,41 +81,45 @@ fn the_java_client_tells_success_from_failure_by_texts_alone() {
             );
         }
     }
-    for (case, _, body) in recorded("proxy", "xml") {
+    for (case, _, body) in load_snapshots("proxy", "xml") {
         let (ticket, failure) = (
-            text_of(&body, "proxyTicket"),
-            text_of(&body, "proxyFailure"),
+            element_text(&body, "proxyTicket"),
+            element_text(&body, "proxyFailure"),
         );
-        assert_eq!(ticket == "PT-ID", is_good(&case), "{case}");
-        assert_eq!(failure.trim().is_empty(), is_good(&case), "{case}");
+        assert_eq!(ticket == "PT-ID", is_success(&case), "{case}");
+        assert_eq!(failure.trim().is_empty(), is_success(&case), "{case}");
     }
 }
 
 #[test]
-fn clients_that_read_by_place_or_by_letter_find_what_they_look_for() {
-    for (case, status, body) in recorded("validation", "xml") {
+fn positional_and_substring_parsers_find_the_result() {
+    for (case, status, body) in load_snapshots("validation", "xml") {
         // mod_auth_cas uses the name as it is, and load tests search for the start of the element.
-        let name = body.contains("<cas:user>casuser</cas:user>");
-        let element = body.contains("<cas:authenticationSuccess>");
-        assert_eq!((name, element), (is_good(&case), is_good(&case)), "{case}");
-        let child = match is_good(&case) {
+        let has_user = body.contains("<cas:user>casuser</cas:user>");
+        let has_success = body.contains("<cas:authenticationSuccess>");
+        assert_eq!(
+            (has_user, has_success),
+            (is_success(&case), is_success(&case)),
+            "{case}"
+        );
+        let child = match is_success(&case) {
             true => "authenticationSuccess",
             false => "authenticationFailure",
         };
         assert_eq!(first_child(&body), child, "{case}");
-        let told = if case == "INTERNAL_ERROR" {
+        let expected_status = if case == "INTERNAL_ERROR" {
             "503"
         } else {
             "200"
         };
-        assert_eq!(status, told, "{case}");
+        assert_eq!(status, expected_status, "{case}");
     }
 }
 
 #[test]
-fn two_lines_end_in_line_feeds_and_begin_with_the_verdict() {
-    for (case, _, body) in recorded("validation", "txt") {
-        let expected = match is_good(&case) {
+fn cas1_response_is_two_lines_starting_with_yes_or_no() {
+    for (case, _, body) in load_snapshots("validation", "txt") {
+        let expected = match is_success(&case) {
             true => "yes\ncasuser\n",
             false => "no\n\n",
         };
@@ -120,19 +128,19 @@ fn two_lines_end_in_line_feeds_and_begin_with_the_verdict() {
 }
 
 #[test]
-fn a_saml_status_ends_in_success_or_does_not() {
-    for (case, _, body) in recorded("saml", "xml") {
+fn saml_status_ends_in_success_only_on_success() {
+    for (case, _, body) in load_snapshots("saml", "xml") {
         let (_, value) = body.split_once("StatusCode Value=\"").unwrap();
         let value = value.split('"').next().unwrap();
         // mod_auth_cas compares the text after the first colon, and python-cas the end.
         let (_, code) = value.split_once(':').unwrap();
-        assert_eq!(code == "Success", is_good(&case), "{case}");
-        assert_eq!(value.ends_with("Success"), is_good(&case), "{case}");
+        assert_eq!(code == "Success", is_success(&case), "{case}");
+        assert_eq!(value.ends_with("Success"), is_success(&case), "{case}");
         assert_eq!(
-            text_of(&body, "StatusMessage").is_empty(),
-            is_good(&case),
+            element_text(&body, "StatusMessage").is_empty(),
+            is_success(&case),
             "{case}"
         );
-        assert_eq!(body.contains("Assertion "), is_good(&case), "{case}");
+        assert_eq!(body.contains("Assertion "), is_success(&case), "{case}");
     }
 }

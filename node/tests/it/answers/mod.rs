@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 
 use regex::Regex;
 
-use crate::util::scene::encode;
-use crate::util::{Answer, Browser, Cluster, Options, Scene};
+use crate::util::cas_fixture::encode;
+use crate::util::{Browser, CasFixture, ClusterOptions, TestCluster, TestResponse};
 
 /// Gets attributes, and may proxy to a callback on `localhost`.
 const WIKI: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 30,
@@ -37,29 +37,29 @@ const BARE: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService",
 const SERVICE: &str = "https://wiki.example.edu/page?id=1";
 const BARE_SERVICE: &str = "https://bare.example.edu/";
 
-fn folder() -> PathBuf {
+fn snapshot_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/answers")
 }
 
-fn writes() -> bool {
+fn is_recording() -> bool {
     std::env::var_os("CASTOR_WRITE_ANSWERS").is_some()
 }
 
 /// Compares an answer with the file of this name.
-fn expect(name: &str, answer: &Answer) {
-    let shown = show(answer);
-    let file = folder().join(name);
-    if writes() {
-        std::fs::write(&file, &shown).unwrap();
+fn assert_snapshot(name: &str, response: &TestResponse) {
+    let actual = format_snapshot(response);
+    let file = snapshot_dir().join(name);
+    if is_recording() {
+        std::fs::write(&file, &actual).unwrap();
     }
     let expected = std::fs::read_to_string(&file).unwrap_or_default();
-    assert_eq!(shown, expected, "{name} is not as it was");
+    assert_eq!(actual, expected, "{name} is not as it was");
 }
 
 /// Status, sorted headers, an empty line and the body. The length is left out, because it depends on the length of the
 /// ids.
-fn show(answer: &Answer) -> String {
-    let mut headers: Vec<String> = answer
+fn format_snapshot(response: &TestResponse) -> String {
+    let mut headers: Vec<String> = response
         .headers
         .iter()
         .filter(|(name, _)| *name != "content-length")
@@ -68,62 +68,62 @@ fn show(answer: &Answer) -> String {
     headers.sort();
     let mut text = format!(
         "{}\n{}\n{}",
-        answer.status.as_u16(),
+        response.status.as_u16(),
         headers.concat(),
-        answer.body
+        response.body
     );
-    for (pattern, word) in [
+    for (pattern, placeholder) in [
         (r"\b(ST|PT|PGT|PGTIOU)-[0-9]+-[A-Za-z0-9-]{20,}", "$1-ID"),
         (r"\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", "TIME"),
         (r"\b_[0-9a-f]{64}\b", "_ID"),
         (r"\blocalhost:\d+", "localhost:PORT"),
     ] {
         let pattern = Regex::new(pattern).unwrap();
-        text = pattern.replace_all(&text, word).into_owned();
+        text = pattern.replace_all(&text, placeholder).into_owned();
     }
     text
 }
 
-async fn open() -> Scene {
-    Scene::with(&[WIKI, BARE]).await
+async fn start_fixture() -> CasFixture {
+    CasFixture::with_services(&[WIKI, BARE]).await
 }
 
 /// A node that is not ready and cannot decide anything.
-async fn closed() -> Cluster {
-    let options = Options {
-        silent_seeds: 1,
+async fn start_unready_node() -> TestCluster {
+    let options = ClusterOptions {
+        unreachable_seeds: 1,
         tune: Some(|engine| engine.bootstrap_wait = 3_600_000_000),
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    Cluster::begin(1, options)
+    TestCluster::spawn(1, options)
 }
 
 /// Removes all service definitions.
-fn forget_definitions(scene: &Scene) {
-    let services = &scene.cluster.nodes[0].sso.services;
+fn clear_services(fixture: &CasFixture) {
+    let services = &fixture.cluster.nodes[0].sso.services;
     services.replace(Default::default());
 }
 
-async fn ask(cluster: &Cluster, path: &str) -> Answer {
+async fn send_get(cluster: &TestCluster, path: &str) -> TestResponse {
     let router = &cluster.nodes[0].router;
     Browser::new().get(router, &format!("/cas{path}")).await
 }
 
 /// Every file must belong to a test, because an unused one would look as if it were checked.
 #[test]
-fn every_recorded_answer_is_compared() {
-    assert!(!writes(), "written, not compared");
+fn every_snapshot_is_used() {
+    assert!(!is_recording(), "written, not compared");
     let sources = [
         include_str!("validation.rs"),
         include_str!("proxy.rs"),
         include_str!("saml.rs"),
     ];
     let mut count = 0;
-    for entry in std::fs::read_dir(folder()).unwrap() {
+    for entry in std::fs::read_dir(snapshot_dir()).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         let (stem, _) = name.rsplit_once('.').unwrap();
-        let (room, case) = stem.split_once('.').unwrap();
-        assert!(["validation", "proxy", "saml"].contains(&room), "{name}");
+        let (group, case) = stem.split_once('.').unwrap();
+        assert!(["validation", "proxy", "saml"].contains(&group), "{name}");
         let quoted = format!("\"{case}\"");
         assert!(sources.iter().any(|text| text.contains(&quoted)), "{name}");
         count += 1;

@@ -1,32 +1,34 @@
 //! `/proxy`.
 
-use super::{SERVICE, ask, closed, encode, expect, forget_definitions, open};
-use crate::util::Cluster;
+use super::{
+    SERVICE, assert_snapshot, clear_services, encode, send_get, start_fixture, start_unready_node,
+};
+use crate::util::TestCluster;
 
 const FORMATS: [(&str, &str); 2] = [("xml", ""), ("json", "&format=JSON")];
 
 /// Sends the request in both formats, and compares the answers.
-async fn compare(cluster: &Cluster, case: &str, query: &str) {
-    for (ending, format) in FORMATS {
-        let answer = ask(cluster, &format!("/proxy?{query}{format}")).await;
-        expect(&format!("proxy.{case}.{ending}"), &answer);
+async fn assert_case(cluster: &TestCluster, case: &str, query: &str) {
+    for (extension, format) in FORMATS {
+        let response = send_get(cluster, &format!("/proxy?{query}{format}")).await;
+        assert_snapshot(&format!("proxy.{case}.{extension}"), &response);
     }
 }
 
 #[tokio::test]
-async fn a_proxy_ticket_and_each_refusal() {
-    let mut scene = open().await;
-    let pgt = scene.pgt(SERVICE).await.0;
-    let good = format!("pgt={pgt}&targetService={}", encode(SERVICE));
-    let cluster = &scene.cluster;
-    compare(cluster, "success", &good).await;
-    compare(cluster, "INVALID_REQUEST", &format!("pgt={pgt}")).await;
-    let made_up = format!("pgt=PGT-1-x&targetService={}", encode(SERVICE));
-    compare(cluster, "INVALID_TICKET", &made_up).await;
-    let elsewhere = format!("pgt={pgt}&targetService=https://nowhere.example/");
-    compare(cluster, "UNAUTHORIZED_SERVICE", &elsewhere).await;
-    forget_definitions(&scene);
-    compare(&scene.cluster, "UNAUTHORIZED_SERVICE_PROXY", &good).await;
-    let closed = closed().await;
-    compare(&closed, "INTERNAL_ERROR", &good).await;
+async fn success_and_errors_match_snapshots() {
+    let mut fixture = start_fixture().await;
+    let pgt = fixture.pgt(SERVICE).await.0;
+    let valid_query = format!("pgt={pgt}&targetService={}", encode(SERVICE));
+    let cluster = &fixture.cluster;
+    assert_case(cluster, "success", &valid_query).await;
+    assert_case(cluster, "INVALID_REQUEST", &format!("pgt={pgt}")).await;
+    let unknown_pgt = format!("pgt=PGT-1-x&targetService={}", encode(SERVICE));
+    assert_case(cluster, "INVALID_TICKET", &unknown_pgt).await;
+    let unknown_service = format!("pgt={pgt}&targetService=https://nowhere.example/");
+    assert_case(cluster, "UNAUTHORIZED_SERVICE", &unknown_service).await;
+    clear_services(&fixture);
+    assert_case(&fixture.cluster, "UNAUTHORIZED_SERVICE_PROXY", &valid_query).await;
+    let unready = start_unready_node().await;
+    assert_case(&unready, "INTERNAL_ERROR", &valid_query).await;
 }

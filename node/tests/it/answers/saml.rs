@@ -3,10 +3,13 @@
 use axum::body::Body;
 use axum::http::Method;
 
-use super::{BARE_SERVICE, SERVICE, closed, encode, expect, forget_definitions, open};
-use crate::util::{Answer, Browser, Cluster};
+use super::{
+    BARE_SERVICE, SERVICE, assert_snapshot, clear_services, encode, start_fixture,
+    start_unready_node,
+};
+use crate::util::{Browser, TestCluster, TestResponse};
 
-async fn ask(cluster: &Cluster, query: &str, ticket: &str) -> Answer {
+async fn saml_validate(cluster: &TestCluster, query: &str, ticket: &str) -> TestResponse {
     let body = format!(
         "<SOAP-ENV:Envelope xmlns:SOAP-ENV=\"http://schemas.xmlsoap.org/soap/envelope/\">\
          <SOAP-ENV:Body><samlp:Request xmlns:samlp=\"urn:oasis:names:tc:SAML:1.0:protocol\" \
@@ -20,52 +23,62 @@ async fn ask(cluster: &Cluster, query: &str, ticket: &str) -> Answer {
     Browser::new().send(router, Method::POST, &path, body).await
 }
 
-fn target(service: &str) -> String {
+fn target_query(service: &str) -> String {
     format!("TARGET={}", encode(service))
 }
 
-fn compare(case: &str, answer: &Answer) {
-    expect(&format!("saml.{case}.xml"), answer);
+fn assert_case(case: &str, response: &TestResponse) {
+    assert_snapshot(&format!("saml.{case}.xml"), response);
 }
 
 #[tokio::test]
-async fn an_assertion_and_each_refusal() {
-    let mut scene = open().await;
-    let ticket = scene.ticket(SERVICE).await;
-    let good = ask(&scene.cluster, &target(SERVICE), &ticket).await;
-    compare("success", &good);
-    let ticket = scene.ticket(BARE_SERVICE).await;
-    let bare = ask(&scene.cluster, &target(BARE_SERVICE), &ticket).await;
-    compare("success-without-attributes", &bare);
+async fn success_and_errors_match_snapshots() {
+    let mut fixture = start_fixture().await;
+    let ticket = fixture.ticket(SERVICE).await;
+    let success = saml_validate(&fixture.cluster, &target_query(SERVICE), &ticket).await;
+    assert_case("success", &success);
+    let ticket = fixture.ticket(BARE_SERVICE).await;
+    let bare = saml_validate(&fixture.cluster, &target_query(BARE_SERVICE), &ticket).await;
+    assert_case("success-without-attributes", &bare);
 
-    let ticket = scene.ticket(SERVICE).await;
-    compare("INVALID_REQUEST", &ask(&scene.cluster, "", &ticket).await);
-    let nested = ask(&scene.cluster, &target(SERVICE), "<x/>").await;
-    compare("INVALID_REQUEST-body", &nested);
-    let made_up = ask(&scene.cluster, &target(SERVICE), "ST-1-&lt;b&gt;").await;
-    compare("INVALID_TICKET", &made_up);
-    let renew = format!("{}&renew=true", target(SERVICE));
-    compare(
-        "INVALID_TICKET-renew",
-        &ask(&scene.cluster, &renew, &ticket).await,
+    let ticket = fixture.ticket(SERVICE).await;
+    assert_case(
+        "INVALID_REQUEST",
+        &saml_validate(&fixture.cluster, "", &ticket).await,
     );
-    let ticket = scene.ticket(SERVICE).await;
-    let elsewhere = ask(&scene.cluster, &target(BARE_SERVICE), &ticket).await;
-    compare("INVALID_SERVICE", &elsewhere);
+    let nested = saml_validate(&fixture.cluster, &target_query(SERVICE), "<x/>").await;
+    assert_case("INVALID_REQUEST-body", &nested);
+    let unknown_ticket =
+        saml_validate(&fixture.cluster, &target_query(SERVICE), "ST-1-&lt;b&gt;").await;
+    assert_case("INVALID_TICKET", &unknown_ticket);
+    let renew = format!("{}&renew=true", target_query(SERVICE));
+    assert_case(
+        "INVALID_TICKET-renew",
+        &saml_validate(&fixture.cluster, &renew, &ticket).await,
+    );
+    let ticket = fixture.ticket(SERVICE).await;
+    let wrong_service = saml_validate(&fixture.cluster, &target_query(BARE_SERVICE), &ticket).await;
+    assert_case("INVALID_SERVICE", &wrong_service);
 
-    let ticket = scene.ticket(SERVICE).await;
-    forget_definitions(&scene);
-    let gone = ask(&scene.cluster, &target(SERVICE), &ticket).await;
-    compare("UNAUTHORIZED_SERVICE", &gone);
-    let closed = closed().await;
+    let ticket = fixture.ticket(SERVICE).await;
+    clear_services(&fixture);
+    let unregistered = saml_validate(&fixture.cluster, &target_query(SERVICE), &ticket).await;
+    assert_case("UNAUTHORIZED_SERVICE", &unregistered);
+    let unready = start_unready_node().await;
     // The status is the same for every request, so that a proxy asks another node.
-    for (query, ticket) in [(target(SERVICE).as_str(), ticket.as_str()), ("", "<x/>")] {
-        let answer = ask(&closed, query, ticket).await;
-        assert_eq!(answer.status, 503, "{answer:?}");
-        assert!(answer.body.contains("saml1p:RequestDenied"), "{answer:?}");
+    for (query, ticket) in [
+        (target_query(SERVICE).as_str(), ticket.as_str()),
+        ("", "<x/>"),
+    ] {
+        let response = saml_validate(&unready, query, ticket).await;
+        assert_eq!(response.status, 503, "{response:?}");
+        assert!(
+            response.body.contains("saml1p:RequestDenied"),
+            "{response:?}"
+        );
     }
-    compare(
+    assert_case(
         "INTERNAL_ERROR",
-        &ask(&closed, &target(SERVICE), &ticket).await,
+        &saml_validate(&unready, &target_query(SERVICE), &ticket).await,
     );
 }

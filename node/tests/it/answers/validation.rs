@@ -1,37 +1,43 @@
 //! `/validate`, `/serviceValidate`, `/proxyValidate` and both below `/p3`.
 
-use super::{BARE_SERVICE, SERVICE, ask, closed, encode, expect, forget_definitions, open};
-use crate::util::{Answer, Browser, Cluster};
+use super::{
+    BARE_SERVICE, SERVICE, assert_snapshot, clear_services, encode, send_get, start_fixture,
+    start_unready_node,
+};
+use crate::util::{Browser, TestCluster, TestResponse};
 
 /// An endpoint with a format: the ending of the file, the path, and the addition to the query.
-type Voice = (&'static str, &'static str, &'static str);
+type Endpoint = (&'static str, &'static str, &'static str);
 
-const TEXT: Voice = ("txt", "/validate", "");
+const CAS1_ENDPOINT: Endpoint = ("txt", "/validate", "");
 /// Endpoints for service tickets only. Their answers in one format are identical.
-const SERVICE_ONLY: [Voice; 4] = [
+const SERVICE_ENDPOINTS: [Endpoint; 4] = [
     ("xml", "/serviceValidate", ""),
     ("xml", "/p3/serviceValidate", ""),
     ("json", "/serviceValidate", "&format=JSON"),
     ("json", "/p3/serviceValidate", "&format=JSON"),
 ];
 /// Endpoints that also accept proxy tickets.
-const PROXIED: [Voice; 4] = [
+const PROXY_ENDPOINTS: [Endpoint; 4] = [
     ("xml", "/proxyValidate", ""),
     ("xml", "/p3/proxyValidate", ""),
     ("json", "/proxyValidate", "&format=JSON"),
     ("json", "/p3/proxyValidate", "&format=JSON"),
 ];
 
-fn every() -> impl Iterator<Item = Voice> {
-    [TEXT].into_iter().chain(SERVICE_ONLY).chain(PROXIED)
+fn all_endpoints() -> impl Iterator<Item = Endpoint> {
+    [CAS1_ENDPOINT]
+        .into_iter()
+        .chain(SERVICE_ENDPOINTS)
+        .chain(PROXY_ENDPOINTS)
 }
 
-async fn say(cluster: &Cluster, (_, path, format): Voice, query: &str) -> Answer {
-    ask(cluster, &format!("{path}?{query}{format}")).await
+async fn validate(cluster: &TestCluster, (_, path, format): Endpoint, query: &str) -> TestResponse {
+    send_get(cluster, &format!("{path}?{query}{format}")).await
 }
 
-fn compare(case: &str, voice: Voice, answer: &Answer) {
-    expect(&format!("validation.{case}.{}", voice.0), answer);
+fn assert_case(case: &str, endpoint: Endpoint, response: &TestResponse) {
+    assert_snapshot(&format!("validation.{case}.{}", endpoint.0), response);
 }
 
 fn query(service: &str, ticket: &str) -> String {
@@ -39,118 +45,123 @@ fn query(service: &str, ticket: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_good_ticket() {
-    let mut scene = open().await;
-    for voice in every() {
-        let query = query(SERVICE, &scene.ticket(SERVICE).await);
-        let answer = say(&scene.cluster, voice, &query).await;
-        compare("success", voice, &answer);
+async fn success() {
+    let mut fixture = start_fixture().await;
+    for endpoint in all_endpoints() {
+        let query = query(SERVICE, &fixture.ticket(SERVICE).await);
+        let response = validate(&fixture.cluster, endpoint, &query).await;
+        assert_case("success", endpoint, &response);
     }
-    for voice in every() {
-        let query = query(BARE_SERVICE, &scene.ticket(BARE_SERVICE).await);
-        let answer = say(&scene.cluster, voice, &query).await;
-        compare("success-without-attributes", voice, &answer);
+    for endpoint in all_endpoints() {
+        let query = query(BARE_SERVICE, &fixture.ticket(BARE_SERVICE).await);
+        let response = validate(&fixture.cluster, endpoint, &query).await;
+        assert_case("success-without-attributes", endpoint, &response);
     }
     let path = format!("/cas/login?service={}", encode(SERVICE));
-    for voice in every() {
-        let router = &scene.cluster.nodes[0].router;
-        let ticket = Browser::new().sign_in(router, &path).await.ticket();
+    for endpoint in all_endpoints() {
+        let router = &fixture.cluster.nodes[0].router;
+        let ticket = Browser::new().log_in(router, &path).await.ticket();
         let query = format!("{}&renew=true", query(SERVICE, &ticket.unwrap()));
-        let answer = say(&scene.cluster, voice, &query).await;
-        compare("success-from-credentials", voice, &answer);
+        let response = validate(&fixture.cluster, endpoint, &query).await;
+        assert_case("success-from-credentials", endpoint, &response);
     }
 }
 
 #[tokio::test]
-async fn with_a_proxy_granting_ticket_and_with_proxies() {
-    let mut scene = open().await;
-    let pgt_url = encode(&scene.pgt_url());
-    for voice in SERVICE_ONLY.into_iter().chain(PROXIED) {
-        let query = query(SERVICE, &scene.ticket(SERVICE).await);
+async fn success_with_pgt_and_proxies() {
+    let mut fixture = start_fixture().await;
+    let pgt_url = encode(&fixture.pgt_url());
+    for endpoint in SERVICE_ENDPOINTS.into_iter().chain(PROXY_ENDPOINTS) {
+        let query = query(SERVICE, &fixture.ticket(SERVICE).await);
         let query = format!("{query}&pgtUrl={pgt_url}");
-        let answer = say(&scene.cluster, voice, &query).await;
-        compare("success-with-pgt", voice, &answer);
+        let response = validate(&fixture.cluster, endpoint, &query).await;
+        assert_case("success-with-pgt", endpoint, &response);
     }
-    for voice in PROXIED {
-        let query = query(SERVICE, &scene.proxy_ticket(SERVICE, SERVICE).await);
-        let answer = say(&scene.cluster, voice, &query).await;
-        compare("success-of-a-proxy", voice, &answer);
+    for endpoint in PROXY_ENDPOINTS {
+        let query = query(SERVICE, &fixture.proxy_ticket(SERVICE, SERVICE).await);
+        let response = validate(&fixture.cluster, endpoint, &query).await;
+        assert_case("success-of-a-proxy", endpoint, &response);
     }
 }
 
 #[tokio::test]
 async fn invalid_request() {
-    let scene = open().await;
-    for voice in every() {
-        let answer = say(&scene.cluster, voice, "service=https://wiki.example.edu/").await;
-        compare("INVALID_REQUEST", voice, &answer);
+    let fixture = start_fixture().await;
+    for endpoint in all_endpoints() {
+        let response = validate(
+            &fixture.cluster,
+            endpoint,
+            "service=https://wiki.example.edu/",
+        )
+        .await;
+        assert_case("INVALID_REQUEST", endpoint, &response);
         let repeated = "ticket=ST-1-a&ticket=ST-1-b&service=https://wiki.example.edu/";
-        let answer = say(&scene.cluster, voice, repeated).await;
-        compare("INVALID_REQUEST-repeated", voice, &answer);
+        let response = validate(&fixture.cluster, endpoint, repeated).await;
+        assert_case("INVALID_REQUEST-repeated", endpoint, &response);
     }
 }
 
 #[tokio::test]
 async fn invalid_ticket() {
-    let mut scene = open().await;
-    for voice in every() {
-        let made_up = query(SERVICE, "ST-1-%3Cb%3E%22made%26up%22");
-        let answer = say(&scene.cluster, voice, &made_up).await;
-        compare("INVALID_TICKET", voice, &answer);
-        let renewed = query(SERVICE, &scene.ticket(SERVICE).await);
-        let renewed = format!("{renewed}&renew=true");
-        let answer = say(&scene.cluster, voice, &renewed).await;
-        compare("INVALID_TICKET-renew", voice, &answer);
+    let mut fixture = start_fixture().await;
+    for endpoint in all_endpoints() {
+        let unknown_ticket = query(SERVICE, "ST-1-%3Cb%3E%22made%26up%22");
+        let response = validate(&fixture.cluster, endpoint, &unknown_ticket).await;
+        assert_case("INVALID_TICKET", endpoint, &response);
+        let renew_query = query(SERVICE, &fixture.ticket(SERVICE).await);
+        let renew_query = format!("{renew_query}&renew=true");
+        let response = validate(&fixture.cluster, endpoint, &renew_query).await;
+        assert_case("INVALID_TICKET-renew", endpoint, &response);
     }
-    for voice in [TEXT].into_iter().chain(SERVICE_ONLY) {
-        let query = query(SERVICE, &scene.proxy_ticket(SERVICE, SERVICE).await);
-        let answer = say(&scene.cluster, voice, &query).await;
-        compare("INVALID_TICKET-kind", voice, &answer);
+    for endpoint in [CAS1_ENDPOINT].into_iter().chain(SERVICE_ENDPOINTS) {
+        let query = query(SERVICE, &fixture.proxy_ticket(SERVICE, SERVICE).await);
+        let response = validate(&fixture.cluster, endpoint, &query).await;
+        assert_case("INVALID_TICKET-kind", endpoint, &response);
     }
 }
 
 #[tokio::test]
 async fn invalid_service() {
-    let mut scene = open().await;
-    for voice in every() {
-        let ticket = scene.ticket(SERVICE).await;
+    let mut fixture = start_fixture().await;
+    for endpoint in all_endpoints() {
+        let ticket = fixture.ticket(SERVICE).await;
         let query = query("https://wiki.example.edu/other", &ticket);
-        let answer = say(&scene.cluster, voice, &query).await;
-        compare("INVALID_SERVICE", voice, &answer);
+        let response = validate(&fixture.cluster, endpoint, &query).await;
+        assert_case("INVALID_SERVICE", endpoint, &response);
     }
 }
 
 #[tokio::test]
 async fn unauthorized_service() {
-    let mut scene = open().await;
-    let mut asked = Vec::new();
-    for voice in every() {
-        asked.push((voice, query(SERVICE, &scene.ticket(SERVICE).await)));
+    let mut fixture = start_fixture().await;
+    let mut requests = Vec::new();
+    for endpoint in all_endpoints() {
+        requests.push((endpoint, query(SERVICE, &fixture.ticket(SERVICE).await)));
     }
-    forget_definitions(&scene);
-    for (voice, query) in asked {
-        let answer = say(&scene.cluster, voice, &query).await;
-        compare("UNAUTHORIZED_SERVICE", voice, &answer);
+    clear_services(&fixture);
+    for (endpoint, query) in requests {
+        let response = validate(&fixture.cluster, endpoint, &query).await;
+        assert_case("UNAUTHORIZED_SERVICE", endpoint, &response);
     }
 }
 
 #[tokio::test]
 async fn invalid_proxy_callback() {
-    let mut scene = open().await;
-    for voice in SERVICE_ONLY.into_iter().chain(PROXIED) {
-        let query = query(SERVICE, &scene.ticket(SERVICE).await);
+    let mut fixture = start_fixture().await;
+    for endpoint in SERVICE_ENDPOINTS.into_iter().chain(PROXY_ENDPOINTS) {
+        let query = query(SERVICE, &fixture.ticket(SERVICE).await);
         // Port 1 refuses connections.
         let query = format!("{query}&pgtUrl=https://localhost:1/pgt");
-        let answer = say(&scene.cluster, voice, &query).await;
-        compare("INVALID_PROXY_CALLBACK", voice, &answer);
+        let response = validate(&fixture.cluster, endpoint, &query).await;
+        assert_case("INVALID_PROXY_CALLBACK", endpoint, &response);
     }
 }
 
 #[tokio::test]
 async fn internal_error() {
-    let cluster = closed().await;
-    for voice in every() {
-        let answer = say(&cluster, voice, &query(SERVICE, "ST-1-any")).await;
-        compare("INTERNAL_ERROR", voice, &answer);
+    let cluster = start_unready_node().await;
+    for endpoint in all_endpoints() {
+        let response = validate(&cluster, endpoint, &query(SERVICE, "ST-1-any")).await;
+        assert_case("INTERNAL_ERROR", endpoint, &response);
     }
 }

@@ -1,17 +1,17 @@
 //! Who gets in.
 
-use super::{ADMIN, VIEWER, browser, cluster, follow, open_as};
-use crate::util::{Browser, Cluster};
+use super::{ADMIN, VIEWER, browser, follow, open_as, start_cluster};
+use crate::util::{Browser, TestCluster};
 
 #[tokio::test]
-async fn without_operators_the_paths_do_not_exist() {
-    let cluster = Cluster::one().await;
+async fn console_is_absent_without_configured_roles() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let unknown = Browser::new().get(router, "/cas/nothing").await;
     for path in ["/cas/console", "/cas/console/", "/cas/console/sessions"] {
-        let answer = Browser::new().get(router, path).await;
-        assert_eq!(answer.status, 404, "{path}");
-        assert_eq!(answer.body.len(), unknown.body.len(), "{path}");
+        let response = Browser::new().get(router, path).await;
+        assert_eq!(response.status, 404, "{path}");
+        assert_eq!(response.body.len(), unknown.body.len(), "{path}");
         let posted = Browser::new().post(router, path, &[]).await;
         assert!(posted.status.is_client_error(), "{path}");
     }
@@ -20,8 +20,8 @@ async fn without_operators_the_paths_do_not_exist() {
 }
 
 #[tokio::test]
-async fn any_node_answers_any_step_of_the_sign_in() {
-    let cluster = cluster(3, &[]).await;
+async fn any_node_serves_any_login_step() {
+    let cluster = start_cluster(3, &[]).await;
     let routers: Vec<_> = cluster.nodes.iter().map(|node| &node.router).collect();
     let mut browser = browser();
     let page = open_as(&mut browser, &routers, "/cas/console?x=1", ADMIN).await;
@@ -35,8 +35,8 @@ async fn any_node_answers_any_step_of_the_sign_in() {
 }
 
 #[tokio::test]
-async fn a_role_is_needed_and_ends_with_the_configuration() {
-    let cluster = cluster(1, &[]).await;
+async fn removing_a_role_revokes_access() {
+    let cluster = start_cluster(1, &[]).await;
     let node = &cluster.nodes[0];
     let routers = [&node.router];
     let mut viewer = browser();
@@ -52,8 +52,8 @@ async fn a_role_is_needed_and_ends_with_the_configuration() {
 }
 
 #[tokio::test]
-async fn signing_out_ends_it() {
-    let cluster = cluster(1, &[]).await;
+async fn logout_ends_console_session() {
+    let cluster = start_cluster(1, &[]).await;
     let routers = [&cluster.nodes[0].router];
     let mut browser = browser();
     open_as(&mut browser, &routers, "/cas/console", ADMIN).await;
@@ -64,38 +64,40 @@ async fn signing_out_ends_it() {
 }
 
 #[tokio::test]
-async fn other_addresses_are_told_how_to_get_in() {
-    let cluster = cluster(1, &[("console.allow", "192.0.2.0/24")]).await;
+async fn disallowed_address_gets_configuration_hint() {
+    let cluster = start_cluster(1, &[("console.allow", "192.0.2.0/24")]).await;
     let router = &cluster.nodes[0].router;
-    let ask = async |browser: Browser| {
-        let answer = { browser }.get(router, "/cas/console").await;
-        (answer.status.as_u16(), answer.body)
+    let open_console = async |browser: Browser| {
+        let response = { browser }.get(router, "/cas/console").await;
+        (response.status.as_u16(), response.body)
     };
-    let near = Browser::new().with("x-forwarded-for", "192.0.2.7");
-    assert_eq!(ask(near).await.0, 302);
-    let (code, body) = ask(Browser::new().with("x-forwarded-for", "198.51.100.1")).await;
-    assert!(code == 403 && body.contains("198.51.100.1") && body.contains("console.allow"));
+    let allowed = Browser::new().with_header("x-forwarded-for", "192.0.2.7");
+    assert_eq!(open_console(allowed).await.0, 302);
+    let (status, body) =
+        open_console(Browser::new().with_header("x-forwarded-for", "198.51.100.1")).await;
+    assert!(status == 403 && body.contains("198.51.100.1") && body.contains("console.allow"));
     // The address of a proxy that is not configured says nothing about the browser.
-    let hidden = Browser::from("192.0.2.1:5").with("x-forwarded-for", "198.51.100.1");
-    let (code, body) = ask(hidden).await;
+    let via_untrusted_proxy =
+        Browser::from_address("192.0.2.1:5").with_header("x-forwarded-for", "198.51.100.1");
+    let (status, body) = open_console(via_untrusted_proxy).await;
     assert!(
-        code == 403 && body.contains("http.trusted_proxies"),
+        status == 403 && body.contains("http.trusted_proxies"),
         "{body}"
     );
 }
 
 #[tokio::test]
-async fn a_ticket_signs_in_only_the_browser_it_was_made_for() {
-    let cluster = cluster(1, &[]).await;
+async fn console_ticket_is_bound_to_its_browser() {
+    let cluster = start_cluster(1, &[]).await;
     let router = &cluster.nodes[0].router;
     let mut attacker = browser();
     let login = "/cas/login?service=castor%3A%2F%2Fconsole%3F";
-    let link = attacker.sign_in(router, login).await;
+    let link = attacker.log_in(router, login).await;
     let link = link.header("location").to_owned();
     assert!(link.starts_with("/cas/console?ticket=ST-"), "{link}");
     let mut victim = browser();
-    let answer = victim.get(router, &link).await;
-    assert_eq!(answer.status, 403);
+    let response = victim.get(router, &link).await;
+    assert_eq!(response.status, 403);
     assert!(victim.cookies.is_empty(), "{:?}", victim.cookies);
     // It is used up, and tickets for applications are of no use here.
     assert_eq!(attacker.get(router, &link).await.status, 403);
@@ -106,31 +108,38 @@ async fn a_ticket_signs_in_only_the_browser_it_was_made_for() {
 }
 
 #[tokio::test]
-async fn no_definition_hides_the_console_and_no_address_leads_away_from_it() {
-    let cluster = cluster(1, &[]).await;
+async fn return_path_cannot_leave_the_console() {
+    let cluster = start_cluster(1, &[]).await;
     let router = &cluster.nodes[0].router;
     let mut browser = browser();
-    browser.sign_in(router, "/cas/login").await;
-    for (place, target) in [
+    browser.log_in(router, "/cas/login").await;
+    for (return_path, target) in [
         (
             "/sessions?user=a%26b",
             "/cas/console/sessions?user=a%26b&ticket=",
         ),
         ("//evil.example/", "/cas/console//evil.example/?ticket="),
     ] {
-        let service = castor_web::form::encode(&format!("castor://console?{place}"));
+        let service = castor_web::form::encode(&format!("castor://console?{return_path}"));
         let path = format!("/cas/login?service={service}");
-        let answer = browser.get(router, &path).await;
-        assert!(answer.header("location").starts_with(target), "{answer:?}");
+        let response = browser.get(router, &path).await;
+        assert!(
+            response.header("location").starts_with(target),
+            "{response:?}"
+        );
     }
-    for place in [
+    for return_path in [
         "evil.example",
         "/../login",
         "/%2e%2e/logout",
         "@evil.example",
     ] {
-        let service = castor_web::form::encode(&format!("castor://console?{place}"));
+        let service = castor_web::form::encode(&format!("castor://console?{return_path}"));
         let path = format!("/cas/login?service={service}");
-        assert_eq!(browser.get(router, &path).await.status, 403, "{place}");
+        assert_eq!(
+            browser.get(router, &path).await.status,
+            403,
+            "{return_path}"
+        );
     }
 }

@@ -4,27 +4,27 @@ use axum::http::StatusCode;
 use castor_config::types::SameSite;
 use castor_proto::fields::Fields;
 use castor_proto::ticket::{Payload, Principal, Tgt};
-use castor_replication::engine::NewReusable;
+use castor_replication::engine::NewReusableTicket;
 use castor_web::cookies::CookieJar;
 
-use super::{ADMIN, VIEWER, browser, cluster, follow, hidden, open_as};
-use crate::util::{Answer, Browser, Cluster};
+use super::{ADMIN, VIEWER, browser, follow, hidden_field, open_as, start_cluster};
+use crate::util::{Browser, TestCluster, TestResponse};
 
-const END: &str = "/cas/console/sessions/end";
+const END_SESSIONS: &str = "/cas/console/sessions/end";
 
-async fn signed_in(cluster: &Cluster, person: (&str, &str)) -> (Browser, Answer) {
+async fn open_sessions_page(cluster: &TestCluster, user: (&str, &str)) -> (Browser, TestResponse) {
     let routers = [&cluster.nodes[0].router];
     let mut browser = browser();
-    let page = open_as(&mut browser, &routers, "/cas/console/sessions", person).await;
+    let page = open_as(&mut browser, &routers, "/cas/console/sessions", user).await;
     assert_eq!(page.status, 200, "{page:?}");
     (browser, page)
 }
 
 /// Somebody else who is signed in, as a browser.
-async fn professor(cluster: &Cluster) -> Browser {
+async fn log_in_professor(cluster: &TestCluster) -> Browser {
     let router = &cluster.nodes[0].router;
-    let mut other = Browser::new();
-    let form = other.get(router, "/cas/login").await;
+    let mut browser = Browser::new();
+    let form = browser.get(router, "/cas/login").await;
     let execution = form.execution();
     let fields = [
         ("username", VIEWER.0),
@@ -32,21 +32,24 @@ async fn professor(cluster: &Cluster) -> Browser {
         ("execution", &execution),
         ("_eventId", "submit"),
     ];
-    other.post(router, "/cas/login", &fields).await;
-    other
+    browser.post(router, "/cas/login", &fields).await;
+    browser
 }
 
-async fn is_signed_in(cluster: &Cluster, browser: &mut Browser) -> bool {
+async fn is_logged_in(cluster: &TestCluster, browser: &mut Browser) -> bool {
     let page = browser.get(&cluster.nodes[0].router, "/cas/login").await;
     !page.body.contains("id=\"password\"")
 }
 
 #[tokio::test]
-async fn all_sessions_of_a_person_end_by_one_click_and_the_record_has_the_name() {
-    let cluster = cluster(1, &[]).await;
+async fn ending_all_sessions_of_a_user_is_audited() {
+    let cluster = start_cluster(1, &[]).await;
     let router = &cluster.nodes[0].router;
-    let mut others = [professor(&cluster).await, professor(&cluster).await];
-    let (mut admin, _) = signed_in(&cluster, ADMIN).await;
+    let mut others = [
+        log_in_professor(&cluster).await,
+        log_in_professor(&cluster).await,
+    ];
+    let (mut admin, _) = open_sessions_page(&cluster, ADMIN).await;
     let page = admin
         .get(router, "/cas/console/sessions?user=professor")
         .await;
@@ -55,101 +58,114 @@ async fn all_sessions_of_a_person_end_by_one_click_and_the_record_has_the_name()
         "{}",
         page.body
     );
-    let token = hidden(&page, END, "token");
+    let token = hidden_field(&page, END_SESSIONS, "token");
     let fields = [
         ("token", token),
         ("user", "professor"),
         ("back", "user=professor"),
     ];
-    let answer = admin.post(router, END, &fields).await;
-    assert_eq!(answer.status, StatusCode::SEE_OTHER, "{answer:?}");
-    let page = follow(&mut admin, &[router], answer).await;
+    let response = admin.post(router, END_SESSIONS, &fields).await;
+    assert_eq!(response.status, StatusCode::SEE_OTHER, "{response:?}");
+    let page = follow(&mut admin, &[router], response).await;
     assert!(page.body.contains("2 sessions ended."), "{}", page.body);
     assert!(page.body.contains("No session"));
     for other in &mut others {
-        assert!(!is_signed_in(&cluster, other).await);
+        assert!(!is_logged_in(&cluster, other).await);
     }
     // The same form again changes nothing.
-    let answer = admin.post(router, END, &fields).await;
-    let page = follow(&mut admin, &[router], answer).await;
+    let response = admin.post(router, END_SESSIONS, &fields).await;
+    let page = follow(&mut admin, &[router], response).await;
     assert!(
         page.body.contains("There was nothing to end"),
         "{}",
         page.body
     );
-    let record = cluster.audit(0);
-    let ended = record.iter().filter(|event| {
+    let events = cluster.audit_events(0);
+    let ended = events.iter().filter(|event| {
         event["action"] == "TICKET_GRANTING_TICKET_DESTROYED" && event["who"] == "casuser"
     });
     assert_eq!(ended.count(), 2);
 }
 
 #[tokio::test]
-async fn forms_of_others_and_of_viewers_change_nothing() {
-    let cluster = cluster(1, &[]).await;
+async fn forged_and_viewer_forms_are_rejected() {
+    let cluster = start_cluster(1, &[]).await;
     let router = &cluster.nodes[0].router;
-    let mut other = professor(&cluster).await;
-    let (admin, page) = signed_in(&cluster, ADMIN).await;
-    let (token, cookies) = (hidden(&page, END, "token"), &admin.cookies);
-    let from = |headers: &[(&str, &str)]| {
+    let mut other = log_in_professor(&cluster).await;
+    let (admin, page) = open_sessions_page(&cluster, ADMIN).await;
+    let (token, cookies) = (hidden_field(&page, END_SESSIONS, "token"), &admin.cookies);
+    let browser_with = |headers: &[(&str, &str)]| {
         let mut browser = Browser::new();
         for (name, value) in headers {
-            browser = browser.with(name, value);
+            browser = browser.with_header(name, value);
         }
         browser.cookies.clone_from(cookies);
         browser
     };
-    let same = ("sec-fetch-site", "same-origin");
+    let same_origin = ("sec-fetch-site", "same-origin");
     let throttled = "/cas/console/throttled/free";
     for (headers, path, token) in [
-        (vec![("sec-fetch-site", "cross-site")], END, token),
-        (vec![("sec-fetch-site", "same-site")], END, token),
-        (vec![("origin", "https://evil.example")], END, token),
-        (vec![], END, token),
-        (vec![same], END, ""),
-        (vec![same], END, "0123"),
-        (vec![same], throttled, token),
+        (vec![("sec-fetch-site", "cross-site")], END_SESSIONS, token),
+        (vec![("sec-fetch-site", "same-site")], END_SESSIONS, token),
+        (
+            vec![("origin", "https://evil.example")],
+            END_SESSIONS,
+            token,
+        ),
+        (vec![], END_SESSIONS, token),
+        (vec![same_origin], END_SESSIONS, ""),
+        (vec![same_origin], END_SESSIONS, "0123"),
+        (vec![same_origin], throttled, token),
     ] {
         let fields = [("token", token), ("user", "professor")];
-        let answer = from(&headers).post(router, path, &fields).await;
-        assert_eq!(answer.status, 403, "{headers:?} {path} {token}");
+        let response = browser_with(&headers).post(router, path, &fields).await;
+        assert_eq!(response.status, 403, "{headers:?} {path} {token}");
         assert!(
-            answer.body.contains("Nothing has been changed"),
+            response.body.contains("Nothing has been changed"),
             "{headers:?}"
         );
     }
-    let (mut viewer, page) = signed_in(&cluster, VIEWER).await;
-    assert!(!page.body.contains(END), "a viewer has no button");
+    let (mut viewer, page) = open_sessions_page(&cluster, VIEWER).await;
+    assert!(!page.body.contains(END_SESSIONS), "a viewer has no button");
     // A viewer who makes up the form has no token, and with the one of somebody else it is not theirs.
     let fields = [("token", token), ("user", "professor")];
-    assert_eq!(viewer.post(router, END, &fields).await.status, 403);
-    assert!(is_signed_in(&cluster, &mut other).await);
+    assert_eq!(viewer.post(router, END_SESSIONS, &fields).await.status, 403);
+    assert!(is_logged_in(&cluster, &mut other).await);
     let fields = [("token", token), ("user", "professor")];
-    let honest = [("origin", "https://sso.example.edu")];
-    assert_eq!(from(&honest).post(router, END, &fields).await.status, 303);
-    assert!(!is_signed_in(&cluster, &mut other).await);
+    let own_origin = [("origin", "https://sso.example.edu")];
+    assert_eq!(
+        browser_with(&own_origin)
+            .post(router, END_SESSIONS, &fields)
+            .await
+            .status,
+        303
+    );
+    assert!(!is_logged_in(&cluster, &mut other).await);
 }
 
 #[tokio::test]
-async fn somebody_who_may_no_longer_change_is_told_so() {
-    let cluster = cluster(1, &[]).await;
+async fn demoted_admin_cannot_make_changes() {
+    let cluster = start_cluster(1, &[]).await;
     let node = &cluster.nodes[0];
-    let (mut admin, page) = signed_in(&cluster, ADMIN).await;
+    let (mut admin, page) = open_sessions_page(&cluster, ADMIN).await;
     let mut config = castor_config::Config::clone(&node.sso.config.load());
     config.console.viewers = std::mem::take(&mut config.console.admins);
     node.sso.config.store(config);
-    let fields = [("token", hidden(&page, END, "token")), ("user", "casuser")];
-    let answer = admin.post(&node.router, END, &fields).await;
+    let fields = [
+        ("token", hidden_field(&page, END_SESSIONS, "token")),
+        ("user", "casuser"),
+    ];
+    let response = admin.post(&node.router, END_SESSIONS, &fields).await;
     assert!(
-        answer.status == 403 && answer.body.contains("console.admins"),
-        "{answer:?}"
+        response.status == 403 && response.body.contains("console.admins"),
+        "{response:?}"
     );
     assert_eq!(admin.get(&node.router, "/cas/console").await.status, 200);
 }
 
 #[tokio::test]
-async fn a_password_that_was_typed_long_ago_is_asked_for_again() {
-    let cluster = cluster(1, &[]).await;
+async fn change_requires_recent_authentication() {
+    let cluster = start_cluster(1, &[]).await;
     let node = &cluster.nodes[0];
     let tgt = Tgt {
         principal: Principal {
@@ -161,9 +177,9 @@ async fn a_password_that_was_typed_long_ago_is_asked_for_again() {
         remember_me: false,
         client_address: "192.0.2.1".to_owned(),
     };
-    let session = node.handle.create(NewReusable {
+    let session = node.handle.create(NewReusableTicket {
         id: None,
-        life_ms: 3_600_000,
+        lifetime_ms: 3_600_000,
         idle_ms: 0,
         ancestors: Vec::new(),
         payload: Payload::Tgt(tgt),
@@ -171,9 +187,11 @@ async fn a_password_that_was_typed_long_ago_is_asked_for_again() {
         fields: Fields::default(),
     });
     let id = session.await.unwrap().body.id.clone();
-    let (ring, none) = (node.handle.keyring(), Fields::default());
+    let (ring, no_fields) = (node.handle.keyring(), Fields::default());
     let jar = CookieJar::new("/cas", SameSite::None);
-    let cookie = jar.set(&id, &ring, [3; 24], None, None, &none).unwrap();
+    let cookie = jar
+        .set(&id, &ring, [3; 24], None, None, &no_fields)
+        .unwrap();
     let pair = cookie.to_str().unwrap().split(';').next().unwrap();
     let (name, value) = pair.split_once('=').unwrap();
     let mut admin = browser();
@@ -182,24 +200,27 @@ async fn a_password_that_was_typed_long_ago_is_asked_for_again() {
     let page = admin.get(&node.router, "/cas/console/sessions").await;
     let page = follow(&mut admin, &routers, page).await;
     assert_eq!(page.status, 200, "looking needs no password: {page:?}");
-    let fields = [("token", hidden(&page, END, "token")), ("user", "casuser")];
-    let answer = admin.post(&node.router, END, &fields).await;
+    let fields = [
+        ("token", hidden_field(&page, END_SESSIONS, "token")),
+        ("user", "casuser"),
+    ];
+    let response = admin.post(&node.router, END_SESSIONS, &fields).await;
     assert!(
-        answer.header("location").ends_with("&renew=true"),
-        "{answer:?}"
+        response.header("location").ends_with("&renew=true"),
+        "{response:?}"
     );
     assert!(!node.handle.store().is_destroyed(&id.key()));
 }
 
 #[tokio::test]
-async fn a_form_that_waits_is_shown_to_nobody_else() {
-    let cluster = cluster(1, &[]).await;
+async fn pending_form_is_hidden_from_other_users() {
+    let cluster = start_cluster(1, &[]).await;
     let routers = [&cluster.nodes[0].router];
-    let (mut browser, page) = signed_in(&cluster, ADMIN).await;
+    let (mut browser, page) = open_sessions_page(&cluster, ADMIN).await;
     browser.get(routers[0], "/cas/logout").await;
-    let token = hidden(&page, END, "token");
+    let token = hidden_field(&page, END_SESSIONS, "token");
     let fields = [("token", token), ("user", "typed by the first")];
-    let first = browser.post(routers[0], END, &fields).await;
+    let first = browser.post(routers[0], END_SESSIONS, &fields).await;
     let login = first.header("location").to_owned();
     let page = open_as(&mut browser, &routers, &login, VIEWER).await;
     assert!(page.body.contains("no longer pending"), "{}", page.body);
@@ -207,17 +228,21 @@ async fn a_form_that_waits_is_shown_to_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_form_waits_while_its_sender_types_the_password_again() {
-    let cluster = cluster(3, &[]).await;
+async fn pending_form_survives_reauthentication() {
+    let cluster = start_cluster(3, &[]).await;
     let routers: Vec<_> = cluster.nodes.iter().map(|node| &node.router).collect();
-    let mut other = professor(&cluster).await;
-    let (mut admin, page) = signed_in(&cluster, ADMIN).await;
+    let mut other = log_in_professor(&cluster).await;
+    let (mut admin, page) = open_sessions_page(&cluster, ADMIN).await;
     // The session ended meanwhile, which is the same as a password that was typed long ago, but needs no waiting.
-    let token = hidden(&page, END, "token").to_owned();
+    let token = hidden_field(&page, END_SESSIONS, "token").to_owned();
     admin.get(routers[0], "/cas/logout").await;
-    let what = "End <b>all</b> sessions & more";
-    let fields = [("token", &*token), ("user", "professor"), ("what", what)];
-    let first = admin.post(routers[1], END, &fields).await;
+    let description = "End <b>all</b> sessions & more";
+    let fields = [
+        ("token", &*token),
+        ("user", "professor"),
+        ("what", description),
+    ];
+    let first = admin.post(routers[1], END_SESSIONS, &fields).await;
     let login = first.header("location").to_owned();
     assert!(login.starts_with("/cas/login?service=castor"), "{first:?}");
     let form = follow(&mut admin, &routers, first).await;
@@ -228,8 +253,8 @@ async fn a_form_waits_while_its_sender_types_the_password_again() {
         ("execution", &execution),
         ("_eventId", "submit"),
     ];
-    let answer = admin.post(routers[2], &login, &credentials).await;
-    let page = follow(&mut admin, &routers, answer).await;
+    let response = admin.post(routers[2], &login, &credentials).await;
+    let page = follow(&mut admin, &routers, response).await;
     assert!(
         page.body
             .contains("End &lt;b&gt;all&lt;/b&gt; sessions &amp; more"),
@@ -237,35 +262,38 @@ async fn a_form_waits_while_its_sender_types_the_password_again() {
         page.body
     );
     assert!(
-        is_signed_in(&cluster, &mut other).await,
+        is_logged_in(&cluster, &mut other).await,
         "nothing has happened yet"
     );
-    let (token, user) = (hidden(&page, END, "token"), hidden(&page, END, "user"));
+    let (token, user) = (
+        hidden_field(&page, END_SESSIONS, "token"),
+        hidden_field(&page, END_SESSIONS, "user"),
+    );
     let fields = [("token", token), ("user", user)];
-    let answer = admin.post(routers[1], END, &fields).await;
-    let page = follow(&mut admin, &routers, answer).await;
+    let response = admin.post(routers[1], END_SESSIONS, &fields).await;
+    let page = follow(&mut admin, &routers, response).await;
     assert!(
         page.body.contains("The session has ended."),
         "{}",
         page.body
     );
-    assert!(!is_signed_in(&cluster, &mut other).await);
+    assert!(!is_logged_in(&cluster, &mut other).await);
 }
 
 #[tokio::test]
-async fn only_applications_that_are_told_are_counted() {
-    for (tells, told) in [("true", 1), ("false", 0)] {
-        let cluster = cluster(1, &[("logout.tell_applications", tells)]).await;
+async fn only_notified_services_are_counted() {
+    for (slo_enabled, notified) in [("true", 1), ("false", 0)] {
+        let cluster = start_cluster(1, &[("logout.tell_applications", slo_enabled)]).await;
         let router = &cluster.nodes[0].router;
-        let mut other = professor(&cluster).await;
+        let mut other = log_in_professor(&cluster).await;
         let service = "/cas/login?service=https%3A%2F%2Ffaculty.example.edu%2F";
         assert!(other.get(router, service).await.ticket().is_some());
-        let (mut admin, page) = signed_in(&cluster, ADMIN).await;
-        let token = hidden(&page, END, "token").to_owned();
+        let (mut admin, page) = open_sessions_page(&cluster, ADMIN).await;
+        let token = hidden_field(&page, END_SESSIONS, "token").to_owned();
         let fields = [("token", &*token), ("user", "professor")];
-        let answer = admin.post(router, END, &fields).await;
-        let page = follow(&mut admin, &[router], answer).await;
-        let says = format!("notified by single logout: {told}.");
-        assert!(page.body.contains(&says), "{tells}: {}", page.body);
+        let response = admin.post(router, END_SESSIONS, &fields).await;
+        let page = follow(&mut admin, &[router], response).await;
+        let message = format!("notified by single logout: {notified}.");
+        assert!(page.body.contains(&message), "{slo_enabled}: {}", page.body);
     }
 }

@@ -1,28 +1,28 @@
 //! The console for operators: who gets in, and what they may do.
 
 mod access;
-mod applications;
 mod changes;
 mod pages;
+mod services;
 mod settings;
 mod upstream;
 mod user;
 
-use crate::util::sites::{browser, follow, hidden, open_as};
-use crate::util::{Cluster, Options};
+use crate::util::sites::{browser, follow, hidden_field, open_as};
+use crate::util::{ClusterOptions, TestCluster};
 
 /// A cluster where `casuser` is an administrator of the console, and the faculty may look.
-async fn cluster(size: usize, more: &[(&'static str, &'static str)]) -> Cluster {
-    let on = [
+async fn start_cluster(size: usize, extra: &[(&'static str, &'static str)]) -> TestCluster {
+    let roles = [
         ("console.admins", "casuser"),
         ("console.viewers", "memberOf=faculty"),
     ];
-    let options = Options {
-        set: on.into_iter().chain(more.iter().copied()).collect(),
+    let options = ClusterOptions {
+        settings: roles.into_iter().chain(extra.iter().copied()).collect(),
         documents: size == 1,
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    Cluster::start(size, options).await
+    TestCluster::start(size, options).await
 }
 
 const ADMIN: (&str, &str) = ("casuser", "Mellon");

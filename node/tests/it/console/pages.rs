@@ -2,12 +2,12 @@
 
 use castor_proto::fields::Fields;
 use castor_proto::ticket::{Payload, Principal, Tgt};
-use castor_replication::engine::NewReusable;
+use castor_replication::engine::NewReusableTicket;
 
-use super::{ADMIN, browser, cluster, open_as};
-use crate::util::cluster::Node;
+use super::{ADMIN, browser, open_as, start_cluster};
+use crate::util::cluster::TestNode;
 
-async fn start_session(node: &Node, name: &str) {
+async fn start_session(node: &TestNode, name: &str) {
     let tgt = Tgt {
         principal: Principal {
             id: name.to_owned(),
@@ -18,9 +18,9 @@ async fn start_session(node: &Node, name: &str) {
         remember_me: true,
         client_address: "192.0.2.1".to_owned(),
     };
-    let new = NewReusable {
+    let new = NewReusableTicket {
         id: None,
-        life_ms: 3_600_000,
+        lifetime_ms: 3_600_000,
         idle_ms: 0,
         ancestors: Vec::new(),
         payload: Payload::Tgt(tgt),
@@ -31,14 +31,17 @@ async fn start_session(node: &Node, name: &str) {
 }
 
 #[tokio::test]
-async fn every_page_is_there_in_both_languages_and_names_stay_text() {
-    let cluster = cluster(1, &[]).await;
+async fn pages_render_in_both_languages_and_escape_names() {
+    let cluster = start_cluster(1, &[]).await;
     let node = &cluster.nodes[0];
-    let evil = "<script>alert(1)</script>\u{202e}\"'&";
-    start_session(node, evil).await;
-    let guess = node.sso.throttle.admit(evil, Some([192, 0, 2, 9].into()));
-    guess.unwrap().failed().await;
-    for (language, words) in [
+    let xss_name = "<script>alert(1)</script>\u{202e}\"'&";
+    start_session(node, xss_name).await;
+    let attempt = node
+        .sso
+        .throttle
+        .begin_login_attempt(xss_name, Some([192, 0, 2, 9].into()));
+    attempt.unwrap().record_failure().await;
+    for (language, expected) in [
         (
             "en",
             ["Nothing needs attention", "2 sessions", "1 wrong password"],
@@ -48,12 +51,12 @@ async fn every_page_is_there_in_both_languages_and_names_stay_text() {
             ["Alles in Ordnung", "2 Sitzungen", "1 falsches Passwort"],
         ),
     ] {
-        let mut browser = browser().with("accept-language", language);
+        let mut browser = browser().with_header("accept-language", language);
         let routers = [&node.router];
         open_as(&mut browser, &routers, "/cas/console", ADMIN).await;
-        let query = castor_web::form::encode(evil);
-        for (path, words) in [
-            ("", words[0]),
+        let query = castor_web::form::encode(xss_name);
+        for (path, expected) in [
+            ("", expected[0]),
             ("/sessions", ""),
             ("/refusals", ""),
             (
@@ -85,7 +88,7 @@ async fn every_page_is_there_in_both_languages_and_names_stay_text() {
             (&*format!("/sessions?user={query}"), "&lt;script&gt;"),
             ("/sessions?service=x&address=y&page=99", ""),
             ("/throttled", ""),
-            ("/throttled?all=true", words[2]),
+            ("/throttled?all=true", expected[2]),
             (
                 &*format!("/throttled?user={query}&all=true"),
                 "&lt;script&gt;",
@@ -96,7 +99,7 @@ async fn every_page_is_there_in_both_languages_and_names_stay_text() {
                 .await;
             let page = super::follow(&mut browser, &routers, page).await;
             assert_eq!(page.status, 200, "{path}: {}", page.body);
-            assert!(page.body.contains(words), "{path}: {}", page.body);
+            assert!(page.body.contains(expected), "{path}: {}", page.body);
             assert!(page.body.contains(&format!("<html lang=\"{language}\"")));
             assert!(!page.body.contains("<script>"), "{path}");
             assert!(!page.body.contains("TGT-"), "{path}");
@@ -106,8 +109,8 @@ async fn every_page_is_there_in_both_languages_and_names_stay_text() {
 }
 
 #[tokio::test]
-async fn a_long_list_has_pages_and_a_total() {
-    let cluster = cluster(1, &[]).await;
+async fn long_list_is_paginated_with_total() {
+    let cluster = start_cluster(1, &[]).await;
     let node = &cluster.nodes[0];
     for number in 0..120 {
         start_session(node, &format!("user{number:03}")).await;
@@ -117,8 +120,8 @@ async fn a_long_list_has_pages_and_a_total() {
     let page = open_as(&mut browser, &[&node.router], path, ADMIN).await;
     assert!(page.body.contains("121 sessions") && page.body.contains("Page 3 of 3"));
     assert_eq!(page.body.matches("class=\"card row\"").count(), 21);
-    let rest = browser
+    let past_end = browser
         .get(&node.router, "/cas/console/sessions?page=4")
         .await;
-    assert_eq!(rest.header("location"), "/cas/console/sessions?page=3");
+    assert_eq!(past_end.header("location"), "/cas/console/sessions?page=3");
 }

@@ -2,50 +2,53 @@
 
 use axum::Router;
 
-use super::{ADMIN, VIEWER, browser, cluster, follow, open_as};
-use crate::util::{Answer, Browser};
+use super::{ADMIN, VIEWER, browser, follow, open_as, start_cluster};
+use crate::util::{Browser, TestResponse};
 
-const PLACE: &str = "/cas/console/settings";
+const SETTINGS_PATH: &str = "/cas/console/settings";
 
-fn hidden(page: &Answer, name: &str) -> String {
+fn hidden_value(page: &TestResponse, name: &str) -> String {
     let (_, rest) = (page.body)
         .split_once(&format!("name=\"{name}\" value=\""))
         .unwrap_or_else(|| panic!("{name}: {}", page.body));
     rest.split('"').next().unwrap().to_owned()
 }
 
-async fn send(
+async fn submit_form(
     browser: &mut Browser,
     router: &Router,
-    (page, place): (&Answer, &str),
+    (page, path): (&TestResponse, &str),
     fields: &[(&str, &str)],
-) -> Answer {
-    let (token, seen) = (hidden(page, "token"), hidden(page, "seen"));
-    let own = [("token", token.as_str()), ("seen", seen.as_str())];
-    let all: Vec<(&str, &str)> = own.into_iter().chain(fields.iter().copied()).collect();
-    let answer = browser.post(router, place, &all).await;
-    follow(browser, &[router], answer).await
+) -> TestResponse {
+    let (token, version) = (hidden_value(page, "token"), hidden_value(page, "seen"));
+    let hidden_fields = [("token", token.as_str()), ("seen", version.as_str())];
+    let all: Vec<(&str, &str)> = hidden_fields
+        .into_iter()
+        .chain(fields.iter().copied())
+        .collect();
+    let response = browser.post(router, path, &all).await;
+    follow(browser, &[router], response).await
 }
 
 #[tokio::test]
-async fn a_setting_is_changed_and_removed_by_form_with_its_history() {
-    let cluster = cluster(1, &[]).await;
+async fn setting_is_set_and_unset_with_history() {
+    let cluster = start_cluster(1, &[]).await;
     let node = &cluster.nodes[0];
     let mut admin = browser();
     let key = "tickets.tgt.idle";
-    let path = format!("{PLACE}/{key}");
+    let path = format!("{SETTINGS_PATH}/{key}");
     let page = open_as(&mut admin, &[&node.router], &path, ADMIN).await;
-    let save = format!("{PLACE}/save");
-    let wrong = [("key", key), ("value", "soon"), ("do", "set")];
-    let refused = send(&mut admin, &node.router, (&page, &save), &wrong).await;
+    let save = format!("{SETTINGS_PATH}/save");
+    let invalid = [("key", key), ("value", "soon"), ("do", "set")];
+    let refused = submit_form(&mut admin, &node.router, (&page, &save), &invalid).await;
     assert_eq!(refused.status, 400);
     assert!(
         refused.body.contains("expected a duration"),
         "{}",
         refused.body
     );
-    let right = [("key", key), ("value", "47m"), ("do", "set")];
-    let saved = send(&mut admin, &node.router, (&page, &save), &right).await;
+    let valid = [("key", key), ("value", "47m"), ("do", "set")];
+    let saved = submit_form(&mut admin, &node.router, (&page, &save), &valid).await;
     assert!(
         saved.body.contains("tickets.tgt.idle is saved"),
         "{}",
@@ -54,33 +57,33 @@ async fn a_setting_is_changed_and_removed_by_form_with_its_history() {
     let idle = || node.sso.config.load().tickets.tgt.idle.0.as_secs() / 60;
     assert_eq!(idle(), 47);
     // Somebody who saw no setting does not replace one.
-    let late = [("key", key), ("value", "48m"), ("do", "set")];
-    let late = send(&mut admin, &node.router, (&page, &save), &late).await;
-    assert!(late.body.contains("It is now: 47m"), "{}", late.body);
+    let stale = [("key", key), ("value", "48m"), ("do", "set")];
+    let stale = submit_form(&mut admin, &node.router, (&page, &save), &stale).await;
+    assert!(stale.body.contains("It is now: 47m"), "{}", stale.body);
     let unset = [("key", key), ("do", "unset")];
-    let unset = send(&mut admin, &node.router, (&saved, &save), &unset).await;
+    let unset = submit_form(&mut admin, &node.router, (&saved, &save), &unset).await;
     assert!(
         unset.body.contains(">47m<") && idle() != 47,
         "{}",
         unset.body
     );
-    let record = cluster.audit(0);
-    let changes = record
+    let events = cluster.audit_events(0);
+    let changes = events
         .iter()
-        .filter(|one| one["action"] == "SETTING_CHANGED");
-    assert!(changes.filter(|one| one["who"] == "casuser").count() == 2);
+        .filter(|event| event["action"] == "SETTING_CHANGED");
+    assert!(changes.filter(|event| event["who"] == "casuser").count() == 2);
     let mut viewer = browser();
     let page = open_as(&mut viewer, &[&node.router], &path, VIEWER).await;
     assert!(page.body.contains("47m") && !page.body.contains(&save));
 }
 
 #[tokio::test]
-async fn a_notice_appears_on_the_sign_in_page_and_can_be_moved() {
-    let cluster = cluster(1, &[]).await;
+async fn notice_is_shown_on_login_page_during_its_period() {
+    let cluster = start_cluster(1, &[]).await;
     let router = &cluster.nodes[0].router;
     let mut admin = browser();
-    let place = format!("{PLACE}/notice");
-    let mut page = open_as(&mut admin, &[router], &place, ADMIN).await;
+    let path = format!("{SETTINGS_PATH}/notice");
+    let mut page = open_as(&mut admin, &[router], &path, ADMIN).await;
     let texts = [
         ("english", "Closed\r\ntonight <b>"),
         ("german", "Heute zu"),
@@ -94,7 +97,7 @@ async fn a_notice_appears_on_the_sign_in_page_and_can_be_moved() {
     ] {
         let times = [("from", from), ("until", until), ("do", "set")];
         let fields = [&texts[..], &times[..]].concat();
-        page = send(&mut admin, router, (&page, &place), &fields).await;
+        page = submit_form(&mut admin, router, (&page, &path), &fields).await;
         assert!(page.body.contains("The notice is saved."), "{}", page.body);
         assert!(page.body.contains(&format!("value=\"{from}\"")));
         assert!(page.body.contains("value=\"+01:00\" selected"));
@@ -107,44 +110,44 @@ async fn a_notice_appears_on_the_sign_in_page_and_can_be_moved() {
         ("until", "2002-01-01T10:00"),
         ("zone", "+00:00"),
     ];
-    let refused = send(&mut admin, router, (&page, &place), &fields).await;
+    let refused = submit_form(&mut admin, router, (&page, &path), &fields).await;
     assert!(
         refused.status == 400 && refused.body.contains("must be later"),
         "{}",
         refused.body
     );
-    page = send(&mut admin, router, (&page, &place), &[("do", "remove")]).await;
+    page = submit_form(&mut admin, router, (&page, &path), &[("do", "remove")]).await;
     assert!(page.body.contains("The notice is removed."));
     let login = Browser::new().get(router, "/cas/login").await;
     assert!(!login.body.contains("tonight"));
 }
 
 #[tokio::test]
-async fn refusals_are_explained_in_both_languages_and_silent_nodes_are_named() {
-    let cluster = cluster(3, &[]).await;
+async fn refusals_are_localized_and_name_unresponsive_nodes() {
+    let cluster = start_cluster(3, &[]).await;
     let router = &cluster.nodes[0].router;
-    let nowhere = "/cas/login?service=https://nowhere.example/";
-    let refused = Browser::new().get(router, nowhere).await;
+    let unknown_service = "/cas/login?service=https://nowhere.example/";
+    let refused = Browser::new().get(router, unknown_service).await;
     let (_, reference) = refused.body.split_once("<code dir=\"ltr\">").unwrap();
     let reference = reference.split('<').next().unwrap();
-    cluster.audit(0);
-    for (language, says) in [
+    cluster.audit_events(0);
+    for (language, message) in [
         ("en", "No service definition matches"),
         ("de", "Keine Definition passt"),
     ] {
-        let mut browser = browser().with("accept-language", language);
+        let mut browser = browser().with_header("accept-language", language);
         let path = format!("/cas/console/refusals?reference={reference}");
         let page = open_as(&mut browser, &[router], &path, VIEWER).await;
         assert!(
-            page.body.contains(says) && page.body.contains("n2, n3"),
+            page.body.contains(message) && page.body.contains("n2, n3"),
             "{}",
             page.body
         );
         assert!(page.body.contains("https://nowhere.example/"));
-        let none = browser
+        let empty = browser
             .get(router, "/cas/console/refusals?user=nobody&since=900")
             .await;
-        assert!(!none.body.contains(says));
+        assert!(!empty.body.contains(message));
         let events = browser.get(router, "/cas/console/events").await;
         assert!(
             events.status == 200 && events.body.contains("<path d=\"M"),
@@ -155,35 +158,41 @@ async fn refusals_are_explained_in_both_languages_and_silent_nodes_are_named() {
 }
 
 #[tokio::test]
-async fn every_reason_has_a_german_sentence() {
+async fn every_refusal_reason_has_german_text() {
     let german = include_str!("../../../operators/templates/console/refusals.de.toml");
-    for reason in castor_ops::audit::Reason::ALL {
+    for reason in castor_ops::audit::RefusalReason::ALL {
         let key = format!("\nreason_{} = ", reason.name());
         assert!(german.contains(&key), "{key}");
     }
 }
 
 #[tokio::test]
-async fn a_setting_is_shown_and_explained_as_what_it_is() {
-    let cluster = cluster(1, &[]).await;
+async fn setting_page_formats_value_and_help_by_type() {
+    let cluster = start_cluster(1, &[]).await;
     let router = &cluster.nodes[0].router;
     let mut admin = browser();
     let key = "web.notice.text.en";
-    let page = open_as(&mut admin, &[router], &format!("{PLACE}/{key}"), ADMIN).await;
+    let page = open_as(
+        &mut admin,
+        &[router],
+        &format!("{SETTINGS_PATH}/{key}"),
+        ADMIN,
+    )
+    .await;
     let text = [("key", key), ("value", "Closed\r\ntonight"), ("do", "set")];
-    let save = format!("{PLACE}/save");
-    let saved = send(&mut admin, router, (&page, &save), &text).await;
-    let list = admin.get(router, PLACE).await;
+    let save = format!("{SETTINGS_PATH}/save");
+    let saved = submit_form(&mut admin, router, (&page, &save), &text).await;
+    let list = admin.get(router, SETTINGS_PATH).await;
     for page in [&saved, &list] {
         assert!(page.body.contains("Closed\ntonight"), "{}", page.body);
         assert!(!page.body.contains("\\u{a}"), "{}", page.body);
     }
     let hint = "Write a list";
     assert!(!saved.body.contains(hint));
-    let networks = format!("{PLACE}/outbound.private_networks");
+    let networks = format!("{SETTINGS_PATH}/outbound.private_networks");
     assert!(admin.get(router, &networks).await.body.contains(hint));
-    let told = format!("{PLACE}/logout.tell_applications");
-    for path in [PLACE, &told] {
+    let slo_path = format!("{SETTINGS_PATH}/logout.tell_applications");
+    for path in [SETTINGS_PATH, &slo_path] {
         let page = admin.get(router, path).await;
         assert!(page.body.contains("single logout") && !page.body.contains("docs/"));
     }

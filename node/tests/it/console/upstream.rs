@@ -3,15 +3,15 @@
 use serde_json::{Value, json};
 
 use super::{ADMIN, browser, follow, open_as};
-use crate::factors::give_app;
-use crate::util::operators::Who;
-use crate::util::{Answer, Browser, Cluster, Options};
+use crate::factors::enroll_totp;
+use crate::util::operators::AdminCaller;
+use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 
 const PUBLIC_URL: &str = "https://sso.example.edu/cas";
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 
 /// An application that takes only a provider which nobody has configured.
-const SHUT: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 9, "name": "Lab",
+const UNKNOWN_IDP_SERVICE: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 9, "name": "Lab",
     "serviceId": "^https://lab\\.example\\.edu/.*", "evaluationOrder": 9,
     "accessStrategy": {"@class": "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy",
       "delegatedAuthenticationPolicy": {
@@ -19,50 +19,56 @@ const SHUT: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService",
         "allowedProviders": ["java.util.ArrayList", ["entra"]], "exclusive": true}}}"#;
 
 /// One node whose provider `guests` names people without an account, and the file of its secret.
-async fn cluster() -> (Cluster, tempfile::NamedTempFile) {
+async fn start_cluster() -> (TestCluster, tempfile::NamedTempFile) {
     let secret = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&secret, SECRET).unwrap();
     let table = format!(
         r#"[{{ name = "guests", title = "Guest card", header.proxies = ["127.0.0.1"], header.secret_file = "{}", user = "Remote-User", prefix = "guest:", account = "none", attributes = {{ Remote-Mail = "mail" }} }}]"#,
         secret.path().display()
     );
-    let options = Options {
-        set: vec![
+    let options = ClusterOptions {
+        settings: vec![
             ("console.admins", "casuser"),
             ("http.public_url", PUBLIC_URL),
             ("authn.upstream", table.leak()),
         ],
-        services: vec![SHUT],
+        services: vec![UNKNOWN_IDP_SERVICE],
         documents: true,
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    (Cluster::start(1, options).await, secret)
+    (TestCluster::start(1, options).await, secret)
 }
 
 /// Goes to the provider and back, as the proxy names this person. `more` is added to the first link.
-async fn come_as(cluster: &Cluster, name: &str, more: &str) -> (Browser, Answer) {
+async fn log_in_via_proxy(
+    cluster: &TestCluster,
+    name: &str,
+    extra_query: &str,
+) -> (Browser, TestResponse) {
     let router = &cluster.nodes[0].router;
-    let mut person = browser()
-        .with("Castor-Proxy-Secret", SECRET)
-        .with("Remote-User", name)
-        .with("Remote-Mail", "ada@example.org");
-    let link = format!("/cas/clientredirect?client_name=guests{more}");
-    let sent = person.get(router, &link).await;
-    let back = sent.header("location").replace(PUBLIC_URL, "/cas");
-    let answer = person.get(router, &back).await;
-    (person, answer)
+    let mut user = browser()
+        .with_header("Castor-Proxy-Secret", SECRET)
+        .with_header("Remote-User", name)
+        .with_header("Remote-Mail", "ada@example.org");
+    let link = format!("/cas/clientredirect?client_name=guests{extra_query}");
+    let redirect = user.get(router, &link).await;
+    let callback = redirect.header("location").replace(PUBLIC_URL, "/cas");
+    let response = user.get(router, &callback).await;
+    (user, response)
 }
 
-async fn ask(cluster: &Cluster, method: &str, path: &str, body: &str) -> Value {
+async fn admin_request(cluster: &TestCluster, method: &str, path: &str, body: &str) -> Value {
     let operators = &cluster.nodes[0].operators;
-    let (code, text) = operators.ask_at(Who::Socket, method, path, body).await;
-    assert_eq!(code, 200, "{path}: {text}");
+    let (status, text) = operators
+        .request(AdminCaller::Socket, method, path, body)
+        .await;
+    assert_eq!(status, 200, "{path}: {text}");
     serde_json::from_str(&text).unwrap()
 }
 
 #[tokio::test]
-async fn the_console_shows_a_provider_and_what_does_not_fit_it() {
-    let (cluster, _secret) = cluster().await;
+async fn console_shows_idp_status_and_misconfiguration() {
+    let (cluster, _secret) = start_cluster().await;
     let router = &cluster.nodes[0].router;
     let mut admin = browser();
     let page = open_as(&mut admin, &[router], "/cas/console", ADMIN).await;
@@ -71,8 +77,8 @@ async fn the_console_shows_a_provider_and_what_does_not_fit_it() {
         "{}",
         page.body
     );
-    come_as(&cluster, "ada", "").await;
-    come_as(&cluster, "", "").await;
+    log_in_via_proxy(&cluster, "ada", "").await;
+    log_in_via_proxy(&cluster, "", "").await;
     let page = admin.get(router, "/cas/console").await.body;
     assert!(!page.contains("none since the nodes started"), "{page}");
     for part in [
@@ -87,8 +93,8 @@ async fn the_console_shows_a_provider_and_what_does_not_fit_it() {
 }
 
 #[tokio::test]
-async fn without_providers_the_overview_has_nothing_about_them() {
-    let cluster = super::cluster(1, &[]).await;
+async fn overview_omits_idps_if_none_are_configured() {
+    let cluster = super::start_cluster(1, &[]).await;
     let page = open_as(
         &mut browser(),
         &[&cluster.nodes[0].router],
@@ -104,47 +110,50 @@ async fn without_providers_the_overview_has_nothing_about_them() {
 }
 
 #[tokio::test]
-async fn a_trial_is_handed_out_once_and_not_to_the_help_desk() {
-    let (cluster, _secret) = cluster().await;
+async fn test_login_result_is_returned_once_and_not_to_help_desk() {
+    let (cluster, _secret) = start_cluster().await;
     let (path, id) = ("/admin/v1/upstreams/trial", r#"{"id": "t1"}"#);
     assert_eq!(
-        ask(&cluster, "POST", path, id).await,
+        admin_request(&cluster, "POST", path, id).await,
         json!({ "trial": null })
     );
-    let (_, answer) = come_as(&cluster, "ada", "&trial=t1").await;
-    assert_eq!(answer.tgc(), None);
-    for who in [Who::HelpDesk, Who::Local] {
-        let (code, text) = cluster.nodes[0]
+    let (_, response) = log_in_via_proxy(&cluster, "ada", "&trial=t1").await;
+    assert_eq!(response.tgc(), None);
+    for caller in [AdminCaller::HelpDesk, AdminCaller::NoToken] {
+        let (status, text) = cluster.nodes[0]
             .operators
-            .ask_at(who, "POST", path, id)
+            .request(caller, "POST", path, id)
             .await;
-        assert!(code >= 400 && !text.contains("ada@"), "{who:?}: {text}");
+        assert!(
+            status >= 400 && !text.contains("ada@"),
+            "{caller:?}: {text}"
+        );
     }
-    let trial = ask(&cluster, "POST", path, id).await;
+    let trial = admin_request(&cluster, "POST", path, id).await;
     assert_eq!(trial["trial"]["user"], "guest:ada");
     assert_eq!(
         trial["trial"]["attributes"],
         json!([["mail", ["ada@example.org"]]])
     );
     assert_eq!(
-        ask(&cluster, "POST", path, id).await,
+        admin_request(&cluster, "POST", path, id).await,
         json!({ "trial": null })
     );
 }
 
 #[tokio::test]
-async fn a_session_has_its_provider_and_no_marks() {
-    let (cluster, _secret) = cluster().await;
+async fn session_shows_idp_and_hides_internal_attributes() {
+    let (cluster, _secret) = start_cluster().await;
     let router = &cluster.nodes[0].router;
-    come_as(&cluster, "ada", "").await;
-    let list = ask(&cluster, "GET", "/admin/v1/sessions", "").await;
+    log_in_via_proxy(&cluster, "ada", "").await;
+    let list = admin_request(&cluster, "GET", "/admin/v1/sessions", "").await;
     assert_eq!(list["sessions"][0]["provider"], "guests");
     let path = format!(
         "/admin/v1/sessions/{}",
         list["sessions"][0]["handle"].as_str().unwrap()
     );
     for path in [&path, "/cas/actuator/ssoSessions"] {
-        let text = ask(&cluster, "GET", path, "").await.to_string();
+        let text = admin_request(&cluster, "GET", path, "").await.to_string();
         assert!(
             text.contains("\"guests\"") && text.contains("\"mail\""),
             "{text}"
@@ -161,10 +170,10 @@ async fn a_session_has_its_provider_and_no_marks() {
 }
 
 #[tokio::test]
-async fn somebody_without_an_account_has_a_page_and_is_not_taken_for_gone() {
-    let (cluster, _secret) = cluster().await;
+async fn external_user_has_account_page_and_is_not_deprovisioned() {
+    let (cluster, _secret) = start_cluster().await;
     let router = &cluster.nodes[0].router;
-    let (mut ada, _) = come_as(&cluster, "ada", "").await;
+    let (mut ada, _) = log_in_via_proxy(&cluster, "ada", "").await;
     let first = ada.get(router, "/cas/account").await;
     let page = follow(&mut ada, &[router], first).await;
     assert!(
@@ -172,13 +181,13 @@ async fn somebody_without_an_account_has_a_page_and_is_not_taken_for_gone() {
         "{}",
         page.body
     );
-    for person in ["guest:ada", "nobody"] {
-        give_app(&cluster.nodes[0], person, "Phone").await;
+    for user in ["guest:ada", "nobody"] {
+        enroll_totp(&cluster.nodes[0], user, "Phone").await;
     }
-    let owners = ask(&cluster, "GET", "/admin/v1/factors/owners", "").await;
-    let gone = json!([{ "user": "nobody", "owner": "gone_without_id", "source": "" }]);
-    assert_eq!(owners["people"], gone);
+    let owners = admin_request(&cluster, "GET", "/admin/v1/factors/owners", "").await;
+    let expected = json!([{ "user": "nobody", "owner": "gone_without_id", "source": "" }]);
+    assert_eq!(owners["people"], expected);
     let names = r#"{"people": ["guest:ada", "nobody"]}"#;
-    let unknown = ask(&cluster, "POST", "/admin/v1/accounts/unknown", names).await;
+    let unknown = admin_request(&cluster, "POST", "/admin/v1/accounts/unknown", names).await;
     assert_eq!(unknown["unknown"], json!(["nobody"]));
 }

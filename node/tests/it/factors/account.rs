@@ -1,102 +1,112 @@
 //! What people do on their own page.
 
 use super::{
-    ACCOUNT, CASUSER, PROFESSOR, Phone, cluster, give_app, record, send, signed_in, with_code,
-    with_password,
+    ACCOUNT, CASUSER, PROFESSOR, TotpDevice, enroll_totp, mfa_record, open_account_page,
+    start_cluster, submit_account_form, submit_code, submit_password,
 };
-use crate::util::scene::between;
-use crate::util::sites::{browser, follow, hidden};
+use crate::util::cas_fixture::between;
+use crate::util::sites::{browser, follow, hidden_field};
 
 #[tokio::test]
-async fn an_app_counts_after_its_first_right_code_and_then_at_every_visit() {
-    let cluster = cluster(&[]).await;
+async fn totp_is_enrolled_by_first_valid_code_and_then_required() {
+    let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
-    let (mut jane, page) = signed_in(node, CASUSER, None).await;
-    let setup = send(&mut jane, node, (&page, "/app"), &[]).await;
+    let (mut jane, page) = open_account_page(node, CASUSER, None).await;
+    let setup = submit_account_form(&mut jane, node, (&page, "/app"), &[]).await;
     let key = between(&setup.body, "<code class=\"secret\">", "<").unwrap();
     let sealed = between(&setup.body, "name=\"sealed\" value=\"", "\"").unwrap();
     assert!(setup.body.contains("<svg") && setup.header("cache-control").contains("no-store"));
 
     let fields = [("sealed", sealed), ("name", "Phone <1>"), ("code", "12 34")];
-    let again = send(&mut jane, node, (&setup, "/app-confirm"), &fields).await;
-    assert!(again.status == 400 && again.body.contains("This code is not right"));
-    assert!(again.body.contains(key) && again.body.contains("Phone &lt;1&gt;"));
-    assert!(record(node, "casuser").apps.is_empty());
+    let retry = submit_account_form(&mut jane, node, (&setup, "/app-confirm"), &fields).await;
+    assert!(retry.status == 400 && retry.body.contains("This code is not right"));
+    assert!(retry.body.contains(key) && retry.body.contains("Phone &lt;1&gt;"));
+    assert!(mfa_record(node, "casuser").totp.is_empty());
 
-    let mut phone = Phone::new(key);
-    let code = phone.code();
+    let mut phone = TotpDevice::new(key);
+    let code = phone.next_code();
     let fields = [("sealed", sealed), ("name", "Phone <1>"), ("code", &*code)];
     // A double click registers one app.
     for _ in 0..2 {
-        let page = send(&mut jane, node, (&again, "/app-confirm"), &fields).await;
+        let page = submit_account_form(&mut jane, node, (&retry, "/app-confirm"), &fields).await;
         assert!(
             page.body.contains("Phone &lt;1&gt; is registered"),
             "{}",
             page.body
         );
     }
-    assert_eq!(record(node, "casuser").apps.len(), 1);
+    assert_eq!(mfa_record(node, "casuser").totp.len(), 1);
     let page = jane.get(&node.router, ACCOUNT).await;
-    let codes = send(&mut jane, node, (&page, "/codes"), &[]).await;
+    let codes = submit_account_form(&mut jane, node, (&page, "/codes"), &[]).await;
     assert!(
         codes.body.contains("We show these codes only now"),
         "no further question"
     );
 
-    let mut elsewhere = browser();
-    let (asked, login) = with_password(&mut elsewhere, node, ACCOUNT, CASUSER).await;
-    assert!(asked.body.contains("Code from your app"), "{}", asked.body);
-    let answer = with_code(&mut elsewhere, node, (&asked, &login), &phone.code()).await;
-    let page = follow(&mut elsewhere, &[&node.router], answer).await;
+    let mut other_browser = browser();
+    let (prompt, login) = submit_password(&mut other_browser, node, ACCOUNT, CASUSER).await;
+    assert!(
+        prompt.body.contains("Code from your app"),
+        "{}",
+        prompt.body
+    );
+    let response = submit_code(
+        &mut other_browser,
+        node,
+        (&prompt, &login),
+        &phone.next_code(),
+    )
+    .await;
+    let page = follow(&mut other_browser, &[&node.router], response).await;
     assert!(page.body.contains("Phone &lt;1&gt;"), "{}", page.body);
 }
 
 #[tokio::test]
-async fn recovery_codes_are_shown_once_and_open_the_account() {
-    let cluster = cluster(&[]).await;
+async fn recovery_codes_are_shown_once_and_work_once() {
+    let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
-    let (mut jane, page) = signed_in(node, CASUSER, None).await;
+    let (mut jane, page) = open_account_page(node, CASUSER, None).await;
     assert!(
         !page.body.contains("Recovery codes"),
         "they need an app or a key beside them"
     );
-    let mut phone = give_app(node, "casuser", "Phone").await;
-    let (mut jane2, page) = signed_in(node, CASUSER, Some(&mut phone)).await;
+    let mut phone = enroll_totp(node, "casuser", "Phone").await;
+    let (mut jane2, page) = open_account_page(node, CASUSER, Some(&mut phone)).await;
     assert!(page.body.contains("You have no recovery codes."));
-    let seen = hidden(&page, "action=\"/cas/account/codes\"", "seen").to_owned();
-    let seen = [("seen", &*seen)];
-    let shown = send(&mut jane2, node, (&page, "/codes"), &seen).await;
+    let version = hidden_field(&page, "action=\"/cas/account/codes\"", "seen").to_owned();
+    let version = [("seen", &*version)];
+    let codes_page = submit_account_form(&mut jane2, node, (&page, "/codes"), &version).await;
     // Whoever loads the page again keeps the codes that they have printed.
-    let again = send(&mut jane2, node, (&page, "/codes"), &seen).await;
-    assert!(again.body.contains("Your codes have not changed"));
-    let codes: Vec<&str> = shown.body.split("<li><code>").skip(1).collect();
-    assert_eq!(codes.len(), 10, "{}", shown.body);
+    let retry = submit_account_form(&mut jane2, node, (&page, "/codes"), &version).await;
+    assert!(retry.body.contains("Your codes have not changed"));
+    let codes: Vec<&str> = codes_page.body.split("<li><code>").skip(1).collect();
+    assert_eq!(codes.len(), 10, "{}", codes_page.body);
     let code = codes[3].split('<').next().unwrap();
     let page = jane2.get(&node.router, ACCOUNT).await;
     assert!(page.body.contains("10 codes are left") && !page.body.contains(code));
 
     jane.get(&node.router, "/cas/logout").await;
-    for (typed, is_good) in [(code.to_lowercase(), true), (code.to_owned(), false)] {
-        let mut lost = browser();
-        let (asked, login) = with_password(&mut lost, node, ACCOUNT, CASUSER).await;
-        assert!(asked.body.contains("No phone or key at hand?"));
+    for (input, is_valid) in [(code.to_lowercase(), true), (code.to_owned(), false)] {
+        let mut other_browser = browser();
+        let (prompt, login) = submit_password(&mut other_browser, node, ACCOUNT, CASUSER).await;
+        assert!(prompt.body.contains("No phone or key at hand?"));
         // A remembered browser would not help here.
-        assert!(!asked.body.contains("rememberBrowser"), "{asked:?}");
-        let answer = with_code(&mut lost, node, (&asked, &login), &typed).await;
-        assert_eq!(answer.status.is_redirection(), is_good, "{answer:?}");
-        assert_eq!(answer.body.contains("Each works once"), !is_good);
+        assert!(!prompt.body.contains("rememberBrowser"), "{prompt:?}");
+        let response = submit_code(&mut other_browser, node, (&prompt, &login), &input).await;
+        assert_eq!(response.status.is_redirection(), is_valid, "{response:?}");
+        assert_eq!(response.body.contains("Each works once"), !is_valid);
     }
-    assert_eq!(record(node, "casuser").recovery.len(), 9);
+    assert_eq!(mfa_record(node, "casuser").recovery.len(), 9);
 }
 
 #[tokio::test]
-async fn sessions_and_browsers_end_one_by_one_or_together() {
-    let cluster = cluster(&[]).await;
+async fn other_sessions_end_individually_or_together() {
+    let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
-    let (mut professor, _) = signed_in(node, PROFESSOR, None).await;
-    let (mut first, _) = signed_in(node, CASUSER, None).await;
-    let (mut second, _) = signed_in(node, CASUSER, None).await;
-    let (mut jane, page) = signed_in(node, CASUSER, None).await;
+    let (mut professor, _) = open_account_page(node, PROFESSOR, None).await;
+    let (mut first, _) = open_account_page(node, CASUSER, None).await;
+    let (mut second, _) = open_account_page(node, CASUSER, None).await;
+    let (mut jane, page) = open_account_page(node, CASUSER, None).await;
     assert_eq!(
         page.body.matches("name=\"session\"").count(),
         2,
@@ -104,32 +114,32 @@ async fn sessions_and_browsers_end_one_by_one_or_together() {
         page.body
     );
     let handle = between(&page.body, "name=\"session\" value=\"", "\"").unwrap();
-    let page = send(&mut jane, node, (&page, "/end"), &[("session", handle)]).await;
+    let page = submit_account_form(&mut jane, node, (&page, "/end"), &[("session", handle)]).await;
     assert!(page.body.contains("were signed out: 1."), "{}", page.body);
-    let page = send(&mut jane, node, (&page, "/end"), &[]).await;
+    let page = submit_account_form(&mut jane, node, (&page, "/end"), &[]).await;
     assert!(page.body.contains("were signed out: 1."), "{}", page.body);
-    for (browser, is_in) in [
+    for (browser, is_logged_in) in [
         (&mut first, false),
         (&mut second, false),
         (&mut jane, true),
         (&mut professor, true),
     ] {
         let page = browser.get(&node.router, "/cas/login").await;
-        assert_eq!(!page.body.contains("id=\"password\""), is_in);
+        assert_eq!(!page.body.contains("id=\"password\""), is_logged_in);
     }
 }
 
 #[tokio::test]
-async fn a_remembered_browser_is_named_and_can_be_forgotten() {
-    let cluster = cluster(&[("factors.demanded_of", "*")]).await;
+async fn trusted_browser_is_listed_and_can_be_removed() {
+    let cluster = start_cluster(&[("factors.demanded_of", "*")]).await;
     let node = &cluster.nodes[0];
-    let mut phone = give_app(node, "casuser", "Phone").await;
+    let mut phone = enroll_totp(node, "casuser", "Phone").await;
     let agent = "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0";
-    let mut jane = browser().with("user-agent", agent);
-    let (asked, login) = with_password(&mut jane, node, "/cas/login", CASUSER).await;
+    let mut jane = browser().with_header("user-agent", agent);
+    let (prompt, login) = submit_password(&mut jane, node, "/cas/login", CASUSER).await;
     let (attempt, code) = (
-        between(&asked.body, "name=\"attempt\" value=\"", "\"").unwrap(),
-        phone.code(),
+        between(&prompt.body, "name=\"attempt\" value=\"", "\"").unwrap(),
+        phone.next_code(),
     );
     let fields = [
         ("attempt", attempt),
@@ -137,7 +147,7 @@ async fn a_remembered_browser_is_named_and_can_be_forgotten() {
         ("rememberBrowser", "true"),
         ("_eventId", "factor"),
     ];
-    let page = super::answer_login(&mut jane, node, (&login, &asked), &fields).await;
+    let page = super::submit_login_form(&mut jane, node, (&login, &prompt), &fields).await;
     assert!(page.body.contains("href=\"/cas/account\""), "{}", page.body);
     let page = jane.get(&node.router, ACCOUNT).await;
     let page = follow(&mut jane, &[&node.router], page).await;
@@ -146,17 +156,17 @@ async fn a_remembered_browser_is_named_and_can_be_forgotten() {
         "{}",
         page.body
     );
-    let page = send(&mut jane, node, (&page, "/forget"), &[]).await;
+    let page = submit_account_form(&mut jane, node, (&page, "/forget"), &[]).await;
     assert!(
         page.body.contains("asked for a second factor there again"),
         "{}",
         page.body
     );
-    assert!(record(node, "casuser").browsers.is_empty());
+    assert!(mfa_record(node, "casuser").browsers.is_empty());
 }
 
 #[tokio::test]
-async fn the_template_folder_translates_the_page_and_replaces_its_templates() {
+async fn template_folder_overrides_messages_and_templates() {
     let folder = tempfile::tempdir().unwrap();
     for (name, text) in [
         ("account.it.toml", "account_title = \"Il tuo account\""),
@@ -170,45 +180,45 @@ async fn the_template_folder_translates_the_page_and_replaces_its_templates() {
         std::fs::write(folder.path().join(name), text).unwrap();
     }
     let path: &str = folder.path().to_str().unwrap().to_owned().leak();
-    let cluster = cluster(&[("web.template_folder", path)]).await;
+    let cluster = start_cluster(&[("web.template_folder", path)]).await;
     let node = &cluster.nodes[0];
     for (language, title) in [("it", "Il tuo account"), ("fr", "Votre compte")] {
-        let (jane, _) = signed_in(node, CASUSER, None).await;
-        let mut jane = jane.with("accept-language", language);
+        let (jane, _) = open_account_page(node, CASUSER, None).await;
+        let mut jane = jane.with_header("accept-language", language);
         let page = jane.get(&node.router, ACCOUNT).await;
-        let is_own = page.body.contains("House style") && page.body.contains(title);
-        assert!(is_own, "{}", page.body);
+        let is_customized = page.body.contains("House style") && page.body.contains(title);
+        assert!(is_customized, "{}", page.body);
         // The built-in page stands in for a template that fails.
-        let setup = send(&mut jane, node, (&page, "/app"), &[]).await;
+        let setup = submit_account_form(&mut jane, node, (&page, "/app"), &[]).await;
         assert!(setup.body.contains("class=\"secret\""), "{}", setup.body);
     }
 }
 
 #[tokio::test]
-async fn an_app_without_a_name_is_named_in_the_language_of_the_user() {
-    let cluster = cluster(&[]).await;
+async fn default_authenticator_name_is_localized() {
+    let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
-    let (jane, page) = signed_in(node, CASUSER, None).await;
-    let mut jane = jane.with("accept-language", "es");
-    let setup = send(&mut jane, node, (&page, "/app"), &[]).await;
+    let (jane, page) = open_account_page(node, CASUSER, None).await;
+    let mut jane = jane.with_header("accept-language", "es");
+    let setup = submit_account_form(&mut jane, node, (&page, "/app"), &[]).await;
     let key = between(&setup.body, "<code class=\"secret\">", "<").unwrap();
     let sealed = between(&setup.body, "name=\"sealed\" value=\"", "\"").unwrap();
-    let code = Phone::new(key).code();
+    let code = TotpDevice::new(key).next_code();
     let fields = [("sealed", sealed), ("name", " "), ("code", &*code)];
-    send(&mut jane, node, (&setup, "/app-confirm"), &fields).await;
-    assert_eq!(record(node, "casuser").apps[0].name, "Aplicación");
+    submit_account_form(&mut jane, node, (&setup, "/app-confirm"), &fields).await;
+    assert_eq!(mfa_record(node, "casuser").totp[0].name, "Aplicación");
 }
 
 #[tokio::test]
-async fn the_page_speaks_both_languages() {
-    let cluster = cluster(&[]).await;
+async fn account_page_is_localized() {
+    let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
-    give_app(node, "casuser", "x").await;
-    let (mut jane, _) = signed_in(node, PROFESSOR, None).await;
-    jane = jane.with("accept-language", "de");
+    enroll_totp(node, "casuser", "x").await;
+    let (mut jane, _) = open_account_page(node, PROFESSOR, None).await;
+    jane = jane.with_header("accept-language", "de");
     let page = jane.get(&node.router, ACCOUNT).await;
     assert!(page.body.contains("<html lang=\"de\"") && page.body.contains("Noch keine App"));
-    let setup = send(&mut jane, node, (&page, "/app"), &[]).await;
+    let setup = submit_account_form(&mut jane, node, (&page, "/app"), &[]).await;
     assert!(
         setup.body.contains("Scannen Sie diesen QR-Code"),
         "{}",
@@ -217,8 +227,8 @@ async fn the_page_speaks_both_languages() {
 }
 
 #[tokio::test]
-async fn the_app_tells_test_from_production() {
-    for (set, place) in [
+async fn otpauth_label_includes_host() {
+    for (set, host) in [
         (
             vec![("http.public_url", "https://sso.example.edu:8443/cas")],
             "%28sso.example.edu%208443%29",
@@ -226,11 +236,11 @@ async fn the_app_tells_test_from_production() {
         // The host that the browser has asked.
         (vec![], "%28sso.example.edu%29"),
     ] {
-        let cluster = cluster(&set).await;
+        let cluster = start_cluster(&set).await;
         let node = &cluster.nodes[0];
-        let (mut jane, page) = signed_in(node, CASUSER, None).await;
-        let offer = send(&mut jane, node, (&page, "/app"), &[]).await;
-        let address = between(&offer.body, "otpauth://totp/", "\"").unwrap();
-        assert!(address.contains(place), "{address}");
+        let (mut jane, page) = open_account_page(node, CASUSER, None).await;
+        let setup = submit_account_form(&mut jane, node, (&page, "/app"), &[]).await;
+        let uri = between(&setup.body, "otpauth://totp/", "\"").unwrap();
+        assert!(uri.contains(host), "{uri}");
     }
 }

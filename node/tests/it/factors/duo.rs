@@ -1,23 +1,23 @@
 //! Duo: the way there and back, its failure modes, and that nobody gets round it or round a factor of their own.
 
 use super::{
-    ACCOUNT, CASUSER, PROFESSOR, PUBLIC_URL, answer_login, give_app, send, signed_in, with_code,
-    with_password,
+    ACCOUNT, CASUSER, PROFESSOR, PUBLIC_URL, enroll_totp, open_account_page, submit_account_form,
+    submit_code, submit_login_form, submit_password,
 };
-use crate::util::duo::{Duo, Health};
-use crate::util::operators::Who;
-use crate::util::sites::{browser, follow, hidden};
-use crate::util::{Answer, Browser, Cluster, Node, Options};
+use crate::util::duo::{DuoHealth, MockDuo};
+use crate::util::operators::AdminCaller;
+use crate::util::sites::{browser, follow, hidden_field};
+use crate::util::{Browser, ClusterOptions, TestCluster, TestNode, TestResponse};
 
 const PASSWORD_FORM: &str = "id=\"password\"";
-const ASKS_CODE: &str = "Code from your app";
-const OFFERS_DUO: &str = "name=\"duo\"";
-const DOWN: &str = "Duo does not answer";
-const EVERYBODY: (&str, &str) = ("factors.demanded_of", "*");
-const OPEN: (&str, &str) = ("factors.duo.failure_mode", "open");
+const TOTP_PROMPT: &str = "Code from your app";
+const DUO_BUTTON: &str = "name=\"duo\"";
+const DUO_UNAVAILABLE: &str = "Duo does not answer";
+const MFA_FOR_ALL: (&str, &str) = ("factors.demanded_of", "*");
+const FAIL_OPEN: (&str, &str) = ("factors.duo.failure_mode", "open");
 
 /// Applications by name, with their factors and failure mode.
-const APPLICATIONS: [(&str, &str, &str); 9] = [
+const SERVICES: [(&str, &str, &str); 9] = [
     ("duo", r#""mfa-duo""#, "UNDEFINED"),
     ("shut", r#""mfa-duo""#, "CLOSED"),
     ("open", r#""mfa-duo""#, "OPEN"),
@@ -29,7 +29,7 @@ const APPLICATIONS: [(&str, &str, &str); 9] = [
     ("staff", r#""mfa-duo-staff""#, "UNDEFINED"),
 ];
 
-fn options(set: Vec<(&'static str, &'static str)>) -> Options {
+fn base_options(settings: Vec<(&'static str, &'static str)>) -> ClusterOptions {
     let definition = |((name, factors, mode), id): ((&str, &str, &str), u32)| -> &'static str {
         let text = format!(
             r#"{{"@class": "org.apereo.cas.services.CasRegisteredService", "id": {id}, "name": "{name}",
@@ -38,346 +38,403 @@ fn options(set: Vec<(&'static str, &'static str)>) -> Options {
         );
         text.leak()
     };
-    Options {
-        set,
-        services: APPLICATIONS.into_iter().zip(40..).map(definition).collect(),
+    ClusterOptions {
+        settings,
+        services: SERVICES.into_iter().zip(40..).map(definition).collect(),
         documents: true,
-        ..Options::default()
+        ..ClusterOptions::default()
     }
 }
 
-fn with(duo: &Duo, more: &[(&'static str, &'static str)]) -> Options {
+fn options_with_duo(duo: &MockDuo, extra: &[(&'static str, &'static str)]) -> ClusterOptions {
     let mut set = duo.settings();
     set.extend([PUBLIC_URL, ("http.rest", "true")]);
-    set.extend(more);
-    options(set)
+    set.extend(extra);
+    base_options(set)
 }
 
-async fn start(size: usize, duo: &Duo, options: Options) -> Cluster {
-    let cluster = Cluster::start(size, options).await;
+async fn start_nodes(size: usize, duo: &MockDuo, options: ClusterOptions) -> TestCluster {
+    let cluster = TestCluster::start(size, options).await;
     for node in &cluster.nodes {
-        node.documents.as_ref().unwrap().caught_up().await;
+        node.documents
+            .as_ref()
+            .unwrap()
+            .wait_until_caught_up()
+            .await;
     }
-    duo.is_trusted_by(&cluster);
+    duo.install_ca(&cluster);
     cluster
 }
 
-async fn scene(set: &[(&'static str, &'static str)]) -> (Cluster, Duo) {
-    let duo = Duo::start().await;
-    (start(1, &duo, with(&duo, set)).await, duo)
+async fn start_with_duo(set: &[(&'static str, &'static str)]) -> (TestCluster, MockDuo) {
+    let duo = MockDuo::start().await;
+    (start_nodes(1, &duo, options_with_duo(&duo, set)).await, duo)
 }
 
-fn login(application: &str) -> String {
-    format!("/cas/login?service=https://{application}.example.edu/")
+fn login_path(service: &str) -> String {
+    format!("/cas/login?service=https://{service}.example.edu/")
 }
 
 /// A new browser, and what follows the password there.
-async fn begin(node: &Node, path: &str) -> (Browser, Answer) {
+async fn start_login(node: &TestNode, path: &str) -> (Browser, TestResponse) {
     let mut browser = browser();
-    let (page, _) = with_password(&mut browser, node, path, CASUSER).await;
+    let (page, _) = submit_password(&mut browser, node, path, CASUSER).await;
     (browser, page)
 }
 
 /// Presses the button that chooses Duo, or tries again.
-async fn press_duo(browser: &mut Browser, node: &Node, path: &str, page: &Answer) -> Answer {
-    let attempt = hidden(page, OFFERS_DUO, "attempt");
+async fn choose_duo(
+    browser: &mut Browser,
+    node: &TestNode,
+    path: &str,
+    page: &TestResponse,
+) -> TestResponse {
+    let attempt = hidden_field(page, DUO_BUTTON, "attempt");
     let fields = [
         ("attempt", attempt),
         ("duo", "true"),
         ("_eventId", "factor"),
     ];
-    answer_login(browser, node, (path, page), &fields).await
+    submit_login_form(browser, node, (path, page), &fields).await
 }
 
 /// What an application learns with the ticket in an answer.
-async fn validated(node: &Node, application: &str, answer: &Answer) -> String {
-    let ticket = answer.ticket().unwrap_or_else(|| panic!("{answer:?}"));
-    let query = format!("service=https://{application}.example.edu/&ticket={ticket}");
+async fn validate_ticket(node: &TestNode, service: &str, response: &TestResponse) -> String {
+    let ticket = response.ticket().unwrap_or_else(|| panic!("{response:?}"));
+    let query = format!("service=https://{service}.example.edu/&ticket={ticket}");
     let path = format!("/cas/p3/serviceValidate?{query}");
-    let said = Browser::new().get(&node.router, &path).await.body;
-    assert!(said.contains("<cas:user>casuser<"), "{said}");
-    said
+    let body = Browser::new().get(&node.router, &path).await.body;
+    assert!(body.contains("<cas:user>casuser<"), "{body}");
+    body
 }
 
-fn audited(cluster: &Cluster, action: &str) -> String {
-    let events = cluster.audit(0).into_iter();
+fn audit_details(cluster: &TestCluster, action: &str) -> String {
+    let events = cluster.audit_events(0).into_iter();
     let events = events.filter(|event| event["action"] == action);
     events.map(|event| event["what"].to_string()).collect()
 }
 
-fn assert_refused(answer: &Answer, says: &str) {
-    let is_out = answer.tgc().is_none() && answer.ticket().is_none();
-    assert!(is_out && answer.body.contains(says), "{says}: {answer:?}");
+fn assert_refused(response: &TestResponse, message: &str) {
+    let is_denied = response.tgc().is_none() && response.ticket().is_none();
+    assert!(
+        is_denied && response.body.contains(message),
+        "{message}: {response:?}"
+    );
 }
 
 #[tokio::test]
-async fn the_answer_of_duo_counts_at_any_node_once_and_in_one_browser() {
-    let duo = Duo::start().await;
-    let cluster = start(3, &duo, with(&duo, &[])).await;
+async fn callback_works_once_at_any_node_in_the_same_browser() {
+    let duo = MockDuo::start().await;
+    let cluster = start_nodes(3, &duo, options_with_duo(&duo, &[])).await;
     let [second, first, third] = &cluster.nodes[..] else {
         panic!("three nodes");
     };
-    let (mut jane, page) = begin(first, &login("duo")).await;
+    let (mut jane, page) = start_login(first, &login_path("duo")).await;
     assert_refused(&page, "http-equiv=\"refresh\"");
-    let back = duo.allow(&page);
-    let mut twin = browser();
-    twin.cookies.clone_from(&jane.cookies);
+    let callback = duo.allow(&page);
+    let mut duplicate = browser();
+    duplicate.cookies.clone_from(&jane.cookies);
 
-    let answer = jane.get(&second.router, &back).await;
-    let said = validated(third, "duo", &answer).await;
-    assert!(said.contains("authnContextClass>mfa-duo<"), "{said}");
-    let what = audited(&cluster, "MFA_SUCCESS");
-    assert!(what.contains("factor=duo_push") && what.contains("txid=tx-7"));
+    let response = jane.get(&second.router, &callback).await;
+    let body = validate_ticket(third, "duo", &response).await;
+    assert!(body.contains("authnContextClass>mfa-duo<"), "{body}");
+    let details = audit_details(&cluster, "MFA_SUCCESS");
+    assert!(details.contains("factor=duo_push") && details.contains("txid=tx-7"));
 
     // The back button leads on. A browser that has missed the first answer gets nothing for the same one.
-    validated(third, "duo", &jane.get(&third.router, &back).await).await;
-    assert_refused(&twin.get(&third.router, &back).await, "<form");
-    assert_refused(&browser().get(&third.router, &back).await, PASSWORD_FORM);
+    validate_ticket(third, "duo", &jane.get(&third.router, &callback).await).await;
+    assert_refused(&duplicate.get(&third.router, &callback).await, "<form");
+    assert_refused(
+        &browser().get(&third.router, &callback).await,
+        PASSWORD_FORM,
+    );
 
-    let (_, page) = begin(first, &login("duo")).await;
-    let (mut other, _) = begin(first, &login("duo")).await;
-    let answer = other.get(&second.router, &duo.allow(&page)).await;
-    assert_refused(&answer, PASSWORD_FORM);
-    assert!(answer.body.contains("duo.example.edu"), "it leads on");
+    let (_, page) = start_login(first, &login_path("duo")).await;
+    let (mut other, _) = start_login(first, &login_path("duo")).await;
+    let response = other.get(&second.router, &duo.allow(&page)).await;
+    assert_refused(&response, PASSWORD_FORM);
+    assert!(response.body.contains("duo.example.edu"), "it leads on");
     for query in ["", "?state=.", "?state=%ff", "?state=TST-1.x&duo_code=1"] {
-        let answer = other.get(&second.router, &format!("/cas/duo{query}")).await;
-        assert_refused(&answer, PASSWORD_FORM);
+        let response = other.get(&second.router, &format!("/cas/duo{query}")).await;
+        assert_refused(&response, PASSWORD_FORM);
     }
 }
 
 #[tokio::test]
-async fn after_a_denial_or_a_foreign_token_people_try_again_without_the_password() {
-    let (cluster, duo) = scene(&[OPEN]).await;
-    let (node, path) = (&cluster.nodes[0], login("duo"));
-    let (mut jane, page) = begin(node, &format!("{path}&locale=de")).await;
+async fn retry_after_denial_or_mismatched_token_needs_no_password() {
+    let (cluster, duo) = start_with_duo(&[FAIL_OPEN]).await;
+    let (node, path) = (&cluster.nodes[0], login_path("duo"));
+    let (mut jane, page) = start_login(node, &format!("{path}&locale=de")).await;
     let mut page = jane.get(&node.router, &duo.deny(&page)).await;
     assert_refused(&page, "Duo hat nicht bestätigt");
-    for (claim, of_another) in [("duo_uname", "professor"), ("nonce", "another sign-in")] {
-        let mut request = duo.request(&press_duo(&mut jane, node, &path, &page).await);
-        request[claim] = of_another.into();
-        page = jane.get(&node.router, &duo.confirm(&request)).await;
+    for (claim, wrong_value) in [("duo_uname", "professor"), ("nonce", "another sign-in")] {
+        let mut request = duo.expect_request(&choose_duo(&mut jane, node, &path, &page).await);
+        request[claim] = wrong_value.into();
+        page = jane.get(&node.router, &duo.allow_request(&request)).await;
         assert_refused(&page, "Something went wrong with Duo");
     }
-    assert!(audited(&cluster, "MFA_FAILED").contains("preferred_username"));
+    assert!(audit_details(&cluster, "MFA_FAILED").contains("preferred_username"));
 
     // No failure mode helps somebody who has been at Duo.
-    let back = duo.allow(&press_duo(&mut jane, node, &path, &page).await);
-    duo.state().health = Health::Down;
-    let page = jane.get(&node.router, &back).await;
-    assert_refused(&page, DOWN);
-    duo.state().health = Health::Good;
-    let back = duo.allow(&press_duo(&mut jane, node, &path, &page).await);
-    validated(node, "duo", &jane.get(&node.router, &back).await).await;
+    let callback = duo.allow(&choose_duo(&mut jane, node, &path, &page).await);
+    duo.state().health = DuoHealth::Down;
+    let page = jane.get(&node.router, &callback).await;
+    assert_refused(&page, DUO_UNAVAILABLE);
+    duo.state().health = DuoHealth::Up;
+    let callback = duo.allow(&choose_duo(&mut jane, node, &path, &page).await);
+    validate_ticket(node, "duo", &jane.get(&node.router, &callback).await).await;
 }
 
 #[tokio::test]
-async fn while_duo_is_down_each_application_has_its_own_failure_mode() {
-    let (cluster, duo) = scene(&[]).await;
+async fn failure_mode_applies_per_service() {
+    let (cluster, duo) = start_with_duo(&[]).await;
     let node = &cluster.nodes[0];
-    duo.state().health = Health::Down;
-    let (mut jane, answer) = begin(node, &login("open")).await;
-    let said = validated(node, "open", &answer).await;
-    assert!(!said.contains("mfa-") && !said.contains("castor"), "{said}");
-    assert!(audited(&cluster, "MFA_BYPASSED").contains("open.example.edu"));
-    let answer = jane.get(&node.router, &login("phantom")).await;
+    duo.state().health = DuoHealth::Down;
+    let (mut jane, response) = start_login(node, &login_path("open")).await;
+    let body = validate_ticket(node, "open", &response).await;
+    assert!(!body.contains("mfa-") && !body.contains("castor"), "{body}");
+    assert!(audit_details(&cluster, "MFA_BYPASSED").contains("open.example.edu"));
+    let response = jane.get(&node.router, &login_path("phantom")).await;
     assert!(
-        validated(node, "phantom", &answer)
+        validate_ticket(node, "phantom", &response)
             .await
             .contains("mfa-duo")
     );
-    let answer = jane.get(&node.router, &login("portal")).await;
-    assert!(!validated(node, "portal", &answer).await.contains("mfa-"));
+    let response = jane.get(&node.router, &login_path("portal")).await;
+    assert!(
+        !validate_ticket(node, "portal", &response)
+            .await
+            .contains("mfa-")
+    );
     for closed in ["duo", "shut"] {
-        assert_refused(&jane.get(&node.router, &login(closed)).await, DOWN);
+        assert_refused(
+            &jane.get(&node.router, &login_path(closed)).await,
+            DUO_UNAVAILABLE,
+        );
     }
     let calls = duo.state().calls;
-    duo.request(&jane.get(&node.router, &login("unchecked")).await);
+    duo.expect_request(&jane.get(&node.router, &login_path("unchecked")).await);
     assert_eq!(duo.state().calls, calls);
 
-    duo.state().health = Health::Good;
-    duo.request(&jane.get(&node.router, &login("ajar")).await);
+    duo.state().health = DuoHealth::Up;
+    duo.expect_request(&jane.get(&node.router, &login_path("ajar")).await);
 }
 
 #[tokio::test]
-async fn an_open_failure_mode_opens_neither_the_account_nor_a_factor_of_ones_own() {
-    let (cluster, duo) = scene(&[OPEN, EVERYBODY]).await;
+async fn fail_open_bypasses_neither_account_page_nor_local_factor() {
+    let (cluster, duo) = start_with_duo(&[FAIL_OPEN, MFA_FOR_ALL]).await;
     let node = &cluster.nodes[0];
-    duo.state().health = Health::Down;
-    let (mut jane, answer) = begin(node, &login("portal")).await;
-    validated(node, "portal", &answer).await;
-    assert_refused(&jane.get(&node.router, &login("shut")).await, DOWN);
-    let answer = jane.get(&node.router, ACCOUNT).await;
-    assert_refused(&follow(&mut jane, &[&node.router], answer).await, DOWN);
+    duo.state().health = DuoHealth::Down;
+    let (mut jane, response) = start_login(node, &login_path("portal")).await;
+    validate_ticket(node, "portal", &response).await;
+    assert_refused(
+        &jane.get(&node.router, &login_path("shut")).await,
+        DUO_UNAVAILABLE,
+    );
+    let response = jane.get(&node.router, ACCOUNT).await;
+    assert_refused(
+        &follow(&mut jane, &[&node.router], response).await,
+        DUO_UNAVAILABLE,
+    );
 
-    give_app(node, "casuser", "Phone").await;
-    let both = login("both");
-    let (mut thief, page) = begin(node, &both).await;
-    let page = press_duo(&mut thief, node, &both, &page).await;
-    assert_refused(&page, DOWN);
-    assert_refused(&page, ASKS_CODE);
-    let (_, page) = begin(node, &format!("{both}&authn_method=mfa-duo")).await;
-    assert_refused(&page, DOWN);
+    enroll_totp(node, "casuser", "Phone").await;
+    let both = login_path("both");
+    let (mut attacker, page) = start_login(node, &both).await;
+    let page = choose_duo(&mut attacker, node, &both, &page).await;
+    assert_refused(&page, DUO_UNAVAILABLE);
+    assert_refused(&page, TOTP_PROMPT);
+    let (_, page) = start_login(node, &format!("{both}&authn_method=mfa-duo")).await;
+    assert_refused(&page, DUO_UNAVAILABLE);
     // The attempt of an application that takes only Duo, sent for one that takes the code.
-    let (mut thief, page) = begin(node, &login("shut")).await;
-    assert_refused(&press_duo(&mut thief, node, &both, &page).await, DOWN);
+    let (mut attacker, page) = start_login(node, &login_path("shut")).await;
+    assert_refused(
+        &choose_duo(&mut attacker, node, &both, &page).await,
+        DUO_UNAVAILABLE,
+    );
 }
 
 #[tokio::test]
-async fn a_silent_duo_costs_one_call_and_less_than_five_seconds() {
-    let (cluster, duo) = scene(&[]).await;
+async fn unresponsive_duo_is_called_once_and_times_out_in_five_seconds() {
+    let (cluster, duo) = start_with_duo(&[]).await;
     let node = &cluster.nodes[0];
-    duo.state().health = Health::Silent;
-    let began = castor_util::clock::monotonic();
-    let (closed, open) = (login("duo"), login("open"));
-    let ((_, page), (_, answer)) = tokio::join!(begin(node, &closed), begin(node, &open));
-    assert!(began.elapsed().as_secs() < 5, "{:?}", began.elapsed());
-    assert_refused(&page, DOWN);
-    validated(node, "open", &answer).await;
+    duo.state().health = DuoHealth::Unresponsive;
+    let started_at = castor_util::clock::monotonic();
+    let (closed, open) = (login_path("duo"), login_path("open"));
+    let ((_, page), (_, response)) =
+        tokio::join!(start_login(node, &closed), start_login(node, &open));
+    assert!(
+        started_at.elapsed().as_secs() < 5,
+        "{:?}",
+        started_at.elapsed()
+    );
+    assert_refused(&page, DUO_UNAVAILABLE);
+    validate_ticket(node, "open", &response).await;
     assert_eq!(duo.state().calls, 1);
 }
 
 #[tokio::test]
-async fn a_wrong_secret_opens_nothing_and_the_doctor_says_why() {
-    let duo = Duo::start().await;
-    let mut set = duo.settings_with("another-secret-of-forty-characters-to-go");
-    set.extend([PUBLIC_URL, OPEN]);
-    let cluster = start(1, &duo, options(set)).await;
+async fn wrong_secret_fails_closed_and_is_reported_by_doctor() {
+    let duo = MockDuo::start().await;
+    let mut set = duo.settings_with_secret("another-secret-of-forty-characters-to-go");
+    set.extend([PUBLIC_URL, FAIL_OPEN]);
+    let cluster = start_nodes(1, &duo, base_options(set)).await;
     let node = &cluster.nodes[0];
-    let (_, page) = begin(node, &login("open")).await;
+    let (_, page) = start_login(node, &login_path("open")).await;
     assert_refused(&page, "Something went wrong with Duo");
-    assert!(audited(&cluster, "MFA_FAILED").contains("message_detail=bad signature"));
-    let asked = node
+    assert!(audit_details(&cluster, "MFA_FAILED").contains("message_detail=bad signature"));
+    let request = node
         .operators
-        .ask_at(Who::Socket, "GET", "/admin/v1/doctor", "");
-    let picture: serde_json::Value = serde_json::from_str(&asked.await.1).unwrap();
+        .request(AdminCaller::Socket, "GET", "/admin/v1/doctor", "");
+    let diagnostics: serde_json::Value = serde_json::from_str(&request.await.1).unwrap();
     assert!(
-        picture["duo_failure"].to_string().contains("bad signature"),
-        "{picture}"
+        diagnostics["duo_failure"]
+            .to_string()
+            .contains("bad signature"),
+        "{diagnostics}"
     );
-    assert_eq!(picture["without_duo"], serde_json::json!(["staff"]));
+    assert_eq!(diagnostics["without_duo"], serde_json::json!(["staff"]));
 }
 
 #[tokio::test]
-async fn the_password_alone_sets_up_no_factor_beside_duo() {
-    let (cluster, duo) = scene(&[]).await;
+async fn enrolling_local_factor_requires_duo() {
+    let (cluster, duo) = start_with_duo(&[]).await;
     let node = &cluster.nodes[0];
-    let (_, page) = begin(node, &login("code")).await;
+    let (_, page) = start_login(node, &login_path("code")).await;
     assert_refused(&page, "Go to your account");
 
-    let (mut jane, page) = signed_in(node, CASUSER, None).await;
-    let page = send(&mut jane, node, (&page, "/app"), &[]).await;
+    let (mut jane, page) = open_account_page(node, CASUSER, None).await;
+    let page = submit_account_form(&mut jane, node, (&page, "/app"), &[]).await;
     assert!(!page.body.contains("class=\"secret\""));
-    let answer = jane.get(&node.router, &duo.allow(&page)).await;
-    let page = follow(&mut jane, &[&node.router], answer).await;
-    let page = send(&mut jane, node, (&page, "/app"), &[]).await;
+    let response = jane.get(&node.router, &duo.allow(&page)).await;
+    let page = follow(&mut jane, &[&node.router], response).await;
+    let page = submit_account_form(&mut jane, node, (&page, "/app"), &[]).await;
     assert!(page.body.contains("class=\"secret\""), "{page:?}");
 
     // Nor does an address get round the factor that somebody has.
-    give_app(node, "casuser", "Phone").await;
-    let (_, page) = begin(node, &(login("portal") + "&authn_method=mfa-duo")).await;
-    assert_refused(&page, ASKS_CODE);
-    assert!(!page.body.contains(OFFERS_DUO));
+    enroll_totp(node, "casuser", "Phone").await;
+    let (_, page) = start_login(node, &(login_path("portal") + "&authn_method=mfa-duo")).await;
+    assert_refused(&page, TOTP_PROMPT);
+    assert!(!page.body.contains(DUO_BUTTON));
 }
 
 #[tokio::test]
-async fn duo_stands_for_a_factor_of_ones_own_only_where_that_is_meant() {
-    for (self_enrolment, is_general) in [("true", false), ("false", true)] {
+async fn duo_replaces_local_factor_only_without_self_enrollment() {
+    for (self_enrolment, duo_suffices) in [("true", false), ("false", true)] {
         let (cluster, duo) =
-            scene(&[EVERYBODY, ("factors.duo.self_enrolment", self_enrolment)]).await;
+            start_with_duo(&[MFA_FOR_ALL, ("factors.duo.self_enrolment", self_enrolment)]).await;
         let node = &cluster.nodes[0];
-        let mut phone = give_app(node, "casuser", "Phone").await;
-        let (page, _) = with_password(&mut browser(), node, &login("portal"), PROFESSOR).await;
-        assert_eq!(duo.request(&page)["duo_uname"], "professor");
-        let (_, page) = begin(node, &login("portal")).await;
-        assert_eq!(page.body.contains(OFFERS_DUO), is_general, "{page:?}");
+        let mut phone = enroll_totp(node, "casuser", "Phone").await;
+        let (page, _) =
+            submit_password(&mut browser(), node, &login_path("portal"), PROFESSOR).await;
+        assert_eq!(duo.expect_request(&page)["duo_uname"], "professor");
+        let (_, page) = start_login(node, &login_path("portal")).await;
+        assert_eq!(page.body.contains(DUO_BUTTON), duo_suffices, "{page:?}");
 
-        let both = login("both");
-        let (mut jane, page) = begin(node, &both).await;
-        let answer = with_code(&mut jane, node, (&page, &both), &phone.code()).await;
-        assert!(validated(node, "both", &answer).await.contains("mfa-gauth"));
-        let (mut jane, page) = begin(node, &both).await;
-        let back = duo.allow(&press_duo(&mut jane, node, &both, &page).await);
-        validated(node, "both", &jane.get(&node.router, &back).await).await;
+        let both = login_path("both");
+        let (mut jane, page) = start_login(node, &both).await;
+        let response = submit_code(&mut jane, node, (&page, &both), &phone.next_code()).await;
+        assert!(
+            validate_ticket(node, "both", &response)
+                .await
+                .contains("mfa-gauth")
+        );
+        let (mut jane, page) = start_login(node, &both).await;
+        let callback = duo.allow(&choose_duo(&mut jane, node, &both, &page).await);
+        validate_ticket(node, "both", &jane.get(&node.router, &callback).await).await;
 
-        for more in ["", "&authn_method=mfa-duo"] {
-            let portal = format!("{}{more}", login("portal"));
-            let answer = jane.get(&node.router, &portal).await;
-            assert_eq!(answer.ticket().is_some(), is_general, "{answer:?}");
-            let account = format!("/cas/login?service=castor://account{more}");
+        for extra in ["", "&authn_method=mfa-duo"] {
+            let portal = format!("{}{extra}", login_path("portal"));
+            let response = jane.get(&node.router, &portal).await;
+            assert_eq!(response.ticket().is_some(), duo_suffices, "{response:?}");
+            let account = format!("/cas/login?service=castor://account{extra}");
             let page = jane.get(&node.router, &account).await;
-            assert_refused(&page, ASKS_CODE);
-            assert!(!page.body.contains(OFFERS_DUO));
+            assert_refused(&page, TOTP_PROMPT);
+            assert!(!page.body.contains(DUO_BUTTON));
         }
     }
 }
 
 #[tokio::test]
-async fn duo_can_have_another_id_and_other_names_for_people() {
+async fn provider_id_and_user_attribute_are_configurable() {
     let id = ("factors.duo.id", "mfa-duo-staff");
-    let (cluster, duo) = scene(&[id, ("factors.duo.user_attribute", "mail")]).await;
+    let (cluster, duo) = start_with_duo(&[id, ("factors.duo.user_attribute", "mail")]).await;
     let node = &cluster.nodes[0];
-    let (mut jane, page) = begin(node, &login("staff")).await;
-    assert_eq!(duo.request(&page)["duo_uname"], "casuser@example.edu");
-    let answer = jane.get(&node.router, &duo.allow(&page)).await;
+    let (mut jane, page) = start_login(node, &login_path("staff")).await;
+    assert_eq!(
+        duo.expect_request(&page)["duo_uname"],
+        "casuser@example.edu"
+    );
+    let response = jane.get(&node.router, &duo.allow(&page)).await;
     assert!(
-        validated(node, "staff", &answer)
+        validate_ticket(node, "staff", &response)
             .await
             .contains("mfa-duo-staff")
     );
-    validated(node, "duo", &jane.get(&node.router, &login("duo")).await).await;
-    let (page, _) = with_password(&mut browser(), node, &login("open"), PROFESSOR).await;
+    validate_ticket(
+        node,
+        "duo",
+        &jane.get(&node.router, &login_path("duo")).await,
+    )
+    .await;
+    let (page, _) = submit_password(&mut browser(), node, &login_path("open"), PROFESSOR).await;
     assert_refused(&page, "We do not know your name at Duo");
 }
 
 #[tokio::test]
-async fn programs_are_told_that_only_a_browser_can_use_duo() {
-    let (cluster, _duo) = scene(&[OPEN]).await;
+async fn rest_client_is_refused_if_duo_is_required() {
+    let (cluster, _duo) = start_with_duo(&[FAIL_OPEN]).await;
     let router = &cluster.nodes[0].router;
-    let mut program = Browser::new().with("accept", "text/plain");
+    let mut client = Browser::new().with_header("accept", "text/plain");
     let fields = [("username", CASUSER.0), ("password", CASUSER.1)];
-    let session = program.post(router, "/cas/v1/tickets", &fields).await;
+    let session = client.post(router, "/cas/v1/tickets", &fields).await;
     let path = format!("/cas/v1/tickets/{}", session.body.trim());
     let service = [("service", "https://duo.example.edu/")];
-    let answer = program.post(router, &path, &service).await;
+    let response = client.post(router, &path, &service).await;
     assert!(
-        answer.status == 403 && answer.body.contains("needs Duo"),
-        "{answer:?}"
+        response.status == 403 && response.body.contains("needs Duo"),
+        "{response:?}"
     );
 }
 
 #[tokio::test]
-async fn missing_attributes_let_nobody_past_duo() {
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+async fn missing_attributes_do_not_bypass_duo() {
+    let unresponsive = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let source = format!(
         "name = \"hr\"\nurl = \"postgresql://castor@{}/hr\"\ntls = false\noptional = true\n\
          answer_time = \"100ms\"\nquery = \"SELECT 1 WHERE 'x' = {{user}}\"",
-        silent.local_addr().unwrap()
+        unresponsive.local_addr().unwrap()
     );
-    let duo = Duo::start().await;
-    let options = Options {
-        sources: vec![toml::from_str(&source).unwrap()],
-        ..with(&duo, &[OPEN, ("factors.demanded_of", "unit=it")])
+    let duo = MockDuo::start().await;
+    let options = ClusterOptions {
+        attribute_sources: vec![toml::from_str(&source).unwrap()],
+        ..options_with_duo(&duo, &[FAIL_OPEN, ("factors.demanded_of", "unit=it")])
     };
-    let cluster = start(1, &duo, options).await;
+    let cluster = start_nodes(1, &duo, options).await;
     let node = &cluster.nodes[0];
-    duo.request(&begin(node, &login("portal")).await.1);
+    duo.expect_request(&start_login(node, &login_path("portal")).await.1);
     let fields = [("username", CASUSER.0), ("password", CASUSER.1)];
-    let answer = Browser::new()
+    let response = Browser::new()
         .post(&node.router, "/cas/v1/users", &fields)
         .await;
-    assert_eq!(answer.status, 401);
+    assert_eq!(response.status, 401);
 }
 
 #[tokio::test]
-async fn without_duo_an_application_that_wants_nothing_else_stays_closed() {
-    let cluster = super::started(options(Vec::new())).await;
+async fn duo_only_service_is_denied_if_duo_is_not_configured() {
+    let cluster = super::start_cluster_with(base_options(Vec::new())).await;
     let node = &cluster.nodes[0];
-    assert_refused(&begin(node, &login("open")).await.1, "Duo is not set up");
-    assert!(audited(&cluster, "MFA_FAILED").contains("[factors.duo]"));
-    for path in [login("both"), login("portal") + "&authn_method=mfa-duo"] {
-        let (_, page) = begin(node, &path).await;
+    assert_refused(
+        &start_login(node, &login_path("open")).await.1,
+        "Duo is not set up",
+    );
+    assert!(audit_details(&cluster, "MFA_FAILED").contains("[factors.duo]"));
+    for path in [
+        login_path("both"),
+        login_path("portal") + "&authn_method=mfa-duo",
+    ] {
+        let (_, page) = start_login(node, &path).await;
         assert_refused(&page, "Set up your second factor");
-        assert!(!page.body.contains(OFFERS_DUO));
+        assert!(!page.body.contains(DUO_BUTTON));
     }
     assert_eq!(browser().get(&node.router, "/cas/duo").await.status, 404);
 }

@@ -1,25 +1,28 @@
 //! The role of the help desk: resets, passes and waits, and never with those who may do more.
 
-use castor_api::refusals::Refusals;
+use castor_api::refusals::RefusalList;
 
-use super::day_pass::lend;
-use super::{CASUSER, PROFESSOR, cluster, give_app, record, signed_in, started};
-use crate::util::cluster::Node;
-use crate::util::operators::Who;
-use crate::util::sites::{browser, follow, hidden, open_as};
-use crate::util::{Browser, Options};
+use super::bypass_codes::request_bypass_code;
+use super::{
+    CASUSER, PROFESSOR, enroll_totp, mfa_record, open_account_page, start_cluster,
+    start_cluster_with,
+};
+use crate::util::cluster::TestNode;
+use crate::util::operators::AdminCaller;
+use crate::util::sites::{browser, follow, hidden_field, open_as};
+use crate::util::{Browser, ClusterOptions};
 
 #[tokio::test]
-async fn it_sees_only_what_it_needs() {
-    let cluster = cluster(&[
+async fn help_desk_sees_only_its_own_pages() {
+    let cluster = start_cluster(&[
         ("console.help_desk", "professor"),
         ("console.admins", "casuser"),
     ])
     .await;
     let node = &cluster.nodes[0];
-    give_app(node, "jane", "Phone").await;
-    let (mut helper, routers) = (browser(), [&node.router]);
-    let page = open_as(&mut helper, &routers, "/cas/console", PROFESSOR).await;
+    enroll_totp(node, "jane", "Phone").await;
+    let (mut agent, routers) = (browser(), [&node.router]);
+    let page = open_as(&mut agent, &routers, "/cas/console", PROFESSOR).await;
     assert!(
         page.body.contains("Second factors") && page.body.contains("/cas/console/throttled"),
         "{page:?}"
@@ -31,29 +34,29 @@ async fn it_sees_only_what_it_needs() {
     ] {
         assert!(!page.body.contains(hidden), "{hidden}");
     }
-    for place in ["applications", "sessions", "events", "settings"] {
-        let page = helper
-            .get(&node.router, &format!("/cas/console/{place}"))
+    for path in ["applications", "sessions", "events", "settings"] {
+        let page = agent
+            .get(&node.router, &format!("/cas/console/{path}"))
             .await;
         assert!(
             page.status == 403 && page.body.contains("not for the help desk"),
-            "{place}"
+            "{path}"
         );
     }
-    let page = helper
+    let page = agent
         .get(&node.router, "/cas/console/factors?user=jane")
         .await;
     assert!(!page.body.contains("/factors/token"), "{}", page.body);
-    let place = "/cas/console/factors/pass";
-    let token = hidden(&page, place, "token").to_owned();
+    let path = "/cas/console/factors/pass";
+    let token = hidden_field(&page, path, "token").to_owned();
     let fields = [("token", &*token), ("user", "jane")];
-    let done = helper.post(&node.router, place, &fields).await;
-    assert!(done.body.contains("class=\"secret\""), "{}", done.body);
-    assert_eq!(record(node, "jane").apps.len(), 1, "nothing is removed");
+    let result = agent.post(&node.router, path, &fields).await;
+    assert!(result.body.contains("class=\"secret\""), "{}", result.body);
+    assert_eq!(mfa_record(node, "jane").totp.len(), 1, "nothing is removed");
 }
 
 /// Tries to sign in with a wrong password.
-async fn fail(node: &Node, name: &str) {
+async fn fail_login(node: &TestNode, name: &str) {
     let login = "/cas/login?service=https://portal.example.edu/home";
     let mut browser = Browser::new();
     let execution = browser.get(&node.router, login).await.execution();
@@ -67,86 +70,96 @@ async fn fail(node: &Node, name: &str) {
 }
 
 #[tokio::test]
-async fn it_finds_why_somebody_was_refused_but_nobody_who_may_do_more() {
+async fn help_desk_finds_refusals_except_of_administrators() {
     for admins in ["casuser", "memberOf=staff"] {
         let help_desk = ("console.help_desk", "professor");
-        let cluster = cluster(&[help_desk, ("console.admins", admins)]).await;
+        let cluster = start_cluster(&[help_desk, ("console.admins", admins)]).await;
         let node = &cluster.nodes[0];
         for name in [CASUSER.0, "CasUser", PROFESSOR.0, "porfessor"] {
-            fail(node, name).await;
+            fail_login(node, name).await;
         }
-        cluster.audit(0);
+        cluster.audit_events(0);
         let operators = &node.operators;
-        let ask = async |who, query: &str| {
+        let search = async |caller, query: &str| {
             let path = format!("/admin/v1/refusals?{query}");
-            operators.ask_at(who, "GET", &path, "").await
+            operators.request(caller, "GET", &path, "").await
         };
-        for wide in ["", "user=&reference=%20", "application=portal"] {
-            let (code, text) = ask(Who::HelpDesk, wide).await;
-            assert!(code == 400 && text.contains("--reference"), "{text}");
+        for broad_query in ["", "user=&reference=%20", "application=portal"] {
+            let (status, text) = search(AdminCaller::HelpDesk, broad_query).await;
+            assert!(status == 400 && text.contains("--reference"), "{text}");
         }
-        for (name, seen) in [("professor", 1), ("porfessor", 1), ("CASUSER", 0)] {
-            let (code, text) = ask(Who::HelpDesk, &format!("user={name}")).await;
-            let found: Refusals = serde_json::from_str(&text).unwrap();
-            assert_eq!((code, found.refusals.len()), (200, seen), "{text}");
-            assert!(found.refusals.iter().all(|one| one.address.is_none()));
-            let (_, text) = ask(Who::Socket, &format!("user={name}")).await;
-            let found: Refusals = serde_json::from_str(&text).unwrap();
-            assert!(found.refusals.iter().any(|one| one.address.is_some()));
+        for (name, expected) in [("professor", 1), ("porfessor", 1), ("CASUSER", 0)] {
+            let (status, text) = search(AdminCaller::HelpDesk, &format!("user={name}")).await;
+            let result: RefusalList = serde_json::from_str(&text).unwrap();
+            assert_eq!((status, result.refusals.len()), (200, expected), "{text}");
+            assert!(
+                result
+                    .refusals
+                    .iter()
+                    .all(|refusal| refusal.address.is_none())
+            );
+            let (_, text) = search(AdminCaller::Socket, &format!("user={name}")).await;
+            let result: RefusalList = serde_json::from_str(&text).unwrap();
+            assert!(
+                result
+                    .refusals
+                    .iter()
+                    .any(|refusal| refusal.address.is_some())
+            );
         }
-        let (mut helper, routers) = (browser(), [&node.router]);
-        let page = open_as(&mut helper, &routers, "/cas/console/refusals", PROFESSOR).await;
+        let (mut agent, routers) = (browser(), [&node.router]);
+        let page = open_as(&mut agent, &routers, "/cas/console/refusals", PROFESSOR).await;
         assert!(
             page.body.contains("Type a user name") && !page.body.contains("porfessor"),
             "{}",
             page.body
         );
-        for (name, seen) in [("professor", true), ("casuser", false)] {
+        for (name, expected) in [("professor", true), ("casuser", false)] {
             let path = format!("/cas/console/refusals?user={name}");
-            let page = helper.get(&node.router, &path).await;
-            let says = page.body.contains("The password was wrong");
-            assert_eq!(says, seen, "{}", page.body);
+            let page = agent.get(&node.router, &path).await;
+            let is_shown = page.body.contains("The password was wrong");
+            assert_eq!(is_shown, expected, "{}", page.body);
         }
     }
 }
 
 #[tokio::test]
-async fn it_cannot_take_over_an_administrator() {
-    for (admins, language, says) in [
+async fn help_desk_cannot_reset_administrator() {
+    for (admins, language, message) in [
         ("casuser", "en", "an administrator has to do this"),
         ("memberOf=staff", "de", "Das muss ein Administrator tun"),
     ] {
-        let cluster = cluster(&[
+        let cluster = start_cluster(&[
             ("console.help_desk", "professor"),
             ("console.admins", admins),
         ])
         .await;
         let node = &cluster.nodes[0];
-        give_app(node, "casuser", "Phone").await;
-        let mut helper = browser().with("accept-language", language);
+        enroll_totp(node, "casuser", "Phone").await;
+        let mut agent = browser().with_header("accept-language", language);
         let routers = [&node.router];
         let path = "/cas/console/factors?user=CasUser&reset=true";
-        let page = open_as(&mut helper, &routers, path, PROFESSOR).await;
-        let place = "/cas/console/factors/reset";
-        let token = hidden(&page, place, "token").to_owned();
+        let page = open_as(&mut agent, &routers, path, PROFESSOR).await;
+        let action = "/cas/console/factors/reset";
+        let token = hidden_field(&page, action, "token").to_owned();
         let fields = [("token", &*token), ("user", "CASUSER")];
-        let answer = helper.post(&node.router, place, &fields).await;
-        let answer = follow(&mut helper, &routers, answer).await;
+        let response = agent.post(&node.router, action, &fields).await;
+        let response = follow(&mut agent, &routers, response).await;
         assert!(
-            answer.body.contains(says) && answer.body.contains("done finding"),
+            response.body.contains(message) && response.body.contains("done finding"),
             "{}",
-            answer.body
+            response.body
         );
-        assert_eq!(record(node, "casuser").apps.len(), 1, "{admins}");
+        assert_eq!(mfa_record(node, "casuser").totp.len(), 1, "{admins}");
     }
 }
 
 #[tokio::test]
-async fn its_socket_serves_the_same_and_nothing_else() {
-    let cluster = cluster(&[("console.admins", CASUSER.0)]).await;
+async fn help_desk_socket_serves_only_help_desk_routes() {
+    let cluster = start_cluster(&[("console.admins", CASUSER.0)]).await;
     let node = &cluster.nodes[0];
-    for person in ["casuser", "jane"] {
-        give_app(node, person, "Phone").await;
+    for user in ["casuser", "jane"] {
+        enroll_totp(node, user, "Phone").await;
     }
     let operators = &node.operators;
     for path in [
@@ -155,8 +168,10 @@ async fn its_socket_serves_the_same_and_nothing_else() {
         "/admin/v1/factors/tokens",
         "/cas/actuator/ssoSessions",
     ] {
-        let (code, _) = operators.ask_at(Who::HelpDesk, "GET", path, "").await;
-        assert_eq!(code, 404, "{path}");
+        let (status, _) = operators
+            .request(AdminCaller::HelpDesk, "GET", path, "")
+            .await;
+        assert_eq!(status, 404, "{path}");
     }
     for path in [
         "/admin/v1/status",
@@ -164,51 +179,69 @@ async fn its_socket_serves_the_same_and_nothing_else() {
         "/admin/v1/throttles",
         "/admin/v1/refusals?user=jane",
     ] {
-        let (code, text) = operators.ask_at(Who::HelpDesk, "GET", path, "").await;
-        assert_eq!(code, 200, "{path}: {text}");
+        let (status, text) = operators
+            .request(AdminCaller::HelpDesk, "GET", path, "")
+            .await;
+        assert_eq!(status, 200, "{path}: {text}");
     }
-    assert_eq!(lend(node, Who::HelpDesk, "user=jane").await.0, 200);
-    let (code, answer) = lend(node, Who::HelpDesk, "user=CASUSER").await;
+    assert_eq!(
+        request_bypass_code(node, AdminCaller::HelpDesk, "user=jane")
+            .await
+            .0,
+        200
+    );
+    let (status, response) = request_bypass_code(node, AdminCaller::HelpDesk, "user=CASUSER").await;
     assert!(
-        code == 400 && answer["error"].as_str().unwrap().contains("administrator"),
-        "{answer}"
+        status == 400
+            && response["error"]
+                .as_str()
+                .unwrap()
+                .contains("administrator"),
+        "{response}"
     );
     let reset = "/admin/v1/factors/reset";
-    let (code, _) = operators
-        .ask_at(Who::HelpDesk, "POST", reset, "user=casuser")
+    let (status, _) = operators
+        .request(AdminCaller::HelpDesk, "POST", reset, "user=casuser")
         .await;
-    assert_eq!((code, record(node, "casuser").apps.len()), (400, 1));
-    assert_eq!(lend(node, Who::Socket, "user=casuser").await.0, 200);
-    let (code, _) = lend(node, Who::HelpDesk, "user=casuser&end=true").await;
-    assert_eq!(code, 400, "the pass of an administrator");
+    assert_eq!((status, mfa_record(node, "casuser").totp.len()), (400, 1));
+    assert_eq!(
+        request_bypass_code(node, AdminCaller::Socket, "user=casuser")
+            .await
+            .0,
+        200
+    );
+    let (status, _) =
+        request_bypass_code(node, AdminCaller::HelpDesk, "user=casuser&end=true").await;
+    assert_eq!(status, 400, "the pass of an administrator");
 }
 
 #[tokio::test]
-async fn while_attributes_may_be_missing_anybody_may_be_an_administrator() {
+async fn user_with_missing_attributes_is_treated_as_administrator() {
     // It takes connections and says nothing.
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let unresponsive = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let source = format!(
         "name = \"hr\"\nurl = \"postgresql://castor@{}/hr\"\ntls = false\noptional = true\n\
          answer_time = \"100ms\"\nquery = \"SELECT 1 WHERE 'x' = {{user}}\"",
-        silent.local_addr().unwrap()
+        unresponsive.local_addr().unwrap()
     );
-    let cluster = started(Options {
-        set: vec![("console.admins", "unit=it")],
-        sources: vec![toml::from_str(&source).unwrap()],
+    let cluster = start_cluster_with(ClusterOptions {
+        settings: vec![("console.admins", "unit=it")],
+        attribute_sources: vec![toml::from_str(&source).unwrap()],
         documents: true,
-        ..Options::default()
+        ..ClusterOptions::default()
     })
     .await;
     let node = &cluster.nodes[0];
-    signed_in(node, PROFESSOR, None).await;
-    give_app(node, PROFESSOR.0, "Phone").await;
-    let (code, answer) = lend(node, Who::HelpDesk, "user=professor").await;
+    open_account_page(node, PROFESSOR, None).await;
+    enroll_totp(node, PROFESSOR.0, "Phone").await;
+    let (status, response) =
+        request_bypass_code(node, AdminCaller::HelpDesk, "user=professor").await;
     assert!(
-        code == 400
-            && answer["error"]
+        status == 400
+            && response["error"]
                 .as_str()
                 .unwrap()
                 .contains("cannot find out"),
-        "{answer}"
+        "{response}"
     );
 }

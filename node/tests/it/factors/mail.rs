@@ -3,80 +3,80 @@
 use std::time::Duration;
 
 use castor_config::types::HostPort;
-use castor_config::{MailSecurity, MailServer as Settings};
+use castor_config::{MailSecurity, MailServer as MailServerConfig};
 use prometheus::TextEncoder;
 use serde_json::Value;
 use tokio::net::TcpListener;
 
-use super::guessing::{WRONG, end_pause};
-use super::resets::reset;
+use super::brute_force::{WRONG_CODE, clear_throttle};
+use super::resets::reset_mfa;
 use super::{
-    ACCOUNT, CASUSER, PUBLIC_URL, Phone, cluster, give_app, record, send, signed_in, with_code,
-    with_password,
+    ACCOUNT, CASUSER, PUBLIC_URL, TotpDevice, enroll_totp, mfa_record, open_account_page,
+    start_cluster, submit_account_form, submit_code, submit_password,
 };
-use crate::util::Cluster;
-use crate::util::cluster::{Node, until};
-use crate::util::mail_server::{self, MailServer};
-use crate::util::operators::Who;
-use crate::util::scene::between;
+use crate::util::TestCluster;
+use crate::util::cas_fixture::between;
+use crate::util::cluster::{TestNode, wait_until};
+use crate::util::mail_server::{self, MockSmtpServer};
+use crate::util::operators::AdminCaller;
 use crate::util::sites::browser;
 
 const FROM: (&str, &str) = ("mail.from", "Example University <noreply@example.edu>");
 
 /// A cluster that sends its mail to this port.
-async fn cluster_with(port: u16) -> Cluster {
-    let place = format!("smtp://127.0.0.1:{port}");
-    cluster(&[
+async fn start_with_smtp(port: u16) -> TestCluster {
+    let url = format!("smtp://127.0.0.1:{port}");
+    start_cluster(&[
         PUBLIC_URL,
         FROM,
-        ("mail.server", place.leak()),
+        ("mail.server", url.leak()),
         ("web.help.factor", "mailto:help@example.edu"),
     ])
     .await
 }
 
-fn subject(letter: &str) -> &str {
-    between(letter, "Subject: ", "\r\n").unwrap()
+fn subject(mail: &str) -> &str {
+    between(mail, "Subject: ", "\r\n").unwrap()
 }
 
 /// Gives somebody an app at their own page, with a form that is sent twice.
-async fn add_app(node: &Node) -> Phone {
-    let (mut jane, page) = signed_in(node, CASUSER, None).await;
-    let setup = send(&mut jane, node, (&page, "/app"), &[]).await;
-    let mut phone = Phone::new(between(&setup.body, "<code class=\"secret\">", "<").unwrap());
+async fn enroll_via_account_page(node: &TestNode) -> TotpDevice {
+    let (mut jane, page) = open_account_page(node, CASUSER, None).await;
+    let setup = submit_account_form(&mut jane, node, (&page, "/app"), &[]).await;
+    let mut phone = TotpDevice::new(between(&setup.body, "<code class=\"secret\">", "<").unwrap());
     let sealed = between(&setup.body, "name=\"sealed\" value=\"", "\"").unwrap();
-    let code = phone.code();
+    let code = phone.next_code();
     let name = "Call +1 555 0100 now";
     let fields = [("sealed", sealed), ("name", name), ("code", &*code)];
     for _ in 0..2 {
-        let page = send(&mut jane, node, (&setup, "/app-confirm"), &fields).await;
+        let page = submit_account_form(&mut jane, node, (&setup, "/app-confirm"), &fields).await;
         assert!(page.body.contains("is registered"), "{}", page.body);
     }
     phone
 }
 
 #[tokio::test]
-async fn each_event_makes_one_mail_without_secrets() {
-    let server = MailServer::start(MailSecurity::Plain, &[]).await;
-    let cluster = cluster_with(server.port).await;
+async fn each_event_sends_one_mail_without_secrets() {
+    let server = MockSmtpServer::start(MailSecurity::Plain, &[]).await;
+    let cluster = start_with_smtp(server.port).await;
     let node = &cluster.nodes[0];
-    let mut phone = add_app(node).await;
-    server.letters(1).await;
-    let (mut jane, page) = signed_in(node, CASUSER, Some(&mut phone)).await;
-    let shown = send(&mut jane, node, (&page, "/codes"), &[]).await;
-    let code = between(&shown.body, "<li><code>", "<").unwrap();
-    server.letters(2).await;
-    let mut lost = browser();
-    let (asked, login) = with_password(&mut lost, node, ACCOUNT, CASUSER).await;
-    with_code(&mut lost, node, (&asked, &login), code).await;
-    server.letters(3).await;
-    let id = record(node, "casuser").apps[0].id.clone();
-    send(&mut jane, node, (&page, "/remove"), &[("factor", &id)]).await;
-    server.letters(4).await;
-    let answer = reset(node, Who::Socket, "casuser").await;
+    let mut phone = enroll_via_account_page(node).await;
+    server.wait_for_mails(1).await;
+    let (mut jane, page) = open_account_page(node, CASUSER, Some(&mut phone)).await;
+    let codes_page = submit_account_form(&mut jane, node, (&page, "/codes"), &[]).await;
+    let code = between(&codes_page.body, "<li><code>", "<").unwrap();
+    server.wait_for_mails(2).await;
+    let mut other_browser = browser();
+    let (prompt, login) = submit_password(&mut other_browser, node, ACCOUNT, CASUSER).await;
+    submit_code(&mut other_browser, node, (&prompt, &login), code).await;
+    server.wait_for_mails(3).await;
+    let id = mfa_record(node, "casuser").totp[0].id.clone();
+    submit_account_form(&mut jane, node, (&page, "/remove"), &[("factor", &id)]).await;
+    server.wait_for_mails(4).await;
+    let response = reset_mfa(node, AdminCaller::Socket, "casuser").await;
 
-    let letters = server.letters(5).await;
-    let subjects: Vec<&str> = letters.iter().map(|letter| subject(letter)).collect();
+    let mails = server.wait_for_mails(5).await;
+    let subjects: Vec<&str> = mails.iter().map(|mail| subject(mail)).collect();
     assert_eq!(
         subjects,
         [
@@ -87,8 +87,8 @@ async fn each_event_makes_one_mail_without_secrets() {
             "The help desk has issued a bypass code for your account",
         ]
     );
-    assert!(letters[2].contains("Codes left: 9."), "{}", letters[2]);
-    for letter in &letters {
+    assert!(mails[2].contains("Codes left: 9."), "{}", mails[2]);
+    for mail in &mails {
         for part in [
             "From: \"Example University\" <noreply@example.edu>\r\n",
             "To: casuser@example.edu\r\n",
@@ -97,45 +97,45 @@ async fn each_event_makes_one_mail_without_secrets() {
             "Help: help@example.edu\r\n",
             "https://sso.example.edu/cas/account\r\n",
         ] {
-            assert!(letter.contains(part), "{part}{letter}");
+            assert!(mail.contains(part), "{part}{mail}");
         }
-        for secret in ["555 0100", code, answer["pass"].as_str().unwrap()] {
-            assert!(!letter.contains(secret), "{letter}");
+        for secret in ["555 0100", code, response["pass"].as_str().unwrap()] {
+            assert!(!mail.contains(secret), "{mail}");
         }
     }
-    reset(node, Who::Socket, "casuser").await;
-    server.letters(6).await;
+    reset_mfa(node, AdminCaller::Socket, "casuser").await;
+    server.wait_for_mails(6).await;
 }
 
 #[tokio::test]
-async fn somebody_who_guesses_codes_is_told_of_once_in_an_hour() {
-    let server = MailServer::start(MailSecurity::Plain, &[]).await;
-    let cluster = cluster_with(server.port).await;
+async fn brute_force_warning_is_sent_once_per_hour() {
+    let server = MockSmtpServer::start(MailSecurity::Plain, &[]).await;
+    let cluster = start_with_smtp(server.port).await;
     let node = &cluster.nodes[0];
-    give_app(node, "casuser", "Phone").await;
+    enroll_totp(node, "casuser", "Phone").await;
     for number in 1..=10 {
         // Each at a sign-in of its own, so that no page counts them.
-        let mut thief = browser();
-        let (asked, login) = with_password(&mut thief, node, ACCOUNT, CASUSER).await;
-        let again = with_code(&mut thief, node, (&asked, &login), WRONG).await;
-        assert_eq!(again.status, 401, "{number}");
-        end_pause(node).await;
+        let mut attacker = browser();
+        let (prompt, login) = submit_password(&mut attacker, node, ACCOUNT, CASUSER).await;
+        let result = submit_code(&mut attacker, node, (&prompt, &login), WRONG_CODE).await;
+        assert_eq!(result.status, 401, "{number}");
+        clear_throttle(node).await;
         if number == 5 {
-            server.letters(1).await;
+            server.wait_for_mails(1).await;
         }
     }
-    reset(node, Who::Socket, "casuser").await;
-    let letters = server.letters(2).await;
-    assert_eq!(subject(&letters[0]), "Somebody may know your password");
+    reset_mfa(node, AdminCaller::Socket, "casuser").await;
+    let mails = server.wait_for_mails(2).await;
+    assert_eq!(subject(&mails[0]), "Somebody may know your password");
     let removed = "The help desk has removed your second factor";
-    assert_eq!(subject(&letters[1]), removed);
-    assert_eq!(letters.len(), 2, "{letters:?}");
+    assert_eq!(subject(&mails[1]), removed);
+    assert_eq!(mails.len(), 2, "{mails:?}");
 }
 
 /// The audit events about mail, and their texts.
-fn mail_events(cluster: &Cluster) -> Vec<(String, String)> {
+fn mail_events(cluster: &TestCluster) -> Vec<(String, String)> {
     let text = |event: &Value, key: &str| event[key].as_str().unwrap().to_owned();
-    let events = cluster.audit(0).into_iter();
+    let events = cluster.audit_events(0).into_iter();
     let events = events.map(|event| (text(&event, "action"), text(&event, "what")));
     events
         .filter(|(action, _)| action.starts_with("MFA_MAIL"))
@@ -143,8 +143,8 @@ fn mail_events(cluster: &Cluster) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn a_mail_is_tried_again_and_the_record_says_who_was_not_told() {
-    let refusals = [
+async fn delivery_is_retried_and_failures_are_audited() {
+    let replies = [
         "451 later",
         "550 relaying denied",
         "MAIL 550 nobody here",
@@ -152,10 +152,10 @@ async fn a_mail_is_tried_again_and_the_record_says_who_was_not_told() {
         "550 5.1.1 nobody here",
         "550 no such user",
     ];
-    let server = MailServer::start(MailSecurity::Plain, &refusals).await;
-    let cluster = cluster_with(server.port).await;
+    let server = MockSmtpServer::start(MailSecurity::Plain, &replies).await;
+    let cluster = start_with_smtp(server.port).await;
     let node = &cluster.nodes[0];
-    for (count, person, action, says) in [
+    for (count, user, action, message) in [
         (1, "", "MFA_MAIL_SENT", "app_added: casuser@example.edu"),
         (
             2,
@@ -166,18 +166,18 @@ async fn a_mail_is_tried_again_and_the_record_says_who_was_not_told() {
         (3, "casuser", "MFA_MAIL_FAILED", "nobody here"),
         (4, "casuser", "MFA_MAIL_FAILED", "no such user"),
     ] {
-        match person {
-            "" => drop(add_app(node).await),
-            person => drop(reset(node, Who::Socket, person).await),
+        match user {
+            "" => drop(enroll_via_account_page(node).await),
+            user => drop(reset_mfa(node, AdminCaller::Socket, user).await),
         }
-        until("the record has it", || mail_events(&cluster).len() == count).await;
-        let (recorded, what) = mail_events(&cluster).remove(count - 1);
+        wait_until("the record has it", || mail_events(&cluster).len() == count).await;
+        let (recorded, detail) = mail_events(&cluster).remove(count - 1);
         assert!(
-            recorded == action && what.contains(says),
-            "{recorded}: {what}"
+            recorded == action && detail.contains(message),
+            "{recorded}: {detail}"
         );
     }
-    assert_eq!(server.letters(1).await.len(), 1);
+    assert_eq!(server.wait_for_mails(1).await.len(), 1);
     let refused = "castor_mail_notices_total{outcome=\"refused\"} 2\n";
     let metrics = TextEncoder::new().encode_to_string(&node.metrics.gather());
     let metrics = metrics.unwrap();
@@ -185,75 +185,80 @@ async fn a_mail_is_tried_again_and_the_record_says_who_was_not_told() {
 }
 
 #[tokio::test]
-async fn one_person_cannot_take_the_places_of_all_mails() {
+async fn pending_mails_are_limited_per_user() {
     // It never answers, so the mails wait.
     let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let cluster = cluster_with(server.local_addr().unwrap().port()).await;
+    let cluster = start_with_smtp(server.local_addr().unwrap().port()).await;
     let node = &cluster.nodes[0];
-    let mut phone = give_app(node, "casuser", "Phone").await;
-    let (mut jane, page) = signed_in(node, CASUSER, Some(&mut phone)).await;
+    let mut phone = enroll_totp(node, "casuser", "Phone").await;
+    let (mut jane, page) = open_account_page(node, CASUSER, Some(&mut phone)).await;
     for _ in 0..6 {
-        send(&mut jane, node, (&page, "/codes"), &[]).await;
+        submit_account_form(&mut jane, node, (&page, "/codes"), &[]).await;
     }
-    until("a mail is left out", || !mail_events(&cluster).is_empty()).await;
-    let (action, what) = mail_events(&cluster).remove(0);
+    wait_until("a mail is left out", || !mail_events(&cluster).is_empty()).await;
+    let (action, detail) = mail_events(&cluster).remove(0);
     assert_eq!(action, "MFA_MAIL_FAILED");
-    assert!(what.starts_with("codes: 5 other mails"), "{what}");
+    assert!(detail.starts_with("codes: 5 other mails"), "{detail}");
 }
 
 /// The answer to `castor mail test`.
-async fn try_out(node: &Node) -> (u16, String) {
+async fn send_test_mail(node: &TestNode) -> (u16, String) {
     let operators = &node.operators;
     let (path, form) = ("/admin/v1/mail/test", "address=jane%40example.edu");
-    operators.ask_at(Who::Socket, "POST", path, form).await
+    operators
+        .request(AdminCaller::Socket, "POST", path, form)
+        .await
 }
 
 #[tokio::test]
-async fn tls_and_a_password_protect_the_way_to_the_server() {
-    let cluster = cluster(&[FROM, ("mail.timeout", "5s")]).await;
+async fn smtp_uses_tls_and_authentication() {
+    let cluster = start_cluster(&[FROM, ("mail.timeout", "5s")]).await;
     let node = &cluster.nodes[0];
-    let (code, says) = try_out(node).await;
-    assert!(code == 502 && says.contains("set mail.server"), "{says}");
+    let (code, message) = send_test_mail(node).await;
+    assert!(
+        code == 502 && message.contains("set mail.server"),
+        "{message}"
+    );
     let password = tempfile::NamedTempFile::new().unwrap();
     for security in [MailSecurity::Tls, MailSecurity::StartTls] {
-        let server = MailServer::start(security, &[]).await;
+        let server = MockSmtpServer::start(security, &[]).await;
         let mut config = castor_config::Config::clone(&node.sso.config.load());
-        let place = HostPort {
+        let address = HostPort {
             host: "localhost".to_owned(),
             port: server.port,
         };
-        config.mail.server = Some(Settings { place, security });
-        config.mail.user = Some(mail_server::ACCOUNT.0.to_owned());
+        config.mail.server = Some(MailServerConfig { address, security });
+        config.mail.user = Some(mail_server::CREDENTIALS.0.to_owned());
         config.mail.password_file = Some(password.path().to_owned());
-        for (authority, secret, expected) in [
+        for (ca_file, secret, expected) in [
             (None, "secret\n", "certificate"),
-            (Some(server.authority().to_owned()), "guess\n", "535"),
+            (Some(server.ca_file().to_owned()), "guess\n", "535"),
             (
-                Some(server.authority().to_owned()),
+                Some(server.ca_file().to_owned()),
                 "secret\n",
                 "\"sent\":true",
             ),
         ] {
             std::fs::write(password.path(), secret).unwrap();
-            config.mail.ca_file = authority;
+            config.mail.ca_file = ca_file;
             node.sso.config.store(config.clone());
-            let (code, says) = try_out(node).await;
-            assert!(says.contains(expected), "{security:?}: {code} {says}");
+            let (code, message) = send_test_mail(node).await;
+            assert!(message.contains(expected), "{security:?}: {code} {message}");
         }
-        let letters = server.letters(1).await;
-        assert!(letters.len() == 1 && letters[0].contains("To: jane@example.edu"));
+        let mails = server.wait_for_mails(1).await;
+        assert!(mails.len() == 1 && mails[0].contains("To: jane@example.edu"));
     }
 }
 
 #[tokio::test]
-async fn a_node_that_stops_waits_until_the_record_says_who_was_told() {
-    let refusals = ["451 later"; 20];
-    let server = MailServer::start(MailSecurity::Plain, &refusals).await;
-    let cluster = cluster_with(server.port).await;
+async fn shutdown_waits_until_delivery_is_audited() {
+    let replies = ["451 later"; 20];
+    let server = MockSmtpServer::start(MailSecurity::Plain, &replies).await;
+    let cluster = start_with_smtp(server.port).await;
     let node = &cluster.nodes[0];
-    reset(node, Who::Socket, "casuser").await;
+    reset_mfa(node, AdminCaller::Socket, "casuser").await;
     let factors = node.sso.factors.as_ref().unwrap();
-    factors.finish(Duration::from_secs(3)).await;
+    factors.drain_mail(Duration::from_secs(3)).await;
     let events = mail_events(&cluster);
     assert!(
         events.len() == 1 && events[0].0 == "MFA_MAIL_FAILED",
@@ -262,25 +267,28 @@ async fn a_node_that_stops_waits_until_the_record_says_who_was_told() {
 }
 
 #[tokio::test]
-async fn a_mail_that_the_server_may_have_taken_comes_twice_at_most() {
-    let server = MailServer::start(MailSecurity::Plain, &["LETTER"; 5]).await;
-    let cluster = cluster_with(server.port).await;
-    reset(&cluster.nodes[0], Who::Socket, "casuser").await;
-    until("the record has it", || !mail_events(&cluster).is_empty()).await;
-    let (action, what) = mail_events(&cluster).remove(0);
+async fn unacknowledged_mail_is_sent_at_most_twice() {
+    let server = MockSmtpServer::start(MailSecurity::Plain, &["LETTER"; 5]).await;
+    let cluster = start_with_smtp(server.port).await;
+    reset_mfa(&cluster.nodes[0], AdminCaller::Socket, "casuser").await;
+    wait_until("the record has it", || !mail_events(&cluster).is_empty()).await;
+    let (action, detail) = mail_events(&cluster).remove(0);
     assert_eq!(action, "MFA_MAIL_FAILED");
-    assert!(what.contains("it may have accepted the mail"), "{what}");
-    assert_eq!(server.letters(2).await.len(), 2);
+    assert!(detail.contains("it may have accepted the mail"), "{detail}");
+    assert_eq!(server.wait_for_mails(2).await.len(), 2);
 }
 
 #[tokio::test]
-async fn a_node_introduces_itself_with_a_full_name_to_a_server_that_takes_its_time() {
-    let server = MailServer::start(MailSecurity::Plain, &["LETTER slowly"]).await;
-    let place: &str = format!("smtp://127.0.0.1:{}", server.port).leak();
-    let own = ("mail.own_name", "sso1.example.edu");
-    let settings = [FROM, own, ("mail.server", place), ("mail.timeout", "1s")];
-    let cluster = cluster(&settings).await;
-    let (code, says) = try_out(&cluster.nodes[0]).await;
-    assert!(code == 200 && says.contains("\"sent\":true"), "{says}");
+async fn greeting_uses_configured_name_and_slow_server_is_tolerated() {
+    let server = MockSmtpServer::start(MailSecurity::Plain, &["LETTER slowly"]).await;
+    let url: &str = format!("smtp://127.0.0.1:{}", server.port).leak();
+    let hostname = ("mail.own_name", "sso1.example.edu");
+    let settings = [FROM, hostname, ("mail.server", url), ("mail.timeout", "1s")];
+    let cluster = start_cluster(&settings).await;
+    let (code, message) = send_test_mail(&cluster.nodes[0]).await;
+    assert!(
+        code == 200 && message.contains("\"sent\":true"),
+        "{message}"
+    );
     assert_eq!(server.greetings(), ["sso1.example.edu"]);
 }

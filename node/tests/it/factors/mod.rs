@@ -2,31 +2,31 @@
 
 mod account;
 mod attempts;
+mod brute_force;
+mod bypass_codes;
 mod changes;
-mod day_pass;
 mod duo;
-mod guessing;
+mod enforcement;
+mod hardware_tokens;
 mod help_desk;
 mod import;
 pub(crate) mod keys;
 mod mail;
-mod owners;
+mod ownership;
 pub(crate) mod passkeys;
 mod records;
-mod refused;
+mod refusals;
 mod resets;
 mod theme;
-mod tokens;
-mod ways;
 mod without_quorum;
 
-use castor_factors::totp::{STEP_SECONDS, Secret};
-use castor_sso::factors::Record;
+use castor_factors::totp::{STEP_SECONDS, TotpSecret};
+use castor_sso::factors::MfaRecord;
 use castor_user::UserName;
 
-use crate::util::cluster::Node;
-use crate::util::sites::{browser, follow, hidden};
-use crate::util::{Answer, Browser, Cluster, Options};
+use crate::util::cluster::TestNode;
+use crate::util::sites::{browser, follow, hidden_field};
+use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 
 pub(crate) const CASUSER: (&str, &str) = ("casuser", "Mellon");
 const PROFESSOR: (&str, &str) = ("professor", "Chair");
@@ -34,73 +34,79 @@ const ACCOUNT: &str = "/cas/account";
 /// Without it there are no security keys.
 const PUBLIC_URL: (&str, &str) = ("http.public_url", "https://sso.example.edu/cas");
 
-async fn cluster(set: &[(&'static str, &'static str)]) -> Cluster {
-    let options = Options {
-        set: set.to_vec(),
+async fn start_cluster(set: &[(&'static str, &'static str)]) -> TestCluster {
+    let options = ClusterOptions {
+        settings: set.to_vec(),
         documents: true,
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    started(options).await
+    start_cluster_with(options).await
 }
 
 /// A cluster that knows all records.
-async fn started(options: Options) -> Cluster {
-    let cluster = Cluster::start(1, options).await;
+async fn start_cluster_with(options: ClusterOptions) -> TestCluster {
+    let cluster = TestCluster::start(1, options).await;
     let documents = cluster.nodes[0].documents.as_ref().unwrap();
-    documents.caught_up().await;
+    documents.wait_until_caught_up().await;
     cluster
 }
 
 /// An app that shows codes. Each code is good once, and two in a row are good at any time.
-pub(crate) struct Phone {
-    secret: Secret,
-    last: u64,
+pub(crate) struct TotpDevice {
+    secret: TotpSecret,
+    last_step: u64,
 }
 
-impl Phone {
+impl TotpDevice {
     fn new(base32: &str) -> Self {
-        let secret = Secret::read(base32).unwrap();
-        Self { secret, last: 0 }
+        let secret = TotpSecret::from_base32(base32).unwrap();
+        Self {
+            secret,
+            last_step: 0,
+        }
     }
 
-    pub(crate) fn code(&mut self) -> String {
+    pub(crate) fn next_code(&mut self) -> String {
         let now = castor_util::clock::Clock::system().wall_ms() / 1000;
-        self.last = (now / STEP_SECONDS).max(self.last + 1);
-        self.secret.code(self.last).to_string()
+        self.last_step = (now / STEP_SECONDS).max(self.last_step + 1);
+        self.secret.code(self.last_step).to_string()
     }
 }
 
 /// Registers an app for somebody.
-pub(crate) async fn give_app(node: &Node, person: &str, name: &str) -> Phone {
+pub(crate) async fn enroll_totp(node: &TestNode, user: &str, name: &str) -> TotpDevice {
     let factors = node.sso.factors.as_ref().unwrap();
-    let secret = Secret::new(&node.sso.rng.bytes());
-    let app = factors.new_app(name, 0, &secret);
-    let add = |record: &mut Record| record.add_app(app.clone()).is_ok();
+    let secret = TotpSecret::new(&node.sso.rng.bytes());
+    let authenticator = factors.new_totp(name, 0, &secret);
+    let add = |record: &mut MfaRecord| record.add_totp(authenticator.clone()).is_ok();
     assert!(
         factors
-            .change(&UserName::from_stored(person), person, add)
+            .update(&UserName::from_stored(user), user, add)
             .await
             .unwrap()
     );
-    Phone { secret, last: 0 }
+    TotpDevice {
+        secret,
+        last_step: 0,
+    }
 }
 
-fn record(node: &Node, person: &str) -> Record {
+fn mfa_record(node: &TestNode, user: &str) -> MfaRecord {
     node.sso
         .factors
         .as_ref()
         .unwrap()
-        .of(&UserName::from_stored(person))
+        .load_record(&UserName::from_stored(user))
         .unwrap()
 }
 
 /// Sends a form of the login page.
-pub(crate) async fn answer_login(
+pub(crate) async fn submit_login_form(
     browser: &mut Browser,
-    node: &Node,
-    (login, page): (&str, &Answer),
+    node: &TestNode,
+    (login, page): (&str, &TestResponse),
     fields: &[(&str, &str)],
-) -> Answer {
+) -> TestResponse {
     let execution = page.execution();
     let mut all = vec![("execution", &*execution)];
     all.extend(fields);
@@ -109,12 +115,12 @@ pub(crate) async fn answer_login(
 
 /// Opens a page as somebody who types the password on the way. The answer is what follows the password, and the address of the
 /// form.
-pub(crate) async fn with_password(
+pub(crate) async fn submit_password(
     browser: &mut Browser,
-    node: &Node,
+    node: &TestNode,
     path: &str,
     (name, password): (&str, &str),
-) -> (Answer, String) {
+) -> (TestResponse, String) {
     let first = browser.get(&node.router, path).await;
     let login = match first.header("location") {
         "" => path.to_owned(),
@@ -126,38 +132,38 @@ pub(crate) async fn with_password(
         ("password", password),
         ("_eventId", "submit"),
     ];
-    let answer = answer_login(browser, node, (&login, &form), &fields).await;
-    (answer, login)
+    let response = submit_login_form(browser, node, (&login, &form), &fields).await;
+    (response, login)
 }
 
 /// Types a code into the page that asks for one.
-pub(crate) async fn with_code(
+pub(crate) async fn submit_code(
     browser: &mut Browser,
-    node: &Node,
-    (page, login): (&Answer, &str),
+    node: &TestNode,
+    (page, login): (&TestResponse, &str),
     code: &str,
-) -> Answer {
-    let attempt = hidden(page, "<form", "attempt").to_owned();
+) -> TestResponse {
+    let attempt = hidden_field(page, "<form", "attempt").to_owned();
     let fields = [
         ("attempt", &*attempt),
         ("code", code),
         ("_eventId", "factor"),
     ];
-    answer_login(browser, node, (login, page), &fields).await
+    submit_login_form(browser, node, (login, page), &fields).await
 }
 
 /// Somebody who has opened their own page, with the second factor if there is one.
-async fn signed_in(
-    node: &Node,
-    person: (&str, &str),
-    phone: Option<&mut Phone>,
-) -> (Browser, Answer) {
+async fn open_account_page(
+    node: &TestNode,
+    user: (&str, &str),
+    phone: Option<&mut TotpDevice>,
+) -> (Browser, TestResponse) {
     let mut browser = browser();
-    let (mut answer, login) = with_password(&mut browser, node, ACCOUNT, person).await;
+    let (mut response, login) = submit_password(&mut browser, node, ACCOUNT, user).await;
     if let Some(phone) = phone {
-        answer = with_code(&mut browser, node, (&answer, &login), &phone.code()).await;
+        response = submit_code(&mut browser, node, (&response, &login), &phone.next_code()).await;
     }
-    let page = follow(&mut browser, &[&node.router], answer).await;
+    let page = follow(&mut browser, &[&node.router], response).await;
     assert!(
         page.status == 200 && page.body.contains("Authenticator apps"),
         "{page:?}"
@@ -166,16 +172,16 @@ async fn signed_in(
 }
 
 /// Sends the form of a page to this place below `/account`, with further fields.
-async fn send(
+async fn submit_account_form(
     browser: &mut Browser,
-    node: &Node,
-    (page, place): (&Answer, &str),
+    node: &TestNode,
+    (page, action): (&TestResponse, &str),
     fields: &[(&str, &str)],
-) -> Answer {
-    let path = format!("{ACCOUNT}{place}");
-    let token = hidden(page, &format!("action=\"{path}\""), "token").to_owned();
+) -> TestResponse {
+    let path = format!("{ACCOUNT}{action}");
+    let token = hidden_field(page, &format!("action=\"{path}\""), "token").to_owned();
     let mut all = vec![("token", &*token)];
     all.extend(fields);
-    let answer = browser.post(&node.router, &path, &all).await;
-    follow(browser, &[&node.router], answer).await
+    let response = browser.post(&node.router, &path, &all).await;
+    follow(browser, &[&node.router], response).await
 }

@@ -1,123 +1,133 @@
 //! The help desk: who has lost a factor gets a way back, and nobody else does.
 
-use castor_sso::factors::Record;
-use castor_sso::factors::record::PASS_MS;
+use castor_sso::factors::MfaRecord;
+use castor_sso::factors::record::ENROLLMENT_CODE_LIFETIME_MS;
 use castor_user::UserName;
 use serde_json::Value;
 
 use super::{
-    ACCOUNT, CASUSER, PROFESSOR, cluster, give_app, record, signed_in, with_code, with_password,
+    ACCOUNT, CASUSER, PROFESSOR, enroll_totp, mfa_record, open_account_page, start_cluster,
+    submit_code, submit_password,
 };
-use crate::util::cluster::Node;
-use crate::util::operators::Who;
-use crate::util::scene::between;
-use crate::util::sites::{browser, follow, hidden, open_as};
+use crate::util::cas_fixture::between;
+use crate::util::cluster::TestNode;
+use crate::util::operators::AdminCaller;
+use crate::util::sites::{browser, follow, hidden_field, open_as};
 
 const RESET: &str = "/admin/v1/factors/reset";
 
-pub(super) async fn reset(node: &Node, who: Who, name: &str) -> Value {
+pub(super) async fn reset_mfa(node: &TestNode, caller: AdminCaller, name: &str) -> Value {
     let operators = &node.operators;
     let form = format!("user={name}&force=true");
-    let (code, text) = operators.ask_at(who, "POST", RESET, &form).await;
+    let (code, text) = operators.request(caller, "POST", RESET, &form).await;
     assert_eq!(code, 200, "{text}");
     serde_json::from_str(&text).unwrap()
 }
 
 #[tokio::test]
-async fn a_reset_ends_everything_and_the_pass_leads_to_a_new_app() {
-    let cluster = cluster(&[
+async fn reset_ends_sessions_and_bypass_code_allows_enrollment() {
+    let cluster = start_cluster(&[
         ("factors.demanded_of", "*"),
         ("factors.setup_networks", "192.0.2.1"),
     ])
     .await;
     let node = &cluster.nodes[0];
-    let mut phone = give_app(node, "casuser", "Lost").await;
-    let (mut thief, _) = signed_in(node, CASUSER, Some(&mut phone)).await;
+    let mut phone = enroll_totp(node, "casuser", "Lost").await;
+    let (mut attacker, _) = open_account_page(node, CASUSER, Some(&mut phone)).await;
     // Whoever writes the name in another way means the same person.
-    let answer = reset(node, Who::Socket, "CASUSER").await;
-    assert!(answer["reset"] == true && answer["ended"] == 1, "{answer}");
-    let page = thief.get(&node.router, "/cas/login").await;
+    let response = reset_mfa(node, AdminCaller::Socket, "CASUSER").await;
+    assert!(
+        response["reset"] == true && response["ended"] == 1,
+        "{response}"
+    );
+    let page = attacker.get(&node.router, "/cas/login").await;
     assert!(
         page.body.contains("id=\"password\""),
         "the session has ended"
     );
 
-    let pass = answer["pass"].as_str().unwrap();
-    for wrong in [&*phone.code(), "ABCD-EFGH-JKLM-NPQR", ""] {
-        let (asked, login) = with_password(&mut thief, node, "/cas/login", CASUSER).await;
+    let bypass_code = response["pass"].as_str().unwrap();
+    for wrong in [&*phone.next_code(), "ABCD-EFGH-JKLM-NPQR", ""] {
+        let (prompt, login) = submit_password(&mut attacker, node, "/cas/login", CASUSER).await;
         assert!(
-            asked.body.contains("Bypass code from the help desk"),
+            prompt.body.contains("Bypass code from the help desk"),
             "{}",
-            asked.body
+            prompt.body
         );
-        let again = with_code(&mut thief, node, (&asked, &login), wrong).await;
-        assert!(again.status == 401 && again.body.contains("This bypass code is not right"));
+        let retry = submit_code(&mut attacker, node, (&prompt, &login), wrong).await;
+        assert!(retry.status == 401 && retry.body.contains("This bypass code is not right"));
     }
     let mut jane = browser();
-    let (asked, login) = with_password(&mut jane, node, "/cas/login", CASUSER).await;
-    let setup = with_code(&mut jane, node, (&asked, &login), &pass.to_lowercase()).await;
+    let (prompt, login) = submit_password(&mut jane, node, "/cas/login", CASUSER).await;
+    let setup = submit_code(
+        &mut jane,
+        node,
+        (&prompt, &login),
+        &bypass_code.to_lowercase(),
+    )
+    .await;
     let key = between(&setup.body, "<code class=\"secret\">", "<").unwrap();
-    let code = super::Phone::new(key).code();
-    let page = with_code(&mut jane, node, (&setup, &login), &code).await;
+    let code = super::TotpDevice::new(key).next_code();
+    let page = submit_code(&mut jane, node, (&setup, &login), &code).await;
     assert!(
         page.status == 200 && page.body.contains("casuser"),
         "{page:?}"
     );
-    let after = record(node, "casuser");
-    assert!(after.apps.len() == 1 && after.pass.is_none());
-    let (asked, login) = with_password(&mut thief, node, "/cas/login", CASUSER).await;
-    let again = with_code(&mut thief, node, (&asked, &login), pass).await;
-    assert_eq!(again.status, 401, "the pass is used up");
-    let listed = cluster.audit(0);
-    let reset = listed.iter().find(|event| event["action"] == "MFA_RESET");
+    let after = mfa_record(node, "casuser");
+    assert!(after.totp.len() == 1 && after.enrollment_code.is_none());
+    let (prompt, login) = submit_password(&mut attacker, node, "/cas/login", CASUSER).await;
+    let retry = submit_code(&mut attacker, node, (&prompt, &login), bypass_code).await;
+    assert_eq!(retry.status, 401, "the pass is used up");
+    let events = cluster.audit_events(0);
+    let reset = events.iter().find(|event| event["action"] == "MFA_RESET");
     assert_eq!(reset.unwrap()["what"], "casuser");
 }
 
 #[tokio::test]
-async fn after_a_reset_no_password_alone_sets_up_a_factor() {
-    let cluster = cluster(&[]).await;
+async fn password_alone_cannot_enroll_after_reset() {
+    let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
-    give_app(node, "casuser", "Lost").await;
-    reset(node, Who::Socket, "casuser").await;
+    enroll_totp(node, "casuser", "Lost").await;
+    reset_mfa(node, AdminCaller::Socket, "casuser").await;
     // The pass was never used, and is too old.
     let factors = node.sso.factors.as_ref().unwrap();
-    let age = |record: &mut Record| {
-        let pass = record.pass.as_mut().unwrap();
-        pass.until -= PASS_MS + 1;
+    let expire = |record: &mut MfaRecord| {
+        let bypass_code = record.enrollment_code.as_mut().unwrap();
+        bypass_code.until -= ENROLLMENT_CODE_LIFETIME_MS + 1;
         true
     };
     factors
-        .change(&UserName::from_stored("casuser"), "casuser", age)
+        .update(&UserName::from_stored("casuser"), "casuser", expire)
         .await
         .unwrap();
-    let mut thief = browser();
-    let (asked, _) = with_password(&mut thief, node, ACCOUNT, CASUSER).await;
+    let mut attacker = browser();
+    let (prompt, _) = submit_password(&mut attacker, node, ACCOUNT, CASUSER).await;
     assert!(
-        asked.body.contains("Bypass code from the help desk"),
+        prompt.body.contains("Bypass code from the help desk"),
         "{}",
-        asked.body
+        prompt.body
     );
-    assert!(!asked.body.contains("class=\"secret\""));
+    assert!(!prompt.body.contains("class=\"secret\""));
 }
 
 #[tokio::test]
-async fn two_operators_are_needed_where_the_configuration_says_so() {
-    let cluster = cluster(&[
+async fn reset_needs_two_operators_if_configured() {
+    let cluster = start_cluster(&[
         ("factors.reset_needs_two", "true"),
         ("console.admins", "professor,casuser"),
     ])
     .await;
     let node = &cluster.nodes[0];
-    give_app(node, "jane", "Phone").await;
+    enroll_totp(node, "jane", "Phone").await;
     for _ in 0..2 {
-        let answer = reset(node, Who::Socket, "jane").await;
+        let response = reset_mfa(node, AdminCaller::Socket, "jane").await;
         assert!(
-            answer["reset"] == false && answer["pass"].is_null(),
-            "{answer}"
+            response["reset"] == false && response["pass"].is_null(),
+            "{response}"
         );
     }
     assert_eq!(
-        record(node, "jane").apps.len(),
+        mfa_record(node, "jane").totp.len(),
         1,
         "nothing has happened yet"
     );
@@ -129,41 +139,48 @@ async fn two_operators_are_needed_where_the_configuration_says_so() {
         "{}",
         page.body
     );
-    let field = |name| hidden(&page, "/cas/console/factors/reset", name).to_owned();
-    let (token, seen) = (field("token"), field("seen"));
-    let fields = [("token", &*token), ("user", "jane"), ("seen", &*seen)];
-    let place = "/cas/console/factors/reset";
-    let done = admin.post(&node.router, place, &fields).await;
-    assert!(done.body.contains("class=\"secret\""), "{}", done.body);
-    assert!(done.body.contains("/cas/account</bdi>"), "{}", done.body);
-    let after = record(node, "jane");
-    assert!(after.apps.is_empty() && after.pass.is_some());
+    let field = |name| hidden_field(&page, "/cas/console/factors/reset", name).to_owned();
+    let (token, version) = (field("token"), field("seen"));
+    let fields = [("token", &*token), ("user", "jane"), ("seen", &*version)];
+    let action = "/cas/console/factors/reset";
+    let result = admin.post(&node.router, action, &fields).await;
+    assert!(result.body.contains("class=\"secret\""), "{}", result.body);
+    assert!(
+        result.body.contains("/cas/account</bdi>"),
+        "{}",
+        result.body
+    );
+    let after = mfa_record(node, "jane");
+    assert!(after.totp.is_empty() && after.enrollment_code.is_some());
     // Whoever loads the page again takes nothing away.
-    let again = admin.post(&node.router, place, &fields).await;
-    let again = follow(&mut admin, &routers, again).await;
-    assert!(again.body.contains("Nothing has changed now"), "{again:?}");
-    assert_eq!(record(node, "jane").pass, after.pass);
-    let events = cluster.audit(0);
+    let retry = admin.post(&node.router, action, &fields).await;
+    let retry = follow(&mut admin, &routers, retry).await;
+    assert!(retry.body.contains("Nothing has changed now"), "{retry:?}");
+    assert_eq!(
+        mfa_record(node, "jane").enrollment_code,
+        after.enrollment_code
+    );
+    let events = cluster.audit_events(0);
     let reset = events
         .iter()
         .find(|event| event["action"] == "MFA_RESET")
         .unwrap();
-    let what = reset["what"].as_str().unwrap();
+    let detail = reset["what"].as_str().unwrap();
     assert!(
-        reset["who"] == "professor" && what.starts_with("jane, wanted by "),
+        reset["who"] == "professor" && detail.starts_with("jane, wanted by "),
         "{reset}"
     );
 }
 
 #[tokio::test]
-async fn the_console_shows_factors_and_lets_nobody_reset_their_own() {
-    let cluster = cluster(&[
+async fn console_lists_factors_and_refuses_self_reset() {
+    let cluster = start_cluster(&[
         ("console.admins", "casuser"),
         ("console.viewers", "professor"),
     ])
     .await;
     let node = &cluster.nodes[0];
-    give_app(node, "jane", "<b>Phone</b>").await;
+    enroll_totp(node, "jane", "<b>Phone</b>").await;
     let (mut admin, routers) = (browser(), [&node.router]);
     let page = open_as(&mut admin, &routers, "/cas/console/factors", CASUSER).await;
     assert!(
@@ -172,27 +189,30 @@ async fn the_console_shows_factors_and_lets_nobody_reset_their_own() {
         page.body
     );
     assert!(page.body.contains("&lt;b&gt;Phone") && !page.body.contains("class=\"secret\""));
-    let sure = "/cas/console/factors?user=jane&reset=true";
-    assert!(page.body.contains(&sure.replace('&', "&amp;")), "{page:?}");
-    let page = admin.get(&node.router, sure).await;
+    let confirm_path = "/cas/console/factors?user=jane&reset=true";
+    assert!(
+        page.body.contains(&confirm_path.replace('&', "&amp;")),
+        "{page:?}"
+    );
+    let page = admin.get(&node.router, confirm_path).await;
     assert!(page.body.contains("bypass code for jane?") && !page.body.contains("No user has"));
-    let token = hidden(&page, "/cas/console/factors/reset", "token").to_owned();
+    let token = hidden_field(&page, "/cas/console/factors/reset", "token").to_owned();
     let fields = [("token", &*token), ("user", "CasUser")];
-    let answer = admin
+    let response = admin
         .post(&node.router, "/cas/console/factors/reset", &fields)
         .await;
-    let page = follow(&mut admin, &routers, answer).await;
+    let page = follow(&mut admin, &routers, response).await;
     assert!(
         page.body.contains("Another administrator has to do this"),
         "{}",
         page.body
     );
-    assert!(record(node, "casuser").pass.is_none());
-    let own = "/cas/console/factors?user=casuser&reset=true";
-    let page = admin.get(&node.router, own).await;
+    assert!(mfa_record(node, "casuser").enrollment_code.is_none());
+    let own_path = "/cas/console/factors?user=casuser&reset=true";
+    let page = admin.get(&node.router, own_path).await;
     assert!(page.body.contains("You cannot do this for yourself"));
     // Whoever was reset is in the list, and has no factor.
-    reset(node, Who::Socket, "former").await;
+    reset_mfa(node, AdminCaller::Socket, "former").await;
     let page = admin.get(&node.router, "/cas/console/factors").await;
     assert!(
         page.body.contains("1 user has a second factor")
@@ -206,60 +226,70 @@ async fn the_console_shows_factors_and_lets_nobody_reset_their_own() {
 }
 
 #[tokio::test]
-async fn a_mistyped_name_gets_no_pass() {
-    let cluster = cluster(&[("console.admins", "casuser")]).await;
+async fn unknown_user_gets_no_bypass_code() {
+    let cluster = start_cluster(&[("console.admins", "casuser")]).await;
     let node = &cluster.nodes[0];
     let operators = &node.operators;
-    for (form, says) in [
+    for (form, message) in [
         ("user=profesor", "no such user"),
         ("user=professor", "has no second factor to remove"),
         ("user=profesor&force=true", "\"pass\""),
     ] {
-        let answer = operators.ask_at(Who::Socket, "POST", RESET, form).await;
-        assert_eq!(answer.0 == 200, says.contains("pass"), "{form}: {answer:?}");
-        assert!(answer.1.contains(says), "{form}: {answer:?}");
+        let response = operators
+            .request(AdminCaller::Socket, "POST", RESET, form)
+            .await;
+        assert_eq!(
+            response.0 == 200,
+            message.contains("pass"),
+            "{form}: {response:?}"
+        );
+        assert!(response.1.contains(message), "{form}: {response:?}");
     }
-    for (name, known) in [("profesor", "false"), ("professor", "true")] {
+    for (name, exists) in [("profesor", "false"), ("professor", "true")] {
         let path = format!("/admin/v1/factors?user={name}");
-        let (_, text) = operators.ask_at(Who::Socket, "GET", &path, "").await;
-        assert!(text.contains(&format!("\"known\":{known}")), "{text}");
+        let (_, text) = operators
+            .request(AdminCaller::Socket, "GET", &path, "")
+            .await;
+        assert!(text.contains(&format!("\"known\":{exists}")), "{text}");
     }
     let (mut admin, routers) = (browser(), [&node.router]);
     let path = "/cas/console/factors?user=casusser";
     let page = open_as(&mut admin, &routers, path, CASUSER).await;
-    let again = admin.get(&node.router, &format!("{path}&reset=true")).await;
-    for page in [&page, &again] {
+    let retry = admin.get(&node.router, &format!("{path}&reset=true")).await;
+    for page in [&page, &retry] {
         assert!(page.body.contains("No user has this name"), "{page:?}");
         assert!(!page.body.contains("/factors/reset"), "{page:?}");
     }
     // The page of somebody who is there has the same form.
     let path = "/cas/console/factors?user=professor&reset=true";
     let page = admin.get(&node.router, path).await;
-    let place = "/cas/console/factors/reset";
-    let token = hidden(&page, place, "token").to_owned();
+    let action = "/cas/console/factors/reset";
+    let token = hidden_field(&page, action, "token").to_owned();
     let fields = [("token", &*token), ("user", "casusser")];
-    let answer = admin.post(&node.router, place, &fields).await;
-    let page = follow(&mut admin, &routers, answer).await;
+    let response = admin.post(&node.router, action, &fields).await;
+    let page = follow(&mut admin, &routers, response).await;
     assert!(
         page.body.contains("No user has this name") && page.body.contains("done finding"),
         "{page:?}"
     );
-    assert!(record(node, "casusser").pass.is_none());
+    assert!(mfa_record(node, "casusser").enrollment_code.is_none());
 }
 
 #[tokio::test]
-async fn the_list_has_no_secret() {
-    let cluster = cluster(&[]).await;
+async fn factor_list_omits_secrets() {
+    let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
-    let phone = give_app(node, "jane", "Phone").await;
+    let phone = enroll_totp(node, "jane", "Phone").await;
     let operators = &node.operators;
     for path in ["/admin/v1/factors", "/admin/v1/factors?user=JANE"] {
-        let (code, text) = operators.ask_at(Who::Socket, "GET", path, "").await;
+        let (code, text) = operators
+            .request(AdminCaller::Socket, "GET", path, "")
+            .await;
         assert!(code == 200 && text.contains("\"Phone\""), "{text}");
         assert!(!text.contains(&*phone.secret.base32()));
     }
     let (code, _) = operators
-        .ask_at(Who::Local, "GET", "/admin/v1/factors", "")
+        .request(AdminCaller::NoToken, "GET", "/admin/v1/factors", "")
         .await;
     assert_eq!(code, 401);
 }

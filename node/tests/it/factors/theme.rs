@@ -1,36 +1,40 @@
 //! The theme of a service, on every page of its login.
 
-use super::{CASUSER, give_app, started, with_code, with_password};
-use crate::util::Options;
+use super::{CASUSER, enroll_totp, start_cluster_with, submit_code, submit_password};
+use crate::util::ClusterOptions;
 use crate::util::sites::browser;
 
-const LAW: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 5801, "name": "Cases",
+const THEMED_SERVICE: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 5801, "name": "Cases",
     "serviceId": "^https://law\\.example\\.org/.*", "evaluationOrder": -1, "theme": "law"}"#;
 const LOGIN: &str =
     "/cas/login?service=https://law.example.org/&method=POST&authn_method=mfa-gauth";
 
 #[tokio::test]
-async fn the_theme_of_a_service_lasts_through_its_login_and_no_longer() {
-    let cluster = started(Options {
-        set: vec![("web.themes", "{ law = { title = 'School of Law' } }")],
-        services: vec![LAW],
+async fn service_theme_applies_only_to_its_login_pages() {
+    let cluster = start_cluster_with(ClusterOptions {
+        settings: vec![("web.themes", "{ law = { title = 'School of Law' } }")],
+        services: vec![THEMED_SERVICE],
         documents: true,
-        ..Options::default()
+        ..ClusterOptions::default()
     })
     .await;
     let node = &cluster.nodes[0];
-    let mut phone = give_app(node, "casuser", "Phone").await;
+    let mut phone = enroll_totp(node, "casuser", "Phone").await;
     let mut jane = browser();
 
     let form = jane.get(&node.router, LOGIN).await;
-    let (wrong, _) = with_password(&mut jane, node, LOGIN, ("casuser", "wrong")).await;
-    let (asked, login) = with_password(&mut jane, node, LOGIN, CASUSER).await;
-    assert!(asked.body.contains("Code from your app"), "{}", asked.body);
-    let wrong_code = with_code(&mut jane, node, (&asked, &login), "1").await;
-    let done = with_code(&mut jane, node, (&wrong_code, &login), &phone.code()).await;
+    let (wrong_password, _) = submit_password(&mut jane, node, LOGIN, ("casuser", "wrong")).await;
+    let (prompt, login) = submit_password(&mut jane, node, LOGIN, CASUSER).await;
+    assert!(
+        prompt.body.contains("Code from your app"),
+        "{}",
+        prompt.body
+    );
+    let wrong_code = submit_code(&mut jane, node, (&prompt, &login), "1").await;
+    let success = submit_code(&mut jane, node, (&wrong_code, &login), &phone.next_code()).await;
 
-    assert!(done.body.contains("ST-"), "{done:?}");
-    for page in [&form, &wrong, &asked, &wrong_code, &done] {
+    assert!(success.body.contains("ST-"), "{success:?}");
+    for page in [&form, &wrong_password, &prompt, &wrong_code, &success] {
         let has_style = page.body.contains("/cas/assets/theme.law.css?v=");
         assert!(has_style && page.body.contains("School of Law"), "{page:?}");
     }

@@ -1,57 +1,65 @@
 //! TOTP codes and passkeys on the last node of three.
 
-use castor_sso::factors::Shown;
+use castor_sso::factors::CodeVerification;
 
-use super::guessing::{WRONG, end_pause, type_in};
-use super::{CASUSER, cluster, give_app, passkeys, with_code, with_password};
+use super::brute_force::{WRONG_CODE, clear_throttle, verify_code};
+use super::{CASUSER, enroll_totp, passkeys, start_cluster, submit_code, submit_password};
 use crate::util::sites::browser;
 
 const LOGIN: &str = "/cas/login";
 
 #[tokio::test]
-async fn a_code_needs_the_setting_and_then_works_once_with_an_audit_event() {
-    let cluster = cluster(&[("factors.demanded_of", "*")]).await;
+async fn code_needs_opt_in_works_once_and_is_audited() {
+    let cluster = start_cluster(&[("factors.demanded_of", "*")]).await;
     let node = &cluster.nodes[0];
-    let code = give_app(node, "casuser", "Phone").await.code();
+    let code = enroll_totp(node, "casuser", "Phone").await.next_code();
     node.lose_quorum().await;
-    assert_eq!(type_in(node, &code).await, Shown::NotNow);
+    assert_eq!(verify_code(node, &code).await, CodeVerification::NotNow);
 
     node.reconfigure(|config| config.factors.accept_without_quorum = true);
     let mut user = browser();
-    let (page, login) = with_password(&mut user, node, LOGIN, CASUSER).await;
-    let answer = with_code(&mut user, node, (&page, &login), &code).await;
-    assert!(answer.tgc().is_some(), "{answer:?}");
-    assert_ne!(type_in(node, &code).await, Shown::Right);
-    let is_audited = || cluster.actions(0).contains(&"MFA_WITHOUT_QUORUM".into());
-    cluster.until("the audit event", is_audited).await;
+    let (page, login) = submit_password(&mut user, node, LOGIN, CASUSER).await;
+    let response = submit_code(&mut user, node, (&page, &login), &code).await;
+    assert!(response.tgc().is_some(), "{response:?}");
+    assert_ne!(verify_code(node, &code).await, CodeVerification::Valid);
+    let is_audited = || {
+        cluster
+            .audit_actions(0)
+            .contains(&"MFA_WITHOUT_QUORUM".into())
+    };
+    cluster.wait_until("the audit event", is_audited).await;
 }
 
 #[tokio::test]
-async fn a_node_allows_ten_guesses_for_each_user() {
-    let cluster = cluster(&[]).await;
+async fn node_allows_ten_guesses_per_user() {
+    let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
-    let code = give_app(node, "casuser", "Phone").await.code();
+    let code = enroll_totp(node, "casuser", "Phone").await.next_code();
     node.reconfigure(|config| config.factors.accept_without_quorum = true);
     node.lose_quorum().await;
     for _ in 0..10 {
-        assert_eq!(type_in(node, WRONG).await, Shown::Wrong);
-        end_pause(node).await;
+        assert_eq!(verify_code(node, WRONG_CODE).await, CodeVerification::Wrong);
+        clear_throttle(node).await;
     }
-    assert_eq!(type_in(node, &code).await, Shown::NotNow);
+    assert_eq!(verify_code(node, &code).await, CodeVerification::NotNow);
 }
 
 #[tokio::test]
-async fn a_passkey_needs_the_setting() {
-    let (cluster, _) = passkeys::cluster().await;
+async fn passkey_needs_opt_in() {
+    let (cluster, _) = passkeys::start_cluster().await;
     let node = &cluster.nodes[0];
-    let key = passkeys::make(node, CASUSER, 1).await;
+    let key = passkeys::register_passkey(node, CASUSER, 1).await;
     node.lose_quorum().await;
-    let refused = passkeys::sign_in(&mut browser(), node, LOGIN, &key).await;
+    let refused = passkeys::log_in_with_passkey(&mut browser(), node, LOGIN, &key).await;
     assert!(refused.tgc().is_none(), "{refused:?}");
 
     node.reconfigure(|config| config.factors.accept_without_quorum = true);
-    let accepted = passkeys::sign_in(&mut browser(), node, LOGIN, &key).await;
+    let accepted = passkeys::log_in_with_passkey(&mut browser(), node, LOGIN, &key).await;
     assert!(accepted.tgc().is_some(), "{accepted:?}");
-    let is_audited = || cluster.actions(0).contains(&"MFA_WITHOUT_QUORUM".into());
-    cluster.until("the audit event", is_audited).await;
+    let is_audited = || {
+        cluster
+            .audit_actions(0)
+            .contains(&"MFA_WITHOUT_QUORUM".into())
+    };
+    cluster.wait_until("the audit event", is_audited).await;
 }

@@ -1,129 +1,139 @@
 //! A backup that is restored on a cluster that has gone on.
 
-use castor_cluster::documents::{Change, Documents, Naming, Restore, SECOND_FACTOR, SETTING, Seen};
-use castor_documents::{Id, Version};
-use castor_sso::factors::Record;
+use castor_cluster::documents::{
+    DocumentChange, DocumentDescriber, DocumentRestore, Documents, Precondition, SECOND_FACTOR,
+    SETTING,
+};
+use castor_documents::{DocumentId, DocumentVersion};
+use castor_sso::factors::MfaRecord;
 
-use crate::util::{Cluster, Options};
+use crate::util::{ClusterOptions, TestCluster};
 
-async fn set(documents: &Documents, key: &str, value: Option<&str>) {
-    let change = Change {
-        id: Id::new(SETTING, key),
+async fn store_setting(documents: &Documents, key: &str, value: Option<&str>) {
+    let change = DocumentChange {
+        id: DocumentId::new(SETTING, key),
         content: value.map(str::to_owned),
-        seen: Seen::Any,
+        precondition: Precondition::Any,
     };
-    documents.change(vec![change], "jane").await.unwrap();
+    documents.commit(vec![change], "jane").await.unwrap();
 }
 
-fn value(documents: &Documents, key: &str) -> Option<String> {
+fn read_setting(documents: &Documents, key: &str) -> Option<String> {
     let versions = documents.versions().read();
-    let latest = versions.latest(&Id::new(SETTING, key))?;
+    let latest = versions.latest(&DocumentId::new(SETTING, key))?;
     latest.content().map(str::to_owned)
 }
 
 #[tokio::test]
-async fn a_restore_brings_back_and_deletes_only_if_it_is_told_to() {
-    let options = Options {
+async fn restore_deletes_only_in_exact_mode() {
+    let options = ClusterOptions {
         documents: true,
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(1, options).await;
+    let cluster = TestCluster::start(1, options).await;
     let documents = cluster.nodes[0].documents.as_ref().unwrap();
-    set(documents, "web.title", Some("\"Then\"")).await;
-    set(documents, "tickets.tgt.idle", Some("\"1h\"")).await;
-    set(documents, "tickets.tgt.idle", None).await;
-    let versions: Vec<Version> = documents.versions().read().iter().cloned().collect();
-    set(documents, "web.title", Some("\"Now\"")).await;
-    set(documents, "tickets.tgt.idle", Some("\"2h\"")).await;
+    store_setting(documents, "web.title", Some("\"Then\"")).await;
+    store_setting(documents, "tickets.tgt.idle", Some("\"1h\"")).await;
+    store_setting(documents, "tickets.tgt.idle", None).await;
+    let versions: Vec<DocumentVersion> = documents.versions().read().iter().cloned().collect();
+    store_setting(documents, "web.title", Some("\"Now\"")).await;
+    store_setting(documents, "tickets.tgt.idle", Some("\"2h\"")).await;
     for (exact, idle) in [(false, Some("\"2h\"".to_owned())), (true, None)] {
-        let restore = Restore {
+        let restore = DocumentRestore {
             versions: versions.clone(),
             exact,
-            ..Restore::default()
+            ..DocumentRestore::default()
         };
         documents.restore(restore, "jane").await.unwrap();
-        assert_eq!(value(documents, "web.title").as_deref(), Some("\"Then\""));
-        assert_eq!(value(documents, "tickets.tgt.idle"), idle);
+        assert_eq!(
+            read_setting(documents, "web.title").as_deref(),
+            Some("\"Then\"")
+        );
+        assert_eq!(read_setting(documents, "tickets.tgt.idle"), idle);
     }
 }
 
 /// Whoever restores has seen everything: what is overtaken then is no conflict.
 #[tokio::test]
-async fn the_versions_of_a_restore_are_no_conflict() {
+async fn restored_versions_do_not_conflict() {
     let start = || {
-        let options = Options {
+        let options = ClusterOptions {
             documents: true,
-            ..Options::default()
+            ..ClusterOptions::default()
         };
-        Cluster::start(1, options)
+        TestCluster::start(1, options)
     };
-    let (from, to) = (start().await, start().await);
-    let [from, to] = [&from, &to].map(|cluster| cluster.nodes[0].documents.as_ref().unwrap());
-    let id = Id::new(SETTING, "web.title");
+    let (source, target) = (start().await, start().await);
+    let [source, target] =
+        [&source, &target].map(|cluster| cluster.nodes[0].documents.as_ref().unwrap());
+    let id = DocumentId::new(SETTING, "web.title");
     for title in ["\"One\"", "\"Two\"", "\"Three\""] {
-        set(from, "web.title", Some(title)).await;
+        store_setting(source, "web.title", Some(title)).await;
     }
-    let restore = Restore {
-        versions: from.versions().read().iter().cloned().collect(),
-        ..Restore::default()
+    let restore = DocumentRestore {
+        versions: source.versions().read().iter().cloned().collect(),
+        ..DocumentRestore::default()
     };
     // Into an empty cluster, over another value, and over the same one with another history.
     for before in [None, Some("\"Other\""), Some("\"Three\"")] {
         if before.is_some() {
-            set(to, "web.title", Some("\"Before\"")).await;
-            set(to, "web.title", before).await;
+            store_setting(target, "web.title", Some("\"Before\"")).await;
+            store_setting(target, "web.title", before).await;
         }
-        to.restore(restore.clone(), "jane").await.unwrap();
-        assert_eq!(value(to, "web.title").as_deref(), Some("\"Three\""));
-        assert_eq!(to.versions().read().conflict(&id), None, "{before:?}");
+        target.restore(restore.clone(), "jane").await.unwrap();
+        assert_eq!(
+            read_setting(target, "web.title").as_deref(),
+            Some("\"Three\"")
+        );
+        assert_eq!(target.versions().read().conflict(&id), None, "{before:?}");
     }
 }
 
 /// A phone that was stolen, and removed, must not count again.
 #[tokio::test]
-async fn a_restore_leaves_second_factors_alone() {
-    let options = Options {
+async fn restore_does_not_change_mfa_records() {
+    let options = ClusterOptions {
         documents: true,
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(1, options).await;
+    let cluster = TestCluster::start(1, options).await;
     let documents = cluster.nodes[0].documents.as_ref().unwrap();
-    let keep = async |key: &str, wrong_runs: u32| {
-        let record = Record {
-            wrong_runs,
-            ..Record::default()
+    let store_record = async |key: &str, lockout: u32| {
+        let record = MfaRecord {
+            lockout,
+            ..MfaRecord::default()
         };
-        let change = Change {
-            id: Id::new(SECOND_FACTOR, key),
+        let change = DocumentChange {
+            id: DocumentId::new(SECOND_FACTOR, key),
             content: Some(serde_json::to_string(&record).unwrap()),
-            seen: Seen::Any,
+            precondition: Precondition::Any,
         };
-        documents.change(vec![change], "jane").await.unwrap();
+        documents.commit(vec![change], "jane").await.unwrap();
     };
-    keep("jane", 1).await;
-    let versions: Vec<Version> = documents.versions().read().iter().cloned().collect();
-    keep("jane", 2).await;
-    keep("joe", 3).await;
+    store_record("jane", 1).await;
+    let versions: Vec<DocumentVersion> = documents.versions().read().iter().cloned().collect();
+    store_record("jane", 2).await;
+    store_record("joe", 3).await;
     let latest = || {
         let stored = documents.versions().read();
-        let latest = stored.of_kind(SECOND_FACTOR).cloned();
+        let latest = stored.by_kind(SECOND_FACTOR).cloned();
         latest.collect::<Vec<_>>()
     };
     let before = latest();
     assert_eq!(before.len(), 2);
     for exact in [false, true] {
-        let restore = Restore {
+        let restore = DocumentRestore {
             versions: versions.clone(),
             exact,
             secrets: true,
-            ..Restore::default()
+            ..DocumentRestore::default()
         };
-        let naming = Naming {
-            says: |id, _| id.key.clone(),
-            mark: |_, plain| plain.to_owned(),
+        let naming = DocumentDescriber {
+            describe: |id, _| id.key.clone(),
+            fingerprint: |_, plain| plain.to_owned(),
         };
         let preview = documents.preview(restore.clone(), naming).await.unwrap();
-        let kept: Vec<&str> = preview.kept.iter().map(|one| &*one.key).collect();
+        let kept: Vec<&str> = preview.kept.iter().map(|entry| &*entry.key).collect();
         assert_eq!(kept, ["jane"], "nothing is kept in silence");
         let saved = documents.restore(restore, "jane").await.unwrap();
         assert!(saved.versions.is_empty());

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use crate::util::{Browser, Cluster};
+use crate::util::{Browser, TestCluster};
 
 const SERVICE: &str = "https://portal.example.edu/home";
 
-fn validation(ticket: &str) -> String {
+fn validation_path(ticket: &str) -> String {
     format!("/cas/serviceValidate?service={SERVICE}&ticket={ticket}")
 }
 
 #[tokio::test]
-async fn every_step_may_reach_another_node() {
-    let cluster = Cluster::three().await;
+async fn any_node_serves_any_step() {
+    let cluster = TestCluster::three_nodes().await;
     let [a, b, c] = cluster.nodes.as_slice() else {
         panic!("three nodes")
     };
@@ -26,10 +26,10 @@ async fn every_step_may_reach_another_node() {
             ("execution", execution.as_str()),
             ("_eventId", "submit"),
         ];
-        let answer = browser.post(&post.router, "/cas/login", &fields).await;
-        let ticket = answer.ticket().unwrap_or_else(|| panic!("{answer:?}"));
+        let response = browser.post(&post.router, "/cas/login", &fields).await;
+        let ticket = response.ticket().unwrap_or_else(|| panic!("{response:?}"));
         let valid = Browser::new()
-            .get(&validate.router, &validation(&ticket))
+            .get(&validate.router, &validation_path(&ticket))
             .await;
         assert!(
             valid.body.contains("<cas:user>casuser</cas:user>"),
@@ -37,7 +37,9 @@ async fn every_step_may_reach_another_node() {
             valid.body
         );
         for node in &cluster.nodes {
-            let second = Browser::new().get(&node.router, &validation(&ticket)).await;
+            let second = Browser::new()
+                .get(&node.router, &validation_path(&ticket))
+                .await;
             assert!(second.body.contains("INVALID_TICKET"));
             let sso = browser.get(&node.router, &path).await;
             assert!(
@@ -46,18 +48,16 @@ async fn every_step_may_reach_another_node() {
             );
         }
         browser.get(&validate.router, "/cas/logout").await;
-        let out = browser.get(&form.router, &path).await;
-        assert!(out.body.contains("name=\"password\""));
+        let after_logout = browser.get(&form.router, &path).await;
+        assert!(after_logout.body.contains("name=\"password\""));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn issued_here_validated_there_at_once_and_only_once() {
-    let cluster = Arc::new(Cluster::three().await);
+async fn concurrent_validations_have_exactly_one_success() {
+    let cluster = Arc::new(TestCluster::three_nodes().await);
     let mut browser = Browser::new();
-    browser
-        .sign_in(&cluster.nodes[0].router, "/cas/login")
-        .await;
+    browser.log_in(&cluster.nodes[0].router, "/cas/login").await;
     for round in 0..300 {
         let issuer = &cluster.nodes[round % 3].router;
         let path = format!("/cas/login?service={SERVICE}");
@@ -65,7 +65,7 @@ async fn issued_here_validated_there_at_once_and_only_once() {
         let claims: Vec<_> = (0..3)
             .map(|index| {
                 let cluster = Arc::clone(&cluster);
-                let path = validation(&ticket);
+                let path = validation_path(&ticket);
                 tokio::spawn(async move {
                     Browser::new()
                         .get(&cluster.nodes[index].router, &path)
@@ -73,27 +73,29 @@ async fn issued_here_validated_there_at_once_and_only_once() {
                 })
             })
             .collect();
-        let mut good = 0;
+        let mut successes = 0;
         for claim in claims {
-            let answer = claim.await.unwrap();
-            assert_eq!(answer.status, 200, "{}", answer.body);
-            if answer.body.contains("<cas:authenticationSuccess>") {
-                good += 1;
+            let response = claim.await.unwrap();
+            assert_eq!(response.status, 200, "{}", response.body);
+            if response.body.contains("<cas:authenticationSuccess>") {
+                successes += 1;
             } else {
-                assert!(answer.body.contains("INVALID_TICKET"), "{}", answer.body);
+                assert!(
+                    response.body.contains("INVALID_TICKET"),
+                    "{}",
+                    response.body
+                );
             }
         }
-        assert_eq!(good, 1, "round {round}");
+        assert_eq!(successes, 1, "round {round}");
     }
 }
 
 #[tokio::test]
-async fn a_request_that_the_proxy_sends_again_gets_the_same_answer() {
-    let cluster = Cluster::three().await;
+async fn proxy_retry_gets_the_same_response() {
+    let cluster = TestCluster::three_nodes().await;
     let mut browser = Browser::new();
-    browser
-        .sign_in(&cluster.nodes[0].router, "/cas/login")
-        .await;
+    browser.log_in(&cluster.nodes[0].router, "/cas/login").await;
     let login = format!("/cas/login?service={SERVICE}");
     let id = ("castor-request-id", "0123456789abcdef");
 
@@ -104,16 +106,21 @@ async fn a_request_that_the_proxy_sends_again_gets_the_same_answer() {
         .unwrap();
     let mut bodies = Vec::new();
     for node in &cluster.nodes {
-        let mut proxy = Browser::new().with(id.0, id.1);
-        bodies.push(proxy.get(&node.router, &validation(&ticket)).await.body);
+        let mut proxy = Browser::new().with_header(id.0, id.1);
+        bodies.push(
+            proxy
+                .get(&node.router, &validation_path(&ticket))
+                .await
+                .body,
+        );
     }
     assert!(bodies[0].contains("<cas:authenticationSuccess>"));
     assert!(bodies.iter().all(|body| *body == bodies[0]), "{bodies:?}");
-    let mut other = Browser::new().with(id.0, id.1);
-    let changed = format!("{}&renew=true", validation(&ticket));
-    let answer = other.get(&cluster.nodes[0].router, &changed).await;
+    let mut other = Browser::new().with_header(id.0, id.1);
+    let changed = format!("{}&renew=true", validation_path(&ticket));
+    let response = other.get(&cluster.nodes[0].router, &changed).await;
     assert!(
-        answer.body.contains("INVALID_TICKET"),
+        response.body.contains("INVALID_TICKET"),
         "another question is another claim"
     );
 
@@ -123,11 +130,11 @@ async fn a_request_that_the_proxy_sends_again_gets_the_same_answer() {
         .await
         .ticket()
         .unwrap();
-    let mut good = 0;
+    let mut successes = 0;
     for node in &cluster.nodes {
-        let mut stranger = Browser::from("192.0.2.66:1").with(id.0, id.1);
-        let answer = stranger.get(&node.router, &validation(&ticket)).await;
-        good += usize::from(answer.body.contains("<cas:authenticationSuccess>"));
+        let mut untrusted = Browser::from_address("192.0.2.66:1").with_header(id.0, id.1);
+        let response = untrusted.get(&node.router, &validation_path(&ticket)).await;
+        successes += usize::from(response.body.contains("<cas:authenticationSuccess>"));
     }
-    assert_eq!(good, 1);
+    assert_eq!(successes, 1);
 }

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use castor_cluster::tickets::{Deciders, UsedOnce};
+use castor_cluster::tickets::{AcceptorSet, SingleUseOutcome};
 use castor_proto::ids::NodeName;
 use castor_proto::voters::VoterSet;
 
-use crate::util::{Cluster, Options};
+use crate::util::{ClusterOptions, TestCluster};
 
 /// Shorter than people know it, so that nodes that have just started vote soon.
 const STEP_MS: u64 = 2_000;
 
-async fn cluster() -> Cluster {
-    let options = Options {
+async fn start_cluster() -> TestCluster {
+    let options = ClusterOptions {
         tune: Some(|config| {
             config.voters = ["n1", "n2", "n3"]
                 .map(|n| NodeName::parse(n).unwrap())
@@ -22,62 +22,81 @@ async fn cluster() -> Cluster {
             config.step_ms = STEP_MS;
             config.tolerance_ms = 500;
         }),
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(3, options).await;
-    let voting = async { while enter(&cluster, 0, "first", "any").await == UsedOnce::Undecided {} };
+    let cluster = TestCluster::start(3, options).await;
+    let voting = async {
+        while claim_current_code(&cluster, 0, "first", "any").await == SingleUseOutcome::Undecided {
+        }
+    };
     let voting = tokio::time::timeout(Duration::from_secs(30), voting).await;
     voting.expect("all vote after some steps");
     cluster
 }
 
 /// Uses the present code of a credential at a node.
-async fn enter(cluster: &Cluster, node: usize, what: &str, attempt: &str) -> UsedOnce {
+async fn claim_current_code(
+    cluster: &TestCluster,
+    node: usize,
+    credential: &str,
+    attempt: &str,
+) -> SingleUseOutcome {
     let step = cluster.nodes[0].tickets.date_now() / STEP_MS;
-    enter_of(cluster, node, what, step, attempt).await
+    claim_code(cluster, node, credential, step, attempt).await
 }
 
-async fn enter_of(cluster: &Cluster, node: usize, what: &str, step: u64, by: &str) -> UsedOnce {
+async fn claim_code(
+    cluster: &TestCluster,
+    node: usize,
+    credential: &str,
+    step: u64,
+    attempt: &str,
+) -> SingleUseOutcome {
     let tickets = &cluster.nodes[node].tickets;
     tickets
-        .use_once(what.as_bytes(), step, by, &Deciders::Voters)
+        .use_code_once(credential.as_bytes(), step, attempt, &AcceptorSet::Voters)
         .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_races_for_a_code_have_one_winner_each() {
-    let cluster = cluster().await;
+async fn concurrent_claims_have_exactly_one_winner() {
+    let cluster = start_cluster().await;
     for race in 0..1_000 {
-        let what = format!("code of {race}");
+        let credential = format!("code of {race}");
         let step = cluster.nodes[0].tickets.date_now() / STEP_MS;
-        let enter = |node, by| enter_of(&cluster, node, &what, step, by);
-        let rivals = ["a", "b", "c"];
-        let (a, b, c) = tokio::join!(enter(0, "a"), enter(1, "b"), enter(2, "c"));
-        let answers = [a, b, c];
-        let winners: Vec<usize> = (0..3).filter(|i| answers[*i] == UsedOnce::Won).collect();
+        let claim = |node, attempt| claim_code(&cluster, node, &credential, step, attempt);
+        let attempts = ["a", "b", "c"];
+        let (a, b, c) = tokio::join!(claim(0, "a"), claim(1, "b"), claim(2, "c"));
+        let results = [a, b, c];
+        let winners: Vec<usize> = (0..3)
+            .filter(|i| results[*i] == SingleUseOutcome::Accepted)
+            .collect();
         let [winner] = winners[..] else {
-            panic!("race {race}: {answers:?}");
+            panic!("race {race}: {results:?}");
         };
         assert!(
-            !answers.contains(&UsedOnce::Undecided),
-            "race {race}: {answers:?}"
+            !results.contains(&SingleUseOutcome::Undecided),
+            "race {race}: {results:?}"
         );
-        let elsewhere = (winner + 1) % 3;
+        let other_node = (winner + 1) % 3;
         assert_eq!(
-            enter(elsewhere, rivals[winner]).await,
-            UsedOnce::Won,
+            claim(other_node, attempts[winner]).await,
+            SingleUseOutcome::Accepted,
             "sent again"
         );
-        assert_eq!(enter(elsewhere, "late").await, UsedOnce::Lost);
+        assert_eq!(claim(other_node, "late").await, SingleUseOutcome::Rejected);
     }
 }
 
 #[tokio::test]
-async fn without_voters_no_code_is_used() {
-    let options = Options {
+async fn claim_is_undecided_without_voters() {
+    let options = ClusterOptions {
         tune: Some(|config| config.voters = VoterSet::default()),
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(1, options).await;
-    assert_eq!(enter(&cluster, 0, "code", "a").await, UsedOnce::Undecided);
+    let cluster = TestCluster::start(1, options).await;
+    assert_eq!(
+        claim_current_code(&cluster, 0, "code", "a").await,
+        SingleUseOutcome::Undecided
+    );
 }

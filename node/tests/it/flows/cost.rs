@@ -8,23 +8,23 @@ use std::process::Command;
 
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
-use crate::util::{Browser, Cluster, Options};
+use crate::util::{Browser, ClusterOptions, TestCluster};
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const SERVICE: &str = "https://portal.example.edu/home";
-const ALLOCATIONS_MAX: usize = 192;
-const READINGS_MAX: u64 = 17;
+const MAX_ALLOCATIONS: usize = 192;
+const MAX_CLOCK_READINGS: u64 = 17;
 
 #[tokio::test]
 async fn a_ticket_and_its_validation_stay_within_their_budget() {
     // Allocations are counted for the process. nextest gives each test its own; `cargo test` does not.
     if std::env::var_os("NEXTEST").is_none() {
         let name = "flows::cost::a_ticket_and_its_validation_stay_within_their_budget";
-        let mut alone = Command::new(std::env::current_exe().unwrap());
+        let mut child = Command::new(std::env::current_exe().unwrap());
         return assert!(
-            alone
+            child
                 .args(["--exact", name])
                 .env("NEXTEST", "1")
                 .status()
@@ -32,10 +32,10 @@ async fn a_ticket_and_its_validation_stay_within_their_budget() {
                 .success()
         );
     }
-    let cluster = Cluster::start(1, Options::default()).await;
+    let cluster = TestCluster::start(1, ClusterOptions::default()).await;
     let node = &cluster.nodes[0];
     let mut browser = Browser::new();
-    browser.sign_in(&node.router, "/cas/login").await;
+    browser.log_in(&node.router, "/cas/login").await;
     let login = format!("/cas/login?service={SERVICE}");
     let (mut allocations, mut readings) = (usize::MAX, u64::MAX);
     // Timers add to some pairs, and never subtract. So the cheapest pair has the cost of a pair.
@@ -43,19 +43,19 @@ async fn a_ticket_and_its_validation_stay_within_their_budget() {
         let (region, before) = (Region::new(ALLOCATOR), node.handle.clock().readings());
         let ticket = browser.get(&node.router, &login).await.ticket().unwrap();
         let path = format!("/cas/p3/serviceValidate?service={SERVICE}&ticket={ticket}");
-        let answer = browser.get(&node.router, &path).await;
-        assert!(answer.body.contains("<cas:authenticationSuccess>"));
-        let used = region.change();
-        allocations = allocations.min(used.allocations + used.reallocations);
+        let response = browser.get(&node.router, &path).await;
+        assert!(response.body.contains("<cas:authenticationSuccess>"));
+        let stats = region.change();
+        allocations = allocations.min(stats.allocations + stats.reallocations);
         readings = readings.min(node.handle.clock().readings() - before);
     }
     println!("{allocations} allocations, {readings} clock readings");
     assert!(
-        (1..=ALLOCATIONS_MAX).contains(&allocations),
+        (1..=MAX_ALLOCATIONS).contains(&allocations),
         "{allocations} allocations"
     );
     assert!(
-        (1..=READINGS_MAX).contains(&readings),
+        (1..=MAX_CLOCK_READINGS).contains(&readings),
         "{readings} clock readings"
     );
 }

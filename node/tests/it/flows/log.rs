@@ -3,24 +3,24 @@
 use castor_proto::ticket::TicketId;
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::util::log::Log;
-use crate::util::{Browser, Cluster, Options};
+use crate::util::log::CapturedLog;
+use crate::util::{Browser, ClusterOptions, TestCluster};
 
 #[tokio::test]
-async fn the_issuing_and_the_validating_node_log_the_id_of_the_proxy_and_one_line_each() {
-    let cluster = Cluster::three().await;
+async fn each_request_logs_one_line_with_proxy_request_id() {
+    let cluster = TestCluster::three_nodes().await;
     let [issuer, validator, _] = cluster.nodes.as_slice() else {
         panic!("three nodes")
     };
     let mut browser = Browser::new();
-    browser.sign_in(&issuer.router, "/cas/login").await;
+    browser.log_in(&issuer.router, "/cas/login").await;
     browser = {
-        let mut proxied = Browser::new().with("castor-request-id", "f00dfeed01");
+        let mut proxied = Browser::new().with_header("castor-request-id", "f00dfeed01");
         proxied.cookies = browser.cookies;
         proxied
     };
-    let log = Log::default();
-    let logging = log.begin(LevelFilter::DEBUG);
+    let log = CapturedLog::default();
+    let logging = log.capture(LevelFilter::DEBUG);
     let service = "https://portal.example.edu/home";
     let login = format!("/cas/login?service={service}");
     let ticket = browser.get(&issuer.router, &login).await.ticket().unwrap();
@@ -30,9 +30,9 @@ async fn the_issuing_and_the_validating_node_log_the_id_of_the_proxy_and_one_lin
     browser.get(&validator.router, "/cas/nothing").await;
     drop(logging);
 
-    let lines = log.answered();
+    let lines = log.request_lines();
     let masked = TicketId::parse(&ticket).unwrap().masked();
-    let told: Vec<_> = lines
+    let actual: Vec<_> = lines
         .iter()
         .map(|line| {
             let span = &line["span"];
@@ -51,31 +51,31 @@ async fn the_issuing_and_the_validating_node_log_the_id_of_the_proxy_and_one_lin
         ("/cas/serviceValidate", 200, masked.as_str()),
         ("other", 404, ""),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(actual, expected);
     assert!(!log.text().contains(&ticket), "whole ticket ids are secret");
 
     for (node, action) in [
         (0, "SERVICE_TICKET_CREATED"),
         (1, "SERVICE_TICKET_VALIDATED"),
     ] {
-        let events = cluster.audit(node);
+        let events = cluster.audit_events(node);
         let event = events.iter().find(|event| event["action"] == action);
         assert_eq!(event.unwrap()["requestId"], "f00dfeed01");
     }
 }
 
 #[tokio::test]
-async fn a_warning_names_its_request_also_when_only_warnings_are_written() {
-    let options = Options {
-        tune: Some(|engine| engine.entries_max = 0),
-        ..Options::default()
+async fn warning_has_request_id_at_warn_level() {
+    let options = ClusterOptions {
+        tune: Some(|engine| engine.max_entries = 0),
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(1, options).await;
+    let cluster = TestCluster::start(1, options).await;
     let router = &cluster.nodes[0].router;
-    let log = Log::default();
-    let logging = log.begin(LevelFilter::WARN);
-    let mut browser = Browser::new().with("castor-request-id", "f00dfeed02");
-    browser.sign_in(router, "/cas/login").await;
+    let log = CapturedLog::default();
+    let logging = log.capture(LevelFilter::WARN);
+    let mut browser = Browser::new().with_header("castor-request-id", "f00dfeed02");
+    browser.log_in(router, "/cas/login").await;
     drop(logging);
     let text = log.text();
     let line: serde_json::Value = serde_json::from_str(text.trim()).unwrap();

@@ -1,17 +1,17 @@
 //! A server without a path prefix.
 
-use crate::util::{Browser, Cluster, Options};
+use crate::util::{Browser, ClusterOptions, TestCluster};
 
 #[tokio::test]
-async fn a_server_at_the_root_does_what_one_below_a_path_does() {
-    let options = Options {
-        set: vec![
+async fn server_works_without_path_prefix() {
+    let options = ClusterOptions {
+        settings: vec![
             ("http.prefix", "/"),
             ("http.public_url", "https://sso.example.edu/"),
         ],
         ..Default::default()
     };
-    let cluster = Cluster::start(1, options).await;
+    let cluster = TestCluster::start(1, options).await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     let home = browser.get(router, "/?service=x").await;
@@ -26,16 +26,16 @@ async fn a_server_at_the_root_does_what_one_below_a_path_does() {
     let style = browser.get(router, style.unwrap()).await;
     assert_eq!(style.status, 200);
 
-    let answer = browser.sign_in(router, &path).await;
-    let cookie = answer.tgc().unwrap();
+    let response = browser.log_in(router, &path).await;
+    let cookie = response.tgc().unwrap();
     assert!(cookie.contains("; Path=/; Secure"), "{cookie}");
-    let ticket = answer.ticket().unwrap();
+    let ticket = response.ticket().unwrap();
     let validation = format!("/p3/serviceValidate?service={service}&ticket={ticket}");
-    let answer = Browser::new().get(router, &validation).await;
-    assert!(answer.body.contains("<cas:user>casuser<"), "{answer:?}");
+    let response = Browser::new().get(router, &validation).await;
+    assert!(response.body.contains("<cas:user>casuser<"), "{response:?}");
 
-    let answer = browser.get(router, "/logout").await;
-    assert!(answer.status == 200 && browser.cookies.is_empty());
+    let response = browser.get(router, "/logout").await;
+    assert!(response.status == 200 && browser.cookies.is_empty());
     let page = browser.get(router, "/login").await;
     assert!(page.body.contains("name=\"password\""));
     assert_eq!(browser.get(router, "/cas/login").await.status, 404);

@@ -5,44 +5,49 @@ use castor_proto::ticket::Principal;
 use castor_user::User;
 use castor_web::form;
 
-use crate::util::{Answer, Browser, Cluster, Options};
+use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 
-async fn with(definitions: &[&'static str]) -> Cluster {
-    let options = Options {
+async fn start_with_services(definitions: &[&'static str]) -> TestCluster {
+    let options = ClusterOptions {
         services: definitions.to_vec(),
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    Cluster::start(1, options).await
+    TestCluster::start(1, options).await
 }
 
-fn login(service: &str) -> String {
+fn login_path(service: &str) -> String {
     format!("/cas/login?service={service}")
 }
 
-async fn validate(cluster: &Cluster, asks: &mut Browser, service: &str, ticket: &str) -> Answer {
+async fn validate(
+    cluster: &TestCluster,
+    client: &mut Browser,
+    service: &str,
+    ticket: &str,
+) -> TestResponse {
     let path = format!("/cas/p3/serviceValidate?service={service}&ticket={ticket}");
-    asks.get(&cluster.nodes[0].router, &path).await
+    client.get(&cluster.nodes[0].router, &path).await
 }
 
 #[tokio::test]
-async fn people_are_sent_elsewhere_when_an_application_is_closed() {
-    let cluster = with(&[r#"{
+async fn unavailable_service_redirects_user() {
+    let cluster = start_with_services(&[r#"{
         "@class": "org.apereo.cas.services.CasRegisteredService", "id": 20, "name": "Exams",
         "serviceId": "^https://exams\\.example\\.edu/.*", "accessStrategy": {
           "@class": "org.apereo.cas.services.TimeBasedRegisteredServiceAccessStrategy",
           "endingDateTime": "2020-01-01T00:00:00Z",
           "unauthorizedRedirectUrl": "https://www.example.edu/over"}}"#])
     .await;
-    let path = login("https://exams.example.edu/");
+    let path = login_path("https://exams.example.edu/");
     let mut browser = Browser::new();
-    let answer = browser.get(&cluster.nodes[0].router, &path).await;
-    assert_eq!(answer.status, 302);
-    assert_eq!(answer.header("location"), "https://www.example.edu/over");
+    let response = browser.get(&cluster.nodes[0].router, &path).await;
+    assert_eq!(response.status, 302);
+    assert_eq!(response.header("location"), "https://www.example.edu/over");
 }
 
 #[tokio::test]
-async fn rules_about_requests_hold_at_issue_and_at_validation() {
-    let cluster = with(&[r#"{
+async fn request_rules_apply_at_issue_and_validation() {
+    let cluster = start_with_services(&[r#"{
         "@class": "org.apereo.cas.services.CasRegisteredService", "id": 21, "name": "Inside",
         "serviceId": "^https://inside\\.example\\.edu/.*", "accessStrategy": {
           "@class": "org.apereo.cas.services.HttpRequestRegisteredServiceAccessStrategy",
@@ -50,30 +55,34 @@ async fn rules_about_requests_hold_at_issue_and_at_validation() {
     .await;
     let service = "https://inside.example.edu/";
     let router = &cluster.nodes[0].router;
-    let refused = Browser::new().get(router, &login(service)).await;
+    let refused = Browser::new().get(router, &login_path(service)).await;
     assert_eq!(refused.status, 403, "no user agent");
-    let mut browser = Browser::new().with("user-agent", "Firefox/140");
-    let granted = browser.sign_in(router, &login(service)).await;
+    let mut browser = Browser::new().with_header("user-agent", "Firefox/140");
+    let granted = browser.log_in(router, &login_path(service)).await;
     let ticket = granted.ticket().unwrap();
-    let answer = validate(&cluster, &mut Browser::new(), service, &ticket).await;
+    let response = validate(&cluster, &mut Browser::new(), service, &ticket).await;
     assert!(
-        answer.body.contains("UNAUTHORIZED_SERVICE"),
+        response.body.contains("UNAUTHORIZED_SERVICE"),
         "{}",
-        answer.body
+        response.body
     );
-    let ticket = browser.get(router, &login(service)).await.ticket().unwrap();
-    let mut app = Browser::new().with("user-agent", "App/1");
-    let answer = validate(&cluster, &mut app, service, &ticket).await;
+    let ticket = browser
+        .get(router, &login_path(service))
+        .await
+        .ticket()
+        .unwrap();
+    let mut app = Browser::new().with_header("user-agent", "App/1");
+    let response = validate(&cluster, &mut app, service, &ticket).await;
     assert!(
-        answer.body.contains("<cas:user>casuser</cas:user>"),
+        response.body.contains("<cas:user>casuser</cas:user>"),
         "{}",
-        answer.body
+        response.body
     );
 }
 
 #[tokio::test]
-async fn an_application_that_wants_young_credentials_asks_again() {
-    let cluster = with(&[r#"{
+async fn service_with_max_authentication_age_prompts_again() {
+    let cluster = start_with_services(&[r#"{
         "@class": "org.apereo.cas.services.CasRegisteredService", "id": 22, "name": "Grades",
         "serviceId": "^https://grades\\.example\\.edu/.*", "singleSignOnParticipationPolicy": {
           "@class": "org.apereo.cas.services.AuthenticationDateRegisteredServiceSingleSignOnParticipationPolicy",
@@ -81,29 +90,31 @@ async fn an_application_that_wants_young_credentials_asks_again() {
     .await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    browser.sign_in(router, "/cas/login").await;
+    browser.log_in(router, "/cas/login").await;
     let first = browser.cookies.get("TGC").cloned();
     let handle = &cluster.nodes[0].handle;
-    let began = handle.now();
+    let started_at = handle.now();
     cluster
-        .until("the session is old enough", || handle.now() > began + 1)
+        .wait_until("the session is old enough", || {
+            handle.now() > started_at + 1
+        })
         .await;
-    let path = login("https://grades.example.edu/");
+    let path = login_path("https://grades.example.edu/");
     let form = browser.get(router, &path).await;
     assert_eq!(form.status, 200, "the session is older than a millisecond");
     let gateway = browser.get(router, &format!("{path}&gateway=true")).await;
     assert_eq!(gateway.header("location"), "https://grades.example.edu/");
-    let granted = browser.sign_in(router, &path).await;
+    let granted = browser.log_in(router, &path).await;
     assert!(granted.ticket().is_some(), "{granted:?}");
     assert_ne!(browser.cookies.get("TGC").cloned(), first, "a new session");
-    let portal = login("https://portal.example.edu/home");
+    let portal = login_path("https://portal.example.edu/home");
     let other = browser.get(router, &portal).await;
     assert!(other.ticket().is_some(), "others are content with it");
 }
 
 #[tokio::test]
-async fn pseudonyms_and_renamed_attributes_are_told() {
-    let cluster = with(&[r#"{
+async fn pseudonym_and_mapped_attributes_are_released() {
+    let cluster = start_with_services(&[r#"{
         "@class": "org.apereo.cas.services.CasRegisteredService", "id": 23, "name": "Library",
         "serviceId": "^https://library\\.example\\.edu/.*",
         "usernameAttributeProvider": {
@@ -121,37 +132,37 @@ async fn pseudonyms_and_renamed_attributes_are_told() {
     let service = "https://library.example.edu/";
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    let granted = browser.sign_in(router, &login(service)).await;
+    let granted = browser.log_in(router, &login_path(service)).await;
     let ticket = granted.ticket().unwrap();
-    let answer = validate(&cluster, &mut Browser::new(), service, &ticket).await;
+    let response = validate(&cluster, &mut Browser::new(), service, &ticket).await;
     // printf %s 'https://library.example.edu/!casuser!pepper' | openssl sha1 -binary | base64
     let user = "<cas:user>yhMLkr9/w00HzON07ecAxExd9Kk=</cas:user>";
-    assert!(answer.body.contains(user), "{}", answer.body);
+    assert!(response.body.contains(user), "{}", response.body);
     assert!(
-        answer.body.contains("<cas:group>staff</cas:group>"),
+        response.body.contains("<cas:group>staff</cas:group>"),
         "{}",
-        answer.body
+        response.body
     );
     assert!(
-        !answer.body.contains("R&amp;D"),
+        !response.body.contains("R&amp;D"),
         "filtered: {}",
-        answer.body
+        response.body
     );
-    assert!(!answer.body.contains("casuser"), "{}", answer.body);
+    assert!(!response.body.contains("casuser"), "{}", response.body);
 }
 
 #[tokio::test]
-async fn a_session_lives_no_longer_than_its_first_application_wants() {
-    let cluster = Cluster::one().await;
+async fn service_can_shorten_but_not_extend_session_lifetime() {
+    let cluster = TestCluster::single_node().await;
     let tickets = &cluster.nodes[0].tickets;
-    for (max_life, max_idle, life_ms, idle_ms) in [
+    for (max_lifetime_secs, max_idle_secs, life_ms, idle_ms) in [
         (Some(60), None, 60_000, 7_200_000),
         (None, Some(60), 28_800_000, 60_000),
         (Some(u32::MAX), Some(u32::MAX), 28_800_000, 7_200_000),
         (None, None, 28_800_000, 7_200_000),
     ] {
         let start = SessionStart {
-            earlier: None,
+            previous: None,
             principal: User::decode(Principal {
                 id: "casuser".to_owned(),
                 attributes: Vec::new(),
@@ -159,18 +170,18 @@ async fn a_session_lives_no_longer_than_its_first_application_wants() {
             handler: "test",
             remember_me: false,
             client_address: "-".to_owned(),
-            max_life,
-            max_idle,
+            max_lifetime_secs,
+            max_idle_secs,
         };
         let session = tickets.start_session(start).await.unwrap();
         assert_eq!(session.hard_expiry - session.created, life_ms);
-        let held = cluster.nodes[0].handle.find(&session.id).unwrap();
-        assert_eq!(held.body.idle_ms, idle_ms);
+        let entry = cluster.nodes[0].handle.find(&session.id).unwrap();
+        assert_eq!(entry.body.idle_ms, idle_ms);
     }
 }
 
 /// A strict definition before one that covers the whole host.
-const HOST: [&str; 3] = [
+const OVERLAPPING_SERVICES: [&str; 3] = [
     r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 40, "name": "Admin",
     "serviceId": "^https://host\\.example\\.edu/admin/.*", "evaluationOrder": 40,
     "accessStrategy": {
@@ -187,7 +198,7 @@ const HOST: [&str; 3] = [
 ];
 
 /// Two definitions with one particular spelling, one for another protocol, and a general one after them.
-const WRITTEN: [&str; 4] = [
+const LITERAL_URL_SERVICES: [&str; 4] = [
     r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 51, "name": "Port",
     "serviceId": "^https://port\\.example\\.edu:443/.*", "evaluationOrder": 51}"#,
     r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 52, "name": "Letter",
@@ -199,11 +210,11 @@ const WRITTEN: [&str; 4] = [
 ];
 
 #[tokio::test]
-async fn a_spelling_that_a_definition_writes_is_served_beside_a_wider_one() {
-    let cluster = with(&WRITTEN).await;
+async fn literal_url_pattern_works_alongside_wildcard() {
+    let cluster = start_with_services(&LITERAL_URL_SERVICES).await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    browser.sign_in(router, "/cas/login").await;
+    browser.log_in(router, "/cas/login").await;
     for (service, status) in [
         ("https://port.example.edu:443/x", 302),
         ("https://letter.example.edu/caf%C3%A9/x%20y", 302),
@@ -212,18 +223,18 @@ async fn a_spelling_that_a_definition_writes_is_served_beside_a_wider_one() {
         ("https://oidc.example.edu:443/x", 403),
     ] {
         let path = format!("/cas/login?service={}", form::encode(service));
-        let answer = browser.get(router, &path).await;
-        assert_eq!(answer.status, status, "{service}: {answer:?}");
+        let response = browser.get(router, &path).await;
+        assert_eq!(response.status, status, "{service}: {response:?}");
     }
 }
 
 #[tokio::test]
-async fn another_spelling_does_not_choose_another_definition() {
-    let cluster = with(&HOST).await;
+async fn equivalent_url_cannot_select_another_definition() {
+    let cluster = start_with_services(&OVERLAPPING_SERVICES).await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    browser.sign_in(router, "/cas/login").await;
-    let mut ask = async |service: &str| {
+    browser.log_in(router, "/cas/login").await;
+    let mut request_ticket = async |service: &str| {
         let path = format!("/cas/login?service={}", form::encode(service));
         browser.get(router, &path).await
     };
@@ -235,31 +246,31 @@ async fn another_spelling_does_not_choose_another_definition() {
         "https://host.example.edu:443/admin/",
         "https://host.example.edu/admin/?x=\u{17f}",
     ] {
-        let answer = ask(service).await;
-        assert_eq!(answer.status, 403, "{service}: {answer:?}");
+        let response = request_ticket(service).await;
+        assert_eq!(response.status, 403, "{service}: {response:?}");
     }
     for service in [
         "https://host.example.edu/x/../admin/",
         "https://host.example.edu/x;jsessionid=1/%2e%2E/admin/",
     ] {
-        assert_eq!(ask(service).await.status, 400, "{service}");
+        assert_eq!(request_ticket(service).await.status, 400, "{service}");
     }
     let mut validate = async |issued: &str, presented: &str| {
-        let ticket = ask(issued).await.ticket().unwrap();
+        let ticket = request_ticket(issued).await.ticket().unwrap();
         let service = form::encode(presented);
         let path = format!("/cas/serviceValidate?service={service}&ticket={ticket}");
         Browser::new().get(router, &path).await.body
     };
-    let answer = validate(
+    let response = validate(
         "https://host.example.edu/app?role=%61dmin",
         "https://host.example.edu/app?role=admin",
     )
     .await;
-    assert!(answer.contains("UNAUTHORIZED_SERVICE"), "{answer}");
-    let answer = validate(
+    assert!(response.contains("UNAUTHORIZED_SERVICE"), "{response}");
+    let response = validate(
         "https://host.example.edu/%C3%A9?a=%2F",
         "https://host.example.edu/\u{e9}?a=/",
     )
     .await;
-    assert!(answer.contains("<cas:user>casuser"), "{answer}");
+    assert!(response.contains("<cas:user>casuser"), "{response}");
 }

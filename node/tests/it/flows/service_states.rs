@@ -3,19 +3,19 @@
 use axum::body::Body;
 use axum::http::Method;
 
-use crate::util::{Browser, Cluster, Options};
+use crate::util::{Browser, ClusterOptions, TestCluster};
 
 const SERVICE: &str = "https://portal.example.edu/home";
 
 #[tokio::test]
-async fn a_draining_node_finishes_what_was_begun_and_receives_nobody() {
-    let cluster = Cluster::three().await;
+async fn draining_node_finishes_pending_logins_and_refuses_new_ones() {
+    let cluster = TestCluster::three_nodes().await;
     let node = &cluster.nodes[0];
     let login = format!("/cas/login?service={SERVICE}");
     let mut browser = Browser::new();
     let execution = browser.get(&node.router, &login).await.execution();
     let mut other = Browser::new();
-    other.sign_in(&node.router, "/cas/login").await;
+    other.log_in(&node.router, "/cas/login").await;
     let ticket = other.get(&node.router, &login).await.ticket().unwrap();
 
     node.handle.drain().await.unwrap();
@@ -27,10 +27,10 @@ async fn a_draining_node_finishes_what_was_begun_and_receives_nobody() {
         ("password", "Mellon"),
         ("execution", execution.as_str()),
     ];
-    let answer = browser.post(&node.router, "/cas/login", &fields).await;
+    let response = browser.post(&node.router, "/cas/login", &fields).await;
     assert_eq!(
-        answer.status, 302,
-        "a form that was delivered is finished: {answer:?}"
+        response.status, 302,
+        "a form that was delivered is finished: {response:?}"
     );
     let path = format!("/cas/serviceValidate?service={SERVICE}&ticket={ticket}");
     let valid = Browser::new().get(&node.router, &path).await;
@@ -39,54 +39,54 @@ async fn a_draining_node_finishes_what_was_begun_and_receives_nobody() {
         "{}",
         valid.body
     );
-    let out = other.get(&node.router, "/cas/logout").await;
-    assert!(out.body.contains("You are signed out"));
+    let logout = other.get(&node.router, "/cas/logout").await;
+    assert!(logout.body.contains("You are signed out"));
 
     node.handle.resume().await.unwrap();
     assert_eq!(Browser::new().get(&node.router, &login).await.status, 200);
 }
 
 #[tokio::test]
-async fn no_quorum_is_an_honest_503_in_the_words_of_the_protocol() {
-    let cluster = Cluster::three().await;
+async fn validation_without_quorum_returns_503_with_cas_error() {
+    let cluster = TestCluster::three_nodes().await;
     let [a, b, c] = cluster.nodes.as_slice() else {
         panic!("three nodes")
     };
     let mut browser = Browser::new();
-    browser.sign_in(&a.router, "/cas/login").await;
+    browser.log_in(&a.router, "/cas/login").await;
     let login = format!("/cas/login?service={SERVICE}");
     let ticket = browser.get(&a.router, &login).await.ticket().unwrap();
-    for (one, other) in [(a, b), (a, c), (b, c)] {
-        cluster.net.cut(&one.member, &other.member);
+    for (node, other) in [(a, b), (a, c), (b, c)] {
+        cluster.net.cut(&node.member, &other.member);
     }
     let path = format!("/cas/serviceValidate?service={SERVICE}&ticket={ticket}");
-    let answer = Browser::new().get(&b.router, &path).await;
-    assert_eq!(answer.status, 503);
+    let response = Browser::new().get(&b.router, &path).await;
+    assert_eq!(response.status, 503);
     assert!(
-        answer.body.contains("code=\"INTERNAL_ERROR\">"),
+        response.body.contains("code=\"INTERNAL_ERROR\">"),
         "{}",
-        answer.body
+        response.body
     );
     let plain = path.replace("serviceValidate", "validate");
-    let answer = Browser::new().get(&b.router, &plain).await;
+    let response = Browser::new().get(&b.router, &plain).await;
     assert_eq!(
-        (answer.status.as_u16(), answer.body.as_str()),
+        (response.status.as_u16(), response.body.as_str()),
         (503, "no\n\n")
     );
-    for (one, other) in [(a, b), (a, c), (b, c)] {
-        cluster.net.mend(&one.member, &other.member);
+    for (node, other) in [(a, b), (a, c), (b, c)] {
+        cluster.net.heal(&node.member, &other.member);
     }
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_ready_answers_503_whatever_is_asked() {
-    let options = Options {
-        silent_seeds: 1,
+async fn unready_node_returns_503_except_for_assets() {
+    let options = ClusterOptions {
+        unreachable_seeds: 1,
         // The node waits for its silent seed until after the end of the test.
         tune: Some(|engine| engine.bootstrap_wait = 3_600_000_000),
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::begin(1, options);
+    let cluster = TestCluster::spawn(1, options);
     let router = &cluster.nodes[0].router;
     for path in [
         "/cas",
@@ -102,9 +102,9 @@ async fn a_node_that_is_not_ready_answers_503_whatever_is_asked() {
     ] {
         for method in [Method::GET, Method::HEAD, Method::POST, Method::PUT] {
             let mut browser = Browser::new();
-            let asked = format!("{method} {path}");
-            let answer = browser.send(router, method, path, Body::empty()).await;
-            assert_eq!(answer.status, 503, "{asked}");
+            let label = format!("{method} {path}");
+            let response = browser.send(router, method, path, Body::empty()).await;
+            assert_eq!(response.status, 503, "{label}");
         }
     }
     let validation = Browser::new().get(router, "/cas/serviceValidate").await;
@@ -112,35 +112,39 @@ async fn a_node_that_is_not_ready_answers_503_whatever_is_asked() {
     let plain = Browser::new().get(router, "/cas/validate").await;
     assert_eq!(plain.body, "no\n\n");
     let page = Browser::new().get(router, "/cas/nothing").await;
-    let sheet = page.body.split('"').find(|s| s.contains("/assets/"));
-    let sheet = Browser::new().get(router, sheet.unwrap()).await;
-    assert_eq!(sheet.status, 200, "the page can be shown");
+    let stylesheet = page.body.split('"').find(|s| s.contains("/assets/"));
+    let stylesheet = Browser::new().get(router, stylesheet.unwrap()).await;
+    assert_eq!(stylesheet.status, 200, "the page can be shown");
 }
 
 /// A proxy would count a 503 as a failure of the node and ask the next one, which is full as well.
 #[tokio::test]
-async fn full_is_not_unready() {
-    let options = Options {
-        tune: Some(|engine| engine.entries_max = 0),
-        ..Options::default()
+async fn full_registry_returns_507() {
+    let options = ClusterOptions {
+        tune: Some(|engine| engine.max_entries = 0),
+        ..ClusterOptions::default()
     };
-    let sessions = Cluster::start(1, options).await;
-    let answer = Browser::new()
-        .sign_in(&sessions.nodes[0].router, "/cas/login")
+    let sessions = TestCluster::start(1, options).await;
+    let response = Browser::new()
+        .log_in(&sessions.nodes[0].router, "/cas/login")
         .await;
-    assert_eq!(answer.status, 507, "{answer:?}");
-    assert!(answer.body.contains("There is no room"), "{}", answer.body);
-    assert_eq!(answer.header("retry-after"), "2");
+    assert_eq!(response.status, 507, "{response:?}");
+    assert!(
+        response.body.contains("There is no room"),
+        "{}",
+        response.body
+    );
+    assert_eq!(response.header("retry-after"), "2");
 
-    let options = Options {
-        tune: Some(|engine| engine.single_use_max = 0),
-        ..Options::default()
+    let options = ClusterOptions {
+        tune: Some(|engine| engine.max_single_use = 0),
+        ..ClusterOptions::default()
     };
-    let tickets = Cluster::start(1, options).await;
+    let tickets = TestCluster::start(1, options).await;
     let router = &tickets.nodes[0].router;
     let mut browser = Browser::new();
     let login = format!("/cas/login?service={SERVICE}");
-    assert_eq!(browser.sign_in(router, &login).await.status, 507);
+    assert_eq!(browser.log_in(router, &login).await.status, 507);
     assert_eq!(browser.get(router, &login).await.status, 507);
     assert_eq!(browser.get(router, "/cas/login").await.status, 200);
 }

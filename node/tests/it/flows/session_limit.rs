@@ -1,10 +1,10 @@
 //! The limit on the sessions of one person in the whole cluster.
 
-use castor_cluster::tickets::Look;
+use castor_cluster::tickets::SessionLimitTrigger;
 use castor_web::form;
 
-use crate::util::application::Application;
-use crate::util::{Browser, Cluster, Options};
+use crate::util::logout_receiver::LogoutReceiver;
+use crate::util::{Browser, ClusterOptions, TestCluster};
 
 /// All applications on loopback get logout requests.
 const LOOPBACK: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 22,
@@ -12,39 +12,43 @@ const LOOPBACK: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredServi
 
 const PORTAL: &str = "/cas/login?service=https://portal.example.edu/";
 
-async fn limited(size: usize, most: &'static str, beyond: &'static str) -> Cluster {
-    let options = Options {
+async fn start_with_limit(
+    size: usize,
+    max_sessions: &'static str,
+    policy: &'static str,
+) -> TestCluster {
+    let options = ClusterOptions {
         services: vec![LOOPBACK],
-        set: vec![
-            ("tickets.max_sessions_per_user", most),
-            ("tickets.at_user_limit", beyond),
+        settings: vec![
+            ("tickets.max_sessions_per_user", max_sessions),
+            ("tickets.at_user_limit", policy),
             ("http.rest", "true"),
         ],
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    Cluster::start(size, options).await
+    TestCluster::start(size, options).await
 }
 
-impl Cluster {
-    async fn sign_in(&self, node: usize) -> Browser {
+impl TestCluster {
+    async fn log_in(&self, node: usize) -> Browser {
         let mut browser = Browser::new();
-        let answer = browser.sign_in(&self.nodes[node].router, PORTAL).await;
-        assert!(answer.ticket().is_some(), "{answer:?}");
+        let response = browser.log_in(&self.nodes[node].router, PORTAL).await;
+        assert!(response.ticket().is_some(), "{response:?}");
         browser
     }
 
-    async fn is_signed_in(&self, node: usize, browser: &mut Browser) -> bool {
-        let answer = browser.get(&self.nodes[node].router, PORTAL).await;
-        assert!(answer.status == 302 || answer.body.contains("name=\"password\""));
-        answer.ticket().is_some()
+    async fn is_logged_in(&self, node: usize, browser: &mut Browser) -> bool {
+        let response = browser.get(&self.nodes[node].router, PORTAL).await;
+        assert!(response.status == 302 || response.body.contains("name=\"password\""));
+        response.ticket().is_some()
     }
 
-    fn sessions(&self, node: usize) -> usize {
+    fn session_count(&self, node: usize) -> usize {
         let store = self.nodes[node].handle.store();
         store.sessions_of("casuser").len()
     }
 
-    fn at_limit(&self, node: usize, outcome: &str) -> f64 {
+    fn session_limit_count(&self, node: usize, outcome: &str) -> f64 {
         let families = self.nodes[node].metrics.gather();
         let family = families
             .iter()
@@ -56,70 +60,71 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_session_that_began_first_ends_and_its_applications_are_told() {
-    let cluster = limited(3, "2", "end_oldest").await;
-    let application = Application::start().await;
-    let mut first = cluster.sign_in(0).await;
-    let path = format!(
-        "/cas/login?service={}",
-        form::encode(&application.url("/x"))
-    );
+async fn oldest_session_is_ended_with_single_logout() {
+    let cluster = start_with_limit(3, "2", "end_oldest").await;
+    let service = LogoutReceiver::start().await;
+    let mut first = cluster.log_in(0).await;
+    let path = format!("/cas/login?service={}", form::encode(&service.url("/x")));
     let visit = first.get(&cluster.nodes[0].router, &path).await;
     assert!(visit.ticket().is_some(), "{visit:?}");
-    let began = cluster.nodes[0].handle.now();
-    let later = || cluster.nodes[1].handle.now() > began + 1;
-    cluster.until("some milliseconds have passed", later).await;
-    let mut second = cluster.sign_in(1).await;
-    assert!(cluster.is_signed_in(2, &mut first).await, "two are allowed");
-    let mut third = cluster.sign_in(2).await;
-    assert!(!cluster.is_signed_in(1, &mut first).await);
+    let started_at = cluster.nodes[0].handle.now();
+    let clock_advanced = || cluster.nodes[1].handle.now() > started_at + 1;
+    cluster
+        .wait_until("some milliseconds have passed", clock_advanced)
+        .await;
+    let mut second = cluster.log_in(1).await;
+    assert!(cluster.is_logged_in(2, &mut first).await, "two are allowed");
+    let mut third = cluster.log_in(2).await;
+    assert!(!cluster.is_logged_in(1, &mut first).await);
     for browser in [&mut second, &mut third] {
-        assert!(cluster.is_signed_in(0, browser).await);
+        assert!(cluster.is_logged_in(0, browser).await);
     }
-    let told = || application.requests().len() == 1;
-    cluster.until("the application is told", told).await;
-    let events = cluster.audit(2);
+    let is_notified = || service.requests().len() == 1;
+    cluster
+        .wait_until("the application is told", is_notified)
+        .await;
+    let events = cluster.audit_events(2);
     let end = events
         .iter()
         .find(|event| event["action"] == "TICKET_GRANTING_TICKET_DESTROYED")
         .unwrap();
     assert_eq!(end["who"], "casuser");
-    let what = end["what"].as_str().unwrap();
-    assert!(what.ends_with("was one session too many"), "{what}");
-    assert_eq!(cluster.at_limit(2, "ended"), 1.0);
-    assert_eq!(cluster.at_limit(2, "refused"), 0.0);
+    let detail = end["what"].as_str().unwrap();
+    assert!(detail.ends_with("was one session too many"), "{detail}");
+    assert_eq!(cluster.session_limit_count(2, "ended"), 1.0);
+    assert_eq!(cluster.session_limit_count(2, "refused"), 0.0);
     for node in 0..3 {
-        assert_eq!(cluster.sessions(node), 2);
+        assert_eq!(cluster.session_count(node), 2);
     }
 }
 
 #[tokio::test]
-async fn a_browser_that_signs_in_again_ends_its_own_session_and_no_other() {
-    let cluster = limited(2, "2", "end_oldest").await;
-    let application = Application::start().await;
-    let mut other = cluster.sign_in(1).await;
-    let mut browser = cluster.sign_in(0).await;
-    let path = format!("/cas/login?service={}", form::encode(&application.url("/")));
+async fn reauthentication_replaces_only_own_session() {
+    let cluster = start_with_limit(2, "2", "end_oldest").await;
+    let service = LogoutReceiver::start().await;
+    let mut other = cluster.log_in(1).await;
+    let mut browser = cluster.log_in(0).await;
+    let path = format!("/cas/login?service={}", form::encode(&service.url("/")));
     browser.get(&cluster.nodes[1].router, &path).await;
     let renew = format!("{PORTAL}&renew=true");
-    let renewed = browser.sign_in(&cluster.nodes[0].router, &renew).await;
+    let renewed = browser.log_in(&cluster.nodes[0].router, &renew).await;
     assert!(renewed.ticket().is_some(), "{renewed:?}");
-    assert!(cluster.is_signed_in(0, &mut other).await);
-    assert!(cluster.is_signed_in(1, &mut browser).await);
-    let out = browser.get(&cluster.nodes[0].router, "/cas/logout").await;
-    assert_eq!(out.status, 200);
-    let told = || application.requests().len() == 1;
+    assert!(cluster.is_logged_in(0, &mut other).await);
+    assert!(cluster.is_logged_in(1, &mut browser).await);
+    let logout = browser.get(&cluster.nodes[0].router, "/cas/logout").await;
+    assert_eq!(logout.status, 200);
+    let is_notified = || service.requests().len() == 1;
     cluster
-        .until("the application went over to the new session", told)
+        .wait_until("the application went over to the new session", is_notified)
         .await;
 }
 
 #[tokio::test]
-async fn a_sign_in_too_many_is_refused_until_another_session_ends() {
-    let cluster = limited(2, "1", "refuse").await;
-    let mut first = cluster.sign_in(0).await;
+async fn excess_login_is_refused_until_a_session_ends() {
+    let cluster = start_with_limit(2, "1", "refuse").await;
+    let mut first = cluster.log_in(0).await;
     let mut second = Browser::new();
-    let refused = second.sign_in(&cluster.nodes[1].router, PORTAL).await;
+    let refused = second.log_in(&cluster.nodes[1].router, PORTAL).await;
     assert_eq!(refused.status, 403, "{refused:?}");
     assert!(
         refused.body.contains("too many sessions"),
@@ -127,57 +132,57 @@ async fn a_sign_in_too_many_is_refused_until_another_session_ends() {
         refused.body
     );
     assert!(refused.tgc().is_none(), "no session, no cookie");
-    let mut program = Browser::new().with("Accept", "text/plain");
+    let mut client = Browser::new().with_header("Accept", "text/plain");
     let fields = [("username", "casuser"), ("password", "Mellon")];
-    let answer = program
+    let response = client
         .post(&cluster.nodes[1].router, "/cas/v1/tickets", &fields)
         .await;
-    assert_eq!(answer.status, 403, "{answer:?}");
-    let actions = cluster.actions(1);
+    assert_eq!(response.status, 403, "{response:?}");
+    let actions = cluster.audit_actions(1);
     assert!(actions.contains(&"TICKET_GRANTING_TICKET_NOT_CREATED".to_owned()));
-    assert_eq!(cluster.at_limit(1, "refused"), 2.0);
+    assert_eq!(cluster.session_limit_count(1, "refused"), 2.0);
     // A new sign-in in the same browser is allowed, because its session replaces the old one.
     let renew = format!("{PORTAL}&renew=true");
-    let renewed = first.sign_in(&cluster.nodes[1].router, &renew).await;
+    let renewed = first.log_in(&cluster.nodes[1].router, &renew).await;
     assert!(renewed.ticket().is_some(), "{renewed:?}");
-    assert!(cluster.is_signed_in(0, &mut first).await);
+    assert!(cluster.is_logged_in(0, &mut first).await);
     first.get(&cluster.nodes[1].router, "/cas/logout").await;
-    let granted = second.sign_in(&cluster.nodes[0].router, PORTAL).await;
+    let granted = second.log_in(&cluster.nodes[0].router, PORTAL).await;
     assert!(granted.ticket().is_some(), "{granted:?}");
 }
 
 #[tokio::test]
-async fn who_comes_from_another_address_replaces_the_session_of_a_bound_cookie() {
-    let options = Options {
-        set: vec![
+async fn login_from_new_address_replaces_pinned_session() {
+    let options = ClusterOptions {
+        settings: vec![
             ("tickets.max_sessions_per_user", "1"),
             ("tickets.at_user_limit", "refuse"),
             ("web.cookie.pin_to_address", "true"),
         ],
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(2, options).await;
-    let at = |address| Browser::new().with("x-forwarded-for", address);
-    let mut home = at("203.0.113.9");
-    home.sign_in(&cluster.nodes[0].router, PORTAL).await;
+    let cluster = TestCluster::start(2, options).await;
+    let browser_at = |address| Browser::new().with_header("x-forwarded-for", address);
+    let mut home = browser_at("203.0.113.9");
+    home.log_in(&cluster.nodes[0].router, PORTAL).await;
     let before = home.cookies.clone();
-    let mut away = at("203.0.113.8");
-    away.cookies = before.clone();
-    let granted = away.sign_in(&cluster.nodes[1].router, PORTAL).await;
+    let mut roaming = browser_at("203.0.113.8");
+    roaming.cookies = before.clone();
+    let granted = roaming.log_in(&cluster.nodes[1].router, PORTAL).await;
     assert!(granted.ticket().is_some(), "{granted:?}");
     assert_ne!(
-        away.cookies, before,
+        roaming.cookies, before,
         "what is bound to elsewhere is not gone on with"
     );
-    assert!(cluster.is_signed_in(0, &mut away).await);
-    assert!(!cluster.is_signed_in(0, &mut home).await, "replaced");
+    assert!(cluster.is_logged_in(0, &mut roaming).await);
+    assert!(!cluster.is_logged_in(0, &mut home).await, "replaced");
     // Without the cookie, or with that of another user, the sign-in exceeds the limit.
-    let refused = at("203.0.113.8")
-        .sign_in(&cluster.nodes[1].router, PORTAL)
+    let refused = browser_at("203.0.113.8")
+        .log_in(&cluster.nodes[1].router, PORTAL)
         .await;
     assert_eq!(refused.status, 403);
-    let mut other = at("203.0.113.7");
-    other.cookies = away.cookies.clone();
+    let mut other = browser_at("203.0.113.7");
+    other.cookies = roaming.cookies.clone();
     let router = &cluster.nodes[1].router;
     let execution = other.get(router, PORTAL).await.execution();
     let fields = [
@@ -189,15 +194,15 @@ async fn who_comes_from_another_address_replaces_the_session_of_a_bound_cookie()
     let granted = other.post(router, PORTAL, &fields).await;
     assert!(granted.ticket().is_some(), "{granted:?}");
     assert!(
-        cluster.is_signed_in(0, &mut away).await,
+        cluster.is_logged_in(0, &mut roaming).await,
         "not theirs to replace"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_sign_ins_at_one_moment_on_two_nodes_one_session_is_left() {
-    for beyond in ["end_oldest", "refuse"] {
-        let cluster = limited(2, "1", beyond).await;
+async fn concurrent_logins_leave_at_most_one_session() {
+    for policy in ["end_oldest", "refuse"] {
+        let cluster = start_with_limit(2, "1", policy).await;
         for round in 0..20 {
             let form = |node: usize| {
                 let router = cluster.nodes[node].router.clone();
@@ -217,63 +222,71 @@ async fn of_sign_ins_at_one_moment_on_two_nodes_one_session_is_left() {
                 }
             };
             let (mut a, mut b) = tokio::join!(tokio::spawn(form(0)), tokio::spawn(form(1)));
-            let one = || (0..2).all(|node| cluster.sessions(node) <= 1);
-            cluster.until("at most one session is left", one).await;
-            let mut signed_in = 0;
+            let is_within_limit = || (0..2).all(|node| cluster.session_count(node) <= 1);
+            cluster
+                .wait_until("at most one session is left", is_within_limit)
+                .await;
+            let mut logged_in = 0;
             for browser in [a.as_mut().unwrap(), b.as_mut().unwrap()] {
-                signed_in += usize::from(cluster.is_signed_in(0, browser).await);
+                logged_in += usize::from(cluster.is_logged_in(0, browser).await);
             }
-            assert!(signed_in <= 1, "{beyond}, round {round}");
+            assert!(logged_in <= 1, "{policy}, round {round}");
             for browser in [a.as_mut().unwrap(), b.as_mut().unwrap()] {
                 browser.get(&cluster.nodes[1].router, "/cas/logout").await;
             }
         }
-        let ended = cluster.at_limit(0, "ended") + cluster.at_limit(1, "ended");
-        let refused = cluster.at_limit(0, "refused") + cluster.at_limit(1, "refused");
-        assert!(ended + refused >= 20.0, "{beyond}: {ended} {refused}");
+        let ended =
+            cluster.session_limit_count(0, "ended") + cluster.session_limit_count(1, "ended");
+        let refused =
+            cluster.session_limit_count(0, "refused") + cluster.session_limit_count(1, "refused");
+        assert!(ended + refused >= 20.0, "{policy}: {ended} {refused}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_two_sides_of_a_partition_began_is_ended_at_the_first_use_after_the_heal() {
-    let cluster = limited(2, "1", "end_oldest").await;
+async fn limit_is_enforced_on_first_use_after_partition_heals() {
+    let cluster = start_with_limit(2, "1", "end_oldest").await;
     let [a, b] = cluster.nodes.as_slice() else {
         panic!("two nodes")
     };
     cluster.net.cut(&a.member, &b.member);
-    let mut first = cluster.sign_in(0).await;
-    let began = a.handle.now();
+    let mut first = cluster.log_in(0).await;
+    let started_at = a.handle.now();
     cluster
-        .until("some milliseconds have passed", || {
-            b.handle.now() > began + 1
+        .wait_until("some milliseconds have passed", || {
+            b.handle.now() > started_at + 1
         })
         .await;
-    let mut second = cluster.sign_in(1).await;
-    assert!(cluster.is_signed_in(0, &mut first).await);
-    assert!(cluster.is_signed_in(1, &mut second).await);
-    cluster.net.mend(&a.member, &b.member);
-    let both = || cluster.sessions(0) == 2 && cluster.sessions(1) == 2;
-    cluster.until("both sides know both", both).await;
+    let mut second = cluster.log_in(1).await;
+    assert!(cluster.is_logged_in(0, &mut first).await);
+    assert!(cluster.is_logged_in(1, &mut second).await);
+    cluster.net.heal(&a.member, &b.member);
+    let is_replicated = || cluster.session_count(0) == 2 && cluster.session_count(1) == 2;
+    cluster
+        .wait_until("both sides know both", is_replicated)
+        .await;
     let settled = || {
-        let look = Look::BeforeUse;
-        !a.tickets.too_many("casuser", look).is_empty()
-            && !b.tickets.too_many("casuser", look).is_empty()
+        let trigger = SessionLimitTrigger::BeforeUse;
+        !a.tickets.excess_sessions("casuser", trigger).is_empty()
+            && !b.tickets.excess_sessions("casuser", trigger).is_empty()
     };
-    cluster.until("neither session is brand new", settled).await;
+    cluster
+        .wait_until("neither session is brand new", settled)
+        .await;
     assert!(
-        cluster.is_signed_in(0, &mut second).await,
+        cluster.is_logged_in(0, &mut second).await,
         "the newer one stays"
     );
-    assert!(!cluster.is_signed_in(1, &mut first).await);
-    assert_eq!((cluster.sessions(0), cluster.sessions(1)), (1, 1));
-    assert_eq!(cluster.at_limit(0, "ended"), 1.0);
+    assert!(!cluster.is_logged_in(1, &mut first).await);
+    assert_eq!((cluster.session_count(0), cluster.session_count(1)), (1, 1));
+    assert_eq!(cluster.session_limit_count(0, "ended"), 1.0);
 }
 
 #[tokio::test]
-async fn without_a_limit_all_sessions_stay() {
-    let cluster = Cluster::one().await;
+async fn sessions_are_unlimited_by_default() {
+    let cluster = TestCluster::single_node().await;
     for _ in 0..3 {
-        cluster.sign_in(0).await;
+        cluster.log_in(0).await;
     }
-    assert_eq!(cluster.sessions(0), 3);
+    assert_eq!(cluster.session_count(0), 3);
 }

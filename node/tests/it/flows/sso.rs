@@ -1,27 +1,31 @@
 //! One user and several applications on one node.
 
-use crate::util::{Browser, Cluster};
+use crate::util::{Browser, TestCluster};
 
 #[tokio::test]
-async fn signing_in_again_keeps_the_session_and_another_person_replaces_it() {
-    let cluster = Cluster::one().await;
+async fn same_user_keeps_session_and_another_user_replaces_it() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     // A form that was opened earlier in another tab.
     let execution = browser.get(router, "/cas/login").await.execution();
-    browser.sign_in(router, "/cas/login").await;
+    browser.log_in(router, "/cas/login").await;
     let fields = [
         ("username", "casuser"),
         ("password", "Mellon"),
         ("execution", execution.as_str()),
     ];
-    let again = browser.post(router, "/cas/login", &fields).await;
-    assert!(again.tgc().is_some(), "{again:?}");
+    let second_login = browser.post(router, "/cas/login", &fields).await;
+    assert!(second_login.tgc().is_some(), "{second_login:?}");
     let created = |actions: Vec<String>| {
-        let wanted = "TICKET_GRANTING_TICKET_CREATED";
-        actions.into_iter().filter(|a| a == wanted).count()
+        let expected = "TICKET_GRANTING_TICKET_CREATED";
+        actions.into_iter().filter(|a| a == expected).count()
     };
-    assert_eq!(created(cluster.actions(0)), 1, "one session for one person");
+    assert_eq!(
+        created(cluster.audit_actions(0)),
+        1,
+        "one session for one person"
+    );
     let old = browser.cookies.clone();
 
     let execution = browser
@@ -34,8 +38,8 @@ async fn signing_in_again_keeps_the_session_and_another_person_replaces_it() {
         ("execution", execution.as_str()),
         ("_eventId", "submit"),
     ];
-    let answer = browser.post(router, "/cas/login", &fields).await;
-    assert!(answer.body.contains("professor"));
+    let response = browser.post(router, "/cas/login", &fields).await;
+    assert!(response.body.contains("professor"));
     let mut before = Browser::new();
     before.cookies = old;
     let page = before.get(router, "/cas/login").await;
@@ -43,38 +47,40 @@ async fn signing_in_again_keeps_the_session_and_another_person_replaces_it() {
         page.body.contains("name=\"password\""),
         "the replaced session is over"
     );
-    let actions = cluster.actions(0);
+    let actions = cluster.audit_actions(0);
     assert!(actions.contains(&"TICKET_GRANTING_TICKET_DESTROYED".to_owned()));
 }
 
 #[tokio::test]
-async fn demanded_credentials_begin_a_session_of_their_own() {
-    let cluster = Cluster::one().await;
+async fn forced_authentication_starts_new_session() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     for path in [
         "/cas/login?renew=true&service=https://portal.example.edu/",
         "/cas/login?service=https://payroll.example.edu/",
     ] {
         let mut browser = Browser::new();
-        browser.sign_in(router, "/cas/login").await;
+        browser.log_in(router, "/cas/login").await;
         let before = browser.cookies.clone();
         let handle = &cluster.nodes[0].handle;
-        let signed_in = handle.now();
-        let later = || handle.now() > signed_in;
-        cluster.until("a millisecond has passed", later).await;
-        let began = handle.now();
-        let answer = browser.sign_in(router, path).await;
-        let ticket = answer.ticket().unwrap();
+        let logged_in_at = handle.now();
+        let clock_advanced = || handle.now() > logged_in_at;
+        cluster
+            .wait_until("a millisecond has passed", clock_advanced)
+            .await;
+        let started_at = handle.now();
+        let response = browser.log_in(router, path).await;
+        let ticket = response.ticket().unwrap();
         let service = path.split("service=").nth(1).unwrap();
         let query = format!("format=JSON&service={service}&ticket={ticket}");
         let path = format!("/cas/p3/serviceValidate?{query}");
         let valid = Browser::new().get(router, &path).await;
         let parsed: serde_json::Value = serde_json::from_str(&valid.body).unwrap();
-        let facts = &parsed["serviceResponse"]["authenticationSuccess"]["attributes"];
-        let date = facts["authenticationDate"][0].as_str().unwrap();
-        let earliest = format!("{:.3}", castor_util::clock::timestamp(began));
+        let attributes = &parsed["serviceResponse"]["authenticationSuccess"]["attributes"];
+        let date = attributes["authenticationDate"][0].as_str().unwrap();
+        let earliest = format!("{:.3}", castor_util::clock::timestamp(started_at));
         assert!(date >= earliest.as_str(), "{date} is before {earliest}");
-        assert_eq!(facts["isFromNewLogin"][0], true, "{facts}");
+        assert_eq!(attributes["isFromNewLogin"][0], true, "{attributes}");
         let mut old = Browser::new();
         old.cookies = before;
         let page = old.get(router, "/cas/login").await;
@@ -83,16 +89,17 @@ async fn demanded_credentials_begin_a_session_of_their_own() {
 }
 
 #[tokio::test]
-async fn the_audit_names_people_addresses_and_masked_tickets() {
-    let cluster = Cluster::one().await;
+async fn audit_log_has_users_addresses_and_masked_tickets() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
-    let mut browser = Browser::new().with("x-forwarded-for", "203.0.113.9");
+    let mut browser = Browser::new().with_header("x-forwarded-for", "203.0.113.9");
     let path = "/cas/login?service=https://portal.example.edu/";
-    let ticket = browser.sign_in(router, path).await.ticket().unwrap();
-    let mut application = Browser::from("192.0.2.80:4000").with("x-forwarded-for", "6.6.6.6");
+    let ticket = browser.log_in(router, path).await.ticket().unwrap();
+    let mut service =
+        Browser::from_address("192.0.2.80:4000").with_header("x-forwarded-for", "6.6.6.6");
     let path = format!("/cas/serviceValidate?service=https://portal.example.edu/&ticket={ticket}");
-    application.get(router, &path).await;
-    let events = cluster.audit(0);
+    service.get(router, &path).await;
+    let events = cluster.audit_events(0);
     let find = |action: &str| {
         let found = events.iter().find(|event| event["action"] == action);
         found.unwrap_or_else(|| panic!("{action}: {events:?}"))
@@ -114,9 +121,9 @@ async fn the_audit_names_people_addresses_and_masked_tickets() {
 
 #[tokio::test]
 async fn requests_and_attempts_are_counted() {
-    let cluster = Cluster::one().await;
+    let cluster = TestCluster::single_node().await;
     let node = &cluster.nodes[0];
-    Browser::new().sign_in(&node.router, "/cas/login").await;
+    Browser::new().log_in(&node.router, "/cas/login").await;
     let families = node.metrics.gather();
     let count = |name: &str, labels: &[(&str, &str)]| -> f64 {
         let family = families.iter().find(|family| family.name() == name);

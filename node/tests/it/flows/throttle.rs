@@ -5,19 +5,19 @@ use std::sync::Barrier;
 use std::thread;
 
 use castor_authn::Throttle;
-use castor_authn::throttle::{By, Which};
+use castor_authn::throttle::{ThrottleFilter, ThrottleScope};
 
-use crate::util::{Answer, Browser, Cluster, Options};
+use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 
-async fn cluster(set: &[(&'static str, &'static str)]) -> Cluster {
-    let options = Options {
-        set: set.to_vec(),
-        ..Options::default()
+async fn start_cluster(set: &[(&'static str, &'static str)]) -> TestCluster {
+    let options = ClusterOptions {
+        settings: set.to_vec(),
+        ..ClusterOptions::default()
     };
-    Cluster::start(1, options).await
+    TestCluster::start(1, options).await
 }
 
-fn throttle_of(cluster: &Cluster) -> Throttle {
+fn node_throttle(cluster: &TestCluster) -> Throttle {
     cluster.nodes[0].sso.throttle.clone()
 }
 
@@ -25,82 +25,102 @@ fn ip(text: &str) -> Option<IpAddr> {
     Some(text.parse().unwrap())
 }
 
-async fn fail(throttle: &Throttle, user: &str, from: &str, times: usize) {
+async fn record_failures(throttle: &Throttle, user: &str, address: &str, times: usize) {
     for _ in 0..times {
-        throttle.admit(user, ip(from)).unwrap().failed().await;
+        throttle
+            .begin_login_attempt(user, ip(address))
+            .unwrap()
+            .record_failure()
+            .await;
     }
 }
 
-fn by(throttle: &Throttle, user: &str, from: &str) -> Option<By> {
-    let refused = throttle.admit(user, ip(from)).err();
-    refused.map(|throttled| throttled.by)
+fn throttled_by(throttle: &Throttle, user: &str, address: &str) -> Option<ThrottleScope> {
+    let refused = throttle.begin_login_attempt(user, ip(address)).err();
+    refused.map(|throttled| throttled.scope)
 }
 
 #[tokio::test]
-async fn a_user_from_an_address_is_refused_and_others_are_not() {
-    let cluster = cluster(&[("authn.throttle.user_failures", "3")]).await;
-    let throttle = throttle_of(&cluster);
-    fail(&throttle, "casuser", "192.0.2.7", 2).await;
-    fail(&throttle, " CASUSER", "192.0.2.7", 1).await;
-    let refused = throttle.admit("casuser", ip("192.0.2.7")).unwrap_err();
-    assert_eq!(refused.by, By::User);
+async fn throttle_applies_per_user_and_address() {
+    let cluster = start_cluster(&[("authn.throttle.user_failures", "3")]).await;
+    let throttle = node_throttle(&cluster);
+    record_failures(&throttle, "casuser", "192.0.2.7", 2).await;
+    record_failures(&throttle, " CASUSER", "192.0.2.7", 1).await;
+    let refused = throttle
+        .begin_login_attempt("casuser", ip("192.0.2.7"))
+        .unwrap_err();
+    assert_eq!(refused.scope, ThrottleScope::User);
     assert!((1..=5).contains(&refused.seconds), "{refused:?}");
-    for (user, from) in [("CasUser", "192.0.2.7"), ("casuser", "::ffff:192.0.2.7")] {
-        assert_eq!(by(&throttle, user, from), Some(By::User), "{user} {from}");
+    for (user, address) in [("CasUser", "192.0.2.7"), ("casuser", "::ffff:192.0.2.7")] {
+        assert_eq!(
+            throttled_by(&throttle, user, address),
+            Some(ThrottleScope::User),
+            "{user} {address}"
+        );
     }
-    for (user, from) in [("joe", "192.0.2.7"), ("casuser", "192.0.2.8")] {
-        assert_eq!(by(&throttle, user, from), None, "{user} {from}");
+    for (user, address) in [("joe", "192.0.2.7"), ("casuser", "192.0.2.8")] {
+        assert_eq!(
+            throttled_by(&throttle, user, address),
+            None,
+            "{user} {address}"
+        );
     }
-    assert!(throttle.admit("casuser", None).is_ok());
+    assert!(throttle.begin_login_attempt("casuser", None).is_ok());
 }
 
 #[tokio::test]
-async fn an_address_alone_is_refused_unless_it_is_shared() {
+async fn address_is_throttled_unless_shared() {
     let set = [
         ("authn.throttle.address_failures", "4"),
         ("authn.throttle.shared_addresses", "198.51.100.0/24"),
     ];
-    let cluster = cluster(&set).await;
-    let throttle = throttle_of(&cluster);
+    let cluster = start_cluster(&set).await;
+    let throttle = node_throttle(&cluster);
     for user in ["a", "b", "c", "d"] {
-        fail(&throttle, user, "192.0.2.7", 1).await;
-        fail(&throttle, user, "198.51.100.9", 1).await;
+        record_failures(&throttle, user, "192.0.2.7", 1).await;
+        record_failures(&throttle, user, "198.51.100.9", 1).await;
         let host = format!("2001:db8:1:2::{user}");
-        fail(&throttle, user, &host, 1).await;
+        record_failures(&throttle, user, &host, 1).await;
     }
-    assert_eq!(by(&throttle, "e", "192.0.2.7"), Some(By::Address));
     assert_eq!(
-        by(&throttle, "e", "2001:db8:1:2:ffff::1"),
-        Some(By::Address)
+        throttled_by(&throttle, "e", "192.0.2.7"),
+        Some(ThrottleScope::Address)
     );
-    assert_eq!(by(&throttle, "e", "2001:db8:1:3::1"), None);
-    assert_eq!(by(&throttle, "e", "198.51.100.9"), None);
+    assert_eq!(
+        throttled_by(&throttle, "e", "2001:db8:1:2:ffff::1"),
+        Some(ThrottleScope::Address)
+    );
+    assert_eq!(throttled_by(&throttle, "e", "2001:db8:1:3::1"), None);
+    assert_eq!(throttled_by(&throttle, "e", "198.51.100.9"), None);
 }
 
 #[tokio::test]
-async fn a_success_forgives_the_user_and_not_the_address() {
-    let cluster = cluster(&[("authn.throttle.address_failures", "4")]).await;
-    let throttle = throttle_of(&cluster);
-    fail(&throttle, "a", "192.0.2.7", 3).await;
+async fn success_resets_user_counter_but_not_address_counter() {
+    let cluster = start_cluster(&[("authn.throttle.address_failures", "4")]).await;
+    let throttle = node_throttle(&cluster);
+    record_failures(&throttle, "a", "192.0.2.7", 3).await;
     throttle
-        .admit("a", ip("192.0.2.7"))
+        .begin_login_attempt("a", ip("192.0.2.7"))
         .unwrap()
-        .accepted()
+        .record_success()
         .await;
-    fail(&throttle, "a", "192.0.2.7", 1).await;
-    assert_eq!(by(&throttle, "a", "192.0.2.7"), Some(By::Address));
+    record_failures(&throttle, "a", "192.0.2.7", 1).await;
+    assert_eq!(
+        throttled_by(&throttle, "a", "192.0.2.7"),
+        Some(ThrottleScope::Address)
+    );
 }
 
 #[tokio::test]
-async fn no_more_go_on_at_once_than_may_fail() {
-    let cluster = cluster(&[("authn.throttle.user_failures", "3")]).await;
-    let throttle = throttle_of(&cluster);
-    let admit = || throttle.admit("casuser", ip("192.0.2.7"));
-    let under_way = [admit(), admit(), admit()].map(Result::unwrap);
-    assert_eq!(admit().unwrap_err().by, By::User);
-    assert!(throttle.admit("joe", ip("192.0.2.7")).is_ok());
-    let [first, second, third] = under_way;
-    first.failed().await;
+async fn in_flight_attempts_count_toward_user_limit() {
+    let cluster = start_cluster(&[("authn.throttle.user_failures", "3")]).await;
+    let throttle = node_throttle(&cluster);
+    let admit = || throttle.begin_login_attempt("casuser", ip("192.0.2.7"));
+    let in_flight = [admit(), admit(), admit()].map(Result::unwrap);
+    assert_eq!(admit().unwrap_err().scope, ThrottleScope::User);
+    assert!(throttle.begin_login_attempt("joe", ip("192.0.2.7")).is_ok());
+    let [first, second, third] = in_flight;
+    first.record_failure().await;
     assert!(admit().is_err(), "two are under way and one has failed");
     drop(second);
     drop(third);
@@ -108,17 +128,17 @@ async fn no_more_go_on_at_once_than_may_fail() {
 }
 
 #[tokio::test]
-async fn threads_that_ask_at_one_moment_share_the_last_places() {
-    let cluster = cluster(&[("authn.throttle.user_failures", "3")]).await;
-    let throttle = throttle_of(&cluster);
+async fn concurrent_threads_cannot_exceed_limit() {
+    let cluster = start_cluster(&[("authn.throttle.user_failures", "3")]).await;
+    let throttle = node_throttle(&cluster);
     for round in 0..500 {
         let start = Barrier::new(8);
-        let ask = || {
+        let attempt_login = || {
             start.wait();
-            throttle.admit("casuser", ip("192.0.2.7"))
+            throttle.begin_login_attempt("casuser", ip("192.0.2.7"))
         };
         let attempts: Vec<_> = thread::scope(|scope| {
-            let threads: Vec<_> = (0..8).map(|_| scope.spawn(ask)).collect();
+            let threads: Vec<_> = (0..8).map(|_| scope.spawn(attempt_login)).collect();
             let attempts = threads.into_iter().map(|thread| thread.join().unwrap());
             attempts.collect()
         });
@@ -128,123 +148,128 @@ async fn threads_that_ask_at_one_moment_share_the_last_places() {
 }
 
 #[tokio::test]
-async fn no_more_go_on_at_once_from_an_address_than_may_fail() {
+async fn in_flight_attempts_count_toward_address_limit() {
     let set = [
         ("authn.throttle.address_failures", "3"),
         ("authn.throttle.first_delay", "1s"),
         ("authn.throttle.shared_addresses", "198.51.100.0/24"),
     ];
-    let cluster = cluster(&set).await;
-    let throttle = throttle_of(&cluster);
-    let admit = |user| throttle.admit(user, ip("192.0.2.7"));
-    let under_way = ["a", "b", "c"].map(|user| admit(user).unwrap());
-    assert_eq!(admit("d").unwrap_err().by, By::Address);
-    assert!(throttle.admit("d", ip("192.0.2.8")).is_ok());
-    let shared = ["a", "b", "c", "d"].map(|user| throttle.admit(user, ip("198.51.100.9")));
+    let cluster = start_cluster(&set).await;
+    let throttle = node_throttle(&cluster);
+    let admit = |user| throttle.begin_login_attempt(user, ip("192.0.2.7"));
+    let in_flight = ["a", "b", "c"].map(|user| admit(user).unwrap());
+    assert_eq!(admit("d").unwrap_err().scope, ThrottleScope::Address);
+    assert!(throttle.begin_login_attempt("d", ip("192.0.2.8")).is_ok());
+    let shared =
+        ["a", "b", "c", "d"].map(|user| throttle.begin_login_attempt(user, ip("198.51.100.9")));
     assert!(shared.iter().all(Result::is_ok));
-    for attempt in under_way {
-        attempt.failed().await;
+    for attempt in in_flight {
+        attempt.record_failure().await;
     }
     cluster
-        .until("the pause is over", || admit("d").is_ok())
+        .wait_until("the pause is over", || admit("d").is_ok())
         .await;
-    let one = admit("d").unwrap();
+    let attempt = admit("d").unwrap();
     assert_eq!(
-        admit("e").unwrap_err().by,
-        By::Address,
+        admit("e").unwrap_err().scope,
+        ThrottleScope::Address,
         "after a pause one at a time"
     );
-    drop(one);
+    drop(attempt);
     assert!(admit("e").is_ok());
 }
 
 #[tokio::test]
-async fn an_operator_sees_names_that_are_known_and_clears() {
-    let cluster = cluster(&[("authn.throttle.user_failures", "2")]).await;
-    let throttle = throttle_of(&cluster);
-    fail(&throttle, "casuser", "192.0.2.7", 2).await;
-    fail(&throttle, "a-password-typed-here", "192.0.2.7", 1).await;
-    let which = |user: Option<&str>, address: Option<&str>, refusing| Which {
+async fn operator_sees_only_existing_names_and_clears_counters() {
+    let cluster = start_cluster(&[("authn.throttle.user_failures", "2")]).await;
+    let throttle = node_throttle(&cluster);
+    record_failures(&throttle, "casuser", "192.0.2.7", 2).await;
+    record_failures(&throttle, "a-password-typed-here", "192.0.2.7", 1).await;
+    let filter = |user: Option<&str>, address: Option<&str>, only_blocked| ThrottleFilter {
         user: user.map(str::to_owned),
         address: address.map(str::to_owned),
-        refusing,
-        ..Which::default()
+        only_blocked,
+        ..ThrottleFilter::default()
     };
-    let all = throttle.counted(&Which::default());
-    let seen: Vec<_> = all
+    let all = throttle.list_counters(&ThrottleFilter::default());
+    let actual: Vec<_> = all
         .iter()
-        .map(|c| (c.by, c.user.as_deref(), c.address.as_str(), c.failures))
+        .map(|c| (c.scope, c.user.as_deref(), c.address.as_str(), c.failures))
         .collect();
     for expected in [
-        (By::User, Some("casuser"), "192.0.2.7", 2),
-        (By::User, None, "192.0.2.7", 1),
-        (By::Address, None, "192.0.2.7", 3),
+        (ThrottleScope::User, Some("casuser"), "192.0.2.7", 2),
+        (ThrottleScope::User, None, "192.0.2.7", 1),
+        (ThrottleScope::Address, None, "192.0.2.7", 3),
     ] {
-        assert!(seen.contains(&expected), "{seen:?}");
+        assert!(actual.contains(&expected), "{actual:?}");
     }
-    assert_eq!(seen.len(), 3);
+    assert_eq!(actual.len(), 3);
     assert!(!format!("{all:?}").contains("typed"));
-    let typed = throttle.counted(&which(Some("a-password-typed-here"), None, false));
-    assert_eq!(typed.len(), 1, "who asks for a name knows it");
+    let by_name = throttle.list_counters(&filter(Some("a-password-typed-here"), None, false));
+    assert_eq!(by_name.len(), 1, "who asks for a name knows it");
     assert!(
         throttle
-            .counted(&which(None, Some("192.0.2.8"), false))
+            .list_counters(&filter(None, Some("192.0.2.8"), false))
             .is_empty()
     );
     assert_eq!(
         throttle
-            .counted(&which(None, Some("::ffff:192.0.2.7"), false))
+            .list_counters(&filter(None, Some("::ffff:192.0.2.7"), false))
             .len(),
         3
     );
-    let refused = throttle.counted(&which(None, None, true));
+    let refused = throttle.list_counters(&filter(None, None, true));
     assert_eq!(refused.len(), 1);
-    assert!(refused[0].until.is_some());
-    let by_handle = throttle.counted(&Which {
+    assert!(refused[0].blocked_until.is_some());
+    let by_handle = throttle.list_counters(&ThrottleFilter {
         handle: Some(refused[0].handle.clone()),
-        ..Which::default()
+        ..ThrottleFilter::default()
     });
     assert_eq!(by_handle, refused);
 
     throttle.clear(&refused).await.unwrap();
-    assert_eq!(by(&throttle, "casuser", "192.0.2.7"), None);
-    let left = throttle.counted(&Which::default());
-    assert_eq!(left.len(), 2);
-    assert!(left.iter().all(|c| c.user.is_none()));
+    assert_eq!(throttled_by(&throttle, "casuser", "192.0.2.7"), None);
+    let remaining = throttle.list_counters(&ThrottleFilter::default());
+    assert_eq!(remaining.len(), 2);
+    assert!(remaining.iter().all(|c| c.user.is_none()));
     // Counters contain no names, whatever the person typed.
     let counters = cluster.nodes[0].handle.store().failures().counters();
     assert!(!counters.is_empty() && !format!("{counters:?}").contains("typed"));
 }
 
 #[tokio::test]
-async fn switched_off_it_counts_nothing() {
+async fn disabled_throttle_counts_nothing() {
     let set = [
         ("authn.throttle.enabled", "false"),
         ("authn.throttle.user_failures", "1"),
     ];
-    let cluster = cluster(&set).await;
-    let throttle = throttle_of(&cluster);
-    fail(&throttle, "casuser", "192.0.2.7", 9).await;
+    let cluster = start_cluster(&set).await;
+    let throttle = node_throttle(&cluster);
+    record_failures(&throttle, "casuser", "192.0.2.7", 9).await;
     assert!(cluster.nodes[0].handle.store().failures().is_empty());
 }
 
 #[tokio::test]
-async fn wrong_codes_of_a_person_count_at_every_node() {
-    let cluster = Cluster::three().await;
+async fn wrong_codes_are_counted_across_nodes() {
+    let cluster = TestCluster::three_nodes().await;
     let throttles = cluster.nodes.iter().map(|node| &node.sso.throttle);
     let throttles: Vec<&Throttle> = throttles.collect();
     for number in 0..5 {
-        let attempt = throttles[number % 2].admit_code("casuser").unwrap();
-        attempt.failed().await;
+        let attempt = throttles[number % 2].begin_code_attempt("casuser").unwrap();
+        attempt.record_failure().await;
     }
-    let is_refused = || throttles[2].admit_code("CasUser").is_err();
-    cluster.until("the third node knows it", is_refused).await;
-    assert!(throttles[2].admit("casuser", None).is_ok());
-    throttles[0].forgive_codes("casuser").await;
-    cluster.until("a pause has ended", || !is_refused()).await;
+    let is_refused = || throttles[2].begin_code_attempt("CasUser").is_err();
+    cluster
+        .wait_until("the third node knows it", is_refused)
+        .await;
+    assert!(throttles[2].begin_login_attempt("casuser", None).is_ok());
+    throttles[0].reset_code_failures("casuser").await;
+    cluster
+        .wait_until("a pause has ended", || !is_refused())
+        .await;
 }
 
-async fn sign_in_as(cluster: &Cluster, username: &str, password: &str) -> Answer {
+async fn log_in_as(cluster: &TestCluster, username: &str, password: &str) -> TestResponse {
     let (mut browser, router) = (Browser::new(), &cluster.nodes[0].router);
     let execution = browser.get(router, "/cas/login").await.execution();
     let fields = [
@@ -256,36 +281,36 @@ async fn sign_in_as(cluster: &Cluster, username: &str, password: &str) -> Answer
 }
 
 #[tokio::test]
-async fn a_name_with_its_domain_is_the_same_name_everywhere() {
+async fn domain_is_stripped_for_login_throttle_and_audit() {
     let set = [
         ("authn.drop_domains", "EXAMPLE,example.edu"),
         ("authn.throttle.user_failures", "2"),
     ];
-    let cluster = cluster(&set).await;
-    let known = sign_in_as(&cluster, "example\\casuser", "Mellon").await;
-    assert!(known.tgc().is_some(), "{known:?}");
-    let other = sign_in_as(&cluster, "casuser@other.edu", "Mellon").await;
+    let cluster = start_cluster(&set).await;
+    let accepted = log_in_as(&cluster, "example\\casuser", "Mellon").await;
+    assert!(accepted.tgc().is_some(), "{accepted:?}");
+    let other = log_in_as(&cluster, "casuser@other.edu", "Mellon").await;
     assert_eq!(other.status, 401);
     for username in ["EXAMPLE\\casuser", "casuser@example.edu"] {
-        let wrong = sign_in_as(&cluster, username, "wrong").await;
+        let wrong = log_in_as(&cluster, username, "wrong").await;
         assert_eq!(wrong.status, 401, "{username}");
     }
     for username in ["casuser", "casuser@example.edu"] {
-        let refused = sign_in_as(&cluster, username, "Mellon").await;
+        let refused = log_in_as(&cluster, username, "Mellon").await;
         assert_eq!(refused.status, 423, "{username}");
     }
-    let throttle = throttle_of(&cluster);
-    let asked = Which {
+    let throttle = node_throttle(&cluster);
+    let filter = ThrottleFilter {
         user: Some("EXAMPLE\\casuser".to_owned()),
-        ..Which::default()
+        ..ThrottleFilter::default()
     };
-    assert_eq!(throttle.counted(&asked).len(), 1);
-    let events = cluster.audit(0);
+    assert_eq!(throttle.list_counters(&filter).len(), 1);
+    let events = cluster.audit_events(0);
     let refused = events
         .iter()
         .filter(|e| e["action"] == "AUTHENTICATION_FAILED");
-    let who: Vec<&str> = refused.filter_map(|e| e["who"].as_str()).collect();
+    let users: Vec<&str> = refused.filter_map(|e| e["who"].as_str()).collect();
     // Nobody has the first name, so it may be a password.
-    assert!(who[0].starts_with("masked:"), "{events:?}");
-    assert_eq!(who[1..], ["casuser", "casuser"], "{events:?}");
+    assert!(users[0].starts_with("masked:"), "{events:?}");
+    assert_eq!(users[1..], ["casuser", "casuser"], "{events:?}");
 }

@@ -3,16 +3,16 @@
 use std::net::IpAddr;
 use std::task::{Context, Poll, Waker};
 
-use castor_authn::throttle::Which;
+use castor_authn::throttle::ThrottleFilter;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::util::cluster::Node;
-use crate::util::operators::Who;
-use crate::util::{Cluster, Options};
+use crate::util::cluster::TestNode;
+use crate::util::operators::AdminCaller;
+use crate::util::{ClusterOptions, TestCluster};
 
-const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7));
+const CLIENT_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7));
 
-fn lost(node: &Node) -> f64 {
+fn lost_failures(node: &TestNode) -> f64 {
     let families = node.metrics.gather();
     let name = "castor_authn_failures_lost_total";
     let family = families.iter().find(|family| family.name() == name);
@@ -20,26 +20,33 @@ fn lost(node: &Node) -> f64 {
 }
 
 #[tokio::test]
-async fn a_failure_that_finds_the_queue_full_is_counted() {
-    let cluster = Cluster::one().await;
+async fn failure_is_counted_when_queue_is_full() {
+    let cluster = TestCluster::single_node().await;
     let node = &cluster.nodes[0];
-    let attempt = node.sso.throttle.admit("casuser", Some(HERE)).unwrap();
+    let attempt = node
+        .sso
+        .throttle
+        .begin_login_attempt("casuser", Some(CLIENT_IP))
+        .unwrap();
     // The event loop is a task of the same thread, so it does nothing before the next await.
-    let mut asked = Vec::new();
+    let mut pending = Vec::new();
     loop {
-        let mut ask = Box::pin(node.handle.status());
-        match ask.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Pending => asked.push(ask),
-            Poll::Ready(answer) => {
-                assert!(answer.is_err(), "{answer:?}");
+        let mut request = Box::pin(node.handle.status());
+        match request
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+        {
+            Poll::Pending => pending.push(request),
+            Poll::Ready(response) => {
+                assert!(response.is_err(), "{response:?}");
                 break;
             }
         }
     }
-    attempt.failed().await;
-    let failures = node.sso.throttle.counted(&Which::default());
+    attempt.record_failure().await;
+    let failures = node.sso.throttle.list_counters(&ThrottleFilter::default());
     assert_eq!(failures.len(), 2, "{failures:?}");
-    assert_eq!(lost(node), 0.0);
+    assert_eq!(lost_failures(node), 0.0);
 }
 
 fn runtime() -> Runtime {
@@ -51,13 +58,15 @@ fn runtime() -> Runtime {
 }
 
 /// A node with two failures whose event loop has ended.
-fn stopped() -> Cluster {
+fn stopped_cluster() -> TestCluster {
     let runtime = runtime();
     let cluster = runtime.block_on(async {
-        let cluster = Cluster::start(1, Options::default()).await;
+        let cluster = TestCluster::start(1, ClusterOptions::default()).await;
         let throttle = &cluster.nodes[0].sso.throttle;
-        let attempt = throttle.admit("casuser", Some(HERE)).unwrap();
-        attempt.failed().await;
+        let attempt = throttle
+            .begin_login_attempt("casuser", Some(CLIENT_IP))
+            .unwrap();
+        attempt.record_failure().await;
         cluster
     });
     drop(runtime);
@@ -65,30 +74,36 @@ fn stopped() -> Cluster {
 }
 
 #[test]
-fn a_failure_that_cannot_be_counted_is_counted_as_lost() {
-    let cluster = stopped();
+fn failure_after_shutdown_is_counted_as_lost() {
+    let cluster = stopped_cluster();
     let node = &cluster.nodes[0];
-    assert_eq!(lost(node), 0.0);
+    assert_eq!(lost_failures(node), 0.0);
     runtime().block_on(async {
-        let attempt = node.sso.throttle.admit("casuser", Some(HERE)).unwrap();
-        attempt.failed().await;
+        let attempt = node
+            .sso
+            .throttle
+            .begin_login_attempt("casuser", Some(CLIENT_IP))
+            .unwrap();
+        attempt.record_failure().await;
     });
-    assert_eq!(lost(node), 1.0);
+    assert_eq!(lost_failures(node), 1.0);
 }
 
 #[test]
-fn clearing_that_fails_is_on_record_with_the_number_done() {
-    let cluster = stopped();
+fn failed_clear_is_audited_with_progress() {
+    let cluster = stopped_cluster();
     runtime().block_on(async {
         let operators = &cluster.nodes[0].operators;
-        let (code, answer) = operators.ask(Who::Socket, "DELETE", "/throttles", "").await;
-        assert_eq!(code, 503, "{answer}");
+        let (code, response) = operators
+            .actuator(AdminCaller::Socket, "DELETE", "/throttles", "")
+            .await;
+        assert_eq!(code, 503, "{response}");
     });
-    let audit = cluster.audit(0);
+    let audit = cluster.audit_events(0);
     let event = audit
         .iter()
         .find(|event| event["action"] == "THROTTLES_CLEARED")
         .unwrap();
-    let what = "all: 0 of 2 cleared: replication has stopped";
-    assert_eq!(event["what"], what);
+    let expected = "all: 0 of 2 cleared: replication has stopped";
+    assert_eq!(event["what"], expected);
 }

@@ -5,19 +5,19 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::StatusCode;
 use castor_cluster::documents::GENERATIONS;
-use castor_config::types::Period;
-use castor_sso::factors::day_pass::DAY_MS;
+use castor_config::types::ConfigDuration;
+use castor_sso::factors::bypass_code::BYPASS_CODE_LIFETIME_MS;
 use serde_json::{Value, json};
 
-use super::logins::Entry;
-use super::outputs::{Outcome, SCOPES, authorize_path, member};
+use super::fixture::{GateFixture, TestService, merge};
+use super::logins::DirectoryEntry;
+use super::outputs::{AccessOutcome, SCOPES, authorize_path, json_field};
 use super::table::{Login, Output};
-use super::world::{Service, World, merge};
-use crate::util::cluster::until;
+use crate::util::cluster::wait_until;
 use crate::util::slapd::PASSWORD;
-use crate::util::{Browser, Node, Options};
+use crate::util::{Browser, ClusterOptions, TestNode};
 
-fn with_access(service: Service, rules: Value) -> Value {
+fn with_access_strategy(service: TestService, rules: Value) -> Value {
     let class =
         json!({ "@class": "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy" });
     merge(
@@ -27,61 +27,63 @@ fn with_access(service: Service, rules: Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_group_that_does_not_fit_into_a_session_still_triggers_mfa() {
-    let world = World::start().await;
+async fn oversized_group_list_still_triggers_mfa() {
+    let fixture = GateFixture::start().await;
     for (name, groups, is_granted) in [("clerk", ["finance"], false), ("other", ["staff"], true)] {
-        let mut user = world
+        let mut user = fixture
             .log_in(
                 name,
                 Login::Password,
-                &Entry::in_groups(&groups).with_520_groups(),
+                &DirectoryEntry::in_groups(&groups).with_520_groups(),
             )
             .await;
         for output in [Output::Cas, Output::Proxy, Output::Saml2, Output::Code] {
-            let outcome = world.try_output(&mut user, output, Service::Finance).await;
+            let outcome = fixture
+                .try_output(&mut user, output, TestService::Finance)
+                .await;
             assert_eq!(outcome.is_granted(), is_granted, "{name} {output:?}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_rule_that_is_newer_than_the_login_cannot_see_a_large_attribute() {
-    let world = World::start().await;
-    let mut user = world
+async fn rule_added_after_login_treats_oversized_attribute_as_unknown() {
+    let fixture = GateFixture::start().await;
+    let mut user = fixture
         .log_in(
             "user",
             Login::Password,
-            &Entry::operator().with_520_groups(),
+            &DirectoryEntry::operator().with_520_groups(),
         )
         .await;
-    world
-        .put(&with_access(
-            Service::Open,
+    fixture
+        .save_service(&with_access_strategy(
+            TestService::Open,
             json!({ "rejectedAttributes": { "memberOf": ["^alumni$"] } }),
         ))
         .await;
     assert_eq!(
-        world
-            .try_output(&mut user, Output::Code, Service::Open)
+        fixture
+            .try_output(&mut user, Output::Code, TestService::Open)
             .await,
-        Outcome::Denied
+        AccessOutcome::Denied
     );
-    assert!(world.count_events("the attribute memberOf is unknown") > 0);
-    world.log_in_again(&mut user).await;
+    assert!(fixture.count_events("the attribute memberOf is unknown") > 0);
+    fixture.reauthenticate(&mut user).await;
     assert!(
-        world
-            .try_output(&mut user, Output::Code, Service::Open)
+        fixture
+            .try_output(&mut user, Output::Code, TestService::Open)
             .await
             .is_granted()
     );
 }
 
 #[tokio::test]
-async fn a_link_in_place_of_groups_passes_no_deny_rule() {
-    let world = World::start().await;
-    world
-        .put(&with_access(
-            Service::Open,
+async fn distributed_groups_claim_does_not_pass_deny_rule() {
+    let fixture = GateFixture::start().await;
+    fixture
+        .save_service(&with_access_strategy(
+            TestService::Open,
             json!({ "rejectedAttributes": { "memberOf": ["^guests$"] } }),
         ))
         .await;
@@ -90,51 +92,63 @@ async fn a_link_in_place_of_groups_passes_no_deny_rule() {
         ("linked", link, false),
         ("listed", json!({ "teams": ["staff"] }), true),
     ] {
-        let mut user = world.enrol(name, Login::Oidc, &Entry::in_groups(&[])).await;
+        let mut user = fixture
+            .enroll(name, Login::Oidc, &DirectoryEntry::in_groups(&[]))
+            .await;
         user.claims = claims;
-        world.finish_login(&mut user).await;
+        fixture.finish_login(&mut user).await;
         assert_eq!(
-            world
-                .try_output(&mut user, Output::Code, Service::Open)
+            fixture
+                .try_output(&mut user, Output::Code, TestService::Open)
                 .await
                 .is_granted(),
             is_granted,
             "{name}"
         );
     }
-    assert!(world.count_events("the IdP sent a link") > 0);
+    assert!(fixture.count_events("the IdP sent a link") > 0);
 }
 
 #[tokio::test]
-async fn a_refused_offline_token_does_not_work_during_an_outage() {
-    let mut world = World::start().await;
-    let mut user = world
-        .log_in("user", Login::Password, &Entry::operator())
+async fn denied_offline_token_stays_denied_during_outage() {
+    let mut fixture = GateFixture::start().await;
+    let mut user = fixture
+        .log_in("user", Login::Password, &DirectoryEntry::operator())
         .await;
-    let held = world.hold(&mut user, Output::Offline, Service::Staff).await;
-    world.slapd.remove(&user.name);
-    assert_eq!(world.redeem(&mut user, &held).await, Outcome::Denied);
-    world.slapd.stop();
-    assert!(!world.redeem(&mut user, &held).await.is_granted());
+    let grant = fixture
+        .prepare_output(&mut user, Output::Offline, TestService::Staff)
+        .await;
+    fixture.slapd.remove(&user.name);
+    assert_eq!(
+        fixture.redeem(&mut user, &grant).await,
+        AccessOutcome::Denied
+    );
+    fixture.slapd.stop();
+    assert!(!fixture.redeem(&mut user, &grant).await.is_granted());
 }
 
 #[tokio::test]
-async fn an_offline_token_is_not_valid_for_the_next_owner_who_has_never_logged_in() {
-    let world = World::start().await;
-    let mut user = world
-        .log_in("user", Login::Password, &Entry::operator())
+async fn offline_token_is_denied_after_name_is_reassigned() {
+    let fixture = GateFixture::start().await;
+    let mut user = fixture
+        .log_in("user", Login::Password, &DirectoryEntry::operator())
         .await;
-    let held = world.hold(&mut user, Output::Offline, Service::Open).await;
-    assert!(world.redeem(&mut user, &held).await.is_granted());
-    world.slapd.remove(&user.name);
-    world
+    let grant = fixture
+        .prepare_output(&mut user, Output::Offline, TestService::Open)
+        .await;
+    assert!(fixture.redeem(&mut user, &grant).await.is_granted());
+    fixture.slapd.remove(&user.name);
+    fixture
         .slapd
-        .add_with(&user.name, &Entry::operator().to_ldif());
-    assert_eq!(world.redeem(&mut user, &held).await, Outcome::Denied);
+        .add_with(&user.name, &DirectoryEntry::operator().to_ldif());
+    assert_eq!(
+        fixture.redeem(&mut user, &grant).await,
+        AccessOutcome::Denied
+    );
 }
 
 #[tokio::test]
-async fn a_proxy_that_wants_a_password_is_no_outage_of_duo() {
+async fn proxy_authentication_error_is_not_a_duo_outage() {
     for (status, is_granted) in [
         (StatusCode::PROXY_AUTHENTICATION_REQUIRED, false),
         (StatusCode::BAD_GATEWAY, true),
@@ -144,21 +158,21 @@ async fn a_proxy_that_wants_a_password_is_no_outage_of_duo() {
         tokio::spawn(
             axum::serve(proxy, Router::new().fallback(move || async move { status })).into_future(),
         );
-        let set = vec![
+        let settings = vec![
             ("outbound.proxy", url),
             ("factors.duo.failure_mode", "open"),
         ];
-        let world = World::start_with(Options {
-            set,
-            ..Options::default()
+        let fixture = GateFixture::start_with(ClusterOptions {
+            settings,
+            ..ClusterOptions::default()
         })
         .await;
-        let mut user = world
-            .log_in("user", Login::Password, &Entry::operator())
+        let mut user = fixture
+            .log_in("user", Login::Password, &DirectoryEntry::operator())
             .await;
         assert_eq!(
-            world
-                .try_output(&mut user, Output::Cas, Service::Mfa)
+            fixture
+                .try_output(&mut user, Output::Cas, TestService::Mfa)
                 .await
                 .is_granted(),
             is_granted,
@@ -168,41 +182,50 @@ async fn a_proxy_that_wants_a_password_is_no_outage_of_duo() {
 }
 
 #[tokio::test]
-async fn access_tokens_of_an_offline_session_end_with_the_bypass_code() {
-    let world = World::start().await;
-    world.configure(|config| {
-        config.oidc.access_token_life = Period(Duration::from_millis(3 * DAY_MS))
+async fn offline_access_token_expires_with_bypass_code() {
+    let fixture = GateFixture::start().await;
+    fixture.configure(|config| {
+        config.oidc.access_token_life =
+            ConfigDuration(Duration::from_millis(3 * BYPASS_CODE_LIFETIME_MS))
     });
-    let mut user = world
-        .log_in("user", Login::BypassCode, &Entry::operator())
+    let mut user = fixture
+        .log_in("user", Login::BypassCode, &DirectoryEntry::operator())
         .await;
-    let code = world
-        .get_code(&mut user, Service::Open, "openid offline_access")
+    let code = fixture
+        .request_code(&mut user, TestService::Open, "openid offline_access")
         .await
         .unwrap();
     let tokens: Value =
-        serde_json::from_str(&world.redeem_code(Service::Open, &code).await.body).unwrap();
+        serde_json::from_str(&fixture.redeem_code(TestService::Open, &code).await.body).unwrap();
     assert_eq!(tokens["scope"], "openid offline_access");
     assert!(
-        tokens["expires_in"].as_u64().unwrap() <= DAY_MS / 1000,
+        tokens["expires_in"].as_u64().unwrap() <= BYPASS_CODE_LIFETIME_MS / 1000,
         "{tokens}"
     );
 }
 
 #[tokio::test]
-async fn an_edit_ends_no_token_and_a_disabled_client_can_do_nothing() {
-    let world = World::start().await;
-    let mut user = world
-        .log_in("user", Login::Password, &Entry::operator())
+async fn edit_keeps_tokens_and_disabled_client_is_refused() {
+    let fixture = GateFixture::start().await;
+    let mut user = fixture
+        .log_in("user", Login::Password, &DirectoryEntry::operator())
         .await;
-    let held = world.hold(&mut user, Output::Offline, Service::Open).await;
-    world
-        .put(&merge(Service::Open.client(), json!({ "name": "Renamed" })))
+    let grant = fixture
+        .prepare_output(&mut user, Output::Offline, TestService::Open)
         .await;
-    assert!(world.redeem(&mut user, &held).await.is_granted());
+    fixture
+        .save_service(&merge(
+            TestService::Open.client(),
+            json!({ "name": "Renamed" }),
+        ))
+        .await;
+    assert!(fixture.redeem(&mut user, &grant).await.is_granted());
 
-    world
-        .put(&with_access(Service::Open, json!({ "enabled": false })))
+    fixture
+        .save_service(&with_access_strategy(
+            TestService::Open,
+            json!({ "enabled": false }),
+        ))
         .await;
     for endpoint in [
         "oidcAccessToken",
@@ -211,134 +234,159 @@ async fn an_edit_ends_no_token_and_a_disabled_client_can_do_nothing() {
         "deviceAuthorization",
     ] {
         let fields = [("grant_type", "client_credentials"), ("token", "AT-1")];
-        let answer = world
+        let response = fixture
             .post_as(
-                Service::Open.name(),
+                TestService::Open.name(),
                 &format!("/cas/oidc/{endpoint}"),
                 &fields,
             )
             .await;
         assert_eq!(
-            member(&answer, "error").as_deref(),
+            json_field(&response, "error").as_deref(),
             Some("unauthorized_client"),
             "{endpoint}"
         );
     }
-    let wrong =
-        authorize_path(Service::Open, SCOPES).replace("response_type=code", "response_type=token");
+    let invalid_request = authorize_path(TestService::Open, SCOPES)
+        .replace("response_type=code", "response_type=token");
     assert_eq!(
-        world.browse(&mut user, &wrong).await.1.header("location"),
+        fixture
+            .browse(&mut user, &invalid_request)
+            .await
+            .1
+            .header("location"),
         ""
     );
 
     // A node that restarts has only the document.
-    let stores_end = |node: &Node| {
+    let has_revocation = |node: &TestNode| {
         let versions = node.documents.as_ref().unwrap().versions().read();
         versions
-            .of_kind(GENERATIONS)
+            .by_kind(GENERATIONS)
             .any(|version| version.content().unwrap().contains("\"300\""))
     };
-    until("all nodes store the end", || {
-        world.nodes().iter().all(stores_end)
+    wait_until("all nodes store the end", || {
+        fixture.nodes().iter().all(has_revocation)
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_refresh_keeps_its_own_tokens_and_nothing_else_past_the_idle_timeout() {
-    let world = World::start().await;
+async fn refresh_extends_only_its_own_tokens_past_idle_timeout() {
+    let fixture = GateFixture::start().await;
     let short = json!({ "ticketGrantingTicketExpirationPolicy": {
         "@class": "org.apereo.cas.services.DefaultRegisteredServiceTicketGrantingTicketExpirationPolicy", "timeToKillInSeconds": 5,
     }});
-    world.put(&merge(Service::Open.client(), short)).await;
-    let mut user = world
-        .enrol("user", Login::Password, &Entry::operator())
+    fixture
+        .save_service(&merge(TestService::Open.client(), short))
         .await;
-    let (path, _) = world
-        .browse(&mut user, &authorize_path(Service::Open, SCOPES))
+    let mut user = fixture
+        .enroll("user", Login::Password, &DirectoryEntry::operator())
         .await;
-    crate::factors::with_password(
+    let (path, _) = fixture
+        .browse(&mut user, &authorize_path(TestService::Open, SCOPES))
+        .await;
+    crate::factors::submit_password(
         &mut user.browser,
-        world.node(),
+        fixture.node(),
         &path,
         (&user.name, PASSWORD),
     )
     .await;
-    let used = world.hold(&mut user, Output::Refresh, Service::Open).await;
-    let unused = world.hold(&mut user, Output::Refresh, Service::Staff).await;
-    let proxy = world.hold(&mut user, Output::Proxy, Service::Open).await;
+    let used = fixture
+        .prepare_output(&mut user, Output::Refresh, TestService::Open)
+        .await;
+    let unused = fixture
+        .prepare_output(&mut user, Output::Refresh, TestService::Staff)
+        .await;
+    let proxy = fixture
+        .prepare_output(&mut user, Output::Proxy, TestService::Open)
+        .await;
     assert!(unused.credential.is_some() && proxy.credential.is_some());
     for _ in 0..7 {
-        world.let_pass(1_000).await;
-        assert!(world.redeem(&mut user, &used).await.is_granted());
+        fixture.wait_ms(1_000).await;
+        assert!(fixture.redeem(&mut user, &used).await.is_granted());
     }
-    assert_eq!(world.redeem(&mut user, &unused).await, Outcome::Denied);
-    assert_eq!(world.redeem(&mut user, &proxy).await, Outcome::Denied);
     assert_eq!(
-        world
-            .try_output(&mut user, Output::Cas, Service::Open)
-            .await,
-        Outcome::Denied
+        fixture.redeem(&mut user, &unused).await,
+        AccessOutcome::Denied
     );
-    assert!(world.redeem(&mut user, &used).await.is_granted());
+    assert_eq!(
+        fixture.redeem(&mut user, &proxy).await,
+        AccessOutcome::Denied
+    );
+    assert_eq!(
+        fixture
+            .try_output(&mut user, Output::Cas, TestService::Open)
+            .await,
+        AccessOutcome::Denied
+    );
+    assert!(fixture.redeem(&mut user, &used).await.is_granted());
 }
 
 #[tokio::test]
-async fn rest_reveals_a_user_with_a_second_factor_only_for_a_code() {
-    let world = World::start().await;
-    let mut user = world.enrol("user", Login::Totp, &Entry::operator()).await;
-    let code = user.phone.as_mut().unwrap().code();
+async fn rest_user_lookup_requires_code_if_enrolled() {
+    let fixture = GateFixture::start().await;
+    let mut user = fixture
+        .enroll("user", Login::Totp, &DirectoryEntry::operator())
+        .await;
+    let code = user.phone.as_mut().unwrap().next_code();
     for (code, status) in [("", 401), (&*code, 200)] {
         let fields = [
             ("username", &*user.name),
             ("password", PASSWORD),
             ("gauthotp", code),
         ];
-        let answer = Browser::new()
-            .post(&world.node().router, "/cas/v1/users", &fields)
+        let response = Browser::new()
+            .post(&fixture.node().router, "/cas/v1/users", &fields)
             .await;
-        assert_eq!(answer.status, status);
-        assert_eq!(answer.body.contains("own@example.edu"), status == 200);
-        assert!(!answer.body.contains("castor:"), "{}", answer.body);
+        assert_eq!(response.status, status);
+        assert_eq!(response.body.contains("own@example.edu"), status == 200);
+        assert!(!response.body.contains("castor:"), "{}", response.body);
     }
 }
 
 #[tokio::test]
-async fn a_device_cannot_store_long_scopes() {
-    let world = World::start().await;
+async fn device_request_with_oversized_scope_is_rejected() {
+    let fixture = GateFixture::start().await;
     let scopes = "email ".repeat(200);
-    let answer = world
+    let response = fixture
         .post_as(
-            Service::Open.name(),
+            TestService::Open.name(),
             "/cas/oidc/deviceAuthorization",
             &[("scope", &scopes)],
         )
         .await;
-    assert_eq!(member(&answer, "error").as_deref(), Some("invalid_scope"));
+    assert_eq!(
+        json_field(&response, "error").as_deref(),
+        Some("invalid_scope")
+    );
 }
 
 #[tokio::test]
-async fn the_access_token_of_a_refresh_has_the_attributes_of_today() {
-    let world = World::start().await;
-    let mut user = world
-        .log_in("user", Login::Password, &Entry::operator())
+async fn refreshed_access_token_has_current_attributes() {
+    let fixture = GateFixture::start().await;
+    let mut user = fixture
+        .log_in("user", Login::Password, &DirectoryEntry::operator())
         .await;
-    let held = world.hold(&mut user, Output::Refresh, Service::Open).await;
-    world.slapd.set_mail(&user.name, "new@example.edu");
+    let grant = fixture
+        .prepare_output(&mut user, Output::Refresh, TestService::Open)
+        .await;
+    fixture.slapd.set_mail(&user.name, "new@example.edu");
     let fields = [
         ("grant_type", "refresh_token"),
-        ("refresh_token", held.credential.as_deref().unwrap()),
+        ("refresh_token", grant.credential.as_deref().unwrap()),
     ];
-    let tokens = world
-        .post_as(Service::Open.name(), "/cas/oidc/token", &fields)
+    let tokens = fixture
+        .post_as(TestService::Open.name(), "/cas/oidc/token", &fields)
         .await;
-    let bearer = format!("Bearer {}", member(&tokens, "access_token").unwrap());
+    let bearer = format!("Bearer {}", json_field(&tokens, "access_token").unwrap());
     let userinfo = Browser::new()
-        .with("authorization", &bearer)
-        .get(&world.node().router, "/cas/oidc/profile")
+        .with_header("authorization", &bearer)
+        .get(&fixture.node().router, "/cas/oidc/profile")
         .await;
     assert_eq!(
-        member(&userinfo, "email").as_deref(),
+        json_field(&userinfo, "email").as_deref(),
         Some("new@example.edu")
     );
 }

@@ -5,25 +5,25 @@ use std::fmt::Write as _;
 use castor_web::form::encode;
 use serde_json::{Value, json};
 
-use super::table::{Login, Mfa};
-use super::world::{Service, World, merge};
-use crate::factors::keys::key::Key;
-use crate::factors::keys::options;
-use crate::factors::{Phone, answer_login, give_app, passkeys, with_password};
+use super::fixture::{GateFixture, TestService, merge};
+use super::table::{Login, MfaVerifier};
+use crate::factors::keys::key::SoftAuthenticator;
+use crate::factors::keys::webauthn_options;
+use crate::factors::{TotpDevice, enroll_totp, passkeys, submit_login_form, submit_password};
+use crate::upstream::fixture::{SECRET, redirect_param};
 use crate::upstream::saml;
-use crate::upstream::stage::{SECRET, parameter};
-use crate::util::operators::Who;
-use crate::util::sites::{browser, hidden};
+use crate::util::operators::AdminCaller;
+use crate::util::sites::{browser, hidden_field};
 use crate::util::slapd::PASSWORD;
-use crate::util::{Answer, Browser};
+use crate::util::{Browser, TestResponse};
 
 /// What a user has in the directory.
-pub(super) struct Entry {
+pub(super) struct DirectoryEntry {
     pub(super) mail: Option<&'static str>,
     pub(super) groups: Vec<String>,
 }
 
-impl Entry {
+impl DirectoryEntry {
     pub(super) fn in_groups(groups: &[&str]) -> Self {
         Self {
             mail: Some("own@example.edu"),
@@ -55,7 +55,7 @@ impl Entry {
     }
 }
 
-pub(super) struct User {
+pub(super) struct TestUser {
     pub(super) name: String,
     pub(super) login: Login,
     pub(super) browser: Browser,
@@ -63,30 +63,35 @@ pub(super) struct User {
     pub(super) rest_session: String,
     /// Further claims of the OIDC IdP.
     pub(super) claims: Value,
-    pub(super) phone: Option<Phone>,
-    key: Option<Key>,
+    pub(super) phone: Option<TotpDevice>,
+    key: Option<SoftAuthenticator>,
     bypass_code: String,
     /// The latest page of the login.
-    pub(super) page: Option<Answer>,
+    pub(super) page: Option<TestResponse>,
 }
 
-impl User {
+impl TestUser {
     /// The login page of a service that asks for this user's second factor.
     pub(super) fn login_page(&self) -> String {
         let service = match self.login.mfa() {
-            Mfa::None => Service::Open,
-            Mfa::Castor | Mfa::Elsewhere => Service::Mfa,
+            MfaVerifier::None => TestService::Open,
+            MfaVerifier::Castor | MfaVerifier::External => TestService::Mfa,
         };
         format!("/cas/login?service={}", encode(&service.url()))
     }
 }
 
-impl World {
+impl GateFixture {
     /// Creates an account, with the second factor that the method needs.
-    pub(super) async fn enrol(&self, prefix: &str, login: Login, entry: &Entry) -> User {
+    pub(super) async fn enroll(
+        &self,
+        prefix: &str,
+        login: Login,
+        entry: &DirectoryEntry,
+    ) -> TestUser {
         let name = format!("{prefix}{}", login as u8);
         self.slapd.add_with(&name, &entry.to_ldif());
-        let mut user = User {
+        let mut user = TestUser {
             name: name.clone(),
             login,
             browser: browser(),
@@ -102,7 +107,7 @@ impl World {
             login,
             Login::Totp | Login::BypassCode | Login::TrustedBrowser
         ) {
-            user.phone = Some(give_app(node, &name, "Phone").await);
+            user.phone = Some(enroll_totp(node, &name, "Phone").await);
         }
         if matches!(login, Login::Key | Login::Passkey) {
             let is_passkey = if login == Login::Passkey { "true" } else { "" };
@@ -111,22 +116,22 @@ impl World {
             self.configure(|config| config.factors.duo.host = None);
             let key_id = login as u8 + 16 * u8::try_from(prefix.len()).unwrap();
             let (key, mut browser) =
-                passkeys::register(node, (&name, PASSWORD), key_id, is_passkey).await;
+                passkeys::register_key(node, (&name, PASSWORD), key_id, is_passkey).await;
             browser.get(&node.router, "/cas/logout").await;
             self.configure(|config| config.factors.duo.host.clone_from(&duo));
             user.key = Some(key);
         }
         if login == Login::BypassCode {
-            let (_, answer) = self.issue_bypass_code(Who::Socket, &name).await;
-            let answer: Value = serde_json::from_str(&answer).unwrap();
-            answer["pass"]
+            let (_, response) = self.issue_bypass_code(AdminCaller::Socket, &name).await;
+            let response: Value = serde_json::from_str(&response).unwrap();
+            response["pass"]
                 .as_str()
                 .unwrap()
                 .clone_into(&mut user.bypass_code);
         }
         if login == Login::TrustedBrowser {
             self.send_password(&mut user).await;
-            let code = user.phone.as_mut().unwrap().code();
+            let code = user.phone.as_mut().unwrap().next_code();
             self.send_factor(&mut user, &[("code", &code), ("rememberBrowser", "true")])
                 .await;
             user.browser.get(&node.router, "/cas/logout").await;
@@ -134,24 +139,29 @@ impl World {
         user
     }
 
-    pub(super) async fn issue_bypass_code(&self, who: Who, user: &str) -> (u16, String) {
+    pub(super) async fn issue_bypass_code(&self, caller: AdminCaller, user: &str) -> (u16, String) {
         let form = format!("user={user}");
         self.node()
             .operators
-            .ask_at(who, "POST", "/admin/v1/factors/pass", &form)
+            .request(caller, "POST", "/admin/v1/factors/pass", &form)
             .await
     }
 
     /// A new account that has logged in.
-    pub(super) async fn log_in(&self, prefix: &str, login: Login, entry: &Entry) -> User {
-        let mut user = self.enrol(prefix, login, entry).await;
+    pub(super) async fn log_in(
+        &self,
+        prefix: &str,
+        login: Login,
+        entry: &DirectoryEntry,
+    ) -> TestUser {
+        let mut user = self.enroll(prefix, login, entry).await;
         self.begin_login(&mut user).await;
         self.finish_login(&mut user).await;
         user
     }
 
     /// Goes as far as the page after the password, if the method has one.
-    pub(super) async fn begin_login(&self, user: &mut User) {
+    pub(super) async fn begin_login(&self, user: &mut TestUser) {
         if matches!(
             user.login,
             Login::Totp | Login::Key | Login::Duo | Login::BypassCode
@@ -160,17 +170,17 @@ impl World {
         }
     }
 
-    pub(super) async fn finish_login(&self, user: &mut User) {
+    pub(super) async fn finish_login(&self, user: &mut TestUser) {
         let (node, path) = (self.node(), user.login_page());
         match user.login {
             Login::Password | Login::TrustedBrowser => self.send_password(user).await,
             Login::Rest => {
                 let fields = [("username", &*user.name), ("password", PASSWORD)];
-                let answer = user
+                let response = user
                     .browser
                     .post(&node.router, "/cas/v1/tickets", &fields)
                     .await;
-                user.rest_session = answer
+                user.rest_session = response
                     .header("location")
                     .replace("https://sso.example.edu", "");
             }
@@ -184,10 +194,10 @@ impl World {
                     ("rememberMe", "true"),
                 ];
                 user.page =
-                    Some(answer_login(&mut user.browser, node, (&path, &form), &fields).await);
+                    Some(submit_login_form(&mut user.browser, node, (&path, &form), &fields).await);
             }
             Login::Totp => {
-                let code = user.phone.as_mut().unwrap().code();
+                let code = user.phone.as_mut().unwrap().next_code();
                 self.send_factor(user, &[("code", &code)]).await;
             }
             Login::BypassCode => {
@@ -195,37 +205,47 @@ impl World {
                 self.send_factor(user, &[("code", &code)]).await;
             }
             Login::Key => {
-                let answer = user
+                let response = user
                     .key
                     .as_ref()
                     .unwrap()
-                    .get(&options(user.page.as_ref().unwrap()));
-                self.send_factor(user, &[("answer", &answer)]).await;
+                    .get(&webauthn_options(user.page.as_ref().unwrap()));
+                self.send_factor(user, &[("answer", &response)]).await;
             }
             Login::Duo => {
-                let back = self.duo.allow(user.page.as_ref().unwrap());
-                user.page = Some(user.browser.get(&node.router, &back).await);
+                let callback = self.duo.allow(user.page.as_ref().unwrap());
+                user.page = Some(user.browser.get(&node.router, &callback).await);
             }
             Login::Passkey => {
                 user.page = Some(
-                    passkeys::sign_in(&mut user.browser, node, &path, user.key.as_ref().unwrap())
-                        .await,
+                    passkeys::log_in_with_passkey(
+                        &mut user.browser,
+                        node,
+                        &path,
+                        user.key.as_ref().unwrap(),
+                    )
+                    .await,
                 );
             }
             Login::Oidc => {
                 let claims = json!({ "upn": format!("{}@example.edu", user.name), "acr": "gold" });
                 let claims = merge(claims, user.claims.clone());
                 user.page = Some(
-                    self.stage
-                        .sign_in(&mut user.browser, ("a", &path), claims)
+                    self.upstream
+                        .log_in(&mut user.browser, ("a", &path), claims)
                         .await,
                 );
             }
             Login::Saml => {
-                let away = self.stage.leave(&mut user.browser, "saml", &path).await;
+                let redirect = self
+                    .upstream
+                    .redirect_to_idp(&mut user.browser, "saml", &path)
+                    .await;
                 let response =
-                    saml::response("a.edu", Some(&away), &format!("{}@a.edu", user.name));
-                user.page = Some(saml::post(&self.stage, 1, &mut user.browser, &response).await);
+                    saml::build_response("a.edu", Some(&redirect), &format!("{}@a.edu", user.name));
+                user.page = Some(
+                    saml::post_response(&self.upstream, 1, &mut user.browser, &response).await,
+                );
             }
             Login::Cas => self.log_in_at_cas(user).await,
             Login::GitHub => self.log_in_at_github(user).await,
@@ -234,14 +254,14 @@ impl World {
     }
 
     /// Logs in again, as a service with `renew` asks for it.
-    pub(super) async fn log_in_again(&self, user: &mut User) {
+    pub(super) async fn reauthenticate(&self, user: &mut TestUser) {
         let before = user.browser.cookies["TGC"].clone();
         let (node, path) = (self.node(), format!("{}&renew=true", user.login_page()));
         if let Some(key) = user.key.as_ref().filter(|_| user.login == Login::Passkey) {
-            passkeys::sign_in(&mut user.browser, node, &path, key).await;
+            passkeys::log_in_with_passkey(&mut user.browser, node, &path, key).await;
         } else {
             let (page, _) =
-                with_password(&mut user.browser, node, &path, (&user.name, PASSWORD)).await;
+                submit_password(&mut user.browser, node, &path, (&user.name, PASSWORD)).await;
             user.page = Some(page);
             match user.login {
                 Login::Totp | Login::Key | Login::BypassCode | Login::Duo => {
@@ -249,8 +269,8 @@ impl World {
                 }
                 // These users have no factor of their own, so Castor asks Duo.
                 Login::Oidc | Login::Saml => {
-                    let back = self.duo.allow(user.page.as_ref().unwrap());
-                    user.browser.get(&node.router, &back).await;
+                    let callback = self.duo.allow(user.page.as_ref().unwrap());
+                    user.browser.get(&node.router, &callback).await;
                 }
                 _ => {}
             }
@@ -258,9 +278,9 @@ impl World {
         assert_ne!(user.browser.cookies["TGC"], before, "{:?}", user.login);
     }
 
-    pub(super) async fn send_password(&self, user: &mut User) {
+    pub(super) async fn send_password(&self, user: &mut TestUser) {
         let path = user.login_page();
-        let (page, _) = with_password(
+        let (page, _) = submit_password(
             &mut user.browser,
             self.node(),
             &path,
@@ -270,43 +290,51 @@ impl World {
         user.page = Some(page);
     }
 
-    pub(super) async fn send_factor(&self, user: &mut User, fields: &[(&str, &str)]) {
+    pub(super) async fn send_factor(&self, user: &mut TestUser, fields: &[(&str, &str)]) {
         self.send_form(user, "factor", fields).await;
     }
 
     /// Answers the page at which the login waits.
-    pub(super) async fn send_form(&self, user: &mut User, event: &str, fields: &[(&str, &str)]) {
+    pub(super) async fn send_form(
+        &self,
+        user: &mut TestUser,
+        event: &str,
+        fields: &[(&str, &str)],
+    ) {
         let (path, page) = (user.login_page(), user.page.take().unwrap());
-        let usual = [
-            ("attempt", hidden(&page, "<form", "attempt")),
+        let hidden_fields = [
+            ("attempt", hidden_field(&page, "<form", "attempt")),
             ("_eventId", event),
         ];
-        let fields = [&usual, fields].concat();
+        let fields = [&hidden_fields, fields].concat();
         user.page =
-            Some(answer_login(&mut user.browser, self.node(), (&path, &page), &fields).await);
+            Some(submit_login_form(&mut user.browser, self.node(), (&path, &page), &fields).await);
     }
 
-    async fn log_in_at_cas(&self, user: &mut User) {
+    async fn log_in_at_cas(&self, user: &mut TestUser) {
         let success = format!(
             "<cas:serviceResponse xmlns:cas='http://www.yale.edu/tp/cas'><cas:authenticationSuccess>\
              <cas:user>{}</cas:user></cas:authenticationSuccess></cas:serviceResponse>",
             user.name
         );
-        self.stage
-            .will_answer("/cas/p3/serviceValidate", 200, success);
+        self.upstream
+            .set_response("/cas/p3/serviceValidate", 200, success);
         let path = user.login_page();
-        let away = self.stage.leave(&mut user.browser, "old", &path).await;
-        let back = parameter(&away, "service")
+        let redirect = self
+            .upstream
+            .redirect_to_idp(&mut user.browser, "old", &path)
+            .await;
+        let callback = redirect_param(&redirect, "service")
             .unwrap()
             .replace("https://sso.example.edu", "");
-        let back = format!("{back}&ticket=ST-1-{}", user.name);
-        user.page = Some(user.browser.get(&self.node().router, &back).await);
+        let callback = format!("{callback}&ticket=ST-1-{}", user.name);
+        user.page = Some(user.browser.get(&self.node().router, &callback).await);
     }
 
-    async fn log_in_at_github(&self, user: &mut User) {
+    async fn log_in_at_github(&self, user: &mut TestUser) {
         let addresses =
             json!([{ "email": "unverified@example.org", "primary": true, "verified": false }]);
-        for (path, answer) in [
+        for (path, response) in [
             ("/login/oauth/access_token", json!({ "access_token": "t" })),
             (
                 "/api/v3/user",
@@ -314,27 +342,33 @@ impl World {
             ),
             ("/api/v3/user/emails", addresses),
         ] {
-            self.stage.will_answer(path, 200, answer);
+            self.upstream.set_response(path, 200, response);
         }
         let path = user.login_page();
-        let away = self.stage.leave(&mut user.browser, "github", &path).await;
-        let back = format!(
+        let redirect = self
+            .upstream
+            .redirect_to_idp(&mut user.browser, "github", &path)
+            .await;
+        let callback = format!(
             "/cas/login?client_name=github&code=c&state={}",
-            parameter(&away, "state").unwrap()
+            redirect_param(&redirect, "state").unwrap()
         );
-        user.page = Some(user.browser.get(&self.node().router, &back).await);
+        user.page = Some(user.browser.get(&self.node().router, &callback).await);
     }
 
-    async fn log_in_by_header(&self, user: &mut User) {
+    async fn log_in_by_header(&self, user: &mut TestUser) {
         user.browser = browser()
-            .with("remote-user", &user.name)
-            .with("castor-proxy-secret", SECRET);
+            .with_header("remote-user", &user.name)
+            .with_header("castor-proxy-secret", SECRET);
         let path = user.login_page();
-        let away = self.stage.leave(&mut user.browser, "krb", &path).await;
-        let back = format!(
+        let redirect = self
+            .upstream
+            .redirect_to_idp(&mut user.browser, "krb", &path)
+            .await;
+        let callback = format!(
             "/cas/login/krb?state={}",
-            parameter(&away, "state").unwrap()
+            redirect_param(&redirect, "state").unwrap()
         );
-        user.page = Some(user.browser.get(&self.node().router, &back).await);
+        user.page = Some(user.browser.get(&self.node().router, &callback).await);
     }
 }

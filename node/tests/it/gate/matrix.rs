@@ -2,36 +2,36 @@
 
 use std::time::Duration;
 
-use castor_config::types::Period;
-use castor_sso::factors::day_pass::DAY_MS;
+use castor_config::types::ConfigDuration;
+use castor_sso::factors::bypass_code::BYPASS_CODE_LIFETIME_MS;
 use serde_json::json;
 
+use super::fixture::{GateFixture, TestService, merge, proxy_service};
 use super::hook::{allow, interrupt_at};
-use super::logins::{Entry, User};
-use super::outputs::{Held, Outcome};
+use super::logins::{DirectoryEntry, TestUser};
+use super::outputs::{AccessOutcome, PreparedOutput};
 use super::pending::{assert_login_form, terms};
-use super::table::{Kind, Login, Output, Rule};
-use super::world::{Service, World, merge, proxy_service};
-use crate::factors::{give_app, with_password};
+use super::table::{Login, Output, OutputKind, Rule};
+use crate::factors::{enroll_totp, submit_password};
 use crate::util::Browser;
-use crate::util::operators::Who;
+use crate::util::operators::AdminCaller;
 use crate::util::slapd::PASSWORD;
 
 /// How each protocol says that a second factor was verified.
-pub(super) const MFA: [&str; 3] = ["mfa-", "profile/mfa", "\"mfa\""];
+pub(super) const MFA_MARKERS: [&str; 3] = ["mfa-", "profile/mfa", "\"mfa\""];
 
 /// The results of one rule.
-struct Cells {
+struct RuleResults {
     rule: Rule,
     tried: usize,
     failed: Vec<String>,
 }
 
 /// A user who has logged in, and the credentials of the outputs.
-type Row = (User, Vec<Held>);
+type MatrixRow = (TestUser, Vec<PreparedOutput>);
 
-impl Cells {
-    fn of(rule: Rule) -> Self {
+impl RuleResults {
+    fn new(rule: Rule) -> Self {
         Self {
             rule,
             tried: 0,
@@ -47,50 +47,54 @@ impl Cells {
     }
 
     /// Logs in by one method, and gets the credential of each output.
-    async fn row(&self, world: &World, login: Login) -> Row {
-        let mut user = world.log_in("user", login, &Entry::operator()).await;
-        let mut all = Vec::new();
+    async fn prepare_row(&self, fixture: &GateFixture, login: Login) -> MatrixRow {
+        let mut user = fixture
+            .log_in("user", login, &DirectoryEntry::operator())
+            .await;
+        let mut grants = Vec::new();
         for output in self.rule.outputs(login) {
-            let held = world.hold(&mut user, output, Service::Open).await;
+            let grant = fixture
+                .prepare_output(&mut user, output, TestService::Open)
+                .await;
             // Otherwise a cell that expects a refusal would pass for no reason.
-            let is_held =
-                held.credential.is_some() || world.redeem(&mut user, &held).await.is_granted();
-            assert!(is_held, "{login:?} does not get {output:?}");
-            all.push(held);
+            let is_available =
+                grant.credential.is_some() || fixture.redeem(&mut user, &grant).await.is_granted();
+            assert!(is_available, "{login:?} does not get {output:?}");
+            grants.push(grant);
         }
-        (user, all)
+        (user, grants)
     }
 
-    async fn rows(&self, world: &World) -> Vec<Row> {
+    async fn prepare_rows(&self, fixture: &GateFixture) -> Vec<MatrixRow> {
         let mut rows = Vec::new();
         for login in self.logins() {
-            rows.push(self.row(world, login).await);
+            rows.push(self.prepare_row(fixture, login).await);
         }
         rows
     }
 
-    fn record(&mut self, login: Login, output: Output, holds: bool, outcome: &Outcome) {
+    fn record(&mut self, login: Login, output: Output, passes: bool, outcome: &AccessOutcome) {
         self.tried += 1;
-        if !holds {
+        if !passes {
             let outcome: String = format!("{outcome:?}").chars().take(200).collect();
             self.failed
                 .push(format!("{login:?} to {output:?}: {outcome}"));
         }
     }
 
-    async fn expect(
+    async fn check_row(
         &mut self,
-        world: &World,
-        row: &mut Row,
-        holds: impl Fn(Output, &Outcome) -> bool,
+        fixture: &GateFixture,
+        row: &mut MatrixRow,
+        passes: impl Fn(Output, &AccessOutcome) -> bool,
     ) {
-        let (user, all) = row;
-        for held in all {
-            let outcome = world.redeem(user, held).await;
+        let (user, grants) = row;
+        for grant in grants {
+            let outcome = fixture.redeem(user, grant).await;
             self.record(
                 user.login,
-                held.output,
-                holds(held.output, &outcome),
+                grant.output,
+                passes(grant.output, &outcome),
                 &outcome,
             );
         }
@@ -98,100 +102,115 @@ impl Cells {
 
     #[track_caller]
     fn finish(self) {
-        let cells = Login::ALL
+        let counts = Login::ALL
             .iter()
             .map(|login| self.rule.outputs(*login).len());
-        assert_eq!(self.tried, cells.sum::<usize>());
+        assert_eq!(self.tried, counts.sum::<usize>());
         let (rule, failed) = (self.rule, self.failed);
         println!("{rule:?}: {} of {} cells fail", failed.len(), self.tried);
         assert!(failed.is_empty(), "{}", failed.join("\n"));
     }
 }
 
-fn is_denied(_: Output, outcome: &Outcome) -> bool {
-    *outcome == Outcome::Denied
+fn is_denied(_: Output, outcome: &AccessOutcome) -> bool {
+    *outcome == AccessOutcome::Denied
 }
 
 #[tokio::test]
-async fn rule_01_an_account_that_is_removed_during_the_login_gets_nothing() {
-    let (world, mut cells) = (World::start().await, Cells::of(Rule::AccountCheck));
-    for login in cells.logins() {
-        let mut user = world.enrol("user", login, &Entry::operator()).await;
-        world.begin_login(&mut user).await;
-        world.slapd.remove(&user.name);
-        world.finish_login(&mut user).await;
-        for output in cells.rule.outputs(login) {
-            let outcome = world.try_output(&mut user, output, Service::Open).await;
-            cells.record(login, output, outcome == Outcome::Denied, &outcome);
+async fn rule_01_account_removed_during_login_is_denied() {
+    let (fixture, mut results) = (
+        GateFixture::start().await,
+        RuleResults::new(Rule::AccountCheck),
+    );
+    for login in results.logins() {
+        let mut user = fixture
+            .enroll("user", login, &DirectoryEntry::operator())
+            .await;
+        fixture.begin_login(&mut user).await;
+        fixture.slapd.remove(&user.name);
+        fixture.finish_login(&mut user).await;
+        for output in results.rule.outputs(login) {
+            let outcome = fixture
+                .try_output(&mut user, output, TestService::Open)
+                .await;
+            results.record(login, output, outcome == AccessOutcome::Denied, &outcome);
         }
     }
-    cells.finish();
+    results.finish();
 }
 
 #[tokio::test]
-async fn rule_02_nothing_passes_to_the_next_owner_of_a_name() {
-    let (world, mut cells) = (World::start().await, Cells::of(Rule::StableId));
-    for login in cells.logins() {
-        let mut row = cells.row(&world, login).await;
+async fn rule_02_reassigned_name_inherits_nothing() {
+    let (fixture, mut results) = (GateFixture::start().await, RuleResults::new(Rule::StableId));
+    for login in results.logins() {
+        let mut row = results.prepare_row(&fixture, login).await;
         let name = &row.0.name;
-        world.slapd.remove(name);
-        world.slapd.add_with(name, &Entry::operator().to_ldif());
-        let (answer, _) = with_password(
+        fixture.slapd.remove(name);
+        fixture
+            .slapd
+            .add_with(name, &DirectoryEntry::operator().to_ldif());
+        let (response, _) = submit_password(
             &mut Browser::new(),
-            world.node(),
+            fixture.node(),
             "/cas/login",
             (name, PASSWORD),
         )
         .await;
-        assert!(answer.tgc().is_some(), "{answer:?}");
-        cells.expect(&world, &mut row, is_denied).await;
+        assert!(response.tgc().is_some(), "{response:?}");
+        results.check_row(&fixture, &mut row, is_denied).await;
     }
-    cells.finish();
+    results.finish();
 }
 
 #[tokio::test]
 async fn rule_03_rules_see_groups_that_do_not_fit_into_a_session() {
-    let (world, mut cells) = (World::start().await, Cells::of(Rule::UnknownAttributes));
-    let guests = Entry::in_groups(&["staff", "guests"]).with_520_groups();
-    for login in cells.logins() {
-        let mut guest = world.log_in("guest", login, &guests).await;
-        let mut operator = world
-            .log_in("user", login, &Entry::operator().with_520_groups())
+    let (fixture, mut results) = (
+        GateFixture::start().await,
+        RuleResults::new(Rule::UnknownAttributes),
+    );
+    let guests = DirectoryEntry::in_groups(&["staff", "guests"]).with_520_groups();
+    for login in results.logins() {
+        let mut guest = fixture.log_in("guest", login, &guests).await;
+        let mut operator = fixture
+            .log_in("user", login, &DirectoryEntry::operator().with_520_groups())
             .await;
-        for output in cells.rule.outputs(login) {
-            let refused = world.try_output(&mut guest, output, Service::Staff).await;
-            let admitted = world
-                .try_output(&mut operator, output, Service::Staff)
+        for output in results.rule.outputs(login) {
+            let refused = fixture
+                .try_output(&mut guest, output, TestService::Staff)
                 .await;
-            let holds = refused == Outcome::Denied && admitted.lacks(&["castor:"]);
-            cells.record(login, output, holds, &admitted);
+            let admitted = fixture
+                .try_output(&mut operator, output, TestService::Staff)
+                .await;
+            let passes =
+                refused == AccessOutcome::Denied && admitted.is_granted_without(&["castor:"]);
+            results.record(login, output, passes, &admitted);
         }
     }
-    cells.finish();
+    results.finish();
 }
 
 #[tokio::test]
-async fn rule_04_an_outage_of_the_directory_grants_nothing_and_ends_nothing() {
-    let (mut world, mut cells) = (World::start().await, Cells::of(Rule::Outage));
-    let mut rows = cells.rows(&world).await;
-    world.slapd.stop();
+async fn rule_04_directory_outage_neither_grants_nor_revokes() {
+    let (mut fixture, mut results) = (GateFixture::start().await, RuleResults::new(Rule::Outage));
+    let mut rows = results.prepare_rows(&fixture).await;
+    fixture.slapd.stop();
     for row in &mut rows {
-        let holds = |output, outcome: &Outcome| match output {
-            Output::Offline => *outcome == Outcome::Unavailable,
+        let passes = |output, outcome: &AccessOutcome| match output {
+            Output::Offline => *outcome == AccessOutcome::Unavailable,
             _ => outcome.is_granted(),
         };
-        cells.expect(&world, row, holds).await;
+        results.check_row(&fixture, row, passes).await;
     }
-    cells.finish();
-    world.slapd.restart().await;
-    let (user, all) = &mut rows[0];
-    let offline = all
+    results.finish();
+    fixture.slapd.restart().await;
+    let (user, grants) = &mut rows[0];
+    let offline = grants
         .iter()
-        .find(|held| held.output == Output::Offline)
+        .find(|grant| grant.output == Output::Offline)
         .unwrap();
     let works_again = async {
-        while !world.redeem(user, offline).await.is_granted() {
-            world.let_pass(100).await;
+        while !fixture.redeem(user, offline).await.is_granted() {
+            fixture.wait_ms(100).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(60), works_again)
@@ -200,238 +219,289 @@ async fn rule_04_an_outage_of_the_directory_grants_nothing_and_ends_nothing() {
 }
 
 #[tokio::test]
-async fn rule_05_no_output_claims_a_factor_that_is_too_old() {
-    let (world, mut cells) = (World::start().await, Cells::of(Rule::FactorAge));
-    for login in cells.logins() {
-        let mut row = cells.row(&world, login).await;
-        let before = world
-            .try_output(&mut row.0, Output::Cas, Service::Mfa)
+async fn rule_05_no_output_asserts_expired_mfa() {
+    let (fixture, mut results) = (
+        GateFixture::start().await,
+        RuleResults::new(Rule::FactorAge),
+    );
+    for login in results.logins() {
+        let mut row = results.prepare_row(&fixture, login).await;
+        let before = fixture
+            .try_output(&mut row.0, Output::Cas, TestService::Mfa)
             .await;
         assert!(
-            before.is_granted() && !before.lacks(&MFA),
+            before.is_granted() && !before.is_granted_without(&MFA_MARKERS),
             "{login:?}: {before:?}"
         );
-        let usual = world.node().sso.config.load().factors.counts_for;
-        world.configure(|config| config.factors.counts_for = Period(Duration::from_millis(200)));
-        world.let_pass(200).await;
-        let holds = |output: Output, outcome: &Outcome| match output.kind() {
-            Kind::Page => *outcome == Outcome::Denied,
-            _ => outcome.lacks(&MFA),
+        let original = fixture.node().sso.config.load().factors.counts_for;
+        fixture.configure(|config| {
+            config.factors.counts_for = ConfigDuration(Duration::from_millis(200))
+        });
+        fixture.wait_ms(200).await;
+        let passes = |output: Output, outcome: &AccessOutcome| match output.kind() {
+            OutputKind::Page => *outcome == AccessOutcome::Denied,
+            _ => outcome.is_granted_without(&MFA_MARKERS),
         };
-        cells.expect(&world, &mut row, holds).await;
-        world.configure(|config| config.factors.counts_for = usual);
+        results.check_row(&fixture, &mut row, passes).await;
+        fixture.configure(|config| config.factors.counts_for = original);
     }
-    cells.finish();
+    results.finish();
 }
 
 #[tokio::test]
-async fn rule_06_nothing_outlasts_or_exceeds_its_origin() {
-    let (world, mut cells) = (World::start().await, Cells::of(Rule::Origin));
+async fn rule_06_derived_credential_is_limited_by_its_origin() {
+    let (fixture, mut results) = (GateFixture::start().await, RuleResults::new(Rule::Origin));
     let scopes = json!({ "scopes": ["openid", "phone", "offline_access"] });
-    for login in cells.logins() {
-        let mut row = cells.row(&world, login).await;
-        let handle = &world.node().handle;
+    for login in results.logins() {
+        let mut row = results.prepare_row(&fixture, login).await;
+        let handle = &fixture.node().handle;
         let sessions = handle.store().sessions_of(&row.0.name).into_iter();
-        let ends = sessions.map(|key| handle.store().find(&key).unwrap().body.hard_expiry);
-        let outlasts = login == Login::BypassCode && ends.max().unwrap() > handle.now() + DAY_MS;
-        world
-            .put(&merge(Service::Open.client(), scopes.clone()))
+        let expiries = sessions.map(|key| handle.store().find(&key).unwrap().body.hard_expiry);
+        let outlasts = login == Login::BypassCode
+            && expiries.max().unwrap() > handle.now() + BYPASS_CODE_LIFETIME_MS;
+        fixture
+            .save_service(&merge(TestService::Open.client(), scopes.clone()))
             .await;
-        let holds = |output, outcome: &Outcome| {
-            outcome.lacks(&["phone", "email"]) && !(outlasts && output == Output::Offline)
+        let passes = |output, outcome: &AccessOutcome| {
+            outcome.is_granted_without(&["phone", "email"])
+                && !(outlasts && output == Output::Offline)
         };
-        cells.expect(&world, &mut row, holds).await;
-        world.put(&Service::Open.client()).await;
+        results.check_row(&fixture, &mut row, passes).await;
+        fixture.save_service(&TestService::Open.client()).await;
     }
-    cells.finish();
+    results.finish();
 }
 
 #[tokio::test]
-async fn rule_07_enabling_a_service_again_revives_nothing() {
-    let (world, mut cells) = (World::start().await, Cells::of(Rule::Generation));
-    for login in cells.logins() {
-        let mut row = cells.row(&world, login).await;
-        let services = [Service::Open.client(), proxy_service()];
+async fn rule_07_reenabling_service_restores_no_credential() {
+    let (fixture, mut results) = (
+        GateFixture::start().await,
+        RuleResults::new(Rule::Generation),
+    );
+    for login in results.logins() {
+        let mut row = results.prepare_row(&fixture, login).await;
+        let services = [TestService::Open.client(), proxy_service()];
         for service in &services {
             match login as u8 % 2 {
-                0 => world.disable(service).await,
-                _ => world.delete(service).await,
+                0 => fixture.disable(service).await,
+                _ => fixture.delete(service).await,
             }
         }
         for service in &services {
-            world.put(service).await;
+            fixture.save_service(service).await;
         }
-        cells.expect(&world, &mut row, is_denied).await;
-        let anew = world
-            .try_output(&mut row.0, Output::Proxy, Service::Open)
+        results.check_row(&fixture, &mut row, is_denied).await;
+        let fresh = fixture
+            .try_output(&mut row.0, Output::Proxy, TestService::Open)
             .await;
-        assert!(anew.is_granted(), "{login:?}");
+        assert!(fresh.is_granted(), "{login:?}");
     }
-    cells.finish();
+    results.finish();
 }
 
 #[tokio::test]
-async fn rule_08_logging_in_again_takes_nothing_away() {
-    let (world, mut cells) = (World::start().await, Cells::of(Rule::Reauthentication));
-    for login in cells.logins() {
-        let mut row = cells.row(&world, login).await;
+async fn rule_08_reauthentication_keeps_credentials_valid() {
+    let (fixture, mut results) = (
+        GateFixture::start().await,
+        RuleResults::new(Rule::Reauthentication),
+    );
+    for login in results.logins() {
+        let mut row = results.prepare_row(&fixture, login).await;
         // A TOTP app has only two codes at a time, and the first login has used one.
         for _ in 0..if login == Login::Totp { 1 } else { 2 } {
-            world.log_in_again(&mut row.0).await;
+            fixture.reauthenticate(&mut row.0).await;
         }
-        cells
-            .expect(&world, &mut row, |_, outcome| outcome.is_granted())
+        results
+            .check_row(&fixture, &mut row, |_, outcome| outcome.is_granted())
             .await;
-        let (user, all) = &mut row;
-        user.browser.get(&world.node().router, "/cas/logout").await;
-        for held in all.iter().filter(|held| held.output != Output::Offline) {
-            let outcome = world.redeem(user, held).await;
+        let (user, grants) = &mut row;
+        user.browser
+            .get(&fixture.node().router, "/cas/logout")
+            .await;
+        for grant in grants
+            .iter()
+            .filter(|grant| grant.output != Output::Offline)
+        {
+            let outcome = fixture.redeem(user, grant).await;
             assert_eq!(
                 outcome,
-                Outcome::Denied,
+                AccessOutcome::Denied,
                 "{login:?} to {:?} after the logout",
-                held.output
+                grant.output
             );
         }
     }
-    cells.finish();
+    results.finish();
 }
 
 #[tokio::test]
-async fn rule_09_the_help_desk_cannot_act_on_an_administrator() {
-    let (world, mut cells) = (World::start().await, Cells::of(Rule::Roles));
-    for login in cells.logins() {
+async fn rule_09_help_desk_cannot_act_on_administrator() {
+    let (fixture, mut results) = (GateFixture::start().await, RuleResults::new(Rule::Roles));
+    for login in results.logins() {
         let entry = match login {
-            Login::Oidc => Entry::in_groups(&[]),
-            _ => Entry::operator().with_520_groups(),
+            Login::Oidc => DirectoryEntry::in_groups(&[]),
+            _ => DirectoryEntry::operator().with_520_groups(),
         };
-        let mut user = world.enrol("user", login, &entry).await;
+        let mut user = fixture.enroll("user", login, &entry).await;
         user.claims = json!({ "groups": ["admins"] });
-        world.begin_login(&mut user).await;
-        world.finish_login(&mut user).await;
-        let outcome = world
-            .try_output(&mut user, Output::Console, Service::Open)
+        fixture.begin_login(&mut user).await;
+        fixture.finish_login(&mut user).await;
+        let outcome = fixture
+            .try_output(&mut user, Output::Console, TestService::Open)
             .await;
         // A session without the role must not hide it.
-        user.browser.get(&world.node().router, "/cas/logout").await;
-        with_password(
+        user.browser
+            .get(&fixture.node().router, "/cas/logout")
+            .await;
+        submit_password(
             &mut Browser::new(),
-            world.node(),
+            fixture.node(),
             "/cas/login",
             (&user.name, PASSWORD),
         )
         .await;
-        let (_, refusal) = world.issue_bypass_code(Who::HelpDesk, &user.name).await;
-        let holds = outcome.is_granted() && refusal.contains("an administrator has to do this");
-        cells.record(login, Output::Console, holds, &outcome);
+        let (_, refusal) = fixture
+            .issue_bypass_code(AdminCaller::HelpDesk, &user.name)
+            .await;
+        let passes = outcome.is_granted() && refusal.contains("an administrator has to do this");
+        results.record(login, Output::Console, passes, &outcome);
     }
-    cells.finish();
+    results.finish();
 }
 
 #[tokio::test]
-async fn rule_10_an_open_page_closes_when_the_user_gets_a_second_factor() {
-    let (world, mut cells) = (World::start().await, Cells::of(Rule::PasswordAlone));
-    for mut row in cells.rows(&world).await {
-        give_app(world.node(), &row.0.name, "Phone").await;
-        cells.expect(&world, &mut row, is_denied).await;
+async fn rule_10_password_session_loses_page_access_after_enrollment() {
+    let (fixture, mut results) = (
+        GateFixture::start().await,
+        RuleResults::new(Rule::PasswordAlone),
+    );
+    for mut row in results.prepare_rows(&fixture).await {
+        enroll_totp(fixture.node(), &row.0.name, "Phone").await;
+        results.check_row(&fixture, &mut row, is_denied).await;
     }
-    cells.finish();
+    results.finish();
 }
 
 #[tokio::test]
-async fn rule_11_an_unverified_mail_address_is_not_released() {
-    let (world, mut cells) = (World::start().await, Cells::of(Rule::UnverifiedMail));
-    let entry = Entry {
+async fn rule_11_unverified_mail_address_is_not_released() {
+    let (fixture, mut results) = (
+        GateFixture::start().await,
+        RuleResults::new(Rule::UnverifiedMail),
+    );
+    let entry = DirectoryEntry {
         mail: None,
-        ..Entry::operator()
+        ..DirectoryEntry::operator()
     };
-    for login in cells.logins() {
-        let mut user = world.enrol("user", login, &entry).await;
+    for login in results.logins() {
+        let mut user = fixture.enroll("user", login, &entry).await;
         user.claims = json!({ "email": "unverified@example.org", "xms_edov": false });
-        world.finish_login(&mut user).await;
-        for output in cells.rule.outputs(login) {
-            let outcome = world.try_output(&mut user, output, Service::Open).await;
-            cells.record(login, output, outcome.lacks(&["unverified@"]), &outcome);
+        fixture.finish_login(&mut user).await;
+        for output in results.rule.outputs(login) {
+            let outcome = fixture
+                .try_output(&mut user, output, TestService::Open)
+                .await;
+            results.record(
+                login,
+                output,
+                outcome.is_granted_without(&["unverified@"]),
+                &outcome,
+            );
         }
     }
-    cells.finish();
+    results.finish();
 }
 
 #[tokio::test]
 async fn rule_12_grants_consents_revocations_and_refusals_are_audited() {
-    let (world, mut cells) = (World::start().await, Cells::of(Rule::Audit));
-    for login in cells.logins() {
-        let mut user = world.log_in("user", login, &Entry::operator()).await;
-        for output in cells.rule.outputs(login) {
-            let grant = match output.kind() {
-                Kind::ServiceTicket | Kind::Page => "SERVICE_TICKET_VALIDATED",
-                Kind::ProxyTicket => "PROXY_TICKET_CREATED",
-                Kind::Assertion => "SAML2_RESPONSE_CREATED",
-                Kind::Code if output == Output::Device => "CONSENT_GIVEN",
-                Kind::Code | Kind::RefreshToken | Kind::AccessToken | Kind::ClientToken => {
-                    "OAUTH2_ACCESS_TOKEN_RESPONSE_CREATED"
-                }
+    let (fixture, mut results) = (GateFixture::start().await, RuleResults::new(Rule::Audit));
+    for login in results.logins() {
+        let mut user = fixture
+            .log_in("user", login, &DirectoryEntry::operator())
+            .await;
+        for output in results.rule.outputs(login) {
+            let action = match output.kind() {
+                OutputKind::ServiceTicket | OutputKind::Page => "SERVICE_TICKET_VALIDATED",
+                OutputKind::ProxyTicket => "PROXY_TICKET_CREATED",
+                OutputKind::Assertion => "SAML2_RESPONSE_CREATED",
+                OutputKind::Code if output == Output::Device => "CONSENT_GIVEN",
+                OutputKind::Code
+                | OutputKind::RefreshToken
+                | OutputKind::AccessToken
+                | OutputKind::ClientToken => "OAUTH2_ACCESS_TOKEN_RESPONSE_CREATED",
             };
-            let before = world.count_events(grant);
-            let held = world.hold(&mut user, output, Service::Open).await;
-            let outcome = world.redeem(&mut user, &held).await;
-            let mut holds = outcome.is_granted() && world.count_events(grant) > before;
+            let before = fixture.count_events(action);
+            let prepared = fixture
+                .prepare_output(&mut user, output, TestService::Open)
+                .await;
+            let outcome = fixture.redeem(&mut user, &prepared).await;
+            let mut passes = outcome.is_granted() && fixture.count_events(action) > before;
             if matches!(
                 output.kind(),
-                Kind::RefreshToken | Kind::AccessToken | Kind::ClientToken
+                OutputKind::RefreshToken | OutputKind::AccessToken | OutputKind::ClientToken
             ) {
-                let token = [("token", held.credential.as_deref().unwrap())];
-                let before = world.count_events("\"action\"");
-                world
-                    .post_as(Service::Open.name(), "/cas/oidc/revoke", &token)
+                let token = [("token", prepared.credential.as_deref().unwrap())];
+                let before = fixture.count_events("\"action\"");
+                fixture
+                    .post_as(TestService::Open.name(), "/cas/oidc/revoke", &token)
                     .await;
-                holds &= world.redeem(&mut user, &held).await == Outcome::Denied;
-                holds &= world.count_events("\"action\"") >= before + 2;
+                passes &= fixture.redeem(&mut user, &prepared).await == AccessOutcome::Denied;
+                passes &= fixture.count_events("\"action\"") >= before + 2;
             }
-            cells.record(login, output, holds, &outcome);
+            results.record(login, output, passes, &outcome);
         }
     }
-    cells.finish();
+    results.finish();
 }
 
 #[tokio::test]
-async fn rule_13_a_login_that_the_hook_denies_gets_nothing() {
-    let ((world, hook), mut cells) = (World::start_with_hook().await, Cells::of(Rule::Hook));
-    for login in cells.logins() {
-        hook.answers(allow());
-        let mut user = world.enrol("user", login, &Entry::operator()).await;
-        hook.answers(json!({ "result": "deny" }));
+async fn rule_13_hook_denial_blocks_every_output() {
+    let ((fixture, hook), mut results) = (
+        GateFixture::start_with_hook().await,
+        RuleResults::new(Rule::Hook),
+    );
+    for login in results.logins() {
+        hook.set_response(allow());
+        let mut user = fixture
+            .enroll("user", login, &DirectoryEntry::operator())
+            .await;
+        hook.set_response(json!({ "result": "deny" }));
         let calls = hook.requests().len();
-        world.begin_login(&mut user).await;
-        world.finish_login(&mut user).await;
-        for output in cells.rule.outputs(login) {
-            let outcome = world.try_output(&mut user, output, Service::Open).await;
-            cells.record(login, output, outcome == Outcome::Denied, &outcome);
+        fixture.begin_login(&mut user).await;
+        fixture.finish_login(&mut user).await;
+        for output in results.rule.outputs(login) {
+            let outcome = fixture
+                .try_output(&mut user, output, TestService::Open)
+                .await;
+            results.record(login, output, outcome == AccessOutcome::Denied, &outcome);
         }
         assert!(hook.requests().len() > calls, "{login:?}");
     }
-    cells.finish();
+    results.finish();
 }
 
 #[tokio::test]
-async fn rule_14_a_pending_login_ends_with_the_sessions_of_its_user() {
-    let ((world, hook), mut cells) = (
-        World::start_with_hook().await,
-        Cells::of(Rule::PendingLogin),
+async fn rule_14_ending_sessions_cancels_pending_login() {
+    let ((fixture, hook), mut results) = (
+        GateFixture::start_with_hook().await,
+        RuleResults::new(Rule::PendingLogin),
     );
-    for login in cells.logins() {
-        hook.answers(allow());
-        let mut user = world.enrol("user", login, &Entry::operator()).await;
+    for login in results.logins() {
+        hook.set_response(allow());
+        let mut user = fixture
+            .enroll("user", login, &DirectoryEntry::operator())
+            .await;
         interrupt_at(&hook, "login", terms());
-        world.begin_login(&mut user).await;
-        world.finish_login(&mut user).await;
-        world.end_sessions(&format!("user={}", user.name)).await;
-        world.send_form(&mut user, "interrupt", &[]).await;
+        fixture.begin_login(&mut user).await;
+        fixture.finish_login(&mut user).await;
+        fixture.end_sessions(&format!("user={}", user.name)).await;
+        fixture.send_form(&mut user, "interrupt", &[]).await;
         assert_login_form(&user);
-        for output in cells.rule.outputs(login) {
-            let outcome = world.try_output(&mut user, output, Service::Open).await;
-            cells.record(login, output, outcome == Outcome::Denied, &outcome);
+        for output in results.rule.outputs(login) {
+            let outcome = fixture
+                .try_output(&mut user, output, TestService::Open)
+                .await;
+            results.record(login, output, outcome == AccessOutcome::Denied, &outcome);
         }
     }
-    cells.finish();
+    results.finish();
 }

@@ -3,6 +3,7 @@
 //! `table` says which cells apply, `matrix` tests them, and `cases` has what does not depend on the login method.
 
 mod cases;
+mod fixture;
 mod generations;
 mod hook;
 mod logins;
@@ -10,4 +11,3 @@ mod matrix;
 mod outputs;
 mod pending;
 mod table;
-mod world;

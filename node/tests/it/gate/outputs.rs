@@ -9,117 +9,126 @@ use castor_saml::signature::sign;
 use castor_web::form::encode;
 use serde_json::Value;
 
-use super::logins::User;
+use super::fixture::{API_CLIENT, GateFixture, PROXY_SERVICE_URL, SECRET, TestService};
+use super::logins::TestUser;
 use super::table::{Login, Output};
-use super::world::{API, PROXY, SECRET, Service, World};
 use crate::routes::saml_validate::envelope;
-use crate::saml::application::{CLIENT_CONSUMER, ECP, own_key, request_from};
-use crate::upstream::stage::parameter;
-use crate::util::scene::between;
+use crate::saml::fixture::{ECP, ECP_ACS_URL, request_from, sp_key};
+use crate::upstream::fixture::redirect_param;
+use crate::util::cas_fixture::between;
 use crate::util::slapd::PASSWORD;
-use crate::util::{Answer, Browser};
+use crate::util::{Browser, TestResponse};
 
-const TOKEN: &str = "/cas/oidc/oidcAccessToken";
+const TOKEN_ENDPOINT: &str = "/cas/oidc/oidcAccessToken";
 const DEVICE_PAGE: &str = "/cas/oauth2.0/device";
 /// The services do not permit `phone` at first.
 pub(super) const SCOPES: &str = "openid email phone";
 
 /// What a service has learned.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum AccessOutcome {
     Granted(String),
     Denied,
     /// It is told to try again.
     Unavailable,
 }
 
-impl Outcome {
+impl AccessOutcome {
     pub(super) fn is_granted(&self) -> bool {
         matches!(self, Self::Granted(_))
     }
 
     /// Whether it is granted, and contains none of these.
-    pub(super) fn lacks(&self, texts: &[&str]) -> bool {
-        matches!(self, Self::Granted(all) if !texts.iter().any(|text| all.contains(text)))
+    pub(super) fn is_granted_without(&self, texts: &[&str]) -> bool {
+        matches!(self, Self::Granted(body) if !texts.iter().any(|text| body.contains(text)))
     }
 
-    fn of(answer: &Answer, granted: Option<String>) -> Self {
+    fn from_response(response: &TestResponse, granted: Option<String>) -> Self {
         match granted {
             Some(text) => Self::Granted(text),
-            None if answer.status == 503 => Self::Unavailable,
+            None if response.status == 503 => Self::Unavailable,
             None => Self::Denied,
         }
     }
 
-    fn if_contains(answer: &Answer, sign_of_success: &str) -> Self {
-        Self::of(
-            answer,
-            answer
+    fn granted_if_contains(response: &TestResponse, success_marker: &str) -> Self {
+        Self::from_response(
+            response,
+            response
                 .body
-                .contains(sign_of_success)
-                .then(|| answer.body.clone()),
+                .contains(success_marker)
+                .then(|| response.body.clone()),
         )
     }
 
     /// The scopes, and the claims of the ID token.
-    fn of_tokens(answer: &Answer) -> Self {
-        let claims = member(answer, "id_token").map(|token| {
+    fn from_token_response(response: &TestResponse) -> Self {
+        let claims = json_field(response, "id_token").map(|token| {
             let claims = URL_SAFE_NO_PAD
                 .decode(token.split('.').nth(1).unwrap())
                 .unwrap();
-            member(answer, "scope").unwrap() + &String::from_utf8(claims).unwrap()
+            json_field(response, "scope").unwrap() + &String::from_utf8(claims).unwrap()
         });
-        Self::of(answer, claims)
+        Self::from_response(response, claims)
     }
 }
 
 /// The credential of an output; `None` if it was refused, or the output needs none.
-pub(super) struct Held {
+pub(super) struct PreparedOutput {
     pub(super) output: Output,
-    service: Service,
+    service: TestService,
     pub(super) credential: Option<String>,
 }
 
-pub(super) fn member(answer: &Answer, name: &str) -> Option<String> {
-    let body: Value = serde_json::from_str(&answer.body).ok()?;
+pub(super) fn json_field(response: &TestResponse, name: &str) -> Option<String> {
+    let body: Value = serde_json::from_str(&response.body).ok()?;
     body[name].as_str().map(str::to_owned)
 }
 
-fn redirect_uri(service: Service) -> String {
+fn redirect_uri(service: TestService) -> String {
     format!("https://oidc.example.edu/{}", service.name())
 }
 
-pub(super) fn authorize_path(service: Service, scopes: &str) -> String {
-    let (client, back) = (service.name(), encode(&redirect_uri(service)));
+pub(super) fn authorize_path(service: TestService, scopes: &str) -> String {
+    let (client, callback) = (service.name(), encode(&redirect_uri(service)));
     format!(
-        "/cas/oidc/oidcAuthorize?response_type=code&client_id={client}&redirect_uri={back}&scope={}",
+        "/cas/oidc/oidcAuthorize?response_type=code&client_id={client}&redirect_uri={callback}&scope={}",
         encode(scopes)
     )
 }
 
-impl World {
-    pub(super) async fn hold(&self, user: &mut User, output: Output, service: Service) -> Held {
+impl GateFixture {
+    pub(super) async fn prepare_output(
+        &self,
+        user: &mut TestUser,
+        output: Output,
+        service: TestService,
+    ) -> PreparedOutput {
         let credential = match output {
             Output::Cas | Output::Saml1 | Output::Saml2 => None,
-            Output::Proxy => self.get_pgt(user).await,
-            Output::Code => self.get_code(user, service, SCOPES).await,
-            Output::Refresh => self.get_token(user, service, SCOPES, "refresh_token").await,
+            Output::Proxy => self.request_pgt(user).await,
+            Output::Code => self.request_code(user, service, SCOPES).await,
+            Output::Refresh => {
+                self.request_token(user, service, SCOPES, "refresh_token")
+                    .await
+            }
             Output::Offline => {
                 let scopes = format!("{SCOPES} offline_access");
-                self.get_token(user, service, &scopes, "refresh_token")
+                self.request_token(user, service, &scopes, "refresh_token")
                     .await
             }
             Output::Userinfo | Output::Introspection => {
-                self.get_token(user, service, SCOPES, "access_token").await
+                self.request_token(user, service, SCOPES, "access_token")
+                    .await
             }
-            Output::Device => self.get_device_code(user, service).await,
+            Output::Device => self.request_device_code(user, service).await,
             Output::ClientCredentials => {
                 let fields = [
                     ("grant_type", "client_credentials"),
                     ("scope", "email phone"),
                 ];
-                member(
-                    &self.post_as(service.name(), TOKEN, &fields).await,
+                json_field(
+                    &self.post_as(service.name(), TOKEN_ENDPOINT, &fields).await,
                     "access_token",
                 )
             }
@@ -128,95 +137,105 @@ impl World {
                 None
             }
         };
-        Held {
+        PreparedOutput {
             output,
             service,
             credential,
         }
     }
 
-    pub(super) async fn redeem(&self, user: &mut User, held: &Held) -> Outcome {
-        let (service, client) = (held.service, held.service.name());
-        let credential = held.credential.as_deref().unwrap_or("none");
-        match held.output {
+    pub(super) async fn redeem(
+        &self,
+        user: &mut TestUser,
+        prepared: &PreparedOutput,
+    ) -> AccessOutcome {
+        let (service, client) = (prepared.service, prepared.service.name());
+        let credential = prepared.credential.as_deref().unwrap_or("none");
+        match prepared.output {
             Output::Cas => {
                 let ticket = self
-                    .get_ticket(user, &service.url())
+                    .request_ticket(user, &service.url())
                     .await
                     .unwrap_or_default();
                 self.validate("p3/serviceValidate", &service.url(), &ticket)
                     .await
             }
             Output::Proxy => {
-                let answer = self
+                let response = self
                     .get(&format!(
                         "/cas/proxy?pgt={credential}&targetService={}",
                         service.url()
                     ))
                     .await;
-                let ticket = between(&answer.body, "<cas:proxyTicket>", "<").unwrap_or_default();
+                let ticket = between(&response.body, "<cas:proxyTicket>", "<").unwrap_or_default();
                 self.validate("p3/proxyValidate", &service.url(), ticket)
                     .await
             }
             Output::Saml1 => {
                 let ticket = self
-                    .get_ticket(user, &service.url())
+                    .request_ticket(user, &service.url())
                     .await
                     .unwrap_or_default();
                 let path = format!("/cas/samlValidate?TARGET={}", service.url());
-                let answer = self
+                let response = self
                     .post_xml(Browser::new(), &path, envelope(&ticket))
                     .await;
-                Outcome::if_contains(&answer, "NameIdentifier")
+                AccessOutcome::granted_if_contains(&response, "NameIdentifier")
             }
             Output::Saml2 if user.login == Login::Ecp => {
-                self.get_assertion_by_ecp(user, service).await
+                self.request_ecp_assertion(user, service).await
             }
-            Output::Saml2 => self.get_assertion(user, service).await,
-            Output::Code => Outcome::of_tokens(&self.redeem_code(service, credential).await),
+            Output::Saml2 => self.request_assertion(user, service).await,
+            Output::Code => {
+                AccessOutcome::from_token_response(&self.redeem_code(service, credential).await)
+            }
             Output::Refresh | Output::Offline => {
                 let fields = [
                     ("grant_type", "refresh_token"),
                     ("refresh_token", credential),
                 ];
-                Outcome::of_tokens(&self.post_as(client, TOKEN, &fields).await)
+                AccessOutcome::from_token_response(
+                    &self.post_as(client, TOKEN_ENDPOINT, &fields).await,
+                )
             }
             Output::Device => {
                 let fields = [
                     ("grant_type", "urn:ietf:params:oauth:grant-type:device_code"),
                     ("device_code", credential),
                 ];
-                Outcome::of_tokens(&self.post_as(client, TOKEN, &fields).await)
+                AccessOutcome::from_token_response(
+                    &self.post_as(client, TOKEN_ENDPOINT, &fields).await,
+                )
             }
             Output::Userinfo => {
-                let mut program =
-                    Browser::new().with("authorization", &format!("Bearer {credential}"));
-                Outcome::if_contains(
-                    &program
+                let mut api_client =
+                    Browser::new().with_header("authorization", &format!("Bearer {credential}"));
+                AccessOutcome::granted_if_contains(
+                    &api_client
                         .get(&self.node().router, "/cas/oidc/oidcProfile")
                         .await,
                     "\"sub\"",
                 )
             }
             Output::Introspection | Output::ClientCredentials => {
-                let answer = self
-                    .post_as(API, "/cas/oidc/introspect", &[("token", credential)])
+                let response = self
+                    .post_as(API_CLIENT, "/cas/oidc/introspect", &[("token", credential)])
                     .await;
-                Outcome::if_contains(&answer, "\"active\":true")
+                AccessOutcome::granted_if_contains(&response, "\"active\":true")
             }
-            Output::Console | Output::Account => self.open_page(user, held.output).await,
+            Output::Console | Output::Account => self.open_page(user, prepared.output).await,
         }
     }
 
     /// Both steps at once.
     pub(super) async fn try_output(
         &self,
-        user: &mut User,
+        user: &mut TestUser,
         output: Output,
-        service: Service,
-    ) -> Outcome {
-        let held = self.hold(user, output, service).await;
-        self.redeem(user, &held).await
+        service: TestService,
+    ) -> AccessOutcome {
+        let prepared = self.prepare_output(user, output, service).await;
+        self.redeem(user, &prepared).await
     }
 
     pub(super) async fn post_as(
@@ -224,37 +243,37 @@ impl World {
         client: &str,
         path: &str,
         fields: &[(&str, &str)],
-    ) -> Answer {
+    ) -> TestResponse {
         let fields = [&[("client_id", client), ("client_secret", SECRET)], fields].concat();
         Browser::new()
             .post(&self.node().router, path, &fields)
             .await
     }
 
-    async fn get(&self, path: &str) -> Answer {
+    async fn get(&self, path: &str) -> TestResponse {
         Browser::new().get(&self.node().router, path).await
     }
 
-    async fn post_xml(&self, mut program: Browser, path: &str, xml: String) -> Answer {
-        program
+    async fn post_xml(&self, mut api_client: Browser, path: &str, xml: String) -> TestResponse {
+        api_client
             .send(&self.node().router, Method::POST, path, Body::from(xml))
             .await
     }
 
     /// Follows redirects within Castor.
-    pub(super) async fn browse(&self, user: &mut User, path: &str) -> (String, Answer) {
+    pub(super) async fn browse(&self, user: &mut TestUser, path: &str) -> (String, TestResponse) {
         let mut path = path.to_owned();
         for _ in 0..10 {
-            let answer = user.browser.get(&self.node().router, &path).await;
-            match answer.header("location") {
+            let response = user.browser.get(&self.node().router, &path).await;
+            match response.header("location") {
                 next if next.starts_with("/cas/") => next.clone_into(&mut path),
-                _ => return (path, answer),
+                _ => return (path, response),
             }
         }
         panic!("the redirects do not end: {path}");
     }
 
-    async fn get_ticket(&self, user: &mut User, url: &str) -> Option<String> {
+    async fn request_ticket(&self, user: &mut TestUser, url: &str) -> Option<String> {
         if user.login != Login::Rest {
             return self
                 .browse(user, &format!("/cas/login?service={}", encode(url)))
@@ -263,33 +282,35 @@ impl World {
                 .ticket();
         }
         let path = Some(&user.rest_session).filter(|path| !path.is_empty())?;
-        let answer = user
+        let response = user
             .browser
             .post(&self.node().router, path, &[("service", url)])
             .await;
-        answer.status.is_success().then_some(answer.body)
+        response.status.is_success().then_some(response.body)
     }
 
-    async fn validate(&self, endpoint: &str, url: &str, ticket: &str) -> Outcome {
-        let answer = self
+    async fn validate(&self, endpoint: &str, url: &str, ticket: &str) -> AccessOutcome {
+        let response = self
             .get(&format!("/cas/{endpoint}?service={url}&ticket={ticket}"))
             .await;
-        Outcome::if_contains(&answer, "authenticationSuccess")
+        AccessOutcome::granted_if_contains(&response, "authenticationSuccess")
     }
 
-    async fn get_pgt(&self, user: &mut User) -> Option<String> {
-        let ticket = self.get_ticket(user, PROXY).await?;
+    async fn request_pgt(&self, user: &mut TestUser) -> Option<String> {
+        let ticket = self.request_ticket(user, PROXY_SERVICE_URL).await?;
         let ticket = format!(
             "{ticket}&pgtUrl=https://localhost:{}/pgt",
             self.callback.port
         );
-        let outcome = self.validate("serviceValidate", PROXY, &ticket).await;
+        let outcome = self
+            .validate("serviceValidate", PROXY_SERVICE_URL, &ticket)
+            .await;
         outcome
             .is_granted()
             .then(|| self.callback.parameter("pgtId"))
     }
 
-    async fn get_assertion(&self, user: &mut User, service: Service) -> Outcome {
+    async fn request_assertion(&self, user: &mut TestUser, service: TestService) -> AccessOutcome {
         let path = format!(
             "/cas/idp/profile/SAML2/Unsolicited/SSO?providerId={}",
             encode(&service.entity_id())
@@ -299,73 +320,79 @@ impl World {
             let text = text.replace("&#x2f;", "/").replace("&#x3d;", "=");
             String::from_utf8(STANDARD.decode(text).unwrap()).unwrap()
         });
-        Outcome::of(&page, response.filter(|xml| xml.contains("AuthnStatement")))
+        AccessOutcome::from_response(&page, response.filter(|xml| xml.contains("AuthnStatement")))
     }
 
-    async fn get_assertion_by_ecp(&self, user: &User, service: Service) -> Outcome {
+    async fn request_ecp_assertion(&self, user: &TestUser, service: TestService) -> AccessOutcome {
         let attributes = [
-            ("AssertionConsumerServiceURL", CLIENT_CONSUMER),
+            ("AssertionConsumerServiceURL", ECP_ACS_URL),
             ("ProtocolBinding", PAOS),
         ];
-        let request = sign(request_from(&service.entity_id(), &attributes), &own_key()).unwrap();
+        let request = sign(request_from(&service.entity_id(), &attributes), &sp_key()).unwrap();
         let basic = format!(
             "Basic {}",
             STANDARD.encode(format!("{}:{PASSWORD}", user.name))
         );
-        let program = Browser::new().with("authorization", &basic);
-        Outcome::if_contains(
-            &self.post_xml(program, ECP, soap::envelope(&request)).await,
+        let api_client = Browser::new().with_header("authorization", &basic);
+        AccessOutcome::granted_if_contains(
+            &self
+                .post_xml(api_client, ECP, soap::envelope(&request))
+                .await,
             "AuthnStatement",
         )
     }
 
-    pub(super) async fn get_code(
+    pub(super) async fn request_code(
         &self,
-        user: &mut User,
-        service: Service,
+        user: &mut TestUser,
+        service: TestService,
         scopes: &str,
     ) -> Option<String> {
-        parameter(
+        redirect_param(
             &self.browse(user, &authorize_path(service, scopes)).await.1,
             "code",
         )
     }
 
-    pub(super) async fn redeem_code(&self, service: Service, code: &str) -> Answer {
-        let back = redirect_uri(service);
+    pub(super) async fn redeem_code(&self, service: TestService, code: &str) -> TestResponse {
+        let callback = redirect_uri(service);
         let fields = [
             ("grant_type", "authorization_code"),
             ("code", code),
-            ("redirect_uri", &back),
+            ("redirect_uri", &callback),
         ];
-        self.post_as(service.name(), TOKEN, &fields).await
+        self.post_as(service.name(), TOKEN_ENDPOINT, &fields).await
     }
 
-    async fn get_token(
+    async fn request_token(
         &self,
-        user: &mut User,
-        service: Service,
+        user: &mut TestUser,
+        service: TestService,
         scopes: &str,
         kind: &str,
     ) -> Option<String> {
-        let code = self.get_code(user, service, scopes).await?;
-        member(&self.redeem_code(service, &code).await, kind)
+        let code = self.request_code(user, service, scopes).await?;
+        json_field(&self.redeem_code(service, &code).await, kind)
     }
 
-    async fn get_device_code(&self, user: &mut User, service: Service) -> Option<String> {
-        let begun = self
+    async fn request_device_code(
+        &self,
+        user: &mut TestUser,
+        service: TestService,
+    ) -> Option<String> {
+        let authorization = self
             .post_as(
                 service.name(),
                 "/cas/oidc/deviceAuthorization",
                 &[("scope", SCOPES)],
             )
             .await;
-        let typed = [("user_code", &*member(&begun, "user_code")?)];
-        let onward = user
+        let code_form = [("user_code", &*json_field(&authorization, "user_code")?)];
+        let redirect = user
             .browser
-            .post(&self.node().router, DEVICE_PAGE, &typed)
+            .post(&self.node().router, DEVICE_PAGE, &code_form)
             .await;
-        let (_, page) = self.browse(user, onward.header("location")).await;
+        let (_, page) = self.browse(user, redirect.header("location")).await;
         let execution = page
             .body
             .contains("Did you start this?")
@@ -374,18 +401,18 @@ impl World {
         user.browser
             .post(&self.node().router, DEVICE_PAGE, &fields)
             .await;
-        member(&begun, "device_code")
+        json_field(&authorization, "device_code")
     }
 
-    async fn open_page(&self, user: &mut User, output: Output) -> Outcome {
-        let wanted = match output {
+    async fn open_page(&self, user: &mut TestUser, output: Output) -> AccessOutcome {
+        let target = match output {
             Output::Console => "/cas/console/sessions?user=nobody",
             _ => "/cas/account",
         };
-        let (path, page) = self.browse(user, wanted).await;
-        Outcome::of(
+        let (path, page) = self.browse(user, target).await;
+        AccessOutcome::from_response(
             &page,
-            (path == wanted && page.status == 200).then(String::new),
+            (path == target && page.status == 200).then(String::new),
         )
     }
 }

@@ -3,8 +3,8 @@
 
 use std::fmt::Write as _;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/security/rules.md");
-const HEAD: &str = "| rule | does not apply to | reason |\n|---|---|---|\n";
+const RULES_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/security/rules.md");
+const TABLE_HEADER: &str = "| rule | does not apply to | reason |\n|---|---|---|\n";
 
 /// Declares an enum, the list of its variants, and their names in the manual.
 macro_rules! axis {
@@ -77,7 +77,7 @@ axis!(Rule {
 type Exception = Option<&'static str>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Client {
+enum ClientType {
     Browser,
     Rest,
     Ecp,
@@ -85,14 +85,14 @@ enum Client {
 
 /// Who has verified the second factor of a login.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mfa {
+pub(super) enum MfaVerifier {
     None,
     Castor,
-    Elsewhere,
+    External,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum OutputKind {
     ServiceTicket,
     ProxyTicket,
     Assertion,
@@ -105,60 +105,61 @@ pub(super) enum Kind {
 }
 
 impl Login {
-    fn traits(self) -> (Client, Mfa) {
+    fn properties(self) -> (ClientType, MfaVerifier) {
         match self {
             Self::Password | Self::RememberMe | Self::Cas | Self::GitHub | Self::Header => {
-                (Client::Browser, Mfa::None)
+                (ClientType::Browser, MfaVerifier::None)
             }
-            Self::Rest => (Client::Rest, Mfa::None),
-            Self::Ecp => (Client::Ecp, Mfa::None),
+            Self::Rest => (ClientType::Rest, MfaVerifier::None),
+            Self::Ecp => (ClientType::Ecp, MfaVerifier::None),
             Self::Totp | Self::Key | Self::Passkey | Self::BypassCode | Self::TrustedBrowser => {
-                (Client::Browser, Mfa::Castor)
+                (ClientType::Browser, MfaVerifier::Castor)
             }
-            Self::Duo | Self::Oidc | Self::Saml => (Client::Browser, Mfa::Elsewhere),
+            Self::Duo | Self::Oidc | Self::Saml => (ClientType::Browser, MfaVerifier::External),
         }
     }
 
-    pub(super) fn mfa(self) -> Mfa {
-        self.traits().1
+    pub(super) fn mfa(self) -> MfaVerifier {
+        self.properties().1
     }
 
-    fn reach(self, output: Output) -> Exception {
-        match (self.traits().0, output.kind()) {
-            (_, Kind::ClientToken) => {
+    fn unreachable_reason(self, output: Output) -> Exception {
+        match (self.properties().0, output.kind()) {
+            (_, OutputKind::ClientToken) => {
                 (self != Self::Password).then_some("no user logs in, so one row tests it")
             }
             _ if (self, output) == (Self::TrustedBrowser, Output::Account) => {
                 Some("the account page trusts no browser")
             }
-            (Client::Browser, _)
-            | (Client::Rest, Kind::ServiceTicket | Kind::ProxyTicket)
-            | (Client::Ecp, Kind::Assertion) => None,
-            (Client::Rest, _) => Some("a REST session gets only service tickets"),
-            (Client::Ecp, _) => Some("ECP gets only its assertion"),
+            (ClientType::Browser, _)
+            | (ClientType::Rest, OutputKind::ServiceTicket | OutputKind::ProxyTicket)
+            | (ClientType::Ecp, OutputKind::Assertion) => None,
+            (ClientType::Rest, _) => Some("a REST session gets only service tickets"),
+            (ClientType::Ecp, _) => Some("ECP gets only its assertion"),
         }
     }
 }
 
 impl Output {
-    pub(super) fn kind(self) -> Kind {
+    pub(super) fn kind(self) -> OutputKind {
         match self {
-            Self::Cas | Self::Saml1 => Kind::ServiceTicket,
-            Self::Proxy => Kind::ProxyTicket,
-            Self::Saml2 => Kind::Assertion,
-            Self::Code | Self::Device => Kind::Code,
-            Self::Refresh | Self::Offline => Kind::RefreshToken,
-            Self::Userinfo | Self::Introspection => Kind::AccessToken,
-            Self::ClientCredentials => Kind::ClientToken,
-            Self::Console | Self::Account => Kind::Page,
+            Self::Cas | Self::Saml1 => OutputKind::ServiceTicket,
+            Self::Proxy => OutputKind::ProxyTicket,
+            Self::Saml2 => OutputKind::Assertion,
+            Self::Code | Self::Device => OutputKind::Code,
+            Self::Refresh | Self::Offline => OutputKind::RefreshToken,
+            Self::Userinfo | Self::Introspection => OutputKind::AccessToken,
+            Self::ClientCredentials => OutputKind::ClientToken,
+            Self::Console | Self::Account => OutputKind::Page,
         }
     }
 }
 
 impl Rule {
-    fn for_login(self, login: Login) -> Exception {
-        let (client, mfa) = login.traits();
-        let once = (client == Client::Ecp).then_some("it sends the password with every request");
+    fn login_exception(self, login: Login) -> Exception {
+        let (client, mfa) = login.properties();
+        let stateless =
+            (client == ClientType::Ecp).then_some("it sends the password with every request");
         match self {
             Self::AccountCheck
             | Self::UnknownAttributes
@@ -166,21 +167,23 @@ impl Rule {
             | Self::Generation
             | Self::Hook
             | Self::Audit => None,
-            Self::PendingLogin => (client != Client::Browser).then_some("the login has no pages"),
-            Self::StableId | Self::Outage => once,
-            Self::FactorAge => (mfa == Mfa::None).then_some("no second factor"),
-            Self::Reauthentication => {
-                (client != Client::Browser).then_some("a new login replaces no session")
+            Self::PendingLogin => {
+                (client != ClientType::Browser).then_some("the login has no pages")
             }
-            Self::Roles => (client != Client::Browser).then_some("the console needs a browser"),
-            Self::PasswordAlone => (mfa != Mfa::None).then_some("it has a second factor"),
+            Self::StableId | Self::Outage => stateless,
+            Self::FactorAge => (mfa == MfaVerifier::None).then_some("no second factor"),
+            Self::Reauthentication => {
+                (client != ClientType::Browser).then_some("a new login replaces no session")
+            }
+            Self::Roles => (client != ClientType::Browser).then_some("the console needs a browser"),
+            Self::PasswordAlone => (mfa != MfaVerifier::None).then_some("it has a second factor"),
             Self::UnverifiedMail => (!matches!(login, Login::Oidc | Login::GitHub))
                 .then_some("the source does not say whether an address is verified"),
         }
     }
 
-    fn for_output(self, output: Output) -> Exception {
-        use Kind::{
+    fn output_exception(self, output: Output) -> Exception {
+        use OutputKind::{
             AccessToken, Assertion, ClientToken, Code, Page, ProxyTicket, RefreshToken,
             ServiceTicket,
         };
@@ -228,19 +231,21 @@ impl Rule {
         }
     }
 
-    fn for_pair(self, login: Login, output: Output) -> Exception {
-        let is_renewed = login.mfa() == Mfa::Elsewhere || login == Login::TrustedBrowser;
-        (self == Self::FactorAge && output.kind() == Kind::Page && is_renewed)
+    fn pair_exception(self, login: Login, output: Output) -> Exception {
+        let is_renewed = login.mfa() == MfaVerifier::External || login == Login::TrustedBrowser;
+        (self == Self::FactorAge && output.kind() == OutputKind::Page && is_renewed)
             .then_some("the page asks only for a factor that is registered at Castor, and may trust the browser")
     }
 
     /// The outputs to test for a login method.
     pub(super) fn outputs(self, login: Login) -> Vec<Output> {
         let applies = |output: &Output| {
-            let exception = login.reach(*output).or(self.for_login(login));
+            let exception = login
+                .unreachable_reason(*output)
+                .or(self.login_exception(login));
             exception
-                .or(self.for_output(*output))
-                .or(self.for_pair(login, *output))
+                .or(self.output_exception(*output))
+                .or(self.pair_exception(login, *output))
                 .is_none()
         };
         Output::ALL.iter().copied().filter(applies).collect()
@@ -255,7 +260,7 @@ fn write_rows(
 ) {
     let mut rows: Vec<(&str, Vec<&str>)> = Vec::new();
     for (name, reason) in cells.filter_map(|(name, reason)| Some((name, reason?))) {
-        match rows.iter_mut().find(|(known, _)| *known == reason) {
+        match rows.iter_mut().find(|(existing, _)| *existing == reason) {
             Some((_, names)) => names.push(name),
             None => rows.push((reason, vec![name])),
         }
@@ -266,26 +271,31 @@ fn write_rows(
 }
 
 #[test]
-fn the_manual_lists_every_exception() {
-    let mut table = HEAD.to_owned();
+fn manual_lists_every_exception() {
+    let mut table = TABLE_HEADER.to_owned();
     for rule in Rule::ALL {
-        let logins = Login::ALL.iter().map(|it| (it.name(), rule.for_login(*it)));
+        let logins = Login::ALL
+            .iter()
+            .map(|variant| (variant.name(), rule.login_exception(*variant)));
         let outputs = Output::ALL
             .iter()
-            .map(|it| (it.name(), rule.for_output(*it)));
-        let pairs = Login::ALL
-            .iter()
-            .map(|it| (it.name(), rule.for_pair(*it, Output::Console)));
+            .map(|variant| (variant.name(), rule.output_exception(*variant)));
+        let pairs = Login::ALL.iter().map(|variant| {
+            (
+                variant.name(),
+                rule.pair_exception(*variant, Output::Console),
+            )
+        });
         write_rows(&mut table, rule.name(), logins.chain(outputs).chain(pairs));
     }
-    let page = std::fs::read_to_string(PAGE).unwrap();
-    let (before, rest) = page.split_once(HEAD).unwrap();
+    let page = std::fs::read_to_string(RULES_PAGE).unwrap();
+    let (before, rest) = page.split_once(TABLE_HEADER).unwrap();
     let after = rest
         .split_once("\n\n")
         .map_or(String::new(), |(_, after)| format!("\n{after}"));
     let expected = format!("{before}{table}{after}");
     if std::env::var_os("CASTOR_BLESS").is_some() {
-        std::fs::write(PAGE, &expected).unwrap();
+        std::fs::write(RULES_PAGE, &expected).unwrap();
     } else {
         assert!(page == expected, "CASTOR_BLESS=1 writes:\n{table}");
     }

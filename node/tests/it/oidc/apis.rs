@@ -1,9 +1,11 @@
 //! What APIs and gateways need of access tokens, and what applications need of claims.
 
-use castor_oidc::jws::{self, Kind};
+use castor_oidc::jws::{self, JwtKind};
 use serde_json::{Map, Value, json};
 
-use super::application::{ISSUER, NOTES, Stage, TOKEN, granted, refused, text};
+use super::fixture::{
+    ISSUER, NOTES, OidcFixture, TOKEN_ENDPOINT, assert_oauth_error, expect_success, json_str,
+};
 use crate::util::Browser;
 
 const ROOMS: &str = "https://rooms.example.edu/api";
@@ -14,41 +16,41 @@ const CLIENT: [(&str, &str); 2] = [
     ("client_secret", NOTES.secret),
 ];
 
-async fn with_jwts() -> Stage {
-    Stage::with_notes(json!({
+async fn start_with_jwt_access_tokens() -> OidcFixture {
+    OidcFixture::with_notes(json!({
      "jwtAccessToken": true, "audience": [ROOMS, COURSES],
      "supportedGrantTypes": ["authorization_code", "refresh_token", "client_credentials"],
     }))
     .await
 }
 
-async fn tokens(stage: &Stage, more: &[(&str, &str)]) -> Value {
-    let code = stage.code(NOTES, more).await;
-    granted(&stage.redeem(0, NOTES, &code, &[]).await)
+async fn obtain_tokens(fixture: &OidcFixture, extra: &[(&str, &str)]) -> Value {
+    let code = fixture.obtain_code(NOTES, extra).await;
+    expect_success(&fixture.redeem(0, NOTES, &code, &[]).await)
 }
 
-async fn access_claims(stage: &Stage, tokens: &Value) -> Map<String, Value> {
+async fn access_claims(fixture: &OidcFixture, tokens: &Value) -> Map<String, Value> {
     let claims = jws::verify(
-        text(tokens, "access_token"),
-        Kind::AccessToken,
-        &stage.keys(0).await,
+        json_str(tokens, "access_token"),
+        JwtKind::AccessToken,
+        &fixture.jwks(0).await,
     );
-    claims.unwrap().all().clone()
+    claims.unwrap().as_map().clone()
 }
 
-async fn ask(stage: &Stage, path: &str, field: (&str, &str)) -> Value {
-    granted(
-        &stage
+async fn post_as_client(fixture: &OidcFixture, path: &str, field: (&str, &str)) -> Value {
+    expect_success(
+        &fixture
             .post(0, &mut Browser::new(), path, &[CLIENT[0], CLIENT[1], field])
             .await,
     )
 }
 
 #[tokio::test]
-async fn an_access_token_is_a_jwt_that_castor_also_accepts_and_revokes() {
-    let stage = with_jwts().await;
-    let tokens = tokens(&stage, &[]).await;
-    let claims = access_claims(&stage, &tokens).await;
+async fn jwt_access_token_is_accepted_and_revocable() {
+    let fixture = start_with_jwt_access_tokens().await;
+    let tokens = obtain_tokens(&fixture, &[]).await;
+    let claims = access_claims(&fixture, &tokens).await;
     for (name, value) in [
         ("iss", ISSUER),
         ("sub", "casuser"),
@@ -59,19 +61,25 @@ async fn an_access_token_is_a_jwt_that_castor_also_accepts_and_revokes() {
     }
     assert_eq!(claims["aud"].as_array().unwrap().len(), 2);
     assert!(claims["iat"].as_u64() < claims["exp"].as_u64() && claims["jti"].is_string());
-    let token = text(&tokens, "access_token");
-    assert_eq!(granted(&stage.userinfo(0, token).await)["sub"], "casuser");
+    let token = json_str(&tokens, "access_token");
     assert_eq!(
-        ask(&stage, "/cas/oidc/introspect", ("token", token)).await["jti"],
+        expect_success(&fixture.userinfo(0, token).await)["sub"],
+        "casuser"
+    );
+    assert_eq!(
+        post_as_client(&fixture, "/cas/oidc/introspect", ("token", token)).await["jti"],
         claims["jti"]
     );
     // Neither kind of token passes for the other.
-    assert!(jws::verify(token, Kind::IdToken, &stage.keys(0).await).is_err());
+    assert!(jws::verify(token, JwtKind::IdToken, &fixture.jwks(0).await).is_err());
     assert_eq!(
-        stage.userinfo(0, text(&tokens, "id_token")).await.status,
+        fixture
+            .userinfo(0, json_str(&tokens, "id_token"))
+            .await
+            .status,
         401
     );
-    stage
+    fixture
         .post(
             0,
             &mut Browser::new(),
@@ -79,69 +87,80 @@ async fn an_access_token_is_a_jwt_that_castor_also_accepts_and_revokes() {
             &[CLIENT[0], CLIENT[1], ("token", token)],
         )
         .await;
-    assert_eq!(stage.userinfo(0, token).await.status, 401);
+    assert_eq!(fixture.userinfo(0, token).await.status, 401);
 
-    let own = ask(&stage, TOKEN, ("grant_type", "client_credentials")).await;
-    assert_eq!(access_claims(&stage, &own).await["sub"], "notes");
+    let client_tokens = post_as_client(
+        &fixture,
+        TOKEN_ENDPOINT,
+        ("grant_type", "client_credentials"),
+    )
+    .await;
+    assert_eq!(
+        access_claims(&fixture, &client_tokens).await["sub"],
+        "notes"
+    );
 }
 
 #[tokio::test]
-async fn an_id_token_names_no_api_that_verifies_jwts() {
+async fn id_token_audience_omits_apis_that_accept_jwts() {
     for (has_jwts, expected) in [(true, json!("notes")), (false, json!(["notes", ROOMS]))] {
-        let stage =
-            Stage::with_notes(json!({ "jwtAccessToken": has_jwts, "audience": [ROOMS] })).await;
-        let tokens = tokens(&stage, &[("resource", ROOMS)]).await;
+        let fixture =
+            OidcFixture::with_notes(json!({ "jwtAccessToken": has_jwts, "audience": [ROOMS] }))
+                .await;
+        let tokens = obtain_tokens(&fixture, &[("resource", ROOMS)]).await;
         let claims = jws::verify(
-            text(&tokens, "id_token"),
-            Kind::IdToken,
-            &stage.keys(0).await,
+            json_str(&tokens, "id_token"),
+            JwtKind::IdToken,
+            &fixture.jwks(0).await,
         );
-        assert_eq!(claims.unwrap().all()["aud"], expected);
+        assert_eq!(claims.unwrap().as_map()["aud"], expected);
     }
 }
 
 #[tokio::test]
-async fn a_resource_narrows_the_audience_and_never_widens_it() {
-    let stage = with_jwts().await;
-    let narrow = tokens(&stage, &[("resource", ROOMS)]).await;
-    assert_eq!(access_claims(&stage, &narrow).await["aud"], ROOMS);
-    let token = text(&narrow, "refresh_token");
-    refused(
-        &stage.renew(0, NOTES, token, &[("resource", COURSES)]).await,
+async fn resource_parameter_only_narrows_audience() {
+    let fixture = start_with_jwt_access_tokens().await;
+    let narrow = obtain_tokens(&fixture, &[("resource", ROOMS)]).await;
+    assert_eq!(access_claims(&fixture, &narrow).await["aud"], ROOMS);
+    let token = json_str(&narrow, "refresh_token");
+    assert_oauth_error(
+        &fixture
+            .refresh(0, NOTES, token, &[("resource", COURSES)])
+            .await,
         400,
         "invalid_target",
     );
-    let again = granted(&stage.renew(0, NOTES, token, &[]).await);
-    assert_eq!(access_claims(&stage, &again).await["aud"], ROOMS);
+    let refreshed = expect_success(&fixture.refresh(0, NOTES, token, &[]).await);
+    assert_eq!(access_claims(&fixture, &refreshed).await["aud"], ROOMS);
 
-    let wide = tokens(&stage, &[]).await;
-    let one = granted(
-        &stage
-            .renew(
+    let wide = obtain_tokens(&fixture, &[]).await;
+    let narrowed = expect_success(
+        &fixture
+            .refresh(
                 0,
                 NOTES,
-                text(&wide, "refresh_token"),
+                json_str(&wide, "refresh_token"),
                 &[("resource", COURSES)],
             )
             .await,
     );
-    assert_eq!(access_claims(&stage, &one).await["aud"], COURSES);
-    let path = super::application::request(NOTES, &[("resource", PAY)]);
-    let answer = stage.ask(&mut Browser::new(), &path).await;
+    assert_eq!(access_claims(&fixture, &narrowed).await["aud"], COURSES);
+    let path = super::fixture::authorize_url(NOTES, &[("resource", PAY)]);
+    let response = fixture.authorize(&mut Browser::new(), &path).await;
     assert_eq!(
-        super::application::carried(&answer, NOTES)["error"],
+        super::fixture::redirect_params(&response, NOTES)["error"],
         "invalid_target"
     );
 }
 
 #[tokio::test]
-async fn introspection_has_the_usual_members() {
-    let stage = Stage::with_notes(json!({})).await;
-    let tokens = tokens(&stage, &[]).await;
-    let found = ask(
-        &stage,
+async fn introspection_has_standard_members() {
+    let fixture = OidcFixture::with_notes(json!({})).await;
+    let tokens = obtain_tokens(&fixture, &[]).await;
+    let introspection = post_as_client(
+        &fixture,
         "/cas/oidc/introspect",
-        ("token", text(&tokens, "access_token")),
+        ("token", json_str(&tokens, "access_token")),
     )
     .await;
     for (name, value) in [
@@ -150,36 +169,38 @@ async fn introspection_has_the_usual_members() {
         ("aud", "notes"),
         ("token_type", "Bearer"),
     ] {
-        assert_eq!(found[name], value, "{name}");
+        assert_eq!(introspection[name], value, "{name}");
     }
-    assert!(found["iat"].is_u64(), "{found}");
+    assert!(introspection["iat"].is_u64(), "{introspection}");
 }
 
 #[tokio::test]
-async fn an_id_token_has_groups_and_a_verified_address_and_ends_with_the_access_token() {
-    let stage = Stage::with_notes(json!({})).await;
-    let asked = [("scope", "openid email groups")];
-    let first = tokens(&stage, &asked).await;
-    let claims = stage.verified(0, &first).await;
+async fn id_token_has_groups_verified_email_and_access_token_lifetime() {
+    let fixture = OidcFixture::with_notes(json!({})).await;
+    let scope = [("scope", "openid email groups")];
+    let first = obtain_tokens(&fixture, &scope).await;
+    let claims = fixture.verify_id_token(0, &first).await;
     assert_eq!(
         (&claims["groups"], &claims["email_verified"]),
         (&json!(["staff", "R&D"]), &json!(true))
     );
-    let life = claims["exp"].as_u64().unwrap() - claims["iat"].as_u64().unwrap();
+    let lifetime = claims["exp"].as_u64().unwrap() - claims["iat"].as_u64().unwrap();
     assert!(
-        life.abs_diff(first["expires_in"].as_u64().unwrap()) <= 1,
-        "{life}: {first}"
+        lifetime.abs_diff(first["expires_in"].as_u64().unwrap()) <= 1,
+        "{lifetime}: {first}"
     );
-    let second = granted(
-        &stage
-            .renew(0, NOTES, text(&first, "refresh_token"), &[])
+    let second = expect_success(
+        &fixture
+            .refresh(0, NOTES, json_str(&first, "refresh_token"), &[])
             .await,
     );
     assert_ne!(first["access_token"], second["access_token"]);
 
-    stage.cluster.nodes[0].reconfigure(|config| config.oidc.email_verified = false);
+    fixture.cluster.nodes[0].reconfigure(|config| config.oidc.email_verified = false);
     assert_eq!(
-        stage.verified(0, &tokens(&stage, &asked).await).await["email_verified"],
+        fixture
+            .verify_id_token(0, &obtain_tokens(&fixture, &scope).await)
+            .await["email_verified"],
         false
     );
 }

@@ -3,13 +3,16 @@
 use axum::http::Method;
 use serde_json::json;
 
-use super::application::{App, CASUSER, NOTES, Stage, carried, granted, refused, request};
+use super::fixture::{
+    CASUSER, NOTES, OidcFixture, TestClient, assert_oauth_error, authorize_url, expect_success,
+    redirect_params,
+};
 use crate::util::Browser;
-use crate::util::scene::between;
+use crate::util::cas_fixture::between;
 
 #[tokio::test]
-async fn an_app_has_a_scheme_without_a_dot_or_any_port_on_loopback() {
-    let stage = Stage::with_notes(
+async fn native_app_may_use_custom_scheme_or_any_loopback_port() {
+    let fixture = OidcFixture::with_notes(
         json!({ "serviceId": "notes://callback|http://localhost/cb|http://127.0.0.1:80/cb" }),
     )
     .await;
@@ -18,10 +21,10 @@ async fn an_app_has_a_scheme_without_a_dot_or_any_port_on_loopback() {
         "http://localhost:51004/cb",
         "http://127.0.0.1:51004/cb",
     ] {
-        stage
-            .tokens_of(
+        fixture
+            .obtain_tokens_as(
                 (&mut Browser::new(), CASUSER),
-                App {
+                TestClient {
                     redirect_uri,
                     ..NOTES
                 },
@@ -29,13 +32,13 @@ async fn an_app_has_a_scheme_without_a_dot_or_any_port_on_loopback() {
             )
             .await;
     }
-    let elsewhere = App {
+    let lookalike = TestClient {
         redirect_uri: "http://localhost.example.org:51004/cb",
         ..NOTES
     };
     assert!(
-        stage
-            .ask(&mut Browser::new(), &request(elsewhere, &[]))
+        fixture
+            .authorize(&mut Browser::new(), &authorize_url(lookalike, &[]))
             .await
             .status
             .is_client_error()
@@ -43,25 +46,25 @@ async fn an_app_has_a_scheme_without_a_dot_or_any_port_on_loopback() {
 }
 
 #[tokio::test]
-async fn the_code_comes_in_the_fragment() {
-    let stage = Stage::with_notes(json!({})).await;
+async fn fragment_response_mode_is_supported() {
+    let fixture = OidcFixture::with_notes(json!({})).await;
     let mut browser = Browser::new();
-    stage.sign_in(&mut browser, NOTES, &[]).await;
-    let answer = stage
-        .ask(
+    fixture.log_in(&mut browser, NOTES, &[]).await;
+    let response = fixture
+        .authorize(
             &mut browser,
-            &request(NOTES, &[("response_mode", "fragment")]),
+            &authorize_url(NOTES, &[("response_mode", "fragment")]),
         )
         .await;
-    let (address, fragment) = answer.header("location").split_once('#').unwrap();
-    assert_eq!(address, NOTES.redirect_uri);
-    let code = castor_web::form::only(fragment.as_bytes(), "code").unwrap();
-    granted(&stage.redeem(0, NOTES, &code, &[]).await);
+    let (uri, fragment) = response.header("location").split_once('#').unwrap();
+    assert_eq!(uri, NOTES.redirect_uri);
+    let code = castor_web::form::find_single(fragment.as_bytes(), "code").unwrap();
+    expect_success(&fixture.redeem(0, NOTES, &code, &[]).await);
 }
 
 #[tokio::test]
-async fn a_preflight_gets_the_headers_that_it_asks_for() {
-    let stage = Stage::with_notes(json!({})).await;
+async fn preflight_allows_requested_headers() {
+    let fixture = OidcFixture::with_notes(json!({})).await;
     for path in [
         ".well-known/openid-configuration",
         "jwks",
@@ -69,20 +72,20 @@ async fn a_preflight_gets_the_headers_that_it_asks_for() {
         "profile",
         "revoke",
     ] {
-        let mut script = Browser::new().with(
+        let mut script = Browser::new().with_header(
             "access-control-request-headers",
             "x-client-sku, traceparent",
         );
-        let answer = script
+        let response = script
             .send(
-                stage.router(0),
+                fixture.router(0),
                 Method::OPTIONS,
                 &format!("/cas/oidc/{path}"),
                 axum::body::Body::empty(),
             )
             .await;
         assert_eq!(
-            answer.header("access-control-allow-headers"),
+            response.header("access-control-allow-headers"),
             "x-client-sku, traceparent",
             "{path}"
         );
@@ -90,36 +93,40 @@ async fn a_preflight_gets_the_headers_that_it_asks_for() {
 }
 
 #[tokio::test]
-async fn select_account_offers_the_session_and_another_account() {
-    let stage = Stage::with_notes(json!({})).await;
-    let (mut browser, choose) = (Browser::new(), [("prompt", "select_account")]);
+async fn select_account_offers_current_and_other_account() {
+    let fixture = OidcFixture::with_notes(json!({})).await;
+    let (mut browser, select_account) = (Browser::new(), [("prompt", "select_account")]);
     // Without a session, the login page is the choice.
     assert!(
-        stage
-            .sign_in(&mut browser, NOTES, &choose)
+        fixture
+            .log_in(&mut browser, NOTES, &select_account)
             .await
             .contains_key("code")
     );
-    let page = stage.ask(&mut browser, &request(NOTES, &choose)).await;
+    let page = fixture
+        .authorize(&mut browser, &authorize_url(NOTES, &select_account))
+        .await;
     assert!(
         page.body.contains("casuser") && !page.body.contains("type=\"password\""),
         "{page:?}"
     );
-    let other = crate::upstream::stage::link(&page, "Use another account");
+    let other = crate::upstream::fixture::find_link(&page, "Use another account");
     assert!(
         browser
-            .get(stage.router(0), &other)
+            .get(fixture.router(0), &other)
             .await
             .body
             .contains("type=\"password\"")
     );
 
-    let page = stage.ask(&mut browser, &request(NOTES, &choose)).await;
+    let page = fixture
+        .authorize(&mut browser, &authorize_url(NOTES, &select_account))
+        .await;
     let action = between(&page.body, "<form method=\"post\" action=\"", "\"")
         .unwrap()
         .replace("&amp;", "&");
     let fields = [("execution", &*page.execution()), ("_eventId", "proceed")];
-    let answer = stage
+    let response = fixture
         .post(
             0,
             &mut browser,
@@ -127,21 +134,25 @@ async fn select_account_offers_the_session_and_another_account() {
             &fields,
         )
         .await;
-    assert!(carried(&answer, NOTES).contains_key("code"));
+    assert!(redirect_params(&response, NOTES).contains_key("code"));
 }
 
 #[tokio::test]
-async fn both_secrets_work_during_a_rotation() {
+async fn both_secrets_work_during_rotation() {
     let secrets = ["Old4711Secret", "New4712Secret"];
-    let stage = Stage::with_notes(json!({ "clientSecret": null, "clientSecrets": secrets.map(|value| json!({ "value": value })) })).await;
+    let fixture = OidcFixture::with_notes(json!({ "clientSecret": null, "clientSecrets": secrets.map(|value| json!({ "value": value })) })).await;
     for secret in secrets {
-        stage
-            .tokens_of((&mut Browser::new(), CASUSER), App { secret, ..NOTES }, &[])
+        fixture
+            .obtain_tokens_as(
+                (&mut Browser::new(), CASUSER),
+                TestClient { secret, ..NOTES },
+                &[],
+            )
             .await;
     }
-    let code = stage.code(NOTES, &[]).await;
-    refused(
-        &stage.redeem(0, NOTES, &code, &[]).await,
+    let code = fixture.obtain_code(NOTES, &[]).await;
+    assert_oauth_error(
+        &fixture.redeem(0, NOTES, &code, &[]).await,
         401,
         "invalid_client",
     );

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::application::{App, JANE, NOTES, Stage, WIKI, granted, text};
-use crate::util::{Browser, Options};
+use super::fixture::{JANE, NOTES, OidcFixture, TestClient, WIKI, expect_success, json_str};
+use crate::util::{Browser, ClusterOptions};
 
-const ABOUT_JANE: [&str; 6] = [
+const JANE_CLAIMS: [&str; 6] = [
     "address",
     "email",
     "family_name",
@@ -15,36 +15,40 @@ const ABOUT_JANE: [&str; 6] = [
 ];
 
 /// [`NOTES`] may have all scopes of the standard. [`WIKI`] may have `email`.
-async fn stage() -> Stage {
-    let one = |id: u32, app: App, scopes: &[&str]| {
+async fn start_fixture() -> OidcFixture {
+    let define = |id: u32, client: TestClient, scopes: &[&str]| {
         let definition = json!({
             "@class": "org.apereo.cas.services.OidcRegisteredService",
-            "id": id, "name": app.client_id, "clientId": app.client_id, "clientSecret": app.secret,
-            "serviceId": app.redirect_uri, "scopes": scopes,
+            "id": id, "name": client.client_id, "clientId": client.client_id, "clientSecret": client.secret,
+            "serviceId": client.redirect_uri, "scopes": scopes,
             "generateRefreshToken": true, "bypassApprovalPrompt": true,
         });
         &*definition.to_string().leak()
     };
     let all = ["openid", "profile", "email", "address", "phone"];
-    let options = Options {
-        services: vec![one(90, NOTES, &all), one(91, WIKI, &["openid", "email"])],
-        ..Options::default()
+    let options = ClusterOptions {
+        services: vec![
+            define(90, NOTES, &all),
+            define(91, WIKI, &["openid", "email"]),
+        ],
+        ..ClusterOptions::default()
     };
-    Stage::with(1, options).await
+    OidcFixture::start_with(1, options).await
 }
 
-impl Stage {
-    async fn jane(&self, app: App, more: &[(&str, &str)]) -> Value {
-        self.tokens_of((&mut Browser::new(), JANE), app, more).await
+impl OidcFixture {
+    async fn jane_tokens(&self, client: TestClient, extra: &[(&str, &str)]) -> Value {
+        self.obtain_tokens_as((&mut Browser::new(), JANE), client, extra)
+            .await
     }
 
     /// The names of the claims about Jane in the `id_token`, and in userinfo.
-    async fn about_jane(&self, tokens: &Value) -> [String; 2] {
-        let id_token = Value::from(self.verified(0, tokens).await);
-        let userinfo = granted(&self.userinfo(0, text(tokens, "access_token")).await);
+    async fn released_claims(&self, tokens: &Value) -> [String; 2] {
+        let id_token = Value::from(self.verify_id_token(0, tokens).await);
+        let userinfo = expect_success(&self.userinfo(0, json_str(tokens, "access_token")).await);
         assert_eq!(id_token["sub"], userinfo["sub"]);
         [id_token, userinfo].map(|claims| {
-            let names = ABOUT_JANE.into_iter();
+            let names = JANE_CLAIMS.into_iter();
             let names: Vec<_> = names.filter(|name| claims.get(name).is_some()).collect();
             names.join(" ")
         })
@@ -52,8 +56,8 @@ impl Stage {
 }
 
 #[tokio::test]
-async fn each_scope_brings_its_own_claims() {
-    let stage = stage().await;
+async fn each_scope_releases_its_claims() {
+    let fixture = start_fixture().await;
     let all = "openid phone address email profile";
     for (scope, names) in [
         ("openid", ""),
@@ -61,33 +65,37 @@ async fn each_scope_brings_its_own_claims() {
         ("openid email", "email"),
         ("openid address", "address"),
         ("openid phone", "phone_number"),
-        (all, &ABOUT_JANE.join(" ")),
+        (all, &JANE_CLAIMS.join(" ")),
     ] {
-        let tokens = stage.jane(NOTES, &[("scope", scope)]).await;
-        assert_eq!(stage.about_jane(&tokens).await, [names; 2], "{scope}");
+        let tokens = fixture.jane_tokens(NOTES, &[("scope", scope)]).await;
+        assert_eq!(
+            fixture.released_claims(&tokens).await,
+            [names; 2],
+            "{scope}"
+        );
     }
-    let tokens = stage.jane(NOTES, &[("scope", all)]).await;
-    let told = stage.verified(0, &tokens).await;
-    assert_eq!(told["name"], "Jane Doe");
-    assert_eq!(told["address"], json!({ "locality": "Bonn" }));
+    let tokens = fixture.jane_tokens(NOTES, &[("scope", all)]).await;
+    let claims = fixture.verify_id_token(0, &tokens).await;
+    assert_eq!(claims["name"], "Jane Doe");
+    assert_eq!(claims["address"], json!({ "locality": "Bonn" }));
 }
 
 #[tokio::test]
-async fn an_application_can_ask_for_single_claims_of_its_scopes() {
-    let stage = stage().await;
-    let wanted = json!({
+async fn claims_parameter_is_limited_to_permitted_scopes() {
+    let fixture = start_fixture().await;
+    let requested = json!({
         "id_token": { "phone_number": null, "unknown": null },
         "userinfo": { "name": { "essential": true }, "email": null },
     });
-    let more = [("scope", "openid"), ("claims", &wanted.to_string())];
-    for (app, names) in [
+    let extra = [("scope", "openid"), ("claims", &requested.to_string())];
+    for (client, names) in [
         (NOTES, ["phone_number", "email name"]),
         (WIKI, ["", "email"]),
     ] {
-        let first = stage.jane(app, &more).await;
-        assert_eq!(stage.about_jane(&first).await, names);
-        let token = text(&first, "refresh_token");
-        let second = granted(&stage.renew(0, app, token, &[]).await);
-        assert_eq!(stage.about_jane(&second).await, names);
+        let first = fixture.jane_tokens(client, &extra).await;
+        assert_eq!(fixture.released_claims(&first).await, names);
+        let token = json_str(&first, "refresh_token");
+        let second = expect_success(&fixture.refresh(0, client, token, &[]).await);
+        assert_eq!(fixture.released_claims(&second).await, names);
     }
 }

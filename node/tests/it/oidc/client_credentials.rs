@@ -4,23 +4,27 @@ use axum::http::StatusCode;
 use castor_services::RegisteredService;
 use serde_json::{Value, json};
 
-use super::application::{App, NOTES, PHONE, ROBOT, Stage, TOKEN, granted, refused, text};
-use crate::util::{Answer, Browser};
+use super::fixture::{
+    NOTES, OidcFixture, PHONE, ROBOT, TOKEN_ENDPOINT, TestClient, assert_oauth_error,
+    expect_success, json_str,
+};
+use crate::util::{Browser, TestResponse};
 
-impl Stage {
-    async fn own_token(&self, app: App, scope: &str) -> Answer {
+impl OidcFixture {
+    async fn request_client_token(&self, client: TestClient, scope: &str) -> TestResponse {
         let mut fields = vec![
             ("grant_type", "client_credentials"),
-            ("client_id", app.client_id),
-            ("client_secret", app.secret),
+            ("client_id", client.client_id),
+            ("client_secret", client.secret),
             ("scope", scope),
         ];
         fields.retain(|(_, value)| !value.is_empty());
-        self.post(0, &mut Browser::new(), TOKEN, &fields).await
+        self.post(0, &mut Browser::new(), TOKEN_ENDPOINT, &fields)
+            .await
     }
 
     /// What another application learns about a token, at the last node.
-    async fn learn(&self, token: &str) -> Value {
+    async fn introspect(&self, token: &str) -> Value {
         let fields = [
             ("client_id", NOTES.client_id),
             ("client_secret", NOTES.secret),
@@ -28,22 +32,26 @@ impl Stage {
         ];
         let last = self.cluster.nodes.len() - 1;
         let path = "/cas/oidc/introspect";
-        granted(&self.post(last, &mut Browser::new(), path, &fields).await)
+        expect_success(&self.post(last, &mut Browser::new(), path, &fields).await)
     }
 }
 
-fn unknown() -> Value {
+fn inactive() -> Value {
     json!({ "active": false })
 }
 
 #[tokio::test]
-async fn an_application_gets_a_token_for_itself_and_can_end_it() {
-    let stage = Stage::start(2).await;
-    let tokens = granted(&stage.own_token(ROBOT, "read openid payroll").await);
+async fn client_obtains_and_revokes_its_token() {
+    let fixture = OidcFixture::start(2).await;
+    let tokens = expect_success(
+        &fixture
+            .request_client_token(ROBOT, "read openid payroll")
+            .await,
+    );
     assert_eq!(tokens["scope"], "read");
     assert!(tokens.get("refresh_token").is_none() && tokens.get("id_token").is_none());
-    let token = text(&tokens, "access_token");
-    let told = stage.learn(token).await;
+    let token = json_str(&tokens, "access_token");
+    let introspection = fixture.introspect(token).await;
     for (name, value) in [
         ("active", json!(true)),
         ("sub", json!("robot")),
@@ -51,16 +59,19 @@ async fn an_application_gets_a_token_for_itself_and_can_end_it() {
         ("scope", json!("read")),
         ("token_type", json!("Bearer")),
     ] {
-        assert_eq!(told[name], value, "{name}");
+        assert_eq!(introspection[name], value, "{name}");
     }
-    let time = |name: &str| told[name].as_u64().unwrap();
-    let life = tokens["expires_in"].as_u64().unwrap();
-    assert!(time("exp").abs_diff(time("iat") + life) <= 1, "{told}");
+    let time = |name: &str| introspection[name].as_u64().unwrap();
+    let lifetime = tokens["expires_in"].as_u64().unwrap();
+    assert!(
+        time("exp").abs_diff(time("iat") + lifetime) <= 1,
+        "{introspection}"
+    );
 
-    let answer = stage.userinfo(1, token).await;
-    assert_eq!(answer.status, StatusCode::FORBIDDEN, "{answer:?}");
-    let asks = answer.header("www-authenticate");
-    assert!(asks.contains("insufficient_scope"), "{answer:?}");
+    let response = fixture.userinfo(1, token).await;
+    assert_eq!(response.status, StatusCode::FORBIDDEN, "{response:?}");
+    let challenge = response.header("www-authenticate");
+    assert!(challenge.contains("insufficient_scope"), "{response:?}");
 
     let fields = [
         ("client_id", ROBOT.client_id),
@@ -68,44 +79,48 @@ async fn an_application_gets_a_token_for_itself_and_can_end_it() {
         ("token", token),
     ];
     let revoke = "/cas/oidc/revoke";
-    let mut program = Browser::new();
-    let answer = stage.post(0, &mut program, revoke, &fields).await;
-    assert_eq!(answer.status, StatusCode::OK, "{answer:?}");
-    assert_eq!(stage.learn(token).await, unknown());
-    refused(&stage.userinfo(1, token).await, 401, "invalid_token");
+    let mut user_agent = Browser::new();
+    let response = fixture.post(0, &mut user_agent, revoke, &fields).await;
+    assert_eq!(response.status, StatusCode::OK, "{response:?}");
+    assert_eq!(fixture.introspect(token).await, inactive());
+    assert_oauth_error(&fixture.userinfo(1, token).await, 401, "invalid_token");
 
-    let all = granted(&stage.own_token(ROBOT, "").await);
+    let all = expect_success(&fixture.request_client_token(ROBOT, "").await);
     assert_eq!(all["scope"], "read write");
 }
 
 #[tokio::test]
-async fn only_a_definition_that_names_the_grant_allows_it() {
-    let stage = Stage::start(1).await;
-    let answer = stage.own_token(NOTES, "").await;
-    refused(&answer, 400, "unauthorized_client");
-    let answer = stage.own_token(PHONE, "").await;
-    refused(&answer, 400, "unauthorized_client");
-    let wrong = App {
+async fn grant_type_must_be_enabled_in_definition() {
+    let fixture = OidcFixture::start(1).await;
+    let response = fixture.request_client_token(NOTES, "").await;
+    assert_oauth_error(&response, 400, "unauthorized_client");
+    let response = fixture.request_client_token(PHONE, "").await;
+    assert_oauth_error(&response, 400, "unauthorized_client");
+    let wrong = TestClient {
         secret: "wrong",
         ..ROBOT
     };
-    refused(&stage.own_token(wrong, "").await, 401, "invalid_client");
+    assert_oauth_error(
+        &fixture.request_client_token(wrong, "").await,
+        401,
+        "invalid_client",
+    );
 }
 
 #[tokio::test]
-async fn a_token_of_a_closed_application_is_good_for_nothing() {
-    let stage = Stage::start(1).await;
-    let tokens = granted(&stage.own_token(ROBOT, "").await);
-    let token = text(&tokens, "access_token");
-    assert_eq!(stage.learn(token).await["active"], true);
-    let services = &stage.cluster.nodes[0].sso.services;
+async fn token_of_expired_or_deleted_client_is_inactive() {
+    let fixture = OidcFixture::start(1).await;
+    let tokens = expect_success(&fixture.request_client_token(ROBOT, "").await);
+    let token = json_str(&tokens, "access_token");
+    assert_eq!(fixture.introspect(token).await["active"], true);
+    let services = &fixture.cluster.nodes[0].sso.services;
     let before = services.snapshot();
-    let mut closed = RegisteredService::clone(&services.client(ROBOT.client_id).unwrap());
-    closed.expires = Some(1);
-    services.replace(before.with(closed.into()));
-    assert_eq!(stage.learn(token).await, unknown());
-    let answer = stage.own_token(ROBOT, "").await;
-    refused(&answer, 400, "unauthorized_client");
-    services.replace(before.without(96));
-    assert_eq!(stage.learn(token).await, unknown());
+    let mut expired = RegisteredService::clone(&services.client(ROBOT.client_id).unwrap());
+    expired.expires = Some(1);
+    services.replace(before.with_definition(expired.into()));
+    assert_eq!(fixture.introspect(token).await, inactive());
+    let response = fixture.request_client_token(ROBOT, "").await;
+    assert_oauth_error(&response, 400, "unauthorized_client");
+    services.replace(before.without_definition(96));
+    assert_eq!(fixture.introspect(token).await, inactive());
 }

@@ -1,21 +1,24 @@
 //! What people are asked before an application learns anything about them, and what becomes of their answers.
 
-use castor_sso::consents::Allowed;
+use castor_sso::consents::ServiceConsent;
 use castor_user::{AccountId, UserName};
 use serde_json::json;
 
-use super::application::{App, CASUSER, Fields, Stage, carried, granted, refused, request, text};
-use crate::util::sites::{browser, follow, hidden, open_as};
-use crate::util::{Answer, Browser, Options};
+use super::fixture::{
+    CASUSER, OidcFixture, Params, TestClient, assert_oauth_error, authorize_url, expect_success,
+    json_str, redirect_params,
+};
+use crate::util::sites::{browser, follow, hidden_field, open_as};
+use crate::util::{Browser, ClusterOptions, TestResponse};
 
 /// Its definition does not say that nobody is asked.
-const DIARY: App = App {
+const DIARY: TestClient = TestClient {
     client_id: "diary",
     redirect_uri: "https://diary.example.edu/cb",
     secret: "Diary4715Secret",
 };
 /// The same, and it wants the password each time.
-const VAULT: App = App {
+const VAULT: TestClient = TestClient {
     client_id: "vault",
     redirect_uri: "https://vault.example.edu/cb",
     secret: "Vault4716Secret",
@@ -24,7 +27,7 @@ const LOGIN: &str = "/cas/login";
 const ACCOUNT: &str = "/cas/account";
 
 /// A node that remembers answers.
-async fn stage() -> Stage {
+async fn start_fixture() -> OidcFixture {
     let definition = json!({
         "@class": "org.apereo.cas.services.OidcRegisteredService",
         "id": 96, "name": "My <diary>", "clientId": DIARY.client_id, "clientSecret": DIARY.secret,
@@ -47,36 +50,44 @@ async fn stage() -> Stage {
     ] {
         vault[name] = value;
     }
-    let options = Options {
+    let options = ClusterOptions {
         services: vec![definition.to_string().leak(), vault.to_string().leak()],
         documents: true,
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    Stage::with(1, options).await
+    OidcFixture::start_with(1, options).await
 }
 
-impl Stage {
+impl OidcFixture {
     /// What somebody sees who has a session.
-    async fn visit(&self, browser: &mut Browser, more: &[(&str, &str)]) -> Answer {
-        self.ask(browser, &request(DIARY, more)).await
+    async fn authorize_diary(&self, browser: &mut Browser, extra: &[(&str, &str)]) -> TestResponse {
+        self.authorize(browser, &authorize_url(DIARY, extra)).await
     }
 
     /// Sends the form of the page with this event.
-    async fn reply(&self, browser: &mut Browser, page: &Answer, event: &str) -> Answer {
-        let (path, fields) = form(page, event);
-        let fields: Vec<_> = fields.iter().map(|(a, b)| (&**a, &**b)).collect();
+    async fn submit_consent(
+        &self,
+        browser: &mut Browser,
+        page: &TestResponse,
+        event: &str,
+    ) -> TestResponse {
+        let (path, fields) = expect_consent_form(page, event);
+        let fields: Vec<_> = fields
+            .iter()
+            .map(|(name, value)| (&**name, &**value))
+            .collect();
         self.post(0, browser, &path, &fields).await
     }
 }
 
 /// Where a form goes, and its fields.
-fn form(page: &Answer, event: &str) -> (String, Fields) {
-    let is_asked = page.body.contains("Do you allow this?");
-    assert!(is_asked, "{page:?}");
-    assert!(page.refuses_frames(), "{page:?}");
+fn expect_consent_form(page: &TestResponse, event: &str) -> (String, Params) {
+    let is_consent_page = page.body.contains("Do you allow this?");
+    assert!(is_consent_page, "{page:?}");
+    assert!(page.denies_framing(), "{page:?}");
     let end = format!("name=\"_eventId\" value=\"{event}\"");
-    let at = page.body.find(&end).unwrap();
-    let start = page.body[..at].rfind("<form").unwrap();
+    let offset = page.body.find(&end).unwrap();
+    let start = page.body[..offset].rfind("<form").unwrap();
     let form = page.body[start..].split("</form>").next().unwrap();
     let (_, action) = form.split_once("action=\"").unwrap();
     let action = action.split('"').next().unwrap();
@@ -94,14 +105,16 @@ fn form(page: &Answer, event: &str) -> (String, Fields) {
 }
 
 #[tokio::test]
-async fn a_person_sees_what_really_goes_there_and_is_asked_once() {
-    let stage = stage().await;
+async fn consent_page_lists_released_claims_and_is_shown_once() {
+    let fixture = start_fixture().await;
     let mut jane = Browser::new();
-    let first = jane.get(stage.router(0), &request(DIARY, &[])).await;
-    let answer = jane
-        .sign_in(stage.router(0), first.header("location"))
+    let first = jane
+        .get(fixture.router(0), &authorize_url(DIARY, &[]))
         .await;
-    let page = follow(&mut jane, &[stage.router(0)], answer).await;
+    let response = jane
+        .log_in(fixture.router(0), first.header("location"))
+        .await;
+    let page = follow(&mut jane, &[fixture.router(0)], response).await;
     for part in [
         "My &lt;diary&gt;",
         ">https://diary.example.edu<",
@@ -115,227 +128,263 @@ async fn a_person_sees_what_really_goes_there_and_is_asked_once() {
     }
     assert!(!page.body.contains("ssn") && !page.body.contains("staff"));
 
-    let no = stage.reply(&mut jane, &page, "refuse").await;
-    let back = carried(&no, DIARY);
+    let declined = fixture.submit_consent(&mut jane, &page, "refuse").await;
+    let params = redirect_params(&declined, DIARY);
     assert_eq!(
-        (&*back["error"], &*back["state"]),
+        (&*params["error"], &*params["state"]),
         ("access_denied", "a b&c")
     );
 
-    let page = stage.visit(&mut jane, &[]).await;
-    let yes = stage.reply(&mut jane, &page, "proceed").await;
-    let code = &carried(&yes, DIARY)["code"];
-    let tokens = granted(&stage.redeem(0, DIARY, code, &[]).await);
-    let claims = stage.verified(0, &tokens).await;
+    let page = fixture.authorize_diary(&mut jane, &[]).await;
+    let accepted = fixture.submit_consent(&mut jane, &page, "proceed").await;
+    let code = &redirect_params(&accepted, DIARY)["code"];
+    let tokens = expect_success(&fixture.redeem(0, DIARY, code, &[]).await);
+    let claims = fixture.verify_id_token(0, &tokens).await;
     assert_eq!(claims["email"], "casuser@example.edu");
 
     // In another browser, and with a scope less.
-    let mut elsewhere = Browser::new();
-    elsewhere.sign_in(stage.router(0), LOGIN).await;
-    for more in [&[][..], &[("scope", "openid")], &[("prompt", "none")]] {
-        let answer = stage.visit(&mut elsewhere, more).await;
-        assert!(carried(&answer, DIARY).contains_key("code"), "{more:?}");
+    let mut other_browser = Browser::new();
+    other_browser.log_in(fixture.router(0), LOGIN).await;
+    for extra in [&[][..], &[("scope", "openid")], &[("prompt", "none")]] {
+        let response = fixture.authorize_diary(&mut other_browser, extra).await;
+        assert!(
+            redirect_params(&response, DIARY).contains_key("code"),
+            "{extra:?}"
+        );
     }
-    for (more, lasts) in [
+    for (extra, is_offline) in [
         (("scope", "openid email profile"), false),
         (("scope", "openid email offline_access"), true),
         (("prompt", "consent"), false),
     ] {
-        let page = stage.visit(&mut elsewhere, &[more]).await;
-        form(&page, "proceed");
-        let says = page.body.contains("also when you have signed out");
-        assert_eq!(says, lasts, "{more:?}");
+        let page = fixture.authorize_diary(&mut other_browser, &[extra]).await;
+        expect_consent_form(&page, "proceed");
+        let mentions_offline = page.body.contains("also when you have signed out");
+        assert_eq!(mentions_offline, is_offline, "{extra:?}");
     }
-    let actions = stage.cluster.actions(0);
+    let actions = fixture.cluster.audit_actions(0);
     for action in ["CONSENT_DECLINED", "CONSENT_GIVEN"] {
-        let times = actions.iter().filter(|one| *one == action).count();
+        let times = actions
+            .iter()
+            .filter(|recorded| *recorded == action)
+            .count();
         assert_eq!(times, 1, "{action}");
     }
 }
 
 #[tokio::test]
-async fn a_single_claim_is_shown_like_those_of_a_scope() {
-    let stage = stage().await;
+async fn individually_requested_claim_needs_consent() {
+    let fixture = start_fixture().await;
     let mut jane = Browser::new();
-    jane.sign_in(stage.router(0), LOGIN).await;
-    let page = stage.visit(&mut jane, &[("scope", "openid")]).await;
-    carried(&stage.reply(&mut jane, &page, "proceed").await, DIARY);
+    jane.log_in(fixture.router(0), LOGIN).await;
+    let page = fixture
+        .authorize_diary(&mut jane, &[("scope", "openid")])
+        .await;
+    redirect_params(
+        &fixture.submit_consent(&mut jane, &page, "proceed").await,
+        DIARY,
+    );
     let claims = ("claims", r#"{"userinfo": {"email": null}}"#);
-    let page = stage.visit(&mut jane, &[("scope", "openid"), claims]).await;
+    let page = fixture
+        .authorize_diary(&mut jane, &[("scope", "openid"), claims])
+        .await;
     assert!(page.body.contains("casuser@example.edu"), "{page:?}");
 }
 
 #[tokio::test]
-async fn a_browser_without_cookies_is_told_why_it_sees_the_login_page_again() {
-    let stage = stage().await;
-    let (router, says) = (stage.router(0), "allow cookies for this site");
+async fn browser_without_cookies_gets_explanation() {
+    let fixture = start_fixture().await;
+    let (router, message) = (fixture.router(0), "allow cookies for this site");
     let mut jane = Browser::new();
-    let first = jane.get(router, &request(DIARY, &[])).await;
+    let first = jane.get(router, &authorize_url(DIARY, &[])).await;
     let login = first.header("location");
-    assert!(!jane.get(router, login).await.body.contains(says));
-    let answer = jane.sign_in(router, login).await;
-    let mut forgetful = Browser::new();
-    let again = forgetful.get(router, answer.header("location")).await;
-    assert!(again.body.contains(says), "{}", again.body);
-    assert!(again.body.contains("name=\"password\""));
-    let question = follow(&mut jane, &[router], answer).await;
-    let again = stage.reply(&mut forgetful, &question, "proceed").await;
-    assert!(again.body.contains(says), "{}", again.body);
+    assert!(!jane.get(router, login).await.body.contains(message));
+    let response = jane.log_in(router, login).await;
+    let mut cookieless = Browser::new();
+    let login_page = cookieless.get(router, response.header("location")).await;
+    assert!(login_page.body.contains(message), "{}", login_page.body);
+    assert!(login_page.body.contains("name=\"password\""));
+    let consent_page = follow(&mut jane, &[router], response).await;
+    let login_page = fixture
+        .submit_consent(&mut cookieless, &consent_page, "proceed")
+        .await;
+    assert!(login_page.body.contains(message), "{}", login_page.body);
 }
 
 #[tokio::test]
-async fn without_an_answer_a_passive_request_brings_an_error() {
-    let stage = stage().await;
+async fn prompt_none_without_consent_returns_consent_required() {
+    let fixture = start_fixture().await;
     let mut jane = Browser::new();
-    jane.sign_in(stage.router(0), LOGIN).await;
-    let answer = stage.visit(&mut jane, &[("prompt", "none")]).await;
-    assert_eq!(carried(&answer, DIARY)["error"], "consent_required");
+    jane.log_in(fixture.router(0), LOGIN).await;
+    let response = fixture
+        .authorize_diary(&mut jane, &[("prompt", "none")])
+        .await;
+    assert_eq!(
+        redirect_params(&response, DIARY)["error"],
+        "consent_required"
+    );
 }
 
 #[tokio::test]
-async fn only_the_page_itself_can_give_consent_and_only_for_what_it_showed() {
-    let stage = stage().await;
+async fn consent_is_bound_to_origin_and_displayed_claims() {
+    let fixture = start_fixture().await;
     let mut jane = Browser::new();
-    jane.sign_in(stage.router(0), LOGIN).await;
-    let less = stage.visit(&mut jane, &[("scope", "openid")]).await;
-    let more = stage.visit(&mut jane, &[]).await;
-    let (path, mut fields) = form(&more, "proceed");
-    let (_, seen) = form(&less, "proceed");
-    let send = async |browser: &mut Browser, fields: &Fields| {
-        let fields: Vec<_> = fields.iter().map(|(a, b)| (&**a, &**b)).collect();
-        stage.post(0, browser, &path, &fields).await
+    jane.log_in(fixture.router(0), LOGIN).await;
+    let narrow = fixture
+        .authorize_diary(&mut jane, &[("scope", "openid")])
+        .await;
+    let wide = fixture.authorize_diary(&mut jane, &[]).await;
+    let (path, mut fields) = expect_consent_form(&wide, "proceed");
+    let (_, narrow_fields) = expect_consent_form(&narrow, "proceed");
+    let send = async |browser: &mut Browser, fields: &Params| {
+        let fields: Vec<_> = fields
+            .iter()
+            .map(|(name, value)| (&**name, &**value))
+            .collect();
+        fixture.post(0, browser, &path, &fields).await
     };
-    let mut elsewhere = Browser::new().with("sec-fetch-site", "cross-site");
-    elsewhere.cookies.clone_from(&jane.cookies);
-    let page = send(&mut elsewhere, &fields).await;
+    let mut other_browser = Browser::new().with_header("sec-fetch-site", "cross-site");
+    other_browser.cookies.clone_from(&jane.cookies);
+    let page = send(&mut other_browser, &fields).await;
     assert_eq!(page.status, 403);
-    form(&page, "proceed");
+    expect_consent_form(&page, "proceed");
 
-    let shown = fields.insert("shown".to_owned(), seen["shown"].clone());
-    form(&send(&mut jane, &fields).await, "proceed");
+    let original = fields.insert("shown".to_owned(), narrow_fields["shown"].clone());
+    expect_consent_form(&send(&mut jane, &fields).await, "proceed");
     fields.remove("shown");
-    form(&send(&mut jane, &fields).await, "proceed");
-    fields.insert("shown".to_owned(), shown.unwrap());
-    let answer = send(&mut jane, &fields).await;
-    assert!(carried(&answer, DIARY).contains_key("code"));
+    expect_consent_form(&send(&mut jane, &fields).await, "proceed");
+    fields.insert("shown".to_owned(), original.unwrap());
+    let response = send(&mut jane, &fields).await;
+    assert!(redirect_params(&response, DIARY).contains_key("code"));
 }
 
 #[tokio::test]
-async fn who_types_the_password_for_an_application_types_it_once() {
-    let stage = stage().await;
-    for (app, more) in [
+async fn forced_login_with_consent_prompts_for_password_once() {
+    let fixture = start_fixture().await;
+    for (client, extra) in [
         (DIARY, ("prompt", "login consent")),
         (DIARY, ("max_age", "0")),
         (VAULT, ("prompt", "")),
     ] {
         let mut jane = Browser::new();
-        if app.client_id == DIARY.client_id {
-            jane.sign_in(stage.router(0), LOGIN).await;
-            stage.next_second().await;
+        if client.client_id == DIARY.client_id {
+            jane.log_in(fixture.router(0), LOGIN).await;
+            fixture.wait_for_next_second().await;
         }
-        let first = jane.get(stage.router(0), &request(app, &[more])).await;
+        let first = jane
+            .get(fixture.router(0), &authorize_url(client, &[extra]))
+            .await;
         let login = first.header("location").to_owned();
-        let answer = jane.sign_in(stage.router(0), &login).await;
-        let page = follow(&mut jane, &[stage.router(0)], answer).await;
-        let answer = stage.reply(&mut jane, &page, "proceed").await;
-        assert!(carried(&answer, app).contains_key("code"), "{more:?}");
-        let forget = stage.cluster.nodes[0].sso.consents.as_ref().unwrap();
-        forget
-            .forget(&UserName::from_stored("casuser"))
+        let response = jane.log_in(fixture.router(0), &login).await;
+        let page = follow(&mut jane, &[fixture.router(0)], response).await;
+        let response = fixture.submit_consent(&mut jane, &page, "proceed").await;
+        assert!(
+            redirect_params(&response, client).contains_key("code"),
+            "{extra:?}"
+        );
+        let consents = fixture.cluster.nodes[0].sso.consents.as_ref().unwrap();
+        consents
+            .delete_all(&UserName::from_stored("casuser"))
             .await
             .unwrap();
     }
 }
 
 #[tokio::test]
-async fn who_wants_to_be_asked_anyway_sees_one_page() {
-    let stage = stage().await;
+async fn consent_page_replaces_warn_page() {
+    let fixture = start_fixture().await;
     let mut jane = Browser::new();
-    jane.sign_in(stage.router(0), LOGIN).await;
-    let wish = ("CASPRIVACY".to_owned(), "true".to_owned());
-    jane.cookies.extend([wish]);
-    let page = stage.visit(&mut jane, &[]).await;
-    let answer = stage.reply(&mut jane, &page, "proceed").await;
-    assert!(carried(&answer, DIARY).contains_key("code"));
-    let page = stage.visit(&mut jane, &[]).await;
+    jane.log_in(fixture.router(0), LOGIN).await;
+    let warn_cookie = ("CASPRIVACY".to_owned(), "true".to_owned());
+    jane.cookies.extend([warn_cookie]);
+    let page = fixture.authorize_diary(&mut jane, &[]).await;
+    let response = fixture.submit_consent(&mut jane, &page, "proceed").await;
+    assert!(redirect_params(&response, DIARY).contains_key("code"));
+    let page = fixture.authorize_diary(&mut jane, &[]).await;
     assert!(page.body.contains("Continue to this application?"));
 }
 
 #[tokio::test]
-async fn an_institution_can_ask_nobody() {
-    let stage = stage().await;
-    let node = &stage.cluster.nodes[0];
-    node.share(&[("oidc.ask_consent", "false")]).await;
+async fn consent_can_be_disabled_globally() {
+    let fixture = start_fixture().await;
+    let node = &fixture.cluster.nodes[0];
+    node.apply_settings(&[("oidc.ask_consent", "false")]).await;
     let mut jane = Browser::new();
-    let back = stage.sign_in(&mut jane, DIARY, &[]).await;
-    assert!(back.contains_key("code"));
+    let params = fixture.log_in(&mut jane, DIARY, &[]).await;
+    assert!(params.contains_key("code"));
 }
 
 #[tokio::test]
-async fn what_was_allowed_is_on_the_page_of_the_account_and_can_be_taken_back() {
-    let stage = stage().await;
+async fn consent_is_listed_and_revocable_on_account_page() {
+    let fixture = start_fixture().await;
     let mut jane = browser();
-    open_as(&mut jane, &[stage.router(0)], ACCOUNT, CASUSER).await;
-    let page = stage.visit(&mut jane, &[]).await;
-    let answer = stage.reply(&mut jane, &page, "proceed").await;
-    let code = &carried(&answer, DIARY)["code"];
-    let tokens = granted(&stage.redeem(0, DIARY, code, &[]).await);
-    let token = text(&tokens, "access_token");
-    granted(&stage.userinfo(0, token).await);
+    open_as(&mut jane, &[fixture.router(0)], ACCOUNT, CASUSER).await;
+    let page = fixture.authorize_diary(&mut jane, &[]).await;
+    let response = fixture.submit_consent(&mut jane, &page, "proceed").await;
+    let code = &redirect_params(&response, DIARY)["code"];
+    let tokens = expect_success(&fixture.redeem(0, DIARY, code, &[]).await);
+    let token = json_str(&tokens, "access_token");
+    expect_success(&fixture.userinfo(0, token).await);
 
-    let page = jane.get(stage.router(0), ACCOUNT).await;
+    let page = jane.get(fixture.router(0), ACCOUNT).await;
     for part in ["My &lt;diary&gt;", "Email address, User name", "Take back"] {
         assert!(page.body.contains(part), "{part}: {}", page.body);
     }
-    let place = format!("{ACCOUNT}/take-back");
-    let token_of_form = hidden(&page, &place, "token").to_owned();
-    let fields = [("token", &*token_of_form), ("application", DIARY.client_id)];
-    let answer = stage.post(0, &mut jane, &place, &fields).await;
-    let page = follow(&mut jane, &[stage.router(0)], answer).await;
+    let action = format!("{ACCOUNT}/take-back");
+    let csrf_token = hidden_field(&page, &action, "token").to_owned();
+    let fields = [("token", &*csrf_token), ("application", DIARY.client_id)];
+    let response = fixture.post(0, &mut jane, &action, &fields).await;
+    let page = follow(&mut jane, &[fixture.router(0)], response).await;
     assert!(page.body.contains("has to ask you again"), "{}", page.body);
     assert!(!page.body.contains("Take back"));
-    refused(&stage.userinfo(0, token).await, 401, "invalid_token");
-    form(&stage.visit(&mut jane, &[]).await, "proceed");
+    assert_oauth_error(&fixture.userinfo(0, token).await, 401, "invalid_token");
+    expect_consent_form(&fixture.authorize_diary(&mut jane, &[]).await, "proceed");
 }
 
 #[tokio::test]
-async fn who_gets_the_name_of_somebody_else_does_not_get_their_answers() {
-    let stage = stage().await;
-    let consents = stage.cluster.nodes[0].sso.consents.as_ref().unwrap();
+async fn reassigned_name_does_not_inherit_consents() {
+    let fixture = start_fixture().await;
+    let consents = fixture.cluster.nodes[0].sso.consents.as_ref().unwrap();
     let [first, next] = ["1", "2"].map(|id| AccountId::new("campus", id));
-    let allowed = |application: &str| Allowed {
-        application: application.to_owned(),
-        ..Allowed::default()
+    let consent = |client_id: &str| ServiceConsent {
+        service: client_id.to_owned(),
+        ..ServiceConsent::default()
     };
     consents
-        .allow(&UserName::from_stored("jdoe"), &first, allowed("wiki"))
+        .grant(&UserName::from_stored("jdoe"), &first, consent("wiki"))
         .await
         .unwrap();
     assert_eq!(
-        consents.of(&UserName::from_stored("JDoe"), &first),
-        [allowed("wiki")]
+        consents.list_for_user(&UserName::from_stored("JDoe"), &first),
+        [consent("wiki")]
     );
-    assert_eq!(consents.of(&UserName::from_stored("jdoe"), &next), []);
+    assert_eq!(
+        consents.list_for_user(&UserName::from_stored("jdoe"), &next),
+        []
+    );
     consents
-        .allow(&UserName::from_stored("jdoe"), &next, allowed("notes"))
+        .grant(&UserName::from_stored("jdoe"), &next, consent("notes"))
         .await
         .unwrap();
     assert_eq!(
-        consents.of(&UserName::from_stored("jdoe"), &next),
-        [allowed("notes")]
+        consents.list_for_user(&UserName::from_stored("jdoe"), &next),
+        [consent("notes")]
     );
-    assert_eq!(consents.of(&UserName::from_stored("jdoe"), &first), []);
+    assert_eq!(
+        consents.list_for_user(&UserName::from_stored("jdoe"), &first),
+        []
+    );
 }
 
 #[tokio::test]
-async fn an_application_can_fill_in_the_name_and_choose_the_language() {
-    let stage = stage().await;
-    let wishes = [("login_hint", "jane\"><b>"), ("ui_locales", "xx de-AT en")];
-    let page = stage.visit(&mut Browser::new(), &wishes).await;
+async fn login_hint_and_ui_locales_are_applied() {
+    let fixture = start_fixture().await;
+    let hints = [("login_hint", "jane\"><b>"), ("ui_locales", "xx de-AT en")];
+    let page = fixture.authorize_diary(&mut Browser::new(), &hints).await;
     assert!(page.body.contains("<html lang=\"de\""), "{}", page.body);
     let name = "value=\"jane&quot;&gt;&lt;b&gt;\"";
     assert!(page.body.contains(name), "{}", page.body);
-    let wishes = [("login_hint", &*"a".repeat(300))];
-    let page = stage.visit(&mut Browser::new(), &wishes).await;
+    let hints = [("login_hint", &*"a".repeat(300))];
+    let page = fixture.authorize_diary(&mut Browser::new(), &hints).await;
     assert!(!page.body.contains("aaaa"));
 }

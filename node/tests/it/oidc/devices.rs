@@ -6,227 +6,304 @@ use axum::http::StatusCode;
 use castor_services::RegisteredService;
 use serde_json::Value;
 
-use super::application::{App, NOTES, SCREEN, Stage, TOKEN, granted, refused, text};
+use super::fixture::{
+    NOTES, OidcFixture, SCREEN, TOKEN_ENDPOINT, TestClient, assert_oauth_error, expect_success,
+    json_str,
+};
 use crate::util::cluster::eventually;
-use crate::util::{Answer, Browser};
+use crate::util::{Browser, TestResponse};
 
-const BEGIN: &str = "/cas/oidc/deviceAuthorization";
-const PAGE: &str = "/cas/oauth2.0/device";
-const DEVICE: &str = "urn:ietf:params:oauth:grant-type:device_code";
+const DEVICE_ENDPOINT: &str = "/cas/oidc/deviceAuthorization";
+const VERIFICATION_PAGE: &str = "/cas/oauth2.0/device";
+const DEVICE_GRANT: &str = "urn:ietf:params:oauth:grant-type:device_code";
 
-impl Stage {
-    async fn begin(&self, node: usize, app: App) -> Answer {
+impl OidcFixture {
+    async fn authorize_device(&self, node: usize, client: TestClient) -> TestResponse {
         let mut fields = vec![
-            ("client_id", app.client_id),
-            ("client_secret", app.secret),
+            ("client_id", client.client_id),
+            ("client_secret", client.secret),
             ("scope", "openid email offline_access"),
         ];
         fields.retain(|(_, value)| !value.is_empty());
-        self.post(node, &mut Browser::new(), BEGIN, &fields).await
+        self.post(node, &mut Browser::new(), DEVICE_ENDPOINT, &fields)
+            .await
     }
 
     /// What the device gets when it asks.
-    async fn poll(&self, node: usize, begun: &Value) -> Answer {
+    async fn poll_token(&self, node: usize, authorization: &Value) -> TestResponse {
         let fields = [
-            ("grant_type", DEVICE),
-            ("device_code", text(begun, "device_code")),
+            ("grant_type", DEVICE_GRANT),
+            ("device_code", json_str(authorization, "device_code")),
             ("client_id", SCREEN.client_id),
         ];
-        self.post(node, &mut Browser::new(), TOKEN, &fields).await
+        self.post(node, &mut Browser::new(), TOKEN_ENDPOINT, &fields)
+            .await
     }
 
     /// Types the code and signs in. Returns the page behind that.
-    async fn type_code(&self, person: &mut Browser, nodes: [usize; 2], code: &str) -> Answer {
-        let typed = [("user_code", code)];
-        let answer = self.post(nodes[0], person, PAGE, &typed).await;
-        let login = answer.header("location");
-        assert!(login.starts_with("/cas/login?service="), "{answer:?}");
-        let answer = person.sign_in(self.router(nodes[1]), login).await;
-        assert_eq!(answer.status, StatusCode::OK, "{answer:?}");
-        assert!(answer.refuses_frames(), "{answer:?}");
-        answer
+    async fn enter_user_code(
+        &self,
+        user: &mut Browser,
+        nodes: [usize; 2],
+        code: &str,
+    ) -> TestResponse {
+        let input = [("user_code", code)];
+        let response = self.post(nodes[0], user, VERIFICATION_PAGE, &input).await;
+        let login = response.header("location");
+        assert!(login.starts_with("/cas/login?service="), "{response:?}");
+        let response = user.log_in(self.router(nodes[1]), login).await;
+        assert_eq!(response.status, StatusCode::OK, "{response:?}");
+        assert!(response.denies_framing(), "{response:?}");
+        response
     }
 
-    async fn answer(&self, person: &mut Browser, node: usize, page: &Answer, say: &str) -> Answer {
+    async fn submit_decision(
+        &self,
+        user: &mut Browser,
+        node: usize,
+        page: &TestResponse,
+        event: &str,
+    ) -> TestResponse {
         let execution = page.execution();
-        let fields = [("execution", &*execution), ("_eventId", say)];
+        let fields = [("execution", &*execution), ("_eventId", event)];
         // After a partition the nodes cannot decide until they have noticed it. The page asks the user to try again.
         let submit = async || {
-            let answer = self.post(node, person, PAGE, &fields).await;
-            (answer.status != StatusCode::SERVICE_UNAVAILABLE).then_some(answer)
+            let response = self.post(node, user, VERIFICATION_PAGE, &fields).await;
+            (response.status != StatusCode::SERVICE_UNAVAILABLE).then_some(response)
         };
         eventually("the nodes decide", submit).await
     }
 }
 
 #[tokio::test]
-async fn a_device_gets_tokens_after_its_person_says_yes_whichever_nodes_they_ask() {
-    let stage = Stage::start(3).await;
-    let begun = granted(&stage.begin(0, SCREEN).await);
-    assert_eq!(begun["expires_in"], 300);
-    let page = text(&begun, "verification_uri");
-    assert_eq!(page, format!("https://sso.example.edu{PAGE}"));
-    refused(&stage.poll(1, &begun).await, 400, "authorization_pending");
-    refused(&stage.poll(1, &begun).await, 400, "slow_down");
+async fn device_flow_works_across_nodes() {
+    let fixture = OidcFixture::start(3).await;
+    let authorization = expect_success(&fixture.authorize_device(0, SCREEN).await);
+    assert_eq!(authorization["expires_in"], 300);
+    let page = json_str(&authorization, "verification_uri");
+    assert_eq!(page, format!("https://sso.example.edu{VERIFICATION_PAGE}"));
+    assert_oauth_error(
+        &fixture.poll_token(1, &authorization).await,
+        400,
+        "authorization_pending",
+    );
+    assert_oauth_error(
+        &fixture.poll_token(1, &authorization).await,
+        400,
+        "slow_down",
+    );
 
     // The first node dies.
-    let [first, second, third] = &stage.cluster.nodes[..] else {
+    let [first, second, third] = &fixture.cluster.nodes[..] else {
         panic!();
     };
-    stage.cluster.net.cut(&first.member, &second.member);
-    stage.cluster.net.cut(&first.member, &third.member);
-    let code = text(&begun, "user_code");
-    let mut person = Browser::new();
-    let typed = code.replace('-', "").to_lowercase();
-    let page = stage.type_code(&mut person, [1, 2], &typed).await;
-    for shown in ["Did you start this?", "screen", code, "casuser"] {
-        assert!(page.body.contains(shown), "{shown}: {page:?}");
+    fixture.cluster.net.cut(&first.member, &second.member);
+    fixture.cluster.net.cut(&first.member, &third.member);
+    let code = json_str(&authorization, "user_code");
+    let mut user = Browser::new();
+    let input = code.replace('-', "").to_lowercase();
+    let page = fixture.enter_user_code(&mut user, [1, 2], &input).await;
+    for expected in ["Did you start this?", "screen", code, "casuser"] {
+        assert!(page.body.contains(expected), "{expected}: {page:?}");
     }
-    let answer = stage.answer(&mut person, 1, &page, "proceed").await;
-    assert_eq!(answer.status, StatusCode::OK, "{answer:?}");
+    let response = fixture
+        .submit_decision(&mut user, 1, &page, "proceed")
+        .await;
+    assert_eq!(response.status, StatusCode::OK, "{response:?}");
 
-    let tokens = granted(&stage.poll(2, &begun).await);
-    assert_eq!(stage.verified(2, &tokens).await["sub"], "casuser");
+    let tokens = expect_success(&fixture.poll_token(2, &authorization).await);
+    assert_eq!(fixture.verify_id_token(2, &tokens).await["sub"], "casuser");
     assert!(tokens["refresh_token"].is_string());
-    let userinfo = granted(&stage.userinfo(1, text(&tokens, "access_token")).await);
+    let userinfo = expect_success(&fixture.userinfo(1, json_str(&tokens, "access_token")).await);
     assert_eq!(userinfo["sub"], "casuser");
 
     // A code is good for one answer, and the answer for one device.
-    let page = stage.type_code(&mut Browser::new(), [2, 1], code).await;
+    let page = fixture
+        .enter_user_code(&mut Browser::new(), [2, 1], code)
+        .await;
     let mut other = Browser::new();
-    let answer = stage.answer(&mut other, 2, &page, "proceed").await;
-    assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{answer:?}");
+    let response = fixture
+        .submit_decision(&mut other, 2, &page, "proceed")
+        .await;
+    assert_eq!(response.status, StatusCode::BAD_REQUEST, "{response:?}");
 }
 
 #[tokio::test]
-async fn a_device_gets_nothing_without_the_consent_of_its_person() {
-    let stage = Stage::start(2).await;
-    let begun = granted(&stage.begin(0, SCREEN).await);
-    let mut person = Browser::new();
-    let code = text(&begun, "user_code");
-    let page = stage.type_code(&mut person, [0, 0], code).await;
-    person
-        .headers
+async fn device_gets_no_token_without_approval() {
+    let fixture = OidcFixture::start(2).await;
+    let authorization = expect_success(&fixture.authorize_device(0, SCREEN).await);
+    let mut user = Browser::new();
+    let code = json_str(&authorization, "user_code");
+    let page = fixture.enter_user_code(&mut user, [0, 0], code).await;
+    user.headers
         .push(("sec-fetch-site".into(), "cross-site".into()));
-    let answer = stage.answer(&mut person, 0, &page, "proceed").await;
-    assert_eq!(answer.status, StatusCode::FORBIDDEN, "{answer:?}");
-    refused(&stage.poll(0, &begun).await, 400, "authorization_pending");
-    person.headers.clear();
-    let answer = stage.answer(&mut person, 0, &page, "refuse").await;
-    assert_eq!(answer.status, StatusCode::OK, "{answer:?}");
-    let answer = stage.answer(&mut person, 0, &page, "proceed").await;
-    assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{answer:?}");
-    refused(&stage.poll(1, &begun).await, 400, "access_denied");
-}
-
-#[tokio::test]
-async fn of_two_people_with_one_code_the_first_to_answer_counts() {
-    let stage = Stage::start(3).await;
-    let begun = granted(&stage.begin(0, SCREEN).await);
-    let code = text(&begun, "user_code");
-    let mut people = [Browser::new(), Browser::new(), Browser::new()];
-    let mut pages = Vec::new();
-    for person in &mut people {
-        pages.push(stage.type_code(person, [0, 1], code).await);
-    }
-    let [one, two, three] = &mut people;
-    let answers = tokio::join!(
-        stage.answer(one, 0, &pages[0], "proceed"),
-        stage.answer(two, 1, &pages[1], "proceed"),
-        stage.answer(three, 2, &pages[2], "proceed"),
+    let response = fixture
+        .submit_decision(&mut user, 0, &page, "proceed")
+        .await;
+    assert_eq!(response.status, StatusCode::FORBIDDEN, "{response:?}");
+    assert_oauth_error(
+        &fixture.poll_token(0, &authorization).await,
+        400,
+        "authorization_pending",
     );
-    let answers: [Answer; 3] = answers.into();
-    let good = answers.iter().filter(|one| one.status == StatusCode::OK);
-    assert_eq!(good.count(), 1, "{answers:?}");
-    granted(&stage.poll(1, &begun).await);
-    refused(&stage.poll(2, &begun).await, 400, "invalid_grant");
+    user.headers.clear();
+    let response = fixture.submit_decision(&mut user, 0, &page, "refuse").await;
+    assert_eq!(response.status, StatusCode::OK, "{response:?}");
+    let response = fixture
+        .submit_decision(&mut user, 0, &page, "proceed")
+        .await;
+    assert_eq!(response.status, StatusCode::BAD_REQUEST, "{response:?}");
+    assert_oauth_error(
+        &fixture.poll_token(1, &authorization).await,
+        400,
+        "access_denied",
+    );
 }
 
 #[tokio::test]
-async fn guessed_codes_are_slowed_down() {
-    let stage = Stage::start(1).await;
+async fn only_one_concurrent_approval_succeeds() {
+    let fixture = OidcFixture::start(3).await;
+    let authorization = expect_success(&fixture.authorize_device(0, SCREEN).await);
+    let code = json_str(&authorization, "user_code");
+    let mut users = [Browser::new(), Browser::new(), Browser::new()];
+    let mut pages = Vec::new();
+    for user in &mut users {
+        pages.push(fixture.enter_user_code(user, [0, 1], code).await);
+    }
+    let [first, second, third] = &mut users;
+    let responses = tokio::join!(
+        fixture.submit_decision(first, 0, &pages[0], "proceed"),
+        fixture.submit_decision(second, 1, &pages[1], "proceed"),
+        fixture.submit_decision(third, 2, &pages[2], "proceed"),
+    );
+    let responses: [TestResponse; 3] = responses.into();
+    let successes = responses
+        .iter()
+        .filter(|first| first.status == StatusCode::OK);
+    assert_eq!(successes.count(), 1, "{responses:?}");
+    expect_success(&fixture.poll_token(1, &authorization).await);
+    assert_oauth_error(
+        &fixture.poll_token(2, &authorization).await,
+        400,
+        "invalid_grant",
+    );
+}
+
+#[tokio::test]
+async fn user_code_guessing_is_throttled() {
+    let fixture = OidcFixture::start(1).await;
     let guess = async |from: &str, code: &str| {
-        let mut person = Browser::from(from);
-        stage
-            .post(0, &mut person, PAGE, &[("user_code", code)])
+        let mut user = Browser::from_address(from);
+        fixture
+            .post(0, &mut user, VERIFICATION_PAGE, &[("user_code", code)])
             .await
     };
-    let begun = granted(&stage.begin(0, SCREEN).await);
+    let authorization = expect_success(&fixture.authorize_device(0, SCREEN).await);
     for _ in 0..10 {
-        let answer = guess("192.0.2.7:50000", "BBBB-BBBB").await;
-        assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{answer:?}");
-        assert!(answer.body.contains("role=\"alert\""), "{answer:?}");
+        let response = guess("192.0.2.7:50000", "BBBB-BBBB").await;
+        assert_eq!(response.status, StatusCode::BAD_REQUEST, "{response:?}");
+        assert!(response.body.contains("role=\"alert\""), "{response:?}");
     }
-    let right = text(&begun, "user_code");
-    let answer = guess("192.0.2.7:50000", right).await;
-    assert_eq!(answer.status, StatusCode::TOO_MANY_REQUESTS, "{answer:?}");
-    let answer = guess("192.0.2.8:50000", right).await;
-    assert!(answer.status.is_redirection(), "{answer:?}");
+    let valid_code = json_str(&authorization, "user_code");
+    let response = guess("192.0.2.7:50000", valid_code).await;
+    assert_eq!(
+        response.status,
+        StatusCode::TOO_MANY_REQUESTS,
+        "{response:?}"
+    );
+    let response = guess("192.0.2.8:50000", valid_code).await;
+    assert!(response.status.is_redirection(), "{response:?}");
 }
 
 #[tokio::test]
-async fn devices_that_knew_apereo_cas_go_on() {
-    let stage = Stage::start(1).await;
-    let usual = [
+async fn apereo_device_parameters_are_accepted() {
+    let fixture = OidcFixture::start(1).await;
+    let params = [
         ("response_type", "device_code"),
         ("client_id", SCREEN.client_id),
     ];
     let mut device = Browser::new();
-    let begun = granted(&stage.post(0, &mut device, TOKEN, &usual).await);
-    let mut person = Browser::new();
-    let code = text(&begun, "user_code");
-    let page = stage.type_code(&mut person, [0, 0], code).await;
-    stage.answer(&mut person, 0, &page, "proceed").await;
-    let mut fields = usual.to_vec();
-    fields.push(("code", text(&begun, "device_code")));
-    granted(&stage.post(0, &mut device, TOKEN, &fields).await);
+    let authorization =
+        expect_success(&fixture.post(0, &mut device, TOKEN_ENDPOINT, &params).await);
+    let mut user = Browser::new();
+    let code = json_str(&authorization, "user_code");
+    let page = fixture.enter_user_code(&mut user, [0, 0], code).await;
+    fixture
+        .submit_decision(&mut user, 0, &page, "proceed")
+        .await;
+    let mut fields = params.to_vec();
+    fields.push(("code", json_str(&authorization, "device_code")));
+    expect_success(&fixture.post(0, &mut device, TOKEN_ENDPOINT, &fields).await);
 }
 
 #[tokio::test]
-async fn only_some_applications_can_use_devices_and_not_for_long() {
-    let stage = Stage::start(1).await;
-    refused(&stage.begin(0, NOTES).await, 400, "unauthorized_client");
-    let services = &stage.cluster.nodes[0].sso.services;
+async fn device_grant_must_be_enabled_and_code_expires() {
+    let fixture = OidcFixture::start(1).await;
+    assert_oauth_error(
+        &fixture.authorize_device(0, NOTES).await,
+        400,
+        "unauthorized_client",
+    );
+    let services = &fixture.cluster.nodes[0].sso.services;
     let registered = services.client(SCREEN.client_id).unwrap();
-    let mut quick = RegisteredService::clone(&registered);
-    Arc::make_mut(quick.oidc.as_mut().unwrap()).lives.device = Some(1);
-    services.replace(services.snapshot().with(quick.into()));
-    let begun = granted(&stage.begin(0, SCREEN).await);
-    let tickets = &stage.cluster.nodes[0].tickets;
+    let mut short_lived = RegisteredService::clone(&registered);
+    Arc::make_mut(short_lived.oidc.as_mut().unwrap())
+        .token_lifetimes
+        .device = Some(1);
+    services.replace(services.snapshot().with_definition(short_lived.into()));
+    let authorization = expect_success(&fixture.authorize_device(0, SCREEN).await);
+    let tickets = &fixture.cluster.nodes[0].tickets;
     let end = tickets.now() + 1_000;
-    let is_over = || tickets.now() >= end;
-    stage.cluster.until("the code is too old", is_over).await;
-    refused(&stage.poll(0, &begun).await, 400, "expired_token");
+    let has_expired = || tickets.now() >= end;
+    fixture
+        .cluster
+        .wait_until("the code is too old", has_expired)
+        .await;
+    assert_oauth_error(
+        &fixture.poll_token(0, &authorization).await,
+        400,
+        "expired_token",
+    );
 }
 
 #[tokio::test]
-async fn one_address_cannot_let_devices_begin_without_end_at_either_path() {
-    let stage = Stage::start(1).await;
+async fn device_requests_are_rate_limited_per_address() {
+    let fixture = OidcFixture::start(1).await;
     let fields = [
         ("client_id", SCREEN.client_id),
         ("response_type", "device_code"),
     ];
-    let mut flood = Browser::from("192.0.2.7:50000");
-    let mut begun = 0;
+    let mut flood = Browser::from_address("192.0.2.7:50000");
+    let mut accepted = 0;
     let refusal = loop {
-        let answer = stage
-            .post(0, &mut flood, [BEGIN, TOKEN][begun % 2], &fields)
+        let response = fixture
+            .post(
+                0,
+                &mut flood,
+                [DEVICE_ENDPOINT, TOKEN_ENDPOINT][accepted % 2],
+                &fields,
+            )
             .await;
-        if answer.status != StatusCode::OK || begun == 200 {
-            break answer;
+        if response.status != StatusCode::OK || accepted == 200 {
+            break response;
         }
-        begun += 1;
+        accepted += 1;
     };
-    assert!(begun >= 100, "{begun}: {refusal:?}");
-    refused(&refusal, 429, "temporarily_unavailable");
+    assert!(accepted >= 100, "{accepted}: {refusal:?}");
+    assert_oauth_error(&refusal, 429, "temporarily_unavailable");
     assert_eq!(refusal.header("retry-after"), "1");
     // One in 4,096 other addresses shares the count of the flood.
     let mut statuses = Vec::new();
     for other in ["192.0.2.8:50000", "192.0.2.9:50000"] {
-        let answer = stage
-            .post(0, &mut Browser::from(other), BEGIN, &fields)
+        let response = fixture
+            .post(
+                0,
+                &mut Browser::from_address(other),
+                DEVICE_ENDPOINT,
+                &fields,
+            )
             .await;
-        statuses.push(answer.status);
+        statuses.push(response.status);
     }
     assert!(statuses.contains(&StatusCode::OK), "{statuses:?}");
 }

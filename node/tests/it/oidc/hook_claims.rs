@@ -2,16 +2,16 @@
 
 use serde_json::{Value, json};
 
-use super::application::{CASUSER, NOTES, Stage, definitions, granted, text};
-use crate::util::hook::Hook;
-use crate::util::{Browser, Options};
+use super::fixture::{CASUSER, NOTES, OidcFixture, client_definitions, expect_success, json_str};
+use crate::util::hook::MockHook;
+use crate::util::{Browser, ClusterOptions};
 
 /// Has neither `mail` nor `uid`.
 const PROFESSOR: (&str, &str) = ("professor", "Chair");
 const ADDRESS: &str = "rector@example.edu";
 
 #[tokio::test]
-async fn an_address_from_the_hook_is_never_verified() {
+async fn email_from_hook_is_never_verified() {
     for added in [
         json!({ "mail": [ADDRESS] }),
         json!({ "email": [ADDRESS] }),
@@ -25,7 +25,7 @@ async fn an_address_from_the_hook_is_never_verified() {
 }
 
 #[tokio::test]
-async fn the_hook_does_not_decide_whether_the_own_address_is_verified() {
+async fn hook_cannot_override_email_verified() {
     let added = json!({ "mail": [ADDRESS], "email_verified": ["false"] });
     for claims in fetch_claims(CASUSER, &added).await {
         assert_eq!(claims["email"], "casuser@example.edu");
@@ -34,7 +34,7 @@ async fn the_hook_does_not_decide_whether_the_own_address_is_verified() {
 }
 
 #[tokio::test]
-async fn the_hook_cannot_choose_the_preferred_username() {
+async fn hook_cannot_choose_preferred_username() {
     for added in [
         json!({ "uid": ["casuser"] }),
         json!({ "preferred_username": ["casuser"] }),
@@ -47,37 +47,37 @@ async fn the_hook_cannot_choose_the_preferred_username() {
 
 /// The ID token and userinfo of a login at which the hook adds these attributes, and both again after a refresh.
 async fn fetch_claims(user: (&str, &str), added: &Value) -> Vec<Value> {
-    let hook = Hook::start().await;
-    hook.answers(json!({ "result": "allow", "attributes": added }));
-    let mut set = hook.settings();
-    set.push((
+    let hook = MockHook::start().await;
+    hook.set_response(json!({ "result": "allow", "attributes": added }));
+    let mut settings = hook.settings();
+    settings.push((
         "hook.attributes",
         "mail,email,email_verified,uid,preferred_username",
     ));
-    let stage = Stage::with(
+    let fixture = OidcFixture::start_with(
         1,
-        Options {
-            set,
-            services: definitions(),
-            ..Options::default()
+        ClusterOptions {
+            settings,
+            services: client_definitions(),
+            ..ClusterOptions::default()
         },
     )
     .await;
-    hook.is_trusted_by(&stage.cluster);
+    hook.install_ca(&fixture.cluster);
     let scope = [("scope", "openid profile email")];
-    let mut tokens = stage
-        .tokens_of((&mut Browser::new(), user), NOTES, &scope)
+    let mut tokens = fixture
+        .obtain_tokens_as((&mut Browser::new(), user), NOTES, &scope)
         .await;
     let mut claims = Vec::new();
     for _ in 0..2 {
-        claims.push(Value::from(stage.verified(0, &tokens).await));
-        claims.push(granted(
-            &stage.userinfo(0, text(&tokens, "access_token")).await,
+        claims.push(Value::from(fixture.verify_id_token(0, &tokens).await));
+        claims.push(expect_success(
+            &fixture.userinfo(0, json_str(&tokens, "access_token")).await,
         ));
-        let refreshed = stage
-            .renew(0, NOTES, text(&tokens, "refresh_token"), &[])
+        let refreshed = fixture
+            .refresh(0, NOTES, json_str(&tokens, "refresh_token"), &[])
             .await;
-        tokens = granted(&refreshed);
+        tokens = expect_success(&refreshed);
     }
     claims
 }

@@ -1,15 +1,14 @@
 //! The OpenID Connect provider: what applications get from it, and what strangers do not.
 
 mod apis;
-mod application;
 mod apps;
 mod claims;
+mod client_auth;
 mod client_credentials;
-mod clients;
 mod codes;
 mod consent;
 mod devices;
-mod guessed_secrets;
+mod fixture;
 mod hook_claims;
 mod logout;
 mod offline;
@@ -18,6 +17,7 @@ mod parameters;
 mod passive;
 mod refresh;
 mod revocation;
+mod secret_throttle;
+mod security;
 mod separation;
 mod sign_in;
-mod strangers;

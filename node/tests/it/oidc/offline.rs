@@ -2,86 +2,93 @@
 
 use std::sync::{Arc, Mutex};
 
-use castor_authn::{AccountDetails, Authenticator, BoxFuture, Credential, Rejection, Verdict};
-use castor_cluster::tickets::Look;
+use castor_authn::{
+    AccountDetails, Authenticator, AuthnRejection, BoxFuture, HandlerOutcome, PasswordCredential,
+};
+use castor_cluster::tickets::SessionLimitTrigger;
 use castor_proto::delta::DestroyReason;
 use castor_proto::ticket::TicketKind;
 use castor_user::{AccountId, UserName};
 
-use super::application::{NOTES, Stage, carried, definitions, granted, refused, request, text};
+use super::fixture::{
+    NOTES, OidcFixture, assert_oauth_error, authorize_url, client_definitions, expect_success,
+    json_str, redirect_params,
+};
 use crate::factors::{CASUSER, passkeys};
-use crate::util::{Browser, Options};
+use crate::util::{Browser, ClusterOptions};
 
 const OFFLINE: [(&str, &str); 1] = [("scope", "openid email offline_access")];
 
 #[tokio::test]
-async fn an_application_with_offline_access_goes_on_after_the_logout() {
-    let stage = Stage::start(2).await;
+async fn offline_tokens_survive_logout() {
+    let fixture = OidcFixture::start(2).await;
     let mut browser = Browser::new();
-    let back = stage.sign_in(&mut browser, NOTES, &OFFLINE).await;
-    let tokens = granted(&stage.redeem(0, NOTES, &back["code"], &[]).await);
+    let params = fixture.log_in(&mut browser, NOTES, &OFFLINE).await;
+    let tokens = expect_success(&fixture.redeem(0, NOTES, &params["code"], &[]).await);
     assert_eq!(tokens["scope"], "openid email offline_access");
-    let before = stage.verified(0, &tokens).await;
+    let before = fixture.verify_id_token(0, &tokens).await;
     // The same browser, and an application that does not ask for it.
-    let answer = stage.ask(&mut browser, &request(NOTES, &[])).await;
-    let back = carried(&answer, NOTES);
-    let usual = granted(&stage.redeem(0, NOTES, &back["code"], &[]).await);
-    let page = browser.get(stage.router(0), "/cas/logout").await;
-    assert!(page.status.is_success(), "{page:?}");
-    stage.are_dead(&usual).await;
-
-    let next = stage
-        .renew(1, NOTES, text(&tokens, "refresh_token"), &[])
+    let response = fixture
+        .authorize(&mut browser, &authorize_url(NOTES, &[]))
         .await;
-    let next = granted(&next);
-    let after = stage.verified(1, &next).await;
-    for same in ["sub", "auth_time", "sid"] {
-        assert_eq!(before[same], after[same], "{same}");
+    let params = redirect_params(&response, NOTES);
+    let online = expect_success(&fixture.redeem(0, NOTES, &params["code"], &[]).await);
+    let page = browser.get(fixture.router(0), "/cas/logout").await;
+    assert!(page.status.is_success(), "{page:?}");
+    fixture.assert_revoked(&online).await;
+
+    let next = fixture
+        .refresh(1, NOTES, json_str(&tokens, "refresh_token"), &[])
+        .await;
+    let next = expect_success(&next);
+    let after = fixture.verify_id_token(1, &next).await;
+    for claim in ["sub", "auth_time", "sid"] {
+        assert_eq!(before[claim], after[claim], "{claim}");
     }
-    let answer = stage.userinfo(0, text(&next, "access_token")).await;
-    assert_eq!(granted(&answer)["email"], after["email"]);
+    let response = fixture.userinfo(0, json_str(&next, "access_token")).await;
+    assert_eq!(expect_success(&response)["email"], after["email"]);
 }
 
 #[tokio::test]
-async fn its_session_is_none_of_a_browser_and_operators_can_end_it() {
+async fn offline_session_is_exempt_from_limit_and_ended_by_operator() {
     let limit = [("tickets.max_sessions_per_user", "1")];
-    let stage = Stage::set(2, |_| {}, &limit).await;
-    let code = stage.code(NOTES, &OFFLINE).await;
-    let tokens = granted(&stage.redeem(0, NOTES, &code, &[]).await);
-    let node = &stage.cluster.nodes[0];
+    let fixture = OidcFixture::start_with_settings(2, |_| {}, &limit).await;
+    let code = fixture.obtain_code(NOTES, &OFFLINE).await;
+    let tokens = expect_success(&fixture.redeem(0, NOTES, &code, &[]).await);
+    let node = &fixture.cluster.nodes[0];
     let tickets = &node.tickets;
     let sessions = node.handle.store().sessions_of("casuser");
     assert_eq!(sessions.len(), 2);
-    let look = Look::AfterSignIn { replaces: None };
-    assert_eq!(tickets.too_many("casuser", look), []);
+    let trigger = SessionLimitTrigger::AfterLogin { replaces: None };
+    assert_eq!(tickets.excess_sessions("casuser", trigger), []);
     for key in sessions {
         let kind = TicketKind::Tgt;
         let reason = DestroyReason::Operator;
         node.handle.destroy_key(key, kind, reason).await.unwrap();
     }
-    stage.are_dead(&tokens).await;
+    fixture.assert_revoked(&tokens).await;
 }
 
 #[tokio::test]
-async fn a_revoked_token_and_a_code_used_twice_end_it_too() {
-    let stage = Stage::start(2).await;
+async fn revocation_and_code_replay_end_offline_session() {
+    let fixture = OidcFixture::start(2).await;
     for is_revoked in [true, false] {
-        let code = stage.code(NOTES, &OFFLINE).await;
-        let tokens = granted(&stage.redeem(0, NOTES, &code, &[]).await);
+        let code = fixture.obtain_code(NOTES, &OFFLINE).await;
+        let tokens = expect_success(&fixture.redeem(0, NOTES, &code, &[]).await);
         if is_revoked {
             let client = (NOTES.client_id, NOTES.secret);
-            let token = text(&tokens, "refresh_token");
-            let answer = stage.show("/cas/oidc/revoke", client, token).await;
-            assert_eq!(answer.status, 200, "{answer:?}");
+            let token = json_str(&tokens, "refresh_token");
+            let response = fixture.post_token("/cas/oidc/revoke", client, token).await;
+            assert_eq!(response.status, 200, "{response:?}");
         } else {
-            refused(
-                &stage.redeem(1, NOTES, &code, &[]).await,
+            assert_oauth_error(
+                &fixture.redeem(1, NOTES, &code, &[]).await,
                 400,
                 "invalid_grant",
             );
         }
-        stage.are_dead(&tokens).await;
-        let store = stage.cluster.nodes[0].handle.store();
+        fixture.assert_revoked(&tokens).await;
+        let store = fixture.cluster.nodes[0].handle.store();
         let live = store.sessions_of("casuser").into_iter();
         let live = live.filter(|key| !store.is_destroyed(key));
         // That of the browser.
@@ -90,54 +97,57 @@ async fn a_revoked_token_and_a_code_used_twice_end_it_too() {
 }
 
 /// A directory with one person, who has this address or is gone.
-struct Directory(Mutex<Option<&'static str>>);
+struct SingleUserDirectory(Mutex<Option<&'static str>>);
 
-impl Directory {
-    fn verdict(&self, name: &str) -> Verdict {
+impl SingleUserDirectory {
+    fn verdict(&self, name: &str) -> HandlerOutcome {
         let mail = *self.0.lock().unwrap();
         let Some(mail) = mail.filter(|_| name == "dora") else {
-            return Verdict::Rejected(Rejection::UnknownUser);
+            return HandlerOutcome::Rejected(AuthnRejection::UnknownUser);
         };
-        let person = castor_user::Account {
+        let user = castor_user::Account {
             name: UserName::from_stored("dora"),
             attributes: vec![("mail".to_owned(), vec![mail.to_owned()])].into(),
         };
-        Verdict::Accepted(
-            person,
+        HandlerOutcome::Accepted(
+            user,
             AccountDetails {
-                identity: AccountId::NotSupported,
+                account_id: AccountId::NotSupported,
                 ..AccountDetails::default()
             },
         )
     }
 }
 
-impl Authenticator for Directory {
+impl Authenticator for SingleUserDirectory {
     fn name(&self) -> &'static str {
         "campus"
     }
 
-    fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Verdict> {
+    fn authenticate<'a>(
+        &'a self,
+        credential: &'a PasswordCredential,
+    ) -> BoxFuture<'a, HandlerOutcome> {
         Box::pin(async { self.verdict(credential.username()) })
     }
 
-    fn admit<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Verdict> {
+    fn check_account<'a>(&'a self, name: &'a str) -> BoxFuture<'a, HandlerOutcome> {
         Box::pin(async { self.verdict(name) })
     }
 }
 
 #[tokio::test]
-async fn it_tells_of_the_person_as_the_directory_does_now_and_ends_with_the_account() {
-    let directory = Arc::new(Directory(Mutex::new(Some("old@example.edu"))));
-    let options = Options {
-        people: vec![Arc::clone(&directory) as _],
-        services: definitions(),
-        ..Options::default()
+async fn refresh_uses_current_attributes_and_fails_for_deleted_account() {
+    let directory = Arc::new(SingleUserDirectory(Mutex::new(Some("old@example.edu"))));
+    let options = ClusterOptions {
+        authenticators: vec![Arc::clone(&directory) as _],
+        services: client_definitions(),
+        ..ClusterOptions::default()
     };
-    let stage = Stage::with(1, options).await;
-    let (router, mut browser) = (stage.router(0), Browser::new());
-    let answer = browser.get(router, &request(NOTES, &OFFLINE)).await;
-    let login = answer.header("location").to_owned();
+    let fixture = OidcFixture::start_with(1, options).await;
+    let (router, mut browser) = (fixture.router(0), Browser::new());
+    let response = browser.get(router, &authorize_url(NOTES, &OFFLINE)).await;
+    let login = response.header("location").to_owned();
     let execution = browser.get(router, &login).await.execution();
     let fields = [
         ("username", "dora"),
@@ -145,35 +155,40 @@ async fn it_tells_of_the_person_as_the_directory_does_now_and_ends_with_the_acco
         ("execution", &*execution),
         ("_eventId", "submit"),
     ];
-    let answer = browser.post(router, &login, &fields).await;
-    let code = &carried(&answer, NOTES)["code"];
-    let mut tokens = granted(&stage.redeem(0, NOTES, code, &[]).await);
+    let response = browser.post(router, &login, &fields).await;
+    let code = &redirect_params(&response, NOTES)["code"];
+    let mut tokens = expect_success(&fixture.redeem(0, NOTES, code, &[]).await);
     *directory.0.lock().unwrap() = Some("new@example.edu");
-    tokens = granted(
-        &stage
-            .renew(0, NOTES, text(&tokens, "refresh_token"), &[])
+    tokens = expect_success(
+        &fixture
+            .refresh(0, NOTES, json_str(&tokens, "refresh_token"), &[])
             .await,
     );
-    assert_eq!(stage.verified(0, &tokens).await["email"], "new@example.edu");
-    let answer = stage.userinfo(0, text(&tokens, "access_token")).await;
-    assert_eq!(granted(&answer)["email"], "new@example.edu");
+    assert_eq!(
+        fixture.verify_id_token(0, &tokens).await["email"],
+        "new@example.edu"
+    );
+    let response = fixture.userinfo(0, json_str(&tokens, "access_token")).await;
+    assert_eq!(expect_success(&response)["email"], "new@example.edu");
     *directory.0.lock().unwrap() = None;
-    stage.are_dead(&tokens).await;
+    fixture.assert_revoked(&tokens).await;
 }
 
 #[tokio::test]
-async fn only_the_newest_ones_of_a_person_stay() {
-    let stage = Stage::start(1).await;
+async fn oldest_offline_session_is_evicted() {
+    let fixture = OidcFixture::start(1).await;
     let mut browser = Browser::new();
-    let back = stage.sign_in(&mut browser, NOTES, &OFFLINE).await;
-    let first = granted(&stage.redeem(0, NOTES, &back["code"], &[]).await);
+    let params = fixture.log_in(&mut browser, NOTES, &OFFLINE).await;
+    let first = expect_success(&fixture.redeem(0, NOTES, &params["code"], &[]).await);
     for _ in 0..20 {
-        let answer = stage.ask(&mut browser, &request(NOTES, &OFFLINE)).await;
-        let code = &carried(&answer, NOTES)["code"];
-        granted(&stage.redeem(0, NOTES, code, &[]).await);
+        let response = fixture
+            .authorize(&mut browser, &authorize_url(NOTES, &OFFLINE))
+            .await;
+        let code = &redirect_params(&response, NOTES)["code"];
+        expect_success(&fixture.redeem(0, NOTES, code, &[]).await);
     }
-    stage.are_dead(&first).await;
-    let store = stage.cluster.nodes[0].handle.store();
+    fixture.assert_revoked(&first).await;
+    let store = fixture.cluster.nodes[0].handle.store();
     let live = store.sessions_of("casuser").into_iter();
     let live = live.filter(|key| !store.is_destroyed(key));
     // With that of the browser.
@@ -181,36 +196,40 @@ async fn only_the_newest_ones_of_a_person_stay() {
 }
 
 #[tokio::test]
-async fn a_passkey_stays_a_passkey_in_renewed_tokens() {
-    let options = Options {
-        set: vec![
+async fn refreshed_tokens_keep_passkey_amr() {
+    let options = ClusterOptions {
+        settings: vec![
             ("factors.key_host", "example.edu"),
             ("passkeys.allowed", "*"),
         ],
-        services: definitions(),
+        services: client_definitions(),
         documents: true,
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    let stage = Stage::with(1, options).await;
-    let node = &stage.cluster.nodes[0];
-    let (key, mut browser) = (passkeys::make(node, CASUSER, 1).await, Browser::new());
-    let path = request(NOTES, &[OFFLINE[0], ("acr_values", "phr")]);
-    let answer = browser.get(&node.router, &path).await;
-    let answer = passkeys::sign_in(&mut browser, node, answer.header("location"), &key).await;
-    let first = granted(
-        &stage
-            .redeem(0, NOTES, &carried(&answer, NOTES)["code"], &[])
+    let fixture = OidcFixture::start_with(1, options).await;
+    let node = &fixture.cluster.nodes[0];
+    let (key, mut browser) = (
+        passkeys::register_passkey(node, CASUSER, 1).await,
+        Browser::new(),
+    );
+    let path = authorize_url(NOTES, &[OFFLINE[0], ("acr_values", "phr")]);
+    let response = browser.get(&node.router, &path).await;
+    let response =
+        passkeys::log_in_with_passkey(&mut browser, node, response.header("location"), &key).await;
+    let first = expect_success(
+        &fixture
+            .redeem(0, NOTES, &redirect_params(&response, NOTES)["code"], &[])
             .await,
     );
-    assert_eq!(stage.verified(0, &first).await["acr"], "phr");
-    let next = granted(
-        &stage
-            .renew(0, NOTES, text(&first, "refresh_token"), &[])
+    assert_eq!(fixture.verify_id_token(0, &first).await["acr"], "phr");
+    let next = expect_success(
+        &fixture
+            .refresh(0, NOTES, json_str(&first, "refresh_token"), &[])
             .await,
     );
     for tokens in [first, next] {
         assert_eq!(
-            stage.verified(0, &tokens).await["amr"],
+            fixture.verify_id_token(0, &tokens).await["amr"],
             serde_json::json!(["pop", "mfa"])
         );
     }

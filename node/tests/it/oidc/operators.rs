@@ -2,55 +2,60 @@
 
 use serde_json::{Value, json};
 
-use super::application::{NOTES, Stage, WIKI, request};
+use super::fixture::{NOTES, OidcFixture, WIKI, authorize_url};
 use crate::util::Browser;
-use crate::util::operators::Who;
+use crate::util::operators::AdminCaller;
 
-async fn ask(stage: &Stage, path: &str) -> (u16, Value) {
-    let operators = &stage.cluster.nodes[0].operators;
+async fn admin_get(fixture: &OidcFixture, path: &str) -> (u16, Value) {
+    let operators = &fixture.cluster.nodes[0].operators;
     let path = format!("/admin/v1/{path}");
-    let (code, text) = operators.ask_at(Who::Socket, "GET", &path, "").await;
+    let (code, text) = operators
+        .request(AdminCaller::Socket, "GET", &path, "")
+        .await;
     (code, serde_json::from_str(&text).unwrap())
 }
 
 #[tokio::test]
-async fn operators_and_applications_read_the_same_addresses() {
-    let stage = Stage::start(1).await;
+async fn admin_api_matches_discovery_document() {
+    let fixture = OidcFixture::start(1).await;
     let path = "/cas/oidc/.well-known/openid-configuration";
-    let discovery = Browser::new().get(stage.router(0), path).await.body;
+    let discovery = Browser::new().get(fixture.router(0), path).await.body;
     let discovery: Value = serde_json::from_str(&discovery).unwrap();
-    let (_, provider) = ask(&stage, "oidc/provider").await;
+    let (_, provider) = admin_get(&fixture, "oidc/provider").await;
     let addresses = provider["addresses"].as_object().unwrap();
     assert_eq!(addresses.len(), 6);
     for (name, address) in addresses {
         assert_eq!(discovery[name], *address, "{name}");
     }
 
-    let (_, notes) = ask(&stage, "oidc/client?id=notes").await;
+    let (_, notes) = admin_get(&fixture, "oidc/client?id=notes").await;
     assert_eq!(notes["redirect_uris"], json!([NOTES.redirect_uri]));
     assert_eq!(notes["client_secret"], Value::Null, "only the file has it");
-    let (code, answer) = ask(&stage, "oidc/client?id=note").await;
+    let (code, response) = admin_get(&fixture, "oidc/client?id=note").await;
     assert_eq!(code, 404);
-    let says = answer["error"].as_str().unwrap();
-    assert!(says.contains("notes") && says.contains("wiki"), "{says}");
+    let message = response["error"].as_str().unwrap();
+    assert!(
+        message.contains("notes") && message.contains("wiki"),
+        "{message}"
+    );
 }
 
 #[tokio::test]
-async fn a_refusal_says_what_the_application_should_have_sent() {
-    let stage = Stage::start(1).await;
+async fn refusal_shows_registered_values() {
+    let fixture = OidcFixture::start(1).await;
     let other = [("redirect_uri", "https://notes.example.edu/other")];
     let pattern = [("redirect_uri", "https://wiki.example.edu/other")];
     for path in [
-        request(NOTES, &other),
-        request(WIKI, &pattern),
-        request(NOTES, &[("client_id", "nobody")]),
+        authorize_url(NOTES, &other),
+        authorize_url(WIKI, &pattern),
+        authorize_url(NOTES, &[("client_id", "nobody")]),
     ] {
-        Browser::new().get(stage.router(0), &path).await;
+        Browser::new().get(fixture.router(0), &path).await;
     }
     let wrong = [("client_secret", "x")];
-    stage.redeem(0, NOTES, "any", &wrong).await;
-    stage.cluster.audit(0);
-    for (asked, says, registered) in [
+    fixture.redeem(0, NOTES, "any", &wrong).await;
+    fixture.cluster.audit_events(0);
+    for (query, message, registered) in [
         (
             other[0].1,
             "sends a redirect URI",
@@ -64,24 +69,27 @@ async fn a_refusal_says_what_the_application_should_have_sent() {
         ("nobody", "castor oidc add", Value::Null),
         ("notes&limit=1", "castor oidc show notes", Value::Null),
     ] {
-        let (_, found) = ask(&stage, &format!("refusals?application={asked}")).await;
-        let refusal = &found["refusals"][0];
-        assert!(refusal["says"].as_str().unwrap().contains(says), "{found}");
-        assert_eq!(refusal["registered"], registered, "{found}");
+        let (_, result) = admin_get(&fixture, &format!("refusals?application={query}")).await;
+        let refusal = &result["refusals"][0];
+        assert!(
+            refusal["says"].as_str().unwrap().contains(message),
+            "{result}"
+        );
+        assert_eq!(refusal["registered"], registered, "{result}");
     }
 }
 
 #[tokio::test]
-async fn claims_that_nobody_has_are_found() {
-    let stage = Stage::start(1).await;
-    let (_, found) = ask(
-        &stage,
+async fn claims_without_source_attribute_are_reported() {
+    let fixture = OidcFixture::start(1).await;
+    let (_, result) = admin_get(
+        &fixture,
         "oidc/claims?names=groups,gruops,MAIL,email,address,picture",
     )
     .await;
-    assert_eq!(found["missing"], json!(["gruops", "picture"]), "{found}");
+    assert_eq!(result["missing"], json!(["gruops", "picture"]), "{result}");
     assert!(
-        found["attributes"]
+        result["attributes"]
             .as_array()
             .unwrap()
             .contains(&json!("mail"))

@@ -3,117 +3,129 @@
 use castor_replication::engine::Config;
 use serde_json::Value;
 
-use super::application::{NOTES, PHONE, PKCE, Stage, VERIFIER, WIKI, granted, refused, text};
+use super::fixture::{
+    NOTES, OidcFixture, PHONE, PKCE, VERIFIER, WIKI, assert_oauth_error, expect_success, json_str,
+};
 use crate::util::Browser;
 
 /// How long an answer is repeated here, in milliseconds.
-const REPEATED_MS: u64 = 1_500;
+const RETRY_WINDOW_MS: u64 = 1_500;
 
-fn quick(config: &mut Config) {
-    config.repeated_ms = REPEATED_MS;
+fn short_retry_window(config: &mut Config) {
+    config.refresh_grace_ms = RETRY_WINDOW_MS;
     config.tolerance_ms = 0;
 }
 
-impl Stage {
+impl OidcFixture {
     /// The tokens of somebody who signs in on the phone.
-    async fn on_the_phone(&self) -> Value {
-        let code = self.code(PHONE, &PKCE).await;
-        let shown = [("code_verifier", VERIFIER)];
-        granted(&self.redeem(0, PHONE, &code, &shown).await)
+    async fn public_client_tokens(&self) -> Value {
+        let code = self.obtain_code(PHONE, &PKCE).await;
+        let verifier = [("code_verifier", VERIFIER)];
+        expect_success(&self.redeem(0, PHONE, &code, &verifier).await)
     }
 
     /// Waits until no answer from before is repeated any more.
-    async fn nothing_is_repeated(&self) {
+    async fn wait_out_retry_window(&self) {
         let tickets = &self.cluster.nodes[0].tickets;
-        let end = tickets.now() + REPEATED_MS + 50;
+        let end = tickets.now() + RETRY_WINDOW_MS + 50;
         let is_over = || tickets.now() > end;
-        self.cluster.until("the end of the pause", is_over).await;
+        self.cluster
+            .wait_until("the end of the pause", is_over)
+            .await;
     }
 }
 
 #[tokio::test]
-async fn a_refresh_token_brings_new_tokens_for_the_same_sign_in() {
-    let stage = Stage::start(2).await;
-    let code = stage.code(NOTES, &[]).await;
-    let first = granted(&stage.redeem(0, NOTES, &code, &[]).await);
-    let before = stage.verified(0, &first).await;
-    stage.next_second().await;
-    let token = text(&first, "refresh_token");
-    let second = granted(&stage.renew(1, NOTES, token, &[]).await);
-    let after = stage.verified(1, &second).await;
-    for same in ["iss", "sub", "aud", "auth_time", "sid", "email"] {
-        assert_eq!(before[same], after[same], "{same}");
+async fn refresh_keeps_original_authentication_claims() {
+    let fixture = OidcFixture::start(2).await;
+    let code = fixture.obtain_code(NOTES, &[]).await;
+    let first = expect_success(&fixture.redeem(0, NOTES, &code, &[]).await);
+    let before = fixture.verify_id_token(0, &first).await;
+    fixture.wait_for_next_second().await;
+    let token = json_str(&first, "refresh_token");
+    let second = expect_success(&fixture.refresh(1, NOTES, token, &[]).await);
+    let after = fixture.verify_id_token(1, &second).await;
+    for claim in ["iss", "sub", "aud", "auth_time", "sid", "email"] {
+        assert_eq!(before[claim], after[claim], "{claim}");
     }
     assert!(after["iat"].as_u64() > before["iat"].as_u64());
     assert!(!after.contains_key("nonce"));
-    let answer = stage.userinfo(0, text(&second, "access_token")).await;
-    assert_eq!(granted(&answer)["sub"], "casuser");
+    let response = fixture.userinfo(0, json_str(&second, "access_token")).await;
+    assert_eq!(expect_success(&response)["sub"], "casuser");
 }
 
 #[tokio::test]
-async fn a_public_client_gets_another_refresh_token_and_may_repeat_the_last_one() {
-    let stage = Stage::tuned(2, quick).await;
-    let first = stage.on_the_phone().await;
-    let first = text(&first, "refresh_token");
-    stage.nothing_is_repeated().await;
-    let second = granted(&stage.renew(0, PHONE, first, &[]).await);
-    let second = text(&second, "refresh_token");
+async fn public_client_token_rotates_with_retry_window() {
+    let fixture = OidcFixture::start_tuned(2, short_retry_window).await;
+    let first = fixture.public_client_tokens().await;
+    let first = json_str(&first, "refresh_token");
+    fixture.wait_out_retry_window().await;
+    let second = expect_success(&fixture.refresh(0, PHONE, first, &[]).await);
+    let second = json_str(&second, "refresh_token");
     assert_ne!(first, second);
     // The answer was lost.
-    let again = granted(&stage.renew(0, PHONE, first, &[]).await);
-    assert_eq!(text(&again, "refresh_token"), second);
-    stage.nothing_is_repeated().await;
+    let retried = expect_success(&fixture.refresh(0, PHONE, first, &[]).await);
+    assert_eq!(json_str(&retried, "refresh_token"), second);
+    fixture.wait_out_retry_window().await;
     // Now somebody has a copy.
-    let copied = stage.renew(0, PHONE, first, &[]).await;
-    refused(&copied, 400, "invalid_grant");
+    let replay = fixture.refresh(0, PHONE, first, &[]).await;
+    assert_oauth_error(&replay, 400, "invalid_grant");
     for node in 0..2 {
-        let answer = stage.renew(node, PHONE, second, &[]).await;
-        refused(&answer, 400, "invalid_grant");
-        let answer = stage.userinfo(node, text(&again, "access_token")).await;
-        refused(&answer, 401, "invalid_token");
+        let response = fixture.refresh(node, PHONE, second, &[]).await;
+        assert_oauth_error(&response, 400, "invalid_grant");
+        let response = fixture
+            .userinfo(node, json_str(&retried, "access_token"))
+            .await;
+        assert_oauth_error(&response, 401, "invalid_token");
     }
 }
 
 #[tokio::test]
-async fn another_client_cannot_use_a_refresh_token() {
-    let stage = Stage::start(1).await;
-    let tokens = stage.on_the_phone().await;
-    let token = text(&tokens, "refresh_token");
-    for app in [NOTES, WIKI] {
-        let answer = stage.renew(0, app, token, &[]).await;
-        refused(&answer, 400, "invalid_grant");
+async fn refresh_token_is_bound_to_client() {
+    let fixture = OidcFixture::start(1).await;
+    let tokens = fixture.public_client_tokens().await;
+    let token = json_str(&tokens, "refresh_token");
+    for client in [NOTES, WIKI] {
+        let response = fixture.refresh(0, client, token, &[]).await;
+        assert_oauth_error(&response, 400, "invalid_grant");
     }
-    granted(&stage.renew(0, PHONE, token, &[]).await);
+    expect_success(&fixture.refresh(0, PHONE, token, &[]).await);
 }
 
 #[tokio::test]
 async fn scopes_may_shrink_but_not_grow() {
-    let stage = Stage::start(1).await;
-    let code = stage.code(NOTES, &[]).await;
-    let first = granted(&stage.redeem(0, NOTES, &code, &[]).await);
-    let token = text(&first, "refresh_token");
-    let more = [("scope", "openid email profile")];
-    let answer = stage.renew(0, NOTES, token, &more).await;
-    refused(&answer, 400, "invalid_scope");
-    let less = granted(&stage.renew(0, NOTES, token, &[("scope", "openid")]).await);
-    assert_eq!(less["scope"], "openid");
-    let answer = stage.userinfo(0, text(&less, "access_token")).await;
-    assert_eq!(granted(&answer)["email"], Value::Null);
+    let fixture = OidcFixture::start(1).await;
+    let code = fixture.obtain_code(NOTES, &[]).await;
+    let first = expect_success(&fixture.redeem(0, NOTES, &code, &[]).await);
+    let token = json_str(&first, "refresh_token");
+    let wider = [("scope", "openid email profile")];
+    let response = fixture.refresh(0, NOTES, token, &wider).await;
+    assert_oauth_error(&response, 400, "invalid_scope");
+    let narrowed = expect_success(
+        &fixture
+            .refresh(0, NOTES, token, &[("scope", "openid")])
+            .await,
+    );
+    assert_eq!(narrowed["scope"], "openid");
+    let response = fixture
+        .userinfo(0, json_str(&narrowed, "access_token"))
+        .await;
+    assert_eq!(expect_success(&response)["email"], Value::Null);
     // Only the access token has shrunk (RFC 6749, 6).
-    let token = text(&less, "refresh_token");
-    let all = granted(&stage.renew(0, NOTES, token, &[]).await);
+    let token = json_str(&narrowed, "refresh_token");
+    let all = expect_success(&fixture.refresh(0, NOTES, token, &[]).await);
     assert_eq!(all["scope"], "openid email");
 }
 
 #[tokio::test]
-async fn a_logout_ends_all_tokens_at_all_nodes() {
-    let stage = Stage::start(3).await;
+async fn logout_revokes_tokens_on_all_nodes() {
+    let fixture = OidcFixture::start(3).await;
     let mut browser = Browser::new();
-    let back = stage.sign_in(&mut browser, NOTES, &[]).await;
-    let tokens = granted(&stage.redeem(1, NOTES, &back["code"], &[]).await);
-    let answer = stage.userinfo(2, text(&tokens, "access_token")).await;
-    assert_eq!(granted(&answer)["sub"], "casuser");
-    let page = browser.get(stage.router(0), "/cas/logout").await;
+    let params = fixture.log_in(&mut browser, NOTES, &[]).await;
+    let tokens = expect_success(&fixture.redeem(1, NOTES, &params["code"], &[]).await);
+    let response = fixture.userinfo(2, json_str(&tokens, "access_token")).await;
+    assert_eq!(expect_success(&response)["sub"], "casuser");
+    let page = browser.get(fixture.router(0), "/cas/logout").await;
     assert!(page.status.is_success(), "{page:?}");
-    stage.are_dead(&tokens).await;
+    fixture.assert_revoked(&tokens).await;
 }

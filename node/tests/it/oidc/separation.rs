@@ -2,32 +2,35 @@
 //!
 //! Each run covers every kind of difference for every pair of sources. The variable `SEED` chooses the names.
 
-use castor_factors::totp::{STEP_SECONDS, Secret};
+use castor_factors::totp::{STEP_SECONDS, TotpSecret};
 use castor_util::clock::{Clock, Rng};
 use serde_json::{Value, json};
 
-use super::application::{NOTES, Stage, carried, granted, refused, request, text};
-use crate::accounts::sources::{Account, start_rest, write_users_file};
-use crate::accounts::{CONSOLE, VAULT, define_vault, visit};
-use crate::factors::{with_code, with_password};
-use crate::util::operators::Who;
-use crate::util::scene::{between, encode};
-use crate::util::sites::{browser, follow, hidden};
-use crate::util::{Answer, Browser, Node, Options};
+use super::fixture::{
+    NOTES, OidcFixture, assert_oauth_error, authorize_url, expect_success, json_str,
+    redirect_params,
+};
+use crate::accounts::sources::{TestAccount, start_rest, write_users_file};
+use crate::accounts::{CONSOLE, VAULT_LOGIN, follow_redirects, vault_definition};
+use crate::factors::{submit_code, submit_password};
+use crate::util::cas_fixture::{between, encode};
+use crate::util::operators::AdminCaller;
+use crate::util::sites::{browser, follow, hidden_field};
+use crate::util::{Browser, ClusterOptions, TestNode, TestResponse};
 
 const PORTAL: &str = "/cas/login?service=https://portal.example.edu/";
 const ACCOUNT: &str = "/cas/account";
-const OTHER_PERSON: &str = "The help desk has to make sure who you are";
+const OTHER_OWNER_MESSAGE: &str = "The help desk has to make sure who you are";
 const NEW_SECRET: &str = "<code class=\"secret\">";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Source {
+enum SourceKind {
     File,
     Rest,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Difference {
+enum NameDifference {
     Case,
     Invisible,
     Homoglyph,
@@ -37,97 +40,113 @@ enum Difference {
 }
 
 #[derive(Debug)]
-struct User {
-    source: Source,
-    account: Account,
+struct SourcedAccount {
+    source: SourceKind,
+    account: TestAccount,
 }
 
 #[derive(Debug)]
-struct Pair {
-    difference: Difference,
+struct AccountPair {
+    difference: NameDifference,
     /// Is an administrator, and is the first to consent and to enroll.
-    owner: User,
-    other: User,
+    owner: SourcedAccount,
+    other: SourcedAccount,
 }
 
 #[tokio::test]
-async fn two_accounts_share_nothing_whatever_their_names_are() {
+async fn accounts_with_similar_names_share_nothing() {
     let seed: u64 = std::env::var("SEED")
         .ok()
         .and_then(|seed| seed.parse().ok())
         .unwrap_or(1);
     println!("repeat this run with SEED={seed}");
     let pairs = generate_pairs(&Rng::seeded(seed));
-    let accounts_in = |source: Source| -> Vec<Account> {
+    let accounts_in = |source: SourceKind| -> Vec<TestAccount> {
         let users = pairs.iter().flat_map(|pair| [&pair.owner, &pair.other]);
         users
             .filter(|user| user.source == source)
             .map(|user| user.account.clone())
             .collect()
     };
-    let (_file, file) = write_users_file(&accounts_in(Source::File));
-    let (_, rest) = start_rest(&accounts_in(Source::Rest)).await;
+    let (_file, file) = write_users_file(&accounts_in(SourceKind::File));
+    let (_, rest) = start_rest(&accounts_in(SourceKind::Rest)).await;
     let admins: Vec<&str> = pairs.iter().map(|pair| &*pair.owner.account.name).collect();
     let client = json!({
         "@class": "org.apereo.cas.services.OidcRegisteredService", "id": 90, "name": "Notes",
         "serviceId": NOTES.redirect_uri, "clientId": NOTES.client_id, "clientSecret": NOTES.secret,
         "generateRefreshToken": true, "scopes": ["openid", "email", "offline_access"],
     });
-    let options = Options {
-        set: vec![
+    let options = ClusterOptions {
+        settings: vec![
             file,
             rest,
             ("console.admins", &*admins.join(",").leak()),
             ("authn.throttle.enabled", "false"),
         ],
-        services: vec![define_vault(), &*client.to_string().leak()],
+        services: vec![vault_definition(), &*client.to_string().leak()],
         documents: true,
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    let stage = Stage::with(1, options).await;
+    let fixture = OidcFixture::start_with(1, options).await;
 
     for pair in &pairs {
         println!("{pair:?}");
-        let node = &stage.cluster.nodes[0];
+        let node = &fixture.cluster.nodes[0];
         if pair.difference.is_normalized_away() {
-            let (_, answer) = pair.other.log_in(node, PORTAL).await;
-            assert!(answer.status == 401 && answer.tgc().is_none(), "{answer:?}");
+            let (_, response) = pair.other.log_in(node, PORTAL).await;
+            assert!(
+                response.status == 401 && response.tgc().is_none(),
+                "{response:?}"
+            );
             pair.owner.start_session(node).await;
         } else {
             check_sessions_and_roles(node, pair).await;
-            check_consents_and_tokens(&stage, pair).await;
+            check_consents_and_tokens(&fixture, pair).await;
             check_factors(node, pair).await;
         }
     }
 }
 
-async fn check_sessions_and_roles(node: &Node, pair: &Pair) {
+async fn check_sessions_and_roles(node: &TestNode, pair: &AccountPair) {
     let mut owner = pair.owner.start_session(node).await;
     let mut other = pair.other.start_session(node).await;
     for (user, console) in [(&mut owner, 200_u16), (&mut other, 403)] {
-        assert_eq!(visit(user, node, CONSOLE).await.status, console);
-        let page = visit(user, node, ACCOUNT).await;
+        assert_eq!(follow_redirects(user, node, CONSOLE).await.status, console);
+        let page = follow_redirects(user, node, ACCOUNT).await;
         assert!(page.body.contains("Authenticator apps"), "{page:?}");
         assert!(
             !page.body.contains("name=\"session\""),
             "it lists a second session"
         );
     }
-    assert_eq!(pair.other.administer(node, "sessions/end").await, 200);
-    assert!(visit(&mut other, node, PORTAL).await.ticket().is_none());
-    assert!(visit(&mut owner, node, PORTAL).await.ticket().is_some());
+    assert_eq!(pair.other.admin_action(node, "sessions/end").await, 200);
+    assert!(
+        follow_redirects(&mut other, node, PORTAL)
+            .await
+            .ticket()
+            .is_none()
+    );
+    assert!(
+        follow_redirects(&mut owner, node, PORTAL)
+            .await
+            .ticket()
+            .is_some()
+    );
 }
 
-async fn check_consents_and_tokens(stage: &Stage, pair: &Pair) {
-    let node = &stage.cluster.nodes[0];
-    let (mut owner, kept) = pair.owner.consent(stage).await;
-    let (mut other, revoked) = pair.other.consent(stage).await;
-    let passive = request(NOTES, &[("prompt", "none")]);
+async fn check_consents_and_tokens(fixture: &OidcFixture, pair: &AccountPair) {
+    let node = &fixture.cluster.nodes[0];
+    let (mut owner, kept) = pair.owner.consent(fixture).await;
+    let (mut other, revoked) = pair.other.consent(fixture).await;
+    let passive = authorize_url(NOTES, &[("prompt", "none")]);
     for user in [&mut owner, &mut other] {
-        assert!(carried(&visit(user, node, &passive).await, NOTES).contains_key("code"));
+        assert!(
+            redirect_params(&follow_redirects(user, node, &passive).await, NOTES)
+                .contains_key("code")
+        );
     }
 
-    let page = visit(&mut other, node, ACCOUNT).await;
+    let page = follow_redirects(&mut other, node, ACCOUNT).await;
     submit(
         &mut other,
         node,
@@ -137,70 +156,76 @@ async fn check_consents_and_tokens(stage: &Stage, pair: &Pair) {
     )
     .await;
 
-    let answer = visit(&mut other, node, &passive).await;
-    assert_eq!(carried(&answer, NOTES)["error"], "consent_required");
-    let answer = stage
-        .renew(0, NOTES, text(&revoked, "refresh_token"), &[])
+    let response = follow_redirects(&mut other, node, &passive).await;
+    assert_eq!(
+        redirect_params(&response, NOTES)["error"],
+        "consent_required"
+    );
+    let response = fixture
+        .refresh(0, NOTES, json_str(&revoked, "refresh_token"), &[])
         .await;
-    refused(&answer, 400, "invalid_grant");
-    assert!(carried(&visit(&mut owner, node, &passive).await, NOTES).contains_key("code"));
-    granted(&stage.userinfo(0, text(&kept, "access_token")).await);
-    let tokens = granted(
-        &stage
-            .renew(0, NOTES, text(&kept, "refresh_token"), &[])
+    assert_oauth_error(&response, 400, "invalid_grant");
+    assert!(
+        redirect_params(&follow_redirects(&mut owner, node, &passive).await, NOTES)
+            .contains_key("code")
+    );
+    expect_success(&fixture.userinfo(0, json_str(&kept, "access_token")).await);
+    let tokens = expect_success(
+        &fixture
+            .refresh(0, NOTES, json_str(&kept, "refresh_token"), &[])
             .await,
     );
     assert_eq!(
-        stage.verified(0, &tokens).await["email"],
+        fixture.verify_id_token(0, &tokens).await["email"],
         pair.owner.account.key
     );
 }
 
-async fn check_factors(node: &Node, pair: &Pair) {
+async fn check_factors(node: &TestNode, pair: &AccountPair) {
     let mut earlier = pair.other.start_session(node).await;
     let next_code = pair.owner.enroll(node).await;
 
-    if pair.difference == Difference::Case {
+    if pair.difference == NameDifference::Case {
         // Both names have the same key in the store of factors.
-        for path in [VAULT, ACCOUNT, CONSOLE] {
+        for path in [VAULT_LOGIN, ACCOUNT, CONSOLE] {
             let (_, at_login) = pair.other.log_in(node, path).await;
-            for page in [at_login, visit(&mut earlier, node, path).await] {
+            for page in [at_login, follow_redirects(&mut earlier, node, path).await] {
                 assert!(
-                    page.status == 403 && page.body.contains(OTHER_PERSON),
+                    page.status == 403 && page.body.contains(OTHER_OWNER_MESSAGE),
                     "{path}: {page:?}"
                 );
             }
         }
-        if pair.other.source == Source::File {
-            let status = pair.other.administer(node, "factors/reset").await;
+        if pair.other.source == SourceKind::File {
+            let status = pair.other.admin_action(node, "factors/reset").await;
             assert!((400..500).contains(&status), "{status}");
         }
     } else {
         pair.other.enroll(node).await;
-        assert_eq!(pair.other.administer(node, "factors/reset").await, 200);
+        assert_eq!(pair.other.admin_action(node, "factors/reset").await, 200);
     }
 
     pair.other.start_session(node).await;
-    let (mut owner, page) = pair.owner.log_in(node, VAULT).await;
-    let answer = with_code(&mut owner, node, (&page, VAULT), &next_code).await;
-    assert!(answer.ticket().is_some(), "{answer:?}");
+    let (mut owner, page) = pair.owner.log_in(node, VAULT_LOGIN).await;
+    let response = submit_code(&mut owner, node, (&page, VAULT_LOGIN), &next_code).await;
+    assert!(response.ticket().is_some(), "{response:?}");
 }
 
 #[tokio::test]
-async fn imported_factors_belong_to_the_rest_user_who_has_used_them() {
-    let [owner, other] = [(1, "ada"), (2, "Ada")].map(|(number, name)| User {
-        source: Source::Rest,
-        account: Account::new(number, name),
+async fn imported_factors_bind_to_first_rest_user() {
+    let [owner, other] = [(1, "ada"), (2, "Ada")].map(|(number, name)| SourcedAccount {
+        source: SourceKind::Rest,
+        account: TestAccount::new(number, name),
     });
     let (_, rest) = start_rest(&[owner.account.clone(), other.account.clone()]).await;
-    let options = Options {
-        set: vec![rest],
-        services: vec![define_vault()],
+    let options = ClusterOptions {
+        settings: vec![rest],
+        services: vec![vault_definition()],
         documents: true,
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    let stage = Stage::with(1, options).await;
-    let node = &stage.cluster.nodes[0];
+    let fixture = OidcFixture::start_with(1, options).await;
+    let node = &fixture.cluster.nodes[0];
     let (factors, name) = (
         node.sso.factors.as_ref().unwrap(),
         castor_user::UserName::from_stored("ada"),
@@ -208,73 +233,73 @@ async fn imported_factors_belong_to_the_rest_user_who_has_used_them() {
     let code = owner.enroll(node).await;
     assert!(
         factors
-            .change(&name, "import", |record| std::mem::take(
+            .update(&name, "import", |record| std::mem::take(
                 &mut record.is_self_enrolled
             ))
             .await
             .unwrap()
     );
 
-    let (mut browser, page) = owner.log_in(node, VAULT).await;
-    with_code(&mut browser, node, (&page, VAULT), &code).await;
+    let (mut browser, page) = owner.log_in(node, VAULT_LOGIN).await;
+    submit_code(&mut browser, node, (&page, VAULT_LOGIN), &code).await;
 
-    stage
+    fixture
         .cluster
-        .until("the name is confirmed", || {
-            factors.of(&name).unwrap().is_self_enrolled
+        .wait_until("the name is confirmed", || {
+            factors.load_record(&name).unwrap().is_self_enrolled
         })
         .await;
     assert!(
         other
-            .log_in(node, VAULT)
+            .log_in(node, VAULT_LOGIN)
             .await
             .1
             .body
-            .contains(OTHER_PERSON)
+            .contains(OTHER_OWNER_MESSAGE)
     );
 
     // An empty record has no owner to protect.
     other.start_session(node).await;
     assert!(
         factors
-            .change(&name, "test", |record| !std::mem::take(&mut record.apps)
+            .update(&name, "test", |record| !std::mem::take(&mut record.totp)
                 .is_empty())
             .await
             .unwrap()
     );
-    let reset = node.operators.ask_at(
-        Who::Socket,
+    let reset = node.operators.request(
+        AdminCaller::Socket,
         "POST",
         "/admin/v1/factors/reset",
         "user=Ada&force=true",
     );
     assert_eq!(reset.await.0, 200);
-    assert_eq!(factors.of(&name).unwrap().person.as_str(), "Ada");
+    assert_eq!(factors.load_record(&name).unwrap().user.as_str(), "Ada");
 }
 
-impl User {
-    async fn log_in(&self, node: &Node, path: &str) -> (Browser, Answer) {
+impl SourcedAccount {
+    async fn log_in(&self, node: &TestNode, path: &str) -> (Browser, TestResponse) {
         let (mut user, account) = (browser(), &self.account);
-        let typed = match self.source {
-            Source::File => account.name.as_str(),
-            Source::Rest => account.key.as_str(),
+        let username = match self.source {
+            SourceKind::File => account.name.as_str(),
+            SourceKind::Rest => account.key.as_str(),
         };
-        let (answer, _) = with_password(&mut user, node, path, (typed, &account.key)).await;
-        (user, answer)
+        let (response, _) = submit_password(&mut user, node, path, (username, &account.key)).await;
+        (user, response)
     }
 
-    async fn start_session(&self, node: &Node) -> Browser {
-        let (user, answer) = self.log_in(node, PORTAL).await;
-        assert!(answer.ticket().is_some(), "{self:?}: {answer:?}");
+    async fn start_session(&self, node: &TestNode) -> Browser {
+        let (user, response) = self.log_in(node, PORTAL).await;
+        assert!(response.ticket().is_some(), "{self:?}: {response:?}");
         user
     }
 
     /// Asserts that the user is asked for consent, gives it, and returns the client's tokens.
-    async fn consent(&self, stage: &Stage) -> (Browser, Value) {
-        let node = &stage.cluster.nodes[0];
+    async fn consent(&self, fixture: &OidcFixture) -> (Browser, Value) {
+        let node = &fixture.cluster.nodes[0];
         let mut user = self.start_session(node).await;
-        let path = request(NOTES, &[("scope", "openid email offline_access")]);
-        let page = visit(&mut user, node, &path).await;
+        let path = authorize_url(NOTES, &[("scope", "openid email offline_access")]);
+        let page = follow_redirects(&mut user, node, &path).await;
         let form = page
             .body
             .split("<form")
@@ -288,28 +313,29 @@ impl User {
         let fields: Vec<_> = inputs
             .filter_map(|input| Some((input.split('"').next()?, between(input, "value=\"", "\"")?)))
             .collect();
-        let answer = user.post(&node.router, &action, &fields).await;
-        let tokens = granted(
-            &stage
-                .redeem(0, NOTES, &carried(&answer, NOTES)["code"], &[])
+        let response = user.post(&node.router, &action, &fields).await;
+        let tokens = expect_success(
+            &fixture
+                .redeem(0, NOTES, &redirect_params(&response, NOTES)["code"], &[])
                 .await,
         );
-        let claims = stage.verified(0, &tokens).await;
+        let claims = fixture.verify_id_token(0, &tokens).await;
         assert_eq!(claims["sub"], self.account.name);
         assert_eq!(claims["email"], self.account.key);
         (user, tokens)
     }
 
     /// Enrolls a first authenticator app, and returns its next code.
-    async fn enroll(&self, node: &Node) -> String {
+    async fn enroll(&self, node: &TestNode) -> String {
         let mut user = self.start_session(node).await;
-        let page = visit(&mut user, node, ACCOUNT).await;
+        let page = follow_redirects(&mut user, node, ACCOUNT).await;
         let setup = submit(&mut user, node, &page, "app", &[]).await;
-        let secret = Secret::read(between(&setup.body, NEW_SECRET, "<").unwrap()).unwrap();
+        let secret =
+            TotpSecret::from_base32(between(&setup.body, NEW_SECRET, "<").unwrap()).unwrap();
         let step = Clock::system().wall_ms() / 1000 / STEP_SECONDS;
         let code = secret.code(step).to_string();
         let fields = [
-            ("sealed", hidden(&setup, "<form", "sealed")),
+            ("sealed", hidden_field(&setup, "<form", "sealed")),
             ("name", "Phone"),
             ("code", &*code),
         ];
@@ -319,11 +345,11 @@ impl User {
     }
 
     /// Posts this user's exact name to the admin socket, and returns the status.
-    async fn administer(&self, node: &Node, action: &str) -> u16 {
+    async fn admin_action(&self, node: &TestNode, action: &str) -> u16 {
         let path = format!("/admin/v1/{action}");
         let form = format!("user={}", encode(&self.account.name));
         node.operators
-            .ask_at(Who::Socket, "POST", &path, &form)
+            .request(AdminCaller::Socket, "POST", &path, &form)
             .await
             .0
     }
@@ -332,24 +358,24 @@ impl User {
 /// Submits a form of the account page.
 async fn submit(
     user: &mut Browser,
-    node: &Node,
-    page: &Answer,
+    node: &TestNode,
+    page: &TestResponse,
     action: &str,
     fields: &[(&str, &str)],
-) -> Answer {
+) -> TestResponse {
     let path = format!("{ACCOUNT}/{action}");
     let mut all = vec![(
         "token",
-        hidden(page, &format!("action=\"{path}\""), "token"),
+        hidden_field(page, &format!("action=\"{path}\""), "token"),
     )];
     all.extend_from_slice(fields);
-    let answer = user.post(&node.router, &path, &all).await;
-    follow(user, &[&node.router], answer).await
+    let response = user.post(&node.router, &path, &all).await;
+    follow(user, &[&node.router], response).await
 }
 
-fn generate_pairs(rng: &Rng) -> Vec<Pair> {
-    use Difference::{Case, Decomposed, Homoglyph, Invisible, Kelvin, Padding};
-    use Source::{File, Rest};
+fn generate_pairs(rng: &Rng) -> Vec<AccountPair> {
+    use NameDifference::{Case, Decomposed, Homoglyph, Invisible, Kelvin, Padding};
+    use SourceKind::{File, Rest};
     let mut pairs = Vec::new();
     for sources in [[File, File], [File, Rest], [Rest, File], [Rest, Rest]] {
         for difference in [Case, Invisible, Homoglyph, Decomposed, Kelvin, Padding] {
@@ -365,11 +391,11 @@ fn generate_pairs(rng: &Rng) -> Vec<Pair> {
             if !difference.is_normalized_away() && pick(rng, &[true, false]) {
                 names.reverse();
             }
-            let [owner, other] = [0_usize, 1].map(|index| User {
+            let [owner, other] = [0_usize, 1].map(|index| SourcedAccount {
                 source: sources[index],
-                account: Account::new(number + index, &names[index]),
+                account: TestAccount::new(number + index, &names[index]),
             });
-            pairs.push(Pair {
+            pairs.push(AccountPair {
                 difference,
                 owner,
                 other,
@@ -379,7 +405,7 @@ fn generate_pairs(rng: &Rng) -> Vec<Pair> {
     pairs
 }
 
-impl Difference {
+impl NameDifference {
     /// Whether trimming and NFC make the two names equal.
     fn is_normalized_away(self) -> bool {
         matches!(self, Self::Decomposed | Self::Kelvin | Self::Padding)
@@ -389,8 +415,8 @@ impl Difference {
     fn apply(self, name: &str, rng: &Rng) -> String {
         let insert = |characters: &[char]| {
             let mut name = name.to_owned();
-            let place = pick(rng, &[0, name.len()]);
-            name.insert(place, pick(rng, characters));
+            let offset = pick(rng, &[0, name.len()]);
+            name.insert(offset, pick(rng, characters));
             name
         };
         match self {

@@ -7,24 +7,24 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
-use super::application::{
-    AUTHORIZE, ISSUER, NOTES, PHONE, PKCE, Stage, TOKEN, USERINFO, VERIFIER, carried, granted,
-    refused, request, text,
+use super::fixture::{
+    AUTHORIZE, ISSUER, NOTES, OidcFixture, PHONE, PKCE, TOKEN_ENDPOINT, USERINFO, VERIFIER,
+    assert_oauth_error, authorize_url, expect_success, json_str, redirect_params,
 };
 use crate::util::Browser;
-use crate::util::sites::hidden;
+use crate::util::sites::hidden_field;
 
 #[tokio::test]
-async fn an_application_learns_who_signed_in() {
-    let stage = Stage::start(1).await;
-    let back = stage.sign_in(&mut Browser::new(), NOTES, &[]).await;
-    assert_eq!((&*back["state"], &*back["iss"]), ("a b&c", ISSUER));
-    let answer = stage.redeem(0, NOTES, &back["code"], &[]).await;
-    assert_eq!(answer.header("cache-control"), "no-store");
-    let tokens = granted(&answer);
+async fn code_flow_returns_id_token() {
+    let fixture = OidcFixture::start(1).await;
+    let params = fixture.log_in(&mut Browser::new(), NOTES, &[]).await;
+    assert_eq!((&*params["state"], &*params["iss"]), ("a b&c", ISSUER));
+    let response = fixture.redeem(0, NOTES, &params["code"], &[]).await;
+    assert_eq!(response.header("cache-control"), "no-store");
+    let tokens = expect_success(&response);
     assert_eq!(tokens["token_type"], "Bearer");
     assert!(tokens["expires_in"].as_u64().unwrap() > 0);
-    let claims = stage.verified(0, &tokens).await;
+    let claims = fixture.verify_id_token(0, &tokens).await;
     for (name, value) in [
         ("iss", json!(ISSUER)),
         ("sub", json!("casuser")),
@@ -35,7 +35,7 @@ async fn an_application_learns_who_signed_in() {
     ] {
         assert_eq!(claims[name], value, "{name}");
     }
-    let hash = digest(&SHA256, text(&tokens, "access_token").as_bytes());
+    let hash = digest(&SHA256, json_str(&tokens, "access_token").as_bytes());
     let half = URL_SAFE_NO_PAD.encode(&hash.as_ref()[..16]);
     assert_eq!(claims["at_hash"], json!(half));
     assert!(
@@ -51,55 +51,57 @@ async fn an_application_learns_who_signed_in() {
 }
 
 #[tokio::test]
-async fn userinfo_has_the_shape_that_the_definition_says() {
-    let stage = Stage::start(1).await;
-    for (app, more, shown) in [
+async fn userinfo_format_follows_definition() {
+    let fixture = OidcFixture::start(1).await;
+    for (client, extra, token_params) in [
         (NOTES, &[][..], &[][..]),
         (PHONE, &PKCE[..], &[("code_verifier", VERIFIER)][..]),
     ] {
-        let code = stage.code(app, more).await;
-        let tokens = granted(&stage.redeem(0, app, &code, shown).await);
-        let token = text(&tokens, "access_token");
+        let code = fixture.obtain_code(client, extra).await;
+        let tokens = expect_success(&fixture.redeem(0, client, &code, token_params).await);
+        let token = json_str(&tokens, "access_token");
         let bearer = format!("Bearer {token}");
-        let mut program = Browser::new().with("authorization", &bearer);
-        let by_get = program.get(stage.router(0), USERINFO).await;
-        let by_post = program.post(stage.router(0), USERINFO, &[]).await;
+        let mut user_agent = Browser::new().with_header("authorization", &bearer);
+        let by_get = user_agent.get(fixture.router(0), USERINFO).await;
+        let by_post = user_agent.post(fixture.router(0), USERINFO, &[]).await;
         let fields = [("access_token", token)];
-        let by_form = stage.post(0, &mut Browser::new(), USERINFO, &fields).await;
-        let told = granted(&by_get);
-        assert_eq!(told, granted(&by_post));
-        assert_eq!(told, granted(&by_form));
-        assert_eq!(told["sub"], "casuser");
-        assert_eq!(told["email"], "casuser@example.edu");
-        let nested = match app.client_id {
+        let by_form = fixture
+            .post(0, &mut Browser::new(), USERINFO, &fields)
+            .await;
+        let claims = expect_success(&by_get);
+        assert_eq!(claims, expect_success(&by_post));
+        assert_eq!(claims, expect_success(&by_form));
+        assert_eq!(claims["sub"], "casuser");
+        assert_eq!(claims["email"], "casuser@example.edu");
+        let nested = match client.client_id {
             "notes" => json!({ "email": "casuser@example.edu", "email_verified": true }),
             _ => Value::Null,
         };
-        assert_eq!(told["attributes"], nested);
+        assert_eq!(claims["attributes"], nested);
         // The query of an address ends up in logs.
         let path = format!("{USERINFO}?access_token={token}");
-        let by_query = Browser::new().get(stage.router(0), &path).await;
-        refused(&by_query, 401, "invalid_token");
+        let by_query = Browser::new().get(fixture.router(0), &path).await;
+        assert_oauth_error(&by_query, 401, "invalid_token");
     }
 }
 
 #[tokio::test]
-async fn discovery_names_the_issuer_of_the_tokens() {
-    let stage = Stage::start(2).await;
+async fn discovery_document_uses_configured_issuer() {
+    let fixture = OidcFixture::start(2).await;
     let mut documents = Vec::new();
     for node in 0..2 {
         let path = "/cas/oidc/.well-known/openid-configuration";
         // Whatever the request calls this server.
-        let mut program = Browser::new().with("x-forwarded-host", "evil.example");
-        let answer = program.get(stage.router(node), path).await;
-        documents.push(granted(&answer));
+        let mut user_agent = Browser::new().with_header("x-forwarded-host", "evil.example");
+        let response = user_agent.get(fixture.router(node), path).await;
+        documents.push(expect_success(&response));
     }
     assert_eq!(documents[0], documents[1]);
     let document = &documents[0];
     assert_eq!(document["issuer"], ISSUER);
     let endpoint = |path: &str| json!(format!("https://sso.example.edu{path}"));
     assert_eq!(document["authorization_endpoint"], endpoint(AUTHORIZE));
-    assert_eq!(document["token_endpoint"], endpoint(TOKEN));
+    assert_eq!(document["token_endpoint"], endpoint(TOKEN_ENDPOINT));
     assert_eq!(document["userinfo_endpoint"], endpoint(USERINFO));
     assert_eq!(document["jwks_uri"], endpoint("/cas/oidc/jwks"));
     assert_eq!(
@@ -107,9 +109,9 @@ async fn discovery_names_the_issuer_of_the_tokens() {
         json!(["RS256"])
     );
     for (name, value) in document.as_object().unwrap() {
-        let is_address = name.ends_with("_endpoint") || name.ends_with("_uri");
+        let is_url = name.ends_with("_endpoint") || name.ends_with("_uri");
         let is_secure = value.as_str().is_some_and(|url| url.starts_with(ISSUER));
-        assert!(!is_address || is_secure, "{name}: {value}");
+        assert!(!is_url || is_secure, "{name}: {value}");
     }
     for (name, value) in [
         ("response_types_supported", "code"),
@@ -122,87 +124,93 @@ async fn discovery_names_the_issuer_of_the_tokens() {
     }
     let logout = endpoint("/cas/oidc/oidcLogout");
     assert_eq!(document["end_session_endpoint"], logout);
-    for way in ["back", "front"] {
-        for what in ["supported", "session_supported"] {
-            assert_eq!(document[format!("{way}channel_logout_{what}")], true);
+    for channel in ["back", "front"] {
+        for suffix in ["supported", "session_supported"] {
+            assert_eq!(document[format!("{channel}channel_logout_{suffix}")], true);
         }
     }
-    let keys = Browser::new().get(stage.router(0), "/cas/oidc/jwks").await;
-    let key = granted(&keys)["keys"][0].take();
+    let keys = Browser::new()
+        .get(fixture.router(0), "/cas/oidc/jwks")
+        .await;
+    let key = expect_success(&keys)["keys"][0].take();
     let mut members: Vec<_> = key.as_object().unwrap().keys().collect();
     members.sort();
     assert_eq!(members, ["alg", "e", "kid", "kty", "n", "use"]);
 }
 
 #[tokio::test]
-async fn a_session_answers_at_once() {
-    let stage = Stage::start(1).await;
+async fn existing_session_needs_no_prompt() {
+    let fixture = OidcFixture::start(1).await;
     let mut browser = Browser::new();
     // It began at an application that speaks CAS.
     let login = "/cas/login?service=https://portal.example.edu/";
     assert!(
         browser
-            .sign_in(stage.router(0), login)
+            .log_in(fixture.router(0), login)
             .await
             .ticket()
             .is_some()
     );
-    for more in [&[][..], &[("prompt", "none")], &[("max_age", "10000")]] {
-        let answer = browser.get(stage.router(0), &request(NOTES, more)).await;
-        let back = carried(&answer, NOTES);
-        let tokens = granted(&stage.redeem(0, NOTES, &back["code"], &[]).await);
-        assert_eq!(stage.verified(0, &tokens).await["sub"], "casuser");
+    for extra in [&[][..], &[("prompt", "none")], &[("max_age", "10000")]] {
+        let response = browser
+            .get(fixture.router(0), &authorize_url(NOTES, extra))
+            .await;
+        let params = redirect_params(&response, NOTES);
+        let tokens = expect_success(&fixture.redeem(0, NOTES, &params["code"], &[]).await);
+        assert_eq!(fixture.verify_id_token(0, &tokens).await["sub"], "casuser");
     }
 }
 
 #[tokio::test]
-async fn without_a_session_a_passive_request_brings_an_error() {
-    let stage = Stage::start(1).await;
-    let path = request(NOTES, &[("prompt", "none")]);
-    let answer = stage.ask(&mut Browser::new(), &path).await;
-    let back = carried(&answer, NOTES);
-    assert_eq!(back["error"], "login_required");
-    assert_eq!((&*back["state"], &*back["iss"]), ("a b&c", ISSUER));
-    assert!(!back.contains_key("code"));
+async fn prompt_none_without_session_returns_login_required() {
+    let fixture = OidcFixture::start(1).await;
+    let path = authorize_url(NOTES, &[("prompt", "none")]);
+    let response = fixture.authorize(&mut Browser::new(), &path).await;
+    let params = redirect_params(&response, NOTES);
+    assert_eq!(params["error"], "login_required");
+    assert_eq!((&*params["state"], &*params["iss"]), ("a b&c", ISSUER));
+    assert!(!params.contains_key("code"));
 }
 
 #[tokio::test]
-async fn an_application_can_ask_for_the_password_again() {
-    let stage = Stage::start(1).await;
+async fn client_can_force_reauthentication() {
+    let fixture = OidcFixture::start(1).await;
     let mut browser = Browser::new();
     let mut last = 0;
-    for more in [&[][..], &[("prompt", "login")], &[("max_age", "0")]] {
-        let back = stage.sign_in(&mut browser, NOTES, more).await;
-        let tokens = granted(&stage.redeem(0, NOTES, &back["code"], &[]).await);
-        let auth_time = &stage.verified(0, &tokens).await["auth_time"];
+    for extra in [&[][..], &[("prompt", "login")], &[("max_age", "0")]] {
+        let params = fixture.log_in(&mut browser, NOTES, extra).await;
+        let tokens = expect_success(&fixture.redeem(0, NOTES, &params["code"], &[]).await);
+        let auth_time = &fixture.verify_id_token(0, &tokens).await["auth_time"];
         let auth_time = auth_time.as_u64().unwrap();
-        assert!(auth_time > last, "{more:?}");
+        assert!(auth_time > last, "{extra:?}");
         last = auth_time;
-        stage.next_second().await;
+        fixture.wait_for_next_second().await;
     }
     let too_old = [("prompt", "none"), ("max_age", "0")];
-    let answer = stage.ask(&mut browser, &request(NOTES, &too_old)).await;
-    assert_eq!(carried(&answer, NOTES)["error"], "login_required");
+    let response = fixture
+        .authorize(&mut browser, &authorize_url(NOTES, &too_old))
+        .await;
+    assert_eq!(redirect_params(&response, NOTES)["error"], "login_required");
 }
 
 #[tokio::test]
-async fn nobody_can_take_the_question_for_the_password_out_of_the_address() {
-    let stage = Stage::start(1).await;
+async fn removing_renew_from_url_does_not_skip_reauthentication() {
+    let fixture = OidcFixture::start(1).await;
     let mut browser = Browser::new();
-    browser.sign_in(stage.router(0), "/cas/login").await;
-    let path = request(NOTES, &[("prompt", "login")]);
-    let answer = browser.get(stage.router(0), &path).await;
-    let login = answer.header("location").replace("&renew=true", "");
-    assert_ne!(login, answer.header("location"));
-    let page = browser.get(stage.router(0), &login).await;
+    browser.log_in(fixture.router(0), "/cas/login").await;
+    let path = authorize_url(NOTES, &[("prompt", "login")]);
+    let response = browser.get(fixture.router(0), &path).await;
+    let login = response.header("location").replace("&renew=true", "");
+    assert_ne!(login, response.header("location"));
+    let page = browser.get(fixture.router(0), &login).await;
     assert!(page.body.contains("name=\"password\""), "{page:?}");
 }
 
 #[tokio::test]
-async fn a_request_and_its_answer_may_be_forms() {
-    let stage = Stage::start(1).await;
+async fn post_request_and_form_post_response_are_supported() {
+    let fixture = OidcFixture::start(1).await;
     let mut browser = Browser::new();
-    browser.sign_in(stage.router(0), "/cas/login").await;
+    browser.log_in(fixture.router(0), "/cas/login").await;
     let fields = [
         ("client_id", NOTES.client_id),
         ("redirect_uri", NOTES.redirect_uri),
@@ -212,9 +220,11 @@ async fn a_request_and_its_answer_may_be_forms() {
         ("state", "back"),
     ];
     // The form comes from another site, so the browser keeps the cookie back.
-    let answer = stage.post(0, &mut Browser::new(), AUTHORIZE, &fields).await;
+    let response = fixture
+        .post(0, &mut Browser::new(), AUTHORIZE, &fields)
+        .await;
     let page = browser
-        .get(stage.router(0), answer.header("location"))
+        .get(fixture.router(0), response.header("location"))
         .await;
     assert_eq!(page.status, 200, "{page:?}");
     let plain = page.body.replace("&#x2f;", "/").replace("&#x3d;", "=");
@@ -222,40 +232,44 @@ async fn a_request_and_its_answer_may_be_forms() {
         plain.contains(&format!("action=\"{}\"", NOTES.redirect_uri)),
         "{plain}"
     );
-    assert_eq!(hidden(&page, "<form", "state"), "back");
-    let code = hidden(&page, "<form", "code");
-    granted(&stage.redeem(0, NOTES, code, &[]).await);
+    assert_eq!(hidden_field(&page, "<form", "state"), "back");
+    let code = hidden_field(&page, "<form", "code");
+    expect_success(&fixture.redeem(0, NOTES, code, &[]).await);
 }
 
 #[tokio::test]
-async fn programs_in_a_browser_may_ask_for_tokens_but_not_for_codes() {
-    let stage = Stage::start(1).await;
-    let mut program = Browser::new()
-        .with("origin", "https://app.example.org")
-        .with("access-control-request-method", "POST")
-        .with("access-control-request-headers", "authorization");
-    for path in [TOKEN, USERINFO] {
-        let answer = program.send(stage.router(0), Method::OPTIONS, path, Body::empty());
-        let answer = answer.await;
-        assert!(answer.status.is_success(), "{answer:?}");
-        assert_eq!(answer.header("access-control-allow-origin"), "*");
-        assert_eq!(answer.header("access-control-allow-credentials"), "");
-        let allowed = answer.header("access-control-allow-headers");
+async fn cors_is_allowed_except_at_authorization_endpoint() {
+    let fixture = OidcFixture::start(1).await;
+    let mut user_agent = Browser::new()
+        .with_header("origin", "https://app.example.org")
+        .with_header("access-control-request-method", "POST")
+        .with_header("access-control-request-headers", "authorization");
+    for path in [TOKEN_ENDPOINT, USERINFO] {
+        let response = user_agent.send(fixture.router(0), Method::OPTIONS, path, Body::empty());
+        let response = response.await;
+        assert!(response.status.is_success(), "{response:?}");
+        assert_eq!(response.header("access-control-allow-origin"), "*");
+        assert_eq!(response.header("access-control-allow-credentials"), "");
+        let allowed = response.header("access-control-allow-headers");
         assert!(allowed.contains("authorization"), "{allowed}");
     }
     // Errors can be read, too.
-    let answer = program.post(stage.router(0), TOKEN, &[]).await;
-    assert!(answer.status.is_client_error());
-    assert_eq!(answer.header("access-control-allow-origin"), "*");
-    let answer = program.send(stage.router(0), Method::OPTIONS, AUTHORIZE, Body::empty());
-    let preflight = answer.await;
+    let response = user_agent
+        .post(fixture.router(0), TOKEN_ENDPOINT, &[])
+        .await;
+    assert!(response.status.is_client_error());
+    assert_eq!(response.header("access-control-allow-origin"), "*");
+    let response = user_agent.send(fixture.router(0), Method::OPTIONS, AUTHORIZE, Body::empty());
+    let preflight = response.await;
     assert!(!preflight.status.is_success(), "{preflight:?}");
-    let answer = program.get(stage.router(0), &request(NOTES, &[])).await;
-    for answer in [preflight, answer] {
+    let response = user_agent
+        .get(fixture.router(0), &authorize_url(NOTES, &[]))
+        .await;
+    for response in [preflight, response] {
         assert_eq!(
-            answer.header("access-control-allow-origin"),
+            response.header("access-control-allow-origin"),
             "",
-            "{answer:?}"
+            "{response:?}"
         );
     }
 }

@@ -1,12 +1,12 @@
 //! 2.1 `/login` as credential requestor, 2.2 `/login` as credential acceptor.
 
-use super::{SERVICE, check, says};
-use crate::util::{Browser, Cluster};
+use super::{SERVICE, assert_summary, summarize};
+use crate::util::{Browser, TestCluster};
 
 #[tokio::test]
 async fn section_2_1_1_parameters_without_a_session() {
-    let cluster = Cluster::one().await;
-    let gone_on = format!("302 to {SERVICE}");
+    let cluster = TestCluster::single_node().await;
+    let redirect = format!("302 to {SERVICE}");
     let service = format!("/login?service={SERVICE}");
     for (row, path, expected) in [
         ("no parameter", "/login".to_owned(), "200 form"),
@@ -26,12 +26,12 @@ async fn section_2_1_1_parameters_without_a_session() {
         (
             "gateway",
             format!("{service}&gateway=true"),
-            gone_on.as_str(),
+            redirect.as_str(),
         ),
         (
             "gateway, any value",
             format!("{service}&gateway=x"),
-            gone_on.as_str(),
+            redirect.as_str(),
         ),
         (
             "gateway and renew",
@@ -55,21 +55,21 @@ async fn section_2_1_1_parameters_without_a_session() {
             "200 form",
         ),
     ] {
-        check(&cluster, &mut Browser::new(), row, &path, expected).await;
+        assert_summary(&cluster, &mut Browser::new(), row, &path, expected).await;
     }
 }
 
 #[tokio::test]
 async fn section_2_1_5_single_sign_on() {
-    let cluster = Cluster::one().await;
+    let cluster = TestCluster::single_node().await;
     let mut browser = Browser::new();
     let router = &cluster.nodes[0].router;
-    browser.sign_in(router, "/cas/login").await;
+    browser.log_in(router, "/cas/login").await;
     let service = format!("/login?service={SERVICE}");
-    let gone_on = format!("302 to {SERVICE}?ticket=ST");
+    let redirect = format!("302 to {SERVICE}?ticket=ST");
     for (row, path, expected) in [
         ("no service", "/login".to_owned(), "200 page"),
-        ("service", service.clone(), gone_on.as_str()),
+        ("service", service.clone(), redirect.as_str()),
         (
             "a query and a fragment of its own",
             "/login?service=https%3A%2F%2Fportal.example.edu%2Fhome%3Fa%3D1%26b%23top".to_owned(),
@@ -84,7 +84,7 @@ async fn section_2_1_5_single_sign_on() {
         (
             "gateway",
             format!("{service}&gateway=true"),
-            gone_on.as_str(),
+            redirect.as_str(),
         ),
         ("renew", format!("{service}&renew=true"), "200 form"),
         (
@@ -100,7 +100,7 @@ async fn section_2_1_5_single_sign_on() {
         (
             "method=GET",
             format!("{service}&method=GET"),
-            gone_on.as_str(),
+            redirect.as_str(),
         ),
         (
             "method=POST",
@@ -115,7 +115,7 @@ async fn section_2_1_5_single_sign_on() {
         (
             "method that nobody knows",
             format!("{service}&method=PIGEON"),
-            gone_on.as_str(),
+            redirect.as_str(),
         ),
         (
             "a service that is not registered",
@@ -123,60 +123,66 @@ async fn section_2_1_5_single_sign_on() {
             "403 page",
         ),
     ] {
-        check(&cluster, &mut browser, row, &path, expected).await;
+        assert_summary(&cluster, &mut browser, row, &path, expected).await;
     }
 }
 
 /// Sends the form with these additional fields, and returns a summary of the answer.
-async fn post(cluster: &Cluster, path: &str, fields: &[(&str, &str)]) -> String {
+async fn submit_login(cluster: &TestCluster, path: &str, fields: &[(&str, &str)]) -> String {
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     let form = browser.get(router, path).await;
     let execution = form.execution();
-    let own = [("execution", execution.as_str()), ("_eventId", "submit")];
-    let fields = [&own[..], fields].concat();
-    says(&browser.post(router, path, &fields).await)
+    let hidden_fields = [("execution", execution.as_str()), ("_eventId", "submit")];
+    let fields = [&hidden_fields[..], fields].concat();
+    summarize(&browser.post(router, path, &fields).await)
 }
 
 #[tokio::test]
 async fn section_2_2_2_parameters_for_username_and_password() {
-    let cluster = Cluster::one().await;
-    let good = [("username", "casuser"), ("password", "Mellon")];
-    let with = |more: &[(&'static str, &'static str)]| [&good[..], more].concat();
+    let cluster = TestCluster::single_node().await;
+    let credentials = [("username", "casuser"), ("password", "Mellon")];
+    let credentials_with =
+        |extra: &[(&'static str, &'static str)]| [&credentials[..], extra].concat();
     let service = format!("/cas/login?service={SERVICE}");
-    let gone_on = format!("302 to {SERVICE}?ticket=ST");
+    let redirect = format!("302 to {SERVICE}?ticket=ST");
     for (row, path, fields, expected) in [
-        ("without a service", "/cas/login", with(&[]), "200 page"),
-        ("with a service", &service, with(&[]), &gone_on),
+        (
+            "without a service",
+            "/cas/login",
+            credentials_with(&[]),
+            "200 page",
+        ),
+        ("with a service", &service, credentials_with(&[]), &redirect),
         (
             "a login ticket of older clients",
             &service,
-            with(&[("lt", "LT-1-x")]),
-            &gone_on,
+            credentials_with(&[("lt", "LT-1-x")]),
+            &redirect,
         ),
         (
             "fields that browsers add",
             &service,
-            with(&[("submit", "LOGIN"), ("x", "")]),
-            &gone_on,
+            credentials_with(&[("submit", "LOGIN"), ("x", "")]),
+            &redirect,
         ),
         (
             "warn, right after the password",
             &service,
-            with(&[("warn", "true")]),
-            &gone_on,
+            credentials_with(&[("warn", "true")]),
+            &redirect,
         ),
         (
             "rememberMe, which is not offered",
             &service,
-            with(&[("rememberMe", "true")]),
-            &gone_on,
+            credentials_with(&[("rememberMe", "true")]),
+            &redirect,
         ),
         (
             "the service in the body",
             "/cas/login",
-            with(&[("service", SERVICE)]),
-            &gone_on,
+            credentials_with(&[("service", SERVICE)]),
+            &redirect,
         ),
         (
             "a wrong password",
@@ -211,17 +217,21 @@ async fn section_2_2_2_parameters_for_username_and_password() {
         (
             "two users",
             &service,
-            with(&[("username", "professor")]),
+            credentials_with(&[("username", "professor")]),
             "400 form",
         ),
     ] {
-        assert_eq!(post(&cluster, path, &fields).await, expected, "{row}");
+        assert_eq!(
+            submit_login(&cluster, path, &fields).await,
+            expected,
+            "{row}"
+        );
     }
 }
 
 #[tokio::test]
-async fn section_2_2_4_the_form_is_what_scripts_look_for() {
-    let cluster = Cluster::one().await;
+async fn section_2_2_4_form_has_the_markup_that_scripts_expect() {
+    let cluster = TestCluster::single_node().await;
     let form = Browser::new()
         .get(&cluster.nodes[0].router, "/cas/login")
         .await;

@@ -1,20 +1,23 @@
 //! 2.3 `/logout`.
 
-use super::{SERVICE, check};
-use crate::util::{Browser, Cluster, Options};
+use super::{SERVICE, assert_summary};
+use crate::util::{Browser, ClusterOptions, TestCluster};
 
 #[tokio::test]
 async fn section_2_3_1_parameters() {
-    let followed = Options {
-        set: vec![("logout.follow_service_redirects", "true")],
-        ..Options::default()
+    let options = ClusterOptions {
+        settings: vec![("logout.follow_service_redirects", "true")],
+        ..ClusterOptions::default()
     };
-    let (default, following) = (Cluster::one().await, Cluster::start(1, followed).await);
+    let (default, following) = (
+        TestCluster::single_node().await,
+        TestCluster::start(1, options).await,
+    );
     let service = format!("/logout?service={SERVICE}");
     let url = format!("/logout?url={SERVICE}");
-    let there = format!("302 to {SERVICE}");
-    let strange = "/logout?service=https://nowhere.example/";
-    let closed = "/logout?service=https://closed.example.edu/";
+    let redirect = format!("302 to {SERVICE}");
+    let unregistered = "/logout?service=https://nowhere.example/";
+    let disabled = "/logout?service=https://closed.example.edu/";
     for (row, cluster, path, expected) in [
         ("nothing", &default, "/logout", "200 page"),
         (
@@ -29,9 +32,19 @@ async fn section_2_3_1_parameters() {
             &url,
             "200 page",
         ),
-        ("service, registered", &following, &service, there.as_str()),
-        ("service, not registered", &following, strange, "200 page"),
-        ("service, disabled", &following, closed, "200 page"),
+        (
+            "service, registered",
+            &following,
+            &service,
+            redirect.as_str(),
+        ),
+        (
+            "service, not registered",
+            &following,
+            unregistered,
+            "200 page",
+        ),
+        ("service, disabled", &following, disabled, "200 page"),
         (
             "service, no URL",
             &following,
@@ -39,13 +52,13 @@ async fn section_2_3_1_parameters() {
             "200 page",
         ),
     ] {
-        for signed_in in [false, true] {
+        for logged_in in [false, true] {
             let mut browser = Browser::new();
             let router = &cluster.nodes[0].router;
-            if signed_in {
-                browser.sign_in(router, "/cas/login").await;
+            if logged_in {
+                browser.log_in(router, "/cas/login").await;
             }
-            check(cluster, &mut browser, row, path, expected).await;
+            assert_summary(cluster, &mut browser, row, path, expected).await;
             assert!(
                 browser.cookies.is_empty(),
                 "2.3.2: the session is gone: {row}"

@@ -1,33 +1,33 @@
 //! 2.5.4 the proxy callback, 2.7 `/proxy`.
 
-use super::{BACK_END, SERVICE, between, encode, open, says};
-use crate::util::Callback;
+use super::{BACK_END, SERVICE, between, encode, start_fixture, summarize};
+use crate::util::PgtCallback;
 
 #[tokio::test]
 async fn section_2_5_4_proxy_callback() {
-    let mut scene = open().await;
-    let refusing = [
+    let mut fixture = start_fixture().await;
+    let failures = [
         "301 Moved Permanently",
         "302 Found",
         "401 Unauthorized",
         "404 Not Found",
         "500 Internal Server Error",
     ];
-    let taking = ["200 OK", "202 Accepted", "204 No Content"];
-    let taking = taking.map(|status| (status, "200 user casuser"));
-    let refusing = refusing.map(|status| (status, "200 INVALID_PROXY_CALLBACK"));
-    for (status, expected) in taking.into_iter().chain(refusing) {
-        let callback = Callback::start(status).await;
-        callback.is_trusted_by(&scene.cluster);
+    let successes = ["200 OK", "202 Accepted", "204 No Content"];
+    let successes = successes.map(|status| (status, "200 user casuser"));
+    let failures = failures.map(|status| (status, "200 INVALID_PROXY_CALLBACK"));
+    for (status, expected) in successes.into_iter().chain(failures) {
+        let callback = PgtCallback::start(status).await;
+        callback.install_ca(&fixture.cluster);
         // The query of the callback URL is kept.
         let url = encode(&format!("https://localhost:{}/pgt?app=1", callback.port));
-        let ticket = scene.ticket(SERVICE).await;
+        let ticket = fixture.ticket(SERVICE).await;
         let path = format!("/serviceValidate?service={SERVICE}&ticket={ticket}&pgtUrl={url}");
-        assert_eq!(says(&scene.ask(&path).await), expected, "{status}");
+        assert_eq!(summarize(&fixture.get(&path).await), expected, "{status}");
         let line = callback.requests().pop().unwrap();
-        let exact =
+        let is_expected =
             line.starts_with("GET /pgt?app=1&pgtIou=PGTIOU-") && line.contains("&pgtId=PGT-");
-        assert!(exact, "{line}");
+        assert!(is_expected, "{line}");
         assert_eq!(
             callback.requests().len(),
             1,
@@ -38,9 +38,9 @@ async fn section_2_5_4_proxy_callback() {
 
 #[tokio::test]
 async fn section_2_7_proxy() {
-    let mut scene = open().await;
-    let (pgt, iou) = scene.pgt(SERVICE).await;
-    let st = scene.ticket(SERVICE).await;
+    let mut fixture = start_fixture().await;
+    let (pgt, iou) = fixture.pgt(SERVICE).await;
+    let st = fixture.ticket(SERVICE).await;
     let target = format!("targetService={BACK_END}");
     for (row, query, expected) in [
         (
@@ -77,31 +77,31 @@ async fn section_2_7_proxy() {
             "200 UNAUTHORIZED_SERVICE",
         ),
     ] {
-        let answer = scene.ask(&format!("/proxy?{query}")).await;
-        assert_eq!(says(&answer), expected, "{row}: {}", answer.body);
+        let response = fixture.get(&format!("/proxy?{query}")).await;
+        assert_eq!(summarize(&response), expected, "{row}: {}", response.body);
     }
 }
 
 #[tokio::test]
-async fn section_2_6_2_proxies_are_named_newest_first() {
-    let mut scene = open().await;
-    let pt = scene.proxy_ticket(SERVICE, BACK_END).await;
-    let second = format!("https://localhost:{}/pgt/second", scene.callback.port);
+async fn section_2_6_2_proxies_are_listed_newest_first() {
+    let mut fixture = start_fixture().await;
+    let pt = fixture.proxy_ticket(SERVICE, BACK_END).await;
+    let second = format!("https://localhost:{}/pgt/second", fixture.callback.port);
     let path = format!(
         "/proxyValidate?service={BACK_END}&ticket={pt}&pgtUrl={}",
         encode(&second)
     );
-    assert_eq!(says(&scene.ask(&path).await), "200 user casuser");
-    let pgt = scene.callback.parameter("pgtId");
-    let answer = scene
-        .ask(&format!("/proxy?pgt={pgt}&targetService={BACK_END}"))
+    assert_eq!(summarize(&fixture.get(&path).await), "200 user casuser");
+    let pgt = fixture.callback.parameter("pgtId");
+    let response = fixture
+        .get(&format!("/proxy?pgt={pgt}&targetService={BACK_END}"))
         .await;
-    let pt = between(&answer.body, "<cas:proxyTicket>", "<").unwrap();
-    let answer = scene
-        .ask(&format!("/proxyValidate?service={BACK_END}&ticket={pt}"))
+    let pt = between(&response.body, "<cas:proxyTicket>", "<").unwrap();
+    let response = fixture
+        .get(&format!("/proxyValidate?service={BACK_END}&ticket={pt}"))
         .await;
-    let proxies: Vec<&str> = answer.body.split("<cas:proxy>").skip(1).collect();
+    let proxies: Vec<&str> = response.body.split("<cas:proxy>").skip(1).collect();
     let proxies: Vec<&str> = proxies.iter().filter_map(|p| p.split('<').next()).collect();
-    let first = format!("https://localhost:{}/pgt", scene.callback.port);
+    let first = format!("https://localhost:{}/pgt", fixture.callback.port);
     assert_eq!(proxies, [second, first]);
 }

@@ -3,22 +3,22 @@
 use axum::body::Body;
 use axum::http::Method;
 
-use super::{BACK_END, SERVICE, Scene, open};
-use crate::util::{Answer, Browser};
+use super::{BACK_END, CasFixture, SERVICE, start_fixture};
+use crate::util::{Browser, TestResponse};
 
 const SOAP: &str = "http://schemas.xmlsoap.org/soap/envelope/";
 const SAMLP: &str = "urn:oasis:names:tc:SAML:1.0:protocol";
 
-async fn post(scene: &Scene, body: String) -> Answer {
+async fn post(fixture: &CasFixture, body: String) -> TestResponse {
     let path = format!("/cas/samlValidate?TARGET={SERVICE}");
-    let router = &scene.cluster.nodes[0].router;
+    let router = &fixture.cluster.nodes[0].router;
     let body = Body::from(body);
     Browser::new().send(router, Method::POST, &path, body).await
 }
 
 #[tokio::test]
-async fn section_4_2_writings_of_the_same_request() {
-    let mut scene = open().await;
+async fn section_4_2_equivalent_request_serializations() {
+    let mut fixture = start_fixture().await;
     let head = "MajorVersion=\"1\" MinorVersion=\"1\" RequestID=\"r1\"";
     let time = "IssueInstant=\"2026-11-20T17:30:00.123Z\"";
     for (row, request) in [
@@ -41,28 +41,28 @@ async fn section_4_2_writings_of_the_same_request() {
             ),
         ),
     ] {
-        let ticket = scene.ticket(SERVICE).await;
-        let answer = post(&scene, request.replace("TICKET", &ticket)).await;
+        let ticket = fixture.ticket(SERVICE).await;
+        let response = post(&fixture, request.replace("TICKET", &ticket)).await;
         assert!(
-            answer.body.contains("saml1p:Success"),
+            response.body.contains("saml1p:Success"),
             "{row}: {}",
-            answer.body
+            response.body
         );
-        assert!(answer.body.contains(" InResponseTo=\"r1\""), "{row}");
+        assert!(response.body.contains(" InResponseTo=\"r1\""), "{row}");
     }
 }
 
 #[tokio::test]
 async fn section_4_2_no_proxying() {
-    let mut scene = open().await;
-    let pt = scene.proxy_ticket(SERVICE, BACK_END).await;
+    let mut fixture = start_fixture().await;
+    let pt = fixture.proxy_ticket(SERVICE, BACK_END).await;
     let body = format!(
         "<e:Envelope xmlns:e=\"{SOAP}\"><e:Body><Request xmlns=\"{SAMLP}\" RequestID=\"r\"><AssertionArtifact>{pt}</AssertionArtifact></Request></e:Body></e:Envelope>"
     );
-    let answer = post(&scene, body).await;
+    let response = post(&fixture, body).await;
     assert!(
-        answer.body.contains("saml1p:RequestDenied"),
+        response.body.contains("saml1p:RequestDenied"),
         "{}",
-        answer.body
+        response.body
     );
 }

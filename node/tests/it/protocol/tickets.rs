@@ -1,25 +1,25 @@
 //! 3 the form of the tickets, and where they are accepted.
 
-use super::{BACK_END, SERVICE, open, says};
-use crate::util::{Browser, Cluster};
+use super::{BACK_END, SERVICE, start_fixture, summarize};
+use crate::util::{Browser, TestCluster};
 
 #[tokio::test]
 async fn section_3_7_characters_and_lengths() {
-    let mut scene = open().await;
-    let (pgt, iou) = scene.pgt(SERVICE).await;
+    let mut fixture = start_fixture().await;
+    let (pgt, iou) = fixture.pgt(SERVICE).await;
     let tickets = [
-        ("ST-", scene.ticket(SERVICE).await),
-        ("PT-", scene.proxy_ticket(SERVICE, BACK_END).await),
+        ("ST-", fixture.ticket(SERVICE).await),
+        ("PT-", fixture.proxy_ticket(SERVICE, BACK_END).await),
         ("PGT-", pgt.clone()),
         ("PGTIOU-", iou.clone()),
     ];
     for (prefix, ticket) in &tickets {
         assert!(ticket.starts_with(prefix), "{ticket}");
-        let plain = ticket
+        let is_url_safe = ticket
             .bytes()
             .all(|b| b.is_ascii_alphanumeric() || b == b'-');
         assert!(
-            plain,
+            is_url_safe,
             "no escape is needed, nor an underscore known: {ticket}"
         );
         assert!((40..=64).contains(&ticket.len()), "{ticket}");
@@ -34,9 +34,9 @@ async fn section_3_7_characters_and_lengths() {
 }
 
 #[tokio::test]
-async fn section_3_1_1_and_3_2_1_one_attempt_whatever_comes_of_it() {
-    let mut scene = open().await;
-    for (row, spoiling) in [
+async fn section_3_1_1_and_3_2_1_only_one_validation_attempt() {
+    let mut fixture = start_fixture().await;
+    for (row, first_attempt) in [
         ("a good validation", "service=S"),
         ("another service", "service=https://nowhere.example/"),
         ("renew, not met", "service=S&renew=true"),
@@ -46,27 +46,27 @@ async fn section_3_1_1_and_3_2_1_one_attempt_whatever_comes_of_it() {
         ),
     ] {
         for (ticket, service) in [
-            (scene.ticket(SERVICE).await, SERVICE),
-            (scene.proxy_ticket(SERVICE, BACK_END).await, BACK_END),
+            (fixture.ticket(SERVICE).await, SERVICE),
+            (fixture.proxy_ticket(SERVICE, BACK_END).await, BACK_END),
         ] {
-            let spoiling = spoiling.replace("service=S", &format!("service={service}"));
-            scene
-                .ask(&format!("/proxyValidate?{spoiling}&ticket={ticket}"))
+            let first_attempt = first_attempt.replace("service=S", &format!("service={service}"));
+            fixture
+                .get(&format!("/proxyValidate?{first_attempt}&ticket={ticket}"))
                 .await;
-            let good = format!("/proxyValidate?service={service}&ticket={ticket}");
-            let said = says(&scene.ask(&good).await);
-            assert_eq!(said, "200 INVALID_TICKET", "{row}: {service}");
+            let valid_request = format!("/proxyValidate?service={service}&ticket={ticket}");
+            let summary = summarize(&fixture.get(&valid_request).await);
+            assert_eq!(summary, "200 INVALID_TICKET", "{row}: {service}");
         }
     }
 }
 
 #[tokio::test]
 async fn section_3_6_ticket_granting_cookie() {
-    let cluster = Cluster::one().await;
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    let answer = browser.sign_in(router, "/cas/login").await;
-    let cookie = answer.tgc().unwrap();
+    let response = browser.log_in(router, "/cas/login").await;
+    let cookie = response.tgc().unwrap();
     for part in ["; Path=/cas", "; Secure", "; HttpOnly", "; SameSite=None"] {
         assert!(cookie.contains(part), "{part}: {cookie}");
     }
@@ -75,6 +75,6 @@ async fn section_3_6_ticket_granting_cookie() {
         "{cookie}"
     );
     assert!(!cookie.contains("TGT-"), "nobody reads the ticket in it");
-    let out = browser.get(router, "/cas/logout").await;
-    assert!(out.tgc().unwrap().starts_with("TGC=; Max-Age=0;"));
+    let logout = browser.get(router, "/cas/logout").await;
+    assert!(logout.tgc().unwrap().starts_with("TGC=; Max-Age=0;"));
 }

@@ -1,10 +1,10 @@
 //! `/assets/{name}` and unknown paths.
 
-use crate::util::{Browser, Cluster};
+use crate::util::{Browser, TestCluster};
 
 #[tokio::test]
-async fn assets_of_the_page_can_be_kept_for_ever_and_others_must_be_asked_for_again() {
-    let cluster = Cluster::one().await;
+async fn versioned_assets_are_immutable_and_others_revalidated() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     let page = browser.get(router, "/cas/login").await;
@@ -24,18 +24,18 @@ async fn assets_of_the_page_can_be_kept_for_ever_and_others_must_be_asked_for_ag
         assert_eq!(asset.header("x-content-type-options"), "nosniff");
         let plain = url.split('?').next().unwrap();
         for other in [plain.to_owned(), format!("{plain}?v=0000000000000000")] {
-            let again = browser.get(router, &other).await;
-            assert_eq!(again.header("cache-control"), "no-cache", "{other}");
-            assert_eq!(again.body, asset.body);
+            let unversioned = browser.get(router, &other).await;
+            assert_eq!(unversioned.header("cache-control"), "no-cache", "{other}");
+            assert_eq!(unversioned.body, asset.body);
         }
-        let mut knowing = Browser::new().with("if-none-match", asset.header("etag"));
-        assert_eq!(knowing.get(router, plain).await.status, 304);
+        let mut caching = Browser::new().with_header("if-none-match", asset.header("etag"));
+        assert_eq!(caching.get(router, plain).await.status, 304);
     }
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_404() {
-    let cluster = Cluster::one().await;
+async fn unknown_path_returns_404() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     for path in [

@@ -2,13 +2,13 @@
 
 use castor_proto::ticket::{TicketBody, TicketKind};
 
-use crate::util::{Browser, Cluster, Options};
+use crate::util::{Browser, ClusterOptions, TestCluster};
 
 const PORTAL: &str = "https%3A%2F%2Fportal.example.edu%2Fhome%3Fa%3D1%23top";
 
 #[tokio::test]
-async fn without_a_session_the_form_is_shown() {
-    let cluster = Cluster::one().await;
+async fn form_is_shown_without_session() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     let page = browser
@@ -36,18 +36,18 @@ async fn without_a_session_the_form_is_shown() {
 }
 
 #[tokio::test]
-async fn with_a_session_the_browser_goes_on_with_a_ticket_before_the_fragment() {
-    let cluster = Cluster::one().await;
+async fn session_redirects_with_ticket_before_fragment() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    browser.sign_in(router, "/cas/login").await;
+    browser.log_in(router, "/cas/login").await;
     let path = format!("/cas/login?service={PORTAL}");
-    let answer = browser.get(router, &path).await;
-    assert_eq!(answer.status, 302);
-    let ticket = answer.ticket().unwrap();
+    let response = browser.get(router, &path).await;
+    assert_eq!(response.status, 302);
+    let ticket = response.ticket().unwrap();
     let expected = format!("https://portal.example.edu/home?a=1&ticket={ticket}#top");
-    assert_eq!(answer.header("location"), expected);
-    assert_eq!(answer.header("cache-control"), "no-store");
+    assert_eq!(response.header("location"), expected);
+    assert_eq!(response.header("cache-control"), "no-store");
     assert!(ticket.starts_with("ST-") && ticket.len() <= 64);
     assert!(
         ticket
@@ -63,49 +63,51 @@ async fn with_a_session_the_browser_goes_on_with_a_ticket_before_the_fragment() 
 }
 
 #[tokio::test]
-async fn renew_asks_again_and_gateway_never_does() {
-    let cluster = Cluster::one().await;
+async fn renew_always_prompts_and_gateway_never_does() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    let with = |more: &str| format!("/cas/login?service={PORTAL}{more}");
-    let away = browser.get(router, &with("&gateway=true")).await;
+    let login_path = |extra: &str| format!("/cas/login?service={PORTAL}{extra}");
+    let redirect = browser.get(router, &login_path("&gateway=true")).await;
     assert_eq!(
-        away.header("location"),
+        redirect.header("location"),
         "https://portal.example.edu/home?a=1#top"
     );
-    assert_eq!(away.status, 302);
-    let both = browser.get(router, &with("&gateway=true&renew=true")).await;
+    assert_eq!(redirect.status, 302);
+    let both = browser
+        .get(router, &login_path("&gateway=true&renew=true"))
+        .await;
     assert!(both.status == 200 && both.body.contains("name=\"password\""));
     let no_service = browser.get(router, "/cas/login?gateway=true").await;
     assert!(no_service.status == 200 && no_service.body.contains("name=\"password\""));
 
-    browser.sign_in(router, "/cas/login").await;
+    browser.log_in(router, "/cas/login").await;
     for renew in ["&renew=true", "&renew", "&renew=false"] {
-        let form = browser.get(router, &with(renew)).await;
+        let form = browser.get(router, &login_path(renew)).await;
         assert!(
             form.status == 200 && form.body.contains("name=\"password\""),
             "{renew}"
         );
     }
-    let there = browser.get(router, &with("&gateway=true")).await;
-    assert!(there.ticket().is_some());
+    let with_session = browser.get(router, &login_path("&gateway=true")).await;
+    assert!(with_session.ticket().is_some());
 }
 
 #[tokio::test]
-async fn tickets_go_back_by_redirect_form_or_header() {
-    let cluster = Cluster::one().await;
+async fn ticket_is_delivered_by_redirect_form_or_header() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    browser.sign_in(router, "/cas/login").await;
-    let with = |method: &str| format!("/cas/login?service={PORTAL}&method={method}");
+    browser.log_in(router, "/cas/login").await;
+    let login_path = |method: &str| format!("/cas/login?service={PORTAL}&method={method}");
     for method in ["GET", "get", "FAX"] {
-        let answer = browser.get(router, &with(method)).await;
+        let response = browser.get(router, &login_path(method)).await;
         assert!(
-            answer.status == 302 && answer.ticket().is_some(),
+            response.status == 302 && response.ticket().is_some(),
             "{method}"
         );
     }
-    let post = browser.get(router, &with("post")).await;
+    let post = browser.get(router, &login_path("post")).await;
     assert_eq!(post.status, 200);
     assert!(
         post.body.contains("name=\"ticket\" value=\"ST-"),
@@ -115,7 +117,7 @@ async fn tickets_go_back_by_redirect_form_or_header() {
     assert!(post.body.contains("<button"), "works without scripts");
     let policy = post.header("content-security-policy");
     assert!(policy.contains("script-src 'self'") && !policy.contains("form-action"));
-    let header = browser.get(router, &with("HEADER")).await;
+    let header = browser.get(router, &login_path("HEADER")).await;
     assert_eq!(header.status, 200);
     assert!(header.header("ticket").starts_with("ST-"));
     assert_eq!(
@@ -125,33 +127,37 @@ async fn tickets_go_back_by_redirect_form_or_header() {
 }
 
 #[tokio::test]
-async fn applications_that_may_not_are_refused_with_403() {
-    let cluster = Cluster::one().await;
+async fn unauthorized_service_returns_403() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     for host in ["evil.example", "closed.example.edu"] {
         let path = format!("/cas/login?service=https://{host}/");
-        let answer = browser.get(router, &path).await;
-        assert_eq!(answer.status, 403, "{host}");
-        assert!(answer.body.contains("not registered"), "{}", answer.body);
+        let response = browser.get(router, &path).await;
+        assert_eq!(response.status, 403, "{host}");
+        assert!(
+            response.body.contains("not registered"),
+            "{}",
+            response.body
+        );
     }
-    browser.sign_in(router, "/cas/login").await;
+    browser.log_in(router, "/cas/login").await;
     let faculty = "/cas/login?service=https://faculty.example.edu/";
-    let answer = browser.get(router, faculty).await;
-    assert_eq!(answer.status, 403);
-    assert!(answer.body.contains("may not use this application"));
+    let response = browser.get(router, faculty).await;
+    assert_eq!(response.status, 403);
+    assert!(response.body.contains("may not use this application"));
     let gateway = browser
         .get(router, &format!("{faculty}&gateway=true"))
         .await;
     assert_eq!(gateway.header("location"), "https://faculty.example.edu/");
-    let actions = cluster.actions(0);
+    let actions = cluster.audit_actions(0);
     assert!(actions.contains(&"SERVICE_ACCESS_ENFORCEMENT_TRIGGERED".to_owned()));
     assert!(actions.contains(&"SERVICE_TICKET_NOT_CREATED".to_owned()));
 }
 
 #[tokio::test]
-async fn malformed_requests_get_a_clear_page() {
-    let cluster = Cluster::one().await;
+async fn malformed_request_gets_error_page() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     let long = format!(
@@ -177,23 +183,23 @@ async fn malformed_requests_get_a_clear_page() {
         &long,
         &nine_bytes_each,
     ] {
-        let answer = browser.get(router, path).await;
-        assert_eq!(answer.status, 400, "{path}");
+        let response = browser.get(router, path).await;
+        assert_eq!(response.status, 400, "{path}");
         assert!(
-            answer.body.contains("could not be understood"),
+            response.body.contains("could not be understood"),
             "{}",
-            answer.body
+            response.body
         );
-        assert!(answer.headers.get("location").is_none());
+        assert!(response.headers.get("location").is_none());
     }
 }
 
 #[tokio::test]
-async fn a_service_without_single_sign_on_asks_every_time() {
-    let cluster = Cluster::one().await;
+async fn service_without_sso_always_prompts() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    browser.sign_in(router, "/cas/login").await;
+    browser.log_in(router, "/cas/login").await;
     let payroll = "/cas/login?service=https://payroll.example.edu/me";
     let form = browser.get(router, payroll).await;
     assert!(form.body.contains("name=\"password\""));
@@ -201,20 +207,20 @@ async fn a_service_without_single_sign_on_asks_every_time() {
         .get(router, &format!("{payroll}&gateway=true"))
         .await;
     assert_eq!(gateway.header("location"), "https://payroll.example.edu/me");
-    let answer = browser.sign_in(router, payroll).await;
-    assert!(answer.status == 302 && answer.ticket().is_some());
+    let response = browser.log_in(router, payroll).await;
+    assert!(response.status == 302 && response.ticket().is_some());
 }
 
 #[tokio::test]
-async fn a_cookie_that_means_nothing_is_removed() {
-    let cluster = Cluster::one().await;
+async fn invalid_cookie_is_removed() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     browser.cookies.insert("TGC".into(), "TGT-1-made-up".into());
-    let answer = browser.get(router, "/cas/login").await;
-    assert_eq!(answer.status, 200);
+    let response = browser.get(router, "/cas/login").await;
+    assert_eq!(response.status, 200);
     assert!(
-        answer
+        response
             .tgc()
             .unwrap()
             .starts_with("TGC=; Max-Age=0; Path=/cas; Secure; HttpOnly")
@@ -223,22 +229,22 @@ async fn a_cookie_that_means_nothing_is_removed() {
 }
 
 #[tokio::test]
-async fn the_cookie_follows_the_configuration() {
-    let options = Options {
-        set: vec![
+async fn cookie_attributes_follow_configuration() {
+    let options = ClusterOptions {
+        settings: vec![
             ("tickets.remember_me.enabled", "true"),
             ("web.cookie.same_site", "lax"),
             ("http.public_url", "https://sso.example.edu/cas"),
         ],
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(1, options).await;
+    let cluster = TestCluster::start(1, options).await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     let form = browser.get(router, "/cas/login").await;
     assert!(form.body.contains("name=\"rememberMe\""));
     assert!(!form.header("strict-transport-security").is_empty());
-    let answer = browser
+    let response = browser
         .post(
             router,
             "/cas/login",
@@ -251,7 +257,7 @@ async fn the_cookie_follows_the_configuration() {
             ],
         )
         .await;
-    let cookie = answer.tgc().unwrap();
+    let cookie = response.tgc().unwrap();
     assert!(cookie.contains("; SameSite=Lax"), "{cookie}");
     let (_, age) = cookie.split_once("Max-Age=").unwrap();
     let age: u64 = age.split(';').next().unwrap().parse().unwrap();
@@ -259,21 +265,21 @@ async fn the_cookie_follows_the_configuration() {
 }
 
 #[tokio::test]
-async fn a_remembered_session_is_long_and_applications_are_told_so() {
-    let options = Options {
-        set: vec![
+async fn remember_me_extends_session_and_is_reported_to_services() {
+    let options = ClusterOptions {
+        settings: vec![
             ("tickets.remember_me.enabled", "true"),
             ("tickets.remember_me.max_life", "3d"),
             ("tickets.remember_me.idle", "2d"),
         ],
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(2, options).await;
+    let cluster = TestCluster::start(2, options).await;
     let [a, b] = cluster.nodes.as_slice() else {
         panic!("two nodes")
     };
     let path = "/cas/login?service=https://portal.example.edu/";
-    for (box_says, remembered) in [(Some("true"), true), (Some("false"), false), (None, false)] {
+    for (checkbox, remembered) in [(Some("true"), true), (Some("false"), false), (None, false)] {
         let mut browser = Browser::new();
         let execution = browser.get(&a.router, path).await.execution();
         let mut fields = vec![
@@ -281,33 +287,33 @@ async fn a_remembered_session_is_long_and_applications_are_told_so() {
             ("password", "Mellon"),
             ("execution", execution.as_str()),
         ];
-        fields.extend(box_says.map(|says| ("rememberMe", says)));
-        let answer = browser.post(&a.router, path, &fields).await;
-        let max_age = answer.tgc().unwrap().contains("Max-Age=259");
-        assert_eq!(max_age, remembered, "{answer:?}");
+        fields.extend(checkbox.map(|value| ("rememberMe", value)));
+        let response = browser.post(&a.router, path, &fields).await;
+        let max_age = response.tgc().unwrap().contains("Max-Age=259");
+        assert_eq!(max_age, remembered, "{response:?}");
         // The same is true for a later ticket from another node.
         let ticket = browser.get(&b.router, path).await.ticket().unwrap();
         let query = format!("service=https://portal.example.edu/&ticket={ticket}");
         let path = format!("/cas/p3/serviceValidate?{query}");
         let valid = Browser::new().get(&a.router, &path).await;
-        let shown = format!("<cas:longTermAuthenticationRequestTokenUsed>{remembered}<");
-        assert!(valid.body.contains(&shown), "{}", valid.body);
+        let expected = format!("<cas:longTermAuthenticationRequestTokenUsed>{remembered}<");
+        assert!(valid.body.contains(&expected), "{}", valid.body);
     }
-    let mut lives = Vec::new();
+    let mut lifetimes = Vec::new();
     a.handle.store().visit(TicketKind::Tgt, &mut |entry| {
         let body = TicketBody::decode(entry.body.as_ref().unwrap()).unwrap();
-        lives.push((body.hard_expiry - body.created, body.idle_ms));
+        lifetimes.push((body.hard_expiry - body.created, body.idle_ms));
         true
     });
-    lives.sort_unstable();
+    lifetimes.sort_unstable();
     let (hour, day) = (3_600_000, 86_400_000);
     let ordinary = (8 * hour, 2 * hour);
-    assert_eq!(lives, [ordinary, ordinary, (3 * day, 2 * day)]);
+    assert_eq!(lifetimes, [ordinary, ordinary, (3 * day, 2 * day)]);
 }
 
 #[tokio::test]
-async fn without_remember_me_the_box_is_not_there_and_not_believed() {
-    let cluster = Cluster::one().await;
+async fn remember_me_is_hidden_and_ignored_if_disabled() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     let form = browser.get(router, "/cas/login").await;
@@ -318,12 +324,12 @@ async fn without_remember_me_the_box_is_not_there_and_not_believed() {
         ("rememberMe", "true"),
         ("execution", &form.execution()),
     ];
-    let answer = browser.post(router, "/cas/login", &fields).await;
-    assert!(!answer.tgc().unwrap().contains("Max-Age"), "{answer:?}");
+    let response = browser.post(router, "/cas/login", &fields).await;
+    assert!(!response.tgc().unwrap().contains("Max-Age"), "{response:?}");
 }
 
 #[tokio::test]
-async fn a_bound_cookie_is_good_for_its_browser_and_address_alone() {
+async fn pinned_cookie_requires_same_address_or_user_agent() {
     let path = "/cas/login?service=https://portal.example.edu/";
     for (key, same, other) in [
         (
@@ -337,40 +343,40 @@ async fn a_bound_cookie_is_good_for_its_browser_and_address_alone() {
             ("203.0.113.9", "B"),
         ),
     ] {
-        let options = Options {
-            set: vec![(key, "true")],
-            ..Options::default()
+        let options = ClusterOptions {
+            settings: vec![(key, "true")],
+            ..ClusterOptions::default()
         };
-        let cluster = Cluster::start(2, options).await;
+        let cluster = TestCluster::start(2, options).await;
         let [a, b] = cluster.nodes.as_slice() else {
             panic!("two nodes")
         };
-        let at = |(address, agent): (&str, &str)| {
+        let browser_for = |(address, agent): (&str, &str)| {
             Browser::new()
-                .with("x-forwarded-for", address)
-                .with("user-agent", agent)
+                .with_header("x-forwarded-for", address)
+                .with_header("user-agent", agent)
         };
-        let mut browser = at(("203.0.113.9", "A"));
-        browser.sign_in(&a.router, path).await;
-        let mut same = at(same);
+        let mut browser = browser_for(("203.0.113.9", "A"));
+        browser.log_in(&a.router, path).await;
+        let mut same = browser_for(same);
         same.cookies = browser.cookies.clone();
         assert!(same.get(&b.router, path).await.ticket().is_some(), "{key}");
-        let mut thief = at(other);
-        thief.cookies = browser.cookies.clone();
-        let answer = thief.get(&b.router, path).await;
+        let mut attacker = browser_for(other);
+        attacker.cookies = browser.cookies.clone();
+        let response = attacker.get(&b.router, path).await;
         assert!(
-            answer.body.contains("name=\"password\""),
-            "{key}: {answer:?}"
+            response.body.contains("name=\"password\""),
+            "{key}: {response:?}"
         );
-        assert!(thief.cookies.contains_key("TGC"), "it may be good again");
-        let still = browser.get(&b.router, path).await;
-        assert!(still.ticket().is_some(), "{key}");
+        assert!(attacker.cookies.contains_key("TGC"), "it may be good again");
+        let original = browser.get(&b.router, path).await;
+        assert!(original.ticket().is_some(), "{key}");
     }
 }
 
 #[tokio::test]
-async fn the_root_leads_to_the_form_with_everything_that_was_asked() {
-    let cluster = Cluster::one().await;
+async fn root_redirects_to_login_with_query() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     for (path, location) in [
@@ -386,15 +392,15 @@ async fn the_root_leads_to_the_form_with_everything_that_was_asked() {
             format!("/cas/login?service={PORTAL}&renew=true"),
         ),
     ] {
-        let answer = browser.get(router, path).await;
-        assert_eq!(answer.status, 307, "{path}");
-        assert_eq!(answer.header("location"), location, "{path}");
+        let response = browser.get(router, path).await;
+        assert_eq!(response.status, 307, "{path}");
+        assert_eq!(response.header("location"), location, "{path}");
     }
 }
 
 #[tokio::test]
-async fn what_counts_by_being_there_may_be_given_twice() {
-    let cluster = Cluster::one().await;
+async fn flag_parameters_may_be_repeated() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     let service = "service=https://portal.example.edu/";
@@ -407,8 +413,8 @@ async fn what_counts_by_being_there_may_be_given_twice() {
         (format!("{service}&method=GET&method=GET"), 400),
         ("x&".repeat(129), 400),
     ] {
-        let answer = browser.get(router, &format!("/cas/login?{query}")).await;
-        assert_eq!(answer.status, status, "{query}");
+        let response = browser.get(router, &format!("/cas/login?{query}")).await;
+        assert_eq!(response.status, status, "{query}");
     }
     let format = "/cas/proxy?pgt=PGT-1&targetService=x&format=JSON&format=JSON";
     let proxy = browser.get(router, format).await;
@@ -418,7 +424,7 @@ async fn what_counts_by_being_there_may_be_given_twice() {
     let refused = browser.get(router, &path).await;
     assert!(refused.body.contains("INVALID_REQUEST"), "{}", refused.body);
 
-    browser.sign_in(router, "/cas/login").await;
+    browser.log_in(router, "/cas/login").await;
     let ended = browser
         .get(router, &format!("/cas/logout?{service}&{service}"))
         .await;
@@ -427,8 +433,8 @@ async fn what_counts_by_being_there_may_be_given_twice() {
 }
 
 #[tokio::test]
-async fn other_spellings_of_the_path_lead_to_the_application_too() {
-    let cluster = Cluster::one().await;
+async fn equivalent_paths_are_accepted() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let paths = ["/cas/login/", "/cas//login", "/cas/login;jsessionid=AB.n1"];
     for path in paths {
@@ -438,10 +444,10 @@ async fn other_spellings_of_the_path_lead_to_the_application_too() {
         // Relative to `/cas/login/`, the address would become `/cas/login/login`.
         let action = format!("action=\"/cas/login?service={PORTAL}\"");
         assert!(form.body.contains(&action), "{path}: {}", form.body);
-        let usual = format!("/cas/login?service={PORTAL}");
-        let ticket = browser.sign_in(router, &usual).await.ticket().unwrap();
-        let again = browser.get(router, &path).await;
-        assert!(again.ticket().is_some(), "{path}: {again:?}");
+        let canonical = format!("/cas/login?service={PORTAL}");
+        let ticket = browser.log_in(router, &canonical).await.ticket().unwrap();
+        let sso = browser.get(router, &path).await;
+        assert!(sso.ticket().is_some(), "{path}: {sso:?}");
         let validation = format!("/cas/p3/serviceValidate/?service={PORTAL}&ticket={ticket}");
         let valid = browser.get(router, &validation).await;
         assert!(valid.body.contains("<cas:user>casuser<"), "{}", valid.body);
@@ -454,7 +460,7 @@ async fn other_spellings_of_the_path_lead_to_the_application_too() {
         "/cas//v1/tickets",
         "/cas/login/x",
     ] {
-        let answer = Browser::new().get(router, path).await;
-        assert_eq!(answer.status, 404, "{path}");
+        let response = Browser::new().get(router, path).await;
+        assert_eq!(response.status, 404, "{path}");
     }
 }

@@ -3,24 +3,24 @@
 use axum::body::Body;
 use axum::http::Method;
 
-use crate::util::{Browser, Cluster, Options};
-use castor_authn::password::Cost;
+use crate::util::{Browser, ClusterOptions, TestCluster};
+use castor_authn::password::Argon2Cost;
 
 #[tokio::test]
-async fn good_credentials_without_a_service_give_a_page_and_a_cookie() {
-    let cluster = Cluster::one().await;
+async fn login_without_service_returns_page_and_cookie() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    let answer = browser.sign_in(router, "/cas/login").await;
-    assert_eq!(answer.status, 200);
-    assert!(answer.body.contains("You are signed in") && answer.body.contains("casuser"));
-    let cookie = answer.tgc().unwrap();
+    let response = browser.log_in(router, "/cas/login").await;
+    assert_eq!(response.status, 200);
+    assert!(response.body.contains("You are signed in") && response.body.contains("casuser"));
+    let cookie = response.tgc().unwrap();
     assert!(
         cookie.ends_with("; Path=/cas; Secure; HttpOnly; SameSite=None"),
         "{cookie}"
     );
     assert!(!cookie.contains("TGT-"));
-    let actions = cluster.actions(0);
+    let actions = cluster.audit_actions(0);
     assert_eq!(
         actions,
         [
@@ -32,39 +32,39 @@ async fn good_credentials_without_a_service_give_a_page_and_a_cookie() {
 }
 
 #[tokio::test]
-async fn good_credentials_with_a_service_redirect_with_ticket_and_cookie() {
-    let cluster = Cluster::one().await;
+async fn login_with_service_redirects_with_ticket_and_cookie() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    let answer = browser
-        .sign_in(router, "/cas/login?service=https://portal.example.edu/")
+    let response = browser
+        .log_in(router, "/cas/login?service=https://portal.example.edu/")
         .await;
-    assert_eq!(answer.status, 302);
+    assert_eq!(response.status, 302);
     assert!(
-        answer
+        response
             .header("location")
             .starts_with("https://portal.example.edu/?ticket=ST-")
     );
-    assert!(answer.tgc().is_some());
+    assert!(response.tgc().is_some());
 }
 
 #[tokio::test]
-async fn the_service_is_taken_from_query_body_or_the_sealed_state() {
-    let cluster = Cluster::one().await;
+async fn service_is_read_from_query_body_or_flow_state() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let service = "https://portal.example.edu/x";
     let mut browser = Browser::new();
-    let with = browser
+    let with_service = browser
         .get(router, &format!("/cas/login?service={service}"))
         .await
         .execution();
-    let without = browser.get(router, "/cas/login").await.execution();
+    let without_service = browser.get(router, "/cas/login").await.execution();
     for (path, execution, in_body) in [
-        ("/cas/login", &with, None),
-        ("/cas/login", &without, Some(service)),
+        ("/cas/login", &with_service, None),
+        ("/cas/login", &without_service, Some(service)),
         (
             "/cas/login?service=https://portal.example.edu/x",
-            &without,
+            &without_service,
             None,
         ),
     ] {
@@ -74,18 +74,18 @@ async fn the_service_is_taken_from_query_body_or_the_sealed_state() {
             ("execution", execution),
         ];
         fields.extend(in_body.map(|service| ("service", service)));
-        let answer = Browser::new().post(router, path, &fields).await;
-        let location = answer.header("location");
+        let response = Browser::new().post(router, path, &fields).await;
+        let location = response.header("location");
         assert!(
             location.starts_with("https://portal.example.edu/x?ticket="),
-            "{answer:?}"
+            "{response:?}"
         );
     }
 }
 
 #[tokio::test]
-async fn wrong_credentials_are_401_with_the_form_and_one_text() {
-    let cluster = Cluster::one().await;
+async fn invalid_credentials_return_401_with_uniform_message() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     let execution = browser.get(router, "/cas/login").await.execution();
@@ -104,26 +104,26 @@ async fn wrong_credentials_are_401_with_the_form_and_one_text() {
             ("execution", &execution),
             ("_eventId", "submit"),
         ];
-        let answer = browser.post(router, "/cas/login", &fields).await;
-        assert_eq!(answer.status, 401, "{username}");
-        assert!(answer.body.contains("role=\"alert\""));
-        assert!(!answer.execution().is_empty());
-        assert!(!answer.body.contains(password) && answer.tgc().is_none());
-        let (_, rest) = answer.body.split_once("role=\"alert\"").unwrap();
+        let response = browser.post(router, "/cas/login", &fields).await;
+        assert_eq!(response.status, 401, "{username}");
+        assert!(response.body.contains("role=\"alert\""));
+        assert!(!response.execution().is_empty());
+        assert!(!response.body.contains(password) && response.tgc().is_none());
+        let (_, rest) = response.body.split_once("role=\"alert\"").unwrap();
         texts.push(rest.split("</div>").next().unwrap().to_owned());
     }
     assert!(texts.windows(2).all(|pair| pair[0] == pair[1]), "{texts:?}");
     let (triggered, failed): (Vec<_>, Vec<_>) = cluster
-        .audit(0)
+        .audit_events(0)
         .into_iter()
         .partition(|e| e["action"] == "AUTHENTICATION_EVENT_TRIGGERED");
     assert_eq!(triggered.len(), 5, "before each verdict");
     let failed = failed
         .iter()
         .filter(|e| e["action"] == "AUTHENTICATION_FAILED");
-    let what: Vec<&str> = failed.map(|e| e["what"].as_str().unwrap()).collect();
+    let details: Vec<&str> = failed.map(|e| e["what"].as_str().unwrap()).collect();
     assert_eq!(
-        what,
+        details,
         [
             "wrong_password",
             "unknown_user",
@@ -135,59 +135,61 @@ async fn wrong_credentials_are_401_with_the_form_and_one_text() {
 }
 
 #[tokio::test]
-async fn damaged_forms_get_the_form_again_and_never_a_500() {
-    let cluster = Cluster::one().await;
+async fn malformed_form_is_shown_again_with_400() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     let execution = browser.get(router, "/cas/login").await.execution();
-    let good = format!("username=casuser&password=Mellon&execution={execution}&_eventId=submit");
-    let forged = good.replace(&execution[10..20], "AAAAAAAAAA");
+    let valid = format!("username=casuser&password=Mellon&execution={execution}&_eventId=submit");
+    let forged = valid.replace(&execution[10..20], "AAAAAAAAAA");
     for (body, text) in [
         (String::new(), "too long"),
         ("username=casuser&password=Mellon".to_owned(), "too long"),
         (forged, "too long"),
-        (good.replace(&execution, "e1s1"), "too long"),
-        (good.replace("password=Mellon", ""), "Enter your user name"),
-        (good.replace("Mellon", ""), "Enter your user name"),
-        (format!("{good}&username=other"), "did not arrive complete"),
-        (format!("{good}&password=other"), "did not arrive complete"),
+        (valid.replace(&execution, "e1s1"), "too long"),
+        (valid.replace("password=Mellon", ""), "Enter your user name"),
+        (valid.replace("Mellon", ""), "Enter your user name"),
+        (format!("{valid}&username=other"), "did not arrive complete"),
+        (format!("{valid}&password=other"), "did not arrive complete"),
         (
-            format!("{good}&execution={execution}"),
+            format!("{valid}&execution={execution}"),
             "did not arrive complete",
         ),
         (
-            good.replace("=submit", "=delete"),
+            valid.replace("=submit", "=delete"),
             "did not arrive complete",
         ),
-        (good.replace("casuser", "%ff"), "did not arrive complete"),
+        (valid.replace("casuser", "%ff"), "did not arrive complete"),
         ("&a=1".repeat(200), "did not arrive complete"),
     ] {
-        let sent = Body::from(body.clone());
-        let answer = browser.send(router, Method::POST, "/cas/login", sent).await;
-        assert_eq!(answer.status, 400, "{body}");
-        assert!(answer.body.contains(text), "{body}\n{}", answer.body);
-        assert!(!answer.execution().is_empty() && answer.tgc().is_none());
+        let request_body = Body::from(body.clone());
+        let response = browser
+            .send(router, Method::POST, "/cas/login", request_body)
+            .await;
+        assert_eq!(response.status, 400, "{body}");
+        assert!(response.body.contains(text), "{body}\n{}", response.body);
+        assert!(!response.execution().is_empty() && response.tgc().is_none());
     }
-    let large = Body::from(format!("{good}&x={}", "y".repeat(70_000)));
-    let answer = browser
+    let large = Body::from(format!("{valid}&x={}", "y".repeat(70_000)));
+    let response = browser
         .send(router, Method::POST, "/cas/login", large)
         .await;
-    assert_eq!(answer.status, 413);
-    let extra = Body::from(format!("{good}&lt=LT-1&geolocation=1,2&unknown=x"));
-    let answer = browser
+    assert_eq!(response.status, 413);
+    let extra = Body::from(format!("{valid}&lt=LT-1&geolocation=1,2&unknown=x"));
+    let response = browser
         .send(router, Method::POST, "/cas/login", extra)
         .await;
-    assert_eq!(answer.status, 200);
-    assert!(answer.tgc().is_some());
+    assert_eq!(response.status, 200);
+    assert!(response.tgc().is_some());
 }
 
 #[tokio::test]
-async fn a_form_that_was_open_for_too_long_asks_again_and_keeps_the_application() {
-    let options = Options {
-        set: vec![("web.login_flow_lifetime", "1m")],
-        ..Options::default()
+async fn expired_form_is_shown_again_for_same_service() {
+    let options = ClusterOptions {
+        settings: vec![("web.login_flow_lifetime", "1m")],
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(1, options).await;
+    let cluster = TestCluster::start(1, options).await;
     let node = &cluster.nodes[0];
     let flow = castor_web::flow::FlowState {
         service: Some("https://portal.example.edu/".into()),
@@ -201,18 +203,18 @@ async fn a_form_that_was_open_for_too_long_asks_again_and_keeps_the_application(
         ("execution", execution.as_str()),
     ];
     let path = "/cas/login?service=https://portal.example.edu/";
-    let answer = Browser::new().post(&node.router, path, &fields).await;
-    assert_eq!(answer.status, 400);
-    assert!(answer.body.contains("open for too long") && answer.body.contains("Portal"));
+    let response = Browser::new().post(&node.router, path, &fields).await;
+    assert_eq!(response.status, 400);
+    assert!(response.body.contains("open for too long") && response.body.contains("Portal"));
     assert!(
-        answer.body.contains("value=\"casuser\""),
+        response.body.contains("value=\"casuser\""),
         "the user name is kept"
     );
 }
 
 #[tokio::test]
-async fn forms_of_other_sites_are_refused() {
-    let cluster = Cluster::one().await;
+async fn cross_site_form_is_rejected() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     for (name, value, status) in [
         ("sec-fetch-site", "cross-site", 403),
@@ -222,38 +224,41 @@ async fn forms_of_other_sites_are_refused() {
         ("origin", "https://sso.example.edu", 200),
         ("referer", "https://evil.example/x", 403),
     ] {
-        let mut browser = Browser::new().with(name, value);
-        let answer = browser.sign_in(router, "/cas/login").await;
-        assert_eq!(answer.status.as_u16(), status, "{name}: {value}");
-        assert_eq!(answer.tgc().is_some(), status == 200);
+        let mut browser = Browser::new().with_header(name, value);
+        let response = browser.log_in(router, "/cas/login").await;
+        assert_eq!(response.status.as_u16(), status, "{name}: {value}");
+        assert_eq!(response.tgc().is_some(), status == 200);
     }
-    let events = cluster.audit(0);
+    let events = cluster.audit_events(0);
     let foreign = events
         .iter()
         .filter(|event| event["action"] == "AUTHENTICATION_FAILED");
-    let what: Vec<_> = foreign
+    let details: Vec<_> = foreign
         .map(|event| event["what"].as_str().unwrap())
         .collect();
-    let both = "a form from another site: from evil.example, sent to sso.example.edu";
-    let unknown = "a form from another site";
-    assert_eq!(what, [unknown, both, unknown, both]);
+    let with_hosts = "a form from another site: from evil.example, sent to sso.example.edu";
+    let without_hosts = "a form from another site";
+    assert_eq!(
+        details,
+        [without_hosts, with_hosts, without_hosts, with_hosts]
+    );
 }
 
 #[tokio::test]
-async fn an_older_browser_gets_in_where_the_proxy_hides_its_host() {
-    let cluster = Cluster::one().await;
+async fn legacy_browser_can_log_in_behind_host_rewriting_proxy() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     // This browser sends only `Origin`, with the host that it sees. The proxy requests another host.
     let safari = || {
         Browser::new()
-            .with(
+            .with_header(
                 "user-agent",
                 "Mozilla/5.0 (Macintosh) Version/15.6 Safari/605.1.15",
             )
-            .with("origin", "https://login.example.edu")
+            .with_header("origin", "https://login.example.edu")
     };
     let mut browser = safari();
-    assert_eq!(browser.sign_in(router, "/cas/login").await.status, 200);
+    assert_eq!(browser.log_in(router, "/cas/login").await.status, 200);
     // Another site sends a form with an `execution` that it got for itself.
     let execution = safari().get(router, "/cas/login").await.execution();
     let fields = [
@@ -269,13 +274,13 @@ async fn an_older_browser_gets_in_where_the_proxy_hides_its_host() {
 }
 
 #[tokio::test]
-async fn a_page_that_was_open_too_long_goes_on_with_the_session_of_another_window() {
-    let cluster = Cluster::one().await;
+async fn expired_form_uses_session_from_another_tab() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    browser.sign_in(router, "/cas/login").await;
+    browser.log_in(router, "/cas/login").await;
     let path = "/cas/login?service=https://portal.example.edu/";
-    for (path, username, goes_on) in [
+    for (path, username, gets_ticket) in [
         (path.to_owned(), "casuser", true),
         (path.to_owned(), " CasUser ", true),
         (path.to_owned(), "", true),
@@ -292,31 +297,31 @@ async fn a_page_that_was_open_too_long_goes_on_with_the_session_of_another_windo
             ("password", "Mellon"),
             ("execution", "old"),
         ];
-        let answer = browser.post(router, &path, &fields).await;
+        let response = browser.post(router, &path, &fields).await;
         assert_eq!(
-            answer.ticket().is_some(),
-            goes_on,
-            "{path} {username}: {answer:?}"
+            response.ticket().is_some(),
+            gets_ticket,
+            "{path} {username}: {response:?}"
         );
-        assert_eq!(answer.body.contains("open for too long"), !goes_on);
+        assert_eq!(response.body.contains("open for too long"), !gets_ticket);
     }
 }
 
 #[tokio::test]
-async fn too_many_sign_ins_are_told_so_and_validations_go_on() {
-    let options = Options {
-        set: vec![
+async fn full_hash_queue_returns_503() {
+    let options = ClusterOptions {
+        settings: vec![
             ("authn.password.threads", "1"),
             ("authn.password.queue", "1"),
         ],
-        cost: Some(Cost {
+        hash_cost: Some(Argon2Cost {
             memory_kib: 64 * 1024,
             passes: 2,
             lanes: 1,
         }),
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(1, options).await;
+    let cluster = TestCluster::start(1, options).await;
     let router = cluster.nodes[0].router.clone();
     let execution = Browser::new().get(&router, "/cas/login").await.execution();
     let attempts: Vec<_> = (0..80)
@@ -334,13 +339,17 @@ async fn too_many_sign_ins_are_told_so_and_validations_go_on() {
         .collect();
     let mut busy = 0;
     for attempt in attempts {
-        let answer = attempt.await.unwrap();
-        match answer.status.as_u16() {
+        let response = attempt.await.unwrap();
+        match response.status.as_u16() {
             401 => {}
             503 => {
                 busy += 1;
-                assert!(answer.body.contains("Too many people"), "{}", answer.body);
-                assert_eq!(answer.header("retry-after"), "2");
+                assert!(
+                    response.body.contains("Too many people"),
+                    "{}",
+                    response.body
+                );
+                assert_eq!(response.header("retry-after"), "2");
             }
             other => panic!("{other}"),
         }
@@ -349,21 +358,21 @@ async fn too_many_sign_ins_are_told_so_and_validations_go_on() {
 }
 
 #[tokio::test]
-async fn pages_speak_the_language_that_is_wanted_and_the_form_keeps_it() {
-    let cluster = Cluster::one().await;
+async fn language_is_negotiated_and_kept_by_form() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
-    let mut browser = Browser::new().with("accept-language", "it, de-AT;q=0.8, en;q=0.5");
+    let mut browser = Browser::new().with_header("accept-language", "it, de-AT;q=0.8, en;q=0.5");
     let german = browser.get(router, "/cas/login").await;
     assert!(german.body.contains("<html lang=\"de\" dir=\"ltr\">"));
     assert!(german.body.contains("Benutzername") && german.body.contains("action=\"login\""));
     let path = "/cas/login?service=https://portal.example.edu/&locale=en";
     let english = browser.get(router, path).await;
     assert!(english.body.contains("<html lang=\"en\" dir=\"ltr\">"));
-    let kept = "action=\"login?service=https%3A%2F%2Fportal.example.edu%2F&amp;locale=en\"";
-    assert!(english.body.contains(kept), "{}", english.body);
+    let action = "action=\"login?service=https%3A%2F%2Fportal.example.edu%2F&amp;locale=en\"";
+    assert!(english.body.contains(action), "{}", english.body);
     let fields = [("username", "casuser"), ("password", "wrong")];
-    let again = browser.post(router, path, &fields).await;
-    assert!(again.body.contains("open for too long"), "{}", again.body);
+    let retry = browser.post(router, path, &fields).await;
+    assert!(retry.body.contains("open for too long"), "{}", retry.body);
     for (path, status) in [
         ("/cas/login?service=x&locale=de", 400),
         ("/cas/x?locale=de", 404),
@@ -372,8 +381,8 @@ async fn pages_speak_the_language_that_is_wanted_and_the_form_keeps_it() {
         assert_eq!(error.status.as_u16(), status);
         assert!(error.body.contains("<html lang=\"de\""), "{}", error.body);
     }
-    let odd = browser
+    let invalid = browser
         .get(router, "/cas/login?locale=%22%3E&locale=tlh")
         .await;
-    assert!(odd.status == 200 && odd.body.contains("<html lang=\"de\""));
+    assert!(invalid.status == 200 && invalid.body.contains("<html lang=\"de\""));
 }

@@ -3,36 +3,36 @@
 use axum::body::Body;
 use axum::http::Method;
 
-use crate::util::{Browser, Cluster, Options};
+use crate::util::{Browser, ClusterOptions, TestCluster};
 
 #[tokio::test]
-async fn logging_out_ends_the_session_and_its_outstanding_tickets() {
-    let cluster = Cluster::one().await;
+async fn logout_ends_session_and_outstanding_tickets() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    browser.sign_in(router, "/cas/login").await;
-    let kept = browser.cookies.clone();
+    browser.log_in(router, "/cas/login").await;
+    let old_cookies = browser.cookies.clone();
     let login = "/cas/login?service=https://portal.example.edu/";
     let ticket = browser.get(router, login).await.ticket().unwrap();
-    let answer = browser
+    let response = browser
         .get(router, "/cas/logout?url=https://evil.example/")
         .await;
-    assert_eq!(answer.status, 200);
-    assert!(answer.body.contains("You are signed out"));
-    assert!(answer.tgc().unwrap().contains("Max-Age=0"));
+    assert_eq!(response.status, 200);
+    assert!(response.body.contains("You are signed out"));
+    assert!(response.tgc().unwrap().contains("Max-Age=0"));
 
-    let mut thief = Browser::new();
-    thief.cookies = kept;
-    let again = thief.get(router, login).await;
+    let mut attacker = Browser::new();
+    attacker.cookies = old_cookies;
+    let page = attacker.get(router, login).await;
     assert!(
-        again.body.contains("name=\"password\""),
+        page.body.contains("name=\"password\""),
         "the old cookie is worth nothing"
     );
     let validation =
         format!("/cas/serviceValidate?service=https://portal.example.edu/&ticket={ticket}");
     let refused = browser.get(router, &validation).await;
     assert!(refused.body.contains("INVALID_TICKET"), "{}", refused.body);
-    let actions = cluster.actions(0);
+    let actions = cluster.audit_actions(0);
     let ended = actions
         .iter()
         .filter(|a| *a == "TICKET_GRANTING_TICKET_DESTROYED");
@@ -40,33 +40,33 @@ async fn logging_out_ends_the_session_and_its_outstanding_tickets() {
 }
 
 #[tokio::test]
-async fn without_a_session_it_is_just_a_page() {
-    let cluster = Cluster::one().await;
+async fn logout_without_session_only_shows_page() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    let answer = browser.get(router, "/cas/logout").await;
-    assert!(answer.status == 200 && answer.body.contains("You were not signed in"));
-    assert!(answer.tgc().is_none());
-    assert!(cluster.actions(0).is_empty());
+    let response = browser.get(router, "/cas/logout").await;
+    assert!(response.status == 200 && response.body.contains("You were not signed in"));
+    assert!(response.tgc().is_none());
+    assert!(cluster.audit_actions(0).is_empty());
 }
 
 #[tokio::test]
-async fn the_service_is_followed_only_when_configured_and_registered() {
+async fn redirect_requires_setting_and_registered_service() {
     let service = "/cas/logout?service=https://portal.example.edu/bye%3Fx";
-    let plain = Cluster::one().await;
-    let answer = Browser::new().get(&plain.nodes[0].router, service).await;
-    assert_eq!(answer.status, 200);
+    let plain = TestCluster::single_node().await;
+    let response = Browser::new().get(&plain.nodes[0].router, service).await;
+    assert_eq!(response.status, 200);
 
-    let options = Options {
-        set: vec![("logout.follow_service_redirects", "true")],
-        ..Options::default()
+    let options = ClusterOptions {
+        settings: vec![("logout.follow_service_redirects", "true")],
+        ..ClusterOptions::default()
     };
-    let following = Cluster::start(1, options).await;
+    let following = TestCluster::start(1, options).await;
     let router = &following.nodes[0].router;
-    let answer = Browser::new().get(router, service).await;
-    assert_eq!(answer.status, 302);
+    let response = Browser::new().get(router, service).await;
+    assert_eq!(response.status, 302);
     assert_eq!(
-        answer.header("location"),
+        response.header("location"),
         "https://portal.example.edu/bye?x"
     );
     for other in [
@@ -87,69 +87,69 @@ async fn the_service_is_followed_only_when_configured_and_registered() {
 }
 
 #[tokio::test]
-async fn a_bound_cookie_signs_out_from_wherever_it_comes() {
+async fn pinned_cookie_logs_out_from_any_address() {
     let login = "/cas/login?service=https://portal.example.edu/";
     for confirm in ["false", "true"] {
-        let options = Options {
-            set: vec![
+        let options = ClusterOptions {
+            settings: vec![
                 ("web.cookie.pin_to_address", "true"),
                 ("logout.confirm", confirm),
             ],
-            ..Options::default()
+            ..ClusterOptions::default()
         };
-        let cluster = Cluster::start(1, options).await;
+        let cluster = TestCluster::start(1, options).await;
         let router = &cluster.nodes[0].router;
-        let at = |address| Browser::new().with("x-forwarded-for", address);
-        let mut home = at("203.0.113.9");
-        home.sign_in(router, "/cas/login").await;
-        let mut away = at("203.0.113.8");
-        away.cookies = home.cookies.clone();
-        let form = away.get(router, login).await;
+        let browser_at = |address| Browser::new().with_header("x-forwarded-for", address);
+        let mut home = browser_at("203.0.113.9");
+        home.log_in(router, "/cas/login").await;
+        let mut roaming = browser_at("203.0.113.8");
+        roaming.cookies = home.cookies.clone();
+        let form = roaming.get(router, login).await;
         assert!(form.body.contains("name=\"password\""), "{form:?}");
-        let mut answer = away.get(router, "/cas/logout").await;
+        let mut response = roaming.get(router, "/cas/logout").await;
         if confirm == "true" {
-            assert!(!answer.body.contains("You are signed out"), "asked first");
-            answer = away.post(router, "/cas/logout", &[]).await;
+            assert!(!response.body.contains("You are signed out"), "asked first");
+            response = roaming.post(router, "/cas/logout", &[]).await;
         }
-        assert!(answer.body.contains("You are signed out"), "{answer:?}");
-        assert!(away.cookies.is_empty());
-        let again = home.get(router, login).await;
-        assert!(again.body.contains("name=\"password\""), "it has ended");
+        assert!(response.body.contains("You are signed out"), "{response:?}");
+        assert!(roaming.cookies.is_empty());
+        let page = home.get(router, login).await;
+        assert!(page.body.contains("name=\"password\""), "it has ended");
     }
 }
 
 #[tokio::test]
-async fn what_nobody_means_ends_nothing() {
-    let cluster = Cluster::one().await;
+async fn head_prefetch_and_image_requests_do_not_log_out() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let login = "/cas/login?service=https://portal.example.edu/";
     let mut browser = Browser::new();
-    browser.sign_in(router, "/cas/login").await;
+    browser.log_in(router, "/cas/login").await;
     for (method, name, value) in [
         (Method::HEAD, "accept", "*/*"),
         (Method::GET, "sec-purpose", "prefetch;prerender"),
         (Method::GET, "purpose", "prefetch"),
         (Method::GET, "sec-fetch-dest", "image"),
     ] {
-        let mut same = Browser::new().with(name, value);
-        same.cookies = browser.cookies.clone();
-        let answer = same
+        let mut prefetcher = Browser::new().with_header(name, value);
+        prefetcher.cookies = browser.cookies.clone();
+        let response = prefetcher
             .send(router, method, "/cas/logout", Body::empty())
             .await;
-        assert!(answer.tgc().is_none(), "{name}: {answer:?}");
-        let still = browser.get(router, login).await;
-        assert!(still.ticket().is_some(), "{name}: {still:?}");
+        assert!(response.tgc().is_none(), "{name}: {response:?}");
+        let sso = browser.get(router, login).await;
+        assert!(sso.ticket().is_some(), "{name}: {sso:?}");
     }
     let ended = browser.get(router, "/cas/logout").await;
     assert!(ended.body.contains("You are signed out"), "{ended:?}");
 }
 
 #[tokio::test]
-async fn a_neighbours_cookie_beyond_ascii_keeps_nobody_signed_in() {
-    let cluster = Cluster::one().await;
+async fn non_ascii_foreign_cookie_does_not_prevent_logout() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    browser.sign_in(router, "/cas/login").await;
+    browser.log_in(router, "/cas/login").await;
     browser.cookies.insert("a".into(), "München".into());
     let login = "/cas/login?service=https://portal.example.edu/";
     assert!(browser.get(router, login).await.ticket().is_some());
@@ -158,27 +158,27 @@ async fn a_neighbours_cookie_beyond_ascii_keeps_nobody_signed_in() {
 }
 
 #[tokio::test]
-async fn an_older_browser_answers_the_question_where_the_proxy_hides_its_host() {
-    let options = Options {
-        set: vec![("logout.confirm", "true")],
-        ..Options::default()
+async fn legacy_browser_can_confirm_behind_host_rewriting_proxy() {
+    let options = ClusterOptions {
+        settings: vec![("logout.confirm", "true")],
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(1, options).await;
+    let cluster = TestCluster::start(1, options).await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new()
-        .with(
+        .with_header(
             "user-agent",
             "Mozilla/5.0 (Macintosh) Version/15.6 Safari/605.1.15",
         )
-        .with("origin", "https://login.example.edu");
-    browser.sign_in(router, "/cas/login").await;
+        .with_header("origin", "https://login.example.edu");
+    browser.log_in(router, "/cas/login").await;
     browser.get(router, "/cas/logout?x=1").await;
     // A form from another site does not have the value of the page.
-    let again = browser
+    let page = browser
         .post(router, "/cas/logout?x=1&execution=0", &[])
         .await;
-    assert!(!again.body.contains("You are signed out"), "{again:?}");
-    let (_, action) = again.body.split_once("action=\"").unwrap();
+    assert!(!page.body.contains("You are signed out"), "{page:?}");
+    let (_, action) = page.body.split_once("action=\"").unwrap();
     let action = action.split('"').next().unwrap().replace("&amp;", "&");
     assert!(action.starts_with("/cas/logout?x=1&execution="), "{action}");
     let ended = browser.post(router, &action, &[]).await;

@@ -1,10 +1,15 @@
 //! The form for a new password, for people who cannot change it here: its messages, and the failures that it counts.
 
-use crate::util::{Answer, Browser, Cluster, Options};
+use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 
 const LOGIN: &str = "/cas/login?service=https://portal.example.edu/";
 
-async fn change(cluster: &Cluster, name: &str, old: &str, new: (&str, &str)) -> Answer {
+async fn change_password(
+    cluster: &TestCluster,
+    name: &str,
+    old: &str,
+    new: (&str, &str),
+) -> TestResponse {
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     let execution = browser.get(router, LOGIN).await.execution();
@@ -20,13 +25,13 @@ async fn change(cluster: &Cluster, name: &str, old: &str, new: (&str, &str)) -> 
 }
 
 #[tokio::test]
-async fn it_tells_nobody_which_names_there_are_and_counts_wrong_passwords() {
-    let options = Options {
-        set: vec![("authn.throttle.user_failures", "2")],
-        ..Options::default()
+async fn form_hides_whether_user_exists_and_is_throttled() {
+    let options = ClusterOptions {
+        settings: vec![("authn.throttle.user_failures", "2")],
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(1, options).await;
-    for (name, old, new, says) in [
+    let cluster = TestCluster::start(1, options).await;
+    for (name, old, new, message) in [
         ("casuser", "Mellon", ("a", "b"), "not the same"),
         (
             "casuser",
@@ -59,13 +64,17 @@ async fn it_tells_nobody_which_names_there_are_and_counts_wrong_passwords() {
             "current password is not right",
         ),
     ] {
-        let answer = change(&cluster, name, old, new).await;
-        assert_eq!(answer.status, 401, "{name} {old}");
-        assert!(answer.body.contains(says), "{name} {old}: {}", answer.body);
-        assert!(answer.tgc().is_none());
+        let response = change_password(&cluster, name, old, new).await;
+        assert_eq!(response.status, 401, "{name} {old}");
+        assert!(
+            response.body.contains(message),
+            "{name} {old}: {}",
+            response.body
+        );
+        assert!(response.tgc().is_none());
     }
     assert_eq!(
-        change(&cluster, "casuser", "Mellon", ("new", "new"))
+        change_password(&cluster, "casuser", "Mellon", ("new", "new"))
             .await
             .status,
         423
@@ -73,21 +82,15 @@ async fn it_tells_nobody_which_names_there_are_and_counts_wrong_passwords() {
 }
 
 #[tokio::test]
-async fn one_that_was_open_for_too_long_changes_nothing_and_says_so() {
-    let options = Options {
-        set: vec![("web.login_flow_lifetime", "1m")],
-        ..Options::default()
+async fn expired_form_is_shown_again_without_effect() {
+    let options = ClusterOptions {
+        settings: vec![("web.login_flow_lifetime", "1m")],
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(1, options).await;
+    let cluster = TestCluster::start(1, options).await;
     let node = &cluster.nodes[0];
     let mut browser = Browser::new();
-    assert!(
-        browser
-            .sign_in(&node.router, LOGIN)
-            .await
-            .ticket()
-            .is_some()
-    );
+    assert!(browser.log_in(&node.router, LOGIN).await.ticket().is_some());
     let flow = castor_web::flow::FlowState::default();
     let old = node.handle.now() - 61_000;
     let execution = flow.seal(&node.handle.keyring(), [5; 24], old).unwrap();
@@ -99,10 +102,10 @@ async fn one_that_was_open_for_too_long_changes_nothing_and_says_so() {
         ("execution", execution.as_str()),
         ("_eventId", "change"),
     ];
-    let answer = browser.post(&node.router, LOGIN, &fields).await;
+    let response = browser.post(&node.router, LOGIN, &fields).await;
     assert!(
-        answer.ticket().is_none() && answer.body.contains("open for too long"),
-        "{answer:?}"
+        response.ticket().is_none() && response.body.contains("open for too long"),
+        "{response:?}"
     );
-    assert!(answer.body.contains("name=\"newPassword\""));
+    assert!(response.body.contains("name=\"newPassword\""));
 }

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use castor_services::RegisteredService;
-use castor_services::access::{AccessStrategy, Rules};
-use castor_services::registry::Snapshot;
+use castor_services::access::{AccessRules, AccessStrategy};
+use castor_services::registry::RegistrySnapshot;
 
-use crate::util::{Answer, Browser, Callback, Cluster, Options};
+use crate::util::{Browser, ClusterOptions, PgtCallback, TestCluster, TestResponse};
 
 /// May proxy to a callback on `localhost`, with any port.
 const PROXY: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 20,
@@ -26,15 +26,15 @@ const MAIL: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService",
 const SERVICE: &str = "https://proxy.example.edu/home";
 const BACK_END: &str = "https://mail.example.edu/imap";
 
-async fn cluster(size: usize) -> Cluster {
-    let options = Options {
+async fn start_cluster(size: usize) -> TestCluster {
+    let options = ClusterOptions {
         services: vec![PROXY, MAIL],
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    Cluster::start(size, options).await
+    TestCluster::start(size, options).await
 }
 
-async fn ask(cluster: &Cluster, node: usize, path: &str) -> Answer {
+async fn send_get(cluster: &TestCluster, node: usize, path: &str) -> TestResponse {
     let router = &cluster.nodes[node].router;
     Browser::new().get(router, &format!("/cas{path}")).await
 }
@@ -45,199 +45,215 @@ fn element(body: &str, name: &str) -> Option<String> {
     Some(rest.split_once(&format!("</cas:{name}>"))?.0.to_owned())
 }
 
-struct Person {
+struct LoggedInUser {
     browser: Browser,
 }
 
-impl Person {
-    async fn signed_in(cluster: &Cluster) -> Self {
+impl LoggedInUser {
+    async fn log_in(cluster: &TestCluster) -> Self {
         let mut browser = Browser::new();
-        browser
-            .sign_in(&cluster.nodes[0].router, "/cas/login")
-            .await;
+        browser.log_in(&cluster.nodes[0].router, "/cas/login").await;
         Self { browser }
     }
 
-    async fn ticket(&mut self, cluster: &Cluster, service: &str) -> String {
+    async fn ticket(&mut self, cluster: &TestCluster, service: &str) -> String {
         let path = format!("/cas/login?service={service}");
-        let answer = self.browser.get(&cluster.nodes[0].router, &path).await;
-        answer.ticket().unwrap()
+        let response = self.browser.get(&cluster.nodes[0].router, &path).await;
+        response.ticket().unwrap()
     }
 }
 
 /// Validates a new service ticket with `pgtUrl`, and returns the proxy-granting ticket.
-async fn granted(cluster: &Cluster, application: &Callback, person: &mut Person) -> String {
-    let ticket = person.ticket(cluster, SERVICE).await;
-    let callback = format!("https://localhost:{}/pgt", application.port);
+async fn obtain_pgt(
+    cluster: &TestCluster,
+    receiver: &PgtCallback,
+    user: &mut LoggedInUser,
+) -> String {
+    let ticket = user.ticket(cluster, SERVICE).await;
+    let callback = format!("https://localhost:{}/pgt", receiver.port);
     let path = format!("/serviceValidate?service={SERVICE}&ticket={ticket}&pgtUrl={callback}");
-    let answer = ask(cluster, 0, &path).await;
-    let iou = element(&answer.body, "proxyGrantingTicket").unwrap_or_else(|| panic!("{answer:?}"));
-    assert_eq!(application.parameter("pgtIou"), iou);
+    let response = send_get(cluster, 0, &path).await;
+    let iou =
+        element(&response.body, "proxyGrantingTicket").unwrap_or_else(|| panic!("{response:?}"));
+    assert_eq!(receiver.parameter("pgtIou"), iou);
     assert!(iou.starts_with("PGTIOU-") && iou.len() <= 64, "{iou}");
-    let pgt = application.parameter("pgtId");
+    let pgt = receiver.parameter("pgtId");
     assert!(pgt.starts_with("PGT-") && pgt.len() <= 64, "{pgt}");
     assert!(
-        !answer.body.contains(&pgt),
+        !response.body.contains(&pgt),
         "the id goes to the callback only"
     );
     pgt
 }
 
 #[tokio::test]
-async fn a_chain_of_proxies_across_nodes() {
-    let cluster = cluster(3).await;
-    let application = Callback::start("200 OK").await;
-    application.is_trusted_by(&cluster);
-    let mut person = Person::signed_in(&cluster).await;
-    let pgt = granted(&cluster, &application, &mut person).await;
-    assert_eq!(application.requests().len(), 1);
+async fn proxy_chain_works_across_nodes() {
+    let cluster = start_cluster(3).await;
+    let receiver = PgtCallback::start("200 OK").await;
+    receiver.install_ca(&cluster);
+    let mut user = LoggedInUser::log_in(&cluster).await;
+    let pgt = obtain_pgt(&cluster, &receiver, &mut user).await;
+    assert_eq!(receiver.requests().len(), 1);
 
     let path = format!("/proxy?pgt={pgt}&targetService={BACK_END}");
-    let answer = ask(&cluster, 1, &path).await;
-    assert_eq!(answer.status, 200);
-    let pt = element(&answer.body, "proxyTicket").unwrap();
+    let response = send_get(&cluster, 1, &path).await;
+    assert_eq!(response.status, 200);
+    let pt = element(&response.body, "proxyTicket").unwrap();
     assert!(pt.starts_with("PT-") && pt.len() <= 64, "{pt}");
 
     // The back end is a proxy as well.
-    let second = format!("https://localhost:{}/pgt/2", application.port);
+    let second = format!("https://localhost:{}/pgt/2", receiver.port);
     let path = format!("/proxyValidate?service={BACK_END}&ticket={pt}&pgtUrl={second}");
-    let answer = ask(&cluster, 2, &path).await;
-    assert_eq!(element(&answer.body, "user").as_deref(), Some("casuser"));
-    let first = format!("https://localhost:{}/pgt", application.port);
-    assert_eq!(element(&answer.body, "proxy"), Some(first.clone()));
-    let again = ask(&cluster, 0, &path).await;
-    assert!(again.body.contains("INVALID_TICKET"), "{}", again.body);
+    let response = send_get(&cluster, 2, &path).await;
+    assert_eq!(element(&response.body, "user").as_deref(), Some("casuser"));
+    let first = format!("https://localhost:{}/pgt", receiver.port);
+    assert_eq!(element(&response.body, "proxy"), Some(first.clone()));
+    let replay = send_get(&cluster, 0, &path).await;
+    assert!(replay.body.contains("INVALID_TICKET"), "{}", replay.body);
 
-    let pgt2 = application.parameter("pgtId");
+    let pgt2 = receiver.parameter("pgtId");
     let path = format!("/proxy?pgt={pgt2}&targetService={BACK_END}&format=JSON");
-    let answer = ask(&cluster, 0, &path).await;
-    let json: serde_json::Value = serde_json::from_str(&answer.body).unwrap();
+    let response = send_get(&cluster, 0, &path).await;
+    let json: serde_json::Value = serde_json::from_str(&response.body).unwrap();
     let pt2 = &json["serviceResponse"]["proxySuccess"]["proxyTicket"];
     let pt2 = pt2.as_str().unwrap();
     let path = format!("/p3/proxyValidate?service={BACK_END}&ticket={pt2}&format=JSON");
-    let answer = ask(&cluster, 1, &path).await;
-    let json: serde_json::Value = serde_json::from_str(&answer.body).unwrap();
+    let response = send_get(&cluster, 1, &path).await;
+    let json: serde_json::Value = serde_json::from_str(&response.body).unwrap();
     let proxies = &json["serviceResponse"]["authenticationSuccess"]["proxies"];
     assert_eq!(*proxies, serde_json::json!([second, first]), "newest first");
 }
 
 #[tokio::test]
-async fn a_callback_that_does_not_answer_is_given_up_before_a_proxy_asks_another_node() {
-    let cluster = cluster(1).await;
-    let application = Callback::start("").await;
-    application.is_trusted_by(&cluster);
-    let mut person = Person::signed_in(&cluster).await;
-    let ticket = person.ticket(&cluster, SERVICE).await;
-    let callback = format!("https://localhost:{}/pgt", application.port);
+async fn callback_times_out_before_reverse_proxy_retries() {
+    let cluster = start_cluster(1).await;
+    let receiver = PgtCallback::start("").await;
+    receiver.install_ca(&cluster);
+    let mut user = LoggedInUser::log_in(&cluster).await;
+    let ticket = user.ticket(&cluster, SERVICE).await;
+    let callback = format!("https://localhost:{}/pgt", receiver.port);
     let path = format!("/serviceValidate?service={SERVICE}&ticket={ticket}&pgtUrl={callback}");
-    let answer = tokio::time::timeout(Duration::from_secs(3), ask(&cluster, 0, &path)).await;
-    let answer = answer.expect("an answer while the proxy still waits");
-    assert!(answer.body.contains("INVALID_PROXY_CALLBACK"), "{answer:?}");
+    let response = tokio::time::timeout(Duration::from_secs(3), send_get(&cluster, 0, &path)).await;
+    let response = response.expect("an answer while the proxy still waits");
+    assert!(
+        response.body.contains("INVALID_PROXY_CALLBACK"),
+        "{response:?}"
+    );
     let not_created = "PROXY_GRANTING_TICKET_NOT_CREATED".to_owned();
-    assert!(cluster.actions(0).contains(&not_created));
-    let pgt = application.parameter("pgtId");
-    let answer = ask(
+    assert!(cluster.audit_actions(0).contains(&not_created));
+    let pgt = receiver.parameter("pgtId");
+    let response = send_get(
         &cluster,
         0,
         &format!("/proxy?pgt={pgt}&targetService={BACK_END}"),
     )
     .await;
     assert!(
-        answer.body.contains("INVALID_TICKET"),
-        "taken back: {answer:?}"
+        response.body.contains("INVALID_TICKET"),
+        "taken back: {response:?}"
     );
 }
 
 #[tokio::test]
-async fn a_request_sent_twice_delivers_the_same_ticket() {
-    let cluster = cluster(2).await;
-    let application = Callback::start("200 OK").await;
-    application.is_trusted_by(&cluster);
-    let mut person = Person::signed_in(&cluster).await;
-    let ticket = person.ticket(&cluster, SERVICE).await;
-    let callback = format!("https://localhost:{}/pgt", application.port);
+async fn retried_validation_delivers_same_pgt() {
+    let cluster = start_cluster(2).await;
+    let receiver = PgtCallback::start("200 OK").await;
+    receiver.install_ca(&cluster);
+    let mut user = LoggedInUser::log_in(&cluster).await;
+    let ticket = user.ticket(&cluster, SERVICE).await;
+    let callback = format!("https://localhost:{}/pgt", receiver.port);
     let path = format!("/cas/serviceValidate?service={SERVICE}&ticket={ticket}&pgtUrl={callback}");
     let mut delivered = Vec::new();
     for node in &cluster.nodes {
-        let mut proxy = Browser::new().with("Castor-Request-Id", "0123456789abcdef");
-        let answer = proxy.get(&node.router, &path).await;
-        let iou = element(&answer.body, "proxyGrantingTicket").unwrap();
-        delivered.push((iou, application.parameter("pgtId")));
+        let mut proxy = Browser::new().with_header("Castor-Request-Id", "0123456789abcdef");
+        let response = proxy.get(&node.router, &path).await;
+        let iou = element(&response.body, "proxyGrantingTicket").unwrap();
+        delivered.push((iou, receiver.parameter("pgtId")));
     }
     assert_eq!(delivered[0], delivered[1]);
     let path = format!("/proxy?pgt={}&targetService={BACK_END}", delivered[0].1);
     for node in 0..2 {
-        let answer = ask(&cluster, node, &path).await;
-        assert!(element(&answer.body, "proxyTicket").is_some(), "{answer:?}");
+        let response = send_get(&cluster, node, &path).await;
+        assert!(
+            element(&response.body, "proxyTicket").is_some(),
+            "{response:?}"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_logout_ends_everything_that_came_of_the_session() {
-    let cluster = cluster(3).await;
-    let application = Callback::start("200 OK").await;
-    application.is_trusted_by(&cluster);
-    let mut person = Person::signed_in(&cluster).await;
-    let pgt = granted(&cluster, &application, &mut person).await;
+async fn logout_invalidates_pgts_and_proxy_tickets() {
+    let cluster = start_cluster(3).await;
+    let receiver = PgtCallback::start("200 OK").await;
+    receiver.install_ca(&cluster);
+    let mut user = LoggedInUser::log_in(&cluster).await;
+    let pgt = obtain_pgt(&cluster, &receiver, &mut user).await;
     let path = format!("/proxy?pgt={pgt}&targetService={BACK_END}");
-    let pt = element(&ask(&cluster, 0, &path).await.body, "proxyTicket").unwrap();
-    person
-        .browser
+    let pt = element(&send_get(&cluster, 0, &path).await.body, "proxyTicket").unwrap();
+    user.browser
         .get(&cluster.nodes[1].router, "/cas/logout")
         .await;
     for node in 0..3 {
-        let answer = ask(&cluster, node, &path).await;
+        let response = send_get(&cluster, node, &path).await;
         assert!(
-            answer
+            response
                 .body
                 .contains("<cas:proxyFailure code=\"INVALID_TICKET\">")
         );
         let path = format!("/proxyValidate?service={BACK_END}&ticket={pt}");
-        let answer = ask(&cluster, node, &path).await;
-        assert!(answer.body.contains("INVALID_TICKET"), "{}", answer.body);
+        let response = send_get(&cluster, node, &path).await;
+        assert!(
+            response.body.contains("INVALID_TICKET"),
+            "{}",
+            response.body
+        );
     }
 }
 
 #[tokio::test]
-async fn a_callback_that_fails_ends_the_validation_and_the_ticket() {
-    let cluster = cluster(1).await;
-    let mut person = Person::signed_in(&cluster).await;
-    let trusted = Callback::start("500 Internal Server Error").await;
-    let stranger = Callback::start("200 OK").await;
-    trusted.is_trusted_by(&cluster);
-    for port in [trusted.port, stranger.port, 1] {
-        let ticket = person.ticket(&cluster, SERVICE).await;
+async fn failed_callback_fails_validation_and_consumes_ticket() {
+    let cluster = start_cluster(1).await;
+    let mut user = LoggedInUser::log_in(&cluster).await;
+    let trusted = PgtCallback::start("500 Internal Server Error").await;
+    let untrusted = PgtCallback::start("200 OK").await;
+    trusted.install_ca(&cluster);
+    for port in [trusted.port, untrusted.port, 1] {
+        let ticket = user.ticket(&cluster, SERVICE).await;
         let path = format!(
             "/serviceValidate?service={SERVICE}&ticket={ticket}&pgtUrl=https://localhost:{port}/pgt"
         );
-        let answer = ask(&cluster, 0, &path).await;
-        assert_eq!(answer.status, 200);
+        let response = send_get(&cluster, 0, &path).await;
+        assert_eq!(response.status, 200);
         assert!(
-            answer.body.contains("code=\"INVALID_PROXY_CALLBACK\""),
+            response.body.contains("code=\"INVALID_PROXY_CALLBACK\""),
             "{}",
-            answer.body
+            response.body
         );
-        let answer = ask(&cluster, 0, &path).await;
-        assert!(answer.body.contains("INVALID_TICKET"), "it is used up");
+        let response = send_get(&cluster, 0, &path).await;
+        assert!(response.body.contains("INVALID_TICKET"), "it is used up");
     }
     assert!(
-        stranger.requests().is_empty(),
+        untrusted.requests().is_empty(),
         "nothing was said to a stranger"
     );
     // The callback answered 500, so the ticket that it got is not valid.
     let pgt = trusted.parameter("pgtId");
     let path = format!("/proxy?pgt={pgt}&targetService={BACK_END}");
-    let answer = ask(&cluster, 0, &path).await;
-    assert!(answer.body.contains("INVALID_TICKET"), "{}", answer.body);
+    let response = send_get(&cluster, 0, &path).await;
+    assert!(
+        response.body.contains("INVALID_TICKET"),
+        "{}",
+        response.body
+    );
 }
 
 #[tokio::test]
-async fn a_url_that_the_policy_does_not_allow_gets_nothing_and_is_not_called() {
-    let cluster = cluster(1).await;
-    let application = Callback::start("200 OK").await;
-    application.is_trusted_by(&cluster);
-    let mut person = Person::signed_in(&cluster).await;
-    let port = application.port;
+async fn disallowed_callback_is_not_called() {
+    let cluster = start_cluster(1).await;
+    let receiver = PgtCallback::start("200 OK").await;
+    receiver.install_ca(&cluster);
+    let mut user = LoggedInUser::log_in(&cluster).await;
+    let port = receiver.port;
     for (service, callback) in [
         (SERVICE, format!("https://localhost:{port}/elsewhere")),
         (SERVICE, format!("http://localhost:{port}/pgt")),
@@ -251,15 +267,15 @@ async fn a_url_that_the_policy_does_not_allow_gets_nothing_and_is_not_called() {
             format!("https://localhost:{port}/pgt"),
         ),
     ] {
-        let ticket = person.ticket(&cluster, service).await;
+        let ticket = user.ticket(&cluster, service).await;
         let callback = castor_web::form::encode(&callback);
         let path = format!("/serviceValidate?service={service}&ticket={ticket}&pgtUrl={callback}");
-        let answer = ask(&cluster, 0, &path).await;
-        assert_eq!(element(&answer.body, "user").as_deref(), Some("casuser"));
-        assert_eq!(element(&answer.body, "proxyGrantingTicket"), None);
+        let response = send_get(&cluster, 0, &path).await;
+        assert_eq!(element(&response.body, "user").as_deref(), Some("casuser"));
+        assert_eq!(element(&response.body, "proxyGrantingTicket"), None);
     }
-    assert!(application.requests().is_empty());
-    let actions = cluster.actions(0);
+    assert!(receiver.requests().is_empty());
+    let actions = cluster.audit_actions(0);
     let refused = actions
         .iter()
         .filter(|action| *action == "PROXY_GRANTING_TICKET_NOT_CREATED");
@@ -267,37 +283,37 @@ async fn a_url_that_the_policy_does_not_allow_gets_nothing_and_is_not_called() {
 }
 
 #[tokio::test]
-async fn proxy_tickets_are_for_proxy_validation_only() {
-    let cluster = cluster(1).await;
-    let application = Callback::start("200 OK").await;
-    application.is_trusted_by(&cluster);
-    let mut person = Person::signed_in(&cluster).await;
-    let pgt = granted(&cluster, &application, &mut person).await;
+async fn proxy_ticket_is_accepted_only_by_proxy_validate() {
+    let cluster = start_cluster(1).await;
+    let receiver = PgtCallback::start("200 OK").await;
+    receiver.install_ca(&cluster);
+    let mut user = LoggedInUser::log_in(&cluster).await;
+    let pgt = obtain_pgt(&cluster, &receiver, &mut user).await;
     let path = format!("/proxy?pgt={pgt}&targetService={BACK_END}");
     for endpoint in ["/validate", "/serviceValidate", "/p3/serviceValidate"] {
-        let pt = element(&ask(&cluster, 0, &path).await.body, "proxyTicket").unwrap();
+        let pt = element(&send_get(&cluster, 0, &path).await.body, "proxyTicket").unwrap();
         let path = format!("{endpoint}?service={BACK_END}&ticket={pt}");
-        let answer = ask(&cluster, 0, &path).await;
-        let refused = answer.body == "no\n\n" || answer.body.contains("INVALID_TICKET");
-        assert!(refused, "{endpoint}: {}", answer.body);
+        let response = send_get(&cluster, 0, &path).await;
+        let refused = response.body == "no\n\n" || response.body.contains("INVALID_TICKET");
+        assert!(refused, "{endpoint}: {}", response.body);
     }
-    let renewed = element(&ask(&cluster, 0, &path).await.body, "proxyTicket").unwrap();
+    let renewed = element(&send_get(&cluster, 0, &path).await.body, "proxyTicket").unwrap();
     let path = format!("/proxyValidate?service={BACK_END}&ticket={renewed}&renew=true");
-    let answer = ask(&cluster, 0, &path).await;
+    let response = send_get(&cluster, 0, &path).await;
     assert!(
-        answer.body.contains("INVALID_TICKET"),
+        response.body.contains("INVALID_TICKET"),
         "nobody typed a password"
     );
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_request_for_a_proxy_ticket() {
-    let cluster = cluster(1).await;
-    let application = Callback::start("200 OK").await;
-    application.is_trusted_by(&cluster);
-    let mut person = Person::signed_in(&cluster).await;
-    let pgt = granted(&cluster, &application, &mut person).await;
-    let st = person.ticket(&cluster, SERVICE).await;
+async fn invalid_proxy_requests_return_error_codes() {
+    let cluster = start_cluster(1).await;
+    let receiver = PgtCallback::start("200 OK").await;
+    receiver.install_ca(&cluster);
+    let mut user = LoggedInUser::log_in(&cluster).await;
+    let pgt = obtain_pgt(&cluster, &receiver, &mut user).await;
+    let st = user.ticket(&cluster, SERVICE).await;
     for (query, code) in [
         (String::new(), "INVALID_REQUEST"),
         (format!("pgt={pgt}"), "INVALID_REQUEST"),
@@ -344,16 +360,20 @@ async fn what_is_wrong_with_a_request_for_a_proxy_ticket() {
             "UNAUTHORIZED_SERVICE",
         ),
     ] {
-        let answer = ask(&cluster, 0, &format!("/proxy?{query}")).await;
-        assert_eq!(answer.status, 200, "{query}");
+        let response = send_get(&cluster, 0, &format!("/proxy?{query}")).await;
+        assert_eq!(response.status, 200, "{query}");
         let failure = format!("<cas:proxyFailure code=\"{code}\">");
-        assert!(answer.body.contains(&failure), "{query}: {}", answer.body);
-        assert!(!answer.body.contains("<b>") && !answer.body.contains(&pgt));
+        assert!(
+            response.body.contains(&failure),
+            "{query}: {}",
+            response.body
+        );
+        assert!(!response.body.contains("<b>") && !response.body.contains(&pgt));
         if query.contains("%ff") {
             // The format cannot be read either.
             continue;
         }
-        let json = ask(&cluster, 0, &format!("/proxy?{query}&format=JSON")).await;
+        let json = send_get(&cluster, 0, &format!("/proxy?{query}&format=JSON")).await;
         assert!(
             json.body.contains(&format!("\"code\":\"{code}\"")),
             "{query}: {}",
@@ -361,21 +381,21 @@ async fn what_is_wrong_with_a_request_for_a_proxy_ticket() {
         );
     }
     // The audit record has each request, even malformed ones, but nothing that the client sent.
-    let actions = cluster.actions(0);
+    let actions = cluster.audit_actions(0);
     let refused = actions.iter().filter(|a| *a == "PROXY_TICKET_NOT_CREATED");
     assert_eq!(refused.count(), 13 + 12);
-    let text = serde_json::to_string(&cluster.audit(0)).unwrap();
+    let text = serde_json::to_string(&cluster.audit_events(0)).unwrap();
     assert!(text.contains("INVALID_REQUEST: The request is malformed"));
     assert!(!text.contains(&pgt) && !text.contains("<b>"));
 }
 
 #[tokio::test]
-async fn an_application_whose_definition_is_gone_or_disabled_proxies_no_more() {
-    let cluster = cluster(1).await;
-    let application = Callback::start("200 OK").await;
-    application.is_trusted_by(&cluster);
-    let mut person = Person::signed_in(&cluster).await;
-    let pgt = granted(&cluster, &application, &mut person).await;
+async fn deleting_or_disabling_service_revokes_its_pgts() {
+    let cluster = start_cluster(1).await;
+    let receiver = PgtCallback::start("200 OK").await;
+    receiver.install_ca(&cluster);
+    let mut user = LoggedInUser::log_in(&cluster).await;
+    let pgt = obtain_pgt(&cluster, &receiver, &mut user).await;
     let path = format!("/proxy?pgt={pgt}&targetService={BACK_END}");
     let registry = &cluster.nodes[0].sso.services;
     let before: Vec<RegisteredService> = registry
@@ -383,47 +403,50 @@ async fn an_application_whose_definition_is_gone_or_disabled_proxies_no_more() {
         .iter()
         .map(|service| RegisteredService::clone(service))
         .collect();
-    let disabled = AccessStrategy::Rules(Box::new(Rules {
+    let disabled = AccessStrategy::Rules(Box::new(AccessRules {
         enabled: false,
-        ..Rules::default()
+        ..AccessRules::default()
     }));
-    let mut without = before.clone();
-    without.retain(|service| service.id != 20);
-    let mut closed = before.clone();
-    for service in closed.iter_mut().filter(|service| service.id == 20) {
+    let mut with_deleted = before.clone();
+    with_deleted.retain(|service| service.id != 20);
+    let mut with_disabled = before.clone();
+    for service in with_disabled.iter_mut().filter(|service| service.id == 20) {
         service.access = disabled.clone();
     }
     // The definition of another application also allows the callback, but this user has not visited that one.
-    for services in [without, closed] {
-        registry.replace(Snapshot::new(services));
-        let answer = ask(&cluster, 0, &path).await;
-        assert_eq!(answer.status, 200);
+    for services in [with_deleted, with_disabled] {
+        registry.replace(RegistrySnapshot::new(services));
+        let response = send_get(&cluster, 0, &path).await;
+        assert_eq!(response.status, 200);
         let refused = r#"<cas:proxyFailure code="UNAUTHORIZED_SERVICE_PROXY">"#;
-        assert!(answer.body.contains(refused), "{}", answer.body);
+        assert!(response.body.contains(refused), "{}", response.body);
     }
-    registry.replace(Snapshot::new(before));
-    let answer = ask(&cluster, 0, &path).await;
+    registry.replace(RegistrySnapshot::new(before));
+    let response = send_get(&cluster, 0, &path).await;
     assert!(
-        element(&answer.body, "proxyTicket").is_none(),
+        element(&response.body, "proxyTicket").is_none(),
         "it stays ended"
     );
-    let pgt = granted(&cluster, &application, &mut person).await;
-    let answer = ask(
+    let pgt = obtain_pgt(&cluster, &receiver, &mut user).await;
+    let response = send_get(
         &cluster,
         0,
         &format!("/proxy?pgt={pgt}&targetService={BACK_END}"),
     )
     .await;
-    assert!(element(&answer.body, "proxyTicket").is_some(), "{answer:?}");
+    assert!(
+        element(&response.body, "proxyTicket").is_some(),
+        "{response:?}"
+    );
 }
 
 #[tokio::test]
-async fn a_callback_that_could_be_read_in_two_ways_is_not_called() {
-    let cluster = cluster(1).await;
-    let application = Callback::start("200 OK").await;
-    application.is_trusted_by(&cluster);
-    let mut person = Person::signed_in(&cluster).await;
-    for odd in [
+async fn ambiguous_callback_url_is_not_called() {
+    let cluster = start_cluster(1).await;
+    let receiver = PgtCallback::start("200 OK").await;
+    receiver.install_ca(&cluster);
+    let mut user = LoggedInUser::log_in(&cluster).await;
+    for suffix in [
         "/../anything",
         "/%2e%2e/anything",
         "/..%2Fanything",
@@ -432,27 +455,33 @@ async fn a_callback_that_could_be_read_in_two_ways_is_not_called() {
         "/a b\r\nX: y",
         "/\u{7f}",
     ] {
-        let ticket = person.ticket(&cluster, SERVICE).await;
-        let callback = format!("https://localhost:{}/pgt{odd}", application.port);
+        let ticket = user.ticket(&cluster, SERVICE).await;
+        let callback = format!("https://localhost:{}/pgt{suffix}", receiver.port);
         let callback = castor_web::form::encode(&callback);
         let path = format!("/serviceValidate?service={SERVICE}&ticket={ticket}&pgtUrl={callback}");
-        let answer = ask(&cluster, 0, &path).await;
+        let response = send_get(&cluster, 0, &path).await;
         assert!(
-            answer.body.contains("INVALID_PROXY_CALLBACK"),
-            "{odd:?}: {answer:?}"
+            response.body.contains("INVALID_PROXY_CALLBACK"),
+            "{suffix:?}: {response:?}"
         );
-        assert!(application.requests().is_empty(), "{odd:?}");
-        let again = ask(&cluster, 0, &path).await;
-        assert!(again.body.contains("INVALID_TICKET"), "used up: {again:?}");
+        assert!(receiver.requests().is_empty(), "{suffix:?}");
+        let replay = send_get(&cluster, 0, &path).await;
+        assert!(
+            replay.body.contains("INVALID_TICKET"),
+            "used up: {replay:?}"
+        );
     }
-    let audited = cluster.audit(0);
-    let refused = audited
+    let events = cluster.audit_events(0);
+    let refused = events
         .iter()
         .filter(|event| event["action"] == "PROXY_GRANTING_TICKET_NOT_CREATED");
-    let said: Vec<_> = refused
+    let details: Vec<_> = refused
         .map(|event| event["what"].as_str().unwrap())
         .collect();
-    assert_eq!(said.len(), 7, "{said:?}");
-    let host = format!("https://localhost:{}", application.port);
-    assert!(said.iter().all(|what| what.ends_with(&host)), "{said:?}");
+    assert_eq!(details.len(), 7, "{details:?}");
+    let host = format!("https://localhost:{}", receiver.port);
+    assert!(
+        details.iter().all(|detail| detail.ends_with(&host)),
+        "{details:?}"
+    );
 }

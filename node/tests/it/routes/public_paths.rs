@@ -8,10 +8,10 @@ use std::fmt::Write as _;
 
 use axum::Router;
 
-use crate::util::Cluster;
+use crate::util::TestCluster;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/proxies.md");
-const HEAD: &str = "| paths | used by | open to |\n|---|---|---|\n";
+const TABLE_HEADER: &str = "| paths | used by | open to |\n|---|---|---|\n";
 
 /// A row of the table.
 struct PathGroup {
@@ -120,33 +120,33 @@ fn list_paths(router: &Router) -> BTreeSet<String> {
     let text = format!("{router:?}");
     let (routes, _fallbacks) = text.split_once("fallback_router").unwrap();
     let route = regex::Regex::new(r#"RouteId\(\d+\): "([^"]+)""#).unwrap();
-    let paths = route.captures_iter(routes).map(|found| {
-        let tree = TREES.iter().find(|tree| found[1].starts_with(**tree));
-        tree.map_or_else(|| found[1].to_owned(), |tree| format!("{tree}*"))
+    let paths = route.captures_iter(routes).map(|captures| {
+        let tree = TREES.iter().find(|tree| captures[1].starts_with(**tree));
+        tree.map_or_else(|| captures[1].to_owned(), |tree| format!("{tree}*"))
     });
     paths.collect()
 }
 
 fn render_table(mut paths: BTreeSet<String>) -> String {
-    let mut table = HEAD.to_owned();
+    let mut table = TABLE_HEADER.to_owned();
     for group in &GROUPS {
-        let own = paths.extract_if(.., |path| group.matches(path));
-        let own: Vec<String> = own.map(|path| format!("`{path}`")).collect();
-        assert!(!own.is_empty(), "no route matches {:?}", group.patterns);
-        let (own, used_by, open_to) = (own.join(", "), group.used_by, group.open_to);
-        writeln!(table, "| {own} | {used_by} | {open_to} |").unwrap();
+        let matched = paths.extract_if(.., |path| group.matches(path));
+        let matched: Vec<String> = matched.map(|path| format!("`{path}`")).collect();
+        assert!(!matched.is_empty(), "no route matches {:?}", group.patterns);
+        let (matched, used_by, open_to) = (matched.join(", "), group.used_by, group.open_to);
+        writeln!(table, "| {matched} | {used_by} | {open_to} |").unwrap();
     }
     assert!(paths.is_empty(), "add a group for {paths:?}");
     table
 }
 
 #[tokio::test]
-async fn the_manual_lists_every_public_path() {
-    let cluster = Cluster::one().await;
+async fn manual_lists_every_public_path() {
+    let cluster = TestCluster::single_node().await;
     let table = render_table(list_paths(&cluster.nodes[0].router));
 
     let page = std::fs::read_to_string(PAGE).unwrap();
-    let (before, rest) = page.split_once(HEAD).unwrap();
+    let (before, rest) = page.split_once(TABLE_HEADER).unwrap();
     let (_, after) = rest.split_once("\n\n").unwrap();
     let expected = format!("{before}{table}\n{after}");
     if std::env::var_os("CASTOR_BLESS").is_some() {

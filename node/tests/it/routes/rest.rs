@@ -3,29 +3,34 @@
 use axum::body::Body;
 use axum::http::Method;
 
-use crate::util::application::{Application, element};
-use crate::util::{Answer, Browser, Cluster, Options};
+use crate::util::logout_receiver::{LogoutReceiver, element_text};
+use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 
 const SERVICE: &str = "https://portal.example.edu/home";
-const GOOD: [(&str, &str); 2] = [("username", "casuser"), ("password", "Mellon")];
+const CREDENTIALS: [(&str, &str); 2] = [("username", "casuser"), ("password", "Mellon")];
 
-async fn cluster() -> Cluster {
-    let options = Options {
-        set: vec![("http.rest", "true")],
-        ..Options::default()
+async fn start_cluster() -> TestCluster {
+    let options = ClusterOptions {
+        settings: vec![("http.rest", "true")],
+        ..ClusterOptions::default()
     };
-    Cluster::start(3, options).await
+    TestCluster::start(3, options).await
 }
 
-async fn post(cluster: &Cluster, node: usize, path: &str, fields: &[(&str, &str)]) -> Answer {
-    let mut client = Browser::new().with("Accept", "text/plain");
+async fn post(
+    cluster: &TestCluster,
+    node: usize,
+    path: &str,
+    fields: &[(&str, &str)],
+) -> TestResponse {
+    let mut client = Browser::new().with_header("Accept", "text/plain");
     let path = format!("/cas{path}");
     client
         .post(&cluster.nodes[node].router, &path, fields)
         .await
 }
 
-async fn send(cluster: &Cluster, node: usize, method: Method, path: &str) -> Answer {
+async fn send(cluster: &TestCluster, node: usize, method: Method, path: &str) -> TestResponse {
     let path = format!("/cas{path}");
     Browser::new()
         .send(&cluster.nodes[node].router, method, &path, Body::empty())
@@ -33,17 +38,17 @@ async fn send(cluster: &Cluster, node: usize, method: Method, path: &str) -> Ans
 }
 
 #[tokio::test]
-async fn a_program_signs_in_gets_tickets_and_signs_out_on_any_node() {
-    let cluster = cluster().await;
-    let created = post(&cluster, 0, "/v1/tickets", &GOOD).await;
+async fn client_logs_in_gets_tickets_and_logs_out_on_any_node() {
+    let cluster = start_cluster().await;
+    let created = post(&cluster, 0, "/v1/tickets", &CREDENTIALS).await;
     assert_eq!(created.status, 201);
     let tgt = created.body.clone();
     assert!(tgt.starts_with("TGT-"), "{created:?}");
-    let place = format!("http://sso.example.edu/cas/v1/tickets/{tgt}");
-    assert_eq!(created.header("location"), place);
+    let location = format!("http://sso.example.edu/cas/v1/tickets/{tgt}");
+    assert_eq!(created.header("location"), location);
     let path = format!("/v1/tickets/{tgt}");
-    let known = send(&cluster, 2, Method::GET, &path).await;
-    assert_eq!((known.status.as_u16(), known.body), (200, tgt.clone()));
+    let lookup = send(&cluster, 2, Method::GET, &path).await;
+    assert_eq!((lookup.status.as_u16(), lookup.body), (200, tgt.clone()));
     let granted = post(&cluster, 1, &path, &[("service", SERVICE)]).await;
     assert_eq!(granted.status, 200, "{granted:?}");
     assert!(granted.body.starts_with("ST-") && !granted.body.contains(char::is_whitespace));
@@ -52,7 +57,12 @@ async fn a_program_signs_in_gets_tickets_and_signs_out_on_any_node() {
     assert!(validated.body.contains("<cas:user>casuser</cas:user>"));
     assert!(validated.body.contains("<cas:isFromNewLogin>false<"));
 
-    let fields = [GOOD[0], GOOD[1], ("service", SERVICE), ("renew", "true")];
+    let fields = [
+        CREDENTIALS[0],
+        CREDENTIALS[1],
+        ("service", SERVICE),
+        ("renew", "true"),
+    ];
     let renewed = post(&cluster, 1, &path, &fields).await;
     let query = format!(
         "/serviceValidate?service={SERVICE}&ticket={}&renew=true",
@@ -71,62 +81,66 @@ async fn a_program_signs_in_gets_tickets_and_signs_out_on_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_end_of_a_session_is_told_to_its_applications() {
+async fn deleting_session_triggers_back_channel_logout() {
     let loopback = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 20,
         "name": "Loopback", "serviceId": "^http://127\\.0\\.0\\.1:\\d+/back.*"}"#;
     let front = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 21,
         "name": "Front", "serviceId": "^http://127\\.0\\.0\\.1:\\d+/front.*",
         "logoutType": "FRONT_CHANNEL"}"#;
-    let options = Options {
-        set: vec![("http.rest", "true")],
+    let options = ClusterOptions {
+        settings: vec![("http.rest", "true")],
         services: vec![loopback, front],
-        ..Options::default()
+        ..ClusterOptions::default()
     };
-    let cluster = Cluster::start(1, options).await;
-    let application = Application::start().await;
-    let tgt = post(&cluster, 0, "/v1/tickets", &GOOD).await.body;
+    let cluster = TestCluster::start(1, options).await;
+    let app = LogoutReceiver::start().await;
+    let tgt = post(&cluster, 0, "/v1/tickets", &CREDENTIALS).await.body;
     let path = format!("/v1/tickets/{tgt}");
     let mut tickets = Vec::new();
-    for place in ["/back", "/front"] {
-        let service = application.url(place);
+    for location in ["/back", "/front"] {
+        let service = app.url(location);
         let granted = post(&cluster, 0, &path, &[("service", &service)]).await;
         assert_eq!(granted.status, 200, "{granted:?}");
         tickets.push(granted.body);
     }
     let ended = send(&cluster, 0, Method::DELETE, &path).await;
     assert_eq!(ended.status, 200);
-    let told = || cluster.actions(0).contains(&"LOGOUT_SUCCESS".to_owned());
-    cluster.until("the record has it", told).await;
-    let requests = application.requests();
+    let is_audited = || {
+        cluster
+            .audit_actions(0)
+            .contains(&"LOGOUT_SUCCESS".to_owned())
+    };
+    cluster.wait_until("the record has it", is_audited).await;
+    let requests = app.requests();
     assert_eq!(requests.len(), 1);
-    assert_eq!(element(&requests[0], "samlp:SessionIndex"), tickets[0]);
-    let events = cluster.audit(0);
-    let what = events.last().unwrap()["what"].as_str().unwrap();
+    assert_eq!(element_text(&requests[0], "samlp:SessionIndex"), tickets[0]);
+    let events = cluster.audit_events(0);
+    let detail = events.last().unwrap()["what"].as_str().unwrap();
     assert!(
-        what.ends_with(": 1 told, 1 not told without a browser"),
-        "{what}"
+        detail.ends_with(": 1 told, 1 not told without a browser"),
+        "{detail}"
     );
 }
 
 #[tokio::test]
-async fn a_browser_gets_a_page_with_the_next_form() {
-    let cluster = cluster().await;
-    let answer = Browser::new()
-        .post(&cluster.nodes[0].router, "/cas/v1/tickets", &GOOD)
+async fn browser_gets_html_form() {
+    let cluster = start_cluster().await;
+    let response = Browser::new()
+        .post(&cluster.nodes[0].router, "/cas/v1/tickets", &CREDENTIALS)
         .await;
-    assert_eq!(answer.status, 201);
-    assert_eq!(answer.header("content-type"), "text/html;charset=UTF-8");
-    let action = answer.body.split("action=\"").nth(1).unwrap();
+    assert_eq!(response.status, 201);
+    assert_eq!(response.header("content-type"), "text/html;charset=UTF-8");
+    let action = response.body.split("action=\"").nth(1).unwrap();
     let action = action.split('"').next().unwrap();
-    assert_eq!(action, answer.header("location"));
+    assert_eq!(action, response.header("location"));
 }
 
 #[tokio::test]
-async fn who_somebody_is_without_a_session() {
-    let cluster = cluster().await;
-    let answer = post(&cluster, 0, "/v1/users", &GOOD).await;
-    assert_eq!(answer.status, 200);
-    let json: serde_json::Value = serde_json::from_str(&answer.body).unwrap();
+async fn users_endpoint_authenticates_without_session() {
+    let cluster = start_cluster().await;
+    let response = post(&cluster, 0, "/v1/users", &CREDENTIALS).await;
+    assert_eq!(response.status, 200);
+    let json: serde_json::Value = serde_json::from_str(&response.body).unwrap();
     let principal = &json["authentication"]["principal"];
     assert_eq!(principal["id"], "casuser");
     assert_eq!(
@@ -134,13 +148,13 @@ async fn who_somebody_is_without_a_session() {
         serde_json::json!(["staff", "R&D"])
     );
     let created = "TICKET_GRANTING_TICKET_CREATED".to_owned();
-    assert!(!cluster.actions(0).contains(&created));
+    assert!(!cluster.audit_actions(0).contains(&created));
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_told_by_status() {
-    let cluster = cluster().await;
-    let tgt = post(&cluster, 0, "/v1/tickets", &GOOD).await.body;
+async fn errors_map_to_status_codes() {
+    let cluster = start_cluster().await;
+    let tgt = post(&cluster, 0, "/v1/tickets", &CREDENTIALS).await.body;
     let path = format!("/v1/tickets/{tgt}");
     let wrong = [("username", "casuser"), ("password", "wrong")];
     let other = [
@@ -149,11 +163,11 @@ async fn what_is_wrong_is_told_by_status() {
         ("service", SERVICE),
     ];
     let renew = [("service", SERVICE), ("renew", "true")];
-    let token = [GOOD[0], GOOD[1], ("token", "true")];
+    let token = [CREDENTIALS[0], CREDENTIALS[1], ("token", "true")];
     for (path, fields, status) in [
         ("/v1/tickets", &wrong[..], 401),
         ("/v1/users", &wrong[..], 401),
-        ("/v1/tickets", &GOOD[..1], 400),
+        ("/v1/tickets", &CREDENTIALS[..1], 400),
         ("/v1/tickets", &token[..], 400),
         (path.as_str(), &[][..], 400),
         (path.as_str(), &[("service", "nonsense")][..], 400),
@@ -186,10 +200,14 @@ async fn what_is_wrong_is_told_by_status() {
         ),
         ("/v1/tickets/x%2Fy", &[("service", SERVICE)][..], 404),
     ] {
-        let answer = post(&cluster, 0, path, fields).await;
-        assert_eq!(answer.status, status, "{path} {fields:?}: {}", answer.body);
+        let response = post(&cluster, 0, path, fields).await;
+        assert_eq!(
+            response.status, status,
+            "{path} {fields:?}: {}",
+            response.body
+        );
         assert!(
-            !answer.body.contains(&tgt),
+            !response.body.contains(&tgt),
             "{path}: a credential is not repeated"
         );
     }
@@ -201,34 +219,41 @@ async fn what_is_wrong_is_told_by_status() {
             .unwrap()
             .starts_with("FailedLogin")
     );
-    let mut client = Browser::new().with("Content-Type", "application/json");
+    let mut client = Browser::new().with_header("Content-Type", "application/json");
     let router = &cluster.nodes[0].router;
     let path = "/cas/v1/tickets";
-    let answer = client.send(router, Method::PUT, path, Body::empty()).await;
-    assert_eq!(answer.status, 405);
+    let response = client.send(router, Method::PUT, path, Body::empty()).await;
+    assert_eq!(response.status, 405);
 }
 
 #[tokio::test]
-async fn it_is_off_by_default() {
-    let cluster = Cluster::one().await;
+async fn rest_is_disabled_by_default() {
+    let cluster = TestCluster::single_node().await;
     for path in ["/v1/tickets", "/v1/users", "/v1/tickets/TGT-1-x"] {
-        assert_eq!(post(&cluster, 0, path, &GOOD).await.status, 404, "{path}");
+        assert_eq!(
+            post(&cluster, 0, path, &CREDENTIALS).await.status,
+            404,
+            "{path}"
+        );
     }
-    assert!(cluster.actions(0).is_empty());
+    assert!(cluster.audit_actions(0).is_empty());
 }
 
 #[tokio::test]
-async fn the_end_of_a_made_up_session_is_remembered_nowhere() {
-    let cluster = cluster().await;
-    let created = post(&cluster, 0, "/v1/tickets", &GOOD).await.body;
-    let held = |node: usize| cluster.nodes[node].handle.store().len();
-    let before: Vec<usize> = (0..3).map(held).collect();
+async fn deleting_unknown_session_creates_no_tombstone() {
+    let cluster = start_cluster().await;
+    let created = post(&cluster, 0, "/v1/tickets", &CREDENTIALS).await.body;
+    let ticket_count = |node: usize| cluster.nodes[node].handle.store().len();
+    let before: Vec<usize> = (0..3).map(ticket_count).collect();
     for number in 0..200 {
-        let made_up = format!("/v1/tickets/TGT-{number}-{}", "x".repeat(40));
-        let answer = send(&cluster, number % 3, Method::DELETE, &made_up).await;
-        assert!(answer.status == 200 || answer.status == 404, "{answer:?}");
+        let unknown = format!("/v1/tickets/TGT-{number}-{}", "x".repeat(40));
+        let response = send(&cluster, number % 3, Method::DELETE, &unknown).await;
+        assert!(
+            response.status == 200 || response.status == 404,
+            "{response:?}"
+        );
     }
-    let after: Vec<usize> = (0..3).map(held).collect();
+    let after: Vec<usize> = (0..3).map(ticket_count).collect();
     assert_eq!(before, after);
     // A valid session still ends on all nodes.
     let path = format!("/v1/tickets/{created}");

@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::http::Method;
 
-use crate::util::{Answer, Browser, Cluster};
+use crate::util::{Browser, TestCluster, TestResponse};
 
 const SERVICE: &str = "https://portal.example.edu/home";
 
@@ -17,7 +17,7 @@ pub(crate) fn envelope(ticket: &str) -> String {
     )
 }
 
-async fn ask(cluster: &Cluster, query: &str, body: String) -> Answer {
+async fn saml_validate(cluster: &TestCluster, query: &str, body: String) -> TestResponse {
     let path = format!("/cas/samlValidate?{query}");
     Browser::new()
         .send(
@@ -29,29 +29,27 @@ async fn ask(cluster: &Cluster, query: &str, body: String) -> Answer {
         .await
 }
 
-async fn person(cluster: &Cluster) -> Browser {
+async fn log_in(cluster: &TestCluster) -> Browser {
     let mut browser = Browser::new();
-    browser
-        .sign_in(&cluster.nodes[0].router, "/cas/login")
-        .await;
+    browser.log_in(&cluster.nodes[0].router, "/cas/login").await;
     browser
 }
 
-async fn ticket(cluster: &Cluster, browser: &mut Browser) -> String {
+async fn ticket(cluster: &TestCluster, browser: &mut Browser) -> String {
     let path = format!("/cas/login?service={SERVICE}");
-    let answer = browser.get(&cluster.nodes[0].router, &path).await;
-    answer.ticket().unwrap()
+    let response = browser.get(&cluster.nodes[0].router, &path).await;
+    response.ticket().unwrap()
 }
 
 #[tokio::test]
-async fn a_ticket_is_good_once_and_tells_what_may_be_told() {
-    let cluster = Cluster::one().await;
-    let mut browser = person(&cluster).await;
+async fn ticket_is_accepted_once_and_releases_allowed_attributes() {
+    let cluster = TestCluster::single_node().await;
+    let mut browser = log_in(&cluster).await;
     let ticket = ticket(&cluster, &mut browser).await;
     let query = format!("TARGET={SERVICE}");
-    let answer = ask(&cluster, &query, envelope(&ticket)).await;
-    assert_eq!(answer.status, 200);
-    assert_eq!(answer.header("content-type"), "text/xml;charset=UTF-8");
+    let response = saml_validate(&cluster, &query, envelope(&ticket)).await;
+    assert_eq!(response.status, 200);
+    assert_eq!(response.header("content-type"), "text/xml;charset=UTF-8");
     for part in [
         "InResponseTo=\"_r1\"",
         "<saml1p:StatusCode Value=\"saml1p:Success\"/>",
@@ -64,44 +62,48 @@ async fn a_ticket_is_good_once_and_tells_what_may_be_told() {
          <saml1:AttributeValue>staff</saml1:AttributeValue>\
          <saml1:AttributeValue>R&amp;D</saml1:AttributeValue></saml1:Attribute>",
     ] {
-        assert!(answer.body.contains(part), "{part}\n{}", answer.body);
+        assert!(response.body.contains(part), "{part}\n{}", response.body);
     }
-    assert!(!answer.body.contains("ssn"));
-    let again = ask(&cluster, &query, envelope(&ticket)).await;
-    assert_eq!(again.status, 200);
+    assert!(!response.body.contains("ssn"));
+    let replay = saml_validate(&cluster, &query, envelope(&ticket)).await;
+    assert_eq!(replay.status, 200);
     assert!(
-        again.body.contains("Value=\"saml1p:RequestDenied\""),
+        replay.body.contains("Value=\"saml1p:RequestDenied\""),
         "{}",
-        again.body
+        replay.body
     );
-    assert!(!again.body.contains("Assertion>"));
+    assert!(!replay.body.contains("Assertion>"));
 }
 
 #[tokio::test]
-async fn without_attributes_there_is_no_statement_about_them() {
-    let cluster = Cluster::one().await;
+async fn attribute_statement_is_omitted_if_empty() {
+    let cluster = TestCluster::single_node().await;
     let mut browser = Browser::new();
     let path = "/cas/login?service=https://payroll.example.edu/x";
-    let answer = browser.sign_in(&cluster.nodes[0].router, path).await;
-    let ticket = answer.ticket().unwrap();
+    let response = browser.log_in(&cluster.nodes[0].router, path).await;
+    let ticket = response.ticket().unwrap();
     let query = "TARGET=https://payroll.example.edu/x&renew=true";
-    let answer = ask(&cluster, query, envelope(&ticket)).await;
-    assert!(answer.body.contains("saml1p:Success"), "{}", answer.body);
-    assert!(!answer.body.contains("AttributeStatement"));
+    let response = saml_validate(&cluster, query, envelope(&ticket)).await;
+    assert!(
+        response.body.contains("saml1p:Success"),
+        "{}",
+        response.body
+    );
+    assert!(!response.body.contains("AttributeStatement"));
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_said_in_the_protocol() {
-    let cluster = Cluster::one().await;
-    let mut browser = person(&cluster).await;
+async fn errors_are_returned_as_saml_status() {
+    let cluster = TestCluster::single_node().await;
+    let mut browser = log_in(&cluster).await;
     let target = format!("TARGET={SERVICE}");
-    let good = ticket(&cluster, &mut browser).await;
+    let valid = ticket(&cluster, &mut browser).await;
     let sso = ticket(&cluster, &mut browser).await;
     let other = ticket(&cluster, &mut browser).await;
-    let doctype = format!("<!DOCTYPE a [<!ENTITY x \"y\">]>{}", envelope(&good));
+    let doctype = format!("<!DOCTYPE a [<!ENTITY x \"y\">]>{}", envelope(&valid));
     for (query, body) in [
-        (String::new(), envelope(&good)),
-        (format!("{target}&{target}"), envelope(&good)),
+        (String::new(), envelope(&valid)),
+        (format!("{target}&{target}"), envelope(&valid)),
         (target.clone(), String::new()),
         (target.clone(), doctype),
         (target.clone(), envelope("<x/>")),
@@ -109,7 +111,7 @@ async fn what_is_wrong_is_said_in_the_protocol() {
         (target.clone(), "<a>".repeat(100_000)),
         (
             target.clone(),
-            format!("{}{}", envelope(&good), " ".repeat(2_000_000)),
+            format!("{}{}", envelope(&valid), " ".repeat(2_000_000)),
         ),
         (format!("{target}&renew=true"), envelope(&sso)),
         (
@@ -117,38 +119,46 @@ async fn what_is_wrong_is_said_in_the_protocol() {
             envelope(&other),
         ),
     ] {
-        let answer = ask(&cluster, &query, body).await;
-        assert_eq!(answer.status, 200, "{query}");
-        let denied = answer.body.contains("Value=\"saml1p:RequestDenied\"");
-        assert!(denied, "{query}: {}", answer.body);
-        assert!(!answer.body.contains("<script>"));
-        let (_, message) = answer.body.split_once("<saml1p:StatusMessage>").unwrap();
+        let response = saml_validate(&cluster, &query, body).await;
+        assert_eq!(response.status, 200, "{query}");
+        let denied = response.body.contains("Value=\"saml1p:RequestDenied\"");
+        assert!(denied, "{query}: {}", response.body);
+        assert!(!response.body.contains("<script>"));
+        let (_, message) = response.body.split_once("<saml1p:StatusMessage>").unwrap();
         assert!(!message.starts_with('<'), "a refusal says why");
     }
     // The audit record has each request, even malformed ones.
-    let actions = cluster.actions(0);
+    let actions = cluster.audit_actions(0);
     let failed = actions
         .iter()
         .filter(|a| *a == "SERVICE_TICKET_VALIDATE_FAILED");
     assert_eq!(failed.count(), 10, "{actions:?}");
     // A malformed request does not use up the ticket.
-    let answer = ask(&cluster, &target, envelope(&good)).await;
-    assert!(answer.body.contains("saml1p:Success"), "{}", answer.body);
+    let response = saml_validate(&cluster, &target, envelope(&valid)).await;
+    assert!(
+        response.body.contains("saml1p:Success"),
+        "{}",
+        response.body
+    );
 }
 
 #[tokio::test]
-async fn a_ticket_asked_for_with_target_comes_back_as_an_artifact() {
-    let cluster = Cluster::one().await;
+async fn login_with_target_returns_artifact() {
+    let cluster = TestCluster::single_node().await;
     let mut browser = Browser::new();
     let path = format!("/cas/login?TARGET={SERVICE}");
-    let answer = browser.sign_in(&cluster.nodes[0].router, &path).await;
-    let location = answer.header("location").to_owned();
+    let response = browser.log_in(&cluster.nodes[0].router, &path).await;
+    let location = response.header("location").to_owned();
     let (base, query) = location.split_once('?').unwrap();
     assert_eq!(base, SERVICE);
     let artifact = query.strip_prefix("SAMLart=").unwrap();
     let (artifact, rest) = artifact.split_once('&').unwrap();
     assert_eq!(rest, "TARGET=https%3A%2F%2Fportal.example.edu%2Fhome");
     let target = format!("TARGET={SERVICE}");
-    let answer = ask(&cluster, &target, envelope(artifact)).await;
-    assert!(answer.body.contains("saml1p:Success"), "{}", answer.body);
+    let response = saml_validate(&cluster, &target, envelope(artifact)).await;
+    assert!(
+        response.body.contains("saml1p:Success"),
+        "{}",
+        response.body
+    );
 }

@@ -1,22 +1,28 @@
 //! Sign-ins after too many failures get 423 on every node, in the form and over REST.
 
-use crate::util::{Answer, Browser, Cluster, Options};
+use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 
-const HERE: &str = "192.0.2.7:50000";
-const ELSEWHERE: &str = "192.0.2.8:50000";
+const CLIENT_ADDRESS: &str = "192.0.2.7:50000";
+const OTHER_ADDRESS: &str = "192.0.2.8:50000";
 
-async fn cluster(set: &[(&'static str, &'static str)]) -> Cluster {
-    let mut options = Options {
-        set: vec![("http.rest", "true")],
-        ..Options::default()
+async fn start_cluster(set: &[(&'static str, &'static str)]) -> TestCluster {
+    let mut options = ClusterOptions {
+        settings: vec![("http.rest", "true")],
+        ..ClusterOptions::default()
     };
-    options.set.extend(set);
-    Cluster::start(3, options).await
+    options.settings.extend(set);
+    TestCluster::start(3, options).await
 }
 
-async fn try_in(cluster: &Cluster, node: usize, from: &str, name: &str, password: &str) -> Answer {
+async fn form_login(
+    cluster: &TestCluster,
+    node: usize,
+    address: &str,
+    name: &str,
+    password: &str,
+) -> TestResponse {
     let router = &cluster.nodes[node].router;
-    let mut browser = Browser::from(from);
+    let mut browser = Browser::from_address(address);
     let execution = browser.get(router, "/cas/login").await.execution();
     let fields = [
         ("username", name),
@@ -27,65 +33,71 @@ async fn try_in(cluster: &Cluster, node: usize, from: &str, name: &str, password
     browser.post(router, "/cas/login", &fields).await
 }
 
-async fn by_rest(cluster: &Cluster, node: usize, path: &str, from: &str, password: &str) -> Answer {
+async fn rest_login(
+    cluster: &TestCluster,
+    node: usize,
+    path: &str,
+    address: &str,
+    password: &str,
+) -> TestResponse {
     let fields = [("username", "casuser"), ("password", password)];
-    Browser::from(from)
+    Browser::from_address(address)
         .post(&cluster.nodes[node].router, path, &fields)
         .await
 }
 
 /// Waits until a node has this many failures, for people and addresses together.
-async fn heard(cluster: &Cluster, node: usize, failures: u64) {
-    let counted = || {
-        let all = cluster.nodes[node].handle.store().failures().all(0);
+async fn wait_for_failures(cluster: &TestCluster, node: usize, failures: u64) {
+    let total = || {
+        let all = cluster.nodes[node].handle.store().failures().tally_all(0);
         all.values().map(|tally| tally.failures).sum::<u64>()
     };
     cluster
-        .until("failures are heard of", || counted() == failures)
+        .wait_until("failures are heard of", || total() == failures)
         .await;
 }
 
-fn alert(answer: &Answer) -> &str {
-    let (_, rest) = answer.body.split_once("role=\"alert\"").unwrap();
+fn alert(response: &TestResponse) -> &str {
+    let (_, rest) = response.body.split_once("role=\"alert\"").unwrap();
     rest.split("</div>").next().unwrap()
 }
 
 #[tokio::test]
-async fn wrong_passwords_at_different_nodes_add_up_to_423_everywhere() {
-    let cluster = cluster(&[("authn.throttle.user_failures", "3")]).await;
+async fn failures_add_up_across_nodes() {
+    let cluster = start_cluster(&[("authn.throttle.user_failures", "3")]).await;
     for node in 0..3 {
-        let answer = try_in(&cluster, node, HERE, "casuser", "wrong").await;
-        assert_eq!(answer.status, 401, "node {node}");
-        assert_eq!(answer.header("retry-after"), "");
+        let response = form_login(&cluster, node, CLIENT_ADDRESS, "casuser", "wrong").await;
+        assert_eq!(response.status, 401, "node {node}");
+        assert_eq!(response.header("retry-after"), "");
     }
     let mut texts = Vec::new();
     for node in 0..3 {
-        heard(&cluster, node, 6).await;
+        wait_for_failures(&cluster, node, 6).await;
         for password in ["wrong", "Mellon"] {
-            let answer = try_in(&cluster, node, HERE, "casuser", password).await;
-            assert_eq!(answer.status, 423, "node {node}: also the right password");
-            assert!(answer.tgc().is_none());
-            let wait: u64 = answer.header("retry-after").parse().unwrap();
+            let response = form_login(&cluster, node, CLIENT_ADDRESS, "casuser", password).await;
+            assert_eq!(response.status, 423, "node {node}: also the right password");
+            assert!(response.tgc().is_none());
+            let wait: u64 = response.header("retry-after").parse().unwrap();
             assert!((1..=5).contains(&wait), "{wait}");
-            assert!(alert(&answer).contains("wait"), "{answer:?}");
-            texts.push(alert(&answer).replace(&format!("{wait} s"), "some time"));
+            assert!(alert(&response).contains("wait"), "{response:?}");
+            texts.push(alert(&response).replace(&format!("{wait} s"), "some time"));
         }
-        let rest = by_rest(&cluster, node, "/cas/v1/tickets", HERE, "Mellon").await;
+        let rest = rest_login(&cluster, node, "/cas/v1/tickets", CLIENT_ADDRESS, "Mellon").await;
         assert_eq!(rest.status, 423);
-        let rest = by_rest(&cluster, node, "/cas/v1/users", HERE, "Mellon").await;
+        let rest = rest_login(&cluster, node, "/cas/v1/users", CLIENT_ADDRESS, "Mellon").await;
         assert_eq!(rest.status, 423);
         assert!(!rest.header("retry-after").is_empty());
     }
     assert!(texts.windows(2).all(|pair| pair[0] == pair[1]), "{texts:?}");
-    let (elsewhere, other) = (
-        try_in(&cluster, 1, ELSEWHERE, "casuser", "Mellon").await,
-        try_in(&cluster, 1, HERE, "professor", "Chair").await,
+    let (other_address, other_user) = (
+        form_login(&cluster, 1, OTHER_ADDRESS, "casuser", "Mellon").await,
+        form_login(&cluster, 1, CLIENT_ADDRESS, "professor", "Chair").await,
     );
     assert_eq!(
-        (elsewhere.status, other.status),
+        (other_address.status, other_user.status),
         (200.try_into().unwrap(), 200.try_into().unwrap())
     );
-    let audit = cluster.audit(0);
+    let audit = cluster.audit_events(0);
     let throttled: Vec<_> = audit
         .iter()
         .filter(|event| event["action"] == "THROTTLED_LOGIN_ATTEMPT")
@@ -102,143 +114,151 @@ async fn wrong_passwords_at_different_nodes_add_up_to_423_everywhere() {
 }
 
 #[tokio::test]
-async fn a_name_that_nobody_has_is_refused_in_the_same_words() {
-    let cluster = cluster(&[("authn.throttle.user_failures", "2")]).await;
+async fn unknown_user_gets_same_message() {
+    let cluster = start_cluster(&[("authn.throttle.user_failures", "2")]).await;
     let mut texts = Vec::new();
     for name in ["casuser", "nobody"] {
         for _ in 0..2 {
-            let answer = try_in(&cluster, 0, HERE, name, "wrong").await;
-            assert_eq!(answer.status, 401);
+            let response = form_login(&cluster, 0, CLIENT_ADDRESS, name, "wrong").await;
+            assert_eq!(response.status, 401);
         }
-        let answer = try_in(&cluster, 0, HERE, name, "wrong").await;
-        assert_eq!(answer.status, 423);
-        texts.push(alert(&answer).to_owned());
+        let response = form_login(&cluster, 0, CLIENT_ADDRESS, name, "wrong").await;
+        assert_eq!(response.status, 423);
+        texts.push(alert(&response).to_owned());
     }
     assert_eq!(texts[0], texts[1]);
 }
 
 #[tokio::test]
-async fn an_address_that_tries_many_names_is_refused_for_all_of_them() {
-    let cluster = cluster(&[("authn.throttle.address_failures", "4")]).await;
+async fn address_is_throttled_across_user_names() {
+    let cluster = start_cluster(&[("authn.throttle.address_failures", "4")]).await;
     for (node, name) in ["a", "b", "c", "d"].iter().enumerate() {
-        let answer = by_form_or_rest(&cluster, node % 3, name).await;
-        assert_eq!(answer.status, 401, "{name}");
+        let response = fail_by_form_or_rest(&cluster, node % 3, name).await;
+        assert_eq!(response.status, 401, "{name}");
     }
     for node in 0..3 {
-        heard(&cluster, node, 8).await;
-        let answer = try_in(&cluster, node, HERE, "casuser", "Mellon").await;
-        assert_eq!(answer.status, 423, "node {node}");
+        wait_for_failures(&cluster, node, 8).await;
+        let response = form_login(&cluster, node, CLIENT_ADDRESS, "casuser", "Mellon").await;
+        assert_eq!(response.status, 423, "node {node}");
     }
-    let answer = try_in(&cluster, 0, ELSEWHERE, "casuser", "Mellon").await;
-    assert_eq!(answer.status, 200);
+    let response = form_login(&cluster, 0, OTHER_ADDRESS, "casuser", "Mellon").await;
+    assert_eq!(response.status, 200);
 }
 
-async fn by_form_or_rest(cluster: &Cluster, node: usize, name: &str) -> Answer {
+async fn fail_by_form_or_rest(cluster: &TestCluster, node: usize, name: &str) -> TestResponse {
     if node == 1 {
         let fields = [("username", name), ("password", "wrong")];
         let router = &cluster.nodes[node].router;
-        return Browser::from(HERE)
+        return Browser::from_address(CLIENT_ADDRESS)
             .post(router, "/cas/v1/tickets", &fields)
             .await;
     }
-    try_in(cluster, node, HERE, name, "wrong").await
+    form_login(cluster, node, CLIENT_ADDRESS, name, "wrong").await
 }
 
 #[tokio::test]
-async fn a_success_makes_the_failures_before_it_forgotten_everywhere() {
-    let cluster = cluster(&[("authn.throttle.user_failures", "3")]).await;
+async fn success_resets_user_failures_on_all_nodes() {
+    let cluster = start_cluster(&[("authn.throttle.user_failures", "3")]).await;
     for node in 0..2 {
-        try_in(&cluster, node, HERE, "casuser", "wrong").await;
+        form_login(&cluster, node, CLIENT_ADDRESS, "casuser", "wrong").await;
     }
-    heard(&cluster, 2, 4).await;
+    wait_for_failures(&cluster, 2, 4).await;
     assert_eq!(
-        try_in(&cluster, 2, HERE, "casuser", "Mellon").await.status,
+        form_login(&cluster, 2, CLIENT_ADDRESS, "casuser", "Mellon")
+            .await
+            .status,
         200
     );
     // The failures of the address still count.
-    heard(&cluster, 0, 2).await;
+    wait_for_failures(&cluster, 0, 2).await;
     for _ in 0..2 {
-        let answer = try_in(&cluster, 0, HERE, "casuser", "wrong").await;
-        assert_eq!(answer.status, 401);
+        let response = form_login(&cluster, 0, CLIENT_ADDRESS, "casuser", "wrong").await;
+        assert_eq!(response.status, 401);
     }
     assert_eq!(
-        try_in(&cluster, 0, HERE, "casuser", "Mellon").await.status,
+        form_login(&cluster, 0, CLIENT_ADDRESS, "casuser", "Mellon")
+            .await
+            .status,
         200
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn many_attempts_at_once_are_no_way_around() {
-    let cluster = cluster(&[("authn.throttle.user_failures", "3")]).await;
-    let judged = judged_of_thirty_at_once(&cluster, |_| "casuser".to_owned()).await;
-    assert!((1..=3).contains(&judged), "{judged} were judged");
+async fn concurrent_attempts_cannot_exceed_user_limit() {
+    let cluster = start_cluster(&[("authn.throttle.user_failures", "3")]).await;
+    let checked = send_concurrent_guesses(&cluster, |_| "casuser".to_owned()).await;
+    assert!((1..=3).contains(&checked), "{checked} were judged");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn many_names_at_once_from_one_address_are_no_way_around() {
-    let cluster = cluster(&[("authn.throttle.address_failures", "3")]).await;
-    let judged = judged_of_thirty_at_once(&cluster, |number| format!("name{number}")).await;
-    assert!((1..=3).contains(&judged), "{judged} were judged");
+async fn concurrent_attempts_cannot_exceed_address_limit() {
+    let cluster = start_cluster(&[("authn.throttle.address_failures", "3")]).await;
+    let checked = send_concurrent_guesses(&cluster, |number| format!("name{number}")).await;
+    assert!((1..=3).contains(&checked), "{checked} were judged");
 }
 
 /// Tries thirty wrong passwords from one address at the same time. Returns how many of them were checked.
-async fn judged_of_thirty_at_once(cluster: &Cluster, name: impl Fn(u32) -> String) -> usize {
+async fn send_concurrent_guesses(cluster: &TestCluster, name: impl Fn(u32) -> String) -> usize {
     let mut attempts = tokio::task::JoinSet::new();
     for number in 0..30 {
         let router = cluster.nodes[0].router.clone();
         let name = name(number);
         attempts.spawn(async move {
             let fields = [("username", name.as_str()), ("password", "wrong")];
-            let mut client = Browser::from(HERE);
+            let mut client = Browser::from_address(CLIENT_ADDRESS);
             client.post(&router, "/cas/v1/users", &fields).await
         });
     }
-    let answers = attempts.join_all().await;
-    let with = |status: u16| answers.iter().filter(|a| a.status == status).count();
-    assert_eq!(with(401) + with(423), 30);
-    with(401)
+    let responses = attempts.join_all().await;
+    let count_status = |status: u16| responses.iter().filter(|a| a.status == status).count();
+    assert_eq!(count_status(401) + count_status(423), 30);
+    count_status(401)
 }
 
 #[tokio::test]
-async fn the_page_says_it_in_german_too() {
-    let cluster = cluster(&[("authn.throttle.user_failures", "1")]).await;
-    try_in(&cluster, 0, HERE, "casuser", "wrong").await;
+async fn throttle_message_is_localized() {
+    let cluster = start_cluster(&[("authn.throttle.user_failures", "1")]).await;
+    form_login(&cluster, 0, CLIENT_ADDRESS, "casuser", "wrong").await;
     let router = &cluster.nodes[0].router;
-    let mut browser = Browser::from(HERE).with("Accept-Language", "de");
+    let mut browser = Browser::from_address(CLIENT_ADDRESS).with_header("Accept-Language", "de");
     let execution = browser.get(router, "/cas/login").await.execution();
     let fields = [
         ("username", "casuser"),
         ("password", "Mellon"),
         ("execution", execution.as_str()),
     ];
-    let answer = browser.post(router, "/cas/login", &fields).await;
-    assert_eq!(answer.status, 423);
-    let text = alert(&answer);
+    let response = browser.post(router, "/cas/login", &fields).await;
+    assert_eq!(response.status, 423);
+    let text = alert(&response);
     assert!(
         text.contains("Bitte warten Sie") && !text.contains("{wait}"),
         "{text}"
     );
     assert!(
-        !answer.execution().is_empty(),
+        !response.execution().is_empty(),
         "the form is there for the next attempt"
     );
 }
 
 #[tokio::test]
-async fn switched_off_nobody_is_refused() {
-    let cluster = cluster(&[
+async fn disabled_throttle_refuses_no_login() {
+    let cluster = start_cluster(&[
         ("authn.throttle.enabled", "false"),
         ("authn.throttle.user_failures", "1"),
     ])
     .await;
     for _ in 0..4 {
         assert_eq!(
-            try_in(&cluster, 0, HERE, "casuser", "wrong").await.status,
+            form_login(&cluster, 0, CLIENT_ADDRESS, "casuser", "wrong")
+                .await
+                .status,
             401
         );
     }
     assert_eq!(
-        try_in(&cluster, 0, HERE, "casuser", "Mellon").await.status,
+        form_login(&cluster, 0, CLIENT_ADDRESS, "casuser", "Mellon")
+            .await
+            .status,
         200
     );
 }

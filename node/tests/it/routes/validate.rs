@@ -5,32 +5,30 @@ use axum::http::Method;
 use castor_config::Config;
 use serde_json::json;
 
-use crate::util::{Browser, Cluster};
+use crate::util::{Browser, TestCluster};
 
 const SERVICE: &str = "https://portal.example.edu/home";
 
 /// A signed-in user who gets tickets for the portal.
-struct Person<'a> {
-    cluster: &'a Cluster,
+struct LoggedInUser<'a> {
+    cluster: &'a TestCluster,
     browser: Browser,
 }
 
-impl<'a> Person<'a> {
-    async fn signed_in(cluster: &'a Cluster) -> Self {
+impl<'a> LoggedInUser<'a> {
+    async fn log_in(cluster: &'a TestCluster) -> Self {
         let mut browser = Browser::new();
-        browser
-            .sign_in(&cluster.nodes[0].router, "/cas/login")
-            .await;
+        browser.log_in(&cluster.nodes[0].router, "/cas/login").await;
         Self { cluster, browser }
     }
 
     async fn ticket(&mut self) -> String {
         let path = format!("/cas/login?service={SERVICE}");
-        let answer = self.browser.get(&self.cluster.nodes[0].router, &path).await;
-        answer.ticket().unwrap()
+        let response = self.browser.get(&self.cluster.nodes[0].router, &path).await;
+        response.ticket().unwrap()
     }
 
-    async fn ask(&self, endpoint: &str, query: &str) -> crate::util::Answer {
+    async fn validate(&self, endpoint: &str, query: &str) -> crate::util::TestResponse {
         let path = format!("/cas{endpoint}?{query}");
         Browser::new()
             .get(&self.cluster.nodes[0].router, &path)
@@ -39,18 +37,18 @@ impl<'a> Person<'a> {
 }
 
 #[tokio::test]
-async fn a_ticket_is_good_once_and_tells_what_may_be_told() {
-    let cluster = Cluster::one().await;
-    let mut person = Person::signed_in(&cluster).await;
+async fn ticket_is_accepted_once_and_releases_allowed_attributes() {
+    let cluster = TestCluster::single_node().await;
+    let mut user = LoggedInUser::log_in(&cluster).await;
     for endpoint in ["/serviceValidate", "/p3/serviceValidate"] {
-        let query = format!("service={SERVICE}&ticket={}", person.ticket().await);
-        let answer = person.ask(endpoint, &query).await;
-        assert_eq!(answer.status, 200);
+        let query = format!("service={SERVICE}&ticket={}", user.ticket().await);
+        let response = user.validate(endpoint, &query).await;
+        assert_eq!(response.status, 200);
         assert_eq!(
-            answer.header("content-type"),
+            response.header("content-type"),
             "application/xml;charset=UTF-8"
         );
-        let lines: Vec<&str> = answer.body.lines().map(str::trim).collect();
+        let lines: Vec<&str> = response.body.lines().map(str::trim).collect();
         for line in [
             "<cas:authenticationSuccess>",
             "<cas:user>casuser</cas:user>",
@@ -58,18 +56,18 @@ async fn a_ticket_is_good_once_and_tells_what_may_be_told() {
             "<cas:mail>casuser@example.edu</cas:mail>",
             "<cas:memberOf>R&amp;D</cas:memberOf>",
         ] {
-            assert!(lines.contains(&line), "{line}\n{}", answer.body);
+            assert!(lines.contains(&line), "{line}\n{}", response.body);
         }
-        assert!(!answer.body.contains("ssn"), "not released");
-        let again = person.ask(endpoint, &query).await;
-        assert_eq!(again.status, 200);
+        assert!(!response.body.contains("ssn"), "not released");
+        let replay = user.validate(endpoint, &query).await;
+        assert_eq!(replay.status, 200);
         assert!(
-            again.body.contains("code=\"INVALID_TICKET\""),
+            replay.body.contains("code=\"INVALID_TICKET\""),
             "{}",
-            again.body
+            replay.body
         );
     }
-    let actions = cluster.actions(0);
+    let actions = cluster.audit_actions(0);
     let count = |name: &str| actions.iter().filter(|a| *a == name).count();
     assert_eq!(count("SERVICE_TICKET_CREATED"), 2);
     assert_eq!(count("SERVICE_TICKET_VALIDATED"), 2);
@@ -77,31 +75,31 @@ async fn a_ticket_is_good_once_and_tells_what_may_be_told() {
 }
 
 #[tokio::test]
-async fn cas_1_answers_two_lines() {
-    let cluster = Cluster::one().await;
-    let mut person = Person::signed_in(&cluster).await;
-    let query = format!("service={SERVICE}&ticket={}", person.ticket().await);
-    let answer = person.ask("/validate", &query).await;
+async fn cas1_response_has_two_lines() {
+    let cluster = TestCluster::single_node().await;
+    let mut user = LoggedInUser::log_in(&cluster).await;
+    let query = format!("service={SERVICE}&ticket={}", user.ticket().await);
+    let response = user.validate("/validate", &query).await;
     assert_eq!(
-        (answer.status.as_u16(), answer.body.as_str()),
+        (response.status.as_u16(), response.body.as_str()),
         (200, "yes\ncasuser\n")
     );
-    assert!(answer.header("content-type").starts_with("text/plain"));
-    assert_eq!(person.ask("/validate", &query).await.body, "no\n\n");
-    assert_eq!(person.ask("/validate", "").await.body, "no\n\n");
+    assert!(response.header("content-type").starts_with("text/plain"));
+    assert_eq!(user.validate("/validate", &query).await.body, "no\n\n");
+    assert_eq!(user.validate("/validate", "").await.body, "no\n\n");
 }
 
 #[tokio::test]
-async fn json_on_demand() {
-    let cluster = Cluster::one().await;
-    let mut person = Person::signed_in(&cluster).await;
+async fn json_format_is_supported() {
+    let cluster = TestCluster::single_node().await;
+    let mut user = LoggedInUser::log_in(&cluster).await;
     let query = format!(
         "service={SERVICE}&format=json&ticket={}",
-        person.ticket().await
+        user.ticket().await
     );
-    let answer = person.ask("/p3/serviceValidate", &query).await;
-    assert_eq!(answer.header("content-type"), "application/json");
-    let parsed: serde_json::Value = serde_json::from_str(&answer.body).unwrap();
+    let response = user.validate("/p3/serviceValidate", &query).await;
+    assert_eq!(response.header("content-type"), "application/json");
+    let parsed: serde_json::Value = serde_json::from_str(&response.body).unwrap();
     let success = &parsed["serviceResponse"]["authenticationSuccess"];
     assert_eq!(success["user"], "casuser");
     assert_eq!(success["attributes"]["mail"][0], "casuser@example.edu");
@@ -113,8 +111,8 @@ async fn json_on_demand() {
         .as_str()
         .unwrap();
     assert!(date.ends_with('Z') && date.len() == 24, "{date}");
-    let again = person.ask("/p3/serviceValidate", &query).await;
-    let parsed: serde_json::Value = serde_json::from_str(&again.body).unwrap();
+    let replay = user.validate("/p3/serviceValidate", &query).await;
+    let parsed: serde_json::Value = serde_json::from_str(&replay.body).unwrap();
     assert_eq!(
         parsed["serviceResponse"]["authenticationFailure"]["code"],
         "INVALID_TICKET"
@@ -122,9 +120,9 @@ async fn json_on_demand() {
 }
 
 #[tokio::test]
-async fn one_value_in_json_is_a_list_or_not_as_configured_now() {
-    let cluster = Cluster::one().await;
-    let mut person = Person::signed_in(&cluster).await;
+async fn json_lists_setting_applies_at_runtime() {
+    let cluster = TestCluster::single_node().await;
+    let mut user = LoggedInUser::log_in(&cluster).await;
     let mail = json!("casuser@example.edu");
     let groups = json!(["staff", "R&D"]);
     for (lists, expected) in [
@@ -137,10 +135,10 @@ async fn one_value_in_json_is_a_list_or_not_as_configured_now() {
         cluster.nodes[0].sso.config.store(config);
         let query = format!(
             "service={SERVICE}&format=JSON&ticket={}",
-            person.ticket().await
+            user.ticket().await
         );
-        let answer = person.ask("/serviceValidate", &query).await;
-        let parsed: serde_json::Value = serde_json::from_str(&answer.body).unwrap();
+        let response = user.validate("/serviceValidate", &query).await;
+        let parsed: serde_json::Value = serde_json::from_str(&response.body).unwrap();
         let attributes = &parsed["serviceResponse"]["authenticationSuccess"]["attributes"];
         assert_eq!(attributes["mail"], expected);
         assert_eq!(attributes["memberOf"], groups);
@@ -149,9 +147,9 @@ async fn one_value_in_json_is_a_list_or_not_as_configured_now() {
 }
 
 #[tokio::test]
-async fn a_wrong_attempt_uses_the_ticket_up() {
-    let cluster = Cluster::one().await;
-    let mut person = Person::signed_in(&cluster).await;
+async fn failed_validation_consumes_ticket() {
+    let cluster = TestCluster::single_node().await;
+    let mut user = LoggedInUser::log_in(&cluster).await;
     for (query, code) in [
         (
             "service=https://portal.example.edu/other",
@@ -166,70 +164,66 @@ async fn a_wrong_attempt_uses_the_ticket_up() {
             "INVALID_TICKET",
         ),
     ] {
-        let ticket = person.ticket().await;
-        let answer = person
-            .ask("/serviceValidate", &format!("{query}&ticket={ticket}"))
+        let ticket = user.ticket().await;
+        let response = user
+            .validate("/serviceValidate", &format!("{query}&ticket={ticket}"))
             .await;
-        assert_eq!(answer.status, 200);
+        assert_eq!(response.status, 200);
         assert!(
-            answer.body.contains(&format!("code=\"{code}\"")),
+            response.body.contains(&format!("code=\"{code}\"")),
             "{query}\n{}",
-            answer.body
+            response.body
         );
-        let good = format!("service={SERVICE}&ticket={ticket}");
-        let late = person.ask("/serviceValidate", &good).await;
+        let valid_query = format!("service={SERVICE}&ticket={ticket}");
+        let retry = user.validate("/serviceValidate", &valid_query).await;
         assert!(
-            late.body.contains("INVALID_TICKET"),
+            retry.body.contains("INVALID_TICKET"),
             "{query}: {}",
-            late.body
+            retry.body
         );
     }
 }
 
 #[tokio::test]
-async fn the_same_service_in_other_writing_is_the_same() {
-    let cluster = Cluster::one().await;
-    let mut person = Person::signed_in(&cluster).await;
+async fn equivalent_service_urls_match() {
+    let cluster = TestCluster::single_node().await;
+    let mut user = LoggedInUser::log_in(&cluster).await;
     for service in [
         "HTTPS://PORTAL.example.edu/HOME",
         "https%3a%2f%2fportal.example.edu%2fhome%23part",
         "https://portal.example.edu/home;jsessionid=ABC",
     ] {
-        let ticket = person.ticket().await;
+        let ticket = user.ticket().await;
         let query = format!("service={service}&ticket={ticket}");
-        let answer = person.ask("/serviceValidate", &query).await;
+        let response = user.validate("/serviceValidate", &query).await;
         assert!(
-            answer.body.contains("<cas:authenticationSuccess>"),
+            response.body.contains("<cas:authenticationSuccess>"),
             "{service}: {}",
-            answer.body
+            response.body
         );
     }
 }
 
 #[tokio::test]
-async fn renew_is_met_by_a_ticket_from_credentials() {
-    let cluster = Cluster::one().await;
+async fn renew_accepts_ticket_from_new_login() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let path = format!("/cas/login?service={SERVICE}");
-    let ticket = Browser::new()
-        .sign_in(router, &path)
-        .await
-        .ticket()
-        .unwrap();
+    let ticket = Browser::new().log_in(router, &path).await.ticket().unwrap();
     let path = format!("/cas/serviceValidate?service={SERVICE}&renew=true&ticket={ticket}");
-    let answer = Browser::new().get(router, &path).await;
+    let response = Browser::new().get(router, &path).await;
     assert!(
-        answer
+        response
             .body
             .contains("<cas:isFromNewLogin>true</cas:isFromNewLogin>"),
-        "{answer:?}"
+        "{response:?}"
     );
 }
 
 #[tokio::test]
-async fn requests_that_say_nothing_are_refused_with_200() {
-    let cluster = Cluster::one().await;
-    let person = Person::signed_in(&cluster).await;
+async fn invalid_request_returns_200_with_error_code() {
+    let cluster = TestCluster::single_node().await;
+    let user = LoggedInUser::log_in(&cluster).await;
     for (query, code) in [
         ("", "INVALID_REQUEST"),
         ("service=https://portal.example.edu/home", "INVALID_REQUEST"),
@@ -248,57 +242,57 @@ async fn requests_that_say_nothing_are_refused_with_200() {
         ),
         ("service=a&ticket=%3Cscript%3E", "INVALID_TICKET"),
     ] {
-        let answer = person.ask("/serviceValidate", query).await;
-        assert_eq!(answer.status, 200, "{query}");
+        let response = user.validate("/serviceValidate", query).await;
+        assert_eq!(response.status, 200, "{query}");
         assert!(
-            answer.body.contains(&format!("code=\"{code}\">")),
+            response.body.contains(&format!("code=\"{code}\">")),
             "{query}: {}",
-            answer.body
+            response.body
         );
-        assert!(!answer.body.contains("\"></cas") && !answer.body.contains("<script"));
+        assert!(!response.body.contains("\"></cas") && !response.body.contains("<script"));
     }
 }
 
 #[tokio::test]
-async fn only_get_reaches_a_validation() {
-    let cluster = Cluster::one().await;
+async fn validation_accepts_only_get() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
-    let mut person = Person::signed_in(&cluster).await;
+    let mut user = LoggedInUser::log_in(&cluster).await;
     let path = format!(
         "/cas/serviceValidate?service={SERVICE}&ticket={}",
-        person.ticket().await
+        user.ticket().await
     );
     for method in [Method::HEAD, Method::POST, Method::PUT] {
-        let answer = Browser::new()
+        let response = Browser::new()
             .send(router, method, &path, Body::empty())
             .await;
-        assert_eq!(answer.status, 405);
+        assert_eq!(response.status, 405);
     }
-    let answer = Browser::new().get(router, &path).await;
+    let response = Browser::new().get(router, &path).await;
     assert!(
-        answer.body.contains("<cas:authenticationSuccess>"),
+        response.body.contains("<cas:authenticationSuccess>"),
         "still unused"
     );
 }
 
 #[tokio::test]
-async fn a_definition_that_has_gone_refuses_at_validation() {
-    let cluster = Cluster::one().await;
-    let mut person = Person::signed_in(&cluster).await;
-    let ticket = person.ticket().await;
+async fn deleted_service_fails_validation() {
+    let cluster = TestCluster::single_node().await;
+    let mut user = LoggedInUser::log_in(&cluster).await;
+    let ticket = user.ticket().await;
     cluster.nodes[0].sso.services.replace(Default::default());
     let query = format!("service={SERVICE}&ticket={ticket}");
-    let answer = person.ask("/serviceValidate", &query).await;
+    let response = user.validate("/serviceValidate", &query).await;
     assert!(
-        answer.body.contains("UNAUTHORIZED_SERVICE"),
+        response.body.contains("UNAUTHORIZED_SERVICE"),
         "{}",
-        answer.body
+        response.body
     );
 }
 
 #[tokio::test]
-async fn requests_that_cannot_be_read_are_on_record_without_what_was_sent() {
-    let cluster = Cluster::one().await;
+async fn malformed_requests_are_audited_without_their_input() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
     for path in [
@@ -311,17 +305,17 @@ async fn requests_that_cannot_be_read_are_on_record_without_what_was_sent() {
     }
     browser.get(router, "/cas/login?service=zzz%ff").await;
     browser.get(router, "/cas/login?service=zzz").await;
-    let actions = cluster.actions(0);
+    let actions = cluster.audit_actions(0);
     let count = |name: &str| actions.iter().filter(|action| *action == name).count();
     assert_eq!(count("SERVICE_TICKET_VALIDATE_FAILED"), 4, "{actions:?}");
     assert_eq!(count("SERVICE_ACCESS_ENFORCEMENT_TRIGGERED"), 2);
-    let text = serde_json::to_string(&cluster.audit(0)).unwrap();
+    let text = serde_json::to_string(&cluster.audit_events(0)).unwrap();
     assert!(!text.contains("zzz"), "{text}");
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_is_refused_in_the_format_that_was_asked_for() {
-    let cluster = Cluster::one().await;
+async fn malformed_request_error_uses_requested_format() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     for (query, json) in [
         ("service=x&format=JSON&ticket=%ff", true),
@@ -334,25 +328,25 @@ async fn what_cannot_be_read_is_refused_in_the_format_that_was_asked_for() {
     ] {
         for endpoint in ["serviceValidate", "p3/proxyValidate", "proxy"] {
             let path = format!("/cas/{endpoint}?{query}");
-            let answer = Browser::new().get(router, &path).await;
+            let response = Browser::new().get(router, &path).await;
             assert!(
-                answer.body.contains("INVALID_REQUEST"),
-                "{path}: {answer:?}"
+                response.body.contains("INVALID_REQUEST"),
+                "{path}: {response:?}"
             );
-            let kind = answer.header("content-type");
+            let kind = response.header("content-type");
             assert_eq!(kind == "application/json", json, "{path}: {kind}");
-            let parsed = serde_json::from_str::<serde_json::Value>(&answer.body);
+            let parsed = serde_json::from_str::<serde_json::Value>(&response.body);
             assert_eq!(parsed.is_ok(), json, "{path}");
         }
     }
 }
 
 #[tokio::test]
-async fn each_refusal_is_on_record_with_its_reason() {
-    let cluster = Cluster::one().await;
+async fn each_refusal_is_audited_with_its_reason() {
+    let cluster = TestCluster::single_node().await;
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
-    browser.sign_in(router, "/cas/login").await;
+    browser.log_in(router, "/cas/login").await;
     let home = "https://portal.example.edu/home";
     let login = format!("/cas/login?service={home}");
     let ticket = browser.get(router, &login).await.ticket().unwrap();
@@ -371,12 +365,12 @@ async fn each_refusal_is_on_record_with_its_reason() {
         let path = format!("/cas/login?service={service}");
         assert_eq!(browser.get(router, &path).await.status, 400, "{service}");
     }
-    let events = cluster.audit(0);
+    let events = cluster.audit_events(0);
     let refused = events.iter().filter(|event| {
         let action = event["action"].as_str().unwrap();
         action.ends_with("FAILED") || action.ends_with("TRIGGERED")
     });
-    let said: Vec<_> = refused
+    let details: Vec<_> = refused
         .map(|event| event["what"].as_str().unwrap())
         .collect();
     let reasons = [
@@ -389,8 +383,8 @@ async fn each_refusal_is_on_record_with_its_reason() {
         "service is not UTF-8",
         "service is given more than once",
     ];
-    assert_eq!(said.len(), reasons.len(), "{said:?}");
-    for (what, reason) in said.iter().zip(reasons) {
-        assert!(what.contains(reason), "{reason}: {what}");
+    assert_eq!(details.len(), reasons.len(), "{details:?}");
+    for (detail, reason) in details.iter().zip(reasons) {
+        assert!(detail.contains(reason), "{reason}: {detail}");
     }
 }

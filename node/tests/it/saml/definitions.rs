@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use super::application::Stage;
-use crate::util::operators::Who;
+use super::fixture::SamlFixture;
+use crate::util::operators::AdminCaller;
 
 #[tokio::test]
-async fn a_second_definition_for_an_application_is_refused() {
-    let stage = Stage::start_with_documents("\"description\": \"Notes\"").await;
-    let operators = &stage.cluster.nodes[0].operators;
+async fn duplicate_definition_for_entity_id_is_rejected() {
+    let fixture = SamlFixture::start_with_documents("\"description\": \"Notes\"").await;
+    let operators = &fixture.cluster.nodes[0].operators;
     let put = async |id: u32, name: &str, entity_id: &str| {
         let definition = json!({
             "@class": "org.apereo.cas.support.saml.services.SamlRegisteredService",
@@ -17,16 +17,16 @@ async fn a_second_definition_for_an_application_is_refused() {
         let changes = json!([{ "key": id.to_string(), "content": definition.to_string() }]);
         let path = "/admin/v1/documents/services";
         operators
-            .ask_at(Who::Socket, "POST", path, &changes.to_string())
+            .request(AdminCaller::Socket, "POST", path, &changes.to_string())
             .await
     };
     let entity_id = "https://moodle.example.edu/sp";
     assert_eq!(put(1, "Moodle", entity_id).await.0, 200);
-    let (code, says) = put(2, "Courses", r"^https://moodle\.example\.edu/sp$").await;
-    assert_eq!(code, 400, "{says}");
+    let (code, message) = put(2, "Courses", r"^https://moodle\.example\.edu/sp$").await;
+    assert_eq!(code, 400, "{message}");
     assert!(
-        says.contains("Moodle (definition 1) already exists for https://moodle.example.edu/sp"),
-        "{says}"
+        message.contains("Moodle (definition 1) already exists for https://moodle.example.edu/sp"),
+        "{message}"
     );
     assert_eq!(put(1, "Moodle, at the new place", entity_id).await.0, 200);
     assert_eq!(

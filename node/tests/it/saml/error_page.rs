@@ -4,49 +4,55 @@ use axum::http::StatusCode;
 use castor_web::form::encode;
 use serde_json::Value;
 
-use super::application::{Stage, WIKI, metadata};
+use super::fixture::{SamlFixture, WIKI, sp_metadata};
 use crate::util::Browser;
-use crate::util::operators::Who;
+use crate::util::operators::AdminCaller;
 
-async fn start() -> Stage {
+async fn start() -> SamlFixture {
     let support = (
         "federation.contacts.support",
         "IT <b>Desk <help@example.edu>",
     );
     let pages = r#"{ en = "https://help.example.edu/en", de = "https://help.example.edu/de" }"#;
     let settings = vec![support, ("federation.help_url", pages)];
-    Stage::of(&metadata(WIKI, ""), "", settings).await
+    SamlFixture::with_definition(&sp_metadata(WIKI, ""), "", settings).await
 }
 
 /// Opens the address as an application fills it in.
-async fn open(stage: &Stage, browser: &mut Browser, [code, rp, ctx]: [&str; 3]) -> String {
+async fn open_error_page(
+    fixture: &SamlFixture,
+    browser: &mut Browser,
+    [code, rp, ctx]: [&str; 3],
+) -> String {
     let (rp, ctx) = (encode(rp), encode(ctx));
     let path = format!("/cas/idp/error?code={code}&ts=1700000000&rp={rp}&tid=T-17&ctx={ctx}");
-    let answer = stage.get(browser, &path).await;
-    assert_eq!(answer.status, StatusCode::OK);
-    answer.body.replace("&#x2f;", "/")
+    let response = fixture.get(browser, &path).await;
+    assert_eq!(response.status, StatusCode::OK);
+    response.body.replace("&#x2f;", "/")
 }
 
 /// What the help desk finds by the reference on a page.
-async fn found(stage: &Stage, page: &str) -> Value {
+async fn find_refusal(fixture: &SamlFixture, page: &str) -> Value {
     let (_, rest) = page.split_once("<code dir=\"ltr\">").unwrap();
     let reference = rest.split('<').next().unwrap();
-    stage.cluster.audit(0);
+    fixture.cluster.audit_events(0);
     let path = format!("/admin/v1/refusals?reference={reference}");
-    let operators = &stage.cluster.nodes[0].operators;
-    let (_, text) = operators.ask_at(Who::Socket, "GET", &path, "").await;
+    let operators = &fixture.cluster.nodes[0].operators;
+    let (_, text) = operators
+        .request(AdminCaller::Socket, "GET", &path, "")
+        .await;
     serde_json::from_str::<Value>(&text).unwrap()["refusals"][0].take()
 }
 
 #[tokio::test]
-async fn the_page_says_what_is_missing_and_the_help_desk_finds_its_reference() {
-    let stage = start().await;
+async fn page_explains_error_and_reference_is_searchable() {
+    let fixture = start().await;
     let mut browser = Browser::new();
-    let router = &stage.cluster.nodes[0].router;
-    browser.sign_in(router, "/cas/login").await;
+    let router = &fixture.cluster.nodes[0].router;
+    browser.log_in(router, "/cas/login").await;
     let missing = "urn:oid:0.9.2342.19200300.100.1.3 MAIL,givenName shoeSize";
-    let asked = ["IDENTIFICATION_FAILURE", WIKI, missing];
-    let page = open(&stage, &mut browser, asked).await;
+    let params = ["IDENTIFICATION_FAILURE", WIKI, missing];
+    let page = open_error_page(&fixture, &mut browser, params).await;
     for part in [
         "lacks information about you",
         "<strong>Wiki</strong>",
@@ -57,13 +63,13 @@ async fn the_page_says_what_is_missing_and_the_help_desk_finds_its_reference() {
         assert!(page.contains(part), "{part}: {page}");
     }
     assert_eq!(page.matches("<li>").count(), 2, "{page}");
-    let refusal = found(&stage, &page).await;
+    let refusal = find_refusal(&fixture, &page).await;
     assert_eq!(refusal["reason"], "application_misses_attributes");
     assert_eq!(refusal["application"], WIKI);
     assert_eq!(refusal["person"], "casuser");
-    let says = refusal["says"].as_str().unwrap();
+    let message = refusal["says"].as_str().unwrap();
     for part in ["unverified", "shoeSize", "T-17", "2023-11-14T22:13:20Z"] {
-        assert!(says.contains(part), "{part}: {says}");
+        assert!(message.contains(part), "{part}: {message}");
     }
 
     let mfa = "https://refeds.org/profile/mfa";
@@ -101,11 +107,11 @@ async fn the_page_says_what_is_missing_and_the_help_desk_finds_its_reference() {
             "help.example.edu/de",
         ),
     ] {
-        for (language, says) in [("en", english), ("de", german)] {
-            let mut browser = Browser::new().with("accept-language", language);
-            let page = open(&stage, &mut browser, [code, WIKI, context]).await;
+        for (language, message) in [("en", english), ("de", german)] {
+            let mut browser = Browser::new().with_header("accept-language", language);
+            let page = open_error_page(&fixture, &mut browser, [code, WIKI, context]).await;
             assert!(
-                page.contains(says) && !page.contains("<li>"),
+                page.contains(message) && !page.contains("<li>"),
                 "{code}: {page}"
             );
         }
@@ -113,9 +119,9 @@ async fn the_page_says_what_is_missing_and_the_help_desk_finds_its_reference() {
 }
 
 #[tokio::test]
-async fn nothing_that_a_stranger_writes_into_the_address_stands_on_the_page() {
-    let stage = start().await;
-    let words = format!(
+async fn page_never_reflects_query_input() {
+    let fixture = start().await;
+    let payload = format!(
         "<a href=\"//stranger\">Call `stranger`\u{1b}\u{202e}{}",
         "x".repeat(3_000)
     );
@@ -129,21 +135,21 @@ async fn nothing_that_a_stranger_writes_into_the_address_stands_on_the_page() {
     for unknown in [
         "https://stranger.example/",
         &format!("{WIKI}/stranger"),
-        &words,
+        &payload,
     ] {
         for code in [
             "IDENTIFICATION_FAILURE",
             "AUTHORIZATION_FAILURE",
             "stranger",
         ] {
-            let plain = open(&stage, &mut browser, [code, "", ""]).await;
-            let page = open(&stage, &mut browser, [code, unknown, &words]).await;
+            let plain = open_error_page(&fixture, &mut browser, [code, "", ""]).await;
+            let page = open_error_page(&fixture, &mut browser, [code, unknown, &payload]).await;
             assert_eq!(without_reference(&page), without_reference(&plain));
             assert!(
                 !page.contains("stranger") && !page.contains("Wiki"),
                 "{page}"
             );
-            let refusal = found(&stage, &page).await;
+            let refusal = find_refusal(&fixture, &page).await;
             let (_, detail) = refusal["says"]
                 .as_str()
                 .unwrap()
@@ -156,9 +162,9 @@ async fn nothing_that_a_stranger_writes_into_the_address_stands_on_the_page() {
         }
     }
     for query in ["", "?code=%ff&ts=99999999999999999999&rp=a&rp=b", "?%"] {
-        let answer = stage
+        let response = fixture
             .get(&mut browser, &format!("/cas/idp/error{query}"))
             .await;
-        assert!(answer.body.contains("could not sign you in"), "{query}");
+        assert!(response.body.contains("could not sign you in"), "{query}");
     }
 }

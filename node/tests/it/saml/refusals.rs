@@ -5,173 +5,198 @@ use std::net::TcpListener;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_saml::binding::Kind;
+use castor_saml::binding::SamlMessageKind;
 
-use super::application::{
-    CONSUMER, POST_SSO, REDIRECT_SSO, SentBy, Stage, WIKI, foreign_key, in_seconds, own_key,
-    posted, redirected, request, request_from, request_with, signed, url,
-};
 use super::fields;
+use super::fixture::{
+    ACS_URL, EncodedMessage, POST_SSO, REDIRECT_SSO, SamlFixture, WIKI, encode_post,
+    encode_redirect, in_seconds, request, request_from, request_with, sign_xml, sp_key,
+    untrusted_key, url,
+};
 use crate::util::Browser;
-use crate::util::operators::Who;
-use crate::util::scene::encode;
+use crate::util::cas_fixture::encode;
+use crate::util::operators::AdminCaller;
 
 /// A redirect with the signature of the application.
-fn own(text: &str) -> SentBy {
-    SentBy::Url(redirected(REDIRECT_SSO, text, None, &own_key()))
+fn signed_redirect(text: &str) -> EncodedMessage {
+    EncodedMessage::Redirect(encode_redirect(REDIRECT_SSO, text, None, &sp_key()))
 }
 
 /// The same for a request with other attributes.
-fn with(changes: &[(&str, &str)]) -> SentBy {
-    let at = url(REDIRECT_SSO);
-    let changes: Vec<_> = [("Destination", at.as_str())]
+fn signed_redirect_with(changes: &[(&str, &str)]) -> EncodedMessage {
+    let destination = url(REDIRECT_SSO);
+    let changes: Vec<_> = [("Destination", destination.as_str())]
         .into_iter()
         .filter(|(name, _)| !changes.iter().any(|(other, _)| other == name))
         .chain(changes.iter().copied())
         .collect();
-    own(request_with(&changes).text())
+    signed_redirect(request_with(&changes).text())
 }
 
 #[tokio::test]
-async fn nobody_else_can_write_a_request_of_an_application() {
-    let stage = Stage::start("").await;
+async fn forged_requests_are_rejected() {
+    let fixture = SamlFixture::start("").await;
     let text = request(REDIRECT_SSO).into_text();
     let unsigned = |text: &str| {
-        let url =
-            castor_saml::binding::redirect::url(REDIRECT_SSO, Kind::Request, text, None, None);
-        SentBy::Url(url.unwrap())
+        let url = castor_saml::binding::redirect::build_url(
+            REDIRECT_SSO,
+            SamlMessageKind::Request,
+            text,
+            None,
+            None,
+        );
+        EncodedMessage::Redirect(url.unwrap())
     };
-    let foreign = redirected(REDIRECT_SSO, &text, None, &foreign_key());
-    let good = redirected(REDIRECT_SSO, &text, Some("here"), &own_key());
-    let other = redirected(REDIRECT_SSO, &text.replace("_r1", "_r2"), None, &own_key());
+    let foreign = encode_redirect(REDIRECT_SSO, &text, None, &untrusted_key());
+    let valid = encode_redirect(REDIRECT_SSO, &text, Some("here"), &sp_key());
+    let other = encode_redirect(REDIRECT_SSO, &text.replace("_r1", "_r2"), None, &sp_key());
     let message = |url: &str| url.split('&').next().unwrap().to_owned();
-    let (query, other) = (message(&good), message(&other));
+    let (query, other) = (message(&valid), message(&other));
     let unknown = request_from("https://unknown.example.edu/saml", &[]);
-    let changed = signed(request(POST_SSO), &own_key()).replace(" ID=", " IsPassive=\"true\" ID=");
+    let tampered =
+        sign_xml(request(POST_SSO), &sp_key()).replace(" ID=", " IsPassive=\"true\" ID=");
     let cases = [
         ("unsigned", unsigned(&text)),
-        ("unsigned form", posted(POST_SSO, request(POST_SSO).text())),
-        ("foreign key", SentBy::Url(foreign)),
+        (
+            "unsigned form",
+            encode_post(POST_SSO, request(POST_SSO).text()),
+        ),
+        ("foreign key", EncodedMessage::Redirect(foreign)),
         (
             "foreign key in a form",
-            posted(POST_SSO, &signed(request(POST_SSO), &foreign_key())),
+            encode_post(POST_SSO, &sign_xml(request(POST_SSO), &untrusted_key())),
         ),
-        ("another message", SentBy::Url(good.replace(&query, &other))),
+        (
+            "another message",
+            EncodedMessage::Redirect(valid.replace(&query, &other)),
+        ),
         (
             "another relay state",
-            SentBy::Url(good.replace("=here", "=there")),
+            EncodedMessage::Redirect(valid.replace("=here", "=there")),
         ),
         (
             "two messages",
-            SentBy::Url(format!("{good}&{}", other.split('?').nth(1).unwrap())),
+            EncodedMessage::Redirect(format!("{valid}&{}", other.split('?').nth(1).unwrap())),
         ),
         (
             "a weak algorithm",
-            SentBy::Url(good.replace("rsa-sha256", "rsa-sha1")),
+            EncodedMessage::Redirect(valid.replace("rsa-sha256", "rsa-sha1")),
         ),
-        ("no algorithm", SentBy::Url(good.replace("SigAlg=", "x="))),
+        (
+            "no algorithm",
+            EncodedMessage::Redirect(valid.replace("SigAlg=", "x=")),
+        ),
         (
             "half a signature",
-            SentBy::Url(good.replace("Signature=", "x=")),
+            EncodedMessage::Redirect(valid.replace("Signature=", "x=")),
         ),
-        ("changed form", posted(POST_SSO, &changed)),
-        ("unknown application", own(unknown.text())),
+        ("changed form", encode_post(POST_SSO, &tampered)),
+        ("unknown application", signed_redirect(unknown.text())),
         (
             "a comment in the issuer",
-            own(&text.replace(WIKI, &format!("{WIKI}<!-- -->.evil.example"))),
+            signed_redirect(&text.replace(WIKI, &format!("{WIKI}<!-- -->.evil.example"))),
         ),
     ];
-    for (name, asked) in cases {
-        stage.refuses(name, asked).await;
+    for (name, encoded) in cases {
+        fixture.assert_rejected(name, encoded).await;
     }
 }
 
 #[tokio::test]
 async fn each_cause_has_its_own_reason() {
-    let stage = Stage::start("").await;
+    let fixture = SamlFixture::start("").await;
     let text = request(REDIRECT_SSO).into_text();
-    let elsewhere = (
+    let wrong_acs = (
         "AssertionConsumerServiceURL",
         "https://wiki.example.edu/old",
     );
     let cases = [
         (
             "saml_not_signed",
-            posted(POST_SSO, request(POST_SSO).text()),
+            encode_post(POST_SSO, request(POST_SSO).text()),
         ),
         (
             "saml_other_key",
-            SentBy::Url(redirected(REDIRECT_SSO, &text, None, &foreign_key())),
+            EncodedMessage::Redirect(encode_redirect(REDIRECT_SSO, &text, None, &untrusted_key())),
         ),
-        ("saml_other_address", with(&[elsewhere])),
+        ("saml_other_address", signed_redirect_with(&[wrong_acs])),
         (
             "not_from_application",
-            posted(
+            encode_post(
                 POST_SSO,
-                &signed(request(POST_SSO), &own_key()).replace(" ID=", " IsPassive=\"true\" ID="),
+                &sign_xml(request(POST_SSO), &sp_key()).replace(" ID=", " IsPassive=\"true\" ID="),
             ),
         ),
     ];
-    let operators = &stage.cluster.nodes[0].operators;
-    for (reason, asked) in cases {
-        stage.refuses(reason, asked).await;
+    let operators = &fixture.cluster.nodes[0].operators;
+    for (reason, encoded) in cases {
+        fixture.assert_rejected(reason, encoded).await;
         let path = "/admin/v1/refusals?limit=1";
-        let (_, said) = operators.ask_at(Who::Socket, "GET", path, "").await;
+        let (_, refusals) = operators
+            .request(AdminCaller::Socket, "GET", path, "")
+            .await;
         assert!(
-            said.contains(&format!("\"reason\":\"{reason}\"")),
-            "{reason}: {said}"
+            refusals.contains(&format!("\"reason\":\"{reason}\"")),
+            "{reason}: {refusals}"
         );
     }
 }
 
 #[tokio::test]
-async fn every_refusal_is_found_by_its_application_with_what_was_wrong() {
-    let stage = Stage::start("").await;
-    let mut odd = fields::request();
-    odd.name_id_format = Some("urn:example:odd".to_owned());
-    let mut other_way = fields::request();
-    other_way.protocol_binding = Some("urn:example:pigeon".to_owned());
-    let long = redirected(
+async fn refusal_details_are_searchable_by_sp() {
+    let fixture = SamlFixture::start("").await;
+    let mut unknown_format = fields::request();
+    unknown_format.name_id_format = Some("urn:example:odd".to_owned());
+    let mut unknown_binding = fields::request();
+    unknown_binding.protocol_binding = Some("urn:example:pigeon".to_owned());
+    let long = encode_redirect(
         REDIRECT_SSO,
         request(REDIRECT_SSO).text(),
         Some(&"x".repeat(3_000)),
-        &own_key(),
+        &sp_key(),
     );
     let cases = [
         (
-            with(&[("IssueInstant", "yesterday")]),
+            signed_redirect_with(&[("IssueInstant", "yesterday")]),
             "IssueInstant has a value that SAML does not allow",
         ),
-        (own(odd.write().text()), "urn:example:odd"),
         (
-            own(other_way.write().text()),
+            signed_redirect(unknown_format.write().text()),
+            "urn:example:odd",
+        ),
+        (
+            signed_redirect(unknown_binding.write().text()),
             "binding other than HTTP-POST",
         ),
-        (SentBy::Url(long), "RelayState is longer"),
+        (EncodedMessage::Redirect(long), "RelayState is longer"),
         (
-            own(&request(REDIRECT_SSO)
-                .text()
-                .replace("</saml2:Issuer>", "</saml2:Issuer><?x y?>")),
+            signed_redirect(
+                &request(REDIRECT_SSO)
+                    .text()
+                    .replace("</saml2:Issuer>", "</saml2:Issuer><?x y?>"),
+            ),
             "processing instruction",
         ),
     ];
-    let operators = &stage.cluster.nodes[0].operators;
-    for (asked, part) in cases {
-        let SentBy::Url(url) = asked else {
+    let operators = &fixture.cluster.nodes[0].operators;
+    for (encoded, part) in cases {
+        let EncodedMessage::Redirect(url) = encoded else {
             panic!("a redirect")
         };
-        stage.get(&mut Browser::new(), &url).await;
+        fixture.get(&mut Browser::new(), &url).await;
         // It waits for what is being written.
-        assert!(!stage.cluster.audit(0).is_empty());
+        assert!(!fixture.cluster.audit_events(0).is_empty());
         let path = "/admin/v1/refusals?limit=1&application=wiki.example.edu";
-        let (_, said) = operators.ask_at(Who::Socket, "GET", path, "").await;
-        assert!(said.contains(part), "{part}: {said}");
+        let (_, refusals) = operators
+            .request(AdminCaller::Socket, "GET", path, "")
+            .await;
+        assert!(refusals.contains(part), "{part}: {refusals}");
     }
 }
 
 #[tokio::test]
-async fn responses_go_only_where_the_metadata_says() {
-    let stage = Stage::start("").await;
+async fn acs_url_must_be_in_metadata() {
+    let fixture = SamlFixture::start("").await;
     for consumer in [
         "https://evil.example/acs",
         "https://wiki.example.edu.evil.example/saml/acs",
@@ -180,37 +205,47 @@ async fn responses_go_only_where_the_metadata_says() {
         "https://wiki.example.edu/saml/acs?evil.example",
         "javascript:alert(1)//evil.example",
     ] {
-        stage
-            .refuses(consumer, with(&[("AssertionConsumerServiceURL", consumer)]))
+        fixture
+            .assert_rejected(
+                consumer,
+                signed_redirect_with(&[("AssertionConsumerServiceURL", consumer)]),
+            )
             .await;
         let unsolicited = "/cas/idp/profile/SAML2/Unsolicited/SSO?providerId=";
         let path = format!("{unsolicited}{}&shire={}", encode(WIKI), encode(consumer));
-        stage.refuses(consumer, SentBy::Url(path)).await;
+        fixture
+            .assert_rejected(consumer, EncodedMessage::Redirect(path))
+            .await;
     }
     let index = [
         ("AssertionConsumerServiceURL", ""),
         ("AssertionConsumerServiceIndex", "9"),
     ];
-    stage.refuses("an unknown index", with(&index)).await;
+    fixture
+        .assert_rejected("an unknown index", signed_redirect_with(&index))
+        .await;
     let unsolicited = "/cas/idp/profile/SAML2/Unsolicited/SSO";
     let provider = encode(WIKI);
     for query in [
         String::new(),
-        format!("?shire={}", encode(CONSUMER)),
+        format!("?shire={}", encode(ACS_URL)),
         "?providerId=https%3A%2F%2Fevil.example".to_owned(),
         format!("?providerId={provider}&providerId={provider}"),
         format!("?providerId={provider}&target={}", "x".repeat(3_000)),
     ] {
-        stage
-            .refuses(&query, SentBy::Url(format!("{unsolicited}{query}")))
+        fixture
+            .assert_rejected(
+                &query,
+                EncodedMessage::Redirect(format!("{unsolicited}{query}")),
+            )
             .await;
     }
 }
 
 #[tokio::test]
-async fn requests_for_others_or_of_other_times_are_refused() {
-    let stage = Stage::start("").await;
-    let (old, soon) = (in_seconds(-400), in_seconds(200));
+async fn wrong_destination_time_or_syntax_is_rejected() {
+    let fixture = SamlFixture::start("").await;
+    let (old, future) = (in_seconds(-400), in_seconds(200));
     let idp = url("/cas/idp");
     for change in [
         ("Destination", ""),
@@ -220,7 +255,7 @@ async fn requests_for_others_or_of_other_times_are_refused() {
         ),
         ("Destination", &idp),
         ("IssueInstant", &old),
-        ("IssueInstant", &soon),
+        ("IssueInstant", &future),
         ("IssueInstant", "yesterday"),
         ("IssueInstant", ""),
         ("Version", "two"),
@@ -231,60 +266,62 @@ async fn requests_for_others_or_of_other_times_are_refused() {
         ("ForceAuthn", "perhaps"),
         ("AssertionConsumerServiceIndex", "-1"),
     ] {
-        stage.refuses(&format!("{change:?}"), with(&[change])).await;
+        fixture
+            .assert_rejected(&format!("{change:?}"), signed_redirect_with(&[change]))
+            .await;
     }
 }
 
 #[tokio::test]
-async fn a_signature_counts_for_the_message_that_it_is_in() {
-    let stage = Stage::start("").await;
-    let good = signed(request(POST_SSO), &own_key());
-    let (head, rest) = good.split_once("<ds:Signature").unwrap();
+async fn signature_wrapping_is_rejected() {
+    let fixture = SamlFixture::start("").await;
+    let valid = sign_xml(request(POST_SSO), &sp_key());
+    let (head, rest) = valid.split_once("<ds:Signature").unwrap();
     let (inside, tail) = rest.split_once("</ds:Signature>").unwrap();
     let signature = format!("<ds:Signature{inside}</ds:Signature>");
     let bare = format!("{head}{tail}");
-    let evil = bare
+    let forged = bare
         .replace("_r1", "_r2")
-        .replace(CONSUMER, "https://evil.example/acs");
-    let evil_around = |inside: &str| {
-        evil.replace(
+        .replace(ACS_URL, "https://evil.example/acs");
+    let wrap_in_forged = |inside: &str| {
+        forged.replace(
             "</saml2p:AuthnRequest>",
             &format!("{inside}</saml2p:AuthnRequest>"),
         )
     };
     let with_object = |object: &str| {
-        let held = format!("<ds:Object>{object}</ds:Object></ds:Signature>");
-        signature.replace("</ds:Signature>", &held)
+        let element = format!("<ds:Object>{object}</ds:Object></ds:Signature>");
+        signature.replace("</ds:Signature>", &element)
     };
     let extensions = |inside: &str| format!("<saml2p:Extensions>{inside}</saml2p:Extensions>");
-    let reference = |uri: &str| good.replace("URI=\"#_r1\"", &format!("URI=\"{uri}\""));
+    let reference = |uri: &str| valid.replace("URI=\"#_r1\"", &format!("URI=\"{uri}\""));
     let enveloped = "http://www.w3.org/2000/09/xmldsig#enveloped-signature";
-    let transform = |name: &str| good.replace(enveloped, name);
-    let (before, after) = good.split_once("<ds:Reference").unwrap();
-    let (one, after) = after.split_once("</ds:Reference>").unwrap();
-    let many = format!("<ds:Reference{one}</ds:Reference>").repeat(500);
+    let transform = |name: &str| valid.replace(enveloped, name);
+    let (before, after) = valid.split_once("<ds:Reference").unwrap();
+    let (reference_body, after) = after.split_once("</ds:Reference>").unwrap();
+    let many = format!("<ds:Reference{reference_body}</ds:Reference>").repeat(500);
     for (name, text) in [
-        ("the signed one inside", evil_around(&good)),
+        ("the signed one inside", wrap_in_forged(&valid)),
         (
             "the signed one in extensions",
-            evil_around(&extensions(&good)),
+            wrap_in_forged(&extensions(&valid)),
         ),
         (
             "the signature moved out",
-            evil_around(&format!("{signature}{bare}")),
+            wrap_in_forged(&format!("{signature}{bare}")),
         ),
         (
             "the signed one in the signature",
-            evil_around(&with_object(&bare)),
+            wrap_in_forged(&with_object(&bare)),
         ),
-        ("the signature around nothing", evil_around(&signature)),
+        ("the signature around nothing", wrap_in_forged(&signature)),
         (
             "the same id twice",
-            evil_around(&extensions(&good)).replace("_r2", "_r1"),
+            wrap_in_forged(&extensions(&valid)).replace("_r2", "_r1"),
         ),
         (
             "two signatures",
-            good.replace(&signature, &signature.repeat(2)),
+            valid.replace(&signature, &signature.repeat(2)),
         ),
         ("everything", reference("")),
         ("a file", reference("file:///etc/passwd")),
@@ -300,15 +337,17 @@ async fn a_signature_counts_for_the_message_that_it_is_in() {
         ),
         ("many references", format!("{before}{many}{after}")),
     ] {
-        stage.refuses(name, posted(POST_SSO, &text)).await;
+        fixture
+            .assert_rejected(name, encode_post(POST_SSO, &text))
+            .await;
     }
 }
 
 #[tokio::test]
-async fn no_message_takes_much_time_or_memory() {
-    let stage = Stage::start("").await;
-    let good = request(POST_SSO).into_text();
-    let doctype = |inside: &str| format!("<!DOCTYPE x [{inside}]>{}", good.replace(WIKI, "&a;"));
+async fn hostile_xml_is_rejected_cheaply() {
+    let fixture = SamlFixture::start("").await;
+    let valid = request(POST_SSO).into_text();
+    let doctype = |inside: &str| format!("<!DOCTYPE x [{inside}]>{}", valid.replace(WIKI, "&a;"));
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     server.set_nonblocking(true).unwrap();
     let address = format!("http://{}/", server.local_addr().unwrap());
@@ -336,58 +375,68 @@ async fn no_message_takes_much_time_or_memory() {
         ),
         (
             "a definition elsewhere",
-            format!("<!DOCTYPE x SYSTEM \"{address}\">{good}"),
+            format!("<!DOCTYPE x SYSTEM \"{address}\">{valid}"),
         ),
         (
             "an inclusion",
-            good.replace(WIKI, &format!("{include} href=\"{address}\"/>")),
+            valid.replace(WIKI, &format!("{include} href=\"{address}\"/>")),
         ),
         ("laughs", doctype(laughs)),
         ("depth", "<a>".repeat(8_000)),
         (
             "attributes",
-            good.replace(tag, &format!("{tag}{attributes}")),
+            valid.replace(tag, &format!("{tag}{attributes}")),
         ),
         (
             "namespaces",
-            good.replace(tag, &format!("{tag}{namespaces}")),
+            valid.replace(tag, &format!("{tag}{namespaces}")),
         ),
         ("elements", format!("<a>{}</a>", "<b/>".repeat(8_000))),
         ("nothing", String::new()),
         ("junk", "junk".to_owned()),
-        ("a zero", good.replace(WIKI, "\0")),
-        ("an instruction", good.replace(WIKI, "<?php x?>")),
+        ("a zero", valid.replace(WIKI, "\0")),
+        ("an instruction", valid.replace(WIKI, "<?php x?>")),
         (
             "another message",
             "<a xmlns=\"urn:oasis:names:tc:SAML:2.0:protocol\"/>".to_owned(),
         ),
     ];
     for (name, text) in texts {
-        stage.refuses(name, posted(POST_SSO, &text)).await;
-        stage.refuses(name, own(&text)).await;
+        fixture
+            .assert_rejected(name, encode_post(POST_SSO, &text))
+            .await;
+        fixture.assert_rejected(name, signed_redirect(&text)).await;
     }
-    let called = server.accept().map_err(|error| error.kind());
+    let connection = server.accept().map_err(|error| error.kind());
     assert_eq!(
-        called.err(),
+        connection.err(),
         Some(ErrorKind::WouldBlock),
         "a message made the node call"
     );
-    stage.refuses("a bomb", own(&" ".repeat(1 << 20))).await;
-    let wide: Vec<u8> = good.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let form = |name: &str, value: String| SentBy::Form(POST_SSO, vec![(name.to_owned(), value)]);
+    fixture
+        .assert_rejected("a bomb", signed_redirect(&" ".repeat(1 << 20)))
+        .await;
+    let utf16: Vec<u8> = valid.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let form =
+        |name: &str, value: String| EncodedMessage::Post(POST_SSO, vec![(name.to_owned(), value)]);
     let cases = [
-        ("UTF-16", form("SAMLRequest", STANDARD.encode(wide))),
+        ("UTF-16", form("SAMLRequest", STANDARD.encode(utf16))),
         ("no base64", form("SAMLRequest", "%%%".to_owned())),
-        ("a response", form("SAMLResponse", STANDARD.encode(&good))),
+        ("a response", form("SAMLResponse", STANDARD.encode(&valid))),
         ("no message", form("x", String::new())),
         ("too much", form("SAMLRequest", "A".repeat(300_000))),
-        ("no query", SentBy::Url(REDIRECT_SSO.to_owned())),
+        (
+            "no query",
+            EncodedMessage::Redirect(REDIRECT_SSO.to_owned()),
+        ),
     ];
-    for (name, asked) in cases {
-        stage.refuses(name, asked).await;
+    for (name, encoded) in cases {
+        fixture.assert_rejected(name, encoded).await;
     }
     let state = "x".repeat(30_000);
     let text = request(REDIRECT_SSO).into_text();
-    let long = redirected(REDIRECT_SSO, &text, Some(&state), &own_key());
-    stage.refuses("a long relay state", SentBy::Url(long)).await;
+    let long = encode_redirect(REDIRECT_SSO, &text, Some(&state), &sp_key());
+    fixture
+        .assert_rejected("a long relay state", EncodedMessage::Redirect(long))
+        .await;
 }

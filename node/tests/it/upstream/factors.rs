@@ -3,140 +3,162 @@
 use castor_util::clock::Clock;
 use serde_json::json;
 
-use super::stage::*;
-use crate::factors::{give_app, with_code};
-use crate::util::{Browser, Options, sites};
+use super::fixture::*;
+use crate::factors::{enroll_totp, submit_code};
+use crate::util::{Browser, ClusterOptions, sites};
 
-async fn stage(rules: &str) -> Stage {
+async fn start_fixture(rules: &str) -> UpstreamFixture {
     let policy =
         json!({ "multifactorPolicy": { "multifactorAuthenticationProviders": ["mfa-gauth"] } });
-    let options = Options {
-        services: vec![definition(41, "vault", policy)],
+    let options = ClusterOptions {
+        services: vec![cas_definition(41, "vault", policy)],
         documents: true,
-        ..Options::default()
+        ..ClusterOptions::default()
     };
     let table = r#"factors = { gold = "mfa-gauth" }, attributes = { shown = "authnContextClass" }"#;
-    Stage::start(1, &[oidc("a", &format!("{rules}, {table}"))], options).await
+    UpstreamFixture::start(1, &[oidc_idp("a", &format!("{rules}, {table}"))], options).await
 }
 
 #[tokio::test]
-async fn a_demand_is_passed_on_and_only_the_answer_counts() {
-    let stage = stage(ACCOUNTS).await;
-    let (node, vault) = (&stage.cluster.nodes[0], login_for("vault"));
-    let mut phone = give_app(node, "casuser", "phone").await;
-    let away = stage.leave(&mut Browser::new(), "a", &vault).await;
-    assert_eq!(parameter(&away, "acr_values").as_deref(), Some("gold"));
+async fn mfa_requirement_is_forwarded_and_result_verified() {
+    let fixture = start_fixture(LOCAL_ACCOUNTS).await;
+    let (node, vault) = (&fixture.cluster.nodes[0], login_for("vault"));
+    let mut phone = enroll_totp(node, "casuser", "phone").await;
+    let redirect = fixture
+        .redirect_to_idp(&mut Browser::new(), "a", &vault)
+        .await;
+    assert_eq!(
+        redirect_param(&redirect, "acr_values").as_deref(),
+        Some("gold")
+    );
 
     let claims = |acr| json!({ "upn": "casuser@example.edu", "acr": acr, "shown": "mfa-gauth" });
-    let back = stage
-        .sign_in(&mut Browser::new(), ("a", &vault), claims("gold"))
+    let response = fixture
+        .log_in(&mut Browser::new(), ("a", &vault), claims("gold"))
         .await;
     assert!(
-        stage
-            .validated(&back)
+        fixture
+            .validate_ticket(&response)
             .await
             .contains("authnContextClass>mfa-gauth<")
     );
 
     let mut browser = Browser::new();
-    let page = stage
-        .sign_in(&mut browser, ("a", &vault), claims("1"))
+    let page = fixture
+        .log_in(&mut browser, ("a", &vault), claims("1"))
         .await;
     assert_refused(&page, "Code from your app");
     assert!(
         page.body.contains(&format!("action=\"{vault}\"")),
         "{page:?}"
     );
-    let back = with_code(&mut browser, node, (&page, &vault), &phone.code()).await;
-    let learnt = stage.validated(&back).await;
+    let response = submit_code(&mut browser, node, (&page, &vault), &phone.next_code()).await;
+    let validation = fixture.validate_ticket(&response).await;
     assert!(
-        learnt.contains("<cas:user>casuser<") && learnt.contains("clientName>a<"),
-        "{learnt}"
+        validation.contains("<cas:user>casuser<") && validation.contains("clientName>a<"),
+        "{validation}"
     );
 }
 
 #[tokio::test]
-async fn a_session_steps_up_at_its_provider() {
-    let stage = stage(STRANGERS).await;
+async fn session_steps_up_at_its_idp() {
+    let fixture = start_fixture(EXTERNAL_USERS).await;
     let mut browser = Browser::new();
-    stage.sign_in(&mut browser, ("a", LOGIN), json!({})).await;
-    let away = browser.get(stage.node(0), &login_for("vault")).await;
-    assert_eq!(parameter(&away, "acr_values").as_deref(), Some("gold"));
-    let back = browser
+    fixture.log_in(&mut browser, ("a", LOGIN), json!({})).await;
+    let redirect = browser.get(fixture.router(0), &login_for("vault")).await;
+    assert_eq!(
+        redirect_param(&redirect, "acr_values").as_deref(),
+        Some("gold")
+    );
+    let response = browser
         .get(
-            stage.node(0),
-            &stage.confirm("a", &away, &json!({ "acr": "gold" })),
+            fixture.router(0),
+            &fixture.approve_login("a", &redirect, &json!({ "acr": "gold" })),
         )
         .await;
-    assert_eq!(stage.user(&back).await, "a:4711");
+    assert_eq!(fixture.validated_user(&response).await, "a:4711");
 }
 
 #[tokio::test]
-async fn where_the_provider_cannot_a_first_factor_is_set_up_after_a_fresh_sign_in() {
-    let stage = stage(STRANGERS).await;
+async fn local_enrollment_after_unmet_acr_needs_fresh_login() {
+    let fixture = start_fixture(EXTERNAL_USERS).await;
     let mut browser = Browser::new();
-    let away = stage.leave(&mut browser, "a", &login_for("vault")).await;
-    let state = parameter(&away, "state").unwrap();
+    let redirect = fixture
+        .redirect_to_idp(&mut browser, "a", &login_for("vault"))
+        .await;
+    let state = redirect_param(&redirect, "state").unwrap();
     let unmet = format!("/cas/login/a?state={state}&error=unmet_authentication_requirements");
-    let plain = browser.get(stage.node(0), &unmet).await;
-    assert_eq!(parameter(&plain, "acr_values"), None);
+    let plain = browser.get(fixture.router(0), &unmet).await;
+    assert_eq!(redirect_param(&plain, "acr_values"), None);
 
     let now = Clock::system().wall_ms() / 1000;
-    let old = stage.confirm("a", &plain, &json!({ "auth_time": now - 3600 }));
-    let forced = browser.get(stage.node(0), &old).await;
-    assert_eq!(parameter(&forced, "prompt").as_deref(), Some("login"));
-    let fresh = stage.confirm("a", &forced, &json!({ "auth_time": now }));
-    assert_refused(&browser.get(stage.node(0), &fresh).await, "otpauth://");
+    let old = fixture.approve_login("a", &plain, &json!({ "auth_time": now - 3600 }));
+    let forced = browser.get(fixture.router(0), &old).await;
+    assert_eq!(redirect_param(&forced, "prompt").as_deref(), Some("login"));
+    let fresh = fixture.approve_login("a", &forced, &json!({ "auth_time": now }));
+    assert_refused(&browser.get(fixture.router(0), &fresh).await, "otpauth://");
 }
 
 #[tokio::test]
-async fn a_claim_that_cannot_be_asked_for_counts_too() {
-    let stage = stage(&format!(r#"{STRANGERS}, factors_in = "amr""#)).await;
+async fn amr_claim_can_satisfy_mfa() {
+    let fixture = start_fixture(&format!(r#"{EXTERNAL_USERS}, factors_in = "amr""#)).await;
     let vault = login_for("vault");
-    let away = stage.leave(&mut Browser::new(), "a", &vault).await;
-    assert_eq!(parameter(&away, "acr_values"), None);
-    let back = stage
-        .sign_in(
+    let redirect = fixture
+        .redirect_to_idp(&mut Browser::new(), "a", &vault)
+        .await;
+    assert_eq!(redirect_param(&redirect, "acr_values"), None);
+    let response = fixture
+        .log_in(
             &mut Browser::new(),
             ("a", &vault),
             json!({ "amr": ["pwd", "gold"] }),
         )
         .await;
-    assert_eq!(stage.user(&back).await, "a:4711");
-    let page = stage
-        .sign_in(&mut Browser::new(), ("a", &vault), json!({ "acr": "gold" }))
+    assert_eq!(fixture.validated_user(&response).await, "a:4711");
+    let page = fixture
+        .log_in(&mut Browser::new(), ("a", &vault), json!({ "acr": "gold" }))
         .await;
     assert_eq!(
-        parameter(&page, "prompt").as_deref(),
+        redirect_param(&page, "prompt").as_deref(),
         Some("login"),
         "no factor, and no time"
     );
 }
 
 #[tokio::test]
-async fn a_factor_of_yesterday_is_asked_for_anew() {
-    let stage = stage(STRANGERS).await;
+async fn stale_mfa_forces_reauthentication() {
+    let fixture = start_fixture(EXTERNAL_USERS).await;
     let yesterday = Clock::system().wall_ms() / 1000 - 86_400;
     let claims = json!({ "acr": "gold", "auth_time": yesterday });
-    let again = stage
-        .sign_in(&mut Browser::new(), ("a", &login_for("vault")), claims)
+    let redirect = fixture
+        .log_in(&mut Browser::new(), ("a", &login_for("vault")), claims)
         .await;
-    let asked = ["prompt", "acr_values"].map(|name| parameter(&again, name).unwrap());
-    assert_eq!(asked, ["login", "gold"]);
+    let params = ["prompt", "acr_values"].map(|name| redirect_param(&redirect, name).unwrap());
+    assert_eq!(params, ["login", "gold"]);
 }
 
 #[tokio::test]
-async fn a_sign_in_without_a_time_changes_no_factors_unless_it_counts_as_fresh() {
-    for counts in [false, true] {
-        let stage = stage(&format!("{STRANGERS}, counts_as_fresh = {counts}")).await;
+async fn login_without_auth_time_cannot_change_factors_by_default() {
+    for counts_as_fresh in [false, true] {
+        let fixture = start_fixture(&format!(
+            "{EXTERNAL_USERS}, counts_as_fresh = {counts_as_fresh}"
+        ))
+        .await;
         let mut browser = sites::browser();
-        stage.sign_in(&mut browser, ("a", LOGIN), json!({})).await;
-        let first = browser.get(stage.node(0), "/cas/account").await;
-        let page = sites::follow(&mut browser, &[stage.node(0)], first).await;
-        let token = [("token", sites::hidden(&page, "/account/app\"", "token"))];
-        let answer = browser
-            .post(stage.node(0), "/cas/account/app", &token)
+        fixture.log_in(&mut browser, ("a", LOGIN), json!({})).await;
+        let first = browser.get(fixture.router(0), "/cas/account").await;
+        let page = sites::follow(&mut browser, &[fixture.router(0)], first).await;
+        let token = [(
+            "token",
+            sites::hidden_field(&page, "/account/app\"", "token"),
+        )];
+        let response = browser
+            .post(fixture.router(0), "/cas/account/app", &token)
             .await;
-        assert_eq!(answer.body.contains("otpauth://"), counts, "{answer:?}");
+        assert_eq!(
+            response.body.contains("otpauth://"),
+            counts_as_fresh,
+            "{response:?}"
+        );
     }
 }

@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use castor_authn::{Authenticator, BoxFuture, Credential, Verdict};
+use castor_authn::{Authenticator, BoxFuture, HandlerOutcome, PasswordCredential};
 use serde_json::json;
 
-use super::stage::*;
+use super::fixture::*;
 use crate::util::sites::follow;
-use crate::util::{Browser, Options};
+use crate::util::{Browser, ClusterOptions};
 
-const A: (&str, &str) = ("a", LOGIN);
+const VIA_IDP_A: (&str, &str) = ("a", LOGIN);
 
 #[tokio::test]
-async fn a_provider_names_only_the_accounts_of_its_pattern() {
-    let rules = format!(r#"{ACCOUNTS}, require = {{ "realm.roles" = ["staff"] }}"#);
-    let stage = Stage::with(&[oidc("a", &rules)]).await;
-    for (upn, says) in [
+async fn idp_can_assert_only_names_matching_its_pattern() {
+    let rules = format!(r#"{LOCAL_ACCOUNTS}, require = {{ "realm.roles" = ["staff"] }}"#);
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", &rules)]).await;
+    for (upn, message) in [
         (json!(null), "<bdi>upn</bdi>"),
         (
             json!(["casuser@example.edu", "jdoe7@example.edu"]),
@@ -29,23 +29,26 @@ async fn a_provider_names_only_the_accounts_of_its_pattern() {
         (json!("former@example.edu"), "disabled or has expired"),
     ] {
         let claims = json!({ "upn": upn, "sub": "4711", "realm": { "roles": ["staff"] } });
-        assert_refused(&stage.sign_in(&mut Browser::new(), A, claims).await, says);
+        assert_refused(
+            &fixture.log_in(&mut Browser::new(), VIA_IDP_A, claims).await,
+            message,
+        );
     }
     let guest = json!({ "upn": "casuser@example.edu", "realm": { "roles": ["guest"] } });
     assert_refused(
-        &stage.sign_in(&mut Browser::new(), A, guest).await,
+        &fixture.log_in(&mut Browser::new(), VIA_IDP_A, guest).await,
         "cannot be used here",
     );
-    assert!(stage.why().contains("require: realm.roles"));
+    assert!(fixture.last_refusal().contains("require: realm.roles"));
 }
 
 #[tokio::test]
-async fn a_mail_address_counts_only_if_it_is_verified_and_the_providers_own() {
+async fn email_must_be_verified_and_in_idp_domain() {
     let rules = r#"user = "email", domains = ["example.edu"], user_pattern = '(.+)@.+', account = "required""#;
-    let stage = Stage::with(&[oidc("a", rules)]).await;
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", rules)]).await;
     // What userinfo has verified is another address than that of the token.
     let other = json!({ "sub": "4711", "email": "eve@example.edu", "email_verified": true });
-    stage.will_answer("/a/userinfo", 200, other);
+    fixture.set_response("/a/userinfo", 200, other);
     for (email, verified) in [
         ("casuser@example.edu", json!(false)),
         ("casuser@example.edu", json!(null)),
@@ -54,24 +57,24 @@ async fn a_mail_address_counts_only_if_it_is_verified_and_the_providers_own() {
     ] {
         let claims = json!({ "email": email, "email_verified": verified });
         assert_refused(
-            &stage.sign_in(&mut Browser::new(), A, claims).await,
+            &fixture.log_in(&mut Browser::new(), VIA_IDP_A, claims).await,
             "cannot be used here",
         );
     }
     let claims = json!({ "email": "casuser@example.edu", "email_verified": true });
-    let back = stage.sign_in(&mut Browser::new(), A, claims).await;
-    assert_eq!(stage.user(&back).await, "casuser");
+    let response = fixture.log_in(&mut Browser::new(), VIA_IDP_A, claims).await;
+    assert_eq!(fixture.validated_user(&response).await, "casuser");
 }
 
 #[tokio::test]
-async fn somebody_without_an_account_gets_no_name_of_another() {
-    let plain = oidc("a", r#"user = "name", prefix = "", account = "none""#);
-    let options = Options {
-        set: vec![("saml.scopes", "example.edu")],
-        ..Options::default()
+async fn external_user_cannot_take_existing_name() {
+    let plain = oidc_idp("a", r#"user = "name", prefix = "", account = "none""#);
+    let options = ClusterOptions {
+        settings: vec![("saml.scopes", "example.edu")],
+        ..ClusterOptions::default()
     };
-    let stage = Stage::start(1, &[plain, oidc("b", STRANGERS)], options).await;
-    for (name, says) in [
+    let fixture = UpstreamFixture::start(1, &[plain, oidc_idp("b", EXTERNAL_USERS)], options).await;
+    for (name, message) in [
         ("casuser", "is already in use"),
         ("CasUser", "is already in use"),
         ("former", "is already in use"),
@@ -80,97 +83,111 @@ async fn somebody_without_an_account_gets_no_name_of_another() {
         ("b:4711", "cannot be used here"),
     ] {
         assert_refused(
-            &stage
-                .sign_in(&mut Browser::new(), A, json!({ "name": name }))
+            &fixture
+                .log_in(&mut Browser::new(), VIA_IDP_A, json!({ "name": name }))
                 .await,
-            says,
+            message,
         );
     }
-    let back = stage
-        .sign_in(&mut Browser::new(), A, json!({ "name": "ada" }))
+    let response = fixture
+        .log_in(&mut Browser::new(), VIA_IDP_A, json!({ "name": "ada" }))
         .await;
-    assert_eq!(stage.user(&back).await, "ada");
+    assert_eq!(fixture.validated_user(&response).await, "ada");
 }
 
 #[tokio::test]
-async fn a_mail_address_that_is_said_to_be_unverified_does_not_come_in() {
-    let stage = Stage::with(&[oidc(
+async fn unverified_email_is_not_released() {
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp(
         "a",
-        &format!(r#"{STRANGERS}, attributes.email = "mail""#),
+        &format!(r#"{EXTERNAL_USERS}, attributes.email = "mail""#),
     )])
     .await;
     for verified in [true, false] {
         let claims = json!({ "email": "rector@example.edu", "email_verified": verified });
-        let back = stage.sign_in(&mut Browser::new(), A, claims).await;
-        assert_eq!(stage.validated(&back).await.contains("rector"), verified);
+        let response = fixture.log_in(&mut Browser::new(), VIA_IDP_A, claims).await;
+        assert_eq!(
+            fixture.validate_ticket(&response).await.contains("rector"),
+            verified
+        );
     }
 }
 
 /// A directory that does not answer.
-struct Silent;
+struct UnavailableDirectory;
 
-impl Authenticator for Silent {
+impl Authenticator for UnavailableDirectory {
     fn name(&self) -> &'static str {
         "silent"
     }
 
-    fn authenticate<'a>(&'a self, _: &'a Credential) -> BoxFuture<'a, Verdict> {
-        self.admit("")
+    fn authenticate<'a>(&'a self, _: &'a PasswordCredential) -> BoxFuture<'a, HandlerOutcome> {
+        self.check_account("")
     }
 
-    fn admit<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Verdict> {
-        Box::pin(async { Verdict::Unavailable("down".to_owned()) })
+    fn check_account<'a>(&'a self, _: &'a str) -> BoxFuture<'a, HandlerOutcome> {
+        Box::pin(async { HandlerOutcome::Unavailable("down".to_owned()) })
     }
 
-    fn knows<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<bool>> {
+    fn has_user<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async { None })
     }
 }
 
 #[tokio::test]
-async fn a_silent_directory_is_not_one_without_the_name() {
-    let options = Options {
-        people: vec![Arc::new(Silent)],
-        ..Options::default()
+async fn directory_outage_is_not_treated_as_unknown_user() {
+    let options = ClusterOptions {
+        authenticators: vec![Arc::new(UnavailableDirectory)],
+        ..ClusterOptions::default()
     };
-    let stage = Stage::start(1, &[oidc("a", ACCOUNTS), oidc("b", STRANGERS)], options).await;
+    let fixture = UpstreamFixture::start(
+        1,
+        &[oidc_idp("a", LOCAL_ACCOUNTS), oidc_idp("b", EXTERNAL_USERS)],
+        options,
+    )
+    .await;
     for name in ["a", "b"] {
         let claims = json!({ "upn": "ada@example.edu" });
-        let page = stage
-            .sign_in(&mut Browser::new(), (name, LOGIN), claims)
+        let page = fixture
+            .log_in(&mut Browser::new(), (name, LOGIN), claims)
             .await;
         assert_refused(&page, "try again in a moment");
     }
 }
 
 #[tokio::test]
-async fn a_provider_makes_nobody_an_operator_unless_it_may() {
+async fn idp_grants_roles_only_with_grants_rights() {
     let groups = r#"attributes = { groups = "role" }"#;
     for (rules, is_operator) in [
-        (format!("{ACCOUNTS}, {groups}"), false),
-        (format!("{STRANGERS}, {groups}"), false),
-        (format!("{ACCOUNTS}, {groups}, grants_rights = true"), true),
-        (format!("{STRANGERS}, grants_rights = true"), true),
+        (format!("{LOCAL_ACCOUNTS}, {groups}"), false),
+        (format!("{EXTERNAL_USERS}, {groups}"), false),
+        (
+            format!("{LOCAL_ACCOUNTS}, {groups}, grants_rights = true"),
+            true,
+        ),
+        (format!("{EXTERNAL_USERS}, grants_rights = true"), true),
     ] {
-        let options = Options {
-            set: vec![("console.admins", "role=admins,a:4711")],
+        let options = ClusterOptions {
+            settings: vec![("console.admins", "role=admins,a:4711")],
             documents: true,
-            ..Options::default()
+            ..ClusterOptions::default()
         };
-        let stage = Stage::start(1, &[oidc("a", &rules)], options).await;
+        let fixture = UpstreamFixture::start(1, &[oidc_idp("a", &rules)], options).await;
         let mut browser = Browser::new();
-        let first = browser.get(stage.node(0), "/cas/console").await;
-        let form = follow(&mut browser, &[stage.node(0)], first).await;
-        let away = browser
-            .get(stage.node(0), &link(&form, "Continue with a"))
+        let first = browser.get(fixture.router(0), "/cas/console").await;
+        let form = follow(&mut browser, &[fixture.router(0)], first).await;
+        let redirect = browser
+            .get(fixture.router(0), &find_link(&form, "Continue with a"))
             .await;
         let now = castor_util::clock::Clock::system().wall_ms() / 1000;
         let claims = json!({ "upn": "jdoe7@example.edu", "groups": ["admins"], "auth_time": now });
-        let back = browser
-            .get(stage.node(0), &stage.confirm("a", &away, &claims))
+        let response = browser
+            .get(
+                fixture.router(0),
+                &fixture.approve_login("a", &redirect, &claims),
+            )
             .await;
-        assert!(back.tgc().is_some(), "{back:?}");
-        let page = follow(&mut browser, &[stage.node(0)], back).await;
+        assert!(response.tgc().is_some(), "{response:?}");
+        let page = follow(&mut browser, &[fixture.router(0)], response).await;
         assert_eq!(page.status.is_success(), is_operator, "{rules}: {page:?}");
     }
 }

@@ -4,42 +4,49 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use castor_oidc::jws::Kind;
-use castor_oidc::token::challenge;
+use castor_oidc::jws::JwtKind;
+use castor_oidc::token::s256_challenge;
 use castor_util::clock::{self, Clock};
 use castor_web::form;
 use serde_json::json;
 
-use super::stage::*;
-use crate::util::{Browser, Options};
+use super::fixture::*;
+use crate::util::{Browser, ClusterOptions};
 
-const A: (&str, &str) = ("a", LOGIN);
+const VIA_IDP_A: (&str, &str) = ("a", LOGIN);
 
 #[tokio::test]
-async fn somebody_returns_to_another_node_and_the_application_gets_their_account() {
+async fn callback_at_another_node_completes_login() {
     let rules =
-        format!(r#"{ACCOUNTS}, attributes = {{ given_name = "givenName", email = "mail" }}"#);
-    let stage = Stage::start(3, &[oidc("a", &rules)], Options::default()).await;
+        format!(r#"{LOCAL_ACCOUNTS}, attributes = {{ given_name = "givenName", email = "mail" }}"#);
+    let fixture =
+        UpstreamFixture::start(3, &[oidc_idp("a", &rules)], ClusterOptions::default()).await;
     let mut browser = Browser::new();
-    let page = browser.get(stage.node(0), LOGIN).await;
-    let away = browser
-        .get(stage.node(0), &link(&page, "Continue with a"))
+    let page = browser.get(fixture.router(0), LOGIN).await;
+    let redirect = browser
+        .get(fixture.router(0), &find_link(&page, "Continue with a"))
         .await;
-    let dead = &stage.cluster.nodes[0];
-    stage.cluster.net.leave(&dead.member);
-    stage.will_answer(
+    let dead = &fixture.cluster.nodes[0];
+    fixture.cluster.net.leave(&dead.member);
+    fixture.set_response(
         "/a/userinfo",
         200,
         json!({ "sub": "4711", "given_name": "Cas" }),
     );
     let claims =
         json!({ "upn": "casuser@example.edu", "email": "other@example.org", "unlisted": "x" });
-    let back = browser
-        .get(stage.node(1), &stage.confirm("a", &away, &claims))
+    let response = browser
+        .get(
+            fixture.router(1),
+            &fixture.approve_login("a", &redirect, &claims),
+        )
         .await;
 
-    assert!(back.header("location").starts_with(APP), "{back:?}");
-    let learnt = stage.validated(&back).await;
+    assert!(
+        response.header("location").starts_with(SERVICE_URL),
+        "{response:?}"
+    );
+    let validation = fixture.validate_ticket(&response).await;
     for part in [
         "<cas:user>casuser<",
         "<cas:mail>casuser@example.edu<",
@@ -48,7 +55,7 @@ async fn somebody_returns_to_another_node_and_the_application_gets_their_account
         "<cas:credentialType>ClientCredential<",
         "<cas:isFromNewLogin>false<",
     ] {
-        assert!(learnt.contains(part), "{part}: {learnt}");
+        assert!(validation.contains(part), "{part}: {validation}");
     }
     for part in [
         "other@example.org",
@@ -56,137 +63,186 @@ async fn somebody_returns_to_another_node_and_the_application_gets_their_account
         "castorUpstream",
         "castorAliases",
     ] {
-        assert!(!learnt.contains(part), "{part}: {learnt}");
+        assert!(!validation.contains(part), "{part}: {validation}");
     }
-    let sent = |name| form::only(stage.asked("/a/token")[0].as_bytes(), name).unwrap();
+    let token_param =
+        |name| form::find_single(fixture.requests_to("/a/token")[0].as_bytes(), name).unwrap();
     assert_eq!(
-        parameter(&away, "code_challenge"),
-        Some(challenge(&sent("code_verifier")))
+        redirect_param(&redirect, "code_challenge"),
+        Some(s256_challenge(&token_param("code_verifier")))
     );
-    assert_eq!(sent("client_secret"), SECRET);
-    assert_eq!(sent("redirect_uri"), format!("{BASE}/login/a"));
+    assert_eq!(token_param("client_secret"), SECRET);
+    assert_eq!(token_param("redirect_uri"), format!("{BASE_URL}/login/a"));
 }
 
 #[tokio::test]
-async fn a_login_restarts_if_its_state_is_on_a_failed_node() {
+async fn login_restarts_if_its_state_is_on_failed_node() {
     // In a cluster of two, only the issuer stores a single-use ticket.
-    let stage = Stage::start(2, &[oidc("a", STRANGERS)], Options::default()).await;
+    let fixture = UpstreamFixture::start(
+        2,
+        &[oidc_idp("a", EXTERNAL_USERS)],
+        ClusterOptions::default(),
+    )
+    .await;
     let mut browser = Browser::new();
-    let away = stage.leave(&mut browser, "a", LOGIN).await;
-    stage.cluster.net.leave(&stage.cluster.nodes[0].member);
-    let callback = stage.confirm("a", &away, &json!({}));
+    let redirect = fixture.redirect_to_idp(&mut browser, "a", LOGIN).await;
+    fixture.cluster.net.leave(&fixture.cluster.nodes[0].member);
+    let callback = fixture.approve_login("a", &redirect, &json!({}));
 
-    let mut retrying_proxy = Browser::new().with("castor-hand-back", "404");
-    let handed_back = retrying_proxy.get(stage.node(1), &callback).await;
+    let mut retrying_proxy = Browser::new().with_header("castor-hand-back", "404");
+    let handed_back = retrying_proxy.get(fixture.router(1), &callback).await;
     assert_eq!(handed_back.status, 404, "{handed_back:?}");
 
-    let restarted = browser.get(stage.node(1), &callback).await;
-    assert!(restarted.tgc().is_none() && stage.asked("/a/token").is_empty());
-    let callback = stage.confirm("a", &restarted, &json!({}));
-    let back = browser.get(stage.node(1), &callback).await;
-    assert!(back.header("location").starts_with(APP), "{back:?}");
+    let restarted = browser.get(fixture.router(1), &callback).await;
+    assert!(restarted.tgc().is_none() && fixture.requests_to("/a/token").is_empty());
+    let callback = fixture.approve_login("a", &restarted, &json!({}));
+    let response = browser.get(fixture.router(1), &callback).await;
+    assert!(
+        response.header("location").starts_with(SERVICE_URL),
+        "{response:?}"
+    );
 }
 
 #[tokio::test]
-async fn a_login_needs_no_mfa_quorum() {
-    let stage = Stage::with(&[oidc("a", ACCOUNTS)]).await;
-    stage.cluster.nodes[0].lose_quorum().await;
+async fn login_needs_no_mfa_quorum() {
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", LOCAL_ACCOUNTS)]).await;
+    fixture.cluster.nodes[0].lose_quorum().await;
     let mut browser = Browser::new();
-    let away = stage.leave(&mut browser, "a", LOGIN).await;
-    let callback = stage.confirm("a", &away, &json!({ "upn": "casuser@example.edu" }));
-    let back = browser.get(stage.node(0), &callback).await;
-    assert!(stage.validated(&back).await.contains("<cas:user>casuser<"));
+    let redirect = fixture.redirect_to_idp(&mut browser, "a", LOGIN).await;
+    let callback = fixture.approve_login("a", &redirect, &json!({ "upn": "casuser@example.edu" }));
+    let response = browser.get(fixture.router(0), &callback).await;
+    assert!(
+        fixture
+            .validate_ticket(&response)
+            .await
+            .contains("<cas:user>casuser<")
+    );
 }
 
 #[tokio::test]
-async fn the_answer_of_one_provider_does_not_count_for_another() {
-    let stage = Stage::with(&[oidc("a", STRANGERS), oidc("b", STRANGERS)]).await;
+async fn idp_mix_up_is_rejected() {
+    let fixture =
+        UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS), oidc_idp("b", EXTERNAL_USERS)])
+            .await;
     let mut browser = Browser::new();
-    let away = stage.leave(&mut browser, "a", LOGIN).await;
-    let at_b = stage.confirm("b", &away, &json!({}));
-    assert_refused(&browser.get(stage.node(0), &at_b).await, "could not accept");
-    let away = stage.leave(&mut browser, "a", LOGIN).await;
-    let at_a = stage
-        .confirm("b", &away, &json!({}))
-        .replace("login/b", "login/a");
-    assert_refused(&browser.get(stage.node(0), &at_a).await, "could not accept");
-    assert!(stage.asked("/a/token").is_empty() && stage.asked("/b/token").is_empty());
-
-    let foreign = json!({ "iss": format!("{}/b", stage.url) });
+    let redirect = fixture.redirect_to_idp(&mut browser, "a", LOGIN).await;
+    let at_b = fixture.approve_login("b", &redirect, &json!({}));
     assert_refused(
-        &stage.sign_in(&mut browser, A, foreign).await,
+        &browser.get(fixture.router(0), &at_b).await,
+        "could not accept",
+    );
+    let redirect = fixture.redirect_to_idp(&mut browser, "a", LOGIN).await;
+    let at_a = fixture
+        .approve_login("b", &redirect, &json!({}))
+        .replace("login/b", "login/a");
+    assert_refused(
+        &browser.get(fixture.router(0), &at_a).await,
+        "could not accept",
+    );
+    assert!(
+        fixture.requests_to("/a/token").is_empty() && fixture.requests_to("/b/token").is_empty()
+    );
+
+    let foreign = json!({ "iss": format!("{}/b", fixture.url) });
+    assert_refused(
+        &fixture.log_in(&mut browser, VIA_IDP_A, foreign).await,
         "could not accept",
     );
     for name in ["a", "b"] {
-        let back = stage
-            .sign_in(&mut Browser::new(), (name, LOGIN), json!({}))
+        let response = fixture
+            .log_in(&mut Browser::new(), (name, LOGIN), json!({}))
             .await;
-        assert_eq!(stage.user(&back).await, format!("{name}:4711"));
+        assert_eq!(
+            fixture.validated_user(&response).await,
+            format!("{name}:4711")
+        );
     }
 }
 
 #[tokio::test]
-async fn an_answer_in_another_browser_begins_a_new_sign_in_once() {
-    let stage = Stage::with(&[oidc("a", STRANGERS)]).await;
+async fn callback_in_another_browser_restarts_login_once() {
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS)]).await;
     for has_own_attempt in [false, true] {
         let (mut eve, mut bob) = (Browser::new(), Browser::new());
         if has_own_attempt {
-            stage.leave(&mut bob, "a", LOGIN).await;
+            fixture.redirect_to_idp(&mut bob, "a", LOGIN).await;
         }
-        let away = stage.leave(&mut eve, "a", LOGIN).await;
-        let again = bob
+        let redirect = fixture.redirect_to_idp(&mut eve, "a", LOGIN).await;
+        let restart = bob
             .get(
-                stage.node(0),
-                &stage.confirm("a", &away, &json!({ "sub": "eve" })),
+                fixture.router(0),
+                &fixture.approve_login("a", &redirect, &json!({ "sub": "eve" })),
             )
             .await;
         assert!(
-            again.tgc().is_none() && stage.asked("/a/token").len() == usize::from(has_own_attempt)
+            restart.tgc().is_none()
+                && fixture.requests_to("/a/token").len() == usize::from(has_own_attempt)
         );
-        let back = bob
-            .get(stage.node(0), &stage.confirm("a", &again, &json!({})))
+        let response = bob
+            .get(
+                fixture.router(0),
+                &fixture.approve_login("a", &restart, &json!({})),
+            )
             .await;
-        assert_eq!(stage.user(&back).await, "a:4711");
+        assert_eq!(fixture.validated_user(&response).await, "a:4711");
     }
 
-    let mut away = stage.leave(&mut Browser::new(), "a", LOGIN).await;
-    for _ in 0..2 {
-        away = Browser::new()
-            .get(stage.node(0), &stage.confirm("a", &away, &json!({})))
-            .await;
-    }
-    assert_refused(&away, "Allow cookies");
-}
-
-#[tokio::test]
-async fn somebody_whose_attempt_is_gone_still_reaches_the_application() {
-    let stage = Stage::with(&[oidc("a", STRANGERS)]).await;
-    let mut browser = Browser::new();
-    let away = stage.leave(&mut browser, "a", LOGIN).await;
-    let url = stage.confirm("a", &away, &json!({}));
-    Browser::new().get(stage.node(0), &url).await;
-    let again = browser.get(stage.node(0), &url).await;
-    let back = browser
-        .get(stage.node(0), &stage.confirm("a", &again, &json!({})))
+    let mut redirect = fixture
+        .redirect_to_idp(&mut Browser::new(), "a", LOGIN)
         .await;
-    assert!(back.header("location").starts_with(APP), "{back:?}");
+    for _ in 0..2 {
+        redirect = Browser::new()
+            .get(
+                fixture.router(0),
+                &fixture.approve_login("a", &redirect, &json!({})),
+            )
+            .await;
+    }
+    assert_refused(&redirect, "Allow cookies");
 }
 
 #[tokio::test]
-async fn a_double_click_leads_to_one_session() {
-    let stage = Stage::start(2, &[oidc("a", STRANGERS)], Options::default()).await;
+async fn consumed_state_restarts_login_for_same_service() {
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS)]).await;
+    let mut browser = Browser::new();
+    let redirect = fixture.redirect_to_idp(&mut browser, "a", LOGIN).await;
+    let url = fixture.approve_login("a", &redirect, &json!({}));
+    Browser::new().get(fixture.router(0), &url).await;
+    let restart = browser.get(fixture.router(0), &url).await;
+    let response = browser
+        .get(
+            fixture.router(0),
+            &fixture.approve_login("a", &restart, &json!({})),
+        )
+        .await;
+    assert!(
+        response.header("location").starts_with(SERVICE_URL),
+        "{response:?}"
+    );
+}
+
+#[tokio::test]
+async fn duplicate_callback_creates_one_session() {
+    let fixture = UpstreamFixture::start(
+        2,
+        &[oidc_idp("a", EXTERNAL_USERS)],
+        ClusterOptions::default(),
+    )
+    .await;
     let (mut first, mut second) = (Browser::new(), Browser::new());
-    let away = stage.leave(&mut first, "a", LOGIN).await;
-    let url = stage.confirm("a", &away, &json!({}));
+    let redirect = fixture.redirect_to_idp(&mut first, "a", LOGIN).await;
+    let url = fixture.approve_login("a", &redirect, &json!({}));
     second.cookies = first.cookies.clone();
     tokio::join!(
-        first.get(stage.node(0), &url),
-        second.get(stage.node(1), &url)
+        first.get(fixture.router(0), &url),
+        second.get(fixture.router(1), &url)
     );
-    assert!(stage.is_signed_in(&mut first, 0).await && stage.is_signed_in(&mut second, 0).await);
-    assert_eq!(stage.asked("/a/token").len(), 1);
+    assert!(
+        fixture.is_logged_in(&mut first, 0).await && fixture.is_logged_in(&mut second, 0).await
+    );
+    assert_eq!(fixture.requests_to("/a/token").len(), 1);
     assert_eq!(
-        stage.cluster.nodes[0]
+        fixture.cluster.nodes[0]
             .handle
             .store()
             .sessions_of("a:4711")
@@ -196,9 +252,9 @@ async fn a_double_click_leads_to_one_session() {
 }
 
 #[tokio::test]
-async fn only_tokens_that_the_provider_has_signed_count() {
-    let stage = Stage::with(&[oidc("a", STRANGERS)]).await;
-    let kid = &keys()[1].kid;
+async fn id_token_must_be_signed_by_idp() {
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS)]).await;
+    let kid = &signing_keys()[1].kid;
     let mut headers = vec![
         json!({ "alg": "none" }),
         json!({ "alg": "HS256", "kid": kid }),
@@ -207,28 +263,31 @@ async fn only_tokens_that_the_provider_has_signed_count() {
     headers.extend((0..20).map(|number| json!({ "alg": "ES256", "kid": number.to_string() })));
     for header in headers {
         let mut browser = Browser::new();
-        let away = stage.leave(&mut browser, "a", LOGIN).await;
-        let url = stage.confirm("a", &away, &json!({}));
-        let good = stage.token(
+        let redirect = fixture.redirect_to_idp(&mut browser, "a", LOGIN).await;
+        let url = fixture.approve_login("a", &redirect, &json!({}));
+        let valid = fixture.sign_token(
             "a",
-            Kind::IdToken,
-            &json!({ "nonce": parameter(&away, "nonce") }),
+            JwtKind::IdToken,
+            &json!({ "nonce": redirect_param(&redirect, "nonce") }),
         );
-        let (_, rest) = good.split_once('.').unwrap();
+        let (_, rest) = valid.split_once('.').unwrap();
         let token = format!("{}.{rest}", URL_SAFE_NO_PAD.encode(header.to_string()));
-        stage.will_answer("/a/token", 200, json!({ "id_token": token }));
-        assert_refused(&browser.get(stage.node(0), &url).await, "could not accept");
+        fixture.set_response("/a/token", 200, json!({ "id_token": token }));
+        assert_refused(
+            &browser.get(fixture.router(0), &url).await,
+            "could not accept",
+        );
     }
     assert_eq!(
-        stage.asked("/a/keys").len(),
+        fixture.requests_to("/a/keys").len(),
         2,
         "at first, and once for all unknown keys"
     );
 }
 
 #[tokio::test]
-async fn a_discovery_document_cannot_lead_elsewhere() {
-    for (member, value, says) in [
+async fn discovery_with_wrong_issuer_or_insecure_endpoint_is_rejected() {
+    for (member, value, message) in [
         ("issuer", "https://other.example.org", "reports the issuer"),
         (
             "token_endpoint",
@@ -241,53 +300,63 @@ async fn a_discovery_document_cannot_lead_elsewhere() {
             "without https",
         ),
     ] {
-        let stage = Stage::with(&[oidc("a", STRANGERS)]).await;
-        let mut document = discovery(&stage.url, "a");
+        let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS)]).await;
+        let mut document = discovery(&fixture.url, "a");
         document[member] = value.into();
-        stage.will_answer("/a/.well-known/openid-configuration", 200, document);
+        fixture.set_response("/a/.well-known/openid-configuration", 200, document);
         assert_refused(
-            &stage.leave(&mut Browser::new(), "a", LOGIN).await,
+            &fixture
+                .redirect_to_idp(&mut Browser::new(), "a", LOGIN)
+                .await,
             "could not accept",
         );
-        assert!(stage.why().contains(says), "{}", stage.why());
+        assert!(
+            fixture.last_refusal().contains(message),
+            "{}",
+            fixture.last_refusal()
+        );
     }
 }
 
 #[tokio::test]
-async fn a_silent_provider_costs_others_nothing() {
-    let stage = Stage::with(&[oidc("a", STRANGERS), oidc("silent", STRANGERS)]).await;
-    let began = clock::monotonic();
+async fn unresponsive_idp_does_not_delay_other_logins() {
+    let fixture = UpstreamFixture::with_idps(&[
+        oidc_idp("a", EXTERNAL_USERS),
+        oidc_idp("silent", EXTERNAL_USERS),
+    ])
+    .await;
+    let started_at = clock::monotonic();
     let mut browser = Browser::new();
     let waiting = async {
         (
-            stage.leave(&mut browser, "silent", LOGIN).await,
-            began.elapsed(),
+            fixture.redirect_to_idp(&mut browser, "silent", LOGIN).await,
+            started_at.elapsed(),
         )
     };
     let others = async {
-        stage
+        fixture
             .cluster
-            .until("it is asked", || {
-                !stage
-                    .asked("/silent/.well-known/openid-configuration")
+            .wait_until("it is asked", || {
+                !fixture
+                    .requests_to("/silent/.well-known/openid-configuration")
                     .is_empty()
             })
             .await;
         assert!(
             Browser::new()
-                .sign_in(stage.node(0), LOGIN)
+                .log_in(fixture.router(0), LOGIN)
                 .await
                 .ticket()
                 .is_some()
         );
         assert!(
-            stage
-                .sign_in(&mut Browser::new(), A, json!({}))
+            fixture
+                .log_in(&mut Browser::new(), VIA_IDP_A, json!({}))
                 .await
                 .ticket()
                 .is_some()
         );
-        began.elapsed()
+        started_at.elapsed()
     };
     let ((page, waited), others) = tokio::join!(waiting, others);
     assert!(others < waited && waited < Duration::from_secs(5));
@@ -297,79 +366,89 @@ async fn a_silent_provider_costs_others_nothing() {
         "a proxy would take the node for broken"
     );
     let choice = browser
-        .get(stage.node(0), &link(&page, "another way"))
+        .get(fixture.router(0), &find_link(&page, "another way"))
         .await;
     assert!(choice.body.contains("name=\"password\"") && choice.body.contains("<strong>App<"));
 }
 
 #[tokio::test]
-async fn the_words_of_a_provider_stay_text() {
-    let stage = Stage::with(&[oidc(
+async fn idp_error_text_is_escaped() {
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp(
         "a",
-        &format!(r#"{STRANGERS}, help = "mailto:help@example.edu""#),
+        &format!(r#"{EXTERNAL_USERS}, help = "mailto:help@example.edu""#),
     )])
     .await;
-    for (error, says) in [
+    for (error, message) in [
         ("access_denied", "Sign-in was cancelled"),
         ("access_denied&error_description=%3Cb%3Eno", "&lt;b&gt;no"),
         ("invalid_scope", ">help@example.edu<"),
     ] {
         let mut browser = Browser::new();
-        let state = parameter(&stage.leave(&mut browser, "a", LOGIN).await, "state").unwrap();
+        let state = redirect_param(
+            &fixture.redirect_to_idp(&mut browser, "a", LOGIN).await,
+            "state",
+        )
+        .unwrap();
         let page = browser
             .get(
-                stage.node(0),
+                fixture.router(0),
                 &format!("/cas/login?client_name=a&state={state}&error={error}"),
             )
             .await;
-        assert_refused(&page, says);
-        assert!(link(&page, "Try again").contains("app.example.edu"));
+        assert_refused(&page, message);
+        assert!(find_link(&page, "Try again").contains("app.example.edu"));
     }
     let link = "/cas/login/a?error=x&error_description=Call+this+number&state=invented_again";
-    let page = Browser::new().get(stage.node(0), link).await;
+    let page = Browser::new().get(fixture.router(0), link).await;
     assert!(page.body.contains("Allow cookies") && !page.body.contains("this number"));
 }
 
 #[tokio::test]
-async fn a_fresh_sign_in_is_asked_for_and_checked() {
-    let stage = Stage::with(&[oidc("a", STRANGERS)]).await;
+async fn forced_authentication_is_requested_and_verified() {
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS)]).await;
     let now = Clock::system().wall_ms() / 1000;
     let (renew, payroll) = (format!("{LOGIN}&renew=true"), login_for("payroll"));
     for login in [&renew, &payroll] {
-        let away = stage.leave(&mut Browser::new(), "a", login).await;
-        assert_eq!(parameter(&away, "max_age").as_deref(), Some("0"));
+        let redirect = fixture
+            .redirect_to_idp(&mut Browser::new(), "a", login)
+            .await;
+        assert_eq!(redirect_param(&redirect, "max_age").as_deref(), Some("0"));
         for old in [json!({}), json!({ "auth_time": now - 600 })] {
             assert_refused(
-                &stage.sign_in(&mut Browser::new(), ("a", login), old).await,
+                &fixture.log_in(&mut Browser::new(), ("a", login), old).await,
                 "needs a new sign-in",
             );
         }
-        let back = stage
-            .sign_in(
+        let response = fixture
+            .log_in(
                 &mut Browser::new(),
                 ("a", login),
                 json!({ "auth_time": now }),
             )
             .await;
         assert!(
-            stage
-                .validated(&back)
+            fixture
+                .validate_ticket(&response)
                 .await
                 .contains("isFromNewLogin>true<")
         );
     }
     // Somebody at an open browser has taken `renew` out of the address.
-    let back = stage
-        .sign_in(&mut Browser::new(), A, json!({ "auth_time": now - 600 }))
+    let response = fixture
+        .log_in(
+            &mut Browser::new(),
+            VIA_IDP_A,
+            json!({ "auth_time": now - 600 }),
+        )
         .await;
-    let service = form::encode(APP);
+    let service = form::encode(SERVICE_URL);
     let path = format!(
         "/cas/serviceValidate?renew=true&service={service}&ticket={}",
-        back.ticket().unwrap()
+        response.ticket().unwrap()
     );
     assert!(
         Browser::new()
-            .get(stage.node(0), &path)
+            .get(fixture.router(0), &path)
             .await
             .body
             .contains("authenticationFailure")
@@ -377,33 +456,33 @@ async fn a_fresh_sign_in_is_asked_for_and_checked() {
 }
 
 #[tokio::test]
-async fn starts_without_an_end_are_limited_and_passwords_go_on() {
-    let stage = Stage::with(&[oidc("a", STRANGERS)]).await;
-    let starts = stage.cluster.nodes[0].sso.upstreams.starts();
-    let flooder = || Browser::from("192.0.2.7:1");
+async fn unfinished_logins_are_limited_without_blocking_passwords() {
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS)]).await;
+    let starts = fixture.cluster.nodes[0].sso.upstreams.login_limiter();
+    let flooder = || Browser::from_address("192.0.2.7:1");
     assert!(
-        stage
-            .leave(&mut flooder(), "a", LOGIN)
+        fixture
+            .redirect_to_idp(&mut flooder(), "a", LOGIN)
             .await
             .status
             .is_redirection()
     );
-    let more = (0..100_000).filter(|_| starts.begin("192.0.2.7".parse().ok(), 0));
-    assert_eq!(more.count(), 999);
+    let admitted = (0..100_000).filter(|_| starts.try_acquire("192.0.2.7".parse().ok(), 0));
+    assert_eq!(admitted.count(), 999);
     assert_refused(
-        &stage.leave(&mut flooder(), "a", LOGIN).await,
+        &fixture.redirect_to_idp(&mut flooder(), "a", LOGIN).await,
         "try again in a moment",
     );
     assert!(
         flooder()
-            .sign_in(stage.node(0), LOGIN)
+            .log_in(fixture.router(0), LOGIN)
             .await
             .ticket()
             .is_some()
     );
     assert!(
-        stage
-            .sign_in(&mut Browser::new(), A, json!({}))
+        fixture
+            .log_in(&mut Browser::new(), VIA_IDP_A, json!({}))
             .await
             .ticket()
             .is_some()

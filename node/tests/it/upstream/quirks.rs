@@ -1,78 +1,110 @@
 //! What real IdPs do beside the standard flow.
 
-use castor_oidc::jws::Kind;
+use castor_oidc::jws::JwtKind;
 use serde_json::json;
 
-use super::stage::*;
-use crate::util::{Answer, Browser, Options};
+use super::fixture::*;
+use crate::util::{Browser, ClusterOptions, TestResponse};
 
-const A: (&str, &str) = ("a", LOGIN);
-const NAMES: &str = r#"attributes = { given_name = "givenName" }"#;
+const VIA_IDP_A: (&str, &str) = ("a", LOGIN);
+const GIVEN_NAME_MAPPING: &str = r#"attributes = { given_name = "givenName" }"#;
 
 /// Returns from the IdP with an error.
-async fn fail(stage: &Stage, browser: &mut Browser, away: &Answer, error: &str) -> Answer {
-    let state = parameter(away, "state").unwrap();
+async fn return_with_error(
+    fixture: &UpstreamFixture,
+    browser: &mut Browser,
+    redirect: &TestResponse,
+    error: &str,
+) -> TestResponse {
+    let state = redirect_param(redirect, "state").unwrap();
     browser
         .get(
-            stage.node(0),
+            fixture.router(0),
             &format!("/cas/login/a?{error}&state={state}"),
         )
         .await
 }
 
 #[tokio::test]
-async fn a_failed_userinfo_costs_only_its_claims() {
+async fn userinfo_failure_only_loses_its_claims() {
     let rule = json!({ "accessStrategy": { "@class": "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy", "rejectedAttributes": { "givenName": ["Eve"] } } });
-    let options = Options {
-        services: vec![definition(41, "picky", rule)],
-        ..Options::default()
+    let options = ClusterOptions {
+        services: vec![cas_definition(41, "picky", rule)],
+        ..ClusterOptions::default()
     };
-    let stage = Stage::start(1, &[oidc("a", &format!("{ACCOUNTS}, {NAMES}"))], options).await;
+    let fixture = UpstreamFixture::start(
+        1,
+        &[oidc_idp(
+            "a",
+            &format!("{LOCAL_ACCOUNTS}, {GIVEN_NAME_MAPPING}"),
+        )],
+        options,
+    )
+    .await;
     // 0 never answers.
     for status in [401, 500, 0] {
-        stage.will_answer("/a/userinfo", status, "");
+        fixture.set_response("/a/userinfo", status, "");
         let mut browser = Browser::new();
-        let back = stage
-            .sign_in(&mut browser, A, json!({ "upn": "casuser@example.edu" }))
+        let response = fixture
+            .log_in(
+                &mut browser,
+                VIA_IDP_A,
+                json!({ "upn": "casuser@example.edu" }),
+            )
             .await;
-        assert_eq!(stage.user(&back).await, "casuser", "{status}");
+        assert_eq!(
+            fixture.validated_user(&response).await,
+            "casuser",
+            "{status}"
+        );
         assert_eq!(
             browser
-                .get(stage.node(0), &login_for("picky"))
+                .get(fixture.router(0), &login_for("picky"))
                 .await
                 .ticket(),
             None
         );
     }
     assert!(
-        stage
+        fixture
             .cluster
             .audit_text(0)
             .contains("accepted, without givenName: userinfo: the response is 401")
     );
-    stage.will_answer("/a/userinfo", 401, "");
+    fixture.set_response("/a/userinfo", 401, "");
     assert_refused(
-        &stage.sign_in(&mut Browser::new(), A, json!({})).await,
+        &fixture
+            .log_in(&mut Browser::new(), VIA_IDP_A, json!({}))
+            .await,
         "did not work",
     );
 }
 
 #[tokio::test]
-async fn signed_userinfo_is_read_if_it_is_for_this_client() {
-    let stage = Stage::with(&[oidc("a", &format!("{STRANGERS}, {NAMES}"))]).await;
+async fn signed_userinfo_requires_matching_audience() {
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp(
+        "a",
+        &format!("{EXTERNAL_USERS}, {GIVEN_NAME_MAPPING}"),
+    )])
+    .await;
     for (audience, is_read) in [("castor", true), ("other", false)] {
-        stage.will_answer(
+        fixture.set_response(
             "/a/userinfo",
             200,
-            stage.token(
+            fixture.sign_token(
                 "a",
-                Kind::IdToken,
+                JwtKind::IdToken,
                 &json!({ "given_name": "Ada", "aud": audience }),
             ),
         );
-        let back = stage.sign_in(&mut Browser::new(), A, json!({})).await;
+        let response = fixture
+            .log_in(&mut Browser::new(), VIA_IDP_A, json!({}))
+            .await;
         assert_eq!(
-            stage.validated(&back).await.contains("<cas:givenName>Ada<"),
+            fixture
+                .validate_ticket(&response)
+                .await
+                .contains("<cas:givenName>Ada<"),
             is_read
         );
     }
@@ -80,67 +112,80 @@ async fn signed_userinfo_is_read_if_it_is_for_this_client() {
 
 #[tokio::test]
 async fn client_authentication_and_discovery_url_can_be_set() {
-    let keys = r#"client_authentication = "client_secret_basic", discovery_url = "{url}/own?appid=castor", client_id"#;
-    let stage = Stage::with(&[oidc("a", STRANGERS).replace("client_id", keys)]).await;
-    stage.will_answer("/own", 200, discovery(&stage.url, "a"));
+    let settings = r#"client_authentication = "client_secret_basic", discovery_url = "{url}/own?appid=castor", client_id"#;
+    let fixture =
+        UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS).replace("client_id", settings)])
+            .await;
+    fixture.set_response("/own", 200, discovery(&fixture.url, "a"));
     assert_eq!(
-        stage
-            .user(&stage.sign_in(&mut Browser::new(), A, json!({})).await)
+        fixture
+            .validated_user(
+                &fixture
+                    .log_in(&mut Browser::new(), VIA_IDP_A, json!({}))
+                    .await
+            )
             .await,
         "a:4711"
     );
-    assert_eq!(stage.asked("/own")[0], "appid=castor");
-    assert!(!stage.asked("/a/token")[0].contains("client_secret"));
+    assert_eq!(fixture.requests_to("/own")[0], "appid=castor");
+    assert!(!fixture.requests_to("/a/token")[0].contains("client_secret"));
 }
 
 #[tokio::test]
-async fn domains_are_those_of_hd_if_the_name_has_none() {
-    let stage = Stage::with(&[oidc(
+async fn hd_claim_supplies_domain_if_name_has_none() {
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp(
         "a",
-        &format!(r#"{STRANGERS}, domains = ["example.edu"]"#),
+        &format!(r#"{EXTERNAL_USERS}, domains = ["example.edu"]"#),
     )])
     .await;
-    let back = stage
-        .sign_in(&mut Browser::new(), A, json!({ "hd": "example.edu" }))
+    let response = fixture
+        .log_in(
+            &mut Browser::new(),
+            VIA_IDP_A,
+            json!({ "hd": "example.edu" }),
+        )
         .await;
-    assert_eq!(stage.user(&back).await, "a:4711");
+    assert_eq!(fixture.validated_user(&response).await, "a:4711");
     for claims in [
         json!({}),
         json!({ "hd": "example.org" }),
         json!({ "hd": "example.edu", "sub": "ada@example.org" }),
     ] {
         assert_refused(
-            &stage.sign_in(&mut Browser::new(), A, claims).await,
+            &fixture.log_in(&mut Browser::new(), VIA_IDP_A, claims).await,
             "cannot be used here",
         );
     }
 }
 
 #[tokio::test]
-async fn an_expired_tab_starts_again_once() {
+async fn expired_login_restarts_once() {
     const EXPIRED: &str = "error=temporarily_unavailable&error_description=authentication_expired";
-    let stage = Stage::with(&[oidc("a", STRANGERS)]).await;
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS)]).await;
     for expires_again in [false, true] {
         let mut browser = Browser::new();
-        let away = stage.leave(&mut browser, "a", LOGIN).await;
-        let again = fail(&stage, &mut browser, &away, EXPIRED).await;
+        let redirect = fixture.redirect_to_idp(&mut browser, "a", LOGIN).await;
+        let restart = return_with_error(&fixture, &mut browser, &redirect, EXPIRED).await;
         if expires_again {
             assert_refused(
-                &fail(&stage, &mut browser, &again, EXPIRED).await,
+                &return_with_error(&fixture, &mut browser, &restart, EXPIRED).await,
                 "could not be finished",
             );
         } else {
-            let back = browser
-                .get(stage.node(0), &stage.confirm("a", &again, &json!({})))
+            let response = browser
+                .get(
+                    fixture.router(0),
+                    &fixture.approve_login("a", &restart, &json!({})),
+                )
                 .await;
-            assert_eq!(stage.user(&back).await, "a:4711");
+            assert_eq!(fixture.validated_user(&response).await, "a:4711");
         }
     }
 }
 
 #[tokio::test]
-async fn a_cancel_is_not_an_error() {
-    let stage = Stage::with(&[oidc("a", STRANGERS)]).await;
+async fn cancellation_is_not_an_error() {
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS)]).await;
     for error in [
         "error=access_denied",
         "error=access_denied&error_subcode=cancel&error_description=x",
@@ -148,27 +193,36 @@ async fn a_cancel_is_not_an_error() {
         "error=user_cancelled_login",
     ] {
         let mut browser = Browser::new();
-        let away = stage.leave(&mut browser, "a", LOGIN).await;
-        let page = fail(&stage, &mut browser, &away, error).await;
+        let redirect = fixture.redirect_to_idp(&mut browser, "a", LOGIN).await;
+        let page = return_with_error(&fixture, &mut browser, &redirect, error).await;
         assert_refused(&page, "was cancelled");
         assert_eq!(page.status, 200);
     }
 }
 
 #[tokio::test]
-async fn the_wrong_account_can_be_changed() {
-    let stage = Stage::with(&[oidc("a", ACCOUNTS)]).await;
+async fn user_can_switch_account_after_refusal() {
+    let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", LOCAL_ACCOUNTS)]).await;
     let mut browser = Browser::new();
-    let page = stage
-        .sign_in(&mut browser, A, json!({ "upn": "private@example.org" }))
+    let page = fixture
+        .log_in(
+            &mut browser,
+            VIA_IDP_A,
+            json!({ "upn": "private@example.org" }),
+        )
         .await;
-    let away = browser
-        .get(stage.node(0), &link(&page, "Use another account"))
+    let redirect = browser
+        .get(fixture.router(0), &find_link(&page, "Use another account"))
         .await;
-    assert_eq!(parameter(&away, "prompt").as_deref(), Some("login"));
-    let back = stage.confirm("a", &away, &json!({ "upn": "casuser@example.edu" }));
     assert_eq!(
-        stage.user(&browser.get(stage.node(0), &back).await).await,
+        redirect_param(&redirect, "prompt").as_deref(),
+        Some("login")
+    );
+    let callback = fixture.approve_login("a", &redirect, &json!({ "upn": "casuser@example.edu" }));
+    assert_eq!(
+        fixture
+            .validated_user(&browser.get(fixture.router(0), &callback).await)
+            .await,
         "casuser"
     );
 }

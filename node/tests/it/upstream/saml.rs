@@ -2,32 +2,33 @@
 
 use std::time::Duration;
 
-use castor_saml::binding::{self, Kind, REDIRECT};
-use castor_saml::encryption::{Cipher, Recipient};
-use castor_saml::keys::Credential;
+use castor_saml::binding::{self, REDIRECT, SamlMessageKind};
+use castor_saml::encryption::{AssertionCipher, EncryptionRecipient};
+use castor_saml::keys::SamlCredential;
 use castor_saml::message::{
-    Assertion, Attribute, AuthnRequest, Code, Detail, Header, LogoutRequest, LogoutResponse,
-    NameId, Protection, Response, Status, Value,
+    Assertion, AuthnRequest, AuthnResponse, LogoutRequest, LogoutResponse, MessageHeader, NameId,
+    ResponseProtection, SamlAttribute, SamlAttributeValue, SamlStatus, SamlStatusCode,
+    SamlStatusDetail,
 };
-use castor_saml::signature::Sha1;
-use castor_saml::xml::{Element, Limits, read};
+use castor_saml::signature::Sha1Policy;
+use castor_saml::xml::{Element, XmlLimits, parse};
 use castor_util::clock::Clock;
 use castor_web::form::encode;
 use jiff::SignedDuration;
 
-use super::stage::*;
-use crate::util::{Answer, Browser, Options};
+use super::fixture::*;
+use crate::util::{Browser, ClusterOptions, TestResponse};
 
-const CONSUMER: &str = "/cas/login?client_name=saml";
-const LOGOUT: &str = "/cas/login?client_name=saml&logoutendpoint=true";
+const ACS_PATH: &str = "/cas/login?client_name=saml";
+const SLO_PATH: &str = "/cas/login?client_name=saml&logoutendpoint=true";
 const EPPN: &str = "urn:oid:1.3.6.1.4.1.5923.1.1.1.6";
 const AFFILIATION: &str = "urn:oid:1.3.6.1.4.1.5923.1.1.1.9";
-const ONE: &str = r#"saml.provider = "https://a.edu/idp", domains = ["a.edu", "b.edu"]"#;
+const SINGLE_IDP: &str = r#"saml.provider = "https://a.edu/idp", domains = ["a.edu", "b.edu"]"#;
 const FEDERATION: &str = r#"saml.discovery_url = "https://ds.example.org/ds""#;
 
 macro_rules! key {
     ($name:literal) => {
-        Credential::read(
+        SamlCredential::from_pem(
             include_str!(concat!("../../../saml/testdata/", $name, ".key")),
             include_str!(concat!("../../../saml/testdata/", $name, ".crt")),
         )
@@ -35,7 +36,7 @@ macro_rules! key {
     };
 }
 
-fn key_of(domain: &str) -> Credential {
+fn idp_key(domain: &str) -> SamlCredential {
     match domain {
         "a.edu" => key!("ec"),
         _ => key!("idp"),
@@ -43,7 +44,7 @@ fn key_of(domain: &str) -> Credential {
 }
 
 fn entity(domain: &str) -> String {
-    let certificate = key_of(domain).certificate().base64();
+    let certificate = idp_key(domain).certificate().to_base64();
     format!(
         r#"<EntityDescriptor xmlns="urn:oasis:names:tc:SAML:2.0:metadata" entityID="https://{domain}/idp">
         <IDPSSODescriptor protocolSupportEnumeration="urn:oasis:names:tc:SAML:2.0:protocol">
@@ -65,35 +66,35 @@ pub(super) fn metadata() -> String {
     )
 }
 
-fn table(keys: &str) -> [String; 1] {
-    let file = if keys.contains("metadata_url") {
+fn idp_config(settings: &str) -> [String; 1] {
+    let file = if settings.contains("metadata_url") {
         ""
     } else {
         r#"saml.metadata_file = "{folder}/metadata.xml", "#
     };
     [format!(
-        r#"name = "saml", {file}saml.key_files = ["{{folder}}/sp.pem"], {keys}, user = "eduPersonPrincipalName", account = "none", attributes.eduPersonScopedAffiliation = "affiliation""#
+        r#"name = "saml", {file}saml.key_files = ["{{folder}}/sp.pem"], {settings}, user = "eduPersonPrincipalName", account = "none", attributes.eduPersonScopedAffiliation = "affiliation""#
     )]
 }
 
 /// The message to which an answer leads, which Castor must have signed.
-fn sent(answer: &Answer) -> Element {
-    let (_, query) = answer
+fn decode_signed_redirect(reply: &TestResponse) -> Element {
+    let (_, query) = reply
         .header("location")
         .split_once('?')
-        .unwrap_or_else(|| panic!("{answer:?}"));
+        .unwrap_or_else(|| panic!("{reply:?}"));
     let received = binding::redirect::decode(query).unwrap();
-    let own = [key!("sp").certificate().clone()];
+    let certificates = [key!("sp").certificate().clone()];
     received
         .signature
         .unwrap()
-        .verify(&own, Sha1::Refused)
+        .verify(&certificates, Sha1Policy::Deny)
         .unwrap();
-    read(&received.message, &Limits::MESSAGE).unwrap()
+    parse(&received.message, &XmlLimits::MESSAGE).unwrap()
 }
 
-fn header(domain: &str, path: &str) -> Header {
-    Header {
+fn header(domain: &str, path: &str) -> MessageHeader {
+    MessageHeader {
         id: "_message".to_owned(),
         issue_instant: Clock::system().timestamp(),
         destination: Some(format!("https://sso.example.edu{path}")),
@@ -109,38 +110,43 @@ fn subject() -> NameId {
 }
 
 /// The response of a university to the request in `away`, with a signed and encrypted assertion.
-pub(crate) fn response(domain: &str, away: Option<&Answer>, eppn: &str) -> String {
-    response_with_groups(domain, away, eppn, &[])
+pub(crate) fn build_response(domain: &str, redirect: Option<&TestResponse>, eppn: &str) -> String {
+    build_response_with_groups(domain, redirect, eppn, &[])
 }
 
-fn response_with_groups(
+fn build_response_with_groups(
     domain: &str,
-    away: Option<&Answer>,
+    redirect: Option<&TestResponse>,
     eppn: &str,
     groups: &[&str],
 ) -> String {
-    let request = away.map(|away| AuthnRequest::read(&sent(away)).unwrap().header.id);
-    let attribute = |name: &str, values: &[&str]| Attribute {
+    let request = redirect.map(|redirect| {
+        AuthnRequest::parse(&decode_signed_redirect(redirect))
+            .unwrap()
+            .header
+            .id
+    });
+    let attribute = |name: &str, values: &[&str]| SamlAttribute {
         name: name.to_owned(),
         name_format: None,
         friendly_name: None,
         values: values
             .iter()
-            .map(|it| Value::Text((*it).to_owned()))
+            .map(|value| SamlAttributeValue::Text((*value).to_owned()))
             .collect(),
     };
     let now = Clock::system().timestamp();
-    let response = Response {
-        header: header(domain, CONSUMER),
+    let response = AuthnResponse {
+        header: header(domain, ACS_PATH),
         in_response_to: request.clone(),
-        status: Status::SUCCESS,
+        status: SamlStatus::SUCCESS,
         assertion: Some(Assertion {
             id: "_assertion".to_owned(),
             in_response_to: request,
             name_id: subject(),
             not_before: now,
             not_on_or_after: now + SignedDuration::from_mins(5),
-            audiences: vec![format!("{BASE}/sp/saml/metadata")],
+            audiences: vec![format!("{BASE_URL}/sp/saml/metadata")],
             authn_instant: now,
             authn_context: "urn:example:password".to_owned(),
             session_index: Some("_session".to_owned()),
@@ -152,81 +158,86 @@ fn response_with_groups(
             ],
         }),
     };
-    let castor = Recipient::from(key!("sp").certificate().clone());
-    let protection = Protection {
-        sign_assertion: Some(&key_of(domain)),
+    let castor = EncryptionRecipient::from(key!("sp").certificate().clone());
+    let protection = ResponseProtection {
+        sign_assertion: Some(&idp_key(domain)),
         sign_response: None,
-        encrypt_assertion: Some((&castor, Cipher::ALL[0])),
+        encrypt_assertion: Some((&castor, AssertionCipher::ALL[0])),
     };
     let text = response.write(protection).unwrap().into_text();
-    binding::post::fields(Kind::Response, &text, None)
+    binding::post::form_fields(SamlMessageKind::Response, &text, None)
         .remove(0)
         .1
 }
 
 /// Posts a response as a browser does that comes from another site: first without cookies, and without `RelayState`.
-pub(crate) async fn post(
-    stage: &Stage,
+pub(crate) async fn post_response(
+    fixture: &UpstreamFixture,
     node: usize,
     browser: &mut Browser,
     response: &str,
-) -> Answer {
+) -> TestResponse {
     let fields = [("SAMLResponse", response)];
     let page = Browser::new()
-        .post(stage.node(node), CONSUMER, &fields)
+        .post(fixture.router(node), ACS_PATH, &fields)
         .await;
-    let action = crate::util::scene::between(&page.body, "action=\"", "\"").unwrap();
+    let action = crate::util::cas_fixture::between(&page.body, "action=\"", "\"").unwrap();
     browser
-        .post(stage.node(node), &action.replace("&amp;", "&"), &fields)
+        .post(fixture.router(node), &action.replace("&amp;", "&"), &fields)
         .await
 }
 
-fn authn_failed(away: &Answer, message: Option<&str>) -> String {
-    let response = Response {
-        header: header("a.edu", CONSUMER),
-        in_response_to: Some(AuthnRequest::read(&sent(away)).unwrap().header.id),
-        status: Status {
+fn authn_failed(redirect: &TestResponse, message: Option<&str>) -> String {
+    let response = AuthnResponse {
+        header: header("a.edu", ACS_PATH),
+        in_response_to: Some(
+            AuthnRequest::parse(&decode_signed_redirect(redirect))
+                .unwrap()
+                .header
+                .id,
+        ),
+        status: SamlStatus {
             message: message.map(str::to_owned),
-            ..Status::failure(Code::Responder, Detail::AuthnFailed)
+            ..SamlStatus::failure(SamlStatusCode::Responder, SamlStatusDetail::AuthnFailed)
         },
         assertion: None,
     };
-    let protection = Protection {
+    let protection = ResponseProtection {
         sign_assertion: None,
-        sign_response: Some(&key_of("a.edu")),
+        sign_response: Some(&idp_key("a.edu")),
         encrypt_assertion: None,
     };
     let text = response.write(protection).unwrap().into_text();
-    binding::post::fields(Kind::Response, &text, None)
+    binding::post::form_fields(SamlMessageKind::Response, &text, None)
         .remove(0)
         .1
 }
 
 #[tokio::test]
-async fn a_login_goes_on_after_the_page_of_the_idp_has_expired() {
-    let stage = Stage::with(&table(ONE)).await;
+async fn login_restarts_after_idp_page_expires() {
+    let fixture = UpstreamFixture::with_idps(&idp_config(SINGLE_IDP)).await;
     let mut browser = Browser::new();
-    let away = stage.leave(&mut browser, "saml", LOGIN).await;
-    let again = post(
-        &stage,
+    let redirect = fixture.redirect_to_idp(&mut browser, "saml", LOGIN).await;
+    let restart = post_response(
+        &fixture,
         0,
         &mut browser,
-        &authn_failed(&away, Some("authentication_expired")),
+        &authn_failed(&redirect, Some("authentication_expired")),
     )
     .await;
-    let back = post(
-        &stage,
+    let result = post_response(
+        &fixture,
         0,
         &mut browser,
-        &response("a.edu", Some(&again), "ada@a.edu"),
+        &build_response("a.edu", Some(&restart), "ada@a.edu"),
     )
     .await;
-    assert_eq!(stage.user(&back).await, "ada@a.edu");
+    assert_eq!(fixture.validated_user(&result).await, "ada@a.edu");
 }
 
 #[tokio::test(start_paused = true)]
-async fn authn_failed_restarts_a_login_once_if_it_may_be_a_timeout() {
-    let stage = Stage::with(&table(ONE)).await;
+async fn authn_failed_restarts_login_once_on_possible_timeout() {
+    let fixture = UpstreamFixture::with_idps(&idp_config(SINGLE_IDP)).await;
     for (message, waited_s, restarts, status) in [
         (None, 0, true, 401),
         (Some("Session timed out"), 0, true, 401),
@@ -235,68 +246,71 @@ async fn authn_failed_restarts_a_login_once_if_it_may_be_a_timeout() {
         (Some("Cancelled"), 130, false, 200),
     ] {
         let mut browser = Browser::new();
-        let mut away = stage.leave(&mut browser, "saml", LOGIN).await;
+        let mut redirect = fixture.redirect_to_idp(&mut browser, "saml", LOGIN).await;
         tokio::time::sleep(Duration::from_secs(waited_s)).await;
         if restarts {
-            away = post(&stage, 0, &mut browser, &authn_failed(&away, message)).await;
+            redirect =
+                post_response(&fixture, 0, &mut browser, &authn_failed(&redirect, message)).await;
         }
-        let page = post(&stage, 0, &mut browser, &authn_failed(&away, message)).await;
+        let page =
+            post_response(&fixture, 0, &mut browser, &authn_failed(&redirect, message)).await;
         assert_eq!(page.status, status, "{message:?}");
     }
 }
 
 #[tokio::test]
-async fn a_response_with_a_thousand_groups_is_accepted() {
-    let stage = Stage::with(&table(ONE)).await;
+async fn response_with_thousand_groups_is_accepted() {
+    let fixture = UpstreamFixture::with_idps(&idp_config(SINGLE_IDP)).await;
     let mut browser = Browser::new();
-    let away = stage.leave(&mut browser, "saml", LOGIN).await;
+    let redirect = fixture.redirect_to_idp(&mut browser, "saml", LOGIN).await;
     let groups: Vec<String> = (0..1_000)
         .map(|n| format!("CN={n:0>150},OU=Groups,DC=a,DC=edu"))
         .collect();
     let groups: Vec<&str> = groups.iter().map(String::as_str).collect();
-    let response = response_with_groups("a.edu", Some(&away), "ada@a.edu", &groups);
+    let response = build_response_with_groups("a.edu", Some(&redirect), "ada@a.edu", &groups);
     assert_eq!(
-        stage
-            .user(&post(&stage, 0, &mut browser, &response).await)
+        fixture
+            .validated_user(&post_response(&fixture, 0, &mut browser, &response).await)
             .await,
         "ada@a.edu"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_response_counts_once_in_the_cluster_even_with_its_cookie() {
-    let stage = Stage::start(3, &table(ONE), Options::default()).await;
+async fn response_replay_is_rejected_on_all_nodes() {
+    let fixture =
+        UpstreamFixture::start(3, &idp_config(SINGLE_IDP), ClusterOptions::default()).await;
     let mut browser = Browser::new();
-    let away = stage.leave(&mut browser, "saml", LOGIN).await;
+    let redirect = fixture.redirect_to_idp(&mut browser, "saml", LOGIN).await;
     let (response, cookies) = (
-        response("a.edu", Some(&away), "ada@a.edu"),
+        build_response("a.edu", Some(&redirect), "ada@a.edu"),
         browser.cookies.clone(),
     );
-    let learnt = stage
-        .validated(&post(&stage, 0, &mut browser, &response).await)
+    let validation = fixture
+        .validate_ticket(&post_response(&fixture, 0, &mut browser, &response).await)
         .await;
     assert!(
-        learnt.contains("<cas:user>ada@a.edu<") && learnt.contains("staff@a.edu"),
-        "{learnt}"
+        validation.contains("<cas:user>ada@a.edu<") && validation.contains("staff@a.edu"),
+        "{validation}"
     );
     assert!(
-        !learnt.contains("b.edu") && learnt.contains("isFromNewLogin>false"),
-        "{learnt}"
+        !validation.contains("b.edu") && validation.contains("isFromNewLogin>false"),
+        "{validation}"
     );
 
-    stage.cluster.net.leave(&stage.cluster.nodes[0].member);
+    fixture.cluster.net.leave(&fixture.cluster.nodes[0].member);
     // After 0, 4, 6 and 60 seconds. For the first five, the cookie makes it a double click.
     for (seconds, has_cookie) in [(0, false), (4, false), (2, true), (54, true)] {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
-        let mut thief = Browser::new();
-        thief
+        let mut attacker = Browser::new();
+        attacker
             .cookies
             .extend(cookies.clone().into_iter().filter(|_| has_cookie));
-        let answer = post(&stage, 1, &mut thief, &response).await;
-        assert!(answer.tgc().is_none(), "{seconds}: {answer:?}");
+        let reply = post_response(&fixture, 1, &mut attacker, &response).await;
+        assert!(reply.tgc().is_none(), "{seconds}: {reply:?}");
     }
     assert_eq!(
-        stage.cluster.nodes[1]
+        fixture.cluster.nodes[1]
             .handle
             .store()
             .sessions_of("ada@a.edu")
@@ -306,22 +320,27 @@ async fn a_response_counts_once_in_the_cluster_even_with_its_cookie() {
 }
 
 #[tokio::test]
-async fn a_response_that_nobody_asked_for_begins_a_sign_in() {
-    let stage = Stage::with(&table(ONE)).await;
+async fn unsolicited_response_starts_new_login() {
+    let fixture = UpstreamFixture::with_idps(&idp_config(SINGLE_IDP)).await;
     let mut browser = Browser::new();
-    let away = post(
-        &stage,
+    let redirect = post_response(
+        &fixture,
         0,
         &mut browser,
-        &response("a.edu", None, "eve@a.edu"),
+        &build_response("a.edu", None, "eve@a.edu"),
     )
     .await;
-    assert!(away.tgc().is_none() && away.header("location").starts_with("https://a.edu/sso?"));
-    let page = post(
-        &stage,
+    assert!(
+        redirect.tgc().is_none()
+            && redirect
+                .header("location")
+                .starts_with("https://a.edu/sso?")
+    );
+    let page = post_response(
+        &fixture,
         0,
         &mut browser,
-        &response("a.edu", Some(&away), "ada@a.edu"),
+        &build_response("a.edu", Some(&redirect), "ada@a.edu"),
     )
     .await;
     assert!(
@@ -330,110 +349,121 @@ async fn a_response_that_nobody_asked_for_begins_a_sign_in() {
     );
 }
 
-async fn choose(stage: &Stage, browser: &mut Browser, entity: &str) -> Answer {
-    let away = stage.leave(browser, "saml", LOGIN).await;
+async fn select_idp(
+    fixture: &UpstreamFixture,
+    browser: &mut Browser,
+    entity: &str,
+) -> TestResponse {
+    let redirect = fixture.redirect_to_idp(browser, "saml", LOGIN).await;
     assert_eq!(
-        parameter(&away, "entityID"),
-        Some(format!("{BASE}/sp/saml/metadata"))
+        redirect_param(&redirect, "entityID"),
+        Some(format!("{BASE_URL}/sp/saml/metadata"))
     );
-    let back = parameter(&away, "return")
+    let return_url = redirect_param(&redirect, "return")
         .unwrap()
         .replace("https://sso.example.edu", "");
     browser
         .get(
-            stage.node(0),
-            &format!("{back}&entityID={}", encode(entity)),
+            fixture.router(0),
+            &format!("{return_url}&entityID={}", encode(entity)),
         )
         .await
 }
 
 #[tokio::test]
-async fn a_member_of_a_federation_speaks_only_for_its_own_people() {
-    let stage = Stage::with(&table(FEDERATION)).await;
+async fn federation_member_is_limited_to_its_scopes() {
+    let fixture = UpstreamFixture::with_idps(&idp_config(FEDERATION)).await;
     let mut browser = Browser::new();
     assert_refused(
-        &choose(&stage, &mut browser, "https://evil.example.org/").await,
+        &select_idp(&fixture, &mut browser, "https://evil.example.org/").await,
         "cannot be used here",
     );
-    assert_refused(&choose(&stage, &mut browser, "").await, "cancelled");
-    for (domain, eppn, says) in [
+    assert_refused(&select_idp(&fixture, &mut browser, "").await, "cancelled");
+    for (domain, eppn, message) in [
         ("a.edu", "rector@b.edu", "help@a.edu"),
         ("a.edu", "rector@b.edu@a.edu", "eduPersonPrincipalName"),
         ("a.edu", "rector", "Something is missing"),
         ("b.edu", "rector@b.edu", "could not accept"),
     ] {
-        let away = choose(&stage, &mut browser, "https://a.edu/idp").await;
+        let redirect = select_idp(&fixture, &mut browser, "https://a.edu/idp").await;
         assert_refused(
-            &post(
-                &stage,
+            &post_response(
+                &fixture,
                 0,
                 &mut browser,
-                &response(domain, Some(&away), eppn),
+                &build_response(domain, Some(&redirect), eppn),
             )
             .await,
-            says,
+            message,
         );
     }
-    let away = choose(&stage, &mut browser, "https://b.edu/idp").await;
-    let back = post(
-        &stage,
+    let redirect = select_idp(&fixture, &mut browser, "https://b.edu/idp").await;
+    let result = post_response(
+        &fixture,
         0,
         &mut browser,
-        &response("b.edu", Some(&away), "rector@b.edu"),
+        &build_response("b.edu", Some(&redirect), "rector@b.edu"),
     )
     .await;
-    assert_eq!(stage.user(&back).await, "rector@b.edu");
+    assert_eq!(fixture.validated_user(&result).await, "rector@b.edu");
 
-    let own = browser.get(stage.node(0), "/cas/sp/metadata").await.body;
+    let sp_metadata = browser
+        .get(fixture.router(0), "/cas/sp/metadata")
+        .await
+        .body;
     for part in [
-        &format!("Location=\"{BASE}/login/saml\""),
+        &format!("Location=\"{BASE_URL}/login/saml\""),
         "client_name=saml&amp;logoutendpoint=true",
         EPPN,
     ] {
-        assert!(own.contains(part), "{part}: {own}");
+        assert!(sp_metadata.contains(part), "{part}: {sp_metadata}");
     }
 }
 
 #[tokio::test]
-async fn looked_up_metadata_counts_only_with_the_signature_of_the_federation() {
-    let keys = format!(
+async fn mdq_metadata_requires_federation_signature() {
+    let settings = format!(
         r#"{FEDERATION}, saml.metadata_url = "{{url}}/entities/{{0}}", saml.signer_file = "{{folder}}/sp.pem""#
     );
-    let stage = Stage::with(&table(&keys)).await;
+    let fixture = UpstreamFixture::with_idps(&idp_config(&settings)).await;
     let path = format!("/entities/{}", encode("https://a.edu/idp"));
-    stage.will_answer(&path, 200, entity("a.edu"));
+    fixture.set_response(&path, 200, entity("a.edu"));
     for _ in 0..3 {
         assert_refused(
-            &choose(&stage, &mut Browser::new(), "https://a.edu/idp").await,
+            &select_idp(&fixture, &mut Browser::new(), "https://a.edu/idp").await,
             "could not accept",
         );
     }
-    assert!(stage.why().contains("sign"), "{}", stage.why());
-    assert!(stage.asked(&path).len() < 3);
+    assert!(
+        fixture.last_refusal().contains("sign"),
+        "{}",
+        fixture.last_refusal()
+    );
+    assert!(fixture.requests_to(&path).len() < 3);
 }
 
 #[tokio::test]
-async fn metadata_is_fetched_again_for_an_unknown_key() {
-    let stage = Stage::with(&table(&format!(
-        r#"{ONE}, saml.metadata_url = "{{url}}/metadata""#
+async fn unknown_key_triggers_metadata_refresh() {
+    let fixture = UpstreamFixture::with_idps(&idp_config(&format!(
+        r#"{SINGLE_IDP}, saml.metadata_url = "{{url}}/metadata""#
     )))
     .await;
-    let [old, new] = ["b.edu", "a.edu"].map(|domain| key_of(domain).certificate().base64());
-    stage.will_answer("/metadata", 200, entity("a.edu").replace(&new, &old));
+    let [old, new] = ["b.edu", "a.edu"].map(|domain| idp_key(domain).certificate().to_base64());
+    fixture.set_response("/metadata", 200, entity("a.edu").replace(&new, &old));
     let mut browser = Browser::new();
-    let away = stage.leave(&mut browser, "saml", LOGIN).await;
-    stage.will_answer("/metadata", 200, entity("a.edu"));
-    let back = post(
-        &stage,
+    let redirect = fixture.redirect_to_idp(&mut browser, "saml", LOGIN).await;
+    fixture.set_response("/metadata", 200, entity("a.edu"));
+    let result = post_response(
+        &fixture,
         0,
         &mut browser,
-        &response("a.edu", Some(&away), "ada@a.edu"),
+        &build_response("a.edu", Some(&redirect), "ada@a.edu"),
     )
     .await;
-    assert_eq!(stage.user(&back).await, "ada@a.edu");
+    assert_eq!(fixture.validated_user(&result).await, "ada@a.edu");
     assert_eq!(
         browser
-            .get(stage.node(0), "/cas/sp/idp/metadata")
+            .get(fixture.router(0), "/cas/sp/idp/metadata")
             .await
             .body,
         entity("a.edu")
@@ -441,61 +471,66 @@ async fn metadata_is_fetched_again_for_an_unknown_key() {
 }
 
 #[tokio::test]
-async fn signing_out_goes_both_ways_with_signed_messages() {
-    let stage = Stage::with(&table(&format!(r#"{FEDERATION}, sign_out = "always""#))).await;
-    let signed_in = async || {
+async fn logout_works_in_both_directions_with_signatures() {
+    let fixture = UpstreamFixture::with_idps(&idp_config(&format!(
+        r#"{FEDERATION}, sign_out = "always""#
+    )))
+    .await;
+    let log_in = async || {
         let mut browser = Browser::new();
-        let away = choose(&stage, &mut browser, "https://a.edu/idp").await;
-        post(
-            &stage,
+        let redirect = select_idp(&fixture, &mut browser, "https://a.edu/idp").await;
+        post_response(
+            &fixture,
             0,
             &mut browser,
-            &response("a.edu", Some(&away), "ada@a.edu"),
+            &build_response("a.edu", Some(&redirect), "ada@a.edu"),
         )
         .await;
         browser
     };
-    let there = signed_in().await.get(stage.node(0), "/cas/logout").await;
-    let ours = LogoutRequest::read(&sent(&there)).unwrap();
+    let logout_redirect = log_in().await.get(fixture.router(0), "/cas/logout").await;
+    let sent_request = LogoutRequest::parse(&decode_signed_redirect(&logout_redirect)).unwrap();
     assert_eq!(
-        (ours.name_id.value, ours.session_indexes),
+        (sent_request.name_id.value, sent_request.session_indexes),
         (subject().value, vec!["_session".to_owned()])
     );
 
-    let mut browser = signed_in().await;
-    for (domain, signer, stays) in [
+    let mut browser = log_in().await;
+    for (domain, signer, stays_active) in [
         ("a.edu", None, true),
         ("a.edu", Some("b.edu"), true),
         ("b.edu", Some("b.edu"), true),
         ("a.edu", Some("a.edu"), false),
     ] {
         let request = LogoutRequest {
-            header: header(domain, LOGOUT),
+            header: header(domain, SLO_PATH),
             not_on_or_after: None,
             name_id: subject(),
             session_indexes: vec!["_session".to_owned()],
             signed: false,
         };
-        let key = signer.map(key_of);
-        let url = binding::redirect::url(
-            LOGOUT,
-            Kind::Request,
+        let key = signer.map(idp_key);
+        let url = binding::redirect::build_url(
+            SLO_PATH,
+            SamlMessageKind::Request,
             request.write().text(),
             Some("r"),
             key.as_ref(),
         );
-        let answer = browser.get(stage.node(0), &url.unwrap()).await;
+        let reply = browser.get(fixture.router(0), &url.unwrap()).await;
         assert_eq!(
-            stage.is_signed_in(&mut browser, 0).await,
-            stays,
+            fixture.is_logged_in(&mut browser, 0).await,
+            stays_active,
             "{domain}, {signer:?}"
         );
-        if !stays {
+        if !stays_active {
             assert_eq!(
-                LogoutResponse::read(&sent(&answer)).unwrap().status,
-                Status::SUCCESS
+                LogoutResponse::parse(&decode_signed_redirect(&reply))
+                    .unwrap()
+                    .status,
+                SamlStatus::SUCCESS
             );
-            assert_eq!(parameter(&answer, "RelayState").as_deref(), Some("r"));
+            assert_eq!(redirect_param(&reply, "RelayState").as_deref(), Some("r"));
         }
     }
 }

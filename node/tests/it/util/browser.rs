@@ -11,13 +11,13 @@ use tower::ServiceExt as _;
 
 /// A complete answer.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct TestResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: String,
 }
 
-impl Answer {
+impl TestResponse {
     /// A header, empty when absent.
     pub(crate) fn header(&self, name: &str) -> &str {
         let value = self.headers.get(name);
@@ -25,7 +25,7 @@ impl Answer {
     }
 
     /// Whether browsers refuse to show it within another page.
-    pub(crate) fn refuses_frames(&self) -> bool {
+    pub(crate) fn denies_framing(&self) -> bool {
         let policy = self.header("content-security-policy");
         policy.contains("frame-ancestors 'none'")
     }
@@ -53,7 +53,7 @@ impl Answer {
     }
 }
 
-/// A browser behind the trusted proxy, or with [`Browser::from`] one that connects directly.
+/// A browser behind the trusted proxy, or with [`Browser::from_address`] one that connects directly.
 pub(crate) struct Browser {
     pub(crate) cookies: BTreeMap<String, String>,
     pub(crate) headers: Vec<(String, String)>,
@@ -63,11 +63,11 @@ pub(crate) struct Browser {
 impl Browser {
     /// A browser behind the trusted proxy.
     pub(crate) fn new() -> Self {
-        Self::from("127.0.0.1:50000")
+        Self::from_address("127.0.0.1:50000")
     }
 
     /// A browser whose connection comes from an address.
-    pub(crate) fn from(address: &str) -> Self {
+    pub(crate) fn from_address(address: &str) -> Self {
         let address: SocketAddr = address.parse().unwrap();
         Self {
             cookies: BTreeMap::new(),
@@ -80,12 +80,12 @@ impl Browser {
     }
 
     /// Adds a header to every request.
-    pub(crate) fn with(mut self, name: &str, value: &str) -> Self {
+    pub(crate) fn with_header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    pub(crate) async fn get(&mut self, router: &Router, path: &str) -> Answer {
+    pub(crate) async fn get(&mut self, router: &Router, path: &str) -> TestResponse {
         self.send(router, Method::GET, path, Body::empty()).await
     }
 
@@ -94,7 +94,7 @@ impl Browser {
         router: &Router,
         path: &str,
         fields: &[(&str, &str)],
-    ) -> Answer {
+    ) -> TestResponse {
         let pairs: Vec<String> = fields
             .iter()
             .map(|(name, value)| format!("{name}={}", castor_web::form::encode(value)))
@@ -109,7 +109,7 @@ impl Browser {
         method: Method,
         path: &str,
         body: Body,
-    ) -> Answer {
+    ) -> TestResponse {
         let mut request = Request::builder()
             .method(&method)
             .uri(path)
@@ -134,17 +134,17 @@ impl Browser {
         let response = router.clone().oneshot(request).await.unwrap();
         let (head, body) = response.into_parts();
         let body = to_bytes(body, 1 << 20).await.unwrap();
-        let answer = Answer {
+        let buffered = TestResponse {
             status: head.status,
             headers: head.headers,
             body: String::from_utf8(body.to_vec()).unwrap(),
         };
-        self.keep_cookies(&answer);
-        answer
+        self.store_cookies(&buffered);
+        buffered
     }
 
-    fn keep_cookies(&mut self, answer: &Answer) {
-        for cookie in answer.headers.get_all(header::SET_COOKIE) {
+    fn store_cookies(&mut self, response: &TestResponse) {
+        for cookie in response.headers.get_all(header::SET_COOKIE) {
             let text = cookie.to_str().unwrap();
             let (name, value) = text.split(';').next().unwrap().split_once('=').unwrap();
             if text.contains("Max-Age=0") {
@@ -156,7 +156,7 @@ impl Browser {
     }
 
     /// Signs in through the form at `path` as `casuser`.
-    pub(crate) async fn sign_in(&mut self, router: &Router, path: &str) -> Answer {
+    pub(crate) async fn log_in(&mut self, router: &Router, path: &str) -> TestResponse {
         let form = self.get(router, path).await;
         assert_eq!(form.status, StatusCode::OK, "{form:?}");
         let execution = form.execution();

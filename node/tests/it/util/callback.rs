@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use castor_ops::outbound::Trust;
+use castor_ops::outbound::OutboundTrust;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
@@ -13,28 +13,28 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use super::Cluster;
+use super::TestCluster;
 
 /// A running callback.
-pub(crate) struct Callback {
+pub(crate) struct PgtCallback {
     pub(crate) port: u16,
-    authority: tempfile::NamedTempFile,
+    ca_file: tempfile::NamedTempFile,
     requests: Arc<Mutex<Vec<String>>>,
 }
 
-impl Callback {
+impl PgtCallback {
     /// Starts the listener. It answers every request with `status`, or not at all if that is empty.
     pub(crate) async fn start(status: &'static str) -> Self {
-        let (pem, acceptor) = certificate("localhost");
-        let authority = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(authority.path(), pem).unwrap();
+        let (pem, acceptor) = generate_tls_identity("localhost");
+        let ca_file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(ca_file.path(), pem).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let requests = Arc::new(Mutex::new(Vec::new()));
-        let kept = Arc::clone(&requests);
+        let received = Arc::clone(&requests);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, kept) = (acceptor.clone(), Arc::clone(&kept));
+                let (acceptor, received) = (acceptor.clone(), Arc::clone(&received));
                 tokio::spawn(async move {
                     let Ok(mut stream) = acceptor.accept(stream).await else {
                         return;
@@ -46,34 +46,37 @@ impl Callback {
                             Err(_) => return,
                         }
                     }
-                    kept.lock().unwrap().push(String::from_utf8(head).unwrap());
+                    received
+                        .lock()
+                        .unwrap()
+                        .push(String::from_utf8(head).unwrap());
                     if status.is_empty() {
                         std::future::pending::<()>().await;
                     }
-                    let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
-                    let _ = stream.write_all(answer.as_bytes()).await;
+                    let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
+                    let _ = stream.write_all(response.as_bytes()).await;
                 });
             }
         });
         Self {
             port,
-            authority,
+            ca_file,
             requests,
         }
     }
 
     /// The certificate of its CA.
-    pub(crate) fn ca(&self) -> String {
-        std::fs::read_to_string(self.authority.path()).unwrap()
+    pub(crate) fn ca_pem(&self) -> String {
+        std::fs::read_to_string(self.ca_file.path()).unwrap()
     }
 
     /// Makes every node trust its certificate.
-    pub(crate) fn is_trusted_by(&self, cluster: &Cluster) {
+    pub(crate) fn install_ca(&self, cluster: &TestCluster) {
         for node in &cluster.nodes {
-            let file: &Path = self.authority.path();
+            let file: &Path = self.ca_file.path();
             node.sso
                 .outbound
-                .set_trust(Trust::load(Some(file)).unwrap());
+                .set_trust(OutboundTrust::load(Some(file)).unwrap());
         }
     }
 
@@ -93,12 +96,12 @@ impl Callback {
     }
 }
 
-pub(super) fn certificate(name: &str) -> (String, TlsAcceptor) {
+pub(super) fn generate_tls_identity(name: &str) -> (String, TlsAcceptor) {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority_key = KeyPair::generate().unwrap();
-    let pem = params.self_signed(&authority_key).unwrap().pem();
-    let issuer = Issuer::new(params, authority_key);
+    let ca_key = KeyPair::generate().unwrap();
+    let pem = params.self_signed(&ca_key).unwrap().pem();
+    let issuer = Issuer::new(params, ca_key);
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(vec![name.to_owned()]).unwrap();
     let certificate = params.signed_by(&key, &issuer).unwrap();

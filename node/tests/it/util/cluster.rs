@@ -6,33 +6,33 @@ use std::time::Duration;
 
 use axum::Router;
 use castor_authn::Authenticator;
-use castor_authn::attributes::Source;
-use castor_authn::password::{self, Cost};
-use castor_cluster::documents::{Change, Documents, SETTING, Seen};
+use castor_authn::attributes::AttributeResolver;
+use castor_authn::password::{self, Argon2Cost};
+use castor_cluster::documents::{DocumentChange, Documents, Precondition, SETTING};
 use castor_cluster::tickets::Tickets;
-use castor_config::{Settings, Shared};
-use castor_documents::Id;
+use castor_config::{ClusterSetting, ClusterSettingMap};
+use castor_documents::DocumentId;
 use castor_node::app::assembly::Assembly;
 use castor_node::app::replica;
-use castor_oidc_provider::Oidc;
+use castor_oidc_provider::OidcServer;
 use castor_ops::metrics::Metrics;
-use castor_preflight::Checked;
+use castor_preflight::NodeInputs;
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::message::Phase;
 use castor_proto::voters::{VoterList, VoterRecord};
 use castor_replication::driver::memory::MemoryNet;
-use castor_replication::driver::{self, Handle, NetEvent, Parts, Readiness};
-use castor_replication::engine::{GossipMember, Quorum, VoterEvent, VoterInput};
-use castor_saml_idp::Saml;
+use castor_replication::driver::{self, EventLoopParts, NetEvent, Readiness, ReplicationHandle};
+use castor_replication::engine::{GossipMember, MfaQuorum, VoterEvent, VoterInput};
+use castor_saml_idp::SamlIdp;
 use castor_sso::sign_in::Sso;
 use castor_util::clock::Rng;
 use tokio::sync::mpsc;
 
-use super::operators::Operators;
-use crate::common::{self, Files, TOKEN};
+use super::operators::AdminRouters;
+use crate::common::{self, ClusterFiles, TOKEN};
 
 /// A cost that is low enough for tests.
-const CHEAP: Cost = Cost {
+const TEST_HASH_COST: Argon2Cost = Argon2Cost {
     memory_kib: 64,
     passes: 1,
     lanes: 1,
@@ -40,17 +40,17 @@ const CHEAP: Cost = Cost {
 
 /// The options of a test cluster.
 #[derive(Default)]
-pub(crate) struct Options {
+pub(crate) struct ClusterOptions {
     /// `section.key=value`, as on the command line.
-    pub(crate) set: Vec<(&'static str, &'static str)>,
+    pub(crate) settings: Vec<(&'static str, &'static str)>,
     /// Sources of further attributes.
-    pub(crate) sources: Vec<castor_config::AttributeSource>,
+    pub(crate) attribute_sources: Vec<castor_config::AttributeSource>,
     /// Sources of accounts behind the users file.
-    pub(crate) people: Vec<Arc<dyn Authenticator>>,
+    pub(crate) authenticators: Vec<Arc<dyn Authenticator>>,
     /// Additional service definitions.
     pub(crate) services: Vec<&'static str>,
     /// Cost of the users' hashes.
-    pub(crate) cost: Option<Cost>,
+    pub(crate) hash_cost: Option<Argon2Cost>,
     /// Changes to the settings of the engine.
     pub(crate) tune: Option<fn(&mut castor_replication::engine::Config)>,
     /// Whether the nodes keep documents. In the simulated network they do not exchange them.
@@ -58,20 +58,20 @@ pub(crate) struct Options {
     /// Whether the nodes keep documents and talk over QUIC on loopback.
     pub(crate) quic: bool,
     /// Whether operators have no token.
-    pub(crate) is_closed: bool,
+    pub(crate) without_token: bool,
     /// Number of seeds that never answer, so that the nodes stay in their bootstrap for a while.
-    pub(crate) silent_seeds: usize,
+    pub(crate) unreachable_seeds: usize,
 }
 
 /// One node.
-pub(crate) struct Node {
+pub(crate) struct TestNode {
     pub(crate) router: Router,
-    pub(crate) operators: Operators,
-    pub(crate) handle: Handle,
+    pub(crate) operators: AdminRouters,
+    pub(crate) handle: ReplicationHandle,
     pub(crate) sso: Arc<Sso>,
     pub(crate) tickets: Tickets,
-    pub(crate) saml: Saml,
-    pub(crate) oidc: Oidc,
+    pub(crate) saml: SamlIdp,
+    pub(crate) oidc: OidcServer,
     pub(crate) metrics: prometheus::Registry,
     pub(crate) member: Member,
     pub(crate) documents: Option<Documents>,
@@ -79,7 +79,7 @@ pub(crate) struct Node {
     pub(crate) inject: mpsc::Sender<NetEvent>,
 }
 
-impl Node {
+impl TestNode {
     /// Whether this node and all its peers are ready. A node without seeds is ready before it knows any peer, and would
     /// then issue tickets that no other node stores.
     async fn has_joined(&self, size: usize) -> bool {
@@ -114,43 +114,49 @@ impl Node {
             event: VoterEvent::Poll,
         };
         self.handle.step_voters(input).await.unwrap();
-        let is_lost = || self.handle.reachability().quorum == Quorum::Lost;
-        until("the quorum is lost", is_lost).await;
+        let is_lost = || self.handle.reachability().quorum == MfaQuorum::Lost;
+        wait_until("the quorum is lost", is_lost).await;
     }
 
     /// Puts settings of the cluster into force, written as in the file.
-    pub(crate) async fn share(&self, settings: &[(&str, &str)]) {
+    pub(crate) async fn apply_settings(&self, settings: &[(&str, &str)]) {
         if let Some(documents) = &self.documents {
-            documents.caught_up().await;
-            let changes = settings.iter().map(|(key, value)| Change {
-                id: Id::new(SETTING, *key),
+            documents.wait_until_caught_up().await;
+            let changes = settings.iter().map(|(key, value)| DocumentChange {
+                id: DocumentId::new(SETTING, *key),
                 content: Some((*value).to_owned()),
-                seen: Seen::Any,
+                precondition: Precondition::Any,
             });
-            documents.change(changes.collect(), "ada").await.unwrap();
-            let is_in_force = || {
-                let shared = self.sso.config.shared();
+            documents.commit(changes.collect(), "ada").await.unwrap();
+            let is_applied = || {
+                let shared = self.sso.config.cluster_settings();
                 let mut settings = settings.iter();
-                settings.all(|(key, value)| shared.get(*key).is_some_and(|one| one.value == *value))
+                settings.all(|(key, value)| {
+                    shared
+                        .get(*key)
+                        .is_some_and(|setting| setting.value == *value)
+                })
             };
-            return until("the settings are in force", is_in_force).await;
+            return wait_until("the settings are in force", is_applied).await;
         }
         let settings = settings.iter().map(|(key, value)| {
-            let setting = Shared {
+            let setting = ClusterSetting {
                 value: (*value).to_owned(),
-                who: "ada".to_owned(),
-                when: 0,
+                changed_by: "ada".to_owned(),
+                changed_at: 0,
             };
             ((*key).to_owned(), setting)
         });
-        self.sso.config.share(settings.collect::<Settings>());
-        assert_eq!(self.sso.config.left_out(), [""; 0]);
+        self.sso
+            .config
+            .apply_cluster_settings(settings.collect::<ClusterSettingMap>());
+        assert_eq!(self.sso.config.rejected_settings(), [""; 0]);
     }
 }
 
 /// Nodes that are all ready.
-pub(crate) struct Cluster {
-    pub(crate) nodes: Vec<Node>,
+pub(crate) struct TestCluster {
+    pub(crate) nodes: Vec<TestNode>,
     pub(crate) net: MemoryNet,
     _replicas: Vec<driver::Cluster>,
     _dir: tempfile::TempDir,
@@ -186,32 +192,32 @@ const SERVICES: [&str; 4] = [
       "enabled": false}}"#,
 ];
 
-impl Cluster {
+impl TestCluster {
     /// One node with the defaults.
-    pub(crate) async fn one() -> Self {
-        Self::start(1, Options::default()).await
+    pub(crate) async fn single_node() -> Self {
+        Self::start(1, ClusterOptions::default()).await
     }
 
     /// One node whose operations listener has no token.
     pub(crate) async fn without_token() -> Self {
-        let options = Options {
-            is_closed: true,
-            ..Options::default()
+        let options = ClusterOptions {
+            without_token: true,
+            ..ClusterOptions::default()
         };
         Self::start(1, options).await
     }
 
     /// Three nodes with the defaults.
-    pub(crate) async fn three() -> Self {
-        Self::start(3, Options::default()).await
+    pub(crate) async fn three_nodes() -> Self {
+        Self::start(3, ClusterOptions::default()).await
     }
 
     /// Starts a cluster. Returns when all nodes are ready and know each other.
-    pub(crate) async fn start(size: usize, options: Options) -> Self {
+    pub(crate) async fn start(size: usize, options: ClusterOptions) -> Self {
         if options.quic {
             return Self::start_over_quic(size, &options).await;
         }
-        let cluster = Self::begin(size, options);
+        let cluster = Self::spawn(size, options);
         cluster.gossip().await;
         for node in &cluster.nodes {
             let has_joined = async || node.has_joined(size).await.then_some(());
@@ -221,39 +227,43 @@ impl Cluster {
         cluster
     }
 
-    async fn start_over_quic(size: usize, options: &Options) -> Self {
+    async fn start_over_quic(size: usize, options: &ClusterOptions) -> Self {
         let dir = Self::write_users_and_services(options);
-        let files = Files::write(dir.path());
+        let files = ClusterFiles::write(dir.path());
         let (mut nodes, mut replicas) = (Vec::new(), Vec::<driver::Cluster>::new());
         for index in 1..=size {
-            let checked = check(index, &files, options);
+            let preflight = load_config(index, &files, options);
             let (metrics, any_port) = (Metrics::new(1).unwrap(), ([127, 0, 0, 1], 0).into());
             let (mut net, mut parts) =
-                replica::plan(&checked, any_port, metrics.registry()).unwrap();
+                replica::plan(&preflight, any_port, metrics.registry()).unwrap();
             net.listen = any_port;
             net.seeds = replicas
                 .iter()
-                .map(|one| one.advertise().to_string())
+                .map(|replica| replica.advertise().to_string())
                 .collect();
-            tune(&mut parts, options);
+            tune_engine(&mut parts, options);
             parts.silent_seeds = net.seeds.len();
-            let (member, identity) = (net.me.clone(), Arc::clone(&checked.identity));
+            let (member, identity) = (net.me.clone(), Arc::clone(&preflight.identity));
             let replica = driver::Cluster::run(net, identity, parts).await.unwrap();
-            let (handle, present) = (replica.handle().clone(), Arc::clone(replica.present()));
-            let assembly = common::assemble(&checked, handle, Some(present), metrics, true);
-            let node = node_of(assembly, checked, member, mpsc::channel(1).0, options);
-            until("the node is ready", || {
+            let (handle, present) = (replica.handle().clone(), Arc::clone(replica.network()));
+            let assembly = common::assemble_node(&preflight, handle, Some(present), metrics, true);
+            let node = build_node(assembly, preflight, member, mpsc::channel(1).0, options);
+            wait_until("the node is ready", || {
                 node.handle.readiness() == Readiness::Ready
             })
             .await;
-            node.documents.as_ref().unwrap().caught_up().await;
+            node.documents
+                .as_ref()
+                .unwrap()
+                .wait_until_caught_up()
+                .await;
             nodes.push(node);
             replicas.push(replica);
         }
-        let knows_all = |node: &Node| {
-            node.handle.notes().len() == size && node.tickets.is_read_by_all("passkeys")
+        let has_all_peers = |node: &TestNode| {
+            node.handle.notes().len() == size && node.tickets.all_support_format("passkeys")
         };
-        until("all know each other", || nodes.iter().all(knows_all)).await;
+        wait_until("all know each other", || nodes.iter().all(has_all_peers)).await;
         Self {
             nodes,
             net: MemoryNet::default(),
@@ -263,9 +273,9 @@ impl Cluster {
     }
 
     /// Starts nodes without waiting for them.
-    pub(crate) fn begin(size: usize, options: Options) -> Self {
+    pub(crate) fn spawn(size: usize, options: ClusterOptions) -> Self {
         let dir = Self::write_users_and_services(&options);
-        let (files, net) = (Files::write(dir.path()), MemoryNet::default());
+        let (files, net) = (ClusterFiles::write(dir.path()), MemoryNet::default());
         let nodes = (1..=size).map(|index| start_node(index, &files, &net, &options));
         let nodes = nodes.collect();
         Self {
@@ -276,7 +286,7 @@ impl Cluster {
         }
     }
 
-    fn write_users_and_services(options: &Options) -> tempfile::TempDir {
+    fn write_users_and_services(options: &ClusterOptions) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let services = dir.path().join("services");
         std::fs::create_dir(&services).unwrap();
@@ -284,15 +294,15 @@ impl Cluster {
             std::fs::write(services.join(format!("service-{index}.json")), text).unwrap();
         }
         let hash = |password| {
-            let cost = options.cost.unwrap_or(CHEAP);
+            let cost = options.hash_cost.unwrap_or(TEST_HASH_COST);
             password::hash(password, cost, &Rng::seeded(1)).unwrap()
         };
-        let usual = hash("Mellon");
+        let default_hash = hash("Mellon");
         let users = format!(
-            "[[user]]\nname = \"casuser\"\npassword = \"{usual}\"\n\
+            "[[user]]\nname = \"casuser\"\npassword = \"{default_hash}\"\n\
              attributes = {{ mail = \"casuser@example.edu\", memberOf = [\"staff\", \"R&D\"], \
              ssn = \"secret\" }}\n\
-             [[user]]\nname = \"jdoe7\"\npassword = \"{usual}\"\n\
+             [[user]]\nname = \"jdoe7\"\npassword = \"{default_hash}\"\n\
              attributes = {{ mail = \"jdoe@example.edu\", cn = \"Jane Doe\", sn = \"Doe\", \
              l = \"Bonn\", telephoneNumber = \"+49 228 0\" }}\n\
              [[user]]\nname = \"professor\"\npassword = \"{}\"\n\
@@ -313,7 +323,7 @@ impl Cluster {
                 .map(|other| GossipMember {
                     member: other.member.clone(),
                     alive: true,
-                    clock: self.net.clock_of(&other.member),
+                    clock: self.net.published_clock(&other.member),
                     zone: None,
                     wire: Some(castor_proto::version::CURRENT.number()),
                     upgrade: Default::default(),
@@ -324,12 +334,12 @@ impl Cluster {
     }
 
     /// Waits for a condition, as [`eventually`] does.
-    pub(crate) async fn until(&self, what: &str, condition: impl Fn() -> bool) {
-        until(what, condition).await;
+    pub(crate) async fn wait_until(&self, description: &str, condition: impl Fn() -> bool) {
+        wait_until(description, condition).await;
     }
 
     /// The audit actions of a node, in order.
-    pub(crate) fn audit(&self, node: usize) -> Vec<serde_json::Value> {
+    pub(crate) fn audit_events(&self, node: usize) -> Vec<serde_json::Value> {
         self.audit_text(node)
             .lines()
             .map(|line| serde_json::from_str(line).unwrap())
@@ -342,50 +352,53 @@ impl Cluster {
     }
 
     /// The names of the audit actions of a node, in order.
-    pub(crate) fn actions(&self, node: usize) -> Vec<String> {
+    pub(crate) fn audit_actions(&self, node: usize) -> Vec<String> {
         let action = |event: serde_json::Value| event["action"].as_str().unwrap().to_owned();
-        self.audit(node).into_iter().map(action).collect()
+        self.audit_events(node).into_iter().map(action).collect()
     }
 }
 
 /// Waits for a condition, as [`eventually`] does.
-pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
-    eventually(what, async || condition().then_some(())).await;
+pub(crate) async fn wait_until(description: &str, condition: impl Fn() -> bool) {
+    eventually(description, async || condition().then_some(())).await;
 }
 
 /// Repeats an attempt until it has a result. Gives up after a minute of pauses, which is enough for a busy machine.
-pub(crate) async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn eventually<T>(
+    description: &str,
+    mut attempt: impl AsyncFnMut() -> Option<T>,
+) -> T {
     for _ in 0..12_000 {
         if let Some(result) = attempt().await {
             return result;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("waited in vain: {what}");
+    panic!("waited in vain: {description}");
 }
 
-fn check(index: usize, files: &Files, options: &Options) -> Checked {
-    let set = options.set.iter();
+fn load_config(index: usize, files: &ClusterFiles, options: &ClusterOptions) -> NodeInputs {
+    let set = options.settings.iter();
     let set = set.map(|(key, value)| format!("{key}={value}")).collect();
-    let token = match options.is_closed {
+    let token = match options.without_token {
         true => String::new(),
         false => format!("token = \"{TOKEN}\"\n"),
     };
-    let mut checked = files.check(&format!("n{index}"), &(token + CONFIG), set);
-    let sources = options.sources.iter();
-    let sources = sources.map(|source| Arc::new(Source::open(source).unwrap()));
-    checked.sources = sources.collect();
-    checked
+    let mut preflight = files.load_node_config(&format!("n{index}"), &(token + CONFIG), set);
+    let sources = options.attribute_sources.iter();
+    let sources = sources.map(|source| Arc::new(AttributeResolver::open(source).unwrap()));
+    preflight.sources = sources.collect();
+    preflight
 }
 
-fn tune(parts: &mut Parts, options: &Options) {
-    parts.silent_seeds = options.silent_seeds;
-    let (usual, change) = (
+fn tune_engine(parts: &mut EventLoopParts, options: &ClusterOptions) {
+    parts.silent_seeds = options.unreachable_seeds;
+    let (default_tune, change) = (
         std::mem::replace(&mut parts.tune, Box::new(|_| {})),
         options.tune,
     );
     parts.tune = Box::new(move |engine| {
-        usual(engine);
+        default_tune(engine);
         engine.first_start = true;
         // After this timeout a ticket is stored on its issuer alone, which a busy machine must not cause.
         engine.store_timeout = (5_000_000, 5_000_000);
@@ -395,31 +408,42 @@ fn tune(parts: &mut Parts, options: &Options) {
     });
 }
 
-fn start_node(index: usize, files: &Files, net: &MemoryNet, options: &Options) -> Node {
-    let checked = check(index, files, options);
-    let (assembly, member, inject) = common::start(&checked, net, options.documents, |parts| {
-        tune(parts, options)
-    });
-    node_of(assembly, checked, member, inject, options)
+fn start_node(
+    index: usize,
+    files: &ClusterFiles,
+    net: &MemoryNet,
+    options: &ClusterOptions,
+) -> TestNode {
+    let preflight = load_config(index, files, options);
+    let (assembly, member, inject) =
+        common::start_node(&preflight, net, options.documents, |parts| {
+            tune_engine(parts, options)
+        });
+    build_node(assembly, preflight, member, inject, options)
 }
 
-fn node_of(
+fn build_node(
     assembly: Assembly,
-    checked: Checked,
+    preflight: NodeInputs,
     member: Member,
     inject: mpsc::Sender<NetEvent>,
-    options: &Options,
-) -> Node {
+    options: &ClusterOptions,
+) -> TestNode {
     let Assembly {
         shared, routers, ..
     } = assembly;
     let handlers = routers.sso.authn.handlers();
-    if !options.people.is_empty() {
-        handlers.replace(handlers.iter().chain(options.people.clone()).collect());
+    if !options.authenticators.is_empty() {
+        handlers.replace(
+            handlers
+                .iter()
+                .chain(options.authenticators.clone())
+                .collect(),
+        );
     }
-    Node {
+    TestNode {
         router: routers.http,
-        operators: Operators {
+        operators: AdminRouters {
             ops: routers.ops,
             socket: routers.admin,
             help_desk: routers.help_desk,
@@ -432,7 +456,7 @@ fn node_of(
         metrics: shared.metrics.registry().clone(),
         member,
         documents: shared.documents,
-        audit_file: checked.loaded.config.audit.file.unwrap(),
+        audit_file: preflight.loaded.config.audit.file.unwrap(),
         inject,
     }
 }

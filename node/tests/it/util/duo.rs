@@ -8,33 +8,33 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use castor_ops::outbound::Trust;
+use castor_ops::outbound::OutboundTrust;
 use castor_web::form::{Form, encode};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-use super::callback::certificate;
-use super::scene::between;
-use super::{Answer, Cluster};
+use super::callback::generate_tls_identity;
+use super::cas_fixture::between;
+use super::{TestCluster, TestResponse};
 
 const CLIENT_ID: &str = "DISTANDIN00000000001";
 const SECRET: &str = "a-secret-of-forty-characters-for-testing";
 
 /// How the stand-in treats calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Health {
+pub(crate) enum DuoHealth {
     #[default]
-    Good,
+    Up,
     /// It answers 503.
     Down,
     /// It never answers.
-    Silent,
+    Unresponsive,
 }
 
 #[derive(Default)]
-pub(crate) struct State {
-    pub(crate) health: Health,
+pub(crate) struct MockDuoState {
+    pub(crate) health: DuoHealth,
     pub(crate) calls: usize,
     issued: usize,
     /// The claims of the token for each code that is not used yet.
@@ -42,19 +42,19 @@ pub(crate) struct State {
 }
 
 #[derive(Clone)]
-pub(crate) struct Duo {
+pub(crate) struct MockDuo {
     host: &'static str,
     /// Has the authority and the secret.
     folder: Arc<tempfile::TempDir>,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<MockDuoState>>,
 }
 
-impl Duo {
+impl MockDuo {
     pub(crate) async fn start() -> Self {
-        let (authority, acceptor) = certificate("localhost");
+        let (ca_pem, acceptor) = generate_tls_identity("localhost");
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("ca.pem"), authority).unwrap();
+        std::fs::write(folder.path().join("ca.pem"), ca_pem).unwrap();
         let duo = Self {
             host: format!("localhost:{}", listener.local_addr().unwrap().port()).leak(),
             folder: Arc::new(folder),
@@ -66,13 +66,14 @@ impl Duo {
                 let (acceptor, server) = (acceptor.clone(), server.clone());
                 tokio::spawn(async move {
                     let mut stream = acceptor.accept(stream).await.ok()?;
-                    let (path, form) = read(&mut stream).await?;
-                    let Some((status, body)) = server.answer(&path, &form) else {
+                    let (path, form) = read_request(&mut stream).await?;
+                    let Some((status, body)) = server.respond(&path, &form) else {
                         return std::future::pending().await;
                     };
                     let (body, head) = (body.to_string(), format!("HTTP/1.1 {status} X"));
-                    let answer = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-                    stream.write_all(answer.as_bytes()).await.ok()
+                    let response =
+                        format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+                    stream.write_all(response.as_bytes()).await.ok()
                 });
             }
         });
@@ -81,11 +82,11 @@ impl Duo {
 
     /// What lets nodes use it.
     pub(crate) fn settings(&self) -> Vec<(&'static str, &'static str)> {
-        self.settings_with(SECRET)
+        self.settings_with_secret(SECRET)
     }
 
     /// The same with another secret.
-    pub(crate) fn settings_with(&self, secret: &str) -> Vec<(&'static str, &'static str)> {
+    pub(crate) fn settings_with_secret(&self, secret: &str) -> Vec<(&'static str, &'static str)> {
         let file = self.folder.path().join("secret");
         let mut options = std::fs::File::options();
         let opened = options.create(true).write(true).mode(0o600).open(&file);
@@ -101,44 +102,47 @@ impl Duo {
     }
 
     /// The certificate of its CA.
-    pub(crate) fn ca(&self) -> String {
+    pub(crate) fn ca_pem(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("ca.pem")).unwrap()
     }
 
-    pub(crate) fn is_trusted_by(&self, cluster: &Cluster) {
+    pub(crate) fn install_ca(&self, cluster: &TestCluster) {
         let file = self.folder.path().join("ca.pem");
         for node in &cluster.nodes {
-            let trust = Trust::load(Some(&file)).unwrap();
+            let trust = OutboundTrust::load(Some(&file)).unwrap();
             node.sso.outbound.set_trust(trust);
         }
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, MockDuoState> {
         self.state.lock().unwrap()
     }
 
     /// What the page that leads to Duo asks of it.
-    pub(crate) fn request(&self, page: &Answer) -> Value {
+    pub(crate) fn expect_request(&self, page: &TestResponse) -> Value {
         let link = between(&page.body, "id=\"duo\" href=\"", "\"");
         let link = link.unwrap_or_else(|| panic!("no way to Duo: {page:?}"));
         let link = link.replace("&amp;", "&").replace("&#x2f;", "/");
-        let (place, query) = link.split_once('?').unwrap();
-        assert_eq!(place, format!("https://{}/oauth/v1/authorize", self.host));
+        let (endpoint, query) = link.split_once('?').unwrap();
+        assert_eq!(
+            endpoint,
+            format!("https://{}/oauth/v1/authorize", self.host)
+        );
         let query = Form::parse(query.as_bytes()).unwrap();
-        let mut request = verified(query.one("request").unwrap().unwrap()).unwrap();
+        let mut request = verify_jwt(query.single("request").unwrap().unwrap()).unwrap();
         assert_eq!(request["aud"], format!("https://{}", self.host));
         assert_eq!(request["redirect_uri"], "https://sso.example.edu/cas/duo");
-        request["nonce"] = query.one("nonce").unwrap().into();
+        request["nonce"] = query.single("nonce").unwrap().into();
         request
     }
 
     /// The person confirms. Returns the path to which the browser goes.
-    pub(crate) fn allow(&self, page: &Answer) -> String {
-        self.confirm(&self.request(page))
+    pub(crate) fn allow(&self, page: &TestResponse) -> String {
+        self.allow_request(&self.expect_request(page))
     }
 
     /// The same for a request that a test may have changed.
-    pub(crate) fn confirm(&self, request: &Value) -> String {
+    pub(crate) fn allow_request(&self, request: &Value) -> String {
         let now = castor_util::clock::Clock::system().wall_ms() / 1000;
         let claims = json!({
             "iss": format!("https://{}/oauth/v1/token", self.host), "aud": CLIENT_ID, "iat": now, "exp": now + 300,
@@ -150,47 +154,50 @@ impl Duo {
         state.issued += 1;
         let code = format!("code-{}", state.issued);
         state.codes.insert(code.clone(), claims);
-        format!("{}&duo_code={code}", back(request))
+        format!("{}&duo_code={code}", callback_path(request))
     }
 
     /// The person declines.
-    pub(crate) fn deny(&self, page: &Answer) -> String {
-        format!("{}&error=access_denied", back(&self.request(page)))
+    pub(crate) fn deny(&self, page: &TestResponse) -> String {
+        format!(
+            "{}&error=access_denied",
+            callback_path(&self.expect_request(page))
+        )
     }
 
-    fn answer(&self, path: &str, form: &Form) -> Option<(u16, Value)> {
+    fn respond(&self, path: &str, form: &Form) -> Option<(u16, Value)> {
         let mut state = self.state();
         state.calls += 1;
         match state.health {
-            Health::Good => {}
-            Health::Down => return Some((503, json!({}))),
-            Health::Silent => return None,
+            DuoHealth::Up => {}
+            DuoHealth::Down => return Some((503, json!({}))),
+            DuoHealth::Unresponsive => return None,
         }
-        let field = |name| form.one(name).unwrap().unwrap_or_default();
-        let address = format!("https://{}{path}", self.host);
-        let fits = |claims: Value| claims["aud"] == address && claims["iss"] == CLIENT_ID;
-        if !verified(field("client_assertion")).is_some_and(fits) {
-            let says = json!({ "stat": "FAIL", "message": "invalid_client", "message_detail": "bad signature" });
-            return Some((400, says));
+        let field = |name| form.single(name).unwrap().unwrap_or_default();
+        let url = format!("https://{}{path}", self.host);
+        let is_valid = |claims: Value| claims["aud"] == url && claims["iss"] == CLIENT_ID;
+        if !verify_jwt(field("client_assertion")).is_some_and(is_valid) {
+            let error = json!({ "stat": "FAIL", "message": "invalid_client", "message_detail": "bad signature" });
+            return Some((400, error));
         }
         if path == "/oauth/v1/health_check" {
             return Some((200, json!({ "stat": "OK" })));
         }
         Some(match state.codes.remove(field("code")) {
-            Some(claims) => (200, json!({ "id_token": signed(&claims) })),
+            Some(claims) => (200, json!({ "id_token": sign_jwt(&claims) })),
             None => (400, json!({ "error": "invalid_grant" })),
         })
     }
 }
 
-fn back(request: &Value) -> String {
+fn callback_path(request: &Value) -> String {
     let state = request["state"].as_str().unwrap();
     assert!((22..=1024).contains(&state.len()), "{state}");
     format!("/cas/duo?state={}", encode(state))
 }
 
 /// Path and form of a request.
-async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Option<(String, Form)> {
+async fn read_request(stream: &mut (impl AsyncRead + Unpin)) -> Option<(String, Form)> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         head.push(stream.read_u8().await.ok()?.into());
@@ -206,14 +213,14 @@ fn signature(text: &str) -> String {
     BASE64.encode(hmac::sign(&key, text.as_bytes()))
 }
 
-fn signed(claims: &Value) -> String {
+fn sign_jwt(claims: &Value) -> String {
     let parts = [json!({ "alg": "HS512" }).to_string(), claims.to_string()];
     let text = parts.map(|part| BASE64.encode(part)).join(".");
     format!("{text}.{}", signature(&text))
 }
 
-fn verified(token: &str) -> Option<Value> {
-    let (text, given) = token.rsplit_once('.')?;
+fn verify_jwt(token: &str) -> Option<Value> {
+    let (text, presented) = token.rsplit_once('.')?;
     let claims = BASE64.decode(text.split_once('.')?.1).ok()?;
-    (given == signature(text)).then(|| serde_json::from_slice(&claims).unwrap())
+    (presented == signature(text)).then(|| serde_json::from_slice(&claims).unwrap())
 }

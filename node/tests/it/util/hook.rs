@@ -3,40 +3,40 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::{Arc, Mutex};
 
-use castor_ops::outbound::Trust;
+use castor_ops::outbound::OutboundTrust;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-use super::Cluster;
-use super::callback::certificate;
-use super::scene::between;
+use super::TestCluster;
+use super::callback::generate_tls_identity;
+use super::cas_fixture::between;
 
 const SECRET: &str = "a-secret-for-the-hook";
 
 /// The body of the response to a request; `None` to hang.
-type Script = Box<dyn Fn(&Value) -> Option<Value> + Send>;
+type HookHandler = Box<dyn Fn(&Value) -> Option<Value> + Send>;
 
 #[derive(Clone)]
-pub(crate) struct Hook {
+pub(crate) struct MockHook {
     url: &'static str,
     /// Has the CA and the secret.
     folder: Arc<tempfile::TempDir>,
-    script: Arc<Mutex<Script>>,
+    handler: Arc<Mutex<HookHandler>>,
     requests: Arc<Mutex<Vec<Value>>>,
 }
 
-impl Hook {
+impl MockHook {
     /// Starts a hook that hangs.
     pub(crate) async fn start() -> Self {
-        let (authority, acceptor) = certificate("localhost");
+        let (ca_pem, acceptor) = generate_tls_identity("localhost");
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("ca.pem"), authority).unwrap();
+        std::fs::write(folder.path().join("ca.pem"), ca_pem).unwrap();
         let secret = folder.path().join("secret");
         std::fs::write(&secret, SECRET).unwrap();
         std::fs::set_permissions(&secret, std::fs::Permissions::from_mode(0o600)).unwrap();
-        let script: Script = Box::new(|_| None);
+        let handler: HookHandler = Box::new(|_| None);
         let hook = Self {
             url: format!(
                 "https://localhost:{}/hook",
@@ -44,7 +44,7 @@ impl Hook {
             )
             .leak(),
             folder: Arc::new(folder),
-            script: Arc::new(Mutex::new(script)),
+            handler: Arc::new(Mutex::new(handler)),
             requests: Arc::default(),
         };
         let server = hook.clone();
@@ -63,11 +63,11 @@ impl Hook {
                     let Some(body) = server.respond(&body) else {
                         return std::future::pending().await;
                     };
-                    let answer = format!(
+                    let response = format!(
                         "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}",
                         body.len()
                     );
-                    stream.write_all(answer.as_bytes()).await.ok()?;
+                    stream.write_all(response.as_bytes()).await.ok()?;
                     stream.flush().await.ok()
                 });
             }
@@ -77,7 +77,7 @@ impl Hook {
 
     fn respond(&self, body: &[u8]) -> Option<String> {
         let request: Value = serde_json::from_slice(body).unwrap();
-        let response = (self.script.lock().unwrap())(&request);
+        let response = (self.handler.lock().unwrap())(&request);
         self.requests.lock().unwrap().push(request);
         response.map(|body| body.to_string())
     }
@@ -93,25 +93,25 @@ impl Hook {
     }
 
     /// The certificate of its CA.
-    pub(crate) fn ca(&self) -> String {
+    pub(crate) fn ca_pem(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("ca.pem")).unwrap()
     }
 
-    pub(crate) fn is_trusted_by(&self, cluster: &Cluster) {
+    pub(crate) fn install_ca(&self, cluster: &TestCluster) {
         let file = self.folder.path().join("ca.pem");
         for node in &cluster.nodes {
             node.sso
                 .outbound
-                .set_trust(Trust::load(Some(&file)).unwrap());
+                .set_trust(OutboundTrust::load(Some(&file)).unwrap());
         }
     }
 
-    pub(crate) fn follows(&self, script: impl Fn(&Value) -> Option<Value> + Send + 'static) {
-        *self.script.lock().unwrap() = Box::new(script);
+    pub(crate) fn set_handler(&self, handler: impl Fn(&Value) -> Option<Value> + Send + 'static) {
+        *self.handler.lock().unwrap() = Box::new(handler);
     }
 
-    pub(crate) fn answers(&self, verdict: Value) {
-        self.follows(move |_| Some(verdict.clone()));
+    pub(crate) fn set_response(&self, verdict: Value) {
+        self.set_handler(move |_| Some(verdict.clone()));
     }
 
     pub(crate) fn requests(&self) -> Vec<Value> {

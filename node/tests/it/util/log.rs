@@ -12,9 +12,9 @@ use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 
 /// What was logged.
 #[derive(Clone, Default)]
-pub(crate) struct Log(Arc<Mutex<Vec<u8>>>);
+pub(crate) struct CapturedLog(Arc<Mutex<Vec<u8>>>);
 
-impl io::Write for Log {
+impl io::Write for CapturedLog {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().unwrap().extend(bytes);
         Ok(bytes.len())
@@ -25,27 +25,28 @@ impl io::Write for Log {
     }
 }
 
-impl Log {
+impl CapturedLog {
     pub(crate) fn text(&self) -> String {
         String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
     }
 
     /// The lines about finished requests.
-    pub(crate) fn answered(&self) -> Vec<serde_json::Value> {
-        let parsed = |line: &str| -> serde_json::Value { serde_json::from_str(line).unwrap() };
+    pub(crate) fn request_lines(&self) -> Vec<serde_json::Value> {
+        let parse = |line: &str| -> serde_json::Value { serde_json::from_str(line).unwrap() };
         let text = self.text();
-        let lines = text.lines().map(parsed);
+        let lines = text.lines().map(parse);
         lines.filter(|line| line["message"] == "answered").collect()
     }
 
     /// Captures the log of this thread, in the format of the program.
-    pub(crate) fn begin(&self, level: LevelFilter) -> tracing::subscriber::DefaultGuard {
+    pub(crate) fn capture(&self, level: LevelFilter) -> tracing::subscriber::DefaultGuard {
         // With a single subscriber, tracing lets the first thread that reaches a log statement decide whether it is
         // enabled, and most tests have no subscriber. With two subscribers, it asks both.
-        static OTHER: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(Registry::default()));
-        LazyLock::force(&OTHER);
+        static SECOND_SUBSCRIBER: LazyLock<Dispatch> =
+            LazyLock::new(|| Dispatch::new(Registry::default()));
+        LazyLock::force(&SECOND_SUBSCRIBER);
         let log = self.clone();
-        let lines = logging::lines(LogFormat::Json, move || log.clone());
+        let lines = logging::format_layer(LogFormat::Json, move || log.clone());
         let lines = lines.with_filter(level);
         tracing::subscriber::set_default(tracing_subscriber::registry().with(lines))
     }

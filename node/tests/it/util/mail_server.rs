@@ -11,42 +11,42 @@ use castor_config::MailSecurity;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 
-use super::callback::certificate;
-use super::cluster::until;
+use super::callback::generate_tls_identity;
+use super::cluster::wait_until;
 
 /// The only account there.
-pub(crate) const ACCOUNT: (&str, &str) = ("castor", "secret");
+pub(crate) const CREDENTIALS: (&str, &str) = ("castor", "secret");
 
 /// What all connections share.
 #[derive(Clone)]
 struct Mailbox {
     security: MailSecurity,
-    letters: Arc<Mutex<Vec<String>>>,
-    refusals: Arc<Mutex<VecDeque<&'static str>>>,
+    mails: Arc<Mutex<Vec<String>>>,
+    replies: Arc<Mutex<VecDeque<&'static str>>>,
     greetings: Arc<Mutex<Vec<String>>>,
 }
 
 /// A running mail server.
-pub(crate) struct MailServer {
+pub(crate) struct MockSmtpServer {
     pub(crate) port: u16,
-    authority: tempfile::NamedTempFile,
+    ca_file: tempfile::NamedTempFile,
     mailbox: Mailbox,
 }
 
-impl MailServer {
+impl MockSmtpServer {
     /// Starts it. It answers to the first receivers with `refusals`, to the sender with one that begins with `MAIL`, and to a
     /// whole mail with one that begins with `LETTER`: nothing stands for no answer, and `slowly` for a late one. It takes all
-    /// other mail. With TLS it wants to know the name and password of [`ACCOUNT`].
-    pub(crate) async fn start(security: MailSecurity, refusals: &[&'static str]) -> Self {
-        let (pem, acceptor) = certificate("localhost");
-        let authority = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(authority.path(), pem).unwrap();
+    /// other mail. With TLS it wants to know the name and password of [`CREDENTIALS`].
+    pub(crate) async fn start(security: MailSecurity, replies: &[&'static str]) -> Self {
+        let (pem, acceptor) = generate_tls_identity("localhost");
+        let ca_file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(ca_file.path(), pem).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let mailbox = Mailbox {
             security,
-            letters: Arc::default(),
-            refusals: Arc::new(Mutex::new(refusals.iter().copied().collect())),
+            mails: Arc::default(),
+            replies: Arc::new(Mutex::new(replies.iter().copied().collect())),
             greetings: Arc::default(),
         };
         let shared = mailbox.clone();
@@ -56,27 +56,27 @@ impl MailServer {
                 tokio::spawn(async move {
                     let mut stream = BufReader::new(stream);
                     if mailbox.security != MailSecurity::Tls
-                        && !mailbox.talk(&mut stream, false).await
+                        && !mailbox.serve(&mut stream, false).await
                     {
                         return;
                     }
                     let Ok(stream) = acceptor.accept(stream.into_inner()).await else {
                         return;
                     };
-                    mailbox.talk(&mut BufReader::new(stream), true).await;
+                    mailbox.serve(&mut BufReader::new(stream), true).await;
                 });
             }
         });
         Self {
             port,
-            authority,
+            ca_file,
             mailbox,
         }
     }
 
     /// The file with the authority of its certificate.
-    pub(crate) fn authority(&self) -> &Path {
-        self.authority.path()
+    pub(crate) fn ca_file(&self) -> &Path {
+        self.ca_file.path()
     }
 
     /// The names with which clients have introduced themselves.
@@ -85,41 +85,42 @@ impl MailServer {
     }
 
     /// Waits until it has taken so many mails, and returns all.
-    pub(crate) async fn letters(&self, count: usize) -> Vec<String> {
-        let taken = || self.mailbox.letters.lock().unwrap().clone();
-        until("the mails arrive", || taken().len() >= count).await;
-        taken()
+    pub(crate) async fn wait_for_mails(&self, count: usize) -> Vec<String> {
+        let received = || self.mailbox.mails.lock().unwrap().clone();
+        wait_until("the mails arrive", || received().len() >= count).await;
+        received()
     }
 }
 
 impl Mailbox {
     /// The next refusal, if it is for this command.
-    fn refusal(&self, command: &str) -> Option<&'static str> {
-        let mut refusals = self.refusals.lock().unwrap();
-        let next = *refusals.front()?;
-        let others = ["MAIL", "LETTER"].into_iter();
-        let mut others = others.filter_map(|one| Some((one, next.strip_prefix(one)?.trim())));
-        let (asked, answer) = others.next().unwrap_or(("RCPT", next));
-        if asked != command {
+    fn scripted_reply(&self, command: &str) -> Option<&'static str> {
+        let mut replies = self.replies.lock().unwrap();
+        let next = *replies.front()?;
+        let prefixes = ["MAIL", "LETTER"].into_iter();
+        let mut prefixes =
+            prefixes.filter_map(|prefix| Some((prefix, next.strip_prefix(prefix)?.trim())));
+        let (target, reply) = prefixes.next().unwrap_or(("RCPT", next));
+        if target != command {
             return None;
         }
-        refusals.pop_front();
-        Some(answer)
+        replies.pop_front();
+        Some(reply)
     }
 
     /// Takes mail until the client leaves. Returns true if it wants to go on with TLS.
-    async fn talk<S>(&self, stream: &mut BufReader<S>, is_secure: bool) -> bool
+    async fn serve<S>(&self, stream: &mut BufReader<S>, is_secure: bool) -> bool
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let (name, password) = ACCOUNT;
-        let right = STANDARD.encode(format!("\0{name}\0{password}"));
-        let mut is_known = self.security == MailSecurity::Plain;
+        let (name, password) = CREDENTIALS;
+        let expected_auth = STANDARD.encode(format!("\0{name}\0{password}"));
+        let mut is_authenticated = self.security == MailSecurity::Plain;
         let mut greeted = self.security == MailSecurity::StartTls && is_secure;
         let mut line = String::new();
         loop {
             let command = line.trim_end().to_owned();
-            let answer = match command.split([' ', ':']).next().unwrap() {
+            let reply = match command.split([' ', ':']).next().unwrap() {
                 "" if !greeted => "220 localhost",
                 "" => "",
                 "EHLO" if is_secure => "250-localhost\r\n250 AUTH PLAIN",
@@ -128,13 +129,13 @@ impl Mailbox {
                 }
                 "EHLO" => "250 localhost",
                 "STARTTLS" => "220 go on",
-                "AUTH" if command == format!("AUTH PLAIN {right}") => {
-                    is_known = true;
+                "AUTH" if command == format!("AUTH PLAIN {expected_auth}") => {
+                    is_authenticated = true;
                     "235 welcome"
                 }
                 "AUTH" => "535 wrong name or password",
-                "MAIL" if !is_known => "530 sign in first",
-                to @ ("MAIL" | "RCPT") => self.refusal(to).unwrap_or("250 go on"),
+                "MAIL" if !is_authenticated => "530 sign in first",
+                verb @ ("MAIL" | "RCPT") => self.scripted_reply(verb).unwrap_or("250 go on"),
                 "DATA" => "354 go on",
                 "RSET" => "250 forgotten",
                 "QUIT" => "221 bye",
@@ -144,30 +145,30 @@ impl Mailbox {
             if let Some(name) = command.strip_prefix("EHLO ") {
                 self.greetings.lock().unwrap().push(name.to_owned());
             }
-            if !answer.is_empty() {
-                let answer = format!("{answer}\r\n");
-                stream.write_all(answer.as_bytes()).await.unwrap();
+            if !reply.is_empty() {
+                let reply = format!("{reply}\r\n");
+                stream.write_all(reply.as_bytes()).await.unwrap();
                 stream.flush().await.unwrap();
             }
             match &*command {
                 "STARTTLS" => return true,
                 "DATA" => {
-                    let mut letter = String::new();
-                    while !letter.ends_with("\r\n.\r\n") {
-                        assert_ne!(stream.read_line(&mut letter).await.unwrap(), 0);
+                    let mut mail = String::new();
+                    while !mail.ends_with("\r\n.\r\n") {
+                        assert_ne!(stream.read_line(&mut mail).await.unwrap(), 0);
                     }
-                    self.letters.lock().unwrap().push(letter);
-                    let answer = self.refusal("LETTER").unwrap_or("250 taken");
-                    let answer = match answer {
+                    self.mails.lock().unwrap().push(mail);
+                    let reply = self.scripted_reply("LETTER").unwrap_or("250 taken");
+                    let reply = match reply {
                         "" => return false,
                         "slowly" => {
                             tokio::time::sleep(Duration::from_millis(1_500)).await;
                             "250 taken"
                         }
-                        answer => answer,
+                        reply => reply,
                     };
                     stream
-                        .write_all(format!("{answer}\r\n").as_bytes())
+                        .write_all(format!("{reply}\r\n").as_bytes())
                         .await
                         .unwrap();
                     stream.flush().await.unwrap();

@@ -1,19 +1,19 @@
 //! Shared parts of these tests.
 
-pub(crate) mod application;
 pub(crate) mod browser;
 pub(crate) mod callback;
+pub(crate) mod cas_fixture;
 pub(crate) mod cluster;
 pub(crate) mod duo;
 pub(crate) mod hook;
 pub(crate) mod log;
+pub(crate) mod logout_receiver;
 pub(crate) mod mail_server;
 pub(crate) mod operators;
-pub(crate) mod scene;
 pub(crate) mod sites;
 pub(crate) mod slapd;
 
-pub(crate) use browser::{Answer, Browser};
-pub(crate) use callback::Callback;
-pub(crate) use cluster::{Cluster, Node, Options};
-pub(crate) use scene::Scene;
+pub(crate) use browser::{Browser, TestResponse};
+pub(crate) use callback::PgtCallback;
+pub(crate) use cas_fixture::CasFixture;
+pub(crate) use cluster::{ClusterOptions, TestCluster, TestNode};

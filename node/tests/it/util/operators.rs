@@ -12,7 +12,7 @@ use tower::ServiceExt as _;
 use crate::common::TOKEN;
 
 /// The listeners of a node for operators.
-pub(crate) struct Operators {
+pub(crate) struct AdminRouters {
     /// The operations listener.
     pub(super) ops: Router,
     /// The administration socket.
@@ -23,50 +23,52 @@ pub(crate) struct Operators {
 
 /// The clients, each on one of the listeners.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Who {
+pub(crate) enum AdminCaller {
     /// The operations listener, from this machine, with the token.
     Token,
     /// The same with a wrong token.
     WrongToken,
     /// The same without a token.
-    Local,
+    NoToken,
     /// The operations listener, from another machine, with the token.
-    Foreign,
+    Remote,
     /// The administration socket, as a process of this machine.
     Socket,
     /// The socket of the help desk, in the same way.
     HelpDesk,
 }
 
-impl Operators {
+impl AdminRouters {
     /// Status and text of an answer. A body that looks like JSON is sent as JSON.
-    pub(crate) async fn ask(
+    pub(crate) async fn actuator(
         &self,
-        who: Who,
+        caller: AdminCaller,
         method: &str,
         path: &str,
         body: &str,
     ) -> (u16, String) {
         let path = format!("/cas/actuator{path}");
-        self.ask_at(who, method, &path, body).await
+        self.request(caller, method, &path, body).await
     }
 
     /// The same for any path on these listeners.
-    pub(crate) async fn ask_at(
+    pub(crate) async fn request(
         &self,
-        who: Who,
+        caller: AdminCaller,
         method: &str,
         path: &str,
         body: &str,
     ) -> (u16, String) {
         let tcp = |address: &str| PeerAddress::Tcp(address.parse::<SocketAddr>().unwrap());
-        let (router, address) = match who {
-            Who::Token | Who::WrongToken | Who::Local => (&self.ops, tcp("127.0.0.1:9")),
-            Who::Foreign => (&self.ops, tcp("192.0.2.9:9")),
-            Who::Socket | Who::HelpDesk => {
+        let (router, address) = match caller {
+            AdminCaller::Token | AdminCaller::WrongToken | AdminCaller::NoToken => {
+                (&self.ops, tcp("127.0.0.1:9"))
+            }
+            AdminCaller::Remote => (&self.ops, tcp("192.0.2.9:9")),
+            AdminCaller::Socket | AdminCaller::HelpDesk => {
                 let (uid, gid, pid) = (0, 0, Some(4711));
-                let router = match who {
-                    Who::HelpDesk => &self.help_desk,
+                let router = match caller {
+                    AdminCaller::HelpDesk => &self.help_desk,
                     _ => &self.socket,
                 };
                 (router, PeerAddress::Unix { uid, gid, pid })
@@ -76,33 +78,35 @@ impl Operators {
             .method(method)
             .uri(path)
             .header(header::HOST, "127.0.0.1:8444");
-        request = match who {
-            Who::Token | Who::Foreign => {
+        request = match caller {
+            AdminCaller::Token | AdminCaller::Remote => {
                 request.header(header::AUTHORIZATION, format!("Bearer {TOKEN}"))
             }
-            Who::WrongToken => request.header(header::AUTHORIZATION, "Bearer wrong-token-0123456"),
-            Who::Local | Who::Socket | Who::HelpDesk => request,
+            AdminCaller::WrongToken => {
+                request.header(header::AUTHORIZATION, "Bearer wrong-token-0123456")
+            }
+            AdminCaller::NoToken | AdminCaller::Socket | AdminCaller::HelpDesk => request,
         };
         if !body.is_empty() {
-            let kind = if body.starts_with(['{', '[']) {
+            let content_type = if body.starts_with(['{', '[']) {
                 "application/json"
             } else {
                 "application/x-www-form-urlencoded"
             };
-            request = request.header(header::CONTENT_TYPE, kind);
+            request = request.header(header::CONTENT_TYPE, content_type);
         }
         let mut request = request.body(Body::from(body.to_owned())).unwrap();
         let tls = false;
         request.extensions_mut().insert(Peer { address, tls });
         let response = router.clone().oneshot(request).await.unwrap();
-        let code = response.status().as_u16();
+        let status = response.status().as_u16();
         let body = to_bytes(response.into_body(), 16 << 20).await.unwrap();
-        (code, String::from_utf8(body.to_vec()).unwrap())
+        (status, String::from_utf8(body.to_vec()).unwrap())
     }
 
     /// Status and JSON of the answer to a request with the token.
-    pub(crate) async fn json(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
-        let (code, text) = self.ask(Who::Token, method, path, body).await;
-        (code, serde_json::from_str(&text).unwrap_or_default())
+    pub(crate) async fn actuator_json(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
+        let (status, text) = self.actuator(AdminCaller::Token, method, path, body).await;
+        (status, serde_json::from_str(&text).unwrap_or_default())
     }
 }

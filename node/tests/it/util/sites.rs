@@ -2,28 +2,28 @@
 
 use axum::Router;
 
-use super::{Answer, Browser};
+use super::{Browser, TestResponse};
 
 /// A browser that says where its forms come from.
 pub(crate) fn browser() -> Browser {
-    Browser::new().with("sec-fetch-site", "same-origin")
+    Browser::new().with_header("sec-fetch-site", "same-origin")
 }
 
 /// Follows redirects within this host, each at the next router.
 pub(crate) async fn follow(
     browser: &mut Browser,
     routers: &[&Router],
-    mut answer: Answer,
-) -> Answer {
-    for turn in 0..10 {
-        if !answer.status.is_redirection() {
-            return answer;
+    mut response: TestResponse,
+) -> TestResponse {
+    for hop in 0..10 {
+        if !response.status.is_redirection() {
+            return response;
         }
-        let target = answer.header("location").to_owned();
+        let target = response.header("location").to_owned();
         assert!(target.starts_with("/cas/"), "{target}");
-        answer = browser.get(routers[turn % routers.len()], &target).await;
+        response = browser.get(routers[hop % routers.len()], &target).await;
     }
-    panic!("it never ends: {answer:?}");
+    panic!("it never ends: {response:?}");
 }
 
 /// Opens a page of the console as somebody who signs in on the way.
@@ -32,7 +32,7 @@ pub(crate) async fn open_as(
     routers: &[&Router],
     path: &str,
     (name, password): (&str, &str),
-) -> Answer {
+) -> TestResponse {
     let first = browser.get(routers[0], path).await;
     let login = match first.header("location") {
         "" => path.to_owned(),
@@ -46,12 +46,12 @@ pub(crate) async fn open_as(
         ("execution", &execution),
         ("_eventId", "submit"),
     ];
-    let answer = browser.post(routers[0], &login, &fields).await;
-    follow(browser, routers, answer).await
+    let response = browser.post(routers[0], &login, &fields).await;
+    follow(browser, routers, response).await
 }
 
 /// The value of the first hidden field with this name after a text.
-pub(crate) fn hidden<'a>(page: &'a Answer, after: &str, name: &str) -> &'a str {
+pub(crate) fn hidden_field<'a>(page: &'a TestResponse, after: &str, name: &str) -> &'a str {
     let (_, rest) = page
         .body
         .split_once(after)

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use castor_authn::Authenticator;
 use castor_authn::ldap::LdapAuthenticator;
 
-use super::cluster::until;
+use super::cluster::wait_until;
 
 const SUFFIX: &str = "dc=example,dc=edu";
 const ADMIN: &str = "cn=admin,dc=example,dc=edu";
@@ -21,34 +21,34 @@ const SECRET: &str = "change-everything";
 pub(crate) const PASSWORD: &str = "Analytical";
 
 /// A port at an address of this machine that no other process uses: the ports of 127.0.0.1 change hands too fast.
-fn free_place() -> SocketAddr {
+fn free_address() -> SocketAddr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     let address = IpAddr::from([127, 64 | high, middle, low]);
-    let free = TcpListener::bind((address, 0)).unwrap();
-    free.local_addr().unwrap()
+    let listener = TcpListener::bind((address, 0)).unwrap();
+    listener.local_addr().unwrap()
 }
 
 /// The directory, empty at first.
 pub(crate) struct Slapd {
     child: Child,
     pub(crate) url: String,
-    at: SocketAddr,
+    address: SocketAddr,
     folder: tempfile::TempDir,
 }
 
-async fn spawn(folder: &Path, at: SocketAddr) -> Child {
+async fn spawn(folder: &Path, address: SocketAddr) -> Child {
     // A test that is killed drops nothing. The kernel then ends the program.
     let child = Command::new("setpriv")
         .args(["--pdeathsig", "KILL", "--", "/usr/sbin/slapd", "-f"])
         .arg(folder.join("slapd.conf"))
-        .args(["-h", &format!("ldap://{at}"), "-d", "0"])
+        .args(["-h", &format!("ldap://{address}"), "-d", "0"])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
         .expect("setpriv is installed");
-    until("slapd answers; .ci/install-tools test installs it", || {
-        TcpStream::connect(at).is_ok()
+    wait_until("slapd answers; .ci/install-tools test installs it", || {
+        TcpStream::connect(address).is_ok()
     })
     .await;
     child
@@ -57,30 +57,30 @@ async fn spawn(folder: &Path, at: SocketAddr) -> Child {
 impl Slapd {
     pub(crate) async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let place = folder.path().display();
+        let dir = folder.path().display();
         std::fs::create_dir(folder.path().join("data")).unwrap();
         let schemas = ["core", "cosine", "inetorgperson", "nis"];
         let schemas = schemas.map(|name| format!("include /etc/ldap/schema/{name}.schema\n"));
         let config = format!(
-            "{}modulepath /usr/lib/ldap\nmoduleload back_mdb\npidfile \"{place}/pid\"\n\
-             database mdb\nsuffix \"{SUFFIX}\"\ndirectory \"{place}/data\"\ndbnosync\n\
+            "{}modulepath /usr/lib/ldap\nmoduleload back_mdb\npidfile \"{dir}/pid\"\n\
+             database mdb\nsuffix \"{SUFFIX}\"\ndirectory \"{dir}/data\"\ndbnosync\n\
              rootdn \"{ADMIN}\"\nrootpw {SECRET}\naccess to * by self write by * read\n",
             schemas.concat()
         );
         std::fs::write(folder.path().join("slapd.conf"), config).unwrap();
         std::fs::write(folder.path().join("password"), SECRET).unwrap();
-        let at = free_place();
-        let url = format!("ldap://{at}");
-        let child = spawn(folder.path(), at).await;
+        let address = free_address();
+        let url = format!("ldap://{address}");
+        let child = spawn(folder.path(), address).await;
         let slapd = Self {
             child,
             url,
-            at,
+            address,
             folder,
         };
-        let top =
+        let root_entry =
             format!("dn: {SUFFIX}\nobjectClass: dcObject\nobjectClass: organization\no: Example\n");
-        slapd.run("ldapadd", &[], &top);
+        slapd.run("ldapadd", &[], &root_entry);
         slapd
     }
 
@@ -91,7 +91,7 @@ impl Slapd {
 
     /// Starts it again with the same entries.
     pub(crate) async fn restart(&mut self) {
-        self.child = spawn(self.folder.path(), self.at).await;
+        self.child = spawn(self.folder.path(), self.address).await;
     }
 
     /// Adds somebody.
@@ -149,7 +149,7 @@ impl Slapd {
     }
 
     /// It as a source of accounts.
-    pub(crate) fn people(&self) -> Arc<dyn Authenticator> {
+    pub(crate) fn authenticator(&self) -> Arc<dyn Authenticator> {
         let password = self.folder.path().join("password").display().to_string();
         let mut settings = toml::Table::new();
         let mut set = |key: &str, value: toml::Value| settings.insert(key.to_owned(), value);

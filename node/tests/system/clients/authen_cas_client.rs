@@ -5,35 +5,38 @@ use std::process::Command;
 
 use serde_json::json;
 
-use super::page::{blocks, filled};
-use crate::support::demo::Demo;
-use crate::support::program::{Program, free_ports};
-use crate::support::visitor::CookieClient;
+use super::manual::{fill_placeholders, manual_blocks};
+use crate::support::demo::DemoCluster;
+use crate::support::program::{ExternalProcess, free_ports};
+use crate::support::visitor::Visitor;
 
 #[test]
-fn authen_cas_client_signs_in_with_attributes_and_hears_of_the_logout() {
-    let demo = Demo::start();
+fn authen_cas_client_supports_login_attributes_and_logout() {
+    let demo = DemoCluster::start();
     let folder = tempfile::tempdir().expect("a folder");
     let [port] = free_ports();
     let origin = format!("http://127.0.0.1:{port}");
-    let [application] = blocks("Authen::CAS::Client", "perl");
-    let application = filled(application, &demo, &[("https://wiki.example.org", &origin)]);
+    let [source] = manual_blocks("Authen::CAS::Client", "perl");
+    let source = fill_placeholders(source, &demo, &[("https://wiki.example.org", &origin)]);
     let file = folder.path().join("wiki.pl");
-    fs::write(&file, application).expect("a script");
+    fs::write(&file, source).expect("a script");
     let mut serve = Command::new("perl");
     serve
         .arg(file)
         .args(["daemon", "-l", &origin])
         .env("PERL_LWP_SSL_CA_FILE", &demo.cluster.ca_file);
-    let _application = Program::start(&serve, folder.path(), port);
+    let _server = ExternalProcess::start(&serve, folder.path(), port);
 
     let home = format!("{origin}/");
-    let mut visitor = CookieClient::new(&demo);
-    visitor.sign_in();
-    let told = visitor.read(&home);
-    assert_eq!(told["user"], json!(demo.cluster.username));
-    assert_eq!(told["attributes"]["memberOf"], json!(["library", "demo"]));
-    assert_eq!(visitor.typed, 1, "single sign-on");
-    visitor.sign_out();
-    visitor.until_forgotten(&home);
+    let mut visitor = Visitor::new(&demo);
+    visitor.log_in();
+    let profile = visitor.visit_json(&home);
+    assert_eq!(profile["user"], json!(demo.cluster.username));
+    assert_eq!(
+        profile["attributes"]["memberOf"],
+        json!(["library", "demo"])
+    );
+    assert_eq!(visitor.password_prompts, 1, "single sign-on");
+    visitor.log_out();
+    visitor.wait_for_logout(&home);
 }

@@ -6,17 +6,17 @@ use std::process::Command;
 
 use serde_json::json;
 
-use super::PROXIES;
-use super::page::{blocks, filled};
-use crate::support::demo::Demo;
-use crate::support::program::{Program, client_file, free_ports, installed};
-use crate::support::visitor::CookieClient;
+use super::PROXY_DEFINITION;
+use super::manual::{fill_placeholders, manual_blocks};
+use crate::support::demo::DemoCluster;
+use crate::support::program::{ExternalProcess, client_file, free_ports, installed_path};
+use crate::support::visitor::Visitor;
 
 /// Both applications of the manual, with the additions of the test.
-fn script_with_settings(demo: &Demo, port: &str, portal: &str, callback: &str) -> String {
-    let [application, proxy] = blocks("http-cas-client", "js");
+fn script_with_settings(demo: &DemoCluster, port: &str, portal: &str, callback: &str) -> String {
+    let [application, proxy] = manual_blocks("http-cas-client", "js");
     let added = fs::read_to_string(client_file("http_cas_client.js")).expect("the script");
-    let names = [
+    let replacements = [
         (
             "https://wiki.example.org",
             format!("http://127.0.0.1:{port}"),
@@ -30,19 +30,25 @@ fn script_with_settings(demo: &Demo, port: &str, portal: &str, callback: &str) -
             format!("http://127.0.0.1:{portal}"),
         ),
     ];
-    let names: Vec<_> = names
+    let replacements: Vec<_> = replacements
         .iter()
         .map(|(from, to)| (*from, to.as_str()))
         .collect();
-    filled(&[application, proxy, &added].join("\n"), demo, &names)
+    fill_placeholders(
+        &[application, proxy, &added].join("\n"),
+        demo,
+        &replacements,
+    )
 }
 
 #[test]
-fn http_cas_client_signs_in_proxies_and_hears_of_the_logout() {
+fn http_cas_client_supports_login_proxying_and_logout() {
     let definitions = tempfile::tempdir().expect("a folder");
-    fs::write(definitions.path().join("Proxies-78.json"), PROXIES).expect("a definition");
-    let demo =
-        Demo::start_trusting_itself(&["--services", definitions.path().to_str().expect("UTF-8")]);
+    fs::write(definitions.path().join("Proxies-78.json"), PROXY_DEFINITION).expect("a definition");
+    let demo = DemoCluster::start_trusting_demo_ca(&[
+        "--services",
+        definitions.path().to_str().expect("UTF-8"),
+    ]);
     let folder = tempfile::tempdir().expect("a folder");
     let ports: [u16; 4] = free_ports();
     let [port, portal, back_end, callback] = ports.map(|port| port.to_string());
@@ -56,7 +62,7 @@ fn http_cas_client_signs_in_proxies_and_hears_of_the_logout() {
     let mut serve = Command::new("node");
     serve
         .arg(script)
-        .env("NODE_PATH", installed("system-node/node_modules"))
+        .env("NODE_PATH", installed_path("system-node/node_modules"))
         .env("NODE_EXTRA_CA_CERTS", &demo.cluster.ca_file)
         .env("PORT", &port)
         .env("APP_PORTAL", &portal)
@@ -64,28 +70,28 @@ fn http_cas_client_signs_in_proxies_and_hears_of_the_logout() {
         .env("APP_CALLBACK", callback)
         .env("APP_CERTIFICATE", web.join("front.pem"))
         .env("APP_KEY", web.join("front.key"));
-    let _server = Program::start_until(&serve, folder.path(), || {
+    let _server = ExternalProcess::start_until(&serve, folder.path(), || {
         let mut addresses = ports.iter().map(|port| ("127.0.0.1", *port));
         addresses.all(|address| TcpStream::connect(address).is_ok())
     });
     let home = format!("http://127.0.0.1:{port}/home");
 
-    let mut visitor = CookieClient::new(&demo);
-    let told = visitor.read(&home);
-    assert_eq!(told["user"], json!(demo.cluster.username));
-    assert_eq!(told["attributes"]["mail"], "casuser@example.org");
+    let mut visitor = Visitor::new(&demo);
+    let profile = visitor.visit_json(&home);
+    assert_eq!(profile["user"], json!(demo.cluster.username));
+    assert_eq!(profile["attributes"]["mail"], "casuser@example.org");
     let groups = json!(["library", "demo"]);
-    assert_eq!(told["attributes"]["memberOf"], groups);
+    assert_eq!(profile["attributes"]["memberOf"], groups);
 
     // The portal calls another application on behalf of the person.
-    let told = visitor.read(&format!("http://127.0.0.1:{portal}/"));
-    assert_eq!(told["user"], json!(demo.cluster.username));
-    assert_eq!(told["attributes"]["memberOf"], groups);
-    assert_eq!(visitor.typed, 1);
+    let profile = visitor.visit_json(&format!("http://127.0.0.1:{portal}/"));
+    assert_eq!(profile["user"], json!(demo.cluster.username));
+    assert_eq!(profile["attributes"]["memberOf"], groups);
+    assert_eq!(visitor.password_prompts, 1);
 
-    visitor.sign_out();
-    visitor.until_forgotten(&home);
-    visitor.sign_in();
-    visitor.read(&home);
-    assert_eq!(visitor.typed, 2, "single sign-on");
+    visitor.log_out();
+    visitor.wait_for_logout(&home);
+    visitor.log_in();
+    visitor.visit_json(&home);
+    assert_eq!(visitor.password_prompts, 2, "single sign-on");
 }

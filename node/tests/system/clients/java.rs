@@ -9,11 +9,11 @@ use std::process::Command;
 
 use serde_json::json;
 
-use super::PROXIES;
-use super::page::{blocks, filled, printed, write_definition};
-use crate::support::demo::Demo;
-use crate::support::program::{Program, client_file, free_ports, installed};
-use crate::support::visitor::CookieClient;
+use super::PROXY_DEFINITION;
+use super::manual::{assert_documented, fill_placeholders, manual_blocks, write_definition};
+use crate::support::demo::DemoCluster;
+use crate::support::program::{ExternalProcess, client_file, free_ports, installed_path};
+use crate::support::visitor::Visitor;
 
 /// The filter in the manual's settings that depends on the protocol.
 const VALIDATION: &str = "Cas30ProxyReceivingTicketValidationFilter";
@@ -24,40 +24,44 @@ const END_OF_VALIDATION: &str = "Cas30ProxyReceivingTicketValidationFilter</filt
 const WIKI: &str = "https://wiki.example.org";
 
 /// Compiles the code of the manual for Spring and pac4j, together with the pages of the test.
-fn compile(folder: &Path, demo: &Demo, spring: &str, pac4j: &str) {
-    let written = [
+fn compile(folder: &Path, demo: &DemoCluster, spring: &str, pac4j: &str) {
+    let sources = [
         ("Spring Security", "SecurityConfig.java", spring),
         ("pac4j", "CasSettings.java", pac4j),
     ];
-    let written = written.map(|(client, name, application)| {
-        let [source] = blocks(client, "java");
+    let sources = sources.map(|(client, name, application)| {
+        let [source] = manual_blocks(client, "java");
         let file = folder.join(name);
-        fs::write(&file, filled(source, demo, &[(WIKI, application)])).expect("a source file");
+        fs::write(
+            &file,
+            fill_placeholders(source, demo, &[(WIKI, application)]),
+        )
+        .expect("a source file");
         file
     });
     let pages = ["Clients.java", "Home.java", "Portal.java", "Profile.java"];
     let compiled = Command::new("javac")
         .args(["-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp"])
-        .arg(installed("system-java").join("*"))
+        .arg(installed_path("system-java").join("*"))
         .arg("-d")
         .arg(folder.join("classes"))
-        .args(written)
+        .args(sources)
         .args(pages.map(|name| client_file("java").join(name)))
         .output()
         .expect("javac runs");
-    let complained = String::from_utf8_lossy(&compiled.stderr);
-    assert!(compiled.status.success(), "{complained}");
+    let stderr = String::from_utf8_lossy(&compiled.stderr);
+    assert!(compiled.status.success(), "{stderr}");
 }
 
 /// Deploys a web application with these settings and this page.
 fn deploy(folder: &Path, name: &str, config: &str, page: &str) {
-    let place = folder.join("apps").join(name).join("WEB-INF");
-    let (classes, libraries) = (place.join("classes"), place.join("lib"));
+    let web_inf = folder.join("apps").join(name).join("WEB-INF");
+    let (classes, libraries) = (web_inf.join("classes"), web_inf.join("lib"));
     fs::create_dir_all(&classes).expect("a folder");
     fs::create_dir_all(&libraries).expect("a folder");
-    fs::write(place.join("web.xml"), config).expect("web.xml");
+    fs::write(web_inf.join("web.xml"), config).expect("web.xml");
     fs::copy(folder.join("classes").join(page), classes.join(page)).expect("a class");
-    for file in fs::read_dir(installed("system-java")).expect("the libraries") {
+    for file in fs::read_dir(installed_path("system-java")).expect("the libraries") {
         let file = file.expect("a library");
         let name = file.file_name();
         if name.to_string_lossy().starts_with("cas-client-") {
@@ -83,13 +87,18 @@ fn parameter(element: &str, name: &str, value: &str) -> String {
 /// The settings of the manual for each row of its table of variants, with the name of their folder.
 fn variants(config: &str, callback: &str) -> Vec<(&'static str, String)> {
     let context = |name, value| {
-        printed("Java CAS client", name);
+        assert_documented("Java CAS client", name);
         let added = parameter("context-param", name, value) + "<listener>";
         ("<listener>", added)
     };
-    let filter = |class| (VALIDATION, printed("Java CAS client", class).to_owned());
+    let filter = |class| {
+        (
+            VALIDATION,
+            assert_documented("Java CAS client", class).to_owned(),
+        )
+    };
     let in_filter = |name, value| {
-        printed("Java CAS client", name);
+        assert_documented("Java CAS client", name);
         let added = parameter("init-param", name, value);
         (END_OF_VALIDATION, END_OF_VALIDATION.to_owned() + &added)
     };
@@ -142,34 +151,34 @@ fn variants(config: &str, callback: &str) -> Vec<(&'static str, String)> {
 /// Writes the service definition of the manual for Spring, and one for the others, which may proxy.
 fn write_definitions(folder: &Path, spring: &str) {
     write_definition(folder, spring);
-    let others = PROXIES.replace("/pgt", "/portal/pgt");
+    let others = PROXY_DEFINITION.replace("/pgt", "/portal/pgt");
     let others = others.replace("\"evaluationOrder\": 0", "\"evaluationOrder\": 20");
     fs::write(folder.join("Proxies-78.json"), others).expect("a definition");
 }
 
 /// Starts all applications in one process, which trusts the demo as the manual describes.
-fn start(root: &Path, demo: &Demo, ports: [u16; 3]) -> Program {
-    let [trust] = blocks("Java CAS client", "sh");
+fn start(root: &Path, demo: &DemoCluster, ports: [u16; 3]) -> ExternalProcess {
+    let [trust] = manual_blocks("Java CAS client", "sh");
     let store = root.join("sso.p12").display().to_string();
-    let authority = demo.cluster.ca_file.display().to_string();
-    let names = [("/etc/ssl/sso.p12", &*store), ("sso-ca.pem", &*authority)];
+    let ca_file = demo.cluster.ca_file.display().to_string();
+    let replacements = [("/etc/ssl/sso.p12", &*store), ("sso-ca.pem", &*ca_file)];
     let classes = root.join("classes").display().to_string();
-    let libraries = installed("system-java").display().to_string();
+    let libraries = installed_path("system-java").display().to_string();
     let mut serve = Command::new("bash");
     serve
         .arg("-ec")
-        .arg(filled(trust, demo, &names) + "exec java \"$@\"")
+        .arg(fill_placeholders(trust, demo, &replacements) + "exec java \"$@\"")
         .args(["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"])
         .arg(format!("{classes}:{libraries}/*"))
         .arg("Clients")
         .arg(root)
         .arg(demo.folder().join("web"))
         .args(ports.map(|port| port.to_string()));
-    Program::start(&serve, root, ports[2])
+    ExternalProcess::start(&serve, root, ports[2])
 }
 
 #[test]
-fn java_clients_sign_in_with_attributes_and_hear_of_the_logout() {
+fn java_clients_support_login_attributes_and_logout() {
     let ports: [u16; 3] = free_ports();
     let [tomcat, _, spring] = ports.map(|port| format!("http://127.0.0.1:{port}"));
     let callback = format!("https://localhost:{}/portal/pgt", ports[1]);
@@ -177,13 +186,13 @@ fn java_clients_sign_in_with_attributes_and_hear_of_the_logout() {
     let definitions = tempfile::tempdir().expect("a folder");
     write_definitions(definitions.path(), &spring);
     let services = definitions.path().to_str().expect("UTF-8");
-    let demo = Demo::start_trusting_itself(&["--services", services]);
+    let demo = DemoCluster::start_trusting_demo_ca(&["--services", services]);
 
     let folder = tempfile::tempdir().expect("a folder");
     let root = folder.path();
     compile(root, &demo, &spring, &pac4j);
-    let [_, config] = blocks("Java CAS client", "xml");
-    let config = filled(config, &demo, &[(WIKI, &tomcat)]);
+    let [_, config] = manual_blocks("Java CAS client", "xml");
+    let config = fill_placeholders(config, &demo, &[(WIKI, &tomcat)]);
     deploy(root, "ROOT", &config, "Home.class");
     for (name, config) in variants(&config, &callback) {
         let page = if name == "portal" {
@@ -193,7 +202,7 @@ fn java_clients_sign_in_with_attributes_and_hear_of_the_logout() {
         };
         deploy(root, name, &config, page);
     }
-    let [_, config] = blocks("pac4j", "xml");
+    let [_, config] = manual_blocks("pac4j", "xml");
     deploy(
         root,
         "pac4j",
@@ -203,11 +212,11 @@ fn java_clients_sign_in_with_attributes_and_hear_of_the_logout() {
     let _applications = start(root, &demo, ports);
 
     let guests = format!("{tomcat}/guests/");
-    let mut guest = CookieClient::new(&demo);
-    assert_eq!(guest.read(&guests)["user"], json!(null));
-    assert_eq!(guest.typed, 0, "nobody is asked");
+    let mut guest = Visitor::new(&demo);
+    assert_eq!(guest.visit_json(&guests)["user"], json!(null));
+    assert_eq!(guest.password_prompts, 0, "nobody is asked");
 
-    let mut visitor = CookieClient::new(&demo);
+    let mut visitor = Visitor::new(&demo);
     // The portal calls `/behind` before the person opens it: an application gets the logout request for its newest
     // ticket.
     let paths = [
@@ -216,25 +225,25 @@ fn java_clients_sign_in_with_attributes_and_hear_of_the_logout() {
     let mut homes = paths.map(|path| format!("{tomcat}{path}/")).to_vec();
     homes.push(format!("{spring}/"));
     for home in &homes {
-        let told = visitor.read(home);
-        assert_eq!(told["user"], json!(demo.cluster.username), "{home}");
-        let attributes = &told["attributes"];
+        let profile = visitor.visit_json(home);
+        assert_eq!(profile["user"], json!(demo.cluster.username), "{home}");
+        let attributes = &profile["attributes"];
         assert_eq!(attributes["mail"], "casuser@example.org", "{home}");
         assert_eq!(attributes["memberOf"], json!(["library", "demo"]));
     }
     homes.push(format!("{tomcat}/cas10/"));
-    let told = visitor.read(&homes[8]);
+    let profile = visitor.visit_json(&homes[8]);
     assert_eq!(
-        told["user"],
+        profile["user"],
         json!(demo.cluster.username),
         "CAS 1 has no attributes"
     );
-    assert_eq!(visitor.typed, 1, "single sign-on");
+    assert_eq!(visitor.password_prompts, 1, "single sign-on");
     let library = visitor.get(&format!("{spring}/library/"));
     assert_eq!(library.status, 200, "allowed by an attribute");
 
-    visitor.sign_out();
+    visitor.log_out();
     for home in &homes {
-        visitor.until_forgotten(home);
+        visitor.wait_for_logout(home);
     }
 }

@@ -7,15 +7,15 @@ mod authen_cas_client;
 mod django_cas_ng;
 mod http_cas_client;
 mod java;
+mod manual;
 pub(crate) mod mod_auth_cas;
-mod page;
 mod passport_cas;
 pub(crate) mod phpcas;
 mod python_cas;
 mod saml;
 
 /// A service definition for applications on this machine, which may proxy to a callback on `localhost`.
-pub(crate) const PROXIES: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 78,
+pub(crate) const PROXY_DEFINITION: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 78,
     "name": "Proxies", "serviceId": "^http://127\\.0\\.0\\.1:\\d+/.*", "evaluationOrder": 0,
     "attributeReleasePolicy": {
       "@class": "org.apereo.cas.services.ReturnAllowedAttributeReleasePolicy",

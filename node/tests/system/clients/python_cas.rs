@@ -5,49 +5,54 @@ use std::process::Command;
 
 use serde_json::json;
 
-use super::page::{blocks, filled};
-use crate::support::demo::Demo;
-use crate::support::program::{Program, bounded, client_file, free_ports, installed};
-use crate::support::visitor::CookieClient;
+use super::manual::{fill_placeholders, manual_blocks};
+use crate::support::demo::DemoCluster;
+use crate::support::program::{
+    ExternalProcess, client_file, command_with_timeout, free_ports, installed_path,
+};
+use crate::support::visitor::Visitor;
 
 #[test]
-fn flask_with_python_cas_signs_in_and_hears_of_the_logout() {
-    let demo = Demo::start();
+fn flask_with_python_cas_supports_login_and_logout() {
+    let demo = DemoCluster::start();
     let folder = tempfile::tempdir().expect("a folder");
     let [port] = free_ports();
     let origin = format!("http://127.0.0.1:{port}");
-    let [application] = blocks("python-cas", "python");
-    let application = filled(application, &demo, &[("https://wiki.example.org", &origin)]);
+    let [source] = manual_blocks("python-cas", "python");
+    let source = fill_placeholders(source, &demo, &[("https://wiki.example.org", &origin)]);
     let file = folder.path().join("wiki.py");
-    fs::write(&file, application).expect("a script");
-    let mut serve = Command::new(installed("system-venv/bin/python"));
+    fs::write(&file, source).expect("a script");
+    let mut serve = Command::new(installed_path("system-venv/bin/python"));
     serve.args(["-m", "flask", "--app"]).arg(file);
     serve.args(["run", "--port", &port.to_string()]);
-    let _application = Program::start(&serve, folder.path(), port);
+    let _server = ExternalProcess::start(&serve, folder.path(), port);
 
     let home = format!("{origin}/");
-    let mut visitor = CookieClient::new(&demo);
-    visitor.sign_in();
-    let told = visitor.read(&home);
-    assert_eq!(told["user"], json!(demo.cluster.username));
-    assert_eq!(told["attributes"]["memberOf"], json!(["library", "demo"]));
-    assert_eq!(visitor.typed, 1, "single sign-on");
-    visitor.sign_out();
-    visitor.until_forgotten(&home);
+    let mut visitor = Visitor::new(&demo);
+    visitor.log_in();
+    let profile = visitor.visit_json(&home);
+    assert_eq!(profile["user"], json!(demo.cluster.username));
+    assert_eq!(
+        profile["attributes"]["memberOf"],
+        json!(["library", "demo"])
+    );
+    assert_eq!(visitor.password_prompts, 1, "single sign-on");
+    visitor.log_out();
+    visitor.wait_for_logout(&home);
 }
 
 #[test]
-fn python_cas_signs_in_and_validates_through_the_front() {
-    let demo = Demo::start();
-    let output = bounded(&installed("system-venv/bin/python"))
+fn python_cas_validates_with_every_protocol() {
+    let demo = DemoCluster::start();
+    let output = command_with_timeout(&installed_path("system-venv/bin/python"))
         .arg(client_file("python_cas.py"))
         .arg(demo.folder().join("cluster.json"))
         .output()
         .expect("python runs");
-    let said = String::from_utf8_lossy(&output.stdout);
-    let complained = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}{complained}");
-    for promise in [
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stdout}{stderr}");
+    for check in [
         "CAS 1",
         "CAS 2",
         "CAS 3",
@@ -59,8 +64,8 @@ fn python_cas_signs_in_and_validates_through_the_front() {
         "signed out",
     ] {
         assert!(
-            said.contains(&format!("ok: {promise}")),
-            "{promise}\n{said}"
+            stdout.contains(&format!("ok: {check}")),
+            "{check}\n{stdout}"
         );
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 #[test]
-fn the_pages_make_a_cluster_from_bare_hosts_and_change_it() {
+fn manual_builds_and_changes_cluster_on_bare_hosts() {
     let crate_folder = Path::new(env!("CARGO_MANIFEST_DIR"));
     let folder = tempfile::tempdir().expect("a folder");
     let output = Command::new(crate_folder.join("tests/system/first_cluster/walk.sh"))
@@ -16,11 +16,11 @@ fn the_pages_make_a_cluster_from_bare_hosts_and_change_it() {
         .stdin(Stdio::null())
         .output()
         .expect("bash runs");
-    let said = String::from_utf8_lossy(&output.stdout);
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}\n{errors}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stdout}\n{stderr}");
     // `.ci/summary` lists these lines.
-    for line in said.lines().filter(|line| line.starts_with("SKIPPED")) {
+    for line in stdout.lines().filter(|line| line.starts_with("SKIPPED")) {
         println!("{line}");
     }
 }

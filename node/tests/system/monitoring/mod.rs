@@ -7,18 +7,18 @@ mod prometheus;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use self::prometheus::{Prometheus, Sample, shipped};
-use crate::support::demo::{Demo, READY_LIMIT};
+use self::prometheus::{Prometheus, Sample, monitoring_dir};
+use crate::support::demo::{DemoCluster, READY_TIMEOUT};
 use crate::support::relay::Relays;
 use crate::support::wait;
 
 const APP: &str = "http://127.0.0.1:8001/monitoring";
 
 /// Above this lag, `CastorReplicationBehind` would fire for a reachable node.
-const LAG_LIMIT: Duration = Duration::from_secs(10);
+const LAG_THRESHOLD: Duration = Duration::from_secs(10);
 
 #[test]
-fn each_alert_fires_when_it_should_and_only_then() {
+fn alert_rules_pass_promtool_tests() {
     promtool(&[
         "check",
         "rules",
@@ -36,21 +36,21 @@ fn each_alert_fires_when_it_should_and_only_then() {
 }
 
 #[test]
-fn the_first_screen_and_one_alert_name_the_node_at_fault() {
-    let mut demo = Demo::start();
+fn dashboard_and_single_alert_identify_faulty_node() {
+    let mut demo = DemoCluster::start();
     let prometheus = Prometheus::start(&demo);
     let nodes = [0, 1, 2].map(|index| demo.cluster_address(index));
     // One relay for each node, so that a single link can be cut.
     let relays = nodes.map(|node| Relays::start(&[node]));
     let advertised = relays.each_ref().map(|relay| relay.addresses[0]);
-    demo.move_behind(&advertised);
+    demo.restart_behind(&advertised);
     wait_for(&prometheus, &["3 ready"]);
 
     relays[0].isolate(Some(nodes[2]));
     relays[2].isolate(Some(nodes[0]));
     // Each end of the link now has a change that the other cannot acknowledge.
     for node in [&demo.cluster.nodes[0], &demo.cluster.nodes[2]] {
-        demo.person().sign_in(&demo.cluster, &node.url, APP);
+        demo.client().log_in(&demo.cluster, &node.url, APP);
     }
     wait_for(&prometheus, &PAIR_CUT);
     let text = prometheus.alerts()[0]["annotations"]["description"].to_string();
@@ -58,14 +58,14 @@ fn the_first_screen_and_one_alert_name_the_node_at_fault() {
 
     relays[1].isolate(Some(nodes[2]));
     relays[2].isolate(Some(nodes[2]));
-    wait::until("node3 lags", READY_LIMIT, || {
+    wait::until("node3 lags", READY_TIMEOUT, || {
         let lags = prometheus.panel("Replication lag");
-        let late = |lag: &Sample| lag.value > LAG_LIMIT.as_secs_f64() + 1.0;
+        let late = |lag: &Sample| lag.value > LAG_THRESHOLD.as_secs_f64() + 1.0;
         lags.iter().any(late).then_some(())
     });
     wait_for(&prometheus, &ISOLATED);
     for lag in prometheus.panel("Replication lag") {
-        let is_late = lag.value > LAG_LIMIT.as_secs_f64();
+        let is_late = lag.value > LAG_THRESHOLD.as_secs_f64();
         assert_eq!(is_late, lag.label("name") == "node3", "{lag:?}");
     }
 
@@ -124,45 +124,45 @@ const RESTARTED: [&str; 6] = [
 
 /// Runs promtool in `monitoring/`.
 fn promtool(arguments: &[&str]) {
-    let done = Command::new("promtool")
+    let output = Command::new("promtool")
         .args(arguments)
-        .current_dir(shipped())
+        .current_dir(monitoring_dir())
         .stdin(Stdio::null())
         .output()
         .expect("promtool starts: `make install-tools` installs it");
-    let says = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
-    assert!(done.status.success(), "promtool {arguments:?}: {says}");
+    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "promtool {arguments:?}: {text}");
 }
 
 /// Waits until the first screen and the alerts show these lines, in any order, and nothing else.
 fn wait_for(prometheus: &Prometheus, expected: &[&str]) {
     let mut expected = expected.to_vec();
     expected.sort_unstable();
-    let mut shown = Vec::new();
-    wait::poll(READY_LIMIT, || {
+    let mut actual = Vec::new();
+    wait::poll(READY_TIMEOUT, || {
         // The queries of the dashboard cost more, so they run only when no other alert is active.
-        shown = alert_lines(prometheus);
+        actual = alert_lines(prometheus);
         let is_expected = |line: &String| expected.contains(&line.as_str());
-        shown.iter().all(is_expected).then_some(())?;
-        shown.extend(screen_lines(prometheus));
-        shown.sort();
-        (shown == expected).then_some(())
+        actual.iter().all(is_expected).then_some(())?;
+        actual.extend(overview_lines(prometheus));
+        actual.sort();
+        (actual == expected).then_some(())
     });
-    assert_eq!(shown, expected);
+    assert_eq!(actual, expected);
 }
 
 /// Pending alerts are included, so an alert that would fire later fails the test, too.
 fn alert_lines(prometheus: &Prometheus) -> Vec<String> {
     let line = |alert: &serde_json::Value| {
         let labels = &alert["labels"];
-        let words = [&labels["alertname"], &alert["state"], &labels["name"]];
-        let words: Vec<&str> = words.iter().filter_map(|word| word.as_str()).collect();
-        words.join(" ")
+        let parts = [&labels["alertname"], &alert["state"], &labels["name"]];
+        let parts: Vec<&str> = parts.iter().filter_map(|part| part.as_str()).collect();
+        parts.join(" ")
     };
     prometheus.alerts().iter().map(line).collect()
 }
 
-fn screen_lines(prometheus: &Prometheus) -> Vec<String> {
+fn overview_lines(prometheus: &Prometheus) -> Vec<String> {
     let mut lines = Vec::new();
     for count in prometheus.panel("Nodes") {
         lines.push(format!("{} {}", count.value, count.label("state")));

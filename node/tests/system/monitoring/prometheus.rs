@@ -9,9 +9,9 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::demo::{Demo, START_LIMIT};
-use crate::support::person::{Person, encode};
-use crate::support::program::{Program, free_ports};
+use crate::support::client::{UserAgent, encode};
+use crate::support::demo::{DemoCluster, START_TIMEOUT};
+use crate::support::program::{ExternalProcess, free_ports};
 use crate::support::wait;
 
 /// The values that Grafana would give the variables of the dashboard.
@@ -22,7 +22,7 @@ const VARIABLES: [(&str, &str); 3] = [
 ];
 
 /// The folder with the rules and the dashboard.
-pub(super) fn shipped() -> PathBuf {
+pub(super) fn monitoring_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../monitoring")
 }
 
@@ -42,16 +42,16 @@ impl Sample {
 
 /// A running Prometheus.
 pub(super) struct Prometheus {
-    _program: Program,
+    _process: ExternalProcess,
     _folder: TempDir,
-    client: Person,
+    client: UserAgent,
     url: String,
     dashboard: Value,
 }
 
 impl Prometheus {
     /// Starts it, and waits until it answers queries.
-    pub(super) fn start(demo: &Demo) -> Self {
+    pub(super) fn start(demo: &DemoCluster) -> Self {
         let folder = tempfile::tempdir().expect("a folder for Prometheus");
         let config = write_config(demo, folder.path());
         let [port] = free_ports();
@@ -59,14 +59,15 @@ impl Prometheus {
         command.arg("--config.file").arg(config);
         command.arg("--storage.tsdb.path").arg(folder.path());
         command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
-        let program = Program::start(&command, folder.path(), port);
-        let (mut client, url) = (demo.person(), format!("http://127.0.0.1:{port}"));
-        wait::until("Prometheus is ready", START_LIMIT, || {
+        let process = ExternalProcess::start(&command, folder.path(), port);
+        let (mut client, url) = (demo.client(), format!("http://127.0.0.1:{port}"));
+        wait::until("Prometheus is ready", START_TIMEOUT, || {
             (client.get(&format!("{url}/-/ready")).status == 200).then_some(())
         });
-        let dashboard = fs::read(shipped().join("castor-dashboard.json")).expect("the dashboard");
+        let dashboard =
+            fs::read(monitoring_dir().join("castor-dashboard.json")).expect("the dashboard");
         Self {
-            _program: program,
+            _process: process,
             _folder: folder,
             client,
             url,
@@ -87,9 +88,9 @@ impl Prometheus {
     }
 
     /// The queries of the chosen panels, with their variables replaced.
-    pub(super) fn queries(&self, choose: impl Fn(&Value) -> bool) -> Vec<String> {
+    pub(super) fn queries(&self, filter: impl Fn(&Value) -> bool) -> Vec<String> {
         let panels = list(&self.dashboard["panels"]).iter();
-        let panels = panels.filter(|panel| choose(panel));
+        let panels = panels.filter(|panel| filter(panel));
         let targets = panels.flat_map(|panel| list(&panel["targets"]));
         let expand = |target: &Value| {
             let query = target["expr"].as_str().expect("a query").to_owned();
@@ -114,16 +115,16 @@ impl Prometheus {
 
     fn api(&self, path: &str) -> Value {
         let url = format!("{}/api/v1/{path}", self.url);
-        let answer = self.client.clone().get(&url);
-        assert_eq!(answer.status, 200, "{url}: {}", answer.body);
-        let mut body: Value = serde_json::from_str(&answer.body).expect("JSON");
+        let response = self.client.clone().get(&url);
+        assert_eq!(response.status, 200, "{url}: {}", response.body);
+        let mut body: Value = serde_json::from_str(&response.body).expect("JSON");
         body["data"].take()
     }
 }
 
 /// Writes the configuration and a copy of the rules, and returns the path of the configuration.
-fn write_config(demo: &Demo, folder: &Path) -> PathBuf {
-    let rules = fs::read_to_string(shipped().join("castor-rules.yml")).expect("the rules");
+fn write_config(demo: &DemoCluster, folder: &Path) -> PathBuf {
+    let rules = fs::read_to_string(monitoring_dir().join("castor-rules.yml")).expect("the rules");
     let shorten = |line: &str| match line.split_once("  for: ") {
         Some((indent, _)) => format!("{indent}  for: 1s\n"),
         None => format!("{line}\n"),

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 #[test]
-fn nodes_find_each_other_by_names_that_lead_each_host_to_itself() {
+fn nodes_connect_when_own_hostname_resolves_to_loopback() {
     let script = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/tests/system/own_names/three.sh"
@@ -14,8 +14,8 @@ fn nodes_find_each_other_by_names_that_lead_each_host_to_itself() {
         .arg(folder.path())
         .output()
         .expect("bash runs");
-    let said = String::from_utf8_lossy(&output.stdout);
-    let errors = String::from_utf8_lossy(&output.stderr);
-    println!("{said}");
-    assert!(output.status.success(), "{said}\n{errors}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    println!("{stdout}");
+    assert!(output.status.success(), "{stdout}\n{stderr}");
 }

@@ -10,15 +10,15 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 /// All protocols: the kernel's number ETH_P_ALL, in network order.
 const ALL_PROTOCOLS: i32 = 0x0300;
-const ETHERNET: usize = 14;
+const ETHERNET_HEADER_BYTES: usize = 14;
 
 /// A capture that runs until it is stopped.
-pub(crate) struct Capture {
+pub(crate) struct PacketCapture {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<Vec<Vec<u8>>>,
 }
 
-impl Capture {
+impl PacketCapture {
     /// Records UDP payloads to or from any of `ports`. Needs root.
     pub(crate) fn start(ports: Vec<u16>) -> Self {
         let socket = Socket::new(
@@ -47,13 +47,13 @@ impl Capture {
 }
 
 fn record(mut socket: Socket, ports: &[u16], stop: &AtomicBool) -> Vec<Vec<u8>> {
-    let mut found = Vec::new();
+    let mut payloads = Vec::new();
     let mut packet = vec![0u8; 65_600];
     // The read times out when no packet is left, so packets from before the stop are still recorded.
     loop {
         match socket.read(&mut packet) {
-            Ok(length) => found.extend(udp_payload(&packet[..length], ports)),
-            Err(_) if stop.load(Ordering::Acquire) => return found,
+            Ok(length) => payloads.extend(udp_payload(&packet[..length], ports)),
+            Err(_) if stop.load(Ordering::Acquire) => return payloads,
             Err(_) => {}
         }
     }
@@ -61,17 +61,22 @@ fn record(mut socket: Socket, ports: &[u16], stop: &AtomicBool) -> Vec<Vec<u8>> 
 
 /// The payload of an IPv4 UDP packet to or from one of these ports.
 fn udp_payload(frame: &[u8], ports: &[u16]) -> Option<Vec<u8>> {
-    let ip = frame.get(ETHERNET..)?;
+    let ip = frame.get(ETHERNET_HEADER_BYTES..)?;
     let header = usize::from(ip.first()? & 0x0f) * 4;
     let is_udp = ip.first()? >> 4 == 4 && *ip.get(9)? == 17;
     let udp = ip.get(header..)?;
-    let port = |at: usize| Some(u16::from_be_bytes([*udp.get(at)?, *udp.get(at + 1)?]));
-    let wanted = ports.contains(&port(0)?) || ports.contains(&port(2)?);
-    (is_udp && wanted).then(|| udp.get(8..).map(<[u8]>::to_vec))?
+    let port = |offset: usize| {
+        Some(u16::from_be_bytes([
+            *udp.get(offset)?,
+            *udp.get(offset + 1)?,
+        ]))
+    };
+    let matches_port = ports.contains(&port(0)?) || ports.contains(&port(2)?);
+    (is_udp && matches_port).then(|| udp.get(8..).map(<[u8]>::to_vec))?
 }
 
 /// Whether any payload contains these bytes.
-pub(crate) fn seen(payloads: &[Vec<u8>], needle: &[u8]) -> bool {
+pub(crate) fn any_contains(payloads: &[Vec<u8>], needle: &[u8]) -> bool {
     payloads
         .iter()
         .any(|p| p.windows(needle.len()).any(|w| w == needle))

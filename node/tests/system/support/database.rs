@@ -7,21 +7,21 @@ use std::process::{Command, Output};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
 
-use super::program::{Program, free_ports};
+use super::program::{ExternalProcess, free_ports};
 
 /// The account that Castor uses.
 pub(crate) const USER: &str = "castor";
 pub(crate) const PASSWORD: &str = "pass'word";
 
 /// A running database.
-pub(crate) struct Database {
+pub(crate) struct TestDatabase {
     // Must be dropped first.
-    pub(crate) program: Program,
+    pub(crate) process: ExternalProcess,
     pub(crate) port: u16,
     folder: TempDir,
 }
 
-impl Database {
+impl TestDatabase {
     /// The authority of its certificate, which names `localhost`.
     pub(crate) fn ca_file(&self) -> PathBuf {
         self.folder.path().join("ca.pem")
@@ -34,74 +34,73 @@ impl Database {
 
     /// Starts PostgreSQL with these tables, which every account may read.
     pub(crate) fn postgres(sql: &str) -> Self {
-        let (folder, [port]) = (prepared(), free_ports());
+        let (folder, [port]) = (create_tls_folder(), free_ports());
         let mut versions: Vec<PathBuf> = fs::read_dir("/usr/lib/postgresql")
             .expect("PostgreSQL is there; .ci/install-tools test installs it")
             .map(|version| version.expect("a folder").path().join("bin"))
             .collect();
         versions.sort();
-        let programs = versions.pop().expect("a version of PostgreSQL");
+        let bin_dir = versions.pop().expect("a version of PostgreSQL");
         let (data, config) = (folder.path().join("data"), folder.path().join("sql"));
-        let own = |command: &str| own(&programs.join(command));
+        let pg_command = |command: &str| command_as_postgres(&bin_dir.join(command));
         if rustix::process::geteuid().is_root() {
             let owner = Command::new("chown")
                 .args(["-R", "postgres"])
                 .arg(folder.path())
                 .output();
-            good(owner.expect("chown is there"));
+            assert_success(owner.expect("chown is there"));
         }
-        let mut made = own("initdb");
-        made.args([
+        let mut init = pg_command("initdb");
+        init.args([
             "--username=root",
             "--auth-local=trust",
             "--auth-host=scram-sha-256",
             "-D",
         ]);
-        good(made.arg(&data).output().expect("initdb is there"));
+        assert_success(init.arg(&data).output().expect("initdb is there"));
         let quoted = PASSWORD.replace('\'', "''");
-        let rights = format!(
+        let script = format!(
             "CREATE ROLE {USER} LOGIN PASSWORD '{quoted}';\n{sql}\
              GRANT SELECT ON ALL TABLES IN SCHEMA public TO {USER};\n"
         );
         // PostgreSQL's single-user mode needs an empty line after each command.
-        fs::write(&config, rights.replace('\n', "\n\n")).expect("written");
-        let mut filled = own("postgres");
-        filled
-            .args(["--single", "-j", "-D"])
+        fs::write(&config, script.replace('\n', "\n\n")).expect("written");
+        let mut load = pg_command("postgres");
+        load.args(["--single", "-j", "-D"])
             .arg(&data)
             .arg("postgres");
-        filled.stdin(fs::File::open(&config).expect("it is there"));
-        good(filled.output().expect("postgres is there"));
-        let mut command = own("postgres");
-        let place = |name: &str| folder.path().join(name).display().to_string();
+        load.stdin(fs::File::open(&config).expect("it is there"));
+        assert_success(load.output().expect("postgres is there"));
+        let mut command = pg_command("postgres");
+        let path = |name: &str| folder.path().join(name).display().to_string();
         command.arg("-D").arg(&data).args(["-p", &port.to_string()]);
         for setting in [
             "listen_addresses=127.0.0.1".to_owned(),
             "ssl=on".to_owned(),
             "fsync=off".to_owned(),
-            format!("ssl_cert_file={}", place("cert.pem")),
-            format!("ssl_key_file={}", place("key.pem")),
+            format!("ssl_cert_file={}", path("cert.pem")),
+            format!("ssl_key_file={}", path("key.pem")),
             format!("unix_socket_directories={}", folder.path().display()),
         ] {
             command.args(["-c", &setting]);
         }
         Self {
-            program: Program::start(&command, folder.path(), port),
+            process: ExternalProcess::start(&command, folder.path(), port),
             port,
             folder,
         }
     }
 
     /// Starts PgBouncer before this PostgreSQL: each transaction may get another connection to the database.
-    pub(crate) fn pooled(&self) -> (Program, u16) {
+    pub(crate) fn start_pgbouncer(&self) -> (ExternalProcess, u16) {
         let [port] = free_ports();
         let folder = self.folder.path().join("pooler");
         fs::create_dir(&folder).expect("a folder");
-        let (place, above) = (folder.display(), self.folder.path().display());
+        let (dir, parent) = (folder.display(), self.folder.path().display());
         let config = format!(
             "[databases]\npostgres = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
-             unix_socket_dir =\npool_mode = transaction\nauth_type = scram-sha-256\nauth_file = {place}/users\n\
-             client_tls_sslmode = require\nclient_tls_cert_file = {above}/cert.pem\nclient_tls_key_file = {above}/key.pem\n",
+             unix_socket_dir =\npool_mode = transaction\nauth_type = scram-sha-256\nauth_file = {dir}/users\n\
+             client_tls_sslmode = require\nclient_tls_cert_file = {parent}/cert.pem\nclient_tls_key_file = {parent}/key.pem\n",
             self.port
         );
         for (name, text) in [
@@ -110,38 +109,38 @@ impl Database {
         ] {
             fs::write(folder.join(name), text).expect("written");
         }
-        let mut command = own(Path::new("/usr/sbin/pgbouncer"));
+        let mut command = command_as_postgres(Path::new("/usr/sbin/pgbouncer"));
         command.arg(folder.join("config"));
-        (Program::start(&command, &folder, port), port)
+        (ExternalProcess::start(&command, &folder, port), port)
     }
 
     /// Starts MariaDB with these tables.
     pub(crate) fn mariadb(sql: &str) -> Self {
-        let (folder, [port]) = (prepared(), free_ports());
+        let (folder, [port]) = (create_tls_folder(), free_ports());
         let path = |name: &str| format!("{}", folder.path().join(name).display());
         let user: &[&str] = if rustix::process::geteuid().is_root() {
             &["--user=root"]
         } else {
             &[]
         };
-        let mut made = Command::new("mariadb-install-db");
-        made.args([
+        let mut init = Command::new("mariadb-install-db");
+        init.args([
             "--no-defaults",
             "--skip-test-db",
             "--auth-root-authentication-method=normal",
         ])
         .arg(format!("--datadir={}", path("data")))
         .args(user);
-        good(
-            made.output()
+        assert_success(
+            init.output()
                 .expect("MariaDB is there; .ci/install-tools test installs it"),
         );
         let quoted = PASSWORD.replace('\'', "''");
-        let rights = format!(
+        let script = format!(
             "CREATE DATABASE hr;\nUSE hr;\n{sql}\
              CREATE USER {USER}@'%' IDENTIFIED BY '{quoted}' REQUIRE SSL;\nGRANT SELECT ON hr.* TO {USER}@'%';\n"
         );
-        fs::write(folder.path().join("sql"), rights).expect("written");
+        fs::write(folder.path().join("sql"), script).expect("written");
         let mut command = Command::new("mariadbd");
         command
             .args(["--no-defaults", "--bind-address=127.0.0.1"])
@@ -158,7 +157,7 @@ impl Database {
             command.arg(format!("--{option}={}", path(file)));
         }
         Self {
-            program: Program::start(&command, folder.path(), port),
+            process: ExternalProcess::start(&command, folder.path(), port),
             port,
             folder,
         }
@@ -166,34 +165,35 @@ impl Database {
 }
 
 /// A program of PostgreSQL, which refuses to run as root.
-fn own(program: &Path) -> Command {
+fn command_as_postgres(program: &Path) -> Command {
     if !rustix::process::geteuid().is_root() {
         return Command::new(program);
     }
-    let mut own = Command::new("setpriv");
-    own.args([
-        "--reuid=postgres",
-        "--regid=postgres",
-        "--clear-groups",
-        "--",
-    ])
-    .arg(program);
-    own
+    let mut command = Command::new("setpriv");
+    command
+        .args([
+            "--reuid=postgres",
+            "--regid=postgres",
+            "--clear-groups",
+            "--",
+        ])
+        .arg(program);
+    command
 }
 
 /// A folder with a certificate for `localhost`, its key and authority, and the password.
-fn prepared() -> TempDir {
+fn create_tls_folder() -> TempDir {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority_key = KeyPair::generate().expect("a key");
-    let authority_pem = authority.self_signed(&authority_key).expect("signed").pem();
-    let issuer = Issuer::new(authority, authority_key);
+    let mut ca = CertificateParams::default();
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let ca_key = KeyPair::generate().expect("a key");
+    let ca_pem = ca.self_signed(&ca_key).expect("signed").pem();
+    let issuer = Issuer::new(ca, ca_key);
     let key = KeyPair::generate().expect("a key");
     let params = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
     let certificate = params.signed_by(&key, &issuer).expect("signed");
     for (name, text) in [
-        ("ca.pem", authority_pem),
+        ("ca.pem", ca_pem),
         ("cert.pem", certificate.pem()),
         ("key.pem", key.serialize_pem()),
         ("password", PASSWORD.to_owned()),
@@ -209,8 +209,8 @@ fn write_private(path: &Path, text: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).expect("its own file");
 }
 
-fn good(output: Output) {
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    assert!(output.status.success(), "{said}");
+fn assert_success(output: Output) {
+    let text = [output.stdout, output.stderr].concat();
+    let text = String::from_utf8_lossy(&text);
+    assert!(output.status.success(), "{text}");
 }

@@ -12,23 +12,23 @@ use std::time::Duration;
 use serde::Deserialize;
 use tempfile::TempDir;
 
-use super::answer::Answer;
-use super::person::Person;
+use super::client::UserAgent;
+use super::response::BufferedResponse;
 use super::wait;
 
-pub(crate) const START_LIMIT: Duration = Duration::from_secs(60);
-const STOP_LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest drain when the test no longer needs the demo.
-const PATIENCE: Duration = Duration::from_millis(300);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a restarted node may take to be ready again.
-pub(crate) const READY_LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Changes the clock of a process; the path of the Debian package.
 pub(crate) const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 
 /// The file that the demo writes for scripts.
 #[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Cluster {
+pub(crate) struct DemoManifest {
     pub(crate) front: String,
     pub(crate) username: String,
     pub(crate) password: String,
@@ -40,16 +40,16 @@ pub(crate) struct Cluster {
     pub(crate) saml_app: String,
     pub(crate) oidc_app: String,
     pub(crate) saml_metadata: String,
-    pub(crate) factors: Option<Factors>,
+    pub(crate) factors: Option<DemoMfaUser>,
     pub(crate) ca_file: PathBuf,
     #[serde(default)]
-    pub(crate) ldap: Option<Ldap>,
-    pub(crate) nodes: Vec<Node>,
+    pub(crate) ldap: Option<DemoLdapInfo>,
+    pub(crate) nodes: Vec<DemoNodeInfo>,
 }
 
 /// A user with a second factor.
 #[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Factors {
+pub(crate) struct DemoMfaUser {
     pub(crate) username: String,
     pub(crate) password: String,
     pub(crate) totp_secret: String,
@@ -57,7 +57,7 @@ pub(crate) struct Factors {
 
 /// The directory of a demo.
 #[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Ldap {
+pub(crate) struct DemoLdapInfo {
     pub(crate) url: String,
     pub(crate) username: String,
     pub(crate) password: String,
@@ -68,7 +68,7 @@ pub(crate) struct Ldap {
 
 /// One node of the demo.
 #[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Node {
+pub(crate) struct DemoNodeInfo {
     pub(crate) name: String,
     pub(crate) url: String,
     pub(crate) ops_url: String,
@@ -86,21 +86,21 @@ pub(crate) fn castor() -> Command {
 
 /// Sends a signal to one of the processes of the demo.
 pub(crate) fn signal(name: &str, pid: u32) {
-    let sent = Command::new("kill")
+    let status = Command::new("kill")
         .args([&format!("-{name}"), &pid.to_string()])
         .status();
-    assert!(sent.is_ok_and(|s| s.success()), "kill -{name} {pid}");
+    assert!(status.is_ok_and(|s| s.success()), "kill -{name} {pid}");
 }
 
 /// A running demo.
-pub(crate) struct Demo {
+pub(crate) struct DemoCluster {
     directory: TempDir,
-    program: Child,
+    process: Child,
     restarted: Vec<Child>,
-    pub(crate) cluster: Cluster,
+    pub(crate) cluster: DemoManifest,
 }
 
-impl Demo {
+impl DemoCluster {
     /// Three nodes behind nginx.
     pub(crate) fn start() -> Self {
         Self::start_with(&[])
@@ -113,16 +113,16 @@ impl Demo {
 
     /// A demo on hosts with wrong clocks. `file` has the difference, such as `-3600` seconds. A node that restarts has
     /// the right time.
-    pub(crate) fn start_by_clock(file: &Path) -> Self {
+    pub(crate) fn start_with_clock_offset(file: &Path) -> Self {
         let file = file.display().to_string();
-        Self::start_in(new_folder(), &[], &by_clock(&file))
+        Self::start_in(new_folder(), &[], &faketime_env(&file))
     }
 
     /// A demo whose nodes also trust applications with certificates of the demo's authority.
-    pub(crate) fn start_trusting_itself(arguments: &[&str]) -> Self {
+    pub(crate) fn start_trusting_demo_ca(arguments: &[&str]) -> Self {
         let directory = new_folder();
-        let authority = directory.path().join("demo/web/ca.pem");
-        let trust = format!("outbound.ca_file={}", authority.display());
+        let ca_file = directory.path().join("demo/web/ca.pem");
+        let trust = format!("outbound.ca_file={}", ca_file.display());
         let arguments = [arguments, &["--set", &trust]].concat();
         Self::start_in(directory, &arguments, &[])
     }
@@ -131,7 +131,7 @@ impl Demo {
         let log = File::create(directory.path().join("demo.log")).expect("a log file");
         let errors = log.try_clone().expect("a second handle of the log");
         let folder = directory.path().join("demo");
-        let program = castor()
+        let process = castor()
             .args(["demo", "--dir"])
             .arg(&folder)
             .args(arguments)
@@ -140,7 +140,7 @@ impl Demo {
             .stderr(errors)
             .spawn()
             .expect("castor demo starts");
-        let empty = Cluster {
+        let empty = DemoManifest {
             front: String::new(),
             username: String::new(),
             password: String::new(),
@@ -160,25 +160,25 @@ impl Demo {
         // Created before the wait, so that it stops the processes and prints their log even if the start fails.
         let mut demo = Self {
             directory,
-            program,
+            process,
             restarted: Vec::new(),
             cluster: empty,
         };
-        let ended = wait::until("cluster.json", START_LIMIT, || {
-            let ended = demo.program.try_wait().expect("the demo can be waited for");
-            if ended.is_some() {
-                return Some(ended);
+        let exit_status = wait::until("cluster.json", START_TIMEOUT, || {
+            let exit_status = demo.process.try_wait().expect("the demo can be waited for");
+            if exit_status.is_some() {
+                return Some(exit_status);
             }
             let text = fs::read_to_string(folder.join("cluster.json")).ok()?;
             demo.cluster = serde_json::from_str(&text).expect("cluster.json is as promised");
             Some(None)
         });
-        assert!(ended.is_none(), "castor demo ended: {ended:?}");
+        assert!(exit_status.is_none(), "castor demo ended: {exit_status:?}");
         demo
     }
 
     /// Stops the demo, and starts it in the same folder.
-    pub(crate) fn again(mut self) -> Self {
+    pub(crate) fn restart_demo(mut self) -> Self {
         let status = self.interrupt();
         assert!(status.success(), "{status}");
         let directory = std::mem::replace(&mut self.directory, new_folder());
@@ -191,34 +191,34 @@ impl Demo {
     }
 
     /// A new user, who trusts the authority of the demo.
-    pub(crate) fn person(&self) -> Person {
-        Person::new(&self.cluster.ca_file)
+    pub(crate) fn client(&self) -> UserAgent {
+        UserAgent::new(&self.cluster.ca_file)
     }
 
     /// `kill -9` of a node; waits until it is gone.
     pub(crate) fn kill(&mut self, index: usize) {
-        self.end(index, "KILL");
+        self.signal_and_wait(index, "KILL");
     }
 
     /// Lets a node drain and end; waits until it is gone.
     pub(crate) fn stop(&mut self, index: usize) {
-        self.end(index, "TERM");
+        self.signal_and_wait(index, "TERM");
     }
 
-    fn end(&mut self, index: usize, by: &str) {
+    fn signal_and_wait(&mut self, index: usize, signal_name: &str) {
         let pid = self.cluster.nodes[index].pid;
-        signal(by, pid);
+        signal(signal_name, pid);
         for child in self.restarted.iter_mut().filter(|c| c.id() == pid) {
             child.wait().expect("a child can be waited for");
         }
         // Waits until the parent has reaped the process. Before that, its last threads may still hold its ports.
-        wait::until("the process is gone", STOP_LIMIT, || {
+        wait::until("the process is gone", STOP_TIMEOUT, || {
             (!Path::new(&format!("/proc/{pid}")).exists()).then_some(())
         });
     }
 
     /// Whether the process of a node is no longer running.
-    pub(crate) fn has_ended(&self, index: usize) -> bool {
+    pub(crate) fn has_exited(&self, index: usize) -> bool {
         let stat = format!("/proc/{}/stat", self.cluster.nodes[index].pid);
         fs::read_to_string(stat).map_or(true, |stat| stat.contains(") Z "))
     }
@@ -228,10 +228,10 @@ impl Demo {
         self.restart_with(index, &[]);
     }
 
-    /// The same on a host with the clock that `file` says, as for [`Demo::start_by_clock`].
-    pub(crate) fn restart_by_clock(&mut self, index: usize, file: &Path) {
+    /// The same on a host with the clock that `file` says, as for [`DemoCluster::start_with_clock_offset`].
+    pub(crate) fn restart_with_clock_offset(&mut self, index: usize, file: &Path) {
         let file = file.display().to_string();
-        self.restart_with(index, &by_clock(&file));
+        self.restart_with(index, &faketime_env(&file));
     }
 
     /// The same with additional variables in its environment.
@@ -268,7 +268,7 @@ impl Demo {
     }
 
     /// Restarts every node, so that the others reach it only at its address in `advertised`.
-    pub(crate) fn move_behind(&mut self, advertised: &[SocketAddr]) {
+    pub(crate) fn restart_behind(&mut self, advertised: &[SocketAddr]) {
         let nodes = 0..self.cluster.nodes.len();
         nodes.clone().for_each(|index| self.kill(index));
         let seeds: Vec<toml::Value> = advertised.iter().map(|a| a.to_string().into()).collect();
@@ -290,39 +290,39 @@ impl Demo {
 
     /// The status of a node.
     pub(crate) fn status(&self, index: usize) -> serde_json::Value {
-        let answer = self.ops(index, "/status").expect("a node that answers");
-        serde_json::from_str(&answer.body).expect("the status is JSON")
+        let response = self.ops(index, "/status").expect("a node that answers");
+        serde_json::from_str(&response.body).expect("the status is JSON")
     }
 
     /// The answer of a node's operations listener; `None` if it does not answer.
-    pub(crate) fn ops(&self, index: usize, path: &str) -> Option<Answer> {
+    pub(crate) fn ops(&self, index: usize, path: &str) -> Option<BufferedResponse> {
         let base = self.cluster.nodes[index]
             .ops_url
             .trim_end_matches('/')
             .to_owned();
-        self.person().try_get(&format!("{base}{path}")).ok()
+        self.client().try_get(&format!("{base}{path}")).ok()
     }
 
     /// Whether a node reports that it is ready.
     pub(crate) fn is_ready(&self, index: usize) -> bool {
         self.ops(index, "/ready")
-            .is_some_and(|answer| answer.status == 200)
+            .is_some_and(|response| response.status == 200)
     }
 
     /// Waits until a node is ready.
     pub(crate) fn wait_ready(&self, index: usize) {
-        wait::until("the node is ready", READY_LIMIT, || {
+        wait::until("the node is ready", READY_TIMEOUT, || {
             self.is_ready(index).then_some(())
         });
     }
 
     /// The sum of a metric over its labels on one node.
     pub(crate) fn metric(&self, index: usize, name: &str) -> f64 {
-        self.metric_of(index, name, "")
+        self.metric_with_label(index, name, "")
     }
 
     /// The sum of a metric over those of its labels that contain `label`.
-    pub(crate) fn metric_of(&self, index: usize, name: &str, label: &str) -> f64 {
+    pub(crate) fn metric_with_label(&self, index: usize, name: &str, label: &str) -> f64 {
         let page = self.ops(index, "/metrics").expect("a node that answers");
         let lines = page.body.lines().filter(|line| {
             line.strip_prefix(name)
@@ -344,16 +344,16 @@ impl Demo {
 
     /// Sends Ctrl-C and returns the exit status.
     pub(crate) fn interrupt(&mut self) -> ExitStatus {
-        signal("INT", self.program.id());
-        let program = &mut self.program;
-        wait::until("the demo stops", STOP_LIMIT, || {
-            program.try_wait().ok().flatten()
+        signal("INT", self.process.id());
+        let process = &mut self.process;
+        wait::until("the demo stops", STOP_TIMEOUT, || {
+            process.try_wait().ok().flatten()
         })
     }
 
     /// The end of the log of all processes.
     pub(crate) fn log(&self) -> String {
-        let mut text = read(&self.directory.path().join("demo.log"));
+        let mut text = read_tail(&self.directory.path().join("demo.log"));
         let mut folders = vec![self.folder()];
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
@@ -361,7 +361,7 @@ impl Demo {
                 if path.is_dir() {
                     folders.push(path);
                 } else if path.extension().is_some_and(|e| e == "log") {
-                    text += &format!("--- {}\n{}", path.display(), read(&path));
+                    text += &format!("--- {}\n{}", path.display(), read_tail(&path));
                 }
             }
         }
@@ -370,7 +370,7 @@ impl Demo {
 }
 
 /// The environment of a program whose clock differs by what `file` says.
-fn by_clock(file: &str) -> [(&str, &str); 4] {
+fn faketime_env(file: &str) -> [(&str, &str); 4] {
     assert!(Path::new(FAKETIME).exists(), "{FAKETIME} is missing");
     [
         ("LD_PRELOAD", FAKETIME),
@@ -386,31 +386,31 @@ fn new_folder() -> TempDir {
 }
 
 /// The end of a file, as text.
-fn read(path: &Path) -> String {
+fn read_tail(path: &Path) -> String {
     let text = fs::read_to_string(path).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(200)..].join("\n") + "\n"
 }
 
-impl Drop for Demo {
+impl Drop for DemoCluster {
     fn drop(&mut self) {
         for child in &mut self.restarted {
             let _ = child.kill();
             let _ = child.wait();
         }
-        if matches!(self.program.try_wait(), Ok(None)) {
+        if matches!(self.process.try_wait(), Ok(None)) {
             // The first signal starts the drain, and the second stops at once, because the sessions are no longer
             // needed.
-            signal("INT", self.program.id());
-            let program = &mut self.program;
-            let drained = wait::poll(PATIENCE, || program.try_wait().ok().flatten());
+            signal("INT", self.process.id());
+            let process = &mut self.process;
+            let drained = wait::poll(DRAIN_TIMEOUT, || process.try_wait().ok().flatten());
             if drained.is_none() {
-                signal("INT", program.id());
+                signal("INT", process.id());
             }
-            let stopped = wait::poll(STOP_LIMIT, || program.try_wait().ok().flatten());
+            let stopped = wait::poll(STOP_TIMEOUT, || process.try_wait().ok().flatten());
             if stopped.is_none() {
-                let _ = self.program.kill();
-                let _ = self.program.wait();
+                let _ = self.process.kill();
+                let _ = self.process.wait();
             }
         }
         if std::thread::panicking() {

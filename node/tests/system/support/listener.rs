@@ -6,23 +6,23 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// How long one request may take to arrive.
-const LIMIT: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The requests so far, each with the number of reads that it took.
 type Requests = Arc<Mutex<Vec<(String, usize)>>>;
 
 /// The address of an application, which may not listen yet.
-pub(crate) struct Listener {
+pub(crate) struct LogoutListener {
     pub(crate) address: SocketAddr,
     requests: Requests,
 }
 
-impl Listener {
+impl LogoutListener {
     /// An address where no application listens, so that connections are refused.
-    pub(crate) fn nobody() -> Self {
-        let place = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    pub(crate) fn unbound() -> Self {
+        let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
         Self {
-            address: place.local_addr().expect("an address"),
+            address: socket.local_addr().expect("an address"),
             requests: Requests::default(),
         }
     }
@@ -40,9 +40,9 @@ impl Listener {
     }
 
     pub(crate) fn start() -> Self {
-        let application = Self::nobody();
-        application.listen();
-        application
+        let listener = Self::unbound();
+        listener.listen();
+        listener
     }
 
     pub(crate) fn url(&self, path: &str) -> String {
@@ -52,17 +52,17 @@ impl Listener {
     /// The requests so far whose head starts with `head`.
     pub(crate) fn requests(&self, head: &str) -> Vec<(String, usize)> {
         let requests = self.requests.lock().expect("no thread panics with it");
-        let wanted = requests.iter().filter(|(text, _)| text.starts_with(head));
-        wanted.cloned().collect()
+        let matching = requests.iter().filter(|(text, _)| text.starts_with(head));
+        matching.cloned().collect()
     }
 }
 
 fn receive(mut stream: TcpStream, requests: &Requests) {
-    let _ = stream.set_read_timeout(Some(LIMIT));
+    let _ = stream.set_read_timeout(Some(READ_TIMEOUT));
     let mut text = String::new();
     let mut reads = 0;
     let mut buffer = vec![0; 65_536];
-    while !is_whole(&text) {
+    while !is_complete(&text) {
         match stream.read(&mut buffer) {
             Ok(0) | Err(_) => return,
             Ok(count) => text.push_str(&String::from_utf8_lossy(&buffer[..count])),
@@ -76,7 +76,7 @@ fn receive(mut stream: TcpStream, requests: &Requests) {
     let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Type: application/javascript\r\nContent-Length: 2\r\nConnection: close\r\n\r\n()");
 }
 
-fn is_whole(text: &str) -> bool {
+fn is_complete(text: &str) -> bool {
     let Some((head, body)) = text.split_once("\r\n\r\n") else {
         return false;
     };

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use super::wait;
 
-const START_LIMIT: Duration = Duration::from_secs(60);
-const STOP_LIMIT: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Path of a client's file that belongs to the test.
 pub(crate) fn client_file(name: &str) -> PathBuf {
@@ -22,37 +22,37 @@ pub(crate) fn client_file(name: &str) -> PathBuf {
 }
 
 /// Path of a file that `.ci/install-tools test` installs below `target/`; fails if it is missing.
-pub(crate) fn installed(path: &str) -> PathBuf {
+pub(crate) fn installed_path(path: &str) -> PathBuf {
     let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target");
     let file = target.join(path);
-    let shown = file.display();
+    let display = file.display();
     assert!(
         file.exists(),
-        "{shown} is not there; .ci/install-tools test makes it"
+        "{display} is not there; .ci/install-tools test makes it"
     );
     file
 }
 
 /// Different ports that are free now.
 pub(crate) fn free_ports<const N: usize>() -> [u16; N] {
-    let places = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    places.map(|place| place.local_addr().expect("an address").port())
+    let sockets = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
+    sockets.map(|socket| socket.local_addr().expect("an address").port())
 }
 
 /// Runs a script of the test, for two minutes at most.
-pub(crate) fn bounded(program: &Path) -> Command {
+pub(crate) fn command_with_timeout(program: &Path) -> Command {
     let mut command = Command::new("timeout");
     command.arg("120").arg(program).stdin(Stdio::null());
     command
 }
 
 /// A running application.
-pub(crate) struct Program {
+pub(crate) struct ExternalProcess {
     child: Child,
     log: PathBuf,
 }
 
-impl Program {
+impl ExternalProcess {
     /// Starts `command` and waits until it listens on `port` of loopback. Its output goes to a file in `folder`.
     pub(crate) fn start(command: &Command, folder: &Path, port: u16) -> Self {
         let address = SocketAddr::from(([127, 0, 0, 1], port));
@@ -63,34 +63,34 @@ impl Program {
     pub(crate) fn start_until(
         command: &Command,
         folder: &Path,
-        listens: impl Fn() -> bool,
+        is_ready: impl Fn() -> bool,
     ) -> Self {
         // Ctrl-C ends the tests without dropping anything. The kernel then ends the program.
-        let mut bound = Command::new("setpriv");
-        bound
+        let mut wrapper = Command::new("setpriv");
+        wrapper
             .args(["--pdeathsig", "TERM", "--"])
             .arg(command.get_program())
             .args(command.get_args());
         for (name, value) in command.get_envs() {
-            bound.env(name, value.unwrap_or_default());
+            wrapper.env(name, value.unwrap_or_default());
         }
         let log = folder.join("output.log");
         let output = File::create(&log).expect("a log file");
         let errors = output.try_clone().expect("a second handle of the log");
-        bound.stdin(Stdio::null()).stdout(output).stderr(errors);
+        wrapper.stdin(Stdio::null()).stdout(output).stderr(errors);
         // A process group of its own, so that its children can be ended with it.
-        let child = bound.process_group(0).spawn();
+        let child = wrapper.process_group(0).spawn();
         let child = child.unwrap_or_else(|error| {
-            panic!("{bound:?}: {error}; .ci/install-tools test installs it");
+            panic!("{wrapper:?}: {error}; .ci/install-tools test installs it");
         });
         let mut program = Self { child, log };
-        let ended = wait::until("it listens", START_LIMIT, || {
-            let ended = program.child.try_wait().expect("a child can be waited for");
-            (listens() || ended.is_some()).then_some(ended)
+        let exit_status = wait::until("it listens", START_TIMEOUT, || {
+            let exit_status = program.child.try_wait().expect("a child can be waited for");
+            (is_ready() || exit_status.is_some()).then_some(exit_status)
         });
         assert!(
-            ended.is_none(),
-            "{bound:?} ended: {ended:?}; .ci/install-tools test installs what it needs"
+            exit_status.is_none(),
+            "{wrapper:?} ended: {exit_status:?}; .ci/install-tools test installs what it needs"
         );
         program
     }
@@ -109,11 +109,11 @@ impl Program {
     }
 }
 
-impl Drop for Program {
+impl Drop for ExternalProcess {
     fn drop(&mut self) {
         self.signal_group("TERM");
         let child = &mut self.child;
-        wait::poll(STOP_LIMIT, || child.try_wait().ok().flatten());
+        wait::poll(STOP_TIMEOUT, || child.try_wait().ok().flatten());
         self.signal_group("KILL");
         let _ = self.child.wait();
         if std::thread::panicking() {

@@ -14,203 +14,208 @@ use std::time::{Duration, Instant};
 use super::wait;
 
 /// How long a read on a socket waits before the relay checks whether the test has ended.
-const LISTEN: Duration = Duration::from_millis(100);
+const READ_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Largest datagram.
-const DATAGRAM: usize = 65_536;
+const MAX_DATAGRAM_BYTES: usize = 65_536;
 
 /// Most datagrams that wait in one direction between two nodes.
-const UNDER_WAY: usize = 16_384;
+const MAX_QUEUED_DATAGRAMS: usize = 16_384;
 
 /// Delays in milliseconds, by the listening addresses of the sending and the receiving node.
 #[derive(Default)]
-struct Ways {
+struct RelayState {
     delays: Mutex<HashMap<(SocketAddr, SocketAddr), u64>>,
-    ended: AtomicBool,
+    stopped: AtomicBool,
     cut: AtomicBool,
     isolated: Mutex<Option<SocketAddr>>,
-    passed: AtomicU64,
+    forwarded: AtomicU64,
 }
 
 /// The relays of a cluster.
 pub(crate) struct Relays {
-    ways: Arc<Ways>,
+    state: Arc<RelayState>,
     pub(crate) addresses: Vec<SocketAddr>,
     threads: Vec<JoinHandle<()>>,
 }
 
 /// A datagram that waits for its delivery.
-struct Parcel {
+struct QueuedDatagram {
     due: Instant,
     /// The listening addresses of the two nodes.
-    between: [SocketAddr; 2],
+    endpoints: [SocketAddr; 2],
     bytes: Vec<u8>,
-    out: Arc<UdpSocket>,
+    socket: Arc<UdpSocket>,
     to: SocketAddr,
 }
 
 impl Relays {
     /// Starts a relay for each of these addresses of nodes.
     pub(crate) fn start(nodes: &[SocketAddr]) -> Self {
-        let ways = Arc::new(Ways::default());
+        let state = Arc::new(RelayState::default());
         let mut relays = Self {
-            ways: Arc::clone(&ways),
+            state: Arc::clone(&state),
             addresses: Vec::new(),
             threads: Vec::new(),
         };
         for node in nodes {
-            let socket = socket();
+            let socket = bind_socket();
             relays
                 .addresses
                 .push(socket.local_addr().expect("a bound socket"));
-            let (ways, node) = (Arc::clone(&ways), *node);
-            relays
-                .threads
-                .push(spawn(move || carry(&ways, &Arc::new(socket), node)));
+            let (state, node) = (Arc::clone(&state), *node);
+            relays.threads.push(spawn(move || {
+                forward_to_node(&state, &Arc::new(socket), node)
+            }));
         }
         relays
     }
 
     /// Delays all data from the first node to the second, from now on.
     pub(crate) fn delay(&self, from: SocketAddr, to: SocketAddr, millis: u64) {
-        let mut delays = self.ways.delays.lock().expect("no relay panicked");
+        let mut delays = self.state.delays.lock().expect("no relay panicked");
         delays.insert((from, to), millis);
     }
 
     /// Loses all data from now on, or lets it pass again.
-    pub(crate) fn cut(&self, cut: bool) {
-        self.ways.cut.store(cut, Relaxed);
+    pub(crate) fn set_cut(&self, cut: bool) {
+        self.state.cut.store(cut, Relaxed);
     }
 
     /// Loses all data from and to the node that listens at this address. `None` ends that.
     pub(crate) fn isolate(&self, node: Option<SocketAddr>) {
-        *self.ways.isolated.lock().expect("no relay panicked") = node;
+        *self.state.isolated.lock().expect("no relay panicked") = node;
     }
 
     /// Number of datagrams that were forwarded.
-    pub(crate) fn passed(&self) -> u64 {
-        self.ways.passed.load(Relaxed)
+    pub(crate) fn forwarded(&self) -> u64 {
+        self.state.forwarded.load(Relaxed)
     }
 }
 
 impl Drop for Relays {
     fn drop(&mut self) {
-        self.ways.ended.store(true, Relaxed);
+        self.state.stopped.store(true, Relaxed);
         for thread in self.threads.drain(..) {
-            let ended = thread.join();
+            let result = thread.join();
             assert!(
-                ended.is_ok() || std::thread::panicking(),
+                result.is_ok() || std::thread::panicking(),
                 "a relay panicked"
             );
         }
     }
 }
 
-impl Ways {
-    fn due(&self, from: SocketAddr, to: SocketAddr) -> Instant {
+impl RelayState {
+    fn delivery_time(&self, from: SocketAddr, to: SocketAddr) -> Instant {
         let delays = self.delays.lock().expect("no relay panicked");
         let millis = delays.get(&(from, to)).copied().unwrap_or_default();
         wait::now() + Duration::from_millis(millis)
     }
 
-    fn loses(&self, parcel: &Parcel) -> bool {
+    fn should_drop(&self, datagram: &QueuedDatagram) -> bool {
         let isolated = *self.isolated.lock().expect("no relay panicked");
-        self.cut.load(Relaxed) || isolated.is_some_and(|node| parcel.between.contains(&node))
+        self.cut.load(Relaxed) || isolated.is_some_and(|node| datagram.endpoints.contains(&node))
     }
 
-    fn has_ended(&self) -> bool {
-        self.ended.load(Relaxed)
+    fn is_stopped(&self) -> bool {
+        self.stopped.load(Relaxed)
     }
 }
 
-fn socket() -> UdpSocket {
+fn bind_socket() -> UdpSocket {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
-    let set = socket.set_read_timeout(Some(LISTEN));
-    set.expect("a time-out can be set");
+    let result = socket.set_read_timeout(Some(READ_TIMEOUT));
+    result.expect("a time-out can be set");
     socket
 }
 
 /// Forwards data from a relay to its node, and the answers back to each sender.
-fn carry(ways: &Arc<Ways>, front: &Arc<UdpSocket>, node: SocketAddr) {
-    let (there, parcels) = sync_channel(UNDER_WAY);
-    let mut threads = vec![post(ways, parcels)];
-    let mut diallers: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
-    let mut buffer = vec![0; DATAGRAM];
-    while !ways.has_ended() {
-        let Ok((length, dialler)) = front.recv_from(&mut buffer) else {
+fn forward_to_node(state: &Arc<RelayState>, public: &Arc<UdpSocket>, node: SocketAddr) {
+    let (queue, datagrams) = sync_channel(MAX_QUEUED_DATAGRAMS);
+    let mut threads = vec![spawn_delivery(state, datagrams)];
+    let mut senders: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
+    let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
+    while !state.is_stopped() {
+        let Ok((length, sender)) = public.recv_from(&mut buffer) else {
             continue;
         };
-        let out = diallers.entry(dialler).or_insert_with(|| {
-            let out = Arc::new(socket());
-            let (ways, front, back) = (Arc::clone(ways), Arc::clone(front), Arc::clone(&out));
+        let outbound = senders.entry(sender).or_insert_with(|| {
+            let outbound = Arc::new(bind_socket());
+            let (state, public, upstream) =
+                (Arc::clone(state), Arc::clone(public), Arc::clone(&outbound));
             threads.push(spawn(move || {
-                carry_back(&ways, &back, &front, (node, dialler));
+                forward_to_sender(&state, &upstream, &public, (node, sender));
             }));
-            out
+            outbound
         });
-        let parcel = Parcel {
-            due: ways.due(dialler, node),
-            between: [dialler, node],
+        let datagram = QueuedDatagram {
+            due: state.delivery_time(sender, node),
+            endpoints: [sender, node],
             bytes: buffer[..length].to_vec(),
-            out: Arc::clone(out),
+            socket: Arc::clone(outbound),
             to: node,
         };
         // If the queue is full, the datagram is lost, as in a real network.
-        there.try_send(parcel).ok();
+        queue.try_send(datagram).ok();
     }
-    drop(there);
+    drop(queue);
     for thread in threads {
         thread.join().expect("a relay's thread ends");
     }
 }
 
-fn carry_back(
-    ways: &Arc<Ways>,
-    back: &UdpSocket,
-    front: &Arc<UdpSocket>,
-    (node, dialler): (SocketAddr, SocketAddr),
+fn forward_to_sender(
+    state: &Arc<RelayState>,
+    upstream: &UdpSocket,
+    public: &Arc<UdpSocket>,
+    (node, sender): (SocketAddr, SocketAddr),
 ) {
-    let (there, parcels) = sync_channel(UNDER_WAY);
-    let thread = post(ways, parcels);
-    let mut buffer = vec![0; DATAGRAM];
-    while !ways.has_ended() {
-        let Ok((length, _)) = back.recv_from(&mut buffer) else {
+    let (queue, datagrams) = sync_channel(MAX_QUEUED_DATAGRAMS);
+    let thread = spawn_delivery(state, datagrams);
+    let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
+    while !state.is_stopped() {
+        let Ok((length, _)) = upstream.recv_from(&mut buffer) else {
             continue;
         };
-        let parcel = Parcel {
-            due: ways.due(node, dialler),
-            between: [node, dialler],
+        let datagram = QueuedDatagram {
+            due: state.delivery_time(node, sender),
+            endpoints: [node, sender],
             bytes: buffer[..length].to_vec(),
-            out: Arc::clone(front),
-            to: dialler,
+            socket: Arc::clone(public),
+            to: sender,
         };
         // If the queue is full, the datagram is lost, as in a real network.
-        there.try_send(parcel).ok();
+        queue.try_send(datagram).ok();
     }
-    drop(there);
+    drop(queue);
     thread.join().expect("a relay's thread ends");
 }
 
 /// Sends each datagram when it is due, in the order of arrival.
-fn post(ways: &Arc<Ways>, parcels: Receiver<Parcel>) -> JoinHandle<()> {
-    let ways = Arc::clone(ways);
+fn spawn_delivery(state: &Arc<RelayState>, datagrams: Receiver<QueuedDatagram>) -> JoinHandle<()> {
+    let state = Arc::clone(state);
     // Nothing is ever sent on this channel. A receive with a timeout serves as a timer.
-    let (never, clock): (SyncSender<()>, Receiver<()>) = sync_channel(1);
+    let (timer_sender, timer): (SyncSender<()>, Receiver<()>) = sync_channel(1);
     spawn(move || {
-        for parcel in parcels {
-            let left = parcel.due.saturating_duration_since(wait::now());
-            if !left.is_zero() {
-                let waited = clock.recv_timeout(left);
-                assert_eq!(waited, Err(RecvTimeoutError::Timeout));
+        for datagram in datagrams {
+            let remaining = datagram.due.saturating_duration_since(wait::now());
+            if !remaining.is_zero() {
+                let result = timer.recv_timeout(remaining);
+                assert_eq!(result, Err(RecvTimeoutError::Timeout));
             }
             // Datagrams to a node that is down are lost, as in a real network.
-            if ways.loses(&parcel) {
+            if state.should_drop(&datagram) {
                 continue;
             }
-            if parcel.out.send_to(&parcel.bytes, parcel.to).is_ok() {
-                ways.passed.fetch_add(1, Relaxed);
+            if datagram
+                .socket
+                .send_to(&datagram.bytes, datagram.to)
+                .is_ok()
+            {
+                state.forwarded.fetch_add(1, Relaxed);
             }
         }
-        drop(never);
+        drop(timer_sender);
     })
 }

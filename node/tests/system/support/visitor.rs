@@ -3,41 +3,41 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::answer::Answer;
-use super::demo::Demo;
-use super::person::Person;
+use super::client::UserAgent;
+use super::demo::DemoCluster;
+use super::response::BufferedResponse;
 use super::wait;
 
 /// More redirects and forms than any client needs.
-const STEPS: usize = 32;
+const MAX_STEPS: usize = 32;
 /// Time for an application to get a logout request.
-const TOLD: Duration = Duration::from_secs(30);
+const LOGOUT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Stores the cookies of each host and port separately, unlike a browser, so that the applications do not interfere.
-pub(crate) struct CookieClient {
-    jars: BTreeMap<String, Person>,
-    somebody: Person,
+pub(crate) struct Visitor {
+    jars: BTreeMap<String, UserAgent>,
+    anonymous: UserAgent,
     front: String,
     username: String,
     password: String,
     /// How often the person has typed the password.
-    pub(crate) typed: usize,
+    pub(crate) password_prompts: usize,
 }
 
-impl CookieClient {
-    pub(crate) fn new(demo: &Demo) -> Self {
+impl Visitor {
+    pub(crate) fn new(demo: &DemoCluster) -> Self {
         Self {
             jars: BTreeMap::new(),
-            somebody: demo.person(),
+            anonymous: demo.client(),
             front: demo.cluster.front.clone(),
             username: demo.cluster.username.clone(),
             password: demo.cluster.password.clone(),
-            typed: 0,
+            password_prompts: 0,
         }
     }
 
     /// Another user of the demo.
-    pub(crate) fn named(demo: &Demo, username: &str, password: &str) -> Self {
+    pub(crate) fn with_credentials(demo: &DemoCluster, username: &str, password: &str) -> Self {
         Self {
             username: username.to_owned(),
             password: password.to_owned(),
@@ -46,92 +46,88 @@ impl CookieClient {
     }
 
     /// Sends a GET without following redirects.
-    pub(crate) fn get(&mut self, url: &str) -> Answer {
+    pub(crate) fn get(&mut self, url: &str) -> BufferedResponse {
         self.jar(url).get(url)
     }
 
     /// Sends a form without going on.
-    pub(crate) fn post(&mut self, url: &str, fields: &[(String, String)]) -> Answer {
+    pub(crate) fn post(&mut self, url: &str, fields: &[(String, String)]) -> BufferedResponse {
         self.jar(url).post(url, fields)
     }
 
     /// Opens a page, follows redirects and forms that send themselves, and signs in if necessary.
-    pub(crate) fn visit(&mut self, url: &str) -> Answer {
-        let answer = self.get(url);
-        self.go_on(url, answer)
+    pub(crate) fn visit(&mut self, url: &str) -> BufferedResponse {
+        let response = self.get(url);
+        self.follow(url, response)
     }
 
     /// Goes on from the answer of a URL as a browser does.
-    pub(crate) fn go_on(&mut self, url: &str, mut answer: Answer) -> Answer {
+    pub(crate) fn follow(&mut self, url: &str, mut response: BufferedResponse) -> BufferedResponse {
         let mut url = url.to_owned();
-        for _ in 0..STEPS {
-            if url.starts_with(&self.front) && answer.asks_for_password() {
-                let mut fields = answer.hidden_fields();
+        for _ in 0..MAX_STEPS {
+            if url.starts_with(&self.front) && response.is_login_form() {
+                let mut fields = response.hidden_fields();
                 fields.push(("username".to_owned(), self.username.clone()));
                 fields.push(("password".to_owned(), self.password.clone()));
-                self.typed += 1;
-                answer = self.jar(&url).post(&url, &fields);
+                self.password_prompts += 1;
+                response = self.jar(&url).post(&url, &fields);
             }
             // Browsers keep cookies back when a page loads pictures from another site.
-            for picture in answer.pictures() {
-                self.somebody.clone().get(&picture);
+            for image in response.logout_images() {
+                self.anonymous.clone().get(&image);
             }
-            if let Some((action, fields)) = answer.carried() {
-                answer = self.jar(&action).post(&action, &fields);
+            if let Some((action, fields)) = response.saml_form() {
+                response = self.jar(&action).post(&action, &fields);
                 url = action;
                 continue;
             }
-            let next = answer.continue_url();
-            match next.as_deref().unwrap_or(answer.header("location")) {
-                "" => return answer,
+            let next = response.continue_url();
+            match next.as_deref().unwrap_or(response.header("location")) {
+                "" => return response,
                 path if path.starts_with('/') => url = format!("{}{path}", origin(&url)),
                 next => url = next.to_owned(),
             }
-            answer = self.get(&url);
+            response = self.get(&url);
         }
         panic!("sent on for ever, last to {url}");
     }
 
     /// Opens a page in the same way, and parses it as JSON.
-    pub(crate) fn read(&mut self, url: &str) -> serde_json::Value {
-        let answer = self.visit(url);
-        let parsed = serde_json::from_str(&answer.body);
-        parsed.unwrap_or_else(|_| panic!("{url}: {} {}", answer.status, answer.body))
+    pub(crate) fn visit_json(&mut self, url: &str) -> serde_json::Value {
+        let response = self.visit(url);
+        let parsed = serde_json::from_str(&response.body);
+        parsed.unwrap_or_else(|_| panic!("{url}: {} {}", response.status, response.body))
     }
 
     /// Signs in at Castor, without an application.
-    pub(crate) fn sign_in(&mut self) {
+    pub(crate) fn log_in(&mut self) {
         let page = self.visit(&format!("{}/login", self.front));
-        assert!(
-            page.status == 200 && !page.asks_for_password(),
-            "{}",
-            page.body
-        );
+        assert!(page.status == 200 && !page.is_login_form(), "{}", page.body);
     }
 
     /// Signs out at Castor.
-    pub(crate) fn sign_out(&mut self) {
+    pub(crate) fn log_out(&mut self) {
         let page = self.get(&format!("{}/logout", self.front));
         assert_eq!(page.status, 200, "{}", page.body);
     }
 
     /// Waits until the application no longer recognises the person by the cookies that it set.
-    pub(crate) fn until_forgotten(&mut self, url: &str) {
-        wait::until("the application ends its session", TOLD, || {
+    pub(crate) fn wait_for_logout(&mut self, url: &str) {
+        wait::until("the application ends its session", LOGOUT_TIMEOUT, || {
             (!self.get(url).header("location").is_empty()).then_some(())
         });
     }
 
-    fn jar(&mut self, url: &str) -> &mut Person {
-        let somebody = &self.somebody;
+    fn jar(&mut self, url: &str) -> &mut UserAgent {
+        let anonymous = &self.anonymous;
         let jar = self.jars.entry(origin(url).to_owned());
-        jar.or_insert_with(|| somebody.clone())
+        jar.or_insert_with(|| anonymous.clone())
     }
 }
 
 /// Scheme, host and port.
 fn origin(url: &str) -> &str {
-    let start = url.find("://").map_or(0, |at| at + 3);
+    let start = url.find("://").map_or(0, |offset| offset + 3);
     let length = url[start..].find('/').unwrap_or(url.len() - start);
     &url[..start + length]
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Pause between two checks of a condition.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The present time, to measure durations.
 #[expect(clippy::disallowed_methods, reason = "the one clock of these tests")]
@@ -19,14 +19,18 @@ pub(crate) fn wall_ms() -> f64 {
 }
 
 /// Waits until `condition` returns a value; panics with `what` after `limit`.
-pub(crate) fn until<T>(what: &str, limit: Duration, condition: impl FnMut() -> Option<T>) -> T {
-    let found = poll(limit, condition);
-    found.unwrap_or_else(|| panic!("not within {limit:?}: {what}"))
+pub(crate) fn until<T>(
+    description: &str,
+    timeout: Duration,
+    condition: impl FnMut() -> Option<T>,
+) -> T {
+    let result = poll(timeout, condition);
+    result.unwrap_or_else(|| panic!("not within {timeout:?}: {description}"))
 }
 
 /// Waits until `condition` returns a value, or `limit` has passed.
-pub(crate) fn poll<T>(limit: Duration, mut condition: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = now() + limit;
+pub(crate) fn poll<T>(timeout: Duration, mut condition: impl FnMut() -> Option<T>) -> Option<T> {
+    let deadline = now() + timeout;
     loop {
         if let Some(value) = condition() {
             return Some(value);
@@ -38,6 +42,6 @@ pub(crate) fn poll<T>(limit: Duration, mut condition: impl FnMut() -> Option<T>)
             clippy::disallowed_methods,
             reason = "between two looks at the condition"
         )]
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -12,30 +12,30 @@ use tempfile::TempDir;
 use ureq::Agent;
 
 /// The key under which the protocol returns the id of an element.
-const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
+const ELEMENT_KEY: &str = "element-6066-11e4-a52e-4f735466cecf";
 
 /// The tab and enter keys in the encoding of the protocol.
 pub(crate) const TAB: &str = "\u{e004}";
 pub(crate) const ENTER: &str = "\u{e007}";
 
 /// The settings that differ between browsers.
-pub(crate) struct Look {
+pub(crate) struct BrowserOptions {
     pub(crate) width: u32,
     pub(crate) height: u32,
     pub(crate) scripts: bool,
 }
 
 /// A browser window.
-pub(crate) struct Browser {
+pub(crate) struct Chromium {
     driver: Child,
     agent: Agent,
     session: String,
     _profile: TempDir,
 }
 
-impl Browser {
+impl Chromium {
     /// Starts chromedriver on a free port, and a Chromium that it controls.
-    pub(crate) fn open(look: &Look) -> Self {
+    pub(crate) fn open(options: &BrowserOptions) -> Self {
         let mut driver = Command::new("chromedriver")
             .arg("--port=0")
             .stdin(Stdio::null())
@@ -68,7 +68,7 @@ impl Browser {
             session: base,
             _profile: profile,
         };
-        let capabilities = capabilities(look, browser._profile.path());
+        let capabilities = capabilities(options, browser._profile.path());
         let created = browser.command("/session", &capabilities);
         let id = created["sessionId"]
             .as_str()
@@ -76,32 +76,35 @@ impl Browser {
             .to_owned();
         browser.session = format!("{}/session/{id}", browser.session);
         let metrics = json!({"cmd": "Emulation.setDeviceMetricsOverride", "params": {
-            "width": look.width, "height": look.height, "deviceScaleFactor": 1,
-            "mobile": look.width < 600,
+            "width": options.width, "height": options.height, "deviceScaleFactor": 1,
+            "mobile": options.width < 600,
         }});
         browser.command("/goog/cdp/execute", &metrics);
         browser
     }
 
     /// Loads a page and waits for it.
-    pub(crate) fn go(&self, url: &str) {
+    pub(crate) fn navigate(&self, url: &str) {
         self.command("/url", &json!({ "url": url }));
     }
 
     /// The address of the page.
     pub(crate) fn url(&self) -> String {
-        self.read("/url").as_str().unwrap_or_default().to_owned()
+        self.query("/url").as_str().unwrap_or_default().to_owned()
     }
 
     /// The present source of the page.
     pub(crate) fn source(&self) -> String {
-        self.read("/source").as_str().unwrap_or_default().to_owned()
+        self.query("/source")
+            .as_str()
+            .unwrap_or_default()
+            .to_owned()
     }
 
     /// The first element that matches a selector.
     fn element(&self, css: &str) -> String {
-        let found = self.command("/element", &json!({"using": "css selector", "value": css}));
-        found[ELEMENT]
+        let result = self.command("/element", &json!({"using": "css selector", "value": css}));
+        result[ELEMENT_KEY]
             .as_str()
             .unwrap_or_else(|| panic!("no element {css}"))
             .to_owned()
@@ -117,7 +120,7 @@ impl Browser {
     }
 
     /// Types into the element that has the focus.
-    pub(crate) fn keys(&self, text: &str) {
+    pub(crate) fn send_keys(&self, text: &str) {
         let strokes = text.chars().flat_map(|c| {
             [
                 json!({"type": "keyDown", "value": c}),
@@ -136,50 +139,50 @@ impl Browser {
     }
 
     /// Plugs in a security key without a PIN, which somebody touches whenever it is asked.
-    pub(crate) fn plug_in_key(&self) {
+    pub(crate) fn add_security_key(&self) {
         let key = json!({"protocol": "ctap2", "transport": "usb", "isUserConsenting": true});
         self.command("/webauthn/authenticator", &key);
     }
 
     /// Builds in a fingerprint reader, which knows the finger whenever it is asked. Returns its place.
-    pub(crate) fn build_in_reader(&self) -> String {
-        let reader = json!({"protocol": "ctap2", "transport": "internal", "hasResidentKey": true,
+    pub(crate) fn add_platform_authenticator(&self) -> String {
+        let authenticator = json!({"protocol": "ctap2", "transport": "internal", "hasResidentKey": true,
             "hasUserVerification": true, "isUserVerified": true});
-        let id = self.command("/webauthn/authenticator", &reader);
+        let id = self.command("/webauthn/authenticator", &authenticator);
         format!("/webauthn/authenticator/{}", id.as_str().expect("its id"))
     }
 
     /// Says whether the reader knows the finger from now on.
-    pub(crate) fn set_finger(&self, reader: &str, is_known: bool) {
+    pub(crate) fn set_user_verified(&self, authenticator: &str, is_verified: bool) {
         self.command(
-            &format!("{reader}/uv"),
-            &json!({"isUserVerified": is_known}),
+            &format!("{authenticator}/uv"),
+            &json!({"isUserVerified": is_verified}),
         );
     }
 
     /// How many passkeys the reader has.
-    pub(crate) fn passkeys_in(&self, reader: &str) -> usize {
-        let all = self.read(&format!("{reader}/credentials"));
-        all.as_array().map_or(0, Vec::len)
+    pub(crate) fn credential_count(&self, authenticator: &str) -> usize {
+        let credentials = self.query(&format!("{authenticator}/credentials"));
+        credentials.as_array().map_or(0, Vec::len)
     }
 
     /// Plugs in one that has this passkey already.
-    pub(crate) fn plug_in_passkey(&self, credential: &Value) {
+    pub(crate) fn add_key_with_credential(&self, credential: &Value) {
         let key = json!({"protocol": "ctap2", "transport": "usb", "isUserConsenting": true, "hasResidentKey": true});
         let id = self.command("/webauthn/authenticator", &key);
         let id = id.as_str().expect("the id of the key");
-        let place = format!("/webauthn/authenticator/{id}/credential");
-        self.command(&place, credential);
+        let path = format!("/webauthn/authenticator/{id}/credential");
+        self.command(&path, credential);
     }
 
     /// An attribute or property of the element that has the focus.
-    pub(crate) fn focused(&self, property: &str) -> String {
-        let active = self.read("/element/active");
-        let element = active[ELEMENT]
+    pub(crate) fn focused_property(&self, property: &str) -> String {
+        let active = self.query("/element/active");
+        let element = active[ELEMENT_KEY]
             .as_str()
             .expect("something has the focus")
             .to_owned();
-        let value = self.read(&format!("/element/{element}/property/{property}"));
+        let value = self.query(&format!("/element/{element}/property/{property}"));
         value.as_str().unwrap_or_default().to_owned()
     }
 
@@ -190,7 +193,7 @@ impl Browser {
     }
 
     /// The warnings of the browser: blocked content and failed requests.
-    pub(crate) fn complaints(&self) -> Vec<String> {
+    pub(crate) fn console_messages(&self) -> Vec<String> {
         let entries = self.command("/se/log", &json!({"type": "browser"}));
         let entries = entries.as_array().cloned().unwrap_or_default();
         entries
@@ -204,8 +207,8 @@ impl Browser {
     /// A screenshot of the window, as PNG.
     pub(crate) fn screenshot(&self) -> Vec<u8> {
         use base64::Engine as _;
-        let picture = self.read("/screenshot");
-        let text = picture.as_str().expect("a picture").to_owned();
+        let image = self.query("/screenshot");
+        let text = image.as_str().expect("a picture").to_owned();
         base64::engine::general_purpose::STANDARD
             .decode(text)
             .expect("base64")
@@ -214,18 +217,18 @@ impl Browser {
     fn command(&self, path: &str, body: &Value) -> Value {
         let url = format!("{}{path}", self.session);
         let request = self.agent.post(&url).content_type("application/json");
-        value_of(path, request.send(body.to_string()))
+        parse_response(path, request.send(body.to_string()))
     }
 
-    fn read(&self, path: &str) -> Value {
-        value_of(
+    fn query(&self, path: &str) -> Value {
+        parse_response(
             path,
             self.agent.get(format!("{}{path}", self.session)).call(),
         )
     }
 }
 
-fn value_of(path: &str, response: Result<http::Response<ureq::Body>, ureq::Error>) -> Value {
+fn parse_response(path: &str, response: Result<http::Response<ureq::Body>, ureq::Error>) -> Value {
     let mut response = response.unwrap_or_else(|error| panic!("{path}: {error}"));
     let reader = response.body_mut().with_config().limit(64 << 20);
     let text = reader.read_to_string().expect("a whole answer");
@@ -234,8 +237,8 @@ fn value_of(path: &str, response: Result<http::Response<ureq::Body>, ureq::Error
     json["value"].take()
 }
 
-fn capabilities(look: &Look, profile: &std::path::Path) -> Value {
-    let scripts = if look.scripts { 1 } else { 2 };
+fn capabilities(options: &BrowserOptions, profile: &std::path::Path) -> Value {
+    let scripts = if options.scripts { 1 } else { 2 };
     let arguments = [
         "--headless".to_owned(),
         "--no-sandbox".to_owned(),
@@ -247,7 +250,11 @@ fn capabilities(look: &Look, profile: &std::path::Path) -> Value {
         "--disable-background-networking".to_owned(),
         "--disable-component-update".to_owned(),
         "--disable-sync".to_owned(),
-        format!("--window-size={},{}", look.width.max(500), look.height),
+        format!(
+            "--window-size={},{}",
+            options.width.max(500),
+            options.height
+        ),
         format!("--user-data-dir={}", profile.display()),
     ];
     json!({"capabilities": {"alwaysMatch": {
@@ -260,7 +267,7 @@ fn capabilities(look: &Look, profile: &std::path::Path) -> Value {
     }}})
 }
 
-impl Drop for Browser {
+impl Drop for Chromium {
     fn drop(&mut self) {
         // Ends Chromium. The driver itself is killed afterwards.
         let _ = self.agent.delete(&self.session).call();

@@ -1,14 +1,17 @@
 //! Speaks to an endpoint that was written for Apereo CAS, and translates its response into a verdict.
 
 use castor_config::types::HookProtocol;
-use castor_ops::outbound::Answer;
+use castor_ops::outbound::OutboundResponse;
 use castor_util::percent::encode;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::{Event, HookError, Interrupt, Kind, LINKS_MAX, Link, Question, Verdict, parse};
-use crate::rest::read_values;
+use super::{
+    HookError, HookEvent, HookRequest, HookVerdict, Interrupt, InterruptKind, InterruptLink,
+    MAX_LINKS, parse,
+};
+use crate::rest::parse_values;
 
 /// The response of a REST interrupt. As in Apereo CAS, it interrupts unless it says otherwise.
 #[derive(Deserialize)]
@@ -20,48 +23,63 @@ struct InterruptResponse {
 }
 
 /// The URL to get; `None` if such an endpoint has nothing to say about this question.
-pub(super) fn url(protocol: HookProtocol, base: &str, question: Question<'_>) -> Option<String> {
-    let is_asked = match protocol {
-        HookProtocol::ApereoAttributes => question.event == Event::Login,
-        HookProtocol::ApereoAccess => question.event == Event::Service,
+pub(super) fn request_url(
+    protocol: HookProtocol,
+    base: &str,
+    request: HookRequest<'_>,
+) -> Option<String> {
+    let applies = match protocol {
+        HookProtocol::ApereoAttributes => request.event == HookEvent::Login,
+        HookProtocol::ApereoAccess => request.event == HookEvent::Service,
         // It cannot be told that the user has returned, and would interrupt again.
-        HookProtocol::ApereoInterrupt | HookProtocol::Castor => question.resumed.is_none(),
+        HookProtocol::ApereoInterrupt | HookProtocol::Castor => request.resumed.is_none(),
     };
     let separator = if base.contains('?') { '&' } else { '?' };
     let mut url = format!(
         "{base}{separator}username={}",
-        encode(question.user.name.as_str())
+        encode(request.user.name.as_str())
     );
     if protocol == HookProtocol::ApereoInterrupt {
-        let pattern = question.service.map(|one| one.service_id.as_str());
+        let pattern = request.service.map(|service| service.service_id.as_str());
         for (name, value) in [
-            ("service", question.service_url),
+            ("service", request.service_url),
             ("registeredService", pattern),
         ] {
             url.extend(value.map(|value| format!("&{name}={}", encode(value))));
         }
     }
-    is_asked.then_some(url)
+    applies.then_some(url)
 }
 
-pub(super) fn read(protocol: HookProtocol, answer: &Answer) -> Result<Verdict, HookError> {
-    match (protocol, answer.status) {
-        (HookProtocol::ApereoAccess, StatusCode::OK | StatusCode::ACCEPTED) => Ok(Verdict::ALLOW),
-        (HookProtocol::ApereoAccess, status) if !status.is_server_error() => Ok(Verdict::Deny {
-            text: String::new(),
-        }),
-        (HookProtocol::ApereoInterrupt, StatusCode::OK) => Ok(read_interrupt(parse(&answer.body)?)),
+pub(super) fn parse_response(
+    protocol: HookProtocol,
+    response: &OutboundResponse,
+) -> Result<HookVerdict, HookError> {
+    match (protocol, response.status) {
+        (HookProtocol::ApereoAccess, StatusCode::OK | StatusCode::ACCEPTED) => {
+            Ok(HookVerdict::ALLOW)
+        }
+        (HookProtocol::ApereoAccess, status) if !status.is_server_error() => {
+            Ok(HookVerdict::Deny {
+                text: String::new(),
+            })
+        }
+        (HookProtocol::ApereoInterrupt, StatusCode::OK) => {
+            Ok(interrupt_verdict(parse(&response.body)?))
+        }
         // Apereo CAS ignores the status. A block must not become a failure, which an optional hook would let pass.
-        (HookProtocol::ApereoInterrupt, status) => match parse(&answer.body).map(read_interrupt) {
-            Ok(denial @ Verdict::Deny { .. }) => Ok(denial),
-            _ => Err(HookError::Status(status)),
-        },
+        (HookProtocol::ApereoInterrupt, status) => {
+            match parse(&response.body).map(interrupt_verdict) {
+                Ok(denial @ HookVerdict::Deny { .. }) => Ok(denial),
+                _ => Err(HookError::Status(status)),
+            }
+        }
         (HookProtocol::ApereoAttributes, StatusCode::OK) => {
-            let all: Map<String, Value> = parse(&answer.body)?;
-            let attributes = all
+            let fields: Map<String, Value> = parse(&response.body)?;
+            let attributes = fields
                 .into_iter()
-                .map(|(name, values)| (name, read_values(&values).unwrap_or_default()));
-            Ok(Verdict::Allow {
+                .map(|(name, values)| (name, parse_values(&values).unwrap_or_default()));
+            Ok(HookVerdict::Allow {
                 attributes: attributes.collect(),
                 require_mfa: false,
             })
@@ -70,9 +88,9 @@ pub(super) fn read(protocol: HookProtocol, answer: &Answer) -> Result<Verdict, H
     }
 }
 
-fn read_interrupt(response: InterruptResponse) -> Verdict {
+fn interrupt_verdict(response: InterruptResponse) -> HookVerdict {
     if response.interrupt == Some(false) {
-        return Verdict::ALLOW;
+        return HookVerdict::ALLOW;
     }
     let mut text = response
         .message
@@ -81,21 +99,21 @@ fn read_interrupt(response: InterruptResponse) -> Verdict {
     let is_blocked = response.block == Some(true);
     let mut links = Vec::new();
     for (label, url) in response.links.into_iter().flatten() {
-        let link = Link {
+        let link = InterruptLink {
             text: label,
             url: url.as_str().unwrap_or_default().to_owned(),
         };
         // What the page cannot link to is still shown.
-        match !is_blocked && link.is_safe() && links.len() < LINKS_MAX {
+        match !is_blocked && link.is_safe() && links.len() < MAX_LINKS {
             true => links.push(link),
             false => text.push_str(&format!("\n{}: {}", link.text, link.url)),
         }
     }
     if is_blocked {
-        return Verdict::Deny { text };
+        return HookVerdict::Deny { text };
     }
-    Verdict::Interrupt(Box::new(Interrupt {
-        kind: Kind::Message,
+    HookVerdict::Interrupt(Box::new(Interrupt {
+        kind: InterruptKind::Message,
         title: String::new(),
         text,
         links,
@@ -108,38 +126,38 @@ fn read_interrupt(response: InterruptResponse) -> Verdict {
 mod tests {
     use super::*;
 
-    fn verdict(protocol: HookProtocol, status: u16, body: &'static str) -> Option<Verdict> {
-        let answer = Answer {
+    fn verdict(protocol: HookProtocol, status: u16, body: &'static str) -> Option<HookVerdict> {
+        let response = OutboundResponse {
             status: StatusCode::from_u16(status).unwrap(),
             headers: http::HeaderMap::new(),
             body: body.into(),
         };
-        read(protocol, &answer).ok()
+        parse_response(protocol, &response).ok()
     }
 
     #[test]
     fn responses_for_apereo_cas_become_verdicts() {
         let deny = |text: &str| {
-            Some(Verdict::Deny {
+            Some(HookVerdict::Deny {
                 text: text.to_owned(),
             })
         };
         let interrupt = |body| verdict(HookProtocol::ApereoInterrupt, 200, body);
         assert_eq!(
             interrupt(r#"{"interrupt": false, "block": true}"#),
-            Some(Verdict::ALLOW)
+            Some(HookVerdict::ALLOW)
         );
         assert_eq!(interrupt(r#"{"message": "No", "block": true}"#), deny("No"));
         let page = interrupt(
             r#"{"message": "Hi", "links": {"Go": "https://a.edu/"}, "ssoEnabled": true}"#,
         );
         assert!(
-            matches!(page, Some(Verdict::Interrupt(page)) if page.text == "Hi" && page.links.len() == 1)
+            matches!(page, Some(HookVerdict::Interrupt(page)) if page.text == "Hi" && page.links.len() == 1)
         );
         assert_eq!(interrupt(""), None);
         let page = interrupt(r#"{"message": "Hi", "links": {"Go": "/help"}}"#);
         assert!(
-            matches!(page, Some(Verdict::Interrupt(page)) if page.text == "Hi\nGo: /help" && page.links.is_empty())
+            matches!(page, Some(HookVerdict::Interrupt(page)) if page.text == "Hi\nGo: /help" && page.links.is_empty())
         );
         let refused = |body| verdict(HookProtocol::ApereoInterrupt, 403, body);
         let block = r#"{"message": "No", "block": true, "links": {"Pay": "https://a.edu/"}}"#;
@@ -149,12 +167,12 @@ mod tests {
         let access = |status| verdict(HookProtocol::ApereoAccess, status, "");
         assert_eq!(
             [200, 403, 500].map(access),
-            [Some(Verdict::ALLOW), deny(""), None]
+            [Some(HookVerdict::ALLOW), deny(""), None]
         );
 
         let added = verdict(HookProtocol::ApereoAttributes, 200, r#"{"age": 29}"#);
         assert!(
-            matches!(added, Some(Verdict::Allow { attributes, .. }) if attributes["age"] == ["29"])
+            matches!(added, Some(HookVerdict::Allow { attributes, .. }) if attributes["age"] == ["29"])
         );
     }
 }

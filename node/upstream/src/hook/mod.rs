@@ -11,11 +11,13 @@ use std::net::IpAddr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_config::Hook;
+use castor_config::HookConfig;
 use castor_config::types::HookProtocol;
-use castor_config::upstream::is_protected;
+use castor_config::upstream::is_secure_url;
 use castor_config::value::Secret;
-use castor_ops::outbound::{CallError, Outbound, OutboundRequest, Posted, Purpose, Reach, Target};
+use castor_ops::outbound::{
+    CallError, CallPurpose, CallTarget, NetworkScope, OutboundClient, OutboundRequest, PostBody,
+};
 use castor_services::RegisteredService;
 use castor_services::hook_attributes::add_hook_attribute;
 use castor_user::{LoginMethod, UpstreamLogin, User};
@@ -24,17 +26,17 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-const ANSWER_BYTES_MAX: usize = 64 << 10;
-const STATE_BYTES_MAX: usize = 1024;
-const URL_BYTES_MAX: usize = 2048;
-const LINKS_MAX: usize = 10;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
+const MAX_STATE_BYTES: usize = 1024;
+const MAX_URL_BYTES: usize = 2048;
+const MAX_LINKS: usize = 10;
 /// Most characters of what a failure quotes from a response.
-const QUOTE_CHARS_MAX: usize = 200;
+const MAX_QUOTED_CHARS: usize = 200;
 
 /// Why the hook is called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Event {
+pub enum HookEvent {
     /// A user has authenticated.
     Login,
     /// A session is about to get its first ticket for a service.
@@ -43,9 +45,9 @@ pub enum Event {
 
 /// What the hook is told.
 #[derive(Clone, Copy)]
-pub struct Question<'a> {
+pub struct HookRequest<'a> {
     /// Why it is called.
-    pub event: Event,
+    pub event: HookEvent,
     /// The user, with the marks of the login.
     pub user: &'a User,
     /// The source of the account.
@@ -63,13 +65,13 @@ pub struct Question<'a> {
     /// The id of the request in the logs; `None` for `castor accounts test`.
     pub request_id: Option<&'a str>,
     /// The interrupt from which the user has returned.
-    pub resumed: Option<&'a Resumed>,
+    pub resumed: Option<&'a ResumedInterrupt>,
 }
 
 /// What the hook has decided.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(tag = "result", rename_all = "lowercase", deny_unknown_fields)]
-pub enum Verdict {
+pub enum HookVerdict {
     /// The login goes on.
     Allow {
         /// Attributes to add.
@@ -94,7 +96,7 @@ pub enum Verdict {
 #[serde(deny_unknown_fields)]
 pub struct Interrupt {
     /// Its kind.
-    pub kind: Kind,
+    pub kind: InterruptKind,
     /// Its heading.
     #[serde(default)]
     pub title: String,
@@ -103,7 +105,7 @@ pub struct Interrupt {
     pub text: String,
     /// Links below the text.
     #[serde(default)]
-    pub links: Vec<Link>,
+    pub links: Vec<InterruptLink>,
     /// Where a redirect leads.
     #[serde(default)]
     pub url: String,
@@ -115,7 +117,7 @@ pub struct Interrupt {
 /// The kinds of interrupts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum InterruptKind {
     /// A text to read.
     Message,
     /// A text to accept.
@@ -127,7 +129,7 @@ pub enum Kind {
 /// A link on the page of an interrupt.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Link {
+pub struct InterruptLink {
     /// What the user reads.
     pub text: String,
     /// An HTTPS URL.
@@ -136,9 +138,9 @@ pub struct Link {
 
 /// An interrupt from which the user has returned.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Resumed {
+pub struct ResumedInterrupt {
     /// Its kind.
-    pub kind: Kind,
+    pub kind: InterruptKind,
     /// Its [`Interrupt::state`].
     pub state: String,
 }
@@ -159,7 +161,7 @@ impl fmt::Display for HookError {
         match self {
             Self::Call(error) => write!(f, "{error}"),
             Self::Status(status) => write!(f, "the response has status {status}"),
-            Self::Invalid(says) => write!(f, "the response is invalid: {says}"),
+            Self::Invalid(detail) => write!(f, "the response is invalid: {detail}"),
         }
     }
 }
@@ -175,83 +177,93 @@ impl From<CallError> for HookError {
 /// # Errors
 /// [`HookError`]. The caller must deny, unless the hook is optional.
 pub async fn call(
-    outbound: &Outbound,
-    hook: &Hook,
-    question: Question<'_>,
-) -> Result<Verdict, HookError> {
+    outbound: &OutboundClient,
+    hook: &HookConfig,
+    request: HookRequest<'_>,
+) -> Result<HookVerdict, HookError> {
     let secret = hook.secret.as_ref().map(Secret::reveal).unwrap_or_default();
     let base = hook.url.as_deref().unwrap_or_default();
-    let (url, authorization, posted) = match hook.protocol {
+    let (url, authorization, body) = match hook.protocol {
         HookProtocol::Castor => {
-            let posted = Posted {
+            let posted = PostBody {
                 media_type: "application/json",
-                content: question.to_json().to_string().into(),
+                content: request.to_json().to_string().into(),
             };
             (base.to_owned(), format!("Bearer {secret}"), Some(posted))
         }
-        other => match apereo::url(other, base, question) {
+        other => match apereo::request_url(other, base, request) {
             Some(url) => (url, format!("Basic {}", STANDARD.encode(secret)), None),
-            None => return Ok(Verdict::ALLOW),
+            None => return Ok(HookVerdict::ALLOW),
         },
     };
     let mut authorization = HeaderValue::try_from(authorization)
         .map_err(|_| CallError::Url("hook.secret is not valid in a header"))?;
     authorization.set_sensitive(true);
     let mut headers = HeaderMap::from_iter([(header::AUTHORIZATION, authorization)]);
-    if posted.is_none() {
+    if body.is_none() {
         // Apereo CAS sends it with its GET requests, and a service may route by it.
         headers.insert(
             header::CONTENT_TYPE,
             HeaderValue::from_static("application/json"),
         );
     }
-    if let Some(languages) = question
+    if let Some(languages) = request
         .languages
         .and_then(|text| HeaderValue::try_from(text).ok())
     {
         headers.insert(header::ACCEPT_LANGUAGE, languages);
     }
-    let request = OutboundRequest {
-        purpose: Purpose::Hook,
-        target: Target::parse(&url)?,
-        reach: Reach::Named,
+    let http_request = OutboundRequest {
+        purpose: CallPurpose::Hook,
+        target: CallTarget::parse(&url)?,
+        scope: NetworkScope::AllowPrivate,
         // The configuration allows plain HTTP only to this host.
-        plain: true,
-        posted,
-        answer_max: ANSWER_BYTES_MAX,
+        allow_http: true,
+        body,
+        max_response_bytes: MAX_RESPONSE_BYTES,
     };
-    let answer = outbound.download(request, headers, None).await?;
-    check_page(match (hook.protocol, answer.status) {
-        (HookProtocol::Castor, StatusCode::OK) => parse(&answer.body)?,
+    let response = outbound.download(http_request, headers, None).await?;
+    validate_interrupt(match (hook.protocol, response.status) {
+        (HookProtocol::Castor, StatusCode::OK) => parse(&response.body)?,
         (HookProtocol::Castor, other) => return Err(HookError::Status(other)),
-        (other, _) => apereo::read(other, &answer)?,
+        (other, _) => apereo::parse_response(other, &response)?,
     })
 }
 
 /// Adds the attributes that `hook.attributes` permits. Without `given`, they are unknown.
-pub fn add_attributes(hook: &Hook, user: &mut User, given: Option<&BTreeMap<String, Vec<String>>>) {
+pub fn add_attributes(
+    hook: &HookConfig,
+    user: &mut User,
+    returned: Option<&BTreeMap<String, Vec<String>>>,
+) {
     for name in &hook.attributes {
-        let values = given.map(|given| {
-            let found = given.iter().find(|(one, _)| one.eq_ignore_ascii_case(name));
+        let values = returned.map(|returned| {
+            let found = returned
+                .iter()
+                .find(|(key, _)| key.eq_ignore_ascii_case(name));
             found.map_or(&[][..], |(_, values)| values.as_slice())
         });
         add_hook_attribute(user, name, values);
     }
 }
 
-impl Verdict {
+impl HookVerdict {
     const ALLOW: Self = Self::Allow {
         attributes: BTreeMap::new(),
         require_mfa: false,
     };
 }
 
-impl Question<'_> {
+impl HookRequest<'_> {
     fn to_json(self) -> Value {
         let login = &self.user.login;
-        let of_idp = login.upstream().map(UpstreamLogin::to_attributes);
-        let own = self.user.attributes.iter().chain(of_idp.iter().flatten());
-        let attributes: Map<String, Value> = own
+        let idp_attributes = login.upstream().map(UpstreamLogin::to_attributes);
+        let all = self
+            .user
+            .attributes
+            .iter()
+            .chain(idp_attributes.iter().flatten());
+        let attributes: Map<String, Value> = all
             .map(|(name, values)| (name.clone(), json!(values)))
             .collect();
         let unknown: Vec<&str> = self
@@ -259,7 +271,7 @@ impl Question<'_> {
             .attributes
             .unknown()
             .iter()
-            .map(|one| one.name.as_str())
+            .map(|item| item.name.as_str())
             .collect();
         let method = match &login.method {
             LoginMethod::Password => "password",
@@ -267,7 +279,7 @@ impl Question<'_> {
             LoginMethod::Upstream(_) => "idp",
         };
         let service = self.service_url.map(|url| {
-            json!({ "url": url, "id": self.service.map(|one| one.id), "name": self.service.map(|one| &one.name) })
+            json!({ "url": url, "id": self.service.map(|item| item.id), "name": self.service.map(|item| &item.name) })
         });
         json!({
             "version": 1,
@@ -293,39 +305,41 @@ impl Question<'_> {
     }
 }
 
-impl Link {
+impl InterruptLink {
     fn is_safe(&self) -> bool {
         self.url.split('#').next().is_some_and(is_safe_url)
     }
 }
 
 fn is_safe_url(url: &str) -> bool {
-    url.len() <= URL_BYTES_MAX && is_protected(url)
+    url.len() <= MAX_URL_BYTES && is_secure_url(url)
 }
 
-fn invalid(says: &str) -> HookError {
-    HookError::Invalid(says.chars().take(QUOTE_CHARS_MAX).collect())
+fn invalid(detail: &str) -> HookError {
+    HookError::Invalid(detail.chars().take(MAX_QUOTED_CHARS).collect())
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, HookError> {
     serde_json::from_slice(body).map_err(|error| invalid(&error.to_string()))
 }
 
-fn check_page(verdict: Verdict) -> Result<Verdict, HookError> {
-    let Verdict::Interrupt(page) = &verdict else {
+fn validate_interrupt(verdict: HookVerdict) -> Result<HookVerdict, HookError> {
+    let HookVerdict::Interrupt(page) = &verdict else {
         return Ok(verdict);
     };
     match page.kind {
-        _ if page.state.len() > STATE_BYTES_MAX => {
+        _ if page.state.len() > MAX_STATE_BYTES => {
             Err(invalid("`state` is longer than 1024 bytes"))
         }
-        _ if page.links.len() > LINKS_MAX || !page.links.iter().all(Link::is_safe) => {
+        _ if page.links.len() > MAX_LINKS || !page.links.iter().all(InterruptLink::is_safe) => {
             Err(invalid("`links` must be at most 10 HTTPS links"))
         }
-        Kind::Redirect if !is_safe_url(&page.url) => {
+        InterruptKind::Redirect if !is_safe_url(&page.url) => {
             Err(invalid("`url` must be an HTTPS URL without a fragment"))
         }
-        Kind::Message | Kind::Terms if page.text.is_empty() => Err(invalid("`text` is missing")),
+        InterruptKind::Message | InterruptKind::Terms if page.text.is_empty() => {
+            Err(invalid("`text` is missing"))
+        }
         _ => Ok(verdict),
     }
 }
@@ -335,7 +349,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_response_is_understood_in_full_or_not_at_all() {
+    fn unknown_or_unsafe_content_is_rejected() {
         for body in [
             r#"{"result": "allow"}"#,
             r#"{"result": "deny"}"#,
@@ -343,7 +357,7 @@ mod tests {
             r#"{"result": "interrupt", "kind": "terms", "text": "t", "links": [{"text": "a", "url": "https://a.edu/#b"}]}"#,
         ] {
             assert!(
-                parse(body.as_bytes()).and_then(check_page).is_ok(),
+                parse(body.as_bytes()).and_then(validate_interrupt).is_ok(),
                 "{body}"
             );
         }
@@ -358,7 +372,7 @@ mod tests {
             r#"{"result": "interrupt", "kind": "terms", "text": "t", "links": [{"text": "a", "url": "data:,"}]}"#,
         ] {
             assert!(
-                parse(body.as_bytes()).and_then(check_page).is_err(),
+                parse(body.as_bytes()).and_then(validate_interrupt).is_err(),
                 "{body}"
             );
         }

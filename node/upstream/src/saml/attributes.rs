@@ -1,12 +1,12 @@
 //! Which attributes of an assertion count, and under which names.
 
-use castor_saml::message::SignedIn;
-use castor_saml::metadata::RemoteProvider;
-use castor_services::official::{is_same, is_scoped};
+use castor_saml::message::ValidatedAssertion;
+use castor_saml::metadata::RemoteIdp;
+use castor_services::attribute_names::{is_same_attribute, is_scoped};
 use castor_user::attributes::Attributes;
 
-use crate::identity::scope_of;
-use crate::provider::Provider;
+use crate::identity::scope;
+use crate::provider::UpstreamProvider;
 
 /// The attribute that stands for the subject.
 const NAME_ID: &str = "NameID";
@@ -14,54 +14,59 @@ const TRANSIENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
 
 /// The attributes as they were sent, and again under the names that the table has for them. Values in a scope that is not the
 /// provider's are left out: otherwise one university could name the people of another.
-pub(super) fn that_count(
-    provider: &Provider,
-    remote: &RemoteProvider,
-    signed_in: &SignedIn,
+pub(super) fn trusted_attributes(
+    provider: &UpstreamProvider,
+    remote: &RemoteIdp,
+    assertion: &ValidatedAssertion,
 ) -> Attributes {
     let is_federation = provider.settings.is_federation();
-    let is_own = |value: &String| scope_of(value).is_some_and(|scope| remote.owns_scope(scope));
-    let counts = |name: &str, value: &String| {
+    let is_in_scope = |value: &String| scope(value).is_some_and(|scope| remote.owns_scope(scope));
+    let is_trusted = |name: &str, value: &String| {
         let is_checked = is_scoped(name) && (is_federation || remote.has_scopes());
-        !(is_checked || is_federation && name == provider.settings.user) || is_own(value)
+        !(is_checked || is_federation && name == provider.settings.user) || is_in_scope(value)
     };
-    let mut found = Attributes::new();
+    let mut attributes = Attributes::new();
     let mut add = |name: &str, values: &mut dyn Iterator<Item = &String>| {
-        let mut values: Vec<String> = values.filter(|it| counts(name, it)).cloned().collect();
+        let mut values: Vec<String> = values
+            .filter(|value| is_trusted(name, value))
+            .cloned()
+            .collect();
         values.dedup();
-        match found.iter_mut().find(|(own, _)| own == name) {
-            Some((_, before)) => before.extend(values),
-            None => found.push((name.to_owned(), values)),
+        match attributes.iter_mut().find(|(key, _)| key == name) {
+            Some((_, existing)) => existing.extend(values),
+            None => attributes.push((name.to_owned(), values)),
         }
     };
     // A transient one is another at each sign-in.
-    let subject = signed_in.name_id.iter();
+    let subject = assertion.name_id.iter();
     let subject = subject.filter(|id| id.format.as_deref() != Some(TRANSIENT));
     add(NAME_ID, &mut subject.map(|id| &id.value));
-    let sent = signed_in
+    let received = assertion
         .attributes
         .iter()
         .filter(|(name, _)| name != NAME_ID);
-    for (name, values) in sent.clone() {
+    for (name, values) in received.clone() {
         add(name, &mut values.iter());
     }
-    for wanted in provider.named() {
-        if wanted == NAME_ID || sent.clone().any(|(name, _)| name == wanted) {
+    for claim in provider.referenced_claims() {
+        if claim == NAME_ID || received.clone().any(|(name, _)| name == claim) {
             continue;
         }
-        let has_official = sent.clone().any(|(name, _)| is_same(name, wanted));
-        let is_meant = |name: &String| match has_official {
-            true => is_same(name, wanted),
-            false => signed_in
+        let has_official = received
+            .clone()
+            .any(|(name, _)| is_same_attribute(name, claim));
+        let matches_claim = |name: &String| match has_official {
+            true => is_same_attribute(name, claim),
+            false => assertion
                 .friendly_names
                 .iter()
-                .any(|(friendly, own)| friendly == wanted && own == name),
+                .any(|(friendly, key)| friendly == claim && key == name),
         };
-        let meant = sent.clone().filter(|(name, _)| is_meant(name));
-        let mut values =
-            meant.flat_map(|(name, values)| values.iter().filter(|it| counts(name, it)));
-        add(wanted, &mut values);
+        let matching = received.clone().filter(|(name, _)| matches_claim(name));
+        let mut values = matching
+            .flat_map(|(name, values)| values.iter().filter(|value| is_trusted(name, value)));
+        add(claim, &mut values);
     }
-    found.retain(|(_, values)| !values.is_empty());
-    found
+    attributes.retain(|(_, values)| !values.is_empty());
+    attributes
 }

@@ -1,38 +1,40 @@
 //! Signs somebody out at a SAML provider, and takes the provider's signed requests to sign somebody out here.
 
 use castor_saml::address;
-use castor_saml::binding::redirect::Received;
-use castor_saml::binding::{self, Kind, POST, REDIRECT};
-use castor_saml::message::{LogoutRequest, LogoutResponse, NameId, SignedIn, Status};
-use castor_saml::metadata::RemoteProvider;
+use castor_saml::binding::redirect::RedirectMessage;
+use castor_saml::binding::{self, POST, REDIRECT, SamlMessageKind};
+use castor_saml::message::{LogoutRequest, LogoutResponse, NameId, SamlStatus, ValidatedAssertion};
+use castor_saml::metadata::RemoteIdp;
 use castor_saml::namespace::ASSERTION;
-use castor_saml::signature::{Sha1, verify};
-use castor_saml::xml::{self, Element, Limits};
+use castor_saml::signature::{Sha1Policy, verify};
+use castor_saml::xml::{self, Element, XmlLimits};
 use jiff::SignedDuration;
 
-use super::directory::ENTITY_ID_MAX;
-use super::{Saml, best};
-use crate::calls::Calls;
-use crate::exchange::{Failure, Hop, Logout, Message, RemoteSession, invalid};
-use crate::fetched::Need;
-use crate::provider::Provider;
+use super::metadata::MAX_ENTITY_ID_BYTES;
+use super::{SamlUpstream, preferred_endpoint};
+use crate::cache::Freshness;
+use crate::exchange::{
+    BrowserMessage, CallbackMessage, RemoteSession, UpstreamError, UpstreamLogout, invalid,
+};
+use crate::http_client::UpstreamContext;
+use crate::provider::UpstreamProvider;
 
 /// How long a request to sign out counts.
-const LIFE: SignedDuration = SignedDuration::from_mins(5);
+const MAX_REQUEST_AGE: SignedDuration = SignedDuration::from_mins(5);
 /// How long Castor's own one does: it may wait while the browser goes round the applications.
-const OWN_LIFE: SignedDuration = SignedDuration::from_mins(15);
+const OUTGOING_REQUEST_LIFETIME: SignedDuration = SignedDuration::from_mins(15);
 /// Most sessions that one request names.
-const INDEXES_MAX: usize = 32;
+const MAX_SESSION_INDEXES: usize = 32;
 
 /// What is needed to sign somebody out there, and the names by which the provider ends the session here.
-pub(super) fn session(
-    provider: &Provider,
-    remote: &RemoteProvider,
-    signed_in: &SignedIn,
+pub(super) fn remote_session(
+    provider: &UpstreamProvider,
+    remote: &RemoteIdp,
+    assertion: &ValidatedAssertion,
 ) -> (RemoteSession, Vec<String>) {
     let mut aliases = Vec::new();
-    let name_id = signed_in.name_id.clone().map(|id| {
-        let (entity, index) = (&remote.entity_id, signed_in.session_index.as_ref());
+    let name_id = assertion.name_id.clone().map(|id| {
+        let (entity, index) = (&remote.entity_id, assertion.session_index.as_ref());
         aliases.push(provider.alias(&[entity, &id.value]));
         aliases.extend(index.map(|index| provider.alias(&[entity, &id.value, index])));
         (
@@ -43,18 +45,21 @@ pub(super) fn session(
     let session = RemoteSession {
         entity: Some(remote.entity_id.clone()),
         name_id,
-        hint: signed_in.session_index.clone(),
+        hint: assertion.session_index.clone(),
     };
     (session, aliases)
 }
 
-fn received(kind: Kind, message: &Message<'_>) -> Result<Received, Failure> {
+fn decode_message(
+    kind: SamlMessageKind,
+    message: &CallbackMessage<'_>,
+) -> Result<RedirectMessage, UpstreamError> {
     if !message.is_posted {
         return binding::redirect::decode(message.query).map_err(invalid);
     }
-    let text = message.one(kind.parameter()).unwrap_or_default();
-    let relay_state = message.one("RelayState");
-    Ok(Received {
+    let text = message.single(kind.parameter()).unwrap_or_default();
+    let relay_state = message.single("RelayState");
+    Ok(RedirectMessage {
         kind,
         message: binding::post::decode(kind, text, relay_state).map_err(invalid)?,
         relay_state: relay_state.map(str::to_owned),
@@ -62,32 +67,35 @@ fn received(kind: Kind, message: &Message<'_>) -> Result<Received, Failure> {
     })
 }
 
-impl Saml {
-    pub(crate) fn has_refused_logout(message: &Message<'_>) -> bool {
-        let received = received(Kind::Response, message).ok();
-        let root = received.and_then(|it| xml::read(&it.message, &Limits::MESSAGE).ok());
-        let response = root.and_then(|root| LogoutResponse::read(&root).ok());
-        response.is_some_and(|response| response.refusal().is_some())
+impl SamlUpstream {
+    pub(crate) fn has_refused_logout(message: &CallbackMessage<'_>) -> bool {
+        let received = decode_message(SamlMessageKind::Response, message).ok();
+        let root =
+            received.and_then(|decoded| xml::parse(&decoded.message, &XmlLimits::MESSAGE).ok());
+        let response = root.and_then(|root| LogoutResponse::parse(&root).ok());
+        response.is_some_and(|response| response.failure_reason().is_some())
     }
 
-    pub(crate) async fn sign_out(
+    pub(crate) async fn start_logout(
         &self,
-        provider: &Provider,
-        calls: &Calls<'_>,
+        provider: &UpstreamProvider,
+        context: &UpstreamContext<'_>,
         session: &RemoteSession,
         id: &str,
-    ) -> Result<Option<Hop>, Failure> {
+    ) -> Result<Option<BrowserMessage>, UpstreamError> {
         let remote = self
-            .directory
-            .find(calls, session.entity.as_deref(), Need::Any)
+            .metadata
+            .find(context, session.entity.as_deref(), Freshness::Any)
             .await?;
-        let Some((endpoint, name_id)) = best(&remote.sign_out).zip(session.name_id.clone()) else {
+        let Some((endpoint, name_id)) =
+            preferred_endpoint(&remote.logout_services).zip(session.name_id.clone())
+        else {
             return Ok(None);
         };
         let (value, [format, name_qualifier, sp_name_qualifier]) = name_id;
         let request = LogoutRequest {
-            header: self.header(provider, calls, format!("_{id}"), &endpoint.location),
-            not_on_or_after: Some(calls.now + OWN_LIFE),
+            header: self.header(provider, context, format!("_{id}"), &endpoint.location),
+            not_on_or_after: Some(context.now + OUTGOING_REQUEST_LIFETIME),
             name_id: NameId {
                 value,
                 format,
@@ -98,77 +106,92 @@ impl Saml {
             signed: false,
         };
         let to = (endpoint.binding.as_str(), endpoint.location.as_str());
-        self.send(to, (Kind::Request, request.write()), None)
+        self.sign_and_encode(to, (SamlMessageKind::Request, request.write()), None)
             .map(Some)
     }
 
-    pub(crate) async fn logout(
+    pub(crate) async fn handle_logout_request(
         &self,
-        provider: &Provider,
-        calls: &Calls<'_>,
-        message: &Message<'_>,
+        provider: &UpstreamProvider,
+        context: &UpstreamContext<'_>,
+        message: &CallbackMessage<'_>,
         id: &str,
-    ) -> Result<Logout, Failure> {
-        let received = received(Kind::Request, message)?;
-        let root = xml::read(&received.message, &Limits::MESSAGE).map_err(invalid)?;
-        let issuer = root.required(ASSERTION, "Issuer").and_then(Element::text);
-        let issuer = Some(issuer.map_err(invalid)?).filter(|id| id.len() <= ENTITY_ID_MAX);
-        let check = |remote: &RemoteProvider| match &received.signature {
-            Some(signature) => signature.verify(&remote.signing, Sha1::Refused),
-            None => verify(&root, &remote.signing, Sha1::Refused),
+    ) -> Result<UpstreamLogout, UpstreamError> {
+        let received = decode_message(SamlMessageKind::Request, message)?;
+        let root = xml::parse(&received.message, &XmlLimits::MESSAGE).map_err(invalid)?;
+        let issuer = root
+            .required_child(ASSERTION, "Issuer")
+            .and_then(Element::text);
+        let issuer = Some(issuer.map_err(invalid)?).filter(|id| id.len() <= MAX_ENTITY_ID_BYTES);
+        let check = |remote: &RemoteIdp| match &received.signature {
+            Some(signature) => signature.verify(&remote.signing, Sha1Policy::Deny),
+            None => verify(&root, &remote.signing, Sha1Policy::Deny),
         };
-        let mut remote = self.directory.find(calls, issuer, Need::Any).await?;
+        let mut remote = self.metadata.find(context, issuer, Freshness::Any).await?;
         if check(&remote).is_err() {
-            remote = self.directory.find(calls, issuer, Need::Newer).await?;
+            remote = self
+                .metadata
+                .find(context, issuer, Freshness::Newer)
+                .await?;
             check(&remote).map_err(invalid)?;
         }
         // Only now is anything decrypted.
-        let request = LogoutRequest::read_with(&root, &self.keys).map_err(invalid)?;
+        let request = LogoutRequest::parse_with_keys(&root, &self.keys).map_err(invalid)?;
         let header = &request.header;
-        let own = [
-            provider.logout_url(calls.base),
-            provider.return_url(calls.base),
+        let allowed = [
+            provider.logout_url(context.base_url),
+            provider.return_url(context.base_url),
         ];
-        let is_here = |to: &String| own.iter().any(|own| address::is_same(own, to));
-        if header.issuer != remote.entity_id || !header.destination.as_ref().is_some_and(is_here) {
+        let is_allowed = |to: &String| {
+            allowed
+                .iter()
+                .any(|allowed| address::is_same_url(allowed, to))
+        };
+        if header.issuer != remote.entity_id || !header.destination.as_ref().is_some_and(is_allowed)
+        {
             return Err(invalid(
                 "the request is from another IdP, or for another URL",
             ));
         }
-        let age = calls.now.duration_since(header.issue_instant);
-        if age.abs() > LIFE + provider.skew() {
+        let age = context.now.duration_since(header.issue_instant);
+        if age.abs() > MAX_REQUEST_AGE + provider.skew() {
             return Err(invalid(format!(
                 "the request is {} s old; check the clocks",
                 age.as_secs()
             )));
         }
         let (entity, name) = (remote.entity_id.as_str(), request.name_id.value.as_str());
-        let indexes = request.session_indexes.iter().take(INDEXES_MAX);
+        let indexes = request.session_indexes.iter().take(MAX_SESSION_INDEXES);
         let mut aliases: Vec<_> = indexes
-            .map(|it| provider.alias(&[entity, name, it]))
+            .map(|index| provider.alias(&[entity, name, index]))
             .collect();
         if aliases.is_empty() {
             aliases.push(provider.alias(&[entity, name]));
         }
         // A form may come from the provider's server, which would follow a redirect.
         let binding = if message.is_posted { POST } else { REDIRECT };
-        let same = remote.sign_out.iter().find(|one| one.binding == binding);
-        let answer = same.or_else(|| best(&remote.sign_out)).map(|endpoint| {
-            let to = endpoint.for_responses();
-            let response = LogoutResponse {
-                header: self.header(provider, calls, format!("_{id}"), to),
-                in_response_to: Some(header.id.clone()),
-                status: Status::SUCCESS,
-                signed: false,
-            };
-            let relay_state = received.relay_state.as_deref();
-            self.send(
-                (&endpoint.binding, to),
-                (Kind::Response, response.write()),
-                relay_state,
-            )
-        });
-        let answer = answer.transpose()?;
-        Ok(Logout { aliases, answer })
+        let same_binding = remote
+            .logout_services
+            .iter()
+            .find(|endpoint| endpoint.binding == binding);
+        let answer = same_binding
+            .or_else(|| preferred_endpoint(&remote.logout_services))
+            .map(|endpoint| {
+                let to = endpoint.response_url();
+                let response = LogoutResponse {
+                    header: self.header(provider, context, format!("_{id}"), to),
+                    in_response_to: Some(header.id.clone()),
+                    status: SamlStatus::SUCCESS,
+                    signed: false,
+                };
+                let relay_state = received.relay_state.as_deref();
+                self.sign_and_encode(
+                    (&endpoint.binding, to),
+                    (SamlMessageKind::Response, response.write()),
+                    relay_state,
+                )
+            });
+        let response = answer.transpose()?;
+        Ok(UpstreamLogout { aliases, response })
     }
 }

@@ -25,7 +25,7 @@ const EXEMPT: &str = "bypassMultifactorAuthentication";
 const CREDENTIAL_TYPE: &str = "credentialType";
 const METHOD: &str = "authenticationMethod";
 const HANDLERS: &str = "successfulAuthenticationHandlers";
-const RELEASED: [&str; 6] = [FACTOR, TRUSTED, EXEMPT, CREDENTIAL_TYPE, METHOD, HANDLERS];
+const RELEASED_FACTS: [&str; 6] = [FACTOR, TRUSTED, EXEMPT, CREDENTIAL_TYPE, METHOD, HANDLERS];
 /// The name of the IdP. It is not reserved after other logins, because accounts use it for other purposes.
 const CLIENT_NAME: &str = "clientName";
 
@@ -39,7 +39,7 @@ const UPSTREAM: &str = "castorUpstream";
 const ALIASES: &str = SessionOwner::ALIASES;
 /// The prefix of one of the aliases.
 const FAMILY: &str = "castor:family=";
-const INTERNAL: [&str; 5] = [BYPASS_CODE, DUO_WAIVERS, PASSKEY, UPSTREAM, ALIASES];
+const INTERNAL_FACTS: [&str; 5] = [BYPASS_CODE, DUO_WAIVERS, PASSKEY, UPSTREAM, ALIASES];
 
 const PREFIX: &str = "castor:";
 const ACCOUNT_ID: &str = "castor:id=";
@@ -66,27 +66,28 @@ struct StoredUpstream {
 
 /// A user in the JSON of a pending login.
 #[derive(Serialize, Deserialize)]
-struct StoredJson {
-    who: String,
+struct StoredUserJson {
+    #[serde(rename = "who")]
+    name: String,
     attributes: Attributes,
 }
 
 impl Serialize for User {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Principal {
-            id: who,
+            id: name,
             attributes,
         } = self.clone().encode();
-        StoredJson { who, attributes }.serialize(serializer)
+        StoredUserJson { name, attributes }.serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for User {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let StoredJson {
-            who: id,
+        let StoredUserJson {
+            name: id,
             attributes,
-        } = StoredJson::deserialize(deserializer)?;
+        } = StoredUserJson::deserialize(deserializer)?;
         Ok(Self::decode(Principal { id, attributes }))
     }
 }
@@ -104,11 +105,16 @@ pub fn is_reserved(name: &str) -> bool {
 pub fn is_internal(name: &str) -> bool {
     let head = name.as_bytes().get(..PREFIX.len());
     head.is_some_and(|head| head.eq_ignore_ascii_case(PREFIX.as_bytes()))
-        || INTERNAL.iter().any(|one| one.eq_ignore_ascii_case(name))
+        || INTERNAL_FACTS
+            .iter()
+            .any(|fact| fact.eq_ignore_ascii_case(name))
 }
 
 fn is_reserved_ascii(name: &str) -> bool {
-    is_internal(name) || RELEASED.iter().any(|one| one.eq_ignore_ascii_case(name))
+    is_internal(name)
+        || RELEASED_FACTS
+            .iter()
+            .any(|fact| fact.eq_ignore_ascii_case(name))
 }
 
 pub(crate) fn is_login_fact(name: &str, login: &LoginFacts) -> bool {
@@ -220,8 +226,8 @@ fn decode_named(user: &mut User, name: &str, values: Vec<String>) {
     match name {
         FACTOR => login.factor_ids = values,
         TRUSTED => login.is_factor_substituted = first == "true",
-        EXEMPT => login.is_exempt = true,
-        BYPASS_CODE => login.bypass_code_end = first.parse().ok(),
+        EXEMPT => login.is_mfa_exempt = true,
+        BYPASS_CODE => login.bypass_code_expiry = first.parse().ok(),
         PASSKEY => {
             login.method = LoginMethod::Passkey {
                 is_expired: first == EXPIRED,
@@ -246,11 +252,11 @@ fn decode_named(user: &mut User, name: &str, values: Vec<String>) {
             user.attributes.origins.extend(added);
             login.method = LoginMethod::Upstream(Box::new(UpstreamLogin {
                 provider: first.clone(),
-                proved_at: stored.proved_at,
+                authenticated_at: stored.proved_at,
                 is_fresh: stored.is_fresh,
                 has_account: stored.has_account,
                 has_factor: stored.has_factor,
-                logout: stored.logout,
+                logout_state: stored.logout,
                 aliases: Vec::new(),
             }));
         }
@@ -296,12 +302,12 @@ pub(crate) fn encode_facts(user: &User) -> Attributes {
         }
         LoginMethod::Upstream(upstream) => {
             let stored = StoredUpstream {
-                proved_at: upstream.proved_at,
+                proved_at: upstream.authenticated_at,
                 is_fresh: upstream.is_fresh,
                 has_account: upstream.has_account,
                 added: list_names(user, AttributeOrigin::Idp).cloned().collect(),
                 has_factor: upstream.has_factor,
-                logout: upstream.logout.clone(),
+                logout: upstream.logout_state.clone(),
             };
             facts.push((
                 UPSTREAM.to_owned(),
@@ -324,7 +330,7 @@ pub(crate) fn encode_facts(user: &User) -> Attributes {
     }
     facts.extend(
         login
-            .bypass_code_end
+            .bypass_code_expiry
             .map(|until| entry(BYPASS_CODE, &until.to_string())),
     );
     facts.extend(
@@ -362,17 +368,17 @@ fn encode_prefixed(user: &User) -> Vec<String> {
 }
 
 pub(crate) fn encode_mfa_attributes(login: &LoginFacts) -> Attributes {
-    let mut all = Vec::new();
-    if login.is_exempt {
-        all.push(entry(EXEMPT, "true"));
+    let mut attributes = Vec::new();
+    if login.is_mfa_exempt {
+        attributes.push(entry(EXEMPT, "true"));
     }
     if !login.factor_ids.is_empty() {
-        all.push((FACTOR.to_owned(), login.factor_ids.clone()));
+        attributes.push((FACTOR.to_owned(), login.factor_ids.clone()));
     }
     if login.is_factor_substituted {
-        all.push(entry(TRUSTED, "true"));
+        attributes.push(entry(TRUSTED, "true"));
     }
-    all
+    attributes
 }
 
 pub(crate) fn encode_upstream_attributes(login: &UpstreamLogin) -> Attributes {

@@ -3,18 +3,18 @@
 use super::*;
 use crate::{Account, FactorProof, attributes};
 
-fn list(entries: &[(&str, &[&str])]) -> Attributes {
-    let own = |values: &[&str]| values.iter().map(|value| (*value).to_owned()).collect();
+fn attribute_list(entries: &[(&str, &[&str])]) -> Attributes {
+    let owned = |values: &[&str]| values.iter().map(|value| (*value).to_owned()).collect();
     entries
         .iter()
-        .map(|(name, values)| ((*name).to_owned(), own(values)))
+        .map(|(name, values)| ((*name).to_owned(), owned(values)))
         .collect()
 }
 
 fn jane(attributes: &[(&str, &[&str])]) -> User {
     User::from(Account {
         name: UserName::from_stored("jane"),
-        attributes: list(attributes).into(),
+        attributes: attribute_list(attributes).into(),
     })
 }
 
@@ -22,7 +22,7 @@ fn jane(attributes: &[(&str, &[&str])]) -> User {
 fn assert_stored_as(user: &User, entries: &[(&str, &[&str])]) {
     let mut stored = Principal {
         id: "jane".to_owned(),
-        attributes: list(entries),
+        attributes: attribute_list(entries),
     };
     assert_eq!(&User::decode(stored.clone()), user);
     let mut encoded = user.clone().encode();
@@ -36,9 +36,9 @@ fn upstream_user() -> User {
     let mut user = jane(&[("mail", &["old"])]);
     user.login.method = LoginMethod::Upstream(Box::new(UpstreamLogin {
         provider: "entra".to_owned(),
-        proved_at: Some(3),
+        authenticated_at: Some(3),
         has_account: true,
-        logout: "sealed".to_owned(),
+        logout_state: "sealed".to_owned(),
         aliases: vec!["sid".to_owned()],
         ..UpstreamLogin::default()
     }));
@@ -56,9 +56,12 @@ fn factors_keep_their_stored_form() {
     let factor = ("authnContextClass", &["mfa-gauth"][..]);
     let trusted = ("isFromTrustedMultifactorAuthentication", &["true"][..]);
     user.login
-        .set_factor("mfa-gauth", FactorProof::BypassCode { until: 7 });
+        .set_factor("mfa-gauth", FactorProof::BypassCode { expires_at: 7 });
     assert_stored_as(&user, &[factor, trusted, ("castorDayPass", &["7"])]);
-    assert_eq!(user.login.to_attributes(), list(&[factor, trusted]));
+    assert_eq!(
+        user.login.to_attributes(),
+        attribute_list(&[factor, trusted])
+    );
     assert!(user.login.has_verified_factor());
 
     user.login
@@ -78,7 +81,7 @@ fn factors_keep_their_stored_form() {
 
     user.login.method = LoginMethod::Passkey { is_expired: true };
     user.login.add_duo_waiver(3, 10);
-    user.login.is_exempt = true;
+    user.login.is_mfa_exempt = true;
     user.login.account_id = AccountId::NotSupported;
     assert_stored_as(
         &user,
@@ -132,7 +135,7 @@ fn idp_and_hook_facts_keep_their_stored_form() {
 fn facts_of_a_later_release_are_kept_and_never_released() {
     let stored = Principal {
         id: "jane".to_owned(),
-        attributes: list(&[("castor:new=1", &[])]),
+        attributes: attribute_list(&[("castor:new=1", &[])]),
     };
     let user = User::decode(stored.clone());
     assert!(user.releasable_attributes().is_empty());
@@ -141,9 +144,9 @@ fn facts_of_a_later_release_are_kept_and_never_released() {
 
 #[test]
 fn no_origin_can_add_a_reserved_name() {
-    for name in RELEASED
+    for name in RELEASED_FACTS
         .into_iter()
-        .chain(INTERNAL)
+        .chain(INTERNAL_FACTS)
         .chain([HOOK_MFA, ACCOUNT_ID])
     {
         for name in [
@@ -164,7 +167,7 @@ fn no_origin_can_add_a_reserved_name() {
 }
 
 #[test]
-fn a_waiver_is_no_factor_and_expires() {
+fn duo_waiver_is_not_a_factor_and_expires() {
     let mut login = LoginFacts::default();
     login.add_duo_waiver(1, 10);
     login.add_duo_waiver(2, 20);
@@ -187,21 +190,21 @@ fn only_ids_of_one_source_distinguish_accounts() {
 }
 
 #[test]
-fn a_refresh_replaces_only_the_attributes_of_the_account() {
+fn refresh_replaces_only_account_attributes() {
     let mut user = upstream_user();
     assert!(user.attributes.find_unknown("URN:oid:1").is_some());
     user.refresh(jane(&[("title", &["new"])]));
     assert_eq!(user.login, upstream_user().login);
     assert_eq!(
         *user.attributes,
-        list(&[("title", &["new"]), ("role", &["admin"]), ("room", &["7"])])
+        attribute_list(&[("title", &["new"]), ("role", &["admin"]), ("room", &["7"])])
     );
     assert_eq!(
         user.attributes.unknown(),
         [UnknownAttribute::new("groups", UnknownCause::Withheld)]
     );
 
-    let local = user.without(AttributeOrigin::Idp);
+    let local = user.without_origin(AttributeOrigin::Idp);
     assert!(local.attributes.unknown().is_empty());
     assert_eq!(attributes::get(&local.attributes, "role"), None);
 }

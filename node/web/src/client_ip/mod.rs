@@ -11,16 +11,16 @@ use http::{HeaderMap, HeaderName, header};
 use castor_config::Cidr;
 
 /// Most addresses in `X-Forwarded-For` that are checked.
-const HOPS_MAX: usize = 32;
+const MAX_HOPS: usize = 32;
 /// Longest request id that is accepted, in bytes.
-const REQUEST_ID_MAX: usize = 128;
+const MAX_REQUEST_ID_BYTES: usize = 128;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// The connection on which a request came.
 #[derive(Debug, Clone, Copy)]
-pub struct Connection {
+pub struct PeerConnection {
     /// The TCP peer; `None` for a Unix socket.
     pub peer: Option<IpAddr>,
     /// Whether the connection itself is encrypted.
@@ -29,7 +29,7 @@ pub struct Connection {
 
 /// The client of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Client {
+pub struct RemoteClient {
     /// Its address; `None` if a proxy on a Unix socket does not report it.
     pub address: Option<IpAddr>,
     /// Whether the client used TLS to the outermost proxy, as far as is known.
@@ -38,7 +38,7 @@ pub struct Client {
     pub request_id: Option<String>,
 }
 
-impl Client {
+impl RemoteClient {
     /// The address for the audit record; `-` if it is unknown.
     pub fn address_text(&self) -> String {
         self.address
@@ -47,26 +47,26 @@ impl Client {
 }
 
 /// Finds the client of a request.
-pub fn client(
-    connection: Connection,
+pub fn resolve_client(
+    connection: PeerConnection,
     headers: &HeaderMap,
     trusted: &[Cidr],
     request_id_header: Option<&HeaderName>,
-) -> Client {
+) -> RemoteClient {
     let is_trusted = |ip: IpAddr| trusted.iter().any(|range| range.contains(ip));
     if !connection.peer.is_none_or(is_trusted) {
-        return Client {
+        return RemoteClient {
             address: connection.peer,
             https: connection.tls,
             request_id: None,
         };
     }
-    let forwarded_proto = last(headers, &FORWARDED_PROTO);
+    let forwarded_proto = last_value(headers, &FORWARDED_PROTO);
     let request_id = request_id_header
-        .and_then(|name| single(headers, name))
+        .and_then(|name| single_value(headers, name))
         .filter(|id| is_request_id(id))
         .map(str::to_owned);
-    Client {
+    RemoteClient {
         address: forwarded_for(headers, is_trusted).or(connection.peer),
         https: match forwarded_proto {
             Some(proto) => proto.eq_ignore_ascii_case("https"),
@@ -80,7 +80,7 @@ fn forwarded_for(headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) -> Op
     let lines = headers.get_all(FORWARDED_FOR).into_iter().rev();
     let hops = lines.flat_map(|line| line.to_str().unwrap_or("?").rsplit(','));
     let mut nearest = None;
-    for hop in hops.take(HOPS_MAX) {
+    for hop in hops.take(MAX_HOPS) {
         // No trusted proxy writes a malformed address, so the last good one counts.
         let Some(address) = parse_hop(hop.trim()) else {
             return nearest;
@@ -108,25 +108,25 @@ fn parse_hop(text: &str) -> Option<IpAddr> {
 }
 
 /// The last value of a header that may be a list; the nearest proxy wrote it.
-fn last<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
+fn last_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     let line = headers.get_all(name).iter().next_back()?;
     line.to_str().ok()?.rsplit(',').next().map(str::trim)
 }
 
 /// The value of a header, if there is exactly one.
-fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
+fn single_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     let mut lines = headers.get_all(name).iter();
     let first = lines.next()?.to_str().ok()?;
     lines.next().is_none().then_some(first)
 }
 
 fn is_request_id(text: &str) -> bool {
-    (8..=REQUEST_ID_MAX).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic())
+    (8..=MAX_REQUEST_ID_BYTES).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic())
 }
 
 /// The host that the client requested, in lower case, with its port if it has one.
 pub fn host(headers: &HeaderMap) -> Option<String> {
-    let host = single(headers, &header::HOST)?;
+    let host = single_value(headers, &header::HOST)?;
     Some(host.to_ascii_lowercase())
 }
 

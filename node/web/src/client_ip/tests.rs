@@ -1,7 +1,7 @@
 //! Tests which client results from forwarded headers.
 
 use super::*;
-use castor_config::value::Value as _;
+use castor_config::value::SettingValue as _;
 use proptest::prelude::*;
 
 fn range(text: &str) -> Cidr {
@@ -9,17 +9,17 @@ fn range(text: &str) -> Cidr {
     Cidr::from_toml(&value, std::path::Path::new("/")).unwrap()
 }
 
-fn ask(peer: Option<&str>, pairs: &[(&'static str, &str)]) -> Client {
+fn resolve(peer: Option<&str>, pairs: &[(&'static str, &str)]) -> RemoteClient {
     let mut headers = HeaderMap::new();
     for (name, value) in pairs {
         headers.append(*name, value.parse().unwrap());
     }
-    let connection = Connection {
+    let connection = PeerConnection {
         peer: peer.map(|p| p.parse().unwrap()),
         tls: false,
     };
     let name = HeaderName::from_static("castor-request-id");
-    client(
+    resolve_client(
         connection,
         &headers,
         &[range("10.0.0.0/8"), range("::1/128")],
@@ -28,12 +28,12 @@ fn ask(peer: Option<&str>, pairs: &[(&'static str, &str)]) -> Client {
 }
 
 fn address(peer: Option<&str>, pairs: &[(&'static str, &str)]) -> String {
-    ask(peer, pairs).address_text()
+    resolve(peer, pairs).address_text()
 }
 
 #[test]
-fn nothing_is_believed_from_strangers() {
-    let client = ask(
+fn headers_from_untrusted_peer_are_ignored() {
+    let client = resolve(
         Some("192.0.2.9"),
         &[
             ("x-forwarded-for", "203.0.113.5"),
@@ -47,7 +47,7 @@ fn nothing_is_believed_from_strangers() {
 }
 
 #[test]
-fn the_rightmost_untrusted_address_counts() {
+fn client_is_the_rightmost_untrusted_address() {
     let xff = "x-forwarded-for";
     for (peer, lines, expected) in [
         (Some("10.0.0.1"), vec![(xff, "203.0.113.5")], "203.0.113.5"),
@@ -102,20 +102,23 @@ fn the_rightmost_untrusted_address_counts() {
 }
 
 #[test]
-fn scheme_and_request_id_of_a_trusted_proxy() {
+fn trusted_proxy_sets_scheme_and_request_id() {
     let id = ("castor-request-id", "0123456789abcdef");
-    let client = ask(None, &[("x-forwarded-proto", "http, https"), id]);
+    let client = resolve(None, &[("x-forwarded-proto", "http, https"), id]);
     assert!(client.https);
     assert_eq!(client.request_id.as_deref(), Some("0123456789abcdef"));
     for bad in ["short", "with blank inside", &"x".repeat(129)] {
-        assert_eq!(ask(None, &[("castor-request-id", bad)]).request_id, None);
+        assert_eq!(
+            resolve(None, &[("castor-request-id", bad)]).request_id,
+            None
+        );
     }
-    assert_eq!(ask(None, &[id, id]).request_id, None, "given twice");
+    assert_eq!(resolve(None, &[id, id]).request_id, None, "given twice");
 }
 
 proptest! {
     #[test]
-    fn never_panics_and_never_believes_a_stranger(text in "[ -~]{0,200}") {
+    fn arbitrary_header_neither_panics_nor_spoofs(text in "[ -~]{0,200}") {
         let pairs = [("x-forwarded-for", text.as_str())];
         prop_assert_eq!(address(Some("192.0.2.9"), &pairs), "192.0.2.9");
         let _ = address(Some("10.0.0.1"), &pairs);

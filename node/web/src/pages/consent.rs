@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use minijinja::context;
 use minijinja::value::{Serde, Value};
 
-use super::{ServiceInfo, emphasised, flow_fields};
-use crate::messages::{self, Texts};
+use super::{ServiceInfo, flow_fields, text_with_service};
+use crate::messages::{self, LocalizedMessages};
 
 /// How many values of one kind are shown at once. People can be in hundreds of groups.
-const VALUES: usize = 5;
+const MAX_VISIBLE_VALUES: usize = 5;
 
 /// What an application learns, and the text that names it. Names are without underscores and hyphens, and in lower case;
 /// directories and SAML have others than OpenID Connect.
-const NAMED: [(&str, &[&str]); 44] = [
+const ATTRIBUTE_LABELS: [(&str, &[&str]); 44] = [
     (
         "learns_user_name",
         &["sub", "preferredusername", "uid", "samaccountname"],
@@ -108,12 +108,12 @@ const NAMED: [(&str, &[&str]); 44] = [
 ];
 
 /// The key of the text that names what an application learns; what has none stands for itself.
-pub fn learns(name: &str) -> &str {
+pub fn attribute_label_key(name: &str) -> &str {
     // Such as `urn:mace:dir:attribute-def:mail`, or the addresses by which Microsoft names its claims.
     let last = name.rsplit([':', '/']).next().unwrap_or(name);
-    let plain = last.replace(['_', '-'], "").to_ascii_lowercase();
-    let mut known = NAMED.iter();
-    let found = known.find(|(_, names)| names.contains(&plain.as_str()));
+    let normalized = last.replace(['_', '-'], "").to_ascii_lowercase();
+    let mut labels = ATTRIBUTE_LABELS.iter();
+    let found = labels.find(|(_, names)| names.contains(&normalized.as_str()));
     found.map_or(name, |(key, _)| key)
 }
 
@@ -129,61 +129,66 @@ pub struct ConsentPage {
     /// Scheme and host of the application.
     pub address: String,
     /// What it learns, each with its values.
-    pub facts: Vec<(String, Vec<String>)>,
+    pub attributes: Vec<(String, Vec<String>)>,
     /// Whether it can read this later, too, while the person is away.
-    pub lasts: bool,
+    pub offline_access: bool,
     /// Stands for all this, in letters and digits. It comes back with the answer.
-    pub shown: String,
+    pub digest: String,
 }
 
 impl ConsentPage {
     /// The hidden field that says what the person has seen.
-    pub const SHOWN: &str = "shown";
+    pub const DIGEST_FIELD: &str = "shown";
 
-    pub(super) fn context(&self, texts: &Texts) -> Value {
+    pub(super) fn context(&self, texts: &LocalizedMessages) -> Value {
         context! {
             action => self.action.as_str(),
             service => Value::from(Serde(&self.service)),
             address => self.address.as_str(),
-            consent_text => emphasised(texts, "consent_text", &self.service.name),
-            notice_text => emphasised(texts, "attribute_notice_text", &self.service.name),
-            facts => facts(texts, &self.facts),
-            lasts => self.lasts,
+            consent_text => text_with_service(texts, "consent_text", &self.service.name),
+            notice_text => text_with_service(texts, "attribute_notice_text", &self.service.name),
+            facts => attribute_rows(texts, &self.attributes),
+            lasts => self.offline_access,
             flow_fields => Value::from_safe_string(self.allow_fields()),
             refuse_fields => Value::from_safe_string(flow_fields(&self.execution, "refuse")),
         }
     }
 
     pub(super) fn allow_fields(&self) -> String {
-        let (name, shown) = (Self::SHOWN, &self.shown);
-        debug_assert!(shown.bytes().all(|b| b.is_ascii_alphanumeric()));
+        let (name, digest) = (Self::DIGEST_FIELD, &self.digest);
+        debug_assert!(digest.bytes().all(|b| b.is_ascii_alphanumeric()));
         let fields = flow_fields(&self.execution, "proceed");
-        format!("{fields}\n<input type=\"hidden\" name=\"{name}\" value=\"{shown}\"/>")
+        format!("{fields}\n<input type=\"hidden\" name=\"{name}\" value=\"{digest}\"/>")
     }
 }
 
 /// What an application learns, with names and values for people.
-pub(super) fn facts(texts: &Texts, facts: &[(String, Vec<String>)]) -> Vec<Value> {
-    let fact = |(name, values): &(String, Vec<String>)| {
-        let (first, others) = values.split_at(values.len().min(VALUES));
-        let first = first.iter().map(|value| said(texts, value).to_owned());
+pub(super) fn attribute_rows(
+    texts: &LocalizedMessages,
+    attributes: &[(String, Vec<String>)],
+) -> Vec<Value> {
+    let row = |(name, values): &(String, Vec<String>)| {
+        let (first, others) = values.split_at(values.len().min(MAX_VISIBLE_VALUES));
+        let first = first
+            .iter()
+            .map(|value| display_value(texts, value).to_owned());
         context! {
-            name => messages::text(texts, learns(name)),
+            name => messages::text(texts, attribute_label_key(name)),
             values => first.collect::<Vec<_>>(),
-            more => messages::counted(texts, "consent_more", others.len() as u64),
+            more => messages::text_with_count(texts, "consent_more", others.len() as u64),
             others => others.join(", "),
         }
     };
     // An application may get the same under several names.
     let mut seen = BTreeSet::new();
-    let distinct = facts
+    let distinct = attributes
         .iter()
-        .filter(|(name, values)| seen.insert((learns(name), values)));
-    distinct.map(fact).collect()
+        .filter(|(name, values)| seen.insert((attribute_label_key(name), values)));
+    distinct.map(row).collect()
 }
 
 /// A value in words.
-fn said<'a>(texts: &'a Texts, value: &'a str) -> &'a str {
+fn display_value<'a>(texts: &'a LocalizedMessages, value: &'a str) -> &'a str {
     match value {
         "true" => messages::text(texts, "learns_yes"),
         "false" => messages::text(texts, "learns_no"),

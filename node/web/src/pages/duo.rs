@@ -6,13 +6,13 @@ use http::StatusCode;
 use minijinja::{Value, context};
 
 use super::flow_fields;
-use crate::messages::{self, Texts};
+use crate::messages::{self, LocalizedMessages};
 
 /// A page about Duo.
 #[derive(Clone)]
 pub enum DuoPage {
     /// Takes the browser to this address, by itself or by a link.
-    Onward(String),
+    Forward(String),
     /// Says what went wrong.
     Failed(DuoRetry),
 }
@@ -48,7 +48,7 @@ pub enum DuoFailure {
 }
 
 impl DuoFailure {
-    pub(super) fn key(self) -> &'static str {
+    pub(super) fn message_key(self) -> &'static str {
         match self {
             Self::Denied => "duo_denied",
             Self::Down => "duo_down",
@@ -75,14 +75,14 @@ impl std::fmt::Debug for DuoPage {
 }
 
 impl DuoPage {
-    pub(super) fn context(&self, texts: &Texts) -> Value {
+    pub(super) fn context(&self, texts: &LocalizedMessages) -> Value {
         match self {
-            Self::Onward(url) => context! { onward => url.as_str() },
+            Self::Forward(url) => context! { onward => url.as_str() },
             Self::Failed(retry) => context! {
                 onward => (),
                 action => retry.action.as_str(),
                 attempt => retry.attempt.as_str(),
-                failure => messages::text(texts, retry.failure.key()),
+                failure => messages::text(texts, retry.failure.message_key()),
                 can_retry => retry.failure != DuoFailure::Nameless,
                 reference => retry.reference.as_str(),
                 help => retry.help.as_deref(),
@@ -101,7 +101,7 @@ impl DuoPage {
             reference: "1234-5678".into(),
             help: Some("https://id.example.edu/proof".into()),
         };
-        let onward = Self::Onward("https://duo.example.com/".into());
-        [onward, Self::Failed(retry)]
+        let forward = Self::Forward("https://duo.example.com/".into());
+        [forward, Self::Failed(retry)]
     }
 }

@@ -5,7 +5,7 @@ use minijinja::context;
 use minijinja::value::{Kwargs, Value};
 
 use super::{DuoFailure, flow_fields};
-use crate::messages::{self, Texts};
+use crate::messages::{self, LocalizedMessages};
 
 /// Asks for a second factor.
 #[derive(Debug, Clone, Default)]
@@ -21,52 +21,52 @@ pub struct FactorPage {
     /// Name of the application that wants it.
     pub service: Option<String>,
     /// What the page needs for each kind of factor; nothing for those that the person can neither show nor set up.
-    pub parts: Vec<(&'static str, Part)>,
+    pub views: Vec<(&'static str, FactorView)>,
     /// Whether the person has recovery codes.
     pub recovery: bool,
     /// Whether the person has a pass for a day.
-    pub day_pass: bool,
+    pub has_bypass_code: bool,
     /// Whether the person needs the pass of the help desk instead of a code.
-    pub pass: bool,
+    pub needs_enrollment_code: bool,
     /// Whether there is no pass that is good, so that the person has to ask for one.
-    pub lacks_pass: bool,
+    pub enrollment_code_expired: bool,
     /// For how many days the browser can be remembered.
     pub remember_days: Option<u64>,
     /// Recovery codes for a person who has no factor yet and sets one up.
-    pub setup: Option<NewCodes>,
+    pub setup: Option<NewRecoveryCodes>,
     /// Whether the person can go on without a factor.
-    pub can_wait: bool,
+    pub can_skip: bool,
     /// Link to the page of the institution about second factors.
     pub help: Option<String>,
     /// Why the previous attempt was refused.
     pub failure: Option<FactorFailure>,
     /// The field in which it was typed.
-    pub failed: FactorField,
+    pub failed_field: FactorField,
 }
 
 /// What a page needs for one kind of factor. It may be secret.
 #[derive(Clone)]
-pub struct Part(pub Value);
+pub struct FactorView(pub Value);
 
-impl Default for Part {
+impl Default for FactorView {
     fn default() -> Self {
         Self(().into())
     }
 }
 
-impl std::fmt::Debug for Part {
+impl std::fmt::Debug for FactorView {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Part")
+        f.write_str("FactorView")
     }
 }
 
 /// Codes for the time when the phone or key is lost.
 #[derive(Clone)]
-pub struct NewCodes(pub Vec<String>);
+pub struct NewRecoveryCodes(pub Vec<String>);
 
-impl std::fmt::Debug for NewCodes {
+impl std::fmt::Debug for NewRecoveryCodes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("NewCodes")
+        f.write_str("NewRecoveryCodes")
     }
 }
 
@@ -77,7 +77,7 @@ pub enum FactorField {
     #[default]
     Code,
     /// The pass for a day.
-    DayPass,
+    BypassCode,
     /// A recovery code.
     Recovery,
 }
@@ -89,7 +89,7 @@ impl FactorField {
     /// Reads the value of the hidden field.
     pub fn parse(value: &str) -> Self {
         match value {
-            "day_pass" => Self::DayPass,
+            "day_pass" => Self::BypassCode,
             "recovery" => Self::Recovery,
             _ => Self::Code,
         }
@@ -98,7 +98,7 @@ impl FactorField {
     fn as_str(self) -> &'static str {
         match self {
             Self::Code => "code",
-            Self::DayPass => "day_pass",
+            Self::BypassCode => "day_pass",
             Self::Recovery => "recovery",
         }
     }
@@ -130,7 +130,7 @@ pub enum FactorFailure {
 }
 
 impl FactorFailure {
-    fn text(self, texts: &Texts) -> String {
+    fn text(self, texts: &LocalizedMessages) -> String {
         let (key, number) = match self {
             Self::Wrong => ("factor_wrong", 0),
             Self::WrongToken => ("factor_token_wrong", 0),
@@ -141,31 +141,31 @@ impl FactorFailure {
             Self::Throttled(seconds) => ("factor_throttled", seconds),
             Self::Off => ("factor_off", 0),
             Self::NotNow => ("factor_not_now", 0),
-            Self::Duo(failure) => (failure.key(), 0),
+            Self::Duo(failure) => (failure.message_key(), 0),
         };
-        messages::counted(texts, key, number)
+        messages::text_with_count(texts, key, number)
     }
 }
 
 impl FactorPage {
-    pub(super) fn context(&self, texts: &Texts) -> Value {
+    pub(super) fn context(&self, texts: &LocalizedMessages) -> Value {
         let text = |key: &str| messages::text(texts, key).to_owned();
         let days = self.remember_days;
-        let remember = days.map(|days| messages::counted(texts, "factor_remember", days));
+        let remember = days.map(|days| messages::text_with_count(texts, "factor_remember", days));
         let wanted = self.service.as_ref();
         let wanted = wanted.map(|service| text("factor_wanted").replace("{service}", service));
-        let parts = self.parts.iter();
-        let parts = parts.map(|(kind, part)| (*kind, part.0.clone()));
-        let setup = self.setup.as_ref().map(|NewCodes(recovery)| {
-            parts.clone().fold(
+        let views = self.views.iter();
+        let views = views.map(|(kind, view)| (*kind, view.0.clone()));
+        let setup = self.setup.as_ref().map(|NewRecoveryCodes(recovery)| {
+            views.clone().fold(
                 context! { recovery },
-                |all, (_, part)| context! { ..all, ..part },
+                |all, (_, view)| context! { ..all, ..view },
             )
         });
         let failed = match self.failure {
             // Nobody has typed that.
             None | Some(FactorFailure::WrongKey | FactorFailure::Duo(_)) => "",
-            Some(_) => self.failed.as_str(),
+            Some(_) => self.failed_field.as_str(),
         };
         context! {
             action => self.action.as_str(),
@@ -173,22 +173,22 @@ impl FactorPage {
             username => self.username.as_str(),
             wanted,
             recovery => self.recovery,
-            day_pass => self.day_pass,
-            pass => self.pass,
-            lacks_pass => self.lacks_pass,
+            day_pass => self.has_bypass_code,
+            pass => self.needs_enrollment_code,
+            lacks_pass => self.enrollment_code_expired,
             remember,
             setup,
             failure => self.failure.map(|failure| match failure {
-                FactorFailure::WrongPass if self.pass => text("factor_pass_wrong"),
+                FactorFailure::WrongPass if self.needs_enrollment_code => text("factor_pass_wrong"),
                 failure => failure.text(texts),
             }),
             failed,
             help => self.help.as_deref(),
             later_fields => self
-                .can_wait
+                .can_skip
                 .then(|| Value::from_safe_string(flow_fields(&self.execution, "proceed"))),
             flow_fields => Value::from_safe_string(flow_fields(&self.execution, "factor")),
-            ..Value::from(parts.collect::<Kwargs>())
+            ..Value::from(views.collect::<Kwargs>())
         }
     }
 }
@@ -197,25 +197,29 @@ impl FactorPage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum FactorNotice {
     /// They have none, and will need one.
-    Soon {
+    #[serde(rename = "Soon")]
+    RequiredSoon {
         /// In so many whole days.
         days: u64,
         /// Whether they can set it up where they are.
         can_set_up: bool,
     },
     /// They have used a recovery code.
-    Recovered {
+    #[serde(rename = "Recovered")]
+    RecoveryCodeUsed {
         /// So many are left.
         left: usize,
     },
     /// They could sign in with a passkey.
     Passkey,
     /// They need one, and cannot set it up where they are.
-    NotHere,
+    #[serde(rename = "NotHere")]
+    EnrollmentNotAllowed,
     /// The application wants another kind than they have.
     OtherKind,
     /// The factors under their name are those of somebody else.
-    OtherPerson,
+    #[serde(rename = "OtherPerson")]
+    OtherOwner,
     /// The application accepts only Duo, which is not set up.
     NoDuo,
 }
@@ -237,8 +241,10 @@ impl FactorNotice {
     /// The status of the page.
     pub fn status(self) -> StatusCode {
         match self {
-            Self::Soon { .. } | Self::Recovered { .. } | Self::Passkey => StatusCode::OK,
-            Self::NotHere | Self::OtherKind | Self::OtherPerson | Self::NoDuo => {
+            Self::RequiredSoon { .. } | Self::RecoveryCodeUsed { .. } | Self::Passkey => {
+                StatusCode::OK
+            }
+            Self::EnrollmentNotAllowed | Self::OtherKind | Self::OtherOwner | Self::NoDuo => {
                 StatusCode::FORBIDDEN
             }
         }
@@ -246,34 +252,34 @@ impl FactorNotice {
 }
 
 impl FactorNoticePage {
-    pub(super) fn context(&self, texts: &Texts, account_url: &str) -> Value {
-        let (title, says, number) = match self.notice {
-            FactorNotice::Soon { days: 0, .. } => ("soon", "soon_day", 0),
-            FactorNotice::Soon { days, .. } => ("soon", "soon_days", days),
-            FactorNotice::Recovered { left } => ("recovered", "recovered_text", left as u64),
+    pub(super) fn context(&self, texts: &LocalizedMessages, account_url: &str) -> Value {
+        let (title, body, number) = match self.notice {
+            FactorNotice::RequiredSoon { days: 0, .. } => ("soon", "soon_day", 0),
+            FactorNotice::RequiredSoon { days, .. } => ("soon", "soon_days", days),
+            FactorNotice::RecoveryCodeUsed { left } => ("recovered", "recovered_text", left as u64),
             FactorNotice::Passkey => ("passkey", "passkey_text", 0),
-            FactorNotice::NotHere => ("not_here", "not_here_text", 0),
+            FactorNotice::EnrollmentNotAllowed => ("not_here", "not_here_text", 0),
             FactorNotice::OtherKind => ("other_kind", "other_kind_text", 0),
-            FactorNotice::OtherPerson => ("other_person", "other_person_text", 0),
+            FactorNotice::OtherOwner => ("other_person", "other_person_text", 0),
             FactorNotice::NoDuo => ("no_duo", "no_duo_text", 0),
         };
         let text = |key: &str| messages::text(texts, &format!("factor_{key}")).to_owned();
-        let (can_set_up, not_here) = match self.notice {
-            FactorNotice::Soon { can_set_up, .. } => (can_set_up, !can_set_up),
+        let (can_set_up, is_restricted) = match self.notice {
+            FactorNotice::RequiredSoon { can_set_up, .. } => (can_set_up, !can_set_up),
             _ => (false, false),
         };
         let is_offer = matches!(self.notice, FactorNotice::Passkey);
         let has_factor = matches!(
             self.notice,
-            FactorNotice::Recovered { .. } | FactorNotice::OtherKind
+            FactorNotice::RecoveryCodeUsed { .. } | FactorNotice::OtherKind
         );
         let form = |event| Value::from_safe_string(flow_fields(&self.execution, event));
         context! {
             action => self.action.as_str(),
             title => text(title),
-            text => messages::counted(texts, &format!("factor_{says}"), number),
+            text => messages::text_with_count(texts, &format!("factor_{body}"), number),
             is_offer,
-            hint => not_here.then(|| text("not_here_text")).or_else(|| is_offer.then(|| text("passkey_hint"))),
+            hint => is_restricted.then(|| text("not_here_text")).or_else(|| is_offer.then(|| text("passkey_hint"))),
             account_url => (has_factor || is_offer).then_some(account_url),
             help => self.help.as_deref(),
             setup_fields => can_set_up.then(|| form("setup")),

@@ -4,7 +4,7 @@ use minijinja::value::Serde;
 use minijinja::{Value, context};
 
 use super::flow_fields;
-use crate::messages::{self, Texts};
+use crate::messages::{self, LocalizedMessages};
 
 /// A page of the login hook.
 #[derive(Clone)]
@@ -12,7 +12,7 @@ pub enum HookPage {
     /// A message or terms.
     Form(InterruptForm),
     /// Takes the browser to this URL. It is a page, because `form-action` would block a redirect after a form.
-    Onward(String),
+    Forward(String),
     /// The hook denies access.
     Denied {
         /// Its reason; may be empty.
@@ -54,11 +54,11 @@ impl std::fmt::Debug for HookPage {
 }
 
 impl HookPage {
-    pub(super) fn context(&self, logout_url: &str, texts: &Texts) -> Value {
+    pub(super) fn context(&self, logout_url: &str, texts: &LocalizedMessages) -> Value {
         let (title, text) = match self {
             Self::Form(form) if form.is_terms => ("hook_terms_title", form.text.as_str()),
             Self::Form(form) => ("hook_message_title", form.text.as_str()),
-            Self::Onward(_) => ("hook_message_title", messages::text(texts, "hook_onward")),
+            Self::Forward(_) => ("hook_message_title", messages::text(texts, "hook_onward")),
             Self::Denied { text, .. } if text.is_empty() => (
                 "hook_denied_title",
                 messages::text(texts, "hook_denied_text"),
@@ -71,12 +71,12 @@ impl HookPage {
         };
         let (form, onward, reference) = match self {
             Self::Form(form) => (Some(form), None, None),
-            Self::Onward(url) => (None, Some(url.as_str()), None),
+            Self::Forward(url) => (None, Some(url.as_str()), None),
             Self::Denied { reference, .. } | Self::Failed { reference } => {
                 (None, None, Some(reference.as_str()))
             }
         };
-        let own_title = form
+        let custom_title = form
             .map(|form| form.title.as_str())
             .filter(|title| !title.is_empty());
         let paragraphs: Vec<&str> = text
@@ -93,7 +93,7 @@ impl HookPage {
             }
         });
         context! {
-            title => own_title.unwrap_or(messages::text(texts, title)),
+            title => custom_title.unwrap_or(messages::text(texts, title)),
             paragraphs => Value::from(Serde(&paragraphs)),
             form,
             onward,
@@ -116,7 +116,7 @@ impl HookPage {
         let reference = || "1234-5678".to_owned();
         [
             Self::Form(form),
-            Self::Onward("https://id.example.edu/".into()),
+            Self::Forward("https://id.example.edu/".into()),
             Self::Denied {
                 text: String::new(),
                 reference: reference(),

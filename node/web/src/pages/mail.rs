@@ -2,53 +2,53 @@
 
 use minijinja::{Value, context};
 
-use crate::messages::Texts;
+use crate::messages::LocalizedMessages;
 use crate::templates::MAIL;
-use crate::{Look, WebError};
+use crate::{PageRenderer, WebError};
 
 /// The paragraphs of an email in the user's language. One that does not apply is empty.
 #[derive(Debug, Default)]
-pub struct Mail {
+pub struct MailBody {
     /// The key of the subject among the messages, such as `mail_codes`.
     pub event: String,
     /// What has happened.
     pub opening: String,
     /// Account, time, address and browser.
-    pub facts: String,
+    pub details: String,
     /// What the user should do.
     pub advice: String,
     /// Where the user can do it.
     pub links: String,
 }
 
-impl Look {
+impl PageRenderer {
     /// Renders the body of an email.
-    pub fn render_mail(&self, mail: &Mail, texts: &Texts) -> String {
+    pub fn render_mail(&self, mail: &MailBody, texts: &LocalizedMessages) -> String {
         let body = self.templates.render(MAIL, &self.mail_context(mail, texts));
         format!("{}\n", body.trim())
     }
 
     /// Finds a broken template when it is loaded.
-    pub(super) fn rehearse_mail(&self, texts: &Texts) -> Result<(), WebError> {
+    pub(super) fn validate_mail_template(&self, texts: &LocalizedMessages) -> Result<(), WebError> {
         let sample = || "Sample".to_owned();
-        let mail = Mail {
+        let mail = MailBody {
             event: "mail_codes".to_owned(),
             opening: sample(),
-            facts: sample(),
+            details: sample(),
             advice: sample(),
             links: sample(),
         };
         let context = self.mail_context(&mail, texts);
-        self.templates.render_chosen(MAIL, &context).map(drop)
+        self.templates.try_render(MAIL, &context).map(drop)
     }
 
-    fn mail_context(&self, mail: &Mail, texts: &Texts) -> Value {
+    fn mail_context(&self, mail: &MailBody, texts: &LocalizedMessages) -> Value {
         context! {
             t => texts.value(),
             brand => context! { title => self.title.as_str() },
             event => mail.event.as_str(),
             opening => mail.opening.as_str(),
-            facts => mail.facts.as_str(),
+            facts => mail.details.as_str(),
             advice => mail.advice.as_str(),
             links => mail.links.as_str(),
         }

@@ -3,18 +3,18 @@
 //! The hidden fields of the login form are written here and not in the template, because scripts search for them byte
 //! for byte. A template only places them.
 
-mod application_error;
 mod consent;
 mod device;
 mod duo;
 mod factor;
 mod hook;
+mod logout;
 mod mail;
 mod passkey;
 mod password;
-mod rehearsal;
-mod signed_out;
+mod service_error;
 mod upstream;
+mod validation;
 
 use http::StatusCode;
 use minijinja::context;
@@ -22,29 +22,30 @@ use minijinja::value::{Serde, Value};
 use serde::Serialize;
 
 use super::brand::Brand;
-use super::language::{LanguageWishes, Tag};
-use super::messages::{self, Texts};
+use super::language::{LanguagePreferences, LocaleTag};
+use super::messages::{self, LocalizedMessages};
 use super::paths::OIDC_DEVICE;
-use super::{Look, templates};
+use super::{PageRenderer, templates};
 
-pub use application_error::{ApplicationErrorPage, Missed};
-pub use consent::{ConsentPage, learns};
-pub use device::{CodeFailure, DevicePage, DeviceQuestion};
+pub use consent::{ConsentPage, attribute_label_key};
+pub use device::{DeviceConfirmation, DevicePage, UserCodeFailure};
 pub use duo::{DuoFailure, DuoPage, DuoRetry};
 pub use factor::{
-    FactorFailure, FactorField, FactorNotice, FactorNoticePage, FactorPage, NewCodes, Part,
+    FactorFailure, FactorField, FactorNotice, FactorNoticePage, FactorPage, FactorView,
+    NewRecoveryCodes,
 };
 pub use hook::{HookPage, InterruptForm};
-pub use mail::Mail;
-pub use passkey::{PasskeyFailure, PasskeyPart};
-pub use password::{ExpiringPage, NewPasswordPage, NotTaken, PasswordEnd};
-pub(super) use rehearsal::rehearse;
-pub use signed_out::{SignedOutPage, ToldByBrowser};
-pub use upstream::{ProviderSession, UpstreamPage, WayIn};
+pub use logout::{FrontChannelService, LoggedOutPage};
+pub use mail::MailBody;
+pub use passkey::{PasskeyFailure, PasskeyPrompt};
+pub use password::{NewPasswordFailure, NewPasswordPage, PasswordExpiry, PasswordExpiryPage};
+pub use service_error::{ServiceErrorPage, UnmetRequirement};
+pub use upstream::{ProviderLink, ProviderSession, UpstreamPage};
+pub(super) use validation::validate_templates;
 
 /// Why the login form is shown again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Failure {
+pub enum LoginFailure {
     /// Wrong password, unknown user or disabled account; all have the same text.
     Credentials,
     /// User name or password is empty or too long.
@@ -61,9 +62,9 @@ pub enum Failure {
         seconds: u64,
     },
     /// The password is right, but something is wrong with the account.
-    Account(AccountState),
+    Account(AccountProblem),
     /// The password was changed, but its source does not accept the new one yet.
-    Changed,
+    PasswordChanged,
     /// Too many codes of the second factor were wrong.
     Factor,
     /// The browser has not sent back a cookie that it got a moment ago.
@@ -74,13 +75,13 @@ pub enum Failure {
 
 /// The problem with an account, for a person who has proved that it is theirs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AccountState {
+pub enum AccountProblem {
     /// The password has expired.
     PasswordExpired,
     /// The password must be changed first.
     MustChange,
     /// The account has expired.
-    Ended,
+    Expired,
     /// The account is disabled.
     Disabled,
     /// Too many wrong passwords.
@@ -88,25 +89,25 @@ pub enum AccountState {
     /// The person may not sign in at this time of day.
     OutsideHours,
     /// The person may not sign in from this machine.
-    NotHere,
+    WorkstationRestricted,
 }
 
-impl AccountState {
-    fn key(self) -> &'static str {
+impl AccountProblem {
+    fn message_key(self) -> &'static str {
         match self {
             Self::PasswordExpired => "account_password_expired",
             Self::MustChange => "account_must_change",
-            Self::Ended => "account_ended",
+            Self::Expired => "account_ended",
             Self::Disabled => "account_disabled",
             Self::Locked => "account_locked",
             Self::OutsideHours => "account_outside_hours",
-            Self::NotHere => "account_not_here",
+            Self::WorkstationRestricted => "account_not_here",
         }
     }
 }
 
-impl Failure {
-    fn key(self) -> &'static str {
+impl LoginFailure {
+    fn message_key(self) -> &'static str {
         match self {
             Self::Credentials => "failed_credentials",
             Self::Missing => "failed_missing",
@@ -114,18 +115,18 @@ impl Failure {
             Self::Expired => "failed_expired",
             Self::Origin => "failed_origin",
             Self::Throttled { .. } => "failed_throttled",
-            Self::Account(state) => state.key(),
-            Self::Changed => "failed_changed",
+            Self::Account(state) => state.message_key(),
+            Self::PasswordChanged => "failed_changed",
             Self::Factor => "failed_factor",
             Self::Cookies => "failed_cookies",
-            Self::Passkey(failure) => failure.key(),
+            Self::Passkey(failure) => failure.message_key(),
         }
     }
 
-    fn text(self, texts: &Texts) -> String {
-        let text = messages::text(texts, self.key());
+    fn text(self, texts: &LocalizedMessages) -> String {
+        let text = messages::text(texts, self.message_key());
         match self {
-            Self::Throttled { seconds } => text.replace("{wait}", &wait(seconds, texts)),
+            Self::Throttled { seconds } => text.replace("{wait}", &format_wait(seconds, texts)),
             _ => text.to_owned(),
         }
     }
@@ -135,7 +136,7 @@ impl Failure {
         match self {
             Self::Credentials
             | Self::Account(_)
-            | Self::Changed
+            | Self::PasswordChanged
             | Self::Factor
             | Self::Passkey(_) => StatusCode::UNAUTHORIZED,
             // The same as for everybody else without a session.
@@ -146,7 +147,7 @@ impl Failure {
         }
     }
 
-    fn marks_fields(self) -> bool {
+    fn marks_fields_invalid(self) -> bool {
         matches!(self, Self::Credentials | Self::Missing)
     }
 }
@@ -176,7 +177,7 @@ pub struct LoginPage {
     /// The application, if there is one.
     pub service: Option<ServiceInfo>,
     /// Why the form is shown again.
-    pub failure: Option<Failure>,
+    pub failure: Option<LoginFailure>,
     /// Link to help with this failure.
     pub help: Option<String>,
     /// Initial value of the user name.
@@ -192,11 +193,11 @@ pub struct LoginPage {
     /// Whether the box `warn` is ticked at first.
     pub warn_checked: bool,
     /// Links to other providers.
-    pub ways: Vec<WayIn>,
+    pub providers: Vec<ProviderLink>,
     /// Whether there are only these.
     pub without_password: bool,
     /// What asks for a passkey.
-    pub passkey: Option<PasskeyPart>,
+    pub passkey: Option<PasskeyPrompt>,
 }
 
 /// Asks before going on to an application.
@@ -218,55 +219,55 @@ pub struct WarnPage {
 
 /// The kinds of error pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ErrorKind {
+pub enum ErrorPageKind {
     /// The application is not registered.
-    Service,
+    UnknownService,
     /// The person may not use the application.
-    Access,
+    AccessDenied,
     /// An access rule needs an attribute that the session lacks.
-    Attributes,
+    MissingAttribute,
     /// The request is malformed.
-    Request,
+    BadRequest,
     /// Too many sign-ins are running.
     Busy,
     /// The limit on sessions or tickets is reached.
     Full,
     /// The person has as many sessions as allowed.
-    Sessions,
+    SessionLimit,
     /// The node is not ready.
-    Unready,
+    NotReady,
     /// An internal error.
-    Failed,
+    Internal,
     /// The page does not exist.
-    Missing,
+    NotFound,
 }
 
-impl ErrorKind {
+impl ErrorPageKind {
     const ALL: [Self; 10] = [
-        Self::Service,
-        Self::Access,
-        Self::Attributes,
-        Self::Request,
+        Self::UnknownService,
+        Self::AccessDenied,
+        Self::MissingAttribute,
+        Self::BadRequest,
         Self::Busy,
         Self::Full,
-        Self::Sessions,
-        Self::Unready,
-        Self::Failed,
-        Self::Missing,
+        Self::SessionLimit,
+        Self::NotReady,
+        Self::Internal,
+        Self::NotFound,
     ];
 
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
-            Self::Service => "service",
-            Self::Access => "access",
-            Self::Attributes => "attributes",
-            Self::Request => "request",
+            Self::UnknownService => "service",
+            Self::AccessDenied => "access",
+            Self::MissingAttribute => "attributes",
+            Self::BadRequest => "request",
             Self::Busy => "busy",
             Self::Full => "full",
-            Self::Sessions => "sessions",
-            Self::Unready => "unready",
-            Self::Failed => "failed",
-            Self::Missing => "missing",
+            Self::SessionLimit => "sessions",
+            Self::NotReady => "unready",
+            Self::Internal => "failed",
+            Self::NotFound => "missing",
         }
     }
 }
@@ -283,7 +284,7 @@ pub enum Page {
     /// Says what an application learns, without a question.
     AttributeNotice(Box<ConsentPage>),
     /// Says that the password expires soon.
-    Expiring(Box<ExpiringPage>),
+    PasswordExpiring(Box<PasswordExpiryPage>),
     /// Asks for a new password.
     NewPassword(Box<NewPasswordPage>),
     /// Asks for a second factor.
@@ -297,14 +298,14 @@ pub enum Page {
     /// Lets a device in that shows a code.
     Device(Box<DevicePage>),
     /// The person is signed in, and there is no application to go on to.
-    SignedIn {
+    LoggedIn {
         /// The user name.
         username: String,
     },
     /// Shown after signing out.
-    SignedOut(Box<SignedOutPage>),
+    LoggedOut(Box<LoggedOutPage>),
     /// Asks before signing out, if this is configured.
-    SignOut {
+    ConfirmLogout {
         /// Address of the form: `logout` with the original query.
         action: String,
     },
@@ -318,102 +319,102 @@ pub enum Page {
         fields: Vec<(String, String)>,
     },
     /// Says why an application has not let somebody in.
-    ApplicationError(Box<ApplicationErrorPage>),
+    ServiceError(Box<ServiceErrorPage>),
     /// Says why a sign-in at another provider has failed.
     Upstream(Box<UpstreamPage>),
     /// An error page.
     Error {
         /// Its kind.
-        kind: ErrorKind,
+        kind: ErrorPageKind,
         /// The id by which the help desk finds the request in the log.
         reference: Option<String>,
     },
 }
 
-impl Look {
+impl PageRenderer {
     /// Renders a page as HTML, in the language of the request.
-    pub fn render(&self, page: &Page, wanted: &LanguageWishes<'_>) -> String {
-        self.render_themed(page, wanted, None)
+    pub fn render(&self, page: &Page, languages: &LanguagePreferences<'_>) -> String {
+        self.render_themed(page, languages, None)
     }
 
     /// The same in the theme of a service. A name that `web.themes` lacks gives the institution's look.
     pub fn render_themed(
         &self,
         page: &Page,
-        wanted: &LanguageWishes<'_>,
+        languages: &LanguagePreferences<'_>,
         theme: Option<&str>,
     ) -> String {
         let brand = theme.and_then(|name| self.themes.get(name));
-        let (name, context) = self.context_of(page, wanted, brand.unwrap_or(&self.brand));
+        let (name, context) = self.template_context(page, languages, brand.unwrap_or(&self.brand));
         self.templates.render(name, &context)
     }
 
-    fn context_of(
+    fn template_context(
         &self,
         page: &Page,
-        wanted: &LanguageWishes<'_>,
+        languages: &LanguagePreferences<'_>,
         brand: &Brand,
     ) -> (&'static str, Value) {
-        let texts = self.messages.pick(wanted);
+        let texts = self.messages.negotiate(languages);
         // If the person chose the language, links to Castor's other pages keep it.
-        let own_url = |path: &str| match wanted.locale {
+        let local_url = |path: &str| match languages.locale {
             Some(tag) => format!("{}/{path}?locale={}", self.prefix, tag.as_str()),
             None => format!("{}/{path}", self.prefix),
         };
-        let (name, own) = match page {
+        let (name, values) = match page {
             Page::Login(login) => login_context(login, self, texts),
             Page::Upstream(page) => ("upstream.html", page.context(texts)),
-            Page::Warn(warn) => ("warn.html", warn_context(warn, &own_url("login"), texts)),
+            Page::Warn(warn) => ("warn.html", warn_context(warn, &local_url("login"), texts)),
             Page::Consent(page) => ("consent.html", page.context(texts)),
             Page::AttributeNotice(page) => ("attribute_notice.html", page.context(texts)),
-            Page::Expiring(page) => ("expiring.html", page.context(texts)),
+            Page::PasswordExpiring(page) => ("expiring.html", page.context(texts)),
             Page::NewPassword(page) => ("new_password.html", page.context(texts)),
             Page::Factor(page) => ("factor.html", page.context(texts)),
             Page::Duo(page) => ("duo.html", page.context(texts)),
-            Page::Hook(page) => ("hook.html", page.context(&own_url("logout"), texts)),
+            Page::Hook(page) => ("hook.html", page.context(&local_url("logout"), texts)),
             Page::FactorNotice(page) => {
-                let context = page.context(texts, &own_url("account"));
+                let context = page.context(texts, &local_url("account"));
                 ("factor_notice.html", context)
             }
             Page::Device(page) => {
                 // The address of the form has no parameters: the code is in the form.
-                let action = own_url(
+                let action = local_url(
                     OIDC_DEVICE
                         .first()
                         .map_or("", |path| path.trim_start_matches('/')),
                 );
                 ("device.html", page.context(&action, texts))
             }
-            Page::SignedIn { username } => {
-                let (account_url, logout_url) = (own_url("account"), own_url("logout"));
+            Page::LoggedIn { username } => {
+                let (account_url, logout_url) = (local_url("account"), local_url("logout"));
                 (
                     "signed_in.html",
                     context! { username, account_url, logout_url },
                 )
             }
-            Page::SignedOut(page) => ("signed_out.html", page.context(&own_url("login"), texts)),
-            Page::SignOut { action } => ("sign_out.html", context! { action }),
+            Page::LoggedOut(page) => ("signed_out.html", page.context(&local_url("login"), texts)),
+            Page::ConfirmLogout { action } => ("sign_out.html", context! { action }),
             Page::Post {
                 action,
                 service,
                 fields,
             } => ("post.html", post_context(action, service, fields, texts)),
-            Page::ApplicationError(page) => {
-                let context = page.context(&own_url("account"), texts);
+            Page::ServiceError(page) => {
+                let context = page.context(&local_url("account"), texts);
                 ("application_error.html", context)
             }
             Page::Error { kind, reference } => {
-                let login_url = own_url("login");
-                let own = error_context(*kind, reference.as_deref(), &login_url, texts);
-                ("error.html", own)
+                let login_url = local_url("login");
+                let values = error_context(*kind, reference.as_deref(), &login_url, texts);
+                ("error.html", values)
             }
         };
         let shared = self.shared_context(texts, brand);
-        (name, context! { ..own, ..shared })
+        (name, context! { ..values, ..shared })
     }
 
     /// The variables that every template has.
-    fn shared_context(&self, texts: &Texts, brand: &Brand) -> Value {
+    fn shared_context(&self, texts: &LocalizedMessages, brand: &Brand) -> Value {
         let asset = |name: &str| self.assets.url(name).unwrap_or_default();
         context! {
             t => texts.value(),
@@ -434,44 +435,51 @@ impl Look {
 }
 
 fn error_context(
-    kind: ErrorKind,
+    kind: ErrorPageKind,
     reference: Option<&str>,
     login_url: &str,
-    texts: &Texts,
+    texts: &LocalizedMessages,
 ) -> Value {
     let part = |part: &str| {
-        let key = format!("error_{}_{part}", kind.word());
+        let key = format!("error_{}_{part}", kind.as_str());
         messages::text(texts, &key).to_owned()
     };
-    let helps = matches!(
+    let offers_login = matches!(
         kind,
-        ErrorKind::Missing | ErrorKind::Busy | ErrorKind::Full | ErrorKind::Sessions
+        ErrorPageKind::NotFound
+            | ErrorPageKind::Busy
+            | ErrorPageKind::Full
+            | ErrorPageKind::SessionLimit
     );
     context! {
-        kind => kind.word(),
+        kind => kind.as_str(),
         title => part("title"),
         text => part("text"),
         hint => part("hint"),
-        login_url => helps.then_some(login_url),
+        login_url => offers_login.then_some(login_url),
         reference,
     }
 }
 
-fn login_context(login: &LoginPage, look: &Look, texts: &Texts) -> (&'static str, Value) {
+fn login_context(
+    login: &LoginPage,
+    renderer: &PageRenderer,
+    texts: &LocalizedMessages,
+) -> (&'static str, Value) {
     let name = login.service.as_ref().map_or("", |s| s.name.as_str());
     let context = context! {
-        ways => upstream::ways(&login.ways, texts),
-        ways_first => login.failure.is_none() && login.ways.first().is_some_and(|way| way.is_last),
+        ways => upstream::link_values(&login.providers, texts),
+        ways_first => login.failure.is_none() && login.providers.first().is_some_and(|link| link.was_used_last),
         without_password => login.without_password,
-        passkey => login.passkey.as_ref().map(PasskeyPart::context),
+        passkey => login.passkey.as_ref().map(PasskeyPrompt::context),
         action => login.action.as_str(),
         service => Value::from(Serde(login.service.as_ref())),
-        continue_text => emphasised(texts, "login_continue", name),
-        notice => notice(&login.notice, [texts, look.messages.first_of(&[])]),
+        continue_text => text_with_service(texts, "login_continue", name),
+        notice => select_notice(&login.notice, [texts, renderer.messages.first_available(&[])]),
         failure => login.failure.map(|failure| failure.text(texts)),
         help => login.help.as_deref(),
-        forgotten => look.forgotten.as_deref(),
-        failure_marks_fields => login.failure.is_some_and(Failure::marks_fields),
+        forgotten => renderer.forgot_password_url.as_deref(),
+        failure_marks_fields => login.failure.is_some_and(LoginFailure::marks_fields_invalid),
         username => login.username.as_str(),
         renew => login.renew,
         remember_me => login.remember_me,
@@ -486,24 +494,30 @@ fn login_context(login: &LoginPage, look: &Look, texts: &Texts) -> (&'static str
 }
 
 /// The notice in the first of these languages that it has, or else its first version.
-fn notice(versions: &[(String, String)], languages: [&Texts; 2]) -> Option<Value> {
+fn select_notice(
+    versions: &[(String, String)],
+    languages: [&LocalizedMessages; 2],
+) -> Option<Value> {
     let mut tags = languages.into_iter().flat_map(|texts| {
-        std::iter::successors(Tag::parse(messages::text(texts, "lang")), Tag::wider)
+        std::iter::successors(
+            LocaleTag::parse(messages::text(texts, "lang")),
+            LocaleTag::parent,
+        )
     });
-    let own = tags.find_map(|tag| {
+    let matched = tags.find_map(|tag| {
         let mut versions = versions.iter();
-        versions.find(|(own, _)| own.eq_ignore_ascii_case(tag.as_str()))
+        versions.find(|(matched, _)| matched.eq_ignore_ascii_case(tag.as_str()))
     });
-    let (lang, text) = own.or(versions.first())?;
+    let (lang, text) = matched.or(versions.first())?;
     Some(context! { lang => lang.as_str(), text => text.as_str() })
 }
 
-fn warn_context(warn: &WarnPage, stay_url: &str, texts: &Texts) -> Value {
+fn warn_context(warn: &WarnPage, stay_url: &str, texts: &LocalizedMessages) -> Value {
     context! {
         action => warn.action.as_str(),
         service => Value::from(Serde(&warn.service)),
         address => warn.address.as_str(),
-        warn_text => emphasised(texts, "warn_text", &warn.service.name),
+        warn_text => text_with_service(texts, "warn_text", &warn.service.name),
         username => warn.username.as_str(),
         other_account_url => warn.other_account_url.as_deref(),
         stay_url,
@@ -512,18 +526,18 @@ fn warn_context(warn: &WarnPage, stay_url: &str, texts: &Texts) -> Value {
 }
 
 /// A duration, rounded up.
-fn wait(seconds: u64, texts: &Texts) -> String {
+fn format_wait(seconds: u64, texts: &LocalizedMessages) -> String {
     match seconds {
-        0..120 => messages::counted(texts, "wait_seconds", seconds),
-        _ => messages::counted(texts, "wait_minutes", seconds.div_ceil(60)),
+        0..120 => messages::text_with_count(texts, "wait_seconds", seconds),
+        _ => messages::text_with_count(texts, "wait_minutes", seconds.div_ceil(60)),
     }
 }
 
 /// A text with the name of the application, as HTML that highlights the name.
-fn emphasised(texts: &Texts, key: &str, service: &str) -> Value {
+fn text_with_service(texts: &LocalizedMessages, key: &str, service: &str) -> Value {
     let text = messages::text(texts, key);
     let (before, after) = text.split_once("{service}").unwrap_or((text, ""));
-    let [before, name, after] = [before, service, after].map(templates::escaped);
+    let [before, name, after] = [before, service, after].map(templates::escape_html);
     Value::from_safe_string(format!("{before}<strong>{name}</strong>{after}"))
 }
 
@@ -541,14 +555,19 @@ fn flow_fields(execution: &str, event: &'static str) -> String {
     )
 }
 
-fn post_context(action: &str, service: &str, fields: &[(String, String)], texts: &Texts) -> Value {
+fn post_context(
+    action: &str,
+    service: &str,
+    fields: &[(String, String)],
+    texts: &LocalizedMessages,
+) -> Value {
     let fields: Vec<Value> = fields
         .iter()
         .map(|(name, value)| context! { name => name.as_str(), value => value.as_str() })
         .collect();
     context! {
         action,
-        post_text => emphasised(texts, "post_text", service),
+        post_text => text_with_service(texts, "post_text", service),
         fields,
     }
 }

@@ -4,16 +4,16 @@ use minijinja::context;
 use minijinja::value::Value;
 
 use super::{LoginPage, Page};
-use crate::Look;
-use crate::language::LanguageWishes;
+use crate::PageRenderer;
+use crate::language::LanguagePreferences;
 
 /// What the page needs to ask for a passkey.
 #[derive(Debug, Clone, Default)]
-pub struct PasskeyPart {
+pub struct PasskeyPrompt {
     /// For the browser: JSON in which no text ends a `script` element.
     pub options: String,
     /// When and for which nodes the challenge was issued. It comes back with the answer.
-    pub date: String,
+    pub challenge_params: String,
     /// Whether the browser offers passkeys in the field for the user name, too.
     pub autofills: bool,
 }
@@ -24,29 +24,29 @@ pub enum PasskeyFailure {
     /// It is unknown, was removed, or its answer is wrong; all have the same text.
     Unknown,
     /// It was registered as a second factor only.
-    SecondFactor,
+    SecondFactorOnly,
     /// The password is needed.
-    Password,
+    PasswordRequired,
     /// Nobody can decide now.
-    NotNow,
+    Unavailable,
 }
 
 impl PasskeyFailure {
-    pub(super) fn key(self) -> &'static str {
+    pub(super) fn message_key(self) -> &'static str {
         match self {
             Self::Unknown => "failed_passkey",
-            Self::SecondFactor => "failed_passkey_second",
-            Self::Password => "failed_passkey_password",
-            Self::NotNow => "failed_passkey_not_now",
+            Self::SecondFactorOnly => "failed_passkey_second",
+            Self::PasswordRequired => "failed_passkey_password",
+            Self::Unavailable => "failed_passkey_not_now",
         }
     }
 }
 
-impl PasskeyPart {
+impl PasskeyPrompt {
     pub(super) fn context(&self) -> Value {
         context! {
             options => Value::from_safe_string(self.options.clone()),
-            date => self.date.as_str(),
+            date => self.challenge_params.as_str(),
             autofills => self.autofills,
         }
     }
@@ -54,23 +54,23 @@ impl PasskeyPart {
 
 pub(super) fn sample(without_password: bool) -> Page {
     Page::Login(Box::new(LoginPage {
-        passkey: Some(PasskeyPart::default()),
+        passkey: Some(PasskeyPrompt::default()),
         without_password,
         ..LoginPage::default()
     }))
 }
 
-impl Look {
+impl PageRenderer {
     /// What an institution's own login page lacks for passkeys. It works all the same.
-    pub fn lacks_for_passkeys(&self) -> Option<&'static str> {
-        let wanted = LanguageWishes {
+    pub fn passkey_template_warning(&self) -> Option<&'static str> {
+        let languages = LanguagePreferences {
             locale: None,
             accept_language: None,
         };
-        let has_part = self
-            .render(&sample(false), &wanted)
+        let has_prompt = self
+            .render(&sample(false), &languages)
             .contains("id=\"passkey\"");
-        (!has_part).then_some(
+        (!has_prompt).then_some(
             "login.html does not ask for passkeys; add {% include \"passkey.html\" %} to its form, and the word webauthn to \
              the autocomplete of the user name",
         )

@@ -3,18 +3,18 @@
 use minijinja::context;
 use minijinja::value::Value;
 
-use super::{AccountState, flow_fields};
-use crate::messages::{self, Texts};
+use super::{AccountProblem, flow_fields};
+use crate::messages::{self, LocalizedMessages};
 
 /// Tells a signed-in user that the password expires soon.
 #[derive(Debug, Clone)]
-pub struct ExpiringPage {
+pub struct PasswordExpiryPage {
     /// Value of the hidden field `execution`.
     pub execution: String,
     /// Address of the form: `login` with the original query.
     pub action: String,
     /// When it expires.
-    pub end: PasswordEnd,
+    pub expiry: PasswordExpiry,
     /// Whether the person can change it here.
     pub can_change: bool,
     /// Link to the page where the person can change it instead.
@@ -23,13 +23,13 @@ pub struct ExpiringPage {
 
 /// When a password expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PasswordEnd {
+pub enum PasswordExpiry {
     /// In this number of days, at least one.
     Days(u64),
     /// It has expired, and is accepted this many more times.
-    Times(u64),
+    GraceLogins(u64),
     /// It has expired, and something else stood for it.
-    Over,
+    Expired,
 }
 
 /// Asks for a new password.
@@ -48,18 +48,18 @@ pub struct NewPasswordPage {
     /// Link to the page where the person can change it instead.
     pub help: Option<String>,
     /// Why a new password is needed.
-    pub state: Option<AccountState>,
+    pub state: Option<AccountProblem>,
     /// Why the previous attempt was refused.
-    pub not_taken: Option<NotTaken>,
+    pub failure: Option<NewPasswordFailure>,
 }
 
 /// Why a new password was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NotTaken {
+pub enum NewPasswordFailure {
     /// The two new passwords differ.
-    Differ,
+    Mismatch,
     /// The old password is wrong.
-    WrongOld,
+    WrongOldPassword,
     /// The new password is too short.
     TooShort,
     /// The new password is too long.
@@ -71,46 +71,46 @@ pub enum NotTaken {
     /// The new password is too simple.
     TooSimple,
     /// Passwords cannot be changed here.
-    NotHere,
+    Unsupported,
     /// The page was open for too long, or the form arrived incomplete.
     Expired,
 }
 
-impl NotTaken {
-    fn key(self) -> &'static str {
+impl NewPasswordFailure {
+    fn message_key(self) -> &'static str {
         match self {
-            Self::Differ => "new_password_differ",
-            Self::WrongOld => "new_password_wrong_old",
+            Self::Mismatch => "new_password_differ",
+            Self::WrongOldPassword => "new_password_wrong_old",
             Self::TooShort => "new_password_too_short",
             Self::TooLong => "new_password_too_long",
             Self::UsedBefore => "new_password_used_before",
             Self::TooYoung => "new_password_too_young",
             Self::TooSimple => "new_password_too_simple",
-            Self::NotHere => "new_password_not_here",
+            Self::Unsupported => "new_password_not_here",
             Self::Expired => "new_password_expired",
         }
     }
 }
 
-impl PasswordEnd {
-    fn text(self, texts: &Texts) -> String {
+impl PasswordExpiry {
+    fn text(self, texts: &LocalizedMessages) -> String {
         let (key, number) = match self {
             Self::Days(0 | 1) => ("expiring_day", 1),
             Self::Days(days) => ("expiring_days", days),
             // With 0 left, this sign-in was the last one.
-            Self::Times(0) => ("expiring_last", 0),
-            Self::Over => ("expiring_over", 0),
-            Self::Times(times) => ("expiring_times", times),
+            Self::GraceLogins(0) => ("expiring_last", 0),
+            Self::Expired => ("expiring_over", 0),
+            Self::GraceLogins(logins) => ("expiring_times", logins),
         };
         messages::text(texts, key).replace("{number}", &number.to_string())
     }
 }
 
-impl ExpiringPage {
-    pub(super) fn context(&self, texts: &Texts) -> Value {
+impl PasswordExpiryPage {
+    pub(super) fn context(&self, texts: &LocalizedMessages) -> Value {
         context! {
             action => self.action.as_str(),
-            end => self.end.text(texts),
+            end => self.expiry.text(texts),
             can_change => self.can_change,
             help => self.help.as_deref(),
             flow_fields => Value::from_safe_string(flow_fields(&self.execution, "proceed")),
@@ -120,7 +120,7 @@ impl ExpiringPage {
 }
 
 impl NewPasswordPage {
-    pub(super) fn context(&self, texts: &Texts) -> Value {
+    pub(super) fn context(&self, texts: &LocalizedMessages) -> Value {
         let text = |key: &str| messages::text(texts, key).to_owned();
         context! {
             action => self.action.as_str(),
@@ -129,12 +129,12 @@ impl NewPasswordPage {
             warn => self.warn,
             state => self.state.map(|state| {
                 text(match state {
-                    AccountState::PasswordExpired => "new_password_has_expired",
+                    AccountProblem::PasswordExpired => "new_password_has_expired",
                     _ => "new_password_must_change",
                 })
             }),
             help => self.help.as_deref(),
-            failure => self.not_taken.map(|why| text(why.key())),
+            failure => self.failure.map(|failure| text(failure.message_key())),
             flow_fields => Value::from_safe_string(flow_fields(&self.execution, "change")),
         }
     }

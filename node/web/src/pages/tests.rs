@@ -1,38 +1,41 @@
 //! Tests pages as browsers and scripts read them.
 
-use super::rehearsal::{full_login, full_warn, plain_pages};
+use super::validation::{sample_login, sample_pages, sample_warn};
 use super::*;
 use crate::Web;
-use castor_config::{Config, Live, Sources, load};
+use castor_config::{Config, ConfigSources, LiveConfig, load};
 use std::path::Path;
 
-fn config(templates: Option<&Path>) -> castor_config::Web {
+fn config(templates: Option<&Path>) -> castor_config::WebConfig {
     let mut web = Config::defaults().unwrap().web;
     web.template_folder = templates.map(Path::to_owned);
     web
 }
 
-fn look() -> Look {
-    Look::build(&config(None), "/cas").unwrap()
+fn default_renderer() -> PageRenderer {
+    PageRenderer::build(&config(None), "/cas").unwrap()
 }
 
-fn login(login: LoginPage) -> String {
-    look().render(&Page::Login(Box::new(login)), &LanguageWishes::default())
+fn render_login(login: LoginPage) -> String {
+    default_renderer().render(
+        &Page::Login(Box::new(login)),
+        &LanguagePreferences::default(),
+    )
 }
 
 /// Renders a page in the language of a `locale`.
-fn page_in(locale: &str, look: &Look, page: &Page) -> String {
-    let tag = Tag::parse(locale).unwrap();
-    let wanted = LanguageWishes {
+fn render_in(locale: &str, renderer: &PageRenderer, page: &Page) -> String {
+    let tag = LocaleTag::parse(locale).unwrap();
+    let languages = LanguagePreferences {
         locale: Some(&tag),
         accept_language: None,
     };
-    look.render(page, &wanted)
+    renderer.render(page, &languages)
 }
 
 #[test]
-fn hidden_inputs_are_what_scripts_look_for() {
-    let html = login(LoginPage {
+fn hidden_inputs_match_load_test_patterns() {
+    let html = render_login(LoginPage {
         execution: "abc_DEF-123".into(),
         action: "login".into(),
         ..LoginPage::default()
@@ -52,46 +55,46 @@ fn hidden_inputs_are_what_scripts_look_for() {
 }
 
 #[test]
-fn a_logo_that_this_node_does_not_have_is_refused_before_it_is_shared() {
-    let live = Live::start(load(&Sources::default()).unwrap());
-    let web = Web::open(&live.load().web, "/cas").unwrap();
-    let judge = |key, value| web.judge(&live, key, value);
-    let says = judge("web.logo", Some("\"crest.svg\"")).unwrap_err();
-    assert!(says.to_string().contains("no asset crest.svg"), "{says}");
-    assert_eq!(judge("web.logo", Some("\"favicon.svg\"")), Ok(()));
-    assert_eq!(judge("web.logo", None), Ok(()));
-    assert!(judge("web.title", Some("1")).is_err());
+fn missing_logo_fails_validation() {
+    let live = LiveConfig::from_loaded(load(&ConfigSources::default()).unwrap());
+    let web = Web::new(&live.load().web, "/cas").unwrap();
+    let validate = |key, value| web.validate_setting(&live, key, value);
+    let error = validate("web.logo", Some("\"crest.svg\"")).unwrap_err();
+    assert!(error.to_string().contains("no asset crest.svg"), "{error}");
+    assert_eq!(validate("web.logo", Some("\"favicon.svg\"")), Ok(()));
+    assert_eq!(validate("web.logo", None), Ok(()));
+    assert!(validate("web.title", Some("1")).is_err());
 }
 
 #[test]
-fn a_notice_is_text_in_the_language_of_the_page_or_the_other_one() {
-    let look = look();
-    let shown = |locale: &str, notice: Vec<(&'static str, String)>| {
+fn notice_is_escaped_and_localized() {
+    let renderer = default_renderer();
+    let render = |locale: &str, notice: Vec<(&'static str, String)>| {
         let notice = notice.into_iter();
         let login = LoginPage {
             notice: notice.map(|(tag, text)| (tag.to_owned(), text)).collect(),
             ..LoginPage::default()
         };
-        let html = page_in(locale, &look, &Page::Login(Box::new(login)));
+        let html = render_in(locale, &renderer, &Page::Login(Box::new(login)));
         let (_, rest) = html.split_once("announcement\" lang=\"")?;
         Some(rest.split_once("</p>")?.0.to_owned())
     };
     let both = || vec![("en", "<b>Up</b>".to_owned()), ("de", "Auf".to_owned())];
     let escaped = "en\" dir=\"auto\">&lt;b&gt;Up&lt;/b&gt;";
-    assert_eq!(shown("en", both()).as_deref(), Some(escaped));
-    assert_eq!(shown("de-AT", both()).unwrap(), "de\" dir=\"auto\">Auf");
+    assert_eq!(render("en", both()).as_deref(), Some(escaped));
+    assert_eq!(render("de-AT", both()).unwrap(), "de\" dir=\"auto\">Auf");
     let german = both().split_off(1);
-    assert_eq!(shown("en", german).unwrap(), "de\" dir=\"auto\">Auf");
+    assert_eq!(render("en", german).unwrap(), "de\" dir=\"auto\">Auf");
     let mut three = both();
     three.push(("zh", "维护".to_owned()));
-    assert_eq!(shown("zh-CN", three).unwrap(), "zh\" dir=\"auto\">维护");
-    assert_eq!(shown("en", Vec::new()), None);
+    assert_eq!(render("zh-CN", three).unwrap(), "zh\" dir=\"auto\">维护");
+    assert_eq!(render("en", Vec::new()), None);
 }
 
 #[test]
 fn labels_belong_to_their_inputs_and_errors_are_announced() {
-    let html = login(LoginPage {
-        failure: Some(Failure::Credentials),
+    let html = render_login(LoginPage {
+        failure: Some(LoginFailure::Credentials),
         username: "mlee7".into(),
         ..LoginPage::default()
     });
@@ -112,13 +115,13 @@ fn labels_belong_to_their_inputs_and_errors_are_announced() {
     assert!(html.contains("<script src=\"/cas/assets/password.js?v=") && !html.contains(" style="));
     // The script adds the button that shows the password.
     assert_eq!(html.matches("<button").count(), 1);
-    assert!(!login(LoginPage::default()).contains("role=\"alert\""));
+    assert!(!render_login(LoginPage::default()).contains("role=\"alert\""));
 }
 
 #[test]
-fn whatever_people_send_is_escaped() {
+fn user_input_is_escaped() {
     let evil = "\"><script>alert(1)</script>";
-    let html = login(LoginPage {
+    let html = render_login(LoginPage {
         username: evil.into(),
         action: format!("login?service={evil}"),
         service: Some(ServiceInfo {
@@ -129,31 +132,32 @@ fn whatever_people_send_is_escaped() {
         ..LoginPage::default()
     });
     assert_eq!(html.matches("<script").count(), 1, "only our own: {html}");
-    let post = look().render(
+    let post = default_renderer().render(
         &Page::Post {
             action: evil.into(),
             service: evil.into(),
             fields: vec![(evil.into(), evil.into())],
         },
-        &LanguageWishes::default(),
+        &LanguagePreferences::default(),
     );
     assert_eq!(post.matches("<script").count(), 1, "only our own: {post}");
     assert!(!post.contains("alert(1)</script>"));
 }
 
 #[test]
-fn a_replaced_template_is_tried_before_it_is_put_in_force() {
+fn custom_template_is_validated_on_load() {
     let dir = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
-    let build = || Look::build(&config(Some(dir.path())), "/cas").map_err(|e| e.to_string());
+    let build =
+        || PageRenderer::build(&config(Some(dir.path())), "/cas").map_err(|e| e.to_string());
 
     write("error.html", "<h1>{{ title }}</h1> house style");
-    let look = build().unwrap();
+    let renderer = build().unwrap();
     let page = Page::Error {
-        kind: ErrorKind::Busy,
+        kind: ErrorPageKind::Busy,
         reference: None,
     };
-    assert!(page_in("en", &look, &page).contains("house style"));
+    assert!(render_in("en", &renderer, &page).contains("house style"));
 
     for (name, text, part) in [
         ("error.html", "<h1>{{ titel }}</h1>", "error.html: line 1"),
@@ -175,15 +179,15 @@ fn a_replaced_template_is_tried_before_it_is_put_in_force() {
 }
 
 #[test]
-fn every_error_page_has_its_own_words() {
-    let look = look();
+fn error_pages_are_distinct() {
+    let renderer = default_renderer();
     let mut seen = std::collections::BTreeSet::new();
-    for kind in ErrorKind::ALL {
+    for kind in ErrorPageKind::ALL {
         let page = Page::Error {
             kind,
             reference: Some("ref12345".into()),
         };
-        let html = page_in("en", &look, &page);
+        let html = render_in("en", &renderer, &page);
         assert!(
             html.contains("ref12345") && !html.contains("error_"),
             "{html}"
@@ -193,22 +197,22 @@ fn every_error_page_has_its_own_words() {
 }
 
 #[test]
-fn every_page_is_there_in_every_language() {
-    let look = look();
+fn every_page_is_translated() {
+    let renderer = default_renderer();
     let heading = |html: &str| {
         let (_, rest) = html.split_once("<h1>").unwrap();
         rest.split("</h1>").next().unwrap().to_owned()
     };
-    let mut pages = plain_pages();
-    pages.push(Page::Login(Box::new(full_login())));
-    pages.push(Page::Warn(Box::new(full_warn())));
-    pages.push(Page::SignedOut(Box::default()));
-    pages.push(Page::SignOut {
+    let mut pages = sample_pages();
+    pages.push(Page::Login(Box::new(sample_login())));
+    pages.push(Page::Warn(Box::new(sample_warn())));
+    pages.push(Page::LoggedOut(Box::default()));
+    pages.push(Page::ConfirmLogout {
         action: "logout".into(),
     });
     for page in &pages {
-        let english = page_in("en", &look, page);
-        let german = page_in("de", &look, page);
+        let english = render_in("en", &renderer, page);
+        let german = render_in("de", &renderer, page);
         assert!(
             english.contains("<html lang=\"en\" dir=\"ltr\">"),
             "{english}"
@@ -224,27 +228,31 @@ fn every_page_is_there_in_every_language() {
 }
 
 #[test]
-fn a_language_from_right_to_left_turns_the_page_and_goes_along() {
+fn rtl_locale_sets_direction_and_is_kept_in_links() {
     let dir = tempfile::tempdir().unwrap();
     let texts = "login_title = \"دخول\"\ndir = \"rtl\"\n";
     std::fs::write(dir.path().join("messages.ar.toml"), texts).unwrap();
-    let look = Look::build(&config(Some(dir.path())), "/cas").unwrap();
-    let html = page_in("ar", &look, &Page::Login(Box::new(full_login())));
+    let renderer = PageRenderer::build(&config(Some(dir.path())), "/cas").unwrap();
+    let html = render_in("ar", &renderer, &Page::Login(Box::new(sample_login())));
     assert!(html.contains("<html lang=\"ar\" dir=\"rtl\">"), "{html}");
     assert!(
         html.contains("دخول") && html.contains("User name"),
         "{html}"
     );
-    let signed_in = Page::SignedIn {
+    let logged_in = Page::LoggedIn {
         username: "casuser".into(),
     };
-    let html = page_in("ar", &look, &signed_in);
+    let html = render_in("ar", &renderer, &logged_in);
     assert!(html.contains("href=\"/cas/logout?locale=ar\""), "{html}");
 }
 
 #[test]
-fn the_page_before_an_application_names_it_and_works_without_scripts() {
-    let html = page_in("en", &look(), &Page::Warn(Box::new(full_warn())));
+fn warn_page_names_the_service_and_needs_no_script() {
+    let html = render_in(
+        "en",
+        &default_renderer(),
+        &Page::Warn(Box::new(sample_warn())),
+    );
     for part in [
         "<strong>App</strong>",
         "https://app.example.edu</bdi>",
@@ -261,38 +269,38 @@ fn the_page_before_an_application_names_it_and_works_without_scripts() {
 }
 
 #[test]
-fn the_default_language_is_for_requests_that_name_no_available_one() {
+fn unavailable_language_falls_back_to_default() {
     let mut web = config(None);
     web.default_language.0 = "fr".into();
-    let look = Look::build(&web, "/cas").unwrap();
+    let renderer = PageRenderer::build(&web, "/cas").unwrap();
     let page = Page::Login(Box::default());
-    assert!(page_in("it", &look, &page).contains("<html lang=\"fr\""));
-    assert!(page_in("en", &look, &page).contains("<html lang=\"en\""));
-    assert_eq!(look.account_messages.first_of(&[])["lang"], "fr");
+    assert!(render_in("it", &renderer, &page).contains("<html lang=\"fr\""));
+    assert!(render_in("en", &renderer, &page).contains("<html lang=\"en\""));
+    assert_eq!(renderer.account_messages.first_available(&[])["lang"], "fr");
     let login = LoginPage {
         notice: vec![("de".into(), "Zu".into()), ("fr".into(), "Fermé".into())],
         ..LoginPage::default()
     };
-    assert!(page_in("es", &look, &Page::Login(Box::new(login))).contains(">Fermé<"));
+    assert!(render_in("es", &renderer, &Page::Login(Box::new(login))).contains(">Fermé<"));
 
     web.default_language.0 = "it".into();
-    let error = Look::build(&web, "/cas").unwrap_err().to_string();
+    let error = PageRenderer::build(&web, "/cas").unwrap_err().to_string();
     assert!(error.contains("messages.it.toml"), "{error}");
 }
 
 #[test]
-fn the_template_of_emails_is_plain_text_and_can_be_replaced() {
+fn mail_template_is_plain_text_and_customizable() {
     let dir = tempfile::tempdir().unwrap();
     let build = |text: &str| {
         std::fs::write(dir.path().join("mail.txt"), text).unwrap();
-        Look::build(&config(Some(dir.path())), "/cas")
+        PageRenderer::build(&config(Some(dir.path())), "/cas")
     };
-    let look = build("Hello,\n{{ opening }}\n{{ brand.title }}\n").unwrap();
-    let mail = Mail {
+    let renderer = build("Hello,\n{{ opening }}\n{{ brand.title }}\n").unwrap();
+    let mail = MailBody {
         opening: "R&D's <key>".into(),
-        ..Mail::default()
+        ..MailBody::default()
     };
-    let body = look.render_mail(&mail, look.messages.first_of(&[]));
+    let body = renderer.render_mail(&mail, renderer.messages.first_available(&[]));
     assert_eq!(body, "Hello,\nR&D's <key>\nCastor\n");
     let error = build("{{ misspelt }}").unwrap_err().to_string();
     assert!(error.contains("mail.txt: line 1"), "{error}");

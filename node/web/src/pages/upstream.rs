@@ -3,14 +3,14 @@
 use minijinja::context;
 use minijinja::value::Value;
 
-use super::{LoginPage, Page, SignedOutPage};
-use crate::Look;
-use crate::language::LanguageWishes;
-use crate::messages::{self, Texts};
+use super::{LoggedOutPage, LoginPage, Page};
+use crate::PageRenderer;
+use crate::language::LanguagePreferences;
+use crate::messages::{self, LocalizedMessages};
 
 /// A link to a provider.
 #[derive(Debug, Clone, Default)]
-pub struct WayIn {
+pub struct ProviderLink {
     /// What people call the provider.
     pub title: String,
     /// The address that begins the sign-in.
@@ -18,7 +18,7 @@ pub struct WayIn {
     /// URL of its picture.
     pub logo: Option<String>,
     /// Whether this browser has used it last.
-    pub is_last: bool,
+    pub was_used_last: bool,
 }
 
 /// The session at their provider of somebody who has signed out here.
@@ -40,58 +40,58 @@ pub struct UpstreamPage {
     /// What people call the provider.
     pub provider: String,
     /// The words of the provider, or the name of the attribute that is missing.
-    pub shown: Option<String>,
+    pub detail: Option<String>,
     /// The name that came.
     pub user: Option<String>,
     /// Link to those who can help.
     pub help: Option<String>,
     /// The address that begins the same sign-in again.
-    pub again_url: Option<String>,
+    pub retry_url: Option<String>,
     /// The address that asks the provider for another account.
     pub other_account_url: Option<String>,
     /// The address of the page with all ways.
-    pub choice_url: Option<String>,
+    pub selection_url: Option<String>,
     /// The id by which the help desk finds the reason.
     pub reference: Option<String>,
 }
 
-fn naming(texts: &Texts, key: &str, provider: &str) -> String {
+fn text_with_provider(texts: &LocalizedMessages, key: &str, provider: &str) -> String {
     messages::text(texts, key).replace("{provider}", provider)
 }
 
-pub(super) fn ways(ways: &[WayIn], texts: &Texts) -> Vec<Value> {
-    let way = |way: &WayIn| {
+pub(super) fn link_values(links: &[ProviderLink], texts: &LocalizedMessages) -> Vec<Value> {
+    let link = |link: &ProviderLink| {
         context! {
-            title => way.title.as_str(),
-            text => naming(texts, "ways_with", &way.title),
-            url => way.url.as_str(),
-            logo => way.logo.as_deref(),
-            is_last => way.is_last,
+            title => link.title.as_str(),
+            text => text_with_provider(texts, "ways_with", &link.title),
+            url => link.url.as_str(),
+            logo => link.logo.as_deref(),
+            is_last => link.was_used_last,
         }
     };
-    ways.iter().map(way).collect()
+    links.iter().map(link).collect()
 }
 
 impl ProviderSession {
-    pub(super) fn context(&self, texts: &Texts) -> Value {
+    pub(super) fn context(&self, texts: &LocalizedMessages) -> Value {
         let key = match self.has_ended {
             true => "signed_out_upstream_too",
             false => "signed_out_upstream",
         };
         context! {
             has_ended => self.has_ended,
-            text => naming(texts, key, &self.title),
-            action => naming(texts, "signed_out_upstream_action", &self.title),
+            text => text_with_provider(texts, key, &self.title),
+            action => text_with_provider(texts, "signed_out_upstream_action", &self.title),
             url => self.url.as_deref(),
         }
     }
 }
 
 impl UpstreamPage {
-    pub(super) fn context(&self, texts: &Texts) -> Value {
+    pub(super) fn context(&self, texts: &LocalizedMessages) -> Value {
         let part = |part: &str| {
             let key = format!("upstream_{}_{part}", self.kind);
-            naming(texts, &key, &self.provider)
+            text_with_provider(texts, &key, &self.provider)
         };
         let label = match self.kind {
             "missing" => "upstream_attribute",
@@ -102,14 +102,14 @@ impl UpstreamPage {
             kind => self.kind,
             title => part("title"),
             text => part("text"),
-            shown => self.shown.as_deref(),
-            shown_label => naming(texts, label, &self.provider),
+            shown => self.detail.as_deref(),
+            shown_label => text_with_provider(texts, label, &self.provider),
             user => self.user.as_deref(),
             help,
             help_email => help.and_then(|link| link.strip_prefix("mailto:")?.split('?').next()),
-            again_url => self.again_url.as_deref(),
+            again_url => self.retry_url.as_deref(),
             other_account_url => self.other_account_url.as_deref(),
-            choice_url => self.choice_url.as_deref(),
+            choice_url => self.selection_url.as_deref(),
             reference => self.reference.as_deref(),
         }
     }
@@ -117,28 +117,28 @@ impl UpstreamPage {
 
 const SAMPLE_URL: &str = "/clientredirect?client_name=sample";
 
-fn with_ways(without_password: bool) -> Page {
+fn sample_login(without_password: bool) -> Page {
     Page::Login(Box::new(LoginPage {
-        ways: vec![WayIn {
+        providers: vec![ProviderLink {
             title: "Example".into(),
             url: SAMPLE_URL.into(),
             logo: Some("https://id.example.edu/logo.svg".into()),
-            is_last: without_password,
+            was_used_last: without_password,
         }],
         without_password,
         ..LoginPage::default()
     }))
 }
 
-fn still_signed_in() -> Page {
-    Page::SignedOut(Box::new(SignedOutPage {
+fn sample_logged_out() -> Page {
+    Page::LoggedOut(Box::new(LoggedOutPage {
         had_session: true,
         upstream: Some(ProviderSession {
             title: "Example".into(),
             url: Some(SAMPLE_URL.into()),
             has_ended: false,
         }),
-        ..SignedOutPage::default()
+        ..LoggedOutPage::default()
     }))
 }
 
@@ -146,47 +146,48 @@ pub(super) fn samples() -> [Page; 4] {
     let failure = UpstreamPage {
         kind: "refused",
         provider: "Example".into(),
-        shown: Some("<not assigned>".into()),
+        detail: Some("<not assigned>".into()),
         user: Some("ada@example.edu".into()),
         help: Some("mailto:help@example.edu".into()),
-        again_url: Some(SAMPLE_URL.into()),
+        retry_url: Some(SAMPLE_URL.into()),
         other_account_url: Some(SAMPLE_URL.into()),
-        choice_url: Some("login?choose=true".into()),
+        selection_url: Some("login?choose=true".into()),
         reference: Some("1234abcd".into()),
     };
     let failure = Page::Upstream(Box::new(failure));
     [
-        with_ways(false),
-        with_ways(true),
-        still_signed_in(),
+        sample_login(false),
+        sample_login(true),
+        sample_logged_out(),
         failure,
     ]
 }
 
-impl Look {
+impl PageRenderer {
     /// What an institution's own templates lack for other providers, one sentence each. They work all the same.
-    pub fn lacks_for_upstreams(&self) -> Vec<&'static str> {
-        let wanted = LanguageWishes {
+    pub fn upstream_template_warnings(&self) -> Vec<&'static str> {
+        let languages = LanguagePreferences {
             locale: None,
             accept_language: None,
         };
         let pages = [
             (
-                with_ways(false),
+                sample_login(false),
                 "login.html has no links to the external IdPs; add {% include \"ways.html\" %} to \
                  it",
             ),
             (
-                still_signed_in(),
+                sample_logged_out(),
                 "signed_out.html does not say that users are still logged in at their IdP; add {% \
                  include \"still_signed_in.html\" %} to it",
             ),
         ];
-        let lacks = |(page, _): &(Page, _)| !self.render(page, &wanted).contains(SAMPLE_URL);
+        let lacks_link =
+            |(page, _): &(Page, _)| !self.render(page, &languages).contains(SAMPLE_URL);
         pages
             .into_iter()
-            .filter(lacks)
-            .map(|(_, says)| says)
+            .filter(lacks_link)
+            .map(|(_, warning)| warning)
             .collect()
     }
 }

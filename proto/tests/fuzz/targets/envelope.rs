@@ -3,7 +3,9 @@
 use castor_proto::hello::ClusterTag;
 use castor_proto::ids::{Incarnation, NodeName};
 use castor_proto::message::Lane;
-use castor_proto::seal::{Expected, KeyRing, NodeSigner, Outgoing, open_envelope, seal_envelope};
+use castor_proto::seal::{
+    ExpectedHeader, KeyRing, NodeSigner, OutgoingEnvelope, open_envelope, seal_envelope,
+};
 use castor_proto::version::WireVersion;
 
 /// The one envelope of these keys that anybody but the sender has: kept with the wire's golden bytes.
@@ -17,8 +19,8 @@ pub fn envelope(bytes: &[u8]) {
     let signer = NodeSigner::from_seed(&[7; 32]).expect("a key");
     let sender = NodeName::parse("node-1").expect("a name");
     let receiver = NodeName::parse("node-2").expect("a name");
-    let expected = Expected {
-        cluster: ClusterTag::of("demo"),
+    let expected = ExpectedHeader {
+        cluster: ClusterTag::from_name("demo"),
         sender: &sender,
         incarnation: Incarnation([1; 16]),
         receiver: &receiver,
@@ -31,7 +33,7 @@ pub fn envelope(bytes: &[u8]) {
     });
     assert_eq!(opened.is_ok(), bytes == GENUINE, "{opened:?}");
 
-    let outgoing = Outgoing {
+    let outgoing = OutgoingEnvelope {
         version: WireVersion::V2,
         cluster: expected.cluster,
         sender: &sender,

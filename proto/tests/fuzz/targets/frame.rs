@@ -10,12 +10,12 @@ pub fn frame(bytes: &[u8]) {
     let mut rewritten = Vec::new();
     let error = super::within(8 * stream.len() + 4_096, || {
         let mut decoder = FrameDecoder::new();
-        for piece in stream.chunks(usize::from(*size).max(1)) {
-            decoder.push(piece);
+        for chunk in stream.chunks(usize::from(*size).max(1)) {
+            decoder.push(chunk);
             loop {
                 match decoder.next_frame() {
                     Ok(Some(frame)) => {
-                        assert!(frame.payload.len() <= frame.kind.bytes_max());
+                        assert!(frame.payload.len() <= frame.kind.max_payload_bytes());
                         rewritten.extend(encode(frame.kind, &frame.payload).expect("fits"));
                     }
                     Ok(None) => break,

@@ -1,25 +1,27 @@
 //! The first words on a link, both ways.
 
 use castor_proto::codec::{self, Decode, Encode};
-use castor_proto::hello::{Hello, HelloAnswer};
-use castor_proto::limits::{ADDRESS_MAX, DECODE_MAX, HELLO_MAX, KEYS_MAX};
+use castor_proto::hello::{Hello, HelloResponse};
+use castor_proto::limits::{MAX_ADDRESS_BYTES, MAX_DECODE_BYTES, MAX_HELLO_BYTES, MAX_RING_KEYS};
 use castor_proto::version::VersionRange;
 
 /// Bytes of a hello, and of the answer to one.
 pub fn hello(bytes: &[u8]) {
-    let bytes = &bytes[..bytes.len().min(HELLO_MAX)];
+    let bytes = &bytes[..bytes.len().min(MAX_HELLO_BYTES)];
     if let Some(hello) = round_trip::<Hello>(bytes) {
         if hello.is_bounded() {
-            assert!(hello.keys.len() <= KEYS_MAX && hello.advertise.len() <= ADDRESS_MAX);
+            assert!(
+                hello.keys.len() <= MAX_RING_KEYS && hello.advertise.len() <= MAX_ADDRESS_BYTES
+            );
         }
         let ours = VersionRange::SUPPORTED;
         assert_eq!(ours.negotiate(hello.wire), hello.wire.negotiate(ours));
     }
-    match round_trip::<HelloAnswer>(bytes) {
-        Some(HelloAnswer::Accepted(accepted)) => {
+    match round_trip::<HelloResponse>(bytes) {
+        Some(HelloResponse::Accepted(accepted)) => {
             let _ = accepted.is_bounded();
         }
-        Some(HelloAnswer::Refused(refusal)) => {
+        Some(HelloResponse::Refused(refusal)) => {
             assert!(!refusal.reason().is_empty() && !refusal.to_string().is_empty());
         }
         None => {}
@@ -27,8 +29,8 @@ pub fn hello(bytes: &[u8]) {
 }
 
 fn round_trip<T: Encode + Decode + PartialEq + std::fmt::Debug>(bytes: &[u8]) -> Option<T> {
-    let most = 2 * DECODE_MAX + 64 * bytes.len();
-    let value = super::within(most, || codec::decode::<T>(bytes)).ok()?;
+    let max_bytes = 2 * MAX_DECODE_BYTES + 64 * bytes.len();
+    let value = super::within(max_bytes, || codec::decode::<T>(bytes)).ok()?;
     assert_eq!(
         codec::decode::<T>(&codec::encode(&value)).as_ref(),
         Ok(&value)

@@ -9,13 +9,13 @@ pub fn keyring(bytes: &[u8]) {
     };
     match super::within(8 * bytes.len() + 16_384, || KeyRing::parse(text)) {
         Ok(ring) => {
-            let written = ring.format();
-            let again = KeyRing::parse(&written).expect("our own text");
-            assert!(ring.same_as(&again));
+            let formatted = ring.format();
+            let reparsed = KeyRing::parse(&formatted).expect("our own text");
+            assert!(ring.has_same_keys(&reparsed));
         }
         Err(error) => {
-            let longest = text.split_whitespace().filter(|word| word.len() > 20);
-            for word in longest.filter(|word| word.is_ascii()) {
+            let long_words = text.split_whitespace().filter(|word| word.len() > 20);
+            for word in long_words.filter(|word| word.is_ascii()) {
                 assert!(!error.to_string().contains(word), "no error quotes a line");
             }
         }

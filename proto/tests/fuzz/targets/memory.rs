@@ -9,14 +9,14 @@ pub type Target = fn(&[u8]);
 static MEMORY: PeakAlloc = PeakAlloc;
 
 /// Does some work and asserts that it never held more than `most` bytes more than before.
-pub fn within<T>(most: usize, work: impl FnOnce() -> T) -> T {
+pub fn within<T>(max_bytes: usize, work: impl FnOnce() -> T) -> T {
     MEMORY.reset_peak_usage();
     let before = MEMORY.current_usage();
     let result = work();
-    let held = MEMORY.peak_usage().saturating_sub(before);
+    let peak = MEMORY.peak_usage().saturating_sub(before);
     assert!(
-        held <= most,
-        "{held} bytes held at once, at most {most} allowed"
+        peak <= max_bytes,
+        "{peak} bytes held at once, at most {max_bytes} allowed"
     );
     result
 }

@@ -8,7 +8,7 @@ pub fn names(bytes: &[u8]) {
         return;
     };
     if let Ok(name) = NodeName::parse(text) {
-        assert_eq!((name.as_str(), name.check()), (text, true));
+        assert_eq!((name.as_str(), name.is_valid()), (text, true));
     }
     if let Some(incarnation) = Incarnation::parse(text) {
         assert_eq!(

@@ -11,12 +11,12 @@ pub fn ticket_id(bytes: &[u8]) {
         return;
     };
     assert_eq!(id.as_str(), text);
-    assert!(id.check() && id.kind().is_some());
+    assert!(id.is_valid() && id.kind().is_some());
     assert!((1..=5).contains(&id.tags().len()), "{:?}", id.tags());
     assert!(!id.is_genuine(&[0xa5; 32]), "nobody made ids with this key");
     let random = text.split('-').nth(2).expect("four parts");
-    for shown in [id.masked(), format!("{id:?}")] {
-        assert!(!shown.contains(&random[..24]), "{shown}");
-        assert!(shown.len() <= 40, "{shown}");
+    for masked in [id.masked(), format!("{id:?}")] {
+        assert!(!masked.contains(&random[..24]), "{masked}");
+        assert!(masked.len() <= 40, "{masked}");
     }
 }

@@ -12,159 +12,159 @@ use crate::anti_entropy::tree::HashTree;
 use castor_proto::ids::Member;
 use castor_proto::limits;
 use castor_proto::rounds::{
-    BucketDigests, BucketFrom, Digested, DigestsWanted, ShardFrom, TicketDigests,
+    BucketCursor, BucketDigests, DigestQuery, DigestResponse, ShardCursor, TicketDigests,
 };
 use castor_proto::ticket::TicketKey;
 
 use crate::Engine;
-use crate::anti_entropy::answer::WALKS_MAX;
-use crate::anti_entropy::digests::Cutoffs;
-use crate::anti_entropy::recent::{IN_FLIGHT, Span};
+use crate::anti_entropy::digests::CandidateCutoffs;
+use crate::anti_entropy::recent::{MAX_FLIGHT_TIME, XorSpan};
+use crate::anti_entropy::responder::MAX_SHARD_SCANS;
 use crate::config::Micros;
 
 /// Shards whose buckets are asked for in one message.
 const SHARDS_PER_STEP: usize = 64;
 
 /// Most tickets in use that are asked about before the wait: 16 KiB each way.
-const IN_USE_MAX: usize = 1_024;
+const MAX_HOT_KEYS: usize = 1_024;
 
 /// How far a node has come on its descent.
 pub(crate) struct Descent {
     pub(crate) peer: Member,
     /// The first bucket to compare.
-    first: u32,
+    first_bucket: u32,
     /// Whether nothing is left out, however much the clocks differ.
-    whole: bool,
+    exhaustive: bool,
     /// Whether it leaves out shards that differ only by changes in flight.
     deferred: bool,
-    wait: Option<Wait>,
-    shards: VecDeque<ShardFrom>,
-    buckets: VecDeque<BucketFrom>,
+    wait: Option<InFlightWait>,
+    shards: VecDeque<ShardCursor>,
+    buckets: VecDeque<BucketCursor>,
     /// The shards that the current question is about.
-    asked_shards: Vec<ShardFrom>,
-    asked_buckets: Vec<BucketFrom>,
+    requested_shards: Vec<ShardCursor>,
+    requested_buckets: Vec<BucketCursor>,
 }
 
 /// What a peer has said, while this node waits for the changes in flight.
-struct Wait {
+struct InFlightWait {
     until: Micros,
     /// Its digests of all shards.
-    shards: Vec<u128>,
+    shard_digests: Vec<u128>,
     /// Tickets that have just changed. Two changes of one may come in either order, so the peer may have a state that this node
     /// never has.
-    in_use: Vec<TicketKey>,
+    hot_keys: Vec<TicketKey>,
     /// Its digests of these, from a moment after those of the shards; empty until it has answered.
-    states: Vec<u128>,
+    hot_digests: Vec<u128>,
 }
 
-impl Wait {
-    fn lacks_states(&self) -> bool {
-        self.states.len() != self.in_use.len()
+impl InFlightWait {
+    fn needs_hot_digests(&self) -> bool {
+        self.hot_digests.len() != self.hot_keys.len()
     }
 }
 
 /// A ticket that differs, with its digest on both nodes; 0 where it is missing.
-pub(crate) struct Difference {
+pub(crate) struct DigestMismatch {
     pub(crate) key: TicketKey,
-    pub(crate) mine: u128,
-    pub(crate) theirs: u128,
+    pub(crate) local: u128,
+    pub(crate) remote: u128,
 }
 
 impl Descent {
-    pub(crate) fn new(peer: Member, first: u32, whole: bool) -> Self {
+    pub(crate) fn new(peer: Member, first_bucket: u32, exhaustive: bool) -> Self {
         Self {
             peer,
-            first,
-            whole,
+            first_bucket,
+            exhaustive,
             deferred: false,
             wait: None,
             shards: VecDeque::new(),
             buckets: VecDeque::new(),
-            asked_shards: Vec::new(),
-            asked_buckets: Vec::new(),
+            requested_shards: Vec::new(),
+            requested_buckets: Vec::new(),
         }
     }
 
     /// A descent that first waits for the changes in flight. It finds all that the peer has and this node lacks, but not
     /// what the peer lacks of the latest changes.
-    pub(crate) fn deferred(peer: Member, first: u32) -> Self {
+    pub(crate) fn deferred(peer: Member, first_bucket: u32) -> Self {
         Self {
             deferred: true,
-            ..Self::new(peer, first, false)
+            ..Self::new(peer, first_bucket, false)
         }
     }
 
     /// The first question.
-    pub(crate) fn begin(&self) -> DigestsWanted {
-        DigestsWanted::Shards(self.first)
+    pub(crate) fn first_request(&self) -> DigestQuery {
+        DigestQuery::Shards(self.first_bucket)
     }
 
     /// The question that comes before the wait, if it is still open.
-    pub(crate) fn before_wait(&self) -> Option<DigestsWanted> {
-        let wait = self.wait.as_ref().filter(|wait| wait.lacks_states())?;
-        Some(DigestsWanted::States(wait.in_use.clone()))
+    pub(crate) fn hot_keys_request(&self) -> Option<DigestQuery> {
+        let wait = self.wait.as_ref().filter(|wait| wait.needs_hot_digests())?;
+        Some(DigestQuery::States(wait.hot_keys.clone()))
     }
 
     /// Whether there is nothing left to ask.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.buckets.is_empty() && self.shards.is_empty()
     }
 
     /// The next question, at the deepest level that has work left. Subtracts from `left` how many shards the
     /// answer must search; a question for buckets counts as one.
-    pub(crate) fn next(&mut self, left: &mut usize) -> Option<DigestsWanted> {
-        if *left == 0 || self.is_over() {
+    pub(crate) fn next_request(&mut self, budget: &mut usize) -> Option<DigestQuery> {
+        if *budget == 0 || self.is_finished() {
             return None;
         }
         if self.buckets.is_empty() {
-            *left -= 1;
+            *budget -= 1;
             let count = self.shards.len().min(SHARDS_PER_STEP);
-            self.asked_shards = self.shards.drain(..count).collect();
-            return Some(DigestsWanted::Buckets(self.asked_shards.clone()));
+            self.requested_shards = self.shards.drain(..count).collect();
+            return Some(DigestQuery::Buckets(self.requested_shards.clone()));
         }
-        let most = WALKS_MAX.min(*left);
+        let max_shards = MAX_SHARD_SCANS.min(*budget);
         let mut shards = BTreeSet::new();
-        while self.asked_buckets.len() < limits::DIGEST_PARTS_MAX
+        while self.requested_buckets.len() < limits::MAX_DIGEST_PARTS
             && let Some(part) = self.buckets.front()
-            && (shards.contains(&part.shard) || shards.len() < most)
+            && (shards.contains(&part.shard) || shards.len() < max_shards)
         {
             shards.insert(part.shard);
-            self.asked_buckets.extend(self.buckets.pop_front());
+            self.requested_buckets.extend(self.buckets.pop_front());
         }
-        *left -= shards.len();
-        Some(DigestsWanted::Pairs(self.asked_buckets.clone()))
+        *budget -= shards.len();
+        Some(DigestQuery::Pairs(self.requested_buckets.clone()))
     }
 
     /// Compares the tickets in a part of a bucket, as far as the peer has sent them.
-    fn compare(
+    fn compare_tickets(
         &mut self,
-        mine: Vec<(TicketKey, u128)>,
-        told: &TicketDigests,
-        found: &mut Vec<Difference>,
+        local: Vec<(TicketKey, u128)>,
+        response: &TicketDigests,
+        mismatches: &mut Vec<DigestMismatch>,
     ) {
-        let last = told.digests.last().map(|(key, _)| *key);
-        let within = |key: &TicketKey| !told.more || last.is_some_and(|last| *key <= last);
-        let mut mine: BTreeMap<TicketKey, u128> = mine.into_iter().collect();
-        for (key, theirs) in &told.digests {
-            let own = mine.remove(key).unwrap_or(0);
-            if own != *theirs {
-                found.push(Difference {
+        let last = response.digests.last().map(|(key, _)| *key);
+        let is_covered = |key: &TicketKey| !response.more || last.is_some_and(|last| *key <= last);
+        let mut local: BTreeMap<TicketKey, u128> = local.into_iter().collect();
+        for (key, remote) in &response.digests {
+            let local_digest = local.remove(key).unwrap_or(0);
+            if local_digest != *remote {
+                mismatches.push(DigestMismatch {
                     key: *key,
-                    mine: own,
-                    theirs: *theirs,
+                    local: local_digest,
+                    remote: *remote,
                 });
             }
         }
-        let lacked = mine.into_iter().filter(|(key, _)| within(key));
-        found.extend(lacked.map(|(key, mine)| Difference {
+        let local_only = local.into_iter().filter(|(key, _)| is_covered(key));
+        mismatches.extend(local_only.map(|(key, local)| DigestMismatch {
             key,
-            mine,
-            theirs: 0,
+            local,
+            remote: 0,
         }));
-        if told.more && last.is_some() {
-            let rest = BucketFrom {
+        if response.more && last.is_some() {
+            let rest = BucketCursor {
                 after: last,
-                ..told.of
+                ..response.cursor
             };
             self.buckets.push_back(rest);
         }
@@ -176,41 +176,51 @@ impl Engine {
     pub(crate) fn descend(
         &mut self,
         descent: &mut Descent,
-        told: Digested,
-        found: &mut Vec<Difference>,
+        response: DigestResponse,
+        mismatches: &mut Vec<DigestMismatch>,
     ) -> bool {
-        let is_first = matches!(told, Digested::Shards(..));
-        let fits = self.hash_tree().descend(descent, told, found);
-        if fits && is_first {
+        let is_first = matches!(response, DigestResponse::Shards(..));
+        let is_expected = self.hash_tree().descend(descent, response, mismatches);
+        if is_expected && is_first {
             // With limited work, each descent starts at another shard, so that none is left out for ever.
-            let turn = self.random.u64() as usize % descent.shards.len().max(1);
-            descent.shards.rotate_left(turn);
+            let rotation = self.random.u64() as usize % descent.shards.len().max(1);
+            descent.shards.rotate_left(rotation);
         }
-        fits
+        is_expected
     }
 }
 
 impl HashTree<'_> {
-    fn descend(&self, descent: &mut Descent, told: Digested, found: &mut Vec<Difference>) -> bool {
-        match told {
-            Digested::Shards(first, theirs) => self.on_shard_digests(descent, first, theirs),
-            Digested::Buckets(told) => self.on_bucket_digests(descent, told),
-            Digested::Pairs(told) => self.on_ticket_digests(descent, told, found),
-            Digested::States(states) => {
-                let fits =
-                    |wait: &&mut Wait| wait.lacks_states() && wait.in_use.len() == states.len();
-                let wait = descent.wait.as_mut().filter(fits);
-                wait.map(|wait| wait.states = states).is_some()
+    fn descend(
+        &self,
+        descent: &mut Descent,
+        response: DigestResponse,
+        mismatches: &mut Vec<DigestMismatch>,
+    ) -> bool {
+        match response {
+            DigestResponse::Shards(first_bucket, remote) => {
+                self.on_shard_digests(descent, first_bucket, remote)
+            }
+            DigestResponse::Buckets(response) => self.on_bucket_digests(descent, response),
+            DigestResponse::Pairs(response) => {
+                self.on_ticket_digests(descent, response, mismatches)
+            }
+            DigestResponse::States(states) => {
+                let is_expected = |wait: &&mut InFlightWait| {
+                    wait.needs_hot_digests() && wait.hot_keys.len() == states.len()
+                };
+                let wait = descent.wait.as_mut().filter(is_expected);
+                wait.map(|wait| wait.hot_digests = states).is_some()
             }
         }
     }
 
     /// Until when the descent must still wait for changes in flight. After that, leaves out the shards that they explain.
     /// Tickets in use that were needed to explain a shard are added to `found`.
-    pub(crate) fn settle(
+    pub(crate) fn discount_in_flight(
         &self,
         descent: &mut Descent,
-        found: &mut Vec<Difference>,
+        mismatches: &mut Vec<DigestMismatch>,
     ) -> Option<Micros> {
         let now = self.now.mono;
         let Some(wait) = descent.wait.take_if(|wait| wait.until <= now) else {
@@ -221,29 +231,33 @@ impl HashTree<'_> {
             let values = changes.entry(change.key.shard()).or_default();
             values.push(change.value);
         }
-        let mut in_use: BTreeMap<u8, Vec<Difference>> = BTreeMap::new();
-        for (key, theirs) in wait.in_use.into_iter().zip(wait.states) {
-            let mine = self.settled_digest(&key);
-            let differs = (mine != theirs).then_some(Difference { key, mine, theirs });
-            in_use.entry(key.shard()).or_default().extend(differs);
+        let mut hot: BTreeMap<u8, Vec<DigestMismatch>> = BTreeMap::new();
+        for (key, remote) in wait.hot_keys.into_iter().zip(wait.hot_digests) {
+            let local = self.stable_digest(&key);
+            let mismatch = (local != remote).then_some(DigestMismatch { key, local, remote });
+            hot.entry(key.shard()).or_default().extend(mismatch);
         }
         let cutoffs = self.cutoffs_for(descent);
-        descent.shards.retain(|ShardFrom { shard, .. }| {
-            let theirs = wait.shards.get(usize::from(*shard)).copied().unwrap_or(0);
+        descent.shards.retain(|ShardCursor { shard, .. }| {
+            let remote = wait
+                .shard_digests
+                .get(usize::from(*shard))
+                .copied()
+                .unwrap_or(0);
             let explains = |span| {
                 self.indexed
                     .digests()
-                    .explains(*shard, theirs, &cutoffs, &span)
+                    .explains(*shard, remote, &cutoffs, &span)
             };
             let changes = changes.get(shard).into_iter().flatten().copied();
-            if explains(Span::of(changes.clone())) {
+            if explains(XorSpan::from_values(changes.clone())) {
                 return false;
             }
-            let tickets = in_use.remove(shard).unwrap_or_default();
-            let values = tickets.iter().map(|ticket| ticket.mine ^ ticket.theirs);
-            let is_explained = explains(Span::of(values.chain(changes)));
+            let tickets = hot.remove(shard).unwrap_or_default();
+            let values = tickets.iter().map(|ticket| ticket.local ^ ticket.remote);
+            let is_explained = explains(XorSpan::from_values(values.chain(changes)));
             if is_explained {
-                found.extend(tickets);
+                mismatches.extend(tickets);
             }
             !is_explained
         });
@@ -251,7 +265,7 @@ impl HashTree<'_> {
     }
 
     /// The wait for the changes in flight in these shards, which are sorted.
-    fn wait_for(&self, differing: &[u8], shards: Vec<u128>) -> Wait {
+    fn start_wait(&self, differing: &[u8], shard_digests: Vec<u128>) -> InFlightWait {
         let updates = self
             .indexed
             .recent()
@@ -259,104 +273,118 @@ impl HashTree<'_> {
             .filter(|change| {
                 change.is_update && differing.binary_search(&change.key.shard()).is_ok()
             });
-        let in_use: BTreeSet<TicketKey> = updates.map(|change| change.key).collect();
-        Wait {
-            until: self.now.mono + IN_FLIGHT,
-            shards,
-            in_use: in_use.into_iter().take(IN_USE_MAX).collect(),
-            states: Vec::new(),
+        let hot_keys: BTreeSet<TicketKey> = updates.map(|change| change.key).collect();
+        InFlightWait {
+            until: self.now.mono + MAX_FLIGHT_TIME,
+            shard_digests,
+            hot_keys: hot_keys.into_iter().take(MAX_HOT_KEYS).collect(),
+            hot_digests: Vec::new(),
         }
     }
 
     /// The cutoffs that may explain a difference. If the clocks differ and nothing may be left out, there are
     /// none: a ticket that the peer calls ended may be one that it never had.
-    fn cutoffs_for(&self, descent: &Descent) -> Cutoffs {
-        let apart = self.clock.offset(&descent.peer.node).unwrap_or(0);
-        let is_apart = apart.unsigned_abs() > self.config.tolerance_ms;
-        let offset = if descent.whole && is_apart { 0 } else { apart };
-        self.cutoffs_around(offset, descent.first)
+    fn cutoffs_for(&self, descent: &Descent) -> CandidateCutoffs {
+        let skew = self.clock.offset(&descent.peer.node).unwrap_or(0);
+        let is_skewed = skew.unsigned_abs() > self.config.tolerance_ms;
+        let offset = if descent.exhaustive && is_skewed {
+            0
+        } else {
+            skew
+        };
+        self.cutoffs_around(offset, descent.first_bucket)
     }
 
-    fn on_shard_digests(&self, descent: &mut Descent, first: u32, theirs: Vec<u128>) -> bool {
-        let asked = descent.asked_shards.is_empty() && descent.asked_buckets.is_empty();
-        if first < descent.first || !descent.is_over() || !asked {
+    fn on_shard_digests(
+        &self,
+        descent: &mut Descent,
+        first_bucket: u32,
+        remote: Vec<u128>,
+    ) -> bool {
+        let is_idle = descent.requested_shards.is_empty() && descent.requested_buckets.is_empty();
+        if first_bucket < descent.first_bucket || !descent.is_finished() || !is_idle {
             return false;
         }
-        if !descent.whole {
-            descent.first = first;
+        if !descent.exhaustive {
+            descent.first_bucket = first_bucket;
         }
-        let first = descent.first;
+        let first_bucket = descent.first_bucket;
         let cutoffs = self.cutoffs_for(descent);
-        let shards = self.indexed.digests().differing_shards(&theirs, &cutoffs);
+        let shards = self.indexed.digests().differing_shards(&remote, &cutoffs);
         if descent.deferred && !shards.is_empty() {
-            descent.wait = Some(self.wait_for(&shards, theirs));
+            descent.wait = Some(self.start_wait(&shards, remote));
         }
-        let from = |shard| ShardFrom {
+        let to_range = |shard| ShardCursor {
             shard,
-            bucket: first,
+            bucket: first_bucket,
         };
-        descent.shards = shards.into_iter().map(from).collect();
+        descent.shards = shards.into_iter().map(to_range).collect();
         true
     }
 
-    fn on_bucket_digests(&self, descent: &mut Descent, told: Vec<BucketDigests>) -> bool {
-        let mut asked = std::mem::take(&mut descent.asked_shards);
-        let before = asked.len();
+    fn on_bucket_digests(&self, descent: &mut Descent, response: Vec<BucketDigests>) -> bool {
+        let mut requested = std::mem::take(&mut descent.requested_shards);
+        let requested_count = requested.len();
         let cutoffs = self.cutoffs_for(descent);
-        for part in told {
-            let Some(at) = asked.iter().position(|of| *of == part.of) else {
+        for part in response {
+            let Some(index) = requested
+                .iter()
+                .position(|bucket_range| *bucket_range == part.cursor)
+            else {
                 return false;
             };
-            asked.swap_remove(at);
-            let shard = part.of.shard;
+            requested.swap_remove(index);
+            let shard = part.cursor.shard;
             let last = part.digests.last().map(|(bucket, _)| *bucket);
             let end = if part.more { last } else { None };
-            let range = (part.of.bucket, end.unwrap_or(u32::MAX));
-            let differ =
+            let range = (part.cursor.bucket, end.unwrap_or(u32::MAX));
+            let differing =
                 self.indexed
                     .digests()
                     .differing_buckets(shard, range, &part.digests, &cutoffs);
-            let of = |bucket| BucketFrom {
+            let bucket_range = |bucket| BucketCursor {
                 shard,
                 bucket,
                 after: None,
             };
-            descent.buckets.extend(differ.into_iter().map(of));
+            descent
+                .buckets
+                .extend(differing.into_iter().map(bucket_range));
             if let Some(next) = last.filter(|_| part.more).and_then(|b| b.checked_add(1)) {
-                let rest = ShardFrom {
+                let rest = ShardCursor {
                     shard,
                     bucket: next,
                 };
                 descent.shards.push_back(rest);
             }
         }
-        let progress = asked.len() < before;
-        descent.shards.extend(asked);
+        let progress = requested.len() < requested_count;
+        descent.shards.extend(requested);
         progress
     }
 
     fn on_ticket_digests(
         &self,
         descent: &mut Descent,
-        told: Vec<TicketDigests>,
-        found: &mut Vec<Difference>,
+        response: Vec<TicketDigests>,
+        mismatches: &mut Vec<DigestMismatch>,
     ) -> bool {
-        let mut asked = std::mem::take(&mut descent.asked_buckets);
-        let before = asked.len();
-        let parts: Vec<BucketFrom> = told.iter().map(|part| part.of).collect();
-        let mut mine = self.pairs_in(&parts);
-        for part in told {
-            let Some(at) = asked.iter().position(|of| *of == part.of) else {
+        let mut requested = std::mem::take(&mut descent.requested_buckets);
+        let requested_count = requested.len();
+        let parts: Vec<BucketCursor> = response.iter().map(|part| part.cursor).collect();
+        let mut local = self.ticket_digests_in(&parts);
+        for part in response {
+            let Some(index) = requested.iter().position(|range| *range == part.cursor) else {
                 return false;
             };
-            asked.swap_remove(at);
-            if let Some(at) = mine.iter().position(|(of, _)| *of == part.of) {
-                let (_, own) = mine.swap_remove(at);
-                descent.compare(own, &part, found);
+            requested.swap_remove(index);
+            if let Some(index) = local.iter().position(|(range, _)| *range == part.cursor) {
+                let (_, local_digests) = local.swap_remove(index);
+                descent.compare_tickets(local_digests, &part, mismatches);
             }
         }
-        let progress = asked.len() < before;
-        descent.buckets.extend(asked);
+        let progress = requested.len() < requested_count;
+        descent.buckets.extend(requested);
         progress
     }
 }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use castor_proto::ids::TicketTime;
 
-use crate::anti_entropy::recent::Span;
+use crate::anti_entropy::recent::XorSpan;
 
 /// Length of a bucket, milliseconds.
 const BUCKET_MS: u64 = 300_000;
@@ -21,11 +21,11 @@ const BUCKET_MS: u64 = 300_000;
 const SLOT_MS: u64 = 2_000;
 
 /// Slots in a bucket.
-const SLOTS: u32 = (BUCKET_MS / SLOT_MS) as u32;
+const SLOTS_PER_BUCKET: u32 = (BUCKET_MS / SLOT_MS) as u32;
 
 /// How many buckets have slots, counted from the present one. Computing all shards anew takes 256 s, less
 /// than a bucket lasts, so the second bucket has its slots when it is needed.
-const NEAR: u32 = 2;
+const SLOTTED_BUCKETS: u32 = 2;
 
 /// The bucket of a hard expiry.
 pub(crate) fn bucket_of(hard_expiry: TicketTime) -> u32 {
@@ -45,77 +45,80 @@ impl Cutoff {
     pub(crate) const NONE: Self = Self(0);
 
     /// Ignores what has ended at this moment, to within a slot.
-    pub(crate) fn at(moment: TicketTime) -> Self {
-        Self(slot_of(moment))
+    pub(crate) fn at(time: TicketTime) -> Self {
+        Self(slot_of(time))
     }
 
     /// Ignores also what ends shortly after this moment.
-    pub(crate) fn after(moment: TicketTime) -> Self {
-        Self(slot_of(moment).saturating_add(1))
+    pub(crate) fn after(time: TicketTime) -> Self {
+        Self(slot_of(time).saturating_add(1))
     }
 
     /// Ignores also everything in earlier buckets than this one.
-    pub(crate) fn from(self, bucket: u32) -> Self {
-        Self(self.0.max(bucket.saturating_mul(SLOTS)))
+    pub(crate) fn at_least_bucket(self, bucket: u32) -> Self {
+        Self(self.0.max(bucket.saturating_mul(SLOTS_PER_BUCKET)))
     }
 
     /// The first bucket that is not ignored as a whole.
     pub(crate) fn bucket(self) -> u32 {
-        self.0 / SLOTS
+        self.0 / SLOTS_PER_BUCKET
     }
 
     /// Whether a ticket with this end is ignored.
-    pub(crate) fn leaves_out(self, hard_expiry: TicketTime) -> bool {
+    pub(crate) fn excludes(self, hard_expiry: TicketTime) -> bool {
         slot_of(hard_expiry) < self.0
     }
 }
 
 /// The cutoffs that a peer may have, the most likely one first.
-pub(crate) struct Cutoffs(Vec<Cutoff>);
+pub(crate) struct CandidateCutoffs(Vec<Cutoff>);
 
-impl Cutoffs {
+impl CandidateCutoffs {
     /// For a peer whose clock is between these two moments, starting at this bucket or later.
     pub(crate) fn between(earliest: TicketTime, latest: TicketTime, bucket: u32) -> Self {
         let slots = slot_of(earliest)..=slot_of(latest);
-        let mut cutoffs: Vec<Cutoff> = slots.rev().map(|slot| Cutoff(slot).from(bucket)).collect();
+        let mut cutoffs: Vec<Cutoff> = slots
+            .rev()
+            .map(|slot| Cutoff(slot).at_least_bucket(bucket))
+            .collect();
         cutoffs.dedup();
         Self(cutoffs)
     }
 
-    fn fit(&self, holds: impl Fn(Cutoff) -> bool) -> bool {
-        self.0.iter().any(|cutoff| holds(*cutoff))
+    fn any(&self, predicate: impl Fn(Cutoff) -> bool) -> bool {
+        self.0.iter().any(|cutoff| predicate(*cutoff))
     }
 }
 
 #[derive(Default, Clone)]
-struct Shard {
+struct ShardDigests {
     /// The digest of all buckets.
     total: u128,
     /// For each bucket its digest and the number of entries.
     buckets: BTreeMap<u32, (u128, u64)>,
     /// Digests of slots, for the buckets before `near`.
     slots: BTreeMap<u32, u128>,
-    near: u32,
+    slotted_until: u32,
 }
 
-impl Shard {
+impl ShardDigests {
     fn new(ticket_time: TicketTime) -> Self {
         Self {
-            near: bucket_of(ticket_time).saturating_add(NEAR),
+            slotted_until: bucket_of(ticket_time).saturating_add(SLOTTED_BUCKETS),
             ..Self::default()
         }
     }
 
-    fn flip(&mut self, hard_expiry: TicketTime, digest: u128, entries: i64) {
+    fn toggle(&mut self, hard_expiry: TicketTime, digest: u128, count_delta: i64) {
         let bucket = bucket_of(hard_expiry);
         self.total ^= digest;
-        let held = self.buckets.entry(bucket).or_default();
-        held.0 ^= digest;
-        held.1 = held.1.saturating_add_signed(entries);
-        if held.1 == 0 && held.0 == 0 {
+        let state = self.buckets.entry(bucket).or_default();
+        state.0 ^= digest;
+        state.1 = state.1.saturating_add_signed(count_delta);
+        if state.1 == 0 && state.0 == 0 {
             self.buckets.remove(&bucket);
         }
-        if bucket < self.near {
+        if bucket < self.slotted_until {
             let slot = self.slots.entry(slot_of(hard_expiry)).or_default();
             *slot ^= digest;
             if *slot == 0 {
@@ -125,73 +128,85 @@ impl Shard {
     }
 
     /// The digest of what is ignored in the cutoff's own bucket.
-    fn ended(&self, cutoff: Cutoff) -> u128 {
-        let first = cutoff.bucket().saturating_mul(SLOTS);
-        let ended = self.slots.range(first..cutoff.0);
-        ended.fold(0, |sum, (_, digest)| sum ^ digest)
+    fn expired_digest(&self, cutoff: Cutoff) -> u128 {
+        let first = cutoff.bucket().saturating_mul(SLOTS_PER_BUCKET);
+        let expired = self.slots.range(first..cutoff.0);
+        expired.fold(0, |sum, (_, digest)| sum ^ digest)
     }
 
-    fn from(&self, cutoff: Cutoff) -> u128 {
+    fn live_digest(&self, cutoff: Cutoff) -> u128 {
         // Only few buckets are ignored: those that ended just now.
         let before = self.buckets.range(..cutoff.bucket());
         let before = before.fold(0, |sum, (_, (digest, _))| sum ^ digest);
-        self.total ^ before ^ self.ended(cutoff)
+        self.total ^ before ^ self.expired_digest(cutoff)
     }
 
-    fn bucket(&self, bucket: u32, cutoff: Cutoff) -> u128 {
-        let whole = self.buckets.get(&bucket).map_or(0, |(digest, _)| *digest);
+    fn bucket_digest(&self, bucket: u32, cutoff: Cutoff) -> u128 {
+        let total = self.buckets.get(&bucket).map_or(0, |(digest, _)| *digest);
         match bucket.cmp(&cutoff.bucket()) {
             std::cmp::Ordering::Less => 0,
-            std::cmp::Ordering::Equal => whole ^ self.ended(cutoff),
-            std::cmp::Ordering::Greater => whole,
+            std::cmp::Ordering::Equal => total ^ self.expired_digest(cutoff),
+            std::cmp::Ordering::Greater => total,
         }
     }
 }
 
 #[derive(Default)]
-pub(crate) struct Digests {
-    shards: Vec<Shard>,
+pub(crate) struct StoreDigests {
+    shards: Vec<ShardDigests>,
 }
 
-impl Digests {
+impl StoreDigests {
     /// Digests of an empty store at this ticket time.
     pub(crate) fn new(ticket_time: TicketTime) -> Self {
         Self {
-            shards: vec![Shard::new(ticket_time); 256],
+            shards: vec![ShardDigests::new(ticket_time); 256],
         }
     }
 
     /// Updates the digests after an entry was added, changed or deleted. `digest` is the XOR of the digests
     /// before and after; `entries` is the change of the number of entries.
-    pub(crate) fn flip(&mut self, shard: u8, hard_expiry: TicketTime, digest: u128, entries: i64) {
+    pub(crate) fn toggle(
+        &mut self,
+        shard: u8,
+        hard_expiry: TicketTime,
+        digest: u128,
+        count_delta: i64,
+    ) {
         if let Some(shard) = self.shards.get_mut(usize::from(shard)) {
-            shard.flip(hard_expiry, digest, entries);
+            shard.toggle(hard_expiry, digest, count_delta);
         }
     }
 
     /// The digest of each shard.
     pub(crate) fn shards(&self, cutoff: Cutoff) -> Vec<u128> {
-        self.shards.iter().map(|shard| shard.from(cutoff)).collect()
+        self.shards
+            .iter()
+            .map(|shard| shard.live_digest(cutoff))
+            .collect()
     }
 
     /// The shards that differ from the peer's digests, whichever cutoff it has.
-    pub(crate) fn differing_shards(&self, theirs: &[u128], cutoffs: &Cutoffs) -> Vec<u8> {
-        let both = self.shards.iter().zip(theirs).zip(0..=255u8);
-        let differ =
-            both.filter(|((mine, theirs), _)| !cutoffs.fit(|cutoff| mine.from(cutoff) == **theirs));
-        differ.map(|(_, shard)| shard).collect()
+    pub(crate) fn differing_shards(&self, remote: &[u128], cutoffs: &CandidateCutoffs) -> Vec<u8> {
+        let pairs = self.shards.iter().zip(remote).zip(0..=255u8);
+        let differing = pairs.filter(|((local, remote), _)| {
+            !cutoffs.any(|cutoff| local.live_digest(cutoff) == **remote)
+        });
+        differing.map(|(_, shard)| shard).collect()
     }
 
     /// Whether these changes explain how a shard differs from the peer's digest, whichever cutoff it has.
     pub(crate) fn explains(
         &self,
         shard: u8,
-        theirs: u128,
-        cutoffs: &Cutoffs,
-        changes: &Span,
+        remote: u128,
+        cutoffs: &CandidateCutoffs,
+        changes: &XorSpan,
     ) -> bool {
-        let mine = self.shards.get(usize::from(shard));
-        mine.is_some_and(|mine| cutoffs.fit(|cutoff| changes.contains(mine.from(cutoff) ^ theirs)))
+        let local = self.shards.get(usize::from(shard));
+        local.is_some_and(|local| {
+            cutoffs.any(|cutoff| changes.contains(local.live_digest(cutoff) ^ remote))
+        })
     }
 
     /// The digests of the buckets of one shard, starting at `first`.
@@ -205,7 +220,7 @@ impl Digests {
         let first = first.max(cutoff.bucket());
         let buckets = shard.into_iter().flat_map(move |shard| {
             let buckets = shard.buckets.range(first..);
-            buckets.map(move |(bucket, _)| (*bucket, shard.bucket(*bucket, cutoff)))
+            buckets.map(move |(bucket, _)| (*bucket, shard.bucket_digest(*bucket, cutoff)))
         });
         buckets.filter(|(_, digest)| *digest != 0)
     }
@@ -215,43 +230,44 @@ impl Digests {
         &self,
         shard: u8,
         (first, last): (u32, u32),
-        theirs: &[(u32, u128)],
-        cutoffs: &Cutoffs,
+        remote: &[(u32, u128)],
+        cutoffs: &CandidateCutoffs,
     ) -> Vec<u32> {
         let Some(shard) = self.shards.get(usize::from(shard)) else {
             return Vec::new();
         };
-        let theirs: BTreeMap<u32, u128> = theirs.iter().copied().collect();
+        let remote: BTreeMap<u32, u128> = remote.iter().copied().collect();
         if first > last {
             return Vec::new();
         }
-        let mine = shard.buckets.range(first..=last).map(|(bucket, _)| *bucket);
-        let told = theirs.range(first..=last).map(|(bucket, _)| *bucket);
-        let all: BTreeSet<u32> = mine.chain(told).collect();
+        let local_buckets = shard.buckets.range(first..=last).map(|(bucket, _)| *bucket);
+        let remote_buckets = remote.range(first..=last).map(|(bucket, _)| *bucket);
+        let all: BTreeSet<u32> = local_buckets.chain(remote_buckets).collect();
         let differs = |bucket: &u32| {
-            let theirs = theirs.get(bucket).copied().unwrap_or(0);
-            !cutoffs.fit(|cutoff| shard.bucket(*bucket, cutoff) == theirs)
+            let remote = remote.get(bucket).copied().unwrap_or(0);
+            !cutoffs.any(|cutoff| shard.bucket_digest(*bucket, cutoff) == remote)
         };
         all.into_iter().filter(differs).collect()
     }
 
     /// Computes the digests of one shard anew, from (end, digest) of its tickets. Returns whether they were
     /// right.
-    pub(crate) fn recount(
+    pub(crate) fn recompute(
         &mut self,
         shard: u8,
         ticket_time: TicketTime,
-        held: impl Iterator<Item = (TicketTime, u128)>,
+        tickets: impl Iterator<Item = (TicketTime, u128)>,
     ) -> bool {
-        let mut counted = Shard::new(ticket_time);
-        for (end, digest) in held {
-            counted.flip(end, digest, 1);
+        let mut recomputed = ShardDigests::new(ticket_time);
+        for (expiry, digest) in tickets {
+            recomputed.toggle(expiry, digest, 1);
         }
-        let Some(kept) = self.shards.get_mut(usize::from(shard)) else {
+        let Some(current) = self.shards.get_mut(usize::from(shard)) else {
             return true;
         };
-        let right = kept.total == counted.total && kept.buckets == counted.buckets;
-        *kept = counted;
-        right
+        let was_correct =
+            current.total == recomputed.total && current.buckets == recomputed.buckets;
+        *current = recomputed;
+        was_correct
     }
 }

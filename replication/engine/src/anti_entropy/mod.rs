@@ -12,13 +12,13 @@
 //!   divergence, besides being repaired.
 //! - After a peer is lost, nodes compare their positions in its stream first, like version vectors (`losses`).
 
-pub(crate) mod answer;
 pub(crate) mod compare;
 pub(crate) mod compare_v2;
 pub(crate) mod descent;
 pub(crate) mod digests;
-pub(crate) mod losses;
-pub(crate) mod quiet;
+pub(crate) mod disturbance;
+pub(crate) mod lost_streams;
 pub(crate) mod recent;
+pub(crate) mod responder;
 pub(crate) mod rounds;
 pub(crate) mod tree;

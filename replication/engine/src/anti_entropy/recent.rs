@@ -11,22 +11,22 @@ use castor_proto::ticket::TicketKey;
 use crate::config::{MS, Micros};
 
 /// How long a change is in flight at most, while nothing is wrong. A use waits for the next heartbeat (rule 18).
-pub(crate) const IN_FLIGHT: Micros = 500 * MS;
+pub(crate) const MAX_FLIGHT_TIME: Micros = 500 * MS;
 
 /// How long a change is remembered: it may have come here before the peer answered, or while this node waited afterwards.
-const REMEMBERED: Micros = 5 * IN_FLIGHT / 2;
+const RETENTION: Micros = 5 * MAX_FLIGHT_TIME / 2;
 
 /// Most changes of a shard that count. They explain a real difference by chance once in 2^(128 - 80) times.
-const PER_SHARD: usize = 80;
+const MAX_CHANGES_PER_SHARD: usize = 80;
 
 /// Most changes that are remembered, about 1 MiB. That is enough for some 15,000 a second.
-const CHANGES_MAX: usize = 256 * PER_SHARD;
+const MAX_CHANGES: usize = 256 * MAX_CHANGES_PER_SHARD;
 
 /// The latest changes of the store, the oldest first.
 #[derive(Default)]
-pub(crate) struct Recent(VecDeque<Change>);
+pub(crate) struct RecentChanges(VecDeque<DigestChange>);
 
-pub(crate) struct Change {
+pub(crate) struct DigestChange {
     pub(crate) at: Micros,
     pub(crate) key: TicketKey,
     /// The XOR of the entry's digests before and after.
@@ -35,13 +35,13 @@ pub(crate) struct Change {
     pub(crate) is_update: bool,
 }
 
-impl Recent {
-    pub(crate) fn note(&mut self, change: Change) {
+impl RecentChanges {
+    pub(crate) fn record(&mut self, change: DigestChange) {
         if change.value == 0 {
             return;
         }
         while let Some(oldest) = self.0.front()
-            && (oldest.at + REMEMBERED < change.at || self.0.len() >= CHANGES_MAX)
+            && (oldest.at + RETENTION < change.at || self.0.len() >= MAX_CHANGES)
         {
             self.0.pop_front();
         }
@@ -49,21 +49,21 @@ impl Recent {
     }
 
     /// The latest first.
-    pub(crate) fn changes(&self, now: Micros) -> impl Iterator<Item = &Change> {
+    pub(crate) fn changes(&self, now: Micros) -> impl Iterator<Item = &DigestChange> {
         let latest = self.0.iter().rev();
-        latest.take_while(move |change| change.at + REMEMBERED >= now)
+        latest.take_while(move |change| change.at + RETENTION >= now)
     }
 }
 
 /// Every XOR of some values. None of its vectors has the highest bit of an earlier one.
 #[derive(Default)]
-pub(crate) struct Span(Vec<u128>);
+pub(crate) struct XorSpan(Vec<u128>);
 
-impl Span {
+impl XorSpan {
     /// Of these values, or of the first ones if they are too many.
-    pub(crate) fn of(values: impl Iterator<Item = u128>) -> Self {
+    pub(crate) fn from_values(values: impl Iterator<Item = u128>) -> Self {
         let mut span = Self::default();
-        for value in values.take(PER_SHARD) {
+        for value in values.take(MAX_CHANGES_PER_SHARD) {
             let rest = span.reduce(value);
             span.0.extend((rest != 0).then_some(rest));
         }
@@ -91,28 +91,28 @@ mod tests {
     }
 
     #[test]
-    fn any_choice_of_the_first_values_is_explained_and_nothing_else() {
-        let span = Span::of((0..200).map(value));
+    fn span_contains_only_subsets_of_first_values() {
+        let span = XorSpan::from_values((0..200).map(value));
         for step in 1..10 {
-            let chosen = (0..PER_SHARD).step_by(step);
-            let some = chosen.fold(0, |sum, number| sum ^ value(number));
-            assert!(span.contains(some));
-            assert!(!span.contains(some ^ value(PER_SHARD)));
+            let chosen = (0..MAX_CHANGES_PER_SHARD).step_by(step);
+            let subset_xor = chosen.fold(0, |sum, number| sum ^ value(number));
+            assert!(span.contains(subset_xor));
+            assert!(!span.contains(subset_xor ^ value(MAX_CHANGES_PER_SHARD)));
         }
     }
 
     #[test]
-    fn changes_are_remembered_for_a_while_and_in_limited_room() {
-        let mut recent = Recent::default();
-        for _ in 0..2 * CHANGES_MAX {
-            recent.note(Change {
+    fn changes_are_bounded_in_age_and_number() {
+        let mut recent = RecentChanges::default();
+        for _ in 0..2 * MAX_CHANGES {
+            recent.record(DigestChange {
                 at: 0,
                 key: TicketKey([0; 16]),
                 value: 1,
                 is_update: false,
             });
         }
-        assert_eq!(recent.changes(REMEMBERED).count(), CHANGES_MAX);
-        assert_eq!(recent.changes(REMEMBERED + 1).count(), 0);
+        assert_eq!(recent.changes(RETENTION).count(), MAX_CHANGES);
+        assert_eq!(recent.changes(RETENTION + 1).count(), 0);
     }
 }

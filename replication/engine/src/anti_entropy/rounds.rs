@@ -8,8 +8,8 @@
 //! unchanged, each node has applied everything that the other had applied at the first look, the clocks
 //! agree, and neither node has seen a break, a death or a repair for a while.
 //!
-//! Limits: one first look and one recheck at a time, [`WALKS_PER_SECOND`] shards searched in a second,
-//! and at most [`limits::DIGEST_KEYS_MAX`] suspected tickets for each peer. A later round, which starts at
+//! Limits: one first look and one recheck at a time, [`SHARD_SCANS_PER_SECOND`] shards searched in a second,
+//! and at most [`limits::MAX_DIGEST_KEYS`] suspected tickets for each peer. A later round, which starts at
 //! another shard, finds the rest.
 
 use std::collections::BTreeMap;
@@ -17,315 +17,337 @@ use std::collections::BTreeMap;
 use castor_proto::ids::Member;
 use castor_proto::limits;
 use castor_proto::message::{PeerMessage, Phase};
-use castor_proto::rounds::{Digested, DigestsWanted, Position};
+use castor_proto::rounds::{DigestQuery, DigestResponse, ReplicationPosition};
 
-use crate::anti_entropy::descent::{Descent, Difference};
-use crate::anti_entropy::tree::ANSWER_TIMEOUT;
+use crate::anti_entropy::descent::{Descent, DigestMismatch};
+use crate::anti_entropy::tree::RESPONSE_TIMEOUT;
 use crate::config::Micros;
 use crate::membership::peers::Peer;
 use crate::timers::Timer;
-use crate::{Engine, Event, MS, stats};
+use crate::{Engine, EngineEvent, MS, stats};
 
 /// Time between the starts of two rounds.
-const INTERVAL: Micros = 1_000 * MS;
+const ROUND_INTERVAL: Micros = 1_000 * MS;
 
 /// Time between the first look and the recheck.
 const RECHECK_AFTER: Micros = 2_000 * MS;
 
 /// Most shards whose tickets are searched in a second. A question for buckets counts as one.
-const WALKS_PER_SECOND: usize = 32;
+const SHARD_SCANS_PER_SECOND: usize = 32;
 
 /// The rounds that this node makes.
 #[derive(Default)]
-pub(crate) struct Rounds {
-    look: Option<Look>,
-    second: Option<Recheck>,
-    suspected: BTreeMap<Member, Suspicion>,
+pub(crate) struct DigestRounds {
+    scan: Option<DigestScan>,
+    recheck: Option<Recheck>,
+    suspected: BTreeMap<Member, ScanResult>,
     /// How many shards may still be searched in this second.
-    left: usize,
+    scan_budget: usize,
     /// The next shard whose digests are computed anew.
-    recount: u8,
+    verify_cursor: u8,
 }
 
 /// A question that waits for its answer.
-struct Awaited {
+struct PendingRequest {
     rpc: u64,
-    since: Micros,
+    sent_at: Micros,
 }
 
 /// The first look at a peer.
-struct Look {
+struct DigestScan {
     descent: Descent,
-    began: Micros,
+    started_at: Micros,
     /// Absent while the round waits for changes in flight, or for the next second.
-    awaited: Option<Awaited>,
+    pending: Option<PendingRequest>,
     /// How far the peer had applied each stream: the highest of all answers.
-    theirs: Vec<(Member, u64)>,
-    suspects: Vec<Difference>,
+    remote_positions: Vec<(Member, u64)>,
+    suspects: Vec<DigestMismatch>,
 }
 
 /// Tickets that differ, for the recheck.
-struct Suspicion {
-    began: Micros,
-    seen: Micros,
-    mine: Vec<(Member, u64)>,
-    theirs: Vec<(Member, u64)>,
-    suspects: Vec<Difference>,
+struct ScanResult {
+    started_at: Micros,
+    finished_at: Micros,
+    local_positions: Vec<(Member, u64)>,
+    remote_positions: Vec<(Member, u64)>,
+    suspects: Vec<DigestMismatch>,
 }
 
 struct Recheck {
     peer: Member,
-    awaited: Awaited,
-    suspicion: Suspicion,
+    pending: PendingRequest,
+    scan_result: ScanResult,
 }
 
-impl Rounds {
-    pub(crate) fn next_recount(&mut self) -> u8 {
-        self.recount = self.recount.wrapping_add(1);
-        self.recount
+impl DigestRounds {
+    pub(crate) fn next_shard_to_verify(&mut self) -> u8 {
+        self.verify_cursor = self.verify_cursor.wrapping_add(1);
+        self.verify_cursor
     }
 }
 
 impl Engine {
     /// Runs once a second.
     pub(crate) fn start_round(&mut self) {
-        self.timers.set(self.now.mono + INTERVAL, Timer::Round);
-        self.recount_a_shard();
-        let late = self.now.mono.saturating_sub(ANSWER_TIMEOUT);
-        let overdue = |awaited: &Awaited| awaited.since <= late;
+        self.timers
+            .set(self.now.mono + ROUND_INTERVAL, Timer::Round);
+        self.verify_next_shard();
+        let cutoff = self.now.mono.saturating_sub(RESPONSE_TIMEOUT);
+        let overdue = |pending: &PendingRequest| pending.sent_at <= cutoff;
         let rounds = &mut self.rounds;
-        rounds.left = WALKS_PER_SECOND;
-        rounds.second.take_if(|second| overdue(&second.awaited));
-        let answers = |look: &Look| !look.awaited.as_ref().is_some_and(overdue);
+        rounds.scan_budget = SHARD_SCANS_PER_SECOND;
+        rounds.recheck.take_if(|recheck| overdue(&recheck.pending));
+        let is_responsive = |scan: &DigestScan| !scan.pending.as_ref().is_some_and(overdue);
         let peers = &self.peers;
-        let reachable = |peer: &Member| peers.exact(peer).is_some_and(Peer::is_reachable);
-        rounds.look = rounds
-            .look
+        let reachable = |peer: &Member| peers.by_member(peer).is_some_and(Peer::is_reachable);
+        rounds.scan = rounds
+            .scan
             .take()
-            .filter(|look| answers(look) && reachable(&look.descent.peer));
+            .filter(|scan| is_responsive(scan) && reachable(&scan.descent.peer));
         rounds.suspected.retain(|peer, _| reachable(peer));
         if !self.bootstrap.is_done() || self.fenced {
             return;
         }
         self.start_recheck();
-        if self.rounds.look.is_some() {
+        if self.rounds.scan.is_some() {
             self.resume_round();
         } else {
-            self.start_look();
+            self.start_scan();
         }
     }
 
     /// Continues a first look that waits for no answer.
     pub(crate) fn resume_round(&mut self) {
-        if let Some(look) = self.rounds.look.take_if(|look| look.awaited.is_none()) {
-            self.continue_look(look);
+        if let Some(scan) = self.rounds.scan.take_if(|scan| scan.pending.is_none()) {
+            self.continue_scan(scan);
         }
     }
 
     /// Starts a round with a ready peer that has no suspected tickets.
-    fn start_look(&mut self) {
-        let fit = |peer: &&Peer| {
+    fn start_scan(&mut self) {
+        let eligible = |peer: &&Peer| {
             peer.is_reachable()
                 && !peer.suspect
                 && peer.inbound.started
                 && peer.phase == Some(Phase::Ready)
                 && !self.rounds.suspected.contains_key(&peer.member)
         };
-        let fit = self.peers.iter().filter(fit);
-        let fit: Vec<Member> = fit.map(|peer| peer.member.clone()).collect();
-        if fit.is_empty() {
+        let eligible = self.peers.iter().filter(eligible);
+        let eligible: Vec<Member> = eligible.map(|peer| peer.member.clone()).collect();
+        if eligible.is_empty() {
             return;
         }
-        let at = self.random.u64() as usize % fit.len();
-        if let Some(peer) = fit.into_iter().nth(at) {
-            let first = self.hash_tree().first_with(&peer);
-            let look = Look {
-                descent: Descent::deferred(peer, first),
-                began: self.now.mono,
-                awaited: None,
-                theirs: Vec::new(),
+        let index = self.random.u64() as usize % eligible.len();
+        if let Some(peer) = eligible.into_iter().nth(index) {
+            let first_bucket = self.hash_tree().first_bucket_for(&peer);
+            let scan = DigestScan {
+                descent: Descent::deferred(peer, first_bucket),
+                started_at: self.now.mono,
+                pending: None,
+                remote_positions: Vec::new(),
                 suspects: Vec::new(),
             };
-            let asked = look.descent.begin();
-            self.continue_look_with(look, asked);
+            let request = scan.descent.first_request();
+            self.send_scan_request(scan, request);
         }
     }
 
-    fn continue_look_with(&mut self, mut look: Look, asked: DigestsWanted) {
-        look.awaited = Some(self.ask_for_round(&look.descent.peer, asked));
-        self.rounds.look = Some(look);
+    fn send_scan_request(&mut self, mut scan: DigestScan, request: DigestQuery) {
+        scan.pending = Some(self.send_round_request(&scan.descent.peer, request));
+        self.rounds.scan = Some(scan);
     }
 
-    fn ask_for_round(&mut self, peer: &Member, asked: DigestsWanted) -> Awaited {
-        let rpc = self.numbers.next();
-        self.send(peer, PeerMessage::RoundRequest { rpc, asked });
-        let since = self.now.mono;
-        Awaited { rpc, since }
+    fn send_round_request(&mut self, peer: &Member, request: DigestQuery) -> PendingRequest {
+        let rpc = self.op_ids.next();
+        self.send(
+            peer,
+            PeerMessage::RoundRequest {
+                rpc,
+                query: request,
+            },
+        );
+        let sent_at = self.now.mono;
+        PendingRequest { rpc, sent_at }
     }
 
-    pub(crate) fn on_look_reply(
+    pub(crate) fn on_scan_reply(
         &mut self,
         from: &Member,
         rpc: u64,
-        position: Position,
-        told: Digested,
+        position: ReplicationPosition,
+        response: DigestResponse,
     ) {
-        let pairs = |awaited: &Awaited| awaited.rpc == rpc;
-        let second = |second: &mut Recheck| second.peer == *from && pairs(&second.awaited);
-        if let Some(second) = self.rounds.second.take_if(second) {
-            if let Digested::States(theirs) = told {
-                self.on_recheck_reply(second, &position, &theirs);
+        let matches_rpc = |pending: &PendingRequest| pending.rpc == rpc;
+        let recheck =
+            |recheck: &mut Recheck| recheck.peer == *from && matches_rpc(&recheck.pending);
+        if let Some(recheck) = self.rounds.recheck.take_if(recheck) {
+            if let DigestResponse::States(remote) = response {
+                self.on_recheck_reply(recheck, &position, &remote);
             }
             return;
         }
-        let mine = |look: &mut Look| {
-            look.descent.peer == *from && look.awaited.as_ref().is_some_and(pairs)
+        let matches_scan = |scan: &mut DigestScan| {
+            scan.descent.peer == *from && scan.pending.as_ref().is_some_and(matches_rpc)
         };
-        let Some(mut look) = self.rounds.look.take_if(mine) else {
+        let Some(mut scan) = self.rounds.scan.take_if(matches_scan) else {
             return;
         };
-        look.awaited = None;
-        furthest(&mut look.theirs, position.vector);
+        scan.pending = None;
+        merge_positions(&mut scan.remote_positions, position.vector);
         // The answer does not fit the question, so the round ends.
-        if self.descend(&mut look.descent, told, &mut look.suspects) {
-            self.continue_look(look);
+        if self.descend(&mut scan.descent, response, &mut scan.suspects) {
+            self.continue_scan(scan);
         }
     }
 
     /// Continues as far as the limit for this second allows.
-    fn continue_look(&mut self, mut look: Look) {
-        if let Some(asked) = look.descent.before_wait() {
-            return self.continue_look_with(look, asked);
+    fn continue_scan(&mut self, mut scan: DigestScan) {
+        if let Some(request) = scan.descent.hot_keys_request() {
+            return self.send_scan_request(scan, request);
         }
         if let Some(until) = self
             .hash_tree()
-            .settle(&mut look.descent, &mut look.suspects)
+            .discount_in_flight(&mut scan.descent, &mut scan.suspects)
         {
-            self.rounds.look = Some(look);
-            return self.timers.set(until, Timer::RoundOn);
+            self.rounds.scan = Some(scan);
+            return self.timers.set(until, Timer::ResumeRound);
         }
-        look.suspects.truncate(limits::DIGEST_KEYS_MAX);
-        if look.descent.is_over() || look.suspects.len() >= limits::DIGEST_KEYS_MAX {
-            return self.finish_look(look);
+        scan.suspects.truncate(limits::MAX_DIGEST_KEYS);
+        if scan.descent.is_finished() || scan.suspects.len() >= limits::MAX_DIGEST_KEYS {
+            return self.finish_scan(scan);
         }
-        match look.descent.next(&mut self.rounds.left) {
-            Some(asked) => self.continue_look_with(look, asked),
-            None => self.rounds.look = Some(look),
+        match scan.descent.next_request(&mut self.rounds.scan_budget) {
+            Some(request) => self.send_scan_request(scan, request),
+            None => self.rounds.scan = Some(scan),
         }
     }
 
-    fn finish_look(&mut self, look: Look) {
-        stats::count(&self.stats.rounds);
-        if look.suspects.is_empty() {
+    fn finish_scan(&mut self, scan: DigestScan) {
+        stats::increment(&self.stats.rounds);
+        if scan.suspects.is_empty() {
             return;
         }
-        let suspicion = Suspicion {
-            began: look.began,
-            seen: self.now.mono,
-            mine: self.position().vector,
-            theirs: look.theirs,
-            suspects: look.suspects,
+        let scan_result = ScanResult {
+            started_at: scan.started_at,
+            finished_at: self.now.mono,
+            local_positions: self.position().vector,
+            remote_positions: scan.remote_positions,
+            suspects: scan.suspects,
         };
-        self.rounds.suspected.insert(look.descent.peer, suspicion);
+        self.rounds.suspected.insert(scan.descent.peer, scan_result);
     }
 
     /// Takes the recheck at the tickets of one peer that differed two seconds ago.
     fn start_recheck(&mut self) {
-        if self.rounds.second.is_some() {
+        if self.rounds.recheck.is_some() {
             return;
         }
         let due = self.now.mono.saturating_sub(RECHECK_AFTER);
         let mut suspected = self.rounds.suspected.iter();
-        let Some((peer, _)) = suspected.find(|(_, suspicion)| suspicion.seen <= due) else {
+        let Some((peer, _)) = suspected.find(|(_, scan_result)| scan_result.finished_at <= due)
+        else {
             return;
         };
         let peer = peer.clone();
-        let Some(suspicion) = self.rounds.suspected.remove(&peer) else {
+        let Some(scan_result) = self.rounds.suspected.remove(&peer) else {
             return;
         };
-        let keys = suspicion.suspects.iter().map(|suspect| suspect.key);
-        let awaited = self.ask_for_round(&peer, DigestsWanted::States(keys.collect()));
-        self.rounds.second = Some(Recheck {
+        let keys = scan_result.suspects.iter().map(|suspect| suspect.key);
+        let pending = self.send_round_request(&peer, DigestQuery::States(keys.collect()));
+        self.rounds.recheck = Some(Recheck {
             peer,
-            awaited,
-            suspicion,
+            pending,
+            scan_result,
         });
     }
 
-    fn on_recheck_reply(&mut self, second: Recheck, position: &Position, theirs: &[u128]) {
-        let (peer, suspicion) = (second.peer, second.suspicion);
-        if theirs.len() != suspicion.suspects.len() {
+    fn on_recheck_reply(
+        &mut self,
+        recheck: Recheck,
+        position: &ReplicationPosition,
+        remote: &[u128],
+    ) {
+        let (peer, scan_result) = (recheck.peer, recheck.scan_result);
+        if remote.len() != scan_result.suspects.len() {
             return;
         }
-        let unexplained = self.is_unexplained(&peer, &suspicion, position);
-        let (mut wanted, mut give) = (Vec::new(), Vec::new());
+        let unexplained = self.is_unexplained(&peer, &scan_result, position);
+        let (mut to_fetch, mut to_send) = (Vec::new(), Vec::new());
         let mut diverged = Vec::new();
-        for (suspect, theirs) in suspicion.suspects.iter().zip(theirs) {
-            let mine = self.hash_tree().settled_digest(&suspect.key);
+        for (suspect, remote) in scan_result.suspects.iter().zip(remote) {
+            let local = self.hash_tree().stable_digest(&suspect.key);
             // A ticket that changes on both nodes is in use. A later round looks at it when it rests.
-            let in_use = mine != suspect.mine && *theirs != suspect.theirs;
-            if mine == *theirs || in_use || self.hash_tree().is_ending(&suspect.key, &peer) {
+            let in_use = local != suspect.local && *remote != suspect.remote;
+            if local == *remote
+                || in_use
+                || self.hash_tree().may_be_expired_at_peer(&suspect.key, &peer)
+            {
                 continue;
             }
-            stats::count(&self.stats.round_repairs);
-            if unexplained && (mine, *theirs) == (suspect.mine, suspect.theirs) {
+            stats::increment(&self.stats.round_repairs);
+            if unexplained && (local, *remote) == (suspect.local, suspect.remote) {
                 diverged.push(suspect.key);
             }
-            if *theirs != 0 {
-                wanted.push(suspect.key);
+            if *remote != 0 {
+                to_fetch.push(suspect.key);
             }
-            if mine != 0 {
-                give.push(suspect.key);
+            if local != 0 {
+                to_send.push(suspect.key);
             }
         }
         if let Some(first) = diverged.first() {
-            self.event(Event::Diverged {
+            self.emit(EngineEvent::Diverged {
                 peer: peer.clone(),
                 entries: diverged.len() as u64,
                 first: *first,
             });
             stats::add(&self.stats.diverged, diverged.len() as u64);
         }
-        if !wanted.is_empty() || !give.is_empty() {
-            self.repair_entries(&peer, wanted, give);
+        if !to_fetch.is_empty() || !to_send.is_empty() {
+            self.repair_entries(&peer, to_fetch, to_send);
         }
     }
 
     /// Whether nothing explains a difference that both looks have found.
-    fn is_unexplained(&self, peer: &Member, first: &Suspicion, theirs: &Position) -> bool {
-        let age = self.now.mono.saturating_sub(first.began);
-        let quiet = age.max(self.config.quiet);
-        let both_quiet = self.quiet_for() >= quiet && theirs.quiet_ms >= quiet.div_ceil(MS);
+    fn is_unexplained(
+        &self,
+        peer: &Member,
+        scan: &ScanResult,
+        remote: &ReplicationPosition,
+    ) -> bool {
+        let age = self.now.mono.saturating_sub(scan.started_at);
+        let quiet = age.max(self.config.quiet_period);
+        let both_quiet = self.quiet_duration() >= quiet && remote.quiet_ms >= quiet.div_ceil(MS);
         let offset = self.clock.offset(&peer.node);
-        let same_clock = offset.is_some_and(|by| by.unsigned_abs() <= self.config.tolerance_ms);
-        let mine = self.position();
-        let caught_up = |now: &Position, then: &[(Member, u64)]| {
-            let reached = |(origin, at): &(Member, u64)| now.of(origin) >= Some(*at);
+        let same_clock = offset.is_some_and(|skew| skew.unsigned_abs() <= self.config.tolerance_ms);
+        let local = self.position();
+        let caught_up = |now: &ReplicationPosition, then: &[(Member, u64)]| {
+            let reached = |(origin, seq): &(Member, u64)| now.applied(origin) >= Some(*seq);
             then.iter().all(reached)
         };
         both_quiet
             && same_clock
-            && caught_up(&mine, &first.theirs)
-            && caught_up(theirs, &first.mine)
+            && caught_up(&local, &scan.remote_positions)
+            && caught_up(remote, &scan.local_positions)
     }
 
     /// Computes the digests of one shard anew, a shard a second. If they are wrong, no round would find what
     /// they hide.
-    pub(crate) fn recount_a_shard(&mut self) {
-        let shard = self.rounds.next_recount();
-        if !self.indexed.recount(shard, self.ticket_time()) {
-            stats::count(&self.stats.digests_mended);
-            self.event(Event::DigestsMended { shard });
+    pub(crate) fn verify_next_shard(&mut self) {
+        let shard = self.rounds.next_shard_to_verify();
+        if !self.indexed.recompute_digests(shard, self.ticket_time()) {
+            stats::increment(&self.stats.digests_mended);
+            self.emit(EngineEvent::DigestsRebuilt { shard });
         }
     }
 }
 
 /// Merges two vectors and keeps the higher sequence of each member.
-fn furthest(vector: &mut Vec<(Member, u64)>, news: Vec<(Member, u64)>) {
-    for (member, at) in news {
-        match vector.iter_mut().find(|(known, _)| *known == member) {
-            Some((_, known)) => *known = at.max(*known),
-            None => vector.push((member, at)),
+fn merge_positions(vector: &mut Vec<(Member, u64)>, update: Vec<(Member, u64)>) {
+    for (member, seq) in update {
+        match vector.iter_mut().find(|(existing, _)| *existing == member) {
+            Some((_, existing)) => *existing = seq.max(*existing),
+            None => vector.push((member, seq)),
         }
     }
 }

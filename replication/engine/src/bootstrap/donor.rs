@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::{Config, Store};
+use crate::{Config, TicketStore};
 use castor_proto::delta::Entry;
 use castor_proto::ids::Member;
 use castor_proto::message::PeerMessage;
@@ -16,7 +16,7 @@ use crate::Engine;
 
 /// How many lists of keys are kept for peers that fetch shards; the oldest is dropped first. With 1,000,000
 /// tickets each takes 62 KiB.
-const SERVED_MAX: usize = 64;
+const MAX_LISTINGS: usize = 64;
 
 /// The shards that are being sent in parts.
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub(crate) struct Donor {
 
 /// The keys of a shard that a peer fetches.
 struct ShardListing {
-    to: Member,
+    recipient: Member,
     shard: u8,
     keys: Arc<[TicketKey]>,
 }
@@ -36,27 +36,28 @@ impl Donor {
     /// gets later tickets from the streams, or finds them in the comparison at the end.
     fn keys_to_serve(
         &mut self,
-        store: &Store,
-        to: &Member,
+        store: &TicketStore,
+        recipient: &Member,
         shard: u8,
         after: Option<TicketKey>,
     ) -> Arc<[TicketKey]> {
-        let is_it = |served: &ShardListing| served.shard == shard && served.to == *to;
-        let at = self.listings.iter().position(is_it);
-        if let Some(served) = at.and_then(|at| self.listings.remove(at))
+        let is_match =
+            |listing: &ShardListing| listing.shard == shard && listing.recipient == *recipient;
+        let index = self.listings.iter().position(is_match);
+        if let Some(listing) = index.and_then(|index| self.listings.remove(index))
             && after.is_some()
         {
-            let keys = Arc::clone(&served.keys);
-            self.listings.push_back(served);
+            let keys = Arc::clone(&listing.keys);
+            self.listings.push_back(listing);
             return keys;
         }
-        let listed = store.shard_keys(shard);
-        let keys: Arc<[TicketKey]> = listed.into_iter().map(|(key, _, _)| key).collect();
-        if self.listings.len() >= SERVED_MAX {
+        let tickets = store.shard_keys(shard);
+        let keys: Arc<[TicketKey]> = tickets.into_iter().map(|(key, _, _)| key).collect();
+        if self.listings.len() >= MAX_LISTINGS {
             self.listings.pop_front();
         }
         self.listings.push_back(ShardListing {
-            to: to.clone(),
+            recipient: recipient.clone(),
             shard,
             keys: Arc::clone(&keys),
         });
@@ -66,19 +67,19 @@ impl Donor {
     /// The entries of a shard behind `after` that fit into one message, and whether there are more.
     fn read_part(
         &mut self,
-        store: &Store,
+        store: &TicketStore,
         config: &Config,
-        to: &Member,
+        recipient: &Member,
         shard: u8,
         after: Option<TicketKey>,
     ) -> (Vec<Entry>, bool) {
         let mut entries = Vec::new();
         let mut weight = 0;
         let mut more = false;
-        let keys = self.keys_to_serve(store, to, shard, after);
-        let done = keys.partition_point(|key| Some(*key) <= after);
-        for key in keys.iter().skip(done) {
-            if weight > config.batch_bytes || entries.len() >= config.batch_max {
+        let keys = self.keys_to_serve(store, recipient, shard, after);
+        let start = keys.partition_point(|key| Some(*key) <= after);
+        for key in keys.iter().skip(start) {
+            if weight > config.batch_bytes || entries.len() >= config.max_batch_deltas {
                 more = true;
                 break;
             }
@@ -100,11 +101,14 @@ impl Engine {
         after: Option<TicketKey>,
         vector: &[(Member, u64)],
     ) {
-        let reached = vector.iter().all(|(origin, start)| {
-            let peer = self.peers.exact(origin).filter(|peer| peer.is_reachable());
+        let is_caught_up = vector.iter().all(|(origin, start)| {
+            let peer = self
+                .peers
+                .by_member(origin)
+                .filter(|peer| peer.is_reachable());
             peer.is_none_or(|peer| peer.inbound.started && peer.inbound.applied >= *start)
         });
-        if !reached {
+        if !is_caught_up {
             return self.send(
                 from,
                 PeerMessage::ShardPart {

@@ -12,15 +12,15 @@ use castor_proto::message::{PeerMessage, Phase};
 use castor_proto::ticket::TicketKey;
 
 use crate::config::Micros;
-use crate::membership::peers::{Gossip, Peer};
+use crate::membership::peers::{GossipLiveness, Peer};
 use crate::timers::Timer;
-use crate::{BootstrapStatus, Engine, Event, MS, StartBlocked, stats};
+use crate::{BootstrapStatus, Engine, EngineEvent, MS, StartBlocked, stats};
 
 /// How often the state of the bootstrap is checked.
-const STEP: Micros = 20 * MS;
+const POLL_INTERVAL: Micros = 20 * MS;
 
 /// How long to wait at the end until new peers say whether they serve.
-const ANSWER_WAIT: Micros = 1_000 * MS;
+const PEER_PHASE_WAIT: Micros = 1_000 * MS;
 
 /// Time between two reports of progress.
 const PROGRESS_INTERVAL: Micros = 1_000 * MS;
@@ -31,106 +31,106 @@ const SUBSCRIBE_WAIT: Micros = 1_000 * MS;
 /// How many parts of shards one donor is asked for at once. With this many, the donor makes the next ones
 /// while this node processes the last ones; with 4 they took turns. They take at most 2 MiB, a quarter of the
 /// donor's queue for one lane.
-const PER_DONOR: usize = 8;
+const MAX_PARTS_PER_DONOR: usize = 8;
 
 /// How long a donor has to send a part.
 const PART_TIMEOUT: Micros = 2_000 * MS;
 
-enum Stage {
+enum BootstrapStage {
     /// Finds out which nodes are there.
-    Looking,
+    Discovering,
     /// Waits for the streams to start.
     Subscribing { since: Micros },
     /// Fetches shards.
-    Shards,
+    Fetching,
     /// Compares itself with each of these peers; finished with those that are done.
     Comparing {
-        left: Vec<Member>,
-        met: Vec<Member>,
+        pending: Vec<Member>,
+        compared: Vec<Member>,
         /// Since when the node only waits to hear whether other peers serve.
-        settles: Option<Micros>,
+        waiting_since: Option<Micros>,
     },
     /// Bootstrapped.
     Done,
 }
 
 /// A part of a shard that was asked for.
-pub(crate) struct PartOp {
+pub(crate) struct ShardFetchOp {
     donor: Member,
     shard: u8,
     after: Option<TicketKey>,
-    asked_at: Micros,
+    requested_at: Micros,
 }
 
 /// The progress of the shards. It survives the loss of every donor: a complete shard was complete up to
 /// `vector`, and later changes come with the streams, unless one of them has left a gap.
-struct Shards {
+struct ShardProgress {
     vector: Vec<(Member, u64)>,
     /// Parts that are neither here nor asked for.
     queue: VecDeque<(u8, Option<TicketKey>)>,
     done: usize,
     since: Micros,
     /// Whether a stream has left a gap since then.
-    jumped: bool,
+    has_gap: bool,
 }
 
 pub(crate) struct Bootstrap {
     started: Micros,
     /// Since when the node waits for others: the start, the latest pause, or the loss of the last donor.
-    since: Micros,
+    waiting_since: Micros,
     finished: Option<Micros>,
     blocked: Option<StartBlocked>,
     /// Whether it had a donor and has none any more.
-    lost: bool,
-    heard_gossip: bool,
+    lost_donors: bool,
+    has_gossip: bool,
     /// Whether the application may still bring entries that were kept.
-    held: bool,
+    awaits_restore: bool,
     /// Set after a pause. The node was bootstrapped before and its streams go on, so a comparison is enough. But
     /// first it must meet these members again, which were there when it was stopped.
-    again: Option<Vec<Member>>,
-    stage: Stage,
-    shards: Option<Shards>,
+    peers_before_pause: Option<Vec<Member>>,
+    stage: BootstrapStage,
+    shards: Option<ShardProgress>,
     entries: u64,
     /// When each donor sent its last part.
-    fed: BTreeMap<Member, Micros>,
+    last_part_at: BTreeMap<Member, Micros>,
     /// When to report the progress again.
     next_report: Micros,
 }
 
 impl Bootstrap {
-    pub(crate) fn new(started: Micros, held: bool) -> Self {
+    pub(crate) fn new(started: Micros, awaits_restore: bool) -> Self {
         Self {
             started,
-            since: started,
+            waiting_since: started,
             finished: None,
             blocked: None,
-            lost: false,
-            heard_gossip: false,
-            held,
-            again: None,
-            stage: Stage::Looking,
+            lost_donors: false,
+            has_gossip: false,
+            awaits_restore,
+            peers_before_pause: None,
+            stage: BootstrapStage::Discovering,
             shards: None,
             entries: 0,
-            fed: BTreeMap::new(),
+            last_part_at: BTreeMap::new(),
             next_report: started + PROGRESS_INTERVAL,
         }
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        matches!(self.stage, Stage::Done)
+        matches!(self.stage, BootstrapStage::Done)
     }
 
     pub(crate) fn status(&self, now: Micros) -> BootstrapStatus {
         let shards = match &self.stage {
-            Stage::Looking | Stage::Subscribing { .. } | Stage::Shards => {
-                self.shards.as_ref().map_or(0, |shards| shards.done)
-            }
-            Stage::Comparing { .. } | Stage::Done => 256,
+            BootstrapStage::Discovering
+            | BootstrapStage::Subscribing { .. }
+            | BootstrapStage::Fetching => self.shards.as_ref().map_or(0, |shards| shards.done),
+            BootstrapStage::Comparing { .. } | BootstrapStage::Done => 256,
         };
-        let left = match (&self.stage, &self.shards) {
-            (Stage::Shards, Some(Shards { done, since, .. })) if *done > 0 => {
-                let so_far = now.saturating_sub(*since);
-                Some(so_far * (256 - *done as u64) / *done as u64)
+        let remaining = match (&self.stage, &self.shards) {
+            (BootstrapStage::Fetching, Some(ShardProgress { done, since, .. })) if *done > 0 => {
+                let elapsed = now.saturating_sub(*since);
+                Some(elapsed * (256 - *done as u64) / *done as u64)
             }
             _ => None,
         };
@@ -138,7 +138,7 @@ impl Bootstrap {
             shards,
             entries: self.entries,
             elapsed: self.finished.unwrap_or(now).saturating_sub(self.started),
-            left,
+            remaining,
             done: self.is_done(),
             blocked: self.blocked,
         }
@@ -147,55 +147,59 @@ impl Bootstrap {
 
 impl Engine {
     /// Its configuration names nodes that have never answered: they may be on the far side of a cut.
-    pub(crate) fn is_cut_off(&self) -> bool {
+    pub(crate) fn has_silent_seeds(&self) -> bool {
         self.seeds.silent > 0
     }
 
     /// The process was stopped for a while, and the other nodes went on. It must have what it missed before
     /// it calls any ticket unknown. The waiting time starts again, because nobody could answer.
     pub(crate) fn bootstrap_after_pause(&mut self) {
-        let there = |peer: &&Peer| peer.is_present() && !peer.fenced;
-        let there = self.peers.iter().filter(there);
-        let mut before: Vec<Member> = there.map(|peer| peer.member.clone()).collect();
+        let present = |peer: &&Peer| peer.is_present() && !peer.fenced;
+        let present = self.peers.iter().filter(present);
+        let mut members: Vec<Member> = present.map(|peer| peer.member.clone()).collect();
         for peer in self.peers.iter_mut() {
             peer.suspect = true;
         }
-        match &self.bootstrap.again {
+        match &self.bootstrap.peers_before_pause {
             // It was stopped again before it had met everybody.
-            Some(earlier) => before.extend(earlier.iter().cloned()),
+            Some(earlier) => members.extend(earlier.iter().cloned()),
             // It serves alone and has missed nothing.
-            None if self.bootstrap.is_done() && before.is_empty() => return,
+            None if self.bootstrap.is_done() && members.is_empty() => return,
             None => {}
         }
-        if self.bootstrap.is_done() || self.bootstrap.again.is_some() {
-            self.bootstrap.again = Some(before);
+        if self.bootstrap.is_done() || self.bootstrap.peers_before_pause.is_some() {
+            self.bootstrap.peers_before_pause = Some(members);
         }
-        self.bootstrap.since = self.now.mono;
+        self.bootstrap.waiting_since = self.now.mono;
         self.bootstrap.finished = None;
-        self.bootstrap.stage = Stage::Looking;
+        self.bootstrap.stage = BootstrapStage::Discovering;
         if !self.is_draining() && self.phase == Phase::Ready {
             self.set_phase(Phase::Bootstrapping);
         }
-        self.timers.set(self.now.mono + STEP, Timer::Bootstrap);
+        self.timers
+            .set(self.now.mono + POLL_INTERVAL, Timer::Bootstrap);
     }
 
     /// The application brings nothing more.
-    pub(crate) fn release_bootstrap(&mut self) {
-        self.bootstrap.held = false;
+    pub(crate) fn on_restore_finished(&mut self) {
+        self.bootstrap.awaits_restore = false;
         self.recheck_bootstrap();
     }
 
     pub(crate) fn on_first_gossip(&mut self) {
-        self.bootstrap.heard_gossip = true;
+        self.bootstrap.has_gossip = true;
         self.recheck_bootstrap();
     }
 
     /// Whether a peer that may be making changes has not been subscribed to yet.
-    fn lacks_a_stream(&self) -> bool {
-        let unheard = |peer: &Peer| {
-            (peer.link || peer.gossip == Gossip::Alive) && !(peer.link && peer.inbound.started)
+    fn is_missing_stream(&self) -> bool {
+        let is_unsubscribed = |peer: &Peer| {
+            (peer.link || peer.gossip == GossipLiveness::Alive)
+                && !(peer.link && peer.inbound.started)
         };
-        self.is_cut_off() || !self.bootstrap.heard_gossip || self.peers.iter().any(unheard)
+        self.has_silent_seeds()
+            || !self.bootstrap.has_gossip
+            || self.peers.iter().any(is_unsubscribed)
     }
 
     /// Something about the peers has changed, so check the state now.
@@ -209,7 +213,8 @@ impl Engine {
         if !self.bootstrap.is_done() {
             self.advance_bootstrap();
             self.report_progress();
-            self.timers.set(self.now.mono + STEP, Timer::Bootstrap);
+            self.timers
+                .set(self.now.mono + POLL_INTERVAL, Timer::Bootstrap);
         }
     }
 
@@ -219,59 +224,65 @@ impl Engine {
         if is_working && self.now.mono >= self.bootstrap.next_report {
             self.bootstrap.next_report = self.now.mono + PROGRESS_INTERVAL;
             let status = self.bootstrap.status(self.now.mono);
-            self.event(Event::BootstrapProgress(status));
+            self.emit(EngineEvent::BootstrapProgress(status));
         }
     }
 
     /// Peers that have bootstrapped and can be asked.
     fn donors(&self) -> Vec<Member> {
-        let bootstrapped = Peer::may_serve;
+        let bootstrapped = Peer::may_be_serving;
         self.peers
             .iter()
-            .filter(|p| p.is_reachable() && !p.suspect && bootstrapped(p) && self.met_again(p))
+            .filter(|p| {
+                p.is_reachable()
+                    && !p.suspect
+                    && bootstrapped(p)
+                    && self.has_responded_since_pause(p)
+            })
             .map(|peer| peer.member.clone())
             .collect()
     }
 
     /// After a pause, earlier news from links and gossip is out of date. Only peers that have answered since
     /// then count.
-    fn met_again(&self, peer: &Peer) -> bool {
-        self.bootstrap.again.is_none() || (peer.link && peer.answered_at >= self.bootstrap.since)
+    fn has_responded_since_pause(&self, peer: &Peer) -> bool {
+        self.bootstrap.peers_before_pause.is_none()
+            || (peer.link && peer.last_acked_ping >= self.bootstrap.waiting_since)
     }
 
     /// Whether a member that was there before the pause has not been met again. While a process is stopped,
     /// its links time out and gossip declares every node dead. If it believed that, it would serve alone.
-    fn misses_somebody(&self) -> bool {
+    fn is_missing_peer_after_pause(&self) -> bool {
         let missing = |member: &Member| {
-            let known = self.peers.exact(member);
-            known.is_some_and(|peer| !peer.fenced && !self.met_again(peer))
+            let state = self.peers.by_member(member);
+            state.is_some_and(|peer| !peer.fenced && !self.has_responded_since_pause(peer))
         };
         self.bootstrap
-            .again
+            .peers_before_pause
             .as_ref()
-            .is_some_and(|before| before.iter().any(missing))
+            .is_some_and(|members| members.iter().any(missing))
     }
 
-    fn has_waited(&self) -> bool {
-        self.now.mono.saturating_sub(self.bootstrap.since) >= self.config.bootstrap_wait
+    fn is_bootstrap_wait_over(&self) -> bool {
+        self.now.mono.saturating_sub(self.bootstrap.waiting_since) >= self.config.bootstrap_wait
     }
 
     /// Whether a peer had enough time to be met again: its link is up, but it does not answer. If it comes
     /// back, the streams and the next comparison bring what it has.
-    fn is_given_up(&self, peer: &Peer) -> bool {
-        self.bootstrap.again.is_some() && peer.suspect && self.has_waited()
+    fn has_timed_out_after_pause(&self, peer: &Peer) -> bool {
+        self.bootstrap.peers_before_pause.is_some() && peer.suspect && self.is_bootstrap_wait_over()
     }
 
     fn advance_bootstrap(&mut self) {
         match &self.bootstrap.stage {
-            Stage::Looking => self.find_donors(),
-            Stage::Subscribing { since } => {
+            BootstrapStage::Discovering => self.find_donors(),
+            BootstrapStage::Subscribing { since } => {
                 let late = self.now.mono >= since + SUBSCRIBE_WAIT;
-                if late || !self.lacks_a_stream() {
+                if late || !self.is_missing_stream() {
                     self.fetch_shards();
                 }
             }
-            Stage::Shards => {
+            BootstrapStage::Fetching => {
                 let done = self
                     .bootstrap
                     .shards
@@ -285,88 +296,91 @@ impl Engine {
                     self.start_final_comparison(donors);
                 } else if donors.is_empty() {
                     // Donors may be back in a moment, however long the bootstrap has taken so far.
-                    if self.bootstrap.again.is_none() {
-                        self.bootstrap.since = self.now.mono;
-                        self.bootstrap.lost = true;
+                    if self.bootstrap.peers_before_pause.is_none() {
+                        self.bootstrap.waiting_since = self.now.mono;
+                        self.bootstrap.lost_donors = true;
                     }
-                    self.bootstrap.stage = Stage::Looking;
+                    self.bootstrap.stage = BootstrapStage::Discovering;
                 } else {
                     self.request_parts(donors);
                 }
             }
-            Stage::Comparing { left, .. } => {
-                for peer in left.clone() {
-                    match self.peers.exact(&peer) {
-                        Some(known) if self.is_given_up(known) => self.on_compared(&peer),
-                        Some(known) if self.can_skip_comparison(known) => {
+            BootstrapStage::Comparing { pending, .. } => {
+                for peer in pending.clone() {
+                    match self.peers.by_member(&peer) {
+                        Some(state) if self.has_timed_out_after_pause(state) => {
+                            self.on_compared(&peer)
+                        }
+                        Some(state) if self.can_skip_comparison(state) => {
                             self.skip_comparison(&peer)
                         }
-                        Some(known) if known.is_reachable() => self.compare_with(&peer),
+                        Some(state) if state.is_reachable() => self.compare_with(&peer),
                         // The peer is alive, and its changes are still missing here.
-                        Some(known) if known.is_present() && !known.fenced => {
-                            self.bootstrap.stage = Stage::Looking;
+                        Some(state) if state.is_present() && !state.fenced => {
+                            self.bootstrap.stage = BootstrapStage::Discovering;
                             return;
                         }
                         _ => self.on_compared(&peer),
                     }
                 }
-                self.settle_bootstrap();
+                self.try_finish_bootstrap();
             }
-            Stage::Done => {}
+            BootstrapStage::Done => {}
         }
     }
 
     /// Rule 20: if any peer is ready, bootstraps from the ready ones. If none is, joins what the others
     /// have, when every seed has answered or the waiting time is over.
     fn find_donors(&mut self) {
-        if self.misses_somebody() && !self.has_waited() {
+        if self.is_missing_peer_after_pause() && !self.is_bootstrap_wait_over() {
             return;
         }
         let donors = self.donors();
-        if !donors.is_empty() && self.bootstrap.again.is_some() {
+        if !donors.is_empty() && self.bootstrap.peers_before_pause.is_some() {
             return self.start_final_comparison(donors);
         }
         if !donors.is_empty() {
             // What the donors send is judged by their ticket time.
             let nodes: Vec<_> = donors.iter().map(|donor| donor.node.clone()).collect();
-            if !self.take_time(Some(&nodes)) {
+            if !self.acquire_ticket_time(Some(&nodes)) {
                 return;
             }
-            self.bootstrap.lost = false;
+            self.bootstrap.lost_donors = false;
             self.bootstrap.blocked = None;
-            self.bootstrap.stage = Stage::Subscribing {
+            self.bootstrap.stage = BootstrapStage::Subscribing {
                 since: self.now.mono,
             };
             return self.advance_bootstrap();
         }
         // A peer that is there has said that it is ready, so this node must not start as an empty cluster.
-        let full = Peer::may_serve;
-        if self
-            .peers
-            .iter()
-            .any(|p| p.is_present() && !p.fenced && full(p) && !self.is_given_up(p))
-        {
+        let has_state = Peer::may_be_serving;
+        if self.peers.iter().any(|p| {
+            p.is_present() && !p.fenced && has_state(p) && !self.has_timed_out_after_pause(p)
+        }) {
             return;
         }
-        if self.bootstrap.held {
+        if self.bootstrap.awaits_restore {
             return;
         }
-        let timed = |peer: &Peer| self.clock.offset(&peer.member.node).is_some();
-        let unclear = |peer: &Peer| peer.link && (peer.phase.is_none() || !timed(peer));
-        let unclear = self.peers.iter().any(unclear);
-        let nobody = !self.is_cut_off() && !unclear && !self.bootstrap.lost;
-        let is_late = self.has_waited() && (self.bootstrap.again.is_some() || !self.awaits_dns());
-        if is_late || nobody {
-            let blocked = self.start_blocked(self.now.mono.saturating_sub(self.bootstrap.since));
-            let is_news = std::mem::replace(&mut self.bootstrap.blocked, blocked) != blocked;
-            if let Some(why) = blocked {
-                if is_news {
-                    self.event(Event::StartBlocked(why));
+        let has_offset = |peer: &Peer| self.clock.offset(&peer.member.node).is_some();
+        let undetermined = |peer: &Peer| peer.link && (peer.phase.is_none() || !has_offset(peer));
+        let undetermined = self.peers.iter().any(undetermined);
+        let no_donor_exists =
+            !self.has_silent_seeds() && !undetermined && !self.bootstrap.lost_donors;
+        let timed_out = self.is_bootstrap_wait_over()
+            && (self.bootstrap.peers_before_pause.is_some() || !self.awaits_dns());
+        if timed_out || no_donor_exists {
+            let blocked =
+                self.start_blocked(self.now.mono.saturating_sub(self.bootstrap.waiting_since));
+            let changed = std::mem::replace(&mut self.bootstrap.blocked, blocked) != blocked;
+            if let Some(reason) = blocked {
+                if changed {
+                    self.emit(EngineEvent::StartBlocked(reason));
                 }
                 return;
             }
-            if self.misses_expected_nodes() {
-                self.event(Event::StartsWithoutNodes);
+            if self.is_missing_expected_nodes() {
+                self.emit(EngineEvent::StartsWithoutNodes);
             }
             let holders: Vec<Member> = self
                 .peers
@@ -380,37 +394,37 @@ impl Engine {
 
     /// Whether the store has outgrown this node. More shards would get it killed, and if it served, its limit would stop SSO.
     fn pause_for_memory(&mut self) -> bool {
-        let is_full = self.store_bytes() / 5 * 4 > self.config.bytes_max;
+        let is_full = self.store_bytes() / 5 * 4 > self.config.max_bytes;
         let before = std::mem::replace(
             &mut self.bootstrap.blocked,
             is_full.then_some(StartBlocked::Memory),
         );
         if is_full && before.is_none() {
-            self.event(Event::StartBlocked(StartBlocked::Memory));
+            self.emit(EngineEvent::StartBlocked(StartBlocked::Memory));
         }
         is_full
     }
 
     /// Starts to fetch shards, or continues.
     fn fetch_shards(&mut self) {
-        self.bootstrap.stage = Stage::Shards;
-        let goes_on = self
+        self.bootstrap.stage = BootstrapStage::Fetching;
+        let can_resume = self
             .bootstrap
             .shards
             .as_ref()
-            .is_some_and(|shards| !shards.jumped);
-        if !goes_on {
-            self.parts.clear();
+            .is_some_and(|shards| !shards.has_gap);
+        if !can_resume {
+            self.shard_fetches.clear();
             let started = |p: &&Peer| p.is_reachable() && p.inbound.started;
             let started = self.peers.iter().filter(started);
-            self.bootstrap.shards = Some(Shards {
+            self.bootstrap.shards = Some(ShardProgress {
                 vector: started
                     .map(|p| (p.member.clone(), p.inbound.start))
                     .collect(),
                 queue: (0..=255).map(|shard| (shard, None)).collect(),
                 done: 0,
                 since: self.now.mono,
-                jumped: false,
+                has_gap: false,
             });
         }
         self.advance_bootstrap();
@@ -419,76 +433,82 @@ impl Engine {
     /// A stream has left a gap, so even complete shards may lack something.
     pub(crate) fn on_stream_gap(&mut self) {
         if let Some(shards) = &mut self.bootstrap.shards {
-            shards.jumped = true;
+            shards.has_gap = true;
         }
     }
 
     /// Keeps every donor busy with some parts, the least busy one first. Asks another donor for what a lost
     /// one was asked for.
     fn request_parts(&mut self, donors: Vec<Member>) {
-        let mut busy: Vec<(usize, Member)> = donors.into_iter().map(|donor| (0, donor)).collect();
-        let mut lost = Vec::new();
-        for (number, op) in self.parts.iter() {
-            match busy.iter_mut().find(|(_, donor)| *donor == op.donor) {
-                Some((asked, _)) => *asked += 1,
-                None => lost.push(number),
+        let mut load: Vec<(usize, Member)> = donors.into_iter().map(|donor| (0, donor)).collect();
+        let mut orphaned = Vec::new();
+        for (op_id, op) in self.shard_fetches.iter() {
+            match load.iter_mut().find(|(_, donor)| *donor == op.donor) {
+                Some((in_flight, _)) => *in_flight += 1,
+                None => orphaned.push(op_id),
             }
         }
-        for number in lost {
-            if let Some(op) = self.parts.remove(number)
+        for op_id in orphaned {
+            if let Some(op) = self.shard_fetches.remove(op_id)
                 && let Some(shards) = &mut self.bootstrap.shards
             {
                 shards.queue.push_front((op.shard, op.after));
             }
         }
-        while let Some((asked, donor)) = busy.iter_mut().min_by_key(|(asked, _)| *asked)
-            && *asked < PER_DONOR
+        while let Some((in_flight, donor)) = load.iter_mut().min_by_key(|(in_flight, _)| *in_flight)
+            && *in_flight < MAX_PARTS_PER_DONOR
             && let Some(shards) = &mut self.bootstrap.shards
             && let Some((shard, after)) = shards.queue.pop_front()
         {
-            *asked += 1;
+            *in_flight += 1;
             self.request_part(donor.clone(), shard, after);
         }
     }
 
     fn request_part(&mut self, donor: Member, shard: u8, after: Option<TicketKey>) {
-        let Some(Shards { vector, .. }) = &self.bootstrap.shards else {
+        let Some(ShardProgress { vector, .. }) = &self.bootstrap.shards else {
             return;
         };
         let vector = vector.clone();
-        let number = self.numbers.next();
+        let op_id = self.op_ids.next();
         let request = PeerMessage::ShardRequest {
-            rpc: number,
+            rpc: op_id,
             shard,
             after,
             vector,
         };
         self.send(&donor, request);
-        let op = PartOp {
+        let op = ShardFetchOp {
             donor,
             shard,
             after,
-            asked_at: self.now.mono,
+            requested_at: self.now.mono,
         };
-        self.await_part(number, op, self.now.mono);
+        self.await_part(op_id, op, self.now.mono);
     }
 
-    fn await_part(&mut self, number: u64, op: PartOp, since: Micros) {
-        self.parts.put(number, op);
-        self.timers.set(since + PART_TIMEOUT, Timer::Part(number));
+    fn await_part(&mut self, op_id: u64, op: ShardFetchOp, since: Micros) {
+        self.shard_fetches.insert(op_id, op);
+        self.timers
+            .set(since + PART_TIMEOUT, Timer::ShardPart(op_id));
     }
 
-    pub(crate) fn on_part_timeout(&mut self, number: u64) {
-        let Some(op) = self.parts.remove(number) else {
+    pub(crate) fn on_part_timeout(&mut self, op_id: u64) {
+        let Some(op) = self.shard_fetches.remove(op_id) else {
             return;
         };
-        let fed = self.bootstrap.fed.get(&op.donor).copied().unwrap_or(0);
-        let since = fed.max(op.asked_at);
+        let last_part_at = self
+            .bootstrap
+            .last_part_at
+            .get(&op.donor)
+            .copied()
+            .unwrap_or(0);
+        let since = last_part_at.max(op.requested_at);
         if self.now.mono < since + PART_TIMEOUT {
             // The donor is still sending what it was asked for earlier.
-            return self.await_part(number, op, since);
+            return self.await_part(op_id, op, since);
         }
-        self.peers.suspect(&op.donor);
+        self.peers.mark_suspect(&op.donor);
         if let Some(shards) = &mut self.bootstrap.shards {
             shards.queue.push_front((op.shard, op.after));
         }
@@ -501,7 +521,7 @@ impl Engine {
         entries: Option<Vec<Entry>>,
         more: bool,
     ) {
-        let Some(op) = self.parts.remove_if(rpc, |op| op.donor == *from) else {
+        let Some(op) = self.shard_fetches.remove_if(rpc, |op| op.donor == *from) else {
             return;
         };
         let Some(entries) = entries else {
@@ -511,7 +531,9 @@ impl Engine {
             }
             return;
         };
-        self.bootstrap.fed.insert(from.clone(), self.now.mono);
+        self.bootstrap
+            .last_part_at
+            .insert(from.clone(), self.now.mono);
         for entry in &entries {
             if self.apply(entry).newly_destroyed {
                 self.record_pending_logout(entry);
@@ -529,14 +551,14 @@ impl Engine {
 
     // ---- the last step: nothing missing at any ready peer ------------------------------------
 
-    fn start_final_comparison(&mut self, with: Vec<Member>) {
-        if with.is_empty() {
+    fn start_final_comparison(&mut self, peers: Vec<Member>) {
+        if peers.is_empty() {
             return self.finish_bootstrap();
         }
-        self.bootstrap.stage = Stage::Comparing {
-            left: with,
-            met: Vec::new(),
-            settles: None,
+        self.bootstrap.stage = BootstrapStage::Comparing {
+            pending: peers,
+            compared: Vec::new(),
+            waiting_since: None,
         };
         self.advance_bootstrap();
     }
@@ -554,59 +576,67 @@ impl Engine {
 
     /// Treats a peer as if it had become silent before the last step, which still compares with it if it answers in time.
     fn skip_comparison(&mut self, peer: &Member) {
-        if let Stage::Comparing { left, .. } = &mut self.bootstrap.stage {
-            left.retain(|member| member != peer);
+        if let BootstrapStage::Comparing { pending, .. } = &mut self.bootstrap.stage {
+            pending.retain(|member| member != peer);
         }
     }
 
     /// A comparison has ended, or its peer is gone.
     pub(crate) fn on_compared(&mut self, peer: &Member) {
-        let Stage::Comparing { left, met, .. } = &mut self.bootstrap.stage else {
+        let BootstrapStage::Comparing {
+            pending, compared, ..
+        } = &mut self.bootstrap.stage
+        else {
             return;
         };
-        left.retain(|member| member != peer);
-        met.push(peer.clone());
-        self.settle_bootstrap();
+        pending.retain(|member| member != peer);
+        compared.push(peer.clone());
+        self.try_finish_bootstrap();
     }
 
     /// Compares also with peers that became ready meanwhile. A linked peer that has not said yet whether it
     /// serves, or did not answer a question, may be the only one with some ticket, as after a broken link. So this
     /// node waits for a word from it.
-    fn settle_bootstrap(&mut self) {
+    fn try_finish_bootstrap(&mut self) {
         let donors = self.donors();
-        let Stage::Comparing { left, met, settles } = &mut self.bootstrap.stage else {
+        let BootstrapStage::Comparing {
+            pending,
+            compared,
+            waiting_since,
+        } = &mut self.bootstrap.stage
+        else {
             return;
         };
-        let unclear = self.peers.iter().any(|peer| {
-            let missed = peer.is_reachable() && peer.suspect && !met.contains(&peer.member);
-            missed || peer.is_unclear() || peer.may_be_deaf()
+        let undetermined = self.peers.iter().any(|peer| {
+            let missed = peer.is_reachable() && peer.suspect && !compared.contains(&peer.member);
+            missed || peer.is_phase_unknown() || peer.is_link_unconfirmed()
         });
-        if left.is_empty() {
-            left.extend(donors.into_iter().filter(|donor| !met.contains(donor)));
+        if pending.is_empty() {
+            pending.extend(donors.into_iter().filter(|donor| !compared.contains(donor)));
         }
-        if left.is_empty() {
-            let since = *settles.get_or_insert(self.now.mono);
-            if !unclear || self.now.mono >= since + ANSWER_WAIT {
+        if pending.is_empty() {
+            let since = *waiting_since.get_or_insert(self.now.mono);
+            if !undetermined || self.now.mono >= since + PEER_PHASE_WAIT {
                 self.finish_bootstrap();
             }
         }
     }
 
     fn finish_bootstrap(&mut self) {
-        self.take_time(None);
-        self.bootstrap.stage = Stage::Done;
+        self.acquire_ticket_time(None);
+        self.bootstrap.stage = BootstrapStage::Done;
         self.bootstrap.shards = None;
-        self.bootstrap.fed = BTreeMap::new();
-        self.bootstrap.again = None;
+        self.bootstrap.last_part_at = BTreeMap::new();
+        self.bootstrap.peers_before_pause = None;
         self.bootstrap.finished = Some(self.now.mono);
         self.config.may_start_alone = true;
         let status = self.bootstrap.status(self.now.mono);
-        self.event(Event::Bootstrapped(status));
+        self.emit(EngineEvent::Bootstrapped(status));
         if !self.is_draining() {
             self.set_phase(Phase::Ready);
         }
-        self.watch_reachability();
+        self.update_reachability();
         // Brings what streams left out before it was clear that any node had tickets.
-        self.repair_after_break();
+        self.repair_with_all();
     }
 }

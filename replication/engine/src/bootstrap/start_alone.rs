@@ -1,11 +1,11 @@
 //! Decides whether a node that has found no ready peer may start a cluster (rule 40).
 
 use crate::config::{MS, Micros};
-use crate::membership::reachability::Seeds;
+use crate::membership::reachability::SeedStatus;
 use crate::{Engine, Reply};
 
 /// Time to call the seeds after a slow DNS look-up.
-const CALL_TIME: Micros = 2_000 * MS;
+const SEED_DIAL_TIME: Micros = 2_000 * MS;
 
 /// How long empty nodes wait for one that may have the sessions.
 const UNREACHED_WAIT: Micros = 60_000 * MS;
@@ -15,7 +15,7 @@ const UNREACHED_WAIT: Micros = 60_000 * MS;
 pub enum StartBlocked {
     /// A peer has refused it, so a cluster exists already.
     Refused,
-    /// It has not met a majority of [`Config::expect`](crate::Config::expect).
+    /// It has not met a majority of [`Config::expected_nodes`](crate::Config::expected_nodes).
     NoMajority,
     /// It knows of nodes that it has not reached, and waits up to a minute for them.
     UnreachedNodes,
@@ -36,9 +36,9 @@ impl StartBlocked {
 }
 
 impl Engine {
-    pub(crate) fn on_seeds(&mut self, seeds: Seeds) {
+    pub(crate) fn on_seeds(&mut self, seeds: SeedStatus) {
         if self.seeds.resolving && !seeds.resolving {
-            self.resolved_at = self.now.mono;
+            self.seeds_resolved_at = self.now.mono;
         }
         self.seeds = seeds;
         self.recheck_bootstrap();
@@ -46,8 +46,8 @@ impl Engine {
 
     /// Whether slow DNS has kept this node from calling its seeds so far.
     pub(crate) fn awaits_dns(&self) -> bool {
-        let called_at = self.resolved_at + CALL_TIME.min(self.config.bootstrap_wait);
-        self.seeds.resolving || (self.resolved_at > 0 && self.now.mono < called_at)
+        let dialed_by = self.seeds_resolved_at + SEED_DIAL_TIME.min(self.config.bootstrap_wait);
+        self.seeds.resolving || (self.seeds_resolved_at > 0 && self.now.mono < dialed_by)
     }
 
     /// What keeps this node from starting a cluster with the peers that it has met.
@@ -55,37 +55,39 @@ impl Engine {
         if self.config.may_start_alone {
             return None;
         }
-        let met = 1 + self.reached().count();
+        let reached = 1 + self.reached_peers().count();
         // A majority goes on, or one node with a wrong certificate could keep a whole cluster down.
-        if self.seeds.refused > 0 && 2 * met <= self.cluster_size().max(met + self.seeds.refused) {
+        if self.seeds.refused > 0
+            && 2 * reached <= self.cluster_size().max(reached + self.seeds.refused)
+        {
             return Some(StartBlocked::Refused);
         }
-        if 2 * met <= self.config.expect {
+        if 2 * reached <= self.config.expected_nodes {
             return Some(StartBlocked::NoMajority);
         }
-        (self.misses_expected_nodes() && waited < UNREACHED_WAIT)
+        (self.is_missing_expected_nodes() && waited < UNREACHED_WAIT)
             .then_some(StartBlocked::UnreachedNodes)
     }
 
     /// Whether a node that this one has not reached may have the sessions.
-    pub(crate) fn misses_expected_nodes(&self) -> bool {
-        let met = 1 + self.reached().count();
+    pub(crate) fn is_missing_expected_nodes(&self) -> bool {
+        let reached = 1 + self.reached_peers().count();
         !self.config.may_start_alone
-            && self.config.expect > 1
-            && (met
+            && self.config.expected_nodes > 1
+            && (reached
                 < self
                     .config
-                    .expect
+                    .expected_nodes
                     .max(self.cluster_size())
                     .max(1 + self.seeds.nodes)
                 || self.seeds.silent > 0)
     }
 
     /// An operator says that the other nodes are gone.
-    pub(crate) fn allow_start_alone(&mut self, command: u64) {
+    pub(crate) fn allow_start_alone(&mut self, command_id: u64) {
         self.config.may_start_alone = true;
         self.voters.is_started_alone = true;
         self.recheck_bootstrap();
-        self.reply(command, Reply::Done);
+        self.reply(command_id, Reply::Done);
     }
 }

@@ -8,5 +8,5 @@
 //! **Differences.** Ticket time need not be near UTC. The dates that users, services and TOTP need are an offset from it,
 //! which follows the clocks of most hosts (`dates`).
 
-pub(crate) mod dates;
 pub(crate) mod ticket_time;
+pub(crate) mod wall_time;

@@ -2,67 +2,75 @@
 
 use std::sync::Arc;
 
-use crate::store::apply::LIFE_MAX_MS;
-use crate::{Event, stats};
+use crate::store::apply::MAX_TICKET_LIFETIME_MS;
+use crate::{EngineEvent, stats};
 use castor_proto::ids::{ClaimId, Member, TicketTime};
-use castor_proto::message::{Ask, PeerMessage, Refusal, Vote};
+use castor_proto::message::{PeerMessage, Vote, VoteRefusal, VoteRequest};
 use castor_proto::ticket::{TicketKey, TicketKind};
 
 use crate::consensus::single_use::SingleUseBody;
-use crate::{Engine, Violation};
+use crate::{Engine, ProtocolViolation};
 
 impl Engine {
-    pub(crate) fn on_ask(
+    pub(crate) fn on_vote_request(
         &mut self,
         from: &Member,
         rpc: u64,
         key: TicketKey,
         body: Option<Arc<[u8]>>,
-        ask: &Ask,
+        request: &VoteRequest,
     ) {
-        let vote = self.vote(&key, body.as_ref(), ask);
-        if vote == Vote::Refused(Refusal::NotInView)
-            && let Some(held) = body.and_then(|bytes| SingleUseBody::decode(&bytes, Some(&key)))
-            && self.is_foreign(&held.body)
+        let vote = self.vote(&key, body.as_ref(), request);
+        if vote == Vote::Refused(VoteRefusal::NotInView)
+            && let Some(ticket) = body.and_then(|bytes| SingleUseBody::decode(&bytes, Some(&key)))
+            && self.is_foreign_view(&ticket.body)
         {
-            self.report_violation(from, Violation::View);
+            self.report_violation(from, ProtocolViolation::View);
         }
         self.send(from, PeerMessage::Answer { rpc, vote });
     }
 
     /// Votes by rule 5, then rule 6. The question may bring the body.
-    pub(crate) fn vote(&mut self, key: &TicketKey, body: Option<&Arc<[u8]>>, ask: &Ask) -> Vote {
-        let known = self
+    pub(crate) fn vote(
+        &mut self,
+        key: &TicketKey,
+        body: Option<&Arc<[u8]>>,
+        request: &VoteRequest,
+    ) -> Vote {
+        let has_body = self
             .single_use
             .get(key)
-            .is_some_and(|single| single.body.is_some());
-        if !known && let Some(held) = body.and_then(|bytes| SingleUseBody::decode(bytes, Some(key)))
+            .is_some_and(|state| state.body.is_some());
+        if !has_body
+            && let Some(ticket) = body.and_then(|bytes| SingleUseBody::decode(bytes, Some(key)))
         {
-            let held = self.as_own(held);
-            if !held.body.view.contains(&self.config.me) {
-                return Vote::Refused(Refusal::NotInView);
+            let ticket = self.rebuild_token_ticket(ticket);
+            if !ticket.body.view.contains(&self.config.me) {
+                return Vote::Refused(VoteRefusal::NotInView);
             }
-            if !self.hold(&held) {
-                return Vote::Refused(Refusal::Expired);
+            if !self.store_single_use(&ticket) {
+                return Vote::Refused(VoteRefusal::Expired);
             }
         }
-        if let Some(single) = self.single_use.get(key)
-            && single.decided.is_none()
-            && let Some(held) = &single.body
+        if let Some(state) = self.single_use.get(key)
+            && state.decided.is_none()
+            && let Some(ticket) = &state.body
         {
-            let late = held.body.hard_expiry + self.config.tolerance_ms;
-            if self.store.ended_by_ancestor(&held.body.ancestors) {
-                return Vote::Refused(Refusal::Destroyed); // rule 14
+            let deadline = ticket.body.hard_expiry + self.config.tolerance_ms;
+            if self.store.is_any_destroyed(&ticket.body.ancestors) {
+                return Vote::Refused(VoteRefusal::Destroyed); // rule 14
             }
-            if self.ticket_time() >= late && self.clock.is_synchronised() {
-                return Vote::Refused(Refusal::Expired);
+            if self.ticket_time() >= deadline && self.clock.is_synchronized() {
+                return Vote::Refused(VoteRefusal::Expired);
             }
-            if let Some(refusal) = self.once_refusal(held, ask) {
+            if let Some(refusal) = self.token_refusal(ticket, request) {
                 return Vote::Refused(refusal);
             }
         }
         let ticket_time = self.ticket_time();
-        let vote = self.single_use.vote(key, &self.config.me, ask, ticket_time);
+        let vote = self
+            .single_use
+            .vote(key, &self.config.me, request, ticket_time);
         self.mark_if_used(key);
         vote
     }
@@ -73,55 +81,59 @@ impl Engine {
         kind: TicketKind,
         hard_expiry: TicketTime,
         claim: ClaimId,
-        since: TicketTime,
+        decided_at: TicketTime,
     ) {
         let ticket_time = self.ticket_time();
-        let ended = hard_expiry + 2 * self.config.tolerance_ms < ticket_time;
-        if !kind.is_single_use() || (ended && self.clock.is_synchronised()) {
+        let expired = hard_expiry + 2 * self.config.tolerance_ms < ticket_time;
+        if !kind.is_single_use() || (expired && self.clock.is_synchronized()) {
             return;
         }
         if self.single_use.get(&key).is_none()
-            && self.single_use.len() >= self.config.single_use_max
+            && self.single_use.len() >= self.config.max_single_use
         {
             return;
         }
-        match self.single_use.decide(key, kind, hard_expiry, claim, since) {
-            Ok(true) => self.single_use.watch(key, hard_expiry),
+        match self
+            .single_use
+            .decide(key, kind, hard_expiry, claim, decided_at)
+        {
+            Ok(true) => self.single_use.schedule_expiry(key, hard_expiry),
             Ok(false) => {}
-            Err(()) => self.decided_conflict(key),
+            Err(()) => self.report_decision_conflict(key),
         }
         self.mark_if_used(&key);
     }
 
     /// Stores a service or proxy ticket. Returns false if nobody may vote on it any more, or if it does not
     /// fit.
-    pub(crate) fn hold(&mut self, held: &SingleUseBody) -> bool {
-        let known = self.single_use.get(&held.key).is_some();
-        let absurd = held.body.hard_expiry > self.ticket_time() + LIFE_MAX_MS
-            && self.clock.is_synchronised();
-        if absurd || (!known && self.single_use.len() >= self.config.single_use_max) {
+    pub(crate) fn store_single_use(&mut self, ticket: &SingleUseBody) -> bool {
+        let exists = self.single_use.get(&ticket.key).is_some();
+        let implausible = ticket.body.hard_expiry > self.ticket_time() + MAX_TICKET_LIFETIME_MS
+            && self.clock.is_synchronized();
+        if implausible || (!exists && self.single_use.len() >= self.config.max_single_use) {
             return false;
         }
         let had_body = self
             .single_use
-            .get(&held.key)
-            .is_some_and(|single| single.body.is_some());
-        let Some(news) = self.single_use.hold(held) else {
+            .get(&ticket.key)
+            .is_some_and(|state| state.body.is_some());
+        let Some(is_new) = self.single_use.insert(ticket) else {
             return false;
         };
-        if news {
-            self.single_use.watch(held.key, held.body.hard_expiry);
+        if is_new {
+            self.single_use
+                .schedule_expiry(ticket.key, ticket.body.hard_expiry);
         }
         if !had_body {
             self.store
                 .gauges()
-                .add(held.body.kind(), 1, held.bytes.len() as i64);
+                .add(ticket.body.kind(), 1, ticket.bytes.len() as i64);
         }
         true
     }
 
-    pub(crate) fn decided_conflict(&mut self, key: TicketKey) {
-        stats::count(&self.stats.decided_conflict);
-        self.event(Event::DecidedConflict(key));
+    pub(crate) fn report_decision_conflict(&mut self, key: TicketKey) {
+        stats::increment(&self.stats.decided_conflict);
+        self.emit(EngineEvent::DecidedConflict(key));
     }
 }

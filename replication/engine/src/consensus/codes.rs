@@ -9,48 +9,50 @@ use std::sync::Arc;
 use crate::Config;
 use castor_proto::fields::Fields;
 use castor_proto::ids::{ClaimId, Incarnation, Member, NodeName, TicketTime, WallMs};
-use castor_proto::limits::VIEW_MAX;
-use castor_proto::message::{Ask, Refusal};
+use castor_proto::limits::MAX_VIEW_SIZE;
+use castor_proto::message::{VoteRefusal, VoteRequest};
 use castor_proto::ticket::{
     IdKeys, IdParts, Payload, TicketBody, TicketId, TicketKey, TicketKind, Tst, random_part,
 };
 
-use crate::consensus::single_use::{Code, Once, SingleUseBody, SingleUseTicket, Value, is_after};
+use crate::consensus::single_use::{
+    Code, OneTimeToken, SingleUseBody, SingleUseTicket, Value, is_after,
+};
 use crate::{ClaimOutcome, Engine, Reply};
 
 /// What stands before the digest in the ticket of a value. That of a code has only the digest.
-const VALUE: &str = "value ";
+const VALUE_PREFIX: &str = "value ";
 
 /// Who decides about a code or value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Deciders {
+pub enum AcceptorSet {
     /// The voters.
     Voters,
     /// These processes (rule 42). It is used once among all claims that name the same ones.
     Members(Vec<Member>),
 }
 
-impl Deciders {
+impl AcceptorSet {
     /// The view in the bytes of a ticket. Voters are named without their incarnations.
     fn view(&self, config: &Config) -> Vec<Member> {
-        let named = |node: &NodeName| Member {
+        let to_member = |node: &NodeName| Member {
             node: node.clone(),
             incarnation: Incarnation::ANY,
         };
         match self {
-            Self::Voters => config.voters.iter().map(named).collect(),
+            Self::Voters => config.voters.iter().map(to_member).collect(),
             Self::Members(members) => members.clone(),
         }
     }
 }
 
-impl Once {
+impl OneTimeToken {
     /// When it begins and ends: dates.
-    pub(crate) fn span(self, step_ms: u64) -> (WallMs, WallMs) {
+    pub(crate) fn validity(self, step_ms: u64) -> (WallMs, WallMs) {
         match self {
             Self::Code(code) => {
-                let begins = code.step.saturating_mul(step_ms);
-                (begins, begins.saturating_add(2 * step_ms))
+                let start = code.step.saturating_mul(step_ms);
+                (start, start.saturating_add(2 * step_ms))
             }
             Self::Value(value) => (value.since, value.until),
         }
@@ -60,19 +62,19 @@ impl Once {
     fn subject(self) -> String {
         match self {
             Self::Code(code) => format!("{:032x}", code.of),
-            Self::Value(value) => format!("{VALUE}{:032x}", value.of),
+            Self::Value(value) => format!("{VALUE_PREFIX}{:032x}", value.of),
         }
     }
 
     /// Reads it from its ticket.
-    fn read(body: &TicketBody, step_ms: u64) -> Option<Self> {
+    fn from_body(body: &TicketBody, step_ms: u64) -> Option<Self> {
         let Payload::Tst(Tst { subject, .. }) = &body.payload else {
             return None;
         };
         let digest = |hex| u128::from_str_radix(hex, 16).ok();
-        Some(match subject.strip_prefix(VALUE) {
-            Some(of) => Self::Value(Value {
-                of: digest(of)?,
+        Some(match subject.strip_prefix(VALUE_PREFIX) {
+            Some(encoded) => Self::Value(Value {
+                of: digest(encoded)?,
                 since: body.created,
                 until: body.hard_expiry,
             }),
@@ -84,17 +86,17 @@ impl Once {
     }
 
     /// The id has everything that two nodes must agree on before their votes may be counted together.
-    fn id(self, config: &Config, view: &[Member]) -> TicketId {
+    fn ticket_id(self, config: &Config, view: &[Member]) -> TicketId {
         let key = &config.digest_key;
         let mut hasher = blake3::Hasher::new_keyed(key);
         let sequence = match self {
-            Once::Code(code) => {
+            OneTimeToken::Code(code) => {
                 hasher.update(b"one-time code");
                 hasher.update(&code.of.to_le_bytes());
                 hasher.update(&code.step.to_le_bytes());
                 code.step
             }
-            Once::Value(value) => {
+            OneTimeToken::Value(value) => {
                 hasher.update(b"value used once");
                 hasher.update(&value.of.to_le_bytes());
                 hasher.update(&value.since.to_le_bytes());
@@ -131,150 +133,165 @@ impl Engine {
     /// Tries to use a code or a value. Without a list of voters, or before they can decide, there is no quorum.
     pub(crate) fn use_once(
         &mut self,
-        command: u64,
-        once: Once,
-        deciders: &Deciders,
+        command_id: u64,
+        token: OneTimeToken,
+        acceptors: &AcceptorSet,
         claim: ClaimId,
     ) {
-        match self.ticket_of(once, deciders) {
-            Some(held) if self.hold(&held) => {
-                self.claim(command, held.key, Vec::new(), false, claim);
+        match self.build_token_ticket(token, acceptors) {
+            Some(ticket) if self.store_single_use(&ticket) => {
+                self.claim(command_id, ticket.key, Vec::new(), false, claim);
             }
-            _ => self.reply(command, Reply::Claimed(ClaimOutcome::NoQuorum)),
+            _ => self.reply(command_id, Reply::Claimed(ClaimOutcome::NoQuorum)),
         }
     }
 
     /// The ticket of a code or value. Its bytes are the same on every node. In its body this node has put the
     /// incarnations of the voters that it knows, and the end in ticket time.
-    fn ticket_of(&self, once: Once, deciders: &Deciders) -> Option<SingleUseBody> {
-        let (begins, ends) = once.span(self.config.step_ms);
-        let view = Some(deciders.view(&self.config)).filter(|view| view.len() <= VIEW_MAX)?;
-        let mut held = SingleUseBody::encode(TicketBody {
-            id: once.id(&self.config, &view),
-            created: begins,
-            hard_expiry: ends,
+    fn build_token_ticket(
+        &self,
+        token: OneTimeToken,
+        acceptors: &AcceptorSet,
+    ) -> Option<SingleUseBody> {
+        let (start, end) = token.validity(self.config.step_ms);
+        let view = Some(acceptors.view(&self.config)).filter(|view| view.len() <= MAX_VIEW_SIZE)?;
+        let mut ticket = SingleUseBody::encode(TicketBody {
+            id: token.ticket_id(&self.config, &view),
+            created: start,
+            hard_expiry: end,
             idle_ms: 0,
             ancestors: Vec::new(),
             view,
             key_id: 0,
             payload: Payload::Tst(Tst {
-                subject: once.subject(),
+                subject: token.subject(),
                 properties: Vec::new(),
             }),
             fields: Fields::default(),
         })?;
-        held.by_voters = *deciders == Deciders::Voters;
-        if held.by_voters != held.body.is_of_code() {
+        ticket.by_voters = *acceptors == AcceptorSet::Voters;
+        if ticket.by_voters != ticket.body.is_one_time_code() {
             return None;
         }
-        let body = Arc::make_mut(&mut held.body);
-        let ahead_ms = self.dates.dating().ahead_ms;
-        body.hard_expiry = ends.saturating_add_signed(-ahead_ms);
-        for member in body.view.iter_mut().filter(|_| held.by_voters) {
+        let body = Arc::make_mut(&mut ticket.body);
+        let ahead_ms = self.wall_clock.offset().ahead_ms;
+        body.hard_expiry = end.saturating_add_signed(-ahead_ms);
+        for member in body.view.iter_mut().filter(|_| ticket.by_voters) {
             if member.node == self.config.me.node {
                 member.clone_from(&self.config.me);
             } else if let Some(peer) = self.peers.get(&member.node) {
                 member.clone_from(&peer.member);
             }
         }
-        held.once = Some(once);
-        Some(held)
+        ticket.token = Some(token);
+        Some(ticket)
     }
 
     /// The ticket of the code or value that a peer asks about, as this node makes it. With another list of voters that is
     /// another ticket. Then the peer's stays as it is, with nobody in its view.
-    pub(crate) fn as_own(&self, held: SingleUseBody) -> SingleUseBody {
-        let once = Once::read(&held.body, self.config.step_ms);
-        let own = once.and_then(|once| match held.body.is_of_code() {
-            true => self.ticket_of(once, &Deciders::Voters),
-            false => self.ticket_of(once, &Deciders::Members(held.body.view.clone())),
+    pub(crate) fn rebuild_token_ticket(&self, ticket: SingleUseBody) -> SingleUseBody {
+        let token = OneTimeToken::from_body(&ticket.body, self.config.step_ms);
+        let rebuilt = token.and_then(|token| match ticket.body.is_one_time_code() {
+            true => self.build_token_ticket(token, &AcceptorSet::Voters),
+            false => {
+                self.build_token_ticket(token, &AcceptorSet::Members(ticket.body.view.clone()))
+            }
         });
-        own.filter(|own| own.key == held.key).unwrap_or(held)
+        rebuilt
+            .filter(|rebuilt| rebuilt.key == ticket.key)
+            .unwrap_or(ticket)
     }
 
     /// The dates of this node have been confirmed. An earlier process of it may have voted on codes that users whose clocks are
     /// ahead by a step read until this one began, and its date may have differed.
-    pub(crate) fn forget_codes(&mut self) {
+    pub(crate) fn reset_vote_horizon(&mut self) {
         if !self.config.first_start {
-            self.votes.forget(self.latest_step(self.began));
+            self.votes
+                .raise_horizon(self.latest_step(self.clock_acquired_at));
         }
     }
 
     /// The latest step that was the present one or its neighbour at a moment of ticket time, on any node.
-    fn latest_step(&self, moment: TicketTime) -> u64 {
-        let latest = self.date_of(moment) + 3 * self.config.tolerance_ms;
+    fn latest_step(&self, time: TicketTime) -> u64 {
+        let latest = self.wall_time_at(time) + 3 * self.config.tolerance_ms;
         latest / self.config.step_ms + 1
     }
 
-    fn date_of(&self, moment: TicketTime) -> WallMs {
-        moment.saturating_add_signed(self.dates.dating().ahead_ms)
+    fn wall_time_at(&self, time: TicketTime) -> WallMs {
+        time.saturating_add_signed(self.wall_clock.offset().ahead_ms)
     }
 
-    pub(crate) fn date(&self) -> WallMs {
-        self.date_of(self.ticket_time())
+    pub(crate) fn wall_time(&self) -> WallMs {
+        self.wall_time_at(self.ticket_time())
     }
 
     /// How long this node does not vote on the present code yet, in milliseconds; `None` if it never votes.
-    pub(crate) fn votes_in_ms(&self) -> Option<u64> {
+    pub(crate) fn voting_delay_ms(&self) -> Option<u64> {
         let is_voter = self.config.voters.contains(&self.config.me.node);
-        let present = self.date() / self.config.step_ms;
+        let current = self.wall_time() / self.config.step_ms;
         let limits = [self.horizon(), self.single_use.deleted_votes().0];
         let limit = limits
             .into_iter()
-            .filter(|it| !is_after(present, *it))
+            .filter(|limit| !is_after(current, *limit))
             .max();
-        let first = match self.dates.are_confirmed() && self.is_list_in_force() {
-            true => limit.map_or(present, |limit| limit.saturating_add(1)),
+        let first_step = match self.wall_clock.is_confirmed() && self.is_list_in_force() {
+            true => limit.map_or(current, |limit| limit.saturating_add(1)),
             // From the moment when they are.
             false => self.latest_step(self.ticket_time()) + 1,
         };
-        let begins = first.saturating_mul(self.config.step_ms);
-        is_voter.then(|| begins.saturating_sub(self.date()))
+        let start = first_step.saturating_mul(self.config.step_ms);
+        is_voter.then(|| start.saturating_sub(self.wall_time()))
     }
 
     /// Why this node does not vote on the ticket of a code or value (rules 23, 41 and 42).
-    pub(crate) fn once_refusal(&self, held: &SingleUseBody, ask: &Ask) -> Option<Refusal> {
-        let once = held.once?;
-        let (date, tolerance_ms) = (self.date(), self.config.tolerance_ms);
-        let (begins, ends) = once.span(self.config.step_ms);
-        let step = begins / self.config.step_ms;
-        let latest = (date + tolerance_ms) / self.config.step_ms + 1;
-        let has_date = self.clock.is_synchronised() && self.dates.are_confirmed();
+    pub(crate) fn token_refusal(
+        &self,
+        ticket: &SingleUseBody,
+        request: &VoteRequest,
+    ) -> Option<VoteRefusal> {
+        let token = ticket.token?;
+        let (now, tolerance_ms) = (self.wall_time(), self.config.tolerance_ms);
+        let (start, end) = token.validity(self.config.step_ms);
+        let step = start / self.config.step_ms;
+        let latest = (now + tolerance_ms) / self.config.step_ms + 1;
+        let has_time = self.clock.is_synchronized() && self.wall_clock.is_confirmed();
         // A ticket that names this process cannot have a vote of an earlier one.
-        let knows_votes = !held.by_voters || (has_date && self.votes.covers(step));
-        let is_deleted = matches!(once, Once::Code(_)) && !self.single_use.remembers_codes(step);
-        let names = held.body.view.iter().map(|member| &member.node);
+        let knows_votes = !ticket.by_voters || (has_time && self.votes.covers(step));
+        let is_deleted =
+            matches!(token, OneTimeToken::Code(_)) && !self.single_use.remembers_codes(step);
+        let names = ticket.body.view.iter().map(|member| &member.node);
         let is_in_force = self.is_list_in_force() && names.eq(self.config.voters.iter());
-        if (held.by_voters && !is_in_force) || !knows_votes || step > latest || is_deleted {
-            return Some(Refusal::NotInView);
+        if (ticket.by_voters && !is_in_force) || !knows_votes || step > latest || is_deleted {
+            return Some(VoteRefusal::NotInView);
         }
         // The ticket may have been made when this node had another date.
-        let has_ended = date >= ends.saturating_add(tolerance_ms);
-        let is_over = match once {
-            Once::Code(code) => (1..=2).any(|later| self.is_used(code, later)),
-            Once::Value(value) => {
-                let life_ms = value.until.saturating_sub(value.since);
-                life_ms > Value::LIFE_MAX_MS || !self.single_use.remembers_value(value.until)
+        let is_expired = now >= end.saturating_add(tolerance_ms);
+        let is_stale = match token {
+            OneTimeToken::Code(code) => (1..=2).any(|steps| self.is_later_code_used(code, steps)),
+            OneTimeToken::Value(value) => {
+                let lifetime_ms = value.until.saturating_sub(value.since);
+                lifetime_ms > Value::MAX_LIFETIME_MS
+                    || !self.single_use.remembers_value(value.until)
             }
         };
-        let is_used_otherwise = self.votes.is_marked(once, Some(held.key))
-            || (!held.by_voters && self.is_used_by_voters(once));
-        if has_ended || is_over || is_used_otherwise {
-            return Some(Refusal::Expired);
+        let is_used_otherwise = self.votes.is_marked(token, Some(ticket.key))
+            || (!ticket.by_voters && self.is_used_by_voters(token));
+        if is_expired || is_stale || is_used_otherwise {
+            return Some(VoteRefusal::Expired);
         }
-        let is_reopened = held.by_voters && self.votes.was_recovered(step);
-        (is_reopened && matches!(ask, Ask::Open(_))).then_some(Refusal::Preempted)
+        let is_reopened = ticket.by_voters && self.votes.was_recovered(step);
+        (is_reopened && matches!(request, VoteRequest::Open(_))).then_some(VoteRefusal::Preempted)
     }
 
     /// Whether a code of the same credential has been used that is so many steps later.
-    fn is_used(&self, code: Code, later: u64) -> bool {
-        let step = code.step.saturating_add(later);
-        let code = Once::Code(Code { step, ..code });
+    fn is_later_code_used(&self, code: Code, steps: u64) -> bool {
+        let step = code.step.saturating_add(steps);
+        let code = OneTimeToken::Code(Code { step, ..code });
         self.is_used_by_voters(code) || self.votes.is_marked(code, None)
     }
 
-    fn is_used_by_voters(&self, once: Once) -> bool {
-        let id = once.id(&self.config, &Deciders::Voters.view(&self.config));
+    fn is_used_by_voters(&self, token: OneTimeToken) -> bool {
+        let id = token.ticket_id(&self.config, &AcceptorSet::Voters.view(&self.config));
         self.single_use
             .get(&id.key())
             .is_some_and(SingleUseTicket::is_used)
@@ -282,13 +299,13 @@ impl Engine {
 
     /// A node that has accepted a claim without the voters refuses the same code with other deciders (rule 42).
     pub(crate) fn mark_if_used(&mut self, key: &TicketKey) {
-        let used = self.single_use.get(key).filter(|single| single.is_used());
-        let held = used.and_then(|single| single.body.as_ref());
-        if let Some(once) = held
-            .filter(|held| !held.by_voters)
-            .and_then(|held| held.once)
+        let used = self.single_use.get(key).filter(|state| state.is_used());
+        let ticket = used.and_then(|state| state.body.as_ref());
+        if let Some(token) = ticket
+            .filter(|ticket| !ticket.by_voters)
+            .and_then(|ticket| ticket.token)
         {
-            self.votes.mark(once, Some(*key));
+            self.votes.mark(token, Some(*key));
         }
     }
 }

@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use crate::Gauges;
+use crate::StoreGauges;
 use crate::store::expiry::ExpiryIndex;
 use castor_proto::delta::Entry;
 use castor_proto::ids::{Ballot, ClaimId, Member, TicketTime, WallMs};
 use castor_proto::limits;
-use castor_proto::message::{Ask, Refusal, Vote};
+use castor_proto::message::{Vote, VoteRefusal, VoteRequest};
 use castor_proto::ticket::{TicketBody, TicketKey, TicketKind};
 
 use crate::store::keymap::KeyMap;
@@ -30,7 +30,7 @@ pub(crate) struct SingleUseTicket {
 
 /// What can be used once although no node has issued it (rule 23).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Once {
+pub enum OneTimeToken {
     /// A TOTP code. A later one of the same credential ends it.
     Code(Code),
     /// Anything else.
@@ -44,13 +44,13 @@ pub struct Value {
     pub of: u128,
     /// Nobody can have used it earlier: a date.
     pub since: WallMs,
-    /// Nobody accepts it later: a date, at most [`Value::LIFE_MAX_MS`] after `since`.
+    /// Nobody accepts it later: a date, at most [`Value::MAX_LIFETIME_MS`] after `since`.
     pub until: WallMs,
 }
 
 impl Value {
     /// The longest life of a value, in milliseconds.
-    pub const LIFE_MAX_MS: u64 = 3_600_000;
+    pub const MAX_LIFETIME_MS: u64 = 3_600_000;
 }
 
 /// A TOTP code: that of one credential for one step.
@@ -69,7 +69,7 @@ pub(crate) struct SingleUseBody {
     pub(crate) bytes: Arc<[u8]>,
     pub(crate) body: Arc<TicketBody>,
     /// What it stands for, if nobody has issued it.
-    pub(crate) once: Option<Once>,
+    pub(crate) token: Option<OneTimeToken>,
     /// Whether the voters decide about `once`, and not members that were chosen for it.
     pub(crate) by_voters: bool,
 }
@@ -79,14 +79,14 @@ impl SingleUseBody {
     /// it.
     pub(crate) fn encode(body: TicketBody) -> Option<Self> {
         let bytes = body.encode();
-        let fits = bytes.len() <= limits::TICKET_BODY_MAX
-            && body.check().is_ok()
+        let is_valid = bytes.len() <= limits::MAX_TICKET_BODY_BYTES
+            && body.validate().is_ok()
             && body.kind().is_single_use();
-        fits.then(|| Self {
+        is_valid.then(|| Self {
             key: body.key(),
             bytes: bytes.into(),
             body: Arc::new(body),
-            once: None,
+            token: None,
             by_voters: false,
         })
     }
@@ -95,13 +95,13 @@ impl SingleUseBody {
     /// `key`.
     pub(crate) fn decode(bytes: &Arc<[u8]>, key: Option<&TicketKey>) -> Option<Self> {
         let body = TicketBody::decode(bytes).ok()?;
-        let own = body.key();
-        let fits = key.is_none_or(|key| own == *key) && body.kind().is_single_use();
-        fits.then(|| Self {
-            key: own,
+        let body_key = body.key();
+        let is_valid = key.is_none_or(|key| body_key == *key) && body.kind().is_single_use();
+        is_valid.then(|| Self {
+            key: body_key,
             bytes: Arc::clone(bytes),
             body: Arc::new(body),
-            once: None,
+            token: None,
             by_voters: false,
         })
     }
@@ -131,37 +131,37 @@ impl SingleUseTicket {
     }
 
     /// Votes by rule 6. The caller has checked rule 5.
-    fn vote(&mut self, ask: &Ask, is_issuer: bool) -> Vote {
-        match ask {
-            Ask::Open(_) if !is_issuer => Vote::Refused(Refusal::NotInView),
-            Ask::Open(claim) => self.open(*claim),
-            Ask::Prepare(ballot) if *ballot >= self.promised => {
+    fn vote(&mut self, request: &VoteRequest, is_issuer: bool) -> Vote {
+        match request {
+            VoteRequest::Open(_) if !is_issuer => Vote::Refused(VoteRefusal::NotInView),
+            VoteRequest::Open(claim) => self.open(*claim),
+            VoteRequest::Prepare(ballot) if *ballot >= self.promised => {
                 self.promised = *ballot;
                 Vote::Promise(*ballot, self.accepted)
             }
-            Ask::Accept(ballot, claim) if *ballot >= self.promised => {
+            VoteRequest::Accept(ballot, claim) if *ballot >= self.promised => {
                 self.promised = *ballot;
                 self.accepted = Some((*ballot, *claim));
                 Vote::Accepted(*ballot)
             }
-            Ask::Prepare(_) | Ask::Accept(..) => Vote::Outbid(self.promised),
+            VoteRequest::Prepare(_) | VoteRequest::Accept(..) => Vote::Outbid(self.promised),
         }
     }
 
     fn open(&mut self, claim: ClaimId) -> Vote {
-        let free = self.promised == Ballot::default();
+        let unpromised = self.promised == Ballot::default();
         let value = match self.open {
             Some(value) => value,
-            None if !free => return Vote::Refused(Refusal::Preempted),
+            None if !unpromised => return Vote::Refused(VoteRefusal::Preempted),
             None => claim,
         };
         self.open = Some(value);
-        if free {
+        if unpromised {
             self.accepted = Some((Ballot::default(), value));
         }
         Vote::Value {
             claim: value,
-            accepted: free,
+            accepted: unpromised,
         }
     }
 }
@@ -174,24 +174,24 @@ pub(crate) struct SingleUseTickets {
     tolerance_ms: u64,
     /// Latest hard expiry of all deleted tickets. Nobody votes again on a ticket that ended before it,
     /// whatever happens to ticket time.
-    forgotten: TicketTime,
+    last_deleted_expiry: TicketTime,
     /// The latest step of TOTP codes whose votes this node has deleted. Dates may go back
-    /// to it, by less than [`BACK_MAX`].
-    forgotten_step: u64,
+    /// to it, by less than [`MAX_REWIND_STEPS`].
+    last_deleted_step: u64,
     /// The latest end of all deleted values on which this node has voted: a date, which may go back.
-    forgotten_value: WallMs,
+    last_deleted_value: WallMs,
 }
 
 /// Steps of TOTP codes in a day. If dates go back further, they were wrong before, and nobody has seen the codes and values
 /// of that time.
-const BACK_MAX: u64 = 2_880;
+const MAX_REWIND_STEPS: u64 = 2_880;
 
 /// The same in milliseconds.
-const BACK_MAX_MS: u64 = 86_400_000;
+const MAX_REWIND_MS: u64 = 86_400_000;
 
 /// Whether a step is later than `limit`, or so much earlier that `limit` comes from a wrong date.
 pub(crate) fn is_after(step: u64, limit: u64) -> bool {
-    step > limit || step.saturating_add(BACK_MAX) < limit
+    step > limit || step.saturating_add(MAX_REWIND_STEPS) < limit
 }
 
 impl SingleUseTickets {
@@ -212,21 +212,21 @@ impl SingleUseTickets {
 
     /// Stores a body. Returns whether the ticket is new, so that its expiry must be watched. `None` if it
     /// ended before a ticket that is already deleted.
-    pub(crate) fn hold(&mut self, held: &SingleUseBody) -> Option<bool> {
-        let body = &held.body;
-        let news = !self.map.contains_key(&held.key);
-        if news && body.hard_expiry <= self.forgotten {
+    pub(crate) fn insert(&mut self, ticket: &SingleUseBody) -> Option<bool> {
+        let body = &ticket.body;
+        let is_new = !self.map.contains_key(&ticket.key);
+        if is_new && body.hard_expiry <= self.last_deleted_expiry {
             return None;
         }
-        let single = self
+        let state = self
             .map
-            .entry(held.key)
+            .entry(ticket.key)
             .or_insert_with(|| SingleUseTicket::new(body.kind(), body.hard_expiry));
         // Rule 3: an id has one body for ever.
-        if single.body.is_none() {
-            single.body = Some(held.clone());
+        if state.body.is_none() {
+            state.body = Some(ticket.clone());
         }
-        Some(news)
+        Some(is_new)
     }
 
     /// Records that a claim was decided at `since`. `Err` if another claim is recorded, which needs an alarm.
@@ -236,27 +236,27 @@ impl SingleUseTickets {
         kind: TicketKind,
         hard_expiry: TicketTime,
         claim: ClaimId,
-        since: TicketTime,
+        decided_at: TicketTime,
     ) -> Result<bool, ()> {
-        let news = !self.map.contains_key(&key);
-        let single = self
+        let is_new = !self.map.contains_key(&key);
+        let state = self
             .map
             .entry(key)
             .or_insert_with(|| SingleUseTicket::new(kind, hard_expiry));
-        match single.decided {
-            Some((known, _)) if known != claim => Err(()),
-            Some(_) => Ok(news),
+        match state.decided {
+            Some((existing, _)) if existing != claim => Err(()),
+            Some(_) => Ok(is_new),
             None => {
-                single.decided = Some((claim, since));
-                Ok(news)
+                state.decided = Some((claim, decided_at));
+                Ok(is_new)
             }
         }
     }
 
     /// Another ticket time has started, which is later by this much. The age of each decision stays the same.
-    pub(crate) fn advance(&mut self, by_ms: i64) {
-        for (_, since) in self.map.values_mut().filter_map(|s| s.decided.as_mut()) {
-            *since = since.saturating_add_signed(by_ms);
+    pub(crate) fn rebase(&mut self, by_ms: i64) {
+        for (_, decided_at) in self.map.values_mut().filter_map(|s| s.decided.as_mut()) {
+            *decided_at = decided_at.saturating_add_signed(by_ms);
         }
     }
 
@@ -265,104 +265,106 @@ impl SingleUseTickets {
         &mut self,
         key: &TicketKey,
         me: &Member,
-        ask: &Ask,
+        request: &VoteRequest,
         now: TicketTime,
     ) -> Vote {
-        let Some(single) = self.map.get_mut(key) else {
-            return Vote::Refused(Refusal::UnknownBody);
+        let Some(state) = self.map.get_mut(key) else {
+            return Vote::Refused(VoteRefusal::UnknownBody);
         };
-        if let Some((claim, since)) = single.decided {
-            return Vote::Decided(claim, now.saturating_sub(since));
+        if let Some((claim, decided_at)) = state.decided {
+            return Vote::Decided(claim, now.saturating_sub(decided_at));
         }
-        let Some(held) = &single.body else {
-            return Vote::Refused(Refusal::UnknownBody);
+        let Some(ticket) = &state.body else {
+            return Vote::Refused(VoteRefusal::UnknownBody);
         };
-        if !held.body.view.contains(me) {
-            return Vote::Refused(Refusal::NotInView);
+        if !ticket.body.view.contains(me) {
+            return Vote::Refused(VoteRefusal::NotInView);
         }
-        let is_issuer = held.body.view.first() == Some(me);
-        single.vote(ask, is_issuer)
+        let is_issuer = ticket.body.view.first() == Some(me);
+        state.vote(request, is_issuer)
     }
 
     /// Deletes a ticket. The caller checks that it is past its end and the tolerance.
-    pub(crate) fn forget(&mut self, key: &TicketKey) -> Option<SingleUseTicket> {
-        let single = self.map.remove(key)?;
-        self.forgotten = self.forgotten.max(single.hard_expiry);
-        let once = single.body.as_ref().and_then(|held| held.once);
-        if let Some(once) = once.filter(|_| single.has_voted()) {
-            self.delete_vote(once);
+    pub(crate) fn remove(&mut self, key: &TicketKey) -> Option<SingleUseTicket> {
+        let state = self.map.remove(key)?;
+        self.last_deleted_expiry = self.last_deleted_expiry.max(state.hard_expiry);
+        let token = state.body.as_ref().and_then(|ticket| ticket.token);
+        if let Some(token) = token.filter(|_| state.has_voted()) {
+            self.record_deleted_vote(token);
         }
-        Some(single)
+        Some(state)
     }
 
     /// The votes on this code or value are gone, so this node must never vote on it again.
-    pub(crate) fn delete_vote(&mut self, once: Once) {
-        match once {
-            Once::Code(code) if self.remembers_codes(code.step) => self.forgotten_step = code.step,
-            Once::Value(value) if self.remembers_value(value.until) => {
-                self.forgotten_value = value.until;
+    pub(crate) fn record_deleted_vote(&mut self, token: OneTimeToken) {
+        match token {
+            OneTimeToken::Code(code) if self.remembers_codes(code.step) => {
+                self.last_deleted_step = code.step
             }
-            Once::Code(_) | Once::Value(_) => {}
+            OneTimeToken::Value(value) if self.remembers_value(value.until) => {
+                self.last_deleted_value = value.until;
+            }
+            OneTimeToken::Code(_) | OneTimeToken::Value(_) => {}
         }
     }
 
     /// The latest step of a code, and the latest end of a value, whose votes were deleted.
     pub(crate) fn deleted_votes(&self) -> (u64, WallMs) {
-        (self.forgotten_step, self.forgotten_value)
+        (self.last_deleted_step, self.last_deleted_value)
     }
 
     /// Takes [`SingleUseTickets::deleted_votes`] of another voter.
-    pub(crate) fn note_deleted_votes(&mut self, (step, until): (u64, WallMs)) {
-        self.forgotten_step = self.forgotten_step.max(step);
-        self.forgotten_value = self.forgotten_value.max(until);
+    pub(crate) fn merge_deleted_votes(&mut self, (step, until): (u64, WallMs)) {
+        self.last_deleted_step = self.last_deleted_step.max(step);
+        self.last_deleted_value = self.last_deleted_value.max(until);
     }
 
     /// The codes and values that this node has voted on.
-    pub(crate) fn voted_on(&self) -> impl Iterator<Item = Once> {
-        let voted = self.map.values().filter(|single| single.has_voted());
-        voted.filter_map(|single| single.body.as_ref()?.once)
+    pub(crate) fn voted_tokens(&self) -> impl Iterator<Item = OneTimeToken> {
+        let voted = self.map.values().filter(|state| state.has_voted());
+        voted.filter_map(|state| state.body.as_ref()?.token)
     }
 
     /// The codes and values for which this node has accepted a claim.
-    pub(crate) fn used(&self) -> impl Iterator<Item = Once> {
-        let used = self.map.values().filter(|single| single.is_used());
-        used.filter_map(|single| single.body.as_ref()?.once)
+    pub(crate) fn used_tokens(&self) -> impl Iterator<Item = OneTimeToken> {
+        let used = self.map.values().filter(|state| state.is_used());
+        used.filter_map(|state| state.body.as_ref()?.token)
     }
 
     /// Whether this node has deleted no vote on a code of this step.
     pub(crate) fn remembers_codes(&self, step: u64) -> bool {
-        is_after(step, self.forgotten_step)
+        is_after(step, self.last_deleted_step)
     }
 
     /// Whether this node has not deleted its vote on a value that ends then.
     pub(crate) fn remembers_value(&self, until: WallMs) -> bool {
-        until > self.forgotten_value || until.saturating_add(BACK_MAX_MS) < self.forgotten_value
+        until > self.last_deleted_value
+            || until.saturating_add(MAX_REWIND_MS) < self.last_deleted_value
     }
 
     /// Kind and size of every stored body.
-    pub(crate) fn bodies(&self) -> impl Iterator<Item = (TicketKind, i64)> {
-        let size = |single: &SingleUseTicket| {
-            Some((single.kind, single.body.as_ref()?.bytes.len() as i64))
-        };
+    pub(crate) fn body_sizes(&self) -> impl Iterator<Item = (TicketKind, i64)> {
+        let size =
+            |state: &SingleUseTicket| Some((state.kind, state.body.as_ref()?.bytes.len() as i64));
         self.map.values().filter_map(size)
     }
 
     /// Whether the view of any undecided ticket that has not ended contains this member (rule 21). Nobody waits for
     /// what nobody has issued: the other voters decide it.
-    pub(crate) fn outstanding(&self, me: &Member, now: TicketTime) -> bool {
-        self.map.values().any(|single| {
-            single.decided.is_none()
-                && single.hard_expiry > now
-                && single
+    pub(crate) fn has_outstanding(&self, me: &Member, now: TicketTime) -> bool {
+        self.map.values().any(|state| {
+            state.decided.is_none()
+                && state.hard_expiry > now
+                && state
                     .body
                     .as_ref()
-                    .is_some_and(|held| held.once.is_none() && held.body.view.contains(me))
+                    .is_some_and(|ticket| ticket.token.is_none() && ticket.body.view.contains(me))
         })
     }
 
-    pub(crate) fn watch(&mut self, key: TicketKey, hard_expiry: u64) {
+    pub(crate) fn schedule_expiry(&mut self, key: TicketKey, hard_expiry: u64) {
         let end = self.deletion_time(hard_expiry);
-        self.expiry.watch(key, end);
+        self.expiry.schedule(key, end);
     }
 
     /// When a service or proxy ticket may be deleted: later than any member may vote on it (rule 10).
@@ -374,16 +376,16 @@ impl SingleUseTickets {
     pub(crate) fn bytes(&self, key: &TicketKey) -> Option<Arc<[u8]>> {
         self.get(key)
             .and_then(|s| s.body.as_ref())
-            .map(|held| Arc::clone(&held.bytes))
+            .map(|ticket| Arc::clone(&ticket.bytes))
     }
 
     /// What other nodes may copy of a service or proxy ticket: the body and the decided claim, but never a
     /// vote.
     pub(crate) fn entry(&self, key: &TicketKey) -> Option<Entry> {
-        let single = self.get(key)?;
-        let mut entry = Entry::bottom(*key, single.kind, single.hard_expiry);
-        entry.body = single.body.as_ref().map(|held| held.bytes.clone());
-        entry.decided = single.decided.map(|(claim, _)| claim);
+        let state = self.get(key)?;
+        let mut entry = Entry::bottom(*key, state.kind, state.hard_expiry);
+        entry.body = state.body.as_ref().map(|ticket| ticket.bytes.clone());
+        entry.decided = state.decided.map(|(claim, _)| claim);
         Some(entry)
     }
 
@@ -392,17 +394,17 @@ impl SingleUseTickets {
     }
 
     /// Deletes some of the tickets on which nobody may vote any more.
-    pub(crate) fn remove_expired(&mut self, ticket_time: TicketTime, gauges: &Gauges) {
+    pub(crate) fn remove_expired(&mut self, ticket_time: TicketTime, gauges: &StoreGauges) {
         for key in self.expiry.take_due(ticket_time) {
-            let Some(end) = self.get(&key).map(|single| single.hard_expiry) else {
+            let Some(end) = self.get(&key).map(|state| state.hard_expiry) else {
                 continue;
             };
             if self.deletion_time(end) > ticket_time {
-                self.watch(key, end);
-            } else if let Some(single) = self.forget(&key)
-                && let Some(held) = single.body
+                self.schedule_expiry(key, end);
+            } else if let Some(state) = self.remove(&key)
+                && let Some(ticket) = state.body
             {
-                gauges.add(single.kind, -1, -(held.bytes.len() as i64));
+                gauges.add(state.kind, -1, -(ticket.bytes.len() as i64));
             }
         }
     }
@@ -421,9 +423,9 @@ mod tests {
     }
 
     #[test]
-    fn the_first_open_fixes_the_value_of_ballot_zero() {
-        let mut single = SingleUseTicket::new(TicketKind::St, 1);
-        let first = single.vote(&Ask::Open(claim(1)), true);
+    fn first_open_fixes_value_of_ballot_zero() {
+        let mut state = SingleUseTicket::new(TicketKind::St, 1);
+        let first = state.vote(&VoteRequest::Open(claim(1)), true);
         assert_eq!(
             first,
             Vote::Value {
@@ -431,7 +433,7 @@ mod tests {
                 accepted: true
             }
         );
-        let second = single.vote(&Ask::Open(claim(2)), true);
+        let second = state.vote(&VoteRequest::Open(claim(2)), true);
         assert_eq!(
             second,
             Vote::Value {
@@ -442,24 +444,24 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_shuts_the_door_of_ballot_zero() {
-        let mut single = SingleUseTicket::new(TicketKind::St, 1);
+    fn promise_preempts_ballot_zero() {
+        let mut state = SingleUseTicket::new(TicketKind::St, 1);
         assert_eq!(
-            single.vote(&Ask::Prepare(ballot(1, 7)), true),
+            state.vote(&VoteRequest::Prepare(ballot(1, 7)), true),
             Vote::Promise(ballot(1, 7), None)
         );
-        let open = single.vote(&Ask::Open(claim(1)), true);
-        assert_eq!(open, Vote::Refused(Refusal::Preempted));
-        let late = single.vote(&Ask::Accept(ballot(0, 0), claim(1)), false);
+        let open = state.vote(&VoteRequest::Open(claim(1)), true);
+        assert_eq!(open, Vote::Refused(VoteRefusal::Preempted));
+        let late = state.vote(&VoteRequest::Accept(ballot(0, 0), claim(1)), false);
         assert_eq!(late, Vote::Outbid(ballot(1, 7)));
     }
 
     #[test]
-    fn an_open_after_a_promise_repeats_the_value_without_accepting_it() {
-        let mut single = SingleUseTicket::new(TicketKind::St, 1);
-        single.vote(&Ask::Open(claim(1)), true);
-        single.vote(&Ask::Prepare(ballot(1, 7)), true);
-        let again = single.vote(&Ask::Open(claim(2)), true);
+    fn open_after_promise_returns_value_without_accepting() {
+        let mut state = SingleUseTicket::new(TicketKind::St, 1);
+        state.vote(&VoteRequest::Open(claim(1)), true);
+        state.vote(&VoteRequest::Prepare(ballot(1, 7)), true);
+        let again = state.vote(&VoteRequest::Open(claim(2)), true);
         assert_eq!(
             again,
             Vote::Value {
@@ -470,16 +472,16 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_reports_what_was_accepted() {
-        let mut single = SingleUseTicket::new(TicketKind::St, 1);
-        single.vote(&Ask::Accept(ballot(1, 3), claim(4)), false);
-        let promise = single.vote(&Ask::Prepare(ballot(1, 9)), false);
+    fn promise_reports_accepted_value() {
+        let mut state = SingleUseTicket::new(TicketKind::St, 1);
+        state.vote(&VoteRequest::Accept(ballot(1, 3), claim(4)), false);
+        let promise = state.vote(&VoteRequest::Prepare(ballot(1, 9)), false);
         assert_eq!(
             promise,
             Vote::Promise(ballot(1, 9), Some((ballot(1, 3), claim(4))))
         );
         assert_eq!(
-            single.vote(&Ask::Prepare(ballot(1, 4)), false),
+            state.vote(&VoteRequest::Prepare(ballot(1, 4)), false),
             Vote::Outbid(ballot(1, 9))
         );
     }

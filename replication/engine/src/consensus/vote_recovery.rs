@@ -9,13 +9,13 @@ use castor_proto::ids::{Member, NodeName, WallMs};
 use castor_proto::ticket::TicketKey;
 
 use crate::config::{MS, Micros};
-use crate::consensus::single_use::{Once, is_after};
+use crate::consensus::single_use::{OneTimeToken, is_after};
 use crate::membership::peers::Peer;
-use crate::membership::reachability::Quorum;
+use crate::membership::reachability::MfaQuorum;
 use crate::{Engine, Reply};
 
 /// Most codes and values in a report, so that it fits into one answer.
-const REPORT_MAX: usize = 20_000;
+const MAX_REPORT_TOKENS: usize = 20_000;
 
 /// How long a draining voter waits for a new one to fetch its report, after the report has become possible.
 const FETCH_TIME: Micros = 2_000 * MS;
@@ -32,7 +32,7 @@ pub struct VoteReport {
     /// The latest step of a code, and the latest end of a value, whose votes were deleted.
     pub deleted: (u64, WallMs),
     /// What may have been used.
-    pub voted: Vec<Once>,
+    pub voted: Vec<OneTimeToken>,
 }
 
 /// What a node knows about votes beside its own tickets.
@@ -48,7 +48,7 @@ pub(crate) struct VoteMemory {
     same_list_after: BTreeMap<NodeName, u64>,
     reports: BTreeMap<NodeName, VoteReport>,
     /// Codes and values that may be used, by their end. Each has the one ticket that may still be voted on, if any.
-    marks: BTreeMap<(WallMs, Once), Option<TicketKey>>,
+    marks: BTreeMap<(WallMs, OneTimeToken), Option<TicketKey>>,
 }
 
 impl VoteMemory {
@@ -70,9 +70,9 @@ impl VoteMemory {
     }
 
     /// Nothing is known about the votes up to this step.
-    pub(crate) fn forget(&mut self, upto: u64) {
-        if self.covers(upto) {
-            self.horizon = upto;
+    pub(crate) fn raise_horizon(&mut self, step: u64) {
+        if self.covers(step) {
+            self.horizon = step;
         }
         self.reports.clear();
     }
@@ -85,36 +85,36 @@ impl VoteMemory {
         }
     }
 
-    pub(crate) fn marked(&self) -> impl Iterator<Item = Once> {
-        self.marks.keys().map(|(_, once)| *once)
+    pub(crate) fn marked_tokens(&self) -> impl Iterator<Item = OneTimeToken> {
+        self.marks.keys().map(|(_, token)| *token)
     }
 
     /// The list of voters has changed.
-    pub(crate) fn forget_lists(&mut self) {
+    pub(crate) fn clear_peer_horizons(&mut self) {
         self.same_list_after.clear();
     }
 
     /// From now on this node votes on no other ticket of this code or value than `ticket`.
-    pub(crate) fn mark(&mut self, once: Once, ticket: Option<TicketKey>) {
-        let (_, ends) = once.span(self.step_ms);
-        self.marks.entry((ends, once)).or_insert(ticket);
+    pub(crate) fn mark(&mut self, token: OneTimeToken, ticket: Option<TicketKey>) {
+        let (_, expiry) = token.validity(self.step_ms);
+        self.marks.entry((expiry, token)).or_insert(ticket);
     }
 
     /// Whether a code or value may have been used by another ticket than this one, or by an earlier process.
-    pub(crate) fn is_marked(&self, once: Once, ticket: Option<TicketKey>) -> bool {
-        let (_, ends) = once.span(self.step_ms);
-        let mark = self.marks.get(&(ends, once));
+    pub(crate) fn is_marked(&self, token: OneTimeToken, ticket: Option<TicketKey>) -> bool {
+        let (_, expiry) = token.validity(self.step_ms);
+        let mark = self.marks.get(&(expiry, token));
         mark.is_some_and(|mark| mark.is_none() || *mark != ticket)
     }
 }
 
 /// Keeps the latest entries that fit into a report. Returns the latest step that is incomplete.
-pub(crate) fn limit_report(voted: &mut Vec<Once>, step_ms: u64) -> u64 {
-    let step_of = |once: &Once| once.span(step_ms).0 / step_ms;
-    voted.sort_unstable_by_key(|once| (std::cmp::Reverse(step_of(once)), *once));
-    let left_out = voted.get(REPORT_MAX).map_or(0, step_of);
-    voted.truncate(REPORT_MAX);
-    left_out
+pub(crate) fn truncate_report(voted: &mut Vec<OneTimeToken>, step_ms: u64) -> u64 {
+    let step_of = |token: &OneTimeToken| token.validity(step_ms).0 / step_ms;
+    voted.sort_unstable_by_key(|token| (std::cmp::Reverse(step_of(token)), *token));
+    let truncated_step = voted.get(MAX_REPORT_TOKENS).map_or(0, step_of);
+    voted.truncate(MAX_REPORT_TOKENS);
+    truncated_step
 }
 
 impl Engine {
@@ -129,67 +129,68 @@ impl Engine {
 
     /// This node knows its votes on later steps than this. It cannot tell before its dates are confirmed.
     pub(crate) fn known_horizon(&self) -> u64 {
-        match self.dates.are_confirmed() {
+        match self.wall_clock.is_confirmed() {
             true => self.votes.horizon,
             false => u64::MAX,
         }
     }
 
     /// A peer's horizon is at least the moment when it took its list.
-    pub(crate) fn note_horizons(&mut self) {
-        let own = self.config.voters.digest();
-        let known = &mut self.votes.same_list_after;
-        known.retain(|node, _| self.config.voters.contains(node));
+    pub(crate) fn update_peer_horizons(&mut self) {
+        let own_digest = self.config.voters.digest();
+        let horizons = &mut self.votes.same_list_after;
+        horizons.retain(|node, _| self.config.voters.contains(node));
         for (node, notice) in &self.notices {
-            if notice.voters == own {
-                let after = known.entry(node.clone()).or_insert(notice.horizon);
+            if notice.voters == own_digest {
+                let after = horizons.entry(node.clone()).or_insert(notice.horizon);
                 *after = notice.horizon.min(*after);
             } else {
-                known.remove(node);
+                horizons.remove(node);
             }
         }
     }
 
-    pub(crate) fn quorum(&self) -> Quorum {
-        let (own, step) = (
+    pub(crate) fn quorum(&self) -> MfaQuorum {
+        let (own_digest, step) = (
             self.config.voters.digest(),
-            self.date() / self.config.step_ms,
+            self.wall_time() / self.config.step_ms,
         );
-        let votes = |peer: &&Peer| {
+        let can_vote = |peer: &&Peer| {
             let notice = self.notices.get(&peer.member.node);
             self.config.is_voter(&peer.member.node)
-                && notice.is_none_or(|notice| notice.voters == own && notice.horizon < step)
+                && notice.is_none_or(|notice| notice.voters == own_digest && notice.horizon < step)
         };
-        let voting = self.reached().filter(votes).count();
-        match voting + usize::from(self.votes_in_ms() == Some(0)) {
-            _ if self.config.voters.is_empty() => Quorum::NoVoters,
-            voting if 2 * voting > self.config.voters.len() => Quorum::Present,
+        let voting = self.reached_peers().filter(can_vote).count();
+        match voting + usize::from(self.voting_delay_ms() == Some(0)) {
+            _ if self.config.voters.is_empty() => MfaQuorum::NoVoters,
+            voting if 2 * voting > self.config.voters.len() => MfaQuorum::Present,
             // Notices lag behind a change. A false loss would let rule 42 accept a code again.
-            _ if self.are_voters_changing() && self.reachability.quorum == Quorum::Present => {
-                Quorum::Present
+            _ if self.are_voters_changing() && self.reachability.quorum == MfaQuorum::Present => {
+                MfaQuorum::Present
             }
-            _ => Quorum::Lost,
+            _ => MfaQuorum::Lost,
         }
     }
 
     /// The voters whose reports this node wants now.
     pub fn wanted_reports(&self) -> Vec<NodeName> {
-        let is_silent = self.dates.are_confirmed() && self.votes_in_ms().is_some_and(|ms| ms > 0);
-        let voters = self.reached().map(|peer| &peer.member.node);
-        let voters = voters.filter(|node| is_silent && self.config.is_voter(node));
-        let unasked = voters.filter(|node| !self.votes.reports.contains_key(node));
-        unasked.cloned().collect()
+        let is_abstaining =
+            self.wall_clock.is_confirmed() && self.voting_delay_ms().is_some_and(|ms| ms > 0);
+        let voters = self.reached_peers().map(|peer| &peer.member.node);
+        let voters = voters.filter(|node| is_abstaining && self.config.is_voter(node));
+        let missing = voters.filter(|node| !self.votes.reports.contains_key(node));
+        missing.cloned().collect()
     }
 
-    pub(crate) fn report_votes(&mut self, command: u64, to: &NodeName) {
-        let report = self.make_report(to);
+    pub(crate) fn report_votes(&mut self, command_id: u64, to: &NodeName) {
+        let report = self.build_vote_report(to);
         if let Some(peer) = self.peers.get_mut(to) {
             peer.has_report |= report.is_some();
         }
-        self.reply(command, Reply::VoteReport(report.map(Box::new)));
+        self.reply(command_id, Reply::VoteReport(report.map(Box::new)));
     }
 
-    fn make_report(&self, to: &NodeName) -> Option<VoteReport> {
+    fn build_vote_report(&self, to: &NodeName) -> Option<VoteReport> {
         let peer = self.peers.get(to).filter(|peer| peer.is_reachable())?;
         // Until then a claim may be running that has a vote of the earlier process, and has not come here yet.
         let is_settled = self.now.mono > peer.linked_at + self.config.claim_deadline;
@@ -197,16 +198,16 @@ impl Engine {
         if !is_settled || horizon == u64::MAX || !self.config.is_voter(&self.config.me.node) {
             return None;
         }
-        let mut voted: Vec<Once> = self
+        let mut voted: Vec<OneTimeToken> = self
             .single_use
-            .voted_on()
-            .chain(self.votes.marked())
+            .voted_tokens()
+            .chain(self.votes.marked_tokens())
             .collect();
-        let left_out = limit_report(&mut voted, self.config.step_ms);
+        let truncated_step = truncate_report(&mut voted, self.config.step_ms);
         Some(VoteReport {
             to: peer.member.clone(),
             voters: self.config.voters.digest(),
-            horizon: horizon.max(left_out),
+            horizon: horizon.max(truncated_step),
             deleted: self.single_use.deleted_votes(),
             voted,
         })
@@ -214,12 +215,12 @@ impl Engine {
 
     pub(crate) fn on_vote_report(&mut self, from: NodeName, report: VoteReport) {
         let is_own = report.to == self.config.me && report.voters == self.config.voters.digest();
-        if !is_own || !self.config.is_voter(&from) || !self.dates.are_confirmed() {
+        if !is_own || !self.config.is_voter(&from) || !self.wall_clock.is_confirmed() {
             return;
         }
-        self.single_use.note_deleted_votes(report.deleted);
-        for once in &report.voted {
-            self.votes.mark(*once, None);
+        self.single_use.merge_deleted_votes(report.deleted);
+        for token in &report.voted {
+            self.votes.mark(*token, None);
         }
         let voted = Vec::new();
         self.votes
@@ -227,7 +228,12 @@ impl Engine {
             .insert(from, VoteReport { voted, ..report });
         // So many of the other voters have one in common with every quorum.
         let needed = self.config.voters.len().div_ceil(2);
-        let mut horizons: Vec<u64> = self.votes.reports.values().map(|it| it.horizon).collect();
+        let mut horizons: Vec<u64> = self
+            .votes
+            .reports
+            .values()
+            .map(|report| report.horizon)
+            .collect();
         horizons.sort_unstable();
         if let Some(horizon) = horizons.get(needed - 1) {
             self.votes.lower_horizon(*horizon);
@@ -237,20 +243,22 @@ impl Engine {
     /// Whether a voter that has just started still needs the report of this one. A rolling restart would take it away.
     pub(crate) fn owes_report(&self) -> bool {
         let wait = self.config.claim_deadline + FETCH_TIME;
-        let waits = |peer: &Peer| {
+        let needs_report = |peer: &Peer| {
             let is_new = self.now.mono < peer.linked_at + wait;
             is_new && !peer.has_report && self.config.is_voter(&peer.member.node)
         };
-        self.votes_in_ms() == Some(0) && self.reached().any(waits)
+        self.voting_delay_ms() == Some(0) && self.reached_peers().any(needs_report)
     }
 
     pub(crate) fn expire_marks(&mut self) {
-        let ended = self.date().saturating_sub(2 * self.config.tolerance_ms);
+        let cutoff = self
+            .wall_time()
+            .saturating_sub(2 * self.config.tolerance_ms);
         while let Some(first) = self.votes.marks.first_entry()
-            && first.key().0 < ended
+            && first.key().0 < cutoff
         {
-            let ((_, once), _) = first.remove_entry();
-            self.single_use.delete_vote(once);
+            let ((_, token), _) = first.remove_entry();
+            self.single_use.record_deleted_vote(token);
         }
     }
 }

@@ -4,25 +4,25 @@ use castor_proto::message::Phase;
 
 use crate::config::Micros;
 use crate::timers::Timer;
-use crate::{Engine, Event, MS, Reply};
+use crate::{Engine, EngineEvent, MS, Reply};
 
 /// How often the node checks whether the drain is complete.
-const STEP: Micros = 50 * MS;
+const POLL_INTERVAL: Micros = 50 * MS;
 
 #[derive(Default)]
-pub(crate) struct Drain {
-    until: Option<Micros>,
+pub(crate) struct DrainState {
+    deadline: Option<Micros>,
     drained: bool,
 }
 
 impl Engine {
-    pub(crate) fn start_drain(&mut self, command: u64) {
-        self.reply(command, Reply::Done);
-        if self.drain.until.is_some() {
+    pub(crate) fn start_drain(&mut self, command_id: u64) {
+        self.reply(command_id, Reply::Done);
+        if self.drain.deadline.is_some() {
             return;
         }
-        self.drain = Drain {
-            until: Some(self.now.mono + self.config.drain_timeout),
+        self.drain = DrainState {
+            deadline: Some(self.now.mono + self.config.drain_timeout),
             drained: false,
         };
         // Draining is a phase of a node that has bootstrapped. No other may claim it.
@@ -32,8 +32,8 @@ impl Engine {
         self.drain_step();
     }
 
-    pub(crate) fn resume(&mut self, command: u64) {
-        if self.drain.until.take().is_some() {
+    pub(crate) fn resume(&mut self, command_id: u64) {
+        if self.drain.deadline.take().is_some() {
             let phase = if self.bootstrap.is_done() {
                 Phase::Ready
             } else {
@@ -41,25 +41,25 @@ impl Engine {
             };
             self.set_phase(phase);
         }
-        self.reply(command, Reply::Done);
+        self.reply(command_id, Reply::Done);
     }
 
     pub(crate) fn is_draining(&self) -> bool {
-        self.drain.until.is_some()
+        self.drain.deadline.is_some()
     }
 
     pub(crate) fn drain_step(&mut self) {
-        let Some(until) = self.drain.until else {
+        let Some(deadline) = self.drain.deadline else {
             return;
         };
         if self.drain.drained {
             return;
         }
-        if self.now.mono >= until || self.is_drained() {
+        if self.now.mono >= deadline || self.is_drained() {
             self.drain.drained = true;
-            return self.event(Event::Drained);
+            return self.emit(EngineEvent::Drained);
         }
-        self.timers.set(self.now.mono + STEP, Timer::Drain);
+        self.timers.set(self.now.mono + POLL_INTERVAL, Timer::Drain);
     }
 
     /// Whether no open ticket names this incarnation, and every living peer has the whole stream and its report of
@@ -82,6 +82,6 @@ impl Engine {
             && !self.owes_report()
             && !self
                 .single_use
-                .outstanding(&self.config.me, self.ticket_time())
+                .has_outstanding(&self.config.me, self.ticket_time())
     }
 }

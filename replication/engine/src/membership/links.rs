@@ -4,58 +4,58 @@ use castor_proto::ids::{Member, NodeName, TicketTime};
 use castor_proto::message::{PeerMessage, Phase};
 use castor_proto::version::{self, WireVersion};
 
-use crate::membership::peers::Gossip;
+use crate::membership::peers::GossipLiveness;
 use crate::status::is_bootstrapping;
-use crate::stream::log::Cursor;
-use crate::{Engine, Event, GossipMember, MS, Removal, Upgrade};
+use crate::stream::log::StreamCursor;
+use crate::{Engine, EngineEvent, GossipMember, MS, MemberRemoval, UpgradeState};
 
 /// A link is suspect after this many heartbeats without an answer.
-const SILENT_PINGS: u64 = 3;
+const SUSPECT_AFTER_PINGS: u64 = 3;
 
 /// At the latest after so many intervals a node sends a heartbeat itself, to measure the round trip and its clock.
-const OWN_PING: u64 = 4;
+const MAX_INTERVALS_WITHOUT_PING: u64 = 4;
 
 impl Engine {
     pub(crate) fn on_link_up(&mut self, member: &Member) {
         if *member == self.config.me {
             return;
         }
-        let fresh = self.fresh_peer();
+        let cursor = self.new_peer_cursor();
         let mono = self.now.mono;
         let old = self.peers.get(&member.node).map(|peer| peer.member.clone());
         if let Some(old) = old.filter(|old| old != member) {
             // The old incarnation must lose its place first, so that no logout goes to it.
             self.on_replaced(&old);
-            self.peers.admit(member, fresh.clone());
+            self.peers.admit(member, cursor.clone());
             self.on_member_gone(&old);
         }
-        let peer = self.peers.admit(member, fresh);
+        let peer = self.peers.admit(member, cursor);
         peer.link = true;
         peer.linked_at = mono;
-        peer.answered = None;
+        peer.pong_phase = None;
         peer.suspect = false;
         // Perhaps only this side has lost the link. The peer then does not subscribe again but continues.
-        peer.out.subscribed = peer.out.ever;
+        peer.out.subscribed = peer.out.has_subscribed;
         peer.out.next = peer.out.acked + 1;
         peer.heard_at = mono;
         peer.inbound.started = false;
-        self.note_disturbance();
+        self.record_disturbance();
         self.ping(member);
         self.subscribe(member);
         self.recheck_bootstrap();
     }
 
     pub(crate) fn on_wire_version(&mut self, member: &Member, wire: WireVersion) {
-        if let Some(peer) = self.peers.exact_mut(member) {
+        if let Some(peer) = self.peers.by_member_mut(member) {
             peer.wire = Some(wire);
         }
         if wire < version::CURRENT {
-            self.advance_upgrade(Upgrade::Open);
+            self.advance_upgrade(UpgradeState::Open);
         }
     }
 
     pub(crate) fn on_link_down(&mut self, member: &Member) {
-        let Some(peer) = self.peers.exact_mut(member) else {
+        let Some(peer) = self.peers.by_member_mut(member) else {
             return;
         };
         if !peer.link {
@@ -72,53 +72,53 @@ impl Engine {
     }
 
     pub(crate) fn on_gossip(&mut self, members: &[GossipMember]) {
-        let fresh = self.fresh_peer();
+        let cursor = self.new_peer_cursor();
         let mono = self.now.mono;
         let mut dead = Vec::new();
         let me = self.config.me.node.clone();
-        for seen in members.iter().filter(|seen| seen.member.node != me) {
-            let known = self.peers.get(&seen.member.node);
+        for update in members.iter().filter(|update| update.member.node != me) {
+            let current = self.peers.get(&update.member.node);
             // A working link knows the incarnation of its peer better than gossip, which may be late.
-            if known.is_some_and(|peer| peer.link && peer.member != seen.member) {
+            if current.is_some_and(|peer| peer.link && peer.member != update.member) {
                 continue;
             }
-            if known.is_none() && !seen.alive {
+            if current.is_none() && !update.alive {
                 continue;
             }
-            let old = known
+            let old = current
                 .map(|peer| peer.member.clone())
-                .filter(|old| *old != seen.member);
+                .filter(|old| *old != update.member);
             if let Some(old) = &old {
                 self.on_replaced(old);
             }
-            let peer = self.peers.admit(&seen.member, fresh.clone());
-            peer.clock = seen.clock;
-            peer.zone.clone_from(&seen.zone);
-            peer.says_wire = seen.wire;
+            let peer = self.peers.admit(&update.member, cursor.clone());
+            peer.clock = update.clock;
+            peer.zone.clone_from(&update.zone);
+            peer.gossiped_wire = update.wire;
             let before = peer.gossip;
-            if !seen.alive && before != Gossip::Dead {
+            if !update.alive && before != GossipLiveness::Dead {
                 peer.died_at = mono;
             }
-            peer.gossip = if seen.alive {
-                Gossip::Alive
+            peer.gossip = if update.alive {
+                GossipLiveness::Alive
             } else {
-                Gossip::Dead
+                GossipLiveness::Dead
             };
-            if before == Gossip::Alive && !seen.alive {
-                dead.push(seen.member.clone());
+            if before == GossipLiveness::Alive && !update.alive {
+                dead.push(update.member.clone());
             }
             dead.extend(old);
         }
         let absent: Vec<Member> = self
             .peers
             .iter()
-            .filter(|peer| peer.gossip == Gossip::Alive)
-            .filter(|peer| !members.iter().any(|seen| seen.member == peer.member))
+            .filter(|peer| peer.gossip == GossipLiveness::Alive)
+            .filter(|peer| !members.iter().any(|update| update.member == peer.member))
             .map(|peer| peer.member.clone())
             .collect();
         for member in absent {
-            if let Some(peer) = self.peers.exact_mut(&member) {
-                peer.gossip = Gossip::Dead;
+            if let Some(peer) = self.peers.by_member_mut(&member) {
+                peer.gossip = GossipLiveness::Dead;
                 peer.died_at = mono;
             }
             dead.push(member);
@@ -126,20 +126,20 @@ impl Engine {
         for member in dead {
             self.on_member_gone(&member);
         }
-        let told = members.iter().map(|seen| seen.upgrade).max();
-        self.advance_upgrade(told.unwrap_or_default());
+        let announced = members.iter().map(|update| update.upgrade).max();
+        self.advance_upgrade(announced.unwrap_or_default());
         self.on_first_gossip();
     }
 
     /// The place of a new peer in this node's stream: at its head, so that it has no lag.
-    pub(crate) fn fresh_peer(&self) -> Cursor {
+    pub(crate) fn new_peer_cursor(&self) -> StreamCursor {
         let head = self.stream.head();
-        Cursor {
+        StreamCursor {
             next: head + 1,
             acked: head,
             start: head,
-            resend: self.config.resend,
-            ..Cursor::default()
+            resend_delay: self.config.resend_delay,
+            ..StreamCursor::default()
         }
     }
 
@@ -167,12 +167,12 @@ impl Engine {
     }
 
     /// Sends the heartbeats that are due. Links that stay silent become suspect.
-    pub(crate) fn ping_due(&mut self) {
+    pub(crate) fn send_due_pings(&mut self) {
         let interval = self.config.ping_interval;
-        let silent = self.now.mono.saturating_sub(SILENT_PINGS * interval);
+        let cutoff = self.now.mono.saturating_sub(SUSPECT_AFTER_PINGS * interval);
         let mut linked = Vec::new();
         for peer in self.peers.iter_mut().filter(|peer| peer.link) {
-            peer.suspect |= peer.heard_at < silent;
+            peer.suspect |= peer.heard_at < cutoff;
             linked.push(peer.member.clone());
         }
         for member in linked {
@@ -181,7 +181,7 @@ impl Engine {
             }
             self.resubscribe(&member);
         }
-        self.forget_peers();
+        self.forget_stale_peers();
     }
 
     /// Whether this peer's own heartbeat came within the last interval: the answer to it has told the peer everything that
@@ -191,14 +191,14 @@ impl Engine {
         let (now, interval) = (self.now.mono, self.config.ping_interval);
         let ready = Some(Phase::Ready);
         self.announced_phase() == Phase::Ready
-            && self.peers.exact(member).is_some_and(|peer| {
-                let (pinged_at, told) = peer.pinged;
+            && self.peers.by_member(member).is_some_and(|peer| {
+                let (pinged_at, announced) = peer.last_ping;
                 peer.phase == ready
-                    && told == ready
+                    && announced == ready
                     && !peer.suspect
-                    && !peer.is_given_up()
-                    && peer.greeted_at + interval > now
-                    && pinged_at + OWN_PING * interval > now
+                    && !peer.is_presumed_dead()
+                    && peer.ping_received_at + interval > now
+                    && pinged_at + MAX_INTERVALS_WITHOUT_PING * interval > now
             })
     }
 
@@ -206,9 +206,9 @@ impl Engine {
     fn ping(&mut self, to: &Member) {
         self.pinged_at = self.now.mono.max(self.pinged_at + 1);
         let (sent, phase) = (self.pinged_at, self.announced_phase());
-        if let Some(peer) = self.peers.exact_mut(to) {
-            peer.pinged = (self.now.mono, Some(phase));
-            peer.met_at = self.now.mono;
+        if let Some(peer) = self.peers.by_member_mut(to) {
+            peer.last_ping = (self.now.mono, Some(phase));
+            peer.heartbeat_at = self.now.mono;
         }
         self.send(to, PeerMessage::Ping { sent, phase });
     }
@@ -220,30 +220,30 @@ impl Engine {
             phase: self.announced_phase(),
         };
         self.send(from, pong);
-        if let Some(peer) = self.peers.exact_mut(from) {
-            peer.greeted_at = self.now.mono;
-            peer.met_at = self.now.mono;
+        if let Some(peer) = self.peers.by_member_mut(from) {
+            peer.ping_received_at = self.now.mono;
+            peer.heartbeat_at = self.now.mono;
         }
         self.record_phase(from, sent, phase);
     }
 
     pub(crate) fn on_pong(&mut self, from: &Member, sent: u64, wall: TicketTime, phase: Phase) {
         let rtt = self.now.mono.saturating_sub(sent);
-        let mut news = false;
-        if let Some(peer) = self.peers.exact_mut(from) {
-            peer.measure(rtt);
-            if sent >= peer.answered_at.max(peer.linked_at) {
-                news = peer.answered != Some(phase);
-                peer.answered = Some(phase);
+        let mut changed = false;
+        if let Some(peer) = self.peers.by_member_mut(from) {
+            peer.record_rtt(rtt);
+            if sent >= peer.last_acked_ping.max(peer.linked_at) {
+                changed = peer.pong_phase != Some(phase);
+                peer.pong_phase = Some(phase);
             }
-            peer.answered_at = peer.answered_at.max(sent);
+            peer.last_acked_ping = peer.last_acked_ping.max(sent);
         }
         if rtt < 1_000 * MS || self.clock.offset(&from.node).is_none() {
             let bootstrapped = !is_bootstrapping(Some(phase));
             self.clock
                 .record_offset(&from.node, wall, bootstrapped, rtt, self.now);
         }
-        if news {
+        if changed {
             self.recheck_bootstrap();
         }
     }
@@ -251,18 +251,18 @@ impl Engine {
     /// Stores the phase from a peer's heartbeat, unless a later one has arrived before. Answers have no
     /// stamp, so nobody can tell which is later, and only the bootstrap uses their phase.
     fn record_phase(&mut self, from: &Member, sent: u64, phase: Phase) {
-        let Some(peer) = self.peers.exact_mut(from) else {
+        let Some(peer) = self.peers.by_member_mut(from) else {
             return;
         };
-        if sent < peer.told_at {
+        if sent < peer.phase_sent_at {
             return;
         }
-        peer.told_at = sent;
+        peer.phase_sent_at = sent;
         if peer.phase != Some(phase) {
             peer.phase = Some(phase);
             peer.out
                 .gap
-                .take_if(|gap| gap.whole && is_bootstrapping(Some(phase)));
+                .take_if(|gap| gap.is_initial && is_bootstrapping(Some(phase)));
             self.recheck_bootstrap();
             self.repair_gap(from);
             self.repair_if_due(from);
@@ -273,7 +273,7 @@ impl Engine {
     /// out of views.
     fn announced_phase(&self) -> Phase {
         match self.phase {
-            Phase::Ready if !self.clock.is_synchronised() => Phase::Draining,
+            Phase::Ready if !self.clock.is_synchronized() => Phase::Draining,
             Phase::Empty if !self.store.is_empty() => Phase::Bootstrapping,
             phase => phase,
         }
@@ -282,20 +282,22 @@ impl Engine {
     pub(crate) fn fence_self(&mut self) {
         if !self.fenced {
             self.fenced = true;
-            self.event(Event::Fenced);
+            self.emit(EngineEvent::Fenced);
         }
     }
 
     /// Forgets peers that were neither linked nor alive for too long, with their lag.
-    fn forget_peers(&mut self) {
+    fn forget_stale_peers(&mut self) {
         let oldest = self.now.mono.saturating_sub(self.config.forget_after);
-        let forgotten: Vec<NodeName> = self
+        let stale: Vec<NodeName> = self
             .peers
             .iter()
-            .filter(|peer| !peer.link && peer.gossip != Gossip::Alive && peer.heard_at < oldest)
+            .filter(|peer| {
+                !peer.link && peer.gossip != GossipLiveness::Alive && peer.heard_at < oldest
+            })
             .map(|peer| peer.member.node.clone())
             .collect();
-        for name in forgotten {
+        for name in stale {
             self.forget_peer(&name);
         }
     }
@@ -307,33 +309,33 @@ impl Engine {
 
     /// Forgets a node before its time, because an operator says that it is gone for good. Refuses this for a
     /// node that is there: it would be met again at once, and its lag would be lost.
-    pub(crate) fn remove_member(&mut self, node: &NodeName) -> Removal {
+    pub(crate) fn remove_member(&mut self, node: &NodeName) -> MemberRemoval {
         if *node == self.config.me.node {
-            return Removal::Own;
+            return MemberRemoval::LocalNode;
         }
         let Some(peer) = self.peers.get(node) else {
-            return Removal::Unknown;
+            return MemberRemoval::Unknown;
         };
         if peer.is_present() {
-            return Removal::There;
+            return MemberRemoval::StillPresent;
         }
         let member = peer.member.clone();
         self.forget_peer(node);
-        self.event(Event::Removed {
+        self.emit(EngineEvent::Removed {
             member: member.clone(),
-            here: true,
+            is_local: true,
         });
-        Removal::Done(member)
+        MemberRemoval::Done(member)
     }
 
     /// An operator has removed this incarnation on another node. A later incarnation stays a member.
     pub(crate) fn on_removed(&mut self, member: Member) {
-        let gone = self.peers.exact(&member);
-        if gone.is_some_and(|peer| !peer.is_present()) {
+        let current = self.peers.by_member(&member);
+        if current.is_some_and(|peer| !peer.is_present()) {
             self.forget_peer(&member.node);
-            self.event(Event::Removed {
+            self.emit(EngineEvent::Removed {
                 member,
-                here: false,
+                is_local: false,
             });
         }
     }

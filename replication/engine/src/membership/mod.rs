@@ -13,6 +13,6 @@ pub(crate) mod drain;
 pub(crate) mod links;
 pub(crate) mod peers;
 pub(crate) mod reachability;
-pub(crate) mod standing;
+pub(crate) mod serving_state;
 pub(crate) mod upgrade;
 pub(crate) mod violations;

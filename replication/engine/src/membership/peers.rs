@@ -7,31 +7,31 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use castor_proto::ids::{Member, NodeName, TicketTime, ZoneName};
-use castor_proto::limits::MEMBERS_MAX;
+use castor_proto::limits::MAX_MEMBERS;
 use castor_proto::message::Phase;
 use castor_proto::ticket::TicketKey;
 use castor_proto::version::WireVersion;
 
-use crate::clock::dates::HostClock;
+use crate::clock::wall_time::HostClock;
 use crate::config::{MS, Micros};
-use crate::membership::violations::Violations;
-use crate::stream::log::{Cursor, Gap};
+use crate::membership::violations::ViolationCounter;
+use crate::stream::log::{StreamCursor, StreamGap};
 
 /// Longer round trips are not taken into account.
-pub(crate) const RTT_MAX: Micros = 1_000 * MS;
+pub(crate) const MAX_RTT: Micros = 1_000 * MS;
 
 /// What gossip believes about a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Gossip {
+pub(crate) enum GossipLiveness {
     /// Gossip has not met this incarnation.
-    Unmet,
+    Unknown,
     Alive,
     Dead,
 }
 
-impl Inbound {
+impl InboundStream {
     /// Records that everything up to `seq` is joined.
-    pub(crate) fn reach(&mut self, seq: u64, ticket_time: TicketTime) {
+    pub(crate) fn advance_to(&mut self, seq: u64, ticket_time: TicketTime) {
         if seq > self.applied {
             self.applied = seq;
             self.applied_at = ticket_time;
@@ -41,7 +41,7 @@ impl Inbound {
 
 /// How far this node has come in the stream of a peer.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Inbound {
+pub(crate) struct InboundStream {
     /// Everything up to this sequence is joined.
     pub(crate) applied: u64,
     /// Ticket time when that was reached; 0 if never.
@@ -53,32 +53,32 @@ pub(crate) struct Inbound {
     /// The last sequence before the start of the stream: what shards must have (rule 20).
     pub(crate) start: u64,
     /// The head of the stream when it started. Later changes were made after that.
-    pub(crate) past: u64,
+    pub(crate) head_at_start: u64,
     /// Highest sequence that this stream is known to have.
     pub(crate) head: u64,
     /// When this node last subscribed.
-    pub(crate) asked_at: Micros,
+    pub(crate) subscribed_at: Micros,
     /// How often the stream has skipped changes.
     pub(crate) gaps: u64,
     /// How many of these gaps a comparison with the peer has closed.
-    pub(crate) closed: u64,
+    pub(crate) closed_gaps: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) member: Member,
     pub(crate) link: bool,
-    pub(crate) gossip: Gossip,
+    pub(crate) gossip: GossipLiveness,
     pub(crate) phase: Option<Phase>,
     /// The zone that it names by gossip; older releases name none.
     pub(crate) zone: Option<ZoneName>,
     /// What it says about its time by gossip; older releases say nothing.
     pub(crate) clock: Option<HostClock>,
     /// When it sent its phase, by its own monotonic clock.
-    pub(crate) told_at: u64,
+    pub(crate) phase_sent_at: u64,
     /// The phase in its answer to this node's latest heartbeat on the present link. Nobody knows when it was
     /// true, so only the bootstrap uses it, where an outdated phase costs no more than a comparison.
-    pub(crate) answered: Option<Phase>,
+    pub(crate) pong_phase: Option<Phase>,
     /// When the present link came up.
     pub(crate) linked_at: Micros,
     /// Whether it has not answered a question in time and has said nothing since.
@@ -91,61 +91,61 @@ pub(crate) struct Peer {
     pub(crate) fenced: bool,
     /// Whether it has fetched this node's report of votes (rule 41).
     pub(crate) has_report: bool,
-    pub(crate) violations: Violations,
+    pub(crate) violations: ViolationCounter,
     /// When it last said that this process's memory went back.
     pub(crate) accused_at: Option<Micros>,
     /// The wire version of the link, as soon as it is known.
     pub(crate) wire: Option<WireVersion>,
     /// The newest wire version that it reports by gossip.
-    pub(crate) says_wire: Option<u16>,
+    pub(crate) gossiped_wire: Option<u16>,
     pub(crate) srtt: Micros,
     pub(crate) rttvar: Micros,
     pub(crate) heard_at: Micros,
     /// When the latest heartbeat that it has answered was sent.
-    pub(crate) answered_at: Micros,
+    pub(crate) last_acked_ping: Micros,
     /// When this node last sent it a heartbeat, and the phase in it.
-    pub(crate) pinged: (Micros, Option<Phase>),
+    pub(crate) last_ping: (Micros, Option<Phase>),
     /// When its own latest heartbeat came.
-    pub(crate) greeted_at: Micros,
+    pub(crate) ping_received_at: Micros,
     /// The later of the two. What may wait travels with heartbeats and their answers.
-    pub(crate) met_at: Micros,
+    pub(crate) heartbeat_at: Micros,
     /// When gossip declared it dead.
     pub(crate) died_at: Micros,
-    pub(crate) out: Cursor,
-    pub(crate) inbound: Inbound,
+    pub(crate) out: StreamCursor,
+    pub(crate) inbound: InboundStream,
 }
 
 impl Peer {
-    fn new(member: Member, out: Cursor) -> Self {
+    fn new(member: Member, out: StreamCursor) -> Self {
         Self {
             member,
             link: false,
-            gossip: Gossip::Unmet,
+            gossip: GossipLiveness::Unknown,
             phase: None,
             zone: None,
             clock: None,
-            told_at: 0,
-            answered: None,
+            phase_sent_at: 0,
+            pong_phase: None,
             linked_at: 0,
             suspect: false,
             lagging: false,
             repair_due: false,
             fenced: false,
             has_report: false,
-            violations: Violations::default(),
+            violations: ViolationCounter::default(),
             accused_at: None,
             wire: None,
-            says_wire: None,
+            gossiped_wire: None,
             srtt: 0,
             rttvar: 0,
             heard_at: 0,
-            answered_at: 0,
-            pinged: (0, None),
-            greeted_at: 0,
-            met_at: 0,
+            last_acked_ping: 0,
+            last_ping: (0, None),
+            ping_received_at: 0,
+            heartbeat_at: 0,
             died_at: 0,
             out,
-            inbound: Inbound::default(),
+            inbound: InboundStream::default(),
         }
     }
 
@@ -154,36 +154,36 @@ impl Peer {
         self.link
             && !self.suspect
             && !self.fenced
-            && !self.is_given_up()
+            && !self.is_presumed_dead()
             && self.phase == Some(Phase::Ready)
     }
 
     /// Whether gossip has declared it dead, and it has not answered on the link since. An answer is newer
     /// than the word of gossip, which comes late after this process was stopped for a while.
-    pub(crate) fn is_given_up(&self) -> bool {
-        self.gossip == Gossip::Dead && self.answered_at < self.died_at
+    pub(crate) fn is_presumed_dead(&self) -> bool {
+        self.gossip == GossipLiveness::Dead && self.last_acked_ping < self.died_at
     }
 
     /// Whether it is shown to operators as present. The link of a killed process lasts some seconds longer than
     /// the process, and gossip notices its death earlier. A new process is linked before gossip has met it.
-    pub(crate) fn seems_there(&self) -> bool {
-        self.gossip == Gossip::Alive || (self.link && !self.is_given_up())
+    pub(crate) fn appears_present(&self) -> bool {
+        self.gossip == GossipLiveness::Alive || (self.link && !self.is_presumed_dead())
     }
 
     /// Whether a logout waits for its acknowledgement (rule 15).
     pub(crate) fn must_acknowledge(&self) -> bool {
-        !self.fenced && (self.out.subscribed || self.gossip == Gossip::Alive)
+        !self.fenced && (self.out.subscribed || self.gossip == GossipLiveness::Alive)
     }
 
     /// Whether exactly this incarnation is linked or believed alive.
     pub(crate) fn is_present(&self) -> bool {
-        self.link || self.gossip == Gossip::Alive
+        self.link || self.gossip == GossipLiveness::Alive
     }
 
     /// The newest wire version that it is known to speak; 0 if it has not said anything about it.
     pub(crate) fn newest_wire(&self) -> u16 {
-        let spoken = self.wire.map(WireVersion::number);
-        self.says_wire.max(spoken).unwrap_or(0)
+        let negotiated = self.wire.map(WireVersion::number);
+        self.gossiped_wire.max(negotiated).unwrap_or(0)
     }
 
     /// Whether it can be asked something now.
@@ -194,45 +194,45 @@ impl Peer {
     /// When the oldest change was made that it is not known to have. A peer that has nothing may be
     /// bootstrapping, as its first heartbeat will tell.
     pub(crate) fn behind_since(&self) -> Option<Micros> {
-        let counts = |gap: &Gap| !gap.whole || self.phase.is_some();
-        let gap = self.out.gap.filter(counts).map(|gap| gap.since);
+        let is_lag = |gap: &StreamGap| !gap.is_initial || self.phase.is_some();
+        let gap = self.out.gap.filter(is_lag).map(|gap| gap.since);
         [self.out.lag_since, gap].into_iter().flatten().min()
     }
 
     /// How far this node has every change of its stream. `None` behind an open gap, and if its memory went back, because a
     /// number then stands for two changes.
-    pub(crate) fn complete_to(&self) -> Option<u64> {
-        let is_whole = self.inbound.closed == self.inbound.gaps && !self.fenced;
-        is_whole.then_some(self.inbound.applied)
+    pub(crate) fn complete_position(&self) -> Option<u64> {
+        let is_complete = self.inbound.closed_gaps == self.inbound.gaps && !self.fenced;
+        is_complete.then_some(self.inbound.applied)
     }
 
     /// Whether it has said that it serves.
-    pub(crate) fn serves(&self) -> bool {
-        is_serving(self.phase)
+    pub(crate) fn is_serving(&self) -> bool {
+        is_serving_phase(self.phase)
     }
 
     /// Whether it has said in a heartbeat or an answer that it serves. Its own heartbeats may start a while
     /// after the link.
-    pub(crate) fn may_serve(&self) -> bool {
-        is_serving(self.phase) || is_serving(self.answered)
+    pub(crate) fn may_be_serving(&self) -> bool {
+        is_serving_phase(self.phase) || is_serving_phase(self.pong_phase)
     }
 
     /// Whether it serves but has not shown yet that its own link to this incarnation works. It could not
     /// validate a ticket that is issued here.
-    pub(crate) fn may_be_deaf(&self) -> bool {
-        self.is_reachable() && !self.suspect && self.may_serve() && !self.out.subscribed
+    pub(crate) fn is_link_unconfirmed(&self) -> bool {
+        self.is_reachable() && !self.suspect && self.may_be_serving() && !self.out.subscribed
     }
 
     /// Whether it is unknown if it serves, although an answer on the present link should come soon.
-    pub(crate) fn is_unclear(&self) -> bool {
-        let silent = self.answered.is_none() && !self.serves();
+    pub(crate) fn is_phase_unknown(&self) -> bool {
+        let silent = self.pong_phase.is_none() && !self.is_serving();
         self.is_reachable() && !self.suspect && silent
     }
 
     /// Learns from a round trip. One above a second is ignored, because it comes from a process that was
     /// stopped, not from the network.
-    pub(crate) fn measure(&mut self, rtt: Micros) {
-        if rtt > RTT_MAX {
+    pub(crate) fn record_rtt(&mut self, rtt: Micros) {
+        if rtt > MAX_RTT {
             return;
         }
         if self.srtt == 0 {
@@ -251,19 +251,19 @@ impl Peer {
     }
 }
 
-fn is_serving(phase: Option<Phase>) -> bool {
+fn is_serving_phase(phase: Option<Phase>) -> bool {
     matches!(phase, Some(Phase::Ready | Phase::Draining))
 }
 
 #[derive(Default)]
-pub(crate) struct Peers {
+pub(crate) struct PeerTable {
     by_name: BTreeMap<NodeName, Peer>,
     /// Fenced incarnations that were forgotten: the last ones, at most as many as a cluster has members. They
     /// stay fenced, because forgetting does not repair a memory that went back (rule 1).
     fenced: VecDeque<Member>,
 }
 
-impl Peers {
+impl PeerTable {
     pub(crate) fn get(&self, name: &NodeName) -> Option<&Peer> {
         self.by_name.get(name)
     }
@@ -273,13 +273,13 @@ impl Peers {
     }
 
     /// The peer, if its known incarnation is exactly this one.
-    pub(crate) fn exact(&self, member: &Member) -> Option<&Peer> {
+    pub(crate) fn by_member(&self, member: &Member) -> Option<&Peer> {
         self.by_name
             .get(&member.node)
             .filter(|peer| peer.member == *member)
     }
 
-    pub(crate) fn exact_mut(&mut self, member: &Member) -> Option<&mut Peer> {
+    pub(crate) fn by_member_mut(&mut self, member: &Member) -> Option<&mut Peer> {
         self.by_name
             .get_mut(&member.node)
             .filter(|peer| peer.member == *member)
@@ -295,7 +295,7 @@ impl Peers {
 
     /// Adds a member. It replaces an older incarnation with the same name. `out` is the place of a new member
     /// in the stream.
-    pub(crate) fn admit(&mut self, member: &Member, out: Cursor) -> &mut Peer {
+    pub(crate) fn admit(&mut self, member: &Member, out: StreamCursor) -> &mut Peer {
         let peer = self
             .by_name
             .entry(member.node.clone())
@@ -315,7 +315,7 @@ impl Peers {
         if !self.fenced.contains(&fenced.member) {
             self.fenced.push_back(fenced.member);
         }
-        if self.fenced.len() > MEMBERS_MAX {
+        if self.fenced.len() > MAX_MEMBERS {
             self.fenced.pop_front();
         }
     }
@@ -324,7 +324,7 @@ impl Peers {
     pub(crate) fn timeout_for(&self, members: &[Member], (low, high): (Micros, Micros)) -> Micros {
         let slowest = members
             .iter()
-            .filter_map(|m| self.exact(m))
+            .filter_map(|m| self.by_member(m))
             .map(|peer| peer.round_trip_timeout())
             .max();
         slowest.unwrap_or(low).clamp(low, high)
@@ -339,12 +339,12 @@ impl Peers {
     /// A member that is only slow for a while continues with its logouts itself; otherwise services would
     /// be told twice.
     pub(crate) fn is_gone(&self, member: &Member) -> bool {
-        !self.exact(member).is_some_and(Peer::is_present)
+        !self.by_member(member).is_some_and(Peer::is_present)
     }
 
     /// A member did not answer in time.
-    pub(crate) fn suspect(&mut self, member: &Member) {
-        if let Some(peer) = self.exact_mut(member) {
+    pub(crate) fn mark_suspect(&mut self, member: &Member) {
+        if let Some(peer) = self.by_member_mut(member) {
             peer.suspect = true;
         }
     }
@@ -355,18 +355,18 @@ impl Peers {
     pub(crate) fn required_acks(&self, strict: bool) -> (Vec<Member>, usize) {
         // Rules 15 and 16 include peers that are not ready.
         let required_acks: Vec<_> = self.iter().filter(|peer| peer.must_acknowledge()).collect();
-        let waited: Vec<Member> = required_acks
+        let awaited: Vec<Member> = required_acks
             .iter()
             .filter(|peer| strict || !peer.lagging)
             .map(|peer| peer.member.clone())
             .collect();
-        let skipped = required_acks.len() - waited.len();
-        (waited, skipped)
+        let skipped = required_acks.len() - awaited.len();
+        (awaited, skipped)
     }
 
     /// Among the nodes that are believed alive, the one with the greatest digest of ticket and node name.
     pub(crate) fn rendezvous(&self, me: &Member, key: &TicketKey) -> Member {
-        let weigh = |member: &Member| {
+        let weight = |member: &Member| {
             let mut hasher = blake3::Hasher::new();
             hasher
                 .update(&key.0)
@@ -378,7 +378,7 @@ impl Peers {
             .filter(|peer| peer.is_eligible())
             .map(|peer| &peer.member);
         live.chain(std::iter::once(me))
-            .max_by_key(|member| weigh(member))
+            .max_by_key(|member| weight(member))
             .unwrap_or(me)
             .clone()
     }
@@ -398,13 +398,13 @@ mod tests {
     }
 
     #[test]
-    fn who_was_fenced_is_fenced_when_met_again_and_its_next_incarnation_is_not() {
-        let mut peers = Peers::default();
-        peers.admit(&member(1), Cursor::default()).fenced = true;
+    fn fencing_survives_removal_but_not_restart() {
+        let mut peers = PeerTable::default();
+        peers.admit(&member(1), StreamCursor::default()).fenced = true;
         peers.remove(&member(1).node);
-        assert!(peers.admit(&member(1), Cursor::default()).fenced);
-        assert!(!peers.admit(&member(2), Cursor::default()).fenced);
+        assert!(peers.admit(&member(1), StreamCursor::default()).fenced);
+        assert!(!peers.admit(&member(2), StreamCursor::default()).fenced);
         peers.remove(&member(2).node);
-        assert!(!peers.admit(&member(2), Cursor::default()).fenced);
+        assert!(!peers.admit(&member(2), StreamCursor::default()).fenced);
     }
 }

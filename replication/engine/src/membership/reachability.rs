@@ -6,11 +6,11 @@ use castor_proto::ids::{Member, NodeName};
 use castor_proto::message::Phase;
 
 use crate::config::{MS, Micros};
-use crate::membership::peers::{Gossip, Peer};
-use crate::{Engine, Event, PAUSE};
+use crate::membership::peers::{GossipLiveness, Peer};
+use crate::{Engine, EngineEvent, PAUSE_THRESHOLD};
 
 /// By then the other nodes have noticed if a silent peer is dead, and not only cut off from this node.
-const CUT_PAIR: Micros = 3_000 * MS;
+const PARTIAL_PARTITION_DELAY: Micros = 3_000 * MS;
 
 /// How much of the cluster a node reaches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -48,7 +48,7 @@ impl Connectivity {
 
 /// Whether the voters can decide about TOTP codes (rule 23).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Quorum {
+pub enum MfaQuorum {
     /// No voters are configured.
     #[default]
     NoVoters,
@@ -66,7 +66,7 @@ pub struct Reachability {
     /// Whether the reverse proxy should prefer this node. If not, it is the last resort.
     pub primary: bool,
     /// Whether it reaches the MFA quorum.
-    pub quorum: Quorum,
+    pub quorum: MfaQuorum,
     /// A view of the first ready nodes by name. All nodes on one side of a partition have the same (rule 42).
     pub live: Vec<Member>,
     /// The voter list.
@@ -75,7 +75,7 @@ pub struct Reachability {
 
 /// What is known about the configured seeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Seeds {
+pub struct SeedStatus {
     /// How many other nodes they stand for.
     pub nodes: usize,
     /// How many of them have never answered.
@@ -86,9 +86,9 @@ pub struct Seeds {
     pub resolving: bool,
 }
 
-impl Seeds {
+impl SeedStatus {
     /// The seeds of a node that has not called them yet.
-    pub fn uncalled(count: usize) -> Self {
+    pub fn undialed(count: usize) -> Self {
         Self {
             nodes: count,
             silent: count,
@@ -99,13 +99,13 @@ impl Seeds {
 
 /// What a node gossips for the rules of its peers. Older releases send none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Notice {
+pub struct NodeNotice {
     /// How many peers it knows.
     pub peers: usize,
     /// How many of them it reaches; 0 while it does not serve.
     pub reached: usize,
-    /// Its [`Config::bytes_max`](crate::Config::bytes_max).
-    pub bytes_max: u64,
+    /// Its [`Config::max_bytes`](crate::Config::max_bytes).
+    pub max_bytes: u64,
     /// Digest of its list of voters.
     pub voters: u64,
     /// It knows all votes of its name on later steps than this (rule 41).
@@ -114,47 +114,47 @@ pub struct Notice {
 
 impl Engine {
     /// Reports when the peers have to know something new about this node.
-    pub(crate) fn watch_notice(&mut self) {
-        let notice = Notice {
+    pub(crate) fn update_notice(&mut self) {
+        let notice = NodeNotice {
             peers: self.peers.iter().count(),
-            reached: self.reached().filter(|_| self.in_service()).count(),
+            reached: self.reached_peers().filter(|_| self.in_service()).count(),
             // A node that is too small to finish its bootstrap must not limit the others.
-            bytes_max: if self.in_service() {
-                self.config.bytes_max
+            max_bytes: if self.in_service() {
+                self.config.max_bytes
             } else {
-                crate::BYTES_MAX
+                crate::DEFAULT_MAX_BYTES
             },
             voters: self.config.voters.digest(),
             horizon: self.horizon(),
         };
         if self.notice.replace(notice) != Some(notice) {
-            self.event(Event::Notice(notice));
+            self.emit(EngineEvent::Notice(notice));
         }
     }
 
-    pub(crate) fn on_notices(&mut self, notices: Vec<(NodeName, Notice)>) {
+    pub(crate) fn on_notices(&mut self, notices: Vec<(NodeName, NodeNotice)>) {
         self.notices = notices.into_iter().collect();
-        self.note_horizons();
+        self.update_peer_horizons();
     }
 
     /// Whether a peer has been heard lately on its own link. A link outlives a cut by some seconds, and `suspect`
     /// changes with every late answer, so neither would do.
     pub(crate) fn reaches(&self, peer: &Peer) -> bool {
-        peer.is_reachable() && self.now.mono < peer.heard_at + PAUSE
+        peer.is_reachable() && self.now.mono < peer.heard_at + PAUSE_THRESHOLD
     }
 
-    pub(crate) fn reached(&self) -> impl Iterator<Item = &Peer> {
+    pub(crate) fn reached_peers(&self) -> impl Iterator<Item = &Peer> {
         self.peers.iter().filter(|peer| self.reaches(peer))
     }
 
     /// The size of the cluster as far as this node can tell, itself included.
     pub(crate) fn cluster_size(&self) -> usize {
         let linked = self.peers.iter().filter(|peer| peer.link).count();
-        let unmet = match self.seeds.silent {
+        let from_seeds = match self.seeds.silent {
             0 => 0,
             _ => self.seeds.nodes.max(linked + self.seeds.refused),
         };
-        1 + self.peers.iter().count().max(unmet)
+        1 + self.peers.iter().count().max(from_seeds)
     }
 
     /// How many nodes may be running although this node believes nothing of the kind: dead members, silent seeds,
@@ -170,8 +170,8 @@ impl Engine {
     }
 
     /// Reports when what this node reaches has changed.
-    pub(crate) fn watch_reachability(&mut self) {
-        let (reached, size) = (self.reached().count() + 1, self.cluster_size());
+    pub(crate) fn update_reachability(&mut self) {
+        let (reached, size) = (self.reached_peers().count() + 1, self.cluster_size());
         let connectivity = match reached {
             _ if reached == size && self.seeds.silent == 0 => Connectivity::Complete,
             1 => Connectivity::Isolated,
@@ -180,21 +180,21 @@ impl Engine {
         };
         let is_preferred_side = 2 * reached > size || (2 * reached == size && self.wins_tie());
         let ready = |peer: &&Peer| peer.phase == Some(Phase::Ready);
-        let live = self.reached().filter(ready).map(|peer| &peer.member);
+        let live = self.reached_peers().filter(ready).map(|peer| &peer.member);
         let mut live: Vec<Member> = live.chain([&self.config.me]).cloned().collect();
         live.sort();
         // A view has an odd number of members.
         live.truncate(if live.len() < 3 { 1 } else { 3 });
-        let now = Reachability {
+        let current = Reachability {
             connectivity,
             primary: is_preferred_side && !self.is_outranked(),
             quorum: self.quorum(),
             voters: self.voter_status(),
             live,
         };
-        if now != self.reachability {
-            self.reachability = now.clone();
-            self.event(Event::Reachability(now));
+        if current != self.reachability {
+            self.reachability = current.clone();
+            self.emit(EngineEvent::Reachability(current));
         }
     }
 
@@ -202,27 +202,33 @@ impl Engine {
     /// seeds does not know the names in the other half.
     fn wins_tie(&self) -> bool {
         let me = &self.config.me.node;
-        let is_here = |node: &NodeName| {
+        let is_on_this_side = |node: &NodeName| {
             node == me || self.peers.get(node).is_some_and(|peer| self.reaches(peer))
         };
         let voters = &self.config.voters;
-        let here = voters.iter().filter(|node| is_here(node)).count();
+        let local_voters = voters.iter().filter(|node| is_on_this_side(node)).count();
         let names = self.peers.iter().map(|peer| &peer.member.node);
-        let has_first = names.chain([me]).min().is_some_and(is_here);
-        self.seeds.silent == 0 && (2 * here, has_first) > (voters.len(), false)
+        let has_first = names.chain([me]).min().is_some_and(is_on_this_side);
+        self.seeds.silent == 0 && (2 * local_voters, has_first) > (voters.len(), false)
     }
 
     /// Of two nodes that are cut off from each other and not from the rest, the one that reaches fewer nodes steps
     /// back, and then the one with the later name. So the preferred nodes all reach each other.
     fn is_outranked(&self) -> bool {
-        let own = self.reached().count();
-        let reached_by = |peer: &Peer| self.notices.get(&peer.member.node).map(|it| it.reached);
+        let own = self.reached_peers().count();
+        let reached_by = |peer: &Peer| {
+            self.notices
+                .get(&peer.member.node)
+                .map(|notice| notice.reached)
+        };
         let outranks = |peer: &Peer| {
             let is_first = peer.member.node < self.config.me.node;
-            peer.gossip == Gossip::Alive
-                && self.now.mono >= peer.heard_at + CUT_PAIR
+            peer.gossip == GossipLiveness::Alive
+                && self.now.mono >= peer.heard_at + PARTIAL_PARTITION_DELAY
                 && reached_by(peer).is_some_and(|reached| (reached, is_first) > (own, false))
         };
-        self.reached().any(|peer| reached_by(peer) > Some(own)) && self.peers.iter().any(outranks)
+        self.reached_peers()
+            .any(|peer| reached_by(peer) > Some(own))
+            && self.peers.iter().any(outranks)
     }
 }

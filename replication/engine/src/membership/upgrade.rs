@@ -8,11 +8,11 @@
 use castor_proto::ids::NodeName;
 use castor_proto::version;
 
-use crate::{Engine, Event, Reply};
+use crate::{Engine, EngineEvent, Reply};
 
 /// How far the upgrade has come. Later values win over earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub enum Upgrade {
+pub enum UpgradeState {
     /// The cluster has never had an older release.
     #[default]
     None,
@@ -22,7 +22,7 @@ pub enum Upgrade {
     Finished,
 }
 
-impl Upgrade {
+impl UpgradeState {
     /// All values.
     pub const ALL: [Self; 3] = [Self::None, Self::Open, Self::Finished];
 
@@ -39,25 +39,25 @@ impl Upgrade {
 
 impl Engine {
     /// Another node has reported this value, or its version implies it.
-    pub(crate) fn advance_upgrade(&mut self, told: Upgrade) {
-        if told > self.store.upgrade() {
-            self.store.set_upgrade(told);
-            self.event(Event::Upgrade(told));
+    pub(crate) fn advance_upgrade(&mut self, state: UpgradeState) {
+        if state > self.store.upgrade() {
+            self.store.set_upgrade(state);
+            self.emit(EngineEvent::Upgrade(state));
         }
     }
 
     /// An operator says that no node will go back. Refused while a known node does not speak the
     /// newest wire version, and while this node is not ready.
-    pub(crate) fn finish_upgrade(&mut self, command: u64) {
+    pub(crate) fn finish_upgrade(&mut self, command_id: u64) {
         let newest = version::CURRENT.number();
         let behind = self.peers.iter().filter(|peer| peer.newest_wire() < newest);
         let mut behind: Vec<NodeName> = behind.map(|peer| peer.member.node.clone()).collect();
-        if self.config.wire < version::CURRENT || !self.is_ready() || self.is_cut_off() {
+        if self.config.wire < version::CURRENT || !self.is_ready() || self.has_silent_seeds() {
             behind.push(self.config.me.node.clone());
         }
         if behind.is_empty() {
-            self.advance_upgrade(Upgrade::Finished);
+            self.advance_upgrade(UpgradeState::Finished);
         }
-        self.reply(command, Reply::Upgrade { behind });
+        self.reply(command_id, Reply::Upgrade { behind });
     }
 }

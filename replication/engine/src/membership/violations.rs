@@ -13,21 +13,21 @@ use castor_proto::message::PeerMessage;
 use castor_proto::ticket::TicketBody;
 
 use crate::config::Micros;
-use crate::{Engine, Event, MS, stats};
+use crate::{Engine, EngineEvent, MS, stats};
 
 /// A peer is fenced after this many violations within [`WINDOW`].
-const VIOLATIONS_MAX: u32 = 8;
+const MAX_VIOLATIONS: u32 = 8;
 
 /// How long a violation counts against a peer.
 const WINDOW: Micros = 60_000 * MS;
 
 /// A new change can be about a ticket that has ended, but not longer ago than this, milliseconds. No message
 /// takes that long on a working link.
-const LONG_ENDED_MS: u64 = 60_000;
+const MAX_EXPIRED_AGE_MS: u64 = 60_000;
 
 /// Something that a correct peer does not say.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Violation {
+pub enum ProtocolViolation {
     /// It is an earlier incarnation of a node that has started again.
     Stale,
     /// The sequence of its stream went backwards.
@@ -46,7 +46,7 @@ pub enum Violation {
     Envelope(&'static str),
 }
 
-impl Violation {
+impl ProtocolViolation {
     /// The word for this in metrics.
     pub fn reason(self) -> &'static str {
         match self {
@@ -64,49 +64,49 @@ impl Violation {
 
 /// How many violations of one peer still count.
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Violations {
-    first: Micros,
+pub(crate) struct ViolationCounter {
+    window_start: Micros,
     count: u32,
 }
 
-impl Violations {
+impl ViolationCounter {
     /// Adds one. Returns whether there are too many.
-    fn add(&mut self, now: Micros) -> bool {
-        if now.saturating_sub(self.first) > WINDOW {
+    fn record(&mut self, now: Micros) -> bool {
+        if now.saturating_sub(self.window_start) > WINDOW {
             *self = Self {
-                first: now,
+                window_start: now,
                 count: 0,
             };
         }
         self.count += 1;
-        self.count >= VIOLATIONS_MAX
+        self.count >= MAX_VIOLATIONS
     }
 }
 
 impl Engine {
     /// Counts a violation, and fences the peer after too many.
-    pub(crate) fn report_violation(&mut self, from: &Member, violation: Violation) {
-        self.event(Event::Refused {
+    pub(crate) fn report_violation(&mut self, from: &Member, violation: ProtocolViolation) {
+        self.emit(EngineEvent::Refused {
             peer: from.clone(),
             violation,
         });
         let now = self.now.mono;
-        let Some(peer) = self.peers.exact_mut(from) else {
+        let Some(peer) = self.peers.by_member_mut(from) else {
             return;
         };
-        if peer.violations.add(now) {
+        if peer.violations.record(now) {
             self.fence(from, violation);
         }
     }
 
     /// Ignores an incarnation from now on, and tells it to exit.
-    pub(crate) fn fence(&mut self, member: &Member, violation: Violation) {
-        let Some(peer) = self.peers.exact_mut(member).filter(|peer| !peer.fenced) else {
+    pub(crate) fn fence(&mut self, member: &Member, violation: ProtocolViolation) {
+        let Some(peer) = self.peers.by_member_mut(member).filter(|peer| !peer.fenced) else {
             return;
         };
         peer.fenced = true;
-        stats::count(&self.stats.peers_fenced);
-        self.event(Event::FencedPeer {
+        stats::increment(&self.stats.peers_fenced);
+        self.emit(EngineEvent::FencedPeer {
             peer: member.clone(),
             violation,
         });
@@ -116,17 +116,17 @@ impl Engine {
 
     /// A peer says that the memory of this process went back (rule 1). The process exits when most of the
     /// present peers say so, and at least two if it knows two. Until then it refuses the message as a violation.
-    pub(crate) fn on_accusation(&mut self, from: &Member, violation: Violation) {
+    pub(crate) fn on_accusation(&mut self, from: &Member, violation: ProtocolViolation) {
         let now = self.now.mono;
-        if let Some(peer) = self.peers.exact_mut(from) {
+        if let Some(peer) = self.peers.by_member_mut(from) {
             peer.accused_at = Some(now);
         }
         let recent = |at: Micros| now.saturating_sub(at) <= WINDOW;
         let peers = || self.peers.iter();
         let accusers = peers().filter(|peer| peer.accused_at.is_some_and(recent));
-        let there = peers().filter(|peer| peer.is_present());
-        let most = (there.count() / 2 + 1).max(2).min(peers().count());
-        if accusers.count() >= most {
+        let present = peers().filter(|peer| peer.is_present());
+        let quorum = (present.count() / 2 + 1).max(2).min(peers().count());
+        if accusers.count() >= quorum {
             self.fence_self();
         } else {
             self.report_violation(from, violation);
@@ -135,15 +135,18 @@ impl Engine {
 
     /// Whether this view was never meant for this node. A view with an earlier incarnation of this node is
     /// honest: the issuer has not heard of the restart yet.
-    pub(crate) fn is_foreign(&self, body: &TicketBody) -> bool {
+    pub(crate) fn is_foreign_view(&self, body: &TicketBody) -> bool {
         let me = &self.config.me.node;
         !body.view.iter().any(|member| member.node == *me)
     }
 
     /// Whether a new change is about a ticket that had ended long before.
-    pub(crate) fn is_long_ended(&self, from: &Member, hard_expiry: u64) -> bool {
+    pub(crate) fn is_long_expired(&self, from: &Member, hard_expiry: u64) -> bool {
         let offset = self.clock.offset(&from.node);
-        let agree = offset.is_some_and(|by| by.unsigned_abs() <= self.config.tolerance_ms);
-        self.clock.is_synchronised() && agree && hard_expiry + LONG_ENDED_MS < self.ticket_time()
+        let clocks_agree =
+            offset.is_some_and(|skew| skew.unsigned_abs() <= self.config.tolerance_ms);
+        self.clock.is_synchronized()
+            && clocks_agree
+            && hard_expiry + MAX_EXPIRED_AGE_MS < self.ticket_time()
     }
 }

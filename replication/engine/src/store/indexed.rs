@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use castor_proto::delta::{Entry, Joined};
+use castor_proto::delta::{Entry, JoinEffects};
 use castor_proto::ids::TicketTime;
-use castor_proto::ticket::{BodyFacts, TicketKey};
+use castor_proto::ticket::{BodySummary, TicketKey};
 
-use crate::anti_entropy::digests::{Cutoff, Digests, bucket_of};
-use crate::anti_entropy::recent::{self, Recent};
+use crate::anti_entropy::digests::{Cutoff, StoreDigests, bucket_of};
+use crate::anti_entropy::recent::{self, RecentChanges};
 use crate::store::expiry::ExpiryIndex;
-use crate::store::record::Outline;
-use crate::{Config, Micros, Store};
+use crate::store::record::EntryOutline;
+use crate::{Config, Micros, TicketStore};
 
 /// The body in a change.
-pub(crate) enum NewBody {
+pub(crate) enum DeltaBody {
     /// There is none, or the store has it already.
-    Nothing,
+    Unchanged,
     /// A new body, which was decoded and is valid.
-    Read {
+    New {
         /// Its idle limit, milliseconds; 0 for none.
         idle_ms: u64,
     },
@@ -26,9 +26,9 @@ pub(crate) enum NewBody {
 
 /// The store with its digests, its latest changes and its index by expiry.
 pub(crate) struct IndexedStore {
-    store: Arc<Store>,
-    digests: Digests,
-    recent: Recent,
+    store: Arc<TicketStore>,
+    digests: StoreDigests,
+    recent: RecentChanges,
     expiry: ExpiryIndex,
     tolerance_ms: u64,
     idle_grace_ms: u64,
@@ -36,22 +36,22 @@ pub(crate) struct IndexedStore {
 
 impl IndexedStore {
     /// The indexes are empty until [`Self::rebuild`].
-    pub(crate) fn new(store: Arc<Store>, config: &Config, ticket_time: TicketTime) -> Self {
+    pub(crate) fn new(store: Arc<TicketStore>, config: &Config, ticket_time: TicketTime) -> Self {
         Self {
             store,
-            digests: Digests::new(ticket_time),
-            recent: Recent::default(),
+            digests: StoreDigests::new(ticket_time),
+            recent: RecentChanges::default(),
             expiry: ExpiryIndex::default(),
             tolerance_ms: config.tolerance_ms,
             idle_grace_ms: config.idle_grace_ms,
         }
     }
 
-    pub(crate) fn digests(&self) -> &Digests {
+    pub(crate) fn digests(&self) -> &StoreDigests {
         &self.digests
     }
 
-    pub(crate) fn recent(&self) -> &Recent {
+    pub(crate) fn recent(&self) -> &RecentChanges {
         &self.recent
     }
 
@@ -69,15 +69,15 @@ impl IndexedStore {
     pub(crate) fn remove_if(
         &mut self,
         key: TicketKey,
-        is_over: impl FnOnce(&Outline) -> bool,
+        is_expired: impl FnOnce(&EntryOutline) -> bool,
         now: Micros,
     ) -> bool {
-        let Some((hard_expiry, digest)) = self.store.remove_if(&key, is_over) else {
-            self.watch_entry(key);
+        let Some((hard_expiry, digest)) = self.store.remove_if(&key, is_expired) else {
+            self.schedule_expiry(key);
             return false;
         };
-        self.digests.flip(key.shard(), hard_expiry, digest, -1);
-        self.recent.note(recent::Change {
+        self.digests.toggle(key.shard(), hard_expiry, digest, -1);
+        self.recent.record(recent::DigestChange {
             at: now,
             key,
             value: digest,
@@ -87,33 +87,34 @@ impl IndexedStore {
     }
 
     /// Joins a change that the engine has accepted.
-    pub(crate) fn join(&mut self, entry: &Entry, body: NewBody, now: Micros) -> Joined {
+    pub(crate) fn join(&mut self, entry: &Entry, body: DeltaBody, now: Micros) -> JoinEffects {
         let change = self.store.join(entry);
         let shard = entry.key.shard();
-        self.recent.note(recent::Change {
+        self.recent.record(recent::DigestChange {
             at: now,
             key: entry.key,
-            value: change.digest_flip,
+            value: change.digest_xor,
             is_update: !change.inserted,
         });
-        if let Some(before) = change.moved_from {
-            self.digests.flip(shard, before, change.old_digest, -1);
+        if let Some(old_expiry) = change.old_expiry {
             self.digests
-                .flip(shard, change.hard_expiry, change.new_digest, 1);
+                .toggle(shard, old_expiry, change.old_digest, -1);
+            self.digests
+                .toggle(shard, change.hard_expiry, change.new_digest, 1);
         } else {
-            let came = i64::from(change.inserted);
+            let added = i64::from(change.inserted);
             self.digests
-                .flip(shard, change.hard_expiry, change.digest_flip, came);
+                .toggle(shard, change.hard_expiry, change.digest_xor, added);
         }
         match body {
             // The entry is new, so the change has its whole state.
-            NewBody::Read { idle_ms } if change.inserted => {
-                let idles = (entry.last_used, idle_ms);
-                let over = entry.destroyed.is_some();
-                self.watch_state(entry.key, entry.hard_expiry, over, idles);
+            DeltaBody::New { idle_ms } if change.inserted => {
+                let idle_state = (entry.last_used, idle_ms);
+                let destroyed = entry.destroyed.is_some();
+                self.schedule_expiry_with(entry.key, entry.hard_expiry, destroyed, idle_state);
             }
-            _ if change.inserted || change.moved_from.is_some() => {
-                self.watch_entry(entry.key);
+            _ if change.inserted || change.old_expiry.is_some() => {
+                self.schedule_expiry(entry.key);
             }
             _ => {}
         }
@@ -124,64 +125,70 @@ impl IndexedStore {
     pub(crate) fn rebuild(&mut self) {
         for shard in 0..=u8::MAX {
             for (key, hard_expiry, digest) in self.store.shard_keys(shard) {
-                self.digests.flip(shard, hard_expiry, digest, 1);
-                self.watch_entry(key);
+                self.digests.toggle(shard, hard_expiry, digest, 1);
+                self.schedule_expiry(key);
             }
         }
     }
 
     /// Sets when to look at an entry again: at its end, or when it has been idle long enough to be deleted.
-    fn watch_entry(&mut self, key: TicketKey) {
+    fn schedule_expiry(&mut self, key: TicketKey) {
         let Some(entry) = self.store.outline(&key) else {
             return;
         };
         let body = entry.body.as_ref().filter(|_| entry.destroyed.is_none());
-        let body = body.and_then(|bytes| BodyFacts::of(bytes).ok());
-        let idles = (entry.last_used, body.map_or(0, |body| body.idle_ms));
-        let over = entry.destroyed.is_some();
-        self.watch_state(key, entry.hard_expiry, over, idles);
+        let body = body.and_then(|bytes| BodySummary::decode(bytes).ok());
+        let idle_state = (entry.last_used, body.map_or(0, |body| body.idle_ms));
+        let destroyed = entry.destroyed.is_some();
+        self.schedule_expiry_with(key, entry.hard_expiry, destroyed, idle_state);
     }
 
-    fn watch_state(
+    fn schedule_expiry_with(
         &mut self,
         key: TicketKey,
         hard_expiry: TicketTime,
         destroyed: bool,
         (last_used, idle_ms): (TicketTime, u64),
     ) {
-        let end = hard_expiry + 2 * self.tolerance_ms;
-        let idles = idle_ms > 0 && !destroyed;
-        let idle = last_used + idle_ms + self.idle_grace_ms;
-        let at = if idles { idle.min(end) } else { end };
-        self.expiry.watch(key, at);
+        let hard_deadline = hard_expiry + 2 * self.tolerance_ms;
+        let can_idle_out = idle_ms > 0 && !destroyed;
+        let idle_deadline = last_used + idle_ms + self.idle_grace_ms;
+        let at = if can_idle_out {
+            idle_deadline.min(hard_deadline)
+        } else {
+            hard_deadline
+        };
+        self.expiry.schedule(key, at);
     }
 
     /// Computes all digests anew, because another ticket time has started and digests are finer for tickets
     /// that end soon.
-    pub(crate) fn recount_all(&mut self, ticket_time: TicketTime) {
+    pub(crate) fn recompute_all_digests(&mut self, ticket_time: TicketTime) {
         for shard in 0..=u8::MAX {
-            self.recount(shard, ticket_time);
+            self.recompute_digests(shard, ticket_time);
         }
     }
 
     /// Computes the digests of a shard anew. Returns whether they were right.
-    pub(crate) fn recount(&mut self, shard: u8, ticket_time: TicketTime) -> bool {
-        let held = self.store.shard_keys(shard);
-        let held = held.into_iter().map(|(_, end, digest)| (end, digest));
-        self.digests.recount(shard, ticket_time, held)
+    pub(crate) fn recompute_digests(&mut self, shard: u8, ticket_time: TicketTime) -> bool {
+        let tickets = self.store.shard_keys(shard);
+        let tickets = tickets
+            .into_iter()
+            .map(|(_, expiry, digest)| (expiry, digest));
+        self.digests.recompute(shard, ticket_time, tickets)
     }
 
     /// Whether the maintained digests match the store. Searches the whole store, so use it only in tests and
     /// when something looks wrong.
-    pub(crate) fn digests_are_true(&self) -> bool {
+    pub(crate) fn verify_digests(&self) -> bool {
         (0..=255).all(|shard| {
-            let mut counted: BTreeMap<u32, u128> = BTreeMap::new();
-            for (_, end, digest) in self.store.shard_keys(shard) {
-                *counted.entry(bucket_of(end)).or_default() ^= digest;
+            let mut recomputed: BTreeMap<u32, u128> = BTreeMap::new();
+            for (_, expiry, digest) in self.store.shard_keys(shard) {
+                *recomputed.entry(bucket_of(expiry)).or_default() ^= digest;
             }
-            counted.retain(|_, digest| *digest != 0);
-            let kept = self.digests.buckets(shard, 0, Cutoff::NONE);
-            kept.eq(counted)
+            recomputed.retain(|_, digest| *digest != 0);
+            let stored = self.digests.buckets(shard, 0, Cutoff::NONE);
+            stored.eq(recomputed)
         })
     }
 }

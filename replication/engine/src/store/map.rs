@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::store::record::is_idle;
-use castor_proto::delta::{DestroyReason, Entry, Joined, ServiceKey, ServiceUse};
+use castor_proto::delta::{DestroyReason, Entry, JoinEffects, ServiceKey, ServiceUse};
 use castor_proto::fields::{FieldError, Fields, KNOWN};
 use castor_proto::ids::{TicketTime, WallMs};
 use castor_proto::ticket::{SessionOwner, TicketBody, TicketKey, TicketKind};
 
-use crate::membership::upgrade::Upgrade;
-use crate::store::failures::Failures;
-use crate::store::record::{Outline, Record};
+use crate::membership::upgrade::UpgradeState;
+use crate::store::failures::FailureCounters;
+use crate::store::record::{EntryOutline, PackedEntry};
 use crate::store::sync::{AtomicI64, AtomicU64, Table};
-use crate::store::urls::Urls;
+use crate::store::urls::SharedUrls;
 use crate::store::user_index::UserIndex;
 
 /// One table for each shard.
@@ -26,25 +26,25 @@ const SHARDS: usize = 256;
 
 /// Sizes of the store, which any thread can read.
 #[derive(Debug, Default)]
-pub struct Gauges {
-    kinds: [AtomicI64; TicketKind::ALL.len()],
-    held: [AtomicI64; TicketKind::ALL.len()],
+pub struct StoreGauges {
+    live: [AtomicI64; TicketKind::ALL.len()],
+    entries: [AtomicI64; TicketKind::ALL.len()],
     bytes: AtomicI64,
 }
 
-impl Gauges {
+impl StoreGauges {
     /// Number of live tickets of a kind, without tombstones.
     pub fn tickets(&self, kind: TicketKind) -> i64 {
-        self.kinds
+        self.live
             .get(kind as usize)
             .map_or(0, |count| count.load(Relaxed))
     }
 
     /// Number of entries of a kind, including tombstones and entries without a body. Service and proxy
     /// tickets are not in the store.
-    pub fn held(&self, kind: TicketKind) -> i64 {
-        let held = self.held.get(kind as usize);
-        held.map_or(0, |count| count.load(Relaxed))
+    pub fn entries(&self, kind: TicketKind) -> i64 {
+        let entries = self.entries.get(kind as usize);
+        entries.map_or(0, |count| count.load(Relaxed))
     }
 
     /// Estimated memory of everything in the store, in bytes.
@@ -53,14 +53,14 @@ impl Gauges {
     }
 
     pub(crate) fn add(&self, kind: TicketKind, tickets: i64, bytes: i64) {
-        if let Some(count) = self.kinds.get(kind as usize) {
+        if let Some(count) = self.live.get(kind as usize) {
             count.fetch_add(tickets, Relaxed);
         }
         self.bytes.fetch_add(bytes, Relaxed);
     }
 
-    fn came(&self, kind: TicketKind, entries: i64) {
-        if let Some(count) = self.held.get(kind as usize) {
+    fn add_entries(&self, kind: TicketKind, entries: i64) {
+        if let Some(count) = self.entries.get(kind as usize) {
             count.fetch_add(entries, Relaxed);
         }
     }
@@ -68,7 +68,7 @@ impl Gauges {
 
 /// Whether a ticket can be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Liveness {
+pub enum TicketLiveness {
     /// It can.
     Live,
     /// It was not used for longer than its idle limit, as far as this node knows (rule 17).
@@ -78,12 +78,12 @@ pub enum Liveness {
     /// Logged out, ended by an operator, or replaced.
     Destroyed,
     /// It has a field that must be understood and that this release does not know. Another node may know it.
-    Foreign,
+    Unsupported,
 }
 
 /// A copy of what this node knows of one reusable ticket.
 #[derive(Debug, Clone)]
-pub struct Ticket {
+pub struct StoredTicket {
     /// The immutable body.
     pub body: TicketBody,
     /// Last use, in ticket time.
@@ -94,93 +94,93 @@ pub struct Ticket {
     pub is_understood: bool,
 }
 
-impl Ticket {
+impl StoredTicket {
     /// Whether the ticket can be used at `now`. Does not look at its ancestors.
-    pub fn liveness(&self, now: TicketTime) -> Liveness {
+    pub fn liveness(&self, now: TicketTime) -> TicketLiveness {
         if self.destroyed.is_some() {
-            Liveness::Destroyed
+            TicketLiveness::Destroyed
         } else if self.body.hard_expiry <= now {
-            Liveness::Expired
+            TicketLiveness::Expired
         } else if !self.is_understood {
-            Liveness::Foreign
+            TicketLiveness::Unsupported
         } else if is_idle(self.body.idle_ms, self.last_used, now) {
-            Liveness::Idle
+            TicketLiveness::Idle
         } else {
-            Liveness::Live
+            TicketLiveness::Live
         }
     }
 }
 
 /// How a join changed an entry. The engine's indexes need this.
-pub(crate) struct Change {
-    pub(crate) joined: Joined,
+pub(crate) struct EntryChange {
+    pub(crate) joined: JoinEffects,
     pub(crate) inserted: bool,
     /// The digest before (0 for a new entry) XOR the digest after.
-    pub(crate) digest_flip: u128,
+    pub(crate) digest_xor: u128,
     pub(crate) hard_expiry: TicketTime,
     /// The old end, if a body or tombstone has moved it.
-    pub(crate) moved_from: Option<TicketTime>,
+    pub(crate) old_expiry: Option<TicketTime>,
     pub(crate) old_digest: u128,
     pub(crate) new_digest: u128,
 }
 
 /// The concurrent map.
-pub struct Store {
+pub struct TicketStore {
     /// Boxed, because a table reserves more places than it uses.
-    shards: Vec<Table<Box<Record>>>,
-    urls: Urls,
+    shards: Vec<Table<Box<PackedEntry>>>,
+    urls: SharedUrls,
     digest_key: [u8; 32],
-    gauges: Gauges,
-    failures: Failures,
+    gauges: StoreGauges,
+    failures: FailureCounters,
     /// Ticket time minus the driver's monotonic time, milliseconds (rule 10).
     clock_base: AtomicI64,
     /// The difference between dates and ticket time, milliseconds.
-    dates: AtomicI64,
+    wall_offset: AtomicI64,
     user_index: UserIndex,
     /// How far the upgrade of the cluster has come.
     upgrade: AtomicU64,
     /// The numbers of the fields that this release understands.
-    fields: &'static [u16],
+    known_fields: &'static [u16],
 }
 
-impl std::fmt::Debug for Store {
+impl std::fmt::Debug for TicketStore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Store({} entries)", self.len())
+        write!(f, "TicketStore({} entries)", self.len())
     }
 }
 
-impl Store {
+impl TicketStore {
     /// An empty store.
     pub fn new(digest_key: [u8; 32]) -> Self {
         Self {
             shards: (0..SHARDS).map(|_| Table::new()).collect(),
-            urls: Urls::default(),
+            urls: SharedUrls::default(),
             digest_key,
-            gauges: Gauges::default(),
-            failures: Failures::default(),
+            gauges: StoreGauges::default(),
+            failures: FailureCounters::default(),
             clock_base: AtomicI64::new(0),
-            dates: AtomicI64::new(0),
+            wall_offset: AtomicI64::new(0),
             user_index: UserIndex::new(),
             upgrade: AtomicU64::new(0),
-            fields: KNOWN,
+            known_fields: KNOWN,
         }
     }
 
     /// The same store in a release that understands these fields.
     #[must_use]
     pub fn with_fields(mut self, fields: &'static [u16]) -> Self {
-        self.fields = fields;
+        self.known_fields = fields;
         self
     }
 
     /// How far the upgrade of the cluster has come.
-    pub fn upgrade(&self) -> Upgrade {
-        let all = Upgrade::ALL.into_iter();
+    pub fn upgrade(&self) -> UpgradeState {
+        let all = UpgradeState::ALL.into_iter();
         let mut all = all.filter(|upgrade| *upgrade as u64 == self.upgrade.load(Relaxed));
         all.next().unwrap_or_default()
     }
 
-    pub(crate) fn set_upgrade(&self, upgrade: Upgrade) {
+    pub(crate) fn set_upgrade(&self, upgrade: UpgradeState) {
         self.upgrade.store(upgrade as u64, Relaxed);
     }
 
@@ -188,8 +188,8 @@ impl Store {
     ///
     /// # Errors
     /// [`FieldError::TooEarly`] while an older release may have to read it, or [`FieldError::NotUnderstood`].
-    pub fn may_write(&self, fields: &Fields) -> Result<(), FieldError> {
-        if !fields.is_empty() && self.upgrade() == Upgrade::Open {
+    pub fn check_writable(&self, fields: &Fields) -> Result<(), FieldError> {
+        if !fields.is_empty() && self.upgrade() == UpgradeState::Open {
             return Err(FieldError::TooEarly);
         }
         if !self.understands(fields) {
@@ -200,48 +200,51 @@ impl Store {
 
     /// Whether this release knows every field that must be understood.
     pub fn understands(&self, fields: &Fields) -> bool {
-        fields.are_understood(self.fields)
+        fields.are_understood(self.known_fields)
     }
 
     /// The sessions of a user that are not destroyed, sorted by their start and then by key, so that the order
     /// is the same on every node. Includes idle sessions that are not deleted yet.
     pub fn sessions_of(&self, principal: &str) -> Vec<TicketKey> {
-        self.sessions_named(principal, |owner| owner.principal == principal)
+        self.find_sessions(principal, |owner| owner.principal == principal)
     }
 
     /// The same for the sessions that have this among their [aliases](SessionOwner::ALIASES).
     pub fn sessions_with_alias(&self, alias: &str) -> Vec<TicketKey> {
-        self.sessions_named(alias, |owner| owner.aliases.contains(&alias))
+        self.find_sessions(alias, |owner| owner.aliases.contains(&alias))
     }
 
-    fn sessions_named(
+    fn find_sessions(
         &self,
         name: &str,
-        is_meant: impl Fn(&SessionOwner<'_>) -> bool,
+        is_match: impl Fn(&SessionOwner<'_>) -> bool,
     ) -> Vec<TicketKey> {
-        let keys = self.user_index.sessions_like(name, usize::MAX);
-        let own = keys.into_iter().filter_map(|key| {
+        let keys = self.user_index.candidate_sessions(name, usize::MAX);
+        let matching = keys.into_iter().filter_map(|key| {
             self.table(&key).read(&key, |record| {
-                let owner = SessionOwner::of(record.body()?)?;
-                is_meant(&owner).then_some((owner.created, key))
+                let owner = SessionOwner::decode(record.body()?)?;
+                is_match(&owner).then_some((owner.created, key))
             })?
         });
-        let mut sessions: Vec<(TicketTime, TicketKey)> = own.collect();
+        let mut sessions: Vec<(TicketTime, TicketKey)> = matching.collect();
         sessions.sort_unstable();
         sessions.into_iter().map(|(_, key)| key).collect()
     }
 
-    /// Whether [`Store::sessions_of`] may return more than `most` sessions. Looks at no session, so it is fast;
+    /// Whether [`TicketStore::sessions_of`] may return more than `most` sessions. Looks at no session, so it is fast;
     /// "no" is certain, and "yes" nearly always right.
-    pub fn may_have_more_sessions(&self, principal: &str, most: usize) -> bool {
-        let some = most.saturating_add(1);
-        self.user_index.sessions_like(principal, some).len() > most
+    pub fn may_have_more_sessions(&self, principal: &str, limit: usize) -> bool {
+        let scan_limit = limit.saturating_add(1);
+        self.user_index
+            .candidate_sessions(principal, scan_limit)
+            .len()
+            > limit
     }
 
     /// The keys of all entries of a shard, including tombstones, in any order.
     pub fn keys_in(&self, shard: u8) -> Vec<TicketKey> {
         let table = self.shards.get(usize::from(shard));
-        table.map_or_else(Vec::new, |table| table.all(|key, _| *key))
+        table.map_or_else(Vec::new, |table| table.map_all(|key, _| *key))
     }
 
     #[cfg(all(test, not(feature = "shuttle")))]
@@ -251,8 +254,8 @@ impl Store {
 
     /// Number of entries, including tombstones.
     pub fn len(&self) -> usize {
-        let held = TicketKind::ALL.map(|kind| self.gauges.held(kind));
-        usize::try_from(held.into_iter().sum::<i64>()).unwrap_or(0)
+        let entries = TicketKind::ALL.map(|kind| self.gauges.entries(kind));
+        usize::try_from(entries.into_iter().sum::<i64>()).unwrap_or(0)
     }
 
     /// Whether the store has no entries.
@@ -261,28 +264,28 @@ impl Store {
     }
 
     /// The sizes of the store.
-    pub fn gauges(&self) -> &Gauges {
+    pub fn gauges(&self) -> &StoreGauges {
         &self.gauges
     }
 
     /// Failed logins of the whole cluster (rule 25).
-    pub fn failures(&self) -> &Failures {
+    pub fn failures(&self) -> &FailureCounters {
         &self.failures
     }
 
     /// Ticket time at a monotonic time in microseconds.
     pub fn ticket_time(&self, mono: u64) -> TicketTime {
-        let own = self.clock_base.load(Relaxed) + (mono / 1_000) as i64;
-        own.max(0) as u64
+        let time = self.clock_base.load(Relaxed) + (mono / 1_000) as i64;
+        time.max(0) as u64
     }
 
     /// The date and time that users and services are told for a moment of ticket time.
-    pub fn date(&self, moment: TicketTime) -> WallMs {
-        moment.saturating_add_signed(self.dates.load(Relaxed))
+    pub fn to_wall_time(&self, time: TicketTime) -> WallMs {
+        time.saturating_add_signed(self.wall_offset.load(Relaxed))
     }
 
-    pub(crate) fn set_dates(&self, ahead_ms: i64) {
-        self.dates.store(ahead_ms, Relaxed);
+    pub(crate) fn set_wall_offset(&self, ahead_ms: i64) {
+        self.wall_offset.store(ahead_ms, Relaxed);
     }
 
     /// Ticket time minus monotonic time in this process; `None` before the first engine.
@@ -294,18 +297,18 @@ impl Store {
         self.clock_base.store(base, Relaxed);
     }
 
-    fn table(&self, key: &TicketKey) -> &Table<Box<Record>> {
+    fn table(&self, key: &TicketKey) -> &Table<Box<PackedEntry>> {
         &self.shards[usize::from(key.shard())]
     }
 
     /// What this node knows about a ticket. `None` if it is unknown, or if only its tombstone is known.
-    pub fn find(&self, key: &TicketKey) -> Option<Ticket> {
+    pub fn find(&self, key: &TicketKey) -> Option<StoredTicket> {
         let (body, last_used, destroyed) = self.table(key).read(key, |record| {
             let body = Arc::clone(record.body()?);
             Some((body, record.last_used(), record.destroyed()))
         })??;
         let body = TicketBody::decode_stored(&body).ok()?;
-        Some(Ticket {
+        Some(StoredTicket {
             is_understood: self.understands(&body.fields),
             body,
             last_used,
@@ -322,7 +325,7 @@ impl Store {
     }
 
     /// Whether the store has exactly this body.
-    pub(crate) fn is_body(&self, key: &TicketKey, bytes: &Arc<[u8]>) -> bool {
+    pub(crate) fn has_same_body(&self, key: &TicketKey, bytes: &Arc<[u8]>) -> bool {
         let table = self.table(key);
         table
             .read(key, |record| record.body() == Some(bytes))
@@ -346,10 +349,10 @@ impl Store {
     }
 
     /// When a service was last visited in a session; 0 if never.
-    pub(crate) fn visited(&self, key: &TicketKey, service: ServiceKey) -> TicketTime {
+    pub(crate) fn last_visit_to(&self, key: &TicketKey, service: ServiceKey) -> TicketTime {
         let table = self.table(key);
         table
-            .read(key, |record| record.visited(service, &self.urls))
+            .read(key, |record| record.last_visit_to(service, &self.urls))
             .unwrap_or(0)
     }
 
@@ -360,14 +363,14 @@ impl Store {
     }
 
     /// A copy of the state of one ticket, without its services.
-    pub(crate) fn outline(&self, key: &TicketKey) -> Option<Outline> {
+    pub(crate) fn outline(&self, key: &TicketKey) -> Option<EntryOutline> {
         self.table(key).read(key, |record| record.outline())
     }
 
     /// A copy of the whole state of one ticket.
     pub fn entry(&self, key: &TicketKey) -> Option<Entry> {
         let table = self.table(key);
-        table.read(key, |record| record.entry(*key, &self.urls))
+        table.read(key, |record| record.to_entry(*key, &self.urls))
     }
 
     /// Calls `visit` with every live ticket of a kind until it returns false. Holds one lock at a time, for a
@@ -380,10 +383,11 @@ impl Store {
     }
 
     /// Calls `visit` with every entry, including tombstones, until it returns false. Locks like
-    /// [`Store::visit`].
+    /// [`TicketStore::visit`].
     pub fn visit_all(&self, visit: &mut dyn FnMut(Entry) -> bool) {
         for table in &self.shards {
-            let entries: Vec<Entry> = table.all(|key, record| record.entry(*key, &self.urls));
+            let entries: Vec<Entry> =
+                table.map_all(|key, record| record.to_entry(*key, &self.urls));
             if !entries.into_iter().all(&mut *visit) {
                 return;
             }
@@ -395,79 +399,83 @@ impl Store {
         let Some(table) = self.shards.get(usize::from(shard)) else {
             return Vec::new();
         };
-        let mut keys = table.all(|key, record| (*key, record.hard_expiry(), record.digest()));
+        let mut keys = table.map_all(|key, record| (*key, record.hard_expiry(), record.digest()));
         keys.sort_unstable();
         keys
     }
 
     /// Joins a change. This is the only way to change the store. To find out whether this change has
     /// destroyed or decided a ticket, read the result; never look before.
-    pub(crate) fn join(&self, delta: &Entry) -> Change {
-        let fresh = || Box::new(Record::new(delta.kind, delta.hard_expiry));
+    pub(crate) fn join(&self, delta: &Entry) -> EntryChange {
+        let create = || Box::new(PackedEntry::new(delta.kind, delta.hard_expiry));
         self.table(&delta.key)
-            .change(delta.key, fresh, |record, inserted| {
+            .upsert(delta.key, create, |record, inserted| {
                 self.join_into(record, inserted, delta)
             })
     }
 
-    fn join_into(&self, record: &mut Record, inserted: bool, delta: &Entry) -> Change {
-        let (weight, counted) = if inserted { (0, 0) } else { weigh(record) };
+    fn join_into(&self, record: &mut PackedEntry, inserted: bool, delta: &Entry) -> EntryChange {
+        let (weight, live) = if inserted {
+            (0, 0)
+        } else {
+            gauge_values(record)
+        };
         let old_kind = record.kind();
         let (old_expiry, old_digest) = (record.hard_expiry(), record.digest());
-        let (joined, urls) = record.join(delta, inserted, &self.urls, &self.digest_key);
-        let (new_weight, new_counted) = weigh(record);
+        let (joined, url_bytes) = record.join(delta, inserted, &self.urls, &self.digest_key);
+        let (new_weight, new_live) = gauge_values(record);
         let kind = record.kind();
         if inserted {
-            self.gauges.came(kind, 1);
+            self.gauges.add_entries(kind, 1);
         } else if kind != old_kind {
-            self.gauges.came(old_kind, -1);
-            self.gauges.came(kind, 1);
+            self.gauges.add_entries(old_kind, -1);
+            self.gauges.add_entries(kind, 1);
         }
         // The entry no longer counts as its old kind.
-        self.gauges.add(old_kind, -counted, -weight);
-        self.gauges.add(kind, new_counted, new_weight + urls);
-        self.index_user(&delta.key, record, new_counted - counted);
+        self.gauges.add(old_kind, -live, -weight);
+        self.gauges.add(kind, new_live, new_weight + url_bytes);
+        self.index_user(&delta.key, record, new_live - live);
         let (hard_expiry, new_digest) = (record.hard_expiry(), record.digest());
-        Change {
+        EntryChange {
             joined,
             inserted,
-            digest_flip: old_digest ^ new_digest,
+            digest_xor: old_digest ^ new_digest,
             hard_expiry,
-            moved_from: (!inserted && old_expiry != hard_expiry).then_some(old_expiry),
+            old_expiry: (!inserted && old_expiry != hard_expiry).then_some(old_expiry),
             old_digest,
             new_digest,
         }
     }
 
     /// Updates the index of users: a session has started (1) or ended (-1).
-    fn index_user(&self, key: &TicketKey, record: &Record, change: i64) {
+    fn index_user(&self, key: &TicketKey, record: &PackedEntry, change: i64) {
         if record.kind() != TicketKind::Tgt || change == 0 {
             return;
         }
         if let Some(body) = record.body() {
-            let bytes = self.user_index.change(*key, body, change > 0);
+            let bytes = self.user_index.update(*key, body, change > 0);
             self.gauges.add(record.kind(), 0, bytes);
         }
     }
 
     /// How many URLs are stored once for all sessions, and their estimated bytes.
     pub fn shared_urls(&self) -> (usize, i64) {
-        self.urls.read(|known| known.held())
+        self.urls.read(|urls| urls.usage())
     }
 
-    /// The sum of the estimated memory of all entries, which [`Gauges::bytes`] must equal. For tests.
+    /// The sum of the estimated memory of all entries, which [`StoreGauges::bytes`] must equal. For tests.
     #[doc(hidden)]
     pub fn recount_bytes(&self) -> i64 {
         let tables = self.shards.iter();
-        let tables = tables.flat_map(|table| table.all(|_, record| record.bytes()));
-        let urls = self.urls.read(|known| known.recount_bytes());
+        let tables = tables.flat_map(|table| table.map_all(|_, record| record.bytes()));
+        let urls = self.urls.read(|url_table| url_table.recount_bytes());
         tables.sum::<i64>() + urls + self.user_index.recount_bytes()
     }
 
     /// Removes a ticket without telling the engine, as a defect of memory or of this program would. For tests
     /// that must find it.
     #[doc(hidden)]
-    pub fn lose(&self, key: &TicketKey) -> bool {
+    pub fn inject_loss(&self, key: &TicketKey) -> bool {
         self.remove_if(key, |_| true).is_some()
     }
 
@@ -475,19 +483,19 @@ impl Store {
     pub(crate) fn remove_if(
         &self,
         key: &TicketKey,
-        over: impl FnOnce(&Outline) -> bool,
+        predicate: impl FnOnce(&EntryOutline) -> bool,
     ) -> Option<(TicketTime, u128)> {
         let table = self.table(key);
-        let record = table.remove_if(key, |record| over(&record.outline()))?;
-        self.gauges.came(record.kind(), -1);
-        let (weight, counted) = weigh(&record);
-        let urls = record.give_back(&self.urls);
-        self.gauges.add(record.kind(), -counted, -weight - urls);
-        self.index_user(key, &record, -counted);
+        let record = table.remove_if(key, |record| predicate(&record.outline()))?;
+        self.gauges.add_entries(record.kind(), -1);
+        let (weight, live) = gauge_values(&record);
+        let urls = record.release_urls(&self.urls);
+        self.gauges.add(record.kind(), -live, -weight - urls);
+        self.index_user(key, &record, -live);
         Some((record.hard_expiry(), record.digest()))
     }
 
-    pub(crate) fn ended_by_ancestor(&self, ancestors: &[TicketKey]) -> bool {
+    pub(crate) fn is_any_destroyed(&self, ancestors: &[TicketKey]) -> bool {
         // Rule 14: this is computed from the ancestors. Nobody needs to know the tickets of a session.
         ancestors.iter().any(|key| self.is_destroyed(key))
     }
@@ -521,6 +529,6 @@ impl Store {
 }
 
 /// The estimated bytes of an entry, and 1 if it is a live ticket.
-fn weigh(record: &Record) -> (i64, i64) {
+fn gauge_values(record: &PackedEntry) -> (i64, i64) {
     (record.bytes(), i64::from(record.is_live()))
 }

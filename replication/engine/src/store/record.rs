@@ -1,31 +1,33 @@
 //! An entry in the form in which the store keeps it: 64 bytes, the body, and the services in one piece.
 //!
 //! The memory for one session limits the size of a cluster, so nothing is stored twice: the table has the
-//! key, and the lists are packed. [`Record::entry`] makes an [`Entry`] from it. Guarantees: joining gives the
+//! key, and the lists are packed. [`PackedEntry::to_entry`] makes an [`Entry`] from it. Guarantees: joining gives the
 //! same as [`Entry::join`], and the digest is that of the entry.
 
 use std::sync::Arc;
 
-use castor_proto::delta::{DestroyReason, Entry, EntryRef, Joined, ServiceKey, ServiceUse, UseRef};
+use castor_proto::delta::{
+    DestroyReason, Entry, EntryRef, JoinEffects, ServiceKey, ServiceUse, ServiceUseRef,
+};
 use castor_proto::ids::{ClaimId, TicketTime};
-use castor_proto::ticket::BodyFacts;
+use castor_proto::ticket::BodySummary;
 use castor_proto::ticket::{TicketKey, TicketKind};
 
-use crate::store::urls::Urls;
+use crate::store::urls::SharedUrls;
 use crate::store::visits::PackedVisits;
 
 /// The memory of an entry beside its record, body and lists, in bytes: its place in the table (25 bytes, of
 /// which a half to seven eighths are in use) and in the index of expiries.
-const PLACES: usize = 72;
+const INDEX_OVERHEAD_BYTES: usize = 72;
 
 /// What an allocation takes in addition to the requested size, in bytes, as estimated.
-const ROUNDING: usize = 24;
+const ALLOCATION_OVERHEAD_BYTES: usize = 24;
 
 /// A time in six bytes, which is enough for 8,900 years.
 #[derive(Clone, Copy)]
-struct Moment([u8; 6]);
+struct PackedTime([u8; 6]);
 
-impl Moment {
+impl PackedTime {
     fn new(at: TicketTime) -> Self {
         let [a, b, c, d, e, f, ..] = at.min((1 << 48) - 1).to_le_bytes();
         Self([a, b, c, d, e, f])
@@ -38,23 +40,23 @@ impl Moment {
 }
 
 /// An entry with its digest.
-pub(crate) struct Record {
+pub(crate) struct PackedEntry {
     digest: [u8; 16],
     body: Option<Arc<[u8]>>,
     lists: PackedVisits,
-    hard_expiry: Moment,
-    last_used: Moment,
+    hard_expiry: PackedTime,
+    last_used: PackedTime,
     kind: TicketKind,
     destroyed: Option<DestroyReason>,
 }
 
 const _: () = assert!(
-    size_of::<Record>() <= 64,
+    size_of::<PackedEntry>() <= 64,
     "the memory of a session is promised"
 );
 
 /// An entry without its services.
-pub(crate) struct Outline {
+pub(crate) struct EntryOutline {
     pub(crate) kind: TicketKind,
     pub(crate) hard_expiry: TicketTime,
     pub(crate) last_used: TicketTime,
@@ -63,14 +65,14 @@ pub(crate) struct Outline {
     pub(crate) digest: u128,
 }
 
-impl Outline {
+impl EntryOutline {
     /// Whether it has been idle for so long that it is deleted (rule 17).
-    pub(crate) fn has_idled_away(&self, grace_ms: u64, ticket_time: TicketTime) -> bool {
+    pub(crate) fn is_past_idle_grace(&self, grace_ms: u64, ticket_time: TicketTime) -> bool {
         self.destroyed.is_none()
             && self
                 .body
                 .as_ref()
-                .and_then(|bytes| BodyFacts::of(bytes).ok())
+                .and_then(|bytes| BodySummary::decode(bytes).ok())
                 .is_some_and(|body| {
                     body.idle_ms > 0
                         && is_idle(body.idle_ms + grace_ms, self.last_used, ticket_time)
@@ -82,15 +84,15 @@ pub(crate) fn is_idle(idle_ms: u64, last_used: TicketTime, now: TicketTime) -> b
     idle_ms > 0 && now.saturating_sub(last_used.min(now)) > idle_ms
 }
 
-impl Record {
+impl PackedEntry {
     /// A record that knows only its kind and end.
     pub(crate) fn new(kind: TicketKind, hard_expiry: TicketTime) -> Self {
         Self {
             digest: [0; 16],
             body: None,
             lists: PackedVisits::default(),
-            hard_expiry: Moment::new(hard_expiry),
-            last_used: Moment::new(0),
+            hard_expiry: PackedTime::new(hard_expiry),
+            last_used: PackedTime::new(0),
             kind,
             destroyed: None,
         }
@@ -125,8 +127,8 @@ impl Record {
         self.body.is_some() && self.destroyed.is_none()
     }
 
-    pub(crate) fn outline(&self) -> Outline {
-        Outline {
+    pub(crate) fn outline(&self) -> EntryOutline {
+        EntryOutline {
             kind: self.kind,
             hard_expiry: self.hard_expiry(),
             last_used: self.last_used(),
@@ -137,7 +139,7 @@ impl Record {
     }
 
     /// The entry without its lists.
-    fn fields(&self, key: TicketKey) -> Entry {
+    fn to_entry_without_lists(&self, key: TicketKey) -> Entry {
         let mut entry = Entry::bottom(key, self.kind, self.hard_expiry());
         entry.body.clone_from(&self.body);
         entry.last_used = self.last_used();
@@ -147,28 +149,28 @@ impl Record {
     }
 
     /// Makes the whole entry.
-    pub(crate) fn entry(&self, key: TicketKey, urls: &Urls) -> Entry {
-        let mut entry = self.fields(key);
+    pub(crate) fn to_entry(&self, key: TicketKey, urls: &SharedUrls) -> Entry {
+        let mut entry = self.to_entry_without_lists(key);
         if self.lists.len() > 0 {
-            (entry.services, entry.told) = urls.read(|known| self.lists.unpack(known));
+            (entry.services, entry.watermarks) = urls.read(|table| self.lists.unpack(table));
         }
         entry
     }
 
     /// The visited services.
-    pub(crate) fn services(&self, urls: &Urls) -> Vec<(ServiceKey, ServiceUse)> {
+    pub(crate) fn services(&self, urls: &SharedUrls) -> Vec<(ServiceKey, ServiceUse)> {
         if self.lists.len() == 0 {
             return Vec::new();
         }
-        urls.read(|known| self.lists.unpack(known)).0
+        urls.read(|table| self.lists.unpack(table)).0
     }
 
     /// When a service was last visited; 0 if never.
-    pub(crate) fn visited(&self, service: ServiceKey, urls: &Urls) -> TicketTime {
+    pub(crate) fn last_visit_to(&self, service: ServiceKey, urls: &SharedUrls) -> TicketTime {
         if self.lists.len() == 0 {
             return 0;
         }
-        urls.read(|known| self.lists.stamp(service, known))
+        urls.read(|table| self.lists.stamp(service, table))
     }
 
     pub(crate) fn last_visit(&self) -> TicketTime {
@@ -181,20 +183,20 @@ impl Record {
         &mut self,
         change: &Entry,
         inserted: bool,
-        urls: &Urls,
+        urls: &SharedUrls,
         digest_key: &[u8; 32],
-    ) -> (Joined, i64) {
-        let mut fields = self.fields(change.key);
+    ) -> (JoinEffects, i64) {
+        let mut fields = self.to_entry_without_lists(change.key);
         let was_decided = fields.decided;
         let mut joined = fields.join_fields(change);
         let decided = fields.decided;
-        let has_lists = !(change.services.is_empty() && change.told.is_empty());
-        let mut grown = 0;
+        let has_lists = !(change.services.is_empty() && change.watermarks.is_empty());
+        let mut url_growth = 0;
         if has_lists || decided != was_decided {
-            grown = urls.write(|known| self.lists.join(change, decided, known, &mut joined));
+            url_growth = urls.write(|table| self.lists.join(change, decided, table, &mut joined));
         }
-        self.hard_expiry = Moment::new(fields.hard_expiry);
-        self.last_used = Moment::new(fields.last_used);
+        self.hard_expiry = PackedTime::new(fields.hard_expiry);
+        self.last_used = PackedTime::new(fields.last_used);
         self.kind = fields.kind;
         self.destroyed = fields.destroyed;
         self.body = fields.body.take();
@@ -202,15 +204,15 @@ impl Record {
             let digest = self.state_digest(change.key, decided, urls, digest_key); // rule 19
             self.digest = digest.to_le_bytes();
         }
-        (joined, grown)
+        (joined, url_growth)
     }
 
-    fn state<'a>(
+    fn to_entry_ref<'a>(
         &'a self,
         key: TicketKey,
         decided: Option<ClaimId>,
-        services: Vec<(ServiceKey, UseRef<'a>)>,
-        told: Vec<(ServiceKey, TicketTime)>,
+        services: Vec<(ServiceKey, ServiceUseRef<'a>)>,
+        notified: Vec<(ServiceKey, TicketTime)>,
     ) -> EntryRef<'a> {
         EntryRef {
             key,
@@ -219,7 +221,7 @@ impl Record {
             body: self.body.as_deref(),
             last_used: self.last_used(),
             services,
-            told,
+            watermarks: notified,
             destroyed: self.destroyed,
             decided,
         }
@@ -229,27 +231,27 @@ impl Record {
         &self,
         key: TicketKey,
         decided: Option<ClaimId>,
-        urls: &Urls,
+        urls: &SharedUrls,
         digest_key: &[u8; 32],
     ) -> u128 {
         if self.lists.len() == 0 {
-            let state = self.state(key, decided, Vec::new(), Vec::new());
+            let state = self.to_entry_ref(key, decided, Vec::new(), Vec::new());
             return state.state_digest(digest_key);
         }
-        urls.read(|known| {
-            self.lists.seen(known, |services, told| {
-                let state = self.state(key, decided, services, told);
+        urls.read(|table| {
+            self.lists.with_unpacked(table, |services, notified| {
+                let state = self.to_entry_ref(key, decided, services, notified);
                 state.state_digest(digest_key)
             })
         })
     }
 
     /// Releases the shared URLs when the record is deleted. Returns how many bytes this freed, as estimated.
-    pub(crate) fn give_back(&self, urls: &Urls) -> i64 {
+    pub(crate) fn release_urls(&self, urls: &SharedUrls) -> i64 {
         if self.lists.len() == 0 {
             return 0;
         }
-        urls.write(|known| self.lists.give_back(known))
+        urls.write(|table| self.lists.release_urls(table))
     }
 
     /// Estimated memory in bytes, without the shared URLs, which are counted separately.
@@ -257,24 +259,24 @@ impl Record {
         let body = self
             .body
             .as_ref()
-            .map_or(0, |body| body.len() + 16 + ROUNDING);
+            .map_or(0, |body| body.len() + 16 + ALLOCATION_OVERHEAD_BYTES);
         let lists = match self.lists.len() {
             0 => 0,
-            len => len + ROUNDING,
+            len => len + ALLOCATION_OVERHEAD_BYTES,
         };
-        (PLACES + size_of::<Self>() + body + lists) as i64
+        (INDEX_OVERHEAD_BYTES + size_of::<Self>() + body + lists) as i64
     }
 }
 
 #[cfg(all(test, not(feature = "shuttle")))]
 mod tests {
-    use castor_proto::limits::SERVICES_MAX;
+    use castor_proto::limits::MAX_VISITED_SERVICES;
     use proptest::collection::vec;
     use proptest::option;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::store::map::Store;
+    use crate::store::map::TicketStore;
 
     const DIGEST_KEY: [u8; 32] = [3; 32];
 
@@ -285,58 +287,58 @@ mod tests {
             (0..4u32).prop_map(|n| format!("ST-{n}")),
         ];
         let query = prop_oneof![Just(""), Just("?a=b"), Just("#c"), Just("?x?y#z")];
-        (0..50u64, ticket, 0..4u8, query).prop_map(|(stamp, ticket, which, query)| ServiceUse {
+        (0..50u64, ticket, 0..4u8, query).prop_map(|(stamp, ticket, id, query)| ServiceUse {
             stamp,
             ticket,
-            url: format!("https://{which}.example.org/é{query}"),
+            url: format!("https://{id}.example.org/é{query}"),
         })
     }
 
     prop_compose! {
         /// A change of one of four tickets, with up to `most` services.
-        fn change(most: usize)(
-            which in 0..4u8,
+        fn change(max_services: usize)(
+            id in 0..4u8,
             hard_expiry in 900..1_000u64,
             body in option::of(Just(Arc::from(vec![1, 2, 3]))),
             last_used in 0..100u64,
-            services in vec((0..400u64, service_use()), 0..most),
-            told in vec((0..400u64, 0..50u64), 0..most.min(20)),
+            services in vec((0..400u64, service_use()), 0..max_services),
+            notified in vec((0..400u64, 0..50u64), 0..max_services.min(20)),
             destroyed in option::of(Just(DestroyReason::Logout)),
             decided in option::of(0..2u8),
         ) -> Entry {
-            let mut entry = Entry::bottom(TicketKey([which; 16]), TicketKind::Tgt, hard_expiry);
+            let mut entry = Entry::bottom(TicketKey([id; 16]), TicketKind::Tgt, hard_expiry);
             (entry.body, entry.last_used, entry.destroyed) = (body, last_used, destroyed);
             entry.decided = decided.map(|claim| ClaimId([claim; 16]));
             entry.services = services.into_iter().map(|(key, s)| (ServiceKey(key), s)).collect();
             entry.services.sort();
             entry.services.dedup_by_key(|(key, _)| *key);
-            entry.services.truncate(SERVICES_MAX);
-            entry.told = told.into_iter().map(|(key, stamp)| (ServiceKey(key), stamp)).collect();
-            entry.told.sort();
-            entry.told.dedup_by_key(|(key, _)| *key);
+            entry.services.truncate(MAX_VISITED_SERVICES);
+            entry.watermarks = notified.into_iter().map(|(key, stamp)| (ServiceKey(key), stamp)).collect();
+            entry.watermarks.sort();
+            entry.watermarks.dedup_by_key(|(key, _)| *key);
             entry
         }
     }
 
     /// Joins changes into a store, and into plain entries by the rule alone, and compares the two.
-    fn holds_what_entries_hold(changes: Vec<(Entry, bool)>) {
-        let store = Store::new(DIGEST_KEY);
-        let mut beside: Vec<Entry> = Vec::new();
-        for (change, forgets) in changes {
+    fn assert_matches_model(changes: Vec<(Entry, bool)>) {
+        let store = TicketStore::new(DIGEST_KEY);
+        let mut model: Vec<Entry> = Vec::new();
+        for (change, remove) in changes {
             let key = change.key;
-            if forgets {
+            if remove {
                 store.remove_if(&key, |_| true);
-                beside.retain(|entry| entry.key != key);
+                model.retain(|entry| entry.key != key);
             } else {
-                let at = beside.iter().position(|entry| entry.key == key);
-                let at = at.unwrap_or_else(|| {
-                    beside.push(Entry::bottom(key, change.kind, change.hard_expiry));
-                    beside.len() - 1
+                let index = model.iter().position(|entry| entry.key == key);
+                let index = index.unwrap_or_else(|| {
+                    model.push(Entry::bottom(key, change.kind, change.hard_expiry));
+                    model.len() - 1
                 });
-                let rule = beside[at].join(&change);
-                assert_eq!(store.join(&change).joined, rule);
+                let expected = model[index].join(&change);
+                assert_eq!(store.join(&change).joined, expected);
             }
-            for entry in &beside {
+            for entry in &model {
                 assert_eq!(store.entry(&entry.key).as_ref(), Some(entry));
                 assert_eq!(store.services(&entry.key), entry.services);
                 let digest = store.outline(&entry.key).unwrap().digest;
@@ -345,13 +347,13 @@ mod tests {
                     let mut services = entry.services.iter();
                     let used = services.find(|(service, _)| service.0 == key);
                     let stamp = used.map_or(0, |(_, used)| used.stamp);
-                    assert_eq!(store.visited(&entry.key, ServiceKey(key)), stamp);
+                    assert_eq!(store.last_visit_to(&entry.key, ServiceKey(key)), stamp);
                 }
             }
             assert_eq!(store.gauges().bytes(), store.recount_bytes());
         }
-        for which in 0..4 {
-            store.remove_if(&TicketKey([which; 16]), |_| true);
+        for id in 0..4 {
+            store.remove_if(&TicketKey([id; 16]), |_| true);
         }
         assert_eq!((store.gauges().bytes(), store.recount_bytes()), (0, 0));
     }
@@ -360,17 +362,17 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(96))]
 
         #[test]
-        fn a_store_holds_what_entries_hold(
+        fn store_matches_plain_entries(
             changes in vec((change(6), prop::bool::weighted(0.1)), 0..24)
         ) {
-            holds_what_entries_hold(changes);
+            assert_matches_model(changes);
         }
 
         #[test]
-        fn also_when_there_are_too_many_applications(
+        fn store_matches_plain_entries_beyond_service_limit(
             changes in vec((change(260), prop::bool::weighted(0.05)), 0..8)
         ) {
-            holds_what_entries_hold(changes);
+            assert_matches_model(changes);
         }
     }
 }

@@ -12,13 +12,13 @@ pub(crate) use std::sync::atomic::{AtomicI64, AtomicU64};
 pub(crate) use shuttle::sync::atomic::{AtomicI64, AtomicU64};
 
 #[cfg(not(feature = "shuttle"))]
-pub(crate) use product::{Lock, Table};
+pub(crate) use production::{Lock, Table};
 
 #[cfg(feature = "shuttle")]
 pub(crate) use checked::{Lock, Table};
 
 #[cfg(not(feature = "shuttle"))]
-mod product {
+mod production {
     use std::hash::BuildHasherDefault;
     use std::sync::{PoisonError, RwLock};
 
@@ -43,20 +43,20 @@ mod product {
         }
 
         /// Calls `look` with an entry.
-        pub(crate) fn read<R>(&self, key: &TicketKey, look: impl FnOnce(&V) -> R) -> Option<R> {
-            self.0.get(key).map(|value| look(&value))
+        pub(crate) fn read<R>(&self, key: &TicketKey, f: impl FnOnce(&V) -> R) -> Option<R> {
+            self.0.get(key).map(|value| f(&value))
         }
 
         /// Changes an entry. If there is none, `fresh` makes it first, and `change` is told so.
-        pub(crate) fn change<R>(
+        pub(crate) fn upsert<R>(
             &self,
             key: TicketKey,
-            fresh: impl FnOnce() -> V,
+            create: impl FnOnce() -> V,
             change: impl FnOnce(&mut V, bool) -> R,
         ) -> R {
             let (mut slot, inserted) = match self.0.entry(key) {
                 Entry::Occupied(slot) => (slot.into_ref(), false),
-                Entry::Vacant(slot) => (slot.insert(fresh()), true),
+                Entry::Vacant(slot) => (slot.insert(create()), true),
             };
             change(slot.value_mut(), inserted)
         }
@@ -65,17 +65,17 @@ mod product {
         pub(crate) fn remove_if(
             &self,
             key: &TicketKey,
-            right: impl FnOnce(&V) -> bool,
+            predicate: impl FnOnce(&V) -> bool,
         ) -> Option<V> {
             self.0
-                .remove_if(key, |_, value| right(value))
+                .remove_if(key, |_, value| predicate(value))
                 .map(|(_, value)| value)
         }
 
         /// Calls `look` with every entry. Each entry is consistent, but they may be of different moments.
-        pub(crate) fn all<R>(&self, look: impl Fn(&TicketKey, &V) -> R) -> Vec<R> {
-            let both = self.0.iter();
-            both.map(|both| look(both.key(), both.value())).collect()
+        pub(crate) fn map_all<R>(&self, f: impl Fn(&TicketKey, &V) -> R) -> Vec<R> {
+            let item = self.0.iter();
+            item.map(|item| f(item.key(), item.value())).collect()
         }
     }
 
@@ -84,8 +84,8 @@ mod product {
     pub(crate) struct Lock<V>(RwLock<V>);
 
     impl<V> Lock<V> {
-        pub(crate) fn read<R>(&self, look: impl FnOnce(&V) -> R) -> R {
-            look(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        pub(crate) fn read<R>(&self, f: impl FnOnce(&V) -> R) -> R {
+            f(&self.0.read().unwrap_or_else(PoisonError::into_inner))
         }
 
         pub(crate) fn write<R>(&self, change: impl FnOnce(&mut V) -> R) -> R {
@@ -119,7 +119,7 @@ mod checked {
             self.lock().get(key).map(look)
         }
 
-        pub(crate) fn change<R>(
+        pub(crate) fn upsert<R>(
             &self,
             key: TicketKey,
             fresh: impl FnOnce() -> V,
@@ -127,7 +127,7 @@ mod checked {
         ) -> R {
             let mut entries = self.lock();
             let inserted = !entries.contains_key(&key);
-            change(entries.entry(key).or_insert_with(fresh), inserted)
+            upsert(entries.entry(key).or_insert_with(fresh), inserted)
         }
 
         pub(crate) fn remove_if(
@@ -143,7 +143,7 @@ mod checked {
                 .flatten()
         }
 
-        pub(crate) fn all<R>(&self, look: impl Fn(&TicketKey, &V) -> R) -> Vec<R> {
+        pub(crate) fn map_all<R>(&self, look: impl Fn(&TicketKey, &V) -> R) -> Vec<R> {
             let entries = self.lock();
             entries
                 .iter()
@@ -162,7 +162,7 @@ mod checked {
         }
 
         pub(crate) fn write<R>(&self, change: impl FnOnce(&mut V) -> R) -> R {
-            change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
+            upsert(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Only the engine writes to it, for each session that starts or ends, so it has exactly the live sessions of
 //! the store. A user is a short digest here, to keep the index small: now and then two users share one,
-//! so [`crate::Store::sessions_of`] compares the names. The aliases of a session are in the index as further names.
+//! so [`crate::TicketStore::sessions_of`] compares the names. The aliases of a session are in the index as further names.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -15,15 +15,15 @@ use crate::store::sync::Lock;
 const SETS: usize = 256;
 
 /// With 6 bytes for the user, a node of the set fills an allocation of 256 bytes exactly.
-const USER: usize = 6;
-const KEY: usize = 16;
+const USER_HASH_BYTES: usize = 6;
+const KEY_BYTES: usize = 16;
 
 /// What a session adds to the index, in bytes, as measured.
 const SESSION_BYTES: i64 = 38;
 
 /// The user and the key of the session.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct IndexEntry([u8; USER + KEY]);
+struct IndexEntry([u8; USER_HASH_BYTES + KEY_BYTES]);
 
 /// The order of the bytes. The first eight nearly always decide, and need no call of `memcmp`.
 impl Ord for IndexEntry {
@@ -53,16 +53,16 @@ impl UserIndex {
     }
 
     /// A session with this body has started or ended. Returns by how many bytes the index grew.
-    pub(crate) fn change(&self, session: TicketKey, body: &[u8], came: bool) -> i64 {
-        let Some(owner) = SessionOwner::of(body) else {
+    pub(crate) fn update(&self, session: TicketKey, body: &[u8], started: bool) -> i64 {
+        let Some(owner) = SessionOwner::decode(body) else {
             return 0;
         };
         let change = |name: &str| {
-            let (set, person) = self.find(name);
-            let place = place(person, session.0);
-            set.write(|places| match came {
-                true if places.insert(place) => SESSION_BYTES,
-                false if places.remove(&place) => -SESSION_BYTES,
+            let (set, user_hash) = self.locate(name);
+            let entry = index_entry(user_hash, session.0);
+            set.write(|entries| match started {
+                true if entries.insert(entry) => SESSION_BYTES,
+                false if entries.remove(&entry) => -SESSION_BYTES,
                 _ => 0,
             })
         };
@@ -70,12 +70,13 @@ impl UserIndex {
     }
 
     /// The sessions of everybody with the digest of this user, at most `most`.
-    pub(crate) fn sessions_like(&self, principal: &str, most: usize) -> Vec<TicketKey> {
-        let (set, person) = self.find(principal);
-        let all = place(person, [0; KEY])..=place(person, [u8::MAX; KEY]);
-        set.read(|places| {
-            let keys = places.range(all).take(most).filter_map(|place| {
-                let (_, key) = place.0.split_last_chunk()?;
+    pub(crate) fn candidate_sessions(&self, principal: &str, limit: usize) -> Vec<TicketKey> {
+        let (set, user_hash) = self.locate(principal);
+        let range =
+            index_entry(user_hash, [0; KEY_BYTES])..=index_entry(user_hash, [u8::MAX; KEY_BYTES]);
+        set.read(|entries| {
+            let keys = entries.range(range).take(limit).filter_map(|entry| {
+                let (_, key) = entry.0.split_last_chunk()?;
                 Some(TicketKey(*key))
             });
             keys.collect()
@@ -84,21 +85,21 @@ impl UserIndex {
 
     /// Estimated bytes, counted anew.
     pub(crate) fn recount_bytes(&self) -> i64 {
-        let places = self.sets.iter().map(|set| set.read(BTreeSet::len));
-        places.sum::<usize>() as i64 * SESSION_BYTES
+        let sizes = self.sets.iter().map(|set| set.read(BTreeSet::len));
+        sizes.sum::<usize>() as i64 * SESSION_BYTES
     }
 
-    fn find(&self, principal: &str) -> (&Lock<BTreeSet<IndexEntry>>, [u8; USER]) {
+    fn locate(&self, principal: &str) -> (&Lock<BTreeSet<IndexEntry>>, [u8; USER_HASH_BYTES]) {
         let [set, a, b, c, d, e, f, ..] = *blake3::hash(principal.as_bytes()).as_bytes();
         (&self.sets[usize::from(set)], [a, b, c, d, e, f])
     }
 }
 
-fn place(person: [u8; USER], key: [u8; KEY]) -> IndexEntry {
-    let mut place = [0; USER + KEY];
-    place[..USER].copy_from_slice(&person);
-    place[USER..].copy_from_slice(&key);
-    IndexEntry(place)
+fn index_entry(user_hash: [u8; USER_HASH_BYTES], key: [u8; KEY_BYTES]) -> IndexEntry {
+    let mut entry = [0; USER_HASH_BYTES + KEY_BYTES];
+    entry[..USER_HASH_BYTES].copy_from_slice(&user_hash);
+    entry[USER_HASH_BYTES..].copy_from_slice(&key);
+    IndexEntry(entry)
 }
 
 #[cfg(all(test, not(feature = "shuttle")))]
@@ -111,9 +112,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::store::map::Store;
+    use crate::store::map::TicketStore;
 
-    fn entry(number: u64, who: u8, created: TicketTime) -> Entry {
+    fn entry(number: u64, user: u8, created: TicketTime) -> Entry {
         let node = NodeName::parse("n1").unwrap();
         let keys = IdKeys {
             check: &[1; 32],
@@ -135,10 +136,10 @@ mod tests {
             key_id: 1,
             payload: Payload::Tgt(Tgt {
                 principal: Principal {
-                    id: format!("person{who}"),
+                    id: format!("person{user}"),
                     attributes: vec![(
                         SessionOwner::ALIASES.to_owned(),
-                        vec![format!("alias{who}")],
+                        vec![format!("alias{user}")],
                     )],
                 },
                 authenticated_at: created,
@@ -154,14 +155,14 @@ mod tests {
     }
 
     /// What a search of the whole store would find.
-    fn searched(store: &Store, who: u8) -> Vec<TicketKey> {
+    fn scan_sessions(store: &TicketStore, user: u8) -> Vec<TicketKey> {
         let mut found = Vec::new();
         store.visit(TicketKind::Tgt, &mut |entry| {
             let body = TicketBody::decode(entry.body.as_ref().unwrap()).unwrap();
             let Payload::Tgt(tgt) = body.payload else {
                 return true;
             };
-            if entry.destroyed.is_none() && tgt.principal.id == format!("person{who}") {
+            if entry.destroyed.is_none() && tgt.principal.id == format!("person{user}") {
                 found.push((body.created, entry.key));
             }
             true
@@ -174,34 +175,34 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn the_index_says_what_a_search_says(
+        fn index_matches_full_scan(
             steps in prop::collection::vec((0u64..12, 0u8..3, 0u8..4), 0..60)
         ) {
-            let store = Store::new([3; 32]);
+            let store = TicketStore::new([3; 32]);
             for (number, step, after) in steps {
                 // Three users, and several sessions that started at the same moment.
-                let whole = entry(number, (number % 3) as u8, 1_000 + number / 4);
+                let session = entry(number, (number % 3) as u8, 1_000 + number / 4);
                 match step {
-                    0 => drop(store.join(&whole)),
+                    0 => drop(store.join(&session)),
                     1 => {
-                        let mut end = Entry::bottom(whole.key, whole.kind, whole.hard_expiry);
-                        end.destroyed = Some(DestroyReason::Logout);
-                        store.join(&end);
+                        let mut tombstone = Entry::bottom(session.key, session.kind, session.hard_expiry);
+                        tombstone.destroyed = Some(DestroyReason::Logout);
+                        store.join(&tombstone);
                     }
-                    _ => drop(store.remove_if(&whole.key, |_| after > 1)),
+                    _ => drop(store.remove_if(&session.key, |_| after > 1)),
                 }
-                for who in 0..3 {
-                    let name = format!("person{who}");
+                for user in 0..3 {
+                    let name = format!("person{user}");
                     let sessions = store.sessions_of(&name);
-                    for most in 0..13 {
-                        let more = store.may_have_more_sessions(&name, most);
-                        prop_assert_eq!(more, sessions.len() > most);
+                    for limit in 0..13 {
+                        let more = store.may_have_more_sessions(&name, limit);
+                        prop_assert_eq!(more, sessions.len() > limit);
                     }
-                    let alias = format!("alias{who}");
+                    let alias = format!("alias{user}");
                     prop_assert_eq!(&store.sessions_with_alias(&alias), &sessions);
                     prop_assert!(store.sessions_of(&alias).is_empty());
                     prop_assert!(store.sessions_with_alias(&name).is_empty());
-                    prop_assert_eq!(sessions, searched(&store, who));
+                    prop_assert_eq!(sessions, scan_sessions(&store, user));
                 }
             }
             for number in 0..12 {
@@ -212,15 +213,15 @@ mod tests {
     }
 
     #[test]
-    fn people_with_one_digest_have_only_their_own_sessions() {
-        let store = Store::new([3; 32]);
+    fn hash_collision_does_not_mix_sessions() {
+        let store = TicketStore::new([3; 32]);
         let (ada, bob) = (entry(1, 0, 1_000), entry(2, 1, 1_000));
         store.join(&ada);
         store.join(&bob);
         // Puts the session of the one beside that of the other, as equal digests would.
-        let (set, person) = store.user_index().find("person0");
-        set.write(|places| places.insert(place(person, bob.key.0)));
-        assert_eq!(store.user_index().sessions_like("person0", 9).len(), 2);
+        let (set, user_hash) = store.user_index().locate("person0");
+        set.write(|entries| entries.insert(index_entry(user_hash, bob.key.0)));
+        assert_eq!(store.user_index().candidate_sessions("person0", 9).len(), 2);
         assert_eq!(store.sessions_of("person0"), [ada.key]);
         assert_eq!(store.sessions_of("person1"), [bob.key]);
     }

@@ -7,46 +7,46 @@
 
 use std::cmp::Ordering;
 
-use castor_proto::delta::{Entry, Joined, ServiceKey, ServiceUse, UseRef, join_list};
+use castor_proto::delta::{Entry, JoinEffects, ServiceKey, ServiceUse, ServiceUseRef, join_list};
 use castor_proto::ids::{ClaimId, TicketTime};
 
 use crate::store::packed_id;
 use crate::store::urls::{self, UrlTable};
 
 /// Flags above the stamp: the URL is stored as a number; more text follows it.
-const SHARED: u64 = 1 << 46;
-const FOLLOWED: u64 = 1 << 47;
-const STAMP: u64 = SHARED - 1;
+const FLAG_INTERNED: u64 = 1 << 46;
+const FLAG_HAS_SUFFIX: u64 = 1 << 47;
+const STAMP_MASK: u64 = FLAG_INTERNED - 1;
 
 /// Length of a stamp with its flags, and of a number, in bytes.
 const STAMP_BYTES: usize = 6;
-const NUMBER_BYTES: usize = 3;
+const URL_ID_BYTES: usize = 3;
 
 /// The packed visits, told services and decision; empty if there are none.
 #[derive(Default)]
 pub(crate) struct PackedVisits(Box<[u8]>);
 
 /// A value for one service.
-type Of<V> = (ServiceKey, V);
+type PerService<V> = (ServiceKey, V);
 
 /// The parts of one packed visit.
 #[derive(Clone, Copy)]
 struct UnpackedVisit<'d> {
     span: &'d [u8],
     stamp: TicketTime,
-    place: VisitedUrl<'d>,
+    url: VisitedUrl<'d>,
     ticket: &'d [u8],
 }
 
 #[derive(Clone, Copy)]
 enum VisitedUrl<'d> {
-    Shared { number: u32, rest: &'d str },
-    Own { key: ServiceKey, url: &'d str },
+    Interned { id: u32, rest: &'d str },
+    Inline { key: ServiceKey, url: &'d str },
 }
 
-struct Read<'d> {
+struct ParsedVisits<'d> {
     visits: Vec<UnpackedVisit<'d>>,
-    told: Vec<(ServiceKey, TicketTime)>,
+    notified: Vec<(ServiceKey, TicketTime)>,
     decided: Option<ClaimId>,
 }
 
@@ -71,96 +71,99 @@ impl<'d> Reader<'d> {
     }
 
     fn visit(&mut self) -> Option<UnpackedVisit<'d>> {
-        let whole = self.0;
+        let start = self.0;
         let word = self.number(STAMP_BYTES)?;
-        let place = if word & SHARED > 0 {
-            let number = self.number(NUMBER_BYTES)? as u32;
-            let rest = if word & FOLLOWED > 0 {
+        let url = if word & FLAG_INTERNED > 0 {
+            let id = self.number(URL_ID_BYTES)? as u32;
+            let rest = if word & FLAG_HAS_SUFFIX > 0 {
                 self.text()?
             } else {
                 ""
             };
-            VisitedUrl::Shared { number, rest }
+            VisitedUrl::Interned { id, rest }
         } else {
             let key = ServiceKey(self.number(8)?);
             let url = self.text()?;
-            VisitedUrl::Own { key, url }
+            VisitedUrl::Inline { key, url }
         };
         let ticket = self.bytes(packed_id::packed_len(self.0)?)?;
-        let span = whole.get(..whole.len() - self.0.len())?;
+        let span = start.get(..start.len() - self.0.len())?;
         Some(UnpackedVisit {
             span,
-            stamp: word & STAMP,
-            place,
+            stamp: word & STAMP_MASK,
+            url,
             ticket,
         })
     }
 
-    fn told_service(&mut self) -> Option<(ServiceKey, TicketTime)> {
+    fn notified_service(&mut self) -> Option<(ServiceKey, TicketTime)> {
         Some((ServiceKey(self.number(8)?), self.number(STAMP_BYTES)?))
     }
 }
 
-fn read(bytes: &[u8]) -> Read<'_> {
-    let mut all = Read {
+fn parse(bytes: &[u8]) -> ParsedVisits<'_> {
+    let mut parsed = ParsedVisits {
         visits: Vec::new(),
-        told: Vec::new(),
+        notified: Vec::new(),
         decided: None,
     };
     let mut reader = Reader(bytes);
-    let Some([visits, told, decided]) = reader.bytes(3).and_then(|head| head.first_chunk()) else {
-        return all;
+    let Some([visits, notified, decided]) = reader.bytes(3).and_then(|head| head.first_chunk())
+    else {
+        return parsed;
     };
-    all.visits = (0..*visits).map_while(|_| reader.visit()).collect();
-    all.told = (0..*told).map_while(|_| reader.told_service()).collect();
+    parsed.visits = (0..*visits).map_while(|_| reader.visit()).collect();
+    parsed.notified = (0..*notified)
+        .map_while(|_| reader.notified_service())
+        .collect();
     if *decided > 0 {
         let claim = reader.bytes(16).and_then(|bytes| bytes.first_chunk());
-        all.decided = claim.map(|claim| ClaimId(*claim));
+        parsed.decided = claim.map(|claim| ClaimId(*claim));
     }
-    all
+    parsed
 }
 
 /// A visit that is being compared: packed, or from a change.
 #[derive(Clone, Copy)]
-struct Use<'d, 'u> {
+struct VisitRef<'d, 'u> {
     stamp: TicketTime,
-    ticket: Ticket<'d>,
+    ticket: TicketIdRef<'d>,
     /// The URL, in two parts.
     url: (&'u str, &'d str),
-    source: Source<'d>,
+    source: VisitSource<'d>,
 }
 
 #[derive(Clone, Copy)]
-enum Ticket<'d> {
+enum TicketIdRef<'d> {
     Packed(&'d [u8]),
     Text(&'d str),
 }
 
 #[derive(Clone, Copy)]
-enum Source<'d> {
-    Held(&'d [u8]),
-    News(&'d ServiceUse),
+enum VisitSource<'d> {
+    Stored(&'d [u8]),
+    Incoming(&'d ServiceUse),
 }
 
-impl Ticket<'_> {
+impl TicketIdRef<'_> {
     fn text(&self) -> String {
         let mut text = String::new();
         match self {
             Self::Packed(bytes) => packed_id::unpack(bytes, &mut text),
-            Self::Text(news) => text.push_str(news),
+            Self::Text(incoming) => text.push_str(incoming),
         }
         text
     }
 }
 
-impl Use<'_, '_> {
+impl VisitRef<'_, '_> {
     fn url(&self) -> impl Iterator<Item = u8> {
         self.url.0.bytes().chain(self.url.1.bytes())
     }
 }
 
 /// The same order as for [`ServiceUse`]: by stamp, ticket, URL.
-impl Ord for Use<'_, '_> {
+impl Ord for VisitRef<'_, '_> {
     fn cmp(&self, other: &Self) -> Ordering {
         let tickets = || self.ticket.text().cmp(&other.ticket.text());
         let urls = || self.url().cmp(other.url());
@@ -171,50 +174,50 @@ impl Ord for Use<'_, '_> {
     }
 }
 
-impl PartialOrd for Use<'_, '_> {
+impl PartialOrd for VisitRef<'_, '_> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Use<'_, '_> {
+impl PartialEq for VisitRef<'_, '_> {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Use<'_, '_> {}
+impl Eq for VisitRef<'_, '_> {}
 
 impl<'d> UnpackedVisit<'d> {
     /// The key of the service and the parts of its URL.
-    fn place<'u>(&self, known: &'u UrlTable) -> (ServiceKey, &'u str, &'d str) {
-        match self.place {
-            VisitedUrl::Own { key, url } => (key, "", url),
-            VisitedUrl::Shared { number, rest } => {
-                let (key, url) = known.get(number).unwrap_or((ServiceKey(0), ""));
+    fn resolve_url<'u>(&self, table: &'u UrlTable) -> (ServiceKey, &'u str, &'d str) {
+        match self.url {
+            VisitedUrl::Inline { key, url } => (key, "", url),
+            VisitedUrl::Interned { id, rest } => {
+                let (key, url) = table.get(id).unwrap_or((ServiceKey(0), ""));
                 (key, url, rest)
             }
         }
     }
 
-    fn held<'u>(&self, known: &'u UrlTable) -> (ServiceKey, Use<'d, 'u>) {
-        let (key, url, rest) = self.place(known);
-        let held = Use {
+    fn to_ref<'u>(&self, table: &'u UrlTable) -> (ServiceKey, VisitRef<'d, 'u>) {
+        let (key, url, rest) = self.resolve_url(table);
+        let stored = VisitRef {
             stamp: self.stamp,
-            ticket: Ticket::Packed(self.ticket),
+            ticket: TicketIdRef::Packed(self.ticket),
             url: (url, rest),
-            source: Source::Held(self.span),
+            source: VisitSource::Stored(self.span),
         };
-        (key, held)
+        (key, stored)
     }
 }
 
-fn news(news: &ServiceUse) -> Use<'_, '_> {
-    Use {
-        stamp: news.stamp,
-        ticket: Ticket::Text(&news.ticket),
-        url: ("", &news.url),
-        source: Source::News(news),
+fn incoming_ref(incoming: &ServiceUse) -> VisitRef<'_, '_> {
+    VisitRef {
+        stamp: incoming.stamp,
+        ticket: TicketIdRef::Text(&incoming.ticket),
+        url: ("", &incoming.url),
+        source: VisitSource::Incoming(incoming),
     }
 }
 
@@ -228,7 +231,7 @@ impl PackedVisits {
     pub(crate) fn decided(&self) -> Option<ClaimId> {
         match &*self.0 {
             [_, _, 0, ..] | [] => None,
-            bytes => read(bytes).decided,
+            bytes => parse(bytes).decided,
         }
     }
 
@@ -238,86 +241,98 @@ impl PackedVisits {
         &mut self,
         change: &Entry,
         decided: Option<ClaimId>,
-        known: &mut UrlTable,
-        done: &mut Joined,
+        table: &mut UrlTable,
+        result: &mut JoinEffects,
     ) -> i64 {
         let packed = std::mem::take(&mut self.0);
-        let held = read(&packed);
-        let mut lists = Joined::default();
-        let mut uses: Vec<_> = held.visits.iter().map(|visit| visit.held(known)).collect();
-        let theirs = change.services.iter();
-        let theirs: Vec<_> = theirs.map(|(key, used)| (*key, news(used))).collect();
-        lists.services_dropped = join_list(&mut uses, &theirs, &mut lists);
-        let mut told = held.told;
-        join_list(&mut told, &change.told, &mut lists);
-        done.changed |= lists.changed;
-        done.services_dropped += lists.services_dropped;
-        if !lists.changed && decided == held.decided {
+        let stored = parse(&packed);
+        let mut lists = JoinEffects::default();
+        let mut uses: Vec<_> = stored
+            .visits
+            .iter()
+            .map(|visit| visit.to_ref(table))
+            .collect();
+        let incoming = change.services.iter();
+        let incoming: Vec<_> = incoming
+            .map(|(key, used)| (*key, incoming_ref(used)))
+            .collect();
+        lists.services_dropped = join_list(&mut uses, &incoming, &mut lists);
+        let mut notified = stored.notified;
+        join_list(&mut notified, &change.watermarks, &mut lists);
+        result.changed |= lists.changed;
+        result.services_dropped += lists.services_dropped;
+        if !lists.changed && decided == stored.decided {
             self.0 = packed;
             return 0;
         }
         let sources = uses.iter().map(|(key, used)| (*key, used.source));
-        let sources: Vec<(ServiceKey, Source<'_>)> = sources.collect();
-        let mut grown = 0;
-        let bytes = write(&sources, &told, decided, known, &mut grown);
-        for visit in &held.visits {
-            let (key, ..) = visit.place(known);
-            let at = sources.binary_search_by_key(&key, |(key, _)| *key).ok();
-            let kept = at.and_then(|at| sources.get(at));
-            if !matches!(kept, Some((_, Source::Held(_)))) {
-                grown -= visit.give_back(known);
+        let sources: Vec<(ServiceKey, VisitSource<'_>)> = sources.collect();
+        let mut url_growth = 0;
+        let bytes = write(&sources, &notified, decided, table, &mut url_growth);
+        for visit in &stored.visits {
+            let (key, ..) = visit.resolve_url(table);
+            let index = sources.binary_search_by_key(&key, |(key, _)| *key).ok();
+            let kept = index.and_then(|index| sources.get(index));
+            if !matches!(kept, Some((_, VisitSource::Stored(_)))) {
+                url_growth -= visit.release_url(table);
             }
         }
         // This copies the bytes, because an allocator leaves a shrunk buffer in its old, larger place.
         self.0 = Box::from(bytes.as_slice());
-        grown
+        url_growth
     }
 
     /// Releases the shared URLs when the session is deleted. Returns how many bytes this freed, as estimated.
-    pub(crate) fn give_back(&self, known: &mut UrlTable) -> i64 {
-        let held = read(&self.0);
-        held.visits.iter().map(|v| v.give_back(known)).sum()
+    pub(crate) fn release_urls(&self, table: &mut UrlTable) -> i64 {
+        let stored = parse(&self.0);
+        stored.visits.iter().map(|v| v.release_url(table)).sum()
     }
 
     /// When a service was last visited; 0 if never.
-    pub(crate) fn stamp(&self, key: ServiceKey, known: &UrlTable) -> TicketTime {
-        let visits = read(&self.0).visits;
-        let at = visits.binary_search_by_key(&key, |visit| visit.place(known).0);
-        let visit = at.ok().and_then(|at| visits.get(at));
+    pub(crate) fn stamp(&self, key: ServiceKey, table: &UrlTable) -> TicketTime {
+        let visits = parse(&self.0).visits;
+        let index = visits.binary_search_by_key(&key, |visit| visit.resolve_url(table).0);
+        let visit = index.ok().and_then(|index| visits.get(index));
         visit.map_or(0, |visit| visit.stamp)
     }
 
     /// When any service was last visited; 0 if never.
     pub(crate) fn last_stamp(&self) -> TicketTime {
-        let visits = read(&self.0).visits;
+        let visits = parse(&self.0).visits;
         visits.iter().map(|visit| visit.stamp).max().unwrap_or(0)
     }
 
     /// The visited and the told services, unpacked.
-    pub(crate) fn unpack(&self, known: &UrlTable) -> (Vec<Of<ServiceUse>>, Vec<Of<TicketTime>>) {
-        let held = read(&self.0);
-        let whole = |visit: &UnpackedVisit<'_>| {
-            let (key, url, rest) = visit.place(known);
+    pub(crate) fn unpack(
+        &self,
+        table: &UrlTable,
+    ) -> (Vec<PerService<ServiceUse>>, Vec<PerService<TicketTime>>) {
+        let stored = parse(&self.0);
+        let unpack_visit = |visit: &UnpackedVisit<'_>| {
+            let (key, url, rest) = visit.resolve_url(table);
             let used = ServiceUse {
                 stamp: visit.stamp,
-                ticket: Ticket::Packed(visit.ticket).text(),
+                ticket: TicketIdRef::Packed(visit.ticket).text(),
                 url: [url, rest].concat(),
             };
             (key, used)
         };
-        (held.visits.iter().map(whole).collect(), held.told)
+        (
+            stored.visits.iter().map(unpack_visit).collect(),
+            stored.notified,
+        )
     }
 
     /// Calls `look` with the same lists, but with all texts in one buffer.
-    pub(crate) fn seen<R>(
+    pub(crate) fn with_unpacked<R>(
         &self,
-        known: &UrlTable,
-        look: impl FnOnce(Vec<(ServiceKey, UseRef<'_>)>, Vec<(ServiceKey, TicketTime)>) -> R,
+        table: &UrlTable,
+        f: impl FnOnce(Vec<(ServiceKey, ServiceUseRef<'_>)>, Vec<(ServiceKey, TicketTime)>) -> R,
     ) -> R {
-        let held = read(&self.0);
-        let mut texts = String::with_capacity(held.visits.len() * 160);
-        let ends = held.visits.iter().map(|visit| {
-            let (key, url, rest) = visit.place(known);
+        let stored = parse(&self.0);
+        let mut texts = String::with_capacity(stored.visits.len() * 160);
+        let ends = stored.visits.iter().map(|visit| {
+            let (key, url, rest) = visit.resolve_url(table);
             packed_id::unpack(visit.ticket, &mut texts);
             let ticket = texts.len();
             texts.push_str(url);
@@ -330,43 +345,45 @@ impl PackedVisits {
             let ticket = texts.get(start..middle).unwrap_or_default();
             let url = texts.get(middle..end).unwrap_or_default();
             start = end;
-            (key, UseRef { stamp, ticket, url })
+            (key, ServiceUseRef { stamp, ticket, url })
         });
-        look(visits.collect(), held.told)
+        f(visits.collect(), stored.notified)
     }
 }
 
 impl UnpackedVisit<'_> {
-    fn give_back(&self, known: &mut UrlTable) -> i64 {
-        let VisitedUrl::Shared { number, .. } = self.place else {
+    fn release_url(&self, table: &mut UrlTable) -> i64 {
+        let VisitedUrl::Interned { id, .. } = self.url else {
             return 0;
         };
-        let freed = known.alone(number);
-        known.give_back(number);
+        let freed = table.exclusive_bytes(id);
+        table.release(id);
         freed
     }
 }
 
 fn write(
-    visits: &[(ServiceKey, Source<'_>)],
-    told: &[(ServiceKey, TicketTime)],
+    visits: &[(ServiceKey, VisitSource<'_>)],
+    notified: &[(ServiceKey, TicketTime)],
     decided: Option<ClaimId>,
-    known: &mut UrlTable,
-    grown: &mut i64,
+    table: &mut UrlTable,
+    url_growth: &mut i64,
 ) -> Vec<u8> {
-    if visits.is_empty() && told.is_empty() && decided.is_none() {
+    if visits.is_empty() && notified.is_empty() && decided.is_none() {
         return Vec::new();
     }
-    let counts = [visits.len(), told.len(), usize::from(decided.is_some())];
-    let mut out = Vec::with_capacity(3 + visits.len() * 64 + told.len() * 14 + 16);
+    let counts = [visits.len(), notified.len(), usize::from(decided.is_some())];
+    let mut out = Vec::with_capacity(3 + visits.len() * 64 + notified.len() * 14 + 16);
     out.extend(counts.map(|count| u8::try_from(count).unwrap_or(u8::MAX)));
     for (key, source) in visits.iter().take(usize::from(u8::MAX)) {
         match source {
-            Source::Held(span) => out.extend_from_slice(span),
-            Source::News(news) => *grown += write_visit(*key, news, known, &mut out),
+            VisitSource::Stored(span) => out.extend_from_slice(span),
+            VisitSource::Incoming(incoming) => {
+                *url_growth += write_visit(*key, incoming, table, &mut out)
+            }
         }
     }
-    for (key, stamp) in told.iter().take(usize::from(u8::MAX)) {
+    for (key, stamp) in notified.iter().take(usize::from(u8::MAX)) {
         out.extend(key.0.to_le_bytes());
         push_stamp(*stamp, 0, &mut out);
     }
@@ -376,28 +393,33 @@ fn write(
     out
 }
 
-fn write_visit(key: ServiceKey, news: &ServiceUse, known: &mut UrlTable, out: &mut Vec<u8>) -> i64 {
-    let (url, rest) = urls::split(&news.url);
-    let number = known.add_use(key, url);
-    if let Some(number) = number {
-        let followed = if rest.is_empty() { 0 } else { FOLLOWED };
-        push_stamp(news.stamp, SHARED | followed, out);
-        out.extend(number.to_le_bytes().into_iter().take(NUMBER_BYTES));
-        if followed > 0 {
+fn write_visit(
+    key: ServiceKey,
+    incoming: &ServiceUse,
+    table: &mut UrlTable,
+    out: &mut Vec<u8>,
+) -> i64 {
+    let (url, rest) = urls::split(&incoming.url);
+    let id = table.intern(key, url);
+    if let Some(id) = id {
+        let suffix_flag = if rest.is_empty() { 0 } else { FLAG_HAS_SUFFIX };
+        push_stamp(incoming.stamp, FLAG_INTERNED | suffix_flag, out);
+        out.extend(id.to_le_bytes().into_iter().take(URL_ID_BYTES));
+        if suffix_flag > 0 {
             push_text(rest, out);
         }
     } else {
-        push_stamp(news.stamp, 0, out);
+        push_stamp(incoming.stamp, 0, out);
         out.extend(key.0.to_le_bytes());
-        push_text(&news.url, out);
+        push_text(&incoming.url, out);
     }
-    packed_id::pack(&news.ticket, out);
-    number.map_or(0, |number| known.alone(number))
+    packed_id::pack(&incoming.ticket, out);
+    id.map_or(0, |id| table.exclusive_bytes(id))
 }
 
-/// A stamp is at most [`castor_proto::limits::WALL_MAX`] when it arrives here.
+/// A stamp is at most [`castor_proto::limits::MAX_WALL_MS`] when it arrives here.
 fn push_stamp(stamp: TicketTime, bits: u64, out: &mut Vec<u8>) {
-    let word = stamp.min(STAMP) | bits;
+    let word = stamp.min(STAMP_MASK) | bits;
     out.extend(word.to_le_bytes().into_iter().take(STAMP_BYTES));
 }
 
@@ -410,6 +432,6 @@ fn push_text(text: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(text.as_bytes());
 }
 
-const _: () = assert!(castor_proto::limits::WALL_MAX <= STAMP);
-const _: () = assert!(castor_proto::limits::SERVICES_MAX <= u8::MAX as usize);
-const _: () = assert!(castor_proto::limits::SERVICE_URL_MAX <= u16::MAX as usize);
+const _: () = assert!(castor_proto::limits::MAX_WALL_MS <= STAMP_MASK);
+const _: () = assert!(castor_proto::limits::MAX_VISITED_SERVICES <= u8::MAX as usize);
+const _: () = assert!(castor_proto::limits::MAX_SERVICE_URL_BYTES <= u16::MAX as usize);

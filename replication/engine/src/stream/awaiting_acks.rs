@@ -6,83 +6,83 @@ use std::sync::Arc;
 use castor_proto::ids::Member;
 use castor_proto::ticket::{TicketBody, TicketKey};
 
-use crate::stream::log::Wait;
+use crate::stream::log::AckWait;
 use crate::timers::Timer;
-use crate::{Created, Destroyed, Engine, Event, Reply, stats};
+use crate::{Created, Destroyed, Engine, EngineEvent, Reply, stats};
 
 /// A command that waits for acknowledgements.
 pub(crate) struct AckOp {
-    pub(crate) command: u64,
+    pub(crate) command_id: u64,
     pub(crate) seq: u64,
-    pub(crate) asked: usize,
+    pub(crate) expected: usize,
     /// How many peers were not waited for.
     pub(crate) skipped: usize,
-    pub(crate) what: Awaited,
+    pub(crate) change: AwaitedChange,
 }
 
-pub(crate) enum Awaited {
+pub(crate) enum AwaitedChange {
     Create(Arc<TicketBody>),
     Destroy { key: TicketKey, already: bool },
 }
 
 impl Engine {
     pub(crate) fn await_acks(&mut self, op: AckOp, missing: Vec<Member>) {
-        let number = self.numbers.next();
+        let op_id = self.op_ids.next();
         let seq = op.seq;
-        let nobody = missing.is_empty();
-        self.acks.put(number, op);
-        if nobody {
-            return self.finish_acks(number, 0);
+        let is_complete = missing.is_empty();
+        self.ack_waits.insert(op_id, op);
+        if is_complete {
+            return self.finish_acks(op_id, 0);
         }
-        let wait = Wait {
-            op: number,
+        let wait = AckWait {
+            op: op_id,
             missing,
             lost: 0,
         };
-        self.stream.wait(seq, wait);
+        self.stream.add_wait(seq, wait);
         self.timers
-            .set(self.now.mono + self.config.ack_timeout, Timer::Acks(number));
+            .set(self.now.mono + self.config.ack_timeout, Timer::Acks(op_id));
     }
 
     /// This member will never acknowledge again. Answers the commands that waited only for it, and counts it
     /// as not reached.
     pub(crate) fn release_waits(&mut self, member: &Member) {
-        for (op, lost) in self.stream.acknowledged(member, (0, u64::MAX), true) {
+        for (op, lost) in self.stream.acknowledge(member, (0, u64::MAX), true) {
             self.finish_acks(op, lost);
         }
     }
 
-    pub(crate) fn on_ack_timeout(&mut self, number: u64) {
-        let Some(op) = self.acks.remove(number) else {
+    pub(crate) fn on_ack_timeout(&mut self, op_id: u64) {
+        let Some(op) = self.ack_waits.remove(op_id) else {
             return;
         };
-        let (missing, lost) = self.stream.give_up(op.seq, number);
+        let (missing, lost) = self.stream.cancel_wait(op.seq, op_id);
         for member in &missing {
-            if let Some(peer) = self.peers.exact_mut(member) {
+            if let Some(peer) = self.peers.by_member_mut(member) {
                 peer.lagging = true;
             }
             // Those that have acknowledged have the logout, so a comparison with them would bring nothing.
-            if matches!(op.what, Awaited::Destroy { .. }) {
+            if matches!(op.change, AwaitedChange::Destroy { .. }) {
                 self.repair_with(member);
             }
         }
-        self.finish(op, missing.len() + lost);
+        self.reply_after_acks(op, missing.len() + lost);
     }
 
-    pub(crate) fn finish_acks(&mut self, number: u64, lost: usize) {
-        if let Some(op) = self.acks.remove(number) {
-            self.finish(op, lost);
+    pub(crate) fn finish_acks(&mut self, op_id: u64, lost: usize) {
+        if let Some(op) = self.ack_waits.remove(op_id) {
+            self.reply_after_acks(op, lost);
         }
     }
 
-    fn finish(&mut self, op: AckOp, missing: usize) {
-        let acked = op.asked - missing.min(op.asked);
+    fn reply_after_acks(&mut self, op: AckOp, missing: usize) {
+        let acked = op.expected - missing.min(op.expected);
         let missing = missing + op.skipped;
-        match op.what {
-            Awaited::Create(body) => {
+        match op.change {
+            AwaitedChange::Create(body) => {
                 if missing > 0 {
-                    stats::count(&self.stats.create_partial);
-                    self.event(Event::Partial {
+                    stats::increment(&self.stats.create_partial);
+                    self.emit(EngineEvent::PartiallyReplicated {
                         ticket: Some(body.id.clone()),
                         missing,
                     });
@@ -92,12 +92,12 @@ impl Engine {
                     acked,
                     missing,
                 };
-                self.reply(op.command, Reply::Created(Ok(created)));
+                self.reply(op.command_id, Reply::Created(Ok(created)));
             }
-            Awaited::Destroy { key, already } => {
+            AwaitedChange::Destroy { key, already } => {
                 if missing > 0 {
-                    stats::count(&self.stats.logout_partial);
-                    self.event(Event::Partial {
+                    stats::increment(&self.stats.logout_partial);
+                    self.emit(EngineEvent::PartiallyReplicated {
                         ticket: None,
                         missing,
                     });
@@ -109,7 +109,7 @@ impl Engine {
                     missing,
                     already,
                 };
-                self.reply(op.command, Reply::Destroyed(destroyed));
+                self.reply(op.command_id, Reply::Destroyed(destroyed));
             }
         }
     }

@@ -13,30 +13,30 @@ use castor_proto::ids::{Member, TicketTime};
 
 use crate::config::Micros;
 
-struct Slot {
+struct LogSlot {
     entry: Arc<Entry>,
-    made: Micros,
+    created_at: Micros,
     /// Size of the stream up to the end of this change, in bytes.
     end: u64,
 }
 
 /// The ring with the latest changes.
-pub(crate) struct Stream {
-    ring: VecDeque<Slot>,
+pub(crate) struct DeltaLog {
+    ring: VecDeque<LogSlot>,
     /// Sequence of the first change in the ring.
     first: u64,
-    ring_max: usize,
+    capacity: usize,
     /// Size of the changes that the ring has dropped, in bytes.
     dropped: u64,
     /// Ticket time of the latest change.
     head_at: TicketTime,
     /// Highest sequence of a change that is more than the use of a session.
-    pressing: u64,
-    waits: BTreeMap<u64, Vec<Wait>>,
+    last_urgent: u64,
+    waits: BTreeMap<u64, Vec<AckWait>>,
 }
 
 /// A command that waits until some peers have acknowledged.
-pub(crate) struct Wait {
+pub(crate) struct AckWait {
     pub(crate) op: u64,
     pub(crate) missing: Vec<Member>,
     /// How many peers went away while the command waited for them.
@@ -45,11 +45,11 @@ pub(crate) struct Wait {
 
 /// How far a peer has come in this node's stream.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Cursor {
+pub(crate) struct StreamCursor {
     /// It has subscribed, and the present link can carry the stream.
     pub(crate) subscribed: bool,
     /// It has subscribed at least once. If only this side has lost the link, it still listens.
-    pub(crate) ever: bool,
+    pub(crate) has_subscribed: bool,
     /// Its acknowledgements do not cover changes up to this one.
     pub(crate) start: u64,
     /// Next sequence to send.
@@ -63,35 +63,35 @@ pub(crate) struct Cursor {
     /// When that batch was sent.
     pub(crate) sent_at: Micros,
     /// Pause before the batch is sent again.
-    pub(crate) resend: Micros,
+    pub(crate) resend_delay: Micros,
     /// When the oldest change was made that it lacks, even if the ring has dropped that change.
     pub(crate) lag_since: Option<Micros>,
     /// Changes that its stream has skipped, until a comparison has brought them.
-    pub(crate) gap: Option<Gap>,
+    pub(crate) gap: Option<StreamGap>,
     /// Number of gaps so far.
     pub(crate) gaps: u64,
 }
 
 /// Changes that a peer lacks and that the ring has dropped.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Gap {
+pub(crate) struct StreamGap {
     /// When the oldest of them was made.
     pub(crate) since: Micros,
     /// Number of this gap. A comparison that started before it does not close it.
     pub(crate) number: u64,
     /// The peer has nothing of this stream. If it bootstraps, it gets old changes also from others.
-    pub(crate) whole: bool,
+    pub(crate) is_initial: bool,
 }
 
-impl Stream {
-    pub(crate) fn new(ring_max: usize) -> Self {
+impl DeltaLog {
+    pub(crate) fn new(capacity: usize) -> Self {
         Self {
             ring: VecDeque::new(),
             first: 1,
-            ring_max,
+            capacity,
             dropped: 0,
             head_at: 0,
-            pressing: 0,
+            last_urgent: 0,
             waits: BTreeMap::new(),
         }
     }
@@ -112,23 +112,23 @@ impl Stream {
     }
 
     /// The latest change is more than a use that other nodes know of, so it must not gather for long.
-    pub(crate) fn press(&mut self) {
-        self.pressing = self.head();
+    pub(crate) fn mark_urgent(&mut self) {
+        self.last_urgent = self.head();
     }
 
     /// If all changes from `next` on are uses, returns since when the first of them waits.
-    pub(crate) fn only_uses(&self, next: u64) -> Option<Micros> {
-        self.made(next).filter(|_| self.pressing < next)
+    pub(crate) fn deferrable_since(&self, next: u64) -> Option<Micros> {
+        self.created_at(next).filter(|_| self.last_urgent < next)
     }
 
     pub(crate) fn push(&mut self, entry: Entry, now: Micros, ticket_time: TicketTime) -> u64 {
         self.head_at = ticket_time;
-        self.ring.push_back(Slot {
-            end: self.end() + entry.weight() as u64,
+        self.ring.push_back(LogSlot {
+            end: self.total_bytes() + entry.weight() as u64,
             entry: Arc::new(entry),
-            made: now,
+            created_at: now,
         });
-        if self.ring.len() > self.ring_max {
+        if self.ring.len() > self.capacity {
             if let Some(oldest) = self.ring.pop_front() {
                 self.dropped = oldest.end;
             }
@@ -138,33 +138,35 @@ impl Stream {
     }
 
     /// Size of the whole stream so far, in bytes.
-    fn end(&self) -> u64 {
+    fn total_bytes(&self) -> u64 {
         self.ring.back().map_or(self.dropped, |slot| slot.end)
     }
 
-    fn slot(&self, seq: u64) -> Option<&Slot> {
-        let at = usize::try_from(seq.checked_sub(self.first)?).ok()?;
-        self.ring.get(at)
+    fn slot(&self, seq: u64) -> Option<&LogSlot> {
+        let index = usize::try_from(seq.checked_sub(self.first)?).ok()?;
+        self.ring.get(index)
     }
 
     /// Whether the changes from `next` on are more than fit into one batch.
-    pub(crate) fn fills_a_batch(&self, next: u64, count: usize, bytes: usize) -> bool {
-        let many = self.head().saturating_sub(next) >= count as u64;
+    pub(crate) fn fills_batch(&self, next: u64, count: usize, bytes: usize) -> bool {
+        let too_many = self.head().saturating_sub(next) >= count as u64;
         let before = next.checked_sub(1).and_then(|seq| self.slot(seq));
         let before = before.map_or(self.dropped, |slot| slot.end);
-        many || self.end() - before > bytes as u64
+        too_many || self.total_bytes() - before > bytes as u64
     }
 
     /// When this change was made; `None` if the ring has dropped it.
-    pub(crate) fn made(&self, seq: u64) -> Option<Micros> {
-        self.slot(seq).map(|slot| slot.made)
+    pub(crate) fn created_at(&self, seq: u64) -> Option<Micros> {
+        self.slot(seq).map(|slot| slot.created_at)
     }
 
     /// Ages of the changes after `acked` up to `applied`, if the ring still has them.
     pub(crate) fn ages(&self, acked: u64, applied: u64, now: Micros) -> Vec<Micros> {
         let seqs = (acked + 1).max(self.first)..=applied;
-        let made = seqs.filter_map(|seq| self.made(seq));
-        made.map(|made| now.saturating_sub(made)).collect()
+        let created_at = seqs.filter_map(|seq| self.created_at(seq));
+        created_at
+            .map(|created_at| now.saturating_sub(created_at))
+            .collect()
     }
 
     /// The changes from `next` on that fit into a batch; at least one, if there is any.
@@ -189,8 +191,8 @@ impl Stream {
 
     /// The oldest sequence for which a command still waits for this peer.
     pub(crate) fn oldest_awaited(&self, peer: &Member) -> Option<u64> {
-        let misses = |wait: &Wait| wait.missing.contains(peer);
-        let awaited = |(_, waits): &(&u64, &Vec<Wait>)| waits.iter().any(misses);
+        let misses = |wait: &AckWait| wait.missing.contains(peer);
+        let awaited = |(_, waits): &(&u64, &Vec<AckWait>)| waits.iter().any(misses);
         self.waits.iter().find(awaited).map(|(seq, _)| *seq)
     }
 
@@ -201,15 +203,15 @@ impl Stream {
             .is_some_and(|(last, _)| *last >= seq)
     }
 
-    pub(crate) fn wait(&mut self, seq: u64, wait: Wait) {
+    pub(crate) fn add_wait(&mut self, seq: u64, wait: AckWait) {
         self.waits.entry(seq).or_default().push(wait);
     }
 
     /// A peer has everything after `start` up to `seq`. Returns the commands that now wait for no other peer,
     /// each with the number of peers that were lost meanwhile.
-    pub(crate) fn acknowledged(
+    pub(crate) fn acknowledge(
         &mut self,
-        by: &Member,
+        peer: &Member,
         (start, seq): (u64, u64),
         is_lost: bool,
     ) -> Vec<(u64, usize)> {
@@ -218,10 +220,10 @@ impl Stream {
         if start >= seq {
             return done;
         }
-        for (at, waits) in self.waits.range_mut(start + 1..=seq) {
+        for (wait_seq, waits) in self.waits.range_mut(start + 1..=seq) {
             waits.retain_mut(|wait| {
                 let before = wait.missing.len();
-                wait.missing.retain(|member| member != by);
+                wait.missing.retain(|member| member != peer);
                 wait.lost += usize::from(is_lost && wait.missing.len() < before);
                 if wait.missing.is_empty() {
                     done.push((wait.op, wait.lost));
@@ -229,24 +231,24 @@ impl Stream {
                 !wait.missing.is_empty()
             });
             if waits.is_empty() {
-                empty.push(*at);
+                empty.push(*wait_seq);
             }
         }
-        for at in empty {
-            self.waits.remove(&at);
+        for wait_seq in empty {
+            self.waits.remove(&wait_seq);
         }
         done
     }
 
     /// Ends a wait. Returns the peers that have not acknowledged, and how many were lost.
-    pub(crate) fn give_up(&mut self, seq: u64, op: u64) -> (Vec<Member>, usize) {
+    pub(crate) fn cancel_wait(&mut self, seq: u64, op: u64) -> (Vec<Member>, usize) {
         let Some(waits) = self.waits.get_mut(&seq) else {
             return (Vec::new(), 0);
         };
-        let Some(at) = waits.iter().position(|wait| wait.op == op) else {
+        let Some(index) = waits.iter().position(|wait| wait.op == op) else {
             return (Vec::new(), 0);
         };
-        let wait = waits.swap_remove(at);
+        let wait = waits.swap_remove(index);
         if waits.is_empty() {
             self.waits.remove(&seq);
         }
@@ -254,30 +256,30 @@ impl Stream {
     }
 }
 
-impl Cursor {
+impl StreamCursor {
     /// Skips changes that the peer has not acknowledged. Its lag stays as it is: the gap keeps it, because
     /// the place in the stream no longer shows it.
-    pub(crate) fn pass_over(&mut self, stream: &Stream, whole: bool) {
-        let oldest = self.lag_since.or_else(|| stream.made(stream.tail()));
+    pub(crate) fn record_gap(&mut self, stream: &DeltaLog, is_initial: bool) {
+        let oldest = self.lag_since.or_else(|| stream.created_at(stream.tail()));
         let earlier = self.gap.map(|gap| gap.since);
         if let Some(since) = [oldest, earlier].into_iter().flatten().min() {
             self.gaps += 1;
-            self.gap = Some(Gap {
+            self.gap = Some(StreamGap {
                 since,
                 number: self.gaps,
-                whole,
+                is_initial,
             });
         }
     }
 
     /// Updates the start of the lag after a new change or an acknowledgement.
-    pub(crate) fn refresh_lag(&mut self, stream: &Stream) {
+    pub(crate) fn refresh_lag(&mut self, stream: &DeltaLog) {
         if self.acked >= stream.head() {
             self.lag_since = None;
-        } else if let Some(made) = stream.made(self.acked + 1) {
-            self.lag_since = Some(made);
+        } else if let Some(created_at) = stream.created_at(self.acked + 1) {
+            self.lag_since = Some(created_at);
         } else if self.lag_since.is_none() {
-            self.lag_since = stream.made(stream.tail());
+            self.lag_since = stream.created_at(stream.tail());
         }
     }
 }

@@ -12,15 +12,15 @@ use castor_proto::version::WireVersion;
 use crate::membership::peers::Peer;
 use crate::status::is_bootstrapping;
 use crate::timers::Timer;
-use crate::{Engine, Event, MS, Output, Violation, stats};
+use crate::{Engine, EngineEvent, MS, Output, ProtocolViolation, stats};
 
 /// Longest pause before an unacknowledged batch is sent again.
-const RESEND_MAX: u64 = 2_000 * MS;
+const MAX_RESEND_DELAY: u64 = 2_000 * MS;
 
 /// Pause before an unanswered subscription is repeated.
-const SUBSCRIBE_AGAIN: u64 = 500 * MS;
+const RESUBSCRIBE_DELAY: u64 = 500 * MS;
 
-type Visited = Vec<(TicketKey, Vec<(ServiceKey, ServiceUse)>)>;
+type ServicesBySession = Vec<(TicketKey, Vec<(ServiceKey, ServiceUse)>)>;
 
 impl Engine {
     // ---- receiving another node's stream ------------------------------------------------------
@@ -28,57 +28,57 @@ impl Engine {
     pub(crate) fn subscribe(&mut self, origin: &Member) {
         let nonce = self.random.u64() | 1;
         let mono = self.now.mono;
-        let Some(peer) = self.peers.exact_mut(origin) else {
+        let Some(peer) = self.peers.by_member_mut(origin) else {
             return;
         };
         peer.inbound.nonce = nonce;
-        peer.inbound.asked_at = mono;
+        peer.inbound.subscribed_at = mono;
         let have = peer.inbound.applied;
         self.send(origin, PeerMessage::Subscribe { nonce, have });
     }
 
     pub(crate) fn resubscribe(&mut self, origin: &Member) {
-        let overdue = self.now.mono.saturating_sub(SUBSCRIBE_AGAIN);
-        let waits = self.peers.exact(origin).is_some_and(|peer| {
-            peer.link && !peer.inbound.started && peer.inbound.asked_at < overdue
+        let cutoff = self.now.mono.saturating_sub(RESUBSCRIBE_DELAY);
+        let is_overdue = self.peers.by_member(origin).is_some_and(|peer| {
+            peer.link && !peer.inbound.started && peer.inbound.subscribed_at < cutoff
         });
-        if waits {
+        if is_overdue {
             self.subscribe(origin);
         }
     }
 
     pub(crate) fn on_stream_start(&mut self, from: &Member, nonce: u64, next: u64, head: u64) {
         let ticket_time = self.ticket_time();
-        let Some(peer) = self.peers.exact_mut(from) else {
+        let Some(peer) = self.peers.by_member_mut(from) else {
             return;
         };
         let inbound = &mut peer.inbound;
-        let unasked = nonce == 0 && inbound.started;
-        if !unasked && (nonce == 0 || inbound.nonce != nonce) {
+        let unsolicited = nonce == 0 && inbound.started;
+        if !unsolicited && (nonce == 0 || inbound.nonce != nonce) {
             return;
         }
         if head < inbound.applied {
             // An answer that nobody asked for may be old. But if the answer to this very question reports
             // less than was already sent, the memory of the peer went back.
-            if !unasked {
-                self.report_violation(from, Violation::Backwards);
-                self.fence(from, Violation::Backwards);
+            if !unsolicited {
+                self.report_violation(from, ProtocolViolation::Backwards);
+                self.fence(from, ProtocolViolation::Backwards);
             }
             return;
         }
         // A peer that is new here also holds tickets that are not in its own stream.
-        let passes = next > inbound.applied + 1;
-        let gap = passes || (inbound.applied == 0 && !unasked);
-        inbound.gaps += u64::from(passes);
-        inbound.reach(next.saturating_sub(1), ticket_time);
+        let skips = next > inbound.applied + 1;
+        let gap = skips || (inbound.applied == 0 && !unsolicited);
+        inbound.gaps += u64::from(skips);
+        inbound.advance_to(next.saturating_sub(1), ticket_time);
         inbound.head = inbound.head.max(head);
-        if !unasked {
+        if !unsolicited {
             inbound.nonce = 0;
             inbound.started = true;
             inbound.start = next.saturating_sub(1);
-            inbound.past = head;
+            inbound.head_at_start = head;
         }
-        if passes {
+        if skips {
             self.on_stream_gap();
         }
         if gap {
@@ -90,7 +90,7 @@ impl Engine {
     }
 
     pub(crate) fn on_deltas(&mut self, from: &Member, first: u64, head: u64, entries: &[Entry]) {
-        let Some(peer) = self.peers.exact_mut(from) else {
+        let Some(peer) = self.peers.by_member_mut(from) else {
             return;
         };
         if !peer.inbound.started {
@@ -98,26 +98,26 @@ impl Engine {
         }
         let applied = peer.inbound.applied;
         if first + entries.len() as u64 > head + 1 {
-            return self.report_violation(from, Violation::BeyondHead);
+            return self.report_violation(from, ProtocolViolation::BeyondHead);
         }
         peer.inbound.head = peer.inbound.head.max(head);
         if first > applied + 1 {
             self.on_missing_deltas(from);
         }
-        let mut visited = Visited::new();
+        let mut visited = ServicesBySession::new();
         if first <= applied + 1 {
-            let known = usize::try_from(applied + 1 - first).unwrap_or(usize::MAX);
-            let news = entries.get(known..).unwrap_or_default();
-            let taken = self.apply_batch(from, first + known as u64, news, &mut visited);
+            let duplicates = usize::try_from(applied + 1 - first).unwrap_or(usize::MAX);
+            let fresh = entries.get(duplicates..).unwrap_or_default();
+            let count = self.apply_batch(from, first + duplicates as u64, fresh, &mut visited);
             let ticket_time = self.ticket_time();
-            if let Some(peer) = self.peers.exact_mut(from) {
+            if let Some(peer) = self.peers.by_member_mut(from) {
                 peer.inbound
-                    .reach(first + (known as u64 + taken) - 1, ticket_time);
+                    .advance_to(first + (duplicates as u64 + count) - 1, ticket_time);
             }
         }
         let applied = self
             .peers
-            .exact(from)
+            .by_member(from)
             .map_or(applied, |peer| peer.inbound.applied);
         self.send(
             from,
@@ -133,9 +133,9 @@ impl Engine {
     /// arrives it applies nothing, as after a break. Otherwise changes that overtake the answer would look
     /// like a memory that went back.
     fn on_missing_deltas(&mut self, origin: &Member) {
-        let overdue = self.now.mono.saturating_sub(SUBSCRIBE_AGAIN);
-        if let Some(peer) = self.peers.exact_mut(origin)
-            && peer.inbound.asked_at < overdue
+        let cutoff = self.now.mono.saturating_sub(RESUBSCRIBE_DELAY);
+        if let Some(peer) = self.peers.by_member_mut(origin)
+            && peer.inbound.subscribed_at < cutoff
         {
             peer.inbound.started = false;
             self.subscribe(origin);
@@ -149,23 +149,23 @@ impl Engine {
         from: &Member,
         first: u64,
         entries: &[Entry],
-        visited: &mut Visited,
+        visited: &mut ServicesBySession,
     ) -> u64 {
-        let past = self
+        let head_at_start = self
             .peers
-            .exact(from)
-            .map_or(u64::MAX, |peer| peer.inbound.past);
-        let mut taken = 0;
+            .by_member(from)
+            .map_or(u64::MAX, |peer| peer.inbound.head_at_start);
+        let mut count = 0;
         let mut weight = 0;
         for entry in entries {
             if weight > self.config.batch_bytes {
                 break;
             }
-            if first + taken > past && self.is_long_ended(from, entry.hard_expiry) {
-                self.report_violation(from, Violation::Expired);
+            if first + count > head_at_start && self.is_long_expired(from, entry.hard_expiry) {
+                self.report_violation(from, ProtocolViolation::Expired);
             }
             self.apply_from(from, entry);
-            taken += 1;
+            count += 1;
             if entry.destroyed.is_some() {
                 let services = self.store.services(&entry.key);
                 let size = |(_, s): &(ServiceKey, ServiceUse)| 64 + s.ticket.len() + s.url.len();
@@ -173,8 +173,8 @@ impl Engine {
                 visited.push((entry.key, services));
             }
         }
-        stats::add(&self.stats.deltas_received, taken);
-        taken
+        stats::add(&self.stats.deltas_received, count);
+        count
     }
 
     // ---- sending the own stream ---------------------------------------------------------------
@@ -184,18 +184,18 @@ impl Engine {
     /// A change that this node would refuse from others is left out, because every peer would refuse it.
     pub(crate) fn publish(&mut self, entry: Entry) -> u64 {
         let seq = self.publish_use(entry);
-        self.stream.press();
+        self.stream.mark_urgent();
         seq
     }
 
     /// Like [`Self::publish`], for a use of a session that the view of its ticket knows. The other nodes may
     /// learn of it later.
     pub(crate) fn publish_use(&mut self, entry: Entry) -> u64 {
-        let Some(body) = self.accept(&entry) else {
-            stats::count(&self.stats.refused_entries);
+        let Some(body) = self.validate_delta(&entry) else {
+            stats::increment(&self.stats.refused_entries);
             return self.stream.head();
         };
-        self.apply_accepted(&entry, body);
+        self.apply_validated(&entry, body);
         let seq = self.stream.push(entry, self.now.mono, self.ticket_time());
         for peer in self.peers.iter_mut() {
             peer.out.refresh_lag(&self.stream);
@@ -210,34 +210,34 @@ impl Engine {
             // from this answer, and then fences this incarnation (rule 1).
             let next = head + 1;
             self.send(from, PeerMessage::StreamStart { nonce, next, head });
-            return self.on_accusation(from, Violation::Ahead);
+            return self.on_accusation(from, ProtocolViolation::Ahead);
         }
         // The node sends again what the ring still has. A peer that is further behind needs a bootstrap or anti-entropy. A
         // peer that has nothing gets old changes from shards and never from a single stream, which would lack
         // the end of a session that another node ended (rule 20). Changes that a request waits for go to
         // every peer, because no acknowledgement covers what comes before the start of the stream.
-        let listened = |peer: &Peer| peer.out.ever && peer.serves();
-        let newcomer = have == 0 && !self.peers.exact(from).is_some_and(listened);
+        let was_subscribed = |peer: &Peer| peer.out.has_subscribed && peer.is_serving();
+        let newcomer = have == 0 && !self.peers.by_member(from).is_some_and(was_subscribed);
         let next = match self.stream.oldest_awaited(from) {
             _ if have + 1 >= tail && !newcomer => have + 1,
             Some(seq) => seq.max(tail).max(have + 1),
             None => head + 1,
         };
-        let Some(peer) = self.peers.exact_mut(from) else {
+        let Some(peer) = self.peers.by_member_mut(from) else {
             return;
         };
-        let bootstraps = is_bootstrapping(peer.phase);
+        let is_starting = is_bootstrapping(peer.phase);
         let out = &mut peer.out;
-        let before = out.start;
-        let gap = next > have + 1 && !(newcomer && bootstraps);
+        let old_start = out.start;
+        let gap = next > have + 1 && !(newcomer && is_starting);
         if gap {
-            out.pass_over(&self.stream, newcomer);
+            out.record_gap(&self.stream, newcomer);
         }
         if next > have + 1 || newcomer {
             out.start = next - 1;
         }
         out.subscribed = true;
-        out.ever = true;
+        out.has_subscribed = true;
         out.next = next;
         out.acked = next - 1;
         out.in_flight = 0;
@@ -247,21 +247,30 @@ impl Engine {
             self.repair_gap(from);
         }
         // This acknowledgement was lost with an earlier link.
-        for (op, lost) in self.stream.acknowledged(from, (before, have), false) {
+        for (op, lost) in self.stream.acknowledge(from, (old_start, have), false) {
             self.finish_acks(op, lost);
         }
     }
 
-    pub(crate) fn on_deltas_ack(&mut self, from: &Member, applied: u64, services: Visited) {
+    pub(crate) fn on_deltas_ack(
+        &mut self,
+        from: &Member,
+        applied: u64,
+        services: ServicesBySession,
+    ) {
         if applied > self.stream.head() {
-            return self.on_accusation(from, Violation::Ahead);
+            return self.on_accusation(from, ProtocolViolation::Ahead);
         }
         for (key, services) in services {
             self.merge_services(key, services);
         }
-        let (mono, patience, resend) = (self.now.mono, self.config.ack_timeout, self.config.resend);
+        let (mono, ack_timeout, resend) = (
+            self.now.mono,
+            self.config.ack_timeout,
+            self.config.resend_delay,
+        );
         let ticket_time = self.ticket_time();
-        let Some(peer) = self.peers.exact_mut(from) else {
+        let Some(peer) = self.peers.by_member_mut(from) else {
             return;
         };
         let out = &mut peer.out;
@@ -269,7 +278,7 @@ impl Engine {
         if advanced {
             let ages = self.stream.ages(out.acked, applied, mono);
             let peer = from.node.clone();
-            let acknowledged = Event::Acknowledged { peer, ages };
+            let acknowledged = EngineEvent::Acknowledged { peer, ages };
             self.outputs.push_back(Output::Event(acknowledged));
             out.acked = applied;
             out.acked_at = ticket_time;
@@ -281,13 +290,13 @@ impl Engine {
             out.sent_at = 0;
         } else if out.in_flight > 0 && applied >= out.in_flight {
             out.in_flight = 0;
-            out.resend = resend;
+            out.resend_delay = resend;
         }
         out.refresh_lag(&self.stream);
-        let behind = out.lag_since.map_or(0, |since| mono.saturating_sub(since));
-        peer.lagging &= behind >= patience;
+        let lag = out.lag_since.map_or(0, |since| mono.saturating_sub(since));
+        peer.lagging &= lag >= ack_timeout;
         let start = peer.out.start;
-        for (op, lost) in self.stream.acknowledged(from, (start, applied), false) {
+        for (op, lost) in self.stream.acknowledge(from, (start, applied), false) {
             self.finish_acks(op, lost);
         }
     }
@@ -301,16 +310,23 @@ impl Engine {
     /// Sends to every peer that has no batch under way what has gathered for it. Changes that no request
     /// waits for gather a little longer, and uses even longer, because encrypting, signing and verifying one
     /// change costs as much as fifty. A full batch is always sent.
-    pub(crate) fn pump(&mut self) {
+    pub(crate) fn flush_stream(&mut self) {
         let head = self.stream.head();
         // A node that leaves may have no later chance to send.
-        let leaves = self.is_draining();
-        if leaves {
+        let draining = self.is_draining();
+        if draining {
             self.outputs.extend(self.piggyback.drain());
         }
-        let (mono, pace) = (self.now.mono, if leaves { 0 } else { self.config.pace });
-        let (most, bytes) = (self.config.batch_max, self.config.batch_bytes);
-        let mut later = None;
+        let (mono, pace) = (
+            self.now.mono,
+            if draining {
+                0
+            } else {
+                self.config.batch_interval
+            },
+        );
+        let (count, bytes) = (self.config.max_batch_deltas, self.config.batch_bytes);
+        let mut next_due = None;
         let due: Vec<Member> = self
             .peers
             .iter()
@@ -321,22 +337,22 @@ impl Engine {
                     && peer.out.next <= head
             })
             .filter(|peer| {
-                let uses = self.stream.only_uses(peer.out.next);
-                let at = match uses.filter(|_| !leaves && self.records_uses(peer)) {
-                    Some(since) if since <= peer.met_at => mono,
-                    Some(_) => peer.met_at + self.config.ping_interval * 5 / 4,
+                let uses = self.stream.deferrable_since(peer.out.next);
+                let at = match uses.filter(|_| !draining && self.records_uses(peer)) {
+                    Some(since) if since <= peer.heartbeat_at => mono,
+                    Some(_) => peer.heartbeat_at + self.config.ping_interval * 5 / 4,
                     None => peer.out.sent_at + pace,
                 };
-                let full = self.stream.fills_a_batch(peer.out.next, most, bytes);
+                let full = self.stream.fills_batch(peer.out.next, count, bytes);
                 let due = full || mono >= at || self.stream.is_awaited(peer.out.next);
                 if !due {
-                    later = Some(later.map_or(at, |later: u64| later.min(at)));
+                    next_due = Some(next_due.map_or(at, |next_due: u64| next_due.min(at)));
                 }
                 due
             })
             .map(|peer| peer.member.clone())
             .collect();
-        if let Some(at) = later
+        if let Some(at) = next_due
             && (self.paced_until <= mono || self.paced_until > at)
         {
             self.paced_until = at;
@@ -352,19 +368,19 @@ impl Engine {
     fn send_batch(&mut self, to: &Member, head: u64, batches: &mut BTreeMap<u64, Arc<[Entry]>>) {
         let tail = self.stream.tail();
         let mono = self.now.mono;
-        let Some(peer) = self.peers.exact_mut(to) else {
+        let Some(peer) = self.peers.by_member_mut(to) else {
             return;
         };
-        let passes = peer.out.next < tail;
-        if passes {
-            peer.out.pass_over(&self.stream, false);
+        let skips = peer.out.next < tail;
+        if skips {
+            peer.out.record_gap(&self.stream, false);
             peer.out.next = tail;
             peer.out.start = tail - 1;
         }
         let first = peer.out.next;
         let batch = || {
             self.stream
-                .batch(first, self.config.batch_max, self.config.batch_bytes)
+                .batch(first, self.config.max_batch_deltas, self.config.batch_bytes)
         };
         let entries = Arc::clone(batches.entry(first).or_insert_with(batch));
         let count = entries.len() as u64;
@@ -375,14 +391,14 @@ impl Engine {
         peer.out.in_flight = first + count - 1;
         peer.out.sent_at = mono;
         // Do not send again while the answer may still be in flight.
-        peer.out.resend = peer
+        peer.out.resend_delay = peer
             .out
-            .resend
-            .max(peer.round_trip_timeout().min(RESEND_MAX));
-        let (in_flight, resend) = (peer.out.in_flight, peer.out.resend);
-        if passes {
+            .resend_delay
+            .max(peer.round_trip_timeout().min(MAX_RESEND_DELAY));
+        let (in_flight, resend) = (peer.out.in_flight, peer.out.resend_delay);
+        if skips {
             // The ring no longer has what the peer lacks. The peer is told, and repairs it (rule 19).
-            stats::count(&self.stats.ring_overrun);
+            stats::increment(&self.stats.ring_overrun);
             self.send(
                 to,
                 PeerMessage::StreamStart {
@@ -403,7 +419,7 @@ impl Engine {
         );
         self.timers
             .set(mono + resend, Timer::Resend(to.node.clone(), in_flight));
-        if passes {
+        if skips {
             self.repair_gap(to);
         }
     }
@@ -415,11 +431,11 @@ impl Engine {
         };
         let out = &mut peer.out;
         // A later batch may end with the same sequence. It has a timer of its own.
-        if out.in_flight != in_flight || mono < out.sent_at + out.resend {
+        if out.in_flight != in_flight || mono < out.sent_at + out.resend_delay {
             return;
         }
         out.in_flight = 0;
         out.next = out.acked + 1;
-        out.resend = (out.resend * 2).min(RESEND_MAX);
+        out.resend_delay = (out.resend_delay * 2).min(MAX_RESEND_DELAY);
     }
 }

@@ -10,15 +10,17 @@ use crate::Output;
 
 /// Messages that wait for another one to the same peer.
 #[derive(Default)]
-pub(crate) struct Piggyback {
+pub(crate) struct PiggybackQueue {
     waiting: Vec<(Member, PeerMessage)>,
 }
 
-impl Piggyback {
+impl PiggybackQueue {
     /// Removes and returns the messages for this peer.
-    pub(crate) fn of(&mut self, peer: &Member) -> impl Iterator<Item = PeerMessage> {
+    pub(crate) fn take_for(&mut self, peer: &Member) -> impl Iterator<Item = PeerMessage> {
         let is_for = move |(to, _): &mut (Member, PeerMessage)| to == peer;
-        self.waiting.extract_if(.., is_for).map(|(_, fact)| fact)
+        self.waiting
+            .extract_if(.., is_for)
+            .map(|(_, message)| message)
     }
 
     /// Keeps a message until the next one for this peer.

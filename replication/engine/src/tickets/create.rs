@@ -8,11 +8,11 @@ use castor_proto::ids::{NodeName, TicketTime};
 use castor_proto::limits;
 use castor_proto::message::Phase;
 use castor_proto::ticket::{
-    BodyFacts, IdKeys, IdParts, TicketBody, TicketId, TicketKey, TicketKind, random_part,
+    BodySummary, IdKeys, IdParts, TicketBody, TicketId, TicketKey, TicketKind, random_part,
 };
 
-use crate::stream::awaiting_acks::{AckOp, Awaited};
-use crate::{Denied, Engine, NewReusable, Reply};
+use crate::stream::awaiting_acks::{AckOp, AwaitedChange};
+use crate::{CreateTicketError, Engine, NewReusableTicket, Reply};
 
 impl Engine {
     /// Whether this node may create tickets: it is bootstrapped, also again after a pause.
@@ -23,7 +23,7 @@ impl Engine {
     }
 
     /// A new id with tags for these nodes.
-    pub(crate) fn fresh_id(&mut self, kind: TicketKind, nodes: &[NodeName]) -> TicketId {
+    pub(crate) fn new_ticket_id(&mut self, kind: TicketKind, nodes: &[NodeName]) -> TicketId {
         self.sequence += 1;
         let random = random_part(&mut |bytes| self.random.fill(bytes));
         let nodes: Vec<&NodeName> = nodes.iter().collect();
@@ -43,30 +43,39 @@ impl Engine {
     }
 
     /// When a new ticket ends: never later than its root. Denied if an ancestor is not live.
-    pub(crate) fn end_of_life(
+    pub(crate) fn compute_expiry(
         &self,
-        life: u64,
+        lifetime_ms: u64,
         ancestors: &[TicketKey],
-    ) -> Result<TicketTime, Denied> {
+    ) -> Result<TicketTime, CreateTicketError> {
         let ticket_time = self.ticket_time();
-        let mut end = ticket_time + life;
+        let mut expiry = ticket_time + lifetime_ms;
         for key in ancestors {
-            let parent = self.store.outline(key).ok_or(Denied::SessionEnded)?;
-            let ends = parent.body.and_then(|body| BodyFacts::end_of(&body));
-            let ends = ends.ok_or(Denied::SessionEnded)?;
-            if parent.destroyed.is_some() || ends <= ticket_time {
-                return Err(Denied::SessionEnded);
+            let parent = self
+                .store
+                .outline(key)
+                .ok_or(CreateTicketError::SessionEnded)?;
+            let parent_expiry = parent
+                .body
+                .and_then(|body| BodySummary::peek_hard_expiry(&body));
+            let parent_expiry = parent_expiry.ok_or(CreateTicketError::SessionEnded)?;
+            if parent.destroyed.is_some() || parent_expiry <= ticket_time {
+                return Err(CreateTicketError::SessionEnded);
             }
-            end = end.min(ends);
+            expiry = expiry.min(parent_expiry);
         }
-        Ok(end)
+        Ok(expiry)
     }
 
     /// Creates a ticket and returns its key, unless it is denied.
-    pub(crate) fn create(&mut self, command: u64, new: NewReusable) -> Option<TicketKey> {
-        match self.build_reusable(new) {
-            Err(denied) => {
-                self.reply(command, Reply::Created(Err(denied)));
+    pub(crate) fn create(
+        &mut self,
+        command_id: u64,
+        request: NewReusableTicket,
+    ) -> Option<TicketKey> {
+        match self.build_reusable(request) {
+            Err(error) => {
+                self.reply(command_id, Reply::Created(Err(error)));
                 None
             }
             Ok((body, encoded)) => {
@@ -76,14 +85,14 @@ impl Engine {
                 entry.last_used = body.created;
                 let seq = self.publish(entry);
                 let (required_acks, skipped) = self.peers.required_acks(false);
-                let what = Awaited::Create(Arc::new(body));
+                let change = AwaitedChange::Create(Arc::new(body));
                 self.await_acks(
                     AckOp {
-                        command,
+                        command_id,
                         seq,
-                        asked: required_acks.len(),
+                        expected: required_acks.len(),
                         skipped,
-                        what,
+                        change,
                     },
                     required_acks,
                 );
@@ -93,35 +102,40 @@ impl Engine {
     }
 
     /// The new ticket, and its encoding.
-    fn build_reusable(&mut self, new: NewReusable) -> Result<(TicketBody, Arc<[u8]>), Denied> {
+    fn build_reusable(
+        &mut self,
+        request: NewReusableTicket,
+    ) -> Result<(TicketBody, Arc<[u8]>), CreateTicketError> {
         if !self.in_service() {
-            return Err(Denied::NotReady);
+            return Err(CreateTicketError::NotReady);
         }
-        let kind = new.payload.kind();
-        if self.is_at_ticket_limit(kind) || self.store_bytes() >= self.bytes_max() {
-            return Err(Denied::Full);
+        let kind = request.payload.kind();
+        if self.is_at_ticket_limit(kind) || self.store_bytes() >= self.cluster_max_bytes() {
+            return Err(CreateTicketError::Full);
         }
-        self.store.may_write(&new.fields)?;
-        let hard_expiry = self.end_of_life(new.life_ms, &new.ancestors)?;
+        self.store.check_writable(&request.fields)?;
+        let hard_expiry = self.compute_expiry(request.lifetime_ms, &request.ancestors)?;
         let me = self.config.me.node.clone();
-        let id = new.id.unwrap_or_else(|| self.fresh_id(kind, &[me]));
+        let id = request
+            .id
+            .unwrap_or_else(|| self.new_ticket_id(kind, &[me]));
         let body = TicketBody {
             id,
             created: self.ticket_time(),
             hard_expiry,
-            idle_ms: new.idle_ms,
-            ancestors: new.ancestors,
+            idle_ms: request.idle_ms,
+            ancestors: request.ancestors,
             view: Vec::new(),
-            key_id: new.key_id.unwrap_or(self.keys.key_id),
-            payload: new.payload,
-            fields: new.fields,
+            key_id: request.key_id.unwrap_or(self.keys.key_id),
+            payload: request.payload,
+            fields: request.fields,
         };
         let encoded = body.encode();
-        if encoded.is_empty() || encoded.len() > limits::TICKET_BODY_MAX {
-            return Err(Denied::TooLarge);
+        if encoded.is_empty() || encoded.len() > limits::MAX_TICKET_BODY_BYTES {
+            return Err(CreateTicketError::TooLarge);
         }
         // If the decoder refuses the body here, every peer would refuse it.
-        let body = TicketBody::decode(&encoded).map_err(|_| Denied::TooLarge)?;
+        let body = TicketBody::decode(&encoded).map_err(|_| CreateTicketError::TooLarge)?;
         Ok((body, encoded.into()))
     }
 
@@ -131,8 +145,8 @@ impl Engine {
     /// sessions that ended long ago must not keep anybody from logging in.
     fn is_at_ticket_limit(&self, kind: TicketKind) -> bool {
         let gauges = self.store.gauges();
-        let most = i64::try_from(self.config.entries_max).unwrap_or(i64::MAX);
-        gauges.tickets(kind) >= most || gauges.held(kind) >= most.saturating_mul(2)
+        let limit = i64::try_from(self.config.max_entries).unwrap_or(i64::MAX);
+        gauges.tickets(kind) >= limit || gauges.entries(kind) >= limit.saturating_mul(2)
     }
 
     pub(crate) fn store_bytes(&self) -> u64 {
@@ -141,14 +155,14 @@ impl Engine {
 
     /// The size of the store at which new sessions are refused. Every node holds all sessions, so the node with the
     /// least memory sets it.
-    pub(crate) fn bytes_max(&self) -> u64 {
-        let limits = self.notices.values().map(|notice| notice.bytes_max);
-        limits.fold(self.config.bytes_max, u64::min)
+    pub(crate) fn cluster_max_bytes(&self) -> u64 {
+        let limits = self.notices.values().map(|notice| notice.max_bytes);
+        limits.fold(self.config.max_bytes, u64::min)
     }
 
     /// Whether service tickets are refused, too. They get a quarter more, so that SSO goes on in a full cluster.
     pub(crate) fn is_over_memory_limit(&self) -> bool {
-        let limit = self.bytes_max();
+        let limit = self.cluster_max_bytes();
         self.store_bytes() >= limit.saturating_add(limit / 4)
     }
 }

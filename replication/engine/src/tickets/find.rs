@@ -11,17 +11,17 @@ use crate::{Engine, Reply};
 
 /// A question to all nodes about one reusable ticket.
 pub(crate) struct FindOp {
-    command: u64,
+    command_id: u64,
     waiting: Vec<Member>,
-    everyone: bool,
-    known: bool,
+    wait_for_all: bool,
+    found: bool,
     /// Whether a node that is believed alive could not be asked, or did not answer.
     incomplete: bool,
     absent: usize,
 }
 
 impl Engine {
-    pub(crate) fn find(&mut self, command: u64, key: TicketKey, everyone: bool) {
+    pub(crate) fn find(&mut self, command_id: u64, key: TicketKey, wait_for_all: bool) {
         let waiting: Vec<Member> = self
             .peers
             .iter()
@@ -37,33 +37,33 @@ impl Engine {
         let absent = self.count_absent();
         if waiting.is_empty() {
             let known = self.store.has_body(&key);
-            let found = Reply::Found {
+            let reply = Reply::Found {
                 known,
                 complete: !incomplete,
                 absent,
             };
-            return self.reply(command, found);
+            return self.reply(command_id, reply);
         }
-        let number = self.numbers.next();
+        let op_id = self.op_ids.next();
         for member in &waiting {
-            self.send(member, PeerMessage::Find { rpc: number, key });
+            self.send(member, PeerMessage::Find { rpc: op_id, key });
         }
-        let bounds = if everyone {
+        let bounds = if wait_for_all {
             self.config.idle_timeout
         } else {
             self.config.find_timeout
         };
-        let bound = self.peers.timeout_for(&waiting, bounds);
+        let timeout = self.peers.timeout_for(&waiting, bounds);
         let op = FindOp {
-            command,
+            command_id,
             waiting,
-            everyone,
-            known: false,
+            wait_for_all,
+            found: false,
             incomplete,
             absent,
         };
-        self.finds.put(number, op);
-        self.timers.set(self.now.mono + bound, Timer::Find(number));
+        self.finds.insert(op_id, op);
+        self.timers.set(self.now.mono + timeout, Timer::Find(op_id));
     }
 
     pub(crate) fn on_find(&mut self, from: &Member, rpc: u64, key: &TicketKey) {
@@ -79,7 +79,7 @@ impl Engine {
                 // This arrives before the stream that has it.
                 let joined = self.apply(entry);
                 if joined.changed {
-                    self.note_disturbance();
+                    self.record_disturbance();
                 }
                 if joined.newly_destroyed {
                     self.record_repaired_logout(entry);
@@ -94,41 +94,41 @@ impl Engine {
             return;
         };
         op.waiting.retain(|member| member != from);
-        op.known |= has_body;
-        if !op.waiting.is_empty() && (op.everyone || !op.known) {
-            return self.finds.put(rpc, op);
+        op.found |= has_body;
+        if !op.waiting.is_empty() && (op.wait_for_all || !op.found) {
+            return self.finds.insert(rpc, op);
         }
-        let found = Reply::Found {
-            known: op.known,
+        let reply = Reply::Found {
+            known: op.found,
             complete: !op.incomplete,
             absent: op.absent,
         };
-        self.reply(op.command, found);
+        self.reply(op.command_id, reply);
     }
 
     /// Copies what another node knows about a service or proxy ticket.
     fn copy_single_use(&mut self, entry: &Entry) {
-        if let Some(held) = entry
+        if let Some(ticket) = entry
             .body
             .as_ref()
             .and_then(|b| SingleUseBody::decode(b, Some(&entry.key)))
         {
-            self.hold(&held);
+            self.store_single_use(&ticket);
         }
         // The decision is not copied from here. The view tells it together with its age (rule 8).
     }
 
-    pub(crate) fn on_find_timeout(&mut self, number: u64) {
-        let Some(op) = self.finds.remove(number) else {
+    pub(crate) fn on_find_timeout(&mut self, op_id: u64) {
+        let Some(op) = self.finds.remove(op_id) else {
             return;
         };
         for member in &op.waiting {
-            self.peers.suspect(member);
+            self.peers.mark_suspect(member);
         }
         self.reply(
-            op.command,
+            op.command_id,
             Reply::Found {
-                known: op.known,
+                known: op.found,
                 complete: false,
                 absent: op.absent,
             },

@@ -5,43 +5,45 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Created, Denied, Engine, Issued, NewReusable, NewSingleUse, Reply};
+use crate::{
+    CreateTicketError, Created, Engine, Issued, NewReusableTicket, NewSingleUseTicket, Reply,
+};
 
 /// The results of a login so far.
 #[derive(Default)]
 struct PartialLogin {
     session: Option<Created>,
-    ticket: Option<Result<Issued, Denied>>,
+    ticket: Option<Result<Issued, CreateTicketError>>,
 }
 
 /// The logins under way, by the number of their command.
 #[derive(Default)]
-pub(crate) struct Logins(BTreeMap<u64, PartialLogin>);
+pub(crate) struct PartialLogins(BTreeMap<u64, PartialLogin>);
 
-impl Logins {
+impl PartialLogins {
     /// Adds the result of one part. Returns the answer to the command; `None` while the other part is under
     /// way.
-    pub(crate) fn with(&mut self, command: u64, part: Reply) -> Option<Reply> {
-        let Some(half) = self.0.get_mut(&command) else {
+    pub(crate) fn merge_reply(&mut self, command_id: u64, part: Reply) -> Option<Reply> {
+        let Some(login) = self.0.get_mut(&command_id) else {
             return Some(part);
         };
         match part {
-            Reply::Created(Ok(session)) => half.session = Some(session),
-            Reply::Issued(ticket) => half.ticket = Some(ticket),
-            Reply::Created(Err(denied)) => {
-                self.0.remove(&command);
-                return Some(Reply::SignedIn(Err(denied)));
+            Reply::Created(Ok(session)) => login.session = Some(session),
+            Reply::Issued(ticket) => login.ticket = Some(ticket),
+            Reply::Created(Err(error)) => {
+                self.0.remove(&command_id);
+                return Some(Reply::SignedIn(Err(error)));
             }
             other => return Some(other),
         }
-        let half = self.0.remove(&command)?;
-        match half {
+        let login = self.0.remove(&command_id)?;
+        match login {
             PartialLogin {
                 session: Some(session),
                 ticket: Some(ticket),
             } => Some(Reply::SignedIn(Ok((session, ticket)))),
-            half => {
-                self.0.insert(command, half);
+            login => {
+                self.0.insert(command_id, login);
                 None
             }
         }
@@ -49,13 +51,17 @@ impl Logins {
 }
 
 impl Engine {
-    pub(crate) fn log_in(&mut self, command: u64, (session, ticket): (NewReusable, NewSingleUse)) {
-        self.logins.0.insert(command, PartialLogin::default());
-        if let Some(session) = self.create(command, session) {
+    pub(crate) fn log_in(
+        &mut self,
+        command_id: u64,
+        (session, ticket): (NewReusableTicket, NewSingleUseTicket),
+    ) {
+        self.logins.0.insert(command_id, PartialLogin::default());
+        if let Some(session) = self.create(command_id, session) {
             let ancestors = vec![session];
             self.issue(
-                command,
-                NewSingleUse {
+                command_id,
+                NewSingleUseTicket {
                     ancestors,
                     ..ticket
                 },

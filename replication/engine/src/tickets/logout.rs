@@ -5,13 +5,13 @@ use castor_proto::ids::TicketTime;
 use castor_proto::limits;
 use castor_proto::ticket::{TicketKey, TicketKind};
 
-use crate::stream::awaiting_acks::{AckOp, Awaited};
+use crate::stream::awaiting_acks::{AckOp, AwaitedChange};
 use crate::{Engine, Reply};
 
 impl Engine {
     pub(crate) fn destroy(
         &mut self,
-        command: u64,
+        command_id: u64,
         key: TicketKey,
         kind: TicketKind,
         hard_expiry: TicketTime,
@@ -24,33 +24,33 @@ impl Engine {
         let me = self.config.me.clone();
         self.record_logout_owner(key, &me);
         let (required_acks, skipped) = self.peers.required_acks(true);
-        let what = Awaited::Destroy { key, already };
+        let change = AwaitedChange::Destroy { key, already };
         self.await_acks(
             AckOp {
-                command,
+                command_id,
                 seq,
-                asked: required_acks.len(),
+                expected: required_acks.len(),
                 skipped: skipped + self.count_absent(),
-                what,
+                change,
             },
             required_acks,
         );
     }
 
-    pub(crate) fn adopt(
+    pub(crate) fn adopt_services(
         &mut self,
-        command: u64,
+        command_id: u64,
         key: TicketKey,
         mut services: Vec<(ServiceKey, ServiceUse)>,
     ) {
-        if let Some(known) = self.store.outline(&key) {
-            let mut entry = Entry::bottom(key, known.kind, known.hard_expiry);
+        if let Some(outline) = self.store.outline(&key) {
+            let mut entry = Entry::bottom(key, outline.kind, outline.hard_expiry);
             services.sort_unstable();
             services.dedup_by_key(|(key, _)| *key);
-            services.truncate(limits::SERVICES_MAX);
+            services.truncate(limits::MAX_VISITED_SERVICES);
             entry.services = services;
             self.publish(entry);
         }
-        self.reply(command, Reply::Done);
+        self.reply(command_id, Reply::Done);
     }
 }

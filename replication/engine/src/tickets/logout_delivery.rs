@@ -7,17 +7,17 @@ use castor_proto::ticket::TicketKey;
 
 use crate::config::Micros;
 use crate::store::keymap::KeyMap;
-use crate::{Engine, Event, MS, Reply};
+use crate::{Engine, EngineEvent, MS, Reply};
 
 /// After this time (ticket time) the node that took a logout has told every service.
-const DELIVERY_MS: u64 = 600_000;
+const MAX_DELIVERY_MS: u64 = 600_000;
 
 /// For this long after a loss, logouts may still arrive that the lost node had sent only to some nodes.
-const REPAIRED: Micros = 10_000 * MS;
+const LATE_LOGOUT_WINDOW: Micros = 10_000 * MS;
 
 /// Most logouts without a known owner that are taken over after one loss. Hardly any of them still needs it.
 /// If there are more, their services are never told, or cannot be.
-const DOUBTFUL_MAX: usize = 512;
+const MAX_OWNERLESS_TAKEOVERS: usize = 512;
 
 /// Which node took the logout of which session, in case it dies before it has told all services.
 #[derive(Default)]
@@ -25,7 +25,7 @@ pub(crate) struct LogoutOwners {
     /// The owner is unknown if another node passed on the logout.
     map: KeyMap<(Option<Member>, TicketTime)>,
     /// The member that was lost last, and when.
-    lost: Option<(Member, Micros)>,
+    last_lost: Option<(Member, Micros)>,
 }
 
 impl LogoutOwners {
@@ -34,10 +34,10 @@ impl LogoutOwners {
     }
 
     /// The logouts of one owner, or of unknown ones, sorted, so that the order is the same on every node.
-    fn of(&self, owner: Option<&Member>) -> Vec<TicketKey> {
+    fn owned_by(&self, owner: Option<&Member>) -> Vec<TicketKey> {
         let all = self.map.iter();
-        let theirs = all.filter(|(_, (known, _))| known.as_ref() == owner);
-        let mut keys: Vec<TicketKey> = theirs.map(|(key, _)| *key).collect();
+        let owned = all.filter(|(_, (current, _))| current.as_ref() == owner);
+        let mut keys: Vec<TicketKey> = owned.map(|(key, _)| *key).collect();
         keys.sort_unstable();
         keys
     }
@@ -49,12 +49,12 @@ impl Engine {
         // A refused change has no entry, so its record would never be deleted.
         if self.store.is_destroyed(&key) {
             let ticket_time = self.ticket_time();
-            let (known, _) = self
+            let (current, _) = self
                 .logout_owners
                 .map
                 .entry(key)
                 .or_insert((None, ticket_time));
-            known.get_or_insert_with(|| owner.clone());
+            current.get_or_insert_with(|| owner.clone());
         }
     }
 
@@ -74,26 +74,26 @@ impl Engine {
     /// only to the node that passes it on, and that one may already have left it to this node.
     pub(crate) fn record_repaired_logout(&mut self, entry: &Entry) {
         self.record_pending_logout(entry);
-        let lost = self.logout_owners.lost.as_ref();
-        if lost
-            .is_some_and(|(member, at)| self.now.mono < at + REPAIRED && self.peers.is_gone(member))
-        {
+        let lost = self.logout_owners.last_lost.as_ref();
+        if lost.is_some_and(|(member, at)| {
+            self.now.mono < at + LATE_LOGOUT_WINDOW && self.peers.is_gone(member)
+        }) {
             self.take_over(entry.key);
         }
     }
 
     pub(crate) fn record_logouts_sent(
         &mut self,
-        command: u64,
+        command_id: u64,
         key: TicketKey,
-        told: Vec<(ServiceKey, TicketTime)>,
+        notified: Vec<(ServiceKey, TicketTime)>,
     ) {
-        if let Some(known) = self.store.outline(&key) {
-            let mut entry = Entry::bottom(key, known.kind, known.hard_expiry);
-            entry.set_logouts_sent(told);
+        if let Some(current) = self.store.outline(&key) {
+            let mut entry = Entry::bottom(key, current.kind, current.hard_expiry);
+            entry.set_logouts_sent(notified);
             self.publish(entry);
         }
-        self.reply(command, Reply::Done);
+        self.reply(command_id, Reply::Done);
     }
 
     /// The entry of a session that nobody ended, if this node must tell its services when the session is
@@ -101,15 +101,15 @@ impl Engine {
     ///
     /// Peers are not asked for a later use, because an idle session is deleted only after a grace time, which
     /// is many times the longest pause between two published uses (rule 17).
-    pub(crate) fn logout_on_expiry(&self, key: &TicketKey) -> Option<Box<Entry>> {
-        if !self.config.tell_expired
+    pub(crate) fn expiry_logout(&self, key: &TicketKey) -> Option<Box<Entry>> {
+        if !self.config.logout_on_expiry
             || self.peers.rendezvous(&self.config.me, key) != self.config.me
         {
             return None;
         }
         let entry = self.store.entry(key)?;
-        let untold = entry.destroyed.is_none() && has_pending_logouts(&entry);
-        untold.then(|| Box::new(entry))
+        let is_pending = entry.destroyed.is_none() && has_pending_logouts(&entry);
+        is_pending.then(|| Box::new(entry))
     }
 
     /// When a member is gone, this finds the node that continues with the logouts that it took, or may have
@@ -118,27 +118,31 @@ impl Engine {
         if !self.peers.is_gone(gone) {
             return;
         }
-        self.logout_owners.lost = Some((gone.clone(), self.now.mono));
-        let oldest = self.ticket_time().saturating_sub(DELIVERY_MS);
+        self.logout_owners.last_lost = Some((gone.clone(), self.now.mono));
+        let oldest = self.ticket_time().saturating_sub(MAX_DELIVERY_MS);
         self.logout_owners
             .map
             .retain(|_, (_, since)| *since >= oldest);
-        let orphans = self.logout_owners.of(Some(gone));
-        let doubtful = self.logout_owners.of(None).into_iter().take(DOUBTFUL_MAX);
-        for key in orphans.into_iter().chain(doubtful) {
+        let orphans = self.logout_owners.owned_by(Some(gone));
+        let ownerless = self
+            .logout_owners
+            .owned_by(None)
+            .into_iter()
+            .take(MAX_OWNERLESS_TAKEOVERS);
+        for key in orphans.into_iter().chain(ownerless) {
             self.take_over(key);
         }
     }
 
     fn take_over(&mut self, key: TicketKey) {
         let owner = self.peers.rendezvous(&self.config.me, &key);
-        let mine = owner == self.config.me;
-        if let Some((known, _)) = self.logout_owners.map.get_mut(&key) {
-            *known = Some(owner);
+        let is_local = owner == self.config.me;
+        if let Some((current, _)) = self.logout_owners.map.get_mut(&key) {
+            *current = Some(owner);
         }
-        let entry = self.store.entry(&key).filter(|_| mine);
+        let entry = self.store.entry(&key).filter(|_| is_local);
         if let Some(entry) = entry.filter(has_pending_logouts) {
-            self.event(Event::DeliverLogout {
+            self.emit(EngineEvent::DeliverLogout {
                 entry: Box::new(entry),
             });
         }

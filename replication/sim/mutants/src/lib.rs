@@ -25,24 +25,24 @@ impl Mutant {
     /// Calls `run` with this defect in every engine of this thread.
     pub fn plant<R>(self, run: impl FnOnce() -> R) -> R {
         /// Removes the defect even if `run` panics.
-        struct Planted;
-        impl Drop for Planted {
+        struct ResetGuard;
+        impl Drop for ResetGuard {
             fn drop(&mut self) {
-                PLANTED.set("");
+                ACTIVE_MUTANT.set("");
             }
         }
-        PLANTED.set(self.name);
-        let _planted = Planted;
+        ACTIVE_MUTANT.set(self.name);
+        let _guard = ResetGuard;
         run()
     }
 }
 
 thread_local! {
-    static PLANTED: std::cell::Cell<&'static str> = const { std::cell::Cell::new("") };
+    static ACTIVE_MUTANT: std::cell::Cell<&'static str> = const { std::cell::Cell::new("") };
 }
 
 fn planted(name: &str) -> bool {
-    PLANTED.get() == name
+    ACTIVE_MUTANT.get() == name
 }
 
 include!(concat!(env!("OUT_DIR"), "/engine/lib.rs"));

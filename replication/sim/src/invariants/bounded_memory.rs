@@ -3,21 +3,21 @@
 
 use castor_proto::ticket::TicketKind;
 
-use super::{Invariant, Verdict};
+use super::{Invariant, InvariantResult};
 use crate::ledger::Ledger;
-use crate::plan::{Limits, Plan};
-use crate::world::{Node, World};
+use crate::plan::{EngineLimits, SimPlan};
+use crate::world::{SimNode, World};
 
 /// How long after its end a ticket must be deleted, milliseconds.
-const FORGOTTEN_MS: u64 = 8_000;
+const MAX_DELETION_DELAY_MS: u64 = 8_000;
 
 pub(super) struct BoundedMemory {
-    limits: Limits,
+    limits: EngineLimits,
     size: usize,
 }
 
 impl BoundedMemory {
-    pub(super) fn new(plan: &Plan) -> Self {
+    pub(super) fn new(plan: &SimPlan) -> Self {
         Self {
             limits: plan.limits,
             size: plan.size,
@@ -25,34 +25,34 @@ impl BoundedMemory {
     }
 
     /// Operations that clients have not asked for: comparisons, and shards on their way.
-    fn own_operations(&self) -> usize {
+    fn internal_operations(&self) -> usize {
         9 * self.size
     }
 
-    fn within(&self, i: usize, node: &Node) -> Verdict {
+    fn check_limits(&self, i: usize, node: &SimNode) -> InvariantResult {
         let status = node.engine.status();
-        let most = self.limits.ops_max + self.own_operations();
-        if status.operations > most {
+        let limit = self.limits.max_operations + self.internal_operations();
+        if status.operations > limit {
             return Err(format!(
                 "node {i} has {} operations under way",
                 status.operations
             ));
         }
-        if status.singles > self.limits.single_use_max {
+        if status.single_use_tickets > self.limits.max_single_use {
             return Err(format!(
                 "node {i} holds {} single-use tickets",
-                status.singles
+                status.single_use_tickets
             ));
         }
         // During a broken link, each side may have filled up separately.
         let gauges = node.store.gauges();
-        let most = self.limits.entries_max.saturating_add(8) * self.size;
+        let limit = self.limits.max_entries.saturating_add(8) * self.size;
         for kind in [TicketKind::Tgt, TicketKind::Pgt] {
-            let (live, held) = (gauges.tickets(kind), gauges.held(kind));
-            let over = |count, most| usize::try_from(count).is_ok_and(|count| count > most);
-            if over(live, most) || over(held, most.saturating_mul(2)) {
+            let (live, stored) = (gauges.tickets(kind), gauges.entries(kind));
+            let exceeds = |count, limit| usize::try_from(count).is_ok_and(|count| count > limit);
+            if exceeds(live, limit) || exceeds(stored, limit.saturating_mul(2)) {
                 return Err(format!(
-                    "node {i} holds {live} live tickets of the kind {kind:?}, {held} with ended ones"
+                    "node {i} holds {live} live tickets of the kind {kind:?}, {stored} with ended ones"
                 ));
             }
         }
@@ -65,15 +65,15 @@ impl Invariant for BoundedMemory {
         "bounded_memory"
     }
 
-    fn looks(&mut self, world: &World, _: &Ledger) -> Verdict {
+    fn on_tick(&mut self, world: &World, _: &Ledger) -> InvariantResult {
         world
             .running()
-            .try_for_each(|(i, node)| self.within(i, node))
+            .try_for_each(|(i, node)| self.check_limits(i, node))
     }
 
-    fn healed(&mut self, world: &World, _: &Ledger) -> Verdict {
+    fn on_healed(&mut self, world: &World, _: &Ledger) -> InvariantResult {
         for (i, node) in world.running() {
-            self.within(i, node)?;
+            self.check_limits(i, node)?;
             let status = node.engine.status();
             // Nobody has asked for anything for longer than any operation may take.
             if status.operations > 2 * self.size {
@@ -82,16 +82,16 @@ impl Invariant for BoundedMemory {
                     status.operations
                 ));
             }
-            let own = node.store.ticket_time(world.mono(i));
-            let (mut ended, mut live, mut entries) = (0, 0, 0);
+            let now = node.store.ticket_time(world.mono(i));
+            let (mut expired, mut live, mut entries) = (0, 0, 0);
             node.store.visit_all(&mut |entry| {
                 entries += 1;
-                ended += usize::from(entry.hard_expiry + FORGOTTEN_MS < own);
+                expired += usize::from(entry.hard_expiry + MAX_DELETION_DELAY_MS < now);
                 live += i64::from(entry.body.is_some() && entry.destroyed.is_none());
                 true
             });
-            if ended > 0 {
-                return Err(format!("node {i} keeps {ended} entries that have ended"));
+            if expired > 0 {
+                return Err(format!("node {i} keeps {expired} entries that have ended"));
             }
             let gauges = node.store.gauges();
             let counted = gauges.tickets(TicketKind::Tgt) + gauges.tickets(TicketKind::Pgt);
@@ -105,7 +105,9 @@ impl Invariant for BoundedMemory {
                 return Err(format!("node {i} counts {len} entries and holds {entries}"));
             }
             let weight = node.store.recount_bytes();
-            if gauges.bytes() < weight || (status.singles == 0 && gauges.bytes() != weight) {
+            if gauges.bytes() < weight
+                || (status.single_use_tickets == 0 && gauges.bytes() != weight)
+            {
                 let bytes = gauges.bytes();
                 return Err(format!("node {i} counts {bytes} bytes and holds {weight}"));
             }

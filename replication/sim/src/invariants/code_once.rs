@@ -3,10 +3,10 @@
 
 use castor_engine::{ClaimOutcome, Reply};
 
-use super::single_use::AGAIN;
-use super::{Invariant, Verdict};
-use crate::ledger::{Ledger, What};
-use crate::workload::{Answer, VALUES};
+use super::single_use::REPLAY_WINDOW;
+use super::{Invariant, InvariantResult};
+use crate::ledger::{ClientOp, Ledger};
+use crate::workload::{ClientResponse, FIRST_VALUE_CREDENTIAL};
 use crate::world::{World, is_valid};
 
 pub(super) struct CodeOnce;
@@ -16,33 +16,42 @@ impl Invariant for CodeOnce {
         "code_once"
     }
 
-    fn answered(&mut self, world: &World, ledger: &Ledger, answer: &Answer) -> Verdict {
-        let (What::UseCode(code, attempt), Reply::Claimed(outcome)) =
-            (&answer.asked.what, &answer.reply)
+    fn on_response(
+        &mut self,
+        world: &World,
+        ledger: &Ledger,
+        response: &ClientResponse,
+    ) -> InvariantResult {
+        let (ClientOp::UseCode(code, attempt), Reply::Claimed(outcome)) =
+            (&response.request.op, &response.reply)
         else {
             return Ok(());
         };
-        let Some(tried) = ledger.codes.get(code) else {
+        let Some(record) = ledger.codes.get(code) else {
             return Ok(());
         };
-        if tried.let_in.len() > 1 {
-            return Err(format!("code {code:?} let in {:?}", tried.let_in));
+        if record.accepted.len() > 1 {
+            return Err(format!("code {code:?} let in {:?}", record.accepted));
         }
-        let began = tried.first_asked.get(attempt).copied().unwrap_or(0);
-        let soon = world.now.saturating_sub(began) < AGAIN;
-        let let_in = tried.let_in.contains_key(attempt);
-        if let_in && soon && matches!(outcome, ClaimOutcome::Lost) {
+        let started = record.first_sent.get(attempt).copied().unwrap_or(0);
+        let in_window = world.now.saturating_sub(started) < REPLAY_WINDOW;
+        let accepted = record.accepted.contains_key(attempt);
+        if accepted && in_window && matches!(outcome, ClaimOutcome::Lost) {
             return Err(format!(
                 "attempt {attempt} was let in with code {code:?}, and refused when it was sent again"
             ));
         }
-        let (of, step) = *code;
-        let mut later = ledger.codes.range((of, step + 1)..=(of, u64::MAX));
-        let used_before = later.find(|(_, used)| used.let_in.values().any(|at| *at < began));
+        let (credential, step) = *code;
+        let mut later = ledger
+            .codes
+            .range((credential, step + 1)..=(credential, u64::MAX));
+        let used_before = later.find(|(_, used)| used.accepted.values().any(|at| *at < started));
         match used_before {
-            Some((newer, _)) if is_valid(outcome) && of < VALUES => Err(format!(
-                "code {code:?} let in attempt {attempt}, which began after {newer:?} was used"
-            )),
+            Some((newer, _)) if is_valid(outcome) && credential < FIRST_VALUE_CREDENTIAL => {
+                Err(format!(
+                    "code {code:?} let in attempt {attempt}, which began after {newer:?} was used"
+                ))
+            }
             _ => Ok(()),
         }
     }

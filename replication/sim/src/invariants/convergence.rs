@@ -3,40 +3,43 @@
 
 use castor_proto::delta::Entry;
 
-use super::{Invariant, Verdict};
+use super::{Invariant, InvariantResult};
 use crate::ledger::Ledger;
-use crate::world::{Node, World};
+use crate::world::{SimNode, World};
 
 /// Each node deletes a ticket at a moment of its own, so tickets that end within this time are ignored,
 /// milliseconds.
-const ENDS_MS: u64 = 10_000;
+const EXPIRY_MARGIN_MS: u64 = 10_000;
 
 /// How wrong the date that a node tells may be, milliseconds.
-const DATE_OFF_MS: u64 = 2_500;
+const MAX_WALL_ERROR_MS: u64 = 2_500;
 
 pub(super) struct Convergence;
 
 /// Whether all nodes are ready and agree on all long-lived tickets.
 pub(crate) fn has_healed(world: &World, ledger: &Ledger) -> bool {
     let now = world.ticket_time();
-    let lasting = |entry: &Entry| {
+    let is_long_lived = |entry: &Entry| {
         let session = ledger.sessions.iter().find(|s| s.key == entry.key);
-        entry.hard_expiry > now + ENDS_MS && session.is_none_or(|session| !session.idles)
+        entry.hard_expiry > now + EXPIRY_MARGIN_MS
+            && session.is_none_or(|session| !session.idles_out)
     };
     world.running().count() == world.size()
         && world.running().all(|(_, node)| node.engine.is_ready())
-        && world.agree(lasting)
-        && wrong_date(world).is_none()
+        && world.agree_on(is_long_lived)
+        && find_wall_time_error(world).is_none()
 }
 
 /// A node that tells applications a wrong time, and the difference.
-fn wrong_date(world: &World) -> Option<(usize, i64)> {
-    let off = |(i, node): (usize, &Node)| {
-        let told = node.store.date(node.store.ticket_time(world.mono(i)));
-        (i, told as i64 - world.true_time() as i64)
+fn find_wall_time_error(world: &World) -> Option<(usize, i64)> {
+    let skew = |(i, node): (usize, &SimNode)| {
+        let reported = node
+            .store
+            .to_wall_time(node.store.ticket_time(world.mono(i)));
+        (i, reported as i64 - world.true_time() as i64)
     };
-    let wrong = |(_, off): &(usize, i64)| off.unsigned_abs() > DATE_OFF_MS;
-    world.running().map(off).find(wrong)
+    let is_excessive = |(_, skew): &(usize, i64)| skew.unsigned_abs() > MAX_WALL_ERROR_MS;
+    world.running().map(skew).find(is_excessive)
 }
 
 impl Invariant for Convergence {
@@ -44,7 +47,7 @@ impl Invariant for Convergence {
         "convergence"
     }
 
-    fn healed(&mut self, world: &World, ledger: &Ledger) -> Verdict {
+    fn on_healed(&mut self, world: &World, ledger: &Ledger) -> InvariantResult {
         for (i, node) in world.running() {
             if !node.engine.is_ready() {
                 let phase = node.engine.phase();
@@ -52,17 +55,20 @@ impl Invariant for Convergence {
                     "node {i} is not ready when everything has healed: {phase:?}"
                 ));
             }
-            if !node.engine.digests_are_true() {
+            if !node.engine.verify_digests() {
                 return Err(format!(
                     "the digests of node {i} are not those of what it holds"
                 ));
             }
         }
-        if let Some((i, off)) = wrong_date(world) {
-            return Err(format!("node {i} tells a time that is wrong by {off} ms"));
+        if let Some((i, skew)) = find_wall_time_error(world) {
+            return Err(format!("node {i} tells a time that is wrong by {skew} ms"));
         }
         if !has_healed(world, ledger) {
-            return Err(format!("the nodes do not agree: {}", world.difference()));
+            return Err(format!(
+                "the nodes do not agree: {}",
+                world.describe_differences()
+            ));
         }
         Ok(())
     }

@@ -1,18 +1,18 @@
 //! No session is refused as idle that another reachable node has served within the limit. And an idle session
 //! is not destroyed.
 
-use castor_engine::{Liveness, Reply};
+use castor_engine::{Reply, TicketLiveness};
 
-use super::{Invariant, Verdict};
-use crate::ledger::{Ledger, Seems, Use, What};
-use crate::workload::Answer;
-use crate::world::{MS, Node, World};
+use super::{Invariant, InvariantResult};
+use crate::ledger::{ClientOp, Ledger, LookupReason, UseRecord};
+use crate::workload::ClientResponse;
+use crate::world::{MS, SimNode, World};
 
 /// Difference between clocks in a run without wrong clocks, milliseconds.
-const CLOCKS_MS: u64 = 500;
+const MAX_SKEW_MS: u64 = 500;
 
 /// After this time links are up, and heartbeats have told who is there.
-const CONNECTED: u64 = 3_000 * MS;
+const LINK_SETTLE_TIME: u64 = 3_000 * MS;
 
 pub(super) struct Idle;
 
@@ -21,70 +21,77 @@ impl Invariant for Idle {
         "idle"
     }
 
-    fn answered(&mut self, world: &World, ledger: &Ledger, answer: &Answer) -> Verdict {
-        let (What::LookUp(no, seemed), Reply::Found { complete, .. }) =
-            (&answer.asked.what, &answer.reply)
+    fn on_response(
+        &mut self,
+        world: &World,
+        ledger: &Ledger,
+        response: &ClientResponse,
+    ) -> InvariantResult {
+        let (ClientOp::LookUp(index, reason), Reply::Found { complete, .. }) =
+            (&response.request.op, &response.reply)
         else {
             return Ok(());
         };
-        let asked = &answer.asked;
+        let request = &response.request;
         let (Some(session), Some(node)) = (
-            ledger.sessions.get(*no),
-            world.nodes[asked.node]
+            ledger.sessions.get(*index),
+            world.nodes[request.node]
                 .as_ref()
-                .filter(|n| n.life == asked.life),
+                .filter(|n| n.process == request.process),
         ) else {
             return Ok(());
         };
-        let own = node.store.ticket_time(world.mono(asked.node));
+        let now = node.store.ticket_time(world.mono(request.node));
         let idle = session.body.idle_ms;
         let refused = match node.store.find(&session.key) {
             // One of the other nodes has it. Now all are asked before it is refused.
-            Some(_) if *seemed == Seems::Unknown => false,
-            Some(ticket) => ticket.liveness(own) == Liveness::Idle,
+            Some(_) if *reason == LookupReason::Unknown => false,
+            Some(ticket) => ticket.liveness(now) == TicketLiveness::Idle,
             // It is unknown, and some node has not answered, so 503 is right.
             None => {
                 let ended =
-                    node.store.is_destroyed(&session.key) || session.body.hard_expiry <= own;
+                    node.store.is_destroyed(&session.key) || session.body.hard_expiry <= now;
                 *complete && !ended
             }
         };
-        let exempt = idle == 0 || !asked.ready || ledger.end_asked(*no);
+        let exempt = idle == 0 || !request.ready || ledger.is_logout_requested(*index);
         if !refused || exempt {
             return Ok(());
         }
-        let limit = (idle.saturating_sub(CLOCKS_MS)) * MS;
+        let limit = (idle.saturating_sub(MAX_SKEW_MS)) * MS;
         // The others do not know yet of a use that happened while they were asked.
-        let recent =
-            |at: &&Use| at.answered <= asked.at && world.now.saturating_sub(at.asked) < limit;
-        let reachable = |at: &&Use| {
-            let there = world.nodes[at.node]
+        let recent = |usage: &&UseRecord| {
+            usage.acked_at <= request.sent_at
+                && world.now.saturating_sub(usage.requested_at) < limit
+        };
+        let reachable = |usage: &&UseRecord| {
+            let is_running = world.nodes[usage.node]
                 .as_ref()
-                .is_some_and(|n| n.life == at.life);
-            let near =
-                at.node == asked.node || world.quiet_between(at.node, asked.node) > CONNECTED;
-            there && near && world.is_ready(at.node)
+                .is_some_and(|n| n.process == usage.process);
+            let is_connected = usage.node == request.node
+                || world.quiet_between(usage.node, request.node) > LINK_SETTLE_TIME;
+            is_running && is_connected && world.is_ready(usage.node)
         };
         match session.uses.iter().filter(recent).find(reachable) {
-            Some(at) => Err(format!(
-                "session {no} was refused as idle by node {}, and node {} had served it {} ms before; its limit is {idle} ms",
-                asked.node,
-                at.node,
-                (world.now - at.asked) / MS
+            Some(usage) => Err(format!(
+                "session {index} was refused as idle by node {}, and node {} had served it {} ms before; its limit is {idle} ms",
+                request.node,
+                usage.node,
+                (world.now - usage.requested_at) / MS
             )),
             None => Ok(()),
         }
     }
     /// No idle session is marked as ended.
-    fn looks(&mut self, world: &World, ledger: &Ledger) -> Verdict {
-        for (no, session) in ledger.sessions.iter().enumerate() {
-            if session.end_asked.is_some() {
+    fn on_tick(&mut self, world: &World, ledger: &Ledger) -> InvariantResult {
+        for (index, session) in ledger.sessions.iter().enumerate() {
+            if session.logout_requested.is_some() {
                 continue;
             }
-            let ended = |(_, node): &(usize, &Node)| node.store.is_destroyed(&session.key);
+            let ended = |(_, node): &(usize, &SimNode)| node.store.is_destroyed(&session.key);
             if let Some((i, _)) = world.running().find(ended) {
                 return Err(format!(
-                    "session {no} has ended on node {i}, and nobody ended it"
+                    "session {index} has ended on node {i}, and nobody ended it"
                 ));
             }
         }

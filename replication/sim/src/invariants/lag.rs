@@ -6,106 +6,112 @@ use std::collections::BTreeMap;
 use castor_engine::PeerStatus;
 use castor_proto::message::Phase;
 
-use super::{Invariant, Verdict};
+use super::{Invariant, InvariantResult};
 use crate::ledger::Ledger;
-use crate::plan::Plan;
-use crate::world::{Life, Node, Seen, World};
+use crate::plan::SimPlan;
+use crate::world::{ObservedMessage, ProcessId, SimNode, World};
 
 pub(super) struct Lag {
-    ring_max: u64,
+    log_capacity: u64,
     /// By (origin, peer).
-    places: BTreeMap<(Life, Life), StreamPosition>,
+    positions: BTreeMap<(ProcessId, ProcessId), StreamPosition>,
 }
 
 /// How far a peer has come in the stream of an origin.
 #[derive(Default)]
 struct StreamPosition {
     /// The last change that it has acknowledged.
-    has: u64,
+    acked: u64,
     /// The stream has skipped changes that the peer lacks. Until they are repaired, only the engine knows how
     /// old the lag is.
-    passed: bool,
+    has_gap: bool,
     /// When the oldest of these changes was made. It is set until an answer in a comparison may have closed
     /// the gap; until then the lag must be at least as old.
-    owed: Option<u64>,
+    oldest_skipped: Option<u64>,
     /// Where the stream started the last time.
-    began: u64,
+    stream_start: u64,
     /// Changes up to here have been compared since, whatever the peer has acknowledged.
-    settled: u64,
+    repaired_to: u64,
 }
 
 impl StreamPosition {
     /// The stream goes on after skipped changes. A peer that has nothing at all gets them from others as
     /// well.
-    fn pass_over(&mut self) {
-        self.passed = true;
-        if self.has > 0 {
-            let oldest = self.has.max(self.settled) + 1;
-            self.owed = Some(self.owed.unwrap_or(u64::MAX).min(oldest));
+    fn record_gap(&mut self) {
+        self.has_gap = true;
+        if self.acked > 0 {
+            let oldest = self.acked.max(self.repaired_to) + 1;
+            self.oldest_skipped = Some(self.oldest_skipped.unwrap_or(u64::MAX).min(oldest));
         }
     }
 }
 
 impl Lag {
-    pub(super) fn new(plan: &Plan) -> Self {
+    pub(super) fn new(plan: &SimPlan) -> Self {
         Self {
-            ring_max: plan.limits.ring_max as u64,
-            places: BTreeMap::new(),
+            log_capacity: plan.limits.max_log_deltas as u64,
+            positions: BTreeMap::new(),
         }
     }
 
     /// The least and the greatest lag that fit what the peer has acknowledged.
-    fn expected(
+    fn expected_lag(
         &self,
         world: &World,
         i: usize,
-        node: &Node,
-        place: &StreamPosition,
+        node: &SimNode,
+        position: &StreamPosition,
     ) -> Option<(u64, u64)> {
         let head = node.engine.stream_head();
-        let age = |seq| Some(world.mono(i).saturating_sub(node.made_at(seq)?));
-        if let Some(owed) = place.owed {
-            return Some((age(owed)?, u64::MAX));
+        let age = |seq| Some(world.mono(i).saturating_sub(node.delta_created_at(seq)?));
+        if let Some(skipped) = position.oldest_skipped {
+            return Some((age(skipped)?, u64::MAX));
         }
-        if place.has >= head {
+        if position.acked >= head {
             return Some((0, 0));
         }
-        let oldest_kept = (head + 1).saturating_sub(self.ring_max);
-        let age = age(place.has + 1)?;
+        let oldest_kept = (head + 1).saturating_sub(self.log_capacity);
+        let age = age(position.acked + 1)?;
         // If the ring has dropped what the peer lacks, the engine keeps the start of the lag, which may be
         // that of older changes.
-        let kept = place.has + 1 >= oldest_kept;
-        Some((age, if kept { age } else { u64::MAX }))
+        let is_in_log = position.acked + 1 >= oldest_kept;
+        Some((age, if is_in_log { age } else { u64::MAX }))
     }
 
-    fn judge(&mut self, world: &World, i: usize, node: &Node, peer: &PeerStatus) -> Verdict {
-        let life = peer.member.as_ref().and_then(|peer| world.life_of(peer));
-        let pair = life.map(|life| (node.life, life));
-        let Some(place) = pair.and_then(|pair| self.places.get(&pair)) else {
+    fn check_peer(
+        &mut self,
+        world: &World,
+        i: usize,
+        node: &SimNode,
+        peer: &PeerStatus,
+    ) -> InvariantResult {
+        let process = peer.member.as_ref().and_then(|peer| world.process_of(peer));
+        let pair = process.map(|process| (node.process, process));
+        let Some(position) = pair.and_then(|pair| self.positions.get(&pair)) else {
             return Ok(());
         };
-        let Some((least, most)) = self.expected(world, i, node, place) else {
+        let Some((min, max)) = self.expected_lag(world, i, node, position) else {
             return Ok(());
         };
         // The engine's clock does not move between two inputs.
-        let idle = world.mono(i).saturating_sub(node.handled);
-        if peer.lag + idle < least || (peer.lag > most && !place.passed) {
+        let idle = world.mono(i).saturating_sub(node.last_input_at);
+        if peer.lag + idle < min || (peer.lag > max && !position.has_gap) {
             return Err(format!(
-                "node {i} tells a lag of {} µs to {}, and it is {least} µs",
+                "node {i} tells a lag of {} µs to {}, and it is {min} µs",
                 peer.lag, peer.node
             ));
         }
         if peer.lag == 0
-            && let Some(place) = pair.and_then(|pair| self.places.get_mut(&pair))
+            && let Some(position) = pair.and_then(|pair| self.positions.get_mut(&pair))
         {
-            place.passed = false;
+            position.has_gap = false;
         }
         Ok(())
     }
 }
 
 /// A node that fills itself has no reported lag.
-fn serves(peer: &PeerStatus) -> bool {
+fn is_serving(peer: &PeerStatus) -> bool {
     matches!(peer.phase, Some(Phase::Ready | Phase::Draining))
 }
 
@@ -114,49 +120,49 @@ impl Invariant for Lag {
         "lag"
     }
 
-    fn delivered(&mut self, _: &World, seen: Seen) {
-        match seen {
-            Seen::Acknowledged { origin, peer, upto } => {
-                if let Some(place) = self.places.get_mut(&(origin, peer)) {
-                    place.has = upto.max(place.has);
+    fn on_message(&mut self, _: &World, message: ObservedMessage) {
+        match message {
+            ObservedMessage::Acknowledged { origin, peer, upto } => {
+                if let Some(position) = self.positions.get_mut(&(origin, peer)) {
+                    position.acked = upto.max(position.acked);
                 }
             }
             // Whatever was skipped before, the peer says again what it has.
-            Seen::Subscribed { origin, peer, have } => {
-                if let Some(place) = self.places.get_mut(&(origin, peer)) {
-                    place.has = have;
+            ObservedMessage::Subscribed { origin, peer, have } => {
+                if let Some(position) = self.positions.get_mut(&(origin, peer)) {
+                    position.acked = have;
                 }
             }
             // Earlier changes are sent again, or repaired if the ring has dropped them.
-            Seen::Started { origin, peer, next } => {
-                let place = self.places.entry((origin, peer)).or_default();
-                let has = next.map(|next| next.saturating_sub(1));
-                if has.is_none_or(|has| has > place.has) {
-                    place.pass_over();
+            ObservedMessage::Started { origin, peer, next } => {
+                let position = self.positions.entry((origin, peer)).or_default();
+                let acked = next.map(|next| next.saturating_sub(1));
+                if acked.is_none_or(|acked| acked > position.acked) {
+                    position.record_gap();
                 }
-                place.has = has.unwrap_or(place.has);
-                place.began = has.unwrap_or(place.began);
+                position.acked = acked.unwrap_or(position.acked);
+                position.stream_start = acked.unwrap_or(position.stream_start);
             }
-            Seen::Compared { origin, peer } => {
-                if let Some(place) = self.places.get_mut(&(origin, peer)) {
-                    place.owed = None;
-                    place.settled = place.began;
+            ObservedMessage::Compared { origin, peer } => {
+                if let Some(position) = self.positions.get_mut(&(origin, peer)) {
+                    position.oldest_skipped = None;
+                    position.repaired_to = position.stream_start;
                 }
             }
         }
     }
 
-    fn looks(&mut self, world: &World, _: &Ledger) -> Verdict {
+    fn on_tick(&mut self, world: &World, _: &Ledger) -> InvariantResult {
         for (i, node) in world.running().filter(|(i, _)| !world.is_frozen(*i)) {
-            for peer in node.engine.status().peers.iter().filter(|p| serves(p)) {
-                self.judge(world, i, node, peer)?;
+            for peer in node.engine.status().peers.iter().filter(|p| is_serving(p)) {
+                self.check_peer(world, i, node, peer)?;
             }
         }
         Ok(())
     }
 
     /// All changes reached all nodes long ago.
-    fn healed(&mut self, world: &World, _: &Ledger) -> Verdict {
+    fn on_healed(&mut self, world: &World, _: &Ledger) -> InvariantResult {
         for (i, node) in world.running() {
             let peers = node.engine.status().peers;
             if let Some(peer) = peers.iter().find(|peer| peer.lag > 0) {

@@ -19,15 +19,15 @@ mod unknown;
 
 pub(crate) use convergence::has_healed;
 
-use castor_engine::Event;
+use castor_engine::EngineEvent;
 
 use crate::ledger::Ledger;
-use crate::plan::Plan;
-use crate::workload::Answer;
-use crate::world::{Seen, World};
+use crate::plan::SimPlan;
+use crate::workload::ClientResponse;
+use crate::world::{ObservedMessage, World};
 
 /// `Err` describes what was broken.
-pub type Verdict = Result<(), String>;
+pub type InvariantResult = Result<(), String>;
 
 /// One property of the whole cluster.
 pub trait Invariant {
@@ -35,25 +35,31 @@ pub trait Invariant {
     fn name(&self) -> &'static str;
 
     /// A client got an answer. The ledger already has it.
-    fn answered(&mut self, _: &World, _: &Ledger, _: &Answer) -> Verdict {
+    fn on_response(&mut self, _: &World, _: &Ledger, _: &ClientResponse) -> InvariantResult {
         Ok(())
     }
 
     /// A node has reported something.
-    fn reported(&mut self, _: &World, _: &Ledger, _node: usize, _: &Event) -> Verdict {
+    fn on_event(
+        &mut self,
+        _: &World,
+        _: &Ledger,
+        _node: usize,
+        _: &EngineEvent,
+    ) -> InvariantResult {
         Ok(())
     }
 
     /// A message was delivered and processed.
-    fn delivered(&mut self, _: &World, _: Seen) {}
+    fn on_message(&mut self, _: &World, _: ObservedMessage) {}
 
     /// A second has passed.
-    fn looks(&mut self, _: &World, _: &Ledger) -> Verdict {
+    fn on_tick(&mut self, _: &World, _: &Ledger) -> InvariantResult {
         Ok(())
     }
 
     /// All faults have ended and the time for healing is over.
-    fn healed(&mut self, _: &World, _: &Ledger) -> Verdict {
+    fn on_healed(&mut self, _: &World, _: &Ledger) -> InvariantResult {
         Ok(())
     }
 }
@@ -77,7 +83,7 @@ pub const NAMES: [&str; 14] = [
 ];
 
 /// All invariants, for one run.
-pub fn all(plan: &Plan) -> Vec<Box<dyn Invariant>> {
+pub fn all(plan: &SimPlan) -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(single_use::SingleUse),
         Box::new(code_once::CodeOnce),
@@ -86,9 +92,9 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Invariant>> {
         Box::new(convergence::Convergence),
         Box::new(idle::Idle),
         Box::new(bounded_memory::BoundedMemory::new(plan)),
-        Box::new(stamps::Stamps::default()),
+        Box::new(stamps::Monotonicity::default()),
         Box::new(lag::Lag::new(plan)),
-        Box::new(places::Places),
+        Box::new(places::ReportedPositions),
         Box::new(refresh_tokens::RefreshTokens),
         Box::new(unknown::Unknown),
         Box::new(last_resort::LastResort),

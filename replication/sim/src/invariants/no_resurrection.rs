@@ -2,24 +2,24 @@
 //! From then on they accept nothing of the session and do not vote for its tickets, and the session never
 //! comes back.
 
-use castor_engine::{Destroyed, Event, Reply};
+use castor_engine::{Destroyed, EngineEvent, Reply};
 use castor_proto::ids::Member;
 use castor_proto::message::Phase;
 
-use super::{Invariant, Verdict};
-use crate::ledger::{Ledger, Session, SessionNo, What};
-use crate::workload::Answer;
-use crate::world::{MS, Node, World, is_valid};
+use super::{Invariant, InvariantResult};
+use crate::ledger::{ClientOp, Ledger, SessionIndex, SessionRecord};
+use crate::workload::ClientResponse;
+use crate::world::{MS, SimNode, World, is_valid};
 
 /// After this long without any fault, two nodes know the same.
-const CONNECTED: u64 = 10_000 * MS;
+const SETTLE_TIME: u64 = 10_000 * MS;
 
 /// Each node deletes a ticket at a moment of its own, so tickets that end within this time are ignored,
 /// milliseconds.
-const ENDS_MS: u64 = 10_000;
+const EXPIRY_MARGIN_MS: u64 = 10_000;
 
 /// A change that was acknowledged longer ago than this is no longer on its way.
-const ON_ITS_WAY: u64 = 500 * MS;
+const MAX_FLIGHT_TIME: u64 = 500 * MS;
 
 pub(super) struct NoResurrection;
 
@@ -28,27 +28,33 @@ impl Invariant for NoResurrection {
         "no_resurrection"
     }
 
-    fn answered(&mut self, world: &World, ledger: &Ledger, answer: &Answer) -> Verdict {
-        match (&answer.asked.what, &answer.reply) {
-            (What::End(no, alive) | What::Refresh(no, _, alive), Reply::Destroyed(done)) => {
-                everyone_knows(world, ledger, answer, *no, alive, done)
-            }
-            (What::Claim(no, claim), Reply::Claimed(outcome)) if is_valid(outcome) => {
-                let Some(ticket) = ledger.tickets.get(*no) else {
+    fn on_response(
+        &mut self,
+        world: &World,
+        ledger: &Ledger,
+        response: &ClientResponse,
+    ) -> InvariantResult {
+        match (&response.request.op, &response.reply) {
+            (
+                ClientOp::Logout(index, alive) | ClientOp::Refresh(index, _, alive),
+                Reply::Destroyed(destroyed),
+            ) => check_logout_replicated(world, ledger, response, *index, alive, destroyed),
+            (ClientOp::Claim(index, claim), Reply::Claimed(outcome)) if is_valid(outcome) => {
+                let Some(ticket) = ledger.tickets.get(*index) else {
                     return Ok(());
                 };
-                let first = ticket.first_asked.get(claim).copied().unwrap_or(0);
+                let first = ticket.first_sent.get(claim).copied().unwrap_or(0);
                 let view = &ticket.body.view;
                 for session in ended_before(ledger, ticket.session, first) {
-                    may_let_in(world, session, answer, view)
-                        .map_err(|why| format!("ticket {no}, claim {claim}: {why}"))?;
+                    check_acceptance(world, session, response, view)
+                        .map_err(|reason| format!("ticket {index}, claim {claim}: {reason}"))?;
                 }
                 Ok(())
             }
-            (What::Issue(no), Reply::Issued(Ok(_))) => {
-                for session in ended_before(ledger, *no, answer.asked.at) {
-                    may_let_in(world, session, answer, &[])
-                        .map_err(|why| format!("a new ticket of session {no}: {why}"))?;
+            (ClientOp::Issue(index), Reply::Issued(Ok(_))) => {
+                for session in ended_before(ledger, *index, response.request.sent_at) {
+                    check_acceptance(world, session, response, &[])
+                        .map_err(|reason| format!("a new ticket of session {index}: {reason}"))?;
                 }
                 Ok(())
             }
@@ -58,42 +64,54 @@ impl Invariant for NoResurrection {
 
     /// When a node becomes ready, it must not have a live session whose end was acknowledged and is known to
     /// other ready nodes.
-    fn reported(&mut self, world: &World, ledger: &Ledger, i: usize, event: &Event) -> Verdict {
-        let (Event::Phase(Phase::Ready), Some(node)) = (event, world.nodes[i].as_ref()) else {
+    fn on_event(
+        &mut self,
+        world: &World,
+        ledger: &Ledger,
+        i: usize,
+        event: &EngineEvent,
+    ) -> InvariantResult {
+        let (EngineEvent::Phase(Phase::Ready), Some(node)) = (event, world.nodes[i].as_ref())
+        else {
             return Ok(());
         };
         let age = world.now - node.started;
-        for (no, session) in ledger.sessions.iter().enumerate() {
-            let due = session.ended.is_some_and(|at| at + ON_ITS_WAY < world.now);
-            if !due || !session.lasts || !node.store.has_body(&session.key) {
+        for (index, session) in ledger.sessions.iter().enumerate() {
+            let due = session
+                .logout_acked
+                .is_some_and(|at| at + MAX_FLIGHT_TIME < world.now);
+            if !due || !session.long_lived || !node.store.has_body(&session.key) {
                 continue;
             }
-            let knows = |(h, other): &(usize, &Node)| {
-                session.knew.contains(&other.life)
+            let has_tombstone = |(h, other): &(usize, &SimNode)| {
+                session.tombstone_holders.contains(&other.process)
                     && world.is_ready(*h)
                     && world.quiet_between(i, *h) >= age
             };
-            if let Some((h, _)) = world.running().find(knows)
+            if let Some((h, _)) = world.running().find(has_tombstone)
                 && !node.store.is_destroyed(&session.key)
             {
                 return Err(format!(
-                    "node {i} is ready without the end of session {no}, which node {h} knew"
+                    "node {i} is ready without the end of session {index}, which node {h} knew"
                 ));
             }
         }
         Ok(())
     }
 
-    fn healed(&mut self, world: &World, ledger: &Ledger) -> Verdict {
-        for (no, session) in ledger.sessions.iter().enumerate() {
-            let remembered = session.knew.iter().any(|life| world.runs(*life));
-            let ends = session.body.hard_expiry < world.ticket_time() + ENDS_MS;
-            if ends || !remembered {
+    fn on_healed(&mut self, world: &World, ledger: &Ledger) -> InvariantResult {
+        for (index, session) in ledger.sessions.iter().enumerate() {
+            let remembered = session
+                .tombstone_holders
+                .iter()
+                .any(|process| world.is_running(*process));
+            let expires_soon = session.body.hard_expiry < world.ticket_time() + EXPIRY_MARGIN_MS;
+            if expires_soon || !remembered {
                 continue;
             }
             for (i, node) in world.running() {
                 if !node.store.is_destroyed(&session.key) {
-                    return Err(format!("session {no} came back on node {i}"));
+                    return Err(format!("session {index} came back on node {i}"));
                 }
             }
         }
@@ -103,42 +121,46 @@ impl Invariant for NoResurrection {
 
 /// If the answer says that no peer is missing, every peer that was believed alive all the time must know the
 /// logout.
-fn everyone_knows(
+fn check_logout_replicated(
     world: &World,
     ledger: &Ledger,
-    answer: &Answer,
-    no: SessionNo,
+    response: &ClientResponse,
+    index: SessionIndex,
     alive: &[Member],
-    done: &Destroyed,
-) -> Verdict {
-    let asked = &answer.asked;
-    let Some(session) = ledger.sessions.get(no).filter(|_| done.missing == 0) else {
+    destroyed: &Destroyed,
+) -> InvariantResult {
+    let request = &response.request;
+    let Some(session) = ledger
+        .sessions
+        .get(index)
+        .filter(|_| destroyed.missing == 0)
+    else {
         return Ok(());
     };
-    if !world.runs(asked.life) {
+    if !world.is_running(request.process) {
         return Ok(());
     }
-    let still = crate::workload::believed_alive(world, asked.node);
-    let ignorant = |peer: &Node| {
+    let still_alive = crate::workload::believed_alive(world, request.node);
+    let lacks_tombstone = |peer: &SimNode| {
         alive.contains(&peer.member)
-            && still.contains(&peer.member)
+            && still_alive.contains(&peer.member)
             && !peer.store.is_destroyed(&session.key)
     };
     let expires = session.body.hard_expiry < world.ticket_time() + 10_000;
-    match world.running().find(|(_, peer)| ignorant(peer)) {
+    match world.running().find(|(_, peer)| lacks_tombstone(peer)) {
         Some((i, _)) if !expires => Err(format!(
-            "the logout of session {no} was answered as known to all, and node {i} does not know"
+            "the logout of session {index} was answered as known to all, and node {i} does not know"
         )),
         _ => Ok(()),
     }
 }
 
 /// The session and its parent, if their ends were acknowledged before `asked`.
-fn ended_before(ledger: &Ledger, no: SessionNo, asked: u64) -> Vec<&Session> {
+fn ended_before(ledger: &Ledger, index: SessionIndex, time: u64) -> Vec<&SessionRecord> {
     let mut ended = Vec::new();
-    let mut next = Some(no);
-    while let Some(session) = next.and_then(|no| ledger.sessions.get(no)) {
-        if session.ended.is_some_and(|at| at < asked) {
+    let mut next = Some(index);
+    while let Some(session) = next.and_then(|index| ledger.sessions.get(index)) {
+        if session.logout_acked.is_some_and(|at| at < time) {
             ended.push(session);
         }
         next = session.parent;
@@ -148,34 +170,42 @@ fn ended_before(ledger: &Ledger, no: SessionNo, asked: u64) -> Vec<&Session> {
 
 /// A request was accepted although it came after the acknowledged end. This is allowed only if neither the
 /// node that answered nor a majority of the view had heard of the end.
-fn may_let_in(world: &World, session: &Session, answer: &Answer, view: &[Member]) -> Verdict {
-    let asked = &answer.asked;
-    if session.knew.contains(&asked.life) {
+fn check_acceptance(
+    world: &World,
+    session: &SessionRecord,
+    response: &ClientResponse,
+    view: &[Member],
+) -> InvariantResult {
+    let request = &response.request;
+    if session.tombstone_holders.contains(&request.process) {
         return Err(format!(
             "node {} knew that the session had ended",
-            asked.node
+            request.node
         ));
     }
-    let knew = |member: &&Member| {
+    let had_tombstone = |member: &&Member| {
         world
-            .life_of(member)
-            .is_some_and(|life| session.knew.contains(&life))
+            .process_of(member)
+            .is_some_and(|process| session.tombstone_holders.contains(&process))
     };
-    let knowing = view.iter().filter(knew).count();
-    if !view.is_empty() && view.len() - knowing <= view.len() / 2 {
+    let informed = view.iter().filter(had_tombstone).count();
+    if !view.is_empty() && view.len() - informed <= view.len() / 2 {
         return Err("a majority of its view knew that the session had ended".into());
     }
-    let connected = |(i, node): (usize, &Node)| {
-        session.knew.contains(&node.life) && world.quiet_between(asked.node, i) > CONNECTED
+    let connected = |(i, node): (usize, &SimNode)| {
+        session.tombstone_holders.contains(&node.process)
+            && world.quiet_between(request.node, i) > SETTLE_TIME
     };
     // Even if no node that knew of the end is left, nothing may come back: a node that started since then got
     // the session only together with its end.
-    let later = world.nodes[asked.node].as_ref().filter(|node| {
-        let since = session.ended.is_some_and(|ended| ended < node.started);
-        node.life == asked.life && since
+    let restarted = world.nodes[request.node].as_ref().filter(|node| {
+        let started_later = session
+            .logout_acked
+            .is_some_and(|ended| ended < node.started);
+        node.process == request.process && started_later
     });
-    let told = later.is_some() || world.running().any(connected);
-    if session.everyone_knew && told && asked.ready {
+    let is_informed = restarted.is_some() || world.running().any(connected);
+    if session.logout_reached_all && is_informed && request.ready {
         return Err("every node knew that the session had ended".into());
     }
     Ok(())

@@ -1,19 +1,19 @@
 //! An acknowledged session survives as long as one process lives that had it then. In the end every node has
 //! it, a node that says it is ready has it, and nobody is refused who can be served.
 
-use castor_engine::{ClaimOutcome, Denied, Event, Reply};
+use castor_engine::{ClaimOutcome, CreateTicketError, EngineEvent, Reply};
 use castor_proto::message::Phase;
 
-use super::{Invariant, Verdict};
-use crate::ledger::{Ledger, Session, SessionNo, What};
-use crate::workload::Answer;
+use super::{Invariant, InvariantResult};
+use crate::ledger::{ClientOp, Ledger, SessionIndex, SessionRecord};
+use crate::workload::ClientResponse;
 use crate::world::{MS, World};
 
 /// After this long without any fault, two nodes know the same.
-const SETTLED: u64 = 10_000 * MS;
+const SETTLE_TIME: u64 = 10_000 * MS;
 
 /// A session that was acknowledged longer ago than this is no longer on its way.
-const ON_ITS_WAY: u64 = 500 * MS;
+const MAX_FLIGHT_TIME: u64 = 500 * MS;
 
 pub(super) struct NothingLost;
 
@@ -22,25 +22,32 @@ impl Invariant for NothingLost {
         "nothing_lost"
     }
 
-    fn answered(&mut self, world: &World, ledger: &Ledger, answer: &Answer) -> Verdict {
-        let asked = &answer.asked;
-        let (no, what) = match (&asked.what, &answer.reply) {
-            (What::Issue(no), Reply::Issued(Err(Denied::SessionEnded))) => (*no, "a new ticket"),
-            (What::Claim(no, _), Reply::Claimed(ClaimOutcome::Destroyed)) => {
-                let session = ledger.tickets.get(*no).map(|ticket| ticket.session);
+    fn on_response(
+        &mut self,
+        world: &World,
+        ledger: &Ledger,
+        response: &ClientResponse,
+    ) -> InvariantResult {
+        let request = &response.request;
+        let (index, subject) = match (&request.op, &response.reply) {
+            (ClientOp::Issue(index), Reply::Issued(Err(CreateTicketError::SessionEnded))) => {
+                (*index, "a new ticket")
+            }
+            (ClientOp::Claim(index, _), Reply::Claimed(ClaimOutcome::Destroyed)) => {
+                let session = ledger.tickets.get(*index).map(|ticket| ticket.session);
                 (session.unwrap_or(usize::MAX), "a ticket")
             }
-            (What::LookUp(no, _), Reply::Found { complete: true, .. })
-                if is_gone(world, ledger, answer) =>
+            (ClientOp::LookUp(index, _), Reply::Found { complete: true, .. })
+                if is_missing_after_lookup(world, ledger, response) =>
             {
-                (*no, "a use")
+                (*index, "a use")
             }
             _ => return Ok(()),
         };
-        if asked.ready && must_be_there(world, ledger, no, asked.node) {
+        if request.ready && must_be_present(world, ledger, index, request.node) {
             return Err(format!(
-                "{what} of session {no} was refused as ended by node {}",
-                asked.node
+                "{subject} of session {index} was refused as ended by node {}",
+                request.node
             ));
         }
         Ok(())
@@ -48,44 +55,53 @@ impl Invariant for NothingLost {
 
     /// When a node becomes ready, it must have everything that other ready nodes have, except what is on its
     /// way.
-    fn reported(&mut self, world: &World, ledger: &Ledger, i: usize, event: &Event) -> Verdict {
-        let (Event::Phase(Phase::Ready), Some(node)) = (event, world.nodes[i].as_ref()) else {
+    fn on_event(
+        &mut self,
+        world: &World,
+        ledger: &Ledger,
+        i: usize,
+        event: &EngineEvent,
+    ) -> InvariantResult {
+        let (EngineEvent::Phase(Phase::Ready), Some(node)) = (event, world.nodes[i].as_ref())
+        else {
             return Ok(());
         };
         let age = world.now - node.started;
-        for (no, session) in ledger.sessions.iter().enumerate() {
+        for (index, session) in ledger.sessions.iter().enumerate() {
             let holder = world.running().find(|(h, other)| {
                 *h != i
-                    && session.holders.contains(&other.life)
+                    && session.holders.contains(&other.process)
                     && world.is_ready(*h)
                     && world.quiet_between(i, *h) >= age
             });
-            let due = judged(ledger, no) && session.at + ON_ITS_WAY < world.now;
+            let due =
+                is_long_lived(ledger, index) && session.acked_at + MAX_FLIGHT_TIME < world.now;
             if let Some((h, _)) = holder.filter(|_| due)
                 && !node.store.has_body(&session.key)
             {
                 return Err(format!(
-                    "node {i} is ready without session {no}, which node {h} holds"
+                    "node {i} is ready without session {index}, which node {h} holds"
                 ));
             }
         }
         Ok(())
     }
 
-    fn healed(&mut self, world: &World, ledger: &Ledger) -> Verdict {
-        for (no, session) in ledger.sessions.iter().enumerate() {
-            if !judged(ledger, no) || !ledger.survives(session, world) {
+    fn on_healed(&mut self, world: &World, ledger: &Ledger) -> InvariantResult {
+        for (index, session) in ledger.sessions.iter().enumerate() {
+            if !is_long_lived(ledger, index) || !ledger.survives(session, world) {
                 continue;
             }
             for (i, node) in world.running() {
                 match node.store.find(&session.key) {
-                    Some(ticket) if ticket.destroyed.is_none() || ledger.end_asked(no) => {}
+                    Some(ticket)
+                        if ticket.destroyed.is_none() || ledger.is_logout_requested(index) => {}
                     Some(_) => {
                         return Err(format!(
-                            "session {no} has ended on node {i}, and nobody ended it"
+                            "session {index} has ended on node {i}, and nobody ended it"
                         ));
                     }
-                    None => return Err(format!("session {no} is lost on node {i}")),
+                    None => return Err(format!("session {index} is lost on node {i}")),
                 }
             }
         }
@@ -94,37 +110,37 @@ impl Invariant for NothingLost {
 }
 
 /// Short-lived sessions are not judged.
-fn judged(ledger: &Ledger, no: SessionNo) -> bool {
-    let session = ledger.sessions.get(no);
-    session.is_some_and(|session| session.lasts)
+fn is_long_lived(ledger: &Ledger, index: SessionIndex) -> bool {
+    let session = ledger.sessions.get(index);
+    session.is_some_and(|session| session.long_lived)
 }
 
-fn is_gone(world: &World, ledger: &Ledger, answer: &Answer) -> bool {
-    let What::LookUp(no, _) = answer.asked.what else {
+fn is_missing_after_lookup(world: &World, ledger: &Ledger, response: &ClientResponse) -> bool {
+    let ClientOp::LookUp(index, _) = response.request.op else {
         return false;
     };
-    let node = world.nodes[answer.asked.node].as_ref();
-    match (node, ledger.sessions.get(no)) {
+    let node = world.nodes[response.request.node].as_ref();
+    match (node, ledger.sessions.get(index)) {
         (Some(node), Some(session)) => {
-            node.life == answer.asked.life && !node.store.has_body(&session.key)
+            node.process == response.request.process && !node.store.has_body(&session.key)
         }
         _ => false,
     }
 }
 
-fn must_be_there(world: &World, ledger: &Ledger, no: SessionNo, node: usize) -> bool {
-    let settled = |session: &Session| {
+fn must_be_present(world: &World, ledger: &Ledger, index: SessionIndex, node: usize) -> bool {
+    let settled = |session: &SessionRecord| {
         world.running().any(|(h, other)| {
-            session.holders.contains(&other.life)
-                && (h == node || world.quiet_between(node, h) >= SETTLED)
+            session.holders.contains(&other.process)
+                && (h == node || world.quiet_between(node, h) >= SETTLE_TIME)
         })
     };
-    let session = ledger.sessions.get(no);
+    let session = ledger.sessions.get(index);
     // A ticket without its parent is of no use.
     let root = session.and_then(|session| session.parent);
-    root.is_none_or(|root| must_be_there(world, ledger, root, node))
-        && judged(ledger, no)
-        && !ledger.end_asked(no)
-        && world.now.saturating_sub(session.map_or(0, |s| s.at)) > SETTLED
+    root.is_none_or(|root| must_be_present(world, ledger, root, node))
+        && is_long_lived(ledger, index)
+        && !ledger.is_logout_requested(index)
+        && world.now.saturating_sub(session.map_or(0, |s| s.acked_at)) > SETTLE_TIME
         && session.is_some_and(settled)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use castor_proto::voters::VoterList;
 
-use super::{Invariant, Verdict};
+use super::{Invariant, InvariantResult};
 use crate::ledger::Ledger;
 use crate::world::World;
 
@@ -20,7 +20,7 @@ impl Invariant for OneVoterList {
         "one_voter_list"
     }
 
-    fn looks(&mut self, world: &World, _: &Ledger) -> Verdict {
+    fn on_tick(&mut self, world: &World, _: &Ledger) -> InvariantResult {
         for record in world.voter_disks.iter().flatten() {
             let agrees = |name: &_| {
                 (0..world.size()).any(|i| {
@@ -44,14 +44,14 @@ impl Invariant for OneVoterList {
             .flatten()
             .filter_map(|record| record.list.as_ref())
         {
-            let known = self
+            let expected = self
                 .epochs
                 .entry(list.epoch)
                 .or_insert_with(|| self.chosen.get(&list.epoch).unwrap_or(list).clone());
-            if known.names != list.names {
+            if expected.names != list.names {
                 return Err(format!(
                     "epoch {} has the voters {} and also {}",
-                    list.epoch, known.names, list.names
+                    list.epoch, expected.names, list.names
                 ));
             }
         }

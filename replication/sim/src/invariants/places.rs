@@ -3,37 +3,41 @@
 
 use castor_proto::delta::Entry;
 
-use super::{Invariant, Verdict};
+use super::{Invariant, InvariantResult};
 use crate::ledger::Ledger;
-use crate::world::{Node, World};
+use crate::world::{SimNode, World};
 
 /// How many changes before a place are looked at. Nodes differ in the last ones.
-const LATEST: usize = 16;
+const CHECKED_DELTAS: usize = 16;
 
-pub(super) struct Places;
+pub(super) struct ReportedPositions;
 
-impl Invariant for Places {
+impl Invariant for ReportedPositions {
     fn name(&self) -> &'static str {
         "places"
     }
 
-    fn looks(&mut self, world: &World, ledger: &Ledger) -> Verdict {
+    fn on_tick(&mut self, world: &World, ledger: &Ledger) -> InvariantResult {
         // Each node deletes a short-lived session at a moment of its own.
-        let lasts = |change: &Entry| {
+        let is_long_lived = |delta: &Entry| {
             let mut sessions = ledger.sessions.iter();
-            sessions.any(|session| session.key == change.key && session.lasts)
+            sessions.any(|session| session.key == delta.key && session.long_lived)
         };
         for (i, node) in world.running() {
-            for (origin, place) in node.engine.position().vector {
-                let dead = world.life_of(&origin).filter(|life| !world.runs(*life));
-                let Some(stream) = dead.and_then(|life| world.streams.get(&life)) else {
+            for (origin, position) in node.engine.position().vector {
+                let dead = world
+                    .process_of(&origin)
+                    .filter(|process| !world.is_running(*process));
+                let Some(stream) = dead.and_then(|process| world.streams.get(&process)) else {
                     continue;
                 };
-                let mut latest = stream.range(..=place).rev().take(LATEST);
-                if let Some((seq, _)) = latest.find(|(_, it)| !has(node, it) && lasts(it)) {
+                let mut latest = stream.range(..=position).rev().take(CHECKED_DELTAS);
+                if let Some((seq, _)) =
+                    latest.find(|(_, delta)| !has_applied(node, delta) && is_long_lived(delta))
+                {
                     let name = origin.node;
                     return Err(format!(
-                        "node {i} names place {place} in the stream of {name}, and lacks change {seq}"
+                        "node {i} names place {position} in the stream of {name}, and lacks change {seq}"
                     ));
                 }
             }
@@ -42,7 +46,7 @@ impl Invariant for Places {
     }
 }
 
-fn has(node: &Node, change: &Entry) -> bool {
-    let held = node.store.entry(&change.key);
-    held.is_some_and(|mut held| !held.join(change).changed)
+fn has_applied(node: &SimNode, delta: &Entry) -> bool {
+    let stored = node.store.entry(&delta.key);
+    stored.is_some_and(|mut stored| !stored.join(delta).changed)
 }

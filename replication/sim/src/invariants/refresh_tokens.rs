@@ -1,10 +1,10 @@
 //! An application that shows a refresh token again soon is never taken for a thief, and whoever shows it late is one.
 
-use castor_engine::{Refreshed, Reply};
+use castor_engine::{Reply, TokenRotation};
 
-use super::{Invariant, Verdict};
-use crate::ledger::{Ledger, What};
-use crate::workload::Answer;
+use super::{Invariant, InvariantResult};
+use crate::ledger::{ClientOp, Ledger};
+use crate::workload::ClientResponse;
 use crate::world::{MS, World};
 
 /// Clocks differ by this much at most, unless they are found to be wrong.
@@ -17,39 +17,44 @@ impl Invariant for RefreshTokens {
         "refresh_tokens"
     }
 
-    fn answered(&mut self, world: &World, ledger: &Ledger, answer: &Answer) -> Verdict {
-        let What::Refresh(grant, shown, _) = &answer.asked.what else {
+    fn on_response(
+        &mut self,
+        world: &World,
+        ledger: &Ledger,
+        response: &ClientResponse,
+    ) -> InvariantResult {
+        let ClientOp::Refresh(grant, presented, _) = &response.request.op else {
             return Ok(());
         };
-        let Some(known) = ledger.grants.get(grant) else {
+        let Some(record) = ledger.grants.get(grant) else {
             return Ok(());
         };
-        let shown_at = |token| known.shown.get(&token).into_iter().flatten().copied();
-        let first = shown_at(*shown).next().unwrap_or(0);
-        let repeated = world.repeated_ms * MS;
-        match &answer.reply {
-            Reply::Destroyed(_) if world.now < first + repeated => Err(format!(
-                "grant {grant} was ended by token {shown}, which had been shown soon before"
+        let times_of = |token| record.presented.get(&token).into_iter().flatten().copied();
+        let first = times_of(*presented).next().unwrap_or(0);
+        let grace = world.refresh_grace_ms * MS;
+        match &response.reply {
+            Reply::Destroyed(_) if world.now < first + grace => Err(format!(
+                "grant {grant} was ended by token {presented}, which had been shown soon before"
             )),
-            Reply::Refreshed(Refreshed::Next(next)) if next < shown => Err(format!(
-                "grant {grant} went back from token {shown} to {next}"
+            Reply::Refreshed(TokenRotation::Next(next)) if next < presented => Err(format!(
+                "grant {grant} went back from token {presented} to {next}"
             )),
-            Reply::Refreshed(Refreshed::Next(next)) => {
-                let replaced = known.replaced.get(&(*shown, answer.asked.life));
-                let knew = replaced.is_some_and(|at| *at < answer.asked.at);
+            Reply::Refreshed(TokenRotation::Next(next)) => {
+                let replaced = record.replaced.get(&(*presented, response.request.process));
+                let had_rotated = replaced.is_some_and(|at| *at < response.request.sent_at);
                 // A node that has not heard of the successor replaces the token when it is shown there, or learns of the successor
                 // from it. Then the answer is repeated as long after that.
-                let earlier = |at: &u64| *at < answer.asked.at;
-                let last = shown_at(*shown)
-                    .chain(shown_at(shown + 1))
+                let earlier = |at: &u64| *at < response.request.sent_at;
+                let last = times_of(*presented)
+                    .chain(times_of(presented + 1))
                     .filter(earlier)
                     .max();
-                let is_late =
-                    last.is_some_and(|last| answer.asked.at > last + repeated + 3 * TOLERANCE);
-                match knew && is_late {
+                let is_late = last
+                    .is_some_and(|last| response.request.sent_at > last + grace + 3 * TOLERANCE);
+                match had_rotated && is_late {
                     true => Err(format!(
-                        "node {} had replaced token {shown} of grant {grant} long ago, and gave {next} for it",
-                        answer.asked.node
+                        "node {} had replaced token {presented} of grant {grant} long ago, and gave {next} for it",
+                        response.request.node
                     )),
                     false => Ok(()),
                 }

@@ -1,17 +1,17 @@
 //! At most one claim of a ticket is answered as valid. If this request is sent again, it gets the same answer
 //! for five seconds.
 
-use castor_engine::{ClaimOutcome, Event, Reply};
+use castor_engine::{ClaimOutcome, EngineEvent, Reply};
 use castor_proto::ticket::TicketKey;
 
-use super::{Invariant, Verdict};
-use crate::ledger::{Ledger, What};
-use crate::workload::Answer;
+use super::{Invariant, InvariantResult};
+use crate::ledger::{ClientOp, Ledger};
+use crate::workload::ClientResponse;
 use crate::world::{MS, World};
 
 /// A claim gets its answer again for five seconds after the decision. This is a little less, because clocks
 /// drift and are read in whole milliseconds.
-pub(super) const AGAIN: u64 = 4_900 * MS;
+pub(super) const REPLAY_WINDOW: u64 = 4_900 * MS;
 
 pub(super) struct SingleUse;
 
@@ -20,40 +20,52 @@ impl Invariant for SingleUse {
         "single_use"
     }
 
-    fn answered(&mut self, world: &World, ledger: &Ledger, answer: &Answer) -> Verdict {
-        let (What::Claim(no, claim), Reply::Claimed(outcome)) = (&answer.asked.what, &answer.reply)
+    fn on_response(
+        &mut self,
+        world: &World,
+        ledger: &Ledger,
+        response: &ClientResponse,
+    ) -> InvariantResult {
+        let (ClientOp::Claim(index, claim), Reply::Claimed(outcome)) =
+            (&response.request.op, &response.reply)
         else {
             return Ok(());
         };
-        let Some(ticket) = ledger.tickets.get(*no) else {
+        let Some(ticket) = ledger.tickets.get(*index) else {
             return Ok(());
         };
-        if ticket.valid.len() > 1 {
-            let claims = &ticket.valid;
+        if ticket.accepted.len() > 1 {
+            let claims = &ticket.accepted;
             return Err(format!(
-                "ticket {no} is valid for several claims: {claims:?}"
+                "ticket {index} is valid for several claims: {claims:?}"
             ));
         }
         // This claim was accepted before, and cannot have been decided before it was first made.
-        let asked = ticket.first_asked.get(claim).copied().unwrap_or(0);
-        let soon = world.now.saturating_sub(asked) < AGAIN;
-        let let_in = ticket.valid.contains_key(claim);
-        if let_in && soon && matches!(outcome, ClaimOutcome::Lost) {
+        let first_sent = ticket.first_sent.get(claim).copied().unwrap_or(0);
+        let in_window = world.now.saturating_sub(first_sent) < REPLAY_WINDOW;
+        let accepted = ticket.accepted.contains_key(claim);
+        if accepted && in_window && matches!(outcome, ClaimOutcome::Lost) {
             return Err(format!(
-                "claim {claim} of ticket {no} was let in, and refused as used when it was sent again"
+                "claim {claim} of ticket {index} was let in, and refused as used when it was sent again"
             ));
         }
         if let ClaimOutcome::Won(body) | ClaimOutcome::Replayed(body) = outcome
             && **body != *ticket.body
         {
-            return Err(format!("ticket {no} was answered with another body"));
+            return Err(format!("ticket {index} was answered with another body"));
         }
         Ok(())
     }
 
-    fn reported(&mut self, _: &World, _: &Ledger, node: usize, event: &Event) -> Verdict {
+    fn on_event(
+        &mut self,
+        _: &World,
+        _: &Ledger,
+        node: usize,
+        event: &EngineEvent,
+    ) -> InvariantResult {
         match event {
-            Event::DecidedConflict(TicketKey(key)) => Err(format!(
+            EngineEvent::DecidedConflict(TicketKey(key)) => Err(format!(
                 "node {node} heard of two decided claims of one ticket ({:02x}{:02x})",
                 key[0], key[1]
             )),

@@ -3,34 +3,40 @@
 
 use std::collections::BTreeMap;
 
-use castor_engine::Event;
+use castor_engine::EngineEvent;
 use castor_proto::delta::Entry;
 use castor_proto::ids::Member;
 use castor_proto::ticket::TicketKey;
 
-use super::{Invariant, Verdict};
+use super::{Invariant, InvariantResult};
 use crate::ledger::Ledger;
-use crate::world::{Life, Node, World};
+use crate::world::{ProcessId, SimNode, World};
 
 /// How many sessions are checked each second: the newest ones.
-const SESSIONS: usize = 24;
+const CHECKED_SESSIONS: usize = 24;
 
 /// The last known state of one process.
 #[derive(Default)]
-struct Last {
+struct ProcessSnapshot {
     head: u64,
     applied: BTreeMap<Member, u64>,
     entries: BTreeMap<TicketKey, Entry>,
 }
 
 #[derive(Default)]
-pub(super) struct Stamps {
-    seen: BTreeMap<Life, Last>,
+pub(super) struct Monotonicity {
+    snapshots: BTreeMap<ProcessId, ProcessSnapshot>,
 }
 
-impl Stamps {
-    fn compare(&mut self, world: &World, i: usize, node: &Node, ledger: &Ledger) -> Verdict {
-        let last = self.seen.entry(node.life).or_default();
+impl Monotonicity {
+    fn check_node(
+        &mut self,
+        world: &World,
+        i: usize,
+        node: &SimNode,
+        ledger: &Ledger,
+    ) -> InvariantResult {
+        let last = self.snapshots.entry(node.process).or_default();
         let status = node.engine.status();
         if status.head < last.head {
             return Err(format!(
@@ -47,18 +53,19 @@ impl Stamps {
                 return Err(format!("node {i} went back in the stream of {member:?}"));
             }
         }
-        let own = node.store.ticket_time(world.mono(i));
-        for session in ledger.sessions.iter().rev().take(SESSIONS) {
-            let now = node.store.entry(&session.key);
+        let time = node.store.ticket_time(world.mono(i));
+        for session in ledger.sessions.iter().rev().take(CHECKED_SESSIONS) {
+            let current = node.store.entry(&session.key);
             let before = last.entries.remove(&session.key);
             if let Some(before) = before {
-                let ends = before.hard_expiry <= own + 1_000;
-                if !ends && session.lasts {
-                    grows(&before, now.as_ref()).map_err(|why| format!("node {i}: {why}"))?;
+                let expires_soon = before.hard_expiry <= time + 1_000;
+                if !expires_soon && session.long_lived {
+                    check_monotonic(&before, current.as_ref())
+                        .map_err(|reason| format!("node {i}: {reason}"))?;
                 }
             }
-            if let Some(now) = now {
-                last.entries.insert(session.key, now);
+            if let Some(current) = current {
+                last.entries.insert(session.key, current);
             }
         }
         Ok(())
@@ -66,35 +73,42 @@ impl Stamps {
 }
 
 /// Whether the present state includes everything that was known before.
-fn grows(before: &Entry, now: Option<&Entry>) -> Verdict {
-    let Some(now) = now else {
+fn check_monotonic(before: &Entry, current: Option<&Entry>) -> InvariantResult {
+    let Some(current) = current else {
         return Err("an entry was forgotten before its end".into());
     };
-    let mut joined = now.clone();
+    let mut joined = current.clone();
     if joined.join(before).changed {
-        return Err(format!("an entry went back from {before:?} to {now:?}"));
+        return Err(format!("an entry went back from {before:?} to {current:?}"));
     }
     Ok(())
 }
 
-impl Invariant for Stamps {
+impl Invariant for Monotonicity {
     fn name(&self) -> &'static str {
         "stamps"
     }
 
-    fn reported(&mut self, _: &World, _: &Ledger, node: usize, event: &Event) -> Verdict {
+    fn on_event(
+        &mut self,
+        _: &World,
+        _: &Ledger,
+        node: usize,
+        event: &EngineEvent,
+    ) -> InvariantResult {
         match event {
-            Event::Fenced => Err(format!(
+            EngineEvent::Fenced => Err(format!(
                 "node {node} was told to exit, and its memory never went back"
             )),
             _ => Ok(()),
         }
     }
 
-    fn looks(&mut self, world: &World, ledger: &Ledger) -> Verdict {
-        self.seen.retain(|life, _| world.runs(*life));
+    fn on_tick(&mut self, world: &World, ledger: &Ledger) -> InvariantResult {
+        self.snapshots
+            .retain(|process, _| world.is_running(*process));
         for (i, node) in world.running() {
-            self.compare(world, i, node, ledger)?;
+            self.check_node(world, i, node, ledger)?;
         }
         Ok(())
     }

@@ -3,9 +3,9 @@
 
 use castor_engine::Reply;
 
-use super::{Invariant, Verdict};
-use crate::ledger::{Ledger, SessionNo, What};
-use crate::workload::Answer;
+use super::{Invariant, InvariantResult};
+use crate::ledger::{ClientOp, Ledger, SessionIndex};
+use crate::workload::ClientResponse;
 use crate::world::World;
 
 pub(super) struct Unknown;
@@ -15,25 +15,30 @@ impl Invariant for Unknown {
         "unknown"
     }
 
-    fn answered(&mut self, world: &World, ledger: &Ledger, answer: &Answer) -> Verdict {
-        let (no, claim) = match (&answer.asked.what, &answer.reply) {
+    fn on_response(
+        &mut self,
+        world: &World,
+        ledger: &Ledger,
+        response: &ClientResponse,
+    ) -> InvariantResult {
+        let (index, statement) = match (&response.request.op, &response.reply) {
             (
-                What::LookUp(no, _),
+                ClientOp::LookUp(index, _),
                 Reply::Found {
                     known: false,
                     complete: true,
                     absent: 0,
                 },
-            ) => (*no, "no node has it"),
-            (What::End(no, _), Reply::Destroyed(done)) if done.missing == 0 => {
-                (*no, "its logout missed no node")
+            ) => (*index, "no node has it"),
+            (ClientOp::Logout(index, _), Reply::Destroyed(destroyed)) if destroyed.missing == 0 => {
+                (*index, "its logout missed no node")
             }
             _ => return Ok(()),
         };
-        match live_on(world, ledger, no).filter(|_| answer.asked.ready) {
+        match find_live_holder(world, ledger, index).filter(|_| response.request.ready) {
             Some(holder) => Err(format!(
-                "session {no} is live on node {holder}, and node {} says that {claim}",
-                answer.asked.node
+                "session {index} is live on node {holder}, and node {} says that {statement}",
+                response.request.node
             )),
             None => Ok(()),
         }
@@ -41,10 +46,13 @@ impl Invariant for Unknown {
 }
 
 /// A node on which the session has been live since it began.
-fn live_on(world: &World, ledger: &Ledger, no: SessionNo) -> Option<usize> {
-    let session = ledger.sessions.get(no).filter(|session| session.lasts)?;
+fn find_live_holder(world: &World, ledger: &Ledger, index: SessionIndex) -> Option<usize> {
+    let session = ledger
+        .sessions
+        .get(index)
+        .filter(|session| session.long_lived)?;
     let mut holders = world.running().filter(|(_, node)| {
-        session.holders.contains(&node.life)
+        session.holders.contains(&node.process)
             && node.store.has_body(&session.key)
             && !node.store.is_destroyed(&session.key)
     });

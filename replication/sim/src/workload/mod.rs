@@ -4,71 +4,73 @@
 //! same claim, and old tickets are tried on every node: decided ones, expired ones, and those of earlier
 //! incarnations. After a sign-out, everything that must not work any more is tried.
 
-mod answers;
 mod codes;
+mod follow_ups;
 mod refresh;
-mod stories;
+mod responses;
 
-pub(crate) use answers::believed_alive;
-pub(crate) use codes::VALUES;
+pub(crate) use codes::FIRST_VALUE_CREDENTIAL;
+pub(crate) use responses::believed_alive;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use castor_engine::{Command, Liveness, NewReusable, NewSingleUse, Reply};
+use castor_engine::{Command, NewReusableTicket, NewSingleUseTicket, Reply, TicketLiveness};
 use castor_proto::delta::DestroyReason;
 use castor_proto::ticket::{Payload, Pgt, Principal, Pt, TicketKind};
 
-use crate::ledger::{CodeNo, Ledger, OpenRequest, Seems, SessionNo, TicketNo, What};
-use crate::plan::{Flavour, Plan};
-use crate::random::Random;
+use crate::ledger::{
+    ClientOp, CodeId, Ledger, LookupReason, OpenRequest, SessionIndex, TicketIndex,
+};
+use crate::plan::{FaultScenario, SimPlan};
+use crate::random::SimRng;
 use crate::world::{MS, World};
 
 /// Eight hours.
-const LONG_MS: u64 = 28_800_000;
+const LONG_LIFETIME_MS: u64 = 28_800_000;
 
 /// An answer with its question.
-pub struct Answer {
+pub struct ClientResponse {
     /// The question.
-    pub asked: OpenRequest,
+    pub request: OpenRequest,
     /// The answer.
     pub reply: Reply,
     /// The index in the ledger, if something was created.
-    pub no: Option<usize>,
+    pub index: Option<usize>,
 }
 
 /// A planned action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Step {
+pub(crate) enum ClientAction {
     Claim {
-        ticket: TicketNo,
+        ticket: TicketIndex,
         node: usize,
         claim: u8,
     },
     Use {
-        session: SessionNo,
+        session: SessionIndex,
         node: usize,
     },
-    End {
-        session: SessionNo,
+    Logout {
+        session: SessionIndex,
         node: usize,
     },
     UseCode {
-        code: CodeNo,
+        code: CodeId,
         node: usize,
         attempt: u64,
     },
     Refresh {
-        grant: SessionNo,
+        grant: SessionIndex,
         node: usize,
-        shown: u64,
+        presented: u64,
     },
 }
 
 /// Makes the requests of one run.
 pub struct Workload {
-    random: Random,
-    every: u64,
+    random: SimRng,
+    mean_interval: u64,
     /// Whether most tickets have competing claims.
     contention: bool,
     /// Whether people use one-time codes.
@@ -76,7 +78,7 @@ pub struct Workload {
     /// Whether applications refresh tokens.
     refreshes: bool,
     next: u64,
-    steps: BinaryHeap<Reverse<(u64, u64, Step)>>,
+    scheduled: BinaryHeap<Reverse<(u64, u64, ClientAction)>>,
     serial: u64,
     /// Number of attempts to use a one-time code.
     attempts: u64,
@@ -86,15 +88,15 @@ pub struct Workload {
 
 impl Workload {
     /// The workload for a plan.
-    pub fn new(plan: &Plan, now: u64) -> Self {
+    pub fn new(plan: &SimPlan, now: u64) -> Self {
         Self {
-            random: Random::new(plan.seed, "people"),
-            every: plan.operation_every,
-            contention: plan.flavour == Flavour::Contention,
-            codes: plan.flavour == Flavour::Codes,
-            refreshes: plan.flavour == Flavour::Refresh,
+            random: SimRng::new(plan.seed, "people"),
+            mean_interval: plan.request_interval,
+            contention: plan.scenario == FaultScenario::Contention,
+            codes: plan.scenario == FaultScenario::Codes,
+            refreshes: plan.scenario == FaultScenario::Refresh,
             next: now,
-            steps: BinaryHeap::new(),
+            scheduled: BinaryHeap::new(),
             serial: 0,
             attempts: 0,
             ledger: Ledger::default(),
@@ -103,85 +105,89 @@ impl Workload {
 
     /// The time of the next action.
     pub fn next_at(&self) -> u64 {
-        let step = self.steps.peek().map(|Reverse((at, ..))| *at);
-        self.next.min(step.unwrap_or(u64::MAX))
+        let action = self.scheduled.peek().map(|Reverse((at, ..))| *at);
+        self.next.min(action.unwrap_or(u64::MAX))
     }
 
     /// Nobody starts anything new.
     pub fn stop(&mut self) {
         self.next = u64::MAX;
-        self.steps.clear();
+        self.scheduled.clear();
     }
 
     /// Does everything that is due.
-    pub fn act(&mut self, world: &mut World) {
+    pub fn run_due(&mut self, world: &mut World) {
         while self
-            .steps
+            .scheduled
             .peek()
             .is_some_and(|Reverse((at, ..))| *at <= world.now)
         {
-            if let Some(Reverse((_, _, step))) = self.steps.pop() {
-                self.perform(world, step);
+            if let Some(Reverse((_, _, action))) = self.scheduled.pop() {
+                self.perform(world, action);
             }
         }
         if self.next <= world.now {
-            self.begin(world);
-            self.next = world.now + self.random.around(self.every);
+            self.start_random_request(world);
+            self.next = world.now + self.random.exponential(self.mean_interval);
         }
     }
 
-    fn later(&mut self, at: u64, step: Step) {
+    fn schedule(&mut self, at: u64, action: ClientAction) {
         self.serial += 1;
-        self.steps.push(Reverse((at, self.serial, step)));
+        self.scheduled.push(Reverse((at, self.serial, action)));
     }
 
-    fn perform(&mut self, world: &mut World, step: Step) {
-        match step {
-            Step::Claim {
+    fn perform(&mut self, world: &mut World, action: ClientAction) {
+        match action {
+            ClientAction::Claim {
                 ticket,
                 node,
                 claim,
             } => self.claim(world, node, ticket, claim),
-            Step::Use { session, node } => self.use_session(world, node, session),
-            Step::End { session, node } => self.end(world, node, session),
-            Step::UseCode {
+            ClientAction::Use { session, node } => self.use_session(world, node, session),
+            ClientAction::Logout { session, node } => self.log_out(world, node, session),
+            ClientAction::UseCode {
                 code,
                 node,
                 attempt,
             } => self.use_code(world, node, code, attempt),
-            Step::Refresh { grant, node, shown } => self.refresh(world, node, grant, shown),
+            ClientAction::Refresh {
+                grant,
+                node,
+                presented,
+            } => self.refresh(world, node, grant, presented),
         }
     }
 
     /// A node to ask: mostly a ready one, as a proxy would choose, sometimes any.
-    fn node(&mut self, world: &World) -> Option<usize> {
+    fn pick_node(&mut self, world: &World) -> Option<usize> {
         let all: Vec<usize> = world.running().map(|(i, _)| i).collect();
         let ready: Vec<usize> = all.iter().copied().filter(|i| world.is_ready(*i)).collect();
-        let from = if self.random.once_in(20) {
+        let candidates = if self.random.once_in(20) {
             &all
         } else {
             &ready
         };
-        self.random.pick(from)
+        self.random.pick(candidates)
     }
 
-    fn begin(&mut self, world: &mut World) {
+    fn start_random_request(&mut self, world: &mut World) {
         if self.codes && !self.random.once_in(3) {
-            return self.read_code(world);
+            return self.schedule_code_uses(world);
         }
-        let Some(node) = self.node(world) else {
+        let Some(node) = self.pick_node(world) else {
             return;
         };
-        let session = self.recent(self.ledger.sessions.len());
-        let ticket = self.recent(self.ledger.tickets.len());
+        let session = self.pick_recent(self.ledger.sessions.len());
+        let ticket = self.pick_recent(self.ledger.tickets.len());
         if self.refreshes && self.random.once_in(4) {
             return self.begin_grant(world, node, session);
         }
         match (self.random.below(100), session, ticket) {
-            (0..10, ..) | (_, None, _) => self.sign_in(world, node),
-            (10..13, Some(session), _) => self.proxy_grant(world, node, session),
-            (13..16, Some(session), _) => self.end(world, node, session),
-            (16..18, Some(session), _) => self.crossfire(world, session),
+            (0..10, ..) | (_, None, _) => self.log_in(world, node),
+            (10..13, Some(session), _) => self.create_pgt(world, node, session),
+            (13..16, Some(session), _) => self.log_out(world, node, session),
+            (16..18, Some(session), _) => self.race_use_and_logout(world, session),
             (18..60, Some(session), _) | (_, Some(session), None) => {
                 self.use_session(world, node, session);
             }
@@ -194,19 +200,19 @@ impl Workload {
     }
 
     /// Mostly one of the newest, sometimes an old one, because old ones find other defects.
-    fn recent(&mut self, len: usize) -> Option<usize> {
+    fn pick_recent(&mut self, len: usize) -> Option<usize> {
         let last = len.checked_sub(1)?;
-        let back = if self.random.once_in(6) { len } else { 6 };
-        let back = usize::try_from(self.random.below(back as u64)).unwrap_or(0);
-        Some(last - back.min(last))
+        let offset = if self.random.once_in(6) { len } else { 6 };
+        let offset = usize::try_from(self.random.below(offset as u64)).unwrap_or(0);
+        Some(last - offset.min(last))
     }
 
     /// Tries an old ticket on every node.
     fn replay(&mut self, world: &mut World) {
         let last = self.ledger.tickets.len() as u64;
-        let back = if self.random.once_in(3) { last } else { 120 };
-        let back = self.random.below(back).min(last.saturating_sub(1));
-        let ticket = (last - 1 - back) as usize;
+        let offset = if self.random.once_in(3) { last } else { 120 };
+        let offset = self.random.below(offset).min(last.saturating_sub(1));
+        let ticket = (last - 1 - offset) as usize;
         let claim = self.random.below(6) as u8;
         for node in 0..world.size() {
             let same = self.random.once_in(2);
@@ -217,49 +223,49 @@ impl Workload {
 
     // ---- requests -----------------------------------------------------------------------------
 
-    fn ask(&mut self, world: &mut World, node: usize, command: Command, what: What) {
-        let Some(process) = world.nodes[node].as_ref() else {
+    fn send(&mut self, world: &mut World, node: usize, command: Command, op: ClientOp) {
+        let Some(target) = world.nodes[node].as_ref() else {
             return;
         };
-        let life = process.life;
-        let ready = process.engine.is_ready() && !world.is_frozen(node);
+        let process = target.process;
+        let ready = target.engine.is_ready() && !world.is_frozen(node);
         world
-            .story
-            .line(world.now, || format!("somebody asks node {node}: {what:?}"));
-        let at = world.now;
-        let number = world.command(node, command);
+            .trace
+            .log(world.now, || format!("somebody asks node {node}: {op:?}"));
+        let sent_at = world.now;
+        let command_id = world.command(node, command);
         self.ledger.operations += 1;
         // The engine may notice a pause with this very request, and is then no longer ready.
         let ready = ready && world.is_ready(node);
-        let asked = OpenRequest {
+        let request = OpenRequest {
             node,
-            life,
+            process,
             ready,
-            at,
-            what,
+            sent_at,
+            op,
         };
-        self.ledger.asked.insert(number, asked);
+        self.ledger.pending.insert(command_id, request);
     }
 
-    fn sign_in(&mut self, world: &mut World, node: usize) {
-        let life_ms = if self.random.once_in(10) {
+    fn log_in(&mut self, world: &mut World, node: usize) {
+        let lifetime_ms = if self.random.once_in(10) {
             self.random.between(20_000, 60_000)
         } else {
-            LONG_MS
+            LONG_LIFETIME_MS
         };
         let idle_ms = if self.random.once_in(4) {
             self.random.between(3_000, 8_000)
         } else {
             7_200_000
         };
-        let mut command = World::new_session("ada", life_ms, idle_ms);
+        let mut command = World::new_session("ada", lifetime_ms, idle_ms);
         if self.ledger.operations.is_multiple_of(2) {
             command = World::with_ticket(command, "https://app-0.example.org/");
         }
-        self.ask(world, node, command, What::Create(None));
+        self.send(world, node, command, ClientOp::Create(None));
     }
 
-    fn proxy_grant(&mut self, world: &mut World, node: usize, root: SessionNo) {
+    fn create_pgt(&mut self, world: &mut World, node: usize, root: SessionIndex) {
         let Some(session) = self.ledger.sessions.get(root) else {
             return;
         };
@@ -276,56 +282,62 @@ impl Workload {
             callback: "https://proxy.example.org/pgt".into(),
             proxies: Vec::new(),
         });
-        let new = NewReusable {
+        let ticket = NewReusableTicket {
             id: None,
-            life_ms: LONG_MS,
+            lifetime_ms: LONG_LIFETIME_MS,
             idle_ms: 0,
             ancestors,
             payload,
             key_id: None,
             fields: Default::default(),
         };
-        self.ask(
+        self.send(
             world,
             node,
-            Command::Create(Box::new(new)),
-            What::Create(Some(root)),
+            Command::Create(Box::new(ticket)),
+            ClientOp::Create(Some(root)),
         );
     }
 
     /// Does what a request handler does: looks at the session, asks the others before refusing it, then
     /// issues a ticket.
-    fn use_session(&mut self, world: &mut World, node: usize, no: SessionNo) {
+    fn use_session(&mut self, world: &mut World, node: usize, index: SessionIndex) {
         let (Some(session), Some(process)) =
-            (self.ledger.sessions.get(no), world.nodes[node].as_ref())
+            (self.ledger.sessions.get(index), world.nodes[node].as_ref())
         else {
             return;
         };
-        let own = process.store.ticket_time(world.mono(node));
-        let seen = process.store.find(&session.key).map(|t| t.liveness(own));
+        let now = process.store.ticket_time(world.mono(node));
+        let liveness = process.store.find(&session.key).map(|t| t.liveness(now));
         let key = session.key;
-        match seen {
-            Some(Liveness::Idle) => self.look_up(world, node, no, Seems::Idle),
+        match liveness {
+            Some(TicketLiveness::Idle) => self.look_up(world, node, index, LookupReason::Idle),
             None if !process.store.is_destroyed(&key) => {
-                self.look_up(world, node, no, Seems::Unknown);
+                self.look_up(world, node, index, LookupReason::Unknown);
             }
-            _ => self.issue(world, node, no),
+            _ => self.issue(world, node, index),
         }
     }
 
-    fn look_up(&mut self, world: &mut World, node: usize, no: SessionNo, seems: Seems) {
-        let Some(session) = self.ledger.sessions.get(no) else {
+    fn look_up(
+        &mut self,
+        world: &mut World,
+        node: usize,
+        index: SessionIndex,
+        reason: LookupReason,
+    ) {
+        let Some(session) = self.ledger.sessions.get(index) else {
             return;
         };
         let find = Command::Find {
             key: session.key,
-            everyone: seems == Seems::Idle,
+            wait_for_all: reason == LookupReason::Idle,
         };
-        self.ask(world, node, find, What::LookUp(no, seems));
+        self.send(world, node, find, ClientOp::LookUp(index, reason));
     }
 
-    fn issue(&mut self, world: &mut World, node: usize, no: SessionNo) {
-        let Some(session) = self.ledger.sessions.get(no) else {
+    fn issue(&mut self, world: &mut World, node: usize, index: SessionIndex) {
+        let Some(session) = self.ledger.sessions.get(index) else {
             return;
         };
         let mut ancestors = session.body.ancestors.clone();
@@ -340,40 +352,45 @@ impl Workload {
             })
         } else {
             match World::new_ticket(session.key, &url) {
-                Command::Issue(new) => new.payload,
+                Command::Issue(ticket) => ticket.payload,
                 _ => return,
             }
         };
-        let new = NewSingleUse {
+        let ticket = NewSingleUseTicket {
             ancestors,
-            life_ms: 10_000,
+            lifetime_ms: 10_000,
             payload,
         };
-        self.ask(world, node, Command::Issue(Box::new(new)), What::Issue(no));
+        self.send(
+            world,
+            node,
+            Command::Issue(Box::new(ticket)),
+            ClientOp::Issue(index),
+        );
     }
 
-    fn claim(&mut self, world: &mut World, node: usize, no: TicketNo, claim: u8) {
+    fn claim(&mut self, world: &mut World, node: usize, index: TicketIndex, claim: u8) {
         if world.nodes[node].is_none() {
             return;
         }
         let now = world.now;
-        let Some(ticket) = self.ledger.tickets.get_mut(no) else {
+        let Some(ticket) = self.ledger.tickets.get_mut(index) else {
             return;
         };
-        ticket.first_asked.entry(claim).or_insert(now);
+        ticket.first_sent.entry(claim).or_insert(now);
         let id = ticket.body.id.clone();
         let command = World::new_claim(&id, claim, world.size());
-        self.ask(world, node, command, What::Claim(no, claim));
+        self.send(world, node, command, ClientOp::Claim(index, claim));
     }
 
-    fn end(&mut self, world: &mut World, node: usize, no: SessionNo) {
+    fn log_out(&mut self, world: &mut World, node: usize, index: SessionIndex) {
         let (Some(session), true) = (
-            self.ledger.sessions.get_mut(no),
+            self.ledger.sessions.get_mut(index),
             world.nodes[node].is_some(),
         ) else {
             return;
         };
-        session.end_asked.get_or_insert(world.now);
+        session.logout_requested.get_or_insert(world.now);
         let kind = if session.parent.is_some() {
             TicketKind::Pgt
         } else {
@@ -386,10 +403,10 @@ impl Workload {
             reason: DestroyReason::Logout,
         };
         let alive = believed_alive(world, node);
-        self.ask(world, node, command, What::End(no, alive));
+        self.send(world, node, command, ClientOp::Logout(index, alive));
     }
 
-    fn soon(&mut self, world: &World, most_ms: u64) -> u64 {
-        world.now + self.random.below(most_ms * MS + 1)
+    fn time_within(&mut self, world: &World, max_ms: u64) -> u64 {
+        world.now + self.random.below(max_ms * MS + 1)
     }
 }

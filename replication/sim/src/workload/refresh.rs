@@ -3,97 +3,130 @@
 
 use castor_engine::Command;
 
-use super::{Step, Workload, believed_alive};
-use crate::ledger::{OpenRequest, SessionNo, What};
+use super::{ClientAction, Workload, believed_alive};
+use crate::ledger::{ClientOp, OpenRequest, SessionIndex};
 use crate::world::{MS, World};
 
 /// The number of the first refresh token.
-const FIRST: u64 = 1;
+const FIRST_TOKEN: u64 = 1;
 
 /// How many of the latest grants are in use.
-const GRANTS: usize = 8;
+const ACTIVE_GRANTS: usize = 8;
 
 impl Workload {
     /// An application gets a grant in a session that is not itself a grant.
-    pub(super) fn begin_grant(&mut self, world: &mut World, node: usize, near: Option<SessionNo>) {
-        let is_session = |no: &SessionNo| self.ledger.sessions[*no].parent.is_none();
-        let session = near.and_then(|near| (0..=near).rev().find(is_session));
+    pub(super) fn begin_grant(
+        &mut self,
+        world: &mut World,
+        node: usize,
+        start: Option<SessionIndex>,
+    ) {
+        let is_session = |index: &SessionIndex| self.ledger.sessions[*index].parent.is_none();
+        let session = start.and_then(|start| (0..=start).rev().find(is_session));
         match session {
-            Some(session) => self.proxy_grant(world, node, session),
-            None => self.sign_in(world, node),
+            Some(session) => self.create_pgt(world, node, session),
+            None => self.log_in(world, node),
         }
     }
 
     /// The application that got a grant will use it.
-    pub(super) fn after_grant(&mut self, world: &World, no: SessionNo) {
-        let is_grant = |no: SessionNo| self.ledger.sessions[no].parent.is_some();
-        if self.refreshes && is_grant(no) {
-            self.refresh_later(world, no, FIRST, 20_000);
+    pub(super) fn after_grant(&mut self, world: &World, index: SessionIndex) {
+        let is_grant = |index: SessionIndex| self.ledger.sessions[index].parent.is_some();
+        if self.refreshes && is_grant(index) {
+            self.schedule_refresh(world, index, FIRST_TOKEN, 20_000);
         }
     }
 
-    fn refresh_later(&mut self, world: &World, grant: SessionNo, shown: u64, within_ms: u64) {
-        let node = self.any(world);
-        let at = self.soon(world, within_ms);
-        self.later(at, Step::Refresh { grant, node, shown });
+    fn schedule_refresh(
+        &mut self,
+        world: &World,
+        grant: SessionIndex,
+        presented: u64,
+        within_ms: u64,
+    ) {
+        let node = self.random_node(world);
+        let at = self.time_within(world, within_ms);
+        self.schedule(
+            at,
+            ClientAction::Refresh {
+                grant,
+                node,
+                presented,
+            },
+        );
     }
 
     /// Shows a token, as a request handler does that has found the grant.
-    pub(super) fn refresh(&mut self, world: &mut World, node: usize, grant: SessionNo, shown: u64) {
+    pub(super) fn refresh(
+        &mut self,
+        world: &mut World,
+        node: usize,
+        grant: SessionIndex,
+        presented: u64,
+    ) {
         let key = self.ledger.sessions[grant].key;
-        let has_it = |i: usize| {
+        let has_grant = |i: usize| {
             let node = world.nodes[i].as_ref();
             node.is_some_and(|node| node.store.find(&key).is_some())
         };
-        let known = self.ledger.grants.entry(grant).or_default();
-        let is_newest = shown >= known.newest.max(FIRST);
-        let shown_at = known.shown.entry(shown).or_default();
-        let first = shown_at.first().copied().unwrap_or(world.now);
-        let is_soon = world.now < first + world.repeated_ms * MS;
-        if has_it(node) {
-            shown_at.push(world.now);
+        let record = self.ledger.grants.entry(grant).or_default();
+        let is_newest = presented >= record.newest.max(FIRST_TOKEN);
+        let times = record.presented.entry(presented).or_default();
+        let first = times.first().copied().unwrap_or(world.now);
+        let in_grace = world.now < first + world.refresh_grace_ms * MS;
+        if has_grant(node) {
+            times.push(world.now);
             // A stopped node answers when it continues.
-            if !is_soon || world.is_frozen(node) {
+            if !in_grace || world.is_frozen(node) {
                 let session = &mut self.ledger.sessions[grant];
-                session.end_asked.get_or_insert(world.now);
+                session.logout_requested.get_or_insert(world.now);
             }
-            let command = Command::Refresh { key, shown };
+            let command = Command::Refresh { key, presented };
             let alive = believed_alive(world, node);
-            self.ask(world, node, command, What::Refresh(grant, shown, alive));
+            self.send(
+                world,
+                node,
+                command,
+                ClientOp::Refresh(grant, presented, alive),
+            );
         }
         // Without an answer the application shows it again, as long as it may.
-        if is_newest && is_soon {
-            self.refresh_later(world, grant, shown, 1_500);
+        if is_newest && in_grace {
+            self.schedule_refresh(world, grant, presented, 1_500);
         }
     }
 
     /// The application has a new token, or the same.
-    pub(super) fn refreshed(
+    pub(super) fn record_refresh(
         &mut self,
         world: &World,
-        asked: &OpenRequest,
-        (grant, shown): (SessionNo, u64),
+        request: &OpenRequest,
+        (grant, presented): (SessionIndex, u64),
         next: u64,
     ) {
-        let known = self.ledger.grants.entry(grant).or_default();
-        known.shown.entry(shown).or_default().push(world.now);
-        let is_news = next > known.newest;
-        known.newest = known.newest.max(next);
-        if next > shown {
-            let replaced = known.replaced.entry((shown, asked.life));
+        let record = self.ledger.grants.entry(grant).or_default();
+        record
+            .presented
+            .entry(presented)
+            .or_default()
+            .push(world.now);
+        let is_new = next > record.newest;
+        record.newest = record.newest.max(next);
+        if next > presented {
+            let replaced = record.replaced.entry((presented, request.process));
             replaced.or_insert(world.now);
         }
-        let is_used = grant + GRANTS * 3 > self.ledger.sessions.len();
-        if is_news && is_used {
+        let is_active = grant + ACTIVE_GRANTS * 3 > self.ledger.sessions.len();
+        if is_new && is_active {
             let pause_ms = self.random.pick(&[100, 12_000]).unwrap_or(100);
-            self.refresh_later(world, grant, next, pause_ms);
+            self.schedule_refresh(world, grant, next, pause_ms);
             if self.random.once_in(3) {
                 // Another window still has the old one.
-                self.refresh_later(world, grant, shown, world.repeated_ms);
+                self.schedule_refresh(world, grant, presented, world.refresh_grace_ms);
             }
             if self.random.once_in(12) {
-                let old = self.random.between(FIRST, shown);
-                self.refresh_later(world, grant, old, 60_000);
+                let old = self.random.between(FIRST_TOKEN, presented);
+                self.schedule_refresh(world, grant, old, 60_000);
             }
         }
     }

@@ -4,123 +4,123 @@
 //! crash, lose their memory and start again as new incarnations. Processes are stopped for a while, and
 //! clocks are wrong. Every message is really encoded. The same seed gives the same run.
 
-mod ask;
+mod commands;
 mod faults;
 mod network;
 mod node;
 mod notices;
 mod query;
-mod story;
+mod trace;
 mod voters;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
-use castor_engine::{Command, Config, Event, Input, Now, Reply, Stats};
+use castor_engine::{Command, Config, EngineEvent, Input, Now, Reply, Stats};
 use castor_proto::delta::Entry;
 use castor_proto::ids::{Member, NodeName, ZoneName};
-use castor_proto::limits::VIEW_MAX;
+use castor_proto::limits::MAX_VIEW_SIZE;
 use castor_proto::message::PeerMessage;
 use castor_proto::version::{self, WireVersion};
 use castor_proto::voters::VoterRecord;
 
-use crate::random::Random;
+use crate::random::SimRng;
 
-pub use ask::is_valid;
-pub use network::{CALM, STORM, Weather};
-pub use node::Node;
-pub use story::Story;
+pub use commands::is_valid;
+pub use network::{LOSSY_NETWORK, NetworkProfile, RELIABLE_NETWORK};
+pub use node::SimNode;
+pub use trace::SimTrace;
 
 /// Key of state digests in every world.
 pub const DIGEST_KEY: [u8; 32] = [9; 32];
 /// One millisecond in microseconds, the unit of a world's time.
 pub const MS: u64 = 1_000;
 /// Time in a world starts here, so that nothing needs a time below zero.
-pub const BEGINNING: u64 = 3_600_000_000;
+pub const START_TIME: u64 = 3_600_000_000;
 /// Wall clock at time zero.
 const WALL_START: u64 = 1_800_000_000_000;
 
 /// One process start: no two have the same number.
-pub type Life = u64;
+pub type ProcessId = u64;
 
 /// An event in the queue.
-enum Happening {
+enum SimEvent {
     Deliver {
-        from: (Life, Member),
+        from: (ProcessId, Member),
         to: usize,
         bytes: Vec<u8>,
-        life: Life,
+        process: ProcessId,
     },
     Wake {
         node: usize,
-        life: Life,
+        process: ProcessId,
         /// When the node wants to wake up. If it has chosen an earlier time since, this event is void.
         at: u64,
     },
     Link {
-        at: usize,
+        node: usize,
         to: usize,
-        change: Change,
-        life: Life,
+        change: LinkChange,
+        process: ProcessId,
     },
     Gossip {
-        at: usize,
+        node: usize,
         /// Whether it believes that all others are dead.
         alone: bool,
     },
     /// Gossip brings news about the time of the others and the upgrade.
-    Clocks { at: usize },
+    Clocks { node: usize },
     /// Gossip brings the notices of the others.
-    Notices { at: usize },
+    Notices { node: usize },
     /// A node asks for the vote reports that it wants.
-    VoteReports { at: usize, life: Life },
+    VoteReports { node: usize, process: ProcessId },
     /// A step of voter reconfiguration.
     Voters {
-        at: usize,
-        life: Life,
-        what: voters::VoterHappening,
+        node: usize,
+        process: ProcessId,
+        event: voters::VoterRoundEvent,
     },
     /// A request to a process that was stopped.
-    Ask {
+    Command {
         node: usize,
-        life: Life,
-        number: u64,
+        process: ProcessId,
+        id: u64,
         command: Command,
     },
 }
 
 /// What happens to a link as one of its ends sees it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Change {
+enum LinkChange {
     Up,
     /// It goes down if the way is still closed then.
     Down,
     /// It goes down in any case, if the other end is still this process.
-    Break(Life),
+    Break(ProcessId),
 }
 
-struct Scheduled {
+struct ScheduledEvent {
     at: u64,
     serial: u64,
-    happening: Happening,
+    event: SimEvent,
 }
 
-impl PartialEq for Scheduled {
+impl PartialEq for ScheduledEvent {
     fn eq(&self, other: &Self) -> bool {
         self.serial == other.serial
     }
 }
 
-impl Eq for Scheduled {}
+impl Eq for ScheduledEvent {}
 
-impl PartialOrd for Scheduled {
+impl PartialOrd for ScheduledEvent {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Scheduled {
+impl Ord for ScheduledEvent {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (self.at, self.serial).cmp(&(other.at, other.serial))
     }
@@ -128,44 +128,52 @@ impl Ord for Scheduled {
 
 /// A delivered message, for invariants that follow the messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Seen {
+pub enum ObservedMessage {
     /// `peer` has told `origin` that it has everything up to here.
-    Acknowledged { origin: Life, peer: Life, upto: u64 },
+    Acknowledged {
+        origin: ProcessId,
+        peer: ProcessId,
+        upto: u64,
+    },
     /// `peer` has subscribed to the stream of `origin`, and said what it has.
-    Subscribed { origin: Life, peer: Life, have: u64 },
+    Subscribed {
+        origin: ProcessId,
+        peer: ProcessId,
+        have: u64,
+    },
     /// `origin` has answered a subscription of `peer`, and its stream starts here. Without a place, it has
     /// skipped changes that it no longer has.
     Started {
-        origin: Life,
-        peer: Life,
+        origin: ProcessId,
+        peer: ProcessId,
         next: Option<u64>,
     },
     /// `peer` has answered a question in a comparison by `origin`.
-    Compared { origin: Life, peer: Life },
+    Compared { origin: ProcessId, peer: ProcessId },
 }
 
-type Tune = Box<dyn Fn(&mut Config) + Send>;
+type ConfigTuner = Box<dyn Fn(&mut Config) + Send>;
 
 /// Nodes, network and time.
 pub struct World {
     /// The nodes by number; `None` if a node does not run.
-    pub nodes: Vec<Option<Node>>,
+    pub nodes: Vec<Option<SimNode>>,
     /// The present time, microseconds.
     pub now: u64,
     /// How the network behaves.
-    pub weather: Weather,
+    pub network: NetworkProfile,
     /// Ways that are worse than the rest.
-    pub rough: BTreeMap<(usize, usize), Weather>,
+    pub degraded_paths: BTreeMap<(usize, usize), NetworkProfile>,
     /// How messages with votes on service and proxy tickets travel, if different.
-    pub votes: Option<Weather>,
+    pub vote_network: Option<NetworkProfile>,
     /// How messages of the bulk lane travel, if different.
-    pub bulk: Option<Weather>,
+    pub bulk_network: Option<NetworkProfile>,
     /// How messages of the stream lane travel, if different.
-    pub stream: Option<Weather>,
+    pub stream_network: Option<NetworkProfile>,
     /// The clock of each host minus true time, milliseconds.
     pub skew_ms: Vec<i64>,
     /// How long each machine has stood still without noticing, microseconds.
-    pub still: Vec<u64>,
+    pub frozen_micros: Vec<u64>,
     /// How much faster each node's clock runs, millionths.
     pub drift_ppm: Vec<i64>,
     /// The newest wire version of each node from its next start on.
@@ -177,7 +185,7 @@ pub struct World {
     /// Each node's stored record. A node without one votes with the list that it had at its start, as release 0.2 does.
     pub voter_disks: Vec<Option<VoterRecord>>,
     /// The longest round of voter reconfiguration, microseconds.
-    pub voter_round_max: u64,
+    pub max_voter_round: u64,
     /// Length of a step of one-time codes, milliseconds.
     pub step_ms: u64,
     /// Whether nodes expect the whole cluster from their next start on.
@@ -187,9 +195,9 @@ pub struct World {
     /// Whether voters ask for vote reports from their next start on. An older release does not.
     pub recovers_votes: bool,
     /// How long a refresh token that was replaced still gets its successor, milliseconds.
-    pub repeated_ms: u64,
+    pub refresh_grace_ms: u64,
     /// A node that is linked but that gossip has not met.
-    pub unmet: Option<usize>,
+    pub hidden_from_gossip: Option<usize>,
     /// Answers that have not been read yet.
     pub replies: BTreeMap<u64, Reply>,
     /// Numbers of subscriptions in order, while `watched`.
@@ -197,26 +205,26 @@ pub struct World {
     /// How many messages have been delivered.
     pub delivered: u64,
     /// Delivered messages, while `watched`.
-    pub seen: Vec<Seen>,
+    pub observed: Vec<ObservedMessage>,
     /// The changes that each process has sent in its stream, by their number, while `watched`.
-    pub streams: BTreeMap<Life, BTreeMap<u64, Entry>>,
+    pub streams: BTreeMap<ProcessId, BTreeMap<u64, Entry>>,
     /// The counters of every process so far.
     pub stats: Vec<Arc<Stats>>,
     /// Whether `seen`, `streams` and `subscriptions` are filled.
-    pub watched: bool,
+    pub recording: bool,
     /// What to record about the run.
-    pub story: Story,
-    tune: Tune,
-    heap: BinaryHeap<Reverse<Scheduled>>,
+    pub trace: SimTrace,
+    tune: ConfigTuner,
+    heap: BinaryHeap<Reverse<ScheduledEvent>>,
     serial: u64,
-    lives: Life,
+    last_process: ProcessId,
     /// All process starts so far.
-    known: BTreeMap<Member, Life>,
+    process_ids: BTreeMap<Member, ProcessId>,
     seed: u64,
-    random: Random,
+    random: SimRng,
     cut: BTreeSet<(usize, usize)>,
     /// Links that are up, with the process that made them.
-    up: BTreeSet<(usize, usize, Life)>,
+    links_up: BTreeSet<(usize, usize, ProcessId)>,
     next_command: u64,
     /// Stopped processes, from when until when. All their events wait.
     frozen: BTreeMap<usize, (u64, u64)>,
@@ -227,14 +235,18 @@ pub struct World {
 impl World {
     /// A cluster with default limits, started and ready.
     pub fn new(size: usize, seed: u64) -> Self {
-        Self::with(size, seed, |_| {})
+        Self::with_config(size, seed, |_| {})
     }
 
     /// A cluster with other limits, started and ready.
-    pub fn with(size: usize, seed: u64, tune: impl Fn(&mut Config) + Send + 'static) -> Self {
+    pub fn with_config(
+        size: usize,
+        seed: u64,
+        tune: impl Fn(&mut Config) + Send + 'static,
+    ) -> Self {
         let mut world = Self::empty(size, seed, tune);
         (0..size).for_each(|i| world.start(i));
-        world.until("every node is ready", |w| (0..size).all(|i| w.is_ready(i)));
+        world.run_until("every node is ready", |w| (0..size).all(|i| w.is_ready(i)));
         world.run_for(600 * MS);
         world
     }
@@ -243,43 +255,43 @@ impl World {
     pub fn empty(size: usize, seed: u64, tune: impl Fn(&mut Config) + Send + 'static) -> Self {
         Self {
             nodes: (0..size).map(|_| None).collect(),
-            now: BEGINNING,
-            weather: CALM,
-            rough: BTreeMap::new(),
-            votes: None,
-            bulk: None,
-            stream: None,
+            now: START_TIME,
+            network: RELIABLE_NETWORK,
+            degraded_paths: BTreeMap::new(),
+            vote_network: None,
+            bulk_network: None,
+            stream_network: None,
             skew_ms: vec![0; size],
-            still: vec![0; size],
+            frozen_micros: vec![0; size],
             drift_ppm: vec![0; size],
             wire: vec![version::CURRENT; size],
             zones: vec![None; size],
-            voters: vec![(0..size.min(VIEW_MAX)).map(Self::name).collect(); size],
+            voters: vec![(0..size.min(MAX_VIEW_SIZE)).map(Self::name).collect(); size],
             voter_disks: vec![None; size],
-            voter_round_max: 10 * MS,
+            max_voter_round: 10 * MS,
             step_ms: 30_000,
             expects_all: false,
             silent_seeds_refuse: false,
             recovers_votes: false,
-            repeated_ms: 60_000,
-            unmet: None,
+            refresh_grace_ms: 60_000,
+            hidden_from_gossip: None,
             replies: BTreeMap::new(),
             subscriptions: Vec::new(),
             delivered: 0,
-            seen: Vec::new(),
+            observed: Vec::new(),
             streams: BTreeMap::new(),
             stats: Vec::new(),
-            watched: false,
-            story: Story::default(),
+            recording: false,
+            trace: SimTrace::default(),
             tune: Box::new(tune),
             heap: BinaryHeap::new(),
             serial: 0,
-            lives: 0,
-            known: BTreeMap::new(),
+            last_process: 0,
+            process_ids: BTreeMap::new(),
             seed,
-            random: Random::new(seed, "world"),
+            random: SimRng::new(seed, "world"),
             cut: BTreeSet::new(),
-            up: BTreeSet::new(),
+            links_up: BTreeSet::new(),
             next_command: 0,
             frozen: BTreeMap::new(),
             disturbed: vec![vec![0; size]; size],
@@ -292,7 +304,7 @@ impl World {
     }
 
     /// A random number below `bound`.
-    pub fn below(&mut self, bound: u64) -> u64 {
+    pub fn random_below(&mut self, bound: u64) -> u64 {
         self.random.below(bound)
     }
 
@@ -303,19 +315,19 @@ impl World {
     }
 
     /// Puts the first `near` nodes into one zone and the others into another.
-    pub fn two_sites(&mut self, near: usize) {
+    pub fn two_sites(&mut self, first_size: usize) {
         for (i, zone) in self.zones.iter_mut().enumerate() {
-            let name = if i < near { "near" } else { "far" };
+            let name = if i < first_size { "near" } else { "far" };
             *zone = ZoneName::parse(name).ok();
         }
     }
 
-    fn schedule(&mut self, at: u64, happening: Happening) {
+    fn schedule(&mut self, at: u64, event: SimEvent) {
         self.serial += 1;
-        self.heap.push(Reverse(Scheduled {
+        self.heap.push(Reverse(ScheduledEvent {
             at,
             serial: self.serial,
-            happening,
+            event,
         }));
     }
 
@@ -345,20 +357,22 @@ impl World {
 
     /// A node's monotonic clock at this moment.
     pub fn mono(&self, i: usize) -> u64 {
-        let elapsed = self.now.saturating_sub(BEGINNING) as i64;
+        let elapsed = self.now.saturating_sub(START_TIME) as i64;
         let mono = self
             .now
             .saturating_add_signed(elapsed * self.drift_ppm[i] / 1_000_000)
-            .saturating_sub(self.still[i]);
+            .saturating_sub(self.frozen_micros[i]);
         // Its clock does not move while the machine stands still.
-        mono.max(self.nodes[i].as_ref().map_or(0, |node| node.handled))
+        mono.max(self.nodes[i].as_ref().map_or(0, |node| node.last_input_at))
     }
 
     /// The first time of the world at which a node's clock shows this.
-    fn when_mono(&self, i: usize, mono: u64) -> u64 {
-        let left = mono.saturating_sub(self.mono(i));
+    fn time_at_mono(&self, i: usize, mono: u64) -> u64 {
+        let remaining = mono.saturating_sub(self.mono(i));
         let ppm = self.drift_ppm[i];
-        self.now + left.saturating_add_signed(-(left as i64) * ppm / (1_000_000 + ppm)) + 1
+        self.now
+            + remaining.saturating_add_signed(-(remaining as i64) * ppm / (1_000_000 + ppm))
+            + 1
     }
 
     // ---- running ------------------------------------------------------------------------------
@@ -370,68 +384,78 @@ impl World {
             return;
         };
         node.handle(clock, input);
-        let mail = std::mem::take(&mut node.mail);
-        for (number, reply) in node.answers.drain(..) {
-            self.story
-                .line(self.now, || format!("node {i} answers {number}: {reply:?}"));
-            self.story
-                .note(&[number, i as u64], || format!("{reply:?}"));
-            self.replies.insert(number, reply);
+        let outbox = std::mem::take(&mut node.outbox);
+        for (id, reply) in node.replies.drain(..) {
+            self.trace
+                .log(self.now, || format!("node {i} answers {id}: {reply:?}"));
+            self.trace
+                .hash_event(&[id, i as u64], || format!("{reply:?}"));
+            self.replies.insert(id, reply);
         }
-        let life = node.life;
-        let (mut outlasted, mut says, notice) = (false, false, node.notice);
-        while node.told < node.events.len() {
-            let event = &node.events[node.told];
-            outlasted |= matches!(event, Event::ClockOverruled);
-            says |= matches!(event, Event::Upgrade(_));
-            if let Event::Notice(notice) = event {
+        let process = node.process;
+        let (mut overruled, mut needs_gossip, notice) = (false, false, node.notice);
+        while node.processed_events < node.events.len() {
+            let event = &node.events[node.processed_events];
+            overruled |= matches!(event, EngineEvent::ClockOverruled);
+            needs_gossip |= matches!(event, EngineEvent::Upgrade(_));
+            if let EngineEvent::Notice(notice) = event {
                 node.notice = Some(*notice);
             }
-            node.told += 1;
-            self.story.line(self.now, || format!("node {i}: {event:?}"));
+            node.processed_events += 1;
+            self.trace.log(self.now, || format!("node {i}: {event:?}"));
         }
         let clock = node.engine.host_clock();
-        if clock.is_some_and(|now| node.clock.is_none_or(|told| now.differs(&told))) {
+        if clock.is_some_and(|now| {
+            node.clock
+                .is_none_or(|published| now.differs_from(&published))
+        }) {
             node.clock = clock;
-            says = true;
+            needs_gossip = true;
         }
-        let wanted = node.engine.next_wake();
+        let wake = node.engine.next_wake();
         if node.notice != notice {
             self.spread_notice();
         }
-        self.wake_at(i, life, wanted);
-        for (to, message) in mail {
-            if let (true, PeerMessage::Subscribe { nonce, .. }) = (self.watched, &message) {
+        self.wake_at(i, process, wake);
+        for (to, message) in outbox {
+            if let (true, PeerMessage::Subscribe { nonce, .. }) = (self.recording, &message) {
                 self.subscriptions.push(*nonce);
             }
             self.post(i, &to, message);
         }
-        if says {
-            for at in 0..self.nodes.len() {
-                let after = 250 * MS + self.below(500 * MS);
-                self.schedule(self.now + after, Happening::Clocks { at });
+        if needs_gossip {
+            for node in 0..self.nodes.len() {
+                let after = 250 * MS + self.random_below(500 * MS);
+                self.schedule(self.now + after, SimEvent::Clocks { node });
             }
         }
-        if outlasted {
-            self.begin_anew(i);
+        if overruled {
+            self.restart_engine(i);
         }
     }
 
-    fn wake_at(&mut self, i: usize, life: Life, wanted: Option<u64>) {
-        let at = wanted.map_or(u64::MAX, |mono| {
-            if self.drift_ppm[i] == 0 && self.still[i] == 0 {
+    fn wake_at(&mut self, i: usize, process: ProcessId, wake: Option<u64>) {
+        let at = wake.map_or(u64::MAX, |mono| {
+            if self.drift_ppm[i] == 0 && self.frozen_micros[i] == 0 {
                 mono.max(self.now)
             } else if mono <= self.mono(i) {
                 self.now
             } else {
-                self.when_mono(i, mono)
+                self.time_at_mono(i, mono)
             }
         });
         if let Some(node) = self.nodes[i].as_mut()
             && at < node.wake
         {
             node.wake = at;
-            self.schedule(at, Happening::Wake { node: i, life, at });
+            self.schedule(
+                at,
+                SimEvent::Wake {
+                    node: i,
+                    process,
+                    at,
+                },
+            );
         }
     }
 
@@ -446,66 +470,73 @@ impl World {
             return false;
         };
         self.now = self.now.max(next.at);
-        let target = match &next.happening {
-            Happening::Wake { node, .. } | Happening::Ask { node, .. } => *node,
-            Happening::Deliver { to, .. } => *to,
-            Happening::Link { at, .. }
-            | Happening::Gossip { at, .. }
-            | Happening::Notices { at }
-            | Happening::Voters { at, .. }
-            | Happening::VoteReports { at, .. }
-            | Happening::Clocks { at } => *at,
+        let target = match &next.event {
+            SimEvent::Wake { node, .. } | SimEvent::Command { node, .. } => *node,
+            SimEvent::Deliver { to, .. } => *to,
+            SimEvent::Link { node, .. }
+            | SimEvent::Gossip { node, .. }
+            | SimEvent::Notices { node }
+            | SimEvent::Voters { node, .. }
+            | SimEvent::VoteReports { node, .. }
+            | SimEvent::Clocks { node } => *node,
         };
         match self.frozen.get(&target) {
-            Some((_, until)) if *until > self.now => self.schedule(*until, next.happening),
-            _ => self.happen(next.happening),
+            Some((_, until)) if *until > self.now => self.schedule(*until, next.event),
+            _ => self.dispatch(next.event),
         }
         true
     }
 
-    fn happen(&mut self, happening: Happening) {
-        match happening {
-            Happening::Wake { node, life, at } if self.lives_at(node, life) => {
+    fn dispatch(&mut self, event: SimEvent) {
+        match event {
+            SimEvent::Wake { node, process, at } if self.is_running_at(node, process) => {
                 match self.nodes[node].as_mut() {
                     Some(node) if node.wake == at => node.wake = u64::MAX,
                     _ => return,
                 }
-                self.story.note(&[self.now, node as u64], || "wake".into());
+                self.trace
+                    .hash_event(&[self.now, node as u64], || "wake".into());
                 self.input(node, Input::Tick);
             }
-            Happening::Deliver {
+            SimEvent::Deliver {
                 from,
                 to,
                 bytes,
-                life,
-            } if self.lives_at(to, life) => self.deliver(&from, to, &bytes),
-            Happening::Link {
-                at,
+                process,
+            } if self.is_running_at(to, process) => self.deliver(&from, to, &bytes),
+            SimEvent::Link {
+                node,
                 to,
                 change,
-                life,
-            } if self.lives_at(at, life) => self.change_link(at, to, change),
-            Happening::Gossip { at, alone } if self.nodes[at].is_some() => self.gossip(at, alone),
-            Happening::Clocks { at } => self.gossip_clocks(at),
-            Happening::Voters { at, life, what } if self.lives_at(at, life) => {
-                self.on_voter_happening(at, what)
+                process,
+            } if self.is_running_at(node, process) => self.change_link(node, to, change),
+            SimEvent::Gossip { node, alone } if self.nodes[node].is_some() => {
+                self.gossip(node, alone)
             }
-            Happening::Notices { at } => self.gossip_notices(at),
-            Happening::VoteReports { at, life } if self.lives_at(at, life) => {
-                self.fetch_vote_reports(at, life);
-            }
-            Happening::Ask {
+            SimEvent::Clocks { node } => self.gossip_clocks(node),
+            SimEvent::Voters {
                 node,
-                life,
-                number,
+                process,
+                event: step,
+            } if self.is_running_at(node, process) => self.on_voter_event(node, step),
+            SimEvent::Notices { node } => self.gossip_notices(node),
+            SimEvent::VoteReports { node, process } if self.is_running_at(node, process) => {
+                self.fetch_vote_reports(node, process);
+            }
+            SimEvent::Command {
+                node,
+                process,
+                id,
                 command,
-            } if self.lives_at(node, life) => self.input(node, Input::Command(number, command)),
+            } if self.is_running_at(node, process) => self.input(node, Input::Command(id, command)),
             _ => {}
         }
     }
 
-    fn lives_at(&self, i: usize, life: Life) -> bool {
-        self.nodes[i].as_ref().is_some_and(|node| node.life == life)
+    fn is_running_at(&self, i: usize, process: ProcessId) -> bool {
+        self.nodes[i]
+            .as_ref()
+            .is_some_and(|node| node.process == process)
     }
 
     /// Lets time pass.
@@ -521,8 +552,8 @@ impl World {
     ///
     /// # Panics
     /// If that time is over, because the test has failed.
-    pub fn until(&mut self, what: &str, done: impl FnMut(&Self) -> bool) {
-        self.until_within(120_000 * MS, what, done);
+    pub fn run_until(&mut self, description: &str, done: impl FnMut(&Self) -> bool) {
+        self.run_until_within(120_000 * MS, description, done);
     }
 
     /// Lets time pass until `done` returns true, at most this many microseconds.
@@ -530,13 +561,18 @@ impl World {
     /// # Panics
     /// If that time is over, because the test has failed.
     #[expect(clippy::panic, reason = "a test fails by panicking")]
-    pub fn until_within(&mut self, micros: u64, what: &str, mut done: impl FnMut(&Self) -> bool) {
+    pub fn run_until_within(
+        &mut self,
+        micros: u64,
+        description: &str,
+        mut done: impl FnMut(&Self) -> bool,
+    ) {
         let end = self.now + micros;
         while !done(self) {
             if self.now >= end || !self.step() {
-                let difference = self.difference();
+                let difference = self.describe_differences();
                 let seed = self.seed;
-                panic!("seed {seed}: not in time: {what}\n{difference}");
+                panic!("seed {seed}: not in time: {description}\n{difference}");
             }
         }
     }

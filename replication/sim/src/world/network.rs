@@ -2,56 +2,56 @@
 
 use std::collections::BTreeSet;
 
-use castor_engine::{GossipMember, Input, Seeds};
+use castor_engine::{GossipMember, Input, SeedStatus};
 use castor_proto::codec;
 use castor_proto::ids::Member;
-use castor_proto::message::{Ask, Lane, PeerMessage};
+use castor_proto::message::{Lane, PeerMessage, VoteRequest};
 use castor_proto::version::{self, WireVersion};
 
-use super::story::describe;
-use super::{Change, Happening, Life, MS, Seen, World};
+use super::trace::describe;
+use super::{LinkChange, MS, ObservedMessage, ProcessId, SimEvent, World};
 
 /// Gossip declares a process dead after this time without a message.
-const GIVEN_UP: u64 = 1_500 * MS;
+const GOSSIP_TIMEOUT: u64 = 1_500 * MS;
 
 /// How messages travel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Weather {
+pub struct NetworkProfile {
     /// Least and greatest delay, microseconds.
     pub delay: (u64, u64),
     /// How many of 1,000 messages are lost.
     pub loss: u64,
     /// How many of 1,000 messages are delivered twice.
-    pub doubled: u64,
+    pub duplicated: u64,
     /// How many of 1,000 messages come even later, when the attempt of a rival is over.
     pub late: u64,
 }
 
 /// The longest additional delay of such a message.
-const LATE: u64 = 400 * MS;
+const MAX_EXTRA_DELAY: u64 = 400 * MS;
 
 /// How many of 1,000 messages about a decision are lost while votes are disturbed, so that nothing stops a
 /// rival.
-const WORD_LOST: u64 = 800;
+const DECISION_LOSS_PER_MILLE: u64 = 800;
 
 /// A quiet local network.
-pub const CALM: Weather = Weather {
+pub const RELIABLE_NETWORK: NetworkProfile = NetworkProfile {
     delay: (100, 300),
     loss: 0,
-    doubled: 0,
+    duplicated: 0,
     late: 0,
 };
 
 /// One message in twenty is lost, one in twenty is repeated, and most are overtaken.
-pub const STORM: Weather = Weather {
+pub const LOSSY_NETWORK: NetworkProfile = NetworkProfile {
     delay: (100, 30_000),
     loss: 50,
-    doubled: 50,
+    duplicated: 50,
     late: 0,
 };
 
 /// Questions, votes and decisions about single-use tickets.
-fn is_about_votes(message: &PeerMessage) -> bool {
+fn is_consensus_message(message: &PeerMessage) -> bool {
     use PeerMessage::{Answer, Ask, Decided};
     matches!(message, Ask { .. } | Answer { .. } | Decided { .. })
 }
@@ -60,9 +60,9 @@ fn is_about_votes(message: &PeerMessage) -> bool {
 /// view.
 fn vote_loss(message: &PeerMessage, loss: u64) -> u64 {
     match message {
-        PeerMessage::Decided { .. } => loss.max(WORD_LOST),
+        PeerMessage::Decided { .. } => loss.max(DECISION_LOSS_PER_MILLE),
         PeerMessage::Ask {
-            ask: Ask::Open(_) | Ask::Accept(..),
+            ask: VoteRequest::Open(_) | VoteRequest::Accept(..),
             ..
         } => loss,
         _ => loss / 4,
@@ -76,111 +76,126 @@ impl World {
     }
 
     /// The wire version that two nodes agree on.
-    fn spoken(&self, a: usize, b: usize) -> WireVersion {
+    fn negotiated_wire(&self, a: usize, b: usize) -> WireVersion {
         let nodes = [a, b].map(|i| self.nodes[i].as_ref());
         let newest = nodes.iter().flatten().map(|node| node.wire);
         newest.min().unwrap_or(version::CURRENT)
     }
 
-    pub(super) fn passes(&self, a: usize, b: usize) -> bool {
+    pub(super) fn is_connected(&self, a: usize, b: usize) -> bool {
         self.linked(a, b) && self.linked(b, a)
     }
 
     pub(super) fn post(&mut self, from: usize, to: &Member, message: PeerMessage) {
-        self.witness_start(from, to, &message);
-        self.witness_changes(from, &message);
-        let is_there = |node: &Option<super::Node>| node.as_ref().is_some_and(|n| n.member == *to);
-        let Some(index) = self.nodes.iter().position(is_there) else {
+        self.observe_stream_start(from, to, &message);
+        self.observe_deltas(from, &message);
+        let is_recipient =
+            |node: &Option<super::SimNode>| node.as_ref().is_some_and(|n| n.member == *to);
+        let Some(index) = self.nodes.iter().position(is_recipient) else {
             return;
         };
-        let way = self.rough.get(&(from, index));
-        let votes = self.votes.as_ref().filter(|_| is_about_votes(&message));
+        let path = self.degraded_paths.get(&(from, index));
+        let votes = self
+            .vote_network
+            .as_ref()
+            .filter(|_| is_consensus_message(&message));
         let lane = match message.lane() {
-            Lane::Bulk => self.bulk.as_ref(),
-            Lane::Stream => self.stream.as_ref(),
+            Lane::Bulk => self.bulk_network.as_ref(),
+            Lane::Stream => self.stream_network.as_ref(),
             Lane::Fast => None,
         };
-        let mut weather = *votes.or(way).or(lane).unwrap_or(&self.weather);
+        let mut profile = *votes.or(path).or(lane).unwrap_or(&self.network);
         if votes.is_some() {
-            weather.loss = vote_loss(&message, weather.loss);
+            profile.loss = vote_loss(&message, profile.loss);
         }
-        if !self.linked(from, index) || self.below(1_000) < weather.loss {
+        if !self.linked(from, index) || self.random_below(1_000) < profile.loss {
             return;
         }
         let bytes = codec::encode(&vec![message]);
-        let doubled = self.below(1_000) < weather.doubled;
+        let duplicated = self.random_below(1_000) < profile.duplicated;
         let (Some(sender), Some(receiver)) = (&self.nodes[from], &self.nodes[index]) else {
             return;
         };
-        let (life, from) = (receiver.life, (sender.life, sender.member.clone()));
-        if doubled {
-            self.send_off(from.clone(), index, bytes.clone(), life, weather);
+        let (process, from) = (receiver.process, (sender.process, sender.member.clone()));
+        if duplicated {
+            self.schedule_delivery(from.clone(), index, bytes.clone(), process, profile);
         }
-        self.send_off(from, index, bytes, life, weather);
+        self.schedule_delivery(from, index, bytes, process, profile);
     }
 
-    fn send_off(
+    fn schedule_delivery(
         &mut self,
-        from: (Life, Member),
+        from: (ProcessId, Member),
         to: usize,
         bytes: Vec<u8>,
-        life: Life,
-        weather: Weather,
+        process: ProcessId,
+        profile: NetworkProfile,
     ) {
-        let (low, high) = weather.delay;
-        let mut at = self.now + low + self.below(high - low + 1);
-        if weather.late > 0 && self.below(1_000) < weather.late {
-            at += self.below(LATE);
+        let (low, high) = profile.delay;
+        let mut due = self.now + low + self.random_below(high - low + 1);
+        if profile.late > 0 && self.random_below(1_000) < profile.late {
+            due += self.random_below(MAX_EXTRA_DELAY);
         }
-        let deliver = Happening::Deliver {
+        let deliver = SimEvent::Deliver {
             from,
             to,
             bytes,
-            life,
+            process,
         };
-        self.schedule(at, deliver);
+        self.schedule(due, deliver);
     }
 
     #[expect(
         clippy::expect_used,
         reason = "what was encoded decodes, or the wire is broken"
     )]
-    pub(super) fn deliver(&mut self, from: &(Life, Member), to: usize, bytes: &[u8]) {
-        self.story.note(&[self.now, to as u64, from.0], String::new);
-        self.story.bytes(bytes);
+    pub(super) fn deliver(&mut self, from: &(ProcessId, Member), to: usize, bytes: &[u8]) {
+        self.trace
+            .hash_event(&[self.now, to as u64, from.0], String::new);
+        self.trace.hash_bytes(bytes);
         for message in codec::decode::<Vec<PeerMessage>>(bytes).expect("what was encoded decodes") {
             assert!(
-                message.check(),
+                message.is_valid(),
                 "an engine sends only messages within the limits"
             );
-            self.story.line(self.now, || {
+            self.trace.log(self.now, || {
                 format!("{:?} to {to}: {}", from.1, describe(&message))
             });
             self.delivered += 1;
-            self.witness(from, to, &message);
+            self.observe_delivery(from, to, &message);
             self.input(to, Input::Message(from.1.clone(), message));
         }
     }
 
-    fn witness(&mut self, (peer, from): &(Life, Member), to: usize, message: &PeerMessage) {
+    fn observe_delivery(
+        &mut self,
+        (peer, from): &(ProcessId, Member),
+        to: usize,
+        message: &PeerMessage,
+    ) {
         let Some(node) = &self.nodes[to] else {
             return;
         };
-        let (peer, origin) = (*peer, node.life);
+        let (peer, origin) = (*peer, node.process);
         match message {
-            _ if !self.watched => {}
-            PeerMessage::DeltasAck { applied, .. } => self.seen.push(Seen::Acknowledged {
-                origin,
-                peer,
-                upto: *applied,
-            }),
-            PeerMessage::Subscribe { have, .. } => self.seen.push(Seen::Subscribed {
-                origin,
-                peer,
-                have: *have,
-            }),
+            _ if !self.recording => {}
+            PeerMessage::DeltasAck { applied, .. } => {
+                self.observed.push(ObservedMessage::Acknowledged {
+                    origin,
+                    peer,
+                    upto: *applied,
+                })
+            }
+            PeerMessage::Subscribe { have, .. } => {
+                self.observed.push(ObservedMessage::Subscribed {
+                    origin,
+                    peer,
+                    have: *have,
+                })
+            }
             PeerMessage::RoundReply { .. } if node.engine.is_comparing(from) => {
-                self.seen.push(Seen::Compared { origin, peer });
+                self.observed
+                    .push(ObservedMessage::Compared { origin, peer });
             }
             _ => {}
         }
@@ -188,21 +203,22 @@ impl World {
 
     /// A node that answers a subscription counts from there, even if the answer does not arrive or the peer
     /// no longer runs. An answer without a question reports a gap.
-    fn witness_start(&mut self, from: usize, to: &Member, message: &PeerMessage) {
-        let origin = self.nodes[from].as_ref().map(|node| node.life);
-        if let (true, PeerMessage::StreamStart { nonce, next, .. }) = (self.watched, message)
-            && let (Some(origin), Some(peer)) = (origin, self.life_of(to))
+    fn observe_stream_start(&mut self, from: usize, to: &Member, message: &PeerMessage) {
+        let origin = self.nodes[from].as_ref().map(|node| node.process);
+        if let (true, PeerMessage::StreamStart { nonce, next, .. }) = (self.recording, message)
+            && let (Some(origin), Some(peer)) = (origin, self.process_of(to))
         {
             let next = Some(*next).filter(|_| *nonce != 0);
-            self.seen.push(Seen::Started { origin, peer, next });
+            self.observed
+                .push(ObservedMessage::Started { origin, peer, next });
         }
     }
 
-    fn witness_changes(&mut self, from: usize, message: &PeerMessage) {
-        if let (true, PeerMessage::Deltas { first, entries, .. }) = (self.watched, message)
+    fn observe_deltas(&mut self, from: usize, message: &PeerMessage) {
+        if let (true, PeerMessage::Deltas { first, entries, .. }) = (self.recording, message)
             && let Some(origin) = &self.nodes[from]
         {
-            let stream = self.streams.entry(origin.life).or_default();
+            let stream = self.streams.entry(origin.process).or_default();
             for (seq, change) in (*first..).zip(entries.iter()) {
                 stream.entry(seq).or_insert_with(|| change.clone());
             }
@@ -211,62 +227,71 @@ impl World {
 
     // ---- links --------------------------------------------------------------------------------
 
-    pub(super) fn link_later(&mut self, at: usize, to: usize, change: Change, after: u64) {
-        if let Some(node) = &self.nodes[at] {
-            let life = node.life;
-            let link = Happening::Link {
-                at,
+    pub(super) fn schedule_link_change(
+        &mut self,
+        index: usize,
+        to: usize,
+        change: LinkChange,
+        delay: u64,
+    ) {
+        if let Some(node) = &self.nodes[index] {
+            let process = node.process;
+            let link = SimEvent::Link {
+                node: index,
                 to,
                 change,
-                life,
+                process,
             };
-            self.schedule(self.now + after, link);
+            self.schedule(self.now + delay, link);
         }
     }
 
-    pub(super) fn relink(&mut self, at: usize, to: usize) {
-        if at != to && self.nodes[to].is_some() && self.passes(at, to) {
-            let after = self.below(200 * MS);
-            self.link_later(at, to, Change::Up, after);
+    pub(super) fn relink(&mut self, index: usize, to: usize) {
+        if index != to && self.nodes[to].is_some() && self.is_connected(index, to) {
+            let delay = self.random_below(200 * MS);
+            self.schedule_link_change(index, to, LinkChange::Up, delay);
         }
     }
 
-    pub(super) fn change_link(&mut self, at: usize, to: usize, change: Change) {
-        let asleep = self.frozen.get(&to).map(|(_, until)| *until);
-        if let (Change::Up, Some(until)) = (change, asleep.filter(|until| *until > self.now)) {
+    pub(super) fn change_link(&mut self, index: usize, to: usize, change: LinkChange) {
+        let paused_until = self.frozen.get(&to).map(|(_, until)| *until);
+        if let (LinkChange::Up, Some(until)) =
+            (change, paused_until.filter(|until| *until > self.now))
+        {
             // No node answers its hello yet.
-            let after = until - self.now + self.below(100 * MS);
-            return self.link_later(at, to, change, after);
+            let delay = until - self.now + self.random_below(100 * MS);
+            return self.schedule_link_change(index, to, change, delay);
         }
         let other = self.nodes[to].as_ref();
-        if matches!(change, Change::Break(life) if other.is_some_and(|node| node.life != life)) {
+        if matches!(change, LinkChange::Break(process) if other.is_some_and(|node| node.process != process))
+        {
             return;
         }
         let member = other.map(|node| node.member.clone());
         match (member, change) {
-            (Some(member), Change::Up) if self.passes(at, to) => {
-                if let Some(node) = &self.nodes[at] {
-                    self.up.insert((at, to, node.life));
+            (Some(member), LinkChange::Up) if self.is_connected(index, to) => {
+                if let Some(node) = &self.nodes[index] {
+                    self.links_up.insert((index, to, node.process));
                 }
-                self.input(at, Input::LinkUp(member.clone()));
-                let spoken = self.spoken(at, to);
-                self.input(at, Input::Speaks(member, spoken));
-                self.count_seeds(at);
+                self.input(index, Input::LinkUp(member.clone()));
+                let wire = self.negotiated_wire(index, to);
+                self.input(index, Input::WireNegotiated(member, wire));
+                self.report_seeds(index);
             }
-            (Some(member), Change::Break(_)) => self.input(at, Input::LinkDown(member)),
-            (Some(member), Change::Down) if !self.passes(at, to) => {
-                self.input(at, Input::LinkDown(member));
+            (Some(member), LinkChange::Break(_)) => self.input(index, Input::LinkDown(member)),
+            (Some(member), LinkChange::Down) if !self.is_connected(index, to) => {
+                self.input(index, Input::LinkDown(member));
             }
-            (None, Change::Down | Change::Break(_)) => {
-                let known = self.nodes[at]
+            (None, LinkChange::Down | LinkChange::Break(_)) => {
+                let peers = self.nodes[index]
                     .as_ref()
                     .map(|node| node.engine.status().peers);
-                let gone = known
+                let gone = peers
                     .into_iter()
                     .flatten()
                     .find(|peer| peer.node == Self::name(to));
                 if let Some(member) = gone.and_then(|peer| peer.member) {
-                    self.input(at, Input::LinkDown(member));
+                    self.input(index, Input::LinkDown(member));
                 }
             }
             _ => {}
@@ -274,52 +299,56 @@ impl World {
     }
 
     /// How many other nodes have answered since this one started.
-    pub fn count_met(&self, at: usize) -> usize {
-        let life = self.nodes[at].as_ref().map_or(0, |node| node.life);
+    pub fn count_reached(&self, index: usize) -> usize {
+        let process = self.nodes[index].as_ref().map_or(0, |node| node.process);
         let all = 0..self.nodes.len();
-        all.filter(|to| self.up.contains(&(at, *to, life))).count()
+        all.filter(|to| self.links_up.contains(&(index, *to, process)))
+            .count()
     }
 
     /// Tells a node how many seeds have not answered since it started.
-    pub(super) fn count_seeds(&mut self, at: usize) {
+    pub(super) fn report_seeds(&mut self, index: usize) {
         let nodes = self.nodes.len() - 1;
-        let silent = nodes - self.count_met(at);
-        let seeds = Seeds {
+        let silent = nodes - self.count_reached(index);
+        let seeds = SeedStatus {
             nodes,
             silent,
             refused: if self.silent_seeds_refuse { silent } else { 0 },
             resolving: false,
         };
-        self.input(at, Input::Seeds(seeds));
+        self.input(index, Input::Seeds(seeds));
     }
 
     // ---- gossip -------------------------------------------------------------------------------
 
-    pub(super) fn regossip(&mut self, after: u64) {
-        for at in 0..self.nodes.len() {
-            let jitter = self.below(200 * MS);
+    pub(super) fn schedule_gossip(&mut self, delay: u64) {
+        for index in 0..self.nodes.len() {
+            let jitter = self.random_below(200 * MS);
             self.schedule(
-                self.now + after + jitter,
-                Happening::Gossip { at, alone: false },
+                self.now + delay + jitter,
+                SimEvent::Gossip {
+                    node: index,
+                    alone: false,
+                },
             );
         }
     }
 
     /// What gossip tells a node about the others. A node is alive if its messages arrive by any way.
-    pub(super) fn gossip(&mut self, at: usize, alone: bool) {
+    pub(super) fn gossip(&mut self, index: usize, alone: bool) {
         if alone {
-            return self.picture(at, Vec::new());
+            return self.deliver_members(index, Vec::new());
         }
-        let mut reached = BTreeSet::from([at]);
-        let mut fresh = vec![at];
-        while let Some(a) = fresh.pop() {
+        let mut reached = BTreeSet::from([index]);
+        let mut frontier = vec![index];
+        while let Some(a) = frontier.pop() {
             for b in 0..self.nodes.len() {
-                if self.is_heard(b) && self.linked(b, a) && reached.insert(b) {
-                    fresh.push(b);
+                if self.is_alive_to_gossip(b) && self.linked(b, a) && reached.insert(b) {
+                    frontier.push(b);
                 }
             }
         }
-        reached.remove(&at);
+        reached.remove(&index);
         let members = reached
             .into_iter()
             .filter_map(|i| Some((i, self.nodes[i].as_ref()?)))
@@ -332,38 +361,39 @@ impl World {
                 upgrade: node.store.upgrade(),
             })
             .collect();
-        self.picture(at, members);
+        self.deliver_members(index, members);
     }
 
-    fn picture(&mut self, at: usize, members: Vec<GossipMember>) {
-        if let Some(node) = self.nodes[at].as_mut() {
-            node.heard.clone_from(&members);
+    fn deliver_members(&mut self, index: usize, members: Vec<GossipMember>) {
+        if let Some(node) = self.nodes[index].as_mut() {
+            node.members.clone_from(&members);
         }
-        self.input(at, Input::Gossip(members));
-        self.gossip_notices(at);
+        self.input(index, Input::Gossip(members));
+        self.gossip_notices(index);
     }
 
     /// What gossip tells a node when others have news about their time or the upgrade. The list of nodes
     /// stays the same.
-    pub(super) fn gossip_clocks(&mut self, at: usize) {
-        let heard = self.nodes[at].as_ref().map(|node| node.heard.clone());
-        let mut members = heard.unwrap_or_default();
+    pub(super) fn gossip_clocks(&mut self, index: usize) {
+        let last = self.nodes[index].as_ref().map(|node| node.members.clone());
+        let mut members = last.unwrap_or_default();
         for member in &mut members {
-            let says = self
+            let source = self
                 .running()
                 .find(|(_, node)| node.member == member.member);
-            if let Some((_, node)) = says {
+            if let Some((_, node)) = source {
                 (member.clock, member.upgrade) = (node.clock, node.store.upgrade());
             }
         }
         if !members.is_empty() {
-            self.picture(at, members);
+            self.deliver_members(index, members);
         }
     }
 
-    fn is_heard(&self, i: usize) -> bool {
-        let silent = |(since, until): &(u64, u64)| *until > self.now && self.now - since > GIVEN_UP;
-        let known = self.nodes[i].is_some() && self.unmet != Some(i);
-        known && !self.frozen.get(&i).is_some_and(silent)
+    fn is_alive_to_gossip(&self, i: usize) -> bool {
+        let silent =
+            |(since, until): &(u64, u64)| *until > self.now && self.now - since > GOSSIP_TIMEOUT;
+        let is_visible = self.nodes[i].is_some() && self.hidden_from_gossip != Some(i);
+        is_visible && !self.frozen.get(&i).is_some_and(silent)
     }
 }

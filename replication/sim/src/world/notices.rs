@@ -4,59 +4,72 @@
 
 use castor_engine::{Command, Input, Reply};
 
-use super::{Happening, MS, World};
+use super::{MS, SimEvent, World};
 
 /// Time until a notice has spread, and between two questions for vote reports.
 const DELAY: u64 = 300 * MS;
 
 /// The number of commands whose answers no client reads.
-pub(super) const OWN_COMMAND: u64 = u64::MAX;
+pub(super) const INTERNAL_COMMAND_ID: u64 = u64::MAX;
 
 impl World {
     /// A node has a new notice.
     pub(super) fn spread_notice(&mut self) {
-        for at in 0..self.nodes.len() {
-            self.schedule(self.now + DELAY, Happening::Notices { at });
+        for index in 0..self.nodes.len() {
+            self.schedule(self.now + DELAY, SimEvent::Notices { node: index });
         }
     }
 
     /// Gives a node the notices of those that it believes alive and can hear.
-    pub(super) fn gossip_notices(&mut self, at: usize) {
-        let Some(node) = &self.nodes[at] else {
+    pub(super) fn gossip_notices(&mut self, index: usize) {
+        let Some(node) = &self.nodes[index] else {
             return;
         };
-        let heard = node.heard.iter().filter_map(|seen| {
-            let (_, peer) = self.running().find(|(_, it)| it.member == seen.member)?;
-            Some((seen.member.node.clone(), peer.notice?))
+        let visible = node.members.iter().filter_map(|info| {
+            let (_, peer) = self
+                .running()
+                .find(|(_, other)| other.member == info.member)?;
+            Some((info.member.node.clone(), peer.notice?))
         });
-        let notices: Vec<_> = heard.collect();
-        if let Some(node) = self.nodes[at].as_mut().filter(|it| it.notices != notices) {
+        let notices: Vec<_> = visible.collect();
+        if let Some(node) = self.nodes[index]
+            .as_mut()
+            .filter(|other| other.notices != notices)
+        {
             node.notices.clone_from(&notices);
-            self.input(at, Input::Notices(notices));
+            self.input(index, Input::Notices(notices));
         }
     }
 
     /// Asks the other voters for their reports, as long as the node does not vote.
-    pub(super) fn fetch_vote_reports(&mut self, at: usize, life: u64) {
-        let asker = Self::name(at);
-        for name in self.node(at).engine.wanted_reports() {
+    pub(super) fn fetch_vote_reports(&mut self, index: usize, process: u64) {
+        let requester = Self::name(index);
+        for name in self.node(index).engine.wanted_reports() {
             let from = (0..self.size()).find(|i| Self::name(*i) == name);
-            let from = from.filter(|from| self.passes(at, *from) && !self.is_frozen(*from));
+            let from =
+                from.filter(|from| self.is_connected(index, *from) && !self.is_frozen(*from));
             let Some(from) = from else { continue };
-            let ask = Command::ReportVotes(asker.clone());
-            self.input(from, Input::Command(OWN_COMMAND, ask));
-            if let Some(Reply::VoteReport(Some(report))) = self.replies.remove(&OWN_COMMAND) {
-                let take = Command::RecoverVotes(name, report);
-                self.input(at, Input::Command(OWN_COMMAND, take));
-                self.replies.remove(&OWN_COMMAND);
+            let request = Command::ReportVotes(requester.clone());
+            self.input(from, Input::Command(INTERNAL_COMMAND_ID, request));
+            if let Some(Reply::VoteReport(Some(report))) = self.replies.remove(&INTERNAL_COMMAND_ID)
+            {
+                let recover = Command::RecoverVotes(name, report);
+                self.input(index, Input::Command(INTERNAL_COMMAND_ID, recover));
+                self.replies.remove(&INTERNAL_COMMAND_ID);
             }
         }
-        self.fetch_vote_reports_later(at, life);
+        self.fetch_vote_reports_later(index, process);
     }
 
-    pub(super) fn fetch_vote_reports_later(&mut self, at: usize, life: u64) {
+    pub(super) fn fetch_vote_reports_later(&mut self, index: usize, process: u64) {
         if self.recovers_votes {
-            self.schedule(self.now + DELAY, Happening::VoteReports { at, life });
+            self.schedule(
+                self.now + DELAY,
+                SimEvent::VoteReports {
+                    node: index,
+                    process,
+                },
+            );
         }
     }
 }

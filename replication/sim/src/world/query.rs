@@ -7,7 +7,7 @@ use castor_proto::ids::Member;
 use castor_proto::message::Phase;
 use castor_proto::ticket::TicketKey;
 
-use super::{Life, Node, World};
+use super::{ProcessId, SimNode, World};
 
 impl World {
     /// A running node.
@@ -15,32 +15,32 @@ impl World {
     /// # Panics
     /// If it does not run.
     #[expect(clippy::expect_used, reason = "the caller knows that it runs")]
-    pub fn node(&self, i: usize) -> &Node {
+    pub fn node(&self, i: usize) -> &SimNode {
         self.nodes[i].as_ref().expect("the node runs")
     }
 
     /// All nodes that run, with their numbers.
-    pub fn running(&self) -> impl Iterator<Item = (usize, &Node)> {
+    pub fn running(&self) -> impl Iterator<Item = (usize, &SimNode)> {
         let numbered = self.nodes.iter().enumerate();
         numbered.filter_map(|(i, node)| Some((i, node.as_ref()?)))
     }
 
     /// Node and process of all nodes for which `holds` returns true.
-    pub fn lives(&self, holds: impl Fn(&Node) -> bool) -> Vec<(usize, Life)> {
+    pub fn processes_where(&self, predicate: impl Fn(&SimNode) -> bool) -> Vec<(usize, ProcessId)> {
         self.running()
-            .filter(|(_, node)| holds(node))
-            .map(|(i, node)| (i, node.life))
+            .filter(|(_, node)| predicate(node))
+            .map(|(i, node)| (i, node.process))
             .collect()
     }
 
     /// Whether this process still runs.
-    pub fn runs(&self, life: Life) -> bool {
-        self.running().any(|(_, node)| node.life == life)
+    pub fn is_running(&self, process: ProcessId) -> bool {
+        self.running().any(|(_, node)| node.process == process)
     }
 
     /// The number of the process start of a member.
-    pub fn life_of(&self, member: &Member) -> Option<Life> {
-        self.known.get(member).copied()
+    pub fn process_of(&self, member: &Member) -> Option<ProcessId> {
+        self.process_ids.get(member).copied()
     }
 
     /// Whether a node says that it is ready.
@@ -59,15 +59,15 @@ impl World {
 
     /// Whether all running nodes have the same entries.
     pub fn converged(&self) -> bool {
-        self.agree(|_| true)
+        self.agree_on(|_| true)
     }
 
     /// Whether all running nodes have the same state of the entries that `counts` accepts.
-    pub fn agree(&self, counts: impl Fn(&Entry) -> bool) -> bool {
-        let state = |node: &Node| {
+    pub fn agree_on(&self, filter: impl Fn(&Entry) -> bool) -> bool {
+        let state = |node: &SimNode| {
             let mut all = Vec::new();
             node.store.visit_all(&mut |entry| {
-                if counts(&entry) {
+                if filter(&entry) {
                     all.push(entry);
                 }
                 true
@@ -81,7 +81,7 @@ impl World {
     }
 
     /// Describes where the nodes differ, for the message of a failed test.
-    pub fn difference(&self) -> String {
+    pub fn describe_differences(&self) -> String {
         let mut all: BTreeMap<TicketKey, Vec<String>> = BTreeMap::new();
         for (i, node) in self.running() {
             node.store.visit_all(&mut |entry| {
@@ -90,17 +90,15 @@ impl World {
                 true
             });
         }
-        let part = |text: &String| text.split_once(": ").map(|(_, state)| state.to_owned());
+        let state_of = |text: &String| text.split_once(": ").map(|(_, state)| state.to_owned());
         all.retain(|_, states| {
             states.len() < self.nodes.iter().flatten().count()
-                || states.iter().map(part).collect::<BTreeSet<_>>().len() > 1
+                || states.iter().map(state_of).collect::<BTreeSet<_>>().len() > 1
         });
-        let sound = self
-            .running()
-            .map(|(_, node)| node.engine.digests_are_true());
-        let sound: Vec<bool> = sound.collect();
+        let digests_ok = self.running().map(|(_, node)| node.engine.verify_digests());
+        let digests_ok: Vec<bool> = digests_ok.collect();
         let status = self.nodes.iter().flatten().map(|node| node.engine.status());
         let status: Vec<_> = status.collect();
-        format!("{all:#?}\ndigests are true: {sound:?}\n{status:#?}")
+        format!("{all:#?}\ndigests are true: {digests_ok:?}\n{status:#?}")
     }
 }

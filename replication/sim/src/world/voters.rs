@@ -5,114 +5,124 @@ use std::collections::BTreeSet;
 use castor_engine::{Command, Input, Reply, VoterAction, VoterEvent, VoterInput, VoterReplies};
 use castor_proto::voters::VoterRequest;
 
-use super::notices::OWN_COMMAND;
-use super::{Happening, Life, MS, World};
+use super::notices::INTERNAL_COMMAND_ID;
+use super::{MS, ProcessId, SimEvent, World};
 
 const POLL_INTERVAL: u64 = 400 * MS;
 
 /// An event of a round.
-pub(super) enum VoterHappening {
+pub(super) enum VoterRoundEvent {
     Poll,
     /// A request arrives from this process, in its round with this number.
-    Request((usize, Life, u64), Box<VoterRequest>),
+    Request((usize, ProcessId, u64), Box<VoterRequest>),
     RoundEnds(u64),
 }
 
 impl World {
     /// Runs `castor voters recover` on a node.
-    pub fn recover_voters(&mut self, at: usize) {
-        self.advance_voters(at, VoterEvent::Recover);
+    pub fn recover_voters(&mut self, index: usize) {
+        self.advance_voters(index, VoterEvent::Recover);
     }
 
-    pub(super) fn schedule_voters(&mut self, at: usize, after: u64, what: VoterHappening) {
-        if let Some(life) = self.nodes[at].as_ref().map(|node| node.life) {
-            self.schedule(self.now + after, Happening::Voters { at, life, what });
+    pub(super) fn schedule_voters(&mut self, index: usize, delay: u64, event: VoterRoundEvent) {
+        if let Some(process) = self.nodes[index].as_ref().map(|node| node.process) {
+            self.schedule(
+                self.now + delay,
+                SimEvent::Voters {
+                    node: index,
+                    process,
+                    event,
+                },
+            );
         }
     }
 
-    pub(super) fn on_voter_happening(&mut self, at: usize, what: VoterHappening) {
-        match what {
-            VoterHappening::Poll => {
-                self.schedule_voters(at, POLL_INTERVAL, VoterHappening::Poll);
-                if self.node(at).voter_round.is_none() && self.node(at).engine.is_serving() {
-                    self.advance_voters(at, VoterEvent::Poll);
+    pub(super) fn on_voter_event(&mut self, index: usize, event: VoterRoundEvent) {
+        match event {
+            VoterRoundEvent::Poll => {
+                self.schedule_voters(index, POLL_INTERVAL, VoterRoundEvent::Poll);
+                if self.node(index).voter_round.is_none() && self.node(index).engine.is_serving() {
+                    self.advance_voters(index, VoterEvent::Poll);
                 }
             }
-            VoterHappening::Request((from, life, number), request) => {
+            VoterRoundEvent::Request((from, process, round_id), request) => {
                 if let VoterAction::Reply(reply) =
-                    self.step_voters(at, VoterEvent::Request(*request))
-                    && self.lives_at(from, life)
-                    && self.carries_voter_message(at, from)
+                    self.step_voters(index, VoterEvent::Request(*request))
+                    && self.is_running_at(from, process)
+                    && self.delivers_voter_message(index, from)
                     && let Some((round, replies)) = self.nodes[from]
                         .as_mut()
                         .and_then(|node| node.voter_round.as_mut())
-                    && *round == number
+                    && *round == round_id
                 {
-                    replies.insert(Self::name(at), *reply);
+                    replies.insert(Self::name(index), *reply);
                 }
             }
-            VoterHappening::RoundEnds(number) => {
-                let round = self.nodes[at]
+            VoterRoundEvent::RoundEnds(round_id) => {
+                let round = self.nodes[index]
                     .as_mut()
-                    .and_then(|node| node.voter_round.take_if(|(round, _)| *round == number));
+                    .and_then(|node| node.voter_round.take_if(|(round, _)| *round == round_id));
                 if let Some((_, replies)) = round {
-                    let legacy = self
-                        .running()
-                        .filter(|(i, _)| self.voter_disks[*i].is_none() && self.passes(at, *i));
+                    let legacy = self.running().filter(|(i, _)| {
+                        self.voter_disks[*i].is_none() && self.is_connected(index, *i)
+                    });
                     let legacy: BTreeSet<_> = legacy.map(|(i, _)| Self::name(i)).collect();
-                    self.advance_voters(at, VoterEvent::Replies { replies, legacy });
+                    self.advance_voters(index, VoterEvent::Replies { replies, legacy });
                 }
             }
         }
     }
 
-    fn advance_voters(&mut self, at: usize, event: VoterEvent) {
-        let life = self.node(at).life;
-        let VoterAction::Send(names, request) = self.step_voters(at, event) else {
+    fn advance_voters(&mut self, index: usize, event: VoterEvent) {
+        let process = self.node(index).process;
+        let VoterAction::Send(names, request) = self.step_voters(index, event) else {
             return;
         };
-        let number = self.serial;
-        let Some(node) = self.nodes[at].as_mut().filter(|node| node.life == life) else {
+        let round_id = self.serial;
+        let Some(node) = self.nodes[index]
+            .as_mut()
+            .filter(|node| node.process == process)
+        else {
             return;
         };
-        node.voter_round = Some((number, VoterReplies::new()));
-        let length = MS + self.below(self.voter_round_max);
+        node.voter_round = Some((round_id, VoterReplies::new()));
+        let length = MS + self.random_below(self.max_voter_round);
         for to in (0..self.size()).filter(|to| names.contains(&Self::name(*to))) {
-            if self.carries_voter_message(at, to) {
-                let is_late = self.votes.is_some() && self.below(8) == 0;
-                let after = self.below(if is_late { 10_000 * MS } else { length });
+            if self.delivers_voter_message(index, to) {
+                let is_late = self.vote_network.is_some() && self.random_below(8) == 0;
+                let delay = self.random_below(if is_late { 10_000 * MS } else { length });
                 self.schedule_voters(
                     to,
-                    after,
-                    VoterHappening::Request((at, life, number), request.clone()),
+                    delay,
+                    VoterRoundEvent::Request((index, process, round_id), request.clone()),
                 );
             }
         }
-        self.schedule_voters(at, length, VoterHappening::RoundEnds(number));
+        self.schedule_voters(index, length, VoterRoundEvent::RoundEnds(round_id));
     }
 
-    fn carries_voter_message(&mut self, from: usize, to: usize) -> bool {
-        let loss = self.votes.unwrap_or(self.weather).loss;
-        from == to || (!self.cut.contains(&(from, to)) && self.below(1_000) >= loss)
+    fn delivers_voter_message(&mut self, from: usize, to: usize) -> bool {
+        let loss = self.vote_network.unwrap_or(self.network).loss;
+        from == to || (!self.cut.contains(&(from, to)) && self.random_below(1_000) >= loss)
     }
 
-    fn step_voters(&mut self, at: usize, event: VoterEvent) -> VoterAction {
-        let Some(record) = self.voter_disks[at].clone() else {
+    fn step_voters(&mut self, index: usize, event: VoterEvent) -> VoterAction {
+        let Some(record) = self.voter_disks[index].clone() else {
             return VoterAction::None;
         };
         let input = VoterInput {
             record,
-            target: self.voters[at].iter().cloned().collect(),
+            target: self.voters[index].iter().cloned().collect(),
             event,
         };
         self.input(
-            at,
-            Input::Command(OWN_COMMAND, Command::Voters(Box::new(input))),
+            index,
+            Input::Command(INTERNAL_COMMAND_ID, Command::Voters(Box::new(input))),
         );
-        let Some(Reply::Voters(output)) = self.replies.remove(&OWN_COMMAND) else {
+        let Some(Reply::Voters(output)) = self.replies.remove(&INTERNAL_COMMAND_ID) else {
             return VoterAction::None;
         };
-        self.voter_disks[at] = Some(output.0);
+        self.voter_disks[index] = Some(output.0);
         output.1
     }
 }

@@ -7,68 +7,72 @@ use castor_engine::{ClaimOutcome, Input};
 use castor_proto::message::PeerMessage;
 use castor_proto::ticket::{TicketBody, TicketKey};
 
-use castor_sim::world::{MS, STORM, World, is_valid};
+use castor_sim::world::{LOSSY_NETWORK, MS, World, is_valid};
 
 #[test]
 fn every_node_accepts_a_ticket_once() {
     for validator in 0..3 {
         let mut world = World::new(3, validator as u64);
-        let session = world.sign_in(0);
+        let session = world.log_in(0);
         let ticket = world.issue(0, session);
         assert_eq!(ticket.view.len(), 3);
         let outcome = world.claim(validator, &ticket.id, 1);
         assert!(matches!(outcome, ClaimOutcome::Won(_)), "{outcome:?}");
-        for again in 0..3 {
-            let outcome = world.claim(again, &ticket.id, 2);
+        for node in 0..3 {
+            let outcome = world.claim(node, &ticket.id, 2);
             assert!(matches!(outcome, ClaimOutcome::Lost), "{outcome:?}");
         }
     }
 }
 
 #[test]
-fn the_common_case_takes_one_round_trip() {
+fn uncontended_claim_takes_one_round_trip() {
     for validator in 0..3 {
         let mut world = World::new(3, 7);
-        world.weather.delay = (1_000, 1_000);
-        let session = world.sign_in(0);
+        world.network.delay = (1_000, 1_000);
+        let session = world.log_in(0);
         let ticket = world.issue(0, session);
-        let began = world.now;
+        let started = world.now;
         assert!(is_valid(&world.claim(validator, &ticket.id, 1)));
-        assert_eq!(world.now - began, 2_000, "microseconds at node {validator}");
+        assert_eq!(
+            world.now - started,
+            2_000,
+            "microseconds at node {validator}"
+        );
     }
 }
 
 #[test]
-fn rivals_at_three_nodes_have_one_winner() {
+fn concurrent_claims_have_one_winner() {
     for seed in 0..300 {
         let mut world = World::new(3, seed);
-        let session = world.sign_in(0);
+        let session = world.log_in(0);
         let ticket = world.issue(seed as usize % 3, session);
         let claims: Vec<u64> = (0..3)
             .map(|i| world.start_claim(i, &ticket.id, i as u8))
             .collect();
         let valid = claims
             .into_iter()
-            .filter(|number| is_valid(&world.claimed(*number)))
+            .filter(|number| is_valid(&world.wait_for_claim(*number)))
             .count();
         assert_eq!(valid, 1, "seed {seed}");
     }
 }
 
 #[test]
-fn rivals_in_a_storm_have_at_most_one_winner() {
+fn concurrent_claims_on_a_lossy_network_have_at_most_one_winner() {
     let mut winners = 0;
     for seed in 0..200 {
         let mut world = World::new(3, seed);
-        let session = world.sign_in(0);
+        let session = world.log_in(0);
         let ticket = world.issue(0, session);
-        world.weather = STORM;
+        world.network = LOSSY_NETWORK;
         let claims: Vec<u64> = (0..6)
             .map(|i| world.start_claim(i % 3, &ticket.id, i as u8))
             .collect();
         let valid = claims
             .into_iter()
-            .filter(|number| is_valid(&world.claimed(*number)))
+            .filter(|number| is_valid(&world.wait_for_claim(*number)))
             .count();
         assert!(
             valid <= 1,
@@ -83,16 +87,16 @@ fn rivals_in_a_storm_have_at_most_one_winner() {
 }
 
 #[test]
-fn a_request_sent_again_to_another_node_gets_the_same_answer() {
+fn retried_claim_gets_the_same_outcome_at_another_node() {
     for seed in 0..100 {
         let mut world = World::new(3, seed);
-        let session = world.sign_in(0);
+        let session = world.log_in(0);
         let ticket = world.issue(0, session);
         let first = world.start_claim(1, &ticket.id, 9);
         world.run_for(seed * 10);
         let second = world.start_claim(2, &ticket.id, 9);
-        assert!(is_valid(&world.claimed(first)), "seed {seed}");
-        assert!(is_valid(&world.claimed(second)), "seed {seed}");
+        assert!(is_valid(&world.wait_for_claim(first)), "seed {seed}");
+        assert!(is_valid(&world.wait_for_claim(second)), "seed {seed}");
         world.run_for(6_000 * MS);
         let late = world.claim(0, &ticket.id, 9);
         assert!(
@@ -103,9 +107,9 @@ fn a_request_sent_again_to_another_node_gets_the_same_answer() {
 }
 
 #[test]
-fn a_dead_issuer_does_not_keep_its_tickets_from_being_used() {
+fn ticket_is_usable_after_its_issuer_crashes() {
     let mut world = World::new(3, 5);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     let ticket = world.issue(0, session);
     world.crash(0);
     assert!(is_valid(&world.claim(1, &ticket.id, 1)));
@@ -114,9 +118,9 @@ fn a_dead_issuer_does_not_keep_its_tickets_from_being_used() {
 }
 
 #[test]
-fn a_lost_majority_is_an_honest_refusal() {
+fn claim_without_a_quorum_reports_no_quorum() {
     let mut world = World::new(3, 5);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     let ticket = world.issue(0, session);
     world.crash(0);
     world.crash(1);
@@ -132,7 +136,7 @@ fn a_lost_majority_is_an_honest_refusal() {
 fn restarted_members_do_not_vote_again() {
     for seed in 0..50 {
         let mut world = World::new(3, seed);
-        let session = world.sign_in(0);
+        let session = world.log_in(0);
         let ticket = world.issue(0, session);
         assert!(is_valid(&world.claim(1, &ticket.id, 1)));
         // All nodes that know the decision forget it, except node 2.
@@ -151,9 +155,9 @@ fn restarted_members_do_not_vote_again() {
 }
 
 #[test]
-fn two_nodes_issue_alone() {
+fn two_node_cluster_uses_a_view_of_one() {
     let mut world = World::new(2, 1);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     let ticket = world.issue(0, session);
     assert_eq!(ticket.view.len(), 1);
     assert!(is_valid(&world.claim(1, &ticket.id, 1)));
@@ -163,7 +167,7 @@ fn two_nodes_issue_alone() {
 #[test]
 fn nodes_outside_the_view_can_validate() {
     let mut world = World::new(5, 3);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     let ticket = world.issue(0, session);
     assert_eq!(ticket.view.len(), 3);
     let outside = (0..5)
@@ -174,7 +178,7 @@ fn nodes_outside_the_view_can_validate() {
 }
 
 /// A ticket, and a node that its view does not name.
-fn with_outsider(world: &mut World, session: TicketKey) -> (Arc<TicketBody>, usize) {
+fn issue_with_outsider(world: &mut World, session: TicketKey) -> (Arc<TicketBody>, usize) {
     let ticket = world.issue(0, session);
     let is_outside = |i: &usize| !ticket.view.iter().any(|m| m.node == World::name(*i));
     let outsider = (0..world.size()).find(is_outside).unwrap();
@@ -183,35 +187,35 @@ fn with_outsider(world: &mut World, session: TicketKey) -> (Arc<TicketBody>, usi
 
 /// Nodes are added for scale: each further one must not have to look at every ticket.
 #[test]
-fn a_claim_outside_the_view_leaves_the_other_nodes_alone() {
+fn claim_outside_the_view_contacts_only_the_view() {
     let mut world = World::new(9, 3);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     world.run_for(1_000 * MS);
     // Heartbeats come in between now and then.
-    let fewest = (0..10).map(|claim| {
-        let (ticket, outsider) = with_outsider(&mut world, session);
+    let messages = (0..10).map(|claim| {
+        let (ticket, outsider) = issue_with_outsider(&mut world, session);
         let before = world.delivered;
         assert!(is_valid(&world.claim(outsider, &ticket.id, claim)));
         world.delivered - before
     });
     // One question for the ticket and three for votes, each with its answer. Asking everybody is 14 more.
-    assert_eq!(fewest.min(), Some(8));
+    assert_eq!(messages.min(), Some(8));
 }
 
 #[test]
-fn a_claim_outside_the_view_survives_the_node_that_is_asked_first() {
+fn claim_outside_the_view_survives_a_crashed_issuer() {
     let mut world = World::new(5, 3);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     world.run_for(1_000 * MS);
-    let (ticket, outsider) = with_outsider(&mut world, session);
+    let (ticket, outsider) = issue_with_outsider(&mut world, session);
     world.crash(0);
     assert!(is_valid(&world.claim(outsider, &ticket.id, 1)));
 }
 
 #[test]
-fn an_expired_ticket_is_expired_everywhere() {
+fn ticket_expires_on_all_nodes() {
     let mut world = World::new(3, 3);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     let ticket = world.issue(0, session);
     world.run_for(10_001 * MS);
     for node in 0..3 {
@@ -221,31 +225,31 @@ fn an_expired_ticket_is_expired_everywhere() {
     world.run_for(10_000 * MS);
     let forgotten = world.claim(1, &ticket.id, 1);
     assert!(matches!(forgotten, ClaimOutcome::Unknown), "{forgotten:?}");
-    assert_eq!(world.node(0).engine.status().singles, 0);
+    assert_eq!(world.node(0).engine.status().single_use_tickets, 0);
 }
 
 #[test]
-fn a_failed_store_makes_a_new_id_with_those_who_answered() {
+fn failed_store_reissues_with_a_smaller_view() {
     let mut world = World::new(3, 4);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     world.crash(1);
     world.crash(2);
-    let began = world.now;
+    let started = world.now;
     let ticket = world.issue(0, session);
     assert_eq!(ticket.view.len(), 1);
     assert!(
-        world.now - began <= 2_000 * MS,
+        world.now - started <= 2_000 * MS,
         "{} microseconds",
-        world.now - began
+        world.now - started
     );
     assert!(world.node(0).stats.view_degraded.load(Relaxed) > 0);
     assert!(is_valid(&world.claim(0, &ticket.id, 1)));
 }
 
 #[test]
-fn an_old_ticket_is_refused_also_while_a_node_that_it_names_is_down() {
+fn old_ticket_is_refused_while_a_view_member_is_down() {
     let mut world = World::new(3, 4);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     let ticket = world.issue(0, session);
     world.run_for(30_000 * MS);
     world.crash(0);
@@ -258,48 +262,48 @@ fn an_old_ticket_is_refused_also_while_a_node_that_it_names_is_down() {
 /// A node without the body may know the decision. Only the view knows how old that is. A request that is sent
 /// again gets its answer again.
 #[test]
-fn a_decision_heard_without_the_body_does_not_spoil_the_second_answer() {
+fn retry_succeeds_when_a_member_has_the_decision_but_no_body() {
     use castor_proto::ids::ClaimId;
 
-    let mut met = 0;
+    let mut covered = 0;
     for seed in 0..40 {
         let mut world = World::new(5, seed);
-        let session = world.sign_in(0);
-        let ignorant = 1 + seed as usize % 4;
-        world.cut_one_way(0, ignorant);
+        let session = world.log_in(0);
+        let uninformed = 1 + seed as usize % 4;
+        world.cut_one_way(0, uninformed);
         let ticket = world.issue(0, session);
-        let named = |i: usize| ticket.view.contains(&world.node(i).member);
-        let (lacks, outside) = (named(ignorant), (1..5).find(|i| !named(*i)));
+        let in_view = |i: usize| ticket.view.contains(&world.node(i).member);
+        let (lacks_body, outside) = (in_view(uninformed), (1..5).find(|i| !in_view(*i)));
         assert!(is_valid(&world.claim(0, &ticket.id, 9)), "seed {seed}");
-        world.mend(0, ignorant);
-        let (true, Some(outside)) = (lacks, outside) else {
+        world.reconnect(0, uninformed);
+        let (true, Some(outside)) = (lacks_body, outside) else {
             continue;
         };
-        met += 1;
-        let fact = PeerMessage::Decided {
+        covered += 1;
+        let decision = PeerMessage::Decided {
             key: ticket.key(),
             kind: ticket.kind(),
             hard_expiry: ticket.hard_expiry,
             claim: ClaimId([9; 16]),
         };
         let issuer = world.node(0).member.clone();
-        world.input(ignorant, Input::Message(issuer, fact));
-        let again = world.claim(outside, &ticket.id, 9);
-        assert!(is_valid(&again), "seed {seed}: {again:?}");
+        world.input(uninformed, Input::Message(issuer, decision));
+        let retry = world.claim(outside, &ticket.id, 9);
+        assert!(is_valid(&retry), "seed {seed}: {retry:?}");
     }
-    assert!(met > 5, "{met}");
+    assert!(covered > 5, "{covered}");
 }
 
 /// A ticket that has arrived without its session, on a node that then reaches only the nodes in `linked`.
-fn without_its_session(seed: u64, linked: &[usize]) -> Option<(World, Arc<TicketBody>)> {
+fn ticket_without_session(seed: u64, linked: &[usize]) -> Option<(World, Arc<TicketBody>)> {
     let mut world = World::new(4, seed);
-    for ignorant in [2, 3] {
-        world.cut_one_way(0, ignorant);
+    for uninformed in [2, 3] {
+        world.cut_one_way(0, uninformed);
     }
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     let ticket = world.issue(0, session);
-    let names = |i: usize| ticket.view.contains(&world.node(i).member);
-    if !names(2) || names(3) {
+    let in_view = |i: usize| ticket.view.contains(&world.node(i).member);
+    if !in_view(2) || in_view(3) {
         return None;
     }
     for other in (0..4).filter(|i| *i != 2 && !linked.contains(i)) {
@@ -316,14 +320,14 @@ fn without_its_session(seed: u64, linked: &[usize]) -> Option<(World, Arc<Ticket
 }
 
 #[test]
-fn a_ticket_whose_session_may_be_with_a_node_out_of_reach_is_not_refused() {
+fn unreachable_session_gives_no_quorum_instead_of_a_refusal() {
     for linked in [&[][..], &[3]] {
-        let mut met = 0;
+        let mut covered = 0;
         for seed in 0..60 {
-            let Some((mut world, ticket)) = without_its_session(seed, linked) else {
+            let Some((mut world, ticket)) = ticket_without_session(seed, linked) else {
                 continue;
             };
-            met += 1;
+            covered += 1;
             let outcome = world.claim(2, &ticket.id, 1);
             assert!(matches!(outcome, ClaimOutcome::NoQuorum), "{outcome:?}");
             world.heal();
@@ -331,6 +335,6 @@ fn a_ticket_whose_session_may_be_with_a_node_out_of_reach_is_not_refused() {
             let outcome = world.claim(2, &ticket.id, 2);
             assert!(is_valid(&outcome), "seed {seed}: {outcome:?}");
         }
-        assert!(met > 3, "{met} with {linked:?}");
+        assert!(covered > 3, "{covered} with {linked:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! The clocks of hosts are wrong, and are set while people are signed in (rule 10).
 
-use castor_engine::{Code, Liveness, MS};
+use castor_engine::{Code, MS, TicketLiveness};
 use castor_proto::ticket::TicketKey;
 use castor_sim::world::{World, is_valid};
 
@@ -9,16 +9,18 @@ const HOUR: u64 = 3_600 * SECOND;
 const HOUR_MS: i64 = 3_600_000;
 
 /// How much the time that a node tells differs from the true one, milliseconds.
-fn off(world: &World, i: usize) -> i64 {
+fn date_error_ms(world: &World, i: usize) -> i64 {
     let node = world.node(i);
-    let told = node.store.date(node.store.ticket_time(world.mono(i)));
-    told as i64 - world.true_time() as i64
+    let reported = node
+        .store
+        .to_wall_time(node.store.ticket_time(world.mono(i)));
+    reported as i64 - world.true_time() as i64
 }
 
-fn all_tell_the_right_time(world: &World) -> bool {
+fn all_dates_correct(world: &World) -> bool {
     world
         .running()
-        .all(|(i, _)| off(world, i).unsigned_abs() <= 2_000)
+        .all(|(i, _)| date_error_ms(world, i).unsigned_abs() <= 2_000)
 }
 
 fn all_ready(world: &World) -> bool {
@@ -26,28 +28,28 @@ fn all_ready(world: &World) -> bool {
 }
 
 /// The present code of a credential, which everybody's phone shows, can be used at each node.
-fn codes_work_everywhere(world: &mut World, what: &str) {
+fn assert_codes_work_everywhere(world: &mut World, label: &str) {
     for i in 0..world.size() {
         let step = world.true_time() / world.step_ms;
         let of = u128::from(world.now);
-        assert_eq!(world.code_step(i), step, "{what}: the date of node {i}");
+        assert_eq!(world.code_step(i), step, "{label}: the date of node {i}");
         let outcome = world.use_code(i, Code { of, step }, 1);
-        assert!(is_valid(&outcome), "{what}: at node {i}: {outcome:?}");
+        assert!(is_valid(&outcome), "{label}: at node {i}: {outcome:?}");
     }
 }
 
 /// Longer than a voter that has started takes to vote on the present code.
-const SILENCE: u64 = 70 * SECOND;
+const VOTING_DELAY: u64 = 70 * SECOND;
 
 /// Lets time pass until the middle of a step, so that all nodes are in the same one.
-fn into_the_step(world: &mut World) {
-    world.until("the middle of a step", |w| {
+fn advance_to_mid_step(world: &mut World) {
+    world.run_until("the middle of a step", |w| {
         (10_000..20_000).contains(&(w.true_time() % w.step_ms))
     });
 }
 
 #[test]
-fn codes_work_at_every_node_when_one_host_is_wrong_from_the_start() {
+fn codes_work_when_one_host_starts_with_a_skewed_clock() {
     for skew_ms in [
         -300 * 24 * HOUR_MS,
         -24 * HOUR_MS,
@@ -57,29 +59,29 @@ fn codes_work_at_every_node_when_one_host_is_wrong_from_the_start() {
         300 * 24 * HOUR_MS,
     ] {
         // The wrong one starts with the others, before them, or after them.
-        for (size, wrong, pause) in [(3, 0, 0), (3, 2, 0), (3, 0, 20), (3, 2, 20), (5, 1, 0)] {
-            let what = format!("{size} nodes, {wrong} off by {skew_ms} ms, {pause} s");
+        for (size, skewed, pause) in [(3, 0, 0), (3, 2, 0), (3, 0, 20), (3, 2, 20), (5, 1, 0)] {
+            let label = format!("{size} nodes, {skewed} off by {skew_ms} ms, {pause} s");
             let mut world = World::empty(size, 3, |_| {});
-            world.skew_ms[wrong] = skew_ms;
+            world.skew_ms[skewed] = skew_ms;
             for i in 0..size {
                 world.start(i);
                 world.run_for(pause * SECOND);
             }
-            world.until("all are ready", all_ready);
-            world.until_within(2 * SECOND, &what, all_tell_the_right_time);
-            world.run_for(SILENCE);
-            into_the_step(&mut world);
-            codes_work_everywhere(&mut world, &what);
-            assert!(!world.node(wrong).engine.status().clock_ok, "{what}");
+            world.run_until("all are ready", all_ready);
+            world.run_until_within(2 * SECOND, &label, all_dates_correct);
+            world.run_for(VOTING_DELAY);
+            advance_to_mid_step(&mut world);
+            assert_codes_work_everywhere(&mut world, &label);
+            assert!(!world.node(skewed).engine.status().clock_ok, "{label}");
             // Its clock is set, and another node starts again.
-            world.skew_ms[wrong] = 0;
-            let other = (wrong + 1) % size;
+            world.skew_ms[skewed] = 0;
+            let other = (skewed + 1) % size;
             world.crash(other);
             world.run_for(3 * SECOND);
             world.start(other);
-            world.until("all are ready", all_ready);
-            into_the_step(&mut world);
-            codes_work_everywhere(&mut world, &what);
+            world.run_until("all are ready", all_ready);
+            advance_to_mid_step(&mut world);
+            assert_codes_work_everywhere(&mut world, &label);
             assert!(
                 world
                     .running()
@@ -91,7 +93,7 @@ fn codes_work_at_every_node_when_one_host_is_wrong_from_the_start() {
 
 /// Nobody can say which of two is right. The one that serves already counts.
 #[test]
-fn of_two_nodes_the_one_that_joins_takes_the_date_of_the_other() {
+fn second_node_adopts_the_date_of_the_first() {
     for skew_ms in [-HOUR_MS, HOUR_MS] {
         let mut world = World::empty(2, 3, |_| {});
         world.voters = vec![vec![World::name(0)]; 2];
@@ -100,29 +102,29 @@ fn of_two_nodes_the_one_that_joins_takes_the_date_of_the_other() {
             world.start(i);
             world.run_for(20 * SECOND);
         }
-        world.until("all are ready", all_ready);
-        world.run_for(SILENCE);
-        into_the_step(&mut world);
-        codes_work_everywhere(&mut world, &format!("off by {skew_ms} ms"));
-        let said = |i| !world.node(i).engine.status().clock_ok;
-        assert!(said(0) && said(1), "neither knows which one is right");
+        world.run_until("all are ready", all_ready);
+        world.run_for(VOTING_DELAY);
+        advance_to_mid_step(&mut world);
+        assert_codes_work_everywhere(&mut world, &format!("off by {skew_ms} ms"));
+        let warns = |i| !world.node(i).engine.status().clock_ok;
+        assert!(warns(0) && warns(1), "neither knows which one is right");
         // The voter starts again, with a wrong clock.
         world.crash(0);
         world.skew_ms = vec![skew_ms, 0];
         world.run_for(3 * SECOND);
         world.start(0);
-        world.run_for(SILENCE);
-        into_the_step(&mut world);
-        codes_work_everywhere(&mut world, "the voter is wrong");
+        world.run_for(VOTING_DELAY);
+        advance_to_mid_step(&mut world);
+        assert_codes_work_everywhere(&mut world, "the voter is wrong");
     }
 }
 
 /// A cluster in which the clocks of all hosts are wrong by the same amount.
-fn wrong_by(size: usize, skew_ms: i64) -> World {
+fn skewed_cluster(size: usize, skew_ms: i64) -> World {
     let mut world = World::empty(size, size as u64, |_| {});
     world.skew_ms = vec![skew_ms; size];
     (0..size).for_each(|i| world.start(i));
-    world.until("all are ready", all_ready);
+    world.run_until("all are ready", all_ready);
     world
 }
 
@@ -130,22 +132,22 @@ fn is_live(world: &World, i: usize, session: &TicketKey) -> bool {
     let node = world.node(i);
     let now = node.store.ticket_time(world.mono(i));
     let ticket = node.store.find(session);
-    ticket.is_some_and(|ticket| ticket.liveness(now) == Liveness::Live)
+    ticket.is_some_and(|ticket| ticket.liveness(now) == TicketLiveness::Live)
 }
 
 /// A ticket of this session, issued by one node, can be used on another.
-fn works_everywhere(world: &mut World, session: TicketKey) {
+fn assert_session_works_everywhere(world: &mut World, session: TicketKey) {
     for i in 0..world.size() {
         assert!(is_live(world, i, &session), "on node {i}");
         let ticket = world.issue(i, session);
-        let elsewhere = (i + 1) % world.size();
-        let outcome = world.claim(elsewhere, &ticket.id, 1);
+        let validator = (i + 1) % world.size();
+        let outcome = world.claim(validator, &ticket.id, 1);
         assert!(is_valid(&outcome), "{i} {outcome:?}");
     }
 }
 
 #[test]
-fn a_step_that_all_hosts_make_is_told_and_ends_and_revives_nothing() {
+fn clock_step_on_all_hosts_changes_the_date_but_not_lifetimes() {
     for size in [1, 2, 3, 5] {
         for skew_ms in [
             -300_000,
@@ -155,11 +157,11 @@ fn a_step_that_all_hosts_make_is_told_and_ends_and_revives_nothing() {
             -72 * HOUR_MS,
             72 * HOUR_MS,
         ] {
-            let mut world = wrong_by(size, skew_ms);
-            let session = world.sign_in(0);
+            let mut world = skewed_cluster(size, skew_ms);
+            let session = world.log_in(0);
             let short = world.command(0, World::new_session("bob", 60_000, 0));
             world.run_for(SECOND);
-            let castor_engine::Reply::Created(Ok(short)) = world.answer(short) else {
+            let castor_engine::Reply::Created(Ok(short)) = world.wait_for_reply(short) else {
                 panic!("not created");
             };
             // One host after the other is set to the right time.
@@ -167,10 +169,10 @@ fn a_step_that_all_hosts_make_is_told_and_ends_and_revives_nothing() {
                 world.skew_ms[i] = 0;
                 world.run_for(400 * MS);
             }
-            let what = format!("{size} nodes, off by {skew_ms} ms, tell the right time");
-            world.until_within(8 * SECOND, &what, all_tell_the_right_time);
+            let label = format!("{size} nodes, off by {skew_ms} ms, tell the right time");
+            world.run_until_within(8 * SECOND, &label, all_dates_correct);
             assert!(all_ready(&world), "{size} nodes, {skew_ms} ms");
-            works_everywhere(&mut world, session);
+            assert_session_works_everywhere(&mut world, session);
             assert!(is_live(&world, size - 1, &short.body.key()));
             world.run_for(60 * SECOND);
             assert!(
@@ -182,52 +184,52 @@ fn a_step_that_all_hosts_make_is_told_and_ends_and_revives_nothing() {
 }
 
 #[test]
-fn nodes_that_start_with_the_right_clock_join_those_that_are_wrong_until_most_are_right() {
+fn date_is_corrected_once_a_majority_has_correct_clocks() {
     for size in [2, 3, 5] {
         for skew_ms in [-HOUR_MS, HOUR_MS, 72 * HOUR_MS] {
-            let mut world = wrong_by(size, skew_ms);
-            let session = world.sign_in(0);
+            let mut world = skewed_cluster(size, skew_ms);
+            let session = world.log_in(0);
             for i in 0..size {
                 world.crash(i);
                 world.run_for(3 * SECOND);
                 world.skew_ms[i] = 0;
                 world.start(i);
-                world.until_within(10 * SECOND, "it is ready", |w| w.is_ready(i));
+                world.run_until_within(10 * SECOND, "it is ready", |w| w.is_ready(i));
                 if 2 * (i + 1) > size {
-                    let what = format!("{size} nodes, {skew_ms} ms: most are right");
-                    world.until_within(2 * SECOND, &what, all_tell_the_right_time);
+                    let label = format!("{size} nodes, {skew_ms} ms: most are right");
+                    world.run_until_within(2 * SECOND, &label, all_dates_correct);
                 }
-                works_everywhere(&mut world, session);
+                assert_session_works_everywhere(&mut world, session);
             }
         }
     }
 }
 
 #[test]
-fn a_lonely_wrong_clock_judges_no_ticket_and_dates_nothing() {
+fn single_skewed_clock_affects_neither_tickets_nor_dates() {
     for skew_ms in [-72 * HOUR_MS, -HOUR_MS, HOUR_MS, 72 * HOUR_MS] {
         let mut world = World::new(3, 7);
-        let session = world.sign_in(0);
+        let session = world.log_in(0);
         world.skew_ms[1] = skew_ms;
         world.run_for(30 * SECOND);
-        assert!(all_ready(&world) && all_tell_the_right_time(&world));
-        works_everywhere(&mut world, session);
+        assert!(all_ready(&world) && all_dates_correct(&world));
+        assert_session_works_everywhere(&mut world, session);
         // The node starts again with that clock.
         world.crash(1);
         world.run_for(3 * SECOND);
         world.start(1);
-        world.until_within(10 * SECOND, "it is ready", |w| w.is_ready(1));
-        world.until_within(SECOND, "it is not believed", all_tell_the_right_time);
-        works_everywhere(&mut world, session);
-        let is_said = |w: &World| !w.node(1).engine.status().clock_ok;
-        world.until_within(8 * SECOND, "it is said", is_said);
+        world.run_until_within(10 * SECOND, "it is ready", |w| w.is_ready(1));
+        world.run_until_within(SECOND, "it is not believed", all_dates_correct);
+        assert_session_works_everywhere(&mut world, session);
+        let warns = |w: &World| !w.node(1).engine.status().clock_ok;
+        world.run_until_within(8 * SECOND, "it is said", warns);
         world.skew_ms[1] = 0;
-        world.until_within(8 * SECOND, "all are right", all_tell_the_right_time);
+        world.run_until_within(8 * SECOND, "all are right", all_dates_correct);
     }
 }
 
 #[test]
-fn who_served_alone_with_another_time_goes_on_with_that_of_the_others() {
+fn isolated_node_adopts_the_cluster_time_on_rejoining() {
     for (size, skew_ms) in [
         (2, HOUR_MS),
         (2, -HOUR_MS),
@@ -236,81 +238,81 @@ fn who_served_alone_with_another_time_goes_on_with_that_of_the_others() {
         (3, -HOUR_MS),
     ] {
         let mut world = World::new(size, 11);
-        let old = world.sign_in(0);
+        let old = world.log_in(0);
         let last = size - 1;
         world.crash(last);
         world.run_for(20 * SECOND);
         (0..last).for_each(|i| world.cut(i, last));
         world.skew_ms[last] = skew_ms;
         world.start(last);
-        world.until_within(30 * SECOND, "it serves alone", |w| w.is_ready(last));
-        let new = world.sign_in(last);
+        world.run_until_within(30 * SECOND, "it serves alone", |w| w.is_ready(last));
+        let new = world.log_in(last);
         world.run_for(SECOND);
         world.heal();
-        let is_one = |w: &World| {
+        let in_sync = |w: &World| {
             let times = w
                 .running()
                 .map(|(i, node)| node.store.ticket_time(w.mono(i)));
             let (low, high) = times.fold((u64::MAX, 0), |(l, h), t| (l.min(t), h.max(t)));
             all_ready(w) && high - low < 2_000
         };
-        world.until_within(30 * SECOND, "all have one time", is_one);
-        assert_eq!(world.node(0).life, 1, "the first goes on");
+        world.run_until_within(30 * SECOND, "all have one time", in_sync);
+        assert_eq!(world.node(0).process, 1, "the first goes on");
         world.run_for(5 * SECOND);
-        works_everywhere(&mut world, old);
-        works_everywhere(&mut world, new);
+        assert_session_works_everywhere(&mut world, old);
+        assert_session_works_everywhere(&mut world, new);
     }
 }
 
 /// The host of two of three nodes stops them. Tickets that ended meanwhile must stay ended, also on the nodes
 /// that were stopped.
 #[test]
-fn most_machines_stand_still_and_nothing_lives_longer() {
+fn suspending_a_majority_does_not_extend_lifetimes() {
     let mut world = World::new(3, 9);
-    let long = world.sign_in(2);
+    let long = world.log_in(2);
     let number = world.command(2, World::new_session("bob", 600_000, 0));
-    let castor_engine::Reply::Created(Ok(short)) = world.answer(number) else {
+    let castor_engine::Reply::Created(Ok(short)) = world.wait_for_reply(number) else {
         panic!("not created");
     };
     world.run_for(SECOND);
-    (0..2).for_each(|i| world.stand_still(i, 1_800 * SECOND));
+    (0..2).for_each(|i| world.freeze_machine(i, 1_800 * SECOND));
     world.run_for(1_801 * SECOND);
-    world.until_within(30 * SECOND, "all are ready", all_ready);
-    assert_eq!(world.node(2).life, 3, "who went on goes on");
+    world.run_until_within(30 * SECOND, "all are ready", all_ready);
+    assert_eq!(world.node(2).process, 3, "who went on goes on");
     for i in 0..3 {
         assert!(!is_live(&world, i, &short.body.key()), "on node {i}");
     }
-    works_everywhere(&mut world, long);
+    assert_session_works_everywhere(&mut world, long);
 }
 
 /// A member has voted and has deleted the ticket after its end. For the others no time has passed, and they
 /// ask again.
 #[test]
-fn a_used_ticket_stays_used_when_others_stood_still() {
+fn used_ticket_stays_used_after_other_nodes_are_suspended() {
     for seed in 0..20 {
         let mut world = World::new(3, seed);
-        let session = world.sign_in(2);
+        let session = world.log_in(2);
         let ticket = world.issue(2, session);
-        world.stand_still(1, 20 * SECOND);
+        world.freeze_machine(1, 20 * SECOND);
         assert!(is_valid(&world.claim(0, &ticket.id, 1)), "seed {seed}");
-        world.stand_still(0, 19 * SECOND);
+        world.freeze_machine(0, 19 * SECOND);
         world.run_for(19 * SECOND);
         for _ in 0..40 {
             world.run_for(100 * MS);
             for i in [1, 0] {
-                let again = world.claim(i, &ticket.id, 2);
-                assert!(!is_valid(&again), "seed {seed}: {again:?}");
+                let replay = world.claim(i, &ticket.id, 2);
+                assert!(!is_valid(&replay), "seed {seed}: {replay:?}");
             }
         }
     }
 }
 
 #[test]
-fn time_that_all_machines_slept_has_passed() {
+fn sessions_expire_while_all_nodes_are_frozen() {
     let mut world = World::new(3, 5);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     (0..3).for_each(|i| world.freeze(i, 60 * HOUR));
     world.run_for(60 * HOUR + 10 * SECOND);
-    world.until_within(30 * SECOND, "all are ready", all_ready);
+    world.run_until_within(30 * SECOND, "all are ready", all_ready);
     (0..3).for_each(|i| assert!(!is_live(&world, i, &session), "on node {i}"));
 }

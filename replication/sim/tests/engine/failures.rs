@@ -3,10 +3,10 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use castor_engine::{Command, Config, Tally, WALK_EVERY};
-use castor_proto::failures::{Counter, FailureKey};
+use castor_engine::{Command, Config, FAILURE_SYNC_INTERVAL, FailureTally};
+use castor_proto::failures::{FailureCounter, FailureKey};
 
-use castor_sim::world::{CALM, MS, STORM, World};
+use castor_sim::world::{LOSSY_NETWORK, MS, RELIABLE_NETWORK, World};
 
 const SECOND: u64 = 1_000 * MS;
 
@@ -19,132 +19,138 @@ fn key(number: u16) -> FailureKey {
     }
 }
 
-fn fail(world: &mut World, node: usize, number: u16) {
-    world.command(node, Command::Failed(vec![key(number)]));
+fn fail_login(world: &mut World, node: usize, number: u16) {
+    world.command(node, Command::RecordFailure(vec![key(number)]));
 }
 
-fn tally(world: &World, node: usize, number: u16) -> Tally {
-    let own = world.node(node).store.ticket_time(world.mono(node));
-    let since = own.saturating_sub(900_000);
+fn tally(world: &World, node: usize, number: u16) -> FailureTally {
+    let now = world.node(node).store.ticket_time(world.mono(node));
+    let since = now.saturating_sub(900_000);
     world
         .node(node)
         .store
         .failures()
-        .of(&key(number), since, own)
+        .tally(&key(number), since, now)
 }
 
-fn counters(world: &World, node: usize) -> Vec<Counter> {
+fn counters(world: &World, node: usize) -> Vec<FailureCounter> {
     world.node(node).store.failures().counters()
 }
 
 /// Whether all nodes have the same counters.
-fn agree(world: &World) -> bool {
-    let mut all = world.running().map(|(i, _)| counters(world, i));
-    let first = all.next();
-    all.all(|next| Some(next) == first)
+fn counters_agree(world: &World) -> bool {
+    let mut per_node = world.running().map(|(i, _)| counters(world, i));
+    let first = per_node.next();
+    per_node.all(|next| Some(next) == first)
 }
 
 #[test]
 fn failures_at_different_nodes_add_up_at_every_node() {
     let mut world = World::new(3, 1);
     for round in 0..6 {
-        fail(&mut world, round % 3, 7);
+        fail_login(&mut world, round % 3, 7);
     }
-    fail(&mut world, 0, 8);
+    fail_login(&mut world, 0, 8);
     // Here a message takes at most a few milliseconds, and nothing waits for others.
     world.run_for(50 * MS);
     for node in 0..3 {
         assert_eq!(tally(&world, node, 7).failures, 6, "node {node}");
         assert_eq!(tally(&world, node, 8).failures, 1, "node {node}");
     }
-    world.command(2, Command::Forgive(vec![key(7)]));
+    world.command(2, Command::ClearFailures(vec![key(7)]));
     world.run_for(50 * MS);
     for node in 0..3 {
-        assert_eq!(tally(&world, node, 7), Tally::default(), "node {node}");
+        assert_eq!(
+            tally(&world, node, 7),
+            FailureTally::default(),
+            "node {node}"
+        );
         assert_eq!(tally(&world, node, 8).failures, 1, "node {node}");
     }
-    fail(&mut world, 1, 7);
+    fail_login(&mut world, 1, 7);
     world.run_for(50 * MS);
     assert!((0..3).all(|node| tally(&world, node, 7).failures == 1));
 }
 
 #[test]
-fn what_a_network_loses_is_made_up_for() {
+fn counters_converge_despite_message_loss() {
     for seed in 0..20 {
         let mut world = World::new(3, seed);
-        world.weather = STORM;
+        world.network = LOSSY_NETWORK;
         world.cut(0, 1);
         for round in 0..60u16 {
-            let node = world.below(3) as usize;
-            fail(&mut world, node, round % 5);
+            let node = world.random_below(3) as usize;
+            fail_login(&mut world, node, round % 5);
             if round % 17 == 0 {
-                let number = world.below(5) as u16;
-                world.command(node, Command::Forgive(vec![key(number)]));
+                let number = world.random_below(5) as u16;
+                world.command(node, Command::ClearFailures(vec![key(number)]));
             }
             world.run_for(SECOND / 2);
         }
         // Nodes 0 and 1 cannot reach each other. The third one tells both.
-        world.weather = CALM;
-        world.run_for(2 * WALK_EVERY + SECOND);
-        assert!(agree(&world), "seed {seed}: behind a cut");
+        world.network = RELIABLE_NETWORK;
+        world.run_for(2 * FAILURE_SYNC_INTERVAL + SECOND);
+        assert!(counters_agree(&world), "seed {seed}: behind a cut");
         assert!(!counters(&world, 0).is_empty());
         world.heal();
-        world.run_for(2 * WALK_EVERY + SECOND);
-        assert!(agree(&world), "seed {seed}: healed");
-        let all: u32 = counters(&world, 0)
+        world.run_for(2 * FAILURE_SYNC_INTERVAL + SECOND);
+        assert!(counters_agree(&world), "seed {seed}: healed");
+        let total: u32 = counters(&world, 0)
             .iter()
             .map(|(_, failed)| failed.count)
             .sum();
-        assert_eq!(all, 60, "seed {seed}: every failure is counted once");
+        assert_eq!(total, 60, "seed {seed}: every failure is counted once");
     }
 }
 
 #[test]
-fn a_restarted_node_learns_what_it_had_counted_itself() {
+fn restarted_node_recovers_its_own_counts() {
     let mut world = World::new(3, 3);
     for _ in 0..4 {
-        fail(&mut world, 1, 7);
+        fail_login(&mut world, 1, 7);
     }
     world.run_for(50 * MS);
     world.crash(1);
     world.start(1);
-    world.until("it is back", |w| w.is_ready(1));
-    world.until_within(2 * SECOND, "it knows", |w| tally(w, 1, 7).failures == 4);
-    fail(&mut world, 1, 7);
+    world.run_until("it is back", |w| w.is_ready(1));
+    world.run_until_within(2 * SECOND, "it knows", |w| tally(w, 1, 7).failures == 4);
+    fail_login(&mut world, 1, 7);
     world.run_for(50 * MS);
     assert!((0..3).all(|node| tally(&world, node, 7).failures == 5));
 }
 
 #[test]
-fn there_are_never_more_counters_than_there_may_be() {
-    const MOST: usize = 64;
-    let mut world = World::with(3, 4, |config: &mut Config| config.failures_max = MOST);
+fn counter_limit_is_enforced() {
+    const LIMIT: usize = 64;
+    let mut world = World::with_config(3, 4, |config: &mut Config| {
+        config.max_failure_counters = LIMIT
+    });
     for number in 0..600 {
-        let node = world.below(3) as usize;
-        fail(&mut world, node, number);
+        let node = world.random_below(3) as usize;
+        fail_login(&mut world, node, number);
         world.run_for(SECOND / 4);
-        assert!((0..3).all(|node| counters(&world, node).len() <= MOST));
+        assert!((0..3).all(|node| counters(&world, node).len() <= LIMIT));
     }
-    world.run_for(2 * WALK_EVERY);
+    world.run_for(2 * FAILURE_SYNC_INTERVAL);
     assert!(
-        agree(&world),
+        counters_agree(&world),
         "which ones are kept does not depend on the order"
     );
-    assert_eq!(counters(&world, 0).len(), MOST);
+    assert_eq!(counters(&world, 0).len(), LIMIT);
     assert_eq!(tally(&world, 2, 599).failures, 1, "the newest is kept");
     let evicted = |node| world.node(node).stats.failures_evicted.load(Relaxed);
-    assert!((0..3).all(|node| evicted(node) >= 600 - MOST as u64));
+    assert!((0..3).all(|node| evicted(node) >= 600 - LIMIT as u64));
 }
 
 #[test]
-fn failures_are_forgotten_when_their_time_is_over() {
-    let mut world = World::with(3, 5, |config: &mut Config| {
-        config.failures_keep_ms = 120_000
+fn failures_expire() {
+    let mut world = World::with_config(3, 5, |config: &mut Config| {
+        config.failure_retention_ms = 120_000
     });
-    fail(&mut world, 0, 7);
+    fail_login(&mut world, 0, 7);
     world.run_for(60 * SECOND);
     assert!((0..3).all(|node| counters(&world, node).len() == 1));
-    fail(&mut world, 1, 7);
+    fail_login(&mut world, 1, 7);
     world.run_for(150 * SECOND);
     assert!((0..3).all(|node| counters(&world, node).len() <= 1));
     world.run_for(60 * SECOND);
@@ -152,31 +158,35 @@ fn failures_are_forgotten_when_their_time_is_over() {
 }
 
 /// One step of a bad day in a cluster of five.
-fn trouble(world: &mut World, told: &mut u32) {
-    let (node, other) = (world.below(5) as usize, world.below(5) as usize);
-    match world.below(40) {
+fn random_event(world: &mut World, reported: &mut u32) {
+    let (node, other) = (
+        world.random_below(5) as usize,
+        world.random_below(5) as usize,
+    );
+    match world.random_below(40) {
         0 if world.running().count() > 3 => world.crash(node),
         30..38 if world.nodes[node].is_none() => world.start(node),
         2 => world.freeze(node, 3 * SECOND),
         3 if node != other => world.cut(node, other),
         4 => world.heal(),
         5 => {
-            let number = world.below(6) as u16;
-            world.command_if_up(node, Command::Forgive(vec![key(number)]));
+            let number = world.random_below(6) as u16;
+            world.command_if_up(node, Command::ClearFailures(vec![key(number)]));
         }
         6..30 => {
-            let number = world.below(6) as u16;
-            *told += u32::from(world.command_if_up(node, Command::Failed(vec![key(number)])));
+            let number = world.random_below(6) as u16;
+            *reported +=
+                u32::from(world.command_if_up(node, Command::RecordFailure(vec![key(number)])));
         }
         _ => {}
     }
 }
 
-trait IfUp {
+trait CommandIfUp {
     fn command_if_up(&mut self, node: usize, command: Command) -> bool;
 }
 
-impl IfUp for World {
+impl CommandIfUp for World {
     fn command_if_up(&mut self, node: usize, command: Command) -> bool {
         let up = self.nodes[node].is_some();
         if up {
@@ -187,33 +197,33 @@ impl IfUp for World {
 }
 
 #[test]
-fn after_a_bad_day_all_nodes_hold_the_same_and_nothing_is_counted_twice() {
+fn counters_converge_without_double_counting_after_random_faults() {
     for seed in 0..10 {
         let mut world = World::new(5, seed);
         world.skew_ms = vec![0, 900, -900, 400, -400];
-        world.weather = STORM;
-        let mut told = 0;
+        world.network = LOSSY_NETWORK;
+        let mut reported = 0;
         for _ in 0..200 {
-            trouble(&mut world, &mut told);
+            random_event(&mut world, &mut reported);
             world.run_for(SECOND / 4);
         }
-        world.weather = CALM;
+        world.network = RELIABLE_NETWORK;
         world.heal();
         (0..5).for_each(|node| {
             if world.nodes[node].is_none() {
                 world.start(node);
             }
         });
-        world.until("all are ready", |w| (0..5).all(|node| w.is_ready(node)));
-        world.run_for(2 * WALK_EVERY + SECOND);
-        assert!(agree(&world), "seed {seed}");
-        let counted = counters(&world, 0);
-        let all: u32 = counted.iter().map(|(_, failed)| failed.count).sum();
+        world.run_until("all are ready", |w| (0..5).all(|node| w.is_ready(node)));
+        world.run_for(2 * FAILURE_SYNC_INTERVAL + SECOND);
+        assert!(counters_agree(&world), "seed {seed}");
+        let final_counters = counters(&world, 0);
+        let total: u32 = final_counters.iter().map(|(_, failed)| failed.count).sum();
         // Only what nobody but a crashed node knew may be lost.
         assert!(
-            all <= told && 2 * all > told,
-            "seed {seed}: {all} of {told}"
+            total <= reported && 2 * total > reported,
+            "seed {seed}: {total} of {reported}"
         );
-        assert!(counted.iter().all(|(_, f)| f.forgiven <= f.count));
+        assert!(final_counters.iter().all(|(_, f)| f.forgiven <= f.count));
     }
 }

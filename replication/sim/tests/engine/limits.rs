@@ -1,28 +1,28 @@
 //! The limits for tickets: sessions and proxy-granting tickets are counted separately.
 
-use castor_engine::{Command, Denied, NewReusable, Reply};
+use castor_engine::{Command, CreateTicketError, NewReusableTicket, Reply};
 use castor_proto::ticket::{Payload, Pgt, Principal, TicketKey, TicketKind};
 
 use castor_sim::world::World;
 
-const MOST: usize = 20;
+const LIMIT: usize = 20;
 
-fn small(seed: u64) -> World {
-    World::with(3, seed, |config| config.entries_max = MOST)
+fn limited_cluster(seed: u64) -> World {
+    World::with_config(3, seed, |config| config.max_entries = LIMIT)
 }
 
 fn new_session() -> Command {
     World::new_session("ada", 28_800_000, 7_200_000)
 }
 
-fn new_proxy_granting(session: TicketKey) -> Command {
+fn new_pgt(session: TicketKey) -> Command {
     let principal = Principal {
         id: "ada".into(),
         attributes: Vec::new(),
     };
-    Command::Create(Box::new(NewReusable {
+    Command::Create(Box::new(NewReusableTicket {
         id: None,
-        life_ms: 28_800_000,
+        lifetime_ms: 28_800_000,
         idle_ms: 0,
         ancestors: vec![session],
         payload: Payload::Pgt(Pgt {
@@ -36,59 +36,59 @@ fn new_proxy_granting(session: TicketKey) -> Command {
 }
 
 /// How many of `tries` equal commands in a row succeed.
-fn granted(world: &mut World, tries: usize, command: impl Fn() -> Command) -> usize {
-    let mut granted = 0;
-    for _ in 0..tries {
+fn count_created(world: &mut World, attempts: usize, command: impl Fn() -> Command) -> usize {
+    let mut created = 0;
+    for _ in 0..attempts {
         let number = world.command(0, command());
-        match world.answer(number) {
-            Reply::Created(Ok(_)) => granted += 1,
-            Reply::Created(Err(Denied::Full)) => {}
+        match world.wait_for_reply(number) {
+            Reply::Created(Ok(_)) => created += 1,
+            Reply::Created(Err(CreateTicketError::Full)) => {}
             other => panic!("{other:?}"),
         }
     }
-    granted
+    created
 }
 
 #[test]
-fn proxy_granting_tickets_of_ended_sessions_keep_nobody_from_signing_in() {
-    let mut world = small(1);
-    for _ in 0..MOST {
-        let session = world.sign_in(0);
-        granted(&mut world, 1, || new_proxy_granting(session));
-        world.sign_out(1, session);
+fn pgts_of_ended_sessions_do_not_block_logins() {
+    let mut world = limited_cluster(1);
+    for _ in 0..LIMIT {
+        let session = world.log_in(0);
+        count_created(&mut world, 1, || new_pgt(session));
+        world.log_out(1, session);
     }
     // The sessions have ended, but their proxy-granting tickets still have hours to live.
     let gauges = world.node(0).store.gauges();
     assert_eq!(gauges.tickets(TicketKind::Tgt), 0);
-    assert_eq!(gauges.tickets(TicketKind::Pgt), MOST as i64);
-    assert_eq!(granted(&mut world, MOST, new_session), MOST);
+    assert_eq!(gauges.tickets(TicketKind::Pgt), LIMIT as i64);
+    assert_eq!(count_created(&mut world, LIMIT, new_session), LIMIT);
 }
 
 #[test]
-fn sessions_have_a_limit_and_so_have_proxy_granting_tickets() {
-    let mut world = small(2);
-    let session = world.sign_in(0);
-    let grant = || new_proxy_granting(session);
-    assert_eq!(granted(&mut world, MOST + 5, grant), MOST);
-    assert_eq!(granted(&mut world, MOST + 5, new_session), MOST - 1);
+fn sessions_and_pgts_have_separate_limits() {
+    let mut world = limited_cluster(2);
+    let session = world.log_in(0);
+    let grant = || new_pgt(session);
+    assert_eq!(count_created(&mut world, LIMIT + 5, grant), LIMIT);
+    assert_eq!(count_created(&mut world, LIMIT + 5, new_session), LIMIT - 1);
 }
 
 /// Tombstones are limited as well: there may be as many of them as sessions.
 #[test]
-fn what_is_left_of_ended_sessions_has_a_limit() {
-    let mut world = small(3);
+fn tombstones_are_limited() {
+    let mut world = limited_cluster(3);
     let mut ended = 0;
-    while ended <= 3 * MOST {
+    while ended <= 3 * LIMIT {
         let number = world.command(0, new_session());
-        let Reply::Created(Ok(created)) = world.answer(number) else {
+        let Reply::Created(Ok(created)) = world.wait_for_reply(number) else {
             break;
         };
-        world.sign_out(0, created.body.key());
+        world.log_out(0, created.body.key());
         ended += 1;
     }
-    assert_eq!(ended, 2 * MOST);
+    assert_eq!(ended, 2 * LIMIT);
     assert_eq!(
-        world.node(0).store.gauges().held(TicketKind::Tgt),
-        2 * MOST as i64
+        world.node(0).store.gauges().entries(TicketKind::Tgt),
+        2 * LIMIT as i64
     );
 }

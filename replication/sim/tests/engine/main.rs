@@ -10,20 +10,20 @@
 /// The engine's source, optimized, with switches for planted defects. All are off unless a run asks for one.
 extern crate castor_mutants as castor_engine;
 
+mod bootstrap;
 mod claim;
 mod clocks;
 mod codes;
 mod failures;
-mod fill;
 mod limits;
 mod logout;
 mod losses;
 mod mixed;
+mod presence;
 mod reachability;
 mod refresh;
 mod rounds;
 mod slow;
-mod standing;
 mod stream;
 mod upgrade;
 mod values;

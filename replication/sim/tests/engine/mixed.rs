@@ -3,19 +3,19 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use castor_engine::{Command, Event};
+use castor_engine::{Command, EngineEvent};
 use castor_proto::version::WireVersion::{V2, V3};
 
-use castor_sim::world::{MS, STORM, World, is_valid};
+use castor_sim::world::{LOSSY_NETWORK, MS, World, is_valid};
 
 const SECOND: u64 = 1_000 * MS;
 
 /// Nodes 0 and 1 speak the newest version, node 2 the one before it.
-fn mixed(seed: u64) -> World {
-    let mut world = World::empty(3, seed, |config| config.quiet = 0);
+fn mixed_cluster(seed: u64) -> World {
+    let mut world = World::empty(3, seed, |config| config.quiet_period = 0);
     world.wire[2] = V2;
     (0..3).for_each(|i| world.start(i));
-    world.until("all are ready", |w| (0..3).all(|i| w.is_ready(i)));
+    world.run_until("all are ready", |w| (0..3).all(|i| w.is_ready(i)));
     world.run_for(600 * MS);
     world
 }
@@ -25,18 +25,18 @@ fn rounds(world: &World, node: usize) -> u64 {
 }
 
 #[test]
-fn a_node_of_the_older_version_works_among_newer_ones() {
+fn old_node_works_among_new_ones() {
     for seed in 0..10 {
-        let mut world = mixed(seed);
-        let sessions: Vec<_> = (0..30).map(|i| world.sign_in(i % 3)).collect();
-        for (at, session) in sessions.iter().enumerate() {
-            let ticket = world.issue(at % 3, *session);
+        let mut world = mixed_cluster(seed);
+        let sessions: Vec<_> = (0..30).map(|i| world.log_in(i % 3)).collect();
+        for (index, session) in sessions.iter().enumerate() {
+            let ticket = world.issue(index % 3, *session);
             assert_eq!(ticket.view.len(), 3);
-            assert!(is_valid(&world.claim((at + 1) % 3, &ticket.id, 1)));
-            assert!(!is_valid(&world.claim((at + 2) % 3, &ticket.id, 2)));
+            assert!(is_valid(&world.claim((index + 1) % 3, &ticket.id, 1)));
+            assert!(!is_valid(&world.claim((index + 2) % 3, &ticket.id, 2)));
         }
-        assert_eq!(world.sign_out(2, sessions[0]).missing, 0);
-        assert_eq!(world.sign_out(1, sessions[1]).missing, 0);
+        assert_eq!(world.log_out(2, sessions[0]).missing, 0);
+        assert_eq!(world.log_out(1, sessions[1]).missing, 0);
         world.run_for(20 * SECOND);
         assert!(world.converged(), "seed {seed}");
         assert!((0..3).all(|i| rounds(&world, i) > 15));
@@ -44,54 +44,57 @@ fn a_node_of_the_older_version_works_among_newer_ones() {
 }
 
 #[test]
-fn after_a_break_both_versions_repair_each_other() {
+fn both_versions_repair_each_other_after_a_partition() {
     for seed in 0..10 {
-        let mut world = mixed(seed);
+        let mut world = mixed_cluster(seed);
         world.cut(0, 2);
         world.cut(1, 2);
         world.run_for(3 * SECOND);
-        let near: Vec<_> = (0..20).map(|i| world.sign_in(i % 2)).collect();
-        let far: Vec<_> = (0..20).map(|_| world.sign_in(2)).collect();
-        world.sign_out(2, far[0]);
-        world.weather = STORM;
+        let on_new: Vec<_> = (0..20).map(|i| world.log_in(i % 2)).collect();
+        let on_old: Vec<_> = (0..20).map(|_| world.log_in(2)).collect();
+        world.log_out(2, on_old[0]);
+        world.network = LOSSY_NETWORK;
         world.heal();
-        world.until("all are equal", World::converged);
-        assert!(near.iter().all(|s| world.node(2).store.find(s).is_some()));
-        assert!(far.iter().all(|s| world.node(0).store.has_body(s)));
-        assert!((0..3).all(|i| world.node(i).store.is_destroyed(&far[0])));
+        world.run_until("all are equal", World::converged);
+        assert!(on_new.iter().all(|s| world.node(2).store.find(s).is_some()));
+        assert!(on_old.iter().all(|s| world.node(0).store.has_body(s)));
+        assert!((0..3).all(|i| world.node(i).store.is_destroyed(&on_old[0])));
     }
 }
 
 #[test]
-fn what_a_dead_node_gave_to_the_old_one_alone_reaches_the_new_one() {
+fn session_held_only_by_the_old_node_reaches_the_new_one() {
     for seed in 0..10 {
-        let mut world = mixed(seed);
+        let mut world = mixed_cluster(seed);
         world.cut(0, 1);
-        let given = world.sign_in(0);
-        assert!(world.node(1).store.find(&given).is_none());
+        let session = world.log_in(0);
+        assert!(world.node(1).store.find(&session).is_none());
         world.crash(0);
-        world.until("the survivors agree", World::converged);
-        assert!(world.node(1).store.find(&given).is_some(), "seed {seed}");
+        world.run_until("the survivors agree", World::converged);
+        assert!(world.node(1).store.find(&session).is_some(), "seed {seed}");
     }
 }
 
 #[test]
-fn an_old_node_drains_and_comes_back_as_a_new_one() {
+fn old_node_drains_and_rejoins_upgraded() {
     for seed in 0..10 {
-        let mut world = mixed(seed);
-        let sessions: Vec<_> = (0..30).map(|i| world.sign_in(i % 3)).collect();
+        let mut world = mixed_cluster(seed);
+        let sessions: Vec<_> = (0..30).map(|i| world.log_in(i % 3)).collect();
         let ticket = world.issue(2, sessions[0]);
         let number = world.command(2, Command::Drain);
-        world.answer(number);
+        world.wait_for_reply(number);
         assert!(is_valid(&world.claim(0, &ticket.id, 1)), "seed {seed}");
-        world.until("it is drained", |w| {
-            w.node(2).events.iter().any(|e| matches!(e, Event::Drained))
+        world.run_until("it is drained", |w| {
+            w.node(2)
+                .events
+                .iter()
+                .any(|e| matches!(e, EngineEvent::Drained))
         });
         world.crash(2);
         world.run_for(2 * SECOND);
         world.wire[2] = V3;
         world.start(2);
-        world.until("it is back", |w| w.is_ready(2));
+        world.run_until("it is back", |w| w.is_ready(2));
         assert!(
             sessions
                 .iter()

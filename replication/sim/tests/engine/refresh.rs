@@ -7,11 +7,11 @@ use castor_sim::world::{MS, World};
 const SECOND: u64 = 1_000 * MS;
 
 /// A cluster with a grant that is old enough for a new token.
-fn granted(seed: u64) -> (World, TicketKey) {
+fn cluster_with_grant(seed: u64) -> (World, TicketKey) {
     let mut world = World::new(3, seed);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     let number = world.command(0, World::new_grant(session));
-    let Reply::Created(Ok(created)) = world.answer(number) else {
+    let Reply::Created(Ok(created)) = world.wait_for_reply(number) else {
         panic!("no grant");
     };
     world.run_for(70 * SECOND);
@@ -19,8 +19,8 @@ fn granted(seed: u64) -> (World, TicketKey) {
 }
 
 #[test]
-fn nodes_that_are_asked_at_once_give_the_same_token_and_repeat_it() {
-    let (mut world, grant) = granted(1);
+fn concurrent_and_repeated_refreshes_return_the_same_token() {
+    let (mut world, grant) = cluster_with_grant(1);
     world.cut(0, 1);
     assert_eq!(world.refresh(0, grant, 1), Some(2));
     assert_eq!(world.refresh(1, grant, 1), Some(2));
@@ -41,8 +41,8 @@ fn nodes_that_are_asked_at_once_give_the_same_token_and_repeat_it() {
 }
 
 #[test]
-fn a_token_that_was_replaced_long_ago_ends_the_grant_everywhere() {
-    let (mut world, grant) = granted(1);
+fn reusing_an_old_token_revokes_the_grant_everywhere() {
+    let (mut world, grant) = cluster_with_grant(1);
     assert_eq!(world.refresh(0, grant, 1), Some(2));
     world.run_for(70 * SECOND);
     assert_eq!(world.refresh(1, grant, 2), Some(3));
@@ -53,8 +53,8 @@ fn a_token_that_was_replaced_long_ago_ends_the_grant_everywhere() {
 }
 
 #[test]
-fn the_node_that_replaced_a_token_dies_and_nobody_heard_of_it() {
-    let (mut world, grant) = granted(1);
+fn unreplicated_rotation_survives_a_crash() {
+    let (mut world, grant) = cluster_with_grant(1);
     world.cut(0, 1);
     world.cut(0, 2);
     assert_eq!(world.refresh(0, grant, 1), Some(2));
@@ -68,14 +68,14 @@ fn the_node_that_replaced_a_token_dies_and_nobody_heard_of_it() {
 }
 
 #[test]
-fn all_nodes_start_again_one_after_the_other() {
-    let (mut world, grant) = granted(1);
+fn rotation_state_survives_a_rolling_restart() {
+    let (mut world, grant) = cluster_with_grant(1);
     assert_eq!(world.refresh(0, grant, 1), Some(2));
     for node in 0..3 {
         world.run_for(SECOND);
         world.crash(node);
         world.start(node);
-        world.until("it is filled", |w| w.is_ready(node));
+        world.run_until("it is filled", |w| w.is_ready(node));
     }
     assert_eq!(world.refresh(0, grant, 1), Some(2));
     world.run_for(70 * SECOND);

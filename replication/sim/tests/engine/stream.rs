@@ -6,18 +6,18 @@ use castor_engine::{Command, Input, Now, Output, Reply};
 use castor_proto::delta::{DestroyReason, ServiceKey};
 use castor_proto::message::PeerMessage;
 use castor_proto::ticket::{TicketKey, TicketKind};
-use castor_sim::world::{CALM, MS, STORM, Weather, World};
+use castor_sim::world::{LOSSY_NETWORK, MS, NetworkProfile, RELIABLE_NETWORK, World};
 
 #[test]
-fn a_storm_loses_nothing() {
+fn lossy_network_loses_no_session() {
     for seed in 0..20 {
         let mut world = World::new(3, seed);
-        world.weather = STORM;
-        let sessions: Vec<_> = (0..30).map(|i| world.sign_in(i % 3)).collect();
+        world.network = LOSSY_NETWORK;
+        let sessions: Vec<_> = (0..30).map(|i| world.log_in(i % 3)).collect();
         for session in sessions.iter().step_by(3) {
-            world.sign_out(1, *session);
+            world.log_out(1, *session);
         }
-        world.until("all nodes are equal", World::converged);
+        world.run_until("all nodes are equal", World::converged);
         for session in sessions {
             assert!(world.node(2).store.find(&session).is_some(), "seed {seed}");
         }
@@ -25,9 +25,9 @@ fn a_storm_loses_nothing() {
 }
 
 #[test]
-fn lag_is_zero_when_everything_is_acknowledged_and_grows_while_a_peer_is_silent() {
+fn lag_grows_only_while_a_peer_is_silent() {
     let mut world = World::new(3, 1);
-    world.sign_in(0);
+    world.log_in(0);
     let lag = |w: &World, name: usize| {
         let status = w.node(0).engine.status();
         status
@@ -40,57 +40,57 @@ fn lag_is_zero_when_everything_is_acknowledged_and_grows_while_a_peer_is_silent(
     assert_eq!((lag(&world, 1), lag(&world, 2)), (0, 0));
     world.cut(0, 2);
     world.cut(1, 2);
-    world.sign_in(0);
+    world.log_in(0);
     for _ in 0..5 {
         let before = lag(&world, 2);
         world.run_for(1_000 * MS);
-        world.sign_in(0);
-        let grown = lag(&world, 2) - before;
-        assert!((990 * MS..1_100 * MS).contains(&grown), "{grown}");
+        world.log_in(0);
+        let increase = lag(&world, 2) - before;
+        assert!((990 * MS..1_100 * MS).contains(&increase), "{increase}");
     }
     assert_eq!(lag(&world, 1), 0);
     world.heal();
-    world.until("the peer catches up", |w| lag(w, 2) == 0);
+    world.run_until("the peer catches up", |w| lag(w, 2) == 0);
 }
 
 #[test]
-fn what_the_ring_has_dropped_is_repaired() {
-    let mut world = World::with(3, 1, |config| {
-        config.ring_max = 8;
-        config.batch_max = 4;
+fn deltas_dropped_from_the_ring_are_repaired() {
+    let mut world = World::with_config(3, 1, |config| {
+        config.max_log_deltas = 8;
+        config.max_batch_deltas = 4;
     });
     world.cut(0, 2);
     world.cut(1, 2);
     world.run_for(3_000 * MS);
     for _ in 0..50 {
-        world.sign_in(0);
+        world.log_in(0);
     }
     world.heal();
-    world.until("all nodes are equal", World::converged);
+    world.run_until("all nodes are equal", World::converged);
     assert!(world.node(2).stats.repaired.load(Relaxed) > 0);
 }
 
 /// What the origin reports about a peer: its lag, and whether it has acknowledged everything.
-fn told_of(world: &World, origin: usize, peer: usize) -> (u64, bool) {
+fn stream_status(world: &World, origin: usize, peer: usize) -> (u64, bool) {
     let status = world.node(origin).engine.status();
     let mut peers = status.peers.iter();
-    let told = peers.find(|p| p.node == World::name(peer)).unwrap();
-    (told.lag, told.acked == status.head)
+    let reported = peers.find(|p| p.node == World::name(peer)).unwrap();
+    (reported.lag, reported.acked == status.head)
 }
 
 /// A subscription after a gap does not acknowledge the changes in the gap.
 #[test]
-fn lag_is_the_age_of_what_the_ring_has_dropped_until_it_is_repaired() {
-    let mut passed = 0;
+fn lag_includes_dropped_deltas_until_they_are_repaired() {
+    let mut skipped = 0;
     for seed in 0..10 {
-        let mut world = World::with(2, seed, |config| {
-            config.ring_max = 8;
+        let mut world = World::with_config(2, seed, |config| {
+            config.max_log_deltas = 8;
             config.batch_bytes = 500;
         });
         world.cut(0, 1);
         world.run_for(3_000 * MS);
-        let began = world.now;
-        let sessions: Vec<_> = (0..50).map(|_| world.sign_in(0)).collect();
+        let started = world.now;
+        let sessions: Vec<_> = (0..50).map(|_| world.log_in(0)).collect();
         world.run_for(5_000 * MS);
         world.heal();
         let lacks = |w: &World| {
@@ -98,52 +98,52 @@ fn lag_is_the_age_of_what_the_ring_has_dropped_until_it_is_repaired() {
             sessions.iter().any(|key| store.find(key).is_none())
         };
         while lacks(&world) {
-            let (lag, caught_up) = told_of(&world, 0, 1);
-            passed += u32::from(caught_up);
+            let (lag, caught_up) = stream_status(&world, 0, 1);
+            skipped += u32::from(caught_up);
             assert!(
-                lag >= world.now - began - 300 * MS,
+                lag >= world.now - started - 300 * MS,
                 "seed {seed}: {lag} µs, and the oldest is {} µs old",
-                world.now - began
+                world.now - started
             );
             assert!(world.step(), "seed {seed}");
         }
-        world.until_within(5_000 * MS, "the gap is closed", |w| {
-            told_of(w, 0, 1) == (0, true)
+        world.run_until_within(5_000 * MS, "the gap is closed", |w| {
+            stream_status(w, 0, 1) == (0, true)
         });
     }
-    assert!(passed > 0, "no subscription passed over anything");
+    assert!(skipped > 0, "no subscription passed over anything");
 }
 
 /// When the clocks differ, the comparison that closes a gap leaves nothing out, not even tickets that end
 /// soon.
 #[test]
-fn a_gap_between_clocks_apart_is_closed_only_when_everything_was_compared() {
+fn gap_repair_is_complete_under_clock_skew() {
     for (seed, skew_ms) in [10_000, -10_000, 400_000, -400_000].into_iter().enumerate() {
-        let mut world = World::empty(2, seed as u64, |config| config.ring_max = 8);
+        let mut world = World::empty(2, seed as u64, |config| config.max_log_deltas = 8);
         world.skew_ms[1] = skew_ms;
         (0..2).for_each(|i| world.start(i));
-        world.until("both are ready", |w| (0..2).all(|i| w.is_ready(i)));
+        world.run_until("both are ready", |w| (0..2).all(|i| w.is_ready(i)));
         world.run_for(1_000 * MS);
         // Only the streams are lost, so each node still knows how much the other's clock differs.
-        world.stream = Some(Weather {
+        world.stream_network = Some(NetworkProfile {
             loss: 1_000,
-            ..CALM
+            ..RELIABLE_NETWORK
         });
         // Some end within the present bucket of five minutes, some later. For the peer none has ended yet.
-        let lives = [skew_ms.max(0) as u64 + 120_000, 1_200_000];
+        let lifetimes = [skew_ms.max(0) as u64 + 120_000, 1_200_000];
         let numbers: Vec<_> = (0..50)
-            .map(|i| world.command(0, World::new_session("ada", lives[i % 2], 7_200_000)))
+            .map(|i| world.command(0, World::new_session("ada", lifetimes[i % 2], 7_200_000)))
             .collect();
         let sessions: Vec<_> = numbers
             .into_iter()
-            .map(|number| match world.answer(number) {
+            .map(|number| match world.wait_for_reply(number) {
                 Reply::Created(Ok(created)) => created.body.key(),
                 other => panic!("not created: {other:?}"),
             })
             .collect();
-        world.stream = None;
-        world.until_within(30_000 * MS, "the gap is closed", |w| {
-            told_of(w, 0, 1) == (0, true)
+        world.stream_network = None;
+        world.run_until_within(30_000 * MS, "the gap is closed", |w| {
+            stream_status(w, 0, 1) == (0, true)
         });
         let lacks = |key: &&TicketKey| world.node(1).store.find(key).is_none();
         let lacking = sessions.iter().filter(lacks).count();
@@ -153,24 +153,24 @@ fn a_gap_between_clocks_apart_is_closed_only_when_everything_was_compared() {
 
 /// A new node does not lag behind the old changes of a stream, because it gets them from others as well.
 #[test]
-fn a_node_that_has_filled_itself_does_not_lag() {
+fn bootstrapped_node_does_not_lag() {
     for seed in 0..10 {
-        let mut world = World::with(3, seed, |config| config.ring_max = 8);
+        let mut world = World::with_config(3, seed, |config| config.max_log_deltas = 8);
         for i in 0..50 {
-            world.sign_in(i % 2);
+            world.log_in(i % 2);
         }
         world.run_for(60_000 * MS);
         world.crash(2);
         world.run_for(5_000 * MS);
         world.start(2);
-        let met = |w: &World| {
+        let is_known = |w: &World| {
             let status = w.node(0).engine.status();
             let new = Some(&w.node(2).member);
             status.peers.iter().any(|p| p.member.as_ref() == new)
         };
-        world.until("it is met", met);
+        world.run_until("it is met", is_known);
         for _ in 0..5_000 {
-            let (lag, _) = told_of(&world, 0, 2);
+            let (lag, _) = stream_status(&world, 0, 2);
             assert!(lag < 1_000 * MS, "seed {seed}: {lag}");
             assert!(world.step());
         }
@@ -179,51 +179,51 @@ fn a_node_that_has_filled_itself_does_not_lag() {
 }
 
 #[test]
-fn survivors_share_what_a_dead_node_gave_to_one_of_them() {
+fn survivors_share_a_partially_replicated_session() {
     let mut world = World::new(3, 1);
     world.cut(0, 2);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     assert!(world.node(2).store.find(&session).is_none());
     world.crash(0);
-    world.until("the other survivor has it", |w| {
+    world.run_until("the other survivor has it", |w| {
         w.node(2).store.find(&session).is_some()
     });
 }
 
 #[test]
-fn a_node_whose_memory_went_back_is_fenced() {
-    use castor_engine::{Event, Input};
+fn node_with_rolled_back_memory_is_fenced() {
+    use castor_engine::{EngineEvent, Input};
     use castor_proto::message::PeerMessage;
 
     let mut world = World::new(2, 1);
-    world.sign_in(0);
+    world.log_in(0);
     let peer = world.node(1).member.clone();
     // A peer asks for changes of this incarnation that it never made.
-    let ask = PeerMessage::Subscribe {
+    let subscribe = PeerMessage::Subscribe {
         nonce: 1,
         have: 1_000,
     };
-    world.input(0, Input::Message(peer, ask));
+    world.input(0, Input::Message(peer, subscribe));
     assert!(
         world
             .node(0)
             .events
             .iter()
-            .any(|event| matches!(event, Event::Fenced))
+            .any(|event| matches!(event, EngineEvent::Fenced))
     );
     assert!(!world.node(0).engine.is_ready());
 }
 
 #[test]
-fn a_link_that_breaks_on_one_side_only_goes_on() {
+fn stream_resumes_after_a_one_sided_link_failure() {
     let mut world = World::new(3, 1);
-    world.sign_in(0);
-    world.blink(0, 2, 50 * MS);
+    world.log_in(0);
+    world.flap_link(0, 2, 50 * MS);
     world.run_for(100 * MS);
-    let began = world.now;
-    let session = world.sign_in(0);
+    let started = world.now;
+    let session = world.log_in(0);
     assert!(
-        world.now - began < 10 * MS,
+        world.now - started < 10 * MS,
         "the stream to node 2 stands still"
     );
     assert!(world.node(2).store.find(&session).is_some());
@@ -233,13 +233,13 @@ fn a_link_that_breaks_on_one_side_only_goes_on() {
 /// When the ring has dropped what a peer lacks, the peer is told of a gap. If later messages overtake this
 /// one, it is outdated, and no sign of a memory that went back.
 #[test]
-fn word_of_a_gap_that_comes_late_fences_nobody() {
-    use castor_engine::{Event, Input};
+fn late_gap_notice_does_not_cause_fencing() {
+    use castor_engine::{EngineEvent, Input};
     use castor_proto::message::PeerMessage;
 
     let mut world = World::new(2, 1);
     (0..5).for_each(|_| {
-        world.sign_in(1);
+        world.log_in(1);
     });
     let peer = world.node(1).member.clone();
     let late = PeerMessage::StreamStart {
@@ -249,7 +249,7 @@ fn word_of_a_gap_that_comes_late_fences_nobody() {
     };
     world.input(0, Input::Message(peer, late));
     world.run_for(1_000 * MS);
-    let fenced = |event: &Event| matches!(event, Event::Fenced);
+    let fenced = |event: &EngineEvent| matches!(event, EngineEvent::Fenced);
     assert!(!world.node(1).events.iter().any(fenced));
     assert!(world.is_ready(1));
 }
@@ -257,13 +257,13 @@ fn word_of_a_gap_that_comes_late_fences_nobody() {
 /// A peer that subscribes after a gap still gets the changes that a request waits for. Otherwise no
 /// acknowledgement would ever cover them.
 #[test]
-fn what_is_waited_for_reaches_a_peer_that_subscribes_behind_a_gap() {
+fn awaited_deltas_reach_a_peer_that_subscribes_after_a_gap() {
     for seed in 0..10 {
-        let mut world = World::with(2, seed, |config| config.ring_max = 64);
+        let mut world = World::with_config(2, seed, |config| config.max_log_deltas = 64);
         world.cut(0, 1);
         world.run_for(3_000 * MS);
         (0..100).for_each(|_| {
-            world.sign_in(0);
+            world.log_in(0);
         });
         world.heal();
         // The links come up one after the other. Node 0 waits before node 1 has subscribed.
@@ -274,7 +274,7 @@ fn what_is_waited_for_reaches_a_peer_that_subscribes_behind_a_gap() {
             })
             .collect();
         for number in numbers {
-            world.answer(number);
+            world.wait_for_reply(number);
         }
         let partial = world.node(0).stats.create_partial.load(Relaxed);
         assert_eq!(partial, 0, "seed {seed}");
@@ -284,36 +284,36 @@ fn what_is_waited_for_reaches_a_peer_that_subscribes_behind_a_gap() {
 /// A subscription that is delivered twice may move the stream past changes that the peer lacks. The peer
 /// ignores the answer to a question that it no longer asks.
 #[test]
-fn a_stream_that_has_left_something_out_untold_is_subscribed_to_anew() {
+fn unannounced_gap_triggers_a_new_subscription() {
     use castor_engine::Input;
     use castor_proto::message::{PeerMessage, Phase};
 
     let mut world = World::new(2, 1);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     world.run_for(1_000 * MS);
     let peer = world.node(1).member.clone();
-    let filling = PeerMessage::Ping {
+    let ping = PeerMessage::Ping {
         sent: world.mono(1),
         phase: Phase::Bootstrapping,
     };
-    world.input(0, Input::Message(peer.clone(), filling));
+    world.input(0, Input::Message(peer.clone(), ping));
     // A last use, which no request waits for, is sent and lost.
-    let weather = world.weather;
-    world.weather.loss = 1_000;
+    let weather = world.network;
+    world.network.loss = 1_000;
     world.command(0, World::new_ticket(session, "https://app.example.org/"));
-    let again = PeerMessage::Subscribe { nonce: 77, have: 0 };
-    world.input(0, Input::Message(peer, again));
-    world.weather = weather;
+    let duplicate = PeerMessage::Subscribe { nonce: 77, have: 0 };
+    world.input(0, Input::Message(peer, duplicate));
+    world.network = weather;
     world.run_for(3_000 * MS);
-    let late = world.sign_in(0);
+    let late = world.log_in(0);
     assert!(world.node(1).store.find(&late).is_some());
     assert_eq!(world.node(0).stats.create_partial.load(Relaxed), 0);
-    assert_eq!(told_of(&world, 0, 1), (0, true));
+    assert_eq!(stream_status(&world, 0, 1), (0, true));
 }
 
 /// Heartbeats can overtake each other. An old one does not replace the news of a later one.
 #[test]
-fn a_heartbeat_that_was_overtaken_tells_nothing() {
+fn reordered_heartbeat_is_ignored() {
     use castor_engine::Input;
     use castor_proto::message::{PeerMessage, Phase};
 
@@ -322,8 +322,8 @@ fn a_heartbeat_that_was_overtaken_tells_nothing() {
     let now = world.mono(1);
     let phase = |w: &World| {
         let peers = w.node(0).engine.status().peers;
-        let known = peers.into_iter().find(|p| p.node == World::name(1));
-        known.unwrap().phase
+        let status = peers.into_iter().find(|p| p.node == World::name(1));
+        status.unwrap().phase
     };
     let beats = [
         (now, Phase::Draining, Phase::Draining),
@@ -331,10 +331,13 @@ fn a_heartbeat_that_was_overtaken_tells_nothing() {
         (now - 200 * MS, Phase::Bootstrapping, Phase::Draining),
         (now + 1, Phase::Ready, Phase::Ready),
     ];
-    for (sent, told, then) in beats {
-        let ping = PeerMessage::Ping { sent, phase: told };
+    for (sent, reported, expected) in beats {
+        let ping = PeerMessage::Ping {
+            sent,
+            phase: reported,
+        };
         world.input(0, Input::Message(peer.clone(), ping));
-        assert_eq!(phase(&world), Some(then));
+        assert_eq!(phase(&world), Some(expected));
     }
     // An answer does not tell when it was given.
     let late = PeerMessage::Pong {
@@ -347,14 +350,17 @@ fn a_heartbeat_that_was_overtaken_tells_nothing() {
 }
 
 #[test]
-fn what_is_taken_in_before_outputs_go_out_travels_in_one_batch() {
+fn inputs_between_polls_share_one_batch() {
     let mut world = World::new(3, 1);
     let now = world.clock(0);
     let engine = &mut world.nodes[0].as_mut().unwrap().engine;
     for number in 0..5 {
         let command = World::new_session("user", 60_000, 0);
         engine.handle(now, Input::Command(number, command));
-        assert!(engine.poll_early().is_none(), "it waits for the peers");
+        assert!(
+            engine.poll_without_flush().is_none(),
+            "it waits for the peers"
+        );
     }
     let mut batches = Vec::new();
     while let Some(output) = engine.poll() {
@@ -392,27 +398,27 @@ fn batches_at(world: &mut World, start: Now, ms: u64, input: Input) -> Vec<usize
 }
 
 /// A change that no request waits for.
-fn told_command(key: TicketKey, number: u64) -> Input {
+fn background_write(key: TicketKey, number: u64) -> Input {
     let services = vec![(ServiceKey(number), 1)];
     Input::Command(number, Command::LogoutsSent { key, services })
 }
 
 #[test]
-fn what_no_request_waits_for_gathers_a_little() {
+fn background_writes_are_batched() {
     let mut world = World::new(3, 1);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     world.run_for(1_000 * MS);
     let start = world.clock(0);
-    let first = batches_at(&mut world, start, 0, told_command(session, 1));
+    let first = batches_at(&mut world, start, 0, background_write(session, 1));
     assert_eq!(first, [1, 1], "after a pause it leaves at once");
     for (ms, number) in [(1, 2), (2, 3)] {
-        let next = batches_at(&mut world, start, ms, told_command(session, number));
+        let next = batches_at(&mut world, start, ms, background_write(session, number));
         assert!(next.is_empty(), "after {ms} ms");
     }
     let awaited = Input::Command(4, World::new_session("user", 60_000, 0));
-    let hurried = batches_at(&mut world, start, 3, awaited);
-    assert_eq!(hurried, [3, 3], "a session is waited for");
-    assert!(batches_at(&mut world, start, 4, told_command(session, 5)).is_empty());
+    let flushed = batches_at(&mut world, start, 3, awaited);
+    assert_eq!(flushed, [3, 3], "a session is waited for");
+    assert!(batches_at(&mut world, start, 4, background_write(session, 5)).is_empty());
     let wake = world.node(0).engine.next_wake().unwrap();
     assert!(wake <= start.mono + 13 * MS, "{}", wake - start.mono);
     assert!(batches_at(&mut world, start, 12, Input::Tick).is_empty());
@@ -421,43 +427,43 @@ fn what_no_request_waits_for_gathers_a_little() {
 
 /// What the event loop asks before it lets tickets wait for each other.
 #[test]
-fn tickets_crowd_unless_a_session_or_a_logout_waits_or_the_node_leaves() {
+fn ticket_batching_yields_to_logins_logouts_and_drain() {
     let mut world = World::new(3, 1);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     world.run_for(1_000 * MS);
     let now = world.clock(0);
-    let sign_out = Command::Destroy {
+    let logout = Command::Destroy {
         key: session,
         kind: TicketKind::Tgt,
         hard_expiry: now.wall + 28_800_000,
         reason: DestroyReason::Logout,
     };
-    let crowd = |world: &World| world.node(0).engine.tickets_under_way();
-    assert_eq!(crowd(&world), 0);
+    let in_flight = |world: &World| world.node(0).engine.tickets_in_flight();
+    assert_eq!(in_flight(&world), 0);
     for number in 1..=5 {
         let ticket = World::new_ticket(session, "https://a.org/");
         let engine = &mut world.nodes[0].as_mut().unwrap().engine;
         engine.handle(now, Input::Command(number, ticket));
-        assert_eq!(crowd(&world), number as usize);
+        assert_eq!(in_flight(&world), number as usize);
     }
     // Nothing is acknowledged before the outputs are read.
-    let waits = [World::new_session("user", 60_000, 0), sign_out];
-    for (number, command) in (6..).zip(waits) {
+    let urgent = [World::new_session("user", 60_000, 0), logout];
+    for (number, command) in (6..).zip(urgent) {
         let engine = &mut world.nodes[0].as_mut().unwrap().engine;
         engine.handle(now, Input::Command(number, command));
-        assert_eq!(crowd(&world), 0, "somebody waits");
+        assert_eq!(in_flight(&world), 0, "somebody waits");
         let batches = batches_at(&mut world, now, 0, Input::Tick);
         assert_eq!(batches.len(), 2);
-        assert_eq!(crowd(&world), 5, "it is acknowledged");
+        assert_eq!(in_flight(&world), 5, "it is acknowledged");
     }
     batches_at(&mut world, now, 0, Input::Command(8, Command::Drain));
-    assert_eq!(crowd(&world), 0, "it leaves");
+    assert_eq!(in_flight(&world), 0, "it leaves");
 }
 
 #[test]
-fn nothing_is_kept_back_by_a_node_that_leaves() {
+fn draining_node_does_not_delay_deltas() {
     let mut world = World::new(3, 1);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     world.run_for(1_000 * MS);
     let start = world.clock(0);
     let ticket = |number| Input::Command(number, World::new_ticket(session, "https://a.org/"));
@@ -465,7 +471,7 @@ fn nothing_is_kept_back_by_a_node_that_leaves() {
     batches_at(&mut world, start, 1, Input::Command(2, Command::Drain));
     assert_eq!(batches_at(&mut world, start, 2, ticket(3)), [1, 1]);
     assert_eq!(
-        batches_at(&mut world, start, 3, told_command(session, 4)),
+        batches_at(&mut world, start, 3, background_write(session, 4)),
         [1, 1]
     );
 }
@@ -473,34 +479,37 @@ fn nothing_is_kept_back_by_a_node_that_leaves() {
 /// After a break no request waits for the changes that have gathered. They are sent as fast as the peer can
 /// process them, even if few changes fill a batch.
 #[test]
-fn a_backlog_of_large_deltas_goes_on_with_each_acknowledgement() {
+fn backlog_of_large_deltas_advances_with_each_ack() {
     const PACE: u64 = 10 * MS;
-    let mut world = World::with(2, 1, |config| config.batch_bytes = 16 << 10);
+    let mut world = World::with_config(2, 1, |config| config.batch_bytes = 16 << 10);
     world.cut(0, 1);
     world.run_for(8_000 * MS);
     let url = format!("https://app.example.org/{}", "x".repeat(1_000));
     for number in 0..300 {
-        let session = world.sign_in(0);
+        let session = world.log_in(0);
         let ticket = World::new_ticket(session, &format!("{url}{number}"));
-        let asked = world.command(0, ticket);
-        world.answer(asked);
+        let request = world.command(0, ticket);
+        world.wait_for_reply(request);
     }
     world.run_for(3_000 * MS);
     let acked = |w: &World| w.node(0).engine.status().peers[0].acked;
     let mut last = acked(&world);
     world.heal();
     let mut times = Vec::new();
-    while told_of(&world, 0, 1) != (0, true) {
+    while stream_status(&world, 0, 1) != (0, true) {
         assert!(world.step());
         if acked(&world) > last {
             last = acked(&world);
             times.push(world.now);
         }
     }
-    let between = times.array_windows().map(|[a, b]| b - a);
-    let paces: Vec<u64> = between.collect();
-    assert!(paces.len() > 20, "{paces:?}");
-    let (rest, full) = paces.split_last().unwrap();
-    assert!(full.iter().all(|pace| *pace < PACE / 2), "{paces:?}");
-    assert!(*rest >= PACE / 2, "it fills no batch: {paces:?}");
+    let gaps = times.array_windows().map(|[a, b]| b - a);
+    let intervals: Vec<u64> = gaps.collect();
+    assert!(intervals.len() > 20, "{intervals:?}");
+    let (rest, full) = intervals.split_last().unwrap();
+    assert!(
+        full.iter().all(|interval| *interval < PACE / 2),
+        "{intervals:?}"
+    );
+    assert!(*rest >= PACE / 2, "it fills no batch: {intervals:?}");
 }

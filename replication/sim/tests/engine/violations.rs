@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use castor_engine::{Event, Input, Violation};
+use castor_engine::{EngineEvent, Input, ProtocolViolation};
 use castor_proto::delta::Entry;
 use castor_proto::ids::{Ballot, ClaimId, Incarnation, Member};
-use castor_proto::message::{Ask, PeerMessage};
+use castor_proto::message::{PeerMessage, VoteRequest};
 use castor_proto::ticket::{TicketBody, TicketKey, TicketKind};
 
 use castor_sim::world::{MS, World, is_valid};
@@ -14,50 +14,50 @@ use castor_sim::world::{MS, World, is_valid};
 const SECOND: u64 = 1_000 * MS;
 
 /// After this many violations a peer is fenced. The same number as in the engine.
-const LIES_MAX: usize = 8;
+const MAX_VIOLATIONS: usize = 8;
 
 /// The violations of node 0 that node 1 has refused so far.
-fn refused(world: &World) -> Vec<Violation> {
+fn recorded_violations(world: &World) -> Vec<ProtocolViolation> {
     let events = world.node(1).events.iter();
-    let violation = |event: &Event| match event {
-        Event::Refused { violation, .. } => Some(*violation),
+    let violation = |event: &EngineEvent| match event {
+        EngineEvent::Refused { violation, .. } => Some(*violation),
         _ => None,
     };
     events.filter_map(violation).collect()
 }
 
 /// Whether a node was told to exit and accepted it.
-fn is_out(world: &World, node: usize) -> bool {
-    let out = |event: &Event| matches!(event, Event::Fenced);
-    world.node(node).events.iter().any(out)
+fn is_fenced(world: &World, node: usize) -> bool {
+    let is_fence = |event: &EngineEvent| matches!(event, EngineEvent::Fenced);
+    world.node(node).events.iter().any(is_fence)
 }
 
-fn say(world: &mut World, message: PeerMessage) {
-    let liar = world.node(0).member.clone();
-    world.input(1, Input::Message(liar, message));
+fn send_from_node_0(world: &mut World, message: PeerMessage) {
+    let offender = world.node(0).member.clone();
+    world.input(1, Input::Message(offender, message));
 }
 
 /// Node 0 lies to node 1 again and again, and is fenced. The others continue without it.
-fn goes_on(
+fn assert_repeat_offender_is_fenced(
     world: &mut World,
-    violation: Violation,
+    violation: ProtocolViolation,
     mut message: impl FnMut(&World, u64) -> PeerMessage,
 ) {
     let fenced = |w: &World| w.node(1).stats.peers_fenced.load(Relaxed);
-    for number in 1..LIES_MAX {
+    for number in 1..MAX_VIOLATIONS {
         let message = message(world, number as u64);
-        say(world, message);
-        assert_eq!(refused(world), vec![violation; number]);
+        send_from_node_0(world, message);
+        assert_eq!(recorded_violations(world), vec![violation; number]);
     }
     assert_eq!(fenced(world), 0, "{violation:?} is refused, not more");
-    let last = message(world, LIES_MAX as u64);
-    say(world, last);
+    let last = message(world, MAX_VIOLATIONS as u64);
+    send_from_node_0(world, last);
     assert_eq!(fenced(world), 1, "{violation:?}");
-    let told = |event: &Event| matches!(event, Event::FencedPeer { violation: by, .. } if *by == violation);
-    assert!(world.node(1).events.iter().any(told));
+    let is_reported = |event: &EngineEvent| matches!(event, EngineEvent::FencedPeer { violation: cause, .. } if *cause == violation);
+    assert!(world.node(1).events.iter().any(is_reported));
     world.run_for(SECOND);
-    assert!(!is_out(world, 0), "one peer's word ends no process");
-    let session = world.sign_in(1);
+    assert!(!is_fenced(world, 0), "one peer's word ends no process");
+    let session = world.log_in(1);
     let ticket = world.issue(1, session);
     assert_eq!(ticket.view.len(), 1, "the liar is in no view");
     assert!(is_valid(&world.claim(2, &ticket.id, 1)));
@@ -81,25 +81,25 @@ fn deltas(world: &World, number: u64, head: u64, hard_expiry: u64) -> PeerMessag
 }
 
 #[test]
-fn a_delta_of_a_ticket_that_had_ended_long_before_is_a_lie() {
+fn long_expired_delta_is_a_violation() {
     let mut world = World::new(3, 1);
-    let held = world.node(1).store.len();
-    goes_on(&mut world, Violation::Expired, |world, number| {
+    let entries_before = world.node(1).store.len();
+    assert_repeat_offender_is_fenced(&mut world, ProtocolViolation::Expired, |world, number| {
         deltas(world, number, 1, 1_799_000_000_000)
     });
     assert_eq!(
         world.node(1).stats.refused_entries.load(Relaxed),
-        LIES_MAX as u64
+        MAX_VIOLATIONS as u64
     );
     assert_eq!(
         world.node(1).store.len(),
-        held + 1,
+        entries_before + 1,
         "the session made since"
     );
 }
 
 #[test]
-fn old_deltas_after_a_break_are_refused_and_no_lie() {
+fn expired_deltas_after_a_partition_are_not_violations() {
     let mut world = World::new(3, 1);
     world.cut(0, 1);
     world.cut(2, 1);
@@ -111,32 +111,34 @@ fn old_deltas_after_a_break_are_refused_and_no_lie() {
     world.heal();
     world.run_for(10 * SECOND);
     assert!(world.node(1).stats.refused_entries.load(Relaxed) >= 20);
-    assert_eq!(refused(&world), []);
+    assert_eq!(recorded_violations(&world), []);
 }
 
 #[test]
-fn more_of_a_stream_than_there_is_is_a_lie() {
+fn delta_beyond_the_stream_head_is_a_violation() {
     let mut world = World::new(3, 1);
-    goes_on(&mut world, Violation::BeyondHead, |world, number| {
-        deltas(world, number, 0, 1_800_100_000_000)
-    });
+    assert_repeat_offender_is_fenced(
+        &mut world,
+        ProtocolViolation::BeyondHead,
+        |world, number| deltas(world, number, 0, 1_800_100_000_000),
+    );
 }
 
 #[test]
-fn a_view_that_does_not_name_the_node_is_a_lie() {
+fn view_without_the_receiver_is_a_violation() {
     let mut world = World::new(4, 1);
-    let session = world.sign_in(0);
-    let stranger = World::name(1);
+    let session = world.log_in(0);
+    let outsider = World::name(1);
     let mut foreign: Vec<Arc<TicketBody>> = Vec::new();
-    while foreign.len() < 2 * LIES_MAX {
+    while foreign.len() < 2 * MAX_VIOLATIONS {
         let ticket = world.issue(0, session);
-        if ticket.view.iter().all(|member| member.node != stranger) {
+        if ticket.view.iter().all(|member| member.node != outsider) {
             foreign.push(ticket);
         }
     }
     world.crash(3);
     world.run_for(2 * SECOND);
-    goes_on(&mut world, Violation::View, |_, number| {
+    assert_repeat_offender_is_fenced(&mut world, ProtocolViolation::View, |_, number| {
         let ticket = &foreign[number as usize];
         let (rpc, body) = (number, Arc::from(ticket.encode()));
         if number % 2 == 0 {
@@ -147,60 +149,60 @@ fn a_view_that_does_not_name_the_node_is_a_lie() {
             rpc,
             key: ticket.key(),
             body: Some(body),
-            ask: Ask::Accept(ballot, ClaimId([9; 16])),
+            ask: VoteRequest::Accept(ballot, ClaimId([9; 16])),
         }
     });
 }
 
 #[test]
-fn a_view_with_an_earlier_incarnation_of_the_node_is_refused_and_no_lie() {
+fn view_with_an_earlier_incarnation_is_not_a_violation() {
     let mut world = World::new(3, 1);
-    let session = world.sign_in(0);
+    let session = world.log_in(0);
     let ticket = world.issue(0, session);
     world.crash(1);
     world.run_for(2 * SECOND);
     world.start(1);
-    world.until("it is back", |w| w.is_ready(1));
+    world.run_until("it is back", |w| w.is_ready(1));
     for rpc in 0..20 {
         let body = Arc::from(ticket.encode());
-        say(&mut world, PeerMessage::Store { rpc, body });
+        send_from_node_0(&mut world, PeerMessage::Store { rpc, body });
     }
-    assert_eq!(refused(&world), []);
+    assert_eq!(recorded_violations(&world), []);
 }
 
 #[test]
-fn a_stream_that_goes_backwards_fences_its_incarnation_at_once() {
+fn stream_going_backwards_is_fenced_immediately() {
     let mut world = World::new(3, 1);
-    world.watched = true;
+    world.recording = true;
     (0..5).for_each(|_| {
-        world.sign_in(0);
+        world.log_in(0);
     });
     world.run_for(SECOND);
     // The link comes up again. The answer to the new subscription reports fewer changes than were sent
     // before.
-    let liar = world.node(0).member.clone();
+    let offender = world.node(0).member.clone();
     world.cut(0, 1);
     world.run_for(3 * SECOND);
-    world.input(1, Input::LinkUp(liar.clone()));
-    let asked = world.subscriptions.last().copied().unwrap();
+    world.input(1, Input::LinkUp(offender.clone()));
+    let nonce = world.subscriptions.last().copied().unwrap();
     let stream = PeerMessage::StreamStart {
-        nonce: asked,
+        nonce,
         next: 2,
         head: 1,
     };
-    say(&mut world, stream);
-    assert_eq!(refused(&world), [Violation::Backwards]);
+    send_from_node_0(&mut world, stream);
+    assert_eq!(recorded_violations(&world), [ProtocolViolation::Backwards]);
     assert_eq!(world.node(1).stats.peers_fenced.load(Relaxed), 1);
 }
 
 /// Nobody lies here. A process is restored from a memory snapshot with the same incarnation, and the only
 /// other node notices it (rule 1).
 #[test]
-fn an_incarnation_whose_memory_went_back_is_fenced_by_whoever_has_seen_more() {
+fn rolled_back_incarnation_is_fenced_by_a_peer() {
     for seed in 0..10 {
         let mut world = World::new(3, seed);
         (0..5).for_each(|_| {
-            world.sign_in(0);
+            world.log_in(0);
         });
         world.run_for(SECOND);
         let incarnation = world.node(0).member.incarnation;
@@ -208,14 +210,14 @@ fn an_incarnation_whose_memory_went_back_is_fenced_by_whoever_has_seen_more() {
         world.run_for(4 * SECOND);
         world.crash(0);
         world.start_as(0, incarnation);
-        world.until("it is fenced", |w| {
+        world.run_until("it is fenced", |w| {
             w.node(1).stats.peers_fenced.load(Relaxed) == 1
         });
     }
 }
 
 #[test]
-fn an_earlier_incarnation_is_not_heard() {
+fn messages_from_an_earlier_incarnation_are_refused() {
     let mut world = World::new(3, 1);
     let mut stale = world.node(0).member.clone();
     stale = Member {
@@ -232,37 +234,37 @@ fn an_earlier_incarnation_is_not_heard() {
         };
         world.input(1, Input::Message(stale.clone(), message));
     }
-    assert_eq!(refused(&world), [Violation::Stale; 20]);
+    assert_eq!(recorded_violations(&world), [ProtocolViolation::Stale; 20]);
     assert_eq!(world.node(1).store.len(), before);
-    let session = world.sign_in(1);
+    let session = world.log_in(1);
     assert_eq!(world.issue(1, session).view.len(), 3, "nobody else suffers");
 }
 
 #[test]
-fn lies_a_minute_apart_are_refused_and_forgiven() {
+fn infrequent_violations_do_not_cause_fencing() {
     let mut world = World::new(3, 1);
     for number in 1..=20 {
         let message = deltas(&world, number, 0, 1_800_100_000_000);
-        say(&mut world, message);
+        send_from_node_0(&mut world, message);
         world.run_for(20 * SECOND);
     }
-    assert_eq!(refused(&world).len(), 20);
+    assert_eq!(recorded_violations(&world).len(), 20);
     assert_eq!(world.node(1).stats.peers_fenced.load(Relaxed), 0);
 }
 
 /// A node that lies to all others is told by all of them to exit, and does so.
 #[test]
-fn a_peer_that_all_others_refuse_exits() {
+fn node_fenced_by_all_peers_exits() {
     let mut world = World::new(3, 1);
-    let liar = world.node(0).member.clone();
-    for number in 0..LIES_MAX {
+    let offender = world.node(0).member.clone();
+    for number in 0..MAX_VIOLATIONS {
         for to in [1, 2] {
             let message = deltas(&world, number as u64, 0, 1_800_100_000_000);
-            world.input(to, Input::Message(liar.clone(), message));
+            world.input(to, Input::Message(offender.clone(), message));
         }
     }
     world.run_for(SECOND);
-    assert!(is_out(&world, 0));
+    assert!(is_fenced(&world, 0));
     assert!(!world.node(0).engine.is_ready());
 }
 
@@ -283,57 +285,60 @@ fn accusations() -> [PeerMessage; 3] {
 }
 
 #[test]
-fn one_liar_takes_no_honest_node_down() {
+fn one_faulty_node_cannot_fence_others() {
     for message in accusations() {
         let mut world = World::new(3, 1);
-        let liar = world.node(0).member.clone();
-        for _ in 0..LIES_MAX {
+        let offender = world.node(0).member.clone();
+        for _ in 0..MAX_VIOLATIONS {
             for to in [1, 2] {
-                world.input(to, Input::Message(liar.clone(), message.clone()));
+                world.input(to, Input::Message(offender.clone(), message.clone()));
             }
         }
         for honest in [1, 2] {
-            assert!(!is_out(&world, honest), "{message:?}");
+            assert!(!is_fenced(&world, honest), "{message:?}");
             assert_eq!(world.node(honest).stats.peers_fenced.load(Relaxed), 1);
         }
-        let told = refused(&world);
-        let mut reasons: Vec<_> = told.iter().map(|violation| violation.reason()).collect();
+        let violations = recorded_violations(&world);
+        let mut reasons: Vec<_> = violations
+            .iter()
+            .map(|violation| violation.reason())
+            .collect();
         reasons.dedup();
         assert!(matches!(reasons[..], ["ahead" | "accuses"]), "{reasons:?}");
         world.run_for(SECOND);
-        assert!(is_out(&world, 0), "both have told it to exit");
-        let session = world.sign_in(1);
+        assert!(is_fenced(&world, 0), "both have told it to exit");
+        let session = world.log_in(1);
         let ticket = world.issue(1, session);
         assert!(is_valid(&world.claim(2, &ticket.id, 1)), "{message:?}");
     }
 }
 
 #[test]
-fn one_liar_takes_no_honest_node_down_while_the_third_is_dead() {
+fn one_faulty_node_cannot_fence_the_only_other_survivor() {
     for message in accusations() {
         let mut world = World::new(3, 1);
         world.crash(2);
         world.run_for(5 * SECOND);
-        (0..LIES_MAX).for_each(|_| say(&mut world, message.clone()));
-        assert!(!is_out(&world, 1), "{message:?}");
-        let session = world.sign_in(1);
+        (0..MAX_VIOLATIONS).for_each(|_| send_from_node_0(&mut world, message.clone()));
+        assert!(!is_fenced(&world, 1), "{message:?}");
+        let session = world.log_in(1);
         let ticket = world.issue(1, session);
         assert!(is_valid(&world.claim(1, &ticket.id, 1)));
     }
 }
 
 #[test]
-fn a_node_that_most_others_have_seen_ahead_of_itself_exits() {
+fn node_exits_when_a_majority_acks_beyond_its_head() {
     for size in [3, 5] {
         let mut world = World::new(size, 1);
         let others: Vec<Member> = (1..size).map(|i| world.node(i).member.clone()).collect();
-        let most = (size - 1) / 2 + 1;
-        for (said, other) in others.iter().take(most).enumerate() {
-            assert!(!is_out(&world, 0), "{said} of {size}");
+        let majority = (size - 1) / 2 + 1;
+        for (accusers, other) in others.iter().take(majority).enumerate() {
+            assert!(!is_fenced(&world, 0), "{accusers} of {size}");
             let [ack, ..] = accusations();
             world.input(0, Input::Message(other.clone(), ack));
         }
-        assert!(is_out(&world, 0), "{most} of {size}");
+        assert!(is_fenced(&world, 0), "{majority} of {size}");
     }
 }
 
@@ -345,6 +350,6 @@ fn accusations_a_minute_apart_do_not_add_up() {
         world.input(0, Input::Message(other, PeerMessage::Fenced));
         world.run_for(90 * SECOND);
     }
-    assert!(!is_out(&world, 0));
+    assert!(!is_fenced(&world, 0));
     assert!(world.is_ready(0));
 }

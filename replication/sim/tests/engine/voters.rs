@@ -1,18 +1,18 @@
 //! The voter list moves to its target, and no code is accepted twice meanwhile (rules 43 to 46).
 
-use castor_engine::{ChangeBlocked, Code, Command, VoterStatus};
+use castor_engine::{Code, Command, VoterChangeBlocked, VoterStatus};
 use castor_proto::voters::{VoterHistory, VoterRecord, VoterSet};
 use castor_sim::world::{MS, World, is_valid};
 
-const SILENCE: u64 = 100_000 * MS;
-const A_WHILE: u64 = 8_000 * MS;
+const VOTING_DELAY: u64 = 100_000 * MS;
+const SETTLE_TIME: u64 = 8_000 * MS;
 
-fn names(nodes: &[usize]) -> VoterSet {
+fn voter_set(nodes: &[usize]) -> VoterSet {
     nodes.iter().copied().map(World::name).collect()
 }
 
 fn set_target(world: &mut World, nodes: &[usize]) {
-    world.voters.fill(names(nodes).to_vec());
+    world.voters.fill(voter_set(nodes).to_vec());
 }
 
 fn prepare(size: usize, voters: &[usize]) -> World {
@@ -25,7 +25,7 @@ fn prepare(size: usize, voters: &[usize]) -> World {
 
 fn start_all(mut world: World) -> World {
     (0..world.size()).for_each(|i| world.start(i));
-    world.run_for(SILENCE);
+    world.run_for(VOTING_DELAY);
     world
 }
 
@@ -36,11 +36,11 @@ fn status(world: &World, node: usize) -> VoterStatus {
 fn has_list(world: &World, node: usize, voters: &[usize]) -> bool {
     status(world, node)
         .list
-        .is_some_and(|list| list.names == names(voters))
+        .is_some_and(|list| list.names == voter_set(voters))
 }
 
 fn wait_for_list(world: &mut World, voters: &[usize]) {
-    world.until_within(A_WHILE, "the new list", |w| {
+    world.run_until_within(SETTLE_TIME, "the new list", |w| {
         w.running().all(|(i, _)| has_list(w, i, voters))
     });
 }
@@ -57,7 +57,7 @@ fn accepts(world: &mut World, node: usize, code: Code, attempt: u8) -> bool {
 }
 
 #[test]
-fn a_new_list_accepts_fresh_codes_at_once_and_no_used_ones() {
+fn new_list_accepts_fresh_codes_and_refuses_used_ones() {
     let mut world = start_all(prepare(5, &[0]));
     let mut used = Vec::new();
     for (of, target) in (0..).zip([
@@ -85,18 +85,18 @@ fn a_new_list_accepts_fresh_codes_at_once_and_no_used_ones() {
 #[test]
 fn differing_targets_block_a_change_unless_their_node_drains() {
     let mut world = start_all(prepare(3, &[0, 1, 2]));
-    world.voters[..2].fill(names(&[0]).to_vec());
-    world.run_for(A_WHILE);
+    world.voters[..2].fill(voter_set(&[0]).to_vec());
+    world.run_for(SETTLE_TIME);
     assert!(has_list(&world, 0, &[0, 1, 2]));
     assert!(
-        matches!(status(&world, 0).blocked, Some(ChangeBlocked::TargetsDiffer(targets)) if targets.len() == 2)
+        matches!(status(&world, 0).blocked, Some(VoterChangeBlocked::TargetsDiffer(targets)) if targets.len() == 2)
     );
     world.command(2, Command::Drain);
     wait_for_list(&mut world, &[0]);
 }
 
 #[test]
-fn new_nodes_and_old_volumes_make_no_first_list_beside_a_running_node() {
+fn new_nodes_do_not_create_a_rival_initial_list() {
     for history in [VoterHistory::Unknown, VoterHistory::Complete] {
         let mut world = start_all(prepare(3, &[0]));
         for new in [1, 2] {
@@ -109,12 +109,12 @@ fn new_nodes_and_old_volumes_make_no_first_list_beside_a_running_node() {
         }
         set_target(&mut world, &[0, 1, 2]);
         (1..3).for_each(|new| world.start(new));
-        world.run_for(SILENCE);
+        world.run_for(VOTING_DELAY);
         let code = current_code(&world, 1);
         assert!(accepts(&mut world, 0, code, 1) && !accepts(&mut world, 1, code, 2));
         assert_eq!(
             status(&world, 1).blocked,
-            Some(ChangeBlocked::NotReady(names(&[0])))
+            Some(VoterChangeBlocked::NotReady(voter_set(&[0])))
         );
         world.heal();
         wait_for_list(&mut world, &[0, 1, 2]);
@@ -122,7 +122,7 @@ fn new_nodes_and_old_volumes_make_no_first_list_beside_a_running_node() {
 }
 
 #[test]
-fn a_stale_voter_and_one_with_an_empty_disk_are_no_quorum() {
+fn stale_voter_and_empty_disk_are_not_a_quorum() {
     let mut world = start_all(prepare(3, &[0, 1, 2]));
     world.crash(2);
     set_target(&mut world, &[0]);
@@ -133,7 +133,7 @@ fn a_stale_voter_and_one_with_an_empty_disk_are_no_quorum() {
         world.cut(0, old);
         world.start(old);
     }
-    world.run_for(SILENCE);
+    world.run_for(VOTING_DELAY);
     assert!(has_list(&world, 1, &[0, 1, 2]));
     let code = current_code(&world, 1);
     assert!(accepts(&mut world, 0, code, 1) && !accepts(&mut world, 1, code, 2));
@@ -142,25 +142,25 @@ fn a_stale_voter_and_one_with_an_empty_disk_are_no_quorum() {
 }
 
 #[test]
-fn a_rolling_replacement_of_all_disks_keeps_the_quorum() {
+fn rolling_disk_replacement_keeps_the_quorum() {
     let mut world = start_all(prepare(3, &[0]));
     set_target(&mut world, &[0, 1, 2]);
-    world.run_for(A_WHILE);
+    world.run_for(SETTLE_TIME);
     for node in 0..3 {
         world.crash(node);
         let code = current_code(&world, node as u128);
         assert!(accepts(&mut world, (node + 1) % 3, code, 1), "{node}");
         world.voter_disks[node] = Some(VoterRecord::default());
         world.start(node);
-        world.run_for(A_WHILE);
+        world.run_for(SETTLE_TIME);
     }
 }
 
 #[test]
-fn a_change_is_completed_after_all_nodes_crash_in_it() {
+fn list_change_completes_after_all_nodes_crash() {
     let mut world = start_all(prepare(3, &[0, 1, 2]));
     set_target(&mut world, &[1]);
-    world.until("a voter has stopped", |w| {
+    world.run_until("a voter has stopped", |w| {
         w.voter_disks
             .iter()
             .flatten()
@@ -175,17 +175,17 @@ fn a_change_is_completed_after_all_nodes_crash_in_it() {
 }
 
 #[test]
-fn only_a_command_replaces_a_lost_majority_and_no_code_works_twice() {
+fn lost_quorum_is_recovered_by_command_without_code_reuse() {
     let mut world = start_all(prepare(3, &[0, 1, 2]));
     world.recover_voters(0);
-    world.run_for(A_WHILE);
+    world.run_for(SETTLE_TIME);
     assert_eq!(status(&world, 0).list.unwrap().recoveries, 0);
-    world.voters[0] = names(&[0]).to_vec();
+    world.voters[0] = voter_set(&[0]).to_vec();
     (1..3).for_each(|node| world.cut(0, node));
-    world.run_for(SILENCE);
+    world.run_for(VOTING_DELAY);
     assert_eq!(
         status(&world, 0).blocked,
-        Some(ChangeBlocked::NoQuorum(names(&[1, 2])))
+        Some(VoterChangeBlocked::NoQuorum(voter_set(&[1, 2])))
     );
     let code = current_code(&world, 1);
     assert!(accepts(&mut world, 1, code, 1));
@@ -200,15 +200,15 @@ fn only_a_command_replaces_a_lost_majority_and_no_code_works_twice() {
 }
 
 #[test]
-fn the_list_of_an_older_release_stays_until_its_last_node_is_upgraded() {
+fn legacy_list_stays_until_the_last_node_is_upgraded() {
     let mut world = prepare(3, &[0, 1, 2]);
     world.voter_disks[0] = None;
-    world.voters[0] = names(&[0]).to_vec();
+    world.voters[0] = voter_set(&[0]).to_vec();
     let mut world = start_all(world);
     assert!(has_list(&world, 1, &[0]));
     assert_eq!(
         status(&world, 1).blocked,
-        Some(ChangeBlocked::Legacy(names(&[0])))
+        Some(VoterChangeBlocked::Legacy(voter_set(&[0])))
     );
     let code = current_code(&world, 1);
     assert!(accepts(&mut world, 1, code, 1) && !accepts(&mut world, 0, code, 2));
@@ -224,22 +224,25 @@ fn the_list_of_an_older_release_stays_until_its_last_node_is_upgraded() {
 }
 
 #[test]
-fn start_alone_makes_a_first_list() {
+fn start_alone_creates_an_initial_list() {
     let mut world = prepare(3, &[0]);
     world.start(0);
-    world.run_for(SILENCE);
-    assert_eq!(status(&world, 0).blocked, Some(ChangeBlocked::Minority));
+    world.run_for(VOTING_DELAY);
+    assert_eq!(
+        status(&world, 0).blocked,
+        Some(VoterChangeBlocked::Minority)
+    );
     world.command(0, Command::StartAlone);
     wait_for_list(&mut world, &[0]);
 }
 
 #[test]
-fn an_upgrade_ignores_the_stale_list_of_a_minority() {
+fn upgrade_ignores_the_stale_list_of_a_minority() {
     let mut world = prepare(5, &[0, 1, 2]);
     world.voter_disks[..4].fill(None);
-    world.voters[3..].fill(names(&[0]).to_vec());
+    world.voters[3..].fill(voter_set(&[0]).to_vec());
     let mut world = start_all(world);
     world.recover_voters(4);
-    world.run_for(A_WHILE);
+    world.run_for(SETTLE_TIME);
     assert!(has_list(&world, 4, &[0, 1, 2]));
 }

@@ -6,112 +6,117 @@ use castor_engine::{ClaimOutcome, Command};
 use castor_proto::ids::ClaimId;
 use castor_proto::ticket::TicketBody;
 
-use castor_sim::world::{CALM, MS, Weather, World, is_valid};
+use castor_sim::world::{MS, NetworkProfile, RELIABLE_NETWORK, World, is_valid};
 
 const SIZE: usize = 5;
-const NEAR: [usize; 2] = [0, 1];
-const FAR: [usize; 3] = [2, 3, 4];
+const SITE_A: [usize; 2] = [0, 1];
+const SITE_B: [usize; 3] = [2, 3, 4];
 
 /// Two nodes at one site and three at the other.
 fn two_sites(seed: u64) -> World {
     let mut world = World::empty(SIZE, seed, |_| {});
-    world.two_sites(NEAR.len());
-    started(world)
+    world.two_sites(SITE_A.len());
+    start_all(world)
 }
 
-fn started(mut world: World) -> World {
+fn start_all(mut world: World) -> World {
     (0..SIZE).for_each(|i| world.start(i));
-    world.until("every node is ready", |w| (0..SIZE).all(|i| w.is_ready(i)));
+    world.run_until("every node is ready", |w| (0..SIZE).all(|i| w.is_ready(i)));
     world.run_for(1_000 * MS);
     world
 }
 
-fn cut(world: &mut World) {
-    for (a, b) in ways() {
+fn partition_sites(world: &mut World) {
+    for (a, b) in cross_site_links() {
         world.cut(a, b);
     }
 }
 
-fn mend(world: &mut World) {
-    for (a, b) in ways() {
-        world.mend(a, b);
+fn reconnect_sites(world: &mut World) {
+    for (a, b) in cross_site_links() {
+        world.reconnect(a, b);
     }
 }
 
-fn ways() -> impl Iterator<Item = (usize, usize)> {
-    NEAR.into_iter().flat_map(|a| FAR.map(|b| (a, b)))
+fn cross_site_links() -> impl Iterator<Item = (usize, usize)> {
+    SITE_A.into_iter().flat_map(|a| SITE_B.map(|b| (a, b)))
 }
 
 /// How many members of the ticket's view are at the first site, and how many at the other.
-fn shape(ticket: &TicketBody) -> (usize, usize) {
-    let is_near = |i: &usize| ticket.view.iter().any(|m| m.node == World::name(*i));
-    let near = NEAR.iter().filter(|i| is_near(i)).count();
-    (near, ticket.view.len() - near)
+fn view_distribution(ticket: &TicketBody) -> (usize, usize) {
+    let in_view = |i: &usize| ticket.view.iter().any(|m| m.node == World::name(*i));
+    let at_site_a = SITE_A.iter().filter(|i| in_view(i)).count();
+    (at_site_a, ticket.view.len() - at_site_a)
 }
 
 /// A ticket issued at each node.
-fn issued(world: &mut World) -> Vec<Arc<TicketBody>> {
-    let session = world.sign_in(0);
+fn issue_at_each_node(world: &mut World) -> Vec<Arc<TicketBody>> {
+    let session = world.log_in(0);
     (0..SIZE).map(|i| world.issue(i, session)).collect()
 }
 
 /// What this node answers when it claims all of these tickets at once.
-fn claimed(
+fn claim_all(
     world: &mut World,
-    at: usize,
+    node: usize,
     tickets: &[Arc<TicketBody>],
 ) -> Vec<(usize, ClaimOutcome)> {
     let claims = tickets
         .iter()
-        .map(|ticket| world.start_claim(at, &ticket.id, 1));
+        .map(|ticket| world.start_claim(node, &ticket.id, 1));
     let claims: Vec<u64> = claims.collect();
-    let outcomes = claims.into_iter().map(|number| world.claimed(number));
+    let outcomes = claims
+        .into_iter()
+        .map(|number| world.wait_for_claim(number));
     outcomes.enumerate().collect()
 }
 
 #[test]
-fn a_view_has_its_majority_where_the_ticket_was_issued() {
+fn view_has_its_majority_at_the_issuing_site() {
     for seed in 0..20 {
         let mut world = two_sites(seed);
-        let shapes: Vec<_> = issued(&mut world).iter().map(|t| shape(t)).collect();
+        let shapes: Vec<_> = issue_at_each_node(&mut world)
+            .iter()
+            .map(|t| view_distribution(t))
+            .collect();
         assert_eq!(shapes, [(2, 1), (2, 1), (1, 2), (1, 2), (1, 2)]);
     }
 }
 
 #[test]
-fn a_site_that_is_not_ready_is_left_out() {
+fn draining_site_is_excluded_from_views() {
     let mut world = two_sites(1);
-    for i in FAR {
+    for i in SITE_B {
         world.command(i, Command::Drain);
     }
     world.run_for(1_000 * MS);
-    let session = world.sign_in(0);
-    assert_eq!(shape(&world.issue(0, session)), (1, 0));
+    let session = world.log_in(0);
+    assert_eq!(view_distribution(&world.issue(0, session)), (1, 0));
 }
 
 /// Nodes of an older release tell no zone, and choose without regard to zones.
 #[test]
 fn nodes_without_a_zone_take_part() {
     let mut world = World::empty(SIZE, 1, |_| {});
-    world.two_sites(NEAR.len());
+    world.two_sites(SITE_A.len());
     world.zones[3] = None;
     world.zones[4] = None;
-    let mut world = started(world);
-    for ticket in issued(&mut world) {
+    let mut world = start_all(world);
+    for ticket in issue_at_each_node(&mut world) {
         assert_eq!(ticket.view.len(), 3);
         assert!(is_valid(&world.claim(3, &ticket.id, 1)));
     }
 }
 
 #[test]
-fn the_loss_of_a_site_costs_no_ticket_of_the_other() {
+fn site_loss_keeps_the_tickets_of_the_other_site() {
     for seed in 0..20 {
-        for (lost, left) in [(&NEAR[..], &FAR[..]), (&FAR[..], &NEAR[..])] {
+        for (lost, surviving) in [(&SITE_A[..], &SITE_B[..]), (&SITE_B[..], &SITE_A[..])] {
             let mut world = two_sites(seed);
-            let tickets = issued(&mut world);
+            let tickets = issue_at_each_node(&mut world);
             lost.iter().for_each(|i| world.crash(*i));
-            for (issuer, outcome) in claimed(&mut world, left[0], &tickets) {
-                let survives = left.contains(&issuer);
+            for (issuer, outcome) in claim_all(&mut world, surviving[0], &tickets) {
+                let survives = surviving.contains(&issuer);
                 assert_eq!(is_valid(&outcome), survives, "seed {seed}: {outcome:?}");
             }
         }
@@ -119,53 +124,58 @@ fn the_loss_of_a_site_costs_no_ticket_of_the_other() {
 }
 
 #[test]
-fn while_the_line_is_cut_a_ticket_is_used_where_it_was_issued_and_nowhere_else() {
+fn ticket_is_usable_only_at_its_own_site_during_a_partition() {
     for seed in 0..20 {
         let mut world = two_sites(seed);
-        let before = issued(&mut world);
-        cut(&mut world);
-        for (site, elsewhere) in [(&NEAR[..], FAR[0]), (&FAR[..], NEAR[0])] {
+        let before = issue_at_each_node(&mut world);
+        partition_sites(&mut world);
+        for (site, remote) in [(&SITE_A[..], SITE_B[0]), (&SITE_B[..], SITE_A[0])] {
             let tickets: Vec<_> = site.iter().map(|i| before[*i].clone()).collect();
-            for (_, outcome) in claimed(&mut world, elsewhere, &tickets) {
+            for (_, outcome) in claim_all(&mut world, remote, &tickets) {
                 assert!(matches!(outcome, ClaimOutcome::NoQuorum), "{outcome:?}");
             }
         }
-        mend(&mut world);
+        reconnect_sites(&mut world);
         world.run_for(3_000 * MS);
-        let session = world.sign_in(0);
+        let session = world.log_in(0);
         let after: Vec<_> = (0..SIZE).map(|i| world.issue(i, session)).collect();
-        cut(&mut world);
+        partition_sites(&mut world);
         for (issuer, ticket) in after.iter().enumerate() {
             assert!(is_valid(&world.claim(issuer, &ticket.id, 1)), "seed {seed}");
         }
         // Both sites go on, each with tickets of its own for the same session.
         world.run_for(3_000 * MS);
-        for (site, wanted) in [(&NEAR[..], (1, 0)), (&FAR[..], (0, 3))] {
+        for (site, expected) in [(&SITE_A[..], (1, 0)), (&SITE_B[..], (0, 3))] {
             let ticket = world.issue(site[0], session);
-            assert_eq!(shape(&ticket), wanted);
+            assert_eq!(view_distribution(&ticket), expected);
             assert!(is_valid(&world.claim(site[1], &ticket.id, 1)));
         }
     }
 }
 
 #[test]
-fn a_long_line_delays_sign_ins_and_nothing_else() {
-    const LINE: u64 = 10 * MS;
+fn cross_site_latency_delays_only_logins() {
+    const LINK_DELAY: u64 = 10 * MS;
     let mut world = two_sites(1);
-    let slow = Weather {
-        delay: (LINE, LINE),
-        ..CALM
+    let slow = NetworkProfile {
+        delay: (LINK_DELAY, LINK_DELAY),
+        ..RELIABLE_NETWORK
     };
-    for (a, b) in ways() {
-        world.rough.extend([((a, b), slow), ((b, a), slow)]);
+    for (a, b) in cross_site_links() {
+        world
+            .degraded_paths
+            .extend([((a, b), slow), ((b, a), slow)]);
     }
-    for site in [&NEAR[..], &FAR[..]] {
-        let began = world.now;
-        let session = world.sign_in(site[0]);
-        let took = world.now - began;
-        assert!((2 * LINE..3 * LINE).contains(&took), "{took} microseconds");
+    for site in [&SITE_A[..], &SITE_B[..]] {
+        let started = world.now;
+        let session = world.log_in(site[0]);
+        let elapsed = world.now - started;
+        assert!(
+            (2 * LINK_DELAY..3 * LINK_DELAY).contains(&elapsed),
+            "{elapsed} microseconds"
+        );
         for validator in site {
-            let began = world.now;
+            let started = world.now;
             let ticket = world.issue(site[0], session);
             // A node without the ticket asks the issuer first, which the id names first.
             let claim = Command::Claim {
@@ -175,9 +185,12 @@ fn a_long_line_delays_sign_ins_and_nothing_else() {
                 claim: ClaimId([1; 16]),
             };
             let number = world.command(*validator, claim);
-            assert!(is_valid(&world.claimed(number)));
-            let took = world.now - began;
-            assert!(took < LINE, "{took} microseconds at node {validator}");
+            assert!(is_valid(&world.wait_for_claim(number)));
+            let elapsed = world.now - started;
+            assert!(
+                elapsed < LINK_DELAY,
+                "{elapsed} microseconds at node {validator}"
+            );
         }
     }
 }

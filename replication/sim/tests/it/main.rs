@@ -8,23 +8,23 @@ mod patch;
 mod records;
 mod voters;
 
-use castor_sim::plan::Plan;
-use castor_sim::report::Sums;
-use castor_sim::run::{Outcome, Until, play};
-use castor_sim::world::{MS, Story};
+use castor_sim::plan::SimPlan;
+use castor_sim::report::SimSummary;
+use castor_sim::run::{SeedOutcome, StopOn, run_plan};
+use castor_sim::world::{MS, SimTrace};
 
 /// Runs a seed with a short phase of faults.
-fn short(seed: u64) -> Outcome {
-    let mut plan = Plan::of(seed);
+fn run_short(seed: u64) -> SeedOutcome {
+    let mut plan = SimPlan::from_seed(seed);
     plan.length = 15_000 * MS;
-    play(&plan, Story::hashed(), Until::Any)
+    run_plan(&plan, SimTrace::hashed(), StopOn::Any)
 }
 
 #[test]
-fn a_seed_replays_its_run() {
+fn same_seed_gives_the_same_run() {
     let mut hashes = Vec::new();
     for seed in 0..6 {
-        let (first, second) = (short(seed), short(seed));
+        let (first, second) = (run_short(seed), run_short(seed));
         assert!(first.hash.is_some());
         assert_eq!(first.hash, second.hash, "seed {seed}");
         assert_eq!(first.operations, second.operations, "seed {seed}");
@@ -37,34 +37,38 @@ fn a_seed_replays_its_run() {
 
 #[test]
 fn threads_do_not_change_a_run() {
-    let alone: Vec<_> = (10..14).map(|seed| short(seed).hash).collect();
+    let sequential: Vec<_> = (10..14).map(|seed| run_short(seed).hash).collect();
     let threads: Vec<_> = (10..14)
-        .map(|seed| std::thread::spawn(move || short(seed).hash))
+        .map(|seed| std::thread::spawn(move || run_short(seed).hash))
         .collect();
-    let together: Vec<_> = threads.into_iter().map(|t| t.join().unwrap()).collect();
-    assert_eq!(alone, together);
+    let parallel: Vec<_> = threads.into_iter().map(|t| t.join().unwrap()).collect();
+    assert_eq!(sequential, parallel);
 }
 
 #[test]
-fn enough_happens_and_nothing_is_broken() {
-    let mut sums = Sums::default();
+fn runs_do_enough_work_and_violate_no_invariant() {
+    let mut totals = SimSummary::default();
     for seed in 100..108 {
-        let outcome = short(seed);
+        let outcome = run_short(seed);
         assert_eq!(outcome.violation, None, "seed {seed}");
-        sums.add(outcome);
+        totals.add(outcome);
     }
     // Here healing, during which nobody makes requests, takes longer than the phase with faults.
-    assert!(sums.operations > 8 * 15 * 10, "{}", sums.operations);
-    assert!(sums.granted * 5 > sums.operations, "{}", sums.granted);
+    assert!(totals.operations > 8 * 15 * 10, "{}", totals.operations);
+    assert!(
+        totals.successes * 5 > totals.operations,
+        "{}",
+        totals.successes
+    );
 }
 
 #[test]
-fn without_faults_nobody_is_refused() {
-    let mut plan = Plan::of(3);
-    plan.fault_every = 1_000_000_000 * MS;
+fn run_without_faults_violates_no_invariant() {
+    let mut plan = SimPlan::from_seed(3);
+    plan.fault_interval = 1_000_000_000 * MS;
     plan.length = 20_000 * MS;
-    let outcome = play(&plan, Story::default(), Until::Any);
+    let outcome = run_plan(&plan, SimTrace::default(), StopOn::Any);
     assert_eq!(outcome.violation, None);
     assert!(outcome.faults.is_empty());
-    assert!(outcome.granted * 3 > outcome.operations, "{outcome:?}");
+    assert!(outcome.successes * 3 > outcome.operations, "{outcome:?}");
 }

@@ -10,38 +10,38 @@ use stateright::{Checker, Model, Property};
 const NODES: usize = 3;
 const CHANGES: usize = 2;
 const RESET: usize = 0;
-const STAYS: &str = "an answered reset stays";
+const RESET_IS_DURABLE: &str = "an answered reset stays";
 
 /// Nodes, one bit for each.
-type Nodes = u8;
+type NodeSet = u8;
 
 /// The conditions of the rule.
 #[derive(Clone, Copy, Debug)]
-struct Rule {
+struct UpdateProtocol {
     /// A change begins with what most nodes have.
-    asks_most: bool,
+    quorum_read: bool,
     /// Only one change under way follows a version.
-    one_follows: bool,
+    exclusive_claim: bool,
     /// Most nodes have the new version before the answer.
-    gives_most: bool,
+    quorum_write: bool,
 }
 
-const RULE: Rule = Rule {
-    asks_most: true,
-    one_follows: true,
-    gives_most: true,
+const FULL_PROTOCOL: UpdateProtocol = UpdateProtocol {
+    quorum_read: true,
+    exclusive_claim: true,
+    quorum_write: true,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
-enum Phase {
+enum UpdatePhase {
     #[default]
     Idle,
     /// It has begun at this node with this version, which that change has claimed before.
-    Begun(usize, usize, Option<usize>),
+    Started(usize, usize, Option<usize>),
     Claimed(usize, usize),
     Written(usize),
-    Answered(usize),
-    Broken,
+    Acknowledged(usize),
+    Aborted,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -52,37 +52,40 @@ struct State {
     claims: Vec<Option<usize>>,
     /// The version that each node has.
     nodes: [usize; NODES],
-    changes: [Phase; CHANGES],
+    changes: [UpdatePhase; CHANGES],
 }
 
 #[derive(Clone, Debug, PartialEq)]
 enum Action {
     /// The change begins at a node, which hears of the versions of others.
-    Begin(usize, usize, Nodes),
+    Begin(usize, usize, NodeSet),
     Claim(usize),
     Write(usize),
-    Answer(usize),
-    Break(usize),
+    Acknowledge(usize),
+    Abort(usize),
     /// A node gets the version of another one.
-    Tell(usize, usize),
+    Replicate(usize, usize),
 }
 
-fn is_most(nodes: Nodes) -> bool {
+fn is_quorum(nodes: NodeSet) -> bool {
     2 * nodes.count_ones() as usize > NODES
 }
 
 impl State {
-    fn is_over(&self, change: usize) -> bool {
-        matches!(self.changes[change], Phase::Answered(_) | Phase::Broken)
+    fn is_finished(&self, change: usize) -> bool {
+        matches!(
+            self.changes[change],
+            UpdatePhase::Acknowledged(_) | UpdatePhase::Aborted
+        )
     }
 
-    fn have(&self, version: usize) -> Nodes {
-        let has = |at: &usize| self.nodes[*at] >= version;
-        (0..NODES).filter(has).map(|at| 1 << at).sum()
+    fn nodes_with(&self, version: usize) -> NodeSet {
+        let has = |node: &usize| self.nodes[*node] >= version;
+        (0..NODES).filter(has).map(|node| 1 << node).sum()
     }
 }
 
-impl Model for Rule {
+impl Model for UpdateProtocol {
     type State = State;
     type Action = Action;
 
@@ -98,108 +101,114 @@ impl Model for Rule {
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         for (change, phase) in state.changes.iter().enumerate() {
             match *phase {
-                Phase::Idle => {
-                    for at in 0..NODES {
-                        let with_own = |heard: &Nodes| heard >> at & 1 == 1;
-                        let is_enough = |heard: &Nodes| !self.asks_most || is_most(*heard);
-                        let heard = (1..1 << NODES).filter(with_own).filter(is_enough);
-                        actions.extend(heard.map(|heard| Action::Begin(change, at, heard)));
+                UpdatePhase::Idle => {
+                    for node in 0..NODES {
+                        let includes_self = |read_set: &NodeSet| read_set >> node & 1 == 1;
+                        let is_enough =
+                            |read_set: &NodeSet| !self.quorum_read || is_quorum(*read_set);
+                        let read_set = (1..1 << NODES).filter(includes_self).filter(is_enough);
+                        actions
+                            .extend(read_set.map(|read_set| Action::Begin(change, node, read_set)));
                     }
                 }
-                Phase::Begun(_, base, claimed)
-                    if claimed == state.claims[base] || !self.one_follows =>
+                UpdatePhase::Started(_, base, claimed)
+                    if claimed == state.claims[base] || !self.exclusive_claim =>
                 {
                     actions.push(Action::Claim(change));
                 }
                 // The node looks whether it still has that version.
-                Phase::Claimed(at, base) if state.nodes[at] == base => {
+                UpdatePhase::Claimed(node, base) if state.nodes[node] == base => {
                     actions.push(Action::Write(change));
                 }
-                Phase::Written(version) if !self.gives_most || is_most(state.have(version)) => {
-                    actions.push(Action::Answer(change));
+                UpdatePhase::Written(version)
+                    if !self.quorum_write || is_quorum(state.nodes_with(version)) =>
+                {
+                    actions.push(Action::Acknowledge(change));
                 }
                 _ => {}
             }
-            if !state.is_over(change) {
-                actions.push(Action::Break(change));
+            if !state.is_finished(change) {
+                actions.push(Action::Abort(change));
             }
         }
         let pairs = (0..NODES).flat_map(|from| (0..NODES).map(move |to| (from, to)));
-        let news = pairs.filter(|(from, to)| state.nodes[*from] > state.nodes[*to]);
-        actions.extend(news.map(|(from, to)| Action::Tell(from, to)));
+        let transfers = pairs.filter(|(from, to)| state.nodes[*from] > state.nodes[*to]);
+        actions.extend(transfers.map(|(from, to)| Action::Replicate(from, to)));
     }
 
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
         let mut next = state.clone();
         match action {
-            Action::Begin(change, at, heard) => {
-                let heard = (0..NODES).filter(|other| heard >> other & 1 == 1);
-                let base = heard.map(|other| state.nodes[other]).max()?;
+            Action::Begin(change, node, read_set) => {
+                let read_set = (0..NODES).filter(|other| read_set >> other & 1 == 1);
+                let base = read_set.map(|other| state.nodes[other]).max()?;
                 // A claim lasts longer than a change takes from one step to the next.
-                let claimed = state.claims[base].filter(|other| !state.is_over(*other));
-                if claimed.is_some() && self.one_follows {
+                let claimed = state.claims[base].filter(|other| !state.is_finished(*other));
+                if claimed.is_some() && self.exclusive_claim {
                     return None;
                 }
-                next.nodes[at] = base;
-                next.changes[change] = Phase::Begun(at, base, state.claims[base]);
+                next.nodes[node] = base;
+                next.changes[change] = UpdatePhase::Started(node, base, state.claims[base]);
             }
             Action::Claim(change) => {
-                let Phase::Begun(at, base, _) = state.changes[change] else {
+                let UpdatePhase::Started(node, base, _) = state.changes[change] else {
                     return None;
                 };
                 next.claims[base] = Some(change);
-                next.changes[change] = Phase::Claimed(at, base);
+                next.changes[change] = UpdatePhase::Claimed(node, base);
             }
             Action::Write(change) => {
-                let Phase::Claimed(at, base) = state.changes[change] else {
+                let UpdatePhase::Claimed(node, base) = state.changes[change] else {
                     return None;
                 };
-                let knows = state.versions[base] || change == RESET;
-                next.nodes[at] = next.versions.len();
-                next.changes[change] = Phase::Written(next.versions.len());
-                next.versions.push(knows);
+                let has_reset = state.versions[base] || change == RESET;
+                next.nodes[node] = next.versions.len();
+                next.changes[change] = UpdatePhase::Written(next.versions.len());
+                next.versions.push(has_reset);
                 next.claims.push(None);
             }
-            Action::Answer(change) => {
-                let Phase::Written(version) = state.changes[change] else {
+            Action::Acknowledge(change) => {
+                let UpdatePhase::Written(version) = state.changes[change] else {
                     return None;
                 };
-                next.changes[change] = Phase::Answered(version);
+                next.changes[change] = UpdatePhase::Acknowledged(version);
             }
-            Action::Break(change) => next.changes[change] = Phase::Broken,
-            Action::Tell(from, to) => next.nodes[to] = state.nodes[from],
+            Action::Abort(change) => next.changes[change] = UpdatePhase::Aborted,
+            Action::Replicate(from, to) => next.nodes[to] = state.nodes[from],
         }
         Some(next)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         let holds = |_: &Self, state: &State| match state.changes[RESET] {
-            Phase::Answered(reset) => state.versions[reset..].iter().all(|knows| *knows),
+            UpdatePhase::Acknowledged(reset) => {
+                state.versions[reset..].iter().all(|has_reset| *has_reset)
+            }
             _ => true,
         };
-        vec![Property::always(STAYS, holds)]
+        vec![Property::always(RESET_IS_DURABLE, holds)]
     }
 }
 
 /// How an answered reset can be undone.
-fn undone(rule: Rule) -> Option<Vec<Action>> {
-    let checker = rule.checker().threads(2).spawn_bfs().join();
-    let found = checker.discovery(STAYS)?;
-    Some(found.into_actions())
+fn find_lost_reset(protocol: UpdateProtocol) -> Option<Vec<Action>> {
+    let checker = protocol.checker().threads(2).spawn_bfs().join();
+    let path = checker.discovery(RESET_IS_DURABLE)?;
+    Some(path.into_actions())
 }
 
 #[test]
-fn an_answered_reset_stays_whatever_is_lost() {
-    assert_eq!(undone(RULE), None);
+fn acknowledged_reset_survives_message_loss() {
+    assert_eq!(find_lost_reset(FULL_PROTOCOL), None);
 }
 
 #[test]
-fn each_condition_on_changes_of_records_is_needed() {
-    let mut without = [RULE; 3];
-    without[0].asks_most = false;
-    without[1].one_follows = false;
-    without[2].gives_most = false;
-    for rule in without {
-        assert!(undone(rule).is_some(), "{rule:?}");
+fn each_protocol_condition_is_necessary() {
+    let mut weakened = [FULL_PROTOCOL; 3];
+    weakened[0].quorum_read = false;
+    weakened[1].exclusive_claim = false;
+    weakened[2].quorum_write = false;
+    for protocol in weakened {
+        assert!(find_lost_reset(protocol).is_some(), "{protocol:?}");
     }
 }

@@ -10,14 +10,14 @@ const EPOCHS: usize = 3;
 const ONE_WINNER: &str = "one winner";
 
 /// A set of nodes, one bit for each.
-type Nodes = u8;
+type NodeSet = u8;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Condition {
+enum VotingCondition {
     /// A process that started after the code became usable does not vote on it.
-    RestartIsSilent,
+    AbstainAfterRestart,
     /// The same for one that adopts a list without a handover.
-    AdoptionIsSilent,
+    AbstainAfterAdoption,
     /// A voter that has accepted a successor does not vote.
     AcceptorStops,
     /// It still does not after a restart.
@@ -27,14 +27,14 @@ enum Condition {
     /// The new voters refuse what that majority may have accepted.
     CodesAreHandedOver,
     /// A voter with an empty disk first hears from a member of every majority.
-    EmptyDiskAsks,
+    EmptyDiskRecovers,
 }
 
 /// The rules, with at most one condition left out.
-struct Without(Option<Condition>);
+struct VoterModel(Option<VotingCondition>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
-struct Node {
+struct VoterState {
     epoch: usize,
     is_stopped: bool,
     has_lost_disk: bool,
@@ -46,20 +46,20 @@ struct Node {
 struct State {
     is_usable: bool,
     /// Each list in effect so far, and whether its handover excludes the code.
-    lists: Vec<(Nodes, bool)>,
-    nodes: [Node; NODES],
+    lists: Vec<(NodeSet, bool)>,
+    nodes: [VoterState; NODES],
     /// The processes that have run since the latest list was chosen.
-    witnesses: Nodes,
+    witnesses: NodeSet,
     /// For each epoch, who has voted for which attempt.
-    votes: [[Nodes; 2]; EPOCHS],
-    is_a_disk_lost: bool,
+    votes: [[NodeSet; 2]; EPOCHS],
+    any_disk_lost: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 enum Action {
     Begin,
     Stop(usize),
-    Choose(Nodes),
+    Choose(NodeSet),
     Adopt(usize),
     Restart(usize),
     /// The node then gets the list of this epoch from a peer.
@@ -68,8 +68,8 @@ enum Action {
     Vote(usize, usize),
 }
 
-fn is_majority(some: Nodes, all: Nodes) -> bool {
-    2 * (some & all).count_ones() > all.count_ones()
+fn is_majority(subset: NodeSet, voters: NodeSet) -> bool {
+    2 * (subset & voters).count_ones() > voters.count_ones()
 }
 
 impl State {
@@ -77,33 +77,35 @@ impl State {
         self.lists
             .iter()
             .zip(&self.votes)
-            .any(|((all, _), votes)| is_majority(votes[attempt], *all))
+            .any(|((voters, _), votes)| is_majority(votes[attempt], *voters))
     }
 
     /// The voters of an epoch that are in it with a complete record, and meet a condition.
-    fn select(&self, epoch: usize, condition: impl Fn(Node) -> bool) -> Nodes {
-        let matches = |node: Node| node.epoch == epoch && !node.has_lost_disk && condition(node);
+    fn select(&self, epoch: usize, condition: impl Fn(VoterState) -> bool) -> NodeSet {
+        let matches =
+            |node: VoterState| node.epoch == epoch && !node.has_lost_disk && condition(node);
         (0..NODES)
-            .filter(|at| matches(self.nodes[*at]))
-            .map(|at| 1 << at)
-            .sum::<Nodes>()
+            .filter(|index| matches(self.nodes[*index]))
+            .map(|index| 1 << index)
+            .sum::<NodeSet>()
             & self.lists[epoch].0
     }
 }
 
-impl Without {
-    fn has(&self, condition: Condition) -> bool {
+impl VoterModel {
+    fn has(&self, condition: VotingCondition) -> bool {
         self.0 != Some(condition)
     }
 
-    fn restart(&self, state: &mut State, at: usize) {
-        state.nodes[at].refuses = state.is_usable && self.has(Condition::RestartIsSilent);
-        state.nodes[at].is_stopped &= self.has(Condition::StopIsStored);
-        state.witnesses &= !(1 << at);
+    fn restart(&self, state: &mut State, index: usize) {
+        state.nodes[index].refuses =
+            state.is_usable && self.has(VotingCondition::AbstainAfterRestart);
+        state.nodes[index].is_stopped &= self.has(VotingCondition::StopIsStored);
+        state.witnesses &= !(1 << index);
     }
 }
 
-impl Model for Without {
+impl Model for VoterModel {
     type State = State;
     type Action = Action;
 
@@ -123,26 +125,27 @@ impl Model for Without {
             state.select(last, |node| node.is_stopped),
             state.lists[last].0,
         );
-        if last + 1 < EPOCHS && (has_stopped || !self.has(Condition::MajorityStops)) {
+        if last + 1 < EPOCHS && (has_stopped || !self.has(VotingCondition::MajorityStops)) {
             actions.extend([0b001, 0b010, 0b111].map(Action::Choose));
         }
-        for (at, node) in state.nodes.iter().enumerate() {
-            actions.push(Action::Restart(at));
-            actions.extend((node.epoch < last).then_some(Action::Adopt(at)));
-            if !state.is_a_disk_lost && !state.is_usable {
-                actions.extend((0..=last).map(|epoch| Action::LoseDisk(at, epoch)));
+        for (index, node) in state.nodes.iter().enumerate() {
+            actions.push(Action::Restart(index));
+            actions.extend((node.epoch < last).then_some(Action::Adopt(index)));
+            if !state.any_disk_lost && !state.is_usable {
+                actions.extend((0..=last).map(|epoch| Action::LoseDisk(index, epoch)));
             }
             let voting = state.select(node.epoch, |node| {
-                !node.is_stopped || !self.has(Condition::AcceptorStops)
+                !node.is_stopped || !self.has(VotingCondition::AcceptorStops)
             });
             let has_overlap = 2 * voting.count_ones() >= state.lists[node.epoch].0.count_ones();
-            if node.has_lost_disk && (has_overlap || !self.has(Condition::EmptyDiskAsks)) {
-                actions.push(Action::RecoverHistory(at));
+            if node.has_lost_disk && (has_overlap || !self.has(VotingCondition::EmptyDiskRecovers))
+            {
+                actions.push(Action::RecoverHistory(index));
             }
-            if voting >> at & 1 == 1 {
-                actions.push(Action::Stop(at));
+            if voting >> index & 1 == 1 {
+                actions.push(Action::Stop(index));
                 if state.is_usable && !node.refuses {
-                    actions.extend([0, 1].map(|attempt| Action::Vote(at, attempt)));
+                    actions.extend([0, 1].map(|attempt| Action::Vote(index, attempt)));
                 }
             }
         }
@@ -152,40 +155,42 @@ impl Model for Without {
         let (mut next, last) = (state.clone(), state.lists.len() - 1);
         match action {
             Action::Begin => next.is_usable = true,
-            Action::Stop(at) => next.nodes[at].is_stopped = true,
+            Action::Stop(index) => next.nodes[index].is_stopped = true,
             Action::Choose(list) => {
                 let may_be_used = state.select(last, |node| node.is_stopped && node.refuses) != 0;
-                next.lists
-                    .push((list, may_be_used && self.has(Condition::CodesAreHandedOver)));
+                next.lists.push((
+                    list,
+                    may_be_used && self.has(VotingCondition::CodesAreHandedOver),
+                ));
                 next.witnesses = list;
             }
-            Action::Adopt(at) => {
-                let is_witness = state.witnesses >> at & 1 == 1;
-                next.nodes[at] = Node {
+            Action::Adopt(index) => {
+                let is_witness = state.witnesses >> index & 1 == 1;
+                next.nodes[index] = VoterState {
                     epoch: last,
                     is_stopped: false,
-                    has_lost_disk: state.nodes[at].has_lost_disk && !is_witness,
+                    has_lost_disk: state.nodes[index].has_lost_disk && !is_witness,
                     refuses: if is_witness {
                         state.lists[last].1
                     } else {
-                        state.is_usable && self.has(Condition::AdoptionIsSilent)
+                        state.is_usable && self.has(VotingCondition::AbstainAfterAdoption)
                     },
                 };
             }
-            Action::Restart(at) => self.restart(&mut next, at),
-            Action::LoseDisk(at, epoch) => {
-                next.nodes[at] = Node {
+            Action::Restart(index) => self.restart(&mut next, index),
+            Action::LoseDisk(index, epoch) => {
+                next.nodes[index] = VoterState {
                     epoch,
                     has_lost_disk: true,
-                    ..Node::default()
+                    ..VoterState::default()
                 };
-                next.is_a_disk_lost = true;
-                self.restart(&mut next, at);
+                next.any_disk_lost = true;
+                self.restart(&mut next, index);
             }
-            Action::RecoverHistory(at) => next.nodes[at].has_lost_disk = false,
-            Action::Vote(at, attempt) => {
-                next.nodes[at].refuses = true;
-                next.votes[state.nodes[at].epoch][attempt] |= 1 << at;
+            Action::RecoverHistory(index) => next.nodes[index].has_lost_disk = false,
+            Action::Vote(index, attempt) => {
+                next.nodes[index].refuses = true;
+                next.votes[state.nodes[index].epoch][attempt] |= 1 << index;
             }
         }
         Some(next)
@@ -198,26 +203,26 @@ impl Model for Without {
     }
 }
 
-fn find_two_winners(left_out: Option<Condition>) -> Option<Vec<Action>> {
-    let checker = Without(left_out).checker().threads(2).spawn_bfs().join();
+fn find_two_winners(omitted: Option<VotingCondition>) -> Option<Vec<Action>> {
+    let checker = VoterModel(omitted).checker().threads(2).spawn_bfs().join();
     Some(checker.discovery(ONE_WINNER)?.into_actions())
 }
 
 #[test]
-fn a_code_has_one_winner_whoever_restarts_and_however_the_list_changes() {
+fn code_has_one_winner_across_restarts_and_list_changes() {
     assert_eq!(find_two_winners(None), None);
 }
 
 #[test]
-fn each_condition_on_voters_is_needed() {
+fn each_voting_condition_is_necessary() {
     for condition in [
-        Condition::RestartIsSilent,
-        Condition::AdoptionIsSilent,
-        Condition::AcceptorStops,
-        Condition::StopIsStored,
-        Condition::MajorityStops,
-        Condition::CodesAreHandedOver,
-        Condition::EmptyDiskAsks,
+        VotingCondition::AbstainAfterRestart,
+        VotingCondition::AbstainAfterAdoption,
+        VotingCondition::AcceptorStops,
+        VotingCondition::StopIsStored,
+        VotingCondition::MajorityStops,
+        VotingCondition::CodesAreHandedOver,
+        VotingCondition::EmptyDiskRecovers,
     ] {
         assert!(find_two_winners(Some(condition)).is_some(), "{condition:?}");
     }

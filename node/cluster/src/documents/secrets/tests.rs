@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use castor_documents::Stamp;
+use castor_documents::VersionStamp;
 use castor_proto::ids::NodeName;
 use proptest::prelude::*;
 
@@ -15,21 +15,21 @@ fn ring_key(id: u32) -> ClusterKey {
 }
 
 /// A node with its disk. The newest key of its ring seals.
-struct Machine {
+struct ModelNode {
     name: NodeName,
-    versions: Versions,
-    vault: Vault,
+    versions: VersionSet,
+    vault: DataKeyVault,
     keys: BTreeSet<u32>,
     removed: BTreeSet<u32>,
     rng: Rng,
 }
 
-impl Machine {
+impl ModelNode {
     fn new(number: u64) -> Self {
         Self {
             name: NodeName::parse(&format!("n{number}")).unwrap(),
-            versions: Versions::new(versions_kept),
-            vault: Vault::default(),
+            versions: VersionSet::new(versions_kept),
+            vault: DataKeyVault::default(),
             keys: BTreeSet::from([1]),
             removed: BTreeSet::new(),
             rng: Rng::seeded(number),
@@ -42,54 +42,56 @@ impl Machine {
         ring.with_old(keys)
     }
 
-    fn write(&mut self, id: Id, content: String) {
+    fn write(&mut self, id: DocumentId, content: String) {
         let stamp = self.versions.next_stamp(&id, 5, &self.name);
-        let version = Version::new(id, stamp, None, "jane", Some(content)).unwrap();
+        let version = DocumentVersion::new(id, stamp, None, "jane", Some(content)).unwrap();
         self.versions.join(version);
     }
 
-    fn keep(&mut self, keys: &[ClusterKey]) {
+    fn store_data_keys(&mut self, keys: &[ClusterKey]) {
         for key in keys {
-            let (id, content) = wrap(key, &self.ring(), &self.rng).unwrap();
+            let (id, content) = wrap_key(key, &self.ring(), &self.rng).unwrap();
             self.write(id, content);
         }
-        self.learn();
+        self.load_data_keys();
     }
 
-    fn learn(&self) {
+    fn load_data_keys(&self) {
         self.vault
-            .learn(self.versions.of_kind(DATA_KEY), &self.ring());
+            .load(self.versions.by_kind(DATA_KEY), &self.ring());
     }
 
-    fn store(&mut self, id: &Id, secret: &str) {
+    fn store(&mut self, id: &DocumentId, secret: &str) {
         if self.vault.is_empty() {
-            let key = self.vault.make(5, &self.rng);
-            self.keep(&[key]);
+            let key = self.vault.generate_key(5, &self.rng);
+            self.store_data_keys(&[key]);
         }
         let sealed = self.vault.seal(id, secret, 5, &self.rng).unwrap();
         self.write(id.clone(), sealed);
     }
 
-    fn wrap_anew(&mut self, is_leaving: impl Fn(u32) -> bool) {
-        self.learn();
-        let keys = self.vault.wrapped_by(&self.versions, |id| is_leaving(id.0));
-        self.keep(&keys);
+    fn rewrap(&mut self, is_retiring: impl Fn(u32) -> bool) {
+        self.load_data_keys();
+        let keys = self
+            .vault
+            .wrapped_by(&self.versions, |id| is_retiring(id.0));
+        self.store_data_keys(&keys);
     }
 
     /// What the keeper of the keys does with a change of the ring.
-    fn take_ring(&mut self, keys: BTreeSet<u32>, removed: BTreeSet<u32>) {
-        let before = std::mem::replace(&mut self.keys, keys.clone());
-        self.wrap_anew(|id| !keys.contains(&id));
-        drop(before);
+    fn apply_ring(&mut self, keys: BTreeSet<u32>, removed: BTreeSet<u32>) {
+        let previous = std::mem::replace(&mut self.keys, keys.clone());
+        self.rewrap(|id| !keys.contains(&id));
+        drop(previous);
         self.removed = removed;
     }
 
     fn restart(&mut self) {
-        self.vault = Vault::default();
-        self.learn();
+        self.vault = DataKeyVault::default();
+        self.load_data_keys();
     }
 
-    fn read(&self, id: &Id) -> Option<String> {
+    fn read(&self, id: &DocumentId) -> Option<String> {
         let version = self.versions.latest(id)?;
         let opened = self.vault.open(id, version.content()?).ok()?;
         Some(opened.to_string())
@@ -104,8 +106,8 @@ enum Step {
     /// Removes the oldest key.
     Remove(usize),
     Restart(usize),
-    TellKeys(usize, usize),
-    TellDocuments(usize, usize),
+    SyncKeys(usize, usize),
+    SyncDocuments(usize, usize),
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
@@ -115,56 +117,56 @@ fn any_step() -> impl Strategy<Value = Step> {
         node().prop_map(Step::Rotate),
         node().prop_map(Step::Remove),
         node().prop_map(Step::Restart),
-        (node(), node()).prop_map(|(from, to)| Step::TellKeys(from, to)),
-        (node(), node()).prop_map(|(from, to)| Step::TellDocuments(from, to)),
+        (node(), node()).prop_map(|(from, to)| Step::SyncKeys(from, to)),
+        (node(), node()).prop_map(|(from, to)| Step::SyncDocuments(from, to)),
     ]
 }
 
-fn secret(key: u8) -> Id {
-    Id::new(SAML_KEY, key.to_string())
+fn secret_id(key: u8) -> DocumentId {
+    DocumentId::new(SAML_KEY, key.to_string())
 }
 
-fn perform(nodes: &mut [Machine], step: &Step, newest: &mut u32) {
+fn perform(nodes: &mut [ModelNode], step: &Step, newest: &mut u32) {
     match *step {
-        Step::Store(node, key) => nodes[node].store(&secret(key), &format!("secret {key}")),
+        Step::Store(node, key) => nodes[node].store(&secret_id(key), &format!("secret {key}")),
         Step::Rotate(node) => {
             *newest += 1;
             let id = *newest;
             nodes[node].keys.insert(id);
-            nodes[node].wrap_anew(|wraps| wraps != id);
+            nodes[node].rewrap(|wrapping_key| wrapping_key != id);
         }
         Step::Remove(node) => {
             let (mut keys, mut removed) = (nodes[node].keys.clone(), nodes[node].removed.clone());
             if keys.len() > 1 {
                 removed.extend(keys.pop_first());
-                nodes[node].take_ring(keys, removed);
+                nodes[node].apply_ring(keys, removed);
             }
         }
         Step::Restart(node) => nodes[node].restart(),
-        Step::TellKeys(from, to) => {
+        Step::SyncKeys(from, to) => {
             let removed = &nodes[from].removed | &nodes[to].removed;
             let keys = &(&nodes[from].keys | &nodes[to].keys) - &removed;
             // The last key of all stays.
             if !keys.is_empty() {
-                nodes[to].take_ring(keys, removed);
+                nodes[to].apply_ring(keys, removed);
             }
         }
-        Step::TellDocuments(from, to) => {
-            let versions: Vec<Version> = nodes[from].versions.iter().cloned().collect();
+        Step::SyncDocuments(from, to) => {
+            let versions: Vec<DocumentVersion> = nodes[from].versions.iter().cloned().collect();
             for version in versions {
                 nodes[to].versions.join(version);
             }
-            nodes[to].learn();
+            nodes[to].load_data_keys();
         }
     }
 }
 
 proptest! {
     #[test]
-    fn every_secret_opens_on_every_node_after_any_change_of_keys(
+    fn secrets_decrypt_on_all_nodes_after_any_key_changes(
         steps in prop::collection::vec(any_step(), 0..40)
     ) {
-        let mut nodes = [1, 2, 3].map(Machine::new);
+        let mut nodes = [1, 2, 3].map(ModelNode::new);
         let mut newest = 1;
         for step in &steps {
             perform(&mut nodes, step, &mut newest);
@@ -172,58 +174,65 @@ proptest! {
         // The nodes find each other again.
         for _ in 0..4 {
             for (from, to) in [(0, 1), (1, 2), (2, 0), (1, 0), (2, 1), (0, 2)] {
-                perform(&mut nodes, &Step::TellKeys(from, to), &mut newest);
-                perform(&mut nodes, &Step::TellDocuments(from, to), &mut newest);
+                perform(&mut nodes, &Step::SyncKeys(from, to), &mut newest);
+                perform(&mut nodes, &Step::SyncDocuments(from, to), &mut newest);
             }
         }
         for key in 0..3 {
             let was_stored = steps.iter().any(|step| matches!(step, Step::Store(_, other) if *other == key));
             let expected = was_stored.then(|| format!("secret {key}"));
             for node in &mut nodes {
-                prop_assert_eq!(node.read(&secret(key)), expected.clone());
+                prop_assert_eq!(node.read(&secret_id(key)), expected.clone());
                 node.restart();
-                prop_assert_eq!(node.read(&secret(key)), expected.clone());
+                prop_assert_eq!(node.read(&secret_id(key)), expected.clone());
             }
         }
     }
 
     #[test]
-    fn any_content_is_read_without_panic(content in "\\PC{0,200}") {
-        let mut node = Machine::new(1);
-        node.write(Id::new(DATA_KEY, "0000000a"), content.clone());
-        node.store(&secret(1), "x");
-        prop_assert!(node.vault.open(&secret(1), &content).is_err());
+    fn arbitrary_content_does_not_panic(content in "\\PC{0,200}") {
+        let mut node = ModelNode::new(1);
+        node.write(DocumentId::new(DATA_KEY, "0000000a"), content.clone());
+        node.store(&secret_id(1), "x");
+        prop_assert!(node.vault.open(&secret_id(1), &content).is_err());
     }
 }
 
 #[test]
-fn a_secret_opens_only_as_its_own_document() {
-    let mut node = Machine::new(1);
-    node.store(&secret(1), "the key");
-    let version = node.versions.latest(&secret(1)).unwrap().clone();
+fn ciphertext_is_bound_to_document_id() {
+    let mut node = ModelNode::new(1);
+    node.store(&secret_id(1), "the key");
+    let version = node.versions.latest(&secret_id(1)).unwrap().clone();
     let sealed = version.content().unwrap();
     assert!(!version.text().contains("the key"));
-    assert_eq!(node.read(&secret(1)).unwrap(), "the key");
-    assert!(node.vault.open(&secret(2), sealed).is_err());
-    let moved = Id::new(SECOND_FACTOR, "1");
+    assert_eq!(node.read(&secret_id(1)).unwrap(), "the key");
+    assert!(node.vault.open(&secret_id(2), sealed).is_err());
+    let moved = DocumentId::new(SECOND_FACTOR, "1");
     assert!(node.vault.open(&moved, sealed).is_err());
     // A data key under another name is none.
-    let data_key = node.versions.of_kind(DATA_KEY).next().unwrap().clone();
-    let stamp: Stamp = data_key.stamp().clone();
+    let data_key = node.versions.by_kind(DATA_KEY).next().unwrap().clone();
+    let stamp: VersionStamp = data_key.stamp().clone();
     let content = data_key.content().map(str::to_owned);
-    let renamed = Version::new(Id::new(DATA_KEY, "0000000a"), stamp, None, "", content).unwrap();
-    assert!(unwrap(&node.ring(), &renamed).is_none());
+    let renamed = DocumentVersion::new(
+        DocumentId::new(DATA_KEY, "0000000a"),
+        stamp,
+        None,
+        "",
+        content,
+    )
+    .unwrap();
+    assert!(unwrap_key(&node.ring(), &renamed).is_none());
 }
 
 #[test]
-fn a_backup_of_documents_and_ring_opens_its_secrets() {
-    let mut node = Machine::new(1);
-    node.store(&secret(1), "the key");
+fn backup_with_ring_decrypts_secrets() {
+    let mut node = ModelNode::new(1);
+    node.store(&secret_id(1), "the key");
     node.keys.insert(2);
-    node.wrap_anew(|id| id != 2);
-    let versions: Vec<Version> = node.versions.iter().cloned().collect();
+    node.rewrap(|id| id != 2);
+    let versions: Vec<DocumentVersion> = node.versions.iter().cloned().collect();
     let ring = KeyRing::parse(&node.ring().format()).unwrap();
-    assert_eq!(unopened(&versions, &ring), 0);
+    assert_eq!(count_undecryptable(&versions, &ring), 0);
     let other = KeyRing::new(None, ring_key(9), None).unwrap();
-    assert_eq!(unopened(&versions, &other), 1);
+    assert_eq!(count_undecryptable(&versions, &other), 1);
 }

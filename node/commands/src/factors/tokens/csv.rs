@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use castor_factors::totp::Secret;
+use castor_factors::totp::TotpSecret;
 use zeroize::Zeroizing;
 
-use super::found::{Row, Said};
+use super::seed_file::{LabeledToken, RawTokenFields};
 use crate::csv_rows;
-use crate::table::harmless;
-use castor_api::tokens::NewToken;
+use crate::table::sanitize;
+use castor_api::tokens::NewHardwareToken;
 
 /// What may follow the name of a column, as in `Time Step (s)`.
-const UNITS: [&str; 8] = [
+const HEADER_SUFFIXES: [&str; 8] = [
     "",
     "s",
     "sec",
@@ -22,7 +22,7 @@ const UNITS: [&str; 8] = [
     "base32",
 ];
 /// Cells that say what a token without such a column has anyway.
-const DEFAULTS: [&str; 8] = [
+const DEFAULT_VALUES: [&str; 8] = [
     "totp",
     "time",
     "oath-totp",
@@ -33,24 +33,24 @@ const DEFAULTS: [&str; 8] = [
     "sha-1",
 ];
 /// Rows in which a heading is looked for; makers write a title above it.
-const HEADING_ROWS: usize = 10;
+const HEADER_SEARCH_ROWS: usize = 10;
 
 /// What a column has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Column {
+enum TokenColumn {
     Serial,
     Secret,
     Kind,
     Digits,
-    Seconds,
+    Period,
     Algorithm,
     Counter,
 }
 
 /// The names of each column. If a table has several of them, the first in this list is used.
-const COLUMNS: [(Column, &[&str]); 7] = [
+const COLUMN_NAMES: [(TokenColumn, &[&str]); 7] = [
     (
-        Column::Serial,
+        TokenColumn::Serial,
         &[
             "serial",
             "serialnumber",
@@ -68,7 +68,7 @@ const COLUMNS: [(Column, &[&str]); 7] = [
         ],
     ),
     (
-        Column::Secret,
+        TokenColumn::Secret,
         &[
             "secret",
             "secretkey",
@@ -90,7 +90,7 @@ const COLUMNS: [(Column, &[&str]); 7] = [
         ],
     ),
     (
-        Column::Kind,
+        TokenColumn::Kind,
         &[
             "type",
             "tokentype",
@@ -103,7 +103,7 @@ const COLUMNS: [(Column, &[&str]); 7] = [
         ],
     ),
     (
-        Column::Digits,
+        TokenColumn::Digits,
         &[
             "digits",
             "otplen",
@@ -115,7 +115,7 @@ const COLUMNS: [(Column, &[&str]); 7] = [
         ],
     ),
     (
-        Column::Seconds,
+        TokenColumn::Period,
         &[
             "timestep",
             "timeinterval",
@@ -128,7 +128,7 @@ const COLUMNS: [(Column, &[&str]); 7] = [
         ],
     ),
     (
-        Column::Algorithm,
+        TokenColumn::Algorithm,
         &[
             "algorithm",
             "hash",
@@ -140,7 +140,7 @@ const COLUMNS: [(Column, &[&str]); 7] = [
         ],
     ),
     (
-        Column::Counter,
+        TokenColumn::Counter,
         &[
             "counter",
             "eventcounter",
@@ -156,9 +156,9 @@ const COLUMNS: [(Column, &[&str]); 7] = [
 ///
 /// # Errors
 /// It is no such table.
-pub(super) fn read(text: &str, notes: &mut Vec<String>) -> Result<Vec<Row>, String> {
-    let rows = csv_rows::read(text).map_err(|error| error.to_string())?;
-    let mut rows: Vec<csv_rows::Row> = rows.collect();
+pub(super) fn parse(text: &str, notes: &mut Vec<String>) -> Result<Vec<LabeledToken>, String> {
+    let rows = csv_rows::parse(text).map_err(|error| error.to_string())?;
+    let mut rows: Vec<csv_rows::CsvRow> = rows.collect();
     for cell in rows.iter_mut().flat_map(|row| &mut row.cells) {
         // So spreadsheets keep a number as text: ="0123", or '0123.
         *cell = Zeroizing::new(
@@ -168,26 +168,27 @@ pub(super) fn read(text: &str, notes: &mut Vec<String>) -> Result<Vec<Row>, Stri
                 .to_owned(),
         );
     }
-    let mut first_rows = rows.iter().take(HEADING_ROWS).enumerate();
-    let heading = first_rows.find_map(|(at, row)| Some((at, row, heading(&row.cells)?)));
+    let mut first_rows = rows.iter().take(HEADER_SEARCH_ROWS).enumerate();
+    let header = first_rows.find_map(|(index, row)| Some((index, row, parse_header(&row.cells)?)));
     let body = rows
         .iter()
-        .skip(heading.as_ref().map_or(0, |(at, ..)| at + 1));
+        .skip(header.as_ref().map_or(0, |(index, ..)| index + 1));
     let body: Vec<_> = body
         .filter(|row| !row.cells.first().is_some_and(|cell| cell.starts_with('#')))
         .collect();
-    if let Some((_, names, columns)) = &heading {
-        notes.extend(check_unused(&names.cells, columns, &body)?);
+    if let Some((_, names, columns)) = &header {
+        notes.extend(check_unused_columns(&names.cells, columns, &body)?);
     }
     let mut unnamed = BTreeSet::new();
     let tokens = body.iter().map(|row| {
-        let columns = heading
-            .as_ref()
-            .map_or_else(|| guessed(&row.cells), |(.., columns)| columns.clone());
-        let (serial, token) = read_token(&row.cells, &columns);
-        let width = heading.as_ref().map_or(0, |(.., columns)| columns.len());
+        let columns = header.as_ref().map_or_else(
+            || guess_columns(&row.cells),
+            |(.., columns)| columns.clone(),
+        );
+        let (serial, token) = parse_row(&row.cells, &columns);
+        let width = header.as_ref().map_or(0, |(.., columns)| columns.len());
         let token = token.and_then(|token| {
-            unnamed.extend(find_unnamed(&row.cells, &columns, width)?);
+            unnamed.extend(find_unlabeled_cells(&row.cells, &columns, width)?);
             Ok(token)
         });
         // *Security*: what was taken for a serial number may be a secret.
@@ -202,23 +203,23 @@ pub(super) fn read(text: &str, notes: &mut Vec<String>) -> Result<Vec<Row>, Stri
     notes.extend(
         unnamed
             .iter()
-            .map(|at| format!("column {} has no heading, and is not used", at + 1)),
+            .map(|index| format!("column {} has no heading, and is not used", index + 1)),
     );
-    match tokens.iter().any(|(_, token)| token.is_ok()) || heading.is_some() {
+    match tokens.iter().any(|(_, token)| token.is_ok()) || header.is_some() {
         true => Ok(tokens),
         false if tokens.is_empty() => Err("is empty".to_owned()),
         false
             if tokens
                 .iter()
-                .all(|(_, token)| !token.as_ref().is_err_and(|why| why.contains("HOTP"))) =>
+                .all(|(_, token)| !token.as_ref().is_err_and(|reason| reason.contains("HOTP"))) =>
         {
-            let why = tokens.iter().find_map(|(name, token)| {
-                let why = token.as_ref().err()?;
-                Some(format!("{name}: {why}"))
+            let reason = tokens.iter().find_map(|(name, token)| {
+                let reason = token.as_ref().err()?;
+                Some(format!("{name}: {reason}"))
             });
             Err(format!(
                 "has no token: each row needs the serial number and the secret, in hexadecimal digits or Base32 ({})",
-                why.unwrap_or_default()
+                reason.unwrap_or_default()
             ))
         }
         false => Ok(tokens),
@@ -226,91 +227,94 @@ pub(super) fn read(text: &str, notes: &mut Vec<String>) -> Result<Vec<Row>, Stri
 }
 
 /// The serial number of a row, and its token.
-fn read_token<'a>(
+fn parse_row<'a>(
     row: &'a [Zeroizing<String>],
-    columns: &[Option<Column>],
-) -> (&'a str, Result<NewToken, String>) {
-    let cell = |column: Column| {
-        let at = columns.iter().position(|one| *one == Some(column));
-        at.and_then(|at| row.get(at))
+    columns: &[Option<TokenColumn>],
+) -> (&'a str, Result<NewHardwareToken, String>) {
+    let cell = |column: TokenColumn| {
+        let index = columns.iter().position(|other| *other == Some(column));
+        index
+            .and_then(|index| row.get(index))
             .map_or("", |cell| cell.as_str())
     };
-    let said = Said {
-        serial: cell(Column::Serial),
-        kind: cell(Column::Kind),
-        digits: cell(Column::Digits),
-        seconds: cell(Column::Seconds),
-        algorithm: cell(Column::Algorithm),
-        counter: cell(Column::Counter),
-        ahead: "",
+    let fields = RawTokenFields {
+        serial: cell(TokenColumn::Serial),
+        kind: cell(TokenColumn::Kind),
+        digits: cell(TokenColumn::Digits),
+        period: cell(TokenColumn::Period),
+        algorithm: cell(TokenColumn::Algorithm),
+        counter: cell(TokenColumn::Counter),
+        drift_steps: "",
     };
-    let token = match said.serial {
+    let token = match fields.serial {
         "" => Err("has no serial number".to_owned()),
-        serial if is_rounded(serial) => Err(rounded("serial number")),
-        _ => said.token(secret(cell(Column::Secret))),
+        serial if is_scientific_notation(serial) => Err(rounding_message("serial number")),
+        _ => fields.to_token(parse_secret(cell(TokenColumn::Secret))),
     };
-    (said.serial, token)
+    (fields.serial, token)
 }
 
 /// The columns, if a row names at least serial number and secret.
-fn heading(row: &[Zeroizing<String>]) -> Option<Vec<Option<Column>>> {
-    let letters = |cell: &Zeroizing<String>| {
+fn parse_header(row: &[Zeroizing<String>]) -> Option<Vec<Option<TokenColumn>>> {
+    let normalize = |cell: &Zeroizing<String>| {
         cell.to_lowercase()
-            .replace(|letter: char| !letter.is_alphanumeric(), "")
+            .replace(|c: char| !c.is_alphanumeric(), "")
     };
-    let written: Vec<String> = row.iter().map(letters).collect();
+    let normalized: Vec<String> = row.iter().map(normalize).collect();
     let mut columns = vec![None; row.len()];
-    for (column, names) in COLUMNS {
-        let at = names.iter().find_map(|name| {
-            let is_it = |cell: &String| {
+    for (column, names) in COLUMN_NAMES {
+        let index = names.iter().find_map(|name| {
+            let matches_name = |cell: &String| {
                 cell.strip_prefix(name)
-                    .is_some_and(|unit| UNITS.contains(&unit))
+                    .is_some_and(|unit| HEADER_SUFFIXES.contains(&unit))
             };
-            written.iter().position(is_it)
+            normalized.iter().position(matches_name)
         });
-        if let Some(place) = at.and_then(|at| columns.get_mut(at)) {
-            *place = Some(column);
+        if let Some(slot) = index.and_then(|index| columns.get_mut(index)) {
+            *slot = Some(column);
         }
     }
     let has = |column| columns.contains(&Some(column));
-    (has(Column::Serial) && has(Column::Secret)).then_some(columns)
+    (has(TokenColumn::Serial) && has(TokenColumn::Secret)).then_some(columns)
 }
 
 /// A note for each column whose heading is not understood.
 ///
 /// # Errors
 /// Its values look like a setting for which a default would be used.
-fn check_unused(
+fn check_unused_columns(
     names: &[Zeroizing<String>],
-    columns: &[Option<Column>],
-    rows: &[&csv_rows::Row],
+    columns: &[Option<TokenColumn>],
+    rows: &[&csv_rows::CsvRow],
 ) -> Result<Vec<String>, String> {
     let mut notes = Vec::new();
-    for (at, (name, _)) in names
+    for (index, (name, _)) in names
         .iter()
         .zip(columns)
         .enumerate()
         .filter(|(_, (_, column))| column.is_none())
     {
-        let cells = rows.iter().filter_map(|row| row.cells.get(at));
+        let cells = rows.iter().filter_map(|row| row.cells.get(index));
         let cells: BTreeSet<String> = cells
             .filter(|cell| !cell.is_empty())
             .map(|cell| cell.to_lowercase())
             .collect();
-        let name = format!("column {} ({})", at + 1, harmless(name));
-        let mut missing = COLUMNS
+        let name = format!("column {} ({})", index + 1, sanitize(name));
+        let mut missing = COLUMN_NAMES
             .iter()
             .filter(|(column, _)| !columns.contains(&Some(*column)));
-        let like = missing.find(|(column, _)| {
+        let lookalike = missing.find(|(column, _)| {
             cells
                 .iter()
-                .all(|cell| guess_setting(cell) == Some(*column))
+                .all(|cell| guess_parameter_column(cell) == Some(*column))
         });
-        if let Some((_, [known, ..])) = like
-            && cells.iter().any(|cell| !DEFAULTS.contains(&cell.as_str()))
+        if let Some((_, [suggested, ..])) = lookalike
+            && cells
+                .iter()
+                .any(|cell| !DEFAULT_VALUES.contains(&cell.as_str()))
         {
             return Err(format!(
-                "{name} is not recognized, but its values look like `{known}`: give it this \
+                "{name} is not recognized, but its values look like `{suggested}`: give it this \
                  heading, or remove it"
             ));
         }
@@ -325,12 +329,12 @@ fn check_unused(
 ///
 /// # Errors
 /// A short number could be a row number, a counter or a setting.
-fn find_unnamed(
+fn find_unlabeled_cells(
     row: &[Zeroizing<String>],
-    columns: &[Option<Column>],
+    columns: &[Option<TokenColumn>],
     width: usize,
 ) -> Result<Vec<usize>, String> {
-    let column = |at: usize| columns.get(at).copied().flatten();
+    let column = |index: usize| columns.get(index).copied().flatten();
     let cells = row
         .iter()
         .enumerate()
@@ -338,91 +342,101 @@ fn find_unnamed(
         .filter(|(_, cell)| !cell.is_empty());
     let unused: Vec<usize> = cells
         .clone()
-        .map(|(at, _)| at)
-        .filter(|at| column(*at).is_none())
+        .map(|(index, _)| index)
+        .filter(|index| column(*index).is_none())
         .collect();
-    let mut unsure = cells.filter(|(at, _)| matches!(column(*at), None | Some(Column::Serial)));
-    match unsure.find(|(_, cell)| cell.len() <= 4 && cell.parse::<u32>().is_ok()) {
-        Some((at, _)) if !unused.is_empty() => Err(format!(
+    let mut ambiguous =
+        cells.filter(|(index, _)| matches!(column(*index), None | Some(TokenColumn::Serial)));
+    match ambiguous.find(|(_, cell)| cell.len() <= 4 && cell.parse::<u32>().is_ok()) {
+        Some((index, _)) if !unused.is_empty() => Err(format!(
             "the number in column {} has no clear meaning: give the columns headings, such as serial,secret,digits,period",
-            at + 1
+            index + 1
         )),
         _ => Ok(unused),
     }
 }
 
 /// What the cells of a row without a heading look like.
-fn guessed(row: &[Zeroizing<String>]) -> Vec<Option<Column>> {
+fn guess_columns(row: &[Zeroizing<String>]) -> Vec<Option<TokenColumn>> {
     // A serial number can have hexadecimal digits only, but no secret is as short.
     let secrets = row
         .iter()
         .enumerate()
-        .filter(|(_, cell)| secret(cell).is_ok());
-    let secret_at = secrets.max_by_key(|(_, cell)| cell.len()).map(|(at, _)| at);
+        .filter(|(_, cell)| parse_secret(cell).is_ok());
+    let secret_index = secrets
+        .max_by_key(|(_, cell)| cell.len())
+        .map(|(index, _)| index);
     let mut columns = Vec::with_capacity(row.len());
-    let mut taken = Vec::new();
-    for (at, cell) in row.iter().enumerate() {
-        let guess = match guess_setting(&cell.to_lowercase()) {
-            _ if Some(at) == secret_at => Some(Column::Secret),
+    let mut assigned = Vec::new();
+    for (index, cell) in row.iter().enumerate() {
+        let guess = match guess_parameter_column(&cell.to_lowercase()) {
+            _ if Some(index) == secret_index => Some(TokenColumn::Secret),
             _ if cell.is_empty() => None,
             // A number in the first column may count the rows.
-            Some(Column::Digits | Column::Seconds) if at == 0 => Some(Column::Serial),
-            setting => setting.or(Some(Column::Serial)),
+            Some(TokenColumn::Digits | TokenColumn::Period) if index == 0 => {
+                Some(TokenColumn::Serial)
+            }
+            setting => setting.or(Some(TokenColumn::Serial)),
         };
-        let guess = guess.filter(|guess| !taken.contains(guess));
-        taken.extend(guess);
+        let guess = guess.filter(|guess| !assigned.contains(guess));
+        assigned.extend(guess);
         columns.push(guess);
     }
     columns
 }
 
 /// The setting that a cell in lower case looks like.
-fn guess_setting(cell: &str) -> Option<Column> {
+fn guess_parameter_column(cell: &str) -> Option<TokenColumn> {
     match cell {
         "totp" | "hotp" | "ocra" | "time" | "event" | "oath-totp" | "oath-hotp" => {
-            Some(Column::Kind)
+            Some(TokenColumn::Kind)
         }
-        "6" | "7" | "8" => Some(Column::Digits),
-        "30" | "60" | "30s" | "60s" => Some(Column::Seconds),
-        _ => (cell.starts_with("sha") || cell.starts_with("hmac")).then_some(Column::Algorithm),
+        "6" | "7" | "8" => Some(TokenColumn::Digits),
+        "30" | "60" | "30s" | "60s" => Some(TokenColumn::Period),
+        _ => {
+            (cell.starts_with("sha") || cell.starts_with("hmac")).then_some(TokenColumn::Algorithm)
+        }
     }
 }
 
 /// Whether a spreadsheet has made a rounded number of a text, such as `3.13E+39`.
-fn is_rounded(text: &str) -> bool {
-    let (number, power) = text.split_once(['E', 'e']).unwrap_or_default();
+fn is_scientific_notation(text: &str) -> bool {
+    let (number, exponent) = text.split_once(['E', 'e']).unwrap_or_default();
     let is_number = |text: &str| {
         text.chars()
-            .all(|letter| letter.is_ascii_digit() || ".,+".contains(letter))
+            .all(|c| c.is_ascii_digit() || ".,+".contains(c))
     };
-    number.contains(['.', ',']) && power.starts_with('+') && is_number(number) && is_number(power)
+    number.contains(['.', ','])
+        && exponent.starts_with('+')
+        && is_number(number)
+        && is_number(exponent)
 }
 
-fn rounded(what: &str) -> String {
-    format!("a spreadsheet has rounded the {what}: use the file as the vendor sent it")
+fn rounding_message(field: &str) -> String {
+    format!("a spreadsheet has rounded the {field}: use the file as the vendor sent it")
 }
 
 /// Reads a secret in hexadecimal digits or Base32.
-fn secret(text: &str) -> Result<Secret, String> {
-    if is_rounded(text) {
-        return Err(rounded("secret"));
+fn parse_secret(text: &str) -> Result<TotpSecret, String> {
+    if is_scientific_notation(text) {
+        return Err(rounding_message("secret"));
     }
-    let letters = text
+    let compact = text
         .chars()
-        .filter(|letter| !letter.is_whitespace() && *letter != '-' && *letter != ':');
-    let letters: Zeroizing<String> = Zeroizing::new(letters.collect());
-    let digits = letters.strip_prefix("0x").unwrap_or(&letters);
+        .filter(|c| !c.is_whitespace() && *c != '-' && *c != ':');
+    let compact: Zeroizing<String> = Zeroizing::new(compact.collect());
+    let digits = compact.strip_prefix("0x").unwrap_or(&compact);
     if digits.is_empty() {
         return Err("has no secret".to_owned());
     }
-    if !digits.chars().all(|letter| letter.is_ascii_hexdigit()) {
-        return Secret::read(&letters).map_err(|error| format!("the secret {error}"));
+    if !digits.chars().all(|c| c.is_ascii_hexdigit()) {
+        return TotpSecret::from_base32(&compact).map_err(|error| format!("the secret {error}"));
     }
-    let bytes = super::pskc::hexadecimal(digits);
+    let bytes = super::pskc::decode_hex(digits);
     let bytes = bytes.ok_or(
         "the secret has an odd number of hexadecimal digits; a spreadsheet may have dropped a zero",
     )?;
-    Secret::of_bytes(&bytes).map_err(|error| format!("the secret {error}"))
+    TotpSecret::from_bytes(&bytes).map_err(|error| format!("the secret {error}"))
 }
 
 #[cfg(test)]
@@ -432,20 +446,20 @@ mod tests {
     const HEX: &str = "3132333435363738393031323334353637383930";
     const BASE32: &str = "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ";
 
-    fn read(text: &str) -> Result<Vec<Row>, String> {
-        super::read(text, &mut Vec::new())
+    fn parse(text: &str) -> Result<Vec<LabeledToken>, String> {
+        super::parse(text, &mut Vec::new())
     }
 
-    fn one(text: &str) -> NewToken {
-        let mut all = read(text).unwrap_or_else(|error| panic!("{text}: {error}"));
-        assert_eq!(all.len(), 1, "{text}");
-        let (name, token) = all.remove(0);
-        token.unwrap_or_else(|why| panic!("{text}: {name}: {why}"))
+    fn parse_single(text: &str) -> NewHardwareToken {
+        let mut tokens = parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
+        assert_eq!(tokens.len(), 1, "{text}");
+        let (name, token) = tokens.remove(0);
+        token.unwrap_or_else(|reason| panic!("{text}: {name}: {reason}"))
     }
 
     #[test]
-    fn a_table_is_read_as_makers_and_spreadsheets_write_it() {
-        let usual = one(&format!("T0001, {HEX}, totp, 6, 30"));
+    fn vendor_and_spreadsheet_formats_are_parsed() {
+        let baseline = parse_single(&format!("T0001, {HEX}, totp, 6, 30"));
         for text in [
             format!("T0001;{HEX}"),
             format!("T0001\t{BASE32}\tTOTP\t6\t30\r\n\r\n"),
@@ -460,20 +474,20 @@ mod tests {
             format!("Serial,Secret\nT0001,0x{HEX}\n"),
             format!("Serial,Note,Secret\r\nT0001,\"blue\r\none\",{HEX}\r\n"),
         ] {
-            let token = one(&text);
+            let token = parse_single(&text);
             assert!(
-                token.serial == "T0001" && token.token.is_same(&usual.token),
+                token.serial == "T0001" && token.token.has_same_parameters(&baseline.token),
                 "{text}"
             );
         }
-        let other = one(&format!("T2;{HEX};totp;8;60;sha256"));
-        assert_eq!(other.token.shape(), (8, 60));
-        assert!(!other.token.is_same(&usual.token));
+        let other = parse_single(&format!("T2;{HEX};totp;8;60;sha256"));
+        assert_eq!(other.token.digits_and_period(), (8, 60));
+        assert!(!other.token.has_same_parameters(&baseline.token));
     }
 
     #[test]
-    fn what_cannot_be_taken_says_why_and_tells_no_secret() {
-        for (text, says) in [
+    fn invalid_rows_are_explained_without_secret() {
+        for (text, expected) in [
             (format!("T1,{HEX},hotp,6,0\nT2,{HEX},totp\n"), "HOTP"),
             (
                 format!("serial,secret\n1.2E+12,{HEX}\n"),
@@ -503,56 +517,59 @@ mod tests {
             (format!("T1,{HEX}\nT2,{HEX},0\n"), "column 3 has no clear"),
             (format!("T1,{HEX}\n7,T2,{HEX}\n"), "column 1 has no clear"),
         ] {
-            let all = read(&text).unwrap();
-            let (name, why) = all
+            let tokens = parse(&text).unwrap();
+            let (name, reason) = tokens
                 .into_iter()
                 .find_map(|(name, token)| Some((name, token.err()?)))
                 .unwrap();
-            assert!(why.contains(says), "{text}: {why}");
-            assert!(!format!("{name}{why}").contains(&HEX[1..]), "{name} {why}");
+            assert!(reason.contains(expected), "{text}: {reason}");
+            assert!(
+                !format!("{name}{reason}").contains(&HEX[1..]),
+                "{name} {reason}"
+            );
         }
-        for (text, says) in [
+        for (text, expected) in [
             ("", "is empty"),
             ("Dear customer,\nhere are your tokens.", "has no token"),
         ] {
-            let why = read(text).err().unwrap();
-            assert!(why.contains(says), "{why}");
+            let reason = parse(text).err().unwrap();
+            assert!(reason.contains(expected), "{reason}");
         }
     }
 
     #[test]
-    fn a_heading_may_have_a_unit() {
-        let token = one(&format!("Serial,Seed,Time Step (s)\nT0001,{HEX},60\n"));
-        assert_eq!(token.token.shape(), (6, 60));
+    fn header_may_include_unit() {
+        let token = parse_single(&format!("Serial,Seed,Time Step (s)\nT0001,{HEX},60\n"));
+        assert_eq!(token.token.digits_and_period(), (6, 60));
     }
 
     #[test]
-    fn a_row_number_is_not_the_serial_number() {
+    fn row_number_is_not_used_as_serial() {
         for first in ["ID", "#"] {
-            let token = one(&format!("{first},Serial Number,Secret\n1,T0001,{HEX}\n"));
+            let token = parse_single(&format!("{first},Serial Number,Secret\n1,T0001,{HEX}\n"));
             assert_eq!(token.serial, "T0001");
         }
     }
 
     #[test]
-    fn an_unknown_column_is_named() {
+    fn unknown_column_is_reported() {
         let mut notes = Vec::new();
-        super::read(&format!("serial,secret,Model\nT1,{HEX},X1\n"), &mut notes).unwrap();
+        super::parse(&format!("serial,secret,Model\nT1,{HEX},X1\n"), &mut notes).unwrap();
         assert_eq!(notes, ["column 3 (Model) is not used"]);
-        let why = read(&format!("serial,secret,Takt\nT1,{HEX},60\n"))
+        let reason = parse(&format!("serial,secret,Takt\nT1,{HEX},60\n"))
             .err()
             .unwrap();
         assert!(
-            why.contains("(Takt)") && why.contains("`timestep`"),
-            "{why}"
+            reason.contains("(Takt)") && reason.contains("`timestep`"),
+            "{reason}"
         );
     }
 
     proptest::proptest! {
         #[test]
-        fn no_text_panics(text: String, cells in "[T0-9a-fA-F,;\"\t\r\n =']{0,200}") {
-            let _ = read(&text);
-            let _ = read(&cells);
+        fn arbitrary_text_does_not_panic(text: String, cells in "[T0-9a-fA-F,;\"\t\r\n =']{0,200}") {
+            let _ = parse(&text);
+            let _ = parse(&cells);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! `castor factors tokens import|list|give|take|remove`: hardware tokens, for people without a phone.
 
 mod csv;
-mod found;
 mod pskc;
+mod seed_file;
 
 use std::path::{Path, PathBuf};
 
@@ -11,20 +11,20 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use crate::client::{Client, NodeArgs, encode, read_answer};
-use crate::table::{self, Column, cell, harmless};
-use crate::{Done, Failure, print, print_json, say};
-use castor_api::factors::Imported;
-use castor_api::tokens::{Changed, ListedToken, Tokens};
+use crate::client::{AdminClient, NodeArgs, encode_form, parse_response};
+use crate::table::{self, Column, cell, sanitize};
+use crate::{CommandError, CommandResult, print, print_json, print_stderr};
+use castor_api::factors::FactorImportResult;
+use castor_api::tokens::{HardwareTokenChanged, HardwareTokenList, HardwareTokenSummary};
 use castor_config::source::read_bounded;
-use castor_util::words::count_of;
-use found::Found;
-use pskc::Lock;
+use castor_util::formatting::pluralize;
+use pskc::TransportSecret;
+use seed_file::ParsedTokens;
 
 /// Largest file of a maker.
-const FILE_MAX: u64 = 32 << 20;
+const MAX_FILE_BYTES: u64 = 32 << 20;
 /// Tokens in one request.
-const AT_ONCE: usize = 500;
+const TOKENS_PER_REQUEST: usize = 500;
 
 /// Manages hardware TOTP tokens and assigns them to users who have no phone.
 ///
@@ -42,7 +42,7 @@ pub(super) struct TokensArgs {
 
 #[derive(Debug, Subcommand)]
 enum TokensCommand {
-    Import(ImportArgs),
+    Import(ImportTokensArgs),
     /// Lists the hardware tokens and their users.
     #[command(
         after_help = "Examples:\n  castor factors tokens list\n  castor factors tokens list --free --json"
@@ -78,15 +78,15 @@ enum TokensCommand {
     /// Users can also remove their token at /account. A user who has no other factor needs a reset
     /// to enroll a new one.
     #[command(after_help = "Examples:\n  castor factors tokens take T0001")]
-    Take(OneArgs),
+    Take(SerialArgs),
     /// Removes an unassigned token from the inventory, for example a broken one.
     #[command(after_help = "Examples:\n  castor factors tokens remove T0001")]
-    Remove(OneArgs),
+    Remove(SerialArgs),
 }
 
 /// One token.
 #[derive(Debug, Args)]
-struct OneArgs {
+struct SerialArgs {
     /// Serial number printed on the token.
     serial: String,
     #[command(flatten)]
@@ -109,7 +109,7 @@ struct OneArgs {
     Delete the file afterwards: anyone who has it can generate the codes of all its \
     tokens.\n\nExit codes: 0 all tokens are in the inventory; 1 some could not be imported."
 )]
-struct ImportArgs {
+struct ImportTokensArgs {
     /// Seed files from the vendor.
     #[arg(required = true)]
     files: Vec<PathBuf>,
@@ -129,7 +129,7 @@ struct ImportArgs {
     json: bool,
 }
 
-pub(super) fn run(args: &TokensArgs) -> Done {
+pub(super) fn run(args: &TokensArgs) -> CommandResult {
     match &args.command {
         TokensCommand::Import(args) => import(args),
         TokensCommand::List { free, node, json } => list(*free, node, *json),
@@ -145,74 +145,82 @@ pub(super) fn run(args: &TokensArgs) -> Done {
                 ("user", Some(user.clone())),
             ];
             pairs.push(("force", force.then(|| "true".to_owned())));
-            let answer =
-                Client::new(node)?.post("/admin/v1/factors/tokens/give", encode(&pairs))?;
-            tell(&answer, *json, |person, _| format!("assigned to {person}"))
+            let response = AdminClient::new(node)?
+                .post("/admin/v1/factors/tokens/give", encode_form(&pairs))?;
+            print_result(&response, *json, |user, _| format!("assigned to {user}"))
         }
-        TokensCommand::Take(one) => {
-            let answer = post(one, "take")?;
-            tell(&answer, one.json, |person, needs_pass| {
-                let needs = format!(
+        TokensCommand::Take(token) => {
+            let response = post_action(token, "take")?;
+            print_result(&response, token.json, |user, needs_bypass_code| {
+                let hint = format!(
                     ", who has no second factor now and cannot open /account: castor factors \
-                     reset {person} issues a bypass code to enroll a new one"
+                     reset {user} issues a bypass code to enroll a new one"
                 );
-                let needs = needs_pass.then_some(needs);
-                format!("unassigned from {person}{}", needs.unwrap_or_default())
+                let hint = needs_bypass_code.then_some(hint);
+                format!("unassigned from {user}{}", hint.unwrap_or_default())
             })
         }
-        TokensCommand::Remove(one) => {
-            let answer = post(one, "remove")?;
-            tell(&answer, one.json, |_, _| "removed".to_owned())
+        TokensCommand::Remove(token) => {
+            let response = post_action(token, "remove")?;
+            print_result(&response, token.json, |_, _| "removed".to_owned())
         }
     }
 }
 
-fn post(one: &OneArgs, what: &str) -> Result<Value, Failure> {
-    let form = encode(&[("serial", Some(one.serial.clone()))]);
-    let path = format!("/admin/v1/factors/tokens/{what}");
-    Ok(Client::new(&one.node)?.post(&path, form)?)
+fn post_action(args: &SerialArgs, action: &str) -> Result<Value, CommandError> {
+    let form = encode_form(&[("serial", Some(args.serial.clone()))]);
+    let path = format!("/admin/v1/factors/tokens/{action}");
+    Ok(AdminClient::new(&args.node)?.post(&path, form)?)
 }
 
 /// `says` gets the person, and whether they need a pass now.
-fn tell(answer: &Value, json: bool, says: impl Fn(&str, bool) -> String) -> Done {
+fn print_result(
+    response: &Value,
+    json: bool,
+    summary: impl Fn(&str, bool) -> String,
+) -> CommandResult {
     if json {
-        return print_json(answer);
+        return print_json(response);
     }
-    let done: Changed = read_answer(answer)?;
-    let says = says(&harmless(&done.user), done.needs_pass == Some(true));
-    print(&format!("{}: {says}\n", harmless(&done.serial)))
+    let result: HardwareTokenChanged = parse_response(response)?;
+    let summary = summary(
+        &sanitize(&result.user),
+        result.needs_bypass_code == Some(true),
+    );
+    print(&format!("{}: {summary}\n", sanitize(&result.serial)))
 }
 
-const COLUMNS: [Column<ListedToken>; 7] = [
-    ("SERIAL", |one| cell(&one.serial)),
-    ("USER", |one| cell(&one.user)),
-    ("DIGITS", |one| cell(one.digits)),
-    ("SECONDS", |one| cell(one.seconds)),
-    ("ALGORITHM", |one| cell(&one.algorithm)),
-    ("AHEAD (S)", |one| cell(one.ahead_seconds)),
-    ("LAST USED", |one| cell(&one.used)),
+const COLUMNS: [Column<HardwareTokenSummary>; 7] = [
+    ("SERIAL", |token| cell(&token.serial)),
+    ("USER", |token| cell(&token.user)),
+    ("DIGITS", |token| cell(token.digits)),
+    ("SECONDS", |token| cell(token.seconds)),
+    ("ALGORITHM", |token| cell(&token.algorithm)),
+    ("AHEAD (S)", |token| cell(token.drift_seconds)),
+    ("LAST USED", |token| cell(&token.used)),
 ];
 
-fn list(free: bool, node: &NodeArgs, json: bool) -> Done {
-    let mut answer = Client::new(node)?.get("/admin/v1/factors/tokens")?;
+fn list(free: bool, node: &NodeArgs, json: bool) -> CommandResult {
+    let mut response = AdminClient::new(node)?.get("/admin/v1/factors/tokens")?;
     if free {
-        let mut all: Tokens<Value> = read_answer(&answer)?;
-        let is_free =
-            |one: &Value| read_answer::<ListedToken>(one).is_ok_and(|one| one.user.is_none());
-        all.tokens.retain(is_free);
-        answer["tokens"] = all.tokens.into();
+        let mut listing: HardwareTokenList<Value> = parse_response(&response)?;
+        let is_free = |token: &Value| {
+            parse_response::<HardwareTokenSummary>(token).is_ok_and(|token| token.user.is_none())
+        };
+        listing.tokens.retain(is_free);
+        response["tokens"] = listing.tokens.into();
     }
     match json {
-        true => print_json(&answer),
-        false => print(&table::of(
+        true => print_json(&response),
+        false => print(&table::render(
             &COLUMNS,
-            &read_answer::<Tokens>(&answer)?.tokens,
+            &parse_response::<HardwareTokenList>(&response)?.tokens,
         )),
     }
 }
 
 /// The first line of a file.
-fn first_line(path: &Path) -> Result<Zeroizing<String>, Failure> {
+fn read_first_line(path: &Path) -> Result<Zeroizing<String>, CommandError> {
     let text = read_bounded(path).with_context(|| format!("cannot read {}", path.display()))?;
     let text = Zeroizing::new(text);
     Ok(Zeroizing::new(
@@ -220,55 +228,60 @@ fn first_line(path: &Path) -> Result<Zeroizing<String>, Failure> {
     ))
 }
 
-fn import(args: &ImportArgs) -> Done {
-    let lock = match (&args.key_file, &args.passphrase_file) {
-        (Some(path), _) => Lock::key(&first_line(path)?).map_err(Failure::Usage)?,
-        (None, Some(path)) => Lock::Passphrase(first_line(path)?),
-        (None, None) => Lock::Open,
+fn import(args: &ImportTokensArgs) -> CommandResult {
+    let key = match (&args.key_file, &args.passphrase_file) {
+        (Some(path), _) => {
+            TransportSecret::from_hex_key(&read_first_line(path)?).map_err(CommandError::Usage)?
+        }
+        (None, Some(path)) => TransportSecret::Passphrase(read_first_line(path)?),
+        (None, None) => TransportSecret::None,
     };
-    let mut found = Found::default();
+    let mut parsed = ParsedTokens::default();
     for path in &args.files {
-        let bytes = castor_util::files::read_whole(path, FILE_MAX);
+        let bytes = castor_util::files::read_whole(path, MAX_FILE_BYTES);
         let bytes =
             Zeroizing::new(bytes.with_context(|| format!("cannot read {}", path.display()))?);
-        found.read(&path.display().to_string(), &bytes, &lock)?;
+        parsed.add_file(&path.display().to_string(), &bytes, &key)?;
     }
-    found.notes.iter().for_each(|note| say(note));
-    let client = Client::new(&args.node)?;
-    client.name_node()?;
-    let (mut taken, mut known) = (0, Vec::new());
-    for some in found.tokens.chunks(AT_ONCE) {
-        let body = json!({ "tokens": some, "trial": args.dry_run });
-        let answer = client.send_json("/admin/v1/factors/tokens/import", &body)?;
-        let some: Imported = read_answer(&answer)?;
-        taken += some.taken;
-        let harmless = |texts: Vec<String>| texts.into_iter().map(|text| harmless(&text));
-        found.refused.extend(harmless(some.refused));
-        known.extend(harmless(some.known));
+    parsed.notes.iter().for_each(|note| print_stderr(note));
+    let client = AdminClient::new(&args.node)?;
+    client.announce_node()?;
+    let (mut imported, mut existing) = (0, Vec::new());
+    for batch in parsed.tokens.chunks(TOKENS_PER_REQUEST) {
+        let body = json!({ "tokens": batch, "trial": args.dry_run });
+        let response = client.send_json("/admin/v1/factors/tokens/import", &body)?;
+        let batch: FactorImportResult = parse_response(&response)?;
+        imported += batch.imported;
+        let escape_all = |texts: Vec<String>| texts.into_iter().map(|text| sanitize(&text));
+        parsed.rejected.extend(escape_all(batch.refused));
+        existing.extend(escape_all(batch.existing));
     }
     if args.json {
         print_json(&json!({
-            "taken": taken,
-            "known": known,
-            "refused": found.refused,
+            "taken": imported,
+            "known": existing,
+            "refused": parsed.rejected,
             "dry_run": args.dry_run,
         }))?;
     } else {
-        found.refused.iter().for_each(|why| say(why));
+        parsed
+            .rejected
+            .iter()
+            .for_each(|reason| print_stderr(reason));
         let verb = match args.dry_run {
             true => "would be imported",
             false => "imported",
         };
-        let also = match known.len() {
+        let suffix = match existing.len() {
             0 => String::new(),
-            known => format!(", {known} already in the inventory"),
+            existing => format!(", {existing} already in the inventory"),
         };
         print(&format!(
-            "{} {verb}{also}\n",
-            count_of(taken, "token", "tokens")
+            "{} {verb}{suffix}\n",
+            pluralize(imported, "token", "tokens")
         ))?;
     }
-    match found.refused.len() {
+    match parsed.rejected.len() {
         0 => Ok(()),
         refused => Err(anyhow!("not imported: {refused}").into()),
     }

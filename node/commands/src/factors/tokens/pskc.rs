@@ -11,20 +11,20 @@ use aws_lc_rs::cipher::{
 use aws_lc_rs::{hmac, pbkdf2};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_factors::totp::Secret;
-use castor_saml::xml::{self, Element, Limits};
+use castor_factors::totp::TotpSecret;
+use castor_saml::xml::{self, Element, XmlLimits};
 use zeroize::Zeroizing;
 
-use super::found::{Row, Said};
-use castor_api::tokens::NewToken;
+use super::seed_file::{LabeledToken, RawTokenFields};
+use castor_api::tokens::NewHardwareToken;
 
 /// Most rounds that the key of a passphrase may take.
-const ROUNDS_MAX: u32 = 10_000_000;
+const MAX_PBKDF2_ITERATIONS: u32 = 10_000_000;
 
 /// What opens an encrypted file.
-pub(super) enum Lock {
+pub(super) enum TransportSecret {
     /// Nothing: the file must be plain.
-    Open,
+    None,
     /// A key that the maker has sent.
     Key(Zeroizing<Vec<u8>>),
     /// A passphrase.
@@ -32,8 +32,8 @@ pub(super) enum Lock {
 }
 
 /// The bytes of hexadecimal digits; `None` if there is another letter or half a byte.
-pub(super) fn hexadecimal(text: &str) -> Option<Zeroizing<Vec<u8>>> {
-    let digits = text.chars().map(|letter| letter.to_digit(16));
+pub(super) fn decode_hex(text: &str) -> Option<Zeroizing<Vec<u8>>> {
+    let digits = text.chars().map(|c| c.to_digit(16));
     let digits: Option<Vec<u32>> = digits.collect();
     let digits = Zeroizing::new(digits?);
     let (pairs, rest) = digits.as_chunks::<2>();
@@ -42,15 +42,12 @@ pub(super) fn hexadecimal(text: &str) -> Option<Zeroizing<Vec<u8>>> {
         .then(|| Zeroizing::new(pairs.iter().map(byte).collect()))
 }
 
-impl Lock {
+impl TransportSecret {
     /// Reads a key in hexadecimal digits.
-    pub(super) fn key(text: &str) -> Result<Self, String> {
-        let letters: Zeroizing<String> = Zeroizing::new(
-            text.chars()
-                .filter(|letter| !letter.is_whitespace())
-                .collect(),
-        );
-        let key = hexadecimal(letters.strip_prefix("0x").unwrap_or(&letters));
+    pub(super) fn from_hex_key(text: &str) -> Result<Self, String> {
+        let compact: Zeroizing<String> =
+            Zeroizing::new(text.chars().filter(|c| !c.is_whitespace()).collect());
+        let key = decode_hex(compact.strip_prefix("0x").unwrap_or(&compact));
         let key = key.filter(|key| [16, 24, 32].contains(&key.len()));
         key.map(Self::Key).ok_or_else(|| {
             "--key-file: the key must have 32, 48 or 64 hexadecimal digits".to_owned()
@@ -67,20 +64,17 @@ fn descendant<'e>(element: &'e Element, path: &[&str]) -> Option<&'e Element> {
         .try_fold(element, |element, name| child(element, name))
 }
 
-fn text<'e>(element: &'e Element, path: &[&str]) -> &'e str {
-    let found = descendant(element, path);
-    found
-        .and_then(|found| found.text().ok())
+fn text_at<'e>(element: &'e Element, path: &[&str]) -> &'e str {
+    let target = descendant(element, path);
+    target
+        .and_then(|target| target.text().ok())
         .unwrap_or_default()
 }
 
-fn base64(text: &str) -> Result<Zeroizing<Vec<u8>>, String> {
-    let letters: Zeroizing<String> = Zeroizing::new(
-        text.chars()
-            .filter(|letter| !letter.is_whitespace())
-            .collect(),
-    );
-    let bytes = STANDARD.decode(letters.as_bytes());
+fn decode_base64(text: &str) -> Result<Zeroizing<Vec<u8>>, String> {
+    let compact: Zeroizing<String> =
+        Zeroizing::new(text.chars().filter(|c| !c.is_whitespace()).collect());
+    let bytes = STANDARD.decode(compact.as_bytes());
     bytes
         .map(Zeroizing::new)
         .map_err(|_| "a value is not Base64".to_owned())
@@ -90,14 +84,17 @@ fn base64(text: &str) -> Result<Zeroizing<Vec<u8>>, String> {
 ///
 /// # Errors
 /// It is no such file, or the key does not open it.
-pub(super) fn read(text: &str, lock: &Lock) -> Result<Vec<Row>, String> {
+pub(super) fn parse(
+    text: &str,
+    transport_secret: &TransportSecret,
+) -> Result<Vec<LabeledToken>, String> {
     // It may name the encoding that the file had.
     let text = text.trim_start_matches(['\u{feff}', ' ', '\n', '\r', '\t']);
     let body = match text.strip_prefix("<?xml") {
         Some(declared) => declared.split_once("?>").map_or("", |(_, body)| body),
         None => text,
     };
-    let root = xml::read(body.trim().as_bytes(), &Limits::METADATA);
+    let root = xml::parse(body.trim().as_bytes(), &XmlLimits::METADATA);
     let root = root.map_err(|error| format!("is not a PSKC file: {error}"))?;
     if root.local_name() != "KeyContainer" {
         return Err(format!(
@@ -105,17 +102,17 @@ pub(super) fn read(text: &str, lock: &Lock) -> Result<Vec<Row>, String> {
             root.local_name()
         ));
     }
-    let keys = Keys::of(&root, lock)?;
+    let keys = ContainerKeys::new(&root, transport_secret)?;
     let packages = root
         .elements()
-        .filter(|one| ["KeyPackage", "Device"].contains(&one.local_name()));
+        .filter(|element| ["KeyPackage", "Device"].contains(&element.local_name()));
     let tokens = packages.map(|package| {
-        let serial = match self::text(package, &["DeviceInfo", "SerialNo"]) {
+        let serial = match text_at(package, &["DeviceInfo", "SerialNo"]) {
             "" => child(package, "Key").and_then(|key| key.attribute("Id")),
             serial => Some(serial),
         };
         let serial = serial.unwrap_or_default();
-        (serial.to_owned(), token(package, serial, &keys))
+        (serial.to_owned(), parse_key_package(package, serial, &keys))
     });
     let tokens: Vec<_> = tokens.collect();
     match tokens.is_empty() {
@@ -124,7 +121,11 @@ pub(super) fn read(text: &str, lock: &Lock) -> Result<Vec<Row>, String> {
     }
 }
 
-fn token(package: &Element, serial: &str, keys: &Keys) -> Result<NewToken, String> {
+fn parse_key_package(
+    package: &Element,
+    serial: &str,
+    keys: &ContainerKeys,
+) -> Result<NewHardwareToken, String> {
     let key = child(package, "Key").ok_or("has no key")?;
     if serial.is_empty() {
         return Err("has no serial number".to_owned());
@@ -142,7 +143,7 @@ fn token(package: &Element, serial: &str, keys: &Keys) -> Result<NewToken, Strin
     }
     if package
         .elements()
-        .filter(|one| one.local_name() == "Key")
+        .filter(|element| element.local_name() == "Key")
         .count()
         > 1
     {
@@ -155,46 +156,48 @@ fn token(package: &Element, serial: &str, keys: &Keys) -> Result<NewToken, Strin
                 .to_owned(),
         );
     }
-    let said = Said {
-        counter: text(key, &["Data", "Counter", "PlainValue"]),
+    let fields = RawTokenFields {
+        counter: text_at(key, &["Data", "Counter", "PlainValue"]),
         serial,
         kind: kind.rsplit([':', '#']).next().unwrap_or_default(),
         digits: format("Length"),
-        seconds: text(key, &["Data", "TimeInterval", "PlainValue"]),
-        algorithm: text(key, &["AlgorithmParameters", "Suite"]),
-        ahead: text(key, &["Data", "TimeDrift", "PlainValue"]),
+        period: text_at(key, &["Data", "TimeInterval", "PlainValue"]),
+        algorithm: text_at(key, &["AlgorithmParameters", "Suite"]),
+        drift_steps: text_at(key, &["Data", "TimeDrift", "PlainValue"]),
     };
     let secret = descendant(key, &["Data", "Secret"]).ok_or("has no secret".to_owned());
-    let secret = secret.and_then(|secret| keys.open(secret));
+    let secret = secret.and_then(|secret| keys.read_secret(secret));
     let secret = secret.and_then(|bytes| {
-        let secret = Secret::of_bytes(&bytes);
+        let secret = TotpSecret::from_bytes(&bytes);
         secret.map_err(|error| format!("the secret {error}"))
     });
-    said.token(secret)
+    fields.to_token(secret)
 }
 
 /// What opens the secrets of a file.
 #[derive(Default)]
-struct Keys {
+struct ContainerKeys {
     encryption: Option<Zeroizing<Vec<u8>>>,
     /// Proves that a secret was opened with the right key.
-    proof: Option<hmac::Key>,
+    mac: Option<hmac::Key>,
 }
 
-impl Keys {
-    fn of(root: &Element, lock: &Lock) -> Result<Self, String> {
+impl ContainerKeys {
+    fn new(root: &Element, transport_secret: &TransportSecret) -> Result<Self, String> {
         let Some(encryption) = child(root, "EncryptionKey") else {
             return Ok(Self::default());
         };
         let derivation = descendant(encryption, &["DerivedKey", "KeyDerivationMethod"]);
-        let key = match (derivation, lock) {
-            (Some(derivation), Lock::Passphrase(passphrase)) => derived(derivation, passphrase)?,
+        let key = match (derivation, transport_secret) {
+            (Some(derivation), TransportSecret::Passphrase(passphrase)) => {
+                derive_key(derivation, passphrase)?
+            }
             (Some(_), _) => {
                 return Err(
                     "is encrypted with a passphrase: pass it with --passphrase-file".to_owned(),
                 );
             }
-            (None, Lock::Key(key)) => key.clone(),
+            (None, TransportSecret::Key(key)) => key.clone(),
             (None, _) => {
                 return Err(
                     "is encrypted with a transport key that the vendor sends separately: pass it \
@@ -205,38 +208,38 @@ impl Keys {
         };
         let mut keys = Self {
             encryption: Some(key.clone()),
-            proof: None,
+            mac: None,
         };
         if let Some(method) = child(root, "MACMethod") {
             let algorithm = method.attribute("Algorithm").unwrap_or_default();
-            let proof = match child(method, "MACKey") {
-                Some(sealed) => keys.decrypt(sealed)?.1,
+            let mac_key = match child(method, "MACKey") {
+                Some(element) => keys.decrypt(element)?.1,
                 None => key,
             };
-            keys.proof = Some(hmac::Key::new(hash(algorithm)?, &proof));
+            keys.mac = Some(hmac::Key::new(parse_mac_algorithm(algorithm)?, &mac_key));
         }
         Ok(keys)
     }
 
     /// The bytes of a secret.
-    fn open(&self, secret: &Element) -> Result<Zeroizing<Vec<u8>>, String> {
+    fn read_secret(&self, secret: &Element) -> Result<Zeroizing<Vec<u8>>, String> {
         if let Some(plain) = child(secret, "PlainValue") {
-            return base64(plain.text().unwrap_or_default());
+            return decode_base64(plain.text().unwrap_or_default());
         }
-        let sealed = child(secret, "EncryptedValue").ok_or("has no secret")?;
-        let (encrypted, plain) = self.decrypt(sealed)?;
-        if let (Some(key), Some(mac)) = (&self.proof, child(secret, "ValueMAC")) {
-            let mac = base64(mac.text().unwrap_or_default())?;
+        let element = child(secret, "EncryptedValue").ok_or("has no secret")?;
+        let (encrypted, plain) = self.decrypt(element)?;
+        if let (Some(key), Some(mac)) = (&self.mac, child(secret, "ValueMAC")) {
+            let mac = decode_base64(mac.text().unwrap_or_default())?;
             hmac::verify(key, &encrypted, &mac).map_err(|_| WRONG_KEY.to_owned())?;
         }
         Ok(plain)
     }
 
     /// An encrypted value, as it is written and opened.
-    fn decrypt(&self, sealed: &Element) -> Result<(Vec<u8>, Zeroizing<Vec<u8>>), String> {
+    fn decrypt(&self, element: &Element) -> Result<(Vec<u8>, Zeroizing<Vec<u8>>), String> {
         let key = self.encryption.as_ref();
         let key = key.ok_or("is encrypted, and the file does not say how")?;
-        let method = child(sealed, "EncryptionMethod");
+        let method = child(element, "EncryptionMethod");
         let method = method.and_then(|method| method.attribute("Algorithm"));
         let method = method.unwrap_or_default();
         let algorithm = match method.rsplit('#').next().unwrap_or_default() {
@@ -250,15 +253,15 @@ impl Keys {
                 ));
             }
         };
-        let bytes = base64(text(sealed, &["CipherData", "CipherValue"]))?;
-        let (vector, rest) = bytes
+        let bytes = decode_base64(text_at(element, &["CipherData", "CipherValue"]))?;
+        let (iv, rest) = bytes
             .split_first_chunk::<16>()
             .ok_or("an encrypted value is too short")?;
         let mut rest = Zeroizing::new(rest.to_vec());
         let open = || {
             let key = UnboundCipherKey::new(algorithm, key)?;
             let key = PaddedBlockDecryptingKey::cbc_iso10126(key)?;
-            let plain = key.decrypt(&mut rest, DecryptionContext::Iv128(vector.into()))?;
+            let plain = key.decrypt(&mut rest, DecryptionContext::Iv128(iv.into()))?;
             Ok::<_, aws_lc_rs::error::Unspecified>(Zeroizing::new(plain.to_vec()))
         };
         let mut open = open;
@@ -270,7 +273,7 @@ impl Keys {
 const WRONG_KEY: &str =
     "cannot be decrypted: the key or the passphrase is wrong, or the file is damaged";
 
-fn hash(name: &str) -> Result<hmac::Algorithm, String> {
+fn parse_mac_algorithm(name: &str) -> Result<hmac::Algorithm, String> {
     match name.rsplit(['#', '-']).next().unwrap_or_default() {
         "sha1" => Ok(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY),
         "sha256" => Ok(hmac::HMAC_SHA256),
@@ -280,29 +283,30 @@ fn hash(name: &str) -> Result<hmac::Algorithm, String> {
 }
 
 /// The key that a passphrase makes.
-fn derived(method: &Element, passphrase: &str) -> Result<Zeroizing<Vec<u8>>, String> {
+fn derive_key(method: &Element, passphrase: &str) -> Result<Zeroizing<Vec<u8>>, String> {
     let params = child(method, "PBKDF2-params")
         .ok_or("does not specify how to derive the key from the passphrase")?;
-    let salt = base64(text(params, &["Salt", "Specified"]))?;
-    let number = |name, otherwise: u32| match text(params, &[name]) {
-        "" => Some(otherwise),
+    let salt = decode_base64(text_at(params, &["Salt", "Specified"]))?;
+    let number = |name, default: u32| match text_at(params, &[name]) {
+        "" => Some(default),
         number => number.parse().ok(),
     };
-    let rounds = number("IterationCount", 1000).filter(|rounds| *rounds <= ROUNDS_MAX);
-    let rounds = rounds
+    let iterations =
+        number("IterationCount", 1000).filter(|iterations| *iterations <= MAX_PBKDF2_ITERATIONS);
+    let iterations = iterations
         .and_then(NonZeroU32::new)
         .ok_or("has a wrong IterationCount")?;
     let length = number("KeyLength", 16).filter(|length| [16, 24, 32].contains(length));
     let length = length.ok_or("has a wrong KeyLength")?;
-    let function = child(params, "PRF").and_then(|function| function.attribute("Algorithm"));
-    let function = match function.map(|name| name.rsplit(['#', '-']).next().unwrap_or_default()) {
+    let prf = child(params, "PRF").and_then(|prf| prf.attribute("Algorithm"));
+    let prf = match prf.map(|name| name.rsplit(['#', '-']).next().unwrap_or_default()) {
         None | Some("sha1") => pbkdf2::PBKDF2_HMAC_SHA1,
         Some("sha256") => pbkdf2::PBKDF2_HMAC_SHA256,
         Some("sha512") => pbkdf2::PBKDF2_HMAC_SHA512,
         Some(name) => return Err(format!("uses {name}, which Castor does not support")),
     };
     let mut key = Zeroizing::new(vec![0; length as usize]);
-    pbkdf2::derive(function, rounds, &salt, passphrase.as_bytes(), &mut key);
+    pbkdf2::derive(prf, iterations, &salt, passphrase.as_bytes(), &mut key);
     Ok(key)
 }
 

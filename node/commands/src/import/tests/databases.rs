@@ -1,8 +1,8 @@
 //! Tests of `cas.authn.jdbc` and `cas.authn.rest`.
 
-use castor_config::{HashFormat, UserDatabase};
+use castor_config::{HashFormat, UserDatabaseConfig};
 
-use super::{import, loaded, row};
+use super::{import, load_config, outcome_for};
 
 const QUERY: &str = "cas.authn.jdbc.query[0].sql=SELECT * FROM users WHERE lower(login) = lower(?)\n\
     cas.authn.jdbc.query[0].url=jdbc:mysql://db.example.edu/sso?password=hidden\n\
@@ -14,7 +14,7 @@ const QUERY: &str = "cas.authn.jdbc.query[0].sql=SELECT * FROM users WHERE lower
 const ENCODER: &str = "cas.authn.jdbc.query[0].password-encoder";
 
 #[test]
-fn a_query_and_its_encoder_become_a_database_without_its_password() {
+fn query_and_encoder_are_imported_without_password() {
     for (encoder, format, is_weak) in [
         (String::new(), Some(HashFormat::Plain), true),
         (format!("{ENCODER}.type=BCRYPT\n"), None, false),
@@ -25,13 +25,13 @@ fn a_query_and_its_encoder_become_a_database_without_its_password() {
         ),
     ] {
         let import = import(&format!("{QUERY}{encoder}")).unwrap();
-        let toml = import.toml("cas.properties");
-        let told = format!("{toml}{:?}", import.outcomes);
+        let toml = import.to_toml("cas.properties");
+        let output = format!("{toml}{:?}", import.outcomes);
         assert!(
-            !told.contains("s3cret") && !told.contains("hidden"),
-            "{told}"
+            !output.contains("s3cret") && !output.contains("hidden"),
+            "{output}"
         );
-        let database = loaded(&toml).authn.sql.0.remove(0);
+        let database = load_config(&toml).authn.sql.0.remove(0);
         let connection = database.database().unwrap();
         assert_eq!(connection.url, "mysql://cas@db.example.edu/sso");
         assert_eq!(
@@ -52,27 +52,32 @@ fn a_query_and_its_encoder_become_a_database_without_its_password() {
 }
 
 #[test]
-fn an_encoder_that_castor_lacks_imports_no_database() {
+fn unsupported_encoder_blocks_import() {
     let import = import(&format!("{QUERY}{ENCODER}.type=org.example.Encoder\n")).unwrap();
     assert!(
-        loaded(&import.toml("cas.properties"))
+        load_config(&import.to_toml("cas.properties"))
             .authn
             .sql
             .0
             .is_empty()
     );
-    assert!(row(&import, "sql").matters() && row(&import, "sql").note.contains("password encoder"));
+    assert!(
+        outcome_for(&import, "sql").needs_attention()
+            && outcome_for(&import, "sql")
+                .note
+                .contains("password encoder")
+    );
 }
 
-fn databases(text: &str) -> Vec<UserDatabase> {
-    loaded(&import(text).unwrap().toml("cas.properties"))
+fn import_databases(text: &str) -> Vec<UserDatabaseConfig> {
+    load_config(&import(text).unwrap().to_toml("cas.properties"))
         .authn
         .sql
         .0
 }
 
 #[test]
-fn the_jdbc_url_gives_the_schema_and_turns_tls_off_on_this_host_only() {
+fn jdbc_url_sets_schema_and_disables_tls_only_locally() {
     for (jdbc, url, tls, note) in [
         (
             "mysql://127.0.0.1:3306/a?b=c&useSSL=false",
@@ -100,16 +105,18 @@ fn the_jdbc_url_gives_the_schema_and_turns_tls_off_on_this_host_only() {
         ),
     ] {
         let text = QUERY.replace("mysql://db.example.edu/sso?password=hidden", jdbc);
-        let database = databases(&text).remove(0);
+        let database = import_databases(&text).remove(0);
         let connection = database.database().unwrap();
         assert_eq!((connection.url, connection.tls), (url, tls));
         assert!(
-            row(&import(&text).unwrap(), "url").note.contains(note),
+            outcome_for(&import(&text).unwrap(), "url")
+                .note
+                .contains(note),
             "{jdbc}"
         );
 
         let text = text.replace("jdbc.query", "attribute-repository.jdbc");
-        let source = loaded(&import(&text).unwrap().toml(""))
+        let source = load_config(&import(&text).unwrap().to_toml(""))
             .authn
             .attributes
             .0
@@ -119,88 +126,95 @@ fn the_jdbc_url_gives_the_schema_and_turns_tls_off_on_this_host_only() {
 }
 
 #[test]
-fn a_query_needs_no_field_password_unless_it_compares_the_password() {
-    let with = |sql| {
-        databases(&format!(
+fn password_column_is_inferred_unless_query_compares_password() {
+    let import_sql = |sql| {
+        import_databases(&format!(
             "cas.authn.jdbc.query[0].url=jdbc:mysql://db/a\ncas.authn.jdbc.query[0].sql={sql}"
         ))
     };
-    let only = with("SELECT pwd FROM users WHERE email=?").remove(0);
-    assert_eq!(only.password_column, "pwd");
+    let single_column = import_sql("SELECT pwd FROM users WHERE email=?").remove(0);
+    assert_eq!(single_column.password_column, "pwd");
     assert_eq!(
-        only.database().unwrap().query,
+        single_column.database().unwrap().query,
         "SELECT pwd, email FROM users WHERE email={user}"
     );
     assert_eq!(
-        with("SELECT id FROM users WHERE email=?")[0].password_column,
+        import_sql("SELECT id FROM users WHERE email=?")[0].password_column,
         "password"
     );
-    assert!(with("SELECT count(*) AS total FROM users WHERE email=? AND pwd=?").is_empty());
+    assert!(import_sql("SELECT count(*) AS total FROM users WHERE email=? AND pwd=?").is_empty());
 }
 
 #[test]
-fn a_search_becomes_a_query_and_encode_says_what_is_missing() {
+fn search_becomes_query_and_encode_is_reported() {
     let text = "cas.authn.jdbc.search[0].url=jdbc:mysql://db/a\n\
         cas.authn.jdbc.search[0].fieldUser=login\n\
         cas.authn.jdbc.search[0].fieldPassword=pwd\n\
         cas.authn.jdbc.search[0].tableUsers=m_user\n\
         cas.authn.jdbc.encode[0].staticSalt=s3cret\n";
-    let all = databases(&format!("{text}{QUERY}"));
-    assert_eq!(all.len(), 2);
+    let databases = import_databases(&format!("{text}{QUERY}"));
+    assert_eq!(databases.len(), 2);
     assert_eq!(
-        all[1].database().unwrap().query,
+        databases[1].database().unwrap().query,
         "SELECT login, pwd FROM m_user WHERE login = {user}"
     );
     assert!(
-        row(&import(text).unwrap(), "staticSalt")
+        outcome_for(&import(text).unwrap(), "staticSalt")
             .note
             .contains("no iterated digests")
     );
 }
 
 #[test]
-fn a_rest_service_is_imported_only_with_https() {
-    for (url, is_taken) in [
+fn rest_service_requires_https() {
+    for (url, is_imported) in [
         ("https://id.example.edu/check", true),
         ("http://id.example.edu/check", false),
     ] {
         let import = import(&format!("cas.authn.rest.uri={url}\n")).unwrap();
         assert_eq!(
-            loaded(&import.toml("cas.properties"))
+            load_config(&import.to_toml("cas.properties"))
                 .authn
                 .rest
                 .url
                 .is_some(),
-            is_taken
+            is_imported
         );
     }
 }
 
 #[test]
-fn a_database_is_not_imported_with_an_unknown_encoder_or_flag() {
+fn unreadable_encoder_or_flag_blocks_import() {
     for line in [
         format!("{ENCODER}.type=${{NO_SUCH_ENCODER}}"),
         "cas.authn.jdbc.query[0].field-expired={cipher}AAAA".to_owned(),
     ] {
         let import = import(&format!("{QUERY}{line}")).unwrap();
         assert!(
-            loaded(&import.toml("cas.properties"))
+            load_config(&import.to_toml("cas.properties"))
                 .authn
                 .sql
                 .0
                 .is_empty()
         );
-        assert!(row(&import, "query[0].sql").note.contains("cannot be read"));
+        assert!(
+            outcome_for(&import, "query[0].sql")
+                .note
+                .contains("cannot be read")
+        );
     }
 }
 
 #[test]
-fn another_user_name_is_reported_and_a_password_in_the_url_is_dropped() {
+fn principal_attribute_is_reported_and_url_password_dropped() {
     let query = QUERY.replace("//db.", "//app:in-the-url@db.");
     let text = format!("{query}cas.person-directory.principal-attribute=uuid");
     let import = import(&text).unwrap();
-    let row = row(&import, "directory.principal-attribute");
-    assert!(row.matters() && row.note.contains("user_column"), "{row:?}");
-    let told = format!("{}{:?}", import.toml("cas.properties"), import.outcomes);
-    assert!(!told.contains("in-the-url"), "{told}");
+    let row = outcome_for(&import, "directory.principal-attribute");
+    assert!(
+        row.needs_attention() && row.note.contains("user_column"),
+        "{row:?}"
+    );
+    let output = format!("{}{:?}", import.to_toml("cas.properties"), import.outcomes);
+    assert!(!output.contains("in-the-url"), "{output}");
 }

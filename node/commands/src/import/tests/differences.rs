@@ -1,7 +1,7 @@
 //! A property that changes who logs in, or with which attributes, is imported or needs attention.
 
-use super::super::report::as_text;
-use super::{import, loaded, row};
+use super::super::report::render_text;
+use super::{import, load_config, outcome_for};
 
 const SQL: &str = "cas.authn.jdbc.query[0].url=jdbc:mysql://db/idm\n\
     cas.authn.jdbc.query[0].sql=SELECT * FROM account WHERE username=?\n";
@@ -12,7 +12,7 @@ const REPOSITORY: &str = "cas.authn.attribute-repository.jdbc[0].url=jdbc:postgr
     cas.authn.attribute-repository.jdbc[0].sql=SELECT * FROM person WHERE {0}\n";
 
 #[test]
-fn only_a_value_that_differs_from_castor_needs_attention() {
+fn only_differing_values_need_attention() {
     for (name, same, different) in [
         (
             "jdbc.query[0].password-encoder.character-encoding",
@@ -74,35 +74,46 @@ fn only_a_value_that_differs_from_castor_needs_attention() {
             ))
             .unwrap();
             let row = import.outcomes.last().unwrap();
-            assert_eq!(row.matters(), value == different, "{value}: {row:?}");
+            assert_eq!(
+                row.needs_attention(),
+                value == different,
+                "{value}: {row:?}"
+            );
         }
     }
     for (kind, differs) in [("postgresql", false), ("mysql", true)] {
         let import = import(&REPOSITORY.replace("postgresql", kind)).unwrap();
-        assert_eq!(row(&import, "sql").matters(), differs, "{kind}");
+        assert_eq!(
+            outcome_for(&import, "sql").needs_attention(),
+            differs,
+            "{kind}"
+        );
     }
 }
 
 #[test]
-fn several_sources_need_attention_because_the_first_decides() {
+fn multiple_sources_need_attention() {
     for second in ["", &SQL.replace("[0]", "[1]"), LDAP, REST] {
         let text = format!("{SQL}{second}");
-        let report = as_text(&import(&text).unwrap());
+        let report = render_text(&import(&text).unwrap());
         assert_eq!(
             report.contains("Castor asks sql0, then"),
             !second.is_empty(),
             "{report}"
         );
         let ordered = import(&format!("{text}cas.authn.jdbc.query[0].order=2")).unwrap();
-        assert_eq!(row(&ordered, "order").matters(), !second.is_empty());
+        assert_eq!(
+            outcome_for(&ordered, "order").needs_attention(),
+            !second.is_empty()
+        );
     }
     let second = REPOSITORY.replace("[0]", "[1]");
     let text = format!("{REPOSITORY}{second}cas.authn.attribute-repository.jdbc[0].order=2");
-    assert!(row(&import(&text).unwrap(), "order").matters());
+    assert!(outcome_for(&import(&text).unwrap(), "order").needs_attention());
 }
 
 #[test]
-fn a_failover_url_gives_its_first_host_and_needs_attention() {
+fn failover_url_uses_first_host_and_needs_attention() {
     for (jdbc, url) in [
         ("mysql://db1,db2", Some("mysql://sa@db1/idm")),
         (
@@ -116,55 +127,63 @@ fn a_failover_url_gives_its_first_host_and_needs_attention() {
         ("mysql://address=(host=db1)(password=s3cret)", None),
     ] {
         let import = import(&SQL.replace("mysql://db", jdbc)).unwrap();
-        let row = row(&import, "url");
-        assert!(row.matters() && row.note.contains("one host"), "{row:?}");
-        let databases = loaded(&import.toml("")).authn.sql.0;
+        let row = outcome_for(&import, "url");
+        assert!(
+            row.needs_attention() && row.note.contains("one host"),
+            "{row:?}"
+        );
+        let databases = load_config(&import.to_toml("")).authn.sql.0;
         assert_eq!(
-            databases.first().map(|one| one.database().unwrap().url),
+            databases
+                .first()
+                .map(|database| database.database().unwrap().url),
             url
         );
     }
 }
 
 #[test]
-fn the_first_indexed_rest_service_is_imported_and_the_second_is_reported() {
+fn only_first_rest_service_is_imported() {
     let import = import(&format!(
         "cas.authn.rest[1].uri=https://other.example.edu/\n{REST}"
     ))
     .unwrap();
     assert_eq!(
-        loaded(&import.toml("")).authn.rest.url.unwrap(),
+        load_config(&import.to_toml("")).authn.rest.url.unwrap(),
         "https://id.example.edu/check?key=s3cret"
     );
-    assert!(!row(&import, "[0].uri").matters() && row(&import, "[1].uri").matters());
-    assert!(!as_text(&import).contains("s3cret"));
+    assert!(
+        !outcome_for(&import, "[0].uri").needs_attention()
+            && outcome_for(&import, "[1].uri").needs_attention()
+    );
+    assert!(!render_text(&import).contains("s3cret"));
 }
 
 #[test]
-fn an_inactive_or_conflicting_source_is_reported_and_not_imported() {
+fn inactive_or_conflicting_source_is_not_imported() {
     for text in [
         format!("{REST}cas.authn.rest[0].state=STANDBY"),
         format!("{REST}{LDAP}cas.authn.ldap[0].dn-format=uid=%s,dc=example"),
         format!("{REPOSITORY}cas.authn.attribute-repository.jdbc[0].state=DISABLED"),
     ] {
         let import = import(&text).unwrap();
-        let authn = loaded(&import.toml("")).authn;
+        let authn = load_config(&import.to_toml("")).authn;
         assert!(
             authn.rest.url.is_none() && authn.attributes.0.is_empty(),
             "{text}"
         );
-        assert!(import.outcomes[0].matters(), "{text}");
+        assert!(import.outcomes[0].needs_attention(), "{text}");
     }
 }
 
 #[test]
-fn flags_are_read_as_spring_reads_them() {
+fn booleans_follow_spring_syntax() {
     let text = format!(
         "{LDAP}cas.authn.ldap[0].subtree-search=TRUE\n{REPOSITORY}\
         cas.authn.attribute-repository.jdbc[0].single-row=No\n\
         cas.authn.attribute-repository.jdbc[0].column-mappings.name=value"
     );
-    let toml = import(&text).unwrap().toml("");
+    let toml = import(&text).unwrap().to_toml("");
     assert!(
         !toml.contains("scope") && toml.contains("name_column"),
         "{toml}"

@@ -1,51 +1,58 @@
 //! Tests of directories: nobody gets another name, and no property costs the others.
 
-use super::super::judge::Verdict;
-use super::super::report::verdict;
-use super::{Import, import, loaded, row};
-use castor_config::Directory;
+use super::super::convert::ImportStatus;
+use super::super::report::status_label;
+use super::{ConfigImport, import, load_config, outcome_for};
+use castor_config::DirectoryConfig;
 
 /// A directory in which people are searched, with more lines.
-fn with(more: &str) -> (Import, Vec<Directory>) {
-    let beginning = "cas.authn.ldap[0].type=AUTHENTICATED\n\
+fn import_with(extra: &str) -> (ConfigImport, Vec<DirectoryConfig>) {
+    let base = "cas.authn.ldap[0].type=AUTHENTICATED\n\
         cas.authn.ldap[0].ldap-url=ldaps://ldap.example.edu\n\
         cas.authn.ldap[0].base-dn=ou=people,dc=example,dc=edu\n\
         cas.authn.ldap[0].bind-dn=cn=reader,dc=example,dc=edu\n\
         cas.authn.ldap[0].bind-credential=change-me\n";
-    directories(&format!("{beginning}{more}"))
+    import_directories(&format!("{base}{extra}"))
 }
 
-fn directories(text: &str) -> (Import, Vec<Directory>) {
+fn import_directories(text: &str) -> (ConfigImport, Vec<DirectoryConfig>) {
     let import = import(text).unwrap_or_else(|error| panic!("{text}: {error:?}"));
-    let directories = loaded(&import.toml("cas.properties")).authn.ldap.0;
+    let directories = load_config(&import.to_toml("cas.properties")).authn.ldap.0;
     (import, directories)
 }
 
 #[test]
-fn a_pattern_for_the_dn_counts_only_where_apereo_cas_uses_it() {
+fn dn_format_applies_only_to_direct_bind() {
     let pattern = "cas.authn.ldap[0].dn-format=uid=%s,ou=people,dc=example,dc=edu\n";
-    let (import, all) = with(&format!(
+    let (import, directories) = import_with(&format!(
         "cas.authn.ldap[0].search-filter=uid={{user}}\n{pattern}"
     ));
-    assert_eq!(all[0].bind_as, None);
-    assert_eq!(verdict(row(&import, "dn-format")), "default anyway");
+    assert_eq!(directories[0].bind_as, None);
+    assert_eq!(
+        status_label(outcome_for(&import, "dn-format")),
+        "default anyway"
+    );
 
     let url = "cas.authn.ldap[0].ldap-url=ldaps://ldap.example.edu\n";
-    let (_, all) = directories(&format!("cas.authn.ldap[0].type=DIRECT\n{url}{pattern}"));
+    let (_, directories) =
+        import_directories(&format!("cas.authn.ldap[0].type=DIRECT\n{url}{pattern}"));
     assert_eq!(
-        all[0].bind_as.as_deref(),
+        directories[0].bind_as.as_deref(),
         Some("uid=%s,ou=people,dc=example,dc=edu")
     );
-    assert_eq!(all[0].base.all(), ["ou=people,dc=example,dc=edu"]);
     assert_eq!(
-        (&*all[0].filter, &*all[0].user_name),
+        directories[0].base.as_slice(),
+        ["ou=people,dc=example,dc=edu"]
+    );
+    assert_eq!(
+        (&*directories[0].filter, &*directories[0].user_name),
         ("(uid={user})", "uid")
     );
 }
 
 #[test]
-fn who_has_two_names_keeps_the_short_one_and_the_operator_is_asked() {
-    for (filter, user_name, asks) in [
+fn ambiguous_user_name_prefers_short_name_and_needs_review() {
+    for (filter, user_name, needs_review) in [
         ("(|(mail={user})(uid={user}))", "uid", true),
         (
             "(&(objectClass=person)(|(userPrincipalName={user})(sAMAccountName={user})))",
@@ -57,84 +64,92 @@ fn who_has_two_names_keeps_the_short_one_and_the_operator_is_asked() {
         ("(userid={user})", "uid", false),
         ("uid={user}", "uid", false),
     ] {
-        let (import, all) = with(&format!("cas.authn.ldap[0].search-filter={filter}\n"));
-        assert_eq!(all[0].user_name, user_name, "{filter}");
-        let row = row(&import, "search-filter");
+        let (import, directories) =
+            import_with(&format!("cas.authn.ldap[0].search-filter={filter}\n"));
+        assert_eq!(directories[0].user_name, user_name, "{filter}");
+        let row = outcome_for(&import, "search-filter");
         assert_eq!(
-            verdict(row),
-            if asks { "to check" } else { "mapped" },
+            status_label(row),
+            if needs_review { "to check" } else { "mapped" },
             "{filter}"
         );
-        assert_eq!(row.matters(), asks);
-        let toml = import.toml("cas.properties");
-        assert_eq!(toml.contains("# To check: user_name = "), asks, "{toml}");
+        assert_eq!(row.needs_attention(), needs_review);
+        let toml = import.to_toml("cas.properties");
+        assert_eq!(
+            toml.contains("# To check: user_name = "),
+            needs_review,
+            "{toml}"
+        );
     }
     let id = "cas.authn.ldap[0].principal-attribute-id=mail\n";
-    let (import, all) = with(&format!(
+    let (import, directories) = import_with(&format!(
         "cas.authn.ldap[0].search-filter=(|(mail={{user}})(uid={{user}}))\n{id}"
     ));
-    assert_eq!(all[0].user_name, "mail");
-    assert_eq!(verdict(row(&import, "search-filter")), "mapped");
+    assert_eq!(directories[0].user_name, "mail");
+    assert_eq!(
+        status_label(outcome_for(&import, "search-filter")),
+        "mapped"
+    );
 }
 
 #[test]
-fn passwords_do_not_travel_in_clear_and_the_directory_is_taken_over() {
-    for (more, told) in [
+fn plain_ldap_is_imported_with_start_tls() {
+    for (extra, flagged) in [
         ("", "ldap-url"),
         ("cas.authn.ldap[0].use-start-tls=false\n", "use-start-tls"),
     ] {
         let url = "cas.authn.ldap[0].ldap-url=ldap://ldap.example.edu:389\n";
-        let (import, all) = with(&format!(
-            "{url}cas.authn.ldap[0].search-filter=(uid={{user}})\n{more}"
+        let (import, directories) = import_with(&format!(
+            "{url}cas.authn.ldap[0].search-filter=(uid={{user}})\n{extra}"
         ));
-        assert!(all[0].start_tls);
-        assert_eq!(all[0].urls, ["ldap://ldap.example.edu:389"]);
+        assert!(directories[0].start_tls);
+        assert_eq!(directories[0].urls, ["ldap://ldap.example.edu:389"]);
         let last = import
             .outcomes
             .iter()
-            .rfind(|row| row.name.ends_with(told))
+            .rfind(|row| row.name.ends_with(flagged))
             .unwrap();
-        assert_eq!(verdict(last), "to check", "{told}");
+        assert_eq!(status_label(last), "to check", "{flagged}");
         assert!(last.note.starts_with("start_tls = true"), "{}", last.note);
     }
     let local = "cas.authn.ldap[0].ldap-url=ldap://127.0.0.1:389\n";
-    assert!(!with(local).1[0].start_tls);
+    assert!(!import_with(local).1[0].start_tls);
 }
 
 #[test]
-fn one_property_that_does_not_fit_does_not_cost_the_others() {
-    let (import, all) = with(
+fn invalid_property_does_not_block_others() {
+    let (import, directories) = import_with(
         "cas.authn.ldap[0].search-filter=(uid={user})\n\
         cas.authn.ldap[0].max-pool-size=5000\n\
         cas.authn.ldap[0].principal-attribute-list=cn,mail\n",
     );
-    assert_eq!(all[0].attributes, ["cn", "mail"]);
-    assert!(all[0].bind_dn.is_some() && all[0].bind_password_file.is_some());
-    assert_eq!(all[0].connections, 10);
-    let size = row(&import, "max-pool-size");
-    assert_eq!(size.verdict, Verdict::NotSupported { security: true });
+    assert_eq!(directories[0].attributes, ["cn", "mail"]);
+    assert!(directories[0].bind_dn.is_some() && directories[0].bind_password_file.is_some());
+    assert_eq!(directories[0].connections, 10);
+    let size = outcome_for(&import, "max-pool-size");
+    assert_eq!(size.status, ImportStatus::NotSupported { security: true });
     assert!(size.note.contains("1 to 200"), "{}", size.note);
 }
 
 #[test]
-fn what_lacks_something_is_kept_as_a_comment() {
-    let (import, all) = directories(
+fn incomplete_directory_is_commented_out() {
+    let (import, directories) = import_directories(
         "cas.authn.ldap[0].type=AUTHENTICATED\n\
         cas.authn.ldap[0].ldap-url=ldaps://ldap.example.edu\n\
         cas.authn.ldap[0].search-filter=(uid={user})\n",
     );
-    assert!(all.is_empty());
-    let toml = import.toml("cas.properties");
+    assert!(directories.is_empty());
+    let toml = import.to_toml("cas.properties");
     assert!(
         toml.contains("# urls = [\"ldaps://ldap.example.edu\"]\n"),
         "{toml}"
     );
-    assert!(row(&import, "ldap-url").note.contains("base"));
+    assert!(outcome_for(&import, "ldap-url").note.contains("base"));
 }
 
 #[test]
-fn one_that_knows_people_by_their_password_only_is_asked_last() {
-    let (_, all) = directories(
+fn bind_only_directory_is_ordered_last() {
+    let (_, directories) = import_directories(
         "cas.authn.ldap[0].type=AD\n\
         cas.authn.ldap[0].ldap-url=ldaps://ad.example.edu\n\
         cas.authn.ldap[0].dn-format=%s@example.edu\n\
@@ -145,16 +160,19 @@ fn one_that_knows_people_by_their_password_only_is_asked_last() {
         cas.authn.ldap[1].base-dn=dc=example,dc=edu\n\
         cas.authn.ldap[1].search-filter=(uid={user})\n",
     );
-    let names: Vec<&str> = all.iter().map(|one| one.name.as_str()).collect();
+    let names: Vec<&str> = directories
+        .iter()
+        .map(|directory| directory.name.as_str())
+        .collect();
     assert_eq!(names, ["ldap1", "ldap0"]);
 }
 
 #[test]
-fn a_domain_is_dropped_only_if_all_directories_drop_it() {
+fn domain_is_stripped_only_if_all_directories_agree() {
     const PATTERN: &str = "cas.authn.ldap[0].principal-transformation.pattern=";
     let filter = "cas.authn.ldap[0].search-filter=(uid={user})\n";
-    let (import, _) = with(&format!("{filter}{PATTERN}(.+)@example\\\\.edu\n"));
-    let config = loaded(&import.toml("cas.properties"));
+    let (import, _) = import_with(&format!("{filter}{PATTERN}(.+)@example\\\\.edu\n"));
+    let config = load_config(&import.to_toml("cas.properties"));
     assert_eq!(
         config.authn.parse_typed_name("ada@example.edu").as_str(),
         "ada"
@@ -164,23 +182,27 @@ fn a_domain_is_dropped_only_if_all_directories_drop_it() {
         "ada@other.edu"
     );
 
-    let (import, _) = with(&format!("{filter}{PATTERN}(.+)@.+\n"));
-    let config = loaded(&import.toml("cas.properties"));
+    let (import, _) = import_with(&format!("{filter}{PATTERN}(.+)@.+\n"));
+    let config = load_config(&import.to_toml("cas.properties"));
     assert_eq!(
         config.authn.parse_typed_name("ada@example.edu").as_str(),
         "ada@example.edu"
     );
-    assert!(row(&import, "pattern").matters());
+    assert!(outcome_for(&import, "pattern").needs_attention());
 
     let other =
         "cas.authn.ldap[1].ldap-url=ldaps://b.example.edu\ncas.authn.ldap[1].base-dn=dc=b\n";
-    let (import, all) = with(&format!("{filter}{PATTERN}(.+)@example.edu\n{other}"));
-    assert_eq!(all.len(), 2);
-    assert!(row(&import, "pattern").note.contains("all directories"));
+    let (import, directories) = import_with(&format!("{filter}{PATTERN}(.+)@example.edu\n{other}"));
+    assert_eq!(directories.len(), 2);
+    assert!(
+        outcome_for(&import, "pattern")
+            .note
+            .contains("all directories")
+    );
 }
 
 #[test]
-fn no_address_is_lost_without_a_word() {
+fn server_name_is_never_ignored_silently() {
     for (prefix, url) in [
         ("https://sso.example.edu/cas", "https://sso.example.edu/cas"),
         ("${CAS_PREFIX}", "https://login.example.edu/cas"),
@@ -188,9 +210,14 @@ fn no_address_is_lost_without_a_word() {
         let text =
             format!("cas.server.name=https://login.example.edu\ncas.server.prefix={prefix}\n");
         let import = import(&text).unwrap();
-        let config = loaded(&import.toml("cas.properties"));
+        let config = load_config(&import.to_toml("cas.properties"));
         assert_eq!(config.http.public_url.unwrap().0, url);
-        let name = row(&import, "server.name");
-        assert_ne!(name.verdict, Verdict::Anyway, "{prefix}: {}", name.note);
+        let name = outcome_for(&import, "server.name");
+        assert_ne!(
+            name.status,
+            ImportStatus::NotNeeded,
+            "{prefix}: {}",
+            name.note
+        );
     }
 }

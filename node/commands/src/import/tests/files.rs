@@ -1,11 +1,11 @@
 //! Tests with whole files, and of the command.
 
-use super::super::report::verdict;
+use super::super::report::status_label;
 use super::super::*;
-use super::{import, loaded};
+use super::{import, load_config};
 
 /// The file of a typical institution.
-const HOUSE: &str = "\
+const TYPICAL_PROPERTIES: &str = "\
 # CAS
 cas.server.name=https://sso.example.org
 cas.server.prefix=${cas.server.name}/cas
@@ -25,11 +25,11 @@ cas.ticket.st.timeToKillInSeconds=PT30S
 ";
 
 #[test]
-fn a_whole_file_becomes_a_configuration() {
-    let import = import(HOUSE).unwrap();
-    assert_eq!(import.security_relevant(), 0, "{}", as_text(&import));
-    let toml = import.toml("cas.properties");
-    let config = loaded(&toml);
+fn typical_file_is_converted() {
+    let import = import(TYPICAL_PROPERTIES).unwrap();
+    assert_eq!(import.attention_count(), 0, "{}", render_text(&import));
+    let toml = import.to_toml("cas.properties");
+    let config = load_config(&toml);
     assert_eq!(
         config.http.public_url.unwrap().0,
         "https://sso.example.org/cas"
@@ -55,35 +55,35 @@ fn a_whole_file_becomes_a_configuration() {
 }
 
 #[test]
-fn a_line_that_a_later_one_overrides_is_listed() {
+fn overridden_lines_are_listed() {
     let text =
         "cas.saml-core.issuer=first\ncas.samlCore.issuer=second\ncas.saml-core.issuer=third\n";
     let import = import(text).unwrap();
     let rows: Vec<_> = import
         .outcomes
         .iter()
-        .map(|o| (o.line, verdict(o)))
+        .map(|o| (o.line, status_label(o)))
         .collect();
     assert_eq!(rows, [(1, "overridden"), (2, "overridden"), (3, "mapped")]);
     assert!(
         import.outcomes[0].note.contains("line 2"),
         "{}",
-        as_text(&import)
+        render_text(&import)
     );
     assert!(
         import.outcomes[1].note.contains("line 3"),
         "{}",
-        as_text(&import)
+        render_text(&import)
     );
-    assert_eq!(loaded(&import.toml("x")).saml.issuer, "third");
+    assert_eq!(load_config(&import.to_toml("x")).saml.issuer, "third");
     assert!(
-        !as_text(&import).contains("first"),
+        !render_text(&import).contains("first"),
         "a value that is not mapped"
     );
 }
 
 #[test]
-fn a_throttle_that_is_weaker_than_the_default_is_told() {
+fn throttle_weaker_than_default_is_noted() {
     const FAILURE: &str = "cas.authn.throttle.failure.";
     for (property, weaker) in [
         ("threshold=100", true),
@@ -96,7 +96,7 @@ fn a_throttle_that_is_weaker_than_the_default_is_told() {
         ("range-seconds=1800", false),
     ] {
         let import = import(&format!("{FAILURE}{property}\n")).unwrap();
-        let table = as_text(&import);
+        let table = render_text(&import);
         assert_eq!(
             table.contains("weaker than Castor's default"),
             weaker,
@@ -112,36 +112,40 @@ fn a_throttle_that_is_weaker_than_the_default_is_told() {
 }
 
 #[test]
-fn the_table_and_the_last_line_count_the_same_decisions() {
+fn report_and_summary_count_same_decisions() {
     let text = "cas.authn.ldap[0].bind-credential={cas-cipher}a\n\
                 cas.authn.oauth.a=1\ncas.authn.oauth.b=1\n";
     let import = import(text).unwrap();
-    let says = open_decisions(&import).unwrap();
+    let summary = attention_summary(&import).unwrap();
     assert!(
-        as_text(&import).starts_with(&format!("{says}:\n")),
-        "{says}"
+        render_text(&import).starts_with(&format!("{summary}:\n")),
+        "{summary}"
     );
 }
 
 #[test]
-fn names_that_say_different_things_do_not_both_count() {
+fn newer_property_name_wins_conflict() {
     let text = "cas.ticket.tgt.max-time-to-live-in-seconds=PT4H\n\
                 cas.ticket.tgt.primary.max-time-to-live-in-seconds=PT8H\n";
     let import = import(text).unwrap();
-    assert_eq!(import.security_relevant(), 1);
+    assert_eq!(import.attention_count(), 1);
     assert!(
         import.outcomes[0].note.contains("primary"),
         "{}",
-        as_text(&import)
+        render_text(&import)
     );
     assert_eq!(
-        loaded(&import.toml("x")).tickets.tgt.max_life.as_secs(),
+        load_config(&import.to_toml("x"))
+            .tickets
+            .tgt
+            .max_life
+            .as_secs(),
         8 * 3600
     );
 }
 
 #[test]
-fn hostile_files_end_in_a_table() {
+fn hostile_input_yields_valid_config_and_safe_report() {
     let long = format!("cas.saml-core.issuer={}", "x".repeat(70_000));
     for text in [
         "cas.saml-core.issuer=a\\u0000\\n\\\"]\n[http]\nlisten=\"0.0.0.0:1\"",
@@ -154,41 +158,41 @@ fn hostile_files_end_in_a_table() {
         "",
     ] {
         let import = import(text).unwrap();
-        loaded(&import.toml("cas.properties"));
-        let shown = as_text(&import);
-        assert!(!shown.contains(['\u{1b}', '\u{0}']), "{shown:?}");
+        load_config(&import.to_toml("cas.properties"));
+        let report = render_text(&import);
+        assert!(!report.contains(['\u{1b}', '\u{0}']), "{report:?}");
     }
 }
 
-fn run_import(args: &[&str]) -> Done {
+fn run_import(args: &[&str]) -> CommandResult {
     use clap::Parser as _;
-    let all = ["castor", "config", "import"].iter().chain(args);
-    match crate::Castor::try_parse_from(all).unwrap().command {
+    let argv = ["castor", "config", "import"].iter().chain(args);
+    match crate::Cli::try_parse_from(argv).unwrap().command {
         crate::Command::Config(args) => crate::config::run(args),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn the_exit_code_says_whether_something_must_be_looked_at() {
+fn exit_code_shows_whether_review_is_needed() {
     let dir = tempfile::tempdir().unwrap();
-    let at = |name: &str| dir.path().join(name).display().to_string();
-    std::fs::write(at("good"), HOUSE).unwrap();
+    let path_to = |name: &str| dir.path().join(name).display().to_string();
+    std::fs::write(path_to("good"), TYPICAL_PROPERTIES).unwrap();
     std::fs::write(
-        at("bad"),
+        path_to("bad"),
         "cas.authn.ldap[0].bind-credential=x\nserver.port=8443\n",
     )
     .unwrap();
-    std::fs::write(at("huge"), vec![b'#'; 1 << 21]).unwrap();
-    let (good, bad, out) = (at("good"), at("bad"), at("castor.toml"));
+    std::fs::write(path_to("huge"), vec![b'#'; 1 << 21]).unwrap();
+    let (good, bad, out) = (path_to("good"), path_to("bad"), path_to("castor.toml"));
     run_import(&[&good]).unwrap();
     run_import(&[&good, "--json"]).unwrap();
     run_import(&[&good, "--out", &out]).unwrap();
-    loaded(&std::fs::read_to_string(&out).unwrap());
+    load_config(&std::fs::read_to_string(&out).unwrap());
     let again = run_import(&[&good, "--out", &out]).unwrap_err();
-    assert!(matches!(again, Failure::Failed(_)), "{again:?}");
+    assert!(matches!(again, CommandError::Failed(_)), "{again:?}");
     let failed = run_import(&[&bad, "--out", &out, "--force"]).unwrap_err();
-    let Failure::Failed(error) = failed else {
+    let CommandError::Failed(error) = failed else {
         panic!("{failed:?}");
     };
     assert!(
@@ -201,7 +205,7 @@ fn the_exit_code_says_whether_something_must_be_looked_at() {
             .unwrap()
             .contains("127.0.0.1:8443")
     );
-    for (wrong, text, says) in [
+    for (name, text, expected) in [
         ("cas.yml", "cas.server.name=https://a\n", "is YAML; line 1"),
         ("alias", "cas:\n  server: *all\n", "is YAML; line 2"),
         ("at", "@@\n", "contains no properties"),
@@ -218,21 +222,21 @@ fn the_exit_code_says_whether_something_must_be_looked_at() {
     ] {
         // A character of Windows-1252 that Latin-1 does not have.
         let bytes = text.bytes().map(|b| if b == 1 { 0x80 } else { b });
-        std::fs::write(at(wrong), bytes.collect::<Vec<u8>>()).unwrap();
-        let failed = run_import(&[&at(wrong), "--out", &at("new.toml")]).unwrap_err();
+        std::fs::write(path_to(name), bytes.collect::<Vec<u8>>()).unwrap();
+        let failed = run_import(&[&path_to(name), "--out", &path_to("new.toml")]).unwrap_err();
         assert!(
-            matches!(&failed, Failure::Failed(error) if error.to_string().contains(says)),
+            matches!(&failed, CommandError::Failed(error) if error.to_string().contains(expected)),
             "{failed:?}"
         );
         assert!(!dir.path().join("new.toml").exists());
     }
-    for wrong in [at("none"), at("huge")] {
-        assert!(run_import(&[&wrong]).is_err());
+    for name in [path_to("none"), path_to("huge")] {
+        assert!(run_import(&[&name]).is_err());
     }
 }
 
 #[test]
-fn a_directory_moves_over_and_its_password_does_not() {
+fn directories_are_imported_without_password() {
     let text = "cas.authn.ldap[0].type=AUTHENTICATED\n\
         cas.authn.ldap[0].ldapUrl=ldaps://a.example.edu ldaps://b.example.edu\n\
         cas.authn.ldap[0].base-dn=ou=people,dc=example,dc=edu\n\
@@ -244,11 +248,11 @@ fn a_directory_moves_over_and_its_password_does_not() {
         cas.authn.ldap[1].dn-format=%s@example.edu\n\
         cas.authn.ldap[1].base-dn=dc=c\n\
         cas.authn.ldap[1].search-filter=sAMAccountName={user}\n";
-    let import = judge::import(properties::parse(text)).unwrap();
-    let toml = import.toml("cas.properties");
+    let import = convert::import(properties::parse(text)).unwrap();
+    let toml = import.to_toml("cas.properties");
     assert!(!toml.contains("s3cret"), "{toml}");
-    assert_eq!(import.security_relevant(), 2, "the password and the order");
-    let directories = loaded(&toml).authn.ldap.0;
+    assert_eq!(import.attention_count(), 2, "the password and the order");
+    let directories = load_config(&toml).authn.ldap.0;
     assert_eq!(directories.len(), 2, "{toml}");
     assert_eq!(directories[0].urls.len(), 2);
     assert_eq!(directories[0].attributes, ["mail", "cn:commonName"]);
@@ -258,7 +262,7 @@ fn a_directory_moves_over_and_its_password_does_not() {
 }
 
 #[test]
-fn what_is_known_of_people_elsewhere_moves_over() {
+fn attribute_repositories_are_imported() {
     let text = "cas.authn.attribute-repository.jdbc[0].sql=SELECT * FROM person WHERE {0}\n\
         cas.authn.attribute-repository.jdbc[0].username=uid\n\
         cas.authn.attribute-repository.jdbc[0].url=jdbc:postgresql://db.example.edu:5432/hr?password=hidden\n\
@@ -279,14 +283,14 @@ fn what_is_known_of_people_elsewhere_moves_over() {
         cas.authn.attribute-repository.json[0].location=file:/etc/cas/people.json\n\
         cas.authn.attribute-repository.core.merger=MULTIVALUED\n\
         cas.authn.jdbc.query[0].sql=SELECT 1\n";
-    let import = judge::import(properties::parse(text)).unwrap();
-    let toml = import.toml("cas.properties");
-    let told = format!("{toml}{:?}", import.outcomes);
+    let import = convert::import(properties::parse(text)).unwrap();
+    let toml = import.to_toml("cas.properties");
+    let output = format!("{toml}{:?}", import.outcomes);
     assert!(
-        !told.contains("s3cret") && !told.contains("hidden"),
-        "{told}"
+        !output.contains("s3cret") && !output.contains("hidden"),
+        "{output}"
     );
-    let sources = loaded(&toml).authn.attributes.0;
+    let sources = load_config(&toml).authn.attributes.0;
     let names: Vec<&str> = sources.iter().map(|source| source.name.as_str()).collect();
     assert_eq!(
         names,
@@ -298,17 +302,17 @@ fn what_is_known_of_people_elsewhere_moves_over() {
         ],
         "{toml}"
     );
-    let [ldap, people, roles, file] = sources.as_slice() else {
+    let [ldap, users, roles, file] = sources.as_slice() else {
         panic!("{toml}");
     };
     assert_eq!(ldap.attributes, ["mail:mail", "mail:email"]);
     assert_eq!(
-        people.url.as_deref(),
+        users.url.as_deref(),
         Some("postgresql://cas@db.example.edu:5432/hr")
     );
     let query = "SELECT * FROM person WHERE uid = {user}";
-    assert_eq!(people.query.as_deref(), Some(query));
-    assert_eq!(people.attributes, ["dept_no:department"]);
+    assert_eq!(users.query.as_deref(), Some(query));
+    assert_eq!(users.attributes, ["dept_no:department"]);
     assert_eq!(roles.name_column.as_deref(), Some("attr_name"));
     assert_eq!(roles.value_column.as_deref(), Some("attr_value"));
     assert_eq!(file.file.as_deref(), Some("/etc/cas/people.json".as_ref()));
@@ -318,6 +322,8 @@ fn what_is_known_of_people_elsewhere_moves_over() {
         .iter()
         .find(|o| o.name.ends_with("jdbc[2].url"));
     assert!(oracle.unwrap().note.contains("only PostgreSQL"));
-    let sign_in = import.outcomes.last().unwrap();
-    assert!(sign_in.matters() && sign_in.note.contains("database authentication"));
+    let authn_outcome = import.outcomes.last().unwrap();
+    assert!(
+        authn_outcome.needs_attention() && authn_outcome.note.contains("database authentication")
+    );
 }

@@ -2,8 +2,8 @@
 
 use castor_config::types::HookProtocol;
 
-use super::super::hook::with_any_secret;
-use super::{import, loaded, row};
+use super::super::hook::with_dummy_secret;
+use super::{import, load_config, outcome_for};
 
 const SERVER: &str = "cas.server.prefix=https://sso.example.edu/cas\n";
 const INTERRUPT: &str = "cas.interrupt.rest.url=https://api.example.edu/interrupt\n\
@@ -12,7 +12,7 @@ const ATTRIBUTES: &str =
     "cas.authn.attribute-repository.rest[0].url=https://api.example.edu/attributes\n";
 
 #[test]
-fn one_endpoint_becomes_the_hook_and_the_other_is_reported() {
+fn only_one_endpoint_becomes_the_hook() {
     for (text, protocol, note) in [
         (
             ATTRIBUTES.to_owned(),
@@ -26,20 +26,20 @@ fn one_endpoint_becomes_the_hook_and_the_other_is_reported() {
         ),
     ] {
         let import = import(&format!("{SERVER}{text}")).unwrap();
-        let toml = import.toml("cas.properties");
+        let toml = import.to_toml("cas.properties");
         assert!(!format!("{toml}{:?}", import.outcomes).contains("s3cret"));
-        let hook = loaded(&with_any_secret(&toml)).hook;
+        let hook = load_config(&with_dummy_secret(&toml)).hook;
         assert!(
             hook.url.is_some() && hook.protocol == protocol && !hook.optional,
             "{toml}"
         );
-        let row = row(&import, "rest[0].url");
-        assert!(row.matters() && row.note.contains(note), "{row:?}");
+        let row = outcome_for(&import, "rest[0].url");
+        assert!(row.needs_attention() && row.note.contains(note), "{row:?}");
     }
 }
 
 #[test]
-fn an_endpoint_that_castor_cannot_call_is_not_imported() {
+fn incompatible_endpoint_is_not_imported() {
     for (text, note) in [
         (
             format!("{SERVER}{INTERRUPT}cas.interrupt.rest.method=POST"),
@@ -56,8 +56,13 @@ fn an_endpoint_that_castor_cannot_call_is_not_imported() {
         (INTERRUPT.to_owned(), "http.public_url"),
     ] {
         let import = import(&text).unwrap();
-        assert!(loaded(&import.toml("cas.properties")).hook.url.is_none());
-        let row = row(&import, "rest.url");
-        assert!(row.matters() && row.note.contains(note), "{row:?}");
+        assert!(
+            load_config(&import.to_toml("cas.properties"))
+                .hook
+                .url
+                .is_none()
+        );
+        let row = outcome_for(&import, "rest.url");
+        assert!(row.needs_attention() && row.note.contains(note), "{row:?}");
     }
 }

@@ -8,29 +8,29 @@ mod directories;
 mod duo;
 mod files;
 mod hook;
+mod statuses;
 mod syntax;
 mod upstream;
-mod verdicts;
 mod yaml;
 
-use super::judge::{self, Import, Outcome};
-use super::{Failure, properties};
-use castor_config::{self as config, Sources};
+use super::convert::{self, ConfigImport, PropertyOutcome};
+use super::{CommandError, properties};
+use castor_config::{self as config, ConfigSources};
 
 /// Imports a text in the properties format.
-fn import(text: &str) -> Result<Import, Failure> {
-    judge::import(properties::parse(text))
+fn import(text: &str) -> Result<ConfigImport, CommandError> {
+    convert::import(properties::parse(text))
 }
 
 /// The result for the first property whose name ends like this.
-fn row<'a>(import: &'a Import, name: &str) -> &'a Outcome {
+fn outcome_for<'a>(import: &'a ConfigImport, name: &str) -> &'a PropertyOutcome {
     let mut rows = import.outcomes.iter();
     rows.find(|row| row.name.ends_with(name)).unwrap()
 }
 
 /// The configuration that `castor serve` would load from it.
-fn loaded(toml: &str) -> config::Config {
-    let sources = Sources {
+fn load_config(toml: &str) -> config::Config {
+    let sources = ConfigSources {
         file: Some("castor.toml".into()),
         set: vec!["node.name=cas1".to_owned()],
         ..Default::default()

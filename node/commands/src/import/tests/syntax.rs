@@ -1,10 +1,10 @@
 //! Tests how a properties file is read: lines, placeholders, durations.
 
-use super::super::properties::{self, Looks, Placeholders, counting, parse};
+use super::super::properties::{self, DetectedFormat, Placeholders, deduplicate, parse};
 use super::super::values;
 
-fn parsed(text: &str) -> Vec<(String, String)> {
-    counting(parse(text))
+fn parse_pairs(text: &str) -> Vec<(String, String)> {
+    deduplicate(parse(text))
         .0
         .into_iter()
         .map(|p| (p.name, p.value))
@@ -12,7 +12,7 @@ fn parsed(text: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn properties_are_read_as_java_does() {
+fn properties_follow_java_syntax() {
     for (text, name, value) in [
         ("a=b", "a", "b"),
         ("a = b c ", "a", "b c "),
@@ -37,45 +37,48 @@ fn properties_are_read_as_java_does() {
         ("fooBar=1\nfoo-bar=2", "foo-bar", "2"),
     ] {
         let expected = vec![(name.to_owned(), value.to_owned())];
-        assert_eq!(parsed(text), expected, "{text:?}");
+        assert_eq!(parse_pairs(text), expected, "{text:?}");
     }
-    assert_eq!(parsed("=x\n\\\n:"), vec![]);
+    assert_eq!(parse_pairs("=x\n\\\n:"), vec![]);
     for bytes in [b"a=\xfc".to_vec(), "a=\u{fc}".into()] {
-        assert_eq!(properties::text_of(&bytes).as_deref(), Ok("a=\u{fc}"));
+        assert_eq!(properties::decode_text(&bytes).as_deref(), Ok("a=\u{fc}"));
     }
     // The first is Windows-1252 or Macintosh, which cannot be distinguished. The second has two
     // encodings in one file.
     for bytes in [&b"a=\x80"[..], b"a=\xfc\nb=\xc3\xbc"] {
-        assert!(properties::text_of(bytes).is_err());
+        assert!(properties::decode_text(bytes).is_err());
     }
 }
 
 #[test]
-fn what_is_no_file_of_properties_is_seen() {
+fn file_format_is_detected() {
     for (text, expected) in [
-        ("a=b", Looks::Properties),
-        ("a = b\nc:\n", Looks::Properties),
-        ("a: b", Looks::Properties),
-        ("a b", Looks::Properties),
-        ("a=", Looks::Properties),
-        ("cas:\n  server:\n    name: https://a?b=c\n", Looks::Yaml),
-        ("---\n# x\ncas: \n  - a=b\n", Looks::Yaml),
-        ("", Looks::Nothing),
-        ("# a=b\n", Looks::Nothing),
-        ("@@", Looks::Nothing),
-        ("=x\n", Looks::Nothing),
+        ("a=b", DetectedFormat::Properties),
+        ("a = b\nc:\n", DetectedFormat::Properties),
+        ("a: b", DetectedFormat::Properties),
+        ("a b", DetectedFormat::Properties),
+        ("a=", DetectedFormat::Properties),
+        (
+            "cas:\n  server:\n    name: https://a?b=c\n",
+            DetectedFormat::Yaml,
+        ),
+        ("---\n# x\ncas: \n  - a=b\n", DetectedFormat::Yaml),
+        ("", DetectedFormat::Unrecognized),
+        ("# a=b\n", DetectedFormat::Unrecognized),
+        ("@@", DetectedFormat::Unrecognized),
+        ("=x\n", DetectedFormat::Unrecognized),
     ] {
-        assert_eq!(properties::looks(text), expected, "{text:?}");
+        assert_eq!(properties::detect_format(text), expected, "{text:?}");
     }
 }
 
 #[test]
 fn placeholders_are_resolved_within_the_file() {
-    let all = parse(
+    let properties = parse(
         "cas.server.name=https://${host}\nhost=sso.example.org\nloop=${loop}\n\
          wide=${empty}${empty}\nempty=\nkebab-name=k\n",
     );
-    let placeholders = Placeholders::of(&all);
+    let placeholders = Placeholders::new(&properties);
     let resolve = |value: &str| placeholders.resolve(value);
     for (value, expected) in [
         ("${cas.server.name}/cas", "https://sso.example.org/cas"),
@@ -92,7 +95,7 @@ fn placeholders_are_resolved_within_the_file() {
 }
 
 #[test]
-fn lengths_of_time_are_read_in_every_spelling() {
+fn all_duration_formats_are_parsed() {
     for (value, expected) in [
         ("28800", Some("8h")),
         ("PT8H", Some("8h")),
@@ -116,7 +119,9 @@ fn lengths_of_time_are_read_in_every_spelling() {
         ("soon", None),
         ("", None),
     ] {
-        let read = values::duration_ms(value, 1000).ok().map(values::period);
-        assert_eq!(read.as_deref(), expected, "{value}");
+        let parsed = values::parse_duration_ms(value, 1000)
+            .ok()
+            .map(values::format_duration);
+        assert_eq!(parsed.as_deref(), expected, "{value}");
     }
 }

@@ -1,8 +1,11 @@
 //! Tests of other providers: what they and the applications know stays, and nobody gets another's name.
 
-use super::super::report::{as_json, as_text, verdict};
-use super::{Import, import, loaded, row};
-use castor_config::upstream::{Account, Protocol, ReturnBy, SignOut, Upstream};
+use super::super::report::{render_json, render_text, status_label};
+use super::{ConfigImport, import, load_config, outcome_for};
+use castor_config::upstream::{
+    CallbackUrlStyle, LocalAccountPolicy, UpstreamConfig, UpstreamLogoutMode,
+    UpstreamProtocolConfig,
+};
 
 const SERVER: &str = "cas.server.prefix=https://sso.example.edu/cas\n";
 const LDAP: &str = "cas.authn.ldap[0].ldap-url=ldaps://ldap.example.edu\n\
@@ -15,92 +18,92 @@ const SAML: &str = "client-name=Partner keystore-path=file:///etc/cas/sp.jks key
 const CAS: &str = "client-name=Partner login-url=https://cas.other.edu/cas/login";
 
 /// The lines for one provider, from fields with blanks between them.
-fn lines(provider: &str, fields: &str) -> String {
+fn provider_lines(provider: &str, fields: &str) -> String {
     let line = |field| format!("cas.authn.pac4j.{provider}.{field}\n");
     fields.split_whitespace().map(line).collect()
 }
 
-fn generic(more: &str) -> String {
-    lines("oidc[0].generic", &format!("{CLIENT} {DISCOVERY} {more}"))
+fn generic_oidc(extra: &str) -> String {
+    provider_lines("oidc[0].generic", &format!("{CLIENT} {DISCOVERY} {extra}"))
 }
 
-fn saml(more: &str) -> String {
-    lines("saml[0]", &format!("{SAML} {more}"))
+fn saml(extra: &str) -> String {
+    provider_lines("saml[0]", &format!("{SAML} {extra}"))
 }
 
 /// The result, which Castor must read and which shows no secret, and the providers in force.
-fn providers(text: &str) -> (Import, Vec<Upstream>) {
+fn import_idps(text: &str) -> (ConfigImport, Vec<UpstreamConfig>) {
     let import = import(&format!("{SERVER}{text}")).unwrap();
-    let toml = import.toml("cas.properties");
-    let shown = format!("{}{}", as_text(&import), as_json(&import, &toml));
-    assert!(!shown.contains("s3cret"), "{shown}");
-    let all = loaded(&toml).authn.upstream.0;
-    (import, all)
+    let toml = import.to_toml("cas.properties");
+    let output = format!("{}{}", render_text(&import), render_json(&import, &toml));
+    assert!(!output.contains("s3cret"), "{output}");
+    let idps = load_config(&toml).authn.upstream.0;
+    (import, idps)
 }
 
-fn only(text: &str) -> (Import, Upstream) {
-    let (import, mut all) = providers(text);
-    assert_eq!(all.len(), 1, "{}", as_text(&import));
-    (import, all.remove(0))
+fn import_single(text: &str) -> (ConfigImport, UpstreamConfig) {
+    let (import, mut idps) = import_idps(text);
+    assert_eq!(idps.len(), 1, "{}", render_text(&import));
+    (import, idps.remove(0))
 }
 
 /// The result as the operator has it after removing the `#` of the tables, and of the lines that begin like `chosen`.
-fn completed(import: &Import, chosen: &[&str]) -> Vec<Upstream> {
-    let toml = import.toml("cas.properties");
-    let (whole, comments) = toml.split_once("# Not complete").unwrap();
+fn uncomment_and_load(import: &ConfigImport, chosen: &[&str]) -> Vec<UpstreamConfig> {
+    let toml = import.to_toml("cas.properties");
+    let (active, comments) = toml.split_once("# Not complete").unwrap();
     let lines = comments
         .lines()
         .skip(1)
         .filter_map(|line| line.strip_prefix("# "));
     let lines = lines.map(|line| match line.strip_prefix("#   ") {
-        Some(choice) if chosen.iter().any(|one| choice.starts_with(one)) => choice,
+        Some(choice) if chosen.iter().any(|prefix| choice.starts_with(prefix)) => choice,
         _ => line,
     });
     let lines: Vec<&str> = lines
         .filter(|line| !line.starts_with("Not complete"))
         .collect();
-    loaded(&format!("{whole}{}", lines.join("\n")))
+    load_config(&format!("{active}{}", lines.join("\n")))
         .authn
         .upstream
         .0
 }
 
 #[test]
-fn a_provider_of_openid_connect_moves_over() {
-    let (import, one) = only(&generic(
+fn oidc_provider_is_imported() {
+    let (import, idp) = import_single(&generic_oidc(
         "display-name=Campus autoRedirectType=SERVER scope=profile,groups max-clock-skew=PT10M use-nonce=false \
          disable-pkce=true custom-params.domain_hint=example.edu custom-params[max_age]=60 \
          custom-params.client_secret=s3cret mapped-claims[0]=given_name->givenName mapped-claims[1]=login->uid \
          principal-id-attribute=uid",
     ));
-    let Some(Protocol::Oidc(oidc)) = one.protocol() else {
-        panic!("{one:?}");
+    let Some(UpstreamProtocolConfig::Oidc(oidc)) = idp.protocol() else {
+        panic!("{idp:?}");
     };
-    assert_eq!((&*one.name, &*oidc.client_id), ("Partner", "castor"));
+    assert_eq!((&*idp.name, &*oidc.client_id), ("Partner", "castor"));
     assert_eq!(oidc.issuer, "https://id.example.edu");
     assert_eq!(oidc.scope, "openid profile groups");
     assert_eq!(Vec::from_iter(oidc.parameters.keys()), ["domain_hint"]);
-    assert_eq!(one.title.as_ref().unwrap().0["en"], "Campus");
-    assert!(one.automatic && one.sign_out == SignOut::Always);
-    assert_eq!(one.skew().as_secs(), 300);
-    assert_eq!(one.attributes["given_name"], "givenName");
-    assert_eq!(one.user, "login", "the name before the renaming");
+    assert_eq!(idp.title.as_ref().unwrap().0["en"], "Campus");
+    assert!(idp.automatic && idp.sign_out == UpstreamLogoutMode::Always);
+    assert_eq!(idp.allowed_clock_skew().as_secs(), 300);
+    assert_eq!(idp.attributes["given_name"], "givenName");
+    assert_eq!(idp.user, "login", "the name before the renaming");
     assert_eq!(
-        (one.account, one.prefix.as_deref()),
-        (Account::None, Some(""))
+        (idp.account, idp.prefix.as_deref()),
+        (LocalAccountPolicy::None, Some(""))
     );
     let file = oidc.client_secret_file.display().to_string();
-    assert!(row(&import, ".secret").note.contains(&file));
-    assert_eq!(verdict(row(&import, "skew")), "to check");
-    assert!(row(&import, "[max_age]").matters());
+    assert!(outcome_for(&import, ".secret").note.contains(&file));
+    assert_eq!(status_label(outcome_for(&import, "skew")), "to check");
+    assert!(outcome_for(&import, "[max_age]").needs_attention());
     for field in ["use-nonce", "disable-pkce"] {
-        assert_eq!(verdict(row(&import, field)), "default anyway");
+        assert_eq!(status_label(outcome_for(&import, field)), "default anyway");
     }
 }
 
 #[test]
-fn each_kind_keeps_its_issuer_its_return_address_and_its_user_names() {
-    use ReturnBy::{Path, Query};
+fn each_client_type_keeps_issuer_callback_and_user_names() {
+    use CallbackUrlStyle::{Path, Query};
     let (tenant, entra) = (
         format!("tenant={TENANT}"),
         "https://login.microsoftonline.com",
@@ -110,7 +113,7 @@ fn each_kind_keeps_its_issuer_its_return_address_and_its_user_names() {
         "https://accounts.google.com",
     );
     let realm = "realm=people base-uri=https://id.example.edu/auth/";
-    for (provider, fields, issuer, by, user, class) in [
+    for (provider, fields, issuer, style, user, class) in [
         (
             "oidc[0].generic",
             DISCOVERY,
@@ -184,92 +187,110 @@ fn each_kind_keeps_its_issuer_its_return_address_and_its_user_names() {
             "cas.profile.CasProfile",
         ),
     ] {
-        let own = lines(provider, &format!("{CLIENT} {fields}"));
-        let (_, one) = only(&format!(
-            "{own}{LDAP}cas.authn.pac4j.core.typed-id-used=true\n"
+        let text = provider_lines(provider, &format!("{CLIENT} {fields}"));
+        let (_, idp) = import_single(&format!(
+            "{text}{LDAP}cas.authn.pac4j.core.typed-id-used=true\n"
         ));
-        let address = match one.protocol() {
-            Some(Protocol::Oidc(oidc)) => &*oidc.issuer,
-            Some(Protocol::Cas(cas)) if cas.version == 2 => &*cas.url,
+        let address = match idp.protocol() {
+            Some(UpstreamProtocolConfig::Oidc(oidc)) => &*oidc.issuer,
+            Some(UpstreamProtocolConfig::Cas(cas)) if cas.version == 2 => &*cas.url,
             _ => "",
         };
-        assert_eq!((address, one.returns_by(), &*one.user), (issuer, by, user));
-        assert_eq!(one.prefix, Some(format!("org.pac4j.{class}#")));
+        assert_eq!(
+            (address, idp.callback_style(), &*idp.user),
+            (issuer, style, user)
+        );
+        assert_eq!(idp.prefix, Some(format!("org.pac4j.{class}#")));
     }
 }
 
 #[test]
-fn a_return_address_stays_or_the_operator_hears_the_new_one() {
+fn callback_url_is_preserved_or_reported() {
     let login = "callback-url=https://sso.example.edu/cas/login";
-    for (more, by, stays) in [
-        ("callback-url-type=QUERY_PARAMETER", ReturnBy::Query, true),
-        (login, ReturnBy::Path, true),
+    for (extra, style, is_preserved) in [
         (
-            &format!("{login}?client_name=Partner callback-url-type=NONE"),
-            ReturnBy::Query,
+            "callback-url-type=QUERY_PARAMETER",
+            CallbackUrlStyle::Query,
             true,
         ),
-        ("callback-url-type=NONE", ReturnBy::Path, false),
+        (login, CallbackUrlStyle::Path, true),
+        (
+            &format!("{login}?client_name=Partner callback-url-type=NONE"),
+            CallbackUrlStyle::Query,
+            true,
+        ),
+        ("callback-url-type=NONE", CallbackUrlStyle::Path, false),
         (
             "callback-url=https://old.example.edu/cas/login",
-            ReturnBy::Path,
+            CallbackUrlStyle::Path,
             false,
         ),
     ] {
-        let (import, one) = only(&generic(more));
-        assert_eq!(one.returns_by(), by, "{more}");
-        let asks = as_text(&import).contains("register https://sso.example.edu/cas/login/Partner");
-        assert_eq!(asks, !stays, "{more}");
+        let (import, idp) = import_single(&generic_oidc(extra));
+        assert_eq!(idp.callback_style(), style, "{extra}");
+        let must_register =
+            render_text(&import).contains("register https://sso.example.edu/cas/login/Partner");
+        assert_eq!(must_register, !is_preserved, "{extra}");
     }
-    let (import, one) = only(&lines("github", "id=castor secret=s3cret"));
-    assert_eq!(one.name, "github");
+    let (import, idp) = import_single(&provider_lines("github", "id=castor secret=s3cret"));
+    assert_eq!(idp.name, "github");
     let address = "register https://sso.example.edu/cas/login?client_name=github";
-    assert!(as_text(&import).contains(address));
+    assert!(render_text(&import).contains(address));
 }
 
 #[test]
-fn a_provider_of_saml_keeps_entity_id_and_key() {
-    let (import, one) = only(&saml(
+fn saml_idp_keeps_entity_id_and_key() {
+    let (import, idp) = import_single(&saml(
         "mapped-attributes=urn:oid:2.5.4.42->givenName,sn->surname",
     ));
-    let Some(Protocol::Saml(own)) = one.protocol() else {
-        panic!("{one:?}");
+    let Some(UpstreamProtocolConfig::Saml(config)) = idp.protocol() else {
+        panic!("{idp:?}");
     };
     assert_eq!(
-        own.entity_id.as_deref(),
+        config.entity_id.as_deref(),
         Some("https://apereo.org/cas/samlsp")
     );
-    assert_eq!((one.skew().as_secs(), one.attributes.len()), (300, 2));
+    assert_eq!(
+        (idp.allowed_clock_skew().as_secs(), idp.attributes.len()),
+        (300, 2)
+    );
     let files = format!(
         "store='/etc/cas/sp.jks'; pem='{}'",
-        own.key_files[0].display()
+        config.key_files[0].display()
     );
-    assert!(as_text(&import).contains(&files), "{}", as_text(&import));
+    assert!(
+        render_text(&import).contains(&files),
+        "{}",
+        render_text(&import)
+    );
 
-    let (import, one) = only(&lines(
+    let (import, idp) = import_single(&provider_lines(
         "saml[0]",
         "clientName=Partner keystorePath=/etc/it's.jks keystoreAlias=$(id) serviceProviderEntityId=urn:sp \
          identityProviderMetadataPath=file:/etc/cas/idp.xml acceptedSkew=30",
     ));
-    let Some(Protocol::Saml(own)) = one.protocol() else {
-        panic!("{one:?}");
+    let Some(UpstreamProtocolConfig::Saml(config)) = idp.protocol() else {
+        panic!("{idp:?}");
     };
     assert_eq!(
-        (own.entity_id.as_deref(), one.skew().as_secs()),
+        (
+            config.entity_id.as_deref(),
+            idp.allowed_clock_skew().as_secs()
+        ),
         (Some("urn:sp"), 30)
     );
-    assert_eq!(own.metadata_file, Some("/etc/cas/idp.xml".into()));
+    assert_eq!(config.metadata_file, Some("/etc/cas/idp.xml".into()));
     let commands = &import.commands[0];
     assert!(commands.contains(r"'/etc/it'\''s.jks'") && commands.contains("alias='$(id)'\n"));
 }
 
 #[test]
-fn where_names_can_meet_the_operator_says_who_people_are() {
-    let second = lines(
+fn possible_name_collision_requires_operator_choice() {
+    let second = provider_lines(
         "cas[0]",
         "client-name=Other login-url=https://cas.other.edu/login",
     );
-    let twin = lines(
+    let same_kind = provider_lines(
         "oidc[1].generic",
         &format!("client-name=Twin id=b {DISCOVERY}"),
     );
@@ -278,45 +299,48 @@ fn where_names_can_meet_the_operator_says_who_people_are() {
         "cas.authn.accept.users=ada::s3cret\n",
         "cas.authn.jdbc.query[0].sql=SELECT 1\n",
         &second,
-        &format!("{twin}cas.authn.pac4j.core.typed-id-used=true\n"),
+        &format!("{same_kind}cas.authn.pac4j.core.typed-id-used=true\n"),
     ] {
-        let (import, all) = providers(&format!("{}{other}", generic("")));
-        assert!(all.is_empty(), "{other}");
-        let note = &row(&import, "generic.id").note;
+        let (import, idps) = import_idps(&format!("{}{other}", generic_oidc("")));
+        assert!(idps.is_empty(), "{other}");
+        let note = &outcome_for(&import, "generic.id").note;
         assert!(
             note.contains("account = \"required\", user_pattern = '.+'"),
             "{note}"
         );
-        assert!(as_text(&import).contains("prefix = \"partner:\""));
-        let all = completed(&import, &["account = \"required\"", "user_pattern"]);
+        assert!(render_text(&import).contains("prefix = \"partner:\""));
+        let idps = uncomment_and_load(&import, &["account = \"required\"", "user_pattern"]);
         assert_eq!(
-            (&*all[0].name, all[0].account),
-            ("Partner", Account::Required)
+            (&*idps[0].name, idps[0].account),
+            ("Partner", LocalAccountPolicy::Required)
         );
     }
     for other in [
         "cas.authn.accept.users=\n",
         &format!("{second}cas.authn.pac4j.cas[0].enabled=false\n"),
     ] {
-        only(&format!("{}{other}", generic("")));
+        import_single(&format!("{}{other}", generic_oidc("")));
     }
 }
 
 #[test]
-fn what_is_unsafe_or_unknown_keeps_the_provider_out() {
-    let azure = |more| lines("oidc[0].azure", &format!("{CLIENT} {more}"));
+fn unsafe_or_unreadable_property_blocks_import() {
+    let azure = |extra| provider_lines("oidc[0].azure", &format!("{CLIENT} {extra}"));
     let discovery = |url| {
-        generic(&format!(
+        generic_oidc(&format!(
             "discovery-uri={url}/.well-known/openid-configuration"
         ))
     };
-    let core = |line| format!("{}cas.authn.pac4j.core.{line}\n", generic(""));
+    let core = |line| format!("{}cas.authn.pac4j.core.{line}\n", generic_oidc(""));
     let address = "name-id-policy-format=urn:oasis:names:tc:SAML:1.1:nameid-format:emailAddress";
-    for (text, why) in [
-        (generic("principal-attribute-id=email"), "requires domains"),
+    for (text, expected) in [
+        (
+            generic_oidc("principal-attribute-id=email"),
+            "requires domains",
+        ),
         (core("principal-id-attribute=email"), "requires domains"),
         (
-            generic("principal-id-attribute=uid mapped-claims=email->uid"),
+            generic_oidc("principal-id-attribute=uid mapped-claims=email->uid"),
             "requires domains",
         ),
         (saml(address), "requires domains"),
@@ -333,52 +357,63 @@ fn what_is_unsafe_or_unknown_keeps_the_provider_out() {
             "password in the URL",
         ),
         (
-            lines("cas[0]", "login-url=http://cas.other.edu/login"),
+            provider_lines("cas[0]", "login-url=http://cas.other.edu/login"),
             "plain http is refused",
         ),
-        (generic("principal-id-attribute=${CLAIM}"), "cannot be read"),
+        (
+            generic_oidc("principal-id-attribute=${CLAIM}"),
+            "cannot be read",
+        ),
         (core("typed-id-used=${TYPED}"), "cannot be read"),
-        (generic("enabled=${ON}"), "cannot be read"),
-        (generic(r"client-name=a\n[http]"), "control character"),
-        (generic("client-name=login"), "name: must be"),
+        (generic_oidc("enabled=${ON}"), "cannot be read"),
+        (generic_oidc(r"client-name=a\n[http]"), "control character"),
+        (generic_oidc("client-name=login"), "name: must be"),
     ] {
-        let (import, all) = providers(&text);
-        assert!(all.is_empty(), "{text}");
-        assert!(as_text(&import).contains(why), "{}", as_text(&import));
-        assert!(import.toml("").contains("# [[authn.upstream]]"));
+        let (import, idps) = import_idps(&text);
+        assert!(idps.is_empty(), "{text}");
+        assert!(
+            render_text(&import).contains(expected),
+            "{}",
+            render_text(&import)
+        );
+        assert!(import.to_toml("").contains("# [[authn.upstream]]"));
     }
-    let (mail, _) = providers(&generic("principal-attribute-id=email"));
-    let one = &completed(&mail, &["domains"])[0];
-    assert_eq!((&*one.domains[0], &one.prefix), ("example.edu", &None));
+    let (mail, _) = import_idps(&generic_oidc("principal-attribute-id=email"));
+    let idp = &uncomment_and_load(&mail, &["domains"])[0];
+    assert_eq!((&*idp.domains[0], &idp.prefix), ("example.edu", &None));
 
-    let homeless = import(&generic("")).unwrap();
-    assert!(row(&homeless, ".id").note.contains("http.public_url"));
+    let without_url = import(&generic_oidc("")).unwrap();
+    assert!(
+        outcome_for(&without_url, ".id")
+            .note
+            .contains("http.public_url")
+    );
 }
 
 #[test]
-fn a_switch_that_weakens_a_check_is_refused() {
-    let other = |more| lines("oauth2[0]", more);
+fn properties_that_weaken_checks_are_refused() {
+    let other = |extra| provider_lines("oauth2[0]", extra);
     for (text, field) in [
         (saml("all-signature-validation-disabled=true"), "disabled"),
-        (generic("allow-unsigned-id-tokens=TRUE"), "tokens"),
-        (generic("response-type=id_token"), "response-type"),
+        (generic_oidc("allow-unsigned-id-tokens=TRUE"), "tokens"),
+        (generic_oidc("response-type=id_token"), "response-type"),
         (other("id=a with-state=false"), "with-state"),
     ] {
-        let (import, _) = providers(&text);
-        let row = row(&import, field);
+        let (import, _) = import_idps(&text);
+        let row = outcome_for(&import, field);
         assert!(
-            row.matters() && row.note.starts_with("is refused: "),
+            row.needs_attention() && row.note.starts_with("is refused: "),
             "{row:?}"
         );
     }
-    let (import, _) = only(&generic(
+    let (import, _) = import_single(&generic_oidc(
         "allow-unsigned-id-tokens=false response-type=code",
     ));
-    assert!(!as_text(&import).contains("is refused"));
+    assert!(!render_text(&import).contains("is refused"));
 }
 
 #[test]
-fn what_has_no_counterpart_has_a_remedy() {
+fn unsupported_properties_suggest_remedy() {
     for (property, remedy) in [
         ("pac4j.oauth2[0].secret", "oidc.issuer"),
         ("pac4j.linked-in.secret", "oidc.issuer"),
@@ -396,49 +431,53 @@ fn what_has_no_counterpart_has_a_remedy() {
         ),
         ("x509.principal-type", "header.proxies"),
     ] {
-        let (import, all) = providers(&format!("cas.authn.{property}=s3cret\n"));
-        let row = row(&import, property);
+        let (import, idps) = import_idps(&format!("cas.authn.{property}=s3cret\n"));
+        let row = outcome_for(&import, property);
         assert!(
-            all.is_empty() && row.matters() && row.note.contains(remedy),
+            idps.is_empty() && row.needs_attention() && row.note.contains(remedy),
             "{row:?}"
         );
     }
 }
 
 #[test]
-fn a_node_gets_each_provider_once_also_as_a_comment() {
-    for (other, in_force) in [("", 1), (LDAP, 0)] {
-        let (import, _) = providers(&format!("{}{other}", generic("")));
-        let (once, _) = import.added_to("[log]\nlevel = \"info\"\n").unwrap();
+fn merging_idps_is_idempotent() {
+    for (other, active_count) in [("", 1), (LDAP, 0)] {
+        let (import, _) = import_idps(&format!("{}{other}", generic_oidc("")));
+        let (once, _) = import.merge_into("[log]\nlevel = \"info\"\n").unwrap();
         assert_eq!(once.matches("[[authn.upstream]]").count(), 1, "{once}");
-        assert_eq!(loaded(&once).authn.upstream.0.len(), in_force);
-        assert_eq!(import.added_to(&once).unwrap().0, once);
+        assert_eq!(load_config(&once).authn.upstream.0.len(), active_count);
+        assert_eq!(import.merge_into(&once).unwrap().0, once);
     }
 }
 
 #[test]
-fn the_accounts_of_the_configuration_make_the_operator_choose() {
-    use crate::import::{has_accounts, judge, properties};
-    for (own, is_open) in [("", false), ("[authn.file]\npath = \"users.toml\"", true)] {
-        let all = properties::parse(&format!("{SERVER}{}", generic("")));
-        let import = judge::import_beside(all, has_accounts(own)).unwrap();
-        let text = import.toml("cas.properties");
-        assert_eq!(text.contains("\naccount = \"none\""), !is_open, "{text}");
+fn accounts_in_target_config_require_operator_choice() {
+    use crate::import::{convert, has_account_source, properties};
+    for (existing, needs_choice) in [("", false), ("[authn.file]\npath = \"users.toml\"", true)] {
+        let parsed = properties::parse(&format!("{SERVER}{}", generic_oidc("")));
+        let import = convert::import_with_accounts(parsed, has_account_source(existing)).unwrap();
+        let text = import.to_toml("cas.properties");
+        assert_eq!(
+            text.contains("\naccount = \"none\""),
+            !needs_choice,
+            "{text}"
+        );
     }
 }
 
 #[test]
-fn client_authentication_and_a_discovery_url_with_parameters_are_kept() {
+fn client_auth_method_and_discovery_url_are_preserved() {
     let url = "https://id.example.edu/tenant/v2.0/.well-known/openid-configuration?appid=castor";
-    let (_, provider) = only(&generic(&format!(
+    let (_, provider) = import_single(&generic_oidc(&format!(
         "client-authentication-method=client_secret_basic discovery-uri={url}"
     )));
-    let Some(Protocol::Oidc(oidc)) = provider.protocol() else {
+    let Some(UpstreamProtocolConfig::Oidc(oidc)) = provider.protocol() else {
         panic!("{provider:?}")
     };
     assert_eq!(
         oidc.client_authentication,
-        Some(castor_config::upstream::ClientAuthentication::Basic)
+        Some(castor_config::upstream::UpstreamClientAuthMethod::Basic)
     );
     assert_eq!(
         (&*oidc.issuer, oidc.discovery_url.as_deref()),

@@ -1,15 +1,15 @@
 //! Tests of configuration in YAML.
 
 use super::super::yaml::parse;
-use super::{judge, loaded};
+use super::{convert, load_config};
 
-fn flat(text: &str) -> Result<Vec<(String, String)>, String> {
-    let all = parse(text)?;
-    Ok(all.into_iter().map(|p| (p.name, p.value)).collect())
+fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, String> {
+    let properties = parse(text)?;
+    Ok(properties.into_iter().map(|p| (p.name, p.value)).collect())
 }
 
 #[test]
-fn names_are_those_of_a_file_of_properties() {
+fn yaml_is_flattened_to_property_names() {
     for (text, expected) in [
         (
             "a:\n  b: 1\n  c:\n    d: x y # z\ne: 2",
@@ -41,22 +41,22 @@ fn names_are_those_of_a_file_of_properties() {
         ("{\"a\": 1}\n", "a=1"),
         ("", ""),
     ] {
-        let found = flat(text).unwrap_or_else(|error| panic!("{text}: {error}"));
-        let shown: Vec<String> = found
+        let pairs = parse_pairs(text).unwrap_or_else(|error| panic!("{text}: {error}"));
+        let actual: Vec<String> = pairs
             .iter()
             .map(|(name, value)| format!("{name}={value}"))
             .collect();
-        let shown = shown
+        let actual = actual
             .join("\u{1}")
             .replace(' ', "_")
             .replace('\n', "|")
             .replace('\u{1}', " ");
-        assert_eq!(shown, expected, "{text}");
+        assert_eq!(actual, expected, "{text}");
     }
 }
 
 #[test]
-fn what_is_not_understood_is_refused_with_its_line() {
+fn unsupported_syntax_is_rejected_with_line_number() {
     for (text, line) in [
         ("a: *x\n", 1),
         ("a: !!int 1\n", 1),
@@ -71,7 +71,7 @@ fn what_is_not_understood_is_refused_with_its_line() {
         ("- a\n", 1),
         ("a\n", 1),
     ] {
-        let error = flat(text).expect_err(text);
+        let error = parse_pairs(text).expect_err(text);
         assert!(
             error.starts_with(&format!("line {line}: ")),
             "{text}: {error}"
@@ -80,18 +80,18 @@ fn what_is_not_understood_is_refused_with_its_line() {
     let deep: String = (0..100_000)
         .map(|depth| format!("{}a:\n", " ".repeat(depth % 200)))
         .collect();
-    assert!(flat(&deep).is_err());
-    assert!(flat(&"- ".repeat(100_000)).is_err());
+    assert!(parse_pairs(&deep).is_err());
+    assert!(parse_pairs(&"- ".repeat(100_000)).is_err());
 }
 
 #[test]
-fn a_whole_file_becomes_a_configuration() {
+fn yaml_file_is_converted() {
     let text = "cas:\n  server:\n    name: https://sso.example.edu\n    prefix: ${cas.server.name}/cas\n  \
                 ticket:\n    tgt:\n      primary:\n        max-time-to-live-in-seconds: 3600\n";
-    let config = loaded(
-        &judge::import(parse(text).unwrap())
+    let config = load_config(
+        &convert::import(parse(text).unwrap())
             .unwrap()
-            .toml("application.yml"),
+            .to_toml("application.yml"),
     );
     assert_eq!(
         config.http.public_url.unwrap().0,

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::super::directories::numbered;
-use super::super::group::{Group, Rule, Rules};
-use super::super::judge::{Outcome, Verdict};
+use super::super::convert::{ImportStatus, PropertyOutcome};
+use super::super::directories::split_index;
+use super::super::group::{FieldRule, FieldRules, PropertyGroup};
 
 /// The ready-made clients without a counterpart.
-const SOCIAL: [&str; 11] = [
+const UNSUPPORTED_SOCIAL_CLIENTS: [&str; 11] = [
     "bitbucket",
     "dropbox",
     "facebook",
@@ -22,18 +22,18 @@ const SOCIAL: [&str; 11] = [
 ];
 
 /// The kinds in one `oidc[n]`. Apereo CAS uses the first that has an id.
-const OF_OIDC: [(&str, Kind); 5] = [
-    ("azure.", Kind::Azure),
-    ("google.", Kind::Google),
-    ("keycloak.", Kind::Keycloak),
-    ("apple.", Kind::Apple),
-    ("generic.", Kind::Generic),
+const OIDC_KINDS: [(&str, Pac4jClientKind); 5] = [
+    ("azure.", Pac4jClientKind::Azure),
+    ("google.", Pac4jClientKind::Google),
+    ("keycloak.", Pac4jClientKind::Keycloak),
+    ("apple.", Pac4jClientKind::Apple),
+    ("generic.", Pac4jClientKind::Generic),
 ];
 
 /// For the fields of a provider that is not taken over.
-pub(super) const OF_OTHERS: Rules = &[(
+pub(super) const UNSUPPORTED_IDP_RULES: FieldRules = &[(
     &["withstate"],
-    Rule::Only(
+    FieldRule::ManualUnless(
         &["true"],
         "is refused: without the state parameter, a link can log a user in as the attacker. \
          Castor always sends it",
@@ -42,14 +42,14 @@ pub(super) const OF_OTHERS: Rules = &[(
 
 /// A kind of provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum Pac4jClientKind {
     Azure,
     Google,
     Keycloak,
     Apple,
     Generic,
     /// `oidc[n]` without one of the kinds above, as older versions have it.
-    OldOidc,
+    LegacyOidc,
     Saml,
     Cas,
     GitHub,
@@ -57,21 +57,21 @@ pub(super) enum Kind {
     GoogleOAuth,
     Orcid,
     OAuth,
-    /// One of [`SOCIAL`], whose position is the number of the provider.
+    /// One of [`UNSUPPORTED_SOCIAL_CLIENTS`], whose position is the number of the provider.
     Social,
 }
 
-impl Kind {
+impl Pac4jClientKind {
     /// The kind, the number and the field of a canonical name below `cas.authn.pac4j.`.
-    pub(super) fn of(name: &str) -> Option<(Self, usize, &str)> {
+    pub(super) fn split_property(name: &str) -> Option<(Self, usize, &str)> {
         let (first, rest) = name.split_at_checked(name.find(['.', '['])?)?;
-        let (number, field) = numbered(rest)?;
+        let (number, field) = split_index(rest)?;
         let kind = match first {
             "oidc" => {
-                let mut all = OF_OIDC.iter();
-                let own =
-                    all.find_map(|(word, kind)| Some((*kind, number, field.strip_prefix(word)?)));
-                return own.or(Some((Self::OldOidc, number, field)));
+                let mut kinds = OIDC_KINDS.iter();
+                let matched = kinds
+                    .find_map(|(prefix, kind)| Some((*kind, number, field.strip_prefix(prefix)?)));
+                return matched.or(Some((Self::LegacyOidc, number, field)));
             }
             "saml" => Self::Saml,
             "cas" => Self::Cas,
@@ -80,7 +80,9 @@ impl Kind {
             "orcid" => Self::Orcid,
             "oauth2" => Self::OAuth,
             _ => {
-                let number = SOCIAL.iter().position(|one| *one == first)?;
+                let number = UNSUPPORTED_SOCIAL_CLIENTS
+                    .iter()
+                    .position(|candidate| *candidate == first)?;
                 return Some((Self::Social, number, field));
             }
         };
@@ -88,7 +90,7 @@ impl Kind {
     }
 
     /// What to do about a provider that the import cannot take over.
-    pub(super) fn why_not(self) -> Option<&'static str> {
+    pub(super) fn unsupported_reason(self) -> Option<&'static str> {
         match self {
             Self::OAuth | Self::Social => Some(
                 "Castor supports plain OAuth 2 only with GitHub. If the IdP supports OIDC, add a \
@@ -99,7 +101,7 @@ impl Kind {
                 "Castor cannot create the signed client secret that Apple requires: use a broker \
                  such as Keycloak, and add a table [[authn.upstream]] for it",
             ),
-            Self::OldOidc => Some(
+            Self::LegacyOidc => Some(
                 "is from an older Apereo CAS version: write generic, azure, google or keycloak \
                  after oidc[n], and import the file again",
             ),
@@ -108,7 +110,7 @@ impl Kind {
     }
 
     /// The name of a provider without `client-name`.
-    pub(super) fn name(self, number: usize) -> String {
+    pub(super) fn default_name(self, number: usize) -> String {
         match self {
             Self::GitHub => "github".to_owned(),
             Self::GoogleOAuth => "google".to_owned(),
@@ -120,7 +122,7 @@ impl Kind {
     }
 
     /// What names the person in Apereo CAS if no property says it.
-    pub(super) fn user(self) -> &'static str {
+    pub(super) fn default_user_attribute(self) -> &'static str {
         match self {
             Self::Saml => "NameID",
             Self::Cas => "user",
@@ -147,29 +149,30 @@ impl Kind {
 }
 
 /// The providers that Apereo CAS uses, each with its number. The properties of the others are reported.
-pub(super) fn used(
-    groups: BTreeMap<(Kind, usize), Group>,
-    outcomes: &mut [Outcome],
-) -> Vec<(Kind, usize, Group)> {
-    let is_oidc = |kind: Kind| OF_OIDC.iter().any(|(_, one)| *one == kind);
-    let mut used: Vec<(Kind, usize, Group)> = Vec::new();
+pub(super) fn select_active(
+    groups: BTreeMap<(Pac4jClientKind, usize), PropertyGroup>,
+    outcomes: &mut [PropertyOutcome],
+) -> Vec<(Pac4jClientKind, usize, PropertyGroup)> {
+    let is_oidc =
+        |kind: Pac4jClientKind| OIDC_KINDS.iter().any(|(_, candidate)| *candidate == kind);
+    let mut active: Vec<(Pac4jClientKind, usize, PropertyGroup)> = Vec::new();
     for ((kind, number), group) in groups {
-        let comes_first = |(other, same, group): &(Kind, usize, Group)| {
-            is_oidc(kind) && is_oidc(*other) && *same == number && group.has("id")
+        let takes_precedence = |(other, index, group): &(Pac4jClientKind, usize, PropertyGroup)| {
+            is_oidc(kind) && is_oidc(*other) && *index == number && group.has("id")
         };
         // A field that is not there may be in the file of a profile, but an empty one is meant.
         let needed = ["id", "loginurl", "keystorepath"];
-        let why = if group.is_off("enabled") {
+        let reason = if group.is_false("enabled") {
             "the IdP is disabled"
         } else if needed.iter().any(|field| group.peek(field) == Some("")) {
             "Apereo CAS does not use this IdP, because its id, login-url or keystore-path is empty"
-        } else if used.iter().any(comes_first) {
+        } else if active.iter().any(takes_precedence) {
             "Apereo CAS uses another type of IdP with this index"
         } else {
-            used.push((kind, number, group));
+            active.push((kind, number, group));
             continue;
         };
-        group.report((Verdict::Anyway, why), outcomes);
+        group.write_outcomes((ImportStatus::NotNeeded, reason), outcomes);
     }
-    used
+    active
 }

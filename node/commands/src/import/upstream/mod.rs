@@ -5,127 +5,137 @@
 
 mod kinds;
 mod oidc;
-mod people;
 mod saml;
+mod user_mapping;
 
 use std::collections::BTreeMap;
 
 use toml::{Table, Value};
 
-use super::group::{Group, Rule, Rules};
-use super::judge::{Outcome, Verdict};
+use super::convert::{ImportStatus, PropertyOutcome};
+use super::group::{FieldRule, FieldRules, PropertyGroup};
 use super::properties::{Placeholders, Property};
 use super::values;
-use castor_config::upstream::{Upstreams, is_protected};
-use castor_config::value::Value as _;
+use castor_config::upstream::{UpstreamConfigs, is_secure_url};
+use castor_config::value::SettingValue as _;
 use castor_url::Url;
-use kinds::Kind;
-use people::Naming;
+use kinds::Pac4jClientKind;
+use user_mapping::UserMapping;
 
 /// The key that these tables belong to.
-pub(super) const KEY: &str = "authn.upstream";
-const BEGINS: &str = "cas.authn.pac4j.";
+pub(super) const SETTING: &str = "authn.upstream";
+const PREFIX: &str = "cas.authn.pac4j.";
 
 /// The largest difference between clocks that Castor allows.
-const SKEW_MAX_MS: u64 = 300_000;
+const MAX_CLOCK_SKEW_MS: u64 = 300_000;
 
-const NO_COUNTERPART: &str = "has no equivalent: see docs/operating/upstream.md";
-const ATTRIBUTES: &str = "Apereo CAS accepts all attributes from an IdP, but Castor only those listed in `attributes`. \
+const NO_EQUIVALENT_NOTE: &str = "has no equivalent: see docs/operating/upstream.md";
+const ATTRIBUTES_NOTE: &str = "Apereo CAS accepts all attributes from an IdP, but Castor only those listed in `attributes`. \
      Run `castor accounts test --upstream NAME`, and add those that services need and local \
      accounts lack";
 
-const OF_ALL: Rules = &[
+const COMMON_RULES: FieldRules = &[
     (
         &["enabled"],
-        Rule::Anyway("a configured IdP is always enabled"),
+        FieldRule::NotNeeded("a configured IdP is always enabled"),
     ),
     (
         &["cssclass"],
-        Rule::Dropped("set logo to show an image beside the title"),
+        FieldRule::Dropped("set logo to show an image beside the title"),
     ),
     (
         &["autoredirect"],
-        Rule::Anyway("users are not redirected to the IdP automatically"),
+        FieldRule::NotNeeded("users are not redirected to the IdP automatically"),
     ),
     (
         &["principalattributeid", "principalidattribute"],
-        Rule::Anyway("another property determines the user name"),
+        FieldRule::NotNeeded("another property determines the user name"),
     ),
 ];
 
 /// What the providers of a file become.
 #[derive(Debug, Default)]
-pub(super) struct Providers {
+pub(super) struct ImportedIdps {
     /// The tables that are complete.
     pub(super) tables: Vec<Value>,
     /// The others as text, with the reason.
-    pub(super) lacking: Vec<String>,
+    pub(super) incomplete: Vec<String>,
     /// Decisions that no single property of the file stands for.
-    pub(super) questions: Vec<Outcome>,
+    pub(super) decisions: Vec<PropertyOutcome>,
     /// Commands that the operator has to run.
     pub(super) commands: Vec<String>,
 }
 
 /// A provider while it is read.
-struct Provider {
-    kind: Kind,
+struct IdpDraft {
+    kind: Pac4jClientKind,
     name: String,
-    group: Group,
+    group: PropertyGroup,
     table: Table,
     /// Lines for the operator to choose from, if the table is a comment.
     choices: Vec<String>,
     /// The same as sentences for the report.
-    offer: String,
-    questions: Vec<String>,
+    choices_summary: String,
+    decisions: Vec<String>,
     commands: Vec<String>,
 }
 
 /// The providers of a file. The result for each property goes into `outcomes`.
-pub(super) fn found(
-    all: &[Property],
+pub(super) fn import(
+    properties: &[Property],
     placeholders: &Placeholders<'_>,
     public_url: Option<&str>,
     has_accounts: bool,
-    outcomes: &mut [Outcome],
-) -> Providers {
-    let mut groups: BTreeMap<(Kind, usize), Group> = BTreeMap::new();
-    for property in all {
+    outcomes: &mut [PropertyOutcome],
+) -> ImportedIdps {
+    let mut groups: BTreeMap<(Pac4jClientKind, usize), PropertyGroup> = BTreeMap::new();
+    for property in properties {
         let canonical = property.canonical();
-        if let Some((kind, number, field)) = canonical.strip_prefix(BEGINS).and_then(Kind::of) {
+        if let Some((kind, number, field)) = canonical
+            .strip_prefix(PREFIX)
+            .and_then(Pac4jClientKind::split_property)
+        {
             let group = groups.entry((kind, number)).or_default();
             group.add(field, property, placeholders);
         }
     }
-    let mut used = kinds::used(groups, outcomes);
-    used.sort_by_key(|(.., group)| group.line());
-    let kinds = used.iter().map(|(kind, ..)| *kind).collect();
-    let mut naming = Naming::of(all, placeholders, kinds);
-    naming.has_accounts |= has_accounts;
-    let mut found = Providers::default();
-    for (kind, number, mut group) in used {
-        if let Some(why) = kind.why_not() {
-            group.apply(kinds::OF_OTHERS);
-            group.report((Verdict::NotSupported { security: true }, why), outcomes);
+    let mut active = kinds::select_active(groups, outcomes);
+    active.sort_by_key(|(.., group)| group.first_line());
+    let kinds = active.iter().map(|(kind, ..)| *kind).collect();
+    let mut user_mapping = UserMapping::new(properties, placeholders, kinds);
+    user_mapping.has_accounts |= has_accounts;
+    let mut imported = ImportedIdps::default();
+    for (kind, number, mut group) in active {
+        if let Some(reason) = kind.unsupported_reason() {
+            group.apply_rules(kinds::UNSUPPORTED_IDP_RULES);
+            group.write_outcomes(
+                (ImportStatus::NotSupported { security: true }, reason),
+                outcomes,
+            );
             continue;
         }
-        let mut provider = Provider::named(kind, number, group);
+        let mut provider = IdpDraft::new(kind, number, group);
         provider.read(public_url);
-        naming.decide(&mut provider);
-        provider.add_to(&mut found, outcomes);
+        user_mapping.apply(&mut provider);
+        provider.finish(&mut imported, outcomes);
     }
-    naming.report(outcomes);
-    found
+    user_mapping.write_outcomes(outcomes);
+    imported
 }
 
 /// A table as the manual writes it. With dotted keys, a line that is added at its end belongs to it.
-pub(super) fn written(table: &Table) -> String {
+pub(super) fn render_table(table: &Table) -> String {
     let mut entries: Vec<(&String, &Value)> = table.iter().collect();
     let is_protocol = |key: &str| ["oidc", "github", "saml", "cas"].contains(&key);
     entries.sort_by_key(|(key, _)| (*key != "name", *key != "title", !is_protocol(key)));
-    let mut text = format!("[[{KEY}]]\n");
+    let mut text = format!("[[{SETTING}]]\n");
     for (key, value) in entries {
         match value.as_table().filter(|_| is_protocol(key)) {
-            Some(own) => text.extend(own.iter().map(|(of, is)| format!("{key}.{of} = {is}\n"))),
+            Some(subtable) => text.extend(
+                subtable
+                    .iter()
+                    .map(|(subkey, subvalue)| format!("{key}.{subkey} = {subvalue}\n")),
+            ),
             None => text.push_str(&format!("{key} = {value}\n")),
         }
     }
@@ -133,26 +143,29 @@ pub(super) fn written(table: &Table) -> String {
 }
 
 /// Why Castor refuses these tables.
-fn refusal(tables: Vec<Value>) -> Option<String> {
-    let read = Upstreams::from_toml(&Value::Array(tables), "".as_ref());
-    let says = read.err()?.0.unwrap_or_default();
+fn validation_error(tables: Vec<Value>) -> Option<String> {
+    let parsed = UpstreamConfigs::from_toml(&Value::Array(tables), "".as_ref());
+    let message = parsed.err()?.0.unwrap_or_default();
     // The report names the provider itself.
-    let rest = says.strip_prefix("provider \"");
+    let rest = message.strip_prefix("provider \"");
     let rest = rest.and_then(|rest| rest.split_once("\": "));
-    Some(rest.map_or(says.as_str(), |(_, why)| why).to_owned())
+    Some(
+        rest.map_or(message.as_str(), |(_, reason)| reason)
+            .to_owned(),
+    )
 }
 
-impl Provider {
-    fn named(kind: Kind, number: usize, mut group: Group) -> Self {
-        let name = group.text("clientname");
+impl IdpDraft {
+    fn new(kind: Pac4jClientKind, number: usize, mut group: PropertyGroup) -> Self {
+        let name = group.value("clientname");
         let mut provider = Self {
             kind,
-            name: name.unwrap_or_else(|| kind.name(number)),
+            name: name.unwrap_or_else(|| kind.default_name(number)),
             group,
             table: Table::new(),
             choices: Vec::new(),
-            offer: String::new(),
-            questions: Vec::new(),
+            choices_summary: String::new(),
+            decisions: Vec::new(),
             commands: Vec::new(),
         };
         provider.set("name", provider.name.clone(), &["clientname"]);
@@ -160,18 +173,18 @@ impl Provider {
     }
 
     /// Sets a key, such as `oidc.issuer`, as the result of those of these fields that have a value.
-    fn set(&mut self, key: &str, value: impl Into<Value>, from: &[&str]) {
+    fn set(&mut self, key: &str, value: impl Into<Value>, fields: &[&str]) {
         let value = value.into();
-        for field in from {
-            if self.group.peek(field).is_some_and(|it| !it.is_empty()) {
-                self.group.map(field, KEY, key, &value);
+        for field in fields {
+            if self.group.peek(field).is_some_and(|text| !text.is_empty()) {
+                self.group.mark_mapped(field, SETTING, key, &value);
             }
         }
         match key.split_once('.') {
             Some((protocol, key)) => {
-                let own = self.table.entry(protocol).or_insert(Table::new().into());
-                if let Some(own) = own.as_table_mut() {
-                    own.insert(key.to_owned(), value);
+                let subtable = self.table.entry(protocol).or_insert(Table::new().into());
+                if let Some(subtable) = subtable.as_table_mut() {
+                    subtable.insert(key.to_owned(), value);
                 }
             }
             None => drop(self.table.insert(key.to_owned(), value)),
@@ -179,45 +192,45 @@ impl Provider {
     }
 
     /// Sets a key to the value of a field, if that has one.
-    fn copy(&mut self, field: &str, key: &str) {
-        if let Some(value) = self.group.text(field) {
+    fn copy_field(&mut self, field: &str, key: &str) {
+        if let Some(value) = self.group.value(field) {
             self.set(key, value, &[field]);
         }
     }
 
     /// Asks the operator to look at what has become of a field.
-    fn check(&mut self, field: &str, why: impl Into<String>) {
-        let verdict = Verdict::ToCheck(vec![(KEY, self.name.clone().into())]);
-        self.group.say(field, verdict, why);
+    fn flag_for_review(&mut self, field: &str, reason: impl Into<String>) {
+        let status = ImportStatus::NeedsReview(vec![(SETTING, self.name.clone().into())]);
+        self.group.record(field, status, reason);
     }
 
-    fn lacks(&mut self, why: impl Into<String>) {
-        self.group.lacks.push(why.into());
+    fn add_blocker(&mut self, reason: impl Into<String>) {
+        self.group.blockers.push(reason.into());
     }
 
     /// The path of a file of this provider.
-    fn file(&self, ending: &str) -> String {
-        let plain = |c: char| match c.is_alphanumeric() || "-_.".contains(c) {
+    fn file_path(&self, suffix: &str) -> String {
+        let sanitize = |c: char| match c.is_alphanumeric() || "-_.".contains(c) {
             true => c,
             false => '+',
         };
-        let name: String = self.name.chars().map(plain).collect();
-        format!("/etc/castor/{name}{ending}")
+        let name: String = self.name.chars().map(sanitize).collect();
+        format!("/etc/castor/{name}{suffix}")
     }
 
     /// The value of a field that is an address of the provider. One with a password is not shown.
-    fn address(&mut self, field: &str) -> Option<String> {
-        let url = self.group.text(field)?;
+    fn url_field(&mut self, field: &str) -> Option<String> {
+        let url = self.group.value(field)?;
         // Not `user_info`: the password may contain a character that ends the authority.
         let host = Url::parse(&url).and_then(|url| url.without_scheme().split('/').next());
         if host.is_some_and(|host| host.contains('@')) {
-            let why = "has a user name or password in the URL, which Castor does not send: remove them \
+            let reason = "has a user name or password in the URL, which Castor does not send: remove them \
                  from the URL";
-            self.group.refuse(field, why);
+            self.group.mark_manual(field, reason);
             return None;
         }
-        if url.starts_with("http://") && !is_protected(&url) {
-            self.questions.push(format!(
+        if url.starts_with("http://") && !is_secure_url(&url) {
+            self.decisions.push(format!(
                 "plain http is refused for {:?}, because an attacker on the network could log in \
                  as any user: use an https URL",
                 self.name
@@ -228,10 +241,10 @@ impl Provider {
 
     fn read(&mut self, public_url: Option<&str>) {
         // A switch that cannot be read may be off.
-        self.group.text("enabled");
-        self.copy("displayname", "title");
+        self.group.value("enabled");
+        self.copy_field("displayname", "title");
         for field in ["autoredirecttype", "autoredirect"] {
-            let value = self.group.text(field).unwrap_or_default();
+            let value = self.group.value(field).unwrap_or_default();
             if ["server", "client", "true"].contains(&value.to_ascii_lowercase().as_str()) {
                 self.set("automatic", true, &[field]);
             }
@@ -239,154 +252,166 @@ impl Provider {
         // Apereo CAS always sends the browser to the provider's logout.
         self.set("sign_out", "always", &[]);
         match self.kind {
-            Kind::Saml => self.read_saml(),
-            Kind::Cas => self.read_cas(),
-            Kind::GitHub => self.read_github(),
+            Pac4jClientKind::Saml => self.read_saml(),
+            Pac4jClientKind::Cas => self.read_cas(),
+            Pac4jClientKind::GitHub => self.read_github(),
             _ => self.read_oidc(),
         }
         match public_url {
-            Some(url) => self.read_return(&format!("{}/login", url.trim_end_matches('/'))),
+            Some(url) => self.read_callback_url(&format!("{}/login", url.trim_end_matches('/'))),
             None => {
-                self.read_return("PUBLIC-URL/login");
-                self.lacks("set http.public_url, to which the IdP redirects users");
+                self.read_callback_url("PUBLIC-URL/login");
+                self.add_blocker("set http.public_url, to which the IdP redirects users");
             }
         }
     }
 
     /// Keeps the address to which the provider sends people back, if Castor serves it.
-    fn read_return(&mut self, login: &str) {
+    fn read_callback_url(&mut self, login_url: &str) {
         const FIELDS: [&str; 2] = ["callbackurl", "callbackurltype"];
         let name = self.name.replace(' ', "%20");
         let path = |base: &str| format!("{}/{name}", base.trim_end_matches('/'));
         let query = |base: &str| format!("{base}?client_name={name}");
-        let [base, form] = FIELDS.map(|field| self.group.text(field));
-        let base = base.unwrap_or_else(|| login.to_owned());
-        let by_path = matches!(self.kind, Kind::Generic | Kind::Cas);
-        let form = form.map(|form| super::properties::canonical(&form));
-        let before = match form.as_deref() {
+        let [base, style] = FIELDS.map(|field| self.group.value(field));
+        let base = base.unwrap_or_else(|| login_url.to_owned());
+        let by_path = matches!(self.kind, Pac4jClientKind::Generic | Pac4jClientKind::Cas);
+        let style = style.map(|style| super::properties::canonical(&style));
+        let old_url = match style.as_deref() {
             Some("none") => base,
             Some("pathparameter") => path(&base),
             None if by_path => path(&base),
             _ if base.contains("client_name=") => base,
             _ => query(&base),
         };
-        let (by, now) = match before == path(login) || (by_path && before != query(login)) {
-            true => ("path", path(login)),
-            false => ("query", query(login)),
-        };
-        self.set("return_by", by, &FIELDS);
-        let register = format!("register {now} as the callback URL at the IdP");
+        let (return_by, new_url) =
+            match old_url == path(login_url) || (by_path && old_url != query(login_url)) {
+                true => ("path", path(login_url)),
+                false => ("query", query(login_url)),
+            };
+        self.set("return_by", return_by, &FIELDS);
+        let register = format!("register {new_url} as the callback URL at the IdP");
         if !self.group.has("clientname") {
-            self.questions.push(format!(
+            self.decisions.push(format!(
                 "without client-name, Apereo CAS generates a name, since version 6 a new one at \
                  each start. Castor uses {:?}: {register}",
                 self.name
             ));
-        } else if before != now {
+        } else if old_url != new_url {
             for field in FIELDS {
-                let why = format!("Castor does not serve this callback URL: {register}");
-                self.group.refuse(field, why);
+                let reason = format!("Castor does not serve this callback URL: {register}");
+                self.group.mark_manual(field, reason);
             }
         }
     }
 
     /// Takes over the difference that clocks may have.
-    fn read_skew(&mut self, field: &str) {
-        let Some(value) = self.group.text(field) else {
+    fn read_clock_skew(&mut self, field: &str) {
+        let Some(value) = self.group.value(field) else {
             return;
         };
-        let Ok(ms) = values::duration_ms(&value, 1_000) else {
-            let why = "is not a duration: set clock_skew, at most \"5m\"";
-            return self.group.refuse(field, why);
+        let Ok(ms) = values::parse_duration_ms(&value, 1_000) else {
+            let reason = "is not a duration: set clock_skew, at most \"5m\"";
+            return self.group.mark_manual(field, reason);
         };
-        self.set("clock_skew", values::period(ms.min(SKEW_MAX_MS)), &[field]);
-        if ms > SKEW_MAX_MS {
-            let why = "clock_skew = \"5m\", the maximum: check that both clocks are right";
-            self.check(field, why);
+        self.set(
+            "clock_skew",
+            values::format_duration(ms.min(MAX_CLOCK_SKEW_MS)),
+            &[field],
+        );
+        if ms > MAX_CLOCK_SKEW_MS {
+            let reason = "clock_skew = \"5m\", the maximum: check that both clocks are right";
+            self.flag_for_review(field, reason);
         }
     }
 
     /// Takes over a list of `theirs->ours`.
-    fn read_attributes(&mut self, beginning: &str) {
-        let mut all = Table::new();
-        for field in self.group.below(beginning) {
-            let Some(value) = self.group.text(&field) else {
+    fn read_attributes(&mut self, prefix: &str) {
+        let mut mappings = Table::new();
+        for field in self.group.names_with_prefix(prefix) {
+            let Some(value) = self.group.value(&field) else {
                 continue;
             };
             let pair = |item: &str| {
-                let (theirs, ours) = item.split_once("->").unwrap_or((item, item));
-                let (theirs, ours) = (theirs.trim(), ours.trim());
-                let is_whole = !theirs.is_empty() && !ours.is_empty();
-                is_whole.then(|| (theirs.to_owned(), Value::from(ours)))
+                let (remote, local) = item.split_once("->").unwrap_or((item, item));
+                let (remote, local) = (remote.trim(), local.trim());
+                let is_complete = !remote.is_empty() && !local.is_empty();
+                is_complete.then(|| (remote.to_owned(), Value::from(local)))
             };
             let pairs: Option<Table> = value.split(',').map(pair).collect();
             match pairs.filter(|_| !field.contains('.')) {
                 Some(pairs) => {
-                    all.extend(pairs.clone());
-                    self.group.map(&field, KEY, "attributes", &pairs.into());
+                    mappings.extend(pairs.clone());
+                    self.group
+                        .mark_mapped(&field, SETTING, "attributes", &pairs.into());
                 }
                 None => {
-                    let why = "is not of the form theirs->ours: write both names into attributes";
-                    self.group.refuse(&field, why);
+                    let reason =
+                        "is not of the form theirs->ours: write both names into attributes";
+                    self.group.mark_manual(&field, reason);
                 }
             }
         }
-        if !all.is_empty() {
-            self.set("attributes", all, &[]);
+        if !mappings.is_empty() {
+            self.set("attributes", mappings, &[]);
         }
     }
 
     fn read_cas(&mut self) {
-        if let Some(url) = self.address("loginurl") {
+        if let Some(url) = self.url_field("loginurl") {
             let url = url.trim_end_matches('/');
             let url = url.strip_suffix("/login").unwrap_or(url);
             self.set("cas.url", url, &["loginurl"]);
         }
-        let protocol = self.group.text("protocol");
+        let protocol = self.group.value("protocol");
         let protocol = protocol.as_deref().unwrap_or("CAS20");
         let version = if protocol.starts_with("CAS20") { 2 } else { 3 };
         self.set("cas.version", version, &["protocol"]);
         if version == 3 && !protocol.starts_with("CAS30") {
-            let why = "cas.version = 3, because Castor supports only CAS 2 and 3 with an external IdP: \
+            let reason = "cas.version = 3, because Castor supports only CAS 2 and 3 with an external IdP: \
                  set 2 if it has no /p3/serviceValidate";
-            self.check("protocol", why);
+            self.flag_for_review("protocol", reason);
         }
     }
 
     /// Adds its table, or its text if it lacks something, and reports its properties.
-    fn add_to(mut self, found: &mut Providers, outcomes: &mut [Outcome]) {
-        let mut tables = found.tables.clone();
-        tables.push(people::with_anybody(&self.table).into());
-        if let Some(why) = refusal(tables) {
-            self.group.lacks.insert(0, why);
+    fn finish(mut self, imported: &mut ImportedIdps, outcomes: &mut [PropertyOutcome]) {
+        let mut tables = imported.tables.clone();
+        tables.push(user_mapping::with_dummy_user_mapping(&self.table).into());
+        if let Some(reason) = validation_error(tables) {
+            self.group.blockers.insert(0, reason);
         }
-        if self.group.lacks.is_empty() {
-            found.tables.push(self.table.into());
+        if self.group.blockers.is_empty() {
+            imported.tables.push(self.table.into());
         } else {
-            let (name, why) = (&self.name, self.group.lacks.join("; "));
-            let says = format!(
-                "{name:?} is commented out in castor.toml: {why}{}",
-                self.offer
+            let (name, reason) = (&self.name, self.group.blockers.join("; "));
+            let message = format!(
+                "{name:?} is commented out in castor.toml: {reason}{}",
+                self.choices_summary
             );
-            self.group.withdraw(&says);
-            self.questions.insert(0, says);
+            self.group.revoke_mappings(&message);
+            self.decisions.insert(0, message);
             let choices = self.choices.iter().map(|line| format!("# {line}\n"));
-            let (table, choices) = (written(&self.table), choices.collect::<String>());
-            found.lacking.push(format!("{why}\n{table}{choices}"));
+            let (table, choices) = (render_table(&self.table), choices.collect::<String>());
+            imported
+                .incomplete
+                .push(format!("{reason}\n{table}{choices}"));
         }
-        self.questions.push(ATTRIBUTES.to_owned());
-        let (line, name) = (self.group.line(), self.group.name());
-        found
-            .questions
-            .extend(self.questions.into_iter().map(|note| Outcome {
+        self.decisions.push(ATTRIBUTES_NOTE.to_owned());
+        let (line, name) = (self.group.first_line(), self.group.name());
+        imported
+            .decisions
+            .extend(self.decisions.into_iter().map(|note| PropertyOutcome {
                 line,
                 name: name.clone(),
-                verdict: Verdict::NotSupported { security: true },
+                status: ImportStatus::NotSupported { security: true },
                 note,
             }));
-        found.commands.extend(self.commands);
-        self.group.apply(OF_ALL);
-        let otherwise = (Verdict::NotSupported { security: true }, NO_COUNTERPART);
-        self.group.report(otherwise, outcomes);
+        imported.commands.extend(self.commands);
+        self.group.apply_rules(COMMON_RULES);
+        let fallback = (
+            ImportStatus::NotSupported { security: true },
+            NO_EQUIVALENT_NOTE,
+        );
+        self.group.write_outcomes(fallback, outcomes);
     }
 }

@@ -1,51 +1,51 @@
 //! The keys of a provider of SAML 2, and the commands that take Castor's key out of Java's key store.
 
-use super::super::group::{OFF, Rule, Rules};
-use super::super::judge::Verdict;
+use super::super::convert::ImportStatus;
+use super::super::group::{FALSE_VALUES, FieldRule, FieldRules};
 use super::super::values;
-use super::Provider;
+use super::IdpDraft;
 
 /// The entity id of every Apereo CAS that has not set one.
-const ENTITY_ID: &str = "https://apereo.org/cas/samlsp";
+const DEFAULT_ENTITY_ID: &str = "https://apereo.org/cas/samlsp";
 
 /// For how long a sign-in at the provider counts in Apereo CAS by default.
-const LIFETIME_MS: u64 = 3_600_000;
+const DEFAULT_AUTHN_LIFETIME_MS: u64 = 3_600_000;
 
-const RULES: Rules = &[
+const RULES: FieldRules = &[
     (
         &["allsignaturevalidationdisabled"],
-        Rule::Only(
-            OFF,
+        FieldRule::ManualUnless(
+            FALSE_VALUES,
             "is refused: anyone could forge a response and log in as any user. Castor always \
              verifies the signature: configure the IdP to sign with a key from its metadata",
         ),
     ),
     (
         &["wantsassertionssigned", "wantsresponsessigned"],
-        Rule::Anyway("the response or the assertion must always be signed"),
+        FieldRule::NotNeeded("the response or the assertion must always be signed"),
     ),
     (
         &["keystorepassword", "privatekeypassword", "keystorealias"],
-        Rule::Anyway("only needed by the commands that create the PEM file"),
+        FieldRule::NotNeeded("only needed by the commands that create the PEM file"),
     ),
     (
         &["forceauth"],
-        Rule::Only(
-            OFF,
+        FieldRule::ManualUnless(
+            FALSE_VALUES,
             "Castor sends ForceAuthn only when a service requires a new login: set ssoEnabled to \
              false in the accessStrategy of those services",
         ),
     ),
     (
         &["passive"],
-        Rule::Only(
-            OFF,
+        FieldRule::ManualUnless(
+            FALSE_VALUES,
             "passive login is not supported: the IdP may always show its pages",
         ),
     ),
     (
         &["authncontextclassref"],
-        Rule::Only(
+        FieldRule::ManualUnless(
             &[
                 "urn:oasis:names:tc:saml:2.0:ac:classes:passwordprotectedtransport",
                 "urn:oasis:names:tc:saml:2.0:ac:classes:password",
@@ -57,27 +57,33 @@ const RULES: Rules = &[
     ),
     (
         &["authncontextcomparisontype"],
-        Rule::Anyway("only the authentication contexts in `factors` apply"),
+        FieldRule::NotNeeded("only the authentication contexts in `factors` apply"),
     ),
     (
         &["serviceprovidermetadatapath", "metadata.serviceprovider"],
-        Rule::Anyway("Castor generates its SP metadata, and serves it at /sp/NAME/metadata"),
+        FieldRule::NotNeeded(
+            "Castor generates its SP metadata, and serves it at /sp/NAME/metadata",
+        ),
     ),
     (
         &["messagestorefactory"],
-        Rule::Anyway("a response is accepted only once, and only in the browser that requested it"),
+        FieldRule::NotNeeded(
+            "a response is accepted only once, and only in the browser that requested it",
+        ),
     ),
     (
         &["certificate", "forcekeystoregeneration"],
-        Rule::Anyway("Castor does not generate a key: it uses saml.key_files"),
+        FieldRule::NotNeeded("Castor does not generate a key: it uses saml.key_files"),
     ),
     (
         &["requestedattributes", "attributeconsumingserviceindex"],
-        Rule::Dropped("Castor does not request attributes: agree on them with the IdP's operator"),
+        FieldRule::Dropped(
+            "Castor does not request attributes: agree on them with the IdP's operator",
+        ),
     ),
     (
         &["saml2attributeconverter"],
-        Rule::Only(
+        FieldRule::ManualUnless(
             &[],
             "Castor runs no custom code: rename attributes in `attributes`",
         ),
@@ -99,7 +105,7 @@ const RULES: Rules = &[
             "supportedprotocols",
             "usenamequalifier",
         ],
-        Rule::Dropped(
+        FieldRule::Dropped(
             "the message format is not configurable: test it with `castor accounts test \
              --upstream`, and give the IdP Castor's metadata if it fails",
         ),
@@ -110,31 +116,31 @@ const RULES: Rules = &[
             "metadata.identityprovidermetadataaggregate",
             "nameidattribute",
         ],
-        Rule::Anyway("other properties determine this"),
+        FieldRule::NotNeeded("other properties determine this"),
     ),
 ];
 
-impl Provider {
+impl IdpDraft {
     pub(super) fn read_saml(&mut self) {
-        self.set("saml.entity_id", ENTITY_ID, &[]);
-        self.copy("serviceproviderentityid", "saml.entity_id");
-        self.copy("nameidpolicyformat", "saml.name_id_format");
+        self.set("saml.entity_id", DEFAULT_ENTITY_ID, &[]);
+        self.copy_field("serviceproviderentityid", "saml.entity_id");
+        self.copy_field("nameidpolicyformat", "saml.name_id_format");
         self.read_metadata();
         self.read_key();
         // The default of Apereo CAS.
         self.set("clock_skew", "5m", &[]);
-        self.read_skew("acceptedskew");
+        self.read_clock_skew("acceptedskew");
         self.read_attributes("mappedattributes");
         let field = "maximumauthenticationlifetime";
         if let Some(value) = self.group.peek(field) {
-            let ms = values::duration_ms(value, 1_000);
-            let security = ms.is_ok_and(|ms| (1..LIFETIME_MS).contains(&ms));
-            let why = "the age of the login at the IdP is checked only when a service requires a new \
+            let ms = values::parse_duration_ms(value, 1_000);
+            let security = ms.is_ok_and(|ms| (1..DEFAULT_AUTHN_LIFETIME_MS).contains(&ms));
+            let note = "the age of the login at the IdP is checked only when a service requires a new \
                  login";
             self.group
-                .say(field, Verdict::NotSupported { security }, why);
+                .record(field, ImportStatus::NotSupported { security }, note);
         }
-        self.group.apply(RULES);
+        self.group.apply_rules(RULES);
     }
 
     fn read_metadata(&mut self) {
@@ -142,22 +148,22 @@ impl Provider {
             true => "metadata.identityprovidermetadatapath",
             false => "identityprovidermetadatapath",
         };
-        let Some(location) = self.address(field) else {
+        let Some(location) = self.url_field(field) else {
             return;
         };
         if location.starts_with("https://") || location.starts_with("http://") {
             self.set("saml.metadata_url", location, &[field]);
-        } else if let Some(path) = path(&location) {
+        } else if let Some(path) = absolute_path(&location) {
             self.set("saml.metadata_file", path, &[field]);
         } else {
-            let file = self.file("-metadata.xml");
+            let file = self.file_path("-metadata.xml");
             self.set("saml.metadata_file", &*file, &[]);
-            let why = format!("is not an absolute path or URL: copy the metadata to {file}");
-            self.group.refuse(field, why);
+            let note = format!("is not an absolute path or URL: copy the metadata to {file}");
+            self.group.mark_manual(field, note);
         }
         let field = "metadata.identityprovidermetadataaggregate";
-        if self.group.has(field) && !self.group.is_off(field) {
-            self.lacks(
+        if self.group.has(field) && !self.group.is_false(field) {
+            self.add_blocker(
                 "its metadata has several IdPs: name one in saml.provider, or set \
                  saml.discovery_url",
             );
@@ -165,41 +171,44 @@ impl Provider {
     }
 
     fn read_key(&mut self) {
-        let file = self.file("-saml.pem");
+        let file = self.file_path("-saml.pem");
         self.set("saml.key_files", vec![&*file], &[]);
-        let store = self.group.peek("keystorepath").and_then(path);
-        let alias = self.group.peek("keystorealias").filter(|it| !it.is_empty());
-        let commands = commands(store.as_deref().unwrap_or("KEYSTORE"), alias, &file);
+        let store = self.group.peek("keystorepath").and_then(absolute_path);
+        let alias = self
+            .group
+            .peek("keystorealias")
+            .filter(|name| !name.is_empty());
+        let commands = key_export_script(store.as_deref().unwrap_or("KEYSTORE"), alias, &file);
         self.commands.push(commands);
-        let mut why = format!("the IdP trusts this key: create {file} with the commands below");
+        let mut note = format!("the IdP trusts this key: create {file} with the commands below");
         if store.is_none() {
-            why.push_str(", replacing KEYSTORE with the path of the keystore");
+            note.push_str(", replacing KEYSTORE with the path of the keystore");
         }
         match self.group.has("keystorepath") {
-            true => self.group.refuse("keystorepath", why),
-            false => self.questions.push(why),
+            true => self.group.mark_manual("keystorepath", note),
+            false => self.decisions.push(note),
         }
     }
 }
 
 /// The path in a location of Spring, if it is a whole one.
-fn path(location: &str) -> Option<String> {
+fn absolute_path(location: &str) -> Option<String> {
     let path = location.strip_prefix("file:").unwrap_or(location);
-    let whole = || format!("/{}", path.trim_start_matches('/'));
-    path.starts_with('/').then(whole)
+    let normalize = || format!("/{}", path.trim_start_matches('/'));
+    path.starts_with('/').then(normalize)
 }
 
 /// Commands for bash that ask for both passwords, and write key and certificate into `file`.
 ///
 /// Apereo CAS makes stores whose key has a password of its own. In a JKS, keytool reads such a key by its alias. In a PKCS 12
 /// only OpenSSL reads it, and then fails at the certificate, which has the store's password.
-fn commands(store: &str, alias: Option<&str>, file: &str) -> String {
-    let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
+fn key_export_script(store: &str, alias: Option<&str>, file: &str) -> String {
+    let shell_quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
     let alias = alias.map_or_else(
         || r#"$(keytool -list -keystore "$store" -storepass:env STORE | grep -m1 PrivateKeyEntry | cut -d, -f1)"#.to_owned(),
-        quoted,
+        shell_quote,
     );
-    let (store, file) = (quoted(store), quoted(file));
+    let (store, file) = (shell_quote(store), shell_quote(file));
     format!(
         r#"(
   set -e; umask 077; store={store}; pem={file}

@@ -2,24 +2,24 @@
 
 use castor_saml::metadata::{ENTITY_ATTRIBUTES, METADATA, REFEDS, SCOPE, SECURITY_CONTACT, UI};
 use castor_saml::namespace::{ASSERTION, SIGNATURE};
-use castor_saml::xml::{self, Element, Limits};
+use castor_saml::xml::{self, Element, XmlLimits};
 
 const ROLE: &str = "IDPSSODescriptor";
 
 /// An `EntityDescriptor` with the role of an identity provider.
-pub(super) struct Entity(Element);
+pub(super) struct IdpEntity(Element);
 
 /// An address at which the identity provider takes messages.
-pub(super) struct Address<'a> {
+pub(super) struct IdpEndpoint<'a> {
     /// The name of its element, such as `SingleSignOnService`.
     pub(super) service: &'a str,
     pub(super) binding: &'a str,
     pub(super) location: &'a str,
 }
 
-impl Entity {
-    pub(super) fn read(text: &str) -> Result<Self, String> {
-        let root = xml::read(text.as_bytes(), &Limits::METADATA);
+impl IdpEntity {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let root = xml::parse(text.as_bytes(), &XmlLimits::METADATA);
         let entity = Self(root.map_err(|error| error.to_string())?);
         let has_role = entity.roles().next().is_some();
         has_role
@@ -28,7 +28,7 @@ impl Entity {
     }
 
     pub(super) fn id(&self) -> &str {
-        self.0.value("entityID").unwrap_or_default()
+        self.0.trimmed_attribute("entityID").unwrap_or_default()
     }
 
     pub(super) fn error_url(&self) -> Option<&str> {
@@ -36,7 +36,7 @@ impl Entity {
     }
 
     /// Whether it says when it ends.
-    pub(super) fn ends(&self) -> bool {
+    pub(super) fn has_valid_until(&self) -> bool {
         let mut parts = self.roles().chain([&self.0]);
         parts.any(|part| part.attribute("validUntil").is_some())
     }
@@ -44,43 +44,48 @@ impl Entity {
     pub(super) fn scopes(&self) -> Vec<&Element> {
         let extensions = self.extensions();
         extensions
-            .flat_map(|all| all.children(SCOPE, "Scope"))
+            .flat_map(|extension| extension.children(SCOPE, "Scope"))
             .collect()
     }
 
     /// The elements of `mdui:UIInfo` with this name.
-    pub(super) fn shown(&self, name: &'static str) -> Vec<&Element> {
-        let infos = self.extensions().flat_map(|all| all.children(UI, "UIInfo"));
+    pub(super) fn ui_info(&self, name: &'static str) -> Vec<&Element> {
+        let infos = self
+            .extensions()
+            .flat_map(|extension| extension.children(UI, "UIInfo"));
         infos.flat_map(|info| info.children(UI, name)).collect()
     }
 
     /// The elements of `Organization` with this name.
     pub(super) fn organization(&self, name: &'static str) -> Vec<&Element> {
-        let all = self.0.children(METADATA, "Organization");
-        all.flat_map(|one| one.children(METADATA, name)).collect()
+        let elements = self.0.children(METADATA, "Organization");
+        elements
+            .flat_map(|element| element.children(METADATA, name))
+            .collect()
     }
 
     /// The contacts of a type, which may also be `security`.
     pub(super) fn contacts(&self, kind: &str) -> Vec<&Element> {
-        let is_meant = |contact: &&Element| match contact.attribute("contactType") {
+        let has_type = |contact: &&Element| match contact.attribute("contactType") {
             Some("other") => {
-                let refined = contact.attribute_in(REFEDS, "contactType");
+                let refined = contact.attribute_ns(REFEDS, "contactType");
                 kind == "security" && refined == Some(SECURITY_CONTACT)
             }
-            own => own == Some(kind),
+            declared => declared == Some(kind),
         };
         let contacts = self.0.children(METADATA, "ContactPerson");
-        contacts.filter(is_meant).collect()
+        contacts.filter(has_type).collect()
     }
 
     /// The values of an entity attribute.
-    pub(super) fn values(&self, name: &str) -> Vec<&str> {
+    pub(super) fn attribute_values(&self, name: &str) -> Vec<&str> {
         let lists = self.extensions();
-        let lists = lists.flat_map(|all| all.children(ENTITY_ATTRIBUTES, "EntityAttributes"));
-        let all = lists.flat_map(|list| list.children(ASSERTION, "Attribute"));
-        let named = all.filter(|attribute| attribute.attribute("Name") == Some(name));
+        let lists =
+            lists.flat_map(|elements| elements.children(ENTITY_ATTRIBUTES, "EntityAttributes"));
+        let elements = lists.flat_map(|list| list.children(ASSERTION, "Attribute"));
+        let named = elements.filter(|attribute| attribute.attribute("Name") == Some(name));
         let values = named.flat_map(|attribute| attribute.children(ASSERTION, "AttributeValue"));
-        values.map(text).collect()
+        values.map(element_text).collect()
     }
 
     /// For each `KeyDescriptor` that serves this `use`, its certificates in base64. Castor writes the key that signs first.
@@ -88,22 +93,25 @@ impl Entity {
         let keys = self
             .roles()
             .flat_map(|role| role.children(METADATA, "KeyDescriptor"));
-        let keys = keys.filter(|key| key.attribute("use").is_none_or(|own| own == usage));
+        let keys = keys.filter(|key| {
+            key.attribute("use")
+                .is_none_or(|declared| declared == usage)
+        });
         keys.map(certificates).collect()
     }
 
     /// The addresses of sign-in, sign-out, artifacts and attribute queries.
-    pub(super) fn addresses(&self) -> Vec<Address<'_>> {
+    pub(super) fn endpoints(&self) -> Vec<IdpEndpoint<'_>> {
         let authorities = self.0.children(METADATA, "AttributeAuthorityDescriptor");
         let parts = self.roles().chain(authorities).flat_map(Element::elements);
-        let addresses = parts.filter_map(|part| {
-            Some(Address {
+        let endpoints = parts.filter_map(|part| {
+            Some(IdpEndpoint {
                 service: part.local_name(),
                 binding: part.attribute("Binding")?,
                 location: part.attribute("Location")?,
             })
         });
-        addresses.collect()
+        endpoints.collect()
     }
 
     fn roles(&self) -> impl Iterator<Item = &Element> {
@@ -117,18 +125,21 @@ impl Entity {
 }
 
 /// The text of an element.
-pub(super) fn text(element: &Element) -> &str {
+pub(super) fn element_text(element: &Element) -> &str {
     element.text().unwrap_or_default().trim()
 }
 
 /// The text of a part of a contact; empty if there is none.
-pub(super) fn part<'a>(contact: &'a Element, name: &'static str) -> &'a str {
-    contact.children(METADATA, name).next().map_or("", text)
+pub(super) fn contact_field<'a>(contact: &'a Element, name: &'static str) -> &'a str {
+    contact
+        .children(METADATA, name)
+        .next()
+        .map_or("", element_text)
 }
 
 fn certificates(key: &Element) -> Vec<&str> {
     let infos = key.children(SIGNATURE, "KeyInfo");
     let data = infos.flat_map(|info| info.children(SIGNATURE, "X509Data"));
-    let all = data.flat_map(|data| data.children(SIGNATURE, "X509Certificate"));
-    all.map(text).collect()
+    let elements = data.flat_map(|data| data.children(SIGNATURE, "X509Certificate"));
+    elements.map(element_text).collect()
 }

@@ -3,15 +3,15 @@
 //! | file | subject |
 //! |---|---|
 //! | [`entity`] | finds the parts of a document |
-//! | [`points`] | judges the document |
+//! | [`checks`] | judges the document |
 //! | [`copy`] | compares it with the copy of a federation |
 //! | [`report`] | shows what was found |
 //!
 //! The check reads the document that the node publishes, and not the settings. It changes nothing.
 
+mod checks;
 mod copy;
 mod entity;
-mod points;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -21,29 +21,31 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use castor_saml::keys::Certificate;
-use castor_saml::metadata::{self, LENGTH_MAX};
+use castor_saml::metadata::{self, MAX_METADATA_BYTES};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 
-use super::NodeAndFormat;
-use crate::client::{Client, NodeArgs, read_answer};
-use crate::doctor::ask;
-use crate::{Done, Failure, print, print_json};
-use castor_api::doctor::Outcome;
-use castor_api::federation::{Copies, CopyQuery, FederationCopy, OwnMetadata};
+use super::SamlCommonArgs;
+use crate::client::{AdminClient, NodeArgs, parse_response};
+use crate::doctor::probe;
+use crate::{CommandError, CommandResult, print, print_json};
+use castor_api::doctor::CheckOutcome;
+use castor_api::federation::{
+    FederationCopies, FederationCopy, FederationCopyQuery, IdpMetadataResponse,
+};
 use castor_config::pem;
 use castor_util::clock::Clock;
 use castor_util::files;
-use copy::Absent;
-use entity::Entity;
-use report::Point;
+use copy::MissingCopySeverity;
+use entity::IdpEntity;
+use report::MetadataCheck;
 
-const OWN: &str = "/admin/v1/saml/metadata";
-const COPIES: &str = "/admin/v1/saml/metadata/copies";
+const METADATA_PATH: &str = "/admin/v1/saml/metadata";
+const COPIES_PATH: &str = "/admin/v1/saml/metadata/copies";
 /// Longer than the node waits for the file of a federation.
-const COPY_TIME: Duration = Duration::from_secs(360);
+const COPY_TIMEOUT: Duration = Duration::from_secs(360);
 /// How long `castor doctor` waits for the metadata, and for the copies. It promises to end within 10 s.
-const DOCTOR_TIMES: [Duration; 2] = [Duration::from_millis(800), Duration::from_secs(2)];
+const DOCTOR_TIMEOUTS: [Duration; 2] = [Duration::from_millis(800), Duration::from_secs(2)];
 
 #[derive(Debug, Subcommand)]
 pub(super) enum MetadataCommand {
@@ -59,11 +61,11 @@ pub(super) enum MetadataCommand {
         checks.\n\nExit codes: 0 no problems, though there may be advice, 1 the node or the copy \
         could not be read, 2 usage error, 3 problems were found."
     )]
-    Check(CheckArgs),
+    Check(CheckMetadataArgs),
 }
 
 #[derive(Debug, Args)]
-pub(super) struct CheckArgs {
+pub(super) struct CheckMetadataArgs {
     /// Location of the federation's copy: a file, a URL, or an MDQ URL with {0} for the entity ID.
     /// Defaults to the MDQ servers in the service definitions.
     #[arg(long, value_name = "FILE|URL")]
@@ -72,111 +74,129 @@ pub(super) struct CheckArgs {
     #[arg(long, value_name = "FILE", requires = "copy")]
     certificate: Option<PathBuf>,
     #[command(flatten)]
-    asked: NodeAndFormat,
+    common: SamlCommonArgs,
 }
 
-pub(super) fn run(command: &MetadataCommand) -> Done {
+pub(super) fn run(command: &MetadataCommand) -> CommandResult {
     match command {
         MetadataCommand::Show(node) => {
-            let own: OwnMetadata = read_answer(&Client::new(node)?.get(OWN)?)?;
-            print(&format!("{}\n", own.text))
+            let published: IdpMetadataResponse =
+                parse_response(&AdminClient::new(node)?.get(METADATA_PATH)?)?;
+            print(&format!("{}\n", published.text))
         }
         MetadataCommand::Check(args) => check(args),
     }
 }
 
-fn check(args: &CheckArgs) -> Done {
-    let client = Client::new(&args.asked.node)?;
-    let own: OwnMetadata = read_answer(&client.get(OWN)?)?;
-    let entity = Entity::read(&own.text).map_err(|says| anyhow!("the metadata: {says}"))?;
+fn check(args: &CheckMetadataArgs) -> CommandResult {
+    let client = AdminClient::new(&args.common.node)?;
+    let published: IdpMetadataResponse = parse_response(&client.get(METADATA_PATH)?)?;
+    let entity =
+        IdpEntity::parse(&published.text).map_err(|message| anyhow!("the metadata: {message}"))?;
     let now = Clock::system().timestamp();
     let copy = match &args.copy {
-        Some(place) => {
-            let named = named_copy(&client, (place, args.certificate.as_deref()), &entity, now)?;
-            copy::judge(&entity, &[named], Absent::Wrong)
+        Some(location) => {
+            let loaded = load_copy(
+                &client,
+                (location, args.certificate.as_deref()),
+                &entity,
+                now,
+            )?;
+            copy::check_copies(&entity, &[loaded], MissingCopySeverity::Error)
         }
         None => {
-            let copies = fetch(&client, &CopyQuery::default(), COPY_TIME)?;
-            copy::judge(&entity, &copies, Absent::NotYet)
+            let copies = fetch_copies(&client, &FederationCopyQuery::default(), COPY_TIMEOUT)?;
+            copy::check_copies(&entity, &copies, MissingCopySeverity::Advice)
         }
     };
     let page = entity.error_url().unwrap_or_default();
-    let opened = ask::open(page, own.ca_file.as_deref());
-    let opened = client.runtime().block_on(opened);
-    let mut points = points::judge(&entity, &own.released, &opened, now);
-    points.push(copy);
-    match args.asked.json {
-        true => print_json(&report::as_json(entity.id(), &points))?,
-        false => print(&report::as_text(entity.id(), &points))?,
+    let page_probe = probe::probe_page(page, published.ca_file.as_deref());
+    let page_probe = client.runtime().block_on(page_probe);
+    let mut results = checks::run_all(&entity, &published.released, &page_probe, now);
+    results.push(copy);
+    match args.common.json {
+        true => print_json(&report::render_json(entity.id(), &results))?,
+        false => print(&report::render_text(entity.id(), &results))?,
     }
-    match points.iter().any(Point::is_wrong) {
-        true => Err(Failure::NotHealthy),
+    match results.iter().any(MetadataCheck::has_errors) {
+        true => Err(CommandError::Unhealthy),
         false => Ok(()),
     }
 }
 
 /// The points that can go wrong while nobody touches `[federation]`, for `castor doctor`.
-pub(crate) fn examine(client: &Client) -> Vec<(&'static str, Outcome)> {
-    let [own_time, copy_time] = DOCTOR_TIMES;
-    let examine = || {
-        let own: OwnMetadata = read_answer(&client.get_within(OWN, own_time)?)?;
-        let entity = Entity::read(&own.text).map_err(anyhow::Error::msg)?;
-        let copy = match fetch(client, &CopyQuery::default(), copy_time) {
-            Ok(copies) => copy::judge(&entity, &copies, Absent::Wrong).outcome("federation-copy"),
-            Err(error) => Outcome::Untested(format!("{error:#}; run castor saml metadata check")),
+pub(crate) fn doctor_checks(client: &AdminClient) -> Vec<(&'static str, CheckOutcome)> {
+    let [metadata_timeout, copy_timeout] = DOCTOR_TIMEOUTS;
+    let run_checks = || {
+        let published: IdpMetadataResponse =
+            parse_response(&client.get_with_timeout(METADATA_PATH, metadata_timeout)?)?;
+        let entity = IdpEntity::parse(&published.text).map_err(anyhow::Error::msg)?;
+        let copy = match fetch_copies(client, &FederationCopyQuery::default(), copy_timeout) {
+            Ok(copies) => copy::check_copies(&entity, &copies, MissingCopySeverity::Error)
+                .into_outcome("federation-copy"),
+            Err(error) => {
+                CheckOutcome::Untested(format!("{error:#}; run castor saml metadata check"))
+            }
         };
-        let categories = points::categories(&entity, &own.released);
-        let keys = points::keys(&entity, Clock::system().timestamp());
+        let categories = checks::check_categories(&entity, &published.released);
+        let keys = checks::check_keys(&entity, Clock::system().timestamp());
         anyhow::Ok(vec![
             (
                 "entity categories",
-                categories.outcome("federation-categories"),
+                categories.into_outcome("federation-categories"),
             ),
-            ("keys in the metadata", keys.outcome("federation-key")),
+            ("keys in the metadata", keys.into_outcome("federation-key")),
             ("the federation's copy", copy),
         ])
     };
-    examine().unwrap_or_else(|error| vec![("federation", Outcome::Untested(format!("{error:#}")))])
+    run_checks()
+        .unwrap_or_else(|error| vec![("federation", CheckOutcome::Untested(format!("{error:#}")))])
 }
 
-fn fetch(
-    client: &Client,
-    query: &CopyQuery,
-    limit: Duration,
+fn fetch_copies(
+    client: &AdminClient,
+    query: &FederationCopyQuery,
+    timeout: Duration,
 ) -> anyhow::Result<Vec<FederationCopy>> {
-    let answer = client.send_json_within(COPIES, query, limit)?;
-    Ok(read_answer::<Copies>(&answer)?.copies)
+    let response = client.send_json_with_timeout(COPIES_PATH, query, timeout)?;
+    Ok(parse_response::<FederationCopies>(&response)?.copies)
 }
 
 /// The copy at a place that the operator has named.
-fn named_copy(
-    client: &Client,
-    (place, certificate): (&str, Option<&Path>),
-    entity: &Entity,
+fn load_copy(
+    client: &AdminClient,
+    (location, certificate): (&str, Option<&Path>),
+    entity: &IdpEntity,
     now: Timestamp,
 ) -> anyhow::Result<FederationCopy> {
-    let read = |path: &Path| {
+    let read_signers = |path: &Path| {
         let name = || path.display().to_string();
         let text = pem::read_certificate_text(path).with_context(name)?;
-        let signers = Certificate::read_all(&text).with_context(name)?;
+        let signers = Certificate::parse_all(&text).with_context(name)?;
         anyhow::Ok((text, signers))
     };
-    let (certificates, signers) = certificate.map(read).transpose()?.unzip();
-    if place.contains("://") {
-        let url = Some(place.to_owned());
-        let copy = fetch(client, &CopyQuery { url, certificates }, COPY_TIME)?.pop();
+    let (certificates, signers) = certificate.map(read_signers).transpose()?.unzip();
+    if location.contains("://") {
+        let url = Some(location.to_owned());
+        let copy = fetch_copies(
+            client,
+            &FederationCopyQuery { url, certificates },
+            COPY_TIMEOUT,
+        )?
+        .pop();
         let copy = copy.context("the node has fetched nothing")?;
         if let Some(problem) = &copy.problem {
-            bail!("{place}: {problem}");
+            bail!("{location}: {problem}");
         }
         return Ok(copy);
     }
-    let text = files::read_whole(Path::new(place), LENGTH_MAX as u64).context(place.to_owned())?;
-    let found = metadata::entity(&text, (signers.as_deref(), now), entity.id());
+    let text = files::read_whole(Path::new(location), MAX_METADATA_BYTES as u64)
+        .context(location.to_owned())?;
+    let descriptor = metadata::find_entity(&text, (signers.as_deref(), now), entity.id());
     Ok(FederationCopy {
-        source: place.to_owned(),
+        source: location.to_owned(),
         is_verified: signers.is_some(),
-        text: found.map_err(|error| anyhow!("{place}: {error}"))?,
+        text: descriptor.map_err(|error| anyhow!("{location}: {error}"))?,
         ..FederationCopy::default()
     })
 }

@@ -2,81 +2,86 @@
 
 use serde_json::{Value, json};
 
-use crate::table::harmless;
-use castor_api::doctor::{Outcome, finding};
-use castor_util::words::count_of;
+use crate::table::sanitize;
+use castor_api::doctor::{CheckOutcome, finding};
+use castor_util::formatting::pluralize;
 
 /// One point of the check. Its number never changes its meaning.
 #[derive(Debug)]
-pub(super) struct Point {
+pub(super) struct MetadataCheck {
     number: u8,
     subject: &'static str,
-    remarks: Vec<Remark>,
+    findings: Vec<MetadataFinding>,
     /// What cannot be tested from here.
     not_tested: Option<String>,
     /// Whether that is the main part, so that the point cannot be called good.
-    is_open: bool,
+    is_inconclusive: bool,
 }
 
 #[derive(Debug)]
-struct Remark {
-    is_wrong: bool,
-    says: String,
+struct MetadataFinding {
+    is_error: bool,
+    message: String,
     remedy: String,
 }
 
-impl Point {
+impl MetadataCheck {
     pub(super) fn new(number: u8, subject: &'static str) -> Self {
         Self {
             number,
             subject,
-            remarks: Vec::new(),
+            findings: Vec::new(),
             not_tested: None,
-            is_open: false,
+            is_inconclusive: false,
         }
     }
 
-    pub(super) fn wrong(&mut self, says: impl Into<String>, remedy: impl Into<String>) {
-        self.remark(true, says.into(), remedy.into());
+    pub(super) fn error(&mut self, message: impl Into<String>, remedy: impl Into<String>) {
+        self.add_finding(true, message.into(), remedy.into());
     }
 
-    pub(super) fn advise(&mut self, says: impl Into<String>, remedy: impl Into<String>) {
-        self.remark(false, says.into(), remedy.into());
+    pub(super) fn advise(&mut self, message: impl Into<String>, remedy: impl Into<String>) {
+        self.add_finding(false, message.into(), remedy.into());
     }
 
-    fn remark(&mut self, is_wrong: bool, says: String, remedy: String) {
-        self.remarks.push(Remark {
-            is_wrong,
-            says,
+    fn add_finding(&mut self, is_error: bool, message: String, remedy: String) {
+        self.findings.push(MetadataFinding {
+            is_error,
+            message,
             remedy,
         });
     }
 
     /// The point was tested, except for this.
-    pub(super) fn leaves(mut self, what: impl Into<String>) -> Self {
-        self.not_tested = Some(what.into());
+    pub(super) fn with_caveat(mut self, caveat: impl Into<String>) -> Self {
+        self.not_tested = Some(caveat.into());
         self
     }
 
     /// The point could not be tested.
-    pub(super) fn untested(mut self, why: impl Into<String>) -> Self {
-        self.is_open = true;
-        self.leaves(why)
+    pub(super) fn inconclusive(mut self, reason: impl Into<String>) -> Self {
+        self.is_inconclusive = true;
+        self.with_caveat(reason)
     }
 
-    pub(super) fn is_wrong(&self) -> bool {
-        self.remarks.iter().any(|remark| remark.is_wrong)
+    pub(super) fn has_errors(&self) -> bool {
+        self.findings.iter().any(|item| item.is_error)
     }
 
     /// What is wrong, as findings with this code. Advice is left out.
-    pub(super) fn outcome(self, code: &'static str) -> Outcome {
-        let wrong = self.remarks.into_iter().filter(|remark| remark.is_wrong);
-        let findings = wrong.map(|remark| finding(code, remark.says, remark.remedy));
-        Outcome::of(findings.collect()).but(self.not_tested.filter(|_| self.is_open))
+    pub(super) fn into_outcome(self, code: &'static str) -> CheckOutcome {
+        let errors = self.findings.into_iter().filter(|item| item.is_error);
+        let findings = errors.map(|item| finding(code, item.message, item.remedy));
+        CheckOutcome::from_findings(findings.collect())
+            .or_untested(self.not_tested.filter(|_| self.is_inconclusive))
     }
 
-    fn result(&self) -> &'static str {
-        match (self.is_wrong(), self.is_open, self.remarks.is_empty()) {
+    fn result_label(&self) -> &'static str {
+        match (
+            self.has_errors(),
+            self.is_inconclusive,
+            self.findings.is_empty(),
+        ) {
             (true, ..) => "wrong",
             (false, true, _) => "untested",
             (false, false, false) => "advice",
@@ -85,47 +90,50 @@ impl Point {
     }
 }
 
-pub(super) fn as_text(entity_id: &str, points: &[Point]) -> String {
+pub(super) fn render_text(entity_id: &str, checks: &[MetadataCheck]) -> String {
     let mut lines = Vec::new();
-    for point in points {
+    for check in checks {
         lines.push(format!(
             "{:>2}  {:<8}  {}",
-            point.number,
-            point.result(),
-            point.subject
+            check.number,
+            check.result_label(),
+            check.subject
         ));
-        let mut add = |text: &str| lines.push(format!("{:14}{}", "", harmless(text)));
-        for remark in &point.remarks {
-            let is_beside = point.is_wrong() && !remark.is_wrong;
+        let mut add = |text: &str| lines.push(format!("{:14}{}", "", sanitize(text)));
+        for item in &check.findings {
+            let needs_label = check.has_errors() && !item.is_error;
             add(&format!(
                 "{}{}",
-                if is_beside { "Advice: " } else { "" },
-                remark.says
+                if needs_label { "Advice: " } else { "" },
+                item.message
             ));
-            add(&format!("  {}", remark.remedy));
+            add(&format!("  {}", item.remedy));
         }
-        if let Some(what) = &point.not_tested {
-            add(&format!("Not tested: {what}."));
+        if let Some(caveat) = &check.not_tested {
+            add(&format!("Not tested: {caveat}."));
         }
     }
-    let found = match points.iter().filter(|point| point.is_wrong()).count() {
+    let summary = match checks.iter().filter(|check| check.has_errors()).count() {
         0 => "no problems found".to_owned(),
-        wrong => format!("{} failed", count_of(wrong, "check", "checks")),
+        errors => format!("{} failed", pluralize(errors, "check", "checks")),
     };
-    format!("{}\n\n{}: {found}\n", lines.join("\n"), harmless(entity_id))
+    format!(
+        "{}\n\n{}: {summary}\n",
+        lines.join("\n"),
+        sanitize(entity_id)
+    )
 }
 
-pub(super) fn as_json(entity_id: &str, points: &[Point]) -> Value {
-    let remark =
-        |one: &Remark| json!({ "wrong": one.is_wrong, "says": one.says, "remedy": one.remedy });
-    let points = points.iter().map(|point| {
+pub(super) fn render_json(entity_id: &str, checks: &[MetadataCheck]) -> Value {
+    let finding_json = |item: &MetadataFinding| json!({ "wrong": item.is_error, "says": item.message, "remedy": item.remedy });
+    let checks = checks.iter().map(|check| {
         json!({
-            "number": point.number,
-            "subject": point.subject,
-            "result": point.result(),
-            "findings": point.remarks.iter().map(remark).collect::<Vec<_>>(),
-            "not_tested": point.not_tested,
+            "number": check.number,
+            "subject": check.subject,
+            "result": check.result_label(),
+            "findings": check.findings.iter().map(finding_json).collect::<Vec<_>>(),
+            "not_tested": check.not_tested,
         })
     });
-    json!({ "entity_id": entity_id, "points": points.collect::<Vec<_>>() })
+    json!({ "entity_id": entity_id, "points": checks.collect::<Vec<_>>() })
 }

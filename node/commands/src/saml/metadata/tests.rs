@@ -2,29 +2,32 @@
 
 use castor_saml::binding::{POST, REDIRECT};
 use castor_saml::metadata::{
-    Contact, ContactKind, Endpoint, IdentityProvider, Logo, Organization, SIRTFI, Texts,
+    ContactKind, ContactPerson, LocalIdpMetadata, LocalizedStrings, Logo, Organization, SIRTFI,
+    SamlEndpoint,
 };
 
 use super::*;
-use crate::doctor::ask::{Opened, Shown};
+use crate::doctor::probe::{ObservedCertificate, PageProbe};
 
 const CATEGORY: &str = "https://refeds.org/category/personalized";
 
 fn certificate(pem: &str) -> Certificate {
-    Certificate::read(pem).unwrap()
+    Certificate::parse(pem).unwrap()
 }
 
-fn signing() -> Certificate {
+fn signing_certificate() -> Certificate {
     certificate(include_str!("../../../../saml/testdata/ec.crt"))
 }
 
-fn other() -> Certificate {
+fn other_certificate() -> Certificate {
     certificate(include_str!("../../../../saml/testdata/idp.crt"))
 }
 
-fn complete() -> IdentityProvider {
-    let both = |text: &str| Texts::from(["de", "en"].map(|tag| (tag.to_owned(), text.to_owned())));
-    let contact = |(kind, name): (ContactKind, &str)| Contact {
+fn complete_metadata() -> LocalIdpMetadata {
+    let bilingual = |text: &str| {
+        LocalizedStrings::from(["de", "en"].map(|tag| (tag.to_owned(), text.to_owned())))
+    };
+    let contact = |(kind, name): (ContactKind, &str)| ContactPerson {
         kind,
         name: Some(name.to_owned()),
         email: format!("{name}@example.org"),
@@ -35,7 +38,7 @@ fn complete() -> IdentityProvider {
         (ContactKind::Administrative, "office"),
         (ContactKind::Security, "cert"),
     ];
-    let endpoint = |(binding, path): (&str, &str)| Endpoint {
+    let endpoint = |(binding, path): (&str, &str)| SamlEndpoint {
         binding: binding.to_owned(),
         location: format!("https://sso.example.org/cas/idp/profile/SAML2/{path}/SSO"),
         response_location: None,
@@ -45,81 +48,81 @@ fn complete() -> IdentityProvider {
         width: 80,
         height: 60,
     };
-    IdentityProvider {
+    LocalIdpMetadata {
         entity_id: "https://sso.example.org/idp".into(),
         scopes: vec!["example.org".into()],
         error_url: Some("https://sso.example.org/cas/idp/error".into()),
-        signing: vec![signing()],
-        sign_on_services: [(REDIRECT, "Redirect"), (POST, "POST")]
+        signing: vec![signing_certificate()],
+        sso_services: [(REDIRECT, "Redirect"), (POST, "POST")]
             .map(endpoint)
             .into(),
-        display_names: both("Example"),
-        descriptions: both("For all"),
-        information_urls: both("https://example.org/about"),
-        privacy_urls: both("https://example.org/privacy"),
+        display_names: bilingual("Example"),
+        descriptions: bilingual("For all"),
+        information_urls: bilingual("https://example.org/about"),
+        privacy_urls: bilingual("https://example.org/privacy"),
         logos: vec![(None, logo)],
         categories: vec![CATEGORY.into()],
         certifications: SIRTFI.map(String::from).into(),
         organization: Some(Organization {
-            names: both("Example Ltd"),
-            display_names: both("Example"),
-            urls: both("https://example.org/"),
+            names: bilingual("Example Ltd"),
+            display_names: bilingual("Example"),
+            urls: bilingual("https://example.org/"),
         }),
         contacts: kinds.map(contact).into(),
-        ..IdentityProvider::default()
+        ..LocalIdpMetadata::default()
     }
 }
 
-fn opened(status: u16, problem: Option<&str>) -> Opened {
-    let problem = problem.map(str::to_owned);
-    Opened {
+fn page_probe(status: u16, problem: Option<&str>) -> PageProbe {
+    let trust_error = problem.map(str::to_owned);
+    PageProbe {
         status: Ok(status),
-        certificate: Some(Shown {
+        certificate: Some(ObservedCertificate {
             expires: i64::MAX,
-            problem,
+            trust_error,
         }),
     }
 }
 
 /// Number and result of each point with a finding.
-fn found(points: &[Point]) -> String {
-    let json = report::as_json("", points);
-    let points = json["points"].as_array().unwrap().iter();
-    let found = points.filter(|point| point["findings"][0]["remedy"].is_string());
-    let found =
-        found.map(|point| format!("{} {}", point["number"], point["result"].as_str().unwrap()));
-    found.collect::<Vec<_>>().join(", ")
+fn summarize(results: &[MetadataCheck]) -> String {
+    let json = report::render_json("", results);
+    let results = json["points"].as_array().unwrap().iter();
+    let flagged = results.filter(|check| check["findings"][0]["remedy"].is_string());
+    let flagged =
+        flagged.map(|check| format!("{} {}", check["number"], check["result"].as_str().unwrap()));
+    flagged.collect::<Vec<_>>().join(", ")
 }
 
-fn judged(text: &str, opened: &Opened) -> String {
-    let entity = Entity::read(text).unwrap();
-    found(&points::judge(
+fn run_checks(text: &str, probe: &PageProbe) -> String {
+    let entity = IdpEntity::parse(text).unwrap();
+    summarize(&checks::run_all(
         &entity,
         &[CATEGORY.to_owned()],
-        opened,
+        probe,
         Timestamp::UNIX_EPOCH,
     ))
 }
 
-fn spoiled(from: &str, to: &str) -> String {
-    let text = complete().write();
+fn metadata_with(from: &str, to: &str) -> String {
+    let text = complete_metadata().write();
     assert!(text.contains(from), "{from}");
     text.replace(from, to)
 }
 
 #[test]
-fn each_point_finds_its_own_mistakes() {
-    let (text, fine) = (complete().write(), opened(200, None));
-    assert_eq!(judged(&text, &fine), "");
+fn each_check_detects_only_its_own_defects() {
+    let (text, healthy) = (complete_metadata().write(), page_probe(200, None));
+    assert_eq!(run_checks(&text, &healthy), "");
     assert_eq!(
-        judged(&text, &opened(404, Some("unknown issuer"))),
+        run_checks(&text, &page_probe(404, Some("unknown issuer"))),
         "10 wrong, 14 wrong"
     );
     let long = format!("example.org/{}idp\"", "x".repeat(256));
-    let twice = "<mdui:DisplayName xml:lang=\"en\">B</mdui:DisplayName><mdui:Logo ";
+    let duplicate = "<mdui:DisplayName xml:lang=\"en\">B</mdui:DisplayName><mdui:Logo ";
     let chain = format!(
         "{}</ds:X509Certificate><ds:X509Certificate>{0}",
-        signing().base64()
+        signing_certificate().to_base64()
     );
     for (from, to, expected) in [
         ("example.org/idp\"", "example.org/i p\"", "1 wrong"),
@@ -140,7 +143,7 @@ fn each_point_finds_its_own_mistakes() {
         ("width=\"80\"", "", "4 wrong"),
         ("\"de\">For all", "\"fr\">For all", "5 wrong"),
         ("lang=\"en\"", "lang=\"fr\"", "5 wrong"),
-        ("<mdui:Logo ", twice, "5 wrong"),
+        ("<mdui:Logo ", duplicate, "5 wrong"),
         ("lang=\"de\"", "lang=\"de-CH\"", "5 advice"),
         (
             "Example</md:OrganizationDisplayName",
@@ -160,8 +163,12 @@ fn each_point_finds_its_own_mistakes() {
         ("category/personalized", "category/anonymous", "11 wrong"),
         ("entity-category-support", "other", "11 advice"),
         ("use=\"signing\"", "use=\"encryption\"", "12 wrong"),
-        (&signing().base64(), &chain, "12 wrong"),
-        (&signing().base64(), &other().base64(), "12 advice"),
+        (&signing_certificate().to_base64(), &chain, "12 wrong"),
+        (
+            &signing_certificate().to_base64(),
+            &other_certificate().to_base64(),
+            "12 advice",
+        ),
         ("Location=\"https", "Location=\"http", "13 wrong"),
         ("HTTP-Redirect", "HTTP-Artifact", "13 wrong"),
         (
@@ -171,28 +178,39 @@ fn each_point_finds_its_own_mistakes() {
         ),
     ] {
         assert_eq!(
-            judged(&spoiled(from, to), &fine),
+            run_checks(&metadata_with(from, to), &healthy),
             expected,
             "{from} -> {to}"
         );
     }
-    let entity = Entity::read(&text).unwrap();
-    let soon = signing().not_after() - jiff::SignedDuration::from_hours(59 * 24);
-    let says = castor_api::doctor::only(points::keys(&entity, soon).outcome("key"), "key");
-    assert!(says.contains(" ends on 2"), "{says}");
+    let entity = IdpEntity::parse(&text).unwrap();
+    let soon = signing_certificate().not_after() - jiff::SignedDuration::from_hours(59 * 24);
+    let message = castor_api::doctor::expect_single_finding(
+        checks::check_keys(&entity, soon).into_outcome("key"),
+        "key",
+    );
+    assert!(message.contains(" ends on 2"), "{message}");
 }
 
-fn compared(own: &IdentityProvider, text: Option<String>, absent: Absent) -> Point {
+fn compare_with_copy(
+    own: &LocalIdpMetadata,
+    text: Option<String>,
+    if_missing: MissingCopySeverity,
+) -> MetadataCheck {
     let copy = FederationCopy {
         source: "mdq".into(),
         text,
         ..FederationCopy::default()
     };
-    copy::judge(&Entity::read(&own.write()).unwrap(), &[copy], absent)
+    copy::check_copies(
+        &IdpEntity::parse(&own.write()).unwrap(),
+        &[copy],
+        if_missing,
+    )
 }
 
 #[test]
-fn a_copy_is_wrong_if_sign_ins_fail_with_it() {
+fn copy_that_breaks_logins_is_an_error() {
     for (from, to, expected) in [
         ("Example Ltd", "Example Limited", ""),
         ("org/cas/idp/profile", "org:443/idp/profile", ""),
@@ -203,46 +221,66 @@ fn a_copy_is_wrong_if_sign_ins_fail_with_it() {
         ),
         ("HTTP-Redirect", "HTTP-Artifact", "16 wrong"),
         ("HTTP-POST", "HTTP-Artifact", "16 advice"),
-        (&signing().base64(), &other().base64(), "16 wrong"),
+        (
+            &signing_certificate().to_base64(),
+            &other_certificate().to_base64(),
+            "16 wrong",
+        ),
         (" use=\"signing\"", "", "16 advice"),
         (">example.org<", ">example.com<", "16 wrong"),
         ("/sirtfi2", "/x", "16 advice"),
         ("idp/error", "help", "16 advice"),
         ("IDPSSODescriptor", "SPSSODescriptor", "16 wrong"),
     ] {
-        let point = compared(&complete(), Some(spoiled(from, to)), Absent::Wrong);
-        assert_eq!(found(&[point]), expected, "{from} -> {to}");
+        let check = compare_with_copy(
+            &complete_metadata(),
+            Some(metadata_with(from, to)),
+            MissingCopySeverity::Error,
+        );
+        assert_eq!(summarize(&[check]), expected, "{from} -> {to}");
     }
     assert_eq!(
-        found(&[compared(&complete(), None, Absent::NotYet)]),
+        summarize(&[compare_with_copy(
+            &complete_metadata(),
+            None,
+            MissingCopySeverity::Advice
+        )]),
         "16 advice"
     );
     assert_eq!(
-        found(&[compared(&complete(), None, Absent::Wrong)]),
+        summarize(&[compare_with_copy(
+            &complete_metadata(),
+            None,
+            MissingCopySeverity::Error
+        )]),
         "16 wrong"
     );
 }
 
 #[test]
-fn each_step_of_a_change_of_the_key_is_judged_by_the_copy() {
-    let with = |signing: &[Certificate]| IdentityProvider {
+fn key_rotation_steps_are_checked_against_copy() {
+    let with_keys = |signing: &[Certificate]| LocalIdpMetadata {
         signing: signing.to_vec(),
-        ..complete()
+        ..complete_metadata()
     };
-    let (old, new) = (signing(), other());
-    let told = |own: &[Certificate], copied: &[Certificate]| {
-        let point = compared(&with(own), Some(with(copied).write()), Absent::Wrong);
-        (point.is_wrong(), report::as_text("", &[point]))
+    let (old, new) = (signing_certificate(), other_certificate());
+    let compare = |own: &[Certificate], copied: &[Certificate]| {
+        let check = compare_with_copy(
+            &with_keys(own),
+            Some(with_keys(copied).write()),
+            MissingCopySeverity::Error,
+        );
+        (check.has_errors(), report::render_text("", &[check]))
     };
     let both = [old.clone(), new.clone()];
-    let (is_wrong, text) = told(&both, &both[..1]);
-    assert!(!is_wrong && text.contains("Do not activate"), "{text}");
-    let (is_wrong, text) = told(&[new, old.clone()], &both[..1]);
-    let back = format!("castor saml keys activate {}", points::key_id(&old));
-    assert!(is_wrong && text.contains(&back), "{text}");
-    let (is_wrong, text) = told(&both[1..], &both);
+    let (has_errors, text) = compare(&both, &both[..1]);
+    assert!(!has_errors && text.contains("Do not activate"), "{text}");
+    let (has_errors, text) = compare(&[new, old.clone()], &both[..1]);
+    let rollback = format!("castor saml keys activate {}", checks::key_id(&old));
+    assert!(has_errors && text.contains(&rollback), "{text}");
+    let (has_errors, text) = compare(&both[1..], &both);
     assert!(
-        is_wrong && text.contains("which Castor does not have"),
+        has_errors && text.contains("which Castor does not have"),
         "{text}"
     );
 }

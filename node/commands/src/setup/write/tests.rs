@@ -3,40 +3,40 @@
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 
-use super::super::plan::EXAMPLE;
+use super::super::plan::PLAN_TEMPLATE;
 use super::*;
-use crate::Failure;
-use castor_config::{self as config, Sources};
+use crate::CommandError;
+use castor_config::{self as config, ConfigSources};
 use castor_util::clock::Clock;
 
-struct Setup {
+struct SetupFixture {
     dir: tempfile::TempDir,
 }
 
-impl Setup {
+impl SetupFixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         Self { dir }
     }
 
-    fn plan(&self, text: &str) -> Plan {
+    fn plan(&self, text: &str) -> SetupPlan {
         let file = self.dir.path().join("cluster.toml");
         std::fs::write(&file, text).unwrap();
-        Plan::read(&file, Clock::system().wall_ms()).unwrap()
+        SetupPlan::read(&file, Clock::system().wall_ms()).unwrap()
     }
 
-    fn write(&self, text: &str) -> anyhow::Result<Written> {
+    fn write(&self, text: &str) -> anyhow::Result<SetupSummary> {
         self.write_at(text, Clock::system().wall_ms())
     }
 
-    fn write_at(&self, text: &str, now_ms: u64) -> anyhow::Result<Written> {
-        let folder = Folder {
+    fn write_at(&self, text: &str, now_ms: u64) -> anyhow::Result<SetupSummary> {
+        let writer = SetupWriter {
             plan: &self.plan(text),
             dir: &self.folder(),
             now_ms,
             rng: &Rng::system(),
         };
-        folder.write(b"the program", None, None)
+        writer.write(b"the program", None, None)
     }
 
     fn folder(&self) -> PathBuf {
@@ -75,28 +75,28 @@ impl Setup {
 }
 
 #[test]
-fn a_node_accepts_what_it_gets() {
-    let setup = Setup::new();
-    let written = setup.write(EXAMPLE).unwrap();
-    assert_eq!(written.hosts.len(), 4);
+fn node_archive_passes_preflight() {
+    let setup = SetupFixture::new();
+    let summary = setup.write(PLAN_TEMPLATE).unwrap();
+    assert_eq!(summary.hosts.len(), 4);
     let node = setup.unpack("cas2");
     let mut text = std::fs::read_to_string(node.join("castor.toml")).unwrap();
     text = text.replace("/etc/castor/pki", node.join("pki").to_str().unwrap());
     text = text.replace("/var/log/castor", setup.dir.path().to_str().unwrap());
     let file = node.join("here.toml");
     std::fs::write(&file, text).unwrap();
-    let at = |key: &str, path: &str| format!("{key}={}", node.join(path).display());
-    let sources = Sources {
+    let set_path = |key: &str, path: &str| format!("{key}={}", node.join(path).display());
+    let sources = ConfigSources {
         file: Some(file),
         env: Vec::new(),
         set: vec![
-            at("cluster.ca_file", "pki/ca.pem"),
-            at("cluster.certificate", "pki/node.pem"),
-            at("cluster.key", "pki/node.key"),
-            at("cluster.keyring_file", "pki/keyring"),
-            at("authn.file.path", "users.toml"),
-            at("services.folder", "services"),
-            at("ops.admin_socket", "admin.sock"),
+            set_path("cluster.ca_file", "pki/ca.pem"),
+            set_path("cluster.certificate", "pki/node.pem"),
+            set_path("cluster.key", "pki/node.key"),
+            set_path("cluster.keyring_file", "pki/keyring"),
+            set_path("authn.file.path", "users.toml"),
+            set_path("services.folder", "services"),
+            set_path("ops.admin_socket", "admin.sock"),
         ],
     };
     let loaded = config::load(&sources).unwrap();
@@ -104,29 +104,32 @@ fn a_node_accepts_what_it_gets() {
     assert_eq!(config.cluster.seeds.len(), 3);
     assert!(config.ops.allow[0].contains("10.0.0.20".parse().unwrap()));
     let checked = castor_preflight::check(loaded, &Clock::system(), &Rng::system()).unwrap();
-    assert!(checked.left_out().is_empty());
+    assert!(checked.skipped_entries().is_empty());
     assert_eq!(checked.node.as_str(), "cas2");
     assert_eq!(checked.services.registry().snapshot().len(), 1);
 }
 
 #[test]
-fn a_node_that_is_added_changes_nothing_that_exists() {
-    let setup = Setup::new();
-    let first = setup.write(EXAMPLE).unwrap();
+fn adding_node_keeps_existing_files() {
+    let setup = SetupFixture::new();
+    let first = setup.write(PLAN_TEMPLATE).unwrap();
     assert!(first.password.is_some());
     let users = setup.folder().join("users.toml");
     let edited = std::fs::read_to_string(&users).unwrap() + "# mine\n";
     std::fs::write(&users, &edited).unwrap();
     let before = setup.files();
-    let fourth = format!("{EXAMPLE}cas4 = \"10.0.0.4\"\n");
+    let fourth = format!("{PLAN_TEMPLATE}cas4 = \"10.0.0.4\"\n");
     let second = setup.write(&fourth).unwrap();
     assert_eq!((second.password, second.hosts.len()), (None, 5));
-    let own = setup.folder().join("authority/cas4");
-    assert_eq!(second.made, [own.join("node.pem"), own.join("http.pem")]);
+    let node_dir = setup.folder().join("authority/cas4");
+    assert_eq!(
+        second.created,
+        [node_dir.join("node.pem"), node_dir.join("http.pem")]
+    );
     let after = setup.files();
     for (path, bytes) in before {
-        let alike = after[&path] == bytes || path.ends_with("prometheus.yml");
-        assert!(alike, "{}", path.display());
+        let is_unchanged = after[&path] == bytes || path.ends_with("prometheus.yml");
+        assert!(is_unchanged, "{}", path.display());
     }
     let node = setup.unpack("cas4");
     assert_eq!(
@@ -136,50 +139,50 @@ fn a_node_that_is_added_changes_nothing_that_exists() {
 }
 
 #[test]
-fn another_cluster_and_a_missing_key_are_refused() {
-    let setup = Setup::new();
-    setup.write(EXAMPLE).unwrap();
-    let other = EXAMPLE.replace("name = \"example\"", "name = \"other\"");
-    let says = setup.write(&other).unwrap_err().to_string();
-    assert!(says.contains("--dir"), "{says}");
+fn other_cluster_name_and_missing_ca_key_are_rejected() {
+    let setup = SetupFixture::new();
+    setup.write(PLAN_TEMPLATE).unwrap();
+    let other = PLAN_TEMPLATE.replace("name = \"example\"", "name = \"other\"");
+    let message = setup.write(&other).unwrap_err().to_string();
+    assert!(message.contains("--dir"), "{message}");
     std::fs::remove_file(setup.folder().join("authority/ca.key")).unwrap();
-    let says = setup.write(EXAMPLE).unwrap_err().to_string();
-    assert!(says.contains("restore it"), "{says}");
+    let message = setup.write(PLAN_TEMPLATE).unwrap_err().to_string();
+    assert!(message.contains("restore it"), "{message}");
 }
 
 #[test]
-fn what_belongs_to_a_lost_file_is_not_left_as_it_is() {
-    let setup = Setup::new();
-    setup.write(EXAMPLE).unwrap();
-    let authority = setup.folder().join("authority");
-    let remove = |name: &str| std::fs::remove_file(authority.join(name)).unwrap();
+fn lost_keyring_or_ca_is_detected() {
+    let setup = SetupFixture::new();
+    setup.write(PLAN_TEMPLATE).unwrap();
+    let ca_dir = setup.folder().join("authority");
+    let remove = |name: &str| std::fs::remove_file(ca_dir.join(name)).unwrap();
     // The nodes have the old one.
-    let ring = std::fs::read(authority.join("keyring")).unwrap();
+    let ring = std::fs::read(ca_dir.join("keyring")).unwrap();
     remove("keyring");
-    let says = setup.write(EXAMPLE).unwrap_err().to_string();
-    assert!(says.contains("/etc/castor/pki"), "{says}");
-    std::fs::write(authority.join("keyring"), ring).unwrap();
+    let message = setup.write(PLAN_TEMPLATE).unwrap_err().to_string();
+    assert!(message.contains("/etc/castor/pki"), "{message}");
+    std::fs::write(ca_dir.join("keyring"), ring).unwrap();
     remove("ca.pem");
-    let says = setup.write(EXAMPLE).unwrap_err().to_string();
-    assert!(says.contains("restore it"), "{says}");
+    let message = setup.write(PLAN_TEMPLATE).unwrap_err().to_string();
+    assert!(message.contains("restore it"), "{message}");
     remove("ca.key");
-    let made = setup.write(EXAMPLE).unwrap().made;
-    let issued = made.iter().filter(|path| path.ends_with("node.pem"));
-    assert_eq!(issued.count(), 3, "{made:?}");
+    let created = setup.write(PLAN_TEMPLATE).unwrap().created;
+    let issued = created.iter().filter(|path| path.ends_with("node.pem"));
+    assert_eq!(issued.count(), 3, "{created:?}");
 }
 
 /// Somebody may have had a key signed by another authority.
 #[test]
-fn a_certificate_is_renewed_for_its_key() {
-    let setup = Setup::new();
-    setup.write(EXAMPLE).unwrap();
+fn renewal_keeps_private_keys() {
+    let setup = SetupFixture::new();
+    setup.write(PLAN_TEMPLATE).unwrap();
     let before = setup.files();
     let later = Clock::system().wall_ms() + 800 * 86_400_000;
-    let second = setup.write_at(EXAMPLE, later).unwrap();
+    let second = setup.write_at(PLAN_TEMPLATE, later).unwrap();
     // Two for each node, and the proxy's.
-    assert_eq!(second.made.len(), 7, "{:?}", second.made);
+    assert_eq!(second.created.len(), 7, "{:?}", second.created);
     let after = setup.files();
-    for certificate in &second.made {
+    for certificate in &second.created {
         assert_ne!(after[certificate], before[certificate]);
         let key = certificate.with_extension("key");
         assert_eq!(after[&key], before[&key], "{}", key.display());
@@ -188,33 +191,33 @@ fn a_certificate_is_renewed_for_its_key() {
 }
 
 #[test]
-fn a_certificate_of_another_authority_is_not_replaced() {
-    let setup = Setup::new();
-    setup.write(EXAMPLE).unwrap();
+fn certificate_from_other_ca_is_not_replaced() {
+    let setup = SetupFixture::new();
+    setup.write(PLAN_TEMPLATE).unwrap();
     let now_ms = Clock::system().wall_ms();
-    let other = Authority::create_web("other", now_ms, 90).unwrap();
-    let front = Identity::at(&setup.folder().join("authority"), "front");
+    let other = CertificateAuthority::create_web("other", now_ms, 90).unwrap();
+    let front = CertificateFiles::new(&setup.folder().join("authority"), "front");
     let key = std::fs::read_to_string(&front.key).unwrap();
     let hosts = ["sso.example.org".to_owned()];
-    for (days, taken) in [(90, true), (30, false)] {
+    for (days, is_accepted) in [(90, true), (30, false)] {
         let signed = other.renew_web(&key, &hosts, now_ms, days).unwrap();
         std::fs::write(&front.certificate, &signed.certificate).unwrap();
-        let written = setup.write(EXAMPLE);
-        assert_eq!(written.is_ok(), taken, "{written:?}");
+        let summary = setup.write(PLAN_TEMPLATE);
+        assert_eq!(summary.is_ok(), is_accepted, "{summary:?}");
         let kept = std::fs::read_to_string(&front.certificate).unwrap();
         assert_eq!(kept, signed.certificate);
     }
 }
 
 #[test]
-fn a_password_for_a_user_who_is_not_made_is_refused() {
-    let setup = Setup::new();
-    let first = setup.write(EXAMPLE).unwrap();
-    assert!(super::super::describe(&first).contains("/login as testuser with"));
-    let second = setup.write(EXAMPLE).unwrap();
-    let says = super::super::describe(&second);
-    assert!(!says.contains("testuser"), "{says}");
-    let args = super::super::WriteArgs {
+fn password_option_is_rejected_when_users_file_exists() {
+    let setup = SetupFixture::new();
+    let first = setup.write(PLAN_TEMPLATE).unwrap();
+    assert!(super::super::render_summary(&first).contains("/login as testuser with"));
+    let second = setup.write(PLAN_TEMPLATE).unwrap();
+    let message = super::super::render_summary(&second);
+    assert!(!message.contains("testuser"), "{message}");
+    let args = super::super::SetupWriteArgs {
         plan: setup.dir.path().join("cluster.toml"),
         dir: None,
         program: None,
@@ -222,28 +225,28 @@ fn a_password_for_a_user_who_is_not_made_is_refused() {
         from: None,
         json: false,
     };
-    let refused = super::super::write(&args, &Clock::system(), &Rng::system());
-    let Err(Failure::Usage(says)) = refused else {
-        panic!("{refused:?}");
+    let result = super::super::run_write(&args, &Clock::system(), &Rng::system());
+    let Err(CommandError::Usage(message)) = result else {
+        panic!("{result:?}");
     };
-    assert!(says.contains("castor password hash"), "{says}");
+    assert!(message.contains("castor password hash"), "{message}");
 }
 
 /// Otherwise nobody would ever see the password that was made.
 #[test]
-fn a_run_that_fails_makes_no_users() {
-    let setup = Setup::new();
+fn failed_run_creates_no_users_file() {
+    let setup = SetupFixture::new();
     let services = setup.folder().join("services");
     std::fs::create_dir_all(&services).unwrap();
     std::fs::write(services.join("broken-1.json"), "{").unwrap();
-    assert!(setup.write(EXAMPLE).is_err());
+    assert!(setup.write(PLAN_TEMPLATE).is_err());
     std::fs::remove_file(services.join("broken-1.json")).unwrap();
-    assert!(setup.write(EXAMPLE).unwrap().password.is_some());
+    assert!(setup.write(PLAN_TEMPLATE).unwrap().password.is_some());
 }
 
 #[test]
-fn the_key_of_an_application_may_lie_on_the_nodes_alone() {
-    let setup = Setup::new();
+fn service_public_key_need_not_exist_locally() {
+    let setup = SetupFixture::new();
     let services = setup.folder().join("services");
     std::fs::create_dir_all(&services).unwrap();
     let definition = json!({
@@ -262,36 +265,36 @@ fn the_key_of_an_application_may_lie_on_the_nodes_alone() {
         },
     });
     std::fs::write(services.join("wiki-7.json"), definition.to_string()).unwrap();
-    setup.write(EXAMPLE).unwrap();
+    setup.write(PLAN_TEMPLATE).unwrap();
 }
 
 #[test]
-fn the_definition_covers_the_application_and_nothing_else() {
-    let (name, text) = definition("https://app.example.org/");
+fn generated_definition_matches_only_its_service() {
+    let (name, text) = initial_definition("https://app.example.org/");
     assert!(
         name.starts_with("app.example.org-") && name.ends_with(".json"),
         "{name}"
     );
     let definition: serde_json::Value = serde_json::from_str(&text).unwrap();
     let pattern = regex::Regex::new(definition["serviceId"].as_str().unwrap()).unwrap();
-    for (url, covered) in [
+    for (url, matches) in [
         ("https://app.example.org", true),
         ("https://app.example.org/home?a=b", true),
         ("https://app.example.org.example.net/", false),
         ("https://appXexample.org/", false),
         ("http://app.example.org/", false),
     ] {
-        assert_eq!(pattern.is_match(url), covered, "{url}");
+        assert_eq!(pattern.is_match(url), matches, "{url}");
     }
 }
 
 /// A key in the file of a node keeps the cluster from setting it.
 #[test]
-fn a_node_gets_no_key_that_has_its_default() {
-    let plan = EXAMPLE.replace("monitoring = [\"10.0.0.20\"]", "");
-    let plan = Setup::new().plan(&plan);
+fn node_config_omits_default_values() {
+    let plan = PLAN_TEMPLATE.replace("monitoring = [\"10.0.0.20\"]", "");
+    let plan = SetupFixture::new().plan(&plan);
     let (name, address) = plan.nodes.first_key_value().unwrap();
-    let text = configuration(
+    let text = node_params(
         &plan,
         &voters::choose(&plan, &VoterSet::default()),
         name,
@@ -300,31 +303,31 @@ fn a_node_gets_no_key_that_has_its_default() {
     .render()
     .unwrap();
     let set: toml::Table = toml::from_str(&text).unwrap();
-    let defaults = config::load(&Sources::default()).unwrap().resolved;
-    let mut seen = 0;
+    let defaults = config::load(&ConfigSources::default()).unwrap().resolved;
+    let mut count = 0;
     for default in defaults {
         let mut parts = default.key.split('.');
         let set = toml::Value::Table(set.clone());
-        let found = parts.try_fold(set, |value, part| value.get(part).cloned());
-        if let Some(found) = found {
-            assert_ne!(Some(found), default.value, "{}", default.key);
-            seen += 1;
+        let configured = parts.try_fold(set, |value, part| value.get(part).cloned());
+        if let Some(configured) = configured {
+            assert_ne!(Some(configured), default.value, "{}", default.key);
+            count += 1;
         }
     }
-    assert!(seen > 8, "{text}");
+    assert!(count > 8, "{text}");
 }
 
 /// The section about two sites has a plan that gives each node its zone and both proxies.
 #[test]
-fn the_documented_plan_for_two_sites_is_one() {
+fn documented_two_site_plan_is_valid() {
     let page = include_str!("../../../../../docs/concepts/availability.md");
-    let plan = Setup::new().plan(shown(page, "```toml\n"));
-    let shown = |name: &str| {
+    let plan = SetupFixture::new().plan(code_block(page, "```toml\n"));
+    let render = |name: &str| {
         let (name, address) = plan
             .nodes
             .get_key_value(&NodeName::parse(name).unwrap())
             .unwrap();
-        configuration(
+        node_params(
             &plan,
             &voters::choose(&plan, &VoterSet::default()),
             name,
@@ -333,23 +336,23 @@ fn the_documented_plan_for_two_sites_is_one() {
         .render()
         .unwrap()
     };
-    assert!(shown("cas2").contains("name = \"cas2\"\nzone = \"north\"\n"));
-    assert!(shown("cas3").contains("zone = \"south\"\n"));
-    assert!(shown("cas3").contains("trusted_proxies = [\"10.0.0.10\", \"10.1.0.10\"]\n"));
+    assert!(render("cas2").contains("name = \"cas2\"\nzone = \"north\"\n"));
+    assert!(render("cas3").contains("zone = \"south\"\n"));
+    assert!(render("cas3").contains("trusted_proxies = [\"10.0.0.10\", \"10.1.0.10\"]\n"));
 }
 
 /// The block that `page` shows after `opening`.
-fn shown<'a>(page: &'a str, opening: &str) -> &'a str {
+fn code_block<'a>(page: &'a str, opening: &str) -> &'a str {
     let block = page.split(opening).nth(1).unwrap();
     block.split("```").next().unwrap()
 }
 
 /// The pages show what the plan that is printed comes to.
 #[test]
-fn the_documented_configurations_are_these() {
-    let plan = Setup::new().plan(EXAMPLE);
+fn documented_configs_match_generated_ones() {
+    let plan = SetupFixture::new().plan(PLAN_TEMPLATE);
     let (name, address) = plan.nodes.first_key_value().unwrap();
-    let node = configuration(
+    let node = node_params(
         &plan,
         &voters::choose(&plan, &VoterSet::default()),
         name,
@@ -359,18 +362,21 @@ fn the_documented_configurations_are_these() {
     .unwrap();
     let cluster = include_str!("../../../../../docs/operating/cluster.md");
     let (_, section) = cluster.split_once("\n## Configuration\n").unwrap();
-    assert_eq!(shown(section, "```toml\n"), node);
+    assert_eq!(code_block(section, "```toml\n"), node);
     let page = include_str!("../../../../../docs/reference/proxies.md");
-    assert_eq!(shown(page, "```nginx\n"), nginx(&plan).render().unwrap());
+    assert_eq!(
+        code_block(page, "```nginx\n"),
+        nginx_params(&plan).render().unwrap()
+    );
     let first = include_str!("../../../../../docs/operating/first-cluster.md");
-    assert_eq!(shown(first, "```toml\n"), EXAMPLE);
+    assert_eq!(code_block(first, "```toml\n"), PLAN_TEMPLATE);
 }
 
 /// Somebody connected a directory on the nodes, and then adds a fourth one.
 #[test]
-fn a_node_that_is_added_gets_what_the_others_have() {
-    let setup = Setup::new();
-    setup.write(EXAMPLE).unwrap();
+fn added_node_gets_exported_configuration() {
+    let setup = SetupFixture::new();
+    setup.write(PLAN_TEMPLATE).unwrap();
     // The host of cas1, as `install` left it and somebody changed it.
     let host = setup.unpack("cas1");
     for name in [
@@ -383,17 +389,17 @@ fn a_node_that_is_added_gets_what_the_others_have() {
         std::fs::remove_file(host.join(name)).unwrap();
     }
     let file = host.join("castor.toml");
-    let more = "\n[authn.file]\npath = \"HOST/users.toml\"\n[services]\nfolder = \"HOST/services\"\n\
+    let extra = "\n[authn.file]\npath = \"HOST/users.toml\"\n[services]\nfolder = \"HOST/services\"\n\
         [[authn.ldap]]\nurls = [\"ldaps://ldap.example.org\"]\nbind_dn = \"cn=castor\"\n\
         bind_password_file = \"HOST/ldap-password\"\nbase = \"dc=example\"\n";
     let text = std::fs::read_to_string(&file).unwrap();
     let text = text.replace("[cluster]", "[cluster]\nca_file = \"HOST/pki/ca.pem\"");
-    let here = host.display().to_string();
+    let host_dir = host.display().to_string();
     std::fs::write(
         &file,
-        (text + more)
-            .replace("HOST", &here)
-            .replace("/etc/castor", &here),
+        (text + extra)
+            .replace("HOST", &host_dir)
+            .replace("/etc/castor", &host_dir),
     )
     .unwrap();
     std::fs::write(host.join("ldap-password"), "secret").unwrap();
@@ -402,21 +408,21 @@ fn a_node_that_is_added_gets_what_the_others_have() {
     }
     std::fs::write(
         host.join("services/new.json"),
-        definition("https://new.example.org/").1,
+        initial_definition("https://new.example.org/").1,
     )
     .unwrap();
     let ring = std::fs::read_to_string(setup.folder().join("authority/keyring")).unwrap();
-    let common = common::export(&file, format!("{ring}# rotated\n")).unwrap();
+    let export = common::export(&file, format!("{ring}# rotated\n")).unwrap();
 
-    let plan = setup.plan(&format!("{EXAMPLE}cas4 = \"10.0.0.4\"\n"));
-    let folder = Folder {
+    let plan = setup.plan(&format!("{PLAN_TEMPLATE}cas4 = \"10.0.0.4\"\n"));
+    let writer = SetupWriter {
         plan: &plan,
         dir: &setup.folder(),
         now_ms: Clock::system().wall_ms(),
         rng: &Rng::system(),
     };
-    let notes = folder
-        .write(b"the program", None, Some(&common))
+    let notes = writer
+        .write(b"the program", None, Some(&export))
         .unwrap()
         .notes;
     assert!(
@@ -425,12 +431,12 @@ fn a_node_that_is_added_gets_what_the_others_have() {
     );
     let node = setup.unpack("cas4");
     let text = std::fs::read_to_string(node.join("castor.toml")).unwrap();
-    for wanted in [
+    for expected in [
         "name = \"cas4\"",
         "listen = \"10.0.0.4:8443\"",
         "urls = [\"ldaps://ldap.example.org\"]",
     ] {
-        assert!(text.contains(wanted), "{wanted} in {text}");
+        assert!(text.contains(expected), "{expected} in {text}");
     }
     let read = |name: &str| std::fs::read_to_string(node.join(name)).unwrap();
     assert_eq!(read("ldap-password"), "secret");
@@ -441,17 +447,17 @@ fn a_node_that_is_added_gets_what_the_others_have() {
     assert!(read("pki/keyring").ends_with("# rotated\n"));
 
     // A node of another cluster gives nothing.
-    let other = Setup::new();
-    other.write(EXAMPLE).unwrap();
-    let folder = Folder {
+    let other = SetupFixture::new();
+    other.write(PLAN_TEMPLATE).unwrap();
+    let writer = SetupWriter {
         dir: &other.folder(),
-        ..folder
+        ..writer
     };
-    let says = folder
-        .write(b"the program", None, Some(&common))
+    let message = writer
+        .write(b"the program", None, Some(&export))
         .unwrap_err()
         .to_string();
-    assert!(says.contains("a different CA"), "{says}");
+    assert!(message.contains("a different CA"), "{message}");
 }
 
 #[test]
@@ -465,16 +471,16 @@ fn new_voters_are_spread_over_zones_and_existing_ones_stay() {
         });
         format!(
             "{}[nodes]\n{}",
-            EXAMPLE.split("[nodes]").next().unwrap(),
+            PLAN_TEMPLATE.split("[nodes]").next().unwrap(),
             lines.collect::<String>()
         )
     };
-    let setup = Setup::new();
+    let setup = SetupFixture::new();
     let write = |text: &str| {
-        let written = setup.write(text).unwrap();
+        let summary = setup.write(text).unwrap();
         (
-            written.voters.join(" "),
-            written
+            summary.voters.join(" "),
+            summary
                 .notes
                 .iter()
                 .any(|note| note.contains("joined hosts")),

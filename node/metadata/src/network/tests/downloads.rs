@@ -3,73 +3,95 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_text_comes_with_gzip_and_only_if_it_has_changed() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    publisher.served.is_thrifty.set(()).unwrap();
-    let place = publisher.plain_url("/all.xml");
-    let definitions = [definition(1, WIKI, &place, signer(folder.path()))];
-    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
-    publisher.answer("/all.xml", 200, signed(group(&[WIKI], OLD, 5), SIGNER));
+async fn uses_gzip_and_conditional_requests() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
+    publisher.state.supports_etag_and_gzip.set(()).unwrap();
+    let location = publisher.plain_url("/all.xml");
+    let definitions = [definition(
+        1,
+        WIKI,
+        &location,
+        signer_settings(folder.path()),
+    )];
+    let idp = TestResolver::single_node(&publisher, folder.path(), &definitions).await;
+    publisher.set_response(
+        "/all.xml",
+        200,
+        sign_metadata(federation_metadata(&[WIKI], OLD_ACS, 5), SIGNER),
+    );
     let start = now();
     for after in [0, 61, 63] {
-        follower.look(start + minutes(after)).await;
-        assert_eq!(follower.knows(WIKI, start).as_deref(), Ok(OLD));
+        idp.poll(start + minutes(after)).await;
+        assert_eq!(idp.acs_url(WIKI, start).as_deref(), Ok(OLD_ACS));
     }
     assert!(
         publisher
-            .last_head()
-            .contains(&format!("if-modified-since: {MODIFIED}"))
+            .last_request()
+            .contains(&format!("if-modified-since: {LAST_MODIFIED}"))
     );
-    assert!(follower.providers.fetched().unwrap() > start + minutes(60));
-    publisher.answer("/all.xml", 200, signed(group(&[WIKI], NEW, 6), SIGNER));
-    follower.look(start + minutes(125)).await;
-    assert_eq!(follower.knows(WIKI, start).as_deref(), Ok(NEW));
+    assert!(idp.resolver.oldest_fetch().unwrap() > start + minutes(60));
+    publisher.set_response(
+        "/all.xml",
+        200,
+        sign_metadata(federation_metadata(&[WIKI], NEW_ACS, 6), SIGNER),
+    );
+    idp.poll(start + minutes(125)).await;
+    assert_eq!(idp.acs_url(WIKI, start).as_deref(), Ok(NEW_ACS));
 
     // A copy that has lost a part is not confirmed.
-    let documents = &follower.node.documents;
-    let copy = Copy::all(&documents.versions().read()).remove(0);
-    let mut removal = copy.replace(Vec::new(), &documents.versions().read());
+    let documents = &idp.node.documents;
+    let cached = CachedMetadata::list(&documents.versions().read()).remove(0);
+    let mut removal = cached.replacement_changes(Vec::new(), &documents.versions().read());
     removal.retain(|change| change.id.key.contains('-'));
-    documents.change(removal, "n2").await.unwrap();
-    follower.look(start + minutes(190)).await;
+    documents.commit(removal, "n2").await.unwrap();
+    idp.poll(start + minutes(190)).await;
     assert_eq!(
-        *publisher.served.answered.lock().unwrap(),
+        *publisher.state.statuses.lock().unwrap(),
         [200, 304, 200, 200]
     );
-    assert!(copy.text(documents.versions()).is_some());
+    assert!(cached.load_text(documents.versions()).is_some());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_node_shares_a_slow_line_with_another() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    let mut site = Site::new("test", 1);
+async fn only_one_node_downloads_at_a_time() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
+    let mut site = TestCluster::new("test", 1);
     let definitions = [definition(1, WIKI, &publisher.url("/all.xml"), json!({}))];
-    let mut followers = Vec::new();
+    let mut idps = Vec::new();
     for name in ["n1", "n2"] {
         let node = site.start(name, folder.path()).await;
-        node.is_ready().await;
-        let follower = Follower::new(node, Some(publisher.authority.path()), Some(LOOPBACK));
-        follower.services.replace(snapshot(&definitions));
-        followers.push(Arc::new(follower));
+        node.wait_until_ready().await;
+        let idp = TestResolver::new(node, Some(publisher.ca_file.path()), Some(LOOPBACK));
+        idp.services.replace(snapshot(&definitions));
+        idps.push(Arc::new(idp));
     }
-    let knows = |one: &Arc<Follower>| !one.node.questions.nodes(ABOUT).is_empty();
-    until("they know each other", || followers.iter().all(knows)).await;
-    publisher.answer("/all.xml", 200, group(&[WIKI], NEW, 5).text());
-    let gate = publisher.served.gate.write().await;
-    let slow = Arc::clone(&followers[0]);
+    let has_peer = |idp: &Arc<TestResolver>| {
+        !idp.node
+            .queries
+            .peers_supporting(PEER_QUERY_TOPIC)
+            .is_empty()
+    };
+    wait_until("they know each other", || idps.iter().all(has_peer)).await;
+    publisher.set_response(
+        "/all.xml",
+        200,
+        federation_metadata(&[WIKI], NEW_ACS, 5).text(),
+    );
+    let gate = publisher.state.gate.write().await;
+    let slow = Arc::clone(&idps[0]);
     let slow = tokio::spawn(async move {
         // It may be the second in turn.
-        slow.look(now() - minutes(1)).await;
-        slow.look(now()).await;
+        slow.poll(now() - minutes(1)).await;
+        slow.poll(now()).await;
     });
-    until("one has begun", || publisher.asked() == 1).await;
+    wait_until("one has begun", || publisher.request_count() == 1).await;
     for minute in [1, 5, 30, 35] {
-        for follower in &followers {
-            follower.look(now() + minutes(minute)).await;
+        for idp in &idps {
+            idp.poll(now() + minutes(minute)).await;
         }
     }
     drop(gate);
     slow.await.unwrap();
-    assert_eq!(publisher.asked(), 1);
-    assert_eq!(followers[0].knows(WIKI, now()).as_deref(), Ok(NEW));
+    assert_eq!(publisher.request_count(), 1);
+    assert_eq!(idps[0].acs_url(WIKI, now()).as_deref(), Ok(NEW_ACS));
 }

@@ -5,140 +5,148 @@ use tokio::task::JoinSet;
 use super::*;
 
 /// A node with one definition for all that a server has signed.
-async fn asking(publisher: &Publisher, folder: &Path, path: &str) -> Arc<Follower> {
+async fn mdq_idp(publisher: &MockPublisher, folder: &Path, path: &str) -> Arc<TestResolver> {
     let definitions = [definition(
         1,
         ".+",
         &publisher.plain_url(path),
-        signer(folder),
+        signer_settings(folder),
     )];
-    let follower = Follower::alone(publisher, folder, &definitions).await;
-    follower.look(now()).await;
-    Arc::new(follower)
+    let idp = TestResolver::single_node(publisher, folder, &definitions).await;
+    idp.poll(now()).await;
+    Arc::new(idp)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_counts_only_for_the_application_that_was_asked_for() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    let place = publisher.plain_url("/entities/{0}");
-    let definitions = [definition(1, "https://.*", &place, signer(folder.path()))];
-    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
-    publisher.answer_about(WIKI, 200, signed(entity(WIKI, NEW, 5), SIGNER));
-    assert_eq!(follower.visit(WIKI, now()).await.as_deref(), Ok(NEW));
+async fn response_applies_only_to_requested_sp() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
+    let location = publisher.plain_url("/entities/{0}");
+    let definitions = [definition(
+        1,
+        "https://.*",
+        &location,
+        signer_settings(folder.path()),
+    )];
+    let idp = TestResolver::single_node(&publisher, folder.path(), &definitions).await;
+    publisher.set_mdq_response(
+        WIKI,
+        200,
+        sign_metadata(sp_metadata(WIKI, NEW_ACS, 5), SIGNER),
+    );
+    assert_eq!(idp.login(WIKI, now()).await.as_deref(), Ok(NEW_ACS));
     // Somebody on the way has kept what the publisher signed before.
-    let former = signed(entity(WIKI, OLD, 4), SIGNER);
+    let replayed = sign_metadata(sp_metadata(WIKI, OLD_ACS, 4), SIGNER);
     for name in 0..8 {
         let other = format!("https://{name}.example.org/saml");
-        publisher.answer_about(&other, 200, former.clone());
-        assert!(follower.visit(&other, now()).await.is_err());
+        publisher.set_mdq_response(&other, 200, replayed.clone());
+        assert!(idp.login(&other, now()).await.is_err());
     }
-    follower.look(now()).await;
-    assert_eq!(follower.knows(WIKI, now()).as_deref(), Ok(NEW));
+    idp.poll(now()).await;
+    assert_eq!(idp.acs_url(WIKI, now()).as_deref(), Ok(NEW_ACS));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_cause_few_questions() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    let place = publisher.url("/entities/{0}");
-    let definitions = [definition(1, "https://.*", &place, json!({}))];
-    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
-    publisher.answer_about(WIKI, 200, entity(WIKI, NEW, 5).text());
-    publisher.answer_about(SHOP, 200, entity(SHOP, NEW, 5).text());
+async fn lookups_of_unknown_sps_are_rate_limited() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
+    let location = publisher.url("/entities/{0}");
+    let definitions = [definition(1, "https://.*", &location, json!({}))];
+    let idp = TestResolver::single_node(&publisher, folder.path(), &definitions).await;
+    publisher.set_mdq_response(WIKI, 200, sp_metadata(WIKI, NEW_ACS, 5).text());
+    publisher.set_mdq_response(SHOP, 200, sp_metadata(SHOP, NEW_ACS, 5).text());
     let now = now();
-    assert!(follower.visit(WIKI, now).await.is_ok());
-    let providers = &follower.providers;
+    assert!(idp.login(WIKI, now).await.is_ok());
+    let resolver = &idp.resolver;
     let provider = || {
-        providers
-            .find(&follower.services, WIKI, now)
+        resolver
+            .resolve_fresh(&idp.services, WIKI, now)
             .unwrap()
-            .provider
+            .metadata
     };
     let before = provider();
-    assert!(follower.visit(SHOP, now).await.is_ok());
+    assert!(idp.login(SHOP, now).await.is_ok());
     assert!(
         Arc::ptr_eq(&before, &provider()),
         "the other was read again"
     );
     for number in 0..200 {
         let unknown = format!("https://{number}.example.org/");
-        assert!(follower.visit(&unknown, now).await.is_err());
+        assert!(idp.login(&unknown, now).await.is_err());
     }
-    assert!(publisher.asked() <= 62, "{}", publisher.asked());
-    let later = now + minutes(2);
-    let before = publisher.asked();
     assert!(
-        follower
-            .visit("https://x.example.org/", later)
-            .await
-            .is_err()
+        publisher.request_count() <= 62,
+        "{}",
+        publisher.request_count()
     );
-    assert_eq!(publisher.asked(), before + 1);
+    let later = now + minutes(2);
+    let before = publisher.request_count();
+    assert!(idp.login("https://x.example.org/", later).await.is_err());
+    assert_eq!(publisher.request_count(), before + 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_application_that_left_its_federation_is_refused() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
+async fn sp_removed_from_federation_is_rejected() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
     let [secure, plain] = [
         publisher.url("/entities/{0}"),
         publisher.plain_url("/entities/{0}"),
     ];
     let definitions = [
         definition(1, WIKI, &secure, json!({})),
-        definition(2, SHOP, &plain, signer(folder.path())),
+        definition(2, SHOP, &plain, signer_settings(folder.path())),
     ];
-    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
+    let idp = TestResolver::single_node(&publisher, folder.path(), &definitions).await;
     for id in [WIKI, SHOP] {
-        publisher.answer_about(id, 200, signed(entity(id, NEW, 5), SIGNER));
-        assert_eq!(follower.visit(id, now()).await.as_deref(), Ok(NEW));
+        publisher.set_mdq_response(id, 200, sign_metadata(sp_metadata(id, NEW_ACS, 5), SIGNER));
+        assert_eq!(idp.login(id, now()).await.as_deref(), Ok(NEW_ACS));
     }
     let mut later = now() + minutes(61);
     for id in [WIKI, SHOP] {
-        publisher.answer_about(id, 500, "");
-        follower.look(later).await;
-        let found = follower.visit(id, later).await;
-        assert_eq!(found.as_deref(), Ok(NEW), "the last copy goes on");
-        follower.settle(later).await;
-        publisher.answer_about(id, 404, "");
+        publisher.set_mdq_response(id, 500, "");
+        idp.poll(later).await;
+        let result = idp.login(id, later).await;
+        assert_eq!(result.as_deref(), Ok(NEW_ACS), "the last copy goes on");
+        idp.wait_for_fetches(later).await;
+        publisher.set_mdq_response(id, 404, "");
     }
     later += minutes(61);
-    follower.look(later).await;
+    idp.poll(later).await;
     for id in [WIKI, SHOP] {
-        assert_eq!(follower.visit(id, later).await.as_deref(), Ok(NEW));
+        assert_eq!(idp.login(id, later).await.as_deref(), Ok(NEW_ACS));
     }
-    follower.settle(later).await;
-    assert!(follower.visit(WIKI, later).await.is_err());
+    idp.wait_for_fetches(later).await;
+    assert!(idp.login(WIKI, later).await.is_err());
     // Without TLS anybody on the way can say so.
-    assert_eq!(follower.visit(SHOP, later).await.as_deref(), Ok(NEW));
-    publisher.answer_about(WIKI, 200, entity(WIKI, OLD, 5).text());
+    assert_eq!(idp.login(SHOP, later).await.as_deref(), Ok(NEW_ACS));
+    publisher.set_mdq_response(WIKI, 200, sp_metadata(WIKI, OLD_ACS, 5).text());
     later += minutes(11);
-    assert_eq!(follower.visit(WIKI, later).await.as_deref(), Ok(OLD));
+    assert_eq!(idp.login(WIKI, later).await.as_deref(), Ok(OLD_ACS));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_definition_of_an_application_is_asked_unless_it_excludes_it() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
+async fn queries_each_definition_that_does_not_exclude_the_sp() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
     let file = folder.path().join("own.xml");
-    std::fs::write(&file, group(&[SHOP], OLD, 5).text()).unwrap();
-    let place = format!("file:{}", file.display());
-    let without = json!({ "metadataCriteriaPattern": ".*shop.*" });
+    std::fs::write(&file, federation_metadata(&[SHOP], OLD_ACS, 5).text()).unwrap();
+    let location = format!("file:{}", file.display());
+    let shops_only = json!({ "metadataCriteriaPattern": ".*shop.*" });
     let definitions = [
-        definition(1, "https://.*", &place, json!({})),
-        definition(2, "https://.*", &publisher.url("/shops/{0}"), without),
+        definition(1, "https://.*", &location, json!({})),
+        definition(2, "https://.*", &publisher.url("/shops/{0}"), shops_only),
         definition(3, "https://.*", &publisher.url("/entities/{0}"), json!({})),
     ];
-    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
-    follower.look(now()).await;
-    publisher.answer_about(WIKI, 200, entity(WIKI, NEW, 5).text());
-    assert_eq!(follower.visit(WIKI, now()).await.as_deref(), Ok(NEW));
-    assert_eq!(follower.visit(SHOP, now()).await.as_deref(), Ok(OLD));
-    assert_eq!(publisher.asked(), 1);
+    let idp = TestResolver::single_node(&publisher, folder.path(), &definitions).await;
+    idp.poll(now()).await;
+    publisher.set_mdq_response(WIKI, 200, sp_metadata(WIKI, NEW_ACS, 5).text());
+    assert_eq!(idp.login(WIKI, now()).await.as_deref(), Ok(NEW_ACS));
+    assert_eq!(idp.login(SHOP, now()).await.as_deref(), Ok(OLD_ACS));
+    assert_eq!(publisher.request_count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_earlier_definition_is_asked_although_a_later_one_knows_the_application() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
+async fn queries_earlier_definition_even_if_later_one_matches() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
     let file = folder.path().join("federation.xml");
-    std::fs::write(&file, group(&[WIKI, SHOP], OLD, 5).text()).unwrap();
+    std::fs::write(&file, federation_metadata(&[WIKI, SHOP], OLD_ACS, 5).text()).unwrap();
     let definitions = [
         definition(1, "https://.*", &publisher.url("/entities/{0}"), json!({})),
         definition(
@@ -148,210 +156,251 @@ async fn an_earlier_definition_is_asked_although_a_later_one_knows_the_applicati
             json!({}),
         ),
     ];
-    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
-    follower.look(now()).await;
-    publisher.answer_about(WIKI, 200, entity(WIKI, NEW, 5).text());
+    let idp = TestResolver::single_node(&publisher, folder.path(), &definitions).await;
+    idp.poll(now()).await;
+    publisher.set_mdq_response(WIKI, 200, sp_metadata(WIKI, NEW_ACS, 5).text());
     for _ in 0..2 {
-        assert_eq!(follower.visit(WIKI, now()).await.as_deref(), Ok(NEW));
-        assert_eq!(follower.visit(SHOP, now()).await.as_deref(), Ok(OLD));
+        assert_eq!(idp.login(WIKI, now()).await.as_deref(), Ok(NEW_ACS));
+        assert_eq!(idp.login(SHOP, now()).await.as_deref(), Ok(OLD_ACS));
     }
-    assert_eq!(publisher.asked(), 2);
+    assert_eq!(publisher.request_count(), 2);
 
     // Once the server has failed, nobody waits for it.
-    publisher.answer_about(SHOP, 500, "");
+    publisher.set_mdq_response(SHOP, 500, "");
     assert_eq!(
-        follower.visit(SHOP, now() + minutes(11)).await.as_deref(),
-        Ok(OLD)
+        idp.login(SHOP, now() + minutes(11)).await.as_deref(),
+        Ok(OLD_ACS)
     );
-    let _closed = publisher.served.gate.write().await;
+    let _closed = publisher.state.gate.write().await;
     assert_eq!(
-        follower.visit(SHOP, now() + minutes(22)).await.as_deref(),
-        Ok(OLD)
+        idp.login(SHOP, now() + minutes(22)).await.as_deref(),
+        Ok(OLD_ACS)
     );
-    assert_eq!(follower.providers.0.attempts.running().len(), 1);
+    assert_eq!(idp.resolver.0.attempts.running_urls().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_people_at_once_cause_one_question_and_all_get_its_answer() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    let follower = asking(&publisher, folder.path(), "/entities/{0}").await;
-    publisher.answer_about(WIKI, 200, signed(entity(WIKI, NEW, 5), SIGNER));
-    let gate = publisher.served.gate.write().await;
-    let visit = |id: &'static str| {
-        let follower = Arc::clone(&follower);
-        async move { (id, follower.visit(id, now()).await.is_ok()) }
+async fn concurrent_logins_share_one_lookup() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
+    let idp = mdq_idp(&publisher, folder.path(), "/entities/{0}").await;
+    publisher.set_mdq_response(
+        WIKI,
+        200,
+        sign_metadata(sp_metadata(WIKI, NEW_ACS, 5), SIGNER),
+    );
+    let gate = publisher.state.gate.write().await;
+    let login = |id: &'static str| {
+        let idp = Arc::clone(&idp);
+        async move { (id, idp.login(id, now()).await.is_ok()) }
     };
     // The first one closes the browser.
-    let first = tokio::spawn(visit(WIKI));
-    until("it has asked", || publisher.asked() == 1).await;
+    let first = tokio::spawn(login(WIKI));
+    wait_until("it has asked", || publisher.request_count() == 1).await;
     first.abort();
-    let visits: JoinSet<_> = [WIKI, SHOP].repeat(20).into_iter().map(visit).collect();
-    until("it has asked for both", || publisher.asked() == 2).await;
+    let logins: JoinSet<_> = [WIKI, SHOP].repeat(20).into_iter().map(login).collect();
+    wait_until("it has asked for both", || publisher.request_count() == 2).await;
     drop(gate);
-    for (id, is_found) in visits.join_all().await {
+    for (id, is_found) in logins.join_all().await {
         assert_eq!(is_found, id == WIKI);
     }
     assert!(
         publisher
-            .last_head()
+            .last_request()
             .contains("accept: application/samlmetadata+xml")
     );
-    for (after, asked) in [(0, 2), (9, 2), (11, 3)] {
+    for (after, requests) in [(0, 2), (9, 2), (11, 3)] {
         for id in [WIKI, SHOP] {
-            let found = follower.visit(id, now() + minutes(after)).await;
-            assert_eq!(found.is_ok(), id == WIKI);
+            let result = idp.login(id, now() + minutes(after)).await;
+            assert_eq!(result.is_ok(), id == WIKI);
         }
-        assert_eq!(publisher.asked(), asked, "after {after} minutes");
+        assert_eq!(publisher.request_count(), requests, "after {after} minutes");
     }
-    let found = follower.providers.known(&follower.services, WIKI, now());
-    assert!(found.unwrap().is_verified);
+    let result = idp.resolver.resolve(&idp.services, WIKI, now());
+    assert!(result.unwrap().is_verified);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_copy_answers_and_is_fetched_anew_beside_the_sign_in() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    let follower = asking(&publisher, folder.path(), "/entities/{0}").await;
-    publisher.answer_about(WIKI, 200, signed(entity(WIKI, OLD, 5), SIGNER));
-    assert_eq!(follower.visit(WIKI, now()).await.as_deref(), Ok(OLD));
-    publisher.answer_about(WIKI, 200, signed(entity(WIKI, NEW, 6), SIGNER));
-    let (gate, later) = (publisher.served.gate.write().await, now() + minutes(61));
+async fn stale_entry_is_served_and_refreshed_in_background() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
+    let idp = mdq_idp(&publisher, folder.path(), "/entities/{0}").await;
+    publisher.set_mdq_response(
+        WIKI,
+        200,
+        sign_metadata(sp_metadata(WIKI, OLD_ACS, 5), SIGNER),
+    );
+    assert_eq!(idp.login(WIKI, now()).await.as_deref(), Ok(OLD_ACS));
+    publisher.set_mdq_response(
+        WIKI,
+        200,
+        sign_metadata(sp_metadata(WIKI, NEW_ACS, 6), SIGNER),
+    );
+    let (gate, later) = (publisher.state.gate.write().await, now() + minutes(61));
     for _ in 0..3 {
-        assert_eq!(follower.visit(WIKI, later).await.as_deref(), Ok(OLD));
+        assert_eq!(idp.login(WIKI, later).await.as_deref(), Ok(OLD_ACS));
     }
-    assert_eq!(follower.providers.0.attempts.running().len(), 1);
+    assert_eq!(idp.resolver.0.attempts.running_urls().len(), 1);
     drop(gate);
-    follower.settle(later).await;
-    assert_eq!(follower.visit(WIKI, later).await.as_deref(), Ok(NEW));
-    assert_eq!(publisher.asked(), 2);
+    idp.wait_for_fetches(later).await;
+    assert_eq!(idp.login(WIKI, later).await.as_deref(), Ok(NEW_ACS));
+    assert_eq!(publisher.request_count(), 2);
 
     // A request that the old copy would refuse waits for the new one. With a fresh copy it causes no question.
-    publisher.answer_about(WIKI, 200, signed(entity(WIKI, OLD, 7), SIGNER));
-    let (providers, services) = (&follower.providers, &follower.services);
-    for (time, expected) in [(later + minutes(5), NEW), (later + minutes(61), OLD)] {
-        providers.ask_for(services, WIKI, time, |_| false).await;
-        assert_eq!(follower.knows(WIKI, time).as_deref(), Ok(expected));
+    publisher.set_mdq_response(
+        WIKI,
+        200,
+        sign_metadata(sp_metadata(WIKI, OLD_ACS, 7), SIGNER),
+    );
+    let (resolver, services) = (&idp.resolver, &idp.services);
+    for (time, expected) in [
+        (later + minutes(5), NEW_ACS),
+        (later + minutes(61), OLD_ACS),
+    ] {
+        resolver.query_mdq(services, WIKI, time, |_| false).await;
+        assert_eq!(idp.acs_url(WIKI, time).as_deref(), Ok(expected));
     }
-    assert_eq!(publisher.asked(), 3);
+    assert_eq!(publisher.request_count(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_does_not_wait_while_a_federation_is_read() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    let follower = asking(&publisher, folder.path(), "/entities/{0}").await;
-    publisher.answer_about(WIKI, 200, signed(entity(WIKI, NEW, 5), SIGNER));
-    let (tell, told) = std::sync::mpsc::sync_channel(1);
-    let _reading = follower.providers.0.followed.turn.lock();
-    let visiting = Arc::clone(&follower);
-    tokio::spawn(async move { tell.send(visiting.visit(WIKI, now()).await) });
-    let found = told.recv_timeout(Duration::from_secs(30)).unwrap();
-    assert_eq!(found.as_deref(), Ok(NEW));
+async fn lookup_does_not_wait_for_bulk_reload() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
+    let idp = mdq_idp(&publisher, folder.path(), "/entities/{0}").await;
+    publisher.set_mdq_response(
+        WIKI,
+        200,
+        sign_metadata(sp_metadata(WIKI, NEW_ACS, 5), SIGNER),
+    );
+    let (tx, rx) = std::sync::mpsc::sync_channel(1);
+    let _guard = idp.resolver.0.bulk_lane.reload_lock.lock();
+    let requester = Arc::clone(&idp);
+    tokio::spawn(async move { tx.send(requester.login(WIKI, now()).await) });
+    let result = rx.recv_timeout(Duration::from_secs(30)).unwrap();
+    assert_eq!(result.as_deref(), Ok(NEW_ACS));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_server_changes_its_key() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    let follower = asking(&publisher, folder.path(), "/entities/{0}").await;
+async fn handles_server_key_rotation() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
+    let idp = mdq_idp(&publisher, folder.path(), "/entities/{0}").await;
     let trust = |certificates: &[&str]| {
         std::fs::write(folder.path().join("signer.crt"), certificates.concat()).unwrap();
-        follower.providers.refresh(&follower.services, now());
+        idp.resolver.refresh(&idp.services, now());
     };
     for id in [WIKI, SHOP] {
-        publisher.answer_about(id, 200, signed(entity(id, OLD, 5), SIGNER));
-        assert_eq!(follower.visit(id, now()).await.as_deref(), Ok(OLD));
-        publisher.answer_about(id, 200, signed(entity(id, NEW, 6), OTHER_SIGNER));
+        publisher.set_mdq_response(id, 200, sign_metadata(sp_metadata(id, OLD_ACS, 5), SIGNER));
+        assert_eq!(idp.login(id, now()).await.as_deref(), Ok(OLD_ACS));
+        publisher.set_mdq_response(
+            id,
+            200,
+            sign_metadata(sp_metadata(id, NEW_ACS, 6), OTHER_SIGNER),
+        );
     }
     let mut time = now() + minutes(61);
     for (certificates, expected, problems) in [
-        (&[SIGNER.1][..], OLD, 1),
-        (&[SIGNER.1, OTHER_SIGNER.1], NEW, 0),
+        (&[SIGNER.1][..], OLD_ACS, 1),
+        (&[SIGNER.1, OTHER_SIGNER.1], NEW_ACS, 0),
     ] {
         trust(certificates);
-        assert_eq!(follower.visit(WIKI, time).await.as_deref(), Ok(OLD));
-        follower.settle(time).await;
-        assert_eq!(follower.knows(WIKI, time).as_deref(), Ok(expected));
-        assert_eq!(follower.providers.problems(time).len(), problems);
+        assert_eq!(idp.login(WIKI, time).await.as_deref(), Ok(OLD_ACS));
+        idp.wait_for_fetches(time).await;
+        assert_eq!(idp.acs_url(WIKI, time).as_deref(), Ok(expected));
+        assert_eq!(idp.resolver.problems(time).len(), problems);
         time += minutes(2);
     }
     trust(&[OTHER_SIGNER.1]);
-    assert_eq!(follower.knows(WIKI, time).as_deref(), Ok(NEW));
-    assert!(follower.knows(SHOP, time).is_err());
-    assert_eq!(
-        follower.providers.problems(time),
-        [""; 0],
-        "nobody has missed it"
-    );
-    assert_eq!(follower.visit(SHOP, time).await.as_deref(), Ok(NEW));
+    assert_eq!(idp.acs_url(WIKI, time).as_deref(), Ok(NEW_ACS));
+    assert!(idp.acs_url(SHOP, time).is_err());
+    assert_eq!(idp.resolver.problems(time), [""; 0], "nobody has missed it");
+    assert_eq!(idp.login(SHOP, time).await.as_deref(), Ok(NEW_ACS));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_can_be_asked_by_the_digest_of_an_entity_id() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    let follower = asking(&publisher, folder.path(), "/entities/{sha1}{0}").await;
+async fn supports_sha1_identifiers() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
+    let idp = mdq_idp(&publisher, folder.path(), "/entities/{sha1}{0}").await;
     let id = "http://example.org/service";
     let path = "/entities/%7Bsha1%7D11d72e8cf351eb6c75c721e838f469677ab41bdb";
-    publisher.answer(path, 200, signed(entity(id, NEW, 5), SIGNER));
-    assert_eq!(follower.visit(id, now()).await.as_deref(), Ok(NEW));
+    publisher.set_response(
+        path,
+        200,
+        sign_metadata(sp_metadata(id, NEW_ACS, 5), SIGNER),
+    );
+    assert_eq!(idp.login(id, now()).await.as_deref(), Ok(NEW_ACS));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn names_of_strangers_and_of_identity_providers_cause_no_problem() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
+async fn unknown_ids_and_idps_are_not_reported() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
     let definitions = [definition(
         1,
         ".+",
         &publisher.url("/entities/{0}"),
         json!({}),
     )];
-    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
-    let provider = entity(WIKI, NEW, 5).text().replace("SPSSO", "IDPSSO");
-    publisher.answer_about(WIKI, 200, provider);
-    publisher.answer_about(SHOP, 200, group(&[], NEW, 5).text());
-    publisher.answer_about("odd", 400, "");
+    let idp = TestResolver::single_node(&publisher, folder.path(), &definitions).await;
+    let provider = sp_metadata(WIKI, NEW_ACS, 5)
+        .text()
+        .replace("SPSSO", "IDPSSO");
+    publisher.set_mdq_response(WIKI, 200, provider);
+    publisher.set_mdq_response(SHOP, 200, federation_metadata(&[], NEW_ACS, 5).text());
+    publisher.set_mdq_response("odd", 400, "");
     for id in [WIKI, SHOP, "odd"] {
-        assert!(follower.visit(id, now()).await.is_err());
-        assert_eq!(follower.report(now()), "[]", "{id}");
+        assert!(idp.login(id, now()).await.is_err());
+        assert_eq!(idp.report(now()), "[]", "{id}");
     }
-    assert_eq!(publisher.asked(), 3);
+    assert_eq!(publisher.request_count(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_applications_in_use_do_not_shut_out_the_next() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    let follower = asking(&publisher, folder.path(), "/entities/{0}").await;
-    let feed = Feed::all_in(&follower.services).into_keys().next().unwrap();
-    let copy = |number: usize| {
-        let url = feed.url_of(&number.to_string());
-        let copy = json!({ "feed": feed.key(), "url": url, "fetched_s": now().as_second(), "digest": "", "parts": 1 });
-        serde_json::from_value::<Copy>(copy).unwrap().confirm(now())
+async fn caches_more_than_a_thousand_sps() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
+    let idp = mdq_idp(&publisher, folder.path(), "/entities/{0}").await;
+    let feed = MetadataFeed::refresh_intervals(&idp.services)
+        .into_keys()
+        .next()
+        .unwrap();
+    let entry = |number: usize| {
+        let url = feed.url_for(&number.to_string());
+        let entry = json!({ "feed": feed.key(), "url": url, "fetched_s": now().as_second(), "digest": "", "parts": 1 });
+        serde_json::from_value::<CachedMetadata>(entry)
+            .unwrap()
+            .mark_revalidated(now())
     };
-    let documents = &follower.node.documents;
+    let documents = &idp.node.documents;
     documents
-        .change((0..1_000).map(copy).collect(), "n1")
+        .commit((0..1_000).map(entry).collect(), "n1")
         .await
         .unwrap();
-    publisher.answer_about(WIKI, 200, signed(entity(WIKI, NEW, 5), SIGNER));
-    assert_eq!(follower.visit(WIKI, now()).await.as_deref(), Ok(NEW));
-    assert_eq!(feed.copies(&documents.versions().read()).len(), 1_001);
+    publisher.set_mdq_response(
+        WIKI,
+        200,
+        sign_metadata(sp_metadata(WIKI, NEW_ACS, 5), SIGNER),
+    );
+    assert_eq!(idp.login(WIKI, now()).await.as_deref(), Ok(NEW_ACS));
+    assert_eq!(
+        feed.cached_entries(&documents.versions().read()).len(),
+        1_001
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_outage_is_told_apart_from_an_unknown_service_also_behind_a_bad_file() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
+async fn outage_is_distinguished_from_unknown_sp_despite_bad_file() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), MockPublisher::start().await);
     let missing = format!("file:{}", folder.path().join("missing.xml").display());
     let definitions = [
         definition(1, ".+", &missing, json!({})),
         definition(2, ".+", &publisher.url("/entities/{0}"), json!({})),
     ];
-    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
-    follower.look(now()).await;
-    let unknown = follower.visit(SHOP, now()).await.unwrap_err();
-    publisher.answer_about(WIKI, 503, "");
+    let idp = TestResolver::single_node(&publisher, folder.path(), &definitions).await;
+    idp.poll(now()).await;
+    let unknown = idp.login(SHOP, now()).await.unwrap_err();
+    publisher.set_mdq_response(WIKI, 503, "");
     for _ in 0..2 {
-        let why = follower.visit(WIKI, now()).await.unwrap_err();
-        assert!(why.ends_with("failed: status 503"), "{why}");
+        let error = idp.login(WIKI, now()).await.unwrap_err();
+        assert!(error.ends_with("failed: status 503"), "{error}");
     }
-    assert_eq!(follower.visit(SHOP, now()).await, Err(unknown));
-    publisher.answer_about(WIKI, 200, entity(WIKI, NEW, 5).text());
+    assert_eq!(idp.login(SHOP, now()).await, Err(unknown));
+    publisher.set_mdq_response(WIKI, 200, sp_metadata(WIKI, NEW_ACS, 5).text());
     let later = now() + minutes(2);
-    assert_eq!(follower.visit(WIKI, later).await.as_deref(), Ok(NEW));
+    assert_eq!(idp.login(WIKI, later).await.as_deref(), Ok(NEW_ACS));
 }

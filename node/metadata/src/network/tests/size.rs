@@ -9,11 +9,11 @@ use std::process::Command;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use castor_saml::keys::Certificate;
-use castor_saml::xml::{Draft, Namespace, Writer};
+use castor_saml::xml::{CanonicalXml, Namespace, XmlWriter};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::*;
-use crate::entity::Entity;
+use crate::entity::SpEntity;
 
 /// Memory is counted as in the program.
 #[global_allocator]
@@ -22,18 +22,20 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const METADATA: Namespace = Namespace::new("md", "urn:oasis:names:tc:SAML:2.0:metadata");
 const UI: Namespace = Namespace::new("mdui", "urn:oasis:names:tc:SAML:metadata:ui");
 const SIGNATURE: Namespace = Namespace::new("ds", "http://www.w3.org/2000/09/xmldsig#");
-const ENTITIES: usize = 12_000;
+const ENTITY_COUNT: usize = 12_000;
 /// The others are identity providers.
-const SERVICES: usize = 5_500;
+const SP_COUNT: usize = 5_500;
 
 /// A certificate with a key of its own, so that no two entities shrink to one.
-fn certificate_of(number: usize) -> String {
-    let certificate = Certificate::read(OTHER_SIGNER.1).unwrap().base64();
+fn unique_certificate(number: usize) -> String {
+    let certificate = Certificate::parse(OTHER_SIGNER.1).unwrap().to_base64();
     let mut der = STANDARD.decode(certificate).unwrap();
     let mut noise = blake3::Hasher::new()
         .update(&number.to_le_bytes())
         .finalize_xof();
-    let key = der.windows(4).position(|four| four[..3] == [2, 0x82, 1]);
+    let key = der
+        .windows(4)
+        .position(|window| window[..3] == [2, 0x82, 1]);
     // After the sign and the first byte of the key, which give its length.
     let key = key.unwrap() + 6;
     noise.fill(&mut der[key..key + 240]);
@@ -42,14 +44,14 @@ fn certificate_of(number: usize) -> String {
     STANDARD.encode(der)
 }
 
-fn write_entity(group: &mut Writer, number: usize) {
+fn write_entity(group: &mut XmlWriter, number: usize) {
     let id = format!("https://{number}.example.org/saml");
-    let is_service = number * SERVICES % ENTITIES < SERVICES;
-    let (role, address) = match is_service {
+    let is_service = number * SP_COUNT % ENTITY_COUNT < SP_COUNT;
+    let (role, endpoint) = match is_service {
         true => ("SPSSODescriptor", "AssertionConsumerService"),
         false => ("IDPSSODescriptor", "SingleSignOnService"),
     };
-    let certificate = certificate_of(number);
+    let certificate = unique_certificate(number);
     group.element(
         METADATA,
         "EntityDescriptor",
@@ -63,8 +65,8 @@ fn write_entity(group: &mut Writer, number: usize) {
                 role.element(METADATA, "Extensions", [], |extensions| {
                     extensions.element(UI, "UIInfo", [], |info| {
                         info.leaf(UI, "DisplayName", [], &format!("Application {number}"));
-                        let words = format!("What number {number} is for. ");
-                        info.leaf(UI, "Description", [], &words.repeat(65));
+                        let text = format!("What number {number} is for. ");
+                        info.leaf(UI, "Description", [], &text.repeat(65));
                     });
                 });
                 for usage in ["signing", "encryption"] {
@@ -80,11 +82,11 @@ fn write_entity(group: &mut Writer, number: usize) {
                     let (index, url) = (index.to_string(), format!("{id}/{index}"));
                     let post = "urn:oasis:names:tc:SAML:2.0:bindings:HTTP-POST";
                     let attributes = [("Binding", post), ("Location", &url), ("index", &index)];
-                    role.leaf(METADATA, address, attributes, "");
+                    role.leaf(METADATA, endpoint, attributes, "");
                 }
             });
-            let words = format!("People who help at number {number}. ");
-            entity.leaf(METADATA, "ContactPerson", [], &words.repeat(50));
+            let text = format!("People who help at number {number}. ");
+            entity.leaf(METADATA, "ContactPerson", [], &text.repeat(50));
         },
     );
 }
@@ -99,15 +101,15 @@ fn write_a_federation() {
     for (days, name) in [(5, "1.xml"), (6, "2.xml")] {
         let until = (now() + SignedDuration::from_hours(24 * days)).to_string();
         let attributes = [("ID", "_1"), ("validUntil", &*until)];
-        let draft = Draft::write(METADATA, "EntitiesDescriptor", attributes, |group| {
-            (0..ENTITIES).for_each(|number| write_entity(group, number));
+        let xml = CanonicalXml::write(METADATA, "EntitiesDescriptor", attributes, |group| {
+            (0..ENTITY_COUNT).for_each(|number| write_entity(group, number));
         });
-        std::fs::write(Path::new(&file).join(name), signed(draft, SIGNER)).unwrap();
+        std::fs::write(Path::new(&file).join(name), sign_metadata(xml, SIGNER)).unwrap();
     }
 }
 
 /// Sends the files of a folder, and never has one in memory.
-async fn publish(folder: std::path::PathBuf) -> u16 {
+async fn serve_files(folder: std::path::PathBuf) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
@@ -134,7 +136,7 @@ async fn publish(folder: std::path::PathBuf) -> u16 {
 }
 
 /// What the system counts for this process, in MiB: `VmRSS` at the moment, `VmHWM` at most.
-fn memory(name: &str) -> i64 {
+fn memory_mib(name: &str) -> i64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with(name)).unwrap();
     let number = line.split_whitespace().nth(1).unwrap();
@@ -147,72 +149,71 @@ async fn settled_memory() -> i64 {
         tokio::time::sleep(Duration::from_millis(500)).await;
         drop(std::hint::black_box(vec![1_u8; 1 << 20]));
     }
-    memory("VmRSS")
+    memory_mib("VmRSS")
 }
 
-fn processor_ms() -> i64 {
+fn cpu_time_ms() -> i64 {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     time.tv_sec * 1000 + time.tv_nsec / 1_000_000
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures optimised code"]
-async fn a_large_federation_takes_little_time_and_memory() {
+async fn a_large_federation_stays_within_time_and_memory() {
     let folder = tempfile::tempdir().unwrap();
-    let writing = Command::new(std::env::current_exe().unwrap())
+    let output = Command::new(std::env::current_exe().unwrap())
         .args(["write_a_federation", "--ignored"])
         .env("FEDERATION", folder.path())
         .output();
-    assert!(writing.unwrap().status.success());
+    assert!(output.unwrap().status.success());
     let size = std::fs::metadata(folder.path().join("1.xml")).unwrap();
     println!("{} MB", size.len() / 1_000_000);
-    let port = publish(folder.path().to_owned()).await;
-    let place = format!("http://127.0.0.1:{port}/all.xml");
-    let definitions = [definition(1, "https://.*", &place, signer(folder.path()))];
-    let node = Site::new("test", 1).start("n1", folder.path()).await;
-    node.is_ready().await;
-    let follower = Follower::new(node, None, Some(LOOPBACK));
-    follower.services.replace(snapshot(&definitions));
+    let port = serve_files(folder.path().to_owned()).await;
+    let location = format!("http://127.0.0.1:{port}/all.xml");
+    let definitions = [definition(
+        1,
+        "https://.*",
+        &location,
+        signer_settings(folder.path()),
+    )];
+    let node = TestCluster::new("test", 1).start("n1", folder.path()).await;
+    node.wait_until_ready().await;
+    let idp = TestResolver::new(node, None, Some(LOOPBACK));
+    idp.services.replace(snapshot(&definitions));
     // As `castor serve` does.
     rustix::thread::disable_transparent_huge_pages(true).unwrap();
-    let (before, mut figures) = (memory("VmRSS"), Vec::new());
+    let (before, mut measurements) = (memory_mib("VmRSS"), Vec::new());
     for time in [now(), now() + minutes(61)] {
         // Forgets the peak so far.
         std::fs::write("/proc/self/clear_refs", "5").unwrap();
-        let start = processor_ms();
-        follower.providers.fetch_due(&follower.services, time).await;
-        let fetched = processor_ms();
-        follower.providers.refresh(&follower.services, time);
-        let read = processor_ms();
-        let most = memory("VmHWM") - before;
-        follower
-            .providers
-            .0
-            .known
-            .load()
-            .values()
-            .for_each(|state| {
-                let entities = state.entities.values().flatten();
-                assert_eq!(entities.flat_map(Entity::provider).count(), SERVICES);
-            });
-        let lookup_us = (processor_ms() - read) * 1000 / SERVICES as i64;
-        let kept = settled_memory().await - before;
+        let start = cpu_time_ms();
+        idp.resolver.fetch_due(&idp.services, time).await;
+        let fetched = cpu_time_ms();
+        idp.resolver.refresh(&idp.services, time);
+        let loaded = cpu_time_ms();
+        let peak = memory_mib("VmHWM") - before;
+        idp.resolver.0.feeds.load().values().for_each(|state| {
+            let entities = state.entities.values().flatten();
+            assert_eq!(entities.flat_map(SpEntity::provider).count(), SP_COUNT);
+        });
+        let lookup_us = (cpu_time_ms() - loaded) * 1000 / SP_COUNT as i64;
+        let retained = settled_memory().await - before;
         println!(
-            "{} ms to fetch it, {} ms to read it on each node, {most} MiB at most, {kept} MiB afterwards, \
+            "{} ms to fetch it, {} ms to read it on each node, {peak} MiB at most, {retained} MiB afterwards, \
              {lookup_us} µs for a service that is not in the cache",
             fetched - start,
-            read - fetched,
+            loaded - fetched,
         );
-        figures.push((read - start, most, kept));
+        measurements.push((loaded - start, peak, retained));
     }
-    let copies = Copy::all(&follower.node.documents.versions().read());
-    let text = copies[0].text(follower.node.documents.versions()).unwrap();
-    let packed = copies[0]
-        .packed(follower.node.documents.versions())
+    let entries = CachedMetadata::list(&idp.node.documents.versions().read());
+    let text = entries[0].load_text(idp.node.documents.versions()).unwrap();
+    let compressed = entries[0]
+        .load_compressed(idp.node.documents.versions())
         .unwrap();
-    let [text, packed] = [text, packed].map(|bytes| bytes.len() / 1_000);
-    println!("the extract has {text} kB, and {packed} kB compressed");
-    for (ms, most, kept) in figures {
-        assert!(ms <= 3_000 && most <= 150 && kept <= 40);
+    let [text, compressed] = [text, compressed].map(|bytes| bytes.len() / 1_000);
+    println!("the extract has {text} kB, and {compressed} kB compressed");
+    for (ms, peak, retained) in measurements {
+        assert!(ms <= 3_000 && peak <= 150 && retained <= 40);
     }
 }

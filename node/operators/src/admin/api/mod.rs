@@ -7,26 +7,26 @@ use axum::extract::{Extension, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Form, Json};
 use castor_proto::ids::NodeName;
-use castor_replication::driver::RequestError;
-use castor_replication::engine::Removal;
+use castor_replication::driver::ReplicationError;
+use castor_replication::engine::MemberRemoval;
 use http::StatusCode;
 use serde::Deserialize;
 
 use super::access::Actor;
-use super::{Admin, Doctor, Hindrance};
-use castor_api::ErrorAnswer;
-use castor_api::lifecycle::{State as Now, Stopping, Upgrade};
-use castor_api::members::{Members, Removed};
-use castor_api::status::{Member, Status};
-use castor_ops::audit::{Action, Event};
+use super::{Admin, AdminError, Doctor};
+use castor_api::ErrorResponse;
+use castor_api::lifecycle::{NodeStateResponse, ShutdownResponse, UpgradeResponse};
+use castor_api::members::{MemberList, MemberRemoved};
+use castor_api::status::{MemberStatus, NodeStatus};
+use castor_ops::audit::{AuditAction, AuditEvent};
 use castor_ops::replica;
 
 impl Admin {
-    pub fn record(&self, actor: &Actor, action: Action, what: String) {
-        self.audit.record(&Event {
+    pub fn audit_action(&self, actor: &Actor, action: AuditAction, resource: String) {
+        self.audit.record(&AuditEvent {
             action,
             who: Some(actor.name.clone()),
-            what,
+            what: resource,
             client: actor.client,
             request: None,
         });
@@ -34,70 +34,71 @@ impl Admin {
 }
 
 /// An error as JSON, with what to do.
-pub(crate) fn refusal(code: StatusCode, says: impl Into<String>) -> Response {
-    let error = Some(says.into());
-    (code, Json(ErrorAnswer { error })).into_response()
+pub(crate) fn error_response(code: StatusCode, message: impl Into<String>) -> Response {
+    let error = Some(message.into());
+    (code, Json(ErrorResponse { error })).into_response()
 }
 
-pub(super) fn not_now(error: RequestError) -> Response {
-    refusal(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+pub(super) fn replication_error(error: ReplicationError) -> Response {
+    error_response(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
 }
 
-impl Hindrance {
+impl AdminError {
     /// The answer of the API.
-    pub(crate) fn answer(&self) -> Response {
+    pub(crate) fn to_response(&self) -> Response {
         let code = match self {
-            Self::Searching | Self::Ending | Self::NotNow(_) | Self::Unreadable(_) => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
-            Self::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::TooManyScans
+            | Self::TooManyTerminations
+            | Self::Replication(_)
+            | Self::UnreadableFactors(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Internal(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        refusal(code, self.to_string())
+        error_response(code, self.to_string())
     }
 }
 
-impl From<Hindrance> for Box<Response> {
-    fn from(hindrance: Hindrance) -> Self {
-        Self::new(hindrance.answer())
+impl From<AdminError> for Box<Response> {
+    fn from(error: AdminError) -> Self {
+        Self::new(error.to_response())
     }
 }
 
-pub(super) async fn status(State(admin): State<Admin>) -> Json<Status> {
+pub(super) async fn status(State(admin): State<Admin>) -> Json<NodeStatus> {
     let mut status = admin.status().await;
-    for (node, about) in admin.doctor.iter().flat_map(Doctor::abouts) {
+    for (node, info) in admin.doctor.iter().flat_map(Doctor::node_infos) {
         let mut members = status.members.iter_mut();
         if let Some(member) = members.find(|member| member.node == node.as_str()) {
-            member.build = about.build;
+            member.build = info.build;
         }
     }
-    Json(Status {
+    Json(NodeStatus {
         differences: Some(admin.notices()),
         ..status
     })
 }
 
-pub(super) async fn members(State(admin): State<Admin>) -> Json<Members> {
+pub(super) async fn members(State(admin): State<Admin>) -> Json<MemberList> {
     let status = admin.status().await;
     let keys = admin.keys.state();
-    let banned = keys.banned().map(|node| Member {
+    let banned = keys.banned().map(|node| MemberStatus {
         node: node.to_string(),
-        state: match *node != *admin.handle.node() && admin.keys.is_refused(node) {
+        state: match *node != *admin.handle.node() && admin.keys.is_banned(node) {
             true => "banned",
             false => "earlier certificates banned",
         }
         .to_owned(),
-        ..Member::default()
+        ..MemberStatus::default()
     });
-    let own = std::iter::once(status.own());
-    Json(Members {
-        members: own.chain(status.members).chain(banned).collect(),
+    let local = std::iter::once(status.local_member());
+    Json(MemberList {
+        members: local.chain(status.members).chain(banned).collect(),
     })
 }
 
 /// Selects a member.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Named {
+pub(super) struct NodeRequest {
     pub(super) node: String,
 }
 
@@ -105,37 +106,37 @@ pub(super) struct Named {
 pub(super) async fn remove_member(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(Named { node }): Form<Named>,
+    Form(NodeRequest { node }): Form<NodeRequest>,
 ) -> Response {
     let Ok(node) = NodeName::parse(&node) else {
-        return refusal(StatusCode::BAD_REQUEST, "this is not the name of a node");
+        return error_response(StatusCode::BAD_REQUEST, "this is not the name of a node");
     };
     let removal = match admin.handle.remove_member(node.clone()).await {
         Ok(removal) => removal,
-        Err(error) => return not_now(error),
+        Err(error) => return replication_error(error),
     };
     match removal {
-        Removal::Done(member) => {
-            let what = format!("{node}, incarnation {}", member.incarnation);
-            admin.record(&actor, Action::NodeRemoved, what);
-            Json(Removed {
+        MemberRemoval::Done(member) => {
+            let resource = format!("{node}, incarnation {}", member.incarnation);
+            admin.audit_action(&actor, AuditAction::NodeRemoved, resource);
+            Json(MemberRemoved {
                 removed: node.to_string(),
                 incarnation: member.incarnation.to_string(),
             })
             .into_response()
         }
-        Removal::There => refusal(
+        MemberRemoval::StillPresent => error_response(
             StatusCode::CONFLICT,
             format!(
                 "{node} is still running: drain and stop it, then wait until castor status shows it as dead and \
                  without a link"
             ),
         ),
-        Removal::Own => refusal(
+        MemberRemoval::LocalNode => error_response(
             StatusCode::CONFLICT,
             format!("{node} is this node: stop it, then run the command on another node"),
         ),
-        Removal::Unknown => refusal(
+        MemberRemoval::Unknown => error_response(
             StatusCode::NOT_FOUND,
             format!("there is no node {node}; castor members list shows all nodes"),
         ),
@@ -148,16 +149,16 @@ pub(super) async fn finish_upgrade(
     Extension(actor): Extension<Actor>,
 ) -> Response {
     match admin.handle.finish_upgrade().await {
-        Err(error) => not_now(error),
-        Ok(behind) if behind.is_empty() => {
-            let what = format!("wire {}", castor_proto::version::CURRENT);
-            admin.record(&actor, Action::UpgradeFinished, what);
+        Err(error) => replication_error(error),
+        Ok(outdated) if outdated.is_empty() => {
+            let resource = format!("wire {}", castor_proto::version::CURRENT);
+            admin.audit_action(&actor, AuditAction::UpgradeFinished, resource);
             let upgrade = "finished".to_owned();
-            Json(Upgrade { upgrade }).into_response()
+            Json(UpgradeResponse { upgrade }).into_response()
         }
-        Ok(behind) => {
-            let names: Vec<&str> = behind.iter().map(NodeName::as_str).collect();
-            refusal(
+        Ok(outdated) => {
+            let names: Vec<&str> = outdated.iter().map(NodeName::as_str).collect();
+            error_response(
                 StatusCode::CONFLICT,
                 format!(
                     "not every node is known to support wire version {}. Missing: {}. Upgrade it, remove \
@@ -177,33 +178,33 @@ pub(super) async fn shutdown(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    match admin.snapshots.ask_all().await {
+    match admin.snapshots.request_shutdown().await {
         Ok(nodes) => {
             let stopping: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-            admin.record(&actor, Action::ClusterStopped, stopping.join(", "));
-            Json(Stopping { stopping }).into_response()
+            admin.audit_action(&actor, AuditAction::ClusterStopped, stopping.join(", "));
+            Json(ShutdownResponse { stopping }).into_response()
         }
-        Err(error) => refusal(StatusCode::CONFLICT, format!("{error:#}")),
+        Err(error) => error_response(StatusCode::CONFLICT, format!("{error:#}")),
     }
 }
 
-fn state(admin: &Admin) -> Response {
-    let state = replica::word(admin.health.readiness()).to_owned();
-    Json(Now { state }).into_response()
+fn state_response(admin: &Admin) -> Response {
+    let state = replica::readiness_label(admin.health.readiness()).to_owned();
+    Json(NodeStateResponse { state }).into_response()
 }
 
 pub(super) async fn drain(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    let what = admin.handle.node().to_string();
-    admin.record(&actor, Action::NodeDrained, what);
+    let resource = admin.handle.node().to_string();
+    admin.audit_action(&actor, AuditAction::NodeDrained, resource);
     let drain = admin.health.drain().clone();
     // In a task of its own, which goes on after the client has disconnected.
     match tokio::spawn(async move { drain.begin().await }).await {
-        Ok(Ok(())) => state(&admin),
-        Ok(Err(error)) => not_now(error),
-        Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        Ok(Ok(())) => state_response(&admin),
+        Ok(Err(error)) => replication_error(error),
+        Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }
 
@@ -211,16 +212,16 @@ pub(super) async fn resume(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    if admin.snapshots.is_asked().await {
-        return refusal(
+    if admin.snapshots.is_shutdown_requested().await {
+        return error_response(
             StatusCode::CONFLICT,
             "castor shutdown is stopping all nodes: start them again when they have exited",
         );
     }
-    let what = admin.handle.node().to_string();
-    admin.record(&actor, Action::NodeResumed, what);
+    let resource = admin.handle.node().to_string();
+    admin.audit_action(&actor, AuditAction::NodeResumed, resource);
     match admin.health.drain().resume().await {
-        Ok(()) => state(&admin),
-        Err(error) => not_now(error),
+        Ok(()) => state_response(&admin),
+        Err(error) => replication_error(error),
     }
 }

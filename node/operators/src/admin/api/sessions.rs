@@ -3,40 +3,44 @@
 use axum::extract::{Extension, Path, Query, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Form, Json};
-use castor_replication::driver::Handle;
+use castor_replication::driver::ReplicationHandle;
 use http::StatusCode;
 
-use super::refusal;
+use super::error_response;
 use crate::admin::Admin;
 use crate::admin::access::Actor;
-use crate::admin::find::handle_of;
-use crate::admin::sessions::{Ended, Filter, Pick, Session};
-use castor_api::sessions::{Ended as Answer, Session as Shown, Sessions, Visited};
-use castor_cluster::tickets::Offline;
-use castor_ops::audit::{self, Action};
+use crate::admin::lookup::ticket_handle;
+use crate::admin::sessions::{SessionFilter, SessionSelection, StoredSession, TerminationResult};
+use castor_api::sessions::{SessionInfo, SessionList, SessionsEnded, VisitedServiceInfo};
+use castor_cluster::tickets::OfflineAccess;
+use castor_ops::audit::{self, AuditAction};
 use castor_util::clock;
 
 pub(in crate::admin) async fn list(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Query(filter): Query<Filter>,
+    Query(filter): Query<SessionFilter>,
 ) -> Response {
-    let filter = match admin.meaning(filter).await {
+    let filter = match admin.resolve_filter(filter).await {
         Ok(filter) => filter,
-        Err(hindrance) => return hindrance.answer(),
+        Err(error) => return error.to_response(),
     };
-    admin.record_search(&actor, &filter).await;
-    match admin.find_sessions(&filter, Pick::LastUsed).await {
+    admin.audit_session_search(&actor, &filter).await;
+    match admin
+        .find_sessions(&filter, SessionSelection::LastUsed)
+        .await
+    {
         Ok(found) => {
             let sessions = found.sessions.iter();
-            let shown = |session| shown(session, &admin.handle, session.entry.services.len());
-            Json(Sessions {
-                sessions: sessions.map(shown).collect(),
+            let to_info =
+                |session| session_info(session, &admin.handle, session.entry.services.len());
+            Json(SessionList {
+                sessions: sessions.map(to_info).collect(),
                 more: found.more,
             })
             .into_response()
         }
-        Err(hindrance) => hindrance.answer(),
+        Err(error) => error.to_response(),
     }
 }
 
@@ -45,92 +49,101 @@ pub(in crate::admin) async fn show(
     Extension(actor): Extension<Actor>,
     Path(handle): Path<String>,
 ) -> Response {
-    let filter = Filter {
+    let filter = SessionFilter {
         handle: Some(handle),
-        ..Filter::default()
+        ..SessionFilter::default()
     };
-    admin.record(&actor, Action::SessionsListed, filter.words());
-    match admin.find_sessions(&filter, Pick::Any).await {
+    admin.audit_action(&actor, AuditAction::SessionsListed, filter.describe());
+    match admin.find_sessions(&filter, SessionSelection::Any).await {
         Ok(found) => match found.sessions.first() {
-            Some(session) => Json(details(session, &admin.handle)).into_response(),
-            None => refusal(StatusCode::NOT_FOUND, "no session has this handle"),
+            Some(session) => Json(session_details(session, &admin.handle)).into_response(),
+            None => error_response(StatusCode::NOT_FOUND, "no session has this handle"),
         },
-        Err(hindrance) => hindrance.answer(),
+        Err(error) => error.to_response(),
     }
 }
 
 pub(in crate::admin) async fn end(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(filter): Form<Filter>,
+    Form(filter): Form<SessionFilter>,
 ) -> Response {
     if filter.is_empty() {
-        return refusal(
+        return error_response(
             StatusCode::BAD_REQUEST,
             "specify which sessions to end: handle, user, service, address or older_than",
         );
     }
-    match admin.end_meant(&actor, filter).await {
+    match admin.resolve_and_end_sessions(&actor, filter).await {
         Ok((ended, filter)) => {
             let user = filter.user.as_ref().filter(|_| ended.sessions.is_empty());
-            let known = match user {
-                Some(user) => Some(admin.is_somebody(user).await),
+            let user_exists = match user {
+                Some(user) => Some(admin.user_exists(user).await),
                 None => None,
             };
-            answer(&ended, known)
+            termination_response(&ended, user_exists)
         }
-        Err(hindrance) => hindrance.answer(),
+        Err(error) => error.to_response(),
     }
 }
 
 /// The answer if a session could not be ended.
-pub(crate) fn failed(ended: &Ended) -> Option<Response> {
-    let says = ended.failure()?;
-    Some(refusal(StatusCode::SERVICE_UNAVAILABLE, says))
+pub(crate) fn termination_error(ended: &TerminationResult) -> Option<Response> {
+    let message = ended.failure()?;
+    Some(error_response(StatusCode::SERVICE_UNAVAILABLE, message))
 }
 
 /// `is_known` says of a search without result whether somebody has the name.
-fn answer(ended: &Ended, is_known: Option<bool>) -> Response {
-    failed(ended).unwrap_or_else(|| {
-        Json(Answer {
+fn termination_response(ended: &TerminationResult, user_exists: Option<bool>) -> Response {
+    termination_error(ended).unwrap_or_else(|| {
+        Json(SessionsEnded {
             ended: ended.sessions.len(),
             unconfirmed: ended.unconfirmed,
             more: ended.more,
-            known: is_known,
+            user_exists,
         })
         .into_response()
     })
 }
 
-fn shown<S>(session: &Session, handle: &Handle, services: S) -> Shown<S> {
-    let (ring, when) = (handle.keyring(), |ms| clock::stamp(handle.date(ms)));
-    Shown {
-        handle: handle_of(&ring, &session.entry.key),
+fn session_info<S>(
+    session: &StoredSession,
+    handle: &ReplicationHandle,
+    services: S,
+) -> SessionInfo<S> {
+    let (ring, format_time) = (handle.keyring(), |ms| {
+        clock::format_timestamp(handle.to_wall_time(ms))
+    });
+    SessionInfo {
+        handle: ticket_handle(&ring, &session.entry.key),
         user: session.tgt.principal.name.to_string(),
         address: session.tgt.client_address.clone(),
-        authenticated: when(session.tgt.authenticated_at),
-        last_used: when(session.entry.last_used),
-        expires: when(session.body.hard_expiry),
+        authenticated: format_time(session.tgt.authenticated_at),
+        last_used: format_time(session.entry.last_used),
+        expires: format_time(session.body.hard_expiry),
         remember_me: session.tgt.remember_me,
         services,
-        offline: Offline::of(&session.body.fields).map(|offline| offline.application),
+        offline: OfflineAccess::from_fields(&session.body.fields).map(|offline| offline.client_id),
         provider: session.tgt.principal.login.provider().map(str::to_owned),
         handler: None,
         attributes: None,
     }
 }
 
-fn details(session: &Session, handle: &Handle) -> Shown<Vec<Visited>> {
+fn session_details(
+    session: &StoredSession,
+    handle: &ReplicationHandle,
+) -> SessionInfo<Vec<VisitedServiceInfo>> {
     let services = session.entry.services.iter();
-    let services = services.map(|(_, visited)| Visited {
-        url: audit::masked(&visited.url),
-        last_ticket: clock::stamp(handle.date(visited.stamp)),
+    let services = services.map(|(_, visited)| VisitedServiceInfo {
+        url: audit::mask_tickets(&visited.url),
+        last_ticket: clock::format_timestamp(handle.to_wall_time(visited.stamp)),
     });
     let attributes = session.tgt.principal.releasable_attributes();
     let attributes = attributes.iter();
-    Shown {
+    SessionInfo {
         handler: Some(session.tgt.handler.clone()),
         attributes: Some(attributes.map(|(name, _)| name.clone()).collect()),
-        ..shown(session, handle, services.collect())
+        ..session_info(session, handle, services.collect())
     }
 }

@@ -8,31 +8,31 @@ use axum::{Form, Json};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::refusal;
+use super::error_response;
 use crate::admin::Admin;
 use crate::admin::access::Actor;
-use crate::admin::throttles::Throttled;
-use castor_api::throttles::{Cleared, Throttle, Throttles};
-use castor_authn::throttle::Counted;
+use crate::admin::throttles::ThrottleQuery;
+use castor_api::throttles::{ThrottleInfo, ThrottleList, ThrottlesCleared};
+use castor_authn::throttle::ThrottleCounter;
 use castor_util::clock;
 
 /// Rows in one answer: the default, then the maximum.
-const LIMIT_DEFAULT: usize = 100;
-const LIMIT_MAX: usize = 10_000;
+const DEFAULT_LIMIT: usize = 100;
+const MAX_LIMIT: usize = 10_000;
 
-fn when(ms: u64) -> String {
-    clock::stamp(ms)
+fn format_time(ms: u64) -> String {
+    clock::format_timestamp(ms)
 }
 
-fn shown(counted: &Counted) -> Throttle {
-    Throttle {
-        handle: counted.handle.clone(),
-        by: counted.by.as_str().to_owned(),
-        user: counted.user.clone(),
-        address: counted.address.clone(),
-        failures: counted.failures,
-        last: when(counted.last),
-        until: counted.until.map(when),
+fn throttle_info(counter: &ThrottleCounter) -> ThrottleInfo {
+    ThrottleInfo {
+        handle: counter.handle.clone(),
+        by: counter.scope.as_str().to_owned(),
+        user: counter.user.clone(),
+        address: counter.address.clone(),
+        failures: counter.failures,
+        last: format_time(counter.last_failure),
+        until: counter.blocked_until.map(format_time),
     }
 }
 
@@ -40,20 +40,20 @@ fn shown(counted: &Counted) -> Throttle {
 pub(in crate::admin) async fn list(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Query(filter): Query<Throttled>,
+    Query(filter): Query<ThrottleQuery>,
 ) -> Response {
-    admin.record_throttled(&actor, &filter).await;
-    match admin.find_throttled(&filter).await {
-        Ok(counted) => {
-            let limit = filter.limit.unwrap_or(LIMIT_DEFAULT).clamp(1, LIMIT_MAX);
-            Json(Throttles {
+    admin.audit_throttle_search(&actor, &filter).await;
+    match admin.find_throttles(&filter).await {
+        Ok(counters) => {
+            let limit = filter.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
+            Json(ThrottleList {
                 enabled: Some(admin.throttle.is_enabled()),
-                throttles: counted.iter().take(limit).map(shown).collect(),
-                more: counted.len() > limit,
+                throttles: counters.iter().take(limit).map(throttle_info).collect(),
+                more: counters.len() > limit,
             })
             .into_response()
         }
-        Err(hindrance) => hindrance.answer(),
+        Err(error) => error.to_response(),
     }
 }
 
@@ -61,21 +61,21 @@ pub(in crate::admin) async fn list(
 pub(in crate::admin) async fn clear(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
-    Form(filter): Form<Throttled>,
+    Form(filter): Form<ThrottleQuery>,
 ) -> Response {
-    if filter.names_somebody() == filter.all {
-        return refusal(
+    if filter.has_selector() == filter.all {
+        return error_response(
             StatusCode::BAD_REQUEST,
             "specify which throttles to clear: handle, user, address, or all=true",
         );
     }
-    clear_all_of(&admin, &actor, &filter).await
+    clear_matching(&admin, &actor, &filter).await
 }
 
-async fn clear_all_of(admin: &Admin, actor: &Actor, wanted: &Throttled) -> Response {
-    match admin.clear_throttled(actor, wanted).await {
-        Ok(cleared) => Json(Cleared { cleared }).into_response(),
-        Err(hindrance) => hindrance.answer(),
+async fn clear_matching(admin: &Admin, actor: &Actor, filter: &ThrottleQuery) -> Response {
+    match admin.clear_throttles(actor, filter).await {
+        Ok(cleared) => Json(ThrottlesCleared { cleared }).into_response(),
+        Err(error) => error.to_response(),
     }
 }
 
@@ -84,40 +84,40 @@ pub(in crate::admin) async fn submissions(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    let filter = Throttled::default();
-    admin.record_throttled(&actor, &filter).await;
-    match admin.find_throttled(&filter).await {
-        Ok(counted) => {
-            let rows = counted.iter().take(LIMIT_MAX).map(submission);
+    let filter = ThrottleQuery::default();
+    admin.audit_throttle_search(&actor, &filter).await;
+    match admin.find_throttles(&filter).await {
+        Ok(counters) => {
+            let rows = counters.iter().take(MAX_LIMIT).map(to_submission);
             Json(rows.collect::<Vec<Value>>()).into_response()
         }
-        Err(hindrance) => hindrance.answer(),
+        Err(error) => error.to_response(),
     }
 }
 
-fn submission(counted: &Counted) -> Value {
-    let key = match &counted.user {
-        Some(user) => format!("{};{user}", counted.address),
-        None => counted.address.clone(),
+fn to_submission(counter: &ThrottleCounter) -> Value {
+    let key = match &counter.user {
+        Some(user) => format!("{};{user}", counter.address),
+        None => counter.address.clone(),
     };
     json!({
-        "id": counted.handle,
+        "id": counter.handle,
         "key": key,
-        "value": when(counted.last),
-        "username": counted.user,
-        "clientIpAddress": counted.address,
-        "expiration": counted.until.map(when),
+        "value": format_time(counter.last_failure),
+        "username": counter.user,
+        "clientIpAddress": counter.address,
+        "expiration": counter.blocked_until.map(format_time),
     })
 }
 
 /// `DELETE /cas/actuator/throttles`: lets everybody sign in again.
-pub(in crate::admin) async fn release(
+pub(in crate::admin) async fn clear_all(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    let filter = Throttled {
+    let filter = ThrottleQuery {
         all: true,
-        ..Throttled::default()
+        ..ThrottleQuery::default()
     };
-    clear_all_of(&admin, &actor, &filter).await
+    clear_matching(&admin, &actor, &filter).await
 }

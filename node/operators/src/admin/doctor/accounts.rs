@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use castor_config::upstream::Account;
-use castor_config::{Config, Operator};
-use castor_services::Registry;
-use castor_services::oidc::{Grant, Subject};
+use castor_config::upstream::LocalAccountPolicy;
+use castor_config::{Config, UserSelector};
+use castor_services::ServiceRegistry;
+use castor_services::oidc::{AllowedGrant, SubjectType};
 use castor_user::User;
 
 use crate::admin::Admin;
-use crate::admin::sessions::{Filter, Pick};
+use crate::admin::sessions::{SessionFilter, SessionSelection};
 
 /// The search for name conflicts is limited in sessions, time and results.
-const SESSIONS_MAX: usize = 100;
-const SEARCH_TIME: Duration = Duration::from_secs(2);
-const CONFLICTS_MAX: usize = 10;
+const MAX_SAMPLED_SESSIONS: usize = 100;
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_CONFLICTS: usize = 10;
 
 /// Looks up the names of logged conflicts, of operators and of the most recent sessions in all sources.
 pub(super) async fn find_name_conflicts(admin: &Admin) -> BTreeMap<String, Vec<String>> {
@@ -37,19 +37,22 @@ pub(super) async fn find_name_conflicts(admin: &Admin) -> BTreeMap<String, Vec<S
         .into_iter()
         .flatten()
     {
-        if let Operator::Named(name) = entry {
+        if let UserSelector::Name(name) = entry {
             names.push((name.clone(), None));
         }
     }
-    let recent = Filter {
-        limit: Some(SESSIONS_MAX),
-        ..Filter::default()
+    let recent = SessionFilter {
+        limit: Some(MAX_SAMPLED_SESSIONS),
+        ..SessionFilter::default()
     };
-    if let Ok(found) = admin.find_sessions(&recent, Pick::LastUsed).await {
-        names.extend(found.sessions.into_iter().map(|one| {
+    if let Ok(found) = admin
+        .find_sessions(&recent, SessionSelection::LastUsed)
+        .await
+    {
+        names.extend(found.sessions.into_iter().map(|item| {
             (
-                one.tgt.principal.name.into(),
-                chain.handler(&one.tgt.handler),
+                item.tgt.principal.name.into(),
+                chain.find_handler_name(&item.tgt.handler),
             )
         }));
     }
@@ -61,15 +64,15 @@ pub(super) async fn find_name_conflicts(admin: &Admin) -> BTreeMap<String, Vec<S
                 chain
                     .handlers()
                     .iter()
-                    .filter(|one| Some(one.name()) == login_source && !one.finds_names())
-                    .map(|one| one.name()),
+                    .filter(|item| Some(item.name()) == login_source && !item.supports_lookup())
+                    .map(|item| item.name()),
             );
-            if sources.len() > 1 && conflicts.len() < CONFLICTS_MAX {
+            if sources.len() > 1 && conflicts.len() < MAX_CONFLICTS {
                 conflicts.insert(name, sources.into_iter().map(str::to_owned).collect());
             }
         }
     };
-    let _ = tokio::time::timeout(SEARCH_TIME, search).await;
+    let _ = tokio::time::timeout(SEARCH_TIMEOUT, search).await;
     conflicts
 }
 
@@ -80,14 +83,17 @@ pub(super) fn unchecked_directories(config: &Config) -> Vec<String> {
         .ldap
         .0
         .iter()
-        .filter(|one| one.bind_as.is_some() && one.bind_dn.is_none());
+        .filter(|directory| directory.bind_as.is_some() && directory.bind_dn.is_none());
     let rest = config
         .authn
         .rest
         .url
         .as_ref()
         .map(|_| castor_config::REST_HANDLER.to_owned());
-    unchecked.map(|one| one.name.clone()).chain(rest).collect()
+    unchecked
+        .map(|directory| directory.name.clone())
+        .chain(rest)
+        .collect()
 }
 
 /// The IdPs whose users have no account.
@@ -97,33 +103,34 @@ pub(super) fn unchecked_providers(config: &Config) -> Vec<String> {
         .upstream
         .0
         .iter()
-        .filter(|one| one.account == Account::None);
-    unchecked.map(|one| one.name.clone()).collect()
+        .filter(|provider| provider.account == LocalAccountPolicy::None);
+    unchecked.map(|provider| provider.name.clone()).collect()
 }
 
 /// The OIDC clients whose `sub` is the user name.
-pub(super) fn clients_with_names(services: &Registry) -> Vec<String> {
-    let (snapshot, nobody) = (services.snapshot(), User::default());
+pub(super) fn clients_with_names(services: &ServiceRegistry) -> Vec<String> {
+    let (snapshot, empty_user) = (services.snapshot(), User::default());
     let by_name = snapshot
         .iter()
-        .filter(|service| !service.username.lacks_source(&nobody));
+        .filter(|service| !service.username.lacks_source(&empty_user));
     let clients = by_name.filter_map(|service| service.oidc.as_ref());
-    let of_users =
-        clients.filter(|terms| terms.has_openid && terms.grants != [Grant::ClientCredentials]);
-    of_users
-        .filter(|terms| matches!(terms.subject, Subject::Public))
-        .map(|terms| terms.client_id.clone())
+    let user_clients = clients.filter(|client| {
+        client.allows_openid && client.grants != [AllowedGrant::ClientCredentials]
+    });
+    user_clients
+        .filter(|client| matches!(client.subject, SubjectType::Public))
+        .map(|client| client.client_id.clone())
         .collect()
 }
 
 /// A variable that names a proxy, if logins need outbound calls and `outbound.proxy` is not set.
 pub(super) fn ignored_proxy_variable(config: &Config) -> Option<String> {
-    let calls_out = !config.authn.upstream.0.is_empty() || config.factors.duo.is_set_up();
+    let calls_out = !config.authn.upstream.0.is_empty() || config.factors.duo.is_enabled();
     let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    let found = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"]
+    let variable = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"]
         .into_iter()
         .find(is_set);
-    found
+    variable
         .filter(|_| calls_out && config.outbound.proxy.is_none())
         .map(str::to_owned)
 }

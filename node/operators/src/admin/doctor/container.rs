@@ -24,18 +24,18 @@ pub(super) fn can_read_token() -> bool {
 
 /// `mounts` has the format of `/proc/self/mountinfo`. Of several mounts at one place, the last one is visible.
 fn is_on_ephemeral_mount(mounts: &str, folder: &Path) -> bool {
-    let above = mounts.lines().filter_map(|line| {
+    let ancestors = mounts.lines().filter_map(|line| {
         let (mount, filesystem) = line.split_once(" - ")?;
         let mut fields = mount.split(' ').skip(3);
-        let (source, place) = (fields.next()?, fields.next()?);
-        let is_ephemeral = place == "/"
+        let (source, mount_point) = (fields.next()?, fields.next()?);
+        let is_ephemeral = mount_point == "/"
             || filesystem.starts_with("tmpfs ")
             || source.contains("/kubernetes.io~empty-dir/");
         folder
-            .starts_with(place)
-            .then_some((place.len(), is_ephemeral))
+            .starts_with(mount_point)
+            .then_some((mount_point.len(), is_ephemeral))
     });
-    above
+    ancestors
         .max_by_key(|(depth, _)| *depth)
         .is_some_and(|(_, is_ephemeral)| is_ephemeral)
 }
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_volume_outlasts_the_container() {
+    fn only_volume_outlasts_container() {
         let mounts = "1 0 0:9 / / ro - overlay overlay rw\n\
             2 1 8:1 /disks/castor-0 /volume rw shared:1 - ext4 /dev/sda1 rw\n\
             3 1 8:1 /var/lib/kubelet/pods/1/volumes/kubernetes.io~empty-dir/state /empty rw - ext4 /dev/sda1 rw\n\

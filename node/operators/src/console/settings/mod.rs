@@ -5,19 +5,19 @@ mod notice;
 use axum::Router;
 use axum::extract::Path;
 use axum::response::Response;
-use castor_documents::{Id, Version};
+use castor_documents::{DocumentId, DocumentVersion};
 use castor_web::routing::{get, post};
 use http::StatusCode;
 use minijinja::{Value, context};
 
-use super::{Console, Page, SignedInRequest};
-use castor_cluster::documents::{Change, ChangeRefusal, SETTING, Seen};
-use castor_config::reference::words;
-use castor_config::schema::{KeySpec, Resolved};
+use super::{Console, ConsolePage, SignedInRequest};
+use castor_cluster::documents::{DocumentChange, DocumentChangeError, Precondition, SETTING};
+use castor_config::reference::strip_links;
+use castor_config::schema::{ResolvedSetting, SettingSpec};
 use castor_config::{cluster_settings, sections};
-use castor_web::pages::ErrorKind;
+use castor_web::pages::ErrorPageKind;
 
-pub(super) const PAGE: Page = Page {
+pub(super) const PAGE: ConsolePage = ConsolePage {
     name: "settings",
     path: PATH,
     templates: &[
@@ -34,7 +34,7 @@ pub(super) const PAGE: Page = Page {
             include_str!("../../../templates/console/notice.html"),
         ),
     ],
-    texts: [
+    messages: [
         include_str!("../../../templates/console/settings.en.toml"),
         include_str!("../../../templates/console/settings.de.toml"),
     ],
@@ -43,27 +43,27 @@ pub(super) const PAGE: Page = Page {
 
 const PATH: &str = "/settings";
 /// Says that the author saw no setting.
-const NOTHING: &str = "none";
+const NO_VERSION: &str = "none";
 
 fn routes(console: &Console) -> Router<Console> {
     Router::new()
-        .route(&console.at(PATH), get(list))
-        .route(&console.at("/settings/save"), post(save))
+        .route(&console.full_path(PATH), get(list))
+        .route(&console.full_path("/settings/save"), post(save))
         .route(
-            &console.at("/settings/notice"),
+            &console.full_path("/settings/notice"),
             get(notice::show).merge(post(notice::save)),
         )
-        .route(&console.at("/settings/{key}"), get(show))
+        .route(&console.full_path("/settings/{key}"), get(show))
 }
 
 /// The keys that can be shared.
-fn keys() -> Vec<KeySpec> {
+fn shared_settings() -> Vec<SettingSpec> {
     let keys = sections().into_iter().flat_map(|section| section.keys);
-    keys.filter(|spec| spec.shared && !spec.secret).collect()
+    keys.filter(|spec| spec.shareable && !spec.secret).collect()
 }
 
 /// A value for people: a text without its quotes.
-fn shown(value: &str) -> String {
+fn display_value(value: &str) -> String {
     let table = format!("value = {value}").parse::<toml::Table>();
     match table.ok().and_then(|mut table| table.remove("value")) {
         Some(toml::Value::String(text)) => text,
@@ -73,118 +73,134 @@ fn shown(value: &str) -> String {
 
 impl SignedInRequest {
     /// The versions of a setting, the latest last.
-    fn setting(&self, key: &str) -> Vec<Version> {
+    fn setting_versions(&self, key: &str) -> Vec<DocumentVersion> {
         let Some(documents) = self.site.admin.cluster_documents() else {
             return Vec::new();
         };
         documents
             .versions()
             .read()
-            .history(&Id::new(SETTING, key))
+            .history(&DocumentId::new(SETTING, key))
             .to_vec()
     }
 
     /// The number of the latest version, for a form.
-    fn seen_setting(&self, key: &str) -> String {
-        let versions = self.setting(key);
+    fn latest_setting_version(&self, key: &str) -> String {
+        let versions = self.setting_versions(key);
         let latest = versions.last().filter(|latest| latest.content().is_some());
-        latest.map_or_else(|| NOTHING.to_owned(), |latest| latest.stamp().to_string())
+        latest.map_or_else(
+            || NO_VERSION.to_owned(),
+            |latest| latest.stamp().to_string(),
+        )
     }
 }
 
 /// A change by somebody who saw this version.
-fn change(key: &str, content: Option<String>, seen: &str) -> Change {
-    Change {
-        id: Id::new(SETTING, key),
+fn setting_change(key: &str, content: Option<String>, base_version: &str) -> DocumentChange {
+    DocumentChange {
+        id: DocumentId::new(SETTING, key),
         content,
-        seen: seen.parse().map_or(Seen::Nothing, Seen::Version),
+        precondition: base_version
+            .parse()
+            .map_or(Precondition::Absent, Precondition::Version),
     }
 }
 
 async fn list(request: SignedInRequest) -> Response {
-    let search = request.asked("search").unwrap_or_default().to_lowercase();
-    let in_force = request.site.sso.config.resolved();
+    let search = request
+        .query_param("search")
+        .unwrap_or_default()
+        .to_lowercase();
+    let effective = request.site.sso.config.resolved();
     let value = |key: &str| {
-        let found = in_force.iter().find(|one| one.key == key);
-        found.map(here).unwrap_or_default()
+        let resolved = effective.iter().find(|setting| setting.key == key);
+        resolved.map(effective_value).unwrap_or_default()
     };
-    let fits = |spec: &KeySpec| {
+    let is_match = |spec: &SettingSpec| {
         search.is_empty() || spec.key.contains(&search) || spec.doc.to_lowercase().contains(&search)
     };
-    let keys = keys().into_iter().filter(fits).map(|spec| {
-        context! { key => spec.key.as_str(), doc => words(&spec.doc), value => value(&spec.key) }
+    let keys = shared_settings().into_iter().filter(is_match).map(|spec| {
+        context! { key => spec.key.as_str(), doc => strip_links(&spec.doc), value => value(&spec.key) }
     });
     let rows = request.site.admin.cluster_documents().map(|documents| {
         let versions = documents.versions().read();
-        let set = versions.of_kind(SETTING).map(|version| {
+        let set = versions.by_kind(SETTING).map(|version| {
             context! {
                 key => version.id().key.as_str(),
-                value => shown(version.content().unwrap_or_default()),
-                by => version.by(),
+                value => display_value(version.content().unwrap_or_default()),
+                by => version.author(),
                 when => version.stamp().ms,
             }
         });
         set.collect::<Vec<Value>>()
     });
-    request.page(
+    request.render(
         "settings.html",
         context! {
             keeps => rows.is_some(),
             rows => rows.unwrap_or_default(),
             keys => keys.collect::<Vec<_>>(),
-            left_out => request.site.sso.config.left_out(),
+            left_out => request.site.sso.config.rejected_settings(),
             search,
         },
     )
 }
 
 /// The value in force on this node.
-fn here(resolved: &Resolved) -> String {
+fn effective_value(resolved: &ResolvedSetting) -> String {
     let value = resolved.value.as_ref().filter(|_| !resolved.secret);
     value
-        .map(|value| shown(&value.to_string()))
+        .map(|value| display_value(&value.to_string()))
         .unwrap_or_default()
 }
 
 async fn show(Path(key): Path<String>, request: SignedInRequest) -> Response {
-    page(&request, &key, None, "")
+    render_setting(&request, &key, None, "")
 }
 
 /// The page of a key, perhaps with what somebody typed and why it was refused.
-fn page(request: &SignedInRequest, key: &str, typed: Option<&str>, refused: &str) -> Response {
-    let Some(spec) = keys().into_iter().find(|spec| spec.key == key) else {
-        return request.context().error(ErrorKind::Missing);
+fn render_setting(
+    request: &SignedInRequest,
+    key: &str,
+    input: Option<&str>,
+    refused: &str,
+) -> Response {
+    let Some(spec) = shared_settings().into_iter().find(|spec| spec.key == key) else {
+        return request.context().error(ErrorPageKind::NotFound);
     };
-    let versions = request.setting(key);
-    let latest = versions.last().and_then(Version::content).map(shown);
-    let in_force = request.site.sso.config.resolved();
-    let in_force = in_force.iter().find(|one| one.key == key);
+    let versions = request.setting_versions(key);
+    let latest = versions
+        .last()
+        .and_then(DocumentVersion::content)
+        .map(display_value);
+    let effective = request.site.sso.config.resolved();
+    let effective = effective.iter().find(|setting| setting.key == key);
     let rows = versions.iter().rev().map(|version| {
         context! {
-            by => version.by(),
+            by => version.author(),
             when => version.stamp().ms,
-            value => version.content().map(shown),
+            value => version.content().map(display_value),
         }
     });
     let status = match refused {
         "" => StatusCode::OK,
         _ => StatusCode::BAD_REQUEST,
     };
-    request.page_as(
+    request.render_with_status(
         status,
         "setting.html",
         context! {
             key,
-            doc => words(&spec.doc),
-            is_list => (spec.typed)("a, b").is_array(),
+            doc => strip_links(&spec.doc),
+            is_list => (spec.parse_input)("a, b").is_array(),
             expected => spec.expected,
             default => spec.default,
-            range => spec.range.map(|(least, most)| format!("{least} – {most}")),
+            range => spec.range.map(|(min, max)| format!("{min} – {max}")),
             is_set => latest.is_some(),
-            value => typed.map(str::to_owned).or(latest).unwrap_or_default(),
-            here => in_force.map(here),
-            origin => in_force.map(|one| one.origin.to_string()),
-            seen => request.seen_setting(key),
+            value => input.map(str::to_owned).or(latest).unwrap_or_default(),
+            here => effective.map(effective_value),
+            origin => effective.map(|setting| setting.origin.to_string()),
+            seen => request.latest_setting_version(key),
             rows => rows.collect::<Vec<_>>(),
             refused,
             keeps => request.site.admin.cluster_documents().is_some(),
@@ -194,37 +210,40 @@ fn page(request: &SignedInRequest, key: &str, typed: Option<&str>, refused: &str
 
 /// `POST /console/settings/save`: sets `key` to `value`, or removes it.
 async fn save(request: SignedInRequest) -> Response {
-    let given = |name| request.form.one(name).ok().flatten().unwrap_or_default();
-    let (key, seen) = (given("key"), given("seen"));
-    let typed = given("value").replace("\r\n", "\n");
-    let content = match given("do") {
+    let param = |name| request.form.single(name).ok().flatten().unwrap_or_default();
+    let (key, base_version) = (param("key"), param("seen"));
+    let input = param("value").replace("\r\n", "\n");
+    let content = match param("do") {
         "unset" => None,
-        _ => match cluster_settings::written(key, typed.trim()) {
+        _ => match cluster_settings::input_to_toml(key, input.trim()) {
             Ok(value) => Some(value),
-            Err(unfit) => return page(&request, key, Some(&typed), &unfit.to_string()),
+            Err(error) => return render_setting(&request, key, Some(&input), &error.to_string()),
         },
     };
-    let said = match content {
+    let message_key = match content {
         Some(_) => "setting_saved",
         None => "setting_unset",
     };
-    match request.put(vec![change(key, content, seen)]).await {
+    match request
+        .save_changes(vec![setting_change(key, content, base_version)])
+        .await
+    {
         Ok(saved) => {
             let notes = saved.notes.join(" ");
             let values = [("name", key.to_owned()), ("notes", notes)];
-            request.done(&format!("{PATH}/{key}"), said, &values)
+            request.flash_success(&format!("{PATH}/{key}"), message_key, &values)
         }
-        Err(refused) => page(&request, key, Some(&typed), &message(&refused)),
+        Err(error) => render_setting(&request, key, Some(&input), &error_message(&error)),
     }
 }
 
-fn message(refused: &ChangeRefusal) -> String {
-    match refused {
-        ChangeRefusal::Overtaken(latest) => {
-            let value = latest.content().map(shown).unwrap_or_default();
-            format!("{refused}. It is now: {value}")
+fn error_message(error: &DocumentChangeError) -> String {
+    match error {
+        DocumentChangeError::Conflict(latest) => {
+            let value = latest.content().map(display_value).unwrap_or_default();
+            format!("{error}. It is now: {value}")
         }
-        refused => refused.to_string(),
+        error => error.to_string(),
     }
 }
 
@@ -233,14 +252,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_shown_as_people_type_it() {
+    fn strings_are_displayed_without_quotes() {
         for (value, text) in [
             ("\"8h\"", "8h"),
             ("true", "true"),
             ("[\"a\", 1]", "[\"a\", 1]"),
             ("\"a\\nb\"", "a\nb"),
         ] {
-            assert_eq!(shown(value), text);
+            assert_eq!(display_value(value), text);
         }
     }
 }

@@ -1,13 +1,13 @@
 //! `/console/settings/notice`: the notice above the login form, in English and German, with its begin and end.
 
 use axum::response::Response;
-use castor_documents::Version;
+use castor_documents::DocumentVersion;
 use http::StatusCode;
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 use minijinja::context;
 
-use super::{PATH, change, message, shown};
+use super::{PATH, display_value, error_message, setting_change};
 use crate::console::SignedInRequest;
 
 /// The texts and the moments.
@@ -26,40 +26,48 @@ const TRANSLATIONS: [&str; 5] = [
     "web.notice.text.other",
 ];
 /// Differences to UTC that are in use, in minutes.
-const QUARTERS: [i32; 9] = [-570, -210, -150, 210, 270, 330, 345, 390, 570];
+const FRACTIONAL_OFFSETS: [i32; 9] = [-570, -210, -150, 210, 270, 330, 345, 390, 570];
 const UTC: &str = "+00:00";
 
 /// What the form shows.
-struct Notice {
+struct NoticeForm {
     values: [String; 4],
     zone: String,
 }
 
 pub(super) async fn show(request: SignedInRequest) -> Response {
     let stored = KEYS.map(|key| {
-        let versions = request.setting(key);
-        let latest = versions.last().and_then(Version::content).map(shown);
+        let versions = request.setting_versions(key);
+        let latest = versions
+            .last()
+            .and_then(DocumentVersion::content)
+            .map(display_value);
         latest.unwrap_or_default()
     });
     let [english, german, from, until] = stored;
     let zone = [&from, &until]
         .into_iter()
-        .find_map(|moment| zone_of(moment));
+        .find_map(|timestamp| parse_utc_offset(timestamp));
     let zone = zone.unwrap_or_else(|| UTC.to_owned());
-    let notice = Notice {
-        values: [english, german, local(&from, &zone), local(&until, &zone)],
+    let notice = NoticeForm {
+        values: [
+            english,
+            german,
+            format_local_time(&from, &zone),
+            format_local_time(&until, &zone),
+        ],
         zone,
     };
-    page(&request, &notice, "")
+    render_form(&request, &notice, "")
 }
 
-fn page(request: &SignedInRequest, notice: &Notice, refused: &str) -> Response {
+fn render_form(request: &SignedInRequest, notice: &NoticeForm, refused: &str) -> Response {
     let [english, german, from, until] = &notice.values;
     let status = match refused {
         "" => StatusCode::OK,
         _ => StatusCode::BAD_REQUEST,
     };
-    request.page_as(
+    request.render_with_status(
         status,
         "notice.html",
         context! {
@@ -68,9 +76,9 @@ fn page(request: &SignedInRequest, notice: &Notice, refused: &str) -> Response {
             from,
             until,
             zone => notice.zone.as_str(),
-            zones => zones(),
-            seen => KEYS.map(|key| request.seen_setting(key)).join(" "),
-            is_set => !(english.is_empty() && german.is_empty() && translations(request).is_empty()),
+            zones => utc_offsets(),
+            seen => KEYS.map(|key| request.latest_setting_version(key)).join(" "),
+            is_set => !(english.is_empty() && german.is_empty() && configured_translations(request).is_empty()),
             refused,
             keeps => request.site.admin.cluster_documents().is_some(),
         },
@@ -79,79 +87,83 @@ fn page(request: &SignedInRequest, notice: &Notice, refused: &str) -> Response {
 
 /// `POST /console/settings/notice`: all four values at once; empty ones are removed.
 pub(super) async fn save(request: SignedInRequest) -> Response {
-    let given = |name| {
-        let text = request.form.one(name).ok().flatten().unwrap_or_default();
+    let param = |name| {
+        let text = request.form.single(name).ok().flatten().unwrap_or_default();
         text.replace("\r\n", "\n").trim().to_owned()
     };
-    let notice = Notice {
+    let notice = NoticeForm {
         values: [
-            given("english"),
-            given("german"),
-            given("from"),
-            given("until"),
+            param("english"),
+            param("german"),
+            param("from"),
+            param("until"),
         ],
-        zone: given("zone"),
+        zone: param("zone"),
     };
-    let wish = given("do");
-    let seen = given("seen");
-    let mut seen = seen.split(' ');
+    let action = param("do");
+    let versions = param("seen");
+    let mut versions = versions.split(' ');
     let changes = KEYS.iter().zip(&notice.values).map(|(key, value)| {
         let value = match key.contains("text") {
             true => value.clone(),
             false if value.is_empty() => String::new(),
             false => format!("{value}{}", notice.zone),
         };
-        let is_kept = !value.is_empty() && wish != "remove";
+        let is_kept = !value.is_empty() && action != "remove";
         let content = is_kept.then(|| toml::Value::String(value).to_string());
-        change(key, content, seen.next().unwrap_or_default())
+        setting_change(key, content, versions.next().unwrap_or_default())
     });
-    let removed = translations(&request)
+    let removed = configured_translations(&request)
         .into_iter()
-        .filter(|_| wish == "remove");
-    let changes = changes.chain(removed.map(|key| change(key, None, &request.seen_setting(key))));
-    let said = match wish.as_str() {
+        .filter(|_| action == "remove");
+    let changes = changes
+        .chain(removed.map(|key| setting_change(key, None, &request.latest_setting_version(key))));
+    let message_key = match action.as_str() {
         "remove" => "notice_removed",
         _ => "notice_saved",
     };
-    match request.put(changes.collect()).await {
-        Ok(_) => request.done(&format!("{PATH}/notice"), said, &[]),
-        Err(refused) => page(&request, &notice, &message(&refused)),
+    match request.save_changes(changes.collect()).await {
+        Ok(_) => request.flash_success(&format!("{PATH}/notice"), message_key, &[]),
+        Err(error) => render_form(&request, &notice, &error_message(&error)),
     }
 }
 
 /// Those of [`TRANSLATIONS`] that are set.
-fn translations(request: &SignedInRequest) -> Vec<&'static str> {
+fn configured_translations(request: &SignedInRequest) -> Vec<&'static str> {
     let mut keys = TRANSLATIONS.to_vec();
     keys.retain(|key| {
         request
-            .setting(key)
+            .setting_versions(key)
             .last()
-            .and_then(Version::content)
+            .and_then(DocumentVersion::content)
             .is_some()
     });
     keys
 }
 
 /// The difference to UTC with which a moment is written.
-fn zone_of(moment: &str) -> Option<String> {
-    let zone = moment.get(moment.len().checked_sub(UTC.len())?..)?;
-    zones().into_iter().find(|one| one == zone)
+fn parse_utc_offset(timestamp: &str) -> Option<String> {
+    let zone = timestamp.get(timestamp.len().checked_sub(UTC.len())?..)?;
+    utc_offsets().into_iter().find(|offset| offset == zone)
 }
 
-fn zones() -> Vec<String> {
-    let mut all: Vec<i32> = (-12..=14).map(|hour| hour * 60).chain(QUARTERS).collect();
-    all.sort_unstable();
+fn utc_offsets() -> Vec<String> {
+    let mut offsets: Vec<i32> = (-12..=14)
+        .map(|hour| hour * 60)
+        .chain(FRACTIONAL_OFFSETS)
+        .collect();
+    offsets.sort_unstable();
     let text = |minutes: i32| {
         let sign = if minutes < 0 { '-' } else { '+' };
         let minutes = minutes.abs();
         format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60)
     };
-    all.into_iter().map(text).collect()
+    offsets.into_iter().map(text).collect()
 }
 
 /// A moment as a field for date and time shows it.
-fn local(moment: &str, zone: &str) -> String {
-    let Ok(at) = moment.parse::<Timestamp>() else {
+fn format_local_time(timestamp: &str, zone: &str) -> String {
+    let Ok(instant) = timestamp.parse::<Timestamp>() else {
         return String::new();
     };
     let seconds = || {
@@ -165,8 +177,8 @@ fn local(moment: &str, zone: &str) -> String {
         Offset::from_seconds(seconds).ok()
     };
     let offset = seconds().unwrap_or(Offset::UTC);
-    let there = at.to_zoned(TimeZone::fixed(offset));
-    there.strftime("%Y-%m-%dT%H:%M").to_string()
+    let zoned = instant.to_zoned(TimeZone::fixed(offset));
+    zoned.strftime("%Y-%m-%dT%H:%M").to_string()
 }
 
 #[cfg(test)]
@@ -174,16 +186,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_keeps_its_time_zone() {
-        for (moment, zone, shown) in [
+    fn timestamp_keeps_its_utc_offset() {
+        for (timestamp, zone, expected) in [
             ("2026-12-24 18:00+01:00", Some("+01:00"), "2026-12-24T18:00"),
             ("2026-12-24T18:00-03:30", Some("-03:30"), "2026-12-24T18:00"),
             ("2026-12-24T18:00:00Z", None, "2026-12-24T18:00"),
             ("", None, ""),
         ] {
-            let found = zone_of(moment);
-            assert_eq!(found.as_deref(), zone);
-            assert_eq!(local(moment, found.as_deref().unwrap_or(UTC)), shown);
+            let parsed = parse_utc_offset(timestamp);
+            assert_eq!(parsed.as_deref(), zone);
+            assert_eq!(
+                format_local_time(timestamp, parsed.as_deref().unwrap_or(UTC)),
+                expected
+            );
         }
     }
 }

@@ -8,11 +8,11 @@ use prometheus::Registry;
 use socket2::{Domain, Socket, Type};
 
 use super::*;
-use crate::audit::{Action, Audit, Event, NodeAddress, start_with};
+use crate::audit::{Audit, AuditAction, AuditEvent, AuditOrigin, start_with_spool};
 use castor_config::types::{AuditOutput, HostPort, SyslogTarget};
 use castor_util::clock::Clock;
 
-fn config(address: SocketAddr) -> castor_config::Audit {
+fn config(address: SocketAddr) -> castor_config::AuditConfig {
     let mut config = castor_config::Config::defaults().unwrap().audit;
     config.output = AuditOutput::Syslog;
     config.syslog = SyslogTarget::Tcp(host_and_port(address));
@@ -26,19 +26,19 @@ fn host_and_port(address: SocketAddr) -> HostPort {
     }
 }
 
-fn started(config: &castor_config::Audit, file: &Path) -> Audit {
-    let place = NodeAddress {
+fn start_audit(config: &castor_config::AuditConfig, file: &Path) -> Audit {
+    let origin = AuditOrigin {
         node: "cas1".to_owned(),
         server: None,
     };
     let (clock, registry) = (Clock::system(), Registry::new());
-    start_with(config, Some(file.to_owned()), place, clock, &registry).unwrap()
+    start_with_spool(config, Some(file.to_owned()), origin, clock, &registry).unwrap()
 }
 
-fn record(audit: &Audit, people: std::ops::Range<usize>) {
-    for number in people {
-        audit.record(&Event {
-            action: Action::AuthenticationSuccess,
+fn record_logins(audit: &Audit, numbers: std::ops::Range<usize>) {
+    for number in numbers {
+        audit.record(&AuditEvent {
+            action: AuditAction::AuthenticationSuccess,
             who: Some(format!("user{number}")),
             what: "file: accepted".to_owned(),
             client: None,
@@ -48,7 +48,7 @@ fn record(audit: &Audit, people: std::ops::Range<usize>) {
 }
 
 /// The next message, and the person in it.
-fn next(stream: &mut BufReader<TcpStream>) -> (String, String) {
+fn read_message(stream: &mut BufReader<TcpStream>) -> (String, String) {
     let mut length = Vec::new();
     stream.read_until(b' ', &mut length).unwrap();
     let length = std::str::from_utf8(&length).unwrap().trim();
@@ -58,12 +58,12 @@ fn next(stream: &mut BufReader<TcpStream>) -> (String, String) {
     let message = String::from_utf8(message).unwrap();
     let json = &message[message.find('{').unwrap()..];
     let event: Value = serde_json::from_str(json).unwrap();
-    let person = event["who"].as_str().unwrap().to_owned();
-    (message, person)
+    let user = event["who"].as_str().unwrap().to_owned();
+    (message, user)
 }
 
 /// An address at which no collector listens yet, and that nobody else can take meanwhile.
-fn reserved() -> (Socket, SocketAddr) {
+fn reserve_address() -> (Socket, SocketAddr) {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     socket.bind(&any.into()).unwrap();
@@ -71,110 +71,110 @@ fn reserved() -> (Socket, SocketAddr) {
     (socket, address)
 }
 
-fn accepted(collector: &TcpListener) -> BufReader<TcpStream> {
+fn accept(collector: &TcpListener) -> BufReader<TcpStream> {
     let (stream, _) = collector.accept().unwrap();
-    let limit = Some(Duration::from_secs(20));
-    stream.set_read_timeout(limit).unwrap();
+    let timeout = Some(Duration::from_secs(20));
+    stream.set_read_timeout(timeout).unwrap();
     BufReader::new(stream)
 }
 
 /// The people of this many messages, in order.
-fn people(stream: &mut BufReader<TcpStream>, count: usize) -> Vec<String> {
-    (0..count).map(|_| next(stream).1).collect()
+fn read_users(stream: &mut BufReader<TcpStream>, count: usize) -> Vec<String> {
+    (0..count).map(|_| read_message(stream).1).collect()
 }
 
-fn users(range: std::ops::Range<usize>) -> Vec<String> {
+fn user_names(range: std::ops::Range<usize>) -> Vec<String> {
     range.map(|number| format!("user{number}")).collect()
 }
 
 #[test]
-fn no_event_is_lost_while_the_collector_restarts() {
+fn no_event_is_lost_while_collector_restarts() {
     let folder = tempfile::tempdir().unwrap();
     let collector = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = collector.local_addr().unwrap();
-    let audit = started(&config(address), &folder.path().join("waiting"));
-    record(&audit, 0..3);
-    let mut stream = accepted(&collector);
-    let (first, person) = next(&mut stream);
-    assert!(first.starts_with("<86>1 2") && person == "user0", "{first}");
+    let audit = start_audit(&config(address), &folder.path().join("waiting"));
+    record_logins(&audit, 0..3);
+    let mut stream = accept(&collector);
+    let (first, user) = read_message(&mut stream);
+    assert!(first.starts_with("<86>1 2") && user == "user0", "{first}");
     let head = " cas1 castor ";
     let data = " AUTHENTICATION_SUCCESS [meta sequenceId=\"1\"] {\"who\":";
     assert!(first.contains(head) && first.contains(data), "{first}");
-    assert_eq!(people(&mut stream, 2), users(1..3));
+    assert_eq!(read_users(&mut stream, 2), user_names(1..3));
     drop((stream, collector));
-    record(&audit, 3..6);
+    record_logins(&audit, 3..6);
     audit.flush(Duration::from_secs(10));
     let collector = TcpListener::bind(address).unwrap();
-    let mut stream = accepted(&collector);
+    let mut stream = accept(&collector);
     // Nobody knows whether the collector had stored the first three.
-    let (again, person) = next(&mut stream);
-    assert!(again.contains("sequenceId=\"1\"") && person == "user0");
-    assert_eq!(people(&mut stream, 5), users(1..6));
+    let (resent, user) = read_message(&mut stream);
+    assert!(resent.contains("sequenceId=\"1\"") && user == "user0");
+    assert_eq!(read_users(&mut stream, 5), user_names(1..6));
 }
 
 #[test]
-fn events_outlast_a_restart_of_the_node_without_a_collector() {
+fn events_survive_node_restart_while_collector_is_down() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("waiting");
-    let (_absent, address) = reserved();
-    let audit = started(&config(address), &file);
-    record(&audit, 0..3);
+    let (_absent, address) = reserve_address();
+    let audit = start_audit(&config(address), &file);
+    record_logins(&audit, 0..3);
     audit.flush(Duration::from_secs(10));
     drop(audit);
     assert_eq!(std::fs::read_to_string(&file).unwrap().lines().count(), 3);
     // Another port: the sender of the first run may still try the old one, which a stopped process would not.
     let collector = TcpListener::bind("127.0.0.1:0").unwrap();
-    let audit = started(&config(collector.local_addr().unwrap()), &file);
-    record(&audit, 3..4);
-    let mut stream = accepted(&collector);
-    assert_eq!(people(&mut stream, 4), users(0..4));
+    let audit = start_audit(&config(collector.local_addr().unwrap()), &file);
+    record_logins(&audit, 3..4);
+    let mut stream = accept(&collector);
+    assert_eq!(read_users(&mut stream, 4), user_names(0..4));
     audit.flush(Duration::from_secs(10));
     assert!(!file.exists(), "the events would come twice");
 }
 
 #[test]
-fn the_spool_file_outlasts_an_output_that_has_no_successor() {
+fn spool_file_survives_output_without_successor() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("waiting");
-    let (_absent, address) = reserved();
-    let peer = Peer {
-        place: host_and_port(address),
+    let (_absent, address) = reserve_address();
+    let collector = Collector {
+        address: host_and_port(address),
         tls: None,
         host: "cas1".to_owned(),
     };
     let gauge = IntGauge::new("waiting", "Events that wait.").unwrap();
-    let remote = Remote::start(peer, 10, gauge, (Some(file.clone()), &[])).unwrap();
+    let remote = RemoteSink::start(collector, 10, gauge, (Some(file.clone()), &[])).unwrap();
     remote.push("{}").unwrap();
-    remote.settle(Duration::ZERO);
+    remote.flush_or_spool(Duration::ZERO);
     drop(remote.finish(Duration::from_secs(10)));
-    assert_eq!(left_in(&file), ["{}"]);
+    assert_eq!(read_spool(&file), ["{}"]);
 }
 
 #[test]
-fn another_output_gets_what_an_absent_collector_has_not_taken() {
+fn new_output_receives_undelivered_events() {
     let folder = tempfile::tempdir().unwrap();
-    let (_absent, address) = reserved();
+    let (_absent, address) = reserve_address();
     let mut config = config(address);
     let spool = folder.path().join("waiting");
-    let audit = started(&config, &spool);
-    record(&audit, 0..3);
+    let audit = start_audit(&config, &spool);
+    record_logins(&audit, 0..3);
     audit.flush(Duration::from_secs(10));
     assert!(spool.exists());
     let log = folder.path().join("audit.log");
     config.output = AuditOutput::File;
     config.file = Some("/nonexistent/audit.log".into());
-    let says = audit.change(&config).unwrap_err().to_string();
-    assert!(says.starts_with("audit.file: "), "{says}");
-    record(&audit, 3..5);
+    let message = audit.reconfigure(&config).unwrap_err().to_string();
+    assert!(message.starts_with("audit.file: "), "{message}");
+    record_logins(&audit, 3..5);
     config.file = Some(log.clone());
-    audit.change(&config).unwrap();
-    record(&audit, 5..7);
+    audit.reconfigure(&config).unwrap();
+    record_logins(&audit, 5..7);
     audit.flush(Duration::from_secs(10));
     let written = std::fs::read_to_string(log).unwrap();
     let written = written.lines().map(|line| {
         let event: Value = serde_json::from_str(line).unwrap();
         event["who"].as_str().unwrap().to_owned()
     });
-    assert_eq!(written.collect::<Vec<_>>(), users(0..7));
+    assert_eq!(written.collect::<Vec<_>>(), user_names(0..7));
     assert!(!spool.exists(), "the next start would send them again");
 }

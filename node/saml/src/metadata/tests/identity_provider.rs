@@ -2,19 +2,20 @@
 
 use crate::binding::{POST, REDIRECT};
 use crate::metadata::{
-    Contact, ContactKind, Endpoint, IdentityProvider, Logo, Organization, Texts, entity_id, scopes,
+    ContactKind, ContactPerson, LocalIdpMetadata, LocalizedStrings, Logo, Organization,
+    SamlEndpoint, entity_id, parse_scopes,
 };
-use crate::testdata::{curve, idp, sp};
+use crate::testdata::{ec_credential, idp_credential, sp_certificate};
 
-fn texts(texts: &[(&str, &str)]) -> Texts {
+fn localized(texts: &[(&str, &str)]) -> LocalizedStrings {
     let texts = texts
         .iter()
         .map(|(l, t)| ((*l).to_owned(), (*t).to_owned()));
     texts.collect()
 }
 
-fn endpoints(name: &str) -> Vec<Endpoint> {
-    let endpoint = |(binding, path)| Endpoint {
+fn endpoints(name: &str) -> Vec<SamlEndpoint> {
+    let endpoint = |(binding, path)| SamlEndpoint {
         binding: String::from(binding),
         location: format!("https://cas.example.org/cas/idp/profile/SAML2/{path}/{name}"),
         response_location: None,
@@ -26,18 +27,21 @@ fn endpoints(name: &str) -> Vec<Endpoint> {
 
 /// The expected document is valid by the schemas of SAML, and pysaml2 and python3-saml can read it.
 #[test]
-fn the_document_has_the_order_of_the_schema() {
-    let provider = IdentityProvider {
+fn document_follows_schema_order() {
+    let provider = LocalIdpMetadata {
         entity_id: "https://cas.example.org/idp".into(),
         scopes: vec!["example.org".into()],
         want_requests_signed: true,
         error_url: Some("https://cas.example.org/cas/idp/error".into()),
-        signing: vec![idp().certificate().clone(), curve().certificate().clone()],
-        encryption: vec![sp()],
+        signing: vec![
+            idp_credential().certificate().clone(),
+            ec_credential().certificate().clone(),
+        ],
+        encryption: vec![sp_certificate()],
         logout_services: endpoints("SLO"),
         name_id_formats: vec!["urn:oasis:names:tc:SAML:2.0:nameid-format:transient".into()],
-        sign_on_services: endpoints("SSO"),
-        display_names: texts(&[("en", "Example & Co"), ("de", "Beispiel")]),
+        sso_services: endpoints("SSO"),
+        display_names: localized(&[("en", "Example & Co"), ("de", "Beispiel")]),
         logos: vec![(
             None,
             Logo {
@@ -47,25 +51,28 @@ fn the_document_has_the_order_of_the_schema() {
             },
         )],
         organization: Some(Organization {
-            names: texts(&[("en", "Example")]),
-            display_names: texts(&[("en", "Example")]),
-            urls: texts(&[("en", "https://example.org")]),
+            names: localized(&[("en", "Example")]),
+            display_names: localized(&[("en", "Example")]),
+            urls: localized(&[("en", "https://example.org")]),
         }),
-        contacts: vec![Contact {
+        contacts: vec![ContactPerson {
             kind: ContactKind::Technical,
             name: Some("Help desk".into()),
             email: "help@example.org".into(),
         }],
-        ..IdentityProvider::default()
+        ..LocalIdpMetadata::default()
     };
     assert_eq!(provider.write(), include_str!("idp.xml").trim_end());
-    let read = (entity_id(&provider.write()), scopes(&provider.write()));
-    assert_eq!(read, (Some(provider.entity_id), provider.scopes));
+    let parsed = (
+        entity_id(&provider.write()),
+        parse_scopes(&provider.write()),
+    );
+    assert_eq!(parsed, (Some(provider.entity_id), provider.scopes));
 }
 
 #[test]
 fn empty_fields_leave_no_empty_elements() {
-    let text = IdentityProvider::default().write();
+    let text = LocalIdpMetadata::default().write();
     assert_eq!(text.matches("Extensions").count(), 2);
     for name in [
         "UIInfo",

@@ -1,16 +1,16 @@
 //! Metadata as federations and people write it: with any prefixes, comments, white space and line ends.
 
+mod document;
 mod identity_provider;
-mod own_service;
-mod remote_provider;
+mod local_sp;
+mod remote_idp;
 mod service_provider;
 mod size;
-mod source;
 mod ui;
 
 use jiff::Timestamp;
 
-use super::{Error, Metadata, ServiceProvider, Trust, read};
+use super::{MetadataError, ParsedMetadata, ServiceProvider, TrustPolicy, parse_metadata};
 
 const NOW: &str = "2030-01-01T00:00:00Z";
 
@@ -19,29 +19,29 @@ fn time(text: &str) -> Timestamp {
 }
 
 /// Takes unsigned text at [`NOW`].
-fn anything() -> Trust<'static> {
-    Trust {
+fn trust_unsigned() -> TrustPolicy<'static> {
+    TrustPolicy {
         now: time(NOW),
         certificates: None,
         max_validity: None,
-        last: None,
-        by_hand: false,
+        previous: None,
+        ignore_expiry: false,
     }
 }
 
-fn all(text: &str) -> Result<Metadata, Error> {
-    read(text.as_bytes(), &anything(), |_| true)
+fn parse_all(text: &str) -> Result<ParsedMetadata, MetadataError> {
+    parse_metadata(text.as_bytes(), &trust_unsigned(), |_| true)
 }
 
 /// The only entity of a text.
-fn one(text: &str) -> Result<ServiceProvider, Error> {
-    let mut entities = all(text)?.entities;
+fn parse_single(text: &str) -> Result<ServiceProvider, MetadataError> {
+    let mut entities = parse_all(text)?.entities;
     assert_eq!(entities.len(), 1);
     entities.pop_first().unwrap().1
 }
 
 /// A service with nothing but what must be there.
-fn small(entity_id: &str, attributes: &str) -> String {
+fn minimal_sp(entity_id: &str, attributes: &str) -> String {
     format!(
         r#"<EntityDescriptor xmlns="urn:oasis:names:tc:SAML:2.0:metadata" entityID="{entity_id}" {attributes}>
   <SPSSODescriptor protocolSupportEnumeration="urn:oasis:names:tc:SAML:2.0:protocol">

@@ -2,17 +2,19 @@
 
 use jiff::SignedDuration;
 
-use super::{anything, one, small, time};
+use super::{minimal_sp, parse_single, time, trust_unsigned};
 use crate::binding::{POST, REDIRECT};
-use crate::encryption::Cipher;
-use crate::metadata::{Error, NoEndpoint, ServiceProvider, Wish, read};
-use crate::testdata::{curve, sp};
+use crate::encryption::AssertionCipher;
+use crate::metadata::{
+    EndpointSelectionError, MetadataError, RequestedAcs, ServiceProvider, parse_metadata,
+};
+use crate::testdata::{ec_credential, sp_certificate};
 
 const ARTIFACT: &str = "urn:oasis:names:tc:SAML:2.0:bindings:HTTP-Artifact";
 const SOAP: &str = "urn:oasis:names:tc:SAML:2.0:bindings:SOAP";
 
 /// A service with everything, under prefixes that few others use, and with the line ends of Windows.
-fn full() -> String {
+fn full_sp() -> String {
     let text = format!(
         r#"<?xml version="1.0" encoding="utf-8"?>
 <!-- exported by an administrator -->
@@ -60,22 +62,31 @@ fn full() -> String {
 </m:EntityDescriptor>
 "#,
         encrypt = ServiceProvider::ENCRYPT_ASSERTIONS,
-        rsa = sp().base64(),
-        curve = curve().certificate().base64(),
+        rsa = sp_certificate().to_base64(),
+        curve = ec_credential().certificate().to_base64(),
     );
     format!("\u{feff}{}", text.replace('\n', "\r\n"))
 }
 
 #[test]
-fn a_service_is_read_with_everything_it_says() {
-    let service = one(&full()).unwrap();
+fn parses_all_sp_fields() {
+    let service = parse_single(&full_sp()).unwrap();
     assert_eq!(service.entity_id, "https://sp.example.org/saml");
-    assert_eq!(service.validity.until, Some(time("2030-02-01T00:00:00Z")));
-    assert_eq!(service.validity.cache, Some(SignedDuration::from_hours(36)));
+    assert_eq!(
+        service.validity.valid_until,
+        Some(time("2030-02-01T00:00:00Z"))
+    );
+    assert_eq!(
+        service.validity.cache_duration,
+        Some(SignedDuration::from_hours(36))
+    );
     assert!(service.requests_signed && service.want_assertions_signed);
-    assert_eq!(service.signing, [sp(), curve().certificate().clone()]);
-    assert_eq!(service.encryption, [sp().into()]);
-    assert!(service.left_out.is_empty(), "{:?}", service.left_out);
+    assert_eq!(
+        service.signing,
+        [sp_certificate(), ec_credential().certificate().clone()]
+    );
+    assert_eq!(service.encryption, [sp_certificate().into()]);
+    assert!(service.skipped.is_empty(), "{:?}", service.skipped);
     let names: Vec<_> = service.display_names.iter().collect();
     let [german, english] = names[..] else {
         panic!("{names:?}");
@@ -104,17 +115,23 @@ fn a_service_is_read_with_everything_it_says() {
 }
 
 #[test]
-fn an_index_selects_the_requested_attributes() {
-    let service = one(&full()).unwrap();
-    assert_eq!(service.requested(Some(1))[0].name, "urn:oid:2.5.4.4");
+fn index_selects_requested_attributes() {
+    let service = parse_single(&full_sp()).unwrap();
+    assert_eq!(
+        service.requested_attributes_for(Some(1))[0].name,
+        "urn:oid:2.5.4.4"
+    );
     for index in [None, Some(2), Some(9)] {
-        assert_eq!(service.requested(index), service.requested_attributes);
+        assert_eq!(
+            service.requested_attributes_for(index),
+            service.requested_attributes
+        );
     }
 }
 
 #[test]
-fn empty_values_blanks_and_letter_case_do_not_change_a_service() {
-    let text = full();
+fn ignores_empty_values_white_space_and_case() {
+    let text = full_sp();
     for (from, to) in [
         ("entityID=\"", "entityID=\" "),
         ("bindings:HTTP-POST", "bindings:http-post "),
@@ -126,15 +143,19 @@ fn empty_values_blanks_and_letter_case_do_not_change_a_service() {
         (" Name=\"", " NameFormat='' Name=\" "),
     ] {
         assert!(text.contains(from), "{from}");
-        assert_eq!(one(&text.replace(from, to)), one(&text), "{to}");
+        assert_eq!(
+            parse_single(&text.replace(from, to)),
+            parse_single(&text),
+            "{to}"
+        );
     }
 }
 
 #[test]
-fn a_response_goes_only_where_the_metadata_says() {
-    let service = one(&full()).unwrap();
-    let choose = |index, url, binding| {
-        let consumer = service.consumer(Wish {
+fn acs_must_be_in_metadata() {
+    let service = parse_single(&full_sp()).unwrap();
+    let select = |index, url, binding| {
+        let consumer = service.select_acs(RequestedAcs {
             index,
             url,
             binding,
@@ -142,20 +163,29 @@ fn a_response_goes_only_where_the_metadata_says() {
         consumer.map(|consumer| consumer.index)
     };
     let acs = "https://sp.example.org/acs";
-    assert_eq!(choose(None, None, None), Ok(Some(7)));
-    assert_eq!(choose(Some(1), None, None), Ok(Some(1)));
-    let respelt = "https://SP.example.org:443/acs";
-    for acs in [acs, respelt] {
-        assert_eq!(choose(None, Some(acs), None), Ok(Some(1)));
-        assert_eq!(choose(None, Some(acs), Some(POST)), Ok(Some(1)));
+    assert_eq!(select(None, None, None), Ok(Some(7)));
+    assert_eq!(select(Some(1), None, None), Ok(Some(1)));
+    let equivalent = "https://SP.example.org:443/acs";
+    for acs in [acs, equivalent] {
+        assert_eq!(select(None, Some(acs), None), Ok(Some(1)));
+        assert_eq!(select(None, Some(acs), Some(POST)), Ok(Some(1)));
     }
-    assert_eq!(choose(Some(0), None, None), Err(NoEndpoint::Binding));
     assert_eq!(
-        choose(None, Some(acs), Some(ARTIFACT)),
-        Err(NoEndpoint::Binding)
+        select(Some(0), None, None),
+        Err(EndpointSelectionError::UnsupportedBinding)
     );
-    assert_eq!(choose(Some(2), None, None), Err(NoEndpoint::Unknown));
-    assert_eq!(choose(Some(7), Some(acs), None), Err(NoEndpoint::Unknown));
+    assert_eq!(
+        select(None, Some(acs), Some(ARTIFACT)),
+        Err(EndpointSelectionError::UnsupportedBinding)
+    );
+    assert_eq!(
+        select(Some(2), None, None),
+        Err(EndpointSelectionError::UnknownAcs)
+    );
+    assert_eq!(
+        select(Some(7), Some(acs), None),
+        Err(EndpointSelectionError::UnknownAcs)
+    );
     for url in [
         "https://sp.example.org/acs/",
         "https://sp.example.org/acs?x=1",
@@ -163,14 +193,14 @@ fn a_response_goes_only_where_the_metadata_says() {
         "https://sp.example.org@evil.example/acs",
         "",
     ] {
-        let outcome = choose(None, Some(url), None);
-        assert_eq!(outcome, Err(NoEndpoint::Unknown), "{url}");
+        let result = select(None, Some(url), None);
+        assert_eq!(result, Err(EndpointSelectionError::UnknownAcs), "{url}");
     }
 }
 
 #[test]
-fn the_standard_says_which_address_is_the_default() {
-    let chosen = |defaults: [&str; 4]| {
+fn default_acs_follows_standard_order() {
+    let default_acs = |defaults: [&str; 4]| {
         let consumer = |(number, default): (usize, &str)| {
             let default = match default {
                 "" => String::new(),
@@ -181,27 +211,31 @@ fn the_standard_says_which_address_is_the_default() {
                 9 - number
             )
         };
-        let all: String = defaults.into_iter().enumerate().map(consumer).collect();
+        let consumers: String = defaults.into_iter().enumerate().map(consumer).collect();
         let end = "</SPSSODescriptor>";
-        let text = small("sp", "").replace("<AssertionConsumerService", "<Other");
-        let service = one(&text.replace(end, &format!("{all}{end}"))).unwrap();
-        service.consumer(Wish::default()).unwrap().location.clone()
+        let text = minimal_sp("sp", "").replace("<AssertionConsumerService", "<Other");
+        let service = parse_single(&text.replace(end, &format!("{consumers}{end}"))).unwrap();
+        service
+            .select_acs(RequestedAcs::default())
+            .unwrap()
+            .location
+            .clone()
     };
-    let at = |number| format!("https://sp.example.org/{number}");
-    assert_eq!(chosen(["", "", "true", "true"]), at(2));
-    assert_eq!(chosen(["false", "", "", "false"]), at(1));
-    assert_eq!(chosen(["false", "False", "0", "false"]), at(0));
+    let url = |number| format!("https://sp.example.org/{number}");
+    assert_eq!(default_acs(["", "", "true", "true"]), url(2));
+    assert_eq!(default_acs(["false", "", "", "false"]), url(1));
+    assert_eq!(default_acs(["false", "False", "0", "false"]), url(0));
     assert_eq!(
-        chosen(["", "", "", ""]),
-        at(0),
+        default_acs(["", "", "", ""]),
+        url(0),
         "the first, whatever its index"
     );
 }
 
 #[test]
-fn a_part_that_is_wrong_costs_only_itself() {
+fn invalid_elements_are_skipped() {
     let end = "</SPSSODescriptor>";
-    let text = small("sp", "").replace("index=\"0\"", "").replace(
+    let text = minimal_sp("sp", "").replace("index=\"0\"", "").replace(
         "<SPSSODescriptor",
         "<SPSSODescriptor WantAssertionsSigned='True' AuthnRequestsSigned='1'",
     );
@@ -217,15 +251,15 @@ fn a_part_that_is_wrong_costs_only_itself() {
         "<AttributeConsumingService><RequestedAttribute/></AttributeConsumingService>".to_owned(),
         end.to_owned(),
     ];
-    let service = one(&text.replace(end, &parts.concat())).unwrap();
+    let service = parse_single(&text.replace(end, &parts.concat())).unwrap();
     assert_eq!(service.consumers.len(), 1);
     assert_eq!(service.consumers[0].index, None);
     assert!(service.want_assertions_signed);
     assert!(!service.requests_signed, "nobody has the key");
     let names: Vec<&str> = service
-        .left_out
+        .skipped
         .iter()
-        .filter_map(|one| one.split(':').next())
+        .filter_map(|entry| entry.split(':').next())
         .collect();
     let expected = [
         "AssertionConsumerService",
@@ -233,74 +267,85 @@ fn a_part_that_is_wrong_costs_only_itself() {
         "SingleLogoutService",
         "RequestedAttribute",
     ];
-    assert_eq!(names, expected, "{:?}", service.left_out);
-    let signed = one(&text.replace(end, &(key(&sp().base64()) + end))).unwrap();
+    assert_eq!(names, expected, "{:?}", service.skipped);
+    let signed =
+        parse_single(&text.replace(end, &(key(&sp_certificate().to_base64()) + end))).unwrap();
     assert!(signed.requests_signed);
 }
 
 #[test]
-fn the_organization_gives_the_name_that_the_application_lacks() {
+fn display_name_falls_back_to_organization() {
     let organization = "<Organization><OrganizationName xml:lang='de'>Universität</OrganizationName></Organization>";
-    let text = small("sp", "").replace(
+    let text = minimal_sp("sp", "").replace(
         "</EntityDescriptor>",
         &format!("{organization}</EntityDescriptor>"),
     );
     let text = format!("<?xml version='1.0' encoding='ISO-8859-1'?>{text}");
-    let narrow: Vec<u8> = text.chars().map(|c| c as u8).collect();
-    let found = read(&narrow, &anything(), |_| true).unwrap();
-    let names = &found.entities["sp"].as_ref().unwrap().display_names;
+    let latin1: Vec<u8> = text.chars().map(|c| c as u8).collect();
+    let metadata = parse_metadata(&latin1, &trust_unsigned(), |_| true).unwrap();
+    let names = &metadata.entities["sp"].as_ref().unwrap().display_names;
     assert_eq!(names["de"], "Universität");
 }
 
 #[test]
-fn only_what_a_service_lists_is_used_to_encrypt() {
-    let chosen = |listed: &[&str]| {
+fn encryption_uses_only_listed_algorithms() {
+    let select = |listed: &[&str]| {
         let methods = listed.iter().map(|name| {
-            let space = if name.contains("gcm") || *name == "rsa-oaep" {
+            let namespace = if name.contains("gcm") || *name == "rsa-oaep" {
                 "2009/xmlenc11"
             } else {
                 "2001/04/xmlenc"
             };
-            format!("<EncryptionMethod Algorithm='http://www.w3.org/{space}#{name}'/>")
+            format!("<EncryptionMethod Algorithm='http://www.w3.org/{namespace}#{name}'/>")
         });
         let key = format!(
             r#"<KeyDescriptor use="encryption"><KeyInfo xmlns="http://www.w3.org/2000/09/xmldsig#"><X509Data><X509Certificate>{}</X509Certificate></X509Data></KeyInfo>{}</KeyDescriptor></SPSSODescriptor>"#,
-            sp().base64(),
+            sp_certificate().to_base64(),
             methods.collect::<String>()
         );
-        let service = one(&small("sp", "").replace("</SPSSODescriptor>", &key)).unwrap();
-        service.encryption[0].choose(&Cipher::ALL)
+        let service =
+            parse_single(&minimal_sp("sp", "").replace("</SPSSODescriptor>", &key)).unwrap();
+        service.encryption[0].select_cipher(&AssertionCipher::ALL)
     };
-    assert_eq!(chosen(&[]), Some(Cipher::Aes128Gcm));
-    assert_eq!(chosen(&["rsa-oaep-mgf1p"]), Some(Cipher::Aes128Gcm));
+    assert_eq!(select(&[]), Some(AssertionCipher::Aes128Gcm));
     assert_eq!(
-        chosen(&["tripledes-cbc", "aes256-cbc"]),
-        Some(Cipher::Aes256Cbc)
+        select(&["rsa-oaep-mgf1p"]),
+        Some(AssertionCipher::Aes128Gcm)
     );
-    assert_eq!(chosen(&["aes256-gcm", "rsa-oaep"]), Some(Cipher::Aes256Gcm));
-    assert_eq!(chosen(&["tripledes-cbc"]), None);
-    assert_eq!(chosen(&["aes128-gcm", "rsa-1_5"]), None);
+    assert_eq!(
+        select(&["tripledes-cbc", "aes256-cbc"]),
+        Some(AssertionCipher::Aes256Cbc)
+    );
+    assert_eq!(
+        select(&["aes256-gcm", "rsa-oaep"]),
+        Some(AssertionCipher::Aes256Gcm)
+    );
+    assert_eq!(select(&["tripledes-cbc"]), None);
+    assert_eq!(select(&["aes128-gcm", "rsa-1_5"]), None);
 }
 
 #[test]
-fn logout_prefers_a_redirect() {
-    let text = full();
-    let service = one(&text).unwrap();
-    let chosen = service.logout_service(None).unwrap();
-    assert_eq!(chosen.location, "https://sp.example.org/slo");
-    assert_eq!(chosen.for_responses(), "https://sp.example.org/done");
-    let chosen = service.logout_service(Some(SOAP)).unwrap();
-    assert_eq!(chosen.for_responses(), "https://sp.example.org/soap");
-    let both = one(&text.replace(SOAP, REDIRECT)).unwrap();
+fn logout_prefers_redirect_binding() {
+    let text = full_sp();
+    let service = parse_single(&text).unwrap();
+    let endpoint = service.logout_service(None).unwrap();
+    assert_eq!(endpoint.location, "https://sp.example.org/slo");
+    assert_eq!(endpoint.response_url(), "https://sp.example.org/done");
+    let endpoint = service.logout_service(Some(SOAP)).unwrap();
+    assert_eq!(endpoint.response_url(), "https://sp.example.org/soap");
+    let both = parse_single(&text.replace(SOAP, REDIRECT)).unwrap();
     assert_eq!(both.logout_service(None).unwrap().binding, REDIRECT);
     assert_eq!(both.logout_service(Some(POST)).unwrap().binding, POST);
-    let none = one(&small("sp", "")).unwrap();
-    assert_eq!(none.logout_service(None), Err(NoEndpoint::Logout));
+    let no_logout = parse_single(&minimal_sp("sp", "")).unwrap();
+    assert_eq!(
+        no_logout.logout_service(None),
+        Err(EndpointSelectionError::NoLogoutService)
+    );
 }
 
 #[test]
-fn a_location_is_a_web_address() {
-    let text = small("sp", "");
+fn location_must_be_web_url() {
+    let text = minimal_sp("sp", "");
     for url in [
         "javascript:alert(1)",
         "javascript://example.org/%0aalert(1)",
@@ -312,22 +357,32 @@ fn a_location_is_a_web_address() {
         "",
     ] {
         let text = text.replace("https://sp.example.org/acs", url);
-        assert_eq!(one(&text), Err(Error::Url("Location")), "{url}");
+        assert_eq!(
+            parse_single(&text),
+            Err(MetadataError::InvalidUrl("Location")),
+            "{url}"
+        );
     }
 }
 
 #[test]
-fn what_a_service_cannot_be_used_without_is_demanded() {
-    let text = small("sp", "");
-    let changed = |from: &str, to: &str| one(&text.replace(from, to)).unwrap_err();
-    assert_eq!(changed("SPSSODescriptor", "IDPSSODescriptor"), Error::Role);
+fn requires_saml2_role_and_usable_acs() {
+    let text = minimal_sp("sp", "");
+    let error_with = |from: &str, to: &str| parse_single(&text.replace(from, to)).unwrap_err();
     assert_eq!(
-        changed("SAML:2.0:protocol", "SAML:1.1:protocol"),
-        Error::Role
+        error_with("SPSSODescriptor", "IDPSSODescriptor"),
+        MetadataError::NotServiceProvider
     );
-    assert_eq!(changed("AssertionConsumer", "Other"), Error::NoConsumer);
     assert_eq!(
-        changed("bindings:HTTP-POST", "bindings:HTTP-Redirect"),
-        Error::ConsumerBinding
+        error_with("SAML:2.0:protocol", "SAML:1.1:protocol"),
+        MetadataError::NotServiceProvider
+    );
+    assert_eq!(
+        error_with("AssertionConsumer", "Other"),
+        MetadataError::NoAcs
+    );
+    assert_eq!(
+        error_with("bindings:HTTP-POST", "bindings:HTTP-Redirect"),
+        MetadataError::UnsupportedAcsBinding
     );
 }

@@ -2,28 +2,28 @@
 //!
 //! `cargo test -p castor-saml --release metadata::tests::size -- --ignored --nocapture`
 
-use super::anything;
+use super::trust_unsigned;
 use crate::binding::POST;
-use crate::metadata::identity_provider::write_key;
-use crate::metadata::{METADATA, Trust, read};
+use crate::metadata::identity_provider::write_key_descriptor;
+use crate::metadata::{METADATA, TrustPolicy, parse_metadata};
 use crate::namespace::PROTOCOL;
 use crate::signature::sign;
-use crate::testdata::{idp, sp};
-use crate::xml::{Draft, Writer};
+use crate::testdata::{idp_credential, sp_certificate};
+use crate::xml::{CanonicalXml, XmlWriter};
 
 /// What the system counts for this process, in MiB: `VmRSS` at the moment, `VmHWM` at most.
-fn memory(name: &str) -> i64 {
+fn memory_mib(name: &str) -> i64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with(name)).unwrap();
     let number = line.split_whitespace().nth(1).unwrap();
     number.parse::<i64>().unwrap() / 1024
 }
 
-fn write_service(writer: &mut Writer, id: &str) {
+fn write_service(writer: &mut XmlWriter, id: &str) {
     writer.element(METADATA, "EntityDescriptor", [("entityID", id)], |entity| {
         let protocol = [("protocolSupportEnumeration", PROTOCOL.uri)];
         entity.element(METADATA, "SPSSODescriptor", protocol, |role| {
-            write_key(role, "signing", &sp(), &[]);
+            write_key_descriptor(role, "signing", &sp_certificate(), &[]);
             for index in 0..8 {
                 let (index, url) = (index.to_string(), format!("{id}/acs/{index}"));
                 let consumer = [("Binding", POST), ("Location", &url), ("index", &index)];
@@ -37,25 +37,25 @@ fn write_service(writer: &mut Writer, id: &str) {
 #[test]
 #[ignore = "measures a release build"]
 #[expect(clippy::disallowed_methods, reason = "measures")]
-fn a_federation_is_read_in_little_memory() {
-    let draft = Draft::write(METADATA, "EntitiesDescriptor", [("ID", "_1")], |root| {
+fn federation_parses_in_bounded_memory() {
+    let draft = CanonicalXml::write(METADATA, "EntitiesDescriptor", [("ID", "_1")], |root| {
         (0..5_000).for_each(|n| write_service(root, &format!("https://sp{n}.example.org")));
     });
-    let text = sign(draft, &idp()).unwrap().into_text();
-    let trust = Trust {
-        certificates: Some(&[idp().certificate().clone()]),
-        ..anything()
+    let text = sign(draft, &idp_credential()).unwrap().into_text();
+    let trust = TrustPolicy {
+        certificates: Some(&[idp_credential().certificate().clone()]),
+        ..trust_unsigned()
     };
     // Forgets the peak so far.
     std::fs::write("/proc/self/clear_refs", "5").unwrap();
-    let before = memory("VmRSS");
+    let before = memory_mib("VmRSS");
     let start = std::time::Instant::now();
-    let found = read(text.as_bytes(), &trust, |id| id.starts_with("https://sp77"));
+    let metadata = parse_metadata(text.as_bytes(), &trust, |id| id.starts_with("https://sp77"));
     let time = start.elapsed();
-    let peak = memory("VmHWM") - before;
-    let after = memory("VmRSS") - before;
+    let peak = memory_mib("VmHWM") - before;
+    let after = memory_mib("VmRSS") - before;
     let size = text.len() / 1_000_000;
     println!("{size} MB in {time:?}, {peak} MiB at most, {after} MiB after it");
-    assert_eq!(found.unwrap().entities.len(), 11);
+    assert_eq!(metadata.unwrap().entities.len(), 11);
     assert!(peak < 20 && after < 10);
 }

@@ -1,25 +1,28 @@
 //! What a service shows to people, and who has registered it.
 
-use super::{all, anything, one, small};
+use super::{minimal_sp, parse_all, parse_single, trust_unsigned};
 use crate::metadata::extract;
 
 const ID: &str = "https://sp.example.org";
 
-fn showing(parts: &str) -> String {
+fn sp_with_ui_info(content: &str) -> String {
     let info = format!(
-        r#"<Extensions><UIInfo xmlns="urn:oasis:names:tc:SAML:metadata:ui">{parts}</UIInfo></Extensions>"#
+        r#"<Extensions><UIInfo xmlns="urn:oasis:names:tc:SAML:metadata:ui">{content}</UIInfo></Extensions>"#
     );
-    small(ID, "").replace("<Assertion", &format!("{info}<Assertion"))
+    minimal_sp(ID, "").replace("<Assertion", &format!("{info}<Assertion"))
 }
 
-fn extracted(text: &str) -> String {
-    let mut short = String::new();
-    extract(text.as_bytes(), &anything(), |part| short.push_str(part)).unwrap();
-    short
+fn extract_to_string(text: &str) -> String {
+    let mut output = String::new();
+    extract(text.as_bytes(), &trust_unsigned(), |chunk| {
+        output.push_str(chunk)
+    })
+    .unwrap();
+    output
 }
 
 #[test]
-fn only_harmless_and_short_parts_are_kept_for_pages() {
+fn unsafe_and_oversized_values_are_dropped() {
     let logo = |url: &str| format!(r#"<Logo width="80" height=" 60 ">{url}</Logo>"#);
     let logos = [
         "",
@@ -31,7 +34,7 @@ fn only_harmless_and_short_parts_are_kept_for_pages() {
         "data:image/png;base64,AAAA\n BBBB",
         "https://sp.example.org/logo.png",
     ];
-    let text = showing(&format!(
+    let text = sp_with_ui_info(&format!(
         r#"<Description xml:lang="en">Lends
              books</Description><Description xml:lang="de">{}</Description><Description xml:lang="fr"/>
            <PrivacyStatementURL xml:lang="en"> https://sp.example.org/privacy </PrivacyStatementURL>
@@ -40,7 +43,7 @@ fn only_harmless_and_short_parts_are_kept_for_pages() {
         "ü".repeat(5_000),
         logos.map(logo).concat(),
     ));
-    let service = one(&text).unwrap();
+    let service = parse_single(&text).unwrap();
     assert_eq!(service.descriptions["en"], "Lends books");
     assert_eq!(service.descriptions["de"], "ü".repeat(1_000) + "…");
     assert_eq!(service.descriptions.len(), 2);
@@ -50,34 +53,39 @@ fn only_harmless_and_short_parts_are_kept_for_pages() {
     let urls: Vec<&str> = service.logos.iter().map(|logo| &*logo.url).collect();
     assert_eq!(urls, ["data:image/png;base64,AAAABBBB", logos[7]]);
     assert_eq!((service.logos[0].width, service.logos[0].height), (80, 60));
-    assert_eq!(one(&extracted(&text)), Ok(service));
-    let many = showing(&logo(logos[7]).repeat(100));
-    assert_eq!(one(&many).unwrap().logos.len(), 4);
+    assert_eq!(parse_single(&extract_to_string(&text)), Ok(service));
+    let many = sp_with_ui_info(&logo(logos[7]).repeat(100));
+    assert_eq!(parse_single(&many).unwrap().logos.len(), 4);
 }
 
 #[test]
-fn the_registrar_is_that_of_the_entity_or_of_the_nearest_group() {
-    let by = |registrar: &str| {
+fn registrar_comes_from_entity_or_innermost_group() {
+    let registration = |registrar: &str| {
         format!(
             r#"<Extensions><RegistrationInfo xmlns="urn:oasis:names:tc:SAML:metadata:rpi" registrationAuthority="{registrar}"/></Extensions>"#
         )
     };
-    let group = |inside: String| {
+    let group = |content: String| {
         format!(
-            r#"<EntitiesDescriptor xmlns="urn:oasis:names:tc:SAML:2.0:metadata">{inside}</EntitiesDescriptor>"#
+            r#"<EntitiesDescriptor xmlns="urn:oasis:names:tc:SAML:2.0:metadata">{content}</EntitiesDescriptor>"#
         )
     };
     // Enough for several pieces.
-    let many = |name: &str| -> String {
-        let one = |number| small(&format!("{name}/{number}"), "");
-        (0..400).map(one).collect()
+    let entities_for = |name: &str| -> String {
+        let entity = |number| minimal_sp(&format!("{name}/{number}"), "");
+        (0..400).map(entity).collect()
     };
-    let own = small("own/0", "").replace("<SPSSO", &format!("{}<SPSSO", by("own")));
-    let inner = group(by("inner") + &many("inner") + &own);
-    let outer = group(by("outer") + &inner + &group(many("outer")) + &many("outer/after"));
-    let text = group(outer + &group(many("none")));
-    for text in [extracted(&text), text] {
-        let entities = all(&text).unwrap().entities;
+    let own = minimal_sp("own/0", "").replace("<SPSSO", &format!("{}<SPSSO", registration("own")));
+    let inner = group(registration("inner") + &entities_for("inner") + &own);
+    let outer = group(
+        registration("outer")
+            + &inner
+            + &group(entities_for("outer"))
+            + &entities_for("outer/after"),
+    );
+    let text = group(outer + &group(entities_for("none")));
+    for text in [extract_to_string(&text), text] {
+        let entities = parse_all(&text).unwrap().entities;
         assert_eq!(entities.len(), 1_601);
         for (id, service) in entities {
             let expected = id.split('/').next().filter(|name| *name != "none");

@@ -4,16 +4,16 @@ use castor_oidc::Secret;
 use castor_oidc::jwk;
 use zeroize::Zeroizing;
 
-use super::super::KeyPlace;
-use super::super::reader::{Fields, Unknown, path_of};
-use crate::oidc::ClientProof;
+use super::super::PublicKeyLocation;
+use super::super::reader::{FieldReader, UnknownKeys, local_path};
+use crate::oidc::ClientAuthMethod;
 
-const SECRET: &str = "clientSecret";
-const METHOD: &str = "tokenEndpointAuthenticationMethod";
-const KEYS: &str = "jwks";
+const CLIENT_SECRET: &str = "clientSecret";
+const AUTH_METHOD: &str = "tokenEndpointAuthenticationMethod";
+const JWKS: &str = "jwks";
 
 /// `clientId`
-pub(super) fn id(fields: &mut Fields<'_, '_>) -> String {
+pub(super) fn read_id(fields: &mut FieldReader<'_, '_>) -> String {
     const KEY: &str = "clientId";
     let id = fields.required_text(KEY, 512).unwrap_or_default();
     if is_expression(&id) {
@@ -27,62 +27,64 @@ fn is_expression(text: &str) -> bool {
 }
 
 /// The proof, and the file that has its keys.
-pub(super) fn proof(fields: &mut Fields<'_, '_>) -> (ClientProof, Option<KeyPlace>) {
-    let secrets = secrets(fields);
-    let method = fields.text(METHOD).unwrap_or_default();
+pub(super) fn read_auth_method(
+    fields: &mut FieldReader<'_, '_>,
+) -> (ClientAuthMethod, Option<PublicKeyLocation>) {
+    let secrets = read_secrets(fields);
+    let method = fields.text(AUTH_METHOD).unwrap_or_default();
     match method.trim() {
-        "private_key_jwt" => return keys(fields),
+        "private_key_jwt" => return read_jwks(fields),
         "" | "client_secret_basic" | "client_secret_post" => {}
         "client_secret_jwt" => {
-            let says = "has no effect: the client must send the secret itself, with \
+            let message = "has no effect: the client must send the secret itself, with \
                         client_secret_basic or client_secret_post";
-            fields.warn_at(METHOD, says);
+            fields.warn_at(AUTH_METHOD, message);
         }
         "none" if !secrets.is_empty() => {
-            let says = "lets anyone who knows the clientId authenticate, although there is a \
+            let message = "lets anyone who knows the clientId authenticate, although there is a \
                         clientSecret: remove one of them";
-            fields.error_at(METHOD, says);
+            fields.error_at(AUTH_METHOD, message);
         }
         "none" => {}
         _ => {
-            let says = "is not supported: use client_secret_basic or private_key_jwt";
-            fields.error_at(METHOD, says);
+            let message = "is not supported: use client_secret_basic or private_key_jwt";
+            fields.error_at(AUTH_METHOD, message);
         }
     }
     // These keys encrypt tokens for the application, or say nothing.
-    fields.ignore(&[KEYS]);
+    fields.ignore(&[JWKS]);
     if secrets.is_empty() && method.trim() != "none" {
-        let says = "is missing, so the client must use PKCE with S256: without it, anyone who \
+        let message = "is missing, so the client must use PKCE with S256: without it, anyone who \
                     knows the clientId could impersonate it. For a public client, set \
                     tokenEndpointAuthenticationMethod to none";
-        fields.warn_at(SECRET, says);
+        fields.warn_at(CLIENT_SECRET, message);
     }
     match secrets.is_empty() {
-        true => (ClientProof::Public, None),
-        false => (ClientProof::Secret(secrets), None),
+        true => (ClientAuthMethod::Public, None),
+        false => (ClientAuthMethod::Secret(secrets), None),
     }
 }
 
-fn secrets(fields: &mut Fields<'_, '_>) -> Vec<Secret> {
+fn read_secrets(fields: &mut FieldReader<'_, '_>) -> Vec<Secret> {
     let mut secrets: Vec<Zeroizing<String>> = fields
-        .scalar(SECRET)
+        .scalar(CLIENT_SECRET)
         .map(Zeroizing::new)
         .into_iter()
         .collect();
     // The name of this member since version 8.
-    fields.each("clientSecrets", |mut one| {
-        secrets.extend(one.scalar("value").map(Zeroizing::new));
-        one.finish(Unknown::Refuse);
+    fields.for_each_object("clientSecrets", |mut entry| {
+        secrets.extend(entry.scalar("value").map(Zeroizing::new));
+        entry.finish(UnknownKeys::Reject);
     });
     if secrets
         .iter()
         .any(|secret| secret.starts_with("{cas-cipher}"))
     {
-        let says = "is encrypted with a key of Apereo CAS: write the secret in plain text";
-        fields.error_at(SECRET, says);
+        let message = "is encrypted with a key of Apereo CAS: write the secret in plain text";
+        fields.error_at(CLIENT_SECRET, message);
     } else if secrets.iter().any(|secret| is_expression(secret)) {
         fields.error_at(
-            SECRET,
+            CLIENT_SECRET,
             "expressions are not evaluated; write the secret itself",
         );
     }
@@ -92,23 +94,25 @@ fn secrets(fields: &mut Fields<'_, '_>) -> Vec<Secret> {
         .collect()
 }
 
-fn keys(fields: &mut Fields<'_, '_>) -> (ClientProof, Option<KeyPlace>) {
-    let line = fields.line(KEYS);
-    let text = fields.required_text(KEYS, jwk::SET_MAX).unwrap_or_default();
+fn read_jwks(fields: &mut FieldReader<'_, '_>) -> (ClientAuthMethod, Option<PublicKeyLocation>) {
+    let line = fields.line(JWKS);
+    let text = fields
+        .required_text(JWKS, jwk::MAX_JWKS_BYTES)
+        .unwrap_or_default();
     let (mut keys, mut file) = (Vec::new(), None);
-    if let Some(path) = path_of(text.trim()) {
+    if let Some(path) = local_path(text.trim()) {
         let path = path.to_owned();
-        file = Some(KeyPlace { path, line });
+        file = Some(PublicKeyLocation { path, line });
     } else if text.trim_start().starts_with('{') {
-        match jwk::read_set(&text) {
-            Ok(read) => keys = read,
-            Err(error) => fields.error_at(KEYS, &error.to_string()),
+        match jwk::parse_jwks(&text) {
+            Ok(parsed) => keys = parsed,
+            Err(error) => fields.error_at(JWKS, &error.to_string()),
         }
     } else if !text.is_empty() {
-        let says = "must be the JWKS as a string, or a file such as \
+        let message = "must be the JWKS as a string, or a file such as \
                     file:/etc/castor/keys/app.jwks. Castor does not fetch keys from a URL: save \
                     them to a file";
-        fields.error_at(KEYS, says);
+        fields.error_at(JWKS, message);
     }
-    (ClientProof::Keys(keys), file)
+    (ClientAuthMethod::PrivateKeyJwt(keys), file)
 }

@@ -7,95 +7,98 @@
 mod claims;
 mod client;
 mod grants;
-mod lives;
-mod others;
 mod redirect;
 mod subject;
+mod token_lifetimes;
+mod unsupported;
 
-use castor_oidc::claims::Shape;
+use castor_oidc::claims::UserinfoFormat;
 use castor_signing::KeyKind;
 
-use super::Protocol;
-use super::reader::Fields;
-use crate::oidc::{ClientProof, Grant, OidcTerms};
+use super::ServiceProtocol;
+use super::reader::FieldReader;
+use crate::oidc::{AllowedGrant, ClientAuthMethod, OidcClientSettings};
 use crate::pattern::Pattern;
 
-pub(super) use claims::scope;
-pub(super) use subject::PAIRWISE;
+pub(super) use claims::read_scope_policy;
+pub(super) use subject::PAIRWISE_CLASS;
 
 /// What the pattern of a definition contains that serves only a detour of Apereo CAS itself.
-pub(super) const DETOUR: &str = "callbackAuthorize";
+pub(super) const APEREO_CALLBACK_PATH: &str = "callbackAuthorize";
 
 /// Reads all fields of a client. `pattern` is the `serviceId`, unless addresses are compared in another way.
 pub(super) fn read(
-    fields: &mut Fields<'_, '_>,
-    protocol: Protocol,
+    fields: &mut FieldReader<'_, '_>,
+    protocol: ServiceProtocol,
     service_id: &str,
     pattern: Option<&Pattern>,
-) -> OidcTerms {
-    let has_openid = protocol == Protocol::Oidc;
-    let client_id = client::id(fields);
-    let (proof, key_file) = client::proof(fields);
-    let is_public = matches!(proof, ClientProof::Public);
+) -> OidcClientSettings {
+    let allows_openid = protocol == ServiceProtocol::Oidc;
+    let client_id = client::read_id(fields);
+    let (auth_method, key_file) = client::read_auth_method(fields);
+    let is_public = matches!(auth_method, ClientAuthMethod::Public);
     let grants = grants::read(fields, is_public);
-    let has_address = grants.contains(&Grant::AuthorizationCode);
+    let uses_redirects = grants.contains(&AllowedGrant::AuthorizationCode);
     let redirect_uris = redirect::read(service_id, pattern);
-    if has_address {
-        redirect::review(fields, &redirect_uris, pattern);
+    if uses_redirects {
+        redirect::check_redirect_uris(fields, &redirect_uris, pattern);
     }
-    let terms = OidcTerms {
+    let settings = OidcClientSettings {
         client_id,
-        proof,
-        has_openid,
+        auth_method,
+        allows_openid,
         redirect_uris,
-        scopes: fields.texts("scopes").unwrap_or_default(),
+        scopes: fields.text_list("scopes").unwrap_or_default(),
         grants,
-        renews_refresh_tokens: fields.flag("renewRefreshToken", false) || is_public,
-        lives: lives::read(fields),
-        userinfo: userinfo(fields),
-        signing: signing(fields),
+        rotates_refresh_tokens: fields.flag("renewRefreshToken", false) || is_public,
+        token_lifetimes: token_lifetimes::read(fields),
+        userinfo_format: read_userinfo_format(fields),
+        signing_key_kind: read_signing_algorithm(fields),
         subject: subject::read(fields, service_id),
-        asks_consent: !fields.flag("bypassApprovalPrompt", false),
-        audiences: fields.texts("audience").unwrap_or_default(),
+        requires_consent: !fields.flag("bypassApprovalPrompt", false),
+        audiences: fields.text_list("audience").unwrap_or_default(),
         has_jwt_access_tokens: fields.flag("jwtAccessToken", false),
         issuer: fields.web_url("idTokenIssuer"),
         key_file,
     };
-    if has_openid && terms.scopes.is_empty() && terms.grants.contains(&Grant::RefreshToken) {
-        let says = "is empty, so refresh tokens end with the SSO session. To permit `offline_access`, list it with the other scopes";
-        fields.warn_at("scopes", says);
+    if allows_openid
+        && settings.scopes.is_empty()
+        && settings.grants.contains(&AllowedGrant::RefreshToken)
+    {
+        let message = "is empty, so refresh tokens end with the SSO session. To permit `offline_access`, list it with the other scopes";
+        fields.warn_at("scopes", message);
     }
-    others::read(fields);
-    terms
+    unsupported::check(fields);
+    settings
 }
 
-fn userinfo(fields: &mut Fields<'_, '_>) -> Shape {
+fn read_userinfo_format(fields: &mut FieldReader<'_, '_>) -> UserinfoFormat {
     const KEY: &str = "userProfileViewType";
-    let shape = fields.text(KEY).unwrap_or_default();
-    match shape.trim().to_ascii_uppercase().as_str() {
-        "" | "NESTED" => Shape::Both,
-        "FLAT" => Shape::Flat,
+    let view_type = fields.text(KEY).unwrap_or_default();
+    match view_type.trim().to_ascii_uppercase().as_str() {
+        "" | "NESTED" => UserinfoFormat::Both,
+        "FLAT" => UserinfoFormat::Flat,
         _ => {
             fields.error_at(KEY, "must be NESTED or FLAT");
-            Shape::Both
+            UserinfoFormat::Both
         }
     }
 }
 
-fn signing(fields: &mut Fields<'_, '_>) -> KeyKind {
+fn read_signing_algorithm(fields: &mut FieldReader<'_, '_>) -> KeyKind {
     const KEY: &str = "idTokenSigningAlg";
     let algorithm = fields.text(KEY).unwrap_or_default();
     match algorithm.trim().to_ascii_uppercase().as_str() {
         "" | "RS256" => return KeyKind::Rsa,
         "ES256" => return KeyKind::P256,
         "NONE" => {
-            let says = "would let anyone forge tokens: remove it, and configure the client to verify RS256";
-            fields.error_at(KEY, says);
+            let message = "would let anyone forge tokens: remove it, and configure the client to verify RS256";
+            fields.error_at(KEY, message);
         }
         _ => {
-            let says = "has no effect: tokens are signed with RS256, or with ES256 if that is set \
+            let message = "has no effect: tokens are signed with RS256, or with ES256 if that is set \
                         here. Configure the client to match";
-            fields.warn_at(KEY, says);
+            fields.warn_at(KEY, message);
         }
     }
     KeyKind::Rsa

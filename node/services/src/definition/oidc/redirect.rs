@@ -1,75 +1,89 @@
 //! Reads the addresses to which answers may go. They stand in `serviceId`, which is a pattern.
 
-use castor_oidc::redirect_uri::{check, is_app_scheme};
+use castor_oidc::redirect_uri::{is_app_scheme, validate};
 
-use super::super::reader::Fields;
-use crate::address::literal;
+use super::super::reader::FieldReader;
+use crate::base_url::parse_literal;
 use crate::oidc::RedirectUris;
 use crate::pattern::Pattern;
 
 /// A pattern that only lists addresses is read as this list, because addresses are then compared character by character.
 pub(super) fn read(service_id: &str, pattern: Option<&Pattern>) -> RedirectUris {
-    let parts = alternatives(service_id);
+    let parts = split_alternatives(service_id);
     let exact = parts
         .iter()
-        .map(|part| literal(part).or_else(|| with_query(part)));
+        .map(|part| parse_literal(part).or_else(|| parse_literal_with_query(part)));
     let exact: Option<Vec<String>> = exact.collect();
     // Another strategy than the usual one would cover more than the list.
-    let is_whole = pattern.is_some_and(Pattern::is_bounded);
-    exact.filter(|_| is_whole).map_or_else(
-        || RedirectUris::Covered(parts.iter().filter_map(|part| domain(part)).collect()),
+    let is_bounded = pattern.is_some_and(Pattern::is_bounded);
+    exact.filter(|_| is_bounded).map_or_else(
+        || {
+            RedirectUris::Pattern(
+                parts
+                    .iter()
+                    .filter_map(|part| literal_domain(part))
+                    .collect(),
+            )
+        },
         RedirectUris::Exact,
     )
 }
 
 /// An address with a query. In a pattern, a question mark would make the letter before it optional, which nobody means there.
-fn with_query(part: &str) -> Option<String> {
+fn parse_literal_with_query(part: &str) -> Option<String> {
     let (path, query) = part.split_once('?')?;
     let (name, _) = query.split_once('=')?;
     let is_name = name
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let is_query = path.contains("://") && !name.is_empty() && is_name;
-    let whole = format!("{}?{}", literal(path)?, literal(query)?);
-    is_query.then_some(whole)
+    let uri = format!("{}?{}", parse_literal(path)?, parse_literal(query)?);
+    is_query.then_some(uri)
 }
 
-pub(super) fn review(fields: &mut Fields<'_, '_>, uris: &RedirectUris, pattern: Option<&Pattern>) {
+pub(super) fn check_redirect_uris(
+    fields: &mut FieldReader<'_, '_>,
+    uris: &RedirectUris,
+    pattern: Option<&Pattern>,
+) {
     const KEY: &str = "serviceId";
     let domains = match uris {
-        RedirectUris::Covered(domains) => domains,
-        RedirectUris::Exact(all) => {
-            for (uri, error) in all.iter().filter_map(|one| Some((one, check(one).err()?))) {
+        RedirectUris::Pattern(domains) => domains,
+        RedirectUris::Exact(exact) => {
+            for (uri, error) in exact
+                .iter()
+                .filter_map(|uri| Some((uri, validate(uri).err()?)))
+            {
                 fields.error_at(KEY, &format!("{uri} cannot be used: {error}"));
             }
-            let schemes = all.iter().filter_map(|uri| Some(uri.split_once(':')?.0));
+            let schemes = exact.iter().filter_map(|uri| Some(uri.split_once(':')?.0));
             for scheme in schemes.filter(|scheme| is_app_scheme(scheme) && !scheme.contains('.')) {
-                let says = format!(
+                let message = format!(
                     "any app can register the scheme {scheme}: prefer a reversed domain such as org.example.app, and use PKCE"
                 );
-                fields.warn_at(KEY, &says);
+                fields.warn_at(KEY, &message);
             }
             return;
         }
     };
     if domains.is_empty() && pattern.is_some_and(Pattern::leaves_host_open) {
-        let says = "has no host, so authorization codes could be sent to any site: write the \
+        let message = "has no host, so authorization codes could be sent to any site: write the \
                     client's redirect URIs, separated by |";
-        fields.error_at(KEY, says);
+        fields.error_at(KEY, message);
     } else if pattern.is_some_and(|pattern| !pattern.is_bounded()) {
-        let says =
+        let message =
             "matches more than the client's redirect URIs: list them exactly, separated by |";
-        fields.warn_at(KEY, says);
+        fields.warn_at(KEY, message);
     }
 }
 
 /// The parts of a pattern between `|`, without the anchors and the group around them.
-fn alternatives(pattern: &str) -> Vec<&str> {
+fn split_alternatives(pattern: &str) -> Vec<&str> {
     let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
     let pattern = pattern.strip_suffix('$').unwrap_or(pattern);
-    let (mut parts, mut begin, mut depth) = (Vec::new(), 0, 0_usize);
+    let (mut parts, mut start, mut depth) = (Vec::new(), 0, 0_usize);
     let (mut in_class, mut is_escaped, mut is_group) = (false, false, pattern.starts_with('('));
-    for (at, c) in pattern.char_indices() {
+    for (index, c) in pattern.char_indices() {
         match c {
             _ if is_escaped => {
                 is_escaped = false;
@@ -82,29 +96,29 @@ fn alternatives(pattern: &str) -> Vec<&str> {
             '(' => depth += 1,
             ')' => depth = depth.saturating_sub(1),
             '|' if depth == 0 => {
-                parts.extend(pattern.get(begin..at));
-                begin = at + 1;
+                parts.extend(pattern.get(start..index));
+                start = index + 1;
             }
             _ => {}
         }
-        is_group &= depth > 0 || at + 1 == pattern.len();
+        is_group &= depth > 0 || index + 1 == pattern.len();
     }
-    parts.extend(pattern.get(begin..));
+    parts.extend(pattern.get(start..));
     let inner = pattern
         .strip_prefix('(')
         .and_then(|rest| rest.strip_suffix(')'));
     match inner.filter(|_| is_group) {
-        Some(inner) => alternatives(inner.strip_prefix("?:").unwrap_or(inner)),
-        None if parts.len() > 1 => parts.into_iter().flat_map(alternatives).collect(),
+        Some(inner) => split_alternatives(inner.strip_prefix("?:").unwrap_or(inner)),
+        None if parts.len() > 1 => parts.into_iter().flat_map(split_alternatives).collect(),
         None => parts,
     }
 }
 
 /// The domain that a pattern writes out in its host, such as `example.org` in `https://.*\.example\.org/.*`; or the scheme
 /// of the application's own with its colon.
-fn domain(pattern: &str) -> Option<String> {
+fn literal_domain(pattern: &str) -> Option<String> {
     let pattern = pattern.replace("\\/", "/");
-    let scheme = pattern.split(':').next().and_then(literal);
+    let scheme = pattern.split(':').next().and_then(parse_literal);
     if let Some(scheme) = scheme.filter(|scheme| is_app_scheme(scheme) && pattern.contains(':')) {
         return Some(format!("{scheme}:"));
     }
@@ -113,23 +127,25 @@ fn domain(pattern: &str) -> Option<String> {
     if rest.contains("(?!") || rest.contains("(?<!") {
         return None;
     }
-    let (mut found, mut run, mut is_first) = (None, String::new(), true);
+    let (mut found, mut literal_run, mut is_first) = (None, String::new(), true);
     let mut chars = rest.chars().peekable();
     loop {
         let c = chars.next();
         let is_repeated = matches!(chars.peek(), Some('*' | '+' | '?' | '{'));
         match c {
-            Some('\\') if matches!(chars.peek(), Some('.' | '-')) => run.extend(chars.next()),
+            Some('\\') if matches!(chars.peek(), Some('.' | '-')) => {
+                literal_run.extend(chars.next())
+            }
             Some(c) if !is_repeated && (c.is_ascii_alphanumeric() || ".-".contains(c)) => {
-                run.push(c)
+                literal_run.push(c)
             }
             other => {
                 // What begins in the middle of a label is no domain, but everything below it would be.
-                let domain = run.trim_matches('.');
+                let domain = literal_run.trim_matches('.');
                 if !domain.is_empty() && (domain.contains('.') || is_first) {
                     found = Some(domain.to_ascii_lowercase());
                 }
-                run.clear();
+                literal_run.clear();
                 is_first = false;
                 match other {
                     Some('\\') => drop(chars.next()),

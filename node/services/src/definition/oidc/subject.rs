@@ -2,17 +2,17 @@
 
 use zeroize::Zeroizing;
 
-use super::super::reader::{Fields, Unknown};
-use crate::oidc::Subject;
-use crate::release::{Encoding, PersistentId};
+use super::super::reader::{FieldReader, UnknownKeys};
+use crate::oidc::SubjectType;
+use crate::release::{PersistentIdGenerator, PseudonymEncoding};
 
 /// The kind of `usernameAttributeProvider` that makes pseudonyms for a sector.
-pub(in super::super) const PAIRWISE: &str =
+pub(in super::super) const PAIRWISE_CLASS: &str =
     "PairwiseOidcRegisteredServiceUsernameAttributeProvider";
 
-const PROVIDER: &str = "usernameAttributeProvider";
+const PROVIDER_KEY: &str = "usernameAttributeProvider";
 
-pub(super) fn read(fields: &mut Fields<'_, '_>, service_id: &str) -> Subject {
+pub(super) fn read(fields: &mut FieldReader<'_, '_>, service_id: &str) -> SubjectType {
     const KEY: &str = "subjectType";
     let kind = fields.text(KEY).unwrap_or_default();
     let is_pairwise = kind.trim().eq_ignore_ascii_case("pairwise");
@@ -22,61 +22,63 @@ pub(super) fn read(fields: &mut Fields<'_, '_>, service_id: &str) -> Subject {
     {
         fields.error_at(KEY, "must be public, stable or pairwise");
     }
-    let place = fields.text("sectorIdentifierUri");
-    let sector = sector(place.as_deref().unwrap_or(service_id)).to_owned();
+    let sector_uri = fields.text("sectorIdentifierUri");
+    let sector = sector_host(sector_uri.as_deref().unwrap_or(service_id)).to_owned();
     // A misspelt key is read once, and the user name needs it.
-    let provider = fields.says(PROVIDER).then(|| fields.object(PROVIDER));
-    let id = provider.flatten().and_then(generator);
+    let provider = fields
+        .is_set(PROVIDER_KEY)
+        .then(|| fields.object(PROVIDER_KEY));
+    let id = provider.flatten().and_then(read_generator);
     match (is_pairwise, id) {
-        (false, _) if is_stable => Subject::Stable,
-        (false, None) => Subject::Public,
+        (false, _) if is_stable => SubjectType::Stable,
+        (false, None) => SubjectType::Public,
         (false, Some(_)) => {
-            let says = "has no effect without subjectType pairwise, as in Apereo CAS: the client \
+            let message = "has no effect without subjectType pairwise, as in Apereo CAS: the client \
                         receives the user name";
-            fields.warn_at(PROVIDER, says);
-            Subject::Public
+            fields.warn_at(PROVIDER_KEY, message);
+            SubjectType::Public
         }
-        (true, Some(id)) => Subject::Pairwise { sector, id },
+        (true, Some(id)) => SubjectType::Pairwise { sector, id },
         (true, None) => {
-            let says = format!(
+            let message = format!(
                 "pairwise needs a usernameAttributeProvider of the class \
-                 org.apereo.cas.services.{PAIRWISE}. Without it, Apereo CAS sends the client the \
+                 org.apereo.cas.services.{PAIRWISE_CLASS}. Without it, Apereo CAS sends the client the \
                  user name: write public to keep that"
             );
-            fields.error_at(KEY, &says);
-            Subject::Public
+            fields.error_at(KEY, &message);
+            SubjectType::Public
         }
     }
 }
 
 /// `None` for a provider of another kind, which is read elsewhere.
-fn generator(mut provider: Fields<'_, '_>) -> Option<PersistentId> {
-    if provider.short_class() != PAIRWISE {
-        provider.abandon();
+fn read_generator(mut provider: FieldReader<'_, '_>) -> Option<PersistentIdGenerator> {
+    if provider.short_class() != PAIRWISE_CLASS {
+        provider.ignore_rest();
         return None;
     }
-    let mut id = PersistentId {
+    let mut id = PersistentIdGenerator {
         salt: Zeroizing::default(),
         attribute: None,
-        encoding: Encoding::Base64,
+        encoding: PseudonymEncoding::Base64,
     };
     match provider.object("persistentIdGenerator") {
         Some(mut generator) => {
             id.salt = generator.salt().into();
             id.attribute = generator.text("attribute");
-            generator.finish(Unknown::Refuse);
+            generator.finish(UnknownKeys::Reject);
         }
         None => {
-            let says = "is required, with a salt: a random one would differ from node to node";
-            provider.error_at("persistentIdGenerator", says);
+            let message = "is required, with a salt: a random one would differ from node to node";
+            provider.error_at("persistentIdGenerator", message);
         }
     }
     if provider
         .text("canonicalizationMode")
         .is_some_and(|mode| mode != "NONE")
     {
-        let says = "must be NONE: two users could get the same pseudonym";
-        provider.error_at("canonicalizationMode", says);
+        let message = "must be NONE: two users could get the same pseudonym";
+        provider.error_at("canonicalizationMode", message);
     }
     if provider.flag("encryptUsername", false) {
         provider.error_at(
@@ -84,27 +86,27 @@ fn generator(mut provider: Fields<'_, '_>) -> Option<PersistentId> {
             "must be false: a pseudonym needs no encryption",
         );
     }
-    provider.finish(Unknown::Refuse);
+    provider.finish(UnknownKeys::Reject);
     Some(id)
 }
 
 /// The host as Java reads it from a pattern, with its backslashes, or from a URL. Another reading would make strangers of
 /// all people.
-fn sector(text: &str) -> &str {
+fn sector_host(text: &str) -> &str {
     let rest = match text.find([':', '/', '?', '#']) {
-        Some(at) if at > 0 && text[at..].starts_with(':') => &text[at + 1..],
+        Some(index) if index > 0 && text[index..].starts_with(':') => &text[index + 1..],
         _ => text,
     };
     let Some(rest) = rest.strip_prefix("//") else {
         return "";
     };
     let rest = match rest.find(['@', '[', '/', '?', '#']) {
-        Some(at) if rest[at..].starts_with('@') => &rest[at + 1..],
+        Some(index) if rest[index..].starts_with('@') => &rest[index + 1..],
         _ => rest,
     };
-    let is_address = |c: char| c.is_ascii_hexdigit() || ":.".contains(c);
+    let is_ipv6_char = |c: char| c.is_ascii_hexdigit() || ":.".contains(c);
     if let Some((address, _)) = rest.strip_prefix('[').and_then(|rest| rest.split_once(']'))
-        && address.chars().all(is_address)
+        && address.chars().all(is_ipv6_char)
     {
         return &rest[..address.len() + 2];
     }
@@ -115,11 +117,11 @@ fn sector(text: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::sector;
+    use super::sector_host;
 
     /// As the library of Apereo CAS 6.6 reads them.
     #[test]
-    fn the_sector_is_the_host_as_java_reads_it() {
+    fn sector_host_matches_java() {
         for (text, host) in [
             ("https://sso.example.org/oidc", "sso.example.org"),
             (r"^https://app\.example\.org/.*", r"app\.example\.org"),
@@ -132,7 +134,7 @@ mod tests {
             ("org.example.app:/cb", ""),
             ("", ""),
         ] {
-            assert_eq!(sector(text), host, "{text}");
+            assert_eq!(sector_host(text), host, "{text}");
         }
     }
 }

@@ -3,20 +3,23 @@
 use std::sync::Arc;
 
 use super::super::RegisteredService;
-use super::super::reader::Fields;
-use super::super::release::names;
-use crate::official::{is_same, official, plain};
-use crate::pattern::{Extent, PATTERN_MAX, Pattern};
-use crate::release::{CATEGORY, Category, Choice, Condition, Federation, UsernameSource};
+use super::super::reader::FieldReader;
+use super::super::release::read_names;
+use crate::attribute_names::{attribute_urn, is_same_attribute, short_name};
+use crate::pattern::{MAX_PATTERN_BYTES, MatchMode, Pattern};
+use crate::release::{
+    AttributeSelection, ENTITY_CATEGORY, EntityCategory, FederationPolicy, SpCondition,
+    UsernameSource,
+};
 
 /// The class of Castor's own policy.
 pub const FEDERATION_POLICY: &str = "FederationAttributeReleasePolicy";
 
 const TRANSIENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
-const INCOMMON: &str = "http://id.incommon.org/category/research-and-scholarship";
+const INCOMMON_RS_CATEGORY: &str = "http://id.incommon.org/category/research-and-scholarship";
 
 /// The sets of Apereo's policies. Those for access lack the identifiers that their categories demand.
-const RESEARCH: &[&str] = &[
+const RESEARCH_BUNDLE: &[&str] = &[
     "eduPersonPrincipalName",
     "eduPersonTargetedID",
     "mail",
@@ -25,13 +28,13 @@ const RESEARCH: &[&str] = &[
     "sn",
     "eduPersonScopedAffiliation",
 ];
-const ANONYMOUS: &[&str] = &["eduPersonScopedAffiliation", "schacHomeOrganization"];
-const PSEUDONYMOUS: &[&str] = &[
+const ANONYMOUS_BUNDLE: &[&str] = &["eduPersonScopedAffiliation", "schacHomeOrganization"];
+const PSEUDONYMOUS_BUNDLE: &[&str] = &[
     "eduPersonScopedAffiliation",
     "schacHomeOrganization",
     "eduPersonAssurance",
 ];
-const PERSONALIZED: &[&str] = &[
+const PERSONALIZED_BUNDLE: &[&str] = &[
     "displayName",
     "givenName",
     "sn",
@@ -44,37 +47,56 @@ const PERSONALIZED: &[&str] = &[
 const ALIASES: [(&str, &str); 2] = [("mail", "email"), ("sn", "surname")];
 
 /// What a policy selects, and for whom; `None` if it is of another class.
-pub(in super::super) fn policy(
-    policy: &mut Fields<'_, '_>,
+pub(in super::super) fn read_policy(
+    policy: &mut FieldReader<'_, '_>,
     class: &str,
-) -> Option<(Choice, Option<Condition>)> {
-    let uri = |category: Category| category.uris().first().copied().unwrap_or_default();
-    let allowed = |policy: &mut Fields<'_, '_>| Choice::Allowed(names(policy, "allowedAttributes"));
+) -> Option<(AttributeSelection, Option<SpCondition>)> {
+    let uri = |category: EntityCategory| category.uris().first().copied().unwrap_or_default();
+    let allowed = |policy: &mut FieldReader<'_, '_>| {
+        AttributeSelection::Allowed(read_names(policy, "allowedAttributes"))
+    };
     Some(match class.strip_suffix("AttributeReleasePolicy")? {
-        "Federation" => (Choice::Federation(federation(policy)), None),
-        "RefedsRS" => by_category(policy, uri(Category::ResearchAndScholarship), RESEARCH),
-        "InCommonRS" => by_category(policy, INCOMMON, RESEARCH),
-        "AnonymousAccess" => by_category(policy, uri(Category::Anonymous), ANONYMOUS),
-        "PseudonymousAccess" => by_category(policy, uri(Category::Pseudonymous), PSEUDONYMOUS),
-        "PersonalizedAccess" => by_category(policy, uri(Category::Personalized), PERSONALIZED),
-        "MetadataEntityAttributes" => (allowed(policy), Some(entity_attribute(policy))),
+        "Federation" => (
+            AttributeSelection::Federation(read_castor_policy(policy)),
+            None,
+        ),
+        "RefedsRS" => read_category_policy(
+            policy,
+            uri(EntityCategory::ResearchAndScholarship),
+            RESEARCH_BUNDLE,
+        ),
+        "InCommonRS" => read_category_policy(policy, INCOMMON_RS_CATEGORY, RESEARCH_BUNDLE),
+        "AnonymousAccess" => {
+            read_category_policy(policy, uri(EntityCategory::Anonymous), ANONYMOUS_BUNDLE)
+        }
+        "PseudonymousAccess" => read_category_policy(
+            policy,
+            uri(EntityCategory::Pseudonymous),
+            PSEUDONYMOUS_BUNDLE,
+        ),
+        "PersonalizedAccess" => read_category_policy(
+            policy,
+            uri(EntityCategory::Personalized),
+            PERSONALIZED_BUNDLE,
+        ),
+        "MetadataEntityAttributes" => (allowed(policy), Some(read_entity_attribute(policy))),
         "MetadataRegistrationAuthority" => {
-            let pattern = part(policy, "registrationAuthority");
-            (allowed(policy), pattern.map(Condition::Registrar))
+            let pattern = read_partial_pattern(policy, "registrationAuthority");
+            (allowed(policy), pattern.map(SpCondition::Registrar))
         }
         "AuthnRequestRequesterId" => {
-            let pattern = part(policy, "requesterIdPattern");
-            (allowed(policy), pattern.map(Condition::Requester))
+            let pattern = read_partial_pattern(policy, "requesterIdPattern");
+            (allowed(policy), pattern.map(SpCondition::Requester))
         }
         "MetadataRequestedAttributes" => {
             let by_friendly_name = policy.flag("useFriendlyName", false);
-            let allowed = names(policy, "allowedAttributes");
+            let allowed = read_names(policy, "allowedAttributes");
             if by_friendly_name && allowed.is_empty() {
-                let says = "is missing, so a service receives every attribute that it requests: \
+                let message = "is missing, so a service receives every attribute that it requests: \
                             list the allowed ones";
-                policy.warn_at("allowedAttributes", says);
+                policy.warn_at("allowedAttributes", message);
             }
-            let choice = Choice::Requested {
+            let choice = AttributeSelection::Requested {
                 by_friendly_name,
                 allowed,
             };
@@ -84,51 +106,53 @@ pub(in super::super) fn policy(
     })
 }
 
-fn federation(policy: &mut Fields<'_, '_>) -> Federation {
-    let mut categories = Category::ALL.to_vec();
-    if let Some(words) = policy.texts("categories") {
-        let named = words
+fn read_castor_policy(policy: &mut FieldReader<'_, '_>) -> FederationPolicy {
+    let mut categories = EntityCategory::ALL.to_vec();
+    if let Some(labels) = policy.text_list("categories") {
+        let parsed = labels
             .iter()
-            .map(|word| (word, Category::named(word.trim())));
-        let named: Vec<_> = named.collect();
-        for (word, _) in named.iter().filter(|(_, meant)| meant.is_empty()) {
-            let known = Category::ALL.map(Category::name).join(", ");
-            let says = format!(
-                "`{word}` is none of access, {known}. For another category, add a \
+            .map(|label| (label, EntityCategory::parse(label.trim())));
+        let parsed: Vec<_> = parsed.collect();
+        for (label, _) in parsed.iter().filter(|(_, matched)| matched.is_empty()) {
+            let supported = EntityCategory::ALL.map(EntityCategory::name).join(", ");
+            let message = format!(
+                "`{label}` is none of access, {supported}. For another category, add a \
                  MetadataEntityAttributesAttributeReleasePolicy in a chain"
             );
-            policy.error_at("categories", &says);
+            policy.error_at("categories", &message);
         }
-        categories.retain(|one| named.iter().any(|(_, meant)| meant.contains(one)));
+        categories.retain(|item| parsed.iter().any(|(_, matched)| matched.contains(item)));
     }
-    let federation = Federation {
+    let federation = FederationPolicy {
         categories,
-        requested_from: policy.texts("requestedFrom").unwrap_or_default(),
-        requestable: names(policy, "requestable"),
-        always: names(policy, "always"),
-        withheld: names(policy, "withheld"),
-        registrars: policy.texts("registrars").unwrap_or_default(),
+        requested_from: policy.text_list("requestedFrom").unwrap_or_default(),
+        requestable: read_names(policy, "requestable"),
+        always: read_names(policy, "always"),
+        withheld: read_names(policy, "withheld"),
+        registrars: policy.text_list("registrars").unwrap_or_default(),
         identifier_for_all: policy.flag("identifierForAll", false),
         targeted_id: policy.flag("targetedId", false),
     };
     // A misspelt name would withhold nothing.
     for name in &federation.withheld {
-        let mut own = federation.always.iter().chain(&federation.requestable);
-        if official(plain(name)).is_none() && !own.any(|one| is_same(one, name)) {
-            let says = format!(
+        let mut listed = federation.always.iter().chain(&federation.requestable);
+        if attribute_urn(short_name(name)).is_none()
+            && !listed.any(|item| is_same_attribute(item, name))
+        {
+            let message = format!(
                 "this policy knows no attribute `{name}`: use the name of the federation, such as mail or sn"
             );
-            policy.warn_at("withheld", &says);
+            policy.warn_at("withheld", &message);
         }
     }
     federation
 }
 
-fn by_category(
-    policy: &mut Fields<'_, '_>,
+fn read_category_policy(
+    policy: &mut FieldReader<'_, '_>,
     category: &str,
-    set: &[&str],
-) -> (Choice, Option<Condition>) {
+    bundle: &[&str],
+) -> (AttributeSelection, Option<SpCondition>) {
     // Apereo CAS writes these, and does not read them.
     policy.ignore(&[
         "allowedAttributes",
@@ -138,89 +162,97 @@ fn by_category(
     ]);
     let by_urn = policy.flag("useUniformResourceName", false);
     let mut map = Vec::new();
-    for name in set {
+    for name in bundle {
         let aliases = ALIASES
             .iter()
-            .filter(|(of, _)| of == name && set == RESEARCH);
+            .filter(|(canonical, _)| canonical == name && bundle == RESEARCH_BUNDLE);
         let sources = [*name].into_iter().chain(aliases.map(|(_, alias)| *alias));
         let sources: Vec<String> = sources.map(str::to_owned).collect();
-        match official(name).filter(|_| by_urn) {
+        match attribute_urn(name).filter(|_| by_urn) {
             Some(urn) => map.push((urn.to_owned(), sources)),
-            None => map.extend(sources.into_iter().map(|one| (one.clone(), vec![one]))),
+            None => map.extend(
+                sources
+                    .into_iter()
+                    .map(|source| (source.clone(), vec![source])),
+            ),
         }
     }
-    let sources = policy.texts("entityIds").unwrap_or_default();
-    let also = sources.iter();
-    let also = also.filter_map(|source| compile(policy, "entityIds", source, Extent::Full));
-    let condition = Condition::EntityAttribute {
-        name: CATEGORY.to_owned(),
+    let sources = policy.text_list("entityIds").unwrap_or_default();
+    let patterns = sources.iter();
+    let patterns =
+        patterns.filter_map(|source| compile(policy, "entityIds", source, MatchMode::Full));
+    let condition = SpCondition::EntityAttribute {
+        name: ENTITY_CATEGORY.to_owned(),
         values: vec![category.to_owned()],
-        also: also.collect(),
+        entity_ids: patterns.collect(),
     };
-    (Choice::Linked(map), Some(condition))
+    (AttributeSelection::Linked(map), Some(condition))
 }
 
-fn entity_attribute(policy: &mut Fields<'_, '_>) -> Condition {
+fn read_entity_attribute(policy: &mut FieldReader<'_, '_>) -> SpCondition {
     const VALUES: &str = "entityAttributeValues";
     // The name is a URI, so its format tells nothing more.
     policy.ignore(&["entityAttributeFormat"]);
-    let values = policy.texts(VALUES).unwrap_or_default();
+    let values = policy.text_list(VALUES).unwrap_or_default();
     if values.is_empty() {
         policy.error_at(VALUES, "is required: name at least one value");
     }
-    Condition::EntityAttribute {
+    SpCondition::EntityAttribute {
         name: policy
             .required_text("entityAttribute", 1024)
             .unwrap_or_default(),
         values,
-        also: Vec::new(),
+        entity_ids: Vec::new(),
     }
 }
 
 /// A pattern that may match any part. Without one the definition is refused.
-fn part(policy: &mut Fields<'_, '_>, key: &str) -> Option<Pattern> {
-    let source = policy.required_text(key, PATTERN_MAX)?;
-    compile(policy, key, &source, Extent::Part)
+fn read_partial_pattern(policy: &mut FieldReader<'_, '_>, key: &str) -> Option<Pattern> {
+    let source = policy.required_text(key, MAX_PATTERN_BYTES)?;
+    compile(policy, key, &source, MatchMode::Partial)
 }
 
 fn compile(
-    policy: &mut Fields<'_, '_>,
+    policy: &mut FieldReader<'_, '_>,
     key: &str,
     source: &str,
-    extent: Extent,
+    extent: MatchMode,
 ) -> Option<Pattern> {
     let pattern = Pattern::compile(source, extent, true);
     pattern.map_err(|error| policy.error_at(key, &error.0)).ok()
 }
 
 /// Warns of policies that can never release anything, and keeps the user name from the services of a federation.
-pub(in super::super) fn review(fields: &mut Fields<'_, '_>, service: &mut RegisteredService) {
-    let Some(terms) = service.saml.as_mut() else {
+pub(in super::super) fn check_release(
+    fields: &mut FieldReader<'_, '_>,
+    service: &mut RegisteredService,
+) {
+    let Some(settings) = service.saml.as_mut() else {
         return;
     };
-    if service.release.needs_signature() && terms.metadata.signature.is_none() {
-        let says = "releases nothing by category or registrar, because anyone can claim those in \
+    if service.release.needs_signed_metadata() && settings.metadata.signature.is_none() {
+        let message = "releases nothing by category or registrar, because anyone can claim those in \
                     unsigned metadata: set metadataSignatureLocation to the federation's \
                     certificate";
-        fields.warn_at("attributeReleasePolicy", says);
+        fields.warn_at("attributeReleasePolicy", message);
     }
-    let is_own = service.release.federations().next().is_some();
-    let name_id = &mut Arc::make_mut(terms).name_id;
-    let says = match service.username.source {
+    let has_federation_policy = service.release.federations().next().is_some();
+    let name_id = &mut Arc::make_mut(settings).name_id;
+    let message = match service.username.source {
         UsernameSource::Anonymous(_) => {
-            name_id.is_opaque |= is_own;
+            name_id.is_opaque |= has_federation_policy;
             return;
         }
-        UsernameSource::Principal if is_own && name_id.format.is_none() => {
+        UsernameSource::Principal if has_federation_policy && name_id.format.is_none() => {
             name_id.format = Some(TRANSIENT.to_owned());
             "has no salt: services receive only transient NameIDs, and no identifier that needs a \
              salt. `castor saml federation add` generates one"
         }
         UsernameSource::Principal | UsernameSource::Attribute(_)
-            if service.release.reads_provider()
+            if service.release.depends_on_sp()
                 && [".+", ".*"]
                     .iter()
-                    .any(|any| service.service_id.contains(any))
+                    .any(|wildcard| service.service_id.contains(wildcard))
                 && name_id.format.as_deref() != Some(TRANSIENT) =>
         {
             "makes no pseudonyms, so every service can get the user name as its NameID, also one without a category: use \
@@ -228,5 +260,5 @@ pub(in super::super) fn review(fields: &mut Fields<'_, '_>, service: &mut Regist
         }
         _ => return,
     };
-    fields.warn_at("usernameAttributeProvider", says);
+    fields.warn_at("usernameAttributeProvider", message);
 }

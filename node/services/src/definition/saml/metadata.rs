@@ -2,93 +2,95 @@
 
 use std::path::PathBuf;
 
-use super::super::lifetimes::seconds;
-use super::super::reader::{Fields, is_web_url, path_of};
-use super::super::scripted;
-use crate::pattern::{Extent, Pattern};
-use crate::saml::{EntityFilter, MetadataSignature, MetadataSource, MetadataTerms, Uploaded};
+use super::super::is_script;
+use super::super::lifetimes::parse_seconds;
+use super::super::reader::{FieldReader, is_web_url, local_path};
+use crate::pattern::{MatchMode, Pattern};
+use crate::saml::{
+    EntityFilter, MetadataSignature, MetadataSource, SpMetadataSettings, UploadedMetadata,
+};
 use crate::uploaded;
 
 /// Longest list of places, in bytes.
-const PLACES_MAX: usize = 4096;
+const MAX_LOCATIONS_BYTES: usize = 4096;
 /// How long metadata is used before it is read again, unless the definition says something else.
-const REFRESH_S: u32 = 3600;
+const DEFAULT_REFRESH_SECS: u32 = 3600;
 
-pub(super) fn read(fields: &mut Fields<'_, '_>) -> MetadataTerms {
-    let signature = signature(fields);
+pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> SpMetadataSettings {
+    let signature = read_signature(fields);
     let max_validity = fields.number("metadataMaxValidity").unwrap_or(0);
-    MetadataTerms {
-        sources: sources(fields),
+    SpMetadataSettings {
+        sources: read_sources(fields),
         signature,
-        max_validity_s: u64::try_from(max_validity).ok().filter(|s| *s > 0),
-        refresh_s: refresh(fields),
-        entities: entities(fields),
+        max_validity_secs: u64::try_from(max_validity).ok().filter(|s| *s > 0),
+        refresh_secs: read_refresh_interval(fields),
+        entities: read_entity_filter(fields),
     }
 }
 
-fn sources(fields: &mut Fields<'_, '_>) -> Vec<MetadataSource> {
+fn read_sources(fields: &mut FieldReader<'_, '_>) -> Vec<MetadataSource> {
     const KEY: &str = "metadataLocation";
-    if let Some(text) = fields.text(uploaded::METADATA) {
-        return of_definition(fields, &text).into_iter().collect();
+    if let Some(text) = fields.text(uploaded::METADATA_KEY) {
+        return read_inline(fields, &text).into_iter().collect();
     }
-    let Some(list) = fields.required_text(KEY, PLACES_MAX) else {
+    let Some(list) = fields.required_text(KEY, MAX_LOCATIONS_BYTES) else {
         return Vec::new();
     };
-    let is_signed = fields.says("metadataSignatureLocation");
+    let is_signed = fields.is_set("metadataSignatureLocation");
     let mut sources = Vec::new();
-    for place in list.split(',').map(str::trim).filter(|p| !p.is_empty()) {
-        match source(place, is_signed) {
+    for location in list.split(',').map(str::trim).filter(|p| !p.is_empty()) {
+        match parse_location(location, is_signed) {
             Ok(source) => sources.push(source),
-            Err(says) => fields.error_at(KEY, &says),
+            Err(message) => fields.error_at(KEY, &message),
         }
     }
     sources
 }
 
 /// The metadata that stands in the definition. Nobody could tell which counts if there were a place, too.
-fn of_definition(fields: &mut Fields<'_, '_>, text: &str) -> Option<MetadataSource> {
-    const PLACE: &str = "metadataLocation";
-    if fields.says(PLACE) {
-        let says = "the definition already has inline `metadata`: remove one of them";
-        fields.error_at(PLACE, says);
+fn read_inline(fields: &mut FieldReader<'_, '_>, text: &str) -> Option<MetadataSource> {
+    const LOCATION: &str = "metadataLocation";
+    if fields.is_set(LOCATION) {
+        let message = "the definition already has inline `metadata`: remove one of them";
+        fields.error_at(LOCATION, message);
     }
-    fields.ignore(&[PLACE]);
+    fields.ignore(&[LOCATION]);
     match uploaded::entity_id(text) {
-        Ok(entity_id) => Some(MetadataSource::Uploaded(Uploaded {
+        Ok(entity_id) => Some(MetadataSource::Uploaded(UploadedMetadata {
             entity_id,
             text: text.into(),
         })),
         Err(error) => {
-            fields.error_at(uploaded::METADATA, &error.to_string());
+            fields.error_at(uploaded::METADATA_KEY, &error.to_string());
             None
         }
     }
 }
 
 /// One place; an error says why Castor does not read it, and what to do.
-fn source(place: &str, is_signed: bool) -> Result<MetadataSource, String> {
-    if scripted(place) {
+fn parse_location(location: &str, is_signed: bool) -> Result<MetadataSource, String> {
+    if is_script(location) {
         return Err("is a script, and scripts are not run; name the metadata itself".to_owned());
     }
-    if place.contains("${") || place.contains("#{") {
+    if location.contains("${") || location.contains("#{") {
         return Err("expressions are not evaluated; write the location itself".to_owned());
     }
-    if let Some(path) = path_of(place) {
+    if let Some(path) = local_path(location) {
         return Ok(MetadataSource::Path(path.into()));
     }
-    let scheme = place.split_once(':').map(|(scheme, _)| scheme);
+    let scheme = location.split_once(':').map(|(scheme, _)| scheme);
     let scheme = scheme.unwrap_or_default().to_ascii_lowercase();
     if !["http", "https"].contains(&scheme.as_str()) {
-        let what = if scheme.is_empty() {
+        let reason = if scheme.is_empty() {
             "is not an absolute path".to_owned()
         } else {
             format!("`{scheme}:` is not a supported location")
         };
         return Err(format!(
-            "{what}; write a file, a folder or a URL, such as file:/etc/castor/saml/app.xml"
+            "{reason}; write a file, a folder or a URL, such as file:/etc/castor/saml/app.xml"
         ));
     }
-    if !is_web_url(place) {
+    if !is_web_url(location) {
         return Err("must be a URL without a user name or spaces".to_owned());
     }
     if scheme == "http" && !is_signed {
@@ -99,56 +101,56 @@ fn source(place: &str, is_signed: bool) -> Result<MetadataSource, String> {
         );
     }
     // Otherwise the sender of a request would choose the host that Castor calls.
-    let host = place.split('/').nth(2).unwrap_or_default();
+    let host = location.split('/').nth(2).unwrap_or_default();
     if host.contains('{') {
         return Err("{0} is allowed only after the host".to_owned());
     }
-    Ok(if place.contains("{0}") {
-        MetadataSource::Query(place.to_owned())
+    Ok(if location.contains("{0}") {
+        MetadataSource::Query(location.to_owned())
     } else {
-        MetadataSource::Url(place.to_owned())
+        MetadataSource::Url(location.to_owned())
     })
 }
 
-fn signature(fields: &mut Fields<'_, '_>) -> Option<MetadataSignature> {
+fn read_signature(fields: &mut FieldReader<'_, '_>) -> Option<MetadataSignature> {
     const KEY: &str = "metadataSignatureLocation";
-    const ROOT: &str = "requireSignedRoot";
-    let is_wanted = fields.says(ROOT);
-    let whole = fields.flag(ROOT, true);
+    const SIGNED_ROOT: &str = "requireSignedRoot";
+    let is_explicit = fields.is_set(SIGNED_ROOT);
+    let signed_root = fields.flag(SIGNED_ROOT, true);
     let Some(location) = fields.text(KEY) else {
-        if is_wanted && whole {
-            let says = "has no effect without metadataSignatureLocation, as in Apereo CAS: metadata needs no signature";
-            fields.warn_at(ROOT, says);
+        if is_explicit && signed_root {
+            let message = "has no effect without metadataSignatureLocation, as in Apereo CAS: metadata needs no signature";
+            fields.warn_at(SIGNED_ROOT, message);
         }
         return None;
     };
-    if !whole {
-        let says = "has no effect: the whole document must be signed, not only the SP's entry";
-        fields.warn_at(ROOT, says);
+    if !signed_root {
+        let message = "has no effect: the whole document must be signed, not only the SP's entry";
+        fields.warn_at(SIGNED_ROOT, message);
     }
-    let certificate = path_of(&location).map(PathBuf::from);
+    let certificate = local_path(&location).map(PathBuf::from);
     if certificate.is_none() {
-        let says = "must name a file, such as file:/etc/castor/saml/federation.crt";
-        fields.error_at(KEY, says);
+        let message = "must name a file, such as file:/etc/castor/saml/federation.crt";
+        fields.error_at(KEY, message);
     }
     Some(MetadataSignature {
         certificate: certificate?,
     })
 }
 
-fn refresh(fields: &mut Fields<'_, '_>) -> u32 {
+fn read_refresh_interval(fields: &mut FieldReader<'_, '_>) -> u32 {
     const KEY: &str = "metadataExpirationDuration";
     let Some(text) = fields.scalar(KEY) else {
-        return REFRESH_S;
+        return DEFAULT_REFRESH_SECS;
     };
-    let read = seconds(&text).filter(|seconds| *seconds > 0);
-    if read.is_none() {
+    let interval = parse_seconds(&text).filter(|seconds| *seconds > 0);
+    if interval.is_none() {
         fields.error_at(KEY, "must be a duration, such as PT60M or P1D");
     }
-    read.unwrap_or(REFRESH_S)
+    interval.unwrap_or(DEFAULT_REFRESH_SECS)
 }
 
-fn entities(fields: &mut Fields<'_, '_>) -> Option<EntityFilter> {
+fn read_entity_filter(fields: &mut FieldReader<'_, '_>) -> Option<EntityFilter> {
     const DIRECTION: &str = "metadataCriteriaDirection";
     let direction = fields.text(DIRECTION).unwrap_or_default();
     let include = match direction.trim().to_ascii_uppercase().as_str() {
@@ -160,7 +162,7 @@ fn entities(fields: &mut Fields<'_, '_>) -> Option<EntityFilter> {
         }
     };
     let source = fields.text("metadataCriteriaPattern")?;
-    match Pattern::compile(&source, Extent::Full, false) {
+    match Pattern::compile(&source, MatchMode::Full, false) {
         Ok(pattern) => Some(EntityFilter { pattern, include }),
         Err(e) => {
             fields.error_at("metadataCriteriaPattern", &e.0);

@@ -7,63 +7,63 @@
 mod federation;
 mod metadata;
 mod naming;
-mod others;
 mod protection;
 mod release;
+mod unsupported;
 
-use super::lifetimes::seconds;
-use super::reader::Fields;
-use super::scripted;
-use crate::contexts::Context;
+use super::is_script;
+use super::lifetimes::parse_seconds;
+use super::reader::FieldReader;
+use crate::authn_context::AuthnContext;
 use crate::factor_policy::FactorPolicy;
 use crate::factors::Factor;
 use crate::pattern::Pattern;
-use crate::saml::{LogoutBinding, LogoutTerms, Omitted, SamlTerms};
+use crate::saml::{LogoutBinding, OmittedFields, SpLogoutSettings, SpSettings};
 
 pub use federation::FEDERATION_POLICY;
-pub(super) use federation::{policy as federation_policy, review};
-pub(super) use release::{entity_ids, targeted_id};
+pub(super) use federation::{check_release, read_policy as read_federation_policy};
+pub(super) use release::{read_entity_ids, read_targeted_id};
 
 /// By how many seconds the clock of a provider may be wrong, unless the definition says something else.
-const SKEW_S: u32 = 60;
+const DEFAULT_SKEW_SECS: u32 = 60;
 
 /// Reads all fields of a service provider.
-pub(super) fn read(fields: &mut Fields<'_, '_>) -> SamlTerms {
-    let terms = SamlTerms {
+pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> SpSettings {
+    let settings = SpSettings {
         metadata: metadata::read(fields),
-        signing: protection::signing(fields),
-        encryption: protection::encryption(fields),
-        name_id: naming::name_id(fields),
-        attributes: naming::attributes(fields),
-        logout: logout(fields),
-        context_class: context_class(fields),
-        audiences: audiences(fields),
+        signing: protection::read_signing(fields),
+        encryption: protection::read_encryption(fields),
+        name_id: naming::read_name_id(fields),
+        attributes: naming::read_attribute_formats(fields),
+        logout: read_logout(fields),
+        context_class: read_context_class(fields),
+        audiences: read_audiences(fields),
         issuer: fields.text("issuerEntityId"),
-        skew_s: skew(fields),
-        omitted: Omitted {
+        skew_secs: read_skew(fields),
+        omitted: OmittedFields {
             response_in_response_to: fields.flag("isSkipGeneratingResponseInResponseTo", false),
             confirmation_in_response_to: fields
                 .flag("skipGeneratingSubjectConfirmationInResponseTo", false),
             session_end: fields.flag("skipGeneratingSessionNotOnOrAfter", false),
         },
     };
-    others::read(fields);
-    terms
+    unsupported::check(fields);
+    settings
 }
 
 /// Warns of an entity id whose author forgot that `serviceId` is a pattern: `?` and `+` then do not stand for themselves.
-pub(super) fn warn_of_plain_text(fields: &mut Fields<'_, '_>, pattern: &Pattern) {
+pub(super) fn warn_of_unescaped_entity_id(fields: &mut FieldReader<'_, '_>, pattern: &Pattern) {
     let text = pattern.as_str();
     let is_pattern = text.contains(['\\', '^', '$', '*', '(', '[', '|', '{'])
-        || [".+", "?:"].iter().any(|sign| text.contains(sign));
+        || [".+", "?:"].iter().any(|token| text.contains(token));
     if !is_pattern && pattern.matches(text) == Ok(false) {
-        let says = "is a pattern that does not match the entity id as it is written: put \\\\ \
+        let message = "is a pattern that does not match the entity id as it is written: put \\\\ \
                     before each ? and +";
-        fields.warn_at("serviceId", says);
+        fields.warn_at("serviceId", message);
     }
 }
 
-fn logout(fields: &mut Fields<'_, '_>) -> LogoutTerms {
+fn read_logout(fields: &mut FieldReader<'_, '_>) -> SpLogoutSettings {
     let binding = fields.text("logoutResponseBinding").and_then(|text| {
         let binding = match text.trim().rsplit(':').next() {
             Some("HTTP-Redirect") => Some(LogoutBinding::Redirect),
@@ -71,82 +71,89 @@ fn logout(fields: &mut Fields<'_, '_>) -> LogoutTerms {
             _ => None,
         };
         if binding.is_none() {
-            let says = "has no effect: logout responses use HTTP-Redirect or HTTP-POST, according \
+            let message = "has no effect: logout responses use HTTP-Redirect or HTTP-POST, according \
                         to the SP's metadata";
-            fields.warn_at("logoutResponseBinding", says);
+            fields.warn_at("logoutResponseBinding", message);
         }
         binding
     });
-    LogoutTerms {
-        answered: fields.flag("logoutResponseEnabled", true),
+    SpLogoutSettings {
+        sends_response: fields.flag("logoutResponseEnabled", true),
         binding,
     }
 }
 
-const CONTEXT_CLASS: &str = "requiredAuthenticationContextClass";
+const CONTEXT_CLASS_KEY: &str = "requiredAuthenticationContextClass";
 /// What the classes of the standard begin with.
-const STANDARD: &str = "urn:oasis:names:tc:SAML:2.0:ac:classes:";
+const STANDARD_CLASS_PREFIX: &str = "urn:oasis:names:tc:SAML:2.0:ac:classes:";
 /// The one that says nothing about the way of signing in.
 const PREVIOUS_SESSION: &str = "urn:oasis:names:tc:SAML:2.0:ac:classes:PreviousSession";
 
-fn context_class(fields: &mut Fields<'_, '_>) -> Option<String> {
-    let class = fields.text(CONTEXT_CLASS)?.trim().to_owned();
-    let is_known = Context::find(&class).is_some() || class == PREVIOUS_SESSION;
-    if scripted(&class) || class.contains("${") || class.contains("#{") {
-        fields.error_at(CONTEXT_CLASS, "scripts are not run; write the class");
-    } else if class.starts_with(STANDARD) && !is_known {
-        let says = "would assert a method that Castor does not use: users log in with a password, \
+fn read_context_class(fields: &mut FieldReader<'_, '_>) -> Option<String> {
+    let class = fields.text(CONTEXT_CLASS_KEY)?.trim().to_owned();
+    let is_known = AuthnContext::find(&class).is_some() || class == PREVIOUS_SESSION;
+    if is_script(&class) || class.contains("${") || class.contains("#{") {
+        fields.error_at(CONTEXT_CLASS_KEY, "scripts are not run; write the class");
+    } else if class.starts_with(STANDARD_CLASS_PREFIX) && !is_known {
+        let message = "would assert a method that Castor does not use: users log in with a password, \
                     and optionally a code or a security key; remove it";
-        fields.error_at(CONTEXT_CLASS, says);
+        fields.error_at(CONTEXT_CLASS_KEY, message);
     }
     Some(class)
 }
 
 /// Whether the provider is told of a password, for which a passkey cannot stand.
-pub(super) fn wants_password(terms: &SamlTerms) -> bool {
-    let context = terms.context_class.as_deref().and_then(Context::find);
-    context.is_some_and(Context::wants_password)
+pub(super) fn requires_password(settings: &SpSettings) -> bool {
+    let context = settings
+        .context_class
+        .as_deref()
+        .and_then(AuthnContext::find);
+    context.is_some_and(AuthnContext::requires_password)
 }
 
 /// Demands the second factor that the provider is told of.
-pub(super) fn insist(
-    fields: &mut Fields<'_, '_>,
-    terms: &SamlTerms,
-    factors: FactorPolicy,
+pub(super) fn require_asserted_factors(
+    fields: &mut FieldReader<'_, '_>,
+    settings: &SpSettings,
+    policy: FactorPolicy,
 ) -> FactorPolicy {
-    let context = terms.context_class.as_deref().and_then(Context::find);
-    if context.is_none() && terms.context_class.is_some() {
-        let says = "is a custom class: Castor asserts it without requiring MFA. To require MFA, \
+    let context = settings
+        .context_class
+        .as_deref()
+        .and_then(AuthnContext::find);
+    if context.is_none() && settings.context_class.is_some() {
+        let message = "is a custom class: Castor asserts it without requiring MFA. To require MFA, \
                     write https://refeds.org/profile/mfa";
-        fields.warn_at(CONTEXT_CLASS, says);
+        fields.warn_at(CONTEXT_CLASS_KEY, message);
     }
-    let Some(context) = context.filter(|context| context.wants_factor()) else {
-        return factors;
+    let Some(context) = context.filter(|context| context.requires_mfa()) else {
+        return policy;
     };
-    let counts = |factor: &Factor| context.factors.contains(factor);
-    if factors.bypassed || !(factors.factors.is_empty() || factors.factors.iter().any(counts)) {
-        let says = "implies a second factor that multifactorPolicy does not require, so no user \
+    let satisfies = |factor: &Factor| context.factors.contains(factor);
+    if policy.bypassed || !(policy.factors.is_empty() || policy.factors.iter().any(satisfies)) {
+        let message = "implies a second factor that multifactorPolicy does not require, so no user \
                     could log in; change one of them";
-        fields.error_at(CONTEXT_CLASS, says);
+        fields.error_at(CONTEXT_CLASS_KEY, message);
     }
-    factors.insisting(context.factors)
+    policy.with_asserted_factors(context.factors)
 }
 
-fn audiences(fields: &mut Fields<'_, '_>) -> Vec<String> {
+fn read_audiences(fields: &mut FieldReader<'_, '_>) -> Vec<String> {
     let list = fields.text("assertionAudiences").unwrap_or_default();
     let list = list.split(',').map(str::trim);
-    list.filter(|one| !one.is_empty())
+    list.filter(|audience| !audience.is_empty())
         .map(str::to_owned)
         .collect()
 }
 
-fn skew(fields: &mut Fields<'_, '_>) -> u32 {
+fn read_skew(fields: &mut FieldReader<'_, '_>) -> u32 {
     let Some(text) = fields.scalar("skewAllowance") else {
-        return SKEW_S;
+        return DEFAULT_SKEW_SECS;
     };
-    let read = seconds(&text);
-    if read.is_none() {
+    let skew = parse_seconds(&text);
+    if skew.is_none() {
         fields.error_at("skewAllowance", "must be seconds, such as 30 or PT30S");
     }
-    read.filter(|seconds| *seconds > 0).unwrap_or(SKEW_S)
+    skew.filter(|seconds| *seconds > 0)
+        .unwrap_or(DEFAULT_SKEW_SECS)
 }

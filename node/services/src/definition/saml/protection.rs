@@ -1,51 +1,51 @@
 //! Reads what is signed and encrypted for a provider.
 
-use castor_saml::encryption::Cipher;
-use castor_saml::signature::Sha1;
+use castor_saml::encryption::AssertionCipher;
+use castor_saml::signature::Sha1Policy;
 
-use super::super::reader::Fields;
-use crate::pattern::{Extent, Pattern};
-use crate::saml::{EncryptionTerms, SigningAlgorithm, SigningTerms, Signs};
+use super::super::reader::FieldReader;
+use crate::pattern::{MatchMode, Pattern};
+use crate::saml::{SigningAlgorithm, SigningMode, SpEncryptionSettings, SpSigningSettings};
 
 pub(super) const RSA_SHA1: &str = "http://www.w3.org/2000/09/xmldsig#rsa-sha1";
 
-pub(super) fn signing(fields: &mut Fields<'_, '_>) -> SigningTerms {
-    let terms = SigningTerms {
-        assertions: signs(fields, "signAssertions"),
-        responses: signs(fields, "signResponses"),
-        logout_requests: signs(fields, "signLogoutRequest"),
-        logout_responses: signs(fields, "signLogoutResponse"),
-        algorithm: algorithm(fields),
-        key: key(fields),
-        sha1: sha1(fields),
+pub(super) fn read_signing(fields: &mut FieldReader<'_, '_>) -> SpSigningSettings {
+    let settings = SpSigningSettings {
+        assertions: read_signing_mode(fields, "signAssertions"),
+        responses: read_signing_mode(fields, "signResponses"),
+        logout_requests: read_signing_mode(fields, "signLogoutRequest"),
+        logout_responses: read_signing_mode(fields, "signLogoutResponse"),
+        algorithm: read_algorithm(fields),
+        key: read_key_fingerprint(fields),
+        sha1: read_sha1_policy(fields),
     };
-    if (terms.assertions, terms.responses) == (Signs::Never, Signs::Never) {
-        let says = "together with signResponses leaves nothing signed, so anyone could forge a \
+    if (settings.assertions, settings.responses) == (SigningMode::Never, SigningMode::Never) {
+        let message = "together with signResponses leaves nothing signed, so anyone could forge a \
                     response: Castor signs the assertion";
-        fields.warn_at("signAssertions", says);
+        fields.warn_at("signAssertions", message);
     }
-    terms
+    settings
 }
 
 /// `TRUE`, `FALSE`, `UNDEFINED`, or a boolean as older definitions have it.
-fn signs(fields: &mut Fields<'_, '_>, key: &str) -> Signs {
+fn read_signing_mode(fields: &mut FieldReader<'_, '_>, key: &str) -> SigningMode {
     let text = fields.scalar(key).unwrap_or_default();
     match text.trim().to_ascii_uppercase().as_str() {
-        "" | "UNDEFINED" => Signs::AsAsked,
-        "TRUE" => Signs::Always,
-        "FALSE" => Signs::Never,
+        "" | "UNDEFINED" => SigningMode::PerMetadata,
+        "TRUE" => SigningMode::Always,
+        "FALSE" => SigningMode::Never,
         _ => {
             fields.error_at(key, "must be TRUE, FALSE or UNDEFINED");
-            Signs::AsAsked
+            SigningMode::PerMetadata
         }
     }
 }
 
-fn algorithm(fields: &mut Fields<'_, '_>) -> Option<SigningAlgorithm> {
+fn read_algorithm(fields: &mut FieldReader<'_, '_>) -> Option<SigningAlgorithm> {
     const KEY: &str = "signingKeyAlgorithm";
-    const LIST: &str = "signingSignatureAlgorithms";
+    const LIST_KEY: &str = "signingSignatureAlgorithms";
     let text = fields.text(KEY).unwrap_or_default();
-    let of_key = match text.trim().to_ascii_uppercase().as_str() {
+    let key_algorithm = match text.trim().to_ascii_uppercase().as_str() {
         "" => None,
         "RSA" => Some(SigningAlgorithm::RsaSha256),
         "EC" | "ECDSA" => Some(SigningAlgorithm::EcdsaSha256),
@@ -54,46 +54,47 @@ fn algorithm(fields: &mut Fields<'_, '_>) -> Option<SigningAlgorithm> {
             None
         }
     };
-    let listed = fields.texts(LIST).unwrap_or_default();
-    if listed.is_empty() {
-        return of_key;
+    let uris = fields.text_list(LIST_KEY).unwrap_or_default();
+    if uris.is_empty() {
+        return key_algorithm;
     }
     // Without a kind of key, Apereo CAS takes the RSA key.
-    let wanted = match of_key {
+    let candidates = match key_algorithm {
         Some(algorithm) => vec![algorithm],
         None => vec![SigningAlgorithm::RsaSha256, SigningAlgorithm::EcdsaSha256],
     };
-    let is_listed = |one: &SigningAlgorithm| listed.iter().any(|uri| uri.trim() == one.uri());
-    let found = wanted.into_iter().find(is_listed);
+    let is_listed =
+        |candidate: &SigningAlgorithm| uris.iter().any(|uri| uri.trim() == candidate.uri());
+    let found = candidates.into_iter().find(is_listed);
     if found.is_none() {
-        let says = format!(
+        let message = format!(
             "lists neither supported signature algorithm, {} or {}: Castor signs with SHA-256 \
              anyway",
             SigningAlgorithm::RsaSha256.uri(),
             SigningAlgorithm::EcdsaSha256.uri()
         );
-        fields.warn_at(LIST, &says);
+        fields.warn_at(LIST_KEY, &message);
     }
-    found.or(of_key)
+    found.or(key_algorithm)
 }
 
 /// SHA-1 in the list of accepted algorithms lets the provider sign its requests with it.
-fn sha1(fields: &mut Fields<'_, '_>) -> Sha1 {
+fn read_sha1_policy(fields: &mut FieldReader<'_, '_>) -> Sha1Policy {
     const KEY: &str = "signingSignatureWhiteListedAlgorithms";
-    let listed = fields.texts(KEY).unwrap_or_default();
-    if !listed.iter().any(|uri| uri.trim() == RSA_SHA1) {
-        return Sha1::Refused;
+    let uris = fields.text_list(KEY).unwrap_or_default();
+    if !uris.iter().any(|uri| uri.trim() == RSA_SHA1) {
+        return Sha1Policy::Deny;
     }
-    let says = "accepts requests signed with SHA-1, which can be forged: remove it as soon as the \
+    let message = "accepts requests signed with SHA-1, which can be forged: remove it as soon as the \
                 SP signs with SHA-256";
-    fields.warn_at(KEY, says);
-    Sha1::Accepted
+    fields.warn_at(KEY, message);
+    Sha1Policy::Allow
 }
 
-fn key(fields: &mut Fields<'_, '_>) -> Option<Pattern> {
+fn read_key_fingerprint(fields: &mut FieldReader<'_, '_>) -> Option<Pattern> {
     const KEY: &str = "signingCredentialFingerprint";
     let source = fields.text(KEY)?;
-    match Pattern::compile(source.trim(), Extent::Part, true) {
+    match Pattern::compile(source.trim(), MatchMode::Partial, true) {
         Ok(pattern) => Some(pattern),
         Err(e) => {
             fields.error_at(KEY, &e.0);
@@ -102,28 +103,28 @@ fn key(fields: &mut Fields<'_, '_>) -> Option<Pattern> {
     }
 }
 
-pub(super) fn encryption(fields: &mut Fields<'_, '_>) -> EncryptionTerms {
-    const LIST: &str = "encryptionDataAlgorithms";
+pub(super) fn read_encryption(fields: &mut FieldReader<'_, '_>) -> SpEncryptionSettings {
+    const LIST_KEY: &str = "encryptionDataAlgorithms";
     let always = fields.flag("encryptAssertions", false);
     let optional = fields.flag("encryptionOptional", false);
-    let listed = fields.texts(LIST).unwrap_or_default();
-    let known = |uri: &String| {
-        let mut all = Cipher::ALL.into_iter();
-        all.find(|one| one.uri() == uri.trim())
+    let uris = fields.text_list(LIST_KEY).unwrap_or_default();
+    let find_cipher = |uri: &String| {
+        let mut ciphers = AssertionCipher::ALL.into_iter();
+        ciphers.find(|candidate| candidate.uri() == uri.trim())
     };
-    let mut algorithms: Vec<Cipher> = listed.iter().filter_map(known).collect();
+    let mut algorithms: Vec<AssertionCipher> = uris.iter().filter_map(find_cipher).collect();
     if algorithms.is_empty() {
-        algorithms = Cipher::ALL.to_vec();
-        if always && !listed.is_empty() {
-            let [first, second, ..] = Cipher::ALL.map(Cipher::uri);
-            let says = format!(
+        algorithms = AssertionCipher::ALL.to_vec();
+        if always && !uris.is_empty() {
+            let [first, second, ..] = AssertionCipher::ALL.map(AssertionCipher::uri);
+            let message = format!(
                 "lists neither supported encryption algorithm, {first} or {second}: Castor uses \
                  what the metadata lists"
             );
-            fields.warn_at(LIST, &says);
+            fields.warn_at(LIST_KEY, &message);
         }
     }
-    EncryptionTerms {
+    SpEncryptionSettings {
         always,
         optional,
         algorithms,

@@ -2,13 +2,13 @@
 
 use zeroize::Zeroizing;
 
-use super::super::reader::Fields;
-use crate::pattern::{Extent, PATTERN_MAX, Pattern};
-use crate::release::{Choice, Encoding, PersistentId};
+use super::super::reader::FieldReader;
+use crate::pattern::{MAX_PATTERN_BYTES, MatchMode, Pattern};
+use crate::release::{AttributeSelection, PersistentIdGenerator, PseudonymEncoding};
 use crate::saml::EntityFilter;
 
 /// `EduPersonTargetedIdAttributeReleasePolicy`
-pub(in super::super) fn targeted_id(policy: &mut Fields<'_, '_>) -> Choice {
+pub(in super::super) fn read_targeted_id(policy: &mut FieldReader<'_, '_>) -> AttributeSelection {
     let salt = policy.salt();
     if salt.contains("${") || salt.contains("#{") {
         policy.error_at(
@@ -22,23 +22,23 @@ pub(in super::super) fn targeted_id(policy: &mut Fields<'_, '_>) -> Choice {
         "eduPersonTargetedID"
     };
     policy.ignore(&["allowedAttributes"]);
-    let id = PersistentId {
+    let id = PersistentIdGenerator {
         salt: Zeroizing::new(salt),
         attribute: policy.text("attribute"),
-        encoding: Encoding::default(),
+        encoding: PseudonymEncoding::default(),
     };
-    Choice::Pseudonym(name.to_owned(), id)
+    AttributeSelection::Pseudonym(name.to_owned(), id)
 }
 
 /// The providers for which `PatternMatchingEntityIdAttributeReleasePolicy` releases anything.
-pub(in super::super) fn entity_ids(policy: &mut Fields<'_, '_>) -> Option<EntityFilter> {
+pub(in super::super) fn read_entity_ids(policy: &mut FieldReader<'_, '_>) -> Option<EntityFilter> {
     let extent = if policy.flag("fullMatch", true) {
-        Extent::Full
+        MatchMode::Full
     } else {
-        Extent::Part
+        MatchMode::Partial
     };
     let include = !policy.flag("reverseMatch", false);
-    let source = policy.required_text("entityIds", PATTERN_MAX)?;
+    let source = policy.required_text("entityIds", MAX_PATTERN_BYTES)?;
     match Pattern::compile(&source, extent, true) {
         Ok(pattern) => Some(EntityFilter { pattern, include }),
         Err(e) => {

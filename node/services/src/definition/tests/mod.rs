@@ -1,16 +1,16 @@
 //! Definitions as operators write them.
 
-mod moved;
+mod migration;
 mod oidc;
-mod refused;
+mod rejected;
 mod saml;
 
 use super::*;
-use crate::testing::{good, read, text};
+use crate::testing::{definition_text, parse_with, valid_service};
 
-fn of_file(text: &str) -> (Option<RegisteredService>, Report) {
-    let mut report = Report::default();
-    let service = RegisteredService::read(text, &mut report);
+fn parse_text(text: &str) -> (Option<RegisteredService>, DefinitionReport) {
+    let mut report = DefinitionReport::default();
+    let service = RegisteredService::parse(text, &mut report);
     (service, report)
 }
 
@@ -26,93 +26,93 @@ macro_rules! testdata {
 use testdata;
 
 #[test]
-fn a_portal_that_proxies_loads() {
-    let (service, report) = of_file(testdata!("Portal-100.json"));
+fn loads_definition_with_proxy_policy() {
+    let (service, report) = parse_text(testdata!("Portal-100.json"));
     let service = service.unwrap();
     assert_eq!((service.id, service.evaluation_order), (100, 10));
     assert_eq!(
         service.logout_urls,
         ["https://portal.example.edu/cas-logout"]
     );
-    assert_eq!(service.covers("https://PORTAL.example.edu/a"), Ok(true));
+    assert_eq!(service.matches("https://PORTAL.example.edu/a"), Ok(true));
     assert!(service.proxy.allows("https://portal.example.edu/pgt"));
     assert!(!service.proxy.allows("https://portal.example.edu/pgt/x"));
     assert!(report.warnings.is_empty(), "{report:?}");
 }
 
 #[test]
-fn a_payroll_that_asks_every_time_loads() {
-    let (service, report) = of_file(testdata!("Payroll-300.json"));
+fn loads_definition_with_sso_disabled() {
+    let (service, report) = parse_text(testdata!("Payroll-300.json"));
     let service = service.unwrap_or_else(|| panic!("{report:?}"));
     assert!(!service.access.sso_enabled());
     assert_eq!(service.lifetimes.service_ticket, Some(5));
     assert_eq!(service.logout_type, LogoutType::FrontChannel);
     assert!(!service.release.authentication);
-    assert_eq!(report, Report::default());
+    assert_eq!(report, DefinitionReport::default());
 }
 
 #[test]
-fn hjson_loads() {
-    let (service, report) = of_file(testdata!("Library-1010.json"));
+fn loads_hjson() {
+    let (service, report) = parse_text(testdata!("Library-1010.json"));
     let service = service.unwrap_or_else(|| panic!("{report:?}"));
     assert_eq!(service.name, "Library discovery");
     let description = "Search for books and papers.\nNobody learns who is searching.";
     assert_eq!(service.description.as_deref(), Some(description));
-    assert_eq!(report, Report::default());
+    assert_eq!(report, DefinitionReport::default());
 }
 
 #[test]
-fn lifetimes_by_policy() {
+fn reads_expiration_policies() {
     let lifetimes = |policy: &str, body: &str| {
-        good(&format!("\"{policy}ExpirationPolicy\": {{{body}}}")).lifetimes
+        valid_service(&format!("\"{policy}ExpirationPolicy\": {{{body}}}")).lifetimes
     };
-    let none = Lifetimes::default();
+    let defaults = ServiceLifetimes::default();
     for (policy, body, expected) in [
         (
             "serviceTicket",
             "\"numberOfUses\": 1, \"timeToLive\": \"PT5S\"",
-            Lifetimes {
+            ServiceLifetimes {
                 service_ticket: Some(5),
-                ..none
+                ..defaults
             },
         ),
         (
             "proxyTicket",
             "\"numberOfUses\": \"1\", \"timeToLive\": 300",
-            Lifetimes {
+            ServiceLifetimes {
                 proxy_ticket: Some(300),
-                ..none
+                ..defaults
             },
         ),
         (
             "proxyGrantingTicket",
             "\"maxTimeToLiveInSeconds\": \"3600\"",
-            Lifetimes {
+            ServiceLifetimes {
                 proxy_granting_ticket: Some(3600),
-                ..none
+                ..defaults
             },
         ),
         (
             "ticketGrantingTicket",
             "\"maxTimeToLiveInSeconds\": \"PT8H\"",
-            Lifetimes {
+            ServiceLifetimes {
                 session: Some(28_800),
-                ..none
+                ..defaults
             },
         ),
         (
             "ticketGrantingTicket",
             "\"maxTimeToLiveInSeconds\": 7200, \"timeToKillInSeconds\": \"PT10M\"",
-            Lifetimes {
+            ServiceLifetimes {
                 session: Some(7_200),
                 session_idle: Some(600),
-                ..none
+                ..defaults
             },
         ),
         (
             "ticketGrantingTicket",
             "\"maxTimeToLiveInSeconds\": 0, \"timeToKillInSeconds\": 0, \"userAgents\": {}",
-            none,
+            defaults,
         ),
     ] {
         assert_eq!(lifetimes(policy, body), expected, "{policy} {body}");
@@ -120,8 +120,8 @@ fn lifetimes_by_policy() {
 }
 
 #[test]
-fn empty_policies_of_an_export_change_nothing() {
-    let (service, report) = read(
+fn empty_exported_policies_are_ignored() {
+    let (service, report) = parse_with(
         r#""multifactorPolicy": {"@class": "PDefaultRegisteredServiceMultifactorPolicy",
             "failureMode": "UNDEFINED",
             "multifactorAuthenticationProviders": ["java.util.HashSet", []]},
@@ -139,7 +139,7 @@ fn empty_policies_of_an_export_change_nothing() {
 }
 
 #[test]
-fn what_has_no_effect_is_told() {
+fn ignored_keys_cause_warnings() {
     for (extra, key) in [
         ("\"favouriteColour\": \"green\"", "favouriteColour"),
         ("\"locale\": \"de\"", "locale"),
@@ -177,7 +177,7 @@ fn what_has_no_effect_is_told() {
             "expirationPolicy.deleteWhenExpired",
         ),
     ] {
-        let (service, report) = read(extra);
+        let (service, report) = parse_with(extra);
         assert!(service.is_some(), "{extra}: {report:?}");
         let keys: Vec<&str> = report.warnings.iter().map(|w| w.key.as_str()).collect();
         assert_eq!(keys, [key], "{extra}");
@@ -185,66 +185,66 @@ fn what_has_no_effect_is_told() {
 }
 
 #[test]
-fn what_must_be_there_is_asked_for() {
+fn missing_required_keys_are_errors() {
     let (service, report) =
-        of_file("{\"@class\": \"org.apereo.cas.services.CasRegisteredService\"}");
+        parse_text("{\"@class\": \"org.apereo.cas.services.CasRegisteredService\"}");
     assert!(service.is_none());
     let keys: Vec<&str> = report.errors.iter().map(|e| e.key.as_str()).collect();
     assert_eq!(keys, ["id", "name", "serviceId"]);
-    for (text, says) in [
+    for (text, message) in [
         ("[]", "a definition is an object"),
         (
             "{}",
             "is missing; write org.apereo.cas.services.CasRegisteredService",
         ),
     ] {
-        let (service, report) = of_file(text);
+        let (service, report) = parse_text(text);
         assert!(service.is_none(), "{text}");
-        assert!(report.errors[0].says.starts_with(says), "{report:?}");
+        assert!(report.errors[0].message.starts_with(message), "{report:?}");
     }
 }
 
 #[test]
-fn ways_to_match() {
+fn supports_all_matching_strategies() {
     let strategy = |body: &str, url: &str| {
-        let text = text(&format!("\"matchingStrategy\": {{\"@class\": \"P{body}}}"));
+        let text = definition_text(&format!("\"matchingStrategy\": {{\"@class\": \"P{body}}}"));
         let text = text.replace("^https://app\\\\.edu/.*", "https://a.edu/x");
-        of_file(&text).0.unwrap().covers(url).unwrap()
+        parse_text(&text).0.unwrap().matches(url).unwrap()
     };
     let full = "FullRegexRegisteredServiceMatchingStrategy\"";
-    let part = "PartialRegexRegisteredServiceMatchingStrategy\"";
+    let partial = "PartialRegexRegisteredServiceMatchingStrategy\"";
     let literal = "LiteralRegisteredServiceMatchingStrategy\"";
-    let folded = "LiteralRegisteredServiceMatchingStrategy\", \"caseInsensitive\": true";
-    let begins = "StartsWithRegisteredServiceMatchingStrategy\", \"expectedUrl\": \"https://B/\"";
+    let ignore_case = "LiteralRegisteredServiceMatchingStrategy\", \"caseInsensitive\": true";
+    let prefix = "StartsWithRegisteredServiceMatchingStrategy\", \"expectedUrl\": \"https://B/\"";
     for (body, url, expected) in [
         (full, "https://a.edu/x", true),
         (full, "https://A.EDU/x", true),
         (full, "https://a.edu/xyz", false),
         (full, "https://aXedu/x", true),
-        (part, "https://a.edu/xyz", true),
-        (part, "see https://a.edu/x", true),
-        (part, "https://b.edu/x", false),
+        (partial, "https://a.edu/xyz", true),
+        (partial, "see https://a.edu/x", true),
+        (partial, "https://b.edu/x", false),
         (literal, "https://a.edu/x", true),
         (literal, "https://A.edu/x", false),
         (literal, "https://aXedu/x", false),
-        (folded, "https://A.edu/X", true),
-        (begins, "https://b/anything", true),
-        (begins, "https://bb/", false),
-        (begins, "https", false),
+        (ignore_case, "https://A.edu/X", true),
+        (prefix, "https://b/anything", true),
+        (prefix, "https://bb/", false),
+        (prefix, "https", false),
     ] {
         assert_eq!(strategy(body, url), expected, "{body} {url}");
     }
 }
 
 #[test]
-fn a_definition_can_be_shown_again() {
-    let service = good(
+fn document_keeps_ignored_keys() {
+    let service = valid_service(
         r#""contacts": ["java.util.ArrayList", [{"name": "Desk", "email": "d@x.edu"}]],
         "properties": {"@class": "java.util.HashMap", "room": {"values": [7]}}, "tags": ["a"]"#,
     );
-    let shown = &service.document;
-    assert_eq!(shown["contacts"][1][0]["email"], "d@x.edu");
-    assert_eq!(shown["properties"]["room"]["values"][0], 7);
-    assert_eq!(shown["tags"][0], "a");
-    assert_eq!(shown["id"], 7);
+    let document = &service.document;
+    assert_eq!(document["contacts"][1][0]["email"], "d@x.edu");
+    assert_eq!(document["properties"]["room"]["values"][0], 7);
+    assert_eq!(document["tags"][0], "a");
+    assert_eq!(document["id"], 7);
 }

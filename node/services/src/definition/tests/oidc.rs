@@ -1,30 +1,34 @@
 //! Definitions of clients of OpenID Connect and OAuth 2, as Apereo CAS's users have them.
 
-use castor_oidc::claims::{Names, Shape};
+use castor_oidc::claims::{ClaimMapping, UserinfoFormat};
 use castor_signing::KeyKind;
 use castor_user::UserName;
 use serde_json::{Value as Json, json as value};
 
 use super::*;
-use crate::oidc::{ClientProof, Grant, RedirectUris, TokenLives};
-use crate::registry::Snapshot;
-use crate::testing::person;
+use crate::oidc::{AllowedGrant, ClientAuthMethod, RedirectUris, TokenLifetimes};
+use crate::registry::RegistrySnapshot;
+use crate::testing::test_user;
 
 const OIDC: &str = "org.apereo.cas.services.OidcRegisteredService";
 const OAUTH: &str = "org.apereo.cas.support.oauth.services.OAuthRegisteredService";
 const URI: &str = "https://app.edu/cb";
 
 /// A definition for these addresses, with more fields.
-fn read_client(class: &str, uris: &str, extra: &str) -> (Option<RegisteredService>, Report) {
+fn read_client(
+    class: &str,
+    uris: &str,
+    extra: &str,
+) -> (Option<RegisteredService>, DefinitionReport) {
     let mut members = vec!["\"clientId\": \"app\""];
     if !extra.contains("\"clientSecret\"") && !extra.contains("AuthenticationMethod") {
         members.push("\"clientSecret\": \"s3cret\"");
     }
     members.extend(Some(extra).filter(|extra| !extra.is_empty()));
-    let text = text(&members.join(", "));
+    let text = definition_text(&members.join(", "));
     let text = text.replace("org.apereo.cas.services.CasRegisteredService", class);
     let pattern = value!(uris).to_string();
-    of_file(&text.replace(r#""^https://app\\.edu/.*""#, &pattern))
+    parse_text(&text.replace(r#""^https://app\\.edu/.*""#, &pattern))
 }
 
 fn client(uris: &str, extra: &str) -> RegisteredService {
@@ -32,40 +36,45 @@ fn client(uris: &str, extra: &str) -> RegisteredService {
     service.unwrap_or_else(|| panic!("{uris} {extra}: {report:?}"))
 }
 
-fn terms(extra: &str) -> OidcTerms {
+fn client_settings(extra: &str) -> OidcClientSettings {
     client(URI, extra).oidc.unwrap().as_ref().clone()
 }
 
 fn subject_and_claims(service: &RegisteredService, scopes: &[&str]) -> (String, Json) {
     let scopes: Vec<String> = scopes.iter().map(|&scope| scope.to_owned()).collect();
-    let told = service.tell(&person(), &scopes, &Names::default()).unwrap();
-    (told.subject, told.claims.into())
+    let released = service
+        .release_claims(&test_user(), &scopes, &ClaimMapping::default())
+        .unwrap();
+    (released.subject, released.claims.into())
 }
 
 #[test]
-fn a_client_is_found_by_its_id_and_judged_by_its_address() {
+fn client_is_found_by_id_and_checks_redirect_uri() {
     let (service, report) = read_client(OIDC, URI, "");
-    assert_eq!(report, Report::default());
-    let snapshot = Snapshot::new(vec![service.unwrap()]);
+    assert_eq!(report, DefinitionReport::default());
+    let snapshot = RegistrySnapshot::new(vec![service.unwrap()]);
     let service = snapshot.client("app").unwrap();
-    assert!(service.takes_redirect_uri(URI));
-    assert!(!service.takes_redirect_uri("https://app.edu/cb/"));
+    assert!(service.allows_redirect_uri(URI));
+    assert!(!service.allows_redirect_uri("https://app.edu/cb/"));
     assert!(snapshot.client("App").is_none());
     assert!(snapshot.definition_for(URI, None).is_err(), "no CAS");
     assert!(snapshot.service_provider(URI, &[]).is_err(), "no SAML");
-    let shown = format!("{:?} {}", service.oidc, service.document);
-    assert!(!shown.contains("s3cret"), "{shown}");
+    let output = format!("{:?} {}", service.oidc, service.document);
+    assert!(!output.contains("s3cret"), "{output}");
 }
 
 #[test]
-fn an_export_with_every_field_has_nothing_to_tell() {
-    let (service, report) = of_file(testdata!("EveryField-1127.json"));
-    assert_eq!(report, Report::default());
+fn full_export_loads_without_warnings() {
+    let (service, report) = parse_text(testdata!("EveryField-1127.json"));
+    assert_eq!(report, DefinitionReport::default());
     let service = service.unwrap();
-    let terms = service.oidc.as_ref().unwrap();
-    assert_eq!(terms.lives, TokenLives::default());
-    assert_eq!((terms.userinfo, terms.signing), (Shape::Both, KeyKind::Rsa));
-    assert!(!terms.asks_consent && !terms.grants.contains(&Grant::RefreshToken));
+    let settings = service.oidc.as_ref().unwrap();
+    assert_eq!(settings.token_lifetimes, TokenLifetimes::default());
+    assert_eq!(
+        (settings.userinfo_format, settings.signing_key_kind),
+        (UserinfoFormat::Both, KeyKind::Rsa)
+    );
+    assert!(!settings.requires_consent && !settings.grants.contains(&AllowedGrant::RefreshToken));
     // Scopes bring their claims, whatever the release policy says.
     let claims = value!({ "email": "M.Lee@example.edu", "email_verified": false });
     assert_eq!(
@@ -80,45 +89,45 @@ fn an_export_with_every_field_has_nothing_to_tell() {
 }
 
 #[test]
-fn an_oauth_client_of_an_older_server_loads() {
-    let (service, report) = of_file(testdata!("Erp-1128.json"));
+fn loads_legacy_oauth_client() {
+    let (service, report) = parse_text(testdata!("Erp-1128.json"));
     let service = service.unwrap_or_else(|| panic!("{report:?}"));
-    let warned: Vec<&str> = report.warnings.iter().map(|w| w.key.as_str()).collect();
-    assert_eq!(warned, ["serviceId", "supportedGrantTypes"], "{report:?}");
-    let terms = service.oidc.as_ref().unwrap();
-    assert_eq!(terms.client_id, "erp");
-    assert!(!terms.has_openid);
+    let warnings: Vec<&str> = report.warnings.iter().map(|w| w.key.as_str()).collect();
+    assert_eq!(warnings, ["serviceId", "supportedGrantTypes"], "{report:?}");
+    let settings = service.oidc.as_ref().unwrap();
+    assert_eq!(settings.client_id, "erp");
+    assert!(!settings.allows_openid);
     let grants = [
-        Grant::AuthorizationCode,
-        Grant::ClientCredentials,
-        Grant::RefreshToken,
+        AllowedGrant::AuthorizationCode,
+        AllowedGrant::ClientCredentials,
+        AllowedGrant::RefreshToken,
     ];
-    assert_eq!(terms.grants, grants);
-    assert!(service.takes_redirect_uri("https://erp.example.edu:8443/control/main"));
-    assert!(!service.takes_redirect_uri("https://erp.example.edu/control/main"));
-    assert!(!service.takes_redirect_uri("https://erpxexample.edu:8443/control/main"));
+    assert_eq!(settings.grants, grants);
+    assert!(service.allows_redirect_uri("https://erp.example.edu:8443/control/main"));
+    assert!(!service.allows_redirect_uri("https://erp.example.edu/control/main"));
+    assert!(!service.allows_redirect_uri("https://erpxexample.edu:8443/control/main"));
     let claims = value!({ "mail": "M.Lee@example.edu", "role": ["staff", "R&D"] });
     assert_eq!(subject_and_claims(&service, &[]).1, claims);
 }
 
 #[test]
-fn an_application_gets_tokens_without_a_sign_in_only_if_it_names_that() {
-    let grants = |extra: &str| terms(extra).grants;
-    assert_eq!(grants(""), [Grant::AuthorizationCode]);
-    let device = [Grant::AuthorizationCode, Grant::DeviceCode];
-    let answers = r#""supportedResponseTypes": ["code", "device_code"]"#;
-    assert_eq!(grants(answers), device);
-    let named = r#""supportedGrantTypes": ["authorization_code", "device_code"]"#;
-    assert_eq!(grants(named), device);
+fn non_default_grants_must_be_listed() {
+    let grants = |extra: &str| client_settings(extra).grants;
+    assert_eq!(grants(""), [AllowedGrant::AuthorizationCode]);
+    let device = [AllowedGrant::AuthorizationCode, AllowedGrant::DeviceCode];
+    let response_types = r#""supportedResponseTypes": ["code", "device_code"]"#;
+    assert_eq!(grants(response_types), device);
+    let grant_types = r#""supportedGrantTypes": ["authorization_code", "device_code"]"#;
+    assert_eq!(grants(grant_types), device);
 }
 
 #[test]
 fn scopes_and_other_policies_can_be_mixed() {
     let text = testdata!("Hub-1129.yml");
-    let mut report = Report::default();
+    let mut report = DefinitionReport::default();
     let parsed = crate::yaml::parse(text);
-    let service = RegisteredService::of_parsed(text, &parsed, &mut report).unwrap();
-    assert_eq!(report, Report::default());
+    let service = RegisteredService::from_parse_result(text, &parsed, &mut report).unwrap();
+    assert_eq!(report, DefinitionReport::default());
     let groups = value!(["cn=lab,ou=physics,o=x", "plain"]);
     let all = value!({ "preferred_username": "M.Lee@example.edu", "memberOf": groups });
     assert_eq!(subject_and_claims(&service, &["openid", "profile"]).1, all);
@@ -126,19 +135,19 @@ fn scopes_and_other_policies_can_be_mixed() {
         subject_and_claims(&service, &["openid"]).1,
         value!({ "memberOf": groups })
     );
-    assert!(service.takes_redirect_uri("https://hub-test.example.edu/hub/oauth_callback"));
+    assert!(service.allows_redirect_uri("https://hub-test.example.edu/hub/oauth_callback"));
 }
 
 #[test]
-fn own_scopes_have_their_claims() {
-    let policy = |class: &str, more: &str| {
+fn custom_scopes_release_their_claims() {
+    let policy = |class: &str, extra: &str| {
         let class = format!("org.apereo.cas.oidc.claims.Oidc{class}AttributeReleasePolicy");
-        format!(r#""attributeReleasePolicy": {{"@class": "{class}", {more}}}"#)
+        format!(r#""attributeReleasePolicy": {{"@class": "{class}", {extra}}}"#)
     };
     let scopes = r#""scopes": ["openid", "email", "lab"], "#;
-    let own =
+    let custom =
         r#""scopeName": "lab", "allowedAttributes": ["job"], "claimMappings": {"job": "role"}"#;
-    let service = client(URI, &format!("{scopes}{}", policy("CustomScope", own)));
+    let service = client(URI, &format!("{scopes}{}", policy("CustomScope", custom)));
     let roles = value!(["staff", "R&D"]);
     let claims = value!({ "job": roles, "email": "M.Lee@example.edu", "email_verified": false });
     assert_eq!(
@@ -157,9 +166,9 @@ fn own_scopes_have_their_claims() {
 }
 
 #[test]
-fn a_host_must_stand_in_the_pattern() {
-    let page = |host: &str| format!("https://{host}/x/cb");
-    for (pattern, good, bad) in [
+fn redirect_host_must_be_literal_in_pattern() {
+    let uri_for = |host: &str| format!("https://{host}/x/cb");
+    for (pattern, accepted, rejected) in [
         (r"^https://app\.edu/.*", "app.edu", "appxedu"),
         // Such patterns cover hosts that anybody can register.
         (r"^https://app\.edu.*", "app.edu", "app.edu.evil.org"),
@@ -184,8 +193,14 @@ fn a_host_must_stand_in_the_pattern() {
         (r"^https://(a|b)\.edu/.*", "b.edu", "c.edu"),
     ] {
         let service = client(pattern, "");
-        assert!(service.takes_redirect_uri(&page(good)), "{pattern} {good}");
-        assert!(!service.takes_redirect_uri(&page(bad)), "{pattern} {bad}");
+        assert!(
+            service.allows_redirect_uri(&uri_for(accepted)),
+            "{pattern} {accepted}"
+        );
+        assert!(
+            !service.allows_redirect_uri(&uri_for(rejected)),
+            "{pattern} {rejected}"
+        );
     }
     let service = client(
         r"^(org\.app:/.*|http://127\.0\.0\.1:\d+/cb|http://localhost.*)$",
@@ -196,13 +211,13 @@ fn a_host_must_stand_in_the_pattern() {
         "http://127.0.0.1:4711/cb",
         "http://localhost:3000/",
     ] {
-        assert!(service.takes_redirect_uri(uri), "{uri}");
+        assert!(service.allows_redirect_uri(uri), "{uri}");
     }
-    assert!(!service.takes_redirect_uri("org.evil:/cb"));
+    assert!(!service.allows_redirect_uri("org.evil:/cb"));
 }
 
 #[test]
-fn a_pattern_that_lists_addresses_is_a_list() {
+fn literal_alternatives_become_exact_uris() {
     let list = |pattern: &str| client(pattern, "").oidc.unwrap().redirect_uris.clone();
     let (a, b) = ("https://a.edu/cb", "https://b.edu/cb");
     let both = RedirectUris::Exact(vec![a.to_owned(), b.to_owned()]);
@@ -215,23 +230,23 @@ fn a_pattern_that_lists_addresses_is_a_list() {
         assert_eq!(list(pattern), both, "{pattern}");
     }
     let with_query = client("https://a.edu/cb?client_name=X", "");
-    assert!(with_query.takes_redirect_uri("https://a.edu/cb?client_name=X"));
-    assert!(!with_query.takes_redirect_uri("https://a.edu/cclient_name=X"));
+    assert!(with_query.allows_redirect_uri("https://a.edu/cb?client_name=X"));
+    assert!(!with_query.allows_redirect_uri("https://a.edu/cclient_name=X"));
     // Here it is no pattern for the whole address.
-    let part =
+    let partial =
         r#""matchingStrategy": {"@class": "PPartialRegexRegisteredServiceMatchingStrategy"}"#;
-    assert!(client("https://a.edu/", part).takes_redirect_uri(a));
+    assert!(client("https://a.edu/", partial).allows_redirect_uri(a));
 }
 
 #[test]
-fn clients_prove_who_they_are() {
+fn reads_client_auth_methods() {
     let is_public = |extra: &str| {
-        let terms = terms(extra);
+        let settings = client_settings(extra);
         assert_eq!(
-            terms.renews_refresh_tokens,
-            matches!(terms.proof, ClientProof::Public)
+            settings.rotates_refresh_tokens,
+            matches!(settings.auth_method, ClientAuthMethod::Public)
         );
-        matches!(terms.proof, ClientProof::Public)
+        matches!(settings.auth_method, ClientAuthMethod::Public)
     };
     assert!(!is_public(""));
     assert!(is_public(r#""tokenEndpointAuthenticationMethod": "none""#));
@@ -239,15 +254,17 @@ fn clients_prove_who_they_are() {
     let listed = r#""clientSecrets": ["java.util.ArrayList", [{"@class": "x", "value": "s"}]]"#;
     let (service, report) = read_client(OIDC, URI, &format!(r#""clientSecret": null, {listed}"#));
     assert!(
-        service.is_some() && report == Report::default(),
+        service.is_some() && report == DefinitionReport::default(),
         "{report:?}"
     );
 
     let set = r#"{"keys": [{"kty": "EC", "crv": "P-256", "x": "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU",
         "y": "x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0"}]}"#;
     let method = r#""tokenEndpointAuthenticationMethod": "private_key_jwt""#;
-    let inline = terms(&format!("{method}, \"jwks\": {}", value!(set)));
-    assert!(matches!(&inline.proof, ClientProof::Keys(keys) if keys.len() == 1));
+    let inline = client_settings(&format!("{method}, \"jwks\": {}", value!(set)));
+    assert!(
+        matches!(&inline.auth_method, ClientAuthMethod::PrivateKeyJwt(keys) if keys.len() == 1)
+    );
 
     let folder = tempfile::tempdir().unwrap();
     let keys = folder.path().join("app.jwks");
@@ -255,69 +272,69 @@ fn clients_prove_who_they_are() {
         r#"{{"@class": "{OIDC}", "id": 7, "name": "App", "serviceId": "{URI}", "clientId": "app", {method}, "jwks": "file:{}"}}"#,
         keys.display()
     );
-    let judged = || {
-        let mut report = Report::default();
-        let service = crate::file::judged(&text, &json::parse(&text), &mut report);
+    let load = || {
+        let mut report = DefinitionReport::default();
+        let service = crate::file::parse_and_load_keys(&text, &json::parse(&text), &mut report);
         (service.unwrap(), report)
     };
-    let (service, report) = judged();
-    assert_eq!(service.standing, Standing::Refused);
+    let (service, report) = load();
+    assert_eq!(service.status, DefinitionStatus::Rejected);
     assert!(
-        report.errors[0].says.contains("cannot read the file"),
+        report.errors[0].message.contains("cannot read the file"),
         "{report:?}"
     );
     std::fs::write(&keys, set).unwrap();
-    let (service, report) = judged();
-    assert_eq!(report, Report::default());
-    let proof = &service.oidc.as_ref().unwrap().proof;
-    assert!(matches!(proof, ClientProof::Keys(keys) if keys.len() == 1));
+    let (service, report) = load();
+    assert_eq!(report, DefinitionReport::default());
+    let proof = &service.oidc.as_ref().unwrap().auth_method;
+    assert!(matches!(proof, ClientAuthMethod::PrivateKeyJwt(keys) if keys.len() == 1));
 }
 
 #[test]
-fn terms_are_those_of_apereo() {
-    let lives = terms(
+fn reads_token_settings() {
+    let lifetimes = client_settings(
         r#""codeExpirationPolicy": {"numberOfUses": 1, "timeToLive": "PT10S"},
         "accessTokenExpirationPolicy": {"maxTimeToLive": "PT8H", "timeToKill": "PT2H"},
         "refreshTokenExpirationPolicy": {"timeToKill": "P14D"}, "deviceTokenExpirationPolicy": {"timeToKill": 300},
         "idTokenExpirationPolicy": {"timeToKill": "PT60S"}"#,
     )
-    .lives;
-    let expected = TokenLives {
+    .token_lifetimes;
+    let expected = TokenLifetimes {
         code: Some(10),
         access: Some(7200),
         refresh: Some(1_209_600),
         device: Some(300),
         id: Some(60),
     };
-    assert_eq!(lives, expected);
-    let terms = terms(
+    assert_eq!(lifetimes, expected);
+    let settings = client_settings(
         r#""userProfileViewType": "FLAT", "idTokenSigningAlg": "ES256", "generateRefreshToken": true,
         "renewRefreshToken": true, "idTokenIssuer": "https://sso.edu/oidc", "audience": ["api"],
         "supportedResponseTypes": ["code"]"#,
     );
     assert_eq!(
-        (terms.userinfo, terms.signing),
-        (Shape::Flat, KeyKind::P256)
+        (settings.userinfo_format, settings.signing_key_kind),
+        (UserinfoFormat::Flat, KeyKind::P256)
     );
-    assert!(terms.asks_consent && terms.renews_refresh_tokens);
-    assert!(terms.grants.contains(&Grant::RefreshToken));
-    assert_eq!(terms.issuer.as_deref(), Some("https://sso.edu/oidc"));
-    assert_eq!(terms.audiences, ["api"]);
+    assert!(settings.requires_consent && settings.rotates_refresh_tokens);
+    assert!(settings.grants.contains(&AllowedGrant::RefreshToken));
+    assert_eq!(settings.issuer.as_deref(), Some("https://sso.edu/oidc"));
+    assert_eq!(settings.audiences, ["api"]);
 }
 
 /// The pseudonym comes from the tests of Apereo CAS.
 #[test]
-fn pairwise_names_are_those_of_apereo() {
+fn pairwise_subjects_match_apereo() {
     let provider = r#""usernameAttributeProvider": {"@class": "PPairwiseOidcRegisteredServiceUsernameAttributeProvider",
         "persistentIdGenerator": {"@class": "org.apereo.cas.authentication.principal.OidcPairwisePersistentIdGenerator",
         "salt": "cpaOl1pwGZ439!!"}}"#;
-    let mut casuser = person();
+    let mut casuser = test_user();
     casuser.name = UserName::from_stored("casuser");
     let subject = |uri: &str, extra: &str| {
         let service = client(uri, &format!("{provider}{extra}"));
         assert!(!service.document.to_string().contains("cpaOl1pwGZ439"));
         service
-            .tell(&casuser, &[], &Names::default())
+            .release_claims(&casuser, &[], &ClaimMapping::default())
             .unwrap()
             .subject
     };
@@ -330,7 +347,7 @@ fn pairwise_names_are_those_of_apereo() {
 }
 
 #[test]
-fn what_would_trust_or_release_more_is_refused() {
+fn unsafe_unsupported_settings_are_rejected() {
     for (extra, key) in [
         (
             r#""clientSecret": "{cas-cipher}eyJhbGciOi""#,
@@ -399,14 +416,14 @@ fn what_would_trust_or_release_more_is_refused() {
         let machine = r#""supportedGrantTypes": ["client_credentials"]"#;
         let (service, report) = read_client(OIDC, pattern, machine);
         assert!(
-            service.is_some() && report == Report::default(),
+            service.is_some() && report == DefinitionReport::default(),
             "{report:?}"
         );
     }
 }
 
 #[test]
-fn what_an_application_could_notice_is_told() {
+fn harmless_unsupported_settings_cause_warnings() {
     for (extra, key) in [
         (r#""clientSecret": """#, "clientSecret"),
         (r#""signIdToken": false"#, "signIdToken"),
@@ -434,10 +451,10 @@ fn what_an_application_could_notice_is_told() {
 }
 
 #[test]
-fn a_detour_of_apereo_is_skipped() {
-    let text = text("").replace(r"/.*", "/cas/oauth2.0/callbackAuthorize.*");
-    let mut report = Report::default();
-    let service = RegisteredService::examine(&text, &mut report).unwrap();
+fn apereo_callback_definition_is_skipped() {
+    let text = definition_text("").replace(r"/.*", "/cas/oauth2.0/callbackAuthorize.*");
+    let mut report = DefinitionReport::default();
+    let service = RegisteredService::parse_lenient(&text, &mut report).unwrap();
     assert!(service.is_skipped());
     assert_eq!(report.warnings[0].key, "serviceId");
 }

@@ -1,60 +1,60 @@
 //! Definitions of SAML 2 service providers, as Apereo CAS's users have them.
 
-use castor_saml::encryption::Cipher;
+use castor_saml::encryption::AssertionCipher;
 use castor_user::UserName;
 
 use super::*;
 use crate::factors::Factor;
 use crate::saml::{
-    LogoutBinding, MetadataSource, Omitted, Qualifier, SignedParts, SigningAlgorithm, Signs,
-    ValueType,
+    AttributeValueType, LogoutBinding, MetadataSource, NameIdQualifier, OmittedFields, SignedParts,
+    SigningAlgorithm, SigningMode,
 };
-use crate::testing::{at, person};
+use crate::testing::{request_at, test_user};
 
 const CLASS: &str = "org.apereo.cas.support.saml.services.SamlRegisteredService";
 
 /// A definition with more fields, and metadata at a URL unless they say where.
-fn read_saml(extra: &str) -> (Option<RegisteredService>, Report) {
-    let place = r#""metadataLocation": "https://sp.edu/metadata""#;
-    let place = if extra.contains("\"metadataLocation\"") {
+fn read_saml(extra: &str) -> (Option<RegisteredService>, DefinitionReport) {
+    let location = r#""metadataLocation": "https://sp.edu/metadata""#;
+    let location = if extra.contains("\"metadataLocation\"") {
         ""
     } else {
-        place
+        location
     };
-    let comma = if place.is_empty() || extra.is_empty() {
+    let comma = if location.is_empty() || extra.is_empty() {
         ""
     } else {
         ", "
     };
-    let text = text(&format!("{place}{comma}{extra}"));
-    of_file(&text.replace("org.apereo.cas.services.CasRegisteredService", CLASS))
+    let text = definition_text(&format!("{location}{comma}{extra}"));
+    parse_text(&text.replace("org.apereo.cas.services.CasRegisteredService", CLASS))
 }
 
-fn terms(extra: &str) -> SamlTerms {
+fn sp_settings(extra: &str) -> SpSettings {
     let (service, report) = read_saml(extra);
     let service = service.unwrap_or_else(|| panic!("{extra}: {report:?}"));
     service.saml.unwrap().as_ref().clone()
 }
 
 /// Both findings of one kind, by key.
-fn keys(findings: &[Finding]) -> Vec<&str> {
-    findings
+fn keys(diagnostics: &[DefinitionDiagnostic]) -> Vec<&str> {
+    diagnostics
         .iter()
-        .map(|finding| finding.key.as_str())
+        .map(|diagnostic| diagnostic.key.as_str())
         .collect()
 }
 
 #[test]
-fn a_shibboleth_provider_with_mapped_attributes_loads() {
-    let (service, report) = of_file(testdata!("WikiSaml-1125.json"));
+fn loads_shibboleth_sp_with_mapped_attributes() {
+    let (service, report) = parse_text(testdata!("WikiSaml-1125.json"));
     let service = service.unwrap_or_else(|| panic!("{report:?}"));
-    assert_eq!(report, Report::default());
+    assert_eq!(report, DefinitionReport::default());
     let entity = "https://wiki.example.edu/shibboleth";
-    assert_eq!(service.covers(entity), Ok(true));
+    assert_eq!(service.matches(entity), Ok(true));
     let headers = http::HeaderMap::new();
-    let access = service.access(&person(), "file", &at(0, &headers));
-    assert_eq!(access, Access::Granted);
-    let released = service.release(&person(), entity).unwrap();
+    let access = service.check_access(&test_user(), "file", &request_at(0, &headers));
+    assert_eq!(access, AccessDecision::Granted);
+    let released = service.release(&test_user(), entity).unwrap();
     let mail = "urn:oid:0.9.2342.19200300.100.1.3".to_owned();
     let expected = vec![
         (mail, vec!["M.Lee@example.edu".to_owned()]),
@@ -69,18 +69,18 @@ fn a_shibboleth_provider_with_mapped_attributes_loads() {
 }
 
 #[test]
-fn an_export_with_every_field_has_nothing_to_tell() {
-    let (service, report) = of_file(testdata!("EveryField-1126.json"));
-    assert_eq!(report, Report::default());
-    let terms = service.unwrap().saml.unwrap();
-    assert_eq!(terms.omitted, Omitted::default());
-    assert_eq!(terms.metadata.refresh_s, 3600);
-    assert_eq!(terms.signing.assertions, Signs::Never);
+fn full_export_loads_without_warnings() {
+    let (service, report) = parse_text(testdata!("EveryField-1126.json"));
+    assert_eq!(report, DefinitionReport::default());
+    let settings = service.unwrap().saml.unwrap();
+    assert_eq!(settings.omitted, OmittedFields::default());
+    assert_eq!(settings.metadata.refresh_secs, 3600);
+    assert_eq!(settings.signing.assertions, SigningMode::Never);
 }
 
 /// The pseudonym comes from the tests of Apereo CAS.
 #[test]
-fn a_federation_has_its_own_release_policies() {
+fn supports_saml_release_policies() {
     let package = "org.apereo.cas.support.saml.services";
     let extra = format!(
         r#""attributeReleasePolicy": {{"@class": "PChainingAttributeReleasePolicy", "policies": [
@@ -91,27 +91,27 @@ fn a_federation_has_its_own_release_policies() {
     );
     let service = read_saml(&extra);
     let service = service.0.unwrap_or_else(|| panic!("{:?}", service.1));
-    let mut principal = person();
+    let mut principal = test_user();
     principal.name = UserName::from_stored("casuser");
     let names = |entity: &str| {
         let released = service.release(&principal, entity).unwrap().attributes;
-        let one = |(name, mut values): (String, Vec<String>)| (name, values.remove(0));
-        released.into_iter().map(one).collect::<Vec<_>>()
+        let first_value = |(name, mut values): (String, Vec<String>)| (name, values.remove(0));
+        released.into_iter().map(first_value).collect::<Vec<_>>()
     };
     let id = "urn:oid:1.3.6.1.4.1.5923.1.1.1.10".to_owned();
     let expected = [(id.clone(), "bhb1if0QzFdkKSS5xkcNCALXtGE=".to_owned())];
     assert_eq!(names("https://sp.testshib.org/shibboleth-sp"), expected);
     assert_eq!(names("https://other.edu/sp").len(), 2);
-    let form = service.saml.as_ref().unwrap().attributes.of(&id);
-    assert_eq!(form.value_type, Some(ValueType::PersistentName));
+    let form = service.saml.as_ref().unwrap().attributes.for_attribute(&id);
+    assert_eq!(form.value_type, Some(AttributeValueType::PersistentName));
     assert!(!service.document.to_string().contains("OqmG80fEKBQt"));
 
     let (service, report) = read_saml(&format!(
         r#""attributeReleasePolicy": {{"@class": "{package}.MetadataEntityGroupAttributeReleasePolicy"}}"#
     ));
     assert!(service.is_none());
-    assert!(report.errors[0].says.contains("supported are"));
-    let (service, _) = read(&extra);
+    assert!(report.errors[0].message.contains("supported are"));
+    let (service, _) = parse_with(&extra);
     assert!(service.is_none(), "a CAS application has no entity id");
 }
 
@@ -119,7 +119,7 @@ fn a_federation_has_its_own_release_policies() {
 fn metadata_comes_from_files_folders_urls_and_queries() {
     let path = |path: &str| MetadataSource::Path(path.into());
     let url = |url: &str| MetadataSource::Url(url.to_owned());
-    for (places, expected) in [
+    for (locations, expected) in [
         ("/etc/saml/a.xml", vec![path("/etc/saml/a.xml")]),
         ("file:/etc/saml", vec![path("/etc/saml")]),
         (
@@ -131,10 +131,10 @@ fn metadata_comes_from_files_folders_urls_and_queries() {
             vec![MetadataSource::Query("https://mdq.edu/entities/{0}".into())],
         ),
     ] {
-        let found = terms(&format!("\"metadataLocation\": \"{places}\""));
-        assert_eq!(found.metadata.sources, expected, "{places}");
+        let settings = sp_settings(&format!("\"metadataLocation\": \"{locations}\""));
+        assert_eq!(settings.metadata.sources, expected, "{locations}");
     }
-    let signed = terms(
+    let signed = sp_settings(
         r#""metadataLocation": "http://f.edu/all.xml", "metadataSignatureLocation": "file:/etc/f.crt",
         "metadataMaxValidity": 1209600, "metadataExpirationDuration": "P1D",
         "metadataCriteriaPattern": "https://(a|b)\\.edu/.*", "metadataCriteriaDirection": "exclude""#,
@@ -142,19 +142,19 @@ fn metadata_comes_from_files_folders_urls_and_queries() {
     let metadata = signed.metadata;
     let signature = metadata.signature.as_ref().unwrap();
     assert_eq!(signature.certificate.to_str(), Some("/etc/f.crt"));
-    assert_eq!(metadata.max_validity_s, Some(1_209_600));
-    assert_eq!(metadata.refresh_s, 86_400);
-    assert!(metadata.takes("https://c.edu/sp") && !metadata.takes("https://a.edu/sp"));
+    assert_eq!(metadata.max_validity_secs, Some(1_209_600));
+    assert_eq!(metadata.refresh_secs, 86_400);
+    assert!(metadata.accepts("https://c.edu/sp") && !metadata.accepts("https://a.edu/sp"));
 }
 
 #[test]
-fn something_is_always_signed() {
-    let parts = |extra: &str, asked| terms(extra).signing.of_answer(asked);
+fn assertion_or_response_is_always_signed() {
+    let parts = |extra: &str, requested| sp_settings(extra).signing.signed_parts(requested);
     let signed = |assertion, response| SignedParts {
         assertion,
         response,
     };
-    for (extra, asked, expected) in [
+    for (extra, requested, expected) in [
         ("", None, signed(true, true)),
         ("", Some(false), signed(false, true)),
         (
@@ -183,11 +183,11 @@ fn something_is_always_signed() {
             signed(true, false),
         ),
     ] {
-        assert_eq!(parts(extra, asked), expected, "{extra} {asked:?}");
+        assert_eq!(parts(extra, requested), expected, "{extra} {requested:?}");
     }
-    let logout = terms(r#""signLogoutRequest": "FALSE", "signLogoutResponse": true"#).signing;
-    assert_eq!(logout.logout_requests, Signs::Never);
-    assert_eq!(logout.logout_responses, Signs::Always);
+    let logout = sp_settings(r#""signLogoutRequest": "FALSE", "signLogoutResponse": true"#).signing;
+    assert_eq!(logout.logout_requests, SigningMode::Never);
+    assert_eq!(logout.logout_responses, SigningMode::Always);
 }
 
 #[test]
@@ -211,16 +211,20 @@ fn algorithms_and_keys_are_chosen_by_the_definition() {
             Some(ecdsa),
         ),
     ] {
-        assert_eq!(terms(&extra).signing.algorithm, expected, "{extra}");
+        assert_eq!(sp_settings(&extra).signing.algorithm, expected, "{extra}");
     }
-    let key = terms(r#""signingCredentialFingerprint": "^AB12""#);
+    let key = sp_settings(r#""signingCredentialFingerprint": "^AB12""#);
     let key = key.signing.key.unwrap();
     assert_eq!(key.matches("ab12cd"), Ok(true));
     assert_eq!(key.matches("cdab12"), Ok(false));
 
-    assert!(!terms(r#""encryptionOptional": true"#).encryption.always);
-    let aes256 = Cipher::Aes256Cbc;
-    let encrypted = terms(&format!(
+    assert!(
+        !sp_settings(r#""encryptionOptional": true"#)
+            .encryption
+            .always
+    );
+    let aes256 = AssertionCipher::Aes256Cbc;
+    let encrypted = sp_settings(&format!(
         r#""encryptAssertions": true, "encryptionDataAlgorithms": ["{}"]"#,
         aes256.uri()
     ));
@@ -230,13 +234,13 @@ fn algorithms_and_keys_are_chosen_by_the_definition() {
 }
 
 #[test]
-fn names_are_written_as_the_provider_wants_them() {
+fn reads_name_id_format_and_qualifiers() {
     let standard = |version: &str, name: &str| {
         Some(format!(
             "urn:oasis:names:tc:SAML:{version}:nameid-format:{name}"
         ))
     };
-    for (written, expected) in [
+    for (input, expected) in [
         ("email", standard("1.1", "emailAddress")),
         (
             "urn:oasis:names:tc:SAML:2.0:nameid-format:emailAddress",
@@ -256,72 +260,79 @@ fn names_are_written_as_the_provider_wants_them() {
             Some("urn:mace:shibboleth:1.0:nameIdentifier".to_owned()),
         ),
     ] {
-        let found = terms(&format!("\"requiredNameIdFormat\": \"{written}\""));
-        assert_eq!(found.name_id.format, expected, "{written}");
+        let settings = sp_settings(&format!("\"requiredNameIdFormat\": \"{input}\""));
+        assert_eq!(settings.name_id.format, expected, "{input}");
     }
-    let text = |text: &str| Qualifier::Text(text.to_owned());
+    let text = |text: &str| NameIdQualifier::Text(text.to_owned());
     for (extra, expected) in [
-        ("", [Qualifier::EntityId, Qualifier::EntityId]),
+        ("", [NameIdQualifier::EntityId, NameIdQualifier::EntityId]),
         (
             r#""nameIdQualifier": "a", "serviceProviderNameIdQualifier": "None""#,
-            [text("a"), Qualifier::Omitted],
+            [text("a"), NameIdQualifier::Omitted],
         ),
         (
             r#""skipGeneratingNameIdQualifier": true, "serviceProviderNameIdQualifier": "b""#,
-            [Qualifier::Omitted, text("b")],
+            [NameIdQualifier::Omitted, text("b")],
         ),
         (
             r#""skipGeneratingNameIdQualifiers": true"#,
-            [Qualifier::Omitted, Qualifier::Omitted],
+            [NameIdQualifier::Omitted, NameIdQualifier::Omitted],
         ),
     ] {
-        let found = terms(extra).name_id;
-        assert_eq!([found.qualifier, found.sp_qualifier], expected, "{extra}");
+        let settings = sp_settings(extra).name_id;
+        assert_eq!(
+            [settings.qualifier, settings.sp_qualifier],
+            expected,
+            "{extra}"
+        );
     }
 }
 
 #[test]
 fn attributes_have_formats_names_and_types() {
-    let forms = terms(
+    let formats = sp_settings(
         r#""attributeNameFormats": {"@class": "java.util.HashMap", "mail": "basic", "uid": "urn:x:y"},
         "attributeFriendlyNames": {"@class": "java.util.HashMap", "mail": "E-mail"},
         "attributeValueTypes": {"@class": "java.util.HashMap", "mail": "nameIDType", "sn": "XSString"}"#,
     )
     .attributes;
-    let mail = forms.of("mail");
+    let mail = formats.for_attribute("mail");
     let basic = "urn:oasis:names:tc:SAML:2.0:attrname-format:basic";
     assert_eq!(mail.name_format, Some(basic));
     assert_eq!(mail.friendly_name, Some("E-mail"));
-    assert_eq!(mail.value_type, Some(ValueType::SubjectName));
-    assert_eq!(forms.of("uid").name_format, Some("urn:x:y"));
-    assert_eq!(forms.of("sn").name_format, None);
-    assert_eq!(forms.of("urn:oid:2.5.4.4").friendly_name, Some("sn"));
+    assert_eq!(mail.value_type, Some(AttributeValueType::SubjectName));
+    assert_eq!(formats.for_attribute("uid").name_format, Some("urn:x:y"));
+    assert_eq!(formats.for_attribute("sn").name_format, None);
+    assert_eq!(
+        formats.for_attribute("urn:oid:2.5.4.4").friendly_name,
+        Some("sn")
+    );
 }
 
 #[test]
-fn what_else_an_answer_says_is_read() {
-    let found = terms(
+fn reads_response_settings() {
+    let settings = sp_settings(
         r#""requiredAuthenticationContextClass": "urn:oasis:names:tc:SAML:2.0:ac:classes:Password",
         "assertionAudiences": "https://a.edu/, urn:b", "issuerEntityId": "https://other.edu/idp", "skewAllowance": "PT2M",
         "logoutResponseBinding": "urn:oasis:names:tc:SAML:2.0:bindings:HTTP-POST", "logoutResponseEnabled": false,
         "skipGeneratingTransientNameId": true, "skipGeneratingSessionNotOnOrAfter": true"#,
     );
-    assert!(found.context_class.unwrap().ends_with(":Password"));
-    assert_eq!(found.audiences, ["https://a.edu/", "urn:b"]);
-    assert_eq!(found.issuer.as_deref(), Some("https://other.edu/idp"));
-    assert_eq!(found.skew_s, 120);
-    assert_eq!(found.logout.binding, Some(LogoutBinding::Post));
-    assert!(!found.logout.answered);
-    assert!(found.name_id.names_user_when_transient && found.omitted.session_end);
+    assert!(settings.context_class.unwrap().ends_with(":Password"));
+    assert_eq!(settings.audiences, ["https://a.edu/", "urn:b"]);
+    assert_eq!(settings.issuer.as_deref(), Some("https://other.edu/idp"));
+    assert_eq!(settings.skew_secs, 120);
+    assert_eq!(settings.logout.binding, Some(LogoutBinding::Post));
+    assert!(!settings.logout.sends_response);
+    assert!(settings.name_id.transient_is_user_name && settings.omitted.session_end);
 }
 
 #[test]
-fn a_class_that_stands_for_a_second_factor_demands_one() {
-    for (class, wanted) in [
+fn mfa_context_class_requires_second_factor() {
+    for (class, expected) in [
         ("https://refeds.org/profile/mfa", &Factor::ALL[..]),
         (
             "urn:oasis:names:tc:SAML:2.0:ac:classes:TimeSyncToken",
-            &[Factor::Code],
+            &[Factor::Totp],
         ),
         ("https://refeds.org/profile/sfa", &[]),
         ("urn:x:own", &[]),
@@ -329,12 +340,16 @@ fn a_class_that_stands_for_a_second_factor_demands_one() {
         let member = format!("\"requiredAuthenticationContextClass\": \"{class}\"");
         let (service, report) = read_saml(&member);
         let service = service.unwrap_or_else(|| panic!("{class}: {report:?}"));
-        assert_eq!(service.factors.wanted(&person(), false), wanted, "{class}");
+        assert_eq!(
+            service.factors.required_factors(&test_user(), false),
+            expected,
+            "{class}"
+        );
     }
 }
 
 #[test]
-fn what_would_trust_or_release_more_than_was_meant_is_refused() {
+fn unsafe_unsupported_settings_are_rejected() {
     for (extra, key) in [
         (r#""metadataLocation": """#, "metadataLocation"),
         (r#""metadataLocation": "sp.xml""#, "metadataLocation"),
@@ -438,7 +453,7 @@ fn what_would_trust_or_release_more_than_was_meant_is_refused() {
 }
 
 #[test]
-fn what_a_provider_could_notice_is_told() {
+fn harmless_unsupported_settings_cause_warnings() {
     for (extra, key) in [
         (r#""requireSignedRoot": true"#, "requireSignedRoot"),
         (
@@ -504,7 +519,7 @@ fn what_a_provider_could_notice_is_told() {
 }
 
 #[test]
-fn an_entity_id_that_its_own_pattern_does_not_cover_is_told() {
+fn unescaped_entity_id_causes_warning() {
     for (pattern, warnings) in [
         ("https://sp.edu/index.php?sp=1", 1),
         (r"https://sp.edu/index.php\\?sp=1", 0),
@@ -513,33 +528,34 @@ fn an_entity_id_that_its_own_pattern_does_not_cover_is_told() {
         ("^https?://.+", 0),
         ("urn:mace:sp", 0),
     ] {
-        let text = text(r#""metadataLocation": "/sp.xml""#)
+        let text = definition_text(r#""metadataLocation": "/sp.xml""#)
             .replace("org.apereo.cas.services.CasRegisteredService", CLASS)
             .replace(r"^https://app\\.edu/.*", pattern);
-        let (service, report) = of_file(&text);
+        let (service, report) = parse_text(&text);
         assert!(service.is_some(), "{report:?}");
         assert_eq!(report.warnings.len(), warnings, "{pattern}: {report:?}");
     }
 }
 
 #[test]
-fn metadata_can_stand_in_the_definition() {
+fn metadata_can_be_inline() {
     let entity = |id: &str| {
-        let space = "urn:oasis:names:tc:SAML:2.0:metadata";
-        let text = format!("<EntityDescriptor xmlns='{space}' entityID='{id}'/>");
+        let namespace = "urn:oasis:names:tc:SAML:2.0:metadata";
+        let text = format!("<EntityDescriptor xmlns='{namespace}' entityID='{id}'/>");
         format!(r#""metadata": "{text}""#)
     };
     let read = |extra: &str| {
-        let text = text(extra).replace("org.apereo.cas.services.CasRegisteredService", CLASS);
-        of_file(&text)
+        let text =
+            definition_text(extra).replace("org.apereo.cas.services.CasRegisteredService", CLASS);
+        parse_text(&text)
     };
     let (service, report) = read(&entity("https://app.edu/sp"));
-    let terms = service
+    let settings = service
         .unwrap_or_else(|| panic!("{report:?}"))
         .saml
         .unwrap();
-    assert_eq!(report, Report::default());
-    let uploaded = terms.metadata.uploaded().unwrap();
+    assert_eq!(report, DefinitionReport::default());
+    let uploaded = settings.metadata.uploaded().unwrap();
     assert_eq!(uploaded.entity_id, "https://app.edu/sp");
     let both = format!(
         "{}, \"metadataLocation\": \"/sp.xml\"",

@@ -6,28 +6,28 @@ use tokio::time::timeout;
 
 use super::Denial;
 use crate::sign_in::Sso;
-use crate::sign_in::hand_back::Dependency;
+use crate::sign_in::hand_back::ExternalDependency;
 use crate::sign_in::request::RequestContext;
-use castor_authn::{AccountState, Admitted};
+use castor_authn::{AccountState, ActiveAccount};
 use castor_cluster::tickets::Session;
 use castor_services::rules;
 use castor_user::attributes;
 use castor_user::{AccountId, UnknownAttribute, UnknownCause, User};
 
 /// How long a check waits for a source if it can do without.
-pub(super) const OPTIONAL_CHECK: Duration = Duration::from_secs(1);
+pub(super) const OPTIONAL_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The user of an account: its attributes, its stable id, and which attributes are unknown.
-pub fn to_principal(account: Admitted) -> User {
+pub fn to_principal(account: ActiveAccount) -> User {
     let mut user = User::from(account.principal);
     let mut unknown = Vec::new();
-    for source in &account.without {
+    for source in &account.incomplete_sources {
         let cause = if source.is_truncated {
             UnknownCause::Truncated
         } else {
             UnknownCause::SourceDown
         };
-        let any = if source.changes_values {
+        let wildcard = if source.changes_values {
             UnknownAttribute::ALL
         } else {
             UnknownAttribute::ABSENT
@@ -44,11 +44,11 @@ pub fn to_principal(account: Admitted) -> User {
             .filter(could_set);
         unknown.extend(
             listed
-                .chain(source.attributes.is_empty().then_some(any))
+                .chain(source.attributes.is_empty().then_some(wildcard))
                 .map(|name| UnknownAttribute::new(name, cause)),
         );
     }
-    user.login.account_id = account.details.identity;
+    user.login.account_id = account.details.account_id;
     for attribute in unknown {
         user.attributes.add_unknown(attribute);
     }
@@ -58,8 +58,11 @@ pub fn to_principal(account: Admitted) -> User {
 /// Removes the attributes that do not fit into a session, after all rules have seen them.
 pub fn fit_into_session(sso: &Sso, user: &mut User) {
     let (config, services) = (sso.config.load(), sso.services.snapshot());
-    let of_services = services.iter().flat_map(|service| service.conditions());
-    rules::fit_into_session(user, rules::conditions_of(&config).chain(of_services));
+    let service_conditions = services.iter().flat_map(|service| service.conditions());
+    rules::fit_into_session(
+        user,
+        rules::configured_conditions(&config).chain(service_conditions),
+    );
 }
 
 /// The account of a user who has logged in before; `None` if its source can never be asked, so that the login stands.
@@ -67,21 +70,21 @@ pub(super) async fn check_account(
     context: &RequestContext<'_>,
     user: &User,
     handler: &str,
-) -> Result<Option<Admitted>, Denial> {
-    if context.has_failed(Dependency::Account) {
+) -> Result<Option<ActiveAccount>, Denial> {
+    if context.has_failed(ExternalDependency::Account) {
         return Err(Denial::SourceDown);
     }
-    match context.sso.authn.check_account(&user.name, handler).await {
-        AccountState::Active(account) => match account.details.identity.id() {
+    match context.sso.authn.account_state(&user.name, handler).await {
+        AccountState::Active(account) => match account.details.account_id.id() {
             Some(id) if user.login.account_id.conflicts_with(id) => Err(Denial::OtherOwner),
             _ => Ok(Some(*account)),
         },
-        AccountState::Ended(rejection) => Err(Denial::AccountEnded(rejection)),
+        AccountState::Inactive(rejection) => Err(Denial::AccountEnded(rejection)),
         AccountState::Unavailable => {
-            context.record_failure(Dependency::Account).await;
+            context.record_failure(ExternalDependency::Account).await;
             Err(Denial::SourceDown)
         }
-        AccountState::CannotBeAsked => Ok(None),
+        AccountState::LookupUnsupported => Ok(None),
     }
 }
 
@@ -94,15 +97,15 @@ pub(super) async fn reload_attributes(
 ) -> Result<bool, Denial> {
     let loaded = match session.offline {
         Some(_) => load_account(context, session).await?,
-        None => match timeout(OPTIONAL_CHECK, load_account(context, session)).await {
+        None => match timeout(OPTIONAL_CHECK_TIMEOUT, load_account(context, session)).await {
             Ok(Err(Denial::SourceDown)) | Err(_) => None,
-            Ok(loaded) => loaded?.filter(|account| !has_silent_source(account)),
+            Ok(loaded) => loaded?.filter(|account| !has_unavailable_source(account)),
         },
     };
     let Some(account) = loaded else {
         return Ok(false);
     };
-    let is_incomplete = has_silent_source(&account);
+    let is_incomplete = has_unavailable_source(&account);
     session.tgt.principal.refresh(to_principal(account));
     fit_into_session(context.sso, &mut session.tgt.principal);
     Ok(is_incomplete)
@@ -111,33 +114,36 @@ pub(super) async fn reload_attributes(
 async fn load_account(
     context: &RequestContext<'_>,
     session: &Session,
-) -> Result<Option<Admitted>, Denial> {
+) -> Result<Option<ActiveAccount>, Denial> {
     let user = &session.tgt.principal;
     let Some(account) = check_account(context, user, &session.tgt.handler).await? else {
         return Ok(None);
     };
     // Without the id, these may be the attributes of the next owner of the name.
-    if account.details.identity == AccountId::Unknown && user.login.account_id.id().is_some() {
+    if account.details.account_id == AccountId::Unknown && user.login.account_id.id().is_some() {
         return Err(Denial::SourceDown);
     }
     let account = context.sso.authn.add_attributes(account).await;
     if account.is_none() {
-        context.record_failure(Dependency::Account).await;
+        context.record_failure(ExternalDependency::Account).await;
     }
     account.map(Some).ok_or(Denial::SourceDown)
 }
 
 /// Whether two records of a user agree, apart from what the login has added.
-pub(super) fn has_same_attributes(one: &User, other: &User) -> bool {
-    let is_in = |user: &User, all: &User| {
-        let mut own = user.attributes.iter();
-        own.all(|(name, values)| attributes::get(&all.attributes, name) == Some(values))
+pub(super) fn has_same_attributes(a: &User, b: &User) -> bool {
+    let is_subset = |user: &User, superset: &User| {
+        let mut entries = user.attributes.iter();
+        entries.all(|(name, values)| attributes::get(&superset.attributes, name) == Some(values))
     };
-    is_in(one, other) && is_in(other, one)
+    is_subset(a, b) && is_subset(b, a)
 }
 
-fn has_silent_source(account: &Admitted) -> bool {
-    account.without.iter().any(|source| !source.is_truncated)
+fn has_unavailable_source(account: &ActiveAccount) -> bool {
+    account
+        .incomplete_sources
+        .iter()
+        .any(|source| !source.is_truncated)
 }
 
 impl RequestContext<'_> {
@@ -145,7 +151,7 @@ impl RequestContext<'_> {
     pub async fn identify(&self, user: &User) -> AccountId {
         match user.login.account_id.id() {
             Some(id) => AccountId::Known(id.to_owned()),
-            None => self.sso.authn.identify(&user.name).await,
+            None => self.sso.authn.account_id(&user.name).await,
         }
     }
 }

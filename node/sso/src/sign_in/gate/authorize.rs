@@ -12,15 +12,15 @@ use super::mfa::expire_factors;
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
 use castor_services::RegisteredService;
-use castor_services::access::Access;
-use castor_services::participation::{Participation, SessionFacts};
-use castor_services::trial::describe_rule;
+use castor_services::access::AccessDecision;
+use castor_services::dry_run::describe_denial;
+use castor_services::participation::{SessionFacts, SsoParticipation};
 use castor_services::user_view::UserView;
 use castor_user::User;
 
 /// What a session is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum AuthorizationPurpose {
     /// The user's browser or program wants a ticket, an assertion, a code or a page.
     User,
     /// A service validates the service ticket that was issued at this time.
@@ -43,7 +43,7 @@ impl Authorized<'_> {
 
     /// The key of the browser's session, from which a protocol derives its own session ids.
     pub fn session_key(&self) -> TicketKey {
-        self.session.in_browser()
+        self.session.browser_session_key()
     }
 
     /// The ticket time of the authentication; `None` if the IdP did not say it.
@@ -76,17 +76,17 @@ pub(super) fn authorize<'a>(
     context: &RequestContext<'_>,
     mut session: Cow<'a, Session>,
     service: Arc<RegisteredService>,
-    purpose: Purpose,
+    purpose: AuthorizationPurpose,
 ) -> Result<Authorized<'a>, Denial> {
     let now = context.client.arrived_at;
     let check = |session: &Session, user: &User| {
         check_access(context, &service, user, &session.tgt.handler)
     };
     match purpose {
-        Purpose::User if has_missed_hook(context, &session.tgt.principal) => {
+        AuthorizationPurpose::User if has_missed_hook(context, &session.tgt.principal) => {
             return Err(Denial::LoginRequired);
         }
-        Purpose::User => {
+        AuthorizationPurpose::User => {
             expire_factors(context, &mut session, now);
             check(
                 &session,
@@ -94,12 +94,12 @@ pub(super) fn authorize<'a>(
             )?;
         }
         // The request has the address of the service, so exemptions count as they did for the ticket.
-        Purpose::Validation(issued_at) => {
+        AuthorizationPurpose::Validation(issued_at) => {
             expire_factors(context, &mut session, issued_at);
             check(&session, &session.tgt.principal)?;
         }
         // Nobody is there who could present a factor again. So an expired one still admits, but is not reported.
-        Purpose::Delegation => {
+        AuthorizationPurpose::Delegation => {
             check(&session, &session.tgt.principal)?;
             expire_factors(context, &mut session, now);
         }
@@ -114,12 +114,12 @@ pub(super) fn check_access(
     user: &User,
     handler: &str,
 ) -> Result<(), Denial> {
-    let refused = || Denial::AccessRefused(describe_rule(service, user, handler));
-    match service.access(user, handler, &context.access_request()) {
-        Access::Granted => {}
-        Access::Closed => return Err(Denial::ServiceClosed),
-        Access::Refused => return Err(refused()),
-        Access::Unknown => {
+    let refused = || Denial::AccessRefused(describe_denial(service, user, handler));
+    match service.check_access(user, handler, &context.access_request()) {
+        AccessDecision::Granted => {}
+        AccessDecision::Closed => return Err(Denial::ServiceClosed),
+        AccessDecision::Denied => return Err(refused()),
+        AccessDecision::Unknown => {
             let (attribute, cause) = service.access.find_unknown(user).ok_or_else(refused)?;
             return Err(Denial::UnknownAttribute {
                 attribute: attribute.to_owned(),
@@ -143,12 +143,12 @@ pub(in crate::sign_in) fn accepts_session(
 ) -> bool {
     let tickets = &context.sso.tickets;
     !has_missed_hook(context, &session.tgt.principal)
-        && service.takes_session(&SessionFacts {
+        && service.accepts_session(&SessionFacts {
             principal: &session.tgt.principal,
             authenticated_at: session.tgt.authentication_time().unwrap_or(0),
             last_used: match service.participation {
-                Participation::Always => session.last_used,
-                _ => tickets.last_ticket(session),
+                SsoParticipation::Always => session.last_used,
+                _ => tickets.last_ticket_time(session),
             },
             now: context.client.arrived_at,
         })

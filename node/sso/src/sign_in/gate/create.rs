@@ -5,15 +5,17 @@ use castor_proto::ticket::TicketId;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::account::{OPTIONAL_CHECK, check_account};
+use super::account::{OPTIONAL_CHECK_TIMEOUT, check_account};
 use super::authorize::check_access;
 use super::mfa::factor_time;
-use super::{Denial, Destination, LoginStart, next_hook_event};
+use super::{Denial, LoginStart, TicketDestination, next_hook_event};
 use crate::sign_in::request::RequestContext;
-use crate::slo::{Reason, SessionEnd, Slo};
-use castor_cluster::tickets::{Earlier, Look, Session, SessionStart, TicketError, Tickets};
-use castor_ops::audit::{Action, Audit, Event};
-use castor_services::definition::Lifetimes;
+use crate::slo::{SessionEnd, SessionEndReason, SingleLogout};
+use castor_cluster::tickets::{
+    PreviousSession, Session, SessionLimitTrigger, SessionStart, TicketError, Tickets,
+};
+use castor_ops::audit::{Audit, AuditAction, AuditEvent};
+use castor_services::definition::ServiceLifetimes;
 use castor_user::{User, UserName};
 
 /// A user who has passed every step of a login.
@@ -25,9 +27,9 @@ pub(in crate::sign_in) struct NewSession {
     pub(in crate::sign_in) is_account_checked: bool,
     pub(in crate::sign_in) remember_me: bool,
     /// Those of the service for which the user logs in.
-    pub(in crate::sign_in) lifetimes: Lifetimes,
+    pub(in crate::sign_in) lifetimes: ServiceLifetimes,
     /// The authentication that the session goes on with.
-    pub(in crate::sign_in) earlier: Option<Earlier>,
+    pub(in crate::sign_in) earlier: Option<PreviousSession>,
 }
 
 /// A new session.
@@ -38,9 +40,9 @@ pub(in crate::sign_in) struct CreatedSession {
 }
 
 /// Ends sessions, and goes on after the client of the request has disconnected.
-struct Ender {
+struct SessionEvictor {
     tickets: Tickets,
-    slo: Slo,
+    slo: SingleLogout,
     audit: Audit,
 }
 
@@ -50,14 +52,14 @@ pub(in crate::sign_in) async fn create_session(
     context: &RequestContext<'_>,
     new: NewSession,
     replaces: Option<&Session>,
-    at: Option<Destination<'_>>,
+    destination: Option<TicketDestination<'_>>,
 ) -> Result<CreatedSession, Denial> {
-    let who = new.principal.name.clone();
+    let user_name = new.principal.name.clone();
     // Only a session of the same user counts for the limit.
     let replaces = replaces.filter(|old| old.tgt.principal.is_same_account(&new.principal));
     let start = new.start;
     if new.is_account_checked {
-        check_revocation(context, &who, start)?;
+        check_revocation(context, &user_name, start)?;
     } else {
         recheck_account(
             context,
@@ -68,18 +70,24 @@ pub(in crate::sign_in) async fn create_session(
         )
         .await?;
     }
-    end_previous_owner(context, &new.principal).await;
-    let created = create_within_limit(context, new, replaces, at)
+    end_previous_owner_sessions(context, &new.principal).await;
+    let created = create_within_limit(context, new, replaces, destination)
         .await
         .map_err(Denial::from);
-    let created = created
-        .inspect_err(|denial| audit_denial(context, &who, at.map(|at| at.address), denial))?;
+    let created = created.inspect_err(|denial| {
+        audit_denial(
+            context,
+            &user_name,
+            destination.map(|destination| destination.address),
+            denial,
+        )
+    })?;
     // A concurrent revocation may have searched for sessions before this one existed.
-    if let Err(denial) = check_revocation(context, &who, start) {
+    if let Err(denial) = check_revocation(context, &user_name, start) {
         Box::pin(end_other_session(
             context,
             created.session,
-            Reason::Operator,
+            SessionEndReason::Operator,
             "ended with its login",
         ))
         .await;
@@ -110,7 +118,7 @@ pub(in crate::sign_in) async fn recheck_account(
 ) -> Result<(), Denial> {
     let check = check_account(context, user, handler);
     let result = match is_step_up {
-        true => match timeout(OPTIONAL_CHECK, check).await {
+        true => match timeout(OPTIONAL_CHECK_TIMEOUT, check).await {
             Ok(Err(Denial::SourceDown)) | Err(_) => Ok(None),
             Ok(checked) => checked,
         },
@@ -119,7 +127,7 @@ pub(in crate::sign_in) async fn recheck_account(
     result
         .and_then(|account| {
             if account.is_some_and(|account| {
-                start.has_other_password(&context.sso.replica, &account.details)
+                start.has_password_changed(&context.sso.replica, &account.details)
             }) {
                 return Err(Denial::LoginRevoked);
             }
@@ -135,15 +143,15 @@ fn audit_denial(
     denial: &Denial,
 ) {
     context.audit_refusal(
-        Action::TicketGrantingTicketNotCreated,
+        AuditAction::TicketGrantingTicketNotCreated,
         Some(user.as_str()),
         denial.to_string(),
-        denial.why(service),
+        denial.audit_details(service),
     );
 }
 
 /// Ends the sessions and tokens of the user who had this name before.
-async fn end_previous_owner(context: &RequestContext<'_>, user: &User) {
+async fn end_previous_owner_sessions(context: &RequestContext<'_>, user: &User) {
     let Some(id) = user.login.account_id.id() else {
         return;
     };
@@ -152,7 +160,7 @@ async fn end_previous_owner(context: &RequestContext<'_>, user: &User) {
     let mut sessions = context
         .sso
         .tickets
-        .few_sessions_of(&user.name)
+        .user_sessions_bounded(&user.name)
         .filter(has_id)
         .peekable();
     // If the newest one is the user's own, its login has done this.
@@ -161,7 +169,7 @@ async fn end_previous_owner(context: &RequestContext<'_>, user: &User) {
             end_other_session(
                 context,
                 session,
-                Reason::Operator,
+                SessionEndReason::Operator,
                 "ended, because its user name has another owner",
             )
             .await;
@@ -173,21 +181,21 @@ async fn end_previous_owner(context: &RequestContext<'_>, user: &User) {
 pub(in crate::sign_in) async fn end_other_session(
     context: &RequestContext<'_>,
     session: Session,
-    reason: Reason,
-    says: &str,
+    reason: SessionEndReason,
+    cause: &str,
 ) {
     match context.sso.tickets.end_session(&session.id).await {
         Ok(ended) => {
-            let what = format!("{} {says}", session.id.masked());
+            let message = format!("{} {cause}", session.id.masked());
             context.audit(
-                Action::TicketGrantingTicketDestroyed,
+                AuditAction::TicketGrantingTicketDestroyed,
                 Some(session.tgt.principal.name.as_str()),
-                what,
+                message,
             );
-            context.sso.slo.tell(SessionEnd {
+            context.sso.slo.notify(SessionEnd {
                 principal: Some(session.tgt.principal),
                 visited: ended.visited,
-                partial: ended.missing > 0,
+                partial: ended.unacknowledged > 0,
                 ..context.session_end(&session.id, reason)
             });
         }
@@ -196,10 +204,10 @@ pub(in crate::sign_in) async fn end_other_session(
 }
 
 /// How many milliseconds the bypass code of a login has left. Nothing that the login opens may last longer.
-fn bypass_code_left(context: &RequestContext<'_>, user: &User) -> Option<WallMs> {
+fn bypass_code_remaining_ms(context: &RequestContext<'_>, user: &User) -> Option<WallMs> {
     Some(
         user.login
-            .bypass_code_end()?
+            .bypass_code_expiry()?
             .saturating_sub(context.sso.tickets.date_now())
             .max(1),
     )
@@ -211,19 +219,19 @@ pub(super) async fn create_offline_session(
     code: &TicketId,
     parent: &Session,
     client_id: &str,
-    life_ms: u64,
+    lifetime_ms: u64,
 ) -> Result<Session, TicketError> {
     let mut user = parent.tgt.principal.clone();
     user.login.set_factor_time(factor_time(parent));
-    let life_ms = life_ms.min(bypass_code_left(context, &user).unwrap_or(u64::MAX));
+    let lifetime_ms = lifetime_ms.min(bypass_code_remaining_ms(context, &user).unwrap_or(u64::MAX));
     let tickets = &context.sso.tickets;
     let session = tickets
-        .go_offline(code, parent, user, client_id, life_ms)
+        .start_offline_session(code, parent, user, client_id, lifetime_ms)
         .await?;
     let user = &session.tgt.principal.name;
-    for _ in 0..tickets.end_oldest_offline(user, client_id).await {
+    for _ in 0..tickets.prune_offline_sessions(user, client_id).await {
         context.audit(
-            Action::TokensRevoked,
+            AuditAction::TokensRevoked,
             Some(user.as_str()),
             format!("{client_id}: one offline session too many"),
         );
@@ -235,100 +243,106 @@ async fn create_within_limit(
     context: &RequestContext<'_>,
     new: NewSession,
     replaces: Option<&Session>,
-    at: Option<Destination<'_>>,
+    to: Option<TicketDestination<'_>>,
 ) -> Result<CreatedSession, TicketError> {
     let (tickets, replaces) = (&context.sso.tickets, replaces.map(Session::key));
-    if !tickets.has_room_for(new.principal.name.as_str(), replaces) {
-        return Err(TicketError::TooMany);
+    if !tickets.may_start_session(new.principal.name.as_str(), replaces) {
+        return Err(TicketError::SessionLimit);
     }
-    let at = at.filter(|at| {
-        next_hook_event(context, &new.principal, Some(at.service)).is_none()
-            && check_access(context, at.service, &new.principal, new.handler).is_ok()
+    let to = to.filter(|to| {
+        next_hook_event(context, &new.principal, Some(to.service)).is_none()
+            && check_access(context, to.service, &new.principal, new.handler).is_ok()
     });
-    let left = bypass_code_left(context, &new.principal)
-        .map(|left| u32::try_from(left / 1000).unwrap_or(u32::MAX).max(1));
+    let remaining = bypass_code_remaining_ms(context, &new.principal)
+        .map(|remaining| u32::try_from(remaining / 1000).unwrap_or(u32::MAX).max(1));
     let start = SessionStart {
         principal: new.principal,
         handler: new.handler,
         remember_me: new.remember_me,
         client_address: context.client.client.address_text(),
-        max_life: new.lifetimes.session.into_iter().chain(left).min(),
-        max_idle: new.lifetimes.session_idle,
-        earlier: new.earlier,
+        max_lifetime_secs: new.lifetimes.session.into_iter().chain(remaining).min(),
+        max_idle_secs: new.lifetimes.session_idle,
+        previous: new.earlier,
     };
-    let (session, ticket) = match at {
-        Some(at) => {
-            let ticket = at.to_ticket(start.earlier.is_none());
+    let (session, ticket) = match to {
+        Some(to) => {
+            let ticket = to.to_ticket(start.previous.is_none());
             let (session, ticket) = tickets
-                .start_session_at(start, ticket, at.service.lifetimes.service_ticket)
+                .start_session_with_ticket(start, ticket, to.service.lifetimes.service_ticket)
                 .await?;
             (session, Some(ticket))
         }
         None => (tickets.start_session(start).await?, None),
     };
     context.audit(
-        Action::TicketGrantingTicketCreated,
+        AuditAction::TicketGrantingTicketCreated,
         Some(session.tgt.principal.name.as_str()),
         session.id.masked(),
     );
-    if end_too_many(context, &session, Look::AfterSignIn { replaces }).await {
-        tickets.count_refused();
-        return Err(TicketError::TooMany);
+    if enforce_session_limit(
+        context,
+        &session,
+        SessionLimitTrigger::AfterLogin { replaces },
+    )
+    .await
+    {
+        tickets.record_refusal();
+        return Err(TicketError::SessionLimit);
     }
     Ok(CreatedSession { session, ticket })
 }
 
 /// Ends the sessions of a user that exceed the limit. Returns whether `session` was one of them.
-pub(super) async fn end_too_many(
+pub(super) async fn enforce_session_limit(
     context: &RequestContext<'_>,
     session: &Session,
-    look: Look,
+    trigger: SessionLimitTrigger,
 ) -> bool {
-    let person = &session.tgt.principal.name;
-    let excess = context.sso.tickets.too_many(person.as_str(), look);
+    let user = &session.tgt.principal.name;
+    let excess = context.sso.tickets.excess_sessions(user.as_str(), trigger);
     if excess.is_empty() {
         return false;
     }
-    let is_one = excess.iter().any(|one| one.id == session.id);
-    let ends = excess.into_iter().map(|one| {
+    let is_evicted = excess.iter().any(|other| other.id == session.id);
+    let evictions = excess.into_iter().map(|other| {
         let end = SessionEnd {
-            principal: Some(one.tgt.principal.clone()),
-            ..context.session_end(&one.id, Reason::Limit)
+            principal: Some(other.tgt.principal.clone()),
+            ..context.session_end(&other.id, SessionEndReason::Limit)
         };
-        (one, end)
+        (other, end)
     });
-    let ender = Ender {
+    let evictor = SessionEvictor {
         tickets: context.sso.tickets.clone(),
         slo: context.sso.slo.clone(),
         audit: context.sso.audit.clone(),
     };
     // Only this task sends the logout requests, so it must not end when the browser disconnects.
-    let all = tokio::spawn(ender.end(ends.collect()));
-    if let Err(error) = all.await {
+    let task = tokio::spawn(evictor.evict(evictions.collect()));
+    if let Err(error) = task.await {
         // Log reference: tickets/session-limit
         tracing::error!(%error, "not all sessions over a person's limit could be ended");
     }
-    is_one
+    is_evicted
 }
 
-impl Ender {
+impl SessionEvictor {
     /// Ends these sessions. A new session that exceeds the limit may already have a service ticket, so its application
     /// gets a logout request as well. That is harmless, because the ticket never reached a browser.
-    async fn end(self, sessions: Vec<(Session, SessionEnd)>) {
-        let mut under_way = JoinSet::new();
+    async fn evict(self, sessions: Vec<(Session, SessionEnd)>) {
+        let mut tasks = JoinSet::new();
         // These are only the few sessions that one look found, so all are ended at the same time.
         for (session, end) in sessions {
             let tickets = self.tickets.clone();
-            under_way.spawn(async move {
-                let ended = tickets.end_one_too_many(&session).await;
+            tasks.spawn(async move {
+                let ended = tickets.evict_session(&session).await;
                 (session, end, ended)
             });
         }
-        while let Some(joined) = under_way.join_next().await {
+        while let Some(joined) = tasks.join_next().await {
             match joined {
                 Ok((session, end, Ok(Some((visited, missing))))) => {
-                    self.record(&session, &end);
-                    self.slo.tell(SessionEnd {
+                    self.audit_eviction(&session, &end);
+                    self.slo.notify(SessionEnd {
                         visited,
                         partial: missing > 0,
                         ..end
@@ -345,13 +359,13 @@ impl Ender {
         }
     }
 
-    fn record(&self, session: &Session, end: &SessionEnd) {
-        self.audit.record(&Event {
-            action: Action::TicketGrantingTicketDestroyed,
+    fn audit_eviction(&self, session: &Session, end: &SessionEnd) {
+        self.audit.record(&AuditEvent {
+            action: AuditAction::TicketGrantingTicketDestroyed,
             who: Some(session.tgt.principal.name.to_string()),
             what: format!("{} was one session too many", session.id.masked()),
-            client: end.by.client,
-            request: end.by.request.clone(),
+            client: end.origin.client,
+            request: end.origin.request.clone(),
         });
     }
 }

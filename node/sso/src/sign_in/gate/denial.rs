@@ -1,16 +1,16 @@
 //! Why the gate refuses.
 
 use super::HookStop;
-use crate::sign_in::credentials::reason_of;
+use crate::sign_in::credentials::audit_reason;
 use crate::sign_in::request::ClientInfo;
-use castor_authn::Rejection;
-use castor_cluster::tickets::{Refusal, TicketError};
-use castor_ops::audit::{Reason, Why};
+use castor_authn::AuthnRejection;
+use castor_cluster::tickets::{TicketError, TicketRejection};
+use castor_ops::audit::{RefusalDetails, RefusalReason};
 use castor_services::factors::Factor;
 use castor_user::UnknownCause;
 
 /// Most characters of the hook's text that a refusal keeps.
-const QUOTE_CHARS_MAX: usize = 200;
+const MAX_HOOK_TEXT_CHARS: usize = 200;
 
 /// A refusal of the gate. The text is for the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -52,13 +52,13 @@ pub enum Denial {
     LoginRevoked,
     /// The account is disabled or gone.
     #[error("the account may not be used: {}", .0.as_str())]
-    AccountEnded(Rejection),
+    AccountEnded(AuthnRejection),
     /// The account or its attributes cannot be checked now.
     #[error("the account cannot be checked: a source does not answer")]
     SourceDown,
     /// The service ticket or code is not valid.
     #[error("the ticket or code: {}", .0.as_str())]
-    Ticket(Refusal),
+    Ticket(TicketRejection),
     /// The token has expired or was revoked.
     #[error("its grant has ended")]
     GrantEnded,
@@ -80,7 +80,7 @@ impl Denial {
     /// The session has ended.
     pub const SESSION_ENDED: Self = Self::Cluster(TicketError::SessionEnded);
     /// This node cannot decide; another one may.
-    pub const UNDECIDED: Self = Self::Cluster(TicketError::NotNow);
+    pub const UNDECIDED: Self = Self::Cluster(TicketError::Unavailable);
 
     /// Whether the same request may succeed later. The client must keep its credential then.
     pub fn is_temporary(&self) -> bool {
@@ -88,34 +88,40 @@ impl Denial {
             self,
             Self::SourceDown
                 | Self::Hook(HookStop::Failed(_))
-                | Self::Cluster(TicketError::NotNow | TicketError::Full)
+                | Self::Cluster(TicketError::Unavailable | TicketError::Full)
         )
     }
 
     /// The reason for the help desk.
-    pub fn reason(&self) -> Reason {
+    pub fn reason(&self) -> RefusalReason {
         match self {
-            Self::ServiceClosed => Reason::Closed,
-            Self::OtherOwner => Reason::OtherOwner,
-            Self::NotPermitted(_) => Reason::GrantNotAllowed,
-            Self::AccessRefused(_) | Self::OtherUser => Reason::AccessRefused,
-            Self::UnknownAttribute { .. } => Reason::UnknownAttribute,
-            Self::FactorMissing(_) | Self::Hook(HookStop::Factor) => Reason::FactorWanted,
-            Self::Hook(HookStop::Denied(_)) => Reason::HookDenied,
-            Self::Hook(HookStop::Interrupt(_)) => Reason::HookInterrupt,
-            Self::Hook(HookStop::Failed(_)) => Reason::HookFailed,
-            Self::LoginRequired => Reason::NotFresh,
-            Self::AccountEnded(rejection) => reason_of(*rejection),
+            Self::ServiceClosed => RefusalReason::Closed,
+            Self::OtherOwner => RefusalReason::OtherOwner,
+            Self::NotPermitted(_) => RefusalReason::GrantNotAllowed,
+            Self::AccessRefused(_) | Self::OtherUser => RefusalReason::AccessRefused,
+            Self::UnknownAttribute { .. } => RefusalReason::UnknownAttribute,
+            Self::FactorMissing(_) | Self::Hook(HookStop::FactorRequired) => {
+                RefusalReason::FactorRequired
+            }
+            Self::Hook(HookStop::Denied(_)) => RefusalReason::HookDenied,
+            Self::Hook(HookStop::Interrupt(_)) => RefusalReason::HookInterrupt,
+            Self::Hook(HookStop::Failed(_)) => RefusalReason::HookFailed,
+            Self::LoginRequired => RefusalReason::NotFresh,
+            Self::AccountEnded(rejection) => audit_reason(*rejection),
             Self::Ticket(_)
             | Self::GenerationEnded
             | Self::GrantEnded
             | Self::TokenReused
-            | Self::ConsentRevoked => Reason::WrongGrant,
-            Self::LoginRevoked | Self::Cluster(TicketError::SessionEnded) => Reason::SessionEnded,
-            Self::Cluster(TicketError::Full) => Reason::Full,
-            Self::Cluster(TicketError::TooMany) => Reason::TooManySessions,
-            Self::SourceDown | Self::Cluster(TicketError::NotNow) => Reason::NotNow,
-            Self::Cluster(TicketError::TooLarge | TicketError::Field(_)) => Reason::TooLarge,
+            | Self::ConsentRevoked => RefusalReason::WrongGrant,
+            Self::LoginRevoked | Self::Cluster(TicketError::SessionEnded) => {
+                RefusalReason::SessionEnded
+            }
+            Self::Cluster(TicketError::Full) => RefusalReason::Full,
+            Self::Cluster(TicketError::SessionLimit) => RefusalReason::TooManySessions,
+            Self::SourceDown | Self::Cluster(TicketError::Unavailable) => {
+                RefusalReason::Unavailable
+            }
+            Self::Cluster(TicketError::TooLarge | TicketError::Field(_)) => RefusalReason::TooLarge,
         }
     }
 
@@ -127,30 +133,34 @@ impl Denial {
         }
     }
 
-    /// Like [`Self::why`], for a client that may be a browser, whose user can continue after an interrupt.
-    pub(super) fn why_for(&self, client: &ClientInfo, service: Option<&str>) -> Why {
-        Why {
-            is_pending: client.program.is_none()
+    /// Like [`Self::audit_details`], for a client that may be a browser, whose user can continue after an interrupt.
+    pub(super) fn audit_details_for(
+        &self,
+        client: &ClientInfo,
+        service: Option<&str>,
+    ) -> RefusalDetails {
+        RefusalDetails {
+            is_pending: client.api_protocol.is_none()
                 && matches!(self, Self::Hook(HookStop::Interrupt(_))),
-            ..self.why(service)
+            ..self.audit_details(service)
         }
     }
 
     /// The reason, and the details that it does not give.
-    pub(super) fn why(&self, service: Option<&str>) -> Why {
-        let why = Why {
+    pub(super) fn audit_details(&self, service: Option<&str>) -> RefusalDetails {
+        let details = RefusalDetails {
             rule: self.rule(),
-            ..Why::new(self.reason(), service)
+            ..RefusalDetails::new(self.reason(), service)
         };
         match self {
             Self::Hook(HookStop::Denied(text)) => {
-                why.saying(&text.chars().take(QUOTE_CHARS_MAX).collect::<String>())
+                details.with_detail(&text.chars().take(MAX_HOOK_TEXT_CHARS).collect::<String>())
             }
             Self::UnknownAttribute { .. }
             | Self::SourceDown
             | Self::Hook(_)
-            | Self::LoginRevoked => why.saying(&self.to_string()),
-            _ => why,
+            | Self::LoginRevoked => details.with_detail(&self.to_string()),
+            _ => details,
         }
     }
 }

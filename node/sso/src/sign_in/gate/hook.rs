@@ -6,21 +6,23 @@ use castor_proto::ticket::TicketKind;
 use http::header::ACCEPT_LANGUAGE;
 use prometheus::{IntCounterVec, Opts, Registry};
 
-use super::{Denial, Destination, fit_into_session};
-use crate::sign_in::hand_back::Dependency;
+use super::{Denial, TicketDestination, fit_into_session};
+use crate::sign_in::hand_back::ExternalDependency;
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
-use castor_ops::audit::Action;
+use castor_ops::audit::AuditAction;
 use castor_services::RegisteredService;
-use castor_upstream::hook::{self, Event, Interrupt, Question, Resumed, Verdict};
+use castor_upstream::hook::{
+    self, HookEvent, HookRequest, HookVerdict, Interrupt, ResumedInterrupt,
+};
 use castor_user::{HookScope, User, UserName};
 use castor_util::boxed;
 
 /// What nodes announce that know the hook.
-pub const HOOK_KNOWN_AS: &str = "hook";
+pub const HOOK_FEATURE: &str = "hook";
 /// A ticket may be stamped this long after its request arrived, which is when its factor is checked. Twice the longest
 /// `http.request_timeout`.
-const ISSUE_MS: u64 = 10 * 60_000;
+const MAX_ISSUE_DELAY_MS: u64 = 10 * 60_000;
 
 /// Why the hook does not let a user go on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -33,7 +35,7 @@ pub enum HookStop {
     Interrupt(Box<Interrupt>),
     /// It requires a second factor that the session lacks.
     #[error("the login hook requires a second factor")]
-    Factor,
+    FactorRequired,
     /// It has given no verdict.
     #[error("the login hook has failed: {0}")]
     Failed(String),
@@ -60,18 +62,18 @@ impl HookMetrics {
         Ok(Self(verdicts))
     }
 
-    fn count(&self, event: Event, verdict: Option<&Verdict>) {
+    fn count(&self, event: HookEvent, verdict: Option<&HookVerdict>) {
         let event = match event {
-            Event::Login => "login",
-            Event::Service => "service",
+            HookEvent::Login => "login",
+            HookEvent::Service => "service",
         };
         let result = match verdict {
-            Some(Verdict::Allow {
+            Some(HookVerdict::Allow {
                 require_mfa: true, ..
             }) => "require_mfa",
-            Some(Verdict::Allow { .. }) => "allow",
-            Some(Verdict::Deny { .. }) => "deny",
-            Some(Verdict::Interrupt(_)) => "interrupt",
+            Some(HookVerdict::Allow { .. }) => "allow",
+            Some(HookVerdict::Deny { .. }) => "deny",
+            Some(HookVerdict::Interrupt(_)) => "interrupt",
             None => "failed",
         };
         self.0.with_label_values(&[event, result]).inc();
@@ -81,20 +83,20 @@ impl HookMetrics {
 /// What the hook is told besides the user.
 #[derive(Clone, Copy)]
 pub(in crate::sign_in) struct HookCall<'a> {
-    pub(in crate::sign_in) event: Event,
+    pub(in crate::sign_in) event: HookEvent,
     pub(in crate::sign_in) handler: &'a str,
     pub(in crate::sign_in) service_url: Option<&'a str>,
     pub(in crate::sign_in) service: Option<&'a RegisteredService>,
     pub(in crate::sign_in) is_browser: bool,
-    pub(in crate::sign_in) resumed: Option<&'a Resumed>,
+    pub(in crate::sign_in) resumed: Option<&'a ResumedInterrupt>,
 }
 
 impl<'a> HookCall<'a> {
     /// A call for a client that cannot show a page.
     pub(in crate::sign_in) fn new(
-        event: Event,
+        event: HookEvent,
         handler: &'a str,
-        to: Option<Destination<'a>>,
+        to: Option<TicketDestination<'a>>,
     ) -> Self {
         Self {
             event,
@@ -112,15 +114,15 @@ pub(in crate::sign_in) fn next_hook_event(
     context: &RequestContext<'_>,
     user: &User,
     service: Option<&RegisteredService>,
-) -> Option<Event> {
+) -> Option<HookEvent> {
     let (config, login) = (context.sso.config.load(), &user.login);
     config.hook.url.as_ref()?;
     if !login.has_passed_hook(HookScope::Login) {
-        return Some(Event::Login);
+        return Some(HookEvent::Login);
     }
     let id = service?.id;
-    (config.hook.covers(id) && !login.has_passed_hook(HookScope::Service(id)))
-        .then_some(Event::Service)
+    (config.hook.applies_to_service(id) && !login.has_passed_hook(HookScope::Service(id)))
+        .then_some(HookEvent::Service)
 }
 
 /// Whether there is a hook that has not seen this login, because the login is older or was at a node without the hook.
@@ -129,25 +131,26 @@ pub(super) fn has_missed_hook(context: &RequestContext<'_>, user: &User) -> bool
 }
 
 /// Calls the hook for a user who has no session yet, and records a refusal. The user may need a second factor afterwards.
-pub(in crate::sign_in) async fn pass_hook(
+pub(in crate::sign_in) async fn run_hook(
     context: &RequestContext<'_>,
     user: &mut User,
     call: HookCall<'_>,
 ) -> Result<(), HookStop> {
-    let factors = factors_digest(context, &user.name);
+    let digest = factors_digest(context, &user.name);
     let mut result = apply_verdict(context, user, call).await;
     // The factor of this login may have been removed.
-    if factors != factors_digest(context, &user.name) {
+    if digest != factors_digest(context, &user.name) {
         let cause = "the user's factors have changed during the call";
         result = Err(HookStop::Failed(cause.to_owned()));
     }
     result.inspect_err(|stop| {
-        let why = Denial::Hook(stop.clone()).why_for(context.client, call.service_url);
+        let details =
+            Denial::Hook(stop.clone()).audit_details_for(context.client, call.service_url);
         context.audit_refusal(
-            Action::TicketGrantingTicketNotCreated,
+            AuditAction::TicketGrantingTicketNotCreated,
             Some(user.name.as_str()),
             stop.to_string(),
-            why,
+            details,
         );
     })
 }
@@ -158,7 +161,10 @@ pub(in crate::sign_in) fn factors_digest(
     user: &UserName,
 ) -> Option<String> {
     match context.sso.factors.as_ref() {
-        Some(factors) => factors.of(user).ok().map(|record| record.mark()),
+        Some(factors) => factors
+            .load_record(user)
+            .ok()
+            .map(|record| record.fingerprint()),
         None => Some(String::new()),
     }
 }
@@ -184,17 +190,21 @@ fn has_visited(
         return false;
     };
     let login = &user.login;
-    let verified = login.factor_time().unwrap_or(session.created);
-    let is_old_at = |time: u64| config.factors.are_old(time.saturating_sub(verified));
-    let has_expired = login.has_factor_or_waiver() && is_old_at(tickets.now());
-    let visits = tickets.visited(session.key());
-    visits.iter().any(|(key, used)| {
+    let verified_at = login.factor_time().unwrap_or(session.created);
+    let is_expired_at = |time: u64| {
+        config
+            .factors
+            .is_verification_expired(time.saturating_sub(verified_at))
+    };
+    let has_expired = login.has_factor_or_waiver() && is_expired_at(tickets.now());
+    let visits = tickets.visited_services(session.key());
+    visits.iter().any(|(key, visit)| {
         // The hook may have required the factor. An expired one still gets a proxy ticket.
-        let was_without_factor = is_old_at(used.stamp.saturating_sub(ISSUE_MS))
-            && !used.ticket.starts_with(TicketKind::Pt.prefix());
+        let was_without_factor = is_expired_at(visit.stamp.saturating_sub(MAX_ISSUE_DELAY_MS))
+            && !visit.ticket.starts_with(TicketKind::Pt.prefix());
         // Earlier visits are inherited from a session that this one has replaced.
-        used.key(service.id) == *key
-            && used.stamp >= session.created
+        visit.key(service.id) == *key
+            && visit.stamp >= session.created
             && (!has_expired || was_without_factor)
     })
 }
@@ -208,9 +218,9 @@ pub(super) async fn check_first_ticket(
     let mut user = user.clone();
     apply_verdict(context, &mut user, call).await?;
     let login = &user.login;
-    let is_required = login.needs_factor_by_hook(call.service.map(|service| service.id));
+    let is_required = login.is_mfa_required_by_hook(call.service.map(|service| service.id));
     match is_required && !context.missing_factors(call.service, &user).is_empty() {
-        true => Err(HookStop::Factor),
+        true => Err(HookStop::FactorRequired),
         false => Ok(()),
     }
 }
@@ -228,30 +238,32 @@ async fn apply_verdict<'a>(
     }
     let (sso, config) = (context.sso, context.sso.config.load_full());
     let (attributes, requires_mfa) = match call_hook(context, user, call).await {
-        Ok(Verdict::Allow {
+        Ok(HookVerdict::Allow {
             attributes,
             require_mfa,
         }) => (Some(attributes), require_mfa),
-        Ok(Verdict::Deny { text }) => return Err(HookStop::Denied(text)),
-        Ok(Verdict::Interrupt(page)) => return Err(HookStop::Interrupt(page)),
+        Ok(HookVerdict::Deny { text }) => return Err(HookStop::Denied(text)),
+        Ok(HookVerdict::Interrupt(page)) => return Err(HookStop::Interrupt(page)),
         Err(error) => {
             if !config.hook.optional {
-                context.record_failure(Dependency::Hook).await;
+                context.record_failure(ExternalDependency::Hook).await;
                 return Err(HookStop::Failed(error.to_string()));
             }
-            context.record_failure(Dependency::OptionalHook).await;
-            let what = format!("continued without the optional login hook: {error}");
-            context.audit(Action::HookBypassed, Some(user.name.as_str()), what);
+            context
+                .record_failure(ExternalDependency::OptionalHook)
+                .await;
+            let message = format!("continued without the optional login hook: {error}");
+            context.audit(AuditAction::HookBypassed, Some(user.name.as_str()), message);
             (None, false)
         }
     };
     let scope = match (call.event, call.service) {
-        (Event::Service, Some(service)) => HookScope::Service(service.id),
+        (HookEvent::Service, Some(service)) => HookScope::Service(service.id),
         _ => HookScope::Login,
     };
     if scope == HookScope::Login {
         // *Security*: an older node would take them for attributes of the account, and grant roles for them.
-        let attributes = attributes.filter(|_| sso.tickets.is_read_by_all(HOOK_KNOWN_AS));
+        let attributes = attributes.filter(|_| sso.tickets.all_support_format(HOOK_FEATURE));
         hook::add_attributes(&config.hook, user, attributes.as_ref());
         fit_into_session(sso, user);
     }
@@ -261,7 +273,7 @@ async fn apply_verdict<'a>(
 
 /// Why there is no verdict.
 #[derive(Debug, thiserror::Error)]
-enum CallError {
+enum HookCallError {
     #[error("it has already failed for this request")]
     AlreadyFailed,
     #[error("{0}")]
@@ -272,16 +284,16 @@ async fn call_hook(
     context: &RequestContext<'_>,
     user: &User,
     call: HookCall<'_>,
-) -> Result<Verdict, CallError> {
-    if context.has_failed(Dependency::OptionalHook) {
-        return Err(CallError::AlreadyFailed);
+) -> Result<HookVerdict, HookCallError> {
+    if context.has_failed(ExternalDependency::OptionalHook) {
+        return Err(HookCallError::AlreadyFailed);
     }
     let (sso, config) = (context.sso, context.sso.config.load_full());
-    let accepted = context
+    let accept_language = context
         .headers
         .get(ACCEPT_LANGUAGE)
         .and_then(|value| value.to_str().ok());
-    let question = Question {
+    let request = HookRequest {
         event: call.event,
         user,
         handler: call.handler,
@@ -294,16 +306,16 @@ async fn call_hook(
             .locale
             .as_ref()
             .map(|tag| tag.as_str())
-            .or(accepted),
+            .or(accept_language),
         request_id: Some(&context.client.request_id),
         resumed: call.resumed,
     };
-    let verdict = hook::call(&sso.outbound, &config.hook, question).await;
+    let verdict = hook::call(&sso.outbound, &config.hook, request).await;
     sso.hook_metrics.count(call.event, verdict.as_ref().ok());
     if let Err(error) = &verdict {
         // Log reference: logins/hook | The endpoint in `hook.url` does not respond in time, or not with a verdict | See
         // [Login hook](../operating/hook.md#failures)
         tracing::warn!(%error, "the login hook has failed");
     }
-    verdict.map_err(CallError::Failed)
+    verdict.map_err(HookCallError::Failed)
 }

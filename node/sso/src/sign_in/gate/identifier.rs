@@ -2,13 +2,13 @@
 //!
 //! Imported NameIDs ignore case, as directories do. But another source may have a different user with the same letters.
 
-use castor_authn::conflicts::Namesake;
-use castor_ops::audit::Action;
+use castor_authn::conflicts::CaseVariantOwner;
+use castor_ops::audit::AuditAction;
 use castor_user::UserName;
 
 use super::Denial;
 use crate::sign_in::request::RequestContext;
-use crate::sign_in::target::Target;
+use crate::sign_in::target::LoginTarget;
 
 /// Checks that the user's stored identifier at a service belongs to no other account, and audits a refusal.
 ///
@@ -16,29 +16,29 @@ use crate::sign_in::target::Target;
 /// [`Denial`]: it does, or a source does not answer.
 pub async fn check_identifier(
     context: &RequestContext<'_>,
-    target: &Target,
+    target: &LoginTarget,
     user: &UserName,
 ) -> Result<(), Denial> {
-    let Some(stored) = target.onward.find_namesake(context, user) else {
+    let Some(stored) = target.responder.find_conflicting_name(context, user) else {
         return Ok(());
     };
     let chain = &context.sso.authn;
     if chain.handlers().len() < 2 && context.sso.config.load().authn.upstream.0.is_empty() {
         return Ok(());
     }
-    let denial = match Box::pin(chain.find_namesake(&stored, user)).await {
-        Namesake::SameAccount | Namesake::NotFound => return Ok(()),
-        Namesake::Unavailable => Denial::SourceDown,
-        Namesake::OtherAccount => Denial::NotPermitted(
+    let denial = match Box::pin(chain.find_case_variant_owner(&stored, user)).await {
+        CaseVariantOwner::SameAccount | CaseVariantOwner::NotFound => return Ok(()),
+        CaseVariantOwner::Unavailable => Denial::SourceDown,
+        CaseVariantOwner::OtherAccount => Denial::NotPermitted(
             "the imported NameID belongs to an account whose name differs only in case",
         ),
     };
-    let why = denial.why_for(context.client, Some(&target.address));
+    let details = denial.audit_details_for(context.client, Some(&target.address));
     context.audit_refusal(
-        Action::ServiceTicketNotCreated,
+        AuditAction::ServiceTicketNotCreated,
         Some(user.as_str()),
         denial.to_string(),
-        why,
+        details,
     );
     Err(denial)
 }

@@ -15,13 +15,13 @@
 //! | `program` | logins without a browser |
 
 mod account;
+mod api_client;
 mod authorize;
 mod create;
 mod denial;
 mod hook;
 mod identifier;
 mod mfa;
-mod program;
 mod proxy;
 mod revocation;
 mod service_ticket;
@@ -30,17 +30,18 @@ mod site;
 mod token;
 
 pub use account::{fit_into_session, to_principal};
+pub use api_client::{
+    ApiCredentials, ApiLogin, ApiLoginError, UserProfile, authenticate_api_client,
+};
 pub use authorize::Authorized;
 pub use denial::Denial;
-pub use hook::{HOOK_KNOWN_AS, HookMetrics, HookStop};
+pub use hook::{HOOK_FEATURE, HookMetrics, HookStop};
 pub use identifier::check_identifier;
-pub use program::{
-    ProgramCredentials, ProgramLogin, ProgramLoginError, RevealedUser, log_in_program,
-};
 pub use proxy::{ProxyGrant, create_proxy_grant, find_proxy_grant, revoke_proxy_grant};
-pub use revocation::Revocation;
+pub use revocation::LoginRevocation;
 pub use service_ticket::{
-    ConsumedTicket, Destination, IssuedTicket, NotConsumed, consume, issue_to_program,
+    ConsumeTicketError, ConsumedTicket, IssuedTicket, TicketDestination, consume,
+    issue_to_api_client,
 };
 pub use session::{SsoSession, find_session};
 pub use site::{SiteSession, authorize_site, consume_site_ticket};
@@ -55,11 +56,11 @@ pub(super) use create::{
     CreatedSession, NewSession, check_revocation, create_session, end_other_session,
     recheck_account,
 };
-pub(super) use hook::{HookCall, factors_digest, next_hook_event, pass_hook};
+pub(super) use hook::{HookCall, factors_digest, next_hook_event, run_hook};
 pub(super) use mfa::{factor_time, is_site};
 pub(super) use revocation::{LoginStart, find_revocation};
 pub(super) use service_ticket::{ServiceTicketRequest, issue_service_ticket, take_first_ticket};
 pub(super) use session::look_up;
 
 /// What nodes announce that have the gate. While an older node runs, users would go back and forth between two sets of rules.
-pub const KNOWN_AS: &str = "gate";
+pub const GATE_FEATURE: &str = "gate";

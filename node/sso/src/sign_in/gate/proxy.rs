@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use castor_proto::ticket::TicketId;
 
-use super::authorize::{Purpose, accepts_session, authorize};
+use super::authorize::{AuthorizationPurpose, accepts_session, authorize};
 use super::hook::{HookCall, check_first_ticket, is_first_ticket};
-use super::session::{Origin, find_origin};
-use super::{Authorized, ConsumedTicket, Denial, Destination};
+use super::session::{GrantSessions, find_grant_sessions};
+use super::{Authorized, ConsumedTicket, Denial, TicketDestination};
 use crate::sign_in::request::RequestContext;
-use castor_cluster::tickets::{ClaimRequest, ProxyGranting, ProxySession, TicketError};
+use castor_cluster::tickets::{ClaimRequest, IssuedPgt, ProxySession, TicketError};
 use castor_services::RegisteredService;
-use castor_upstream::hook::Event;
+use castor_upstream::hook::HookEvent;
 
 /// Creates the proxy-granting ticket of a validation.
 ///
@@ -24,21 +24,21 @@ pub async fn create_proxy_grant(
     ticket: &ConsumedTicket,
     authorized: &Authorized<'_>,
     callback: &str,
-) -> Result<ProxyGranting, TicketError> {
+) -> Result<IssuedPgt, TicketError> {
     let service = authorized.user().service();
     let mut user = ticket.0.session.tgt.principal.clone();
     user.login.proxy_service = Some(service.id);
-    let life = service.lifetimes.proxy_granting_ticket;
+    let lifetime = service.lifetimes.proxy_granting_ticket;
     context
         .sso
         .tickets
-        .proxy_granting_ticket(claim, &ticket.0, user, callback, life)
+        .issue_pgt(claim, &ticket.0, user, callback, lifetime)
         .await
 }
 
 /// Destroys one that was not delivered.
 pub async fn revoke_proxy_grant(context: &RequestContext<'_>, id: &TicketId) {
-    if let Err(error) = context.sso.tickets.revoke_proxy_granting_ticket(id).await {
+    if let Err(error) = context.sso.tickets.revoke_pgt(id).await {
         // Log reference: tickets/pgt-undelivered | The node could not revoke the ticket | None. It expires with its session
         tracing::warn!(%error, "a proxy-granting ticket that was not delivered could not be destroyed; it will expire");
     }
@@ -47,7 +47,7 @@ pub async fn revoke_proxy_grant(context: &RequestContext<'_>, id: &TicketId) {
 /// A proxy-granting ticket whose session lives.
 pub struct ProxyGrant {
     ticket: ProxySession,
-    origin: Origin,
+    origin: GrantSessions,
 }
 
 /// Looks one up.
@@ -61,10 +61,10 @@ pub async fn find_proxy_grant(
     let ticket = context
         .sso
         .tickets
-        .proxy_session(id, context.retry())
+        .find_pgt(id, context.retry())
         .await?
         .ok_or(Denial::SESSION_ENDED)?;
-    let origin = find_origin(context, ticket.session).await?;
+    let origin = find_grant_sessions(context, ticket.session).await?;
     if origin.is_browser_idle {
         return Err(Denial::SESSION_ENDED);
     }
@@ -84,7 +84,7 @@ impl ProxyGrant {
     pub async fn issue(
         &self,
         context: &RequestContext<'_>,
-        to: Destination<'_>,
+        to: TicketDestination<'_>,
     ) -> Result<TicketId, Denial> {
         self.check_holder(context)?;
         let login = &self.origin.login;
@@ -92,20 +92,26 @@ impl ProxyGrant {
             context,
             Cow::Borrowed(login),
             Arc::clone(to.service),
-            Purpose::Delegation,
+            AuthorizationPurpose::Delegation,
         )?;
         if !accepts_session(context, login, to.service) {
             return Err(Denial::LoginRequired);
         }
         if is_first_ticket(context, login, to.service) {
-            let call = HookCall::new(Event::Service, &login.tgt.handler, Some(to));
+            let call = HookCall::new(HookEvent::Service, &login.tgt.handler, Some(to));
             Box::pin(check_first_ticket(context, &login.tgt.principal, call)).await?;
         }
-        let (service, life) = (to.service.id, to.service.lifetimes.proxy_ticket);
+        let (service, lifetime) = (to.service.id, to.service.lifetimes.proxy_ticket);
         Ok(context
             .sso
             .tickets
-            .proxy_ticket(&self.ticket, self.origin.current, to.address, service, life)
+            .issue_proxy_ticket(
+                &self.ticket,
+                self.origin.current,
+                to.address,
+                service,
+                lifetime,
+            )
             .await?)
     }
 
@@ -116,7 +122,7 @@ impl ProxyGrant {
     pub fn check_holder(&self, context: &RequestContext<'_>) -> Result<(), Denial> {
         let (services, request) = (&context.sso.services, context.access_request());
         let may_proxy = |service: &RegisteredService| {
-            service.is_open(&request) && service.proxy.allows(&self.ticket.callback)
+            service.allows_request(&request) && service.proxy.allows(&self.ticket.callback)
         };
         let has_ended = |id| services.generations.has_ended(id, self.ticket.created);
         let is_allowed = match self.ticket.service {
@@ -128,15 +134,15 @@ impl ProxyGrant {
             None => {
                 let may_hold =
                     |service: &RegisteredService| may_proxy(service) && !has_ended(service.id);
-                let visits = context.sso.tickets.visited(self.origin.current);
+                let visits = context.sso.tickets.visited_services(self.origin.current);
                 let visited: Vec<_> = visits
                     .iter()
-                    .map(|(key, used)| services.of_visit(*key, used))
+                    .map(|(key, visit)| services.find_visited(*key, visit))
                     .collect();
                 let are_open = visited.iter().all(|service| {
                     service
                         .as_ref()
-                        .is_some_and(|service| service.is_open(&request))
+                        .is_some_and(|service| service.allows_request(&request))
                 });
                 // The visit may reach this node later than the ticket.
                 visited.iter().flatten().any(|service| may_hold(service))

@@ -10,39 +10,39 @@ use serde::{Deserialize, Serialize};
 
 use super::Denial;
 use castor_authn::{AccountDetails, PasswordVersion};
-use castor_cluster::tickets::{MARKER_LIFE_MS, Marker, Replica, TicketError};
+use castor_cluster::tickets::{MARKER_LIFETIME_MS, Marker, Replica, TicketError};
 use castor_user::name::to_nfc;
 use castor_user::{UserKey, UserName};
 
 /// An upper bound for the difference between the ticket times of two healthy nodes.
 const CLOCK_SKEW_MS: u64 = 1_000;
 /// No sequence of pages may outlast the revocation that ends it.
-const LOGIN_LIFE_MS: u64 = MARKER_LIFE_MS - CLOCK_SKEW_MS;
+const MAX_LOGIN_DURATION_MS: u64 = MARKER_LIFETIME_MS - CLOCK_SKEW_MS;
 
 /// Whose pending logins end.
 #[derive(Debug, Clone, Copy)]
-pub struct Revocation(Marker);
+pub struct LoginRevocation(Marker);
 
-impl Revocation {
+impl LoginRevocation {
     /// Those of all users.
-    pub fn of_all() -> Self {
+    pub fn for_all() -> Self {
         Self(Marker::new("logins", &[]))
     }
 
     /// Those of the user with this name, as sessions have it.
-    pub fn of_user(name: &str) -> Self {
+    pub fn for_user(name: &str) -> Self {
         Self(Marker::new("logins of user", to_nfc(name).as_bytes()))
     }
 
     /// Those of every user whom a typed name may mean. Some sources cannot be asked for the exact name.
-    pub fn of_typed_name(name: &str) -> Self {
-        Self(Marker::new("logins of name", UserKey::of(name).as_bytes()))
+    pub fn for_typed_name(name: &str) -> Self {
+        Self(Marker::new("logins of name", UserKey::new(name).as_bytes()))
     }
 
     /// Ends the logins on all nodes. Call it before searching for sessions to end, so that no login slips between the two.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: nothing has ended.
+    /// [`TicketError::Unavailable`]: nothing has ended.
     pub async fn publish(self, replica: &Replica) -> Result<(), TicketError> {
         replica.advance_marker(self.0).await
     }
@@ -92,23 +92,24 @@ impl LoginStart {
     }
 
     /// Whether the password has changed since the first factor.
-    pub(super) fn has_other_password(self, replica: &Replica, current: &AccountDetails) -> bool {
+    pub(super) fn has_password_changed(self, replica: &Replica, current: &AccountDetails) -> bool {
         let age = Duration::from_millis(replica.now().saturating_sub(self.time) + CLOCK_SKEW_MS);
         // A hash that this node had before the login may differ from that of the first node in its salt alone.
         let is_newer = current
-            .password_loaded
+            .password_loaded_at
             .is_none_or(|loaded| loaded.elapsed() <= age);
         is_newer
             && self
                 .password
-                .zip(current.password)
+                .zip(current.password_version)
                 .is_some_and(|(old, new)| old != new)
     }
 
     /// Checks that the login may continue. It asks no other node and no source.
     pub(super) fn check(self, replica: &Replica, user: &UserName) -> Result<(), Denial> {
         let age = replica.now().saturating_sub(self.time);
-        if age >= LOGIN_LIFE_MS || find_revocation(replica, user.as_str()) > self.revocation {
+        if age >= MAX_LOGIN_DURATION_MS || find_revocation(replica, user.as_str()) > self.revocation
+        {
             return Err(Denial::LoginRevoked);
         }
         Ok(())
@@ -118,9 +119,9 @@ impl LoginStart {
 /// The ticket time of the latest revocation that covers a user; 0 if there is none.
 pub(in crate::sign_in) fn find_revocation(replica: &Replica, user: &str) -> WallMs {
     [
-        Revocation::of_all(),
-        Revocation::of_user(user),
-        Revocation::of_typed_name(user),
+        LoginRevocation::for_all(),
+        LoginRevocation::for_user(user),
+        LoginRevocation::for_typed_name(user),
     ]
     .into_iter()
     .filter_map(|revocation| replica.read_marker(revocation.0))

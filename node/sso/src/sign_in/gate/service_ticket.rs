@@ -6,28 +6,29 @@ use std::sync::Arc;
 
 use castor_proto::ticket::{Payload, St, TicketId};
 
-use super::authorize::{Authorized, Purpose, accepts_session, authorize};
-use super::create::end_too_many;
+use super::authorize::{AuthorizationPurpose, Authorized, accepts_session, authorize};
+use super::create::enforce_session_limit;
 use super::hook::{HookCall, check_first_ticket, is_first_ticket};
-use super::{Denial, ProgramLogin, SsoSession};
+use super::{ApiLogin, Denial, SsoSession};
 use crate::sign_in::request::{RequestContext, log_ticket};
 use castor_cluster::tickets::{
-    ClaimRequest, Consumed, Granted, Look, Recalled, Refusal, Session, TicketError,
+    ClaimRequest, ClaimedTicket, ConsumeOutcome, Session, SessionLimitTrigger, TicketDetails,
+    TicketError, TicketRejection,
 };
-use castor_ops::audit::{Action, Reason, Why};
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
-use castor_upstream::hook::{Event, Resumed};
+use castor_upstream::hook::{HookEvent, ResumedInterrupt};
 
 /// The service that gets a ticket.
 #[derive(Clone, Copy, Debug)]
-pub struct Destination<'a> {
+pub struct TicketDestination<'a> {
     /// What the service calls itself, such as its URL.
     pub address: &'a str,
     /// Its definition.
     pub service: &'a Arc<RegisteredService>,
 }
 
-impl Destination<'_> {
+impl TicketDestination<'_> {
     pub(super) fn to_ticket(self, from_new_login: bool) -> St {
         St {
             service: self.address.to_owned(),
@@ -41,7 +42,7 @@ impl Destination<'_> {
         let masked = ticket.masked();
         log_ticket(&masked);
         context.audit(
-            Action::ServiceTicketCreated,
+            AuditAction::ServiceTicketCreated,
             Some(user),
             [&masked, " for ", self.address].concat(),
         );
@@ -54,12 +55,12 @@ impl Destination<'_> {
         user: &str,
         denial: Denial,
     ) -> Denial {
-        let what = format!("{denial}: {}", self.address);
+        let message = format!("{denial}: {}", self.address);
         context.audit_refusal(
-            Action::ServiceTicketNotCreated,
+            AuditAction::ServiceTicketNotCreated,
             Some(user),
-            what,
-            denial.why_for(context.client, Some(self.address)),
+            message,
+            denial.audit_details_for(context.client, Some(self.address)),
         );
         denial
     }
@@ -68,12 +69,12 @@ impl Destination<'_> {
 /// A request for a service ticket.
 #[derive(Clone, Copy)]
 pub(in crate::sign_in) struct ServiceTicketRequest<'a> {
-    pub(in crate::sign_in) to: Destination<'a>,
+    pub(in crate::sign_in) to: TicketDestination<'a>,
     pub(in crate::sign_in) session: &'a Session,
     /// Whether the user presented credentials for this very ticket.
     pub(in crate::sign_in) from_new_login: bool,
     /// The interrupt of the login hook from which the user has returned.
-    pub(in crate::sign_in) resumed: Option<&'a Resumed>,
+    pub(in crate::sign_in) resumed: Option<&'a ResumedInterrupt>,
 }
 
 /// A service ticket, and the decision behind it.
@@ -99,30 +100,30 @@ pub(in crate::sign_in) async fn issue_service_ticket<'a>(
     let authorized = authorize_user(context, session, to)?;
     if is_first_ticket(context, session, to.service) {
         let call = HookCall {
-            is_browser: context.client.program.is_none(),
+            is_browser: context.client.api_protocol.is_none(),
             resumed,
-            ..HookCall::new(Event::Service, &session.tgt.handler, Some(to))
+            ..HookCall::new(HookEvent::Service, &session.tgt.handler, Some(to))
         };
         // Boxed, so that tickets without a hook do not carry it.
-        let checked = Box::pin(check_first_ticket(
+        let result = Box::pin(check_first_ticket(
             context,
             &authorized.session().tgt.principal,
             call,
         ))
         .await;
-        checked.map_err(|stop| to.audit_denial(context, user, stop.into()))?;
+        result.map_err(|stop| to.audit_denial(context, user, stop.into()))?;
     }
-    if end_too_many(context, session, Look::BeforeUse).await {
-        let why = Why::new(Reason::TooManySessions, Some(to.address));
+    if enforce_session_limit(context, session, SessionLimitTrigger::BeforeUse).await {
+        let details = RefusalDetails::new(RefusalReason::TooManySessions, Some(to.address));
         context.audit_refusal(
-            Action::ServiceTicketNotCreated,
+            AuditAction::ServiceTicketNotCreated,
             Some(user),
             format!("one session too many: {}", to.address),
-            why,
+            details,
         );
         return Err(Denial::SESSION_ENDED);
     }
-    let issued = context.sso.tickets.service_ticket(
+    let issued = context.sso.tickets.issue_service_ticket(
         session,
         to.to_ticket(from_new_login),
         to.service.lifetimes.service_ticket,
@@ -138,7 +139,7 @@ pub(in crate::sign_in) async fn issue_service_ticket<'a>(
 pub(in crate::sign_in) fn take_first_ticket<'a>(
     context: &RequestContext<'_>,
     session: &'a Session,
-    to: Destination<'_>,
+    to: TicketDestination<'_>,
     issued: Result<TicketId, TicketError>,
 ) -> Result<IssuedTicket<'a>, Denial> {
     let user = session.tgt.principal.name.as_str();
@@ -151,13 +152,13 @@ pub(in crate::sign_in) fn take_first_ticket<'a>(
 fn authorize_user<'a>(
     context: &RequestContext<'_>,
     session: &'a Session,
-    to: Destination<'_>,
+    to: TicketDestination<'_>,
 ) -> Result<Authorized<'a>, Denial> {
     let authorized = authorize(
         context,
         Cow::Borrowed(session),
         Arc::clone(to.service),
-        Purpose::User,
+        AuthorizationPurpose::User,
     );
     authorized
         .map_err(|denial| to.audit_denial(context, session.tgt.principal.name.as_str(), denial))
@@ -167,14 +168,14 @@ fn authorize_user<'a>(
 ///
 /// # Errors
 /// Why there is none. It is recorded.
-pub async fn issue_to_program(
+pub async fn issue_to_api_client(
     context: &RequestContext<'_>,
     session: &SsoSession,
-    to: Destination<'_>,
-    fresh: Option<&ProgramLogin>,
+    to: TicketDestination<'_>,
+    fresh_login: Option<&ApiLogin>,
 ) -> Result<TicketId, Denial> {
     let session = &*session.0;
-    let denial = match fresh {
+    let denial = match fresh_login {
         Some(login) => {
             (!login.principal.is_same_account(&session.tgt.principal)).then_some(Denial::OtherUser)
         }
@@ -186,20 +187,20 @@ pub async fn issue_to_program(
     let request = ServiceTicketRequest {
         to,
         session,
-        from_new_login: fresh.is_some(),
+        from_new_login: fresh_login.is_some(),
         resumed: None,
     };
     Ok(issue_service_ticket(context, request).await?.id)
 }
 
 /// A service or proxy ticket that this request has used up.
-pub struct ConsumedTicket(pub(super) Box<Granted>);
+pub struct ConsumedTicket(pub(super) Box<ClaimedTicket>);
 
 /// Why a ticket was not consumed.
 #[derive(Debug)]
-pub enum NotConsumed {
+pub enum ConsumeTicketError {
     /// It is not valid. This node may still remember it.
-    Refused(Refusal, Option<Recalled>),
+    Refused(TicketRejection, Option<TicketDetails>),
     /// Another node may be able to decide.
     Undecided,
 }
@@ -207,19 +208,19 @@ pub enum NotConsumed {
 /// Consumes a ticket.
 ///
 /// # Errors
-/// [`NotConsumed`]
+/// [`ConsumeTicketError`]
 pub async fn consume(
     context: &RequestContext<'_>,
     claim: &ClaimRequest<'_>,
-) -> Result<ConsumedTicket, NotConsumed> {
+) -> Result<ConsumedTicket, ConsumeTicketError> {
     let tickets = &context.sso.tickets;
     match tickets.consume(claim).await {
-        Consumed::Granted(granted) => Ok(ConsumedTicket(granted)),
-        Consumed::Refused(refusal) => Err(NotConsumed::Refused(
+        ConsumeOutcome::Accepted(granted) => Ok(ConsumedTicket(granted)),
+        ConsumeOutcome::Rejected(refusal) => Err(ConsumeTicketError::Refused(
             refusal,
-            tickets.recall(claim.ticket, refusal).await,
+            tickets.describe_rejected(claim.ticket, refusal).await,
         )),
-        Consumed::Undecided => Err(NotConsumed::Undecided),
+        ConsumeOutcome::Undecided => Err(ConsumeTicketError::Undecided),
     }
 }
 
@@ -230,8 +231,8 @@ impl ConsumedTicket {
     }
 
     /// What the audit log says about it.
-    pub fn describe(&self) -> Recalled {
-        Recalled::from(&*self.0)
+    pub fn describe(&self) -> TicketDetails {
+        TicketDetails::from(&*self.0)
     }
 
     /// Decides with the definition that is in force now.
@@ -244,8 +245,8 @@ impl ConsumedTicket {
         service: Arc<RegisteredService>,
     ) -> Result<Authorized<'_>, Denial> {
         let purpose = match self.0.payload {
-            Payload::Pt(_) => Purpose::Delegation,
-            _ => Purpose::Validation(self.0.created),
+            Payload::Pt(_) => AuthorizationPurpose::Delegation,
+            _ => AuthorizationPurpose::Validation(self.0.created),
         };
         authorize(context, Cow::Borrowed(&self.0.session), service, purpose)
     }

@@ -7,7 +7,7 @@ use castor_proto::ticket::{TicketId, TicketKey};
 use super::Denial;
 use super::mfa::expire_factors;
 use crate::sign_in::request::RequestContext;
-use castor_cluster::tickets::{Found, Session, Visited};
+use castor_cluster::tickets::{Session, SessionLookup, VisitedServices};
 use castor_replication::driver::Readiness;
 use castor_services::RegisteredService;
 use castor_services::user_view::UserView;
@@ -33,30 +33,41 @@ impl SsoSession {
     }
 
     /// The services that a logout has to reach.
-    pub fn visits(&self, context: &RequestContext<'_>) -> Visited {
-        context.sso.tickets.untold(&self.0.key())
+    pub fn visits(&self, context: &RequestContext<'_>) -> VisitedServices {
+        context.sso.tickets.unnotified_services(&self.0.key())
     }
 }
 
 /// Looks up the session with this ticket id.
-pub async fn find_session(context: &RequestContext<'_>, id: &TicketId) -> Found<SsoSession> {
-    context.sso.tickets.session(id).await.map(SsoSession)
+pub async fn find_session(
+    context: &RequestContext<'_>,
+    id: &TicketId,
+) -> SessionLookup<SsoSession> {
+    context.sso.tickets.find_session(id).await.map(SsoSession)
 }
 
 /// The same for the login pages. The session has only the factors that have not expired.
-pub(in crate::sign_in) async fn look_up(context: &RequestContext<'_>, id: &TicketId) -> Found {
-    context.sso.tickets.session(id).await.map(|mut stored| {
-        let mut session = Cow::Borrowed(&*stored);
-        expire_factors(context, &mut session, context.client.arrived_at);
-        if let Cow::Owned(expired) = session {
-            *stored = expired;
-        }
-        stored
-    })
+pub(in crate::sign_in) async fn look_up(
+    context: &RequestContext<'_>,
+    id: &TicketId,
+) -> SessionLookup {
+    context
+        .sso
+        .tickets
+        .find_session(id)
+        .await
+        .map(|mut stored| {
+            let mut session = Cow::Borrowed(&*stored);
+            expire_factors(context, &mut session, context.client.arrived_at);
+            if let Cow::Owned(expired) = session {
+                *stored = expired;
+            }
+            stored
+        })
 }
 
 /// The sessions behind a token or a proxy-granting ticket.
-pub(super) struct Origin {
+pub(super) struct GrantSessions {
     /// The session in which it was issued. Its login decides what the credential is worth.
     pub(super) login: Session,
     /// The session that keeps it alive: the same one, or its successor after the user logged in again.
@@ -66,30 +77,32 @@ pub(super) struct Origin {
 }
 
 /// Finds them, from the session that the credential names.
-pub(super) async fn find_origin(
+pub(super) async fn find_grant_sessions(
     context: &RequestContext<'_>,
     key: TicketKey,
-) -> Result<Origin, Denial> {
+) -> Result<GrantSessions, Denial> {
     let tickets = &context.sso.tickets;
-    let (mut found, mut replaced) = (tickets.session_by_key(key).await, None);
-    if found == Found::Gone {
+    let (mut found, mut replaced) = (tickets.find_session_by_key(key).await, None);
+    if found == SessionLookup::Ended {
         let login = tickets.replaced_session(key).ok_or(Denial::SESSION_ENDED)?;
         let family = login.tgt.principal.login.family_alias(key);
         found = match tickets.sessions_with_aliases(&[family]).pop() {
-            Some(successor) => tickets.session(&successor).await,
-            None if tickets.reaches_all() && tickets.readiness() == Readiness::Ready => Found::Gone,
+            Some(successor) => tickets.find_session(&successor).await,
+            None if tickets.is_fully_connected() && tickets.readiness() == Readiness::Ready => {
+                SessionLookup::Ended
+            }
             // Only another node may have the successor.
-            None => Found::Unplaced,
+            None => SessionLookup::NotFound,
         };
         replaced = Some(login);
     }
-    let (current, is_browser_idle) = match found.settle(context.retry()) {
-        Found::Live(session) => (*session, false),
-        Found::Idle(session) => (*session, true),
-        Found::Gone | Found::Unplaced => return Err(Denial::SESSION_ENDED),
-        Found::Undecided => return Err(Denial::UNDECIDED),
+    let (current, is_browser_idle) = match found.resolve(context.retry()) {
+        SessionLookup::Live(session) => (*session, false),
+        SessionLookup::Idle(session) => (*session, true),
+        SessionLookup::Ended | SessionLookup::NotFound => return Err(Denial::SESSION_ENDED),
+        SessionLookup::Undecided => return Err(Denial::UNDECIDED),
     };
-    Ok(Origin {
+    Ok(GrantSessions {
         current: current.key(),
         login: replaced.unwrap_or(current),
         is_browser_idle,

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use castor_proto::ticket::{Payload, TicketId};
 
-use super::authorize::{Authorized, Purpose, authorize};
+use super::authorize::{AuthorizationPurpose, Authorized, authorize};
 use super::{Denial, SsoSession};
 use crate::sign_in::request::RequestContext;
-use crate::sign_in::sites::{ACCOUNT, Entry};
-use castor_cluster::tickets::{ClaimRequest, Consumed, Found, Session};
-use castor_ops::audit::Action;
-use castor_services::definition::Report;
-use castor_web::cookies::Presented;
+use crate::sign_in::sites::{ACCOUNT, BuiltInSite};
+use castor_cluster::tickets::{ClaimRequest, ConsumeOutcome, Session, SessionLookup};
+use castor_ops::audit::AuditAction;
+use castor_services::definition::DefinitionReport;
+use castor_web::cookies::SessionCookie;
 
 /// A session that may open a page of a site now.
 pub struct SiteSession(Authorized<'static>);
@@ -32,42 +32,45 @@ impl Deref for SiteSession {
 /// Unless the denial is temporary, the user has to pass the login page, which records what is missing.
 pub async fn authorize_site(
     context: &RequestContext<'_>,
-    site: &Entry,
+    site: &BuiltInSite,
     id: &TicketId,
 ) -> Result<SiteSession, Denial> {
     let session = match context
         .sso
         .tickets
-        .session(id)
+        .find_session(id)
         .await
-        .settle(context.retry())
+        .resolve(context.retry())
     {
-        Found::Live(session) => *session,
-        Found::Idle(_) | Found::Gone | Found::Unplaced => return Err(Denial::SESSION_ENDED),
-        Found::Undecided => return Err(Denial::UNDECIDED),
+        SessionLookup::Live(session) => *session,
+        SessionLookup::Idle(_) | SessionLookup::Ended | SessionLookup::NotFound => {
+            return Err(Denial::SESSION_ENDED);
+        }
+        SessionLookup::Undecided => return Err(Denial::UNDECIDED),
     };
     // A namesake may have enrolled since this session entered the site.
     if site.id == ACCOUNT.id
         && context.may_share_record(&session.tgt.principal)
-        && !context.is_owner(&session).await
+        && !context.owns_mfa_record(&session).await
     {
         return Err(Denial::LoginRequired);
     }
     let mut service = site
-        .definition(site.service, &mut Report::default())
+        .definition(site.service, &mut DefinitionReport::default())
         .ok_or(Denial::ServiceClosed)?;
     // The session that has registered the user's first factor may go on without it.
     if site.id == ACCOUNT.id
         && let Some(factors) = &context.sso.factors
     {
-        let record = factors.of(&session.tgt.principal.name);
-        service.factors.of_owners = !record.is_ok_and(|record| record.is_open_to(&session.key()));
+        let record = factors.load_record(&session.tgt.principal.name);
+        service.factors.require_if_enrolled =
+            !record.is_ok_and(|record| record.is_editable_without_mfa(&session.key()));
     }
     authorize(
         context,
         Cow::Owned(session),
         Arc::new(service),
-        Purpose::User,
+        AuthorizationPurpose::User,
     )
     .map(SiteSession)
 }
@@ -79,7 +82,7 @@ pub async fn authorize_site(
 /// It is not, or this node cannot tell.
 pub async fn consume_site_ticket(
     context: &RequestContext<'_>,
-    site: &Entry,
+    site: &BuiltInSite,
     ticket: &TicketId,
 ) -> Result<SsoSession, Denial> {
     let claim = ClaimRequest {
@@ -91,32 +94,32 @@ pub async fn consume_site_ticket(
         renew: false,
         format: None,
     };
-    let what = format!("{} for {}", ticket.masked(), site.service);
+    let message = format!("{} for {}", ticket.masked(), site.service);
     let granted = match context.sso.tickets.consume(&claim).await {
-        Consumed::Granted(granted) => granted,
-        Consumed::Refused(refusal) => {
+        ConsumeOutcome::Accepted(granted) => granted,
+        ConsumeOutcome::Rejected(refusal) => {
             context.audit(
-                Action::ServiceTicketValidateFailed,
+                AuditAction::ServiceTicketValidateFailed,
                 None,
-                format!("{what}: {}", refusal.as_str()),
+                format!("{message}: {}", refusal.as_str()),
             );
             return Err(Denial::Ticket(refusal));
         }
-        Consumed::Undecided => return Err(Denial::UNDECIDED),
+        ConsumeOutcome::Undecided => return Err(Denial::UNDECIDED),
     };
     let user = Some(granted.session.tgt.principal.name.as_str());
     let is_for_site =
         matches!(&granted.payload, Payload::St(st) if st.registered_service == site.id);
     if is_for_site
-        && matches!(context.presented(), Presented::Session { id, .. } if id == granted.session.id)
+        && matches!(context.read_session_cookie(), SessionCookie::Session { id, .. } if id == granted.session.id)
     {
-        context.audit(Action::ServiceTicketValidated, user, what);
+        context.audit(AuditAction::ServiceTicketValidated, user, message);
         return Ok(SsoSession(Box::new(granted.session)));
     }
     context.audit(
-        Action::ServiceTicketValidateFailed,
+        AuditAction::ServiceTicketValidateFailed,
         user,
-        format!("{what}: not of this browser's session"),
+        format!("{message}: not of this browser's session"),
     );
     Err(Denial::OtherUser)
 }

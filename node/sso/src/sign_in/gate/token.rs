@@ -10,15 +10,19 @@ use castor_proto::ticket::{Payload, TicketId, TicketKey};
 use serde::{Deserialize, Serialize};
 
 use super::account::{has_same_attributes, reload_attributes};
-use super::authorize::{Authorized, Purpose, authorize};
+use super::authorize::{AuthorizationPurpose, Authorized, authorize};
 use super::create::create_offline_session;
-use super::session::{Origin, find_origin};
-use super::{Denial, KNOWN_AS};
+use super::session::{GrantSessions, find_grant_sessions};
+use super::{Denial, GATE_FEATURE};
 use crate::sign_in::request::RequestContext;
-use castor_cluster::tickets::{ClaimRequest, Consumed, Grant, NextToken, Refusal, TicketError};
-use castor_ops::audit::{Action, Reason, Why};
+use castor_cluster::tickets::{
+    ClaimRequest, ConsumeOutcome, GrantId, RefreshOutcome, TicketError, TicketRejection,
+};
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
-use castor_services::oidc::{Grant as GrantType, OFFLINE_ACCESS, OPENID, OidcTerms};
+use castor_services::oidc::{
+    AllowedGrant as GrantType, OFFLINE_ACCESS, OPENID, OidcClientSettings,
+};
 use castor_user::UserName;
 use castor_util::boxed;
 
@@ -26,7 +30,7 @@ use castor_util::boxed;
 #[derive(Clone, Debug)]
 pub struct ActiveClient {
     service: Arc<RegisteredService>,
-    terms: Arc<OidcTerms>,
+    settings: Arc<OidcClientSettings>,
 }
 
 impl ActiveClient {
@@ -38,12 +42,12 @@ impl ActiveClient {
         context: &RequestContext<'_>,
         service: Arc<RegisteredService>,
     ) -> Result<Self, Denial> {
-        let terms = service
+        let settings = service
             .oidc
             .clone()
             .filter(|_| service.is_active(context.sso.tickets.date_now()));
         Ok(Self {
-            terms: terms.ok_or(Denial::ServiceClosed)?,
+            settings: settings.ok_or(Denial::ServiceClosed)?,
             service,
         })
     }
@@ -54,13 +58,13 @@ impl ActiveClient {
     }
 
     /// The OAuth part of it.
-    pub fn terms(&self) -> &OidcTerms {
-        &self.terms
+    pub fn settings(&self) -> &OidcClientSettings {
+        &self.settings
     }
 
     /// Its `client_id`.
     pub fn id(&self) -> &str {
-        &self.terms.client_id
+        &self.settings.client_id
     }
 
     /// Checks that it may use a grant type with this request.
@@ -70,10 +74,10 @@ impl ActiveClient {
     pub fn check_grant_type(
         &self,
         context: &RequestContext<'_>,
-        kind: GrantType,
+        grant_type: GrantType,
     ) -> Result<(), Denial> {
-        if !self.terms.grants.contains(&kind) {
-            return Err(Denial::NotPermitted(match kind {
+        if !self.settings.grants.contains(&grant_type) {
+            return Err(Denial::NotPermitted(match grant_type {
                 GrantType::AuthorizationCode => {
                     "supportedGrantTypes of its definition does not include authorization_code"
                 }
@@ -87,25 +91,25 @@ impl ActiveClient {
                 }
             }));
         }
-        match self.service.is_open(&context.access_request()) {
+        match self.service.allows_request(&context.access_request()) {
             true => Ok(()),
             false => Err(Denial::ServiceClosed),
         }
     }
 
     /// In milliseconds.
-    fn refresh_token_life(&self, context: &RequestContext<'_>) -> u64 {
-        let usual = context
+    fn refresh_token_lifetime_ms(&self, context: &RequestContext<'_>) -> u64 {
+        let default = context
             .sso
             .config
             .load()
             .oidc
             .refresh_token_life
             .as_millis();
-        self.terms
-            .lives
+        self.settings
+            .token_lifetimes
             .refresh
-            .map_or(usual, |seconds| u64::from(seconds) * 1000)
+            .map_or(default, |seconds| u64::from(seconds) * 1000)
     }
 
     fn check_generation(
@@ -140,7 +144,7 @@ pub struct TokenOrigin {
 #[derive(Clone, Copy, Debug)]
 pub struct PresentedToken<'a> {
     /// Its grant.
-    pub grant: Grant,
+    pub grant: GrantId,
     /// `None` in a token of release 0.1.
     pub origin: Option<TokenOrigin>,
     /// The scopes that were permitted and consented to.
@@ -155,7 +159,7 @@ pub struct AuthorizedGrant {
     /// The user and the client.
     pub authorized: Authorized<'static>,
     /// The grant.
-    pub grant: Grant,
+    pub grant: GrantId,
     /// What its tokens must carry.
     pub origin: TokenOrigin,
     /// The scopes of the token that the client still has.
@@ -171,7 +175,11 @@ impl AuthorizedGrant {
     pub async fn discard(self, context: &RequestContext<'_>) {
         if self.authorized.session().offline.is_some() {
             // If this fails it expires; no token names it.
-            let _ = context.sso.tickets.end_offline(self.grant.session).await;
+            let _ = context
+                .sso
+                .tickets
+                .end_offline_session(self.grant.session)
+                .await;
         }
     }
 }
@@ -192,49 +200,54 @@ impl<'a> TokenUse<'a> {
         }
     }
 
-    fn audit<T>(&self, action: Action, result: Result<T, Denial>) -> Result<T, Denial> {
+    fn audit<T>(&self, action: AuditAction, result: Result<T, Denial>) -> Result<T, Denial> {
         result.inspect_err(|denial| {
             let id = self.client.id();
             let reason = if *denial == Denial::SESSION_ENDED {
-                Reason::WrongGrant
+                RefusalReason::WrongGrant
             } else {
                 denial.reason()
             };
-            let why = Why {
+            let details = RefusalDetails {
                 rule: denial.rule(),
-                ..Why::new(reason, Some(id)).saying(&denial.to_string())
+                ..RefusalDetails::new(reason, Some(id)).with_detail(&denial.to_string())
             };
             self.context.audit_refusal(
                 action,
                 self.user.as_deref(),
                 format!("{id}: {denial}"),
-                why,
+                details,
             );
         })
     }
 
     fn audit_revocation(&self, cause: &str) {
         self.context.audit(
-            Action::TokensRevoked,
+            AuditAction::TokensRevoked,
             self.user.as_deref(),
             format!("{}: {cause}", self.client.id()),
         );
     }
 
     /// Finds the sessions of a token, unless something has ended it.
-    async fn find(&mut self, token: PresentedToken<'_>) -> Result<(Origin, TokenOrigin), Denial> {
+    async fn find_sessions(
+        &mut self,
+        token: PresentedToken<'_>,
+    ) -> Result<(GrantSessions, TokenOrigin), Denial> {
         let (sso, now) = (self.context.sso, self.context.sso.tickets.now());
-        if sso.tickets.has_ended(token.grant.key) || token.expires_at.is_some_and(|end| end <= now)
+        if sso.tickets.is_grant_revoked(token.grant.key)
+            || token.expires_at.is_some_and(|expiry| expiry <= now)
         {
-            self.user = sso.tickets.owner_of(token.grant.session);
+            self.user = sso.tickets.session_owner(token.grant.session);
             return Err(Denial::GrantEnded);
         }
-        let found = find_origin(self.context, token.grant.session).await;
-        let found = found.inspect_err(|_| self.user = sso.tickets.owner_of(token.grant.session))?;
-        let login = &found.login;
+        let sessions = find_grant_sessions(self.context, token.grant.session).await;
+        let sessions =
+            sessions.inspect_err(|_| self.user = sso.tickets.session_owner(token.grant.session))?;
+        let login = &sessions.login;
         self.user = Some(login.tgt.principal.name.to_string());
         // The refreshes of other clients do not keep this grant.
-        if found.is_browser_idle
+        if sessions.is_browser_idle
             && sso
                 .tickets
                 .last_refresh(token.grant)
@@ -255,12 +268,12 @@ impl<'a> TokenUse<'a> {
         if revoked_at.is_some_and(|date| sso.tickets.date(origin.issued_at) <= date) {
             return Err(Denial::ConsentRevoked);
         }
-        if login.offline.is_some() && !self.client.terms.permits(OFFLINE_ACCESS) {
+        if login.offline.is_some() && !self.client.settings.permits(OFFLINE_ACCESS) {
             return Err(Denial::NotPermitted(
                 "`scopes` of its definition does not include offline_access",
             ));
         }
-        Ok((found, origin))
+        Ok((sessions, origin))
     }
 
     /// Decides for a token. Offline sessions always ask for the account, because no login vouches for them.
@@ -270,23 +283,23 @@ impl<'a> TokenUse<'a> {
         checks_account: bool,
     ) -> Result<(AuthorizedGrant, TicketKey), Denial> {
         let (
-            Origin {
+            GrantSessions {
                 mut login, current, ..
             },
             mut origin,
-        ) = self.find(token).await?;
+        ) = self.find_sessions(token).await?;
         let is_offline = login.offline.is_some();
-        let of_login = (checks_account && !is_offline).then(|| login.tgt.principal.clone());
+        let original = (checks_account && !is_offline).then(|| login.tgt.principal.clone());
         let is_incomplete = (is_offline || checks_account || origin.is_session_outdated)
             && reload_attributes(self.context, &mut login).await?;
         origin.is_session_outdated |=
-            of_login.is_some_and(|old| !has_same_attributes(&old, &login.tgt.principal));
+            original.is_some_and(|old| !has_same_attributes(&old, &login.tgt.principal));
         let expires_at = login.hard_expiry;
         let authorized = authorize(
             self.context,
             Cow::Owned(login),
             Arc::clone(&self.client.service),
-            Purpose::Delegation,
+            AuthorizationPurpose::Delegation,
         );
         // The source that is down may have what is missing.
         let authorized = authorized.map_err(|denial| {
@@ -296,7 +309,7 @@ impl<'a> TokenUse<'a> {
                 denial
             }
         })?;
-        let mut scopes = self.client.terms.permitted(token.scopes);
+        let mut scopes = self.client.settings.permitted_scopes(token.scopes);
         scopes.retain(|scope| is_offline || scope != OFFLINE_ACCESS);
         Ok((
             AuthorizedGrant {
@@ -318,14 +331,15 @@ impl<'a> TokenUse<'a> {
     ) -> Result<AuthorizedGrant, Denial> {
         let (tickets, client, code) = (&self.context.sso.tickets, self.client, claim.ticket);
         let granted = match tickets.consume(claim).await {
-            Consumed::Granted(granted) => granted,
-            Consumed::Refused(refusal) => return Err(self.refuse_code(code, refusal).await),
-            Consumed::Undecided => return Err(Denial::UNDECIDED),
+            ConsumeOutcome::Accepted(granted) => granted,
+            ConsumeOutcome::Rejected(refusal) => return Err(self.refuse_code(code, refusal).await),
+            ConsumeOutcome::Undecided => return Err(Denial::UNDECIDED),
         };
-        let (Payload::St(ticket), Some(grant)) =
-            (&granted.payload, tickets.grant(code, granted.session.key()))
-        else {
-            return Err(Denial::Ticket(Refusal::Unknown));
+        let (Payload::St(ticket), Some(grant)) = (
+            &granted.payload,
+            tickets.grant_id(code, granted.session.key()),
+        ) else {
+            return Err(Denial::Ticket(TicketRejection::Unknown));
         };
         let origin = Some(TokenOrigin {
             service: ticket.registered_service,
@@ -343,14 +357,14 @@ impl<'a> TokenUse<'a> {
                 false,
             )
             .await?;
-        if !client.terms.grants.contains(&GrantType::RefreshToken) {
+        if !client.settings.grants.contains(&GrantType::RefreshToken) {
             return Ok(result);
         }
-        let life = client.refresh_token_life(self.context);
+        let lifetime = client.refresh_token_lifetime_ms(self.context);
         // A login while Duo is down must not last for weeks.
         if scopes.iter().any(|scope| scope == OFFLINE_ACCESS)
-            && client.terms.permits(OFFLINE_ACCESS)
-            && tickets.may_go_offline()
+            && client.settings.permits(OFFLINE_ACCESS)
+            && tickets.supports_offline_access()
             && !granted
                 .session
                 .tgt
@@ -359,40 +373,40 @@ impl<'a> TokenUse<'a> {
                 .has_duo_waiver(client.service.id)
         {
             let offline =
-                create_offline_session(self.context, code, &granted.session, client.id(), life)
+                create_offline_session(self.context, code, &granted.session, client.id(), lifetime)
                     .await?;
             (result.grant.session, result.expires_at) = (offline.key(), offline.hard_expiry);
-            result.scopes = client.terms.permitted(scopes);
+            result.scopes = client.settings.permitted_scopes(scopes);
             result.authorized = authorize(
                 self.context,
                 Cow::Owned(offline),
                 Arc::clone(&client.service),
-                Purpose::Delegation,
+                AuthorizationPurpose::Delegation,
             )?;
         }
         if let Err(error) = tickets
-            .begin_grant(code, result.grant.session, client.id(), life)
+            .start_grant(code, result.grant.session, client.id(), lifetime)
             .await
         {
             result.discard(self.context).await;
             return Err(error.into());
         }
         Ok(AuthorizedGrant {
-            expires_at: result.expires_at.min(tickets.now() + life),
+            expires_at: result.expires_at.min(tickets.now() + lifetime),
             refresh_number: Some(1),
             ..result
         })
     }
 
-    async fn refuse_code(&mut self, code: &TicketId, refusal: Refusal) -> Denial {
+    async fn refuse_code(&mut self, code: &TicketId, refusal: TicketRejection) -> Denial {
         let tickets = &self.context.sso.tickets;
         self.user = tickets
-            .recall(code, refusal)
+            .describe_rejected(code, refusal)
             .await
-            .and_then(|recalled| recalled.person);
+            .and_then(|recalled| recalled.user);
         // Somebody has a copy of the code, so its tokens end too (RFC 6749, 4.1.2).
-        if refusal == Refusal::Used {
-            match tickets.end_grants_of(code).await {
+        if refusal == TicketRejection::AlreadyUsed {
+            match tickets.revoke_by_code(code).await {
                 Ok(()) => self.audit_revocation("its code was used again"),
                 Err(error) => {
                     tracing::warn!(%error, "the tokens of a reused authorization code could not be revoked")
@@ -415,21 +429,21 @@ impl<'a> TokenUse<'a> {
             .find_grant(token.grant, self.context.retry())
             .await?
             .ok_or(Denial::GrantEnded)?;
-        let next = match self.client.terms.renews_refresh_tokens {
+        let next = match self.client.settings.rotates_refresh_tokens {
             true => tickets.refresh(token.grant, number).await?,
-            false => NextToken::Number(number),
+            false => RefreshOutcome::Next(number),
         };
         let number = match next {
-            NextToken::Number(number) => number,
-            NextToken::Ended => return Err(Denial::GrantEnded),
-            NextToken::Copied => {
+            RefreshOutcome::Next(number) => number,
+            RefreshOutcome::Ended => return Err(Denial::GrantEnded),
+            RefreshOutcome::Reused => {
                 self.audit_revocation("a refresh token was used again");
                 return Err(Denial::TokenReused);
             }
         };
         // An older node would take this for a use by the browser.
         if result.authorized.session().offline.is_none()
-            && tickets.is_read_by_all(KNOWN_AS)
+            && tickets.all_support_format(GATE_FEATURE)
             && let Err(error) = tickets.record_refresh(token.grant, current).await
         {
             tracing::debug!(%error, "a refresh does not delay the idle timeout");
@@ -455,7 +469,7 @@ pub async fn redeem_code(
 ) -> Result<AuthorizedGrant, Denial> {
     let mut usage = TokenUse::new(context, client);
     let result = usage.redeem(claim, scopes).await;
-    usage.audit(Action::TokensNotCreated, result)
+    usage.audit(AuditAction::TokensNotCreated, result)
 }
 
 /// Uses the refresh token with this number. The account, the attributes and the client count as they are now.
@@ -471,7 +485,7 @@ pub async fn refresh<'a>(
 ) -> Result<AuthorizedGrant, Denial> {
     let mut usage = TokenUse::new(context, client);
     let result = usage.refresh(token, number).await;
-    usage.audit(Action::TokensNotCreated, result)
+    usage.audit(AuditAction::TokensNotCreated, result)
 }
 
 /// Decides for an access token of `client`, at userinfo or introspection.
@@ -486,7 +500,7 @@ pub async fn authorize_access_token<'a>(
 ) -> Result<AuthorizedGrant, Denial> {
     let mut usage = TokenUse::new(context, client);
     let result = usage.authorize(token, false).await;
-    Ok(usage.audit(Action::TokenRefused, result)?.0)
+    Ok(usage.audit(AuditAction::TokenRefused, result)?.0)
 }
 
 /// Ends a grant with all its tokens, at the request of its client.
@@ -496,15 +510,15 @@ pub async fn authorize_access_token<'a>(
 pub async fn revoke(
     context: &RequestContext<'_>,
     client: &ActiveClient,
-    grant: Grant,
+    grant: GrantId,
 ) -> Result<(), TicketError> {
     let mut usage = TokenUse::new(context, client);
     // A token of the client itself has no session.
     if grant.session != grant.key {
-        usage.user = find_origin(context, grant.session)
+        usage.user = find_grant_sessions(context, grant.session)
             .await
             .ok()
-            .map(|found| found.login.tgt.principal.name.into());
+            .map(|sessions| sessions.login.tgt.principal.name.into());
     }
     context.sso.tickets.end_grant(grant).await?;
     usage.audit_revocation("revoked by the client");
@@ -512,25 +526,25 @@ pub async fn revoke(
 }
 
 /// Ends the offline sessions that a client has of a user, and its newest grant in each other session. Nodes of release 0.1
-/// need that after a consent was taken back, because they do not read [`revoked_at`](crate::consents::Consents::revoked_at).
+/// need that after a consent was taken back, because they do not read [`revoked_at`](crate::consents::ConsentStore::revoked_at).
 pub async fn end_client_tokens(context: &RequestContext<'_>, user: &UserName, client_id: &str) {
     let (tickets, services) = (&context.sso.tickets, &context.sso.services);
-    for session in tickets.few_sessions_of(user).collect::<Vec<_>>() {
+    for session in tickets.user_sessions_bounded(user).collect::<Vec<_>>() {
         let mut ended = Ok(());
         if session
             .offline
             .as_ref()
-            .is_some_and(|offline| offline.application == client_id)
+            .is_some_and(|offline| offline.client_id == client_id)
         {
-            ended = tickets.end_offline(session.key()).await;
+            ended = tickets.end_offline_session(session.key()).await;
         }
-        for (key, used) in tickets.visited(session.key()) {
+        for (key, visit) in tickets.visited_services(session.key()) {
             if services
-                .of_visit(key, &used)
+                .find_visited(key, &visit)
                 .is_some_and(|service| service.client_id() == Some(client_id))
-                && let Ok(code) = TicketId::parse(&used.ticket)
+                && let Ok(code) = TicketId::parse(&visit.ticket)
             {
-                ended = ended.and(tickets.end_grants_of(&code).await);
+                ended = ended.and(tickets.revoke_by_code(&code).await);
             }
         }
         if let Err(error) = ended {
@@ -563,12 +577,12 @@ pub fn authorize_client(
         is_session_outdated: false,
     };
     let requested = if requested.is_empty() {
-        &client.terms.scopes
+        &client.settings.scopes
     } else {
         requested
     };
     TokenUse::new(context, client).audit(
-        Action::TokensNotCreated,
+        AuditAction::TokensNotCreated,
         check_client(context, client, origin, requested),
     )
 }
@@ -589,15 +603,17 @@ pub fn authorize_client_token(
         issued_at,
         is_session_outdated: false,
     });
-    let result = match tickets.has_ended(token.grant.key)
-        || token.expires_at.is_none_or(|end| end <= tickets.now())
+    let result = match tickets.is_grant_revoked(token.grant.key)
+        || token
+            .expires_at
+            .is_none_or(|expiry| expiry <= tickets.now())
     {
         true => Err(Denial::GrantEnded),
         false => client
             .check_generation(context, origin)
             .and_then(|()| check_client(context, client, origin, token.scopes)),
     };
-    TokenUse::new(context, client).audit(Action::TokenRefused, result)
+    TokenUse::new(context, client).audit(AuditAction::TokenRefused, result)
 }
 
 fn check_client(
@@ -607,7 +623,7 @@ fn check_client(
     scopes: &[String],
 ) -> Result<AuthorizedClient, Denial> {
     client.check_grant_type(context, GrantType::ClientCredentials)?;
-    let mut scopes = client.terms.permitted(scopes);
+    let mut scopes = client.settings.permitted_scopes(scopes);
     // No user has logged in.
     scopes.retain(|scope| scope != OPENID);
     Ok(AuthorizedClient { origin, scopes })

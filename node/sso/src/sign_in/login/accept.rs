@@ -8,141 +8,152 @@ use axum::response::Response;
 use http::StatusCode;
 
 use super::LoginRequest;
-use super::factor::Proof;
-use super::let_in::{Authenticated, PageBefore, Wishes};
-use super::passkey::Signed;
+use super::complete::{AuthenticatedLogin, Interstitial, LoginOptions};
+use super::mfa_verify::MfaForm;
+use super::passkey::PasskeyForm;
 use super::password::NewPasswordForm;
-use crate::sign_in::credentials::{CredentialResult, state_of};
+use crate::sign_in::credentials::{CredentialResult, account_state};
 use crate::sign_in::request::{HttpRequest, RequestContext, set_retry_after};
 use crate::sign_in::target::LoginRefusal;
 use castor_authn::Throttled;
-use castor_ops::audit::{self, Action, Why};
+use castor_ops::audit::{self, AuditAction, RefusalDetails};
 use castor_services::factors::Factor;
 use castor_user::TypedName;
 use castor_util::boxed;
 use castor_web::client_ip;
 use castor_web::flow::FlowState;
 use castor_web::form::{self, Form, FormError};
-use castor_web::origin::{self, Origin};
-use castor_web::pages::{ConsentPage, ErrorKind, FactorField, Failure, NotTaken};
+use castor_web::origin::{self, FormOrigin};
+use castor_web::pages::{
+    ConsentPage, ErrorPageKind, FactorField, LoginFailure, NewPasswordFailure,
+};
 
 /// A parsed form.
-struct Submitted {
-    asked: LoginRequest,
+struct LoginSubmission {
+    request: LoginRequest,
     username: TypedName,
     password: zeroize::Zeroizing<String>,
-    wishes: Wishes,
+    options: LoginOptions,
     /// The user does not want to be asked again.
-    stop_asking: bool,
+    disable_warn: bool,
     /// What the page says that it has shown.
-    shown: String,
-    event: Event,
-    wanted: NewPasswordForm,
-    proof: Proof,
-    passkey: Option<Signed>,
+    consent_digest: String,
+    event: FormEvent,
+    new_password: NewPasswordForm,
+    mfa: MfaForm,
+    passkey: Option<PasskeyForm>,
     /// Why the form has to be shown again; `None` if it is good.
-    failure: Option<Failure>,
+    failure: Option<LoginFailure>,
 }
 
 /// Which form of the login pages was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Event {
+enum FormEvent {
     /// Credentials.
     Submit,
     /// Consent to go on to an application with the existing session.
     Proceed,
     /// The opposite: the application shall learn nothing.
-    Refuse,
+    Decline,
     /// The request for the form that changes the password.
-    Password,
+    ShowPasswordForm,
     /// The form that changes the password.
-    Change,
+    ChangePassword,
     /// A second factor.
     Factor,
     /// The request to set one up after the sign-in.
-    SetUp,
+    Enroll,
     /// The form of an interrupt of the login hook.
     Interrupt,
 }
 
 /// Answers `POST /login`.
 #[boxed]
-pub async fn submit(mut request: HttpRequest) -> Response {
-    if let Some(provider) = super::upstream::named_by_query(&request) {
-        return Box::pin(super::upstream::received(request, &provider, false)).await;
+pub async fn handle_post(mut http: HttpRequest) -> Response {
+    if let Some(provider) = super::upstream::provider_from_query(&http) {
+        return Box::pin(super::upstream::handle_callback(http, &provider, false)).await;
     }
-    let body = request.take_body();
-    let context = request.context();
-    if !context.sso.serves() {
-        return context.error(ErrorKind::Unready);
+    let body = http.take_body();
+    let context = http.context();
+    if !context.sso.is_serving() {
+        return context.error(ErrorPageKind::NotReady);
     }
     let limit = context.sso.config.load().http.max_body.0;
     let Some(body) = form::read_body(body, limit).await else {
-        return context.error_as(StatusCode::PAYLOAD_TOO_LARGE, ErrorKind::Request);
+        return context.error_with_status(StatusCode::PAYLOAD_TOO_LARGE, ErrorPageKind::BadRequest);
     };
-    match context.read(request.head.uri.query(), &body) {
-        Err(refused) => context.refuse(&refused),
-        Ok(submitted) => context.accept(submitted).await,
+    match context.parse_submission(http.head.uri.query(), &body) {
+        Err(refusal) => context.refuse_login(&refusal),
+        Ok(submission) => context.handle_submission(submission).await,
     }
 }
 
 impl RequestContext<'_> {
     /// Parses the form. The query takes precedence over the body, and the body over the sealed state of the form,
     /// because the user may have followed another link meanwhile.
-    fn read(&self, query: Option<&str>, body: &[u8]) -> Result<Submitted, LoginRefusal> {
+    fn parse_submission(
+        &self,
+        query: Option<&str>,
+        body: &[u8],
+    ) -> Result<LoginSubmission, LoginRefusal> {
         let query = Form::parse(query.unwrap_or_default().as_bytes())?;
         let form = match Form::parse(body) {
             Ok(form) => form,
             Err(error) => {
-                let asked = self.asked(self.flow_of(&query, &Form::default(), None)?, false)?;
-                return Ok(Submitted::damaged(asked, error));
+                let request = self.resolve_login_request(
+                    self.merge_flow_state(&query, &Form::default(), None)?,
+                    false,
+                )?;
+                return Ok(LoginSubmission::malformed(request, error));
             }
         };
-        let (sealed, expired) = self.sealed_state(&form);
-        let named = sealed.as_ref().and_then(|state| state.service.clone());
-        let flow = self.flow_of(&query, &form, sealed)?;
-        let is_named = flow.service == named;
-        let asked = self.asked(flow, false)?;
-        match fields(&form) {
-            Err(error) => Ok(Submitted::damaged(asked, error)),
-            Ok(fields) => Ok(Submitted {
-                asked,
+        let (sealed, expired) = self.open_flow_state(&form);
+        let sealed_service = sealed.as_ref().and_then(|state| state.service.clone());
+        let flow = self.merge_flow_state(&query, &form, sealed)?;
+        let is_same_service = flow.service == sealed_service;
+        let request = self.resolve_login_request(flow, false)?;
+        match parse_fields(&form) {
+            Err(error) => Ok(LoginSubmission::malformed(request, error)),
+            Ok(fields) => Ok(LoginSubmission {
+                request,
                 username: TypedName::new(fields.username),
                 password: fields.password.to_owned().into(),
-                wishes: fields.wishes,
-                stop_asking: fields.stop_asking,
-                shown: fields.shown.to_owned(),
-                event: fields.event.unwrap_or(Event::Submit),
-                wanted: NewPasswordForm {
+                options: fields.options,
+                disable_warn: fields.disable_warn,
+                consent_digest: fields.consent_digest.to_owned(),
+                event: fields.event.unwrap_or(FormEvent::Submit),
+                new_password: NewPasswordForm {
                     new: fields.new_password.to_owned().into(),
-                    again: fields.confirmed_password.to_owned().into(),
+                    confirmation: fields.confirmed_password.to_owned().into(),
                     execution: fields.execution.to_owned(),
                 },
-                proof: fields.proof,
+                mfa: fields.mfa,
                 passkey: fields.passkey,
-                failure: match self.origin_of(form.one("execution").ok().flatten()) {
-                    Origin::Foreign => Some(Failure::Origin),
-                    Origin::Own if fields.event.is_none() => Some(Failure::Form),
-                    Origin::Own if expired => Some(Failure::Expired),
+                failure: match self.check_origin(form.single("execution").ok().flatten()) {
+                    FormOrigin::Foreign => Some(LoginFailure::Origin),
+                    FormOrigin::Own if fields.event.is_none() => Some(LoginFailure::Form),
+                    FormOrigin::Own if expired => Some(LoginFailure::Expired),
                     // The page that was confirmed does not name the application to which this request would lead.
-                    Origin::Own
-                        if matches!(fields.event, Some(Event::Proceed | Event::Refuse))
-                            && !is_named =>
+                    FormOrigin::Own
+                        if matches!(
+                            fields.event,
+                            Some(FormEvent::Proceed | FormEvent::Decline)
+                        ) && !is_same_service =>
                     {
-                        Some(Failure::Expired)
+                        Some(LoginFailure::Expired)
                     }
-                    Origin::Own => None,
+                    FormOrigin::Own => None,
                 },
             }),
         }
     }
 
     /// Shows the form again if it came from another site. The log names both hosts, for the administrator of the proxy.
-    fn refuse_origin(&self, asked: &LoginRequest, username: &str) -> Response {
-        let mut what = "a form from another site".to_owned();
-        if let Some(from) = origin::from(self.headers) {
+    fn refuse_origin(&self, request: &LoginRequest, username: &str) -> Response {
+        let mut message = "a form from another site".to_owned();
+        if let Some(from) = origin::claimed_host(self.headers) {
             let to = client_ip::host(self.headers).unwrap_or_default();
-            what.push_str(&format!(": from {from}, sent to {to}"));
+            message.push_str(&format!(": from {from}, sent to {to}"));
             // Log reference: logins/other-host | The reverse proxy does not forward `Host` | Forward it, or set
             // [`http.public_url`](proxies.md#public-paths)
             tracing::warn!(
@@ -152,14 +163,17 @@ impl RequestContext<'_> {
                  the proxy pass on `Host`, or set http.public_url"
             );
         }
-        let why = Why::new(audit::Reason::ForeignForm, asked.address());
-        self.audit_refusal(Action::AuthenticationFailed, None, what, why);
-        self.form(asked, Some(Failure::Origin), username)
+        let details = RefusalDetails::new(
+            audit::RefusalReason::CrossSiteForm,
+            request.service_address(),
+        );
+        self.audit_refusal(AuditAction::AuthenticationFailed, None, message, details);
+        self.render_login_form(request, Some(LoginFailure::Origin), username)
     }
 
     /// The sealed state of the form, and whether it is missing, forged or too old.
-    fn sealed_state(&self, form: &Form) -> (Option<FlowState>, bool) {
-        let Ok(Some(execution)) = form.one("execution") else {
+    fn open_flow_state(&self, form: &Form) -> (Option<FlowState>, bool) {
+        let Ok(Some(execution)) = form.single("execution") else {
             return (None, true);
         };
         let lifetime = self.sso.config.load().web.login_flow_lifetime.as_millis();
@@ -173,90 +187,102 @@ impl RequestContext<'_> {
         }
     }
 
-    fn flow_of(
+    fn merge_flow_state(
         &self,
         query: &Form,
         form: &Form,
         sealed: Option<FlowState>,
     ) -> Result<FlowState, LoginRefusal> {
         let sealed = sealed.unwrap_or_default();
-        let first = |name: &'static str| -> Result<Option<String>, FormError> {
-            Ok(match query.one(name)? {
+        let parameter = |name: &'static str| -> Result<Option<String>, FormError> {
+            Ok(match query.single(name)? {
                 Some(value) => Some(value.to_owned()),
-                None => form.one(name)?.map(str::to_owned),
+                None => form.single(name)?.map(str::to_owned),
             })
         };
-        let (service, by_target) = match super::service_of(query)? {
-            (None, _) => super::service_of(form)?,
-            found => found,
+        let (service, by_target) = match super::service_parameter(query)? {
+            (None, _) => super::service_parameter(form)?,
+            explicit => explicit,
         };
-        let (service, by_target) = match service {
-            None => (sealed.service, sealed.by_target),
-            found => (found, by_target),
+        let (service, is_saml1) = match service {
+            None => (sealed.service, sealed.is_saml1),
+            explicit => (explicit, by_target),
         };
         Ok(FlowState {
             service,
-            by_target,
+            is_saml1,
             renew: query.has("renew") || form.has("renew") || sealed.renew,
-            method: first("method")?.or(sealed.method),
+            method: parameter("method")?.or(sealed.method),
             fields: sealed.fields,
         })
     }
 
-    async fn accept(&self, submitted: Submitted) -> Response {
-        let Submitted {
-            asked,
+    async fn handle_submission(&self, submission: LoginSubmission) -> Response {
+        let LoginSubmission {
+            request,
             username,
             password,
-            wishes,
-            stop_asking,
-            shown,
+            options,
+            disable_warn,
+            consent_digest,
             event,
-            wanted,
-            proof,
+            new_password,
+            mfa,
             passkey,
             failure,
-        } = submitted;
+        } = submission;
         match event {
-            Event::Proceed => {
-                let given = (shown.as_str(), stop_asking);
-                return self.proceed(&asked, failure, given).await;
+            FormEvent::Proceed => {
+                let confirmation = (consent_digest.as_str(), disable_warn);
+                return self
+                    .accept_confirmation(&request, failure, confirmation)
+                    .await;
             }
-            Event::Refuse => return self.decline(&asked, failure).await,
+            FormEvent::Decline => return self.decline_consent(&request, failure).await,
             _ => {}
         }
         match failure {
             None => {}
-            Some(Failure::Origin) => return self.refuse_origin(&asked, username.as_str()),
+            Some(LoginFailure::Origin) => return self.refuse_origin(&request, username.as_str()),
             Some(failure) => {
-                if matches!(event, Event::Password | Event::Change) {
-                    let why = (None, Some(NotTaken::Expired));
-                    return self.new_password_form(&asked, username.as_str(), wishes, why);
+                if matches!(
+                    event,
+                    FormEvent::ShowPasswordForm | FormEvent::ChangePassword
+                ) {
+                    let cause = (None, Some(NewPasswordFailure::Expired));
+                    return self.render_password_form(&request, username.as_str(), options, cause);
                 }
-                let meanwhile = match failure {
-                    Failure::Expired => self.signed_in_meanwhile(&asked, username.as_str()).await,
+                let reused = match failure {
+                    LoginFailure::Expired => {
+                        self.reuse_concurrent_session(&request, username.as_str())
+                            .await
+                    }
                     _ => None,
                 };
-                return meanwhile
-                    .unwrap_or_else(|| self.form(&asked, Some(failure), username.as_str()));
+                return reused.unwrap_or_else(|| {
+                    self.render_login_form(&request, Some(failure), username.as_str())
+                });
             }
         }
         match event {
-            Event::Submit | Event::Proceed | Event::Refuse => {}
-            Event::Factor => return self.show_factor(&asked, proof).await,
-            Event::Interrupt => return self.resume(&asked, &proof.attempt, true).await,
-            Event::SetUp => return self.set_up(&asked).await,
-            Event::Password => return self.wish_for_password(&asked).await,
-            Event::Change => {
+            FormEvent::Submit | FormEvent::Proceed | FormEvent::Decline => {}
+            FormEvent::Factor => return self.accept_mfa_form(&request, mfa).await,
+            FormEvent::Interrupt => {
+                return self.resume_interrupt(&request, &mfa.attempt, true).await;
+            }
+            FormEvent::Enroll => return self.start_enrollment(&request).await,
+            FormEvent::ShowPasswordForm => return self.start_password_change(&request).await,
+            FormEvent::ChangePassword => {
                 let credentials = (username.as_str(), password.as_str());
-                let changed = self.change_password(&asked, credentials, &wanted, wishes);
-                return changed.await;
+                let change =
+                    self.accept_password_change(&request, credentials, &new_password, options);
+                return change.await;
             }
         }
         match passkey {
-            Some(signed) => Box::pin(self.accept_passkey(&asked, &signed, wishes)).await,
+            Some(form) => Box::pin(self.accept_passkey(&request, &form, options)).await,
             None => {
-                self.accept_password(&asked, &username, &password, wishes)
+                self.accept_password(&request, &username, &password, options)
                     .await
             }
         }
@@ -264,17 +290,17 @@ impl RequestContext<'_> {
 
     async fn accept_password(
         &self,
-        asked: &LoginRequest,
+        request: &LoginRequest,
         username: &TypedName,
         password: &str,
-        wishes: Wishes,
+        options: LoginOptions,
     ) -> Response {
-        if !asked.takes_way(None) {
-            return self.form(asked, None, "");
+        if !request.accepts_login_method(None) {
+            return self.render_login_form(request, None, "");
         }
-        let at = asked.address();
+        let service = request.service_address();
         match self
-            .judge_credentials(username.as_str(), password, at)
+            .verify_credentials(username.as_str(), password, service)
             .await
         {
             CredentialResult::Accepted {
@@ -283,125 +309,126 @@ impl RequestContext<'_> {
                 notice,
                 start,
             } => {
-                let known = Authenticated {
-                    told: notice.map(PageBefore::Password),
-                    ..Authenticated::new(principal, handler, wishes, start)
+                let auth = AuthenticatedLogin {
+                    interstitial: notice.map(Interstitial::Password),
+                    ..AuthenticatedLogin::new(principal, handler, options, start)
                 };
-                self.signed_in(asked, known).await
+                self.continue_after_first_factor(request, auth).await
             }
             CredentialResult::Rejected => {
-                self.form(asked, Some(Failure::Credentials), username.as_str())
+                self.render_login_form(request, Some(LoginFailure::Credentials), username.as_str())
             }
-            CredentialResult::Account {
+            CredentialResult::AccountUnusable {
                 rejection,
                 can_change: true,
             } => {
-                let why = (Some(state_of(rejection)), None);
-                self.new_password_form(asked, username.as_str(), wishes, why)
+                let cause = (Some(account_state(rejection)), None);
+                self.render_password_form(request, username.as_str(), options, cause)
             }
-            CredentialResult::Account { rejection, .. } => {
-                let failure = Failure::Account(state_of(rejection));
-                self.form(asked, Some(failure), username.as_str())
+            CredentialResult::AccountUnusable { rejection, .. } => {
+                let failure = LoginFailure::Account(account_state(rejection));
+                self.render_login_form(request, Some(failure), username.as_str())
             }
             CredentialResult::Missing => {
-                self.form(asked, Some(Failure::Missing), username.as_str())
+                self.render_login_form(request, Some(LoginFailure::Missing), username.as_str())
             }
             CredentialResult::Throttled(Throttled { seconds, .. }) => {
-                let failure = Failure::Throttled { seconds };
-                let mut response = self.form(asked, Some(failure), username.as_str());
+                let failure = LoginFailure::Throttled { seconds };
+                let mut response =
+                    self.render_login_form(request, Some(failure), username.as_str());
                 set_retry_after(&mut response, seconds);
                 response
             }
-            CredentialResult::NotNow => self.error(ErrorKind::Busy),
+            CredentialResult::Unavailable => self.error(ErrorPageKind::Busy),
         }
     }
 }
 
-struct Fields<'a> {
+struct LoginFormFields<'a> {
     username: &'a str,
     password: &'a str,
-    wishes: Wishes,
-    stop_asking: bool,
-    shown: &'a str,
+    options: LoginOptions,
+    disable_warn: bool,
+    consent_digest: &'a str,
     execution: &'a str,
     new_password: &'a str,
     confirmed_password: &'a str,
-    proof: Proof,
-    passkey: Option<Signed>,
+    mfa: MfaForm,
+    passkey: Option<PasskeyForm>,
     /// `None` if the value is unknown.
-    event: Option<Event>,
+    event: Option<FormEvent>,
 }
 
-fn fields(form: &Form) -> Result<Fields<'_>, FormError> {
+fn parse_fields(form: &Form) -> Result<LoginFormFields<'_>, FormError> {
     // Browsers leave out boxes that are not ticked, so a box is ticked if its field is present.
-    let ticked = |name: &'static str| -> Result<bool, FormError> {
-        let value = form.one(name)?;
+    let is_checked = |name: &'static str| -> Result<bool, FormError> {
+        let value = form.single(name)?;
         Ok(value.is_some_and(|value| !value.eq_ignore_ascii_case("false")))
     };
     // Some clients send `lt`, and some leave out `_eventId`. Fields that are sent must be well-formed.
-    form.one("lt")?;
-    let execution = form.one("execution")?.unwrap_or_default();
+    form.single("lt")?;
+    let execution = form.single("execution")?.unwrap_or_default();
     let (mut factor, mut text) = (None, "");
-    for one in Factor::ALL {
-        match form.one(one.names().field)? {
-            Some(given) if factor.is_none() && !given.is_empty() => {
-                (factor, text) = (Some(one), given);
+    for candidate in Factor::ALL {
+        match form.single(candidate.names().form_field)? {
+            Some(value) if factor.is_none() && !value.is_empty() => {
+                (factor, text) = (Some(candidate), value);
             }
             _ => {}
         }
     }
-    Ok(Fields {
+    Ok(LoginFormFields {
         execution,
-        username: form.one("username")?.unwrap_or_default(),
-        password: form.one("password")?.unwrap_or_default(),
-        wishes: Wishes {
-            remember_me: ticked("rememberMe")?,
-            warn: ticked("warn")?,
+        username: form.single("username")?.unwrap_or_default(),
+        password: form.single("password")?.unwrap_or_default(),
+        options: LoginOptions {
+            remember_me: is_checked("rememberMe")?,
+            warn: is_checked("warn")?,
         },
-        stop_asking: ticked("ignorewarn")?,
-        shown: form.one(ConsentPage::SHOWN)?.unwrap_or_default(),
-        new_password: form.one("newPassword")?.unwrap_or_default(),
-        confirmed_password: form.one("confirmedPassword")?.unwrap_or_default(),
-        proof: Proof {
-            attempt: form.one("attempt")?.unwrap_or_default().to_owned(),
+        disable_warn: is_checked("ignorewarn")?,
+        consent_digest: form.single(ConsentPage::DIGEST_FIELD)?.unwrap_or_default(),
+        new_password: form.single("newPassword")?.unwrap_or_default(),
+        confirmed_password: form.single("confirmedPassword")?.unwrap_or_default(),
+        mfa: MfaForm {
+            attempt: form.single("attempt")?.unwrap_or_default().to_owned(),
             text: text.to_owned().into(),
             factor,
-            field: FactorField::parse(form.one(FactorField::NAME)?.unwrap_or_default()),
-            remember: ticked("rememberBrowser")?,
+            field: FactorField::parse(form.single(FactorField::NAME)?.unwrap_or_default()),
+            remember: is_checked("rememberBrowser")?,
         },
-        passkey: form.one("passkey")?.map(|text| Signed {
+        passkey: form.single("passkey")?.map(|text| PasskeyForm {
             text: text.to_owned(),
             execution: execution.to_owned(),
         }),
-        event: match form.one("_eventId")? {
-            None | Some("submit") => Some(Event::Submit),
-            Some("proceed") => Some(Event::Proceed),
-            Some("refuse") => Some(Event::Refuse),
-            Some("password") => Some(Event::Password),
-            Some("change") => Some(Event::Change),
-            Some("factor") => Some(Event::Factor),
-            Some("setup") => Some(Event::SetUp),
-            Some("interrupt") => Some(Event::Interrupt),
+        event: match form.single("_eventId")? {
+            None | Some("submit") => Some(FormEvent::Submit),
+            Some("proceed") => Some(FormEvent::Proceed),
+            Some("refuse") => Some(FormEvent::Decline),
+            Some("password") => Some(FormEvent::ShowPasswordForm),
+            Some("change") => Some(FormEvent::ChangePassword),
+            Some("factor") => Some(FormEvent::Factor),
+            Some("setup") => Some(FormEvent::Enroll),
+            Some("interrupt") => Some(FormEvent::Interrupt),
             Some(_) => None,
         },
     })
 }
 
-impl Submitted {
-    fn damaged(asked: LoginRequest, error: FormError) -> Self {
+impl LoginSubmission {
+    fn malformed(request: LoginRequest, error: FormError) -> Self {
         tracing::debug!(%error, "login form refused");
         Self {
-            asked,
+            request,
             username: TypedName::new(""),
             password: String::new().into(),
-            wishes: Wishes::default(),
-            stop_asking: false,
-            shown: String::new(),
-            event: Event::Submit,
-            wanted: NewPasswordForm::default(),
-            proof: Proof::default(),
+            options: LoginOptions::default(),
+            disable_warn: false,
+            consent_digest: String::new(),
+            event: FormEvent::Submit,
+            new_password: NewPasswordForm::default(),
+            mfa: MfaForm::default(),
             passkey: None,
-            failure: Some(Failure::Form),
+            failure: Some(LoginFailure::Form),
         }
     }
 }

@@ -4,52 +4,60 @@ use castor_factors::webauthn::Challenge;
 use castor_proto::codec;
 use castor_proto::seal::base64url;
 
-use castor_cluster::tickets::{Deciders, Tickets};
+use castor_cluster::tickets::{AcceptorSet, Tickets};
 
 /// What nodes tell each other that can read deciders in a page.
-pub(in crate::sign_in) const KNOWN_AS: &str = "challenge-deciders";
+pub(in crate::sign_in) const CHALLENGE_DECIDERS_FEATURE: &str = "challenge-deciders";
 /// Longest text of the deciders: three members with the longest names.
-const DECIDERS_MAX: usize = 256;
+const MAX_DECIDERS_BYTES: usize = 256;
 
 /// When a challenge was issued, and who decides whether it was used (rule 42).
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Issued {
-    pub(super) date: u64,
-    pub(super) deciders: Deciders,
+pub(super) struct ChallengeParams {
+    pub(super) issued_at: u64,
+    pub(super) deciders: AcceptorSet,
 }
 
-impl Issued {
+impl ChallengeParams {
     pub(super) fn now(tickets: &Tickets) -> Self {
         let deciders = match tickets.available_deciders() {
-            Deciders::Members(_) if !tickets.is_read_by_all(KNOWN_AS) => Deciders::Voters,
+            AcceptorSet::Members(_) if !tickets.all_support_format(CHALLENGE_DECIDERS_FEATURE) => {
+                AcceptorSet::Voters
+            }
             deciders => deciders,
         };
-        let date = tickets.date_now();
-        Self { date, deciders }
+        let issued_at = tickets.date_now();
+        Self {
+            issued_at,
+            deciders,
+        }
     }
 
     /// Reads what [`Self::encode`] wrote.
     pub(super) fn decode(text: &str) -> Option<Self> {
-        let (date, deciders) = match text.split_once('-') {
-            Some((_, members)) if members.len() > DECIDERS_MAX => return None,
-            Some((date, members)) => {
+        let (issued_at, deciders) = match text.split_once('-') {
+            Some((_, members)) if members.len() > MAX_DECIDERS_BYTES => return None,
+            Some((issued_at, members)) => {
                 let members = codec::decode(&base64url::decode(members)?).ok()?;
-                (date, Deciders::Members(members))
+                (issued_at, AcceptorSet::Members(members))
             }
-            None => (text, Deciders::Voters),
+            None => (text, AcceptorSet::Voters),
         };
-        let date = date.parse().ok()?;
-        Some(Self { date, deciders })
+        let issued_at = issued_at.parse().ok()?;
+        Some(Self {
+            issued_at,
+            deciders,
+        })
     }
 
     /// The text in the page.
     pub(super) fn encode(&self) -> String {
         match &self.deciders {
-            Deciders::Voters => self.date.to_string(),
-            Deciders::Members(members) => {
+            AcceptorSet::Voters => self.issued_at.to_string(),
+            AcceptorSet::Members(members) => {
                 format!(
                     "{}-{}",
-                    self.date,
+                    self.issued_at,
                     base64url::encode(&codec::encode(members))
                 )
             }
@@ -60,10 +68,10 @@ impl Issued {
     /// nodes, and that claim lasts as long as the answer is valid.
     pub(super) fn challenge(&self, execution: &str) -> Challenge {
         let mut hasher = match &self.deciders {
-            Deciders::Voters => {
+            AcceptorSet::Voters => {
                 blake3::Hasher::new_derive_key("castor 2026 challenge of a login page v1")
             }
-            Deciders::Members(members) => {
+            AcceptorSet::Members(members) => {
                 let mut hasher =
                     blake3::Hasher::new_derive_key("castor 2026 challenge with deciders v1");
                 hasher.update(&codec::encode(members));
@@ -71,7 +79,7 @@ impl Issued {
             }
         };
         hasher
-            .update(&self.date.to_be_bytes())
+            .update(&self.issued_at.to_be_bytes())
             .update(execution.as_bytes());
         hasher.finalize().into()
     }
@@ -84,22 +92,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_deciders_make_another_challenge() {
-        let by = |incarnation| {
+    fn challenge_depends_on_deciders() {
+        let members = |incarnation| {
             let member = Member {
                 node: NodeName::parse(&"n".repeat(NodeName::MAX)).unwrap(),
                 incarnation: Incarnation([incarnation; 16]),
             };
-            Deciders::Members(vec![member; 3])
+            AcceptorSet::Members(vec![member; 3])
         };
-        let all = [Deciders::Voters, by(1), by(2)].map(|deciders| Issued { date: 7, deciders });
-        for issued in &all {
-            assert_eq!(Issued::decode(&issued.encode()).as_ref(), Some(issued));
+        let all = [AcceptorSet::Voters, members(1), members(2)].map(|deciders| ChallengeParams {
+            issued_at: 7,
+            deciders,
+        });
+        for params in &all {
+            assert_eq!(
+                ChallengeParams::decode(&params.encode()).as_ref(),
+                Some(params)
+            );
         }
-        let [first, second, third] = all.map(|issued| issued.challenge("e"));
+        let [first, second, third] = all.map(|params| params.challenge("e"));
         assert!(first != second && second != third);
         for text in ["", "x", "7-", "7-!", "-7"] {
-            assert_eq!(Issued::decode(text), None, "{text:?}");
+            assert_eq!(ChallengeParams::decode(text), None, "{text:?}");
         }
     }
 }

@@ -4,95 +4,101 @@
 //! only from the browser that gave the password.
 
 use axum::response::Response;
-use castor_config::FactorsDuo;
-use castor_oidc::duo::{Prompt, STATE_MAX, shortened};
+use castor_config::DuoConfig;
+use castor_oidc::duo::{DuoPrompt, MAX_STATE_CHARS, sanitize_for_log};
 use http::StatusCode;
 
 use super::LoginRequest;
-use super::attempt::{AtDuo, Half, TRIES_MAX};
-use crate::factors::Record;
-use crate::factors::kinds::duo::calls::{Calls, DuoError};
+use super::attempt::{DuoState, MAX_FAILURES, PendingMfa};
+use crate::factors::MfaRecord;
+use crate::factors::kinds::duo::client::{DuoApi, DuoError};
 use crate::factors::metrics::DuoOutcome;
 use crate::sign_in::refused_factor;
 use crate::sign_in::request::{ClientInfo, HttpRequest, RequestContext, set_cookie};
-use castor_cluster::tickets::Earlier;
-use castor_ops::audit::{self, Action, Why};
+use castor_cluster::tickets::PreviousSession;
+use castor_ops::audit::{self, AuditAction, RefusalDetails};
 use castor_services::RegisteredService;
-use castor_services::duo::{DuoPolicy, FailureMode};
+use castor_services::duo::{DuoOutageMode, DuoPolicy};
 use castor_services::factors::Factor;
 use castor_user::attributes;
 use castor_util::boxed;
 use castor_web::flow::FlowState;
 use castor_web::form::Form;
-use castor_web::headers::Needs;
-use castor_web::language::Tag;
+use castor_web::headers::CspOptions;
+use castor_web::language::LocaleTag;
 use castor_web::pages::{
-    DuoFailure, DuoPage, DuoRetry, ErrorKind, FactorFailure, FactorField, Failure, Page,
+    DuoFailure, DuoPage, DuoRetry, ErrorPageKind, FactorFailure, FactorField, LoginFailure, Page,
 };
 
 /// Stands in `state` between the attempt and the sealed request, which has none.
 const SEPARATOR: char = '.';
 
 /// A sign-in that goes to Duo, or comes back.
-pub(super) struct Waiting<'a> {
-    pub(super) asked: &'a LoginRequest,
-    pub(super) half: Half,
-    pub(super) record: &'a Record,
+pub(super) struct DuoLogin<'a> {
+    pub(super) request: &'a LoginRequest,
+    pub(super) pending: PendingMfa,
+    pub(super) record: &'a MfaRecord,
     /// The session to which the factor is added.
-    pub(super) earlier: Option<Earlier>,
+    pub(super) earlier: Option<PreviousSession>,
 }
 
 /// Answers `GET /duo`.
 #[boxed]
-pub async fn answer(received: HttpRequest) -> Response {
-    let context = received.context();
-    if !context.sso.config.load().factors.duo.is_set_up() {
-        return context.error(ErrorKind::Missing);
+pub async fn handle_callback(http: HttpRequest) -> Response {
+    let context = http.context();
+    if !context.sso.config.load().factors.duo.is_enabled() {
+        return context.error(ErrorPageKind::NotFound);
     }
-    let query = received.query().unwrap_or_default();
-    let state = field(&query, "state").unwrap_or_default();
+    let query = http.query().unwrap_or_default();
+    let state = query_parameter(&query, "state").unwrap_or_default();
     let (id, execution) = state.rsplit_once(SEPARATOR).unwrap_or_default();
-    let attempt = match context.attempt(id).await {
-        Ok(attempt) => attempt.and_then(|(_, mut half)| Some((half.at_duo.take()?, half))),
-        Err(error) => return context.ticket_error(error),
+    let attempt = match context.take_mfa_attempt(id).await {
+        Ok(attempt) => attempt.and_then(|(_, mut pending)| Some((pending.duo.take()?, pending))),
+        Err(error) => return context.render_ticket_error(error),
     };
-    let Some((at_duo, half)) = attempt else {
-        return context.begin_again(execution).await;
+    let Some((duo_state, pending)) = attempt else {
+        return context.restart_duo_login(execution).await;
     };
     // The return address is constant, so it lacks what the address of the login page had.
     let client = ClientInfo {
-        authn_method: at_duo.authn_method.clone(),
-        locale: at_duo.locale.as_deref().and_then(Tag::parse),
+        authn_method: duo_state.authn_method.clone(),
+        locale: duo_state.locale.as_deref().and_then(LocaleTag::parse),
         ..context.client.clone()
     };
     let context = RequestContext {
         client: &client,
         ..context
     };
-    context.back_from_duo(&query, &at_duo, half).await
+    context
+        .complete_duo_login(&query, &duo_state, pending)
+        .await
 }
 
-fn field<'q>(query: &'q Form, name: &'static str) -> Option<&'q str> {
-    query.one(name).ok().flatten()
+fn query_parameter<'q>(query: &'q Form, name: &'static str) -> Option<&'q str> {
+    query.single(name).ok().flatten()
 }
 
 /// Asks Duo about the code that the browser has brought, if there is one.
-async fn judge(calls: &Calls<'_>, query: &Form, at_duo: &AtDuo) -> Result<String, DuoError> {
-    if let Some(code) = field(query, "duo_code") {
-        return calls.exchange(code, at_duo.prompt()).await;
+async fn verify_callback(
+    api: &DuoApi<'_>,
+    query: &Form,
+    duo_state: &DuoState,
+) -> Result<String, DuoError> {
+    if let Some(code) = query_parameter(query, "duo_code") {
+        return api.exchange_code(code, duo_state.prompt()).await;
     }
-    let [error, more] = ["error", "error_description"]
-        .map(|name| shortened(field(query, name).unwrap_or_default()));
-    let says = format!("the browser brings error={error}, error_description={more}");
+    let [error, description] = ["error", "error_description"]
+        .map(|name| sanitize_for_log(query_parameter(query, name).unwrap_or_default()));
+    let detail = format!("the browser brings error={error}, error_description={description}");
     Err(match error.as_str() {
-        "access_denied" => DuoError::Denied(says),
-        _ => DuoError::Broken(says),
+        "access_denied" => DuoError::Denied(detail),
+        _ => DuoError::Failed(detail),
     })
 }
 
-impl AtDuo {
-    fn prompt(&self) -> Prompt<'_> {
-        Prompt {
+impl DuoState {
+    fn prompt(&self) -> DuoPrompt<'_> {
+        DuoPrompt {
             user: &self.user,
             nonce: &self.nonce,
         }
@@ -101,120 +107,126 @@ impl AtDuo {
 
 impl RequestContext<'_> {
     /// Sends the browser to Duo if that works. Otherwise the failure mode decides.
-    pub(super) async fn send_to_duo(&self, mut waiting: Waiting<'_>) -> Response {
+    pub(super) async fn redirect_to_duo(&self, mut login: DuoLogin<'_>) -> Response {
         let config = self.sso.config.load_full();
         let factors = self.sso.factors.as_ref();
-        let Some(calls) = factors.and_then(|factors| factors.duo(&config, &self.sso.outbound))
-        else {
-            return self.error(ErrorKind::Unready);
+        let Some(api) = factors.and_then(|factors| factors.duo(&config, &self.sso.outbound)) else {
+            return self.error(ErrorPageKind::NotReady);
         };
-        let (asked, duo) = (waiting.asked, &config.factors.duo);
-        let Some(user) = waiting.half.name_at_duo(duo.user_attribute.as_deref()) else {
-            let why = (DuoFailure::Nameless, "the user has no Duo user name");
-            return self.not_confirmed(waiting, why).await;
+        let (request, duo) = (login.request, &config.factors.duo);
+        let Some(user) = login.pending.duo_user_name(duo.user_attribute.as_deref()) else {
+            let cause = (DuoFailure::Nameless, "the user has no Duo user name");
+            return self.render_duo_failure(login, cause).await;
         };
-        if asked.duo_policy().on_failure(duo) != FailureMode::Unchecked
-            && let Err(error) = calls.health_check().await
+        if request.duo_policy().effective_failure_mode(duo) != DuoOutageMode::Unchecked
+            && let Err(error) = api.health_check().await
         {
             tracing::warn!(%error, "the health check of Duo has failed; run `castor doctor`");
-            if matches!(error, DuoError::Down(_)) && self.is_excusable(&waiting) {
-                return self.without_duo(waiting, &error).await;
+            if matches!(error, DuoError::Down(_)) && self.may_skip_duo(&login) {
+                return self.continue_without_duo(login, &error).await;
             }
-            return self.duo_failed(waiting, &error).await;
+            return self.handle_duo_error(login, &error).await;
         }
-        let Some(execution) = self.sealed(&asked.flow) else {
-            return self.error(ErrorKind::Request);
+        let Some(execution) = self.seal_flow(&request.flow) else {
+            return self.error(ErrorPageKind::BadRequest);
         };
-        let at_duo = AtDuo {
+        let duo_state = DuoState {
             user,
-            nonce: calls.random(),
+            nonce: api.random_token(),
             execution,
             authn_method: self.client.authn_method.clone(),
             locale: self.client.locale.as_ref().map(|tag| tag.as_str().into()),
         };
-        waiting.half.is_sealed = false;
-        waiting.half.at_duo = Some(at_duo.clone());
-        let mut state = match self.keep_attempt(&waiting.half).await {
+        login.pending.is_sealed = false;
+        login.pending.duo = Some(duo_state.clone());
+        let mut state = match self.store_mfa_attempt(&login.pending).await {
             Ok(id) => format!("{id}{SEPARATOR}"),
-            Err(error) => return self.ticket_error(error),
+            Err(error) => return self.render_ticket_error(error),
         };
         // So the application is known even when the attempt is gone.
-        if state.len() + at_duo.execution.len() <= STATE_MAX {
-            state.push_str(&at_duo.execution);
+        if state.len() + duo_state.execution.len() <= MAX_STATE_CHARS {
+            state.push_str(&duo_state.execution);
         }
-        self.count_duo(DuoOutcome::Sent);
-        let page = DuoPage::Onward(calls.address(at_duo.prompt(), &state));
+        self.count_duo(DuoOutcome::Redirected);
+        let page = DuoPage::Forward(api.authorization_url(duo_state.prompt(), &state));
         self.page(
             StatusCode::OK,
             &Page::Duo(Box::new(page)),
-            &Needs::default(),
+            &CspOptions::default(),
         )
     }
 
-    async fn back_from_duo(&self, query: &Form, at_duo: &AtDuo, half: Half) -> Response {
-        let asked = match self.asked_before(&at_duo.execution) {
-            Ok(asked) => asked,
+    async fn complete_duo_login(
+        &self,
+        query: &Form,
+        duo_state: &DuoState,
+        pending: PendingMfa,
+    ) -> Response {
+        let request = match self.restore_login_request(&duo_state.execution) {
+            Ok(request) => request,
             Err(refusal) => return *refusal,
         };
-        if self.has_shown(&asked, &half).await
-            && let Some(onward) = self
-                .signed_in_meanwhile(&asked, half.user.name.as_str())
+        if self.has_completed_mfa(&request, &pending).await
+            && let Some(response) = self
+                .reuse_concurrent_session(&request, pending.user.name.as_str())
                 .await
         {
-            return onward;
+            return response;
         }
-        let earlier = self.stepped_up(&asked, &half).await;
-        if half.steps_up && earlier.is_none() {
-            return self.form(&asked, None, "");
+        let earlier = self.step_up_session(&request, &pending).await;
+        if pending.is_step_up && earlier.is_none() {
+            return self.render_login_form(&request, None, "");
         }
-        let (factors, record) = match self.record(&half.user.name) {
-            Ok(found) => found,
+        let (factors, record) = match self.load_mfa_record(&pending.user.name) {
+            Ok(loaded) => loaded,
             Err(refusal) => return *refusal,
         };
         let config = self.sso.config.load_full();
-        let Some(calls) = factors.duo(&config, &self.sso.outbound) else {
-            return self.error(ErrorKind::Missing);
+        let Some(api) = factors.duo(&config, &self.sso.outbound) else {
+            return self.error(ErrorPageKind::NotFound);
         };
-        let waiting = Waiting {
-            asked: &asked,
-            half,
+        let login = DuoLogin {
+            request: &request,
+            pending,
             record: &record,
             earlier,
         };
-        let how = match judge(&calls, query, at_duo).await {
-            Ok(how) => how,
-            Err(error) => return self.duo_failed(waiting, &error).await,
+        let method = match verify_callback(&api, query, duo_state).await {
+            Ok(method) => method,
+            Err(error) => return self.handle_duo_error(login, &error).await,
         };
-        let Some(mut known) = self.known_after(&waiting.half, earlier) else {
-            return self.form(&asked, Some(Failure::Expired), "");
+        let Some(mut auth) = self.login_from_attempt(&login.pending, earlier) else {
+            return self.render_login_form(&request, Some(LoginFailure::Expired), "");
         };
-        let what = format!("{} as {}: {how}", Factor::Duo.id(), at_duo.user);
+        let message = format!("{} as {}: {method}", Factor::Duo.id(), duo_state.user);
         self.audit(
-            Action::SecondFactorShown,
-            Some(waiting.half.user.name.as_str()),
-            what,
+            AuditAction::SecondFactorVerified,
+            Some(login.pending.user.name.as_str()),
+            message,
         );
         self.count_duo(DuoOutcome::Allowed);
-        known
-            .principal
+        auth.principal
             .login
-            .set_duo(&config.factors.duo.id, FactorsDuo::ID);
-        self.let_in(&asked, known).await
+            .set_duo(&config.factors.duo.id, DuoConfig::ID);
+        self.complete_login(&request, auth).await
     }
 
     /// The request with which the person came to the login page. One that is lost names no application.
-    pub(super) fn asked_before(&self, execution: &str) -> Result<LoginRequest, Box<Response>> {
+    pub(super) fn restore_login_request(
+        &self,
+        execution: &str,
+    ) -> Result<LoginRequest, Box<Response>> {
         let tickets = &self.sso.tickets;
         // The attempt has a limit of its own, and a request is no credential.
         let flow = FlowState::open(execution, &tickets.keyring(), tickets.now(), u64::MAX);
-        let asked = self.asked(flow.unwrap_or_default(), false);
-        asked.map_err(|refused| Box::new(self.refuse(&refused)))
+        let request = self.resolve_login_request(flow.unwrap_or_default(), false);
+        request.map_err(|refusal| Box::new(self.refuse_login(&refusal)))
     }
 
     /// Answers a browser without an attempt. After the back button it has a session; otherwise it starts with the password.
-    async fn begin_again(&self, execution: &str) -> Response {
-        match self.asked_before(execution) {
-            Ok(asked) => self.without_attempt(&asked).await,
+    async fn restart_duo_login(&self, execution: &str) -> Response {
+        match self.restore_login_request(execution) {
+            Ok(request) => self.handle_missing_attempt(&request).await,
             Err(refusal) => *refusal,
         }
     }
@@ -223,96 +235,100 @@ impl RequestContext<'_> {
     ///
     /// *Security*: not a user who has a factor that counts here. The attempt may be
     /// one for another application, and anybody can narrow a demand to Duo with `authn_method`, so neither is believed.
-    fn is_excusable(&self, waiting: &Waiting<'_>) -> bool {
-        let registered = waiting.asked.definition_in_force();
-        let lacking = self.missing_factors(registered, &waiting.half.user.clone());
-        let has_other = self.client.authn_method.is_some() || waiting.record.can_meet(&lacking);
-        self.opens_without_duo(registered)
-            && lacking.contains(&Factor::Duo)
-            && !(waiting.record.is_guarded() && has_other)
+    fn may_skip_duo(&self, login: &DuoLogin<'_>) -> bool {
+        let service = login.request.service();
+        let missing = self.missing_factors(service, &login.pending.user.clone());
+        let has_other = self.client.authn_method.is_some() || login.record.can_satisfy(&missing);
+        self.duo_fails_open(service)
+            && missing.contains(&Factor::Duo)
+            && !(login.record.is_protected() && has_other)
     }
 
     /// Goes on as the failure mode allows.
-    async fn without_duo(&self, waiting: Waiting<'_>, error: &DuoError) -> Response {
-        let asked = waiting.asked;
-        let Some(mut known) = self.known_after(&waiting.half, waiting.earlier) else {
-            return self.form(asked, Some(Failure::Expired), "");
+    async fn continue_without_duo(&self, login: DuoLogin<'_>, error: &DuoError) -> Response {
+        let request = login.request;
+        let Some(mut auth) = self.login_from_attempt(&login.pending, login.earlier) else {
+            return self.render_login_form(request, Some(LoginFailure::Expired), "");
         };
-        let principal = &mut known.principal;
-        if let Some(registered) = asked.definition_in_force() {
+        let principal = &mut auth.principal;
+        if let Some(service) = request.service() {
             principal
                 .login
-                .add_duo_waiver(registered.id, self.sso.tickets.now());
+                .add_duo_waiver(service.id, self.sso.tickets.now());
         }
-        let what = format!(
+        let message = format!(
             "without Duo for {}: {error}",
-            asked.address().unwrap_or("-")
+            request.service_address().unwrap_or("-")
         );
         self.audit(
-            Action::SecondFactorBypassed,
+            AuditAction::SecondFactorBypassed,
             Some(principal.name.as_str()),
-            what,
+            message,
         );
         self.count_duo(DuoOutcome::Bypassed);
-        self.let_in(asked, known).await
+        self.complete_login(request, auth).await
     }
 
-    async fn duo_failed(&self, waiting: Waiting<'_>, error: &DuoError) -> Response {
-        let (failure, says) = match error {
-            DuoError::Down(says) => (DuoFailure::Down, says),
-            DuoError::Broken(says) => (DuoFailure::Broken, says),
-            DuoError::Denied(says) => (DuoFailure::Denied, says),
+    async fn handle_duo_error(&self, login: DuoLogin<'_>, error: &DuoError) -> Response {
+        let (failure, detail) = match error {
+            DuoError::Down(detail) => (DuoFailure::Down, detail),
+            DuoError::Failed(detail) => (DuoFailure::Broken, detail),
+            DuoError::Denied(detail) => (DuoFailure::Denied, detail),
         };
-        self.not_confirmed(waiting, (failure, says)).await
+        self.render_duo_failure(login, (failure, detail)).await
     }
 
     /// Says why, on a page from which the person can try again, or choose another factor.
-    async fn not_confirmed(&self, waiting: Waiting<'_>, why: (DuoFailure, &str)) -> Response {
-        let (asked, mut half, (failure, says)) = (waiting.asked, waiting.half, why);
-        let reason = refused_factor::reason(FactorFailure::Duo(failure));
-        let what = format!("{}: {says}", Factor::Duo.id());
-        let why = Why::new(reason, asked.address()).saying(says);
+    async fn render_duo_failure(&self, login: DuoLogin<'_>, cause: (DuoFailure, &str)) -> Response {
+        let (request, mut pending, (failure, detail)) = (login.request, login.pending, cause);
+        let reason = refused_factor::audit_reason(FactorFailure::Duo(failure));
+        let message = format!("{}: {detail}", Factor::Duo.id());
+        let cause = RefusalDetails::new(reason, request.service_address()).with_detail(detail);
         self.audit_refusal(
-            Action::SecondFactorFailed,
-            Some(half.user.name.as_str()),
-            what,
-            why,
+            AuditAction::SecondFactorFailed,
+            Some(pending.user.name.as_str()),
+            message,
+            cause,
         );
         self.count_duo(match failure {
             DuoFailure::Denied => DuoOutcome::Denied,
             DuoFailure::Down => DuoOutcome::Down,
             DuoFailure::Broken | DuoFailure::Nameless => DuoOutcome::Failed,
         });
-        half.tries += 1;
-        if half.tries >= TRIES_MAX {
-            return self.form(asked, Some(Failure::Expired), half.user.name.as_str());
+        pending.tries += 1;
+        if pending.tries >= MAX_FAILURES {
+            return self.render_login_form(
+                request,
+                Some(LoginFailure::Expired),
+                pending.user.name.as_str(),
+            );
         }
-        if waiting.record.can_meet(&half.factors()) {
+        if login.record.can_satisfy(&pending.factors()) {
             let failure = (FactorFailure::Duo(failure), FactorField::Code);
             return self
-                .ask_factor(asked, half, waiting.record, Some(failure))
+                .render_mfa_prompt(request, pending, login.record, Some(failure))
                 .await;
         }
-        half.is_sealed = false;
-        let attempt = match self.keep_attempt(&half).await {
+        pending.is_sealed = false;
+        let attempt = match self.store_mfa_attempt(&pending).await {
             Ok(attempt) => attempt,
-            Err(error) => return self.ticket_error(error),
+            Err(error) => return self.render_ticket_error(error),
         };
-        let Some(execution) = self.sealed(&asked.flow) else {
-            return self.error(ErrorKind::Request);
+        let Some(execution) = self.seal_flow(&request.flow) else {
+            return self.error(ErrorPageKind::BadRequest);
         };
-        let cookie = self.proof(&execution, None);
+        let cookie = self.origin_proof_cookie(&execution, None);
         let page = DuoPage::Failed(DuoRetry {
             execution,
-            action: self.action(&asked.flow),
+            action: self.form_action(&request.flow),
             attempt,
             failure,
             reference: audit::reference(&self.client.request_id),
-            help: self.factor_help(),
+            help: self.mfa_help_link(),
         });
-        let needs = Needs {
-            leads_anywhere: asked.target.is_some(),
-            ..Needs::default()
+        let needs = CspOptions {
+            any_form_action: request.target.is_some(),
+            ..CspOptions::default()
         };
         let mut response = self.page(failure.status(), &Page::Duo(Box::new(page)), &needs);
         set_cookie(&mut response, cookie);
@@ -327,22 +343,20 @@ impl RequestContext<'_> {
 }
 
 impl LoginRequest {
-    fn definition_in_force(&self) -> Option<&RegisteredService> {
-        self.target.as_ref().map(|target| &*target.registered)
+    fn service(&self) -> Option<&RegisteredService> {
+        self.target.as_ref().map(|target| &*target.service)
     }
 
     /// What the application says about Duo.
     pub(super) fn duo_policy(&self) -> DuoPolicy {
-        let policy = self
-            .definition_in_force()
-            .map(|one| one.factors.duo.clone());
+        let policy = self.service().map(|service| service.factors.duo.clone());
         policy.unwrap_or_default()
     }
 }
 
-impl Half {
+impl PendingMfa {
     /// The name of the person at Duo: the first value of this attribute, or without one the user name.
-    fn name_at_duo(&self, attribute: Option<&str>) -> Option<String> {
+    fn duo_user_name(&self, attribute: Option<&str>) -> Option<String> {
         let name = match attribute {
             Some(attribute) => attributes::get(&self.user.attributes, attribute)?
                 .first()?

@@ -10,56 +10,56 @@ use http::{HeaderValue, StatusCode};
 use serde::{Deserialize, Serialize};
 
 use super::attempt::digest;
-use super::let_in::{AskedOfIdp, Authenticated, PageBefore, Wishes};
-use super::{LoginRequest, action};
+use super::complete::{AuthenticatedLogin, IdpRequests, Interstitial, LoginOptions};
+use super::{LoginRequest, relative_form_action};
 use crate::sign_in::gate::{
     HookCall, HookStop, LoginStart, ServiceTicketRequest, check_revocation, factors_digest,
-    next_hook_event, pass_hook, recheck_account,
+    next_hook_event, recheck_account, run_hook,
 };
 use crate::sign_in::pending::PendingKind;
 use crate::sign_in::request::{RequestContext, set_cookie};
-use crate::sign_in::target::{NoTicket, Target};
+use crate::sign_in::target::{LoginTarget, NoTicketReason};
 use castor_cluster::tickets::{Session, TicketError};
-use castor_ops::audit::{self, Action};
-use castor_upstream::hook::{Interrupt, Kind, Resumed};
+use castor_ops::audit::{self, AuditAction};
+use castor_upstream::hook::{Interrupt, InterruptKind, ResumedInterrupt};
 use castor_user::{FactorProof, HookScope, User};
 use castor_util::boxed;
-use castor_util::words::hexadecimal;
+use castor_util::formatting::to_hex;
 use castor_web::flow::FlowState;
-use castor_web::headers::Needs;
-use castor_web::pages::{ErrorKind, Failure, HookPage, InterruptForm, Page};
+use castor_web::headers::CspOptions;
+use castor_web::pages::{ErrorPageKind, HookPage, InterruptForm, LoginFailure, Page};
 use castor_web::{cookies, form};
 
 /// The parameter of the login page with which a user returns from a redirect.
 pub(super) const PARAMETER: &str = "interrupt";
 /// How long a user has for all interrupts of one call.
-const LIFE_MS: u64 = 15 * 60_000;
+const INTERRUPT_LIFETIME_MS: u64 = 15 * 60_000;
 const COOKIE: &str = "__Host-CASINTERRUPT";
 const COOKIE_DIGITS: usize = 32;
 
 /// A login that the hook has interrupted.
 #[derive(Serialize, Deserialize)]
-struct Pending {
+struct PendingInterrupt {
     /// The request for the login page, sealed.
     execution: String,
     /// Digest of the cookie.
     browser: String,
-    progress: Progress,
-    waiting: Waiting,
+    progress: InterruptProgress,
+    waiting: InterruptedStep,
 }
 
 /// What an interrupt hands on to the next call.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Progress {
-    pub(super) resumed: Resumed,
+pub(super) struct InterruptProgress {
+    pub(super) resumed: ResumedInterrupt,
     /// In ticket time. No further interrupt extends it.
     deadline: WallMs,
 }
 
 /// What the user gets if the hook allows it.
 #[derive(Serialize, Deserialize)]
-enum Waiting {
-    Session(WaitingUser),
+enum InterruptedStep {
+    Session(SuspendedLogin),
     /// For the session with this key.
     Ticket {
         session: String,
@@ -71,15 +71,18 @@ enum Waiting {
 }
 
 #[derive(Serialize, Deserialize)]
-struct WaitingUser {
+struct SuspendedLogin {
     name: String,
     attributes: Vec<(String, Vec<String>)>,
     handler: String,
     remember_me: bool,
     warn: bool,
-    steps_up: bool,
-    told: Option<PageBefore>,
-    asked_of_idp: AskedOfIdp,
+    #[serde(rename = "steps_up")]
+    is_step_up: bool,
+    #[serde(rename = "told")]
+    interstitial: Option<Interstitial>,
+    #[serde(rename = "asked_of_idp")]
+    idp_requests: IdpRequests,
     authenticated_at: WallMs,
     /// Stands for the factors that the user had; `None` if they could not be read.
     factors: Option<String>,
@@ -91,105 +94,112 @@ struct WaitingUser {
 impl RequestContext<'_> {
     /// Makes the calls that are missing before a session, and asks for the second factor that they lead to.
     #[boxed]
-    pub(super) async fn through_hook(
+    pub(super) async fn run_login_hooks(
         &self,
-        asked: &LoginRequest,
-        known: Authenticated,
-        progress: Option<Progress>,
+        request: &LoginRequest,
+        auth: AuthenticatedLogin,
+        progress: Option<InterruptProgress>,
     ) -> Response {
-        let (mut known, mut progress) = (known, progress);
-        let target = asked.target.as_ref();
-        let service = target.map(|target| &*target.registered);
-        while let Some(event) = next_hook_event(self, &known.principal, service) {
-            let before = progress.take();
+        let (mut auth, mut progress) = (auth, progress);
+        let target = request.target.as_ref();
+        let service = target.map(|target| &*target.service);
+        while let Some(event) = next_hook_event(self, &auth.principal, service) {
+            let previous = progress.take();
             let call = HookCall {
                 is_browser: true,
-                resumed: before.as_ref().map(|before| &before.resumed),
-                ..HookCall::new(event, known.handler, target.map(Target::destination))
+                resumed: previous.as_ref().map(|previous| &previous.resumed),
+                ..HookCall::new(event, auth.handler, target.map(LoginTarget::destination))
             };
-            let passed = pass_hook(self, &mut known.principal, call).await;
-            if let Err(denial) = check_revocation(self, &known.principal.name, known.start) {
-                return self.deny(asked, &denial);
+            let result = run_hook(self, &mut auth.principal, call).await;
+            if let Err(denial) = check_revocation(self, &auth.principal.name, auth.start) {
+                return self.render_denial(request, &denial);
             }
-            if let Err(stop) = passed {
-                let waiting = Waiting::Session(self.waiting_user(known));
+            if let Err(stop) = result {
+                let waiting = InterruptedStep::Session(self.suspend_login(auth));
                 return self
-                    .stop_by_hook(asked, &stop, waiting, before.as_ref())
+                    .handle_hook_stop(request, &stop, waiting, previous.as_ref())
                     .await;
             }
-            if !self.missing_factors(service, &known.principal).is_empty() {
-                known = match self.factor_after_hook(asked, known).await {
-                    Ok(known) => known,
+            if !self.missing_factors(service, &auth.principal).is_empty() {
+                auth = match self.require_factor_after_hook(request, auth).await {
+                    Ok(auth) => auth,
                     Err(page) => return *page,
                 };
             }
         }
-        self.enter(asked, known).await
+        self.establish_session(request, auth).await
     }
 
     /// Asks for a second factor if one is needed. An old login at an IdP must not enrol the first one.
-    async fn factor_after_hook(
+    async fn require_factor_after_hook(
         &self,
-        asked: &LoginRequest,
-        known: Authenticated,
-    ) -> Result<Authenticated, Box<Response>> {
-        if let Some(response) = Box::pin(self.back_to_idp(asked, &known)).await {
+        request: &LoginRequest,
+        auth: AuthenticatedLogin,
+    ) -> Result<AuthenticatedLogin, Box<Response>> {
+        if let Some(response) = Box::pin(self.recheck_upstream_login(request, &auth)).await {
             return Err(Box::new(response));
         }
-        Box::pin(self.second_factor(asked, known)).await
+        Box::pin(self.require_second_factor(request, auth)).await
     }
 
     /// Answers a browser whose session gets no ticket because of the hook.
     #[boxed]
-    pub(super) async fn stop_ticket<'a>(
+    pub(super) async fn handle_ticket_hook_stop<'a>(
         &'a self,
-        asked: &'a LoginRequest,
+        request: &'a LoginRequest,
         stop: &'a HookStop,
-        request: ServiceTicketRequest<'a>,
-        progress: Option<&'a Progress>,
+        ticket_request: ServiceTicketRequest<'a>,
+        progress: Option<&'a InterruptProgress>,
     ) -> Response {
-        if *stop == HookStop::Factor && !asked.gateway {
-            let Some(mut known) = self.known_by(request.session) else {
-                return self.form(asked, None, "");
+        if *stop == HookStop::FactorRequired && !request.gateway {
+            let Some(mut auth) = self.login_from_session(ticket_request.session) else {
+                return self.render_login_form(request, None, "");
             };
-            known
-                .principal
+            auth.principal
                 .login
-                .set_hook_passed(HookScope::Service(request.to.service.id), true);
-            return self.signed_in(asked, known).await;
+                .set_hook_passed(HookScope::Service(ticket_request.to.service.id), true);
+            return self.continue_after_first_factor(request, auth).await;
         }
-        let waiting = Waiting::Ticket {
-            session: key_of(request.session),
-            from_new_login: request.from_new_login,
-            user: request.session.tgt.principal.name.to_string(),
+        let waiting = InterruptedStep::Ticket {
+            session: session_key_hex(ticket_request.session),
+            from_new_login: ticket_request.from_new_login,
+            user: ticket_request.session.tgt.principal.name.to_string(),
         };
-        self.stop_by_hook(asked, stop, waiting, progress).await
+        self.handle_hook_stop(request, stop, waiting, progress)
+            .await
     }
 
-    async fn stop_by_hook(
+    async fn handle_hook_stop(
         &self,
-        asked: &LoginRequest,
+        request: &LoginRequest,
         stop: &HookStop,
-        waiting: Waiting,
-        before: Option<&Progress>,
+        waiting: InterruptedStep,
+        previous: Option<&InterruptProgress>,
     ) -> Response {
         if self.is_deferred() {
             return StatusCode::SERVICE_UNAVAILABLE.into_response();
         }
-        match (stop, asked.target.as_ref().filter(|_| asked.gateway)) {
-            (HookStop::Denied(_), Some(target)) => target.onward.send_back(self, NoTicket::Access),
-            (_, Some(target)) => target.onward.send_back(self, NoTicket::Page),
+        match (stop, request.target.as_ref().filter(|_| request.gateway)) {
+            (HookStop::Denied(_), Some(target)) => target
+                .responder
+                .send_without_ticket(self, NoTicketReason::AccessDenied),
+            (_, Some(target)) => target
+                .responder
+                .send_without_ticket(self, NoTicketReason::InteractionRequired),
             (HookStop::Interrupt(page), None) => {
-                let deadline =
-                    before.map_or(self.sso.tickets.now() + LIFE_MS, |before| before.deadline);
-                self.interrupt(asked, page, waiting, deadline).await
+                let deadline = previous
+                    .map_or(self.sso.tickets.now() + INTERRUPT_LIFETIME_MS, |previous| {
+                        previous.deadline
+                    });
+                self.render_interrupt(request, page, waiting, deadline)
+                    .await
             }
-            (_, None) => self.refuse_by_hook(stop),
+            (_, None) => self.render_hook_error(stop),
         }
     }
 
     /// The page for a denial or a failure of the hook.
-    pub(super) fn refuse_by_hook(&self, stop: &HookStop) -> Response {
+    pub(super) fn render_hook_error(&self, stop: &HookStop) -> Response {
         let reference = audit::reference(&self.client.request_id);
         let (status, page) = match stop {
             // With 503 a proxy would ask the next node, and count this one as failed.
@@ -204,55 +214,57 @@ impl RequestContext<'_> {
                     reference,
                 },
             ),
-            HookStop::Interrupt(_) | HookStop::Factor => return self.error(ErrorKind::Access),
+            HookStop::Interrupt(_) | HookStop::FactorRequired => {
+                return self.error(ErrorPageKind::AccessDenied);
+            }
         };
-        self.page(status, &Page::Hook(Box::new(page)), &Needs::default())
+        self.page(status, &Page::Hook(Box::new(page)), &CspOptions::default())
     }
 
     /// Keeps the login, and shows the page.
-    async fn interrupt(
+    async fn render_interrupt(
         &self,
-        asked: &LoginRequest,
+        request: &LoginRequest,
         page: &Interrupt,
-        waiting: Waiting,
+        waiting: InterruptedStep,
         deadline: WallMs,
     ) -> Response {
-        let Some(execution) = self.sealed(&asked.flow) else {
-            return self.error(ErrorKind::Request);
+        let Some(execution) = self.seal_flow(&request.flow) else {
+            return self.error(ErrorPageKind::BadRequest);
         };
         // The same for all tabs, so that each can go on.
-        let is_own = |value: &&str| {
+        let is_valid = |value: &&str| {
             value.len() == COOKIE_DIGITS && value.bytes().all(|digit| digit.is_ascii_hexdigit())
         };
         let browser = cookies::values(self.headers, COOKIE)
-            .find(is_own)
-            .map_or_else(|| hexadecimal(&self.sso.rng.bytes::<16>()), str::to_owned);
-        let resumed = Resumed {
+            .find(is_valid)
+            .map_or_else(|| to_hex(&self.sso.rng.bytes::<16>()), str::to_owned);
+        let resumed = ResumedInterrupt {
             kind: page.kind,
             state: page.state.clone(),
         };
-        let pending = Pending {
+        let pending = PendingInterrupt {
             execution,
             browser: digest(&browser),
-            progress: Progress { resumed, deadline },
+            progress: InterruptProgress { resumed, deadline },
             waiting,
         };
         let id = match self.store_interrupt(&pending).await {
             Ok(id) => id,
-            Err(error) => return self.ticket_error(error),
+            Err(error) => return self.render_ticket_error(error),
         };
-        let proof = self.proof(&pending.execution, None);
+        let proof = self.origin_proof_cookie(&pending.execution, None);
         let page = match page.kind {
-            Kind::Redirect => HookPage::Onward(with_parameter(
+            InterruptKind::Redirect => HookPage::Forward(with_parameter(
                 &page.url,
                 "return_to",
-                &self.return_url(&id),
+                &self.interrupt_return_url(&id),
             )),
-            Kind::Message | Kind::Terms => HookPage::Form(InterruptForm {
+            InterruptKind::Message | InterruptKind::Terms => HookPage::Form(InterruptForm {
                 execution: pending.execution,
-                action: self.action(&asked.flow),
+                action: self.form_action(&request.flow),
                 attempt: id,
-                is_terms: page.kind == Kind::Terms,
+                is_terms: page.kind == InterruptKind::Terms,
                 title: page.title.clone(),
                 text: page.text.clone(),
                 links: page
@@ -262,186 +274,203 @@ impl RequestContext<'_> {
                     .collect(),
             }),
         };
-        let needs = Needs {
-            leads_anywhere: asked.target.is_some(),
-            ..Needs::default()
+        let needs = CspOptions {
+            any_form_action: request.target.is_some(),
+            ..CspOptions::default()
         };
         let mut response = self.page(StatusCode::OK, &Page::Hook(Box::new(page)), &needs);
         set_cookie(&mut response, proof);
-        set_cookie(&mut response, cookie(&browser, LIFE_MS / 1000));
+        set_cookie(
+            &mut response,
+            cookie(&browser, INTERRUPT_LIFETIME_MS / 1000),
+        );
         response
     }
 
-    fn return_url(&self, id: &str) -> String {
+    fn interrupt_return_url(&self, id: &str) -> String {
         let config = self.sso.config.load();
         let base = config
             .http
             .public_url
             .as_ref()
             .map_or("", |url| url.0.trim_end_matches('/'));
-        let login = format!("{base}/{}", action(&FlowState::default(), self.client));
+        let login = format!(
+            "{base}/{}",
+            relative_form_action(&FlowState::default(), self.client)
+        );
         with_parameter(&login, PARAMETER, id)
     }
 
-    async fn store_interrupt(&self, pending: &Pending) -> Result<String, TicketError> {
-        let text = serde_json::to_string(pending).map_err(|_| TicketError::TooLarge)?;
+    async fn store_interrupt(&self, pending: &PendingInterrupt) -> Result<String, TicketError> {
+        let json = serde_json::to_string(pending).map_err(|_| TicketError::TooLarge)?;
         let user = match &pending.waiting {
-            Waiting::Session(user) => &user.name,
-            Waiting::Ticket { user, .. } => user,
+            InterruptedStep::Session(user) => &user.name,
+            InterruptedStep::Ticket { user, .. } => user,
         };
         self.store_pending(
             PendingKind::Interrupt,
             user,
-            text,
+            json,
             pending.progress.deadline,
         )
         .await
     }
 
     /// `None` if it was taken before, is too old, or is not of this browser.
-    async fn take_interrupt(&self, sent: &str) -> Result<Option<Pending>, TicketError> {
+    async fn take_interrupt(
+        &self,
+        state_id: &str,
+    ) -> Result<Option<PendingInterrupt>, TicketError> {
         let browsers: Vec<String> = cookies::values(self.headers, COOKIE).map(digest).collect();
         // A link checker has no cookie, and must not use it up.
         if browsers.is_empty() {
             return Ok(None);
         }
         let tickets = &self.sso.tickets;
-        let text = self.take_pending(PendingKind::Interrupt, sent).await?;
-        let pending = text.and_then(|text| serde_json::from_str::<Pending>(&text).ok());
-        Ok(pending
-            .filter(|one| browsers.contains(&one.browser) && tickets.now() < one.progress.deadline))
+        let json = self.take_pending(PendingKind::Interrupt, state_id).await?;
+        let pending = json.and_then(|json| serde_json::from_str::<PendingInterrupt>(&json).ok());
+        Ok(pending.filter(|pending| {
+            browsers.contains(&pending.browser) && tickets.now() < pending.progress.deadline
+        }))
     }
 
     /// Goes on after an interrupt. `asked` counts only if that is over.
     #[boxed]
-    pub(super) async fn resume(
+    pub(super) async fn resume_interrupt(
         &self,
-        asked: &LoginRequest,
-        sent: &str,
+        request: &LoginRequest,
+        state_id: &str,
         is_posted: bool,
     ) -> Response {
         // Before the state is consumed.
         if self.defer_for_hook().await {
             return StatusCode::SERVICE_UNAVAILABLE.into_response();
         }
-        let pending = match self.take_interrupt(sent).await {
+        let pending = match self.take_interrupt(state_id).await {
             // Only Castor's own form accepts terms.
-            Ok(Some(pending)) if is_posted || pending.progress.resumed.kind == Kind::Redirect => {
+            Ok(Some(pending))
+                if is_posted || pending.progress.resumed.kind == InterruptKind::Redirect =>
+            {
                 pending
             }
-            Ok(_) => return self.without_attempt(asked).await,
-            Err(error) => return self.ticket_error(error),
+            Ok(_) => return self.handle_missing_attempt(request).await,
+            Err(error) => return self.render_ticket_error(error),
         };
-        let asked = match self.asked_before(&pending.execution) {
-            Ok(asked) => asked,
+        let request = match self.restore_login_request(&pending.execution) {
+            Ok(request) => request,
             Err(refusal) => return *refusal,
         };
         let (session, progress) = (self.live_session().await, pending.progress);
         match pending.waiting {
-            Waiting::Session(user) => {
-                if let Some(known) = self.known_again(user, session.as_ref()) {
-                    return self.resume_login(&asked, known, progress).await;
+            InterruptedStep::Session(user) => {
+                if let Some(auth) = self.restore_login(user, session.as_ref()) {
+                    return self.resume_login(&request, auth, progress).await;
                 }
             }
-            Waiting::Ticket {
+            InterruptedStep::Ticket {
                 session: key,
                 from_new_login,
                 ..
             } => {
-                if let Some(session) = session.filter(|session| key_of(session) == key)
-                    && let Some(target) = &asked.target
+                if let Some(session) = session.filter(|session| session_key_hex(session) == key)
+                    && let Some(target) = &request.target
                 {
-                    self.audit_return(&session.tgt.principal, &progress);
+                    self.audit_interrupt_completed(&session.tgt.principal, &progress);
                     return self
-                        .grant(&asked, target, &session, from_new_login, Some(&progress))
+                        .grant_ticket(&request, target, &session, from_new_login, Some(&progress))
                         .await;
                 }
-                return self.without_attempt(&asked).await;
+                return self.handle_missing_attempt(&request).await;
             }
         }
-        self.form(&asked, Some(Failure::Expired), "")
+        self.render_login_form(&request, Some(LoginFailure::Expired), "")
     }
 
     /// `None` if the source of the account is gone, or the session to which a factor was added, or perhaps the passkey.
-    fn known_again(&self, user: WaitingUser, session: Option<&Session>) -> Option<Authenticated> {
+    fn restore_login(
+        &self,
+        suspended: SuspendedLogin,
+        session: Option<&Session>,
+    ) -> Option<AuthenticatedLogin> {
         let mut principal = User::decode(Principal {
-            id: user.name,
-            attributes: user.attributes,
+            id: suspended.name,
+            attributes: suspended.attributes,
         });
-        let is_unchanged =
-            user.factors.is_some() && user.factors == factors_digest(self, &principal.name);
+        let is_unchanged = suspended.factors.is_some()
+            && suspended.factors == factors_digest(self, &principal.name);
         // Without the passkey nothing is left of such a login.
         if !is_unchanged && principal.login.is_passkey() {
             return None;
         }
-        if !is_unchanged || !self.still_counts(&principal) {
-            principal.login.forget_factor();
+        if !is_unchanged || !self.is_factor_still_valid(&principal) {
+            principal.login.clear_factor();
         }
-        let own = session.filter(|session| session.tgt.principal.is_same_account(&principal));
-        let earlier = match user.steps_up {
-            true => Some(own?.handed_on()),
+        let own_session =
+            session.filter(|session| session.tgt.principal.is_same_account(&principal));
+        let earlier = match suspended.is_step_up {
+            true => Some(own_session?.to_previous()),
             false => None,
         };
-        let wishes = Wishes {
-            remember_me: user.remember_me,
-            warn: user.warn,
+        let options = LoginOptions {
+            remember_me: suspended.remember_me,
+            warn: suspended.warn,
         };
-        let start = user
+        let start = suspended
             .start
-            .unwrap_or(LoginStart::from_time(user.authenticated_at));
-        Some(Authenticated {
+            .unwrap_or(LoginStart::from_time(suspended.authenticated_at));
+        Some(AuthenticatedLogin {
             is_account_checked: false,
             earlier,
-            told: user.told,
-            asked_of_idp: user.asked_of_idp,
-            authenticated_at: Some(user.authenticated_at),
-            ..Authenticated::new(
+            interstitial: suspended.interstitial,
+            idp_requests: suspended.idp_requests,
+            authenticated_at: Some(suspended.authenticated_at),
+            ..AuthenticatedLogin::new(
                 principal,
-                self.sso.authn.handler(&user.handler)?,
-                wishes,
+                self.sso.authn.find_handler_name(&suspended.handler)?,
+                options,
                 start,
             )
         })
     }
 
     /// What is kept of a login while it waits. Waiting must not make its credentials newer.
-    fn waiting_user(&self, mut known: Authenticated) -> WaitingUser {
+    fn suspend_login(&self, mut auth: AuthenticatedLogin) -> SuspendedLogin {
         let now = self.sso.tickets.now();
-        if known.principal.login.factor_time().is_none() {
-            known.principal.login.set_factor_time(now);
+        if auth.principal.login.factor_time().is_none() {
+            auth.principal.login.set_factor_time(now);
         }
-        let factors = factors_digest(self, &known.principal.name);
-        let stored = known.principal.encode();
-        WaitingUser {
+        let factors = factors_digest(self, &auth.principal.name);
+        let stored = auth.principal.encode();
+        SuspendedLogin {
             name: stored.id,
             attributes: stored.attributes,
-            handler: known.handler.to_owned(),
-            remember_me: known.wishes.remember_me,
-            warn: known.wishes.warn,
-            steps_up: known.earlier.is_some(),
-            told: known.told,
-            asked_of_idp: known.asked_of_idp,
-            authenticated_at: known.authenticated_at.unwrap_or(now),
+            handler: auth.handler.to_owned(),
+            remember_me: auth.options.remember_me,
+            warn: auth.options.warn,
+            is_step_up: auth.earlier.is_some(),
+            interstitial: auth.interstitial,
+            idp_requests: auth.idp_requests,
+            authenticated_at: auth.authenticated_at.unwrap_or(now),
             factors,
-            start: Some(known.start),
+            start: Some(auth.start),
         }
     }
 
     /// Whether the factor of a login that has waited has neither expired nor been revoked.
-    fn still_counts(&self, user: &User) -> bool {
+    fn is_factor_still_valid(&self, user: &User) -> bool {
         let (login, now) = (&user.login, self.sso.tickets.now());
         let age = now.saturating_sub(login.factor_time().unwrap_or(now));
-        if self.sso.config.load().factors.are_old(age) {
+        if self.sso.config.load().factors.is_verification_expired(age) {
             return false;
         }
         match login.factor_proof() {
-            Some(FactorProof::BypassCode { until }) => {
-                self.record(&user.name).is_ok_and(|(factors, record)| {
+            Some(FactorProof::BypassCode { expires_at }) => self
+                .load_mfa_record(&user.name)
+                .is_ok_and(|(factors, record)| {
                     factors
-                        .day_pass(&record)
-                        .is_some_and(|pass| pass.until == until)
-                })
-            }
+                        .active_bypass_code(&record)
+                        .is_some_and(|code| code.until == expires_at)
+                }),
             // Its cookie is checked again.
             Some(FactorProof::TrustedBrowser) => false,
             Some(FactorProof::Presented) | None => true,
@@ -451,52 +480,46 @@ impl RequestContext<'_> {
     /// Goes on with a login whose account or factor may have been revoked while it waited.
     async fn resume_login(
         &self,
-        asked: &LoginRequest,
-        mut known: Authenticated,
-        progress: Progress,
+        request: &LoginRequest,
+        mut auth: AuthenticatedLogin,
+        progress: InterruptProgress,
     ) -> Response {
-        let is_step_up = known.earlier.is_some();
-        if let Err(denial) = recheck_account(
-            self,
-            &known.principal,
-            known.handler,
-            known.start,
-            is_step_up,
-        )
-        .await
+        let is_step_up = auth.earlier.is_some();
+        if let Err(denial) =
+            recheck_account(self, &auth.principal, auth.handler, auth.start, is_step_up).await
         {
-            return self.deny(asked, &denial);
+            return self.render_denial(request, &denial);
         }
-        self.audit_return(&known.principal, &progress);
-        known.is_account_checked = true;
-        match self.factor_after_hook(asked, known).await {
-            Ok(known) => self.through_hook(asked, known, Some(progress)).await,
+        self.audit_interrupt_completed(&auth.principal, &progress);
+        auth.is_account_checked = true;
+        match self.require_factor_after_hook(request, auth).await {
+            Ok(auth) => self.run_login_hooks(request, auth, Some(progress)).await,
             Err(page) => *page,
         }
     }
 
-    fn audit_return(&self, user: &User, progress: &Progress) {
-        let what = match progress.resumed.kind {
-            Kind::Message => "confirmed a message of the login hook",
-            Kind::Terms => "accepted the terms of the login hook",
-            Kind::Redirect => "returned from a redirect of the login hook",
+    fn audit_interrupt_completed(&self, user: &User, progress: &InterruptProgress) {
+        let message = match progress.resumed.kind {
+            InterruptKind::Message => "confirmed a message of the login hook",
+            InterruptKind::Terms => "accepted the terms of the login hook",
+            InterruptKind::Redirect => "returned from a redirect of the login hook",
         };
         self.audit(
-            Action::HookInterruptCompleted,
+            AuditAction::HookInterruptCompleted,
             Some(user.name.as_str()),
-            what,
+            message,
         );
     }
 
     /// Removes what binds interrupted logins to this browser, since the user leaves it.
-    pub fn forget_interrupts(&self) -> Option<HeaderValue> {
-        let mut sent = cookies::values(self.headers, COOKIE);
-        sent.next().and_then(|_| cookie("", 0))
+    pub fn clear_interrupt_cookie(&self) -> Option<HeaderValue> {
+        let mut values = cookies::values(self.headers, COOKIE);
+        values.next().and_then(|_| cookie("", 0))
     }
 }
 
-fn key_of(session: &Session) -> String {
-    hexadecimal(&session.key().0)
+fn session_key_hex(session: &Session) -> String {
+    to_hex(&session.key().0)
 }
 
 fn with_parameter(url: &str, name: &str, value: &str) -> String {

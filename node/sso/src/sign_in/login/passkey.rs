@@ -4,303 +4,336 @@
 //! the whole cluster. Nothing asks the other nodes or a directory before the signature is verified.
 
 use axum::response::Response;
-use castor_factors::webauthn::{Assertion, Challenge, Proof, Purpose};
+use castor_factors::webauthn::{Challenge, CredentialUse, VerifiedCredential, WebauthnAssertion};
 use castor_services::factors::Factor;
 use http::HeaderValue;
 
 use super::LoginRequest;
-use super::challenge::Issued;
-use super::let_in::{Authenticated, PageBefore, Wishes};
-use super::upstream::Choose;
+use super::challenge::ChallengeParams;
+use super::complete::{AuthenticatedLogin, Interstitial, LoginOptions};
+use super::upstream::MethodSelection;
 use crate::factors::kinds::key::relying_party;
-use crate::factors::{Factors, Record, Shown, without_quorum};
-use crate::sign_in::credentials::{reason_of, state_of};
+use crate::factors::{CodeVerification, MfaManager, MfaRecord, quorum_override};
+use crate::sign_in::credentials::{account_state, audit_reason};
 use crate::sign_in::gate::{fit_into_session, is_site, to_principal};
 use crate::sign_in::request::{RequestContext, set_retry_after};
-use castor_authn::{Admission, Admitted, Rejection, Throttled};
-use castor_cluster::tickets::{Deciders, UsedOnce, VALUE_LIFE_MAX_MS};
-use castor_ops::audit::{Action, Reason, Why};
-use castor_services::rules::is_selected;
+use castor_authn::{AccountCheck, ActiveAccount, AuthnRejection, Throttled};
+use castor_cluster::tickets::{AcceptorSet, MAX_VALUE_LIFETIME_MS, SingleUseOutcome};
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
+use castor_services::rules::is_listed_or_wildcard;
 use castor_user::{FactorProof, LoginMethod, User, UserName};
 use castor_web::cookies;
-use castor_web::pages::{Failure, PasskeyFailure, PasskeyPart};
+use castor_web::pages::{LoginFailure, PasskeyFailure, PasskeyPrompt};
 
 /// What nodes tell each other that know passkeys.
-pub(in crate::sign_in) const KNOWN_AS: &str = "passkeys";
+pub(in crate::sign_in) const PASSKEYS_FEATURE: &str = "passkeys";
 /// How far the clock of the node that made a page may be ahead.
-const AHEAD_MS: u64 = 60_000;
+const MAX_CLOCK_SKEW_MS: u64 = 60_000;
 /// The cookie of a browser that was offered a passkey, which lasts until the next offer.
-const OFFERED: &str = "__Host-CASOFFERED";
+const OFFERED_COOKIE_NAME: &str = "__Host-CASOFFERED";
 const OFFERED_COOKIE: HeaderValue = HeaderValue::from_static(
     "__Host-CASOFFERED=true; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age=2592000",
 );
 
 /// The fields of a form that a passkey has answered.
-pub(super) struct Signed {
-    /// The page's [`Issued`], a dot, and what the browser got from the key.
+pub(super) struct PasskeyForm {
+    /// The page's [`ChallengeParams`], a dot, and what the browser got from the key.
     pub(super) text: String,
     pub(super) execution: String,
 }
 
 /// Why a passkey signs nobody in.
-struct Denial {
-    failure: Failure,
-    reason: Reason,
-    what: String,
+struct PasskeyDenial {
+    failure: LoginFailure,
+    reason: RefusalReason,
+    message: String,
     /// Known only after a good signature.
-    who: Option<String>,
+    user: Option<String>,
 }
 
-impl Denial {
-    fn new(failure: Failure, reason: Reason, what: impl ToString) -> Self {
+impl PasskeyDenial {
+    fn new(failure: LoginFailure, reason: RefusalReason, message: impl ToString) -> Self {
         Self {
             failure,
             reason,
-            what: format!("passkey: {}", what.to_string()),
-            who: None,
+            message: format!("passkey: {}", message.to_string()),
+            user: None,
         }
     }
 
     /// One text for a key that is unknown, removed, or of somebody who is gone.
-    fn unknown(what: &str) -> Self {
+    fn unknown(message: &str) -> Self {
         Self::new(
-            Failure::Passkey(PasskeyFailure::Unknown),
-            Reason::WrongPasskey,
-            what,
+            LoginFailure::Passkey(PasskeyFailure::Unknown),
+            RefusalReason::WrongPasskey,
+            message,
         )
     }
 
-    fn not_now(what: impl ToString) -> Self {
+    fn unavailable(message: impl ToString) -> Self {
         Self::new(
-            Failure::Passkey(PasskeyFailure::NotNow),
-            Reason::NotNow,
-            what,
+            LoginFailure::Passkey(PasskeyFailure::Unavailable),
+            RefusalReason::Unavailable,
+            message,
         )
     }
 
-    fn wants_password(reason: Reason, what: &str) -> Self {
-        Self::new(Failure::Passkey(PasskeyFailure::Password), reason, what)
+    fn password_required(reason: RefusalReason, message: &str) -> Self {
+        Self::new(
+            LoginFailure::Passkey(PasskeyFailure::PasswordRequired),
+            reason,
+            message,
+        )
     }
 }
 
 impl RequestContext<'_> {
     /// Whether anybody can use a passkey. An older node would forget which keys are some.
-    fn has_passkeys(&self) -> bool {
-        self.sso.config.load().passkeys.is_on()
+    fn passkeys_enabled(&self) -> bool {
+        self.sso.config.load().passkeys.is_enabled()
             && self.sso.factors.is_some()
-            && self.sso.tickets.is_read_by_all(KNOWN_AS)
+            && self.sso.tickets.all_support_format(PASSKEYS_FEATURE)
     }
 
     /// Whether this person may sign in with a passkey. Somebody without an account here signs in at their provider.
-    pub fn allows_passkey(&self, person: &User) -> bool {
-        let has_account = person
+    pub fn allows_passkey(&self, user: &User) -> bool {
+        let has_account = user
             .login
             .upstream()
-            .is_none_or(|noted| noted.has_account);
-        self.has_passkeys()
+            .is_none_or(|upstream| upstream.has_account);
+        self.passkeys_enabled()
             && has_account
-            && is_selected(&self.sso.config.load().passkeys.allowed, person).is_certain()
+            && is_listed_or_wildcard(&self.sso.config.load().passkeys.allowed, user).is_certain()
     }
 
     /// Whether the request comes from a computer that many people use.
     pub fn is_on_shared_computer(&self) -> bool {
-        self.is_within(&self.sso.config.load().passkeys.shared_networks)
+        self.is_from_network(&self.sso.config.load().passkeys.shared_networks)
     }
 
-    fn takes_passkey(&self, asked: &LoginRequest) -> bool {
-        let mut registered = asked.target.iter().map(|target| &target.registered);
-        self.has_passkeys()
-            && asked.takes_way(None)
-            && registered.all(|one| !one.handlers.wants_password)
+    fn accepts_passkey(&self, request: &LoginRequest) -> bool {
+        let mut services = request.target.iter().map(|target| &target.service);
+        self.passkeys_enabled()
+            && request.accepts_login_method(None)
+            && services.all(|service| !service.handlers.requires_password)
     }
 
     /// What the login page needs to ask for a passkey.
-    pub(super) fn passkey_part(
+    pub(super) fn passkey_view(
         &self,
-        asked: &LoginRequest,
+        request: &LoginRequest,
         execution: &str,
-        failure: Option<Failure>,
-    ) -> Option<PasskeyPart> {
-        if !self.takes_passkey(asked) || asked.choose == Choose::WithPassword {
+        failure: Option<LoginFailure>,
+    ) -> Option<PasskeyPrompt> {
+        if !self.accepts_passkey(request) || request.selection == MethodSelection::WithPassword {
             return None;
         }
         // Somebody who signs in again is asked for their own keys. Another person uses the password.
-        let mut own = Vec::new();
-        if let Some((person, factors)) = asked.person.as_ref().zip(self.sso.factors.as_ref()) {
-            let keys = factors.of(person).ok()?.keys.into_iter();
-            own.extend(keys.filter(|key| key.alone).map(|key| key.credential));
-            own.first()?;
+        let mut credentials = Vec::new();
+        if let Some((user, factors)) = request.user.as_ref().zip(self.sso.factors.as_ref()) {
+            let keys = factors.load_record(user).ok()?.keys.into_iter();
+            credentials.extend(keys.filter(|key| key.is_passkey).map(|key| key.credential));
+            credentials.first()?;
         }
         let party = relying_party(&self.sso.config.load())?;
-        let issued = Issued::now(&self.sso.tickets);
-        Some(PasskeyPart {
-            options: party.request_options(&own, Purpose::Passkey, &issued.challenge(execution)),
-            date: issued.encode(),
-            autofills: own.is_empty() && !matches!(failure, Some(Failure::Passkey(_))),
+        let params = ChallengeParams::now(&self.sso.tickets);
+        Some(PasskeyPrompt {
+            options: party.request_options(
+                &credentials,
+                CredentialUse::Passkey,
+                &params.challenge(execution),
+            ),
+            challenge_params: params.encode(),
+            autofills: credentials.is_empty() && !matches!(failure, Some(LoginFailure::Passkey(_))),
         })
     }
 
     /// Accepts the form.
     pub(super) async fn accept_passkey(
         &self,
-        asked: &LoginRequest,
-        signed: &Signed,
-        wishes: Wishes,
+        request: &LoginRequest,
+        form: &PasskeyForm,
+        options: LoginOptions,
     ) -> Response {
         let factors = self.sso.factors.as_ref();
-        let Some(factors) = factors.filter(|_| self.takes_passkey(asked)) else {
-            return self.form(asked, Some(Failure::Passkey(PasskeyFailure::Password)), "");
+        let Some(factors) = factors.filter(|_| self.accepts_passkey(request)) else {
+            return self.render_login_form(
+                request,
+                Some(LoginFailure::Passkey(PasskeyFailure::PasswordRequired)),
+                "",
+            );
         };
-        self.audit(Action::AuthenticationEventTriggered, None, "passkey");
-        let denial = match self.judge_passkey(factors, signed).await {
-            Ok(admitted) => {
-                factors.count_passkey(Shown::Right);
-                return self.with_passkey(asked, admitted, wishes).await;
+        self.audit(AuditAction::AuthenticationEventTriggered, None, "passkey");
+        let denial = match self.authenticate_passkey(factors, form).await {
+            Ok(account) => {
+                factors.count_passkey(CodeVerification::Valid);
+                return self.complete_passkey_login(request, account, options).await;
             }
             Err(denial) => denial,
         };
         factors.count_passkey(match denial.failure {
-            Failure::Passkey(PasskeyFailure::NotNow) => Shown::NotNow,
-            Failure::Throttled { seconds } => Shown::Throttled(seconds),
-            _ => Shown::Wrong,
+            LoginFailure::Passkey(PasskeyFailure::Unavailable) => CodeVerification::NotNow,
+            LoginFailure::Throttled { seconds } => CodeVerification::Throttled(seconds),
+            _ => CodeVerification::Wrong,
         });
-        let why = Why::new(denial.reason, asked.address()).saying(&denial.what);
+        let details = RefusalDetails::new(denial.reason, request.service_address())
+            .with_detail(&denial.message);
         self.audit_refusal(
-            Action::AuthenticationFailed,
-            denial.who.as_deref(),
-            denial.what,
-            why,
+            AuditAction::AuthenticationFailed,
+            denial.user.as_deref(),
+            denial.message,
+            details,
         );
-        if denial.failure == Failure::Expired
-            && let Some(meanwhile) = self
-                .signed_in_meanwhile(asked, denial.who.as_deref().unwrap_or_default())
+        if denial.failure == LoginFailure::Expired
+            && let Some(response) = self
+                .reuse_concurrent_session(request, denial.user.as_deref().unwrap_or_default())
                 .await
         {
-            return meanwhile;
+            return response;
         }
-        let mut response = self.form(asked, Some(denial.failure), "");
-        if let Failure::Throttled { seconds } = denial.failure {
+        let mut response = self.render_login_form(request, Some(denial.failure), "");
+        if let LoginFailure::Throttled { seconds } = denial.failure {
             set_retry_after(&mut response, seconds);
         }
         response
     }
 
-    async fn judge_passkey(&self, factors: &Factors, signed: &Signed) -> Result<Admitted, Denial> {
-        let parts = signed.text.split_once('.');
-        let read = parts.and_then(|(issued, text)| {
-            Some((Issued::decode(issued)?, Assertion::read(text).ok()?))
+    async fn authenticate_passkey(
+        &self,
+        factors: &MfaManager,
+        form: &PasskeyForm,
+    ) -> Result<ActiveAccount, PasskeyDenial> {
+        let parts = form.text.split_once('.');
+        let parsed = parts.and_then(|(params, text)| {
+            Some((
+                ChallengeParams::decode(params)?,
+                WebauthnAssertion::parse(text).ok()?,
+            ))
         });
-        let (issued, answer) =
-            read.ok_or_else(|| Denial::unknown("the WebAuthn response cannot be read"))?;
-        let date = issued.date;
-        let until = date.saturating_add(VALUE_LIFE_MAX_MS);
+        let (params, assertion) =
+            parsed.ok_or_else(|| PasskeyDenial::unknown("the WebAuthn response cannot be read"))?;
+        let issued_at = params.issued_at;
+        let expiry = issued_at.saturating_add(MAX_VALUE_LIFETIME_MS);
         // The sender chooses the date. A later one would keep its claim in memory for longer.
         let now = self.sso.tickets.date_now();
-        if now >= until || date > now + AHEAD_MS {
-            return Err(Denial::new(
-                Failure::Expired,
-                Reason::WrongPasskey,
+        if now >= expiry || issued_at > now + MAX_CLOCK_SKEW_MS {
+            return Err(PasskeyDenial::new(
+                LoginFailure::Expired,
+                RefusalReason::WrongPasskey,
                 "the page is more than an hour old",
             ));
         }
-        let challenge = issued.challenge(&signed.execution);
-        let (record, proof) = self.verified(factors, &answer, &challenge).await?;
-        let person = record.person;
-        let judged = async {
+        let challenge = params.challenge(&form.execution);
+        let (record, proof) = self
+            .verify_passkey_assertion(factors, &assertion, &challenge)
+            .await?;
+        let user = record.user;
+        let authenticate = async {
             let (record, is_without_quorum) = self
-                .use_challenge(factors, &person, issued, &challenge)
+                .consume_challenge(factors, &user, params, &challenge)
                 .await?;
-            let admitted = self.owner_of_passkey(factors, record, proof).await?;
+            let account = self.check_passkey_owner(factors, record, proof).await?;
             if is_without_quorum {
-                factors.without_quorum().count_accepted(&person);
+                factors.quorum_override().count_accepted(&user);
                 self.audit(
-                    Action::AcceptedWithoutQuorum,
-                    Some(person.as_str()),
-                    without_quorum::NOTE,
+                    AuditAction::AcceptedWithoutQuorum,
+                    Some(user.as_str()),
+                    quorum_override::AUDIT_NOTE,
                 );
             }
-            Ok(admitted)
+            Ok(account)
         };
-        judged.await.map_err(|denial| Denial {
-            who: Some(person.to_string()),
+        authenticate.await.map_err(|denial| PasskeyDenial {
+            user: Some(user.to_string()),
             ..denial
         })
     }
 
     /// Uses up the challenge. Returns the user's record as the quorum has it, and whether this node did without the quorum.
-    async fn use_challenge(
+    async fn consume_challenge(
         &self,
-        factors: &Factors,
+        factors: &MfaManager,
         user: &UserName,
-        issued: Issued,
+        params: ChallengeParams,
         challenge: &Challenge,
-    ) -> Result<(Record, bool), Denial> {
-        let now = factors.without_quorum().deciders_of_challenge(issued.date);
-        let (deciders, is_on_one_side) = match (issued.deciders, now) {
+    ) -> Result<(MfaRecord, bool), PasskeyDenial> {
+        let current = factors
+            .quorum_override()
+            .deciders_for_challenge(params.issued_at);
+        let (deciders, is_without_quorum) = match (params.deciders, current) {
             // The quorum was lost after the page was shown.
-            (Deciders::Voters, side @ Deciders::Members(_)) => (side, true),
-            (chosen, _) => (chosen, false),
+            (AcceptorSet::Voters, reachable @ AcceptorSet::Members(_)) => (reachable, true),
+            (original, _) => (original, false),
         };
-        let span = (issued.date, issued.date.saturating_add(VALUE_LIFE_MAX_MS));
-        let used =
+        let span = (
+            params.issued_at,
+            params.issued_at.saturating_add(MAX_VALUE_LIFETIME_MS),
+        );
+        let claim =
             self.sso
                 .tickets
                 .use_value_once(challenge, span, &self.client.request_id, &deciders);
-        let (used, record) = tokio::join!(used, factors.of_most(user));
-        match (used, record) {
-            (UsedOnce::Lost, _) => Err(Denial::new(
-                Failure::Expired,
-                Reason::WrongPasskey,
+        let (claim, record) = tokio::join!(claim, factors.load_from_quorum(user));
+        match (claim, record) {
+            (SingleUseOutcome::Rejected, _) => Err(PasskeyDenial::new(
+                LoginFailure::Expired,
+                RefusalReason::WrongPasskey,
                 "the page was used before",
             )),
-            (UsedOnce::Undecided, _) => Err(Denial::not_now(
+            (SingleUseOutcome::Undecided, _) => Err(PasskeyDenial::unavailable(
                 "no quorum: most of the nodes do not respond, or started after the page was \
                  loaded",
             )),
-            (UsedOnce::Won, Ok(record)) => Ok((record, is_on_one_side)),
-            (UsedOnce::Won, Err(_)) if factors.without_quorum().is_allowed() => {
-                Ok((factors.of(user).map_err(Denial::not_now)?, true))
-            }
-            (UsedOnce::Won, Err(error)) => Err(Denial::not_now(error)),
+            (SingleUseOutcome::Accepted, Ok(record)) => Ok((record, is_without_quorum)),
+            (SingleUseOutcome::Accepted, Err(_)) if factors.quorum_override().is_allowed() => Ok((
+                factors
+                    .load_record(user)
+                    .map_err(PasskeyDenial::unavailable)?,
+                true,
+            )),
+            (SingleUseOutcome::Accepted, Err(error)) => Err(PasskeyDenial::unavailable(error)),
         }
     }
 
     /// The record whose key has made this answer. Failures count for the address, and never for a name: nothing can be guessed.
-    async fn verified(
+    async fn verify_passkey_assertion(
         &self,
-        factors: &Factors,
-        answer: &Assertion,
+        factors: &MfaManager,
+        assertion: &WebauthnAssertion,
         challenge: &Challenge,
-    ) -> Result<(Record, Proof), Denial> {
-        let key = format!("passkey {}", blake3::hash(answer.id().as_bytes()));
-        let attempt = self.sso.throttle.admit(&key, self.client.client.address);
+    ) -> Result<(MfaRecord, VerifiedCredential), PasskeyDenial> {
+        let key = format!("passkey {}", blake3::hash(assertion.id().as_bytes()));
+        let attempt = self
+            .sso
+            .throttle
+            .begin_login_attempt(&key, self.client.client.address);
         let attempt = attempt.map_err(|Throttled { seconds, .. }| {
-            Denial::new(
-                Failure::Throttled { seconds },
-                Reason::Throttled,
+            PasskeyDenial::new(
+                LoginFailure::Throttled { seconds },
+                RefusalReason::Throttled,
                 "too many failures from this address",
             )
         })?;
-        let record = match answer.user_handle() {
-            Some(handle) => factors.of_handle(handle).await,
+        let record = match assertion.user_handle() {
+            Some(handle) => factors.find_by_user_handle(handle).await,
             // A key that the page has named need not say whose it is.
             None => match self.live_session().await {
-                Some(session) => factors.of(&session.tgt.principal.name).map(Some),
+                Some(session) => factors.load_record(&session.tgt.principal.name).map(Some),
                 None => Ok(None),
             },
         };
-        let known = record
-            .map_err(Denial::not_now)?
+        let candidate = record
+            .map_err(PasskeyDenial::unavailable)?
             .zip(relying_party(&self.sso.config.load()));
-        let verified = known.and_then(|(record, party)| {
-            let proof = record.verify_passkey(&party, answer, challenge)?;
+        let verified = candidate.and_then(|(record, party)| {
+            let proof = record.verify_passkey(&party, assertion, challenge)?;
             Some((record, proof))
         });
         match verified {
             Some(verified) => Ok(verified),
             None => {
-                attempt.failed().await;
-                Err(Denial::unknown(
+                attempt.record_failure().await;
+                Err(PasskeyDenial::unknown(
                     "the key is unknown, or its response is invalid",
                 ))
             }
@@ -308,127 +341,145 @@ impl RequestContext<'_> {
     }
 
     /// The person who has registered this key, if they may sign in with it now.
-    async fn owner_of_passkey(
+    async fn check_passkey_owner(
         &self,
-        factors: &Factors,
-        record: Record,
-        proof: Proof,
-    ) -> Result<Admitted, Denial> {
+        factors: &MfaManager,
+        record: MfaRecord,
+        proof: VerifiedCredential,
+    ) -> Result<ActiveAccount, PasskeyDenial> {
         let mut keys = record.keys.iter();
         let key = keys.find(|key| key.credential.id == proof.credential.id);
-        let key = key.ok_or_else(|| Denial::unknown("the key was removed"))?;
-        if !key.alone {
-            let failure = Failure::Passkey(PasskeyFailure::SecondFactor);
-            let what = "the key is only a second factor";
-            return Err(Denial::new(failure, Reason::PasswordWanted, what));
+        let key = key.ok_or_else(|| PasskeyDenial::unknown("the key was removed"))?;
+        if !key.is_passkey {
+            let failure = LoginFailure::Passkey(PasskeyFailure::SecondFactorOnly);
+            let message = "the key is only a second factor";
+            return Err(PasskeyDenial::new(
+                failure,
+                RefusalReason::PasswordRequired,
+                message,
+            ));
         }
-        let admission = self.sso.authn.admit_owner(&record.person, &record.owner);
-        let admitted = match admission.await {
-            Admission::Yes(admitted) => *admitted,
-            Admission::No(Rejection::UnknownUser) => {
-                return Err(Denial::unknown("its owner is gone, or has another id"));
+        let admission = self.sso.authn.check_by_id(&record.user, &record.owner);
+        let account = match admission.await {
+            AccountCheck::Allowed(account) => *account,
+            AccountCheck::Denied(AuthnRejection::UnknownUser) => {
+                return Err(PasskeyDenial::unknown(
+                    "its owner is gone, or has another id",
+                ));
             }
-            Admission::No(rejection) => {
-                let failure = Failure::Account(state_of(rejection));
-                let (reason, what) = (reason_of(rejection), rejection.as_str());
-                return Err(Denial::new(failure, reason, what));
+            AccountCheck::Denied(rejection) => {
+                let failure = LoginFailure::Account(account_state(rejection));
+                let (reason, message) = (audit_reason(rejection), rejection.as_str());
+                return Err(PasskeyDenial::new(failure, reason, message));
             }
-            Admission::NotNow => return Err(Denial::not_now("a directory does not answer")),
+            AccountCheck::Unavailable => {
+                return Err(PasskeyDenial::unavailable("a directory does not answer"));
+            }
         };
-        if !self.allows_passkey(&to_principal(admitted.clone())) {
-            return Err(Denial::wants_password(
-                Reason::PasswordWanted,
+        if !self.allows_passkey(&to_principal(account.clone())) {
+            return Err(PasskeyDenial::password_required(
+                RefusalReason::PasswordRequired,
                 "passkeys.allowed does not include this user",
             ));
         }
         // The help desk may have just reset a stolen account.
-        if admitted.details.must_change {
-            return Err(Denial::wants_password(
-                Reason::MustChange,
+        if account.details.must_change {
+            return Err(PasskeyDenial::password_required(
+                RefusalReason::MustChange,
                 "the password must be changed",
             ));
         }
-        let is_renamed = admitted.principal.name != record.person;
+        let is_renamed = account.principal.name != record.user;
         if is_renamed {
-            Self::is_in_force(factors, &record, &admitted.principal.name).await?;
+            Self::check_not_superseded(factors, &record, &account.principal.name).await?;
         }
-        if proof.may_be_copied {
-            let what = "its signature counter has not increased";
-            let who = Some(admitted.principal.name.as_str());
-            self.audit(Action::SecurityKeyCopied, who, what);
+        if proof.may_be_cloned {
+            let message = "its signature counter has not increased";
+            let user_name = Some(account.principal.name.as_str());
+            self.audit(AuditAction::SecurityKeyCopied, user_name, message);
         }
         // The record of somebody with a new name is about to move.
         if !is_renamed {
-            factors.note_passkey(record, proof);
+            factors.record_passkey_use(record, proof);
         }
-        Ok(admitted)
+        Ok(account)
     }
 
     /// The help desk resets the name that somebody has now. That ends the record under their last name, too.
-    async fn is_in_force(factors: &Factors, old: &Record, name: &UserName) -> Result<(), Denial> {
-        let new = factors.of_most(name).await.map_err(Denial::not_now)?;
-        let is_own = new.owner.is_empty() || new.owner == old.owner;
-        match new.pass.is_some() || is_own && new.is_guarded() {
-            true => Err(Denial::unknown(
+    async fn check_not_superseded(
+        factors: &MfaManager,
+        old: &MfaRecord,
+        name: &UserName,
+    ) -> Result<(), PasskeyDenial> {
+        let new = factors
+            .load_from_quorum(name)
+            .await
+            .map_err(PasskeyDenial::unavailable)?;
+        let has_same_owner = new.owner.is_empty() || new.owner == old.owner;
+        match new.enrollment_code.is_some() || has_same_owner && new.is_protected() {
+            true => Err(PasskeyDenial::unknown(
                 "its owner has other factors under a new name",
             )),
             false => Ok(()),
         }
     }
 
-    async fn with_passkey(
+    async fn complete_passkey_login(
         &self,
-        asked: &LoginRequest,
-        admitted: Admitted,
-        wishes: Wishes,
+        request: &LoginRequest,
+        account: ActiveAccount,
+        options: LoginOptions,
     ) -> Response {
-        let (handler, notice) = (admitted.handler, admitted.details.notice);
-        let mut principal = to_principal(admitted);
+        let (handler, notice) = (account.handler, account.details.expiry_warning);
+        let mut principal = to_principal(account);
         fit_into_session(self.sso, &mut principal);
-        self.sso.throttle.learn(principal.name.as_str());
-        let what = format!("{handler}: accepted, by passkey");
+        self.sso.throttle.remember_name(principal.name.as_str());
+        let message = format!("{handler}: accepted, by passkey");
         self.audit(
-            Action::AuthenticationSuccess,
+            AuditAction::AuthenticationSuccess,
             Some(principal.name.as_str()),
-            what,
+            message,
         );
         principal.login.method = LoginMethod::Passkey { is_expired: false };
         principal
             .login
-            .set_factor(Factor::Key.id(), FactorProof::Presented);
-        let known = Authenticated {
-            told: notice.map(PageBefore::Password),
-            ..self.start_login(principal, handler, wishes)
+            .set_factor(Factor::SecurityKey.id(), FactorProof::Presented);
+        let auth = AuthenticatedLogin {
+            interstitial: notice.map(Interstitial::Password),
+            ..self.start_login(principal, handler, options)
         };
-        self.signed_in(asked, known).await
+        self.continue_after_first_factor(request, auth).await
     }
 
     /// Whether somebody who has just typed their password is offered a passkey.
-    pub(super) fn offers_passkey(&self, asked: &LoginRequest, person: &User) -> bool {
+    pub(super) fn offers_passkey(&self, request: &LoginRequest, user: &User) -> bool {
         // A script could not answer.
-        let accepted = self.headers.get(http::header::ACCEPT);
-        let is_read = accepted.is_some_and(|kinds| kinds.as_bytes().starts_with(b"text/html"));
-        let can_make =
-            |record: Record| !record.has_passkey() && (record.is_guarded() || self.may_set_up());
-        is_read
-            && self.allows_passkey(person)
+        let accept = self.headers.get(http::header::ACCEPT);
+        let wants_html = accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"));
+        let can_enroll = |record: MfaRecord| {
+            !record.has_passkey() && (record.is_protected() || self.may_enroll())
+        };
+        wants_html
+            && self.allows_passkey(user)
             && self.sso.config.load().passkeys.offer
-            && person.login.provider().is_none()
-            && asked
+            && user.login.provider().is_none()
+            && request
                 .target
                 .as_ref()
-                .is_none_or(|target| !is_site(&target.registered))
-            && cookies::values(self.headers, OFFERED).next().is_none()
+                .is_none_or(|target| !is_site(&target.service))
+            && cookies::values(self.headers, OFFERED_COOKIE_NAME)
+                .next()
+                .is_none()
             && !self.is_on_shared_computer()
             && self
                 .sso
                 .factors
                 .as_ref()
-                .is_some_and(|all| all.of(&person.name).is_ok_and(can_make))
+                .is_some_and(|factors| factors.load_record(&user.name).is_ok_and(can_enroll))
     }
 
     /// The cookie that goes with the offer.
-    pub(super) fn note_offer() -> Option<HeaderValue> {
+    pub(super) fn passkey_offer_cookie() -> Option<HeaderValue> {
         Some(OFFERED_COOKIE)
     }
 }

@@ -8,127 +8,138 @@ use http::StatusCode;
 use zeroize::Zeroizing;
 
 use super::LoginRequest;
-use super::let_in::{Authenticated, Wishes};
+use super::complete::{AuthenticatedLogin, LoginOptions};
 use crate::sign_in::credentials::CredentialResult;
-use crate::sign_in::gate::{LoginStart, Revocation, find_revocation};
+use crate::sign_in::gate::{LoginRevocation, LoginStart, find_revocation};
 use crate::sign_in::request::{RequestContext, set_cookie, set_retry_after};
-use castor_authn::{NewPassword, PasswordViolation, Throttled};
+use castor_authn::{PasswordChangeOutcome, PasswordViolation, Throttled};
 use castor_web::cookies;
 use castor_web::flow::FlowState;
-use castor_web::headers::Needs;
-use castor_web::pages::{AccountState, ErrorKind, Failure, NewPasswordPage, NotTaken, Page};
+use castor_web::headers::CspOptions;
+use castor_web::pages::{
+    AccountProblem, ErrorPageKind, LoginFailure, NewPasswordFailure, NewPasswordPage, Page,
+};
 
 /// Fields of the form for a new password, apart from the old one.
 #[derive(Default)]
 pub(super) struct NewPasswordForm {
     pub(super) new: Zeroizing<String>,
-    pub(super) again: Zeroizing<String>,
+    pub(super) confirmation: Zeroizing<String>,
     /// The sealed state, which has the age of the form.
     pub(super) execution: String,
 }
 
 impl RequestContext<'_> {
     /// The form for a new password. It says why one is needed and why the last one was refused.
-    pub(super) fn new_password_form(
+    pub(super) fn render_password_form(
         &self,
-        asked: &LoginRequest,
+        request: &LoginRequest,
         username: &str,
-        wishes: Wishes,
-        (state, not_taken): (Option<AccountState>, Option<NotTaken>),
+        options: LoginOptions,
+        (state, failure): (Option<AccountProblem>, Option<NewPasswordFailure>),
     ) -> Response {
-        let Some(execution) = self.sealed(&asked.flow) else {
-            return self.error(ErrorKind::Request);
+        let Some(execution) = self.seal_flow(&request.flow) else {
+            return self.error(ErrorPageKind::BadRequest);
         };
         let page = NewPasswordPage {
             execution,
-            action: self.action(&asked.flow),
+            action: self.form_action(&request.flow),
             username: username.to_owned(),
-            remember_me: wishes.remember_me,
-            warn: wishes.warn,
-            help: self.help_with(Some(Failure::Account(AccountState::PasswordExpired))),
+            remember_me: options.remember_me,
+            warn: options.warn,
+            help: self.help_link(Some(LoginFailure::Account(AccountProblem::PasswordExpired))),
             state,
-            not_taken,
+            failure,
         };
-        let needs = Needs {
-            leads_anywhere: asked.target.is_some(),
+        let needs = CspOptions {
+            any_form_action: request.target.is_some(),
             script: true,
-            ..Needs::default()
+            ..CspOptions::default()
         };
-        let status = if state.is_some() || not_taken.is_some() {
+        let status = if state.is_some() || failure.is_some() {
             StatusCode::UNAUTHORIZED
         } else {
             StatusCode::OK
         };
-        let cookie = self.proof(&page.execution, None);
+        let cookie = self.origin_proof_cookie(&page.execution, None);
         let mut response = self.page(status, &Page::NewPassword(Box::new(page)), &needs);
         set_cookie(&mut response, cookie);
         response
     }
 
     /// Shows the form for a new password to a signed-in user who asked for it.
-    pub(super) async fn wish_for_password(&self, asked: &LoginRequest) -> Response {
+    pub(super) async fn start_password_change(&self, request: &LoginRequest) -> Response {
         let session = self.live_session().await;
         match session {
             Some(session) => {
-                let wishes = Wishes {
+                let options = LoginOptions {
                     remember_me: session.tgt.remember_me,
-                    warn: cookies::warns(self.headers),
+                    warn: cookies::has_warn_cookie(self.headers),
                 };
                 let username = &session.tgt.principal.name;
-                self.new_password_form(asked, username.as_str(), wishes, (None, None))
+                self.render_password_form(request, username.as_str(), options, (None, None))
             }
-            None => self.form(asked, None, ""),
+            None => self.render_login_form(request, None, ""),
         }
     }
 
     /// Accepts the form. A successful change also signs in.
-    pub(super) async fn change_password(
+    pub(super) async fn accept_password_change(
         &self,
-        asked: &LoginRequest,
+        request: &LoginRequest,
         (username, old): (&str, &str),
-        wanted: &NewPasswordForm,
-        wishes: Wishes,
+        form: &NewPasswordForm,
+        options: LoginOptions,
     ) -> Response {
-        let again = |why| self.new_password_form(asked, username, wishes, (None, Some(why)));
-        if wanted.new != wanted.again {
-            return again(NotTaken::Differ);
+        let retry =
+            |error| self.render_password_form(request, username, options, (None, Some(error)));
+        if form.new != form.confirmation {
+            return retry(NewPasswordFailure::Mismatch);
         }
-        if self.is_form_revoked(username, &wanted.execution) {
+        if self.is_form_revoked(username, &form.execution) {
             // *Security*: only a user with the right password finds out about the revocation.
-            return match self.judge_credentials(username, old, asked.address()).await {
-                CredentialResult::Accepted { .. } | CredentialResult::Account { .. } => {
-                    self.form(asked, Some(Failure::Expired), username)
+            return match self
+                .verify_credentials(username, old, request.service_address())
+                .await
+            {
+                CredentialResult::Accepted { .. } | CredentialResult::AccountUnusable { .. } => {
+                    self.render_login_form(request, Some(LoginFailure::Expired), username)
                 }
-                CredentialResult::Rejected | CredentialResult::Missing => again(NotTaken::WrongOld),
+                CredentialResult::Rejected | CredentialResult::Missing => {
+                    retry(NewPasswordFailure::WrongOldPassword)
+                }
                 CredentialResult::Throttled(throttled) => {
-                    self.refuse_throttled(asked, username, &throttled)
+                    self.refuse_throttled(request, username, &throttled)
                 }
-                CredentialResult::NotNow => self.error(ErrorKind::Busy),
+                CredentialResult::Unavailable => self.error(ErrorPageKind::Busy),
             };
         }
-        let changed = match self.judge_new_password(username, old, &wanted.new).await {
-            Ok(changed) => changed,
-            Err(throttled) => return self.refuse_throttled(asked, username, &throttled),
+        let outcome = match self.change_password(username, old, &form.new).await {
+            Ok(outcome) => outcome,
+            Err(throttled) => return self.refuse_throttled(request, username, &throttled),
         };
-        match changed {
-            NewPassword::Taken => {}
-            NewPassword::Refused => return again(NotTaken::WrongOld),
-            NewPassword::NotGood(weakness) => return again(not_taken(weakness)),
-            NewPassword::NotHere => return again(NotTaken::NotHere),
-            NewPassword::NotNow => return self.error(ErrorKind::Busy),
+        match outcome {
+            PasswordChangeOutcome::Changed => {}
+            PasswordChangeOutcome::Rejected => return retry(NewPasswordFailure::WrongOldPassword),
+            PasswordChangeOutcome::PolicyViolation(violation) => {
+                return retry(to_form_error(violation));
+            }
+            PasswordChangeOutcome::Unsupported => return retry(NewPasswordFailure::Unsupported),
+            PasswordChangeOutcome::Unavailable => return self.error(ErrorPageKind::Busy),
         }
-        self.log_in_after_change(asked, username, &wanted.new, wishes)
+        self.log_in_after_change(request, username, &form.new, options)
             .await
     }
 
     fn refuse_throttled(
         &self,
-        asked: &LoginRequest,
+        request: &LoginRequest,
         username: &str,
         throttled: &Throttled,
     ) -> Response {
         let seconds = throttled.seconds;
-        let mut response = self.form(asked, Some(Failure::Throttled { seconds }), username);
+        let mut response =
+            self.render_login_form(request, Some(LoginFailure::Throttled { seconds }), username);
         set_retry_after(&mut response, seconds);
         response
     }
@@ -136,33 +147,33 @@ impl RequestContext<'_> {
     /// Ends what the old password has begun, and logs in with the new one.
     async fn log_in_after_change(
         &self,
-        asked: &LoginRequest,
+        request: &LoginRequest,
         username: &str,
         password: &str,
-        wishes: Wishes,
+        options: LoginOptions,
     ) -> Response {
-        let judged = self
-            .judge_credentials(username, password, asked.address())
+        let result = self
+            .verify_credentials(username, password, request.service_address())
             .await;
-        let typed = self.sso.config.load().authn.parse_typed_name(username);
-        let (user, revocation) = match &judged {
+        let name = self.sso.config.load().authn.parse_typed_name(username);
+        let (user, revocation) = match &result {
             CredentialResult::Accepted { principal, .. } => (
                 Some(principal.name.clone()),
-                Revocation::of_user(principal.name.as_str()),
+                LoginRevocation::for_user(principal.name.as_str()),
             ),
-            _ => (None, Revocation::of_typed_name(typed.as_str())),
+            _ => (None, LoginRevocation::for_typed_name(name.as_str())),
         };
         let revoked = revocation.publish(&self.sso.replica).await;
         if let Some(factors) = &self.sso.factors
-            && let Some(user) = user.or_else(|| Some(factors.find(&typed).ok()?.person))
+            && let Some(user) = user.or_else(|| Some(factors.find(&name).ok()?.user))
         {
-            factors.forget_browsers(&user).await;
+            factors.revoke_trusted_browsers(&user).await;
         }
         if let Err(error) = revoked {
             // Log reference: tickets/session-end
             tracing::warn!(%error, "pending logins could not be ended after a password change");
         }
-        match judged {
+        match result {
             CredentialResult::Accepted {
                 principal, handler, ..
             } => {
@@ -174,22 +185,27 @@ impl RequestContext<'_> {
                     self.sso.tickets.now(),
                     None,
                 );
-                self.signed_in(asked, Authenticated::new(principal, handler, wishes, start))
-                    .await
+                self.continue_after_first_factor(
+                    request,
+                    AuthenticatedLogin::new(principal, handler, options, start),
+                )
+                .await
             }
             // Another server of the directory may not have the new password yet.
             CredentialResult::Rejected
-            | CredentialResult::Account { .. }
+            | CredentialResult::AccountUnusable { .. }
             | CredentialResult::Missing
             | CredentialResult::Throttled(_)
-            | CredentialResult::NotNow => self.form(asked, Some(Failure::Changed), username),
+            | CredentialResult::Unavailable => {
+                self.render_login_form(request, Some(LoginFailure::PasswordChanged), username)
+            }
         }
     }
 
     /// Whether the user's pending logins were revoked after the form was shown.
     fn is_form_revoked(&self, username: &str, execution: &str) -> bool {
         let replica = &self.sso.replica;
-        let revoked = find_revocation(
+        let revoked_at = find_revocation(
             replica,
             self.sso
                 .config
@@ -203,18 +219,18 @@ impl RequestContext<'_> {
             execution,
             &replica.keyring(),
             now,
-            now.saturating_sub(revoked),
+            now.saturating_sub(revoked_at),
         )
         .is_err()
     }
 }
 
-fn not_taken(weakness: PasswordViolation) -> NotTaken {
-    match weakness {
-        PasswordViolation::TooShort => NotTaken::TooShort,
-        PasswordViolation::TooLong => NotTaken::TooLong,
-        PasswordViolation::UsedBefore => NotTaken::UsedBefore,
-        PasswordViolation::TooYoung => NotTaken::TooYoung,
-        PasswordViolation::TooSimple => NotTaken::TooSimple,
+fn to_form_error(violation: PasswordViolation) -> NewPasswordFailure {
+    match violation {
+        PasswordViolation::TooShort => NewPasswordFailure::TooShort,
+        PasswordViolation::TooLong => NewPasswordFailure::TooLong,
+        PasswordViolation::UsedBefore => NewPasswordFailure::UsedBefore,
+        PasswordViolation::TooYoung => NewPasswordFailure::TooYoung,
+        PasswordViolation::TooSimple => NewPasswordFailure::TooSimple,
     }
 }

@@ -12,152 +12,162 @@
 use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 
-use super::{LoginRequest, SIGNED_IN, action};
-use crate::consents::{Disclosure, noticed};
+use super::{LoginRequest, SIGNED_IN_PARAMETER, relative_form_action};
+use crate::consents::{ConsentRequest, strip_notice_prefix};
 use crate::sign_in::request::{RequestContext, set_cookie};
-use crate::sign_in::target::{NoTicket, Target};
+use crate::sign_in::target::{LoginTarget, NoTicketReason};
 use castor_cluster::tickets::Session;
-use castor_ops::audit::{Action, Reason, Why};
-use castor_services::access::Access;
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
+use castor_services::access::AccessDecision;
 use castor_services::oidc::OFFLINE_ACCESS;
 use castor_url::Url;
 use castor_web::cookies;
 use castor_web::flow::FlowState;
-use castor_web::headers::Needs;
-use castor_web::pages::{ConsentPage, ErrorKind, Failure, Page, WarnPage};
+use castor_web::headers::CspOptions;
+use castor_web::pages::{ConsentPage, ErrorPageKind, LoginFailure, Page, WarnPage};
 
 /// Whether the user has agreed to go on to an application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Consent {
+pub enum ConsentResponse {
     /// The user has not been asked yet.
-    NotAsked,
+    NotPrompted,
     /// The user agreed on Castor's page, which showed what has this digest, if anything.
     Given(Option<u64>),
     /// The answer cannot be accepted; ask again with this status.
-    Unclear(StatusCode),
+    Invalid(StatusCode),
 }
 
 /// What to ask before going on.
-enum Question {
+enum ConfirmationPrompt {
     /// Whether to go on at all, because the user wants to be asked.
-    Proceed,
+    Warn,
     /// Whether the application may learn this. A notice has only one answer.
-    Allow(Disclosure),
+    Release(ConsentRequest),
 }
 
 impl RequestContext<'_> {
     /// Goes on to the application with an existing session, or asks first.
-    pub(super) async fn ask_or_grant(
+    pub(super) async fn confirm_or_grant(
         &self,
-        asked: &LoginRequest,
-        target: &Target,
+        request: &LoginRequest,
+        target: &LoginTarget,
         session: &Session,
-        consent: Consent,
+        consent: ConsentResponse,
     ) -> Response {
-        match self.question_before(target, session, consent).await {
-            Some(question) => self.ask(asked, target, session, (question, consent)),
-            None => self.grant_by_session(asked, target, session).await,
+        match self.required_prompt(target, session, consent).await {
+            Some(prompt) => self.render_prompt(request, target, session, (prompt, consent)),
+            None => self.grant_from_session(request, target, session).await,
         }
     }
 
     /// If access is refused anyway, there is no need to ask.
-    async fn question_before(
+    async fn required_prompt(
         &self,
-        target: &Target,
+        target: &LoginTarget,
         session: &Session,
-        consent: Consent,
-    ) -> Option<Question> {
+        consent: ConsentResponse,
+    ) -> Option<ConfirmationPrompt> {
         let tgt = &session.tgt;
-        let registered = &target.registered;
+        let service = &target.service;
         // Also if this account is refused: another one may not be.
-        if matches!(consent, Consent::NotAsked) && target.onward.with_other_account(self).is_some()
+        if matches!(consent, ConsentResponse::NotPrompted)
+            && target.responder.flow_for_other_account(self).is_some()
         {
-            return Some(Question::Proceed);
+            return Some(ConfirmationPrompt::Warn);
         }
-        if registered.access(&tgt.principal, &tgt.handler, &self.access_request())
-            != Access::Granted
+        if service.check_access(&tgt.principal, &tgt.handler, &self.access_request())
+            != AccessDecision::Granted
         {
             return None;
         }
-        let disclosed = self.not_allowed(
+        let release = self.missing_consent(
             target,
             &tgt.principal,
             tgt.authentication_time().unwrap_or(0),
         );
-        match (disclosed.await, consent) {
-            (Some(disclosed), Consent::Given(shown)) if shown == Some(disclosed.digest()) => {
-                self.allow(&tgt.principal, &disclosed).await;
+        match (release.await, consent) {
+            (Some(release), ConsentResponse::Given(digest)) if digest == Some(release.digest()) => {
+                self.record_consent(&tgt.principal, &release).await;
                 None
             }
-            (Some(disclosed), _) => Some(Question::Allow(disclosed)),
-            (None, Consent::Given(_)) => None,
-            (None, Consent::Unclear(_)) => Some(Question::Proceed),
-            (None, Consent::NotAsked) => {
-                let wished = self.offers_warn() && cookies::warns(self.headers);
-                wished.then_some(Question::Proceed)
+            (Some(release), _) => Some(ConfirmationPrompt::Release(release)),
+            (None, ConsentResponse::Given(_)) => None,
+            (None, ConsentResponse::Invalid(_)) => Some(ConfirmationPrompt::Warn),
+            (None, ConsentResponse::NotPrompted) => {
+                let warn = self.offers_warn() && cookies::has_warn_cookie(self.headers);
+                warn.then_some(ConfirmationPrompt::Warn)
             }
         }
     }
 
     /// Takes somebody who has just typed the password to the page that asks. The browser fetches it, so that a reload does not
     /// send the password again.
-    pub(super) fn to_question(&self, asked: &LoginRequest, target: &Target) -> Response {
-        let changed = target.onward.after_password(self);
-        let page = self.login_page(changed.as_ref().unwrap_or(&asked.flow));
-        self.redirect(&format!("{page}&{SIGNED_IN}=true"))
+    pub(super) fn redirect_to_prompt(
+        &self,
+        request: &LoginRequest,
+        target: &LoginTarget,
+    ) -> Response {
+        let updated = target.responder.flow_after_password(self);
+        let url = self.login_url(updated.as_ref().unwrap_or(&request.flow));
+        self.redirect(&format!("{url}&{SIGNED_IN_PARAMETER}=true"))
     }
 
     /// The login page for these parameters.
-    pub fn login_page(&self, flow: &FlowState) -> String {
-        format!("{}/{}", self.sso.prefix(), action(flow, self.client))
+    pub fn login_url(&self, flow: &FlowState) -> String {
+        format!(
+            "{}/{}",
+            self.sso.prefix(),
+            relative_form_action(flow, self.client)
+        )
     }
 
     /// The page that asks; with `gateway` a redirect without a ticket.
-    fn ask(
+    fn render_prompt(
         &self,
-        asked: &LoginRequest,
-        target: &Target,
+        request: &LoginRequest,
+        target: &LoginTarget,
         session: &Session,
-        (question, consent): (Question, Consent),
+        (prompt, consent): (ConfirmationPrompt, ConsentResponse),
     ) -> Response {
-        if asked.gateway {
-            let why = match question {
-                Question::Proceed => NoTicket::Page,
-                Question::Allow(_) => NoTicket::Consent,
+        if request.gateway {
+            let reason = match prompt {
+                ConfirmationPrompt::Warn => NoTicketReason::InteractionRequired,
+                ConfirmationPrompt::Release(_) => NoTicketReason::ConsentRequired,
             };
-            return target.onward.send_back(self, why);
+            return target.responder.send_without_ticket(self, reason);
         }
-        let Some(execution) = self.sealed(&asked.flow) else {
-            return self.error(ErrorKind::Request);
+        let Some(execution) = self.seal_flow(&request.flow) else {
+            return self.error(ErrorPageKind::BadRequest);
         };
         let status = match consent {
-            Consent::Unclear(status) => status,
-            Consent::NotAsked | Consent::Given(_) => StatusCode::OK,
+            ConsentResponse::Invalid(status) => status,
+            ConsentResponse::NotPrompted | ConsentResponse::Given(_) => StatusCode::OK,
         };
-        let usual = || (self.shown(target), target.address.as_str());
-        let own = matches!(question, Question::Allow(_)).then(|| target.onward.recipient(self));
-        let (service, address) = own.flatten().unwrap_or_else(usual);
-        let needs = Needs {
-            leads_anywhere: asked.target.is_some(),
-            picture: service.logo.clone(),
-            ..Needs::default()
+        let default = || (self.target_info(target), target.address.as_str());
+        let recipient = matches!(prompt, ConfirmationPrompt::Release(_))
+            .then(|| target.responder.recipient(self));
+        let (service, address) = recipient.flatten().unwrap_or_else(default);
+        let needs = CspOptions {
+            any_form_action: request.target.is_some(),
+            image: service.logo.clone(),
+            ..CspOptions::default()
         };
-        let cookie = self.proof(&execution, None);
-        let (action, address) = (self.action(&asked.flow), origin_of(address));
-        let page = match question {
-            Question::Proceed => Page::Warn(Box::new(WarnPage {
+        let cookie = self.origin_proof_cookie(&execution, None);
+        let (action, address) = (self.form_action(&request.flow), display_origin(address));
+        let page = match prompt {
+            ConfirmationPrompt::Warn => Page::Warn(Box::new(WarnPage {
                 execution,
                 action,
                 service,
                 address,
                 username: session.tgt.principal.name.to_string(),
                 other_account_url: target
-                    .onward
-                    .with_other_account(self)
-                    .map(|flow| self.login_page(&flow)),
+                    .responder
+                    .flow_for_other_account(self)
+                    .map(|flow| self.login_url(&flow)),
             })),
-            Question::Allow(disclosed) => {
-                let kind = match noticed(&disclosed.application) {
+            ConfirmationPrompt::Release(release) => {
+                let kind = match strip_notice_prefix(&release.service) {
                     Some(_) => Page::AttributeNotice,
                     None => Page::Consent,
                 };
@@ -166,9 +176,9 @@ impl RequestContext<'_> {
                     action,
                     service,
                     address,
-                    lasts: disclosed.scopes.contains(OFFLINE_ACCESS),
-                    shown: format!("{:016x}", disclosed.digest()),
-                    facts: disclosed.attributes,
+                    offline_access: release.scopes.contains(OFFLINE_ACCESS),
+                    digest: format!("{:016x}", release.digest()),
+                    attributes: release.attributes,
                 }))
             }
         };
@@ -178,44 +188,61 @@ impl RequestContext<'_> {
     }
 
     /// Accepts the form of the page. `shown` is what it says about itself.
-    pub(super) async fn proceed(
+    pub(super) async fn accept_confirmation(
         &self,
-        asked: &LoginRequest,
-        failure: Option<Failure>,
-        (shown, stop_asking): (&str, bool),
+        request: &LoginRequest,
+        failure: Option<LoginFailure>,
+        (digest, disable_warn): (&str, bool),
     ) -> Response {
-        let shown = u64::from_str_radix(shown, 16).ok();
-        let consent = failure.map_or(Consent::Given(shown), |failure| {
-            Consent::Unclear(failure.status())
+        let digest = u64::from_str_radix(digest, 16).ok();
+        let consent = failure.map_or(ConsentResponse::Given(digest), |failure| {
+            ConsentResponse::Invalid(failure.status())
         });
-        let mut response = self.by_cookie(asked, consent).await;
-        if stop_asking && failure.is_none() {
+        let mut response = self.login_with_cookie(request, consent).await;
+        if disable_warn && failure.is_none() {
             set_cookie(&mut response, self.sso.cookies().remove_warn());
         }
         response
     }
 
     /// Goes back to an application that the person does not allow to learn anything.
-    pub(super) async fn decline(&self, asked: &LoginRequest, failure: Option<Failure>) -> Response {
-        match &asked.target {
+    pub(super) async fn decline_consent(
+        &self,
+        request: &LoginRequest,
+        failure: Option<LoginFailure>,
+    ) -> Response {
+        match &request.target {
             Some(target) if failure.is_none() => {
                 let session = self.live_session().await;
-                let who = session.as_ref().map(|one| one.tgt.principal.name.as_str());
-                let why = Why::new(Reason::ConsentDeclined, Some(&target.address));
-                self.audit_refusal(Action::ConsentDeclined, who, target.address.clone(), why);
-                let mut response = target.onward.send_back(self, NoTicket::Declined);
-                set_cookie(&mut response, self.forget_new_login());
+                let user_name = session
+                    .as_ref()
+                    .map(|session| session.tgt.principal.name.as_str());
+                let details =
+                    RefusalDetails::new(RefusalReason::ConsentDeclined, Some(&target.address));
+                self.audit_refusal(
+                    AuditAction::ConsentDeclined,
+                    user_name,
+                    target.address.clone(),
+                    details,
+                );
+                let mut response = target
+                    .responder
+                    .send_without_ticket(self, NoTicketReason::Declined);
+                set_cookie(&mut response, self.clear_new_login_cookie());
                 response
             }
-            _ => self.proceed(asked, failure, ("", false)).await,
+            _ => {
+                self.accept_confirmation(request, failure, ("", false))
+                    .await
+            }
         }
     }
 
     /// The cookie with the choice after a sign-in. It lasts as long as the cookie of the session, or is removed.
-    pub(super) fn warn_cookie(&self, wished: bool, session: &Session) -> Option<HeaderValue> {
-        if wished && self.offers_warn() {
-            self.sso.cookies().set_warn(self.max_age(session))
-        } else if cookies::warns(self.headers) {
+    pub(super) fn warn_cookie(&self, warn: bool, session: &Session) -> Option<HeaderValue> {
+        if warn && self.offers_warn() {
+            self.sso.cookies().set_warn(self.cookie_max_age(session))
+        } else if cookies::has_warn_cookie(self.headers) {
             self.sso.cookies().remove_warn()
         } else {
             None
@@ -228,7 +255,7 @@ impl RequestContext<'_> {
 }
 
 /// Scheme and host of a service URL, which users recognise. Any other name is returned whole.
-fn origin_of(name: &str) -> String {
+fn display_origin(name: &str) -> String {
     let root = Url::parse(name).map(|url| url.root());
     // Java servers may put `;jsessionid` right after the host.
     root.as_deref()
@@ -238,10 +265,10 @@ fn origin_of(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::origin_of;
+    use super::display_origin;
 
     #[test]
-    fn people_are_shown_scheme_and_host() {
+    fn only_scheme_and_host_are_displayed() {
         for (url, expected) in [
             ("https://a.edu/x?y#z", "https://a.edu"),
             ("https://a.edu:8443", "https://a.edu:8443"),
@@ -249,7 +276,7 @@ mod tests {
             ("app://?x", "app://"),
             ("mailto:x", "mailto:x"),
         ] {
-            assert_eq!(origin_of(url), expected, "{url}");
+            assert_eq!(display_origin(url), expected, "{url}");
         }
     }
 }

@@ -10,26 +10,26 @@ use std::path::Path;
 
 use castor_authn::password::{DEFAULT_COST, hash};
 use castor_saml::binding::POST;
-use castor_saml::keys::{Certificate, Credential};
+use castor_saml::keys::{Certificate, SamlCredential};
 use castor_saml::namespace::{ASSERTION, PROTOCOL, SIGNATURE};
 use castor_saml::signature::sign;
-use castor_saml::xml::{Draft, Namespace, Writer};
+use castor_saml::xml::{CanonicalXml, Namespace, XmlWriter};
 use castor_util::clock::Rng;
 use serde_json::{Value, json};
 
-use super::LIMIT;
-use super::applications::{run, start_apache, start_shibd, write_files};
-use crate::support::demo::Demo;
-use crate::support::program::{Program, client_file, free_ports};
-use crate::support::visitor::CookieClient;
+use super::TIMEOUT;
+use super::service_providers::{run, start_apache, start_shibd, write_files};
+use crate::support::demo::DemoCluster;
+use crate::support::program::{ExternalProcess, client_file, free_ports};
+use crate::support::visitor::Visitor;
 use crate::support::wait;
 
 const MD: Namespace = Namespace::new("md", "urn:oasis:names:tc:SAML:2.0:metadata");
 const RPI: Namespace = Namespace::new("mdrpi", "urn:oasis:names:tc:SAML:metadata:rpi");
 const ATTR: Namespace = Namespace::new("mdattr", "urn:oasis:names:tc:SAML:metadata:attribute");
 
-const HOME: &str = "https://home.example.org/";
-const ABROAD: &str = "https://abroad.example.org/";
+const HOME_REGISTRAR: &str = "https://home.example.org/";
+const FOREIGN_REGISTRAR: &str = "https://abroad.example.org/";
 const COCO_1: &str = "http://www.geant.net/uri/dataprotection-code-of-conduct/v1";
 const COCO_2: &str = "https://refeds.org/category/code-of-conduct/v2";
 const RESEARCH: &str = "http://refeds.org/category/research-and-scholarship";
@@ -43,7 +43,7 @@ const PART_3: &str = "eppn displayName cn givenName schacDateOfBirth sn mail";
 const CIVIC_NUMBERS: &str = "norEduPersonNIN personalIdentityNumber";
 
 /// What Debian's map lacks.
-const FURTHER: [(&str, &str); 8] = [
+const EXTRA_ATTRIBUTES: [(&str, &str); 8] = [
     ("eduPersonOrcid", "1.3.6.1.4.1.5923.1.1.1.16"),
     ("schacDateOfBirth", "1.3.6.1.4.1.25178.1.2.3"),
     ("norEduPersonNIN", "1.3.6.1.4.1.2428.90.1.5"),
@@ -55,7 +55,7 @@ const FURTHER: [(&str, &str); 8] = [
 ];
 
 const PASSWORD: &str = "a password for the test";
-const PERSON: &str = r#"
+const USER_ATTRIBUTES: &str = r#"
 displayName = "Ada Test"
 cn = "Ada Test"
 givenName = "Ada"
@@ -78,7 +78,7 @@ const VALUES: &str = r#"["o=Example University", "c=SE", "co=Sweden", "norEduOrg
     "eduPersonAssurance=https://refeds.org/assurance/IAP/medium if memberOf=cn=checked,dc=example"]"#;
 
 /// A service of the federation.
-struct Service {
+struct FederationSp {
     name: &'static str,
     registrar: &'static str,
     categories: Vec<String>,
@@ -89,11 +89,14 @@ struct Service {
 }
 
 /// SWAMID's twelve, its test of the European Student Identifier, and a service that is not in the signed file.
-fn services() -> Vec<Service> {
-    let service = |name, categories: &[&str], required: &str, expected: &str| Service {
+fn services() -> Vec<FederationSp> {
+    let service = |name, categories: &[&str], required: &str, expected: &str| FederationSp {
         name,
-        registrar: HOME,
-        categories: categories.iter().map(|one| (*one).to_owned()).collect(),
+        registrar: HOME_REGISTRAR,
+        categories: categories
+            .iter()
+            .map(|category| (*category).to_owned())
+            .collect(),
         identifier: None,
         required: required.to_owned(),
         expected: expected.to_owned(),
@@ -108,8 +111,8 @@ fn services() -> Vec<Service> {
         )
     };
     let coco = |name, category, set| service(name, &[category], set, set);
-    let abroad = |name, category| Service {
-        registrar: ABROAD,
+    let abroad = |name, category| FederationSp {
+        registrar: FOREIGN_REGISTRAR,
         ..service(
             name,
             &[category],
@@ -117,9 +120,9 @@ fn services() -> Vec<Service> {
             PART_3,
         )
     };
-    let asking = |wish, gets, service: Service| Service {
-        identifier: Some(wish),
-        expected: format!("{} {gets}", service.expected),
+    let with_subject_id = |requirement, identifier, service: FederationSp| FederationSp {
+        identifier: Some(requirement),
+        expected: format!("{} {identifier}", service.expected),
         ..service
     };
     let esi = "https://myacademicid.org/entity-categories/esi";
@@ -132,13 +135,13 @@ fn services() -> Vec<Service> {
             "personalized",
             "subject-id displayName givenName sn mail assurance",
         ),
-        asking(
+        with_subject_id(
             "pairwise-id",
             "pairwise-id",
             coco("cocov2-1", COCO_2, PART_1),
         ),
-        asking("subject-id", "subject-id", coco("cocov2-2", COCO_2, PART_2)),
-        asking("any", "pairwise-id", abroad("cocov2-3", COCO_2)),
+        with_subject_id("subject-id", "subject-id", coco("cocov2-2", COCO_2, PART_2)),
+        with_subject_id("any", "pairwise-id", abroad("cocov2-3", COCO_2)),
         coco("cocov1-1", COCO_1, PART_1),
         coco("cocov1-2", COCO_1, PART_2),
         abroad("cocov1-3", COCO_1),
@@ -162,7 +165,7 @@ fn services() -> Vec<Service> {
 fn policy() -> Value {
     json!({ "@class": "org.apereo.cas.services.ChainingAttributeReleasePolicy", "policies": [
         { "@class": "FederationAttributeReleasePolicy", "requestable": ["schacDateOfBirth"] },
-        { "@class": "FederationAttributeReleasePolicy", "registrars": [HOME], "categories": ["code-of-conduct"],
+        { "@class": "FederationAttributeReleasePolicy", "registrars": [HOME_REGISTRAR], "categories": ["code-of-conduct"],
           "requestable": ["norEduPersonNIN", "personalIdentityNumber"] },
         { "@class": "org.apereo.cas.support.saml.services.MetadataEntityAttributesAttributeReleasePolicy",
           "entityAttribute": "http://macedir.org/entity-category", "entityAttributeValues": [RESEARCH],
@@ -171,7 +174,7 @@ fn policy() -> Value {
 }
 
 #[test]
-fn the_release_tests_of_swamid_get_exactly_their_attributes() {
+fn swamid_release_tests_receive_exactly_their_attributes() {
     let mut folder = tempfile::Builder::new();
     let folder = folder
         .permissions(fs::Permissions::from_mode(0o755))
@@ -182,11 +185,11 @@ fn the_release_tests_of_swamid_get_exactly_their_attributes() {
     let ([port], services) = (free_ports(), services());
     let origin = format!("http://127.0.0.1:{port}");
     let map = attribute_map();
-    let _programs = start_shibboleth(&demo, root, port, &map);
-    join(&demo, root, &origin, &map);
+    let _processes = start_shibboleth(&demo, root, port, &map);
+    join_federation(&demo, root, &origin, &map);
 
-    let mut visitor = CookieClient::named(&demo, "ada", PASSWORD);
-    let mut seen = BTreeMap::new();
+    let mut visitor = Visitor::with_credentials(&demo, "ada", PASSWORD);
+    let mut received = BTreeMap::new();
     for service in &services {
         let handler = format!("{origin}/{}/Shibboleth.sso", service.name);
         let page = visitor.visit(&format!("{handler}/Login?target={handler}/Session"));
@@ -199,10 +202,10 @@ fn the_release_tests_of_swamid_get_exactly_their_attributes() {
         );
         let attributes = session["attributes"].as_array().into_iter().flatten();
         let attributes: BTreeMap<String, Value> = attributes
-            .map(|one| {
+            .map(|entry| {
                 (
-                    one["name"].as_str().expect("a name").to_owned(),
-                    one["values"].clone(),
+                    entry["name"].as_str().expect("a name").to_owned(),
+                    entry["values"].clone(),
                 )
             })
             .collect();
@@ -215,17 +218,17 @@ fn the_release_tests_of_swamid_get_exactly_their_attributes() {
             service.name
         );
         let decisions = decisions(&demo, service);
-        let released = decisions.iter().filter(|one| one["released"] == true);
+        let released = decisions.iter().filter(|entry| entry["released"] == true);
         assert_eq!(
             released.count(),
             expected.len(),
             "{}: {decisions:?}",
             service.name
         );
-        seen.insert(service.name, attributes);
+        received.insert(service.name, attributes);
     }
-    assert_eq!(visitor.typed, 1);
-    let value = |service: &str, name: &str| seen[service][name].to_string();
+    assert_eq!(visitor.password_prompts, 1);
+    let value = |service: &str, name: &str| received[service][name].to_string();
     assert_eq!(value("rands", "eppn"), r#"["ada@example.edu"]"#);
     assert_eq!(
         value("anonymous", "affiliation"),
@@ -254,24 +257,24 @@ fn the_release_tests_of_swamid_get_exactly_their_attributes() {
         value("pseudonymous", "pairwise-id"),
         value("cocov2-1", "pairwise-id")
     );
-    commands_give_reasons(&demo);
+    check_release_explanations(&demo);
 }
 
 fn entity_id(name: &str) -> String {
     format!("https://{name}.example.org/shibboleth")
 }
 
-fn said(demo: &Demo, command: &[&str]) -> String {
+fn run_for_stdout(demo: &DemoCluster, command: &[&str]) -> String {
     let output = demo.admin(1, command);
     assert!(output.status.success(), "{command:?}: {output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 /// What Castor has recorded of the one sign-in to a service.
-fn decisions(demo: &Demo, service: &Service) -> Vec<Value> {
+fn decisions(demo: &DemoCluster, service: &FederationSp) -> Vec<Value> {
     let entity_id = entity_id(service.name);
-    wait::until("the sign-in is recorded", LIMIT, || {
-        let found = said(
+    wait::until("the sign-in is recorded", TIMEOUT, || {
+        let output = run_for_stdout(
             demo,
             &[
                 "audit",
@@ -282,12 +285,12 @@ fn decisions(demo: &Demo, service: &Service) -> Vec<Value> {
                 "--json",
             ],
         );
-        let found: Value = serde_json::from_str(&found).expect("JSON");
-        found["refusals"][0]["decisions"].as_array().cloned()
+        let output: Value = serde_json::from_str(&output).expect("JSON");
+        output["refusals"][0]["decisions"].as_array().cloned()
     })
 }
 
-fn commands_give_reasons(demo: &Demo) {
+fn check_release_explanations(demo: &DemoCluster) {
     for (name, line) in [
         (
             "cocov2-3",
@@ -311,21 +314,22 @@ fn commands_give_reasons(demo: &Demo) {
             &["accounts", "test", "ada", "--saml", "--service", &entity_id],
             &["audit", "why", "--user", "ada", "--application", &entity_id],
         ] {
-            let said = said(demo, command);
-            assert!(said.contains(line), "{command:?}: {said}");
+            let output = run_for_stdout(demo, command);
+            assert!(output.contains(line), "{command:?}: {output}");
         }
     }
     assert!(
-        !said(demo, &["audit", "why"]).contains("held back"),
+        !run_for_stdout(demo, &["audit", "why"]).contains("held back"),
         "these are no refusals"
     );
 }
 
-fn start_castor(root: &Path) -> Demo {
+fn start_castor(root: &Path) -> DemoCluster {
     let hash = hash(PASSWORD, DEFAULT_COST, &Rng::system()).expect("a hash");
-    let users =
-        format!("[[user]]\nname = \"ada\"\npassword = \"{hash}\"\n[user.attributes]{PERSON}");
-    let demo = Demo::start_with(&["--users", &write(root, "users.toml", &users)]);
+    let users = format!(
+        "[[user]]\nname = \"ada\"\npassword = \"{hash}\"\n[user.attributes]{USER_ATTRIBUTES}"
+    );
+    let demo = DemoCluster::start_with(&["--users", &write(root, "users.toml", &users)]);
     for (key, value) in [
         ("saml.scopes", "example.edu"),
         ("saml.attribute_values", VALUES),
@@ -347,27 +351,24 @@ fn write(root: &Path, name: &str, text: &str) -> String {
 fn attribute_map() -> String {
     let map = fs::read_to_string("/etc/shibboleth/attribute-map.xml").expect("Debian's map");
     let mut parts = map.split("<!--");
-    let mut whole = parts.next().unwrap_or_default().to_owned();
+    let mut uncommented = parts.next().unwrap_or_default().to_owned();
     for (comment, rest) in parts.filter_map(|part| part.split_once("-->")) {
         if comment.trim_start().starts_with("<Attribute ") {
-            whole.push_str(comment);
+            uncommented.push_str(comment);
         }
-        whole.push_str(rest);
+        uncommented.push_str(rest);
     }
-    let further =
-        FURTHER.map(|(id, oid)| format!("<Attribute name=\"urn:oid:{oid}\" id=\"{id}\"/>\n"));
-    whole.replace(
-        "</Attributes>",
-        &format!("{}</Attributes>", further.concat()),
-    )
+    let extra = EXTRA_ATTRIBUTES
+        .map(|(id, oid)| format!("<Attribute name=\"urn:oid:{oid}\" id=\"{id}\"/>\n"));
+    uncommented.replace("</Attributes>", &format!("{}</Attributes>", extra.concat()))
 }
 
-fn start_shibboleth(demo: &Demo, root: &Path, port: u16, map: &str) -> [Program; 2] {
+fn start_shibboleth(demo: &DemoCluster, root: &Path, port: u16, map: &str) -> [ExternalProcess; 2] {
     write(root, "attribute-map.xml", map);
     let for_each = |text: fn(&str) -> String| {
         services()
             .iter()
-            .map(|one| text(one.name))
+            .map(|sp| text(sp.name))
             .collect::<String>()
     };
     let applications = for_each(|name| {
@@ -390,22 +391,22 @@ fn start_shibboleth(demo: &Demo, root: &Path, port: u16, map: &str) -> [Program;
 }
 
 /// Signs the file of the federation, and connects it as an operator does. The last service hands in its own metadata.
-fn join(demo: &Demo, root: &Path, origin: &str, map: &str) {
+fn join_federation(demo: &DemoCluster, root: &Path, origin: &str, map: &str) {
     let certificate = fs::read_to_string(root.join("certificate.pem")).expect("a certificate");
-    let certificate = Certificate::read(&certificate)
+    let certificate = Certificate::parse(&certificate)
         .expect("a certificate")
-        .base64();
-    let group = |services: &[Service]| {
-        Draft::write(MD, "EntitiesDescriptor", [("ID", "_all")], |group| {
+        .to_base64();
+    let group = |services: &[FederationSp]| {
+        CanonicalXml::write(MD, "EntitiesDescriptor", [("ID", "_all")], |group| {
             services
                 .iter()
-                .for_each(|one| one.write(group, origin, map, &certificate));
+                .for_each(|sp| sp.write(group, origin, map, &certificate));
         })
     };
     let services = services();
-    let (members, stranger) = services.split_at(services.len() - 1);
+    let (members, non_member) = services.split_at(services.len() - 1);
     let signer = include_str!("../../../../saml/testdata/idp.crt");
-    let key = Credential::read(include_str!("../../../../saml/testdata/idp.key"), signer);
+    let key = SamlCredential::from_pem(include_str!("../../../../saml/testdata/idp.key"), signer);
     let signed = sign(group(members), &key.expect("a key")).expect("a signature");
     let (all, signer) = (
         write(root, "all.xml", signed.text()),
@@ -413,7 +414,7 @@ fn join(demo: &Demo, root: &Path, origin: &str, map: &str) {
     );
     let add = ["saml", "federation", "add", &all, "--certificate", &signer];
     let salt = write(root, "salt", "a salt of the old server\n");
-    let moved = [
+    let migration_args = [
         "--salt-file",
         &salt,
         "--encoding",
@@ -421,9 +422,9 @@ fn join(demo: &Demo, root: &Path, origin: &str, map: &str) {
         "--id-attribute",
         "employeeNumber",
     ];
-    let added = said(demo, &[&add[..], &moved].concat());
+    let added = run_for_stdout(demo, &[&add[..], &migration_args].concat());
     assert!(
-        said(demo, &add).starts_with("unchanged"),
+        run_for_stdout(demo, &add).starts_with("unchanged"),
         "a second run keeps the salt"
     );
 
@@ -432,14 +433,14 @@ fn join(demo: &Demo, root: &Path, origin: &str, map: &str) {
         .find(|word| word.parse::<u64>().is_ok())
         .expect("an id");
     let mut definition: Value =
-        serde_json::from_str(&said(demo, &["services", "get", id])).expect("JSON");
+        serde_json::from_str(&run_for_stdout(demo, &["services", "get", id])).expect("JSON");
     definition["attributeReleasePolicy"] = policy();
     let mut unsigned = definition.clone();
     let members = unsigned.as_object_mut().expect("an object");
     members.shift_remove("storedVersion");
     unsigned["id"] = json!(7);
     unsigned["evaluationOrder"] = json!(9001);
-    unsigned["metadataLocation"] = json!(write(root, "own.xml", group(stranger).text()));
+    unsigned["metadataLocation"] = json!(write(root, "own.xml", group(non_member).text()));
     unsigned["metadataSignatureLocation"] = Value::Null;
     for definition in [definition, unsigned] {
         run(
@@ -451,25 +452,25 @@ fn join(demo: &Demo, root: &Path, origin: &str, map: &str) {
             ],
         );
     }
-    wait::until("every node knows the services", LIMIT, || {
-        let knows = |node| {
+    wait::until("every node knows the services", TIMEOUT, || {
+        let has_all = |node| {
             let listed = demo.admin(node, &["saml", "list"]).stdout;
             let listed = String::from_utf8_lossy(&listed);
             services
                 .iter()
-                .all(|one| listed.contains(&entity_id(one.name)))
+                .all(|sp| listed.contains(&entity_id(sp.name)))
         };
-        (0..3).all(knows).then_some(())
+        (0..3).all(has_all).then_some(())
     });
 }
 
-impl Service {
+impl FederationSp {
     /// `map` has the official names of attributes.
-    fn write(&self, group: &mut Writer, origin: &str, map: &str, certificate: &str) {
+    fn write(&self, group: &mut XmlWriter, origin: &str, map: &str, certificate: &str) {
         let id = entity_id(self.name);
         group.element(MD, "EntityDescriptor", [("entityID", &*id)], |entity| {
             entity.element(MD, "Extensions", [], |extensions| {
-                self.write_claims(extensions)
+                self.write_extensions(extensions)
             });
             let protocols = [("protocolSupportEnumeration", PROTOCOL.uri)];
             entity.element(MD, "SPSSODescriptor", protocols, |role| {
@@ -487,7 +488,7 @@ impl Service {
                     MD,
                     "AttributeConsumingService",
                     [("index", "0")],
-                    |wishes| {
+                    |requested| {
                         let required = self.required.split_whitespace().map(|id| (id, "true"));
                         for (id, is_required) in
                             required.chain([("eduPersonOrcid", "false"), ("entitlement", "false")])
@@ -496,7 +497,7 @@ impl Service {
                                 .split_once(&format!("\" id=\"{id}\""))
                                 .expect("it is in the map");
                             let name = before.rsplit('"').next().expect("its name");
-                            wishes.leaf(
+                            requested.leaf(
                                 MD,
                                 "RequestedAttribute",
                                 [("Name", name), ("isRequired", is_required)],
@@ -509,7 +510,7 @@ impl Service {
         });
     }
 
-    fn write_claims(&self, extensions: &mut Writer) {
+    fn write_extensions(&self, extensions: &mut XmlWriter) {
         extensions.leaf(
             RPI,
             "RegistrationInfo",
@@ -519,10 +520,13 @@ impl Service {
         let categories = self
             .categories
             .iter()
-            .map(|one| ("http://macedir.org/entity-category", &**one));
-        let identifier = self
-            .identifier
-            .map(|wish| ("urn:oasis:names:tc:SAML:profiles:subject-id:req", wish));
+            .map(|category| ("http://macedir.org/entity-category", &**category));
+        let identifier = self.identifier.map(|requirement| {
+            (
+                "urn:oasis:names:tc:SAML:profiles:subject-id:req",
+                requirement,
+            )
+        });
         extensions.element(ATTR, "EntityAttributes", [], |claims| {
             for (name, value) in categories.chain(identifier) {
                 claims.element(ASSERTION, "Attribute", [("Name", name)], |claim| {

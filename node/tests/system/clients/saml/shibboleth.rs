@@ -2,14 +2,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_factors::totp::{STEP_SECONDS, Secret};
+use castor_factors::totp::{STEP_SECONDS, TotpSecret};
 
 use super::MAIL;
-use super::applications::Application;
-use crate::support::answer::unescaped;
-use crate::support::demo::Demo;
-use crate::support::person::encode;
-use crate::support::visitor::CookieClient;
+use super::service_providers::TestSp;
+use crate::support::client::encode;
+use crate::support::demo::DemoCluster;
+use crate::support::response::unescape_html;
+use crate::support::visitor::Visitor;
 use crate::support::wait;
 
 const MULTI_FACTOR: &str = "https://refeds.org/profile/mfa";
@@ -22,53 +22,53 @@ fn between<'a>(text: &'a str, before: &str, after: &str) -> &'a str {
     found.unwrap_or_else(|| panic!("no {before}: {text}")).0
 }
 
-pub(super) fn takes_a_signature_beside_the_request(demo: &Demo, application: &Application) {
-    let mut visitor = CookieClient::new(demo);
-    let target = encode(&application.home());
-    let url = application.url(&format!("/Shibboleth.sso/SimpleSign?target={target}"));
+pub(super) fn check_simple_sign(demo: &DemoCluster, sp: &TestSp) {
+    let mut visitor = Visitor::new(demo);
+    let target = encode(&sp.home_url());
+    let url = sp.url(&format!("/Shibboleth.sso/SimpleSign?target={target}"));
     let form = visitor.get(&url);
-    let (to, fields) = form.carried().expect("a form with a request");
-    assert!(to.ends_with("/SAML2/POST-SimpleSign/SSO"), "{to}");
+    let (action, fields) = form.saml_form().expect("a form with a request");
+    assert!(action.ends_with("/SAML2/POST-SimpleSign/SSO"), "{action}");
     let is_signed = fields.iter().any(|(name, _)| name == "Signature");
     assert!(is_signed, "{}", form.body);
-    let page = visitor.go_on(&url, form);
+    let page = visitor.follow(&url, form);
     assert_eq!(page.header("x-seen-mail"), MAIL, "{}", page.body);
 }
 
-pub(super) fn gets_the_second_factor_that_it_asks_for(demo: &Demo, application: &Application) {
-    let person = demo.cluster.factors.as_ref().expect("a user with a factor");
-    let mut visitor = CookieClient::named(demo, &person.username, &person.password);
-    let (class, target) = (encode(MULTI_FACTOR), encode(&application.home()));
+pub(super) fn check_requested_mfa(demo: &DemoCluster, sp: &TestSp) {
+    let user = demo.cluster.factors.as_ref().expect("a user with a factor");
+    let mut visitor = Visitor::with_credentials(demo, &user.username, &user.password);
+    let (class, target) = (encode(MULTI_FACTOR), encode(&sp.home_url()));
     let query = format!("authnContextClassRef={class}&target={target}");
-    let asked = visitor.visit(&application.url(&format!("/Shibboleth.sso/Login?{query}")));
-    assert!(asked.body.contains("name=\"code\""), "{}", asked.body);
-    let action = unescaped(between(&asked.body, "action=\"", "\""));
+    let prompt = visitor.visit(&sp.url(&format!("/Shibboleth.sso/Login?{query}")));
+    assert!(prompt.body.contains("name=\"code\""), "{}", prompt.body);
+    let action = unescape_html(between(&prompt.body, "action=\"", "\""));
     let url = format!("{}/{action}", demo.cluster.front);
     let step = (wait::wall_ms() / 1000.0) as u64 / STEP_SECONDS;
-    let secret = Secret::read(&person.totp_secret).expect("a secret");
+    let secret = TotpSecret::from_base32(&user.totp_secret).expect("a secret");
     // The form for recovery codes has the same fields.
-    let mut fields = asked.hidden_fields();
+    let mut fields = prompt.hidden_fields();
     fields.truncate(fields.len() / 2);
     // The present code may have been used to set up the app.
     fields.push(("code".to_owned(), secret.code(step + 1).to_string()));
-    let answer = visitor.post(&url, &fields);
-    let page = visitor.go_on(&url, answer);
+    let response = visitor.post(&url, &fields);
+    let page = visitor.follow(&url, response);
     assert_eq!(page.header("x-seen-context"), MULTI_FACTOR, "{}", page.body);
 }
 
 /// The program carries the messages between the application and Castor, and changes only what stands around them.
-pub(super) fn lets_a_program_in(demo: &Demo, application: &Application) {
-    let mut program = demo.person();
-    let home = application.home();
+pub(super) fn check_ecp(demo: &DemoCluster, sp: &TestSp) {
+    let mut client = demo.client();
+    let home = sp.home_url();
     let profile = "urn:oasis:names:tc:SAML:2.0:profiles:SSO:ecp";
     let versions = format!("ver=\"urn:liberty:paos:2003-08\";\"{profile}\"");
     let headers = [
         ("accept", "text/html; application/vnd.paos+xml"),
         ("paos", &versions),
     ];
-    let asked = program.get_with(&home, &headers).expect("an answer");
-    let header = between(&asked.body, "<S:Header>", "</S:Header>");
-    let consumer = unescaped(between(header, "responseConsumerURL=\"", "\""));
+    let request = client.get_with_headers(&home, &headers).expect("an answer");
+    let header = between(&request.body, "<S:Header>", "</S:Header>");
+    let consumer = unescape_html(between(header, "responseConsumerURL=\"", "\""));
     let state = between(header, "<ecp:RelayState", "</ecp:RelayState>");
     let (_, state) = state.split_once('>').expect("a relay state");
 
@@ -77,19 +77,19 @@ pub(super) fn lets_a_program_in(demo: &Demo, application: &Application) {
     let basic = format!("Basic {}", STANDARD.encode(basic));
     let headers = [("content-type", "text/xml"), ("authorization", &basic)];
     let url = format!("{}/idp/profile/SAML2/SOAP/ECP", cluster.front);
-    let answer = program.post_text(&url, &headers, &asked.body.replace(header, ""));
-    assert_eq!(answer.status, 200, "{}", answer.body);
-    let header = between(&answer.body, "<soap:Header>", "</soap:Header>");
-    let named = between(header, "AssertionConsumerServiceURL=\"", "\"");
-    assert_eq!(unescaped(named), consumer);
+    let response = client.post_text(&url, &headers, &request.body.replace(header, ""));
+    assert_eq!(response.status, 200, "{}", response.body);
+    let header = between(&response.body, "<soap:Header>", "</soap:Header>");
+    let acs_url = between(header, "AssertionConsumerServiceURL=\"", "\"");
+    assert_eq!(unescape_html(acs_url), consumer);
 
     let next = "http://schemas.xmlsoap.org/soap/actor/next";
     let state = format!(
         "<ecp:RelayState xmlns:ecp=\"{profile}\" soap:actor=\"{next}\" soap:mustUnderstand=\"1\">{state}</ecp:RelayState>"
     );
-    let envelope = answer.body.replace(header, &state);
-    let taken = program.post_text(&consumer, &[("content-type", PAOS)], &envelope);
-    assert_eq!(taken.status, 302, "{}", taken.body);
-    let page = program.get(&home);
+    let envelope = response.body.replace(header, &state);
+    let accepted = client.post_text(&consumer, &[("content-type", PAOS)], &envelope);
+    assert_eq!(accepted.status, 302, "{}", accepted.body);
+    let page = client.get(&home);
     assert_eq!(page.header("x-seen-mail"), MAIL, "{}", page.body);
 }

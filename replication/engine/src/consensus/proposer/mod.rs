@@ -10,43 +10,43 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use castor_proto::ids::{Ballot, ClaimId, Member, NodeName};
-use castor_proto::message::{Ask, PeerMessage, Refusal, Vote};
-use castor_proto::ticket::{BodyFacts, TicketBody, TicketKey};
+use castor_proto::message::{PeerMessage, Vote, VoteRefusal, VoteRequest};
+use castor_proto::ticket::{BodySummary, TicketBody, TicketKey};
 
 use crate::config::Micros;
 use crate::timers::Timer;
 use crate::{ClaimOutcome, Engine, Reply, stats};
-use search::Search;
+use search::TicketSearch;
 
 /// One request's attempt to consume a ticket.
 pub(crate) struct ClaimOp {
-    command: u64,
+    command_id: u64,
     key: TicketKey,
     claim: ClaimId,
     deadline: Micros,
     search_until: Micros,
     fell_back: bool,
     /// How many steps ended because members did not answer in time.
-    timed_out: u32,
+    timeouts: u32,
     /// The current step. Timers and answers of earlier steps have lower numbers.
     step: u32,
-    stage: Stage,
+    stage: ClaimStage,
     /// Highest round seen from any node.
     round: u32,
     /// Members that do not vote on this ticket: their incarnation no longer exists, or they cannot know their votes.
-    gone: Vec<Member>,
+    abstaining: Vec<Member>,
     /// Members for which the ticket has ended. Each may be wrong about the time.
-    ended: Vec<Member>,
+    reported_expired: Vec<Member>,
 }
 
-enum Stage {
+enum ClaimStage {
     /// Asks other nodes for the body.
-    Finding(Search),
+    Finding(TicketSearch),
     /// Asks other nodes for the session.
     FindingRoot {
         waiting: Vec<Member>,
         /// The outcome if none of them has it.
-        otherwise: ClaimOutcome,
+        if_missing: ClaimOutcome,
     },
     /// Asks the issuer for the value of ballot 0.
     Opening { issuer: Member },
@@ -62,7 +62,7 @@ enum Stage {
         accepted: Vec<Member>,
     },
     /// Waits before the next attempt.
-    Resting,
+    BackingOff,
 }
 
 /// What to do after a vote.
@@ -76,15 +76,15 @@ enum ProposerStep {
     /// Ask the members to accept this value at this ballot. The listed ones already have.
     Accept(Ballot, ClaimId, Vec<Member>),
     /// The ticket is decided. `known` if it was decided before this claim.
-    Decided { value: ClaimId, known: bool },
+    Decided { value: ClaimId, was_known: bool },
 }
 
-impl Stage {
+impl ClaimStage {
     /// Whether this ballot of another node ends the current attempt. A member may report late that an earlier
     /// attempt of this claim has lost.
     fn is_outbid_by(&self, ballot: Ballot) -> bool {
         match self {
-            Self::Resting => false,
+            Self::BackingOff => false,
             Self::Preparing { ballot: own, .. } | Self::Accepting { ballot: own, .. } => {
                 ballot > *own
             }
@@ -95,25 +95,32 @@ impl Stage {
 
 impl ClaimOp {
     /// Finds the next action after a member's vote (rules 6 and 7).
-    fn weigh(&mut self, body: &TicketBody, from: &Member, vote: Vote) -> ProposerStep {
+    fn apply_vote(&mut self, body: &TicketBody, from: &Member, vote: Vote) -> ProposerStep {
         let majority = body.view.len() / 2 + 1;
         match vote {
-            Vote::Decided(value, _) => return ProposerStep::Decided { value, known: true },
-            Vote::Refused(Refusal::Destroyed) => return ProposerStep::End(ClaimOutcome::Destroyed),
+            Vote::Decided(value, _) => {
+                return ProposerStep::Decided {
+                    value,
+                    was_known: true,
+                };
+            }
+            Vote::Refused(VoteRefusal::Destroyed) => {
+                return ProposerStep::End(ClaimOutcome::Destroyed);
+            }
             Vote::Refused(reason) => {
-                let silent = match reason {
-                    Refusal::NotInView => Some(&mut self.gone),
-                    Refusal::Expired => Some(&mut self.ended),
+                let refusers = match reason {
+                    VoteRefusal::NotInView => Some(&mut self.abstaining),
+                    VoteRefusal::Expired => Some(&mut self.reported_expired),
                     _ => None,
                 };
-                if let Some(silent) = silent.filter(|silent| !silent.contains(from)) {
-                    silent.push(from.clone());
+                if let Some(refusers) = refusers.filter(|refusers| !refusers.contains(from)) {
+                    refusers.push(from.clone());
                 }
                 // The others are no majority.
-                if self.ended.len() + majority > body.view.len() {
+                if self.reported_expired.len() + majority > body.view.len() {
                     return ProposerStep::End(ClaimOutcome::Expired);
                 }
-                if matches!(&self.stage, Stage::Opening { issuer } if issuer == from) {
+                if matches!(&self.stage, ClaimStage::Opening { issuer } if issuer == from) {
                     return ProposerStep::FallBack;
                 }
             }
@@ -124,14 +131,14 @@ impl ClaimOp {
                 }
             }
             Vote::Value { claim, accepted } => {
-                if matches!(&self.stage, Stage::Opening { issuer } if issuer == from) {
-                    let by = accepted.then(|| from.clone()).into_iter().collect();
-                    return ProposerStep::Accept(Ballot::default(), claim, by);
+                if matches!(&self.stage, ClaimStage::Opening { issuer } if issuer == from) {
+                    let acceptors = accepted.then(|| from.clone()).into_iter().collect();
+                    return ProposerStep::Accept(Ballot::default(), claim, acceptors);
                 }
             }
-            Vote::Promise(at, reported) => {
-                if let Stage::Preparing { ballot, promises } = &mut self.stage
-                    && *ballot == at
+            Vote::Promise(voted, reported) => {
+                if let ClaimStage::Preparing { ballot, promises } = &mut self.stage
+                    && *ballot == voted
                 {
                     promises.insert(from.clone(), reported);
                     let ballot = *ballot;
@@ -145,20 +152,20 @@ impl ClaimOp {
                     }
                 }
             }
-            Vote::Accepted(at) => {
-                if let Stage::Accepting {
+            Vote::Accepted(voted) => {
+                if let ClaimStage::Accepting {
                     ballot,
                     value,
                     accepted,
                 } = &mut self.stage
-                    && *ballot == at
+                    && *ballot == voted
                     && !accepted.contains(from)
                 {
                     accepted.push(from.clone());
                     let value = *value;
                     if accepted.len() >= majority {
-                        let known = false;
-                        return ProposerStep::Decided { value, known };
+                        let was_known = false;
+                        return ProposerStep::Decided { value, was_known };
                     }
                 }
             }
@@ -170,138 +177,138 @@ impl ClaimOp {
 impl Engine {
     pub(crate) fn claim(
         &mut self,
-        command: u64,
+        command_id: u64,
         key: TicketKey,
         hints: Vec<NodeName>,
         unresolved_hint: bool,
         claim: ClaimId,
     ) {
-        let number = self.numbers.next();
+        let op_id = self.op_ids.next();
         let op = Box::new(ClaimOp {
-            command,
+            command_id,
             key,
             claim,
             deadline: self.now.mono + self.config.claim_deadline,
             search_until: self.now.mono,
             fell_back: false,
-            timed_out: 0,
+            timeouts: 0,
             step: 0,
-            stage: Stage::Resting,
+            stage: ClaimStage::BackingOff,
             round: 0,
-            gone: Vec::new(),
-            ended: Vec::new(),
+            abstaining: Vec::new(),
+            reported_expired: Vec::new(),
         });
         if self
             .single_use
             .get(&key)
-            .is_some_and(|single| single.body.is_some())
+            .is_some_and(|state| state.body.is_some())
         {
-            return self.start_claim(number, op);
+            return self.start_claim(op_id, op);
         }
-        self.start_search(number, op, hints, unresolved_hint);
+        self.start_search(op_id, op, hints, unresolved_hint);
     }
 
     /// Keeps the operation until an answer arrives or `pause` is over.
-    fn await_claim(&mut self, number: u64, mut op: Box<ClaimOp>, pause: Micros) {
+    fn await_claim(&mut self, op_id: u64, mut op: Box<ClaimOp>, timeout: Micros) {
         op.step += 1;
-        let at = (self.now.mono + pause).min(op.deadline.max(self.now.mono));
-        self.timers.set(at, Timer::Claim(number, op.step));
-        self.claims.put(number, op);
+        let due = (self.now.mono + timeout).min(op.deadline.max(self.now.mono));
+        self.timers.set(due, Timer::Claim(op_id, op.step));
+        self.claims.insert(op_id, op);
     }
 
     /// Why the ticket cannot be used, as far as this node knows (rule 14).
-    fn claim_obstacle(&self, body: &TicketBody) -> Option<ClaimOutcome> {
+    fn precheck_claim(&self, body: &TicketBody) -> Option<ClaimOutcome> {
         let ticket_time = self.ticket_time();
-        if self.store.ended_by_ancestor(&body.ancestors) {
+        if self.store.is_any_destroyed(&body.ancestors) {
             return Some(ClaimOutcome::Destroyed);
         }
-        let past = |key: &TicketKey| {
-            let body = self.store.outline(key).and_then(|known| known.body);
-            let end = body.and_then(|body| BodyFacts::end_of(&body));
-            end.is_some_and(|end| end <= ticket_time)
+        let is_expired = |key: &TicketKey| {
+            let body = self.store.outline(key).and_then(|outline| outline.body);
+            let expiry = body.and_then(|body| BodySummary::peek_hard_expiry(&body));
+            expiry.is_some_and(|expiry| expiry <= ticket_time)
         };
-        let ended = body.hard_expiry <= ticket_time || body.ancestors.iter().any(past);
-        (ended && self.clock.is_synchronised()).then_some(ClaimOutcome::Expired)
+        let expired = body.hard_expiry <= ticket_time || body.ancestors.iter().any(is_expired);
+        (expired && self.clock.is_synchronized()).then_some(ClaimOutcome::Expired)
     }
 
     /// Continues when the body is here: checks what can be checked now, then opens ballot 0 or falls back.
-    fn start_claim(&mut self, number: u64, mut op: Box<ClaimOp>) {
+    fn start_claim(&mut self, op_id: u64, mut op: Box<ClaimOp>) {
         let Some(body) = self.claim_body(&op.key) else {
             return self.end_claim(&op, ClaimOutcome::NoQuorum);
         };
-        if let Some((decided, _)) = self
-            .single_use
-            .get(&op.key)
-            .and_then(|single| single.decided)
-        {
+        if let Some((decided, _)) = self.single_use.get(&op.key).and_then(|state| state.decided) {
             return self.finish_decided_claim(op, &body, decided, true);
         }
-        if let Some(obstacle) = self.claim_obstacle(&body) {
-            return self.end_claim(&op, obstacle);
+        if let Some(outcome) = self.precheck_claim(&body) {
+            return self.end_claim(&op, outcome);
         }
         if let Some(root) = self.store.missing_ancestor(&body) {
             let waiting = self.peers.reachable();
-            let otherwise = self.without_root(&body, &waiting);
+            let if_missing = self.missing_root_outcome(&body, &waiting);
             if waiting.is_empty() {
-                return self.end_claim(&op, otherwise);
+                return self.end_claim(&op, if_missing);
             }
             // A new number, because late answers about the ticket do not answer the question about its
             // session.
-            let number = self.numbers.next();
+            let op_id = self.op_ids.next();
             for member in &waiting {
-                let rpc = number;
+                let rpc = op_id;
                 self.send(member, PeerMessage::Find { rpc, key: root });
             }
-            let pause = self.peers.timeout_for(&waiting, self.config.find_timeout);
-            op.stage = Stage::FindingRoot { waiting, otherwise };
-            return self.await_claim(number, op, pause);
+            let timeout = self.peers.timeout_for(&waiting, self.config.find_timeout);
+            op.stage = ClaimStage::FindingRoot {
+                waiting,
+                if_missing,
+            };
+            return self.await_claim(op_id, op, timeout);
         }
         let Some(issuer) = body.view.first().cloned() else {
             return self.end_claim(&op, ClaimOutcome::Unknown);
         };
         if issuer == self.config.me {
-            let ask = Ask::Open(op.claim);
-            let vote = self.vote(&op.key, None, &ask);
-            op.stage = Stage::Opening {
+            let request = VoteRequest::Open(op.claim);
+            let vote = self.vote(&op.key, None, &request);
+            op.stage = ClaimStage::Opening {
                 issuer: issuer.clone(),
             };
-            return self.take_vote(number, op, &issuer, vote);
+            return self.process_vote(op_id, op, &issuer, vote);
         }
-        let believed = |peer: &crate::membership::peers::Peer| peer.is_reachable() && !peer.suspect;
-        if !self.peers.exact(&issuer).is_some_and(believed) {
-            return self.fall_back(number, op);
+        let is_responsive =
+            |peer: &crate::membership::peers::Peer| peer.is_reachable() && !peer.suspect;
+        if !self.peers.by_member(&issuer).is_some_and(is_responsive) {
+            return self.fall_back(op_id, op);
         }
-        let pause = self.claim_step_timeout(&op, std::slice::from_ref(&issuer));
-        self.send_ask(number, &op, &issuer, Ask::Open(op.claim));
-        op.stage = Stage::Opening { issuer };
-        self.await_claim(number, op, pause);
+        let timeout = self.claim_step_timeout(&op, std::slice::from_ref(&issuer));
+        self.send_vote_request(op_id, &op, &issuer, VoteRequest::Open(op.claim));
+        op.stage = ClaimStage::Opening { issuer };
+        self.await_claim(op_id, op, timeout);
     }
 
-    fn send_ask(&mut self, number: u64, op: &ClaimOp, to: &Member, ask: Ask) {
+    fn send_vote_request(&mut self, op_id: u64, op: &ClaimOp, to: &Member, request: VoteRequest) {
         let body = self.single_use.bytes(&op.key);
         self.send(
             to,
             PeerMessage::Ask {
-                rpc: number,
+                rpc: op_id,
                 key: op.key,
                 body,
-                ask,
+                ask: request,
             },
         );
     }
 
     /// Rule 7, step 4: takes a new ballot after a random pause, which separates competing claims.
-    fn fall_back(&mut self, number: u64, mut op: Box<ClaimOp>) {
+    fn fall_back(&mut self, op_id: u64, mut op: Box<ClaimOp>) {
         if !std::mem::replace(&mut op.fell_back, true) {
-            stats::count(&self.stats.claim_fallback);
+            stats::increment(&self.stats.claim_fallback);
         }
         let (low, high) = self.config.backoff;
-        let pause = self.random.between(low, high);
-        op.stage = Stage::Resting;
-        self.await_claim(number, op, pause);
+        let delay = self.random.between(low, high);
+        op.stage = ClaimStage::BackingOff;
+        self.await_claim(op_id, op, delay);
     }
 
-    fn send_prepare(&mut self, number: u64, mut op: Box<ClaimOp>) {
+    fn send_prepare(&mut self, op_id: u64, mut op: Box<ClaimOp>) {
         let Some(body) = self.claim_body(&op.key) else {
             return self.end_claim(&op, ClaimOutcome::NoQuorum);
         };
@@ -314,88 +321,96 @@ impl Engine {
             // A new number for each attempt (rule 6).
             nonce: self.random.u64(),
         };
-        op.stage = Stage::Preparing {
+        op.stage = ClaimStage::Preparing {
             ballot,
             promises: BTreeMap::new(),
         };
-        self.ask_view(number, op, &body, &Ask::Prepare(ballot), &[]);
+        self.request_votes(op_id, op, &body, &VoteRequest::Prepare(ballot), &[]);
     }
 
     fn reachable_members(&self, op: &ClaimOp, body: &TicketBody) -> usize {
-        let can = |member: &&Member| {
-            let peer = self.peers.exact(member);
-            !op.gone.contains(member)
-                && !op.ended.contains(member)
+        let can_vote = |member: &&Member| {
+            let peer = self.peers.by_member(member);
+            !op.abstaining.contains(member)
+                && !op.reported_expired.contains(member)
                 && (**member == self.config.me || peer.is_some_and(|peer| peer.is_reachable()))
         };
-        body.view.iter().filter(can).count()
+        body.view.iter().filter(can_vote).count()
     }
 
     /// Asks the other members, after this node's own vote if it has one.
-    fn ask_view(
+    fn request_votes(
         &mut self,
-        number: u64,
+        op_id: u64,
         op: Box<ClaimOp>,
         body: &TicketBody,
-        ask: &Ask,
-        but: &[Member],
+        request: &VoteRequest,
+        except: &[Member],
     ) {
         let me = self.config.me.clone();
         let others: Vec<Member> = body
             .view
             .iter()
-            .filter(|m| **m != me && !but.contains(m))
+            .filter(|m| **m != me && !except.contains(m))
             .cloned()
             .collect();
-        let votes_here = body.view.contains(&me) && !but.contains(&me);
+        let votes_here = body.view.contains(&me) && !except.contains(&me);
         // In a view of three this vote is often the second one, and completes the majority.
         let op = if votes_here {
-            let vote = self.vote(&op.key, None, ask);
-            self.count_vote(number, op, &me, vote)
+            let vote = self.vote(&op.key, None, request);
+            self.count_vote(op_id, op, &me, vote)
         } else {
             Some(op)
         };
         if let Some(op) = op {
-            self.ask_acceptors(number, op, &others, ask);
+            self.request_peer_votes(op_id, op, &others, request);
         }
     }
 
-    fn ask_acceptors(&mut self, number: u64, op: Box<ClaimOp>, others: &[Member], ask: &Ask) {
+    fn request_peer_votes(
+        &mut self,
+        op_id: u64,
+        op: Box<ClaimOp>,
+        others: &[Member],
+        request: &VoteRequest,
+    ) {
         for member in others {
-            self.send_ask(number, &op, member, ask.clone());
+            self.send_vote_request(op_id, &op, member, request.clone());
         }
-        let pause = self.claim_step_timeout(&op, others);
-        self.await_claim(number, op, pause);
+        let timeout = self.claim_step_timeout(&op, others);
+        self.await_claim(op_id, op, timeout);
     }
 
     /// How long to wait for these members in this step. The time doubles after each time-out, because the round trip
     /// may have become longer than measured, and answers to earlier ballots are of no use.
     fn claim_step_timeout(&self, op: &ClaimOp, members: &[Member]) -> Micros {
         let (low, high) = self.config.claim_timeout;
-        let first = self.peers.timeout_for(members, (low, high));
-        first.saturating_mul(1 << op.timed_out.min(8)).min(high)
+        let base = self.peers.timeout_for(members, (low, high));
+        base.saturating_mul(1 << op.timeouts.min(8)).min(high)
     }
 
-    pub(crate) fn on_claim_timeout(&mut self, number: u64, step: u32) {
-        let Some(mut op) = self.claims.remove_if(number, |op| op.step == step) else {
+    pub(crate) fn on_claim_timeout(&mut self, op_id: u64, step: u32) {
+        let Some(mut op) = self.claims.remove_if(op_id, |op| op.step == step) else {
             return;
         };
-        if let Stage::Opening { issuer } = &op.stage {
-            self.peers.suspect(&issuer.clone());
+        if let ClaimStage::Opening { issuer } = &op.stage {
+            self.peers.mark_suspect(&issuer.clone());
         }
         let late = self.now.mono >= op.deadline;
         match &op.stage {
-            Stage::Finding(_) => {
-                if let Stage::Finding(search) = std::mem::replace(&mut op.stage, Stage::Resting) {
-                    self.on_search_timeout(number, op, search);
+            ClaimStage::Finding(_) => {
+                if let ClaimStage::Finding(search) =
+                    std::mem::replace(&mut op.stage, ClaimStage::BackingOff)
+                {
+                    self.on_search_timeout(op_id, op, search);
                 }
             }
-            Stage::FindingRoot { .. } => self.end_claim(&op, ClaimOutcome::NoQuorum),
+            ClaimStage::FindingRoot { .. } => self.end_claim(&op, ClaimOutcome::NoQuorum),
             _ if late => self.end_claim(&op, ClaimOutcome::NoQuorum),
-            Stage::Resting => self.send_prepare(number, op),
+            ClaimStage::BackingOff => self.send_prepare(op_id, op),
             _ => {
-                op.timed_out += 1;
-                self.fall_back(number, op);
+                op.timeouts += 1;
+                self.fall_back(op_id, op);
             }
         }
     }
@@ -406,20 +421,20 @@ impl Engine {
         // Rule 41 relies on the deadline. The timer ends the claim, but after a pause it fires after this input.
         let now = self.now.mono;
         if let Some(op) = self.claims.remove_if(rpc, |op| now <= op.deadline) {
-            self.take_vote(rpc, op, from, vote);
+            self.process_vote(rpc, op, from, vote);
         }
     }
 
-    fn take_vote(&mut self, number: u64, op: Box<ClaimOp>, from: &Member, vote: Vote) {
-        if let Some(op) = self.count_vote(number, op, from, vote) {
-            self.claims.put(number, op);
+    fn process_vote(&mut self, op_id: u64, op: Box<ClaimOp>, from: &Member, vote: Vote) {
+        if let Some(op) = self.count_vote(op_id, op, from, vote) {
+            self.claims.insert(op_id, op);
         }
     }
 
     /// Takes a vote into account. Returns the claim if it needs more votes.
     fn count_vote(
         &mut self,
-        number: u64,
+        op_id: u64,
         mut op: Box<ClaimOp>,
         from: &Member,
         vote: Vote,
@@ -436,15 +451,15 @@ impl Engine {
             let since = self.ticket_time().saturating_sub(*age);
             self.record_decision(op.key, body.kind(), body.hard_expiry, *value, since);
         }
-        match op.weigh(&body, from, vote) {
+        match op.apply_vote(&body, from, vote) {
             ProposerStep::Wait => return Some(op),
             ProposerStep::End(outcome) => self.end_claim(&op, outcome),
-            ProposerStep::FallBack => self.fall_back(number, op),
-            ProposerStep::Accept(ballot, value, by) => {
-                self.send_accept(number, op, &body, ballot, value, by);
+            ProposerStep::FallBack => self.fall_back(op_id, op),
+            ProposerStep::Accept(ballot, value, acceptors) => {
+                self.send_accept(op_id, op, &body, ballot, value, acceptors);
             }
-            ProposerStep::Decided { value, known } => {
-                self.finish_decided_claim(op, &body, value, known)
+            ProposerStep::Decided { value, was_known } => {
+                self.finish_decided_claim(op, &body, value, was_known)
             }
         }
         None
@@ -452,7 +467,7 @@ impl Engine {
 
     fn send_accept(
         &mut self,
-        number: u64,
+        op_id: u64,
         mut op: Box<ClaimOp>,
         body: &Arc<TicketBody>,
         ballot: Ballot,
@@ -462,12 +477,18 @@ impl Engine {
         if accepted.len() > body.view.len() / 2 {
             return self.finish_decided_claim(op, body, value, false);
         }
-        op.stage = Stage::Accepting {
+        op.stage = ClaimStage::Accepting {
             ballot,
             value,
             accepted: accepted.clone(),
         };
-        self.ask_view(number, op, body, &Ask::Accept(ballot, value), &accepted);
+        self.request_votes(
+            op_id,
+            op,
+            body,
+            &VoteRequest::Accept(ballot, value),
+            &accepted,
+        );
     }
 
     // ---- the end ------------------------------------------------------------------------------
@@ -478,12 +499,12 @@ impl Engine {
         op: Box<ClaimOp>,
         body: &Arc<TicketBody>,
         value: ClaimId,
-        known: bool,
+        was_known: bool,
     ) {
-        if !known {
+        if !was_known {
             let ticket_time = self.ticket_time();
             self.record_decision(op.key, body.kind(), body.hard_expiry, value, ticket_time);
-            let fact = PeerMessage::Decided {
+            let decision = PeerMessage::Decided {
                 key: op.key,
                 kind: body.kind(),
                 hard_expiry: body.hard_expiry,
@@ -491,19 +512,19 @@ impl Engine {
             };
             let others = body.view.iter().filter(|m| **m != self.config.me).cloned();
             for member in others.collect::<Vec<_>>() {
-                self.piggyback.push(&member, fact.clone());
+                self.piggyback.push(&member, decision.clone());
             }
         }
         if value != op.claim {
             return self.end_claim(&op, ClaimOutcome::Lost);
         }
-        if self.store.ended_by_ancestor(&body.ancestors) {
+        if self.store.is_any_destroyed(&body.ancestors) {
             return self.end_claim(&op, ClaimOutcome::Destroyed);
         }
-        let single = self.single_use.get(&op.key);
-        let since = single.and_then(|single| single.decided).map(|(_, at)| at);
-        let age = self.ticket_time().saturating_sub(since.unwrap_or(0));
-        let outcome = match (known, age <= self.config.replay_ms) {
+        let state = self.single_use.get(&op.key);
+        let decided_at = state.and_then(|state| state.decided).map(|(_, at)| at);
+        let age = self.ticket_time().saturating_sub(decided_at.unwrap_or(0));
+        let outcome = match (was_known, age <= self.config.replay_ms) {
             (false, _) => ClaimOutcome::Won(Arc::clone(body)),
             (true, true) => ClaimOutcome::Replayed(Arc::clone(body)),
             (true, false) => ClaimOutcome::Lost,
@@ -521,7 +542,7 @@ impl Engine {
             ClaimOutcome::Unknown => &self.stats.claims_unknown,
             ClaimOutcome::NoQuorum => &self.stats.claims_no_quorum,
         };
-        stats::count(counter);
-        self.reply(op.command, Reply::Claimed(outcome));
+        stats::increment(counter);
+        self.reply(op.command_id, Reply::Claimed(outcome));
     }
 }

@@ -6,25 +6,25 @@ use castor_proto::ids::{Member, NodeName};
 use castor_proto::message::PeerMessage;
 use castor_proto::ticket::{TicketBody, TicketKey};
 
-use super::{ClaimOp, Stage};
+use super::{ClaimOp, ClaimStage};
 use crate::config::Micros;
 use crate::{ClaimOutcome, Engine};
 
 /// A search for the body of a ticket.
-pub(crate) struct Search {
+pub(crate) struct TicketSearch {
     /// Nodes that have not answered yet.
     waiting: Vec<Member>,
     /// Nodes that have not been asked yet.
-    others: Vec<Member>,
+    unqueried: Vec<Member>,
     /// Known nodes that the id names.
     hints: Vec<NodeName>,
     /// How many nodes the id names, known or not.
-    hinted: usize,
+    hint_count: usize,
     /// How many of these do not have the ticket.
-    unknown: usize,
+    misses: usize,
 }
 
-impl Search {
+impl TicketSearch {
     fn waits_for(&self, name: &NodeName) -> bool {
         self.waiting.iter().any(|member| member.node == *name)
     }
@@ -36,71 +36,81 @@ impl Engine {
     /// every node of a large cluster.
     pub(crate) fn start_search(
         &mut self,
-        number: u64,
+        op_id: u64,
         op: Box<ClaimOp>,
         hints: Vec<NodeName>,
         unresolved_hint: bool,
     ) {
-        let mut others = self.peers.reachable();
-        let answers = |member: &Member| self.peers.exact(member).is_some_and(|peer| !peer.suspect);
-        let place = |name: &NodeName| {
-            let is_it = |member: &Member| member.node == *name && answers(member);
-            others.iter().position(is_it)
+        let mut unqueried = self.peers.reachable();
+        let is_responsive = |member: &Member| {
+            self.peers
+                .by_member(member)
+                .is_some_and(|peer| !peer.suspect)
         };
-        let first = hints.iter().find_map(place).map(|at| others.remove(at));
-        let search = Search {
+        let index_of = |name: &NodeName| {
+            let is_match = |member: &Member| member.node == *name && is_responsive(member);
+            unqueried.iter().position(is_match)
+        };
+        let first = hints
+            .iter()
+            .find_map(index_of)
+            .map(|index| unqueried.remove(index));
+        let search = TicketSearch {
             waiting: Vec::new(),
             // This node is named and does not have it.
-            unknown: usize::from(hints.contains(&self.config.me.node)),
-            hinted: hints.len() + usize::from(unresolved_hint),
+            misses: usize::from(hints.contains(&self.config.me.node)),
+            hint_count: hints.len() + usize::from(unresolved_hint),
             hints,
-            others: Vec::new(),
+            unqueried: Vec::new(),
         };
         match first {
             Some(first) => {
-                let search = Search { others, ..search };
-                self.send_find(number, op, search, vec![first], self.config.claim_timeout);
+                let search = TicketSearch {
+                    unqueried,
+                    ..search
+                };
+                self.send_find(op_id, op, search, vec![first], self.config.claim_timeout);
             }
-            None => self.send_find(number, op, search, others, self.config.find_timeout),
+            None => self.send_find(op_id, op, search, unqueried, self.config.find_timeout),
         }
     }
 
     /// Asks these nodes, too.
     fn send_find(
         &mut self,
-        number: u64,
+        op_id: u64,
         mut op: Box<ClaimOp>,
-        mut search: Search,
-        asked: Vec<Member>,
+        mut search: TicketSearch,
+        queried: Vec<Member>,
         bounds: (Micros, Micros),
     ) {
-        for member in &asked {
+        for member in &queried {
             let find = PeerMessage::Find {
-                rpc: number,
+                rpc: op_id,
                 key: op.key,
             };
             self.send(member, find);
         }
-        search.waiting.extend(asked);
-        let pause = self.peers.timeout_for(&search.waiting, bounds);
-        op.search_until = self.now.mono + pause;
-        self.continue_search(number, op, search, pause);
+        search.waiting.extend(queried);
+        let timeout = self.peers.timeout_for(&search.waiting, bounds);
+        op.search_until = self.now.mono + timeout;
+        self.continue_search(op_id, op, search, timeout);
     }
 
     /// The nodes asked so far have not answered in time: asks the others, or gives up.
-    pub(crate) fn on_search_timeout(&mut self, number: u64, op: Box<ClaimOp>, search: Search) {
-        if search.others.is_empty() {
+    pub(crate) fn on_search_timeout(&mut self, op_id: u64, op: Box<ClaimOp>, search: TicketSearch) {
+        if search.unqueried.is_empty() {
             return self.end_claim(&op, ClaimOutcome::NoQuorum);
         }
         for member in &search.waiting {
-            self.peers.suspect(member);
+            self.peers.mark_suspect(member);
         }
-        self.widen_search(number, op, search);
+        self.widen_search(op_id, op, search);
     }
 
-    fn widen_search(&mut self, number: u64, op: Box<ClaimOp>, mut search: Search) {
-        let others = std::mem::take(&mut search.others);
-        self.send_find(number, op, search, others, self.config.find_timeout);
+    fn widen_search(&mut self, op_id: u64, op: Box<ClaimOp>, mut search: TicketSearch) {
+        let others = std::mem::take(&mut search.unqueried);
+        self.send_find(op_id, op, search, others, self.config.find_timeout);
     }
 
     /// Continues the search, or ends the claim when it is clear that nobody can provide the body. A majority
@@ -108,59 +118,63 @@ impl Engine {
     /// can never be decided.
     fn continue_search(
         &mut self,
-        number: u64,
+        op_id: u64,
         mut op: Box<ClaimOp>,
-        search: Search,
-        pause: Micros,
+        search: TicketSearch,
+        timeout: Micros,
     ) {
-        let named = search.hints.iter().any(|name| search.waits_for(name));
-        if search.unknown * 2 > search.hinted {
+        let awaits_hinted = search.hints.iter().any(|name| search.waits_for(name));
+        if search.misses * 2 > search.hint_count {
             return self.end_claim(&op, ClaimOutcome::Unknown);
         }
-        if search.waiting.is_empty() && !search.others.is_empty() {
-            return self.widen_search(number, op, search);
+        if search.waiting.is_empty() && !search.unqueried.is_empty() {
+            return self.widen_search(op_id, op, search);
         }
-        if search.waiting.is_empty() || (search.hinted > 0 && !named) {
-            let outcome = if search.hinted == search.unknown {
+        if search.waiting.is_empty() || (search.hint_count > 0 && !awaits_hinted) {
+            let outcome = if search.hint_count == search.misses {
                 ClaimOutcome::Unknown
             } else {
                 ClaimOutcome::NoQuorum
             };
             return self.end_claim(&op, outcome);
         }
-        op.stage = Stage::Finding(search);
-        self.await_claim(number, op, pause);
+        op.stage = ClaimStage::Finding(search);
+        self.await_claim(op_id, op, timeout);
     }
 
-    pub(crate) fn on_search_reply(&mut self, number: u64, mut op: Box<ClaimOp>, from: &Member) {
+    pub(crate) fn on_search_reply(&mut self, op_id: u64, mut op: Box<ClaimOp>, from: &Member) {
         match &mut op.stage {
-            Stage::Finding(search) => {
+            ClaimStage::Finding(search) => {
                 search.waiting.retain(|member| member != from);
-                search.unknown += usize::from(search.hints.contains(&from.node));
+                search.misses += usize::from(search.hints.contains(&from.node));
                 if self.claim_body(&op.key).is_some() {
-                    return self.start_claim(number, op);
+                    return self.start_claim(op_id, op);
                 }
-                let Stage::Finding(search) = std::mem::replace(&mut op.stage, Stage::Resting)
+                let ClaimStage::Finding(search) =
+                    std::mem::replace(&mut op.stage, ClaimStage::BackingOff)
                 else {
                     return;
                 };
                 // The time limit counts from the first question. A new timer does not extend it.
-                let left = op.search_until.saturating_sub(self.now.mono);
-                self.continue_search(number, op, search, left);
+                let remaining = op.search_until.saturating_sub(self.now.mono);
+                self.continue_search(op_id, op, search, remaining);
             }
-            Stage::FindingRoot { waiting, otherwise } => {
+            ClaimStage::FindingRoot {
+                waiting,
+                if_missing,
+            } => {
                 waiting.retain(|member| member != from);
-                let all_in = waiting.is_empty();
-                let otherwise = otherwise.clone();
+                let all_replied = waiting.is_empty();
+                let if_missing = if_missing.clone();
                 match self.claim_body(&op.key) {
                     Some(body) if self.store.missing_ancestor(&body).is_none() => {
-                        self.start_claim(number, op);
+                        self.start_claim(op_id, op);
                     }
-                    _ if all_in => self.end_claim(&op, otherwise),
-                    _ => self.claims.put(number, op),
+                    _ if all_replied => self.end_claim(&op, if_missing),
+                    _ => self.claims.insert(op_id, op),
                 }
             }
-            _ => self.claims.put(number, op),
+            _ => self.claims.insert(op_id, op),
         }
     }
 
@@ -170,11 +184,15 @@ impl Engine {
 
     /// The outcome if none of `asked` has the session of a ticket. A node that stored the ticket may be the
     /// only one with the session, so all of them must have been asked before it counts as gone.
-    pub(crate) fn without_root(&self, body: &TicketBody, asked: &[Member]) -> ClaimOutcome {
-        let heard = |node: &NodeName| {
-            *node == self.config.me.node || asked.iter().any(|member| member.node == *node)
+    pub(crate) fn missing_root_outcome(
+        &self,
+        body: &TicketBody,
+        queried: &[Member],
+    ) -> ClaimOutcome {
+        let was_queried = |node: &NodeName| {
+            *node == self.config.me.node || queried.iter().any(|member| member.node == *node)
         };
-        if body.view.iter().all(|member| heard(&member.node)) {
+        if body.view.iter().all(|member| was_queried(&member.node)) {
             ClaimOutcome::Unknown
         } else {
             ClaimOutcome::NoQuorum

@@ -5,7 +5,7 @@ use castor_proto::voters::{
     VoterHistory, VoterList, VoterPhase, VoterReply, VoterRequest, VoterStep,
 };
 
-use super::{ROUND_MAX, VoterReplies};
+use super::{ROUND_TIMEOUT, VoterReplies};
 use crate::{Engine, Micros};
 
 impl Engine {
@@ -21,7 +21,7 @@ impl Engine {
         if request.step != VoterStep::Poll
             && !std::mem::replace(&mut self.voters.has_seen_ballot, true)
         {
-            self.voters.changing_until = self.now.mono + ROUND_MAX;
+            self.voters.changing_until = self.now.mono + ROUND_TIMEOUT;
         }
         let mut used = None;
         match request.step {
@@ -37,14 +37,14 @@ impl Engine {
                     .replace((ballot, next))
                     .is_none()
                 {
-                    self.voters.changing_until = self.now.mono + ROUND_MAX;
+                    self.voters.changing_until = self.now.mono + ROUND_TIMEOUT;
                 }
                 used = Some(self.list_used_codes());
             }
             VoterStep::Transfer { next, used, .. } => {
                 self.mark_used_codes(&used);
                 if self.voters.handover.replace((next, used.horizon)).is_none() {
-                    self.voters.changing_until = self.now.mono + ROUND_MAX;
+                    self.voters.changing_until = self.now.mono + ROUND_TIMEOUT;
                 }
             }
             VoterStep::Poll | VoterStep::Prepare(_) | VoterStep::Accept(..) => {}
@@ -70,7 +70,7 @@ impl Engine {
 
     /// Whether every round and claim with a reply of an earlier process had ended at that time.
     fn has_outlasted_predecessor(&self, at: Micros) -> bool {
-        self.config.first_start || at > self.voters.started_at + ROUND_MAX
+        self.config.first_start || at > self.voters.started_at + ROUND_TIMEOUT
     }
 
     /// Takes a list unless this node knows a later one.
@@ -90,7 +90,7 @@ impl Engine {
         let is_first = record.list.replace(list.clone()).is_none() && list.epoch == 0;
         (record.promised, record.accepted) = (Ballot::default(), None);
         self.voters.has_seen_ballot = false;
-        self.voters.changing_until = self.now.mono + ROUND_MAX;
+        self.voters.changing_until = self.now.mono + ROUND_TIMEOUT;
         if !is_first || list.names != self.config.voters {
             self.switch_voters(list.names.clone());
         }
@@ -123,7 +123,7 @@ impl Engine {
         // So many have one voter in common with every majority.
         let overlaps = complete.len() >= list.names.len().div_ceil(2);
         // Without this, a sole voter or a majority could never be replaced.
-        let has_heard_all = others.iter().all(|name| self.is_answering(name, replies))
+        let has_heard_all = others.iter().all(|name| self.has_replied(name, replies))
             && self.reaches_majority(replies);
         let has_successor = replies
             .values()

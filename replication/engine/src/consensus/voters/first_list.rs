@@ -1,11 +1,11 @@
 //! The voter lists that no earlier list has chosen: the first one (rule 45) and forced ones (rule 46).
 
 use castor_proto::ids::NodeName;
-use castor_proto::limits::VIEW_MAX;
+use castor_proto::limits::MAX_VIEW_SIZE;
 use castor_proto::voters::{VoterHistory, VoterList, VoterPhase, VoterSet};
 
 use super::proposer::{find_common_target, make_list};
-use super::{ChangeBlocked, VoterReplies};
+use super::{VoterChangeBlocked, VoterReplies};
 use crate::Engine;
 
 impl Engine {
@@ -13,7 +13,7 @@ impl Engine {
     pub(super) fn make_first_list(
         &self,
         replies: &VoterReplies,
-    ) -> Result<Option<VoterList>, ChangeBlocked> {
+    ) -> Result<Option<VoterList>, VoterChangeBlocked> {
         let names = match self.find_legacy_voters(replies)? {
             Some(names) => Some(names),
             None => find_common_target(replies)?,
@@ -37,12 +37,12 @@ impl Engine {
                 .any(|name| self.votes_as_legacy(name, &names));
         if !is_rolling_upgrade && !self.voters.is_started_alone {
             // Any node that is missing may be the cluster that these nodes were meant to join.
-            let missing = names.select(|name| !self.is_answering(name, replies));
+            let missing = names.select(|name| !self.has_replied(name, replies));
             if !missing.is_empty() {
-                return Err(ChangeBlocked::NotReady(missing));
+                return Err(VoterChangeBlocked::NotReady(missing));
             }
             if !is_upgrade && !self.reaches_majority(replies) {
-                return Err(ChangeBlocked::Minority);
+                return Err(VoterChangeBlocked::Minority);
             }
         }
         Ok(Some(make_list(0, 0, names, replies)))
@@ -53,7 +53,7 @@ impl Engine {
     fn find_legacy_voters(
         &self,
         replies: &VoterReplies,
-    ) -> Result<Option<VoterSet>, ChangeBlocked> {
+    ) -> Result<Option<VoterSet>, VoterChangeBlocked> {
         let digests: Vec<u64> = self
             .voters
             .legacy
@@ -68,7 +68,7 @@ impl Engine {
             .into_iter()
             .chain([self.config.me.node.clone()])
             .collect();
-        let prefixes = (1..=VIEW_MAX).map(|length| all.iter().take(length).cloned().collect());
+        let prefixes = (1..=MAX_VIEW_SIZE).map(|length| all.iter().take(length).cloned().collect());
         let mut candidates = std::iter::once(self.voters.target.clone()).chain(prefixes);
         let found = candidates.find(|names| {
             let has_list = |name: &NodeName| {
@@ -81,7 +81,7 @@ impl Engine {
         });
         found
             .map(Some)
-            .ok_or_else(|| ChangeBlocked::Legacy(self.voters.legacy.iter().cloned().collect()))
+            .ok_or_else(|| VoterChangeBlocked::Legacy(self.voters.legacy.iter().cloned().collect()))
     }
 
     /// After a rollback, nodes of release 0.2 may be a majority of another list. They cannot be stopped, so this node joins them.
@@ -102,15 +102,19 @@ impl Engine {
 
     /// The target if most of it is here. Otherwise three nodes, or one, with the surviving voters first.
     pub(super) fn make_recovery_list(&self, replies: &VoterReplies) -> VoterList {
-        let stays = |name: &NodeName| {
+        let is_staying = |name: &NodeName| {
             replies
                 .get(name)
                 .is_some_and(|reply| reply.phase != VoterPhase::Draining)
         };
-        if self.voters.target.has_majority(stays) {
+        if self.voters.target.has_majority(is_staying) {
             return self.force_list(self.voters.target.clone(), replies);
         }
-        let mut names: Vec<NodeName> = replies.keys().filter(|name| stays(name)).cloned().collect();
+        let mut names: Vec<NodeName> = replies
+            .keys()
+            .filter(|name| is_staying(name))
+            .cloned()
+            .collect();
         names.sort_by_key(|name| !self.config.is_voter(name));
         names.truncate(if names.len() < 3 { 1 } else { 3 });
         self.force_list(names.into_iter().collect(), replies)
@@ -145,11 +149,11 @@ impl Engine {
 
     pub(super) fn find_silent(&self, replies: &VoterReplies) -> VoterSet {
         let nodes = self
-            .reached()
+            .reached_peers()
             .map(|peer| &peer.member.node)
             .chain([&self.config.me.node]);
         nodes
-            .filter(|name| !self.is_answering(name, replies))
+            .filter(|name| !self.has_replied(name, replies))
             .cloned()
             .collect()
     }
@@ -162,24 +166,27 @@ impl Engine {
         self.voters.legacy.contains(name) && self.reaches_node(name)
     }
 
-    pub(super) fn is_answering(&self, name: &NodeName, replies: &VoterReplies) -> bool {
+    pub(super) fn has_replied(&self, name: &NodeName, replies: &VoterReplies) -> bool {
         replies.contains_key(name) || self.reaches_legacy(name)
     }
 
     pub(super) fn reaches_majority(&self, replies: &VoterReplies) -> bool {
         let peers = self
-            .reached()
-            .filter(|peer| self.is_answering(&peer.member.node, replies));
+            .reached_peers()
+            .filter(|peer| self.has_replied(&peer.member.node, replies));
         2 * (1 + peers.count()) > self.cluster_size()
     }
 
     /// A running node that has not replied may have a list, or another target.
-    pub(super) fn require_all_replies(&self, replies: &VoterReplies) -> Result<(), ChangeBlocked> {
+    pub(super) fn require_all_replies(
+        &self,
+        replies: &VoterReplies,
+    ) -> Result<(), VoterChangeBlocked> {
         let silent = self.find_silent(replies);
         if silent.is_empty() {
             Ok(())
         } else {
-            Err(ChangeBlocked::NotReady(silent))
+            Err(VoterChangeBlocked::NotReady(silent))
         }
     }
 }

@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 
 use castor_proto::voters::{UsedCodes, VoterSet};
 
-use crate::consensus::vote_recovery::limit_report;
-use crate::{Code, Engine, Once, Value};
+use crate::consensus::vote_recovery::truncate_report;
+use crate::{Code, Engine, OneTimeToken, Value};
 
 impl Engine {
     /// Other voters may have decided about the current codes, so this node does not vote on them.
     pub(super) fn switch_voters(&mut self, names: VoterSet) {
         // Their ticket ids change with the names, and rule 42 must still refuse them.
-        for own in self.single_use.used() {
-            self.votes.mark(own, None);
+        for token in self.single_use.used_tokens() {
+            self.votes.mark(token, None);
         }
         self.config.voters = names;
         self.config.first_start = false;
-        self.began = self.ticket_time();
-        self.forget_codes();
-        self.votes.forget_lists();
-        self.note_horizons();
+        self.clock_acquired_at = self.ticket_time();
+        self.reset_vote_horizon();
+        self.votes.clear_peer_horizons();
+        self.update_peer_horizons();
     }
 
     pub(super) fn list_used_codes(&self) -> UsedCodes {
@@ -30,7 +30,10 @@ impl Engine {
         };
         self.pack_codes(
             limits,
-            self.single_use.used().chain(self.votes.marked()).collect(),
+            self.single_use
+                .used_tokens()
+                .chain(self.votes.marked_tokens())
+                .collect(),
         )
     }
 
@@ -58,35 +61,37 @@ impl Engine {
     }
 
     pub(super) fn mark_used_codes(&mut self, used: &UsedCodes) {
-        self.single_use.note_deleted_votes(used.deleted);
-        for once in unpack_codes(used) {
-            self.votes.mark(once, None);
+        self.single_use.merge_deleted_votes(used.deleted);
+        for token in unpack_codes(used) {
+            self.votes.mark(token, None);
         }
     }
 
-    fn pack_codes(&self, mut packed: UsedCodes, used: BTreeSet<Once>) -> UsedCodes {
+    fn pack_codes(&self, mut packed: UsedCodes, used: BTreeSet<OneTimeToken>) -> UsedCodes {
         let mut used = Vec::from_iter(used);
         packed.horizon = packed
             .horizon
-            .max(limit_report(&mut used, self.config.step_ms));
-        for once in used {
-            match once {
-                Once::Code(Code { of, step }) => packed.codes.push((of, step)),
-                Once::Value(Value { of, since, until }) => packed.values.push((of, since, until)),
+            .max(truncate_report(&mut used, self.config.step_ms));
+        for token in used {
+            match token {
+                OneTimeToken::Code(Code { of, step }) => packed.codes.push((of, step)),
+                OneTimeToken::Value(Value { of, since, until }) => {
+                    packed.values.push((of, since, until))
+                }
             }
         }
         packed
     }
 }
 
-fn unpack_codes(used: &UsedCodes) -> impl Iterator<Item = Once> {
+fn unpack_codes(used: &UsedCodes) -> impl Iterator<Item = OneTimeToken> {
     let codes = used
         .codes
         .iter()
-        .map(|&(of, step)| Once::Code(Code { of, step }));
+        .map(|&(of, step)| OneTimeToken::Code(Code { of, step }));
     codes.chain(
         used.values
             .iter()
-            .map(|&(of, since, until)| Once::Value(Value { of, since, until })),
+            .map(|&(of, since, until)| OneTimeToken::Value(Value { of, since, until })),
     )
 }

@@ -16,7 +16,7 @@ use castor_proto::voters::{VoterList, VoterRecord, VoterReply, VoterRequest, Vot
 use crate::{Engine, MS, Micros, Reply};
 
 /// Replies to a round are void after this time. A new process waits as long before it trusts what its peers have stored.
-const ROUND_MAX: Micros = 3_000 * MS;
+const ROUND_TIMEOUT: Micros = 3_000 * MS;
 
 /// The replies to one request.
 pub type VoterReplies = BTreeMap<NodeName, VoterReply>;
@@ -63,7 +63,7 @@ pub enum VoterAction {
 
 /// Why the list in force does not move to the target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ChangeBlocked {
+pub enum VoterChangeBlocked {
     /// Each target, with the nodes that have it.
     TargetsDiffer(BTreeMap<VoterSet, Vec<NodeName>>),
     /// These members run a release before 0.3.
@@ -90,7 +90,7 @@ pub struct VoterStatus {
     /// Whether a change has just begun or ended, so that a claim without a quorum is worth a retry.
     pub is_changing: bool,
     /// The result of the last poll.
-    pub blocked: Option<ChangeBlocked>,
+    pub blocked: Option<VoterChangeBlocked>,
 }
 
 /// The state that a restart may lose.
@@ -99,14 +99,14 @@ pub(crate) struct Reconfiguration {
     record: VoterRecord,
     target: VoterSet,
     started_at: Micros,
-    round: Option<Round>,
+    round: Option<VoterRound>,
     /// What this node proposes unless a voter reports another successor.
     proposal: Option<VoterList>,
     /// The next list, and the step after which the transferred codes are complete.
     handover: Option<(VoterList, u64)>,
     /// Members that were last seen with a release before 0.3.
     legacy: BTreeSet<NodeName>,
-    blocked: Option<ChangeBlocked>,
+    blocked: Option<VoterChangeBlocked>,
     /// The ballots of one epoch extend `changing_until` only once, or a change that keeps failing would hide a lost quorum.
     has_seen_ballot: bool,
     changing_until: Micros,
@@ -114,7 +114,7 @@ pub(crate) struct Reconfiguration {
     pub(crate) is_started_alone: bool,
 }
 
-struct Round {
+struct VoterRound {
     request: VoterRequest,
     sent_at: Micros,
     is_recovery: bool,
@@ -130,7 +130,7 @@ impl Reconfiguration {
 }
 
 impl Engine {
-    pub(crate) fn on_voter_input(&mut self, command: u64, input: VoterInput) {
+    pub(crate) fn on_voter_input(&mut self, command_id: u64, input: VoterInput) {
         self.config.has_fixed_voters = false;
         self.voters.record = input.record;
         self.voters.target = input.target;
@@ -154,10 +154,10 @@ impl Engine {
                 .unwrap_or(VoterAction::None),
         };
         // Before the reply: writers of MFA records must see that this voter has stopped.
-        self.watch_reachability();
-        self.watch_notice();
+        self.update_reachability();
+        self.update_notice();
         self.reply(
-            command,
+            command_id,
             Reply::Voters(Box::new((self.voters.record.clone(), action))),
         );
     }
@@ -195,7 +195,7 @@ impl Engine {
     }
 
     fn poll_voters(&mut self, is_recovery: bool) -> VoterAction {
-        let peers = self.reached().map(|peer| &peer.member.node);
+        let peers = self.reached_peers().map(|peer| &peer.member.node);
         let nodes = peers.chain([&self.config.me.node]).cloned().collect();
         self.start_voter_round(nodes, VoterStep::Poll, is_recovery)
     }
@@ -210,7 +210,7 @@ impl Engine {
             list: self.voters.record.list.clone(),
             step,
         };
-        self.voters.round = Some(Round {
+        self.voters.round = Some(VoterRound {
             request: request.clone(),
             sent_at: self.now.mono,
             is_recovery,

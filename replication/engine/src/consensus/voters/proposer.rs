@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use castor_proto::ids::{Ballot, NodeName};
 use castor_proto::voters::{VoterList, VoterPhase, VoterReply, VoterSet, VoterStep};
 
-use super::{ChangeBlocked, ROUND_MAX, Round, VoterAction, VoterReplies};
+use super::{ROUND_TIMEOUT, VoterAction, VoterChangeBlocked, VoterReplies, VoterRound};
 use crate::Engine;
 
 impl Engine {
@@ -28,7 +28,7 @@ impl Engine {
         if round.request.list != self.voters.record.list {
             return Some(self.poll_voters(round.is_recovery));
         }
-        let is_late = self.now.mono > round.sent_at + ROUND_MAX;
+        let is_late = self.now.mono > round.sent_at + ROUND_TIMEOUT;
         match (&round.request.step, &round.request.list) {
             (VoterStep::Transfer { next, .. }, _) => next
                 .names
@@ -39,7 +39,10 @@ impl Engine {
                 let result = self.on_polled(&round, replies);
                 let is_retry = matches!(
                     (&result, &self.voters.blocked),
-                    (Ok(VoterAction::Send(..)), Some(ChangeBlocked::NotStored(_)))
+                    (
+                        Ok(VoterAction::Send(..)),
+                        Some(VoterChangeBlocked::NotStored(_))
+                    )
                 );
                 if !is_retry {
                     self.voters.blocked = result.as_ref().err().cloned();
@@ -50,7 +53,7 @@ impl Engine {
                 let action = self.on_prepared(list, *ballot, replies);
                 let silent = self.find_silent(replies);
                 self.voters.blocked = (action.is_none() && !silent.is_empty())
-                    .then_some(ChangeBlocked::NotStored(silent));
+                    .then_some(VoterChangeBlocked::NotStored(silent));
                 action
             }
             (VoterStep::Accept(_, next), Some(list)) => {
@@ -67,13 +70,15 @@ impl Engine {
 
     fn on_polled(
         &mut self,
-        round: &Round,
+        round: &VoterRound,
         replies: &VoterReplies,
-    ) -> Result<VoterAction, ChangeBlocked> {
+    ) -> Result<VoterAction, VoterChangeBlocked> {
         let Some(list) = &round.request.list else {
             self.require_all_replies(replies)?;
             let first = match self.make_first_list(replies) {
-                Err(ChangeBlocked::NotReady(_) | ChangeBlocked::Minority) if round.is_recovery => {
+                Err(VoterChangeBlocked::NotReady(_) | VoterChangeBlocked::Minority)
+                    if round.is_recovery =>
+                {
                     Some(self.make_recovery_list(replies))
                 }
                 first => first?,
@@ -89,7 +94,7 @@ impl Engine {
             return Ok(self.poll_voters(round.is_recovery));
         }
         self.voters.proposal = match self.choose_successor(list, replies) {
-            Err(ChangeBlocked::NoQuorum(_)) if round.is_recovery => {
+            Err(VoterChangeBlocked::NoQuorum(_)) if round.is_recovery => {
                 return Ok(self.announce_list(&self.make_recovery_list(replies)));
             }
             successor => successor?,
@@ -124,7 +129,7 @@ impl Engine {
         &self,
         list: &VoterList,
         replies: &VoterReplies,
-    ) -> Result<Option<VoterList>, ChangeBlocked> {
+    ) -> Result<Option<VoterList>, VoterChangeBlocked> {
         let is_acceptor = |name: &NodeName| {
             replies
                 .get(name)
@@ -144,7 +149,7 @@ impl Engine {
             return Ok(None);
         };
         if !self.voters.legacy.is_empty() {
-            return Err(ChangeBlocked::Legacy(
+            return Err(VoterChangeBlocked::Legacy(
                 self.voters.legacy.iter().cloned().collect(),
             ));
         }
@@ -163,7 +168,7 @@ impl Engine {
                     .is_some_and(|reply| reply.phase == VoterPhase::Starting)
         };
         if !target.has_majority(is_ready) || unready.iter().any(is_needed) {
-            return Err(ChangeBlocked::NotReady(unready));
+            return Err(VoterChangeBlocked::NotReady(unready));
         }
         Ok(Some(make_list(
             list.recoveries,
@@ -222,10 +227,10 @@ impl Engine {
 fn require_quorum(
     names: &VoterSet,
     is_present: impl Fn(&NodeName) -> bool,
-) -> Result<(), ChangeBlocked> {
+) -> Result<(), VoterChangeBlocked> {
     match names.has_majority(&is_present) {
         true => Ok(()),
-        false => Err(ChangeBlocked::NoQuorum(
+        false => Err(VoterChangeBlocked::NoQuorum(
             names.select(|name| !is_present(name)),
         )),
     }
@@ -242,7 +247,7 @@ fn find_accepted<'a>(replies: impl Iterator<Item = &'a VoterReply>) -> Option<Vo
 /// The target of all nodes that have one and are not draining.
 pub(super) fn find_common_target(
     replies: &VoterReplies,
-) -> Result<Option<VoterSet>, ChangeBlocked> {
+) -> Result<Option<VoterSet>, VoterChangeBlocked> {
     let mut targets = BTreeMap::<VoterSet, Vec<NodeName>>::new();
     for (name, reply) in replies {
         if reply.phase != VoterPhase::Draining && reply.target.is_valid() {
@@ -254,7 +259,7 @@ pub(super) fn find_common_target(
     }
     match targets.len() {
         0 | 1 => Ok(targets.into_keys().next()),
-        _ => Err(ChangeBlocked::TargetsDiffer(targets)),
+        _ => Err(VoterChangeBlocked::TargetsDiffer(targets)),
     }
 }
 

@@ -1,79 +1,80 @@
 //! Codes: an app shows another one every 30 seconds. Each is accepted once in the whole cluster.
 
-use castor_factors::totp::{self, Checked, Secret};
+use castor_factors::totp::{self, TotpSecret, TotpVerification};
 use minijinja::{Value, context};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
 use super::{
-    AccountPage, Add, Answer, Asking, Judged, Kind, Later, NotProved, Seed, Thing, unused,
+    AccountTemplates, ChallengeSeed, EnrollFn, EnrolledAuthenticator, EnrollmentError,
+    FactorContext, FactorFuture, FactorKind, FactorOutcome, FactorResponse, unique_name,
 };
-use crate::factors::record::{NotAdded, Record, tidy};
-use crate::factors::{Factors, Shown};
-use castor_cluster::tickets::{Deciders, UsedOnce};
+use crate::factors::record::{AddAuthenticatorError, MfaRecord, sanitize_name};
+use crate::factors::{CodeVerification, MfaManager};
+use castor_cluster::tickets::{AcceptorSet, SingleUseOutcome};
 use castor_config::Config;
 use castor_util::clock;
-use castor_util::words::hexadecimal;
+use castor_util::formatting::to_hex;
 
 /// Apps that show codes.
 #[derive(Debug)]
-pub struct Apps;
+pub struct TotpFactor;
 
 /// An app that shows codes.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct App {
+pub struct TotpAuthenticator {
     /// Tells it from the others; for ever the same.
     pub id: String,
     /// What the person calls it.
     pub name: String,
     /// When it was registered, in milliseconds since 1970.
     pub since: u64,
-    /// Base32, or [`TOKEN`] with a serial number.
+    /// Base32, or [`TOKEN_PREFIX`] with a serial number.
     secret: String,
 }
 
 /// How the field `secret` of an app begins that stands for a hardware token; its serial number follows. Base32 has no colon, so
 /// no release takes it for a secret.
-const TOKEN: &str = "token:";
+const TOKEN_PREFIX: &str = "token:";
 
-impl App {
+impl TotpAuthenticator {
     /// What stands for a hardware token in the record of the person who has it.
-    pub(in crate::factors) fn of_token(id: String, serial: &str, since: u64) -> Self {
+    pub(in crate::factors) fn for_hardware_token(id: String, serial: &str, since: u64) -> Self {
         Self {
             id,
-            name: tidy(&format!("Token {serial}"), "Token"),
+            name: sanitize_name(&format!("Token {serial}"), "Token"),
             since,
-            secret: format!("{TOKEN}{serial}"),
+            secret: format!("{TOKEN_PREFIX}{serial}"),
         }
     }
 
     /// The serial number of the hardware token that this stands for.
-    pub fn token(&self) -> Option<&str> {
-        self.secret.strip_prefix(TOKEN)
+    pub fn token_serial(&self) -> Option<&str> {
+        self.secret.strip_prefix(TOKEN_PREFIX)
     }
 
     /// `None` if the secret is damaged.
-    fn secret(&self) -> Option<Secret> {
-        Secret::read(&self.secret).ok()
+    fn secret(&self) -> Option<TotpSecret> {
+        TotpSecret::from_base32(&self.secret).ok()
     }
 }
 
-impl Drop for App {
+impl Drop for TotpAuthenticator {
     fn drop(&mut self) {
         self.secret.zeroize();
     }
 }
 
-impl std::fmt::Debug for App {
+impl std::fmt::Debug for TotpAuthenticator {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "App({:?})", self.name)
+        write!(f, "TotpAuthenticator({:?})", self.name)
     }
 }
 
 /// An app that another server knew.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct KnownApp {
+pub struct ImportedTotp {
     /// What the person calls it.
     pub name: String,
     /// When it was registered there, in milliseconds since 1970; `None` if that is not known.
@@ -82,53 +83,62 @@ pub struct KnownApp {
     pub secret: String,
 }
 
-impl Drop for KnownApp {
+impl Drop for ImportedTotp {
     fn drop(&mut self) {
         self.secret.zeroize();
     }
 }
 
-impl KnownApp {
+impl ImportedTotp {
     /// Registers it for somebody who comes from there. The error says why that is impossible.
-    pub(in crate::factors) fn register(
+    pub(in crate::factors) fn import_into(
         &self,
-        factors: &Factors,
-        record: &mut Record,
+        factors: &MfaManager,
+        record: &mut MfaRecord,
     ) -> Result<(), String> {
-        let secret = Secret::read(&self.secret).map_err(|error| error.to_string())?;
+        let secret = TotpSecret::from_base32(&self.secret).map_err(|error| error.to_string())?;
         let since = self.since.unwrap_or_else(|| factors.tickets.date_now());
-        let added = record.add_app(factors.new_app(&self.name, since, &secret));
+        let added = record.add_totp(factors.new_totp(&self.name, since, &secret));
         added.map(drop).map_err(|error| error.to_string())
     }
 }
 
-impl Record {
+impl MfaRecord {
     /// Whether all codes of the person come from hardware tokens.
     pub fn has_only_tokens(&self) -> bool {
-        !self.apps.is_empty() && self.apps.iter().all(|app| app.token().is_some())
+        !self.totp.is_empty()
+            && self
+                .totp
+                .iter()
+                .all(|authenticator| authenticator.token_serial().is_some())
     }
 
     /// Registers an app, and returns its name. One that is there already stays as it is: a form can arrive twice.
     ///
     /// # Errors
-    /// [`NotAdded::Full`]
-    pub fn add_app(&mut self, mut app: App) -> Result<String, NotAdded> {
-        let mut apps = self.apps.iter();
-        if let Some(known) = apps.find(|known| known.secret == app.secret) {
-            return Ok(known.name.clone());
+    /// [`AddAuthenticatorError::Full`]
+    pub fn add_totp(
+        &mut self,
+        mut authenticator: TotpAuthenticator,
+    ) -> Result<String, AddAuthenticatorError> {
+        let mut authenticators = self.totp.iter();
+        if let Some(existing) =
+            authenticators.find(|existing| existing.secret == authenticator.secret)
+        {
+            return Ok(existing.name.clone());
         }
-        if self.apps.len() >= Apps.most() {
-            return Err(NotAdded::Full(Apps.most()));
+        if self.totp.len() >= TotpFactor.max_per_user() {
+            return Err(AddAuthenticatorError::Full(TotpFactor.max_per_user()));
         }
-        app.name = unused(&Apps, self, &app.name);
-        let name = app.name.clone();
-        self.apps.push(app);
+        authenticator.name = unique_name(&TotpFactor, self, &authenticator.name);
+        let name = authenticator.name.clone();
+        self.totp.push(authenticator);
         Ok(name)
     }
 }
 
-impl Kind for Apps {
-    fn is_possible(&self, _: &Config) -> bool {
+impl FactorKind for TotpFactor {
+    fn is_available(&self, _: &Config) -> bool {
         true
     }
 
@@ -136,167 +146,183 @@ impl Kind for Apps {
         false
     }
 
-    fn counts_once(&self) -> bool {
+    fn is_single_use(&self) -> bool {
         true
     }
 
-    fn most(&self) -> usize {
+    fn max_per_user(&self) -> usize {
         10
     }
 
-    fn things<'r>(&self, record: &'r Record) -> Vec<Thing<'r>> {
-        let thing = |app: &'r App| Thing {
-            id: &app.id,
-            name: &app.name,
-            since: app.since,
+    fn authenticators<'r>(&self, record: &'r MfaRecord) -> Vec<EnrolledAuthenticator<'r>> {
+        let to_info = |authenticator: &'r TotpAuthenticator| EnrolledAuthenticator {
+            id: &authenticator.id,
+            name: &authenticator.name,
+            enrolled_at: authenticator.since,
         };
-        record.apps.iter().map(thing).collect()
+        record.totp.iter().map(to_info).collect()
     }
 
-    fn name_of<'r>(&self, record: &'r mut Record, id: &str) -> Option<&'r mut String> {
-        let app = record.apps.iter_mut().find(|app| app.id == id)?;
-        Some(&mut app.name)
+    fn name_mut<'r>(&self, record: &'r mut MfaRecord, id: &str) -> Option<&'r mut String> {
+        let authenticator = record
+            .totp
+            .iter_mut()
+            .find(|authenticator| authenticator.id == id)?;
+        Some(&mut authenticator.name)
     }
 
-    fn remove(&self, record: &mut Record, id: &str) -> Option<String> {
-        let place = record.apps.iter().position(|app| app.id == id)?;
-        Some(record.apps.remove(place).name.clone())
+    fn remove(&self, record: &mut MfaRecord, id: &str) -> Option<String> {
+        let index = record
+            .totp
+            .iter()
+            .position(|authenticator| authenticator.id == id)?;
+        Some(record.totp.remove(index).name.clone())
     }
 
-    fn account_page(&self) -> AccountPage {
+    fn account_templates(&self) -> AccountTemplates {
         &[("app.html", include_str!("account.html"))]
     }
 
-    fn pack(&self, seed: &Seed) -> Vec<u8> {
+    fn encode_seed(&self, seed: &ChallengeSeed) -> Vec<u8> {
         seed.secret.as_bytes().to_vec()
     }
 
-    fn unpack(&self, packed: &[u8]) -> Option<Seed> {
-        let secret = Secret::read(std::str::from_utf8(packed).ok()?).ok()?;
-        Some(Seed {
+    fn decode_seed(&self, encoded: &[u8]) -> Option<ChallengeSeed> {
+        let secret = TotpSecret::from_base32(std::str::from_utf8(encoded).ok()?).ok()?;
+        Some(ChallengeSeed {
             secret: secret.base32().to_string().into(),
-            ..Seed::default()
+            ..ChallengeSeed::default()
         })
     }
 
-    fn question(&self, page: &Asking<'_>) -> Option<Value> {
-        let are_tokens = page.record.has_only_tokens();
-        (!page.record.apps.is_empty()).then(|| context! { are_tokens })
+    fn challenge_view(&self, context: &FactorContext<'_>) -> Option<Value> {
+        let are_tokens = context.record.has_only_tokens();
+        (!context.record.totp.is_empty()).then(|| context! { are_tokens })
     }
 
-    fn offer(&self, page: &Asking<'_>) -> Option<Value> {
-        let secret = Secret::read(&page.seed.secret).ok()?;
-        let address = secret.address(&issuer(page), page.person.as_str());
-        let picture = totp::picture(&address);
+    fn enrollment_view(&self, context: &FactorContext<'_>) -> Option<Value> {
+        let secret = TotpSecret::from_base32(&context.seed.secret).ok()?;
+        let address = secret.otpauth_uri(&issuer(context), context.user.as_str());
+        let picture = totp::qr_code_svg(&address);
         Some(context! {
             picture => picture.map(|picture| Value::from_safe_string(picture.to_string())),
-            secret => &*secret.grouped(),
+            secret => &*secret.grouped_base32(),
             address => &*address,
         })
     }
 
     /// Judges recovery codes and the pass of the help desk, too, which people type in place of a code.
-    fn judge<'a>(
+    fn verify<'a>(
         &'a self,
-        factors: &'a Factors,
-        page: &Asking<'a>,
-        answer: Answer<'a>,
-    ) -> Later<'a, Judged> {
-        let record = page.record;
-        Box::pin(factors.check(record, answer.text, answer.event))
+        factors: &'a MfaManager,
+        context: &FactorContext<'a>,
+        response: FactorResponse<'a>,
+    ) -> FactorFuture<'a, FactorOutcome> {
+        let record = context.record;
+        Box::pin(factors.verify_code(record, response.text, response.attempt_id))
     }
 
     /// The code is used up like every other one.
-    fn prove<'a>(
+    fn verify_enrollment<'a>(
         &'a self,
-        factors: &'a Factors,
-        page: &Asking<'a>,
-        answer: Answer<'a>,
-    ) -> Later<'a, Result<Add, NotProved>> {
-        let secret = Secret::read(&page.seed.secret);
+        factors: &'a MfaManager,
+        context: &FactorContext<'a>,
+        response: FactorResponse<'a>,
+    ) -> FactorFuture<'a, Result<EnrollFn, EnrollmentError>> {
+        let secret = TotpSecret::from_base32(&context.seed.secret);
         Box::pin(async move {
-            let secret = secret.map_err(|_| Shown::NotNow)?;
-            let app = factors.new_app(answer.name, factors.tickets.date_now(), &secret);
-            let alone = std::slice::from_ref(&app);
+            let secret = secret.map_err(|_| CodeVerification::NotNow)?;
+            let authenticator =
+                factors.new_totp(response.name, factors.tickets.date_now(), &secret);
+            let candidates = std::slice::from_ref(&authenticator);
             match factors
-                .check_code(alone, answer.text, answer.event, &Deciders::Voters)
+                .verify_totp(
+                    candidates,
+                    response.text,
+                    response.attempt_id,
+                    &AcceptorSet::Voters,
+                )
                 .await
             {
-                Shown::Right => {}
-                not_right => return Err(not_right.into()),
+                CodeVerification::Valid => {}
+                failure => return Err(failure.into()),
             }
-            let add = move |record: &mut Record| record.add_app(app.clone());
-            Ok(Box::new(add) as Add)
+            let enroll = move |record: &mut MfaRecord| record.add_totp(authenticator.clone());
+            Ok(Box::new(enroll) as EnrollFn)
         })
     }
 }
 
 /// The name that apps show above the codes. Test and production of one institution have the same title.
-fn issuer(page: &Asking<'_>) -> String {
-    let config = page.config;
+fn issuer(context: &FactorContext<'_>) -> String {
+    let config = context.config;
     if let Some(issuer) = &config.factors.issuer {
         return issuer.clone();
     }
-    let public = config.http.public_url.as_ref();
-    let place = public.and_then(|url| Some(url.url()?.without_scheme()));
-    let place = place.or(page.host).unwrap_or_default();
+    let public_url = config.http.public_url.as_ref();
+    let location = public_url.and_then(|url| Some(url.url()?.without_scheme()));
+    let location = location.or(context.host).unwrap_or_default();
     // Nearly all servers are there.
     totp::issuer(
         &config.web.title,
-        place.strip_suffix("/cas").unwrap_or(place),
+        location.strip_suffix("/cas").unwrap_or(location),
     )
 }
 
-impl Factors {
+impl MfaManager {
     /// An app with an id of its own.
-    pub fn new_app(&self, name: &str, since: u64, secret: &Secret) -> App {
-        App {
-            id: hexadecimal(&self.rng.bytes::<16>()),
-            name: tidy(name, "App"),
+    pub fn new_totp(&self, name: &str, since: u64, secret: &TotpSecret) -> TotpAuthenticator {
+        TotpAuthenticator {
+            id: to_hex(&self.rng.bytes::<16>()),
+            name: sanitize_name(name, "App"),
             since,
             secret: secret.base32().to_string(),
         }
     }
 
     /// Judges the code of one of these apps, and uses it up.
-    pub(in crate::factors) async fn check_code(
+    pub(in crate::factors) async fn verify_totp(
         &self,
-        apps: &[App],
-        typed: &str,
-        attempt: &str,
-        deciders: &Deciders,
-    ) -> Shown {
+        authenticators: &[TotpAuthenticator],
+        input: &str,
+        attempt_id: &str,
+        deciders: &AcceptorSet,
+    ) -> CodeVerification {
         let now = clock::timestamp(self.tickets.date_now());
-        let mut shown = Shown::Wrong;
-        for app in apps {
-            if let Some(serial) = app.token() {
+        let mut verification = CodeVerification::Wrong;
+        for authenticator in authenticators {
+            if let Some(serial) = authenticator.token_serial() {
                 match self
-                    .check_token((serial, &app.id), typed, attempt, deciders)
+                    .verify_token_code((serial, &authenticator.id), input, attempt_id, deciders)
                     .await
                 {
-                    Shown::Wrong => continue,
-                    judged => return judged,
+                    CodeVerification::Wrong => continue,
+                    result => return result,
                 }
             }
-            let Some(secret) = app.secret() else { continue };
-            match totp::check(&secret, typed, now) {
-                Checked::Wrong => {}
+            let Some(secret) = authenticator.secret() else {
+                continue;
+            };
+            match totp::verify(&secret, input, now) {
+                TotpVerification::Invalid => {}
                 // *Security*: the code of a later moment is not used up yet, and nobody may learn that it was guessed.
-                Checked::ClockOff { minutes, .. } if minutes > 0 => {}
-                Checked::ClockOff { minutes, .. } => shown = Shown::ClockOff(minutes),
-                Checked::Right { step } => {
+                TotpVerification::ClockSkew { minutes, .. } if minutes > 0 => {}
+                TotpVerification::ClockSkew { minutes, .. } => {
+                    verification = CodeVerification::ClockOff(minutes)
+                }
+                TotpVerification::Valid { step } => {
                     return match self
                         .tickets
-                        .use_once(app.id.as_bytes(), step, attempt, deciders)
+                        .use_code_once(authenticator.id.as_bytes(), step, attempt_id, deciders)
                         .await
                     {
-                        UsedOnce::Won => Shown::Right,
-                        UsedOnce::Lost => Shown::Wrong,
-                        UsedOnce::Undecided => Shown::NotNow,
+                        SingleUseOutcome::Accepted => CodeVerification::Valid,
+                        SingleUseOutcome::Rejected => CodeVerification::Wrong,
+                        SingleUseOutcome::Undecided => CodeVerification::NotNow,
                     };
                 }
             }
         }
-        shown
+        verification
     }
 }

@@ -1,81 +1,92 @@
 //! Duo's Universal Prompt. People register their things at Duo and show them there, so Castor stores nothing, and no form of its
 //! own is an answer.
 //!
-//! [`calls`] asks Duo; `sign_in/login/duo.rs` sends the browser there and takes it back.
+//! [`client`] asks Duo; `sign_in/login/duo.rs` sends the browser there and takes it back.
 
-pub mod calls;
+pub mod client;
 
 use minijinja::{Value, context};
 
-use super::{AccountPage, Add, Answer, Asking, Judged, Kind, Later, NotProved, Seed, Thing};
-use crate::factors::{Factors, Record, Shown};
+use super::{
+    AccountTemplates, ChallengeSeed, EnrollFn, EnrolledAuthenticator, EnrollmentError,
+    FactorContext, FactorFuture, FactorKind, FactorOutcome, FactorResponse,
+};
+use crate::factors::{CodeVerification, MfaManager, MfaRecord};
 use castor_config::Config;
 
 /// Duo among the kinds of factors.
 #[derive(Debug)]
-pub struct Duo;
+pub struct DuoFactor;
 
-impl Kind for Duo {
-    fn is_possible(&self, config: &Config) -> bool {
-        config.factors.duo.is_set_up()
+impl FactorKind for DuoFactor {
+    fn is_available(&self, config: &Config) -> bool {
+        config.factors.duo.is_enabled()
     }
 
     fn needs_script(&self) -> bool {
         false
     }
 
-    fn counts_once(&self) -> bool {
+    fn is_single_use(&self) -> bool {
         false
     }
 
-    fn most(&self) -> usize {
+    fn max_per_user(&self) -> usize {
         0
     }
 
-    fn things<'r>(&self, _: &'r Record) -> Vec<Thing<'r>> {
+    fn authenticators<'r>(&self, _: &'r MfaRecord) -> Vec<EnrolledAuthenticator<'r>> {
         Vec::new()
     }
 
-    fn name_of<'r>(&self, _: &'r mut Record, _: &str) -> Option<&'r mut String> {
+    fn name_mut<'r>(&self, _: &'r mut MfaRecord, _: &str) -> Option<&'r mut String> {
         None
     }
 
-    fn remove(&self, _: &mut Record, _: &str) -> Option<String> {
+    fn remove(&self, _: &mut MfaRecord, _: &str) -> Option<String> {
         None
     }
 
-    fn account_page(&self) -> AccountPage {
+    fn account_templates(&self) -> AccountTemplates {
         &[]
     }
 
-    fn pack(&self, _: &Seed) -> Vec<u8> {
+    fn encode_seed(&self, _: &ChallengeSeed) -> Vec<u8> {
         Vec::new()
     }
 
-    fn unpack(&self, _: &[u8]) -> Option<Seed> {
+    fn decode_seed(&self, _: &[u8]) -> Option<ChallengeSeed> {
         None
     }
 
     /// Only Duo knows who has enrolled, so everybody gets the button.
-    fn question(&self, _: &Asking<'_>) -> Option<Value> {
+    fn challenge_view(&self, _: &FactorContext<'_>) -> Option<Value> {
         Some(context! { is_offered => true })
     }
 
-    fn offer(&self, _: &Asking<'_>) -> Option<Value> {
+    fn enrollment_view(&self, _: &FactorContext<'_>) -> Option<Value> {
         None
     }
 
-    fn judge<'a>(&'a self, _: &'a Factors, _: &Asking<'a>, _: Answer<'a>) -> Later<'a, Judged> {
-        let (shown, noted) = (Shown::Wrong, None);
-        Box::pin(std::future::ready(Judged { shown, noted }))
+    fn verify<'a>(
+        &'a self,
+        _: &'a MfaManager,
+        _: &FactorContext<'a>,
+        _: FactorResponse<'a>,
+    ) -> FactorFuture<'a, FactorOutcome> {
+        let (verification, audit_note) = (CodeVerification::Wrong, None);
+        Box::pin(std::future::ready(FactorOutcome {
+            verification,
+            audit_note,
+        }))
     }
 
-    fn prove<'a>(
+    fn verify_enrollment<'a>(
         &'a self,
-        _: &'a Factors,
-        _: &Asking<'a>,
-        _: Answer<'a>,
-    ) -> Later<'a, Result<Add, NotProved>> {
-        Box::pin(async { Err(Shown::Wrong.into()) })
+        _: &'a MfaManager,
+        _: &FactorContext<'a>,
+        _: FactorResponse<'a>,
+    ) -> FactorFuture<'a, Result<EnrollFn, EnrollmentError>> {
+        Box::pin(async { Err(CodeVerification::Wrong.into()) })
     }
 }

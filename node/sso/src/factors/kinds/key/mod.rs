@@ -2,35 +2,37 @@
 
 mod party;
 
-use castor_documents::Id;
+use castor_documents::DocumentId;
 use castor_factors::webauthn::{
-    Assertion, Challenge, Credential, Person, Proof, Purpose, RelyingParty,
+    Challenge, CredentialUse, RelyingParty, VerifiedCredential, WebauthnAssertion,
+    WebauthnCredential, WebauthnUser,
 };
 use minijinja::{Value, context};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccountPage, Add, Answer, Asking, Judged, Kind, Later, NotProved, Seed, Thing, unused,
+    AccountTemplates, ChallengeSeed, EnrollFn, EnrolledAuthenticator, EnrollmentError,
+    FactorContext, FactorFuture, FactorKind, FactorOutcome, FactorResponse, unique_name,
 };
-use crate::factors::record::{NotAdded, Record, tidy};
-use crate::factors::{Factors, Shown, place};
+use crate::factors::record::{AddAuthenticatorError, MfaRecord, sanitize_name};
+use crate::factors::{CodeVerification, MfaManager, record_id};
 use castor_cluster::documents::{Documents, SECOND_FACTOR};
 use castor_config::Config;
-use castor_ops::audit::Action;
+use castor_ops::audit::AuditAction;
 use castor_services::factors::Factor;
 use castor_user::UserName;
-use castor_util::words::hexadecimal;
+use castor_util::formatting::to_hex;
 
-pub use party::{relying_party, work_here};
+pub use party::{check_rp_id, relying_party};
 
 /// Ends the packed seed of a passkey.
-const ALONE: &str = "!";
+const PASSKEY_SUFFIX: &str = "!";
 /// After so many signatures the count of a key is stored, so that not every sign-in is written to all disks.
-const SIGNATURES: u32 = 10;
+const SIGN_COUNT_STORE_INTERVAL: u32 = 10;
 
 /// Security keys and passkeys.
 #[derive(Debug)]
-pub struct Keys;
+pub struct WebauthnFactor;
 
 /// A security key or passkey.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -40,19 +42,19 @@ pub struct SecurityKey {
     /// When it was registered, in milliseconds since 1970.
     pub since: u64,
     /// What verifies its signatures.
-    pub credential: Credential,
+    pub credential: WebauthnCredential,
     /// Whether it signs in without a password. A release that does not know this forgets it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub alone: bool,
+    #[serde(rename = "alone", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_passkey: bool,
     /// When it last did so, to a day, in milliseconds since 1970.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub used: Option<u64>,
+    #[serde(rename = "used", default, skip_serializing_if = "Option::is_none")]
+    pub last_used: Option<u64>,
 }
 
 /// A security key that another server knew.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct KnownKey {
+pub struct ImportedSecurityKey {
     /// What the person calls it.
     pub name: String,
     /// When it was registered there, in milliseconds since 1970; `None` if that is not known.
@@ -60,32 +62,32 @@ pub struct KnownKey {
     /// What the key calls the person, in hexadecimal. A passkey says it at each sign-in, so it has to stay.
     pub handle: String,
     /// What verifies its signatures.
-    pub credential: Credential,
+    pub credential: WebauthnCredential,
 }
 
-impl KnownKey {
+impl ImportedSecurityKey {
     /// Registers it for somebody who comes from there. The error says why that is impossible.
-    pub(in crate::factors) fn register(
+    pub(in crate::factors) fn import_into(
         &self,
-        factors: &Factors,
-        record: &mut Record,
+        factors: &MfaManager,
+        record: &mut MfaRecord,
     ) -> Result<(), String> {
-        let good = self.credential.check();
-        good.map_err(|error| error.to_string())?;
+        let validation = self.credential.validate();
+        validation.map_err(|error| error.to_string())?;
         let key = SecurityKey {
-            name: tidy(&self.name, "Key"),
+            name: sanitize_name(&self.name, "Key"),
             since: self.since.unwrap_or_else(|| factors.tickets.date_now()),
             credential: self.credential.clone(),
-            alone: false,
-            used: None,
+            is_passkey: false,
+            last_used: None,
         };
         let added = record.add_key(key, &self.handle);
         added.map(drop).map_err(|error| error.to_string())
     }
 }
 
-impl Kind for Keys {
-    fn is_possible(&self, config: &Config) -> bool {
+impl FactorKind for WebauthnFactor {
+    fn is_available(&self, config: &Config) -> bool {
         relying_party(config).is_some()
     }
 
@@ -93,121 +95,130 @@ impl Kind for Keys {
         true
     }
 
-    fn counts_once(&self) -> bool {
+    fn is_single_use(&self) -> bool {
         false
     }
 
-    fn most(&self) -> usize {
+    fn max_per_user(&self) -> usize {
         20
     }
 
-    fn things<'r>(&self, record: &'r Record) -> Vec<Thing<'r>> {
-        let thing = |key: &'r SecurityKey| Thing {
+    fn authenticators<'r>(&self, record: &'r MfaRecord) -> Vec<EnrolledAuthenticator<'r>> {
+        let to_info = |key: &'r SecurityKey| EnrolledAuthenticator {
             id: &key.credential.id,
             name: &key.name,
-            since: key.since,
+            enrolled_at: key.since,
         };
-        record.keys.iter().map(thing).collect()
+        record.keys.iter().map(to_info).collect()
     }
 
-    fn name_of<'r>(&self, record: &'r mut Record, id: &str) -> Option<&'r mut String> {
+    fn name_mut<'r>(&self, record: &'r mut MfaRecord, id: &str) -> Option<&'r mut String> {
         Some(&mut record.key_mut(id)?.name)
     }
 
-    fn remove(&self, record: &mut Record, id: &str) -> Option<String> {
+    fn remove(&self, record: &mut MfaRecord, id: &str) -> Option<String> {
         let mut keys = record.keys.iter();
-        let place = keys.position(|key| key.credential.id == id)?;
-        Some(record.keys.remove(place).name)
+        let index = keys.position(|key| key.credential.id == id)?;
+        Some(record.keys.remove(index).name)
     }
 
-    fn account_page(&self) -> AccountPage {
+    fn account_templates(&self) -> AccountTemplates {
         &[("key.html", include_str!("account.html"))]
     }
 
-    fn pack(&self, seed: &Seed) -> Vec<u8> {
-        let end = if seed.is_passkey { ALONE } else { "" };
+    fn encode_seed(&self, seed: &ChallengeSeed) -> Vec<u8> {
+        let suffix = if seed.is_passkey { PASSKEY_SUFFIX } else { "" };
         [
-            &bytes(&seed.challenge),
+            &decode_hex(&seed.challenge),
             seed.handle.as_bytes(),
-            end.as_bytes(),
+            suffix.as_bytes(),
         ]
         .concat()
     }
 
-    fn unpack(&self, packed: &[u8]) -> Option<Seed> {
-        let (challenge, handle) = packed.split_first_chunk::<32>()?;
+    fn decode_seed(&self, encoded: &[u8]) -> Option<ChallengeSeed> {
+        let (challenge, handle) = encoded.split_first_chunk::<32>()?;
         let handle = std::str::from_utf8(handle).ok()?;
-        Some(Seed {
-            is_passkey: handle.ends_with(ALONE),
-            challenge: hexadecimal(challenge),
-            handle: handle.trim_end_matches(ALONE).to_owned(),
-            ..Seed::default()
+        Some(ChallengeSeed {
+            is_passkey: handle.ends_with(PASSKEY_SUFFIX),
+            challenge: to_hex(challenge),
+            handle: handle.trim_end_matches(PASSKEY_SUFFIX).to_owned(),
+            ..ChallengeSeed::default()
         })
     }
 
-    fn question(&self, page: &Asking<'_>) -> Option<Value> {
-        let party = relying_party(page.config)?;
-        let credentials = page.record.credentials();
-        let options =
-            party.request_options(&credentials, Purpose::SecondFactor, &challenge(page.seed)?);
+    fn challenge_view(&self, context: &FactorContext<'_>) -> Option<Value> {
+        let party = relying_party(context.config)?;
+        let credentials = context.record.credentials();
+        let options = party.request_options(
+            &credentials,
+            CredentialUse::SecondFactor,
+            &challenge(context.seed)?,
+        );
         (!credentials.is_empty()).then(|| context! { options, call => "get" })
     }
 
-    fn offer(&self, page: &Asking<'_>) -> Option<Value> {
-        let party = relying_party(page.config)?;
-        let person = Person {
-            handle: &bytes(&page.seed.handle),
-            name: page.person.as_str(),
-            credentials: &page.record.credentials(),
+    fn enrollment_view(&self, context: &FactorContext<'_>) -> Option<Value> {
+        let party = relying_party(context.config)?;
+        let user = WebauthnUser {
+            handle: &decode_hex(&context.seed.handle),
+            name: context.user.as_str(),
+            credentials: &context.record.credentials(),
         };
-        let options = party.creation_options(&person, purpose(page.seed), &challenge(page.seed)?);
-        Some(context! { options, call => "create", is_passkey => page.seed.is_passkey })
+        let options =
+            party.creation_options(&user, purpose(context.seed), &challenge(context.seed)?);
+        Some(context! { options, call => "create", is_passkey => context.seed.is_passkey })
     }
 
-    fn judge<'a>(
+    fn verify<'a>(
         &'a self,
-        factors: &'a Factors,
-        page: &Asking<'a>,
-        answer: Answer<'a>,
-    ) -> Later<'a, Judged> {
-        let record = page.record;
-        let party = relying_party(page.config).zip(challenge(page.seed));
-        let proof =
-            party.and_then(|(party, challenge)| record.answered(&party, answer.text, &challenge));
-        let shown = match proof {
-            Some(_) => Shown::Right,
-            None => Shown::Wrong,
+        factors: &'a MfaManager,
+        context: &FactorContext<'a>,
+        response: FactorResponse<'a>,
+    ) -> FactorFuture<'a, FactorOutcome> {
+        let record = context.record;
+        let party = relying_party(context.config).zip(challenge(context.seed));
+        let proof = party.and_then(|(party, challenge)| {
+            record.verify_assertion(&party, response.text, &challenge)
+        });
+        let verification = match proof {
+            Some(_) => CodeVerification::Valid,
+            None => CodeVerification::Wrong,
         };
-        factors.count_shown(Factor::Key.names().shown, shown);
+        factors.count_verification(Factor::SecurityKey.names().label, verification);
         Box::pin(async move {
-            let mut noted = None;
+            let mut audit_note = None;
             if let Some(proof) = proof {
-                factors.note_key(record, &proof.credential).await;
-                let what = "its count of signatures has not grown";
-                noted = proof
-                    .may_be_copied
-                    .then_some((Action::SecurityKeyCopied, what));
+                factors.record_key_use(record, &proof.credential).await;
+                let note = "its count of signatures has not grown";
+                audit_note = proof
+                    .may_be_cloned
+                    .then_some((AuditAction::SecurityKeyCopied, note));
             }
-            Judged { shown, noted }
+            FactorOutcome {
+                verification,
+                audit_note,
+            }
         })
     }
 
-    fn prove<'a>(
+    fn verify_enrollment<'a>(
         &'a self,
-        factors: &'a Factors,
-        page: &Asking<'a>,
-        answer: Answer<'a>,
-    ) -> Later<'a, Result<Add, NotProved>> {
-        let (person, handle) = (page.person, page.seed.handle.as_str());
-        let purpose = purpose(page.seed);
-        let party = relying_party(page.config).zip(challenge(page.seed));
+        factors: &'a MfaManager,
+        context: &FactorContext<'a>,
+        response: FactorResponse<'a>,
+    ) -> FactorFuture<'a, Result<EnrollFn, EnrollmentError>> {
+        let (user, handle) = (context.user, context.seed.handle.as_str());
+        let purpose = purpose(context.seed);
+        let party = relying_party(context.config).zip(challenge(context.seed));
         Box::pin(async move {
-            let (party, challenge) = party.ok_or(Shown::Wrong)?;
-            let credential = factors.new_key(person, (&party, purpose), answer.text, &challenge);
+            let (party, challenge) = party.ok_or(CodeVerification::Wrong)?;
+            let credential =
+                factors.verify_registration(user, (&party, purpose), response.text, &challenge);
             let key = SecurityKey {
-                name: tidy(
-                    answer.name,
-                    if purpose == Purpose::Passkey {
+                name: sanitize_name(
+                    response.name,
+                    if purpose == CredentialUse::Passkey {
                         "Passkey"
                     } else {
                         "Key"
@@ -215,56 +226,56 @@ impl Kind for Keys {
                 ),
                 since: factors.tickets.date_now(),
                 credential: credential.await?,
-                alone: purpose == Purpose::Passkey,
-                used: None,
+                is_passkey: purpose == CredentialUse::Passkey,
+                last_used: None,
             };
             let handle = handle.to_owned();
-            let add = move |record: &mut Record| record.add_key(key.clone(), &handle);
-            Ok(Box::new(add) as Add)
+            let enroll = move |record: &mut MfaRecord| record.add_key(key.clone(), &handle);
+            Ok(Box::new(enroll) as EnrollFn)
         })
     }
 }
 
 /// Most bytes of a record after a new key. A sealed value has 16 KiB, and recovery codes must still fit.
-const RECORD_MAX: usize = 14 << 10;
+const MAX_RECORD_BYTES: usize = 14 << 10;
 
-fn purpose(seed: &Seed) -> Purpose {
+fn purpose(seed: &ChallengeSeed) -> CredentialUse {
     match seed.is_passkey {
-        true => Purpose::Passkey,
-        false => Purpose::SecondFactor,
+        true => CredentialUse::Passkey,
+        false => CredentialUse::SecondFactor,
     }
 }
 
 /// What the account page tells password managers; `None` if the person never had a key. `is_complete` says that the record has
 /// all their keys for certain.
-pub fn signals(config: &Config, record: &Record, is_complete: bool) -> Option<String> {
-    let person = Person {
-        handle: &bytes(&record.handle),
-        name: record.person.as_str(),
+pub fn signals(config: &Config, record: &MfaRecord, is_complete: bool) -> Option<String> {
+    let user = WebauthnUser {
+        handle: &decode_hex(&record.handle),
+        name: record.user.as_str(),
         credentials: &record.credentials(),
     };
     let party = relying_party(config).filter(|_| !record.handle.is_empty())?;
-    Some(party.signals(&person, is_complete))
+    Some(party.signals(&user, is_complete))
 }
 
-fn challenge(seed: &Seed) -> Option<Challenge> {
-    Challenge::try_from(bytes(&seed.challenge)).ok()
+fn challenge(seed: &ChallengeSeed) -> Option<Challenge> {
+    Challenge::try_from(decode_hex(&seed.challenge)).ok()
 }
 
 /// Bytes from hexadecimal digits.
-pub(in crate::factors) fn bytes(digits: &str) -> Vec<u8> {
+pub(in crate::factors) fn decode_hex(digits: &str) -> Vec<u8> {
     let pairs = digits.as_bytes().chunks_exact(2);
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     pairs.filter_map(byte).collect()
 }
 
-impl Record {
+impl MfaRecord {
     /// The key with this id.
     pub fn key_mut(&mut self, id: &str) -> Option<&mut SecurityKey> {
         self.keys.iter_mut().find(|key| key.credential.id == id)
     }
 
-    pub(in crate::factors) fn credentials(&self) -> Vec<Credential> {
+    pub(in crate::factors) fn credentials(&self) -> Vec<WebauthnCredential> {
         self.keys.iter().map(|key| key.credential.clone()).collect()
     }
 
@@ -272,82 +283,105 @@ impl Record {
     /// can arrive twice.
     ///
     /// # Errors
-    /// [`NotAdded`]
-    pub fn add_key(&mut self, mut key: SecurityKey, handle: &str) -> Result<String, NotAdded> {
+    /// [`AddAuthenticatorError`]
+    pub fn add_key(
+        &mut self,
+        mut key: SecurityKey,
+        handle: &str,
+    ) -> Result<String, AddAuthenticatorError> {
         let mut keys = self.keys.iter();
-        if let Some(known) = keys.find(|known| known.credential.id == key.credential.id) {
-            return Ok(known.name.clone());
+        if let Some(existing) = keys.find(|existing| existing.credential.id == key.credential.id) {
+            return Ok(existing.name.clone());
         }
-        if self.keys.len() >= Keys.most() {
-            return Err(NotAdded::Full(Keys.most()));
+        if self.keys.len() >= WebauthnFactor.max_per_user() {
+            return Err(AddAuthenticatorError::Full(WebauthnFactor.max_per_user()));
         }
         if self.keys.is_empty() {
             handle.clone_into(&mut self.handle);
         } else if self.handle != handle {
-            return Err(NotAdded::Late);
+            return Err(AddAuthenticatorError::UserHandleMismatch);
         }
-        key.name = unused(&Keys, self, &key.name);
+        key.name = unique_name(&WebauthnFactor, self, &key.name);
         let name = key.name.clone();
         self.keys.push(key);
         // The id of a key may have 1,023 bytes.
-        if serde_json::to_vec(self).is_ok_and(|text| text.len() > RECORD_MAX) {
+        if serde_json::to_vec(self).is_ok_and(|text| text.len() > MAX_RECORD_BYTES) {
             self.keys.pop();
-            return Err(NotAdded::Full(self.keys.len()));
+            return Err(AddAuthenticatorError::Full(self.keys.len()));
         }
         Ok(name)
     }
 
     /// The proof that one of the keys made an answer.
-    fn answered(&self, party: &RelyingParty, answer: &str, challenge: &Challenge) -> Option<Proof> {
-        let person = Person {
-            handle: &bytes(&self.handle),
-            name: self.person.as_str(),
+    fn verify_assertion(
+        &self,
+        party: &RelyingParty,
+        response: &str,
+        challenge: &Challenge,
+    ) -> Option<VerifiedCredential> {
+        let user = WebauthnUser {
+            handle: &decode_hex(&self.handle),
+            name: self.user.as_str(),
             credentials: &self.credentials(),
         };
-        Assertion::read(answer)
-            .and_then(|answer| party.verify(&answer, &person, Purpose::SecondFactor, challenge))
+        WebauthnAssertion::parse(response)
+            .and_then(|response| {
+                party.verify(&response, &user, CredentialUse::SecondFactor, challenge)
+            })
             .inspect_err(|error| tracing::debug!(%error, "a security key was refused"))
             .ok()
     }
 }
 
-impl Factors {
+impl MfaManager {
     /// Verifies the registration of a key for a person. Nobody else may have it.
-    async fn new_key(
+    async fn verify_registration(
         &self,
-        person: &UserName,
-        (party, purpose): (&RelyingParty, Purpose),
-        answer: &str,
+        user: &UserName,
+        (party, purpose): (&RelyingParty, CredentialUse),
+        response: &str,
         challenge: &Challenge,
-    ) -> Result<Credential, NotProved> {
+    ) -> Result<WebauthnCredential, EnrollmentError> {
         let credential = party
-            .register(answer, purpose, challenge)
-            .map_err(NotProved::Key)?;
-        let (documents, own) = (self.documents.clone(), place(person));
+            .register(response, purpose, challenge)
+            .map_err(EnrollmentError::Webauthn)?;
+        let (documents, own_record_id) = (self.documents.clone(), record_id(user));
         let id = credential.id.clone();
-        let looking = tokio::task::spawn_blocking(move || is_taken(&documents, &own, &id));
-        let is_taken = looking.await.unwrap_or(true);
-        (!is_taken).then_some(credential).ok_or(Shown::Wrong.into())
+        let search = tokio::task::spawn_blocking(move || {
+            is_enrolled_by_other_user(&documents, &own_record_id, &id)
+        });
+        let is_taken = search.await.unwrap_or(true);
+        (!is_taken)
+            .then_some(credential)
+            .ok_or(CodeVerification::Wrong.into())
     }
 
     /// Notes that a person has shown this key. A copy of it is found by its count, which stays behind.
-    pub async fn note_key(&self, record: &Record, shown: &Credential) {
-        self.forget_wrong(record).await;
-        self.note_count(record, shown).await;
+    pub async fn record_key_use(&self, record: &MfaRecord, credential: &WebauthnCredential) {
+        self.reset_failures(record).await;
+        self.store_sign_count(record, credential).await;
     }
 
-    pub(in crate::factors) async fn note_count(&self, record: &Record, shown: &Credential) {
-        let note = |record: &mut Record| {
+    pub(in crate::factors) async fn store_sign_count(
+        &self,
+        record: &MfaRecord,
+        credential: &WebauthnCredential,
+    ) {
+        let apply = |record: &mut MfaRecord| {
             let mut keys = record.keys.iter_mut().map(|key| &mut key.credential);
-            let known = keys.find(|known| known.id == shown.id);
-            let known = known
-                .filter(|known| known.sign_count.saturating_add(SIGNATURES) <= shown.sign_count);
-            known.map(|known| known.clone_from(shown)).is_some()
+            let existing = keys.find(|existing| existing.id == credential.id);
+            let existing = existing.filter(|existing| {
+                existing
+                    .sign_count
+                    .saturating_add(SIGN_COUNT_STORE_INTERVAL)
+                    <= credential.sign_count
+            });
+            existing
+                .map(|existing| existing.clone_from(credential))
+                .is_some()
         };
-        if note(&mut record.clone())
-            && let Err(error) = self
-                .change(&record.person, record.person.as_str(), note)
-                .await
+        if apply(&mut record.clone())
+            && let Err(error) = self.update(&record.user, record.user.as_str(), apply).await
         {
             tracing::warn!(%error, "the signature counter of a security key was not stored");
         }
@@ -355,15 +389,15 @@ impl Factors {
 }
 
 /// Whether somebody else has registered a key. Opens every record.
-fn is_taken(documents: &Documents, own: &Id, id: &str) -> bool {
+fn is_enrolled_by_other_user(documents: &Documents, own_record_id: &DocumentId, id: &str) -> bool {
     let versions: Vec<_> = {
         let stored = documents.versions().read();
-        let others = stored.of_kind(SECOND_FACTOR);
-        let others = others.filter(|version| version.id() != own);
+        let others = stored.by_kind(SECOND_FACTOR);
+        let others = others.filter(|version| version.id() != own_record_id);
         others.cloned().collect()
     };
     versions.iter().any(|version| {
-        let text = documents.plain(version).ok().flatten();
+        let text = documents.plaintext(version).ok().flatten();
         text.is_some_and(|text| text.contains(id))
     })
 }

@@ -7,13 +7,13 @@ use castor_url::Url;
 
 /// Castor as keys know it. `None` if its address is not configured, or unfit for keys.
 pub fn relying_party(config: &Config) -> Option<RelyingParty> {
-    let own = config
+    let public_origin = config
         .http
         .public_url
         .as_ref()
         .and_then(|url| url.url()?.origin());
     let configured = config.factors.key_origins.iter().cloned();
-    let origins: Vec<String> = own.into_iter().chain(configured).collect();
+    let origins: Vec<String> = public_origin.into_iter().chain(configured).collect();
     let id = config.factors.key_host.clone();
     let id = id.or_else(|| Some(Url::parse(origins.first()?)?.host().to_owned()))?;
     let origins: Vec<&str> = origins.iter().map(String::as_str).collect();
@@ -27,15 +27,15 @@ pub fn relying_party(config: &Config) -> Option<RelyingParty> {
 ///
 /// # Errors
 /// Why not, and what helps.
-pub fn work_here(config: &Config, host: &str) -> Result<(), String> {
+pub fn check_rp_id(config: &Config, host: &str) -> Result<(), String> {
     let Some(party) = relying_party(config) else {
         return Err("there are no security keys here: set http.public_url first".to_owned());
     };
     match party.id() {
-        own if own == host => Ok(()),
-        own => Err(format!(
+        rp_id if rp_id == host => Ok(()),
+        rp_id => Err(format!(
             "these security keys work only for the host {host}, but this cluster registers keys \
-             for {own}. If users log in at {host} or a subdomain, set factors.key_host = \
+             for {rp_id}. If users log in at {host} or a subdomain, set factors.key_host = \
              \"{host}\" before any key is registered here. Otherwise leave them out: users have \
              to register their keys again"
         )),

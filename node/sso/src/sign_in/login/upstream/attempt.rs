@@ -5,47 +5,50 @@ use std::time::Duration;
 
 use axum::response::Response;
 use castor_proto::ticket::{TicketId, Tst};
-use castor_upstream::{Cause, Failure, Hop, Provider, Request};
+use castor_upstream::{
+    BrowserMessage, UpstreamError, UpstreamErrorKind, UpstreamProvider, UpstreamRequest,
+};
 use serde::{Deserialize, Serialize};
 
 use super::super::attempt::{ATTEMPT_COOKIE, attempt_cookie, digest};
-use super::super::warn::Consent;
-use super::super::{LoginRequest, asked_by_query};
-use super::ways;
-use super::{KNOWN_AS, OTHER_ACCOUNT};
+use super::super::warn::ConsentResponse;
+use super::super::{LoginRequest, parse_login_query};
+use super::selection;
+use super::{OTHER_ACCOUNT_PARAMETER, UPSTREAM_FEATURE};
 use crate::sign_in::gate;
 use crate::sign_in::request::{ClientInfo, RequestContext, set_cookie};
-use castor_cluster::tickets::{Found, Session, TicketError};
+use castor_cluster::tickets::{Session, SessionLookup, TicketError};
 use castor_user::User;
-use castor_util::words::hexadecimal;
+use castor_util::formatting::to_hex;
 use castor_web::flow::FlowState;
-use castor_web::language::Tag;
+use castor_web::language::LocaleTag;
 use castor_web::{cookies, form};
 
 /// How long somebody can stay at the provider.
-const LIFE: Duration = Duration::from_secs(20 * 60);
+const ATTEMPT_LIFETIME: Duration = Duration::from_secs(20 * 60);
 /// How long the second request of a double click waits for the session of the first, and how old that may be.
-const CLICK_WAIT: Duration = Duration::from_secs(4);
-const CLICK_AGE_MAX_MS: u64 = 5_000;
+const DOUBLE_CLICK_TIMEOUT: Duration = Duration::from_secs(4);
+const DOUBLE_CLICK_MAX_AGE_MS: u64 = 5_000;
 /// Ends the state of an attempt that Castor has begun by itself. It is not in the ticket, which may be what gets lost.
-const AGAIN: &str = "_again";
+const RETRY_SUFFIX: &str = "_again";
 /// The cookie with a copy of what the latest attempt was for, and its longest value in bytes. It leads to the application if the
 /// ticket is gone: that ends with the processes that keep it, as in an upgrade.
-const SPARE: &str = "__Host-CASAWAY";
-const SPARE_MAX: usize = 2048;
-const SPARE_LIFE_S: u32 = 3600;
+const BACKUP_COOKIE: &str = "__Host-CASAWAY";
+const MAX_BACKUP_BYTES: usize = 2048;
+const BACKUP_LIFETIME_SECS: u32 = 3600;
 /// The parameter of a link for `castor accounts test --upstream`, and the most characters of its value.
-const TRIAL: &str = "trial";
-const TRIAL_MAX: usize = 64;
+const TRIAL_PARAMETER: &str = "trial";
+const MAX_TRIAL_ID_BYTES: usize = 64;
 
 /// A sign-in whose person is at a provider.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Attempt {
+pub(super) struct UpstreamAttempt {
     pub(super) provider: String,
-    pub(super) request: Request,
+    pub(super) request: UpstreamRequest,
     /// The provider was asked for a second factor, in this attempt or the one before.
-    pub(super) has_demanded: bool,
+    #[serde(rename = "has_demanded")]
+    pub(super) mfa_requested: bool,
     /// Nobody is signed in; the command that knows this id shows the result.
     pub(super) trial: Option<String>,
     /// The sealed parameters of the login request, and those that are not in them.
@@ -56,123 +59,138 @@ pub(super) struct Attempt {
     browser: String,
     /// It follows one that was lost.
     #[serde(skip)]
-    pub(super) is_again: bool,
+    pub(super) is_retry: bool,
 }
 
-impl Attempt {
+impl UpstreamAttempt {
     /// The attempt after one with this state, of which nothing is left.
-    pub(super) fn lost(state: Option<&str>) -> Self {
+    pub(super) fn from_lost_state(state: Option<&str>) -> Self {
         Self {
-            is_again: state.is_some_and(|state| state.ends_with(AGAIN)),
+            is_retry: state.is_some_and(|state| state.ends_with(RETRY_SUFFIX)),
             ..Self::default()
         }
     }
 
     /// The attempt of a login that goes back to its provider.
-    pub(super) fn with_request(request: Request, has_demanded: bool) -> Self {
+    pub(super) fn with_request(request: UpstreamRequest, mfa_requested: bool) -> Self {
         Self {
             request,
-            has_demanded,
+            mfa_requested,
             ..Self::default()
         }
     }
 
     /// The client with the parameters that it had at the begin.
-    pub(super) fn client(&self, now: &ClientInfo) -> ClientInfo {
+    pub(super) fn restore_client(&self, current: &ClientInfo) -> ClientInfo {
         ClientInfo {
-            locale: self.locale.as_deref().and_then(Tag::parse),
+            locale: self.locale.as_deref().and_then(LocaleTag::parse),
             authn_method: self.authn_method.clone(),
-            ..now.clone()
+            ..current.clone()
         }
     }
 }
 
 impl RequestContext<'_> {
     /// Answers a link to a provider. Whoever has a session from there needs no other one.
-    pub(super) async fn begin_at(&self, provider: &Provider, query: Option<&str>) -> Response {
-        let asked = match asked_by_query(self, query) {
-            Ok(asked) => asked,
-            Err(refused) => return self.refuse(&refused),
+    pub(super) async fn start_upstream_login(
+        &self,
+        provider: &UpstreamProvider,
+        query: Option<&str>,
+    ) -> Response {
+        let request = match parse_login_query(self, query) {
+            Ok(request) => request,
+            Err(refusal) => return self.refuse_login(&refusal),
         };
-        if !self.is_offered(&asked, provider) {
-            return self.form(&asked, None, "");
+        if !self.is_offered(&request, provider) {
+            return self.render_login_form(&request, None, "");
         }
-        let trial = form::only(query.unwrap_or_default().as_bytes(), TRIAL);
-        let trial = trial.filter(|id| id.len() <= TRIAL_MAX);
+        let trial = form::find_single(query.unwrap_or_default().as_bytes(), TRIAL_PARAMETER);
+        let trial = trial.filter(|id| id.len() <= MAX_TRIAL_ID_BYTES);
         let session = self.live_session().await;
-        let is_from_there =
+        let is_from_provider =
             |session: Session| session.tgt.principal.login.provider() == Some(provider.name());
-        let is_enough = session.is_some_and(is_from_there) && !self.must_force(&asked, provider);
-        let other_account =
-            form::only(query.unwrap_or_default().as_bytes(), OTHER_ACCOUNT).is_some();
-        if asked.gateway || is_enough && trial.is_none() && !other_account {
-            return self.by_cookie(&asked, Consent::NotAsked).await;
+        let can_reuse =
+            session.is_some_and(is_from_provider) && !self.requires_fresh_login(&request, provider);
+        let other_account = form::find_single(
+            query.unwrap_or_default().as_bytes(),
+            OTHER_ACCOUNT_PARAMETER,
+        )
+        .is_some();
+        if request.gateway || can_reuse && trial.is_none() && !other_account {
+            return self
+                .login_with_cookie(&request, ConsentResponse::NotPrompted)
+                .await;
         }
-        let attempt = Attempt {
+        let attempt = UpstreamAttempt {
             trial,
-            request: Request {
+            request: UpstreamRequest {
                 other_account,
-                ..Request::default()
+                ..UpstreamRequest::default()
             },
-            ..Attempt::default()
+            ..UpstreamAttempt::default()
         };
-        self.send_to(provider, &asked, attempt).await
+        self.redirect_to_idp(provider, &request, attempt).await
     }
 
     /// Sends somebody whose session lacks a second factor to their provider, if that can be asked for one.
-    pub(in crate::sign_in::login) async fn step_up_there(
+    pub(in crate::sign_in::login) async fn step_up_at_idp(
         &self,
-        asked: &LoginRequest,
+        login_request: &LoginRequest,
         session: &Session,
     ) -> Option<Response> {
-        let person = self.principal_for_request(&session.tgt.principal);
-        let provider = self.sso.upstreams.find(person.login.provider()?)?;
-        let request = Request {
-            contexts: self.demand(&provider, asked, &person)?,
+        let user = self.principal_for_request(&session.tgt.principal);
+        let provider = self.sso.upstreams.find(user.login.provider()?)?;
+        let request = UpstreamRequest {
+            contexts: self.mfa_contexts(&provider, login_request, &user)?,
             entity: self
-                .remote_session(&person.login.upstream()?.logout)
-                .and_then(|it| it.entity),
-            ..Request::default()
+                .open_remote_session(&user.login.upstream()?.logout_state)
+                .and_then(|remote| remote.entity),
+            ..UpstreamRequest::default()
         };
-        let attempt = Attempt {
+        let attempt = UpstreamAttempt {
             request,
-            has_demanded: true,
-            ..Attempt::default()
+            mfa_requested: true,
+            ..UpstreamAttempt::default()
         };
-        Some(self.send_to(&provider, asked, attempt).await)
+        Some(
+            self.redirect_to_idp(&provider, login_request, attempt)
+                .await,
+        )
     }
 
     /// What the provider can be asked for, so that this person need not show Castor a factor. Whoever has one here uses that.
-    pub(super) fn demand(
+    pub(super) fn mfa_contexts(
         &self,
-        provider: &Provider,
-        asked: &LoginRequest,
-        person: &User,
+        provider: &UpstreamProvider,
+        request: &LoginRequest,
+        user: &User,
     ) -> Option<Vec<String>> {
-        let registered = asked.target.as_ref().map(|target| &*target.registered);
-        let contexts = provider.contexts_for(&self.missing_factors(registered, person));
-        (!contexts.is_empty() && !self.is_guarded(&person.name)).then_some(contexts)
+        let service = request.target.as_ref().map(|target| &*target.service);
+        let contexts = provider.contexts_for(&self.missing_factors(service, user));
+        (!contexts.is_empty() && !self.is_mfa_protected(&user.name)).then_some(contexts)
     }
 
     /// Sends the browser to a provider. `attempt` has what stays of an earlier one.
-    pub(super) async fn send_to(
+    pub(super) async fn redirect_to_idp(
         &self,
-        provider: &Provider,
-        asked: &LoginRequest,
-        mut attempt: Attempt,
+        provider: &UpstreamProvider,
+        request: &LoginRequest,
+        mut attempt: UpstreamAttempt,
     ) -> Response {
-        let cookie = self.attempt_value();
-        if !attempt.has_demanded {
-            let mut anybody = User::default();
-            self.mark_exemption(&mut anybody);
-            attempt.request.contexts = self.demand(provider, asked, &anybody).unwrap_or_default();
-            attempt.has_demanded = !attempt.request.contexts.is_empty();
+        let cookie = self.attempt_cookie_value();
+        if !attempt.mfa_requested {
+            let mut anonymous = User::default();
+            self.mark_exemption(&mut anonymous);
+            attempt.request.contexts = self
+                .mfa_contexts(provider, request, &anonymous)
+                .unwrap_or_default();
+            attempt.mfa_requested = !attempt.request.contexts.is_empty();
         }
-        attempt.request.force |= self.must_force(asked, provider);
-        attempt.request.secret = hexadecimal(&self.sso.rng.bytes::<32>());
-        attempt.request.began = self.sso.tickets.date_now();
+        attempt.request.force |= self.requires_fresh_login(request, provider);
+        attempt.request.secret = to_hex(&self.sso.rng.bytes::<32>());
+        attempt.request.started_at = self.sso.tickets.date_now();
         attempt.provider = provider.name().to_owned();
-        attempt.flow = self.sealed(&asked.flow).unwrap_or_default();
+        attempt.flow = self.seal_flow(&request.flow).unwrap_or_default();
         attempt.locale = self
             .client
             .locale
@@ -180,90 +198,98 @@ impl RequestContext<'_> {
             .map(|tag| tag.as_str().to_owned());
         attempt.authn_method.clone_from(&self.client.authn_method);
         attempt.browser = digest(&cookie);
-        match self.keep_and_ask(provider, &mut attempt).await {
-            Ok(hop) => {
-                self.sso.upstreams.count_begun(provider);
-                let mut response = self.hop(hop, &self.title_of(provider));
+        match self.prepare_idp_request(provider, &mut attempt).await {
+            Ok(message) => {
+                self.sso.upstreams.record_login_start(provider);
+                let mut response = self.send_browser(message, &self.provider_title(provider));
                 set_cookie(&mut response, attempt_cookie(&cookie));
-                set_cookie(&mut response, self.forget_signed_out());
-                let spare = format!("{}.{}", digest(&attempt.request.state), attempt.flow);
-                let spare = (spare.len() <= SPARE_MAX).then_some(spare);
+                set_cookie(&mut response, self.clear_logged_out_cookie());
+                let backup = format!("{}.{}", digest(&attempt.request.state), attempt.flow);
+                let backup = (backup.len() <= MAX_BACKUP_BYTES).then_some(backup);
                 set_cookie(
                     &mut response,
-                    spare.and_then(|it| ways::cookie(SPARE, &it, Some(SPARE_LIFE_S))),
+                    backup.and_then(|value| {
+                        selection::cookie(BACKUP_COOKIE, &value, Some(BACKUP_LIFETIME_SECS))
+                    }),
                 );
                 response
             }
-            Err(failure) => self.failed_at(provider, (asked, &attempt), failure, None),
+            Err(failure) => {
+                self.render_upstream_failure(provider, (request, &attempt), failure, None)
+            }
         }
     }
 
-    async fn keep_and_ask(
+    async fn prepare_idp_request(
         &self,
-        provider: &Provider,
-        attempt: &mut Attempt,
-    ) -> Result<Hop, Failure> {
+        provider: &UpstreamProvider,
+        attempt: &mut UpstreamAttempt,
+    ) -> Result<BrowserMessage, UpstreamError> {
         let tickets = &self.sso.tickets;
-        if !tickets.is_read_by_all(KNOWN_AS) {
-            return Err(Cause::NotNow.because("a node runs an older release; finish the upgrade"));
+        if !tickets.all_support_format(UPSTREAM_FEATURE) {
+            return Err(UpstreamErrorKind::Unavailable
+                .with_detail("a node runs an older release; finish the upgrade"));
         }
-        let text = serde_json::json!(attempt).to_string();
+        let json = serde_json::json!(attempt).to_string();
         if !self
             .sso
             .upstreams
-            .starts()
-            .begin(self.own_address(), text.len())
+            .login_limiter()
+            .try_acquire(self.unshared_client_address(), json.len())
         {
-            return Err(Cause::NotNow.because(
+            return Err(UpstreamErrorKind::Unavailable.with_detail(
                 "too many unfinished logins; if many users share the IP address, add it to \
                  authn.throttle.shared_addresses",
             ));
         }
         let state = Tst {
-            subject: KNOWN_AS.to_owned(),
-            properties: vec![(KNOWN_AS.to_owned(), text)],
+            subject: UPSTREAM_FEATURE.to_owned(),
+            properties: vec![(UPSTREAM_FEATURE.to_owned(), json)],
         };
-        let id = tickets.keep(state, LIFE).await;
-        let id = id.map_err(|error| Cause::NotNow.because(error))?;
-        let end = if attempt.is_again { AGAIN } else { "" };
-        attempt.request.state = format!("{}{end}", id.as_str());
+        let id = tickets.store_state(state, ATTEMPT_LIFETIME).await;
+        let id = id.map_err(|error| UpstreamErrorKind::Unavailable.with_detail(error))?;
+        let suffix = if attempt.is_retry { RETRY_SUFFIX } else { "" };
+        attempt.request.state = format!("{}{suffix}", id.as_str());
         let config = self.sso.config.load_full();
-        provider.ask(&self.calls(&config), &attempt.request).await
+        provider
+            .start_login(&self.upstream_context(&config), &attempt.request)
+            .await
     }
 
     /// The address of the client, unless many people share it.
-    pub(super) fn own_address(&self) -> Option<std::net::IpAddr> {
+    pub(super) fn unshared_client_address(&self) -> Option<std::net::IpAddr> {
         let shared = &self.sso.config.load().authn.throttle.shared_addresses;
         let address = self.client.client.address;
-        address.filter(|address| !shared.iter().any(|one| one.contains(*address)))
+        address.filter(|address| !shared.iter().any(|network| network.contains(*address)))
     }
 
     /// Uses up the attempt with this state, and says whether it is that of this browser. Only the same request gets it again,
     /// if the reverse proxy sends it to a second node.
-    pub(super) async fn take_attempt(
+    pub(super) async fn take_upstream_attempt(
         &self,
         state: &str,
-    ) -> Result<Option<(Attempt, bool)>, TicketError> {
-        let Ok(id) = TicketId::parse(state.strip_suffix(AGAIN).unwrap_or(state)) else {
+    ) -> Result<Option<(UpstreamAttempt, bool)>, TicketError> {
+        let Ok(id) = TicketId::parse(state.strip_suffix(RETRY_SUFFIX).unwrap_or(state)) else {
             return Ok(None);
         };
         let browser = cookies::values(self.headers, ATTEMPT_COOKIE)
             .next()
             .map(digest);
-        let kept = self.take_state(&id, &self.client.request_id).await?;
-        let kept = kept.filter(|kept| kept.subject == KNOWN_AS);
-        let text = kept.and_then(|kept| kept.properties.into_iter().next());
-        let attempt = text.and_then(|(_, text)| serde_json::from_str::<Attempt>(&text).ok());
+        let ticket = self.take_state(&id, &self.client.request_id).await?;
+        let ticket = ticket.filter(|ticket| ticket.subject == UPSTREAM_FEATURE);
+        let json = ticket.and_then(|ticket| ticket.properties.into_iter().next());
+        let attempt =
+            json.and_then(|(_, json)| serde_json::from_str::<UpstreamAttempt>(&json).ok());
         Ok(attempt.map(|mut attempt| {
             attempt.request.state = state.to_owned();
-            attempt.is_again = state.ends_with(AGAIN);
-            let is_own = browser.as_ref() == Some(&attempt.browser);
-            (attempt, is_own)
+            attempt.is_retry = state.ends_with(RETRY_SUFFIX);
+            let is_same_browser = browser.as_ref() == Some(&attempt.browser);
+            (attempt, is_same_browser)
         }))
     }
 
     /// The alias of the session that this browser's answer with this state creates.
-    pub(super) fn alias_of_attempt(&self, provider: &Provider, state: &str) -> Option<String> {
+    pub(super) fn attempt_alias(&self, provider: &UpstreamProvider, state: &str) -> Option<String> {
         let browser = cookies::values(self.headers, ATTEMPT_COOKIE).next()?;
         Some(provider.alias(&["attempt", state, browser]))
     }
@@ -271,22 +297,26 @@ impl RequestContext<'_> {
     /// The session that the first request of a double click creates. The browser has dropped that response, and its cookie.
     pub(super) async fn await_first_click(
         &self,
-        provider: &Provider,
+        provider: &UpstreamProvider,
         state: &str,
     ) -> Option<Session> {
-        let (tickets, aliases) = (&self.sso.tickets, [self.alias_of_attempt(provider, state)?]);
-        let appears = async {
+        let (tickets, aliases) = (&self.sso.tickets, [self.attempt_alias(provider, state)?]);
+        let poll = async {
             loop {
                 if let Some(id) = tickets.sessions_with_aliases(&aliases).pop() {
                     return id;
                 }
                 // The session may come from any node, and the store announces no arrivals.
-                tokio::time::sleep(CLICK_WAIT / 100).await;
+                tokio::time::sleep(DOUBLE_CLICK_TIMEOUT / 100).await;
             }
         };
-        let id = tokio::time::timeout(CLICK_WAIT, appears).await.ok()?;
+        let id = tokio::time::timeout(DOUBLE_CLICK_TIMEOUT, poll)
+            .await
+            .ok()?;
         match gate::look_up(self, &id).await {
-            Found::Live(session) if tickets.now() <= session.created + CLICK_AGE_MAX_MS => {
+            SessionLookup::Live(session)
+                if tickets.now() <= session.created + DOUBLE_CLICK_MAX_AGE_MS =>
+            {
                 Some(*session)
             }
             _ => None,
@@ -294,25 +324,25 @@ impl RequestContext<'_> {
     }
 
     /// The parameters of the login request with which an attempt began.
-    pub(super) fn flow_of_attempt(&self, attempt: &Attempt) -> FlowState {
-        self.opened_flow(&attempt.flow).unwrap_or_default()
+    pub(super) fn attempt_flow(&self, attempt: &UpstreamAttempt) -> FlowState {
+        self.open_upstream_flow(&attempt.flow).unwrap_or_default()
     }
 
     /// The same for an attempt that is lost, if it was the latest of this browser.
-    pub(super) fn spare_flow(&self, state: &str) -> Option<FlowState> {
-        let spare = cookies::values(self.headers, SPARE).next()?;
-        let (_, flow) = spare
+    pub(super) fn backup_flow(&self, state: &str) -> Option<FlowState> {
+        let backup = cookies::values(self.headers, BACKUP_COOKIE).next()?;
+        let (_, flow) = backup
             .split_once('.')
-            .filter(|(of, _)| *of == digest(state))?;
-        self.opened_flow(flow)
+            .filter(|(state_digest, _)| *state_digest == digest(state))?;
+        self.open_upstream_flow(flow)
     }
 
-    pub(super) fn forget_spare_flow(&self) -> Option<http::HeaderValue> {
-        self.forget(SPARE)
+    pub(super) fn clear_backup_cookie(&self) -> Option<http::HeaderValue> {
+        self.clear_cookie(BACKUP_COOKIE)
     }
 
-    fn opened_flow(&self, sealed: &str) -> Option<FlowState> {
-        let (tickets, life) = (&self.sso.tickets, u64::from(SPARE_LIFE_S) * 1000);
-        FlowState::open(sealed, &tickets.keyring(), tickets.now(), life).ok()
+    fn open_upstream_flow(&self, sealed: &str) -> Option<FlowState> {
+        let (tickets, lifetime_ms) = (&self.sso.tickets, u64::from(BACKUP_LIFETIME_SECS) * 1000);
+        FlowState::open(sealed, &tickets.keyring(), tickets.now(), lifetime_ms).ok()
     }
 }

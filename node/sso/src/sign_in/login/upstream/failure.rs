@@ -2,41 +2,50 @@
 
 use axum::response::Response;
 use castor_api::upstream::UpstreamTrial;
-use castor_upstream::{Cause, Failure, Provider};
+use castor_upstream::{UpstreamError, UpstreamErrorKind, UpstreamProvider};
 use http::StatusCode;
 
 use super::super::LoginRequest;
-use super::OTHER_ACCOUNT;
-use super::attempt::Attempt;
+use super::OTHER_ACCOUNT_PARAMETER;
+use super::attempt::UpstreamAttempt;
 use crate::sign_in::request::RequestContext;
-use castor_ops::audit::{self, Action, Reason, Why};
-use castor_web::headers::Needs;
+use castor_ops::audit::{self, AuditAction, RefusalDetails, RefusalReason};
+use castor_web::headers::CspOptions;
 use castor_web::pages::{Page, UpstreamPage};
 
 /// The reason for the help desk, and the status of the page. No status is one by which a proxy takes the node for broken.
-fn judged(cause: Cause) -> (Reason, StatusCode) {
+fn classify(cause: UpstreamErrorKind) -> (RefusalReason, StatusCode) {
     match cause {
-        Cause::Silent => (Reason::UpstreamSilent, StatusCode::FAILED_DEPENDENCY),
-        Cause::NotNow => (Reason::NotNow, StatusCode::FAILED_DEPENDENCY),
-        Cause::Invalid | Cause::NotFresh => (Reason::UpstreamInvalid, StatusCode::BAD_REQUEST),
-        Cause::Lost => (Reason::UpstreamLost, StatusCode::BAD_REQUEST),
-        Cause::Cancelled => (Reason::UpstreamRefused, StatusCode::OK),
-        Cause::Refused | Cause::Context => (Reason::UpstreamRefused, StatusCode::UNAUTHORIZED),
-        Cause::Missing | Cause::NotAllowed | Cause::NameTaken => {
-            (Reason::UpstreamRules, StatusCode::FORBIDDEN)
+        UpstreamErrorKind::Unreachable => (
+            RefusalReason::UpstreamUnavailable,
+            StatusCode::FAILED_DEPENDENCY,
+        ),
+        UpstreamErrorKind::Unavailable => {
+            (RefusalReason::Unavailable, StatusCode::FAILED_DEPENDENCY)
         }
-        Cause::NoAccount => (Reason::UnknownUser, StatusCode::FORBIDDEN),
-        Cause::Disabled => (Reason::Disabled, StatusCode::FORBIDDEN),
+        UpstreamErrorKind::Invalid | UpstreamErrorKind::NotFresh => {
+            (RefusalReason::UpstreamInvalid, StatusCode::BAD_REQUEST)
+        }
+        UpstreamErrorKind::StateLost => (RefusalReason::UpstreamLost, StatusCode::BAD_REQUEST),
+        UpstreamErrorKind::Cancelled => (RefusalReason::UpstreamRefused, StatusCode::OK),
+        UpstreamErrorKind::Refused | UpstreamErrorKind::ContextUnsupported => {
+            (RefusalReason::UpstreamRefused, StatusCode::UNAUTHORIZED)
+        }
+        UpstreamErrorKind::MissingAttribute
+        | UpstreamErrorKind::NotAllowed
+        | UpstreamErrorKind::NameTaken => (RefusalReason::UpstreamRules, StatusCode::FORBIDDEN),
+        UpstreamErrorKind::NoAccount => (RefusalReason::UnknownUser, StatusCode::FORBIDDEN),
+        UpstreamErrorKind::Disabled => (RefusalReason::Disabled, StatusCode::FORBIDDEN),
     }
 }
 
 impl RequestContext<'_> {
     /// Records a failure, and shows its page. `contact` is whom the provider names for help.
-    pub(super) fn failed_at(
+    pub(super) fn render_upstream_failure(
         &self,
-        provider: &Provider,
-        (asked, attempt): (&LoginRequest, &Attempt),
-        failure: Failure,
+        provider: &UpstreamProvider,
+        (request, attempt): (&LoginRequest, &UpstreamAttempt),
+        failure: UpstreamError,
         contact: Option<String>,
     ) -> Response {
         if let Some(id) = attempt.trial.clone() {
@@ -44,65 +53,85 @@ impl RequestContext<'_> {
                 failure: Some(failure.detail),
                 ..UpstreamTrial::default()
             };
-            return self.end_trial(provider, id, trial);
+            return self.finish_trial(provider, id, trial);
         }
         self.sso
             .upstreams
-            .count_end(provider, Some(&failure), self.date());
-        let cause = failure.cause;
-        let (reason, status) = judged(cause);
-        let what = format!("{}: {}", provider.name(), failure.detail);
-        let why = Why::new(reason, asked.address()).saying(&what);
+            .record_login_result(provider, Some(&failure), self.date());
+        let cause = failure.kind;
+        let (reason, status) = classify(cause);
+        let message = format!("{}: {}", provider.name(), failure.detail);
+        let details = RefusalDetails::new(reason, request.service_address()).with_detail(&message);
         self.audit_refusal(
-            Action::AuthenticationFailed,
+            AuditAction::AuthenticationFailed,
             failure.user.as_deref(),
-            what,
-            why,
+            message,
+            details,
         );
-        let offered = self.offered(asked).len();
-        let has_choice = offered > 1 || self.offers_password(asked, offered);
+        let provider_count = self.offered_providers(request).len();
+        let has_choice = provider_count > 1 || self.offers_password(request, provider_count);
         // The provider would name the same person again.
-        let is_final = matches!(cause, Cause::NameTaken | Cause::Disabled | Cause::NoAccount);
-        let is_about_account = is_final || matches!(cause, Cause::NotAllowed | Cause::Missing);
+        let is_final = matches!(
+            cause,
+            UpstreamErrorKind::NameTaken
+                | UpstreamErrorKind::Disabled
+                | UpstreamErrorKind::NoAccount
+        );
+        let is_about_account = is_final
+            || matches!(
+                cause,
+                UpstreamErrorKind::NotAllowed | UpstreamErrorKind::MissingAttribute
+            );
         let can_switch = is_about_account && provider.has_sessions();
-        let own = provider.settings.help.as_ref().map(|link| link.0.clone());
+        let configured = provider.settings.help.as_ref().map(|link| link.0.clone());
         let page = UpstreamPage {
             kind: cause.as_str(),
-            provider: self.title_of(provider),
-            shown: failure.shown.filter(|_| cause != Cause::Cancelled),
+            provider: self.provider_title(provider),
+            detail: failure
+                .display_text
+                .filter(|_| cause != UpstreamErrorKind::Cancelled),
             user: failure.user,
             help: match cause {
                 // Only the provider can send what is missing.
-                Cause::Missing => contact.or(own),
-                _ => own.or(contact),
+                UpstreamErrorKind::MissingAttribute => contact.or(configured),
+                _ => configured.or(contact),
             },
-            again_url: (!is_final || !has_choice).then(|| self.way_to(asked, provider)),
-            other_account_url: can_switch
-                .then(|| format!("{}&{OTHER_ACCOUNT}=true", self.way_to(asked, provider))),
-            choice_url: has_choice.then(|| self.way_to_choice(asked)),
-            reference: (cause != Cause::Cancelled)
+            retry_url: (!is_final || !has_choice)
+                .then(|| self.provider_login_url(request, provider)),
+            other_account_url: can_switch.then(|| {
+                format!(
+                    "{}&{OTHER_ACCOUNT_PARAMETER}=true",
+                    self.provider_login_url(request, provider)
+                )
+            }),
+            selection_url: has_choice.then(|| self.selection_url(request)),
+            reference: (cause != UpstreamErrorKind::Cancelled)
                 .then(|| audit::reference(&self.client.request_id)),
         };
-        self.page(status, &Page::Upstream(Box::new(page)), &Needs::default())
+        self.page(
+            status,
+            &Page::Upstream(Box::new(page)),
+            &CspOptions::default(),
+        )
     }
 
     /// Keeps the result of a trial for its command, and says so.
-    pub(super) fn end_trial(
+    pub(super) fn finish_trial(
         &self,
-        provider: &Provider,
+        provider: &UpstreamProvider,
         id: String,
         trial: UpstreamTrial,
     ) -> Response {
-        self.sso.upstreams.keep_trial(id, trial);
+        self.sso.upstreams.store_trial(id, trial);
         let page = UpstreamPage {
             kind: "trial",
-            provider: self.title_of(provider),
+            provider: self.provider_title(provider),
             ..UpstreamPage::default()
         };
         self.page(
             StatusCode::OK,
             &Page::Upstream(Box::new(page)),
-            &Needs::default(),
+            &CspOptions::default(),
         )
     }
 }

@@ -2,46 +2,54 @@
 
 use axum::extract::Path;
 use axum::response::Response;
-use castor_config::upstream::Protocol;
-use castor_upstream::Provider;
+use castor_config::upstream::UpstreamProtocolConfig;
+use castor_upstream::UpstreamProvider;
 
-use super::base;
+use super::base_url;
 use crate::sign_in::institution::institution;
 use crate::sign_in::request::HttpRequest;
-use castor_web::pages::ErrorKind;
+use castor_web::pages::ErrorPageKind;
 
 /// Castor's metadata. Every node gives the same bytes.
-pub(super) async fn own(name: Option<Path<String>>, request: HttpRequest) -> Response {
+pub(super) async fn sp_metadata(name: Option<Path<String>>, request: HttpRequest) -> Response {
     let config = request.sso.config.load_full();
-    let write = |provider: &Provider| provider.own_metadata(base(&config), &institution(&config));
-    answer(&request, name, |provider| {
-        write(provider).map(String::into_bytes)
+    let build = |provider: &UpstreamProvider| {
+        provider.sp_metadata(base_url(&config), &institution(&config))
+    };
+    respond(&request, name, |provider| {
+        build(provider).map(String::into_bytes)
     })
 }
 
-pub(super) async fn of_provider(name: Option<Path<String>>, request: HttpRequest) -> Response {
-    answer(&request, name, Provider::metadata)
+pub(super) async fn idp_metadata(name: Option<Path<String>>, request: HttpRequest) -> Response {
+    respond(&request, name, UpstreamProvider::idp_metadata)
 }
 
 /// Without a name, the first SAML provider is meant.
-fn answer(
+fn respond(
     request: &HttpRequest,
     name: Option<Path<String>>,
-    text: impl Fn(&Provider) -> Option<Vec<u8>>,
+    metadata: impl Fn(&UpstreamProvider) -> Option<Vec<u8>>,
 ) -> Response {
     let upstreams = &request.sso.upstreams;
     let provider = match name {
         Some(Path(name)) => upstreams.find(&name),
         None => {
-            let all = upstreams.all();
-            all.iter()
-                .find(|one| matches!(one.settings.protocol(), Some(Protocol::Saml(_))))
+            let providers = upstreams.all();
+            providers
+                .iter()
+                .find(|provider| {
+                    matches!(
+                        provider.settings.protocol(),
+                        Some(UpstreamProtocolConfig::Saml(_))
+                    )
+                })
                 .cloned()
         }
     };
     let context = request.context();
-    match provider.and_then(|provider| text(&provider)) {
-        Some(text) => context.saml_metadata(text),
-        None => context.error(ErrorKind::Missing),
+    match provider.and_then(|provider| metadata(&provider)) {
+        Some(metadata) => context.saml_metadata(metadata),
+        None => context.error(ErrorPageKind::NotFound),
     }
 }

@@ -1,0 +1,60 @@
+//! Parses option values that several commands have: durations as people write them (`500ms`, `15s`, `2m`, `8h`), and
+//! counts.
+//!
+//! Promises: a number without a unit is refused, because its meaning is unknown. Does not: parse
+//! fractions.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use clap::builder::TypedValueParser;
+
+/// Reads whole seconds in `range`.
+pub(crate) fn seconds(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = Duration> {
+    clap::value_parser!(u64)
+        .range(range)
+        .map(Duration::from_secs)
+}
+
+/// Reads a number of sessions to sign in.
+pub(crate) fn sessions() -> impl TypedValueParser<Value = usize> {
+    let range = clap::value_parser!(u32).range(1..=50_000);
+    range.map(|count| usize::try_from(count).unwrap_or(usize::MAX))
+}
+
+/// Reads a duration.
+///
+/// # Errors
+/// The expected format.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    let end = text
+        .find(|c: char| !c.is_ascii_digit())
+        .unwrap_or(text.len());
+    let (number, unit) = text.split_at(end);
+    let unit = match unit {
+        "ms" => 1,
+        "s" => 1_000,
+        "m" => 60_000,
+        "h" => 3_600_000,
+        _ => return Err("must be a whole number with ms, s, m or h, such as 15s".to_owned()),
+    };
+    let number: Option<u64> = number.parse().ok();
+    number
+        .and_then(|number| number.checked_mul(unit))
+        .map(Duration::from_millis)
+        .ok_or_else(|| "must be a number that fits, such as 15s".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn duration_requires_a_unit() {
+        assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
+        assert_eq!(duration("8h"), Ok(Duration::from_secs(28_800)));
+        for bad in ["", "15", "s", "1.5s", "15 s", "99999999999999999999s", "ü"] {
+            assert!(duration(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Shared by all commands: the cluster, a client, signed-in people, and services to visit.
+//!
+//! Promises: a run starts only when the front door and every node answer.
+//! Does not: produce load.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::bail;
+
+use crate::cas::{self, TicketResponse, parse_ticket_response};
+use crate::cluster::ClusterInfo;
+use crate::concurrent;
+use crate::history::HistoryHandle;
+use crate::http::{HttpClient, HttpRequest};
+use crate::progress::ProgressReporter;
+use crate::stop::StopSignal;
+use crate::virtual_user::{self, LoginResponse, VirtualUser};
+
+/// Sign-ins at the same moment while a run prepares. Password hashing is slow on purpose; more
+/// would only queue in the server.
+const SETUP_LOGIN_CONCURRENCY: usize = 8;
+
+/// Applications whose login form is checked before a run.
+const MAX_PREFLIGHT_SERVICES: usize = 100;
+
+/// Everything that a command needs; cheap to clone.
+#[derive(Clone)]
+pub struct Harness {
+    /// The cluster under test.
+    pub cluster: Arc<ClusterInfo>,
+    /// The shared client.
+    pub client: HttpClient,
+    /// The recorder for calls.
+    pub history: HistoryHandle,
+    /// What ends a run early.
+    pub stop: StopSignal,
+    /// Pattern of service URLs; `{n}` becomes the number of the service.
+    service_pattern: Arc<str>,
+    service_count: usize,
+}
+
+/// The cluster does not answer correctly before the run.
+#[derive(Debug, thiserror::Error)]
+#[error("the cluster is not healthy: {0}")]
+pub struct UnhealthyError(pub String);
+
+impl Harness {
+    /// A cluster with this time limit for each request.
+    ///
+    /// # Errors
+    /// When the authority it names cannot be used.
+    pub fn new(
+        cluster: ClusterInfo,
+        timeout: Duration,
+        service: &str,
+        services: usize,
+    ) -> anyhow::Result<Self> {
+        let client = HttpClient::new(cluster.ca_file.as_deref(), timeout)?;
+        Ok(Self {
+            cluster: Arc::new(cluster),
+            client,
+            history: HistoryHandle::default(),
+            stop: StopSignal::new(),
+            service_pattern: service.into(),
+            service_count: services.max(1),
+        })
+    }
+
+    /// The same with another front door.
+    pub fn with_proxy(&self, proxy_url: String) -> Self {
+        let cluster = ClusterInfo {
+            proxy_url,
+            ..ClusterInfo::clone(&self.cluster)
+        };
+        Self {
+            cluster: Arc::new(cluster),
+            ..self.clone()
+        }
+    }
+
+    /// The same with another user.
+    pub fn with_user(&self, username: String, password: &str) -> Self {
+        let cluster = ClusterInfo {
+            username,
+            password: password.to_owned(),
+            principal: None,
+            ..ClusterInfo::clone(&self.cluster)
+        };
+        Self {
+            cluster: Arc::new(cluster),
+            ..self.clone()
+        }
+    }
+
+    /// URL of the service that request `index` visits.
+    pub fn service(&self, index: u64) -> String {
+        let services = u64::try_from(self.service_count).unwrap_or(1);
+        self.service_pattern
+            .replace("{n}", &(index % services + 1).to_string())
+    }
+
+    /// Checks that every node with an operations listener is ready, and that the front door shows a login form that is sent to
+    /// itself.
+    ///
+    /// # Errors
+    /// [`UnhealthyError`] with what is wrong.
+    pub async fn preflight(&self) -> anyhow::Result<()> {
+        let nodes = self.cluster.nodes.iter();
+        for node in nodes.filter(|node| !node.ops_url.is_empty()) {
+            let response = self
+                .client
+                .call(HttpRequest::get(format!("{}/ready", node.ops_url)))
+                .await;
+            match response {
+                Ok(response) if response.status == 200 => {}
+                Ok(response) => {
+                    bail!(UnhealthyError(format!(
+                        "{} /ready says {}",
+                        node.name, response.status
+                    )));
+                }
+                Err(error) => bail!(UnhealthyError(format!("{}: {error}", node.name))),
+            }
+        }
+        self.check_login_forms(&self.client, self.service_count)
+            .await
+    }
+
+    /// Checks that the front door shows a login form that is sent to itself, with and without one of the first `services`
+    /// applications.
+    ///
+    /// # Errors
+    /// [`UnhealthyError`] with what is wrong.
+    pub async fn check_login_forms(
+        &self,
+        client: &HttpClient,
+        services: usize,
+    ) -> anyhow::Result<()> {
+        let proxy_url = &self.cluster.proxy_url;
+        let page = format!("{proxy_url}/login");
+        let response = client.call(HttpRequest::get(&page)).await;
+        virtual_user::parse_login_page(&page, response)
+            .map_err(|error| UnhealthyError(format!("{page}: {}", error.message_with_hint())))?;
+        for (number, _) in (0_u64..).zip(0..services.min(MAX_PREFLIGHT_SERVICES)) {
+            let service = self.service(number);
+            let response = client
+                .call(HttpRequest::get(cas::login_url(proxy_url, &service)))
+                .await;
+            let message = match parse_ticket_response(response, &service) {
+                TicketResponse::LoginForm => continue,
+                TicketResponse::Failed(error) => LoginResponse::Failed(error).message_with_hint(),
+                TicketResponse::Unavailable(status) => {
+                    LoginResponse::Unavailable(status).message_with_hint()
+                }
+                TicketResponse::Ticket(_) => {
+                    "the server accepted a ticket that it never issued".to_owned()
+                }
+                TicketResponse::Unexpected(message) => format!(
+                    "no login form for this service ({message}): register it at the server, or name \
+                     a registered one with --service"
+                ),
+            };
+            bail!(UnhealthyError(format!("{proxy_url}: {service}: {message}")));
+        }
+        Ok(())
+    }
+
+    /// Signs `count` people in through the front door.
+    ///
+    /// # Errors
+    /// When a sign-in is not acknowledged: the run would then measure nothing.
+    pub async fn create_sessions(&self, count: usize) -> anyhow::Result<Vec<VirtualUser>> {
+        let progress = Arc::new(ProgressReporter::new("logging in", count as u64));
+        let users = concurrent::try_map(SETUP_LOGIN_CONCURRENCY, 0..count, |_| {
+            let (harness, progress) = (self.clone(), Arc::clone(&progress));
+            async move {
+                if harness.stop.is_set() {
+                    bail!("interrupted before anything was measured");
+                }
+                let user = harness.create_session().await?;
+                progress.tick();
+                Ok(user)
+            }
+        });
+        let users = users.await?;
+        progress.finish();
+        Ok(users)
+    }
+
+    async fn create_session(&self) -> anyhow::Result<VirtualUser> {
+        let mut user = VirtualUser::new(self);
+        match self.try_login(&mut user).await {
+            LoginResponse::Success => Ok(user),
+            other => bail!(UnhealthyError(format!(
+                "{} cannot log in at {}: {}",
+                self.cluster.username,
+                self.cluster.proxy_url,
+                other.message_with_hint()
+            ))),
+        }
+    }
+
+    /// One attempt to sign `person` in through the front door.
+    pub async fn try_login(&self, user: &mut VirtualUser) -> LoginResponse {
+        let cluster = &self.cluster;
+        user.login(&cluster.proxy_url, &cluster.username, &cluster.password)
+            .await
+    }
+}

@@ -1,0 +1,338 @@
+//! Two sites, each with nodes of one zone and a proxy: which host is where, the faults of the line between them, and the
+//! load at both proxies.
+//!
+//! Promises: a lost site is silent at once, as after a power failure. Does not: judge.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use serde::Serialize;
+
+use super::inject::FaultInjector;
+use super::run::CONVERGENCE_TIMEOUT;
+use super::{Nemesis, NemesisOptions};
+use crate::clock;
+use crate::faults::load::{BackgroundLoad, LoadWindow};
+use crate::faults::timeline::FaultTimeline;
+use crate::faults::{self, visits};
+use crate::harness::Harness;
+use crate::history::{FaultPhase, HistoryHandle};
+use crate::impact::LoginProtocol;
+use crate::logins::{LoginLoad, LoginPlan};
+use crate::site::TestSite;
+use crate::virtual_user::VirtualUser;
+
+/// One of the two sites.
+#[derive(Debug, Clone)]
+pub(super) struct SiteNetwork {
+    zone: &'static str,
+    pub(super) nodes: Vec<usize>,
+    /// Port of its proxy's host.
+    pub(super) proxy_port: usize,
+}
+
+/// What people who signed in for an application had to wait for.
+#[derive(Debug, Clone, Serialize)]
+pub struct LinkDelaySample {
+    /// Delay of the line in each direction, milliseconds.
+    pub delay_ms: u64,
+    /// The visits.
+    pub visits: visits::VisitStats,
+}
+
+/// The site with the active proxy, and the other one; of five nodes, two are at the first.
+pub(super) fn site_networks(nodes: usize) -> [SiteNetwork; 2] {
+    let first_size = nodes / 2;
+    [
+        SiteNetwork {
+            zone: "north",
+            nodes: (0..first_size).collect(),
+            proxy_port: TestSite::PROXY_PORT,
+        },
+        SiteNetwork {
+            zone: "south",
+            nodes: (first_size..nodes).collect(),
+            proxy_port: TestSite::port(nodes),
+        },
+    ]
+}
+
+impl SiteNetwork {
+    fn ports(&self) -> Vec<usize> {
+        let mut ports = TestSite::ports(&self.nodes);
+        ports.push(self.proxy_port);
+        ports
+    }
+}
+
+impl Nemesis {
+    /// Whether the nodes are at two sites.
+    pub(super) fn has_sites(self) -> bool {
+        matches!(
+            self,
+            Self::SlowLine | Self::CutLine | Self::LoseActive | Self::LosePassive
+        )
+    }
+
+    /// The site that is lost.
+    fn lost_site(self, nodes: usize) -> Option<SiteNetwork> {
+        let [active, passive] = site_networks(nodes);
+        match self {
+            Self::LoseActive => Some(active),
+            Self::LosePassive => Some(passive),
+            _ => None,
+        }
+    }
+
+    /// Ports of the proxies that people use: first those whose answers count, then that of a site that will be lost.
+    fn proxy_ports(self, nodes: usize) -> (Vec<usize>, Option<usize>) {
+        let [active, passive] = site_networks(nodes).map(|network| network.proxy_port);
+        match self {
+            Self::CutLine => (vec![active, passive], None),
+            Self::LoseActive => (vec![passive], Some(active)),
+            Self::LosePassive => (vec![active], Some(passive)),
+            _ => (vec![active], None),
+        }
+    }
+}
+
+/// Tells the nodes their zone and both proxies, and makes the line as long as it is.
+pub(super) fn prepare(
+    plan: &NemesisOptions,
+    nemesis: Nemesis,
+    site: &mut TestSite<'_>,
+) -> anyhow::Result<()> {
+    let networks = site_networks(plan.nodes);
+    let proxies = networks
+        .clone()
+        .map(|network| TestSite::address(network.proxy_port));
+    let proxies = proxies.map(|address| address.to_string()).join(",");
+    for network in &networks {
+        for index in &network.nodes {
+            let variable = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+            site.node(*index)?.environment = vec![
+                variable("CASTOR_NODE__ZONE", network.zone),
+                variable("CASTOR_HTTP__TRUSTED_PROXIES", &proxies),
+            ];
+        }
+    }
+    if nemesis != Nemesis::SlowLine {
+        set_link_delay(site, plan, plan.line);
+    }
+    Ok(())
+}
+
+/// Waits until every node knows the zones of all others.
+pub(super) async fn wait_until_zones_known(
+    site: &TestSite<'_>,
+    nodes: usize,
+) -> anyhow::Result<()> {
+    let deadline = clock::monotonic() + CONVERGENCE_TIMEOUT;
+    for index in 0..nodes {
+        loop {
+            let status = site.status(index).await?;
+            let others = status["members"].as_array().into_iter().flatten();
+            if others.filter(|other| other["zone"].is_string()).count() + 1 == nodes {
+                break;
+            }
+            if clock::monotonic() > deadline {
+                bail!("a node does not know the zones of the others: nothing was tested");
+            }
+            clock::sleep(Duration::from_millis(50)).await;
+        }
+    }
+    Ok(())
+}
+
+/// Starts both proxies. Each asks the nodes of its own site, and the others when these fail.
+pub(super) async fn start_proxies(site: &mut TestSite<'_>, nodes: usize) -> anyhow::Result<()> {
+    let [active, passive] = site_networks(nodes);
+    for (local, remote) in [(&active, &passive), (&passive, &active)] {
+        site.start_proxy_at(local.proxy_port, &local.nodes, &remote.nodes)?;
+        site.wait_for_proxy(local.proxy_port).await?;
+    }
+    Ok(())
+}
+
+fn set_link_delay(site: &TestSite<'_>, plan: &NemesisOptions, delay: Duration) {
+    let [active, passive] = site_networks(plan.nodes).map(|network| network.ports());
+    for (from, to) in [(&active, &passive), (&passive, &active)] {
+        site.switch()
+            .update_links(from, to, |link| link.delay = delay);
+    }
+}
+
+impl FaultInjector<'_, '_> {
+    /// Measures visits with both lengths of the line.
+    pub(super) async fn slow_line(&mut self) -> anyhow::Result<()> {
+        self.readiness.set_groups(&[self.all_nodes()]);
+        for delay in [Duration::ZERO, self.plan.line] {
+            set_link_delay(self.site, self.plan, delay);
+            self.link_samples.push(LinkDelaySample {
+                delay_ms: faults::report::millis(delay),
+                visits: visits::measure(self.harness, self.plan.duration).await,
+            });
+        }
+        Ok(())
+    }
+
+    pub(super) async fn cut_line(&mut self) -> anyhow::Result<()> {
+        let [active, passive] = site_networks(self.plan.nodes);
+        let groups = [active.nodes.clone(), passive.nodes.clone()];
+        self.readiness.set_groups(&groups);
+        self.cut_between(&active.ports(), &passive.ports(), true);
+        self.hold_fault().await;
+        self.cut_between(&active.ports(), &passive.ports(), false);
+        Ok(())
+    }
+
+    /// Everything at the site is silent at once; later all of it starts again.
+    pub(super) async fn lose_site(&mut self, nemesis: Nemesis) -> anyhow::Result<()> {
+        let Some(lost) = nemesis.lost_site(self.plan.nodes) else {
+            return Ok(());
+        };
+        self.power_off(&lost.nodes, &lost.ports()).await
+    }
+}
+
+/// The load at every proxy that people use.
+pub(super) struct ProxyLoads {
+    /// Those whose answers count.
+    measured: Vec<BackgroundLoad>,
+    /// That at a site that will be lost.
+    at_lost_site: Option<BackgroundLoad>,
+    /// OIDC, SAML and MFA logins at the proxies whose answers count.
+    logins: Vec<LoginLoad>,
+}
+
+impl ProxyLoads {
+    /// Signs people in, through the proxy that will be lost if there is one, and starts the load: all proxies serve all of
+    /// these people.
+    pub(super) async fn start(
+        harness: &Harness,
+        plan: &NemesisOptions,
+        nemesis: Nemesis,
+        load: &faults::FaultOptions,
+        logins: Option<LoginPlan>,
+    ) -> anyhow::Result<(Self, Vec<VirtualUser>)> {
+        let (ports, lost) = nemesis.proxy_ports(plan.nodes);
+        let harness_at = |port: usize| harness.with_proxy(TestSite::proxy_url(port));
+        let lost = lost.map(harness_at);
+        let measured: Vec<Harness> = ports.iter().copied().map(harness_at).collect();
+        let first = lost.as_ref().or(measured.first()).unwrap_or(harness);
+        let users = first.create_sessions(plan.sessions).await?;
+        let start_load = |harness: &Harness| BackgroundLoad::start(harness, load, users.clone());
+        let start_logins = |port: &usize| {
+            // The first two of the three voters are at the site of the first proxy.
+            let mfa = match *port {
+                TestSite::PROXY_PORT => LoginProtocol::Mfa,
+                _ => LoginProtocol::MfaWithoutQuorum,
+            };
+            Some(LoginLoad::start(&harness_at(*port), logins?, mfa))
+        };
+        let loads = Self {
+            logins: ports.iter().filter_map(start_logins).collect(),
+            measured: measured.iter().map(start_load).collect(),
+            at_lost_site: lost.as_ref().map(start_load),
+        };
+        Ok((loads, users))
+    }
+
+    /// The fault begins: nobody turns to a site that is lost any more.
+    pub(super) fn begin_fault(&self, history: &HistoryHandle, name: &str) {
+        self.at_lost_site
+            .iter()
+            .for_each(BackgroundLoad::stop_sending);
+        self.mark_fault(history, name, FaultPhase::Begin);
+    }
+
+    /// Notes the beginning or end of a fault.
+    pub(super) fn mark_fault(&self, history: &HistoryHandle, name: &str, phase: FaultPhase) {
+        history.mark_fault(name, phase);
+        let timelines = self.measured.iter().map(BackgroundLoad::timeline);
+        timelines.for_each(|timeline| timeline.mark_fault(name, phase));
+    }
+
+    /// The results that count since the last call.
+    pub(super) fn take_window(&self) -> LoadWindow {
+        let mut window = merge_windows(self.measured.iter().map(BackgroundLoad::take_window));
+        let events = self.logins.iter().flat_map(LoginLoad::take_events);
+        window.events.extend(events);
+        window
+    }
+
+    /// All sessions acknowledged so far, those of a lost site included.
+    pub(super) fn sessions(&self) -> Vec<VirtualUser> {
+        let loads = self.measured.iter().chain(&self.at_lost_site);
+        let logins = self.logins.iter().flat_map(LoginLoad::sessions);
+        loads
+            .flat_map(BackgroundLoad::sessions)
+            .chain(logins)
+            .collect()
+    }
+
+    /// The course at the first proxy that counts.
+    pub(super) fn timeline(&self) -> std::sync::Arc<FaultTimeline> {
+        self.measured
+            .first()
+            .map(BackgroundLoad::timeline)
+            .unwrap_or_default()
+    }
+
+    /// Begins no further OIDC, SAML or MFA logins.
+    pub(super) fn stop_logins(&self) {
+        self.logins.iter().for_each(LoginLoad::stop_sending);
+    }
+
+    /// Ends all of it; the results that count since the last call.
+    pub(super) async fn stop(self) -> LoadWindow {
+        self.measured.iter().for_each(BackgroundLoad::stop_sending);
+        if let Some(lost) = self.at_lost_site {
+            lost.stop().await;
+        }
+        let mut windows = Vec::new();
+        for load in self.measured {
+            windows.push(load.stop().await);
+        }
+        let mut window = merge_windows(windows.into_iter());
+        for logins in self.logins {
+            window.events.extend(logins.stop().await);
+        }
+        window
+    }
+}
+
+fn merge_windows(windows: impl Iterator<Item = LoadWindow>) -> LoadWindow {
+    let mut total = LoadWindow::default();
+    windows.for_each(|window| total.merge(window));
+    total
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_site_has_a_proxy_and_at_least_two_nodes() {
+        for nodes in Nemesis::CutLine.min_nodes()..=5 {
+            let [active, passive] = site_networks(nodes);
+            assert!(active.nodes.len() >= 2 && passive.nodes.len() >= 2);
+            let mut ports = [active.ports(), passive.ports()].concat();
+            ports.sort_unstable();
+            let hosts: Vec<usize> = (TestSite::PROXY_PORT..=TestSite::port(nodes)).collect();
+            assert_eq!(ports, hosts);
+        }
+    }
+
+    #[test]
+    fn load_at_a_lost_site_is_not_measured() {
+        for nemesis in [Nemesis::LoseActive, Nemesis::LosePassive] {
+            let site = nemesis.lost_site(5).unwrap();
+            let (measured, lost) = nemesis.proxy_ports(5);
+            assert_eq!(lost, Some(site.proxy_port));
+            assert!(!measured.is_empty() && !measured.contains(&site.proxy_port));
+        }
+        let (measured, lost) = Nemesis::CutLine.proxy_ports(5);
+        assert_eq!((measured.len(), lost), (2, None));
+    }
+}

@@ -1,0 +1,323 @@
+//! One person at one server: signs in, requests a ticket, and validates it as the application
+//! would.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::cas::form;
+use crate::cas::validation::{self, ValidationResponse};
+use crate::cas::{login_url, validate_url_at};
+use crate::harness::{Harness, UnhealthyError};
+use crate::http::{CallError, HttpRequest, HttpResponse, UrlOrigin};
+use crate::swarm::accounts::TestAccount;
+use crate::virtual_user::VirtualUser;
+
+/// Most pages of the server on the way to an application.
+const MAX_NAVIGATION_STEPS: usize = 8;
+
+/// How a visit to an application ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VisitOutcome {
+    /// The application learnt who the person is.
+    #[serde(rename = "known")]
+    Authenticated {
+        /// The user name that it got.
+        user: String,
+        /// The released attributes, with sorted values.
+        attributes: BTreeMap<String, Vec<String>>,
+    },
+    /// The server issued no ticket, or refused its own.
+    Refused {
+        /// The kind of refusal.
+        #[serde(rename = "why")]
+        reason: String,
+    },
+    /// The way leads through another server, such as one for a second factor.
+    #[serde(rename = "elsewhere")]
+    ExternalRedirect {
+        /// Its address without path.
+        host: String,
+    },
+    /// A page of the server needs an answer from the person.
+    #[serde(rename = "page")]
+    Prompt,
+    /// The answer could not be understood.
+    Failed {
+        /// A description of the answer.
+        #[serde(rename = "why")]
+        reason: String,
+    },
+}
+
+impl fmt::Display for VisitOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Authenticated { user, .. } => write!(f, "let in as {user}"),
+            Self::Refused { reason } => write!(f, "refused ({reason})"),
+            Self::ExternalRedirect { host } => write!(f, "sent to {host}"),
+            Self::Prompt => f.write_str("a page that prompts the user"),
+            Self::Failed { reason } => write!(f, "no usable answer: {reason}"),
+        }
+    }
+}
+
+/// One visit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ServiceVisit {
+    /// Name of the person.
+    #[serde(skip)]
+    pub user: String,
+    /// Whether the server asked for the password, though the person was signed in.
+    #[serde(rename = "asked")]
+    pub password_prompted: bool,
+    /// How the visit ended.
+    #[serde(rename = "end")]
+    pub outcome: VisitOutcome,
+}
+
+/// Where the browser is when no page of the server leads further.
+enum NavigationEnd {
+    /// At the application.
+    Ticket(String),
+    /// Anywhere else.
+    Other(VisitOutcome),
+}
+
+/// A person who is signed in at a server.
+pub(super) struct BrowserSession<'a> {
+    harness: &'a Harness,
+    account: &'a TestAccount,
+    browser: VirtualUser,
+}
+
+/// Signs in without an application.
+///
+/// # Errors
+/// [`UnhealthyError`] with the server's answer.
+pub(super) async fn log_in<'a>(
+    harness: &'a Harness,
+    account: &'a TestAccount,
+) -> Result<BrowserSession<'a>, UnhealthyError> {
+    let mut session = BrowserSession {
+        harness,
+        account,
+        browser: VirtualUser::new(harness),
+    };
+    let base_url = &harness.cluster.proxy_url;
+    let (password_prompted, landing) = session.navigate(format!("{base_url}/login")).await;
+    match landing {
+        NavigationEnd::Other(VisitOutcome::Prompt | VisitOutcome::ExternalRedirect { .. })
+            if password_prompted =>
+        {
+            Ok(session)
+        }
+        NavigationEnd::Other(outcome) => {
+            let message = match outcome {
+                VisitOutcome::Prompt => {
+                    "the page has no form with a name and a password".to_owned()
+                }
+                outcome => outcome.to_string(),
+            };
+            Err(UnhealthyError(format!(
+                "{} cannot log in at {base_url}: {message}",
+                account.user
+            )))
+        }
+        NavigationEnd::Ticket(_) => Err(UnhealthyError(format!(
+            "{base_url} issues no ticket for a service"
+        ))),
+    }
+}
+
+impl BrowserSession<'_> {
+    /// Visits `service`, which learns who the person is.
+    pub(super) async fn visit(&mut self, service: &str) -> ServiceVisit {
+        let (password_prompted, landing) = self
+            .navigate(login_url(&self.harness.cluster.proxy_url, service))
+            .await;
+        let outcome = match landing {
+            NavigationEnd::Ticket(ticket) => self.validate(service, &ticket).await,
+            NavigationEnd::Other(outcome) => outcome,
+        };
+        ServiceVisit {
+            user: self.account.user.clone(),
+            password_prompted,
+            outcome,
+        }
+    }
+
+    /// Continues as a browser does while the server redirects to itself; enters the password once.
+    async fn navigate(&mut self, mut url: String) -> (bool, NavigationEnd) {
+        let mut password_prompted = false;
+        let mut request = HttpRequest::get(&url);
+        for _ in 0..MAX_NAVIGATION_STEPS {
+            let next = match self.browser.call(request).await {
+                Ok(response) => self.next_request(&url, &response, password_prompted),
+                Err(error) => Err(request_failed(error)),
+            };
+            request = match next {
+                Ok(next) => next,
+                Err(landing) => return (password_prompted, landing),
+            };
+            password_prompted |= !request.body.is_empty();
+            url.clone_from(&request.url);
+        }
+        let reason = "the server redirects in a loop".to_owned();
+        (
+            password_prompted,
+            NavigationEnd::Other(VisitOutcome::Failed { reason }),
+        )
+    }
+
+    /// The browser's next request after `answer`, or where it has arrived.
+    fn next_request(
+        &self,
+        url: &str,
+        response: &HttpResponse,
+        password_prompted: bool,
+    ) -> Result<HttpRequest, NavigationEnd> {
+        let stop_with = |outcome| Err(NavigationEnd::Other(outcome));
+        let status = response.status.as_u16();
+        match status {
+            200 => {}
+            301..=303 | 307 | 308 => return self.follow_redirect(url, response),
+            400..=499 => {
+                return stop_with(VisitOutcome::Refused {
+                    reason: format!("status {status}"),
+                });
+            }
+            _ => {
+                return stop_with(VisitOutcome::Failed {
+                    reason: format!("status {status}"),
+                });
+            }
+        }
+        let Some(form) = form::find_login(&response.text()) else {
+            return stop_with(VisitOutcome::Prompt);
+        };
+        if password_prompted {
+            let reason = "the login form again, after the password".to_owned();
+            return stop_with(VisitOutcome::Refused { reason });
+        }
+        let target = match form::submit_url(url, &form.action) {
+            Ok(target) => target,
+            Err(reason) => return stop_with(VisitOutcome::Failed { reason }),
+        };
+        let mut fields = form.hidden;
+        fields.push((form.username_field, self.account.user.clone()));
+        fields.push((form.password_field, self.account.password(false)));
+        Ok(HttpRequest::post_form(target, &fields))
+    }
+
+    fn follow_redirect(
+        &self,
+        url: &str,
+        response: &HttpResponse,
+    ) -> Result<HttpRequest, NavigationEnd> {
+        let location = response.location().unwrap_or_default();
+        if let Some(ticket) = extract_ticket(location) {
+            return Err(NavigationEnd::Ticket(ticket.to_owned()));
+        }
+        let target = form::resolve(url, location);
+        match (
+            UrlOrigin::parse(&target),
+            UrlOrigin::parse(&self.harness.cluster.proxy_url),
+        ) {
+            (Ok(target_origin), Ok(server_origin)) if target_origin == server_origin => {
+                Ok(HttpRequest::get(target))
+            }
+            (Ok(target_origin), _) => Err(NavigationEnd::Other(VisitOutcome::ExternalRedirect {
+                host: target_origin.authority(),
+            })),
+            (Err(error), _) => Err(request_failed(error)),
+        }
+    }
+
+    async fn validate(&self, service: &str, ticket: &str) -> VisitOutcome {
+        let base_url = &self.harness.cluster.proxy_url;
+        let request_to = |path: &str| {
+            HttpRequest::get(validate_url_at(
+                &format!("{base_url}/{path}"),
+                service,
+                ticket,
+            ))
+        };
+        let mut response = self
+            .harness
+            .client
+            .call(request_to("p3/serviceValidate"))
+            .await;
+        // Servers before CAS 4 have only the older element.
+        if response
+            .as_ref()
+            .is_ok_and(|response| response.status == 404)
+        {
+            response = self
+                .harness
+                .client
+                .call(request_to("serviceValidate"))
+                .await;
+        }
+        match validation::from_response(response) {
+            ValidationResponse::Success {
+                user,
+                attributes: released,
+            } => {
+                let mut attributes: BTreeMap<String, Vec<String>> = BTreeMap::new();
+                for (name, value) in released {
+                    attributes.entry(name).or_default().push(value);
+                }
+                attributes.values_mut().for_each(|values| values.sort());
+                VisitOutcome::Authenticated { user, attributes }
+            }
+            ValidationResponse::Refused { code } => VisitOutcome::Refused {
+                reason: format!("its own ticket, {code}"),
+            },
+            other => VisitOutcome::Failed {
+                reason: format!("at the validation: {other}"),
+            },
+        }
+    }
+}
+
+fn request_failed(error: CallError) -> NavigationEnd {
+    NavigationEnd::Other(VisitOutcome::Failed {
+        reason: error.to_string(),
+    })
+}
+
+/// The ticket in a redirect to an application, whatever else the server changed in the URL.
+fn extract_ticket(location: &str) -> Option<&str> {
+    let (_, query) = location.split_once('?')?;
+    let query = query.split('#').next().unwrap_or(query);
+    let ticket = query
+        .split('&')
+        .find_map(|pair| pair.strip_prefix("ticket="))?;
+    ticket.starts_with("ST-").then_some(ticket)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ticket_is_found_anywhere_in_the_query() {
+        for location in [
+            "https://a?ticket=ST-1-a_b.c",
+            "https://a/?x=1&ticket=ST-1-a_b.c#top",
+        ] {
+            assert_eq!(extract_ticket(location), Some("ST-1-a_b.c"));
+        }
+        for location in [
+            "https://a/",
+            "https://a/?ticket=",
+            "https://a/#?ticket",
+            "?execution=ticket=ST-1",
+        ] {
+            assert_eq!(extract_ticket(location), None, "{location}");
+        }
+    }
+}

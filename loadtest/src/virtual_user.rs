@@ -1,0 +1,436 @@
+//! One simulated person: a browser with cookies that signs in and requests service tickets, and the
+//! application that validates them.
+//!
+//! Promises: behaves like a browser and a CAS client, so that the server cannot tell the
+//! difference. Does not: judge; it returns every answer as it understood it.
+
+use std::fmt;
+use std::sync::Arc;
+
+use http::{HeaderName, HeaderValue, Method, Uri, header};
+
+use crate::cas::{self, TicketResponse, form, validation, validation::ValidationResponse};
+use crate::harness::Harness;
+use crate::history::{CallOp, CallOutcome, HistoryHandle, PendingCall};
+use crate::http::cookies::CookieJar;
+use crate::http::{CallError, HttpRequest, HttpResponse, LeasedConnection};
+use crate::impact::{HttpExchange, ReplyKind};
+
+/// The answer to an attempt to sign in.
+#[derive(Debug)]
+pub enum LoginResponse {
+    /// Acknowledged: the session cookie is there.
+    Success,
+    /// Wrong user name or password: 401, or the login form again, as from older servers.
+    WrongPassword,
+    /// 423 or 429: the server does not check passwords for a while.
+    Throttled {
+        /// The status.
+        status: u16,
+        /// The number of seconds, if the answer contains it.
+        retry_after: Option<u64>,
+    },
+    /// No login form that can be sent.
+    NoForm(String),
+    /// 5xx: the server cannot answer now.
+    Unavailable(u16),
+    /// Anything else that answered.
+    Unexpected(String),
+    /// No answer.
+    Failed(CallError),
+}
+
+impl LoginResponse {
+    /// The answer, and what to do about it.
+    pub fn message_with_hint(&self) -> String {
+        format!("{self}. {}", self.hint())
+    }
+
+    /// What to do about it, without the final full stop; empty after success.
+    pub fn hint(&self) -> &'static str {
+        match self {
+            Self::Success => "",
+            Self::WrongPassword => {
+                "The accounts and their passwords must exist at the server: create them there, or name others with \
+                 --accounts or in the cluster's file"
+            }
+            Self::Throttled { .. } => {
+                "The server throttles logins after wrong passwords: disable that for a load test, \
+                 in Castor with authn.throttle.enabled = false, and check whether a proxy has a \
+                 rate limit, too"
+            }
+            Self::NoForm(_) => {
+                "Check that this is the URL of a CAS server. It ends with the context path, often /cas"
+            }
+            Self::Unavailable(_) => {
+                "The server's log says why. A server that is starting or stopping answers like this for a while"
+            }
+            Self::Unexpected(_) => {
+                "Log in with a browser: the server may ask for more than a password, such as a second factor"
+            }
+            Self::Failed(CallError::Connect(message)) if message.starts_with("TLS") => {
+                "The certificate is not trusted or is for another name: give its CA with --ca \
+                 FILE, or as ca_file in the cluster file"
+            }
+            Self::Failed(_) => {
+                "Check that the server is running and can be reached from here. A slow server needs a longer --timeout"
+            }
+        }
+    }
+}
+
+impl fmt::Display for LoginResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Success => f.write_str("it was acknowledged"),
+            Self::WrongPassword => {
+                f.write_str("the server says that the user name or the password is wrong")
+            }
+            Self::Throttled {
+                status,
+                retry_after,
+            } => {
+                write!(f, "the server says {status}: no logins for now")?;
+                match retry_after {
+                    Some(seconds) => write!(f, ", again in {seconds} s"),
+                    None => Ok(()),
+                }
+            }
+            Self::Unavailable(status) => write!(f, "the server says {status}: it cannot serve now"),
+            Self::NoForm(message) | Self::Unexpected(message) => f.write_str(message),
+            Self::Failed(error) => write!(f, "{error}"),
+        }
+    }
+}
+
+/// The answer to an attempt to sign out.
+#[derive(Debug)]
+pub enum LogoutResponse {
+    /// Acknowledged.
+    Success,
+    /// 5xx: the server cannot answer now.
+    Unavailable(u16),
+    /// Anything else that answered.
+    Unexpected(String),
+    /// No answer.
+    Failed(CallError),
+}
+
+/// The browser of one person at one CAS server, through any of its URLs.
+#[derive(Clone)]
+pub struct VirtualUser {
+    harness: Harness,
+    jar: CookieJar,
+    last_exchange: HttpExchange,
+    /// Name of the session in the history.
+    pub session: String,
+}
+
+impl VirtualUser {
+    /// A person without cookies.
+    pub fn new(harness: &Harness) -> Self {
+        Self {
+            harness: harness.clone(),
+            jar: CookieJar::default(),
+            last_exchange: HttpExchange::begin(false),
+            session: String::new(),
+        }
+    }
+
+    /// Fetches the form at `base` and posts it with this name and password.
+    pub async fn login(&mut self, base: &str, username: &str, password: &str) -> LoginResponse {
+        let op = || CallOp::Login {
+            user: username.to_owned(),
+        };
+        let pending = self.harness.history.begin(base, op);
+        let response = self.submit_login(base, username, password).await;
+        pending.end(|history| match &response {
+            LoginResponse::Success => {
+                self.session = history.new_session();
+                CallOutcome::Ok(self.session.clone())
+            }
+            LoginResponse::WrongPassword => CallOutcome::Fail("401".to_owned()),
+            _ => CallOutcome::Unknown,
+        });
+        response
+    }
+
+    async fn submit_login(&mut self, base: &str, username: &str, password: &str) -> LoginResponse {
+        let page_url = format!("{base}/login");
+        match self.submit_login_form(&page_url, username, password).await {
+            Ok(response) => self.classify_login(&response),
+            Err(error) => error,
+        }
+    }
+
+    /// Signs the cluster's user in at `base` for an application. The answer should redirect there with a ticket.
+    ///
+    /// # Errors
+    /// What came instead of a form, or no answer.
+    pub async fn login_for_service(
+        &mut self,
+        base: &str,
+        service: &str,
+    ) -> Result<HttpResponse, LoginResponse> {
+        let cluster = Arc::clone(&self.harness.cluster);
+        let page_url = cas::login_url(base, service);
+        self.submit_login_form(&page_url, &cluster.username, &cluster.password)
+            .await
+    }
+
+    /// As [`Self::login_for_service`], of a user who is asked for a one-time code as well.
+    ///
+    /// # Errors
+    /// As there, and when no code was asked for.
+    pub async fn login_with_code(
+        &mut self,
+        base: &str,
+        service: &str,
+        code: impl FnOnce() -> String,
+    ) -> Result<HttpResponse, LoginResponse> {
+        let page = self.login_for_service(base, service).await?;
+        let form = form::find_code(&page.text()).ok_or_else(|| {
+            let status = page.status.as_u16();
+            LoginResponse::Unexpected(format!("status {status} without a form for a code"))
+        })?;
+        let url = form::submit_url(&cas::login_url(base, service), &form.action);
+        let mut fields = form.hidden;
+        fields.push((form.code_field, code()));
+        let request = HttpRequest::post_form(url.map_err(LoginResponse::NoForm)?, &fields);
+        self.call(request).await.map_err(LoginResponse::Failed)
+    }
+
+    async fn submit_login_form(
+        &mut self,
+        page_url: &str,
+        username: &str,
+        password: &str,
+    ) -> Result<HttpResponse, LoginResponse> {
+        let page = self.call(HttpRequest::get(page_url)).await;
+        let (form, url) = parse_login_page(page_url, page)?;
+        let mut fields = form.hidden;
+        fields.push((form.username_field, username.to_owned()));
+        fields.push((form.password_field, password.to_owned()));
+        let request = HttpRequest::post_form(url, &fields);
+        self.call(request).await.map_err(LoginResponse::Failed)
+    }
+
+    fn classify_login(&self, response: &HttpResponse) -> LoginResponse {
+        match response.status.as_u16() {
+            200 | 301..=303 if self.has_session_cookie() => LoginResponse::Success,
+            401 => LoginResponse::WrongPassword,
+            200 if form::find_login(&response.text()).is_some() => LoginResponse::WrongPassword,
+            status @ (423 | 429) => parse_throttled(status, response),
+            status @ 500..=599 => LoginResponse::Unavailable(status),
+            status => LoginResponse::Unexpected(format!("status {status} without an SSO cookie")),
+        }
+    }
+
+    /// Whether the browser has the SSO cookie.
+    pub fn has_session_cookie(&self) -> bool {
+        self.jar.contains("TGC")
+    }
+
+    /// The last request of this browser, and its reply.
+    pub fn last_exchange(&self) -> HttpExchange {
+        self.last_exchange
+    }
+
+    /// The `Cookie` header that this browser sends to `path` over HTTPS or loopback.
+    pub fn cookie_header(&self, path: &str) -> Option<HeaderValue> {
+        self.jar.header(path, true)
+    }
+
+    /// Asks for a ticket for `service` at `base`.
+    pub async fn request_ticket(&mut self, base: &str, service: &str) -> TicketResponse {
+        let pending = self.harness.history.begin(base, || CallOp::Issue {
+            session: self.session.clone(),
+            service: service.to_owned(),
+        });
+        let response = self
+            .call(HttpRequest::get(cas::login_url(base, service)))
+            .await;
+        let response = cas::parse_ticket_response(response, service);
+        pending.end(|history| ticket_outcome(history, &response));
+        response
+    }
+
+    /// Signs out at `base` and keeps the cookie, as an attacker with a copy would.
+    pub async fn logout(&self, base: &str) -> LogoutResponse {
+        let pending = self.harness.history.begin(base, || CallOp::Logout {
+            session: self.session.clone(),
+        });
+        let response = match self
+            .clone()
+            .call(HttpRequest::get(format!("{base}/logout")))
+            .await
+        {
+            Ok(response) => match response.status.as_u16() {
+                200 | 301..=303 => LogoutResponse::Success,
+                status @ 500..=599 => LogoutResponse::Unavailable(status),
+                status => LogoutResponse::Unexpected(format!("status {status}")),
+            },
+            Err(error) => LogoutResponse::Failed(error),
+        };
+        pending.end(|_| match &response {
+            LogoutResponse::Success => CallOutcome::Ok(String::new()),
+            _ => CallOutcome::Unknown,
+        });
+        response
+    }
+
+    /// Sends `call` with the cookies of this browser, and keeps those that come back.
+    pub(crate) async fn call(
+        &mut self,
+        mut request: HttpRequest,
+    ) -> Result<HttpResponse, CallError> {
+        let url: Uri = request
+            .url
+            .parse()
+            .map_err(|error| CallError::Url(format!("{}: {error}", request.url)))?;
+        let trusted = url.scheme_str() == Some("https") || is_loopback(url.host());
+        if let Some(cookies) = self.jar.header(url.path(), trusted) {
+            request.headers.insert(header::COOKIE, cookies);
+        }
+        self.last_exchange = HttpExchange::begin(request.method == Method::POST);
+        let response = self.harness.client.call(request).await?;
+        self.last_exchange.reply = ReplyKind::from_response(&response);
+        self.jar.store(&response.headers, url.path());
+        Ok(response)
+    }
+}
+
+/// The form of a login page and its target, or what is there instead.
+pub(crate) fn parse_login_page(
+    page_url: &str,
+    page: Result<HttpResponse, CallError>,
+) -> Result<(form::LoginForm, String), LoginResponse> {
+    let page = page.map_err(LoginResponse::Failed)?;
+    match page.status.as_u16() {
+        200 => {}
+        status @ (423 | 429) => return Err(parse_throttled(status, &page)),
+        status @ 500..=599 => return Err(LoginResponse::Unavailable(status)),
+        status => {
+            let message = format!("the server says {status} instead of the login form");
+            return Err(LoginResponse::NoForm(message));
+        }
+    }
+    let form = form::find_login(&page.text()).ok_or_else(|| {
+        LoginResponse::NoForm("the page has no form with a name and a password".to_owned())
+    })?;
+    let url = form::submit_url(page_url, &form.action).map_err(LoginResponse::NoForm)?;
+    Ok((form, url))
+}
+
+/// An answer with status 423 or 429.
+pub(crate) fn parse_throttled(status: u16, response: &HttpResponse) -> LoginResponse {
+    let seconds = response.headers.get(header::RETRY_AFTER);
+    let retry_after = seconds.and_then(|value| value.to_str().ok()?.trim().parse().ok());
+    LoginResponse::Throttled {
+        status,
+        retry_after,
+    }
+}
+
+fn is_loopback(host: Option<&str>) -> bool {
+    let host = host
+        .unwrap_or_default()
+        .trim_start_matches('[')
+        .trim_end_matches(']');
+    host == "localhost"
+        || host
+            .parse::<std::net::IpAddr>()
+            .is_ok_and(|ip| ip.is_loopback())
+}
+
+/// Validates `ticket` at `base`, as an application does.
+pub async fn validate(
+    harness: &Harness,
+    base: &str,
+    service: &str,
+    ticket: &str,
+) -> ValidationResponse {
+    validate_at_endpoint("serviceValidate", harness, [base, service, ticket]).await
+}
+
+/// As [`validate`], at another endpoint of the same server.
+pub async fn validate_at_endpoint(
+    endpoint: &str,
+    harness: &Harness,
+    [base, service, ticket]: [&str; 3],
+) -> ValidationResponse {
+    let endpoint = format!("{base}/{endpoint}");
+    let request = HttpRequest::get(cas::validate_url_at(&endpoint, service, ticket));
+    record_validation(
+        harness,
+        [base, service, ticket],
+        harness.client.call(request),
+    )
+    .await
+}
+
+/// Validates `ticket` at `base` on a connection leased before, with an additional header.
+pub async fn validate_on_connection(
+    harness: &Harness,
+    lease: LeasedConnection,
+    [base, service, ticket]: [&str; 3],
+    extra: Option<(HeaderName, HeaderValue)>,
+) -> ValidationResponse {
+    let mut request = HttpRequest::get(cas::validate_url(base, service, ticket));
+    request.headers.extend(extra);
+    record_validation(
+        harness,
+        [base, service, ticket],
+        harness.client.send(lease, request),
+    )
+    .await
+}
+
+/// Records a validation in the history, from before it is sent.
+async fn record_validation(
+    harness: &Harness,
+    [base, service, ticket]: [&str; 3],
+    request: impl Future<Output = Result<HttpResponse, CallError>>,
+) -> ValidationResponse {
+    let pending = begin_validation(&harness.history, base, service, ticket);
+    let response = validation::from_response(request.await);
+    pending.end_with(|history| validation_outcome(history, &response));
+    response
+}
+
+/// A ticket request in a history.
+pub(crate) fn ticket_outcome(history: &HistoryHandle, response: &TicketResponse) -> CallOutcome {
+    match response {
+        TicketResponse::Ticket(ticket) => CallOutcome::Ok(history.ticket_pseudonym(ticket)),
+        TicketResponse::LoginForm => CallOutcome::Fail("form".to_owned()),
+        _ => CallOutcome::Unknown,
+    }
+}
+
+/// A validation begins in a history.
+pub(crate) fn begin_validation(
+    history: &HistoryHandle,
+    base: &str,
+    service: &str,
+    ticket: &str,
+) -> PendingCall {
+    history.begin(base, || CallOp::Validate {
+        ticket: history.ticket_pseudonym(ticket),
+        service: service.to_owned(),
+    })
+}
+
+/// A validation in a history.
+pub(crate) fn validation_outcome(
+    history: &HistoryHandle,
+    response: &ValidationResponse,
+) -> (CallOutcome, Option<String>) {
+    match response {
+        ValidationResponse::Success { user, attributes } => (
+            CallOutcome::Ok(user.clone()),
+            history.attributes_digest(attributes),
+        ),
+        ValidationResponse::Refused { code } => (CallOutcome::Fail(code.clone()), None),
+        _ => (CallOutcome::Unknown, None),
+    }
+}

@@ -1,0 +1,233 @@
+//! Masks typed names that no source knows: people sometimes type a password into the field for the name.
+//!
+//! A mask is a digest under a key of the cluster. So all nodes write the same one, which can be counted, and whoever has only
+//! the record cannot try names. An operator who knows the name still finds its events, also after a change of keys.
+
+use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::hash::Hash;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+
+use super::{Throttle, name_digest};
+use castor_user::UserKey;
+use castor_user::name::to_skeleton;
+use castor_util::boxed;
+use castor_util::clock::Rng;
+
+/// What a mask begins with.
+const MASK_PREFIX: &str = "masked:";
+/// Bytes of the digest in a mask.
+const MASK_BYTES: usize = 10;
+/// Names that a node remembers because a source has had them.
+const MAX_KNOWN_NAMES: usize = 10_000;
+/// Masks that a node remembers, as many as refusals.
+const MAX_RECENT_MASKS: usize = 4_000;
+/// Names that are looked up at the same time. Whoever tries many gets masks for the others, and directories get no flood.
+const MAX_CONCURRENT_LOOKUPS: usize = 4;
+/// Time for the sources to find a name.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+type NameDigest = [u8; 16];
+
+/// What a node remembers of typed names.
+pub(super) struct NameCache {
+    /// A key of this process: these digests never leave it.
+    secret: [u8; 32],
+    known: Mutex<BoundedSet<NameDigest>>,
+    /// Each with the digest of its name, for searches when the key of the cluster is gone.
+    masks: Mutex<BoundedSet<(NameDigest, String)>>,
+    lookups: Semaphore,
+}
+
+/// The last values, each once.
+struct BoundedSet<T> {
+    capacity: usize,
+    members: HashSet<T>,
+    order: VecDeque<T>,
+}
+
+impl<T: Clone + Eq + Hash> BoundedSet<T> {
+    fn with_capacity(capacity: usize) -> Mutex<Self> {
+        Mutex::new(Self {
+            capacity,
+            members: HashSet::new(),
+            order: VecDeque::new(),
+        })
+    }
+
+    fn insert(&mut self, value: T) {
+        if self.members.insert(value.clone()) {
+            self.order.push_back(value);
+        }
+        if self.order.len() > self.capacity
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.members.remove(&oldest);
+        }
+    }
+}
+
+impl NameCache {
+    pub(super) fn new() -> Self {
+        Self {
+            secret: Rng::system().bytes(),
+            known: BoundedSet::with_capacity(MAX_KNOWN_NAMES),
+            masks: BoundedSet::with_capacity(MAX_RECENT_MASKS),
+            lookups: Semaphore::new(MAX_CONCURRENT_LOOKUPS),
+        }
+    }
+
+    fn digest(&self, text: &str) -> NameDigest {
+        let hash = blake3::keyed_hash(&self.secret, text.as_bytes());
+        hash.as_bytes().first_chunk().copied().unwrap_or_default()
+    }
+}
+
+impl Throttle {
+    /// Remembers that a source has this name.
+    pub fn remember_name(&self, name: &str) {
+        let cache = &self.0.names;
+        let digest = cache.digest(UserKey::new(name).as_str());
+        let known = cache.known.lock();
+        known.unwrap_or_else(PoisonError::into_inner).insert(digest);
+    }
+
+    /// The typed name for the record, or its mask if this node knows of no source that has it. Asks no directory.
+    #[boxed]
+    pub async fn loggable_name(&self, name: &str) -> String {
+        match self.is_remembered(name) || self.is_in_users_file(name).await {
+            true => name.to_owned(),
+            false => self.mask(name),
+        }
+    }
+
+    /// The same, after a look into all sources. It takes the same time for every name.
+    #[boxed]
+    pub async fn loggable_name_with_lookup(&self, name: &str) -> String {
+        match self.user_exists(name).await {
+            true => name.to_owned(),
+            false => self.mask(name),
+        }
+    }
+
+    /// Whether a source has this name; false if none can tell now.
+    #[boxed]
+    pub async fn user_exists(&self, name: &str) -> bool {
+        let config = self.0.config.load_full();
+        let name = config.authn.parse_typed_name(name);
+        let name = name.as_str();
+        if self.is_remembered(name) || self.is_in_users_file(name).await {
+            return true;
+        }
+        let Ok(_permit) = self.0.names.lookups.try_acquire() else {
+            return false;
+        };
+        let mut is_found = false;
+        for source in &self.0.handlers {
+            let result = tokio::time::timeout(LOOKUP_TIMEOUT, source.has_user(name)).await;
+            is_found |= result == Ok(Some(true));
+        }
+        if is_found {
+            self.remember_name(name);
+        }
+        is_found
+    }
+
+    fn is_remembered(&self, name: &str) -> bool {
+        let cache = &self.0.names;
+        let known = cache.known.lock();
+        let known = known.unwrap_or_else(PoisonError::into_inner);
+        known
+            .members
+            .contains(&cache.digest(UserKey::new(name).as_str()))
+    }
+
+    /// Whether the users file has the name. It answers at once.
+    async fn is_in_users_file(&self, name: &str) -> bool {
+        let file = self
+            .0
+            .handlers
+            .iter()
+            .find(|source| source.name() == "file");
+        match file {
+            Some(file) => file.has_user(name).await == Some(true),
+            None => false,
+        }
+    }
+
+    /// What stands for this name in the record.
+    pub fn mask(&self, name: &str) -> String {
+        let config = self.0.config.load();
+        let name = config.authn.parse_typed_name(name);
+        let name = name.as_str();
+        let mask = format_mask(&name_digest(self.0.replica.keyring().current(), name));
+        let cache = &self.0.names;
+        let local_digest = cache.digest(&to_skeleton(name));
+        let masks = cache.masks.lock();
+        let mut masks = masks.unwrap_or_else(PoisonError::into_inner);
+        masks.insert((local_digest, mask.clone()));
+        mask
+    }
+
+    /// Everything that may stand for this name in the record: a mask for each key, and those of keys that are gone.
+    pub fn all_masks(&self, name: &str) -> BTreeSet<String> {
+        let config = self.0.config.load();
+        let name = config.authn.parse_typed_name(name);
+        let name = name.as_str();
+        let keyring = self.0.replica.keyring();
+        let mut result: BTreeSet<String> = keyring
+            .iter()
+            .map(|key| format_mask(&name_digest(key, name)))
+            .collect();
+        let cache = &self.0.names;
+        let local_digest = cache.digest(&to_skeleton(name));
+        let masks = cache.masks.lock();
+        let masks = masks.unwrap_or_else(PoisonError::into_inner);
+        let earlier = masks
+            .order
+            .iter()
+            .filter(|(digest, _)| *digest == local_digest);
+        result.extend(earlier.map(|(_, mask)| mask.clone()));
+        result
+    }
+}
+
+/// The mask of a name with this digest.
+pub(super) fn format_mask(digest: &NameDigest) -> String {
+    let bytes = digest.iter().take(MASK_BYTES);
+    let hex: String = bytes.map(|byte| format!("{byte:02x}")).collect();
+    format!("{MASK_PREFIX}{hex}")
+}
+
+/// Whether a text is a mask.
+pub fn is_mask(text: &str) -> bool {
+    let hex = text.strip_prefix(MASK_PREFIX);
+    hex.is_some_and(|hex| {
+        hex.len() == 2 * MASK_BYTES && hex.bytes().all(|byte| byte.is_ascii_hexdigit())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bounded_set_evicts_oldest() {
+        let set = BoundedSet::with_capacity(2);
+        let mut set = set.lock().unwrap();
+        for number in [1, 2, 2, 3] {
+            set.insert(number);
+        }
+        assert_eq!(set.order, [2, 3]);
+        assert!(set.members.len() == 2 && !set.members.contains(&1));
+    }
+
+    #[test]
+    fn mask_has_fixed_length() {
+        let mask = format_mask(&[0xab; 16]);
+        assert_eq!(mask, "masked:abababababababababab");
+        assert!(is_mask(&mask) && !is_mask("masked:ab") && !is_mask("jane"));
+    }
+}

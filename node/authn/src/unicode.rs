@@ -1,0 +1,243 @@
+//! Accepts names and passwords in any Unicode normalization form.
+//!
+//! Some keyboards send `é` as one character, others as a letter followed by an accent. A hash does not show in which form the
+//! password was hashed, so each form is tried, starting with the typed one. The number of hashes depends only on the typed text.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use unicode_normalization::UnicodeNormalization as _;
+
+use zeroize::Zeroizing;
+
+use super::password::{HashPool, HashPoolBusyError, PasswordVerifier};
+use castor_user::UserKey;
+use castor_user::name::is_equivalent;
+
+/// Most bytes that one byte can become in either form.
+const MAX_EXPANSION: usize = 3;
+
+/// Finds names that were typed in another spelling.
+#[derive(Debug, Default)]
+pub struct NameIndex {
+    /// The names as written, by their folded form.
+    by_folded: HashMap<String, Vec<String>>,
+}
+
+impl NameIndex {
+    /// Collects these names.
+    pub fn new<'a>(names: impl Iterator<Item = &'a str>) -> Self {
+        let mut by_folded: HashMap<String, Vec<String>> = HashMap::new();
+        for name in names {
+            let folded = String::from(UserKey::new(name));
+            if folded != name {
+                by_folded.entry(folded).or_default().push(name.to_owned());
+            }
+        }
+        Self { by_folded }
+    }
+
+    /// The name that was probably meant by one that is spelt differently; `None` if several are possible. `is_written`
+    /// tells whether a name exists as typed.
+    pub fn resolve(
+        &self,
+        entered: &str,
+        ignore_case: bool,
+        exists: impl Fn(&str) -> bool,
+    ) -> Option<String> {
+        let folded = String::from(UserKey::new(entered));
+        let variants = self.by_folded.get(&folded).into_iter().flatten();
+        let folded_name = exists(&folded).then_some(&folded);
+        let mut candidates = variants
+            .chain(folded_name)
+            .filter(|name| ignore_case || is_equivalent(name, entered));
+        let first = candidates.next()?;
+        candidates.next().is_none().then(|| first.clone())
+    }
+}
+
+/// Whether a password matches a hash, in whichever form it was hashed. With `to_the_end` all forms are tried, so that
+/// the time does not show whether one matched.
+///
+/// # Errors
+/// [`HashPoolBusyError`] at once if the queue is full.
+pub async fn verify_password(
+    pool: &HashPool,
+    hash: &Arc<impl PasswordVerifier>,
+    entered: &Zeroizing<String>,
+    try_all: bool,
+) -> Result<bool, HashPoolBusyError> {
+    let mut is_valid = false;
+    for password in password_forms(entered) {
+        is_valid |= pool.verify(Arc::clone(hash), password).await?;
+        if is_valid && !try_all {
+            break;
+        }
+    }
+    Ok(is_valid)
+}
+
+/// All forms in which the password may have been hashed, without duplicates.
+fn password_forms(entered: &Zeroizing<String>) -> Vec<Zeroizing<String>> {
+    let mut forms = vec![entered.clone()];
+    if entered.is_ascii() {
+        return forms;
+    }
+    for form in [
+        collect_secret(entered, entered.nfc()),
+        collect_secret(entered, entered.nfd()),
+    ] {
+        if !forms.contains(&form) {
+            forms.push(form);
+        }
+    }
+    forms
+}
+
+/// The form in which a password is sent to a directory.
+pub fn to_nfc_secret(entered: &Zeroizing<String>) -> Zeroizing<String> {
+    collect_secret(entered, entered.nfc())
+}
+
+/// Reserves the memory in advance: a text that moves while it grows would leave copies that are not wiped.
+fn collect_secret(entered: &str, chars: impl Iterator<Item = char>) -> Zeroizing<String> {
+    let mut text = Zeroizing::new(String::with_capacity(entered.len() * MAX_EXPANSION));
+    text.extend(chars);
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Authenticator as _;
+    use crate::HandlerOutcome;
+    use crate::PasswordCredential;
+    use crate::costs::DummyHashKey;
+    use crate::file::FileAuthenticator;
+    use crate::password::{hash, tests::CHEAP};
+    use castor_user::UserName;
+    use castor_user::name::to_skeleton;
+    use castor_util::clock::Rng;
+
+    const COMPOSED: &str = "Ren\u{e9}e";
+    const DECOMPOSED: &str = "Rene\u{301}e";
+
+    fn resolve(names: &[&str], entered: &str, ignore_case: bool) -> Option<String> {
+        let index = NameIndex::new(names.iter().copied());
+        index.resolve(entered, ignore_case, |name| names.contains(&name))
+    }
+
+    #[test]
+    fn skeleton_ignores_what_directories_may_ignore() {
+        for name in [
+            "ada l",
+            " Ada  L",
+            "\u{ff41}da l",
+            "\u{e0}d\u{e4} l",
+            "a\u{ad}d\u{200b}a l",
+        ] {
+            assert_eq!(to_skeleton(name), "ada l", "{name:?}");
+        }
+        assert_ne!(to_skeleton("ada"), to_skeleton("eda"));
+    }
+
+    #[test]
+    fn normalization_forms_match() {
+        for (stored, entered) in [(COMPOSED, DECOMPOSED), (DECOMPOSED, COMPOSED)] {
+            for ignore_case in [false, true] {
+                let resolved = resolve(&[stored, "renee"], entered, ignore_case);
+                assert_eq!(resolved.as_deref(), Some(stored));
+            }
+        }
+        assert_eq!(resolve(&[COMPOSED], "Renee", true), None);
+    }
+
+    #[test]
+    fn case_matters_unless_ignored() {
+        for (stored, entered) in [
+            ("mlee7", "MLee7"),
+            ("MLee7", "mlee7"),
+            (COMPOSED, "RENE\u{301}E"),
+            ("ΟΔΥΣΣΕΥΣ", "οδυσσευς"),
+            ("οδυσσευς", "ΟΔΥΣΣΕΥΣ"),
+        ] {
+            assert_eq!(resolve(&[stored], entered, false), None, "{entered}");
+            assert_eq!(resolve(&[stored], entered, true).as_deref(), Some(stored));
+        }
+        assert_eq!(resolve(&["anna", "Anna"], "ANNA", true), None, "which one?");
+    }
+
+    #[tokio::test]
+    async fn password_verifies_in_any_form() {
+        let pool = HashPool::inline();
+        for original in [COMPOSED, DECOMPOSED] {
+            let text = hash(original, CHEAP, &Rng::seeded(1)).unwrap();
+            let stored = Arc::new(crate::password::StoredHash::parse(&text).unwrap());
+            for entered in [COMPOSED, DECOMPOSED] {
+                let entered = Zeroizing::new(entered.to_owned());
+                for try_all in [false, true] {
+                    let is_valid = verify_password(&pool, &stored, &entered, try_all).await;
+                    assert_eq!(is_valid, Ok(true));
+                }
+            }
+            let other = Zeroizing::new("Renee".to_owned());
+            assert_eq!(
+                verify_password(&pool, &stored, &other, false).await,
+                Ok(false)
+            );
+        }
+        let form_count = |entered: &str| password_forms(&Zeroizing::new(entered.to_owned())).len();
+        assert_eq!(
+            (
+                form_count("Renee"),
+                form_count(COMPOSED),
+                form_count(DECOMPOSED)
+            ),
+            (1, 2, 2)
+        );
+        assert_eq!(form_count(&format!("{COMPOSED}{DECOMPOSED}")), 3);
+    }
+
+    #[tokio::test]
+    async fn login_in_any_form_yields_stored_name() {
+        let hashed = hash(COMPOSED, CHEAP, &Rng::seeded(3)).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("users.toml");
+        let text = format!("[[user]]\nname = \"{COMPOSED}\"\npassword = \"{hashed}\"\n");
+        std::fs::write(&path, text).unwrap();
+        for ignore_case in [false, true] {
+            let (pool, key) = (Arc::new(HashPool::inline()), Rng::seeded(4));
+            let key = DummyHashKey::random(&key);
+            let users = FileAuthenticator::open(path.clone(), pool, key, Rng::seeded(5));
+            let users = users.unwrap().with_ignore_case(ignore_case);
+            let other_case = DECOMPOSED.to_uppercase();
+            for (name, succeeds) in [
+                (COMPOSED, true),
+                (DECOMPOSED, true),
+                (&other_case, ignore_case),
+            ] {
+                let credential = PasswordCredential::new(name, DECOMPOSED).unwrap();
+                let verdict = users.authenticate(&credential).await;
+                let user = match verdict {
+                    HandlerOutcome::Accepted(user, _) => Some(user.name),
+                    _ => None,
+                };
+                assert_eq!(
+                    user.as_ref().map(UserName::as_str),
+                    succeeds.then_some(COMPOSED),
+                    "{name}"
+                );
+                assert_eq!(users.account(name).is_some(), succeeds, "{name}");
+            }
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn normalization_stays_within_max_expansion(text in "\\PC{0,200}") {
+            for normalized in [text.nfc().collect::<String>(), text.nfd().collect()] {
+                proptest::prop_assert!(normalized.len() <= text.len() * MAX_EXPANSION);
+            }
+        }
+    }
+}

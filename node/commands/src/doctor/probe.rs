@@ -1,0 +1,268 @@
+//! Sends requests to the public address, as a browser would, with headers that no browser sends.
+//!
+//! Promises: only the host of `http.public_url` is asked, each request ends after [`REQUEST_TIMEOUT`], no redirect is followed, and
+//! nothing secret is sent. So an untrusted certificate is noted and does not end the questions. Does not: judge.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use castor_proto::limits::MAX_SERVICE_URL_BYTES;
+use http::{HeaderName, Method, Request, Uri, header};
+use http_body_util::Full;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::aws_lc_rs;
+use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio::net::TcpStream;
+
+use crate::http::send;
+use castor_api::doctor::{DiagnosticSettings, ProbeResponse};
+use castor_ops::metrics::VERSION;
+use castor_ops::outbound::load_root_store;
+
+/// Longest time for one request, from the look-up of the name to the answer.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Largest answer that is read.
+const MAX_BODY_BYTES: usize = 1 << 20;
+
+/// An address that no client has: it is reserved for documentation.
+pub(super) const FORGED_ADDRESS: &str = "192.0.2.1";
+/// A request id that no proxy makes.
+pub(super) const FORGED_ID: &str = "castor-doctor-chose-this-id";
+
+/// An answer.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PublicUrlResponse {
+    pub(super) status: u16,
+    pub(super) location: Option<String>,
+    pub(super) body: Bytes,
+    /// The address of this host on the connection.
+    pub(super) local_address: Option<IpAddr>,
+}
+
+/// What came back; an error says why nothing did.
+#[derive(Clone, Debug)]
+pub(super) struct ProbeResults {
+    /// The redirect to the login page.
+    pub(super) home: Result<PublicUrlResponse, String>,
+    /// The same with the longest service address.
+    pub(super) long_url: Result<PublicUrlResponse, String>,
+    /// How the request arrived, and the address of this host; an error if no node of this cluster answered.
+    pub(super) echo: Result<(ProbeResponse, Option<IpAddr>), String>,
+    pub(super) certificate: Option<ObservedCertificate>,
+}
+
+/// The certificate that the public address shows.
+#[derive(Clone, Debug)]
+pub(crate) struct ObservedCertificate {
+    /// When it ends, in seconds since the Unix epoch.
+    pub(crate) expires: i64,
+    /// Why this host does not trust it.
+    pub(crate) trust_error: Option<String>,
+}
+
+/// What came back for one page.
+#[derive(Clone, Debug)]
+pub(crate) struct PageProbe {
+    /// An error says why there is none.
+    pub(crate) status: Result<u16, String>,
+    pub(crate) certificate: Option<ObservedCertificate>,
+}
+
+/// Asks whether a page of the public address is there.
+pub(crate) async fn probe_page(url: &str, ca_file: Option<&Path>) -> PageProbe {
+    let (status, certificate) = match RecordingVerifier::new(ca_file) {
+        Ok(verifier) => {
+            let response = request(Method::HEAD, url, None, &verifier).await;
+            (
+                response.map(|response| response.status),
+                verifier.observed_certificate(),
+            )
+        }
+        Err(error) => (Err(error), None),
+    };
+    PageProbe {
+        status,
+        certificate,
+    }
+}
+
+/// Asks the public address three times at once.
+///
+/// # Errors
+/// Why it cannot be asked.
+pub(super) async fn probe_public_url(
+    url: &str,
+    settings: &DiagnosticSettings,
+    token: &str,
+) -> Result<ProbeResults, String> {
+    let verifier = RecordingVerifier::new(settings.ca_file.as_deref())?;
+    let address = "https://example.org/";
+    let long = format!(
+        "{address}{}",
+        "x".repeat(MAX_SERVICE_URL_BYTES - address.len())
+    );
+    let id_header = settings.request_id_header.as_deref();
+    let get = async |url: String| request(Method::GET, &url, id_header, &verifier).await;
+    let (home, long_url, echo) = tokio::join!(
+        get(format!("{url}/")),
+        get(format!("{url}/?service={long}")),
+        get(format!("{url}/doctor?token={token}")),
+    );
+    let echo = echo.and_then(|response| {
+        let echo = serde_json::from_slice(&response.body);
+        let echo = echo.map_err(|_| {
+            format!(
+                "The response to {url}/doctor has status {} and is not from a node of this release: the reverse proxy must forward this path",
+                response.status
+            )
+        })?;
+        Ok((echo, response.local_address))
+    });
+    let certificate = verifier.observed_certificate();
+    Ok(ProbeResults {
+        home,
+        long_url,
+        echo,
+        certificate,
+    })
+}
+
+async fn request(
+    method: Method,
+    url: &str,
+    id_header: Option<&str>,
+    verifier: &Arc<RecordingVerifier>,
+) -> Result<PublicUrlResponse, String> {
+    tokio::time::timeout(REQUEST_TIMEOUT, exchange(method, url, id_header, verifier))
+        .await
+        .map_err(|_| format!("no answer within {} s", REQUEST_TIMEOUT.as_secs()))?
+        .map_err(|error| format!("{error:#}"))
+}
+
+async fn exchange(
+    method: Method,
+    url: &str,
+    id_header: Option<&str>,
+    verifier: &Arc<RecordingVerifier>,
+) -> anyhow::Result<PublicUrlResponse> {
+    let uri: Uri = url.parse()?;
+    let host = uri.host().unwrap_or_default();
+    let server_name = host
+        .trim_start_matches('[')
+        .trim_end_matches(']')
+        .to_owned();
+    let stream = TcpStream::connect((server_name.as_str(), uri.port_u16().unwrap_or(443))).await?;
+    let local = stream.local_addr()?.ip().to_canonical();
+    let provider = Arc::new(aws_lc_rs::default_provider());
+    let mut config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::clone(verifier) as _)
+        .with_no_client_auth();
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
+    let stream = connector
+        .connect(ServerName::try_from(server_name)?, stream)
+        .await?;
+    let path = uri.path_and_query().map_or("/", |path| path.as_str());
+    let authority = uri.authority().map_or(host, |authority| authority.as_str());
+    let mut request = Request::builder()
+        .method(method)
+        .uri(path)
+        .header(header::HOST, authority)
+        .header(header::USER_AGENT, format!("castor-doctor/{VERSION}"))
+        .header(header::CONNECTION, "close")
+        .header("x-forwarded-for", FORGED_ADDRESS)
+        .header("x-forwarded-proto", "http");
+    if let Some(name) = id_header {
+        request = request.header(HeaderName::try_from(name)?, FORGED_ID);
+    }
+    let response = send(stream, request.body(Full::default())?, MAX_BODY_BYTES).await?;
+    let location = response.headers.get(header::LOCATION);
+    Ok(PublicUrlResponse {
+        status: response.status.as_u16(),
+        location: location
+            .map(|location| String::from_utf8_lossy(location.as_bytes()).into_owned()),
+        body: response.body,
+        local_address: Some(local),
+    })
+}
+
+/// Notes the certificate and whether this host trusts it, and lets the handshake go on.
+#[derive(Debug)]
+struct RecordingVerifier {
+    inner: Arc<WebPkiServerVerifier>,
+    observed: Mutex<Option<ObservedCertificate>>,
+}
+
+impl RecordingVerifier {
+    fn new(ca_file: Option<&Path>) -> Result<Arc<Self>, String> {
+        let roots = load_root_store(ca_file).map_err(|error| error.to_string())?;
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
+        let inner = inner.map_err(|error| format!("{error}; install ca-certificates"))?;
+        let observed = Mutex::default();
+        Ok(Arc::new(Self { inner, observed }))
+    }
+
+    fn observed_certificate(&self) -> Option<ObservedCertificate> {
+        let observed = self.observed.lock();
+        observed.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+impl ServerCertVerifier for RecordingVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let result = self.inner.verify_server_cert(
+            end_entity,
+            intermediates,
+            server_name,
+            ocsp_response,
+            now,
+        );
+        let (_, parsed) = x509_parser::parse_x509_certificate(end_entity)
+            .map_err(|_| rustls::CertificateError::BadEncoding)?;
+        let observed = ObservedCertificate {
+            expires: parsed.validity().not_after.timestamp(),
+            trust_error: result.err().map(|error| error.to_string()),
+        };
+        *self.observed.lock().unwrap_or_else(PoisonError::into_inner) = Some(observed);
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.inner
+            .verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.inner
+            .verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.inner.supported_verify_schemes()
+    }
+}

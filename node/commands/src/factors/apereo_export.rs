@@ -1,0 +1,407 @@
+//! Reads the second factors that Apereo CAS has exported: a file for each device, or the file of a whole store.
+//!
+//! Promises: whatever cannot be taken is named, without its secret. Does not: change anything.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use castor_factors::totp::TotpSecret;
+use castor_factors::webauthn::WebauthnCredential;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, Zoned};
+use serde_json::{Value, json};
+
+use crate::table::sanitize;
+use castor_user::UserKey;
+use castor_util::formatting::to_hex;
+use castor_util::text::decode;
+
+/// Largest file that is read. One of a whole repository has less than a kilobyte for each device.
+const MAX_FILE_BYTES: u64 = 64 << 20;
+/// Most files of a folder.
+const MAX_FILES: usize = 200_000;
+/// Most lists within lists: Java writes the type of a list around it.
+const MAX_DEPTH: usize = 4;
+/// Longest name that a key has for a person, in bytes (WebAuthn Level 3, section 5.4.3).
+const MAX_USER_HANDLE_BYTES: usize = 64;
+/// Members of which every device has one.
+const DEVICE_FIELDS: [&str; 3] = ["username", "secretKey", "credential"];
+
+/// What the files have.
+#[derive(Default)]
+pub(super) struct ApereoMfaExport {
+    /// The factors of each person, by their name in one spelling.
+    users: BTreeMap<UserKey, ExportedUser>,
+    /// What cannot be taken, and why.
+    pub(super) rejected: Vec<String>,
+}
+
+#[derive(Default)]
+struct ExportedUser {
+    name: String,
+    totp: Vec<Value>,
+    security_keys: Vec<Value>,
+}
+
+impl ApereoMfaExport {
+    /// Reads files, and all JSON files of folders.
+    ///
+    /// # Errors
+    /// A folder cannot be read, or has no such file.
+    pub(super) fn read(paths: &[PathBuf]) -> anyhow::Result<Self> {
+        let mut export = Self::default();
+        for path in paths {
+            for file in list_json_files(path)? {
+                export.add_file(&file);
+            }
+        }
+        Ok(export)
+    }
+
+    /// Whether there are security keys.
+    pub(super) fn has_security_keys(&self) -> bool {
+        self.users
+            .values()
+            .any(|user| !user.security_keys.is_empty())
+    }
+
+    /// The people, as a node takes them.
+    pub(super) fn users_json(&self) -> Vec<Value> {
+        let as_json = |user: &ExportedUser| {
+            let mut value = json!({ "user": user.name, "apps": user.totp });
+            // A node of an earlier release knows no keys.
+            if !user.security_keys.is_empty() {
+                value["keys"] = json!(user.security_keys);
+            }
+            value
+        };
+        self.users.values().map(as_json).collect()
+    }
+
+    fn add_file(&mut self, path: &Path) {
+        let file_name = sanitize(&path.display().to_string());
+        match read_devices(path) {
+            Ok(devices) => devices
+                .iter()
+                .for_each(|device| self.add_device(&file_name, device)),
+            Err(error) => self.rejected.push(format!("{file_name}: {error:#}")),
+        }
+    }
+
+    fn add_device(&mut self, file: &str, device: &Value) {
+        let is_key = device["credential"].is_object();
+        let user = match trimmed_str(&device["username"]) {
+            "" => trimmed_str(&device["userIdentity"]["name"]),
+            user => user,
+        };
+        let parsed = match user {
+            "" => Err("it has no username".to_owned()),
+            _ if is_key => convert_security_key(device),
+            _ => convert_totp(device),
+        };
+        let result = parsed.and_then(|factor| {
+            let entry = self
+                .users
+                .entry(UserKey::new(user))
+                .or_insert_with(|| ExportedUser {
+                    name: user.to_owned(),
+                    ..ExportedUser::default()
+                });
+            if is_key {
+                return entry.add_key(factor);
+            }
+            entry.totp.push(factor);
+            Ok(())
+        });
+        if let Err(reason) = result {
+            let kind = if is_key {
+                "a security key"
+            } else {
+                "a TOTP app"
+            };
+            let owner = match user {
+                "" => String::new(),
+                user => format!(", {kind} of {}", sanitize(user)),
+            };
+            self.rejected.push(format!("{file}{owner}: {reason}"));
+        }
+    }
+}
+
+impl ExportedUser {
+    /// Passkeys say at each sign-in what they call the person, and all have to say the same.
+    fn add_key(&mut self, key: Value) -> Result<(), String> {
+        let first = self.security_keys.first().unwrap_or(&key);
+        if first["handle"] != key["handle"] {
+            return Err(
+                "its userIdentity.id differs from that of the user's first key: the user must \
+                 register it again"
+                    .to_owned(),
+            );
+        }
+        self.security_keys.push(key);
+        Ok(())
+    }
+}
+
+fn trimmed_str(value: &Value) -> &str {
+    value.as_str().map(str::trim).unwrap_or_default()
+}
+
+/// An app as a node takes it.
+fn convert_totp(device: &Value) -> Result<Value, String> {
+    let secret = trimmed_str(&device["secretKey"]);
+    if device["records"].is_string() {
+        return Err(
+            "it is from a database, where devices can be encrypted: export them from the actuator \
+             endpoint webAuthnDevices/export"
+                .to_owned(),
+        );
+    }
+    if secret.contains('.') {
+        return Err(
+            "its secretKey is encrypted: export it from gauthCredentialRepository/export"
+                .to_owned(),
+        );
+    }
+    TotpSecret::from_base32(secret).map_err(|error| format!("its secretKey {error}"))?;
+    let since = parse_java_time(&device["registrationDate"]);
+    Ok(json!({ "name": trimmed_str(&device["name"]), "since": since, "secret": secret }))
+}
+
+/// A security key as a node takes it.
+fn convert_security_key(device: &Value) -> Result<Value, String> {
+    let exported = &device["credential"];
+    let handle = URL_SAFE_NO_PAD.decode(trimmed_str(&device["userIdentity"]["id"]));
+    let handle = handle
+        .ok()
+        .filter(|handle| (1..=MAX_USER_HANDLE_BYTES).contains(&handle.len()))
+        .ok_or("its userIdentity.id cannot be read")?;
+    let credential = json!({
+        "id": exported["credentialId"],
+        "public_key": exported["publicKeyCose"],
+        "sign_count": exported["signatureCount"].as_u64().unwrap_or_default(),
+    });
+    let credential: WebauthnCredential = serde_json::from_value(credential)
+        .map_err(|_| "its credentialId, publicKeyCose or signatureCount cannot be read")?;
+    credential.validate().map_err(|error| error.to_string())?;
+    Ok(json!({
+        "name": trimmed_str(&device["credentialNickname"]),
+        "since": parse_java_time(&device["registrationTime"]),
+        "handle": to_hex(&handle),
+        "credential": credential,
+    }))
+}
+
+/// The JSON files that were named.
+fn list_json_files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let file_name = || path.display().to_string();
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(path).with_context(file_name)? {
+        let path = entry.with_context(file_name)?.path();
+        if path
+            .extension()
+            .is_some_and(|extension| extension.eq_ignore_ascii_case("json"))
+        {
+            files.push(path);
+        }
+        if files.len() > MAX_FILES {
+            return Err(anyhow!("{} has more than {MAX_FILES} files", file_name()));
+        }
+    }
+    if files.is_empty() {
+        return Err(anyhow!("{} has no JSON file", file_name()));
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// The devices in a file: one, a list, or those of a store.
+fn read_devices(path: &Path) -> anyhow::Result<Vec<Value>> {
+    let bytes = castor_util::files::read_whole(path, MAX_FILE_BYTES)?;
+    if bytes.starts_with(b"PK") {
+        return Err(anyhow!(
+            "this is a ZIP file: unpack it, and name the folder"
+        ));
+    }
+    let value = serde_json::from_str::<Value>(&decode(&bytes)?);
+    let value = value.context("it is not JSON")?;
+    let mut devices = Vec::new();
+    collect_devices(value, MAX_DEPTH, &mut devices);
+    match devices.len() {
+        0 => Err(anyhow!("there is no device in it")),
+        _ => Ok(devices),
+    }
+}
+
+fn collect_devices(value: Value, depth: usize, devices: &mut Vec<Value>) {
+    let children: Vec<Value> = match value {
+        Value::Array(values) => values,
+        Value::Object(fields) if DEVICE_FIELDS.iter().any(|name| fields.contains_key(*name)) => {
+            devices.push(Value::Object(fields));
+            return;
+        }
+        // A store has the devices of each person below the name.
+        Value::Object(users) => users.into_iter().map(|(_, devices)| devices).collect(),
+        _ => return,
+    };
+    if depth > 0 {
+        for value in children {
+            collect_devices(value, depth - 1, devices);
+        }
+    }
+}
+
+/// A date as Java writes it, as text or in seconds since 1970, in milliseconds since then.
+fn parse_java_time(value: &Value) -> Option<u64> {
+    if let Some(seconds) = value.as_f64() {
+        let since = Duration::try_from_secs_f64(seconds).ok()?;
+        return u64::try_from(since.as_millis()).ok();
+    }
+    let text = trimmed_str(value);
+    let zoned = text.parse::<Zoned>().map(|zoned| zoned.timestamp());
+    let timestamp = zoned.or_else(|_| text.parse::<Timestamp>()).or_else(|_| {
+        let civil = text.parse::<DateTime>()?;
+        Ok::<_, jiff::Error>(civil.to_zoned(TimeZone::UTC)?.timestamp())
+    });
+    u64::try_from(timestamp.ok()?.as_millisecond()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn export_from(devices: &[Value]) -> ApereoMfaExport {
+        let mut export = ApereoMfaExport::default();
+        devices
+            .iter()
+            .for_each(|device| export.add_device("a.json", device));
+        export
+    }
+
+    #[test]
+    fn devices_are_found_in_every_export_layout() {
+        let folder = tempfile::tempdir().unwrap();
+        let device = r#"{"@class": "org.apereo.cas.gauth.credential.GoogleAuthenticatorAccount",
+            "scratchCodes": ["java.util.ArrayList", [14883628]], "id": 1, "secretKey": "JBSWY3DPEHPK3PXPJBSWY3DP",
+            "validationCode": 5, "username": "Jane", "name": "phone", "registrationDate": "2018-06-20T09:47:31.761155Z"}"#;
+        for (index, text) in [
+            device.to_owned(),
+            format!("[{device}]"),
+            format!(r#"["java.util.ArrayList", [{device}]]"#),
+            format!(r#"{{"jane": [{device}]}}"#),
+        ]
+        .iter()
+        .enumerate()
+        {
+            std::fs::write(folder.path().join(format!("{index}.json")), text).unwrap();
+        }
+        let export = ApereoMfaExport::read(&[folder.path().to_owned()]).unwrap();
+        assert_eq!(export.rejected, [""; 0]);
+        assert!(!export.has_security_keys());
+        let users = export.users_json();
+        assert_eq!((users.len(), &users[0]["user"]), (1, &json!("Jane")));
+        assert_eq!(users[0]["apps"].as_array().unwrap().len(), 4);
+        assert_eq!(users[0]["apps"][0]["since"], 1_529_488_051_761_u64);
+        assert_eq!(users[0].get("keys"), None);
+    }
+
+    /// The file was written with webauthn-server-core 2.1.0 by classes rebuilt after the sources of Apereo CAS
+    /// (`CredentialRegistration`, `WebAuthnUtils`), not by a running server. Its key was made for it.
+    #[test]
+    fn security_key_fields_are_preserved() {
+        let device = include_str!("../../../factors/testdata/apereo.json");
+        let device: Value = serde_json::from_str(device).unwrap();
+        let mut other = device.clone();
+        other["userIdentity"]["id"] = json!("AAAA");
+        let export = export_from(&[device.clone(), other]);
+        assert!(export.has_security_keys());
+        assert_eq!(export.rejected.len(), 1, "{:?}", export.rejected);
+        let users = export.users_json();
+        let key = &users[0]["keys"][0];
+        assert_eq!(users[0]["user"], "casuser");
+        assert_eq!(users[0]["keys"].as_array().unwrap().len(), 1);
+        assert_eq!(
+            (&key["name"], &key["since"]),
+            (&json!("Blue key"), &json!(1_796_026_530_123_u64))
+        );
+        assert_eq!(key["handle"].as_str().unwrap().len(), 64);
+        assert_eq!(key["credential"]["sign_count"], 5);
+        for (field, value) in [
+            ("credentialId", json!("")),
+            ("publicKeyCose", json!("pQEC")),
+            ("publicKeyCose", Value::Null),
+        ] {
+            let mut damaged = device.clone();
+            damaged["credential"][field] = value;
+            assert!(export_from(&[damaged]).users_json().is_empty(), "{field}");
+        }
+    }
+
+    #[test]
+    fn rejected_devices_are_reported_without_secret() {
+        for (device, expected) in [
+            (json!({ "secretKey": "JBSWY3DPEHPK3PXP" }), "no username"),
+            (
+                json!({ "username": "joe", "secretKey": "eyJh.eyJi.c2ln" }),
+                "encrypted",
+            ),
+            (
+                json!({ "username": "joe", "secretKey": "JBSWY3DP" }),
+                "80 bits",
+            ),
+            (json!({ "username": "joe" }), "80 bits"),
+            (
+                json!({ "username": "joe", "records": "eyJh.eyJi.c2ln" }),
+                "webAuthnDevices/export",
+            ),
+            (
+                json!({ "username": "joe", "credential": {} }),
+                "userIdentity.id",
+            ),
+        ] {
+            let mut export = export_from(&[device]);
+            let reason = export.rejected.pop().unwrap();
+            assert!(
+                reason.contains(expected) && !reason.contains("JBSW"),
+                "{reason}"
+            );
+            assert!(export.users_json().is_empty());
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let zip = folder.path().join("apps.zip");
+        std::fs::write(&zip, b"PK\x03\x04").unwrap();
+        assert!(
+            read_devices(&zip)
+                .unwrap_err()
+                .to_string()
+                .contains("unpack")
+        );
+        assert!(list_json_files(folder.path()).is_err());
+    }
+
+    #[test]
+    fn java_time_formats_are_parsed() {
+        for (value, expected_ms) in [
+            (json!("1970-01-01T00:00:01Z"), Some(1_000)),
+            (json!("1970-01-01T00:00:01Z[UTC]"), Some(1_000)),
+            (json!("1970-01-01T00:01Z"), Some(60_000)),
+            (json!("1970-01-01T00:01"), Some(60_000)),
+            (json!(1.5), Some(1_500)),
+            (json!(-1), None),
+            (json!(""), None),
+            (json!("gestern"), None),
+            (Value::Null, None),
+        ] {
+            assert_eq!(parse_java_time(&value), expected_ms, "{value}");
+        }
+    }
+}

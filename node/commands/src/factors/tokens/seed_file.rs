@@ -1,0 +1,197 @@
+//! The tokens in the files of their makers.
+
+use castor_factors::token::{HardwareToken, TotpAlgorithm};
+use castor_factors::totp::TotpSecret;
+use encoding_rs::WINDOWS_1252;
+use zeroize::Zeroizing;
+
+use super::csv;
+use super::pskc::{self, TransportSecret};
+use crate::CommandError;
+use crate::table::sanitize;
+use castor_api::tokens::NewHardwareToken;
+use castor_util::text::{TextDecodeError, decode};
+
+/// What files have.
+#[derive(Default)]
+pub(super) struct ParsedTokens {
+    pub(super) tokens: Vec<NewHardwareToken>,
+    /// What cannot be taken, with the reason.
+    pub(super) rejected: Vec<String>,
+    /// Columns that are not used.
+    pub(super) notes: Vec<String>,
+}
+
+/// What names a token in a message, and the token or why it cannot be taken.
+pub(super) type LabeledToken = (String, Result<NewHardwareToken, String>);
+
+/// What a file says of a token. What it leaves out is as with most tokens.
+#[derive(Default)]
+pub(super) struct RawTokenFields<'a> {
+    pub(super) serial: &'a str,
+    pub(super) kind: &'a str,
+    pub(super) digits: &'a str,
+    pub(super) period: &'a str,
+    pub(super) algorithm: &'a str,
+    /// The moving factor of HOTP.
+    pub(super) counter: &'a str,
+    /// By how many steps its clock is ahead.
+    pub(super) drift_steps: &'a str,
+}
+
+/// A whole number with blanks around it, and perhaps with its unit, such as `60 s`. `otherwise` if there is none.
+fn parse_number(text: &str, default: i64) -> Option<i64> {
+    let text = text.trim();
+    let end = text
+        .char_indices()
+        .find(|(index, c)| !(c.is_ascii_digit() || (*index == 0 && *c == '-')));
+    let (number, unit) = text.split_at(end.map_or(text.len(), |(index, _)| index));
+    // Spreadsheets write 60.0, too.
+    let unit = unit.trim().trim_start_matches(['.', ',']).trim_matches('0');
+    match (text, unit.to_lowercase().as_str()) {
+        ("", _) => Some(default),
+        (_, "" | "s" | "sec" | "secs" | "second" | "seconds" | "digits") => number.parse().ok(),
+        _ => None,
+    }
+}
+
+fn parse_algorithm(text: &str) -> Option<TotpAlgorithm> {
+    let chars = text.chars().filter(char::is_ascii_alphanumeric);
+    let text = chars.collect::<String>().to_lowercase();
+    let bits = text
+        .rsplit_once("sha")
+        .map_or(text.as_str(), |(_, bits)| bits);
+    match bits {
+        "" | "1" | "160" => Some(TotpAlgorithm::Sha1),
+        "256" | "2256" => Some(TotpAlgorithm::Sha256),
+        "512" | "2512" => Some(TotpAlgorithm::Sha512),
+        _ => None,
+    }
+}
+
+impl RawTokenFields<'_> {
+    /// The token with this secret.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub(super) fn to_token(
+        &self,
+        secret: Result<TotpSecret, String>,
+    ) -> Result<NewHardwareToken, String> {
+        let kind = self.kind.trim().to_lowercase();
+        let kind_is = |suffixes: &[&str]| suffixes.iter().any(|suffix| kind.ends_with(suffix));
+        // Lists of both kinds have a counter of 0 for tokens with a time step.
+        let has_counter = !matches!(
+            (self.counter.trim(), self.period.is_empty()),
+            ("", _) | ("0", false)
+        );
+        let is_hotp = has_counter || self.algorithm.to_lowercase().contains("hotp");
+        if kind_is(&["hotp", "event", "counter"]) || kind.is_empty() && is_hotp {
+            return Err(
+                "it is a counter-based token (HOTP). Castor supports only time-based tokens (TOTP)"
+                    .to_owned(),
+            );
+        }
+        if !(kind.is_empty() || kind_is(&["totp", "time"])) {
+            let kind = sanitize(self.kind.trim());
+            return Err(format!(
+                "{kind} is an unknown token type: Castor supports only TOTP"
+            ));
+        }
+        let invalid =
+            |label: &str, text: &str| format!("{} is not a valid {label}", sanitize(text.trim()));
+        let digits = parse_number(self.digits, 6).and_then(|digits| u8::try_from(digits).ok());
+        let seconds = parse_number(self.period, 30).and_then(|seconds| u32::try_from(seconds).ok());
+        let token = HardwareToken::new(
+            secret?,
+            parse_algorithm(self.algorithm)
+                .ok_or_else(|| invalid("TOTP algorithm", self.algorithm))?,
+            digits.ok_or_else(|| invalid("number of digits", self.digits))?,
+            seconds.ok_or_else(|| invalid("number of seconds", self.period))?,
+        );
+        Ok(NewHardwareToken {
+            serial: self.serial.trim().to_owned(),
+            token: token.map_err(|error| error.to_string())?,
+            drift_steps: parse_number(self.drift_steps, 0)
+                .ok_or_else(|| invalid("number of time steps", self.drift_steps))?,
+        })
+    }
+}
+
+/// The text of a file. What matters in it is ASCII, so any code page will do.
+fn decode_text(bytes: &[u8]) -> Result<Zeroizing<String>, TextDecodeError> {
+    match decode(bytes) {
+        Err(TextDecodeError::NotUtf8 { .. }) => {
+            decode(Zeroizing::new(WINDOWS_1252.decode(bytes).0.into_owned()).as_bytes())
+        }
+        other => other,
+    }
+    .map(Zeroizing::new)
+}
+
+impl ParsedTokens {
+    /// Adds what a file has.
+    ///
+    /// # Errors
+    /// The file is none of a maker, or its key is missing.
+    pub(super) fn add_file(
+        &mut self,
+        name: &str,
+        bytes: &[u8],
+        key: &TransportSecret,
+    ) -> Result<(), CommandError> {
+        let invalid = |message: &str| CommandError::Usage(format!("{name}: {message}"));
+        if bytes.starts_with(b"PK\x03\x04") {
+            return Err(invalid(
+                "is a workbook or an archive. Save the sheet as CSV, or unpack the archive",
+            ));
+        }
+        let text = decode_text(bytes).map_err(|error| invalid(&error.to_string()))?;
+        let mut notes = Vec::new();
+        let is_xml = text.trim_start().starts_with('<');
+        let rows = match is_xml {
+            true => pskc::parse(&text, key),
+            false => csv::parse(&text, &mut notes),
+        };
+        self.notes
+            .extend(notes.iter().map(|note| format!("{name}: {note}")));
+        for (label, token) in rows.map_err(|message| invalid(&message))? {
+            match token {
+                Ok(token) => self.tokens.push(token),
+                Err(reason) => self
+                    .rejected
+                    .push(format!("{name}: {}: {reason}", sanitize(&label))),
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn vendor_spellings_of_numbers_and_algorithms_are_parsed() {
+        for (text, expected) in [
+            ("", Some(7)),
+            (" 60 ", Some(60)),
+            ("60s", Some(60)),
+            ("60.0", Some(60)),
+            ("-4", Some(-4)),
+            ("60 min", None),
+            ("x", None),
+        ] {
+            assert_eq!(parse_number(text, 7), expected, "{text}");
+        }
+        for (text, expected) in [
+            ("", Some(TotpAlgorithm::Sha1)),
+            ("SHA-1", Some(TotpAlgorithm::Sha1)),
+            ("HMAC-SHA256", Some(TotpAlgorithm::Sha256)),
+            ("sha512", Some(TotpAlgorithm::Sha512)),
+            ("md5", None),
+        ] {
+            assert_eq!(parse_algorithm(text), expected, "{text}");
+        }
+    }
+}

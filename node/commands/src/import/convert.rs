@@ -1,0 +1,691 @@
+//! Decides what happens to each property, and makes a castor.toml that the loader accepts.
+
+use std::collections::BTreeMap;
+
+use toml::Value;
+
+use super::super::CommandError;
+use super::super::table::sanitize;
+use super::attribute_sources;
+use super::claims;
+use super::databases;
+use super::directories;
+use super::duo;
+use super::hook;
+use super::old_names::current_name;
+use super::order;
+use super::properties::{self, Placeholders, Property};
+use super::rest;
+use super::rules::{self, ImportRule};
+use super::transformation;
+use super::upstream;
+use super::values::{self, MappingResult, SettingList};
+use castor_config::{self as config, ConfigSources};
+
+/// The name of the result.
+const OUTPUT_FILE_NAME: &str = "castor.toml";
+
+/// Keys whose values are tables of their own.
+const TABLE_SETTINGS: [&str; 4] = [
+    databases::SETTING,
+    directories::SETTING,
+    attribute_sources::SETTING,
+    upstream::SETTING,
+];
+
+/// Keys that each node has for itself: the old server's would be wrong there.
+const PER_NODE_SETTINGS: [&str; 2] = ["http.listen", "services.folder"];
+
+/// The message for a property without a rule.
+const UNKNOWN_NOTE: &str = "not known";
+
+/// Castor's defaults of `authn.throttle.user_failures` and `authn.throttle.window`.
+const DEFAULT_THROTTLE_FAILURES: i64 = 5;
+const DEFAULT_THROTTLE_WINDOW_MS: u64 = 15 * 60 * 1_000;
+
+/// The result for a property.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum ImportStatus {
+    /// Castor has these keys for it.
+    Mapped(SettingList),
+    /// Castor has these keys for it, but the operator has to look at them.
+    NeedsReview(SettingList),
+    /// Castor does this without a key, or does not need it.
+    NotNeeded,
+    /// A later line of the file replaces it.
+    Overridden,
+    /// Castor has no counterpart.
+    NotSupported {
+        /// Whether somebody may rely on it to keep people out.
+        security: bool,
+    },
+}
+
+/// A property and its result.
+#[derive(Clone, Debug)]
+pub(super) struct PropertyOutcome {
+    pub(super) line: usize,
+    pub(super) name: String,
+    pub(super) status: ImportStatus,
+    pub(super) note: String,
+}
+
+impl PropertyOutcome {
+    /// Whether the operator must check it before people sign in.
+    pub(super) fn needs_attention(&self) -> bool {
+        matches!(
+            self.status,
+            ImportStatus::NeedsReview(_) | ImportStatus::NotSupported { security: true }
+        )
+    }
+
+    /// Whether there is a rule for it.
+    pub(super) fn is_known(&self) -> bool {
+        self.note != UNKNOWN_NOTE
+    }
+}
+
+/// The results for a whole file.
+#[derive(Debug)]
+pub(super) struct ConfigImport {
+    /// In the order of the file.
+    pub(super) outcomes: Vec<PropertyOutcome>,
+    /// Each key with its value and the property that it comes from.
+    settings: BTreeMap<&'static str, (Value, String)>,
+    /// Directories and providers that lack something, as text.
+    incomplete: Vec<String>,
+    /// Decisions that no single property stands for, each at the first property of its subject.
+    group_decisions: Vec<PropertyOutcome>,
+    /// Commands that the operator has to run.
+    pub(super) commands: Vec<String>,
+}
+
+/// Decides about every property of a file.
+///
+/// # Errors
+///
+/// When the loader refuses the result, which the tests rule out for all properties that they
+/// contain.
+pub(super) fn import(properties: Vec<Property>) -> Result<ConfigImport, CommandError> {
+    import_with_accounts(properties, false)
+}
+
+/// The same for a configuration that may have accounts of its own already.
+pub(super) fn import_with_accounts(
+    properties: Vec<Property>,
+    has_accounts: bool,
+) -> Result<ConfigImport, CommandError> {
+    let (properties, overridden) = properties::deduplicate(properties);
+    let placeholders = Placeholders::new(&properties);
+    let rank = |property: &Property| {
+        rules::find_rule(&property.canonical()).map_or(usize::MAX, |(index, _)| index)
+    };
+    // The newer name of a property is earlier in the table and has priority.
+    let mut order: Vec<&Property> = properties.iter().collect();
+    order.sort_by_cached_key(|property| rank(property));
+    let mut import = ConfigImport {
+        outcomes: Vec::new(),
+        settings: BTreeMap::new(),
+        incomplete: Vec::new(),
+        group_decisions: Vec::new(),
+        commands: Vec::new(),
+    };
+    for property in order {
+        let outcome = apply_rule(property, &placeholders, &mut import.settings);
+        import.outcomes.push(outcome);
+    }
+    let (imported, incomplete) =
+        directories::import(&properties, &placeholders, &mut import.outcomes);
+    import.incomplete = incomplete;
+    if let Some(imported) = imported {
+        let origin = "cas.authn.ldap".to_owned();
+        import
+            .settings
+            .insert(directories::SETTING, (imported, origin));
+    }
+    if let Some(imported) = transformation::import(&properties, &placeholders, &mut import.outcomes)
+    {
+        let origin = "principal-transformation.pattern".to_owned();
+        import
+            .settings
+            .insert(transformation::SETTING, (imported, origin));
+    }
+    if let Some(imported) = databases::import(&properties, &placeholders, &mut import.outcomes) {
+        import
+            .settings
+            .insert(databases::SETTING, (imported, "cas.authn.jdbc".to_owned()));
+    }
+    if let Some(imported) =
+        attribute_sources::import(&properties, &placeholders, &mut import.outcomes)
+    {
+        let origin = "cas.authn.attribute-repository".to_owned();
+        import
+            .settings
+            .insert(attribute_sources::SETTING, (imported, origin));
+    }
+    for (key, value) in claims::import(&properties, &placeholders, &mut import.outcomes) {
+        let origin = "cas.authn.oidc.core".to_owned();
+        import.settings.insert(key, (value, origin));
+    }
+    import.derive_public_url(&properties, &placeholders);
+    import.import_providers(&properties, &placeholders, has_accounts);
+    import.clamp_idle_timeout();
+    import.clamp_throttle_delay();
+    import.note_raised_throttle_window(&properties, &placeholders);
+    import.note_weak_throttle();
+    if let Some(url) = rest::import(
+        &properties,
+        &placeholders,
+        &import.to_toml(""),
+        &mut import.outcomes,
+    ) {
+        import
+            .settings
+            .insert(rest::SETTING, (url, "cas.authn.rest".to_owned()));
+    }
+    import.report_order();
+    import
+        .outcomes
+        .extend(overridden.into_iter().map(|earlier| PropertyOutcome {
+            line: earlier.property.line,
+            name: earlier.property.name,
+            status: ImportStatus::Overridden,
+            note: format!("line {} overrides it", earlier.by_line),
+        }));
+    import.outcomes.sort_by_key(|outcome| outcome.line);
+    match validate_toml(&import.to_toml("")) {
+        Ok(()) => Ok(import),
+        Err(message) => Err(anyhow::anyhow!("the resulting setting is invalid: {message}").into()),
+    }
+}
+
+fn apply_rule(
+    property: &Property,
+    placeholders: &Placeholders<'_>,
+    settings: &mut BTreeMap<&'static str, (Value, String)>,
+) -> PropertyOutcome {
+    let canonical = property.canonical();
+    let value = placeholders.resolve(&property.value);
+    let value = value.and_then(|value| match value.starts_with("{c") {
+        true => Err(directories::ENCRYPTED_NOTE.to_owned()),
+        false => Ok(value),
+    });
+    let unsupported =
+        |security: bool, note: String| (ImportStatus::NotSupported { security }, note);
+    let (status, note) = match rules::find_rule(&canonical).map(|(_, rule)| rule) {
+        None => unsupported(
+            rules::looks_security_relevant(&canonical),
+            UNKNOWN_NOTE.to_owned(),
+        ),
+        Some(ImportRule::NotNeeded(reason)) => (ImportStatus::NotNeeded, (*reason).to_owned()),
+        Some(ImportRule::Unsupported(reason)) => unsupported(true, (*reason).to_owned()),
+        Some(ImportRule::Dropped(reason)) => unsupported(false, (*reason).to_owned()),
+        Some(ImportRule::NotNeededIf(accepted, reason)) => match value {
+            Ok(value) if accepted.contains(&value.as_str()) => {
+                (ImportStatus::NotNeeded, (*reason).to_owned())
+            }
+            Ok(_) | Err(_) => unsupported(true, format!("this value has no equivalent: {reason}")),
+        },
+        Some(ImportRule::Map(map, security)) => {
+            match value
+                .and_then(|value| map(&value))
+                .and_then(|mapped| check_settings(mapped, settings))
+            {
+                Ok(mapped) => {
+                    for (key, value) in &mapped {
+                        settings.insert(key, (value.clone(), property.name.clone()));
+                    }
+                    mapped_status(mapped)
+                }
+                Err(reason) => unsupported(*security, reason),
+            }
+        }
+    };
+    PropertyOutcome {
+        line: property.line,
+        name: property.name.clone(),
+        status,
+        note,
+    }
+}
+
+fn mapped_status(settings: SettingList) -> (ImportStatus, String) {
+    if settings.is_empty() {
+        return (ImportStatus::NotNeeded, "not set".to_owned());
+    }
+    let note = format_settings(&settings);
+    (ImportStatus::Mapped(settings), note)
+}
+
+fn format_settings(settings: &SettingList) -> String {
+    let settings = settings
+        .iter()
+        .map(|(key, value)| format!("{key} = {value}"));
+    settings.collect::<Vec<_>>().join(", ")
+}
+
+/// The keys, if the loader accepts each and no other property has set a different value.
+fn check_settings(
+    mapped: SettingList,
+    settings: &BTreeMap<&'static str, (Value, String)>,
+) -> MappingResult {
+    for (key, value) in &mapped {
+        if let Some((other, origin)) = settings.get(key)
+            && other != value
+        {
+            return Err(format!("{origin} overrides it with another value"));
+        }
+    }
+    let mut to_validate: Vec<(&'static str, &Value)> =
+        mapped.iter().map(|(key, value)| (*key, value)).collect();
+    // One of these two alone would be checked against the default of the other.
+    let pair = ["tickets.tgt.max_life", "tickets.tgt.idle"];
+    if let [(key, value)] = *to_validate.as_slice()
+        && pair.contains(&key)
+    {
+        to_validate = pair.map(|key| (key, value)).to_vec();
+    }
+    validate_toml(&render_settings(to_validate.into_iter(), |_| String::new()))?;
+    Ok(mapped)
+}
+
+/// Whether the loader accepts it; otherwise the loader's message, without the place.
+pub(super) fn validate_toml(toml: &str) -> Result<(), String> {
+    let sources = ConfigSources {
+        // Only a name for messages: the text does not come from this file.
+        file: Some(OUTPUT_FILE_NAME.into()),
+        // The name of this machine may not be valid for a node.
+        set: vec!["node.name=import".to_owned()],
+        ..Default::default()
+    };
+    match config::load_text(
+        &sources,
+        &hook::with_dummy_secret(&duo::with_dummy_secret(toml)),
+    ) {
+        Ok(_) => Ok(()),
+        Err(error) => {
+            let lines = error
+                .problems
+                .iter()
+                .map(|problem| strip_location(&problem.0));
+            Err(lines.collect::<Vec<_>>().join("; "))
+        }
+    }
+}
+
+/// `castor.toml:3: key: says` without file and line, because the file has not been written yet.
+fn strip_location(problem: &str) -> &str {
+    let after = problem
+        .strip_prefix(OUTPUT_FILE_NAME)
+        .and_then(|rest| rest.strip_prefix(':'));
+    let after = after.and_then(|rest| rest.split_once(": "));
+    after.map_or(problem, |(_, message)| message)
+}
+
+/// The keys as TOML, by section; `beside` returns a comment for each.
+pub(super) fn render_settings<'a>(
+    settings: impl Iterator<Item = (&'static str, &'a Value)>,
+    comment_for: impl Fn(&str) -> String,
+) -> String {
+    let mut sections: BTreeMap<&str, String> = BTreeMap::new();
+    for (key, value) in settings {
+        let (section, name) = key.rsplit_once('.').unwrap_or(("", key));
+        let line = format!("{name} = {value}{}\n", comment_for(key));
+        sections.entry(section).or_default().push_str(&line);
+    }
+    let texts = sections
+        .iter()
+        .map(|(name, lines)| format!("\n[{name}]\n{lines}"));
+    texts.collect()
+}
+
+/// A table that lacks something, with the reason in its first line, as a comment.
+fn comment_out(incomplete: &str) -> String {
+    let text = format!("\nNot complete: {incomplete}");
+    let lines = text.lines().map(|line| match line {
+        "" => "\n".to_owned(),
+        line => format!("# {line}\n"),
+    });
+    lines.collect()
+}
+
+impl ConfigImport {
+    /// Whether it has any property of Apereo CAS.
+    pub(super) fn has_known_properties(&self) -> bool {
+        let mut effective = self
+            .outcomes
+            .iter()
+            .filter(|o| o.status != ImportStatus::Overridden);
+        effective.any(PropertyOutcome::is_known)
+    }
+
+    /// What the operator must check, in the order of the file.
+    pub(super) fn attention_items(&self) -> Vec<&PropertyOutcome> {
+        let mut items: Vec<&PropertyOutcome> = self
+            .outcomes
+            .iter()
+            .filter(|o| o.needs_attention())
+            .collect();
+        let is_new = |item: &&PropertyOutcome| {
+            let mut outcomes = self.outcomes.iter();
+            !outcomes.any(|other| other.line == item.line && other.note == item.note)
+        };
+        items.extend(self.group_decisions.iter().filter(is_new));
+        items.sort_by_key(|outcome| outcome.line);
+        items
+    }
+
+    /// How many things the operator must check.
+    pub(super) fn attention_count(&self) -> usize {
+        self.attention_items().len()
+    }
+
+    /// The castor.toml, made from a file called `name`.
+    pub(super) fn to_toml(&self, name: &str) -> String {
+        let settings = self.settings.iter().map(|(key, (value, _))| (*key, value));
+        let settings = settings.filter(|(key, _)| !TABLE_SETTINGS.contains(key));
+        let comment_for = |key: &str| match self.settings.get(key) {
+            Some((_, origin)) => format!("  # {}", sanitize(origin)),
+            None => String::new(),
+        };
+        let to_check = self
+            .outcomes
+            .iter()
+            .filter(|item| matches!(item.status, ImportStatus::NeedsReview(_)));
+        let to_check = to_check.map(|item| format!("# To check: {}\n", sanitize(&item.note)));
+        let incomplete = self.incomplete.iter().map(|item| comment_out(item));
+        format!(
+            "# From {name}. Each node also needs: node.name, [cluster], [http.tls] or a local\n\
+             # http.listen, http.trusted_proxies, authn.file.path.\n{}{}{}{}",
+            to_check.collect::<String>(),
+            render_settings(settings, comment_for),
+            self.render_tables(),
+            incomplete.collect::<String>()
+        )
+    }
+
+    /// Directories, sources and providers in the usual form, with one table for each.
+    fn render_tables(&self) -> String {
+        let texts = TABLE_SETTINGS
+            .iter()
+            .filter_map(|key| self.render_table(key));
+        texts.collect()
+    }
+
+    fn render_table(&self, key: &str) -> Option<String> {
+        let (value, _) = self.settings.get(key)?;
+        if key == upstream::SETTING {
+            let tables = value.as_array()?.iter().filter_map(Value::as_table);
+            let texts = tables.map(|table| format!("\n{}", upstream::render_table(table)));
+            return Some(texts.collect());
+        }
+        let name = key.strip_prefix("authn.")?.to_owned();
+        let authn = toml::Table::from_iter([(name, value.clone())]);
+        let root = toml::Table::from_iter([("authn".to_owned(), Value::Table(authn))]);
+        Some(format!("\n{root}"))
+    }
+
+    /// A node's configuration with the keys that it lacks, and the keys of which it keeps its own value.
+    ///
+    /// # Errors
+    /// Why the configuration cannot be used, as it is or with the new keys.
+    pub(super) fn merge_into(&self, existing: &str) -> Result<(String, Vec<&'static str>), String> {
+        validate_toml(existing)?;
+        let table: toml::Table = existing
+            .parse()
+            .map_err(|error: toml::de::Error| error.message().to_owned())?;
+        let is_set = |key: &str| {
+            let mut names = key.split('.');
+            let first = names.next().and_then(|name| table.get(name));
+            names
+                .try_fold(first, |value, name| Some(value?.get(name)))
+                .flatten()
+                .is_some()
+        };
+        let mut lines: Vec<String> = existing.lines().map(str::to_owned).collect();
+        let mut kept = Vec::new();
+        for (key, (value, origin)) in &self.settings {
+            // Keys of two Duos, or of two hooks, do not fit together.
+            let has_section = [duo::SECTION, hook::SECTION]
+                .iter()
+                .any(|section| key.starts_with(section) && is_set(section));
+            if PER_NODE_SETTINGS.contains(key) || is_set(key) || has_section {
+                kept.push(*key);
+            } else if let Some(text) = self
+                .render_table(key)
+                .filter(|_| TABLE_SETTINGS.contains(key))
+            {
+                lines.push(text.trim_end().to_owned());
+            } else if let Some((section, name)) = key.rsplit_once('.') {
+                let header = format!("[{section}]");
+                let is_header = |line: &String| {
+                    line.split('#')
+                        .next()
+                        .is_some_and(|line| line.replace([' ', '\t'], "") == header)
+                };
+                let line = format!("{name} = {value}  # {}", sanitize(origin));
+                match lines.iter().position(is_header) {
+                    Some(index) => lines.insert(index + 1, line),
+                    None => lines.extend([String::new(), header, line]),
+                }
+            }
+        }
+        let mut text = lines.join("\n") + "\n";
+        // The node may have such tables already, also as comments from an earlier import.
+        for header in TABLE_SETTINGS.map(|key| format!("[[{key}]]")) {
+            let incomplete = self.incomplete.iter();
+            let added =
+                incomplete.filter(|item| item.contains(&header) && !existing.contains(&header));
+            text.extend(added.map(|item| comment_out(item)));
+        }
+        validate_toml(&text).map_err(|message| {
+            format!(
+                "the settings cannot be merged into it ({message}); write them to another file with \
+                 --out, and copy them by hand"
+            )
+        })?;
+        Ok((text, kept))
+    }
+
+    /// When only `cas.server.name` can be used, the public URL is that name and the path.
+    fn derive_public_url(&mut self, properties: &[Property], placeholders: &Placeholders<'_>) {
+        let mut properties = properties.iter();
+        let Some(name) =
+            properties.find(|item| current_name(&item.canonical()) == "cas.server.name")
+        else {
+            return;
+        };
+        if let Some((url, origin)) = self.settings.get("http.public_url") {
+            let address = placeholders.resolve(&name.value).unwrap_or_default();
+            if !url.as_str().is_some_and(|url| url.starts_with(&address)) {
+                let reason = format!("{origin} overrides it with another URL");
+                self.set_result(
+                    name.line,
+                    (ImportStatus::NotSupported { security: false }, reason),
+                );
+            }
+            return;
+        }
+        let prefix = match self.settings.get("http.prefix") {
+            Some((Value::String(prefix), _)) => prefix.clone(),
+            _ => "/cas".to_owned(),
+        };
+        let build_url = |value: String| {
+            let url = format!("{}{prefix}", value.trim_end_matches('/'));
+            values::server_prefix(&url).and_then(|mapped| check_settings(mapped, &self.settings))
+        };
+        let outcome = placeholders.resolve(&name.value).and_then(build_url);
+        let (status, note) = match outcome {
+            Ok(mapped) => {
+                for (key, value) in &mapped {
+                    let origin = || (value.clone(), name.name.clone());
+                    self.settings.entry(key).or_insert_with(origin);
+                }
+                mapped_status(mapped)
+            }
+            Err(reason) => (ImportStatus::NotSupported { security: true }, reason),
+        };
+        self.set_result(name.line, (status, note));
+    }
+
+    /// Providers, Duo and the hook need the public URL, to which they send people back.
+    fn import_providers(
+        &mut self,
+        properties: &[Property],
+        placeholders: &Placeholders<'_>,
+        has_accounts: bool,
+    ) {
+        let url = self.settings.get("http.public_url");
+        let url = url.map(|(url, _)| url.clone());
+        for (key, value) in duo::import(properties, placeholders, url.as_ref(), &mut self.outcomes)
+        {
+            let origin = "cas.authn.mfa.duo".to_owned();
+            self.settings.insert(key, (value, origin));
+        }
+        for (key, value) in hook::import(properties, placeholders, url.as_ref(), &mut self.outcomes)
+        {
+            self.settings
+                .insert(key, (value, "a REST endpoint".to_owned()));
+        }
+        let url = url.as_ref().and_then(Value::as_str);
+        let imported = upstream::import(
+            properties,
+            placeholders,
+            url,
+            has_accounts,
+            &mut self.outcomes,
+        );
+        if !imported.tables.is_empty() {
+            let origin = "cas.authn.pac4j".to_owned();
+            self.settings
+                .insert(upstream::SETTING, (imported.tables.into(), origin));
+        }
+        self.incomplete.extend(imported.incomplete);
+        self.group_decisions = imported.decisions;
+        self.commands = imported.commands;
+    }
+
+    fn report_order(&mut self) {
+        let names = |key: &str| -> Vec<String> {
+            let name = |table: &Value| {
+                table
+                    .get("name")
+                    .and_then(Value::as_str)
+                    .unwrap_or(key)
+                    .to_owned()
+            };
+            match self.settings.get(key) {
+                Some((Value::Array(tables), _)) => tables.iter().map(name).collect(),
+                Some(_) => vec![key.to_owned()],
+                None => Vec::new(),
+            }
+        };
+        let handlers = [databases::SETTING, directories::SETTING, rest::SETTING]
+            .map(names)
+            .concat();
+        let repositories = names(attribute_sources::SETTING);
+        self.group_decisions
+            .extend(order::report_handlers(&handlers, &mut self.outcomes));
+        order::report_repositories(&repositories, &mut self.outcomes);
+    }
+
+    /// Replaces the result for the property on a line.
+    fn set_result(&mut self, line: usize, result: (ImportStatus, String)) {
+        if let Some(row) = self.outcomes.iter_mut().find(|row| row.line == line) {
+            (row.status, row.note) = result;
+        }
+    }
+
+    /// Castor counts failures for a minute at least.
+    fn note_raised_throttle_window(
+        &mut self,
+        properties: &[Property],
+        placeholders: &Placeholders<'_>,
+    ) {
+        let mut properties = properties.iter();
+        let window = properties.find(|item| {
+            current_name(&item.canonical()) == "cas.authn.throttle.failure.rangeseconds"
+        });
+        let Some((window, line)) =
+            window.map(|item| (placeholders.resolve(&item.value), item.line))
+        else {
+            return;
+        };
+        if let Ok(seconds @ 1..60) = window.unwrap_or_default().parse::<u64>()
+            && let Some(row) = self.outcomes.iter_mut().find(|row| row.line == line)
+        {
+            row.note = format!(
+                "{}; Apereo CAS has {seconds} s, but Castor's minimum is 1m",
+                row.note
+            );
+        }
+    }
+
+    /// Apereo CAS allows an idle time longer than the longest life, which has no effect there.
+    fn clamp_idle_timeout(&mut self) {
+        let max = ("tickets.tgt.max_life", "8h");
+        self.clamp_duration(("tickets.tgt.idle", "2h"), max);
+    }
+
+    /// Apereo CAS refuses for the configured time, whatever the window is.
+    fn clamp_throttle_delay(&mut self) {
+        let max = ("authn.throttle.window", "15m");
+        self.clamp_duration(("authn.throttle.max_delay", "5m"), max);
+    }
+
+    /// Reports where the file allows more wrong passwords than Castor's defaults.
+    fn note_weak_throttle(&mut self) {
+        let defaults = format!(
+            "weaker than Castor's default, {DEFAULT_THROTTLE_FAILURES} failures in {}; remove the setting \
+             to use the default",
+            values::format_duration(DEFAULT_THROTTLE_WINDOW_MS)
+        );
+        for outcome in &mut self.outcomes {
+            let ImportStatus::Mapped(settings) = &outcome.status else {
+                continue;
+            };
+            let weaker = settings.iter().any(|(key, value)| match *key {
+                "authn.throttle.enabled" => value.as_bool() == Some(false),
+                "authn.throttle.user_failures" => value
+                    .as_integer()
+                    .is_some_and(|n| n > DEFAULT_THROTTLE_FAILURES),
+                "authn.throttle.window" => value.as_str().is_some_and(|window| {
+                    values::parse_duration_ms(window, 1)
+                        .is_ok_and(|ms| ms < DEFAULT_THROTTLE_WINDOW_MS)
+                }),
+                _ => false,
+            });
+            if weaker {
+                outcome.note = format!("{}; {defaults}", outcome.note);
+            }
+        }
+    }
+
+    /// Limits the first key to the value of the second; an unset key has its default.
+    fn clamp_duration(
+        &mut self,
+        (key, default): (&'static str, &str),
+        (max_key, max_default): (&'static str, &str),
+    ) {
+        let ms = |key: &str, default: &str| {
+            let set = self.settings.get(key).and_then(|(value, _)| value.as_str());
+            values::parse_duration_ms(set.unwrap_or(default), 1).unwrap_or(u64::MAX)
+        };
+        let max = ms(max_key, max_default);
+        if ms(key, default) > max {
+            let value = Value::String(values::format_duration(max));
+            let reason = format!("no longer than {max_key}");
+            for outcome in &mut self.outcomes {
+                let ImportStatus::Mapped(settings) = &mut outcome.status else {
+                    continue;
+                };
+                if let Some((_, current)) = settings.iter_mut().find(|(current, _)| *current == key)
+                {
+                    *current = value.clone();
+                    outcome.note = format!("{}; {reason}", format_settings(settings));
+                }
+            }
+            self.settings.insert(key, (value, reason));
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Definitions and settings as a running node has them: its files, and what the cluster keeps.
+//!
+//! Promises: works without a node, and says whether one was asked. Does not: change anything.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::client::{AdminClient, NodeArgs, parse_response};
+use crate::table::sanitize;
+use crate::{CommandError, print_stderr};
+use castor_api::documents::DocumentList;
+use castor_api::saml::SamlPreview;
+use castor_config::{ClusterSetting, ClusterSettingMap, Config, LiveConfig, LoadedConfig};
+use castor_services::backup::{BACKUP_FOLDER, load_with_backup};
+use castor_services::file::LoadedDefinitions;
+use castor_services::history::MissingDefinitions;
+use castor_services::stored::StoredDefinition;
+use castor_user::User;
+use castor_util::formatting::pluralize;
+
+/// How long the node may take; then its files are enough.
+const NODE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Most files in one line.
+const MAX_LISTED_FILES: usize = 20;
+
+/// Reads the files of a configuration, and asks its node for the rest.
+pub(super) fn load_services(
+    config: &Config,
+    socket: Option<PathBuf>,
+) -> Result<LoadedDefinitions, CommandError> {
+    let folder = &config.services.folder;
+    let socket = socket.unwrap_or_else(|| config.ops.admin_socket.clone());
+    let client = AdminClient::new(&NodeArgs::new(Some(socket), PathBuf::new()))?;
+    let stored = match fetch_stored_definitions(&client) {
+        Ok(stored) => stored,
+        Err(error) => {
+            print_stderr(&format!(
+                "only the files in {} were read, not the definitions stored in the cluster: \
+                 {error:#}",
+                folder.display()
+            ));
+            Vec::new()
+        }
+    };
+    let ids: HashSet<String> = stored.iter().map(|document| document.key.clone()).collect();
+    let copies_dir = config.node.state_folder.join(BACKUP_FOLDER);
+    let loaded = load_with_backup(folder, &copies_dir, stored);
+    let (loaded, missing) = loaded.map_err(|error| CommandError::Usage(error.to_string()))?;
+    match missing {
+        Ok(missing) => {
+            if let Some(message) = missing_files_warning(&missing, folder) {
+                print_stderr(&sanitize(&message));
+            }
+        }
+        Err(error) => print_stderr(&format!(
+            "definitions whose files are missing may still be in effect: {} cannot be read: \
+             {error}; run this as the user that runs the node",
+            copies_dir.display()
+        )),
+    }
+    let is_shadowed = |id: &&i64| ids.contains(&id.to_string());
+    let shadowed = loaded.files.keys().filter(is_shadowed).count();
+    if shadowed > 0 {
+        let stored = pluralize(shadowed, "stored definition", "stored definitions");
+        print_stderr(&format!(
+            "files with the same id override {stored}; castor doctor lists them"
+        ));
+    }
+    Ok(loaded)
+}
+
+/// Names definitions without a file, which a node takes for missing by mistake.
+fn missing_files_warning(missing: &MissingDefinitions, folder: &Path) -> Option<String> {
+    let files = missing.files.iter();
+    let names = files.map(|file| {
+        file.strip_prefix(folder)
+            .unwrap_or(file)
+            .display()
+            .to_string()
+    });
+    let mut names: Vec<String> = names.collect();
+    let count = names.len();
+    names.truncate(MAX_LISTED_FILES);
+    let more = match count - names.len() {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    (count > 0).then(|| {
+        format!(
+            "missing from {}, and still in effect: {}{more}; put the files back, or run castor \
+             config confirm if they were removed on purpose",
+            folder.display(),
+            names.join(", ")
+        )
+    })
+}
+
+/// The configuration in force: what the cluster has set, and what a configuration says. With `tells`, it says when only the
+/// second was read.
+pub(crate) fn load_config(
+    local: &LoadedConfig,
+    warn_if_offline: bool,
+) -> Result<Arc<Config>, CommandError> {
+    let live = LiveConfig::from_loaded(local.clone());
+    let socket = local.config.ops.admin_socket.clone();
+    let client = AdminClient::new(&NodeArgs::new(Some(socket), PathBuf::new()))?;
+    match fetch_settings(&client) {
+        Ok(shared) => live.apply_cluster_settings(shared),
+        Err(error) if warn_if_offline => print_stderr(&format!(
+            "only the configuration of this node was read, and not the settings of the cluster: {error:#}"
+        )),
+        Err(_) => {}
+    }
+    Ok(live.load_full())
+}
+
+fn fetch_settings(client: &AdminClient) -> anyhow::Result<ClusterSettingMap> {
+    let response = client.get_with_timeout("/admin/v1/documents/settings", NODE_TIMEOUT)?;
+    let documents = parse_response::<DocumentList>(&response)?
+        .documents
+        .into_iter();
+    let documents = documents.filter_map(|document| {
+        let setting = ClusterSetting {
+            value: document.content?,
+            changed_by: String::new(),
+            changed_at: 0,
+        };
+        Some((document.key, setting))
+    });
+    Ok(documents.collect())
+}
+
+/// The name of a person at a SAML application, and the attributes that it gets with stored names in them. `None` if the node
+/// cannot serve the application.
+pub(super) fn fetch_saml_identity(
+    client: &AdminClient,
+    entity_id: &str,
+    user: &User,
+) -> anyhow::Result<SamlPreview> {
+    let user = user.clone().encode();
+    let request = json!({ "application": entity_id,
+        "user": user.id,
+        "attributes": user.attributes,
+    });
+    let response = client.send_json_with_timeout("/admin/v1/saml/trial", &request, NODE_TIMEOUT)?;
+    parse_response(&response)
+}
+
+fn fetch_stored_definitions(client: &AdminClient) -> anyhow::Result<Vec<StoredDefinition>> {
+    let response = client.get_with_timeout("/admin/v1/documents/services", NODE_TIMEOUT)?;
+    client.announce_node()?;
+    let documents = parse_response::<DocumentList>(&response)?
+        .documents
+        .into_iter();
+    let documents = documents.filter_map(|document| {
+        Some(StoredDefinition {
+            key: document.key,
+            text: document.content?.into(),
+        })
+    });
+    Ok(documents.collect())
+}

@@ -1,0 +1,117 @@
+//! What the demo says to the person at the terminal.
+//!
+//! Promises: standard output; a closed terminal does not end the demo.
+//! Does not: log; the nodes' logs are in their folders.
+
+use std::io::Write as _;
+use std::path::Path;
+
+use super::files::NodeFiles;
+use super::state::{ADMIN, HELP_DESK, USERNAME};
+use super::{RunningDemo, app};
+use castor_commands::demo::DemoArgs;
+use castor_util::formatting::pluralize;
+
+fn print_line(text: &str) {
+    let mut out = std::io::stdout().lock();
+    let _ = writeln!(out, "{text}");
+    let _ = out.flush();
+}
+
+/// One line.
+pub(super) fn note(text: &str) {
+    print_line(text);
+}
+
+/// Before the nodes are started.
+pub(super) fn print_starting(dir: &Path, nodes: &[NodeFiles]) {
+    print_line(&format!(
+        "Starting {} in {} ...",
+        pluralize(nodes.len(), "node", "nodes"),
+        dir.display()
+    ));
+}
+
+/// Everything is up.
+pub(super) fn print_summary(demo: &RunningDemo<'_>, args: &DemoArgs) {
+    let folder = &demo.folder;
+    let mut text = format!(
+        "\n  Log in         {}/login\n                 as {USERNAME} with the password {}\n",
+        demo.started.public_url, folder.state.password
+    );
+    text.push_str(&format!(
+        "  Console        {}/console\n                 as {ADMIN} with the password {}\n                 \
+         or as {HELP_DESK} (help desk role) with the same password\n",
+        demo.started.public_url, folder.state.admin_password
+    ));
+    if let Some(directory) = &folder.directory {
+        text.push_str(&format!(
+            "  Directory      has {}, who logs in with the password {}\n",
+            directory.active_user(),
+            folder.state.password
+        ));
+    }
+    if !demo.processes.apps.is_empty() {
+        let [first, second] = folder.state.app_ports.map(app::url);
+        text.push_str(&format!(
+            "  Applications   {first}\n                 {second} (SSO: no second login)\n                 \
+             {} (the same with SAML)\n                 {} (the same with OpenID Connect)\n",
+            app::url(folder.state.saml_app_port),
+            app::url(folder.state.oidc_app_port)
+        ));
+    }
+    text.push_str(&format!(
+        "  CA             {}\n                 the browser warns until it trusts this file\n\n",
+        folder.ca_file().display()
+    ));
+    for node in &demo.processes.fleet.nodes {
+        let files = &node.files;
+        text.push_str(&format!(
+            "  {:<14} {}   {}   {}\n",
+            files.state.name,
+            files.url(),
+            node.pid()
+                .map_or_else(|| "not running".to_owned(), |pid| format!("process {pid}")),
+            files.ops_url()
+        ));
+    }
+    text.push_str(&format!(
+        "\n  For scripts    {}\n  Logs           {}/node*/castor.log",
+        folder.dir.join(super::cluster_json::FILE).display(),
+        folder.dir.display()
+    ));
+    if demo.processes.nginx.is_some() {
+        text.push_str(&format!(
+            "\n                 {}/nginx/logs/access.log: which node answered",
+            folder.dir.display()
+        ));
+    } else {
+        text.push_str("\n\n  No failover without nginx: users connect to the first node only.");
+    }
+    if !args.is_local() {
+        text.push_str(
+            "\n\n  WARNING        This demo can be reached from other machines. It is meant for\n                 \
+             testing only. For production, see docs/operating.",
+        );
+        if args.services.is_none() {
+            text.push_str("\n                 No service is registered: add some with --services.");
+        }
+    }
+    text.push_str("\n\nCtrl-C drains and stops everything; a second one stops at once.");
+    print_line(&text);
+}
+
+/// A node has ended.
+pub(super) fn print_node_exited(files: &NodeFiles, cause: &str, castor: &Path) {
+    print_line(&format!(
+        "{} exited ({cause}). The other nodes keep running. Restart it with\n  {} serve --config {}",
+        files.state.name,
+        castor.display(),
+        files.config.display()
+    ));
+}
+
+/// A node that had ended is back.
+pub(super) fn print_node_restarted(files: &NodeFiles, pid: u32) {
+    print_line(&format!("{} is back, process {pid}.", files.state.name));
+}

@@ -1,0 +1,84 @@
+//! Applications that have two definitions, because the cluster was divided when they were made: the older one counts.
+
+use std::collections::BTreeMap;
+
+use castor_documents::{DocumentId, VersionSet};
+
+use castor_api::saml::ServiceProviderInfo;
+use castor_cluster::documents::SERVICE;
+use castor_services::RegisteredService;
+use castor_services::duplicates::ServiceIdentity;
+use castor_services::registry::RegistrySnapshot;
+
+/// A definition that the cluster keeps.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct DefinitionRef {
+    /// When its first version was made, in milliseconds since the Unix epoch.
+    created_ms: u64,
+    id: i64,
+    name: String,
+}
+
+/// The definitions of each application that has several of the same `evaluationOrder`, the oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct DuplicateDefinitions(BTreeMap<String, Vec<DefinitionRef>>);
+
+impl DuplicateDefinitions {
+    pub(crate) fn find(services: &RegistrySnapshot, versions: &VersionSet) -> Self {
+        let mut by_entity: BTreeMap<String, Vec<&RegisteredService>> = BTreeMap::new();
+        for service in services.iter() {
+            // The order of files is that of their author.
+            if let Some(single) = ServiceIdentity::from_service(service)
+                && services.source_file(service.id).is_none()
+            {
+                let entity_id = single.entity_id().to_owned();
+                by_entity.entry(entity_id).or_default().push(service);
+            }
+        }
+        let definition = |service: &&RegisteredService| {
+            let id = DocumentId::new(SERVICE, service.id.to_string());
+            Some(DefinitionRef {
+                created_ms: versions.history(&id).first()?.stamp().ms,
+                id: service.id,
+                name: service.name.clone(),
+            })
+        };
+        let duplicates = by_entity.into_iter().filter_map(|(entity_id, services)| {
+            let first = services.first()?.evaluation_order;
+            let tied = services
+                .iter()
+                .filter(|entry| entry.evaluation_order == first);
+            let mut duplicates: Vec<DefinitionRef> = tied.filter_map(definition).collect();
+            duplicates.sort();
+            (duplicates.len() > 1).then_some((entity_id, duplicates))
+        });
+        Self(duplicates.collect())
+    }
+
+    /// The definition that counts for an application with several.
+    pub(crate) fn oldest(&self, entity_id: &str) -> Option<i64> {
+        let duplicates = self.0.get(entity_id)?;
+        duplicates.first().map(|oldest| oldest.id)
+    }
+
+    /// What is wrong, for operators.
+    pub(crate) fn report(&self) -> Vec<ServiceProviderInfo> {
+        let rows = self.0.iter().filter_map(|(entity_id, duplicates)| {
+            let (oldest, others) = duplicates.split_first()?;
+            let name = |entry: &DefinitionRef| format!("{} (definition {})", entry.name, entry.id);
+            let others: Vec<String> = others.iter().map(name).collect();
+            let ids: Vec<i64> = duplicates.iter().map(|entry| entry.id).collect();
+            Some(ServiceProviderInfo {
+                entity_id: Some(entity_id.clone()),
+                definitions: Some(ids),
+                problem: Some(format!(
+                    "it has several definitions, and only the oldest, {}, is used: delete {}",
+                    name(oldest),
+                    others.join(" and ")
+                )),
+                ..ServiceProviderInfo::default()
+            })
+        });
+        rows.collect()
+    }
+}

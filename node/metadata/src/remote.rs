@@ -1,0 +1,105 @@
+//! Reads metadata that the cluster has fetched.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::entity::SpEntities;
+use super::feed::MetadataFeed;
+use super::state::{FeedState, LoadedEntry};
+use castor_cluster::documents::Documents;
+
+/// How long a refused answer is not read again. The reason may pass, such as a wrong clock.
+const RETRY_INTERVAL: SignedDuration = SignedDuration::from_mins(10);
+
+/// Reads the copies of a feed that have changed.
+pub(crate) fn reload(
+    feed: &MetadataFeed,
+    documents: Option<&Documents>,
+    old_state: Option<&FeedState>,
+    now: Timestamp,
+    filter: impl Fn(&str) -> bool + Sync,
+) -> FeedState {
+    let entries = documents.map(|documents| feed.cached_entries(&documents.versions().read()));
+    let mut entries = entries.unwrap_or_default();
+    let mut state = FeedState {
+        is_mdq: feed.is_mdq(),
+        ..FeedState::default()
+    };
+    if state.is_mdq {
+        // The server is asked again when somebody comes from there.
+        entries.retain(|copy| !copy.is_expired(now));
+        state.problem = feed.load_signers().err();
+    }
+    // Nobody asks a server for single applications before one of them comes.
+    if entries.is_empty() && !state.is_mdq {
+        state.problem = Some(format!("{}: not fetched yet", feed.source));
+    }
+    let is_recent = |then| now.duration_since(then).abs() < RETRY_INTERVAL;
+    for cached in entries {
+        let previous = old_state.and_then(|old_state| old_state.entries.get(&cached.url));
+        if let Some(previous) = previous.filter(|entry| {
+            entry.rejected_at.is_some_and(is_recent) && entry.cached.digest == cached.digest
+        }) {
+            let loaded = LoadedEntry {
+                cached,
+                ..previous.clone()
+            };
+            state.entries.insert(loaded.cached.url.clone(), loaded);
+            continue;
+        }
+        let mut is_complete = false;
+        let is_unchanged = |previous: &&LoadedEntry| {
+            previous.is_current && previous.cached.digest == cached.digest
+        };
+        let loaded = previous
+            .filter(is_unchanged)
+            .map(|previous| Ok(Arc::clone(&previous.entities)));
+        let loaded = loaded.unwrap_or_else(|| {
+            // An answer about one application says nothing about another.
+            let is_selected =
+                |id: &str| filter(id) && feed.url_for(id).as_ref() == Some(&cached.url);
+            let text = documents.and_then(|documents| cached.load_text(documents.versions()));
+            is_complete = text.is_some();
+            let text = text.ok_or("part of it has not been replicated from another node yet");
+            feed.load_entities(&text?, cached.extract.as_ref(), now, is_selected)
+                .map(Arc::new)
+        });
+        let is_current = loaded.is_ok();
+        let entities = loaded.unwrap_or_else(|error| {
+            // An answer that counts no more, because its key was replaced, is fetched again when somebody needs it.
+            if !state.is_mdq {
+                state.problem = Some(format!("{}: {error}", cached.url));
+            }
+            // What could be read before goes on.
+            previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.entities))
+        });
+        let loaded = LoadedEntry {
+            cached,
+            entities,
+            is_current,
+            // After a change of keys there are thousands of these.
+            rejected_at: (!is_current && is_complete && state.is_mdq && state.problem.is_none())
+                .then_some(now),
+        };
+        state.entries.insert(loaded.cached.url.clone(), loaded);
+    }
+    state.entities = merge_entities(&state.entries);
+    state
+}
+
+/// The entities of all copies together.
+fn merge_entities(entries: &BTreeMap<String, LoadedEntry>) -> Arc<SpEntities> {
+    match entries.values().next() {
+        Some(only) if entries.len() == 1 => Arc::clone(&only.entities),
+        _ => {
+            let entities = entries.values().flat_map(|loaded| loaded.entities.iter());
+            Arc::new(
+                entities
+                    .map(|(id, entity)| (id.clone(), entity.clone()))
+                    .collect(),
+            )
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Renames and removes apps and keys.
+
+use axum::response::Response;
+
+use super::SignedInRequest;
+use super::requirements::is_removal_blocked;
+use castor_ops::audit::AuditAction;
+use castor_sso::factors::MfaRecord;
+use castor_sso::mail::MfaEvent;
+
+pub(super) const RENAME_PATH: &str = "/rename";
+pub(super) const REMOVE_PATH: &str = "/remove";
+
+/// `POST /account/rename`
+pub(super) async fn rename(request: SignedInRequest) -> Response {
+    let factors = match request.factors() {
+        Ok(factors) => factors,
+        Err(response) => return *response,
+    };
+    let (id, new_name) = (request.form_field("factor"), request.form_field("name"));
+    let rename = |record: &mut MfaRecord| record.rename(id, new_name).ok_or(());
+    match factors
+        .try_update(request.user_name(), request.user_name().as_str(), rename)
+        .await
+    {
+        Ok(Ok(name)) => request.flash_success("", "account_renamed", &[("name", name)]),
+        Ok(Err(())) => request.flash_error("", "account_gone", &[]),
+        Err(error) => request.save_failed(&error),
+    }
+}
+
+/// Why an app or key stays.
+enum RemoveAuthenticatorError {
+    /// There is none with this id; it may be that of somebody else.
+    NotFound,
+    /// Something demands it.
+    Required(String),
+}
+
+/// `POST /account/remove`
+pub(super) async fn remove(request: SignedInRequest) -> Response {
+    let factors = match request.factors() {
+        Ok(factors) => factors,
+        Err(response) => return *response,
+    };
+    let (id, requirements) = (request.form_field("factor"), request.factor_requirements());
+    let remove = |record: &mut MfaRecord| {
+        let before = record.factors();
+        let (factor, name) = record
+            .remove(id)
+            .ok_or(RemoveAuthenticatorError::NotFound)?;
+        let after = record.factors();
+        if is_removal_blocked(&requirements, &before, &after) {
+            return Err(RemoveAuthenticatorError::Required(name));
+        }
+        if after.is_empty() {
+            record.recovery.clear();
+        }
+        // Whoever has lost a phone may have lost what was remembered with it.
+        record.browsers.clear();
+        Ok((factor, name))
+    };
+    match factors
+        .try_update(request.user_name(), request.user_name().as_str(), remove)
+        .await
+    {
+        Ok(Ok((factor, name))) => {
+            let resource = format!("{}: {name}", factor.names().audit_name);
+            let context = request.context();
+            context.audit(
+                AuditAction::SecondFactorRemoved,
+                Some(request.user_name().as_str()),
+                resource,
+            );
+            request.notify_user(MfaEvent::Removed(factor), &request.client.request_id);
+            let query = match request.may_use_passkeys() {
+                true => format!("?{}", super::passkeys::REMOVED_QUERY),
+                false => String::new(),
+            };
+            request.flash_success(&query, "account_removed", &[("name", name)])
+        }
+        Ok(Err(RemoveAuthenticatorError::NotFound)) => request.flash_error("", "account_gone", &[]),
+        Ok(Err(RemoveAuthenticatorError::Required(name))) => {
+            request.flash_error("", "account_needed", &[("name", name)])
+        }
+        Err(error) => request.save_failed(&error),
+    }
+}

@@ -1,0 +1,79 @@
+//! Shows what applications may learn, and takes it back; and of which the person was told, and forgets that.
+
+use std::collections::BTreeSet;
+
+use axum::response::Response;
+use minijinja::{Value, context};
+
+use super::SignedInRequest;
+use castor_ops::audit::AuditAction;
+use castor_services::oidc::OFFLINE_ACCESS;
+use castor_sso::consents::{ServiceConsent, strip_notice_prefix};
+use castor_sso::gate;
+use castor_web::pages::attribute_label_key;
+
+pub(super) const REVOKE_PATH: &str = "/take-back";
+
+impl SignedInRequest {
+    /// The applications that the person has allowed to learn something, or was told of; the latest first.
+    pub(super) async fn consent_rows(&self) -> Vec<Value> {
+        let sso = &self.site.sso;
+        let Some(consents) = &sso.consents else {
+            return Vec::new();
+        };
+        let identity = self.context().identify(&self.session.tgt.principal).await;
+        let granted = consents.list_for_user(self.user_name(), &identity);
+        let row = |consent: &ServiceConsent| {
+            let context = self.context();
+            let names = consent.attributes.iter();
+            // Several attributes may have one name.
+            let names: BTreeSet<String> = names
+                .map(|name| context.message(attribute_label_key(name)))
+                .collect();
+            context! {
+                id => consent.service.as_str(),
+                name => self.service_name(&consent.service),
+                learns => names.into_iter().collect::<Vec<_>>().join(", "),
+                lasts => consent.scopes.contains(OFFLINE_ACCESS),
+                since => consent.granted_at,
+                is_notice => strip_notice_prefix(&consent.service).is_some(),
+            }
+        };
+        granted.iter().rev().map(row).collect()
+    }
+
+    /// What the definition or the metadata calls an application; without them, what it calls itself.
+    pub(super) fn service_name(&self, service_id: &str) -> String {
+        if let Some(entity_id) = strip_notice_prefix(service_id) {
+            let name = self.context().notice_display_name(entity_id);
+            return name.unwrap_or_else(|| entity_id.to_owned());
+        }
+        let registered = self.site.sso.services.client(service_id);
+        registered.map_or_else(|| service_id.to_owned(), |service| service.name.clone())
+    }
+}
+
+/// `POST /account/take-back`: the application `application` may learn nothing more, or its notice is shown again.
+pub(super) async fn revoke(request: SignedInRequest) -> Response {
+    let sso = &request.site.sso;
+    let (user, service_id) = (request.user_name(), request.form_field("application"));
+    let Some(consents) = &sso.consents else {
+        return request.flash_error("", "account_not_saved", &[]);
+    };
+    let identity = request
+        .context()
+        .identify(&request.session.tgt.principal)
+        .await;
+    let revocation = consents.revoke(user, &identity, service_id, sso.replica.date_now());
+    if let Err(error) = revocation.await {
+        return request.save_failed(&error);
+    }
+    let (context, name) = (request.context(), request.service_name(service_id));
+    if let Some(entity_id) = strip_notice_prefix(service_id) {
+        context.audit(AuditAction::NoticeForgotten, Some(user.as_str()), entity_id);
+        return request.flash_success("", "account_notice_forgotten", &[("name", name)]);
+    }
+    context.audit(AuditAction::ConsentRevoked, Some(user.as_str()), service_id);
+    gate::end_client_tokens(&context, user, service_id).await;
+    request.flash_success("", "account_taken_back", &[("name", name)])
+}

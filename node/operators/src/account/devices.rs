@@ -1,0 +1,70 @@
+//! Forgets remembered browsers, and ends sessions elsewhere.
+
+use axum::response::Response;
+
+use super::SignedInRequest;
+use crate::admin::{MAX_SESSION_LIMIT, SessionFilter};
+use castor_ops::audit::AuditAction;
+use castor_sso::factors::MfaRecord;
+
+/// Forgets one browser, or all.
+pub(super) const FORGET_BROWSERS_PATH: &str = "/forget";
+/// Ends one session, or all others.
+pub(super) const END_SESSIONS_PATH: &str = "/end";
+
+/// `POST /account/forget`: forgets the browser `browser`; without one, all.
+pub(super) async fn forget_browsers(request: SignedInRequest) -> Response {
+    let factors = match request.factors() {
+        Ok(factors) => factors,
+        Err(response) => return *response,
+    };
+    let selected = request.form_field("browser");
+    let forget = |record: &mut MfaRecord| {
+        let before = record.browsers.len();
+        let keep = |digest: &str| !selected.is_empty() && digest != selected;
+        record.browsers.retain(|browser| keep(&browser.digest));
+        record.browsers.len() < before
+    };
+    match factors
+        .update(request.user_name(), request.user_name().as_str(), forget)
+        .await
+    {
+        Ok(true) => {
+            let resource = match selected {
+                "" => "all remembered browsers",
+                _ => "a remembered browser",
+            };
+            let context = request.context();
+            context.audit(
+                AuditAction::SecondFactorRemoved,
+                Some(request.user_name().as_str()),
+                resource,
+            );
+            request.flash_success("", "account_forgotten", &[])
+        }
+        Ok(false) => request.flash_success("", "account_forgotten_before", &[]),
+        Err(error) => request.save_failed(&error),
+    }
+}
+
+/// `POST /account/end`: ends the session `session`; without one, all but this one.
+pub(super) async fn end_sessions(request: SignedInRequest) -> Response {
+    let selected = Some(request.form_field("session")).filter(|selected| !selected.is_empty());
+    let filter = SessionFilter {
+        handle: selected.map(str::to_owned),
+        except: Some(request.session.key()),
+        limit: Some(MAX_SESSION_LIMIT),
+        ..SessionFilter::for_user(request.user_name())
+    };
+    let admin = &request.site.admin;
+    match admin.end_sessions(&request.actor(), &filter).await {
+        Ok(ended) if ended.failure().is_some() || ended.more => {
+            request.flash_success("", "account_ended_partly", &[])
+        }
+        Ok(ended) => {
+            let count = ended.sessions.len().to_string();
+            request.flash_success("", "account_ended", &[("number", count)])
+        }
+        Err(error) => request.admin_error_page(&error),
+    }
+}

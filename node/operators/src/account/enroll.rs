@@ -1,0 +1,275 @@
+//! Adds apps and security keys.
+//!
+//! No node keeps what the answer has to fit: the page carries it, sealed for this session. A form that is sent twice registers
+//! the same thing, so it does no harm.
+
+use axum::response::Response;
+use castor_proto::seal::KeyPurpose;
+use castor_proto::seal::aead::SealedValue;
+use http::StatusCode;
+use minijinja::{Value, context};
+use zeroize::Zeroizing;
+
+use super::{SignedInRequest, passkeys};
+use castor_factors::webauthn::WebauthnError;
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
+use castor_services::factors::Factor;
+use castor_sso::factors::kinds::{
+    self, ChallengeSeed, EnrollmentError, FactorContext, FactorResponse,
+};
+use castor_sso::factors::record::{AddAuthenticatorError, sanitize_name};
+use castor_sso::factors::{CodeVerification, MfaManager, MfaRecord};
+use castor_sso::mail::MfaEvent;
+use castor_sso::sign_in::sites::ACCOUNT;
+use castor_web::pages::ErrorPageKind;
+use castor_web::paths::LOGIN;
+use castor_web::{client_ip, form, messages};
+
+/// The end of the place that registers a thing.
+pub(super) const CONFIRM_SUFFIX: &str = "-confirm";
+
+impl SignedInRequest {
+    /// What somebody has who can add a thing from here; the refusal is the answer.
+    fn check_can_enroll(&self, factor: Factor) -> Result<MfaRecord, Box<Response>> {
+        let record = self.mfa_record()?;
+        let context = self.context();
+        if !record.is_protected() && context.has_duo() {
+            // *Security*: a first factor that is set up with the password alone would get round Duo.
+            if !self.session.tgt.principal.login.has_verified_factor() {
+                let (prefix, service) = (context.sso.prefix(), form::encode(ACCOUNT.service));
+                let duo = Factor::Duo.id();
+                let login = format!("{prefix}{LOGIN}?service={service}&authn_method={duo}");
+                return Err(Box::new(context.redirect(&login)));
+            }
+        } else if !record.is_protected() && !context.may_enroll() {
+            return Err(Box::new(self.flash_error("", "account_not_here", &[])));
+        }
+        if record.is_full(factor) {
+            return Err(Box::new(self.flash_error("", "account_full", &[])));
+        }
+        Ok(record)
+    }
+
+    /// Whether the factors under the name of the person are theirs. Whoever has some has shown one to come in.
+    async fn owns_record(&self, record: &MfaRecord) -> bool {
+        record.is_protected() || self.context().owns_mfa_record(&self.session).await
+    }
+
+    /// The page that adds a thing, and why the last answer was refused.
+    fn render_enrollment(
+        &self,
+        factor: Factor,
+        record: &MfaRecord,
+        seed: &ChallengeSeed,
+        error: Option<&EnrollmentError>,
+    ) -> Response {
+        let (kind, slug) = (kinds::for_factor(factor), factor.names().slug);
+        let config = self.site.sso.config.load();
+        let host = client_ip::host(&self.head.headers);
+        let page = FactorContext {
+            config: &config,
+            host: host.as_deref(),
+            user: self.user_name(),
+            record,
+            seed,
+        };
+        let Some(challenge) = kind.enrollment_view(&page) else {
+            return self.flash_error("", &format!("account_{slug}_off"), &[]);
+        };
+        let (error_key, minutes) = match error {
+            None => (None, 0),
+            Some(EnrollmentError::Rejected(CodeVerification::ClockOff(minutes))) => {
+                (Some("clock"), minutes.unsigned_abs())
+            }
+            Some(EnrollmentError::Rejected(CodeVerification::NotNow)) => (Some("not_now"), 0),
+            Some(EnrollmentError::Webauthn(WebauthnError::UserNotVerified)) => {
+                (Some("not_verified"), 0)
+            }
+            Some(EnrollmentError::Webauthn(WebauthnError::UnknownAlgorithm)) => {
+                (Some("algorithm"), 0)
+            }
+            Some(_) => (Some("wrong"), 0),
+        };
+        let status = match error {
+            None => StatusCode::OK,
+            Some(_) => StatusCode::BAD_REQUEST,
+        };
+        let fields = context! {
+            sealed => self.seal_for_session(factor, &kind.encode_seed(seed)),
+            name => self.form_field("name"),
+            wrong => error_key.map(|error_key| format!("{slug}_{error_key}")),
+            minutes,
+        };
+        let page: Value = context! { ..fields, ..challenge };
+        self.render_with_status(status, &format!("{slug}.html"), page)
+    }
+
+    /// The name that the user typed for an app or key, or else a word for it in the user's language.
+    fn new_authenticator_name(&self, factor: Factor, seed: &ChallengeSeed) -> String {
+        let key = match seed.is_passkey {
+            true => "key_passkey_unnamed".to_owned(),
+            false => format!("{}_unnamed", factor.names().slug),
+        };
+        let theme = self.site.sso.web.renderer();
+        let catalog = theme
+            .account_messages
+            .negotiate(&self.context().languages());
+        sanitize_name(self.form_field("name"), messages::text(catalog, &key))
+    }
+
+    /// A value for a hidden field. It is sealed for this session, so it proves that its owner could add a thing.
+    fn seal_for_session(&self, factor: Factor, value: &[u8]) -> Option<String> {
+        let key = self.session.key();
+        let mut plaintext = Zeroizing::new(Vec::with_capacity(key.0.len() + value.len()));
+        plaintext.extend_from_slice(&key.0);
+        plaintext.extend_from_slice(value);
+        let sso = &self.site.sso;
+        let (ring, nonce) = (sso.replica.keyring(), sso.nonce());
+        let context = factor.names().slug.as_bytes();
+        let sealed = SealedValue::seal(&ring, KeyPurpose::LoginFlow, context, nonce, &plaintext);
+        Some(sealed.ok()?.to_text())
+    }
+
+    /// The value of the field `sealed`; `None` if it is of another session.
+    fn open_enrollment_state(&self, factor: Factor) -> Option<ChallengeSeed> {
+        let ring = self.site.sso.replica.keyring();
+        let sealed = SealedValue::from_text(self.form_field("sealed")).ok()?;
+        let context = factor.names().slug.as_bytes();
+        let plaintext = sealed
+            .open(&ring, KeyPurpose::LoginFlow, context)
+            .ok()?
+            .plaintext;
+        kinds::for_factor(factor).decode_seed(plaintext.strip_prefix(&self.session.key().0)?)
+    }
+}
+
+/// `POST /account/app`, `POST /account/key`: shows what the app needs, or asks the browser for a key.
+pub(super) async fn begin(request: SignedInRequest, factor: Factor) -> Response {
+    match request.check_can_enroll(factor) {
+        Ok(record) if !request.owns_record(&record).await => {
+            request.context().error(ErrorPageKind::Busy)
+        }
+        Ok(record) => {
+            let mut seed = ChallengeSeed::new(&request.site.sso.rng, &record);
+            seed.is_passkey =
+                factor == Factor::SecurityKey && request.form_field("passkey") == "true";
+            if seed.is_passkey && !request.may_create_passkey() {
+                return request.flash_error("", "account_passkey_off", &[]);
+            }
+            request.render_enrollment(factor, &record, &seed, None)
+        }
+        Err(response) => *response,
+    }
+}
+
+/// `POST /account/app-confirm`, `POST /account/key-confirm`: registers it, if the answer is right.
+pub(super) async fn confirm(request: SignedInRequest, factor: Factor) -> Response {
+    let (factors, record) = match (request.factors(), request.mfa_record()) {
+        (Ok(factors), Ok(record)) => (factors, record),
+        (Err(rejection), _) | (_, Err(rejection)) => return *rejection,
+    };
+    let names = factor.names();
+    let expired_key = format!("account_{}_late", names.slug);
+    if !request.owns_record(&record).await {
+        return request.context().error(ErrorPageKind::Busy);
+    }
+    let Some(seed) = request.open_enrollment_state(factor) else {
+        return request.flash_error("", &expired_key, &[]);
+    };
+    let config = request.site.sso.config.load_full();
+    let challenge = FactorContext {
+        config: &config,
+        host: None,
+        user: request.user_name(),
+        record: &record,
+        seed: &seed,
+    };
+    let name = request.new_authenticator_name(factor, &seed);
+    let submission = FactorResponse {
+        text: request.form_field(names.form_field),
+        name: &name,
+        attempt_id: &request.client.request_id,
+    };
+    let add = match kinds::for_factor(factor)
+        .verify_enrollment(factors, &challenge, submission)
+        .await
+    {
+        Ok(add) => add,
+        Err(rejection) => {
+            request.audit_key_refusal(&rejection);
+            return request.render_enrollment(factor, &record, &seed, Some(&rejection));
+        }
+    };
+    let identity = request.site.sso.authn.account_id(request.user_name()).await;
+    let add = |record: &mut MfaRecord| {
+        if !record.is_protected() {
+            record.owner = identity.id().unwrap_or_default().to_owned();
+        }
+        if seed.is_passkey && !passkeys::bind_owner(record, &identity) {
+            return Err(AddAuthenticatorError::OwnerMismatch);
+        }
+        record.set_enrollment_session(&request.session.key());
+        let name = add(record)?;
+        Ok((name, !record.recovery.is_empty()))
+    };
+    let (name, has_codes) = match factors
+        .try_update(request.user_name(), request.user_name().as_str(), add)
+        .await
+    {
+        Ok(Ok(added)) => added,
+        Ok(Err(AddAuthenticatorError::Full(_))) => {
+            return request.flash_error("", "account_full", &[]);
+        }
+        Ok(Err(AddAuthenticatorError::OwnerMismatch)) => {
+            return request.flash_error("", "account_passkey_owner", &[]);
+        }
+        Ok(Err(AddAuthenticatorError::UserHandleMismatch)) => {
+            return request.flash_error("", &expired_key, &[]);
+        }
+        Err(error) => return request.save_failed(&error),
+    };
+    request.finish_enrollment(factors, (factor, seed.is_passkey), name, has_codes)
+}
+
+impl SignedInRequest {
+    fn audit_key_refusal(&self, rejection: &EnrollmentError) {
+        if let EnrollmentError::Webauthn(error) = rejection {
+            let details = RefusalDetails::new(RefusalReason::KeyNotRegistered, None)
+                .with_detail(&error.to_string());
+            self.context().audit_refusal(
+                AuditAction::SecondFactorFailed,
+                Some(self.user_name().as_str()),
+                format!("a new key: {error}"),
+                details,
+            );
+        }
+    }
+
+    /// Records a new thing, and tells its owner.
+    fn finish_enrollment(
+        &self,
+        factors: &MfaManager,
+        (factor, is_passkey): (Factor, bool),
+        name: String,
+        has_codes: bool,
+    ) -> Response {
+        let (names, context) = (factor.names(), self.context());
+        let (slug, audit_label, mail) = match is_passkey {
+            true => ("passkey", "a passkey", MfaEvent::PasskeyEnabled),
+            false => (names.slug, names.audit_name, MfaEvent::Added(factor)),
+        };
+        context.audit(
+            AuditAction::SecondFactorRegistered,
+            Some(self.user_name().as_str()),
+            format!("{audit_label}: {name}"),
+        );
+        self.notify_user(mail, self.form_field("sealed"));
+        context.bind_mfa_owner(factors, &self.session.tgt.principal);
+        let message_key = match (has_codes, is_passkey) {
+            (true, _) => format!("account_{slug}_added"),
+            (false, true) => "account_passkey_added_without_codes".to_owned(),
+            (false, false) => "account_added_without_codes".to_owned(),
+        };
+        self.flash_success("", &message_key, &[("name", name)])
+    }
+}

@@ -1,0 +1,59 @@
+//! Makes recovery codes.
+
+use axum::response::Response;
+use castor_factors::recovery::RecoveryCode;
+use minijinja::context;
+
+use super::SignedInRequest;
+use castor_ops::audit::AuditAction;
+use castor_sso::factors::MfaRecord;
+use castor_sso::mail::MfaEvent;
+
+/// Makes a set in place of the present one.
+pub(super) const GENERATE_PATH: &str = "/codes";
+
+/// `POST /account/codes`: shows the codes in its answer, and never again.
+pub(super) async fn generate(request: SignedInRequest) -> Response {
+    let factors = match request.factors() {
+        Ok(factors) => factors,
+        Err(response) => return *response,
+    };
+    let codes = RecoveryCode::new_set(&request.site.sso.rng.bytes());
+    let key = factors.recovery_key(request.user_name());
+    let expected_version = request.form_field("seen");
+    let replace = |record: &mut MfaRecord| {
+        // They count only beside another factor.
+        if record.factors().is_empty() {
+            return Err("account_codes_alone");
+        }
+        // Whoever loads the page with the codes again keeps them.
+        if !expected_version.is_empty() && expected_version != record.fingerprint() {
+            return Err("account_codes_before");
+        }
+        record.recovery = codes.iter().map(|code| code.hash(&key)).collect();
+        record.codes_hashed_for = None;
+        Ok(())
+    };
+    match factors
+        .try_update(request.user_name(), request.user_name().as_str(), replace)
+        .await
+    {
+        Ok(Ok(())) => {
+            let resource = "recovery codes";
+            let context = request.context();
+            context.audit(
+                AuditAction::SecondFactorRegistered,
+                Some(request.user_name().as_str()),
+                resource,
+            );
+            request.notify_user(MfaEvent::RecoveryCodesGenerated, &request.client.request_id);
+            let codes = codes.iter().map(|code| code.text().to_string());
+            request.render(
+                "codes.html",
+                context! { codes => codes.collect::<Vec<_>>() },
+            )
+        }
+        Ok(Err(message_key)) => request.flash_error("", message_key, &[]),
+        Err(error) => request.save_failed(&error),
+    }
+}

@@ -1,0 +1,125 @@
+//! What demands second factors of somebody, and which of theirs they cannot do without.
+
+use super::SignedInRequest;
+use castor_services::access::AccessDecision;
+use castor_services::definition::DefinitionStatus;
+use castor_services::factors::Factor;
+use castor_services::rules::is_listed_or_wildcard;
+
+/// A demand for a second factor.
+pub(super) struct FactorRequirement {
+    /// The name of the application that demands it; `None` for the configuration, which does so for every application.
+    pub(super) service: Option<String>,
+    /// Any of these is enough.
+    pub(super) accepted: Vec<Factor>,
+}
+
+impl FactorRequirement {
+    /// The factor that alone is enough, if no other one is.
+    pub(super) fn sole_factor(&self) -> Option<Factor> {
+        let factors = Factor::BUILT_IN.into_iter();
+        let mut accepted = factors.filter(|factor| self.accepted.contains(factor));
+        accepted.next().filter(|_| accepted.next().is_none())
+    }
+
+    fn is_met(&self, factors: &[Factor]) -> bool {
+        factors.iter().any(|factor| self.accepted.contains(factor))
+    }
+}
+
+impl SignedInRequest {
+    /// What demands second factors of the person: for each choice of factors the first that does. An application counts if the
+    /// person may use it.
+    pub(super) fn factor_requirements(&self) -> Vec<FactorRequirement> {
+        let tgt = &self.session.tgt;
+        let sso = &self.site.sso;
+        let mut requirements = Vec::new();
+        // Nobody needs a factor of their own where Duo does as well.
+        let has_duo = self.context().has_duo();
+        if !has_duo
+            && is_listed_or_wildcard(&sso.config.load().factors.demanded_of, &tgt.principal)
+                .is_possible()
+        {
+            requirements.push(FactorRequirement {
+                service: None,
+                accepted: Factor::BUILT_IN.to_vec(),
+            });
+        }
+        let (snapshot, context) = (sso.services.snapshot(), self.context());
+        let access_request = context.access_request();
+        for service in snapshot.iter() {
+            let mut accepted = service.factors.required_factors(&tgt.principal, false);
+            if has_duo && accepted.contains(&Factor::Duo) {
+                continue;
+            }
+            accepted.retain(|factor| *factor != Factor::Duo);
+            let is_same = |requirement: &FactorRequirement| {
+                let mut factors = Factor::BUILT_IN.iter();
+                factors.all(|factor| {
+                    requirement.accepted.contains(factor) == accepted.contains(factor)
+                })
+            };
+            if service.status == DefinitionStatus::Valid
+                && !accepted.is_empty()
+                && !requirements.iter().any(is_same)
+                && service.check_access(&tgt.principal, &tgt.handler, &access_request)
+                    != AccessDecision::Denied
+            {
+                let name = Some(service.name.clone());
+                requirements.push(FactorRequirement {
+                    service: name,
+                    accepted,
+                });
+            }
+        }
+        requirements
+    }
+}
+
+/// Whether something demands what somebody gives up who had factors of some kinds, and keeps those of others. Whoever has none
+/// left could set up the next one with the password alone, so the last one stays even if it was of no use for a demand.
+pub(super) fn is_removal_blocked(
+    requirements: &[FactorRequirement],
+    before: &[Factor],
+    after: &[Factor],
+) -> bool {
+    let mut requirements = requirements.iter();
+    requirements.any(|requirement| {
+        !requirement.is_met(after) && (after.is_empty() || requirement.is_met(before))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn factor_is_replaced_only_by_accepted_one() {
+        use Factor::{SecurityKey, Totp};
+        let any = vec![Totp, SecurityKey];
+        for (accepted, before, after, expected) in [
+            (vec![], &any, vec![], false),
+            (vec![&any], &any, vec![SecurityKey], false),
+            (vec![&any], &vec![SecurityKey], vec![], true),
+            (vec![&vec![Totp]], &any, vec![SecurityKey], true),
+            (vec![&vec![Totp]], &any, vec![Totp], false),
+            (vec![&vec![Totp]], &vec![Totp], vec![Totp], false),
+            (
+                vec![&vec![Totp]],
+                &vec![SecurityKey],
+                vec![SecurityKey],
+                false,
+            ),
+            (vec![&vec![Totp]], &vec![SecurityKey], vec![], true),
+            (vec![&any, &vec![SecurityKey]], &any, vec![Totp], true),
+        ] {
+            let requirements = accepted.iter().map(|accepted| FactorRequirement {
+                service: None,
+                accepted: (*accepted).clone(),
+            });
+            let requirements: Vec<_> = requirements.collect();
+            let blocked = is_removal_blocked(&requirements, before, &after);
+            assert_eq!(blocked, expected, "{accepted:?} {before:?} {after:?}");
+        }
+    }
+}

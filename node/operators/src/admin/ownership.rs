@@ -1,0 +1,435 @@
+//! Second factors of people who have another name, or none any more.
+
+use std::collections::BTreeMap;
+
+use axum::extract::{Extension, Query, State};
+use axum::response::{IntoResponse as _, Response};
+use axum::{Form, Json, Router};
+use http::StatusCode;
+use serde::Deserialize;
+
+use super::access::Actor;
+use super::api::error_response;
+use super::documents::change_error_response;
+use super::{Admin, AdminError, consents};
+use castor_api::factors::{
+    FactorsCleaned, FactorsMoved, FactorsRebound, OwnerStatus, OwnershipEntry, OwnershipReport,
+};
+use castor_authn::{AuthnRejection, HandlerOutcome};
+use castor_cluster::documents::DocumentChangeError;
+use castor_ops::audit::AuditAction;
+use castor_sso::consents::ConsentStore;
+use castor_sso::factors::{MfaManager, MfaRecord, MoveFactorsError, account_source};
+use castor_user::{TypedName, UserKey, UserName};
+use castor_web::routing::{get, post};
+
+/// Most people in one answer: each takes a question to every directory.
+pub(super) const PAGE_SIZE: usize = 200;
+
+/// Which part of the people, sorted by name.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PageCursor {
+    /// Only those behind this name.
+    #[serde(default)]
+    pub(super) after: String,
+}
+
+/// People by their names.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct UserListRequest {
+    pub(super) users: Vec<String>,
+}
+
+/// An old name and the present one.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct MoveFactorsRequest {
+    from: String,
+    to: String,
+    /// Also if somebody can still sign in with the old name.
+    #[serde(default)]
+    force: bool,
+}
+
+/// A source that cannot say who has left.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OwnerLookupError {
+    #[error(
+        "{0} does not respond, so Castor cannot tell which users have left; nothing has changed. \
+         Try again later"
+    )]
+    Unavailable(&'static str),
+    #[error(
+        "{0} can look up users only with their password, so Castor cannot tell which users have \
+         left. Set bind_dn for it"
+    )]
+    Unsearchable(&'static str),
+}
+
+impl Admin {
+    /// What operators do for people with other names.
+    pub(super) fn ownership_routes() -> Router<Self> {
+        Router::new()
+            .route("/admin/v1/factors/owners", get(list))
+            .route("/admin/v1/factors/clean", post(clean))
+            .route("/admin/v1/factors/rebind", post(rebind))
+            .route("/admin/v1/factors/move", post(move_factors))
+            .route("/admin/v1/consents/owners", get(consents::list))
+            .route("/admin/v1/consents/clean", post(consents::clean))
+    }
+
+    /// Who has the name of a record, and their id.
+    async fn check_ownership(
+        &self,
+        record: &MfaRecord,
+    ) -> Result<(OwnerStatus, Option<String>), OwnerLookupError> {
+        self.check_name_ownership((record.user.as_str(), &record.owner))
+            .await
+    }
+
+    /// Who has the name of a person whose id was `owner`, and their id.
+    pub(super) async fn check_name_ownership(
+        &self,
+        (user, owner): (&str, &str),
+    ) -> Result<(OwnerStatus, Option<String>), OwnerLookupError> {
+        let (mut holder_id, mut current_name) = (None, None);
+        for source in &self.account_sources {
+            let unavailable_error = || OwnerLookupError::Unavailable(source.name());
+            if !source.supports_lookup() {
+                return Err(OwnerLookupError::Unsearchable(source.name()));
+            }
+            match source.check_account(user).await {
+                HandlerOutcome::Accepted(candidate, details)
+                    if holder_id.is_none() && candidate.name.key() == UserKey::new(user) =>
+                {
+                    holder_id = Some(details.account_id.id().map(str::to_owned));
+                }
+                HandlerOutcome::Accepted(..)
+                | HandlerOutcome::Rejected(AuthnRejection::UnknownUser) => {}
+                HandlerOutcome::Rejected(_) | HandlerOutcome::Restricted(_) => {
+                    return Ok((OwnerStatus::Same, None));
+                }
+                HandlerOutcome::Busy | HandlerOutcome::Unavailable(_) => {
+                    return Err(unavailable_error());
+                }
+            }
+            let trace = source.trace_account(user, owner).await;
+            let trace = trace.ok_or_else(unavailable_error)?;
+            if trace.has_name && holder_id.is_none() {
+                // Such as somebody whom the filter leaves out for a while.
+                return Ok((OwnerStatus::Same, None));
+            }
+            current_name = current_name.or(trace.current_name.map(String::from));
+        }
+        let is_renamed = |current_name: &String| UserKey::new(current_name) != UserKey::new(user);
+        let is_same = match &holder_id {
+            None => false,
+            Some(id) => owner.is_empty() || id.as_ref().is_none_or(|id| id == owner),
+        };
+        let source = account_source(owner);
+        let is_configured = self
+            .account_sources
+            .iter()
+            .any(|candidate| candidate.name() == source);
+        let owner = match (current_name.filter(is_renamed), &holder_id) {
+            _ if is_same => OwnerStatus::Same,
+            (Some(current_name), _) => OwnerStatus::Renamed(current_name),
+            (None, Some(_)) => OwnerStatus::Other,
+            // Only their provider knows whether they have left.
+            (None, None) if source.is_empty() && self.is_upstream_user(user) => OwnerStatus::Same,
+            (None, None) if source.is_empty() => OwnerStatus::GoneWithoutId,
+            (None, None) if is_configured => OwnerStatus::Gone,
+            (None, None) => OwnerStatus::SourceNotConfigured(source.to_owned()),
+        };
+        Ok((owner, holder_id.flatten()))
+    }
+
+    /// Before the factors under a name are removed for its present owner: those of the person who had the name before follow that
+    /// one to the new name. Returns the [mark](MfaRecord::fingerprint) of the record that is left, if the operator has `seen` the last one.
+    pub(super) async fn move_factors_of_renamed_owner(
+        &self,
+        factors: &MfaManager,
+        (user, expected_version): (&UserName, Option<&str>),
+        author: &str,
+    ) -> Result<Option<String>, DocumentChangeError> {
+        let unchanged = expected_version.map(str::to_owned);
+        let Ok(record) = factors.load_record(user) else {
+            return Ok(unchanged);
+        };
+        let is_stale = expected_version
+            .is_some_and(|expected_version| expected_version != record.fingerprint());
+        if is_stale || record.owner.is_empty() {
+            return Ok(unchanged);
+        }
+        let Ok((OwnerStatus::Renamed(current_name), Some(_))) = self.check_ownership(&record).await
+        else {
+            return Ok(unchanged);
+        };
+        let current_name = UserName::from_stored(current_name);
+        let moved = factors.move_record((&record.user, &current_name), &record.owner, author);
+        if let Err(error) = moved.await? {
+            tracing::warn!(%error, "the second factors of a renamed user are lost");
+            return Ok(unchanged);
+        }
+        let remaining = factors.load_record(user)?;
+        Ok(expected_version.map(|_| remaining.fingerprint()))
+    }
+
+    /// The id of somebody who can sign in with this name; empty if it is not known.
+    async fn find_account_id(&self, name: &str) -> Result<String, Box<Response>> {
+        let refuse = |code, message| Err(Box::new(error_response(code, message)));
+        for source in &self.account_sources {
+            match source.check_account(name).await {
+                HandlerOutcome::Accepted(user, details) if user.name.as_str() == name => {
+                    return Ok(details.account_id.id().unwrap_or_default().to_owned());
+                }
+                HandlerOutcome::Accepted(user, _) => {
+                    let message = format!(
+                        "{name}: this user's name in sessions is {}; use that name",
+                        user.name
+                    );
+                    return refuse(StatusCode::BAD_REQUEST, message);
+                }
+                HandlerOutcome::Rejected(AuthnRejection::UnknownUser) => {}
+                HandlerOutcome::Rejected(rejection) | HandlerOutcome::Restricted(rejection) => {
+                    let message = format!(
+                        "{name} cannot log in: {}",
+                        rejection.as_str().replace('_', " ")
+                    );
+                    return refuse(StatusCode::CONFLICT, message);
+                }
+                HandlerOutcome::Busy | HandlerOutcome::Unavailable(_) => {
+                    return Err(Box::new(lookup_error_response(
+                        &OwnerLookupError::Unavailable(source.name()),
+                    )));
+                }
+            }
+        }
+        match self.is_upstream_user(name)
+            || self
+                .account_sources
+                .iter()
+                .any(|source| !source.supports_lookup())
+        {
+            true => Ok(String::new()),
+            false => refuse(StatusCode::NOT_FOUND, format!("{name}: no such user")),
+        }
+    }
+
+    /// Whether nobody can sign in with the old name. The password alone would do for whoever has it.
+    async fn check_old_name_unused(
+        &self,
+        (from, to): (&str, &str),
+        force: bool,
+    ) -> Result<(), Box<Response>> {
+        let needs_approval = self.config.load().factors.reset_needs_two;
+        if force && !needs_approval {
+            return Ok(());
+        }
+        for source in &self.account_sources {
+            match source.check_account(from).await {
+                HandlerOutcome::Accepted(..) => {
+                    let remedy = match needs_approval {
+                        true => "With factors.reset_needs_two, use a reset instead",
+                        false => "If both are the same user, repeat with --force",
+                    };
+                    let message = format!(
+                        "{from} can still log in, and would no longer need a second factor after \
+                         a move to {to}. {remedy}"
+                    );
+                    return Err(Box::new(error_response(StatusCode::CONFLICT, message)));
+                }
+                HandlerOutcome::Rejected(_) | HandlerOutcome::Restricted(_) => {}
+                HandlerOutcome::Busy | HandlerOutcome::Unavailable(_) => {
+                    return Err(Box::new(lookup_error_response(
+                        &OwnerLookupError::Unavailable(source.name()),
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The records of these people for whom `is_meant` holds, with the ids that their sources tell.
+    async fn select_records(
+        &self,
+        users: &[String],
+        predicate: fn(&OwnerStatus) -> bool,
+    ) -> Result<Vec<(MfaRecord, Option<String>)>, Box<Response>> {
+        let factors = self
+            .second_factors()
+            .map_err(|_| Box::new(change_error_response(&DocumentChangeError::NotReady)))?;
+        let mut selected = Vec::new();
+        for user in users {
+            let record = factors.find(&TypedName::new(user));
+            let record = record.map_err(|error| Box::new(change_error_response(&error.into())))?;
+            let owner = self.check_ownership(&record).await;
+            let (owner, id) = owner.map_err(|error| Box::new(lookup_error_response(&error)))?;
+            if predicate(&owner) {
+                selected.push((record, id));
+            }
+        }
+        Ok(selected)
+    }
+}
+
+pub(super) fn lookup_error_response(error: &OwnerLookupError) -> Response {
+    error_response(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+}
+
+/// `GET /admin/v1/factors/owners`: whose factors are under a name that is not theirs.
+pub(super) async fn list(
+    State(admin): State<Admin>,
+    Extension(actor): Extension<Actor>,
+    Query(cursor): Query<PageCursor>,
+) -> Response {
+    let Ok(factors) = admin.second_factors().cloned() else {
+        return change_error_response(&DocumentChangeError::NotReady);
+    };
+    if cursor.after.is_empty() {
+        admin.audit_action(
+            &actor,
+            AuditAction::SecondFactorsListed,
+            "owners".to_owned(),
+        );
+    }
+    let result = admin
+        .run_scan(move |_| factors.list_protected_records())
+        .await;
+    let mut records = match result {
+        Ok(Ok(records)) => records,
+        Ok(Err(error)) => return AdminError::from(error).to_response(),
+        Err(error) => return error.to_response(),
+    };
+    records.retain(|record| record.user.as_str() > cursor.after.as_str());
+    let is_last = records.len() <= PAGE_SIZE;
+    records.truncate(PAGE_SIZE);
+    let (mut users, mut sources) = (Vec::new(), BTreeMap::<String, usize>::new());
+    for record in &records {
+        let source = account_source(&record.owner);
+        *sources.entry(source.to_owned()).or_default() += 1;
+        match admin.check_ownership(record).await {
+            Ok((OwnerStatus::Same, _)) => {}
+            Ok((owner, _)) => {
+                users.push(OwnershipEntry {
+                    user: record.user.to_string(),
+                    owner,
+                    source: source.to_owned(),
+                });
+            }
+            Err(error) => return lookup_error_response(&error),
+        }
+    }
+    let last = records.last().filter(|_| !is_last);
+    Json(OwnershipReport {
+        users,
+        checked: records.len(),
+        sources,
+        next: last.map(|record| record.user.to_string()),
+    })
+    .into_response()
+}
+
+/// `POST /admin/v1/factors/clean`: removes what is left of people whom no source knows.
+pub(super) async fn clean(
+    State(admin): State<Admin>,
+    Extension(actor): Extension<Actor>,
+    Json(UserListRequest { users }): Json<UserListRequest>,
+) -> Response {
+    let is_gone =
+        |owner: &OwnerStatus| matches!(owner, OwnerStatus::Gone | OwnerStatus::GoneWithoutId);
+    let orphans = match admin.select_records(&users, is_gone).await {
+        Ok(orphans) => orphans,
+        Err(response) => return *response,
+    };
+    let mut removed = Vec::new();
+    for (record, _) in orphans {
+        let Ok(factors) = admin.second_factors() else {
+            return change_error_response(&DocumentChangeError::NotReady);
+        };
+        if let Err(error) = factors.delete_user(&record, &actor.identity).await {
+            return change_error_response(&error);
+        }
+        if let Some(consents) = admin.documents.clone().map(ConsentStore::new)
+            && let Err(error) = consents.delete_all(&record.user).await
+        {
+            return change_error_response(&error);
+        }
+        let resource = format!("everything of {}, whom no source knows", record.user);
+        admin.audit_action(&actor, AuditAction::SecondFactorRemoved, resource);
+        removed.push(record.user.into());
+    }
+    Json(FactorsCleaned { removed }).into_response()
+}
+
+/// `POST /admin/v1/factors/rebind`: people with other ids are the same people.
+pub(super) async fn rebind(
+    State(admin): State<Admin>,
+    Extension(actor): Extension<Actor>,
+    Json(UserListRequest { users }): Json<UserListRequest>,
+) -> Response {
+    let is_other = |owner: &OwnerStatus| *owner == OwnerStatus::Other;
+    let records = match admin.select_records(&users, is_other).await {
+        Ok(records) => records,
+        Err(response) => return *response,
+    };
+    let mut rebound = Vec::new();
+    for (record, id) in records {
+        let (Ok(factors), Some(id)) = (admin.second_factors(), id) else {
+            continue;
+        };
+        if let Err(error) = factors.rebind_owner(&record, &id, &actor.identity).await {
+            return change_error_response(&error);
+        }
+        let resource = format!("{}: the same person with another id", record.user);
+        admin.audit_action(&actor, AuditAction::SecondFactorsMoved, resource);
+        rebound.push(record.user.into());
+    }
+    Json(FactorsRebound { rebound }).into_response()
+}
+
+/// `POST /admin/v1/factors/move`: the factors under one name belong to the person who has another one.
+pub(super) async fn move_factors(
+    State(admin): State<Admin>,
+    Extension(actor): Extension<Actor>,
+    Form(MoveFactorsRequest { from, to, force }): Form<MoveFactorsRequest>,
+) -> Response {
+    let (from, to) = (&TypedName::new(&from), &TypedName::new(&to));
+    if from.is_empty() || to.is_empty() || from.key() == to.key() {
+        return error_response(StatusCode::BAD_REQUEST, "give the old name and the new one");
+    }
+    let Ok(factors) = admin.second_factors().cloned() else {
+        return change_error_response(&DocumentChangeError::NotReady);
+    };
+    let id = match admin.find_account_id(to.as_str()).await {
+        Ok(id) => id,
+        Err(response) => return *response,
+    };
+    if let Err(response) = admin
+        .check_old_name_unused((from.as_str(), to.as_str()), force)
+        .await
+    {
+        return *response;
+    }
+    // `id_of` has confirmed the new name, if its source can be searched.
+    let [from, to] = &[from, to].map(|name| UserName::from_stored(name.as_str()));
+    match factors.move_record((from, to), &id, &actor.identity).await {
+        Ok(Ok(())) => {
+            let resource = format!("from {from} to {to}");
+            admin.audit_action(&actor, AuditAction::SecondFactorsMoved, resource);
+            let (from, to) = (from.to_string(), to.to_string());
+            Json(FactorsMoved { from, to }).into_response()
+        }
+        Ok(Err(MoveFactorsError::NoFactors)) => {
+            let message = format!(
+                "{from}: {}. castor factors list shows who has one",
+                MoveFactorsError::NoFactors
+            );
+            error_response(StatusCode::CONFLICT, message)
+        }
+        Ok(Err(error)) => error_response(StatusCode::CONFLICT, format!("{to}: {error}")),
+        Err(error) => change_error_response(&error),
+    }
+}

@@ -1,0 +1,359 @@
+//! A definition while somebody works on it. The form names what it was made from, so no node keeps anything.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use castor_documents::{DocumentId, DocumentVersion};
+use jiff::Timestamp;
+use serde_json::{Value as Json, json};
+
+use super::fields::{FormError, ServiceFields};
+use crate::console::SignedInRequest;
+use castor_cluster::documents::{DocumentChange, Precondition, SERVICE};
+use castor_services::definition::{DefinitionDiagnostic, DefinitionStatus, to_json_with_secrets};
+use castor_services::file::read_document;
+use castor_services::release::AttributeSelection;
+use castor_services::stored::StoredDefinition;
+use castor_services::{RegisteredService, connect, json, uploaded};
+use castor_util::clock;
+use castor_web::form::Form;
+
+/// Most attributes that can be ticked; others can be typed.
+const MAX_ATTRIBUTE_CHOICES: usize = 60;
+/// The order of a new definition: before those for all addresses, which have high numbers.
+const DEFAULT_EVALUATION_ORDER: i32 = 100;
+/// Says that the author saw no definition with this id.
+const NO_VERSION: &str = "none";
+
+/// A definition on a page.
+pub(super) struct ServiceDraft {
+    /// The id, as text.
+    pub(super) key: String,
+    /// The version that it was made from, or `none`.
+    pub(super) base_version: String,
+    /// What a new definition began as.
+    pub(super) template: DraftTemplate,
+    /// What it was made from.
+    pub(super) base: Json,
+    /// The fields as typed.
+    pub(super) fields: ServiceFields,
+    /// The text as typed, by people who write the definition themselves.
+    pub(super) text: Option<String>,
+}
+
+/// What a new definition begins as.
+#[derive(Clone, Debug, Default)]
+pub(super) struct DraftTemplate {
+    /// The id of the definition that it is a copy of, or nothing.
+    pub(super) copy_of: String,
+    /// `saml`, `oidc`, or nothing for an application that speaks CAS.
+    pub(super) kind: String,
+}
+
+impl DraftTemplate {
+    /// Reads the parameters `copy` and `kind`.
+    pub(super) fn from_form(form: &Form) -> Self {
+        let param = |name| {
+            form.single(name)
+                .ok()
+                .flatten()
+                .unwrap_or_default()
+                .to_owned()
+        };
+        Self {
+            copy_of: param("copy"),
+            kind: param("kind"),
+        }
+    }
+}
+
+/// A definition as it would be saved.
+pub(super) struct ValidatedDraft {
+    pub(super) text: String,
+    pub(super) document: Json,
+    pub(super) errors: Vec<FormError>,
+    /// What its author should know.
+    pub(super) warnings: Vec<FormError>,
+    /// As a node reads it; its standing says whether it is good.
+    pub(super) service: Option<Arc<RegisteredService>>,
+}
+
+/// What a version says, or null.
+pub(super) fn parse_document(version: &DocumentVersion) -> Json {
+    let content = version.content().unwrap_or_default();
+    json::parse(content)
+        .map(|node| to_json_with_secrets(&node))
+        .unwrap_or_default()
+}
+
+impl SignedInRequest {
+    /// The date, for metadata that ends.
+    pub(super) fn current_time(&self) -> Timestamp {
+        clock::timestamp(self.site.sso.replica.date_now())
+    }
+
+    /// The versions of a stored definition, the latest last.
+    pub(super) fn definition_versions(&self, key: &str) -> Vec<DocumentVersion> {
+        let Some(documents) = self.site.admin.cluster_documents() else {
+            return Vec::new();
+        };
+        documents
+            .versions()
+            .read()
+            .history(&DocumentId::new(SERVICE, key))
+            .to_vec()
+    }
+
+    /// The definition with this id as its author wrote it, from a file or from the cluster.
+    pub(super) async fn load_definition(&self, key: &str) -> Option<Json> {
+        let snapshot = self.site.sso.services.snapshot();
+        let file = key.parse().ok().and_then(|id| snapshot.source_file(id));
+        if let Some(file) = file.map(std::path::Path::to_owned) {
+            let job = tokio::task::spawn_blocking(move || read_document(&file));
+            return job.await.ok()?.ok();
+        }
+        let latest = self.definition_versions(key).pop()?;
+        latest.content().is_some().then(|| parse_document(&latest))
+    }
+}
+
+impl ServiceDraft {
+    /// A new definition.
+    pub(super) async fn new(request: &SignedInRequest) -> Self {
+        let key = request.site.sso.replica.date_now().to_string();
+        let template = DraftTemplate::from_form(&request.query);
+        let base = initial_document(request, &key, &template).await;
+        Self {
+            fields: ServiceFields::from_document(&base),
+            key,
+            base_version: NO_VERSION.to_owned(),
+            template,
+            base,
+            text: None,
+        }
+    }
+
+    /// The latest version of a stored definition.
+    pub(super) fn from_version(version: &DocumentVersion) -> Self {
+        let base = parse_document(version);
+        Self {
+            key: version.id().key.clone(),
+            base_version: version.stamp().to_string(),
+            template: DraftTemplate::default(),
+            fields: ServiceFields::from_document(&base),
+            base,
+            text: None,
+        }
+    }
+
+    /// What somebody sent.
+    pub(super) async fn from_submission(request: &SignedInRequest) -> Option<Self> {
+        let param = |name| request.form.single(name).ok().flatten().unwrap_or_default();
+        let (key, seen, template) = (
+            param("id"),
+            param("seen"),
+            DraftTemplate::from_form(&request.form),
+        );
+        // Ids are numbers, and this one becomes part of an address.
+        key.parse::<u64>().ok()?;
+        let base = if seen == NO_VERSION {
+            initial_document(request, key, &template).await
+        } else {
+            let versions = request.definition_versions(key);
+            let is_base = |version: &&DocumentVersion| version.stamp().to_string() == seen;
+            parse_document(versions.iter().find(is_base).or(versions.last())?)
+        };
+        let text = request.form.single("text").ok().flatten();
+        Some(Self {
+            fields: ServiceFields::from_document(&base).with_form(&request.form),
+            key: key.to_owned(),
+            base_version: seen.to_owned(),
+            template,
+            base,
+            text: text.map(|text| text.replace("\r\n", "\n")),
+        })
+    }
+
+    /// Continues with what somebody else has saved meanwhile. What was typed stays.
+    pub(super) fn rebase(&mut self, latest: Option<&DocumentVersion>) {
+        match latest.filter(|latest| latest.content().is_some()) {
+            Some(latest) => {
+                self.base = parse_document(latest);
+                self.base_version = latest.stamp().to_string();
+            }
+            None => NO_VERSION.clone_into(&mut self.base_version),
+        }
+    }
+
+    /// Fills a new form with what the metadata in it says.
+    pub(super) fn prefill_from_metadata(&mut self, now: Timestamp) {
+        let metadata = self.fields.saml.as_ref().map(|saml| &saml.metadata);
+        let parsed = metadata.and_then(|text| uploaded::parse(text, now).ok());
+        if let Some(provider) = parsed {
+            self.fields.prefill_from(&provider);
+        }
+    }
+
+    /// Puts metadata that somebody has given into the definition. One for a SAML application needs some.
+    fn apply_metadata(&self, document: &mut Json, now: Timestamp) -> Option<FormError> {
+        let text = &self.fields.saml.as_ref()?.metadata;
+        if text.is_empty() {
+            return needs_metadata(document).then(|| FormError::new("metadata", "metadata"));
+        }
+        match uploaded::parse(text, now) {
+            // Its users would be sent to another application.
+            Ok(provider)
+                if document["serviceId"] != ""
+                    && !uploaded::matches_entity(document, &provider.entity_id) =>
+            {
+                let id = &provider.entity_id;
+                let message = format!("this is the metadata of another service, {id}");
+                Some(FormError::for_json_key(uploaded::METADATA_KEY, &message))
+            }
+            Ok(provider) => {
+                uploaded::embed_metadata(document, &provider, text);
+                None
+            }
+            Err(error) => Some(FormError::for_json_key(
+                uploaded::METADATA_KEY,
+                &error.to_string(),
+            )),
+        }
+    }
+
+    /// Reads it as a node would.
+    pub(super) fn validate(&self, now: Timestamp) -> ValidatedDraft {
+        let mut document = self.base.clone();
+        let (text, mut errors) = match &self.text {
+            Some(text) => (text.clone(), Vec::new()),
+            None => {
+                let metadata_error = self.apply_metadata(&mut document, now);
+                let mut errors = self.fields.apply(&mut document);
+                if let Some(oidc) = &self.fields.oidc {
+                    oidc.assign_credentials(&mut document);
+                }
+                errors.extend(metadata_error);
+                (format!("{document:#}"), errors)
+            }
+        };
+        let definition = StoredDefinition {
+            key: self.key.clone(),
+            text: Arc::from(text.as_str()),
+        };
+        let result = definition.parse();
+        if self.text.is_some() {
+            document = json::parse(&text).map_or(Json::Null, |node| to_json_with_secrets(&node));
+        }
+        let form_error = |finding: &DefinitionDiagnostic| match self.text {
+            Some(_) => FormError::for_raw_json(finding.to_string()),
+            // Metadata says for which SAML application it is.
+            None if self.fields.saml.is_some() && finding.key == "serviceId" => {
+                FormError::for_json_key(uploaded::METADATA_KEY, &finding.message)
+            }
+            None => FormError::for_json_key(&finding.key, &finding.message),
+        };
+        for error in &result.report.errors {
+            let form_error = form_error(error);
+            // One message for a field is enough.
+            if form_error.field.is_empty()
+                || !errors
+                    .iter()
+                    .any(|existing| existing.field == form_error.field)
+            {
+                errors.push(form_error);
+            }
+        }
+        let id = result.outline.id.map(|id| id.to_string());
+        if errors.is_empty() && id.as_ref() != Some(&self.key) {
+            errors.push(FormError::id_mismatch());
+        }
+        let warnings = result.report.warnings.iter().map(form_error);
+        ValidatedDraft {
+            text,
+            document,
+            errors,
+            warnings: warnings.collect(),
+            service: result.service,
+        }
+    }
+
+    /// The wanted change.
+    pub(super) fn to_change(&self, text: String) -> DocumentChange {
+        let precondition = self
+            .base_version
+            .parse()
+            .map_or(Precondition::Absent, Precondition::Version);
+        DocumentChange {
+            id: DocumentId::new(SERVICE, self.key.clone()),
+            content: Some(text),
+            precondition,
+        }
+    }
+}
+
+/// Whether a definition for a SAML application does not say yet where its metadata is.
+pub(super) fn needs_metadata(document: &Json) -> bool {
+    let keys = [uploaded::METADATA_KEY, "metadataLocation"];
+    keys.iter().all(|key| document[*key].is_null())
+}
+
+/// What a new definition begins with.
+async fn initial_document(request: &SignedInRequest, key: &str, template: &DraftTemplate) -> Json {
+    let id: u64 = key.parse().unwrap_or_default();
+    let mut base = match template.copy_of.as_str() {
+        "" => match template.kind.as_str() {
+            "saml" => Some(uploaded::new_definition(id)),
+            "oidc" => Some(connect::new_definition(id)),
+            _ => None,
+        },
+        copy => request.load_definition(copy).await,
+    };
+    if let Some(Json::Object(members)) = &mut base {
+        members.insert("id".to_owned(), json!(id));
+        // Each application has its own.
+        for credential in ["clientId", "clientSecret", "clientSecrets"] {
+            members.shift_remove(credential);
+        }
+    }
+    base.unwrap_or_else(|| {
+        json!({
+            "@class": "org.apereo.cas.services.CasRegisteredService",
+            "serviceId": "",
+            "name": "",
+            "id": id,
+            "evaluationOrder": DEFAULT_EVALUATION_ORDER,
+        })
+    })
+}
+
+/// The attributes that Castor has heard of, and those that are chosen.
+pub(super) fn attribute_choices(request: &SignedInRequest, chosen: &[String]) -> Vec<String> {
+    let config = request.site.sso.config.load();
+    let from_logins = request.session.tgt.principal.attributes.iter();
+    let from_logins = from_logins.map(|(name, _)| name.clone());
+
+    let upstreams = config.authn.upstream.0.iter();
+    let from_logins =
+        from_logins.chain(upstreams.flat_map(|item| item.attributes.values().cloned()));
+    let directories = config.authn.ldap.0.iter();
+    let directories = directories.flat_map(|directory| &directory.attributes);
+    let directories = directories.map(|name| name.rsplit(':').next().unwrap_or(name).to_owned());
+    let snapshot = request.site.sso.services.snapshot();
+    let valid = snapshot
+        .iter()
+        .filter(|item| item.status == DefinitionStatus::Valid);
+    let released = valid.flat_map(|service| &service.release.policies);
+    let released = released.filter_map(|policy| match &policy.selection {
+        AttributeSelection::Allowed(names) => Some(names.clone()),
+        _ => None,
+    });
+    let candidates: BTreeSet<String> = from_logins
+        .chain(directories)
+        .chain(released.flatten())
+        .collect();
+    let suggestions = candidates.into_iter().filter(|name| !chosen.contains(name));
+    let mut choices: Vec<String> = chosen.to_vec();
+    choices.extend(suggestions.take(MAX_ATTRIBUTE_CHOICES.saturating_sub(chosen.len())));
+    choices.sort_by_key(|name| name.to_lowercase());
+    choices
+}

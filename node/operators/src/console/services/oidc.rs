@@ -1,0 +1,161 @@
+//! What only the form of an application with OpenID Connect has, and what operators type into the application afterwards.
+
+use axum::response::Response;
+use castor_api::oidc::OidcClient;
+use castor_services::connect::applications::{CLIENT_PRESETS, ClientPreset};
+use castor_services::connect::{self, DEFAULT_SCOPES};
+use castor_services::{RegisteredService, definition::ServiceProtocol};
+use castor_util::clock::Rng;
+use castor_web::form::Form;
+use minijinja::context;
+use minijinja::value::{Serde, Value};
+use serde::Serialize;
+use serde_json::{Value as Json, json};
+
+use super::fields::{FormError, ServiceFields, field_or, json_text};
+use crate::console::SignedInRequest;
+
+/// What the form shows, as text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub(super) struct OidcFields {
+    /// The name of one of [`CLIENT_PRESETS`], or nothing for another one.
+    #[serde(rename = "app")]
+    preset: String,
+    /// `server`, or `device` if the application runs in a browser or on a phone.
+    #[serde(rename = "runs")]
+    client_type: String,
+}
+
+impl OidcFields {
+    /// What a definition says; `None` if it is for another protocol.
+    pub(super) fn from_document(document: &Json) -> Option<Self> {
+        let class = json_text(&document["@class"]);
+        ServiceProtocol::from_class(&class)
+            .has_clients()
+            .then(|| Self {
+                preset: String::new(),
+                client_type: match document["tokenEndpointAuthenticationMethod"] == "none" {
+                    true => "device".to_owned(),
+                    false => "server".to_owned(),
+                },
+            })
+    }
+
+    /// What somebody typed.
+    pub(super) fn with_form(&self, form: &Form) -> Self {
+        Self {
+            preset: field_or(form, "app", &self.preset),
+            client_type: field_or(form, "runs", &self.client_type),
+        }
+    }
+
+    /// The redirect URIs of a definition, one a line, if it lists them.
+    pub(super) fn redirect_uris(pattern: &str) -> Option<String> {
+        connect::pattern_to_uris(pattern).map(|uris| uris.join("\n"))
+    }
+
+    /// The pattern for what somebody typed: redirect URIs, one a line, or the address of a well-known application.
+    pub(super) fn redirect_pattern(&self, input: &str) -> Result<String, FormError> {
+        let lines = input.split_whitespace();
+        let uris: Vec<String> = match ClientPreset::find(&self.preset) {
+            Some(preset) => lines.flat_map(|line| preset.redirect_uris(line)).collect(),
+            None => lines.map(str::to_owned).collect(),
+        };
+        let invalid = uris
+            .iter()
+            .find_map(|uri| Some((uri, connect::check_redirect_uri(uri).err()?)));
+        match invalid {
+            Some((uri, error)) => Err(FormError {
+                detail: format!("{uri}: {error}"),
+                ..FormError::new("address", "redirect")
+            }),
+            None if uris.is_empty() => Err(match ClientPreset::find(&self.preset) {
+                Some(preset) => FormError {
+                    detail: preset.example_url.to_owned(),
+                    ..FormError::new("address", "no_address")
+                },
+                None => FormError::new("address", "no_redirect"),
+            }),
+            None => Ok(connect::uris_to_pattern(&uris)),
+        }
+    }
+
+    /// Gives a new definition its client id and its secret.
+    pub(super) fn assign_credentials(&self, document: &mut Json) {
+        if document["clientId"].is_null() {
+            connect::generate_credentials(document, self.client_type == "device", &Rng::system());
+            if let Some(preset) = ClientPreset::find(&self.preset) {
+                preset.register_logout(document);
+            }
+        }
+    }
+}
+
+/// `POST /console/applications/oidc-key`: creates the first signing key.
+pub(super) async fn create_key(request: SignedInRequest) -> Response {
+    match request
+        .site
+        .admin
+        .create_first_oidc_key(&request.actor())
+        .await
+    {
+        Ok(()) => request.flash_success(super::PATH, "oidc_key_created", &[]),
+        Err(_) => request.flash_error(super::PATH, "oidc_key_not_created", &[]),
+    }
+}
+
+/// A warning if the application shall learn claims that nobody has.
+pub(super) async fn missing_claims(
+    request: &SignedInRequest,
+    fields: &ServiceFields,
+) -> Option<FormError> {
+    if fields.oidc.is_none() || fields.release != "chosen" {
+        return None;
+    }
+    let lookup = request.site.admin.missing_claims(fields.attributes.clone());
+    let missing = lookup.await.ok()?.missing;
+    (!missing.is_empty()).then(|| FormError {
+        detail: missing.join(", "),
+        ..FormError::new("release", "claims")
+    })
+}
+
+/// What the page of an application shows. With `is_new` it has the secret, which no later page shows.
+pub(super) fn page_context(
+    request: &SignedInRequest,
+    service: Option<&RegisteredService>,
+    is_new: bool,
+) -> Value {
+    let provider = request.site.admin.oidc_provider();
+    let client = service
+        .and_then(connect::describe_client)
+        .map(|client| OidcClient {
+            client_secret: client.client_secret.filter(|_| is_new),
+            ..client
+        });
+    let configured = client.as_ref().zip(provider.addresses.as_ref());
+    // The redirect URI says which well-known application it is.
+    let settings = configured.and_then(|(client, addresses)| {
+        let mut presets = CLIENT_PRESETS.iter();
+        let preset = presets.find(|preset| preset.matches_uris(&client.redirect_uris))?;
+        let text = preset.render_settings(client, addresses)?;
+        Some(context! { title => preset.title, place => preset.settings_location, text })
+    });
+    let scopes = client
+        .as_ref()
+        .map(|client| match client.scopes.is_empty() {
+            true => DEFAULT_SCOPES.join(" "),
+            false => client.scopes.join(" "),
+        });
+    context! {
+        choices => CLIENT_PRESETS.iter().map(|preset| {
+            context! { name => preset.name, title => preset.title }
+        }).collect::<Vec<_>>(),
+        signs => provider.signs,
+        provider => provider.addresses.map(|addresses| Value::from(Serde(json!(addresses)))),
+        client => client.map(|client| Value::from(Serde(json!(client)))),
+        scopes,
+        settings,
+        is_new,
+    }
+}

@@ -1,0 +1,302 @@
+//! Tries an address, and a person there, with the definitions in force or with a draft.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use minijinja::{Value, context};
+
+use crate::console::SignedInRequest;
+use castor_api::decisions::ReleaseDecision;
+use castor_ops::audit::AuditAction;
+use castor_services::RegisteredService;
+use castor_services::base_url::find_shadowing;
+use castor_services::definition::{ServiceProtocol, mask_secrets};
+use castor_services::dry_run::{self, DryRunDenial, DryRunResult, DryRunUrl, DryRunUser};
+use castor_services::duplicates::ServiceIdentity;
+use castor_services::factor_policy::{MfaReason, MfaRequirement};
+use castor_services::factors::Factor;
+use castor_services::oidc::claim_mapping;
+use castor_services::registry::{RegistrySnapshot, ServiceLookupError};
+use castor_services::release::ReleasedAttributes;
+use castor_services::service_url::ServiceUrl;
+use castor_web::form::Form;
+
+/// Definitions that are named beside the one that counts.
+const MAX_OTHER_MATCHES: usize = 2;
+
+/// What somebody wants to try.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TrialForm {
+    url: String,
+    user: String,
+    /// From where the person comes.
+    address: String,
+}
+
+impl TrialForm {
+    /// Reads the fields `url`, `person` and `from`.
+    pub(super) fn from_form(form: &Form) -> Self {
+        let text = |name| form.single(name).ok().flatten().unwrap_or_default().trim();
+        Self {
+            url: text("url").to_owned(),
+            user: text("person").to_owned(),
+            address: text("from").to_owned(),
+        }
+    }
+
+    /// Tries this address if none was named.
+    pub(super) fn set_default_url(&mut self, url: &str) {
+        if self.url.is_empty() {
+            url.clone_into(&mut self.url);
+        }
+    }
+
+    pub(super) fn is_requested(&self) -> bool {
+        !self.url.is_empty() || !self.user.is_empty()
+    }
+
+    /// Whether somebody means the entity id of a SAML application, or the address of another one.
+    pub(super) fn protocol(&self, snapshot: &RegistrySnapshot) -> ServiceProtocol {
+        let is_entity_id = snapshot
+            .service_provider(&self.url, &[])
+            .is_ok_and(|service| {
+                // A definition for a whole federation covers nearly every address.
+                ServiceIdentity::from_service(service).is_some()
+                    || snapshot.definition_for(&self.url, None).is_err()
+            });
+        if is_entity_id {
+            ServiceProtocol::Saml
+        } else {
+            ServiceProtocol::Cas
+        }
+    }
+
+    /// The fields as typed, without a result.
+    pub(super) fn empty_context(&self) -> Value {
+        self.context_with(Value::from(()))
+    }
+
+    fn context_with(&self, result: Value) -> Value {
+        context! {
+            url => self.url.as_str(),
+            person => self.user.as_str(),
+            from => self.address.as_str(),
+            result,
+        }
+    }
+
+    /// The fields as typed, and the result if there is anything to try.
+    pub(super) async fn run(
+        &self,
+        request: &SignedInRequest,
+        snapshot: Arc<RegistrySnapshot>,
+        protocol: ServiceProtocol,
+    ) -> Value {
+        let url = self.url.as_str();
+        if url.is_empty() {
+            return self.empty_context();
+        }
+        if !self.address.is_empty() && self.address.parse::<IpAddr>().is_err() {
+            return self.context_with(context! { why => "address" });
+        }
+        let now = request.site.sso.replica.date_now();
+        let names = claim_mapping(&request.site.sso.config.load().oidc);
+        if protocol == ServiceProtocol::Saml {
+            let (user, entity_id) = (self.resolve_user(request, url).await, url.to_owned());
+            let (time, admin) = (request.current_time(), request.site.admin.clone());
+            let job = tokio::task::spawn_blocking(move || {
+                let account = user.as_ref().and_then(|user| user.account.as_ref());
+                let preview = account.and_then(|(account, _)| {
+                    admin.preview_saml_response(&snapshot, &entity_id, account)
+                });
+                let mut result = dry_run::for_sp(
+                    &snapshot,
+                    (&entity_id, preview.unwrap_or_default()),
+                    user,
+                    now,
+                );
+                if let Ok(service) = &result.definition {
+                    result.metadata_error =
+                        castor_metadata::check_metadata(service, &entity_id, time);
+                }
+                result
+            });
+            let Ok(result) = job.await else {
+                return self.empty_context();
+            };
+            let warning = result
+                .user
+                .as_ref()
+                .and_then(|subject| subject.warning.as_deref());
+            let problem = result.metadata_error.as_deref().or(warning);
+            return self
+                .context_with(context! { is_saml => true, problem, ..result_context(&result) });
+        }
+        if protocol.has_clients() {
+            let user = self.resolve_user(request, url).await;
+            return self.context_with(result_context(&dry_run::for_client(
+                &snapshot,
+                (url, &names),
+                user,
+                now,
+            )));
+        }
+        let address = match url.contains("://") {
+            true => url.to_owned(),
+            false => format!("https://{url}"),
+        };
+        let parsed = match ServiceUrl::parse(&address) {
+            Ok(parsed) => parsed,
+            Err(error) => {
+                return self.context_with(context! { why => "url", says => error.to_string() });
+            }
+        };
+        let user = self.resolve_user(request, &address).await;
+        // Each definition is compared with the address.
+        let job = tokio::task::spawn_blocking(move || {
+            let (matchable, plain) = (parsed.matchable(), parsed.normalized());
+            let target = DryRunUrl {
+                url: &matchable,
+                normalized: plain.as_deref(),
+            };
+            dry_run::for_url(&snapshot, (target, &names), user, now)
+        });
+        self.context_with(
+            job.await
+                .map(|result| result_context(&result))
+                .unwrap_or_default(),
+        )
+    }
+
+    async fn resolve_user(&self, request: &SignedInRequest, url: &str) -> Option<DryRunUser> {
+        let name = Some(&self.user).filter(|name| !name.is_empty())?;
+        let config = request.site.sso.config.load_full();
+        let normalized = config.authn.parse_typed_name(name);
+        let normalized = normalized.as_str();
+        let lookup = request.site.sso.authn.look_up_user(normalized).await;
+        let resource = format!("{name} for {url}: in the console");
+        request
+            .site
+            .admin
+            .audit_action(&request.actor(), AuditAction::AttributesShown, resource);
+        Some(DryRunUser {
+            name: name.clone(),
+            account: lookup.map(|(account, handler)| (account.into(), handler)),
+            address: self.address.parse().ok(),
+            factors: config.factors.clone(),
+        })
+    }
+}
+
+fn result_context(result: &DryRunResult) -> Value {
+    let service = match &result.definition {
+        Ok(service) => service,
+        Err(ServiceLookupError::NotRegistered) => return context! { why => "uncovered" },
+        Err(why) => return context! { why => "undecided", says => why.to_string() },
+    };
+    let others = result
+        .matching
+        .iter()
+        .filter(|other| other.id != service.id);
+    let others: Vec<Value> = others
+        .take(MAX_OTHER_MATCHES)
+        .map(|other| service_summary(other))
+        .collect();
+    let closed = dry_run::inactive_reason(service);
+    let person = result.user.as_ref().map(|person| {
+        let (why, says) = person.denial.as_ref().map(refusal_message).unwrap_or_default();
+        let released = person.released.as_ref().filter(|_| why.is_empty());
+        context! {
+            name => person.name.as_str(),
+            why,
+            says,
+            demand => person.mfa.as_ref().map(mfa_context),
+            user => released.map(|released| released.user.as_str()),
+            name_id => person.name_id.as_ref().filter(|_| released.is_some()).map(|name| {
+                let format = name.short_format();
+                context! { format, value => name.value.as_deref(), stored => name.stored.as_deref() }
+            }),
+            attributes => released.map(|released| {
+                let attributes = released.attributes.iter();
+                let attributes = attributes.map(|(name, values)| {
+                    let reasons = decision_rows(released, |decision| decision.released && decision.attribute == *name);
+                    context! { name => name.as_str(), values => values.join(", "), reasons }
+                });
+                attributes.collect::<Vec<_>>()
+            }),
+            held_back => released.map(|released| decision_rows(released, |decision| !decision.released)),
+        }
+    });
+    context! {
+        found => service_summary(service),
+        others,
+        closed => closed.as_ref().map(|why| refusal_message(why).0),
+        takes_password => service.allows_login_method(None),
+        releases => dry_run::describe_release(&service.release),
+        person,
+    }
+}
+
+/// Some decisions about attributes, each with the end of the key of its text, `decided_`.
+fn decision_rows(
+    released: &ReleasedAttributes,
+    predicate: impl Fn(&&ReleaseDecision) -> bool,
+) -> Vec<Value> {
+    let to_row = |decision: &ReleaseDecision| {
+        context! { name => decision.attribute.as_str(), rule => decision.rule.name(), detail => decision.detail.as_str() }
+    };
+    released
+        .decisions
+        .iter()
+        .filter(predicate)
+        .map(to_row)
+        .collect()
+}
+
+/// The texts `factor_` and `rule_` and these.
+fn mfa_context(requirement: &MfaRequirement) -> Value {
+    let factor = match requirement.factors.as_slice() {
+        [] => "none",
+        [factor] => factor.names().label,
+        several if several.contains(&Factor::Duo) => "all",
+        _ => "any",
+    };
+    let from = match requirement.reason {
+        MfaReason::RequiredFrom(from) => Some(from),
+        _ => None,
+    };
+    context! { factor, rule => requirement.reason.as_str(), from }
+}
+
+/// The text `refused_` and this, and what it is about.
+fn refusal_message(refusal: &DryRunDenial) -> (&'static str, String) {
+    match refusal {
+        DryRunDenial::InvalidDefinition => ("broken", String::new()),
+        DryRunDenial::Disabled => ("disabled", String::new()),
+        DryRunDenial::Closed => ("closed", String::new()),
+        DryRunDenial::UnknownUser => ("unknown", String::new()),
+        DryRunDenial::Handler(handler) => ("handler", handler.clone()),
+        DryRunDenial::Password => ("password", String::new()),
+        DryRunDenial::Provider(name) => ("handler", name.clone()),
+        DryRunDenial::Rules(rules) => ("rules", rules.join("; ")),
+    }
+}
+
+fn service_summary(service: &RegisteredService) -> Value {
+    context! { id => service.id, name => service.name.as_str(), order => service.evaluation_order }
+}
+
+/// What a draft would be among the definitions in force: warnings of its reader, and the definition that is tried before it.
+pub(super) fn shadowing_definition(
+    snapshot: &RegistrySnapshot,
+    draft: &RegisteredService,
+) -> Option<Value> {
+    find_shadowing(snapshot, draft).map(|other| service_summary(&other))
+}
+
+/// A definition for people who may not see its secrets.
+pub(super) fn without_secrets(document: &serde_json::Value) -> serde_json::Value {
+    let mut document = document.clone();
+    mask_secrets(&mut document);
+    document
+}

@@ -1,0 +1,319 @@
+//! Layout and texts of the sites. Name, logo and colours are those of the other pages.
+//!
+//! The template folder can replace templates and texts of the account page, but not those of the console.
+
+use axum::body::Body;
+use axum::response::Response;
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use minijinja::{Environment, Value, context};
+
+use super::signed_in_request::{SignedInRequest, see_other};
+use super::{Site, csrf, text};
+use crate::admin::AdminError;
+use castor_sso::sign_in::request::{RequestContext, set_cookie};
+use castor_web::form::{self, Form};
+use castor_web::headers::{self, CspOptions};
+use castor_web::messages::{self, Messages};
+use castor_web::{WebError, cookies, templates};
+
+/// Most instructions of one page: its longest list needs a few ten thousand.
+const TEMPLATE_FUEL: u64 = 2_000_000;
+/// Chromium applies `form-action` to every redirect after a form. All of them stay on this host.
+const CSP: HeaderValue = HeaderValue::from_static(
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; font-src 'self'; \
+     form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
+);
+const LAYOUT_TEMPLATES: [(&str, &str); 4] = [
+    (
+        "frame.html",
+        include_str!("../../templates/site/frame.html"),
+    ),
+    (
+        "refused.html",
+        include_str!("../../templates/site/refused.html"),
+    ),
+    (
+        "hindered.html",
+        include_str!("../../templates/site/hindered.html"),
+    ),
+    (
+        "continue.html",
+        include_str!("../../templates/site/continue.html"),
+    ),
+];
+
+/// What a cookie says of a change that was not made.
+const FLASH_ERROR: &str = "refused";
+
+/// Templates, each with its name.
+pub(crate) type TemplateSources = &'static [(&'static str, &'static str)];
+/// Texts in English and German.
+pub(crate) type MessageSources = [&'static str; 2];
+
+/// Templates and texts of a site.
+#[derive(Debug)]
+pub(crate) struct SiteRenderer {
+    templates: Environment<'static>,
+    /// The texts of the console. The account page has those of [`castor_web::SiteRenderer`], which a reload replaces.
+    console_messages: Option<Messages>,
+}
+
+impl SiteRenderer {
+    /// The look of the console with these pages.
+    ///
+    /// # Errors
+    /// A template or text is wrong.
+    pub(crate) fn for_console(
+        pages: &[(TemplateSources, MessageSources)],
+    ) -> Result<Self, WebError> {
+        let templates = build_environment(pages.iter().map(|(templates, _)| *templates))?;
+        let [english, german] = messages::SITE;
+        let (mut english, mut german) = (english.to_owned(), german.to_owned());
+        for (_, [page_english, page_german]) in pages {
+            english.push_str(page_english);
+            german.push_str(page_german);
+        }
+        Ok(Self {
+            templates,
+            console_messages: Some(Messages::built_in(&english, &german)?),
+        })
+    }
+
+    /// The look of the account page with these templates.
+    ///
+    /// # Errors
+    /// A template is wrong.
+    pub(crate) fn for_account(pages: &[TemplateSources]) -> Result<Self, WebError> {
+        Ok(Self {
+            templates: build_environment(pages.iter().copied())?,
+            console_messages: None,
+        })
+    }
+
+    /// A page in the language of the request.
+    pub(super) fn render_page<S: Site>(
+        &self,
+        context: &RequestContext<'_>,
+        status: StatusCode,
+        template: &str,
+        page_values: Value,
+    ) -> Response {
+        let theme = context.sso.web.renderer();
+        let messages = self
+            .console_messages
+            .as_ref()
+            .unwrap_or(&theme.account_messages);
+        let catalog = messages.negotiate(&context.languages());
+        let flash = read_flash::<S>(context.headers);
+        let find = |key: &str| catalog.get(key).cloned();
+        let flash_text = flash.as_ref();
+        let flash_text =
+            flash_text.and_then(|flash| text::format_message(find, &flash.key, &flash.values));
+        let asset = |name: &str| theme.assets.url(name).unwrap_or_default();
+        let prefix = context.sso.prefix();
+        let shared = context! {
+            t => catalog.value(),
+            done => flash_text,
+            is_refused => flash.as_ref().is_some_and(|flash| flash.is_error),
+            now => context.sso.replica.date_now(),
+            at => format!("{prefix}{}", S::ENTRY.path),
+            prefix,
+            brand => theme.brand.value.clone(),
+            asset => context! {
+                style => asset("castor.css"),
+                theme => asset("theme.css"),
+                console => asset("console.css"),
+                script => asset("console.js"),
+                webauthn => asset("webauthn.js"),
+                favicon => asset("favicon.svg"),
+            },
+        };
+        let values = context! { ..page_values, ..shared };
+        let (status, html) = match self.render(&theme, template, values) {
+            Ok(html) => (status, html),
+            Err(error) => {
+                // Log reference: files/template
+                tracing::error!(error = %templates::format_error(&error), "a page failed");
+                let fallback = "This page cannot be shown. The log says why.".to_owned();
+                (StatusCode::INTERNAL_SERVER_ERROR, fallback)
+            }
+        };
+        let mut response = Response::new(Body::from(html));
+        *response.status_mut() = status;
+        let response_headers = response.headers_mut();
+        headers::add_page_headers(
+            response_headers,
+            &CspOptions::default(),
+            context.client.https,
+        );
+        response_headers.insert(header::CONTENT_SECURITY_POLICY, CSP);
+        if flash.is_some() {
+            set_cookie(&mut response, flash_cookie::<S>("", 0));
+        }
+        response
+    }
+
+    /// Renders a page. If a replaced template fails, the built-in ones are used.
+    fn render(
+        &self,
+        theme: &castor_web::PageRenderer,
+        name: &str,
+        values: Value,
+    ) -> Result<String, minijinja::Error> {
+        let replacements = theme.templates.account_overrides();
+        if self.console_messages.is_none() && !replacements.is_empty() {
+            // Compiled for each request: the page is rarely opened, and a reload then needs no cache to be cleared.
+            let mut customized = self.templates.clone();
+            let mut replacements = replacements.iter().cloned();
+            let html = replacements
+                .try_for_each(|(name, source)| customized.add_template_owned(name, source))
+                .and_then(|()| customized.get_template(name)?.render(values.clone()));
+            match html {
+                Ok(html) => return Ok(html),
+                Err(error) => {
+                    // Log reference: files/template
+                    tracing::error!(template = name, error = %templates::format_error(&error), "a replaced template failed");
+                }
+            }
+        }
+        self.templates.get_template(name)?.render(values)
+    }
+}
+
+impl<S: Site> SignedInRequest<S> {
+    /// A page for somebody who is signed in.
+    pub(crate) fn render(&self, template: &str, page_values: Value) -> Response {
+        self.render_with_status(StatusCode::OK, template, page_values)
+    }
+
+    /// The same with another status.
+    pub(crate) fn render_with_status(
+        &self,
+        status: StatusCode,
+        template: &str,
+        page_values: Value,
+    ) -> Response {
+        let ring = self.site.sso().replica.keyring();
+        let session = self.session.key();
+        let token = move |path: String| csrf::token::<S>(&ring, &session, &path);
+        let session_values = context! {
+            person => self.session.tgt.principal.name.as_str(),
+            token => Value::from_function(token),
+        };
+        let context = self.context();
+        let page_values = context! { ..page_values, ..session_values, ..S::layout_context(self) };
+        let renderer = self.site.renderer();
+        let mut response = renderer.render_page::<S>(&context, status, template, page_values);
+        self.refresh_cookie(&mut response);
+        response
+    }
+
+    /// The page that says why something cannot be done now, with a way back to where the person came from.
+    pub(crate) fn admin_error_page(&self, admin_error: &AdminError) -> Response {
+        let (status, why) = match admin_error {
+            AdminError::TooManyScans => (StatusCode::SERVICE_UNAVAILABLE, "searching"),
+            AdminError::TooManyTerminations => (StatusCode::SERVICE_UNAVAILABLE, "ending"),
+            AdminError::Replication(_) | AdminError::UnreadableFactors(_) => {
+                (StatusCode::SERVICE_UNAVAILABLE, "not_now")
+            }
+            AdminError::Internal(error) => {
+                tracing::error!(error, "a request failed");
+                (StatusCode::INTERNAL_SERVER_ERROR, "failed")
+            }
+        };
+        let path = self.head.uri.path();
+        let back = match self.head.method {
+            // What a page sends forms to is below its own path.
+            Method::POST => path
+                .rsplit_once('/')
+                .map_or(path, |(page, _)| page)
+                .to_owned(),
+            _ => self.head.uri.to_string(),
+        };
+        self.render_with_status(status, "hindered.html", context! { why, back })
+    }
+
+    /// Goes on to another place.
+    pub(crate) fn redirect(&self, path: &str) -> Response {
+        let mut response = Response::new(Body::empty());
+        headers::add_private_headers(response.headers_mut(), self.client.https);
+        self.refresh_cookie(&mut response);
+        see_other(response, &self.site.full_path(path))
+    }
+
+    /// Goes on to another place after a change, and says there what was done: the text of `key` with these values.
+    pub(crate) fn flash_success(
+        &self,
+        path: &str,
+        key: &str,
+        values: &[(&str, String)],
+    ) -> Response {
+        self.redirect_with_flash(path, ("say", key), values)
+    }
+
+    /// The same for a change that was not made, and why.
+    pub(crate) fn flash_error(&self, path: &str, key: &str, values: &[(&str, String)]) -> Response {
+        self.redirect_with_flash(path, (FLASH_ERROR, key), values)
+    }
+
+    fn redirect_with_flash(
+        &self,
+        path: &str,
+        (kind, key): (&str, &str),
+        values: &[(&str, String)],
+    ) -> Response {
+        let mut response = self.redirect(path);
+        let values = values.iter();
+        let pairs = values.map(|(name, value)| format!("&{name}={}", form::encode(value)));
+        let text = format!("{kind}={key}{}", pairs.collect::<String>());
+        set_cookie(&mut response, flash_cookie::<S>(&text, 60));
+        response
+    }
+}
+
+/// The frame and these templates.
+fn build_environment(
+    pages: impl Iterator<Item = TemplateSources>,
+) -> Result<Environment<'static>, WebError> {
+    let sources: Vec<_> = LAYOUT_TEMPLATES
+        .into_iter()
+        .chain(pages.flatten().copied())
+        .collect();
+    let mut templates = templates::environment(&sources)?;
+    templates.set_fuel(Some(TEMPLATE_FUEL));
+    text::register(&mut templates);
+    Ok(templates)
+}
+
+/// The cookie with the result of a change, for the next page.
+fn flash_cookie<S: Site>(text: &str, max_age: u8) -> Option<HeaderValue> {
+    let (name, attributes) = (S::COOKIE, "Path=/; Secure; HttpOnly; SameSite=Lax");
+    HeaderValue::try_from(format!(
+        "{name}DONE={text}; Max-Age={max_age}; {attributes}"
+    ))
+    .ok()
+}
+
+/// The result of the last change.
+struct FlashMessage {
+    /// Whether it was not made.
+    is_error: bool,
+    /// The key of its text.
+    key: String,
+    values: Vec<(String, String)>,
+}
+
+fn read_flash<S: Site>(headers: &HeaderMap) -> Option<FlashMessage> {
+    let name = format!("{}DONE", S::COOKIE);
+    let text = cookies::values(headers, &name).find(|text| !text.is_empty())?;
+    let form = Form::parse(text.as_bytes()).ok()?;
+    let error_key = form.single(FLASH_ERROR).ok()?;
+    let key = error_key.or(form.single("say").ok()?)?.to_owned();
+    let values = form.iter();
+    let values = values.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    Some(FlashMessage {
+        is_error: error_key.is_some(),
+        key,
+        values: values.collect(),
+    })
+}

@@ -1,0 +1,127 @@
+//! Turns readings of counters into what happened in the last minute. Only monotonic time counts here.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use castor_api::capacity::HourlyPeaks;
+
+const MINUTE: Duration = Duration::from_secs(60);
+/// Readings that are closer than this are not remembered, which limits their number.
+const MIN_SAMPLE_SPACING: Duration = Duration::from_secs(5);
+
+/// The counters at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CounterSample {
+    pub(super) at: Instant,
+    /// Nodes that may be serving, this one included.
+    pub(super) nodes: u32,
+    pub(super) logins: f64,
+    pub(super) tickets: f64,
+    /// Seconds of processor time.
+    pub(super) cpu_secs: f64,
+    pub(super) password_cpu_secs: f64,
+}
+
+/// The readings of the last minute, the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct RateWindow(VecDeque<CounterSample>);
+
+impl RateWindow {
+    /// Counts what happens after this reading.
+    pub(super) fn starting_with(first: CounterSample) -> Self {
+        Self([first].into())
+    }
+
+    /// The rates of the minute that ends with this reading.
+    pub(super) fn advance(&mut self, now: CounterSample) -> HourlyPeaks {
+        let age = |earlier: &CounterSample| now.at.saturating_duration_since(earlier.at);
+        while self.0.get(1).is_some_and(|next| age(next) >= MINUTE) {
+            self.0.pop_front();
+        }
+        if self
+            .0
+            .back()
+            .is_none_or(|last| age(last) >= MIN_SAMPLE_SPACING)
+        {
+            self.0.push_back(now);
+        }
+        let earlier = self.0.front().unwrap_or(&now);
+        // The first seconds after a start do not stand for a whole minute.
+        let seconds = age(earlier).max(MINUTE).as_secs_f64();
+        let rate = |field: fn(&CounterSample) -> f64, unit: f64| {
+            let steps = self.0.iter().zip(self.0.iter().skip(1).chain([&now]));
+            let cluster_total = steps
+                .map(|(from, to)| (field(to) - field(from)) * f64::from(from.nodes.max(to.nodes)));
+            [field(&now) - field(earlier), cluster_total.sum()]
+                .map(|count| (count * unit / seconds).round() as u32)
+        };
+        let rates = [
+            rate(|sample| sample.logins, 60.0),
+            rate(|sample| sample.tickets, 60.0),
+            rate(|sample| sample.cpu_secs, 1000.0),
+            rate(|sample| sample.password_cpu_secs, 1000.0),
+        ];
+        let [logins, tickets, cpu, password_cpu] = rates.map(|[local, _]| local);
+        HourlyPeaks {
+            logins,
+            tickets,
+            cpu,
+            password_cpu,
+            cluster_rates: rates.map(|[_, cluster_total]| cluster_total),
+            ..HourlyPeaks::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_are_averaged_over_whole_minute() {
+        let start = castor_util::clock::monotonic();
+        let mut window = RateWindow::default();
+        for (second, count, tickets, cpu) in [
+            (0, 500.0, 0, 0),
+            (10, 530.0, 30, 500),
+            (60, 560.0, 60, 1_000),
+            (70, 560.0, 30, 500),
+            // The process has stood still for ten minutes.
+            (670, 660.0, 10, 167),
+        ] {
+            let rates = window.advance(CounterSample {
+                at: start + Duration::from_secs(second),
+                nodes: 3,
+                logins: 0.0,
+                tickets: count,
+                cpu_secs: count,
+                password_cpu_secs: 0.0,
+            });
+            assert_eq!((rates.tickets, rates.cpu), (tickets, cpu), "{second}");
+        }
+    }
+
+    #[test]
+    fn cluster_rate_does_not_drop_while_node_is_down() {
+        let start = castor_util::clock::monotonic();
+        // The burst comes right after the node is back.
+        for (burst, local, cluster) in [(600.0, 1_800, 3_900), (6_600.0, 3_700, 9_600)] {
+            let (mut window, mut peak, mut tickets) =
+                (RateWindow::default(), HourlyPeaks::default(), 0.0);
+            for step in 0..40 {
+                let nodes = if (10..25).contains(&step) { 2 } else { 3 };
+                tickets += if step == 25 { burst } else { 600.0 } / f64::from(nodes);
+                peak = peak.merge(window.advance(CounterSample {
+                    at: start + Duration::from_secs(10 * step),
+                    nodes,
+                    logins: 0.0,
+                    tickets,
+                    cpu_secs: 0.0,
+                    password_cpu_secs: 0.0,
+                }));
+            }
+            assert_eq!(peak.rates(), [0, local, 0, 0]);
+            assert_eq!(peak.cluster_rates, [0, cluster, 0, 0]);
+        }
+    }
+}

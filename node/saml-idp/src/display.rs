@@ -1,0 +1,119 @@
+//! What users read about a service: what its metadata says, in their language.
+//!
+//! A browser that loads a picture tells its host of the visit. So a logo of the metadata is shown only if it stands there itself, or
+//! is on the host that gets the response anyway.
+
+use castor_saml::metadata::LocalizedStrings;
+
+use crate::sp::SamlSp;
+use castor_sso::sign_in::login::service_info;
+use castor_url::Url;
+use castor_web::language::{LanguagePreferences, LocaleTag};
+use castor_web::pages::ServiceInfo;
+
+impl SamlSp {
+    /// What a page calls it. The definition of a federation does not have the name of one service.
+    pub(crate) fn display_name(&self, languages: &LanguagePreferences<'_>) -> String {
+        match self.service.release.depends_on_sp() {
+            true => self.display_info(languages, "").name,
+            false => self.service.name.clone(),
+        }
+    }
+
+    /// What a page shows of this service, which takes the response at `consumer`.
+    pub(crate) fn display_info(
+        &self,
+        languages: &LanguagePreferences<'_>,
+        acs_url: &str,
+    ) -> ServiceInfo {
+        let (provider, languages) = (&self.metadata, languages.tags());
+        let localized = |texts| select_translation(texts, &languages).map(str::to_owned);
+        // The name and the pages of a definition for a whole federation are not those of this service.
+        let pattern = self.service.service_id.replace('\\', "");
+        let fallback = match pattern.contains(&provider.entity_id) {
+            true => service_info(&self.service),
+            false => ServiceInfo {
+                name: provider.entity_id.clone(),
+                ..ServiceInfo::default()
+            },
+        };
+        let logos = provider.logos.iter();
+        let logos = logos.filter(|logo| is_first_party_logo(&logo.url, acs_url));
+        // The page has room for a square, and the smallest logos are icons for lists.
+        let logo = logos.max_by_key(|logo| logo.width.min(logo.height));
+        ServiceInfo {
+            name: localized(&provider.display_names).unwrap_or(fallback.name),
+            description: localized(&provider.descriptions).or(fallback.description),
+            logo: logo.map(|logo| logo.url.clone()).or(fallback.logo),
+            information_url: localized(&provider.information_urls).or(fallback.information_url),
+            privacy_url: localized(&provider.privacy_urls).or(fallback.privacy_url),
+        }
+    }
+}
+
+fn is_first_party_logo(logo: &str, acs_url: &str) -> bool {
+    let origin = |url| {
+        Url::parse(url)
+            .filter(|url| url.user_info().is_none())?
+            .origin()
+    };
+    logo.starts_with("data:") || origin(logo).is_some_and(|logo| Some(logo) == origin(acs_url))
+}
+
+/// The text in the first of these languages that it has, else in English, else in any.
+pub(crate) fn select_translation<'a>(
+    texts: &'a LocalizedStrings,
+    languages: &[LocaleTag],
+) -> Option<&'a str> {
+    let tagged: Vec<_> = texts
+        .iter()
+        .filter_map(|(tag, text)| Some((LocaleTag::parse(tag)?, text)))
+        .collect();
+    let english = LocaleTag::parse("en");
+    let mut preferred = languages.iter().chain(&english);
+    let best = preferred
+        .find_map(|preferred| preferred.best_match(tagged.iter().map(|(tag, text)| (tag, *text))));
+    best.or(texts.values().next()).map(String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selects_first_available_language() {
+        for (available, preferred, expected) in [
+            ("de en sv", "fr sv de", Some("sv")),
+            ("de en", "de-AT en", Some("de")),
+            ("pt pt-BR", "pt-br", Some("pt-BR")),
+            ("de-CH en-GB", "fr", Some("en-GB")),
+            ("zh zh-HK zh-TW", "zh-Hant-TW", Some("zh-TW")),
+            ("fi sv", "", Some("fi")),
+            ("", "de", None),
+        ] {
+            let texts = available.split_whitespace();
+            let texts = texts.map(|tag| (tag.to_owned(), tag.to_owned())).collect();
+            let tags: Vec<LocaleTag> = preferred.split(' ').filter_map(LocaleTag::parse).collect();
+            assert_eq!(
+                select_translation(&texts, &tags),
+                expected,
+                "{available}: {preferred}"
+            );
+        }
+    }
+
+    #[test]
+    fn third_party_logos_are_not_shown() {
+        for (logo, expected) in [
+            ("data:image/png;base64,AAAA", true),
+            ("https://WIKI.example.edu/logo.png", true),
+            ("https://cdn.example.com/logo.png", false),
+            ("https://wiki.example.edu.example.com/logo.png", false),
+            ("https://wiki.example.edu@example.com/logo.png", false),
+            ("https://wiki.example.edu;@example.com/logo.png", false),
+        ] {
+            let actual = is_first_party_logo(logo, "https://wiki.example.edu/acs");
+            assert_eq!(actual, expected, "{logo}");
+        }
+    }
+}

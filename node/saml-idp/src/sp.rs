@@ -1,0 +1,64 @@
+//! The services that speak SAML. What each of them learns, and how it is told, stands in the files of this folder.
+
+use std::ops::Deref;
+
+use castor_metadata::SpLookupError;
+use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
+
+use crate::SamlIdp;
+use castor_sso::sign_in::request::RequestContext;
+use castor_sso::sign_in::target::LoginRefusal;
+
+/// A service with its definition and its metadata.
+#[derive(Clone, Debug)]
+pub(crate) struct SamlSp(castor_metadata::ResolvedSp);
+
+impl Deref for SamlSp {
+    type Target = castor_metadata::ResolvedSp;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl From<castor_metadata::ResolvedSp> for SamlSp {
+    fn from(sp: castor_metadata::ResolvedSp) -> Self {
+        Self(sp)
+    }
+}
+
+impl SamlIdp {
+    /// The service with an entity id. A refusal is recorded.
+    pub(crate) fn find_sp(
+        &self,
+        context: &RequestContext<'_>,
+        entity_id: &str,
+    ) -> Result<SamlSp, LoginRefusal> {
+        let (services, now) = (&context.sso.services, context.date());
+        let find = || self.inner.providers.resolve(services, entity_id, now);
+        let result = find().or_else(|error| {
+            if error == SpLookupError::NoDefinition {
+                return Err(error);
+            }
+            self.inner.providers.catch_up(services, now);
+            find()
+        });
+        result.map(SamlSp::from).map_err(|error| {
+            if error == SpLookupError::NoDefinition {
+                return context.refuse_unregistered(entity_id);
+            }
+            tracing::warn!(entity_id, "a SAML SP has no usable metadata: {error}");
+            context.audit_refusal(
+                AuditAction::ServiceAccessEnforcementTriggered,
+                None,
+                format!("no metadata for {entity_id}: {error}"),
+                RefusalDetails::new(RefusalReason::NoMetadata, Some(entity_id))
+                    .with_detail(&error.to_string()),
+            );
+            match error {
+                SpLookupError::Unavailable { .. } => LoginRefusal::Unavailable,
+                _ => LoginRefusal::ServiceNotAllowed,
+            }
+        })
+    }
+}

@@ -1,0 +1,164 @@
+//! Copies of the definitions in a folder, in `node.state_folder`.
+//!
+//! A node that starts while its folder is empty or half there, because a mount is missing or a copy has failed, takes the rest from
+//! them. A list beside them names those whose files were missing, so that the node judges them like one that never stopped. Nobody
+//! edits all this, and whoever deletes it loses only that.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::fs::{File, Metadata};
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use super::definition::DefinitionStatus;
+use super::file::{
+    DefinitionLoadError, LoadedDefinitions, list_definitions, load_with_history, parse_file,
+};
+use super::history::{DefinitionsByPath, FolderHistory, MissingDefinitions};
+use super::stored::{StoredDefinition, StoredDefinitions};
+use castor_util::files::{self, PRIVATE};
+
+/// The place of the copies in `node.state_folder`.
+pub const BACKUP_FOLDER: &str = "definitions";
+/// The list of missing files, which is no definition. Each name ends with a zero byte.
+const MISSING_LIST_FILE: &str = ".missing";
+
+/// Reads a folder as a node has it that keeps copies in `place`: with the definitions that are missing, and still in force. Says
+/// which these are, or why it cannot read that. Blocking; changes nothing.
+///
+/// # Errors
+/// Those of [`file::load`](super::file::load).
+pub fn load_with_backup(
+    folder: &Path,
+    backup_root: &Path,
+    stored: Vec<StoredDefinition>,
+) -> Result<(LoadedDefinitions, io::Result<MissingDefinitions>), DefinitionLoadError> {
+    let (backup, mut history) = (
+        DefinitionBackup::new(folder, backup_root),
+        FolderHistory::default(),
+    );
+    let missing = backup.read_missing_list();
+    if let Ok(missing) = &missing
+        && !missing.is_empty()
+    {
+        let mut removed = backup.load_removed(&DefinitionsByPath::new());
+        removed.retain(|path, _| missing.contains(path));
+        history.restore(removed, missing.clone());
+    }
+    let mut stored_set = StoredDefinitions::default();
+    stored_set.set(stored);
+    let loaded = load_with_history(folder, &mut stored_set, &mut history)?;
+    Ok((loaded, missing.map(|_| history.missing(folder))))
+}
+
+/// The copies of one folder.
+#[derive(Clone, Debug)]
+pub(super) struct DefinitionBackup {
+    source: PathBuf,
+    path: PathBuf,
+}
+
+impl DefinitionBackup {
+    /// Copies of `folder` below `place`. Another folder gets others: its definitions are not missing from this one.
+    pub(super) fn new(folder: &Path, backup_root: &Path) -> Self {
+        let name = blake3::hash(folder.as_os_str().as_encoded_bytes()).to_hex();
+        Self {
+            source: folder.to_owned(),
+            path: backup_root.join(&name[..16]),
+        }
+    }
+
+    /// The definitions that were in the folder, and are not among the `known` ones. Blocking.
+    pub(super) fn load_removed(&self, loaded: &DefinitionsByPath) -> DefinitionsByPath {
+        let files = list_definitions(&self.path).unwrap_or_default().into_iter();
+        let removed = files.filter_map(|copy| {
+            let original = self.source.join(copy.strip_prefix(&self.path).ok()?);
+            if loaded.contains_key(&original) {
+                return None;
+            }
+            let service = parse_file(copy).service?;
+            (service.status == DefinitionStatus::Valid).then_some((original, service))
+        });
+        removed.collect()
+    }
+
+    /// The files that were missing when an earlier process looked last, and whose definitions were in force. Blocking.
+    pub(super) fn read_missing_list(&self) -> io::Result<BTreeSet<PathBuf>> {
+        let names = match std::fs::read(self.path.join(MISSING_LIST_FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            result => result?,
+        };
+        let names = names.split(|byte| *byte == 0);
+        let names = names.filter(|name| !name.is_empty());
+        let names = names.map(|name| self.source.join(OsStr::from_bytes(name)));
+        Ok(names.collect())
+    }
+
+    /// Copies what has changed, and removes the copies of definitions that are no longer in force. Blocking.
+    pub(super) fn write(&self, history: &FolderHistory) {
+        let copied = self.sync_files(&history.definitions);
+        // Also when a copy has failed: it tells what became of all the others.
+        let listed = self.write_missing_list(&history.missing(&self.source).files);
+        if let Err(error) = copied.and(listed) {
+            tracing::warn!(place = %self.path.display(), %error, "cannot save the list of missing definitions, so this node will lose it at a restart");
+        }
+    }
+
+    fn write_missing_list(&self, missing: &[PathBuf]) -> io::Result<()> {
+        let relative = missing
+            .iter()
+            .filter_map(|path| path.strip_prefix(&self.source).ok());
+        let names = relative.flat_map(|name| [name.as_os_str().as_bytes(), b"\0"]);
+        let names = names.collect::<Vec<_>>().concat();
+        let list = self.path.join(MISSING_LIST_FILE);
+        if std::fs::read(&list).unwrap_or_default() == names {
+            return Ok(());
+        }
+        files::write(&list, &names, PRIVATE).map_err(io::Error::other)
+    }
+
+    fn sync_files(&self, loaded: &DefinitionsByPath) -> io::Result<()> {
+        let mut dir_builder = std::fs::DirBuilder::new();
+        dir_builder.recursive(true).mode(0o700);
+        dir_builder.create(&self.path)?;
+        let active = loaded.keys();
+        let active = active.filter_map(|original| original.strip_prefix(&self.source).ok());
+        let active: BTreeSet<PathBuf> = active.map(|name| self.path.join(name)).collect();
+        for copy in list_definitions(&self.path).unwrap_or_default() {
+            if !active.contains(&copy) {
+                std::fs::remove_file(copy)?;
+            }
+        }
+        for (original, service) in loaded {
+            let Ok(name) = original.strip_prefix(&self.source) else {
+                continue;
+            };
+            let copy = self.path.join(name);
+            // The last good version of a file with a mistake stays, and so does that of a file that is gone.
+            if service.status == DefinitionStatus::Valid
+                && let Ok(metadata) = std::fs::metadata(original)
+                && !std::fs::metadata(&copy).is_ok_and(|copy| is_up_to_date(&copy, &metadata))
+            {
+                copy.parent()
+                    .map(|folder| dir_builder.create(folder))
+                    .transpose()?;
+                let mut options = File::options();
+                options
+                    .write(true)
+                    .create(true)
+                    .truncate(true)
+                    .mode(PRIVATE);
+                let mut copy = options.open(&copy)?;
+                io::copy(&mut File::open(original)?, &mut copy)?;
+                copy.set_modified(metadata.modified()?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_up_to_date(copy: &Metadata, original: &Metadata) -> bool {
+    copy.len() == original.len() && copy.modified().ok() == original.modified().ok()
+}

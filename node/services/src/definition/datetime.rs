@@ -1,0 +1,152 @@
+//! Reads times as definitions write them: `2026-09-01T08:00:00Z`, with an offset or a zone in
+//! brackets, without either (then in a given zone), as a date alone, or in the American format.
+
+use castor_proto::ids::WallMs;
+use jiff::civil::{Date, DateTime, Time};
+use jiff::tz::{Offset, TimeZone};
+use jiff::{Timestamp, Zoned};
+
+/// Which end of the day a date without a time means.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DayBoundary {
+    /// Its first millisecond.
+    Start,
+    /// Its last.
+    End,
+}
+
+/// The time zone for a name, or for an offset as Java writes it: `Z`, `+2`, `+02:00`, `UTC+2`,
+/// `GMT-0330`.
+pub(super) fn parse_zone(name: &str) -> Option<TimeZone> {
+    let name = name.trim();
+    TimeZone::get(name).ok().or_else(|| {
+        let bare = ["UTC", "GMT", "UT"]
+            .iter()
+            .find_map(|prefix| name.strip_prefix(prefix));
+        let offset = bare.unwrap_or(name);
+        if offset == "Z" {
+            return Some(TimeZone::UTC);
+        }
+        let (sign, rest) = match offset.split_at_checked(1)? {
+            ("+", rest) => (1, rest),
+            ("-", rest) => (-1, rest),
+            _ => return None,
+        };
+        let digits = rest.replace(':', "");
+        let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
+        let padded = match digits.len() {
+            1 => format!("0{digits}0000"),
+            2 | 4 | 6 => format!("{digits:0<6}"),
+            _ => return None,
+        };
+        let number: i32 = padded.parse().ok().filter(|_| is_number)?;
+        let (hours, minutes, seconds) = (number / 10_000, number / 100 % 100, number % 100);
+        let total = hours * 3600 + minutes * 60 + seconds;
+        let is_valid = minutes < 60 && seconds < 60 && total <= 18 * 3600;
+        let offset = Offset::from_seconds(sign * total)
+            .ok()
+            .filter(|_| is_valid)?;
+        Some(TimeZone::fixed(offset))
+    })
+}
+
+/// Reads a time; one before 1970 becomes the beginning of 1970.
+pub(super) fn parse(text: &str, zone: &TimeZone, boundary: DayBoundary) -> Option<WallMs> {
+    let text = text.trim();
+    let timestamp = parse_absolute(text).or_else(|| {
+        let civil = parse_civil(text, boundary)?;
+        Some(civil.to_zoned(zone.clone()).ok()?.timestamp())
+    })?;
+    Some(u64::try_from(timestamp.as_millisecond()).unwrap_or(0))
+}
+
+fn parse_absolute(text: &str) -> Option<Timestamp> {
+    let zoned = text.parse::<Zoned>().map(|zoned| zoned.timestamp());
+    zoned
+        .or_else(|_| text.parse::<Timestamp>())
+        .or_else(|_| jiff::fmt::rfc2822::parse(text).map(|zoned| zoned.timestamp()))
+        .ok()
+}
+
+fn parse_civil(text: &str, boundary: DayBoundary) -> Option<DateTime> {
+    let upper = text.to_ascii_uppercase();
+    for format in ["%m/%d/%Y %I:%M %p", "%m/%d/%Y %H:%M"] {
+        if let Ok(datetime) = DateTime::strptime(format, &upper) {
+            return Some(datetime);
+        }
+    }
+    let us_date = Date::strptime("%m/%d/%Y", text).ok();
+    let date = us_date.or_else(|| (text.len() == 10).then(|| text.parse().ok())?);
+    match date {
+        Some(date) => Some(date.to_datetime(match boundary {
+            DayBoundary::Start => Time::midnight(),
+            DayBoundary::End => Time::constant(23, 59, 59, 999_000_000),
+        })),
+        None => text.parse().ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_zone_names_and_offsets() {
+        let offset =
+            |name: &str| Some(parse_zone(name)?.to_offset(Timestamp::UNIX_EPOCH).seconds());
+        for (name, seconds) in [
+            ("UTC", Some(0)),
+            ("Z", Some(0)),
+            ("UTC+2", Some(7200)),
+            ("GMT-03:30", Some(-12_600)),
+            ("+02:00", Some(7200)),
+            ("+0200", Some(7200)),
+            ("-18", Some(-64_800)),
+            ("Asia/Tokyo", Some(32_400)),
+            ("+19", None),
+            ("+02:70", None),
+            ("UTC+x", None),
+            ("Nowhere", None),
+            ("", None),
+        ] {
+            assert_eq!(offset(name), seconds, "{name}");
+        }
+    }
+
+    #[test]
+    fn parses_all_date_formats() {
+        let utc = |text| parse(text, &TimeZone::UTC, DayBoundary::Start);
+        let noon = 1_788_264_000_000;
+        for text in [
+            "2026-09-01T12:00:00Z",
+            "2026-09-01T14:00:00+02:00",
+            "2026-09-01T14:00:00+02:00[Europe/Berlin]",
+            "2026-09-01T12:00:00.000",
+            "2026-09-01T12:00",
+            "09/01/2026 12:00 pm",
+            "09/01/2026 12:00",
+            "Tue, 1 Sep 2026 12:00:00 GMT",
+        ] {
+            assert_eq!(utc(text), Some(noon), "{text}");
+        }
+        let day = 86_400_000;
+        let midnight = noon - day / 2;
+        assert_eq!(utc("2026-09-01"), Some(midnight));
+        assert_eq!(utc("09/01/2026"), Some(midnight));
+        let end = parse("2026-09-01", &TimeZone::UTC, DayBoundary::End);
+        assert_eq!(end, Some(midnight + day - 1));
+        let berlin = TimeZone::get("Europe/Berlin").unwrap();
+        let local = parse("2026-09-01T14:00:00", &berlin, DayBoundary::Start);
+        assert_eq!(local, Some(noon));
+        assert_eq!(utc("1969-01-01"), Some(0));
+        for text in [
+            "",
+            "soon",
+            "2026-13-01",
+            "2026-09-01T25:00:00Z",
+            "99999-01-01",
+        ] {
+            assert_eq!(utc(text), None, "{text}");
+        }
+    }
+}

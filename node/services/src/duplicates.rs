@@ -1,0 +1,355 @@
+//! Two definitions for one SAML application or one client id: nobody could tell which of them counts, so the second is refused.
+//!
+//! For SAML, only definitions whose `serviceId` is as simple as an entity id are understood. Those that were twins before stay as they
+//! are, and can be changed.
+//!
+//! Authors at two nodes may be as fast as each other, so every node remembers for a moment what somebody is about to make. In a
+//! divided cluster both succeed. Afterwards the older definition counts.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use serde_json::Value as Json;
+
+use super::base_url::parse_literal;
+use super::definition::{RegisteredService, ServiceProtocol, to_json_with_secrets};
+use super::json;
+use super::uploaded::{self, METADATA_KEY};
+use castor_util::clock::monotonic;
+
+/// So long a definition is remembered that somebody is about to make. By then all nodes have it that can be reached.
+const RESERVATION_TTL: Duration = Duration::from_secs(5);
+
+/// A definition for one application, which says by itself who it is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceIdentity {
+    /// The id of the definition.
+    pub key: String,
+    name: String,
+    entity_id: String,
+}
+
+impl ServiceIdentity {
+    /// Reads the text of a definition that is to be stored.
+    pub fn parse(key: &str, text: &str) -> Option<Self> {
+        // Others need not be read.
+        let has_marker = ["SamlRegisteredService", "clientId"].map(|marker| text.contains(marker));
+        let text = Some(text).filter(|_| has_marker.contains(&true))?;
+        Self::from_document(key, &to_json_with_secrets(&json::parse(text).ok()?))
+    }
+
+    /// Whether the text of a definition can be for the same application. Much faster than [`Self::parse`], and never wrong when it
+    /// says no: every word of the id must be in the text, unless an escape could hide it.
+    pub fn may_appear_in(&self, text: &str) -> bool {
+        let mut words = self.entity_id.split(|c: char| !c.is_ascii_alphanumeric());
+        words.all(|word| text.contains(word)) || text.contains("\\u") || text.contains("&#")
+    }
+
+    /// The application.
+    pub fn entity_id(&self) -> &str {
+        &self.entity_id
+    }
+
+    /// Reads a definition; `None` if it is for another protocol, or for several applications.
+    pub fn from_document(key: &str, document: &Json) -> Option<Self> {
+        let class = document["@class"].as_str()?;
+        let entity_id = if ServiceProtocol::from_class(class).has_clients() {
+            client_identity(document["clientId"].as_str()?.trim())
+        } else {
+            let metadata = document[METADATA_KEY].as_str();
+            let embedded = metadata.and_then(|text| uploaded::entity_id(text).ok());
+            let entity_id = embedded.or_else(|| parse_literal(document["serviceId"].as_str()?));
+            entity_id.filter(|_| class == uploaded::SAML_SERVICE_CLASS)?
+        };
+        Some(Self {
+            key: key.to_owned(),
+            name: document["name"].as_str().unwrap_or_default().to_owned(),
+            entity_id,
+        })
+    }
+
+    /// The same for a definition that is in force.
+    pub fn from_service(service: &RegisteredService) -> Option<Self> {
+        let explicit = service.entity_id().map(str::to_owned);
+        let explicit = explicit.or_else(|| service.client_id().map(client_identity));
+        let literal = || parse_literal(&service.service_id).filter(|_| service.saml.is_some());
+        Some(Self {
+            key: service.id.to_string(),
+            name: service.name.clone(),
+            entity_id: explicit.or_else(literal)?,
+        })
+    }
+
+    fn as_pair(&self) -> (&str, &str) {
+        (&self.key, &self.entity_id)
+    }
+}
+
+/// What stands in the place of an entity id, which never has a blank.
+fn client_identity(id: &str) -> String {
+    format!("client {id}")
+}
+
+/// The definitions that somebody is about to make, by their application.
+#[derive(Debug, Default)]
+pub struct IdentityReservations(Mutex<HashMap<String, (ServiceIdentity, Instant)>>);
+
+impl IdentityReservations {
+    /// Remembers definitions of an author at this node.
+    ///
+    /// # Errors
+    /// Somebody else is about to make one for the same application.
+    pub fn reserve(&self, proposed: &[ServiceIdentity]) -> Result<(), String> {
+        self.try_insert(proposed, |_, _| false)
+    }
+
+    /// The same for an author at any node. If two have begun at the same moment, the definition with the lower id counts at all
+    /// nodes.
+    ///
+    /// # Errors
+    /// [`reserve`](Self::reserve).
+    pub fn arbitrate(&self, proposed: &[ServiceIdentity]) -> Result<(), String> {
+        let numeric_id =
+            |identity: &ServiceIdentity| identity.key.parse::<i64>().unwrap_or(i64::MAX);
+        self.try_insert(proposed, |identity, other| {
+            numeric_id(identity) < numeric_id(other)
+        })
+    }
+
+    /// Forgets the definitions with an id in `changed`, unless they are still `wanted` for the same application.
+    pub fn release_changed(&self, changed: &HashSet<String>, proposed: &[ServiceIdentity]) {
+        let proposed: HashSet<(&str, &str)> =
+            proposed.iter().map(ServiceIdentity::as_pair).collect();
+        let is_kept = |identity: &ServiceIdentity| {
+            !changed.contains(&identity.key) || proposed.contains(&identity.as_pair())
+        };
+        self.lock().retain(|_, (identity, _)| is_kept(identity));
+    }
+
+    /// Forgets definitions that were refused.
+    pub fn release(&self, proposed: &[ServiceIdentity]) {
+        let mut reservations = self.lock();
+        for identity in proposed {
+            if reservations
+                .get(&identity.entity_id)
+                .is_some_and(|(reserved, _)| reserved == identity)
+            {
+                reservations.remove(&identity.entity_id);
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, (ServiceIdentity, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn try_insert(
+        &self,
+        proposed: &[ServiceIdentity],
+        wins: impl Fn(&ServiceIdentity, &ServiceIdentity) -> bool,
+    ) -> Result<(), String> {
+        let (mut reservations, now) = (self.lock(), monotonic());
+        reservations.retain(|_, (_, since)| now.duration_since(*since) < RESERVATION_TTL);
+        for identity in proposed {
+            if let Some((other, _)) = reservations.get(&identity.entity_id)
+                && other.key != identity.key
+                && !wins(identity, other)
+            {
+                return Err(format!(
+                    "{} (definition {}): {} (definition {}) is being created for {} at the same \
+                     time",
+                    identity.name, identity.key, other.name, other.key, identity.entity_id
+                ));
+            }
+        }
+        let new = proposed
+            .iter()
+            .map(|identity| (identity.entity_id.clone(), (identity.clone(), now)));
+        reservations.extend(new);
+        Ok(())
+    }
+}
+
+/// Says for each of the `wanted` definitions whether its application has another one. The definitions `before` with an id in
+/// `changed` are replaced or deleted.
+pub fn find_conflicts(
+    existing: &[ServiceIdentity],
+    changed: &HashSet<String>,
+    proposed: &[ServiceIdentity],
+) -> Vec<String> {
+    let pairs: HashSet<(&str, &str)> = existing.iter().map(ServiceIdentity::as_pair).collect();
+    let (unchanged, added): (Vec<&ServiceIdentity>, Vec<&ServiceIdentity>) = proposed
+        .iter()
+        .partition(|identity| pairs.contains(&identity.as_pair()));
+    let remaining = existing
+        .iter()
+        .filter(|identity| !changed.contains(&identity.key));
+    let mut owners: HashMap<&str, &ServiceIdentity> = HashMap::new();
+    for identity in remaining.chain(unchanged) {
+        owners.entry(&identity.entity_id).or_insert(identity);
+    }
+    let mut conflicts = Vec::new();
+    for identity in added {
+        let ServiceIdentity { key, name, .. } =
+            *owners.entry(&identity.entity_id).or_insert(identity);
+        if *key != identity.key {
+            conflicts.push(format!(
+                "{} (definition {}): {name} (definition {key}) already exists for {}: change that \
+                 one, or delete it first",
+                identity.name, identity.key, identity.entity_id
+            ));
+        }
+    }
+    conflicts
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn sp_identity(key: &str, pattern: &str) -> ServiceIdentity {
+        let document =
+            json!({ "@class": uploaded::SAML_SERVICE_CLASS, "name": "Wiki", "serviceId": pattern });
+        ServiceIdentity::from_document(key, &document).unwrap()
+    }
+
+    #[test]
+    fn prefilter_skips_unrelated_definitions() {
+        let proposed = sp_identity("1", "https://app17.edu/sp");
+        assert!(proposed.may_appear_in(r#"{"serviceId": "^https://app17\\.edu/sp$"}"#));
+        assert!(proposed.may_appear_in(r#"{"serviceId": "https://\u0061pp17.edu/sp"}"#));
+        assert!(!proposed.may_appear_in(r#"{"serviceId": "https://app18.edu/sp"}"#));
+    }
+
+    #[test]
+    fn detects_second_definition_for_sp() {
+        let existing = [
+            sp_identity("1", "https://a.edu/sp"),
+            sp_identity("2", "https://b.edu/sp"),
+        ];
+        let check = |changed: &[&str], proposed: &[ServiceIdentity]| {
+            let changed = changed.iter().map(|&key| key.to_owned()).collect();
+            find_conflicts(&existing, &changed, proposed)
+        };
+        let second = sp_identity("3", r"^https://a\.edu/sp$");
+        let errors = check(&["3"], std::slice::from_ref(&second));
+        assert!(
+            errors[0].contains("Wiki (definition 1) already exists for https://a.edu/sp"),
+            "{errors:?}"
+        );
+        let none: &[String] = &[];
+        assert_eq!(
+            check(&["1", "3"], std::slice::from_ref(&second)),
+            none,
+            "instead of the first"
+        );
+        assert_eq!(
+            check(&["1"], &[sp_identity("1", "https://a.edu/sp")]),
+            none,
+            "the same again"
+        );
+        assert_eq!(
+            check(&["1"], &[sp_identity("1", "https://b.edu/sp")]).len(),
+            1
+        );
+        let same = |keys: &[&str]| -> Vec<ServiceIdentity> {
+            let all = keys.iter().map(|key| sp_identity(key, "https://c.edu/sp"));
+            all.collect()
+        };
+        let all = [same(&["4", "5", "6"]), vec![second]].concat();
+        let errors = check(&["3", "4", "5", "6"], &all);
+        assert_eq!(
+            errors.len(),
+            3,
+            "one of each application is left: {errors:?}"
+        );
+        let (old, changed) = (same(&["4", "5"]), HashSet::from(["5".to_owned()]));
+        assert_eq!(
+            find_conflicts(&old, &changed, &old[1..]),
+            none,
+            "they were twins before"
+        );
+    }
+
+    #[test]
+    fn one_of_two_concurrent_reservations_wins() {
+        let (first, second) = (
+            sp_identity("1", "https://a.edu/sp"),
+            sp_identity("2", "https://a.edu/sp"),
+        );
+        let (first, second) = (std::slice::from_ref(&first), std::slice::from_ref(&second));
+        // Each has begun before the other node asks.
+        let (node_a, node_b) = (
+            IdentityReservations::default(),
+            IdentityReservations::default(),
+        );
+        node_a
+            .reserve(first)
+            .and_then(|()| node_a.arbitrate(first))
+            .unwrap();
+        node_b
+            .reserve(second)
+            .and_then(|()| node_b.arbitrate(second))
+            .unwrap();
+        let errors = node_a.arbitrate(second).unwrap_err();
+        assert!(errors.contains("Wiki (definition 1)"), "{errors}");
+        node_b.arbitrate(first).unwrap();
+        // One after the other.
+        let (node_a, node_b) = (
+            IdentityReservations::default(),
+            IdentityReservations::default(),
+        );
+        node_a.reserve(second).unwrap();
+        node_b.arbitrate(second).unwrap();
+        node_b.reserve(first).unwrap_err();
+        node_b.release(second);
+        node_b.reserve(first).unwrap();
+        // Somebody deletes a definition, and makes another one at once.
+        let changed = HashSet::from(["1".to_owned()]);
+        node_b.release_changed(&changed, first);
+        node_b.reserve(second).unwrap_err();
+        node_b.release_changed(&changed, &[]);
+        node_b.reserve(second).unwrap();
+    }
+
+    #[test]
+    fn client_id_must_be_unique() {
+        let client = |key: &str, id: &str| {
+            let class = "org.apereo.cas.services.OidcRegisteredService";
+            let text =
+                json!({ "@class": class, "name": "Wiki", "serviceId": ".*", "clientId": id });
+            ServiceIdentity::parse(key, &text.to_string()).unwrap()
+        };
+        let check = |proposed| {
+            find_conflicts(
+                &[client("1", "a")],
+                &HashSet::from(["2".to_owned()]),
+                &[proposed],
+            )
+        };
+        assert!(check(client("2", "a"))[0].contains("already exists for client a"));
+        assert!(check(client("2", "b")).is_empty());
+    }
+
+    #[test]
+    fn cas_and_wildcard_definitions_have_no_identity() {
+        for (class, pattern) in [
+            (
+                "org.apereo.cas.services.CasRegisteredService",
+                "https://a.edu/sp",
+            ),
+            (uploaded::SAML_SERVICE_CLASS, "https://.*"),
+            (uploaded::SAML_SERVICE_CLASS, "https://a.edu/(x|y)"),
+        ] {
+            let document = json!({ "@class": class, "name": "Wiki", "serviceId": pattern });
+            assert_eq!(
+                ServiceIdentity::from_document("1", &document),
+                None,
+                "{pattern}"
+            );
+        }
+    }
+}

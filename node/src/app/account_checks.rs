@@ -1,0 +1,450 @@
+//! Ends the sessions of people who are disabled in their directory or database, or missing from it.
+//!
+//! Each node checks its share of the signed-in people, all of them within `absent_after`. A missing person stays signed in
+//! while the directory does not answer, returns nobody, or misses many people at once, because then the directory itself
+//! has a problem. After it has refused the account of the node, nobody is looked for, because that could lock the account.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use castor_ldap::state::is_disabled;
+use castor_proto::message::Phase;
+use castor_proto::ticket::{Payload, TicketBody, TicketKind};
+use castor_replication::driver::ReplicationHandle;
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::sleep;
+
+use super::directories::{ProblemSlot, SourceProblems};
+use castor_authn::ldap::LdapAuthenticator;
+use castor_authn::sql::SqlAuthenticator;
+use castor_authn::{Authenticator as _, AuthnRejection, HandlerOutcome};
+use castor_operators::admin::{Actor, Admin, MAX_SESSION_LIMIT, SessionFilter};
+use castor_user::{AccountId, User};
+use castor_util::mass_removal::is_plausible_removal;
+
+/// Longest time before the second look for a missing user.
+const MAX_RECHECK_DELAY: Duration = Duration::from_secs(30);
+/// Look-ups that may fail before the directory counts as silent.
+const MAX_LOOKUP_FAILURES: usize = 5;
+
+/// The names of logged-in users, each with the account ids that its sessions have recorded.
+type LoggedInUsers = BTreeMap<String, BTreeSet<String>>;
+
+/// A source whose logged-in users are checked.
+#[derive(Clone, Copy)]
+enum AccountSource<'a> {
+    Directory(&'a LdapAuthenticator),
+    Database(&'a SqlAuthenticator),
+}
+
+/// What a source says of one user.
+enum AccountPresence {
+    Active(AccountId),
+    Disabled,
+    Missing,
+}
+
+impl AccountSource<'_> {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Directory(handler) => handler.name(),
+            Self::Database(handler) => handler.name(),
+        }
+    }
+
+    async fn find(self, name: &str) -> Result<AccountPresence, String> {
+        match self {
+            // By the attribute `user_name`, because the name that users type may be another attribute.
+            Self::Directory(handler) => match handler
+                .directory()
+                .find_by_attribute(handler.name_attribute(), Some(name))
+                .await
+                .map_err(|error| error.to_string())?
+                .as_slice()
+            {
+                [] => Ok(AccountPresence::Missing),
+                [entry] if is_disabled(entry) => Ok(AccountPresence::Disabled),
+                [entry] => Ok(AccountPresence::Active(handler.account_id(entry))),
+                _ => Ok(AccountPresence::Active(AccountId::Unknown)),
+            },
+            Self::Database(handler) => match handler.check_account(name).await {
+                HandlerOutcome::Accepted(_, details) => {
+                    Ok(AccountPresence::Active(details.account_id))
+                }
+                HandlerOutcome::Rejected(AuthnRejection::UnknownUser) => {
+                    Ok(AccountPresence::Missing)
+                }
+                HandlerOutcome::Rejected(AuthnRejection::Disabled) => Ok(AccountPresence::Disabled),
+                HandlerOutcome::Unavailable(error) => Err(error),
+                _ => Ok(AccountPresence::Active(AccountId::Unknown)),
+            },
+        }
+    }
+
+    /// Whether it has any user. The query of a database cannot ask that, so a table that is being reloaded logs nobody out.
+    async fn has_users(self) -> bool {
+        let Self::Directory(handler) = self else {
+            return false;
+        };
+        let entries = handler
+            .directory()
+            .find_by_attribute(handler.name_attribute(), None::<&str>)
+            .await;
+        entries.is_ok_and(|entries| !entries.is_empty())
+    }
+}
+
+/// Checks the users of each database as long as the node runs.
+pub(super) fn spawn_database_checks(
+    databases: &[Arc<SqlAuthenticator>],
+    admin: &Admin,
+    handle: &ReplicationHandle,
+    problems: &SourceProblems,
+) -> Vec<JoinHandle<()>> {
+    let watch = |handler: &Arc<SqlAuthenticator>| {
+        watch_database(
+            Arc::clone(handler),
+            admin.clone(),
+            handle.clone(),
+            problems.clone(),
+        )
+    };
+    databases.iter().map(watch).map(tokio::spawn).collect()
+}
+
+async fn watch_database(
+    database: Arc<SqlAuthenticator>,
+    admin: Admin,
+    handle: ReplicationHandle,
+    problems: SourceProblems,
+) {
+    let (problem, interval) = (problems.new_slot(), database.absent_after());
+    loop {
+        sleep(interval / 5 * 4).await;
+        check_once(
+            AccountSource::Database(&database),
+            interval,
+            &admin,
+            &handle,
+            &problem,
+        )
+        .await;
+    }
+}
+
+/// Checks the people of all directories as long as the node runs, also of those that a reload brings. Notes in `troubles` what is
+/// wrong with a directory.
+pub(super) fn spawn_directory_checks(
+    mut directories: watch::Receiver<Arc<[Arc<LdapAuthenticator>]>>,
+    admin: Admin,
+    handle: ReplicationHandle,
+    problems: SourceProblems,
+) -> JoinHandle<()> {
+    tokio::spawn(async move {
+        // Dropping a set ends its task.
+        let mut watched: Vec<(Arc<LdapAuthenticator>, JoinSet<()>)> = Vec::new();
+        loop {
+            let current = Arc::clone(&directories.borrow_and_update());
+            watched.retain(|(handler, _)| current.iter().any(|other| Arc::ptr_eq(handler, other)));
+            for directory in current.iter() {
+                if !watched
+                    .iter()
+                    .any(|(handler, _)| Arc::ptr_eq(handler, directory))
+                {
+                    let mut task = JoinSet::new();
+                    let (owned, problems) = (Arc::clone(directory), problems.clone());
+                    task.spawn(watch_directory(
+                        owned,
+                        admin.clone(),
+                        handle.clone(),
+                        problems,
+                    ));
+                    watched.push((Arc::clone(directory), task));
+                }
+            }
+            if directories.changed().await.is_err() {
+                return;
+            }
+        }
+    })
+}
+
+async fn watch_directory(
+    directory: Arc<LdapAuthenticator>,
+    admin: Admin,
+    handle: ReplicationHandle,
+    problems: SourceProblems,
+) {
+    let (connection, accounts) = (problems.new_slot(), problems.new_slot());
+    // A directory may find single people, and refuse to show just anybody.
+    tokio::join!(
+        connection.wait_until_usable(&directory),
+        poll_directory(&directory, &admin, &handle, &accounts)
+    );
+}
+
+async fn poll_directory(
+    directory: &LdapAuthenticator,
+    admin: &Admin,
+    handle: &ReplicationHandle,
+    problem: &ProblemSlot,
+) {
+    // The two looks take time as well, so the pause is shorter than `absent_after`.
+    let pause = directory.absent_after() / 5 * 4;
+    // Where only people themselves can read their entries, the node cannot look for them later.
+    while directory.directory().can_search() {
+        sleep(pause).await;
+        if directory.may_poll() {
+            let interval = directory.absent_after();
+            check_once(
+                AccountSource::Directory(directory),
+                interval,
+                admin,
+                handle,
+                problem,
+            )
+            .await;
+        }
+    }
+}
+
+async fn check_once(
+    source: AccountSource<'_>,
+    interval: Duration,
+    admin: &Admin,
+    handle: &ReplicationHandle,
+    problem: &ProblemSlot,
+) {
+    let users = local_share_of_users(handle, source.name()).await;
+    let removed = find_deprovisioned(
+        source,
+        &users,
+        (interval / 10).min(MAX_RECHECK_DELAY),
+        problem,
+    )
+    .await;
+    end_sessions(admin, source.name(), removed).await;
+}
+
+/// This node's share of the people who signed in with a directory.
+async fn local_share_of_users(handle: &ReplicationHandle, handler: &str) -> LoggedInUsers {
+    let Ok(status) = handle.status().await else {
+        return LoggedInUsers::new();
+    };
+    let ready = status
+        .peers
+        .iter()
+        .filter(|peer| peer.phase == Some(Phase::Ready) && peer.present);
+    let mut nodes: Vec<String> = ready.map(|peer| peer.node.to_string()).collect();
+    nodes.push(handle.node().to_string());
+    nodes.sort();
+    let position = nodes
+        .iter()
+        .position(|node| *node == handle.node().to_string());
+    let is_local_share = |name: &str| {
+        let [a, b, ..] = *blake3::hash(name.as_bytes()).as_bytes();
+        Some(usize::from(u16::from_le_bytes([a, b])) % nodes.len()) == position
+    };
+    let mut users = LoggedInUsers::new();
+    handle.store().visit(TicketKind::Tgt, &mut |entry| {
+        let body = entry.body.as_ref().filter(|_| entry.destroyed.is_none());
+        if let Some(Ok(body)) = body.map(|body| TicketBody::decode(body))
+            && let Payload::Tgt(tgt) = body.payload
+            && tgt.handler == handler
+            && is_local_share(&tgt.principal.id)
+        {
+            let user = User::decode(tgt.principal);
+            let id = user.login.account_id.id().map(str::to_owned);
+            users.entry(user.name.into()).or_default().extend(id);
+        }
+        true
+    });
+    users
+}
+
+/// The people who are disabled or missing in two looks with a pause between them. If more are missing than can have left, the
+/// missing ones do not count.
+async fn find_deprovisioned(
+    source: AccountSource<'_>,
+    users: &LoggedInUsers,
+    pause: Duration,
+    problem: &ProblemSlot,
+) -> BTreeSet<String> {
+    let Some(first) = scan_accounts(source, users).await else {
+        return BTreeSet::new();
+    };
+    let (missing, total) = (first.missing.len(), users.len());
+    let is_plausible = first.has_users && is_plausible_removal(missing, total);
+    problem.set((missing > 0 && !is_plausible).then(|| {
+        if let AccountSource::Database(database) = source {
+            return format!(
+                "authn.sql: the database {} does not return {missing} of {total} logged-in users that \
+                 this node has looked up, so their sessions continue. If they were deleted on \
+                 purpose, end their sessions with castor sessions end",
+                database.name()
+            );
+        }
+        format!(
+            "authn.ldap: the directory {} does not return {missing} of {total} logged-in users that \
+             this node has looked up, so their sessions continue; check base and the rights of \
+             bind_dn. If they were removed on purpose, end their sessions with castor sessions \
+             end",
+            source.name(),
+        )
+    }));
+    let mut suspects = first.disabled;
+    if is_plausible {
+        suspects.extend(first.missing);
+    }
+    if suspects.is_empty() {
+        return suspects;
+    }
+    // Tells whether the directory still shows people.
+    suspects.extend(first.active_user.clone());
+    sleep(pause).await;
+    let suspects = users.iter().filter(|(name, _)| suspects.contains(*name));
+    let suspects = suspects
+        .map(|(name, ids)| (name.clone(), ids.clone()))
+        .collect();
+    let Some(second) = scan_accounts(source, &suspects).await else {
+        return BTreeSet::new();
+    };
+    let mut removed = second.disabled;
+    if second.has_users {
+        removed.extend(second.missing);
+    }
+    removed.retain(|name| Some(name) != first.active_user.as_ref());
+    removed
+}
+
+/// What a directory has said about some people.
+#[derive(Default)]
+struct AccountScan {
+    disabled: BTreeSet<String>,
+    missing: BTreeSet<String>,
+    /// One of the others.
+    active_user: Option<String>,
+    /// Whether it shows people at all, so that somebody can be missing.
+    has_users: bool,
+}
+
+/// Looks for people; `None` if the directory does not answer.
+async fn scan_accounts(source: AccountSource<'_>, users: &LoggedInUsers) -> Option<AccountScan> {
+    let mut scan = AccountScan::default();
+    let mut failures = 0;
+    for (name, ids) in users {
+        match source.find(name).await {
+            Ok(AccountPresence::Missing) => drop(scan.missing.insert(name.clone())),
+            Ok(AccountPresence::Disabled) => drop(scan.disabled.insert(name.clone())),
+            // The name has a new owner.
+            Ok(AccountPresence::Active(AccountId::Known(id)))
+                if !ids.is_empty() && !ids.contains(&id) =>
+            {
+                scan.missing.insert(name.clone());
+                scan.has_users |= matches!(source, AccountSource::Database(_));
+            }
+            Ok(AccountPresence::Active(_)) => scan.active_user = Some(name.clone()),
+            Err(error) => {
+                // Log reference: logins/session-check | Castor cannot tell which users have been removed | Check that the directory
+                // responds, and that `bind_dn` can read the users
+                tracing::warn!(directory = source.name(), %error, "a session was not checked, because the \
+                    directory did not answer");
+                failures += 1;
+                if failures > MAX_LOOKUP_FAILURES {
+                    return None;
+                }
+            }
+        }
+    }
+    scan.has_users = scan.has_users
+        || scan.active_user.is_some()
+        || !scan.disabled.is_empty()
+        || !scan.missing.is_empty() && source.has_users().await;
+    Some(scan)
+}
+
+async fn end_sessions(admin: &Admin, directory: &str, users: BTreeSet<String>) {
+    if users.is_empty() {
+        return;
+    }
+    let actor = Actor {
+        name: format!("directory {directory}"),
+        identity: "castor".to_owned(),
+        client: None,
+    };
+    let filter = SessionFilter {
+        users: Some(Arc::new(users)),
+        handler: Some(directory.to_owned()),
+        limit: Some(MAX_SESSION_LIMIT),
+        ..SessionFilter::default()
+    };
+    match admin.end_sessions(&actor, &filter).await {
+        Ok(ended) => tracing::info!(
+            directory,
+            sessions = ended.sessions.len(),
+            "sessions ended, because the directory has disabled or removed their users"
+        ),
+        // Log reference: tickets/session-end
+        Err(_) => tracing::warn!(
+            directory,
+            "sessions could not be ended; Castor will try again"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prometheus::IntGauge;
+
+    use super::*;
+    use crate::app::directories::tests::mock_directory;
+    use castor_ops::degraded::DegradedState;
+
+    /// Looks for people; returns who is absent, and what the status says.
+    async fn run_check(
+        users: &[&str],
+        respond: impl Fn(&str) -> Result<Option<bool>, u8> + Send + Sync + 'static,
+    ) -> (Vec<String>, String) {
+        let degraded = DegradedState::new(IntGauge::new("g", "g").unwrap());
+        let problem = SourceProblems::new(&degraded).new_slot();
+        let directory = mock_directory("", respond).await;
+        let users = users
+            .iter()
+            .map(|&name| (name.to_owned(), BTreeSet::new()))
+            .collect();
+        let absent = find_deprovisioned(
+            AccountSource::Directory(&directory),
+            &users,
+            Duration::ZERO,
+            &problem,
+        )
+        .await;
+        (absent.into_iter().collect(), degraded.lines().join("\n"))
+    }
+
+    #[tokio::test]
+    async fn detects_removed_user_when_listing_is_forbidden() {
+        let (absent, status) = run_check(&["gone", "here"], |request| {
+            match (request.contains("gone"), request.contains("here")) {
+                (true, _) => Ok(None),
+                (_, true) => Ok(Some(true)),
+                _ => Err(50),
+            }
+        })
+        .await;
+        assert_eq!((absent, &*status), (vec!["gone".to_owned()], ""));
+    }
+
+    #[tokio::test]
+    async fn disabled_user_does_not_hide_mass_removal() {
+        let users = ["gone1", "gone2", "gone3", "gone4", "gone5", "gone6", "off"];
+        let respond = |request: &str| Ok((!request.contains("gone")).then_some(false));
+        let (absent, status) = run_check(&users, respond).await;
+        assert_eq!(absent, ["off"]);
+        for part in ["6 of 7", "castor sessions end"] {
+            assert!(status.contains(part), "{status}");
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! The parts that several modules share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use castor_cluster::voters::{VoterFile, VoterManager};
+use castor_replication::driver::{NetworkHandle, ReplicationHandle};
+
+use super::account_sources::AccountSources;
+use super::missing_entries::MissingEntryMonitor;
+use super::{AppError, documents};
+use castor_cluster::documents::{Documents, LocalDocuments};
+use castor_cluster::keys::{self, KeyManager};
+use castor_cluster::peer_query::PeerQueries;
+use castor_cluster::snapshot::SessionSnapshots;
+use castor_cluster::tickets::{SessionLimitMetrics, Tickets};
+use castor_config::LiveConfig;
+use castor_metadata::{MetadataFetcher, MetadataResolver};
+use castor_oidc_provider::OidcServer;
+use castor_operators::admin::Doctor;
+use castor_ops::audit::Audit;
+use castor_ops::capacity::{self, PeakRecorder};
+use castor_ops::logging::Logging;
+use castor_ops::metrics::Metrics;
+use castor_ops::outbound::{OutboundClient, OutboundMetrics};
+use castor_ops::server::tls::TlsAcceptor;
+use castor_preflight::NodeInputs;
+use castor_saml_idp::SamlIdp;
+use castor_sso::slo::{self, SingleLogout, SloMetrics};
+use castor_upstream::Upstreams;
+use castor_util::clock::{Clock, Rng};
+
+/// The parts that several modules share.
+#[derive(Debug)]
+pub struct NodeComponents {
+    /// The configuration in force.
+    pub config: LiveConfig,
+    /// The replica.
+    pub handle: ReplicationHandle,
+    /// Its network; absent if that is simulated.
+    pub network: Option<Arc<NetworkHandle>>,
+    /// The certificate of the listener for people; absent if it serves plain HTTP.
+    pub tls: Option<TlsAcceptor>,
+    /// The handlers and sources of attributes in force.
+    pub accounts: AccountSources,
+    /// Other providers at which people sign in.
+    pub upstreams: Upstreams,
+    /// Tickets.
+    pub tickets: Tickets,
+    /// The keys of the cluster.
+    pub keys: KeyManager,
+    /// Stops all nodes together.
+    pub snapshots: SessionSnapshots,
+    /// The audit record.
+    pub audit: Audit,
+    /// Every metric.
+    pub metrics: Metrics,
+    /// The clock for certificates.
+    pub clock: Clock,
+    /// The source of random numbers.
+    pub rng: Rng,
+    /// Calls to applications.
+    pub outbound: OutboundClient,
+    /// The OpenID Connect provider.
+    pub oidc: OidcServer,
+    /// The SAML identity provider.
+    pub saml: SamlIdp,
+    /// Sends logout requests.
+    pub slo: SingleLogout,
+    /// What `castor doctor` asks.
+    pub doctor: Doctor,
+    /// The hourly peaks of this node; absent in the simulated network, which has no disk.
+    pub recorder: Option<PeakRecorder>,
+    /// What is missing from the users file and the folder of definitions.
+    pub missing_entries: MissingEntryMonitor,
+    /// The documents of the cluster; absent in the simulated network, which has no disk.
+    pub documents: Option<Documents>,
+    /// Asks the other nodes; absent in the simulated network, which has no links for it.
+    pub queries: Option<PeerQueries>,
+    /// The voter list; absent if it is fixed.
+    pub voters: Option<VoterManager>,
+    /// Log levels; absent if the node does not log.
+    pub logging: Option<Logging>,
+    /// The pauses between attempts to send a mail.
+    pub mail_pauses: &'static [Duration],
+}
+
+/// The parts that exist before the others.
+#[derive(Debug)]
+pub struct BaseComponents {
+    /// The replica.
+    pub handle: ReplicationHandle,
+    /// Its network; absent if that is simulated.
+    pub network: Option<Arc<NetworkHandle>>,
+    /// The documents on the disk; absent in the simulated network, which has no disk.
+    pub stored: Option<LocalDocuments>,
+    /// The stored voter list. Without it, the configured voters are fixed.
+    pub voter_file: Option<VoterFile>,
+    /// The audit record.
+    pub audit: Audit,
+    /// Every metric.
+    pub metrics: Metrics,
+    /// The clock for certificates.
+    pub clock: Clock,
+    /// The source of random numbers.
+    pub rng: Rng,
+    /// Log levels; absent if the node does not log.
+    pub logging: Option<Logging>,
+    /// The pauses between attempts to send a mail.
+    pub mail_pauses: &'static [Duration],
+}
+
+impl NodeComponents {
+    /// Makes the remaining parts, and starts the tasks that send logout requests.
+    ///
+    /// # Errors
+    ///
+    /// A metric is registered already.
+    pub(super) fn new(inputs: &NodeInputs, base: BaseComponents) -> Result<Self, AppError> {
+        let BaseComponents {
+            handle,
+            network: present,
+            stored,
+            audit,
+            metrics,
+            rng,
+            ..
+        } = base;
+        let replica = (&handle, present.as_ref());
+        let started =
+            stored.map(|stored| documents::start(stored, replica, inputs, &rng, &metrics));
+        let (queries, documents) = started.transpose()?.unzip();
+        let live = LiveConfig::from_loaded(inputs.loaded.clone());
+        if let Some(documents) = &documents {
+            documents::register_validators(documents, &live, &inputs.services, &inputs.web);
+        }
+        let registry = metrics.registry();
+        let upstreams = Upstreams::new(inputs.upstreams.clone(), registry);
+        let counters = OutboundMetrics::register(registry)?;
+        let outbound = OutboundClient::new(live.clone(), inputs.trust.clone(), counters);
+        let limit = SessionLimitMetrics::register(registry)?;
+        let tickets = Tickets::new(handle.clone(), live.clone()).with_metrics(limit);
+        let network = documents.clone().zip(queries.clone());
+
+        let network = network.map(|(documents, queries)| MetadataFetcher {
+            outbound: outbound.clone(),
+            documents,
+            peers: queries,
+            node: handle.node().clone(),
+            fetches: metrics.saml_metadata_fetches.clone(),
+        });
+        let (saml, oidc) = (
+            SamlIdp::new(MetadataResolver::new(network)),
+            OidcServer::default(),
+        );
+        let slo = SingleLogout::start(slo::SloDependencies {
+            config: live.clone(),
+            tickets: tickets.clone(),
+            services: inputs.services.registry(),
+            outbound: outbound.clone(),
+            audit: audit.clone(),
+            metrics: SloMetrics::register(registry)?,
+            builders: vec![Arc::new(saml.clone()), Arc::new(oidc.clone())],
+        });
+        let deps = key_manager_deps(&handle, &live, &rng, documents.as_ref());
+        let record = |_| open_recorder(inputs, &live, &audit, (&handle, &metrics));
+        Ok(Self {
+            voters: open_voters(base.voter_file, documents.as_ref(), &live),
+            recorder: documents.as_ref().map(record).transpose()?,
+            keys: KeyManager::start(inputs.keys.clone(), deps, registry)?,
+            snapshots: SessionSnapshots::new(&live.load(), handle.clone(), rng.clone()),
+            accounts: AccountSources::new(inputs, &outbound, registry)?,
+            upstreams: upstreams?,
+            doctor: build_doctor(&live, queries.as_ref(), inputs, (&handle, &metrics)),
+            config: live,
+            handle,
+            network: present,
+            tls: inputs.tls.as_ref().map(TlsAcceptor::new),
+            tickets,
+            audit,
+            clock: base.clock,
+            rng,
+            outbound,
+            oidc,
+            saml,
+            slo,
+            missing_entries: MissingEntryMonitor::new(
+                &inputs.users,
+                &inputs.services,
+                &metrics.degraded,
+            ),
+            documents,
+            queries,
+            metrics,
+            logging: base.logging,
+            mail_pauses: base.mail_pauses,
+        })
+    }
+}
+
+fn open_voters(
+    file: Option<VoterFile>,
+    documents: Option<&Documents>,
+    live: &LiveConfig,
+) -> Option<VoterManager> {
+    Some(VoterManager::new(file?, live.clone(), documents?.clone()))
+}
+
+fn key_manager_deps(
+    handle: &ReplicationHandle,
+    live: &LiveConfig,
+    rng: &Rng,
+    documents: Option<&Documents>,
+) -> keys::KeyManagerDeps {
+    keys::KeyManagerDeps {
+        handle: handle.clone(),
+        live: live.clone(),
+        rng: rng.clone(),
+        documents: documents.cloned(),
+    }
+}
+
+fn open_recorder(
+    inputs: &NodeInputs,
+    live: &LiveConfig,
+    audit: &Audit,
+    (handle, metrics): (&ReplicationHandle, &Metrics),
+) -> Result<PeakRecorder, AppError> {
+    let deps = capacity::PeakRecorderParts {
+        handle: handle.clone(),
+        live: live.clone(),
+        audit: audit.clone(),
+        password_cpu: inputs.users.hash_time().clone(),
+    };
+    PeakRecorder::open(deps, metrics.registry()).map_err(AppError::from)
+}
+
+fn build_doctor(
+    live: &LiveConfig,
+    queries: Option<&PeerQueries>,
+    inputs: &NodeInputs,
+    (handle, metrics): (&ReplicationHandle, &Metrics),
+) -> Doctor {
+    let doctor = Doctor::new(live, handle, &metrics.degraded).with_services(&inputs.services);
+    match queries {
+        Some(queries) => doctor.with_peer_queries(queries),
+        None => doctor,
+    }
+}

@@ -1,0 +1,176 @@
+//! Ends the sessions of people who were disabled, removed or replaced in the users file, and the passkeys of the removed ones.
+//!
+//! Each change is followed by further looks: a sign-in that was accepted just before the change starts its session just
+//! after it, and a missing name may come back with the rest of the file. The sessions end on every node.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use castor_replication::driver::ReplicationHandle;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use castor_authn::Authenticator as _;
+use castor_authn::file::{FileAuthenticator, REMOVAL_GRACE_PERIOD};
+use castor_operators::admin::{Actor, Admin, MAX_SESSION_LIMIT, SessionFilter};
+use castor_proto::ticket::{Payload, TicketBody, TicketKind};
+use castor_sso::factors::MfaManager;
+use castor_user::{User, UserName};
+
+/// Pauses between the looks: the first covers the time between a password check and the start of the session, the
+/// second the time for which a name may be missing.
+const RECHECK_DELAYS: [Duration; 2] = [Duration::from_secs(5), REMOVAL_GRACE_PERIOD];
+/// Pause before another attempt after sessions could not be ended, or while other requests end sessions.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Ends these sessions as long as the node runs.
+pub(super) fn spawn(
+    users: &Arc<FileAuthenticator>,
+    (admin, factors): (Admin, Option<MfaManager>),
+    handle: &ReplicationHandle,
+) -> JoinHandle<()> {
+    let (users, mut progress, handle) = (Arc::clone(users), handle.progress(), handle.clone());
+    tokio::spawn(async move {
+        // Before the bootstrap is complete, the node does not have all sessions.
+        if progress
+            .wait_for(|progress| progress.bootstrapped)
+            .await
+            .is_err()
+        {
+            return;
+        }
+        tokio::join!(
+            watch_removed_users(&admin, factors.as_ref(), &users),
+            watch_reassigned_names(&admin, &users, &handle)
+        );
+    })
+}
+
+async fn watch_removed_users(
+    admin: &Admin,
+    factors: Option<&MfaManager>,
+    users: &Arc<FileAuthenticator>,
+) {
+    // Read again for each attempt, because a user may be back in the file.
+    let select = || {
+        let names = Some(users.deprovisioned_users()).filter(|names| !names.is_empty())?;
+        Some(SessionFilter {
+            users: Some(Arc::new(names)),
+            ..SessionFilter::default()
+        })
+    };
+    loop {
+        users.wait_for_deprovisioning().await;
+        end_sessions(admin, users, select).await;
+        let mut delays = RECHECK_DELAYS.iter();
+        while let Some(delay) = delays.next() {
+            tokio::select! {
+                () = users.wait_for_deprovisioning() => delays = RECHECK_DELAYS.iter(),
+                () = sleep(*delay) => {}
+            }
+            end_sessions(admin, users, select).await;
+        }
+        remove_passkeys(factors, users).await;
+        let users = Arc::clone(users);
+        let task = tokio::task::spawn_blocking(move || {
+            users.forget_deprovisioned(&users.deprovisioned_users())
+        });
+        // An error is a panic, which has been logged.
+        let _ = task.await;
+    }
+}
+
+/// Ends the sessions of users whose name has another `id` now.
+async fn watch_reassigned_names(
+    admin: &Admin,
+    users: &FileAuthenticator,
+    handle: &ReplicationHandle,
+) {
+    let select = || {
+        let owners = Some(find_old_owners(handle, users)).filter(|owners| !owners.is_empty())?;
+        Some(SessionFilter {
+            accounts: Some(Arc::new(owners)),
+            ..SessionFilter::default()
+        })
+    };
+    loop {
+        users.wait_for_reload().await;
+        end_sessions(admin, users, select).await;
+        sleep(RECHECK_DELAYS[0]).await;
+        end_sessions(admin, users, select).await;
+    }
+}
+
+/// The names and ids in sessions that do not belong together any more.
+fn find_old_owners(
+    handle: &ReplicationHandle,
+    users: &FileAuthenticator,
+) -> BTreeSet<(String, String)> {
+    let mut stale = BTreeSet::new();
+    handle.store().visit(TicketKind::Tgt, &mut |entry| {
+        let body = entry.body.as_ref().filter(|_| entry.destroyed.is_none());
+        if let Some(Ok(body)) = body.map(|body| TicketBody::decode(body))
+            && let Payload::Tgt(tgt) = body.payload
+            && tgt.handler == users.name()
+            && let user = User::decode(tgt.principal)
+            && let Some(old) = user.login.account_id.id()
+            && users
+                .account_id(user.name.as_str())
+                .is_some_and(|new| new != old)
+        {
+            stale.insert((user.name.to_string(), old.to_owned()));
+        }
+        true
+    });
+    stale
+}
+
+/// Where the file has no ids, the passkey of somebody who was removed would open the account of the next one with this name.
+async fn remove_passkeys(factors: Option<&MfaManager>, users: &FileAuthenticator) {
+    let Some(factors) = factors else {
+        return;
+    };
+    for name in users.deprovisioned_users() {
+        if users.has_user(&name).await == Some(false)
+            && let Err(error) = factors.disable_passkeys(&UserName::from_stored(name)).await
+        {
+            tracing::warn!(%error, "a removed user may still have passkeys; run `castor factors reset` before the name is used again");
+        }
+    }
+}
+
+async fn end_sessions(
+    admin: &Admin,
+    users: &FileAuthenticator,
+    select: impl Fn() -> Option<SessionFilter>,
+) {
+    let actor = Actor {
+        name: "users file".to_owned(),
+        identity: "castor".to_owned(),
+        client: None,
+    };
+    let mut ended = 0;
+    while let Some(selected) = select() {
+        let filter = SessionFilter {
+            handler: Some(users.name().to_owned()),
+            limit: Some(MAX_SESSION_LIMIT),
+            ..selected
+        };
+        match admin.end_sessions(&actor, &filter).await {
+            Ok(result) if result.failure().is_none() => {
+                ended += result.sessions.len();
+                if !result.more {
+                    break;
+                }
+            }
+            Ok(_) | Err(_) => sleep(RETRY_PAUSE).await,
+        }
+    }
+    if ended > 0 {
+        tracing::info!(
+            sessions = ended,
+            "sessions ended, because their users were disabled or removed"
+        );
+    }
+}

@@ -1,0 +1,271 @@
+//! What is missing from the users file and the folder of definitions, where many entries went at once: nodes show it, and an operator
+//! confirms that it was removed on purpose.
+//!
+//! Each node watches its own files. A confirmation reaches all nodes on which exactly the same is missing, and no other: there the
+//! files may really be damaged.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::extract::{Extension, State};
+use axum::middleware::from_fn_with_state;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use serde::{Deserialize, Serialize};
+
+use super::components::NodeComponents;
+use castor_api::missing::{
+    ClusterMissingEntries, DEFINITIONS, MissingEntries, NodeMissingEntries, USERS,
+};
+use castor_api::status::node_sort_key;
+use castor_authn::file::FileAuthenticator;
+use castor_cluster::peer_query::PeerQueries;
+use castor_operators::admin::{Actor, Admin, AdminAccess, authorize};
+use castor_ops::audit::AuditAction;
+use castor_ops::degraded::DegradedState;
+use castor_services::backup::BACKUP_FOLDER;
+use castor_services::file::ServiceFolder;
+
+const TOPIC: &str = "missing";
+/// How long another node may take.
+const PEER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Most names of each kind in an answer.
+const MAX_NAMES_LISTED: usize = 20;
+/// What every message about it ends with.
+const REMEDY: &str = "repair it, or run castor config confirm if they were removed on purpose";
+
+/// The lists of this node; cheap to clone.
+#[derive(Clone, Debug)]
+pub struct MissingEntryMonitor {
+    users: Arc<FileAuthenticator>,
+    services: Arc<ServiceFolder>,
+    degraded: DegradedState,
+    /// What the log has.
+    logged: Arc<Mutex<Option<String>>>,
+}
+
+/// What is missing from one list, if anything is.
+fn summarize(
+    kind: &str,
+    location: String,
+    names: &BTreeSet<String>,
+    total: usize,
+) -> Option<MissingEntries> {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(kind.as_bytes());
+    for name in names {
+        hasher.update(b"\0").update(name.as_bytes());
+    }
+    (!names.is_empty()).then(|| MissingEntries {
+        kind: kind.to_owned(),
+        path: location,
+        missing: names.len(),
+        total,
+        names: names.iter().take(MAX_NAMES_LISTED).cloned().collect(),
+        fingerprint: hasher.finalize().to_hex().to_string(),
+    })
+}
+
+/// The same without names.
+fn describe(missing: &MissingEntries) -> String {
+    let MissingEntries {
+        kind,
+        path: location,
+        missing,
+        total,
+        ..
+    } = missing;
+    let effect = match kind.as_str() {
+        USERS => "they cannot log in, and their sessions continue",
+        _ => "the last good ones stay in force",
+    };
+    // Log reference: files/missing | The file or folder is truncated, empty or not mounted | Repair it. If the removal was intended, run
+    // `castor config confirm`
+    format!("{missing} of {total} {kind} are missing from {location} at once: {effect}; {REMEDY}")
+}
+
+impl MissingEntryMonitor {
+    /// Tells `degraded` what is missing.
+    pub fn new(
+        users: &Arc<FileAuthenticator>,
+        services: &Arc<ServiceFolder>,
+        degraded: &DegradedState,
+    ) -> Self {
+        Self {
+            users: Arc::clone(users),
+            services: Arc::clone(services),
+            degraded: degraded.clone(),
+            logged: Arc::default(),
+        }
+    }
+
+    /// Remembers in `folder` what there is, so that a restart does not hide that many entries are missing. Blocking.
+    pub(super) fn persist_in(&self, folder: &Path) {
+        self.users.persist_state_in(folder.join("people"));
+        self.services.enable_backup(&folder.join(BACKUP_FOLDER));
+        self.report();
+    }
+
+    fn missing(&self) -> Vec<MissingEntries> {
+        let (accounts, definitions) = (self.users.missing_users(), self.services.missing());
+        let (users_file, folder) = (self.users.path(), self.services.path());
+        let file = |path: &PathBuf| {
+            let relative = path.strip_prefix(folder).unwrap_or(path);
+            relative.display().to_string()
+        };
+        let files = definitions.files.iter().map(file).collect();
+        let missing_users = summarize(
+            USERS,
+            users_file.display().to_string(),
+            &accounts.names,
+            accounts.total,
+        );
+        let location = folder.display().to_string();
+        let missing_definitions = summarize(DEFINITIONS, location, &files, definitions.total);
+        missing_users
+            .into_iter()
+            .chain(missing_definitions)
+            .collect()
+    }
+
+    /// Shows in the log, in the status and in metrics whether many entries are missing. Call it after each reading.
+    pub fn report(&self) {
+        let lines: Vec<String> = self.missing().iter().map(describe).collect();
+        let message = (!lines.is_empty()).then(|| lines.join("\n"));
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        if *logged != message {
+            lines.iter().for_each(|line| tracing::error!("{line}"));
+            logged.clone_from(&message);
+        }
+        self.degraded.set(TOPIC, message);
+    }
+
+    /// Takes missing entries for removed ones if their mark is among these. Blocking.
+    fn confirm(&self, digests: &[String]) -> bool {
+        let missing = self.missing();
+        let confirmed = missing
+            .iter()
+            .filter(|entry| digests.contains(&entry.fingerprint));
+        let mut any_confirmed = false;
+        for entry in confirmed {
+            any_confirmed = true;
+            if entry.kind == USERS {
+                self.users.confirm_missing_users();
+            } else if let Err(error) = self.services.forget_missing() {
+                // The next reload says so, too.
+                tracing::warn!(%error, "the folder of definitions was read again");
+            }
+        }
+        self.report();
+        any_confirmed
+    }
+}
+
+/// What one node is told or asked.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct MissingEntriesQuery {
+    /// The marks of the missing entries that were removed on purpose.
+    confirmed: Vec<String>,
+}
+
+/// Shows and confirms what is missing, on all nodes.
+#[derive(Clone)]
+struct MissingEntriesApi {
+    monitor: MissingEntryMonitor,
+    admin: Admin,
+    node: String,
+    queries: Option<PeerQueries>,
+}
+
+impl MissingEntryMonitor {
+    /// The endpoints behind `castor config confirm`, for clients that pass `access`. Answers the other nodes, too.
+    pub(super) fn router(
+        &self,
+        shared: &NodeComponents,
+        admin: &Admin,
+        access: AdminAccess,
+    ) -> Router {
+        let api = MissingEntriesApi {
+            monitor: self.clone(),
+            admin: admin.clone(),
+            node: shared.handle.node().to_string(),
+            queries: shared.queries.clone(),
+        };
+        if let Some(queries) = &api.queries {
+            let api = api.clone();
+            queries.register(TOPIC, move |_, query: MissingEntriesQuery| {
+                let api = api.clone();
+                async move { api.query_local(query).await }
+            });
+        }
+        Router::new()
+            .route("/admin/v1/missing", get(list))
+            .route("/admin/v1/missing/confirm", post(confirm))
+            .with_state(api)
+            .layer(from_fn_with_state(Arc::new(access), authorize))
+    }
+}
+
+impl MissingEntriesApi {
+    async fn query_local(&self, query: MissingEntriesQuery) -> Option<NodeMissingEntries> {
+        let (monitor, node) = (self.monitor.clone(), self.node.clone());
+        let task = tokio::task::spawn_blocking(move || NodeMissingEntries {
+            node,
+            confirmed: monitor.confirm(&query.confirmed),
+            missing: monitor.missing(),
+        });
+        task.await.ok()
+    }
+
+    async fn query_cluster(&self, confirmed: Vec<String>) -> Response {
+        let query = MissingEntriesQuery { confirmed };
+        let (mut nodes, mut unresponsive) = (Vec::new(), Vec::new());
+        if let Some(queries) = &self.queries {
+            let responses =
+                queries.query_all::<Option<NodeMissingEntries>>(TOPIC, &query, PEER_TIMEOUT);
+            for (node, response) in responses.await {
+                match response {
+                    Ok(Some(response)) => nodes.push(response),
+                    _ => unresponsive.push(node.to_string()),
+                }
+            }
+        }
+        nodes.extend(self.query_local(query).await);
+        nodes.sort_by(|entry, other| node_sort_key(&entry.node).cmp(&node_sort_key(&other.node)));
+        Json(ClusterMissingEntries {
+            nodes,
+            silent_nodes: unresponsive,
+        })
+        .into_response()
+    }
+}
+
+/// `GET /admin/v1/missing`: on all nodes.
+async fn list(State(api): State<MissingEntriesApi>) -> Response {
+    api.query_cluster(Vec::new()).await
+}
+
+/// Marks that the operator has seen.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ConfirmRemovalRequest {
+    marks: Vec<String>,
+    /// What they stand for, for the audit record.
+    #[serde(rename = "says")]
+    description: String,
+}
+
+/// `POST /admin/v1/missing/confirm`: it was removed on purpose.
+async fn confirm(
+    State(api): State<MissingEntriesApi>,
+    Extension(actor): Extension<Actor>,
+    Json(request): Json<ConfirmRemovalRequest>,
+) -> Response {
+    let message = format!("confirmed as removed: {}", request.description);
+    api.admin
+        .audit_action(&actor, AuditAction::SettingChanged, message);
+    api.query_cluster(request.marks).await
+}

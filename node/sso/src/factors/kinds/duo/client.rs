@@ -1,0 +1,199 @@
+//! Asks Duo whether it works, and what became of a sign-in. No question takes longer than [`TOTAL_TIMEOUT`].
+//!
+//! *Security*: a failure mode may let people in while Duo is [down](DuoError::Down). So nothing else counts as that: not a wrong
+//! secret, not a wrong certificate, not a refusal of the proxy, and not a limit that somebody could fill with sign-ins.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use castor_oidc::duo::{self, DuoClient, DuoPrompt, DuoRequest};
+use http::HeaderMap;
+use jiff::Timestamp;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use crate::factors::MfaManager;
+use castor_config::Config;
+use castor_ops::outbound::{
+    CallError, CallPurpose, CallTarget, DownloadTimeouts, NetworkScope, OutboundClient,
+    OutboundRequest, PostBody,
+};
+use castor_util::clock;
+use castor_util::formatting::to_hex;
+use castor_web::paths::DUO;
+
+/// How long Duo has for the head of an answer, and then for its body.
+const RESPONSE_TIMEOUTS: DownloadTimeouts = DownloadTimeouts {
+    stall: Duration::from_secs(3),
+    step_bytes: 1,
+    total: Duration::from_millis(500),
+};
+/// For everything, so that a person sees a page within five seconds.
+pub const TOTAL_TIMEOUT: Duration = Duration::from_secs(4);
+/// Longest answer, in bytes.
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
+
+/// Why Duo has not confirmed something.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DuoError {
+    /// It does not answer, or says that it has failed.
+    #[error("{0}")]
+    Down(String),
+    /// It cannot be asked, does not take the request, or its answer does not count.
+    #[error("{0}")]
+    Failed(String),
+    /// It does not let the person in.
+    #[error("{0}")]
+    Denied(String),
+}
+
+impl From<CallError> for DuoError {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Dns(_)
+            | CallError::Connect(..)
+            | CallError::ProxyFailed(..)
+            | CallError::Timeout(_)
+            | CallError::Broken(..) => Self::Down(error.to_string()),
+            _ => Self::Failed(error.to_string()),
+        }
+    }
+}
+
+impl From<duo::DuoProtocolError> for DuoError {
+    fn from(error: duo::DuoProtocolError) -> Self {
+        match error {
+            duo::DuoProtocolError::Denied(_) => Self::Denied(error.to_string()),
+            _ => Self::Failed(error.to_string()),
+        }
+    }
+}
+
+/// The health checks of a node. Sign-ins share the one that is under way, so that any number of them needs one connection.
+#[derive(Debug, Default)]
+pub(in crate::factors) struct DuoHealthChecks {
+    completed: AtomicU64,
+    /// Why the last one failed.
+    last_error: Mutex<Option<DuoError>>,
+}
+
+/// Asks Duo.
+pub struct DuoApi<'a> {
+    factors: &'a MfaManager,
+    outbound: &'a OutboundClient,
+    host: &'a str,
+    client_id: &'a str,
+    client_secret: &'a str,
+    redirect_uri: String,
+}
+
+impl MfaManager {
+    /// The way to Duo; `None` where it is not set up.
+    pub fn duo<'a>(
+        &'a self,
+        config: &'a Config,
+        outbound: &'a OutboundClient,
+    ) -> Option<DuoApi<'a>> {
+        let duo = &config.factors.duo;
+        Some(DuoApi {
+            factors: self,
+            outbound,
+            host: &duo.host.as_ref()?.0,
+            client_id: duo.client_id.as_deref()?,
+            client_secret: duo.client_secret.as_ref()?.reveal(),
+            redirect_uri: format!("{}{DUO}", config.http.public_url.as_ref()?.0),
+        })
+    }
+}
+
+impl DuoApi<'_> {
+    /// Asks whether Duo works, and knows this client.
+    ///
+    /// # Errors
+    /// [`DuoError::Down`] or [`DuoError::Failed`].
+    pub async fn health_check(&self) -> Result<(), DuoError> {
+        let checks = &self.factors.duo_checks;
+        let before = checks.completed.load(Ordering::SeqCst);
+        with_timeout(async {
+            let mut failure = checks.last_error.lock().await;
+            if checks.completed.load(Ordering::SeqCst) == before {
+                let post = self
+                    .client()
+                    .health_check_request(&self.random_token(), self.now());
+                let response = self.post(post).await;
+                *failure = response
+                    .and_then(|body| Ok(duo::check_health_response(&body)?))
+                    .err();
+                checks.completed.fetch_add(1, Ordering::SeqCst);
+            }
+            failure.clone().map_or(Ok(()), Err)
+        })
+        .await
+    }
+
+    /// Where the browser goes.
+    pub fn authorization_url(&self, prompt: DuoPrompt<'_>, state: &str) -> String {
+        self.client().authorization_url(prompt, state, self.now())
+    }
+
+    /// Asks what became of the sign-in whose code the browser has brought. Returns how the person got through.
+    ///
+    /// # Errors
+    /// [`DuoError`]. No failure mode may follow from it: the person may have been denied.
+    pub async fn exchange_code(
+        &self,
+        code: &str,
+        prompt: DuoPrompt<'_>,
+    ) -> Result<String, DuoError> {
+        let post = self
+            .client()
+            .token_request(code, &self.random_token(), self.now());
+        let body = with_timeout(self.post(post)).await?;
+        Ok(self
+            .client()
+            .verify_token_response(&body, prompt, self.now())?)
+    }
+
+    /// A text of 36 characters that nobody can guess.
+    pub fn random_token(&self) -> String {
+        to_hex(&self.factors.rng.bytes::<18>())
+    }
+
+    async fn post(&self, post: DuoRequest) -> Result<bytes::Bytes, DuoError> {
+        let request = OutboundRequest {
+            purpose: CallPurpose::Duo,
+            target: CallTarget::parse(&post.url)?,
+            scope: NetworkScope::AllowPrivate,
+            allow_http: false,
+            body: Some(PostBody::form(post.form)),
+            max_response_bytes: MAX_RESPONSE_BYTES,
+        };
+        let response = self
+            .outbound
+            .download(request, HeaderMap::new(), Some(RESPONSE_TIMEOUTS));
+        let response = response.await?;
+        match response.status.is_server_error() {
+            true => Err(DuoError::Down(format!("Duo answers {}", response.status))),
+            false => Ok(response.body),
+        }
+    }
+
+    fn client(&self) -> DuoClient<'_> {
+        DuoClient {
+            host: self.host,
+            id: self.client_id,
+            secret: self.client_secret,
+            redirect_uri: &self.redirect_uri,
+        }
+    }
+
+    fn now(&self) -> Timestamp {
+        clock::timestamp(self.factors.tickets.date_now())
+    }
+}
+
+/// Duo's own time ends earlier, so whoever reaches this limit has waited for others.
+async fn with_timeout<T>(future: impl Future<Output = Result<T, DuoError>>) -> Result<T, DuoError> {
+    let result = timeout(TOTAL_TIMEOUT, future).await;
+    result.unwrap_or_else(|_| Err(CallError::Busy.into()))
+}

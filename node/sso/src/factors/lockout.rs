@@ -1,0 +1,132 @@
+//! Counts the wrong codes of a person, whichever sign-ins and nodes they were typed at, until a right one.
+//!
+//! The count changes often, so it is a document of its own, without secrets. A release that does not know it reads it as a
+//! record without factors.
+
+use std::convert::Infallible;
+
+use castor_documents::DocumentId;
+use serde::{Deserialize, Serialize};
+
+use super::record::{LOCKOUT_MARKER, MfaRecord};
+use super::{MfaManager, SYSTEM_AUTHOR, record_id};
+use castor_cluster::documents::DocumentChangeError;
+use castor_user::UserName;
+use castor_util::boxed;
+
+/// After so many wrong codes in a row, codes are off until the person shows another factor or the help desk resets them.
+const LOCKOUT_THRESHOLD: u32 = 100;
+
+/// After so many wrong codes in a row the person is told, because somebody may know the password.
+const WARNING_THRESHOLD: u32 = 5;
+/// How long nobody tells the person again, in milliseconds.
+const WARNING_INTERVAL_MS: u64 = 3_600_000;
+
+#[derive(Serialize, Deserialize)]
+struct FailedAttempts {
+    #[serde(rename = "person")]
+    user: UserName,
+    wrong_codes: u32,
+    /// When the person was told, in milliseconds since 1970.
+    #[serde(rename = "told", default)]
+    warned_at: u64,
+}
+
+impl FailedAttempts {
+    fn new(user: &UserName) -> Self {
+        Self {
+            user: user.to_owned(),
+            wrong_codes: 0,
+            warned_at: 0,
+        }
+    }
+}
+
+fn failure_count_id(user: &UserName) -> DocumentId {
+    let DocumentId { kind, key } = record_id(user);
+    DocumentId::new(kind, format!("{key}-guesses"))
+}
+
+impl MfaManager {
+    /// Counts a wrong code. Returns whether that was possible.
+    pub(super) async fn record_failure(&self, user: &UserName) -> bool {
+        let lock = |record: &mut MfaRecord| {
+            record.lockout = LOCKOUT_MARKER;
+            true
+        };
+        let increment = |failures: u32| failures.saturating_add(1);
+        let result = match self.update_failure_count(user, increment).await {
+            Ok(LOCKOUT_THRESHOLD..) => self.update(user, SYSTEM_AUTHOR, lock).await.map(drop),
+            result => result.map(drop),
+        };
+        if let Err(error) = &result {
+            tracing::warn!(%error, "a wrong code could not be counted");
+        }
+        result.is_ok()
+    }
+
+    /// Begins to count anew, because the person has shown a factor.
+    #[boxed]
+    pub async fn reset_failures(&self, record: &MfaRecord) {
+        let user = &record.user;
+        let stored = self.read::<FailedAttempts>(&failure_count_id(user));
+        let has_failures = !matches!(
+            stored,
+            Ok((None | Some(FailedAttempts { wrong_codes: 0, .. }), _))
+        );
+        let unlock = |record: &mut MfaRecord| std::mem::take(&mut record.lockout) > 0;
+        let mut result = Ok(());
+        if has_failures {
+            result = self.update_failure_count(user, |_| 0).await.map(drop);
+        }
+        if result.is_ok() && record.lockout > 0 {
+            result = self.update(user, SYSTEM_AUTHOR, unlock).await.map(drop);
+        }
+        if let Err(error) = result {
+            tracing::warn!(%error, "the count of wrong codes could not be reset");
+        }
+    }
+
+    /// Whether a node has to tell the person that somebody guesses codes. The answer is yes once in an hour, at one node.
+    pub(super) async fn claim_failure_warning(&self, user: &UserName) -> bool {
+        let now = self.tickets.date_now();
+        let is_due = |attempts: &FailedAttempts| {
+            attempts.wrong_codes >= WARNING_THRESHOLD
+                && attempts.warned_at.saturating_add(WARNING_INTERVAL_MS) <= now
+        };
+        let id = failure_count_id(user);
+        // This node has counted the last one itself.
+        if !matches!(self.read::<FailedAttempts>(&id), Ok((Some(attempts), _)) if is_due(&attempts))
+        {
+            return false;
+        }
+        let claim = |attempts: &mut FailedAttempts| match is_due(attempts) {
+            true => {
+                attempts.warned_at = now;
+                Ok(())
+            }
+            false => Err(()),
+        };
+        let result = self.update_document(id, SYSTEM_AUTHOR, || FailedAttempts::new(user), claim);
+        matches!(result.await, Ok(Ok(())))
+    }
+
+    async fn update_failure_count(
+        &self,
+        user: &UserName,
+        next_count: impl Fn(u32) -> u32,
+    ) -> Result<u32, DocumentChangeError> {
+        let apply = |attempts: &mut FailedAttempts| {
+            attempts.wrong_codes = next_count(attempts.wrong_codes);
+            Ok::<_, Infallible>(attempts.wrong_codes)
+        };
+        let result = self.update_document(
+            failure_count_id(user),
+            SYSTEM_AUTHOR,
+            || FailedAttempts::new(user),
+            apply,
+        );
+        let Ok(failures) = result.await?;
+        Ok(failures)
+    }
+}

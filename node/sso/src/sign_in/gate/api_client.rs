@@ -1,0 +1,316 @@
+//! Logins of programs (REST, ECP). The password and a TOTP code come in one request.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use castor_proto::ticket::TicketId;
+
+use super::authorize::{AuthorizationPurpose, authorize, check_access};
+use super::hook::{HookCall, HookStop, has_missed_hook, next_hook_event, run_hook};
+use super::{
+    Authorized, Denial, LoginStart, NewSession, TicketDestination, create_session,
+    take_first_ticket,
+};
+use crate::factors::{CodeVerification, RecordOwnership};
+use crate::sign_in::credentials::CredentialResult;
+use crate::sign_in::refused_factor;
+use crate::sign_in::request::RequestContext;
+use castor_ops::audit::{AuditAction, RefusalDetails};
+use castor_services::definition::ServiceLifetimes;
+use castor_services::factors::{BYPASS_CODE_AUDIT_NAME, Factor};
+use castor_upstream::hook::HookEvent;
+use castor_user::attributes::Attributes;
+use castor_user::{FactorProof, User};
+use castor_util::boxed;
+
+/// What a program has sent.
+#[derive(Clone, Copy)]
+pub struct ApiCredentials<'a> {
+    /// The user name.
+    pub username: &'a str,
+    /// The password.
+    pub password: &'a str,
+    /// A TOTP, recovery or bypass code.
+    pub code: Option<&'a str>,
+    /// The service that it names, for the audit log.
+    pub service: Option<&'a str>,
+}
+
+/// Why a program is not logged in. It is recorded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ApiLoginError {
+    /// The user name or the password is missing.
+    Missing,
+    /// The password or the code is wrong, or the account cannot be used.
+    Rejected,
+    /// The rate limit for passwords applies for so many seconds.
+    PasswordThrottled(u64),
+    /// The same for codes.
+    CodeThrottled(u64),
+    /// No decision is possible now.
+    Unavailable,
+}
+
+/// A program whose credentials are right.
+pub struct ApiLogin {
+    pub(super) principal: User,
+    handler: &'static str,
+    ownership: RecordOwnership,
+    start: LoginStart,
+}
+
+/// A user, as `/v1/users` returns them.
+#[non_exhaustive]
+pub struct UserProfile {
+    /// The user name.
+    pub name: String,
+    /// All attributes.
+    pub attributes: Attributes,
+    /// The source that accepted the password.
+    pub handler: &'static str,
+}
+
+/// Checks the credentials of a program.
+///
+/// # Errors
+/// [`ApiLoginError`]
+#[boxed]
+pub async fn authenticate_api_client<'a>(
+    context: &'a RequestContext<'_>,
+    credentials: ApiCredentials<'a>,
+) -> Result<ApiLogin, ApiLoginError> {
+    let ApiCredentials {
+        username,
+        password,
+        code,
+        service,
+    } = credentials;
+    // Before the password is checked, so that it is checked once.
+    if context.defer_for_hook().await {
+        return Err(ApiLoginError::Unavailable);
+    }
+    let (mut principal, handler, start) = match context
+        .verify_credentials(username, password, service)
+        .await
+    {
+        CredentialResult::Accepted {
+            principal,
+            handler,
+            start,
+            ..
+        } => (principal, handler, start),
+        CredentialResult::Rejected | CredentialResult::AccountUnusable { .. } => {
+            return Err(ApiLoginError::Rejected);
+        }
+        CredentialResult::Missing => return Err(ApiLoginError::Missing),
+        CredentialResult::Throttled(throttled) => {
+            return Err(ApiLoginError::PasswordThrottled(throttled.seconds));
+        }
+        CredentialResult::Unavailable => return Err(ApiLoginError::Unavailable),
+    };
+    let ownership = context.mfa_ownership(&principal, handler).await;
+    match (ownership, code) {
+        // The factors are still under an earlier user name, so the rules would not see them.
+        (RecordOwnership::MovePending, _) | (RecordOwnership::Unknown, Some(_)) => {
+            return Err(ApiLoginError::Unavailable);
+        }
+        (RecordOwnership::OtherUser, Some(_)) => return Err(ApiLoginError::Rejected),
+        (RecordOwnership::Own, Some(code)) => {
+            let proof = verify_code(context, &principal, code, service).await?;
+            principal.login.set_factor(Factor::Totp.id(), proof);
+        }
+        (_, None) => {}
+    }
+    run_login_hook(context, &mut principal, handler, service).await?;
+    context.mark_exemption(&mut principal);
+    Ok(ApiLogin {
+        principal,
+        handler,
+        ownership,
+        start,
+    })
+}
+
+/// A denial looks like a wrong password, and an interrupt denies.
+async fn run_login_hook(
+    context: &RequestContext<'_>,
+    user: &mut User,
+    handler: &str,
+    service_url: Option<&str>,
+) -> Result<(), ApiLoginError> {
+    if !has_missed_hook(context, user) {
+        return Ok(());
+    }
+    let call = HookCall {
+        service_url,
+        ..HookCall::new(HookEvent::Login, handler, None)
+    };
+    run_hook(context, user, call)
+        .await
+        .map_err(|stop| match stop {
+            HookStop::Failed(_) => ApiLoginError::Unavailable,
+            _ => ApiLoginError::Rejected,
+        })
+}
+
+async fn verify_code(
+    context: &RequestContext<'_>,
+    user: &User,
+    code: &str,
+    service: Option<&str>,
+) -> Result<FactorProof, ApiLoginError> {
+    let (user_name, request_id) = (Some(user.name.as_str()), &context.client.request_id);
+    let factors = context
+        .sso
+        .factors
+        .as_ref()
+        .ok_or(ApiLoginError::Unavailable)?;
+    let record = factors.load_record(&user.name).map_err(|error| {
+        tracing::warn!(%error, "a second factor cannot be checked");
+        ApiLoginError::Unavailable
+    })?;
+    let outcome = factors.verify_code(&record, code, request_id).await;
+    if let Some((action, note)) = outcome.audit_note {
+        context.audit(action, user_name, note);
+    }
+    let verification = outcome.verification;
+    context.notify_code_result(
+        (&record, &user.attributes),
+        (code, verification),
+        request_id,
+    );
+    let error = match verification {
+        CodeVerification::Valid => {
+            context.audit(
+                AuditAction::SecondFactorVerified,
+                user_name,
+                Factor::Totp.id(),
+            );
+            return Ok(FactorProof::Presented);
+        }
+        CodeVerification::BypassCode { until: expires_at } => {
+            context.audit(
+                AuditAction::SecondFactorVerified,
+                user_name,
+                BYPASS_CODE_AUDIT_NAME,
+            );
+            return Ok(FactorProof::BypassCode { expires_at });
+        }
+        CodeVerification::Throttled(seconds) => ApiLoginError::CodeThrottled(seconds),
+        CodeVerification::NotNow => ApiLoginError::Unavailable,
+        _ => ApiLoginError::Rejected,
+    };
+    let details = RefusalDetails::new(
+        refused_factor::api_audit_reason(factors, &record, code, verification),
+        service,
+    );
+    context.audit_refusal(
+        AuditAction::SecondFactorFailed,
+        user_name,
+        format!("second factor: {verification:?}"),
+        details,
+    );
+    Err(error)
+}
+
+impl ApiLogin {
+    /// As in Apereo CAS there is no remember-me, because a program can log in again.
+    fn into_new_session(self, lifetimes: ServiceLifetimes) -> NewSession {
+        NewSession {
+            principal: self.principal,
+            handler: self.handler,
+            start: self.start,
+            is_account_checked: true,
+            remember_me: false,
+            lifetimes,
+            earlier: None,
+        }
+    }
+
+    /// Creates a session, and returns its ticket id.
+    ///
+    /// # Errors
+    /// Why there is none. It is recorded.
+    #[boxed]
+    pub async fn create_session(self, context: &RequestContext<'_>) -> Result<TicketId, Denial> {
+        Ok(create_session(
+            context,
+            self.into_new_session(ServiceLifetimes::default()),
+            None,
+            None,
+        )
+        .await?
+        .session
+        .id)
+    }
+
+    /// Creates a session for one service, if the user may use it.
+    ///
+    /// # Errors
+    /// Why there is none. It is recorded.
+    #[boxed]
+    pub async fn create_session_for<'a>(
+        self,
+        context: &'a RequestContext<'_>,
+        to: TicketDestination<'a>,
+    ) -> Result<Authorized<'static>, Denial> {
+        let mut login = self;
+        if let Some(event) = next_hook_event(context, &login.principal, Some(to.service)) {
+            let call = HookCall::new(event, login.handler, Some(to));
+            run_hook(context, &mut login.principal, call).await?;
+        }
+        let access = check_access(context, to.service, &login.principal, login.handler);
+        access.map_err(|denial| to.audit_denial(context, login.principal.name.as_str(), denial))?;
+        let created = create_session(
+            context,
+            login.into_new_session(to.service.lifetimes),
+            None,
+            Some(to),
+        )
+        .await?;
+        take_first_ticket(
+            context,
+            &created.session,
+            to,
+            created.ticket.ok_or(Denial::UNDECIDED)?,
+        )?;
+        authorize(
+            context,
+            Cow::Owned(created.session),
+            Arc::clone(to.service),
+            AuthorizationPurpose::User,
+        )
+    }
+
+    /// Returns the user without a session. A password alone reveals nothing about a user who has or needs a second factor.
+    ///
+    /// # Errors
+    /// [`Denial::FactorMissing`]. It is recorded.
+    pub fn into_profile(self, context: &RequestContext<'_>) -> Result<UserProfile, Denial> {
+        let mut user = self.principal;
+        let has_unused_factor = self.ownership != RecordOwnership::OtherUser
+            && context.is_mfa_protected(&user.name)
+            && !user.login.has_verified_factor();
+        if has_unused_factor && !context.is_exempt()
+            || !context.missing_factors(None, &user).is_empty()
+        {
+            let denial = Denial::FactorMissing(vec![Factor::Totp]);
+            context.audit_refusal(
+                AuditAction::SecondFactorFailed,
+                Some(user.name.as_str()),
+                format!("{denial}: /v1/users"),
+                denial
+                    .audit_details(None)
+                    .with_detail("a request to /v1/users needs the code in `gauthotp`"),
+            );
+            return Err(denial);
+        }
+        user.login.is_mfa_exempt = false;
+
+        Ok(UserProfile {
+            name: user.name.to_string(),
+            attributes: user.releasable_attributes().into_owned(),
+            handler: self.handler,
+        })
+    }
+}

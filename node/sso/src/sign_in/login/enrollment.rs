@@ -1,0 +1,104 @@
+//! Sets up the first second factor of somebody, at the sign-in that needs it.
+//!
+//! Until a right code proves that the phone has the secret, nothing is stored. The secret follows from a cookie, so a page that
+//! is opened again shows the same one, and the phone collects no dead entries.
+
+use castor_factors::recovery::{CODE_BYTES, CODES_PER_SET, RecoveryCode};
+use castor_factors::totp::TotpSecret;
+use castor_proto::seal::KeyPurpose;
+use zeroize::Zeroizing;
+
+use super::attempt::PendingMfa;
+use crate::factors::kinds::EnrollFn;
+use crate::factors::{CodeVerification, MfaManager, MfaRecord};
+use crate::mail::MfaEvent;
+use crate::sign_in::request::RequestContext;
+use castor_ops::audit::AuditAction;
+use castor_services::factors::Factor;
+use castor_user::UserName;
+
+impl RequestContext<'_> {
+    /// A secret and recovery codes for somebody who has no factor yet. `browser` is the value of the cookie.
+    pub(super) fn derive_enrollment_secrets(
+        &self,
+        browser: &str,
+        user: &UserName,
+        record: &MfaRecord,
+    ) -> (String, Vec<String>) {
+        let ring = self.sso.tickets.keyring();
+        // *Security*: another pass of the help desk leads to another secret, because the phone with the last one may be lost.
+        let enrollment_code = serde_json::to_vec(&record.enrollment_code).unwrap_or_default();
+
+        let mut hasher = blake3::Hasher::new_derive_key("castor 2026 first second factor v1");
+        hasher.update(ring.current().subkey(KeyPurpose::LoginFlow));
+        for part in [
+            browser.as_bytes(),
+            user.as_str().as_bytes(),
+            &enrollment_code,
+        ] {
+            hasher.update(&part.len().to_be_bytes()).update(part);
+        }
+        let mut random = hasher.finalize_xof();
+        let mut secret = Zeroizing::new([0; 20]);
+        let mut codes = Zeroizing::new([0; CODES_PER_SET * CODE_BYTES]);
+        random.fill(&mut *secret);
+        random.fill(&mut *codes);
+        let codes = RecoveryCode::new_set(&codes);
+        let codes = codes.iter().map(|code| code.text().to_string());
+        (
+            TotpSecret::new(&secret).base32().to_string(),
+            codes.collect(),
+        )
+    }
+
+    /// Registers the first factor of a person, with its recovery codes.
+    pub(super) async fn enroll_first_factor(
+        &self,
+        factors: &MfaManager,
+        pending: &PendingMfa,
+        recovery: &[String],
+        (factor, enroll): (Factor, EnrollFn),
+    ) -> CodeVerification {
+        let user_name = &pending.user.name;
+        let codes: Vec<RecoveryCode> = recovery
+            .iter()
+            .filter_map(|code| RecoveryCode::parse(code))
+            .collect();
+        let key = factors.recovery_key(user_name);
+        let hashes: Vec<_> = codes.iter().map(|code| code.hash(&key)).collect();
+        let account = self.identify(&pending.user).await;
+        let change = |record: &mut MfaRecord| {
+            // The last attempt may have been stored although it could not say so.
+            let is_done = !hashes.is_empty() && record.recovery == hashes;
+            // Somebody else with the password may have been faster, or the help desk has given another pass.
+            let is_first =
+                record.factors().is_empty() && record.enrollment_code == pending.enrollment_code;
+            let is_added = is_first && enroll(record).is_ok();
+            if is_added {
+                record.enrollment_code = None;
+                record.recovery.clone_from(&hashes);
+                record.codes_hashed_for = None;
+                record.owner = account.id().unwrap_or_default().to_owned();
+            }
+            is_added || is_done
+        };
+        match factors.update(user_name, user_name.as_str(), change).await {
+            Ok(true) => {
+                let message = factor.names().audit_name;
+                self.audit(
+                    AuditAction::SecondFactorRegistered,
+                    Some(user_name.as_str()),
+                    message,
+                );
+                let recipient = (user_name, &*pending.user.attributes);
+                self.notify_user(recipient, MfaEvent::Added(factor), &self.client.request_id);
+                CodeVerification::Valid
+            }
+            Ok(false) => CodeVerification::Wrong,
+            Err(error) => {
+                tracing::warn!(%error, "a second factor could not be registered");
+                CodeVerification::NotNow
+            }
+        }
+    }
+}

@@ -1,0 +1,365 @@
+//! Accepts a second factor.
+//!
+//! After the password there is only an [`attempt`](super::attempt), for some minutes, and only in the browser that gave the
+//! password. A wrong code makes a new attempt. After five, the page asks for the password again. What keeps people from guessing
+//! is the [count](crate::factors) of wrong codes, which is that of the person.
+
+use axum::response::Response;
+
+use super::LoginRequest;
+use super::attempt::{MAX_FAILURES, PendingMfa, attempt_cookie};
+use super::complete::{AuthenticatedLogin, Interstitial, LoginOptions};
+use super::duo::DuoLogin;
+use crate::factors::kinds::EnrollmentError;
+use crate::factors::kinds::{self, FactorContext, FactorResponse};
+use crate::factors::{CodeVerification, MfaManager, MfaRecord};
+use crate::sign_in::gate::{accepts_session, recheck_account};
+use crate::sign_in::refused_factor::{self, SubmittedFactor};
+use crate::sign_in::request::{RequestContext, set_cookie};
+use castor_cluster::tickets::PreviousSession;
+use castor_ops::audit::{AuditAction, RefusalDetails};
+use castor_services::factors::{BYPASS_CODE_AUDIT_NAME, Factor};
+use castor_user::{FactorProof, UserName};
+use castor_web::pages::{ErrorPageKind, FactorField, FactorNotice, LoginFailure};
+use castor_web::paths::ACCOUNT;
+
+/// The fields of the form.
+#[derive(Default)]
+pub(super) struct MfaForm {
+    pub(super) attempt: String,
+    /// What the user has typed, or the browser got from a device.
+    pub(super) text: zeroize::Zeroizing<String>,
+    /// The factor in whose field it was.
+    pub(super) factor: Option<Factor>,
+    /// Which field for codes it was.
+    pub(super) field: FactorField,
+    pub(super) remember: bool,
+}
+
+/// What a user has shown, and what follows from it.
+struct VerifiedFactor<'a> {
+    factor: Factor,
+    /// Remembers the browser.
+    remember: Option<&'a MfaManager>,
+    earlier: Option<PreviousSession>,
+    interstitial: Option<Interstitial>,
+    /// When the pass for a day ends that stood for the factor.
+    bypass_expiry: Option<u64>,
+}
+
+impl RequestContext<'_> {
+    pub(super) fn load_mfa_record(
+        &self,
+        user: &UserName,
+    ) -> Result<(MfaManager, MfaRecord), Box<Response>> {
+        let factors = self.sso.factors.as_ref();
+        let loaded = factors.map(|factors| (factors.clone(), factors.load_record(user)));
+        match loaded {
+            Some((factors, Ok(record))) => Ok((factors, record)),
+            Some((_, Err(error))) => {
+                tracing::warn!(%error, "a second factor cannot be checked");
+                Err(Box::new(self.error(ErrorPageKind::NotReady)))
+            }
+            None => Err(Box::new(self.error(ErrorPageKind::NotReady))),
+        }
+    }
+
+    /// Accepts the form.
+    pub(super) async fn accept_mfa_form(&self, request: &LoginRequest, form: MfaForm) -> Response {
+        let (browser, mut pending) = match self.take_mfa_attempt(&form.attempt).await {
+            Ok(Some(attempt)) => attempt,
+            Ok(None) => return self.handle_missing_attempt(request).await,
+            Err(error) => return self.render_ticket_error(error),
+        };
+        // An earlier way to Duo has ended with its ticket.
+        pending.duo = None;
+        let earlier = self.step_up_session(request, &pending).await;
+        if pending.is_step_up && earlier.is_none() {
+            return self.render_login_form(request, None, "");
+        }
+        if pending.is_sealed && self.has_completed_mfa(request, &pending).await {
+            // A ticket would have been taken. Somebody has pressed the button again.
+            let reused = self
+                .reuse_concurrent_session(request, pending.user.name.as_str())
+                .await;
+            return reused.unwrap_or_else(|| {
+                self.render_login_form(request, Some(LoginFailure::Expired), "")
+            });
+        }
+        let (factors, record) = match self.load_mfa_record(&pending.user.name) {
+            Ok(loaded) => loaded,
+            Err(refusal) => return *refusal,
+        };
+        let factor = form.factor.unwrap_or(Factor::Totp);
+        if factor == Factor::Duo && pending.accepts(factor) && pending.setup.is_none() {
+            let login = DuoLogin {
+                request,
+                pending,
+                record: &record,
+                earlier,
+            };
+            return Box::pin(self.redirect_to_duo(login)).await;
+        }
+        // Before the answer registers a factor, or uses up a recovery code.
+        let (user, start) = (pending.user.clone(), self.login_start(&pending));
+        if let Err(denial) =
+            recheck_account(self, &user, &pending.handler, start, earlier.is_some()).await
+        {
+            return self.render_denial(request, &denial);
+        }
+        let result = self.verify_factor((&factors, &record), &pending, factor, &form);
+        let result = result.await;
+        let entered = (form.text.as_str(), result);
+        self.notify_code_result((&record, &pending.user.attributes), entered, &form.attempt);
+        match result {
+            CodeVerification::Valid | CodeVerification::BypassCode { .. } => {
+                let bypass_expiry = result.bypass_code_expiry();
+                let verified = VerifiedFactor {
+                    factor,
+                    // *Security*: the browser would be let in after the pass has ended.
+                    remember: (form.remember && bypass_expiry.is_none()).then_some(&factors),
+                    earlier,
+                    interstitial: self.recovery_code_notice(request, &factors, &record, &form),
+                    bypass_expiry,
+                };
+                return self.complete_mfa(request, pending, verified).await;
+            }
+            CodeVerification::Pass => {
+                pending.setup =
+                    Some(self.derive_enrollment_secrets(&browser, &pending.user.name, &record));
+                pending.enrollment_code.clone_from(&record.enrollment_code);
+                return self
+                    .render_mfa_prompt(request, pending, &record, None)
+                    .await;
+            }
+            _ => {}
+        }
+        self.reject_factor(request, pending, (&factors, &record), (&form, result))
+            .await
+    }
+
+    /// Says why an answer is refused, and asks again.
+    async fn reject_factor(
+        &self,
+        request: &LoginRequest,
+        mut pending: PendingMfa,
+        (factors, record): (&MfaManager, &MfaRecord),
+        (form, result): (&MfaForm, CodeVerification),
+    ) -> Response {
+        let submitted = SubmittedFactor {
+            text: &form.text,
+            factor: form.factor.unwrap_or(Factor::Totp),
+            field: form.field,
+            is_enrollment: pending.setup.is_some(),
+        };
+        let failure = refused_factor::classify_failure(factors, record, submitted, result);
+        let details = RefusalDetails::new(
+            refused_factor::audit_reason(failure),
+            request.service_address(),
+        );
+        let message = format!("second factor: {failure:?}");
+        self.audit_refusal(
+            AuditAction::SecondFactorFailed,
+            Some(pending.user.name.as_str()),
+            message,
+            details,
+        );
+        // The others say nothing about the code.
+        if matches!(
+            result,
+            CodeVerification::Wrong | CodeVerification::ClockOff(_)
+        ) {
+            pending.tries += 1;
+        }
+        if pending.tries >= MAX_FAILURES {
+            return self.render_login_form(
+                request,
+                Some(LoginFailure::Factor),
+                pending.user.name.as_str(),
+            );
+        }
+        self.render_mfa_prompt(request, pending, record, Some((failure, form.field)))
+            .await
+    }
+
+    /// Whether the browser has a session of this person that needs no factor any more.
+    pub(super) async fn has_completed_mfa(
+        &self,
+        request: &LoginRequest,
+        pending: &PendingMfa,
+    ) -> bool {
+        let session = self.live_session().await;
+        let target = request.target.as_ref();
+        let service = target.map(|target| &*target.service);
+        session.is_some_and(|session| {
+            let user = &session.tgt.principal;
+            !request.flow.renew
+                && user.is_same_account(&pending.user)
+                && user.login.has_verified_factor()
+                && service.is_none_or(|service| accepts_session(self, &session, service))
+                && self
+                    .missing_factors(service, &self.principal_for_request(user))
+                    .is_empty()
+        })
+    }
+
+    /// Answers a browser without an attempt. It may have sent the same twice, or the user has signed in in another window.
+    pub(super) async fn handle_missing_attempt(&self, request: &LoginRequest) -> Response {
+        let failure = match self.headers.contains_key(http::header::COOKIE) {
+            true => LoginFailure::Expired,
+            false => LoginFailure::Cookies,
+        };
+        let reused = self.reuse_concurrent_session(request, "").await;
+        reused.unwrap_or_else(|| self.render_login_form(request, Some(failure), ""))
+    }
+
+    /// The session to which an attempt adds a factor, if it is there and still good enough.
+    pub(super) async fn step_up_session(
+        &self,
+        request: &LoginRequest,
+        pending: &PendingMfa,
+    ) -> Option<PreviousSession> {
+        if !pending.is_step_up || request.flow.renew {
+            return None;
+        }
+        let session = self.live_session().await?;
+        let target = request.target.as_ref();
+        let is_accepted =
+            target.is_none_or(|target| accepts_session(self, &session, &target.service));
+        (is_accepted && session.tgt.principal.is_same_account(&pending.user))
+            .then(|| session.to_previous())
+    }
+
+    async fn verify_factor(
+        &self,
+        (factors, record): (&MfaManager, &MfaRecord),
+        pending: &PendingMfa,
+        factor: Factor,
+        form: &MfaForm,
+    ) -> CodeVerification {
+        let expects_enrollment_code = pending.setup.is_none() && record.enrollment_code.is_some();
+        let kind = kinds::for_factor(factor);
+        // A recovery code would be used up for nothing.
+        let is_accepted = pending.accepts(factor) || expects_enrollment_code;
+        // *Security*: nothing would keep somebody from sending this answer again.
+        if !is_accepted || (pending.is_sealed && !kind.is_single_use()) {
+            return CodeVerification::Wrong;
+        }
+        let (config, seed) = (self.sso.config.load_full(), pending.seed());
+        let context = FactorContext {
+            config: &config,
+            host: None,
+            user: &pending.user.name,
+            record,
+            seed: &seed,
+        };
+        let response = FactorResponse {
+            text: &form.text,
+            name: "",
+            attempt_id: &form.attempt,
+        };
+        if let Some((_, recovery)) = &pending.setup {
+            return match kind.verify_enrollment(factors, &context, response).await {
+                Ok(enroll) => {
+                    self.enroll_first_factor(factors, pending, recovery, (factor, enroll))
+                        .await
+                }
+                Err(EnrollmentError::Rejected(failure)) => failure,
+                Err(EnrollmentError::Webauthn(error)) => {
+                    tracing::info!(%error, "a new security key was refused");
+                    CodeVerification::Wrong
+                }
+            };
+        }
+        let outcome = kind.verify(factors, &context, response).await;
+        if let Some((action, message)) = outcome.audit_note {
+            self.audit(action, Some(pending.user.name.as_str()), message);
+        }
+        outcome.verification
+    }
+
+    /// What to say to somebody who has just used up a recovery code, unless the browser goes to the right page anyway.
+    fn recovery_code_notice(
+        &self,
+        request: &LoginRequest,
+        factors: &MfaManager,
+        record: &MfaRecord,
+        form: &MfaForm,
+    ) -> Option<Interstitial> {
+        let key = factors.recovery_key(record.name_for_hashing());
+        record.find_recovery_code(&form.text, &key)?;
+        let account_path = format!("{}{ACCOUNT}", self.sso.prefix());
+        let target = request.target.as_ref();
+        let target = target.and_then(|target| target.service.redirect_url.as_ref());
+        let left = record.recovery.len() - 1;
+        (!target.is_some_and(|url| url.starts_with(&account_path))).then_some(Interstitial::Factor(
+            FactorNotice::RecoveryCodeUsed { left },
+        ))
+    }
+
+    /// The person of an attempt that is over; `None` if the source of their password is gone.
+    pub(super) fn login_from_attempt(
+        &self,
+        pending: &PendingMfa,
+        earlier: Option<PreviousSession>,
+    ) -> Option<AuthenticatedLogin> {
+        let options = LoginOptions {
+            remember_me: pending.remember_me,
+            warn: pending.warn,
+        };
+        let handler = self.sso.authn.find_handler_name(&pending.handler)?;
+        Some(AuthenticatedLogin {
+            is_account_checked: false,
+            earlier,
+            authenticated_at: pending.authenticated_at,
+            ..AuthenticatedLogin::new(
+                pending.user.clone(),
+                handler,
+                options,
+                self.login_start(pending),
+            )
+        })
+    }
+
+    /// Goes on with both factors.
+    async fn complete_mfa(
+        &self,
+        request: &LoginRequest,
+        pending: PendingMfa,
+        verified: VerifiedFactor<'_>,
+    ) -> Response {
+        let Some(mut auth) = self.login_from_attempt(&pending, verified.earlier) else {
+            return self.render_login_form(request, Some(LoginFailure::Expired), "");
+        };
+        let method = match verified.bypass_expiry {
+            None => verified.factor.id(),
+            Some(_) => BYPASS_CODE_AUDIT_NAME,
+        };
+        self.audit(
+            AuditAction::SecondFactorVerified,
+            Some(pending.user.name.as_str()),
+            method,
+        );
+        let factor_proof = verified
+            .bypass_expiry
+            .map_or(FactorProof::Presented, |expires_at| {
+                FactorProof::BypassCode { expires_at }
+            });
+        auth.principal
+            .login
+            .set_factor(verified.factor.id(), factor_proof);
+        (auth.interstitial, auth.is_account_checked) = (verified.interstitial, true);
+        let mut response = self.complete_login(request, auth).await;
+        if pending.setup.is_some() {
+            // The next set-up has another secret.
+            set_cookie(&mut response, attempt_cookie(""));
+        }
+        if let Some(factors) = verified.remember {
+            let cookie = self
+                .trust_browser(factors, &pending.user.name, verified.factor)
+                .await;
+            set_cookie(&mut response, cookie);
+        }
+        response
+    }
+}

@@ -1,0 +1,72 @@
+//! Browsers in which a second factor was shown, and is not asked for again for a while.
+
+use http::HeaderValue;
+
+use super::attempt::digest;
+use crate::factors::{MfaManager, MfaRecord, TrustedBrowser};
+use crate::sign_in::request::RequestContext;
+use castor_services::factors::Factor;
+use castor_user::UserName;
+use castor_util::formatting::to_hex;
+use castor_web::cookies;
+
+/// The cookie of a browser that is remembered.
+const BROWSER_COOKIE: &str = "__Host-CASBROWSER";
+
+impl RequestContext<'_> {
+    /// The factor that was shown in this browser before, if it still counts.
+    pub(super) fn trusted_browser_factor(
+        &self,
+        record: &MfaRecord,
+        required: &[Factor],
+    ) -> Option<String> {
+        let browser = self.trusted_browser(record)?;
+        let is_accepted = required.iter().any(|factor| factor.id() == browser.factor);
+        is_accepted.then(|| browser.factor.clone())
+    }
+
+    /// What is remembered of this browser. A shorter `factors.remember` also ends what was remembered before.
+    pub fn trusted_browser<'r>(&self, record: &'r MfaRecord) -> Option<&'r TrustedBrowser> {
+        let now = self.sso.tickets.date_now();
+        let mut values = cookies::values(self.headers, BROWSER_COOKIE);
+        let browser = values.find_map(|value| record.find_trusted_browser(&digest(value), now))?;
+        let lifetime_ms = self.sso.config.load().factors.remember.as_millis();
+        (now < browser.since.saturating_add(lifetime_ms)).then_some(browser)
+    }
+
+    /// Remembers this browser. Returns its cookie.
+    pub(super) async fn trust_browser(
+        &self,
+        factors: &MfaManager,
+        user: &UserName,
+        factor: Factor,
+    ) -> Option<HeaderValue> {
+        let lifetime_ms = self.sso.config.load().factors.remember.as_millis();
+        if lifetime_ms == 0 {
+            return None;
+        }
+        let value = to_hex(&self.sso.rng.bytes::<32>());
+        let user_agent = self.headers.get(http::header::USER_AGENT);
+        let user_agent = user_agent
+            .and_then(|user_agent| user_agent.to_str().ok())
+            .unwrap_or_default();
+        let now = self.sso.tickets.date_now();
+        let browser = TrustedBrowser {
+            digest: digest(&value),
+            name: user_agent.chars().take(200).collect(),
+            since: now,
+            until: now + lifetime_ms,
+            factor: factor.id().to_owned(),
+        };
+        let add = |record: &mut MfaRecord| {
+            record.trust_browser(browser.clone(), now);
+            true
+        };
+        factors.update(user, user.as_str(), add).await.ok()?;
+        let cookie = format!(
+            "{BROWSER_COOKIE}={value}; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age={}",
+            lifetime_ms / 1000
+        );
+        HeaderValue::try_from(cookie).ok()
+    }
+}

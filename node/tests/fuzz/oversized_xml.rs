@@ -1,0 +1,80 @@
+//! A megabyte of hostile XML, and as much of it as is read at all, is refused with little memory and time.
+
+use std::time::Duration;
+
+use castor_saml::metadata::{self, TrustPolicy};
+use castor_saml::xml::{XmlLimits, parse};
+use castor_services::json::MAX_DEFINITION_BYTES;
+use castor_services::uploaded;
+use castor_util::clock::thread_cpu;
+use jiff::Timestamp;
+
+use super::targets::within;
+
+const MAX_MEMORY_BYTES: usize = 10 << 20;
+/// Without optimisation everything takes ten times as long, on a slow machine twenty times.
+const MAX_CPU_TIME: Duration =
+    Duration::from_millis(if cfg!(debug_assertions) { 1000 } else { 50 });
+
+/// Texts of this length.
+fn hostile_documents(length: usize) -> Vec<(&'static str, String)> {
+    let repeat = |prefix: &str, fragment: &dyn Fn(usize) -> String| {
+        let mut text = prefix.to_owned();
+        let mut parts = (0..).map(fragment);
+        while text.len() < length {
+            text.extend(parts.next());
+        }
+        // All of it is ASCII.
+        text.truncate(length);
+        text
+    };
+    vec![
+        ("depth", repeat("", &|_| "<a>".to_owned())),
+        ("elements", repeat("<a>", &|_| "<b/>".to_owned())),
+        ("texts", repeat("<a>", &|_| "<b/>x".to_owned())),
+        ("attributes", repeat("<a", &|n| format!(" a{n}=''"))),
+        ("namespaces", repeat("<a", &|n| format!(" xmlns:a{n}='u'"))),
+        ("references", repeat("<a>", &|_| "&amp;".to_owned())),
+        ("comments", repeat("<a>", &|_| "<!---->".to_owned())),
+        (
+            "entities",
+            repeat("<!DOCTYPE a [", &|n| format!("<!ENTITY a{n} '&a;&a;'>")),
+        ),
+        ("an open tag", repeat("<a b='", &|_| "x".to_owned())),
+    ]
+}
+
+pub(super) fn assert_rejected_cheaply() {
+    let assert_rejected = |label: &str, is_rejected: &dyn Fn() -> bool| {
+        let started_at = thread_cpu();
+        assert!(within(MAX_MEMORY_BYTES, is_rejected), "{label} is accepted");
+        let elapsed = thread_cpu().saturating_sub(started_at);
+        assert!(elapsed < MAX_CPU_TIME, "{label} takes {elapsed:?}");
+    };
+    for length in [1 << 20, XmlLimits::MESSAGE.max_bytes] {
+        for (label, text) in hostile_documents(length) {
+            assert_rejected(label, &|| {
+                parse(text.as_bytes(), &XmlLimits::MESSAGE).is_err()
+            });
+        }
+    }
+    let trust = TrustPolicy {
+        now: Timestamp::UNIX_EPOCH,
+        certificates: None,
+        max_validity: None,
+        previous: None,
+        ignore_expiry: false,
+    };
+    for (label, text) in hostile_documents(1 << 20) {
+        assert_rejected(label, &|| {
+            metadata::parse_metadata(text.as_bytes(), &trust, |_| true).is_err()
+        });
+    }
+    for length in [1 << 20, MAX_DEFINITION_BYTES] {
+        for (label, text) in hostile_documents(length) {
+            assert_rejected(label, &|| {
+                uploaded::parse(&text, Timestamp::UNIX_EPOCH).is_err()
+            });
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Wrong codes: each counts for the person, at whichever sign-in and node it was typed.
+
+use castor_authn::throttle::ThrottleFilter;
+use castor_factors::recovery::RecoveryCode;
+use castor_factors::totp::STEP_SECONDS;
+use castor_factors::totp::TotpSecret;
+use castor_sso::factors::{CodeVerification, MfaRecord};
+use castor_user::UserName;
+use serde_json::Value;
+
+use super::{CASUSER, enroll_totp, mfa_record, start_cluster, submit_code, submit_password};
+use crate::util::cluster::TestNode;
+use crate::util::operators::AdminCaller;
+use crate::util::sites::{browser, hidden_field};
+
+/// No app shows it.
+pub(super) const WRONG_CODE: &str = "12345";
+
+/// Types a code at a sign-in of its own.
+pub(super) async fn verify_code(node: &TestNode, code: &str) -> CodeVerification {
+    let factors = node.sso.factors.as_ref().unwrap();
+    let attempt = node.sso.rng.bytes::<16>().map(char::from);
+    let attempt = String::from_iter(attempt);
+    factors
+        .verify_code(&mfa_record(node, "casuser"), code, &attempt)
+        .await
+        .verification
+}
+
+/// Ends the pause after wrong codes.
+pub(super) async fn clear_throttle(node: &TestNode) {
+    let throttle = &node.sso.throttle;
+    let counters = throttle.list_counters(&ThrottleFilter::default());
+    throttle.clear(&counters).await.unwrap();
+}
+
+#[tokio::test]
+async fn totp_is_disabled_after_100_consecutive_failures() {
+    let cluster = start_cluster(&[]).await;
+    let node = &cluster.nodes[0];
+    let mut phone = enroll_totp(node, "casuser", "Phone").await;
+    let recovery = RecoveryCode::new(&[7; 10]);
+    let factors = node.sso.factors.as_ref().unwrap();
+    let hash = recovery.hash(&factors.recovery_key(&UserName::from_stored("casuser")));
+    let add = |record: &mut MfaRecord| {
+        record.recovery = vec![hash.clone()];
+        true
+    };
+    factors
+        .update(&UserName::from_stored("casuser"), "casuser", add)
+        .await
+        .unwrap();
+    for (failures, expected) in [(99, CodeVerification::Valid), (100, CodeVerification::Off)] {
+        for number in 0..failures {
+            assert_eq!(
+                verify_code(node, WRONG_CODE).await,
+                CodeVerification::Wrong,
+                "{number}"
+            );
+            clear_throttle(node).await;
+        }
+        assert_eq!(
+            verify_code(node, &phone.next_code()).await,
+            expected,
+            "{failures}"
+        );
+    }
+    assert_eq!(
+        verify_code(node, &recovery.text()).await,
+        CodeVerification::Valid
+    );
+    assert!(!mfa_record(node, "casuser").is_locked_out());
+    assert_eq!(verify_code(node, WRONG_CODE).await, CodeVerification::Wrong);
+    // Whoever does not know the count reads it as a record of nobody.
+    let (listed, unreadable) = factors.list_records().unwrap();
+    assert_eq!((listed.len(), unreadable), (1, 0));
+}
+
+#[tokio::test]
+async fn login_is_aborted_after_five_wrong_codes() {
+    let cluster = start_cluster(&[]).await;
+    let node = &cluster.nodes[0];
+    let phone = enroll_totp(node, "casuser", "Phone").await;
+    let steps = node.tickets.date_now() / 1000 / STEP_SECONDS;
+    let stale_code = phone.secret.code(steps - 7).to_string();
+    let mut jane = browser();
+    let (mut page, login) = submit_password(&mut jane, node, "/cas/account", CASUSER).await;
+    for (code, message) in [
+        (&*stale_code, "wrong by 4 minutes"),
+        (WRONG_CODE, "This code is not right"),
+        (WRONG_CODE, "This code is not right"),
+        (WRONG_CODE, "This code is not right"),
+        (WRONG_CODE, "id=\"password\""),
+    ] {
+        page = submit_code(&mut jane, node, (&page, &login), code).await;
+        assert!(page.body.contains(message), "{}", page.body);
+        // Otherwise nobody would count the wrong codes.
+        let is_over = page.body.contains("id=\"password\"");
+        assert!(is_over || hidden_field(&page, "<form", "attempt").starts_with("TST-"));
+    }
+}
+
+#[tokio::test]
+async fn codes_are_always_throttled_and_operator_can_clear() {
+    let cluster = start_cluster(&[
+        ("authn.throttle.enabled", "false"),
+        ("authn.throttle.first_delay", "1m"),
+    ])
+    .await;
+    let node = &cluster.nodes[0];
+    let mut phone = enroll_totp(node, "casuser", "Phone").await;
+    for _ in 0..5 {
+        assert_eq!(verify_code(node, WRONG_CODE).await, CodeVerification::Wrong);
+    }
+    let code = phone.next_code();
+    assert!(matches!(
+        verify_code(node, &code).await,
+        CodeVerification::Throttled(1..)
+    ));
+    // A pause ends no sign-in.
+    let mut jane = browser();
+    let (mut page, login) = submit_password(&mut jane, node, "/cas/account", CASUSER).await;
+    for _ in 0..6 {
+        page = submit_code(&mut jane, node, (&page, &login), &code).await;
+        assert!(page.status == 429 && page.body.contains("name=\"code\""));
+    }
+    let operators = &node.operators;
+    let path = "/admin/v1/throttles?user=CasUser";
+    let (_, text) = operators
+        .request(AdminCaller::Socket, "GET", path, "")
+        .await;
+    let listed: Value = serde_json::from_str(&text).unwrap();
+    let counter = &listed["throttles"][0];
+    assert!(
+        counter["by"] == "code" && counter["failures"] == 5 && counter["until"].is_string(),
+        "{text}"
+    );
+    let path = "/admin/v1/throttles/clear";
+    operators
+        .request(AdminCaller::Socket, "POST", path, "user=casuser")
+        .await;
+    assert_eq!(verify_code(node, &code).await, CodeVerification::Valid);
+}
+
+#[tokio::test]
+async fn without_quorum_records_are_read_only_and_codes_unverified() {
+    let cluster = start_cluster(&[("factors.voters", "n1,n2,n3")]).await;
+    let node = &cluster.nodes[0];
+    let factors = node.sso.factors.as_ref().unwrap();
+    assert!(
+        factors
+            .reset(
+                &UserName::from_stored("casuser"),
+                "professor",
+                (false, None)
+            )
+            .await
+            .is_err()
+    );
+    assert!(mfa_record(node, "casuser").enrollment_code.is_none());
+    let mut jane = mfa_record(node, "casuser");
+    let secret = TotpSecret::new(&node.sso.rng.bytes());
+    jane.totp.push(factors.new_totp("Phone", 0, &secret));
+    assert_eq!(
+        factors
+            .verify_code(&jane, WRONG_CODE, "1")
+            .await
+            .verification,
+        CodeVerification::NotNow
+    );
+}

@@ -1,0 +1,68 @@
+//! A mail server of another project, for the mail of a demo.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use super::demo::DemoCluster;
+use super::program::{ExternalProcess, client_file, free_ports, installed_path};
+use super::wait;
+
+/// Time for a changed file, and for a mail.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The running server.
+pub(crate) struct MailSink {
+    folder: PathBuf,
+    _server: ExternalProcess,
+}
+
+impl MailSink {
+    /// Starts it, and makes a node send its mail there.
+    pub(crate) fn attach(demo: &DemoCluster, node: usize) -> Self {
+        let folder = demo.folder().join("letters");
+        fs::create_dir(&folder).expect("a folder");
+        let [port] = free_ports();
+        let web = demo.folder().join("web");
+        let mut serve = Command::new(installed_path("system-venv/bin/python"));
+        serve
+            .arg(client_file("mail_server.py"))
+            .arg(port.to_string());
+        serve.args([web.join("front.pem"), web.join("front.key"), folder.clone()]);
+        let server = ExternalProcess::start(&serve, &folder, port);
+        let password = folder.join("password");
+        fs::write(&password, "mail secret\n").expect("a file");
+        let config = &demo.cluster.nodes[node].config;
+        let original = fs::read_to_string(config).expect("a configuration");
+        let (ca_file, password) = (demo.cluster.ca_file.display(), password.display());
+        let table = format!(
+            "\n[mail]\nserver = \"smtps://localhost:{port}\"\nfrom = \"noreply@example.org\"\nuser = \"castor\"\n\
+             password_file = \"{password}\"\nca_file = \"{ca_file}\"\n"
+        );
+        fs::write(config, original + &table).expect("a writable configuration");
+        let sink = Self {
+            folder,
+            _server: server,
+        };
+        wait::until("the node sends mail", TIMEOUT, || {
+            let output = demo.admin(node, &["mail", "test", "casuser@example.org"]);
+            output.status.success().then_some(())
+        });
+        sink
+    }
+
+    /// Waits for a mail with this text.
+    pub(crate) fn wait_for(&self, text: &str) -> String {
+        wait::until(text, TIMEOUT, || {
+            let files = fs::read_dir(&self.folder).expect("a folder").flatten();
+            let mails = files.filter(|file| {
+                file.path()
+                    .extension()
+                    .is_some_and(|extension| extension == "eml")
+            });
+            let mut mails = mails.filter_map(|file| fs::read_to_string(file.path()).ok());
+            mails.find(|mail| mail.contains(text))
+        })
+    }
+}

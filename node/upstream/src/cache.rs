@@ -1,0 +1,177 @@
+//! Keeps what a provider publishes, also while the provider is silent. One request at a time fetches it, and none often.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use castor_util::clock::timer_now;
+use jiff::Timestamp;
+use tokio::time::Instant;
+
+use crate::exchange::{UpstreamError, UpstreamErrorKind};
+use crate::lock;
+
+/// How long it is used before it is fetched again.
+const TTL: Duration = Duration::from_secs(3600);
+/// The pause after a failure, and between two fetches for unknown keys.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// The pause after a failure while there is nothing to use.
+const EMPTY_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// What the caller needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// Anything.
+    Any,
+    /// Something that is not due.
+    Current,
+    /// Something newer, because a key is unknown.
+    Newer,
+}
+
+#[derive(Debug)]
+pub(crate) struct FetchCache<T> {
+    state: Mutex<FetchState<T>>,
+    fetch_lock: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug)]
+struct FetchState<T> {
+    value: Option<(Arc<T>, Timestamp)>,
+    /// When the last fetch began, and why it failed.
+    last_attempt: Option<(Instant, Option<UpstreamError>)>,
+    /// When the last one for an unknown key began.
+    last_forced: Option<Instant>,
+}
+
+impl<T> Default for FetchCache<T> {
+    fn default() -> Self {
+        Self {
+            state: Mutex::new(FetchState {
+                value: None,
+                last_attempt: None,
+                last_forced: None,
+            }),
+            fetch_lock: tokio::sync::Mutex::default(),
+        }
+    }
+}
+
+impl<T> FetchState<T> {
+    fn must_fetch(&self, freshness: Freshness) -> bool {
+        let Some((attempted_at, failure)) = &self.last_attempt else {
+            return true;
+        };
+        match freshness {
+            Freshness::Current if failure.is_some() => attempted_at.elapsed() >= RETRY_INTERVAL,
+            _ if self.value.is_none() => attempted_at.elapsed() >= EMPTY_RETRY_INTERVAL,
+            Freshness::Any => false,
+            Freshness::Current => attempted_at.elapsed() >= TTL,
+            Freshness::Newer => self
+                .last_forced
+                .is_none_or(|last| last.elapsed() >= RETRY_INTERVAL),
+        }
+    }
+}
+
+impl<T> FetchCache<T> {
+    /// What is there, and when it came.
+    pub(crate) fn cached(&self) -> Option<(Arc<T>, Timestamp)> {
+        lock(&self.state).value.clone()
+    }
+
+    /// Why the last fetch has failed.
+    pub(crate) fn last_error(&self) -> Option<String> {
+        let is_idle = self.fetch_lock.try_lock().is_ok();
+        let failure = lock(&self.state).last_attempt.clone()?.1;
+        failure
+            .filter(|error| is_idle || *error != timeout_error())
+            .map(|error| error.detail)
+    }
+
+    pub(crate) fn is_due(&self) -> bool {
+        self.fetch_lock.try_lock().is_ok() && lock(&self.state).must_fetch(Freshness::Current)
+    }
+
+    /// Runs `fetch` if that is needed and allowed. After a failure it returns what was there before.
+    ///
+    /// Cancel safe: a fetch that is dropped counts as one that has failed.
+    pub(crate) async fn get(
+        &self,
+        (freshness, now): (Freshness, Timestamp),
+        fetch: impl Future<Output = Result<T, UpstreamError>>,
+    ) -> Result<Arc<T>, UpstreamError> {
+        if let Some((value, _)) = self.cached()
+            && freshness != Freshness::Newer
+            && !lock(&self.state).must_fetch(freshness)
+        {
+            return Ok(value);
+        }
+        let _guard = self.fetch_lock.lock().await;
+        if self.try_begin_fetch(freshness) {
+            let result = fetch.await;
+            let mut state = lock(&self.state);
+            state.last_attempt = Some((timer_now(), result.as_ref().err().cloned()));
+            if let Ok(value) = result {
+                state.value = Some((Arc::new(value), now));
+            }
+        }
+        let state = lock(&self.state);
+        let failure = || state.last_attempt.clone().and_then(|(_, failure)| failure);
+        let value = state.value.clone().map(|(value, _)| value);
+        value.ok_or_else(|| failure().unwrap_or_else(timeout_error))
+    }
+
+    /// Whether a fetch begins now.
+    fn try_begin_fetch(&self, freshness: Freshness) -> bool {
+        let mut state = lock(&self.state);
+        let should_fetch = state.must_fetch(freshness);
+        if should_fetch {
+            let previous = state.last_attempt.take().and_then(|(_, failure)| failure);
+            state.last_attempt = Some((timer_now(), previous.or_else(|| Some(timeout_error()))));
+            state.last_forced = (freshness == Freshness::Newer)
+                .then(timer_now)
+                .or(state.last_forced);
+        }
+        should_fetch
+    }
+}
+
+/// The failure of a provider that has not answered in time.
+pub(crate) fn timeout_error() -> UpstreamError {
+    UpstreamErrorKind::Unreachable.with_detail("the IdP did not respond in time")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn fetches_are_rate_limited_and_value_survives_outage() {
+        let (cache, count) = (FetchCache::default(), Cell::new(0));
+        let get = async |freshness, succeeds: bool| {
+            let fetch = async {
+                count.set(count.get() + 1);
+                succeeds.then(|| count.get()).ok_or_else(timeout_error)
+            };
+            let result = cache.get((freshness, Timestamp::UNIX_EPOCH), fetch).await;
+            result.ok().map(|value| *value)
+        };
+        assert_eq!(get(Freshness::Any, false).await, None);
+        assert_eq!(get(Freshness::Any, true).await, None, "too soon");
+        tokio::time::advance(EMPTY_RETRY_INTERVAL).await;
+        assert_eq!(get(Freshness::Any, true).await, Some(2));
+        for _ in 0..1000 {
+            assert_eq!(get(Freshness::Newer, true).await, Some(3));
+        }
+        assert!(!cache.is_due());
+        tokio::time::advance(TTL).await;
+        assert_eq!(get(Freshness::Any, true).await, Some(3), "nobody waits");
+        assert_eq!(get(Freshness::Current, false).await, Some(3));
+        assert!(cache.last_error().is_some() && !cache.is_due());
+        tokio::time::advance(RETRY_INTERVAL).await;
+        assert_eq!(get(Freshness::Current, true).await, Some(5));
+        assert_eq!(cache.last_error(), None);
+    }
+}

@@ -1,0 +1,180 @@
+//! Asks a provider over HTTP.
+
+use std::time::Duration;
+
+use castor_config::upstream::is_secure_url;
+use castor_ops::outbound::{
+    CallError, CallPurpose, CallTarget, DownloadTimeouts, NetworkScope, OutboundClient,
+    OutboundRequest, OutboundResponse, PostBody,
+};
+use castor_util::percent::encode;
+use http::{HeaderMap, HeaderValue, header};
+use jiff::Timestamp;
+use serde_json::{Map, Value};
+
+use crate::exchange::{UpstreamError, UpstreamErrorKind, invalid};
+
+/// Longest answer but metadata, in bytes.
+const MAX_RESPONSE_BYTES: usize = 768 << 10;
+/// How slowly metadata may come while nobody waits for it.
+const BACKGROUND_TIMEOUTS: DownloadTimeouts = DownloadTimeouts {
+    stall: Duration::from_secs(20),
+    step_bytes: 16 << 10,
+    total: Duration::from_secs(600),
+};
+
+/// What speaking with a provider needs of the node.
+#[derive(Clone, Copy, Debug)]
+pub struct UpstreamContext<'a> {
+    outbound: &'a OutboundClient,
+    /// `http.public_url`
+    pub(crate) base_url: &'a str,
+    /// The present date.
+    pub(crate) now: Timestamp,
+    timeouts: Option<DownloadTimeouts>,
+}
+
+/// One request to a provider.
+#[derive(Default)]
+pub(crate) struct IdpHttpRequest<'a> {
+    pub(crate) url: &'a str,
+    /// The address in the configuration. Only its host may be in a private network: others are what the provider says.
+    pub(crate) configured_url: &'a str,
+    /// The fields of a form that is posted.
+    pub(crate) form: &'a [(&'a str, &'a str)],
+    pub(crate) authorization: Option<&'a str>,
+    /// Media types other than JSON.
+    pub(crate) accept: Option<&'static str>,
+    /// The answer is signed metadata, which needs no TLS.
+    pub(crate) is_signed: bool,
+    /// Most bytes of an answer that may be long.
+    pub(crate) max_bytes: Option<usize>,
+}
+
+impl<'a> UpstreamContext<'a> {
+    /// For a request that somebody waits for. `base` is `http.public_url`.
+    pub fn new(outbound: &'a OutboundClient, base_url: &'a str, now: Timestamp) -> Self {
+        Self {
+            outbound,
+            base_url,
+            now,
+            timeouts: None,
+        }
+    }
+
+    pub(crate) fn background(outbound: &'a OutboundClient, now: Timestamp) -> Self {
+        Self {
+            timeouts: Some(BACKGROUND_TIMEOUTS),
+            ..Self::new(outbound, "", now)
+        }
+    }
+
+    /// Returns any answer but the failure of a server.
+    pub(crate) async fn send(
+        &self,
+        request: IdpHttpRequest<'_>,
+    ) -> Result<OutboundResponse, UpstreamError> {
+        let target = CallTarget::parse(request.url).map_err(invalid)?;
+        let host = target.host().to_owned();
+        let is_configured_host = CallTarget::parse(request.configured_url)
+            .is_ok_and(|configured| configured.has_same_host(&target));
+        let pairs = request.form.iter();
+        let pairs: Vec<_> = pairs.map(|(n, v)| format!("{n}={}", encode(v))).collect();
+        let outbound_request = OutboundRequest {
+            purpose: CallPurpose::Upstream,
+            scope: match is_configured_host {
+                true => NetworkScope::AllowPrivate,
+                false => NetworkScope::Public,
+            },
+            target,
+            allow_http: request.is_signed || is_secure_url(request.url),
+            body: (!pairs.is_empty()).then(|| PostBody::form(pairs.join("&"))),
+            max_response_bytes: request.max_bytes.unwrap_or(MAX_RESPONSE_BYTES),
+        };
+        let mut headers = HeaderMap::new();
+        let accept = request.accept.unwrap_or("application/json");
+        headers.insert(header::ACCEPT, HeaderValue::from_static(accept));
+        if let Some(text) = request.authorization {
+            let value = HeaderValue::try_from(text);
+            let mut value = value.map_err(|_| invalid("a token contains invalid characters"))?;
+            value.set_sensitive(true);
+            headers.insert(header::AUTHORIZATION, value);
+        }
+        match self
+            .outbound
+            .download(outbound_request, headers, self.timeouts)
+            .await
+        {
+            Ok(response) if response.status.is_server_error() => {
+                Err(UpstreamErrorKind::Unreachable
+                    .with_detail(format!("{host} answers {}", response.status)))
+            }
+            Ok(response) => Ok(response),
+            Err(CallError::PrivateAddress(_)) => Err(invalid(format!(
+                "{host} is in a private network; add that to outbound.private_networks"
+            ))),
+            Err(error @ CallError::Tls(..)) => Err(UpstreamErrorKind::Unreachable
+                .with_detail(format!("{error}; for a private CA, set outbound.ca_file"))),
+            Err(error @ (CallError::Connect(..) | CallError::Dns(_))) => {
+                Err(UpstreamErrorKind::Unreachable
+                    .with_detail(format!("{error}; behind a proxy, set outbound.proxy")))
+            }
+            Err(error) => Err(UpstreamErrorKind::Unreachable.with_detail(error)),
+        }
+    }
+
+    /// The body of a successful answer. `what` says in errors what was asked for.
+    pub(crate) async fn fetch_text(
+        &self,
+        label: &str,
+        request: IdpHttpRequest<'_>,
+    ) -> Result<String, UpstreamError> {
+        let response = self.send(request).await?;
+        match response.status.is_success() {
+            true => Ok(String::from_utf8_lossy(&response.body).into_owned()),
+            false => Err(invalid(format!(
+                "{label}: the response is {}",
+                response.status
+            ))),
+        }
+    }
+
+    /// The same as JSON.
+    pub(crate) async fn fetch_json<T: serde::de::DeserializeOwned>(
+        &self,
+        label: &str,
+        request: IdpHttpRequest<'_>,
+    ) -> Result<T, UpstreamError> {
+        let text = self.fetch_text(label, request).await?;
+        // The parser's message could repeat a part of a token.
+        serde_json::from_str(&text)
+            .map_err(|_| invalid(format!("{label}: the response is not the expected JSON")))
+    }
+
+    /// Exchanges a code of OAuth 2 for tokens.
+    pub(crate) async fn request_tokens(
+        &self,
+        request: IdpHttpRequest<'_>,
+    ) -> Result<Map<String, Value>, UpstreamError> {
+        let response = self.send(request).await?;
+        let body: Map<String, Value> = serde_json::from_slice(&response.body).unwrap_or_default();
+        let text = |name| body.get(name).and_then(Value::as_str);
+        let Some(error) = text("error") else {
+            return match response.status.is_success() && !body.is_empty() {
+                true => Ok(body),
+                false => Err(invalid(format!(
+                    "no tokens: the response is {}",
+                    response.status
+                ))),
+            };
+        };
+        let detail = format!("{error} {}", text("error_description").unwrap_or_default());
+        Err(match error {
+            "invalid_grant" | "bad_verification_code" => UpstreamErrorKind::StateLost
+                .with_detail(format!("the IdP rejected the authorization code: {detail}")),
+            _ => invalid(format!(
+                "no tokens; compare client id and secret with those at the IdP: {detail}"
+            )),
+        })
+    }
+}

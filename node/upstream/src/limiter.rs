@@ -1,0 +1,113 @@
+//! Limits the sign-ins that begin and never end. Anybody can begin one, and the cluster keeps a ticket for each.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use castor_util::clock::timer_now;
+use tokio::time::Instant;
+
+use crate::lock;
+
+/// After this time the counts begin anew.
+const WINDOW: Duration = Duration::from_secs(600);
+/// Most of one address.
+const MAX_PER_ADDRESS: usize = 1_000;
+/// From so many in all, an address has only a few, so that some addresses cannot take the place of all others.
+const PRESSURE_THRESHOLD: usize = 30_000;
+const MAX_PER_ADDRESS_UNDER_PRESSURE: usize = 10;
+/// Most in all.
+const MAX_TOTAL: usize = 100_000;
+/// A sign-in counts once more for so many bytes of its ticket.
+const BYTES_PER_UNIT: usize = 2048;
+
+/// The sign-ins that have begun at this node and are not known to have ended.
+#[derive(Debug, Default)]
+pub struct UpstreamLoginLimiter(Mutex<WindowCounts>);
+
+#[derive(Debug, Default)]
+struct WindowCounts {
+    window_start: Option<Instant>,
+    total: usize,
+    by_address: HashMap<IpAddr, usize>,
+}
+
+/// One household has all IPv6 addresses with the same first 64 bits.
+fn network(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        v4 => v4,
+    }
+}
+
+impl UpstreamLoginLimiter {
+    /// Counts a sign-in with a ticket of so many bytes, if it may begin. `address` is `None` where many people share it.
+    pub fn try_acquire(&self, address: Option<IpAddr>, bytes: usize) -> bool {
+        let mut counts = lock(&self.0);
+        if counts
+            .window_start
+            .is_none_or(|start| start.elapsed() >= WINDOW)
+        {
+            *counts = WindowCounts::default();
+            counts.window_start = Some(timer_now());
+        }
+        let weight = 1 + bytes / BYTES_PER_UNIT;
+        let limit = match counts.total {
+            MAX_TOTAL.. => return false,
+            PRESSURE_THRESHOLD.. => MAX_PER_ADDRESS_UNDER_PRESSURE,
+            _ => MAX_PER_ADDRESS,
+        };
+        if let Some(address) = address {
+            let count = counts.by_address.entry(network(address)).or_default();
+            if *count >= limit {
+                return false;
+            }
+            *count += weight;
+        }
+        counts.total += weight;
+        true
+    }
+
+    /// Somebody has signed in, which may have begun at another node.
+    pub fn release(&self, address: Option<IpAddr>) {
+        let mut counts = lock(&self.0);
+        counts.total = counts.total.saturating_sub(1);
+        let count = address.and_then(|address| counts.by_address.get_mut(&network(address)));
+        if let Some(count) = count {
+            *count = count.saturating_sub(1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn flood_leaves_room_for_other_addresses() {
+        let limiter = UpstreamLoginLimiter::default();
+        let address =
+            |network: u16, host: u16| Some([0x2001, 0xdb8, 0, network, 0, 0, 0, host].into());
+        let flood = |network| {
+            let started =
+                (0..2_000).filter(|host| limiter.try_acquire(address(network, *host), 100));
+            started.count()
+        };
+        assert_eq!(flood(0), MAX_PER_ADDRESS);
+        limiter.release(address(0, 1));
+        assert_eq!(flood(0), 1);
+        let started: usize = (1..50).map(flood).sum();
+        assert_eq!(
+            started,
+            PRESSURE_THRESHOLD - MAX_PER_ADDRESS + 20 * MAX_PER_ADDRESS_UNDER_PRESSURE
+        );
+        assert!(limiter.try_acquire(address(50, 1), 100), "somebody else");
+        let shared = (0..MAX_TOTAL)
+            .filter(|_| limiter.try_acquire(None, 100))
+            .count();
+        assert_eq!(shared + started + MAX_PER_ADDRESS + 1, MAX_TOTAL);
+        tokio::time::advance(WINDOW).await;
+        assert!(limiter.try_acquire(address(0, 1), 100));
+    }
+}

@@ -1,0 +1,25 @@
+//! How numbers and bytes are written.
+
+/// A number and what it counts: `1 session`, `2 sessions`.
+pub fn pluralize(count: impl TryInto<u64>, singular: &str, plural: &str) -> String {
+    // A number that is too large for `u64` needs the plural as well.
+    let count = count.try_into().unwrap_or(u64::MAX);
+    format!("{count} {}", if count == 1 { singular } else { plural })
+}
+
+/// Bytes as hexadecimal digits.
+pub fn to_hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_one_is_singular() {
+        for (count, expected) in [(0_u64, "0 nodes"), (1, "1 node"), (2, "2 nodes")] {
+            assert_eq!(pluralize(count, "node", "nodes"), expected);
+        }
+    }
+}

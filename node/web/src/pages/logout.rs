@@ -1,0 +1,146 @@
+//! The pages before and after signing out.
+
+use minijinja::context;
+use minijinja::value::{Serde, Value};
+use serde::Serialize;
+
+use super::{Page, ProviderSession};
+#[cfg(test)]
+use crate::language::LanguagePreferences;
+use crate::messages::LocalizedMessages;
+use crate::{PageRenderer, WebError};
+
+/// The page after signing out.
+#[derive(Debug, Clone, Default)]
+pub struct LoggedOutPage {
+    /// Whether there was a session.
+    pub had_session: bool,
+    /// Whether some nodes have not confirmed the end of the session yet.
+    pub partial: bool,
+    /// Whether every application has confirmed it.
+    pub confirmed: bool,
+    /// Applications that get a front-channel logout request.
+    pub services: Vec<FrontChannelService>,
+    /// Names of applications where the browser has been to sign out.
+    pub visited: Vec<String>,
+    /// Where the browser goes next.
+    pub continue_url: Option<String>,
+    /// The session of the person at their provider.
+    pub upstream: Option<ProviderSession>,
+}
+
+/// An application that gets a front-channel logout request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct FrontChannelService {
+    /// Its name.
+    pub name: String,
+    /// The URL that the browser loads.
+    pub url: String,
+    /// Whether it does so in a frame, and not as a picture.
+    pub framed: bool,
+}
+
+impl LoggedOutPage {
+    pub(super) fn context(&self, login_url: &str, texts: &LocalizedMessages) -> Value {
+        context! {
+            upstream => self.upstream.as_ref().map(|session| session.context(texts)),
+            had_session => self.had_session,
+            partial => self.partial,
+            confirmed => self.confirmed,
+            applications => Value::from(Serde(&self.services)),
+            visited => Value::from(Serde(&self.visited)),
+            continue_url => self.continue_url.as_deref(),
+            login_url,
+        }
+    }
+}
+
+/// Renders the pages, and checks that they contain the front-channel logout requests.
+pub(super) fn validate_templates(
+    render: impl Fn(&Page) -> Result<String, WebError>,
+) -> Result<(), WebError> {
+    for had_session in [true, false] {
+        render(&Page::LoggedOut(Box::new(LoggedOutPage {
+            had_session,
+            partial: had_session,
+            ..LoggedOutPage::default()
+        })))?;
+    }
+    let url = "https://app.example.edu/out";
+    let full = render(&Page::LoggedOut(Box::new(LoggedOutPage {
+        had_session: true,
+        partial: false,
+        confirmed: true,
+        services: vec![FrontChannelService {
+            name: "App".into(),
+            url: url.into(),
+            framed: false,
+        }],
+        visited: vec!["App".into()],
+        continue_url: Some("https://www.example.edu/".into()),
+        upstream: None,
+    })))?;
+    if !full.contains(&format!("src=\"{url}\"")) {
+        return Err(WebError(
+            "signed_out.html: must place the url of every one of `applications` as the src of an \
+             img, or they get no logout request"
+                .into(),
+        ));
+    }
+    render(&Page::ConfirmLogout {
+        action: "logout".into(),
+    })?;
+    Ok(())
+}
+
+impl PageRenderer {
+    /// For the tests of other modules: a page in English.
+    #[cfg(test)]
+    pub(crate) fn render_english(&self, page: &Page) -> String {
+        self.render(page, &LanguagePreferences::default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use castor_config::Config;
+
+    fn renderer() -> PageRenderer {
+        PageRenderer::build(&Config::defaults().unwrap().web, "/cas").unwrap()
+    }
+
+    #[test]
+    fn front_channel_services_get_an_image_and_a_link() {
+        let page = LoggedOutPage {
+            had_session: true,
+            services: vec![FrontChannelService {
+                name: "A & B".into(),
+                url: "https://a.edu/?callback=castor&logoutRequest=x%3D".into(),
+                framed: false,
+            }],
+            ..LoggedOutPage::default()
+        };
+        let html = renderer().render_english(&Page::LoggedOut(Box::new(page.clone())));
+        let url = "https://a.edu/?callback=castor&amp;logoutRequest=x%3D";
+        let slashes = url.replace('/', "&#x2f;");
+        assert!(
+            [url, &slashes]
+                .iter()
+                .any(|url| html.contains(&format!("src=\"{url}\""))
+                    && html.contains(&format!("href=\"{url}\""))),
+            "{html}"
+        );
+        assert!(
+            html.contains("A &amp; B") && !html.contains("<script"),
+            "{html}"
+        );
+        let continuing = LoggedOutPage {
+            continue_url: Some("https://www.example.edu/".into()),
+            ..page
+        };
+        let html = renderer().render_english(&Page::LoggedOut(Box::new(continuing)));
+        assert!(html.contains("http-equiv=\"refresh\"") && html.contains("logout.js"));
+        assert!(html.contains("id=\"continue\""), "{html}");
+    }
+}

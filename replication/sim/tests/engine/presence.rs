@@ -1,0 +1,190 @@
+//! Which nodes are shown as present. Gossip and the links do not always agree.
+
+use castor_engine::{Command, GossipMember, Input, MemberRemoval, PeerStatus, Reply};
+use castor_sim::world::{MS, World};
+
+fn peer_status(world: &World, observer: usize, subject: usize) -> PeerStatus {
+    let member = &world.node(subject).member;
+    let peers = world.node(observer).engine.status().peers;
+    peers
+        .into_iter()
+        .find(|peer| peer.node == member.node)
+        .unwrap()
+}
+
+/// Tells the first node what gossip believes about the second one. The third one is alive.
+fn gossip(world: &mut World, alive: bool) {
+    let members = [(1, alive), (2, true)].map(|(i, alive)| GossipMember {
+        member: world.node(i).member.clone(),
+        alive,
+        clock: None,
+        zone: None,
+        wire: None,
+        upgrade: Default::default(),
+    });
+    world.input(0, Input::Gossip(members.to_vec()));
+}
+
+/// The link to a killed process lasts until its time-out. Gossip knows earlier.
+#[test]
+fn gossip_marks_a_peer_absent_while_its_link_is_up() {
+    for seed in 0..20 {
+        let mut world = World::new(3, seed);
+        world.run_for(1_000 * MS);
+        assert!(peer_status(&world, 0, 1).present, "seed {seed}");
+        world.freeze(1, 10_000 * MS);
+        world.run_for(1_500 * MS);
+        assert!(
+            peer_status(&world, 0, 1).present,
+            "seed {seed}: a pause alone tells nothing"
+        );
+        gossip(&mut world, false);
+        let gone = peer_status(&world, 0, 1);
+        assert!(gone.link && !gone.present, "seed {seed}: {gone:?}");
+        world.run_for(500 * MS);
+        assert!(!peer_status(&world, 0, 1).present, "seed {seed}");
+        world.run_until("it is a member again", |w| peer_status(w, 0, 2).present);
+    }
+}
+
+/// The word of gossip comes late after this process was stopped for a while. An answer is newer.
+#[test]
+fn heartbeat_reply_overrides_gossip() {
+    for seed in 0..20 {
+        let mut world = World::new(3, seed);
+        world.run_for(1_000 * MS);
+        gossip(&mut world, false);
+        assert!(!peer_status(&world, 0, 1).present, "seed {seed}");
+        let is_present = |w: &World| peer_status(w, 0, 1).present;
+        world.run_until("it has answered a heartbeat", is_present);
+        assert_eq!(peer_status(&world, 0, 1).alive, Some(false), "seed {seed}");
+        gossip(&mut world, true);
+        assert!(peer_status(&world, 0, 1).present, "seed {seed}");
+    }
+}
+
+/// A new process is linked before gossip has met it.
+#[test]
+fn linked_peer_is_present_before_gossip_knows_it() {
+    for seed in 0..20 {
+        let mut world = World::new(3, seed);
+        world.crash(1);
+        world.run_for(2_500 * MS);
+        gossip_without_second(&mut world);
+        world.start(1);
+        let member = world.node(1).member.clone();
+        let linked = |w: &World| {
+            let status = peer_status(w, 0, 1);
+            status.link && status.member.as_ref() == Some(&member)
+        };
+        world.run_until("the new one is linked", linked);
+        let peer = peer_status(&world, 0, 1);
+        assert!(peer.present, "seed {seed}: {peer:?}");
+    }
+}
+
+fn gossip_without_second(world: &mut World) {
+    let third = GossipMember {
+        member: world.node(2).member.clone(),
+        alive: true,
+        clock: None,
+        zone: None,
+        wire: None,
+        upgrade: Default::default(),
+    };
+    world.input(0, Input::Gossip(vec![third]));
+}
+
+fn knows(world: &World, observer: usize, subject: usize) -> bool {
+    let name = World::name(subject);
+    world.node(observer).engine.known_nodes().contains(&name)
+}
+
+fn is_gone(world: &World, observer: usize, subject: usize) -> bool {
+    let peers = world.node(observer).engine.status().peers;
+    let peer = peers
+        .into_iter()
+        .find(|peer| peer.node == World::name(subject));
+    peer.is_some_and(|peer| !peer.present && !peer.link)
+}
+
+fn remove(world: &mut World, observer: usize, node: castor_proto::ids::NodeName) -> MemberRemoval {
+    let number = world.command(observer, Command::Remove(node));
+    match world.wait_for_reply(number) {
+        Reply::Removal(removal) => removal,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn only_an_absent_node_can_be_removed() {
+    let mut world = World::new(3, 7);
+    let third = world.node(2).member.clone();
+    assert_eq!(
+        remove(&mut world, 0, World::name(2)),
+        MemberRemoval::StillPresent
+    );
+    assert_eq!(
+        remove(&mut world, 0, World::name(0)),
+        MemberRemoval::LocalNode
+    );
+    let stranger = castor_proto::ids::NodeName::parse("stranger").unwrap();
+    assert_eq!(remove(&mut world, 0, stranger), MemberRemoval::Unknown);
+    // The operator of the other node may be wrong, or this side of a broken link may know better.
+    world.input(0, Input::Removed(third.clone()));
+    assert!(knows(&world, 0, 2));
+
+    world.crash(2);
+    world.run_until("it is gone", |w| is_gone(w, 0, 2) && is_gone(w, 1, 2));
+    assert_eq!(
+        remove(&mut world, 0, World::name(2)),
+        MemberRemoval::Done(third.clone())
+    );
+    assert!(!knows(&world, 0, 2) && knows(&world, 1, 2));
+    world.input(1, Input::Removed(third.clone()));
+    assert!(!knows(&world, 1, 2));
+    assert_eq!(
+        remove(&mut world, 0, World::name(2)),
+        MemberRemoval::Unknown
+    );
+
+    // The node is set up again. What was said about its earlier process no longer counts.
+    world.start(2);
+    world.run_until("it is ready", |w| w.is_ready(2));
+    world.input(0, Input::Removed(third));
+    assert!(knows(&world, 0, 2) && knows(&world, 1, 2));
+}
+
+/// The operator removed a node that was only cut off. When the link is back, nothing is missing on either
+/// side.
+#[test]
+fn removed_partitioned_node_rejoins_and_converges() {
+    for seed in 0..20 {
+        let mut world = World::new(3, seed);
+        let before = world.log_in(0);
+        world.cut(0, 2);
+        world.cut(1, 2);
+        world.run_until("it seems gone", |w| is_gone(w, 0, 2));
+        let removal = remove(&mut world, 0, World::name(2));
+        assert!(
+            matches!(removal, MemberRemoval::Done(_)),
+            "seed {seed}: {removal:?}"
+        );
+        world.log_out(0, before);
+        let on_majority = world.log_in(1);
+        let on_removed = world.log_in(2);
+        world.heal();
+        world.run_until("all is everywhere", |w| {
+            let complete = |i: usize| {
+                let store = &w.node(i).store;
+                store.is_destroyed(&before)
+                    && store.find(&on_majority).is_some()
+                    && store.find(&on_removed).is_some()
+            };
+            (0..3).all(complete) && w.converged()
+        });
+        world.run_until("it is a member again", |w| {
+            w.node(0).engine.known_nodes().contains(&World::name(2)) && peer_status(w, 0, 2).present
+        });
+    }
+}

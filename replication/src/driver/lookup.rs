@@ -1,0 +1,104 @@
+//! Finds out whether a reusable ticket is valid now: reads the store, and asks the peers where they
+//! may know more than this node (rules 14 and 17).
+
+use castor_proto::ticket::{TicketId, TicketKey};
+
+use super::handle::{EngineRequest, ReplicationHandle};
+use crate::engine::{Command, Reply, StoredTicket, TicketLiveness};
+
+/// Most questions to the peers about one ticket: when the ticket is unknown, when its session is
+/// unknown, and when it seems idle.
+const MAX_PEER_QUERIES: usize = 3;
+
+/// What a look-up found.
+#[derive(Debug, Clone)]
+pub enum TicketLookup {
+    /// The ticket can be used now.
+    Live(Box<StoredTicket>),
+    /// No node has it. Every member and every seed has said so.
+    Unknown,
+    /// It is unknown or idle on the nodes that answered, but a dead member or a silent seed may be behind a partition
+    /// and have it in use (rule 38).
+    Inconclusive,
+    /// The ticket or an ancestor was logged out, ended by an operator, or replaced.
+    Destroyed,
+    /// The ticket or an ancestor has expired.
+    Expired,
+    /// The ticket has not been used for too long.
+    Idle,
+    /// A node that may know it did not answer, or only a node of a later release can read it.
+    Unreachable,
+}
+
+impl ReplicationHandle {
+    /// Looks up a reusable ticket. Asks the other nodes when this one does not know the ticket or
+    /// its session, or has not seen the session used for long. Each question waits at most 300 ms;
+    /// there are at most [`MAX_PEER_QUERIES`].
+    pub async fn look_up(&self, id: &TicketId) -> TicketLookup {
+        // Also a ticket that is here: who removes a key ends what began under it.
+        if !self.is_authentic(id) {
+            return TicketLookup::Unknown;
+        }
+        self.look_up_key(id.key()).await
+    }
+
+    /// Like [`ReplicationHandle::look_up`], for a ticket that an authentic value names.
+    pub async fn look_up_key(&self, key: TicketKey) -> TicketLookup {
+        let mut queries = Vec::new();
+        let (mut complete, mut unanimous) = (true, true);
+        loop {
+            let (found, subject) = self.check_locally(&key);
+            let wait_for_all = match found {
+                TicketLookup::Unknown => false,
+                TicketLookup::Idle => true,
+                _ => return found,
+            };
+            if queries.len() == MAX_PEER_QUERIES || queries.contains(&(subject, wait_for_all)) {
+                return match found {
+                    TicketLookup::Unknown if !complete => TicketLookup::Unreachable,
+                    _ if !unanimous => TicketLookup::Inconclusive,
+                    found => found,
+                };
+            }
+            queries.push((subject, wait_for_all));
+            let command = Command::Find {
+                key: subject,
+                wait_for_all,
+            };
+            let reply = self.submit(EngineRequest::Command(command)).await;
+            complete &= matches!(reply, Ok(Reply::Found { complete: true, .. }));
+            unanimous &= complete && matches!(reply, Ok(Reply::Found { absent: 0, .. }));
+        }
+    }
+
+    /// Rule 14: checks the ticket and every ancestor; also returns the ticket that decided the
+    /// result.
+    fn check_locally(&self, key: &TicketKey) -> (TicketLookup, TicketKey) {
+        let unknown = |key: &TicketKey| match self.store.is_destroyed(key) {
+            true => TicketLookup::Destroyed,
+            false => TicketLookup::Unknown,
+        };
+        let now = self.now();
+        let Some(ticket) = self.store.find(key) else {
+            return (unknown(key), *key);
+        };
+        for ancestor in &ticket.body.ancestors {
+            match self.store.find(ancestor).map(|found| found.liveness(now)) {
+                Some(TicketLiveness::Live) => {}
+                Some(TicketLiveness::Destroyed) => return (TicketLookup::Destroyed, *ancestor),
+                Some(TicketLiveness::Expired) => return (TicketLookup::Expired, *ancestor),
+                Some(TicketLiveness::Idle) => return (TicketLookup::Idle, *ancestor),
+                Some(TicketLiveness::Unsupported) => return (TicketLookup::Unreachable, *ancestor),
+                None => return (unknown(ancestor), *ancestor),
+            }
+        }
+        let found = match ticket.liveness(now) {
+            TicketLiveness::Live => TicketLookup::Live(Box::new(ticket)),
+            TicketLiveness::Idle => TicketLookup::Idle,
+            TicketLiveness::Unsupported => TicketLookup::Unreachable,
+            TicketLiveness::Expired => TicketLookup::Expired,
+            TicketLiveness::Destroyed => TicketLookup::Destroyed,
+        };
+        (found, *key)
+    }
+}

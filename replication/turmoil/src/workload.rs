@@ -1,0 +1,396 @@
+//! Simulates what people and applications do, over HTTP alone, and checks the state at the end.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use castor_loadtest::cas::validation::{self, ValidationResponse};
+use castor_loadtest::cas::{self, TicketResponse, form};
+use castor_loadtest::history::{CallOp, CallOutcome};
+use castor_loadtest::http::{CallError, HttpRequest, HttpResponse};
+use castor_proto::delta::Entry;
+use castor_replication::driver::Readiness;
+use http::header;
+
+use crate::client::{SimHttpClient, base_url};
+use crate::files::{PASSWORD, SERVICES, USERS, service_url};
+use crate::history::RunHistory;
+use crate::node::{NODES, TurmoilNode, sleep_ms};
+use crate::random;
+use crate::trace::event;
+
+/// Callers at the same time.
+pub const CONCURRENT_USERS: usize = 24;
+
+/// A session that was acknowledged.
+#[derive(Clone)]
+struct Session {
+    /// Its name in the history.
+    name: String,
+    /// The cookie that the browser sends.
+    cookie: String,
+}
+
+/// A ticket that was given out.
+#[derive(Clone)]
+struct Ticket {
+    id: String,
+    service: String,
+}
+
+/// The shared state of a run.
+#[derive(Default)]
+pub struct RunState {
+    sessions: Vec<Session>,
+    tickets: Vec<Ticket>,
+    pub history: RunHistory,
+    /// The nodes in service, by index.
+    pub nodes: [Option<Rc<TurmoilNode>>; NODES],
+    /// What these nodes last reported: readiness, peers alive, links up.
+    pub health: [Option<NodeHealth>; NODES],
+    /// Whether the load continues.
+    pub load_active: bool,
+    /// Whether callers ask every node for every session.
+    pub verifying: bool,
+    /// The index of the next such session.
+    verify_cursor: usize,
+    /// Number of callers that have finished.
+    pub finished_users: usize,
+    pub violations: Vec<String>,
+}
+
+/// Readiness, peers that gossip believes alive, links that are up.
+type NodeHealth = (Readiness, (usize, usize));
+
+/// All nodes serve and are linked with all others.
+const HEALTHY: NodeHealth = (Readiness::Ready, (NODES - 1, NODES - 1));
+
+pub type SharedRunState = Rc<RefCell<RunState>>;
+
+impl RunState {
+    fn record_violation(&mut self, text: String) {
+        event(&format!("VIOLATION {text}"));
+        self.violations.push(text);
+    }
+
+    fn random_session(&self) -> Option<Session> {
+        let index = random::below(self.sessions.len() as u64);
+        self.sessions.get(index as usize).cloned()
+    }
+
+    /// One of the last tickets, or now and then an old one.
+    fn random_ticket(&self) -> Option<Ticket> {
+        let total = self.tickets.len() as u64;
+        let window = if random::below(10) == 0 {
+            total
+        } else {
+            total.min(8)
+        };
+        let offset = random::below(window) + 1;
+        self.tickets
+            .get((total - offset.min(total)) as usize)
+            .cloned()
+    }
+
+    fn record_ticket(&mut self, id: &str, service: &str) {
+        self.tickets.push(Ticket {
+            id: id.to_owned(),
+            service: service.to_owned(),
+        });
+    }
+
+    /// Whether all nodes serve and are linked with all others.
+    pub fn is_healthy(&self) -> bool {
+        self.health == [Some(HEALTHY); NODES]
+    }
+}
+
+/// A caller that signs in, visits, validates and signs out until the load ends, and finally asks for
+/// sessions.
+pub struct SimUser {
+    client: SimHttpClient,
+    state: SharedRunState,
+}
+
+impl SimUser {
+    pub fn new(state: SharedRunState) -> Self {
+        Self {
+            client: SimHttpClient::default(),
+            state,
+        }
+    }
+
+    /// The whole run.
+    pub async fn run(mut self) {
+        while self.state.borrow().load_active {
+            sleep_ms(20 + random::below(200)).await;
+            let node = random::below(NODES as u64) as usize;
+            match random::below(100) {
+                0..12 => self.log_in(node).await,
+                12..50 => self.visit(node).await,
+                50..90 => self.validate(node).await,
+                90..93 => self.log_out(node).await,
+                _ => self.probe(node).await,
+            }
+        }
+        while !self.state.borrow().verifying {
+            sleep_ms(50).await;
+        }
+        while let Some((session, node)) = self.next_to_verify() {
+            self.issue(node, session, service_url(0)).await;
+        }
+        self.state.borrow_mut().finished_users += 1;
+    }
+
+    /// The next session to ask for at the end, and the node to ask.
+    fn next_to_verify(&self) -> Option<(Session, usize)> {
+        let mut state = self.state.borrow_mut();
+        let next = state.verify_cursor;
+        state.verify_cursor += 1;
+        let session = state.sessions.get(next / NODES)?;
+        Some((session.clone(), next % NODES))
+    }
+
+    /// Opens the form and fills it in as a person does; sometimes on the way to an application.
+    async fn log_in(&mut self, node: usize) {
+        let user = format!("user{}", random::below(USERS as u64));
+        let target = service_url(random::below(SERVICES));
+        let has_service = random::below(3) == 0;
+        let url = if has_service {
+            cas::login_url(&base_url(node), &target)
+        } else {
+            format!("{}/login", base_url(node))
+        };
+        let wrong = random::below(20) == 0;
+        let password = if wrong { "wrong" } else { PASSWORD };
+        let login = CallOp::Login { user: user.clone() };
+        let pending = self.state.borrow_mut().history.begin(node, login);
+        let response = self.submit_login_form(node, &url, &user, password).await;
+        let mut state = self.state.borrow_mut();
+        let (status, cookie) = match &response {
+            Ok(response) => (response.status.as_u16(), session_cookie(response)),
+            Err(_) => (0, None),
+        };
+        let Some(cookie) = cookie.filter(|_| matches!(status, 200 | 302 | 303)) else {
+            let outcome = match status {
+                401 if wrong => CallOutcome::Fail("401".to_owned()),
+                0 | 500..=599 => CallOutcome::Unknown,
+                other => {
+                    state.record_violation(format!("signing in is answered {other}"));
+                    CallOutcome::Unknown
+                }
+            };
+            state.history.end(pending, outcome, None);
+            return;
+        };
+        if wrong {
+            state.record_violation(format!("{user} signed in with a wrong password"));
+        }
+        let name = state.history.new_session();
+        state
+            .history
+            .end(pending, CallOutcome::Ok(name.clone()), None);
+        state.sessions.push(Session {
+            name: name.clone(),
+            cookie,
+        });
+        if !has_service {
+            return;
+        }
+        match cas::parse_ticket_response(response, &target) {
+            TicketResponse::Ticket(id) => {
+                let issue = CallOp::Issue {
+                    session: name,
+                    service: target.clone(),
+                };
+                let pending = state.history.begin(node, issue);
+                state
+                    .history
+                    .end(pending, CallOutcome::Ok(id.clone()), None);
+                state.record_ticket(&id, &target);
+            }
+            other => event(&format!("n{node} no ticket after signing in: {other:?}")),
+        }
+    }
+
+    async fn submit_login_form(
+        &mut self,
+        node: usize,
+        url: &str,
+        user: &str,
+        password: &str,
+    ) -> Result<HttpResponse, CallError> {
+        let page = self.client.call(node, HttpRequest::get(url)).await?;
+        let Some(form) = form::find_login(&page.text()) else {
+            // A node that does not serve at the moment has no form.
+            return Ok(page);
+        };
+        let mut fields = form.hidden;
+        fields.push((form.username_field, user.to_owned()));
+        fields.push((form.password_field, password.to_owned()));
+        let call = HttpRequest::post_form(form::resolve(url, &form.action), &fields);
+        self.client.call(node, call).await
+    }
+
+    async fn visit(&mut self, node: usize) {
+        let session = self.state.borrow().random_session();
+        if let Some(session) = session {
+            self.issue(node, session, service_url(random::below(SERVICES)))
+                .await;
+        }
+    }
+
+    async fn issue(&mut self, node: usize, session: Session, service: String) {
+        let issue = CallOp::Issue {
+            session: session.name,
+            service: service.clone(),
+        };
+        let pending = self.state.borrow_mut().history.begin(node, issue);
+        let mut call = HttpRequest::get(cas::login_url(&base_url(node), &service));
+        let cookie = session.cookie.parse().expect("a cookie");
+        call.headers.insert(header::COOKIE, cookie);
+        let response = self.client.call(node, call).await;
+        let mut state = self.state.borrow_mut();
+        let outcome = match cas::parse_ticket_response(response, &service) {
+            TicketResponse::Ticket(id) => {
+                state.record_ticket(&id, &service);
+                CallOutcome::Ok(id)
+            }
+            TicketResponse::LoginForm => CallOutcome::Fail("form".to_owned()),
+            TicketResponse::Unavailable(_) | TicketResponse::Failed(_) => CallOutcome::Unknown,
+            TicketResponse::Unexpected(problem) => {
+                state.record_violation(format!("asking for a ticket: {problem}"));
+                CallOutcome::Unknown
+            }
+        };
+        state.history.end(pending, outcome, None);
+    }
+
+    async fn validate(&mut self, node: usize) {
+        let ticket = self.state.borrow().random_ticket();
+        let Some(Ticket { id, service }) = ticket else {
+            return;
+        };
+        let call = HttpRequest::get(cas::validate_url(&base_url(node), &service, &id));
+        let validate = CallOp::Validate {
+            ticket: id,
+            service,
+        };
+        let pending = self.state.borrow_mut().history.begin(node, validate);
+        let response = validation::from_response(self.client.call(node, call).await);
+        let mut state = self.state.borrow_mut();
+        let (outcome, attributes) = match response {
+            ValidationResponse::Success { user, attributes } => {
+                let digest = blake3::hash(format!("{attributes:?}").as_bytes());
+                (
+                    CallOutcome::Ok(user),
+                    Some(digest.to_hex()[..16].to_owned()),
+                )
+            }
+            ValidationResponse::Refused { code } => (CallOutcome::Fail(code), None),
+            ValidationResponse::Unavailable(_) | ValidationResponse::Failed(_) => {
+                (CallOutcome::Unknown, None)
+            }
+            ValidationResponse::Unexpected(problem) => {
+                state.record_violation(format!("validating: {problem}"));
+                (CallOutcome::Unknown, None)
+            }
+        };
+        state.history.end(pending, outcome, attributes);
+    }
+
+    async fn log_out(&mut self, node: usize) {
+        let Some(session) = self.state.borrow().random_session() else {
+            return;
+        };
+        let logout = CallOp::Logout {
+            session: session.name,
+        };
+        let pending = self.state.borrow_mut().history.begin(node, logout);
+        let mut call = HttpRequest::get(format!("{}/logout", base_url(node)));
+        let cookie = session.cookie.parse().expect("a cookie");
+        call.headers.insert(header::COOKIE, cookie);
+        let outcome = match self.client.call(node, call).await {
+            Ok(response) if response.status.is_success() => CallOutcome::Ok(String::new()),
+            _ => CallOutcome::Unknown,
+        };
+        self.state.borrow_mut().history.end(pending, outcome, None);
+    }
+
+    /// Asks whether a node is ready, as a proxy does.
+    async fn probe(&mut self, node: usize) {
+        let pending = self.state.borrow_mut().history.begin(node, CallOp::Probe);
+        let call = HttpRequest::get(format!("{}/actuator/health/readiness", base_url(node)));
+        let outcome = match self.client.call(node, call).await {
+            Ok(response) if response.status.is_success() => CallOutcome::Ok(String::new()),
+            Ok(response) => CallOutcome::Fail(response.status.as_u16().to_string()),
+            Err(_) => CallOutcome::Unknown,
+        };
+        self.state.borrow_mut().history.end(pending, outcome, None);
+    }
+}
+
+/// The session's cookie as a browser sends it back.
+fn session_cookie(response: &HttpResponse) -> Option<String> {
+    let set = response.headers.get_all(header::SET_COOKIE).iter();
+    let mut values = set.filter_map(|value| value.to_str().ok()?.split(';').next());
+    values
+        .find(|pair| pair.starts_with("TGC=") && pair.len() > "TGC=".len())
+        .map(str::to_owned)
+}
+
+/// Checks what must hold when everything has healed: the rules of the history, and that all nodes
+/// are ready and have the same state.
+pub fn check_final_state(state: &SharedRunState) -> Result<(), crate::node::BoxError> {
+    let mut state = state.borrow_mut();
+    for violation in state.history.check()? {
+        state.record_violation(violation);
+    }
+    if state.verify_cursor < state.sessions.len() * NODES {
+        state.record_violation("not every session was asked for".to_owned());
+    }
+    let nodes = state.nodes.clone();
+    let mut stores: Vec<Vec<Entry>> = Vec::new();
+    for (index, node) in nodes.iter().enumerate() {
+        let Some(node) = node else {
+            state.record_violation(format!("n{index} does not run"));
+            continue;
+        };
+        let health = state.health[index];
+        if health != Some(HEALTHY) {
+            state.record_violation(format!("n{index} is not whole: {health:?}"));
+        }
+        let mut entries = Vec::new();
+        node.handle.store().visit_all(&mut |entry| {
+            entries.push(entry);
+            true
+        });
+        entries.sort_by_key(|entry| entry.key);
+        stores.push(entries);
+    }
+    for (index, pair) in stores.windows(2).enumerate() {
+        if pair[0] != pair[1] {
+            let sizes = (pair[0].len(), pair[1].len());
+            state.record_violation(format!("n{index} and n{} differ: {sizes:?}", index + 1));
+        }
+    }
+    for node in &mut state.nodes {
+        *node = None;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stopped_node_at_end_is_detected() {
+        let state = SharedRunState::default();
+        check_final_state(&state).expect("judged");
+        let violations = &state.borrow().violations;
+        for index in 0..NODES {
+            let expected = format!("n{index} does not run");
+            assert!(violations.contains(&expected), "{expected}: {violations:?}");
+        }
+    }
+}
